@@ -161,3 +161,20 @@ func TestCustomersCannotReachDeletedMail(t *testing.T) {
 		}
 	}
 }
+
+func TestFolderFilterSelectsOnlyStoredMail(t *testing.T) {
+	fx, _ := withStoredMail(t)
+	inbox, junk := &wire.Filter{Folder: "inbox"}, &wire.Filter{Folder: "Junk"}
+	fx.wantEffect("inbox", wire.Action{Action: "remove", Filter: inbox}, 1, wire.MailboxCounts{InMailboxes: 1})
+	fx.wantEffect("junk", wire.Action{Action: "remove", Filter: junk}, 0, wire.MailboxCounts{})
+	for _, all := range []wire.Action{{Action: "remove", All: true}, {Action: "remove", Filter: inbox}} {
+		_, err := fx.admin.Act(fx.ctx(), all, nil)
+		noError(t, err)
+	}
+	fx.wantEffect("inbox", wire.Action{Action: "purge", Filter: inbox}, 1, wire.MailboxCounts{})
+	fx.wantEffect("junk", wire.Action{Action: "purge", Filter: junk}, 0, wire.MailboxCounts{})
+	junk.State = wire.StateDeferred
+	if _, err := fx.admin.Select(fx.ctx(), wire.Action{Action: "remove", Filter: junk}); mail.KindOf(err) != mail.Invalid {
+		t.Errorf("a folder of deferred mail: %v", err)
+	}
+}

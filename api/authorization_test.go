@@ -75,6 +75,8 @@ var accountRequests = map[string][]string{
 	"list-usage":          {"", "?account={login}"},
 	"explain-relay":       {"?of={login}", "?of={login}&locale=nl", "?of=info@{domain}"},
 	"list-forwards":       {""},
+	"put-forward":         {`{"to":["pupil@jansen.example"]}`},
+	"remove-forward":      {""},
 	"list-mirrors":        {"", "?account={login}"},
 	"get-mirror":          {""},
 	"set-mirror":          {`{"keep":"3d"}`, `{"password":"another long password"}`},
@@ -150,6 +152,9 @@ var (
 	partnerOps       = []string{"list-accounts", "find-customers"}                                                                                           // allowed without selecting an account
 	partnerDeniedOps = []string{"set-password", "remove-password", "set-contact", "set-mirror", "remove-mirror", "send-mirror", "set-user-mailbox-password"} // denied even for the partner's customers
 	webhookOps       = []string{"add-webhook", "remove-webhook", "try-webhook", "rotate-webhook", "resume-webhook"}                                          // also denied to partners
+
+	forwardOps = []string{"put-forward", "remove-forward"} // also denied to partners
+
 	// denied to staff who view the portal as a customer
 	viewerDeniedOps = []string{"visit-account"}
 
@@ -230,7 +235,7 @@ func (r role) canCall(op operation) bool {
 		return slices.Contains(readerOps, op.ID)
 	case r.name == "session_partner":
 		return slices.Contains(partnerOps, op.ID)
-	case r.name == "session_partner_for" && slices.Contains(slices.Concat(partnerDeniedOps, webhookOps), op.ID), r.name == "session_looks" && slices.Contains(viewerDeniedOps, op.ID):
+	case r.name == "session_partner_for" && slices.Contains(slices.Concat(partnerDeniedOps, webhookOps, forwardOps), op.ID), r.name == "session_looks" && slices.Contains(viewerDeniedOps, op.ID):
 		return false
 	}
 	return r.scope.Allows(op.Security[0]["bearer"][0]) && (r.account == "" || open && r.account != "gone")

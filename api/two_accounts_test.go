@@ -23,7 +23,7 @@ type resourceOwner struct{ login, domain, id string }
 func (o *resourceOwner) expand(text string) string {
 	for _, p := range []struct{ placeholder, value string }{
 		{"{login}", o.login}, {"{name}", o.login}, {"{domain}", o.domain}, {"{id}", o.id},
-		{"{address}", "info@" + o.domain}, {"{mailbox}", "pupil@" + o.domain},
+		{"{address}", "info@" + o.domain}, {"{mailbox}", "pupil@" + o.domain}, {"{from}", "class@" + o.domain},
 		{"{kind}", "account"}, {"{server}", "office"}, {"{ip}", "198.51.100.7"},
 		{"{case}", "1"}, {"{webhook}", "1"}, {"{folder}", "2"}, {"{uid}", "1"}, {"{part}", "1"},
 	} {
@@ -106,6 +106,8 @@ func newTwoAccountFixture(t *testing.T) (fx *fixture, jansen, other resourceOwne
 		fx.must(fx.admin.Complain(fx.ctx(), mail.Login(login), wire.PutPort25Complaint{Text: "spam of " + login}))
 		fx.must(fx.admin.AddWebhook(fx.ctx(), mail.Login(login), wire.AddWebhook{URL: "https://" + login + ".example/events"}))
 		fx.must(fx.admin.AddUserMailbox(fx.ctx(), mail.Login(login), wire.AddUserMailbox{Address: mail.Address("pupil@" + login + ".example")}))
+		group := wire.PutForward{To: []mail.Address{mail.Address("pupil@" + login + ".example")}, Kind: wire.ForwardGroup}
+		fx.must(nil, fx.admin.PutForward(fx.ctx(), "class@"+login+".example", group))
 		fx.publishLogin(mail.Login(login), login)
 		fx.quarantineSpam(login, "stripes of "+login, mail.Address("x@"+login+".example"))
 	}

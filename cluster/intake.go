@@ -14,6 +14,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // StoreMessage stores a new message. It reads exactly m.Mail.Enqueue.Size bytes of body, and returns when the outcome is
@@ -24,6 +25,11 @@ import (
 func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.Reader, rescreen ScreenFunc) (out spool.EnqueueResult, err error) {
 	if m.Pickup != nil {
 		m.Pickup.Node = n.opts.Node
+	}
+	n.omitSkipped(m.History.Forwards)
+	if protocol, err := n.CommonProtocol(); err != nil || protocol < spool.DSNPolicyVersion {
+		m.Mail.Authenticated = false
+		m.Confirmations = nil
 	}
 	var data [][]byte
 	release := func() {}
@@ -46,6 +52,19 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 		release()
 	}
 	return out, err
+}
+
+// omitSkipped logs and clears the skipped destinations of forwards if the history cannot store them yet.
+func (n *proposer) omitSkipped(forwards []history.Forward) {
+	for i, fwd := range forwards {
+		if len(fwd.Skipped) == 0 {
+			continue
+		}
+		if protocol, _ := n.CommonProtocol(); protocol < history.SkippedVersion {
+			n.log.Info("destinations of a forward skipped", "address", string(fwd.From), "skipped", fwd.Skipped)
+			forwards[i].Skipped = nil
+		}
+	}
 }
 
 // Enqueue is StoreMessage for a DSN or another notice from this server.
@@ -176,6 +195,7 @@ func (n *proposer) ScreenedRelease(ctx context.Context, c machine.MirroredReleas
 // ScreenedForward releases a quarantined message to its recipient's forwarding addresses, with rule holds and mirror
 // copies.
 func (n *proposer) ScreenedForward(ctx context.Context, c machine.MirroredForward, screen ScreenFunc) (spool.EnqueueResult, error) {
+	n.omitSkipped(c.Forward.History.Forwards)
 	return proposeReentry[spool.EnqueueResult](ctx, n, c, screen)
 }
 

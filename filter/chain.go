@@ -23,6 +23,9 @@ var mailChecks = []struct {
 	{"outlawed", (*Transaction).checkGlobalBlock}, // global blocks that customers cannot override
 }
 
+// verifyCheck names the check that a recipient exists.
+const verifyCheck = "recipient"
+
 // rcptChecks run at each RCPT. Checks marked filteredOnly apply only to recipients in a customer's own domain with
 // filtering enabled.
 var rcptChecks = []struct {
@@ -31,7 +34,7 @@ var rcptChecks = []struct {
 	run          func(*Transaction, context.Context, *recipient) error
 }{
 	{"blocked", false, (*Transaction).checkBlocklists},    // provider and customer blocklists, and DNSBLs
-	{"recipient", true, (*Transaction).verifyRecipient},   // recipient verification with the customer's server
+	{verifyCheck, true, (*Transaction).verifyRecipient},   // recipient verification with the customer's server
 	{"greylist", true, (*Transaction).checkGreylist},      // defers unknown sending servers
 	{"checked", false, (*Transaction).checkScannerHealth}, // defers while a required scanner is down
 }
@@ -68,6 +71,46 @@ func (tx *Transaction) CheckSender(ctx context.Context) error {
 // CheckRecipient runs the RCPT checks and returns an error if the recipient is rejected or deferred. d must belong
 // to a customer. Only accepted recipients may be passed to CheckMessage.
 func (tx *Transaction) CheckRecipient(ctx context.Context, to mail.Address, d directory.Destination) error {
+	rcpt, err := tx.newRecipient(to, d)
+	if err != nil {
+		return err
+	}
+	verified := &rcpt // the address that must exist
+	if d.Alias != nil {
+		target, err := tx.newRecipient(d.Alias.Address, d.Alias.Destination)
+		if err != nil {
+			return err
+		}
+		verified = &target
+	}
+	for _, check := range rcptChecks {
+		subject := &rcpt
+		if check.name == verifyCheck {
+			subject = verified
+		}
+		exempt := subject.rules == nil || d.Kind != directory.Customer || to.IsOffice() // mail to postmaster and abuse is not delayed
+		if check.filteredOnly && exempt {
+			continue
+		}
+		if err := tx.runCheck(check.name, func() error { return check.run(tx, ctx, subject) }); err != nil {
+			if r := (*policy.Rejection)(nil); verified.refusal != "" && errors.As(err, &r) {
+				r.Detail = policy.WithCalloutRefusal(cmp.Or(r.Detail, r.Text), to, verified.refusal)
+			}
+			return err
+		}
+	}
+	if verified.rules == nil && d.Kind == directory.Customer && !verified.noPush && !to.IsOffice() {
+		if err := tx.checkRecipientList(ctx, verified); err != nil {
+			return err
+		}
+	}
+	rcpt.refusal = verified.refusal
+	tx.rcpts = append(tx.rcpts, rcpt)
+	return nil
+}
+
+// newRecipient returns the initial filter state of an address with the destination d.
+func (tx *Transaction) newRecipient(to mail.Address, d directory.Destination) (recipient, error) {
 	rcpt := recipient{addr: to, domain: d.DomainName(to), account: d.Account, holder: d.Holder(), noPush: d.Forwarded || d.InMailbox() || d.Route != nil,
 		forward: d.Forward, listExempt: d.Configured, changedAt: d.Account.Changed}
 	if d.Move != directory.MovedAway { // the user of a moved account cannot correct the training here
@@ -79,31 +122,13 @@ func (tx *Transaction) CheckRecipient(ctx context.Context, to mail.Address, d di
 	if d.Account.Filtered {
 		rules, err := tx.filter.rulesFor(d)
 		if err != nil {
-			return fmt.Errorf("read filter settings of %s: %w", d.Account.Login, err)
+			return rcpt, fmt.Errorf("read filter settings of %s: %w", d.Account.Login, err)
 		}
 		if !rules.Off {
 			rcpt.rules = rules
 		}
 	}
-	for _, check := range rcptChecks {
-		// mail to postmaster and abuse is not delayed
-		if check.filteredOnly && (rcpt.rules == nil || d.Kind != directory.Customer || to.IsOffice()) {
-			continue
-		}
-		if err := tx.runCheck(check.name, func() error { return check.run(tx, ctx, &rcpt) }); err != nil {
-			if r := (*policy.Rejection)(nil); rcpt.refusal != "" && errors.As(err, &r) {
-				r.Detail = policy.WithCalloutRefusal(cmp.Or(r.Detail, r.Text), to, rcpt.refusal)
-			}
-			return err
-		}
-	}
-	if rcpt.rules == nil && d.Kind == directory.Customer && !rcpt.noPush && !to.IsOffice() {
-		if err := tx.checkRecipientList(ctx, &rcpt); err != nil {
-			return err
-		}
-	}
-	tx.rcpts = append(tx.rcpts, rcpt)
-	return nil
+	return rcpt, nil
 }
 
 // CheckMessage filters the message and returns an outcome for each recipient in to, in order. to must be a subset

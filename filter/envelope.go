@@ -123,14 +123,14 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 		tx.countRecipient(rcpt, true)
 		return nil
 	}
-	callout := mode != policy.Listed && tx.shouldCallOut(r, mode, login)
+	callout := mode != policy.Listed && tx.shouldCallOut(r, rcpt)
 	byNetwork, atDomain, err := tx.filter.recorder.DetectHarvest(tx.clientIP, login, rcpt.domain)
 	if err != nil {
 		return err
 	}
 	byNetwork = byNetwork && !tx.trusted // a trusted server may relay for any number of senders
 	// An attack on the domain does not keep an offline customer's mail from being stored.
-	atDomain = atDomain && (status == learned.Unknown || mode == policy.Required || tx.isOnline(login))
+	atDomain = atDomain && (status == learned.Unknown || mode == policy.Required || tx.isOnline(rcpt))
 	if server := r.Domain.Server; !callout && server.Behavior == learned.Unavailable {
 		rcpt.refusal = server.Refusal()
 	}
@@ -157,18 +157,27 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 
 // shouldCallOut reports whether to verify a recipient with the customer's server now. Most customers are offline
 // most of the day, and that must not delay accepting their mail.
-func (tx *Transaction) shouldCallOut(r learned.Recipient, mode string, login mail.Login) bool {
+func (tx *Transaction) shouldCallOut(r learned.Recipient, rcpt *recipient) bool {
 	if r.Domain.Server.Behavior == learned.CatchAll {
 		return false
 	}
-	if mode == policy.Required {
+	available := r.Domain.Server.Behavior != learned.Unavailable
+	switch rcpt.rules.Recipients {
+	case policy.Required:
 		return true
+	case policy.WhenReachable: // only a callout shows that a silent server is back
+		return available || r.Domain.Server.Refusal() == ""
 	}
-	return r.Domain.Server.Behavior != learned.Unavailable && tx.isOnline(login)
+	return available && tx.isOnline(rcpt)
 }
 
-func (tx *Transaction) isOnline(login mail.Login) bool {
-	p, err := tx.filter.deps.Directory.Presence(login, tx.filter.deps.Now(), tx.filter.deps.Limits().SessionLifetime)
+// isOnline reports whether a recipient's server is online, according to login events or, in the mode WhenReachable,
+// the latest callout.
+func (tx *Transaction) isOnline(rcpt *recipient) bool {
+	if rcpt.rules.Recipients == policy.WhenReachable {
+		return tx.filter.verifier.IsReachable(rcpt.account.Login, rcpt.addr.Domain())
+	}
+	p, err := tx.filter.deps.Directory.Presence(rcpt.account.Login, tx.filter.deps.Now(), tx.filter.deps.Limits().SessionLifetime)
 	return err == nil && p.Online
 }
 
@@ -186,6 +195,8 @@ func (tx *Transaction) callOut(ctx context.Context, rcpt *recipient) error {
 		return nil
 	case result.Harvested:
 		return tx.deferHarvest(rcpt)
+	case rcpt.rules.Recipients == policy.WhenReachable:
+		return nil
 	}
 	tx.filter.retries.record(tx.client.From, rcpt.addr, time.Now())
 	return tx.reject("asking", replyVerifying, "")

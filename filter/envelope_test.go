@@ -2,6 +2,8 @@ package filter_test
 
 import (
 	"fmt"
+	"io"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -334,5 +336,25 @@ func TestTheNeighbourOfAHarvesterGetsThrough(t *testing.T) {
 		for i := range 10 {
 			fx.sendExpect(externalIP, anna, sampleMessage, []string{fmt.Sprintf("name%d@smit.example", i)}, "250")
 		}
+	})
+}
+
+func TestWhenReachableVerifiesOnlyWhileTheServerAnswers(t *testing.T) {
+	runFixture(t, func(c *config.Config) { c.Filter.Probe.Callouts.PerMinute = 4 }, func(fx *fixture) {
+		fx.addCustomer("jansen", true, "recipients=when-reachable", "greylist=off")
+		nobody := []string{"nobody@jansen.example"}
+		fx.sendExpect(externalIP, anna, sampleMessage, nobody, "250") // connection refused
+
+		time.Sleep(5 * time.Minute)
+		fx.net.handle("192.0.2.10:25", func(c net.Conn) { io.Copy(io.Discard, c) })
+		for i := range 10 { // more than the budget
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{fmt.Sprintf("user%d@jansen.example", i)}, "250")
+		}
+
+		time.Sleep(5 * time.Minute)
+		srv := &customerServer{users: map[string]bool{"info": true, "postmaster": true}, rejectReply: "550 5.1.1 User unknown"}
+		fx.net.handle("192.0.2.10:25", srv.serve)
+		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
+		fx.sendExpect(externalIP, anna, sampleMessage, nobody, "550 5.1.1")
 	})
 }

@@ -16,13 +16,22 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/mail/srs"
+	"bsmtpd/spool"
 )
 
 // newForwarder returns a Forwarder with the SRS domain srs.provider.example.
 func (fx *fixture) newForwarder(dir directory.Reader) *forward.Forwarder {
 	return forward.New(forward.Config{SRSDomain: "srs.provider.example", MaxForwards: 10},
-		forward.Deps{Hostname: "mx.provider.example", Relay: relay.Reader{R: fx.db}, Directory: dir, Now: fx.now,
+		forward.Deps{Hostname: "mx.provider.example", Relay: relay.Reader{R: fx.db}, Directory: dir, Now: fx.now, Protocol: fx.protocol,
 			Sealer: func(context.Context, mail.Domain) (*policy.Sealer, error) { return fx.sealer.Load(), nil }})
+}
+
+// protocol returns the cluster's protocol version.
+func (fx *fixture) protocol() (int, error) {
+	if fx.unfinalized.Load() {
+		return spool.SeparateCopiesVersion - 1, nil
+	}
+	return spool.SeparateCopiesVersion, nil
 }
 
 // addForwards creates an SRS key and the given forwards, each written as "from > to to keep".
@@ -168,11 +177,6 @@ func TestMailThatComesBackStaysWithItsCustomer(t *testing.T) {
 		fx.sendExpect(externalIP, anna, looped, []string{"info@piet.example"}, "250")
 		if got := destinations(fx.takeCopies()); got != "out/else.example piet@else.example" {
 			t.Errorf("mail for another address is routed to %s", got)
-		}
-		// Each outbound copy is attributed to a single customer.
-		fx.sendExpect(externalIP, anna, sampleMessage, []string{"info@jansen.example", "info@piet.example", "x@piet.example"}, "452 4.5.3", "250")
-		if got := destinations(fx.takeCopies()); got != "account/piet x@piet.example; out/else.example jan@else.example" {
-			t.Errorf("for two customers who forward to one domain it goes to %s", got)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/filter/learned"
+	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 )
@@ -48,14 +49,32 @@ func (tx *Transaction) checkRecipientList(ctx context.Context, rcpt *recipient) 
 	})
 }
 
-// recipientState returns what is known about a recipient. A subdomain shares its parent's recipient list, but has
-// its own verification results, because the customer's server may have other users there.
+// recipientState returns what is known about a recipient.
+// A bounce to a BATV address counts as listed if the untagged address is. Only the customer's server can check the tag.
 func (tx *Transaction) recipientState(rcpt *recipient) (learned.Recipient, error) {
-	r, err := tx.filter.recorder.Recipient(rcpt.account.Login, rcpt.addr)
-	if err != nil || rcpt.domain == rcpt.addr.Domain() {
+	r, err := tx.addressState(rcpt, rcpt.addr)
+	if err != nil || r.Listed || !tx.client.From.IsNull() {
 		return r, err
 	}
-	parent, err := tx.filter.recorder.Recipient(rcpt.account.Login, learned.AddressOf(learned.LocalPart(rcpt.addr), rcpt.domain))
+	local := learned.LocalPart(rcpt.addr)
+	untagged := lists.StripBATV(local)
+	if untagged == local {
+		return r, nil
+	}
+	sender, err := tx.addressState(rcpt, learned.AddressOf(untagged, rcpt.addr.Domain()))
+	r.Listed = sender.Listed
+	r.BaseListed = r.BaseListed || sender.BaseListed
+	return r, err
+}
+
+// addressState returns what is known about an address in a recipient's domain. A subdomain shares its parent's
+// recipient list, but has its own verification results, because the customer's server may have other users there.
+func (tx *Transaction) addressState(rcpt *recipient, addr mail.Address) (learned.Recipient, error) {
+	r, err := tx.filter.recorder.Recipient(rcpt.account.Login, addr)
+	if err != nil || rcpt.domain == addr.Domain() {
+		return r, err
+	}
+	parent, err := tx.filter.recorder.Recipient(rcpt.account.Login, learned.AddressOf(learned.LocalPart(addr), rcpt.domain))
 	r.Listed, r.BaseListed, r.Domain.List = parent.Listed, parent.BaseListed, parent.Domain.List
 	r.Verification = parent.Domain.Effective(tx.filter.deps.Now(), r.Verification) // resetting the parent's cache resets this one
 	return r, err
@@ -91,16 +110,16 @@ func unlistedKey(from, to mail.Address) uint64 {
 // refreshList tries to sync a recipient's list. It returns the earliest start of a sync that can show that the
 // recipient does not exist: one that started after the sender's first attempt.
 func (tx *Transaction) refreshList(ctx context.Context, rcpt *recipient) (since mail.Time, err error) {
-	lists := tx.filter.deps.ListSync
-	if lists == nil || tx.dryRun != nil {
+	syncer := tx.filter.deps.ListSync
+	if syncer == nil || tx.dryRun != nil {
 		return 0, nil
 	}
 	if first, ok := tx.filter.unlisted.get(unlistedKey(tx.client.From, rcpt.addr), time.Now()); ok {
 		since = first.nextSync
-	} else if since, err = lists.NextSync(rcpt.account.Login, rcpt.domain); err != nil {
+	} else if since, err = syncer.NextSync(rcpt.account.Login, rcpt.domain); err != nil {
 		return 0, err
 	}
-	lists.Refresh(ctx, rcpt.account.Login, rcpt.domain) // also for a retry, which may be a new message
+	syncer.Refresh(ctx, rcpt.account.Login, rcpt.domain) // also for a retry, which may be a new message
 	return since, nil
 }
 

@@ -190,3 +190,18 @@ func TestAnotherSenderAtADeferredDomainIsNotARetry(t *testing.T) {
 		})
 	}
 }
+
+func TestARecipientListAcceptsBouncesToBATVAddresses(t *testing.T) {
+	for _, filtered := range []bool{false, true} {
+		runFixture(t, nil, func(fx *fixture) {
+			fx.addCustomer("jansen", filtered, "recipients=listed")
+			fx.addRecipient("info")
+			for local, want := range map[string]string{"PRVS=0123abcdef=Info": "250", "btv1==1a==info+shop": "250",
+				"prvs=0123abcdef=nobody": "550", "prvs==info": "550"} {
+				to := []string{local + "@jansen.example"}
+				fx.sendExpect(externalIP, "", sampleMessage, to, want)
+				fx.sendExpect(externalIP, anna, sampleMessage, to, "550")
+			}
+		})
+	}
+}

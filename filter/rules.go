@@ -19,17 +19,9 @@ func (f *Filter) rulesFor(d directory.Destination) (*policy.Rules, error) {
 	}
 	cfg := f.config.Load()
 	return cfg.rules.Load(f.deps.Version(), scope, func() (*policy.Rules, bool, error) {
-		account, defaults, err := f.deps.Policy.AccountLayers(scope.Login, cfg.defaults)
+		layers, err := f.deps.Policy.Layers(scope, cfg.defaults)
 		if err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, false, err
-		}
-		layers := []policy.Settings{account, defaults}
-		if scope.Domain != "" {
-			domain, err := f.deps.Policy.Settings(scope)
-			if err != nil && mail.KindOf(err) != mail.Broken {
-				return nil, false, err
-			}
-			layers = append([]policy.Settings{domain}, layers...)
 		}
 		rules := policy.Resolve(layers...)
 		return &rules, true, nil

@@ -216,7 +216,7 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 			rules = rules.ForComplaints()
 		}
 		if rcpt.ownPost && sc.isOnlyAuthorDomain(rcpt.domain) {
-			findings = slices.DeleteFunc(slices.Clone(findings), func(f policy.Finding) bool { return f.Class == policy.Forged })
+			findings = withoutDMARC(findings)
 		}
 		if rules = limitForMoves(rules, findings); sc.client.Upstream {
 			o.Decision = upstreamDecision(rules, findings)
@@ -234,15 +234,15 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 		}
 		spam[i] = isSpam(rules, findings, o.Verdict)
 	}
-	limit, inJunk := sc.prependLimit(), sc.filesInJunk(out)
+	limit, marks := sc.prependLimit(), sc.spamMarks(out)
 	for i := range sc.rcpts {
-		rcpt, o, junk := &sc.rcpts[i], &out[i], inJunk[i]
+		rcpt, o := &sc.rcpts[i], &out[i]
 		switch {
 		case rcpt.rules == nil && len(sc.rcptFindings[i]) == 0:
-		case i > 0 && sc.rcpts[i-1].domain == rcpt.domain && sc.rcpts[i-1].rules == rcpt.rules && out[i-1].Decision == o.Decision && inJunk[i-1] == junk:
+		case i > 0 && sc.rcpts[i-1].domain == rcpt.domain && sc.rcpts[i-1].rules == rcpt.rules && out[i-1].Decision == o.Decision && marks[i-1] == marks[i]:
 			o.PrependHeaders, o.SkipBytes = out[i-1].PrependHeaders, out[i-1].SkipBytes // the common case
 		default:
-			sc.buildHeaders(o, rcpt, key, limit, spam[i], junk)
+			sc.buildHeaders(o, rcpt, key, limit, spam[i], marks[i])
 		}
 	}
 	if sc.dryRun == nil {
@@ -295,6 +295,11 @@ func withoutUninspected(findings []policy.Finding) []policy.Finding {
 	})
 }
 
+// withoutDMARC returns the findings other than a DMARC failure.
+func withoutDMARC(findings []policy.Finding) []policy.Finding {
+	return slices.DeleteFunc(slices.Clone(findings), func(f policy.Finding) bool { return f.Class == policy.Forged })
+}
+
 // maxPrependBytes limits the total size of the headers prepended to all copies of a message, because they are
 // stored by one command.
 const maxPrependBytes = 1 << 20
@@ -307,6 +312,11 @@ func (sc *messageScan) prependLimit() int {
 			copies++
 		}
 	}
+	for i := range sc.rcpts {
+		if forward := sc.rcpts[i].forward; forward != nil {
+			copies += len(forward.Holders)
+		}
+	}
 	return min(spool.MaxPrependBytes, maxPrependBytes/copies)
 }
 
@@ -315,13 +325,13 @@ const typicalSummaryBytes = 192
 
 // buildHeaders sets the headers to prepend to a recipient's copy. Headers requested by scanners are included only
 // if they still fit within limit.
-func (sc *messageScan) buildHeaders(o *policy.Outcome, rcpt *recipient, key *policy.Key, limit int, spam, junk bool) {
+func (sc *messageScan) buildHeaders(o *policy.Outcome, rcpt *recipient, key *policy.Key, limit int, spam bool, marks spamMarks) {
 	var b strings.Builder
 	b.Grow(typicalSummaryBytes + len(sc.auth.Header))
 	if key != nil {
 		h := sc.view.Header
 		b.WriteString(policy.Summary{Verdict: min(o.Verdict, policy.Quarantine), Score: o.Score, Node: sc.filter.deps.Node, At: sc.filter.deps.Now(), Reason: o.Reason, Domain: rcpt.domain, Category: o.Category,
-			Junk: junk}.
+			Junk: marks.junk, Forged: marks.forged}.
 			Header(*key, policy.MessageIdentity{MessageID: h.Get("Message-ID"), Date: h.Get("Date"), From: h.Get("From")}))
 	}
 	if spam {

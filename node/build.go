@@ -162,7 +162,8 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 	n.postmaster = &postmaster.Mailbox{Node: c.Node.Name, Address: func() mail.Address { return n.problemNotifier.Operator() },
 		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl, Secrets: cl.Credentials()}
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer,
-		Postmaster: func() mail.Address { return n.problemNotifier.Operator() }, PostmasterAccount: n.postmasterAccount})
+		Postmaster: func() mail.Address { return n.problemNotifier.Operator() }, PostmasterAccount: n.postmasterAccount,
+		Protocol: cl.CommonProtocol})
 	n.forward.SetNames(providerNames(c))
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.screened, Relay: cl.Relay(), Resolver: n.forward, Outbound: n.outbound,
 		IsForgedHeader: n.filter.IsForgedHeader, Barrier: b.readBarrier, Admit: n.admit, Log: n.log, Metrics: n.reg, ComposeBounce: n.composeBounce,
@@ -226,6 +227,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		Recipients: n.noticeRouter().ForQueue})
 	n.problemNotifier.SetOperator(c.SMTPD.Postmaster)
 	n.quotaNotifier = notice.NewQuotaNotifier(notice.QuotaDeps{Clustered: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: stateAdapter{cl}.accountQuota,
+		Folders:  cl.Folders(),
 		IsFrozen: cl.Directory().IsFrozen, UserAddress: stateAdapter{cl}.userAddress, Owners: n.noticeRouter().Owners, Commit: stateAdapter{cl}.commitQuotaWarning, Now: cl.Now, Log: n.log})
 	n.digester = notice.NewDigester(notice.DigesterDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Enabled: n.digestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,
 		IsPrivate: n.noticeRouter().IsPrivate, UserAddress: stateAdapter{cl}.userAddress, Commit: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})

@@ -89,14 +89,15 @@ func TestMailForMailboxDomainsIsStoredInTheMailbox(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, to := range []string{"Info+x@box.example", "any@all.example", "shop@box.example", "office@box.example", "lost@push.example"} {
+	for _, to := range []string{"Info+x@box.example", "any@all.example", "shop@box.example", "office@box.example"} {
 		if err := sendMessage(t, n, to, 10); err != nil {
 			t.Errorf("%s: %v", to, err)
 		}
 	}
 	wantRejected(t, sendMessage(t, n, "nobody@box.example", 10), "550", "5.1.1")
+	wantRejected(t, sendMessage(t, n, "lost@push.example", 10), "550", "5.1.1")
 	wantRecipients(t, n, "mailbox/jansen", "Info+x@box.example any@all.example orders@all.example office@box.example")
-	wantRecipients(t, n, "account/jansen", "early@box.example lost@push.example")
+	wantRecipients(t, n, "account/jansen", "early@box.example")
 	if dest, err := n.noticeRouter().Resolve("nobody@box.example"); err != nil || dest.Queue() != "mailbox/jansen" {
 		t.Errorf("a notification goes to %s, %v", dest.Queue(), err)
 	}

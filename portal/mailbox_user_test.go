@@ -48,7 +48,9 @@ func TestMailboxUserHasASmallPortal(t *testing.T) {
 
 	b.post("/my/forward", "to", "nobody").wantPage("/my/forward", "complete email addresses")
 	b.post("/my/forward", "to", "a@jansen.example; b@jansen.example", "keep", "1").wantPage("/my/forward", "now forwarded").extract(`value="a@jansen.example, b@jansen.example`, `"`)
-	b.post("/my/forward", "to", "").wantPage("/my/forward", "not forwarded")
+	owner.get("/my/mailboxes/"+string(added.Login)).wantPage("/my/mailboxes/"+string(added.Login), "set by the user")
+	owner.get("/my/trail").wantPage("/my/trail", "b@jansen.example"+"ursula@jansen.example") // the change and its author
+	b.post("/my/forward", "to", "").wantPage("/my/forward", "own forward is removed")
 	b.post("/me/password", "old", added.Secret, "new", "a new password", "again", "a new password").wantPage("/me", "Mailbox user")
 
 	if owner.get("/my/mail"); strings.Contains(owner.body, "For Ursula") {

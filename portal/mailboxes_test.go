@@ -3,6 +3,8 @@ package portal_test
 import (
 	"testing"
 
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 	"bsmtpd/test/tier"
 )
 
@@ -17,7 +19,11 @@ func TestCustomersPartnersAndOperatorsManageMailboxes(t *testing.T) {
 	owner.post(list, "name", "anna", "domain", "jansen.example", "aliases", "head").wantPage(list, "anna@jansen.example added", "will not be shown again")
 	owner.post(anna, "aliases", "head, office", "quota", "30 MiB", "locale", "en", "disabled", "away").wantPage(list, "office@jansen.example", "30 MiB", "disabled away")
 	owner.post(anna+"/password", "secret", "short").wantPage(anna+"/password", "shorter than")
-	owner.get(anna+"/remove").wantPage(anna+"/remove", "Remove anna@jansen.example?")
+	own := wire.PutForward{To: []mail.Address{"desk@jansen.example"}, Kind: wire.ForwardUser}
+	fx.must(nil, fx.admin.PutForward(t.Context(), "anna@jansen.example", own))
+	owner.get(anna).wantPage(anna, "desk@jansen.example", "stopped", "Remove forward")
+	owner.get(anna+"/remove").wantPage(anna+"/remove", "Remove anna@jansen.example?", "desk@jansen.example")
+	owner.post(anna+"/forward/remove").wantPage(list, "forward of anna@jansen.example is removed")
 	owner.post(anna+"/remove").wantPage(list, "Recoverable until")
 	owner.post(list, "name", "anna", "domain", "jansen.example", "quota", "").wantPage(list, "Recover it for the same user", "Start an empty mailbox")
 	owner.post(anna+"/recover").wantPage(list, "recovered")
@@ -26,6 +32,16 @@ func TestCustomersPartnersAndOperatorsManageMailboxes(t *testing.T) {
 	partner := fx.newBrowser().logIn("acme", fx.addUser("acme", "partner"))
 	fx.must(nil, fx.admin.SetPartner(t.Context(), "jansen", "acme"))
 	partner.post("/as/jansen/mailboxes", "name", "bob", "domain", "jansen.example").wantPage("/as/jansen/mailboxes", "no password")
+
+	const groups, all = "/my/groups", "all@jansen.example"
+	owner.post(groups, "name", "head", "domain", "jansen.example", "members", "bob").wantPage(groups, "already in use")
+	owner.post(groups, "name", "all", "domain", "jansen.example", "members", "bob").wantPage(groups, "saved", "set by the account’s owner")
+	owner.post(groups, "name", "All", "domain", "jansen.example", "members", "anna").wantPage(groups, "already in use")
+	owner.post(groups, "group", all, "members", "me@else.example").wantPage(groups, "cannot be a member", "Remove group")
+	owner.post(groups, "group", all, "members", "all").wantPage(groups, "back to this group")
+	owner.post(groups, "group", all, "members", "anna\r\nbob").wantPage(groups, "anna@jansen.example, bob@jansen.example")
+	partner.get("/as/jansen/groups").wantPage("/as/jansen/groups", all, "Only the customer")
+	owner.post(groups+"/remove", "group", all).wantPage(groups, "no groups yet")
 
 	const staffList = "/customers/jansen/mailboxes"
 	operator := fx.newBrowser().logIn("olga", fx.addUser("olga", "operator"))

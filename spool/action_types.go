@@ -129,6 +129,8 @@ type PendingDSN struct {
 	UTF8     bool           `cbor:"8,keyasint,omitempty"`
 	EightBit bool           `cbor:"9,keyasint,omitempty"`
 	To       []DSNRecipient `cbor:"10,keyasint"`
+
+	Authenticated bool `cbor:"11,keyasint,omitempty"` // as in Message
 }
 
 // NotifyAction is the Action field of a DSN (RFC 3464 section 2.3.3). The values are stored and must not change.
@@ -139,6 +141,8 @@ const (
 	NotifyFailed  NotifyAction = 1
 	NotifyDelayed NotifyAction = 2
 	NotifyRelayed NotifyAction = 3
+
+	NotifyDelivered NotifyAction = 4 // needs DSNPolicyVersion, and has no FailCause
 )
 
 // DSNRecipient is the status of one recipient in a PendingDSN.

@@ -118,7 +118,7 @@ func TestDowngradeDeletesDelayWarnings(t *testing.T) {
 	s.warnDelayed()
 	s.Advance(s.settings.OutboundLifetime)
 	mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 10}.Apply(txn) })
-	if n := mustResult(s.fixture, func(txn *Txn) (int, error) { return DeleteAllDelayDSNs(txn, 100) }); n != 1 {
+	if n := mustResult(s.fixture, func(txn *Txn) (int, error) { return DowngradeDSNs(txn, 100) }); n != 1 {
 		t.Errorf("%d are forgotten", n)
 	}
 	if dsns := s.pendingDSNs(); len(dsns) != 1 || dsns[0].To[0].Action != NotifyFailed {

@@ -95,7 +95,8 @@ func (r *Recipient) suppressFailureDSN() {
 
 func (m *Message) needsDowngrade() bool {
 	hasRetries := slices.ContainsFunc(m.To, func(r Recipient) bool { return r.UnknownSince != 0 || r.Deferral != Deferral{} })
-	return hasRetries || m.PrependHeaders != "" || m.Tracked || m.Sender != nil || m.TLS != 0 || m.DelayWarned || m.Queue.IsQuarantine()
+	return hasRetries || m.OriginalTo != "" ||
+		m.PrependHeaders != "" || m.Tracked || m.Sender != nil || m.Authenticated || m.TLS != 0 || m.DelayWarned || m.Queue.IsQuarantine()
 }
 
 // DowngradeQueues clears the fields of protocol version 24 in at most limit queues, and returns how many it changed.
@@ -122,6 +123,8 @@ func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 // downgrade clears the fields of m that builds without filter support cannot decode.
 func (m *Message) downgrade() {
 	m.Size = m.BodySize()
+	m.Authenticated = false
+	m.OriginalTo = ""
 	m.PrependHeaders, m.SkipBytes, m.Tracked, m.Sender, m.TLS, m.DelayWarned = "", 0, false, nil, 0, false
 	for i := range m.To {
 		m.To[i].resetRetries()
@@ -185,22 +188,33 @@ func downgradeMessage(txn *Txn, msg *Message) error {
 	return downgradeTrashEntry(txn, trashKey(msg.Queue, msg.ID), r)
 }
 
-// DeleteAllDelayDSNs deletes at most limit pending delay warnings and returns how many it deleted. Builds at an
-// older protocol version do not support them.
-func DeleteAllDelayDSNs(txn *Txn, limit int) (deleted int, err error) {
-	var keys []DSNKey
+// DowngradeDSNs changes at most limit pending DSNs that builds at an older protocol version do not support, and returns
+// how many. It deletes delay warnings and success DSNs from mailboxes, and clears Authenticated in the others.
+func DowngradeDSNs(txn *Txn, limit int) (changed int, err error) {
+	var dsns []PendingDSN
 	lower, upper := prefixRange([]byte(dsnPrefix))
 	for k, v := range txn.Tx.Scan(lower, upper, &err) {
-		if dsn, derr := decodeDSN(k, v); derr == nil && dsn.isDelayWarning() {
-			if keys = append(keys, dsn.Key); len(keys) == limit {
-				break
-			}
+		dsn, derr := decodeDSN(k, v)
+		if derr != nil {
+			continue
+		}
+		if dsn.isDelayWarning() || dsn.Authenticated {
+			dsns = append(dsns, dsn)
+		}
+		if len(dsns) == limit {
+			break
 		}
 	}
-	for _, k := range keys {
-		if err == nil {
-			err = txn.deleteDSN(k)
+	isDelivered := func(r DSNRecipient) bool { return r.Action == NotifyDelivered }
+	for _, dsn := range dsns {
+		switch {
+		case err != nil:
+		case dsn.isDelayWarning(), slices.ContainsFunc(dsn.To, isDelivered):
+			err = txn.deleteDSN(dsn.Key)
+		default:
+			dsn.Authenticated = false
+			err = txn.Tx.Set(dsnKey(dsn.Key), kv.Encode(dsn))
 		}
 	}
-	return len(keys), err
+	return len(dsns), err
 }

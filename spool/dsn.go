@@ -15,7 +15,7 @@ func (txn *Txn) addDSN(msg *Message, to []DSNRecipient) error {
 		return err
 	}
 	dsn := PendingDSN{From: msg.From, Return: msg.Return, EnvID: msg.EnvID, Arrived: msg.Arrived, Created: txn.Now,
-		Size: msg.BodySize(), Body: msg.Body, UTF8: msg.UTF8, EightBit: msg.EightBit, To: to}
+		Size: msg.BodySize(), Body: msg.Body, UTF8: msg.UTF8, EightBit: msg.EightBit, To: to, Authenticated: msg.Authenticated}
 	for i := range dsn.To {
 		dsn.To[i].Reply.Text = truncateText(dsn.To[i].Reply.Text)
 	}

@@ -9,6 +9,23 @@ import (
 	"bsmtpd/mail"
 )
 
+// SeparateCopiesVersion is the protocol version from which several targets of a message may name the same outbound
+// queue. Their copies can then differ in envelope sender, headers and account.
+const SeparateCopiesVersion = 24
+
+// RepeatedTargets returns the indexes of the targets whose outbound queue an earlier target also names. Each takes an ID.
+func (c *Enqueue) RepeatedTargets() (indexes []int) {
+	for i, t := range c.Targets {
+		if t.Queue.IsOutbound() && slices.ContainsFunc(c.Targets[:i], func(earlier Target) bool { return earlier.Queue == t.Queue }) {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
+
+// IDOf returns the ID of the copy for target i.
+func (r *EnqueueResult) IDOf(i int) mail.ID { return cmp.Or(r.Targets[i].ID, r.ID) }
+
 // Enqueue is like EnqueueUntracked for a message whose copies do not differ.
 func (txn *Txn) Enqueue(c Enqueue, body []byte) (EnqueueResult, error) {
 	return txn.EnqueueUntracked(EnqueueFiltered{Enqueue: c}, body)
@@ -33,7 +50,7 @@ func (txn *Txn) EnqueueNotice(c Enqueue, body []byte) (EnqueueResult, error) {
 	return txn.Enqueue(c, body)
 }
 
-// EnqueueFiltered stores a message as one record in each target queue and one shared body. A target that is over
+// EnqueueFiltered stores a message as one record for each target and one shared body. A target that is over
 // quota is refused. If another target is accepted, the refused recipients are bounced. If no target is accepted,
 // nothing is stored. With AllOrNone, nothing is stored unless every target is accepted.
 //
@@ -87,13 +104,16 @@ func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult,
 		}
 	}
 	out.ID = txn.NewID()
+	for _, i := range c.RepeatedTargets() {
+		out.Targets[i].ID = txn.NewID()
+	}
 	id, err := c.storeBody(txn, body, out.ID, accepted+refused)
 	if err != nil {
 		return EnqueueResult{}, err
 	}
 	for i := range c.Targets {
 		t := &c.Targets[i]
-		msg := ef.messageFor(i, out.ID, id, txn.Now)
+		msg := ef.messageFor(i, out.IDOf(i), id, txn.Now)
 		if out.Targets[i].Refusal != Accepted {
 			if t.Queue.IsQuarantine() {
 				continue
@@ -109,6 +129,7 @@ func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult,
 		case t.Queue.IsQuarantine():
 			msg.Expires = max(ef.copyFor(i).Expires, txn.Now)
 		}
+		msg.mergeCopies()
 		if err := txn.insert(&msg); err != nil {
 			return EnqueueResult{}, err
 		}
@@ -214,12 +235,13 @@ func (c *Enqueue) validate(txn *Txn, body []byte) error {
 	n := 0
 	seen := make(map[QueueName]bool, len(c.Targets))
 	for _, t := range c.Targets {
+		mayRepeat := t.Queue.IsOutbound() && txn.Since(SeparateCopiesVersion)
 		switch {
 		case !t.Queue.Valid():
 			return invalidf("%q is not a queue", t.Queue)
 		case len(t.To) == 0:
 			return invalidf("the message has no recipient in queue %s", t.Queue)
-		case seen[t.Queue]:
+		case seen[t.Queue] && !mayRepeat:
 			return invalidf("queue %s is named twice", t.Queue)
 		}
 		seen[t.Queue] = true
@@ -302,6 +324,8 @@ func (ef *EnqueueFiltered) messageFor(i int, id mail.ID, body BodyID, now mail.T
 		msg.From, msg.Sender, msg.TLS = cmp.Or(c.From, msg.From), c.Sender, c.TLS
 	}
 	msg.Hold = c.Hold
+	msg.Authenticated = ef.Authenticated
+	msg.OriginalTo = t.OriginalTo
 	return msg
 }
 

@@ -104,6 +104,7 @@ func (txn *Txn) AddMailboxRecipient(targetID mail.ID, msg *Message, to mail.Addr
 		return false, nil
 	}
 	if !ok || target.Body != msg.Body || target.PrependHeaders != msg.PrependHeaders || target.SkipBytes != msg.SkipBytes || target.Hold != nil ||
+		target.OriginalTo != msg.OriginalTo ||
 		len(target.To) >= MaxRecipients || slices.ContainsFunc(target.To, func(r Recipient) bool { return r.Address == to }) {
 		return false, err
 	}

@@ -18,7 +18,7 @@ const (
 type BodyID = body.ID
 
 // Message is the record of one message in one queue. A message for several queues has a record in each, all with
-// the same ID and body.
+// the same ID and body. A further copy in the same outbound queue has its own ID; see SeparateCopiesVersion.
 type Message struct {
 	ID    mail.ID   `cbor:"-"`
 	Queue QueueName `cbor:"-"`
@@ -51,6 +51,11 @@ type Message struct {
 	DelayWarned bool `cbor:"22,keyasint,omitempty"` // its delay warning was issued or suppressed
 
 	Origin *Origin `cbor:"23,keyasint,omitempty"` // nil unless the message came with an account from another cluster
+
+	OriginalTo mail.Address `cbor:"28,keyasint,omitempty"` // as in Target
+
+	// Authenticated means that a customer submitted it from their own address, so that a DSN is never backscatter.
+	Authenticated bool `cbor:"24,keyasint,omitempty"`
 }
 
 // Origin preserves how the cluster that accepted a message presented it to mail clients.
@@ -68,6 +73,20 @@ type Sender struct {
 
 // BodySize returns the size of the stored body in bytes.
 func (m *Message) BodySize() int64 { return m.Size - int64(len(m.PrependHeaders)) + m.SkipBytes }
+
+// OriginalToVersion is the protocol version that introduced Message.OriginalTo.
+const OriginalToVersion = 24
+
+// mergeCopies reduces a new message in a user mailbox to one recipient, and returns the others. A quarantine keeps all,
+// because their forwards apply on release.
+func (m *Message) mergeCopies() (merged []Recipient) {
+	if m.OriginalTo == "" || !m.Queue.IsMailbox() {
+		return nil
+	}
+	merged = m.To[1:]
+	m.To = m.To[:1:1]
+	return merged
+}
 
 // Recipient is a recipient of a queued message.
 type Recipient struct {
@@ -136,6 +155,10 @@ type Enqueue struct {
 type Target struct {
 	Queue QueueName        `cbor:"1,keyasint"`
 	To    []mail.Recipient `cbor:"2,keyasint"`
+
+	// OriginalTo is the RCPT address of mail that reaches a user through a forward or at several addresses. The user's
+	// mailbox then stores one copy for all of To. It is set while the command is applied.
+	OriginalTo mail.Address `cbor:"-"`
 }
 
 // EnqueueFiltered is an Enqueue for a message that has passed through the filter.
@@ -148,6 +171,8 @@ type EnqueueFiltered struct {
 	AllOrNone bool `cbor:"4,keyasint,omitempty"`
 
 	Received Received `cbor:"5,keyasint,omitzero"` // the header that gets the queue ID, if any
+
+	Authenticated bool `cbor:"6,keyasint,omitempty"` // as in Message; needs DSNPolicyVersion
 }
 
 // Copy holds the attributes that differ between the targets of a message, which all share one body.
@@ -197,6 +222,7 @@ type TargetResult struct {
 	Refusal Refusal `cbor:"1,keyasint,omitempty"`
 	Usage   int64   `cbor:"2,keyasint,omitempty"` // bytes in use at the time of the refusal
 	Quota   int64   `cbor:"3,keyasint,omitempty"`
+	ID      mail.ID `cbor:"4,keyasint,omitempty"` // the copy's own ID if an earlier target has the same queue; otherwise 0
 }
 
 // Stage is the command that stores one chunk of a body ahead of its envelope. The chunk accompanies the command.

@@ -134,6 +134,10 @@ func (ri *ReleaseItem) releaseTo(txn *Txn, msg *Message, rest []Recipient, t *Ta
 	if err := txn.retainBody(released.Body); err != nil {
 		return nil, "", err
 	}
+	merged := released.mergeCopies()
+	if err := txn.reportDisposition(&released, DispositionDelivered, merged, "", ""); err != nil {
+		return nil, "", err
+	}
 	if err := txn.insert(&released); err != nil {
 		return nil, "", err
 	}

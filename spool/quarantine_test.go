@@ -197,7 +197,8 @@ func TestARecipientIsReleasedOnce(t *testing.T) {
 	id := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: {Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}}).ID
 	to := []mail.Recipient{{Address: addressIn(quarantineQueue)}}
 	a := mustResult(s.fixture, func(m *Txn) (ActResult, error) {
-		return ReleaseQuarantine{By: "op", Items: []ReleaseItem{{Item: Item{quarantineQueue, id}, Targets: []Target{{jansen, to}, {jansen, to}, {"mailbox/jansen", to}}}}}.Apply(m)
+		return ReleaseQuarantine{By: "op", Items: []ReleaseItem{{Item: Item{quarantineQueue, id}, Targets: []Target{
+			{Queue: jansen, To: to}, {Queue: jansen, To: to}, {Queue: "mailbox/jansen", To: to}}}}}.Apply(m)
 	})
 	m, _, err := s.reader().Message(jansen, id)
 	if a.Done != 1 || len(m.To) != 1 || err != nil || s.queue("mailbox/jansen").Messages != 0 {

@@ -82,7 +82,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 		switch rr.Status {
 		case Sent, Failed:
 			settled = append(settled, rr)
-			if rcpt, ok := dsnForResult(&msg, msg.To[i], rr, res.Remote, txn.Now); ok {
+			if rcpt, ok := txn.dsnForResult(&msg, msg.To[i], rr, res.Remote); ok {
 				dsnTo = append(dsnTo, rcpt)
 			}
 			if rr.Status == Failed {
@@ -153,10 +153,10 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 }
 
 // dsnForResult returns the DSN entry for a delivered or failed recipient, and reports whether a DSN is required.
-func dsnForResult(msg *Message, r Recipient, rr RecipientResult, remote string, now mail.Time) (DSNRecipient, bool) {
-	rcpt := DSNRecipient{Address: r.Address, Original: r.Original, Reply: rr.Reply, Remote: truncateText(remote), LastAttempt: now}
+func (txn *Txn) dsnForResult(msg *Message, r Recipient, rr RecipientResult, remote string) (DSNRecipient, bool) {
+	rcpt := DSNRecipient{Address: r.Address, Original: r.Original, Reply: rr.Reply, Remote: truncateText(remote), LastAttempt: txn.Now}
 	switch {
-	case msg.From.IsNull():
+	case msg.From.IsNull(), txn.withholdsBounce(msg):
 		return rcpt, false
 	case rr.Status == Failed && r.Notify.OnFailure():
 		rcpt.Action, rcpt.Cause = NotifyFailed, FailRemote

@@ -52,12 +52,14 @@ func (c Claim) String() string {
 	return fmt.Sprintf("%s %s", c.Kind, c.Range.Addr())
 }
 
-// ServerIndex reads the registered sending servers. It is implemented by relay.Reader.
+// ServerIndex reads the registered sending servers and the groups. It is implemented by relay.Reader.
 type ServerIndex interface {
 	// ServersIn iterates over the servers whose address is in a network.
 	ServersIn(n netip.Prefix, err *error) iter.Seq[Claim]
 	// HasServers reports whether a login has servers or sending accounts.
 	HasServers(login mail.Login) (bool, error)
+	// HasGroup reports whether an address is a group that the account's owner manages.
+	HasGroup(login mail.Login, address mail.Address) (bool, error)
 }
 
 // ScanAddresses iterates over an index whose keys are a prefix and an IP address, and whose values are logins. It

@@ -34,6 +34,9 @@ type Destination struct {
 	// Forward is set if a forward applies to the address. Unlike Forwarded, it includes one that keeps a copy.
 	Forward *ForwardScope
 
+	// Alias is set if the address is in an alias domain, and exists only if its target does.
+	Alias *AliasTarget
+
 	// Configured is set if the address has a forward, a mailbox or a route, or is the postmaster's, so it need not
 	// be on a recipient list.
 	Configured bool
@@ -48,6 +51,13 @@ type Destination struct {
 
 	delimiters Delimiters
 	matched    string // the local part, with or without tags, that is in the directory; empty if there is none
+}
+
+// AliasTarget is the address that an address in an alias domain stands for. An alias domain is forwarded as a whole to
+// another domain of the same account.
+type AliasTarget struct {
+	Address     mail.Address
+	Destination Destination
 }
 
 // ForwardScope describes who in the account gets the mail of an address with a forward.

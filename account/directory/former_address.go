@@ -72,6 +72,24 @@ func (r Reader) FormerMailbox(addr mail.Address, current Destination, sent mail.
 	return nil, false, nil
 }
 
+// WasMailbox reports whether addr has lost its user mailbox, so that only the account's own mailbox could take its mail.
+// current is the result of looking up addr.
+func (r Reader) WasMailbox(addr mail.Address, current Destination) (bool, error) {
+	if current.matched != "" || !current.InMailbox() || addr.IsOffice() {
+		return false, nil
+	}
+	for local := range r.Delimiters.Candidates(addr) {
+		holders, err := formerHolders(r.R, local+"@"+string(addr.Domain()))
+		if err != nil {
+			return false, err
+		}
+		if len(holders) > 0 {
+			return holders[len(holders)-1].Owner == current.Account.Login, nil
+		}
+	}
+	return false, nil
+}
+
 // mailboxOf returns the results of FormerMailbox for one former holder.
 func (r Reader) mailboxOf(h formerHolder, current Destination) (m *Account, found bool, err error) {
 	if m, err = r.Account(h.Login); err != nil {

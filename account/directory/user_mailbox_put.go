@@ -120,6 +120,13 @@ func (r Reader) checkMailAddress(a *Account, address mail.Address, anyDomain boo
 	if err == nil && other != "" && other != a.Login {
 		return putFailure(mail.Exists, "%s already belongs to a mailbox (user name %s)", address, other), nil
 	}
+	if err != nil || r.Servers == nil {
+		return PutResult{}, err
+	}
+	isGroup, err := r.Servers.HasGroup(a.Owner, address)
+	if isGroup {
+		return putFailure(mail.Exists, "%s is a group; remove that first", address), nil
+	}
 	return PutResult{}, err
 }
 

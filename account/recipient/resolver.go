@@ -72,9 +72,16 @@ func (r Resolver) Resolve(to mail.Address) (Result, error) {
 			return Result{}, err
 		}
 	}
+	if res.Expansion != nil && len(res.Expansion.Targets) == 0 {
+		res.Expansion = nil
+		res.NoMembers = !r.isPostmaster(res.Address)
+	}
 	res.Configured = res.Configured || res.Expansion != nil || r.isPostmaster(res.Address)
 	if res.Expansion != nil {
 		res.Forwarded, res.Forward = !res.Expansion.Includes(res.Address), res.forwardScope()
+		if !r.isPostmaster(res.Address) && !res.Expansion.Includes(r.Postmaster) {
+			res.Alias = res.aliasTarget()
+		}
 	}
 	return res, nil
 }

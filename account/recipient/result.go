@@ -16,6 +16,7 @@ type Result struct {
 	directory.Destination
 
 	Expansion *relay.Expansion // nil unless Address is forwarded
+	NoMembers bool             // Address is forwarded, but no destination can receive mail; accepted mail goes to Address itself
 	Returned  bool             // the address was an SRS address, which is only for bounces
 
 	ForPostmaster bool // the address is one of this server's own, and leads to the postmaster
@@ -23,6 +24,9 @@ type Result struct {
 
 // Exists reports whether the address is one of an account's.
 func (r *Result) Exists() bool {
+	if r.NoMembers {
+		return false
+	}
 	return r.Account != nil && (r.ForPostmaster || r.Configured && r.Kind == directory.Customer || r.Accepts(r.Address))
 }
 
@@ -77,7 +81,7 @@ func (r Result) Only(keep func(relay.Target) bool) Result {
 	if len(targets) == 0 || len(targets) == 1 && targets[0].To == r.Address {
 		r.Expansion = nil
 	} else {
-		r.Expansion = &relay.Expansion{Via: r.Expansion.Via, Targets: targets}
+		r.Expansion = &relay.Expansion{Via: r.Expansion.Via, Targets: targets, Skipped: r.Expansion.Skipped}
 	}
 	return r
 }
@@ -87,6 +91,21 @@ func (r *Result) IsOwn(d directory.Destination) bool {
 	return r.Account != nil && d.Account != nil && d.Account.Login == r.Account.Login
 }
 
+// NeedsHolderQuota reports whether the address must be refused while its holder is over quota. That is not so if other
+// members would get the mail. A forward that keeps a copy has only its targets within the account as members.
+func (r *Result) NeedsHolderQuota() bool {
+	if r.Expansion == nil {
+		return true
+	}
+	keepsCopy := r.Expansion.Includes(r.Address)
+	return !slices.ContainsFunc(r.Expansion.Targets, func(t relay.Target) bool {
+		if !r.IsOwn(t.Destination) {
+			return !keepsCopy
+		}
+		return t.Destination.Holder().Login != r.Holder().Login
+	})
+}
+
 // WithinAccount returns the result for a message that must not leave the customer, such as suspected spam. If a target
 // is left out, the users who forward their mail get it in their mailboxes instead.
 func (r *Result) WithinAccount() Result {
@@ -94,7 +113,7 @@ func (r *Result) WithinAccount() Result {
 	isOwn := func(t relay.Target) bool { return r.IsOwn(t.Destination) }
 	if x := r.Expansion; x != nil && slices.ContainsFunc(x.Targets, func(t relay.Target) bool { return !isOwn(t) }) {
 		users := slices.DeleteFunc(slices.Clone(x.Users), func(t relay.Target) bool { return x.Includes(t.To) })
-		res.Expansion = &relay.Expansion{Via: x.Via, Targets: slices.Concat(x.Targets, users)}
+		res.Expansion = &relay.Expansion{Via: x.Via, Targets: slices.Concat(x.Targets, users), Skipped: x.Skipped}
 	}
 	return res.Only(isOwn)
 }
@@ -119,14 +138,42 @@ func (r *Result) forwardScope() *directory.ForwardScope {
 	return &directory.ForwardScope{Holders: holders, Private: len(holders) == 1 && !shared}
 }
 
-// Loops reports whether a message with these Delivered-To addresses has already passed one of the forwards.
-func (r *Result) Loops(deliveredTo []mail.Address) bool {
-	return r.Expansion != nil && slices.ContainsFunc(r.Expansion.Via, func(a mail.Address) bool { return slices.Contains(deliveredTo, a) })
+// WithoutLoops returns the result for a message with these Delivered-To addresses. A forward that the message has
+// already passed does not lead out of the account again, and a user who owns it gets the mail in their mailbox instead.
+func (r Result) WithoutLoops(deliveredTo []mail.Address) Result {
+	loops := func(t relay.Target) bool {
+		return !r.IsOwn(t.Destination) && slices.ContainsFunc(t.Via, func(a mail.Address) bool { return slices.Contains(deliveredTo, a) })
+	}
+	if r.Expansion == nil || !slices.ContainsFunc(r.Expansion.Targets, loops) {
+		return r
+	}
+	x := *r.Expansion
+	for _, user := range x.Users {
+		isTheirLoop := func(t relay.Target) bool { return t.Forwarder == user.Destination.User.Login && loops(t) }
+		if slices.ContainsFunc(x.Targets, isTheirLoop) && !x.Includes(user.To) {
+			x.Targets = append(slices.Clip(x.Targets), user)
+		}
+	}
+	r.Expansion = &x
+	res := r.Only(func(t relay.Target) bool { return !loops(t) })
+	if res.Expansion != nil {
+		res.Expansion.Users = x.Users // for WithinAccount
+	}
+	return res
+}
+
+// aliasTarget returns the Destination.Alias of an address that has an expansion.
+func (r *Result) aliasTarget() *directory.AliasTarget {
+	t := r.Expansion.Targets[0]
+	if !r.Expansion.IsAlias || !r.IsOwn(t.Destination) {
+		return nil
+	}
+	return &directory.AliasTarget{Address: t.To, Destination: t.Destination}
 }
 
 // Record returns the history record of a forwarded address.
 func (r *Result) Record() history.Forward {
-	record := history.Forward{Login: r.Holder().Login, From: r.Address}
+	record := history.Forward{Login: r.Holder().Login, From: r.Address, Skipped: r.Expansion.Skipped}
 	for _, t := range r.Expansion.Targets {
 		if t.To == r.Address {
 			record.KeepCopy = true
@@ -144,7 +191,7 @@ func (d Delivery) AddTo(targets []spool.Target) ([]spool.Target, int) {
 	if i < 0 {
 		i, targets = len(targets), append(targets, spool.Target{Queue: d.Queue})
 	}
-	if !slices.ContainsFunc(targets[i].To, func(r mail.Recipient) bool { return r.Address == d.To.Address }) {
+	if !d.isIn(targets[i]) {
 		targets[i].To = append(targets[i].To, d.To)
 	}
 	return targets, i

@@ -12,8 +12,12 @@ import (
 // Expansion is the result of following all local forwards for an address.
 type Expansion struct {
 	Via     []mail.Address // the forwarded addresses, normalized; used to detect loops
-	Targets []Target
-	Users   []Target // the user mailboxes whose own forwards were followed
+	Targets []Target       // empty if no destination can receive mail
+	Users   []Target       // the user mailboxes whose own forwards were followed; for a member, any forward is its own
+	Skipped []mail.Address // destinations that are disabled, do not exist or exceed a limit
+
+	// IsAlias is set if the address exists only through forwards of whole domains, each to one other domain.
+	IsAlias bool
 
 	loop mail.Address // an address that forwards back to itself, if any
 }
@@ -22,6 +26,9 @@ type Expansion struct {
 type Target struct {
 	To          mail.Address
 	Destination directory.Destination // its Kind is Unknown for a remote address
+
+	Via       []mail.Address // the part of Expansion.Via that leads to it
+	Forwarder mail.Login     // the last user mailbox of the original account in Via, if any
 }
 
 // HasRemoteTarget reports whether any target is a remote address.
@@ -29,11 +36,11 @@ func (x *Expansion) HasRemoteTarget() bool {
 	return slices.ContainsFunc(x.Targets, func(t Target) bool { return t.Destination.Kind == directory.Unknown })
 }
 
-// DeliveredToHeaders returns a Delivered-To header for each forwarded address. They reveal a loop if the message
-// comes back.
-func (x *Expansion) DeliveredToHeaders() string {
+// DeliveredToHeaders returns a Delivered-To header for each forwarded address that leads to the target. They reveal a
+// loop if the message comes back.
+func (t Target) DeliveredToHeaders() string {
 	var b strings.Builder
-	for _, a := range x.Via {
+	for _, a := range t.Via {
 		fmt.Fprintf(&b, "Delivered-To: %s\r\n", a.Wire())
 	}
 	return b.String()
@@ -59,25 +66,30 @@ func (s ForwardSender) Notify(requested mail.Notify) mail.Notify {
 	return requested &^ mail.NotifySuccess
 }
 
-// Limits of one expansion. If they are exceeded, the mail is delivered to the forwarding address instead of to the
-// remaining targets.
+// Limits of one expansion, including the members' own forwards. Further destinations are skipped.
 const (
-	MaxExpansionTargets = 50
-	MaxExpansionSteps   = 200
+	MaxExpansionTargets = 1000   // as many as a message can have
+	MaxExpansionSteps   = 10_000 // lookups for the group, and as many for its members' forwards
 )
 
 // Expand follows the forwards for the address to, whose directory entry is d. It returns nil if the address is not
 // forwarded.
 //
-// Expansion never loses mail. If a forward leads to a loop, a disabled account or a nonexistent mailbox, the mail
-// is delivered to the customer who owns that forward.
+// A destination that cannot receive mail is skipped. A forwarded address keeps the mail if its forward loops, or if no
+// destination is left and it has a mailbox or route of its own.
 func (r Reader) Expand(dir directory.Reader, to mail.Address, d directory.Destination) (*Expansion, error) {
-	x := expander{dir: dir, state: r}
+	x := expander{dir: dir, state: r, membersOnly: true}
 	f, err := x.lookupForward(to, d)
 	if f == nil || err != nil {
 		return nil, err
 	}
-	return &x.result, x.expand(to, d, f)
+	err = x.run(to, d, f)
+	if err == nil && x.hasMemberForwards { // all members are admitted by now, so that one's forward cannot displace another
+		x = expander{dir: dir, state: r, admitted: x.admitted}
+		err = x.run(to, d, f)
+	}
+	result := x.result
+	return &result, err
 }
 
 // DeliversTo reports whether any target belongs to the given account or user mailbox.
@@ -87,25 +99,44 @@ func (x *Expansion) DeliversTo(login mail.Login) bool {
 	})
 }
 
-// Stores reports whether any target counts toward the quota of the given account or user mailbox.
-func (x *Expansion) Stores(login mail.Login) bool {
-	return slices.ContainsFunc(x.Targets, func(t Target) bool { return t.Destination.Account != nil && t.Destination.Holder().Login == login })
-}
-
 // Includes reports whether an address is one of the targets.
 func (x *Expansion) Includes(a mail.Address) bool {
 	return slices.ContainsFunc(x.Targets, func(t Target) bool { return t.To == a })
 }
 
-// expander holds the state of one forward expansion.
+// expander holds the state of one forward expansion. It treats the original address as a group. A destination is a
+// nested group if it is a forwarded address of the same account without a mailbox, and otherwise a member.
 type expander struct {
 	dir      directory.Reader
 	state    Reader
 	proposed *Forward // a forward being validated, treated as if stored; may be nil
 
-	result Expansion
-	path   []mail.Address // from the original address to the current one
-	steps  int
+	membersOnly bool // members are targets even if they have forwards
+	replicated  bool // use the fixed rules of checkLoop
+
+	result            Expansion
+	account           mail.Login            // of the original address
+	path              []mail.Address        // from the original address to the current one
+	branch            Target                // has the Via and Forwarder of the current address's targets
+	expanded          map[mail.Address]bool // for each of result.Via, whether it leads to a target
+	admitted          map[mail.Address]bool // the addresses that count toward MaxExpansionTargets
+	inMember          bool                  // a member's own forward is being expanded
+	hasMemberForwards bool
+	steps             int
+	memberSteps       int
+	loops             int
+}
+
+// run expands the forward f of the original address a.
+func (x *expander) run(a mail.Address, d directory.Destination, f *Forward) error {
+	x.account = d.Account.Login
+	x.result.IsAlias = true
+	x.expanded = map[mail.Address]bool{}
+	if x.admitted == nil {
+		x.admitted = map[mail.Address]bool{}
+	}
+	_, err := x.expand(a, d, f)
+	return err
 }
 
 // lookupForward returns the forward that applies to an address, or nil if there is none. The forward of the address,
@@ -114,10 +145,14 @@ type expander struct {
 func (x *expander) lookupForward(to mail.Address, d directory.Destination) (*Forward, error) {
 	if d.Kind == directory.Customer {
 		for local := range d.Candidates(to) {
-			if f, err := x.forward(d.Account.Login, mail.Address(local+"@"+string(to.Domain()))); f != nil || err != nil {
+			f, err := x.forward(d.Account.Login, mail.Address(local+"@"+string(to.Domain())))
+			if err == nil && x.proposed == nil {
+				f, err = f.InEffect(x.dir, d)
+			}
+			if f != nil || err != nil {
 				return f, err
 			}
-			if x.proposed != nil { // every build must apply PutForward alike; Expand breaks the loops that it misses
+			if x.replicated {
 				break
 			}
 		}
@@ -143,148 +178,206 @@ func (x *expander) forward(login mail.Login, from mail.Address) (*Forward, error
 	return x.state.forward(login, from)
 }
 
-// expand applies the forward f to the address a and expands each of its targets.
-func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) error {
-	current := NormalizeAddress(a)
+// expand applies the forward f to the address a, and reports whether that leads to a target.
+func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (reached bool, err error) {
+	name := NormalizeAddress(a)
+	current := name
 	if f.From == "" { // a mailbox has many addresses, so identify it by login
 		current = mail.Address(f.Login)
 	}
 	x.path = append(x.path, current)
-	defer func() { x.path = x.path[:len(x.path)-1] }()
-	if !slices.Contains(x.result.Via, NormalizeAddress(a)) {
-		x.result.Via = append(x.result.Via, NormalizeAddress(a))
+	defer func(outer Target) {
+		x.path = x.path[:len(x.path)-1]
+		x.branch = outer
+	}(x.branch)
+	if !slices.Contains(x.branch.Via, name) {
+		x.branch.Via = append(slices.Clip(x.branch.Via), name)
 	}
-	if f.From == "" && d.User != nil {
-		x.result.Users = append(x.result.Users, Target{a, d})
+	if d.User != nil && d.Account.Login == x.account {
+		x.branch.Forwarder = d.User.Login
+	}
+	x.result.IsAlias = x.result.IsAlias && f.isDomainAlias() && !existsWithout(f, a, d)
+	if _, seen := x.expanded[name]; !seen {
+		x.result.Via = append(x.result.Via, name)
+		x.expanded[name] = true
+	}
+	isUsers := f.From == "" || x.inMember
+	if isUsers && d.User != nil && d.User.Inactive == "" {
+		x.result.Users = append(x.result.Users, Target{To: a, Destination: d})
 	}
 	keepCopy := f.KeepCopy
-	for _, to := range f.Targets(a) {
-		deliverable, err := x.expandTarget(to)
+	for i, to := range f.Targets(a) {
+		loops := x.loops
+		ok, err := x.expandTarget(to, !isDomain(f.To[i]))
 		if err != nil {
-			return err
+			return false, err
 		}
-		keepCopy = keepCopy || !deliverable
+		if ok {
+			reached = true
+		} else if x.replicated || x.loops > loops {
+			keepCopy = true
+		}
 	}
-	if !keepCopy {
-		return nil
+	if !reached && existsWithout(f, a, d) {
+		keepCopy = true
 	}
+	if keepCopy {
+		kept, err := x.keepCopy(a, d, f)
+		if err != nil {
+			return false, err
+		}
+		reached = reached || kept
+	}
+	x.expanded[name] = reached
+	return reached, nil
+}
+
+// existsWithout reports whether the address a has a reader even without its forward f.
+func existsWithout(f *Forward, a mail.Address, d directory.Destination) bool {
+	if d.Kind == directory.Mailbox || d.IsKnown() || a.IsOffice() {
+		return true
+	}
+	return isDomain(f.From) && d.Domain.Kind == directory.KindMailbox && d.Accepts(a)
+}
+
+// keepCopy delivers to the address a despite its forward f, and reports whether that leads to a target.
+func (x *expander) keepCopy(a mail.Address, d directory.Destination, f *Forward) (bool, error) {
 	if f.From != "" && d.User != nil && !slices.Contains(x.path, mail.Address(d.User.Login)) { // the user may forward the copy
-		if own, err := x.mailboxForward(d); err != nil {
-			return err
-		} else if own != nil {
+		own, err := x.mailboxForward(d)
+		if err != nil {
+			return false, err
+		}
+		if own != nil {
 			return x.expand(a, d, own)
 		}
 	}
-	x.addTarget(a, d)
-	return nil
+	if x.replicated {
+		return x.addTarget(a, d), nil
+	}
+	removed, err := x.dir.WasMailbox(a, d)
+	if err != nil {
+		return false, err
+	}
+	if removed || d.Holder().Inactive != "" {
+		return x.skip(a), nil
+	}
+	return x.addTarget(a, d), nil
 }
 
-// expandTarget expands one target of a forward and reports whether mail can be delivered to it.
-func (x *expander) expandTarget(a mail.Address) (deliverable bool, err error) {
-	if x.steps++; x.steps > MaxExpansionSteps || len(x.result.Targets) >= MaxExpansionTargets {
-		return false, nil
+// expandTarget expands one destination of a forward, and reports whether it leads to a target. isNamed is false if the
+// forward names only its domain.
+func (x *expander) expandTarget(a mail.Address, isNamed bool) (bool, error) {
+	if !x.countStep() {
+		return x.skip(a), nil
 	}
 	d, err := x.dir.Lookup(a)
 	if err != nil {
 		return false, err
 	}
+	name := NormalizeAddress(a)
+	isMailbox := d.Kind == directory.Mailbox || d.User != nil
+	reached, seen := x.expanded[name]
 	switch {
 	case x.proposed == nil && d.Move == directory.MoveClosed && d.Kind != directory.Unknown:
 		return false, d.Move.Err("")
 	case d.Kind == directory.NoSuchMailbox, d.Account != nil && d.Account.Inactive != "":
+		return x.skip(a), nil
+	case slices.Contains(x.path, name), isMailbox && slices.Contains(x.path, mail.Address(d.Holder().Login)):
+		x.result.loop = name
+		x.loops++
 		return false, nil
-	case slices.Contains(x.path, NormalizeAddress(a)), (d.Kind == directory.Mailbox || d.User != nil) && slices.Contains(x.path, mail.Address(d.Holder().Login)):
-		x.result.loop = NormalizeAddress(a)
-		return false, nil
-	case slices.Contains(x.result.Via, NormalizeAddress(a)):
-		return true, nil // already expanded on another branch
-	}
-	if d.Kind == directory.Mailbox && !d.Accepts(a) {
-		return false, nil
+	case seen: // on another branch
+		return reached, nil
+	case d.Kind == directory.Mailbox && !d.Accepts(a):
+		return x.skip(a), nil
 	}
 	f, err := x.lookupForward(a, d)
 	if err != nil {
 		return false, err
 	}
-	switch {
-	case f != nil:
-		return true, x.expand(a, d, f)
-	case d.User != nil && d.User.Inactive != "":
-		return false, nil
-	case x.proposed == nil && !d.Accepts(a): // checkLoop needs the target's domain even if the address is rejected
-		return false, nil
-	}
-	x.addTarget(a, d)
-	return true, nil
-}
-
-func (x *expander) addTarget(a mail.Address, d directory.Destination) {
-	if !x.result.Includes(a) {
-		x.result.Targets = append(x.result.Targets, Target{a, d})
-	}
-}
-
-// wildcardLocalPart represents any local part that has no forward of its own.
-const wildcardLocalPart = "*"
-
-// checkLoop returns an error if the proposed forward would create a loop. A domain-wide forward is also tested with
-// each local part that has its own forward in a domain along the path.
-func checkLoop(x expander, from mail.Address) error {
-	names := []mail.Address{from}
-	if isDomain(from) {
-		names[0] = wildcardLocalPart + from
-	}
-	for i := 0; i < len(names) && i < MaxExpansionSteps; i++ {
-		probe := expander{dir: x.dir, state: x.state, proposed: x.proposed}
-		d, err := probe.dir.Lookup(names[i])
+	mayReachCatchAll := f == nil || f.isCatchAll()
+	if isNamed && mayReachCatchAll && !x.replicated {
+		removed, err := x.dir.WasMailbox(a, d)
 		if err != nil {
-			return err
+			return false, err
 		}
-		f, err := probe.lookupForward(names[i], d)
-		if f == nil || err != nil {
-			return err
-		}
-		if err := probe.expand(names[i], d, f); err != nil {
-			return err
-		}
-		if probe.result.loop != "" {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("forwarding loop: mail for %s would reach %s twice; change that forward first, or use --keep to keep a local copy", from, probe.result.loop))
-		}
-		if i > 0 || !isDomain(from) {
-			continue
-		}
-		hops := probe.result.Via
-		for _, target := range probe.result.Targets {
-			hops = append(hops, target.To)
-		}
-		for _, hop := range hops {
-			localParts, err := probe.forwardedLocalParts(hop)
-			if err != nil {
-				return err
-			}
-			for _, name := range localParts {
-				if a := mail.Address(name) + from; !slices.Contains(names, a) {
-					names = append(names, a)
-				}
-			}
+		if removed {
+			return x.skip(a), nil
 		}
 	}
-	return nil
+	switch {
+	case f != nil && !isMailbox && d.Account.Login == x.account:
+		return x.expand(a, d, f)
+	case f != nil:
+		return x.expandMember(a, d, f)
+	case d.User != nil && d.User.Inactive != "":
+		return x.skip(a), nil
+	case !x.replicated && !d.Accepts(a): // checkLoop needs the target's domain even if the address is rejected
+		return x.skip(a), nil
+	}
+	return x.addTarget(a, d), nil
 }
 
-// forwardedLocalParts returns the local parts in a's domain that have their own forward.
-func (x *expander) forwardedLocalParts(a mail.Address) (names []string, err error) {
-	d, err := x.dir.Lookup(a)
-	if err != nil || d.Kind != directory.Customer {
-		return nil, err
+// isCatchAll reports whether f forwards a whole domain to fixed addresses.
+func (f *Forward) isCatchAll() bool { return isDomain(f.From) && !slices.ContainsFunc(f.To, isDomain) }
+
+// isDomainAlias reports whether f only replaces the domain of every address.
+func (f *Forward) isDomainAlias() bool {
+	return isDomain(f.From) && len(f.To) == 1 && isDomain(f.To[0]) && !f.KeepCopy
+}
+
+// expandMember is expand for a member's own forward.
+func (x *expander) expandMember(a mail.Address, d directory.Destination, f *Forward) (bool, error) {
+	x.hasMemberForwards = true
+	if x.membersOnly {
+		return x.addTarget(a, d), nil
 	}
-	for f := range x.state.Forwards(d.Account.Login, &err) {
-		if f.From.Domain() == a.Domain() && !isDomain(f.From) {
-			names = append(names, f.From.Local())
-		}
+	if !x.admit(a) {
+		return x.skip(a), nil
 	}
-	if isDecodeError(err) {
-		err = nil
+	outer := x.inMember
+	x.inMember = true
+	reached, err := x.expand(a, d, f)
+	x.inMember = outer
+	return reached, err
+}
+
+// countStep counts the lookup of a destination, and reports whether the limits allow it.
+func (x *expander) countStep() bool {
+	if x.inMember && !x.replicated {
+		x.memberSteps++
+		return x.memberSteps <= MaxExpansionSteps
 	}
-	return names, err
+	x.steps++
+	if x.replicated {
+		return x.steps <= maxLoopSteps && len(x.result.Targets) < maxLoopTargets
+	}
+	return x.steps <= MaxExpansionSteps
+}
+
+// admit counts an address toward MaxExpansionTargets, and reports whether it fits.
+func (x *expander) admit(a mail.Address) bool {
+	if len(x.admitted) < MaxExpansionTargets {
+		x.admitted[a] = true
+	}
+	return x.admitted[a]
+}
+
+// addTarget adds a final recipient, and reports whether it fits.
+func (x *expander) addTarget(a mail.Address, d directory.Destination) bool {
+	if !x.admit(a) {
+		return x.skip(a)
+	}
+	if !x.result.Includes(a) {
+		x.result.Targets = append(x.result.Targets, Target{To: a, Destination: d, Via: x.branch.Via, Forwarder: x.branch.Forwarder})
+	}
+	return true
+}
+
+// skip records a destination that gets no copy, and returns false.
+func (x *expander) skip(a mail.Address) bool {
+	if len(x.result.Skipped) < MaxExpansionTargets && !slices.Contains(x.result.Skipped, a) {
+		x.result.Skipped = append(x.result.Skipped, a)
+	}
+	return false
 }

@@ -18,7 +18,7 @@ const mailboxForwardName = "mailbox"
 // Limits on forwards.
 const (
 	MaxForwards       = 1000 // per account
-	MaxForwardTargets = 10   // per forward
+	MaxForwardTargets = 10   // per forward, apart from the addresses of its own account
 )
 
 // Forward redirects the mail for a customer's address to other addresses.
@@ -29,7 +29,13 @@ type Forward struct {
 	To       []mail.Address `cbor:"1,keyasint"`           // "@domain" keeps the local part
 	KeepCopy bool           `cbor:"2,keyasint,omitempty"` // also deliver to the customer
 	Added    mail.Time      `cbor:"3,keyasint"`
-	By       string         `cbor:"4,keyasint,omitempty"`
+	By       string         `cbor:"4,keyasint,omitempty"` // who set the forward at the time Added
+	Group    bool           `cbor:"5,keyasint,omitempty"` // the account's owner manages the forward
+}
+
+// SameSettings reports whether two forwards have the same destinations and options. other may be nil.
+func (f *Forward) SameSettings(other *Forward) bool {
+	return other != nil && f.KeepCopy == other.KeepCopy && f.Group == other.Group && slices.Equal(f.To, other.To)
 }
 
 // Targets returns the addresses to which f forwards mail for rcpt.
@@ -85,8 +91,13 @@ func (r Reader) HasForward(login mail.Login, from mail.Address) (bool, error) {
 
 // Forwards iterates over an account's forwards in key order, including the forward of its mailbox.
 func (r Reader) Forwards(login mail.Login, err *error) iter.Seq[Forward] {
+	return r.forwardsStartingWith(login, "", err)
+}
+
+// forwardsStartingWith iterates over an account's forwards whose address starts with the given text.
+func (r Reader) forwardsStartingWith(login mail.Login, start string, err *error) iter.Seq[Forward] {
 	prefix := accountKey(forwardPrefix, login)
-	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*Forward, error) {
+	return kv.ScanFunc(r.R, kv.Prefix(string(prefix)+start), err, func(k, v []byte) (*Forward, error) {
 		from := mail.Address(k[len(prefix):])
 		if from == mailboxForwardName {
 			from = ""
@@ -117,6 +128,10 @@ type PutForward struct {
 	MaxForwards int            `cbor:"5,keyasint"`           // the account's limit
 	Provider    []mail.Domain  `cbor:"6,keyasint,omitempty"` // the ISP's own domains, needed to find who owns an address
 	By          string         `cbor:"7,keyasint"`
+	Group       *GroupOptions  `cbor:"8,keyasint,omitempty"` // set for a group that the account's owner manages
+
+	// KeepAuthor leaves By and Added as they are when a forward changes, as protocol versions before 24 do.
+	KeepAuthor bool `cbor:"-"`
 }
 
 // NoResult implements command.WithoutResult.
@@ -128,6 +143,7 @@ type RemoveForward struct {
 	From     mail.Address  `cbor:"2,keyasint"`
 	Provider []mail.Domain `cbor:"3,keyasint,omitempty"`
 	By       string        `cbor:"4,keyasint"`
+	Group    bool          `cbor:"5,keyasint,omitempty"` // remove the forward only if the account's owner manages it
 }
 
 // NoResult implements command.WithoutResult.
@@ -148,7 +164,7 @@ func (c PutForward) Plan(tx kv.Reader, now mail.Time) (old, updated *Forward, er
 	if err != nil {
 		return nil, nil, err
 	}
-	updated = &Forward{Login: c.Login, From: from, KeepCopy: c.KeepCopy, Added: now, By: c.By}
+	updated = &Forward{Login: c.Login, From: from, KeepCopy: c.KeepCopy, Added: now, By: c.By, Group: c.Group != nil}
 	if updated.To, err = c.parseTargets(); err != nil {
 		return nil, nil, err
 	}
@@ -156,9 +172,20 @@ func (c PutForward) Plan(tx kv.Reader, now mail.Time) (old, updated *Forward, er
 	if err != nil && !isDecodeError(err) {
 		return nil, nil, err
 	}
-	if old != nil {
-		updated.Added, updated.By = old.Added, old.By
-	} else if err := c.checkLimit(tx); err != nil {
+	if c.Group != nil {
+		if err := c.Group.check(dir, old, updated); err != nil {
+			return nil, nil, err
+		}
+	}
+	if old == nil {
+		if err := c.checkLimit(tx); err != nil {
+			return nil, nil, err
+		}
+	} else if c.KeepAuthor || updated.SameSettings(old) {
+		updated.Added = old.Added
+		updated.By = old.By
+	}
+	if err := checkTargetCount(dir, updated); err != nil {
 		return nil, nil, err
 	}
 	if err := checkLoop(expander{dir: dir, state: Reader{tx}, proposed: updated}, c.From); err != nil {
@@ -172,8 +199,9 @@ func isDecodeError(err error) bool { return mail.KindOf(err) == mail.Broken && !
 
 // parseTargets validates c.To and returns it without duplicates.
 func (c *PutForward) parseTargets() ([]mail.Address, error) {
-	if len(c.To) == 0 || len(c.To) > MaxForwardTargets {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("a forward cannot have %d destinations; specify 1 to %d", len(c.To), MaxForwardTargets))
+	if len(c.To) == 0 || len(c.To) > MaxGroupMembers+MaxForwardTargets {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("a forward cannot have %d destinations; specify 1 to %d, and at most %d outside the account",
+			len(c.To), MaxGroupMembers, MaxForwardTargets))
 	}
 	var out []mail.Address
 	for _, s := range c.To {
@@ -273,6 +301,9 @@ func (c RemoveForward) Apply(tx kv.Tx) (*Forward, error) {
 		old = &Forward{Login: c.Login, From: from}
 	case old == nil:
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("mail for %s is not forwarded; see: bsmtpd forward list %s", c.From, c.Login))
+	}
+	if c.Group && !old.Group {
+		return nil, providerForwardError(c.From)
 	}
 	return old, tx.Delete(forwardKey(c.Login, from))
 }

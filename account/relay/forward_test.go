@@ -79,6 +79,9 @@ func (f *fixture) addForward(spec string) error {
 	if c.Login, err = Owner(f.dir(), c.From); err != nil {
 		return err
 	}
+	if err := c.CheckGroups(f.dir()); err != nil {
+		return err
+	}
 	_, _, err = c.Apply(f.tx, f.now)
 	return err
 }
@@ -150,8 +153,8 @@ func TestForwardExpansion(t *testing.T) {
 		`"info"@jansen.example`:        "Boss@else.example jan@else.example",
 		"Anna.B@jansen.example":        "Anna.B@new.example",
 		"sales@jansen.example":         "Boss@else.example jan@else.example piet@provider.example sales@jansen.example",
-		"lost@jansen.example":          "lost@jansen.example", // the target mailbox does not exist
-		"old@jansen.example":           "jan@else.example old@jansen.example",
+		"lost@jansen.example":          "", // the target mailbox does not exist
+		"old@jansen.example":           "jan@else.example",
 		"jansen+news@provider.example": "jan@else.example",
 		"piet@provider.example":        "stays",
 		"x@piet.example":               "stays",
@@ -214,7 +217,7 @@ func TestWhatCannotBeForwardedIsRefused(t *testing.T) {
 		{"info@jansen.example > else.example", mail.Invalid},
 		{"info@jansen.example > @else.example", mail.Invalid},
 		{"info@jansen.example > x@[192.0.2.1]", mail.Invalid},
-		{"info@jansen.example > " + strings.Repeat("a@b.example ", MaxForwardTargets+1), mail.Invalid},
+		{"info@jansen.example > " + numbered(MaxForwardTargets+1, "a%d@b.example"), mail.Invalid},
 		{"@provider.example > @else.example", mail.Invalid},
 		{"info@else.example > x@y.example", mail.NotFound},
 		{"nobody@provider.example > x@y.example", mail.NotFound},

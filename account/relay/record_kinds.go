@@ -31,7 +31,11 @@ var RecordKinds = record.Kinds{
 	ServerRecords,
 	AddressIndexRecords,
 
-	record.OfAccount(forwardPrefix, "<login>\x00<address>", kindName, 6, record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
+	record.WithField(record.WithField(
+		record.OfAccount(forwardPrefix, "<login>\x00<address>", kindName, 6,
+			record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
+		"groups that owners manage", OwnerGroupVersion, func(f *Forward) bool { return f.Group }),
+		"forwards with more than 10 destinations", LargeGroupVersion, func(f *Forward) bool { return len(f.To) > MaxForwardTargets }),
 	record.OfAccount(dkimPrefix, "<login>\x00<domain>", kindName, 6, record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
 	record.OfAccount(burstAlarmPrefix, "<login>\x00<server>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(rateCounterPrefix, "<login>\x00", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Expendable("sending counters"), record.Kept),

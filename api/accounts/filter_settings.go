@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -132,18 +131,11 @@ func (h *SettingsHandler) domainsWithoutList(scope policy.Scope, layers []policy
 // Layers returns the filter settings that apply to an account or domain, from highest to lowest precedence. own is
 // the first layer, which is set on scope itself.
 func (h *SettingsHandler) Layers(scope policy.Scope) (own policy.Settings, layers []policy.Settings, err error) {
-	reader := h.Node.Policy()
-	own, defaults, err := reader.AccountLayers(scope.Login, h.Defaults())
+	layers, err = h.Node.Policy().Layers(scope, h.Defaults())
 	if err != nil {
 		return nil, nil, err
 	}
-	if layers = []policy.Settings{own, defaults}; scope.Domain != "" {
-		if own, err = reader.Settings(scope); err != nil {
-			return nil, nil, err
-		}
-		layers = slices.Insert(layers, 0, own)
-	}
-	return own, layers, nil
+	return layers[0], layers, nil
 }
 
 // checkFilter validates filter settings before anything is written. It rejects digest for a domain, because one

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
 	"bsmtpd/mail"
 )
 
@@ -21,6 +22,9 @@ func (h *MailboxHandler) warnings(owner, old, m *directory.Account) (out []strin
 		forwarded[f.From] = true
 		if slices.Contains(added, f.From) && !f.KeepCopy {
 			out = append(out, fmt.Sprintf("the mailbox gets no mail for %s, because that address is forwarded without keeping a copy; the provider can change or remove the forward", f.From))
+		}
+		if slices.Contains(dropped, f.From) {
+			out = append(out, "the forward of "+endpoint.ForwardToWire(dir, f).Describe()+", and stays with the address")
 		}
 		if i := slices.IndexFunc(f.To, func(to mail.Address) bool { return slices.Contains(dropped, relay.NormalizeAddress(to)) }); i >= 0 {
 			out = append(out, fmt.Sprintf("a forward of %s still leads to %s", forwardName(&f), f.To[i]))
@@ -38,6 +42,9 @@ func (h *MailboxHandler) warnings(owner, old, m *directory.Account) (out []strin
 		if !forwarded[address] {
 			out = append(out, releaseWarning(dir, address, forwarded[mail.Address("@"+address.Domain())]))
 		}
+	}
+	if len(added) > 0 || m.Removed != old.Removed || m.Inactive != old.Inactive {
+		out = append(out, endpoint.DescribeForwards(dir, m.Login))
 	}
 	if !slices.Equal(m.SendAs, old.SendAs) {
 		out = append(out, sendAsNoEffect(dir, owner, m.SendAs))

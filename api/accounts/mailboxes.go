@@ -96,7 +96,11 @@ func (h *MailboxHandler) toWire(m *directory.Account) (wire.UserMailbox, error) 
 		settings, _ := h.Node.Settings()
 		out.Removed, out.KeptUntil = m.Removed.Std(), m.Removed.Add(settings.TrashRetention).Std()
 	}
-	return out, cmp.Or(endpoint.IgnoreCorrupt(usageErr), endpoint.IgnoreCorrupt(err))
+	if err := cmp.Or(endpoint.IgnoreCorrupt(usageErr), endpoint.IgnoreCorrupt(err)); err != nil {
+		return out, err
+	}
+	out.Forwards, err = endpoint.MailboxForwards(h.Node.Directory(), m)
+	return out, err
 }
 
 // storedMailboxes returns an account's mailboxes, including the removed ones, sorted by address. It omits corrupt
@@ -185,7 +189,9 @@ func (h *MailboxHandler) setPassword(ctx context.Context, in *struct {
 	if err == nil {
 		err = h.Passwords.StoreSecret(ctx, secret)
 	}
-	return &endpoint.Response[wire.NewPassword]{Body: wire.NewPassword{Account: m.Login, Name: string(m.PrimaryAddress()), Secret: secret.Generated}}, err
+	out := wire.NewPassword{Account: m.Login, Name: string(m.PrimaryAddress()), Secret: secret.Generated}
+	out.Warning = endpoint.PasswordWarning(h.Node.Directory(), m.Login)
+	return &endpoint.Response[wire.NewPassword]{Body: out}, err
 }
 
 // newSecret checks and hashes a password for a mailbox.

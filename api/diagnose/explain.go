@@ -262,6 +262,9 @@ func (e *inboundExplainer) runChecks() error {
 	if c, ok := e.checkForwards(); ok {
 		checks = append(checks, c)
 	}
+	if c, ok := e.checkMailboxForwards(); ok {
+		checks = append(checks, c)
+	}
 	if c, ok := e.checkRejections(); ok {
 		checks = append(checks, c)
 	}

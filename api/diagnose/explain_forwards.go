@@ -51,6 +51,16 @@ func (e *inboundExplainer) checkForwards() (c wire.Check, ok bool) {
 		"mail for %s is forwarded to %s, where %s bounced, most recently %s: %s", failure.from, failure.to, countMessages(failure.bounces, partial), e.formatAgo(failure.lastBounce), failure.replyText), true
 }
 
+// checkMailboxForwards lists the forwards of the user mailbox that the request names. ok is false if there are none.
+func (e *inboundExplainer) checkMailboxForwards() (c wire.Check, ok bool) {
+	login := e.acct.Login
+	if e.rcptMailbox != nil {
+		login = e.rcptMailbox.Login
+	}
+	text := endpoint.DescribeForwards(e.h.Node.Directory(), login)
+	return endpoint.NewCheck("mailbox-forwards", wire.OK, "", "%s", text), text != ""
+}
+
 // findFailedForward returns the forward destination with the most recent bounce and no delivery since, or nil if
 // there is none. partial is true if older messages were not checked.
 func (e *inboundExplainer) findFailedForward(forwards []relay.Forward) (latest *failedForward, partial bool) {

@@ -301,6 +301,8 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		if t.failedForward != nil {
 			return phrase{count: t.failedForward.bounces, quote: t.failedForward.replyText, from: string(t.failedForward.from), to: string(t.failedForward.to)}
 		}
+	case "mailbox-forwards":
+		return phrase{quote: c.Found}
 	case "ldap":
 		return phrase{domain: string(t.failedLDAP)}
 	case "user-mailbox":

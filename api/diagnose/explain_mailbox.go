@@ -75,10 +75,10 @@ func (e *inboundExplainer) checkMailboxOnly() wire.Check {
 }
 
 // findMailboxRejection implements findRecipientRejection for a domain whose mail is not pushed.
-func (h *ExplainHandler) findMailboxRejection(to mail.Address, dest directory.Destination) (*rejectedRecipient, error) {
-	if expansion, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || expansion != nil || dest.Accepts(to) {
-		return nil, err
+func findMailboxRejection(to mail.Address, dest directory.Destination) *rejectedRecipient {
+	if dest.Accepts(to) {
+		return nil
 	}
 	return &rejectedRecipient{to, true, fmt.Sprintf("mail for %s is rejected: the address is not listed for mailbox domain %s", to, dest.Domain.Name),
-		fmt.Sprintf("if the address should exist, add it: bsmtpd domain set %s --add-address %s", dest.Domain.Name, to.Local())}, nil
+		fmt.Sprintf("if the address should exist, add it: bsmtpd domain set %s --add-address %s", dest.Domain.Name, to.Local())}
 }

@@ -2,8 +2,10 @@ package diagnose
 
 import (
 	"fmt"
+	"slices"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
@@ -28,16 +30,31 @@ type rejectedRecipient struct {
 func (h *ExplainHandler) findRecipientRejection(acct *directory.Account, to mail.Address) (*rejectedRecipient, error) {
 	dest, err := h.Node.Directory().Lookup(to)
 	d := dest.Domain
-	switch {
-	case err != nil || d == nil || d.Login != acct.Login:
+	if err != nil || d == nil || d.Login != acct.Login {
 		return nil, err
-	case dest.InMailbox():
-		return h.findMailboxRejection(to, dest)
-	case to.IsOffice(), dest.Route != nil:
-		return nil, nil
 	}
-	if expansion, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || expansion != nil && !expansion.DeliversTo(acct.Login) {
-		return nil, err // a forwarded address need not exist on the customer's server
+	expansion, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest)
+	if err == nil && expansion != nil && expansion.IsAlias {
+		own, err := h.Node.Learned().Recipient(d.Login, to, h.Node.Now())
+		if err != nil || own.Listed || own.BaseListed {
+			return nil, err
+		}
+		if len(expansion.Targets) == 1 && !slices.Contains(expansion.Via, relay.NormalizeAddress(expansion.Targets[0].To)) {
+			return h.findRecipientRejection(acct, expansion.Targets[0].To)
+		}
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case expansion != nil && len(expansion.Targets) == 0:
+		return &rejectedRecipient{to, true, fmt.Sprintf("mail for %s is rejected: no destination of its forward can receive mail", to),
+			fmt.Sprintf("check the destinations: bsmtpd forward list %s", acct.Login)}, nil
+	case dest.InMailbox() && expansion == nil:
+		return findMailboxRejection(to, dest), nil
+	case dest.InMailbox(), to.IsOffice(), dest.Route != nil:
+		return nil, nil
+	case expansion != nil && !expansion.DeliversTo(acct.Login):
+		return nil, nil // a forwarded address need not exist on the customer's server
 	}
 	_, layers, err := h.Settings.Layers(policy.Scope{Login: d.Login, Domain: d.Name})
 	if err != nil {

@@ -42,7 +42,6 @@ const (
 	anyCallerMeta      = "everybody"
 	quarantineUserMeta = "reader"       // see ForQuarantineUser
 	mailboxUserMeta    = "mailbox"      // see ForMailboxUser
-	mailboxOnlyMeta    = "mailbox-only" // see OnlyForMailboxUser
 	partnerMeta        = "partner"      // see ForPartner
 	noPartnerMeta      = "own"          // see NotForPartners
 	customerOnlyMeta   = "private"      // see NotForStaff
@@ -110,27 +109,12 @@ func ForMailboxUser(op huma.Operation) huma.Operation {
 	return op
 }
 
-// OnlyForMailboxUser opens an endpoint to the user of the mailbox that owner returns, but not to accounts.
-func OnlyForMailboxUser(owner OwnerFunc, op huma.Operation) huma.Operation {
-	op.Metadata[OwnerMeta], op.Metadata[mailboxUserMeta], op.Metadata[mailboxOnlyMeta] = owner, true, true
-	op.Description = "The user of a mailbox can also call this endpoint, for that mailbox."
-	return op
-}
-
-// CheckAccountKind returns mail.Denied if the endpoint is closed to the caller because their account is, or is not, a
-// user mailbox.
+// CheckAccountKind returns mail.Denied if the endpoint is closed to the caller because their account is a user mailbox.
 func (c Caller) CheckAccountKind(op *huma.Operation) error {
-	switch {
-	case c.Mailbox != "" && op.Metadata[mailboxUserMeta] == nil && op.Metadata[anyCallerMeta] == nil:
+	if c.Mailbox != "" && op.Metadata[mailboxUserMeta] == nil && op.Metadata[anyCallerMeta] == nil {
 		return mail.Fail(mail.Denied, "this endpoint is not for the user of a mailbox, and "+c.Name+" is restricted to mailbox "+string(c.Mailbox))
-	case c.Mailbox == "" && op.Metadata[mailboxOnlyMeta] != nil:
-		return mail.Fail(mail.Denied, c.providerOnlyReason())
 	}
 	return nil
-}
-
-func (c Caller) providerOnlyReason() string {
-	return "this endpoint is for the provider only, and " + c.Name + " is restricted to account " + string(c.Account)
 }
 
 // WithoutViewAudit marks an endpoint whose use by a partner is not audited as viewing the account. It is for the
@@ -186,7 +170,7 @@ func (c Caller) DenialReason(op *huma.Operation) string {
 	case required == "" || !c.Scope.Allows(required):
 		return "this endpoint requires scope " + string(required) + ", but " + c.Name + " has scope " + string(c.Scope)
 	case c.Account != "" && op.Metadata[OwnerMeta] == nil:
-		return c.providerOnlyReason()
+		return "this endpoint is for the provider only, and " + c.Name + " is restricted to account " + string(c.Account)
 	case c.Partner != "" && c.Account == "" && op.Metadata[partnerMeta] == nil:
 		return "specify the customer with the header " + wire.ForHeader + ": LOGIN"
 	}

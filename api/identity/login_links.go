@@ -44,12 +44,23 @@ func (h *SessionHandler) requestLink(ctx context.Context, in *struct{ Body wire.
 
 // SendLoginLink emails a login link for the address or account named in req. It does nothing if the account is
 // unknown or disabled. If another user could intercept the link (see linkExposure), it sends a notice without the
-// link.
+// link. The address of a user mailbox is also its user name, so it requests the link for that login too.
 func (h *SessionHandler) SendLoginLink(ctx context.Context, req *wire.Link, clientAddr netip.Addr) error {
 	to, principal, acct, err := h.resolveLinkRecipient(req.To)
 	if err != nil || acct == nil || CheckEnabled(acct) != nil {
 		return err
 	}
+	var contactErr error
+	if principal.Account() == "" && acct.IsMailbox() && acct.Contact != "" {
+		contactErr = h.mailLink(ctx, acct.Contact, users.AccountPrincipal(acct.Login), acct, req.Locale, clientAddr)
+	}
+	return cmp.Or(contactErr, h.mailLink(ctx, to, principal, acct, req.Locale, clientAddr))
+}
+
+// mailLink emails one link that logs in principal, who belongs to acct.
+func (h *SessionHandler) mailLink(
+	ctx context.Context, to mail.Address, principal users.Principal, acct *directory.Account, locale string, clientAddr netip.Addr,
+) (err error) {
 	start := users.StartSession{Lifetime: LinkLifetime, Session: users.Session{Principal: principal, OwnerCreated: acct.Created, Link: true, ClientAddr: addrString(clientAddr)}}
 	token := ""
 	token, start.Digest = h.newToken()
@@ -73,7 +84,7 @@ func (h *SessionHandler) SendLoginLink(ctx context.Context, req *wire.Link, clie
 	} else {
 		start.Session.Name = ReaderMailbox(acct)
 	}
-	return h.Store.MailLoginLink(ctx, start, acct.Login, to, cmp.Or(req.Locale, string(acct.Locale)), link)
+	return h.Store.MailLoginLink(ctx, start, acct.Login, to, cmp.Or(locale, string(acct.Locale)), link)
 }
 
 // ReaderMailbox returns the Session.Name for a reader of an address that belongs to holder. It ends the session when the

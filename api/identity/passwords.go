@@ -134,7 +134,9 @@ func (h *PasswordHandler) putSecret(ctx context.Context, client relay.Client, re
 	if err == nil {
 		err = h.StoreSecret(ctx, secret)
 	}
-	return &passwordResponse{wire.NewPassword{Account: client.Login, Name: client.String(), Secret: secret.Generated}}, err
+	out := wire.NewPassword{Account: client.Login, Name: client.String(), Secret: secret.Generated}
+	out.Warning = endpoint.PasswordWarning(h.Node.Directory(), client.Login)
+	return &passwordResponse{out}, err
 }
 
 // Secret is a password that has been checked and hashed.

@@ -62,7 +62,7 @@ func (h *ActionHandler) namesMailbox(action spool.Action, req *wire.Action) (boo
 		f = *req.Filter
 	}
 	switch {
-	case f.State == wire.StateMailbox:
+	case f.State == wire.StateMailbox, f.Folder != "":
 		return true, nil
 	case f.Queue != "" || len(req.Queues) > 0: // only the named queues are searched
 		return true, nil

@@ -204,6 +204,7 @@ func formatFilter(c endpoint.Caller, f *wire.Filter) string {
 	}
 	add("account", string(cmp.Or(c.Account, f.Account)))
 	add("queue", f.Queue)
+	add("folder", f.Folder)
 	add("domain", f.Domain)
 	add("sender", f.Sender)
 	add("recipient", f.Recipient)

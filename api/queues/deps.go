@@ -12,6 +12,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
 )
 
@@ -26,6 +27,7 @@ type Node interface {
 	ReleaseQuarantine(context.Context, spool.ReleaseQuarantine) (spool.ActResult, error)
 	ForwardQuarantined(context.Context, spool.ForwardQuarantined, history.Arrival) (spool.EnqueueResult, error)
 	Spool() spool.Reader
+	Folders() folders.Reader
 	Lists() lists.Reader
 	Policy() policy.Reader
 	Directory() directory.Reader
@@ -38,6 +40,7 @@ type Node interface {
 // Forwarder is the part of sending.Forwarder that this package uses.
 type Forwarder interface {
 	ReleaseTargets(m *spool.Message, r *spool.Recipient, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
+	SeparatesCopies() bool
 }
 
 // Filter is the part of filtering.Filter that this package uses.

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // Matcher is a parsed wire.Filter, restricted to the messages that the caller may see.
@@ -37,6 +38,9 @@ type Matcher struct {
 	since, until  mail.Time    // range of arrival times; 0 for no limit
 	subject       string       // part of the subject, folded; empty for any subject
 	onlyRecipient mail.Address // if set, only messages with this recipient
+
+	folder  string          // empty for any folder
+	locator folders.Locator // for the mailbox that is being searched
 
 	excluded    map[mail.ID]bool // messages that an action skips; see isSelected
 	undo        *wire.ActionRef
@@ -124,7 +128,7 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 	if err := m.setSubject(c, f.Subject); err != nil {
 		return nil, err
 	}
-	return m, m.hideMailbox(c, f)
+	return m, cmp.Or(m.setFolder(f.Folder), m.hideMailbox(c, f))
 }
 
 func (m *Matcher) matches(msg *spool.Message) bool {

@@ -24,7 +24,8 @@ func (s *Search) hidesQuarantined(c endpoint.Caller, m *spool.Message) bool {
 
 // hideMailbox leaves the mailbox out of a partner's search, and rejects a search that asks for it.
 func (m *Matcher) hideMailbox(c endpoint.Caller, f *wire.Filter) error {
-	if c.Partner != "" && (f.State == wire.StateMailbox || spool.QueueName(f.Queue).IsMailbox()) {
+	namesMailbox := f.State == wire.StateMailbox || f.Folder != "" || spool.QueueName(f.Queue).IsMailbox()
+	if c.Partner != "" && namesMailbox {
 		return mail.Fail(mail.Denied, "partners cannot list or change the mail in a customer's mailbox; ask the customer or the provider")
 	}
 	m.queues = c.VisibleQueues(m.queues)

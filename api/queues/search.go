@@ -174,7 +174,7 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 		if m.State != "" && m.State != h.state {
 			continue
 		}
-		if !yield(h) {
+		if s.matchesFolder(m, &h, errp) && !yield(h) {
 			return false
 		}
 	}

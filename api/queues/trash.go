@@ -90,7 +90,11 @@ func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] 
 				if m.State == wire.StateBounced && len(r.Bounced) == 0 || m.hideFormer && s.isFormer(&r) {
 					continue
 				}
-				if h := trashHit(&r); m.matches(&h.Message) && s.matchesClient(m, &h.Message, errp) && !yield(h) || body.IsRemoteError(*errp) {
+				h := trashHit(&r)
+				if m.matches(&h.Message) && s.matchesFolder(m, &h, errp) && s.matchesClient(m, &h.Message, errp) && !yield(h) {
+					return
+				}
+				if body.IsRemoteError(*errp) {
 					return
 				}
 			}

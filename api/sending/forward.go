@@ -36,8 +36,12 @@ type ForwardHandler struct {
 func (h *ForwardHandler) Register(a huma.API) {
 	const tag, path = "forwards", "/forwards/{from}"
 	endpoint.Register(a, endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/forwards", tag, "list-forwards", "List an account's forwards, as JSON lines of Forward", endpoint.ScopeRead))), h.listForwards)
-	endpoint.Register(a, endpoint.OnlyForMailboxUser(bySourceMailbox, endpoint.Operation("PUT", path, tag, "put-forward", "Forward mail for a customer's address or domain", endpoint.ScopeAdmin)), h.putForward)
-	endpoint.Register(a, endpoint.OnlyForMailboxUser(bySourceMailbox, endpoint.Operation("DELETE", path, tag, "remove-forward", "Remove a forward", endpoint.ScopeAdmin)), h.removeForward)
+	change := func(method, id, summary string) huma.Operation {
+		op := endpoint.Operation(method, path, tag, id, summary, endpoint.ScopeAdmin)
+		return endpoint.NotForPartners(endpoint.ForMailboxUser(endpoint.ForAccount(bySource, op)))
+	}
+	endpoint.Register(a, change("PUT", "put-forward", "Forward mail for a customer's address or domain"), h.putForward)
+	endpoint.Register(a, change("DELETE", "remove-forward", "Remove a forward"), h.removeForward)
 	endpoint.Register(a, endpoint.Operation("GET", "/forwards", tag, "list-all-forwards", "List the forwards of all accounts, as JSON lines of Forward", endpoint.ScopeRead), h.listAllForwards)
 	importOp := endpoint.Operation("POST", "/import/forwards", tag, "import-forwards", "Add or replace forwards from CSV; returns JSON lines of Progress", endpoint.ScopeAdmin)
 	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}}}
@@ -51,12 +55,17 @@ type Forwarder interface {
 	// ReleaseTargets returns the forwarding targets for a recipient of a message released from quarantine. If there
 	// are none, the message is delivered to the customer.
 	ReleaseTargets(m *spool.Message, r *spool.Recipient, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
+
+	// SeparatesCopies reports whether a message may have several copies in one outbound queue.
+	SeparatesCopies() bool
 }
 
 // NopForwarder is the Forwarder of a server that does not forward mail.
 type NopForwarder struct{}
 
 func (NopForwarder) MaxForwards() int { return relay.MaxForwards }
+
+func (NopForwarder) SeparatesCopies() bool { return true }
 
 func (NopForwarder) ReleaseTargets(*spool.Message, *spool.Recipient, spool.Copy, policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
 	return nil, nil, history.Forward{}, nil
@@ -67,24 +76,24 @@ type ForwardPath struct {
 	From string `path:"from" doc:"an email address, or @domain for all addresses in the domain without their own forward"`
 }
 
-// bySourceMailbox is the endpoint.OwnerFunc for a ForwardPath that names an address of a user mailbox.
-func bySourceMailbox(dir directory.Reader, ctx huma.Context) (mail.Login, error) {
-	return mailboxOf(dir, ctx.Param("from"))
-}
-
-// mailboxOf returns the login of the user mailbox that has an address, or "" if there is none.
-func mailboxOf(dir directory.Reader, text string) (mail.Login, error) {
-	address, err := relay.ParseAddressOrDomain(text)
+// bySource is the endpoint.OwnerFunc for a ForwardPath. The address of a user mailbox belongs to both its user and its
+// account.
+func bySource(dir directory.Reader, ctx huma.Context) (mail.Login, error) {
+	address, err := relay.ParseAddressOrDomain(ctx.Param("from"))
 	if err != nil {
 		return "", nil
 	}
 	dest, err := dir.Lookup(address)
-	if dest.User == nil {
+	if err != nil || dest.Account == nil {
 		return "", err
 	}
-	return dest.User.Login, err
+	if login := dest.Holder().Login; login == endpoint.CallerOf(ctx.Context()).Account {
+		return login, nil
+	}
+	return dest.Account.Login, nil
 }
 
+// listForwards lists all forwards of a user mailbox, or those of an account followed by those of its users.
 func (h *ForwardHandler) listForwards(_ context.Context, in *struct {
 	endpoint.LoginPath
 	endpoint.Page
@@ -93,9 +102,20 @@ func (h *ForwardHandler) listForwards(_ context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	login := acct.Login
-	seq := func(errp *error) iter.Seq[relay.Forward] { return h.Node.Relay().Forwards(login, errp) }
-	return endpoint.List(h.Streams, seq, in.Limit, h.forwardToWire), nil
+	dir := h.Node.Directory()
+	seq := func(errp *error) iter.Seq[wire.Forward] {
+		var forwards []wire.Forward
+		if acct.IsMailbox() {
+			forwards, *errp = endpoint.MailboxForwards(dir, acct)
+			return slices.Values(forwards)
+		}
+		forwards = h.storedForwards(acct, errp)
+		for m := range dir.MailboxesOf(acct.Login, errp) {
+			forwards = append(forwards, h.storedForwards(&m, errp)...)
+		}
+		return slices.Values(forwards)
+	}
+	return endpoint.List(h.Streams, seq, in.Limit, func(f wire.Forward) any { return f }), nil
 }
 
 func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.StreamResponse, error) {
@@ -108,8 +128,8 @@ func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.Stre
 	return h.Streams.Stream(func(emit func(any) error) (scanErr error) {
 		for a := range endpoint.Paginate(endpoint.PageSize, accounts, &scanErr) {
 			var err error
-			for _, f := range slices.Collect(h.Node.Relay().Forwards(a.Login, &err)) {
-				if err := emit(h.forwardToWire(f)); err != nil {
+			for _, f := range h.storedForwards(&a, &err) {
+				if err := emit(f); err != nil {
 					return err
 				}
 			}
@@ -121,18 +141,18 @@ func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.Stre
 	}), nil
 }
 
-func (h *ForwardHandler) forwardToWire(f relay.Forward) any {
-	from := f.From
-	if a, _ := h.Node.Directory().Account(f.Login); from == "" && a != nil {
-		from = a.PrimaryAddress()
+// storedForwards returns the forwards that are stored under a login. It omits those of a removed mailbox, because an
+// import would give them to the next mailbox with the address.
+func (h *ForwardHandler) storedForwards(a *directory.Account, errp *error) (out []wire.Forward) {
+	if a.Removed != 0 {
+		return nil
 	}
-	if from == "" { // the account's own address, which exists at each of the provider's domains
-		from = mail.Address(f.Login)
-		if provider := h.Node.Directory().ProviderDomains; len(provider) > 0 {
-			from += mail.Address("@" + provider[0])
-		}
+	var err error
+	for _, f := range slices.Collect(h.Node.Relay().Forwards(a.Login, &err)) {
+		out = append(out, endpoint.ForwardToWire(h.Node.Directory(), f))
 	}
-	return wire.Forward{Account: f.Login, From: from, To: f.To, Keep: f.KeepCopy, Added: f.Added.Std(), By: f.By}
+	*errp = cmp.Or(*errp, err)
+	return out
 }
 
 // normalizeCatchAll converts the catch-all notation *@DOMAIN, which other systems use, to @DOMAIN.
@@ -143,14 +163,28 @@ func normalizeCatchAll(addr string) string {
 	return addr
 }
 
-// resolveSource parses the source address or @domain of a forward, and returns it with the account that owns it.
-func (h *ForwardHandler) resolveSource(text string) (mail.Address, mail.Login, error) {
+// resolveSource parses the source address or @domain of a forward, and returns it with the login under which a forward
+// of the given kind is stored.
+func (h *ForwardHandler) resolveSource(caller endpoint.Caller, text, kind string) (mail.Address, mail.Login, error) {
 	from, err := relay.ParseAddressOrDomain(text)
 	if _, derr := mail.ParseDomain(text); err != nil && derr == nil {
 		err = fmt.Errorf("%s is a domain; use @%s for all of its addresses", text, text)
 	}
 	if err != nil {
 		return "", "", mail.Fail(mail.Invalid, err.Error())
+	}
+	if kind == wire.ForwardUser {
+		dest, err := h.Node.Directory().Lookup(from)
+		if dest.User == nil {
+			return "", "", cmp.Or[error](err, mail.Fail(mail.NotFound, fmt.Sprintf("%s is not the address of a user mailbox", from)))
+		}
+		if !caller.CanSee(dest.User.Login) && !caller.CanSee(dest.User.Owner) {
+			return "", "", caller.NotFoundError()
+		}
+		return from, dest.User.Login, err
+	}
+	if caller.Account != "" {
+		return from, caller.Account, nil // the command checks that the account has the address
 	}
 	login, err := relay.Owner(h.Node.Directory(), from)
 	if err == nil && login == "" {
@@ -164,8 +198,11 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	Body wire.PutForward
 }) (*WarningResponse, error) {
 	c, err := h.putCommand(ctx, in.From, in.Body)
-	if caller := endpoint.CallerOf(ctx); err == nil && caller.Mailbox != "" {
-		c.Login, err = caller.Account, caller.CheckRecentLogin()
+	if err == nil {
+		err = endpoint.CallerOf(ctx).CheckRecentCustomerLogin()
+	}
+	if err == nil {
+		err = c.CheckGroups(h.Node.Directory())
 	}
 	if err == nil {
 		err = command.Do(ctx, h.Node, c)
@@ -173,18 +210,77 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
+	if c.Group != nil {
+		return &WarningResponse{h.skippedMembersWarning(c)}, nil
+	}
 	return &WarningResponse{h.unknownDomainWarning(ctx, c.To)}, nil
+}
+
+// maxMembersInWarning limits the addresses that skippedMembersWarning names.
+const maxMembersInWarning = 10
+
+// skippedMembersWarning names the members of a stored group that cannot receive mail, or returns "" if there are none.
+func (h *ForwardHandler) skippedMembersWarning(c relay.PutForward) string {
+	dir := h.Node.Directory()
+	dest, err := dir.Lookup(c.From)
+	if err != nil {
+		return ""
+	}
+	expansion, err := h.Node.Relay().Expand(dir, c.From, dest)
+	if expansion == nil || err != nil {
+		return ""
+	}
+	var skipped []string
+	for _, to := range c.To {
+		if slices.Contains(expansion.Skipped, to) {
+			skipped = append(skipped, string(to))
+		}
+	}
+	if len(skipped) == 0 {
+		return ""
+	}
+	if len(skipped) > maxMembersInWarning {
+		skipped = append(skipped[:maxMembersInWarning], "and others")
+	}
+	return "these members are unknown or disabled, and get no mail: " + strings.Join(skipped, ", ")
 }
 
 // putCommand returns the command that forwards the mail for source, which is an address or @domain.
 func (h *ForwardHandler) putCommand(ctx context.Context, source string, f wire.PutForward) (relay.PutForward, error) {
-	from, login, err := h.resolveSource(normalizeCatchAll(source))
+	caller := endpoint.CallerOf(ctx)
+	kind, err := selectKind(caller, f.Kind)
+	if err != nil {
+		return relay.PutForward{}, err
+	}
+	var group *relay.GroupOptions
+	if kind == wire.ForwardGroup {
+		group = &relay.GroupOptions{Delimiters: h.Node.Directory().Delimiters, ByProvider: caller.Account == ""}
+	}
+	from, login, err := h.resolveSource(caller, normalizeCatchAll(source), kind)
 	to := slices.Clone(f.To)
 	for i := range to {
 		to[i] = mail.Address(normalizeCatchAll(string(to[i])))
 	}
 	return relay.PutForward{Login: login, From: from, To: to, KeepCopy: f.Keep, MaxForwards: h.Forwarding.MaxForwards(),
-		Provider: h.Node.Directory().ProviderDomains, By: endpoint.CallerOf(ctx).Name}, err
+		Provider: h.Node.Directory().ProviderDomains, By: caller.Name, Group: group}, err
+}
+
+// selectKind returns the kind of forward that a request concerns. Only operators can request another kind than their own.
+func selectKind(caller endpoint.Caller, requested string) (string, error) {
+	own := wire.ForwardProvider
+	if caller.Mailbox != "" {
+		own = wire.ForwardUser
+	} else if caller.Account != "" {
+		own = wire.ForwardGroup
+	}
+	kind := cmp.Or(requested, own)
+	switch {
+	case !slices.Contains([]string{wire.ForwardProvider, wire.ForwardGroup, wire.ForwardUser}, kind):
+		return "", mail.Fail(mail.Invalid, fmt.Sprintf("unknown kind of forward %q; use provider, group or user", kind))
+	case kind != own && caller.Account != "":
+		return "", mail.Fail(mail.Denied, fmt.Sprintf("%s cannot change a forward of the kind %q", caller.Name, kind))
+	}
+	return kind, nil
 }
 
 // WarningResponse is the response to a change that succeeded but may be a mistake.
@@ -220,25 +316,44 @@ func (h *ForwardHandler) unknownDomainWarning(ctx context.Context, to []mail.Add
 	return "no mail server found in DNS for " + strings.Join(missing, ", ") + "; check the spelling"
 }
 
-// removeForward removes the provider's forward of an address or, if there is none, that of its user mailbox. The user
-// can remove only the latter.
-func (h *ForwardHandler) removeForward(ctx context.Context, in *ForwardPath) (*struct{}, error) {
-	dir, caller := h.Node.Directory(), endpoint.CallerOf(ctx)
-	remove := func(text string, mailbox mail.Login) error {
-		from, login, err := h.resolveSource(text)
+// removeForward removes the requested kind of forward. By default, that is the caller's own kind or, if the address has
+// no such forward, the user's. Everyone who is responsible for a mailbox can remove its user's forward.
+func (h *ForwardHandler) removeForward(ctx context.Context, in *struct {
+	ForwardPath
+	Kind string `query:"kind" doc:"provider, group or user; by default, the user's forward is removed only if there is no other"`
+}) (*struct{}, error) {
+	caller := endpoint.CallerOf(ctx)
+	remove := func(text, kind string) error {
+		from, login, err := h.resolveSource(caller, text, kind)
 		if err != nil {
 			return err
 		}
-		return command.Do(ctx, h.Node, relay.RemoveForward{Login: cmp.Or(mailbox, login), From: from, Provider: dir.ProviderDomains, By: caller.Name})
+		return command.Do(ctx, h.Node, relay.RemoveForward{Login: login, From: from, Group: kind == wire.ForwardGroup,
+			Provider: h.Node.Directory().ProviderDomains, By: caller.Name})
 	}
-	err := remove(in.From, caller.Account) // older builds stored *@DOMAIN as a literal address
-	if mail.KindOf(err) != mail.NotFound || caller.Account != "" {
+	if caller.Mailbox == "" {
+		if err := caller.CheckRecentCustomerLogin(); err != nil {
+			return nil, err
+		}
+	}
+	if in.Kind == wire.ForwardUser {
+		return nil, remove(in.From, in.Kind)
+	}
+	kind, err := selectKind(caller, in.Kind)
+	if err != nil {
+		return nil, err
+	}
+	err = remove(in.From, kind) // older builds stored *@DOMAIN as a literal address
+	if mail.KindOf(err) != mail.NotFound {
 		return nil, err
 	}
 	if catchAll := normalizeCatchAll(in.From); catchAll != in.From {
-		err = remove(catchAll, "")
-	} else if mailbox, _ := mailboxOf(dir, in.From); mailbox != "" {
-		err = remove(in.From, mailbox)
+		return nil, remove(catchAll, kind)
+	}
+	if in.Kind == "" && kind != wire.ForwardUser {
+		if userErr := remove(in.From, wire.ForwardUser); mail.KindOf(userErr) != mail.NotFound {
+			return nil, userErr
+		}
 	}
 	return nil, err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
@@ -53,7 +54,7 @@ func (h *ForwardHandler) importForwards(ctx context.Context, in *ForwardImportQu
 // isServerFailure reports whether an error would also affect the remaining rows.
 func isServerFailure(err error) bool {
 	switch mail.KindOf(err) {
-	case mail.Invalid, mail.NotFound, mail.Conflict, mail.Limit:
+	case mail.Invalid, mail.NotFound, mail.Conflict, mail.Exists, mail.Limit:
 		return errors.Is(err, command.ErrDryRunTooLarge)
 	}
 	return err != nil
@@ -86,19 +87,42 @@ func forwardAssignment(f *relay.Forward) endpoint.Assignment {
 	if key == "" {
 		key = "the mailbox of " + string(f.Login)
 	}
-	return endpoint.Assignment{Key: key, Value: fmt.Sprint(f.To, f.KeepCopy)}
+	return endpoint.Assignment{Key: key, Value: fmt.Sprint(f.To, f.KeepCopy, f.Group)}
 }
 
 // planRow returns a row's command, the forward that it replaces (nil if there is none) and the new forward.
 func (h *ForwardHandler) planRow(ctx context.Context, target endpoint.Target, row forwardRow) (c relay.PutForward, old, updated *relay.Forward, err error) {
+	if row.Kind == "" {
+		row.Kind = existingKind(target.Directory, row)
+	}
 	if c, err = h.putCommand(ctx, row.from, row.PutForward); err != nil {
 		return c, nil, nil, err
 	}
 	old, updated, err = c.Plan(target.Directory.R, h.Node.Now())
-	if err == nil && old != nil && !row.hasKeep && old.KeepCopy {
+	if err == nil && old != nil && !row.hasKeep && old.KeepCopy && !updated.Group {
 		c.KeepCopy, updated.KeepCopy = true, true
 	}
 	return c, old, updated, err
+}
+
+// existingKind returns the kind for a row that has none. A group stays a group, and a row that repeats a user's forward
+// does not create a second one. Plan reports unreadable records.
+func existingKind(dir directory.Reader, row forwardRow) string {
+	from := relay.NormalizeAddress(mail.Address(row.from))
+	dest, _ := dir.Lookup(from)
+	if dest.User != nil {
+		forwards, _ := endpoint.MailboxForwards(dir, dest.User)
+		for _, f := range forwards {
+			if f.From == from && f.Keep == row.Keep && slices.Equal(f.To, row.To) {
+				return f.Kind
+			}
+		}
+	} else if dest.Account != nil {
+		if isGroup, _ := (relay.Reader{R: dir.R}).HasGroup(dest.Account.Login, from); isGroup {
+			return wire.ForwardGroup
+		}
+	}
+	return wire.ForwardProvider
 }
 
 func (h *ForwardHandler) importRow(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile, row forwardRow) error {
@@ -112,6 +136,8 @@ func (h *ForwardHandler) importRow(ctx context.Context, p *endpoint.Reporter, fi
 	change := wire.Change{Object: "forward/" + string(c.From), New: old == nil, Fields: changedFields(old, updated)}
 	if len(change.Fields) == 0 {
 		p.Unchanged++
+	} else if err := c.CheckGroups(file.Target.Directory); err != nil {
+		return err
 	} else if err := command.Do(ctx, file.Target, c); err != nil {
 		return err
 	} else if p.DryRun {
@@ -140,7 +166,14 @@ func changedFields(old, updated *relay.Forward) []wire.Field {
 	to, keep := wire.Field{Name: "to"}, wire.Field{Name: "keep"}
 	to.Old, keep.Old = cells(old)
 	to.New, keep.New = cells(updated)
-	return slices.DeleteFunc([]wire.Field{to, keep}, func(f wire.Field) bool { return f.Old == f.New })
+	kind := wire.Field{Name: "kind"}
+	if old != nil && old.Group {
+		kind.Old = wire.ForwardGroup
+	}
+	if updated.Group {
+		kind.New = wire.ForwardGroup
+	}
+	return slices.DeleteFunc([]wire.Field{to, keep, kind}, func(f wire.Field) bool { return f.Old == f.New })
 }
 
 // forwardRow is one row of a CSV file of forwards.
@@ -151,9 +184,9 @@ type forwardRow struct {
 	hasKeep bool // the file has a keep column
 }
 
-const maxForwardRowBytes = 64 << 10
+const maxForwardRowBytes = 256 << 10
 
-var forwardSchema = textfile.Schema{Names: []string{"from", "to", "keep"},
+var forwardSchema = textfile.Schema{Names: []string{"from", "to", "keep", "kind"},
 	Similar: map[string]string{"address": "from", "alias": "from", "source": "from", "goto": "to", "destination": "to", "kept": "keep", "keep copy": "keep"}}
 
 // destinationPattern matches one address in a list. A quoted local part may contain separators.
@@ -208,6 +241,9 @@ func parseForwardRow(line int, columns []int, cells []string) (forwardRow, error
 	row := forwardRow{line: line, from: idn.AddressToASCII(cells[slices.Index(columns, 0)])}
 	for _, to := range destinationPattern.FindAllString(cells[slices.Index(columns, 1)], -1) {
 		row.To = append(row.To, mail.Address(idn.AddressToASCII(to)))
+	}
+	if i := slices.Index(columns, 3); i >= 0 {
+		row.Kind = strings.ToLower(cells[i])
 	}
 	if i := slices.Index(columns, 2); i >= 0 {
 		if row.Keep, row.hasKeep = textfile.ParseBool(cells[i]); !row.hasKeep {

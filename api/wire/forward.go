@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"strings"
 	"time"
 
 	"bsmtpd/mail"
@@ -14,10 +15,48 @@ type Forward struct {
 	Keep    bool           `json:"keep,omitempty" doc:"also deliver a copy to the customer"`
 	Added   time.Time      `json:"added,omitzero"`
 	By      string         `json:"by,omitempty"`
+
+	Kind    string         `json:"kind,omitempty" doc:"provider, group (the account's owner manages it) or user (a user mailbox's own forward)"`
+	Stopped []mail.Address `json:"stopped,omitempty" doc:"the destinations that get no mail, because the mailbox is disabled or removed"`
+}
+
+// The kinds of forward. The address of a user mailbox can have both the provider's forward and the user's.
+const (
+	ForwardProvider = "provider" // only operators can change it
+	ForwardGroup    = "group"    // the account's owner can also change it
+	ForwardUser     = "user"     // the user of the mailbox can also change it, and the owner can remove it
+)
+
+// Describe says in English where the forward leads, who set it and whether it is stopped.
+func (f Forward) Describe() string {
+	text := string(f.From) + " to " + joinAddresses(f.To) + " ("
+	if f.Kind == ForwardUser {
+		text += "the user's own, "
+	}
+	if f.Keep {
+		text += "keeps a copy, "
+	}
+	text += "set by " + f.By + ")"
+	switch len(f.Stopped) {
+	case 0:
+		return text + " is in effect"
+	case len(f.To):
+		return text + " is stopped"
+	}
+	return text + " is stopped for " + joinAddresses(f.Stopped)
+}
+
+func joinAddresses(list []mail.Address) string {
+	words := make([]string, len(list))
+	for i, a := range list {
+		words[i] = string(a)
+	}
+	return strings.Join(words, ", ")
 }
 
 // PutForward is a request to add or replace a forward.
 type PutForward struct {
-	To   []mail.Address `json:"to" minItems:"1" maxItems:"10"`
+	To   []mail.Address `json:"to" minItems:"1"`
 	Keep bool           `json:"keep,omitempty"`
+	Kind string         `json:"kind,omitempty" doc:"provider, group or user; the default depends on the caller, and only operators can choose"`
 }

@@ -91,7 +91,7 @@ func (r *HistoryRow) PartialDelivery() int {
 // HistoryEvent is an event, such as a delivery or bounce, for a message or some of its recipients.
 type HistoryEvent struct {
 	Time       time.Time `json:"time"`
-	What       string    `json:"what" doc:"event type: delivered, returned (bounced), removed, restored, released, expired, purged, quarantined, forwarded or copied; or collected (fetched) or deleted by the customer"`
+	What       string    `json:"what" doc:"event type: delivered, returned (bounced), removed, restored, released, expired, purged, quarantined, forwarded, copied or skipped; or collected (fetched) or deleted by the customer"`
 	Recipients []string  `json:"recipients,omitempty"`
 	By         string    `json:"by,omitempty" doc:"the server that accepted or rejected the message, or the acting user"`
 	Words      string    `json:"words,omitempty" doc:"the server's response, or the reason"`

@@ -225,6 +225,8 @@ type Filter struct {
 	Since   time.Time `json:"since,omitzero" query:"since" doc:"earliest arrival time, inclusive"`
 	Until   time.Time `json:"until,omitzero" query:"until" doc:"latest arrival time, inclusive"`
 	Subject string    `json:"subject,omitempty" query:"subject" doc:"part of the subject, ignoring case; only for quarantined mail, and if the caller may read mail"`
+
+	Folder string `json:"folder,omitempty" query:"folder" doc:"match mailbox mail by its folder's name or special use, such as Junk"`
 }
 
 // Quarantined is a message in an account's quarantine.

@@ -181,7 +181,14 @@ func putAccounts(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error
 // putAccountsWithDefaults gives each new account the filter defaults, and purges the records left by earlier accounts
 // with the same login.
 func putAccountsWithDefaults(tx *txn, c directory.PutAccounts, defaults policy.Settings) ([]directory.PutResult, error) {
+	forwards, err := readMailboxForwards(tx, c.Items)
+	if err != nil {
+		return nil, err
+	}
 	results, err := putAccountsAndPublish(tx, c)
+	if err == nil {
+		err = moveOutsideCopies(tx, forwards, c.By)
+	}
 	if err == nil {
 		err = endInactiveAccountSessions(tx, c, results)
 	}
@@ -214,6 +221,8 @@ func putAccountsWithDefaults(tx *txn, c directory.PutAccounts, defaults policy.S
 // A domain that returns to a former owner gets its retained data back.
 func putDomains(tx *txn, c directory.PutDomains) ([]directory.PutResult, error) {
 	var moved []*directory.Domain
+	var names []mail.Domain
+	wasBackup := map[policy.Scope]bool{}
 	for _, it := range c.Items[:min(len(c.Items), directory.MaxBatch)] {
 		d, err := directory.CheckDomain(it.Domain)
 		if err != nil {
@@ -222,6 +231,10 @@ func putDomains(tx *txn, c directory.PutDomains) ([]directory.PutResult, error) 
 		old, err := tx.domain(d.Name)
 		if err != nil {
 			return nil, err
+		}
+		names = append(names, d.Name)
+		if old != nil && old.BackupMX {
+			wasBackup[policy.Scope{Login: old.Login, Domain: old.Name}] = true
 		}
 		// A domain may be listed twice. Detaching it twice would discard its retained data.
 		if old != nil && old.Login != d.Login && !(tx.Since(14) && slices.ContainsFunc(moved, func(o *directory.Domain) bool { return o.Name == old.Name })) {
@@ -244,7 +257,34 @@ func putDomains(tx *txn, c directory.PutDomains) ([]directory.PutResult, error) 
 	if tx.Since(14) {
 		err = restoreDomains(tx, c, results)
 	}
+	if err == nil && tx.Since(policy.WhenReachableVersion) {
+		err = updateDomainDefaults(tx, names, wasBackup)
+	}
 	return results, err
+}
+
+// updateDomainDefaults changes the filter defaults of the named domains that have become a backup MX, or are no longer one.
+func updateDomainDefaults(tx *txn, names []mail.Domain, wasBackup map[policy.Scope]bool) error {
+	for _, name := range names {
+		d, err := tx.domain(name)
+		if err != nil {
+			return err
+		}
+		if d == nil {
+			continue
+		}
+		switch scope := (policy.Scope{Login: d.Login, Domain: name}); {
+		case d.BackupMX == wasBackup[scope]:
+		case d.BackupMX:
+			err = policy.SetDefaults(tx.Tx, scope, policy.BackupMXDefaults())
+		default:
+			err = policy.SetDefaults(tx.Tx, scope, nil)
+		}
+		if ignoreUndecodable(err) != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func removeDomain(tx *txn, c directory.RemoveDomain) error {

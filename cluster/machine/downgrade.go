@@ -166,7 +166,7 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 		res.Changed += changed
 	}
 	drop(c.Limit, spool.DigestRecords)
-	run(c.Limit, spoolStep(spool.DeleteAllDelayDSNs))
+	run(c.Limit, spoolStep(spool.DowngradeDSNs))
 	drop(c.Limit, spool.HoldEndRecords)
 	drop(c.Limit, spool.LifetimeRecords)
 	drop(c.Limit, users.RecordKinds...)

@@ -7,12 +7,17 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
+	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
 func putForward(tx *txn, c relay.PutForward) error {
+	if len(c.To) > relay.MaxForwardTargets && !tx.Since(relay.LargeGroupVersion) {
+		return mail.Fail(mail.Invalid, "the forward has too many destinations")
+	}
+	c.KeepAuthor = !tx.Since(24)
 	old, updated, err := c.Apply(tx.Tx, tx.Now)
-	if err != nil || old != nil && old.KeepCopy == updated.KeepCopy && slices.Equal(old.To, updated.To) {
+	if err != nil || updated.SameSettings(old) {
 		return err
 	}
 	return tx.audit(c.By, "forward add", "account/"+string(c.Login), forwardJSON(c.From, updated), "")
@@ -49,6 +54,9 @@ func addForwards(a *history.Attempt, forwards []history.Forward, stored bool) (e
 				to[i] = string(fwd.To[i])
 			}
 			events = append(events, history.Event{Kind: kind, To: []mail.Address{fwd.From}, Text: "to " + strings.Join(to, ", ")})
+			if len(fwd.Skipped) > 0 {
+				events = append(events, history.Event{Kind: history.Skipped, To: fwd.Skipped})
+			}
 		}
 	}
 	return events
@@ -56,9 +64,10 @@ func addForwards(a *history.Attempt, forwards []history.Forward, stored bool) (e
 
 // recordForwardOnly records a message in the history of the accounts that forward it to other customers and receive
 // no copy themselves.
-func (tx *txn) recordForwardOnly(c *intake.Message, id mail.ID) error {
+func (tx *txn) recordForwardOnly(c *intake.Message, out *spool.EnqueueResult, id mail.ID) error {
 	for i, fwd := range c.History.Forwards {
-		if hasEarlierTarget(c, len(c.Mail.Enqueue.Targets), fwd.Login) || slices.ContainsFunc(c.History.Forwards[:i], func(o history.Forward) bool { return o.Login == fwd.Login }) {
+		isRepeated := slices.ContainsFunc(c.History.Forwards[:i], func(o history.Forward) bool { return o.Login == fwd.Login })
+		if isRepeated || mainTarget(c, out, fwd.Login) >= 0 {
 			continue
 		}
 		if exists, err := tx.ownerExists(fwd.Login, "out/"); err != nil || !exists {

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 
 	"bsmtpd/account/directory"
@@ -28,7 +29,11 @@ func (tx *txn) enqueueTracked(c *intake.Message, body []byte) (spool.EnqueueResu
 	}
 	for i := range c.Mail.Enqueue.Targets {
 		login := targetOwner(c, i)
-		if login == "" || out.Targets[i].Refusal == spool.NoAccount || hasEarlierTarget(c, i, login) {
+		if login == "" || out.Targets[i].Refusal == spool.NoAccount {
+			continue
+		}
+		main := mainTarget(c, &out, login)
+		if i != main && out.Targets[i].ID == 0 { // the main record covers it
 			continue
 		}
 		if exists, err := tx.ownerExists(login, c.Mail.Enqueue.Targets[i].Queue); err != nil || !exists {
@@ -37,11 +42,11 @@ func (tx *txn) enqueueTracked(c *intake.Message, body []byte) (spool.EnqueueResu
 			}
 			continue
 		}
-		if err := tx.recordArrival(c, &out, i, id); err != nil {
+		if err := tx.recordArrival(c, &out, i, cmp.Or(out.Targets[i].ID, id), i == main); err != nil {
 			return out, err
 		}
 	}
-	return out, tx.recordForwardOnly(c, id)
+	return out, tx.recordForwardOnly(c, &out, id)
 }
 
 // ownerExists reports whether the account that owns a message in q still exists. An account's own queues are
@@ -67,25 +72,33 @@ func targetOwner(c *intake.Message, i int) mail.Login {
 	return login
 }
 
-// hasEarlierTarget reports whether the account owns a target with an index below i.
-func hasEarlierTarget(c *intake.Message, i int, login mail.Login) bool {
-	for i--; i >= 0; i-- {
-		if targetOwner(c, i) == login {
-			return true
+// mainTarget returns the index of the target with which an account's main history record starts: its first one under the
+// message's ID, or else its first copy with an ID of its own. It returns -1 if the account owns no target.
+func mainTarget(c *intake.Message, out *spool.EnqueueResult, login mail.Login) int {
+	main := -1
+	for i := range c.Mail.Enqueue.Targets {
+		switch {
+		case targetOwner(c, i) != login:
+		case out.Targets[i].ID == 0:
+			return i
+		case main < 0:
+			main = i
 		}
 	}
-	return false
+	return main
 }
 
 // recordArrival records a received or sent message in the history of the account that owns the target at index
-// first. One record covers that target and the account's later ones, whether in its queue, mailbox or quarantine.
+// first. One record covers that target and the account's later ones with the same ID, whether in its queue, mailbox or
+// quarantine. Only the account's main record lists its forwards and counts in the statistics.
 // Recipients that are bounced or quarantined while others are accepted get an additional event.
-func (tx *txn) recordArrival(c *intake.Message, out *spool.EnqueueResult, first int, id mail.ID) error {
+func (tx *txn) recordArrival(c *intake.Message, out *spool.EnqueueResult, first int, id mail.ID, isMain bool) error {
 	e, targets := &c.Mail.Enqueue, c.Mail.Enqueue.Targets
 	login := targetOwner(c, first)
+	covers := func(i int) bool { return targetOwner(c, i) == login && out.Targets[i].ID == out.Targets[first].ID }
 	primary := first // the verdict comes from the first target outside the quarantine, if any
 	for i := first; i < len(targets); i++ {
-		if targetOwner(c, i) == login && !targets[i].Queue.IsQuarantine() {
+		if covers(i) && !targets[i].Queue.IsQuarantine() {
 			primary = i
 			break
 		}
@@ -96,10 +109,16 @@ func (tx *txn) recordArrival(c *intake.Message, out *spool.EnqueueResult, first 
 	if quarantined {
 		a.Verdict = history.Quarantine
 	}
-	extraEvents := addForwards(&a, c.History.Forwards, out.ID != 0)
+	var extraEvents []history.Event
+	if isMain {
+		extraEvents = addForwards(&a, c.History.Forwards, out.ID != 0)
+	} else if tx.history.CountVerdicts {
+		tx.history.CountVerdicts = false
+		defer func() { tx.history.CountVerdicts = true }()
+	}
 	for i := first; i < len(targets); i++ {
 		t, res := &targets[i], out.Targets[i]
-		if targetOwner(c, i) != login {
+		if !covers(i) {
 			continue
 		}
 		a.Outbound = a.Outbound || t.Queue.IsOutbound() && !c.Mail.Copies[i].Sender.Forwarded
@@ -121,6 +140,8 @@ func (tx *txn) recordArrival(c *intake.Message, out *spool.EnqueueResult, first 
 				"the message was refused as a whole, for another recipient had no room")
 		case res.Refusal == spool.OverQuota:
 			extraEvents = append(extraEvents, history.Event{Kind: history.Bounced, To: to, Text: tx.overQuotaText(res)})
+		case t.OriginalTo != "" && t.Queue.IsMailbox() && len(to) > 1 && out.ID != 0: // they share one copy
+			extraEvents = append(extraEvents, history.Event{Kind: history.Forwarded, To: to[1:], Text: "to " + string(to[0])})
 		case t.Queue.IsQuarantine() && !quarantined:
 			extraEvents = append(extraEvents, history.Event{Kind: history.Quarantined, To: to, Text: c.History.Decision(i).Reason})
 		}

@@ -49,6 +49,10 @@ func (tx *txn) storeMessage(c *intake.Message, steps storeSteps, data []byte) (o
 			return out, err
 		}
 	}
+	maxIDs := 1 + catalog.MaxAttached + len(c.Mail.Enqueue.RepeatedTargets())
+	if maxIDs > max(tx.idBudget, idsPerCommand) {
+		return out, mail.Fail(mail.Limit, "too many messages are being stored at once; try again later")
+	}
 	body, err := tx.detachCopies(c, data)
 	if err != nil {
 		return out, err
@@ -58,6 +62,9 @@ func (tx *txn) storeMessage(c *intake.Message, steps storeSteps, data []byte) (o
 	}
 	if steps&ignoreQuota != 0 {
 		tx.allowOverQuota()
+	}
+	if !tx.Since(spool.DSNPolicyVersion) { // a downgrade has overtaken the command
+		c.Mail.Authenticated = false
 	}
 	tx.history.CountVerdicts = steps&countVerdicts != 0
 	switch {
@@ -112,6 +119,9 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 	}
 
 	// 4. Queue the message and write its history.
+	if err := tx.markUserCopies(c); err != nil {
+		return out, err
+	}
 	switch {
 	case deferral != nil:
 		out, err = tx.DeferEnqueue(c.Mail, *deferral)
@@ -139,7 +149,12 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 		return out, err
 	}
 
-	// 7. Count the message for the rules that matched.
+	// 7. Record the success DSN for the recipients that have a mailbox.
+	if err := tx.ConfirmDelivery(out.ID, c.Confirmations); err != nil {
+		return out, err
+	}
+
+	// 8. Count the message for the rules that matched.
 	return out, decision.RecordMatches(tx.Tx, tx.Now)
 }
 

@@ -64,6 +64,10 @@ import (
 //	    a move reconnects after a restore (move.RecoveryVersion); tagged spam is filed in Junk (spool/folders/junk.go)
 //	24  an upgrade is finalized by a command (Finalize); each route has its own schedule (spool.Attempt), and a deferral its
 //	    scope (spool.Deferral); the route option messages=N;
+//	    a message can have several copies in one outbound queue (spool.SeparateCopiesVersion);
+//	    large groups (relay.LargeGroupVersion), their skipped members, and one copy per user mailbox (spool.Target.OriginalTo);
+//	    owners manage groups, a changed forward names its new author, and outside copies are removed with their mailbox;
+//	    DSNs depend on the sender (spool.DSNPolicyVersion); recipients=when-reachable, the default of a new backup MX domain;
 //	    ownership markers are renewed on demand, and change their names (ownership.MarkerStore)
 const ProtocolVersion = 24
 
@@ -82,13 +86,13 @@ func RequiredProtocol(payload any) int {
 
 // versionedPayload is implemented by payloads that older builds support only with certain field values. A payload
 // that uses a newer value is encoded with its kind's newest payload version, at which an older build stops.
-// Otherwise it is encoded with the preceding version.
+// Otherwise it is encoded with the preceding version, if there is one.
 type versionedPayload interface{ MinProtocol() int }
 
 func payloadVersion(kind Kind, payload any) uint64 {
 	spec := commands[kind]
 	if f, ok := payload.(versionedPayload); ok && f.MinProtocol() <= spec.protocol {
-		return spec.version - 1
+		return max(spec.version-1, 1)
 	}
 	return spec.version
 }

@@ -72,13 +72,22 @@ func (RestoreSettings) Result() (_ RestoreSettingsResult) { return }
 
 // MinProtocol returns the protocol version that the command needs.
 func (c RestoreSettings) MinProtocol() int {
-	switch {
-	case c.Domain == nil:
+	if c.Domain == nil {
 		return 0
-	case c.Domain.LDAP != nil:
-		return max(sources.Version, c.Domain.Domain.RequiredProtocol(), c.Domain.Filter.Settings.MinProtocol())
 	}
-	return max(c.Domain.Domain.RequiredProtocol(), c.Domain.Filter.Settings.MinProtocol())
+	protocol := max(c.Domain.Domain.RequiredProtocol(), c.Domain.Filter.Settings.MinProtocol())
+	if c.Domain.LDAP != nil {
+		protocol = max(protocol, sources.Version)
+	}
+	for _, f := range c.Domain.Forwards {
+		if f.Forward.Group {
+			protocol = max(protocol, relay.OwnerGroupVersion)
+		}
+		if len(f.Forward.To) > relay.MaxForwardTargets {
+			protocol = max(protocol, relay.LargeGroupVersion)
+		}
+	}
+	return protocol
 }
 
 // RestoreSettingsResult is the result of RestoreSettings.
@@ -251,9 +260,12 @@ func (r *settingsRestore) restoreCredentials(b *AccountBackup) {
 
 func (r *settingsRestore) restoreFilter(scope policy.Scope, b FilterBackup) {
 	r.try("filter settings of "+scope.String(), func(tx kv.Tx) error {
-		own, _ := b.Settings.Split()
+		own, defaults := b.Settings.Split()
 		put := policy.Put{Scope: scope, Set: own}
 		result, err := put.Apply(tx)
+		if err == nil && scope.Domain != "" && r.tx.Since(policy.WhenReachableVersion) {
+			err = policy.SetDefaults(tx, scope, defaults)
+		}
 		if err == nil && b.ListEnforced {
 			_, err = put.MarkEnforced(tx, result)
 		}

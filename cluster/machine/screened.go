@@ -116,7 +116,7 @@ func acceptedItems(targets []spool.Target, out *spool.EnqueueResult) []spool.Ite
 	items := make([]spool.Item, len(targets))
 	for i, t := range targets {
 		if out.ID != 0 && out.Targets[i].Refusal == spool.Accepted {
-			items[i] = spool.Item{Queue: t.Queue, ID: out.ID}
+			items[i] = spool.Item{Queue: t.Queue, ID: out.IDOf(i)}
 		}
 	}
 	return items

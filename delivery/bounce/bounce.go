@@ -47,7 +47,7 @@ type Config struct {
 	Locale           string        `key:"locale" default:"en" doc:"Language of bounces and other delivery status notifications (DSNs) to external senders: en or nl. Customers get the language of their account." reload:"yes"`
 	MaxOriginalSize  mail.Size     `key:"max_original_size" default:"50KiB" doc:"Maximum size of a message that is attached in full to a DSN when the sender requested RET=FULL. For larger messages, and in DKIM-signed DSNs, only the headers are attached. If 0, only the headers are ever attached." reload:"yes"`
 	From             string        `key:"from" default:"" doc:"From header of DSNs. If empty, Mail Delivery System <MAILER-DAEMON@hostname> is used. The envelope sender is always null." reload:"yes"`
-	PerSender        int           `key:"per_sender" default:"30" doc:"Maximum number of DSNs per sender per hour, with at most one per message, to limit backscatter to forged senders. Excess DSNs wait for the next hour; this is logged and counted in bsmtpd_bounce_limited_total. If 0, there is no limit, and a DSN is sent for each customer whose server rejects the message." reload:"yes"`
+	PerSender        int           `key:"per_sender" default:"30" doc:"Maximum number of DSNs per sender per hour, to limit backscatter to forged senders. Only customers who submit mail from their own address get more than one per message. Excess DSNs wait for the next hour; this is logged and counted in bsmtpd_bounce_limited_total. If 0, there is no limit, and a DSN is sent for each customer whose server rejects the message." reload:"yes"`
 	DelayWarningTime time.Duration `key:"delay_warning_time" default:"4h" doc:"Send one delay warning when outbound mail has been queued this long. It gives the reason and the time at which retries stop. 0 disables delay warnings." reload:"yes"`
 	Parallel         int           `key:"parallel" default:"8" doc:"Number of DSNs that are composed and queued concurrently."`
 }
@@ -173,7 +173,7 @@ type metrics struct {
 // New returns a Server. cfg must have passed Check.
 func New(cfg Config, d Deps) *Service {
 	s := &Service{deps: d, cfg: cfg, wake: make(chan struct{}, 1), merged: map[spool.DSNKey]bool{}, rand: d.Host.Rand("bounce"), metrics: metrics{
-		queued: d.Metrics.CounterVec("bounce_queued_total", "DSNs queued, by action: failed, delayed or relayed.", "action"),
+		queued: d.Metrics.CounterVec("bounce_queued_total", "DSNs queued, by action: failed, delayed, relayed or delivered.", "action"),
 		discarded: d.Metrics.CounterVec("bounce_discarded_total", "DSNs discarded, by cause: refused (the sender's account is over quota or removed), sender (unknown local address), "+
 			"poison (could not be composed) or flood (too many pending for the sender).", "cause"),
 		limited: d.Metrics.Counter("bounce_limited_total", "Times that a sender reached the hourly bounce.per_sender limit, which delays further DSNs."),

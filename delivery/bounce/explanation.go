@@ -103,11 +103,8 @@ func (e *explanation) addRecipient(r spool.DSNRecipient) error {
 
 // causeName returns the suffix of the catalog key that describes the recipient's result.
 func causeName(r spool.DSNRecipient) string {
-	switch actionOf(r) {
-	case spool.NotifyDelayed:
-		return "delayed"
-	case spool.NotifyRelayed:
-		return "relayed"
+	if action := actionOf(r); action != spool.NotifyFailed {
+		return actionName(action)
 	}
 	switch r.Cause {
 	case spool.FailRemote:

@@ -19,6 +19,7 @@ const (
 // message to a thousand customers, or for a thousand messages to one customer. In each hour, a sender gets at most
 // one DSN per message and Config.PerSender in total. A DSN over the limit stays pending, and is later sent together
 // with the other records of its message. See decisionDiscard and evictExcess for the exceptions.
+// Only the total applies to mail that a customer has submitted from their own address.
 //
 // A rateLimiter is not safe for concurrent use. Its state is lost on a restart or leader change, so a sender may
 // get twice the limit in that hour.
@@ -89,7 +90,7 @@ func (r *rateLimiter) decide(dsns []spool.PendingDSN, now mail.Time, limit int) 
 	_, notified := r.notifiedAt[dsn.Key.ID]
 	if !notified && win.sent < limit {
 		win.sent++
-		if !onlyDelays(dsns) { // a delay warning must not delay a later bounce
+		if !dsn.Authenticated && !onlyDelays(dsns) { // a delay warning must not delay a later bounce
 			r.notifiedAt[dsn.Key.ID] = now
 		}
 		return decisionSend

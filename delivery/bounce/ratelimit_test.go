@@ -222,3 +222,25 @@ func TestDelayWarningDoesNotDelayBounce(t *testing.T) {
 		}
 	})
 }
+
+func TestCustomersAreLimitedOnlyPerSender(t *testing.T) {
+	withRateLimit(t, 3, func(t *testing.T, f *fixture) {
+		for i, action := range []spool.NotifyAction{spool.NotifyDelivered, spool.NotifyFailed, spool.NotifyFailed, spool.NotifyFailed} {
+			dsn := pendingDSN(func(dsn *spool.PendingDSN) {
+				dsn.Key.Seq = uint64(i + 1)
+				dsn.From = "els@example.org"
+				dsn.Authenticated = true
+				dsn.To = []spool.DSNRecipient{{Address: "team@jansen.example", Action: action}}
+			})
+			f.mu.Lock()
+			f.pending = append(f.pending, dsn)
+			f.mu.Unlock()
+			f.server.Wake()
+			time.Sleep(10 * time.Second)
+		}
+		sent := f.sentTo("els@example.org")
+		if len(sent) != 3 || f.NumPending() != 1 || !strings.Contains(sent[0], "Action: delivered\r\nStatus: 2.0.0\r\n") {
+			t.Errorf("%d DSNs are pending after %q", f.NumPending(), sent)
+		}
+	})
+}

@@ -3,6 +3,7 @@ package bounce
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 
 	"bsmtpd/delivery/mailgen"
@@ -17,11 +18,11 @@ const (
 )
 
 // actionsBySeverity lists the DSN actions, most severe first.
-var actionsBySeverity = []spool.NotifyAction{spool.NotifyFailed, spool.NotifyDelayed, spool.NotifyRelayed}
+var actionsBySeverity = []spool.NotifyAction{spool.NotifyFailed, spool.NotifyDelayed, spool.NotifyRelayed, spool.NotifyDelivered}
 
 // actionOf returns the recipient's action. An action unknown to this build counts as a failure.
 func actionOf(r spool.DSNRecipient) spool.NotifyAction {
-	if r.Action == spool.NotifyDelayed || r.Action == spool.NotifyRelayed {
+	if slices.Contains(actionsBySeverity, r.Action) {
 		return r.Action
 	}
 	return spool.NotifyFailed
@@ -34,6 +35,8 @@ func actionName(a spool.NotifyAction) string {
 		return "delayed"
 	case spool.NotifyRelayed:
 		return "relayed"
+	case spool.NotifyDelivered:
+		return "delivered"
 	}
 	return "failed"
 }
@@ -147,6 +150,8 @@ func (s *statusWriter) recipient(r spool.DSNRecipient) {
 func statusOf(r spool.DSNRecipient) mail.Status {
 	status := r.Reply.Status
 	switch actionOf(r) {
+	case spool.NotifyDelivered:
+		return mail.Status{2, 0, 0}
 	case spool.NotifyRelayed:
 		return mail.Status{2, 1, 9} // relayed to non-compliant mailer (RFC 3886)
 	case spool.NotifyDelayed:

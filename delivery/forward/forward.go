@@ -15,10 +15,12 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/srs"
+	"bsmtpd/spool"
 )
 
 // Config holds the forwarding settings, in the relay section of the configuration.
@@ -44,7 +46,8 @@ type Deps struct {
 	Hostname  string
 	Relay     relay.Reader
 	Directory directory.Reader
-	Now       func() mail.Time // the spool's clock
+	Now       func() mail.Time    // the spool's clock
+	Protocol  func() (int, error) // returns the protocol version that the cluster may use
 
 	Postmaster        func() mail.Address                // returns smtpd.postmaster; may be nil
 	PostmasterAccount func() (*directory.Account, error) // see recipient.Resolver
@@ -93,7 +96,28 @@ func (f *Forwarder) SRSDomain() mail.Domain {
 // Expand returns the forwarding targets of an address, or nil if it is not forwarded. dest is the directory's
 // lookup result for the address.
 func (f *Forwarder) Expand(to mail.Address, dest directory.Destination) (*relay.Expansion, error) {
-	return f.deps.Relay.Expand(f.deps.Directory, to, dest)
+	x, err := f.deps.Relay.Expand(f.deps.Directory, to, dest)
+	if err != nil || x == nil || !x.IsAlias || dest.InMailbox() {
+		return x, err
+	}
+	// The addresses on an alias domain's own recipient list exist even if their targets do not.
+	lists := learned.Reader{R: f.deps.Directory.R, Delimiters: f.deps.Directory.Delimiters}
+	own, err := lists.Recipient(dest.Account.Login, to, f.deps.Now())
+	if err != nil {
+		return nil, err
+	}
+	x.IsAlias = !own.Listed && !own.BaseListed
+	if !x.IsAlias && len(x.Targets) == 0 {
+		return nil, nil
+	}
+	return x, nil
+}
+
+// SeparatesCopies reports whether a message may have several copies in one outbound queue; see
+// spool.SeparateCopiesVersion.
+func (f *Forwarder) SeparatesCopies() bool {
+	protocol, err := f.deps.Protocol()
+	return err == nil && protocol >= spool.SeparateCopiesVersion
 }
 
 // ReverseSRS returns the original sender for one of this cluster's SRS addresses. It returns a *policy.Rejection

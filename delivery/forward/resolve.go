@@ -21,23 +21,24 @@ func (f *Forwarder) Resolve(to mail.Address) (recipient.Result, error) {
 	return r.Resolve(to)
 }
 
-// PrepareUnverified prepares the forwarding of a message whose authors cannot be verified. It returns the copy for the
-// remote targets. If the message would loop or has no usable envelope sender, it limits res to the customer instead.
-// Bounces go to the sender if bounceToSender is set, and otherwise to the customer.
-func (f *Forwarder) PrepareUnverified(res *recipient.Result, from mail.Address, bounceToSender bool, data policy.Message) (spool.Copy, relay.ForwardSender, error) {
-	if res.Loops(f.DeliveredTo(data)) {
-		*res = res.WithinAccount()
-	}
+// PrepareUnverified prepares the forwarding of a message whose authors cannot be verified. It returns the copies for the
+// remote targets. It removes the targets from res that would loop, and limits res to the customer if the message has no
+// usable envelope sender. Bounces go to the sender if bounceToSender is set, and otherwise to the customer.
+func (f *Forwarder) PrepareUnverified(res *recipient.Result, from mail.Address, bounceToSender bool,
+	data policy.Message) (recipient.RemoteCopies, error) {
+	*res = res.WithoutLoops(f.DeliveredTo(data))
 	if res.Expansion == nil || !res.Expansion.HasRemoteTarget() {
-		return spool.Copy{}, relay.ForwardSender{}, nil
+		return nil, nil
 	}
-	sender, err := f.Sender(ownership.Origin{From: from, Login: res.Holder().Login, SenderVerified: bounceToSender, UnverifiedAuthors: ownership.ReadAuthors(data.Open())})
-	if err != nil || sender.NoSender {
+	authors := ownership.ReadAuthors(data.Open())
+	base := spool.Copy{PrependHeaders: relay.CancelFeedbackIDs(data.Open())}
+	copies, err := res.RemoteCopies(base, f.SeparatesCopies(), func(login mail.Login) (relay.ForwardSender, error) {
+		return f.Sender(ownership.Origin{From: from, Login: login, SenderVerified: bounceToSender, UnverifiedAuthors: authors})
+	})
+	if copies == nil {
 		*res = res.WithinAccount()
-		return spool.Copy{}, sender, err
 	}
-	return spool.Copy{PrependHeaders: res.Expansion.DeliveredToHeaders() + relay.CancelFeedbackIDs(data.Open()),
-		From: sender.From, OriginalFrom: sender.Original, Sender: res.Sender()}, sender, nil
+	return copies, err
 }
 
 // ReleaseTargets returns the targets for one recipient of a message that is released from quarantine, or none if the
@@ -49,11 +50,15 @@ func (f *Forwarder) ReleaseTargets(msg *spool.Message, r *spool.Recipient, local
 	if err != nil || res.Account == nil || res.Account.Login != login && res.Holder().Login != login { // the address has changed hands
 		return nil, nil, record, err
 	}
-	remoteCopy, sender, err := f.prepareStored(&res, msg, data)
+	remote, err := f.prepareStored(&res, msg, data)
 	if err != nil || res.Expansion == nil && res.Holder().Login == login {
 		return nil, nil, record, err
 	}
-	targets, copies = storedTargets(&res, r, sender, remoteCopy.WithQueueIDOf(msg), localCopy, spool.Copy{}.WithQueueIDOf(msg))
+	for to, c := range remote {
+		c.Copy = c.Copy.WithQueueIDOf(msg)
+		remote[to] = c
+	}
+	targets, copies = f.storedTargets(&res, r, remote, localCopy, spool.Copy{}.WithQueueIDOf(msg))
 	if res.Expansion != nil {
 		record = res.Record()
 	}
@@ -67,17 +72,20 @@ func (f *Forwarder) RerouteTargets(msg *spool.Message, r *spool.Recipient, data 
 	if err != nil || res.Expansion == nil {
 		return nil, nil, err
 	}
-	remoteCopy, sender, err := f.prepareStored(&res, msg, data)
+	remote, err := f.prepareStored(&res, msg, data)
 	if err != nil {
 		return nil, nil, err
 	}
-	remoteCopy.TLS = msg.TLS
-	targets, copies := storedTargets(&res, r, sender, remoteCopy, spool.Copy{}, spool.Copy{})
+	for to, c := range remote {
+		c.Copy.TLS = msg.TLS
+		remote[to] = c
+	}
+	targets, copies := f.storedTargets(&res, r, remote, spool.Copy{}, spool.Copy{})
 	return targets, copies, nil
 }
 
 // prepareStored is PrepareUnverified for a message that is already in the spool.
-func (f *Forwarder) prepareStored(res *recipient.Result, msg *spool.Message, data policy.Message) (spool.Copy, relay.ForwardSender, error) {
+func (f *Forwarder) prepareStored(res *recipient.Result, msg *spool.Message, data policy.Message) (recipient.RemoteCopies, error) {
 	if slices.Contains(f.DeliveredTo(data), relay.NormalizeAddress(res.Address)) { // its forward has been expanded before
 		res.Expansion = nil
 	}
@@ -90,18 +98,19 @@ func (f *Forwarder) prepareStored(res *recipient.Result, msg *spool.Message, dat
 
 // storedTargets returns the targets of a stored message's recipient, each with the copy for remote domains, for the
 // customer's own queues or for other customers.
-func storedTargets(res *recipient.Result, r *spool.Recipient, sender relay.ForwardSender, remote, own, other spool.Copy) (targets []spool.Target, copies []spool.Copy) {
+func (f *Forwarder) storedTargets(res *recipient.Result, r *spool.Recipient, remote recipient.RemoteCopies,
+	own, other spool.Copy) (targets []spool.Target, copies []spool.Copy) {
+	separate := f.SeparatesCopies()
 	for _, d := range res.Deliveries(mail.Recipient{Original: r.Original, Notify: r.Notify}) {
 		c := other
 		switch {
 		case d.Queue.IsOutbound():
-			c, d.To.Notify = remote, sender.Notify(r.Notify)
+			c = remote[d.To.Address].Copy
+			d.To.Notify = remote[d.To.Address].Notify(r.Notify)
 		case res.IsOwn(d.Destination):
 			c = own
 		}
-		if targets, _ = d.AddTo(targets); len(targets) > len(copies) {
-			copies = append(copies, c)
-		}
+		targets, copies = d.AddWithCopy(targets, copies, c, separate)
 	}
 	return targets, copies
 }

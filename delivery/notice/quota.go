@@ -15,6 +15,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // Limits for quota warnings.
@@ -23,6 +24,7 @@ const (
 	maxWarnings       = 500    // per poll
 	maxSummaryScan    = 20_000 // messages per queue that are examined for one warning
 	maxLargestListed  = 5
+	minFolderPercent  = 10 // share of the examined mail from which a warning names Junk or Trash
 )
 
 // QuotaDeps are the dependencies of a QuotaNotifier.
@@ -36,6 +38,7 @@ type QuotaDeps struct {
 		Queue(name spool.QueueName) (spool.Queue, bool, error)
 		Messages(queue spool.QueueName, from mail.ID, err *error) iter.Seq[spool.Message]
 	}
+	Folders folders.Reader
 	// Limit returns an account's quota in bytes, or 0 if the account does not exist.
 	Limit func(mail.Login) int64
 	// IsFrozen reports whether an account is not open in this cluster, and gets no warnings. It may be nil.
@@ -155,6 +158,19 @@ type queueSummary struct {
 	spool.Queue
 	oldest  mail.Time
 	largest []spool.Message
+
+	examined, junk, trash int64 // bytes of the examined messages, and of those in these folders
+}
+
+// countFolder adds a message of a mailbox to the size of Junk or Trash.
+func (s *queueSummary) countFolder(l *folders.Locator, m *spool.Message) {
+	switch f, err := l.Find(m); {
+	case err != nil: // the warning matters more than its details
+	case f.SpecialUse == folders.Junk:
+		s.junk += m.Size
+	case f.IsInTrash(l.Folders):
+		s.trash += m.Size
+	}
 }
 
 func (n *QuotaNotifier) summarize(name spool.QueueName) (queueSummary, error) {
@@ -163,6 +179,7 @@ func (n *QuotaNotifier) summarize(name spool.QueueName) (queueSummary, error) {
 	if err != nil {
 		return s, err
 	}
+	locator, locatorErr := n.deps.Folders.Locator(name.Login())
 	scanned := 0
 	for m := range n.deps.Spool.Messages(name, 0, &err) {
 		if scanned++; scanned == 1 {
@@ -172,6 +189,10 @@ func (n *QuotaNotifier) summarize(name spool.QueueName) (queueSummary, error) {
 			break
 		}
 		s.largest = keepLargest(s.largest, m)
+		s.examined += m.Size
+		if name.IsMailbox() && locatorErr == nil {
+			s.countFolder(&locator, &m)
+		}
 	}
 	if mail.KindOf(err) == mail.Broken {
 		err = nil
@@ -205,12 +226,20 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 	formatTotals := func(s *queueSummary) string { return fmt.Sprintf("%d (%s)", s.Queue.Messages, mail.Size(s.Bytes)) }
 	text := &mailgen.Text{Catalog: catalogs[locale], Host: n.deps.Hostname, Account: displayName(c.login, user), Placeholders: []string{
 		"{percent}", fmt.Sprint(int(float64(c.used) / float64(c.limit) * 100)), "{used}", mail.Size(c.used).String(), "{quota}", mail.Size(c.limit).String(),
+		"{junk}", mail.Size(mailbox.junk).String(), "{trash}", mail.Size(mailbox.trash).String(),
 		"{queue}", formatTotals(&queue), "{mailbox}", formatTotals(&mailbox), "{oldest}", mailgen.DisplayTime(oldest), "{since}", mailgen.DisplayTime(since)}}
 	subject, err := text.Sentence("subject-full")
 	if err != nil {
 		return nil, err
 	}
 	paragraphs := [][]string{{userVariant("full-intro", user)}}
+	minFolderBytes := (queue.examined + mailbox.examined) * minFolderPercent / 100
+	if mailbox.junk > minFolderBytes {
+		paragraphs = append(paragraphs, []string{"full-junk"})
+	}
+	if mailbox.trash > minFolderBytes {
+		paragraphs = append(paragraphs, []string{"full-trash"})
+	}
 	if queue.Queue.Messages > 0 {
 		paragraphs = append(paragraphs, []string{"full-queue", map[bool]string{true: "full-unreached", false: "full-check-server"}[queue.Failing], "full-collect"})
 	}

@@ -15,9 +15,11 @@ import (
 	"time"
 
 	"bsmtpd/delivery/mailgen"
+	"bsmtpd/internal/kv"
 	ours "bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // quotaFixture simulates the quota usage of the account jansen.
@@ -52,7 +54,7 @@ func (f *quotaFixture) Queue(name spool.QueueName) (spool.Queue, bool, error) {
 func (f *quotaFixture) Messages(q spool.QueueName, _ ours.ID, _ *error) iter.Seq[spool.Message] {
 	return func(yield func(spool.Message) bool) {
 		for _, m := range f.messages {
-			if q.IsAccount() && !yield(m) {
+			if q.IsMailbox() == m.Queue.IsMailbox() && !yield(m) {
 				return
 			}
 		}
@@ -93,7 +95,8 @@ func withQuotaNotifier(t *testing.T, locale mailgen.Locale, fn func(f *quotaFixt
 		at := ours.At(time.Date(2026, 11, 1, 8, 0, 0, 0, time.UTC))
 		f := &quotaFixture{failing: true, messages: []spool.Message{{Size: 100, Arrived: at, From: "small@else.example"}, {Size: 12 << 20, Arrived: at, From: "large@else.example"}}}
 		n := NewQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Quota: f, Spool: f, Commit: f.commit, Limit: func(ours.Login) int64 { return 20 << 20 },
-			Now: func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&bytes.Buffer{}, nil)), Clustered: true,
+			Folders: noFolders,
+			Now:     func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&bytes.Buffer{}, nil)), Clustered: true,
 			Owners: func(ours.Login) Recipients {
 				return Recipients{Locale: locale, To: []spool.Target{{Queue: "mailbox/jansen", To: []ours.Recipient{{Address: "jansen@provider.example"}}}}}
 			}})
@@ -170,5 +173,29 @@ func TestAWarningSaysWhatFillsTheQuota(t *testing.T) {
 				t.Errorf("%s\n%s", m.Header.Get("Subject"), body)
 			}
 		})
+	}
+}
+
+// noFolders reads mailboxes that have never been opened.
+var noFolders = folders.Reader{R: emptyStore{}}
+
+type emptyStore struct{ kv.Reader }
+
+func (emptyStore) Get([]byte) ([]byte, error) { return nil, nil }
+
+func (emptyStore) Scan(_, _ []byte, _ *error) iter.Seq2[[]byte, []byte] {
+	return func(func(_, _ []byte) bool) {}
+}
+
+func TestQuotaWarningNamesJunkIfItIsLarge(t *testing.T) {
+	for size, want := range map[int64]bool{1 << 10: false, 8 << 20: true} {
+		f := &quotaFixture{messages: []spool.Message{{Queue: "mailbox/jansen", Size: 9 << 20},
+			{Queue: "mailbox/jansen", Size: size, PrependHeaders: "X-Bsmtpd-Filter: verdict=tag; junk=on;\r\n"}}}
+		n := NewQuotaNotifier(QuotaDeps{Spool: f, Folders: noFolders, Now: func() ours.Time { return 1 }})
+		rcpts := Recipients{To: []spool.Target{{To: []ours.Recipient{{Address: "jansen@provider.example"}}}}}
+		text, err := n.compose(&thresholdChange{login: "jansen", used: 9, limit: 10}, rcpts)
+		if err != nil || bytes.Contains(text, []byte("Junk folder uses")) != want || bytes.Contains(text, []byte("Trash")) {
+			t.Errorf("%d bytes of spam: %v\n%s", size, err, text)
+		}
 	}
 }

@@ -13,7 +13,8 @@ func TestNoticesForAUserNameTheirAddress(t *testing.T) {
 	address, now := func(mail.Login) mail.Address { return "anna@school.example" }, func() mail.Time { return 1 }
 	for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 		rcpts := Recipients{Locale: locale, To: []spool.Target{{Queue: "mailbox/pupil", To: []mail.Recipient{{Address: "to@school.example"}}}}}
-		warning, err := NewQuotaNotifier(QuotaDeps{Spool: &quotaFixture{}, UserAddress: address, Now: now}).compose(&thresholdChange{login: "pupil", used: 9, limit: 10}, rcpts)
+		notifier := NewQuotaNotifier(QuotaDeps{Spool: &quotaFixture{}, Folders: noFolders, UserAddress: address, Now: now})
+		warning, err := notifier.compose(&thresholdChange{login: "pupil", used: 9, limit: 10}, rcpts)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,21 +15,21 @@ const maxLabels = 20
 // received.
 func senderVariants(a mail.Address) []mail.Address {
 	a = mail.Address(strings.ToLower(string(a)))
-	local, domain := stripBATV(a.Local()), string(a.Domain())
+	local, domain := StripBATV(a.Local()), string(a.Domain())
 	inner, innerDomain, ok := decodeSRS(local)
 	if !ok {
 		return []mail.Address{mail.Address(local + "@" + domain)}
 	}
 	for ok { // terminates, because each inner address is shorter
-		local, domain = stripBATV(inner), innerDomain
+		local, domain = StripBATV(inner), innerDomain
 		inner, innerDomain, ok = decodeSRS(local)
 	}
 	return []mail.Address{mail.Address(local + "@" + domain), a}
 }
 
-// stripBATV removes bounce address tags from a lower-case local part. It handles prvs=TAG=anna
+// StripBATV removes bounce address tags from a lower-case local part. It handles prvs=TAG=anna
 // (draft-levine-smtp-batv-01, section 5) and vendor variants.
-func stripBATV(local string) string {
+func StripBATV(local string) string {
 	for {
 		inner := local
 		for _, form := range []struct{ prefix, sep string }{{"prvs=", "="}, {"msprvs1=", "="}, {"btv1==", "=="}} {

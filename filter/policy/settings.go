@@ -35,14 +35,18 @@ type Setting struct {
 
 // Values of the settings.
 const (
-	Off        = "off"
-	On         = "on"
-	Strict     = "strict"
-	WhenOnline = "when-online"
-	Required   = "required"
-	Listed     = "listed"
-	Daily      = "daily"
+	Off           = "off"
+	On            = "on"
+	Strict        = "strict"
+	WhenOnline    = "when-online"
+	WhenReachable = "when-reachable"
+	Required      = "required"
+	Listed        = "listed"
+	Daily         = "daily"
 )
+
+// WhenReachableVersion is the first protocol version that supports recipients=when-reachable.
+const WhenReachableVersion = 24
 
 // KeyJunk is the key of the setting that files tagged spam in Junk.
 const KeyJunk = "junk"
@@ -100,9 +104,10 @@ func mailSettings() []Setting {
 			Description: "mail from other senders that uses your domain in the From header: on treats it as spam, strict rejects it"},
 		{Key: "dmarc", Group: GroupSenders, Values: []string{Off, On}, Default: On,
 			Description: "quarantine or tag mail that fails DMARC, according to the From domain's policy"},
-		{Key: "recipients", Group: GroupSenders, Values: []string{Off, WhenOnline, Required, Listed}, Default: WhenOnline,
-			Description: "recipient verification: off, when-online (check with your server while it is online), required (defer mail until " +
-				"your server responds) or listed (accept listed addresses only)"},
+		{Key: "recipients", Group: GroupSenders, Values: []string{Off, WhenOnline, WhenReachable, Required, Listed}, Default: WhenOnline,
+			Description: "recipient verification: off, when-online (check with your server while it is online), " +
+				"when-reachable (always check, and accept if it does not respond; the default for new backup MX domains), " +
+				"required (defer mail until your server responds) or listed (accept listed addresses only)"},
 		{Key: "greylist", Group: GroupSenders, Values: []string{Off, On}, Default: On,
 			Description: "greylisting: defer mail from unknown servers for five minutes; spammers rarely retry"},
 		{Key: "filtering", Group: GroupSenders, Values: []string{Off, On}, Default: On, MinVersion: 12,

@@ -36,6 +36,7 @@ type Summary struct {
 	Domain   mail.Domain // recipient domain of this copy; empty if there are several
 	Category Category
 	Junk     bool // with the verdict Tag: a mailbox files the message in Junk; see spool.Message.IsJunk
+	Forged   bool // with the verdict Tag: the envelope sender is forged; see spool.DSNPolicyVersion
 
 	Unfiltered bool // the header was made by a Signer, and sets no other field
 }
@@ -63,6 +64,9 @@ func (s Summary) Header(key Key, id MessageIdentity) string {
 	}
 	if s.Category != CategorySpam {
 		pairs = append(pairs, "apart="+sanitizeToken(string(s.Category)))
+	}
+	if s.Forged && s.Verdict == Tag {
+		pairs = append(pairs, spool.ForgedParam)
 	}
 	if s.Junk && s.Verdict == Tag {
 		pairs = append(pairs, spool.JunkParam)
@@ -261,6 +265,7 @@ func parseSummary(params string) Summary {
 	for _, part := range strings.Split(params, "; ") {
 		key, value, _ := strings.Cut(part, "=")
 		s.Junk = s.Junk || part == spool.JunkParam
+		s.Forged = s.Forged || part == spool.ForgedParam
 		switch key {
 		case "verdict":
 			s.Verdict, s.Unfiltered = parseVerdict(value), value == Unfiltered

@@ -119,6 +119,7 @@ type server struct {
 	wake          chan struct{} // capacity 1; signaled when a callout is queued
 	queue         []*callout    // this and the following fields are guarded by Verifier.mu
 	active        bool          // a goroutine is serving the queue
+	reachable     bool          // it answered the latest callout
 	budget        budget
 	backoffUntil  time.Time // no callouts are made before this time
 	backoffResult Result    // returned during the backoff
@@ -196,6 +197,18 @@ func (v *Verifier) VerifyAttempt(ctx context.Context, login mail.Login, to mail.
 	case <-ctx.Done():
 	}
 	return Result{Outcome: Pending}
+}
+
+// IsReachable reports whether the server for a recipient domain answered this node's latest completed callout.
+func (v *Verifier) IsReachable(login mail.Login, domain mail.Domain) bool {
+	route, _, err := v.route(login, domain)
+	if err != nil {
+		return false
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	s := v.servers[route]
+	return s != nil && s.reachable
 }
 
 // completedCallout returns a callout that already has the result res.

@@ -61,6 +61,7 @@ func (v *Verifier) complete(s *server, c *callout, res Result) {
 	late := res.Outcome != Exists && res.Outcome != NoSuchUser && time.Since(c.start) >= v.cfg.Load().Wait
 	v.mu.Lock()
 	c.tally.record(res.Outcome)
+	s.reachable = res.Outcome != Unavailable
 	if late && res.Outcome != Unavailable {
 		v.keepLateResult(c)
 	} else {

@@ -31,6 +31,8 @@ func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) 
 			l.Actor = actor
 		} else if kind, actor, _ := strings.Cut(r.By, "/"); kind == "reader" || kind == "person" || kind == "oidc" {
 			l.Actor = actor
+		} else if kind == "account" {
+			l.Actor = mailboxName(req, actor)
 		}
 		_, object, _ := strings.Cut(r.Object, "/")
 		object, id, _ := strings.Cut(object, " ")
@@ -46,6 +48,15 @@ func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) 
 		out = append(out, l)
 	}
 	return out
+}
+
+// mailboxName returns the address of one of the account's user mailboxes, or the login if it cannot be found.
+func mailboxName(req *web.Request, login string) string {
+	m, err := req.API.UserMailbox(req.Ctx, req.Login(), login)
+	if err != nil {
+		return login
+	}
+	return string(m.Address)
 }
 
 // mailboxActionKey returns the catalog key for a record that adds, changes or removes a user mailbox, and "" for any
@@ -96,6 +107,14 @@ func describeChanges(req *web.Request, r *wire.AuditRecord) (out []string) {
 		var details struct{ Server string }
 		if json.Unmarshal([]byte(r.After), &details) == nil {
 			out = append(out, details.Server)
+		}
+	case "forward add", "forward remove":
+		var f struct {
+			From string
+			To   []string
+		}
+		if json.Unmarshal([]byte(r.After), &f) == nil {
+			out = append(out, f.From+" → "+strings.Join(f.To, ", "))
 		}
 	case "filter set":
 		before, after := parseFilterSettings(r.Before), parseFilterSettings(r.After)

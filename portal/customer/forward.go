@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/portal/web"
@@ -15,26 +16,31 @@ type forwardPage struct {
 	To    string
 	Keep  bool
 	Error string
+
+	Forwards []wire.Forward // including those that the provider has set
 }
 
 func showForward(req *web.Request) error {
 	if req.Me.Address == "" {
 		return web.NotFound()
 	}
-	forwards, _, err := web.Collect(req.API.Forwards(req.Ctx, req.Login(), web.ClientPage("", 1)), 1)
-	if err != nil {
+	return renderForward(req, http.StatusOK, &forwardPage{Keep: true})
+}
+
+// renderForward lists the mailbox's forwards. Unless the form has an error, it is filled with the user's own forward.
+func renderForward(req *web.Request, status int, p *forwardPage) (err error) {
+	if p.Forwards, err = web.All(req.API.Forwards(req.Ctx, req.Login(), client.Page{})); err != nil {
 		return err
 	}
-	p := &forwardPage{Keep: len(forwards) == 0 || forwards[0].Keep}
-	for _, f := range forwards {
+	for _, f := range p.Forwards {
+		if f.Kind != wire.ForwardUser || p.Error != "" {
+			continue
+		}
+		p.Keep = f.Keep
 		for _, to := range f.To {
 			p.To = strings.TrimPrefix(p.To+", "+string(to), ", ")
 		}
 	}
-	return renderForward(req, http.StatusOK, p)
-}
-
-func renderForward(req *web.Request, status int, p *forwardPage) error {
 	p.Title, p.Current = req.Text("menu.forward"), "forward"
 	return req.RenderStatus("customer-forward", status, p)
 }

@@ -199,6 +199,9 @@ func showTimeline(req *web.Request) error {
 			s.Name = "canceled"
 		} else if e.What == "returned" && (e.By == "" || strings.HasPrefix(e.Words, "4")) { // bounced without a permanent rejection
 			s.Name = "undeliverable"
+		} else if reply, forged := strings.CutPrefix(e.Words, forgedNote); forged && e.What == "returned" {
+			s.Name = "not-returned"
+			s.Reply = reply
 		}
 		p.Steps = append(p.Steps, s)
 	}

@@ -87,12 +87,13 @@ func changePassword(req *web.Request) error {
 		p.NewPasswordError = req.Text("profile.password-differs")
 		return renderProfile(req, http.StatusUnprocessableEntity, p)
 	}
+	var changed wire.NewPassword
 	var err error
 	if req.HasAccountPassword() {
 		if newPassword == "" { // the API would generate a password if it were empty
 			newPassword = " "
 		}
-		_, err = req.API.SetPassword(req.Ctx, req.Me.Account, "", wire.SetPassword{Old: oldPassword, Password: newPassword})
+		changed, err = req.API.SetPassword(req.Ctx, req.Me.Account, "", wire.SetPassword{Old: oldPassword, Password: newPassword})
 	} else {
 		err = req.API.ChangePassword(req.Ctx, wire.OwnPassword{Old: oldPassword, New: newPassword})
 	}
@@ -112,7 +113,12 @@ func changePassword(req *web.Request) error {
 	}
 	// The change ended all sessions, including this one. The user has just authenticated, so log them in again.
 	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Name: web.DisplayName(req.Me.Name), Password: newPassword})
-	req.SetNote(web.Note{Kind: "ok", Text: req.Text("profile.password-changed")})
+	note := web.Note{Kind: "ok", Text: req.Text("profile.password-changed")}
+	if changed.Warning != "" {
+		note.Kind = "look"
+		note.Advice = req.Text("mailboxes.warning", "text", changed.Warning)
+	}
+	req.SetNote(note)
 	if err != nil {
 		req.SetCookie(web.SessionCookie, "", 0)
 		return req.Redirect("/login?next=/me")

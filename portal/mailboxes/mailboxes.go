@@ -1,5 +1,5 @@
 // Package mailboxes serves the portal pages that manage an account's user mailboxes, which customers, partners and
-// staff share.
+// staff share, and its groups.
 package mailboxes
 
 import (
@@ -25,10 +25,14 @@ func Register(s *web.Site) {
 		s.HandleStaff("GET "+staffPrefix+path, show)
 	}
 	for path, submit := range map[string]web.Handler{"/mailboxes": addMailbox, one: updateMailbox,
-		one + "/password": setPassword, one + "/remove": removeMailbox, one + "/recover": recoverMailbox} {
+		one + "/password": setPassword, one + "/remove": removeMailbox, one + "/recover": recoverMailbox,
+		one + "/forward/remove": removeUserForward} {
 		s.HandleOwner("POST "+path, submit)
 		s.HandleOperatorForm(staffPrefix+path, nil, submit)
 	}
+	s.HandleOwner("GET /groups", func(req *web.Request) error { return renderGroups(req, "") })
+	s.HandleOwner("POST /groups", saveGroup)
+	s.HandleOwner("POST /groups/remove", removeGroup)
 }
 
 // page is the template data of all pages in this package.
@@ -193,7 +197,26 @@ func setPassword(req *web.Request) error {
 	if err != nil {
 		return renderMailbox(req, "mailbox", err)
 	}
-	return p.finish(req, "mailboxes.password-set", wire.UserMailboxResult{UserMailbox: wire.UserMailbox{Address: mail.Address(password.Name)}, Secret: password.Secret})
+	result := wire.UserMailboxResult{UserMailbox: wire.UserMailbox{Address: mail.Address(password.Name)}, Secret: password.Secret}
+	if password.Warning != "" {
+		result.Warnings = []string{password.Warning}
+	}
+	return p.finish(req, "mailboxes.password-set", result)
+}
+
+func removeUserForward(req *web.Request) error {
+	p := newPage(req)
+	m, err := req.API.UserMailbox(req.Ctx, p.Login, req.HTTP.PathValue("mailbox"))
+	if err != nil {
+		return err
+	}
+	if !m.Removed.IsZero() { // the address may belong to a newer mailbox
+		return web.NotFound()
+	}
+	if err := req.API.RemoveForwardOfKind(req.Ctx, string(m.Address), wire.ForwardUser); err != nil {
+		return err
+	}
+	return p.finish(req, "mailboxes.forward-removed", wire.UserMailboxResult{UserMailbox: m})
 }
 
 func removeMailbox(req *web.Request) error {

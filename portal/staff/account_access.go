@@ -80,8 +80,14 @@ func setPassword(req *web.Request) error {
 		return req.RenderFormError("account-security", p, &p.Fields, err, "server", "server", "password", "password")
 	}
 	p.Fields = web.NewFields()
+	note := web.Note{Kind: "ok", Text: "Password changed for " + created.Name + "."}
+	if created.Warning != "" {
+		note.Kind = "look"
+		note.Advice = "Note: " + created.Warning + "."
+		p.Note = &note
+	}
 	if created.Secret == "" {
-		return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: "Password changed for " + created.Name + "."})
+		return req.RedirectWithNote(customerPath(login)+"/access", note)
 	}
 	p.Generated = &created
 	return req.Render("account-security", p)
@@ -207,13 +213,15 @@ func putForward(req *web.Request) error {
 func confirmRemoveForward(req *web.Request, formErr error) error {
 	login, from := mail.Login(req.HTTP.PathValue("login")), req.HTTP.FormValue("from")
 	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Stop forwarding mail for " + from + "?", Action: customerPath(login) + "/forwards/remove", Back: customerPath(login) + "/forwards",
-		Effects: []string{"Mail for this address will be delivered to the customer again."}, Hidden: [][2]string{{"from", from}}, Undo: "Add the forward again.", Label: "Stop forwarding"}, formErr)
+		Effects: []string{"Mail for this address will be delivered to the customer again."},
+		Hidden:  [][2]string{{"from", from}, {"kind", req.HTTP.FormValue("kind")}},
+		Undo:    "Add the forward again.", Label: "Stop forwarding"}, formErr)
 }
 
 func showRemoveForward(req *web.Request) error { return confirmRemoveForward(req, nil) }
 
 func removeForward(req *web.Request) error {
-	if err := req.API.RemoveForward(req.Ctx, req.Form("from")); err != nil {
+	if err := req.API.RemoveForwardOfKind(req.Ctx, req.Form("from"), req.Form("kind")); err != nil {
 		return confirmRemoveForward(req, err)
 	}
 	return req.RedirectWithNote("/customers/"+url.PathEscape(req.HTTP.PathValue("login"))+"/forwards", web.Note{Kind: "ok", Text: "Forward removed."})

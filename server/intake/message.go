@@ -46,6 +46,9 @@ type Message struct {
 
 	// AttachedSizes has, for each of MirrorCopies, its number of bytes in the command's data; see AttachCopies.
 	AttachedSizes []int `cbor:"11,keyasint,omitempty"`
+
+	// Confirmations are the success DSNs that the sender has requested from mailboxes. They need Mail.Authenticated.
+	Confirmations []spool.Confirmation `cbor:"12,keyasint,omitempty"`
 }
 
 // Source says where a message comes from, which selects the steps that store it. The values are stored and must not

@@ -3,6 +3,7 @@ package mailbox
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/base32"
 	"encoding/binary"
@@ -77,7 +78,7 @@ func sizeFor(m *spool.Message, to mail.Address, signer *policy.Signer) int64 {
 	if folders.IsPlaceholder(to) {
 		return m.Size
 	}
-	size := m.Size + int64(envelopeBytes+len(m.From)+3*len(to))
+	size := m.Size + int64(envelopeBytes+len(m.From)+2*len(to)+len(cmp.Or(m.OriginalTo, to)))
 	if isSigned(m, signer) {
 		size += int64(signer.HeaderSize(m.Arrived))
 	}
@@ -118,7 +119,8 @@ func (m *Message) envelopeHeaders() string {
 		return ""
 	}
 	to := string(m.To)
-	return returnPathPrefix + string(m.From) + deliveredToPrefix + to + originalToPrefix + to + envelopeToPrefix + to + "\r\n"
+	original := string(cmp.Or(m.record.OriginalTo, m.To))
+	return returnPathPrefix + string(m.From) + deliveredToPrefix + to + originalToPrefix + original + envelopeToPrefix + to + "\r\n"
 }
 
 // Open returns a reader for the message, with CRLF line endings and no NUL bytes. The reader holds no resources and

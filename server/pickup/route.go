@@ -11,7 +11,6 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/recipient"
-	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
@@ -24,8 +23,10 @@ type Resolver interface {
 	// Resolve returns where mail for an address goes. Mail for local users, such as cron mail for root, goes to the
 	// postmaster.
 	Resolve(to mail.Address) (recipient.Result, error)
-	// PrepareUnverified returns the copy for the remote targets of a forward, or removes them from res.
-	PrepareUnverified(res *recipient.Result, from mail.Address, bounceToSender bool, data policy.Message) (spool.Copy, relay.ForwardSender, error)
+	// PrepareUnverified returns the copies for the remote targets of a forward, or removes them from res.
+	PrepareUnverified(res *recipient.Result, from mail.Address, bounceToSender bool, data policy.Message) (recipient.RemoteCopies, error)
+	// SeparatesCopies reports whether a message may have several copies in one outbound queue.
+	SeparatesCopies() bool
 }
 
 // routeRecipients sets the envelope sender and assigns each recipient to its queues, or to the rejected or deferred
@@ -72,37 +73,33 @@ func (s *submission) routeRecipients(ctx context.Context, env *maildrop.Envelope
 // route adds the final recipients of one address. A user who may send outbound mail sends to the remote targets of a
 // forward directly. Other users' mail is forwarded like mail from an unknown SMTP client.
 func (s *submission) route(res recipient.Result, rcpt mail.Recipient, data []byte) error {
-	var remoteCopy spool.Copy
-	var sender relay.ForwardSender
+	var remote recipient.RemoteCopies
 	if res.Expansion != nil && !s.maySendOutbound() {
 		msg := policy.Message{Open: func() io.Reader { return bytes.NewReader(data) }, Size: int64(len(data))}
 		var err error
-		if remoteCopy, sender, err = s.deps.Resolver.PrepareUnverified(&res, s.env.From, true, msg); err != nil {
+		if remote, err = s.deps.Resolver.PrepareUnverified(&res, s.env.From, true, msg); err != nil {
 			return err
 		}
 	}
-	var forwarder mail.Login
-	if remoteCopy.Sender != nil {
-		forwarder = res.Holder().Login
-	}
 	deliveries := res.Deliveries(rcpt)
-	for _, d := range deliveries {
-		if c, known := s.copies[d.Queue]; known && c.forwarder != forwarder { // a queue holds one copy, with one sender
-			return &rejection{"another customer's forward leads to the same domain; this recipient is sent separately", false}
-		}
+	separate := s.deps.Resolver.SeparatesCopies()
+	needsSecondCopy := func(d recipient.Delivery) bool {
+		hasCopy := slices.ContainsFunc(s.targets, func(t spool.Target) bool { return t.Queue == d.Queue })
+		return hasCopy && d.FindTarget(s.targets, s.copies, remote[d.To.Address].Copy, separate) < 0
+	}
+	if !separate && slices.ContainsFunc(deliveries, needsSecondCopy) {
+		return &rejection{"another customer's forward leads to the same domain; this recipient is sent separately", false}
 	}
 	for _, d := range deliveries {
-		if _, known := s.copies[d.Queue]; !known && d.Queue.IsOutbound() {
-			s.copies[d.Queue] = outboundCopy{remoteCopy, forwarder}
-		}
+		c, isForwarded := remote[d.To.Address]
 		switch {
 		case !d.Queue.IsOutbound():
-		case forwarder != "":
-			d.To.Notify = sender.Notify(rcpt.Notify)
+		case isForwarded:
+			d.To.Notify = c.Notify(rcpt.Notify)
 		case !slices.Contains(s.outbound, d.To.Address):
 			s.outbound = append(s.outbound, d.To.Address)
 		}
-		s.targets, _ = d.AddTo(s.targets)
+		s.targets, s.copies = d.AddWithCopy(s.targets, s.copies, c.Copy, separate)
 	}
 	if res.Expansion != nil {
 		s.forwards = append(s.forwards, res.Record())

@@ -58,7 +58,7 @@ type submission struct {
 
 	env       mail.Envelope
 	targets   []spool.Target
-	copies    map[spool.QueueName]outboundCopy
+	copies    []spool.Copy // parallel to targets until checkOutbound; only forwarded copies are nonzero
 	forwards  []history.Forward
 	outbound  []mail.Address // recipients at remote domains
 	data      []byte
@@ -68,16 +68,10 @@ type submission struct {
 	deferErr  error    // reason for the last entry in deferred
 }
 
-// outboundCopy is the copy of a submission in one outbound queue.
-type outboundCopy struct {
-	spool.Copy
-	forwarder mail.Login // whose forward leads there; empty if the submitter sends it
-}
-
 // store queues a message. Rejected and deferred recipients are saved in split files. These are written before the
 // message is queued, so that a crash cannot lose them.
 func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFile, env maildrop.Envelope, data []byte) error {
-	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name, copies: map[spool.QueueName]outboundCopy{}}
+	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name}
 	if c.deps.Barrier != nil { // a lagging node may be missing recently added customers
 		if err := c.deps.Barrier(ctx); err != nil {
 			return err
@@ -101,10 +95,8 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 	if err != nil {
 		return toRejection(err)
 	}
-	if !s.maySendOutbound() && len(s.copies) > 0 {
-		for _, t := range s.targets {
-			m.Copies = append(m.Copies, s.copies[t.Queue].Copy)
-		}
+	if !s.maySendOutbound() && len(s.forwards) > 0 {
+		m.Copies = s.copies
 	}
 	if err := s.writeSplitFiles(env, data); err != nil {
 		return err

@@ -181,6 +181,7 @@ func (s *session) store() (mail.ID, *rejection) {
 	if r := s.checkGrant(); r != nil {
 		return 0, r
 	}
+	confirmations := t.takeConfirmations()
 	routed, r := s.checkMessage()
 	if r != nil {
 		return 0, r
@@ -192,9 +193,11 @@ func (s *session) store() (mail.ID, *rejection) {
 		return 0, r
 	}
 	a := spool.EnqueueFiltered{Enqueue: m, Copies: routed.copies, AllOrNone: s.isUpstream(), Received: t.received}
+	a.Authenticated = t.senderAccount != ""
 	t.adoptAddedMessageID(routed.copies)
 	routed.arrival.Headers = t.identity
-	result, err := s.srv.deps.Queue.StoreMessage(ctx, intake.Message{Mail: a, History: routed.arrival, Submission: routed.submission}, t.body.reader())
+	msg := intake.Message{Mail: a, History: routed.arrival, Submission: routed.submission, Confirmations: confirmations}
+	result, err := s.srv.deps.Queue.StoreMessage(ctx, msg, t.body.reader())
 	if err != nil {
 		return 0, s.storeFailure(err)
 	}
@@ -255,4 +258,11 @@ func (s *session) logQueued(m *spool.Enqueue, result spool.EnqueueResult, a *his
 	env := m.Envelope
 	env.To = s.tx.to
 	s.srv.mailLog.Queued(result.ID, s.clientName, s.tx.identity.MessageID, &env, m.Size, queues, strings.Join(reasons, "; "))
+	for i, t := range result.Targets {
+		if t.ID != 0 {
+			env.To = m.Targets[i].To
+			queue := []string{string(m.Targets[i].Queue)}
+			s.srv.mailLog.Queued(t.ID, s.clientName, s.tx.identity.MessageID, &env, m.Size, queue, "a copy of "+result.ID.String())
+		}
+	}
 }

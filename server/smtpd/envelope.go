@@ -146,6 +146,16 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *rejection {
 		s.tx.to[i].Notify = unionNotify(s.tx.to[i].Notify, to.Notify)
 		return nil
 	}
+	return s.addRecipient(to)
+}
+
+// addRecipient checks a new recipient, and adds it to the transaction.
+func (s *session) addRecipient(to mail.Recipient) *rejection {
+	defer func(accepted int) {
+		if len(s.tx.to) == accepted {
+			delete(s.tx.forwards, to.Address)
+		}
+	}(len(s.tx.to))
 	queue, err := s.listener.handler.rcpt(s, to.Address)
 	if errors.Is(err, errSRSProbe) {
 		return s.acceptSRSProbe(to.Address)
@@ -160,9 +170,14 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *rejection {
 		// If only one of two customers turned out to be over quota, that copy could not be bounced.
 		return reject(reasonRecipients, 452, mail.Status{4, 5, 3}, "a message without a sender is limited to one customer; send it separately to the others")
 	}
+	targetCount := s.tx.targetCount + s.tx.countTargets(to.Address)
+	if targetCount > spool.MaxRecipients {
+		return needsSeparateTransaction()
+	}
 	if r := s.reserveRecipient(&to); r != nil {
 		return r
 	}
+	s.tx.targetCount = targetCount
 	s.tx.to = append(s.tx.to, to)
 	s.tx.queues = append(s.tx.queues, queue)
 	s.trace.SetAccount(queue.Login())
@@ -178,7 +193,6 @@ func (s *session) checkRules(to mail.Address, queue spool.QueueName) error {
 	if err == nil {
 		return nil
 	}
-	delete(s.tx.forwards, to)
 	return asTemporary(err)
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -87,6 +88,8 @@ type routedMessage struct {
 	copies     []spool.Copy // parallel to targets; empty if all copies are identical
 	arrival    history.Arrival
 	submission *relay.Submission // charge against the customer's sending limits; nil if there is no outbound mail
+
+	oneCopyPerQueue bool // as in transaction
 }
 
 // clientInfo describes the client and the envelope sender for the filter.
@@ -120,10 +123,14 @@ func (t *transaction) routeRecipients(outcomes []policy.Outcome) (routedMessage,
 	if rejected == len(outcomes) {
 		return routedMessage{}, t.refuse(outcomes, &outcomes[0])
 	}
-	var routed routedMessage
+	routed := routedMessage{oneCopyPerQueue: t.oneCopyPerQueue}
+	t.addSubmitted(&routed)
 	for i, o := range outcomes {
 		if fwd := t.forwards[t.to[i].Address]; fwd != nil {
 			routed.addForward(fwd, t.to[i], o)
+			continue
+		}
+		if t.submitted != nil && t.queues[i].IsOutbound() {
 			continue
 		}
 		localCopy, decision := copyFor(o)
@@ -154,12 +161,12 @@ func copyFor(o policy.Outcome) (spool.Copy, history.Decision) {
 		history.Decision{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Reason}
 }
 
-// add adds a recipient to a queue's target. Each queue gets one copy, which follows the strictest verdict among its
+// add adds a recipient to a queue's target. Each target gets one copy, which follows the strictest verdict among its
 // recipients.
 func (m *routedMessage) add(queue spool.QueueName, to mail.Recipient, c spool.Copy, decision history.Decision) {
 	verdict := decision.Verdict
 	decision.Verdict = min(verdict, history.Quarantine)
-	idx := slices.IndexFunc(m.targets, func(t spool.Target) bool { return t.Queue == queue })
+	idx := recipient.Delivery{Queue: queue, To: to}.FindTarget(m.targets, m.copies, c, !m.oneCopyPerQueue)
 	if idx < 0 {
 		m.targets = append(m.targets, spool.Target{Queue: queue, To: []mail.Recipient{to}})
 		m.copies = append(m.copies, c)

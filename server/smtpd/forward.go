@@ -21,6 +21,8 @@ type Forwarder interface {
 
 	// DeliveredTo returns the addresses through which the message has already been forwarded.
 	DeliveredTo(msg policy.Message) []mail.Address
+	// SeparatesCopies reports whether a message may have several copies in one outbound queue.
+	SeparatesCopies() bool
 	// Sealer returns the ARC sealer for forwarded mail, or nil if there is no key.
 	Sealer(ctx context.Context) (*policy.Sealer, error)
 	// Sender returns the envelope sender for a forwarded message.
@@ -38,6 +40,7 @@ func (noopForwarder) Expand(mail.Address, directory.Destination) (*relay.Expansi
 }
 func (noopForwarder) ReverseSRS(mail.Address) (mail.Address, error)  { return "", nil }
 func (noopForwarder) DeliveredTo(policy.Message) []mail.Address      { return nil }
+func (noopForwarder) SeparatesCopies() bool                          { return true }
 func (noopForwarder) Sealer(context.Context) (*policy.Sealer, error) { return nil, nil }
 func (noopForwarder) Sender(ownership.Origin) (relay.ForwardSender, error) {
 	return relay.ForwardSender{}, nil
@@ -54,27 +57,18 @@ type forwardPlan struct {
 	// the same copy as the submitter's direct recipients.
 	isSubmitters bool
 
-	approved bool // the message passed the filter and the loop check, and will be forwarded
-	copy     spool.Copy
-	notify   func(mail.Notify) mail.Notify
+	approved bool // the message passed the filter, and will be forwarded
+	remote   recipient.RemoteCopies
 
 	spoofed map[mail.Address]policy.Outcome // targets whose own spoofing check failed
 }
 
-// login returns the account on whose behalf the message is forwarded, or "" for an SRS bounce.
-func (fwd *forwardPlan) login() mail.Login {
-	if fwd.Returned {
+// party returns the login that determines the envelope sender of the remote copies, or "" for the client's own.
+func (fwd *forwardPlan) party() mail.Login {
+	if fwd.isSubmitters || fwd.Returned {
 		return ""
 	}
 	return fwd.Holder().Login
-}
-
-// party returns the login that determines the envelope sender of the remote copies, or "" for the client's own.
-func (fwd *forwardPlan) party() mail.Login {
-	if fwd.isSubmitters {
-		return ""
-	}
-	return fwd.login()
 }
 
 // remoteQueues returns the outbound queues that the recipient's mail goes to.
@@ -87,19 +81,13 @@ func (fwd *forwardPlan) remoteQueues() (queues []spool.QueueName) {
 	return queues
 }
 
-// planForward records the targets of a recipient. It defers the recipient to a separate transaction if they would not
-// fit in one command or need conflicting envelope senders.
+// planForward records the targets of a recipient. It defers the recipient to a separate transaction if they need
+// conflicting envelope senders.
 func (t *transaction) planForward(to mail.Address, res recipient.Result) error {
 	fwd := &forwardPlan{Result: res}
 	if res.Expansion != nil {
 		fwd.isSubmitters = !res.Returned && res.Account.Login == t.senderAccount && res.Expansion.HasRemoteTarget()
-		n := len(res.Expansion.Targets)
-		for _, other := range t.forwards {
-			if other.Expansion != nil {
-				n += len(other.Expansion.Targets)
-			}
-		}
-		if n+len(t.to) > spool.MaxRecipients || slices.ContainsFunc(fwd.remoteQueues(), func(q spool.QueueName) bool { return t.hasSenderConflict(q, fwd.party()) }) {
+		if slices.ContainsFunc(fwd.remoteQueues(), func(q spool.QueueName) bool { return t.hasSenderConflict(q, fwd.party()) }) {
 			return needsSeparateTransaction()
 		}
 	}
@@ -110,13 +98,26 @@ func (t *transaction) planForward(to mail.Address, res recipient.Result) error {
 	return nil
 }
 
+// countTargets returns how much of spool.MaxRecipients a recipient may use. Its history record counts as well.
+func (t *transaction) countTargets(to mail.Address) int {
+	fwd := t.forwards[to]
+	if fwd == nil || fwd.Expansion == nil {
+		return 1
+	}
+	x := fwd.Expansion
+	return min(len(x.Targets)+len(x.Users)+len(x.Skipped), spool.MaxRecipients)
+}
+
 func needsSeparateTransaction() *rejection {
 	return reject(reasonRecipients, 452, mail.Status{4, 5, 3}, "send to this recipient in a separate transaction")
 }
 
-// hasSenderConflict reports whether the transaction already uses the outbound queue q on behalf of a party other
-// than login. See forwardPlan.party. Each queue holds one copy, which can have only one envelope sender.
+// hasSenderConflict reports whether the outbound queue q can hold only one copy, and the transaction already uses it on
+// behalf of a party other than login. See forwardPlan.party.
 func (t *transaction) hasSenderConflict(q spool.QueueName, login mail.Login) bool {
+	if !t.oneCopyPerQueue {
+		return false
+	}
 	for i, to := range t.to {
 		fwd := t.forwards[to.Address]
 		if fwd == nil && login != "" && t.queues[i] == q || fwd != nil && fwd.party() != login && slices.Contains(fwd.remoteQueues(), q) {
@@ -172,39 +173,58 @@ func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.M
 				return err
 			}
 		}
-		if fwd.Loops(info.deliveredTo) {
+		fwd.Result = fwd.WithoutLoops(info.deliveredTo)
+		if fwd.Expansion == nil && fwd.Account != nil {
 			continue // break the forwarding loop by delivering to the customer
 		}
-		var from relay.ForwardSender
-		if len(fwd.remoteQueues()) > 0 {
-			from, err = h.forwarder.Sender(ownership.Origin{From: s.tx.env.From, Login: fwd.login(), Submitter: s.tx.submitterLogin(), SenderVerified: info.auth.SenderVerified, UnverifiedAuthors: info.unverified})
-		}
+		fwd.remote, err = h.remoteCopies(&s.tx, fwd, info)
+		mustDefer := fwd.Account == nil || info.auth.TempError // no customer can keep it, or a retry may prove the author
 		switch {
 		case err != nil:
 			return err
-		case from.NoSender && (fwd.Account == nil || info.auth.TempError): // no customer can keep it, or a retry may prove the author
+		case fwd.remote == nil && mustDefer:
 			return noSenderRejection()
-		case from.NoSender:
+		case fwd.remote == nil:
 			s.srv.log.Warn("message delivered to the customer instead of forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(fwd.Holder().Login))
 			continue
-		case fwd.Expansion == nil: // an SRS bounce for a remote sender
-			fwd.approved, fwd.copy = true, spool.Copy{PrependHeaders: info.cancelIDs, From: from.From, OriginalFrom: from.Original}
-			fwd.notify = func(n mail.Notify) mail.Notify {
-				if from.From != "" {
-					return mail.NotifyNever
-				}
-				return n
+		case fwd.Expansion != nil:
+			if err := fwd.checkTargets(ctx, s.tx.filter, msg); err != nil {
+				return err
 			}
-			continue
-		}
-		if err := fwd.checkTargets(ctx, s.tx.filter, msg); err != nil {
-			return err
 		}
 		fwd.approved = true
-		fwd.copy = spool.Copy{PrependHeaders: fwd.Expansion.DeliveredToHeaders() + info.cancelIDs + info.auth.Seal, From: from.From, OriginalFrom: from.Original, Sender: fwd.Sender(), TLS: s.tx.tls}
-		fwd.notify = from.Notify
 	}
 	return nil
+}
+
+// remoteCopies returns the outbound copies of a forward or an SRS bounce, or nil if there is no usable envelope sender.
+func (h mxHandler) remoteCopies(t *transaction, fwd *forwardPlan, info *forwardInfo) (recipient.RemoteCopies, error) {
+	senderOf := func(login mail.Login) (relay.ForwardSender, error) {
+		if fwd.Returned {
+			login = ""
+		}
+		return h.forwarder.Sender(ownership.Origin{From: t.env.From, Login: login, Submitter: t.submitterLogin(),
+			SenderVerified: info.auth.SenderVerified, UnverifiedAuthors: info.unverified})
+	}
+	if fwd.Expansion != nil {
+		return fwd.RemoteCopies(spool.Copy{PrependHeaders: info.cancelIDs + info.auth.Seal, TLS: t.tls}, !t.oneCopyPerQueue, senderOf)
+	}
+	from, err := senderOf("")
+	if err != nil || from.NoSender {
+		return nil, err
+	}
+	c := spool.Copy{PrependHeaders: info.cancelIDs, From: from.From, OriginalFrom: from.Original}
+	return recipient.RemoteCopies{fwd.Address: {Copy: c, Notify: notifyUnless(from.From != "")}}, nil
+}
+
+// notifyUnless returns a function that keeps the requested NOTIFY value, unless DSNs are suppressed.
+func notifyUnless(suppressed bool) func(mail.Notify) mail.Notify {
+	return func(requested mail.Notify) mail.Notify {
+		if suppressed {
+			return mail.NotifyNever
+		}
+		return requested
+	}
 }
 
 // noUnalignedDomain is the cause and the remedy of relay.ForwardSender.NoSender.
@@ -273,11 +293,22 @@ func (fwd *forwardPlan) reach(verdict policy.Verdict) (recipient.Result, policy.
 	}
 	isUser := func(t relay.Target) bool { return t.Destination.User != nil }
 	within := fwd.WithinAccount()
-	if verdict >= policy.Quarantine && within.Expansion != nil &&
-		(len(within.Expansion.Targets) < len(fwd.Expansion.Targets) || !slices.ContainsFunc(within.Expansion.Targets, isUser)) {
+	if verdict < policy.Quarantine || within.Expansion == nil {
+		return within, verdict
+	}
+	if slices.ContainsFunc(fwd.Expansion.Targets, fwd.isOutsideMember) || !slices.ContainsFunc(within.Expansion.Targets, isUser) {
 		within.Expansion = nil // a release expands the forward; only an alias of user mailboxes is quarantined for each user
 	}
 	return within, verdict
+}
+
+// isOutsideMember reports whether a target is outside the account, and no member's mailbox can take its copy instead.
+func (fwd *forwardPlan) isOutsideMember(t relay.Target) bool {
+	if fwd.IsOwn(t.Destination) {
+		return false
+	}
+	isForwarder := func(user relay.Target) bool { return user.Destination.User.Login == t.Forwarder }
+	return t.Forwarder == fwd.Holder().Login || !slices.ContainsFunc(fwd.Expansion.Users, isForwarder)
 }
 
 // addForward adds the targets of a forward or an SRS bounce to the message, and records a forward for the history.
@@ -290,7 +321,8 @@ func (m *routedMessage) addForward(fwd *forwardPlan, r mail.Recipient, outcome p
 			c, decision = copyFor(spoofed)
 			quarantined = spoofed.Verdict >= policy.Quarantine
 		} else if d.Queue.IsOutbound() {
-			c, d.To.Notify = fwd.copy, fwd.notify(r.Notify)
+			c = fwd.remote[d.To.Address].Copy
+			d.To.Notify = fwd.remote[d.To.Address].Notify(r.Notify)
 		} else if !res.IsOwn(d.Destination) {
 			c = spool.Copy{}
 		}

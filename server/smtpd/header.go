@@ -3,6 +3,7 @@ package smtpd
 import (
 	"bytes"
 	"fmt"
+	"strings"
 
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
@@ -19,6 +20,10 @@ type headerScanner struct {
 
 	byClause []byte // this server's "by" clause in a Received header; empty disables ownHops
 
+	// ownHops has the recipient of each earlier pass through this server, up to maxOwnHops. It is empty for a pass with
+	// several recipients, whose Received header names none.
+	ownHops []mail.Address
+
 	// fromCustomer enables the removal of Bcc headers and empty required headers. Some mail clients rely on the
 	// submission server to remove Bcc, and others write headers without a value.
 	fromCustomer bool
@@ -30,7 +35,7 @@ type headerScanner struct {
 	bytes      int  // header size so far, excluding LFs
 	hops       int
 	inReceived bool // inside a Received header
-	ownHops    int  // number of times the message has already passed through this server
+	inOwnHop   bool // that header is the last one in ownHops
 	lines      int
 	midLine    bool // the start of the current line has been classified
 }
@@ -71,6 +76,7 @@ func (h *headerScanner) scan(p []byte, final bool) (n int, insert string, r *rej
 				return len(p), "", nil
 			case lineReceived:
 				h.hops++
+				h.inOwnHop = false
 			case lineRequired:
 				length, complete := fieldLength(p[n:])
 				if !complete && (n > 0 || !final) {
@@ -97,8 +103,8 @@ func (h *headerScanner) scan(p []byte, final bool) (n int, insert string, r *rej
 			return n, "", reject(reasonLoop, 554, mail.Status{5, 4, 6},
 				fmt.Sprintf("mail loop detected: more than %d hops", h.maxHops))
 		}
-		if h.inReceived && len(h.byClause) > 0 && bytes.Contains(line, h.byClause) {
-			h.ownHops++
+		if h.inReceived && len(h.byClause) > 0 {
+			h.scanReceived(line)
 		}
 		length := len(line)
 		if h.midLine = !hasEOL; hasEOL {
@@ -112,6 +118,28 @@ func (h *headerScanner) scan(p []byte, final bool) (n int, insert string, r *rej
 		n += length
 	}
 	return n, "", nil
+}
+
+// scanReceived updates ownHops for one line of a Received header.
+func (h *headerScanner) scanReceived(line []byte) {
+	if bytes.Contains(line, h.byClause) && len(h.ownHops) < maxOwnHops {
+		h.ownHops = append(h.ownHops, "")
+		h.inOwnHop = true
+	}
+	_, rest, _ := bytes.Cut(line, []byte("for <"))
+	if to, _, found := bytes.Cut(rest, []byte(">")); found && h.inOwnHop {
+		h.ownHops[len(h.ownHops)-1] = mail.Address(to)
+	}
+}
+
+// passesFor returns how often the message has passed through this server for the sole recipient to.
+func (h *headerScanner) passesFor(to mail.Address) (n int) {
+	for _, earlier := range h.ownHops {
+		if strings.EqualFold(string(earlier), string(to)) {
+			n++
+		}
+	}
+	return n
 }
 
 // lineKind classifies a line in the header section.

@@ -156,6 +156,10 @@ func (h mxHandler) resolver(s *session) recipient.Resolver {
 func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName, directory.Destination, error) {
 	delete(s.tx.forwards, to)
 	res, err := h.resolver(s).Resolve(to)
+	isPlanned := res.Expansion != nil || res.Returned
+	if isPlanned && len(s.tx.forwards) == 0 {
+		s.tx.oneCopyPerQueue = !h.forwarder.SeparatesCopies()
+	}
 	d := res.Destination
 	switch inNetwork := s.srv.deps.InRelayNetwork; {
 	case errors.As(err, new(*policy.Rejection)):
@@ -180,11 +184,13 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		return "", d, noMailbox(to)
 	case res.IsDisabled():
 		return "", d, mailboxUnavailable(to).withDetail("account %s is disabled: %s", d.Holder().Login, d.Holder().Inactive)
+	case res.NoMembers:
+		return "", d, noMailbox(to).withDetail("all destinations of its forward are disabled or do not exist")
 	case !res.Exists():
 		return "", d, noMailbox(to).withDetail("the address is not on the list for mailbox domain %s", to.Domain())
 	}
 	if res.Expansion != nil {
-		if err := s.tx.planForward(to, res); err != nil || !res.Expansion.Stores(d.Holder().Login) {
+		if err := s.tx.planForward(to, res); err != nil || !res.NeedsHolderQuota() {
 			return res.Queue(), d, err
 		}
 	}

@@ -222,14 +222,11 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	if err != nil {
 		return routedMessage{}, err
 	}
+	s.tx.setSubmitted(spool.Copy{PrependHeaders: result.PrependHeaders, TLS: s.tx.tlsRequirement(result.TLS), From: sender.From,
+		OriginalFrom: sender.Original, Sender: &spool.Sender{Login: env.Client.Login, Server: env.Client.Server}}, sender.SuppressDSN)
 	routed, err := s.tx.routeRecipients(outcomes)
-	if err != nil {
-		return routed, err
-	}
 	routed.submission = &result.Submission
-	s.tx.setSubmittedCopies(&routed, spool.Copy{PrependHeaders: result.PrependHeaders, TLS: s.tx.tlsRequirement(result.TLS), From: sender.From, OriginalFrom: sender.Original,
-		Sender: &spool.Sender{Login: env.Client.Login, Server: env.Client.Server}}, sender.SuppressDSN)
-	return routed, nil
+	return routed, err
 }
 
 // envelopeSender returns the envelope sender of the outbound copies; zero if it stays unchanged.
@@ -246,19 +243,33 @@ func (h relayHandler) envelopeSender(s *session, unreachable bool, msg policy.Me
 	return sender, err
 }
 
+// Limits on the passes of one message through this server to the customer who submits it.
+const (
+	maxPassesPerRecipient = 2 // a customer may have two servers
+	maxOwnHops            = 8 // ends the loops whose recipients change, or are not named in the Received headers
+)
+
 // checkLoop rejects a message that loops between a customer's server and this relay. That happens if the server
-// relays mail for unknown recipients in its own domain, which is then pushed back to it. One earlier pass is
-// allowed, because a customer may have two servers. Two mean a complete loop.
+// relays mail for unknown recipients in its own domain, which is then pushed back to it. A message that returns for a
+// different recipient, as in a split domain, is no loop.
 func (h relayHandler) checkLoop(s *session) error {
-	if s.tx.header.ownHops < 2 {
+	t := &s.tx
+	if len(t.header.ownHops) < maxPassesPerRecipient {
 		return nil
 	}
-	for i, q := range s.tx.queues {
-		if q == spool.AccountQueue(s.tx.submitter.Login) {
-			return reject(reasonLoop, 554, mail.Status{5, 4, 6}, fmt.Sprintf("<%s>: mail loop: your server sends this message back to us because it treats %s as an \"internal relay\" domain; "+
-				"make the domain authoritative there, or add the recipient",
-				s.tx.to[i].Address, s.tx.to[i].Address.Domain()))
-		}
+	pushed := slices.Index(t.queues, spool.AccountQueue(t.submitter.Login))
+	if pushed < 0 {
+		return nil
+	}
+	to := t.to[pushed].Address
+	isNew := func(r mail.Recipient) bool { return t.header.passesFor(r.Address) < maxPassesPerRecipient }
+	switch {
+	case !slices.ContainsFunc(t.to, isNew):
+		return reject(reasonLoop, 554, mail.Status{5, 4, 6}, fmt.Sprintf(
+			"<%s>: mail loop: your server sends this message back to us because it treats %s as an \"internal relay\" domain; "+
+				"make the domain authoritative there, or add the recipient", to, to.Domain()))
+	case len(t.header.ownHops) >= maxOwnHops:
+		return reject(reasonLoop, 554, mail.Status{5, 4, 6}, fmt.Sprintf("mail loop detected: more than %d hops through this server", maxOwnHops))
 	}
 	return nil
 }

@@ -110,6 +110,22 @@ func TestRelayLoopIsRejected(t *testing.T) {
 	}
 }
 
+func TestMailThatReturnsForOtherRecipientsIsAcceptedUpToALimit(t *testing.T) {
+	send := newRelaySender(t)
+	msg := "Subject: hello\r\n\r\nhello"
+	for round := range maxOwnHops {
+		to := fmt.Sprintf("user%d@customer.example", round)
+		got := send(to, strings.Repeat("Received: by office with SMTP\r\n for <"+to+">; now\r\n", 2)+msg)
+		if !strings.HasPrefix(got, "Received: ") {
+			t.Fatalf("in round %d: %s", round, got)
+		}
+		msg = got[:strings.Index(got, ";")] + "; now\r\n" + msg
+	}
+	if got := send("last@customer.example", msg); !strings.Contains(got, "hops through this server") {
+		t.Errorf("the loop does not end: %s", got)
+	}
+}
+
 func TestOutboundMailKeepsAuthenticationResults(t *testing.T) {
 	send := newRelaySender(t)
 	field := "Authentication-Results: mx.example; spf=pass\r\n"

@@ -10,6 +10,7 @@ import (
 
 	"github.com/emersion/go-smtp"
 
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/mail"
@@ -102,6 +103,9 @@ type transaction struct {
 	senderAccount   mail.Login                    // see senderAccount
 	tls             mail.TLS                      // set by the REQUIRETLS parameter
 	forwards        map[mail.Address]*forwardPlan // forwarded recipients and SRS bounces
+	oneCopyPerQueue bool                          // Forwarder.SeparatesCopies was false at the first of forwards
+	submitted       *recipient.RemoteCopy         // the submitter's outbound copy; nil if there is none
+	targetCount     int                           // the sum of countTargets over to
 	srsProbe        mail.Address                  // the sole recipient of a message that will be rejected; see acceptSRSProbe
 	relayTestRcpt   mail.Address                  // the sole recipient of an open relay test message; see matchRelayTest
 	verification    *registration.Request         // the request whose code is the sole recipient; see matchVerification

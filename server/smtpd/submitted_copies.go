@@ -1,16 +1,15 @@
 package smtpd
 
 import (
-	"slices"
-
+	"bsmtpd/account/recipient"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // A message that a customer submits to one of their own forwards, such as a group address, is their outbound mail. It
 // passes the outbound checks, in which the forward counts as one recipient, and leaves with their envelope sender and DKIM
-// signature. It can therefore share an outbound queue with direct recipients. That matters because a mail client, unlike
-// a server, does not repeat a recipient in a separate transaction.
+// signature.
 
 // senderAccount returns the account of a submitter if the envelope sender is one of its addresses, and otherwise "".
 // Mail from other senders, which a customer's server may pass on, needs SRS like any forwarded mail.
@@ -29,38 +28,42 @@ func senderAccount(dir Directory, submitter mail.Login, from mail.Address) (mail
 	return account, err
 }
 
-// ownRecipientsIn returns the submitting customer's forwards that lead to the outbound queue q, and reports whether q
-// also has a direct recipient.
-func (t *transaction) ownRecipientsIn(q spool.QueueName) (forwards []*forwardPlan, hasDirect bool) {
-	for i, to := range t.to {
-		switch fwd := t.forwards[to.Address]; {
-		case fwd == nil:
-			hasDirect = hasDirect || t.queues[i] == q
-		case fwd.isSubmitters && fwd.approved && slices.Contains(fwd.remoteQueues(), q):
-			forwards = append(forwards, fwd)
+// setSubmitted sets the submitter's outbound copy, which also replaces those of their own forwards.
+func (t *transaction) setSubmitted(submitted spool.Copy, suppressDSN bool) {
+	t.submitted = &recipient.RemoteCopy{Copy: submitted, Notify: notifyUnless(suppressDSN)}
+	mayBeShared := t.oneCopyPerQueue && len(t.to) > 1 // Delivered-To could then reveal a Bcc recipient
+	for _, fwd := range t.forwards {
+		if !fwd.approved || fwd.party() != "" {
+			continue
+		}
+		if fwd.Expansion == nil { // an SRS bounce
+			fwd.remote[fwd.Address] = *t.submitted
+			continue
+		}
+		for _, target := range fwd.Expansion.Targets {
+			c, isRemote := fwd.remote[target.To]
+			if !isRemote {
+				continue
+			}
+			c.Copy = submitted
+			if !mayBeShared {
+				c.Copy.PrependHeaders = target.DeliveredToHeaders() + submitted.PrependHeaders
+			}
+			if suppressDSN {
+				c.Notify = t.submitted.Notify
+			}
+			fwd.remote[target.To] = c
 		}
 	}
-	return forwards, hasDirect
 }
 
-// setSubmittedCopies gives the submitter's copy to each outbound target that no other customer's forward leads to.
-func (t *transaction) setSubmittedCopies(routed *routedMessage, submitted spool.Copy, suppressDSN bool) {
-	for i, target := range routed.targets {
-		if !target.Queue.IsOutbound() {
-			continue
-		}
-		c := submitted
-		switch forwards, hasDirect := t.ownRecipientsIn(target.Queue); {
-		case !hasDirect && len(forwards) == 1: // in a shared copy, Delivered-To would reveal a Bcc recipient
-			c.PrependHeaders = forwards[0].Expansion.DeliveredToHeaders() + c.PrependHeaders
-		case !hasDirect && len(forwards) == 0 && routed.copies[i].Sender != nil:
-			continue
-		}
-		routed.copies[i] = c
-		for j := range target.To {
-			if suppressDSN {
-				target.To[j].Notify = mail.NotifyNever
-			}
+// addSubmitted adds the submitter's direct remote recipients. They precede all forwards, so that their copy gets the
+// queue ID that the reply names.
+func (t *transaction) addSubmitted(routed *routedMessage) {
+	for i, to := range t.to {
+		if t.submitted != nil && t.queues[i].IsOutbound() && t.forwards[to.Address] == nil {
+			to.Notify = t.submitted.Notify(to.Notify)
+			routed.add(t.queues[i], to, t.submitted.Copy, history.Decision{})
 		}
 	}
 }

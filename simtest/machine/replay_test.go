@@ -17,9 +17,10 @@ import (
 var recordLogs = flag.Bool("record", false, "write the recording of this build's protocol version")
 
 const (
-	oldestRecording = 13 // protocol version
-	recordedRuns    = 40
-	hashInterval    = 20 // log entries between state hashes
+	oldestRecording   = 13 // protocol version
+	recordedRuns      = 40
+	recordedGroupRuns = 4
+	hashInterval      = 20 // log entries between state hashes
 )
 
 // oldRunStride is the distance between the replayed runs of an earlier protocol version.
@@ -101,6 +102,10 @@ func writeRecording(t *testing.T) {
 	}
 	for _, side := range runMoves() {
 		runs = append(runs, recordedRun{side.log, replayHashes(side.log)})
+	}
+	for seed := range uint64(recordedGroupRuns) {
+		log := runGroups(seed + 1)
+		runs = append(runs, recordedRun{log, replayHashes(log)})
 	}
 	var packed bytes.Buffer
 	z, err := gzip.NewWriterLevel(&packed, gzip.BestCompression)

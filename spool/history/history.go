@@ -65,10 +65,11 @@ const (
 	Copied      EventKind = 10 // like Forwarded, but the customer also kept a copy
 	Collected   EventKind = 11 // fetched by the customer
 	Deleted     EventKind = 12 // deleted from a folder by the customer
+	Skipped     EventKind = 13 // destinations of a forward got no copy; they are not listed as recipients
 )
 
 var eventKindNames = [...]string{"", "delivered", "returned", "removed", "restored", "released", "expired", "purged", "quarantined", "forwarded", "copied",
-	"collected", "deleted"}
+	"collected", "deleted", "skipped"}
 
 // String returns the event kind's name, as used in JSON.
 func (k EventKind) String() string { return nameOf(eventKindNames[:], int(k)) }
@@ -162,7 +163,12 @@ type Forward struct {
 	From     mail.Address   `cbor:"2,keyasint"`
 	To       []mail.Address `cbor:"3,keyasint"`           // the forwarding addresses
 	KeepCopy bool           `cbor:"4,keyasint,omitempty"` // the original recipient also gets the message
+
+	Skipped []mail.Address `cbor:"5,keyasint,omitempty"` // the destinations that get no copy
 }
+
+// SkippedVersion is the protocol version that introduced Forward.Skipped.
+const SkippedVersion = 24
 
 // Decision is the filter's decision for one target of a message.
 type Decision struct {

@@ -159,7 +159,8 @@ func (s screenshots) captureUserMailbox(t *testing.T, fx *fixture, modes []displ
 	}
 	for _, mode := range modes {
 		b := newTab(t, fx, mode).logIn("jansen")
-		for _, line := range []string{"GET /my/mailboxes", "GET " + page, "GET " + page + "/remove", "POST " + page + "/password secret="} {
+		for _, line := range []string{"GET /my/groups", "GET /my/mailboxes", "GET " + page,
+			"GET " + page + "/remove", "POST " + page + "/password secret="} {
 			b.request(line)
 			s.capture(b, "jansen")
 		}

@@ -294,7 +294,7 @@ func TestAUsersMailToAGroupLeavesLikeTheirOtherMail(t *testing.T) {
 		m := s.sinks.last["smarthost:cas@world.example"]
 		s.sinks.mu.Unlock()
 		if body := string(m.Body); !strings.Contains(m.From, "<anna@school.example>") || !strings.Contains(body, "d=school.example") ||
-			strings.Contains(body, "Delivered-To:") != (len(c.remote) == 1) {
+			strings.Count(body, "Delivered-To:") != 1 {
 			t.Errorf("to %s: %s\n%s", c.to, m.From, body)
 		}
 	}

@@ -129,8 +129,9 @@ func (s *server) dumpCustomerData(t *testing.T) string {
 	if len(out) != 19 {
 		t.Errorf("want 3 messages in each of 3 queues, 9 history records and a list entry, got\n%s", strings.Join(out, "\n"))
 	}
-	for _, command := range []string{"relay server list devries", "forward list devries"} {
-		out = append(out, s.CLI(append(strings.Fields(command), "-o", "json")...))
+	out = append(out, s.CLI("relay", "server", "list", "devries", "-o", "json"))
+	for f, err := range s.API.Forwards(t.Context(), "devries", client.Page{}) {
+		add(err, "forward: %s %s %t %s %s", f.From, f.To, f.Keep, f.Added, f.By)
 	}
 	key := dkimKey.FindString(s.Try("dkim", "show", "devries.example").Output())
 	if key == "" {

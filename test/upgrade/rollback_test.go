@@ -48,6 +48,12 @@ type rollbackTest struct {
 // offlineAddress belongs to a customer whose mail stays queued until the end of the test.
 const offlineAddress = "info@smit.example"
 
+// groupAddress leads to the user mailbox groupMember, and to a member that is skipped. Its mail is never fetched.
+const (
+	groupAddress = "all@choir.example"
+	groupMember  = "alto_choir.example"
+)
+
 // start starts the previous release.
 func (c rollbackCase) start(t *testing.T) *rollbackTest {
 	settings := harness.Settings{}
@@ -70,6 +76,10 @@ func (c rollbackCase) start(t *testing.T) *rollbackTest {
 	s.AddAccount(wire.Account{Login: "smit", Route: f.ledger.startSink(t)})
 	s.CLI("delivery", "suspend", "account/smit")
 	s.addPopulatedCustomer(t)
+	s.CLI("account", "add", "choir")
+	s.CLI("domain", "add", "choir.example", "--account", "choir", "--kind", "mailbox")
+	s.CLI("mailbox", "add", "alto@choir.example", "--no-password")
+	s.CLI("forward", "add", groupAddress, "--to", "alto@choir.example,gone@choir.example")
 	return &rollbackTest{rollbackCase: c, features: f, split: newSplitCustomer(t, s, f.ledger), repo: filepath.Join(t.TempDir(), "repo")}
 }
 
@@ -91,6 +101,11 @@ func (r *rollbackTest) run(t *testing.T) {
 
 	backup := install(buildCurrent)
 	firstEnd := s.rollbackWindowEnd(t)
+	expectContains(t, s.Try("account", "set", "smit", "--recipients", "when-reachable").Output(), "bsmtpd cluster finalize")
+	largeGroup := s.Try("forward", "add", "big@choir.example", "--to", strings.Repeat("alto@choir.example,", 10)+groupAddress)
+	expectContains(t, largeGroup.Output(), "bsmtpd cluster finalize")
+	ownersGroup := s.Try("forward", "add", "solo@choir.example", "--to", "alto@choir.example", "--kind", "group")
+	expectContains(t, ownersGroup.Output(), "bsmtpd cluster finalize")
 	for _, restore := range [][]string{{"cluster", "restore", backup}, {"backup", "restore", "--repo", r.repo}} {
 		harness.MustRun(t, append(append([]string{buildPrevious.binary(t)}, restore...), "--config", s.Config, "--data", t.TempDir())...)
 	}
@@ -110,6 +125,9 @@ func (r *rollbackTest) run(t *testing.T) {
 	r.deliverQueued(t)
 	r.releaseAll(t, s)
 	r.ledger.audit(t, tc)
+	if n := strings.Count(s.CLI("mailbox", "list", groupMember, "-o", "json"), "\n"); n != 5 {
+		t.Errorf("the group's member has %d of 5 messages", n)
+	}
 	tc.stopAndCompare(t)
 	s.expectRefusal(t, buildPrevious, backup, r.repo)
 }
@@ -123,6 +141,13 @@ func (r *rollbackTest) work(t *testing.T) (backup string) {
 		s.mustAccept(offlineAddress, message)
 		r.queued = append(r.queued, number)
 	}
+	s.mustAccept(groupAddress, "Subject: rehearsal\r\n\r\ntext\r\n")
+	r.queueFromCustomer(t)
+	r.forwardTwice(t)
+	s.CLI("forward", "add", "tenor@choir.example", "--to", "alto@choir.example")
+	s.CLI("forward", "add", "tenor@choir.example", "--to", offlineAddress, "--keep")
+	s.CLI("mailbox", "add", "tenor@choir.example", "--no-password", "--new")
+	s.CLI("mailbox", "remove", "tenor@choir.example")
 	r.split.send(t)
 	r.sendEveryKind(t, s)
 	if r.objects {
@@ -135,6 +160,27 @@ func (r *rollbackTest) work(t *testing.T) (backup string) {
 	s.CLI("cluster", "backup", backup)
 	s.CLI("backup", "create", "--repo", r.repo)
 	return backup
+}
+
+// queueFromCustomer queues a message that a customer submits from their own address.
+func (r *rollbackTest) queueFromCustomer(t *testing.T) {
+	t.Helper()
+	number, message := r.ledger.newMessage("From: anna@jansen.example\r\n", 10)
+	if reply := submit(r.testCluster[0].Addr("relay.listen"), relayClient, "anna@jansen.example", offlineAddress, message); !accepted(reply) {
+		t.Fatalf("the relay replied %q", reply)
+	}
+	r.queued = append(r.queued, number)
+}
+
+// forwardTwice sends a message through two forwards to one domain, where it has two copies once the upgrade is finalized.
+func (r *rollbackTest) forwardTwice(t *testing.T) {
+	t.Helper()
+	const team, member = "team@jansen.example", "eva@elsewhere.example"
+	s := r.testCluster[0]
+	s.CLI("forward", "add", team, "--to", forwardAddress+","+member)
+	number, message := r.ledger.newMessage(fromHeader, 10)
+	s.mustAccept(team, message)
+	r.ledger.expect(number, forwardAddress, remoteAddress, member)
 }
 
 // deliverQueued delivers the mail for offlineAddress and the deferred mail.

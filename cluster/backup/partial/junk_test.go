@@ -25,7 +25,8 @@ func TestRestoreKeepsTheJunkDefault(t *testing.T) {
 			b := f.backup()
 			f.removeAccount()
 			f.restore(b, Request{}, 0, 0)
-			own, defaults, err := f.node.Policy().AccountLayers(login, nil)
+			stored, err := f.node.Policy().StoredSettings(policy.Scope{Login: login})
+			own, defaults := stored.Split()
 			if own.String() != "spam=reject" || defaults[policy.KeyJunk] != want || err != nil {
 				t.Errorf("settings %v, defaults %v, %v; want the default %q", own, defaults, err, want)
 			}

@@ -167,6 +167,10 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	if m.Message.To = nil; msg.Queue.IsQuarantine() {
 		m.Retention = msg.Expires.Sub(u.backupTime)
 	}
+	if u.protocol < spool.OriginalToVersion {
+		m.Message.OriginalTo = ""
+	}
+	m.Message.Authenticated = false // the sender's address may have changed hands
 	noDSN := u.isSenderReassigned(msg)
 	for _, c := range copies {
 		to := msg.To[slices.IndexFunc(msg.To, func(r spool.Recipient) bool { return r.Address == c.to })]

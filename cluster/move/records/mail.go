@@ -124,6 +124,7 @@ func exportTrash(x *Exporter, rec *Record) error {
 // prepareMessage records how this cluster has presented a message, unless it came from another one. It omits the
 // deferrals (see exportQueue), which delivery then derives from the last replies.
 func (x *Exporter) prepareMessage(m *spool.Message, id mail.ID) {
+	m.Authenticated = false // the sender need not be a customer of the destination
 	for i := range m.To {
 		m.To[i].Deferral = spool.Deferral{}
 	}
@@ -134,6 +135,11 @@ func (x *Exporter) prepareMessage(m *spool.Message, id mail.ID) {
 
 // localize gives an imported message its place, body and hold in this cluster.
 func (im *importer) localize(m *spool.Message, q queue, rec *Record) error {
+	if m.OriginalTo != "" {
+		if err := im.checkProtocol(spool.OriginalToVersion); err != nil {
+			return err
+		}
+	}
 	m.Queue, m.ID = q(im.login), nameID(rec)
 	if m.ID == 0 || m.Size < 0 || m.SkipBytes < 0 || m.SkipBytes > m.BodySize() {
 		return errorf(mail.Invalid, "a message in %s is invalid", m.Queue)

@@ -24,13 +24,20 @@ func ForwardCommand(a *cli.App) *cobra.Command {
 func forwardAdd(a *cli.App) *cobra.Command {
 	var to []string
 	var keep bool
+	var kind string
 	c := &cobra.Command{
 		Use:   "add ADDRESS|@DOMAIN --to ADDRESS|@DOMAIN...",
 		Short: "Forward mail for an address or a whole domain",
 		Long: `Forward mail for a customer's address to other addresses, replacing any existing forward
 for it. A forward for @DOMAIN applies to every address in the domain that has no forward
 of its own. The customer's filter settings apply first, and suspected spam is not
-forwarded.`,
+forwarded.
+
+--kind says who else can change the forward:
+
+  provider  nobody (the default)
+  group     the account's owner; all destinations must be in the account
+  user      the user of the mailbox; it applies to the mail that reaches the mailbox`,
 		Example: `  bsmtpd forward add info@jansen.example --to jan@elsewhere.example --keep
   bsmtpd forward add @jansen.example --to @other.example
   bsmtpd forward add jansen@provider.example --to jan@elsewhere.example`,
@@ -43,7 +50,7 @@ forwarded.`,
 			if err != nil {
 				return err
 			}
-			f := wire.PutForward{Keep: keep}
+			f := wire.PutForward{Keep: keep, Kind: kind}
 			for _, dest := range to {
 				f.To = append(f.To, mail.Address(dest))
 			}
@@ -63,20 +70,21 @@ forwarded.`,
 	}
 	c.Flags().StringSliceVar(&to, "to", nil, "destination address, or @DOMAIN for the same local part at that domain (repeatable)")
 	c.Flags().BoolVar(&keep, "keep", false, "also deliver a copy to the customer")
+	c.Flags().StringVar(&kind, "kind", "", "kind of forward: provider, group or user")
 	return c
 }
 
 func forwardList(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list LOGIN",
-		Short:   "List an account's forwards",
+		Short:   "List the forwards of an account and its users, or of one mailbox",
 		Example: "  bsmtpd forward list jansen",
 		Args:    cli.ExactArgs("LOGIN"),
 		RunE: a.WithAccount(func(c *cobra.Command, _ []string, cl *client.Client, login mail.Login) error {
 			list := cli.List[wire.Forward]{
-				Columns: []string{"~FROM", "~TO", a.Label("KEEP COPY", "KEPT"), "ADDED", "BY"},
+				Columns: []string{"~FROM", "~TO", a.Label("KEEP COPY", "KEPT"), "ADDED", "BY", "KIND", "~STOPPED"},
 				Row: func(t *output.Table, f wire.Forward) {
-					t.Row(append(forwardCells(f, ", "), output.Timestamp(f.Added), f.By)...)
+					t.Row(append(forwardCells(f, ", "), output.Timestamp(f.Added), f.By, f.Kind, joinDestinations(f.Stopped, ", "))...)
 				},
 				Empty: fmt.Sprintf("account %s has no forwards; add one with \"bsmtpd forward add ADDRESS --to ADDRESS\"", login),
 			}
@@ -86,36 +94,47 @@ func forwardList(a *cli.App) *cobra.Command {
 }
 
 func forwardRemove(a *cli.App) *cobra.Command {
-	return &cobra.Command{
+	var kind string
+	c := &cobra.Command{
 		Use:     "remove ADDRESS|@DOMAIN...",
 		Short:   "Stop forwarding an address or a domain",
 		Example: "  bsmtpd forward remove info@jansen.example",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			for _, from := range args {
-				if err := cl.RemoveForward(c.Context(), from); err != nil {
+				if err := cl.RemoveForwardOfKind(c.Context(), from, kind); err != nil {
 					return err
 				}
-				if err := a.PrintResult(map[string]string{"removed": from}, "mail for %s is no longer forwarded", from); err != nil {
+				text := "mail for " + from + " is no longer forwarded"
+				if m, _ := cli.FindMailbox(c.Context(), cl, from); len(m.Forwards) > 0 { // most addresses have no mailbox
+					text = "forward removed; the mailbox has others: bsmtpd forward list " + from
+				}
+				if err := a.PrintResult(map[string]string{"removed": from}, "%s", text); err != nil {
 					return err
 				}
 			}
 			return nil
 		}),
 	}
+	c.Flags().StringVar(&kind, "kind", "", "remove only this kind: provider, group or user (default: the user's only if there is no other)")
+	return c
+}
+
+func joinDestinations(list []mail.Address, separator string) string {
+	to := make([]string, len(list))
+	for i := range to {
+		to[i] = string(list[i])
+	}
+	return strings.Join(to, separator)
 }
 
 // forwardCells returns a forward's source, its destinations joined by separator, and whether it keeps a copy.
 func forwardCells(f wire.Forward, separator string) []string {
-	to := make([]string, len(f.To))
-	for i := range to {
-		to[i] = string(f.To[i])
-	}
 	keepCopy := "no"
 	if f.Keep {
 		keepCopy = "yes"
 	}
-	return []string{string(f.From), strings.Join(to, separator), keepCopy}
+	return []string{string(f.From), joinDestinations(f.To, separator), keepCopy}
 }
 
 func forwardImport(a *cli.App) *cobra.Command {
@@ -134,6 +153,7 @@ row names the columns:
   to    the destinations, separated by spaces or commas
   keep  yes to also deliver a copy to the customer; without this column, an existing
         forward keeps its setting
+  kind  optional: provider, group or user, as for "bsmtpd forward add"
 
 Forwards that are not in the file stay. An invalid row is reported with its line number,
 the other rows are imported, and the exit code is 1.`,
@@ -156,12 +176,12 @@ func forwardExport(a *cli.App) *cobra.Command {
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			out := textfile.NewWriter(a.Out)
-			if err := out.Write([]string{"from", "to", "keep"}); err != nil {
+			if err := out.Write([]string{"from", "to", "keep", "kind"}); err != nil {
 				return err
 			}
 			for f, err := range cl.AllForwards(c.Context()) {
 				if err == nil {
-					err = out.Write(forwardCells(f, " "))
+					err = out.Write(append(forwardCells(f, " "), f.Kind))
 				}
 				if err != nil {
 					return err

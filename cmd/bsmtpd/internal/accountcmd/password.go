@@ -126,6 +126,9 @@ func PrintPassword(a *cli.App, result wire.NewPassword, message string) error {
 	if a.JSON() {
 		return a.PrintJSON(result)
 	}
+	if result.Warning != "" {
+		a.Note("warning: %s", output.Sanitize(result.Warning))
+	}
 	if result.Secret == "" {
 		return a.PrintResult(result, "%s", message)
 	}

@@ -18,7 +18,8 @@ import (
 // RecipientsCommand returns "bsmtpd recipients".
 func RecipientsCommand(a *cli.App) *cobra.Command {
 	return cli.Group("recipients", "Manage recipient lists and recipient verification", `By default, the spam filter verifies recipients by a callout to the customer's server, if
-that server is online. It caches the results and rejects unknown recipients.
+that server is online. It caches the results and rejects unknown recipients. For a server
+without login events, use "bsmtpd domain set DOMAIN --recipients when-reachable".
 
 The customer or an operator can also keep a list of valid recipients. A listed address is
 never rejected as unknown. That guarantee does not cover subaddresses: if info is listed,

@@ -218,7 +218,11 @@ func passwordCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			m.HasPassword = true
-			return printResult(a, wire.UserMailboxResult{UserMailbox: m, Secret: password.Secret}, "has a new password")
+			result := wire.UserMailboxResult{UserMailbox: m, Secret: password.Secret}
+			if password.Warning != "" {
+				result.Warnings = []string{password.Warning}
+			}
+			return printResult(a, result, "has a new password")
 		}),
 	}
 	f.addTo(c)

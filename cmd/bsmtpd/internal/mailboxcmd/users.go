@@ -122,6 +122,9 @@ func Show(ctx context.Context, a *cli.App, cl *client.Client, arg string) error 
 	sheet.Line("login", string(m.Login))
 	sheet.Line("account", string(m.Account))
 	sheet.Line("state", formatState(&m))
+	for _, f := range m.Forwards {
+		sheet.Line("forward", f.Describe())
+	}
 	sheet.Line("may send as", strings.Join(m.SendAs, " "))
 	sheet.Line("contact", string(m.Contact))
 	sheet.Line("locale", m.Locale)

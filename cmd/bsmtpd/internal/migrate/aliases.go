@@ -26,6 +26,8 @@ type Forward struct {
 	// during the takeover.
 	IncludesSelf bool
 	Own          []string
+
+	isTooLarge bool // the server will refuse it
 }
 
 // planAliases plans the forwards of a domain: one for each alias, and one to the login of each user who does not own
@@ -82,9 +84,6 @@ func (p *planner) planCatchAll(d *Domain, aliases map[string]*postfix.Entry) *Fo
 			d.Kind = directory.KindCatchAll
 		}
 		return nil
-	}
-	if d.Kind == directory.KindPush && len(f.To) > 0 && strings.HasPrefix(f.To[0], "@") && p.domainOf(f.To[0]) != nil {
-		p.cfg.Notef(e.Position, "mail for addresses in %s whose destination does not exist goes to the customer's server; Postfix bounces it", d.Name)
 	}
 	return &f
 }

@@ -219,7 +219,15 @@ func (c *Changes) putMailboxes(ctx context.Context) error {
 // mail for the address is still accepted.
 func (c *Changes) putForwards(ctx context.Context) error {
 	widened := map[*Domain]bool{}
+	var first, last []forwardRequest
 	for _, f := range c.forwards {
+		if f.isTooLarge { // the server must refuse this group, and not one that it includes
+			last = append(last, f)
+		} else {
+			first = append(first, f)
+		}
+	}
+	for _, f := range slices.Concat(first, last) {
 		refusal := f.put(ctx, c.server.client)
 		if err := c.reportRefusal(refusal, f.Source, "forward "+f.From, f.From+" is not forwarded, and "+f.domain.fate()); err != nil {
 			return err

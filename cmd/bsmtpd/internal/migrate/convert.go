@@ -55,7 +55,7 @@ func PlanConversion(ctx context.Context, cl *client.Client, name mail.Domain, op
 	for _, from := range slices.Sorted(maps.Keys(c.server.forwards)) {
 		old := c.server.forwards[from]
 		forwards[from] = &Forward{From: from, To: convertAll[string](old.To), Keep: old.Keep}
-		if old.From.Domain() == name {
+		if old.From.Domain() == name && old.Kind != wire.ForwardGroup { // the owner's groups stay as they are
 			c.domain.Forwards = append(c.domain.Forwards, *forwards[from])
 		}
 	}

@@ -45,45 +45,89 @@ func (p *planner) checkForwardCounts() (highest int) {
 	return highest
 }
 
-// checkExpansions reports the forwards that lead through other forwards to more recipients than the server expands,
-// which it would skip, and those to addresses that do not exist.
-func (p *planner) checkExpansions() {
+// checkDestinations reports the forwards to addresses that do not exist.
+func (p *planner) checkDestinations() {
 	forwards := p.forwardsByAddress()
 	for _, d := range p.Domains {
 		for _, f := range d.Forwards {
 			for _, to := range f.To {
 				if target := p.domainOf(to); to[0] != '@' && target != nil && target.Login != "" && !p.accepts(target, to, forwards) && !p.server.knows(to) {
-					p.cfg.Problemf(f.Source, "alias:"+f.From, "the destination %s of %s does not exist; Postfix bounces that copy, but in bsmtpd %s", to, f.From, d.fate())
+					p.cfg.Problemf(f.Source, "alias:"+f.From,
+						"the destination %s of %s does not exist; Postfix bounces that copy, but bsmtpd skips it", to, f.From)
 				}
-			}
-			seen := map[string]bool{}
-			if p.countRecipients(f.From, forwards, seen) > relay.MaxExpansionTargets || len(seen) > relay.MaxExpansionSteps {
-				p.cfg.Problemf(f.Source, "alias:"+f.From, "%s has more than %d recipients, and the rest would not get its mail; use a mailing list server for it", f.From, relay.MaxExpansionTargets)
 			}
 		}
 	}
 }
 
-// countRecipients returns the number of final recipients of an address that are not in seen. It stops counting once
-// seen exceeds the server's limit.
-func (p *planner) countRecipients(address string, forwards map[string]*Forward, seen map[string]bool) (n int) {
-	if seen[address] || len(seen) > relay.MaxExpansionSteps {
-		return 0
+// checkGroupSizes reports the forwards that the server will refuse as too large.
+func (p *planner) checkGroupSizes() {
+	forwards := p.forwardsByAddress()
+	for _, d := range p.Domains {
+		for i := range d.Forwards {
+			f := &d.Forwards[i]
+			check := func(n, limit int, what string) {
+				if n > limit && !f.isTooLarge {
+					f.isTooLarge = true
+					p.cfg.Problemf(f.Source, "alias:"+f.From, "%s has more than %d %s, so the server will refuse it; "+
+						"use a mailing list server for it", f.From, limit, what)
+				}
+			}
+			members := p.groupMembers(d.Login, f.From, f, forwards, map[string]bool{f.From: true})
+			outside := p.countOutside(d.Login, members)
+			check(len(members)-outside, relay.MaxGroupMembers, "members")
+			check(outside, relay.MaxOutsideMembers, "members outside its account")
+			check(p.countOutside(d.Login, f.To), relay.MaxForwardTargets, "destinations outside its account")
+		}
 	}
-	seen[address] = true
-	f := p.forwardOf(address, forwards)
-	if f == nil {
-		return 1
-	}
+}
+
+// groupMembers returns the members that an account's address reaches through its forward f and nested groups, except for
+// those in seen.
+func (p *planner) groupMembers(login mail.Login, address string, f *Forward, forwards map[string]*Forward, seen map[string]bool) []string {
+	var members []string
 	if f.Keep {
-		n++
+		members = append(members, address)
 	}
-	local, _, _ := postfix.SplitAddress(address)
 	for _, to := range f.To {
 		if strings.HasPrefix(to, "@") {
-			to = local + to
+			to = mail.Address(address).Local() + to
 		}
-		n += p.countRecipients(to, forwards, seen)
+		if seen[to] {
+			continue
+		}
+		seen[to] = true
+		local, _, _ := postfix.SplitAddress(to)
+		d := p.domainOf(to)
+		if nested := p.forwardOf(to, forwards); nested != nil && d != nil && d.Login == login && d.users[local] == nil {
+			members = append(members, p.groupMembers(login, to, nested, forwards, seen)...)
+		} else {
+			members = append(members, to)
+		}
+	}
+	return members
+}
+
+func (p *planner) countOutside(login mail.Login, addresses []string) (n int) {
+	for _, address := range addresses {
+		if p.accountOf(address) != login {
+			n++
+		}
 	}
 	return n
+}
+
+// accountOf returns the account to which an address belongs, or "" for a remote address.
+func (p *planner) accountOf(address string) mail.Login {
+	if login := p.server.loginAt(address); login != "" {
+		if a := p.Accounts[login]; a != nil && a.Owner != "" {
+			return a.Owner
+		}
+		return login
+	}
+	if d := p.domainOf(address); d != nil {
+		return d.Login
+	}
+	_, domain, _ := postfix.SplitAddress(address)
+	return p.server.domains[domain].Login
 }

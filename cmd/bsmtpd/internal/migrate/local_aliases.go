@@ -20,14 +20,15 @@ const maxLocalSteps = 1000
 // such as root, through virtual_alias_maps and alias_maps to a Unix user or another domain.
 type localExpander struct {
 	*planner
-	domain *Domain
-	from   string // the forwarded address
-	at     postfix.Position
-	seen   map[*postfix.Entry]bool // the aliases already followed
-	path   []*postfix.Entry        // the aliases being followed; an alias that includes itself reaches its Unix user
-	to     []string
-	keep   bool // the user of a push domain gets a copy
-	err    error
+	domain  *Domain
+	from    string // the forwarded address
+	at      postfix.Position
+	seen    map[*postfix.Entry]bool // the aliases already followed
+	path    []*postfix.Entry        // the aliases being followed; an alias that includes itself reaches its Unix user
+	to      []string
+	outside int  // how many of to are outside the account
+	keep    bool // the user of a push domain gets a copy
+	err     error
 }
 
 func (x *localExpander) add(address string) {
@@ -36,13 +37,29 @@ func (x *localExpander) add(address string) {
 	}
 	if isCommandOrFile(address) {
 		x.err = errCommandOrFile
-	} else if _, x.err = relay.ParseAddressOrDomain(address); x.err == nil && len(x.to) == relay.MaxForwardTargets {
-		x.err = fmt.Errorf("it has more than %d destinations (split it into several aliases)", relay.MaxForwardTargets)
+	} else if _, x.err = relay.ParseAddressOrDomain(address); x.err == nil {
+		x.err = x.count(address)
 	}
 	if x.err == nil {
 		x.err = x.checkDestination(address)
 	}
 	x.to = append(x.to, address)
+}
+
+// count returns an error if the forward has no room for another destination. A login counts as a member of the account,
+// because mailboxes have no owners yet; checkGroupSizes reports the exceptions.
+func (x *localExpander) count(address string) error {
+	isOwn := x.server.loginAt(address) != "" || x.accountOf(address) == x.domain.Login
+	if !isOwn || x.domain.Login == "" {
+		x.outside++
+	}
+	if x.outside > relay.MaxForwardTargets {
+		return fmt.Errorf("it has more than %d destinations outside its account (split it into several aliases)", relay.MaxForwardTargets)
+	}
+	if len(x.to)-x.outside >= relay.MaxGroupMembers {
+		return fmt.Errorf("it has more than %d members (use a mailing list server)", relay.MaxGroupMembers)
+	}
+	return nil
 }
 
 // addMailbox adds the destination that names a mailbox by its login.

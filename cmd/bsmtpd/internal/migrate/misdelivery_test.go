@@ -108,6 +108,9 @@ problem: info@provider.example and info@provider2.example
 
 		{"nested aliases with too many recipients", "virtual_alias_maps = hash:virtual\n-- virtual\na.example x\nall@a.example" + repeat(6, " part%d@a.example") +
 			repeat(6, "\npart%d@a.example"+strings.ReplaceAll(repeat(10, " u%d.N@remote.example"), "N", "%[1]d")), "virtual:2: problem: all@a.example has more than 50\n!problem: part"},
+		{"large groups", "virtual_alias_maps = hash:virtual\nrelay_domains = a.example\nrelay_transport = smtp:[mail.a.example]\n-- virtual\n" +
+			"all@a.example staff@a.example head@a.example\nstaff@a.example x@remote.example" + repeat(500, " u%d@a.example"),
+			"problem: all@a.example has more than 500 members\n!problem: staff"},
 		{"too many forwards", "virtual_alias_maps = hash:virtual\n-- virtual\na.example x" + repeat(1001, "\nu%d@a.example x@remote.example"), "problem: account a.example needs 1001 forwards"},
 	} {
 		t.Run(c.name, func(t *testing.T) { checkPlan(t, c.files, c.want) })

@@ -132,7 +132,7 @@ func TestIncompleteNames(t *testing.T) {
 			"to anna@mail.old.example$\nto bert@remote.example$"},
 		{"a destination that does not exist", "myorigin = a.example\nvirtual_alias_maps = inline:{a.example=x, info@a.example=gone}", "problem: the destination gone@a.example of info@a.example"},
 		{"a relay domain that is an alias", "relay_domains = a.example\ntransport_maps = inline:{a.example=smtp:[192.0.2.1]}\nvirtual_mailbox_maps = inline:{b.example=x, anna@b.example=a/}\n" +
-			"virtual_alias_maps = inline:{@a.example=@b.example}", "note: mail for addresses in a.example whose destination does not exist goes to the customer's server"},
+			"virtual_alias_maps = inline:{@a.example=@b.example}", "add forward @a.example: to @b.example\n!problem"},
 		{"a destination that stays incomplete", "virtual_alias_maps = inline:{a.example=x, anna@a.example=anna@mail}", "[alias:anna@a.example]"},
 		{"a Unix user behind a catch-all alias", "mydestination = a.example\nvirtual_alias_maps = inline:{@a.example=jan@a.example}\n-- aliases\n-- passwd.byname.export\njan\npiet",
 			"problem: the Unix users and local aliases of a.example"},

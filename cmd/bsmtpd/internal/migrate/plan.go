@@ -173,8 +173,9 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 	if err := p.planQueue(); err != nil {
 		return nil, err
 	}
-	p.checkExpansions()
+	p.checkDestinations()
 	p.planLayout()
+	p.checkGroupSizes()
 	for _, d := range p.Domains {
 		d.limitAddresses(cfg)
 		p.keepCatchAllForward(d)

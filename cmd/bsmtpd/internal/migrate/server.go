@@ -197,7 +197,9 @@ func (s *Server) load(ctx context.Context, login mail.Login) error {
 		if err != nil {
 			return err
 		}
-		s.forwards[s.forwardKey(string(f.From))] = f
+		if f.Account == login {
+			s.forwards[s.forwardKey(string(f.From))] = f
+		}
 	}
 	list, err := s.client.UserMailboxes(ctx, login)
 	for _, m := range list.Mailboxes {

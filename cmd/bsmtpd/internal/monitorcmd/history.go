@@ -385,7 +385,7 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 	slices.SortStableFunc(events, func(a, b wire.HistoryEvent) int { return a.Time.Compare(b.Time) })
 	for _, e := range events {
 		to := ""
-		if len(e.Recipients) > 0 && len(e.Recipients) < len(r.Recipients) {
+		if e.What == "skipped" || len(e.Recipients) < len(r.Recipients) {
 			to = strings.Join(e.Recipients, " ")
 		}
 		addRow(output.Timestamp(e.Time), formatHistoryEvent(&e), to)

@@ -26,20 +26,23 @@ type FilterFlags struct {
 	older, newer           string
 	larger, smaller        string
 	client                 string
-	state                  string
+	state, folder          string
 	rule                   string
 	since, until, subject  string
 }
+
+const folderHelp = "match mailbox mail in the folder with this name or special use, such as Junk or Trash"
 
 func (f *FilterFlags) addTo(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.queue, "queue", "", "match this queue: account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN")
 	s.StringVar(&f.state, "state", "", "match this state: "+strings.Join(States, ", "))
 	s.StringVar(&f.rule, "rule", "", "match mail held or suspended by the rule with this number")
+	s.StringVar(&f.folder, "folder", "", folderHelp)
 	f.AddMessageFlags(c)
 }
 
-// AddMessageFlags adds the flags that match a message's own properties, but not --queue, --state or --rule.
+// AddMessageFlags adds the flags that match a message's own properties, but not --queue, --state, --rule or --folder.
 func (f *FilterFlags) AddMessageFlags(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.account, "account", "", "match mail addressed to this account; use --sender for its outbound mail")
@@ -64,7 +67,8 @@ func (f *FilterFlags) AddQuarantineFlags(c *cobra.Command) {
 
 // Filter converts the flags to an API filter. Invalid values are usage errors.
 func (f *FilterFlags) Filter() (wire.Filter, error) {
-	out := wire.Filter{Queue: f.queue, Sender: f.sender, Recipient: f.recipient, State: cli.APIState(f.state), Subject: f.subject}
+	out := wire.Filter{Queue: f.queue, Sender: f.sender, Recipient: f.recipient, State: cli.APIState(f.state), Subject: f.subject,
+		Folder: f.folder}
 	var err error
 	if out.Since, err = cli.ParseTime("--since", f.since, time.Now(), false); err != nil {
 		return out, err

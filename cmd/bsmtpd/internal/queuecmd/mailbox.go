@@ -21,6 +21,7 @@ func MailboxCommand(a *cli.App) *cobra.Command {
 
 func mailboxList(a *cli.App) *cobra.Command {
 	var idsOnly bool
+	f := FilterFlags{state: wire.StateMailbox}
 	c := &cobra.Command{
 		Use:   "list [LOGIN]",
 		Short: "List the messages in one mailbox or in all mailboxes",
@@ -29,7 +30,6 @@ func mailboxList(a *cli.App) *cobra.Command {
   bsmtpd mailbox list -o json`,
 		Args: cli.OptionalArgs("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			f := FilterFlags{state: wire.StateMailbox}
 			if len(args) == 1 {
 				login, err := a.ResolveLogin(args[0])
 				if err != nil {
@@ -45,6 +45,7 @@ func mailboxList(a *cli.App) *cobra.Command {
 		},
 	}
 	c.Flags().BoolVarP(&idsOnly, "quiet", "q", false, "print queue IDs only")
+	c.Flags().StringVar(&f.folder, "folder", "", folderHelp)
 	return c
 }
 
@@ -90,7 +91,9 @@ func mailboxRemove(a *cli.App) *cobra.Command {
 		Use:   "remove {ID|ADDRESS}...",
 		Short: "Remove messages or users' mailboxes",
 		Long: `Remove messages, or the mailboxes with the given addresses. For 72 hours by default,
-"bsmtpd queue requeue" can restore a message and "bsmtpd mailbox recover" a mailbox.`,
+"bsmtpd queue requeue" can restore a message and "bsmtpd mailbox recover" a mailbox.
+
+To clear old spam, use "bsmtpd queue remove --folder Junk --older 30d".`,
 		Example: "  bsmtpd mailbox remove 000000000S002\n  bsmtpd mailbox remove anna@school.example",
 		Args:    cli.OneOrMoreArgs("ID"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -27,7 +27,7 @@ Mail stored in customers' POP3/IMAP mailboxes is skipped, even with ALL. It is i
 if you:
 
   - give its queue ID
-  - use --queue mailbox/LOGIN or --state mailbox
+  - use --queue mailbox/LOGIN, --state mailbox or --folder
   - use --rule, and that rule put the mail on hold
   - use --account, and that account is disabled or has no domains`
 }

@@ -1,0 +1,93 @@
+package recipient
+
+import (
+	"cmp"
+	"slices"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// RemoteCopy is the copy of a forwarded message for one remote target.
+type RemoteCopy struct {
+	Copy   spool.Copy
+	Notify func(requested mail.Notify) mail.Notify // returns the target's NOTIFY value
+}
+
+// RemoteCopies holds a RemoteCopy for each remote target of a forward.
+type RemoteCopies map[mail.Address]RemoteCopy
+
+// SenderFunc returns the envelope sender for a message that an account or user mailbox forwards.
+type SenderFunc func(forwarder mail.Login) (relay.ForwardSender, error)
+
+// RemoteCopies returns the copies for the remote targets of a forwarded address, or nil if one has no usable envelope
+// sender. Each is base with its own Delivered-To headers, envelope sender and account. separate is as in FindTarget.
+func (r *Result) RemoteCopies(base spool.Copy, separate bool, senderOf SenderFunc) (RemoteCopies, error) {
+	copies := RemoteCopies{}
+	for _, t := range r.Expansion.Targets {
+		if t.Destination.Account != nil {
+			continue
+		}
+		forwarder := r.Holder().Login
+		if separate {
+			forwarder = cmp.Or(t.Forwarder, forwarder)
+		}
+		sender, err := senderOf(forwarder)
+		if err != nil || sender.NoSender {
+			return nil, err
+		}
+		c := base
+		c.PrependHeaders = t.DeliveredToHeaders() + base.PrependHeaders
+		c.From = sender.From
+		c.OriginalFrom = sender.Original
+		c.Sender = r.Sender()
+		copies[t.To] = RemoteCopy{c, sender.Notify}
+	}
+	return copies, nil
+}
+
+// FindTarget returns the index of the target that the recipient can join if it needs the copy c, or -1. copies is
+// parallel to targets.
+//
+// An inbound queue has one target. Outbound recipients share one only if their copies have the same sender and
+// headers, but no address gets two copies from one sender. separate is false before spool.SeparateCopiesVersion, and the
+// headers are then ignored.
+func (d Delivery) FindTarget(targets []spool.Target, copies []spool.Copy, c spool.Copy, separate bool) int {
+	found := -1
+	for i, t := range targets {
+		switch {
+		case t.Queue != d.Queue:
+		case !t.Queue.IsOutbound():
+			return i
+		case !haveSameSender(&copies[i], &c):
+		case !separate, d.isIn(t):
+			return i
+		case copies[i].PrependHeaders == c.PrependHeaders:
+			found = i
+		}
+	}
+	return found
+}
+
+// AddWithCopy adds the recipient to the target that FindTarget selects, or else appends a target with the copy c.
+func (d Delivery) AddWithCopy(targets []spool.Target, copies []spool.Copy, c spool.Copy, separate bool) ([]spool.Target, []spool.Copy) {
+	i := d.FindTarget(targets, copies, c, separate)
+	if i < 0 {
+		return append(targets, spool.Target{Queue: d.Queue, To: []mail.Recipient{d.To}}), append(copies, c)
+	}
+	if !d.isIn(targets[i]) {
+		targets[i].To = append(targets[i].To, d.To)
+	}
+	return targets, copies
+}
+
+func (d Delivery) isIn(t spool.Target) bool {
+	return slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address == d.To.Address })
+}
+
+// haveSameSender reports whether two outbound copies have the same envelope sender and account.
+func haveSameSender(a, b *spool.Copy) bool {
+	var none spool.Sender
+	return a.From == b.From && *cmp.Or(a.Sender, &none) == *cmp.Or(b.Sender, &none)
+}

@@ -1,0 +1,82 @@
+package endpoint
+
+import (
+	"slices"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// ForwardToWire describes a stored forward. It ignores unreadable directory records.
+func ForwardToWire(dir directory.Reader, f relay.Forward) wire.Forward {
+	out := wire.Forward{Account: f.Login, From: f.From, To: f.To, Keep: f.KeepCopy, Added: f.Added.Std(), By: f.By}
+	out.Kind = wire.ForwardProvider
+	if f.Group {
+		out.Kind = wire.ForwardGroup
+	}
+	holder, _ := dir.Account(f.Login)
+	switch {
+	case holder != nil && holder.IsMailbox():
+		if f.From == "" {
+			out.From = holder.PrimaryAddress()
+			out.Kind = wire.ForwardUser
+		}
+		if holder.Inactive != "" {
+			out.Stopped = f.To
+		}
+	case f.From == "": // the account's own address, which exists at each of the provider's domains
+		out.From = mail.Address(f.Login)
+		if len(dir.ProviderDomains) > 0 {
+			out.From += mail.Address("@" + dir.ProviderDomains[0])
+		}
+	default:
+		dest, _ := dir.Lookup(f.From)
+		rest, _ := f.InEffect(dir, dest)
+		for _, to := range f.To {
+			if rest == nil || !slices.Contains(rest.To, to) {
+				out.Stopped = append(out.Stopped, to)
+			}
+		}
+	}
+	return out
+}
+
+// MailboxForwards returns all forwards of a user mailbox: those stored under its login, and then those of its
+// addresses. It omits corrupt records.
+func MailboxForwards(dir directory.Reader, m *directory.Account) (out []wire.Forward, err error) {
+	own := slices.Collect(relay.Reader{R: dir.R}.Forwards(m.Login, &err))
+	if IgnoreCorrupt(err) != nil {
+		return nil, err
+	}
+	others, err := relay.AddressForwards(dir, m)
+	for _, f := range append(own, others...) {
+		out = append(out, ForwardToWire(dir, f))
+	}
+	return out, IgnoreCorrupt(err)
+}
+
+// DescribeForwards lists the forwards of a user mailbox in one line. It returns "" for any other login, and if there
+// are no readable forwards.
+func DescribeForwards(dir directory.Reader, login mail.Login) string {
+	m, _ := dir.Account(login)
+	if m == nil || !m.IsMailbox() {
+		return ""
+	}
+	forwards, _ := MailboxForwards(dir, m)
+	var texts []string
+	for _, f := range forwards {
+		texts = append(texts, "the forward of "+f.Describe())
+	}
+	return strings.Join(texts, "; ")
+}
+
+// PasswordWarning returns wire.NewPassword.Warning for a login. Someone who knew the old password may have set a forward.
+func PasswordWarning(dir directory.Reader, login mail.Login) string {
+	if text := DescribeForwards(dir, login); text != "" {
+		return "a new password does not change forwards, so remove any that the user does not recognize: " + text
+	}
+	return ""
+}

@@ -1,0 +1,66 @@
+package filter
+
+import (
+	"slices"
+
+	"bsmtpd/account/ownership"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/mail/msgauth"
+)
+
+// spamMarks are the parameters of the summary header that change how the spool treats tagged spam.
+type spamMarks struct{ junk, forged bool }
+
+// spamMarks returns the marks of each recipient's copy.
+func (sc *messageScan) spamMarks(outcomes []policy.Outcome) []spamMarks {
+	marks := make([]spamMarks, len(sc.rcpts))
+	for i := range sc.rcpts {
+		if rules := sc.rcpts[i].rules; rules != nil && outcomes[i].Verdict == policy.Tag {
+			marks[i].junk = rules.Junk
+			marks[i].forged = sc.hasForgedSender() && rules.Decide(withoutDMARC(sc.findingsFor(i))).Verdict >= policy.Tag
+		}
+	}
+	if slices.ContainsFunc(marks, func(m spamMarks) bool { return m != spamMarks{} }) {
+		sc.keepSharedMarks(marks)
+	}
+	return marks
+}
+
+// keepSharedMarks clears each mark that another recipient in the same account or mailbox lacks, because they share
+// their headers. That includes a quarantined recipient, whose copy may join the others when it is released.
+func (sc *messageScan) keepSharedMarks(marks []spamMarks) {
+	inInbox := map[mail.Login]bool{}
+	bounces := map[mail.Login]bool{}
+	for i := range sc.rcpts {
+		for _, login := range sc.rcpts[i].holders() {
+			inInbox[login] = inInbox[login] || !marks[i].junk
+			bounces[login] = bounces[login] || !marks[i].forged
+		}
+	}
+	for i := range sc.rcpts {
+		for _, login := range sc.rcpts[i].holders() {
+			marks[i].junk = marks[i].junk && !inInbox[login]
+			marks[i].forged = marks[i].forged && !bounces[login]
+		}
+	}
+}
+
+// hasForgedSender reports whether the envelope sender fails SPF, and has no aligned DKIM signature that is or may be valid.
+func (sc *messageScan) hasForgedSender() bool {
+	if sc.auth.SPF.Result != msgauth.Fail || sc.auth.SPF.FromHELO {
+		return false
+	}
+	return !slices.ContainsFunc(sc.auth.DKIM, func(s msgauth.Signature) bool {
+		mayPass := s.Result == msgauth.Pass || s.Result == msgauth.TempError
+		return mayPass && ownership.Aligned(s.Domain, sc.client.From.Domain())
+	})
+}
+
+// holders returns the account and user mailboxes that may store the recipient's copy. There is at least one.
+func (r *recipient) holders() []mail.Login {
+	if r.forward != nil {
+		return r.forward.Holders
+	}
+	return []mail.Login{r.holder.Login}
+}

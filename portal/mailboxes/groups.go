@@ -1,0 +1,126 @@
+package mailboxes
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+	"bsmtpd/portal/web"
+)
+
+// groupsPage is the template data for the list of an account's groups, and for one of them.
+type groupsPage struct {
+	web.Frame
+	CanEdit bool
+	Fields  web.Fields
+
+	Forwards []wire.Forward // the groups and the provider's forwards
+	Group    mail.Address   // the group that is being edited; empty for the list
+	Domains  []wire.Domain
+}
+
+// accountForwards returns the account's forwards without those of its users.
+func accountForwards(req *web.Request) ([]wire.Forward, error) {
+	forwards, err := web.All(req.API.Forwards(req.Ctx, req.Login(), client.Page{}))
+	return slices.DeleteFunc(forwards, func(f wire.Forward) bool { return f.Kind == wire.ForwardUser }), err
+}
+
+// renderGroups shows the group that the request names, or else the list. If formError is not empty, the page shows it
+// together with the posted values.
+func renderGroups(req *web.Request, formError string) error {
+	info, err := req.API.Account(req.Ctx, req.Login())
+	if err != nil {
+		return err
+	}
+	p := &groupsPage{Frame: web.Frame{Title: req.Text("groups.title"), Current: "settings"},
+		CanEdit: req.Me.Role == "customer", Fields: web.NewFields(), Domains: info.Domains}
+	if p.Forwards, err = accountForwards(req); err != nil {
+		return err
+	}
+	for _, f := range p.Forwards {
+		if f.Kind != wire.ForwardGroup || string(f.From) != req.HTTP.FormValue("group") {
+			continue
+		}
+		var members strings.Builder
+		for _, to := range f.To {
+			members.WriteString(string(to) + "\n")
+		}
+		p.Group = f.From
+		p.Fields = web.NewFields("members", members.String())
+	}
+	if formError == "" {
+		return req.Render("groups", p)
+	}
+	p.Fields = req.PostedFields()
+	p.Fields.Error = formError
+	return req.RenderStatus("groups", http.StatusUnprocessableEntity, p)
+}
+
+// completeAddress adds a domain to a name that has none.
+func completeAddress(name string, domain mail.Domain) mail.Address {
+	if !strings.Contains(name, "@") {
+		name += "@" + string(domain)
+	}
+	return mail.Address(strings.ToLower(idn.AddressToASCII(name)))
+}
+
+// saveGroup replaces the members of the group that the form names, or else adds a group.
+func saveGroup(req *web.Request) error {
+	address := mail.Address(req.Form("group"))
+	if address == "" {
+		address = completeAddress(req.Form("name"), mail.Domain(req.Form("domain")))
+		forwards, err := accountForwards(req)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(forwards, func(f wire.Forward) bool { return f.From == address }) {
+			return renderGroups(req, req.Text("groups.error-exists"))
+		}
+	}
+	group := wire.PutForward{Kind: wire.ForwardGroup}
+	for _, name := range formList[string](req, "members") {
+		group.To = append(group.To, completeAddress(name, address.Domain()))
+	}
+	if len(group.To) == 0 {
+		return renderGroups(req, req.Text("groups.error-invalid"))
+	}
+	warning, err := req.API.Forward(req.Ctx, string(address), group)
+	if err != nil {
+		return renderGroupError(req, err)
+	}
+	note := web.Note{Kind: "ok", Text: req.Text("groups.saved", "address", string(address))}
+	if warning != "" {
+		note.Kind = "look"
+		note.Advice = req.Text("mailboxes.warning", "text", warning)
+	}
+	return req.RedirectWithNote(req.Base+"/groups", note)
+}
+
+// renderGroupError shows the form again if the user can correct err.
+func renderGroupError(req *web.Request, err error) error {
+	switch mail.KindOf(err) {
+	case mail.Invalid:
+		return renderGroups(req, req.EnglishOr(err.Error(), "groups.error-invalid"))
+	case mail.NotFound:
+		return renderGroups(req, req.Text("groups.error-invalid"))
+	case mail.Exists:
+		return renderGroups(req, req.Text("groups.error-exists"))
+	case mail.Limit:
+		return renderGroups(req, req.Text("groups.error-limit"))
+	}
+	if strings.Contains(err.Error(), "forwarding loop") {
+		return renderGroups(req, req.Text("groups.error-loop"))
+	}
+	return err
+}
+
+func removeGroup(req *web.Request) error {
+	if err := req.API.RemoveForwardOfKind(req.Ctx, req.Form("group"), wire.ForwardGroup); err != nil {
+		return err
+	}
+	return req.RedirectWithNote(req.Base+"/groups", web.Note{Kind: "ok", Text: req.Text("groups.removed", "address", req.Form("group"))})
+}

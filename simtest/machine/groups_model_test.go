@@ -1,0 +1,96 @@
+package machine
+
+import (
+	"slices"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+const (
+	school       = "school"
+	schoolDomain = "school.example"
+	aliasPrefix  = "alias."
+	fullUser     = "eva" // no message fits her quota
+)
+
+// The local parts in schoolDomain.
+var (
+	userNames  = []string{"anna", "bert", "carla", "dirk", fullUser}
+	groupNames = []string{"all", "board", "staff", "team"}
+	routeNames = []string{"fax", "printer"}
+)
+
+func atSchool(local string) mail.Address { return mail.Address(local + "@" + schoolDomain) }
+
+type userState int
+
+const (
+	userActive userState = iota + 1
+	userDisabled
+	userRemoved
+)
+
+// groupModel predicts who gets the mail for one domain.
+type groupModel struct {
+	kind     directory.DomainKind
+	routed   []string
+	users    map[string]userState
+	forwards map[string]relay.PutForward // by the name of the group or user
+}
+
+// finalRecipient is an address in the queue that gets its mail.
+type finalRecipient struct {
+	queue spool.QueueName
+	to    mail.Address
+}
+
+// resolve returns the final recipients of an address and the skipped destinations, both with duplicates.
+func (m *groupModel) resolve(a mail.Address) (final []finalRecipient, skipped []mail.Address) {
+	name := strings.TrimPrefix(a.Local(), aliasPrefix)
+	state := m.users[name]
+	f, isForwarded := m.forwards[name]
+	if !isForwarded || state > userActive {
+		if q := m.queueOf(a, name); q != "" {
+			return []finalRecipient{{q, a}}, nil
+		}
+		return nil, []mail.Address{a}
+	}
+	for _, to := range f.To {
+		moreFinal, moreSkipped := m.resolve(to)
+		final = append(final, moreFinal...)
+		skipped = append(skipped, moreSkipped...)
+	}
+	keepsCopy := f.KeepCopy || len(final) == 0
+	if state == userActive && keepsCopy {
+		final = append(final, finalRecipient{m.queueOf(a, name), a})
+	}
+	return final, skipped
+}
+
+// queueOf returns the queue of an address without regard to forwards, or "" if it gets no mail as a member.
+func (m *groupModel) queueOf(a mail.Address, name string) spool.QueueName {
+	switch state := m.users[name]; {
+	case a.Domain() != schoolDomain:
+		return spool.OutboundQueue(a.Domain())
+	case state == userActive:
+		return spool.MailboxQueue(mail.Login(name))
+	case state == userDisabled:
+		return ""
+	case m.kind == directory.KindPush, slices.Contains(m.routed, name):
+		return spool.AccountQueue(school)
+	case state == userRemoved:
+		return ""
+	case m.kind == directory.KindCatchAll, name == "postmaster":
+		return spool.MailboxQueue(school)
+	}
+	return ""
+}
+
+// includes reports whether a group is among the members, or among those of their nested groups.
+func (m *groupModel) includes(members []mail.Address, group mail.Address) bool {
+	return slices.ContainsFunc(members, func(a mail.Address) bool { return a == group || m.includes(m.forwards[a.Local()].To, group) })
+}
