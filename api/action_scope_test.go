@@ -178,3 +178,12 @@ func TestFolderFilterSelectsOnlyStoredMail(t *testing.T) {
 		t.Errorf("a folder of deferred mail: %v", err)
 	}
 }
+
+func TestAnAccountsFolderIncludesItsUserMailboxes(t *testing.T) {
+	fx := newSchoolFixture(t, "")
+	fx.enqueue("mailbox/ursula", "anna@example.net", ursulaAddress, 100, time.Hour)
+	remove := wire.Action{Action: "remove", Filter: &wire.Filter{Account: "jansen", Folder: "inbox"}}
+	fx.wantEffect("inbox", remove, 1, wire.MailboxCounts{InMailboxes: 1})
+	fx.must(fx.admin.Act(fx.ctx(), remove, nil))
+	fx.wantEffect("inbox", wire.Action{Action: "requeue", Filter: remove.Filter}, 1, wire.MailboxCounts{InMailboxes: 1})
+}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"encoding/json"
 	"net/netip"
 	"slices"
 	"strings"
@@ -50,10 +51,35 @@ func TestEveryoneResponsibleSeesAllForwardsOfAMailbox(t *testing.T) {
 	wantText(strings.Join(disabled.Warnings, "\n"), "set by account/ursula) is stopped")
 	wantText(strings.Join(disabled.Warnings, "\n"), "is stopped for home@else.example")
 
-	fx.must(owner.RemoveUserMailbox(ctx, "jansen", ursulaAddress, false))
-	if slices.ContainsFunc(collect(t, fx.admin.AllForwards(ctx)), func(f wire.Forward) bool { return f.Kind == wire.ForwardUser }) {
-		t.Error("the export has the forward of a removed mailbox")
+	removed, err := owner.RemoveUserMailbox(ctx, "jansen", ursulaAddress, false)
+	noError(t, err)
+	wantText(strings.Join(removed.Warnings, "\n"), "is stopped for home@else.example")
+	if all := collect(t, fx.admin.AllForwards(ctx)); len(all) != 1 || !slices.Equal(all[0].To, []mail.Address{"okapi@jansen.example"}) {
+		t.Errorf("the export has the copies of a removed mailbox: %+v", all)
 	}
+	export := strings.NewReader("from,to,keep\nhead+x@jansen.example,okapi@jansen.example,yes\n")
+	fx.must(fx.admin.ImportForwards(ctx, export, "export", false, nil))
+	wantText(collect(t, owner.Forwards(ctx, "jansen", client.Page{}))[0].Describe(), "is stopped for home@else.example")
+}
+
+func TestPartnersNeitherSeeUsersForwardsNorStopTheProviders(t *testing.T) {
+	fx := newSchoolFixture(t, "")
+	ctx := fx.ctx()
+	fx.addUser("acme", "partner")
+	noError(t, fx.admin.SetPartner(ctx, "jansen", "acme"))
+	partner := fx.logIn("acme", longPassword).For("jansen")
+	noError(t, fx.sessionOf("account/ursula").PutForward(ctx, ursulaAddress, copyTo("private@else.example")))
+	disabled, err := partner.SetUserMailbox(ctx, "jansen", ursulaAddress, wire.UserMailboxPatch{Disabled: new("away")})
+	noError(t, err)
+	audit, err := partner.AccountAudit(ctx, "jansen", 0, 100)
+	noError(t, err)
+	seen, _ := json.Marshal([]any{disabled, audit, collect(t, partner.Forwards(ctx, "jansen", client.Page{}))})
+	if strings.Contains(string(seen), "private@") {
+		t.Errorf("the partner sees %s", seen)
+	}
+	noError(t, fx.admin.PutForward(ctx, "info@jansen.example", copyTo("archive@else.example")))
+	_, err = partner.SetUserMailbox(ctx, "jansen", ursulaAddress, wire.UserMailboxPatch{AddAliases: []mail.Address{"info@jansen.example"}})
+	wantKind(t, err, mail.Denied, "forwards copies")
 }
 
 func TestOwnersChangeOnlyGroupsAndNeedARecentLogin(t *testing.T) {
@@ -73,6 +99,11 @@ func TestOwnersChangeOnlyGroupsAndNeedARecentLogin(t *testing.T) {
 	if warning, err := owner.Forward(ctx, "all@jansen.example", group); err != nil || !strings.Contains(warning, "no mail: okapi@") {
 		t.Errorf("a group with a disabled member: %q, %v", warning, err)
 	}
+	noError(t, owner.PutForward(ctx, "staff+board@jansen.example", group))
+	noError(t, fx.admin.PutForward(ctx, "staff+board@jansen.example", group)) // it stays a group
+	wantKind(t, fx.admin.RemoveForwardOfKind(ctx, "staff+board@jansen.example", wire.ForwardProvider), mail.NotFound, "is a group")
+	_, err := owner.SetUserMailbox(ctx, "jansen", "okapi", wire.UserMailboxPatch{AddAliases: []mail.Address{"staff@jansen.example"}})
+	wantKind(t, err, mail.Exists, "is a group")
 	fx.clockOffset += 45 * time.Minute
 	wantKind(t, owner.PutForward(ctx, "all@jansen.example", group), mail.Denied, wire.LogInAgain)
 	wantKind(t, owner.RemoveForward(ctx, "all@jansen.example"), mail.Denied, wire.LogInAgain)
@@ -80,7 +111,7 @@ func TestOwnersChangeOnlyGroupsAndNeedARecentLogin(t *testing.T) {
 
 func TestAUsersAddressRequestsALinkToTheirContactAddress(t *testing.T) {
 	fx := newSchoolFixture(t, "")
-	for contact, sent := range map[mail.Address]bool{"me@else.example": true, "okapi@jansen.example": false} {
+	for contact, sent := range map[mail.Address]bool{"me@else.example": true, "okapi@jansen.example": false, ursulaAddress: true} {
 		fx.must(fx.admin.SetUserMailbox(fx.ctx(), "jansen", ursulaAddress, wire.UserMailboxPatch{Contact: &contact}))
 		fx.clockOffset += time.Hour
 		fx.links = nil
@@ -88,6 +119,9 @@ func TestAUsersAddressRequestsALinkToTheirContactAddress(t *testing.T) {
 		to, link, _ := strings.Cut(fx.links[0], " ")
 		if to != string(contact) || (link != "") != sent {
 			t.Errorf("with the contact address %s, the notices are %q", contact, fx.links)
+		}
+		if contact == ursulaAddress && len(fx.links) != 1 {
+			t.Errorf("one mailbox gets the notices %q", fx.links)
 		}
 	}
 }

@@ -11,9 +11,11 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
-func (f *fixture) Enqueue(_ context.Context, c spool.EnqueueFiltered, body io.Reader) (r spool.EnqueueResult, err error) {
+func (f *fixture) Enqueue(_ context.Context, c spool.EnqueueFiltered, _ []history.Forward,
+	body io.Reader) (r spool.EnqueueResult, err error) {
 	data, err := io.ReadAll(body)
 	if err == nil {
 		err = f.apply(c.Enqueue, func(tx *spool.Txn) (err error) { r, err = tx.EnqueueFiltered(c, data); return })
@@ -27,14 +29,15 @@ type flakyMailboxes struct {
 	calls atomic.Int64
 }
 
-func (s *flakyMailboxes) Enqueue(ctx context.Context, c spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
+func (s *flakyMailboxes) Enqueue(ctx context.Context, c spool.EnqueueFiltered, _ []history.Forward,
+	body io.Reader) (spool.EnqueueResult, error) {
 	switch s.calls.Add(1) {
 	case 1:
 		return spool.EnqueueResult{}, mail.Fail(mail.Unavailable, "no leader")
 	case 2:
 		return spool.EnqueueResult{Targets: []spool.TargetResult{{Refusal: spool.OverQuota}}}, nil
 	}
-	return s.fixture.Enqueue(ctx, c, body)
+	return s.fixture.Enqueue(ctx, c, nil, body)
 }
 
 // The domain's MX record now points to this server, so following it would bounce the mail.

@@ -83,6 +83,8 @@ type storedCopy struct {
 	data     string
 	decision history.Decision
 	copy     spool.Copy
+
+	allOrNone bool
 }
 
 type syncBuffer struct {
@@ -237,7 +239,7 @@ func (fx *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.R
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
 	for i, target := range a.Enqueue.Targets {
-		c := storedCopy{queue: target.Queue, to: target.To, data: data.String()}
+		c := storedCopy{queue: target.Queue, to: target.To, data: data.String(), allOrNone: a.AllOrNone}
 		if len(a.Copies) > 0 {
 			if fx.keepBodies {
 				c.data = a.Copies[i].PrependHeaders + data.String()[a.Copies[i].SkipBytes:]

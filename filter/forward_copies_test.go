@@ -1,12 +1,14 @@
 package filter_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -90,5 +92,30 @@ func TestOneMembersLoopDoesNotStopOtherForwards(t *testing.T) {
 			"mailbox/piet piet@jansen.example")
 		fx.sendExpect(externalIP, anna, "Delivered-To: staff@jansen.example\r\n"+sampleMessage, staff, "250")
 		fx.expectCopies("mailbox/piet piet@jansen.example", "mailbox/bram bram@jansen.example")
+	})
+}
+
+// CheckMessage refuses the mail of senders with the tag "blocked".
+func (relayFor) CheckMessage(_ context.Context, env relay.Envelope, _ policy.Message) (relay.OutboundResult, error) {
+	if strings.HasSuffix(env.From.Local(), "+blocked") {
+		reply := mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "the message cannot be checked now; try again later"}
+		return relay.OutboundResult{}, &policy.Rejection{Reply: reply}
+	}
+	return relay.OutboundResult{}, nil
+}
+
+func TestAColleaguesForwardIsNotTheSubmittersOutboundMail(t *testing.T) {
+	withForwardingUsers(t, "piet", func(fx *fixture) {
+		message := messageFrom("piet@jansen.example")
+		staff := []string{"staff@jansen.example"}
+		fx.sendExpect(jansensServer, "piet@jansen.example", message, staff, "250")
+		fx.expectCopies("out/home.example piet@home.example <> piet staff@jansen.example piet@jansen.example",
+			"out/home.example bram@home.example <> jansen staff@jansen.example bram@jansen.example")
+		fx.sendExpect(jansensServer, "piet+blocked@jansen.example", message, staff, "451")
+		fx.putSchoolForward("team@jansen.example", false, "office@jansen.example", "bram@jansen.example")
+		fx.sendExpect(jansensServer, "piet+blocked@jansen.example", message, teamAddress, "250")
+		if got := destinations(fx.takeCopies()); got != "account/jansen office@jansen.example; mailbox/bram bram@jansen.example" {
+			t.Errorf("the message goes to %s", got)
+		}
 	})
 }

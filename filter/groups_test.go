@@ -72,21 +72,45 @@ func TestMembersForwardDoesNotMoveSpamToTheOwner(t *testing.T) {
 		fx.putSchoolForward("piet@jansen.example", true, "piet@home.example")
 		fx.dns.update(func() { fx.dns.txt["_dmarc.world.example"] = "v=DMARC1; p=reject" })
 		fx.sendExpect(externalIP, "a@else.example", sampleMessage, teamAddress, "250")
-		if got := destinations(fx.takeCopies()); got != "quarantine/bram bram@jansen.example; quarantine/piet piet@jansen.example" {
-			t.Errorf("the message goes to %s", got)
-		}
+		// Delivered-To would stop piet's forward on release.
+		fx.expectCopies("quarantine/piet piet@jansen.example", "quarantine/bram bram@jansen.example")
 	})
 }
 
-func TestGroupMembersCountTowardTheRecipientLimit(t *testing.T) {
+func TestGroupMembersCountOnceTowardTheRecipientLimit(t *testing.T) {
 	withSchool(t, "piet", func(fx *fixture) {
 		var members []mail.Address
-		for i := range relay.MaxGroupMembers {
+		for i := range 2 * relay.MaxGroupMembers {
 			members = append(members, mail.Address(fmt.Sprintf("u%d@jansen.example", i)))
 		}
-		fx.putSchoolForward("a@jansen.example", false, members...)
-		fx.putSchoolForward("b@jansen.example", false, members...)
-		to := []string{"a@jansen.example", "b@jansen.example", "bram@jansen.example"}
+		fx.putSchoolForward("a@jansen.example", false, members[:relay.MaxGroupMembers]...)
+		fx.putSchoolForward("b@jansen.example", false, "a@jansen.example")
+		fx.putSchoolForward("c@jansen.example", false, members[relay.MaxGroupMembers:]...)
+		to := []string{"a@jansen.example", "b@jansen.example", "bram@jansen.example", "c@jansen.example"}
 		fx.sendExpect(externalIP, anna, sampleMessage, to, "452 4.5.3", "250")
+	})
+}
+
+func TestNestedGroupDoesNotBelongToAMemberWhoForwardsToIt(t *testing.T) {
+	withSchool(t, "piet", func(fx *fixture) {
+		fx.putSchoolForward("team@jansen.example", false, "piet@jansen.example", "board@jansen.example")
+		fx.putSchoolForward("piet@jansen.example", false, "board@jansen.example")
+		fx.putSchoolForward("board@jansen.example", false, "x@home.example")
+		fx.sendExpect(externalIP, anna, sampleMessage, teamAddress, "250")
+		fx.expectCopies("out/home.example x@home.example <jansen@provider.example> jansen team@jansen.example board@jansen.example")
+	})
+}
+
+func TestUpstreamMailForAGroupDoesNotWaitForAllMembers(t *testing.T) {
+	runFixture(t, enableUpstream, func(fx *fixture) {
+		fx.addCustomer("jansen", false)
+		fx.addCustomer("piet", false)
+		fx.addForwards("team@jansen.example > a@jansen.example b@piet.example", "info@jansen.example > x@home.example keep")
+		for to, want := range map[string]bool{"team@jansen.example": false, "info@jansen.example": true} {
+			fx.sendExpect(upstreamIP, anna, sampleMessage, []string{to}, "250")
+			if got := fx.takeCopies()[0].allOrNone; got != want {
+				t.Errorf("%s: AllOrNone is %v", to, got)
+			}
+		}
 	})
 }

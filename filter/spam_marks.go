@@ -47,8 +47,9 @@ func (sc *messageScan) keepSharedMarks(marks []spamMarks) {
 }
 
 // hasForgedSender reports whether the envelope sender fails SPF, and has no aligned DKIM signature that is or may be valid.
+// A trusted ARC sealer that vouches for the message has broken both by forwarding it.
 func (sc *messageScan) hasForgedSender() bool {
-	if sc.auth.SPF.Result != msgauth.Fail || sc.auth.SPF.FromHELO {
+	if sc.auth.SPF.Result != msgauth.Fail || sc.auth.SPF.FromHELO || sc.auth.DMARC.Vouched {
 		return false
 	}
 	return !slices.ContainsFunc(sc.auth.DKIM, func(s msgauth.Signature) bool {

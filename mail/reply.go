@@ -58,3 +58,6 @@ func ParseStatus(text string) (Status, string) {
 	}
 	return s, rest
 }
+
+// ForgedNote precedes a server's rejection in the history and the trash if it caused no bounce. It is stored text.
+const ForgedNote = "no bounce sent to the forged sender: "

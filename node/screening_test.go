@@ -122,7 +122,7 @@ func TestAHoldRuleAppliesOnEveryPathIntoAQueue(t *testing.T) {
 	f.check(err)
 	f.wantHeld("released and forwarded", mailbox, out.ID, true)
 
-	out, err = f.Enqueue(ctx, arrivalFor(mailbox, invoice), strings.NewReader(invoice))
+	out, err = f.Enqueue(ctx, arrivalFor(mailbox, invoice), nil, strings.NewReader(invoice))
 	f.check(err)
 	f.wantHeld("outbound mail for a new mailbox domain", mailbox, out.ID, true)
 	f.wantHeld("stored before the rule", mailbox, stored.ID, false)

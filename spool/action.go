@@ -171,7 +171,7 @@ func (txn *Txn) bounce(q *Queue, msg *Message, cause FailCause, reply func(*Reci
 			r.LastReply = reply(&msg.To[i])
 			bounced[i] = r
 		}
-		if err := txn.trashBounced(msg, bounced, ByOperator); err != nil {
+		if err := txn.trashBounced(msg, bounced, ByOperator, ""); err != nil {
 			return err
 		}
 	}

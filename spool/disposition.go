@@ -78,9 +78,7 @@ func reportSettled(txn *Txn, msg *Message, settled []RecipientResult, remote str
 		d := Disposition{Item: Item{Queue: msg.Queue, ID: msg.ID}, Owner: msg.owner(), By: remote, Reason: first.Reply.String(), Arrived: msg.Arrived}
 		if first.Status == Failed {
 			d.Kind = DispositionBounced
-			if txn.withholdsBounce(msg) {
-				d.Reason = forgedNote + d.Reason
-			}
+			d.Reason = txn.rejectionNote(msg) + d.Reason
 		} else {
 			d.LastFailure = lastFailure
 		}

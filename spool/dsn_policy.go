@@ -14,15 +14,23 @@ const DSNPolicyVersion = 24
 // ForgedParam is the parameter of the filter's summary header that marks tagged spam with a forged envelope sender.
 const ForgedParam = "sender=forged"
 
-// forgedNote precedes the server's reply in the history if no bounce is sent. It is stored text.
-const forgedNote = "no bounce sent to the forged sender: "
-
 // withholdsBounce reports whether a rejection of msg only puts it in the trash.
-func (txn *Txn) withholdsBounce(msg *Message) bool {
-	if !txn.TrashBounced || !msg.Queue.IsAccount() || !txn.Since(DSNPolicyVersion) {
+func (txn *Txn) withholdsBounce(msg *Message) bool { return txn.TrashBounced && txn.isForged(msg) }
+
+// isForged reports whether msg is queued for a customer's server, and has ForgedParam.
+func (txn *Txn) isForged(msg *Message) bool {
+	if !msg.Queue.IsAccount() || !txn.Since(DSNPolicyVersion) {
 		return false
 	}
 	return strings.Contains(msg.filterParams(), "; "+ForgedParam+";")
+}
+
+// rejectionNote returns the text that precedes a rejection of msg in the history and the trash.
+func (txn *Txn) rejectionNote(msg *Message) string {
+	if txn.withholdsBounce(msg) {
+		return mail.ForgedNote
+	}
+	return ""
 }
 
 // Confirmation requests a success DSN for a RCPT address that leads to mailboxes (RFC 3461 section 5.2.3).

@@ -2,6 +2,7 @@ package spool
 
 import (
 	"testing"
+	"time"
 
 	"bsmtpd/mail"
 )
@@ -31,6 +32,25 @@ func TestRejectedForgeryIsKeptWithoutABounce(t *testing.T) {
 		}
 		if got := s.requeue(id); got.Done != 1 {
 			t.Errorf("%+v: requeue = %+v", c, got)
+		}
+		if msg, _, _ := s.reader().Message(jansen, id); !msg.To[0].Notify.OnFailure() {
+			t.Errorf("%+v: the requeued message can never bounce", c)
+		}
+	}
+}
+
+func TestRejectedForgeryExpiresWithoutABounce(t *testing.T) {
+	for code, want := range map[int]int{550: 0, 450: 1} {
+		s := newScenario(t)
+		s.protocol = DSNPolicyVersion
+		s.setLifetimes("x.example", Lifetimes{DelayAfter: 4 * time.Hour, MaxAge: 24 * time.Hour})
+		id := s.enqueueCopies(EnqueueFiltered{Copies: []Copy{{PrependHeaders: "X-Bsmtpd-Filter: verdict=tag; sender=forged;\r\n"}}}, jansen)
+		msg, _, _ := s.reader().Message(jansen, id)
+		msg.To[0].LastReply = mail.Reply{Code: code, Text: "SPF failed"}
+		s.mustApply(func(txn *Txn) error { return txn.putMessage(&msg) })
+		s.offlineFor(36*time.Hour, 0)
+		if dsns := s.pendingDSNs(); len(dsns) != want || s.requeue(id).Done != 1 {
+			t.Errorf("after a %d reply, want %d DSNs and a recoverable message, got %+v", code, want, dsns)
 		}
 	}
 }

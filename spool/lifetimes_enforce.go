@@ -305,7 +305,7 @@ func (lc *lifetimeChecker) warnDelayed(txn *Txn, msg *Message, notify bool) (boo
 	if len(to) == 0 {
 		return false, nil
 	}
-	if notify {
+	if notify && !txn.isForged(msg) {
 		if err := txn.addDSNRetainingBody(msg, to); err != nil {
 			return false, err
 		}
@@ -317,13 +317,13 @@ func (lc *lifetimeChecker) warnDelayed(txn *Txn, msg *Message, notify bool) (boo
 // bounceExpired bounces the expired recipients of msg and reports whether there were any. Like recipients that a
 // server has rejected, they are kept in the trash and can be requeued.
 func (lc *lifetimeChecker) bounceExpired(txn *Txn, msg *Message) (bool, error) {
-	expired, remaining := *msg, []Recipient(nil)
-	expired.To = nil
+	var expired, withheld, remaining []Recipient
 	for _, r := range msg.To {
 		if !lc.isExpired(msg, &r) {
 			remaining = append(remaining, r)
 			continue
 		}
+		wasRejected := r.LastReply.Permanent()
 		reason := txn.unreachableText()
 		if r.LastReply.Code != 0 {
 			reason = txn.Wording("last reply: ", "its server said: ") + r.LastReply.String()
@@ -332,13 +332,19 @@ func (lc *lifetimeChecker) bounceExpired(txn *Txn, msg *Message) (bool, error) {
 		format := txn.Wording("mail for %s expires after %s in the queue; %s", "mail for %s waits no longer than %s; %s")
 		r.LastReply = mail.Reply{Code: 451, Status: mail.Status{4, 4, 7},
 			Text: truncateText(fmt.Sprintf(format, domain.Domain, mail.FormatDuration(domain.Lifetimes.MaxAge), reason))}
-		expired.To = append(expired.To, r)
+		if wasRejected && txn.isForged(msg) {
+			withheld = append(withheld, r)
+		} else {
+			expired = append(expired, r)
+		}
 	}
-	if len(expired.To) == 0 {
+	if len(remaining) == len(msg.To) {
 		return false, nil
 	}
-	err := errors.Join(txn.reportDisposition(msg, DispositionBounced, expired.To, "", expired.To[0].LastReply.String()), txn.trashBounced(&expired, expired.To, txn.Wording("queue expiry", "its age")))
-	if to := dsnRecipients(&expired, NotifyFailed, FailExpired, func(r *Recipient) mail.Reply { return r.LastReply }, lc.q.LastAttempt); err == nil && len(to) > 0 {
+	err := errors.Join(txn.trashExpired(msg, withheld, mail.ForgedNote), txn.trashExpired(msg, expired, ""))
+	lastReply := func(r *Recipient) mail.Reply { return r.LastReply }
+	to := dsnRecipients(&Message{From: msg.From, To: expired}, NotifyFailed, FailExpired, lastReply, lc.q.LastAttempt)
+	if err == nil && len(to) > 0 {
 		err = txn.addDSNRetainingBody(msg, to)
 	}
 	if err != nil {
@@ -350,4 +356,13 @@ func (lc *lifetimeChecker) bounceExpired(txn *Txn, msg *Message) (bool, error) {
 	err = errors.Join(txn.dequeue(lc.q, msg), txn.releaseBody(msg.Body))
 	txn.reschedule(lc.q)
 	return true, errors.Join(err, txn.putQueue(lc.q))
+}
+
+// trashExpired puts expired recipients in the trash, and reports them. note precedes their reply.
+func (txn *Txn) trashExpired(msg *Message, to []Recipient, note string) error {
+	if len(to) == 0 {
+		return nil
+	}
+	err := txn.reportDisposition(msg, DispositionBounced, to, "", note+to[0].LastReply.String())
+	return errors.Join(err, txn.trashBounced(msg, to, txn.Wording("queue expiry", "its age"), note))
 }

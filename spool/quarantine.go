@@ -121,6 +121,10 @@ func (ri *ReleaseItem) releaseTo(txn *Txn, msg *Message, rest []Recipient, t *Ta
 	if err != nil {
 		return nil, "", err
 	}
+	isUsers := existing.OriginalTo != "" || msg.OriginalTo != ""
+	if ok && isUsers && released.Queue.IsMailbox() { // a user mailbox gets one copy
+		return to, "", txn.reportDisposition(&released, DispositionDelivered, to, "", "")
+	}
 	if ok { // the message is already queued there for other recipients
 		existing.To, existing.RetryAt = append(existing.To, to...), 0
 		if err := txn.putMessage(&existing); err != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 // ForwardQuarantined is the command that releases a quarantined message to a recipient's forwarding addresses. It
-// creates a new message, because one message cannot have several envelope senders in the same queue.
+// creates a new message, because the destinations' queues may already have a copy with the original's ID.
 type ForwardQuarantined struct {
 	Item      Item         `cbor:"1,keyasint"`
 	Recipient mail.Address `cbor:"2,keyasint"` // the quarantined recipient to release
@@ -32,6 +32,11 @@ func (c *ForwardQuarantined) Prepare(txn *Txn) (EnqueueFiltered, error) {
 	return EnqueueFiltered{Enqueue: Enqueue{Envelope: e, Targets: c.Targets, Size: msg.BodySize(), SharedBody: msg.Body}, Copies: c.Copies}, nil
 }
 
+// Releases reports whether an address is one of the released recipients.
+func (c *ForwardQuarantined) Releases(a mail.Address) bool {
+	return a == c.Recipient || slices.Contains(c.OtherRecipients, a)
+}
+
 // Complete removes the released recipients from the quarantine. newID is the ID of the forwarded message.
 func (c *ForwardQuarantined) Complete(txn *Txn, newID mail.ID) error {
 	msg, err := c.loadMessage(txn)
@@ -44,7 +49,7 @@ func (c *ForwardQuarantined) Complete(txn *Txn, newID mail.ID) error {
 	}
 	var released, rest []Recipient
 	for _, r := range msg.To {
-		if r.Address == c.Recipient || slices.Contains(c.OtherRecipients, r.Address) {
+		if c.Releases(r.Address) {
 			released = append(released, r)
 		} else {
 			rest = append(rest, r)

@@ -134,7 +134,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 		}
 	}
 	if txn.TrashBounced && len(bounced) > 0 {
-		if err := txn.trashBounced(&msg, bounced, truncateText(res.Remote)); err != nil {
+		if err := txn.trashBounced(&msg, bounced, truncateText(res.Remote), txn.rejectionNote(&msg)); err != nil {
 			return false, 0, err
 		}
 	}

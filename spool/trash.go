@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"bsmtpd/internal/kv"
@@ -74,15 +75,16 @@ func (c *Act) moveToTrash(txn *Txn, q *Queue, msg *Message) error {
 }
 
 // trashBounced puts the bounced recipients of a message into the trash. It skips null-sender mail outside account
-// queues, because an undeliverable notification is not worth the space.
-func (txn *Txn) trashBounced(msg *Message, to []Recipient, by string) error {
+// queues, because an undeliverable notification is not worth the space. note precedes the reply in the reason.
+func (txn *Txn) trashBounced(msg *Message, to []Recipient, by, note string) error {
 	if msg.From.IsNull() && !msg.Queue.IsAccount() {
 		return nil
 	}
 	if err := txn.retainBody(msg.Body); err != nil {
 		return err
 	}
-	r := TrashEntry{Message: *msg, At: txn.Now, By: by, Reason: truncateText(to[0].LastReply.String()), Until: txn.Now.Add(txn.Settings.TrashRetention)}
+	reason := truncateText(note + to[0].LastReply.String())
+	r := TrashEntry{Message: *msg, At: txn.Now, By: by, Reason: reason, Until: txn.Now.Add(txn.Settings.TrashRetention)}
 	r.Message.To = to
 	for i := range to {
 		r.Bounced = append(r.Bounced, to[i].Address)
@@ -255,7 +257,7 @@ func (e *TrashEntry) cancelBounces(txn *Txn) error {
 		return nil
 	}
 	canceled, err := e.removeFromDSNs(txn)
-	if err != nil {
+	if err != nil || strings.HasPrefix(e.Reason, mail.ForgedNote) {
 		return err
 	}
 	for i := range e.Message.To {

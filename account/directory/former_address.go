@@ -72,22 +72,22 @@ func (r Reader) FormerMailbox(addr mail.Address, current Destination, sent mail.
 	return nil, false, nil
 }
 
-// WasMailbox reports whether addr has lost its user mailbox, so that only the account's own mailbox could take its mail.
-// current is the result of looking up addr.
-func (r Reader) WasMailbox(addr mail.Address, current Destination) (bool, error) {
-	if current.matched != "" || !current.InMailbox() || addr.IsOffice() {
-		return false, nil
+// MailboxLostAt returns when addr last lost a user mailbox of its account. It returns 0 if that never happened, or if
+// the address is in the directory again. current is the result of looking up addr.
+func (r Reader) MailboxLostAt(addr mail.Address, current Destination) (mail.Time, error) {
+	if current.matched != "" || current.Account == nil || addr.IsOffice() {
+		return 0, nil
 	}
 	for local := range r.Delimiters.Candidates(addr) {
 		holders, err := formerHolders(r.R, local+"@"+string(addr.Domain()))
 		if err != nil {
-			return false, err
+			return 0, err
 		}
-		if len(holders) > 0 {
-			return holders[len(holders)-1].Owner == current.Account.Login, nil
+		if n := len(holders); n > 0 && holders[n-1].Owner == current.Account.Login {
+			return holders[n-1].Until, nil
 		}
 	}
-	return false, nil
+	return 0, nil
 }
 
 // mailboxOf returns the results of FormerMailbox for one former holder.
@@ -104,4 +104,29 @@ func (r Reader) mailboxOf(h formerHolder, current Destination) (m *Account, foun
 	// A user who moves to another server keeps the address, and their mailbox is removed.
 	hasMoved := current.Kind == Unknown || current.Account != nil && current.Account.Login == h.Owner && !current.InMailbox() && !current.Forwarded
 	return m, !hasMoved, nil
+}
+
+// FormerHolderSince returns the first of an account's user mailboxes that has lost addr since the given time. It
+// returns "" if there is none, or if that mailbox has the address again. current is the result of looking up addr.
+func (r Reader) FormerHolderSince(owner mail.Login, addr mail.Address, current Destination, since mail.Time) (mail.Login, error) {
+	for local := range current.Candidates(addr) {
+		holders, err := formerHolders(r.R, local+"@"+string(addr.Domain()))
+		if err != nil {
+			return "", err
+		}
+		i := slices.IndexFunc(holders, func(h formerHolder) bool { return h.Owner == owner && h.Until >= since })
+		if i < 0 {
+			continue
+		}
+		first := holders[i]
+		if current.User == nil || current.User.Login != first.Login {
+			return first.Login, nil
+		}
+		state, err := r.RestoreState(current.User) // a restored mailbox has a new creation time
+		if state.Customer > first.Created {
+			return first.Login, err
+		}
+		return "", err
+	}
+	return "", nil
 }

@@ -61,7 +61,7 @@ var RecordKinds = record.Kinds{
 	MailboxIndexRecords,
 	record.OfAccount(removalIndexPrefix, "<time><mailbox>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
 	record.OfAccount(mailAddressPrefix, "<login>\x00<address>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
-	record.OfAccount(formerAddressPrefix, "<address>", "former mailbox addresses", UserMailboxVersion, record.Survives, record.NotMoved, record.NotRestored, record.Expendable("former mailbox addresses"), record.Dropped),
+	record.OfAccount(formerAddressPrefix, "<address>", "former mailbox addresses", UserMailboxVersion, record.Survives, record.NotMoved, record.Restored, record.Expendable("former mailbox addresses"), record.Dropped),
 
 	// The provider's audit log, and each account's copy of its part (account_audit.go).
 	record.OfCluster(auditPrefix, "<seq:8>", "audit log", 1, record.Expendable("audit log"), record.Kept),

@@ -48,24 +48,9 @@ type Resolver struct {
 
 // Resolve returns where the mail for an address goes. It does not decide whether the mail is accepted.
 func (r Resolver) Resolve(to mail.Address) (Result, error) {
-	d, err := r.Lookup(to)
+	res, err := r.Locate(to)
 	if err != nil {
-		return Result{}, err
-	}
-	switch origin, err := r.Forwards.ReverseSRS(to); {
-	case origin != "":
-		r.Local = true // the original sender may be a local program
-		res, err := r.Resolve(origin)
-		res.Returned = true
 		return res, err
-	case err != nil && d.Account == nil: // at a customer's domain, the address may be the customer's own
-		return Result{}, err
-	}
-	res := Result{Address: to, Destination: d}
-	if d.Move != directory.MoveClosed {
-		if err := r.resolvePostmaster(&res); err != nil {
-			return Result{}, err
-		}
 	}
 	if res.Account != nil && res.Account.Inactive == "" && res.Move != directory.MoveClosed {
 		if res.Expansion, err = r.Forwards.Expand(res.Address, res.Destination); err != nil {
@@ -81,6 +66,30 @@ func (r Resolver) Resolve(to mail.Address) (Result, error) {
 		res.Forwarded, res.Forward = !res.Expansion.Includes(res.Address), res.forwardScope()
 		if !r.isPostmaster(res.Address) && !res.Expansion.Includes(r.Postmaster) {
 			res.Alias = res.aliasTarget()
+		}
+	}
+	return res, nil
+}
+
+// Locate is Resolve without the expansion of forwards.
+func (r Resolver) Locate(to mail.Address) (Result, error) {
+	d, err := r.Lookup(to)
+	if err != nil {
+		return Result{}, err
+	}
+	switch origin, err := r.Forwards.ReverseSRS(to); {
+	case origin != "":
+		r.Local = true // the original sender may be a local program
+		res, err := r.Locate(origin)
+		res.Returned = true
+		return res, err
+	case err != nil && d.Account == nil: // at a customer's domain, the address may be the customer's own
+		return Result{}, err
+	}
+	res := Result{Address: to, Destination: d}
+	if d.Move != directory.MoveClosed {
+		if err := r.resolvePostmaster(&res); err != nil {
+			return Result{}, err
 		}
 	}
 	return res, nil

@@ -1,6 +1,7 @@
 package recipient
 
 import (
+	"cmp"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -54,34 +55,47 @@ type Delivery struct {
 }
 
 // Deliveries returns the final recipients, of which there is at least one. They inherit the DSN parameters of rcpt, the
-// recipient that was resolved.
+// recipient that was resolved. Other addresses do not inherit NOTIFY=SUCCESS, because the DSN would reveal them.
 func (r *Result) Deliveries(rcpt mail.Recipient) []Delivery {
 	if r.Expansion == nil {
-		rcpt.Address = r.Address
-		return []Delivery{{r.Queue(), rcpt, r.Destination}}
+		return []Delivery{{r.Queue(), redirect(rcpt, r.Address), r.Destination}}
 	}
 	if rcpt.Original == "" { // DSNs must name the address that the sender used (RFC 3461 section 5.2.4)
 		rcpt.Original = "rfc822;" + string(r.Address)
 	}
 	out := make([]Delivery, len(r.Expansion.Targets))
 	for i, t := range r.Expansion.Targets {
-		rcpt.Address = t.To
-		out[i] = Delivery{QueueOf(t.To, t.Destination), rcpt, t.Destination}
+		out[i] = Delivery{QueueOf(t.To, t.Destination), redirect(rcpt, t.To), t.Destination}
 	}
 	return out
 }
 
-// Only returns the result with just the forwarding targets that keep accepts. If it accepts none, the mail goes to the
-// address itself, so it is never lost.
+// redirect returns rcpt with its final address.
+func redirect(rcpt mail.Recipient, to mail.Address) mail.Recipient {
+	if rcpt.Notify.OnSuccess() && to != rcpt.Address {
+		rcpt.Notify = cmp.Or(rcpt.Notify&^mail.NotifySuccess, mail.NotifyNever)
+	}
+	rcpt.Address = to
+	return rcpt
+}
+
+// Only returns the result with just the forwarding targets that keep accepts, and the others as skipped. If it accepts
+// none, the mail goes to the address itself, so it is never lost.
 func (r Result) Only(keep func(relay.Target) bool) Result {
 	if r.Expansion == nil {
 		return r
 	}
-	targets := slices.DeleteFunc(slices.Clone(r.Expansion.Targets), func(t relay.Target) bool { return !keep(t) })
-	if len(targets) == 0 || len(targets) == 1 && targets[0].To == r.Address {
+	x := &relay.Expansion{Via: r.Expansion.Via, Users: r.Expansion.Users, Skipped: slices.Clip(r.Expansion.Skipped)}
+	for _, t := range r.Expansion.Targets {
+		if keep(t) {
+			x.Targets = append(x.Targets, t)
+		} else {
+			x.Skipped = append(x.Skipped, t.To)
+		}
+	}
+	r.Expansion = x
+	if !slices.ContainsFunc(x.Targets, func(t relay.Target) bool { return t.To != r.Address }) {
 		r.Expansion = nil
-	} else {
-		r.Expansion = &relay.Expansion{Via: r.Expansion.Via, Targets: targets, Skipped: r.Expansion.Skipped}
 	}
 	return r
 }
@@ -139,27 +153,29 @@ func (r *Result) forwardScope() *directory.ForwardScope {
 }
 
 // WithoutLoops returns the result for a message with these Delivered-To addresses. A forward that the message has
-// already passed does not lead out of the account again, and a user who owns it gets the mail in their mailbox instead.
+// already passed does not lead out of the account again.
 func (r Result) WithoutLoops(deliveredTo []mail.Address) Result {
-	loops := func(t relay.Target) bool {
-		return !r.IsOwn(t.Destination) && slices.ContainsFunc(t.Via, func(a mail.Address) bool { return slices.Contains(deliveredTo, a) })
-	}
-	if r.Expansion == nil || !slices.ContainsFunc(r.Expansion.Targets, loops) {
+	return r.WithoutOutside(func(t relay.Target) bool {
+		return slices.ContainsFunc(t.Via, func(a mail.Address) bool { return slices.Contains(deliveredTo, a) })
+	})
+}
+
+// WithoutOutside returns the result without the targets outside the account that match. A user whose forward leads to
+// one gets the mail in their mailbox instead.
+func (r Result) WithoutOutside(match func(relay.Target) bool) Result {
+	isDropped := func(t relay.Target) bool { return !r.IsOwn(t.Destination) && match(t) }
+	if r.Expansion == nil || !slices.ContainsFunc(r.Expansion.Targets, isDropped) {
 		return r
 	}
 	x := *r.Expansion
 	for _, user := range x.Users {
-		isTheirLoop := func(t relay.Target) bool { return t.Forwarder == user.Destination.User.Login && loops(t) }
-		if slices.ContainsFunc(x.Targets, isTheirLoop) && !x.Includes(user.To) {
+		isTheirs := func(t relay.Target) bool { return t.Forwarder == user.Destination.User.Login && isDropped(t) }
+		if slices.ContainsFunc(x.Targets, isTheirs) && !x.Includes(user.To) {
 			x.Targets = append(slices.Clip(x.Targets), user)
 		}
 	}
 	r.Expansion = &x
-	res := r.Only(func(t relay.Target) bool { return !loops(t) })
-	if res.Expansion != nil {
-		res.Expansion.Users = x.Users // for WithinAccount
-	}
-	return res
+	return r.Only(func(t relay.Target) bool { return !isDropped(t) })
 }
 
 // aliasTarget returns the Destination.Alias of an address that has an expansion.

@@ -18,6 +18,9 @@ func TestUserWhoOnlyForwardsGetsMailThatStaysWithinTheAccount(t *testing.T) {
 	team := Result{Address: "team@school.example", Destination: directory.Destination{Kind: directory.Customer, Account: school},
 		Expansion: &relay.Expansion{Targets: []relay.Target{{To: "anna@world.example"}, user("bob")}, Users: []relay.Target{user("anna")}}}
 	within := team.WithinAccount()
+	if got := fmt.Sprint(within.Record().Skipped); got != "[anna@world.example]" {
+		t.Errorf("skipped: %s", got)
+	}
 	var queues []string
 	for _, target := range within.Targets() {
 		queues = append(queues, string(target.Queue))

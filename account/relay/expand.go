@@ -14,7 +14,7 @@ type Expansion struct {
 	Via     []mail.Address // the forwarded addresses, normalized; used to detect loops
 	Targets []Target       // empty if no destination can receive mail
 	Users   []Target       // the user mailboxes whose own forwards were followed; for a member, any forward is its own
-	Skipped []mail.Address // destinations that are disabled, do not exist or exceed a limit
+	Skipped []mail.Address // destinations that get no copy, such as disabled and removed ones
 
 	// IsAlias is set if the address exists only through forwards of whole domains, each to one other domain.
 	IsAlias bool
@@ -75,8 +75,8 @@ const (
 // Expand follows the forwards for the address to, whose directory entry is d. It returns nil if the address is not
 // forwarded.
 //
-// A destination that cannot receive mail is skipped. A forwarded address keeps the mail if its forward loops, or if no
-// destination is left and it has a mailbox or route of its own.
+// A destination that cannot receive mail is skipped. If none is left, a forwarded address keeps the mail only under the
+// conditions of takesFallback.
 func (r Reader) Expand(dir directory.Reader, to mail.Address, d directory.Destination) (*Expansion, error) {
 	x := expander{dir: dir, state: r, membersOnly: true}
 	f, err := x.lookupForward(to, d)
@@ -85,7 +85,7 @@ func (r Reader) Expand(dir directory.Reader, to mail.Address, d directory.Destin
 	}
 	err = x.run(to, d, f)
 	if err == nil && x.hasMemberForwards { // all members are admitted by now, so that one's forward cannot displace another
-		x = expander{dir: dir, state: r, admitted: x.admitted}
+		x = expander{dir: dir, state: r, admitted: x.admitted, listed: x.listed}
 		err = x.run(to, d, f)
 	}
 	result := x.result
@@ -115,16 +115,16 @@ type expander struct {
 	replicated  bool // use the fixed rules of checkLoop
 
 	result            Expansion
-	account           mail.Login            // of the original address
-	path              []mail.Address        // from the original address to the current one
-	branch            Target                // has the Via and Forwarder of the current address's targets
-	expanded          map[mail.Address]bool // for each of result.Via, whether it leads to a target
-	admitted          map[mail.Address]bool // the addresses that count toward MaxExpansionTargets
-	inMember          bool                  // a member's own forward is being expanded
+	account           mail.Login              // of the original address
+	path              []mail.Address          // from the original address to the current one
+	branch            Target                  // has the Via and Forwarder of the current address's targets
+	expanded          map[mail.Address]bool   // for each of result.Via, whether it leads to a target
+	admitted          map[mail.Address]bool   // the addresses that count toward MaxExpansionTargets
+	listed            map[mail.Address]Target // the branch of each destination that the group or a nested group names
+	inMember          bool                    // a member's own forward is being expanded
 	hasMemberForwards bool
 	steps             int
 	memberSteps       int
-	loops             int
 }
 
 // run expands the forward f of the original address a.
@@ -134,6 +134,7 @@ func (x *expander) run(a mail.Address, d directory.Destination, f *Forward) erro
 	x.expanded = map[mail.Address]bool{}
 	if x.admitted == nil {
 		x.admitted = map[mail.Address]bool{}
+		x.listed = map[mail.Address]Target{}
 	}
 	_, err := x.expand(a, d, f)
 	return err
@@ -168,7 +169,11 @@ func (x *expander) mailboxForward(d directory.Destination) (*Forward, error) {
 	if d.User == nil && d.Kind != directory.Mailbox || d.User != nil && d.User.Inactive != "" {
 		return nil, nil
 	}
-	return x.forward(d.Holder().Login, "")
+	f, err := x.forward(d.Holder().Login, "")
+	if isDecodeError(err) && len(x.path) > 0 && !x.replicated { // a member's damaged forward must not defer the group
+		return nil, nil
+	}
+	return f, err
 }
 
 func (x *expander) forward(login mail.Login, from mail.Address) (*Forward, error) {
@@ -203,23 +208,24 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 	}
 	isUsers := f.From == "" || x.inMember
 	if isUsers && d.User != nil && d.User.Inactive == "" {
-		x.result.Users = append(x.result.Users, Target{To: a, Destination: d})
+		x.result.Users = append(x.result.Users, Target{To: a, Destination: d, Via: x.branch.Via})
 	}
 	keepCopy := f.KeepCopy
 	for i, to := range f.Targets(a) {
-		loops := x.loops
-		ok, err := x.expandTarget(to, !isDomain(f.To[i]))
+		ok, err := x.expandTarget(f, to, !isDomain(f.To[i]))
 		if err != nil {
 			return false, err
 		}
 		if ok {
 			reached = true
-		} else if x.replicated || x.loops > loops {
+		} else if x.replicated {
 			keepCopy = true
 		}
 	}
-	if !reached && existsWithout(f, a, d) {
-		keepCopy = true
+	if !reached && !keepCopy {
+		if keepCopy, err = x.takesFallback(f, a, d); err != nil {
+			return false, err
+		}
 	}
 	if keepCopy {
 		kept, err := x.keepCopy(a, d, f)
@@ -232,6 +238,45 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 	return reached, nil
 }
 
+// takesFallback reports whether the address a keeps its mail when no destination of its forward f is left. It does if
+// it has a reader, or is the original address of a loop. The customer's server counts as a reader unless f has members
+// in the account.
+func (x *expander) takesFallback(f *Forward, a mail.Address, d directory.Destination) (bool, error) {
+	startsLoop := len(x.path) == 1 && x.result.loop != ""
+	if startsLoop || existsWithout(f, a, d) {
+		return true, nil
+	}
+	if f.Group || d.InMailbox() {
+		return false, nil
+	}
+	for _, to := range f.Targets(a) {
+		if member, err := x.dir.Lookup(to); err != nil || f.isOwn(member) {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// isOwn reports whether a destination belongs to the account that has the forward f of an address.
+func (f *Forward) isOwn(d directory.Destination) bool {
+	return d.Account != nil && d.Account.Login == f.Login
+}
+
+// isRemovedMember reports whether f means a user mailbox that has lost the address a, and not whoever gets its mail now.
+// A forward that was set later means the latter, unless a is one of several members, since any edit renews f.Added. The
+// provider's forwards follow a user who has moved to the customer's server.
+func (x *expander) isRemovedMember(f *Forward, a mail.Address, d directory.Destination) (bool, error) {
+	if !f.Group && !d.InMailbox() {
+		return false, nil
+	}
+	lost, err := x.dir.MailboxLostAt(a, d)
+	if lost == 0 {
+		return false, err
+	}
+	isOneOfSeveral := len(f.To) > 1 && slices.Contains(f.To, a)
+	return f.Group || isOneOfSeveral || lost >= f.Added, nil
+}
+
 // existsWithout reports whether the address a has a reader even without its forward f.
 func existsWithout(f *Forward, a mail.Address, d directory.Destination) bool {
 	if d.Kind == directory.Mailbox || d.IsKnown() || a.IsOffice() {
@@ -242,7 +287,7 @@ func existsWithout(f *Forward, a mail.Address, d directory.Destination) bool {
 
 // keepCopy delivers to the address a despite its forward f, and reports whether that leads to a target.
 func (x *expander) keepCopy(a mail.Address, d directory.Destination, f *Forward) (bool, error) {
-	if f.From != "" && d.User != nil && !slices.Contains(x.path, mail.Address(d.User.Login)) { // the user may forward the copy
+	if d.User != nil && !slices.Contains(x.path, mail.Address(d.User.Login)) { // the user may forward the copy
 		own, err := x.mailboxForward(d)
 		if err != nil {
 			return false, err
@@ -254,7 +299,7 @@ func (x *expander) keepCopy(a mail.Address, d directory.Destination, f *Forward)
 	if x.replicated {
 		return x.addTarget(a, d), nil
 	}
-	removed, err := x.dir.WasMailbox(a, d)
+	removed, err := x.isRemovedMember(f, a, d)
 	if err != nil {
 		return false, err
 	}
@@ -264,9 +309,9 @@ func (x *expander) keepCopy(a mail.Address, d directory.Destination, f *Forward)
 	return x.addTarget(a, d), nil
 }
 
-// expandTarget expands one destination of a forward, and reports whether it leads to a target. isNamed is false if the
-// forward names only its domain.
-func (x *expander) expandTarget(a mail.Address, isNamed bool) (bool, error) {
+// expandTarget expands one destination of the forward parent, and reports whether it leads to a target. isNamed is false
+// if parent names only its domain.
+func (x *expander) expandTarget(parent *Forward, a mail.Address, isNamed bool) (bool, error) {
 	if !x.countStep() {
 		return x.skip(a), nil
 	}
@@ -275,17 +320,29 @@ func (x *expander) expandTarget(a mail.Address, isNamed bool) (bool, error) {
 		return false, err
 	}
 	name := NormalizeAddress(a)
+	switch branch, isListed := x.listed[name]; {
+	case x.membersOnly && !isListed:
+		x.listed[name] = x.branch
+	case x.inMember && isListed: // it gets the group's copy, although a member's forward leads to it first
+		defer x.setBranch(x.branch, true)
+		x.setBranch(branch, false)
+	}
 	isMailbox := d.Kind == directory.Mailbox || d.User != nil
 	reached, seen := x.expanded[name]
 	switch {
+	case parent.Group && !parent.isOwn(d) && !x.replicated: // the address has left the account
+		return x.skip(a), nil
 	case x.proposed == nil && d.Move == directory.MoveClosed && d.Kind != directory.Unknown:
 		return false, d.Move.Err("")
 	case d.Kind == directory.NoSuchMailbox, d.Account != nil && d.Account.Inactive != "":
 		return x.skip(a), nil
 	case slices.Contains(x.path, name), isMailbox && slices.Contains(x.path, mail.Address(d.Holder().Login)):
 		x.result.loop = name
-		x.loops++
-		return false, nil
+		endsHere := isMailbox || name == x.path[len(x.path)-1] // a forward that names its own address keeps a copy
+		if x.replicated || !endsHere {
+			return false, nil
+		}
+		return x.keepCopy(a, d, parent)
 	case seen: // on another branch
 		return reached, nil
 	case d.Kind == directory.Mailbox && !d.Accepts(a):
@@ -297,7 +354,7 @@ func (x *expander) expandTarget(a mail.Address, isNamed bool) (bool, error) {
 	}
 	mayReachCatchAll := f == nil || f.isCatchAll()
 	if isNamed && mayReachCatchAll && !x.replicated {
-		removed, err := x.dir.WasMailbox(a, d)
+		removed, err := x.isRemovedMember(parent, a, d)
 		if err != nil {
 			return false, err
 		}
@@ -318,6 +375,11 @@ func (x *expander) expandTarget(a mail.Address, isNamed bool) (bool, error) {
 	return x.addTarget(a, d), nil
 }
 
+func (x *expander) setBranch(branch Target, inMember bool) {
+	x.branch = branch
+	x.inMember = inMember
+}
+
 // isCatchAll reports whether f forwards a whole domain to fixed addresses.
 func (f *Forward) isCatchAll() bool { return isDomain(f.From) && !slices.ContainsFunc(f.To, isDomain) }
 
@@ -335,11 +397,9 @@ func (x *expander) expandMember(a mail.Address, d directory.Destination, f *Forw
 	if !x.admit(a) {
 		return x.skip(a), nil
 	}
-	outer := x.inMember
+	defer x.setBranch(x.branch, x.inMember)
 	x.inMember = true
-	reached, err := x.expand(a, d, f)
-	x.inMember = outer
-	return reached, err
+	return x.expand(a, d, f)
 }
 
 // countStep counts the lookup of a destination, and reports whether the limits allow it.

@@ -153,7 +153,7 @@ func TestForwardExpansion(t *testing.T) {
 		`"info"@jansen.example`:        "Boss@else.example jan@else.example",
 		"Anna.B@jansen.example":        "Anna.B@new.example",
 		"sales@jansen.example":         "Boss@else.example jan@else.example piet@provider.example sales@jansen.example",
-		"lost@jansen.example":          "", // the target mailbox does not exist
+		"lost@jansen.example":          "lost@jansen.example", // the target mailbox does not exist
 		"old@jansen.example":           "jan@else.example",
 		"jansen+news@provider.example": "jan@else.example",
 		"piet@provider.example":        "stays",

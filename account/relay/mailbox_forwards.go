@@ -4,23 +4,23 @@ import (
 	"slices"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
 // A user mailbox has its user's forward, which is stored under the mailbox's login, and the forwards of its addresses,
-// which are stored under the account's. If one of the latter keeps a copy, its destinations outside the account's
-// domains are its outside copies. They stop while the mailbox is disabled. While it is removed, they are stored under
-// its login, where no expansion reads them, so they are recovered or purged with the mailbox.
-
-// DetachVersion is the first protocol version in which outside copies are removed with their mailbox.
-const DetachVersion = 24
+// which are stored under the account's. If one of the latter keeps a copy, its destinations outside the account are its
+// outside copies. They belong to the first mailbox that has had the address since the forward was set. They stop while
+// that mailbox is disabled, and while it does not have the address, which makes them orphaned.
+//
+// The stored forward does not change. Only this cluster knows an address's former holders, so orphaned copies must be
+// omitted from a forward that leaves it.
 
 // AddressForwards returns the account's forwards of the addresses that lead to the user mailbox m, with or without a
-// tag. It skips undecodable records.
+// tag, but without another mailbox's copies. For a removed mailbox, it returns the forwards that kept a copy there. It
+// skips undecodable records.
 func AddressForwards(dir directory.Reader, m *directory.Account) ([]Forward, error) {
 	var forwards []Forward
-	for _, address := range m.ActiveAddresses() {
+	for _, address := range m.MailAddresses {
 		var err error
 		candidates := slices.Collect(Reader{dir.R}.forwardsStartingWith(m.Owner, address.Local(), &err))
 		if err != nil && !isDecodeError(err) {
@@ -30,121 +30,96 @@ func AddressForwards(dir directory.Reader, m *directory.Account) ([]Forward, err
 			if f.Group || slices.ContainsFunc(forwards, func(other Forward) bool { return other.From == f.From }) {
 				continue
 			}
-			found, err := leadsTo(dir, f.From, m.Login)
-			if err != nil {
+			part, err := f.ofMailbox(dir, m)
+			if err != nil && !isDecodeError(err) {
 				return nil, err
 			}
-			if found {
-				forwards = append(forwards, f)
+			if part != nil {
+				forwards = append(forwards, *part)
 			}
 		}
 	}
 	return forwards, nil
 }
 
-// leadsTo reports whether an address belongs to a user mailbox. It is false if a record is undecodable.
-func leadsTo(dir directory.Reader, address mail.Address, mailbox mail.Login) (bool, error) {
-	d, err := dir.Lookup(address)
-	if isDecodeError(err) {
-		return false, nil
+// ofMailbox returns the part of f that belongs to the user mailbox m, or nil if none does.
+func (f *Forward) ofMailbox(dir directory.Reader, m *directory.Account) (*Forward, error) {
+	d, err := dir.Lookup(f.From)
+	if err != nil {
+		return nil, err
 	}
-	return d.User != nil && d.User.Login == mailbox, err
+	if d.User != nil && d.User.Login == m.Login {
+		return f.WithoutOrphans(dir)
+	}
+	former, err := f.formerMailbox(dir, d)
+	if former != m.Login {
+		return nil, err
+	}
+	return f, err
 }
 
-// splitCopies separates the outside copies of f from its other destinations.
-func (f *Forward) splitCopies(dir directory.Reader) (outside, others []mail.Address, err error) {
-	if !f.KeepCopy {
-		return nil, f.To, nil
+// keepsAddressCopy reports whether f is the forward of a single address, and keeps a copy.
+func (f *Forward) keepsAddressCopy() bool { return f.KeepCopy && f.From != "" && !isDomain(f.From) }
+
+// formerMailbox returns the mailbox that owns the outside copies of f if they are orphaned, and otherwise "". f's
+// address leads to d.
+func (f *Forward) formerMailbox(dir directory.Reader, d directory.Destination) (mail.Login, error) {
+	if !f.keepsAddressCopy() {
+		return "", nil
 	}
+	return dir.FormerHolderSince(f.Login, f.From, d, f.Added)
+}
+
+// WithoutCopies returns f without its outside copies, or nil if no destination is left.
+func (f *Forward) WithoutCopies(dir directory.Reader) (*Forward, error) {
+	if !f.keepsAddressCopy() {
+		return f, nil
+	}
+	rest := *f
+	rest.To = nil
 	for _, to := range f.To {
-		d, err := dir.DomainFor(to.Domain())
+		d, err := dir.Lookup(to)
 		if err != nil && !isDecodeError(err) {
-			return nil, nil, err
+			return nil, err
 		}
-		if d != nil && d.Login == f.Login {
-			others = append(others, to)
-		} else {
-			outside = append(outside, to)
+		if d.Account != nil && d.Account.Login == f.Login {
+			rest.To = append(rest.To, to)
 		}
 	}
-	return outside, others, nil
+	if len(rest.To) == 0 {
+		return nil, nil
+	}
+	return &rest, nil
+}
+
+// WithoutOrphans returns f without its orphaned copies, or nil if no destination is left.
+func (f *Forward) WithoutOrphans(dir directory.Reader) (*Forward, error) {
+	if !f.keepsAddressCopy() {
+		return f, nil
+	}
+	d, err := dir.Lookup(f.From)
+	if err != nil && !isDecodeError(err) {
+		return nil, err
+	}
+	if former, err := f.formerMailbox(dir, d); former == "" || err != nil {
+		return f, err
+	}
+	return f.WithoutCopies(dir)
 }
 
 // InEffect returns the part of an address's forward that applies while the address leads to d, or nil if none does.
 // f may be nil.
 func (f *Forward) InEffect(dir directory.Reader, d directory.Destination) (*Forward, error) {
 	switch {
-	case f == nil || d.User == nil:
-		return f, nil
-	case f.Group: // its address is a tagged form of a mailbox that was added later
+	case f == nil:
 		return nil, nil
-	case d.User.Inactive == "":
-		return f, nil
+	case d.User != nil && f.Group: // its address is a tagged form of a mailbox that was imported or restored later
+		return nil, nil
+	case d.User != nil && d.User.Inactive != "":
+		return f.WithoutCopies(dir)
 	}
-	_, others, err := f.splitCopies(dir)
-	if len(others) == 0 {
-		return nil, err
+	if former, err := f.formerMailbox(dir, d); former == "" || err != nil {
+		return f, err
 	}
-	rest := *f
-	rest.To = others
-	return &rest, nil
-}
-
-// DetachCopies moves the outside copies of f to a mailbox that has lost f's address, and returns them. It does nothing
-// while the mailbox has the address.
-func DetachCopies(tx kv.Tx, mailbox mail.Login, f Forward) ([]mail.Address, error) {
-	dir := directory.Reader{R: tx}
-	if has, err := leadsTo(dir, f.From, mailbox); has || err != nil {
-		return nil, err
-	}
-	outside, others, err := f.splitCopies(dir)
-	if len(outside) == 0 {
-		return nil, err
-	}
-	f.To = outside
-	if err := tx.Set(forwardKey(mailbox, f.From), kv.Encode(f)); err != nil {
-		return nil, err
-	}
-	if len(others) == 0 {
-		return outside, tx.Delete(forwardKey(f.Login, f.From))
-	}
-	f.To = others
-	return outside, tx.Set(forwardKey(f.Login, f.From), kv.Encode(f))
-}
-
-// ReattachCopies reverses DetachCopies for a mailbox that is not removed, and returns the resulting forwards. It
-// discards the copies of an address that the mailbox has lost, or whose forward has been set since.
-func ReattachCopies(tx kv.Tx, m *directory.Account) (restored []Forward, err error) {
-	stored := slices.Collect(Reader{tx}.Forwards(m.Login, &err))
-	if err != nil && !isDecodeError(err) {
-		return nil, err
-	}
-	for _, f := range stored {
-		if f.From == "" {
-			continue
-		}
-		if err := tx.Delete(forwardKey(m.Login, f.From)); err != nil {
-			return nil, err
-		}
-		has, err := leadsTo(directory.Reader{R: tx}, f.From, m.Login)
-		if err != nil {
-			return nil, err
-		}
-		rest, err := Reader{tx}.forward(m.Owner, f.From)
-		if err != nil && !isDecodeError(err) {
-			return nil, err
-		}
-		replaced := rest != nil && rest.Added != f.Added
-		if !has || replaced {
-			continue
-		}
-		if rest != nil {
-			f.To = append(rest.To, f.To...)
-		}
-		if err := tx.Set(forwardKey(m.Owner, f.From), kv.Encode(f)); err != nil {
-			return nil, err
-		}
-		restored = append(restored, f)
-	}
-	return restored, nil
+	return f.WithoutCopies(dir)
 }

@@ -98,7 +98,12 @@ func (o *GroupOptions) checkAddress(dir directory.Reader, address mail.Address) 
 			return providerForwardError(f.From)
 		}
 	}
-	return nil
+	// The addresses of an alias domain have their own readers. A catch-all only takes those that have none.
+	f, err := Reader{dir.R}.forward(d.Account.Login, mail.Address("@"+address.Domain()))
+	if f != nil && slices.ContainsFunc(f.To, isDomain) {
+		return providerForwardError(f.From)
+	}
+	return err
 }
 
 func providerForwardError(from mail.Address) error {

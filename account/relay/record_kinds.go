@@ -31,11 +31,7 @@ var RecordKinds = record.Kinds{
 	ServerRecords,
 	AddressIndexRecords,
 
-	record.WithField(record.WithField(
-		record.OfAccount(forwardPrefix, "<login>\x00<address>", kindName, 6,
-			record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
-		"groups that owners manage", OwnerGroupVersion, func(f *Forward) bool { return f.Group }),
-		"forwards with more than 10 destinations", LargeGroupVersion, func(f *Forward) bool { return len(f.To) > MaxForwardTargets }),
+	ForwardRecords,
 	record.OfAccount(dkimPrefix, "<login>\x00<domain>", kindName, 6, record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
 	record.OfAccount(burstAlarmPrefix, "<login>\x00<server>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(rateCounterPrefix, "<login>\x00", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Expendable("sending counters"), record.Kept),
@@ -65,4 +61,10 @@ var RecordKinds = record.Kinds{
 var (
 	AddressIndexRecords = record.OfAccount(addressPrefix, "<address>", kindName, 6, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept)
 	ServerRecords       = record.OfAccount(serverPrefix, "<login>\x00<server>", kindName, 6, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted)
+
+	ForwardRecords = record.WithField(record.WithField(
+		record.OfAccount(forwardPrefix, "<login>\x00<address>", kindName, 6,
+			record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
+		"groups that owners manage", OwnerGroupVersion, func(f *Forward) bool { return f.Group }),
+		"forwards with more than 10 destinations", LargeGroupVersion, func(f *Forward) bool { return len(f.To) > MaxForwardTargets })
 )

@@ -77,7 +77,7 @@ func auditToWire(r *directory.AuditRecord) wire.AuditRecord {
 
 const maxAuditPage = 1000 // records per response
 
-func (h *AuditHandler) getAccountAudit(_ context.Context, in *struct {
+func (h *AuditHandler) getAccountAudit(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	After uint64 `query:"after" doc:"cursor: the value of next in the previous response"`
 	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100" doc:"maximum number of records"`
@@ -91,8 +91,13 @@ func (h *AuditHandler) getAccountAudit(_ context.Context, in *struct {
 		return nil, err
 	}
 	out := wire.AuditPage{Records: []wire.AuditRecord{}, Next: page.Next, Since: page.Since.Std()}
-	for i := range page.Records {
-		out.Records = append(out.Records, auditToWire(&page.Records[i]))
+	for _, r := range page.Records {
+		isUsersForward := strings.HasPrefix(r.Action, "forward ") && r.Object != "account/"+string(acct.Customer())
+		if isUsersForward && endpoint.CallerOf(ctx).Partner != "" {
+			r.Before = ""
+			r.After = ""
+		}
+		out.Records = append(out.Records, auditToWire(&r))
 	}
 	return &endpoint.Response[wire.AuditPage]{Body: out}, nil
 }

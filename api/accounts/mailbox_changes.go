@@ -233,6 +233,9 @@ func (h *MailboxHandler) write(ctx context.Context, owner, old, m *directory.Acc
 	if err := h.checkMayChange(c, old, m); err != nil {
 		return nil, err
 	}
+	if err := h.checkForwards(c, old, m); err != nil {
+		return nil, err
+	}
 	contactErr := h.Accounts.checkNewContact(ctx, m)
 	if contactErr != nil && c.Account != "" {
 		return nil, contactErr
@@ -248,11 +251,11 @@ func (h *MailboxHandler) write(ctx context.Context, owner, old, m *directory.Acc
 	if err != nil {
 		return nil, err
 	}
-	out := wire.UserMailboxResult{Warnings: h.warnings(owner, old, m)}
+	out := wire.UserMailboxResult{Warnings: h.warnings(c, owner, old, m)}
 	if contactErr != nil {
 		out.Warnings = append(out.Warnings, "the contact address cannot receive notifications: "+contactErr.Error())
 	}
-	out.UserMailbox, err = h.toWire(cmp.Or(stored, m))
+	out.UserMailbox, err = h.toWire(c, cmp.Or(stored, m))
 	return &mailboxResponse{Body: out}, err
 }
 
@@ -265,7 +268,7 @@ func (h *MailboxHandler) checkMayChange(c endpoint.Caller, old, m *directory.Acc
 	}
 	before, after := old.ActiveAddresses(), m.ActiveAddresses()
 	if c.Partner != "" && len(addAndRemove(before, nil, after)) > 0 {
-		info, err := h.toWire(old)
+		info, err := h.toWire(c, old)
 		if err != nil {
 			return err
 		}
@@ -277,4 +280,39 @@ func (h *MailboxHandler) checkMayChange(c endpoint.Caller, old, m *directory.Acc
 		return c.CheckRecentCustomerLogin()
 	}
 	return nil
+}
+
+// checkForwards refuses a new address that would take the mail of a group with a tagged form of it. A partner cannot add
+// an address with outside copies either, because disabling or removing the mailbox would stop them.
+func (h *MailboxHandler) checkForwards(c endpoint.Caller, old, m *directory.Account) (err error) {
+	dir := h.Node.Directory()
+	added := addAndRemove(m.ActiveAddresses(), nil, old.ActiveAddresses())
+	for _, f := range slices.Collect(h.Node.Relay().Forwards(m.Owner, &err)) {
+		if !isFormOfAny(dir, f.From, added) {
+			continue
+		}
+		if f.Group {
+			return mail.Fail(mail.Exists, fmt.Sprintf("%s is a group, whose mail would go to the mailbox; remove the group first", f.From))
+		}
+		current, currentErr := f.WithoutOrphans(dir)
+		rest, restErr := f.WithoutCopies(dir)
+		if err := cmp.Or(currentErr, restErr); err != nil {
+			return err
+		}
+		if c.Partner != "" && current != nil && !current.SameSettings(rest) {
+			return mail.Fail(mail.Denied, fmt.Sprintf("the provider forwards copies of the mail for %s, so a partner cannot give it a mailbox; "+
+				"ask the customer or the provider", f.From))
+		}
+	}
+	return endpoint.IgnoreCorrupt(err)
+}
+
+// isFormOfAny reports whether a is one of the addresses, with or without tags.
+func isFormOfAny(dir directory.Reader, a mail.Address, addresses []mail.Address) bool {
+	for local := range dir.Delimiters.Candidates(a) {
+		if slices.Contains(addresses, mail.Address(local+"@"+string(a.Domain()))) {
+			return true
+		}
+	}
+	return false
 }

@@ -13,18 +13,26 @@ import (
 
 // warnings describes the consequences of replacing the mailbox old, which may be empty, with m. It runs after the
 // write, and ignores unreadable records.
-func (h *MailboxHandler) warnings(owner, old, m *directory.Account) (out []string) {
+func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Account) (out []string) {
 	dir := h.Node.Directory()
 	added := addAndRemove(m.ActiveAddresses(), nil, old.ActiveAddresses())
 	dropped := addAndRemove(old.ActiveAddresses(), nil, m.ActiveAddresses())
+	var listed string
+	if len(added) > 0 || m.Removed != old.Removed || m.Inactive != old.Inactive {
+		listed = endpoint.DescribeForwards(c, dir, m.Login)
+	}
 	forwarded := map[mail.Address]bool{}
 	for f := range h.Node.Relay().Forwards(owner.Login, new(error)) {
 		forwarded[f.From] = true
 		if slices.Contains(added, f.From) && !f.KeepCopy {
 			out = append(out, fmt.Sprintf("the mailbox gets no mail for %s, because that address is forwarded without keeping a copy; the provider can change or remove the forward", f.From))
 		}
-		if slices.Contains(dropped, f.From) {
-			out = append(out, "the forward of "+endpoint.ForwardToWire(dir, f).Describe()+", and stays with the address")
+		if isFormOfAny(dir, f.From, dropped) {
+			state := endpoint.ForwardToWire(dir, f)
+			forwarded[f.From] = len(state.Stopped) < len(f.To)
+			if !strings.Contains(listed, state.Describe()) {
+				out = append(out, "the forward of "+state.Describe()+", and stays with the address")
+			}
 		}
 		if i := slices.IndexFunc(f.To, func(to mail.Address) bool { return slices.Contains(dropped, relay.NormalizeAddress(to)) }); i >= 0 {
 			out = append(out, fmt.Sprintf("a forward of %s still leads to %s", forwardName(&f), f.To[i]))
@@ -43,9 +51,7 @@ func (h *MailboxHandler) warnings(owner, old, m *directory.Account) (out []strin
 			out = append(out, releaseWarning(dir, address, forwarded[mail.Address("@"+address.Domain())]))
 		}
 	}
-	if len(added) > 0 || m.Removed != old.Removed || m.Inactive != old.Inactive {
-		out = append(out, endpoint.DescribeForwards(dir, m.Login))
-	}
+	out = append(out, listed)
 	if !slices.Equal(m.SendAs, old.SendAs) {
 		out = append(out, sendAsNoEffect(dir, owner, m.SendAs))
 	}

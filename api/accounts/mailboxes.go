@@ -83,7 +83,7 @@ func (h *MailboxHandler) lookup(in *MailboxPath) (owner, m *directory.Account, e
 }
 
 // toWire describes the stored record of a mailbox.
-func (h *MailboxHandler) toWire(m *directory.Account) (wire.UserMailbox, error) {
+func (h *MailboxHandler) toWire(c endpoint.Caller, m *directory.Account) (wire.UserMailbox, error) {
 	usage, usageErr := h.Node.Quota().Usage(m.Login)
 	passwordSetAt, err := identity.PasswordSetAt(h.Node.Credentials(), m.Login, m.Created)
 	out := wire.UserMailbox{
@@ -99,7 +99,7 @@ func (h *MailboxHandler) toWire(m *directory.Account) (wire.UserMailbox, error) 
 	if err := cmp.Or(endpoint.IgnoreCorrupt(usageErr), endpoint.IgnoreCorrupt(err)); err != nil {
 		return out, err
 	}
-	out.Forwards, err = endpoint.MailboxForwards(h.Node.Directory(), m)
+	out.Forwards, err = endpoint.MailboxForwards(c, h.Node.Directory(), m)
 	return out, err
 }
 
@@ -158,19 +158,19 @@ func (h *MailboxHandler) list(ctx context.Context, in *endpoint.LoginPath) (*end
 	out := wire.UserMailboxes{Mailboxes: make([]wire.UserMailbox, len(mailboxes)), Allowance: wire.Allowance(h.allowanceOf(owner)), Used: handedOut(mailboxes)}
 	out.DefaultQuota = h.defaultQuota(endpoint.CallerOf(ctx), owner, out.Used.Space)
 	for i, m := range mailboxes {
-		if out.Mailboxes[i], err = h.toWire(m); err != nil {
+		if out.Mailboxes[i], err = h.toWire(endpoint.CallerOf(ctx), m); err != nil {
 			return nil, err
 		}
 	}
 	return &endpoint.Response[wire.UserMailboxes]{Body: out}, nil
 }
 
-func (h *MailboxHandler) get(_ context.Context, in *MailboxPath) (*endpoint.Response[wire.UserMailbox], error) {
+func (h *MailboxHandler) get(ctx context.Context, in *MailboxPath) (*endpoint.Response[wire.UserMailbox], error) {
 	_, m, err := h.lookup(in)
 	if err != nil {
 		return nil, err
 	}
-	out, err := h.toWire(m)
+	out, err := h.toWire(endpoint.CallerOf(ctx), m)
 	return &endpoint.Response[wire.UserMailbox]{Body: out}, err
 }
 
@@ -190,7 +190,7 @@ func (h *MailboxHandler) setPassword(ctx context.Context, in *struct {
 		err = h.Passwords.StoreSecret(ctx, secret)
 	}
 	out := wire.NewPassword{Account: m.Login, Name: string(m.PrimaryAddress()), Secret: secret.Generated}
-	out.Warning = endpoint.PasswordWarning(h.Node.Directory(), m.Login)
+	out.Warning = endpoint.PasswordWarning(endpoint.CallerOf(ctx), h.Node.Directory(), m.Login)
 	return &endpoint.Response[wire.NewPassword]{Body: out}, err
 }
 

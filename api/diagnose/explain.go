@@ -104,6 +104,7 @@ type inboundExplainer struct {
 	isFailedNodeDegraded bool
 
 	heldByRule   bool // a rule holds some of the account's mail
+	caller       endpoint.Caller
 	forCustomer  bool // the caller is restricted to this account
 	mailboxOnly  bool // see needsNoServer
 	serverless   bool // mailboxOnly, and no mail is left in the push queue
@@ -128,7 +129,8 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	e := &inboundExplainer{h: h, now: h.Node.Now().Std(), forCustomer: endpoint.CallerOf(ctx).Account != ""}
+	caller := endpoint.CallerOf(ctx)
+	e := &inboundExplainer{h: h, now: h.Node.Now().Std(), caller: caller, forCustomer: caller.Account != ""}
 	e.out = wire.Explain{Login: login, At: e.now.UTC(), Verdict: wire.Skipped, Domains: []wire.DomainCheck{}}
 	if err := e.loadState(login); err != nil {
 		return nil, err

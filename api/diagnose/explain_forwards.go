@@ -57,7 +57,7 @@ func (e *inboundExplainer) checkMailboxForwards() (c wire.Check, ok bool) {
 	if e.rcptMailbox != nil {
 		login = e.rcptMailbox.Login
 	}
-	text := endpoint.DescribeForwards(e.h.Node.Directory(), login)
+	text := endpoint.DescribeForwards(e.caller, e.h.Node.Directory(), login)
 	return endpoint.NewCheck("mailbox-forwards", wire.OK, "", "%s", text), text != ""
 }
 

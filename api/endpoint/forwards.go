@@ -20,10 +20,8 @@ func ForwardToWire(dir directory.Reader, f relay.Forward) wire.Forward {
 	holder, _ := dir.Account(f.Login)
 	switch {
 	case holder != nil && holder.IsMailbox():
-		if f.From == "" {
-			out.From = holder.PrimaryAddress()
-			out.Kind = wire.ForwardUser
-		}
+		out.From = holder.PrimaryAddress()
+		out.Kind = wire.ForwardUser
 		if holder.Inactive != "" {
 			out.Stopped = f.To
 		}
@@ -44,10 +42,13 @@ func ForwardToWire(dir directory.Reader, f relay.Forward) wire.Forward {
 	return out
 }
 
-// MailboxForwards returns all forwards of a user mailbox: those stored under its login, and then those of its
-// addresses. It omits corrupt records.
-func MailboxForwards(dir directory.Reader, m *directory.Account) (out []wire.Forward, err error) {
-	own := slices.Collect(relay.Reader{R: dir.R}.Forwards(m.Login, &err))
+// MailboxForwards returns all forwards of a user mailbox: the user's own, which partners do not see, and then those of
+// its addresses. It omits corrupt records.
+func MailboxForwards(c Caller, dir directory.Reader, m *directory.Account) (out []wire.Forward, err error) {
+	var own []relay.Forward
+	if c.Partner == "" {
+		own = slices.Collect(relay.Reader{R: dir.R}.Forwards(m.Login, &err))
+	}
 	if IgnoreCorrupt(err) != nil {
 		return nil, err
 	}
@@ -60,12 +61,12 @@ func MailboxForwards(dir directory.Reader, m *directory.Account) (out []wire.For
 
 // DescribeForwards lists the forwards of a user mailbox in one line. It returns "" for any other login, and if there
 // are no readable forwards.
-func DescribeForwards(dir directory.Reader, login mail.Login) string {
+func DescribeForwards(c Caller, dir directory.Reader, login mail.Login) string {
 	m, _ := dir.Account(login)
 	if m == nil || !m.IsMailbox() {
 		return ""
 	}
-	forwards, _ := MailboxForwards(dir, m)
+	forwards, _ := MailboxForwards(c, dir, m)
 	var texts []string
 	for _, f := range forwards {
 		texts = append(texts, "the forward of "+f.Describe())
@@ -73,10 +74,15 @@ func DescribeForwards(dir directory.Reader, login mail.Login) string {
 	return strings.Join(texts, "; ")
 }
 
-// PasswordWarning returns wire.NewPassword.Warning for a login. Someone who knew the old password may have set a forward.
-func PasswordWarning(dir directory.Reader, login mail.Login) string {
-	if text := DescribeForwards(dir, login); text != "" {
-		return "a new password does not change forwards, so remove any that the user does not recognize: " + text
+// PasswordWarning returns wire.NewPassword.Warning for a login. Someone who knew the old password of a user mailbox may
+// have set a forward or the contact address.
+func PasswordWarning(c Caller, dir directory.Reader, login mail.Login) string {
+	var texts []string
+	if text := DescribeForwards(c, dir, login); text != "" {
+		texts = append(texts, "a new password does not change forwards, so remove any that the user does not recognize: "+text)
 	}
-	return ""
+	if m, _ := dir.Account(login); m != nil && m.IsMailbox() && m.Contact != "" {
+		texts = append(texts, "login links still go to the contact address "+string(m.Contact))
+	}
+	return strings.Join(texts, "; ")
 }

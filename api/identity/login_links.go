@@ -53,6 +53,11 @@ func (h *SessionHandler) SendLoginLink(ctx context.Context, req *wire.Link, clie
 	var contactErr error
 	if principal.Account() == "" && acct.IsMailbox() && acct.Contact != "" {
 		contactErr = h.mailLink(ctx, acct.Contact, users.AccountPrincipal(acct.Login), acct, req.Locale, clientAddr)
+		dest, _ := h.Node.Directory().Lookup(acct.Contact)
+		reason, _ := h.linkExposure(acct)
+		if dest.User != nil && dest.User.Login == acct.Login && reason == "" {
+			return contactErr // that link reaches the same mailbox, and opens the quarantine too
+		}
 	}
 	return cmp.Or(contactErr, h.mailLink(ctx, to, principal, acct, req.Locale, clientAddr))
 }

@@ -34,7 +34,7 @@ func (s *Search) matchesFolder(m *Matcher, h *Hit, errp *error) bool {
 		*errp = err
 		return false
 	}
-	return folder.IsCalled(m.folder)
+	return m.locator.IsCalled(&folder, m.folder)
 }
 
 func (s *Search) folderOf(m *Matcher, h *Hit) (_ folders.Folder, err error) {

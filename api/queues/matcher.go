@@ -75,7 +75,7 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 			return nil, c.NotFoundError()
 		}
 		f.Account = login // the input may contain uppercase characters
-		if m.queues, err = s.queuesOf(c, login, f.State); err != nil {
+		if m.queues, err = s.queuesOf(c, login, f); err != nil {
 			return nil, err
 		}
 	}

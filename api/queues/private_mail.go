@@ -32,16 +32,21 @@ func (m *Matcher) hideMailbox(c endpoint.Caller, f *wire.Filter) error {
 	return nil
 }
 
-// queuesOf is like queuesForState. For the provider, it adds the quarantines of the account's user mailboxes. The owner
-// does not get them, because a stricter filter would then show all of its users' mail.
-func (s *Search) queuesOf(c endpoint.Caller, login mail.Login, state string) ([]spool.QueueName, error) {
-	queues := queuesForState(login, state)
-	if c.Account != "" || !slices.Contains(queues, spool.QuarantineQueue(login)) {
+// queuesOf is like queuesForState. For the provider, it adds the quarantines of the account's user mailboxes, or the
+// mailboxes themselves if the filter names a folder. The owner does not get the quarantines, because a stricter filter
+// would then show all of its users' mail.
+func (s *Search) queuesOf(c endpoint.Caller, login mail.Login, f *wire.Filter) ([]spool.QueueName, error) {
+	queues := queuesForState(login, f.State)
+	userQueue := spool.QuarantineQueue
+	if f.Folder != "" {
+		userQueue = spool.MailboxQueue
+	}
+	if c.Account != "" || !slices.Contains(queues, userQueue(login)) {
 		return queues, nil
 	}
 	mailboxes, err := s.Node.Directory().MailboxLogins(login)
 	for _, mailbox := range mailboxes {
-		queues = append(queues, spool.QuarantineQueue(mailbox))
+		queues = append(queues, userQueue(mailbox))
 	}
 	slices.Sort(queues)
 	return queues, err

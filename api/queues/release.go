@@ -194,9 +194,13 @@ func (p *forwardPlan) hasTarget(q spool.QueueName, a mail.Address) bool {
 func (p *forwardPlan) merge(other *forwardPlan, separate bool) {
 	p.recipients, p.records = append(p.recipients, other.recipients...), append(p.records, other.records...)
 	for n, t := range other.targets {
+		c := other.copies[n]
+		if i := slices.IndexFunc(p.targets, func(own spool.Target) bool { return own.Queue == t.Queue }); i >= 0 && !separate {
+			c = p.copies[i] // the queue can hold only one copy
+		}
 		for _, to := range t.To {
 			if !p.hasTarget(t.Queue, to.Address) {
-				p.targets, p.copies = recipient.Delivery{Queue: t.Queue, To: to}.AddWithCopy(p.targets, p.copies, other.copies[n], separate)
+				p.targets, p.copies = recipient.Delivery{Queue: t.Queue, To: to}.AddWithCopy(p.targets, p.copies, c, separate)
 			}
 		}
 	}

@@ -94,7 +94,7 @@ func bySource(dir directory.Reader, ctx huma.Context) (mail.Login, error) {
 }
 
 // listForwards lists all forwards of a user mailbox, or those of an account followed by those of its users.
-func (h *ForwardHandler) listForwards(_ context.Context, in *struct {
+func (h *ForwardHandler) listForwards(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	endpoint.Page
 }) (*huma.StreamResponse, error) {
@@ -103,21 +103,28 @@ func (h *ForwardHandler) listForwards(_ context.Context, in *struct {
 		return nil, err
 	}
 	dir := h.Node.Directory()
+	caller := endpoint.CallerOf(ctx)
 	seq := func(errp *error) iter.Seq[wire.Forward] {
 		var forwards []wire.Forward
 		if acct.IsMailbox() {
-			forwards, *errp = endpoint.MailboxForwards(dir, acct)
+			forwards, *errp = endpoint.MailboxForwards(caller, dir, acct)
 			return slices.Values(forwards)
 		}
-		forwards = h.storedForwards(acct, errp)
-		for m := range dir.MailboxesOf(acct.Login, errp) {
-			forwards = append(forwards, h.storedForwards(&m, errp)...)
+		stored := h.storedForwards(acct, errp)
+		if caller.Partner == "" {
+			for m := range dir.MailboxesOf(acct.Login, errp) {
+				stored = append(stored, h.storedForwards(&m, errp)...)
+			}
+		}
+		for _, f := range stored {
+			forwards = append(forwards, endpoint.ForwardToWire(dir, f))
 		}
 		return slices.Values(forwards)
 	}
 	return endpoint.List(h.Streams, seq, in.Limit, func(f wire.Forward) any { return f }), nil
 }
 
+// listAllForwards is the export. It omits orphaned copies, which an import would restart.
 func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.StreamResponse, error) {
 	accounts := func(after *directory.Account, errp *error) iter.Seq[directory.Account] {
 		if after == nil {
@@ -129,7 +136,11 @@ func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.Stre
 		for a := range endpoint.Paginate(endpoint.PageSize, accounts, &scanErr) {
 			var err error
 			for _, f := range h.storedForwards(&a, &err) {
-				if err := emit(f); err != nil {
+				rest, err := f.WithoutOrphans(h.Node.Directory())
+				if err == nil && rest != nil {
+					err = emit(endpoint.ForwardToWire(h.Node.Directory(), *rest))
+				}
+				if err != nil {
 					return err
 				}
 			}
@@ -143,14 +154,12 @@ func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.Stre
 
 // storedForwards returns the forwards that are stored under a login. It omits those of a removed mailbox, because an
 // import would give them to the next mailbox with the address.
-func (h *ForwardHandler) storedForwards(a *directory.Account, errp *error) (out []wire.Forward) {
+func (h *ForwardHandler) storedForwards(a *directory.Account, errp *error) []relay.Forward {
 	if a.Removed != 0 {
 		return nil
 	}
 	var err error
-	for _, f := range slices.Collect(h.Node.Relay().Forwards(a.Login, &err)) {
-		out = append(out, endpoint.ForwardToWire(h.Node.Directory(), f))
-	}
+	out := slices.Collect(h.Node.Relay().Forwards(a.Login, &err))
 	*errp = cmp.Or(*errp, err)
 	return out
 }
@@ -197,6 +206,9 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	ForwardPath
 	Body wire.PutForward
 }) (*WarningResponse, error) {
+	if in.Body.Kind == "" && isGroup(h.Node.Directory(), in.From) {
+		in.Body.Kind = wire.ForwardGroup
+	}
 	c, err := h.putCommand(ctx, in.From, in.Body)
 	if err == nil {
 		err = endpoint.CallerOf(ctx).CheckRecentCustomerLogin()
@@ -213,7 +225,31 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	if c.Group != nil {
 		return &WarningResponse{h.skippedMembersWarning(c)}, nil
 	}
-	return &WarningResponse{h.unknownDomainWarning(ctx, c.To)}, nil
+	return &WarningResponse{cmp.Or(h.orphanWarning(c), h.unknownDomainWarning(ctx, c.To))}, nil
+}
+
+// isGroup reports whether an address is a group that the account's owner manages. Commands report unreadable records.
+func isGroup(dir directory.Reader, address string) bool {
+	from, err := mail.ParseAddress(address)
+	if err != nil {
+		return false
+	}
+	login, _ := relay.Owner(dir, from)
+	found, _ := relay.Reader{R: dir.R}.HasGroup(login, relay.NormalizeAddress(from))
+	return found
+}
+
+// orphanWarning returns a warning if c has not restarted a forward's orphaned copies, as before protocol version 24.
+func (h *ForwardHandler) orphanWarning(c relay.PutForward) string {
+	for f := range h.Node.Relay().Forwards(c.Login, new(error)) {
+		if f.From != relay.NormalizeAddress(c.From) {
+			continue
+		}
+		if rest, _ := f.WithoutOrphans(h.Node.Directory()); !f.SameSettings(rest) {
+			return "the outside copies stay stopped, because the address has left its mailbox; remove the forward, and add it again"
+		}
+	}
+	return ""
 }
 
 // maxMembersInWarning limits the addresses that skippedMembersWarning names.
@@ -240,7 +276,7 @@ func (h *ForwardHandler) skippedMembersWarning(c relay.PutForward) string {
 		return ""
 	}
 	if len(skipped) > maxMembersInWarning {
-		skipped = append(skipped[:maxMembersInWarning], "and others")
+		skipped = append(skipped[:maxMembersInWarning], "...")
 	}
 	return "these members are unknown or disabled, and get no mail: " + strings.Join(skipped, ", ")
 }
@@ -342,6 +378,9 @@ func (h *ForwardHandler) removeForward(ctx context.Context, in *struct {
 	kind, err := selectKind(caller, in.Kind)
 	if err != nil {
 		return nil, err
+	}
+	if in.Kind == wire.ForwardProvider && isGroup(h.Node.Directory(), in.From) {
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("%s is a group; to remove it: bsmtpd forward remove %[1]s --kind group", in.From))
 	}
 	err = remove(in.From, kind) // older builds stored *@DOMAIN as a literal address
 	if mail.KindOf(err) != mail.NotFound {

@@ -111,16 +111,14 @@ func existingKind(dir directory.Reader, row forwardRow) string {
 	from := relay.NormalizeAddress(mail.Address(row.from))
 	dest, _ := dir.Lookup(from)
 	if dest.User != nil {
-		forwards, _ := endpoint.MailboxForwards(dir, dest.User)
+		forwards, _ := endpoint.MailboxForwards(endpoint.Caller{}, dir, dest.User)
 		for _, f := range forwards {
 			if f.From == from && f.Keep == row.Keep && slices.Equal(f.To, row.To) {
 				return f.Kind
 			}
 		}
-	} else if dest.Account != nil {
-		if isGroup, _ := (relay.Reader{R: dir.R}).HasGroup(dest.Account.Login, from); isGroup {
-			return wire.ForwardGroup
-		}
+	} else if isGroup(dir, row.from) {
+		return wire.ForwardGroup
 	}
 	return wire.ForwardProvider
 }
@@ -132,6 +130,11 @@ func (h *ForwardHandler) importRow(ctx context.Context, p *endpoint.Reporter, fi
 	}
 	if err := file.Conflicts.Check(row.line, forwardAssignment(updated)); err != nil {
 		return endpoint.Invalid(err)
+	}
+	if old != nil {
+		if exported, _ := old.WithoutOrphans(file.Target.Directory); updated.SameSettings(exported) {
+			old = exported
+		}
 	}
 	change := wire.Change{Object: "forward/" + string(c.From), New: old == nil, Fields: changedFields(old, updated)}
 	if len(change.Fields) == 0 {

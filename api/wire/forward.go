@@ -17,7 +17,7 @@ type Forward struct {
 	By      string         `json:"by,omitempty"`
 
 	Kind    string         `json:"kind,omitempty" doc:"provider, group (the account's owner manages it) or user (a user mailbox's own forward)"`
-	Stopped []mail.Address `json:"stopped,omitempty" doc:"the destinations that get no mail, because the mailbox is disabled or removed"`
+	Stopped []mail.Address `json:"stopped,omitempty" doc:"the destinations that get no mail, because the mailbox is disabled or has lost the address"`
 }
 
 // The kinds of forward. The address of a user mailbox can have both the provider's forward and the user's.

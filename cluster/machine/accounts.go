@@ -181,14 +181,7 @@ func putAccounts(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error
 // putAccountsWithDefaults gives each new account the filter defaults, and purges the records left by earlier accounts
 // with the same login.
 func putAccountsWithDefaults(tx *txn, c directory.PutAccounts, defaults policy.Settings) ([]directory.PutResult, error) {
-	forwards, err := readMailboxForwards(tx, c.Items)
-	if err != nil {
-		return nil, err
-	}
 	results, err := putAccountsAndPublish(tx, c)
-	if err == nil {
-		err = moveOutsideCopies(tx, forwards, c.By)
-	}
 	if err == nil {
 		err = endInactiveAccountSessions(tx, c, results)
 	}

@@ -7,7 +7,6 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
-	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
@@ -17,8 +16,11 @@ func putForward(tx *txn, c relay.PutForward) error {
 	}
 	c.KeepAuthor = !tx.Since(24)
 	old, updated, err := c.Apply(tx.Tx, tx.Now)
-	if err != nil || updated.SameSettings(old) {
+	if err != nil {
 		return err
+	}
+	if updated.SameSettings(old) && updated.Added == old.Added {
+		return nil
 	}
 	return tx.audit(c.By, "forward add", "account/"+string(c.Login), forwardJSON(c.From, updated), "")
 }
@@ -63,11 +65,11 @@ func addForwards(a *history.Attempt, forwards []history.Forward, stored bool) (e
 }
 
 // recordForwardOnly records a message in the history of the accounts that forward it to other customers and receive
-// no copy themselves.
-func (tx *txn) recordForwardOnly(c *intake.Message, out *spool.EnqueueResult, id mail.ID) error {
+// no copy themselves. mains is the result of mainTargets.
+func (tx *txn) recordForwardOnly(c *intake.Message, mains map[mail.Login][]int, id mail.ID) error {
 	for i, fwd := range c.History.Forwards {
 		isRepeated := slices.ContainsFunc(c.History.Forwards[:i], func(o history.Forward) bool { return o.Login == fwd.Login })
-		if isRepeated || mainTarget(c, out, fwd.Login) >= 0 {
+		if isRepeated || mains[fwd.Login] != nil {
 			continue
 		}
 		if exists, err := tx.ownerExists(fwd.Login, "out/"); err != nil || !exists {

@@ -1,6 +1,9 @@
 package machine
 
 import (
+	"slices"
+
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -13,8 +16,8 @@ type ForwardQuarantined struct {
 	History history.Arrival          `cbor:"2,keyasint"`
 }
 
-// forwardQuarantined applies c to all destinations or to none. If a destination rejects the message, the user who
-// released it gets an error. No bounce is sent, because the sender address may be forged.
+// forwardQuarantined applies c, and bounces the copies that destinations refuse. It fails instead if all refuse, or if a
+// released recipient cannot keep their own copy. Before relay.LargeGroupVersion, it fails on any refusal.
 func (tx *txn) forwardQuarantined(c ForwardQuarantined) (spool.EnqueueResult, error) {
 	msg, err := c.Release.Prepare(&tx.Txn)
 	if err != nil {
@@ -29,8 +32,10 @@ func (tx *txn) forwardQuarantined(c ForwardQuarantined) (spool.EnqueueResult, er
 	}
 	for i, r := range out.Targets {
 		sameAccount := msg.Enqueue.Targets[i].Queue.Login() == c.Release.Item.Queue.Login()
+		isKeptCopy := slices.ContainsFunc(msg.Enqueue.Targets[i].To, func(to mail.Recipient) bool { return c.Release.Releases(to.Address) })
 		switch {
 		case r.Refusal == spool.Accepted:
+		case out.ID != 0 && !isKeptCopy && tx.Since(relay.LargeGroupVersion):
 		case r.Refusal == spool.NoAccount:
 			return out, mail.Fail(mail.Conflict, "the account of a forwarding destination no longer exists")
 		case sameAccount:

@@ -33,3 +33,24 @@ func TestReleaseErrorRevealsNothingAboutOtherAccounts(t *testing.T) {
 		t.Errorf("%+v, %v", entries, err)
 	}
 }
+
+func TestReleaseBouncesAFullMemberButNotAKeptCopy(t *testing.T) {
+	f := newFixture(t)
+	item := spool.Item{Queue: "quarantine/a", ID: f.enqueueTo("quarantine/a").ID}
+	release := func(full mail.Address) error {
+		c := spool.ForwardQuarantined{Item: item, Recipient: recipientFor(item.Queue), By: "op", Targets: []spool.Target{
+			{Queue: "account/bb", To: []mail.Recipient{{Address: full}}},
+			{Queue: "out/there.example", To: []mail.Recipient{{Address: "x@there.example"}}},
+		}}
+		return f.firstReplyAt(ProtocolVersion, cmd(ForwardQuarantined{Release: c})).Err
+	}
+	if err := release(recipientFor(item.Queue)); mail.KindOf(err) != mail.OverQuota {
+		t.Errorf("with a kept copy: %v", err)
+	}
+	if err := release("member@bb.example"); err != nil {
+		t.Errorf("with a member: %v", err)
+	}
+	if dsns, err := (spool.Reader{R: f.db}).PendingDSNs(spool.DSNKey{}, 10); len(dsns) != 1 {
+		t.Errorf("pending DSNs %+v: %v", dsns, err)
+	}
+}

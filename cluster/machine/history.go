@@ -27,13 +27,17 @@ func (tx *txn) enqueueTracked(c *intake.Message, body []byte) (spool.EnqueueResu
 		tx.Flow.Rejected++
 		id = tx.NewID()
 	}
+	mains := mainTargets(c, &out)
 	for i := range c.Mail.Enqueue.Targets {
 		login := targetOwner(c, i)
 		if login == "" || out.Targets[i].Refusal == spool.NoAccount {
 			continue
 		}
-		main := mainTarget(c, &out, login)
-		if i != main && out.Targets[i].ID == 0 { // the main record covers it
+		covered := []int{i}
+		isMain := i == mains[login][0]
+		if isMain {
+			covered = mains[login]
+		} else if out.Targets[i].ID == 0 { // the main record covers it
 			continue
 		}
 		if exists, err := tx.ownerExists(login, c.Mail.Enqueue.Targets[i].Queue); err != nil || !exists {
@@ -42,11 +46,11 @@ func (tx *txn) enqueueTracked(c *intake.Message, body []byte) (spool.EnqueueResu
 			}
 			continue
 		}
-		if err := tx.recordArrival(c, &out, i, cmp.Or(out.Targets[i].ID, id), i == main); err != nil {
+		if err := tx.recordArrival(c, &out, covered, cmp.Or(out.Targets[i].ID, id), isMain); err != nil {
 			return out, err
 		}
 	}
-	return out, tx.recordForwardOnly(c, &out, id)
+	return out, tx.recordForwardOnly(c, mains, id)
 }
 
 // ownerExists reports whether the account that owns a message in q still exists. An account's own queues are
@@ -72,33 +76,32 @@ func targetOwner(c *intake.Message, i int) mail.Login {
 	return login
 }
 
-// mainTarget returns the index of the target with which an account's main history record starts: its first one under the
-// message's ID, or else its first copy with an ID of its own. It returns -1 if the account owns no target.
-func mainTarget(c *intake.Message, out *spool.EnqueueResult, login mail.Login) int {
-	main := -1
-	for i := range c.Mail.Enqueue.Targets {
-		switch {
-		case targetOwner(c, i) != login:
-		case out.Targets[i].ID == 0:
-			return i
-		case main < 0:
-			main = i
+// mainTargets returns the indexes of the targets that each account's main history record covers: those under the
+// message's ID, or else its first copy with an ID of its own.
+func mainTargets(c *intake.Message, out *spool.EnqueueResult) map[mail.Login][]int {
+	mains := map[mail.Login][]int{}
+	for i, t := range out.Targets {
+		if login := targetOwner(c, i); t.ID == 0 {
+			mains[login] = append(mains[login], i)
 		}
 	}
-	return main
+	for i := range out.Targets {
+		if login := targetOwner(c, i); mains[login] == nil {
+			mains[login] = []int{i}
+		}
+	}
+	return mains
 }
 
-// recordArrival records a received or sent message in the history of the account that owns the target at index
-// first. One record covers that target and the account's later ones with the same ID, whether in its queue, mailbox or
-// quarantine. Only the account's main record lists its forwards and counts in the statistics.
+// recordArrival records a received or sent message in the history of the account that owns the targets with the
+// indexes in covered. Only the account's main record lists its forwards and counts in the statistics.
 // Recipients that are bounced or quarantined while others are accepted get an additional event.
-func (tx *txn) recordArrival(c *intake.Message, out *spool.EnqueueResult, first int, id mail.ID, isMain bool) error {
+func (tx *txn) recordArrival(c *intake.Message, out *spool.EnqueueResult, covered []int, id mail.ID, isMain bool) error {
 	e, targets := &c.Mail.Enqueue, c.Mail.Enqueue.Targets
-	login := targetOwner(c, first)
-	covers := func(i int) bool { return targetOwner(c, i) == login && out.Targets[i].ID == out.Targets[first].ID }
-	primary := first // the verdict comes from the first target outside the quarantine, if any
-	for i := first; i < len(targets); i++ {
-		if covers(i) && !targets[i].Queue.IsQuarantine() {
+	login := targetOwner(c, covered[0])
+	primary := covered[0] // the verdict comes from the first target outside the quarantine, if any
+	for _, i := range covered {
+		if !targets[i].Queue.IsQuarantine() {
 			primary = i
 			break
 		}
@@ -116,11 +119,8 @@ func (tx *txn) recordArrival(c *intake.Message, out *spool.EnqueueResult, first 
 		tx.history.CountVerdicts = false
 		defer func() { tx.history.CountVerdicts = true }()
 	}
-	for i := first; i < len(targets); i++ {
+	for _, i := range covered {
 		t, res := &targets[i], out.Targets[i]
-		if !covers(i) {
-			continue
-		}
 		a.Outbound = a.Outbound || t.Queue.IsOutbound() && !c.Mail.Copies[i].Sender.Forwarded
 		from := len(a.To)
 		for _, r := range t.To {

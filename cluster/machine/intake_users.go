@@ -20,7 +20,7 @@ func (tx *txn) markUserCopies(c *intake.Message) error {
 			continue
 		}
 		rcpt := rcptAddress(t.To[0], c.History.Forwards)
-		if len(t.To) == 1 && rcpt == t.To[0].Address {
+		if len(t.To) == 1 && rcpt == t.To[0].Address && !isAlsoInMailbox(t.Queue, c.Mail.Enqueue.Targets) {
 			continue
 		}
 		holder, err := tx.directory().StoredAccount(t.Queue.Login())
@@ -32,6 +32,15 @@ func (tx *txn) markUserCopies(c *intake.Message) error {
 		}
 	}
 	return nil
+}
+
+// isAlsoInMailbox reports whether q is a quarantine whose mailbox is among the targets.
+func isAlsoInMailbox(q spool.QueueName, targets []spool.Target) bool {
+	if !q.IsQuarantine() {
+		return false
+	}
+	mailbox := spool.MailboxQueue(q.Login())
+	return slices.ContainsFunc(targets, func(t spool.Target) bool { return t.Queue == mailbox })
 }
 
 // rcptAddress returns an address of the transaction that leads to the final recipient r. ORCPT cannot serve as that,

@@ -77,19 +77,36 @@ func TestOutsideCopiesEndWithTheirMailbox(t *testing.T) {
 	f.put(anna)
 	f.wantForwarded("head@b.example", "deputy@a.example")
 
-	// Stopped copies do not resume when the mailbox gives up the address.
-	f.put(disabled)
-	disabled.MailAddresses = []mail.Address{"former@a.example"}
-	f.put(disabled)
+	// Copies stop when a mailbox in use gives up the address, until the same forward is added again.
+	anna.MailAddresses = []mail.Address{"former@a.example"}
+	f.put(anna)
 	f.wantForwarded("anna@a.example")
+	f.at = f.at.Add(time.Minute)
+	f.do(forwardOfA("anna@a.example", true, "anna@home.example"))
+	f.wantForwarded("anna@a.example", "anna@home.example")
+}
+
+func TestANewMailboxWithTheSameLoginInheritsOnlyInsideCopies(t *testing.T) {
+	f := newMailboxFixture(t)
+	f.do(forwardOfA("anna-work@a.example", true, "a@isp.example", "anna@home.example"))
+	f.removeMailbox("anna")
+	f.do(cmd(directory.RemoveAccount{Login: "anna", Purge: true}))
+	f.at = f.at.Add(time.Minute)
+	f.put(mailboxOfA("anna", "anna@a.example"))
+	dir := directory.Reader{R: f.db, Delimiters: "-", ProviderDomains: []mail.Domain{"isp.example"}}
+	got, err := relay.AddressForwards(dir, f.record("anna"))
+	if err != nil || len(got) != 1 || !slices.Equal(got[0].To, []mail.Address{"a@isp.example"}) {
+		t.Errorf("the mailbox has the forwards %+v (%v)", got, err)
+	}
 }
 
 func TestAnOwnersGroupTakesNobodysMail(t *testing.T) {
 	f := newMailboxFixture(t)
 	f.do(forwardOfA("info@a.example", false, "desk@else.example"))
+	f.do(forwardOfA("@b.example", false, "@a.example"))
 	for from, kind := range map[mail.Address]mail.Kind{
 		"Anna@a.example": mail.Exists, "anna+x@a.example": mail.Exists, "head@b.example": mail.Exists,
-		"info@a.example": mail.Denied, "info+x@a.example": mail.Denied, "@b.example": mail.Invalid,
+		"info@a.example": mail.Denied, "info+x@a.example": mail.Denied, "@b.example": mail.Invalid, "anna@b.example": mail.Denied,
 	} {
 		f.wantError(groupOfA(from, "office@a.example"), kind, "")
 	}

@@ -80,20 +80,10 @@ func removeDomainMailboxes(tx *txn, d directory.AccountDomain, by string) (int, 
 		return 0, err
 	}
 	logins := make([]mail.Login, len(mailboxes))
-	removed := make([]directory.PutAccount, len(mailboxes))
 	for i, m := range mailboxes {
 		logins[i] = m.Login
-		m.Removed = tx.Now
-		removed[i].Account = m
 	}
-	forwards, err := readMailboxForwards(tx, removed) // those of aliases in the account's other domains
-	if err != nil {
-		return 0, err
-	}
-	if err := cmp.Or(endAccountSessions(tx, logins), directory.RemoveWithDomain(tx.Tx, tx.Now, by, mailboxes)); err != nil {
-		return 0, err
-	}
-	return len(mailboxes), moveOutsideCopies(tx, forwards, by)
+	return len(mailboxes), cmp.Or(endAccountSessions(tx, logins), directory.RemoveWithDomain(tx.Tx, tx.Now, by, mailboxes))
 }
 
 // recoverDomainMailboxes reverses removeDomainMailboxes. A mailbox whose address now has a route stays removed.

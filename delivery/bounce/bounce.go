@@ -47,7 +47,7 @@ type Config struct {
 	Locale           string        `key:"locale" default:"en" doc:"Language of bounces and other delivery status notifications (DSNs) to external senders: en or nl. Customers get the language of their account." reload:"yes"`
 	MaxOriginalSize  mail.Size     `key:"max_original_size" default:"50KiB" doc:"Maximum size of a message that is attached in full to a DSN when the sender requested RET=FULL. For larger messages, and in DKIM-signed DSNs, only the headers are attached. If 0, only the headers are ever attached." reload:"yes"`
 	From             string        `key:"from" default:"" doc:"From header of DSNs. If empty, Mail Delivery System <MAILER-DAEMON@hostname> is used. The envelope sender is always null." reload:"yes"`
-	PerSender        int           `key:"per_sender" default:"30" doc:"Maximum number of DSNs per sender per hour, to limit backscatter to forged senders. Only customers who submit mail from their own address get more than one per message. Excess DSNs wait for the next hour; this is logged and counted in bsmtpd_bounce_limited_total. If 0, there is no limit, and a DSN is sent for each customer whose server rejects the message." reload:"yes"`
+	PerSender        int           `key:"per_sender" default:"30" doc:"Maximum number of DSNs per sender per hour, to limit backscatter to forged senders. Success DSNs are counted separately. Only customers who submit mail from their own address get more than one per message. Excess DSNs wait for the next hour; this is logged and counted in bsmtpd_bounce_limited_total. If 0, there is no limit, and a DSN is sent for each customer whose server rejects the message." reload:"yes"`
 	DelayWarningTime time.Duration `key:"delay_warning_time" default:"4h" doc:"Send one delay warning when outbound mail has been queued this long. It gives the reason and the time at which retries stop. 0 disables delay warnings." reload:"yes"`
 	Parallel         int           `key:"parallel" default:"8" doc:"Number of DSNs that are composed and queued concurrently."`
 }
@@ -295,21 +295,26 @@ func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 	return unsent, coalescing
 }
 
-// groupByMessage groups pending DSNs by original message; the records of a message are adjacent. Unless lastPage is
-// set, the final group may be incomplete and is returned in rest.
+// groupByMessage groups pending DSNs by messageKey; the records of a message and its copies are adjacent. Unless
+// lastPage is set, those of the final message may be incomplete and are returned in rest.
 func groupByMessage(dsns []spool.PendingDSN, lastPage bool) (groups [][]spool.PendingDSN, rest []spool.PendingDSN) {
-	start := 0
-	for i := range dsns {
-		if i+1 < len(dsns) && dsns[i+1].Key.ID == dsns[i].Key.ID && dsns[i+1].From == dsns[i].From {
-			continue
-		}
-		if i+1 == len(dsns) && !lastPage && i+1-start < spool.MaxRecipients {
-			return groups, dsns[start:]
-		}
-		groups = append(groups, dsns[start:i+1])
-		start = i + 1
+	end := len(dsns)
+	for !lastPage && end > 0 && dsns[end-1].Body == dsns[len(dsns)-1].Body {
+		end--
 	}
-	return groups, nil
+	if len(dsns)-end >= spool.MaxRecipients {
+		end = len(dsns)
+	}
+	index := map[messageKey]int{}
+	for _, dsn := range dsns[:end] {
+		key := keyOf(&dsn)
+		if _, found := index[key]; !found {
+			index[key] = len(groups)
+			groups = append(groups, nil)
+		}
+		groups[index[key]] = append(groups[index[key]], dsn)
+	}
+	return groups, dsns[end:]
 }
 
 // applyLimits applies the rate limit and returns the groups to send now. coalescing is the number of groups that
@@ -333,7 +338,7 @@ func (s *Service) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, 
 				"sender", string(dsns[0].From), "limit", limit, "setting", "bounce.per_sender")
 		}
 		from := dsns[0].From
-		for _, k := range s.limiter.evictExcess(from) {
+		for _, k := range s.limiter.evictExcess(keyOf(&dsns[0]).sender) {
 			if err := s.discard(ctx, spool.PendingDSN{Key: k}, discardFlood, "too many DSNs pending for "+string(from)); err != nil {
 				s.deps.Log.Warn("cannot discard pending DSN; will retry", "error", err)
 			}

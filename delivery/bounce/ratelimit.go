@@ -20,12 +20,33 @@ const (
 // one DSN per message and Config.PerSender in total. A DSN over the limit stays pending, and is later sent together
 // with the other records of its message. See decisionDiscard and evictExcess for the exceptions.
 // Only the total applies to mail that a customer has submitted from their own address.
+// Success DSNs are counted separately, so that they never delay or evict a bounce.
 //
 // A rateLimiter is not safe for concurrent use. Its state is lost on a restart or leader change, so a sender may
 // get twice the limit in that hour.
 type rateLimiter struct {
-	notifiedAt map[mail.ID]mail.Time
-	senders    map[mail.Address]*senderWindow
+	notifiedAt map[messageKey]mail.Time
+	senders    map[senderKey]*senderWindow
+}
+
+// senderKey identifies the DSNs that share an hourly limit.
+type senderKey struct {
+	from    mail.Address
+	success bool
+}
+
+// messageKey identifies the pending records that are sent as one DSN. Forwarded copies have their own IDs, but share
+// the body. Success is reported separately, because a failure may name a member of a group.
+type messageKey struct {
+	sender senderKey
+	body   spool.BodyID
+}
+
+func keyOf(dsn *spool.PendingDSN) messageKey {
+	hasProblem := slices.ContainsFunc(dsn.To, func(r spool.DSNRecipient) bool {
+		return r.Action != spool.NotifyDelivered && r.Action != spool.NotifyRelayed
+	})
+	return messageKey{senderKey{dsn.From, !hasProblem}, dsn.Body}
 }
 
 // senderWindow tracks one sender's DSNs in the hour since start.
@@ -47,11 +68,11 @@ type waitingDSN struct {
 // beginScan drops expired windows and clears the waiting lists. It must be called before each scan.
 func (r *rateLimiter) beginScan(now mail.Time) {
 	if r.notifiedAt == nil {
-		r.notifiedAt, r.senders = map[mail.ID]mail.Time{}, map[mail.Address]*senderWindow{}
+		r.notifiedAt, r.senders = map[messageKey]mail.Time{}, map[senderKey]*senderWindow{}
 	}
-	for id, at := range r.notifiedAt {
+	for key, at := range r.notifiedAt {
 		if windowExpired(at, now) {
-			delete(r.notifiedAt, id)
+			delete(r.notifiedAt, key)
 		}
 	}
 	for from, win := range r.senders {
@@ -82,16 +103,17 @@ func (r *rateLimiter) decide(dsns []spool.PendingDSN, now mail.Time, limit int) 
 	if age := now.Sub(dsn.Created); 0 <= age && age < coalesceDelay {
 		return decisionCoalesce
 	}
-	win := r.senders[dsn.From]
+	key := keyOf(dsn)
+	win := r.senders[key.sender]
 	if win == nil {
 		win = &senderWindow{start: now}
-		r.senders[dsn.From] = win
+		r.senders[key.sender] = win
 	}
-	_, notified := r.notifiedAt[dsn.Key.ID]
+	_, notified := r.notifiedAt[key]
 	if !notified && win.sent < limit {
 		win.sent++
 		if !dsn.Authenticated && !onlyDelays(dsns) { // a delay warning must not delay a later bounce
-			r.notifiedAt[dsn.Key.ID] = now
+			r.notifiedAt[key] = now
 		}
 		return decisionSend
 	}
@@ -120,8 +142,8 @@ func onlyDelays(dsns []spool.PendingDSN) bool {
 // evictExcess removes and returns the waiting DSNs that exceed a sender's backlog limits. It evicts the oldest, so
 // that forged mail cannot suppress a later bounce of the sender's own mail. Age is the DSN's creation time and not
 // the scan order, which follows message IDs: a message that was retried for days has a new DSN.
-func (r *rateLimiter) evictExcess(from mail.Address) (keys []spool.DSNKey) {
-	win := r.senders[from]
+func (r *rateLimiter) evictExcess(sender senderKey) (keys []spool.DSNKey) {
+	win := r.senders[sender]
 	for win != nil && (len(win.waiting) > maxPendingPerSender || win.size > maxPendingBytes && len(win.waiting) > 1) {
 		oldest := 0
 		for i := range win.waiting {
@@ -138,8 +160,9 @@ func (r *rateLimiter) evictExcess(from mail.Address) (keys []spool.DSNKey) {
 
 // refund undoes the accounting of decide for a DSN that could not be sent.
 func (r *rateLimiter) refund(dsn *spool.PendingDSN) {
-	delete(r.notifiedAt, dsn.Key.ID)
-	if win := r.senders[dsn.From]; win != nil {
+	key := keyOf(dsn)
+	delete(r.notifiedAt, key)
+	if win := r.senders[key.sender]; win != nil {
 		win.sent--
 	}
 }

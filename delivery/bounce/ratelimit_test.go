@@ -18,6 +18,7 @@ func (f *fixture) addFailure(number int, from mail.Address, customers ...string)
 		dsn := pendingDSN(func(dsn *spool.PendingDSN) { dsn.From, dsn.Created = from, mail.At(time.Now()) })
 		f.seq++
 		dsn.Key = spool.DSNKey{ID: mail.NewID(uint64(number), 0), Queue: spool.QueueName("account/" + c), Seq: f.seq}
+		dsn.Body = dsn.Key.ID
 		dsn.To = dsn.To[:1]
 		dsn.To[0].Address = mail.Address("info@" + c + ".example")
 		f.pending = append(f.pending, dsn)
@@ -223,8 +224,9 @@ func TestDelayWarningDoesNotDelayBounce(t *testing.T) {
 	})
 }
 
+// The success DSN does not count toward the limit for bounces.
 func TestCustomersAreLimitedOnlyPerSender(t *testing.T) {
-	withRateLimit(t, 3, func(t *testing.T, f *fixture) {
+	withRateLimit(t, 2, func(t *testing.T, f *fixture) {
 		for i, action := range []spool.NotifyAction{spool.NotifyDelivered, spool.NotifyFailed, spool.NotifyFailed, spool.NotifyFailed} {
 			dsn := pendingDSN(func(dsn *spool.PendingDSN) {
 				dsn.Key.Seq = uint64(i + 1)
@@ -241,6 +243,33 @@ func TestCustomersAreLimitedOnlyPerSender(t *testing.T) {
 		sent := f.sentTo("els@example.org")
 		if len(sent) != 3 || f.NumPending() != 1 || !strings.Contains(sent[0], "Action: delivered\r\nStatus: 2.0.0\r\n") {
 			t.Errorf("%d DSNs are pending after %q", f.NumPending(), sent)
+		}
+	})
+}
+
+func TestCopiesShareABounceButNotTheSuccessDSN(t *testing.T) {
+	withRateLimit(t, 30, func(t *testing.T, f *fixture) {
+		f.mu.Lock()
+		for i := range pageSize + 2 {
+			f.pending = append(f.pending, pendingDSN(func(dsn *spool.PendingDSN) {
+				dsn.Key.ID += mail.ID(i)
+				dsn.Key.Seq = uint64(i + 1)
+				dsn.From = "els@example.org"
+				dsn.To = []spool.DSNRecipient{{Address: "member@home.example", Action: spool.NotifyFailed}}
+			}))
+		}
+		f.pending[1].To[0] = spool.DSNRecipient{Address: "team@jansen.example", Action: spool.NotifyDelivered}
+		f.mu.Unlock()
+		f.server.Wake()
+		time.Sleep(10 * time.Second)
+		sent := f.sentTo("els@example.org")
+		if len(sent) != 2 || f.NumPending() != 0 {
+			t.Fatalf("%d DSNs were sent, and %d are pending", len(sent), f.NumPending())
+		}
+		for _, text := range sent {
+			if strings.Contains(text, "Action: delivered") == strings.Contains(text, "member@") {
+				t.Errorf("want either the success or the members in\n%s", text)
+			}
 		}
 	})
 }

@@ -66,13 +66,10 @@ func (f *Forwarder) ReleaseTargets(msg *spool.Message, r *spool.Recipient, local
 }
 
 // RerouteTargets returns the targets for one recipient of an outbound message whose domain has since become a
-// customer's, or none if the address is not forwarded.
-func (f *Forwarder) RerouteTargets(msg *spool.Message, r *spool.Recipient, data policy.Message) ([]spool.Target, []spool.Copy, error) {
-	res, err := f.Resolve(r.Address)
-	if err != nil || res.Expansion == nil {
-		return nil, nil, err
-	}
-	remote, err := f.prepareStored(&res, msg, data)
+// customer's. res is the resolved recipient; the targets that must not get the message are removed from it.
+func (f *Forwarder) RerouteTargets(res *recipient.Result, msg *spool.Message, r *spool.Recipient,
+	data policy.Message) ([]spool.Target, []spool.Copy, error) {
+	remote, err := f.prepareStored(res, msg, data)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -80,7 +77,7 @@ func (f *Forwarder) RerouteTargets(msg *spool.Message, r *spool.Recipient, data 
 		c.Copy.TLS = msg.TLS
 		remote[to] = c
 	}
-	targets, copies := f.storedTargets(&res, r, remote, spool.Copy{}, spool.Copy{})
+	targets, copies := f.storedTargets(res, r, remote, spool.Copy{}, spool.Copy{})
 	return targets, copies, nil
 }
 
@@ -90,9 +87,7 @@ func (f *Forwarder) prepareStored(res *recipient.Result, msg *spool.Message, dat
 		res.Expansion = nil
 	}
 	authors := ownership.ReadAuthors(data.Open())
-	if res.Expansion != nil && slices.ContainsFunc(res.Expansion.Targets, func(t relay.Target) bool { return !res.IsOwn(t.Destination) && maySpoof(authors, t) }) {
-		*res = res.WithinAccount()
-	}
+	*res = res.WithoutOutside(func(t relay.Target) bool { return maySpoof(authors, t) })
 	return f.PrepareUnverified(res, msg.From, false, data)
 }
 
@@ -101,7 +96,7 @@ func (f *Forwarder) prepareStored(res *recipient.Result, msg *spool.Message, dat
 func (f *Forwarder) storedTargets(res *recipient.Result, r *spool.Recipient, remote recipient.RemoteCopies,
 	own, other spool.Copy) (targets []spool.Target, copies []spool.Copy) {
 	separate := f.SeparatesCopies()
-	for _, d := range res.Deliveries(mail.Recipient{Original: r.Original, Notify: r.Notify}) {
+	for _, d := range res.Deliveries(mail.Recipient{Address: r.Address, Original: r.Original, Notify: r.Notify}) {
 		c := other
 		switch {
 		case d.Queue.IsOutbound():

@@ -119,12 +119,14 @@ func TestReleasedMailDoesNotBypassAnotherCustomersSpoofingCheck(t *testing.T) {
 	f := newForwarderWithAccounts(t)
 	tx := f.deps.Directory.R.(*kv.Store).Begin()
 	_, err := directory.PutAccounts{Items: []directory.PutAccount{{IfVersion: directory.AnyVersion, Account: directory.Account{Login: "bakker", Filtered: true}}}}.Apply(tx, now)
-	_, _, forwardErr := relay.PutForward{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"books@bakker.example"}, MaxForwards: 1}.Apply(tx, now)
+	members := []mail.Address{"books@bakker.example", "x@home.example"}
+	_, _, forwardErr := relay.PutForward{Login: "jansen", From: "info@jansen.example", To: members, MaxForwards: 1}.Apply(tx, now)
 	if err := errors.Join(err, forwardErr, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
 	to := &spool.Recipient{Address: "info@jansen.example"}
-	for author, want := range map[string]int{"anna@world.example": 1, "boss@bakker.example": 0, `"boss@bakker.example" <anna@world.example>`: 0, "nobody": 0} {
+	for author, want := range map[string]int{"anna@world.example": 2, "boss@bakker.example": 1,
+		`"boss@bakker.example" <anna@world.example>`: 1, "nobody": 1} {
 		targets, _, _, err := f.ReleaseTargets(&spool.Message{Queue: "quarantine/jansen", From: "anna@world.example"}, to, spool.Copy{}, messageFrom(author))
 		if err != nil || len(targets) != want {
 			t.Errorf("author %s: targets %+v, error %v", author, targets, err)

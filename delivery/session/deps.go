@@ -19,6 +19,7 @@ import (
 	"bsmtpd/mail/replyclass/providers"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Config holds the settings of a session. The fields are documented in delivery.Config.
@@ -98,15 +99,15 @@ type State interface {
 
 // Mailboxes stores queued mail whose recipient has since been given a mailbox or a forward here.
 type Mailboxes interface {
-	Enqueue(ctx context.Context, m spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error)
+	Enqueue(ctx context.Context, m spool.EnqueueFiltered, forwards []history.Forward, body io.Reader) (spool.EnqueueResult, error)
 }
 
 // Forwards expands the recipients of outbound mail whose domain has since become a customer's. forward.Forwarder
 // implements it.
 type Forwards interface {
 	Resolve(to mail.Address) (recipient.Result, error)
-	// RerouteTargets returns no targets if the recipient is not forwarded. header is the start of the message.
-	RerouteTargets(m *spool.Message, r *spool.Recipient, header policy.Message) ([]spool.Target, []spool.Copy, error)
+	// RerouteTargets returns the targets of r, which was resolved to res, and may reduce res. header is the start of the message.
+	RerouteTargets(res *recipient.Result, m *spool.Message, r *spool.Recipient, header policy.Message) ([]spool.Target, []spool.Copy, error)
 }
 
 // RecipientCache records which recipients a customer's server accepts. It is used only for accounts with filtering

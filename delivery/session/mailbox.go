@@ -8,11 +8,14 @@ import (
 	"maps"
 	"slices"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/spool/history"
 )
 
 // Queued mail is stored again if its recipient has since been given a mailbox, has lost its route in a mailbox domain,
@@ -20,17 +23,22 @@ import (
 // stores the copy and one settles the original. As with an SMTP push, a crash between the two steps or a lost response
 // to the first causes a duplicate.
 
-var mailboxFull = mail.Reply{Code: 452, Status: mail.Status{4, 2, 2}, Text: "the recipient's mailbox is full"}
+var (
+	mailboxFull  = mail.Reply{Code: 452, Status: mail.Status{4, 2, 2}, Text: "the recipient's mailbox is full"}
+	sharesCopies = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: "the address now leads to other recipients of the message"}
+)
 
 // deliverToMailbox stores the feeder's jobs for their recipients' mailboxes and forwards, and records a synthetic SMTP
-// reply for each. Failures are always temporary, because a full mailbox may have space later. If a recipient no
-// longer has either, the remaining jobs are left to the next session.
+// reply for each. Failures are always temporary, because a full mailbox may have space later. Only a full member of a
+// group bounces, so that the others need not wait. If a recipient no longer has a mailbox or a forward, the remaining
+// jobs are left to the next session.
 func (w *worker) deliverToMailbox() {
 	a, quotaLeft := w.a, map[mail.Login]int64{}
 	for a.startTimeLimit(); w.awaitJob(); a.watchdog.recordProgress() {
 		j := w.tracker.jobs[0]
 		byHolder := map[mail.Login][]spool.Recipient{}
 		var forwarded []spool.Recipient
+		served := map[string]bool{} // by readerOf
 		for _, r := range j.to {
 			if a.plan.router.isForwarded(r.Address) {
 				forwarded = append(forwarded, r)
@@ -43,6 +51,7 @@ func (w *worker) deliverToMailbox() {
 			if a.queue.IsAccount() && dest.Account.Login != a.queue.Login() {
 				return
 			}
+			served[readerOf(r.Address, dest)] = true
 			byHolder[dest.Holder().Login] = append(byHolder[dest.Holder().Login], r)
 		}
 		for _, login := range slices.Sorted(maps.Keys(byHolder)) {
@@ -50,8 +59,9 @@ func (w *worker) deliverToMailbox() {
 		}
 		for _, r := range forwarded {
 			one := &job{msg: j.msg, to: []spool.Recipient{r}}
-			res, err := a.storeForwarded(one)
-			a.recordStored(one, res, err)
+			if err := a.storeForwarded(one, served); err != nil {
+				a.recordStored(one, spool.EnqueueResult{}, err)
+			}
 		}
 		w.finishJob(j)
 	}
@@ -70,37 +80,72 @@ func (a *attempt) moveToMailbox(j *job, login mail.Login, quotaLeft map[mail.Log
 	if m.IsJunk() { // the new body starts with these headers, but the mark counts only in PrependHeaders
 		copies = []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: int64(len(m.PrependHeaders))}}
 	}
-	res, err := a.store(&m, []spool.Target{{Queue: spool.MailboxQueue(login), To: m.Envelope().To}}, copies)
+	res, err := a.store(&m, []spool.Target{{Queue: spool.MailboxQueue(login), To: m.Envelope().To}}, copies, nil)
 	if err == nil && res.ID == 0 {
 		quotaLeft[login] = res.Targets[0].Quota - res.Targets[0].Usage
 	}
 	a.recordStored(j, res, err)
 }
 
-// storeForwarded stores j, which has one recipient, for the targets of that recipient's forward.
-func (a *attempt) storeForwarded(j *job) (spool.EnqueueResult, error) {
+// readerOf identifies who gets one copy of a message for the address a: its user mailbox, or else the address itself.
+func readerOf(a mail.Address, d directory.Destination) string {
+	if d.User != nil {
+		return string(d.User.Login)
+	}
+	return string(a)
+}
+
+// storeForwarded stores j, which has one recipient, for those targets of that recipient's forward that are not in
+// served, and adds them to it. It records the result unless it returns an error.
+func (a *attempt) storeForwarded(j *job, served map[string]bool) error {
 	data, err := a.deps.State.Open(&j.msg)
 	if err != nil {
-		return spool.EnqueueResult{}, err
+		return err
 	}
 	header, err := io.ReadAll(io.LimitReader(data, mimeparse.MaxHeaderBytes))
 	if data.Close(); err != nil {
-		return spool.EnqueueResult{}, err
+		return err
 	}
-	start := policy.Message{Open: func() io.Reader { return bytes.NewReader(header) }, Size: j.msg.Size}
-	targets, copies, err := a.deps.Forwards.RerouteTargets(&j.msg, &j.to[0], start)
+	to := &j.to[0]
+	res, err := a.deps.Forwards.Resolve(to.Address)
 	switch {
 	case err != nil: // not wrapped, because mail.Unavailable would end the session
-		return spool.EnqueueResult{}, fmt.Errorf("expand the forward of %s: %v", j.to[0].Address, err)
-	case len(targets) == 0:
-		return spool.EnqueueResult{}, fmt.Errorf("the account of %s is being moved, or its forward has just been removed", j.to[0].Address)
+		return fmt.Errorf("expand the forward of %s: %v", to.Address, err)
+	case res.Expansion == nil:
+		return fmt.Errorf("the account of %s is being moved, or its forward has just been removed", to.Address)
 	}
-	return a.store(&j.msg, targets, copies)
+	x := res.Expansion
+	x.Targets = slices.DeleteFunc(x.Targets, func(t relay.Target) bool { return served[readerOf(t.To, t.Destination)] })
+	if len(x.Targets) == 0 {
+		a.results.recordAll(j, sharesCopies)
+		return nil
+	}
+	start := policy.Message{Open: func() io.Reader { return bytes.NewReader(header) }, Size: j.msg.Size}
+	targets, copies, err := a.deps.Forwards.RerouteTargets(&res, &j.msg, to, start)
+	if err != nil {
+		return fmt.Errorf("prepare the forward of %s: %v", to.Address, err)
+	}
+	var forwards []history.Forward
+	if res.Expansion != nil {
+		forwards = append(forwards, res.Record())
+		if skipped := res.Expansion.Skipped; len(skipped) > 0 { // rerouted mail has no history
+			a.deps.Log.Info("destinations of a forward skipped", "id", j.msg.ID, "address", string(to.Address), "skipped", skipped)
+		}
+	}
+	out, err := a.store(&j.msg, targets, copies, forwards)
+	if err == nil && out.ID != 0 {
+		for _, d := range res.Deliveries(mail.Recipient{}) {
+			served[readerOf(d.To.Address, d.Destination)] = true
+		}
+	}
+	a.recordStored(j, out, err)
+	return nil
 }
 
 // store stores m as a new message. Canceling the session does not interrupt it, because the outcome would then be
 // unknown.
-func (a *attempt) store(m *spool.Message, targets []spool.Target, copies []spool.Copy) (spool.EnqueueResult, error) {
+func (a *attempt) store(m *spool.Message, targets []spool.Target, copies []spool.Copy,
+	forwards []history.Forward) (spool.EnqueueResult, error) {
 	c := spool.Enqueue{Envelope: m.Envelope(), Targets: targets, Size: m.Size}
 	c.Envelope.To = nil
 	for _, t := range targets {
@@ -113,7 +158,7 @@ func (a *attempt) store(m *spool.Message, targets []spool.Target, copies []spool
 	defer data.Close()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(a.control.ctx), reportRetryBudget)
 	defer cancel()
-	return a.deps.Mailboxes.Enqueue(ctx, spool.EnqueueFiltered{Enqueue: c, Copies: copies, AllOrNone: len(targets) > 1}, data)
+	return a.deps.Mailboxes.Enqueue(ctx, spool.EnqueueFiltered{Enqueue: c, Copies: copies}, forwards, data)
 }
 
 // recordStored records the result of storing j.

@@ -13,10 +13,8 @@ const (
 
 // RecordKinds declares the records of this package.
 var RecordKinds = record.Kinds{
-	// Settings of an account
-	record.OfAccount(settingsPrefix, "<login>", kindName, 4, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Kept),
-	// Settings of one of its domains
-	record.OfAccount(settingsPrefix, "<login>/<domain>", kindName, 4, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Kept),
+	AccountSettingsRecords,
+	DomainSettingsRecords,
 
 	// An empty record says that recipients=listed applies without the spam filter, because it was set at protocol
 	// version 15 or later. An older setting is dormant: its list had no effect and may be stale. See doc/howto/upgrade-older.md.
@@ -26,3 +24,11 @@ var RecordKinds = record.Kinds{
 	record.OfCluster(signingKeyPrefix, "<number>", kindName, 4, record.Reported, record.Kept),
 	record.OfCluster(mailboxSigningKey, "", kindName, SigningProtocol, record.Reported, record.Kept),
 }
+
+// The Settings of an account, and of one of its domains.
+var (
+	AccountSettingsRecords = record.OfAccount(settingsPrefix, "<login>", kindName, 4,
+		record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Kept)
+	DomainSettingsRecords = record.OfAccount(settingsPrefix, "<login>/<domain>", kindName, 4,
+		record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Kept)
+)

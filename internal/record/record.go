@@ -72,6 +72,16 @@ func WithField[T any](k *Kind, name string, since int, isSet func(*T) bool) *Kin
 	return k
 }
 
+// RequiredProtocol returns the protocol version of the newest field declared by WithField that a value uses, or 0.
+func (k *Kind) RequiredProtocol(value []byte) (version int) {
+	for _, f := range k.newFields {
+		if f.isSet(value) {
+			version = max(version, f.since)
+		}
+	}
+	return version
+}
+
 // OwnerField is a field at the start of a layout that identifies an account.
 type OwnerField string
 

@@ -162,8 +162,10 @@ func (q *Queue) Resend(ctx context.Context, mark catalog.MarkResent, enqueue spo
 }
 
 // Enqueue implements session.Mailboxes.
-func (q *Queue) Enqueue(ctx context.Context, c spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
-	return q.storeAccepted(ctx, intake.Message{Source: intake.Rerouted, Mail: c}, history.Arrival{}, body)
+func (q *Queue) Enqueue(ctx context.Context, c spool.EnqueueFiltered, forwards []history.Forward,
+	body io.Reader) (spool.EnqueueResult, error) {
+	m := intake.Message{Source: intake.Rerouted, Mail: c, History: history.Arrival{Forwards: forwards}}
+	return q.storeAccepted(ctx, m, history.Arrival{}, body)
 }
 
 // storeAccepted stores mail that was accepted before as a new message. arrival describes its original client.

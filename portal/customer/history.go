@@ -197,11 +197,11 @@ func showTimeline(req *web.Request) error {
 		}
 		if e.What == "returned" && isUser(e.By) {
 			s.Name = "canceled"
-		} else if e.What == "returned" && (e.By == "" || strings.HasPrefix(e.Words, "4")) { // bounced without a permanent rejection
-			s.Name = "undeliverable"
-		} else if reply, forged := strings.CutPrefix(e.Words, forgedNote); forged && e.What == "returned" {
+		} else if reply, forged := strings.CutPrefix(e.Words, mail.ForgedNote); forged && e.What == "returned" {
 			s.Name = "not-returned"
 			s.Reply = reply
+		} else if e.What == "returned" && (e.By == "" || strings.HasPrefix(e.Words, "4")) { // bounced without a permanent rejection
+			s.Name = "undeliverable"
 		}
 		p.Steps = append(p.Steps, s)
 	}

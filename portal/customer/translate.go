@@ -45,9 +45,6 @@ var eventNotes = map[string]string{
 	"with the domain to another account, as message ": "timeline.note-reassigned",
 }
 
-// forgedNote is the stored prefix of a server's rejection that caused no bounce.
-const forgedNote = "no bounce sent to the forged sender: "
-
 // eventText returns the details of a history event in the page's language.
 func eventText(req *web.Request, e *wire.HistoryEvent) string {
 	switch e.What {

@@ -5,10 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/mail/idn"
 	"bsmtpd/portal/web"
 )
 
@@ -25,8 +23,17 @@ type groupsPage struct {
 
 // accountForwards returns the account's forwards without those of its users.
 func accountForwards(req *web.Request) ([]wire.Forward, error) {
-	forwards, err := web.All(req.API.Forwards(req.Ctx, req.Login(), client.Page{}))
+	forwards, err := web.All(req.API.Forwards(req.Ctx, req.Login(), web.ClientPage("", 0)))
 	return slices.DeleteFunc(forwards, func(f wire.Forward) bool { return f.Kind == wire.ForwardUser }), err
+}
+
+// showGroups asks an owner to log in again before showing the form, so that the typed members are not lost.
+func showGroups(req *web.Request) error {
+	show := func(req *web.Request) error { return renderGroups(req, "") }
+	if req.Me.Role == "customer" {
+		return req.RequireRecentLogin(show)
+	}
+	return show(req)
 }
 
 // renderGroups shows the group that the request names, or else the list. If formError is not empty, the page shows it
@@ -60,19 +67,11 @@ func renderGroups(req *web.Request, formError string) error {
 	return req.RenderStatus("groups", http.StatusUnprocessableEntity, p)
 }
 
-// completeAddress adds a domain to a name that has none.
-func completeAddress(name string, domain mail.Domain) mail.Address {
-	if !strings.Contains(name, "@") {
-		name += "@" + string(domain)
-	}
-	return mail.Address(strings.ToLower(idn.AddressToASCII(name)))
-}
-
 // saveGroup replaces the members of the group that the form names, or else adds a group.
 func saveGroup(req *web.Request) error {
 	address := mail.Address(req.Form("group"))
 	if address == "" {
-		address = completeAddress(req.Form("name"), mail.Domain(req.Form("domain")))
+		address = web.CompleteAddress(req.Form("name"), mail.Domain(req.Form("domain")))
 		forwards, err := accountForwards(req)
 		if err != nil {
 			return err
@@ -83,7 +82,7 @@ func saveGroup(req *web.Request) error {
 	}
 	group := wire.PutForward{Kind: wire.ForwardGroup}
 	for _, name := range formList[string](req, "members") {
-		group.To = append(group.To, completeAddress(name, address.Domain()))
+		group.To = append(group.To, web.CompleteAddress(name, address.Domain()))
 	}
 	if len(group.To) == 0 {
 		return renderGroups(req, req.Text("groups.error-invalid"))
@@ -93,9 +92,9 @@ func saveGroup(req *web.Request) error {
 		return renderGroupError(req, err)
 	}
 	note := web.Note{Kind: "ok", Text: req.Text("groups.saved", "address", string(address))}
-	if warning != "" {
+	if _, members, found := strings.Cut(warning, ": "); found {
 		note.Kind = "look"
-		note.Advice = req.Text("mailboxes.warning", "text", warning)
+		note.Advice = req.Text("groups.skipped", "members", members)
 	}
 	return req.RedirectWithNote(req.Base+"/groups", note)
 }
@@ -111,6 +110,9 @@ func renderGroupError(req *web.Request, err error) error {
 		return renderGroups(req, req.Text("groups.error-exists"))
 	case mail.Limit:
 		return renderGroups(req, req.Text("groups.error-limit"))
+	}
+	if strings.Contains(err.Error(), "only the provider can change") {
+		return renderGroups(req, req.EnglishOr(err.Error(), "groups.error-exists"))
 	}
 	if strings.Contains(err.Error(), "forwarding loop") {
 		return renderGroups(req, req.Text("groups.error-loop"))

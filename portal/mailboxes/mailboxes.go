@@ -30,7 +30,7 @@ func Register(s *web.Site) {
 		s.HandleOwner("POST "+path, submit)
 		s.HandleOperatorForm(staffPrefix+path, nil, submit)
 	}
-	s.HandleOwner("GET /groups", func(req *web.Request) error { return renderGroups(req, "") })
+	s.HandleOwner("GET /groups", showGroups)
 	s.HandleOwner("POST /groups", saveGroup)
 	s.HandleOwner("POST /groups/remove", removeGroup)
 }

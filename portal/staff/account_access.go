@@ -213,7 +213,7 @@ func putForward(req *web.Request) error {
 func confirmRemoveForward(req *web.Request, formErr error) error {
 	login, from := mail.Login(req.HTTP.PathValue("login")), req.HTTP.FormValue("from")
 	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Stop forwarding mail for " + from + "?", Action: customerPath(login) + "/forwards/remove", Back: customerPath(login) + "/forwards",
-		Effects: []string{"Mail for this address will be delivered to the customer again."},
+		Effects: []string{"Mail for this address will go to its mailbox or server. If it has neither, the mail will be rejected."},
 		Hidden:  [][2]string{{"from", from}, {"kind", req.HTTP.FormValue("kind")}},
 		Undo:    "Add the forward again.", Label: "Stop forwarding"}, formErr)
 }

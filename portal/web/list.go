@@ -92,3 +92,11 @@ func AddressPattern(address string) string {
 	}
 	return "*" + address + "*"
 }
+
+// CompleteAddress returns the ASCII form of a typed address, in lower case. It adds a domain to a name that has none.
+func CompleteAddress(name string, domain mail.Domain) mail.Address {
+	if !strings.Contains(name, "@") {
+		name += "@" + string(domain)
+	}
+	return mail.Address(strings.ToLower(idn.AddressToASCII(name)))
+}

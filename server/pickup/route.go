@@ -39,16 +39,14 @@ func (s *submission) routeRecipients(ctx context.Context, env *maildrop.Envelope
 	if env.NotifyNever {
 		rcpt.Notify = mail.NotifyNever
 	}
-	count := 0
+	var budget recipient.Budget
 	for _, addr := range env.To {
 		res, err := s.resolve(addr)
 		if err == nil {
 			err = s.checkRules(ctx, res.Address, res.Queue())
 		}
-		if err == nil {
-			if count += len(res.Deliveries(rcpt)); count > spool.MaxRecipients {
-				err = &rejection{"too many recipients after forwarding; the rest is sent separately", false}
-			}
+		if err == nil && !budget.Take(res.Address, res.Expansion) {
+			err = &rejection{"too many recipients after forwarding; the rest is sent separately", false}
 		}
 		if err == nil {
 			err = s.route(res, rcpt, data)

@@ -91,6 +91,7 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 	s.data = append([]byte(received.Header+s.missingHeaders(env.FullName, body)), body...)
 	s.env.EightBit = eightBit
 	m := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: s.env, Targets: s.targets, Size: int64(len(s.data))}, Received: received}
+	m.Authenticated = s.isFromAccount()
 	charge, err := s.checkOutbound(ctx, &m)
 	if err != nil {
 		return toRejection(err)
@@ -117,6 +118,15 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 		"message_id", c.readHeaders(s.data).MessageID)
 	s.reportSplit(ctx, env, data)
 	return nil
+}
+
+// isFromAccount reports whether the envelope sender is an address of the configured account.
+func (s *submission) isFromAccount() bool {
+	if s.cfg.Account == "" || s.env.From.IsNull() {
+		return false
+	}
+	res, err := s.deps.Resolver.Resolve(s.env.From)
+	return err == nil && res.Exists() && string(res.Account.Login) == s.cfg.Account
 }
 
 // checkOutbound runs the outbound checks of the configured account, and returns the charge against its sending

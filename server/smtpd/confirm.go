@@ -1,18 +1,15 @@
 package smtpd
 
 import (
-	"cmp"
 	"slices"
 
 	"bsmtpd/account/recipient"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
-// takeConfirmations returns the success DSNs that a customer, sending from their own address, has requested for
-// recipients that lead to mailboxes. It clears NOTIFY=SUCCESS for those recipients, because a DSN from another target of
-// a forward would reveal that target. It must precede routeRecipients.
-func (t *transaction) takeConfirmations() (requests []spool.Confirmation) {
+// confirmations returns the success DSNs that a customer, sending from their own address, has requested for recipients
+// that lead to mailboxes. It must precede routeRecipients.
+func (t *transaction) confirmations() (requests []spool.Confirmation) {
 	if t.senderAccount == "" {
 		return nil
 	}
@@ -32,7 +29,6 @@ func (t *transaction) takeConfirmations() (requests []spool.Confirmation) {
 		}
 		if len(c.Mailboxes) > 0 {
 			requests = append(requests, c)
-			t.to[i].Notify = cmp.Or(to.Notify&^mail.NotifySuccess, mail.NotifyNever)
 		}
 	}
 	return requests

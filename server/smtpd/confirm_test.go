@@ -19,12 +19,17 @@ func TestAGroupIsConfirmedUnderItsOwnAddress(t *testing.T) {
 	tx := transaction{to: []mail.Recipient{team, pushed, {Address: "piet@a.example"}},
 		queues:   []spool.QueueName{"mailbox/a", "account/b", "mailbox/piet"},
 		forwards: map[mail.Address]*forwardPlan{team.Address: {Result: recipient.Result{Address: team.Address, Expansion: members}}}}
-	if got := tx.takeConfirmations(); got != nil {
+	if got := tx.confirmations(); got != nil {
 		t.Errorf("a foreign sender gets %+v", got)
 	}
 	tx.senderAccount = "c"
 	want := []spool.Confirmation{{To: team, Mailboxes: []spool.QueueName{"mailbox/anna"}}}
-	if got := tx.takeConfirmations(); !reflect.DeepEqual(got, want) || tx.to[0].Notify != mail.NotifyFailure || tx.to[1] != pushed {
-		t.Errorf("confirmations %+v, recipients %+v", got, tx.to)
+	if got := tx.confirmations(); !reflect.DeepEqual(got, want) {
+		t.Errorf("confirmations %+v", got)
+	}
+	for _, d := range tx.forwards[team.Address].Deliveries(team) {
+		if d.To.Notify != mail.NotifyFailure {
+			t.Errorf("a success DSN would name the member %+v", d.To)
+		}
 	}
 }

@@ -181,7 +181,7 @@ func (s *session) store() (mail.ID, *rejection) {
 	if r := s.checkGrant(); r != nil {
 		return 0, r
 	}
-	confirmations := t.takeConfirmations()
+	confirmations := t.confirmations()
 	routed, r := s.checkMessage()
 	if r != nil {
 		return 0, r
@@ -192,7 +192,8 @@ func (s *session) store() (mail.ID, *rejection) {
 	if r := s.attachCaseReplies(ctx); r != nil {
 		return 0, r
 	}
-	a := spool.EnqueueFiltered{Enqueue: m, Copies: routed.copies, AllOrNone: s.isUpstream(), Received: t.received}
+	a := spool.EnqueueFiltered{Enqueue: m, Copies: routed.copies, Received: t.received}
+	a.AllOrNone = s.isUpstream() && !t.hasGroup() // RCPT cannot defer a full member alone
 	a.Authenticated = t.senderAccount != ""
 	t.adoptAddedMessageID(routed.copies)
 	routed.arrival.Headers = t.identity

@@ -151,6 +151,9 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *rejection {
 
 // addRecipient checks a new recipient, and adds it to the transaction.
 func (s *session) addRecipient(to mail.Recipient) *rejection {
+	if s.tx.budget.IsExceeded() {
+		return needsSeparateTransaction()
+	}
 	defer func(accepted int) {
 		if len(s.tx.to) == accepted {
 			delete(s.tx.forwards, to.Address)
@@ -170,14 +173,12 @@ func (s *session) addRecipient(to mail.Recipient) *rejection {
 		// If only one of two customers turned out to be over quota, that copy could not be bounced.
 		return reject(reasonRecipients, 452, mail.Status{4, 5, 3}, "a message without a sender is limited to one customer; send it separately to the others")
 	}
-	targetCount := s.tx.targetCount + s.tx.countTargets(to.Address)
-	if targetCount > spool.MaxRecipients {
+	if !s.tx.takeBudget(to.Address) {
 		return needsSeparateTransaction()
 	}
 	if r := s.reserveRecipient(&to); r != nil {
 		return r
 	}
-	s.tx.targetCount = targetCount
 	s.tx.to = append(s.tx.to, to)
 	s.tx.queues = append(s.tx.queues, queue)
 	s.trace.SetAccount(queue.Login())

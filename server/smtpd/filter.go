@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/recipient"
@@ -140,6 +141,9 @@ func (t *transaction) routeRecipients(outcomes []policy.Outcome) (routedMessage,
 		}
 		routed.add(queue, t.to[i], localCopy, decision)
 	}
+	if len(t.forwards) > 1 {
+		routed.limitRecipients()
+	}
 	return routed, nil
 }
 
@@ -186,14 +190,47 @@ func (m *routedMessage) add(queue spool.QueueName, to mail.Recipient, c spool.Co
 	m.copies[idx].QuarantineLimit = capacity
 }
 
+// limitRecipients keeps the message within spool.MaxRecipients. A member of two groups was counted once, but is a
+// recipient twice if only one group's mail is quarantined. Such members then get no quarantined copy.
+func (m *routedMessage) limitRecipients() {
+	count := 0
+	delivered := map[mail.Address]bool{}
+	for _, t := range m.targets {
+		count += len(t.To)
+		for _, r := range t.To {
+			delivered[r.Address] = delivered[r.Address] || !t.Queue.IsQuarantine()
+		}
+	}
+	if count <= spool.MaxRecipients {
+		return
+	}
+	for i := len(m.targets) - 1; i >= 0; i-- {
+		t := &m.targets[i]
+		if t.Queue.IsQuarantine() {
+			t.To = slices.DeleteFunc(t.To, func(r mail.Recipient) bool { return delivered[r.Address] })
+		}
+		if len(t.To) == 0 {
+			m.targets = slices.Delete(m.targets, i, i+1)
+			m.copies = slices.Delete(m.copies, i, i+1)
+			m.arrival.Decisions = slices.Delete(m.arrival.Decisions, i, i+1)
+		}
+	}
+}
+
 // limitHeaders drops a copy's added headers if they would exceed maxTotalPrependBytes, or are shorter than the
 // bytes they replace, which the spool rejects. It returns the total size that remains. For a message to hundreds of
-// customers, leaving some copies untagged is better than rejecting it.
+// customers, leaving some copies untagged is better than rejecting it. A leading Delivered-To header always stays,
+// because it ends a loop.
 func (m *routedMessage) limitHeaders() (total int64) {
 	for i := range m.copies {
 		c := &m.copies[i]
 		if n := int64(len(c.PrependHeaders)); total+n > maxTotalPrependBytes || c.SkipBytes > n {
-			c.PrependHeaders, c.SkipBytes = "", 0
+			kept := 0
+			if strings.HasPrefix(c.PrependHeaders, "Delivered-To:") {
+				kept = strings.IndexByte(c.PrependHeaders, '\n') + 1
+			}
+			c.PrependHeaders = c.PrependHeaders[:kept]
+			c.SkipBytes = 0
 		}
 		total += int64(len(c.PrependHeaders))
 	}

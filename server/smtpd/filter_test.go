@@ -12,6 +12,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // faultyFilter is a Filter that fails at one stage and accepts everything at the others.
@@ -167,5 +168,19 @@ func TestTheLogSaysWhyMailIsInQuarantine(t *testing.T) {
 	defer fx.mu.Unlock()
 	if output := fx.log.String(); !strings.Contains(output, `queues=[quarantine/jansen] why="setup.exe is a Windows program [windows-programs]"`) {
 		t.Error(output)
+	}
+}
+
+func TestQuarantinedDuplicatesDoNotExceedTheRecipientLimit(t *testing.T) {
+	var m routedMessage
+	for i := range spool.MaxRecipients/2 + 1 {
+		to := mail.Recipient{Address: mail.Address(fmt.Sprintf("u%d@customer.example", i))}
+		m.add("quarantine/jansen", to, spool.Copy{}, history.Decision{})
+		m.add("mailbox/jansen", to, spool.Copy{}, history.Decision{})
+	}
+	m.add("quarantine/piet", mail.Recipient{Address: "x@piet.example"}, spool.Copy{}, history.Decision{})
+	m.limitRecipients()
+	if len(m.targets) != 2 || len(m.copies) != 2 || len(m.arrival.Decisions) != 2 || m.targets[0].Queue != "mailbox/jansen" {
+		t.Errorf("%d targets, starting with %s", len(m.targets), m.targets[0].Queue)
 	}
 }

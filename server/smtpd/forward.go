@@ -54,8 +54,9 @@ type forwardPlan struct {
 	recipient.Result
 
 	// isSubmitters is set if the forward belongs to transaction.senderAccount and has remote targets. These then get
-	// the same copy as the submitter's direct recipients.
+	// the same sender and signature as the submitter's direct recipients.
 	isSubmitters bool
+	isCharged    bool // isSubmitters is set, and transaction.isChargedFor applies to a target
 
 	approved bool // the message passed the filter, and will be forwarded
 	remote   recipient.RemoteCopies
@@ -87,6 +88,7 @@ func (t *transaction) planForward(to mail.Address, res recipient.Result) error {
 	fwd := &forwardPlan{Result: res}
 	if res.Expansion != nil {
 		fwd.isSubmitters = !res.Returned && res.Account.Login == t.senderAccount && res.Expansion.HasRemoteTarget()
+		fwd.isCharged = fwd.isSubmitters && slices.ContainsFunc(res.Expansion.Targets, t.isChargedFor)
 		if slices.ContainsFunc(fwd.remoteQueues(), func(q spool.QueueName) bool { return t.hasSenderConflict(q, fwd.party()) }) {
 			return needsSeparateTransaction()
 		}
@@ -98,14 +100,22 @@ func (t *transaction) planForward(to mail.Address, res recipient.Result) error {
 	return nil
 }
 
-// countTargets returns how much of spool.MaxRecipients a recipient may use. Its history record counts as well.
-func (t *transaction) countTargets(to mail.Address) int {
-	fwd := t.forwards[to]
-	if fwd == nil || fwd.Expansion == nil {
-		return 1
+// takeBudget counts the final recipients of a new recipient, and reports whether they fit.
+func (t *transaction) takeBudget(to mail.Address) bool {
+	if fwd := t.forwards[to]; fwd != nil {
+		return t.budget.Take(fwd.Address, fwd.Expansion)
 	}
-	x := fwd.Expansion
-	return min(len(x.Targets)+len(x.Users)+len(x.Skipped), spool.MaxRecipients)
+	return t.budget.Take(to, nil)
+}
+
+// hasGroup reports whether a recipient has several members, whose quotas RCPT has not checked.
+func (t *transaction) hasGroup() bool {
+	for _, fwd := range t.forwards {
+		if !fwd.NeedsHolderQuota() && len(fwd.Expansion.Targets) > 1 {
+			return true
+		}
+	}
+	return false
 }
 
 func needsSeparateTransaction() *rejection {
@@ -153,7 +163,7 @@ func (t *transaction) isFiltered(i int) bool {
 // their own forward to one.
 func (t *transaction) isRemote(i int) bool {
 	if fwd := t.forwards[t.to[i].Address]; fwd != nil {
-		return fwd.isSubmitters
+		return fwd.isCharged
 	}
 	return t.queues[i].IsOutbound()
 }
@@ -311,6 +321,12 @@ func (fwd *forwardPlan) isOutsideMember(t relay.Target) bool {
 	return t.Forwarder == fwd.Holder().Login || !slices.ContainsFunc(fwd.Expansion.Users, isForwarder)
 }
 
+// hasForwarded reports whether the forward of the address a leads to another target of x, which may be nil.
+func hasForwarded(x *relay.Expansion, a mail.Address) bool {
+	name := relay.NormalizeAddress(a)
+	return x != nil && slices.ContainsFunc(x.Targets, func(t relay.Target) bool { return t.To != a && slices.Contains(t.Via, name) })
+}
+
 // addForward adds the targets of a forward or an SRS bounce to the message, and records a forward for the history.
 func (m *routedMessage) addForward(fwd *forwardPlan, r mail.Recipient, outcome policy.Outcome) {
 	res, verdict := fwd.reach(outcome.Verdict)
@@ -322,12 +338,13 @@ func (m *routedMessage) addForward(fwd *forwardPlan, r mail.Recipient, outcome p
 			quarantined = spoofed.Verdict >= policy.Quarantine
 		} else if d.Queue.IsOutbound() {
 			c = fwd.remote[d.To.Address].Copy
-			d.To.Notify = fwd.remote[d.To.Address].Notify(r.Notify)
+			d.To.Notify = fwd.remote[d.To.Address].Notify(d.To.Notify)
 		} else if !res.IsOwn(d.Destination) {
 			c = spool.Copy{}
 		}
 		if quarantined {
-			if d.Queue = spool.QuarantineQueue(d.Queue.Login()); res.Expansion != nil && slices.Contains(res.Expansion.Via, relay.NormalizeAddress(d.To.Address)) {
+			d.Queue = spool.QuarantineQueue(d.Queue.Login())
+			if hasForwarded(res.Expansion, d.To.Address) {
 				c.PrependHeaders = "Delivered-To: " + d.To.Address.Wire() + "\r\n" + c.PrependHeaders // a release must not expand its forward again
 			}
 		}

@@ -142,7 +142,7 @@ func (h relayHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error)
 	if s.tx.submitter == nil {
 		return h.rcptUnauthenticated(s, to)
 	}
-	res, err := h.mx.resolver(s).Resolve(to)
+	res, err := h.mx.resolver(s).Locate(to)
 	switch {
 	case errors.As(err, new(*policy.Rejection)) || res.Returned: // an SRS address
 		return h.mx.rcpt(s, to)
@@ -153,7 +153,7 @@ func (h relayHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error)
 		return "", requireTLSUnsupported(to)
 	default:
 		queue, err := h.mx.rcpt(s, to)
-		if fwd := s.tx.forwards[to]; err == nil && fwd != nil && fwd.isSubmitters {
+		if fwd := s.tx.forwards[to]; err == nil && fwd != nil && fwd.isCharged {
 			err = asTemporary(h.outbound.CheckRecipient(s.srv.checkCtx, h.envelope(s, s.tx.env.From), to))
 		}
 		return queue, err
@@ -203,29 +203,47 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	if err := h.outbound.CheckAuthors(env, func() io.Reader { return s.tx.body.reader() }); err != nil {
 		return routedMessage{}, err
 	}
+	isCharged := len(env.To) > 0
+	if !isCharged { // the copies for colleagues' forwards are still scanned and signed
+		env.To = s.tx.submittersForwards()
+	}
 	if len(env.To) == 0 {
 		return h.mx.data(s)
 	}
-	var result relay.OutboundResult
-	var sender relay.ForwardSender
+	var submission *relay.Submission
 	outcomes := make([]policy.Outcome, len(s.tx.to))
-	err := s.scanMessage(func(ctx context.Context, m *scannedMessage) (err error) {
+	err := s.scanMessage(func(ctx context.Context, m *scannedMessage) error {
 		msg := policy.Message{Open: m.open, Size: m.size, OwnHeaders: 1}
-		if result, err = h.outbound.CheckMessage(ctx, env, msg); err != nil {
+		result, err := h.outbound.CheckMessage(ctx, env, msg)
+		if !isCharged && errors.As(err, new(*policy.Rejection)) { // the colleagues get it in their mailboxes
+			err = h.mx.filterMessage(ctx, s, msg, outcomes)
+			for _, to := range env.To {
+				s.tx.forwards[to].approved = false
+			}
 			return err
 		}
-		if sender, err = h.envelopeSender(s, result.UnroutableSender, msg); err != nil {
+		if err != nil {
 			return err
 		}
-		return h.mx.filterMessage(ctx, s, msg, outcomes)
+		if isCharged {
+			submission = &result.Submission
+		}
+		sender, err := h.envelopeSender(s, result.UnroutableSender, msg)
+		if err != nil {
+			return err
+		}
+		if err := h.mx.filterMessage(ctx, s, msg, outcomes); err != nil {
+			return err
+		}
+		s.tx.setSubmitted(spool.Copy{PrependHeaders: result.PrependHeaders, TLS: s.tx.tlsRequirement(result.TLS), From: sender.From,
+			OriginalFrom: sender.Original, Sender: &spool.Sender{Login: env.Client.Login, Server: env.Client.Server}}, sender.SuppressDSN)
+		return nil
 	})
 	if err != nil {
 		return routedMessage{}, err
 	}
-	s.tx.setSubmitted(spool.Copy{PrependHeaders: result.PrependHeaders, TLS: s.tx.tlsRequirement(result.TLS), From: sender.From,
-		OriginalFrom: sender.Original, Sender: &spool.Sender{Login: env.Client.Login, Server: env.Client.Server}}, sender.SuppressDSN)
 	routed, err := s.tx.routeRecipients(outcomes)
-	routed.submission = &result.Submission
+	routed.submission = submission
 	return routed, err
 }
 

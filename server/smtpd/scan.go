@@ -14,7 +14,7 @@ const (
 	// even if it was stored. RFC 5321 section 4.5.3.2.6 recommends that clients wait 10 minutes, but some do not.
 	scanTimeout          = time.Minute
 	maxPrependBytes      = 64 << 10 // headers added to one copy
-	maxTotalPrependBytes = 1 << 20  // headers added to all copies, which must fit in one Raft command
+	maxTotalPrependBytes = 2 << 20  // headers added to all copies, which must fit in one Raft command
 )
 
 // scanMessage calls f with read access to the received message. f must return when its context is canceled, which

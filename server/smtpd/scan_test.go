@@ -155,11 +155,13 @@ func TestWhatIsAddedAreHeaderFields(t *testing.T) {
 
 // Otherwise the command would be too large for the Raft log, and the message would be rejected permanently.
 func TestFieldsForHundredsOfCustomersFitIntoACommand(t *testing.T) {
+	const deliveredTo = "Delivered-To: all@customer.example\r\n"
 	m := routedMessage{copies: make([]spool.Copy, 1000)}
 	for i := range m.copies {
 		m.copies[i] = spool.Copy{PrependHeaders: strings.Repeat("A: b\r\n", 2000), SkipBytes: 100, QuarantineLimit: 7}
 	}
-	first, last := m.copies[0], spool.Copy{QuarantineLimit: 7}
+	m.copies[999].PrependHeaders = deliveredTo + m.copies[999].PrependHeaders
+	first, last := m.copies[0], spool.Copy{PrependHeaders: deliveredTo, QuarantineLimit: 7}
 	if n := m.limitHeaders(); n == 0 || n > maxTotalPrependBytes || m.copies[0] != first || m.copies[999] != last {
 		t.Errorf("%d octets are left; the last copy is %+v", n, m.copies[999])
 	}

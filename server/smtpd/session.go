@@ -105,7 +105,7 @@ type transaction struct {
 	forwards        map[mail.Address]*forwardPlan // forwarded recipients and SRS bounces
 	oneCopyPerQueue bool                          // Forwarder.SeparatesCopies was false at the first of forwards
 	submitted       *recipient.RemoteCopy         // the submitter's outbound copy; nil if there is none
-	targetCount     int                           // the sum of countTargets over to
+	budget          recipient.Budget              // counts the final recipients
 	srsProbe        mail.Address                  // the sole recipient of a message that will be rejected; see acceptSRSProbe
 	relayTestRcpt   mail.Address                  // the sole recipient of an open relay test message; see matchRelayTest
 	verification    *registration.Request         // the request whose code is the sole recipient; see matchVerification

@@ -36,10 +36,12 @@ const (
 
 // groupModel predicts who gets the mail for one domain.
 type groupModel struct {
-	kind     directory.DomainKind
-	routed   []string
-	users    map[string]userState
-	forwards map[string]relay.PutForward // by the name of the group or user
+	kind      directory.DomainKind
+	routed    []string
+	users     map[string]userState
+	forwards  map[string]relay.PutForward // by the name of the group or user
+	addedAt   map[string]mail.Time        // of forwards
+	removedAt map[string]mail.Time        // of users
 }
 
 // finalRecipient is an address in the queue that gets its mail.
@@ -60,6 +62,10 @@ func (m *groupModel) resolve(a mail.Address) (final []finalRecipient, skipped []
 		return nil, []mail.Address{a}
 	}
 	for _, to := range f.To {
+		if m.isRemovedMember(name, to) {
+			skipped = append(skipped, to)
+			continue
+		}
 		moreFinal, moreSkipped := m.resolve(to)
 		final = append(final, moreFinal...)
 		skipped = append(skipped, moreSkipped...)
@@ -69,6 +75,22 @@ func (m *groupModel) resolve(a mail.Address) (final []finalRecipient, skipped []
 		final = append(final, finalRecipient{m.queueOf(a, name), a})
 	}
 	return final, skipped
+}
+
+// isRemovedMember reports whether a forward skips a destination because its mailbox is removed.
+func (m *groupModel) isRemovedMember(forward string, to mail.Address) bool {
+	user := strings.TrimPrefix(to.Local(), aliasPrefix)
+	f := m.forwards[forward]
+	switch {
+	case m.users[user] != userRemoved:
+		return false
+	case f.Group != nil:
+		return true
+	case m.kind == directory.KindPush:
+		return false
+	}
+	hasOthers := slices.ContainsFunc(f.To, func(other mail.Address) bool { return other != to })
+	return hasOthers || m.addedAt[forward] < m.removedAt[user]
 }
 
 // queueOf returns the queue of an address without regard to forwards, or "" if it gets no mail as a member.
@@ -82,8 +104,6 @@ func (m *groupModel) queueOf(a mail.Address, name string) spool.QueueName {
 		return ""
 	case m.kind == directory.KindPush, slices.Contains(m.routed, name):
 		return spool.AccountQueue(school)
-	case state == userRemoved:
-		return ""
 	case m.kind == directory.KindCatchAll, name == "postmaster":
 		return spool.MailboxQueue(school)
 	}

@@ -51,7 +51,8 @@ type groupSimulation struct {
 // runGroups runs one simulation and returns its log.
 func runGroups(seed uint64) [][]byte {
 	sim := &groupSimulation{rng: rand.New(rand.NewPCG(seed, 8)), node: newReplica("node", newMemStore(), nil)}
-	sim.model = groupModel{users: map[string]userState{}, forwards: map[string]relay.PutForward{}}
+	sim.model = groupModel{users: map[string]userState{}, forwards: map[string]relay.PutForward{},
+		addedAt: map[string]mail.Time{}, removedAt: map[string]mail.Time{}}
 	sim.putAccount(directory.Account{Login: school})
 	sim.changeDomain()
 	for range stepsPerRun {
@@ -79,8 +80,13 @@ func (sim *groupSimulation) ReverseSRS(mail.Address) (mail.Address, error) { ret
 
 func (sim *groupSimulation) isFinalized() bool { return len(sim.log) >= unfinalizedGroupEntries }
 
+// now returns the time of the next entry.
+func (sim *groupSimulation) now() mail.Time {
+	return epoch.Add(time.Duration(len(sim.log)) * time.Second)
+}
+
 func (sim *groupSimulation) submit(payload any, body []byte) machine.Reply {
-	entry := encodeEntry(epoch.Add(time.Duration(len(sim.log))*time.Second), proposal{payload, body})
+	entry := encodeEntry(sim.now(), proposal{payload, body})
 	if !sim.isFinalized() {
 		entry[0] = machine.PreviousProtocol
 	}
@@ -137,6 +143,7 @@ func (sim *groupSimulation) changeUser() {
 		a.Inactive = "has left"
 	case userRemoved:
 		a.Removed = 1
+		sim.model.removedAt[name] = sim.now()
 	}
 	sim.putAccount(a)
 	sim.model.users[name] = state
@@ -194,6 +201,12 @@ func (sim *groupSimulation) changeForward(c relay.PutForward) {
 	default:
 		must(err)
 		sim.model.forwards[name] = c
+		for f := range (relay.Reader{R: sim.node.store}).Forwards(c.Login, &err) {
+			if f.From == "" || f.From == c.From {
+				sim.model.addedAt[name] = f.Added
+			}
+		}
+		must(err)
 	}
 }
 
@@ -201,7 +214,7 @@ func (sim *groupSimulation) changeForward(c relay.PutForward) {
 type groupMessage struct {
 	intake.Message
 	finalized   bool
-	quarantined bool                               // for the users, who then release it
+	quarantined bool                               // most RCPT addresses are, for the users, who then release it
 	to          map[spool.QueueName][]mail.Address // the final recipients
 	rcpts       map[spool.QueueName][]mail.Address // the RCPT addresses that lead to them
 	skipped     []mail.Address
@@ -253,12 +266,13 @@ func (sim *groupSimulation) addRecipient(m *groupMessage, rcpt mail.Address) {
 		m.to[f.queue] = append(m.to[f.queue], f.to)
 		m.rcpts[f.queue] = append(m.rcpts[f.queue], rcpt)
 	}
+	quarantined := m.quarantined && sim.rng.IntN(4) > 0
 	for _, d := range res.Deliveries(mail.Recipient{Original: pick(sim.rng, "", "rfc822;forged@world.example")}) {
 		var c spool.Copy
 		if d.Queue.IsOutbound() {
 			c.PrependHeaders = "Delivered-To: " + string(rcpt) + "\r\n"
 			c.Sender = res.Sender()
-		} else if m.quarantined && d.Destination.User != nil {
+		} else if quarantined && d.Destination.User != nil {
 			d.Queue = spool.QuarantineQueue(d.Queue.Login())
 			c.QuarantineLimit = 1 << 20
 		}
@@ -276,12 +290,15 @@ func (sim *groupSimulation) addRecipient(m *groupMessage, rcpt mail.Address) {
 	m.History.Forwards = append(m.History.Forwards, record)
 }
 
-// release releases the quarantined copies of a message.
+// release releases the quarantined copies of a message, for all addresses at once or for one at a time.
 func (sim *groupSimulation) release(m *groupMessage, id mail.ID) {
 	for _, t := range m.Mail.Enqueue.Targets {
-		if t.Queue.IsQuarantine() {
+		if !t.Queue.IsQuarantine() {
+			continue
+		}
+		for to := range slices.Chunk(t.To, pick(sim.rng, 1, len(t.To))) {
 			item := spool.ReleaseItem{Item: spool.Item{Queue: t.Queue, ID: id}}
-			item.Targets = []spool.Target{{Queue: spool.MailboxQueue(t.Queue.Login()), To: t.To}}
+			item.Targets = []spool.Target{{Queue: spool.MailboxQueue(t.Queue.Login()), To: to}}
 			must(sim.submit(spool.ReleaseQuarantine{Items: []spool.ReleaseItem{item}, By: "op"}, nil).Err)
 		}
 	}

@@ -37,8 +37,8 @@ func (g *spoolGenerator) forwardQuarantined() proposal {
 	return proposal{payload: machine.ForwardQuarantined{Release: c}}
 }
 
-// forwardQuarantined checks that a message is forwarded only if every target accepts it, and otherwise stays in the
-// quarantine.
+// forwardQuarantined checks that a message is forwarded to the targets that accept it. Before the upgrade is finalized,
+// it stays in the quarantine unless all do.
 func (m *limitsModel) forwardQuarantined(index uint64, c spool.ForwardQuarantined, r machine.Reply) {
 	msg := m.spool.queues[c.Item]
 	matches := func(to mail.Recipient) bool { return to.Address == c.Recipient }
@@ -53,7 +53,7 @@ func (m *limitsModel) forwardQuarantined(index uint64, c spool.ForwardQuarantine
 		a.Enqueue.Envelope.From = "sender@world.example"
 	}
 	for _, refusal := range m.spool.refusals(a) {
-		if refusal != spool.Accepted {
+		if refusal != spool.Accepted && m.unfinalized {
 			kind := mail.OverQuota
 			if refusal == spool.NoAccount {
 				kind = mail.Conflict

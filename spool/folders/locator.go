@@ -72,6 +72,10 @@ func arrivalFolder(junk bool) Folder {
 }
 
 // IsCalled reports whether name, which must not be empty, is the folder's full name or its special use, ignoring case.
-func (f *Folder) IsCalled(name string) bool {
+// The name Trash includes all that IsInTrash reports, as quota warnings do.
+func (l *Locator) IsCalled(f *Folder, name string) bool {
+	if strings.EqualFold(name, string(Trash)) {
+		return f.IsInTrash(l.Folders)
+	}
 	return strings.EqualFold(f.Name, name) || strings.EqualFold(string(f.SpecialUse), name)
 }

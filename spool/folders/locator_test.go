@@ -20,7 +20,8 @@ func (f *fixture) wantInJunk(id mail.ID, want bool) {
 	mustApply(f, spool.ActWithTrash{Action: spool.ActRemove, Items: []spool.Item{{Queue: mailbox, ID: id}}, By: "op"}.Apply)
 	trash, err := spool.Reader{R: f.store}.TrashByID(id)
 	f.check(err)
-	if removed := locator.FindRemoved(&trash[0]); stored.IsCalled("junk") != want || removed.IsCalled("junk") != want {
+	removed := locator.FindRemoved(&trash[0])
+	if locator.IsCalled(&stored, "junk") != want || locator.IsCalled(&removed, "junk") != want {
 		f.t.Errorf("stored in %q and removed from %q; want Junk: %t", stored.Name, removed.Name, want)
 	}
 }
@@ -41,4 +42,12 @@ func TestLocatorFollowsMovesAndRenames(t *testing.T) {
 	f.wantInJunk(reported, true)
 	f.wantInJunk(shared, false)
 	f.wantInJunk(rescued, false)
+}
+
+func TestTrashSelectsWhatTheQuotaWarningCounts(t *testing.T) {
+	for name, want := range map[string]bool{"Deleted Items": true, "Trash/Old": true, "Trashy": false, "": false} {
+		if got := new(folders.Locator).IsCalled(&folders.Folder{Name: name}, "trash"); got != want {
+			t.Errorf("folder %q is selected: %t", name, got)
+		}
+	}
 }

@@ -197,16 +197,18 @@ func TestQueuedMailFollowsTheAddressesOfANewlyHostedDomain(t *testing.T) {
 	tier.Integration(t)
 	s := startSchool(t)
 	s.run("delivery suspend out/club.example")
-	if err := s.sendByWebmail(t, "jansen", "jansen@provider.example", "board@club.example, cas@club.example, other@club.example"); err != nil {
+	const to = "board@club.example, all@club.example, cas@club.example, other@club.example"
+	if err := s.sendByWebmail(t, "jansen", "jansen@provider.example", to); err != nil {
 		t.Fatal(err)
 	}
 	s.run("domain add club.example --account school", "mailbox add cas@club.example --no-password",
+		"forward add all@club.example --to a.smit@school.example --to cas@club.example",
 		"forward add board@club.example --to anna@school.example --to eva@world.example", "delivery resume out/club.example")
 	s.await(t, "the queued mail arrives", map[string]int{"anna_school.example": 1, "smarthost:eva@world.example": 1, "cas_club.example": 1, "office:other@club.example": 1},
 		"anna_school.example", "cas_club.example", "school")
 }
 
-func TestQueuedMailForANewForwardWaitsForAFullMailbox(t *testing.T) {
+func TestQueuedMailForANewGroupBouncesOnlyAFullMember(t *testing.T) {
 	tier.Integration(t)
 	s := startSchool(t)
 	s.run("delivery suspend out/club.example")
@@ -215,14 +217,8 @@ func TestQueuedMailForANewForwardWaitsForAFullMailbox(t *testing.T) {
 	}
 	s.run("domain add club.example --account school", "forward add team@club.example --to team@school.example",
 		"mailbox set anna@school.example --quota 100B", "delivery resume out/club.example")
-	harness.Retry(t, "the message is deferred", func() error {
-		if list := s.CLI("queue", "list", "-o", "json"); !strings.Contains(list, "mailbox is full") {
-			return fmt.Errorf("queued: %s", list)
-		}
-		return nil
-	})
-	s.run("mailbox set anna@school.example --quota 1MiB", "queue retry out/club.example")
-	s.await(t, "it arrives", map[string]int{"anna_school.example": 1, "smarthost:eva@world.example": 1}, "anna_school.example", "school")
+	s.await(t, "it arrives, and the bounce joins the copy in Sent", map[string]int{"jansen": 2, "smarthost:eva@world.example": 1},
+		"anna_school.example", "school", "jansen")
 }
 
 func TestALateBounceDoesNotReachTheNextUserOfAnAddress(t *testing.T) {
@@ -298,7 +294,7 @@ func TestAUsersMailToAGroupLeavesLikeTheirOtherMail(t *testing.T) {
 			t.Errorf("to %s: %s\n%s", c.to, m.From, body)
 		}
 	}
-	if usage := s.CLI("usage", "show", "school", "-o", "json"); !strings.Contains(usage, `"messages_out":4`) {
-		t.Errorf("not all messages were charged: %s", usage)
+	if usage := s.CLI("usage", "show", "school", "-o", "json"); !strings.Contains(usage, `"messages_out":3`) {
+		t.Errorf("all but the message for the colleague alone must be charged: %s", usage)
 	}
 }

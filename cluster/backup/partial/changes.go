@@ -133,8 +133,8 @@ func (c *changes) addAccountRecord(rec *directory.AuditRecord) {
 }
 
 // hasForward reports whether a forward has been changed. The log names the forward of the mailbox by any of the
-// mailbox's addresses, which backup resolves.
-func (c *changes) hasForward(from mail.Address, backup directory.Reader) bool {
+// mailbox's addresses, which backup resolves. A user mailbox has no other forward.
+func (c *changes) hasForward(from mail.Address, holder *directory.Account, backup directory.Reader) bool {
 	if from != "" || c.unknown {
 		return c.has(forwardCredential, string(from))
 	}
@@ -142,7 +142,7 @@ func (c *changes) hasForward(from mail.Address, backup directory.Reader) bool {
 		if changed.kind != forwardCredential {
 			continue
 		}
-		if d, _ := backup.Domain(mail.Address(changed.name).Domain()); d == nil || !d.IsPushed() {
+		if d, _ := backup.Domain(mail.Address(changed.name).Domain()); holder.IsMailbox() || d == nil || !d.IsPushed() {
 			return true
 		}
 	}

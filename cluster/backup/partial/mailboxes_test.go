@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -22,6 +23,9 @@ func newSchool(t *testing.T) (*fixture, *repository.Reader) {
 		address := mail.Address(m) + "@school.example"
 		f.putAccount(directory.Account{Login: m, Owner: login, MailAddresses: []mail.Address{address, "alias-" + address}, Quota: 1 << 20})
 		propose(f, credentials.Put{By: "test", Items: []credentials.Item{{Login: m, Hash: "$6$hash"}}})
+		for _, holder := range []mail.Login{login, m} {
+			f.do(relay.PutForward{Login: holder, From: address, To: []mail.Address{"me@home.example"}, KeepCopy: true, MaxForwards: 10})
+		}
 		f.receive(text(string(m), 300), target(spool.MailboxQueue(m), address))
 	}
 	f.removeMailbox("zeno")
@@ -74,10 +78,31 @@ func TestAccountIsRestoredWithItsMailboxes(t *testing.T) {
 	f.restore(b, Request{}, 1, 1)
 	f.wantMailbox("anna")
 	f.wantMailbox("bob")
+	f.wantCopies(login, "anna@school.example", "bob@school.example")
+
+	other := &fixture{T: t, host: newHost()} // it has no record of zeno's removal
+	other.open()
+	other.restore(b, Request{}, 2, 0)
+	other.wantCopies(login, "anna@school.example", "bob@school.example")
+}
+
+// wantCopies checks the sources of a login's forwards that are not orphaned.
+func (f *fixture) wantCopies(holder mail.Login, want ...mail.Address) {
+	f.Helper()
+	var got []mail.Address
+	for forward := range f.node.Relay().Forwards(holder, new(error)) {
+		if rest, _ := forward.WithoutOrphans(f.node.Directory()); rest != nil {
+			got = append(got, rest.From)
+		}
+	}
+	if !slices.Equal(got, want) {
+		f.Errorf("%s forwards %q, want %q", holder, got, want)
+	}
 }
 
 func TestOneMailboxIsRestoredAlone(t *testing.T) {
 	f, b := newSchool(t)
+	f.do(relay.RemoveForward{Login: "anna", From: "anna@school.example", By: "owner"})
 	f.removeMailbox("anna")
 	f.purgeRemovedMailboxes()
 	f.removeMailbox("bob")
@@ -92,6 +117,7 @@ func TestOneMailboxIsRestoredAlone(t *testing.T) {
 		}
 		f.wantMailbox(c.login)
 	}
+	f.wantCopies("anna")
 	_, err := f.restoreMailbox(b, "nobody@school.example")
 	f.wantError(err, mail.NotFound, "has no mailbox nobody@school.example")
 }

@@ -39,7 +39,7 @@ func (s *settingsReader) load() (err error) {
 		return nil
 	}
 	live := s.cluster.Directory()
-	s.dir = directory.Reader{R: s.backup.records, ProviderDomains: live.ProviderDomains}
+	s.dir = directory.Reader{R: s.backup.records, ProviderDomains: live.ProviderDomains, Delimiters: live.Delimiters}
 	if s.domains, err = s.dir.DomainsOf(s.Login); err != nil {
 		return err
 	}
@@ -222,11 +222,21 @@ func (s *settingsReader) forwardsOf(domain mail.Domain) (restored []relay.Restor
 		what := "the forward of " + cmp.Or(string(f.From), "the mailbox")
 		if slices.ContainsFunc(f.To, s.isTaken) {
 			s.withhold(what, "its destination now belongs to another account")
-		} else if !s.withholdIf(s.changes.hasForward(f.From, s.dir), what) {
+		} else if s.wouldRestartCopies(&f) {
+			s.withhold(what, "its address had left a mailbox, so it may send copies to a former user")
+		} else if !s.withholdIf(s.changes.hasForward(f.From, s.backup.account, s.dir), what) {
 			restored = append(restored, relay.RestoredForward{From: f.From, Forward: f})
 		}
 	}
 	return restored
+}
+
+// wouldRestartCopies reports whether a forward may have orphaned copies that this cluster has no record of, because the
+// backup is another cluster's.
+func (s *settingsReader) wouldRestartCopies(f *relay.Forward) bool {
+	before, _ := f.WithoutOrphans(s.dir)
+	now, _ := f.WithoutOrphans(s.cluster.Directory())
+	return !f.SameSettings(before) && f.SameSettings(now)
 }
 
 func (s *settingsReader) domain(d directory.Domain) (*machine.DomainBackup, error) {

@@ -11,7 +11,6 @@ import (
 	"bsmtpd/account/move"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -30,6 +29,7 @@ type Exporter struct {
 
 	account             // the element of all that is being read
 	all       []account // the account, followed by its mailboxes
+	dir       directory.Reader
 	signer    *policy.Signer
 	ids       []mail.ID // sorted; an ID's number in the export is its index plus 1
 	auditBase uint64    // see exportAudit
@@ -38,13 +38,13 @@ type Exporter struct {
 
 // NewExporter numbers the message IDs of an account. It returns mail.NotFound if there is no such account, and
 // mail.Broken if one of its records is damaged.
-func NewExporter(r kv.Reader, login mail.Login, now mail.Time) (*Exporter, error) {
-	dir := directory.Reader{R: r}
+func NewExporter(dir directory.Reader, login mail.Login, now mail.Time) (*Exporter, error) {
+	r := dir.R
 	logins, err := dir.LoginsOf(login)
 	if err != nil {
 		return nil, err
 	}
-	x := &Exporter{RuleHolds: map[rulebook.ID]int{}}
+	x := &Exporter{dir: dir, RuleHolds: map[rulebook.ID]int{}}
 	for i, member := range logins {
 		switch a, err := dir.Account(member); {
 		case err != nil:

@@ -184,6 +184,9 @@ func (im *importer) store(rec *Record) error {
 			return err
 		}
 	}
+	if err := im.checkProtocol(k.declared.RequiredProtocol(rec.Value)); err != nil {
+		return err
+	}
 	if k.put != nil {
 		return k.put(im, k, rec)
 	}

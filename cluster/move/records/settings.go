@@ -15,6 +15,7 @@ import (
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
+	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -41,13 +42,13 @@ func putAccount(im *importer, _ *kind, rec *Record) error {
 // firstCheckedProtocol is the first version whose settings checkProtocol refuses. Older log entries were not checked.
 const firstCheckedProtocol = 24
 
-// checkProtocol refuses a setting that this cluster cannot store yet. The source may have been finalized, and the
-// setting made, after the move was planned.
+// checkProtocol refuses a record that this cluster cannot store yet. The source may have been finalized, and the
+// record written, after the move was planned.
 func (im *importer) checkProtocol(required int) error {
 	if required < firstCheckedProtocol || im.Since(required) {
 		return nil
 	}
-	return errorf(mail.Invalid, `a setting of account %s needs protocol version %d; run "bsmtpd cluster finalize" at the destination`,
+	return errorf(mail.Invalid, `the mail or settings of %s need protocol version %d; run "bsmtpd cluster finalize" at the destination`,
 		im.login, required)
 }
 
@@ -123,6 +124,28 @@ func exportAudit(x *Exporter, rec *Record) error {
 
 func putAudit(im *importer, _ *kind, rec *Record) error {
 	return im.Tx.Set(movedAuditKey(im.login, rec.Name), rec.Value)
+}
+
+func putFilterSettings(im *importer, k *kind, rec *Record) error {
+	settings, _ := decode[policy.Settings](rec) // a damaged record moves as it is
+	if err := im.checkProtocol(settings.MinProtocol()); err != nil {
+		return err
+	}
+	return im.set(k, rec)
+}
+
+// exportForward omits orphaned copies, which would restart at the destination.
+func exportForward(x *Exporter, rec *Record) error {
+	f := relay.Forward{Login: x.login, From: mail.Address(rec.Name)}
+	if !bytes.ContainsRune(rec.Name, '@') || kv.Decode(rec.Value, &f) != nil {
+		return nil // a mailbox's own forward and a damaged one move as they are
+	}
+	rest, err := f.WithoutOrphans(x.dir)
+	if rest == nil {
+		return cmp.Or(err, errSkip)
+	}
+	rec.Value = kv.Encode(rest)
+	return err
 }
 
 func putLearned(im *importer, k *kind, rec *Record) error {

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/move/records"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -30,6 +31,7 @@ func (f *fixture) addMailboxes() {
 	for _, m := range mailboxes {
 		f.putMailbox(m, 0)
 		address := mail.Address(m) + "@jansen.example"
+		f.do(relay.PutForward{Login: login, From: address, To: []mail.Address{"me@home.example"}, KeepCopy: true, MaxForwards: 10, By: "test"})
 		account, _ := f.node.Directory().Account(m)
 		propose(f, credentials.Put{By: "test", Items: []credentials.Item{{Login: m, Hash: "$6$hash"}}})
 		f.do(users.PutTOTP{Principal: users.AccountPrincipal(m), Secret: "ABCDEFGHIJKLMNOP", OwnerCreated: account.Created, By: "test"})
@@ -70,6 +72,11 @@ func TestMailboxesMoveAwayAndBackWithTheirAccount(t *testing.T) {
 	b.must(away.store(batches[0]))
 	away.complete()
 	b.wantState(b.mailboxState(), want)
+	for address, want := range map[mail.Address]bool{"anna@jansen.example": true, "zeno@jansen.example": false} {
+		if got, err := b.node.Relay().HasForward(login, address); got != want || err != nil {
+			t.Errorf("the outside copy of %s has moved: %t, %v", address, got, err)
+		}
+	}
 
 	b.receive(text("abroad", 800), target(spool.MailboxQueue("anna"), "anna@jansen.example"))
 	for i := range 25 { // more than one command clears

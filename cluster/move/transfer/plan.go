@@ -89,7 +89,7 @@ func (s Source) Plan(ctx context.Context, login mail.Login) (p Plan, err error) 
 // count counts the records, and adds the notes that depend on them.
 func (s Source) count(ctx context.Context, p *Plan) error {
 	state, now := s.Cluster.Spool().R, s.Cluster.Now()
-	x, err := records.NewExporter(state, p.Login, now)
+	x, err := records.NewExporter(s.Cluster.Directory(), p.Login, now)
 	if err != nil {
 		return err
 	}
@@ -105,6 +105,8 @@ func (s Source) count(ctx context.Context, p *Plan) error {
 	for _, n := range []struct{ kind, text string }{
 		{"Pk/", "Passkeys move, but work only if the destination's portal has the same host name."},
 		{"Rk/*\x00", "DKIM keys move. SPF records must also allow the destination's outbound addresses."},
+		{"Rf/*\x00", "Forwards move without the outside copies of former mailboxes. Remove such mailboxes from groups, " +
+			"or a catch-all or the customer's server gets their copies."},
 		{"Ru/*\x00", "The usage for billing moves. Bill the account from the destination only."},
 		{"H/*\x00", "The history moves, and its retention period starts again."},
 	} {

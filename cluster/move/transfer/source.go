@@ -157,7 +157,7 @@ func (s Source) Export(ctx context.Context, login mail.Login, exportID string, s
 	if err := s.checkClosed(login); err != nil {
 		return Manifest{}, err
 	}
-	x, err := records.NewExporter(s.Cluster.Spool().R, login, s.Cluster.Now())
+	x, err := records.NewExporter(s.Cluster.Directory(), login, s.Cluster.Now())
 	if err != nil {
 		return Manifest{}, err
 	}

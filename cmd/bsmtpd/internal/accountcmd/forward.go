@@ -33,9 +33,13 @@ for it. A forward for @DOMAIN applies to every address in the domain that has no
 of its own. The customer's filter settings apply first, and suspected spam is not
 forwarded.
 
+With --keep, copies that leave the account stop when the address leaves its user mailbox.
+They resume if it returns to that mailbox, or if the forward is added again. Exports and
+account moves omit them.
+
 --kind says who else can change the forward:
 
-  provider  nobody (the default)
+  provider  nobody (the default, except for an existing group)
   group     the account's owner; all destinations must be in the account
   user      the user of the mailbox; it applies to the mail that reaches the mailbox`,
 		Example: `  bsmtpd forward add info@jansen.example --to jan@elsewhere.example --keep

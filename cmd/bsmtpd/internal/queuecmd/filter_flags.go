@@ -31,7 +31,8 @@ type FilterFlags struct {
 	since, until, subject  string
 }
 
-const folderHelp = "match mailbox mail in the folder with this name or special use, such as Junk or Trash"
+const folderHelp = "match mailbox mail in the folder with this name or special use, such as Junk; " +
+	"Trash includes subfolders and names such as Deleted Items; --older counts from arrival"
 
 func (f *FilterFlags) addTo(c *cobra.Command) {
 	s := c.Flags()
