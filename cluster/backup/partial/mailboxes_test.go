@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -18,7 +19,8 @@ import (
 // its backup.
 func newSchool(t *testing.T) (*fixture, *repository.Reader) {
 	f := newFixture(t)
-	f.putDomain(directory.Domain{Name: "school.example", Login: login})
+	route := nexthop.Route{Host: "anna.example"} // her login in the domain's record makes her restore read it
+	f.putDomain(directory.Domain{Name: "school.example", Login: login, Route: route})
 	for _, m := range []mail.Login{"anna", "bob", "zeno"} {
 		address := mail.Address(m) + "@school.example"
 		f.putAccount(directory.Account{Login: m, Owner: login, MailAddresses: []mail.Address{address, "alias-" + address}, Quota: 1 << 20})
