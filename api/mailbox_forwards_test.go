@@ -54,8 +54,8 @@ func TestEveryoneResponsibleSeesAllForwardsOfAMailbox(t *testing.T) {
 	removed, err := owner.RemoveUserMailbox(ctx, "jansen", ursulaAddress, false)
 	noError(t, err)
 	wantText(strings.Join(removed.Warnings, "\n"), "is stopped for home@else.example")
-	if all := collect(t, fx.admin.AllForwards(ctx)); len(all) != 1 || !slices.Equal(all[0].To, []mail.Address{"okapi@jansen.example"}) {
-		t.Errorf("the export has the copies of a removed mailbox: %+v", all)
+	if all := collect(t, fx.admin.AllForwards(ctx)); len(all) != 1 || !slices.Equal(all[0].Orphaned, []mail.Address{"home@else.example"}) {
+		t.Errorf("the list lacks the stopped copies of a removed mailbox: %+v", all)
 	}
 	export := strings.NewReader("from,to,keep\nhead+x@jansen.example,okapi@jansen.example,yes\n")
 	fx.must(fx.admin.ImportForwards(ctx, export, "export", false, nil))

@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
+	"bsmtpd/account/relay"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -63,4 +66,69 @@ func TestQueuedMailForNewMailboxDomainIsStoredLocally(t *testing.T) {
 			t.Errorf("pending DSNs %+v, dialed %v", f.pendingDSNs(), f.net.dialled())
 		}
 	})
+}
+
+// rerouting forwards team@world.example to its members, and records AllOrNone of each stored message.
+type rerouting struct {
+	*fixture
+	members   []mail.Address
+	noSender  bool
+	allOrNone []bool
+}
+
+func (r *rerouting) Resolve(to mail.Address) (recipient.Result, error) {
+	d, err := r.dir.Lookup(to)
+	res := recipient.Result{Address: to, Destination: d}
+	if to == "team@world.example" {
+		res.Expansion = &relay.Expansion{}
+		for _, member := range r.members {
+			d, _ := r.dir.Lookup(member)
+			res.Expansion.Targets = append(res.Expansion.Targets, relay.Target{To: member, Destination: d, Via: []mail.Address{to}})
+		}
+	}
+	return res, err
+}
+
+func (r *rerouting) RerouteTargets(res *recipient.Result, _ *spool.Message, _ *spool.Recipient,
+	_ policy.Message) ([]spool.Target, []spool.Copy, error) {
+	if r.noSender {
+		*res = res.WithinAccount()
+	}
+	return res.Targets(), nil, nil
+}
+
+func (r *rerouting) Enqueue(_ context.Context, c spool.EnqueueFiltered, _ []history.Forward, _ io.Reader) (spool.EnqueueResult, error) {
+	r.allOrNone = append(r.allOrNone, c.AllOrNone)
+	return spool.EnqueueResult{ID: 1}, nil
+}
+
+func TestReroutedMailBouncesOnlyForAGroupMember(t *testing.T) {
+	const team, anna, sender = "team@world.example", "anna@world.example", "sender@example.net"
+	for name, c := range map[string]struct {
+		from, member mail.Address
+		to           []string
+		noSender     bool
+		allOrNone    bool
+	}{
+		"group":                 {from: sender, member: anna, to: []string{team}},
+		"null sender":           {member: anna, to: []string{team}, allOrNone: true},
+		"kept copy":             {from: sender, member: team, to: []string{team}, allOrNone: true},
+		"no copy for the owner": {from: sender, member: anna, to: []string{anna, team}, noSender: true},
+	} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			r := &rerouting{fixture: f, members: []mail.Address{c.member, "x@home.example"}, noSender: c.noSender}
+			f.scheduler.Mailboxes = r
+			f.scheduler.Forwards = r
+			f.addCustomer(&fakeMX{extensions: allExtensions})
+			f.dir.mu.Lock()
+			f.dir.domains["world.example"] = directory.Domain{Name: "world.example", Login: "jansen", Kind: directory.KindMailbox}
+			f.dir.mu.Unlock()
+			f.enqueue(outboundQueue, mail.Envelope{From: c.from}, "x\r\n", c.to...)
+			f.advance(time.Second)
+			f.wantQueued(outboundQueue, 0)
+			if len(r.allOrNone) != 1 || r.allOrNone[0] != c.allOrNone {
+				t.Errorf("%s: the stored messages have AllOrNone %v", name, r.allOrNone)
+			}
+		})
+	}
 }

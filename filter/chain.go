@@ -111,8 +111,9 @@ func (tx *Transaction) CheckRecipient(ctx context.Context, to mail.Address, d di
 
 // newRecipient returns the initial filter state of an address with the destination d.
 func (tx *Transaction) newRecipient(to mail.Address, d directory.Destination) (recipient, error) {
-	rcpt := recipient{addr: to, domain: d.DomainName(to), account: d.Account, holder: d.Holder(), noPush: d.Forwarded || d.InMailbox() || d.Route != nil,
+	rcpt := recipient{addr: to, domain: d.DomainName(to), account: d.Account, holder: d.Holder(),
 		forward: d.Forward, listExempt: d.Configured, changedAt: d.Account.Changed}
+	rcpt.noPush = d.Forwarded || d.InMailbox() || d.Route != nil
 	if d.Move != directory.MovedAway { // the user of a moved account cannot correct the training here
 		rcpt.mailbox = d.PrivateMailbox()
 	}

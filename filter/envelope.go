@@ -130,7 +130,9 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 	}
 	byNetwork = byNetwork && !tx.trusted // a trusted server may relay for any number of senders
 	// An attack on the domain does not keep an offline customer's mail from being stored.
-	atDomain = atDomain && (status == learned.Unknown || mode == policy.Required || tx.isOnline(rcpt))
+	if atDomain {
+		atDomain = status == learned.Unknown || mode == policy.Required || tx.isOnline(rcpt)
+	}
 	if server := r.Domain.Server; !callout && server.Behavior == learned.Unavailable {
 		rcpt.refusal = server.Refusal()
 	}

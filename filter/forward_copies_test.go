@@ -104,18 +104,15 @@ func (relayFor) CheckMessage(_ context.Context, env relay.Envelope, _ policy.Mes
 	return relay.OutboundResult{}, nil
 }
 
-func TestAColleaguesForwardIsNotTheSubmittersOutboundMail(t *testing.T) {
+func TestAColleaguesForwardIsTheSubmittersOutboundMail(t *testing.T) {
 	withForwardingUsers(t, "piet", func(fx *fixture) {
 		message := messageFrom("piet@jansen.example")
 		staff := []string{"staff@jansen.example"}
 		fx.sendExpect(jansensServer, "piet@jansen.example", message, staff, "250")
 		fx.expectCopies("out/home.example piet@home.example <> piet staff@jansen.example piet@jansen.example",
-			"out/home.example bram@home.example <> jansen staff@jansen.example bram@jansen.example")
+			"out/home.example bram@home.example <> piet staff@jansen.example bram@jansen.example")
 		fx.sendExpect(jansensServer, "piet+blocked@jansen.example", message, staff, "451")
 		fx.putSchoolForward("team@jansen.example", false, "office@jansen.example", "bram@jansen.example")
-		fx.sendExpect(jansensServer, "piet+blocked@jansen.example", message, teamAddress, "250")
-		if got := destinations(fx.takeCopies()); got != "account/jansen office@jansen.example; mailbox/bram bram@jansen.example" {
-			t.Errorf("the message goes to %s", got)
-		}
+		fx.sendExpect(jansensServer, "piet+blocked@jansen.example", message, teamAddress, "451")
 	})
 }

@@ -105,9 +105,11 @@ func TestUpstreamMailForAGroupDoesNotWaitForAllMembers(t *testing.T) {
 	runFixture(t, enableUpstream, func(fx *fixture) {
 		fx.addCustomer("jansen", false)
 		fx.addCustomer("piet", false)
-		fx.addForwards("team@jansen.example > a@jansen.example b@piet.example", "info@jansen.example > x@home.example keep")
-		for to, want := range map[string]bool{"team@jansen.example": false, "info@jansen.example": true} {
-			fx.sendExpect(upstreamIP, anna, sampleMessage, []string{to}, "250")
+		fx.addForwards("team@jansen.example > a@jansen.example b@piet.example", "info@jansen.example > x@home.example keep",
+			"alias@jansen.example > info@jansen.example", "away@jansen.example > x@home.example y@home.example",
+			"mixed@jansen.example > a@jansen.example x@home.example")
+		for to, want := range map[string]bool{"team": false, "mixed": false, "info": true, "alias": true, "away": true} {
+			fx.sendExpect(upstreamIP, anna, sampleMessage, []string{to + "@jansen.example"}, "250")
 			if got := fx.takeCopies()[0].allOrNone; got != want {
 				t.Errorf("%s: AllOrNone is %v", to, got)
 			}

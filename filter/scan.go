@@ -237,9 +237,10 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 	limit, marks := sc.prependLimit(), sc.spamMarks(out)
 	for i := range sc.rcpts {
 		rcpt, o := &sc.rcpts[i], &out[i]
+		sameSettings := i > 0 && sc.rcpts[i-1].domain == rcpt.domain && sc.rcpts[i-1].rules == rcpt.rules
 		switch {
 		case rcpt.rules == nil && len(sc.rcptFindings[i]) == 0:
-		case i > 0 && sc.rcpts[i-1].domain == rcpt.domain && sc.rcpts[i-1].rules == rcpt.rules && out[i-1].Decision == o.Decision && marks[i-1] == marks[i]:
+		case sameSettings && out[i-1].Decision == o.Decision && marks[i-1] == marks[i]:
 			o.PrependHeaders, o.SkipBytes = out[i-1].PrependHeaders, out[i-1].SkipBytes // the common case
 		default:
 			sc.buildHeaders(o, rcpt, key, limit, spam[i], marks[i])

@@ -257,7 +257,8 @@ func (e *TrashEntry) cancelBounces(txn *Txn) error {
 		return nil
 	}
 	canceled, err := e.removeFromDSNs(txn)
-	if err != nil || strings.HasPrefix(e.Reason, mail.ForgedNote) {
+	wasWithheld := txn.Since(DSNPolicyVersion) && strings.HasPrefix(e.Reason, mail.ForgedNote)
+	if err != nil || wasWithheld {
 		return err
 	}
 	for i := range e.Message.To {

@@ -20,6 +20,9 @@ type PutAccounts struct {
 	// Allowance is set if a customer or partner writes user mailboxes. It is the default for owners without an
 	// Allowance of their own. An operator is not limited.
 	Allowance *Allowance `cbor:"21,keyasint,omitempty"`
+
+	// KeepForwards leaves the forwards of an address in effect when a mailbox loses it, as protocol versions before 24 do.
+	KeepForwards bool `cbor:"-"`
 }
 
 // Result implements command.WithResult.

@@ -14,6 +14,10 @@ type formerHolder struct {
 	Created mail.Time  `cbor:"2,keyasint"` // distinguishes the mailbox from a later one with the same login
 	Until   mail.Time  `cbor:"3,keyasint"`
 	Owner   mail.Login `cbor:"4,keyasint"`
+
+	// StopsForwards is set since protocol version 24. Before that, editing a forward did not renew its time, so a
+	// forward that seems older than Until may serve the address's present user.
+	StopsForwards bool `cbor:"5,keyasint,omitempty"`
 }
 
 // maxFormerHolders limits the former holders that are recorded for one address.
@@ -37,7 +41,7 @@ func (a *Account) ActiveAddresses() []mail.Address {
 }
 
 // recordFormerAddresses records the addresses that a mailbox loses in a change from old, which may be nil, to a.
-func recordFormerAddresses(tx kv.Tx, now mail.Time, old, a *Account) error {
+func recordFormerAddresses(tx kv.Tx, now mail.Time, old, a *Account, stopsForwards bool) error {
 	for _, address := range old.ActiveAddresses() {
 		if slices.Contains(a.ActiveAddresses(), address) {
 			continue
@@ -46,7 +50,8 @@ func recordFormerAddresses(tx kv.Tx, now mail.Time, old, a *Account) error {
 		if err != nil {
 			return err
 		}
-		holders = append(holders[max(len(holders)+1-maxFormerHolders, 0):], formerHolder{old.Login, old.Created, now, old.Owner})
+		holder := formerHolder{old.Login, old.Created, now, old.Owner, stopsForwards}
+		holders = append(holders[max(len(holders)+1-maxFormerHolders, 0):], holder)
 		if err := tx.Set(joinKey(formerAddressPrefix, string(address)), kv.Encode(holders)); err != nil {
 			return err
 		}
@@ -73,7 +78,7 @@ func (r Reader) FormerMailbox(addr mail.Address, current Destination, sent mail.
 }
 
 // MailboxLostAt returns when addr last lost a user mailbox of its account. It returns 0 if that never happened, or if
-// the address is in the directory again. current is the result of looking up addr.
+// the address is in the directory again. current is the result of looking up addr. Only a loss that stops forwards counts.
 func (r Reader) MailboxLostAt(addr mail.Address, current Destination) (mail.Time, error) {
 	if current.matched != "" || current.Account == nil || addr.IsOffice() {
 		return 0, nil
@@ -83,7 +88,7 @@ func (r Reader) MailboxLostAt(addr mail.Address, current Destination) (mail.Time
 		if err != nil {
 			return 0, err
 		}
-		if n := len(holders); n > 0 && holders[n-1].Owner == current.Account.Login {
+		if n := len(holders); n > 0 && holders[n-1].StopsForwards && holders[n-1].Owner == current.Account.Login {
 			return holders[n-1].Until, nil
 		}
 	}
@@ -108,13 +113,14 @@ func (r Reader) mailboxOf(h formerHolder, current Destination) (m *Account, foun
 
 // FormerHolderSince returns the first of an account's user mailboxes that has lost addr since the given time. It
 // returns "" if there is none, or if that mailbox has the address again. current is the result of looking up addr.
+// Only a loss that stops forwards counts.
 func (r Reader) FormerHolderSince(owner mail.Login, addr mail.Address, current Destination, since mail.Time) (mail.Login, error) {
 	for local := range current.Candidates(addr) {
 		holders, err := formerHolders(r.R, local+"@"+string(addr.Domain()))
 		if err != nil {
 			return "", err
 		}
-		i := slices.IndexFunc(holders, func(h formerHolder) bool { return h.Owner == owner && h.Until >= since })
+		i := slices.IndexFunc(holders, func(h formerHolder) bool { return h.StopsForwards && h.Owner == owner && h.Until >= since })
 		if i < 0 {
 			continue
 		}

@@ -82,12 +82,12 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 			return PutResult{Version: current}, nil
 		}
 	}
-	return PutResult{Version: a.Version, Created: old == nil}, storeAccount(log, old, &a)
+	return PutResult{Version: a.Version, Created: old == nil}, storeAccount(log, old, &a, !c.KeepForwards)
 }
 
 // storeAccount replaces old, which may be nil, with a, updates the indexes and audits the change.
-func storeAccount(log *auditLog, old, a *Account) error {
-	if err := cmp.Or(indexAccount(log.tx, old, a), recordFormerAddresses(log.tx, log.now, old, a)); err != nil {
+func storeAccount(log *auditLog, old, a *Account, stopsForwards bool) error {
+	if err := cmp.Or(indexAccount(log.tx, old, a), recordFormerAddresses(log.tx, log.now, old, a, stopsForwards)); err != nil {
 		return err
 	}
 	if err := log.tx.Set(accountKey(a.Login), kv.Encode(*a)); err != nil {

@@ -47,7 +47,7 @@ var RecordKinds = record.Kinds{
 	DomainIndexRecords,
 	// number of the account's domains; absent if 0
 	record.OfAccount(domainIndexPrefix, "<login>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless, record.Kept),
-	record.OfAccount(restorePrefix, "<login>", "accounts", 18, record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
+	RestoreStateRecords,
 	record.OfAccount(retiredPrefix, "<login>", "accounts", 15, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
 
 	// These hold the login that owns a name. The local parts are those at the provider's domains. They cover logins
@@ -60,7 +60,7 @@ var RecordKinds = record.Kinds{
 	// The user mailboxes of an account, by login, by the time of their removal and by address.
 	MailboxIndexRecords,
 	record.OfAccount(removalIndexPrefix, "<time><mailbox>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
-	record.OfAccount(mailAddressPrefix, "<login>\x00<address>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
+	record.OfAccount(mailAddressPrefix, "<login>\x00<address>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless, record.Refused),
 	record.OfAccount(formerAddressPrefix, "<address>", "former mailbox addresses", UserMailboxVersion, record.Survives, record.NotMoved, record.Restored, record.Expendable("former mailbox addresses"), record.Dropped),
 
 	// The provider's audit log, and each account's copy of its part (account_audit.go).
@@ -87,6 +87,9 @@ var RecordKinds = record.Kinds{
 
 // The kinds that other code refers to.
 var (
+	RestoreStateRecords = record.OfAccount(restorePrefix, "<login>", "accounts", 18,
+		record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept)
+
 	MovedAuditRecords   = record.OfAccount(movedAuditPrefix, "<login>\x00<^n:8>", "audit log", 21, record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("audit log"), record.Kept)
 	DomainIndexRecords  = record.OfAccount(domainIndexPrefix, "<login>/<domain>", "domains", 1, record.CleanedUp, record.Frozen, record.Restored, record.Harmless, record.Kept)
 	MailboxIndexRecords = record.OfAccount(mailboxIndexPrefix, "<login>\x00<mailbox>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Frozen, record.Restored, record.Harmless, record.Refused)

@@ -47,12 +47,13 @@ func (r Reader) DomainMailboxes(d AccountDomain, removed bool) (mailboxes []Acco
 }
 
 // RemoveWithDomain removes the mailboxes, as DomainMailboxes has returned them, of a domain that has left their account.
-func RemoveWithDomain(tx kv.Tx, now mail.Time, by string, mailboxes []Account) error {
+// For keepForwards, see PutAccounts.
+func RemoveWithDomain(tx kv.Tx, now mail.Time, by string, mailboxes []Account, keepForwards bool) error {
 	log := auditLog{tx: tx, now: now, by: by}
 	for _, old := range mailboxes {
 		m := old
 		m.Removed, m.RemovedWithDomain, m.Changed, m.Version = now, true, now, m.Version+1
-		if err := storeAccount(&log, &old, &m); err != nil {
+		if err := storeAccount(&log, &old, &m, !keepForwards); err != nil {
 			return err
 		}
 	}

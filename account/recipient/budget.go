@@ -21,7 +21,7 @@ type Budget struct {
 }
 
 // Take counts a recipient with the expansion x, which may be nil, and reports whether it fits. The first recipient
-// always fits, and none fits after one that does not.
+// always fits, and after one refusal all further recipients are refused.
 func (b *Budget) Take(to mail.Address, x *relay.Expansion) bool {
 	if b.exceeded {
 		return false

@@ -120,6 +120,26 @@ func (r *Result) NeedsHolderQuota() bool {
 	})
 }
 
+// HasIndependentMembers reports whether waiting for one full mailbox would delay another person's copy. A mailbox and
+// the remote targets of its own forward count as one person.
+func (r *Result) HasIndependentMembers() bool {
+	if r.NeedsHolderQuota() {
+		return false
+	}
+	targets := r.Expansion.Targets
+	i := slices.IndexFunc(targets, func(t relay.Target) bool { return t.Destination.Account != nil })
+	if i < 0 {
+		return false
+	}
+	local := targets[i]
+	return slices.ContainsFunc(targets, func(t relay.Target) bool {
+		if t.Destination.Account == nil {
+			return !slices.Contains(t.Via, relay.NormalizeAddress(local.To))
+		}
+		return t.Destination.Holder().Login != local.Destination.Holder().Login
+	})
+}
+
 // WithinAccount returns the result for a message that must not leave the customer, such as suspected spam. If a target
 // is left out, the users who forward their mail get it in their mailboxes instead.
 func (r *Result) WithinAccount() Result {

@@ -262,14 +262,14 @@ func (f *Forward) isOwn(d directory.Destination) bool {
 	return d.Account != nil && d.Account.Login == f.Login
 }
 
-// isRemovedMember reports whether f means a user mailbox that has lost the address a, and not whoever gets its mail now.
+// isRemovedMember reports whether f refers to a user mailbox that has lost the address a, and not to its current recipient.
 // A forward that was set later means the latter, unless a is one of several members, since any edit renews f.Added. The
 // provider's forwards follow a user who has moved to the customer's server.
-func (x *expander) isRemovedMember(f *Forward, a mail.Address, d directory.Destination) (bool, error) {
+func (f *Forward) isRemovedMember(dir directory.Reader, a mail.Address, d directory.Destination) (bool, error) {
 	if !f.Group && !d.InMailbox() {
 		return false, nil
 	}
-	lost, err := x.dir.MailboxLostAt(a, d)
+	lost, err := dir.MailboxLostAt(a, d)
 	if lost == 0 {
 		return false, err
 	}
@@ -299,7 +299,7 @@ func (x *expander) keepCopy(a mail.Address, d directory.Destination, f *Forward)
 	if x.replicated {
 		return x.addTarget(a, d), nil
 	}
-	removed, err := x.isRemovedMember(f, a, d)
+	removed, err := f.isRemovedMember(x.dir, a, d)
 	if err != nil {
 		return false, err
 	}
@@ -354,7 +354,7 @@ func (x *expander) expandTarget(parent *Forward, a mail.Address, isNamed bool) (
 	}
 	mayReachCatchAll := f == nil || f.isCatchAll()
 	if isNamed && mayReachCatchAll && !x.replicated {
-		removed, err := x.isRemovedMember(parent, a, d)
+		removed, err := parent.isRemovedMember(x.dir, a, d)
 		if err != nil {
 			return false, err
 		}

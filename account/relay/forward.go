@@ -178,12 +178,12 @@ func (c PutForward) Plan(tx kv.Reader, now mail.Time) (old, updated *Forward, er
 		}
 	}
 	if old == nil {
-		err = c.checkLimit(tx)
-	} else {
-		err = c.inheritAuthor(dir, old, updated)
-	}
-	if err != nil {
-		return nil, nil, err
+		if err := c.checkLimit(tx); err != nil {
+			return nil, nil, err
+		}
+	} else if c.KeepAuthor || updated.SameSettings(old) {
+		updated.Added = old.Added
+		updated.By = old.By
 	}
 	if err := checkTargetCount(dir, updated); err != nil {
 		return nil, nil, err
@@ -192,19 +192,6 @@ func (c PutForward) Plan(tx kv.Reader, now mail.Time) (old, updated *Forward, er
 		return nil, nil, err
 	}
 	return old, updated, nil
-}
-
-// inheritAuthor gives updated the author and time of old, unless it changes the forward or restarts orphaned copies.
-func (c *PutForward) inheritAuthor(dir directory.Reader, old, updated *Forward) error {
-	if !c.KeepAuthor {
-		current, err := old.WithoutOrphans(dir)
-		if err != nil || !updated.SameSettings(current) {
-			return err
-		}
-	}
-	updated.Added = old.Added
-	updated.By = old.By
-	return nil
 }
 
 // isDecodeError reports whether err means that a single record cannot be decoded. Such a record may be overwritten.

@@ -79,7 +79,7 @@ func (f *fixture) addForward(spec string) error {
 	if c.Login, err = Owner(f.dir(), c.From); err != nil {
 		return err
 	}
-	if err := c.CheckGroups(f.dir()); err != nil {
+	if err := c.Check(f.dir()); err != nil {
 		return err
 	}
 	_, _, err = c.Apply(f.tx, f.now)

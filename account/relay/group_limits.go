@@ -37,11 +37,15 @@ func checkTargetCount(dir directory.Reader, f *Forward) error {
 	return nil
 }
 
-// CheckGroups returns an error if c would make its forward, or a group that includes it, grow beyond the limits or loop.
-// It is too slow for the state machine, so the proposer calls it. Expand has room for a group that grows in another way.
-func (c PutForward) CheckGroups(dir directory.Reader) error {
-	_, updated, err := c.Plan(dir.R, 0)
+// Check returns an error if c would restart orphaned copies, or make its forward or an enclosing group loop or exceed
+// the limits. It is too slow for the state machine, so the proposer calls it. Expand has higher limits, because a group
+// can also grow in other ways.
+func (c PutForward) Check(dir directory.Reader) error {
+	old, updated, err := c.Plan(dir.R, 0)
 	if err != nil {
+		return err
+	}
+	if err := checkOrphans(dir, old, updated); err != nil {
 		return err
 	}
 	groups := []mail.Address{c.From}
@@ -58,7 +62,7 @@ func (c PutForward) CheckGroups(dir directory.Reader) error {
 	return nil
 }
 
-// checkGrowth checks one group for CheckGroups. A group that is already too large may shrink.
+// checkGrowth checks one group for PutForward.Check. A group that is already too large may shrink.
 func checkGrowth(dir directory.Reader, group mail.Address, proposed *Forward) error {
 	after, err := measureGroup(dir, group, proposed)
 	if err != nil || after.check(group, groupSize{}) == nil {

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -105,6 +106,51 @@ func (f *Forward) WithoutOrphans(dir directory.Reader) (*Forward, error) {
 		return f, err
 	}
 	return f.WithoutCopies(dir)
+}
+
+// ForExport returns the forward that has the effect of f in another cluster, or nil if no destination is left. It has no
+// orphaned copies, and keeps no copy for a mailbox that has lost the address.
+func (f *Forward) ForExport(dir directory.Reader) (*Forward, error) {
+	rest, err := f.WithoutOrphans(dir)
+	if err != nil || rest == nil || !f.keepsAddressCopy() {
+		return rest, err
+	}
+	d, err := dir.Lookup(f.From)
+	if err != nil && !isDecodeError(err) {
+		return nil, err
+	}
+	removed, err := f.isRemovedMember(dir, f.From, d)
+	exported := *rest
+	exported.KeepCopy = !removed
+	return &exported, err
+}
+
+// MissingFrom returns the destinations of f that other, which may be nil, lacks.
+func (f *Forward) MissingFrom(other *Forward) (missing []mail.Address) {
+	for _, to := range f.To {
+		if other == nil || !slices.Contains(other.To, to) {
+			missing = append(missing, to)
+		}
+	}
+	return missing
+}
+
+// checkOrphans returns an error if replacing old, which may be nil, with updated would restart an orphaned copy.
+func checkOrphans(dir directory.Reader, old, updated *Forward) error {
+	if old == nil || updated.SameSettings(old) {
+		return nil
+	}
+	rest, err := old.WithoutOrphans(dir)
+	if err != nil {
+		return err
+	}
+	for _, to := range old.MissingFrom(rest) {
+		if slices.Contains(updated.To, to) {
+			return mail.Fail(mail.Conflict, fmt.Sprintf("the copies to %s stopped when %s left its mailbox; "+
+				"omit that destination, or remove the forward first to restart them", to, old.From))
+		}
+	}
+	return nil
 }
 
 // InEffect returns the part of an address's forward that applies while the address leads to d, or nil if none does.

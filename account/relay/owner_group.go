@@ -98,7 +98,7 @@ func (o *GroupOptions) checkAddress(dir directory.Reader, address mail.Address) 
 			return providerForwardError(f.From)
 		}
 	}
-	// The addresses of an alias domain have their own readers. A catch-all only takes those that have none.
+	// The addresses of an alias domain have their own readers. A catch-all only takes unassigned addresses.
 	f, err := Reader{dir.R}.forward(d.Account.Login, mail.Address("@"+address.Domain()))
 	if f != nil && slices.ContainsFunc(f.To, isDomain) {
 		return providerForwardError(f.From)

@@ -33,10 +33,10 @@ func ForwardToWire(dir directory.Reader, f relay.Forward) wire.Forward {
 	default:
 		dest, _ := dir.Lookup(f.From)
 		rest, _ := f.InEffect(dir, dest)
-		for _, to := range f.To {
-			if rest == nil || !slices.Contains(rest.To, to) {
-				out.Stopped = append(out.Stopped, to)
-			}
+		out.Stopped = f.MissingFrom(rest)
+		if exported, err := f.ForExport(dir); err == nil {
+			out.Orphaned = f.MissingFrom(exported)
+			out.KeepStopped = exported != nil && exported.KeepCopy != f.KeepCopy
 		}
 	}
 	return out

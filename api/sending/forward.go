@@ -124,7 +124,6 @@ func (h *ForwardHandler) listForwards(ctx context.Context, in *struct {
 	return endpoint.List(h.Streams, seq, in.Limit, func(f wire.Forward) any { return f }), nil
 }
 
-// listAllForwards is the export. It omits orphaned copies, which an import would restart.
 func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.StreamResponse, error) {
 	accounts := func(after *directory.Account, errp *error) iter.Seq[directory.Account] {
 		if after == nil {
@@ -136,11 +135,7 @@ func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.Stre
 		for a := range endpoint.Paginate(endpoint.PageSize, accounts, &scanErr) {
 			var err error
 			for _, f := range h.storedForwards(&a, &err) {
-				rest, err := f.WithoutOrphans(h.Node.Directory())
-				if err == nil && rest != nil {
-					err = emit(endpoint.ForwardToWire(h.Node.Directory(), *rest))
-				}
-				if err != nil {
+				if err := emit(endpoint.ForwardToWire(h.Node.Directory(), f)); err != nil {
 					return err
 				}
 			}
@@ -214,7 +209,7 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 		err = endpoint.CallerOf(ctx).CheckRecentCustomerLogin()
 	}
 	if err == nil {
-		err = c.CheckGroups(h.Node.Directory())
+		err = c.Check(h.Node.Directory())
 	}
 	if err == nil {
 		err = command.Do(ctx, h.Node, c)
@@ -239,7 +234,7 @@ func isGroup(dir directory.Reader, address string) bool {
 	return found
 }
 
-// orphanWarning returns a warning if c has not restarted a forward's orphaned copies, as before protocol version 24.
+// orphanWarning returns a warning if c repeats a forward that has orphaned copies.
 func (h *ForwardHandler) orphanWarning(c relay.PutForward) string {
 	for f := range h.Node.Relay().Forwards(c.Login, new(error)) {
 		if f.From != relay.NormalizeAddress(c.From) {

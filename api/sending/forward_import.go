@@ -132,14 +132,14 @@ func (h *ForwardHandler) importRow(ctx context.Context, p *endpoint.Reporter, fi
 		return endpoint.Invalid(err)
 	}
 	if old != nil {
-		if exported, _ := old.WithoutOrphans(file.Target.Directory); updated.SameSettings(exported) {
+		if exported, _ := old.ForExport(file.Target.Directory); updated.SameSettings(exported) {
 			old = exported
 		}
 	}
 	change := wire.Change{Object: "forward/" + string(c.From), New: old == nil, Fields: changedFields(old, updated)}
 	if len(change.Fields) == 0 {
 		p.Unchanged++
-	} else if err := c.CheckGroups(file.Target.Directory); err != nil {
+	} else if err := c.Check(file.Target.Directory); err != nil {
 		return err
 	} else if err := command.Do(ctx, file.Target, c); err != nil {
 		return err

@@ -18,6 +18,9 @@ type Forward struct {
 
 	Kind    string         `json:"kind,omitempty" doc:"provider, group (the account's owner manages it) or user (a user mailbox's own forward)"`
 	Stopped []mail.Address `json:"stopped,omitempty" doc:"the destinations that get no mail, because the mailbox is disabled or has lost the address"`
+
+	Orphaned    []mail.Address `json:"orphaned,omitempty" doc:"the stopped destinations of a mailbox that has lost the address"`
+	KeepStopped bool           `json:"keep_stopped,omitempty" doc:"no copy is kept, because its mailbox has lost the address"`
 }
 
 // The kinds of forward. The address of a user mailbox can have both the provider's forward and the user's.
@@ -33,7 +36,7 @@ func (f Forward) Describe() string {
 	if f.Kind == ForwardUser {
 		text += "the user's own, "
 	}
-	if f.Keep {
+	if f.Keep && !f.KeepStopped {
 		text += "keeps a copy, "
 	}
 	text += "set by " + f.By + ")"

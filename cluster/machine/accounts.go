@@ -181,6 +181,7 @@ func putAccounts(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error
 // putAccountsWithDefaults gives each new account the filter defaults, and purges the records left by earlier accounts
 // with the same login.
 func putAccountsWithDefaults(tx *txn, c directory.PutAccounts, defaults policy.Settings) ([]directory.PutResult, error) {
+	c.KeepForwards = !tx.Since(24)
 	results, err := putAccountsAndPublish(tx, c)
 	if err == nil {
 		err = endInactiveAccountSessions(tx, c, results)

@@ -77,13 +77,35 @@ func TestOutsideCopiesEndWithTheirMailbox(t *testing.T) {
 	f.put(anna)
 	f.wantForwarded("head@b.example", "deputy@a.example")
 
-	// Copies stop when a mailbox in use gives up the address, until the same forward is added again.
+	// Copies stop when a mailbox in use gives up the address, until the forward is removed and added again.
 	anna.MailAddresses = []mail.Address{"former@a.example"}
 	f.put(anna)
 	f.wantForwarded("anna@a.example")
 	f.at = f.at.Add(time.Minute)
 	f.do(forwardOfA("anna@a.example", true, "anna@home.example"))
+	f.wantForwarded("anna@a.example")
+	f.do(cmd(relay.RemoveForward{Login: "a", From: "anna@a.example"}))
+	f.do(forwardOfA("anna@a.example", true, "anna@home.example"))
 	f.wantForwarded("anna@a.example", "anna@home.example")
+}
+
+func TestAnUpgradeKeepsTheCopiesOfASuccessor(t *testing.T) {
+	f := &moveFixture{fixture: newFixture(t)}
+	activate := func(protocol int) {
+		domain := assignDomainCmd("a.example", "a")
+		f.apply(f.next, domain.appendTo(Header{At: f.at, Protocol: protocol}.AppendTo(nil)))
+		f.next++
+	}
+	activate(23)
+	f.put(mailboxOfA("eva", "head@a.example"))
+	f.do(forwardOfA("head@a.example", true, "eva@home.example"))
+	f.removeMailbox("eva")
+	f.put(mailboxOfA("tom", "head@a.example"))
+	f.do(forwardOfA("head@a.example", true, "tom@home.example"))
+	activate(24)
+	f.wantForwarded("head@a.example", "tom@home.example")
+	f.removeMailbox("tom")
+	f.wantForwarded("head@a.example")
 }
 
 func TestANewMailboxWithTheSameLoginInheritsOnlyInsideCopies(t *testing.T) {

@@ -80,7 +80,8 @@ func (a *attempt) moveToMailbox(j *job, login mail.Login, quotaLeft map[mail.Log
 	if m.IsJunk() { // the new body starts with these headers, but the mark counts only in PrependHeaders
 		copies = []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: int64(len(m.PrependHeaders))}}
 	}
-	res, err := a.store(&m, []spool.Target{{Queue: spool.MailboxQueue(login), To: m.Envelope().To}}, copies, nil)
+	targets := []spool.Target{{Queue: spool.MailboxQueue(login), To: m.Envelope().To}}
+	res, err := a.store(&m, spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: targets}, Copies: copies}, nil)
 	if err == nil && res.ID == 0 {
 		quotaLeft[login] = res.Targets[0].Quota - res.Targets[0].Usage
 	}
@@ -115,6 +116,7 @@ func (a *attempt) storeForwarded(j *job, served map[string]bool) error {
 		return fmt.Errorf("the account of %s is being moved, or its forward has just been removed", to.Address)
 	}
 	x := res.Expansion
+	members := len(x.Targets)
 	x.Targets = slices.DeleteFunc(x.Targets, func(t relay.Target) bool { return served[readerOf(t.To, t.Destination)] })
 	if len(x.Targets) == 0 {
 		a.results.recordAll(j, sharesCopies)
@@ -125,6 +127,11 @@ func (a *attempt) storeForwarded(j *job, served map[string]bool) error {
 	if err != nil {
 		return fmt.Errorf("prepare the forward of %s: %v", to.Address, err)
 	}
+	hasReader := res.User != nil || res.Kind == directory.Mailbox || x.Includes(res.Address)
+	if res.Expansion == nil && len(x.Targets) < members && !hasReader { // a member has the message, so the owner gets no copy
+		a.results.recordAll(j, sharesCopies)
+		return nil
+	}
 	var forwards []history.Forward
 	if res.Expansion != nil {
 		forwards = append(forwards, res.Record())
@@ -132,7 +139,9 @@ func (a *attempt) storeForwarded(j *job, served map[string]bool) error {
 			a.deps.Log.Info("destinations of a forward skipped", "id", j.msg.ID, "address", string(to.Address), "skipped", skipped)
 		}
 	}
-	out, err := a.store(&j.msg, targets, copies, forwards)
+	mayBounce := res.HasIndependentMembers() && !j.msg.From.IsNull() && to.Notify.OnFailure()
+	c := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: targets}, Copies: copies, AllOrNone: !mayBounce}
+	out, err := a.store(&j.msg, c, forwards)
 	if err == nil && out.ID != 0 {
 		for _, d := range res.Deliveries(mail.Recipient{}) {
 			served[readerOf(d.To.Address, d.Destination)] = true
@@ -142,13 +151,14 @@ func (a *attempt) storeForwarded(j *job, served map[string]bool) error {
 	return nil
 }
 
-// store stores m as a new message. Canceling the session does not interrupt it, because the outcome would then be
-// unknown.
-func (a *attempt) store(m *spool.Message, targets []spool.Target, copies []spool.Copy,
-	forwards []history.Forward) (spool.EnqueueResult, error) {
-	c := spool.Enqueue{Envelope: m.Envelope(), Targets: targets, Size: m.Size}
+// store stores m as a new message for the targets of ef. Canceling the session does not interrupt it, because the
+// outcome would then be unknown.
+func (a *attempt) store(m *spool.Message, ef spool.EnqueueFiltered, forwards []history.Forward) (spool.EnqueueResult, error) {
+	c := &ef.Enqueue
+	c.Size = m.Size
+	c.Envelope = m.Envelope()
 	c.Envelope.To = nil
-	for _, t := range targets {
+	for _, t := range c.Targets {
 		c.Envelope.UTF8 = c.Envelope.UTF8 || slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address.NeedsUTF8() })
 	}
 	data, err := a.deps.State.Open(m)
@@ -158,7 +168,7 @@ func (a *attempt) store(m *spool.Message, targets []spool.Target, copies []spool
 	defer data.Close()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(a.control.ctx), reportRetryBudget)
 	defer cancel()
-	return a.deps.Mailboxes.Enqueue(ctx, spool.EnqueueFiltered{Enqueue: c, Copies: copies}, forwards, data)
+	return a.deps.Mailboxes.Enqueue(ctx, ef, forwards, data)
 }
 
 // recordStored records the result of storing j.

@@ -17,7 +17,7 @@ type forwardPage struct {
 	Keep  bool
 	Error string
 
-	Forwards []wire.Forward // including those that the provider has set
+	Forwards []wire.Forward // including the provider's forwards
 }
 
 func showForward(req *web.Request) error {

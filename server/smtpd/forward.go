@@ -56,7 +56,6 @@ type forwardPlan struct {
 	// isSubmitters is set if the forward belongs to transaction.senderAccount and has remote targets. These then get
 	// the same sender and signature as the submitter's direct recipients.
 	isSubmitters bool
-	isCharged    bool // isSubmitters is set, and transaction.isChargedFor applies to a target
 
 	approved bool // the message passed the filter, and will be forwarded
 	remote   recipient.RemoteCopies
@@ -88,7 +87,6 @@ func (t *transaction) planForward(to mail.Address, res recipient.Result) error {
 	fwd := &forwardPlan{Result: res}
 	if res.Expansion != nil {
 		fwd.isSubmitters = !res.Returned && res.Account.Login == t.senderAccount && res.Expansion.HasRemoteTarget()
-		fwd.isCharged = fwd.isSubmitters && slices.ContainsFunc(res.Expansion.Targets, t.isChargedFor)
 		if slices.ContainsFunc(fwd.remoteQueues(), func(q spool.QueueName) bool { return t.hasSenderConflict(q, fwd.party()) }) {
 			return needsSeparateTransaction()
 		}
@@ -111,7 +109,7 @@ func (t *transaction) takeBudget(to mail.Address) bool {
 // hasGroup reports whether a recipient has several members, whose quotas RCPT has not checked.
 func (t *transaction) hasGroup() bool {
 	for _, fwd := range t.forwards {
-		if !fwd.NeedsHolderQuota() && len(fwd.Expansion.Targets) > 1 {
+		if fwd.HasIndependentMembers() {
 			return true
 		}
 	}
@@ -163,7 +161,7 @@ func (t *transaction) isFiltered(i int) bool {
 // their own forward to one.
 func (t *transaction) isRemote(i int) bool {
 	if fwd := t.forwards[t.to[i].Address]; fwd != nil {
-		return fwd.isCharged
+		return fwd.isSubmitters
 	}
 	return t.queues[i].IsOutbound()
 }

@@ -153,7 +153,7 @@ func (h relayHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error)
 		return "", requireTLSUnsupported(to)
 	default:
 		queue, err := h.mx.rcpt(s, to)
-		if fwd := s.tx.forwards[to]; err == nil && fwd != nil && fwd.isCharged {
+		if fwd := s.tx.forwards[to]; err == nil && fwd != nil && fwd.isSubmitters {
 			err = asTemporary(h.outbound.CheckRecipient(s.srv.checkCtx, h.envelope(s, s.tx.env.From), to))
 		}
 		return queue, err
@@ -203,10 +203,6 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	if err := h.outbound.CheckAuthors(env, func() io.Reader { return s.tx.body.reader() }); err != nil {
 		return routedMessage{}, err
 	}
-	isCharged := len(env.To) > 0
-	if !isCharged { // the copies for colleagues' forwards are still scanned and signed
-		env.To = s.tx.submittersForwards()
-	}
 	if len(env.To) == 0 {
 		return h.mx.data(s)
 	}
@@ -215,19 +211,10 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	err := s.scanMessage(func(ctx context.Context, m *scannedMessage) error {
 		msg := policy.Message{Open: m.open, Size: m.size, OwnHeaders: 1}
 		result, err := h.outbound.CheckMessage(ctx, env, msg)
-		if !isCharged && errors.As(err, new(*policy.Rejection)) { // the colleagues get it in their mailboxes
-			err = h.mx.filterMessage(ctx, s, msg, outcomes)
-			for _, to := range env.To {
-				s.tx.forwards[to].approved = false
-			}
-			return err
-		}
 		if err != nil {
 			return err
 		}
-		if isCharged {
-			submission = &result.Submission
-		}
+		submission = &result.Submission
 		sender, err := h.envelopeSender(s, result.UnroutableSender, msg)
 		if err != nil {
 			return err

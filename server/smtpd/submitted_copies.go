@@ -2,7 +2,6 @@ package smtpd
 
 import (
 	"bsmtpd/account/recipient"
-	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -10,8 +9,7 @@ import (
 
 // A message that a customer submits to one of their own forwards, such as a group address, is their outbound mail. It
 // passes the outbound checks, in which the forward counts as one recipient, and leaves with their envelope sender and DKIM
-// signature. The copy for a colleague's own forward needs that signature too, to pass DMARC. But it is the account's
-// forwarded mail: it is neither charged to the submitter nor listed in their history.
+// signature. That includes the copies for colleagues' forwards, which would otherwise evade sending limits and holds.
 
 // senderAccount returns the account of a submitter if the envelope sender is one of its addresses, and otherwise "".
 // Mail from other senders, which a customer's server may pass on, needs SRS like any forwarded mail.
@@ -28,24 +26,6 @@ func senderAccount(dir Directory, submitter mail.Login, from mail.Address) (mail
 		return "", err
 	}
 	return account, err
-}
-
-// isChargedFor reports whether a target of a forward in the submitter's account is their outbound mail.
-func (t *transaction) isChargedFor(target relay.Target) bool {
-	if target.Destination.Account != nil {
-		return false
-	}
-	return target.Forwarder == "" || target.Forwarder == t.submitterLogin() || t.oneCopyPerQueue
-}
-
-// submittersForwards returns the recipients that have forwardPlan.isSubmitters.
-func (t *transaction) submittersForwards() (addresses []mail.Address) {
-	for _, to := range t.to {
-		if fwd := t.forwards[to.Address]; fwd != nil && fwd.isSubmitters {
-			addresses = append(addresses, to.Address)
-		}
-	}
-	return addresses
 }
 
 // setSubmitted sets the submitter's outbound copy, which also replaces those of their own forwards.
@@ -66,9 +46,6 @@ func (t *transaction) setSubmitted(submitted spool.Copy, suppressDSN bool) {
 				continue
 			}
 			c.Copy = submitted
-			if !t.isChargedFor(target) {
-				c.Copy.Sender = fwd.Sender()
-			}
 			if !mayBeShared {
 				c.Copy.PrependHeaders = target.DeliveredToHeaders() + submitted.PrependHeaders
 			}

@@ -41,7 +41,7 @@ type groupModel struct {
 	users     map[string]userState
 	forwards  map[string]relay.PutForward // by the name of the group or user
 	addedAt   map[string]mail.Time        // of forwards
-	removedAt map[string]mail.Time        // of users
+	removedAt map[string]mail.Time        // of users; only since the upgrade was finalized
 }
 
 // finalRecipient is an address in the queue that gets its mail.
@@ -82,7 +82,7 @@ func (m *groupModel) isRemovedMember(forward string, to mail.Address) bool {
 	user := strings.TrimPrefix(to.Local(), aliasPrefix)
 	f := m.forwards[forward]
 	switch {
-	case m.users[user] != userRemoved:
+	case m.users[user] != userRemoved, m.removedAt[user] == 0:
 		return false
 	case f.Group != nil:
 		return true

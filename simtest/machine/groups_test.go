@@ -143,7 +143,9 @@ func (sim *groupSimulation) changeUser() {
 		a.Inactive = "has left"
 	case userRemoved:
 		a.Removed = 1
-		sim.model.removedAt[name] = sim.now()
+		if sim.isFinalized() {
+			sim.model.removedAt[name] = sim.now()
+		}
 	}
 	sim.putAccount(a)
 	sim.model.users[name] = state

@@ -86,11 +86,19 @@ func recordFilter(login mail.Login) func(key, value []byte) bool {
 		}
 	}
 	name := []byte(login)
+	mailboxStates := map[string]bool{} // the keys of the restore states of its user mailboxes, which follow the accounts
 	return func(key, value []byte) bool {
+		if directory.AccountRecords.Matches(key) && bytes.Contains(value, name) { // forwards depend on the user mailboxes
+			var m directory.Account
+			if kv.Decode(value, &m) == nil && m.Owner == login {
+				mailboxStates[directory.RestoreStateRecords.Prefix+string(m.Login)] = true
+				return true
+			}
+		}
 		if byValue.Find(key) != nil {
 			return bytes.Contains(value, name)
 		}
-		return machine.AppliedRecord.Matches(key) ||
+		return machine.AppliedRecord.Matches(key) || mailboxStates[string(key)] ||
 			bytes.Contains(key, name) && slices.ContainsFunc(byKey, func(r kv.Range) bool { return r.Contains(key) })
 	}
 }

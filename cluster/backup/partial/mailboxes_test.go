@@ -88,6 +88,27 @@ func TestAccountIsRestoredWithItsMailboxes(t *testing.T) {
 	other.wantCopies(login, "anna@school.example", "bob@school.example")
 }
 
+func TestAnotherClusterWithholdsOnlyStoppedCopies(t *testing.T) {
+	f, _ := newSchool(t)
+	const zeno = "zeno@school.example"
+	for m, inactive := range map[mail.Login]string{"anna": "", "bob": "has left", "zeno": ""} {
+		a, err := f.node.Directory().StoredAccount(m)
+		f.must(err)
+		f.removeMailbox(m)
+		a.Removed = 0
+		a.Inactive = inactive
+		f.putAccount(*a)
+	}
+	to := []mail.Address{"anna@school.example", "me@home.example"}
+	f.do(relay.PutForward{Login: login, From: zeno, To: to, KeepCopy: true, MaxForwards: 10})
+	f.removeMailbox("zeno")
+	other := &fixture{T: t, host: newHost()}
+	other.open()
+	r := other.restore(f.backup(), Request{}, 2, 0)
+	other.wantNotes(r, "bob@school.example to me@home.example", zeno+" to me@home.example", "it had been removed")
+	other.wantCopies(login, "anna@school.example", zeno)
+}
+
 // wantCopies checks the sources of a login's forwards that are not orphaned.
 func (f *fixture) wantCopies(holder mail.Login, want ...mail.Address) {
 	f.Helper()

@@ -222,21 +222,35 @@ func (s *settingsReader) forwardsOf(domain mail.Domain) (restored []relay.Restor
 		what := "the forward of " + cmp.Or(string(f.From), "the mailbox")
 		if slices.ContainsFunc(f.To, s.isTaken) {
 			s.withhold(what, "its destination now belongs to another account")
-		} else if s.wouldRestartCopies(&f) {
-			s.withhold(what, "its address had left a mailbox, so it may send copies to a former user")
-		} else if !s.withholdIf(s.changes.hasForward(f.From, s.backup.account, s.dir), what) {
-			restored = append(restored, relay.RestoredForward{From: f.From, Forward: f})
+			continue
+		}
+		if s.withholdIf(s.changes.hasForward(f.From, s.backup.account, s.dir), what) {
+			continue
+		}
+		rest := s.withoutStoppedCopies(&f)
+		for _, to := range f.MissingFrom(rest) {
+			s.withhold(what+" to "+string(to), "it was stopped, because its mailbox was disabled or had lost the address")
+		}
+		if rest != nil {
+			restored = append(restored, relay.RestoredForward{From: f.From, Forward: *rest})
 		}
 	}
 	return restored
 }
 
-// wouldRestartCopies reports whether a forward may have orphaned copies that this cluster has no record of, because the
-// backup is another cluster's.
-func (s *settingsReader) wouldRestartCopies(f *relay.Forward) bool {
-	before, _ := f.WithoutOrphans(s.dir)
-	now, _ := f.WithoutOrphans(s.cluster.Directory())
-	return !f.SameSettings(before) && f.SameSettings(now)
+// withoutStoppedCopies returns f without the stopped copies that a restore would restart, or nil if no destination is
+// left. Those of a disabled mailbox would restart too, because mailboxes are restored after the forwards.
+func (s *settingsReader) withoutStoppedCopies(f *relay.Forward) *relay.Forward {
+	if live, _ := f.WithoutOrphans(s.cluster.Directory()); !f.SameSettings(live) {
+		return f // this cluster has its own record of the former mailbox
+	}
+	rest, _ := f.ForExport(s.dir)
+	if d, _ := s.dir.Lookup(f.From); d.User != nil {
+		if m, _ := s.dir.StoredAccount(d.User.Login); m != nil && m.Inactive != "" {
+			rest, _ = f.WithoutCopies(s.dir)
+		}
+	}
+	return rest
 }
 
 func (s *settingsReader) domain(d directory.Domain) (*machine.DomainBackup, error) {

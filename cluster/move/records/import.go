@@ -8,7 +8,9 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
 	"bsmtpd/filter/learned"
+	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
+	"bsmtpd/internal/record"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -98,6 +100,26 @@ type Store struct {
 // Result implements command.WithResult.
 func (Store) Result() (stored bool) { return }
 
+// MinProtocol returns the protocol version that the settings in the batch need. Apply cannot check those that an older
+// build stores without decoding them.
+func (c Store) MinProtocol() (protocol int) {
+	declared := map[string]*record.Kind{}
+	for _, k := range kinds() {
+		declared[k.pattern] = k.declared
+	}
+	for _, rec := range c.Records {
+		switch k := declared[rec.Kind]; k {
+		case nil:
+		case policy.AccountSettingsRecords, policy.DomainSettingsRecords:
+			settings, _ := decode[policy.Settings](&rec) // a damaged record moves as it is
+			protocol = max(protocol, settings.MinProtocol())
+		default:
+			protocol = max(protocol, k.RequiredProtocol(rec.Value))
+		}
+	}
+	return protocol
+}
+
 // Apply returns mail.Conflict if the batch is not the next one of the export that Begin has prepared, mail.NotFound
 // if a body has not been staged, and mail.Exists if a name is taken.
 func (c Store) Apply(tx *Txn) (stored bool, err error) {
@@ -183,9 +205,6 @@ func (im *importer) store(rec *Record) error {
 		if err != nil {
 			return err
 		}
-	}
-	if err := im.checkProtocol(k.declared.RequiredProtocol(rec.Value)); err != nil {
-		return err
 	}
 	if k.put != nil {
 		return k.put(im, k, rec)

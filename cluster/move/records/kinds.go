@@ -16,7 +16,6 @@ import (
 	"bsmtpd/cluster/schema"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/record"
@@ -75,11 +74,9 @@ func hooks() map[*record.Kind]kind {
 		users.SessionRecords:  {byAddress: true, list: listSessions, drop: dropSession},
 		users.ReferralRecords: {export: exportReferral, put: putReferral, drop: dropReferral},
 
-		learned.RecipientListRecords:  {put: putLearned, drop: dropLearned}, // for all kinds of that package
-		policy.AccountSettingsRecords: {put: putFilterSettings},
-		policy.DomainSettingsRecords:  {put: putFilterSettings},
-		lists.EntryRecords:            {put: putListEntry, drop: dropListEntry},
-		rulebook.RuleRecords:          {list: listRules, put: putRule, drop: dropRule},
+		learned.RecipientListRecords: {put: putLearned, drop: dropLearned}, // for all kinds of that package
+		lists.EntryRecords:           {put: putListEntry, drop: dropListEntry},
+		rulebook.RuleRecords:         {list: listRules, put: putRule, drop: dropRule},
 
 		port25.AccountRecords:       {export: exportPort25, put: putPort25, drop: dropPort25},
 		events.FeedRecords:          {export: exportFeed},

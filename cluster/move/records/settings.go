@@ -15,7 +15,6 @@ import (
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -126,21 +125,13 @@ func putAudit(im *importer, _ *kind, rec *Record) error {
 	return im.Tx.Set(movedAuditKey(im.login, rec.Name), rec.Value)
 }
 
-func putFilterSettings(im *importer, k *kind, rec *Record) error {
-	settings, _ := decode[policy.Settings](rec) // a damaged record moves as it is
-	if err := im.checkProtocol(settings.MinProtocol()); err != nil {
-		return err
-	}
-	return im.set(k, rec)
-}
-
 // exportForward omits orphaned copies, which would restart at the destination.
 func exportForward(x *Exporter, rec *Record) error {
 	f := relay.Forward{Login: x.login, From: mail.Address(rec.Name)}
 	if !bytes.ContainsRune(rec.Name, '@') || kv.Decode(rec.Value, &f) != nil {
 		return nil // a mailbox's own forward and a damaged one move as they are
 	}
-	rest, err := f.WithoutOrphans(x.dir)
+	rest, err := f.ForExport(x.dir)
 	if rest == nil {
 		return cmp.Or(err, errSkip)
 	}

@@ -1,7 +1,6 @@
 package records
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -16,16 +15,17 @@ import (
 func TestNewerSettingsAreNotImportedInTheRollbackWindow(t *testing.T) {
 	im := &importer{writer: writer{Txn: &Txn{Txn: &spool.Txn{Protocol: 23}}}}
 	route := nexthop.Route{Host: "mail.example", MaxMessages: 10}
-	store := func(pattern string, value any) error {
-		im.progress = &progress{LastKind: 1}
-		im.table = slices.DeleteFunc(kinds(), func(k kind) bool { return k.byAddress })
-		return im.store(&Record{Kind: pattern, Name: []byte("name"), Value: kv.Encode(value)})
+	for kind, value := range map[string]any{
+		"Rf/*\x00": relay.Forward{Group: true},
+		"f/*/":     policy.Settings{policy.KeyRecipients: policy.WhenReachable},
+	} {
+		if got := (Store{Records: []Record{{Kind: kind, Value: kv.Encode(value)}}}).MinProtocol(); got != 24 {
+			t.Errorf("%+v needs protocol version %d", value, got)
+		}
 	}
 	for _, err := range []error{
 		putAccount(im, nil, &Record{Value: kv.Encode(directory.Account{Route: route})}),
 		putDomain(im, nil, &Record{Value: kv.Encode(directory.Domain{Route: route})}),
-		store("Rf/*\x00", relay.Forward{Group: true}),
-		store("f/*/", policy.Settings{policy.KeyRecipients: policy.WhenReachable}),
 	} {
 		if err == nil || !strings.Contains(err.Error(), "cluster finalize") {
 			t.Errorf("the import returned %v", err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -34,8 +35,8 @@ of its own. The customer's filter settings apply first, and suspected spam is no
 forwarded.
 
 With --keep, copies that leave the account stop when the address leaves its user mailbox.
-They resume if it returns to that mailbox, or if the forward is added again. Exports and
-account moves omit them.
+They resume if it returns to that mailbox, or if the forward is removed and added again.
+Exports and account moves omit them.
 
 --kind says who else can change the forward:
 
@@ -80,18 +81,27 @@ account moves omit them.
 
 func forwardList(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:     "list LOGIN",
-		Short:   "List the forwards of an account and its users, or of one mailbox",
+		Use:     "list [LOGIN]",
+		Short:   "List all forwards, or those of an account or a mailbox",
 		Example: "  bsmtpd forward list jansen",
-		Args:    cli.ExactArgs("LOGIN"),
-		RunE: a.WithAccount(func(c *cobra.Command, _ []string, cl *client.Client, login mail.Login) error {
+		Args:    cobra.MaximumNArgs(1),
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
+			const advice = `add one with "bsmtpd forward add ADDRESS --to ADDRESS"`
 			list := cli.List[wire.Forward]{
 				Columns: []string{"~FROM", "~TO", a.Label("KEEP COPY", "KEPT"), "ADDED", "BY", "KIND", "~STOPPED"},
 				Row: func(t *output.Table, f wire.Forward) {
 					t.Row(append(forwardCells(f, ", "), output.Timestamp(f.Added), f.By, f.Kind, joinDestinations(f.Stopped, ", "))...)
 				},
-				Empty: fmt.Sprintf("account %s has no forwards; add one with \"bsmtpd forward add ADDRESS --to ADDRESS\"", login),
+				Empty: "there are no forwards; " + advice,
 			}
+			if len(args) == 0 {
+				return list.Print(a, cl.AllForwards(c.Context()))
+			}
+			login, cl, err := a.AccountClient(args[0])
+			if err != nil {
+				return err
+			}
+			list.Empty = fmt.Sprintf("account %s has no forwards; %s", login, advice)
 			return list.Print(a, cl.Forwards(c.Context(), login, client.Page{}))
 		}),
 	}
@@ -135,7 +145,7 @@ func joinDestinations(list []mail.Address, separator string) string {
 // forwardCells returns a forward's source, its destinations joined by separator, and whether it keeps a copy.
 func forwardCells(f wire.Forward, separator string) []string {
 	keepCopy := "no"
-	if f.Keep {
+	if f.Keep && !f.KeepStopped {
 		keepCopy = "yes"
 	}
 	return []string{string(f.From), joinDestinations(f.To, separator), keepCopy}
@@ -184,7 +194,11 @@ func forwardExport(a *cli.App) *cobra.Command {
 				return err
 			}
 			for f, err := range cl.AllForwards(c.Context()) {
-				if err == nil {
+				if len(f.Orphaned) > 0 { // an import into another cluster would restart them
+					a.Note("%s", output.Sanitize(fmt.Sprintf("omitted the stopped copies of %s to %s", f.From, joinDestinations(f.Orphaned, ", "))))
+					f.To = slices.DeleteFunc(f.To, func(to mail.Address) bool { return slices.Contains(f.Orphaned, to) })
+				}
+				if err == nil && len(f.To) > 0 {
 					err = out.Write(append(forwardCells(f, " "), f.Kind))
 				}
 				if err != nil {

@@ -221,7 +221,7 @@ func (c *Changes) putForwards(ctx context.Context) error {
 	widened := map[*Domain]bool{}
 	var first, last []forwardRequest
 	for _, f := range c.forwards {
-		if f.isTooLarge { // the server must refuse this group, and not one that it includes
+		if f.isTooLarge { // the server must refuse this group, and not a nested group
 			last = append(last, f)
 		} else {
 			first = append(first, f)

@@ -46,7 +46,7 @@ func (x *localExpander) add(address string) {
 	x.to = append(x.to, address)
 }
 
-// count returns an error if the forward has no room for another destination. A login counts as a member of the account,
+// count returns an error if the forward has reached its destination limit. A login counts as a member of the account,
 // because mailboxes have no owners yet; checkGroupSizes reports the exceptions.
 func (x *localExpander) count(address string) error {
 	isOwn := x.server.loginAt(address) != "" || x.accountOf(address) == x.domain.Login
