@@ -77,6 +77,10 @@ func TestPartnersNeitherSeeUsersForwardsNorStopTheProviders(t *testing.T) {
 	if strings.Contains(string(seen), "private@") {
 		t.Errorf("the partner sees %s", seen)
 	}
+	enabled, err := partner.SetUserMailbox(ctx, "jansen", ursulaAddress, wire.UserMailboxPatch{Disabled: new("")})
+	if err != nil || !strings.Contains(strings.Join(enabled.Warnings, "\n"), "partners cannot see, is in effect") {
+		t.Errorf("enabling the mailbox returned %q, %v", enabled.Warnings, err)
+	}
 	noError(t, fx.admin.PutForward(ctx, "info@jansen.example", copyTo("archive@else.example")))
 	_, err = partner.SetUserMailbox(ctx, "jansen", ursulaAddress, wire.UserMailboxPatch{AddAliases: []mail.Address{"info@jansen.example"}})
 	wantKind(t, err, mail.Denied, "forwards copies")

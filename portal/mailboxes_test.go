@@ -40,6 +40,11 @@ func TestCustomersPartnersAndOperatorsManageMailboxes(t *testing.T) {
 	owner.post(groups, "group", all, "members", "me@else.example").wantPage(groups, "cannot be a member", "Remove group")
 	owner.post(groups, "group", all, "members", "all").wantPage(groups, "back to this group")
 	owner.post(groups, "group", all, "members", "anna\r\nbob").wantPage(groups, "anna@jansen.example, bob@jansen.example")
+	for _, line := range []string{"Anna\tSmit\tbob@jansen.example", "Anna,Smit,bob@jansen.example", "Anna Smit"} {
+		owner.post(groups, "group", all, "members", line).wantPage(groups, "one address per line")
+	}
+	owner.post(groups, "group", all, "members", `"Smit, Bob" <bob@jansen.example>; Anna <anna@jansen.example>;`).
+		wantPage(groups, "bob@jansen.example, anna@jansen.example")
 	partner.get("/as/jansen/groups").wantPage("/as/jansen/groups", all, "Only the customer")
 	owner.post(groups+"/remove", "group", all).wantPage(groups, "no groups yet")
 

@@ -34,12 +34,24 @@ func ForwardToWire(dir directory.Reader, f relay.Forward) wire.Forward {
 		dest, _ := dir.Lookup(f.From)
 		rest, _ := f.InEffect(dir, dest)
 		out.Stopped = f.MissingFrom(rest)
+		if rest != nil && f.Group {
+			out.Stopped = skippedMembers(dir, &f, dest)
+		}
 		if exported, err := f.ForExport(dir); err == nil {
 			out.Orphaned = f.MissingFrom(exported)
 			out.KeepStopped = exported != nil && exported.KeepCopy != f.KeepCopy
 		}
 	}
 	return out
+}
+
+// skippedMembers returns the members of a stored group that cannot receive mail. Its address leads to d.
+func skippedMembers(dir directory.Reader, group *relay.Forward, d directory.Destination) []mail.Address {
+	expansion, err := relay.Reader{R: dir.R}.Expand(dir, group.From, d)
+	if expansion == nil || err != nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(group.To), func(to mail.Address) bool { return !slices.Contains(expansion.Skipped, to) })
 }
 
 // MailboxForwards returns all forwards of a user mailbox: the user's own, which partners do not see, and then those of
@@ -70,6 +82,11 @@ func DescribeForwards(c Caller, dir directory.Reader, login mail.Login) string {
 	var texts []string
 	for _, f := range forwards {
 		texts = append(texts, "the forward of "+f.Describe())
+	}
+	if c.Partner != "" && m.Inactive == "" {
+		for range (relay.Reader{R: dir.R}).Forwards(login, new(error)) {
+			texts = append(texts, "the user's own forward, which partners cannot see, is in effect")
+		}
 	}
 	return strings.Join(texts, "; ")
 }

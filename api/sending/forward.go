@@ -218,7 +218,7 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if c.Group != nil {
-		return &WarningResponse{h.skippedMembersWarning(c)}, nil
+		return &WarningResponse{skippedMembersWarning(h.Node.Directory(), c)}, nil
 	}
 	return &WarningResponse{cmp.Or(h.orphanWarning(c), h.unknownDomainWarning(ctx, c.To))}, nil
 }
@@ -251,21 +251,10 @@ func (h *ForwardHandler) orphanWarning(c relay.PutForward) string {
 const maxMembersInWarning = 10
 
 // skippedMembersWarning names the members of a stored group that cannot receive mail, or returns "" if there are none.
-func (h *ForwardHandler) skippedMembersWarning(c relay.PutForward) string {
-	dir := h.Node.Directory()
-	dest, err := dir.Lookup(c.From)
-	if err != nil {
-		return ""
-	}
-	expansion, err := h.Node.Relay().Expand(dir, c.From, dest)
-	if expansion == nil || err != nil {
-		return ""
-	}
+func skippedMembersWarning(dir directory.Reader, c relay.PutForward) string {
 	var skipped []string
-	for _, to := range c.To {
-		if slices.Contains(expansion.Skipped, to) {
-			skipped = append(skipped, string(to))
-		}
+	for _, to := range endpoint.ForwardToWire(dir, relay.Forward{Login: c.Login, From: c.From, To: c.To, Group: true}).Stopped {
+		skipped = append(skipped, string(to))
 	}
 	if len(skipped) == 0 {
 		return ""

@@ -47,8 +47,28 @@ func (h *ForwardHandler) importForwards(ctx context.Context, in *ForwardImportQu
 				return err
 			}
 		}
-		return nil
+		return h.warnOfSkippedMembers(ctx, p, file)
 	})
+}
+
+// warnOfSkippedMembers makes the last pass over the file, because a later row may add a group's member.
+func (h *ForwardHandler) warnOfSkippedMembers(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile) error {
+	for row, err := range readForwards(file.Open(), nil) {
+		if err != nil || !isGroup(file.Target.Directory, row.from) {
+			continue
+		}
+		c, err := h.putCommand(ctx, row.from, row.PutForward)
+		if err != nil {
+			continue // the import has reported it
+		}
+		if warning := skippedMembersWarning(file.Target.Directory, c); warning != "" {
+			file.WarnTo(p)(row.line, warning)
+		}
+		if err := p.SendIfDue(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // isServerFailure reports whether an error would also affect the remaining rows.

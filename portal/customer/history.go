@@ -127,6 +127,8 @@ type timelinePage struct {
 	Steps       []timelineStep
 	Quarantined bool // the message is currently in the user's quarantine
 	CanResend   bool // the user may resend mail from a mirror
+
+	InUsersMailbox bool // an owner is viewing a message in a user mailbox
 }
 
 // timelineStep is one event in a message's timeline.
@@ -160,6 +162,7 @@ func showTimeline(req *web.Request) error {
 	row := history.Rows[max(0, slices.IndexFunc(history.Rows, func(r wire.HistoryRow) bool { return r.Account == login }))]
 	row.Reason = reasonWithoutCallout(&row)
 	p := &timelinePage{Frame: web.Frame{Title: req.Text("timeline.title"), Current: "history"}, Row: row, Quarantined: row.State == "quarantined" && row.Account == req.Login(), CanResend: req.Me.Role == "customer"}
+	p.InUsersMailbox = row.InMailbox && row.Account != req.Login()
 	arrival := timelineStep{At: row.Time, Name: "received", By: row.Client, To: strings.Join(row.Recipients, ", ")}
 	switch {
 	case row.IsDeferred():

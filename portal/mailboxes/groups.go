@@ -2,6 +2,7 @@ package mailboxes
 
 import (
 	"net/http"
+	netmail "net/mail"
 	"slices"
 	"strings"
 
@@ -59,6 +60,13 @@ func renderGroups(req *web.Request, formError string) error {
 		p.Group = f.From
 		p.Fields = web.NewFields("members", members.String())
 	}
+	for _, d := range info.Domains { // prefer a domain that is not forwarded as a whole, as an alias domain is
+		isForwarded := slices.ContainsFunc(p.Forwards, func(f wire.Forward) bool { return string(f.From) == "@"+string(d.Name) })
+		if p.Group == "" && !isForwarded {
+			p.Fields = web.NewFields("domain", string(d.Name))
+			break
+		}
+	}
 	if formError == "" {
 		return req.Render("groups", p)
 	}
@@ -81,8 +89,14 @@ func saveGroup(req *web.Request) error {
 		}
 	}
 	group := wire.PutForward{Kind: wire.ForwardGroup}
-	for _, name := range formList[string](req, "members") {
-		group.To = append(group.To, web.CompleteAddress(name, address.Domain()))
+	for line := range strings.Lines(req.Form("members")) {
+		names, ok := parseMembers(line)
+		if !ok {
+			return renderGroups(req, req.Text("groups.error-line", "line", strings.Join(strings.Fields(line), " ")))
+		}
+		for _, name := range names {
+			group.To = append(group.To, web.CompleteAddress(name, address.Domain()))
+		}
 	}
 	if len(group.To) == 0 {
 		return renderGroups(req, req.Text("groups.error-invalid"))
@@ -99,6 +113,28 @@ func saveGroup(req *web.Request) error {
 	return req.RedirectWithNote(req.Base+"/groups", note)
 }
 
+// parseMembers returns the members in one line, which has either addresses, as a mail client may write them, or local
+// parts separated by commas. It rejects other text, because a person's first name may be someone else's local part.
+func parseMembers(line string) (members []string, ok bool) {
+	line = strings.ReplaceAll(strings.TrimSpace(line), ";", ",")
+	if strings.Contains(line, "<") {
+		list, err := netmail.ParseAddressList(line)
+		for _, a := range list {
+			members = append(members, a.Address)
+		}
+		return members, err == nil
+	}
+	hasAddresses := strings.Contains(line, "@")
+	for item := range strings.SplitSeq(line, ",") {
+		words := strings.Fields(item)
+		if len(words) > 1 && !hasAddresses {
+			return nil, false
+		}
+		members = append(members, words...)
+	}
+	return members, !slices.ContainsFunc(members, func(m string) bool { return hasAddresses && !strings.Contains(m, "@") })
+}
+
 // renderGroupError shows the form again if the user can correct err.
 func renderGroupError(req *web.Request, err error) error {
 	switch mail.KindOf(err) {
@@ -113,6 +149,9 @@ func renderGroupError(req *web.Request, err error) error {
 	}
 	if strings.Contains(err.Error(), "only the provider can change") {
 		return renderGroups(req, req.EnglishOr(err.Error(), "groups.error-exists"))
+	}
+	if strings.Contains(err.Error(), "cluster finalize") {
+		return renderGroups(req, req.Text("groups.error-upgrade"))
 	}
 	if strings.Contains(err.Error(), "forwarding loop") {
 		return renderGroups(req, req.Text("groups.error-loop"))

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -40,10 +41,32 @@ func (j *job) restoreMailboxes(ctx context.Context, budget memoryBudget) error {
 			return err
 		}
 		if m.result.Mailboxes > 0 && !j.result.AccountCreated {
-			j.result.notef("Mailbox %s was removed after the backup, and its user can log in again once it is restored. Remove it again if that is not wanted.", name)
+			j.result.notef("Mailbox %s was removed after the backup. Once it is restored, its user can log in unless it is disabled. "+
+				"Remove it again if that is not wanted.", name)
+			j.noteForwards(login)
 		}
 	}
 	return nil
+}
+
+// noteForwards reports the forwards that apply again because a removed user mailbox has returned.
+func (j *job) noteForwards(login mail.Login) {
+	dir := j.cluster.Directory()
+	m, _ := dir.Account(login)
+	if m == nil || m.Inactive != "" {
+		return
+	}
+	forwards, _ := relay.AddressForwards(dir, m)
+	var destinations []string
+	for _, f := range slices.AppendSeq(forwards, relay.Reader{R: dir.R}.Forwards(login, new(error))) {
+		for _, to := range f.To {
+			destinations = append(destinations, string(to))
+		}
+	}
+	if len(destinations) > 0 {
+		j.result.notef(`Once it is restored, mailbox %s forwards new mail to %s. Review that with "bsmtpd forward list %[1]s".`,
+			m.PrimaryAddress(), strings.Join(destinations, ", "))
+	}
 }
 
 // restoreWithOwner restores a user mailbox as part of its account. It skips a mailbox that is removed both in the

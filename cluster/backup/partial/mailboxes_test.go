@@ -139,6 +139,9 @@ func TestOneMailboxIsRestoredAlone(t *testing.T) {
 			t.Errorf("%s: %+v, %v", c.name, r, err)
 		}
 		f.wantMailbox(c.login)
+		if c.mailboxes > 0 {
+			f.wantNotes(r, "forwards new mail to me@home.example")
+		}
 	}
 	f.wantCopies("anna")
 	_, err := f.restoreMailbox(b, "nobody@school.example")

@@ -59,6 +59,9 @@ func (r *Restorer) Restore(ctx context.Context, b *repository.Reader, req Reques
 	if err == nil {
 		err = j.run(ctx)
 	}
+	if j.result.Mailboxes > 0 {
+		j.noteForwards(j.Login)
+	}
 	if err == nil && j.backup.isWholeAccount() {
 		err = j.restoreMailboxes(ctx, memoryBudget(r.memoryLimit))
 	}

@@ -100,8 +100,8 @@ type Store struct {
 // Result implements command.WithResult.
 func (Store) Result() (stored bool) { return }
 
-// MinProtocol returns the protocol version that the settings in the batch need. Apply cannot check those that an older
-// build stores without decoding them.
+// MinProtocol returns the protocol version that the settings in the batch need. Apply cannot check them all, because an
+// older build stores some without decoding them.
 func (c Store) MinProtocol() (protocol int) {
 	declared := map[string]*record.Kind{}
 	for _, k := range kinds() {

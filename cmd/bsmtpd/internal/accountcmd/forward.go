@@ -34,9 +34,10 @@ for it. A forward for @DOMAIN applies to every address in the domain that has no
 of its own. The customer's filter settings apply first, and suspected spam is not
 forwarded.
 
-With --keep, copies that leave the account stop when the address leaves its user mailbox.
-They resume if it returns to that mailbox, or if the forward is removed and added again.
-Exports and account moves omit them.
+If the address has a user mailbox, a forward with --keep stops for destinations outside
+the account while that mailbox is disabled, removed or without the address. In the last two
+cases, exports and account moves omit these destinations. To restart them for a new mailbox,
+remove the forward and add it again.
 
 --kind says who else can change the forward:
 
@@ -73,7 +74,7 @@ Exports and account moves omit them.
 			return a.PrintResult(map[string]any{"from": args[0], "to": to, "keep": keep}, "mail for %s is now forwarded to %s%s", args[0], strings.Join(to, ", "), suffix)
 		},
 	}
-	c.Flags().StringSliceVar(&to, "to", nil, "destination address, or @DOMAIN for the same local part at that domain (repeatable)")
+	c.Flags().StringSliceVar(&to, "to", nil, "destination address, or @DOMAIN for the same local part at that domain (repeatable, or comma-separated)")
 	c.Flags().BoolVar(&keep, "keep", false, "also deliver a copy to the customer")
 	c.Flags().StringVar(&kind, "kind", "", "kind of forward: provider, group or user")
 	return c
@@ -121,7 +122,10 @@ func forwardRemove(a *cli.App) *cobra.Command {
 				}
 				text := "mail for " + from + " is no longer forwarded"
 				if m, _ := cli.FindMailbox(c.Context(), cl, from); len(m.Forwards) > 0 { // most addresses have no mailbox
-					text = "forward removed; the mailbox has others: bsmtpd forward list " + from
+					text = "forward removed; the mailbox has others:"
+					for _, f := range m.Forwards {
+						text += " " + output.Sanitize(f.Describe()) + "."
+					}
 				}
 				if err := a.PrintResult(map[string]string{"removed": from}, "%s", text); err != nil {
 					return err
@@ -197,6 +201,9 @@ func forwardExport(a *cli.App) *cobra.Command {
 				if len(f.Orphaned) > 0 { // an import into another cluster would restart them
 					a.Note("%s", output.Sanitize(fmt.Sprintf("omitted the stopped copies of %s to %s", f.From, joinDestinations(f.Orphaned, ", "))))
 					f.To = slices.DeleteFunc(f.To, func(to mail.Address) bool { return slices.Contains(f.Orphaned, to) })
+				}
+				if len(f.Stopped) > len(f.Orphaned) && f.Kind != wire.ForwardGroup {
+					a.Note("mailbox %s is disabled; its stopped forward is exported, and would apply to a new mailbox", output.Sanitize(string(f.From)))
 				}
 				if err == nil && len(f.To) > 0 {
 					err = out.Write(append(forwardCells(f, " "), f.Kind))

@@ -38,7 +38,7 @@ code 3 means that nothing matched the flags.`,
   bsmtpd quarantine list --sender @friend.example -q | bsmtpd quarantine release -`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			filter, err := f.Filter()
+			filter, err := f.Filter(a)
 			if err != nil {
 				return err
 			}
@@ -172,7 +172,7 @@ Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllKeywo
   bsmtpd quarantine %[1]s --account jansen --sender @friend.example --dry-run`, action.Name, class),
 		RunE: func(c *cobra.Command, args []string) error {
 			req := wire.Action{Action: action.Name, DryRun: dryRun, Reason: reason, Learn: learn, AllowSender: allowSender}
-			filter, err := f.Filter()
+			filter, err := f.Filter(a)
 			switch byFilter := f != (queuecmd.FilterFlags{}); {
 			case err != nil:
 				return err

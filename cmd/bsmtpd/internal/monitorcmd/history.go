@@ -367,7 +367,8 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 	}
 	fmt.Fprintln(a.Out)
 	columns := []string{a.Label("TIME", "AT"), a.Label("EVENT", "WHAT HAPPENED")}
-	if slices.ContainsFunc(r.Events, func(e wire.HistoryEvent) bool { return len(e.Recipients) < len(r.Recipients) }) {
+	namesRecipients := func(e wire.HistoryEvent) bool { return e.What == "skipped" || len(e.Recipients) < len(r.Recipients) }
+	if slices.ContainsFunc(r.Events, namesRecipients) {
 		columns = append(columns, "TO")
 	}
 	t := a.Table(columns...)
@@ -385,7 +386,7 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 	slices.SortStableFunc(events, func(a, b wire.HistoryEvent) int { return a.Time.Compare(b.Time) })
 	for _, e := range events {
 		to := ""
-		if e.What == "skipped" || len(e.Recipients) < len(r.Recipients) {
+		if namesRecipients(e) {
 			to = strings.Join(e.Recipients, " ")
 		}
 		addRow(output.Timestamp(e.Time), formatHistoryEvent(&e), to)

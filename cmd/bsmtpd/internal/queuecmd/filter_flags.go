@@ -67,7 +67,7 @@ func (f *FilterFlags) AddQuarantineFlags(c *cobra.Command) {
 }
 
 // Filter converts the flags to an API filter. Invalid values are usage errors.
-func (f *FilterFlags) Filter() (wire.Filter, error) {
+func (f *FilterFlags) Filter(a *cli.App) (wire.Filter, error) {
 	out := wire.Filter{Queue: f.queue, Sender: f.sender, Recipient: f.recipient, State: cli.APIState(f.state), Subject: f.subject,
 		Folder: f.folder}
 	var err error
@@ -77,7 +77,7 @@ func (f *FilterFlags) Filter() (wire.Filter, error) {
 	if out.Until, err = cli.ParseTime("--until", f.until, time.Now(), true); err != nil {
 		return out, err
 	}
-	if out.Account, err = cli.ParseLogin(f.account); err != nil {
+	if out.Account, err = a.ResolveLogin(f.account); err != nil {
 		return out, err
 	}
 	if f.queue != "" && !isQueueName(f.queue) {

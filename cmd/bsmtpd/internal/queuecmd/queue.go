@@ -112,7 +112,7 @@ Exit code 3 means that nothing matched.`,
 
 // listMessages prints the messages that match f and returns their number. A positive limit caps the rows.
 func listMessages(ctx context.Context, a *cli.App, f *FilterFlags, idsOnly bool, limit int) (int, error) {
-	filter, err := f.Filter()
+	filter, err := f.Filter(a)
 	if err != nil {
 		return 0, err
 	}

@@ -47,7 +47,7 @@ Exit code 3 means that nothing matched.`),
   bsmtpd queue %[1]s %[2]s`, action.Name, AllKeyword),
 		RunE: func(c *cobra.Command, args []string) error {
 			req := wire.Action{Action: action.Name, DryRun: dryRun, Reason: reason, Deleted: deleted, FormerAccount: formerAccount}
-			filter, err := f.Filter()
+			filter, err := f.Filter(a)
 			if err != nil {
 				return err
 			}
