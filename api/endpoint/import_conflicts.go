@@ -80,7 +80,8 @@ func (c *conflictDetector) Check(line int, assignments ...Assignment) error {
 		if other == line {
 			return fmt.Errorf("%s appears twice in this line with different values; keep one", a.Key)
 		}
-		return fmt.Errorf("line %d and line %d conflict: both are for %s, so neither is imported; merge them, or keep one", min(line, other), max(line, other), a.Key)
+		return fmt.Errorf("line %d and line %d conflict: both are for %s, so neither is imported; merge them, or keep one",
+			min(line, other), max(line, other), a.Key)
 	}
 	return nil
 }

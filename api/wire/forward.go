@@ -17,7 +17,7 @@ type Forward struct {
 	By      string         `json:"by,omitempty"`
 
 	Kind    string         `json:"kind,omitempty" doc:"provider, group (the account's owner manages it) or user (a user mailbox's own forward)"`
-	Stopped []mail.Address `json:"stopped,omitempty" doc:"the destinations that get no mail, because the mailbox or group member is disabled or removed"`
+	Stopped []mail.Address `json:"stopped,omitempty" doc:"destinations without mail, as the mailbox or member is disabled or removed"`
 
 	Orphaned    []mail.Address `json:"orphaned,omitempty" doc:"the stopped destinations of a mailbox that has lost the address"`
 	KeepStopped bool           `json:"keep_stopped,omitempty" doc:"no copy is kept, because its mailbox has lost the address"`

@@ -74,7 +74,7 @@ remove the forward and add it again.
 			return a.PrintResult(map[string]any{"from": args[0], "to": to, "keep": keep}, "mail for %s is now forwarded to %s%s", args[0], strings.Join(to, ", "), suffix)
 		},
 	}
-	c.Flags().StringSliceVar(&to, "to", nil, "destination address, or @DOMAIN for the same local part at that domain (repeatable, or comma-separated)")
+	c.Flags().StringSliceVar(&to, "to", nil, "comma-separated destinations; @DOMAIN keeps the local part (repeatable)")
 	c.Flags().BoolVar(&keep, "keep", false, "also deliver a copy to the customer")
 	c.Flags().StringVar(&kind, "kind", "", "kind of forward: provider, group or user")
 	return c
