@@ -192,7 +192,15 @@ func (fx *fixture) apply(f func(txn *spool.Txn) error) error {
 	return batch.Commit()
 }
 
+func (fx *fixture) CommonProtocol() (int, error) {
+	if fx.unfinalized {
+		return 23, nil
+	}
+	return 24, nil
+}
+
 func (fx *fixture) PutAccounts(_ context.Context, c directory.PutAccounts) (out []directory.PutResult, err error) {
+	c.KeepForwards = fx.unfinalized
 	return out, fx.apply(func(txn *spool.Txn) error { out, err = c.Apply(txn.Tx, txn.Now); return err })
 }
 

@@ -25,6 +25,8 @@ type Node interface {
 	RemoveAccount(context.Context, directory.RemoveAccount) error
 	Reassign(context.Context, spool.Reassign) (spool.ReassignResult, error)
 	CheckDomainRetention() error // fails if a node's protocol version lacks Reassign and directory.PurgeDomain
+	CommonProtocol() (int, error)
+	NewDryRun() (command.Proposer, directory.Reader, error)
 	Spool() spool.Reader
 	Policy() policy.Reader
 	Directory() directory.Reader

@@ -244,14 +244,21 @@ func (h *MailboxHandler) write(ctx context.Context, owner, old, m *directory.Acc
 	if c.Account != "" {
 		cmd.Allowance = new(h.DefaultAllowance())
 	}
-	if _, err := putResponse(command.Propose(ctx, h.Node, cmd)); err != nil {
+	deleted, err := h.deleteOutsideCopies(ctx, old, cmd)
+	if err == nil {
+		_, err = putResponse(command.Propose(ctx, h.Node, cmd))
+	}
+	if err != nil {
+		for _, warning := range deleted {
+			err = fmt.Errorf("%w; %s", err, warning)
+		}
 		return nil, err
 	}
 	stored, err := h.Node.Directory().StoredAccount(m.Login)
 	if err != nil {
 		return nil, err
 	}
-	out := wire.UserMailboxResult{Warnings: h.warnings(c, owner, old, m)}
+	out := wire.UserMailboxResult{Warnings: append(deleted, h.warnings(c, owner, old, m)...)}
 	if contactErr != nil {
 		out.Warnings = append(out.Warnings, "the contact address cannot receive notifications: "+contactErr.Error())
 	}

@@ -100,6 +100,9 @@ func (r *rollbackTest) run(t *testing.T) {
 	r.work(t)
 
 	backup := install(buildCurrent)
+	if forwards := s.CLI("forward", "list", "choir"); strings.Contains(forwards, offlineAddress) {
+		t.Errorf("a removed mailbox still has its outside copies:\n%s", forwards)
+	}
 	firstEnd := s.rollbackWindowEnd(t)
 	expectContains(t, s.Try("account", "set", "smit", "--recipients", "when-reachable").Output(), "bsmtpd cluster finalize")
 	largeGroup := s.Try("forward", "add", "big@choir.example", "--to", strings.Repeat("alto@choir.example,", 10)+groupAddress)
