@@ -16,14 +16,14 @@ import (
 func (n *Node) buildMoveForwarder() {
 	cl := n.cluster
 	n.moveForwarder = forwarder.New(forwarder.Deps{Moves: n.moves(), Spool: cl.Spool(), History: cl.History(), Proposer: cl, Send: n.mover.Forward, MayRevoke: n.mover.MayRevoke,
-		Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
+		Directory: cl.Directory(), Protocol: cl.CommonProtocol, Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
 }
 
 // newMoveReceiver returns the receiver of the mail that the former clusters of accounts pass on.
 func (n *Node) newMoveReceiver(b *buildState) *forwarder.Receiver {
 	cl, tmp := n.cluster, n.opts.Host.FS.PathJoin(b.cfg.Node.DataDir, "tmp")
 	return &forwarder.Receiver{Moves: n.moves(), Directory: cl.Directory(), Spool: cl.Spool(), Quota: cl.Quota(), Limits: stateAdapter{cl}.limits, Proposer: cl,
-		Admit: n.admit, FS: cl.TempFS(tmp), TempDir: tmp,
+		Protocol: cl.CommonProtocol, Admit: n.admit, FS: cl.TempFS(tmp), TempDir: tmp,
 		Store: func(ctx context.Context, r *move.Receipt, m spool.EnqueueFiltered, a history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
 			if !n.historySubjects.Load() {
 				a.Headers.Subject = ""

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -120,6 +121,28 @@ func (c Report) Apply(tx *spool.Txn) error {
 		}
 	}
 	return o.store(tx.Tx)
+}
+
+// OverrideForwards is the command that records the destination's changes to some forwards.
+type OverrideForwards struct {
+	Ref       `cbor:"1,keyasint"`
+	Overrides []relay.Override `cbor:"2,keyasint"`
+}
+
+// NoResult implements command.WithoutResult.
+func (OverrideForwards) NoResult() {}
+
+// Apply leaves the forwards unchanged, so they are complete if the account is reopened.
+func (c OverrideForwards) Apply(tx *spool.Txn) error {
+	if _, err := loadForwarding(tx.Tx, c.Ref); err != nil {
+		return err
+	}
+	for _, o := range c.Overrides {
+		if err := relay.SetOverride(tx.Tx, c.Login, o); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func loadForwarding(r kv.Reader, ref Ref) (*Outgoing, error) {

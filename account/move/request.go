@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -26,6 +27,9 @@ type Request struct {
 	Last    bool     `cbor:"2,keyasint,omitempty"` // the move is ending, so its credential is to be revoked
 
 	Mailboxes []mail.Login `cbor:"3,keyasint,omitempty"` // the user mailboxes whose quota the Reply is to cover
+
+	WantForwards  bool              `cbor:"4,keyasint,omitempty"` // asks for Reply.Forwards
+	KnownForwards []relay.ForwardID `cbor:"5,keyasint,omitempty"` // the source's forwards, which may have been removed
 }
 
 // Message is a forwarded message without its body. It carries the result of the source's filter, which saw the real
@@ -58,6 +62,8 @@ type Reply struct {
 
 	FullMailboxes []mail.Login `cbor:"3,keyasint,omitempty"` // those of Request.Mailboxes that are over quota
 	Incomplete    bool         `cbor:"4,keyasint,omitempty"` // as in Incoming; only for a Request without a Message
+
+	Forwards []relay.ForwardReport `cbor:"5,keyasint,omitempty"`
 }
 
 // Encode returns the request as it is sent.

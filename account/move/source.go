@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -214,6 +215,9 @@ func (c StartForwarding) Apply(tx *spool.Txn) error {
 	}
 	usage, err := quota.Get(tx.Tx, c.Login)
 	if err != nil {
+		return err
+	}
+	if err := relay.ClearOverrides(tx.Tx, c.Login); err != nil { // left by an earlier move
 		return err
 	}
 	o.enter(Forwarding, tx.Now)

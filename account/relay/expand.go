@@ -76,7 +76,7 @@ const (
 // forwarded.
 //
 // A destination that cannot receive mail is skipped. If none is left, a forwarded address keeps the mail only under the
-// conditions of takesFallback.
+// conditions of takesFallback. The result is a temporary error if the only recipients are unknown here; see Override.
 func (r Reader) Expand(dir directory.Reader, to mail.Address, d directory.Destination) (*Expansion, error) {
 	x := expander{dir: dir, state: r, membersOnly: true}
 	f, err := x.lookupForward(to, d)
@@ -87,6 +87,9 @@ func (r Reader) Expand(dir directory.Reader, to mail.Address, d directory.Destin
 	if err == nil && x.hasMemberForwards { // all members are admitted by now, so that one's forward cannot displace another
 		x = expander{dir: dir, state: r, admitted: x.admitted, listed: x.listed}
 		err = x.run(to, d, f)
+	}
+	if err == nil && x.hasUnknown && len(x.result.Targets) == 0 {
+		return nil, directory.MoveClosed.Err("")
 	}
 	result := x.result
 	return &result, err
@@ -123,6 +126,7 @@ type expander struct {
 	listed            map[mail.Address]Target // the branch of each destination that the group or a nested group names
 	inMember          bool                    // a member's own forward is being expanded
 	hasMemberForwards bool
+	hasUnknown        bool // see Override.Unknown
 	steps             int
 	memberSteps       int
 }
@@ -146,7 +150,7 @@ func (x *expander) run(a mail.Address, d directory.Destination, f *Forward) erro
 func (x *expander) lookupForward(to mail.Address, d directory.Destination) (*Forward, error) {
 	if d.Kind == directory.Customer {
 		for local := range d.Candidates(to) {
-			f, err := x.forward(d.Account.Login, mail.Address(local+"@"+string(to.Domain())))
+			f, err := x.forward(d, d.Account.Login, mail.Address(local+"@"+string(to.Domain())))
 			if err == nil && x.proposed == nil {
 				f, err = f.InEffect(x.dir, d)
 			}
@@ -158,7 +162,7 @@ func (x *expander) lookupForward(to mail.Address, d directory.Destination) (*For
 			}
 		}
 		if !d.IsKnown() {
-			return x.forward(d.Account.Login, mail.Address("@"+to.Domain()))
+			return x.forward(d, d.Account.Login, mail.Address("@"+to.Domain()))
 		}
 	}
 	return x.mailboxForward(d)
@@ -169,18 +173,20 @@ func (x *expander) mailboxForward(d directory.Destination) (*Forward, error) {
 	if d.User == nil && d.Kind != directory.Mailbox || d.User != nil && d.User.Inactive != "" {
 		return nil, nil
 	}
-	f, err := x.forward(d.Holder().Login, "")
+	f, err := x.forward(d, d.Holder().Login, "")
 	if isDecodeError(err) && len(x.path) > 0 && !x.replicated { // a member's damaged forward must not defer the group
 		return nil, nil
 	}
 	return f, err
 }
 
-func (x *expander) forward(login mail.Login, from mail.Address) (*Forward, error) {
+func (x *expander) forward(d directory.Destination, login mail.Login, from mail.Address) (*Forward, error) {
 	if x.proposed != nil && x.proposed.Login == login && x.proposed.From == from {
 		return x.proposed, nil
 	}
-	return x.state.forward(login, from)
+	movedAway := d.Move == directory.MovedAway && !x.replicated
+	current, err := x.state.current(d.Account.Login, ForwardID{login, from}, movedAway)
+	return current.forExpansion(), err
 }
 
 // expand applies the forward f to the address a, and reports whether that leads to a target.
@@ -222,7 +228,9 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 			keepCopy = true
 		}
 	}
-	if !reached && !keepCopy {
+	mayDefer := len(f.unknown) > 0 && !x.inMember
+	x.hasUnknown = x.hasUnknown || len(f.unknown) > 0
+	if !reached && !keepCopy && !mayDefer {
 		if keepCopy, err = x.takesFallback(f, a, d); err != nil {
 			return false, err
 		}
@@ -287,6 +295,9 @@ func existsWithout(f *Forward, a mail.Address, d directory.Destination) bool {
 
 // keepCopy delivers to the address a despite its forward f, and reports whether that leads to a target.
 func (x *expander) keepCopy(a mail.Address, d directory.Destination, f *Forward) (bool, error) {
+	if f.isOutdated(f.From) {
+		return x.skip(a), nil
+	}
 	if d.User != nil && !slices.Contains(x.path, mail.Address(d.User.Login)) { // the user may forward the copy
 		own, err := x.mailboxForward(d)
 		if err != nil {
@@ -351,6 +362,10 @@ func (x *expander) expandTarget(parent *Forward, a mail.Address, isNamed bool) (
 	f, err := x.lookupForward(a, d)
 	if err != nil {
 		return false, err
+	}
+	hasOwnForward := f != nil && f.From != "" && !isDomain(f.From)
+	if !hasOwnForward && parent.isOutdated(a) {
+		return x.skip(a), nil
 	}
 	mayReachCatchAll := f == nil || f.isCatchAll()
 	if isNamed && mayReachCatchAll && !x.replicated {

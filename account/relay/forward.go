@@ -31,6 +31,8 @@ type Forward struct {
 	Added    mail.Time      `cbor:"3,keyasint"`
 	By       string         `cbor:"4,keyasint,omitempty"` // who set the forward at the time Added
 	Group    bool           `cbor:"5,keyasint,omitempty"` // the account's owner manages the forward
+
+	inactive, unknown []mail.Address // as in Override
 }
 
 // SameSettings reports whether two forwards have the same destinations and options. other may be nil.

@@ -20,6 +20,7 @@ const (
 	listingPrefix             = "Rp/"  // Listing
 	spfProblemPrefix          = "Rr/"  // SPFProblem
 	usagePrefix               = "Ru/"  // Usage
+	overridePrefix            = "Rw/"  // Override
 	pickupPrefix              = "Rd/"  // marker
 	srsSenderPrefix           = "Rn/"  // original address
 
@@ -32,6 +33,8 @@ var RecordKinds = record.Kinds{
 	AddressIndexRecords,
 
 	ForwardRecords,
+	record.OfAccount(overridePrefix, "<login>\x00<holder>\x00<address>", "current forwards of moved accounts", OverrideVersion,
+		record.Deleted, record.NotMoved, record.NotRestored, record.Expendable("current forwards of moved accounts"), record.Dropped),
 	record.OfAccount(dkimPrefix, "<login>\x00<domain>", kindName, 6, record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
 	record.OfAccount(burstAlarmPrefix, "<login>\x00<server>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(rateCounterPrefix, "<login>\x00", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Expendable("sending counters"), record.Kept),

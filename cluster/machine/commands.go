@@ -256,6 +256,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	416: {2, 21, moveStep, onSpoolNoReply(move.Report.Apply)},
 	417: {1, 21, moveStep, onSpoolNoReply(move.DeleteCopy.Apply)},
 	418: {1, 21, accountCache | moveStep, handleNoReply[move.Finish](finishMove)},
+	419: {1, 24, accountCache | moveStep, onSpoolNoReply(move.OverrideForwards.Apply)},
 
 	305: {1, 19, accountCache | accountsOnly, handleNotice[AddServer]()},
 	306: {1, 19, accountCache, handleNotice[VerifyServer]()},

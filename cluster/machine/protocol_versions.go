@@ -68,6 +68,7 @@ import (
 //	    large groups (relay.LargeGroupVersion), their skipped members, and one copy per user mailbox (spool.Target.OriginalTo);
 //	    a release from quarantine bounces the copy of a full member;
 //	    owners manage groups; a changed forward gets a new author and time; a mailbox that loses an address stops its copies;
+//	    the source of a move applies the destination's forwards (relay.OverrideVersion);
 //	    DSNs depend on the sender (spool.DSNPolicyVersion); recipients=when-reachable, the default of a new backup MX domain;
 //	    ownership markers are renewed on demand, and change their names (ownership.MarkerStore)
 const ProtocolVersion = 24

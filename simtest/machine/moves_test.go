@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/move/records"
@@ -99,6 +100,8 @@ func runMoves() []*moveSide {
 	dst.do(move.Open{Ref: ref, By: "op"})
 	must(transfer.Destination{Cluster: dst}.Finish(context.Background(), ref))
 	src.do(move.StartForwarding{Ref: ref, By: "op"})
+	override := relay.Override{ID: relay.ForwardID{Login: "anna"}, Forward: &relay.Forward{To: []mail.Address{"anna@home.example"}}}
+	src.do(move.OverrideForwards{Ref: ref, Overrides: []relay.Override{override}})
 
 	message := movedMessage("mailbox/anna")
 	item := spool.Item{Queue: "mailbox/anna", ID: src.submit(message, []byte(movedText)).(spool.EnqueueResult).ID}

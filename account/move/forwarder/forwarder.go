@@ -19,6 +19,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
@@ -38,10 +39,14 @@ const (
 
 // Deps holds the dependencies of a Service.
 type Deps struct {
-	Moves    move.Reader
-	Spool    spool.Reader
-	History  history.Reader
-	Proposer command.Proposer
+	Moves     move.Reader
+	Directory directory.Reader
+	Spool     spool.Reader
+	History   history.Reader
+	Proposer  command.Proposer
+
+	// Protocol returns the protocol version that the cluster may use.
+	Protocol func() (int, error)
 
 	// Send passes size bytes to the Receiver at the destination of a move, and returns its reply.
 	Send func(ctx context.Context, o *move.Outgoing, request io.Reader, size int64) ([]byte, error)
@@ -236,6 +241,11 @@ func (s *Service) work(ctx context.Context, login mail.Login, a *schedule, probe
 	more, err := true, error(nil)
 	for i := 0; i < maxSteps && more && err == nil && s.leader.Load(); i++ {
 		more, err = s.step(ctx, login, probe)
+	}
+	if probe && err == nil && s.leader.Load() {
+		if err := s.updateForwards(ctx, login); err != nil && ctx.Err() == nil {
+			s.deps.Log.Warn("cannot update the forwards of a moved account; will retry", "account", login, "error", err)
+		}
 	}
 	s.mu.Lock()
 	defer s.signal()

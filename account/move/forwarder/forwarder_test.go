@@ -44,6 +44,8 @@ type cluster struct {
 	db       *kv.Store
 	onEffect func(spool.Effect)
 
+	unfinalized atomic.Bool
+
 	mu sync.Mutex // guards m
 	m  *machine.Machine
 }
@@ -89,6 +91,13 @@ func (c *cluster) apply(payload any, data []byte) (any, error) {
 
 func (c *cluster) ProposeCommand(_ context.Context, req command.Request) (any, error) {
 	return c.apply(req.Command(), nil)
+}
+
+func (c *cluster) protocol() (int, error) {
+	if c.unfinalized.Load() {
+		return machine.PreviousProtocol, nil
+	}
+	return machine.ProtocolVersion, nil
 }
 
 func (c *cluster) do(payload any, data ...byte) any {
@@ -164,6 +173,7 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture), setup ...any) {
 		src.do(move.StartForwarding{Ref: ref})
 
 		s := New(Deps{Moves: f.moves, Spool: spool.Reader{R: src.db}, History: history.Reader{R: src.db}, Proposer: src, Send: f.send,
+			Directory: directory.Reader{R: src.db}, Protocol: src.protocol,
 			MayRevoke: func(context.Context, *move.Outgoing) (bool, error) { return true, nil },
 			Now:       now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 		src.onEffect = func(e spool.Effect) {
@@ -187,7 +197,7 @@ func (f *fixture) send(ctx context.Context, o *move.Outgoing, request io.Reader,
 	}
 	dst := f.destination
 	r := Receiver{Moves: move.Reader{R: dst.db}, Directory: directory.Reader{R: dst.db}, Spool: spool.Reader{R: dst.db}, Quota: quota.Reader{R: dst.db}, Proposer: dst,
-		Limits: func() directory.Limits { return directory.Limits{} }, Admit: func() error { return nil },
+		Limits: func() directory.Limits { return directory.Limits{} }, Admit: func() error { return nil }, Protocol: dst.protocol,
 		Store: func(_ context.Context, r *move.Receipt, m spool.EnqueueFiltered, a history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
 			if f.refusing.Load() {
 				return spool.EnqueueResult{Targets: []spool.TargetResult{{Refusal: spool.OverQuota}}}, nil

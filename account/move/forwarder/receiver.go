@@ -40,6 +40,9 @@ type Receiver struct {
 	Limits    func() directory.Limits
 	Proposer  command.Proposer
 
+	// Protocol returns the protocol version that the cluster may use.
+	Protocol func() (int, error)
+
 	// Admit returns an error if the node cannot store mail now.
 	Admit func() error
 
@@ -77,6 +80,11 @@ func (r *Receiver) Receive(ctx context.Context, ref move.Ref, src io.Reader) ([]
 		return nil, err
 	}
 	reply := move.Reply{Account: ref.Login, Incomplete: in.Incomplete && req.Message == nil}
+	if req.WantForwards { // before isFull, which notices if the account is removed meanwhile
+		if reply.Forwards, err = r.reportForwards(ref.Login, req.KnownForwards); err != nil {
+			return nil, err
+		}
+	}
 	if reply.Full, err = r.isFull(ref.Login); err != nil {
 		return nil, err
 	}

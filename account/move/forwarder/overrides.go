@@ -1,0 +1,64 @@
+package forwarder
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"bsmtpd/account/move"
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+)
+
+// maxOverrides limits the size of one command.
+const maxOverrides = 20
+
+// updateForwards asks the destination for an account's forwards, and stores the differences; see relay.Override.
+func (s *Service) updateForwards(ctx context.Context, login mail.Login) error {
+	if protocol, err := s.deps.Protocol(); err != nil || protocol < relay.OverrideVersion {
+		return err
+	}
+	o, err := s.deps.Moves.Outgoing(login)
+	if err != nil || !o.IsForwarding() || o.Phase == move.Ending {
+		return err
+	}
+	known, err := relay.ForwardIDs(s.deps.Directory, login)
+	if err != nil {
+		return err
+	}
+	reply, err := s.request(ctx, o, &move.Request{WantForwards: true, KnownForwards: known}, nil)
+	if mail.KindOf(err) == mail.Invalid { // the destination runs an older release
+		return nil
+	} else if err != nil {
+		return err
+	}
+	var unreadable error // one damaged record must not keep the other forwards outdated
+	var overrides []relay.Override
+	for _, report := range reply.Forwards {
+		override, err := report.Update(s.deps.Directory, login)
+		if override == nil {
+			unreadable = errors.Join(unreadable, err)
+			continue
+		}
+		if len(override.Unknown) > 0 {
+			s.deps.Log.Warn("a forward of a moved account has recipients that this cluster cannot reach; point the MX records to the destination",
+				"account", login, "forward", override.ID.From, "recipients", override.Unknown)
+		}
+		overrides = append(overrides, *override)
+	}
+	for batch := range slices.Chunk(overrides, maxOverrides) {
+		if err := s.commit(ctx, move.OverrideForwards{Ref: o.Ref, Overrides: batch}); err != nil {
+			return err
+		}
+	}
+	return unreadable
+}
+
+// reportForwards returns Reply.Forwards. It is empty until an upgrade is finalized, because the previous release could
+// not update the answer after a rollback.
+func (r *Receiver) reportForwards(account mail.Login, known []relay.ForwardID) ([]relay.ForwardReport, error) {
+	if protocol, err := r.Protocol(); err != nil || protocol < relay.OverrideVersion {
+		return nil, err
+	}
+	return relay.ReportForwards(r.Directory, account, known)
+}
