@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -186,7 +187,7 @@ func (x *expander) forward(d directory.Destination, login mail.Login, from mail.
 	}
 	movedAway := d.Move == directory.MovedAway && !x.replicated
 	current, err := x.state.current(d.Account.Login, ForwardID{login, from}, movedAway)
-	return current.forExpansion(), err
+	return current.forExpansion(len(x.path) > 0), err
 }
 
 // expand applies the forward f to the address a, and reports whether that leads to a target.
@@ -326,7 +327,7 @@ func (x *expander) expandTarget(parent *Forward, a mail.Address, isNamed bool) (
 	if !x.countStep() {
 		return x.skip(a), nil
 	}
-	d, err := x.dir.Lookup(a)
+	d, err := x.dir.Lookup(cmp.Or(parent.aliases[a], a))
 	if err != nil {
 		return false, err
 	}

@@ -32,7 +32,9 @@ type Forward struct {
 	By       string         `cbor:"4,keyasint,omitempty"` // who set the forward at the time Added
 	Group    bool           `cbor:"5,keyasint,omitempty"` // the account's owner manages the forward
 
-	inactive, unknown []mail.Address // as in Override
+	// These are as in Override.
+	inactive, unknown []mail.Address                `cbor:"-"`
+	aliases           map[mail.Address]mail.Address `cbor:"-"`
 }
 
 // SameSettings reports whether two forwards have the same destinations and options. other may be nil.

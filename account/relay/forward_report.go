@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -108,7 +109,7 @@ func (o Override) addresses() []mail.Address {
 func (o Override) holders(dir directory.Reader, account mail.Login) (map[mail.Address]mail.Login, error) {
 	holders := map[mail.Address]mail.Login{}
 	for _, a := range o.addresses() {
-		d, err := dir.Lookup(a)
+		d, err := dir.Lookup(cmp.Or(o.Aliases[a], a))
 		if err != nil {
 			return nil, err
 		}
@@ -136,6 +137,7 @@ func (o Override) holders(dir directory.Reader, account mail.Login) (map[mail.Ad
 // Update returns the override that the source of a move has to store, or nil if it is up to date.
 func (r ForwardReport) Update(dir directory.Reader, account mail.Login) (*Override, error) {
 	o := r.Current
+	o.Aliases = map[mail.Address]mail.Address{} // those of an onward move refer to another directory
 	if o.ID.Login != account {
 		if user, err := dir.Account(o.ID.Login); user == nil || user.Owner != account {
 			return nil, err
@@ -150,15 +152,27 @@ func (r ForwardReport) Update(dir directory.Reader, account mail.Login) (*Overri
 	if err != nil {
 		return nil, err
 	}
+	isGroup := o.Forward != nil && o.Forward.Group
 	for _, a := range o.addresses() {
 		here, isOwnHere := holders[a]
 		there, isOwnThere := r.Holders[a]
 		switch {
-		case !isOwnHere || !isOwnThere || here == there:
+		case !isOwnThere || here == there:
+		case !isOwnHere && !isGroup: // only a group cannot send to a domain that was added since the move
 		case there == "":
 			o.Inactive = append(o.Inactive, a)
-		default:
+		case a == o.ID.From:
 			o.Unknown = append(o.Unknown, a)
+		default:
+			known, err := activeUserAddress(dir, account, there)
+			if err != nil {
+				return nil, err
+			}
+			if known == "" {
+				o.Unknown = append(o.Unknown, a)
+			} else {
+				o.Aliases[a] = known
+			}
 		}
 	}
 	stored, err := Reader{dir.R}.current(account, o.ID, true)
@@ -169,4 +183,22 @@ func (r ForwardReport) Update(dir directory.Reader, account mail.Login) (*Overri
 		return nil, err
 	}
 	return &o, nil
+}
+
+// activeUserAddress returns an address of an account's active user mailbox, or "" if there is none.
+func activeUserAddress(dir directory.Reader, account, login mail.Login) (mail.Address, error) {
+	user, err := dir.Account(login)
+	if user == nil || user.Owner != account || user.Inactive != "" {
+		return "", err
+	}
+	for _, a := range user.MailAddresses {
+		d, err := dir.Lookup(a)
+		if err != nil {
+			return "", err
+		}
+		if d.User != nil && d.User.Login == login {
+			return a, nil
+		}
+	}
+	return "", nil
 }

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"maps"
 	"slices"
 
 	"bsmtpd/internal/kv"
@@ -25,6 +26,9 @@ type Override struct {
 	// The source's mailboxes are frozen too, so it must not deliver to these addresses of the forward.
 	Inactive []mail.Address `cbor:"3,keyasint,omitempty"` // disabled or removed since the move
 	Unknown  []mail.Address `cbor:"4,keyasint,omitempty"` // added or given to another mailbox since the move
+
+	// Aliases maps each destination that a user mailbox has gained since the move to its address at the source.
+	Aliases map[mail.Address]mail.Address `cbor:"5,keyasint,omitempty"`
 }
 
 func overrideKey(account mail.Login, id ForwardID) []byte {
@@ -76,7 +80,7 @@ func decodeOverride(v []byte) (o Override, err error) {
 }
 
 func (o Override) hasEffectOf(other Override) bool {
-	if !slices.Equal(o.Inactive, other.Inactive) || !slices.Equal(o.Unknown, other.Unknown) {
+	if !slices.Equal(o.Inactive, other.Inactive) || !slices.Equal(o.Unknown, other.Unknown) || !maps.Equal(o.Aliases, other.Aliases) {
 		return false
 	}
 	if o.Forward == nil {
@@ -86,16 +90,19 @@ func (o Override) hasEffectOf(other Override) bool {
 }
 
 // forExpansion returns the forward to expand, or nil if there is none. If the forwarded address itself is unknown, the
-// result leads to no target, so that its mail is deferred.
-func (o Override) forExpansion() *Forward {
+// result leads to no target, so that its mail is deferred. A nested forward keeps its destinations, because the group's
+// mail may be accepted.
+func (o Override) forExpansion(nested bool) *Forward {
 	f := o.Forward
-	keepsCopy := f == nil || f.KeepCopy
-	if keepsCopy && slices.Contains(o.Unknown, o.ID.From) {
+	defersForCopy := f != nil && f.KeepCopy && !nested
+	needsMailbox := f == nil || defersForCopy
+	if needsMailbox && slices.Contains(o.Unknown, o.ID.From) {
 		f = &Forward{Login: o.ID.Login, From: o.ID.From}
 	}
 	if f != nil {
 		f.inactive = o.Inactive
 		f.unknown = o.Unknown
+		f.aliases = o.Aliases
 	}
 	return f
 }

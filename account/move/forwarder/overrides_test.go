@@ -105,3 +105,48 @@ func TestSourceAppliesTheForwardsOfTheDestination(t *testing.T) {
 		src.wantTargets("team", "deferred")
 	}, setup...)
 }
+
+func TestSourceHandlesAddressesThatWereAddedAfterTheMove(t *testing.T) {
+	putDomain := func(name mail.Domain) directory.PutDomains {
+		return directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: name, Login: ref.Login}}}}
+	}
+	putUserAt := func(name, address string) directory.PutAccounts {
+		c := putSchoolUser(name, "")
+		c.Items[0].Account.MailAddresses = []mail.Address{schoolAddress(address)}
+		return c
+	}
+	team := putForward(ref.Login, "team", "bob")
+	team.KeepCopy = true
+	setup := []any{
+		putDomain("school.example"), putSchoolUser("anna", ""), putSchoolUser("bob", ""),
+		team, putForward(ref.Login, "staff", "anna team"),
+	}
+	withFixture(t, func(t *testing.T, f *fixture) {
+		src, dst := f.source, f.destination
+		for _, c := range setup {
+			dst.do(c)
+		}
+
+		// A nested forward keeps its other recipients when its address gets a mailbox.
+		dst.do(putSchoolUser("team", ""))
+		src.wantTargets("staff", "anna bob")
+		src.wantTargets("team", "deferred")
+
+		// A renamed user stays a member.
+		dst.do(putUserAt("bob", "robert"))
+		dst.do(putForward(ref.Login, "staff", "anna robert"))
+		dst.do(putForward(ref.Login, "bob", "robert"))
+		src.wantTargets("staff", "anna robert")
+		src.wantTargets("bob", "robert")
+		dst.do(putForward("bob", "robert", "bob@home"))
+		src.wantTargets("staff", "anna bob@home")
+
+		// A group whose members are in a new domain is not empty.
+		dst.do(putDomain("college.example"))
+		dst.do(putUserAt("dana", "dana@college"))
+		board := putForward(ref.Login, "board", "dana@college")
+		board.Group = &relay.GroupOptions{}
+		dst.do(board)
+		src.wantTargets("board", "deferred")
+	}, setup...)
+}
