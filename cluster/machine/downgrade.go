@@ -150,6 +150,7 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	drop(c.Limit, findings.RecordKinds...)
 	drop(c.Limit, rulebook.RecordKinds...)
 	drop(c.Limit, claims.RecordKinds...)
+	drop(c.Limit, relay.RecordKinds...)
 	drop(c.Limit, history.RecordKinds...)
 	if err != nil {
 		return res, err
