@@ -18,6 +18,9 @@ type ForwardReport struct {
 	Holders map[mail.Address]mail.Login `cbor:"2,keyasint,omitempty"`
 }
 
+// otherAccount is the holder of another account's address at a provider domain. It is not a valid login.
+const otherAccount mail.Login = "*"
+
 // ForwardIDs lists the forwards and overrides of an account and its user mailboxes. It may repeat an ID.
 func ForwardIDs(dir directory.Reader, account mail.Login) (ids []ForwardID, err error) {
 	logins, err := dir.LoginsOf(account)
@@ -117,6 +120,9 @@ func (o Override) holders(dir directory.Reader, account mail.Login) (map[mail.Ad
 			holders[a] = ""
 		}
 		if d.Account == nil || d.Account.Login != account {
+			if d.Kind == directory.Mailbox {
+				holders[a] = otherAccount
+			}
 			continue
 		}
 		removed := false
@@ -152,12 +158,16 @@ func (r ForwardReport) Update(dir directory.Reader, account mail.Login) (*Overri
 	if err != nil {
 		return nil, err
 	}
+	frozen, err := Reader{dir.R}.forward(o.ID.Login, o.ID.From)
+	if err != nil && !isDecodeError(err) {
+		return nil, err
+	}
 	isGroup := o.Forward != nil && o.Forward.Group
 	for _, a := range o.addresses() {
 		here, isOwnHere := holders[a]
 		there, isOwnThere := r.Holders[a]
 		switch {
-		case !isOwnThere || here == there:
+		case !isOwnThere || here == there || here == otherAccount:
 		case !isOwnHere && !isGroup: // only a group cannot send to a domain that was added since the move
 		case there == "":
 			o.Inactive = append(o.Inactive, a)
@@ -168,10 +178,11 @@ func (r ForwardReport) Update(dir directory.Reader, account mail.Login) (*Overri
 			if err != nil {
 				return nil, err
 			}
-			if known == "" {
-				o.Unknown = append(o.Unknown, a)
-			} else {
+			staysWithAccount := here == account && frozen != nil && slices.Contains(frozen.To, a) // like its direct mail
+			if known != "" {
 				o.Aliases[a] = known
+			} else if !staysWithAccount {
+				o.Unknown = append(o.Unknown, a)
 			}
 		}
 	}

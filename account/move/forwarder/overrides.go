@@ -3,15 +3,15 @@ package forwarder
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"bsmtpd/account/move"
 	"bsmtpd/account/relay"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
-// maxOverrides limits the size of one command.
-const maxOverrides = 20
+// overrideBatchBytes is the size at which changes are split. Smaller changes take effect together.
+const overrideBatchBytes = 256 << 10
 
 // updateForwards asks the destination for an account's forwards, and stores the differences; see relay.Override.
 func (s *Service) updateForwards(ctx context.Context, login mail.Login) error {
@@ -46,10 +46,15 @@ func (s *Service) updateForwards(ctx context.Context, login mail.Login) error {
 		}
 		overrides = append(overrides, *override)
 	}
-	for batch := range slices.Chunk(overrides, maxOverrides) {
-		if err := s.commit(ctx, move.OverrideForwards{Ref: o.Ref, Overrides: batch}); err != nil {
+	for len(overrides) > 0 {
+		n := 0
+		for size := 0; n < len(overrides) && size < overrideBatchBytes; n++ {
+			size += len(kv.Encode(overrides[n]))
+		}
+		if err := s.commit(ctx, move.OverrideForwards{Ref: o.Ref, Overrides: overrides[:n]}); err != nil {
 			return err
 		}
+		overrides = overrides[n:]
 	}
 	return unreadable
 }

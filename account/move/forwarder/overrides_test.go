@@ -119,7 +119,7 @@ func TestSourceHandlesAddressesThatWereAddedAfterTheMove(t *testing.T) {
 	team.KeepCopy = true
 	setup := []any{
 		putDomain("school.example"), putSchoolUser("anna", ""), putSchoolUser("bob", ""),
-		team, putForward(ref.Login, "staff", "anna team"),
+		team, putForward(ref.Login, "staff", "anna team"), putForward(ref.Login, "office", "anna eve"),
 	}
 	withFixture(t, func(t *testing.T, f *fixture) {
 		src, dst := f.source, f.destination
@@ -131,6 +131,10 @@ func TestSourceHandlesAddressesThatWereAddedAfterTheMove(t *testing.T) {
 		dst.do(putSchoolUser("team", ""))
 		src.wantTargets("staff", "anna bob")
 		src.wantTargets("team", "deferred")
+
+		// A member on the customer's server still gets the copy there, like direct mail.
+		dst.do(putSchoolUser("eve", ""))
+		src.wantTargets("office", "anna eve")
 
 		// A renamed user stays a member.
 		dst.do(putUserAt("bob", "robert"))
