@@ -48,7 +48,7 @@ func ForwardIDs(dir directory.Reader, account mail.Login) (ids []ForwardID, err 
 	return ids, err
 }
 
-// ReportForwards describes an account's forwards, and those that the source of its move knows. It omits damaged ones,
+// ReportForwards describes an account's forwards, and those that the source of its move has. It omits damaged ones,
 // and all while the account is closed for another move, so that the source keeps what it has.
 func ReportForwards(dir directory.Reader, account mail.Login, known []ForwardID) (reports []ForwardReport, err error) {
 	state, err := dir.MoveState(account)
