@@ -31,6 +31,9 @@ type Override struct {
 	Aliases map[mail.Address]mail.Address `cbor:"5,keyasint,omitempty"`
 }
 
+// Size returns the length of the encoded override.
+func (o Override) Size() int { return len(kv.Encode(o)) }
+
 func overrideKey(account mail.Login, id ForwardID) []byte {
 	return append(accountKey(overridePrefix, account), string(id.Login)+"\x00"+string(id.From)...)
 }

@@ -186,6 +186,7 @@ func withFixture(t *testing.T, fn func(t *testing.T, f *fixture)) {
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- f.server.Run(ctx) }()
+		synctest.Wait() // the test may change the fixture only while the service is idle
 		fn(t, f)
 		stop()
 		if err := <-done; err != nil {

@@ -294,7 +294,7 @@ func TestAUsersMailToAGroupLeavesLikeTheirOtherMail(t *testing.T) {
 			t.Errorf("to %s: %s\n%s", c.to, m.From, body)
 		}
 	}
-	if usage := s.CLI("usage", "show", "school", "-o", "json"); !strings.Contains(usage, `"messages_out":3`) {
-		t.Errorf("all but the message for the colleague alone must be charged: %s", usage)
+	if usage := s.CLI("usage", "show", "school", "-o", "json"); !strings.Contains(usage, `"messages_out":4`) {
+		t.Errorf("each message must be charged once: %s", usage)
 	}
 }

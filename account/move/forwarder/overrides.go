@@ -6,7 +6,6 @@ import (
 
 	"bsmtpd/account/move"
 	"bsmtpd/account/relay"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -49,7 +48,7 @@ func (s *Service) updateForwards(ctx context.Context, login mail.Login) error {
 	for len(overrides) > 0 {
 		n := 0
 		for size := 0; n < len(overrides) && size < overrideBatchBytes; n++ {
-			size += len(kv.Encode(overrides[n]))
+			size += overrides[n].Size()
 		}
 		if err := s.commit(ctx, move.OverrideForwards{Ref: o.Ref, Overrides: overrides[:n]}); err != nil {
 			return err
