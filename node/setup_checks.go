@@ -18,6 +18,7 @@ func (n *Node) describeSetup() diagnose.Setup {
 	s := diagnose.Setup{Trial: true, Public: config.PublicMXListener(c, addrStrings(listeners)) != "",
 		Smarthost: n.hasSmarthost(), CheckDNS: c.Node.CheckDNS, MaxBackupAge: c.Node.MaxBackupAge, MaxForwards: c.Relay.MaxForwards}
 	s.TestCopy, s.Recovery, s.HasBackupRepo = n.testCopy, n.backups.Recovery(), c.Backup.Repo != ""
+	s.Limits = describeLimits(c)
 	s.InRollbackWindow = n.cluster.InRollbackWindow()
 	s.Protocol, _ = n.cluster.CommonProtocol()              // the damage check reports a read error
 	s.DefaultRoute, _ = c.Delivery.DefaultSmarthost()       // the configuration is valid
@@ -31,6 +32,20 @@ func (n *Node) describeSetup() diagnose.Setup {
 		}
 	}
 	return s
+}
+
+func describeLimits(c *config.Config) wire.ServerLimits {
+	free := c.Relay.Plans.Free
+	paid := c.Relay.Plans.Paid
+	return wire.ServerLimits{
+		MaxMessage:    int64(c.SMTPD.MaxMessage),
+		MaxSubmission: int64(c.Relay.MaxMessage),
+		MaxUpload:     int64(c.Mailbox.MaxMessage),
+		MaxRecipients: c.SMTPD.MaxRecipients,
+		Allowance:     wire.Allowance{Mailboxes: c.API.Mailboxes.Max, Space: int64(c.API.Mailboxes.Space)},
+		Free:          wire.PlanLimits{Recipients: free.Recipients, Messages: free.Messages, Volume: int64(free.Volume)},
+		Paid:          wire.PlanLimits{Recipients: paid.Recipients, Messages: paid.Messages, Volume: int64(paid.Volume)},
+	}
 }
 
 // starttlsWarnings returns a warning if a public MX listener does not offer STARTTLS. The remedy also covers

@@ -22,6 +22,7 @@ type Setup struct {
 	Smarthost     bool          // all outbound mail goes through smarthosts
 	DefaultRoute  nexthop.Route // delivery.smarthost
 	MaxForwards   int
+	Limits        wire.ServerLimits
 	CheckDNS      bool
 	MaxBackupAge  time.Duration // 0 disables the check
 	HasBackupRepo bool          // backup.repo is set

@@ -53,6 +53,7 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 		setup := h.Setup()
 		out.Smarthost, out.MaxForwards = setup.DefaultRoute.String(), setup.MaxForwards
 		out.TestCopy, out.Recovery = setup.TestCopy, setup.Recovery
+		out.Limits = setup.Limits
 		out.Protocol = setup.Protocol
 		if setup.InRollbackWindow { // its end depends on all members
 			cluster, _ := h.Cluster.State(ctx) // the rest of the status is useful without it

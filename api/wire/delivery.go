@@ -140,6 +140,8 @@ type Status struct {
 	Smarthost          string  `json:"smarthost,omitempty" doc:"delivery.smarthost as a route, with its TLS policy"`
 	MaxForwards        int     `json:"max_forwards,omitempty" doc:"relay.max_forwards"`
 
+	Limits ServerLimits `json:"limits,omitzero" doc:"this node's configured limits"`
+
 	Encryption *Encryption `json:"encryption,omitempty" doc:"encryption at rest status; absent if disabled"`
 
 	Recovery *Recovery `json:"recovery,omitempty" doc:"what could be restored if all nodes were lost; absent on a test copy"`
