@@ -17,7 +17,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-var updateClient = flag.Bool("update", false, "rewrite the generated files of api/client")
+var update = flag.Bool("update", false, "rewrite the generated files of api/client and testdata/imports.txt")
 
 // TestGeneratedClient checks that client/*_gen.go match the OpenAPI document and client/methods.txt, which describes
 // its own format.
@@ -47,7 +47,7 @@ func TestGeneratedClient(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", file, err)
 		}
-		if *updateClient {
+		if *update {
 			if err := os.WriteFile(file, want, 0o644); err != nil {
 				t.Fatal(err)
 			}
