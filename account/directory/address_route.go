@@ -348,9 +348,3 @@ func (d *Domain) parseAddressRoute(item string) (ok bool, err error) {
 	d.AddressRoutes = append(d.AddressRoutes, AddressRoute{Addresses: []string{local}, Route: route})
 	return true, err
 }
-
-// addressRouteJSON is the form of an AddressRoute in import files.
-type addressRouteJSON struct {
-	AddressRoute
-	Password string `json:"route_password,omitempty"` // never exported
-}

@@ -112,7 +112,7 @@ func TestAddressRoutesSurviveExportAndImport(t *testing.T) {
 	for _, format := range []Format{FormatCSV, FormatJSONLines} {
 		var file bytes.Buffer
 		w, _ := NewRecordWriter(&file, format, nil)
-		if err := w.Write(Record{Account: Account{Login: "school"}, Domains: []Domain{d}}); err != nil || w.Flush() != nil {
+		if err := w.Write(Record{Account: Account{Login: "school"}, Domains: domainRecords(d)}); err != nil || w.Flush() != nil {
 			t.Fatal(err)
 		}
 		var got Domain

@@ -2,7 +2,6 @@ package directory
 
 import (
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"unicode"
@@ -53,14 +52,6 @@ func (d *Domain) SetKind(k DomainKind) {
 	if d.Kind = k; k != KindMailbox {
 		d.Addresses = nil
 	}
-}
-
-// HasSameSettings reports whether d and o have the same owner, routes, kind, addresses, and subdomain and backup MX
-// settings.
-func (d *Domain) HasSameSettings(o *Domain) bool {
-	return d.Login == o.Login && d.Route == o.Route && d.Kind == o.Kind && slices.Equal(d.Addresses, o.Addresses) &&
-		d.FallbackRoute == o.FallbackRoute && d.Subdomains == o.Subdomains && d.BackupMX == o.BackupMX &&
-		reflect.DeepEqual(d.AddressRoutes, o.AddressRoutes)
 }
 
 // checkMailboxAddresses validates a domain's address list and returns it in stored form.

@@ -52,9 +52,9 @@ func TestMailboxDomainValidation(t *testing.T) {
 }
 
 func TestKindsSurviveAnExport(t *testing.T) {
-	rec := Record{Account: Account{Login: "jansen", Plan: PlanFree, Locale: LocaleEN}, Domains: []Domain{
+	rec := Record{Account: Account{Login: "jansen", Plan: PlanFree, Locale: LocaleEN}, Domains: domainRecords([]Domain{
 		{Name: "a.example", Login: "jansen", Kind: KindMailbox, Addresses: []string{"a=b", "info"}, Route: nexthop.Route{Host: "2001:db8::1", Port: 26}},
-		{Name: "b.example", Login: "jansen", Kind: KindCatchAll}, {Name: "c.example", Login: "jansen", Kind: KindMailbox}, {Name: "d.example", Login: "jansen"}}}
+		{Name: "b.example", Login: "jansen", Kind: KindCatchAll}, {Name: "c.example", Login: "jansen", Kind: KindMailbox}, {Name: "d.example", Login: "jansen"}}...)}
 	for _, format := range []Format{FormatCSV, FormatJSONLines} {
 		var file strings.Builder
 		w, _ := NewRecordWriter(&file, format, nil)
@@ -80,7 +80,7 @@ func TestAFileThatNamesNoKindLeavesIt(t *testing.T) {
 		return FormatCSV
 	}
 	for text, want := range map[string]string{
-		strings.Join(columnNames(), ",") + "\njansen,,,,,,,,,,,a.example\n":          "box [info]",
+		strings.Join(basicColumns, ",") + "\njansen,,,,,,,,,,,a.example\n":           "box [info]",
 		"login,domains\njansen,a.example(push)\n":                                    "push []",
 		"login,domains\njansen,a.example(box:shop)\n":                                "box [shop]",
 		`{"login":"jansen","domains":[{"domain":"a.example"}]}`:                      "box [info]",

@@ -40,10 +40,29 @@ func (e *LineError) Error() string { return fmt.Sprintf("%s:%d: %v", e.File, e.L
 // Unwrap returns the underlying error.
 func (e *LineError) Unwrap() error { return e.Err }
 
-// Position is the location of a record in its file.
-type Position struct{ Line int }
+// Source describes where a record is in its file, and which of its fields the file specifies.
+type Source struct {
+	Line    int
+	present []string // names of columns
+}
 
-func (p *Position) setLine(line int) { p.Line = line }
+func (s *Source) setLine(line int) { s.Line = line }
+
+// specify marks columns as present in the file. It does not affect copies of s.
+func (s *Source) specify(names ...string) {
+	if !s.specifies(names...) {
+		s.present = slices.Concat(s.present, names)
+	}
+}
+
+// specifies reports whether all these columns are present in the file.
+func (s *Source) specifies(names ...string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(s.present, name) })
+}
+
+// isListOutput reports whether the record comes from "bsmtpd account list -o json" or "bsmtpd domain list -o json",
+// which is complete but omits empty fields.
+func (s *Source) isListOutput() bool { return s.specifies("created", "changed") }
 
 // withLine returns rec with its line number set, so that errors found later can cite it.
 func withLine[T any](rec T, line int) T {
@@ -65,11 +84,12 @@ func ReadRecords(r io.Reader, name string, format Format, extra ExtraColumns) it
 	}
 	parse := func(line []byte) (Record, error) { return check(parseJSON(line, extra.Names)) }
 	if format != FormatJSONLines {
-		layout := csvLayout[Record]{accountSchema(extra.Names), extra.Warn, func(indexes []int, fields Fields) func([]string) (Record, error) {
-			parseRow := accountParser(indexes, fields, extra.Names)
-			return func(cells []string) (Record, error) { return check(parseRow(cells)) }
-		}}
-		return readFile(r, name, format, layout, parse)
+		similar := map[string]string{
+			"active": "inactive", "actief": "inactive", "enabled": "inactive", "disabled": "inactive", "status": "inactive",
+			"ip": "addresses", "ipaddress": "addresses", "language": "locale", "transport": "route",
+		}
+		parseRow := func(row csvRow) (Record, error) { return check(parseAccountRow(row)) }
+		return readFile(r, name, format, csvLayout[Record]{new(Record).columns().names(), similar, extra, parseRow}, parse)
 	}
 	in := bufio.NewReaderSize(textfile.NewDecoder(r), 64<<10)
 	if isLegacyExport(in) {
@@ -98,7 +118,7 @@ type RecordWriter struct {
 	csv          *textfile.Writer
 	json         *json.Encoder
 	extraColumns []string
-	wroteHeader  bool
+	header       []string // nil until it has been written
 
 	LastColumns []string // the keys of Record.Filter to write after the other CSV columns, except the password hash
 }
@@ -120,37 +140,33 @@ func NewRecordWriter(w io.Writer, format Format, extra []string) (*RecordWriter,
 // Write adds a record.
 func (w *RecordWriter) Write(rec Record) error {
 	if w.json != nil {
-		return w.json.Encode(toRecordJSON(rec))
+		return w.json.Encode(rec.columns().withFilter(&rec.Filter))
 	}
 	if err := w.writeHeader(); err != nil {
 		return err
 	}
-	row := csvRow(rec)
-	for _, name := range w.extraColumns {
-		row = append(row, rec.Filter[name])
-	}
-	for _, c := range optionalColumns() {
-		row = append(row, c.get(&rec))
-	}
-	for _, name := range w.LastColumns {
-		row = append(row, rec.Filter[name])
-	}
-	if w.Passwords {
-		row = append(row, rec.PasswordHash)
+	cs := rec.columns()
+	cs.find("quota").get = mail.Size(rec.Account.Quota).Exact // differences are in plain bytes, but files need a unit
+	row := make([]string, len(w.header))
+	for i, name := range w.header {
+		row[i] = rec.Filter[name]
+		if c := cs.find(name); c != nil {
+			row[i] = c.text()
+		}
 	}
 	return w.csv.Write(row)
 }
 
 func (w *RecordWriter) writeHeader() error {
-	if w.wroteHeader {
+	if w.header != nil {
 		return nil
 	}
-	w.wroteHeader = true
-	names := slices.Concat(columnNames(), w.extraColumns, namesOf(optionalColumns()), w.LastColumns)
+	cs := new(Record).columns()
+	w.header = slices.Concat(basicColumns, w.extraColumns, cs.names(optional), w.LastColumns)
 	if w.Passwords {
-		names = append(names, passwordHashColumn)
+		w.header = append(w.header, cs.names(onRequest)...)
 	}
-	return w.csv.Write(names)
+	return w.csv.Write(w.header)
 }
 
 // Flush writes any buffered data. A CSV file without records still gets its header row.

@@ -20,7 +20,7 @@ func readAll(text string, f Format) string {
 		}
 		line := fmt.Sprintf("%s quota=%d", rec.Account.Login, rec.Account.Quota)
 		for _, d := range rec.Domains {
-			line += fmt.Sprintf(" %s(%s)=%s", d.Name, d.Login, d.Route)
+			line += fmt.Sprintf(" %s(%s)=%s", d.Domain.Name, d.Domain.Login, d.Domain.Route)
 		}
 		out = append(out, line)
 	}
@@ -29,9 +29,20 @@ func readAll(text string, f Format) string {
 
 // formatRecord formats a record's account and domains for comparison.
 func formatRecord(r Record) string {
-	allowance := getAllowance(&r)
+	allowance := r.getAllowance()
 	r.Account.Allowance = nil // a pointer prints as its address
-	return fmt.Sprintf("%+v %+v%s", r.Account, r.Domains, allowance)
+	var domains []Domain
+	for _, d := range r.Domains {
+		domains = append(domains, d.Domain)
+	}
+	return fmt.Sprintf("%+v %+v%s", r.Account, domains, allowance)
+}
+
+func domainRecords(domains ...Domain) (out []DomainRecord) {
+	for _, d := range domains {
+		out = append(out, DomainRecord{Domain: d})
+	}
+	return out
 }
 
 func TestImportReportsErrorsWithLineNumbers(t *testing.T) {
@@ -69,7 +80,7 @@ func TestImportReportsErrorsWithLineNumbers(t *testing.T) {
 		{"JSON of a program that means it", `{"login":"a","inactive":"-","quota":5}` + "\n" + `{"login":"b","quota":"5"}`, FormatJSONLines,
 			"a quota=5\nerror f:2: \"5\" has no unit; use 5MiB, or 5B if you really mean bytes"},
 		{"wrong JSON", "{\"login\":\"a\",\"colour\":1}\n{\"login\":\"b\"} x\n[]\n{\"login\":\"c\"}", FormatJSONLines,
-			"error f:1: json: unknown field \"colour\"\nerror f:2: unexpected data after the JSON object\nerror f:3: json: cannot unmarshal array into Go value of type directory.recordJSON\nc quota=0"},
+			"error f:1: json: unknown field \"colour\"\nerror f:2: unexpected data after the JSON object\nerror f:3: unexpected JSON array for the record; write it as in an export\nc quota=0"},
 		{"an unknown format", "", "xml", `error f:0: format "xml" is unknown; use csv or jsonl`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -97,8 +108,8 @@ func TestWhatIsExportedCanBeImported(t *testing.T) {
 		Access: AccessADSL, Route: nexthop.Route{Host: "2001:db8::1", Port: 26, TLS: nexthop.TLSVerify}, Aliases: []string{"info", "jörg"}, Filtered: true}
 	withAddresses("192.0.2.1", "2001:db8::2")(&full)
 	recs := []Record{
-		{Account: full, Domains: []Domain{{Name: "a.example", Login: "jansen"}, {Name: "b.example", Login: "jansen", Route: nexthop.Route{Host: "b", Port: 1}}}},
-		{Account: Account{Login: "piet", Plan: PlanFree, Locale: LocaleEN, Contact: "xn--caf-dma@xn--caf-dma.example"}, Domains: []Domain{{Name: "mail_1.xn--caf-dma.example", Login: "piet"}}},
+		{Account: full, Domains: domainRecords([]Domain{{Name: "a.example", Login: "jansen"}, {Name: "b.example", Login: "jansen", Route: nexthop.Route{Host: "b", Port: 1}}}...)},
+		{Account: Account{Login: "piet", Plan: PlanFree, Locale: LocaleEN, Contact: "xn--caf-dma@xn--caf-dma.example"}, Domains: domainRecords([]Domain{{Name: "mail_1.xn--caf-dma.example", Login: "piet"}}...)},
 	}
 	for _, format := range []Format{FormatCSV, FormatJSONLines} {
 		var buf bytes.Buffer

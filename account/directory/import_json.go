@@ -3,109 +3,175 @@ package directory
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"iter"
-	"net/netip"
+	"maps"
+	"reflect"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/mail/idn"
-	"bsmtpd/mail/nexthop"
 )
 
-// recordJSON is the JSON form of a Record. Empty account fields are written too, because an import leaves omitted
-// fields unchanged.
-type recordJSON struct {
-	Login     mail.Login    `json:"login"`
-	Addresses []netip.Addr  `json:"addresses"`
-	Plan      Plan          `json:"plan"`
-	Quota     quotaJSON     `json:"quota"`
-	Contact   mail.Address  `json:"contact"`
-	Locale    Locale        `json:"locale"`
-	Access    Access        `json:"access"`
-	Inactive  boolOrString  `json:"inactive"`
-	Route     nexthop.Route `json:"route"`
-	Aliases   []string      `json:"aliases"`
-	Filtered  boolOrString  `json:"filtered"`
-	Domains   []domainJSON  `json:"domains"`
-
-	// These fields are omitted if unset, so that older builds can read the record.
-	FallbackRoute  *nexthop.Route `json:"fallback_route,omitempty"`
-	RelayNetworks  []string       `json:"relay_networks,omitempty"`
-	RADIUSNames    []string       `json:"radius_names,omitempty"`
-	RoutePasswords                // never exported
-	mailboxJSON
-	PasswordHash string `json:"password_hash,omitempty"`
-
-	// If the object has all other fields, as in an export, Filter is also treated as complete.
-	Filter map[string]string `json:"filter"`
-
-	// These fields of "bsmtpd account show -o json" are accepted and ignored.
-	Version    json.RawMessage `json:"version,omitempty"`
-	Created    json.RawMessage `json:"created,omitempty"`
-	Changed    json.RawMessage `json:"changed,omitempty"`
-	QuotaBytes json.RawMessage `json:"quota_bytes,omitempty"`
-	UsedBytes  json.RawMessage `json:"used_bytes,omitempty"`
-	Messages   json.RawMessage `json:"messages,omitempty"`
-	Mailboxes  json.RawMessage `json:"mailbox_count,omitempty"`
+// withFilter returns the keys of a record's JSON object, in which the filter settings are one nested object.
+func (cs columns) withFilter(filter *map[string]string) columns {
+	return append(cs, column{name: "filter", class: basic, field: filter})
 }
 
-// isListOutput reports whether j comes from "bsmtpd account list -o json", which is complete but omits empty
-// fields.
-func (j *recordJSON) isListOutput() bool { return j.Created != nil && j.Changed != nil }
-
-// domainJSON is the JSON form of a domain, inside a recordJSON or in a domain file.
-type domainJSON struct {
-	Name  mail.Domain    `json:"domain"`
-	Route *nexthop.Route `json:"route"` // nil if not specified
-
-	// Kind and Addresses are omitted for a pushed domain, so that older builds can read it.
-	Kind           *DomainKind    `json:"kind,omitempty"`
-	Addresses      []string       `json:"addresses,omitempty"`
-	RawLifetimes                  // omitted if unset, for the same reason
-	Subdomains     *bool          `json:"subdomains,omitempty"`
-	FallbackRoute  *nexthop.Route `json:"fallback_route,omitempty"`
-	BackupMX       *bool          `json:"backup_mx,omitempty"`
-	RoutePasswords                // never exported
-
-	AddressRoutes []addressRouteJSON `json:"address_routes,omitempty"`
-
-	Filter map[string]string `json:"filter"`
-
-	Login   mail.Login      `json:"account,omitempty"` // used only in domain files
-	Version json.RawMessage `json:"version,omitempty"` // ignored, as in recordJSON
-	Created json.RawMessage `json:"created,omitempty"`
-	Changed json.RawMessage `json:"changed,omitempty"`
+// jsonValue returns the value to export, or nil to omit the key.
+func (c *column) jsonValue() any {
+	v := c.value()
+	emptyList := v.Kind() == reflect.Slice && v.Len() == 0
+	empty := emptyList || v.IsZero()
+	switch {
+	case c.encode != nil:
+		return c.encode()
+	case c.class == writeOnly, empty && c.class != basic:
+		return nil
+	case emptyList:
+		return []string{}
+	case empty && v.Kind() == reflect.Map:
+		return struct{}{}
+	}
+	return c.field
 }
 
-// domain returns the domain that j describes and the fields that j specifies. If the kind is present, the address
-// list counts as present too, because an export omits an empty list.
-func (j *domainJSON) domain() (Domain, Fields) {
-	d := Domain{Name: j.Name, Addresses: j.Addresses}
-	if j.Route != nil {
-		d.Route = *j.Route
+// MarshalJSON encodes the record as an object with the keys in table order.
+func (cs columns) MarshalJSON() ([]byte, error) {
+	var b bytes.Buffer
+	enc := json.NewEncoder(&b)
+	enc.SetEscapeHTML(false)
+	separator := "{"
+	for _, c := range cs {
+		if v := c.jsonValue(); v != nil {
+			b.WriteString(separator + `"` + c.name + `":`)
+			separator = ","
+			if err := enc.Encode(v); err != nil {
+				return nil, err
+			}
+		}
 	}
-	if j.FallbackRoute != nil {
-		d.FallbackRoute = *j.FallbackRoute
+	return append(b.Bytes(), '}'), nil
+}
+
+// decode sets the fields from a JSON object, which may also have the ignored keys. It returns the keys that have a
+// value and those that are null, in lower case.
+func (cs columns) decode(object []byte, ignored ...string) (present, nulls []string, err error) {
+	var values map[string]json.RawMessage
+	if err := unmarshalStrict(object, &values); err != nil {
+		return nil, nil, explainType("the record", err)
 	}
-	for _, r := range j.AddressRoutes {
-		r.Route.Password = r.Password
-		d.AddressRoutes = append(d.AddressRoutes, r.AddressRoute)
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		name := strings.ToLower(key)
+		switch c := cs.find(name); {
+		case slices.Contains(ignored, name):
+		case c == nil:
+			err = fmt.Errorf("json: unknown field %q", key)
+		case string(values[key]) == "null":
+			nulls = append(nulls, name)
+			continue
+		case c.decode != nil:
+			err = c.decode(values[key])
+		default:
+			err = unmarshalStrict(values[key], c.field)
+		}
+		if err != nil {
+			return nil, nil, explainType(name, err)
+		}
+		present = append(present, name)
 	}
-	d.Subdomains, d.BackupMX = j.Subdomains != nil && *j.Subdomains, j.BackupMX != nil && *j.BackupMX
-	if j.Kind != nil {
-		d.Kind = importedKind(string(*j.Kind))
-	} else if len(j.Addresses) > 0 {
-		d.Kind = KindMailbox // provisional, so that the addresses validate; the merge sets the real kind
+	return present, nulls, nil
+}
+
+// explainType rewrites an error about the type of a JSON value, which names only Go types.
+func explainType(subject string, err error) error {
+	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return fmt.Errorf("unexpected JSON %s for %s; write it as in an export", typeErr.Value, subject)
 	}
-	return d, fieldRoute.when(j.Route != nil) | fieldKind.when(j.Kind != nil) | fieldAddresses.when(j.Kind != nil || j.Addresses != nil) |
-		fieldSubdomains.when(j.Subdomains != nil) | fieldFallback.when(j.FallbackRoute != nil) | fieldBackupMX.when(j.BackupMX != nil) |
-		fieldAddressRoutes.when(j.AddressRoutes != nil)
+	return err
+}
+
+// decode parses a domain's JSON object. It returns the keys that are null, and treats them as omitted.
+func (r *DomainRecord) decode(object []byte) (nulls []string, err error) {
+	r.present, nulls, err = r.columns().withFilter(&r.Filter).decode(object, "version", "created", "changed")
+	if r.specifies("kind") {
+		r.Domain.Kind = importedKind(string(r.Domain.Kind))
+		r.specify("addresses") // an export omits an empty list
+	} else if len(r.Domain.Addresses) > 0 {
+		r.Domain.Kind = KindMailbox // provisional, so that the addresses validate; the merge sets the real kind
+	}
+	return nulls, err
+}
+
+func (r *DomainRecord) decodeAddressRoutes(value []byte) error {
+	var list []struct {
+		AddressRoute
+		Password string `json:"route_password"`
+	}
+	err := unmarshalStrict(value, &list)
+	for _, item := range list {
+		item.Route.Password = item.Password
+		r.Domain.AddressRoutes = append(r.Domain.AddressRoutes, item.AddressRoute)
+	}
+	return err
+}
+
+// MarshalJSON encodes the domain as part of its account's record, which implies the owner.
+func (r DomainRecord) MarshalJSON() ([]byte, error) {
+	r.Domain.Login = ""
+	return r.columns().withFilter(&r.Filter).MarshalJSON()
+}
+
+func (r *Record) decodeDomains(value []byte) error {
+	var count []struct{}                                            // a decoded domain is far larger than its text, so count them first
+	if _ = json.Unmarshal(value, &count); len(count) > MaxDomains { // errors are reported below
+		return errTooManyDomains
+	}
+	var objects []json.RawMessage
+	err := json.Unmarshal(value, &objects)
+	r.Domains = make([]DomainRecord, len(objects))
+	for i := 0; i < len(objects) && err == nil; i++ {
+		_, err = r.Domains[i].decode(objects[i])
+	}
+	return err
+}
+
+func (r *Record) decodeRelayNetworks(value []byte) (err error) {
+	var list []string
+	if err = json.Unmarshal(value, &list); err == nil {
+		r.Account.RelayNetworks, err = ParseRelayNetworks(list)
+	}
+	return err
+}
+
+func (r *Record) encodeInactive() any {
+	text, _ := json.Marshal(r.getInactive()) // escapes <, > and &, as in released exports
+	return json.RawMessage(text)
+}
+
+func (r *Record) decodeInactive(value []byte) error {
+	reason, err := decodeBoolOrString(value)
+	if isPlaceholder(reason) { // JSON is machine-generated, so take it literally
+		reason = reasonPrefix + reason
+	}
+	return cmp.Or(err, r.setInactive(reason))
+}
+
+func (r *Record) decodeFiltered(value []byte) error {
+	s, err := decodeBoolOrString(value)
+	if err != nil {
+		return err
+	}
+	if r.Account.Filtered, err = parseYesNo(s); err != nil {
+		return fmt.Errorf("filtered: %w", err)
+	}
+	return nil
 }
 
 // quotaJSON is a quota that decodes from a number of bytes or a string such as "20MiB".
@@ -121,32 +187,17 @@ func (q *quotaJSON) UnmarshalJSON(b []byte) error {
 		*q = quotaJSON(n)
 		return err
 	}
-	var n int64
-	if err := json.Unmarshal(b, &n); err != nil {
-		return err
-	}
-	*q = quotaJSON(n)
-	return nil
+	return json.Unmarshal(b, (*int64)(q))
 }
 
-// boolOrString decodes from a JSON string, a boolean, 0 or 1.
-type boolOrString string
-
-func (s *boolOrString) UnmarshalJSON(b []byte) error {
-	switch string(b) {
+// decodeBoolOrString returns the trimmed text of a JSON string, a boolean, 0 or 1.
+func decodeBoolOrString(value []byte) (s string, err error) {
+	switch string(value) {
 	case "true", "false", "0", "1":
-		*s = boolOrString(b)
-		return nil
+		return string(value), nil
 	}
-	return json.Unmarshal(b, (*string)(s))
-}
-
-// MarshalJSON encodes "true" and "false" as booleans and other values as strings.
-func (s boolOrString) MarshalJSON() ([]byte, error) {
-	if s == "true" || s == "false" {
-		return []byte(s), nil
-	}
-	return json.Marshal(string(s))
+	err = json.Unmarshal(value, &s)
+	return strings.TrimSpace(s), err
 }
 
 // readJSON iterates over the objects in a JSON Lines file. It also accepts an array or a sequence of multiline
@@ -276,72 +327,31 @@ func (l *lineCounter) lineAt(offset int64) int {
 
 // parseJSON parses one account. extra lists the possible keys of its filter object.
 func parseJSON(line []byte, extra []string) (Record, error) {
-	if len(line) > MaxDomains { // a decoded domain is far larger than its text, so count them first
-		var count struct{ Domains []struct{} }
-		if _ = json.Unmarshal(line, &count); len(count.Domains) > MaxDomains { // unmarshalStrict reports errors
-			return Record{}, errTooManyDomains
-		}
-	}
-	var j recordJSON
-	if err := unmarshalStrict(line, &j); err != nil {
+	var rec Record
+	ignored := []string{"version", "created", "changed", "quota_bytes", "used_bytes", "messages", "mailbox_count"} // of "account show"
+	present, nulls, err := rec.columns().withFilter(&rec.Filter).decode(line, ignored...)
+	if err != nil {
 		return Record{}, err
 	}
-	rec := Record{Account: Account{Login: trimSpace(j.Login), Addresses: j.Addresses, Plan: normalizeEnum(j.Plan), Quota: int64(j.Quota), Contact: trimSpace(j.Contact),
-		Locale: normalizeEnum(j.Locale), Access: normalizeEnum(j.Access), Route: j.Route, Aliases: j.Aliases, RADIUSNames: j.RADIUSNames},
-		Filter: j.Filter, Passwords: j.RoutePasswords, PasswordHash: j.PasswordHash}
-	j.mailboxJSON.copyTo(&rec.Account)
-	if reason := string(trimSpace(j.Inactive)); reason != "" && isPlaceholder(reason) { // JSON is machine-generated, so take it literally
-		rec.Account.Inactive = reason
-	} else if err := setInactive(&rec, reason); err != nil {
-		return Record{}, err
-	}
-	if err := setFiltered(&rec, string(trimSpace(j.Filtered))); err != nil {
-		return Record{}, fmt.Errorf("filtered: %w", err)
-	}
-	if j.FallbackRoute != nil {
-		rec.Account.FallbackRoute = *j.FallbackRoute
-	}
-	var err error
-	if rec.Account.RelayNetworks, err = ParseRelayNetworks(j.RelayNetworks); err != nil {
-		return Record{}, err
-	}
-	rec.Fields = presentFields(line, columnNames())
-	rec.optionalFields = routingFallback.when(j.FallbackRoute != nil) | routingNetworks.when(j.RelayNetworks != nil) | routingRADIUSNames.when(j.RADIUSNames != nil) |
-		presentFields(line, namesOf(mailboxColumns()))*optionalSendAs
-	for _, d := range j.Domains {
-		rec.addDomain(d.domain())
-		if rec.Fields == AllFields() && d.Route != nil && d.Filter != nil { // a complete record, as in an export
-			d.RawLifetimes = d.RawLifetimes.fillMissing()
-		}
-		name, _ := mail.ParseDomain(idn.ToASCII(string(d.Name))) // canonicalize reports an invalid name
-		if d.RawLifetimes != (RawLifetimes{}) {
-			setForDomain(&rec.Lifetimes, name, d.RawLifetimes)
-		}
-		if d.Filter != nil {
-			setForDomain(&rec.DomainFilters, name, d.Filter)
-		}
-		if d.RoutePasswords != (RoutePasswords{}) {
-			setForDomain(&rec.DomainPasswords, name, d.RoutePasswords)
+	rec.present = present
+	for _, name := range nulls {
+		if name != "fallback_route" && name != "relay_networks" && name != "radius_names" { // null clears any other field
+			rec.specify(name)
 		}
 	}
-	if rec.Fields == AllFields() {
+	if rec.specifies(basicColumns...) { // as in an export, which omits empty filter settings and lifetimes
 		fillMissingColumns(rec.Filter, extra)
-		for _, values := range rec.DomainFilters { //deterministic: each is on its own
-			fillMissingColumns(values, extra)
+		for i, d := range rec.Domains {
+			fillMissingColumns(d.Filter, extra)
+			if d.specifies("route", "filter") {
+				rec.Domains[i].Lifetimes = d.Lifetimes.fillMissing()
+			}
 		}
 	}
-	if j.isListOutput() {
-		rec.Fields = AllFields()
+	if rec.isListOutput() {
+		rec.ClearMissing()
 	}
 	return canonicalize(rec)
-}
-
-// setForDomain sets an entry of a map that may still be nil.
-func setForDomain[T any](m *map[mail.Domain]T, name mail.Domain, value T) {
-	if *m == nil {
-		*m = map[mail.Domain]T{}
-	}
-	(*m)[name] = value
 }
 
 // fillMissingColumns sets each of names that values lacks to "". It leaves a nil map unchanged, because that means
@@ -358,68 +368,6 @@ func trimSpace[S ~string](s S) S { return S(strings.TrimSpace(string(s))) }
 
 // normalizeEnum trims an enumeration value and converts it to lower case.
 func normalizeEnum[S ~string](s S) S { return trimSpace(S(strings.ToLower(string(s)))) }
-
-// presentFields returns the set of known names that occur as keys in a JSON object.
-func presentFields(object []byte, known []string) (fields Fields) {
-	var given map[string]json.RawMessage
-	if json.Unmarshal(object, &given) != nil {
-		return 0 // unreachable: the caller has already decoded the object
-	}
-	for i, name := range known {
-		for key := range given { //deterministic: the result is a set
-			if strings.EqualFold(key, name) { // case-insensitive, like encoding/json
-				fields |= 1 << i
-			}
-		}
-	}
-	return fields
-}
-
-func toRecordJSON(rec Record) recordJSON {
-	a := rec.Account
-	j := recordJSON{Login: a.Login, Addresses: a.Addresses, Plan: a.Plan, Quota: quotaJSON(a.Quota), Contact: a.Contact, Locale: a.Locale,
-		Access: a.Access, Inactive: boolOrString(formatReason(a.Inactive)), Route: a.Route, Aliases: a.Aliases, Filtered: "false", Domains: []domainJSON{}, Filter: rec.Filter}
-	j.mailboxJSON, j.PasswordHash = toMailboxJSON(&a), rec.PasswordHash
-	j.RelayNetworks, j.RADIUSNames = FormatRelayNetworks(a.RelayNetworks), a.RADIUSNames
-	if a.FallbackRoute != (nexthop.Route{}) {
-		j.FallbackRoute = &a.FallbackRoute
-	}
-	if a.Filtered {
-		j.Filtered = "true"
-	}
-	if j.Addresses == nil {
-		j.Addresses = []netip.Addr{}
-	}
-	if j.Aliases == nil {
-		j.Aliases = []string{}
-	}
-	if j.Filter == nil {
-		j.Filter = map[string]string{}
-	}
-	for _, d := range rec.Domains {
-		dj := domainJSON{Name: d.Name, Route: &d.Route, Filter: rec.DomainFilters[d.Name], RawLifetimes: rec.Lifetimes[d.Name]}
-		if !d.IsPushed() {
-			dj.Kind, dj.Addresses = &d.Kind, d.Addresses
-		}
-		if d.Subdomains {
-			dj.Subdomains = &d.Subdomains
-		}
-		if d.BackupMX {
-			dj.BackupMX = &d.BackupMX
-		}
-		if d.FallbackRoute != (nexthop.Route{}) {
-			dj.FallbackRoute = &d.FallbackRoute
-		}
-		for _, r := range d.AddressRoutes {
-			dj.AddressRoutes = append(dj.AddressRoutes, addressRouteJSON{AddressRoute: r})
-		}
-		if dj.Filter == nil {
-			dj.Filter = map[string]string{}
-		}
-		j.Domains = append(j.Domains, dj)
-	}
-	return j
-}
 
 // unmarshalStrict decodes exactly one JSON value and rejects unknown fields.
 func unmarshalStrict(data []byte, v any) error {

@@ -67,7 +67,8 @@ func parseLegacyJSON(line []byte, extra []string) (Record, error) {
 	rec, err := parseJSON(line, extra)
 	var legacy legacyRecord
 	if err == nil && legacy.parseExact(line) {
-		rec.Fields, rec.inactiveNoReason = AllFields(), false
+		rec.ClearMissing()
+		rec.inactiveNoReason = false
 		rec.Account.Inactive = legacy.Inactive // always a literal reason, even if it reads "no"
 	}
 	return rec, err

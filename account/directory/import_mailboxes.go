@@ -1,57 +1,54 @@
 package directory
 
 import (
-	"cmp"
+	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
-	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 )
 
 // In an import or export file, a user mailbox is a record of its own that has mail_addresses or an owner, or an
 // address in place of its login.
 
-// mailboxColumns returns the optionalColumns for user mailboxes and their owners.
-func mailboxColumns() []column {
-	return []column{
-		{"send_as", func(r *Record) string { return strings.Join(r.Account.SendAs, " ") },
-			func(r *Record, s string) error { r.Account.SendAs = SendAsToASCII(splitList(s)); return nil },
-			func(dst, old *Account) { dst.SendAs = old.SendAs }},
-		{"login_address", func(r *Record) string { return strconv.FormatBool(!r.Account.NoLoginAddress) }, setLoginAddress,
-			func(dst, old *Account) { dst.NoLoginAddress = old.NoLoginAddress }},
-		{"allowance", getAllowance, setAllowance, func(dst, old *Account) { dst.Allowance = old.Allowance }},
-		{"owner", func(r *Record) string { return string(r.Account.Owner) },
-			func(r *Record, s string) error { r.Account.Owner = mail.Login(s); return nil },
-			func(dst, old *Account) { dst.Owner = cmp.Or(dst.Owner, old.Owner) }},
-		{"mail_addresses", getMailAddresses, setMailAddresses, func(dst, old *Account) { dst.MailAddresses = old.MailAddresses }},
-	}
-}
+func (r *Record) getLoginAddress() string { return strconv.FormatBool(!r.Account.NoLoginAddress) }
 
 // setLoginAddress parses the login_address column. An empty cell changes nothing, because accounts and user
 // mailboxes have different defaults.
-func setLoginAddress(r *Record, s string) error {
-	yes, known := textfile.ParseBool(s)
-	switch {
-	case s == "":
-		r.optionalFields &^= optionalLoginAddress
-	case !known:
-		return fmt.Errorf("%q is neither yes nor no", s)
-	default:
-		r.Account.NoLoginAddress = !yes
+func (r *Record) setLoginAddress(s string) error {
+	if s == "" {
+		r.present = slices.DeleteFunc(r.present, func(name string) bool { return name == "login_address" })
+		return nil
+	}
+	yes, err := parseYesNo(s)
+	r.Account.NoLoginAddress = !yes
+	return err
+}
+
+func (r *Record) encodeLoginAddress() any {
+	if r.Account.NoLoginAddress || r.Account.IsMailbox() {
+		return !r.Account.NoLoginAddress
 	}
 	return nil
 }
 
-func getAllowance(r *Record) string {
+func (r *Record) decodeLoginAddress(value []byte) error {
+	var yes bool
+	err := json.Unmarshal(value, &yes)
+	r.Account.NoLoginAddress = !yes
+	return err
+}
+
+func (r *Record) getAllowance() string {
 	if a := r.Account.Allowance; a != nil {
 		return fmt.Sprintf("%d %s", a.Mailboxes, mail.Size(a.Space).Exact())
 	}
 	return ""
 }
 
-func setAllowance(r *Record, s string) error {
+func (r *Record) setAllowance(s string) error {
 	if s == "" {
 		return nil
 	}
@@ -63,43 +60,6 @@ func setAllowance(r *Record, s string) error {
 	space, err := mail.ParseQuota(strings.TrimSpace(size))
 	r.Account.Allowance = &Allowance{Mailboxes: n, Space: int64(space)}
 	return err
-}
-
-func getMailAddresses(r *Record) string {
-	var list []string
-	for _, a := range r.Account.MailAddresses {
-		list = append(list, string(a))
-	}
-	return strings.Join(list, " ")
-}
-
-func setMailAddresses(r *Record, s string) error {
-	for _, item := range splitList(s) {
-		r.Account.MailAddresses = append(r.Account.MailAddresses, mail.Address(item))
-	}
-	return nil
-}
-
-// mailboxJSON holds the mailboxColumns of a recordJSON.
-type mailboxJSON struct {
-	SendAs        []string       `json:"send_as,omitempty"`
-	LoginAddress  *bool          `json:"login_address,omitempty"`
-	Allowance     *Allowance     `json:"allowance,omitempty"`
-	Owner         mail.Login     `json:"owner,omitempty"`
-	MailAddresses []mail.Address `json:"mail_addresses,omitempty"`
-}
-
-func toMailboxJSON(a *Account) mailboxJSON {
-	j := mailboxJSON{SendAs: a.SendAs, Allowance: a.Allowance, Owner: a.Owner, MailAddresses: a.MailAddresses}
-	if a.NoLoginAddress || a.IsMailbox() {
-		j.LoginAddress = new(!a.NoLoginAddress)
-	}
-	return j
-}
-
-func (j *mailboxJSON) copyTo(a *Account) {
-	a.SendAs, a.Allowance, a.Owner, a.MailAddresses = SendAsToASCII(j.SendAs), j.Allowance, trimSpace(j.Owner), j.MailAddresses
-	a.NoLoginAddress = j.LoginAddress != nil && !*j.LoginAddress
 }
 
 // IsMailbox reports whether the file describes the record as a user mailbox.
@@ -132,7 +92,7 @@ func (r *Record) checkAccount() (err error) {
 	if r.Account = a; r.IsMailbox() && len(r.Domains) > 0 {
 		return fmt.Errorf("mailbox %s cannot have domains; list them with its account", a.Login)
 	}
-	if r.IsMailbox() && r.optionalFields&optionalLoginAddress == 0 {
+	if r.IsMailbox() && !r.specifies("login_address") {
 		r.Account.NoLoginAddress = true
 	}
 	return nil

@@ -15,28 +15,17 @@ import (
 // Login is that of the account.
 type Record struct {
 	Account Account
-	Domains []Domain
-	Position
+	Domains []DomainRecord
+	Source
 	Index int // how many records precede it in the file; for the caller to set
 
-	// Fields is the set of columns present in the file. Merge leaves the others unchanged.
-	Fields Fields
-
-	// Filter settings for the account and, by name, for its domains. This package does not interpret them.
-	Filter        map[string]string
-	DomainFilters map[mail.Domain]map[string]string
-	Lifetimes     map[mail.Domain]RawLifetimes
-
-	// Merge and MergeDomain apply these, because the routes may be the stored ones.
-	Passwords       RoutePasswords
-	DomainPasswords map[mail.Domain]RoutePasswords
+	Filter    map[string]string // values of the ExtraColumns, or of the JSON object "filter"; this package does not interpret them
+	Passwords RoutePasswords    // Merge applies these, because the routes may be the stored ones
 
 	PasswordHash string // as the password import accepts it; empty for no change
 	ByAddress    bool   // the file names a user mailbox by its address, so Account.Login is only the default login
 
-	optionalFields   Fields   // the optionalColumns present in the file
-	domainFields     []Fields // for each of Domains, the domainColumns present in the file
-	inactiveNoReason bool     // the file marks the account inactive without giving a reason
+	inactiveNoReason bool // the file marks the account inactive without giving a reason
 }
 
 // checkFilters validates the filter settings of the account and its domains.
@@ -45,53 +34,48 @@ func (r *Record) checkFilters(extra *ExtraColumns) error {
 		return err
 	}
 	for _, d := range r.Domains {
-		if err := extra.check(r.DomainFilters[d.Name]); err != nil {
-			return fmt.Errorf("domain %s: %w", d.Name, err)
+		if err := extra.check(d.Filter); err != nil {
+			return fmt.Errorf("domain %s: %w", d.Domain.Name, err)
 		}
 	}
 	return nil
 }
 
-// Fields is a bit set of columns, indexed by their position in columns or domainColumns.
-type Fields uint32
+// basicColumns names the account columns that every build exports. The other fields change only if a file names them,
+// because files from older builds and from billing systems lack them, and must not stop the mail that depends on them.
+var basicColumns = new(Record).columns().names(basic)
 
-// AllFields returns the set of all account columns, as found in an export.
-func AllFields() Fields { return 1<<len(columns()) - 1 }
+// MissingColumns returns the basicColumns that the file lacks.
+func (r *Record) MissingColumns() []string {
+	return slices.DeleteFunc(slices.Clone(basicColumns), func(name string) bool { return r.specifies(name) })
+}
+
+// ClearMissing makes Merge clear the MissingColumns instead of keeping their values.
+func (r *Record) ClearMissing() { r.specify(basicColumns...) }
 
 // IsComplete reports whether the record replaces every field of an existing account.
-func (r *Record) IsComplete() bool { return r.Fields == AllFields() && !r.inactiveNoReason }
+func (r *Record) IsComplete() bool { return r.specifies(basicColumns...) && !r.inactiveNoReason }
 
 // defaultInactiveReason is used when a file marks an account inactive without giving a reason.
 const defaultInactiveReason = "closed"
 
-// addDomain appends a domain to the record. present is the set of its fields that the file specifies.
-func (r *Record) addDomain(d Domain, present Fields) {
-	r.Domains = append(r.Domains, d)
-	r.domainFields = append(r.domainFields, present)
-}
-
 // Merge returns the account that results from importing r. Fields that the file lacks keep their values from old,
 // which is nil for a new account.
 func (r *Record) Merge(old *Account) Account {
-	a := r.Account
+	merged := *r
 	if old != nil {
-		r.inherit(&a, old)
+		merged.inherit(old)
 	}
-	r.Passwords.Apply(&a.Route, &a.FallbackRoute)
-	return a
+	r.Passwords.Apply(&merged.Account.Route, &merged.Account.FallbackRoute)
+	return merged.Account
 }
 
-func (r *Record) inherit(a, old *Account) {
-	for i, c := range columns() {
-		if r.Fields&(1<<i) == 0 {
-			c.inherit(a, old)
-		}
+func (r *Record) inherit(old *Account) {
+	a := &r.Account
+	if a.Owner != "" { // the caller may have derived it from the address
+		r.specify("owner")
 	}
-	for i, c := range optionalColumns() {
-		if r.optionalFields&(1<<i) == 0 {
-			c.inherit(a, old)
-		}
-	}
+	r.columns().inherit(old.columns(), r.present)
 	if a.Removed = old.Removed; a.IsMailbox() && a.Quota == 0 {
 		a.Quota = old.Quota
 	}
@@ -104,44 +88,31 @@ func (r *Record) inherit(a, old *Account) {
 // omitted kind stays unchanged, because the file may predate domain kinds.
 func (r *Record) MergeDomain(i int, old *Domain) Domain {
 	d := r.Domains[i]
-	if i >= len(r.domainFields) {
-		return d
+	d.specify("domain", "account")
+	if r.specifies(basicColumns...) {
+		d.specify("route")
 	}
-	present := r.domainFields[i] | fieldAccount
-	if r.Fields == AllFields() {
-		present |= fieldRoute
-	}
-	return mergeDomain(d, present, r.DomainPasswords[d.Name], old)
-}
-
-// Difference is a column whose value differs between two accounts.
-type Difference struct{ Name, Old, New string }
-
-// Differences returns the columns that differ between a and b, with their values as text. If a is nil, b is
-// compared with a default account.
-func Differences(a, b *Account) (out []Difference) {
-	if a == nil {
-		a = &Account{Login: b.Login, Plan: PlanFree, Locale: LocaleEN}
-	}
-	for _, c := range append(columns(), optionalColumns()...) {
-		if before, after := c.get(&Record{Account: *a}), c.get(&Record{Account: *b}); before != after {
-			out = append(out, Difference{c.name, before, after})
-		}
-	}
-	return out
+	return d.merge(old)
 }
 
 // canonicalize validates a record's account and domains and converts them to canonical form.
 func canonicalize(rec Record) (Record, error) {
-	rec.Account.Contact = mail.Address(idn.AddressToASCII(string(rec.Account.Contact)))
+	a := &rec.Account
+	a.Login = trimSpace(a.Login)
+	a.Owner = trimSpace(a.Owner)
+	a.Contact = mail.Address(idn.AddressToASCII(string(trimSpace(a.Contact))))
+	a.Plan = normalizeEnum(a.Plan)
+	a.Locale = normalizeEnum(a.Locale)
+	a.Access = normalizeEnum(a.Access)
+	a.SendAs = SendAsToASCII(a.SendAs)
 	err := rec.checkAccount()
 	if err != nil {
 		return rec, err
 	}
-	a := &rec.Account
-	for i, d := range rec.Domains {
+	for i := range rec.Domains {
+		d := &rec.Domains[i].Domain
 		d.Login, d.Name = a.Login, mail.Domain(idn.ToASCII(string(d.Name)))
-		if rec.Domains[i], err = CheckDomain(d); err != nil {
+		if *d, err = CheckDomain(*d); err != nil {
 			return rec, err
 		}
 	}
@@ -162,8 +133,9 @@ func importedKind(s string) DomainKind {
 // reasonPrefix escapes a reason in the inactive column that would otherwise be parsed as a keyword.
 const reasonPrefix = "inactive: "
 
-// formatReason formats Account.Inactive so that setInactive parses it back unchanged.
-func formatReason(reason string) string {
+// getInactive formats Account.Inactive so that setInactive parses it back unchanged.
+func (r *Record) getInactive() string {
+	reason := r.Account.Inactive
 	if _, known := textfile.ParseBool(reason); reason != "" && (known || isStatusKeyword(reason) || isPlaceholder(reason) || strings.HasPrefix(reason, reasonPrefix)) {
 		return reasonPrefix + reason
 	}
@@ -183,7 +155,7 @@ func isPlaceholder(s string) bool {
 }
 
 // setInactive parses the inactive column, which holds yes, no or a reason.
-func setInactive(r *Record, s string) error {
+func (r *Record) setInactive(s string) error {
 	if reason, marked := strings.CutPrefix(s, reasonPrefix); marked {
 		r.Account.Inactive = reason
 		return nil

@@ -68,8 +68,9 @@ func TestInactiveIsYesNoOrAReason(t *testing.T) {
 func TestAReasonThatReadsLikeANoComesBack(t *testing.T) {
 	for _, reason := range []string{"no", "Ja", "inactief", "inactive: no", "inactive: ", "paid, not"} {
 		rec := Record{Account: Account{Login: "a"}}
-		if err := setInactive(&rec, formatReason(reason)); err != nil || rec.Account.Inactive != reason || rec.inactiveNoReason {
-			t.Errorf("%q was written as %q and read as %+v, %v", reason, formatReason(reason), rec, err)
+		written := (&Record{Account: Account{Inactive: reason}}).getInactive()
+		if err := rec.setInactive(written); err != nil || rec.Account.Inactive != reason || rec.inactiveNoReason {
+			t.Errorf("%q was written as %q and read as %+v, %v", reason, written, rec, err)
 		}
 	}
 }

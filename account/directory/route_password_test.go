@@ -100,7 +100,7 @@ func TestAnExportKeepsRoutesAndOmitsPasswords(t *testing.T) {
 	for _, format := range []Format{FormatCSV, FormatJSONLines} {
 		var file strings.Builder
 		w, _ := NewRecordWriter(&file, format, nil)
-		if w.Write(Record{Account: a, Domains: []Domain{d}}) != nil || w.Flush() != nil || strings.Contains(file.String(), "secret") {
+		if w.Write(Record{Account: a, Domains: domainRecords(d)}) != nil || w.Flush() != nil || strings.Contains(file.String(), "secret") {
 			t.Fatal(file.String())
 		}
 		records := 0

@@ -207,3 +207,15 @@ func clearRouteFlags[T any](tx kv.Tx, table kv.Table[T], limit int, flags func(*
 	}
 	return len(keys), err
 }
+
+// RoutePasswords holds new passwords for the route and the fallback route of an account or domain. An empty field
+// sets none, so that a stored password is kept; see Account.CompleteRoutes.
+type RoutePasswords struct {
+	Route    string `json:"route_password,omitempty"`
+	Fallback string `json:"fallback_route_password,omitempty"`
+}
+
+// Apply sets the passwords of a route and its fallback.
+func (p RoutePasswords) Apply(route, fallback *nexthop.Route) {
+	route.Password, fallback.Password = cmp.Or(p.Route, route.Password), cmp.Or(p.Fallback, fallback.Password)
+}

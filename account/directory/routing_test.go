@@ -154,15 +154,15 @@ func TestImportChangesRoutingOnlyIfTheFileNamesIt(t *testing.T) {
 		return fmt.Sprint(a.FallbackRoute, a.RelayNetworks, d.Subdomains, d.FallbackRoute)
 	}
 	merged := func(rec Record) string {
-		return describe(rec.Merge(&stored.Account), rec.MergeDomain(0, &stored.Domains[0]))
+		return describe(rec.Merge(&stored.Account), rec.MergeDomain(0, &stored.Domains[0].Domain))
 	}
 	const all, none = "b.example [10.0.0.0/8 ::1/128] true d.example:26/require", " [] false "
 	for _, format := range []Format{FormatCSV, FormatJSONLines} {
-		if rec := read(export(stored, format), format); !reflect.DeepEqual(rec.Account, stored.Account) || describe(rec.Account, rec.Domains[0]) != all {
+		if rec := read(export(stored, format), format); !reflect.DeepEqual(rec.Account, stored.Account) || describe(rec.Account, rec.Domains[0].Domain) != all {
 			t.Errorf("%s: an export is read as %+v", format, rec)
 		}
 	}
-	older := read(strings.Join(columnNames(), ",")+"\njansen,,,,,,,,,,,a.example\n", FormatCSV)
+	older := read(strings.Join(basicColumns, ",")+"\njansen,,,,,,,,,,,a.example\n", FormatCSV)
 	if got := merged(older); got != all || !older.IsComplete() {
 		t.Errorf("the export of an older build leaves %q", got)
 	}

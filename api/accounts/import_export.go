@@ -83,7 +83,7 @@ func (h *ImportHandler) applyAccounts(ctx context.Context, p *endpoint.Reporter,
 				err = file.CheckRecord(rec.Line, accountAssignments(&rec)...)
 			}
 			if clearMissing {
-				rec.Fields = directory.AllFields()
+				rec.ClearMissing()
 			}
 			if rec.Index, index = index, index+1; !yield(rec, err) {
 				return
@@ -108,7 +108,7 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 		columns := filterColumns()
 		for rec, err := range directory.ReadDomains(file.Open(), file.Name, directory.Format(in.Format), columns) {
 			if err == nil {
-				err = file.Conflicts.Add(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes, rec.Passwords))
+				err = file.Conflicts.Add(rec.Line, domainAssignment(&rec))
 			} else {
 				err = file.CheckLength(err)
 			}
@@ -120,7 +120,7 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 		imp := domainImporter{importer: h.newImporter(ctx, p, file, true), seen: map[mail.Domain]bool{}}
 		for rec, err := range directory.ReadDomains(file.Open(), file.Name, directory.Format(in.Format), columns) {
 			if err == nil && file.Conflicts.Found {
-				err = file.CheckRecord(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes, rec.Passwords))
+				err = file.CheckRecord(rec.Line, domainAssignment(&rec))
 			}
 			if ierr := imp.add(rec, err); ierr != nil {
 				return ierr
@@ -184,12 +184,12 @@ func (h *ImportHandler) export(c endpoint.Caller, q *ExportQuery, w *directory.R
 		if derr != nil {
 			return derr
 		}
-		rec := directory.Record{Account: a, Domains: domains, Filter: h.Settings.ownSettings(policy.Scope{Login: a.Login}), DomainFilters: map[mail.Domain]map[string]string{},
-			Lifetimes: map[mail.Domain]directory.RawLifetimes{}}
+		rec := directory.Record{Account: a, Filter: h.Settings.ownSettings(policy.Scope{Login: a.Login})}
 		for _, d := range domains {
-			rec.DomainFilters[d.Name] = h.Settings.ownSettings(policy.Scope{Login: a.Login, Domain: d.Name})
 			lifetimes := DomainLifetimes(h.Node, &d)
-			rec.Lifetimes[d.Name] = rawLifetimes(formatLifetime(lifetimes.DelayAfter), formatLifetime(lifetimes.MaxAge))
+			rec.Domains = append(rec.Domains, directory.DomainRecord{Domain: d,
+				Filter:    h.Settings.ownSettings(policy.Scope{Login: a.Login, Domain: d.Name}),
+				Lifetimes: rawLifetimes(formatLifetime(lifetimes.DelayAfter), formatLifetime(lifetimes.MaxAge))})
 		}
 		if werr := h.writeRecord(w, q, rec); werr != nil {
 			return werr
@@ -201,10 +201,11 @@ func (h *ImportHandler) export(c endpoint.Caller, q *ExportQuery, w *directory.R
 // accountAssignments describes a record. An account may have a line for each of its domains if the
 // other columns are equal.
 func accountAssignments(rec *directory.Record) []endpoint.Assignment {
-	out := []endpoint.Assignment{{Key: "account " + string(rec.Account.Login), Value: fmt.Sprintf("%d %q %q %q %q", rec.Fields, directory.Differences(nil, &rec.Account), rec.Filter, rec.Passwords, rec.PasswordHash)}}
+	fields := directory.Differences(nil, &rec.Account)
+	value := fmt.Sprintf("%q %q %q %q %q", rec.MissingColumns(), fields, rec.Filter, rec.Passwords, rec.PasswordHash)
+	out := []endpoint.Assignment{{Key: "account " + string(rec.Account.Login), Value: value}}
 	for i := range rec.Domains {
-		d := &rec.Domains[i]
-		out = append(out, domainAssignment(d, rec.DomainFilters[d.Name], rec.Lifetimes[d.Name], rec.DomainPasswords[d.Name]))
+		out = append(out, domainAssignment(&rec.Domains[i]))
 	}
 	for _, ip := range rec.Account.Addresses {
 		out = append(out, endpoint.Assignment{Key: "address " + ip.String(), Value: string(rec.Account.Login)})
@@ -221,13 +222,12 @@ func accountAssignments(rec *directory.Record) []endpoint.Assignment {
 	return out
 }
 
-func domainAssignment(d *directory.Domain, filter map[string]string, lifetimes directory.RawLifetimes, passwords directory.RoutePasswords) endpoint.Assignment {
-	value := fmt.Sprintf("%q %q %q %t %t %q %q %q %q", d.Login, d.Route.String(), d.FallbackRoute.String(), d.Subdomains, d.BackupMX, d.Kind, d.Addresses, filter, passwords)
-	value += fmt.Sprintf(" %q", d.FormatAddressRoutes())
-	for _, age := range []*string{lifetimes.DelayAfter, lifetimes.MaxAge} {
+func domainAssignment(rec *directory.DomainRecord) endpoint.Assignment {
+	value := fmt.Sprintf("%q %q %q", directory.DomainDifferences(nil, &rec.Domain), rec.Filter, rec.Passwords)
+	for _, age := range []*string{rec.Lifetimes.DelayAfter, rec.Lifetimes.MaxAge} {
 		if value += ","; age != nil {
 			value += fmt.Sprintf("%q", *age)
 		}
 	}
-	return endpoint.Assignment{Key: "domain " + string(d.Name), Value: value}
+	return endpoint.Assignment{Key: "domain " + string(rec.Domain.Name), Value: value}
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/big"
 	"slices"
-	"strconv"
 	"strings"
 
 	"bsmtpd/account/auth/credentials"
@@ -18,7 +17,6 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
-	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -58,9 +56,6 @@ type importer struct {
 	ctx           context.Context
 	reportChanges bool // report each change to the client
 
-	filters   map[mail.Domain]policy.Settings        // imported filter settings of the domains being written
-	lifetimes map[mail.Domain]directory.RawLifetimes // imported lifetimes of the domains being written
-
 	checkReachable func(context.Context, mail.Address) error // see Handler.checkReachable
 	contactLookups int                                       // number of contact addresses checked in DNS
 
@@ -70,7 +65,6 @@ type importer struct {
 	file        string
 	batchIsFull func(records, maxRecords int) bool // see endpoint.ImportedFile
 	line        int                                // line number of the current record
-	domainLines map[mail.Domain]int                // line numbers of the domains being written
 }
 
 // reject counts the current record as failed and reports text with its file name and line number.
@@ -90,14 +84,14 @@ func (h *ImportHandler) newImporter(ctx context.Context, p *endpoint.Reporter, f
 	settings := *h.Settings
 	settings.Node = targetNode{h.Node, file.Target}
 	return importer{Reporter: p, node: settings.Node, ctx: ctx, reportChanges: reportChanges && p.DryRun, file: file.Name, batchIsFull: file.BatchIsFull,
-		checkReachable: h.Accounts.checkReachable, settingsNoEffect: settings.settingsNoEffect,
-		filters: map[mail.Domain]policy.Settings{}, lifetimes: map[mail.Domain]directory.RawLifetimes{}, domainLines: map[mail.Domain]int{}}
+		checkReachable: h.Accounts.checkReachable, settingsNoEffect: settings.settingsNoEffect}
 }
 
 // checkNames refuses a new domain without a dot, which is usually free text such as "none". It only warns if the
 // record may come from an export, because an export must import into a new server. It also applies checkSubdomains.
-func (imp *importer) checkNames(mayBeExport bool, domains ...directory.Domain) error {
-	for _, d := range domains {
+func (imp *importer) checkNames(mayBeExport bool, domains ...directory.DomainRecord) error {
+	for _, rec := range domains {
+		d := rec.Domain
 		if err := checkSubdomains(&d); err != nil {
 			return err
 		}
@@ -275,13 +269,7 @@ func (imp *importer) recordAccount(p directory.PutResult, old, current *director
 		return
 	}
 	if imp.reportChanges {
-		c := wire.Change{Object: "account/" + string(current.Login), New: p.Created}
-		for _, d := range directory.Differences(old, current) {
-			c.Fields = append(c.Fields, wire.Field(d))
-		}
-		old = cmp.Or(old, &directory.Account{})
-		c.Fields = slices.Concat(c.Fields, passwordFields(old.Route, current.Route, old.FallbackRoute, current.FallbackRoute), filter)
-		imp.Changes = append(imp.Changes, c)
+		imp.addChange("account/"+string(current.Login), p.Created, directory.Differences(old, current), filter)
 	}
 }
 
@@ -289,9 +277,11 @@ func (imp *importer) recordAccount(p directory.PutResult, old, current *director
 func (imp *accountImporter) putDomains(recs []directory.Record) error {
 	provider := imp.node.Directory().ProviderDomains
 	var items []directory.PutDomain
+	var sources []directory.DomainRecord
 	for _, rec := range recs {
 		imp.line = rec.Line
-		for i, d := range rec.Domains {
+		for i, source := range rec.Domains {
+			d := &source.Domain
 			if slices.Contains(provider, d.Name) {
 				imp.reject(fmt.Sprintf("domain %s is a provider domain and cannot belong to account %s", d.Name, d.Login))
 				continue
@@ -302,20 +292,22 @@ func (imp *accountImporter) putDomains(recs []directory.Record) error {
 			}
 			item := directory.PutDomain{Domain: rec.MergeDomain(i, old), IfVersion: directory.AnyVersion}
 			items = append(items, item)
-			imp.filters[d.Name], imp.lifetimes[d.Name], imp.domainLines[d.Name] = rec.DomainFilters[d.Name], rec.Lifetimes[d.Name], rec.Line
+			source.Line = rec.Line
+			sources = append(sources, source)
 		}
 	}
 	for chunk := range slices.Chunk(items, directory.MaxBatch) {
-		if _, err := imp.writeDomains(chunk); err != nil {
+		if _, err := imp.writeDomains(chunk, sources); err != nil {
 			return err
 		}
+		sources = sources[len(chunk):]
 	}
 	return nil
 }
 
-// writeDomains writes domains with their filter settings and lifetimes, and returns the results for the accepted
-// ones.
-func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []directory.PutResult, err error) {
+// writeDomains writes each domain with the filter settings and lifetimes of the record at the same index. It returns
+// the results for the accepted ones.
+func (imp *importer) writeDomains(items []directory.PutDomain, recs []directory.DomainRecord) (accepted []directory.PutResult, err error) {
 	previous, warnings := make([]*directory.Domain, len(items)), make([]string, len(items))
 	for i, item := range items {
 		previous[i], _ = imp.node.Directory().Domain(item.Domain.Name) // PutDomains reports any error
@@ -335,28 +327,23 @@ func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []direc
 	}
 	for i, p := range results {
 		old, d := previous[i], items[i].Domain
-		imp.line = imp.domainLines[d.Name]
-		delete(imp.domainLines, d.Name)
+		imp.line = recs[i].Line
 		if err := p.Err(); err != nil {
 			imp.reject(err.Error())
-			delete(imp.filters, d.Name)
-			delete(imp.lifetimes, d.Name)
 			continue
 		}
 		accepted = append(accepted, p)
 		_ = d.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
 		imp.warn(joinNotes(warnings[i], passwordWarning("domain", string(d.Name), d.Route, d.FallbackRoute), domainFallbackWarning(imp.node.Directory(), &d), addressPasswordWarning(&d)))
-		filter, err := imp.setFilter(policy.Scope{Login: d.Login, Domain: d.Name}, imp.filters[d.Name])
+		filter, err := imp.setFilter(policy.Scope{Login: d.Login, Domain: d.Name}, recs[i].Filter)
 		if err != nil {
 			return accepted, err
 		}
-		lifetimes, err := imp.importLifetimes(d.Name, imp.lifetimes[d.Name])
+		lifetimes, err := imp.importLifetimes(d.Name, recs[i].Lifetimes)
 		if err != nil {
 			return accepted, err
 		}
 		filter = append(filter, lifetimes...)
-		delete(imp.filters, d.Name)
-		delete(imp.lifetimes, d.Name)
 		if old != nil && old.Version == p.Version && len(filter) == 0 {
 			continue
 		}
@@ -365,50 +352,19 @@ func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []direc
 			imp.noteNoEffect(routeNoEffect(&d))
 		}
 		if imp.reportChanges {
-			c := domainChange(old, &d)
-			c.Fields = append(c.Fields, filter...)
-			imp.Changes = append(imp.Changes, c)
+			imp.addChange("domain/"+string(d.Name), old == nil, directory.DomainDifferences(old, &d), filter)
 		}
 	}
 	return accepted, nil
 }
 
-func domainChange(old, d *directory.Domain) wire.Change {
-	c := wire.Change{Object: "domain/" + string(d.Name), New: old == nil}
-	if old == nil {
-		old = &directory.Domain{}
+// addChange reports how an object's columns and its other settings change.
+func (imp *importer) addChange(object string, isNew bool, columns []directory.Difference, settings []wire.Field) {
+	var fields []wire.Field
+	for _, d := range columns {
+		fields = append(fields, wire.Field(d))
 	}
-	for _, f := range []wire.Field{
-		{Name: "account", Old: string(old.Login), New: string(d.Login)},
-		{Name: "route", Old: old.Route.String(), New: d.Route.String()},
-		{Name: "fallback_route", Old: old.FallbackRoute.String(), New: d.FallbackRoute.String()},
-		{Name: "address_routes", Old: strings.Join(old.FormatAddressRoutes(), " "), New: strings.Join(d.FormatAddressRoutes(), " ")},
-		{Name: "subdomains", Old: strconv.FormatBool(old.Subdomains), New: strconv.FormatBool(d.Subdomains)},
-		{Name: "backup_mx", Old: strconv.FormatBool(old.BackupMX), New: strconv.FormatBool(d.BackupMX)},
-		{Name: "kind", Old: old.Kind.String(), New: d.Kind.String()},
-		{Name: "addresses", Old: strings.Join(old.Addresses, " "), New: strings.Join(d.Addresses, " ")},
-	} {
-		if f.Old != f.New {
-			c.Fields = append(c.Fields, f)
-		}
-	}
-	c.Fields = append(c.Fields, passwordFields(old.Route, d.Route, old.FallbackRoute, d.FallbackRoute)...)
-	return c
-}
-
-// passwordFields describes the changes to the passwords of a route and its fallback, without revealing them.
-func passwordFields(oldRoute, route, oldFallback, fallback nexthop.Route) (fields []wire.Field) {
-	add := func(name string, old, current nexthop.Route) {
-		if f := (wire.Field{Name: name, New: directory.PasswordChange(old, current)}); f.New != "" {
-			if old.Password != "" {
-				f.Old = "set"
-			}
-			fields = append(fields, f)
-		}
-	}
-	add("route_password", oldRoute, route)
-	add("fallback_route_password", oldFallback, fallback)
-	return fields
+	imp.Changes = append(imp.Changes, wire.Change{Object: object, New: isNew, Fields: append(fields, settings...)})
 }
 
 // domainImporter writes domains.
@@ -439,6 +395,7 @@ func (imp *domainImporter) add(rec directory.DomainRecord, err error) error {
 func (imp *domainImporter) commit() error {
 	dir := imp.node.Directory()
 	var items []directory.PutDomain
+	var sources []directory.DomainRecord
 	for _, rec := range imp.batch {
 		imp.line = rec.Line
 		old, err := dir.Domain(rec.Domain.Name)
@@ -447,7 +404,7 @@ func (imp *domainImporter) commit() error {
 			d, err = rec.Merge(old)
 		}
 		if err == nil {
-			err = imp.checkNames(true, d)
+			err = imp.checkNames(true, directory.DomainRecord{Domain: d})
 		}
 		if err == nil && slices.Contains(dir.ProviderDomains, d.Name) {
 			err = fmt.Errorf("domain %s is a provider domain and cannot belong to account %s", d.Name, d.Login)
@@ -459,19 +416,19 @@ func (imp *domainImporter) commit() error {
 		item := directory.PutDomain{Domain: d}
 		if old != nil {
 			item.IfVersion = old.Version
-			if d.CompleteRoutes(old, directory.RouteUnstated) == nil && old.HasSameSettings(&d) && imp.hasSameLifetimes(old, rec.Lifetimes) && len(imp.diffFilter(policy.Scope{Login: d.Login, Domain: d.Name}, rec.Extra)) == 0 {
+			if d.CompleteRoutes(old, directory.RouteUnstated) == nil && old.HasSameSettings(&d) && imp.hasSameLifetimes(old, rec.Lifetimes) && len(imp.diffFilter(policy.Scope{Login: d.Login, Domain: d.Name}, rec.Filter)) == 0 {
 				imp.Unchanged++
 			}
 		}
 		items = append(items, item)
-		imp.filters[d.Name], imp.lifetimes[d.Name], imp.domainLines[d.Name] = rec.Extra, rec.Lifetimes, rec.Line
+		sources = append(sources, rec)
 	}
 	imp.batch = imp.batch[:0]
 	clear(imp.seen)
 	if len(items) == 0 {
 		return imp.SendIfDue()
 	}
-	accepted, err := imp.writeDomains(items)
+	accepted, err := imp.writeDomains(items, sources)
 	if err != nil {
 		return imp.abortError("domains", err)
 	}

@@ -1,6 +1,7 @@
 package accountcmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
@@ -342,31 +344,39 @@ func domainExport(a *cli.App) *cobra.Command {
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			leading, trailing, last := policy.Columns()
 			out := textfile.NewWriter(a.Out)
-			row := slices.Concat([]string{"domain", "account", "route"}, leading, []string{"kind", "addresses"}, trailing, []string{"delay_after", "max_age", "subdomains", "fallback_route", "backup_mx", "address_routes"}, last)
-			if err := out.Write(row); err != nil {
+			names, unset := directory.DomainColumns()
+			names = slices.Insert(names, slices.Index(names, "kind"), leading...) // released columns keep their positions
+			names = slices.Insert(names, slices.Index(names, "delay_after"), trailing...)
+			names = append(names, last...)
+			if err := out.Write(names); err != nil {
 				return err
 			}
 			for d, err := range cl.Domains(c.Context(), "", client.Page{}) {
 				if err != nil {
 					return err
 				}
-				row = append(row[:0], string(d.Name), string(d.Login), d.Route)
-				for _, key := range leading {
-					row = append(row, d.Filter[key])
-				}
-				row = append(row, domainKind(&d), strings.Join(d.Addresses, " "))
-				for _, key := range trailing {
-					row = append(row, d.Filter[key])
-				}
-				row = append(row, d.DelayAfter, d.MaxAge, strconv.FormatBool(valueOf(d.Subdomains)), valueOf(d.FallbackRoute), strconv.FormatBool(valueOf(d.BackupMX)), formatAddressRoutes(&d))
-				for _, key := range last {
-					row = append(row, d.Filter[key])
-				}
-				if err := out.Write(row); err != nil {
+				if err := out.Write(domainRow(&d, names, unset)); err != nil {
 					return err
 				}
 			}
 			return out.Flush()
 		}),
 	}
+}
+
+// domainRow returns the cells of a domain export. Each name is a JSON key of d or a filter setting.
+func domainRow(d *wire.Domain, names []string, unset map[string]string) (row []string) {
+	var fields map[string]any
+	text, _ := json.Marshal(d) // cannot fail
+	_ = json.Unmarshal(text, &fields)
+	fields["addresses"] = strings.Join(d.Addresses, " ")
+	fields["address_routes"] = formatAddressRoutes(d)
+	for _, name := range names {
+		cell := cmp.Or(d.Filter[name], unset[name])
+		if value, ok := fields[name]; ok {
+			cell = fmt.Sprint(value)
+		}
+		row = append(row, cell)
+	}
+	return row
 }
