@@ -52,6 +52,17 @@ func TestAListOfAccountsChangesWhatItHasColumnsFor(t *testing.T) {
 	}
 }
 
+func TestImportWarnsAboutAMailboxAliasAtTheProvidersDomains(t *testing.T) {
+	fx := newFixture(t)
+	upload := (*client.Client).UpdateAccounts
+	fx.checkImport(upload, "login,aliases,domains\nschool,office,school.example(mailbox)\n", false, "1 1 0 0")
+	const file = "login,aliases\nbob@school.example,billing\n"
+	const warning = "f:2: the aliases column gives mailbox bob@school.example addresses at the provider's domains (billing)"
+	fx.checkImport(upload, file, true, "1 1 0 0", warning, "{aliases  billing}")
+	fx.checkImport(upload, file, false, "1 1 0 0", warning)
+	fx.checkImport(upload, file, false, "1 0 1 0")
+}
+
 func TestAnExtraWordDoesNotBecomeADomain(t *testing.T) {
 	fx := newFixture(t)
 	fx.checkDryRunAndImport((*client.Client).UpdateAccounts, "login,domains\njansen,a.example and b.example\n", "1 0 0 1", "f:2: domain and has no dot")

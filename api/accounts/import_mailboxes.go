@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/big"
 	"slices"
+	"strings"
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/pwhash"
@@ -91,6 +92,18 @@ func (imp *accountImporter) checkMailbox(rec *directory.Record, old, a *director
 	rec.Filter, a.Plan, a.Filtered = nil, directory.PlanFree, false // as they are stored
 	imp.handler.fillQuota(imp.ctx, imp.node.Directory(), a)
 	return nil
+}
+
+// mailboxAliasWarning returns a warning if the aliases column adds addresses to a user mailbox. The mailbox commands
+// use that word for addresses in the customer's domains. old may be nil.
+func mailboxAliasWarning(old, a *directory.Account) string {
+	added := addAndRemove(nil, a.Aliases, cmp.Or(old, &directory.Account{}).Aliases)
+	if !a.IsMailbox() || len(added) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the aliases column gives mailbox %s addresses at the provider's domains (%s); "+
+		"for aliases at %s, empty that cell and add them to the mail_addresses column",
+		a.PrimaryAddress(), strings.Join(added, ", "), a.PrimaryAddress().Domain())
 }
 
 // checkPassword validates a record's password hash. It clears the hash if it is locked or is the stored one, because

@@ -259,6 +259,7 @@ func versionOf(a *directory.Account) uint64 {
 func (imp *importer) recordAccount(p directory.PutResult, old, current *directory.Account, filter []wire.Field) {
 	imp.Done++
 	imp.checkContact(old, current)
+	imp.warn(mailboxAliasWarning(old, current))
 	_ = current.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
 	imp.warn(joinNotes(passwordWarning("account", string(current.Login), current.Route, current.FallbackRoute), fallbackWarning(current, nil)))
 	switch {

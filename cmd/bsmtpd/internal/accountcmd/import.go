@@ -76,7 +76,8 @@ each account in it to its exported state, but keeps any domains added since.
 
 A user's mailbox is a record of its own, anywhere in the file. Write its address in the
 login column and any aliases in mail_addresses. An export has the mailbox's login there
-instead, its account in owner, and its address first in mail_addresses.
+instead, its account in owner, and its address first in mail_addresses. The aliases
+column always means addresses at the provider's domains.
 
 In the CSV domains column, a suffix sets a domain's kind. Without a suffix, an existing
 domain keeps its kind.
