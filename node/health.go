@@ -138,6 +138,9 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 	if n.configWatcher != nil {
 		out.Add(wire.TopicConfig, n.configWatcher.Warnings()...)
 	}
+	out.Add(wire.TopicService, n.pickup.Warnings()...)
+	out.Add(wire.TopicService, n.loginEvents.Warnings()...)
+	out.Add(wire.TopicService, n.opts.Config.UnboundWarnings(n.ListenAddrs())...)
 	if skew := n.cluster.ClockOffset().Round(time.Second); skew.Abs() > maxClockSkew {
 		out.Add(wire.TopicClock, fmt.Sprintf(wire.ClockSkewWarning+"%s ahead of most other nodes (negative means behind); correct it; the node uses cluster time until then", skew))
 	}

@@ -23,6 +23,7 @@ const (
 	TopicDivergence      Topic = "divergence"
 
 	TopicConfig      Topic = "config"
+	TopicService     Topic = "service"
 	TopicLog         Topic = "log"
 	TopicEncryption  Topic = "encryption"
 	TopicSandbox     Topic = "sandbox"

@@ -81,7 +81,8 @@ type Config struct {
 	History History `key:"history" doc:"The message history, which records the outcome of each message for \"bsmtpd history search\"."`
 	Quota   Quota   `key:"quota" doc:"Default storage quotas, covering mailbox and queue together, for accounts without their own quota. In a cluster, the leader's settings apply to every node."`
 
-	warnings []string
+	warnings           []string
+	requestedListeners []string // see UnboundWarnings
 }
 
 // Warnings describes settings that are valid but that the operator should change.

@@ -54,6 +54,7 @@ func Load(o Options) (*Config, error) {
 		return nil, err
 	}
 	c.warnings = l.warnings(c)
+	c.requestedListeners = l.requestedListeners()
 	return c, nil
 }
 

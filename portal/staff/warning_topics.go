@@ -120,6 +120,12 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		Effect:  "The node keeps running with the last settings that it accepted, so a recent change may not be in effect. The text below names any other consequence.",
 		Action:  "Send an operator the text below. The configuration cannot be changed in the portal.",
 	},
+	wire.TopicService: {
+		Title:   "Service not running",
+		Meaning: "A node cannot use the port or the directory of a service that its configuration enables.",
+		Effect:  "That service is unavailable on the node. Other mail flows normally.",
+		Action:  "Send an operator the text below.",
+	},
 	wire.TopicLog: {
 		Title:   "Log messages dropped",
 		Meaning: "A node cannot write its log, because the log's disk is full or the program that collects it has stopped.",

@@ -50,8 +50,10 @@ func (s *Server) readFiles(ctx context.Context, p *fileProgress) {
 	names, err := s.host.FS.List(s.dir)
 	if err != nil {
 		s.log.Error("cannot read the login directory", "dir", s.dir, "error", err)
+		s.dirErr.Store(&err)
 		return
 	}
+	s.dirErr.Store(nil)
 	slices.Sort(names)
 	removed := false
 	for _, name := range names {

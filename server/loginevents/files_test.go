@@ -89,6 +89,25 @@ func TestDroppedFileIsAppliedAndRemoved(t *testing.T) {
 	})
 }
 
+func TestUnreadableDirectoryIsAWarningUntilItReturns(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		if err := f.fs.RemoveAll(strings.TrimSuffix(dir, "/")); err != nil {
+			f.t.Fatal(err)
+		}
+		f.waitForScan()
+		if got := f.server.Warnings(); len(got) != 1 {
+			t.Errorf("without the directory: %q", got)
+		}
+		if err := f.server.makeDir(); err != nil {
+			f.t.Fatal(err)
+		}
+		f.waitForScan()
+		if got := f.server.Warnings(); got != nil {
+			t.Errorf("with the directory: %q", got)
+		}
+	})
+}
+
 func TestALoginFileMayComeFromWindows(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.dropFile("1.login", "\ufeffstart jansen\r\n")                                                     // Notepad

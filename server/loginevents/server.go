@@ -76,7 +76,8 @@ type Server struct {
 	nasNames nasNameTracker
 
 	settings atomic.Pointer[settings]
-	conn     net.PacketConn // nil if RADIUS is disabled
+	dirErr   atomic.Pointer[error] // why dir is unreadable; nil if it is readable
+	conn     net.PacketConn        // nil if RADIUS is disabled
 }
 
 // settings holds the reloadable part of the configuration.
@@ -139,6 +140,16 @@ func (s *Server) Addrs() []net.Addr {
 		return nil
 	}
 	return []net.Addr{s.conn.LocalAddr()}
+}
+
+// Warnings reports a watched directory that cannot be read.
+func (s *Server) Warnings() []string {
+	err := s.dirErr.Load()
+	if err == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("login.files.dir: login files are not processed: %v; "+
+		"make %s a directory that the server's user owns, and restart", *err, s.dir)}
 }
 
 // Close closes the socket opened by Listen. It is needed only if Run is never called.

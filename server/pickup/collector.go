@@ -78,6 +78,7 @@ type Collector struct {
 	dir      string
 	config   atomic.Pointer[Config]
 	outcomes *prometheus.CounterVec
+	dirErr   atomic.Pointer[error] // why the directory is unusable; nil if it is usable
 
 	// The remaining fields are used only by Run's goroutine.
 	retryAt      map[string]time.Time // earliest retry time of each deferred file
@@ -106,11 +107,22 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 	if err := c.MakeDir(); err != nil {
 		c.deps.Log.Error("cannot create the pickup directory, so local submission is disabled; create it with mode 1733, owned by the server's user, and restart", "dir", c.dir, "error", err)
+		c.dirErr.Store(&err)
 		return nil
 	}
 	c.loadRemoved()
 	host.WatchDir(ctx, c.deps.Host.FS, c.dir, rescanInterval, func() { c.scan(ctx) }, nil)
 	return nil
+}
+
+// Warnings reports a pickup directory that cannot be created or read.
+func (c *Collector) Warnings() []string {
+	err := c.dirErr.Load()
+	if err == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("relay.pickup.dir: local mail (sendmail) is disabled: %v; "+
+		"make %s a directory with mode 1733, owned by the server's user, and restart", *err, c.dir)}
 }
 
 // MakeDir creates the pickup directory if it is configured and does not exist.
@@ -150,8 +162,10 @@ func (c *Collector) scan(ctx context.Context) {
 	names, err := c.deps.Host.FS.List(c.dir)
 	if err != nil {
 		c.deps.Log.Error("cannot read the pickup directory", "dir", c.dir, "error", err)
+		c.dirErr.Store(&err)
 		return
 	}
+	c.dirErr.Store(nil)
 	c.prune(names)
 	defer c.syncRemovals()
 	processed := 0

@@ -495,3 +495,21 @@ func TestAUserCannotNameAnotherSubmitter(t *testing.T) {
 		t.Errorf("it went to %v, and %q are left", to, f.remainingFiles())
 	}
 }
+
+func TestUnreadableDirectoryIsAWarningUntilItReturns(t *testing.T) {
+	f := newFixture(t, Config{})
+	if err := f.fs.RemoveAll("/drop"); err != nil {
+		t.Fatal(err)
+	}
+	f.scan(t.Context())
+	if got := f.Warnings(); len(got) != 1 {
+		t.Errorf("without the directory: %q", got)
+	}
+	if err := f.MakeDir(); err != nil {
+		t.Fatal(err)
+	}
+	f.scan(t.Context())
+	if got := f.Warnings(); got != nil {
+		t.Errorf("with the directory: %q", got)
+	}
+}
