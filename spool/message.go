@@ -1,6 +1,8 @@
 package spool
 
 import (
+	"strings"
+
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 )
@@ -73,6 +75,20 @@ type Sender struct {
 
 // BodySize returns the size of the stored body in bytes.
 func (m *Message) BodySize() int64 { return m.Size - int64(len(m.PrependHeaders)) + m.SkipBytes }
+
+// PlaceholderDomain is the address suffix of the dummy recipient of an imported or uploaded message. Such a message has
+// no envelope, but the spool requires a recipient.
+const PlaceholderDomain = "@stored.invalid"
+
+// IsSenderUnknown reports whether From is empty because the message has no envelope: it was imported or uploaded, or its
+// envelope was lost to disk damage. Such a message causes no DSN, but must not be presented as one.
+func (m *Message) IsSenderUnknown() bool {
+	if !m.From.IsNull() || len(m.To) == 0 {
+		return false
+	}
+	to := m.To[0].Address
+	return to == unknownRecipient || strings.HasSuffix(string(to), PlaceholderDomain)
+}
 
 // OriginalToVersion is the protocol version that introduced Message.OriginalTo.
 const OriginalToVersion = 24

@@ -74,10 +74,17 @@ func (c *Act) moveToTrash(txn *Txn, q *Queue, msg *Message) error {
 	return txn.Tx.Set(legacyTrashKey(msg.ID, msg.Queue), kv.Encode(r))
 }
 
-// trashBounced puts the bounced recipients of a message into the trash. It skips null-sender mail outside account
-// queues, because an undeliverable notification is not worth the space. note precedes the reply in the reason.
+// TrashStoredVersion is the protocol version from which the trash keeps all mail that is bounced from a mailbox.
+const TrashStoredVersion = 24
+
+// trashBounced puts the bounced recipients of a message into the trash. It skips outbound mail from the null
+// sender, because an undeliverable notification is not worth the space. note precedes the reply in the reason.
 func (txn *Txn) trashBounced(msg *Message, to []Recipient, by, note string) error {
-	if msg.From.IsNull() && !msg.Queue.IsAccount() {
+	keep := !msg.From.IsNull() || msg.Queue.IsAccount()
+	if txn.Since(TrashStoredVersion) {
+		keep = keep || msg.Queue.IsMailbox() || msg.IsSenderUnknown()
+	}
+	if !keep {
 		return nil
 	}
 	if err := txn.retainBody(msg.Body); err != nil {

@@ -117,13 +117,15 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 		return nil, endpoint.Invalid(fmt.Errorf("max_age: %w", err))
 	}
 	switch f.State {
-	case "", wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, wire.StateBounced:
+	case "", wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateQueued:
+	case wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, wire.StateBounced:
 	case wire.StateDeleted:
 		if !c.CanSeeDeleted() {
 			return nil, deletedDeniedError()
 		}
 	default:
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("unknown state %q; use active, deferred, hold, mailbox, quarantine, trash, returned or deleted", f.State))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("unknown state %q; "+
+			"use active, deferred, hold, waiting, mailbox, quarantine, trash, returned or deleted", f.State))
 	}
 	if err := m.setSubject(c, f.Subject); err != nil {
 		return nil, err
@@ -133,6 +135,9 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 
 func (m *Matcher) matches(msg *spool.Message) bool {
 	if !m.matchesSummary(msg.From, msg.Arrived, msg.Size) {
+		return false
+	}
+	if m.sender.needsEmptyAddress() && msg.IsSenderUnknown() != (m.sender.text == wire.UnknownSender) {
 		return false
 	}
 	if m.onlyRecipient != "" && !hasRecipient(msg, m.onlyRecipient) || m.rule != 0 && rulebook.HoldingRule(msg.Hold) != m.rule || m.isHidden != nil && m.isHidden(msg) {
@@ -147,6 +152,14 @@ func (m *Matcher) matches(msg *spool.Message) bool {
 		}
 	}
 	return false
+}
+
+// matchesState reports whether a message in the given state matches. It does not apply to the trash.
+func (m *Matcher) matchesState(state string) bool {
+	if m.State == wire.StateQueued {
+		return state == wire.StateActive || state == wire.StateDeferred || state == wire.StateHold
+	}
+	return m.State == "" || m.State == state
 }
 
 // matchesSummary tests the conditions that need only a spool.MessageSummary.
@@ -209,11 +222,16 @@ func newPattern(s string) pattern {
 	return p
 }
 
+// needsEmptyAddress reports whether p names the null sender or the unknown sender, which are both stored as "".
+func (p pattern) needsEmptyAddress() bool {
+	return p.text == "<>" || p.text == wire.UnknownSender || strings.EqualFold(p.text, wire.NullSender)
+}
+
 func (p pattern) match(a mail.Address) bool {
 	switch {
 	case p.text == "":
 		return true
-	case p.text == "<>" || strings.EqualFold(p.text, wire.NullSender):
+	case p.needsEmptyAddress():
 		return a.IsNull()
 	}
 	s := strings.ToLower(string(a))

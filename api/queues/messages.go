@@ -103,11 +103,8 @@ func (h *MessageHandler) listMatches(m *Matcher, f *wire.Filter, cursor string, 
 // ToQueueRow converts a search result to a wire.QueueRow, which uses the field names of Postfix's postqueue -j.
 func ToQueueRow(h *Hit) wire.QueueRow {
 	out := wire.QueueRow{
-		QueueName: h.state, QueueID: h.ID.String(), ArrivalTime: h.Arrived.Std().Unix(), MessageSize: h.Size, Sender: string(h.From),
+		QueueName: h.state, QueueID: h.ID.String(), ArrivalTime: h.Arrived.Std().Unix(), MessageSize: h.Size, Sender: senderOf(&h.Message),
 		Recipients: make([]wire.Recipient, 0, len(h.To)), Account: h.Queue.Login(), Queue: string(h.Queue), Attempts: h.Attempts,
-	}
-	if h.From.IsNull() {
-		out.Sender = wire.NullSender
 	}
 	for i := range h.To {
 		r := &h.To[i]
@@ -125,6 +122,14 @@ func ToQueueRow(h *Hit) wire.QueueRow {
 		out.Recipients = append(out.Recipients, wire.Recipient{Address: string(r.Address), DelayReason: h.delayReason(r, &state)})
 	}
 	return out
+}
+
+// senderOf returns the envelope sender of a message as responses present it.
+func senderOf(m *spool.Message) string {
+	if m.IsSenderUnknown() {
+		return wire.UnknownSender
+	}
+	return cmp.Or(string(m.From), wire.NullSender)
 }
 
 // nextAttempt returns when a recipient is tried next, given the state of its route.

@@ -80,13 +80,10 @@ func SignalsToWire(signals []policy.Signal) (out []wire.Signal) {
 
 func (h *QuarantineHandler) quarantinedToWire(c endpoint.Caller, match *Hit) *wire.Quarantined {
 	sum, _, _, _ := policy.CutSummary(match.PrependHeaders)
-	out := &wire.Quarantined{QueueID: match.ID.String(), Account: match.Queue.Login(), Sender: string(match.From), Size: match.Size,
+	out := &wire.Quarantined{QueueID: match.ID.String(), Account: match.Queue.Login(), Sender: senderOf(&match.Message), Size: match.Size,
 		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score, Reason: sum.Reason, Cause: string(policy.CauseOf(sum.Reason, "")), Settings: policy.FileSettings(sum.Reason), Apart: string(sum.Category)}
 	out.Signals = SignalsToWire(policy.ParseSignals(sum.Reason))
 	out.Barred, _ = h.ReleaseGuard.denialReason(c, &match.Message) // an attempt to release it reports the error
-	if match.From.IsNull() {
-		out.Sender = wire.NullSender
-	}
 	for _, r := range match.To {
 		if c.Address != "" && !strings.EqualFold(string(r.Address), string(c.Address)) {
 			continue // a quarantine user must not see the other recipients

@@ -42,7 +42,7 @@ func canHaveState(q spool.QueueName, state string) bool {
 // mayHaveStateNow reports whether the record of a queue allows that one of its messages is in the matcher's state.
 // The messages that are not held individually all have the same state.
 func mayHaveStateNow(q *spool.Queue, m *Matcher, suspensions Suspensions) bool {
-	return m.State == "" || q.Held > 0 || m.State == messageState(&spool.Message{}, q, suspensions.ActiveFor(q.Name, m.now) != nil, m.now)
+	return q.Held > 0 || m.matchesState(messageState(&spool.Message{}, q, suspensions.ActiveFor(q.Name, m.now) != nil, m.now))
 }
 
 // Hit is a search result: one copy of a message in a queue or in the trash.
@@ -171,7 +171,7 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 			continue
 		}
 		h := Hit{Message: msg, QueueRecord: q, routes: routes, state: messageState(&msg, q, suspended, m.now)}
-		if m.State != "" && m.State != h.state {
+		if !m.matchesState(h.state) {
 			continue
 		}
 		if s.matchesFolder(m, &h, errp) && !yield(h) {

@@ -184,11 +184,7 @@ func (sel *selectionBuilder) build() wire.Selection {
 		if !ok {
 			n = len(sel.Subjects)
 			index[subject] = n
-			from := string(m.From)
-			if m.From.IsNull() {
-				from = wire.NullSender
-			}
-			sel.Subjects = append(sel.Subjects, wire.Subject{Text: subject, ID: m.ID.String(), Sender: from})
+			sel.Subjects = append(sel.Subjects, wire.Subject{Text: subject, ID: m.ID.String(), Sender: senderOf(m)})
 		}
 		sel.Subjects[n].Messages++
 	}

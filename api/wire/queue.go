@@ -26,6 +26,9 @@ const StateDeleted = "deleted"
 // StateBounced selects the bounced messages in the trash. It is valid only in a Filter.
 const StateBounced = "returned"
 
+// StateQueued selects the mail that awaits delivery: active, deferred or on hold. It is valid only in a Filter.
+const StateQueued = "waiting"
+
 // InTrash reports whether state denotes removed, bounced or deleted mail, which can be requeued.
 func InTrash(state string) bool {
 	return state == StateTrash || state == StateBounced || state == StateDeleted
@@ -37,7 +40,7 @@ type QueueRow struct {
 	QueueID     string      `json:"queue_id"`
 	ArrivalTime int64       `json:"arrival_time" doc:"Unix time in seconds"`
 	MessageSize int64       `json:"message_size" doc:"size in bytes"`
-	Sender      string      `json:"sender" doc:"MAILER-DAEMON for the null sender"`
+	Sender      string      `json:"sender" doc:"MAILER-DAEMON for the null sender; unknown for imported or uploaded mail"`
 	Recipients  []Recipient `json:"recipients"`
 	Account     mail.Login  `json:"account,omitempty" doc:"empty for outbound mail"`
 	Queue       string      `json:"queue" doc:"account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN"`
@@ -74,6 +77,9 @@ func (r *QueueRow) visitFields(l *lineCodec) {
 
 // NullSender represents the null reverse-path (<>) in responses such as QueueRow.
 const NullSender = "MAILER-DAEMON"
+
+// UnknownSender represents the sender of a message without an envelope, such as imported or uploaded mail.
+const UnknownSender = "unknown"
 
 // Recipient is a pending recipient of a queued message.
 type Recipient struct {
@@ -212,14 +218,14 @@ type Filter struct {
 	Account   mail.Login `json:"account,omitempty" query:"account" doc:"match the account's queue and mailbox"`
 	Queue     string     `json:"queue,omitempty" query:"queue" doc:"account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN"`
 	Domain    string     `json:"domain,omitempty" query:"domain" doc:"recipient domain"`
-	Sender    string     `json:"sender,omitempty" query:"sender" doc:"a full address, @domain or *substring*; <> for the null sender"`
+	Sender    string     `json:"sender,omitempty" query:"sender" doc:"a full address, @domain or *substring*; <> for the null sender; unknown for none"`
 	Recipient string     `json:"recipient,omitempty" query:"recipient" doc:"same format as sender"`
 	Whom      string     `json:"whom,omitempty" query:"whom" doc:"match as a blocklist entry would: a sender address (ignoring address tags), a sender domain including subdomains, or a client IP address or network such as 192.0.2.1 or 192.0.2.0/24"`
 	MinAge    string     `json:"min_age,omitempty" query:"min_age" doc:"minimum age, such as 90s, 20m, 4h or 3d" example:"4h"`
 	MaxAge    string     `json:"max_age,omitempty" query:"max_age"`
 	MinSize   int64      `json:"min_size,omitempty" query:"min_size" doc:"size in bytes"`
 	MaxSize   int64      `json:"max_size,omitempty" query:"max_size" doc:"size in bytes; 0 for no limit"`
-	State     string     `json:"state,omitempty" query:"state" doc:"active, deferred, hold, mailbox, quarantine, trash, returned (bounced mail in the trash) or deleted (by the customer); defaults to all except quarantine, trash and deleted"`
+	State     string     `json:"state,omitempty" query:"state" doc:"active, deferred, hold, waiting (those three), mailbox, quarantine, trash, returned (bounced mail in the trash) or deleted (by the customer); defaults to all except quarantine, trash and deleted"`
 	Rule      uint64     `json:"rule,omitempty" query:"rule" doc:"match mail held or suspended by this rule number"`
 
 	Since   time.Time `json:"since,omitzero" query:"since" doc:"earliest arrival time, inclusive"`

@@ -64,6 +64,7 @@ import (
 //	    a move reconnects after a restore (move.RecoveryVersion); tagged spam is filed in Junk (spool/folders/junk.go)
 //	24  an upgrade is finalized by a command (Finalize); each route has its own schedule (spool.Attempt), and a deferral its
 //	    scope (spool.Deferral); the route option messages=N;
+//	    bounced mailbox mail without a sender stays in the trash (spool.TrashStoredVersion);
 //	    a message can have several copies in one outbound queue (spool.SeparateCopiesVersion);
 //	    large groups (relay.LargeGroupVersion), their skipped members, and one copy per user mailbox (spool.Target.OriginalTo);
 //	    a release from quarantine bounces the copy of a full member;

@@ -253,7 +253,11 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 		text.BlankLine()
 	}
 	for _, m := range keepLargest(queue.largest, mailbox.largest...) {
-		text.Paragraph(4, mailgen.Printable(fmt.Sprintf("%s, %s, %s", mail.Size(m.Size), mailgen.DisplayTime(m.Arrived), cmp.Or(string(m.From), "MAILER-DAEMON")), true))
+		line := fmt.Sprintf("%s, %s", mail.Size(m.Size), mailgen.DisplayTime(m.Arrived))
+		if !m.IsSenderUnknown() {
+			line += ", " + cmp.Or(string(m.From), "MAILER-DAEMON")
+		}
+		text.Paragraph(4, mailgen.Printable(line, true))
 	}
 	text.BlankLine()
 	if err := text.Add(0, "full-oldest", userVariant("full-once", user)); err != nil {

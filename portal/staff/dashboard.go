@@ -145,7 +145,7 @@ func ageBars(ages wire.Buckets) (out []ageBar) {
 	from := ""
 	for i, n := range ages {
 		bar := ageBar{Name: "older", Messages: n, Width: web.Percent(n, peak)}
-		q := url.Values{"by": {"message"}}
+		q := url.Values{"by": {"message"}, "state": {wire.StateQueued}}
 		if from != "" {
 			q.Set("older", from)
 		}

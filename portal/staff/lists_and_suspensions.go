@@ -120,7 +120,7 @@ func warnAboutQueuedMail(req *web.Request, e *wire.ListEntry, n *web.Note) {
 	if err != nil || preview.Done == 0 {
 		return // the block succeeded, and the warning is optional
 	}
-	q := url.Values{"by": {"message"}}
+	q := url.Values{"by": {"message"}, "state": {wire.StateQueued}}
 	switch {
 	case strings.Contains(e.Whom, "@"):
 		q.Set("sender", e.Whom)

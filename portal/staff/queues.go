@@ -163,13 +163,14 @@ func (p *queuesPage) listQueues(req *web.Request) (err error) {
 			if r.Name == wire.NullSender {
 				sender = "<>"
 			}
-			row.Link = "/queues?" + url.Values{"by": {"message"}, "sender": {sender}}.Encode()
+			row.Link = "/queues?" + url.Values{"by": {"message"}, "state": {wire.StateQueued}, "sender": {sender}}.Encode()
 		case "client":
 			if r.Name == wire.NoClient {
-				row.Short, row.Link = "this server", "/queues?"+url.Values{"by": {"message"}, "sender": {"<>"}}.Encode()
+				row.Short = "this server"
+				row.Link = "/queues?" + url.Values{"by": {"message"}, "state": {wire.StateQueued}, "sender": {"<>"}}.Encode()
 				break
 			}
-			row.Link = "/queues?" + url.Values{"by": {"message"}, "client": {r.Name}}.Encode()
+			row.Link = "/queues?" + url.Values{"by": {"message"}, "state": {wire.StateQueued}, "client": {r.Name}}.Encode()
 		default:
 			row.Link = queueLink(r.Name)
 			row.Short = cmp.Or(strings.TrimPrefix(r.Name, "account/"), r.Name)

@@ -300,9 +300,10 @@ func (m *spoolModel) requeue(it spool.Item, out *spool.ActResult) {
 	m.queues[it] = msg
 }
 
-// trashBounced puts a bounced recipient into the trash, except for null-sender mail outside account queues.
+// trashBounced puts a bounced recipient into the trash, except for outbound mail from the null sender.
 func (m *spoolModel) trashBounced(it spool.Item, msg *message, to mail.Recipient) {
-	if msg.nullSender && !it.Queue.IsAccount() {
+	keepsStored := it.Queue.IsMailbox() && m.protocol >= spool.TrashStoredVersion
+	if msg.nullSender && !it.Queue.IsAccount() && !keepsStored {
 		return
 	}
 	trashed := m.trash[it]

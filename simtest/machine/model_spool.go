@@ -87,6 +87,7 @@ type spoolModel struct {
 	rules   *ruleModel
 	folders *folderModel
 
+	protocol      int             // the version under which the current entry is applied
 	ignoreQuota   bool            // set while enqueuing mail that is exempt from the quota, such as a notice
 	lifetimes     spool.Lifetimes // the lifetimes of recipientDomain
 	copies        map[copyKey]copyStatus

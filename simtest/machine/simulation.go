@@ -239,6 +239,7 @@ func (sim *simulation) applyToModel(index uint64, replies []machine.Reply) {
 		sim.model.unfinalized = e[0] < machine.ProtocolVersion
 		sim.model.now = max(sim.model.now, entryTime(e))
 		sim.clock = max(sim.clock, sim.model.now)
+		sim.model.spool.protocol = max(int(e[0]), sim.node.m.Protocol())
 	}
 	for i, c := range commands {
 		kind := uint64(machine.KindOf(c.payload))

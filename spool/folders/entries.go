@@ -393,7 +393,7 @@ func (a *Append) store(u *update, body []byte, original string, autoFiled bool) 
 	if _, err := u.targetFolder(a.Folder); err != nil {
 		return 0, 0, err
 	}
-	to := mail.Recipient{Address: mail.Address(a.Login) + placeholderDomain, Original: original, Notify: mail.NotifyNever}
+	to := mail.Recipient{Address: mail.Address(a.Login) + spool.PlaceholderDomain, Original: original, Notify: mail.NotifyNever}
 	message := spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Size: a.Size, Staged: a.Staged,
 		Targets: []spool.Target{{Queue: spool.MailboxQueue(a.Login), To: []mail.Recipient{to}}}}
 	flow := u.Flow // restored below, because an upload does not count as inbound mail

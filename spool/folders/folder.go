@@ -178,9 +178,5 @@ type entryRef struct {
 	Held *Entry `cbor:"4,keyasint,omitempty"`
 }
 
-// placeholderDomain is the address suffix of the dummy recipient of an appended message. Such a message has no
-// envelope, but the spool requires a recipient.
-const placeholderDomain = "@stored.invalid"
-
 // IsPlaceholder reports whether to is the dummy recipient of a message stored by Append.
-func IsPlaceholder(to mail.Address) bool { return strings.HasSuffix(string(to), placeholderDomain) }
+func IsPlaceholder(to mail.Address) bool { return strings.HasSuffix(string(to), spool.PlaceholderDomain) }

@@ -95,12 +95,6 @@ func TestRequeueRestoresFolderFlagsAndDate(t *testing.T) {
 				f := newFixture(t)
 				f.create("Projects")
 				e := f.appendOld("Projects")
-				if action == spool.ActBounce { // a message with a null sender is not kept when it bounces
-					f.delete("Projects", e.UID)
-					f.enqueue(mailbox, alice)
-					f.addFlags("INBOX", folders.Answered, 1)
-					e = f.entry("Projects", f.move("INBOX", "Projects", 1).DestUIDs[0])
-				}
 				f.moveToTrash(action, mailbox, e.ID)
 				c.meanwhile(f)
 				f.act(spool.ActRequeue, mailbox, e.ID)
@@ -109,6 +103,16 @@ func TestRequeueRestoresFolderFlagsAndDate(t *testing.T) {
 				f.wantUIDs("INBOX")
 			})
 		}
+	}
+}
+
+func TestBouncedUploadIsNotKeptUnderThePreviousProtocol(t *testing.T) {
+	f := newFixture(t)
+	f.version = spool.TrashStoredVersion - 1
+	e := f.appendOld("Archive")
+	f.moveToTrash(spool.ActBounce, mailbox, e.ID)
+	if kept, err := (spool.Reader{R: f.store}).TrashByID(e.ID); err != nil || len(kept) > 0 {
+		t.Errorf("the trash has %v: %v", kept, err)
 	}
 }
 

@@ -147,6 +147,7 @@ func (r *rollbackTest) work(t *testing.T) (backup string) {
 	s.mustAccept(groupAddress, "Subject: rehearsal\r\n\r\ntext\r\n")
 	r.queueFromCustomer(t)
 	r.forwardTwice(t)
+	r.bounceStoredDSN(t)
 	s.CLI("forward", "add", "tenor@choir.example", "--to", "alto@choir.example")
 	s.CLI("forward", "add", "tenor@choir.example", "--to", offlineAddress, "--keep")
 	s.CLI("mailbox", "add", "tenor@choir.example", "--no-password", "--new")
@@ -184,6 +185,16 @@ func (r *rollbackTest) forwardTwice(t *testing.T) {
 	number, message := r.ledger.newMessage(fromHeader, 10)
 	s.mustAccept(team, message)
 	r.ledger.expect(number, forwardAddress, remoteAddress, member)
+}
+
+// bounceStoredDSN bounces null-sender mail from a mailbox. The trash keeps it once the upgrade is finalized.
+func (r *rollbackTest) bounceStoredDSN(t *testing.T) {
+	t.Helper()
+	s := r.testCluster[0]
+	if reply := submit(s.SMTP(), relayClient, "", "choir@choir.example", "Subject: failure\r\n\r\ntext\r\n"); !accepted(reply) {
+		t.Fatalf("the server replied %q", reply)
+	}
+	s.CLI("queue", "bounce", "--queue", "mailbox/choir", "--sender", "<>")
 }
 
 // deliverQueued delivers the mail for offlineAddress and the deferred mail.

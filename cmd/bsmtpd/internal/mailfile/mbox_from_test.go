@@ -82,3 +82,17 @@ func TestRunsOfNonstandardFromLinesAreMarked(t *testing.T) {
 		t.Errorf("StartsRun is %v; want %v", got, want)
 	}
 }
+
+func TestExportedFromLineHasTheEnvelopeSender(t *testing.T) {
+	for header, want := range map[string]string{
+		"Return-Path: <anna@example.net>":  "anna@example.net",
+		"Return-Path: <>":                  "MAILER-DAEMON",
+		`Return-Path: <"a b"@example.net>`: "-",
+		"From: anna@example.net":           "-",
+	} {
+		got := string(encodeMboxMessage(&Message{}, "", []byte(header+"\r\n\r\nReturn-Path: <>\r\n")))
+		if !strings.HasPrefix(got, "From "+want+" ") {
+			t.Errorf("%s: got %q, want the sender %s", header, got, want)
+		}
+	}
+}

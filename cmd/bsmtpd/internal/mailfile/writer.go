@@ -3,6 +3,7 @@ package mailfile
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -218,21 +220,39 @@ func (w *Writer) writeMbox(name string, f *Folder, read ReadFunc) error {
 		}
 		if base != "" {
 			fmt.Fprintf(out, "%sFrom: MAILER-DAEMON\nSubject: %s\nX-IMAP: %s\nStatus: RO\n\nThis is not a message. It stores the UID counters of an empty folder.\n\n",
-				fromLine(time.Now()), internalSubject, counters)
+				fromLine(nullSender, time.Now()), internalSubject, counters)
 		}
 		return nil
 	})
 }
 
-func fromLine(date time.Time) string {
-	return "From MAILER-DAEMON " + date.UTC().Format(time.ANSIC) + " +0000\n"
+// The senders of a From_ line that are not addresses. Thunderbird also writes unknownSender.
+const (
+	nullSender    = "MAILER-DAEMON"
+	unknownSender = "-"
+)
+
+// returnPathPattern matches a Return-Path that starts a message, if its address needs no quoting in a From_ line.
+var returnPathPattern = regexp.MustCompile(`^(?i:Return-Path): *<([\w.+=-]{1,128}@[\w.-]{1,255})?>`)
+
+// envelopeSender returns the sender for the From_ line of a message (RFC 4155 appendix A).
+func envelopeSender(message []byte) string {
+	match := returnPathPattern.FindSubmatch(message)
+	if match == nil {
+		return unknownSender
+	}
+	return cmp.Or(string(match[1]), nullSender)
+}
+
+func fromLine(sender string, date time.Time) string {
+	return "From " + sender + " " + date.UTC().Format(time.ANSIC) + " +0000\n"
 }
 
 // encodeMboxMessage returns a message in the mboxrd format. Its state precedes the original header, which may be
 // malformed.
 func encodeMboxMessage(m *Message, base string, data []byte) []byte {
 	out := new(bytes.Buffer)
-	fmt.Fprintf(out, "%s%sX-UID: %d\n", fromLine(m.Date), base, m.UID)
+	fmt.Fprintf(out, "%s%sX-UID: %d\n", fromLine(envelopeSender(data), m.Date), base, m.UID)
 	for _, field := range [][2]string{
 		{"X-UIDL", m.UIDL},
 		{"X-Keywords", strings.Join(m.Flags.Keywords, " ")},

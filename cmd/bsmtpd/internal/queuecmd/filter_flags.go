@@ -1,6 +1,7 @@
 package queuecmd
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -17,7 +18,8 @@ import (
 const AllKeyword = "ALL"
 
 // States lists the valid values of --state.
-var States = []string{wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, "bounced", wire.StateDeleted}
+var States = []string{"queued", wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox,
+	wire.StateQuarantine, wire.StateTrash, "bounced", wire.StateDeleted}
 
 // FilterFlags holds the flags that select messages.
 type FilterFlags struct {
@@ -48,7 +50,7 @@ func (f *FilterFlags) AddMessageFlags(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.account, "account", "", "match mail addressed to this account; use --sender for its outbound mail")
 	s.StringVar(&f.domain, "domain", "", "match this recipient domain")
-	s.StringVar(&f.sender, "sender", "", "match this sender: an address, @DOMAIN, *PART*, or <> for the null sender")
+	s.StringVar(&f.sender, "sender", "", "match this sender: an address, @DOMAIN, *PART*, <> for the null sender, or unknown for imported mail")
 	s.StringVar(&f.recipient, "recipient", "", "match this recipient (same syntax as --sender)")
 	s.StringVar(&f.client, "client", "", "match this client IP address or network")
 	s.StringVar(&f.older, "older", "", "minimum message age, such as 90s, 20m, 4h or 3d")
@@ -112,7 +114,7 @@ func (f *FilterFlags) Filter(a *cli.App) (wire.Filter, error) {
 	if out.MaxSize, err = parseSize("--smaller", f.smaller); err != nil {
 		return out, err
 	}
-	if f.state != "" && f.state != wire.StateBounced && !slices.Contains(States, f.state) {
+	if f.state != "" && !slices.Contains(States, cmp.Or(cli.StateLabels[f.state], f.state)) {
 		return out, cli.Usagef("--state %s: use %s", f.state, strings.Join(States, ", "))
 	}
 	return out, nil

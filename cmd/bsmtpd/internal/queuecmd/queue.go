@@ -44,11 +44,15 @@ func queueList(a *cli.App) *cobra.Command {
 message was deferred, or the number of consecutive failures to reach its destination
 server, whichever is higher.
 
+The list includes the mail stored in mailboxes. --state queued lists only the mail that
+awaits delivery (active, deferred or on hold), like postqueue. The sender of a bounce is
+MAILER-DAEMON, and that of imported or uploaded mail is "unknown".
+
 With -o json, each line is an object with the fields of "postqueue -j", plus account,
 queue, attempts, failures and next_attempt.`,
-		Example: `  bsmtpd queue list
+		Example: `  bsmtpd queue list --state queued
   bsmtpd queue list --account jansen
-  bsmtpd queue list -o json | jq -r .queue_id`,
+  bsmtpd queue list --state queued -o json | jq -r .queue_id`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			n, err := listMessages(c.Context(), a, &f, idsOnly, limit)
