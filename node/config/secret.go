@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -150,4 +151,21 @@ func (l *loader) recordInlineSecret(k *key, path string, value *yaml.Node) {
 	if k.secret && !publicZone && value.Value != "" && l.inlineSecret == "" {
 		l.inlineSecret = path
 	}
+}
+
+// HasSecret reports whether text, the value that a flag gives to the setting at path, may contain a secret.
+func HasSecret(path, text string) bool {
+	k := configSchema().keys[CurrentPath(path)]
+	if k == nil {
+		return true
+	}
+	v := reflect.New(k.typ).Elem()
+	isInvalid := false
+	decodeString(v, text, k, func(*yaml.Node, string, string) { isInvalid = true })
+	return isInvalid || isRedacted(valueNode(k, v, nil))
+}
+
+// isRedacted reports whether n is or contains a redacted value, or a password before a host name.
+func isRedacted(n *yaml.Node) bool {
+	return hidePassword(n.Value) == redacted || slices.ContainsFunc(n.Content, isRedacted)
 }

@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,6 +70,7 @@ check the data directory, and get a warning.`,
 			}
 			switch {
 			case show: // also after a problem, because the effective settings may explain it
+				a.Note("configuration file: %s", cmp.Or(file, "none (defaults and environment); to read one, use --config"))
 				fmt.Fprint(a.Out, config.Dump(cfg))
 			case dump:
 				fmt.Fprint(a.Out, config.DumpOldNames(cfg))

@@ -23,7 +23,7 @@ func (o *offlineFlags) addTo(c *cobra.Command, a *cli.App) {
 }
 
 // serveCommandLine returns the command line that starts a server with the same data directory. It repeats the
-// settings given as flags, but not those from the environment.
+// settings given as flags, but not those from the environment. A value with a secret is replaced by a placeholder.
 func (o *offlineFlags) serveCommandLine(a *cli.App) string {
 	usesServiceSettings := o.file == config.ServiceDir+"/bsmtpd.yaml" && a.ExplicitDataDir() == "" && len(o.overrides) == 0
 	if _, err := a.Host.FS.Stat("/run/systemd/system"); err == nil && usesServiceSettings {
@@ -37,7 +37,11 @@ func (o *offlineFlags) serveCommandLine(a *cli.App) string {
 		args = append(args, "--data", output.ShellQuote(a.DataDir))
 	}
 	for _, s := range o.overrides {
-		args = append(args, "--set", output.ShellQuote(s))
+		if key, value, _ := strings.Cut(s, "="); config.HasSecret(key, value) {
+			args = append(args, "--set", key+"=<SECRET>") // unquoted, so that a shell rejects it
+		} else {
+			args = append(args, "--set", output.ShellQuote(s))
+		}
 	}
 	return strings.Join(args, " ")
 }

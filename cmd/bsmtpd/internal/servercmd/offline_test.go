@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -24,6 +25,25 @@ func TestOnlyTheInstalledServiceIsStartedWithSystemctl(t *testing.T) {
 		}
 		if got := (&offlineFlags{file: c.file}).serveCommandLine(a); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
+func TestStartCommandOmitsSecrets(t *testing.T) {
+	a := cli.NewApp(nil, t.Output(), t.Output(), nil)
+	for setting, isSecret := range map[string]bool{
+		"node.name=VALUE":                           false,
+		"objects.secret_key=VALUE":                  true,
+		"delivery.smarthost_password_file=VALUE":    false,
+		"portal.url=https://anna:VALUE@example.net": true,
+
+		"login.radius.clients=[{network: 192.0.2.1, secret: VALUE}]":      true,
+		"login.radius.clients=[{network: 192.0.2.1, secret_file: VALUE}]": false,
+	} {
+		got := (&offlineFlags{overrides: []string{setting}}).serveCommandLine(a)
+		key, _, _ := strings.Cut(setting, "=")
+		if !strings.Contains(got, key) || strings.Contains(got, "VALUE") == isSecret {
+			t.Errorf("%s: got %s", setting, got)
 		}
 	}
 }
