@@ -148,7 +148,7 @@ func userRemove(a *cli.App) *cobra.Command {
 }
 
 func userSessions(a *cli.App) *cobra.Command {
-	var principal string
+	var user string
 	var revoke bool
 	c := &cobra.Command{
 		Use: "sessions", Short: "List or revoke portal sessions",
@@ -157,6 +157,10 @@ func userSessions(a *cli.App) *cobra.Command {
   bsmtpd user sessions --user account/jansen`,
 		Args: cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
+			principal, err := resolvePrincipal(a, user)
+			if err != nil {
+				return err
+			}
 			if revoke {
 				if principal == "" {
 					return cli.Usagef("--revoke requires --user with person/NAME, account/LOGIN or reader/ADDRESS")
@@ -164,7 +168,7 @@ func userSessions(a *cli.App) *cobra.Command {
 				if err := cl.EndSessions(c.Context(), "", principal); err != nil {
 					return err
 				}
-				return a.PrintResult(map[string]string{"ended": principal}, "sessions revoked for %s", principal)
+				return a.PrintResult(map[string]string{"ended": user}, "sessions revoked for %s", user)
 			}
 			list := cli.List[wire.SessionInfo]{
 				Columns: []string{a.Label("USER", "WHO"), "SINCE", "UNTIL", "FROM"},
@@ -177,9 +181,23 @@ func userSessions(a *cli.App) *cobra.Command {
 			return list.Print(a, cl.Sessions(c.Context(), principal))
 		}),
 	}
-	c.Flags().StringVar(&principal, "user", "", "select the sessions of person/NAME (staff or partner), account/LOGIN (customer) or reader/ADDRESS (quarantine user for one address)")
+	c.Flags().StringVar(&user, "user", "", "select the sessions of person/NAME (staff or partner), account/LOGIN (customer), "+
+		"account/ADDRESS (mailbox) or reader/ADDRESS (quarantine user for one address)")
 	c.Flags().BoolVar(&revoke, "revoke", false, "revoke the selected sessions")
 	return c
+}
+
+const principalHelp = `USER is person/NAME for staff and partners, account/LOGIN for customers, or account/ADDRESS
+for the user of a mailbox.`
+
+// resolvePrincipal replaces the address in account/ADDRESS with the login of that mailbox. Other users are unchanged.
+func resolvePrincipal(a *cli.App, user string) (string, error) {
+	name, isAccount := strings.CutPrefix(user, "account/")
+	if !isAccount {
+		return user, nil
+	}
+	login, err := a.ResolveLogin(name)
+	return "account/" + string(login), err
 }
 
 func userReset2FA(a *cli.App) *cobra.Command {
@@ -189,10 +207,14 @@ func userReset2FA(a *cli.App) *cobra.Command {
 		Long: `Reset two-factor authentication (2FA), for example after a lost phone. The user can then
 log in with only a password and set up 2FA again. Verify the requester's identity first.
 
-USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
+` + principalHelp,
 		Example: `  bsmtpd user reset-2fa person/anna`, Args: cli.ExactArgs("USER"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			if err := cl.Reset2FA(c.Context(), args[0], reason); err != nil {
+			principal, err := resolvePrincipal(a, args[0])
+			if err != nil {
+				return err
+			}
+			if err := cl.Reset2FA(c.Context(), principal, reason); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"who": args[0]}, "2FA reset; %s can now log in with only a password", args[0])

@@ -20,13 +20,17 @@ func userPasskeys(a *cli.App) *cobra.Command {
 device is stolen or an unauthorized passkey may have been added. Changing the password
 does not remove passkeys.
 
-USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
+` + principalHelp,
 		Example: `  bsmtpd user passkeys person/anna
   bsmtpd user passkeys account/jansen --remove`,
 		Args: cli.ExactArgs("USER"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
+			principal, err := resolvePrincipal(a, args[0])
+			if err != nil {
+				return err
+			}
 			if remove {
-				if err := cl.RevokePasskeys(c.Context(), args[0], "", reason); err != nil {
+				if err := cl.RevokePasskeys(c.Context(), principal, "", reason); err != nil {
 					return err
 				}
 				return a.PrintResult(map[string]string{"who": args[0]}, "all passkeys removed for %s", args[0])
@@ -39,7 +43,7 @@ USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
 				Empty:       fmt.Sprintf("%s has no passkeys", args[0]),
 				FailIfEmpty: true,
 			}
-			return list.Print(a, cl.Passkeys(c.Context(), args[0]))
+			return list.Print(a, cl.Passkeys(c.Context(), principal))
 		}),
 	}
 	c.Flags().BoolVar(&remove, "remove", false, "remove all of the user's passkeys")
