@@ -223,6 +223,12 @@ func (f *accountFlags) addSetFlags(c *cobra.Command) {
 	s.BoolVar(&f.active, "active", false, "enable the account and accept its mail again")
 	f.mailboxes.addTo(c)
 	addFilterFlags(c)
+	cli.GroupFlags(c, spamHeading, "filtered")
+	cli.GroupFlags(c, "Aliases and mailboxes", "alias", "add-alias", "remove-alias", "login-address", "mailboxes", "mailbox-space")
+	cli.GroupFlags(c, "Connection", "access", "address", "add-address", "remove-address",
+		"radius-name", "add-radius-name", "remove-radius-name")
+	cli.GroupFlags(c, "Delivery", "route", "route-password-file", "fallback-route", "fallback-route-password-file")
+	cli.GroupFlags(c, "Sending", "relay-network", "add-relay-network", "remove-relay-network", "send-as")
 }
 
 // withoutEmpty returns the non-empty values of a repeatable flag, so that an empty value clears a list.

@@ -36,6 +36,17 @@ func TestCommandsInDocumentsAreUnderstood(t *testing.T) {
 	}
 }
 
+func TestSuggestedCommandsAreUnderstood(t *testing.T) {
+	for word, suggestion := range commandSuggestions {
+		if strings.HasPrefix(suggestion, "systemctl ") {
+			continue
+		}
+		if err := checkExample(t.Context(), strings.Fields(suggestion), false); err != nil {
+			t.Errorf("%s: %v", word, err)
+		}
+	}
+}
+
 func TestMistakesInExamplesAreFound(t *testing.T) {
 	for line, want := range map[string]string{
 		"queue lst":                       "unknown subcommand",

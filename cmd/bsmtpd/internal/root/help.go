@@ -10,13 +10,20 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
-// wrapHelp wraps the help of all commands to the width of the terminal.
-func wrapHelp(a *cli.App, root *cobra.Command) {
+func init() { cobra.AddTemplateFunc("flagUsages", cli.FlagUsages) }
+
+// formatHelp groups the flags in the help of all commands, and wraps the help to the width of the terminal.
+func formatHelp(a *cli.App, root *cobra.Command) {
 	width := a.TerminalWidth()
 	if width <= output.MinTextWidth {
+		width = 0
+	}
+	for _, flags := range []string{".LocalFlags", ".InheritedFlags"} {
+		root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), flags+".FlagUsages", fmt.Sprintf("flagUsages %s %d", flags, width)))
+	}
+	if width == 0 {
 		return
 	}
-	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", fmt.Sprintf(".FlagUsagesWrapped %d ", width)))
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(c *cobra.Command, args []string) {
 		c.Long = rewrap(c.Long, width)

@@ -92,7 +92,7 @@ func renderManPage(c *cobra.Command) []byte {
 	fmt.Fprintf(&b, ".SH SYNOPSIS\n%s\n", escapeRoff(c.UseLine()))
 	section("DESCRIPTION", rewrap(c.Long, manPageWidth))
 	writeManualCommands(&b, c)
-	section("OPTIONS", c.LocalFlags().FlagUsagesWrapped(manPageWidth))
+	section("OPTIONS", cli.FlagUsages(c.LocalFlags(), manPageWidth))
 	section("GENERAL OPTIONS", c.InheritedFlags().FlagUsagesWrapped(manPageWidth))
 	section("EXAMPLES", c.Example)
 	var seeAlso []string

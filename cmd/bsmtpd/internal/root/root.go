@@ -56,7 +56,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no match.`,
 	groupCommands(root)
 	addFormerNames(root)
 	rejectUnknownCommands(root, a.Args)
-	wrapHelp(a, root)
+	formatHelp(a, root)
 	if slices.Contains(a.Args, cobra.ShellCompRequestCmd) || slices.Contains(a.Args, cobra.ShellCompNoDescRequestCmd) {
 		registerCompletions(a, root) // only on request, because a server keeps the command tree in memory
 	}

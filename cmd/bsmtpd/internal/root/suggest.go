@@ -8,10 +8,13 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
 )
 
+// listQueued is the equivalent of postqueue, which does not list the mail in mailboxes.
+const listQueued = "queue list --state queued"
+
 // commandSuggestions maps Postfix and Exim commands and other likely words to their bsmtpd equivalents.
-// doc/howto/troubleshoot.md lists more.
+// A word that follows a command is listed with that command. doc/howto/troubleshoot.md lists more.
 var commandSuggestions = map[string]string{
-	"postqueue": "queue list", "mailq": "queue list", "exiqgrep": "queue search", "exipick": "queue search",
+	"postqueue": listQueued, "mailq": listQueued, "exiqgrep": "queue search", "exipick": "queue search",
 	"postsuper": "queue --help", "postcat": "mailbox show", "qshape": "queue summary",
 	"flush": "queue retry " + queuecmd.AllKeyword, "runq": "queue retry " + queuecmd.AllKeyword, "exinext": "queue show", "exiwhat": "queue list --state active",
 	"exigrep": "history search", "pflogsumm": "status --all", "eximstats": "status --all",
@@ -21,6 +24,22 @@ var commandSuggestions = map[string]string{
 	"release": "queue release", "requeue": "queue requeue", "bounce": "queue bounce", "retry": "queue retry", "list": "queue list",
 	"search": "queue search", "show": "queue show", "summary": "queue summary", "explain": "account explain",
 	"users": "user list", "customer": "account", "log": "history search", "logs": "history search",
+	"whitelist": "allow", "allowlist": "allow", "blacklist": "block", "blocklist": "block",
+
+	"alias":   "forward add ADDRESS --to ADDRESS",
+	"aliases": "forward list LOGIN",
+	"group":   "forward add ADDRESS --kind group --to ADDRESS",
+	"groups":  "forward list LOGIN",
+	"quota":   "account set LOGIN --quota SIZE",
+
+	"account alias":   "account set LOGIN --add-alias NAME",
+	"account quota":   "account set LOGIN --quota SIZE",
+	"account disable": "account set LOGIN --inactive REASON",
+	"account enable":  "account set LOGIN --active",
+	"mailbox alias":   "mailbox set ADDRESS --add-alias NAME",
+	"mailbox quota":   "mailbox set ADDRESS --quota SIZE",
+	"mailbox disable": "mailbox set ADDRESS --inactive REASON",
+	"mailbox enable":  "mailbox set ADDRESS --active",
 }
 
 // subcommandSynonyms maps synonyms to common subcommand names. The first name that exists is suggested.
@@ -38,7 +57,7 @@ var subcommandSynonyms = map[string][]string{
 
 // flagSuggestions maps the flags of other mail servers' tools to the equivalent bsmtpd commands.
 var flagSuggestions = map[string]string{
-	"-bp": "queue list", "-p": "queue list", "-bpc": "status", "-bpr": "queue list",
+	"-bp": listQueued, "-p": listQueued, "-bpc": "status", "-bpr": listQueued,
 	"-q": "queue retry " + queuecmd.AllKeyword, "-qf": "queue retry " + queuecmd.AllKeyword, "-qff": "queue retry " + queuecmd.AllKeyword, "-f": "queue retry " + queuecmd.AllKeyword,
 	"-M": "queue retry", "-Mf": "queue hold", "-Mt": "queue release", "-Mrm": "queue remove", "-Mvh": "mailbox show --headers", "-Mvb": "mailbox show", "-Mvl": "history show",
 	"-d": "queue remove", "-bd": "serve", "-bt": "find",
@@ -65,12 +84,12 @@ func firstUnknownFlag(c *cobra.Command, argv []string) string {
 // suggestion.
 func suggestCommand(c *cobra.Command, word string) string {
 	word = strings.ToLower(word)
-	if !c.HasParent() {
-		if suggestion, ok := commandSuggestions[word]; strings.HasPrefix(suggestion, "systemctl ") {
-			return suggestion
-		} else if ok {
-			return c.Name() + " " + suggestion
-		}
+	suggestion := commandSuggestions[strings.TrimSpace(subcommandPath(c)+" "+word)]
+	if strings.HasPrefix(suggestion, "systemctl ") {
+		return suggestion
+	}
+	if suggestion != "" {
+		return c.Root().Name() + " " + suggestion
 	}
 	for _, name := range append([]string{word}, subcommandSynonyms[word]...) {
 		for _, sub := range c.Commands() {
