@@ -179,4 +179,6 @@ type entryRef struct {
 }
 
 // IsPlaceholder reports whether to is the dummy recipient of a message stored by Append.
-func IsPlaceholder(to mail.Address) bool { return strings.HasSuffix(string(to), spool.PlaceholderDomain) }
+func IsPlaceholder(to mail.Address) bool {
+	return strings.HasSuffix(string(to), spool.PlaceholderDomain)
+}
