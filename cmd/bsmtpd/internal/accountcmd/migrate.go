@@ -28,6 +28,7 @@ func MigrateCommand(a *cli.App) *cobra.Command {
 type migrateFlags struct {
 	from, queue, headroom  string
 	accounts, mailboxRoute string
+	plan                   string
 	maildirs, accept       []string
 	dryRun, overwrite      bool
 	printMailboxes         bool
@@ -51,6 +52,13 @@ it by the name in brackets. Nothing weakens TLS or lets more clients relay witho
 In place of an SQL, LDAP or regular expression table FILE, the command reads FILE.export
 if it exists.
 
+A service plan sets an account's sending limits and price. Choose it for all customers with
+--plan, or for one in the plan column of --accounts. For an account without domains, leave
+the domain column empty.
+
+A single host in mynetworks becomes a customer's sending server if its IP address is the
+route of that customer alone. It may then use ETRN, but not send as other hosted domains.
+
 The command can be repeated. It adds what is missing and removes nothing. Values that
 differ and objects that you removed are listed and kept, unless you give --overwrite.
 
@@ -71,7 +79,8 @@ handed the mail over.`,
 	s.StringArrayVar(&f.maildirs, "maildirs", nil, "path of each user's mailbox, with %u for the address, %n for its local part and %d for its domain (repeatable)")
 	s.StringVar(&f.headroom, "headroom", mail.Size(migrate.DefaultHeadroom).Exact(), "quota to leave for new mail in each account and mailbox")
 	s.StringArrayVar(&f.accept, "accept", nil, "accept the problems with this `NAME`, or with this part before the colon (repeatable, or separated by commas)")
-	s.StringVar(&f.accounts, "accounts", "", "CSV `FILE` with the columns domain, account and radius_names; delivery at login needs these names")
+	s.StringVar(&f.accounts, "accounts", "", "CSV `FILE` with the columns domain, account, radius_names (for delivery at login) and plan")
+	s.StringVar(&f.plan, "plan", "", "service plan of the customers' accounts that have none in --accounts: free (the default) or paid")
 	s.StringVar(&f.mailboxRoute, "mailbox-route", "", "leave the mailboxes in Dovecot, and deliver their mail to this `ROUTE`, such as lmtp://10.0.0.5")
 	s.BoolVar(&f.printAccounts, "print-accounts", false, "only print a table to edit for --accounts")
 	s.BoolVar(&f.overwrite, "overwrite", false, "replace values that differ from Postfix, and restore removed objects")
@@ -143,6 +152,9 @@ func (f *migrateFlags) options(a *cli.App) (migrate.Options, error) {
 		return opts, cli.Usagef("--headroom %s: specify a size such as 500MiB", f.headroom)
 	}
 	opts.Headroom = int64(headroom)
+	if opts.Plan, err = migrate.ParsePlan(f.plan); err != nil {
+		return opts, cli.Usagef("--plan: %v", err)
+	}
 	if opts.MailboxRoute, err = nexthop.Parse(f.mailboxRoute); err != nil {
 		return opts, cli.Usagef("--mailbox-route: %v", err)
 	}

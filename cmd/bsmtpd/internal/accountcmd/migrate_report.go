@@ -129,7 +129,7 @@ func printAccountTable(a *cli.App, plan *migrate.Plan) error {
 	err := w.Write(migrate.AccountColumns)
 	for _, d := range plan.Domains {
 		if d.Login != "" && err == nil {
-			err = w.Write([]string{d.Name, string(d.Login), ""})
+			err = w.Write([]string{d.Name, string(d.Login), "", string(plan.Accounts[d.Login].Plan)})
 		}
 	}
 	return cmp.Or(err, w.Flush())

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,7 +18,7 @@ import (
 )
 
 // AccountColumns are the columns of an AccountTable.
-var AccountColumns = []string{"domain", "account", "radius_names"}
+var AccountColumns = []string{"domain", "account", "radius_names", "plan"}
 
 // Limits on an AccountTable.
 const (
@@ -26,7 +27,8 @@ const (
 	maxAccountRows       = 500_000
 )
 
-// AccountTable is the operator's choice of an account for each domain, by domain.
+// AccountTable is the operator's choice of an account for each domain, by domain. A row that only chooses an account's
+// plan has the key "LOGIN@".
 type AccountTable map[string]AccountRow
 
 // AccountRow is a row of an AccountTable.
@@ -34,6 +36,7 @@ type AccountRow struct {
 	postfix.Position
 	Login       mail.Login
 	RADIUSNames []string
+	Plan        directory.Plan // may be empty
 }
 
 // ReadAccountTable reads a CSV file with AccountColumns. name identifies the file in positions and errors.
@@ -64,14 +67,14 @@ func readAccountRows(r io.Reader, name string, warn textfile.WarnFunc) (AccountT
 		if line, cells, err = in.Read(); errors.Is(err, io.EOF) {
 			return table, nil
 		}
-		var values [3]string
+		var values [4]string
 		for i, cell := range cells {
 			if columns[i] >= 0 {
 				values[columns[i]] = cell
 			}
 		}
 		if err == nil {
-			if err = table.add(postfix.Position{File: name, Line: line}, values[0], values[1], values[2]); err != nil {
+			if err = table.add(postfix.Position{File: name, Line: line}, values[0], values[1], values[2], values[3]); err != nil {
 				err = &textfile.Error{Line: line, Err: err}
 			}
 		}
@@ -79,9 +82,21 @@ func readAccountRows(r io.Reader, name string, warn textfile.WarnFunc) (AccountT
 	return nil, err
 }
 
-func (t AccountTable) add(at postfix.Position, domain, login, names string) (err error) {
+// ParsePlan parses the name of a service plan, which may be empty.
+func ParsePlan(name string) (directory.Plan, error) {
+	plan := directory.Plan(strings.ToLower(name))
+	_, err := directory.CheckAccount(directory.Account{Login: "x", Plan: plan})
+	return plan, err
+}
+
+func (t AccountTable) add(at postfix.Position, domain, login, names, plan string) (err error) {
 	row, domain := AccountRow{Position: at}, postfix.Normalize(domain)
-	if _, err := mail.ParseDomain(domain); err != nil {
+	if domain == "" && login != "" && names == "" {
+		domain = strings.ToLower(login) + "@"
+	} else if _, err := mail.ParseDomain(domain); err != nil {
+		return err
+	}
+	if row.Plan, err = ParsePlan(plan); err != nil {
 		return err
 	}
 	if login == "" {
@@ -99,12 +114,35 @@ func (t AccountTable) add(at postfix.Position, domain, login, names string) (err
 		return err
 	case isListed && first.Login != row.Login:
 		return fmt.Errorf("line %d gives %s to account %s", first.Line, domain, first.Login)
+	case first.Plan != "" && row.Plan != "" && first.Plan != row.Plan:
+		return errOtherPlan(first)
 	case len(t) == maxAccountRows:
 		return fmt.Errorf("the table has more than %d domains", maxAccountRows)
 	default:
 		row.RADIUSNames = append(first.RADIUSNames, account.RADIUSNames...)
+		row.Plan = cmp.Or(row.Plan, first.Plan)
 	}
 	t[domain] = row
+	return nil
+}
+
+func errOtherPlan(first AccountRow) error {
+	return fmt.Errorf("line %d gives account %s the %s plan", first.Line, first.Login, first.Plan)
+}
+
+// choosePlans gives each account the service plan of its rows, or else Options.Plan.
+func (p *planner) choosePlans() error {
+	chosen := map[mail.Login]AccountRow{}
+	for _, row := range slices.SortedFunc(maps.Values(p.opts.Accounts), func(a, b AccountRow) int { return a.Line - b.Line }) {
+		if first := chosen[row.Login]; first.Plan == "" {
+			chosen[row.Login] = row
+		} else if row.Plan != "" && row.Plan != first.Plan {
+			return fmt.Errorf("%s: %w", row.Position, errOtherPlan(first))
+		}
+	}
+	for login, a := range p.Accounts {
+		a.Plan = cmp.Or(chosen[login].Plan, p.opts.Plan)
+	}
 	return nil
 }
 
@@ -119,13 +157,17 @@ func (p *planner) planAccountTable() error {
 	for _, name := range slices.Sorted(maps.Keys(p.opts.Accounts)) {
 		row, d := p.opts.Accounts[name], p.domains[name]
 		switch {
+		case strings.HasSuffix(name, "@"):
+			if a := p.Accounts[row.Login]; a == nil || a.Owner != "" {
+				p.cfg.Problemf(row.Position, "account:"+string(row.Login), "%s is not a migrated account, so this row has no effect", row.Login)
+			}
 		case d == nil || d.Login == "":
 			p.cfg.Problemf(row.Position, "domain:"+name, "%s is not a migrated domain of a customer, so this row has no effect", name)
 			continue
 		case d.Login != row.Login:
 			p.cfg.Problemf(row.Position, "domain:"+name, "%s already belongs to account %s; to move it, run \"bsmtpd account add %s\" if needed and \"bsmtpd domain set %[1]s --account %[3]s\", and repeat this command", name, d.Login, row.Login)
 			continue
-		case p.Accounts[row.Login].Owner != "" || row.Login == hostsLogin || row.Login == networksLogin:
+		case p.Accounts[row.Login].Owner != "" || isSharedAccount(row.Login):
 			return fmt.Errorf("%s: %s is the login of a mailbox or of the relay networks; choose another account", row.Position, row.Login)
 		}
 		for _, user := range row.RADIUSNames {

@@ -34,7 +34,7 @@ func (p *planner) planAddressRoutes(ctx context.Context) {
 			continue
 		}
 		if t.service.Command == "smtp" || t.service.Command == "lmtp" && !p.router.staysOnHost(t) {
-			p.router.used[e], d.AddressRoutes[e.Key] = true, &AddressRoute{p.addressRoute(ctx, e, t), e.Position}
+			p.router.used[e], d.AddressRoutes[e.Key] = true, &AddressRoute{p.addressRoute(ctx, d, e, t), e.Position}
 		}
 	}
 	for _, d := range p.Domains {
@@ -43,12 +43,13 @@ func (p *planner) planAddressRoutes(ctx context.Context) {
 }
 
 // addressRoute returns the route for the entry of an address, whose transport is t.
-func (p *planner) addressRoute(ctx context.Context, e *postfix.Entry, t transport) nexthop.Route {
-	hops, err := p.router.hops(ctx, string(mail.Address(e.Key).Domain()), t)
+func (p *planner) addressRoute(ctx context.Context, d *Domain, e *postfix.Entry, t transport) nexthop.Route {
+	hops, err := p.router.hops(ctx, d.Name, t)
 	if err != nil {
 		p.cfg.Problemf(e.Position, "route:"+e.Key, "%s has no route, because %v; its mail waits until you run: bsmtpd domain route add %[1]s --to HOST", e.Key, err)
 		return waitingRoute
 	}
+	d.addNextHops(hops)
 	if len(hops) > 1 {
 		p.cfg.Notef(e.Position, "the route of a single address has no fallback; not used: %s", joinHops(hops[1:]))
 	}

@@ -29,7 +29,9 @@ type accountRecord struct {
 	Quota   int64          `json:"quota,omitempty"`
 	Domains []domainRecord `json:"domains,omitempty"`
 
-	LoginAddress *bool `json:"login_address,omitempty"`
+	LoginAddress *bool           `json:"login_address,omitempty"`
+	Plan         directory.Plan  `json:"plan,omitempty"`
+	Allowance    *wire.Allowance `json:"allowance,omitempty"`
 }
 
 type accountRecords map[mail.Login]*accountRecord
@@ -52,7 +54,9 @@ type domainRecord struct {
 	Fallback   string   `json:"fallback_route,omitempty"`
 	Subdomains *bool    `json:"subdomains,omitempty"`
 	BackupMX   bool     `json:"backup_mx,omitempty"`
-	directory.RoutePasswords
+
+	RoutePassword    string `json:"route_password,omitempty"`
+	FallbackPassword string `json:"fallback_route_password,omitempty"`
 }
 
 // domainRouteRequest sets those of a domain's routes that are not zero.
@@ -97,7 +101,7 @@ type recipientsRequest struct {
 // run completes the rest.
 func (c *Changes) Apply(ctx context.Context) error {
 	for _, step := range []func(context.Context) error{c.importAccounts, c.putMailboxes, c.putAddressRoutes, c.putForwards, c.putRecipients,
-		c.importRoutes, c.importSenders, c.grantNetworks, c.putRADIUSNames} {
+		c.importRoutes, c.importSenders, c.putSendingServers, c.grantNetworks, c.putRADIUSNames} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -175,7 +179,7 @@ func (c *Changes) importRoutes(ctx context.Context) error {
 			continue
 		}
 		records.of(r.Login).addDomain(domainRecord{Name: r.Name, Route: r.route.String(), Fallback: r.fallback.String(),
-			RoutePasswords: directory.RoutePasswords{Route: r.route.Password, Fallback: r.fallback.Password}})
+			RoutePassword: r.route.Password, FallbackPassword: r.fallback.Password})
 	}
 	return c.updateAccounts(ctx, records)
 }
@@ -184,6 +188,7 @@ func (c *Changes) updateAccounts(ctx context.Context, records accountRecords) er
 	var lines []importLine
 	for _, login := range slices.Sorted(maps.Keys(records)) {
 		l := importLine{records[login], c.plan.Accounts[login].Source, []string{c.plan.Accounts[login].object(login)}}
+		l.objects = append(l.objects, "allowance "+string(login))
 		for _, d := range records[login].Domains {
 			l.objects = append(l.objects, "domain "+d.Name)
 		}

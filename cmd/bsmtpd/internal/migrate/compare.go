@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -52,12 +53,16 @@ type Changes struct {
 	recipients   []recipientsRequest
 	senders      []Sender
 	refused      map[string]bool // by Change.Object
+
+	sendingServers []netip.Addr
+	mailboxSenders map[mail.Login][]string // the new SendAs of the user mailboxes whose list changes
 }
 
 // Compare finds what the server lacks. It removes nothing. Unless overwrite is set, it keeps values that differ and
 // does not restore what an operator has removed.
 func Compare(ctx context.Context, plan *Plan, server *Server, overwrite bool) (*Changes, error) {
 	c := &Changes{plan: plan, server: server, overwrite: overwrite, records: accountRecords{}, refused: map[string]bool{}}
+	c.mailboxSenders = map[mail.Login][]string{}
 	accountsFirst := func(a, b mail.Login) int {
 		return cmp.Or(cmp.Compare(plan.Accounts[a].Owner, plan.Accounts[b].Owner), cmp.Compare(a, b))
 	}
@@ -67,6 +72,8 @@ func Compare(ctx context.Context, plan *Plan, server *Server, overwrite bool) (*
 		}
 		c.compareRADIUSNames(login)
 	}
+	c.comparePlans()
+	c.compareAllowances()
 	for _, d := range plan.Domains {
 		if d.Login != "" && !c.compareDomain(d) {
 			continue
@@ -81,7 +88,10 @@ func Compare(ctx context.Context, plan *Plan, server *Server, overwrite bool) (*
 	}
 	c.reportMailboxesInPushDomains()
 	c.compareSenders()
+	c.compareSendingServers()
 	c.compareNetworks()
+	c.reportETRN()
+	c.reportForeignSenders()
 	return c, c.reportUnreadMailboxes(ctx)
 }
 
@@ -188,11 +198,7 @@ func (c *Changes) compareRecipients(ctx context.Context, d *Domain) error {
 		return err
 	}
 	missing := slices.DeleteFunc(slices.Clone(d.Recipients), func(a string) bool { return listed[a] })
-	const maxShown = 10
-	detail := fmt.Sprintf("%d: %s", len(missing), strings.Join(missing[:min(len(missing), maxShown)], " "))
-	if len(missing) > maxShown {
-		detail += " ..."
-	}
+	detail := fmt.Sprintf("%d: %s", len(missing), abbreviate(missing))
 	switch {
 	case mode == policy.Listed && len(missing) == 0:
 		return nil

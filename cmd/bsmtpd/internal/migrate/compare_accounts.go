@@ -30,11 +30,15 @@ func (c *Changes) compareAccount(ctx context.Context, login mail.Login) error {
 	switch {
 	case a.Owner == "":
 		c.records.of(login).Quota, c.records.of(login).LoginAddress = quota, &a.LoginAddress
+		if a.Plan != "" {
+			detail += ", plan " + string(a.Plan)
+		}
 	case !c.hasAccount(a.Owner):
 		return nil
 	default:
 		r := mailboxRequest{login: login, Account: a, add: a.request(login)}
 		r.add.Quota, r.loginAddress = quota, a.LoginAddress
+		c.mailboxSenders[login] = a.SendAs
 		c.mailboxes, detail = append(c.mailboxes, r), fmt.Sprintf("account %s, login %s, %s%s", a.Owner, login, detail, describeMailbox(a.Addresses[1:], a.SendAs))
 		if a.LoginAddress {
 			detail += ", also " + c.server.mailboxAddress(login)
@@ -117,9 +121,14 @@ func (c *Changes) updateMailbox(login mail.Login, a *Account, old wire.UserMailb
 	aliases := slices.DeleteFunc(slices.Clone(a.Addresses), func(address string) bool { return c.server.holders[address] != "" })
 	var sendAs, withdrawn []string
 	for _, address := range without(a.SendAs, old.SendAs) {
-		if _, exists := c.server.forwards[address]; !c.overwrite && exists {
+		from := address
+		if c.plan.domainSenders[address] {
+			from = "@" + string(mail.Address(address).Domain())
+		}
+		isFree := !c.server.removed["forward/"+from] && c.server.holders[address] == ""
+		if _, exists := c.server.forwards[from]; !c.overwrite && exists {
 			withdrawn = append(withdrawn, address)
-		} else if c.overwrite || !c.server.removed["forward/"+address] && c.server.holders[address] == "" {
+		} else if c.overwrite || isFree {
 			sendAs = append(sendAs, address)
 		}
 	}
@@ -133,6 +142,7 @@ func (c *Changes) updateMailbox(login mail.Login, a *Account, old wire.UserMailb
 	patch := wire.UserMailboxPatch{AddAliases: convertAll[mail.Address](aliases)}
 	if len(sendAs) > 0 {
 		patch.SendAs = new(slices.Concat(old.SendAs, sendAs))
+		c.mailboxSenders[login] = *patch.SendAs
 	}
 	c.mailboxes = append(c.mailboxes, mailboxRequest{login: login, Account: a, patch: patch})
 }
@@ -185,8 +195,6 @@ func (c *Changes) ownersAddresses(d *Domain, held map[string]bool) (addresses []
 	switch all := "@" + d.Name; {
 	case d.Kind == directory.KindCatchAll && !goesElsewhere(all), c.server.forwardsRestToOwner(d):
 		return []string{"all other addresses in " + d.Name}
-	case slices.ContainsFunc(d.Forwards, func(f Forward) bool { return f.From == all && strings.HasPrefix(f.To[0], "@") }):
-		return []string{"addresses in " + d.Name + " whose destination does not exist"}
 	case goesElsewhere(all):
 		return nil
 	}

@@ -138,7 +138,8 @@ func (c *Changes) reportMailboxesInPushDomains() {
 	}
 	for _, address := range slices.Sorted(maps.Keys(c.server.holders)) {
 		if d := isPushed[mail.Address(address).Domain()]; d != nil {
-			c.plan.config.Problemf(d.Source, "mailbox:"+address, "%s has a mailbox in bsmtpd, so its mail does not take the domain's route; see \"bsmtpd mailbox remove\"", address)
+			c.plan.config.Problemf(d.Source, "mailbox:"+address, "%s has a mailbox in bsmtpd, "+
+				"so its mail does not take the domain's route; see \"bsmtpd mailbox remove --help\"", address)
 		}
 	}
 }

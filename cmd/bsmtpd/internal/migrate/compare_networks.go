@@ -1,6 +1,8 @@
 package migrate
 
 import (
+	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -20,7 +22,7 @@ type networksRequest struct {
 func (c *Changes) compareNetworks() {
 	at := c.plan.config.Position("mynetworks")
 	old := c.server.accounts[hostsLogin]
-	hosts := networksRequest{login: hostsLogin, networks: uncovered(c.plan.Hosts, old.RelayNetworks)}
+	hosts := networksRequest{login: hostsLogin, networks: uncovered(c.hostsOutsideWideNetworks(), old.RelayNetworks)}
 	switch current, _ := directory.ParseRelayNetworks(old.RelayNetworks); {
 	case len(c.plan.Hosts) == 0 || slices.Contains(old.SendAs, directory.SendAsAny):
 	case slices.ContainsFunc(current, func(n netip.Prefix) bool { return !n.IsSingleIP() }):
@@ -29,7 +31,10 @@ func (c *Changes) compareNetworks() {
 	case old.Login == "" || c.mayReplace("account "+string(hostsLogin), at, "send as", strings.Join(old.SendAs, " "), directory.SendAsAny):
 		hosts.sendAs = []string{directory.SendAsAny}
 	}
-	c.compareRelayAccount(hosts)
+	if !c.compareRelayAccount(hosts) {
+		hosts.networks = nil
+	}
+	c.reportSharedHosts(hosts.networks)
 	c.reportExtraNetworks()
 
 	var taken []string // an operator may have given a network to its customer
@@ -38,24 +43,68 @@ func (c *Changes) compareNetworks() {
 			taken = append(taken, a.RelayNetworks...)
 		}
 	}
-	wide := uncovered(c.plan.Networks, taken)
+	wide := c.withoutServers(uncovered(c.plan.Networks, taken))
 	stored := c.server.accounts[networksLogin].RelayNetworks
-	if c.compareRelayAccount(networksRequest{login: networksLogin, networks: uncovered(c.plan.Networks, slices.Concat(taken, stored))}) || len(wide) > 0 && len(stored) > 0 {
+	missing := c.withoutServers(uncovered(c.plan.Networks, slices.Concat(taken, stored)))
+	hasWide := len(wide) > 0 && len(stored) > 0
+	if c.compareRelayAccount(networksRequest{login: networksLogin, networks: missing}) || hasWide {
 		c.plan.config.Problemf(at, string(networksLogin), "mynetworks: %s may hold customers, so its clients relay as account %s, which may not send as the hosted domains; "+
 			"in a copy of main.cf, list your own servers as single hosts, and accept this problem", strings.Join(wide, " "), networksLogin)
 	}
 }
 
-// reportExtraNetworks reports the networks that an earlier run has allowed to relay, and this plan does not.
+// hostsOutsideWideNetworks returns the planned single hosts, and reports instead those that an earlier run has included in
+// a wider network. The server would refuse them.
+func (c *Changes) hostsOutsideWideNetworks() []netip.Prefix {
+	wide, _ := directory.ParseRelayNetworks(c.server.accounts[networksLogin].RelayNetworks) // the server has validated them
+	return slices.DeleteFunc(slices.Clone(c.plan.Hosts), func(host netip.Prefix) bool {
+		i := slices.IndexFunc(wide, host.Overlaps)
+		if i >= 0 {
+			c.plan.config.Problemf(c.plan.config.Position("mynetworks"), "mynetworks:"+host.Addr().String(),
+				`mynetworks: %s already relays as account %s; to separate it, run "bsmtpd account set %[2]s --remove-relay-network %s" `+
+					"and repeat this command with --overwrite; that network cannot relay in between", host.Addr(), networksLogin, wide[i])
+		}
+		return i >= 0
+	})
+}
+
+// withoutServers removes the networks that consist only of sending servers. A server may lie within another account's
+// network, but cannot be equal to it.
+func (c *Changes) withoutServers(networks []string) []string {
+	servers := slices.Concat(hostPrefixes(c.plan.SendingServers), hostPrefixes(c.server.sendingServers))
+	return slices.DeleteFunc(networks, func(text string) bool {
+		network, _ := parseNetwork(text)
+		return len(subtract(network, servers)) == 0
+	})
+}
+
+// hostPrefixes returns the keys of a map as networks, in order.
+func hostPrefixes[V any](hosts map[netip.Addr]V) (networks []netip.Prefix) {
+	for _, addr := range slices.SortedFunc(maps.Keys(hosts), netip.Addr.Compare) {
+		networks = append(networks, hostPrefix(addr))
+	}
+	return networks
+}
+
+// reportExtraNetworks reports the clients that an earlier run has allowed to relay, and this plan does not.
 func (c *Changes) reportExtraNetworks() {
-	planned := directory.FormatRelayNetworks(slices.Concat(c.plan.Hosts, c.plan.Networks))
+	cfg := c.plan.config
+	planned := slices.Concat(c.plan.Hosts, c.plan.Networks, hostPrefixes(c.plan.SendingServers))
+	check := func(network netip.Prefix, command string) {
+		if cfg.IsSet("mynetworks") && len(subtract(network, planned)) > 0 {
+			cfg.Problemf(cfg.Position("mynetworks"), "relay:"+network.String(),
+				"%s may relay in bsmtpd, but is not part of this plan; to remove it, run: %s", network, command)
+		}
+	}
 	for _, login := range []mail.Login{hostsLogin, networksLogin} {
 		stored, _ := directory.ParseRelayNetworks(c.server.accounts[login].RelayNetworks) // the server has validated them
 		for _, network := range stored {
-			if c.plan.config.IsSet("mynetworks") && len(uncovered([]netip.Prefix{network}, planned)) > 0 {
-				c.plan.config.Problemf(c.plan.config.Position("mynetworks"), "relay:"+network.String(),
-					"%s may relay in bsmtpd, but is not part of this plan; to remove it, run: bsmtpd account set %s --remove-relay-network %[1]s", network, login)
-			}
+			check(network, fmt.Sprintf("bsmtpd account set %s --remove-relay-network %s", login, network))
+		}
+	}
+	for _, host := range hostPrefixes(c.server.sendingServers) {
+		if s := c.server.sendingServers[host.Addr()]; s.Note == serverNote && c.plan.Accounts[s.Account] != nil {
+			check(host, fmt.Sprintf("bsmtpd relay server remove %s %s", s.Account, s.Server))
 		}
 	}
 }

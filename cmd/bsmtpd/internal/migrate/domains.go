@@ -178,7 +178,8 @@ func (p *planner) planDelivery(ctx context.Context, d *Domain, lookupName string
 		return false
 	case stored && p.opts.MailboxRoute.Host == "" && !p.server.pushesByLMTP(d.Name):
 		if (command == "lmtp" || command == "pipe") && p.server.domains[d.Name].Login == "" {
-			p.cfg.Notef(t.source, "the mailboxes behind transport %s move to bsmtpd; to leave them in Dovecot, add --mailbox-route lmtp://HOST", t.service.Name)
+			p.cfg.Notef(t.source, "the mailboxes behind transport %s move to bsmtpd, which has no Sieve scripts or vacation replies; "+
+				"to leave them in Dovecot, add --mailbox-route lmtp://HOST", t.service.Name)
 		}
 		return true
 	case slices.Contains(p.server.ProviderDomains, mail.Domain(d.Name)):
@@ -188,6 +189,7 @@ func (p *planner) planDelivery(ctx context.Context, d *Domain, lookupName string
 	d.Kind = directory.KindPush
 	if parent := p.parentDomain(d.Name); stored {
 		d.Route = p.opts.MailboxRoute
+		d.nextHops = []nexthop.Route{d.Route}
 		if e := p.mailboxMaps.Lookup("@" + d.Name); e != nil && d.usesPaths {
 			p.cfg.Problemf(e.Position, "mailbox:@"+d.Name, "@%s has a catch-all mailbox; unless the server at its route has one too, add a forward for each address", d.Name)
 		}
@@ -195,6 +197,7 @@ func (p *planner) planDelivery(ctx context.Context, d *Domain, lookupName string
 		!newSMTPClient(t).policy(d.Name).isMandatory() && !p.router.isMX(ctx, d.Name, t) {
 		p.cfg.Notef(p.cfg.Position("relay_domains"), subdomainNote)
 		d.Route, d.Fallback = parent.Route, parent.Fallback
+		d.nextHops = slices.Clone(parent.nextHops)
 	} else {
 		p.router.planRoutes(ctx, d, t)
 	}

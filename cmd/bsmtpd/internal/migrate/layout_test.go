@@ -20,12 +20,12 @@ all@s.example staff@s.example, x@remote.example
 staff@s.example info@s.example, carl@s.example
 anna@t.example anna@s.example
 @s.example anna@s.example`, `
-login anna_s.example, quota 10MiB, aliases office@s.example info@s.example, may send as all@s.example staff@s.example$
+login anna_s.example, quota 10MiB, aliases office@s.example anna@t.example info@s.example, may send as all@s.example staff@s.example$
 login bram_s.example, quota 10MiB, may send as head@s.example$
 forward bram@s.example: to anna@s.example and keeps a copy$
 forward head@s.example: to bram@s.example$
 forward carl@s.example: to anna@s.example$
-forward anna@t.example: to anna@s.example$
+!forward anna@t.example
 !forward info@
 !forward anna@s.example
 !provider.example`},

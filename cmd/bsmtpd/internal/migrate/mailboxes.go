@@ -38,9 +38,15 @@ func (p *planner) findUnixDomain() {
 	}
 }
 
+// chosenOwner returns the account that a domain has on the server or in the account table, or "".
+func (p *planner) chosenOwner(d *Domain) mail.Login {
+	return cmp.Or(p.server.domains[d.Name].Login, p.opts.Accounts[d.Name].Login)
+}
+
 // planOwner chooses the account that owns a domain, and a login for each of its users. Users never share a mailbox
-// unless they did before. A domain's only user owns it, so that the account's own mailbox is read.
-func (p *planner) planOwner(d *Domain) {
+// unless they did before. A domain's only user owns it, so that the account's own mailbox is read. receiver is the
+// account that gets all mail of an alias domain, or "".
+func (p *planner) planOwner(d *Domain, receiver mail.Login) {
 	users := p.findUsers(d)
 	if slices.Contains(p.server.ProviderDomains, mail.Domain(d.Name)) {
 		p.planProviderUsers(d, users)
@@ -48,12 +54,14 @@ func (p *planner) planOwner(d *Domain) {
 	}
 	existing := p.server.domains[d.Name]
 	switch {
-	case existing.Login != "":
-		d.Login = existing.Login
-	case p.opts.Accounts[d.Name].Login != "":
-		d.Login = p.opts.Accounts[d.Name].Login
+	case p.chosenOwner(d) != "":
+		d.Login = p.chosenOwner(d)
+	case receiver != "":
+		d.Login = receiver
+		p.cfg.Notef(d.Source, "the alias domain %s joins account %s, which gets its mail and may send from it; "+
+			"if it is another customer's, give it an account with --accounts", d.Name, receiver)
 	case p.unixDomain != nil && p.isUnixDomain(d.Name): // these domains have the same users
-		d.Login = cmp.Or(p.server.domains[p.unixDomain.Name].Login, p.opts.Accounts[p.unixDomain.Name].Login, directory.DefaultLogin(p.unixDomain.Name))
+		d.Login = cmp.Or(p.chosenOwner(p.unixDomain), directory.DefaultLogin(p.unixDomain.Name))
 	case len(users) == 1 && len(d.AddressRoutes) == 0 && d.users[""] == nil && p.unknownRecipients(d) == "" &&
 		p.deliversToItself(d, mail.Address(users[0].Address).Local(), p.virtual.Lookup("@"+d.Name)):
 		d.Login = directory.DefaultLogin(users[0].Address)

@@ -52,7 +52,8 @@ func (n *networkPlanner) planNetworks() {
 		n.cfg.Notef(at, "mynetworks is left out until the problems that concern relay networks are resolved")
 		n.hosts, n.networks = nil, nil
 	}
-	n.separateHosts()
+	slices.SortFunc(n.hosts, netip.Prefix.Compare)
+	n.hosts = slices.Compact(n.hosts)
 }
 
 // checkListeners reports the settings of port 25 that change who may relay. It returns false if one is not accepted.
@@ -93,17 +94,41 @@ func (n *networkPlanner) readNetworks() {
 		case item.Excluded:
 			excluded = append(excluded, network)
 		default:
-			granted := &n.networks
-			if network.IsSingleIP() {
-				granted = &n.hosts
-			}
-			more, err := directory.CheckRelayNetworks(slices.Concat(*granted, subtract(network, excluded)))
-			if err != nil {
+			if err := n.grant(network, excluded); err != nil {
 				n.cfg.Problemf(item.Position, name, "mynetworks: %s is not translated: %v", item.Pattern, err)
-				continue
 			}
-			*granted = more
 		}
+	}
+}
+
+// grant adds what the exclusions leave of a network. The number of hosts is limited later, by limitHosts.
+func (n *networkPlanner) grant(network netip.Prefix, excluded []netip.Prefix) error {
+	if network.IsSingleIP() {
+		host, err := directory.CheckRelayNetworks(subtract(network, excluded))
+		n.hosts = append(n.hosts, host...)
+		return err
+	}
+	all, err := directory.CheckRelayNetworks(slices.Concat(n.networks, subtract(network, excluded)))
+	if err == nil {
+		n.networks = all
+	}
+	return err
+}
+
+// limitHosts leaves out the hosts that do not fit in their shared account. Those that it already has come first.
+func (n *networkPlanner) limitHosts(server *Server, routes map[netip.Addr]hostRoutes) {
+	isStored := func(host netip.Prefix) bool { return server.sharedAccountOf(host.Addr()) == hostsLogin }
+	added := slices.DeleteFunc(slices.Clone(n.hosts), isStored)
+	n.hosts = slices.DeleteFunc(n.hosts, func(host netip.Prefix) bool { return !isStored(host) })
+	for _, host := range added {
+		if len(n.hosts) < directory.MaxRelayNetworks {
+			n.hosts = append(n.hosts, host)
+			continue
+		}
+		addr := host.Addr()
+		n.cfg.Problemf(n.cfg.Position("mynetworks"), "mynetworks:"+addr.String(),
+			"mynetworks: %s is not translated, because account %s is full with %d hosts and %s; run %s",
+			addr, hostsLogin, len(n.hosts), routes[addr].whyShared(), adviseServer("LOGIN", addr, ""))
 	}
 }
 

@@ -149,7 +149,8 @@ func (o *outbound) reportTransport(ctx context.Context, e *postfix.Entry, usual 
 	t := o.router.parseTransport(e.Value, e.Position, o.router.defaultTransport(classRemote))
 	if o.isHosted(domain) {
 		if d := o.domains[domain]; isAddress && (t.service.Command != "local" || d != nil && !d.usesLocal) {
-			o.cfg.Problemf(e.Position, name, "the transport of %s is not translated; for an SMTP or LMTP server, see \"bsmtpd domain route add\"", e.Key)
+			o.cfg.Problemf(e.Position, name, "the transport of %s is not translated; for an SMTP or LMTP server, "+
+				"see \"bsmtpd domain route add --help\"", e.Key)
 		} else {
 			o.cfg.Notef(e.Position, "the transport of %s is not translated, because no migrated domain uses it", e.Key)
 		}

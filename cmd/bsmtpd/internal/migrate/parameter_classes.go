@@ -27,6 +27,7 @@ type parameterClass struct {
 
 const (
 	inboundTLS = "bsmtpd requires TLS for logins, but not from other mail servers or relay networks"
+	ownSenders = `users may send as their own addresses and aliases; for others, see --send-as in "bsmtpd mailbox set --help"`
 	useFilter  = "see filter.rspamd and filter.clamd"
 )
 
@@ -47,7 +48,7 @@ var parameterClasses = []parameterClass{
 	{significant, "recipient_bcc_maps", "", "add forwards with --keep"},
 	{significant, "sender_bcc_maps", "", "bsmtpd does not copy outbound mail"},
 	{significant, "luser_relay fallback_transport fallback_transport_maps", "", "for unknown users, add a forward for @DOMAIN, or give the domain a route"},
-	{significant, "mailbox_transport_maps mailbox_command_maps", "", `see "bsmtpd domain route add"`},
+	{significant, "mailbox_transport_maps mailbox_command_maps", "", `see "bsmtpd domain route add --help"`},
 	{significant, "mailbox_command", "", "bsmtpd does not deliver to commands"},
 	{significant, "best_mx_transport", "", "add those domains to relay_domains in a copy of main.cf"},
 	{significant, "sender_dependent_relayhost_maps sender_dependent_default_transport_maps", "", "list the senders in delivery.smarthost_rules, and accept this problem"},
@@ -69,21 +70,22 @@ var parameterClasses = []parameterClass{
 	{significant, "rewrite_service_name", "rewrite", "only the default address resolver is read"},
 	{significant, "multi_instance_directories", "", "run this command for each instance"},
 
-	{advised, "header_checks body_checks mime_header_checks nested_header_checks", "", `see "bsmtpd rule add"`},
+	{advised, "header_checks body_checks mime_header_checks nested_header_checks", "", `see "bsmtpd rule add --help"`},
 	{advised, "smtp_*_checks milter_header_checks", "", "bsmtpd does not remove or change headers"},
 	{advised, "forward_path", "", "the users' .forward files are not read"},
 	{advised, "proxy_interfaces", "", "a backup MX is recognized by myhostname only"},
 	{advised, "smtp_tls_servername", "", "bsmtpd sends the name of the route's host"},
 	{advised, "smtpd_sasl_exceptions_networks", "", "bsmtpd offers authentication to all clients"},
 	{advised, "sender_canonical_maps masquerade_domains", "", "bsmtpd rewrites only the sender of forwarded mail (relay.srs_domain)"},
-	{advised, "smtpd_milters non_smtpd_milters smtpd_milter_maps", "", `see filter.milters and "bsmtpd dkim import"`},
+	{advised, "smtpd_milters non_smtpd_milters smtpd_milter_maps", "", `see filter.milters and "bsmtpd dkim import --help"`},
 	{advised, "smtpd_tls_cert_file smtpd_tls_chain_files smtpd_tls_eccert_file tls_server_sni_maps", "", "see smtpd.tls_cert"},
 	{advised, "smtp_tls_cert_file smtp_tls_chain_files smtp_tls_eccert_file smtp_tls_dcert_file", "", "if a server asks for it, see delivery.client_certificates"},
-	{advised, "smtpd_sasl_auth_enable", "no", `see "bsmtpd account password --import"`},
-	{advised, "smtpd_sender_login_maps", "", `users may send as their own addresses and aliases; for others, see "bsmtpd mailbox set --send-as"`},
-	{advised, "postscreen_dnsbl_sites postscreen_access_list maps_rbl_domains smtpd_dns_reply_filter", "", `see filter.lookups.dnsbl and "bsmtpd block add"`},
+	{advised, "smtpd_sasl_auth_enable", "no", `run "bsmtpd account password --import FILE"; ` + ownSenders},
+	{advised, "smtpd_sender_login_maps", "", ownSenders},
+	{advised, "postscreen_dnsbl_sites postscreen_access_list maps_rbl_domains smtpd_dns_reply_filter", "",
+		`see filter.lookups.dnsbl and "bsmtpd block add --help"`},
 	{advised, "smtpd_upstream_proxy_protocol postscreen_upstream_proxy_protocol smtpd_authorized_x*_hosts", "", "see smtpd.proxies and filter.upstream_mx"},
-	{advised, "maximal_queue_lifetime", "", `customers' mail does not expire unless you run "bsmtpd domain set --max-age"`},
+	{advised, "maximal_queue_lifetime", "", `customers' mail does not expire unless you run "bsmtpd domain set DOMAIN --max-age 5d"`},
 	{advised, "defer_transports", "", "bsmtpd delivers mail without waiting for ETRN"},
 	{advised, "smtp_bind_address smtp_bind_address6", "", "see delivery.source_addresses"},
 	{advised, "smtp_host_lookup", "dns", "add the routes' host names from /etc/hosts to the new server"},

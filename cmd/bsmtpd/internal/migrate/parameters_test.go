@@ -159,6 +159,8 @@ named after the domain: 1, such as d.example`, "old")
 		"":                          "is empty",
 		"domain,login\na.example,a": `accounts:1: column "login"`,
 		"domain;account;radius_names\na.example;a;2,01235E+11":      "spreadsheet has rounded",
+		"domain,account,plan\na.example,a,gold":                     `accounts:2: plan "gold"`,
+		"domain,account,plan\na.example,a,paid\n,a,free":            "accounts:3: line 2 gives account a the paid plan",
 		"domain,account\na.example,a b":                             "accounts:2: ",
 		"domain,account\na.example,a\na.example,b":                  "accounts:3: line 2 gives a.example to account a",
 		"domain,account\nbox.example,b\na.example,anna_box.example": "accounts:3: anna_box.example is the login of a mailbox",

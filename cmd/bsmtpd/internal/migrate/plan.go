@@ -30,6 +30,7 @@ type Options struct {
 	Maildirs []string                                // patterns for the mailboxes' paths, with Dovecot's %u, %n and %d
 	Headroom int64                                   // bytes of each quota that are left for new mail
 
+	Plan         directory.Plan // for the accounts that have none in Accounts; may be empty
 	Accounts     AccountTable
 	MailboxRoute nexthop.Route // if set, the mailboxes stay on this server, and their domains become push domains
 }
@@ -40,16 +41,20 @@ type Plan struct {
 	Accounts  map[mail.Login]*Account
 	Mailboxes []*Mailbox
 	Senders   []Sender
-	Hosts     []netip.Prefix // the single hosts in mynetworks
+	Hosts     []netip.Prefix // the single hosts in mynetworks, without SendingServers
 	Networks  []netip.Prefix // its wider networks, without Hosts
 	Settings  []Setting
+
+	SendingServers map[netip.Addr]mail.Login // the single hosts in mynetworks that belong to a customer
 
 	// Takeover is set while Postfix's queue has mail for the domains. Whatever could reject that mail or forward
 	// it a second time is then postponed.
 	Takeover bool
 
-	config   *postfix.Config
-	headroom int64
+	config        *postfix.Config
+	headroom      int64
+	hostRoutes    map[netip.Addr]hostRoutes
+	domainSenders map[string]bool // the entries of Account.SendAs that come from the forward of a whole domain
 }
 
 // Findings returns what was not translated or could not be applied.
@@ -63,10 +68,12 @@ type Account struct {
 	Owner        mail.Login // set for a user mailbox
 	Addresses    []string   // the address and aliases of a user mailbox, or the address of a domain's only user
 	SendAs       []string
-	LoginAddress bool     // its login must be an address at the provider's domains
-	RADIUSNames  []string // only the names missing on the server
+	Plan         directory.Plan // empty unless the operator has chosen one
+	LoginAddress bool           // its login must be an address at the provider's domains
+	RADIUSNames  []string       // only the names missing on the server
 
-	mailbox *Mailbox // nil if the account only owns domains
+	mailbox        *Mailbox // nil if the account only owns domains
+	foreignSenders []string // its addresses in the domains of other accounts
 }
 
 // Domain is a domain for which Postfix accepts mail.
@@ -85,6 +92,7 @@ type Domain struct {
 	AddressRoutes   map[string]*AddressRoute // by address
 
 	class     class
+	nextHops  []nexthop.Route     // all servers to which Postfix delivers its mail, even if their routes are withheld
 	users     map[string]*Mailbox // by local part
 	usesPaths bool                // virtual(8) delivers its mail, to the paths in virtual_mailbox_maps
 	usesLocal bool                // local(8) gets its mail, and applies alias_maps
@@ -148,7 +156,7 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 	p := newPlanner(cfg, server, opts)
 	p.findDomains(ctx)
 	for _, d := range p.Domains {
-		if err := server.load(ctx, cmp.Or(server.domains[d.Name].Login, opts.Accounts[d.Name].Login)); err != nil {
+		if err := server.load(ctx, p.chosenOwner(d)); err != nil {
 			return nil, err
 		}
 	}
@@ -159,9 +167,7 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 	p.router.findBackupMX(ctx, p.newPushDomains())
 	p.findUnixDomain()
 	p.findPrimaries()
-	for _, d := range p.Domains {
-		p.planOwner(d)
-	}
+	p.planOwners()
 	p.shareMailboxes()
 	for _, d := range p.Domains {
 		p.planAliases(d)
@@ -175,6 +181,7 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 	}
 	p.checkDestinations()
 	p.planLayout()
+	p.planSenderAddresses()
 	p.checkGroupSizes()
 	for _, d := range p.Domains {
 		d.limitAddresses(cfg)
@@ -183,15 +190,16 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 	p.checkAccountLimits()
 	p.reportUnusedEntries()
 	p.measureMailboxes()
-	networks := networkPlanner{cfg: cfg, restrictions: p.restrictions, outboundWaits: p.outbound.isWithheld()}
-	networks.planNetworks()
-	p.Hosts, p.Networks = networks.hosts, networks.networks
-	p.planSenders(networks.hasClients)
+	hasClients, err := p.planRelayClients(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p.planSenders(hasClients)
 	p.planSettings()
 	audit := auditor{cfg, p.router, p.Domains, p.restrictions}
 	audit.reportRestrictions()
 	audit.reportParameters()
-	if err := cmp.Or(ctx.Err(), cfg.Err(), p.planAccountTable()); err != nil {
+	if err := cmp.Or(ctx.Err(), cfg.Err(), p.planAccountTable(), p.choosePlans()); err != nil {
 		return nil, err
 	}
 	return p.Plan, nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"path"
 	"strings"
 	"testing"
@@ -31,7 +32,7 @@ func (m memFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 func (m memFS) Stat(name string) (vfs.FileInfo, error) { return m.mem.Stat(name) }
 func (m memFS) List(name string) ([]string, error)     { return m.mem.List(name) }
 
-// zone answers MX and TLSA queries.
+// zone answers MX, address and TLSA queries.
 type zone struct{ host.DNS }
 
 func (zone) MX(_ context.Context, name string) ([]*net.MX, bool, error) {
@@ -53,10 +54,17 @@ func (zone) TLSA(_ context.Context, name string) ([]host.TLSA, bool, error) {
 	return nil, false, host.NotFoundError(name, host.ErrNoRecord)
 }
 
+func (zone) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error) {
+	if name == "nine.example" {
+		return []netip.Addr{netip.MustParseAddr("192.0.2.9")}, false, nil
+	}
+	return nil, false, host.NotFoundError(name, host.ErrNoRecord)
+}
+
 func (zone) CNAME(_ context.Context, name string) (string, bool, error) { return name, false, nil }
 
 // planFiles plans a configuration for a server with only the existing accounts. text is main.cf, followed by other
-// files that each start with a line "-- NAME". The files queue, accept, accounts and mailbox-route stand for those
+// files that each start with a line "-- NAME". The files queue, accept, accounts, plan and mailbox-route stand for those
 // flags, and smarthost for the server's setting.
 func planFiles(t *testing.T, text string, existing ...mail.Login) (*Plan, *Changes, error) {
 	t.Helper()
@@ -86,6 +94,8 @@ func planFiles(t *testing.T, text string, existing ...mail.Login) (*Plan, *Chang
 			opts.Accounts, err = ReadAccountTable(strings.NewReader(content), name, nil)
 		case "mailbox-route":
 			opts.MailboxRoute, err = nexthop.Parse(content)
+		case "plan":
+			opts.Plan, err = ParsePlan(content)
 		case "smarthost":
 			server.smarthost, err = nexthop.Parse(content)
 		}

@@ -165,6 +165,7 @@ func (p *planner) measureMailboxes() {
 		if m.configured != "" {
 			candidates = append(candidates, path.Join(m.configured, "Maildir"), m.configured)
 		}
+		p.reportSieve(m, candidates)
 		for _, name := range candidates {
 			if size, err := p.mailboxSize(name); err == nil {
 				m.Path, m.Bytes = name, size

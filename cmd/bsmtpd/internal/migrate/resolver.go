@@ -67,6 +67,15 @@ func (r *resolver) mx(ctx context.Context, name string) ([]*net.MX, error) {
 	return records, nil
 }
 
+// addrs returns a host's IP addresses, or none if the lookup fails.
+func (r *resolver) addrs(ctx context.Context, name string) (addrs []netip.Addr) {
+	_ = r.query(ctx, func(ctx context.Context) (err error) {
+		addrs, _, err = r.dns.Addrs(ctx, name)
+		return err
+	})
+	return addrs
+}
+
 // hasTLSA reports whether a route's server publishes TLSA records.
 func (r *resolver) hasTLSA(ctx context.Context, route nexthop.Route) (bool, error) {
 	if _, err := netip.ParseAddr(route.Host); err == nil {
@@ -84,12 +93,12 @@ func (r *resolver) hasTLSA(ctx context.Context, route nexthop.Route) (bool, erro
 	return len(records) > 0, err
 }
 
-// forEachParallel calls a function that makes lookups for each domain.
-func forEachParallel(domains []*Domain, fn func(*Domain)) {
+// forEachParallel calls a function that makes lookups for each item.
+func forEachParallel[T any](items []T, fn func(T)) {
 	var g errgroup.Group
 	g.SetLimit(maxParallelLookups)
-	for _, d := range domains {
-		g.Go(func() error { fn(d); return nil })
+	for _, item := range items {
+		g.Go(func() error { fn(item); return nil })
 	}
 	_ = g.Wait() // nothing fails
 }

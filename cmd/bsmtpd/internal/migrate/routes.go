@@ -54,12 +54,19 @@ func (r *router) planRoutes(ctx context.Context, d *Domain, t transport) {
 		hops = append(hops, more...)
 	}
 	hops = append(hops[:1:1], slices.DeleteFunc(slices.Clone(hops), func(h hop) bool { return h.Route == hops[0].Route })...)
+	d.addNextHops(hops)
 	if len(hops) > 2 {
 		r.cfg.Notef(t.source, "%s has only one fallback route; not used: %s", d.Name, joinHops(hops[2:]))
 	}
 	d.Route = waitingRoute
 	if hops = append(hops, hop{}); r.isUsable(d.Name, hops[0]) && r.isUsable(d.Name, hops[1]) {
 		d.Route, d.Fallback = hops[0].Route, hops[1].Route
+	}
+}
+
+func (d *Domain) addNextHops(hops []hop) {
+	for _, h := range hops {
+		d.nextHops = append(d.nextHops, h.Route)
 	}
 }
 

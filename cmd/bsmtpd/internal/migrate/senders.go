@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/filter/lists"
+	"bsmtpd/host"
 	"bsmtpd/mail"
 )
 
@@ -104,8 +105,13 @@ func (s *senderPlanner) planTable(t *postfix.Table, at postfix.Position) {
 		}
 	}
 	if withheld > 0 {
-		s.cfg.Problemf(at, "sender:"+s.exempting, "blocked senders are not translated (%d), because the earlier %s may exempt their mail; to block them anyway, run: bsmtpd block import %s",
-			withheld, s.exempting, t.Entries[0].File)
+		command := "import " + host.ShellQuote(t.Entries[0].File)
+		if t.Type == "inline" {
+			command = "add SENDER"
+		}
+		s.cfg.Problemf(at, "sender:"+s.exempting, "blocked senders are not translated (%d), "+
+			"because the earlier %s may exempt their mail; to block them anyway, run: bsmtpd block %s",
+			withheld, s.exempting, command)
 	}
 	if (t.Unreadable || t.Static != nil) && mayPermit(t) {
 		s.exempting = "check_sender_access"
@@ -168,7 +174,11 @@ func (s *senderPlanner) translate(t *postfix.Table, e postfix.Entry) (Sender, er
 		return sender, fmt.Errorf("it covers a hosted domain; against forged senders, use the filter's spoofing setting")
 	case !rejects(sender.Pattern) && strings.Contains(sender.Pattern, "."),
 		rejects(sender.Pattern) && !rejects("."+sender.Pattern) && !s.cfg.MatchesSubdomains("smtpd_access_maps"):
-		return sender, fmt.Errorf("bsmtpd can only block a domain together with its subdomains; to do so, run: bsmtpd block add %s", sender.Pattern)
+		command := "bsmtpd block add " + sender.Pattern
+		if !strings.Contains(sender.Pattern, ".") { // a top-level domain
+			command += " --force"
+		}
+		return sender, fmt.Errorf("bsmtpd can only block a domain together with its subdomains; to do so, run: %s", command)
 	}
 	return sender, nil
 }

@@ -28,7 +28,10 @@ type Server struct {
 	node        string // the name of the queried node
 	delimiters  directory.Delimiters
 	smarthost   nexthop.Route
-	maxForwards int // 0 if it is unknown
+	maxForwards int               // 0 if it is unknown
+	configured  wire.ServerLimits // zero if they are unknown
+
+	serverAddresses
 
 	// These are read for one account at a time; see load.
 	loaded    map[mail.Login]bool
@@ -44,6 +47,7 @@ func newServer(ctx context.Context, cl *client.Client) (*Server, error) {
 		domains: map[string]wire.Domain{}, senders: map[string]string{}, removed: map[string]bool{}, loaded: map[mail.Login]bool{},
 		forwards: map[string]wire.Forward{}, mailboxes: map[mail.Login]wire.UserMailbox{}, holders: map[string]mail.Login{}}
 	s.node, s.maxForwards = status.Node, status.MaxForwards
+	s.configured = status.Limits
 	s.smarthost, _ = nexthop.ParseSmarthost(status.Smarthost) // the server has formatted it
 	if status.RecipientDelimiter != nil {
 		s.delimiters = cmp.Or(directory.Delimiters(*status.RecipientDelimiter), directory.NoDelimiters)
@@ -78,7 +82,7 @@ func ReadServer(ctx context.Context, cl *client.Client) (*Server, error) {
 		}
 		s.senders[e.Whom] = e.List
 	}
-	for _, kind := range []string{"account", "domain", "forward", wire.ListBlock, wire.ListAllow} {
+	for _, kind := range []string{"account", "domain", "forward", "relay server", wire.ListBlock, wire.ListAllow} {
 		for rec, err := range cl.Audit(ctx, client.AuditFilter{Action: kind + " remove"}, client.Page{}) {
 			if err != nil {
 				return nil, err
@@ -108,16 +112,22 @@ func (s *Server) addRemoved(kind string, rec wire.AuditRecord) {
 	var details struct {
 		From    string `json:"from"`
 		Account string `json:"account"`
+		Server  string `json:"server"`
 	}
 	_ = json.Unmarshal([]byte(rec.Before+rec.After), &details) // the other kinds need no details
 	switch {
 	case kind == "forward":
 		s.removed["forward/"+s.forwardKey(details.From)] = true
+	case kind == "relay server":
+		s.removed["server/"+details.Server] = true
 	case strings.HasPrefix(rec.Object, "list/") && details.Account != "": // a customer's own entry
 	default:
 		s.removed[rec.Object] = true
 	}
 }
+
+// limits returns the server's limits, or the defaults if they are unknown.
+func (s *Server) limits() wire.ServerLimits { return cmp.Or(s.configured, defaultLimits) }
 
 // has reports whether a login is that of an account or of a loaded user mailbox.
 func (s *Server) has(login mail.Login) bool {

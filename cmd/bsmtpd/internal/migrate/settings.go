@@ -3,21 +3,35 @@ package migrate
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // Defaults of the bsmtpd settings that a plan may have to change.
 const (
-	defaultMaxMessage  = 50_000_000 // smtpd.max_message
-	defaultMaxForwards = 100        // relay.max_forwards
-	defaultDelimiter   = "+"        // node.recipient_delimiter
+	defaultMaxForwards = 100 // relay.max_forwards
+	defaultDelimiter   = "+" // node.recipient_delimiter
 )
+
+// defaultLimits are the limits of a server with the default configuration.
+var defaultLimits = wire.ServerLimits{
+	MaxMessage: 50e6, MaxSubmission: 50e6, MaxUpload: 50e6, MaxRecipients: spool.MaxRecipients,
+	Allowance: wire.Allowance{Mailboxes: 5, Space: 100 << 20},
+	Free:      wire.PlanLimits{Recipients: 50, Messages: 100, Volume: 1e9},
+	Paid:      wire.PlanLimits{Recipients: 500, Messages: 1000},
+}
+
+// maxMessageMiB is the highest value of the settings for the message size.
+const maxMessageMiB = spool.MaxBodyBytes>>20 - 1
 
 // Setting is a value for bsmtpd's configuration file, which the operator must edit.
 type Setting struct {
@@ -33,18 +47,67 @@ func (p *planner) planSettings() {
 	}
 	p.Settings = p.outbound.settings
 	p.planDelimiter(set)
-	if len(p.Hosts)+len(p.Networks) > 0 {
+	if len(p.Hosts)+len(p.Networks)+len(p.SendingServers) > 0 {
 		set("mynetworks", "relay.listen", `must include the address of smtpd.listen, as in [":25", ":587"], if clients in mynetworks use port 25`)
 	}
-	size, _ := strconv.ParseInt(p.cfg.Value("message_size_limit"), 10, 64)
-	if size == 0 {
-		p.cfg.Notef(p.cfg.Position("message_size_limit"), "bsmtpd always limits the message size; see smtpd.max_message")
-	}
-	if size = max(size, p.largestMessage); size > defaultMaxMessage {
-		set("message_size_limit", "smtpd.max_message", fmt.Sprintf("%dMiB", size>>20+1))
-	}
+	p.planMessageSize()
+	p.planRecipientLimit()
 	if p.checkForwardCounts() > cmp.Or(p.server.maxForwards, defaultMaxForwards) {
 		set("virtual_alias_maps", "relay.max_forwards", strconv.Itoa(relay.MaxForwards))
+	}
+}
+
+// highestLimit returns the highest value that a limit has in main.cf or for a public listener, and where it is set.
+// Postfix's 0, which means unlimited, becomes math.MaxInt64.
+func highestLimit(cfg *postfix.Config, name string) (highest int64, at postfix.Position) {
+	configs := []*postfix.Config{cfg}
+	for _, s := range cfg.Services() {
+		if role := roleOf(s); role == mxListener || role == submissionListener {
+			configs = append(configs, s.Config)
+		}
+	}
+	for _, c := range configs {
+		n, _ := strconv.ParseInt(c.Value(name), 10, 64) // Postfix does not start with another value
+		if n = cmp.Or(n, math.MaxInt64); n > highest {
+			highest = n
+			at = c.Position(name)
+		}
+	}
+	return highest, at
+}
+
+// planMessageSize raises the size limits for inbound mail, submissions and the copies that users save by IMAP.
+func (p *planner) planMessageSize() {
+	limits := p.server.limits()
+	size, at := highestLimit(p.cfg, "message_size_limit")
+	if size > maxMessageMiB<<20 {
+		p.cfg.Notef(at, "bsmtpd always limits the message size; smtpd.max_message (%s), relay.max_message (%s) and mailbox.max_message "+
+			"can be up to %dMiB", mail.Size(limits.MaxMessage).AsSet(), mail.Size(limits.MaxSubmission).AsSet(), maxMessageMiB)
+	}
+	if size == math.MaxInt64 {
+		size = 0
+	}
+	size = min(max(size, p.largestMessage), maxMessageMiB<<20)
+	raise := func(key string, has int64) {
+		if size > has {
+			p.Settings = append(p.Settings, Setting{key, fmt.Sprintf("%dMiB", min(size>>20+1, maxMessageMiB)), at})
+		}
+	}
+	raise("smtpd.max_message", limits.MaxMessage)
+	raise("relay.max_message", limits.MaxSubmission)
+	if len(p.Mailboxes) > 0 {
+		raise("mailbox.max_message", limits.MaxUpload)
+	}
+}
+
+// planRecipientLimit raises the listeners' limit of recipients. comparePlans reports the limits of the service plans.
+func (p *planner) planRecipientLimit() {
+	limit, at := highestLimit(p.cfg, "smtpd_recipient_limit")
+	if limit > spool.MaxRecipients {
+		p.cfg.Notef(at, "smtpd.max_recipients can be at most %d, so clients must send to further recipients separately", spool.MaxRecipients)
+	}
+	if limit = min(limit, spool.MaxRecipients); limit > int64(p.server.limits().MaxRecipients) {
+		p.Settings = append(p.Settings, Setting{"smtpd.max_recipients", fmt.Sprint(limit), at})
 	}
 }
 

@@ -45,6 +45,8 @@ func defaults() map[string]string {
 		"smtp_fallback_relay":              "$fallback_relay",
 		"smtpd_reject_unlisted_recipient":  "yes",
 		"message_size_limit":               "10240000",
+		"smtpd_recipient_limit":            "1000",
+		"fast_flush_domains":               "$relay_domains",
 		"append_dot_mydomain":              "${{$compatibility_level} <level {1} ? {yes} : {no}}",
 		"propagate_unmatched_extensions":   "canonical, virtual",
 		"default_transport":                "smtp",

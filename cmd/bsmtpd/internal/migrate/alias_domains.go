@@ -1,0 +1,70 @@
+package migrate
+
+import (
+	"cmp"
+	"slices"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/mail"
+)
+
+// An alias domain has only aliases. Users may send as an address only if their account has its domain, so an alias
+// domain joins the account that gets all of its mail.
+
+// planOwners calls planOwner for all domains, and for the alias domains last.
+func (p *planner) planOwners() {
+	var aliasDomains []*Domain
+	for _, d := range p.Domains {
+		if p.isAliasDomain(d) {
+			aliasDomains = append(aliasDomains, d)
+		} else {
+			p.planOwner(d, "")
+		}
+	}
+	for _, d := range aliasDomains {
+		var receiver mail.Login
+		if logins := slices.Compact(p.receivingAccounts(d, map[*Domain]bool{})); len(logins) == 1 {
+			receiver = logins[0]
+		}
+		p.planOwner(d, receiver)
+	}
+}
+
+func (p *planner) isAliasDomain(d *Domain) bool {
+	switch {
+	case d.Kind == directory.KindPush, d.class == classLocal, len(d.AddressRoutes) > 0, p.virtual.Incomplete(d.Name):
+		return false
+	case d.class == classAlias:
+		return true
+	}
+	users := p.recipientMaps(d)
+	return len(users.byDomain[d.Name]) == 0 && !users.Incomplete(d.Name)
+}
+
+// receivingAccounts returns the account of each destination of an alias domain, or "" if it has none. It leaves out
+// postmaster and abuse, which often go to the provider.
+func (p *planner) receivingAccounts(d *Domain, seen map[*Domain]bool) (logins []mail.Login) {
+	seen[d] = true
+	for _, e := range p.virtual.byDomain[d.Name] {
+		if mail.Address(e.Key).IsOffice() {
+			continue
+		}
+		for _, to := range postfix.SplitAddresses(e.Value) {
+			to = p.qualify(to)
+			_, name, _ := postfix.SplitAddress(to)
+			switch target := p.domainOf(to); {
+			case seen[target]:
+			case p.unixDomain != nil && p.isUnixDomain(name):
+				logins = append(logins, p.unixDomain.Login)
+			case target == nil || slices.Contains(p.server.ProviderDomains, mail.Domain(name)):
+				logins = append(logins, "")
+			case p.chosenOwner(target) == "" && p.isAliasDomain(target):
+				logins = append(logins, p.receivingAccounts(target, seen)...)
+			default:
+				logins = append(logins, cmp.Or(target.Login, p.chosenOwner(target)))
+			}
+		}
+	}
+	return logins
+}

@@ -1,0 +1,136 @@
+package migrate
+
+import (
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
+)
+
+// hostRoutes describes the routes that lead to an IP address.
+type hostRoutes struct {
+	accounts  []mail.Login
+	isLiteral bool // Postfix delivers by SMTP to the address itself; an LMTP server is the provider's, and a name may change
+}
+
+// customer returns the account whose own server the host is, or "" if the routes do not show that.
+func (h hostRoutes) customer() mail.Login {
+	if len(h.accounts) != 1 || !h.isLiteral {
+		return ""
+	}
+	return h.accounts[0]
+}
+
+// whyShared returns why customer returns "".
+func (h hostRoutes) whyShared() string {
+	switch len(h.accounts) {
+	case 0:
+		return "it is no customer's route"
+	case 1:
+		return "no SMTP route of account " + string(h.accounts[0]) + " has its literal address in Postfix"
+	}
+	return "it is the route of accounts " + abbreviate(h.accounts) + " (--accounts can make them one)"
+}
+
+// findHostRoutes indexes the planned and existing routes by IP address. It includes the routes to host names if
+// resolve is set.
+func (p *planner) findHostRoutes(ctx context.Context, resolve bool) {
+	p.hostRoutes = map[netip.Addr]hostRoutes{}
+	add := func(addr netip.Addr, isLiteral bool, logins ...mail.Login) {
+		h := p.hostRoutes[addr.Unmap()]
+		p.hostRoutes[addr.Unmap()] = hostRoutes{append(h.accounts, logins...), h.isLiteral || isLiteral}
+	}
+	byName := map[string][]mail.Login{}
+	addRoute := func(login mail.Login, host string, isPostfixSMTP bool) {
+		if addr, err := netip.ParseAddr(host); err == nil {
+			add(addr, isPostfixSMTP, login)
+		} else if resolve && host != "" && host != waitingRoute.Host {
+			byName[host] = append(byName[host], login)
+		}
+	}
+	for _, d := range p.Domains {
+		for _, r := range d.nextHops {
+			addRoute(d.Login, r.Host, !r.LMTP)
+		}
+	}
+	p.server.eachRoute(func(login mail.Login, host string) { addRoute(login, host, false) }) // a customer may have set it
+	var mu sync.Mutex
+	forEachParallel(slices.Collect(maps.Keys(byName)), func(name string) {
+		addrs := p.router.dns.addrs(ctx, name)
+		mu.Lock()
+		defer mu.Unlock()
+		for _, addr := range addrs {
+			add(addr, false, byName[name]...)
+		}
+	})
+	for addr, h := range p.hostRoutes {
+		slices.Sort(h.accounts)
+		p.hostRoutes[addr] = hostRoutes{slices.Compact(h.accounts), h.isLiteral}
+	}
+}
+
+// eachRoute calls fn for the routes of all accounts, domains and addresses.
+func (s *Server) eachRoute(fn func(login mail.Login, host string)) {
+	add := func(login mail.Login, text *string) {
+		if text != nil && *text != "" {
+			route, _ := nexthop.Parse(*text) // the server has formatted it
+			fn(login, route.Host)
+		}
+	}
+	for _, a := range s.accounts {
+		add(a.Login, new(s.defaultRoute(a.Login)))
+		add(a.Login, a.FallbackRoute)
+	}
+	for _, d := range s.domains {
+		add(d.Login, &d.Route)
+		add(d.Login, d.FallbackRoute)
+		for _, r := range d.AddressRoutes {
+			add(d.Login, &r.Route)
+		}
+	}
+}
+
+// planRelayClients divides the clients in mynetworks among the customers and the two shared accounts. A customer's host
+// becomes their sending server, which may relay and use ETRN. Unlike a fixed address, it is not a default route.
+func (p *planner) planRelayClients(ctx context.Context) (hasClients bool, err error) {
+	n := networkPlanner{cfg: p.cfg, restrictions: p.restrictions, outboundWaits: p.outbound.isWithheld()}
+	n.planNetworks()
+	hasHosts := len(n.hosts) > 0
+	if err := p.server.loadAddresses(ctx, func(login mail.Login) bool { return hasHosts || p.Accounts[login] != nil }); err != nil {
+		return false, err
+	}
+	p.findHostRoutes(ctx, hasHosts)
+	p.SendingServers = map[netip.Addr]mail.Login{}
+	n.hosts = slices.DeleteFunc(n.hosts, func(host netip.Prefix) bool {
+		login := p.server.ownerOf(host.Addr())
+		if login == "" {
+			login = p.hostRoutes[host.Addr()].customer()
+		}
+		if login != "" {
+			p.SendingServers[host.Addr()] = login
+		}
+		return login != ""
+	})
+	n.limitHosts(p.server, p.hostRoutes)
+	n.separateHosts()
+	p.Hosts = n.hosts
+	p.Networks = n.networks
+	return n.hasClients, nil
+}
+
+// maxShown limits the items of a list in a line of the report.
+const maxShown = 10
+
+// abbreviate joins the first items of a list.
+func abbreviate[S ~string](list []S) string {
+	text := strings.Join(convertAll[string](list[:min(len(list), maxShown)]), " ")
+	if len(list) > maxShown {
+		text += " ..."
+	}
+	return text
+}
