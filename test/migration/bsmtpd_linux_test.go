@@ -18,7 +18,10 @@ import (
 	"bsmtpd/test/harness"
 )
 
-const bsmtpdAddr = "127.0.0.1:20025"
+const (
+	bsmtpdAddr     = "127.0.0.1:20025"
+	submissionAddr = "127.0.0.1:20587" // has its own size limit
+)
 
 // migrated is a bsmtpd server after the migration.
 type migrated struct {
@@ -36,13 +39,16 @@ func migrate(t *testing.T, c *config) *migrated {
 	from, data := t.TempDir(), t.TempDir()
 	c.write(t, from, "")
 	mountEmpty(t, data) // saves the time for fsync
+	cert, key, err := harness.WriteSelfSignedCert(t.TempDir(), "mx.new.example")
+	must(t, err)
 	m := &migrated{t: t, users: map[string]string{}, Server: harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"node.data_dir": data + "/data", "node.hostname": "mx.new.example", "node.provider_domains": []string{"new.example"},
 		"smtpd.listen": []string{bsmtpdAddr}, "smtpd.greet_wait": 0, "relay.srs_domain": "new-mail.example",
+		"smtpd.tls_cert": cert, "smtpd.tls_key": key,
 		"delivery.smarthost": nil, "delivery.own_networks": []string{"203.0.113.0/24"}, "delivery.linger": "1ms",
 	}))}
 	m.Start()
-	args := []string{"migrate", "postfix", "--from", from, "--maildirs", mailDir + "/%d/%n", "--maildirs", mailDir + "/%u"}
+	args := []string{"migrate", "postfix", "--from", from, "--plan", c.plan, "--maildirs", mailDir + "/%d/%n", "--maildirs", mailDir + "/%u"}
 	var plan string
 	for { // a setting can resolve a problem, after which the plan needs further settings
 		plan = m.Try(append(args, "--dry-run")...).Stdout
@@ -80,7 +86,7 @@ func (m *migrated) settings(plan string) harness.Settings {
 		}
 		switch key {
 		case "relay.listen":
-			settings[key] = []string{bsmtpdAddr}
+			settings[key] = []string{bsmtpdAddr, submissionAddr}
 		case "delivery.smarthost_password_file":
 			file := filepath.Join(m.t.TempDir(), "password")
 			must(m.t, os.WriteFile(file, []byte(saslPassword), 0o600))

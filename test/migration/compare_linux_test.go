@@ -62,8 +62,6 @@ func (d difference) isDeliberate(report string) bool {
 	case domainOf(d.recipient) == oldHostname && !d.bsmtpd.accepted(): // the old server's hostname is left out
 	case slices.ContainsFunc(d.missing, isAtOldServer) && // nor do users keep addresses there
 		slices.Equal(rewritten(d.postfix.deliveries, withoutDomain), rewritten(d.bsmtpd.deliveries, withoutDomain)):
-	case len(d.missing) == 0 && len(d.extra) == 1 && (strings.HasPrefix(d.extra[0].recipient, "account ") || len(d.postfix.deliveries) == 0 && d.extra[0].recipient == d.recipient) && // a forward keeps the mail that Postfix bounces
-		strings.Contains(report, "addresses in "+domainOf(d.recipient)+" whose destination does not exist"):
 	case len(d.missing) > 0 && slices.Equal(rewritten(d.postfix.deliveries, removeTag), rewritten(d.bsmtpd.deliveries, removeTag)) && // a forward does not pass on the tag
 		!slices.ContainsFunc(d.missing, func(want delivery) bool { return strings.EqualFold(want.recipient, d.recipient) }):
 	default:

@@ -42,6 +42,8 @@ type config struct {
 	origin   string              // the value of myorigin
 	domains  []string            // the domains that it may accept mail for
 	valid    []string            // the addresses that it is meant to accept
+	requests []request
+	plan     string // the operator's choice for --plan
 }
 
 func (c *config) String() string {
@@ -87,11 +89,20 @@ type generator struct {
 	exactNames bool     // relay_domains does not match subdomains
 	hopsInUse  []string // as written, for the keys of smtp_tls_policy_maps
 	localNames bool     // mydestination has a domain of its own
+
+	aliasesWholeDomain bool // the school's alias domain has one "@domain" entry
 }
 
 func generate(seed uint64) *config {
 	g := &generator{r: rand.New(rand.NewPCG(seed, 0)), config: &config{origin: oldHostname,
 		files: map[string]string{"master.cf": standardServices}, indexed: map[string][]string{}, aliases: map[string][]string{}}}
+	if seed%4 == 0 { // any eight seeds in a row cover both alternatives
+		if g.aliasesWholeDomain = seed%8 == 0; g.aliasesWholeDomain {
+			g.plan = "paid"
+		}
+		g.provider()
+		return g.config
+	}
 	g.general()
 	g.relayhost()
 	if g.percent(50) {
@@ -278,20 +289,29 @@ func (g *generator) relayDomains() {
 	}
 }
 
-func (g *generator) mailboxDomains() {
-	domains := g.some("box.example", "club.example")
-	g.setDomains("virtual_mailbox_domains", domains)
+func (g *generator) mailboxStore() {
 	g.set("virtual_mailbox_base", mailDir)
 	g.set("virtual_uid_maps", fmt.Sprint("static:", mailUID))
 	g.set("virtual_gid_maps", fmt.Sprint("static:", mailUID))
+}
+
+func (g *generator) mailbox(user, domain string) {
+	g.entry("virtual_mailbox_maps", user+"@"+domain, domain+"/"+user+"/")
+	g.valid = append(g.valid, user+"@"+domain)
+	g.maildirs = append(g.maildirs, domain+"/"+user)
+}
+
+func (g *generator) mailboxDomains() {
+	domains := g.some("box.example", "club.example")
+	g.setDomains("virtual_mailbox_domains", domains)
+	g.mailboxStore()
 	if g.percent(30) {
 		g.set("virtual_transport", g.storeTransport())
 	}
 	for _, d := range domains {
 		users := g.some(unixUsers...)
 		for _, user := range users {
-			g.entry("virtual_mailbox_maps", user+"@"+d, d+"/"+user+"/")
-			g.valid, g.maildirs = append(g.valid, user+"@"+d), append(g.maildirs, d+"/"+user)
+			g.mailbox(user, d)
 		}
 		if g.percent(15) {
 			g.entry("virtual_mailbox_maps", g.pick("@", "team@")+d, d+"/"+users[0]+"/")

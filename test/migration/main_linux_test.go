@@ -31,7 +31,8 @@ func TestMain(m *testing.M) {
 }
 
 // B42: After a migration, bsmtpd accepts the same mail as Postfix, and delivers it to the same recipients, hosts and ports
-// with the same TLS requirement, unless the migration has reported a problem with that mail.
+// with the same TLS requirement, unless the migration has reported a problem with that mail. Customers keep ETRN, their
+// message sizes, recipient counts and sender addresses, unless it has reported the change.
 func TestMigratedServerMatchesPostfix(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
@@ -72,10 +73,13 @@ func checkSeed(t *testing.T, n *network, seed uint64) int {
 		}
 	}()
 	probes := c.probes()
-	want := observePostfix(t, n, c, probes)
+	want, refusals := observePostfix(t, n, c, probes)
 	m := migrate(t, c)
 	report = m.report
 	got := m.observe(n, probes)
+	if len(c.requests) > 0 {
+		m.checkRequests(n, c.requests, refusals)
+	}
 
 	var delivered, undecided, excused, failed int
 	for i, p := range probes {

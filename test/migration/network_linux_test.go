@@ -37,8 +37,11 @@ func (l tlsLevel) String() string {
 
 const (
 	lmtpPort  = "24"
+	saslPort  = "12345"
 	smtpsPort = "465"
 	caFile    = "/etc/ssl/certs/ca-certificates.crt"
+
+	witness = "witness@remote.example" // see network.witnessed
 
 	// handshakeTimeout ends a session whose client waits for a plaintext greeting on smtpsPort.
 	handshakeTimeout = 30 * time.Second
@@ -49,6 +52,8 @@ const (
 type network struct {
 	names map[string]string // by IP address
 	certs [levelsOfTLS]tls.Certificate
+
+	witnessed chan string // the envelope sender of a message to witness
 
 	mu       sync.Mutex // guards the fields below
 	level    tlsLevel
@@ -78,7 +83,7 @@ func startNetwork(t *testing.T) *network {
 	for _, prefix := range []string{"10.0.0.0/8", "192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"} {
 		harness.MustRun(t, ip, "route", "replace", "local", prefix, "dev", "lo", "src", "127.0.0.1")
 	}
-	n := &network{names: map[string]string{}}
+	n := &network{names: map[string]string{}, witnessed: make(chan string, 1)}
 	names := n.startDNS(t)
 	for _, level := range []tlsLevel{unverified, verified} {
 		cert, key, err := harness.WriteSelfSignedCert(t.TempDir(), append([]string{fmt.Sprint("level", int(level))}, names...)...)
@@ -89,7 +94,7 @@ func startNetwork(t *testing.T) *network {
 			replaceFile(t, caFile, pem)
 		}
 	}
-	for _, port := range []string{lmtpPort, "25", smtpsPort, "587", "2525", "2626"} {
+	for _, port := range []string{lmtpPort, "25", smtpsPort, "587", "2525", "2626", saslPort} {
 		l, err := net.Listen("tcp4", ":"+port)
 		must(t, err)
 		t.Cleanup(func() { l.Close() })
@@ -144,7 +149,10 @@ func (n *network) collect(outcomes []outcome) {
 	n.received = nil
 }
 
-func (n *network) record(message []byte, recipients []string, d delivery) {
+func (n *network) record(message []byte, sender string, recipients []string, d delivery) {
+	if slices.Contains(recipients, witness) {
+		n.witnessed <- sender
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.received == nil {
@@ -161,6 +169,10 @@ func (n *network) record(message []byte, recipients []string, d delivery) {
 func (n *network) serve(c net.Conn) {
 	defer c.Close()
 	addr, port, _ := net.SplitHostPort(c.LocalAddr().String())
+	if port == saslPort {
+		serveSASL(c)
+		return
+	}
 	n.mu.Lock()
 	d := delivery{hop: n.names[addr] + ":" + port, tls: n.level}
 	n.mu.Unlock()
@@ -173,6 +185,7 @@ func (n *network) serve(c net.Conn) {
 		c.SetDeadline(time.Time{})
 		c, canStartTLS = secure, false
 	}
+	var sender string
 	var recipients []string
 	r := textproto.NewReader(bufio.NewReader(c))
 	for reply := "220 " + n.names[addr] + " ESMTP\r\n"; ; {
@@ -197,6 +210,7 @@ func (n *network) serve(c net.Conn) {
 				d.login, reply = true, "235 2.7.0 ok\r\n"
 			}
 		case verb == "MAIL", verb == "RSET", verb == "NOOP":
+			sender, _, _ = strings.Cut(strings.TrimPrefix(arg, "FROM:<"), ">")
 			recipients = nil
 		case verb == "RCPT":
 			to, _, _ := strings.Cut(strings.TrimPrefix(arg, "TO:<"), ">")
@@ -207,7 +221,7 @@ func (n *network) serve(c net.Conn) {
 			if err != nil {
 				return
 			}
-			if n.record(message, recipients, d); port == lmtpPort {
+			if n.record(message, sender, recipients, d); port == lmtpPort {
 				reply = strings.Repeat(reply, len(recipients))
 			}
 		case verb == "QUIT":

@@ -133,8 +133,9 @@ func (c *config) write(t *testing.T, dir, extra string) {
 	}
 }
 
-// observePostfix runs Postfix and returns what it does with each probe. A deferred probe is sent again at the next TLS level.
-func observePostfix(t *testing.T, n *network, c *config, probes []probe) []outcome {
+// observePostfix runs Postfix and returns what it does with each probe and request. A deferred probe is sent again at
+// the next TLS level.
+func observePostfix(t *testing.T, n *network, c *config, probes []probe) ([]outcome, []error) {
 	installPostfix(t, c)
 	daemons := strings.TrimSpace(harness.MustRun(t, harness.Need(t, "postconf", "postfix"), "-h", "daemon_directory"))
 	// The shell is the first process of a PID namespace, so all of Postfix ends with it, even if the test is killed.
@@ -175,7 +176,7 @@ func observePostfix(t *testing.T, n *network, c *config, probes []probe) []outco
 	if log, _ := os.ReadFile(postfixLog); harness.Verbose() {
 		t.Logf("Postfix logged:\n%s", log)
 	}
-	return outcomes
+	return outcomes, tryRequests(t, n, postfixAddr, c.requests)
 }
 
 var (
