@@ -177,9 +177,9 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 		Filter:    filterAdapter{n.filter},
 		Outbound:  n.outbound,
 		Smarthost: n.hasSmarthost,
-		InRelayNetwork: func(a netip.Addr) bool {
-			login, _, _ := cl.Directory().RelayNetworkOf(a)
-			return login != ""
+		IsRelayClient: func(a netip.Addr) bool {
+			_, found, _ := cl.Relay().ExclusiveClientAt(a)
+			return found
 		},
 		KeepSubjects:  n.historySubjects.Load,
 		Auth:          smtpAuth{n.auth, b.failedLogins.RecordRejection},

@@ -104,6 +104,14 @@ func TestCodeDoesNotCaptureInboundMail(t *testing.T) {
 	fx.wantRepliesAt("smtpd.listen", smarthost, stranger, "5")
 }
 
+// A permanent error would make the server bounce its outbound mail.
+func TestSendingServerIsDeferredOnAPortThatDoesNotRelay(t *testing.T) {
+	const server = "198.51.100.7"
+	fx, _ := startRelayNode(t, "127.0.0.1:0")
+	fx.must(nil, fx.admin.PutRelayServer(t.Context(), "jansen", server, ""))
+	fx.wantRepliesAt("smtpd.listen", server, "MAIL FROM:<>", "250", "RCPT TO:<friend@world.example>", "454 4.7.1")
+}
+
 func TestRelayThatOnlySharesTheMXPortOffersNoCode(t *testing.T) {
 	_, b := startRelayNode(t, mxListen)
 	if b.post("/my/sending/address", "address", "198.51.100.7").wantPage("/my/sending", "198.51.100.7 cannot send mail yet"); strings.Contains(b.body, "verify.invalid") {

@@ -161,7 +161,7 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		s.tx.oneCopyPerQueue = !h.forwarder.SeparatesCopies()
 	}
 	d := res.Destination
-	switch inNetwork := s.srv.deps.InRelayNetwork; {
+	switch mayRelay := s.srv.deps.IsRelayClient; {
 	case errors.As(err, new(*policy.Rejection)):
 		return "", d, toRejection(err)
 	case err != nil:
@@ -176,7 +176,7 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		return "", d, beingMoved(to)
 	case d.DirectoryEmpty:
 		return "", d, reject(reasonRelay, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: no customers are configured yet; try again later", to))
-	case d.Kind == directory.Unknown && inNetwork != nil && inNetwork(s.client): // the operator means to relay this mail
+	case d.Kind == directory.Unknown && mayRelay != nil && mayRelay(s.client): // the operator means to relay this mail
 		return "", d, reject(reasonRelay, 454, mail.Status{4, 7, 1}, fmt.Sprintf("<%s>: relay access denied on this port; use the submission port, or add this listener to relay.listen", to))
 	case d.Kind == directory.Unknown:
 		return "", d, reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: relay access denied", to))

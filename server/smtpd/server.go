@@ -44,26 +44,26 @@ type Queue interface {
 
 // Deps holds the dependencies of a Server.
 type Deps struct {
-	Host           host.Host
-	Hostname       string // this server's name in the greeting, replies and Received headers
-	TempDir        string // for large messages; created if missing, and files named smtpd-* in it are removed
-	Queue          Queue
-	Directory      Directory
-	Usage          UsageReader
-	Limits         func() directory.Limits
-	Filter         Filter                // nil accepts everything
-	Outbound       OutboundChecker       // nil if there is no relay
-	InRelayNetwork func(netip.Addr) bool // reports whether a client is in an account's relay network; nil means no
-	Smarthost      func() bool           // reports whether outbound mail uses a smarthost; nil means no
-	Forwarder      Forwarder             // nil disables forwarding
-	RelayTester    RelayTester           // nil disables open relay tests
-	Verifier       AddressVerifier       // nil disables one-time codes for sending servers
-	CaseReplies    CaseReplies           // nil disables replies to abuse cases
-	FeedbackLoop   FeedbackLoop          // nil disables reading complaints
-	Auth           Authenticator         // nil disables AUTH
-	OnDemand       OnDemand              // nil disables ETRN and ATRN
-	Grants         GrantValidator        // nil disables revalidation of logins
-	ODMRAuth       Authenticator         // verifies the separate ATRN secrets; if nil, Auth is used
+	Host          host.Host
+	Hostname      string // this server's name in the greeting, replies and Received headers
+	TempDir       string // for large messages; created if missing, and files named smtpd-* in it are removed
+	Queue         Queue
+	Directory     Directory
+	Usage         UsageReader
+	Limits        func() directory.Limits
+	Filter        Filter                // nil accepts everything
+	Outbound      OutboundChecker       // nil if there is no relay
+	IsRelayClient func(netip.Addr) bool // reports whether a client is a sending server or in a relay network; nil means no
+	Smarthost     func() bool           // reports whether outbound mail uses a smarthost; nil means no
+	Forwarder     Forwarder             // nil disables forwarding
+	RelayTester   RelayTester           // nil disables open relay tests
+	Verifier      AddressVerifier       // nil disables one-time codes for sending servers
+	CaseReplies   CaseReplies           // nil disables replies to abuse cases
+	FeedbackLoop  FeedbackLoop          // nil disables reading complaints
+	Auth          Authenticator         // nil disables AUTH
+	OnDemand      OnDemand              // nil disables ETRN and ATRN
+	Grants        GrantValidator        // nil disables revalidation of logins
+	ODMRAuth      Authenticator         // verifies the separate ATRN secrets; if nil, Auth is used
 
 	// MovedHasRoom reports whether more mail can be accepted for an account that has moved to another cluster, given
 	// its quota in bytes.
