@@ -41,6 +41,8 @@ func TestBulkActionsSkipMailboxesThatAreNotNamed(t *testing.T) {
 			fx.wantEffect(name, wire.Action{Action: action, Filter: &f}, 1, skipped)
 		}
 		fx.wantEffect("ID", wire.Action{Action: action, IDs: []string{stored}}, 1, included)
+		queued := wire.Action{Action: action, IDs: []string{stored}, Filter: &wire.Filter{State: wire.StateQueued}}
+		fx.wantEffect("ID of queued mail", queued, 0, wire.MailboxCounts{})
 		fx.wantEffect("state", wire.Action{Action: action, All: true, Filter: &wire.Filter{State: wire.StateMailbox}}, 1, included)
 		fx.wantEffect("queue", wire.Action{Action: action, Filter: &wire.Filter{Queue: "mailbox/jansen"}}, 1, included)
 		fx.wantEffect("queues", wire.Action{Action: action, Filter: &wire.Filter{}, Queues: []string{"mailbox/jansen"}}, 1, included)
@@ -51,6 +53,23 @@ func TestBulkActionsSkipMailboxesThatAreNotNamed(t *testing.T) {
 	fx.wantEffect("all", wire.Action{Action: "release", All: true}, 1, skipped)
 	held.Undo.Since, held.Undo.Until = held.Undo.Since.Add(-time.Minute), held.Undo.Until.Add(time.Minute)
 	fx.wantEffect("undo", wire.Action{Action: "release", Filter: &wire.Filter{}, Undo: held.Undo}, 1, included)
+}
+
+// unfinalizedNode is a node whose trash does not yet keep all mail that is bounced from a mailbox.
+type unfinalizedNode struct{ *fixture }
+
+func (unfinalizedNode) CommonProtocol() (int, error) { return spool.TrashStoredVersion - 1, nil }
+
+func TestBounceSkipsStoredMailThatTheTrashCannotKeep(t *testing.T) {
+	fx, _ := withStoredMail(t)
+	id := fx.enqueue("mailbox/jansen", "", "info@jansen.example", 100, time.Hour)
+	fx.setDeps(func(d *Deps) { d.Node = unfinalizedNode{fx} })
+	for _, a := range []wire.Action{{IDs: []string{id}}, {Filter: &wire.Filter{Queue: "mailbox/jansen", Sender: "<>"}}} {
+		a.Action = "bounce"
+		if p, err := fx.admin.Act(fx.ctx(), a, nil); err != nil || p.Done != 0 || p.Failed != 1 {
+			t.Errorf("%+v: %+v, %v", a, p, err)
+		}
+	}
 }
 
 // Otherwise removing a rule's mail and then ending the rule would show that mail to the customer.

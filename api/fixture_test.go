@@ -127,6 +127,8 @@ func testConfig() Config {
 
 func (fx *fixture) ctx() context.Context { return fx.t.Context() }
 
+func (*fixture) CommonProtocol() (int, error) { return spool.TrashStoredVersion, nil }
+
 // addAccount adds an account with a domain "<login>.example" and a fixed address.
 func (fx *fixture) addAccount(login string, address ...string) {
 	fx.t.Helper()

@@ -14,6 +14,7 @@ import (
 type actionScope struct {
 	action      spool.Action
 	onlyDeleted bool // the request asks for mail that customers have deleted
+	onlyQueued  bool // the filter has no condition but wire.StateQueued, so it may be combined with IDs
 
 	formerAccount bool // a requeue may restore the mail of a former account into the account that has its login now
 }
@@ -24,6 +25,7 @@ func newActionScope(c endpoint.Caller, req *wire.Action) (actionScope, error) {
 		state = req.Filter.State
 	}
 	scope := actionScope{action: actionsByName[req.Action], onlyDeleted: req.Deleted || state == wire.StateDeleted, formerAccount: req.FormerAccount}
+	scope.onlyQueued = req.Filter != nil && *req.Filter == wire.Filter{State: wire.StateQueued}
 	switch {
 	case scope.formerAccount && !c.CanSeeDeleted():
 		return scope, mail.Fail(mail.Denied, "only the provider can restore the mail of a former account")
@@ -42,6 +44,9 @@ func newActionScope(c endpoint.Caller, req *wire.Action) (actionScope, error) {
 
 // covers reports whether the action applies to a message that was named by its ID.
 func (a actionScope) covers(h *Hit) bool {
+	if a.onlyQueued && !isQueued(h.state) {
+		return false
+	}
 	if h.state == wire.StateDeleted {
 		return a.onlyDeleted || a.action == spool.ActPurge
 	}
@@ -119,6 +124,21 @@ func (a actionScope) count(counts *wire.MailboxCounts, items []spool.Item, done 
 		}
 	}
 	counts.Add(wire.MailboxCounts{InMailboxes: int64(min(stored, done)), Deleted: int64(min(deleted, done))})
+}
+
+// rejectUnrecoverable reports whether a bounce must skip stored mail because it would neither send a DSN nor keep the
+// message in the trash. It counts the message as failed.
+func (w *actionWorker) rejectUnrecoverable(h *Hit) bool {
+	if w.cmd.Action != spool.ActBounce || h.state != wire.StateMailbox || !h.From.IsNull() {
+		return false
+	}
+	if protocol, err := w.h.Node.CommonProtocol(); err == nil && protocol >= spool.TrashStoredVersion {
+		return false
+	}
+	w.Seen++
+	w.Fail(h.ID.String() + ": until the upgrade is finalized, a bounce would permanently delete stored mail without a sender; " +
+		`use "bsmtpd queue remove"`)
+	return true
 }
 
 // warnIfDeleted adds a warning if a requeue by ID has found nothing but deleted mail.

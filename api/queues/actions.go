@@ -71,7 +71,9 @@ func (h *ActionHandler) runAction(ctx context.Context, req *wire.Action, quarant
 	if w.allowlister, err = h.newAllowlister(c, req, quarantine); err != nil {
 		return nil, err
 	}
-	if (len(req.IDs) > 0) == (req.Filter != nil || req.All) {
+	filterNarrowsIDs := len(req.IDs) > 0 && w.scope.onlyQueued
+	byFilter := req.Filter != nil && !filterNarrowsIDs
+	if (len(req.IDs) > 0) == (byFilter || req.All) {
 		return nil, mail.Fail(mail.Invalid, "specify exactly one of ids, filter and all")
 	}
 	if len(req.IDs) > 0 {
@@ -255,7 +257,7 @@ func (w *actionWorker) selectItems(hits []Hit) (out []spool.Item) {
 	for i := range hits {
 		switch h := &hits[i]; {
 		case w.onlyQueues[h.ID] != nil && !slices.Contains(w.onlyQueues[h.ID], h.Queue):
-		case !w.scope.covers(h), w.rejectFormer(h):
+		case !w.scope.covers(h), w.rejectFormer(h), w.rejectUnrecoverable(h):
 		case h.trash == nil && h.Queue.IsQuarantine() != w.quarantine:
 			fallback = append(fallback, h.item())
 		default:
@@ -320,7 +322,7 @@ func (w *actionWorker) runByFilter(m *Matcher) error {
 	var err error
 	items := make([]spool.Item, 0, spool.MaxItems)
 	for h := range w.h.Search.find(m, Cursor{}, &err) {
-		if !m.isSelected(&h) || w.scope.skipsStored(m, &h, &w.MailboxCounts) || w.rejectFormer(&h) {
+		if !m.isSelected(&h) || w.scope.skipsStored(m, &h, &w.MailboxCounts) || w.rejectFormer(&h) || w.rejectUnrecoverable(&h) {
 			continue
 		}
 		w.countMessage(&h)

@@ -157,9 +157,14 @@ func (m *Matcher) matches(msg *spool.Message) bool {
 // matchesState reports whether a message in the given state matches. It does not apply to the trash.
 func (m *Matcher) matchesState(state string) bool {
 	if m.State == wire.StateQueued {
-		return state == wire.StateActive || state == wire.StateDeferred || state == wire.StateHold
+		return isQueued(state)
 	}
 	return m.State == "" || m.State == state
+}
+
+// isQueued reports whether a message in the given state awaits delivery.
+func isQueued(state string) bool {
+	return state == wire.StateActive || state == wire.StateDeferred || state == wire.StateHold
 }
 
 // matchesSummary tests the conditions that need only a spool.MessageSummary.

@@ -286,7 +286,7 @@ type HeaderCheck struct {
 type Action struct {
 	Action string   `json:"action" enum:"hold,release,retry,bounce,remove,requeue,purge"`
 	IDs    []string `json:"ids,omitempty" maxItems:"10000" doc:"queue IDs; the action applies in every queue that contains them. For quarantined mail, quarantine/LOGIN:QUEUE_ID selects one account's copy"`
-	Filter *Filter  `json:"filter,omitempty" doc:"an alternative to ids. Mail stored in a mailbox is included only if the filter names the mailbox, the state mailbox, or an account that is inactive or has no domains"`
+	Filter *Filter  `json:"filter,omitempty" doc:"an alternative to ids; with ids, only the state waiting is allowed, which skips the copies in mailboxes. Mail stored in a mailbox is included only if the filter names the mailbox, the state mailbox, or an account that is inactive or has no domains"`
 	All    bool     `json:"all,omitempty" doc:"must be true if the filter is empty"`
 	DryRun bool     `json:"dry_run,omitempty" doc:"count the matching messages without changing them"`
 	Reason string   `json:"reason,omitempty" maxLength:"500" doc:"reason to record in the audit log"`

@@ -143,6 +143,9 @@ func (s *selection) action(reason string) wire.Action {
 	a := wire.Action{Action: s.Action, Reason: reason}
 	if len(s.IDs) > 0 {
 		a.IDs = s.IDs
+		if s.Filter.State == wire.StateQueued { // the list did not show the copies in mailboxes
+			a.Filter = &wire.Filter{State: wire.StateQueued}
+		}
 		return a
 	}
 	f := wire.Filter{}
@@ -166,6 +169,9 @@ func (s *selection) hiddenFields() url.Values {
 	q.Set("do", s.Action)
 	if len(s.IDs) > 0 {
 		q["id"] = s.IDs
+		if s.Filter.State == wire.StateQueued {
+			q.Set("state", wire.StateQueued)
+		}
 	}
 	if len(s.Queues) > 0 {
 		q.Set(fieldQueues, strings.Join(s.Queues, " "))

@@ -56,7 +56,12 @@ func (f *queueFilter) messageFilter() wire.Filter {
 	if f.Rule != "" && (err != nil || rule == 0) {
 		rule = math.MaxInt32 // an invalid rule number must match nothing; 0 would match all mail
 	}
-	return wire.Filter{Queue: f.Queue, Sender: web.AddressPattern(f.Sender), Recipient: web.AddressPattern(f.To), Whom: f.Client, MinAge: f.Older, MaxAge: f.Younger, State: f.State, Rule: rule}
+	sender := f.Sender
+	if sender != wire.UnknownSender {
+		sender = web.AddressPattern(sender)
+	}
+	return wire.Filter{Queue: f.Queue, Sender: sender, Recipient: web.AddressPattern(f.To), Whom: f.Client,
+		MinAge: f.Older, MaxAge: f.Younger, State: f.State, Rule: rule}
 }
 
 // queuesPage is the template data of the Queues page.

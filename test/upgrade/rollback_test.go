@@ -187,14 +187,19 @@ func (r *rollbackTest) forwardTwice(t *testing.T) {
 	r.ledger.expect(number, forwardAddress, remoteAddress, member)
 }
 
-// bounceStoredDSN bounces null-sender mail from a mailbox. The trash keeps it once the upgrade is finalized.
+// bounceStoredDSN bounces null-sender mail from a mailbox. This build refuses that until the trash can keep it.
 func (r *rollbackTest) bounceStoredDSN(t *testing.T) {
 	t.Helper()
 	s := r.testCluster[0]
 	if reply := submit(s.SMTP(), relayClient, "", "choir@choir.example", "Subject: failure\r\n\r\ntext\r\n"); !accepted(reply) {
 		t.Fatalf("the server replied %q", reply)
 	}
-	s.CLI("queue", "bounce", "--queue", "mailbox/choir", "--sender", "<>")
+	result := s.Try("queue", "bounce", "--queue", "mailbox/choir", "--sender", "<>")
+	if result.Code != 0 {
+		expectContains(t, result.Output(), "bsmtpd queue remove")
+	} else if s.build == buildCurrent {
+		expectContains(t, s.CLI("queue", "list", "--state", "trash", "--account", "choir"), wire.NullSender)
+	}
 }
 
 // deliverQueued delivers the mail for offlineAddress and the deferred mail.

@@ -106,6 +106,9 @@ func actOnIDs(a *cli.App, c *cobra.Command, action Action, req wire.Action, in i
 			return err
 		}
 	}
+	if action.movesToTrash() && total.InMailboxes > 0 && !req.DryRun && !a.JSON() {
+		defer a.Note("an ID also selects the copies in mailboxes, unless you add --state queued; to restore them: bsmtpd queue requeue ID")
+	}
 	return PrintActionResult(a, action, &total, req.DryRun)
 }
 

@@ -46,13 +46,17 @@ server, whichever is higher.
 
 The list includes the mail stored in mailboxes. --state queued lists only the mail that
 awaits delivery (active, deferred or on hold), like postqueue. The sender of a bounce is
-MAILER-DAEMON, and that of imported or uploaded mail is "unknown".
+MAILER-DAEMON. Imported or uploaded mail has no envelope, so its sender is "unknown" and
+its recipient LOGIN@stored.invalid.
+
+A queued message may have a copy with the same ID in a mailbox. If you pipe IDs to an
+action, give --state queued to the action too.
 
 With -o json, each line is an object with the fields of "postqueue -j", plus account,
 queue, attempts, failures and next_attempt.`,
 		Example: `  bsmtpd queue list --state queued
   bsmtpd queue list --account jansen
-  bsmtpd queue list --state queued -o json | jq -r .queue_id`,
+  bsmtpd queue list --state queued -o json | jq -r .queue_id | bsmtpd queue hold --state queued -`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			n, err := listMessages(c.Context(), a, &f, idsOnly, limit)
@@ -85,7 +89,7 @@ quarantine and the trash (removed mail that can still be restored).
 -q prints one queue ID per line, for piping to commands that accept "-". A message in
 several queues is printed once per queue. An action on an ID changes every copy of the
 message, including those in mailboxes, even if the search did not list them. To leave
-mailboxes alone, give the conditions to the action instead.
+mailboxes alone, give --state queued to the action.
 
 Exit code 3 means that nothing matched.`,
 		Example: `  bsmtpd queue search --sender @spam.example --older 4h

@@ -64,8 +64,11 @@ Exit code 3 means that nothing matched.`),
 				req.All, req.Filter = true, &filter
 			case byState && len(args) == 0:
 				return cli.Usagef("--state alone selects every message in that state; add %s to confirm", AllKeyword)
+			case byState && filter.State == wire.StateQueued:
+				req.Filter = &filter
+				return ActOnArgs(a, c, action, req, args)
 			case byFilter && len(args) > 0:
-				return cli.Usagef("select messages by ID or with flags, not both")
+				return cli.Usagef("select messages by ID or with flags, not both; only --state queued can be combined with IDs")
 			case byFilter:
 				if action.appliesToTrash() && filter.State == "" {
 					filter.State = wire.StateTrash

@@ -23,8 +23,8 @@ func (a Action) mailboxHelp() string {
 	}
 	return `
 
-Mail stored in customers' POP3/IMAP mailboxes is skipped, even with ALL. It is included
-if you:
+Mail stored in customers' POP3/IMAP mailboxes is skipped, even with ALL. --state queued,
+which can be combined with IDs, always skips it. Otherwise it is included if you:
 
   - give its queue ID
   - use --queue mailbox/LOGIN, --state mailbox or --folder
@@ -55,6 +55,7 @@ func warnSkippedMailboxes(a *cli.App, action Action, skipped int64) {
 // warnStoredIDs warns that a list of IDs includes stored mail, because an action that reads the list does not skip it.
 func warnStoredIDs(a *cli.App, stored int64) {
 	if stored > 0 {
-		a.Note("the list includes %s stored in mailboxes; an action on these IDs changes the mailboxes", output.Plural(stored, "message"))
+		a.Note("the list includes %s stored in mailboxes; an action on these IDs changes the mailboxes, unless it has --state queued",
+			output.Plural(stored, "message"))
 	}
 }
