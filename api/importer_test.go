@@ -57,7 +57,7 @@ func TestImportWarnsAboutAMailboxAliasAtTheProvidersDomains(t *testing.T) {
 	upload := (*client.Client).UpdateAccounts
 	fx.checkImport(upload, "login,aliases,domains\nschool,office,school.example(mailbox)\n", false, "1 1 0 0")
 	const file = "login,aliases\nbob@school.example,billing\n"
-	const warning = "f:2: the aliases column gives mailbox bob@school.example addresses at the provider's domains (billing)"
+	const warning = "f:2: warning: the aliases column gives mailbox bob@school.example addresses at the provider's domains (billing)"
 	fx.checkImport(upload, file, true, "1 1 0 0", warning, "{aliases  billing}")
 	fx.checkImport(upload, file, false, "1 1 0 0", warning)
 	fx.checkImport(upload, file, false, "1 0 1 0")

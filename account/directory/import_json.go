@@ -60,8 +60,8 @@ func (cs columns) MarshalJSON() ([]byte, error) {
 	return append(b.Bytes(), '}'), nil
 }
 
-// decode sets the fields from a JSON object, which may also have the ignored keys. It returns the keys that have a
-// value and those that are null, in lower case.
+// decode sets the fields from a JSON object, which may also have the ignored keys. It returns the non-null keys
+// and the null keys, in lower case.
 func (cs columns) decode(object []byte, ignored ...string) (present, nulls []string, err error) {
 	var values map[string]json.RawMessage
 	if err := unmarshalStrict(object, &values); err != nil {

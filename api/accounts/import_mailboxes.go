@@ -101,7 +101,7 @@ func mailboxAliasWarning(old, a *directory.Account) string {
 	if !a.IsMailbox() || len(added) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the aliases column gives mailbox %s addresses at the provider's domains (%s); "+
+	return fmt.Sprintf("warning: the aliases column gives mailbox %s addresses at the provider's domains (%s); "+
 		"for aliases at %s, empty that cell and add them to the mail_addresses column",
 		a.PrimaryAddress(), strings.Join(added, ", "), a.PrimaryAddress().Domain())
 }

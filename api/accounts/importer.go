@@ -417,7 +417,9 @@ func (imp *domainImporter) commit() error {
 		item := directory.PutDomain{Domain: d}
 		if old != nil {
 			item.IfVersion = old.Version
-			if d.CompleteRoutes(old, directory.RouteUnstated) == nil && old.HasSameSettings(&d) && imp.hasSameLifetimes(old, rec.Lifetimes) && len(imp.diffFilter(policy.Scope{Login: d.Login, Domain: d.Name}, rec.Filter)) == 0 {
+			hasSameSettings := d.CompleteRoutes(old, directory.RouteUnstated) == nil && old.HasSameSettings(&d)
+			scope := policy.Scope{Login: d.Login, Domain: d.Name}
+			if hasSameSettings && imp.hasSameLifetimes(old, rec.Lifetimes) && len(imp.diffFilter(scope, rec.Filter)) == 0 {
 				imp.Unchanged++
 			}
 		}

@@ -140,10 +140,10 @@ func accountSet(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "set LOGIN...",
 		Short: "Change account settings",
-		Long: `Change the specified settings of one or more accounts. --address, --alias, --radius-name
-and --relay-network replace the whole list; --add-address, --remove-address and similar
-flags change one entry. An empty value resets a spam filter setting to the provider's
-default, for example --spam "".
+		Long: `Change the specified settings of one or more accounts. --address, --alias, --radius-name,
+--relay-network and --send-as replace the whole list; --add-address, --remove-address and
+similar flags change one entry. An empty value resets a spam filter setting to the
+provider's default, for example --spam "".
 
 --route saves the route (the server to deliver to) even if that server does not accept
 mail, but then prints a warning. To test a route before saving it, use

@@ -323,6 +323,9 @@ func accountExport(a *cli.App) *cobra.Command {
 			if format != "csv" && format != "jsonl" {
 				return cli.Usagef("format %q: use csv or jsonl", format)
 			}
+			if a.JSON() && format == "csv" {
+				a.Note("warning: this export is CSV despite -o json; for JSON lines: bsmtpd account export jsonl")
+			}
 			cl, err := a.Client()
 			if err != nil {
 				return err
@@ -343,6 +346,9 @@ func domainExport(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd domain export > domains.csv",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
+			if a.JSON() {
+				a.Note("warning: this export is CSV despite -o json; for JSON lines: bsmtpd domain list -o json")
+			}
 			leading, trailing, last := policy.Columns()
 			out := textfile.NewWriter(a.Out)
 			names, unset := directory.DomainColumns()

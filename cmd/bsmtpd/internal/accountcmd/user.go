@@ -2,10 +2,12 @@ package accountcmd
 
 import (
 	"cmp"
+	"context"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
@@ -157,7 +159,7 @@ func userSessions(a *cli.App) *cobra.Command {
   bsmtpd user sessions --user account/jansen`,
 		Args: cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			principal, err := resolvePrincipal(a, user)
+			principal, err := resolvePrincipal(c.Context(), a, cl, user)
 			if err != nil {
 				return err
 			}
@@ -191,12 +193,21 @@ const principalHelp = `USER is person/NAME for staff and partners, account/LOGIN
 for the user of a mailbox.`
 
 // resolvePrincipal replaces the address in account/ADDRESS with the login of that mailbox. Other users are unchanged.
-func resolvePrincipal(a *cli.App, user string) (string, error) {
+func resolvePrincipal(ctx context.Context, a *cli.App, cl *client.Client, user string) (string, error) {
 	name, isAccount := strings.CutPrefix(user, "account/")
+	if strings.Contains(user, "@") && !strings.Contains(user, "/") {
+		return "", cli.Usagef("%s: for the user of a mailbox, write account/%[1]s", user)
+	}
 	if !isAccount {
 		return user, nil
 	}
 	login, err := a.ResolveLogin(name)
+	if mail.KindOf(err) == mail.NotFound { // a migration names an account after its only user
+		address, owner, ownerErr := cli.AddressOwner(ctx, cl, name)
+		if ownerErr == nil && owner == directory.DefaultLogin(string(address)) {
+			return "account/" + string(owner), nil
+		}
+	}
 	return "account/" + string(login), err
 }
 
@@ -210,7 +221,7 @@ log in with only a password and set up 2FA again. Verify the requester's identit
 ` + principalHelp,
 		Example: `  bsmtpd user reset-2fa person/anna`, Args: cli.ExactArgs("USER"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			principal, err := resolvePrincipal(a, args[0])
+			principal, err := resolvePrincipal(c.Context(), a, cl, args[0])
 			if err != nil {
 				return err
 			}

@@ -25,7 +25,7 @@ does not remove passkeys.
   bsmtpd user passkeys account/jansen --remove`,
 		Args: cli.ExactArgs("USER"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			principal, err := resolvePrincipal(a, args[0])
+			principal, err := resolvePrincipal(c.Context(), a, cl, args[0])
 			if err != nil {
 				return err
 			}

@@ -88,6 +88,7 @@ func (d *maildir) scanChildren(l *Listing, dir string, levels []string, progress
 		}
 		switch {
 		case slices.Contains([]string{"cur", "new", "tmp"}, e.name):
+		case e.name == ".dovecot.sieve" && !e.kind.IsDir(): // the link to the active Sieve script
 		case e.kind&fs.ModeSymlink != 0:
 			l.skipLink(d.root, child)
 		case e.kind.IsDir():

@@ -118,6 +118,7 @@ func TestUnreadableFilesAreReportedAndTheRestIsRead(t *testing.T) {
 	outside := writeTree(t, "cur/secret", "secret")
 	must(t, os.Truncate(dir+"/cur/huge", folders.MaxImportBytes+1), os.Symlink(outside+"/cur/secret", dir+"/cur/link"),
 		syscall.Mkfifo(dir+"/cur/pipe", 0o600), os.Symlink(outside, dir+"/.Outside"))
+	must(t, os.Symlink(outside+"/away.sieve", dir+"/.dovecot.sieve"))
 	l := scan(t, dir, false)
 	wantListing(t, l, "INBOX 1/5 true", `1 0000000100000001 [] "text\r\n"`, `2 0000000200000001 [] "text\r\n"`, `3 0000000300000001 [] "text\r\n"`)
 	wantReports(t, l.Problems, "cut: cannot decompress", "mail_crypt", "huge: the message exceeds", "link: path escapes", "pipe: not a regular file", ".Outside")

@@ -38,7 +38,7 @@ func (o *offlineFlags) serveCommandLine(a *cli.App) string {
 	}
 	for _, s := range o.overrides {
 		if key, value, _ := strings.Cut(s, "="); config.HasSecret(key, value) {
-			args = append(args, "--set", key+"=<SECRET>") // unquoted, so that a shell rejects it
+			args = append(args, "--set", key+"=<INSERT-SECRET-SETTING>") // unquoted, so that a shell rejects it
 		} else {
 			args = append(args, "--set", output.ShellQuote(s))
 		}
