@@ -8,6 +8,7 @@ import (
 	"bsmtpd/account/dnsrecords"
 	"bsmtpd/api/diagnose"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/outbound"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 )
@@ -35,16 +36,18 @@ func (n *Node) describeSetup() diagnose.Setup {
 }
 
 func describeLimits(c *config.Config) wire.ServerLimits {
-	free := c.Relay.Plans.Free
-	paid := c.Relay.Plans.Paid
+	describePlan := func(p outbound.FreePlan) wire.PlanLimits {
+		return wire.PlanLimits{Recipients: p.Recipients, Messages: p.Messages, Volume: int64(p.Volume),
+			RecipientsUnknown: p.RecipientsUnknown, MessagesUnknown: p.MessagesUnknown}
+	}
 	return wire.ServerLimits{
 		MaxMessage:    int64(c.SMTPD.MaxMessage),
 		MaxSubmission: int64(c.Relay.MaxMessage),
 		MaxUpload:     int64(c.Mailbox.MaxMessage),
 		MaxRecipients: c.SMTPD.MaxRecipients,
 		Allowance:     wire.Allowance{Mailboxes: c.API.Mailboxes.Max, Space: int64(c.API.Mailboxes.Space)},
-		Free:          wire.PlanLimits{Recipients: free.Recipients, Messages: free.Messages, Volume: int64(free.Volume)},
-		Paid:          wire.PlanLimits{Recipients: paid.Recipients, Messages: paid.Messages, Volume: int64(paid.Volume)},
+		Free:          describePlan(c.Relay.Plans.Free),
+		Paid:          describePlan(outbound.FreePlan(c.Relay.Plans.Paid)),
 	}
 }
 

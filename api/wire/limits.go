@@ -16,4 +16,7 @@ type PlanLimits struct {
 	Recipients int   `json:"recipients" doc:"per message; 0 for unlimited"`
 	Messages   int   `json:"messages" doc:"per account in 5 minutes; 0 for unlimited"`
 	Volume     int64 `json:"volume" doc:"bytes per domain and month, besides the allowance for inbound mail; 0 for unlimited"`
+
+	RecipientsUnknown int `json:"recipients_unknown" doc:"per message from a domain that is not the account's; 0 for no separate limit"`
+	MessagesUnknown   int `json:"messages_unknown" doc:"from such domains in 5 minutes; 0 for no separate limit"`
 }

@@ -56,8 +56,12 @@ A service plan sets an account's sending limits and price. Choose it for all cus
 --plan, or for one in the plan column of --accounts. For an account without domains, leave
 the domain column empty.
 
-A single host in mynetworks becomes a customer's sending server if its IP address is the
-route of that customer alone. It may then use ETRN, but not send as other hosted domains.
+A single host in mynetworks becomes a customer's sending server if transport_maps routes
+that customer's domain to its IP address, and no other customer's mail goes there. It may
+then use ETRN. If it sends as another hosted domain, the envelope sender is rewritten.
+
+Sieve scripts are reported if they are in a user's Maildir, in the home directory around
+it, or in a subdirectory "sieve" of either. --accept sieve accepts them for all users.
 
 The command can be repeated. It adds what is missing and removes nothing. Values that
 differ and objects that you removed are listed and kept, unless you give --overwrite.

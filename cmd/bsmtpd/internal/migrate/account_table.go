@@ -127,7 +127,8 @@ func (t AccountTable) add(at postfix.Position, domain, login, names, plan string
 }
 
 func errOtherPlan(first AccountRow) error {
-	return fmt.Errorf("line %d gives account %s the %s plan", first.Line, first.Login, first.Plan)
+	return fmt.Errorf("line %d gives account %s the %s plan; an account has one plan, so change or empty either cell",
+		first.Line, first.Login, first.Plan)
 }
 
 // choosePlans gives each account the service plan of its rows, or else Options.Plan.

@@ -49,7 +49,7 @@ func (p *planner) addressRoute(ctx context.Context, d *Domain, e *postfix.Entry,
 		p.cfg.Problemf(e.Position, "route:"+e.Key, "%s has no route, because %v; its mail waits until you run: bsmtpd domain route add %[1]s --to HOST", e.Key, err)
 		return waitingRoute
 	}
-	d.addNextHops(hops)
+	d.nextHops = append(d.nextHops, routesOf(hops)...)
 	if len(hops) > 1 {
 		p.cfg.Notef(e.Position, "the route of a single address has no fallback; not used: %s", joinHops(hops[1:]))
 	}

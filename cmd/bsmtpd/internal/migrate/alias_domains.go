@@ -3,14 +3,15 @@ package migrate
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/mail"
 )
 
-// An alias domain has only aliases. Users may send as an address only if their account has its domain, so an alias
-// domain joins the account that gets all of its mail.
+// An alias domain is another name for a domain: it has only aliases, which keep their local parts. Users may send as an
+// address only if their account has its domain, so an alias domain joins the account that gets all of its mail.
 
 // planOwners calls planOwner for all domains, and for the alias domains last.
 func (p *planner) planOwners() {
@@ -35,11 +36,30 @@ func (p *planner) isAliasDomain(d *Domain) bool {
 	switch {
 	case d.Kind == directory.KindPush, d.class == classLocal, len(d.AddressRoutes) > 0, p.virtual.Incomplete(d.Name):
 		return false
+	case !p.keepsLocalParts(d):
+		return false
 	case d.class == classAlias:
 		return true
 	}
 	users := p.recipientMaps(d)
 	return len(users.byDomain[d.Name]) == 0 && !users.Incomplete(d.Name)
+}
+
+// keepsLocalParts reports whether a domain is forwarded as a whole, or each of its aliases to the same local part. It
+// ignores postmaster and abuse.
+func (p *planner) keepsLocalParts(d *Domain) bool {
+	if e := p.virtual.Lookup("@" + d.Name); e != nil {
+		return strings.HasPrefix(e.Value, "@")
+	}
+	for _, e := range p.virtual.byDomain[d.Name] {
+		from := mail.Address(e.Key)
+		for _, to := range postfix.SplitAddresses(e.Value) {
+			if local, _, _ := postfix.SplitAddress(p.qualify(to)); !from.IsOffice() && !strings.EqualFold(local, from.Local()) {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // receivingAccounts returns the account of each destination of an alias domain, or "" if it has none. It leaves out

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
@@ -15,6 +16,9 @@ import (
 
 // serverNote marks the sending servers that a migration has added.
 const serverNote = "from mynetworks in Postfix"
+
+// foreignSenderEffect describes what happens to a relay client's mail from a domain that it may not send as.
+const foreignSenderEffect = "the envelope sender of such mail is rewritten"
 
 func hostPrefix(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
 
@@ -40,8 +44,11 @@ func (c *Changes) compareSendingServers() {
 			continue
 		}
 		c.sendingServers = append(c.sendingServers, addr)
-		c.plan.config.Notef(at, "mynetworks: %s relays and uses ETRN as account %s, within its plan, and can no longer send as other "+
-			"hosted domains; to allow some, run: bsmtpd account set %[2]s --send-as DOMAIN", addr, login)
+	}
+	if len(c.sendingServers) > 0 {
+		c.plan.config.Notef(at, "mynetworks: each server in this plan relays and uses ETRN as its account, within that account's limits, "+
+			"and can no longer send as other hosted domains (%s); to allow some, run: bsmtpd account set LOGIN --send-as DOMAIN,...",
+			foreignSenderEffect)
 	}
 }
 
@@ -64,7 +71,8 @@ func (c *Changes) putSendingServers(ctx context.Context) error {
 			}
 		}
 		object := serverObject(addr)
-		if err := c.reportRefusal(refusal, c.plan.config.Position("mynetworks"), object, object+" is not registered"); err != nil {
+		what := object + " is not registered, so it cannot relay as its customer"
+		if err := c.reportRefusal(refusal, c.plan.config.Position("mynetworks"), object, what); err != nil {
 			return err
 		}
 	}
@@ -98,6 +106,7 @@ func (c *Changes) reportETRN() {
 	if cfg.Value("fast_flush_domains") == "" {
 		return
 	}
+	lacksRoute := c.accountsLackingRoutes()
 	done := map[mail.Login]bool{}
 	for _, addr := range c.sendingServers {
 		done[c.plan.SendingServers[addr]] = true
@@ -112,21 +121,42 @@ func (c *Changes) reportETRN() {
 		}
 		done[d.Login] = true
 		cfg.Notef(d.Source, "ETRN for %s needs a login or an IP address of account %s; if the customer uses it, run %s",
-			d.Name, d.Login, c.adviseETRN(d.Login, d.Route))
+			d.Name, d.Login, c.adviseETRN(d.Login, d.Route, lacksRoute[d.Login]))
 	}
 }
 
+// accountsLackingRoutes returns the accounts that have a planned or existing push domain without a route of its own.
+func (c *Changes) accountsLackingRoutes() map[mail.Login]bool {
+	accounts := map[mail.Login]bool{}
+	for _, d := range c.plan.Domains {
+		hasRoute := d.Route.Host != "" && d.Route != waitingRoute
+		if d.Kind == directory.KindPush && !hasRoute {
+			accounts[d.Login] = true
+		}
+	}
+	for _, d := range c.server.domains {
+		if kind, _ := directory.ParseKind(d.Kind); kind == directory.KindPush && d.Route == "" {
+			accounts[d.Login] = true
+		}
+	}
+	return accounts
+}
+
 // adviseETRN returns the commands that let the server at a customer's route use ETRN. They do not let an address relay
-// that could not before.
-func (c *Changes) adviseETRN(login mail.Login, route nexthop.Route) string {
+// that could not before. An account that lacks a route gets no fixed address, which would become that route.
+func (c *Changes) adviseETRN(login mail.Login, route nexthop.Route, lacksRoute bool) string {
+	byLogin := fmt.Sprintf(`"bsmtpd relay server add %s --name etrn" and give them that login, `+
+		"which needs the submission port and may also relay", login)
 	addr, _ := netip.ParseAddr(route.Host) // the zero address has no customer
 	switch shared := c.server.sharedAccountOf(addr); {
 	case c.plan.hostRoutes[addr].customer() != login, addr.IsLoopback(), c.server.ownerOf(addr) != "":
-		return fmt.Sprintf(`"bsmtpd relay server add %s --name etrn" and give them that login`, login)
+		return byLogin
 	case shared == "" && slices.Contains(c.plan.Networks, hostPrefix(addr)):
 		return adviseServer(login, addr, networksLogin)
 	case shared != "", slices.ContainsFunc(c.plan.Networks, hostPrefix(addr).Overlaps):
 		return adviseServer(login, addr, shared)
+	case lacksRoute:
+		return byLogin
 	}
 	return fmt.Sprintf(`"bsmtpd account set %s --add-address %s"`, login, addr)
 }

@@ -48,13 +48,14 @@ func (c *Changes) compareNetworks() {
 	missing := c.withoutServers(uncovered(c.plan.Networks, slices.Concat(taken, stored)))
 	hasWide := len(wide) > 0 && len(stored) > 0
 	if c.compareRelayAccount(networksRequest{login: networksLogin, networks: missing}) || hasWide {
-		c.plan.config.Problemf(at, string(networksLogin), "mynetworks: %s may hold customers, so its clients relay as account %s, which may not send as the hosted domains; "+
-			"in a copy of main.cf, list your own servers as single hosts, and accept this problem", strings.Join(wide, " "), networksLogin)
+		c.plan.config.Problemf(at, string(networksLogin), "mynetworks: %s may hold customers, so its clients relay as account %s, "+
+			"which may not send as the hosted domains (%s); in a copy of main.cf, list your own servers as single hosts, "+
+			"and accept this problem", strings.Join(wide, " "), networksLogin, foreignSenderEffect)
 	}
 }
 
-// hostsOutsideWideNetworks returns the planned single hosts, and reports instead those that an earlier run has included in
-// a wider network. The server would refuse them.
+// hostsOutsideWideNetworks returns the planned single hosts. It omits and reports a host that an earlier run has
+// included in a wider network, because the server would refuse it.
 func (c *Changes) hostsOutsideWideNetworks() []netip.Prefix {
 	wide, _ := directory.ParseRelayNetworks(c.server.accounts[networksLogin].RelayNetworks) // the server has validated them
 	return slices.DeleteFunc(slices.Clone(c.plan.Hosts), func(host netip.Prefix) bool {

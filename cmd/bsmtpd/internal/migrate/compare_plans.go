@@ -31,6 +31,9 @@ func (c *Changes) comparePlans() {
 	addShared(networksLogin, len(c.plan.Networks))
 
 	recipients, at := highestLimit(c.plan.config, "smtpd_recipient_limit")
+	if c.server.omitsLimits() {
+		c.plan.config.Notef(at, "the server runs an older release that does not report its limits, so this plan assumes the defaults")
+	}
 	for _, plan := range slices.Sorted(maps.Keys(members)) {
 		limits := c.server.limits().Paid
 		advice := ""
@@ -72,8 +75,14 @@ func describeLimits(l wire.PlanLimits) string {
 	if l.Volume > 0 {
 		parts = append(parts, mail.Size(l.Volume).AsSet()+" per domain and month")
 	}
+	if l.RecipientsUnknown > 0 && l.RecipientsUnknown != l.Recipients {
+		parts = append(parts, fmt.Sprintf("%d recipients per message from other domains", l.RecipientsUnknown))
+	}
+	if l.MessagesUnknown > 0 && l.MessagesUnknown != l.Messages {
+		parts = append(parts, fmt.Sprintf("%d messages in 5 minutes from other domains", l.MessagesUnknown))
+	}
 	if len(parts) == 0 {
-		return "no sending limits for their own addresses"
+		return "no sending limits"
 	}
 	return "sending limits of " + strings.Join(parts, ", ")
 }
@@ -96,7 +105,7 @@ func (c *Changes) compareAllowances() {
 			Mailboxes: min(max(used[login].Mailboxes+spare, has.Mailboxes), directory.MaxMailboxes),
 			Space:     min(max(used[login].Space+int64(spare)*c.plan.headroom, has.Space), directory.MaxQuota),
 		}
-		if own == nil && standard.Mailboxes > 0 && getsMailboxes[login] {
+		if own == nil && standard.Mailboxes > 0 && getsMailboxes[login] && !c.server.omitsLimits() {
 			c.records.of(login).Allowance = &wants
 			c.note(Add, "allowance "+string(login), a.Source, "%d mailboxes with %s", wants.Mailboxes, mail.Size(wants.Space))
 			continue

@@ -188,6 +188,7 @@ func (p *planner) planDelivery(ctx context.Context, d *Domain, lookupName string
 	}
 	d.Kind = directory.KindPush
 	if parent := p.parentDomain(d.Name); stored {
+		d.staysInDovecot = true
 		d.Route = p.opts.MailboxRoute
 		d.nextHops = []nexthop.Route{d.Route}
 		if e := p.mailboxMaps.Lookup("@" + d.Name); e != nil && d.usesPaths {

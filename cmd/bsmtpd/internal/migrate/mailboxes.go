@@ -58,8 +58,8 @@ func (p *planner) planOwner(d *Domain, receiver mail.Login) {
 		d.Login = p.chosenOwner(d)
 	case receiver != "":
 		d.Login = receiver
-		p.cfg.Notef(d.Source, "the alias domain %s joins account %s, which gets its mail and may send from it; "+
-			"if it is another customer's, give it an account with --accounts", d.Name, receiver)
+		p.cfg.Notef(d.Source, "the alias domain %s joins account %s, whose migrated users may send from it "+
+			"(later mailboxes need --send-as); if it is another customer's, give it an account with --accounts", d.Name, receiver)
 	case p.unixDomain != nil && p.isUnixDomain(d.Name): // these domains have the same users
 		d.Login = cmp.Or(p.chosenOwner(p.unixDomain), directory.DefaultLogin(p.unixDomain.Name))
 	case len(users) == 1 && len(d.AddressRoutes) == 0 && d.users[""] == nil && p.unknownRecipients(d) == "" &&

@@ -115,7 +115,7 @@ func (n *networkPlanner) grant(network netip.Prefix, excluded []netip.Prefix) er
 	return err
 }
 
-// limitHosts leaves out the hosts that do not fit in their shared account. Those that it already has come first.
+// limitHosts leaves out the hosts that do not fit in their shared account. Its existing hosts come first.
 func (n *networkPlanner) limitHosts(server *Server, routes map[netip.Addr]hostRoutes) {
 	isStored := func(host netip.Prefix) bool { return server.sharedAccountOf(host.Addr()) == hostsLogin }
 	added := slices.DeleteFunc(slices.Clone(n.hosts), isStored)

@@ -29,6 +29,9 @@ const (
 	inboundTLS = "bsmtpd requires TLS for logins, but not from other mail servers or relay networks"
 	ownSenders = `users may send as their own addresses and aliases; for others, see --send-as in "bsmtpd mailbox set --help"`
 	useFilter  = "see filter.rspamd and filter.clamd"
+
+	dovecotSenders = "users whose mailboxes stay in Dovecot cannot log in to bsmtpd to send mail; keep their submission server, " +
+		`or give each a new login with "bsmtpd relay server add LOGIN --name NAME", and accept this problem`
 )
 
 // parameterClasses lists the parameters of Postfix 2.0 to 3.10. The first match applies.

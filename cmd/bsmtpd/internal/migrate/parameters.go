@@ -85,6 +85,9 @@ func (a *auditor) reportParameter(cfg *postfix.Config, name, problem string, c p
 		if advice := a.localAdvice(cfg, name); advice != "" {
 			c = parameterClass{treatment: advised, advice: advice}
 		}
+		if name == "smtpd_sasl_auth_enable" && slices.ContainsFunc(a.domains, func(d *Domain) bool { return d.staysInDovecot }) {
+			c = parameterClass{treatment: significant, advice: dovecotSenders}
+		}
 		if c.treatment == significant {
 			a.cfg.Problemf(at, problem, "%s is not translated; %s", name, c.advice)
 			return

@@ -20,16 +20,42 @@ f.example :[nine.example]
 g.example :[10.0.0.1]`, `
 add server 192.0.2.1: account a.example$
 add server 2001:db8::1: account a.example$
-as account a.example, within its plan, and can no longer send as other hosted domains
+can no longer send as other hosted domains
+!unresolved-routes
 relay networks 192.0.2.2/32 192.0.2.3/32 192.0.2.4/32 192.0.2.9/32$
 192.0.2.2 relays as account mynetworks, because it is the route of accounts b.example c.example
-192.0.2.3 relays as account mynetworks, because no SMTP route
+192.0.2.3 relays as account mynetworks, because no domain of account d.example
 192.0.2.4 relays as account mynetworks, because it is no customer's route
 !ETRN for a.example
 relay server add b.example --name etrn
 account set c.example --add-address 198.51.100.1
 !add server 10.0.0.1
 relay server add g.example 10.0.0.1`},
+
+		{"the provider's hosts", relayed + `mynetworks = 192.0.2.1 192.0.2.2 192.0.2.3
+smtp_fallback_relay = [192.0.2.1]
+relayhost = [192.0.2.2]
+-- transport
+a.example :
+tickets@a.example :[192.0.2.3]`, "!add server"},
+
+		{"an unresolved route", relayed + "mynetworks = 192.0.2.1\n-- transport\na.example :[192.0.2.1]\nb.example :[gone.example]",
+			"(gone.example)\n[unresolved-routes]"},
+
+		{"a fixed address would release withheld mail", relayed + `-- transport
+a.example :[192.0.2.1]
+b.example uucp:b
+-- accounts
+domain,account
+a.example,a
+b.example,a`, "!--add-address\nrelay server add a --name etrn"},
+
+		{"users who stay in Dovecot", school + "smtpd_sasl_auth_enable = yes\n-- mailbox-route\nlmtp://192.0.2.1",
+			"[smtpd_sasl_auth_enable]\n!password --import"},
+
+		{"a forwarded domain", school + `virtual_alias_domains = a.example club.example
+virtual_alias_maps = inline:{anna@a.example=anna@s.example, info@club.example=anna@s.example}`,
+			"domain a.example: account s.example,\ndomain club.example: account club.example,\ngets the mail for info@club.example"},
 
 		{"a host that may not relay", relayed + `mynetworks = !192.0.2.1 192.0.2.1 192.0.2.2
 smtpd_client_restrictions = inline:{192.0.2.2=REJECT}
@@ -58,6 +84,7 @@ b.example,a,Free
 account c.example: quota 10MiB, plan paid$
 free plan (2: a eva) have sending limits of 50 recipients
 paid plan (1: c.example) have sending limits of 500 recipients
+5 recipients per message from other domains, 10 messages in 5 minutes from other domains
 [account:typo]`},
 
 		{"limits", school + "smtpd_recipient_limit = 5000\n-- master.cf\n587 inet n - n - - smtpd -o message_size_limit=104857600", `

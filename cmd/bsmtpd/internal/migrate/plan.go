@@ -93,9 +93,12 @@ type Domain struct {
 
 	class     class
 	nextHops  []nexthop.Route     // all servers to which Postfix delivers its mail, even if their routes are withheld
+	ownHops   []nexthop.Route     // the next hops from its own entry in transport_maps; the others may be the provider's
 	users     map[string]*Mailbox // by local part
 	usesPaths bool                // virtual(8) delivers its mail, to the paths in virtual_mailbox_maps
 	usesLocal bool                // local(8) gets its mail, and applies alias_maps
+
+	staysInDovecot bool // its mailboxes are not migrated; see Options.MailboxRoute
 }
 
 // withholdRoute makes the mail of a push domain wait.

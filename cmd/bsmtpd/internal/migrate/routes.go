@@ -42,6 +42,9 @@ func (r *router) planRoutes(ctx context.Context, d *Domain, t transport) {
 		r.cfg.Problemf(t.source, "route:"+d.Name, "%s has no route, because %v; its mail waits until you run: bsmtpd domain route %[1]s HOST", d.Name, err)
 		return
 	}
+	if t.specific {
+		d.ownHops = routesOf(hops)
+	}
 	c := newSMTPClient(t)
 	for _, spec := range c.Words(c.prefix + "fallback_relay") {
 		if r.isMX(ctx, d.Name, t) { // Postfix then ignores the parameter
@@ -54,7 +57,7 @@ func (r *router) planRoutes(ctx context.Context, d *Domain, t transport) {
 		hops = append(hops, more...)
 	}
 	hops = append(hops[:1:1], slices.DeleteFunc(slices.Clone(hops), func(h hop) bool { return h.Route == hops[0].Route })...)
-	d.addNextHops(hops)
+	d.nextHops = routesOf(hops)
 	if len(hops) > 2 {
 		r.cfg.Notef(t.source, "%s has only one fallback route; not used: %s", d.Name, joinHops(hops[2:]))
 	}
@@ -64,10 +67,11 @@ func (r *router) planRoutes(ctx context.Context, d *Domain, t transport) {
 	}
 }
 
-func (d *Domain) addNextHops(hops []hop) {
+func routesOf(hops []hop) (routes []nexthop.Route) {
 	for _, h := range hops {
-		d.nextHops = append(d.nextHops, h.Route)
+		routes = append(routes, h.Route)
 	}
+	return routes
 }
 
 func joinHops(hops []hop) string {

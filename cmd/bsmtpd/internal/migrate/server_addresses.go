@@ -13,7 +13,7 @@ import (
 
 // serverAddresses are the IP addresses of a server's accounts.
 type serverAddresses struct {
-	sendingServers map[netip.Addr]wire.RelayServer // without those that only a one-time code has verified
+	sendingServers map[netip.Addr]wire.RelayServer // excludes servers verified only by a one-time code
 	fixedAddresses map[netip.Addr]mail.Login
 	relayNetworks  map[netip.Prefix]mail.Login
 	identifiable   map[mail.Login]bool // the accounts with a fixed address, sending server or sending account

@@ -26,8 +26,8 @@ const (
 var defaultLimits = wire.ServerLimits{
 	MaxMessage: 50e6, MaxSubmission: 50e6, MaxUpload: 50e6, MaxRecipients: spool.MaxRecipients,
 	Allowance: wire.Allowance{Mailboxes: 5, Space: 100 << 20},
-	Free:      wire.PlanLimits{Recipients: 50, Messages: 100, Volume: 1e9},
-	Paid:      wire.PlanLimits{Recipients: 500, Messages: 1000},
+	Free:      wire.PlanLimits{Recipients: 50, Messages: 100, Volume: 1e9, RecipientsUnknown: 5, MessagesUnknown: 10},
+	Paid:      wire.PlanLimits{Recipients: 500, Messages: 1000, RecipientsUnknown: 500, MessagesUnknown: 1000},
 }
 
 // maxMessageMiB is the highest value of the settings for the message size.
@@ -48,7 +48,8 @@ func (p *planner) planSettings() {
 	p.Settings = p.outbound.settings
 	p.planDelimiter(set)
 	if len(p.Hosts)+len(p.Networks)+len(p.SendingServers) > 0 {
-		set("mynetworks", "relay.listen", `must include the address of smtpd.listen, as in [":25", ":587"], if clients in mynetworks use port 25`)
+		set("mynetworks", "relay.listen",
+			`must include the address of smtpd.listen, as in [":25", ":587"], if clients in mynetworks use port 25 (not checked)`)
 	}
 	p.planMessageSize()
 	p.planRecipientLimit()

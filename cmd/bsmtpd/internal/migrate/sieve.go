@@ -1,6 +1,8 @@
 package migrate
 
 import (
+	"errors"
+	"io/fs"
 	"path"
 	"slices"
 	"strings"
@@ -13,11 +15,11 @@ import (
 func (p *planner) reportSieve(m *Mailbox, maildirs []string) {
 	local, _, _ := postfix.SplitAddress(m.Address)
 	for _, dir := range maildirs {
-		script := p.findSieveScript(dir)
+		script := p.findSieveScript(m, dir)
 		parent := path.Dir(path.Clean(dir))
 		isInHome := path.Base(dir) == "Maildir" || path.Base(parent) == local || path.Base(parent) == m.Address
 		if script == "" && isInHome {
-			script = p.findSieveScript(parent)
+			script = p.findSieveScript(m, parent)
 		}
 		if script != "" {
 			p.cfg.Problemf(m.source, "sieve:"+m.Address, "%s has a Sieve script (%s), whose filters, redirects and vacation replies stop; "+
@@ -29,9 +31,13 @@ func (p *planner) reportSieve(m *Mailbox, maildirs []string) {
 
 // findSieveScript returns a script at Dovecot's usual places in a home directory, or "". It lists the directory,
 // because the link to the active script may be broken in a copy.
-func (p *planner) findSieveScript(home string) string {
+func (p *planner) findSieveScript(m *Mailbox, home string) string {
 	for _, dir := range []string{home, path.Join(home, "sieve")} {
-		names, _ := p.opts.FS.List(dir) // most users have no such directory
+		names, err := p.opts.FS.List(dir) // most users have no such directory
+		if errors.Is(err, fs.ErrPermission) {
+			p.cfg.Notef(m.source, "%s may have a Sieve script: %v", m.Address, err)
+			break
+		}
 		slices.Sort(names)
 		for _, name := range names {
 			if !strings.HasSuffix(name, ".sieve") {
