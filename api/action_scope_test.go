@@ -55,15 +55,10 @@ func TestBulkActionsSkipMailboxesThatAreNotNamed(t *testing.T) {
 	fx.wantEffect("undo", wire.Action{Action: "release", Filter: &wire.Filter{}, Undo: held.Undo}, 1, included)
 }
 
-// unfinalizedNode is a node whose trash does not yet keep all mail that is bounced from a mailbox.
-type unfinalizedNode struct{ *fixture }
-
-func (unfinalizedNode) CommonProtocol() (int, error) { return spool.TrashStoredVersion - 1, nil }
-
 func TestBounceSkipsStoredMailThatTheTrashCannotKeep(t *testing.T) {
 	fx, _ := withStoredMail(t)
 	id := fx.enqueue("mailbox/jansen", "", "info@jansen.example", 100, time.Hour)
-	fx.setDeps(func(d *Deps) { d.Node = unfinalizedNode{fx} })
+	fx.unfinalized = true
 	for _, a := range []wire.Action{{IDs: []string{id}}, {Filter: &wire.Filter{Queue: "mailbox/jansen", Sender: "<>"}}} {
 		a.Action = "bounce"
 		if p, err := fx.admin.Act(fx.ctx(), a, nil); err != nil || p.Done != 0 || p.Failed != 1 {

@@ -46,7 +46,7 @@ type fixture struct {
 	commandOffset time.Duration // added to the time of commands only
 	clockOffset   time.Duration // added to both Now and the time of commands
 	commandErr    error         // if set, every command fails with it
-	unfinalized   bool          // mailbox changes follow protocol version 23
+	unfinalized   bool          // the cluster is at protocol version 23
 	busy          map[mail.ID]bool
 	limits        directory.Limits
 	notReady      []string
@@ -126,8 +126,6 @@ func testConfig() Config {
 }
 
 func (fx *fixture) ctx() context.Context { return fx.t.Context() }
-
-func (*fixture) CommonProtocol() (int, error) { return spool.TrashStoredVersion, nil }
 
 // addAccount adds an account with a domain "<login>.example" and a fixed address.
 func (fx *fixture) addAccount(login string, address ...string) {

@@ -48,8 +48,8 @@ func ForwardIDs(dir directory.Reader, account mail.Login) (ids []ForwardID, err 
 	return ids, err
 }
 
-// ReportForwards describes an account's forwards, and those that the source of its move has. It omits damaged ones,
-// and all while the account is closed for another move, so that the source keeps what it has.
+// ReportForwards describes an account's forwards, and those that the source of its move has. It omits unreadable
+// forwards, and all of them while the account is closed for another move, so that the source keeps its own.
 func ReportForwards(dir directory.Reader, account mail.Login, known []ForwardID) (reports []ForwardReport, err error) {
 	state, err := dir.MoveState(account)
 	if err != nil || state == directory.MoveClosed {
