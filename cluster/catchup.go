@@ -27,6 +27,11 @@ import (
 // that refers to a compacted entry. It also installs every snapshot, which would delete
 // acknowledged entries that follow it. See doc/design/cluster.md.
 //
+// A compacted entry cannot be compared with the leader's. Acknowledging it is still safe: only an entry of an earlier
+// term can differ, and Raft never commits one by counting acknowledgments. Demanding a newer snapshot would not work,
+// because the leader may be unable to commit without this follower. Placeholders for the compacted entries would lack
+// their terms, and pass for real entries if this node became leader.
+//
 // Requests are passed to Raft one at a time, so Raft cannot append entries or install a
 // snapshot between a check here and its handling of the request.
 type catchUpTransport struct {

@@ -30,6 +30,8 @@ var errHasPeers = errors.New("the node has peers")
 // an interrupted rename, with any name.
 //
 // The only member of a cluster gets a new cluster ID and CA, as in Rescue, so its join tokens become invalid.
+//
+// Claims under the old name are left to expire. A locally submitted file that a crash left behind may be queued twice.
 func Rename(h host.Host, dir, node string, keyring atrest.Keyring) (previous string, err error) {
 	id, needed := datadir.NeedsRename(h, dir, node)
 	if !needed {
@@ -116,6 +118,8 @@ func IfUnused(h host.Host, dir string, keyring atrest.Keyring, fn func(datadir.I
 }
 
 // checkUnused returns an error unless the log is complete and shows that no account or message was ever stored.
+//
+// It reads the log because the state would not show what has been deleted.
 func (n *Node) checkUnused() error {
 	for _, prefix := range []string{datadir.DivergedPrefix, datadir.DamagedPrefix} {
 		if dirs, err := datadir.OldDirs(n.host, n.opts.Dir, prefix); err != nil {

@@ -76,6 +76,9 @@ func dialMX(t *testing.T, n *Node) (send func(data []byte)) {
 
 // A message is read from the socket once, allocated once (as its Raft log entry), and written to disk once. Each
 // message here is a batch of its own, so the limits include the cost that a busy node shares among many.
+//
+// In memory it is copied four times: out of the kernel, into one buffer for the filter, into the single slice that Raft
+// takes, and into aligned memory for direct I/O.
 func TestCostOfAcceptingAMessage(t *testing.T) {
 	testtier.NoRace(t) // the race detector allocates, and makes sync.Pool drop buffers
 	n, add := startNode(t, "office@jansen.example")

@@ -12,9 +12,13 @@ import (
 // The state has two copies of everything that reading a remote chunk needs, in different files: the location
 // under remoteChunkPrefix and packIndexPrefix, and the store and the packs' keys under copyPrefix. A salvage restores
 // each from the other.
+//
+// A location can also be recovered from the object's table of contents, and the store's ID by an adoption.
 
 // RemoteSplitKey returns a key that lies between the two copies of each record that a remote chunk needs. The state
 // store must begin a new file there, or one block of a small file would hold both copies.
+//
+// Files that an earlier release wrote are split at their next compaction.
 func RemoteSplitKey() []byte { return []byte(packIndexPrefix) }
 
 // UnknownStoreID is the ObjectStore.ID of a store whose record a salvage could not restore.

@@ -21,6 +21,8 @@ import (
 // An ID alone proves nothing, because a cluster that was restored from an older backup reuses IDs. A message is the
 // same if its ID, body ID and arrival time are. Mail that a client has copied or that has been restored before has
 // other IDs, and is recognized by its content.
+//
+// A restore therefore needs no record of the messages that it has restored.
 type comparison struct {
 	backup, live []*mailCopy
 	stored       spool.Reader

@@ -9,5 +9,8 @@
 //  3. The leader sends a snapshot with references in place of the covered chunks. [Pins] keeps its log until the
 //     follower has caught up.
 //
+// A new leader may have applied fewer entries than the previous one, and need this follower to commit more. The
+// follower then installs that leader's earlier state, and receives the rest from the log.
+//
 // [Progress] describes a catch-up for the operator. See doc/design/cluster.md.
 package bodysync
