@@ -98,7 +98,8 @@ func (p *Presence) isOnlineAt(a netip.Addr) bool {
 
 // IsReassigned reports whether a is a former session address of an account that has since been given to another
 // account. That is never so for any account's fixed address, or for an address that accounts have used at the same
-// time. now and lifetime are as for Presence.
+// time. After a lost Stop, the account seems to have the address until its next login or until the session expires.
+// now and lifetime are as for Presence.
 func (r Reader) IsReassigned(login mail.Login, a netip.Addr, now mail.Time, lifetime time.Duration) (bool, error) {
 	a = a.Unmap()
 	own, err := addressUseTable.Get(r.R, addressUseKey(a, login))
