@@ -224,3 +224,11 @@ func TestUsersCannotAccessOthersPages(t *testing.T) {
 		t.Errorf("bakker's account was\n%s\nand is\n%s", before, after)
 	}
 }
+
+func TestDemoMailboxUserCanReadMail(t *testing.T) {
+	tier.Integration(t)
+	status, text, _ := newHTTPSession(t, demo(t), "emma@smith.example").request("GET", "/my/mail", nil)
+	if status != http.StatusOK || !strings.Contains(text, "Planning van de dakkapel") {
+		t.Errorf("the inbox lacks the sample message: status %d\n%s", status, text)
+	}
+}

@@ -64,7 +64,7 @@ func (p *sampleProvider) fillMailboxes() error {
 	}
 	c := smtp.NewClient(conn)
 	defer c.Close()
-	for _, to := range []string{"jansen@lijnwerk.example", "smith@lijnwerk.example"} {
+	for _, to := range []string{"jansen@lijnwerk.example", "smith@lijnwerk.example", mailboxUser} {
 		for _, msg := range hamMessages[2:5] {
 			if err := p.sendSample(c, msg, to); err != nil {
 				return err

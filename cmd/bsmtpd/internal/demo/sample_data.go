@@ -30,6 +30,8 @@ type sampleProvider struct {
 	sent    int
 	stop    func()
 	done    chan error
+
+	mailboxPassword string // generated for mailboxUser
 }
 
 // sampleCustomer is a customer of the demo.
@@ -58,8 +60,11 @@ var sampleCustomers = []sampleCustomer{
 // mirrorPassword unlocks the mirror of jansen.example.
 const mirrorPassword = "the demo has no secrets"
 
-// createAccounts creates the sample customers with their domains and login events, and adds a mirror, a relay
-// server and a blocklist entry.
+// mailboxUser is the address of a user mailbox in the account smith.
+const mailboxUser = "emma@smith.example"
+
+// createAccounts creates the sample customers with their domains and login events, and adds a user mailbox, a mirror,
+// a relay server and a blocklist entry.
 func (p *sampleProvider) createAccounts() error {
 	p.rng = p.Host.Rand("demo town")
 	if _, err := p.client.AddAccount(p.ctx, wire.Account{Login: "postmaster"}); err != nil { // for smtpd.postmaster
@@ -93,13 +98,18 @@ func (p *sampleProvider) createAccounts() error {
 	if _, err := p.client.AddDomain(p.ctx, wire.Domain{Name: "jansen-installatie.example", Login: "jansen"}); err != nil {
 		return err
 	}
+	mailbox, err := p.client.AddUserMailbox(p.ctx, "smith", wire.AddUserMailbox{Address: mailboxUser, Password: &wire.SetPassword{}})
+	if err != nil {
+		return err
+	}
+	p.mailboxPassword = mailbox.Secret
 	if _, err := p.client.SetMirror(p.ctx, "jansen.example", wire.SetMirror{Keep: "3d", Password: mirrorPassword}); err != nil {
 		return err
 	}
 	if err := p.client.PutRelayServer(p.ctx, "drukkerij-bos", "127.0.0.1", "office server"); err != nil {
 		return err
 	}
-	_, err := p.client.PutEntry(p.ctx, wire.ListPut{ListEntry: wire.ListEntry{Whom: "@casino.example", Reason: "last week's spam run, case 4711"}})
+	_, err = p.client.PutEntry(p.ctx, wire.ListPut{ListEntry: wire.ListEntry{Whom: "@casino.example", Reason: "last week's spam run, case 4711"}})
 	return err
 }
 

@@ -183,6 +183,7 @@ func (p *sampleProvider) printCredentials() error {
 		}
 		credentials = append(credentials, credential{"customer", string(login), password.Secret})
 	}
+	credentials = append(credentials, credential{"mailbox user", mailboxUser, p.mailboxPassword})
 	url := "http://" + p.listenAddrs["api.address"][1]
 	if p.JSON() {
 		err := p.PrintJSON(map[string]any{"url": url, "doors": credentials, "data": p.dir, "smtp": p.listenAddrs["smtpd.listen"][0]})
