@@ -101,6 +101,10 @@ func (tx *Transaction) isListCurrent(rcpt *recipient, since mail.Time) (bool, er
 
 // unlistedKey identifies the attempts to deliver one message, as far as RCPT allows. Unlike retryKey, it uses the whole
 // sender address, because mistaking a new message for a retry could bounce it.
+//
+// A second message with the same sender and recipient within retryTTL still counts as a retry, so a sync that followed
+// the first message can reject it for up to an hour. A sender whose address changes at every attempt never counts as
+// retrying: if syncs are slow, it is deferred until the user exists or the message expires.
 func unlistedKey(from, to mail.Address) uint64 {
 	sum := fnv.New64a()
 	fmt.Fprint(sum, from, " ", to)

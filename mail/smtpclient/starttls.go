@@ -104,6 +104,8 @@ func (c *Conn) handshakeTLS(ctx context.Context, self *Identity, t tlsAttempt) e
 
 // certificateAdvice returns a suffix for a handshake error that was caused by a certificate that crypto/tls cannot
 // read, and "" for other errors. crypto/tls reads every certificate, even if it does not verify them.
+// It cannot read one with a non-ASCII DNS name or a critical subject key identifier, for example. go.mod allows
+// negative serial numbers.
 func certificateAdvice(err error) string {
 	if msg := err.Error(); strings.Contains(msg, "failed to parse certificate") || strings.Contains(msg, "unsupported type of public key") {
 		return "; the server needs a well-formed certificate with an RSA, Ed25519 or NIST ECDSA key"
