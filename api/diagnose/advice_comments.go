@@ -69,6 +69,8 @@ var dutchComments = strings.NewReplacer(
 	"on Exchange 2010 and older, omit", "bij Exchange 2010 en ouder zonder",
 	"append two days after pointing the MX records to us", "onderaan toevoegen als de MX-records twee dagen naar ons verwijzen",
 	"run two days after pointing the MX records to us", "uitvoeren als de MX-records twee dagen naar ons verwijzen",
+	"This affects every domain of the tenant: all their MX records must point to us.",
+	"Dit geldt voor elk domein van de tenant: al hun MX-records moeten naar ons verwijzen.",
 	"All mail reaches your server from these addresses, so an SPF check on your server",
 	"Alle e-mail komt vanaf deze adressen binnen. Een SPF-controle op uw server zou dus",
 	"would reject legitimate mail. Exempt these addresses; SPF is checked at the MX.",

@@ -116,7 +116,9 @@ func Snippets(addrs []netip.Addr) []wire.Snippet {
 			"# Apply the settings for that server, with these addresses: " + strings.Join(all, " ") + "\n"},
 		{For: PostfixLockdown, Text: "# /etc/postfix/bsmtp_clients.cidr: append two days after pointing the MX records to us\n" +
 			"0.0.0.0/0\t450 4.7.1 mail for this domain must be sent to its MX\n::/0\t450 4.7.1 mail for this domain must be sent to its MX\n"},
-		{For: Microsoft365Lockdown, Text: "# Exchange Online PowerShell: run two days after pointing the MX records to us\nSet-InboundConnector -Identity \"From provider\" -RestrictDomainsToIPAddresses $true\n"},
+		{For: Microsoft365Lockdown, Text: "# Exchange Online PowerShell: run two days after pointing the MX records to us\n" +
+			"# This affects every domain of the tenant: all their MX records must point to us.\n" +
+			"Set-InboundConnector -Identity \"From provider\" -RestrictDomainsToIPAddresses $true\n"},
 		{For: "nftables", Text: nft.String()},
 		{For: "cisco", Text: cisco.String()},
 		{For: "spf", Text: "# All mail reaches your server from these addresses, so an SPF check on your server\n" +
