@@ -99,7 +99,7 @@ func TestDocumentsNameSettingsThatExist(t *testing.T) {
 	variable := regexp.MustCompile(`\bBSMTPD_[A-Z0-9_]+[A-Z0-9]\b`)
 	fileOrDomain := strings.Fields(`cf conf csv dat exe go gz html ini json log md mod model new pem pgo png service sh sock
 		socket sum txt yaml yml com example invalid net nl org uk`)
-	otherNames := strings.Fields(`attr_filter.accounting_response bsmtpd.token file.r model.apply size.prtotal
+	otherNames := strings.Fields(`attr_filter.accounting_response bsmtpd.token file.r model.apply mx.microsoft size.prtotal
 		BSMTPD_CONFIG BSMTPD_DATA BSMTPD_SERVER BSMTPD_TOKEN BSMTPD_TEST_CORPUS BSMTPD_TEST_PROGRAM BSMTPD_TEST_SCALE BSMTPD_TEST_TIER`)
 	known := slices.AppendSeq(otherNames, maps.Keys(configSchema().sectionByPath))
 	for _, k := range configSchema().keys {
