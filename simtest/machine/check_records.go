@@ -37,6 +37,9 @@ func (r *replica) checkRemoval(p proposal, reply machine.Reply) {
 		if suspended && slices.Contains(events.RecordKinds, k) {
 			continue
 		}
+		if k.Removal == record.CleanedUp && common < k.Since { // a member that predates the kind would not clean up
+			continue
+		}
 		if k.Removal != record.Deleted && k.Removal != record.CleanedUp {
 			continue
 		}
