@@ -22,15 +22,27 @@ var (
 // After one login, each route of an account gets its backlog as soon as its own server allows, once and in order.
 func TestGeneratedBacklogs(t *testing.T) {
 	tier.LongUnderRace(t)
-	last := *scenarioCount
-	if *scenarioSeed != 0 {
-		last = *scenarioSeed
-	}
-	for seed := max(1, *scenarioSeed); seed <= last; seed++ {
+	for _, seed := range backlogSeeds() {
 		t.Run(fmt.Sprint("scenario-seed=", seed), func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) { runBacklog(t, f, seed) })
 		})
 	}
+}
+
+// backlogSeeds returns the seeds that the flags select. Two rare combinations are always among several.
+func backlogSeeds() []uint64 {
+	if *scenarioSeed != 0 {
+		return []uint64{*scenarioSeed}
+	}
+	seeds := []uint64{
+		989,  // greylisted mail counts toward an unexplained limit on bytes per connection
+		1203, // a server with CHUNKING takes one message per connection, and slows down after errors
+	}
+	for i := range *scenarioCount {
+		seeds = append(seeds, i+1)
+	}
+	slices.Sort(seeds)
+	return slices.Compact(seeds)
 }
 
 // backlogRoute is a domain of the account jansen, with its own server and backlog.
@@ -187,7 +199,10 @@ func (r *backlogRoute) deadline(m scenario.Message, user string) time.Duration {
 			d += fastRetries(r.UserDeferral.For)
 		}
 	}
-	if m.NewSender {
+	switch {
+	case m.NewSender && user == scenario.DeferredUser && r.UserDeferral.For > backlogRetry: // its early retries have ended
+		d += backlogRetry
+	case m.NewSender:
 		d += max(fastRetries(r.Greylisting.For), 5*time.Minute+10*time.Second)
 	}
 	if r.Unanswered(m) {
@@ -220,12 +235,13 @@ func (r *backlogRoute) checkDeadlines(log scenario.Log) error {
 	return nil
 }
 
-// checkConnections limits the connections that deliver nothing. The size of the backlog limits the others.
+// checkConnections limits the connections that deliver nothing. The size of the backlog limits the others. A connection
+// that has used up the server's limit on bytes does not count, because the attempt cannot continue without another.
 func (r *backlogRoute) checkConnections(log scenario.Log, connections int) error {
-	useful := map[int]bool{}
+	needed := map[int]bool{}
 	for _, e := range log {
-		if e.Delivered {
-			useful[e.Connection] = true
+		if e.Delivered || r.ConnBytes.Max > 0 && e.Refusal == r.ConnBytes.Refusal {
+			needed[e.Connection] = true
 		}
 	}
 	const perWindow, perOutage = 6, 15
@@ -239,7 +255,7 @@ func (r *backlogRoute) checkConnections(log scenario.Log, connections int) error
 			limit += perOutage
 		}
 	}
-	if n := connections - len(useful); n > limit {
+	if n := connections - len(needed); n > limit {
 		return fmt.Errorf("too many connections: %d delivered nothing, want at most %d", n, limit)
 	}
 	return nil

@@ -46,12 +46,25 @@ type conn struct {
 	answered     atomic.Int64 // messages that got a reply
 	delivered    atomic.Int64 // those with a delivered recipient
 	completed    atomic.Int64 // those with a delivered, bounced or unknown recipient
+	refusedData  atomic.Bool  // the server has refused a message after receiving it
 	isSpent      atomic.Bool  // it has reached a limit, so the remaining mail needs a new connection
 	mustFailOver atomic.Bool  // the server has deferred so much that the next one is tried
 
 	// credit is how many messages may be in flight. It is 0 while a customer's server defers mail, which then gets one
 	// envelope at a time, because many servers slow down after a few errors.
 	credit atomic.Int64
+	// expectedLimit is how many messages were answered on the worker's last spent connection, or 0.
+	expectedLimit int64
+}
+
+// maxInFlight returns how many messages may await their replies. Only one is sent past the expected limit until the
+// server answers it, because the others would waste bandwidth and count as errors.
+func (c *conn) maxInFlight() int {
+	n := min(c.credit.Load(), int64(c.cfg.WindowMessages))
+	if left := c.expectedLimit - c.answered.Load(); c.expectedLimit > 0 && left >= 0 {
+		n = min(n, left+1)
+	}
+	return int(max(1, n))
 }
 
 // wrapError adds a description to a network error. It returns local errors (an unreadable body or an expired claim)

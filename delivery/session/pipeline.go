@@ -312,7 +312,7 @@ func (p *pipeline) removeJob(j *job) {
 
 func (p *pipeline) isFull() bool {
 	n := p.tracker.count[jobInFlight]
-	return n >= p.c.cfg.WindowMessages || int64(n) >= max(1, p.c.credit.Load()) || p.win.isFull(n, p.tracker.inFlightBytes)
+	return n >= p.c.maxInFlight() || p.win.isFull(n, p.tracker.inFlightBytes)
 }
 
 // resync waits for all outstanding replies and then resets the server's transaction state with RSET.

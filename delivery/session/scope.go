@@ -84,8 +84,11 @@ func (sj *scopeJudge) mayBeConnectionLimit(kind replyKind, r mail.Reply, c *conn
 		return false
 	case topic == replyclass.ConnectionLimit:
 		return hasDelivered || !sj.onNewConn[kind] // refused mail may count toward the limit
-	case !hasDelivered, sj.a.req.ATRN != nil, topic == replyclass.FullMailbox, sj.onNewConn[kind]:
+	case sj.a.req.ATRN != nil, topic == replyclass.FullMailbox, sj.onNewConn[kind]:
 		return false
+	case !hasDelivered: // the data of refused mail may count toward a limit on bytes
+		isUnexplained := r.Temporary() && topic == replyclass.Unexplained
+		return !isOutbound && c.refusedData.Load() && kind.stage == replyclass.EndOfData && isUnexplained
 	case isOutbound:
 		return r.Temporary() && concernsTransaction && topic != replyclass.OneMessage
 	case kind.stage != replyclass.Rcpt && r.Permanent() && replyclass.MentionsLimit(r): // even a size may be that of all messages
@@ -113,6 +116,9 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn, ca
 			continue
 		}
 		kind := kindOf(j, i, r.Reply)
+		if kind.stage == replyclass.EndOfData {
+			c.refusedData.Store(true)
+		}
 		topic := replyclass.TopicOf(r.Reply)
 		if r.Status == spool.Failed && sj.isAboutVolume(j, topic, r.Reply, c) {
 			r.Status, r.Reply = spool.Deferred, temporary(volumePrefix, r.Reply)

@@ -26,6 +26,7 @@ type worker struct {
 	trace   *smtptrace.Session
 
 	policyReply     mail.Reply // defers mail that requires the TLS policy; see relaxTLSPolicy
+	expectedLimit   int64      // see conn.expectedLimit
 	noChunking      bool       // the server rejected BDAT or disconnected with several messages unconfirmed
 	onEstablished   func()     // lets extra workers start, once connected to a proven server
 	establishedOnce sync.Once  // calls onEstablished
@@ -176,6 +177,9 @@ func (w *worker) run(c *conn) {
 			w.establishedOnce.Do(w.onEstablished)
 		}
 		reconnect := w.handleConnEnd(c, w.push(c))
+		if c.isSpent.Load() {
+			w.expectedLimit = c.answered.Load()
+		}
 		c = nil
 		if !reconnect {
 			return
@@ -193,6 +197,7 @@ func (w *worker) push(c *conn) error {
 		c.Ext.Chunking = false
 	}
 	c.WriteFence = a.checkClaim
+	c.expectedLimit = w.expectedLimit
 	c.credit.Store(initialCredit)
 	if a.queue.IsOutbound() {
 		c.credit.Store(int64(a.cfg.WindowMessages))
