@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -516,7 +517,11 @@ func (sim *simulation) heal() {
 	w := sim.w
 	w.Logf("everything is healed")
 	sim.healing = true
+	deadline := slices.MaxFunc(append([]time.Time{time.Now()}, sim.timerDeadlines...), time.Time.Compare).Add(time.Hour)
 	for len(sim.timerDeadlines) > 0 {
+		if time.Now().After(deadline) { // a failed request sets another timer
+			w.Fatalf("the operator's requests still fail an hour after the last fault has ended")
+		}
 		fn := sim.timerFuncs[0]
 		sim.timerDeadlines, sim.timerFuncs = sim.timerDeadlines[1:], sim.timerFuncs[1:]
 		fn()
