@@ -62,7 +62,7 @@ func (sim *simulation) loseSyncedWrites() {
 		sim.w.TrySendMail(3, sim.randomAccount()+"@"+providerDomain)
 		for _, n := range sim.w.cluster.nodes {
 			if !n.isDown() {
-				n.cutPower()
+				n.proc.crash(0) // one node that kept its writes would restore them
 			}
 		}
 	})
