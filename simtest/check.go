@@ -281,14 +281,18 @@ func (ck *checker) queueTotals(name spool.QueueName) (bytes, messages, noticeByt
 
 // checkLoginAttempts verifies that logins trigger at most one attempt per account in each login window (guarantee
 // B6). An attempt may start some time after its login, so each attempt is matched to a separate login, and those
-// logins must be a window apart.
+// logins must be a window apart. An attempt that the session limit interrupts continues in the next session.
 func (ck *checker) checkLoginAttempts() {
 	ck.t.Helper()
 	attempts := map[string][]attempt{} // by queue
+	previous := map[string]attempt{}   // by queue
 	for _, a := range ck.journal.allAttempts() {
-		if a.cause == spool.CauseLogin.String() {
+		p := previous[a.queue]
+		continues := p.end.Sub(p.start) >= ck.config.Delivery.SessionLimit && a.start.Sub(p.end) < time.Second
+		if a.cause == spool.CauseLogin.String() && !continues {
 			attempts[a.queue] = append(attempts[a.queue], a)
 		}
+		previous[a.queue] = a
 	}
 	for login, c := range ck.peers.customers {
 		logins, last := c.loginTimes, time.Time{}

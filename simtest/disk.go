@@ -90,6 +90,12 @@ func (d *disk) setFree(free uint64) {
 	d.mem.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: free, TotalBytes: diskBytes, UsedBytes: diskBytes - free})
 }
 
+// isNearlyFull reports whether less than a quarter of the disk is free.
+func (d *disk) isNearlyFull() bool {
+	usage, err := d.mem.GetDiskUsage(dataDir)
+	return err == nil && usage.AvailBytes < diskBytes/4
+}
+
 const diskBytes = 100 << 30
 
 // Create implements vfs.FS.

@@ -87,7 +87,8 @@ func (sim *simulation) degradeLeader() {
 	}
 	const mailbox = "jansen@" + providerDomain
 	isImpaired := func(n *Node) bool {
-		return n.isDown() || n.removed || n.learner || n.disk.syncDelay.Load() > 0 || !n.acceptsPromptly(mailbox)
+		hasDiskFault := n.disk.syncDelay.Load() > 0 || n.disk.isNearlyFull() // the node may not have noticed it yet
+		return n.isDown() || n.removed || n.learner || hasDiskFault || !n.acceptsPromptly(mailbox)
 	}
 	mustRecover := w.journal.count(handingOver) == 0 && !slices.ContainsFunc(w.cluster.nodes, isImpaired)
 	faults := []struct {
