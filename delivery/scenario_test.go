@@ -38,7 +38,11 @@ func backlogSeeds() []uint64 {
 		989,  // greylisted mail counts toward an unexplained limit on bytes per connection
 		1203, // a server with CHUNKING takes one message per connection, and slows down after errors
 	}
-	for i := range *scenarioCount {
+	count := *scenarioCount
+	if tier.Race {
+		count /= 20
+	}
+	for i := range count {
 		seeds = append(seeds, i+1)
 	}
 	slices.Sort(seeds)
