@@ -243,8 +243,9 @@ func (r *backlogRoute) checkDeadlines(log scenario.Log) error {
 // that has used up the server's limit on bytes does not count, because the attempt cannot continue without another.
 func (r *backlogRoute) checkConnections(log scenario.Log, connections int) error {
 	needed := map[int]bool{}
+	isRecognizable := r.ConnBytes.Max > 0 && r.ConnBytes.Refusal != r.ClientRate.Refusal
 	for _, e := range log {
-		if e.Delivered || r.ConnBytes.Max > 0 && e.Refusal == r.ConnBytes.Refusal {
+		if e.Delivered || isRecognizable && e.Refusal == r.ConnBytes.Refusal {
 			needed[e.Connection] = true
 		}
 	}

@@ -58,6 +58,18 @@ func TestLimitPerConnectionDelaysNoOutboundMail(t *testing.T) {
 	}
 }
 
+func TestRelayDenialAfterTheDataCausesNoReconnect(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addCustomer(&fakeMX{onData: func(*mxConn, *receivedMessage) string { return "454 4.7.1 Relay access denied" }})
+		f.backlog(10, "anna")
+		f.advance(time.Second)
+		f.wantQueued(customerQueue, 10)
+		if m.connections() != 1 {
+			t.Errorf("%d connections, want 1", m.connections())
+		}
+	})
+}
+
 func TestFullMailboxCostsFewErrors(t *testing.T) {
 	forMainModes(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = replyWhile(time.Hour, "RCPT TO:<full@", "452 4.2.2 mailbox is full")

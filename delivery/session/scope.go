@@ -123,7 +123,7 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn, ca
 		if r.Status == spool.Failed && sj.isAboutVolume(j, topic, r.Reply, c) {
 			r.Status, r.Reply = spool.Deferred, temporary(volumePrefix, r.Reply)
 		}
-		if !r.Reply.Temporary() || replyclass.IsRelayDenied(r.Reply) {
+		if !r.Reply.Temporary() {
 			continue
 		}
 		if sj.deferrals == nil || len(sj.deferrals)+len(sj.onNewConn) >= maxEvidence {
@@ -132,7 +132,7 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn, ca
 		if c.answered.Load() == 0 {
 			sj.onNewConn[kind] = true
 		}
-		if !sj.a.claimResult.SchedulesRoutes || !sj.a.queue.IsAccount() {
+		if !sj.a.claimResult.SchedulesRoutes || !sj.a.queue.IsAccount() || replyclass.IsRelayDenied(r.Reply) {
 			continue
 		}
 		r.Deferral.Scope = sj.scopeOf(j, i, r.Reply, topic, c)
