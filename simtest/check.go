@@ -281,18 +281,20 @@ func (ck *checker) queueTotals(name spool.QueueName) (bytes, messages, noticeByt
 
 // checkLoginAttempts verifies that logins trigger at most one attempt per account in each login window (guarantee
 // B6). An attempt may start some time after its login, so each attempt is matched to a separate login, and those
-// logins must be a window apart. An attempt that the session limit interrupts continues in the next session.
+// logins must be a window apart. If the session limit interrupts the attempt, another route may still be due for that login.
 func (ck *checker) checkLoginAttempts() {
 	ck.t.Helper()
 	attempts := map[string][]attempt{} // by queue
-	previous := map[string]attempt{}   // by queue
+	cutOff := map[string]time.Time{}   // when the session limit last ended a session that serves a login
 	for _, a := range ck.journal.allAttempts() {
-		p := previous[a.queue]
-		continues := p.end.Sub(p.start) >= ck.config.Delivery.SessionLimit && a.start.Sub(p.end) < time.Second
-		if a.cause == spool.CauseLogin.String() && !continues {
+		isLogin := a.cause == spool.CauseLogin.String()
+		continues := a.start.Sub(cutOff[a.queue]) < time.Second
+		if isLogin && !continues {
 			attempts[a.queue] = append(attempts[a.queue], a)
 		}
-		previous[a.queue] = a
+		if (isLogin || continues) && a.end.Sub(a.start) >= ck.config.Delivery.SessionLimit {
+			cutOff[a.queue] = a.end
+		}
 	}
 	for login, c := range ck.peers.customers {
 		logins, last := c.loginTimes, time.Time{}

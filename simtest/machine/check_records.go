@@ -37,7 +37,7 @@ func (r *replica) checkRemoval(p proposal, reply machine.Reply) {
 		if suspended && slices.Contains(events.RecordKinds, k) {
 			continue
 		}
-		if k.Removal == record.CleanedUp && common < k.Since { // a member that predates the kind would not clean up
+		if k.Removal == record.CleanedUp && common < min(k.Since, 13) { // see ifAllSupport in package machine
 			continue
 		}
 		if k.Removal != record.Deleted && k.Removal != record.CleanedUp {
