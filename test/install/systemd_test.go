@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -12,10 +13,15 @@ import (
 	"bsmtpd/test/tier"
 )
 
+// containerMu lets one container run at a time. With --keep-unit they would share a cgroup, and remove each other's units.
+var containerMu sync.Mutex
+
 // boot starts systemd in the chroot's directory, as a container with a private network. Later commands run inside the
 // container. It skips the test if this machine cannot run containers.
 func (c *chroot) boot() {
 	c.t.Helper()
+	containerMu.Lock()
+	c.t.Cleanup(containerMu.Unlock)
 	options := []string{"--quiet", "--directory", c.root, "--private-network", "--register=no", "--keep-unit", "--console=pipe"}
 	if out, err := exec.Command("systemd-nspawn", append(options, "/bin/true")...).CombinedOutput(); err != nil {
 		c.t.Skipf("systemd-nspawn cannot run a container here: %v %s", err, out)
