@@ -92,7 +92,7 @@ var unlinkedRequests = map[string][]string{
 func TestScreens(t *testing.T) {
 	tier.Long(t)
 	if *screenshotDir == "" {
-		t.Skip("make screens")
+		t.Skip(tier.SkipPrefix + "make screens runs this test")
 	}
 	fx, s := demo(t), screenshots{}
 	t.Run("README", func(t *testing.T) { captureConsole(t, fx) })
