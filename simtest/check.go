@@ -292,7 +292,8 @@ func (ck *checker) checkLoginAttempts() {
 		if isLogin && !continues {
 			attempts[a.queue] = append(attempts[a.queue], a)
 		}
-		if (isLogin || continues) && a.end.Sub(a.start) >= ck.config.Delivery.SessionLimit {
+		servesLogin := isLogin || continues
+		if servesLogin && a.end.Sub(a.start) >= ck.config.Delivery.SessionLimit {
 			cutOff[a.queue] = a.end
 		}
 	}
