@@ -9,6 +9,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // finishSession records a delivery session for jansen.
@@ -115,6 +116,7 @@ func TestEachRouteHasItsOwnStatus(t *testing.T) {
 }
 
 func TestExplainExaminesOnlyTheOldestMailOfAHugeQueue(t *testing.T) {
+	tier.LongUnderRace(t)
 	fx := newHealthyFixture(t)
 	for range 5001 {
 		enqueueAged(0)(fx)

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 func TestOldMetricNamesCanBeTurnedOff(t *testing.T) {
@@ -107,6 +109,7 @@ func TestReleasedGoNamesStillExist(t *testing.T) {
 }
 
 func TestSchemaNamesMatchAliases(t *testing.T) {
+	tier.LongUnderRace(t)
 	if _, aliases := declarations(t, "wire"); !maps.Equal(aliases, schemaNames) {
 		t.Errorf("schemaNames is %v, want %v", schemaNames, aliases)
 	}

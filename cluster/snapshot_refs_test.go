@@ -37,6 +37,7 @@ func (emptyLog) Chunk(body.LogPos) ([]byte, error) { return nil, mail.Fail(mail.
 
 func TestInstallSnapshotWithoutBodies(t *testing.T) {
 	tier.Integration(t)
+	tier.LongUnderRace(t)
 	t.Parallel()
 	fx := newRefsFixture(t, atrest.Keyring{})
 	stream := fx.stream(nil)

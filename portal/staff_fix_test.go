@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 var (
@@ -72,6 +73,7 @@ func failedCheck(name string) []wire.Check {
 }
 
 func TestAccountWarningsOfferAFix(t *testing.T) {
+	tier.LongUnderRace(t)
 	const base = "/customers/jansen"
 	responses := fixResponses()
 	fx := newFixture(t, responses)

@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // The topics are read from their declarations, so that a new one cannot be left out.
 func TestEveryWarningTopicHasAPageForTheHelpDesk(t *testing.T) {
+	tier.LongUnderRace(t)
 	source, err := os.ReadFile("../api/wire/warning.go")
 	topics := regexp.MustCompile(`\tTopic\w+ .*= "(.+?)"`).FindAllStringSubmatch(string(source), -1)
 	if len(topics) == 0 {

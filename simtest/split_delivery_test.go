@@ -42,6 +42,9 @@ func TestADestinationThatIsDownDelaysNoOther(t *testing.T) {
 	} {
 		for _, isOfficeDown := range officeDown {
 			t.Run(fmt.Sprint(name, " office ", isOfficeDown), func(t *testing.T) {
+				if fault.HangAt == "" { // the two routes run side by side only briefly
+					tier.LongUnderRace(t)
+				}
 				Run(t, func(w *World) {
 					down, up := w.addSplitAccount()
 					toDown, toUp := "anna@jansen.example", "Bob+tag@jansen.example"

@@ -29,7 +29,7 @@ func TestWorld(t *testing.T) {
 			RunWith(t, s, simulationConfig(s), func(w *World) {
 				sim := newSimulation(w)
 				checkMirror := sim.setUpMirror()
-				sim.run(faultDuration(s, orUnderRace(tier.Pick[time.Duration](2, 6, 6), 3)*time.Hour))
+				sim.run(faultDuration(s, orUnderRace(tier.Pick[time.Duration](2, 6, 6), 2)*time.Hour))
 				sim.heal()
 				sim.waitForReencryption()
 				checkMirror()

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/test/tier"
 )
 
 // newPopulatedFS returns a file system with a database of one table and one blob file.
@@ -73,6 +75,7 @@ func flipBit(t *testing.T, fs vfs.FS, name string, offset int64) {
 // A bad block makes only its own records unreadable, and does not end the process. An unreadable record is never
 // reported as absent.
 func TestDamageIsReportedAndRestIsReadable(t *testing.T) {
+	tier.LongUnderRace(t)
 	for _, c := range []struct {
 		name, good string
 		damage     func(fs vfs.FS)

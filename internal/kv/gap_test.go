@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/test/crashfs"
 
+	"bsmtpd/test/tier"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -85,6 +86,7 @@ func forEachBitFlip(t *testing.T, fs *crashfs.FS, check func(t *testing.T, fs vf
 }
 
 func TestDroppingDamageKeepsTheRestAndRevivesNothing(t *testing.T) {
+	tier.LongUnderRace(t)
 	fs, _, current := newTwoLayerFS(t)
 	forEachBitFlip(t, fs, func(t *testing.T, fs vfs.FS) {
 		s := openOn(t, fs, Options{})

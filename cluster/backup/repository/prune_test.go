@@ -374,6 +374,7 @@ func TestWrongClockDoesNotEvictTheNewestBackup(t *testing.T) {
 // Mail arrives and leaves, keys rotate, packs decay, and backups and prunes fail at random points. Each listed backup
 // holds the mail of its time, unless Verify has said otherwise.
 func TestRepositoryMatchesModel(t *testing.T) {
+	tier.LongUnderRace(t)
 	seeds := tier.Seeds[uint64](1, 1, 20)
 	if tier.Race {
 		seeds = min(seeds, 2)

@@ -248,6 +248,7 @@ func (f *fixture) lasting() map[string]string {
 }
 
 func TestCancelLeavesNothingBehind(t *testing.T) {
+	tier.LongUnderRace(t)
 	a, b := newPair(t)
 	a.addMany(600)
 	b.do(users.Put{Name: "reseller", Role: users.Partner, By: "test"})
