@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"bsmtpd/test/crashfs"
-
 	"bsmtpd/test/tier"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
