@@ -260,6 +260,10 @@ func (r *backlogRoute) checkConnections(log scenario.Log, connections int) error
 			limit += perOutage
 		}
 	}
+	if r.ErrorLimits && r.LateStart.For > 0 {
+		// The server disconnects after about ten deferred messages, so trying each of them takes several connections.
+		limit += len(r.Backlog) / 10
+	}
 	if n := connections - len(needed); n > limit {
 		return fmt.Errorf("too many connections: %d delivered nothing, want at most %d", n, limit)
 	}
