@@ -36,8 +36,6 @@ type baseModel struct {
 	accounts  map[mail.Login]int64 // each account's configured quota
 	domains   map[mail.Domain]mail.Login
 	createdAt map[mail.Login]mail.Time // each account's creation time
-
-	unfinalized bool // the current entry has the previous protocol version
 }
 
 // model is the expected state, kept in maps. It receives each command and its reply in log order, and fails the run

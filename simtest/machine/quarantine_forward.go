@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -53,7 +54,7 @@ func (m *limitsModel) forwardQuarantined(index uint64, c spool.ForwardQuarantine
 		a.Enqueue.Envelope.From = "sender@world.example"
 	}
 	for _, refusal := range m.spool.refusals(a) {
-		if refusal != spool.Accepted && m.unfinalized {
+		if refusal != spool.Accepted && m.spool.protocol < relay.LargeGroupVersion {
 			kind := mail.OverQuota
 			if refusal == spool.NoAccount {
 				kind = mail.Conflict

@@ -236,7 +236,6 @@ func (sim *simulation) applyToModel(index uint64, replies []machine.Reply) {
 	sim.replyHashes = append(sim.replyHashes, h.Sum64())
 	sim.stats.entries++
 	if e != nil {
-		sim.model.unfinalized = e[0] < machine.ProtocolVersion
 		sim.model.now = max(sim.model.now, entryTime(e))
 		sim.clock = max(sim.clock, sim.model.now)
 		sim.model.spool.protocol = max(int(e[0]), sim.node.m.Protocol())
