@@ -143,15 +143,15 @@ tests_without_race() {
 	GOGC=$gc TEST_FLAGS="-run ^($names)\$ ${TEST_FLAGS:-}" go_test $(packages_of <<<"$tests")
 }
 
-# idle_work PACKAGE... does the work that needs only CPU time, at the lowest priority: lint, the
-# simulations, and compiling the packages for race_test.
+# idle_work PACKAGE... does the work that needs only CPU time, at the lowest priority: the simulations,
+# compiling the packages for race_test, and lint.
 idle_work() {
 	local niceness=19
-	step lint nice -n $niceness test/scripts/lint.sh
 	section simulations
 	go_test ./simtest/...
 	# race_test reports any error.
 	CGO_ENABLED=1 run_go list -export -test -race "$@" &>/dev/null
+	step lint nice -n $niceness test/scripts/lint.sh
 }
 
 integration_tests() {
@@ -163,7 +163,7 @@ integration_tests() {
 	read -rd '' -a with_race < <(list_tests "${concurrent[@]}" | grep -vwE "Long|$skips_race" | packages_of)
 	read -rd '' -a tiered < <(matching 'tier\.(Integration|Pick|Seeds)' "${packages[@]}" |
 		grep -vxF -f <(printf '%s\n' "${concurrent[@]}") | grep -v '^./simtest')
-	# The system tests mostly wait. A pipeline runs both sides at once, and Ctrl-C reaches both.
+	# Many tests mostly wait. A pipeline runs both sides at once, and Ctrl-C reaches both.
 	idle_work "${with_race[@]}" &>"$work/idle" | {
 		prepare || exit
 		section "system tests"
@@ -171,10 +171,10 @@ integration_tests() {
 		section "package tests without the race detector"
 		# shellcheck disable=SC2046 # package names have no spaces
 		tests_without_race $(except '^./(simtest|test/)' "${concurrent[@]}")
+		section "package tests with the race detector"
+		race_test "${with_race[@]}"
 	}
 	cat "$work/idle"
-	section "package tests with the race detector"
-	race_test "${with_race[@]}"
 }
 
 # long_stage runs one stage of the long tier. long.sh has the list.
