@@ -33,6 +33,7 @@ type simulation struct {
 	durableLen  int      // entries of log that survive a crash; all of them unless ackEarly is planted
 	commands    [][]proposal
 	replyHashes []uint64 // hash of each entry's replies
+	protocol    int      // the active protocol version after the last entry
 	recent      []proposal
 
 	node, follower *replica
@@ -238,7 +239,8 @@ func (sim *simulation) applyToModel(index uint64, replies []machine.Reply) {
 	if e != nil {
 		sim.model.now = max(sim.model.now, entryTime(e))
 		sim.clock = max(sim.clock, sim.model.now)
-		sim.model.spool.protocol = max(int(e[0]), sim.node.m.Protocol())
+		sim.model.spool.protocol = max(int(e[0]), sim.protocol)
+		sim.protocol = sim.node.m.Protocol() // a Finalize applies from the next entry on
 	}
 	for i, c := range commands {
 		kind := uint64(machine.KindOf(c.payload))
