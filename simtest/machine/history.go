@@ -177,6 +177,9 @@ func (m *historyModel) checkEntry(e *history.Entry) {
 				last = event.Kind
 			}
 		}
+		if last == history.Forwarded && m.spool.copies[copyKey{e.AttemptID.ID, spool.QuarantineQueue(e.Login), to}].alsoForwarded {
+			continue
+		}
 		status, quarantined := m.statusOf(e, to)
 		if merged, ok := m.spool.copies[copyKey{e.AttemptID.ID, spool.MailboxQueue(e.Login), to}]; ok && status.state == stateFetched && last != history.Collected {
 			status = merged // the copy was filed by merging it into the same message in the mailbox, so follow it there

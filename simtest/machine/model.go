@@ -188,6 +188,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	delete(m.restores, c.Login)
 	m.ownership.purgeRetained(func(d directory.AccountDomain) bool { return d.Login == c.Login })
 	m.clients.servers.removeAccount(c.Login)
+	m.clients.byCode.removeAccount(c.Login)
 	m.clients.removeRequests(c.Login)
 	m.port25.removeAccount(c.Login)
 	delete(m.webhooks.hooks, c.Login)

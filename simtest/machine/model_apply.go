@@ -202,7 +202,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 			expectErr(r.Err, true, mail.Conflict)
 			break
 		}
-		if len(m.port25.newerRecords)+len(m.learned.ldap) > 0 && mail.KindOf(r.Err) == mail.Conflict {
+		if len(m.port25.newerRecords)+len(m.learned.ldap)+len(m.clients.byCode) > 0 && mail.KindOf(r.Err) == mail.Conflict {
 			break
 		}
 		if expectErr(r.Err, c.AfterLogin == "" && m.usesRouting(), mail.Conflict); r.Err != nil {

@@ -43,6 +43,7 @@ type copyStatus struct {
 	notInHistory bool // the history still shows it as queued
 
 	fetchedDuringPush bool // fetched while a push was running, so it may be delivered as well
+	alsoForwarded     bool // forwarded just after a concurrent command took it out of the quarantine
 }
 
 // message is the model of a message in a queue or in the trash.

@@ -66,7 +66,14 @@ func (m *limitsModel) forwardQuarantined(index uint64, c spool.ForwardQuarantine
 	m.enqueueRelayed(index, machine.EnqueueRelayed{Message: a}, []byte(msg.body), r)
 	forwarded := &message{to: []mail.Recipient{{Address: c.Recipient}}}
 	for _, a := range c.OtherRecipients {
-		forwarded.to = append(forwarded.to, mail.Recipient{Address: a})
+		if slices.ContainsFunc(msg.to, func(to mail.Recipient) bool { return to.Address == a }) {
+			forwarded.to = append(forwarded.to, mail.Recipient{Address: a})
+			continue
+		}
+		k := copyKey{c.Item.ID, c.Item.Queue, a}
+		status := m.spool.copies[k]
+		status.alsoForwarded = true
+		m.spool.copies[k] = status
 	}
 	m.spool.setState(c.Item, forwarded, stateMoved)
 	matches = func(to mail.Recipient) bool {

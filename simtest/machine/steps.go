@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -132,6 +133,10 @@ func (sim *simulation) repeatCommand() {
 		return // the model can check a partial expiry only if a full one follows
 	case spool.Claim, spool.TakeOver:
 		return // a repeat would create another session
+	case catalog.Configure:
+		if c.Key != nil && sim.model.mirrors.revoked[catalog.KeyRef{Login: c.Login, Key: c.Key.ID}] {
+			return // each request generates a new key, so a revoked one is never proposed
+		}
 	case spool.HoldQueue:
 		if sim.hasOldMember && c.Until != 0 && c.Until <= sim.maxEntryTime() {
 			return // see randomDeadline
