@@ -36,7 +36,9 @@ func (m *spoolModel) claim(c spool.Claim, got spool.ClaimResult) {
 		m.folders.deniedByLease[c.Queue] = got.Denial == spool.Held && m.folders.isLeased(c.Queue)
 		return
 	}
-	m.folders.recordPush(c.Queue, !isRenewal || !m.isClaimed(c.Queue))
+	isNew := !isRenewal || !m.isClaimed(c.Queue)
+	isPartial := got.Cause == spool.CauseOtherRoutes // protocol version 23 does not record it as an attempt
+	m.folders.recordPush(c.Queue, isNew && !isPartial)
 	if got.Until != m.now.Add(c.TTL) || c.Session != 0 && got.Session != c.Session || m.sessionIDs[got.Session] && !isRenewal {
 		fail(2, "a claim of %s for %s was answered with %+v", c.Queue, c.TTL, got)
 	}
