@@ -13,7 +13,7 @@ override export GOFLAGS := $(COMMON_FLAGS) $(filter-out $(COMMON_FLAGS),$(or $(G
 # The development targets share one configuration, so that each package is compiled once. It omits debug
 # information, and cgo, whose external linker would slow down each of the many test binaries. Packages and
 # benchmarks use cgo if there is a C compiler.
-DEVELOPMENT = build site screens provider test test-integration test-long lint fuzz sim chaos
+DEVELOPMENT = build site screens provider test test-integration test-long test-measurements lint fuzz sim chaos
 $(DEVELOPMENT): export CGO_ENABLED ?= 0
 $(DEVELOPMENT): override export GOFLAGS := -gcflags=all=-dwarf=false -ldflags=-w $(GOFLAGS)
 
@@ -21,7 +21,7 @@ $(DEVELOPMENT): override export GOFLAGS := -gcflags=all=-dwarf=false -ldflags=-w
 export TOOL_ENV = GOGC=off GOMEMLIMIT=1GiB
 
 .PHONY: build packaged pgo cache-notice install uninstall deb demo site screens cluster provider \
-	test test-integration test-long lint fuzz bench sim chaos clean
+	test test-integration test-long test-measurements lint fuzz bench sim chaos clean
 
 build: cache-notice
 	$(TOOL_ENV) $(GO) build $(BUILD_FLAGS) -o "$(BIN)" ./cmd/bsmtpd
@@ -92,6 +92,10 @@ test-integration: cache-notice
 # test-long continues where its last run stopped. test/scripts/long.sh describes STAGES, SCALE and RESTART.
 test-long: cache-notice
 	test/scripts/long.sh
+
+# test-measurements runs each test that measures something alone, RUNS (20) times. PACKAGES=./delivery selects packages.
+test-measurements: cache-notice
+	test/scripts/measurements.sh $(PACKAGES)
 
 # lint runs gofmt, vet and staticcheck on all code, including tests.
 lint:

@@ -10,7 +10,7 @@
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 
-all_stages=(packages scenarios simulations race fuzz peers system install soak) # see long_stage in test.sh
+all_stages=(portable packages scenarios simulations race fuzz peers system install soak) # see long_stage in test.sh
 budget_minutes=90
 record=.cache/test-long
 scale=${SCALE:-1}

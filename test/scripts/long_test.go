@@ -30,19 +30,19 @@ func TestReleaseCheckContinuesWhereItStopped(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const all = "packages scenarios simulations race fuzz peers system install soak"
+	const all = "portable packages scenarios simulations race fuzz peers system install soak"
 	for _, step := range []struct {
 		env, stages string
 		ok          bool
 		output      string
 	}{
-		{"COMMIT=aaaa FAIL=scenarios KILL=race", "packages scenarios simulations race", false, ""},
+		{"COMMIT=aaaa FAIL=scenarios KILL=race", "portable packages scenarios simulations race", false, ""},
 		{"STAGES=none", "", true, "continues with: scenarios race fuzz"},
 		{"COMMIT=bbbb FAIL=soak", "scenarios race fuzz peers system install soak", false, "aaaa\nscenarios    passed"},
 		{"COMMIT=cccc", "soak", true, "bbbb\nsoak         passed"},
-		{"COMMIT=cccc STAGES=none", "", true, "8 stages ran on another commit"},
+		{"COMMIT=cccc STAGES=none", "", true, "9 stages ran on another commit"},
 		{"STAGES=fuzz,race SCALE=2", "fuzz race", true, "incomplete at scale 2"},
-		{"SCALE=2", "packages scenarios simulations peers system install soak", true, "All stages have passed"},
+		{"SCALE=2", "portable packages scenarios simulations peers system install soak", true, "All stages have passed"},
 		{"FAIL=fuzz", all, false, "continues with: fuzz\n"},
 		{"RESTART=1", all, true, "All stages have passed"},
 		{"STAGES=race KILL=race", "race", false, ""},

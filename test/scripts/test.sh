@@ -182,6 +182,7 @@ long_stage() {
 	local scale=${BSMTPD_TEST_SCALE:-1}
 	# shellcheck disable=SC2046 # package names have no spaces
 	case $stage in
+	portable) test/scripts/portable.sh "$steps" || echo "failed the stage portable" >>"$steps" ;;
 	packages) prepare && GOGC=$gc go_test $(except '^./simtest' "${packages[@]}") ;;
 	scenarios) go_test ./simtest/... ;;
 	simulations)
