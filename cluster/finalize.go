@@ -167,7 +167,7 @@ func (n *Node) Finalize(ctx context.Context, by string) (changed bool, err error
 		if err != nil {
 			return false, err
 		}
-		return false, machine.CheckProposal(machine.Finalize{}, protocol, node)
+		return false, machine.CheckProposal(machine.Finalize{Protocol: machine.ProtocolVersion}, protocol, node)
 	}
 	if len(w.Obstacles) > 0 {
 		return false, mail.Fail(mail.Conflict, "the upgrade cannot be finalized yet: "+strings.Join(w.Obstacles, "; "))

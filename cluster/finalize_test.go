@@ -77,7 +77,7 @@ func TestOnlyFinalizeEndsTheRollbackWindowOfAServer(t *testing.T) {
 	}
 
 	protocol, node, _ := machine.CommonProtocol(fx.node.db)
-	if err := machine.CheckProposal(machine.Finalize{}, protocol, node); err == nil || !strings.Contains(err.Error(), "bsmtpd cluster finalize") {
+	if err := machine.CheckProposal(machine.Finalize{Protocol: machine.ProtocolVersion}, protocol, node); err == nil || !strings.Contains(err.Error(), "bsmtpd cluster finalize") {
 		t.Errorf("a command of the new version: %v", err)
 	}
 	for _, want := range []bool{true, false} {

@@ -13,7 +13,7 @@
 name: bsmtpd
 
 x-node: &node
-  image: bsmtpd:1.1.0
+  image: bsmtpd:1.2.0
   build:
     context: ..
     dockerfile: deploy/Dockerfile

@@ -8,7 +8,7 @@ import (
 )
 
 // This file holds the scheduling of protocol version 23 and earlier. It is kept to replay their log entries, and for
-// the rollback window. Its results must not change.
+// clusters with such a member. Its results must not change.
 //
 // A queue has one retry schedule there, which serves the routes that are failing. New mail for a failing split queue
 // starts a partial session (CauseOtherRoutes), which skips those routes and leaves the schedule unchanged.

@@ -136,7 +136,7 @@ func (w *actionWorker) rejectUnrecoverable(h *Hit) bool {
 		return false
 	}
 	w.Seen++
-	w.Fail(h.ID.String() + ": until the upgrade is finalized, a bounce would permanently delete stored mail without a sender; " +
+	w.Fail(h.ID.String() + ": until all nodes are upgraded, a bounce would permanently delete stored mail without a sender; " +
 		`use "bsmtpd queue remove"`)
 	return true
 }

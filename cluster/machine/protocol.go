@@ -16,7 +16,8 @@ import (
 //
 // The state records the highest version that has been in use: the active version. It is a lower bound for
 // later entries, and only Downgrade resets it. While it is that of the previous release, nodes propose nothing newer
-// except Finalize, so that the upgrade can be rolled back.
+// except Finalize, so that the upgrade can be rolled back. An older version rises as soon as all members support that,
+// even if the previous release has left its own upgrade unfinalized.
 
 // FirstStampedProtocol is the first protocol version that entries carry. Entries without a version follow the
 // rules of the version before it.
@@ -98,6 +99,9 @@ type Finalize struct {
 	Protocol int    `cbor:"1,keyasint"`
 	By       string `cbor:"2,keyasint"`
 }
+
+// MinProtocol returns the version that the command activates.
+func (c Finalize) MinProtocol() int { return c.Protocol }
 
 func applyFinalize(tx *txn, c Finalize) error {
 	active, err := ActiveProtocol(tx.Tx)

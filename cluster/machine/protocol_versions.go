@@ -72,10 +72,11 @@ import (
 //	    the source of a move applies the destination's forwards (relay.OverrideVersion);
 //	    DSNs depend on the sender (spool.DSNPolicyVersion); recipients=when-reachable, the default of a new backup MX domain;
 //	    ownership markers are renewed on demand, and change their names (ownership.MarkerStore)
-const ProtocolVersion = 24
+//	25  release 1.2.0
+const ProtocolVersion = 25
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.
-const PreviousProtocol = 23
+const PreviousProtocol = 24
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field
 // values into account.

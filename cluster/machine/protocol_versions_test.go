@@ -25,7 +25,7 @@ func TestEveryKindHasAProtocolVersion(t *testing.T) {
 	newest = max(newest, RequiredProtocol(spool.Finish{PrevAttempt: 1}), RequiredProtocol(domainOfKind("a.example", directory.KindMailbox)))
 	newest = max(newest, RequiredProtocol(directory.PutAccounts{RouteBy: directory.RouteByCustomer}))
 	newest = max(newest, spool.WordingVersion)
-	if newest != ProtocolVersion {
+	if newest > ProtocolVersion { // it may be lower, because a release raises the version before it adds commands
 		t.Errorf("this build has protocol version %d, but its newest command requires %d", ProtocolVersion, newest)
 	}
 }

@@ -115,7 +115,7 @@ func (s MarkerStore) Warning(m Marker) string {
 	if m.OnDemand || !ok || !bucket.HasUndeletableVersions() {
 		return ""
 	}
-	return fmt.Sprintf(`old versions of %s in %s cannot be deleted, and accumulate until you run "bsmtpd cluster finalize"; `+
+	return fmt.Sprintf("old versions of %s in %s cannot be deleted, and accumulate until all nodes are upgraded; "+
 		"if the bucket limits versions, delete them before a rollback", s.Name, s.Store)
 }
 

@@ -9,8 +9,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// This file is kept for mail that was last tried with protocol version 23 or earlier, and for the rollback window. See
-// spool/legacy_schedule.go.
+// This file is kept for mail that was last tried with protocol version 23 or earlier, and for clusters with such a
+// member. See spool/legacy_schedule.go.
 
 // fillDeferrals derives the missing spool.Deferral of tried recipients from their stored replies. Older builds parse
 // the same words, so they must not change.

@@ -59,7 +59,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: bsmtpd
-          image: bsmtpd:1.1.0
+          image: bsmtpd:1.2.0
           imagePullPolicy: IfNotPresent
           command: [/bin/sh, -c]
           args:

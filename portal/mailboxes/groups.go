@@ -150,7 +150,7 @@ func renderGroupError(req *web.Request, err error) error {
 	if strings.Contains(err.Error(), "only the provider can change") {
 		return renderGroups(req, req.EnglishOr(err.Error(), "groups.error-exists"))
 	}
-	if strings.Contains(err.Error(), "cluster finalize") {
+	if strings.Contains(err.Error(), "runs an older build") {
 		return renderGroups(req, req.Text("groups.error-upgrade"))
 	}
 	if strings.Contains(err.Error(), "forwarding loop") {

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -24,7 +23,8 @@ func (sim *simulation) check() {
 	sim.model.spool.checkUsage(sim.node)
 	sim.model.spool.checkSchedule(sim.node)
 	sim.checkRoutes()
-	if len(sim.log) <= sim.unfinalizedEntries && sim.node.m.Protocol() <= machine.PreviousProtocol {
+	hasOnlyOldEntries := len(sim.log) <= sim.unfinalizedEntries && sim.oldProtocol == sharedScheduleProtocol
+	if hasOnlyOldEntries && sim.node.m.Protocol() <= sharedScheduleProtocol {
 		sim.node.checkNoRouteSchedules()
 	}
 	sim.checkAcknowledged()

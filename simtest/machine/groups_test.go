@@ -37,7 +37,7 @@ func TestRandomGroups(t *testing.T) {
 	}
 }
 
-// unfinalizedGroupEntries is the number of entries at the start of the log that have the previous protocol version.
+// unfinalizedGroupEntries is the number of entries at the start of the log whose protocol version predates large groups.
 const unfinalizedGroupEntries = 40
 
 // groupSimulation is one run of TestRandomGroups. It implements recipient.Forwards.
@@ -88,7 +88,7 @@ func (sim *groupSimulation) now() mail.Time {
 func (sim *groupSimulation) submit(payload any, body []byte) machine.Reply {
 	entry := encodeEntry(sim.now(), proposal{payload, body})
 	if !sim.isFinalized() {
-		entry[0] = machine.PreviousProtocol
+		entry[0] = relay.LargeGroupVersion - 1
 	}
 	sim.log = append(sim.log, entry)
 	replies, _ := sim.node.apply(uint64(len(sim.log)), entry)

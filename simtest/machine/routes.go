@@ -128,7 +128,10 @@ func (sim *simulation) checkRoutes() {
 	}
 }
 
-// checkNoRouteSchedules checks that no field of protocol version 24 is stored before finalization or after a downgrade.
+// sharedScheduleProtocol is the last protocol version in which an account's routes share one schedule.
+const sharedScheduleProtocol = 23
+
+// checkNoRouteSchedules checks that no field of protocol version 24 is stored before that version or after a downgrade.
 func (r *replica) checkNoRouteSchedules() {
 	var messages []spool.Message
 	var err error

@@ -45,7 +45,8 @@ type simulation struct {
 
 	objectWeight int // of objectGenerator.step; 0 in most runs, which leaves them free to downgrade
 
-	unfinalizedEntries int                      // how many entries at the start of the log have the previous protocol version
+	unfinalizedEntries int                      // how many entries at the start of the log have oldProtocol
+	oldProtocol        int                      // the previous release's protocol version, or sharedScheduleProtocol
 	denied             map[spool.QueueName]bool // a hold, suspension or lease has denied the queue's last claim
 
 	objectGen  *objectGenerator
@@ -87,6 +88,10 @@ func newSimulation(seed uint64, bugs *plantedBugs) *simulation {
 	sim := &simulation{environment: env, model: m, bugs: bugs, denied: map[spool.QueueName]bool{}}
 	if seed%4 == 3 {
 		sim.unfinalizedEntries = 120
+	}
+	sim.oldProtocol = machine.PreviousProtocol
+	if seed%8 == 3 {
+		sim.oldProtocol = sharedScheduleProtocol
 	}
 	if seed%8 == 5 {
 		sim.restoreWeight = 10
@@ -148,7 +153,7 @@ func (sim *simulation) submit(commands ...proposal) ([]machine.Reply, bool) {
 	}
 	e := encodeEntry(at, commands...)
 	if len(sim.log) < sim.unfinalizedEntries {
-		e[0] = machine.PreviousProtocol
+		e[0] = byte(sim.oldProtocol)
 	}
 	if sim.shouldFail(300) {
 		sim.countFault("power fails before an entry is on disk")

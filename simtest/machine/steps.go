@@ -210,7 +210,7 @@ func (sim *simulation) randomCommand() proposal {
 		return sim.ruleGen.requeue()
 	case n > 113:
 		return proposal{payload: pick[any](sim.rng, machine.Compare{}, machine.AuditTrace{By: "op", Account: "anna", Description: "account anna"},
-			machine.Finalize{Protocol: machine.ProtocolVersion, By: "op"})}
+			machine.Finalize{Protocol: sim.oldProtocol + 1, By: "op"})}
 	case n > 106:
 		return sim.noticeGen.problemCommand()
 	case n > 99:

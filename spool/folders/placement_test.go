@@ -106,7 +106,7 @@ func TestRequeueRestoresFolderFlagsAndDate(t *testing.T) {
 	}
 }
 
-func TestBouncedUploadIsNotKeptUnderThePreviousProtocol(t *testing.T) {
+func TestBouncedUploadIsNotKeptUnderProtocol23(t *testing.T) {
 	f := newFixture(t)
 	f.version = spool.TrashStoredVersion - 1
 	e := f.appendOld("Archive")

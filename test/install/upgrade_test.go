@@ -12,7 +12,7 @@ import (
 
 const (
 	conffileRelease = "d16fd1eb" // the last release whose configuration was a conffile
-	previousRelease = "9f36cb4d"
+	previousRelease = "565044b6"
 	configFile      = "/etc/bsmtpd/bsmtpd.yaml"
 
 	// quickstartOnLoopback sets up the first node of a cluster, for chroot.serve.
@@ -122,7 +122,7 @@ func TestPackageUpgradeIsRolledBackAndFinalized(t *testing.T) {
 	installAndSend(current)
 	c.expectOutput("bsmtpd cluster finalize", "bsmtpd status")
 	installAndSend(previous)
-	c.expectOutput("1.0.0", "bsmtpd status")
+	c.expectOutput("1.1.0", "bsmtpd status")
 	installAndSend(current)
 	c.expectOutput("the upgrade is finalized", "bsmtpd cluster finalize")
 

@@ -76,6 +76,56 @@ func TestRollingUpgradeFromOlderReleaseDefersNewMail(t *testing.T) {
 	tc.stopAndCompare(t)
 }
 
+// A cluster at protocol version 23 is upgraded under load, and its upgraded nodes deliver what the old ones have
+// deferred. The old nodes run either that version's release, or the previous release without finalization.
+func TestClusterAtProtocol23DeliversWhileItIsUpgraded(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	for _, old := range []build{buildProtocol23, buildPrevious} {
+		t.Run(string(old), func(t *testing.T) {
+			t.Parallel()
+			f := newFeatures(t, buildProtocol23)
+			tc, l := f.testCluster, f.ledger
+			split := newSplitCustomer(t, tc[0], l)
+			isUnfinalized := old == buildPrevious
+			if isUnfinalized {
+				tc.rollOut(t, buildPrevious, func(*server) {})
+			}
+			split.send(t)
+			tc.waitProtocol(t, 23)
+			stop := l.startSenders(t, tc, 3, !isUnfinalized)
+
+			tc.upgrade(t, tc[2], buildCurrent)
+			if isUnfinalized { // the first upgraded node finalizes the earlier upgrade
+				tc.waitProtocol(t, machine.PreviousProtocol)
+			} else {
+				tc[2].expectDeferral(t, l, tc[0], tc[1])
+			}
+			tc.upgrade(t, tc[1], buildCurrent)
+			tc.transferLeadership(t, tc[2])
+			split.send(t)
+			expectContains(t, tc[2].Try("cluster", "finalize").Output(), "node n1 runs an older")
+
+			tc[0].Stop()
+			split.s = tc[1]
+			split.deliverDeferred(t)
+			tc[0].useBuild(buildCurrent)
+			tc[0].Start()
+			tc.waitHealthy(t)
+			if isUnfinalized {
+				tc[0].rollbackWindowEnd(t)
+				tc[0].CLI("cluster", "finalize")
+			}
+			tc.waitProtocol(t, machine.ProtocolVersion)
+			f.sendEveryKind(t, tc[0])
+			stop()
+			f.releaseAll(t, tc[2])
+			l.audit(t, tc)
+			tc.stopAndCompare(t)
+		})
+	}
+}
+
 // A node with the current build replaces a node of an older release. It defers new mail and keeps a DSN pending until
 // the old node is removed.
 func TestRemovingTheLastOldNodeEndsTheDeferral(t *testing.T) {

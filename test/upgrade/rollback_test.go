@@ -100,15 +100,7 @@ func (r *rollbackTest) run(t *testing.T) {
 	r.work(t)
 
 	backup := install(buildCurrent)
-	if forwards := s.CLI("forward", "list", "choir"); strings.Contains(forwards, offlineAddress) {
-		t.Errorf("a removed mailbox still has its outside copies:\n%s", forwards)
-	}
 	firstEnd := s.rollbackWindowEnd(t)
-	expectContains(t, s.Try("account", "set", "smit", "--recipients", "when-reachable").Output(), "bsmtpd cluster finalize")
-	largeGroup := s.Try("forward", "add", "big@choir.example", "--to", strings.Repeat("alto@choir.example,", 10)+groupAddress)
-	expectContains(t, largeGroup.Output(), "bsmtpd cluster finalize")
-	ownersGroup := s.Try("forward", "add", "solo@choir.example", "--to", "alto@choir.example", "--kind", "group")
-	expectContains(t, ownersGroup.Output(), "bsmtpd cluster finalize")
 	for _, restore := range [][]string{{"cluster", "restore", backup}, {"backup", "restore", "--repo", r.repo}} {
 		harness.MustRun(t, append(append([]string{buildPrevious.binary(t)}, restore...), "--config", s.Config, "--data", t.TempDir())...)
 	}
@@ -148,10 +140,7 @@ func (r *rollbackTest) work(t *testing.T) (backup string) {
 	r.queueFromCustomer(t)
 	r.forwardTwice(t)
 	r.bounceStoredDSN(t)
-	s.CLI("forward", "add", "tenor@choir.example", "--to", "alto@choir.example")
-	s.CLI("forward", "add", "tenor@choir.example", "--to", offlineAddress, "--keep")
-	s.CLI("mailbox", "add", "tenor@choir.example", "--no-password", "--new")
-	s.CLI("mailbox", "remove", "tenor@choir.example")
+	r.changeSettings()
 	r.split.send(t)
 	r.sendEveryKind(t, s)
 	if r.objects {
@@ -166,6 +155,18 @@ func (r *rollbackTest) work(t *testing.T) (backup string) {
 	return backup
 }
 
+// changeSettings stores groups, a recipient policy, and the forward of a removed mailbox.
+func (r *rollbackTest) changeSettings() {
+	s := r.testCluster[0]
+	s.CLI("account", "set", "choir", "--recipients", "when-reachable")
+	s.CLI("forward", "add", "big@choir.example", "--to", strings.Repeat("alto@choir.example,", 10)+groupAddress)
+	s.CLI("forward", "add", "solo@choir.example", "--to", "alto@choir.example", "--kind", "group")
+	s.CLI("forward", "add", "tenor@choir.example", "--to", "alto@choir.example")
+	s.CLI("forward", "add", "tenor@choir.example", "--to", offlineAddress, "--keep")
+	s.CLI("mailbox", "add", "tenor@choir.example", "--no-password", "--new")
+	s.CLI("mailbox", "remove", "tenor@choir.example")
+}
+
 // queueFromCustomer queues a message that a customer submits from their own address.
 func (r *rollbackTest) queueFromCustomer(t *testing.T) {
 	t.Helper()
@@ -176,7 +177,7 @@ func (r *rollbackTest) queueFromCustomer(t *testing.T) {
 	r.queued = append(r.queued, number)
 }
 
-// forwardTwice sends a message through two forwards to one domain, where it has two copies once the upgrade is finalized.
+// forwardTwice sends a message through two forwards to one domain, where it has two copies.
 func (r *rollbackTest) forwardTwice(t *testing.T) {
 	t.Helper()
 	const team, member = "team@jansen.example", "eva@elsewhere.example"
@@ -187,19 +188,15 @@ func (r *rollbackTest) forwardTwice(t *testing.T) {
 	r.ledger.expect(number, forwardAddress, remoteAddress, member)
 }
 
-// bounceStoredDSN bounces null-sender mail from a mailbox. This build refuses that until the trash can keep it.
+// bounceStoredDSN bounces null-sender mail from a mailbox. The trash keeps it.
 func (r *rollbackTest) bounceStoredDSN(t *testing.T) {
 	t.Helper()
 	s := r.testCluster[0]
 	if reply := submit(s.SMTP(), relayClient, "", "choir@choir.example", "Subject: failure\r\n\r\ntext\r\n"); !accepted(reply) {
 		t.Fatalf("the server replied %q", reply)
 	}
-	result := s.Try("queue", "bounce", "--queue", "mailbox/choir", "--sender", "<>")
-	if result.Code != 0 {
-		expectContains(t, result.Output(), "bsmtpd queue remove")
-	} else if s.build == buildCurrent {
-		expectContains(t, s.CLI("queue", "list", "--state", "trash", "--account", "choir"), wire.NullSender)
-	}
+	s.CLI("queue", "bounce", "--queue", "mailbox/choir", "--sender", "<>")
+	expectContains(t, s.CLI("queue", "list", "--state", "trash", "--account", "choir"), wire.NullSender)
 }
 
 // deliverQueued delivers the mail for offlineAddress and the deferred mail.

@@ -91,7 +91,7 @@ func (c *splitCustomer) deliverDeferred(t *testing.T) {
 	c.isRepaired.Store(false)
 }
 
-// retry retries the queue until only c.deferred is left. The previous release needs a retry for each connection.
+// retry retries the queue until only c.deferred is left. Protocol version 23 needs a retry for each connection.
 func (c *splitCustomer) retry(t *testing.T) {
 	t.Helper()
 	harness.Until(t, "mulder has all mail that the servers accept", func() bool {

@@ -20,6 +20,7 @@ func TestDataAndBackupsOfReleasesOpenWhole(t *testing.T) {
 	for _, c := range []storedDataCase{
 		{buildProtocol13, false, false}, {buildProtocol13, true, true},
 		{buildProtocol22, false, true}, {buildProtocol22, true, false},
+		{buildProtocol23, true, true},
 		{buildPrevious, false, true},
 	} {
 		t.Run(fmt.Sprintf("%s,encrypted=%t,standalone=%t", c.old, c.encrypted, c.standalone), func(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
@@ -95,7 +96,7 @@ func (c *cluster) ProposeCommand(_ context.Context, req command.Request) (any, e
 
 func (c *cluster) protocol() (int, error) {
 	if c.unfinalized.Load() {
-		return machine.PreviousProtocol, nil
+		return relay.OverrideVersion - 1, nil
 	}
 	return machine.ProtocolVersion, nil
 }

@@ -58,8 +58,8 @@ func (s *Service) updateForwards(ctx context.Context, login mail.Login) error {
 	return unreadable
 }
 
-// reportForwards returns Reply.Forwards. It is empty until an upgrade is finalized, because the previous release could
-// not update the answer after a rollback.
+// reportForwards returns Reply.Forwards. It is empty before relay.OverrideVersion, because an older member could not
+// update the answer.
 func (r *Receiver) reportForwards(account mail.Login, known []relay.ForwardID) ([]relay.ForwardReport, error) {
 	if protocol, err := r.Protocol(); err != nil || protocol < relay.OverrideVersion {
 		return nil, err

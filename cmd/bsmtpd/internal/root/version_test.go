@@ -13,6 +13,7 @@ import (
 // protocolByRelease has a row for each release after 1.0.0. Never change a row.
 var protocolByRelease = map[string]int{
 	"1.1.0": 24,
+	"1.2.0": 25,
 }
 
 func TestANewProtocolVersionNeedsANewRelease(t *testing.T) {
