@@ -171,12 +171,10 @@ func TestAnAbandonedRadiusRequestCountsAsAGuess(t *testing.T) {
 	f := newFixture(t)
 	ctx, hangUp := context.WithCancel(t.Context())
 	defer hangUp()
-	f.useRadius(RadiusServer{Secret: "s3cret", Address: startRadiusServer(t, func(*radius.Packet) (*radius.Packet, bool) {
+	f.useRadius(RadiusServer{Secret: "s3cret", Address: f.startRadiusServer(func(*radius.Packet) (*radius.Packet, bool) {
 		hangUp()
 		return nil, false
 	})})
-	f.cfg.Radius.Timeout = time.Minute
-	f.auth.SetConfig(f.cfg)
 	if _, err := f.auth.Check(ctx, "jansen", "guess", otherAddr); mail.KindOf(err) != mail.Unavailable {
 		t.Fatal(err)
 	}

@@ -40,6 +40,7 @@ type fixture struct {
 	store *kv.Store
 	reg   *metric.Registry
 	cfg   Config
+	net   *radiusNet
 	log   bytes.Buffer
 
 	mu            sync.Mutex // serializes writes to store
@@ -57,9 +58,12 @@ func newFixture(t testing.TB) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &fixture{t: t, store: store, reg: metric.New(), cfg: Config{MaxChecks: 2, CacheTTL: 10 * time.Minute, MaxFailures: 20, Radius: RadiusConfig{Timeout: 100 * time.Millisecond}}}
+	f := &fixture{t: t, store: store, reg: metric.New(), cfg: Config{MaxChecks: 2, CacheTTL: 10 * time.Minute, MaxFailures: 20, Radius: RadiusConfig{Timeout: 30 * time.Second}}}
 	t.Cleanup(func() { store.Close() })
-	f.auth = New(f.cfg, Deps{Host: host.System(), Hostname: "mx.example", Secrets: credentials.Reader{R: store},
+	f.net = &radiusNet{t: t, handlers: map[string]radiusHandler{}}
+	h := host.System()
+	h.Net = f.net
+	f.auth = New(f.cfg, Deps{Host: h, Hostname: "mx.example", Secrets: credentials.Reader{R: store},
 		Directory: directory.Reader{R: store, ProviderDomains: []mail.Domain{"provider.example"}}, Proposer: f,
 		CatchUp: func(ctx context.Context) error {
 			if f.catchUp == nil {

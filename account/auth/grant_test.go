@@ -123,8 +123,8 @@ type radiusFixture struct {
 func newRadiusFixture(t *testing.T, passwords ...string) *radiusFixture {
 	f := &radiusFixture{fixture: newFixture(t)}
 	f.accept(passwords...)
-	f.cfg.Radius.Timeout, f.cfg.Radius.RecheckInterval = 30*time.Second, time.Hour
-	f.useRadius(RadiusServer{Secret: "s3cret", Address: startRadiusServer(t, func(p *radius.Packet) (*radius.Packet, bool) {
+	f.cfg.Radius.RecheckInterval = time.Hour
+	f.useRadius(RadiusServer{Secret: "s3cret", Address: f.startRadiusServer(func(p *radius.Packet) (*radius.Packet, bool) {
 		f.requests.Add(1)
 		switch accepted := f.accepted.Load(); {
 		case accepted == nil:

@@ -61,9 +61,8 @@ func TestMailboxSessionEndsWithTheMailboxOrItsOwner(t *testing.T) {
 func TestMailboxPasswordIsNeverSentToRadius(t *testing.T) {
 	f := newFixture(t)
 	f.putMailbox(0)
-	f.cfg.Radius.Timeout = 10 * time.Second
 	acceptAll := func(p *radius.Packet) (*radius.Packet, bool) { return p.Response(radius.CodeAccessAccept), true }
-	f.useRadius(RadiusServer{Address: startRadiusServer(t, acceptAll), Secret: "s3cret"})
+	f.useRadius(RadiusServer{Address: f.startRadiusServer(acceptAll), Secret: "s3cret"})
 	if _, err := f.auth.checkLogin(f.t.Context(), "anna@jansen.example", "anything", customerAddr); mail.KindOf(err) != mail.Denied {
 		t.Errorf("got %v, want a denial", err)
 	}
