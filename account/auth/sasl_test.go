@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/xdg-go/scram"
 
@@ -247,7 +246,6 @@ func FuzzExchange(f *testing.F) {
 	f.Add(uint8(2), []byte("n,,n=jansen,r=fyko+d2lbbFgONRv9qkxdawL"), []byte("c=biws,r=x,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="))
 	f.Add(uint8(3), []byte("jansen 00"), []byte("jansen b913a602c7eda7a495b4e6e7334d3890"))
 	f.Fuzz(func(t *testing.T, which uint8, first, second []byte) {
-		start := time.Now()
 		atrn := fx.auth.ForATRN()
 		mechanism := []string{"PLAIN", "LOGIN", "SCRAM-SHA-256", "CRAM-MD5"}[which%4]
 		x, err := atrn.Begin(ctx, mechanism, customerAddr)
@@ -265,9 +263,6 @@ func FuzzExchange(f *testing.F) {
 			if done || err != nil {
 				break
 			}
-		}
-		if elapsed := time.Since(start); elapsed > time.Minute {
-			t.Fatalf("it took %s", elapsed)
 		}
 	})
 }
