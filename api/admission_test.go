@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"bsmtpd/account/auth/credentials"
@@ -149,42 +150,44 @@ func (fx *fixture) request(method, path, token, account string) *httptest.Respon
 }
 
 func TestRateLimitIsSharedByTokensAndSessions(t *testing.T) {
-	fx := newFixture(t)
-	fx.addAccount("jansen")
-	fx.addAccount("smit")
-	fx.addUser("netwerk", "partner")
-	fx.must(fx.admin.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{Password: "jansenjansen"}))
-	fx.must(nil, fx.setTokens("a read "+digest("a")+" jansen", "b login "+digest("b")+" jansen", "c read "+digest("c")+" smit", "op admin "+digest("op"), "hook login "+digest("hook")))
-	fx.configure(func(c *Config) { c.RateLimit = RateLimits{Customer: 1, Partner: 1} })
-	session, partner1, partner2 := fx.sessionToken("jansen", "jansenjansen"), fx.sessionToken("netwerk", longPassword), fx.sessionToken("netwerk", longPassword)
-	want := func(code int, token, account string) {
-		t.Helper()
-		rec := fx.request("GET", wire.Prefix+"/me", token, account)
-		if limited := rec.Header().Get("Retry-After") != "" && strings.Contains(rec.Body.String(), `"retry_after":`); rec.Code != code || limited != (code == 429) {
-			t.Errorf("token %s for %q: %d %v %s, want %d", token, account, rec.Code, rec.Header(), rec.Body, code)
+	synctest.Test(t, func(t *testing.T) {
+		fx := newSimulatedFixture(t)
+		fx.addAccount("jansen")
+		fx.addAccount("smit")
+		fx.addUser("netwerk", "partner")
+		fx.must(fx.admin.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{Password: "jansenjansen"}))
+		fx.must(nil, fx.setTokens("a read "+digest("a")+" jansen", "b login "+digest("b")+" jansen", "c read "+digest("c")+" smit", "op admin "+digest("op"), "hook login "+digest("hook")))
+		fx.configure(func(c *Config) { c.RateLimit = RateLimits{Customer: 1, Partner: 1} })
+		session, partner1, partner2 := fx.sessionToken("jansen", "jansenjansen"), fx.sessionToken("netwerk", longPassword), fx.sessionToken("netwerk", longPassword)
+		want := func(code int, token, account string) {
+			t.Helper()
+			rec := fx.request("GET", wire.Prefix+"/me", token, account)
+			if limited := rec.Header().Get("Retry-After") != "" && strings.Contains(rec.Body.String(), `"retry_after":`); rec.Code != code || limited != (code == 429) {
+				t.Errorf("token %s for %q: %d %v %s, want %d", token, account, rec.Code, rec.Header(), rec.Body, code)
+			}
 		}
-	}
-	for range 3 {
-		want(200, "op", "jansen")
-		want(200, "hook", "")
-	}
-	want(200, "a", "")
-	want(429, "b", "jansen")
-	want(429, session, "")
-	want(200, "c", "")
-	want(200, partner1, "")
-	want(429, partner2, "smit")
-	if rec := fx.request("DELETE", wire.Prefix+"/me", session, ""); rec.Code != http.StatusNoContent {
-		t.Errorf("logout: %d %s", rec.Code, rec.Body)
-	}
-	if _, text := fx.rawAdmin("GET", "/metrics", ""); !strings.Contains(text, `bsmtpd_api_rate_limited_total{class="customer"} 2`) {
-		t.Error("the metric does not count the rejected requests")
-	}
-	fx.configure(func(c *Config) { c.RateLimit = RateLimits{Operator: 1, LoginHook: 1} })
-	for _, code := range []int{200, 429} {
-		want(code, "op", "")
-		want(code, "hook", "")
-	}
+		for range 3 {
+			want(200, "op", "jansen")
+			want(200, "hook", "")
+		}
+		want(200, "a", "")
+		want(429, "b", "jansen")
+		want(429, session, "")
+		want(200, "c", "")
+		want(200, partner1, "")
+		want(429, partner2, "smit")
+		if rec := fx.request("DELETE", wire.Prefix+"/me", session, ""); rec.Code != http.StatusNoContent {
+			t.Errorf("logout: %d %s", rec.Code, rec.Body)
+		}
+		if _, text := fx.rawAdmin("GET", "/metrics", ""); !strings.Contains(text, `bsmtpd_api_rate_limited_total{class="customer"} 2`) {
+			t.Error("the metric does not count the rejected requests")
+		}
+		fx.configure(func(c *Config) { c.RateLimit = RateLimits{Operator: 1, LoginHook: 1} })
+		for _, code := range []int{200, 429} {
+			want(code, "op", "")
+			want(code, "hook", "")
+		}
+	})
 }
 
 func TestReadersShareAnAllowanceApartFromTheCustomer(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"bsmtpd/api/wire"
@@ -18,7 +19,7 @@ import (
 
 // newHealthyFixture returns a fixture in which jansen's account has no delivery problems.
 func newHealthyFixture(t *testing.T) *fixture {
-	fx := newFixture(t)
+	fx := newSimulatedFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
 	fx.net.mx["jansen.example"] = []*net.MX{{Host: "mx1.provider.example.", Pref: 10}}
 	fx.net.banners["192.0.2.10:25"] = "220 mail.jansen.example ESMTP"
@@ -139,22 +140,25 @@ func TestExplainReportsWhatBlocksDelivery(t *testing.T) {
 		{"an active session", []func(*fixture){enqueueAged(0), claimOnOtherNode}, "next-attempt", wire.OK, "session on node n2 has been running", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			fx := newHealthyFixture(t)
-			for _, f := range c.change {
-				f(fx)
-			}
-			e := fx.explain()
-			got := findCheck(t, e, c.check)
-			if got.Verdict != c.verdict || !strings.Contains(got.Found, c.found) || !strings.Contains(got.Advice, c.advice) {
-				t.Fatalf("%+v", got)
-			}
-			if wire.Worse(e.Verdict, c.verdict) != e.Verdict {
-				t.Fatalf("the whole is %s and this check %s", e.Verdict, c.verdict)
-			}
-			if e.Verdict == wire.Bad && e.Summary == "" {
-				t.Fatal("no summary")
-			}
-			fx.wantCustomerText(c.check, c.verdict)
+			synctest.Test(t, func(t *testing.T) {
+				fx := newHealthyFixture(t)
+				for _, f := range c.change {
+					f(fx)
+					time.Sleep(time.Millisecond) // orders the changes in time
+				}
+				e := fx.explain()
+				got := findCheck(t, e, c.check)
+				if got.Verdict != c.verdict || !strings.Contains(got.Found, c.found) || !strings.Contains(got.Advice, c.advice) {
+					t.Fatalf("%+v", got)
+				}
+				if wire.Worse(e.Verdict, c.verdict) != e.Verdict {
+					t.Fatalf("the whole is %s and this check %s", e.Verdict, c.verdict)
+				}
+				if e.Verdict == wire.Bad && e.Summary == "" {
+					t.Fatal("no summary")
+				}
+				fx.wantCustomerText(c.check, c.verdict)
+			})
 		})
 	}
 }

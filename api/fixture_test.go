@@ -25,6 +25,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 	"bsmtpd/spool/history"
@@ -37,6 +38,8 @@ type fixture struct {
 	server *Server
 	admin  *client.Client // a client of the admin socket's handler
 	tcp    *httptest.Server
+	raw    *http.Client // a plain HTTP client on apiNet
+	apiNet host.Net     // the network that the API is served on
 
 	messageReads atomic.Int64 // see messageCounter
 
@@ -77,7 +80,7 @@ func (fx *fixture) resetNode(t testing.TB) {
 		t.Fatal(err)
 	}
 	*fx = fixture{
-		t: t, server: fx.server, admin: fx.admin, tcp: fx.tcp, net: fx.net,
+		t: t, server: fx.server, admin: fx.admin, tcp: fx.tcp, raw: fx.raw, apiNet: fx.apiNet, net: fx.net,
 		store: store, limits: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30}, busy: map[mail.ID]bool{},
 	}
 	*fx.net = fakeNetwork{mx: map[string][]*net.MX{}, addrs: map[string][]netip.Addr{}, banners: map[string]string{}}
@@ -85,7 +88,34 @@ func (fx *fixture) resetNode(t testing.TB) {
 
 func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	fx := &fixture{net: &fakeNetwork{}}
+	return newFixtureOn(t, host.System().Net)
+}
+
+// newSimulatedFixture returns a fixture that also works in a synctest bubble. Its servers are on an in-memory
+// network without latency.
+func newSimulatedFixture(t testing.TB) *fixture {
+	t.Helper()
+	network, loopback := simnet.New(), netip.MustParseAddr("127.0.0.1")
+	network.SetLink(loopback, simnet.Link{})
+	return newFixtureOn(t, network.AddMachine(loopback))
+}
+
+// serveHTTP starts an HTTP server on a loopback address of network.
+func serveHTTP(t testing.TB, network host.Net, h http.Handler) *httptest.Server {
+	t.Helper()
+	l, err := network.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: h}}
+	s.Start()
+	return s
+}
+
+// newFixtureOn returns a fixture whose servers listen on network.
+func newFixtureOn(t testing.TB, network host.Net) *fixture {
+	t.Helper()
+	fx := &fixture{apiNet: network, net: &fakeNetwork{}}
 	fx.resetNode(t)
 	sys := host.System()
 	fx.server = New(testConfig(), Deps{
@@ -95,13 +125,18 @@ func newFixture(t testing.TB) *fixture {
 		PushSourceIPs: func() []netip.Addr { return fx.sources }, NotReady: func() []string { return fx.notReady }, Admit: func() error { return fx.admitErr },
 		AuditPasswordExport: func(context.Context, string) error { return fx.auditErr },
 	})
-	socket := httptest.NewServer(fx.server.admin)
-	fx.tcp = httptest.NewServer(fx.server.tcp)
+	socket := serveHTTP(t, network, fx.server.admin)
+	fx.tcp = serveHTTP(t, network, fx.server.tcp)
 	var err error
-	if fx.admin, err = client.URL(sys.Net, socket.URL, ""); err != nil {
+	if fx.admin, err = client.URL(network, socket.URL, ""); err != nil {
 		t.Fatal(err)
 	}
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		return fx.apiNet.Dial(ctx, network, netip.Addr{}, address)
+	}
+	fx.raw = &http.Client{Transport: &http.Transport{DialContext: dial}}
 	t.Cleanup(func() {
+		fx.raw.CloseIdleConnections()
 		fx.admin.Close()
 		socket.Close()
 		fx.tcp.Close()
@@ -224,7 +259,7 @@ func (fx *fixture) rawRequest(url, method, path, body string, header ...string) 
 	for i := 0; i+1 < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := fx.raw.Do(req)
 	if err != nil {
 		fx.t.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package api
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"bsmtpd/api/client"
@@ -135,26 +136,28 @@ func (fx *fixture) logInByLink(token string) (session *client.Client, until time
 }
 
 func TestALoginLinkDoesNotRenewASessionThatCanReadIt(t *testing.T) {
-	for _, c := range []struct {
-		contact mail.Address
-		age     time.Duration
-		recent  bool
-	}{
-		{"it@jansen.example", time.Hour, false},
-		{"jansen@provider.example", time.Hour, false},
-		{"it@jansen.example", time.Minute, true},
-		{"it@jansen.example", identity.CustomerSessionLifetime + time.Minute, true},
-		{"kees@else.example", time.Hour, true},
-	} {
-		fx := newLinkFixture(t, c.contact)
-		first, err := fx.logIn("jansen", "jansenjansen").Me(fx.ctx())
-		fx.must(nil, err)
-		fx.clockOffset += c.age
-		_, until, recent := fx.logInByLink(fx.requestLink("jansen"))
-		if longer := until.Sub(first.Until) > c.age/2; recent != c.recent || longer != c.recent {
-			t.Errorf("%+v: recent: %v, ends %s after the first session", c, recent, until.Sub(first.Until))
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			contact mail.Address
+			age     time.Duration
+			recent  bool
+		}{
+			{"it@jansen.example", time.Hour, false},
+			{"jansen@provider.example", time.Hour, false},
+			{"it@jansen.example", time.Minute, true},
+			{"it@jansen.example", identity.CustomerSessionLifetime + time.Minute, true},
+			{"kees@else.example", time.Hour, true},
+		} {
+			fx := newLinkFixture(t, c.contact)
+			first, err := fx.logIn("jansen", "jansenjansen").Me(fx.ctx())
+			fx.must(nil, err)
+			fx.clockOffset += c.age
+			_, until, recent := fx.logInByLink(fx.requestLink("jansen"))
+			if longer := until.Sub(first.Until) > c.age/2; recent != c.recent || longer != c.recent {
+				t.Errorf("%+v: recent: %v, ends %s after the first session", c, recent, until.Sub(first.Until))
+			}
 		}
-	}
+	})
 }
 
 func TestALoginLinkIsRecentOnlyAfterAllOldSessionsAndLinksEnd(t *testing.T) {

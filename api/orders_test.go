@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -68,20 +69,21 @@ func (s slowOrders) Order(ctx context.Context, put directory.PutAccounts, offer,
 
 // The timeout for reading a request must not limit how long its handler runs.
 func TestACallThatTakesLongIsNotCutOff(t *testing.T) {
-	t.Parallel()
-	fx := newFixture(t)
-	fx.addAccount("jansen")
-	c := testConfig()
-	c.ReadTimeout = 100 * time.Millisecond
-	fx.server.cfg.Store(&c)
-	fx.setDeps(func(d *Deps) { d.Orders = slowOrders{fakeOrders{fx}, 5500 * time.Millisecond} }) // huma's body read timeout is five seconds
-	if err := fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2.50"}); err != nil {
-		t.Error(err)
-	}
-	fx.setDeps(func(d *Deps) { d.Replica = slowReplica{&fakeReplica{}} })
-	if _, err := fx.admin.Account(fx.ctx(), "jansen"); err != nil {
-		t.Error(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		fx := newSimulatedFixture(t)
+		fx.addAccount("jansen")
+		c := testConfig()
+		c.ReadTimeout = 100 * time.Millisecond
+		fx.server.cfg.Store(&c)
+		fx.setDeps(func(d *Deps) { d.Orders = slowOrders{fakeOrders{fx}, 5500 * time.Millisecond} }) // huma's body read timeout is five seconds
+		if err := fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2.50"}); err != nil {
+			t.Error(err)
+		}
+		fx.setDeps(func(d *Deps) { d.Replica = slowReplica{&fakeReplica{}} })
+		if _, err := fx.admin.Account(fx.ctx(), "jansen"); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // slowReplica takes one second to catch up.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"bsmtpd/api/client"
@@ -21,7 +22,7 @@ import (
 // newQueuesFixture returns a fixture with mail in account, mailbox and outbound queues, and the message IDs labeled
 // "a" to "f".
 func newQueuesFixture(t *testing.T) (*fixture, map[string]string) {
-	fx := newFixture(t)
+	fx := newSimulatedFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
 	fx.addAccount("pietersen")
 	ids := map[string]string{
@@ -118,26 +119,28 @@ func TestAFilterForAnAccountThatDoesNotExistIsRefused(t *testing.T) {
 }
 
 func TestAMessageRowHasTheNamesOfPostqueue(t *testing.T) {
-	fx, ids := newQueuesFixture(t)
-	rows := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{Queue: "account/jansen"}, client.Page{}))
-	if rows[0].QueueID != ids["a"] || rows[2].QueueID != ids["c"] {
-		t.Fatal("not in order of arrival")
-	}
-	a, c := rows[0], rows[2]
-	if a.QueueName != "deferred" || a.MessageSize != 1000 || a.Sender != "alice@news.example" || a.Account != "jansen" ||
-		a.Recipients[0] != (wire.Recipient{Address: "x@jansen.example", DelayReason: "connection refused"}) ||
-		time.Since(time.Unix(a.ArrivalTime, 0)).Round(time.Minute) != 3*time.Hour || a.NextAttempt == 0 || a.Failures != 1 || c.Failures != 0 { // c arrived after the attempt
-		t.Fatalf("%+v, %+v", a, c)
-	}
-	if c.Sender != wire.NullSender {
-		t.Fatalf("%+v", c)
-	}
-	_, text := fx.rawAdmin("GET", wire.Prefix+"/messages?limit=1", "")
-	for _, name := range []string{"queue_name", "queue_id", "arrival_time", "message_size", "sender", "recipients", "address", "delay_reason", "account", "attempts", "next_attempt"} {
-		if !strings.Contains(text, `"`+name+`"`) {
-			t.Errorf("no %s in %s", name, text)
+	synctest.Test(t, func(t *testing.T) {
+		fx, ids := newQueuesFixture(t)
+		rows := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{Queue: "account/jansen"}, client.Page{}))
+		if rows[0].QueueID != ids["a"] || rows[2].QueueID != ids["c"] {
+			t.Fatal("not in order of arrival")
 		}
-	}
+		a, c := rows[0], rows[2]
+		if a.QueueName != "deferred" || a.MessageSize != 1000 || a.Sender != "alice@news.example" || a.Account != "jansen" ||
+			a.Recipients[0] != (wire.Recipient{Address: "x@jansen.example", DelayReason: "connection refused"}) ||
+			time.Since(time.Unix(a.ArrivalTime, 0)) != 3*time.Hour || a.NextAttempt == 0 || a.Failures != 1 || c.Failures != 0 { // c arrived after the attempt
+			t.Fatalf("%+v, %+v", a, c)
+		}
+		if c.Sender != wire.NullSender {
+			t.Fatalf("%+v", c)
+		}
+		_, text := fx.rawAdmin("GET", wire.Prefix+"/messages?limit=1", "")
+		for _, name := range []string{"queue_name", "queue_id", "arrival_time", "message_size", "sender", "recipients", "address", "delay_reason", "account", "attempts", "next_attempt"} {
+			if !strings.Contains(text, `"`+name+`"`) {
+				t.Errorf("no %s in %s", name, text)
+			}
+		}
+	})
 }
 
 func TestASearchGoesOnAfterACursor(t *testing.T) {
@@ -174,29 +177,31 @@ func TestALongQueueIsReadInPages(t *testing.T) {
 }
 
 func TestTheSummaryCountsByAge(t *testing.T) {
-	fx, _ := newQueuesFixture(t)
-	fx.limits.Quota = 62_000
-	var got []string
-	for _, q := range collect(t, fx.admin.Queues(fx.ctx(), true, false, client.Page{})) {
-		got = append(got, fmt.Sprint(q.Queue, q.Messages, q.Bytes, q.Ages, q.QuotaPercent, q.LastWords))
-	}
-	want := []string{
-		"account/jansen 3 6200 [1 0 0 0 1 0 1 0 0 0] 10.4 connection refused",
-		"account/pietersen 1 1000 [0 0 0 0 0 0 0 0 0 1] 1.6 ",
-		"mailbox/jansen 1 300 [0 0 0 0 1 0 0 0 0 0] 10.4 ",
-		"out/far.example 1 400 [0 0 0 0 0 1 0 0 0 0] 0 ",
-	}
-	for i := range want {
-		if i >= len(got) || strings.ReplaceAll(got[i], " ", "") != strings.ReplaceAll(want[i], " ", "") {
-			t.Fatalf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	synctest.Test(t, func(t *testing.T) {
+		fx, _ := newQueuesFixture(t)
+		fx.limits.Quota = 62_000
+		var got []string
+		for _, q := range collect(t, fx.admin.Queues(fx.ctx(), true, false, client.Page{})) {
+			got = append(got, fmt.Sprint(q.Queue, q.Messages, q.Bytes, q.Ages, q.QuotaPercent, q.LastWords))
 		}
-	}
-	one, err := fx.admin.Queue(fx.ctx(), "account/jansen")
-	if err != nil || time.Since(one.Oldest).Round(time.Minute) != 3*time.Hour || one.NextCause != "timer" {
-		t.Fatalf("%+v %v", one, err)
-	}
-	_, err = fx.admin.Queue(fx.ctx(), "account/nobody")
-	wantKind(t, err, mail.NotFound, "nobody")
+		want := []string{
+			"account/jansen 3 6200 [1 0 0 0 1 0 1 0 0 0] 10.4 connection refused",
+			"account/pietersen 1 1000 [0 0 0 0 0 0 0 0 0 1] 1.6 ",
+			"mailbox/jansen 1 300 [0 0 0 0 1 0 0 0 0 0] 10.4 ",
+			"out/far.example 1 400 [0 0 0 0 0 1 0 0 0 0] 0 ",
+		}
+		for i := range want {
+			if i >= len(got) || strings.ReplaceAll(got[i], " ", "") != strings.ReplaceAll(want[i], " ", "") {
+				t.Fatalf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+			}
+		}
+		one, err := fx.admin.Queue(fx.ctx(), "account/jansen")
+		if err != nil || time.Since(one.Oldest) != 3*time.Hour || one.NextCause != "timer" {
+			t.Fatalf("%+v %v", one, err)
+		}
+		_, err = fx.admin.Queue(fx.ctx(), "account/nobody")
+		wantKind(t, err, mail.NotFound, "nobody")
+	})
 }
 
 func TestActionsByIDAndTheirUndoing(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"bsmtpd/account/relay"
@@ -46,37 +47,39 @@ func (fx *fixture) sendOutbound(c relay.Client, from string, n, bounced int, ago
 
 // A compromised server ranks first, although another customer usually sends more.
 func TestUnusuallyActiveSenderRanksFirst(t *testing.T) {
-	fx := newFixture(t)
-	for _, login := range []string{"jansen", "pietersen", "smit"} {
-		fx.addAccount(login)
-	}
-	for login, server := range map[mail.Login]string{"jansen": "192.0.2.10", "pietersen": "192.0.2.11"} {
-		noError(t, fx.admin.PutRelayServer(fx.ctx(), login, server, ""))
-	}
-	jansen, pietersen := relay.Client{Login: "jansen", Server: "192.0.2.10"}, relay.Client{Login: "pietersen", Server: "192.0.2.11"}
-	fx.sendOutbound(jansen, "192.0.2.10", 2, 0, 8*24*time.Hour)
-	fx.sendOutbound(pietersen, "192.0.2.11", 9, 0, 8*24*time.Hour)
-	fx.sendOutbound(jansen, "192.0.2.10", 40, 30, 5*time.Minute)
-	fx.sendOutbound(pietersen, "192.0.2.11", 8, 0, 4*time.Minute)
-	fx.sendOutbound(relay.Client{Login: "smit", Server: "scanner"}, "198.51.100.1", 1, 0, 3*time.Minute)
-	noError(t, fx.apply(func(txn *spool.Txn) error { // attempts over the limit are aggregated by network
-		historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: txn.NewID()}
-		return historyWriter.RecordRefusals(txn.NewID(), history.RecordRefusals{Attempts: []history.Attempt{
-			{Login: "jansen", Outbound: true, Client: netip.MustParseAddr("192.0.2.0"), PrefixBits: 24, Count: 500, Verdict: history.Defer, Reason: "too many"}}})
-	}))
-	all, err := fx.admin.RelaySenders(fx.ctx(), time.Time{}, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	const want = "jansen [192.0.2.10] 40 messages to 80, usually 4, 500 refused, 30 returned; " +
-		"pietersen [192.0.2.11] 8 messages to 16, usually 18, 0 refused, 0 returned; " +
-		"smit [scanner] 1 messages to 2, usually 0, 0 refused, 0 returned"
-	if got := formatSenders(all); got != want {
-		t.Errorf("%s\nwant %s", got, want)
-	}
-	if all, err = fx.admin.RelaySenders(fx.ctx(), time.Now().Add(-270*time.Second), 1); err != nil || !strings.HasPrefix(formatSenders(all), "pietersen [192.0.2.11] 8 messages") || all.Left != 2 {
-		t.Errorf("since four minutes: %s and %d more, %v", formatSenders(all), all.Left, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		fx := newSimulatedFixture(t)
+		for _, login := range []string{"jansen", "pietersen", "smit"} {
+			fx.addAccount(login)
+		}
+		for login, server := range map[mail.Login]string{"jansen": "192.0.2.10", "pietersen": "192.0.2.11"} {
+			noError(t, fx.admin.PutRelayServer(fx.ctx(), login, server, ""))
+		}
+		jansen, pietersen := relay.Client{Login: "jansen", Server: "192.0.2.10"}, relay.Client{Login: "pietersen", Server: "192.0.2.11"}
+		fx.sendOutbound(jansen, "192.0.2.10", 2, 0, 8*24*time.Hour)
+		fx.sendOutbound(pietersen, "192.0.2.11", 9, 0, 8*24*time.Hour)
+		fx.sendOutbound(jansen, "192.0.2.10", 40, 30, 5*time.Minute)
+		fx.sendOutbound(pietersen, "192.0.2.11", 8, 0, 4*time.Minute)
+		fx.sendOutbound(relay.Client{Login: "smit", Server: "scanner"}, "198.51.100.1", 1, 0, 3*time.Minute)
+		noError(t, fx.apply(func(txn *spool.Txn) error { // attempts over the limit are aggregated by network
+			historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: txn.NewID()}
+			return historyWriter.RecordRefusals(txn.NewID(), history.RecordRefusals{Attempts: []history.Attempt{
+				{Login: "jansen", Outbound: true, Client: netip.MustParseAddr("192.0.2.0"), PrefixBits: 24, Count: 500, Verdict: history.Defer, Reason: "too many"}}})
+		}))
+		all, err := fx.admin.RelaySenders(fx.ctx(), time.Time{}, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		const want = "jansen [192.0.2.10] 40 messages to 80, usually 4, 500 refused, 30 returned; " +
+			"pietersen [192.0.2.11] 8 messages to 16, usually 18, 0 refused, 0 returned; " +
+			"smit [scanner] 1 messages to 2, usually 0, 0 refused, 0 returned"
+		if got := formatSenders(all); got != want {
+			t.Errorf("%s\nwant %s", got, want)
+		}
+		if all, err = fx.admin.RelaySenders(fx.ctx(), time.Now().Add(-270*time.Second), 1); err != nil || !strings.HasPrefix(formatSenders(all), "pietersen [192.0.2.11] 8 messages") || all.Left != 2 {
+			t.Errorf("since four minutes: %s and %d more, %v", formatSenders(all), all.Left, err)
+		}
+	})
 }
 
 // Spam to other customers is not outbound mail, but must still be counted.

@@ -8,7 +8,6 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
-	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -17,7 +16,7 @@ import (
 func (fx *fixture) customerClient(login string) *client.Client {
 	fx.t.Helper()
 	fx.must(nil, fx.setTokens(login+" admin "+digest(login)+" "+login))
-	c, err := client.URL(host.System().Net, fx.tcp.URL, login)
+	c, err := client.URL(fx.apiNet, fx.tcp.URL, login)
 	fx.must(nil, err)
 	fx.t.Cleanup(c.Close)
 	return c

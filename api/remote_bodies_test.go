@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
@@ -14,7 +15,7 @@ import (
 
 // newRemoteFixture returns a fixture in which jansen has one message in the mailbox and one in quarantine.
 func newRemoteFixture(t *testing.T, store *remotetest.Store) (fx *fixture, stored, quarantined string) {
-	fx = newFixture(t)
+	fx = newSimulatedFixture(t)
 	fx.remote = store
 	fx.addAccount("jansen")
 	fx.enableWebmail()
@@ -23,27 +24,29 @@ func newRemoteFixture(t *testing.T, store *remotetest.Store) (fx *fixture, store
 }
 
 func TestListsOfRemoteMailReadNoObject(t *testing.T) {
-	store := &remotetest.Store{}
-	fx, stored, _ := newRemoteFixture(t, store)
-	list := func() []any {
-		all, err := fx.admin.ListMail(fx.ctx(), "jansen", 1, wire.MailQuery{})
-		noError(t, err)
-		found, err := fx.admin.ListMail(fx.ctx(), "jansen", 1, wire.MailQuery{Words: "café", In: "subject"})
-		noError(t, err)
-		m, err := fx.admin.Message(fx.ctx(), stored)
-		noError(t, err)
-		quarantine := collect(t, fx.admin.QuarantinePreviewsNewestFirst(fx.ctx(), wire.Filter{Account: "jansen", Subject: "won"}, client.Page{}))
-		if len(found.Letters) != 1 || len(quarantine) != 1 || quarantine[0].Words == "" || m.From == "" {
-			t.Fatalf("%+v, %+v, %+v", found, quarantine, m)
+	synctest.Test(t, func(t *testing.T) {
+		store := &remotetest.Store{}
+		fx, stored, _ := newRemoteFixture(t, store)
+		list := func() []any {
+			all, err := fx.admin.ListMail(fx.ctx(), "jansen", 1, wire.MailQuery{})
+			noError(t, err)
+			found, err := fx.admin.ListMail(fx.ctx(), "jansen", 1, wire.MailQuery{Words: "café", In: "subject"})
+			noError(t, err)
+			m, err := fx.admin.Message(fx.ctx(), stored)
+			noError(t, err)
+			quarantine := collect(t, fx.admin.QuarantinePreviewsNewestFirst(fx.ctx(), wire.Filter{Account: "jansen", Subject: "won"}, client.Page{}))
+			if len(found.Letters) != 1 || len(quarantine) != 1 || quarantine[0].Words == "" || m.From == "" {
+				t.Fatalf("%+v, %+v, %+v", found, quarantine, m)
+			}
+			return []any{all, found, m.From, m.Subject, quarantine}
 		}
-		return []any{all, found, m.From, m.Subject, quarantine}
-	}
-	local := list()
-	store.Upload(t, remotetest.Direct(fx.apply), fx.Spool())
-	remote := list()
-	if reads, _ := store.Reads(); reads > 0 || !reflect.DeepEqual(remote, local) {
-		t.Errorf("%d reads\n got %+v\nwant %+v", reads, remote, local)
-	}
+		local := list()
+		store.Upload(t, remotetest.Direct(fx.apply), fx.Spool())
+		remote := list()
+		if reads, _ := store.Reads(); reads > 0 || !reflect.DeepEqual(remote, local) {
+			t.Errorf("%d reads\n got %+v\nwant %+v", reads, remote, local)
+		}
+	})
 }
 
 func TestAFailingObjectStoreIsATemporaryError(t *testing.T) {

@@ -49,7 +49,7 @@ func (n smtpNetwork) Dial(ctx context.Context, network string, local netip.Addr,
 
 // newRouteFixture returns a fixture with the account jansen, a token for it, and several fake SMTP servers.
 func newRouteFixture(t *testing.T) *fixture {
-	fx := newFixture(t)
+	fx := newSimulatedFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
 	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
 	fx.net.addrs["mail.jansen.example"] = []netip.Addr{netip.MustParseAddr("198.51.100.7")}

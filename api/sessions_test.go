@@ -11,14 +11,13 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/identity"
 	"bsmtpd/api/wire"
-	"bsmtpd/host"
 	"bsmtpd/mail"
 )
 
 // clientWithToken returns a TCP client that uses token.
 func (fx *fixture) clientWithToken(token string) *client.Client {
 	fx.t.Helper()
-	c, err := client.URL(host.System().Net, fx.tcp.URL, token)
+	c, err := client.URL(fx.apiNet, fx.tcp.URL, token)
 	fx.must(nil, err)
 	fx.t.Cleanup(c.Close)
 	return c
