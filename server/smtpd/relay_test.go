@@ -153,7 +153,10 @@ func TestBccHeadersAreRemoved(t *testing.T) {
 			// Signed mail loses Bcc too, but keeps an empty field that the signature may cover.
 			{"DKIM-Signature: h=bcc\r\nBcc: x@else.example\r\nResent-Bcc: y@else.example\r\nDate:\r\n\r\nhello\r\n", "DKIM-Signature: h=bcc\r\nDate:\r\n\r\nhello\r\n"},
 		} {
-			if got := send(to, tt.msg); !strings.HasSuffix(got, "00\r\n"+tt.want+"\r\n") {
+			got := send(to, tt.msg)
+			_, fromDate, _ := strings.Cut(got, ";\r\n\t") // the date is the last line of the Received header
+			_, afterReceived, _ := strings.Cut(fromDate, "\r\n")
+			if afterReceived != tt.want+"\r\n" {
 				t.Errorf("%.60q for %s arrives as %q, want %q", tt.msg, to, got, tt.want)
 			}
 		}
