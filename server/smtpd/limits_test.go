@@ -213,25 +213,24 @@ func TestProxyHeaderGivesTheTrueClient(t *testing.T) {
 		"v1 with a trailing space":       "PROXY TCP4 192.0.2.7 198.51.100.1 4321 25 \r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFixture(t)
-			f.cfg.Proxies = []string{"127.0.0.0/8"}
-			f.cfg.GreetWait = time.Millisecond
-			f.serve()
-			c := f.dial()
-			defer c.Close()
-			c.send(header)
-			c.want("220")
-			c.cmd("EHLO client", "250")
-			c.envelope(customerRcpt)
-			c.cmd("DATA", "354")
-			c.cmd(".", "250")
-			if m := f.stored(); !strings.Contains(m[0].Body, "from client ([192.0.2.7])") {
-				t.Error(m[0].Body)
-			}
-			earlyTalker := f.dial()
-			defer earlyTalker.Close()
-			earlyTalker.send(header + "EHLO spam\r\n")
-			earlyTalker.want("554 5.5.1")
+			synctest.Test(t, func(t *testing.T) {
+				f, n := newSimulatedFixture(t, func(c *Config) { c.Proxies = []string{"127.0.0.0/8"} })
+				c := n.dial(t, "127.0.0.1")
+				defer c.Close()
+				c.send(header)
+				c.want("220")
+				c.cmd("EHLO client", "250")
+				c.envelope(customerRcpt)
+				c.cmd("DATA", "354")
+				c.cmd(".", "250")
+				if m := f.stored(); !strings.Contains(m[0].Body, "from client ([192.0.2.7])") {
+					t.Error(m[0].Body)
+				}
+				earlyTalker := n.dial(t, "127.0.0.1")
+				defer earlyTalker.Close()
+				earlyTalker.send(header + "EHLO spam\r\n")
+				earlyTalker.want("554 5.5.1")
+			})
 		})
 	}
 }

@@ -11,36 +11,42 @@ import (
 )
 
 func TestStopLetsAMessageFinish(t *testing.T) {
-	f := newFixture(t).serve()
-	idle, busy, storing := f.hello(), f.hello(customerRcpt), f.hello(customerRcpt)
-	defer idle.Close()
-	defer busy.Close()
-	defer storing.Close()
-	busy.cmd("DATA", "354")
-	busy.send("half a line")
-	hold := make(chan struct{})
-	f.mu.Lock()
-	f.hold = hold
-	f.mu.Unlock()
-	storing.cmd("DATA", "354")
-	storing.send(".\r\n")
-	time.Sleep(20 * time.Millisecond)
-	stopped := make(chan struct{})
-	go func() {
-		f.stop()
-		close(stopped)
-	}()
-	idle.want("421 4.3.2")
-	busy.send(" and the rest\r\n.\r\n")
-	time.Sleep(10 * time.Millisecond)
-	close(hold)
-	busy.want("250 2.0.0 queued")
-	storing.want("250 2.0.0 queued")
-	busy.want("421 4.3.2")
-	<-stopped
-	if len(f.stored()) != 2 {
-		t.Error("not stored")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f, n := newSimulatedFixture(t, func(c *Config) { c.GreetWait = 0 })
+		idle := n.dial(t, "192.0.2.1").hello()
+		busy := n.dial(t, "192.0.2.2").hello(customerRcpt)
+		storing := n.dial(t, "192.0.2.3").hello(customerRcpt)
+		defer idle.Close()
+		defer busy.Close()
+		defer storing.Close()
+		busy.cmd("DATA", "354")
+		busy.send("half a line")
+		hold := make(chan struct{})
+		f.mu.Lock()
+		f.hold = hold
+		f.mu.Unlock()
+		storing.cmd("DATA", "354")
+		storing.send(".\r\n")
+		synctest.Wait()
+		stopped := make(chan struct{})
+		go func() {
+			f.stop()
+			close(stopped)
+		}()
+		idle.want("421 4.3.2")
+		time.Sleep(f.cfg.StopTimeout - time.Millisecond)
+		busy.send(" and the rest\r\n.\r\n")
+		synctest.Wait()
+		close(hold)
+		busy.want("250 2.0.0 queued")
+		storing.want("250 2.0.0 queued")
+		busy.want("421 4.3.2")
+		storing.want("421 4.3.2")
+		<-stopped
+		if len(f.stored()) != 2 {
+			t.Error("not stored")
+		}
+	})
 }
 
 func TestStopDoesNotWaitForASlowMessage(t *testing.T) {
