@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -38,7 +39,7 @@ func runWorker() int {
 	refused := sandbox.ConfineWorker(4 * HardMemoryLimit) // the race detector multiplies memory use
 	limits := attachment.DefaultLimits()
 	limits.Time /= 10
-	err := serve(Process{In: os.Stdin, Out: os.Stdout, SandboxFailures: refused, CPUTime: host.CPUTime, ParentExited: func() bool { return os.Getppid() != server }}, limits,
+	err := serve(Process{In: os.Stdin, Out: os.Stdout, SandboxFailures: refused, CPUTime: loopCPUTime, ParentExited: func() bool { return os.Getppid() != server }}, limits,
 		func(ins *attachment.Inspector, a attachment.Attachment, size int64, r io.Reader) {
 			faultyInspect(ins, a, size, r, before)
 		})
@@ -46,6 +47,19 @@ func runWorker() int {
 		return 1
 	}
 	return 0
+}
+
+// loopStart is the worker's CPU time at the start of an endless loop, or nil if there has been none.
+var loopStart atomic.Pointer[time.Duration]
+
+// loopCPUTime returns the CPU time used since loopStart. Other work is not counted, so that it cannot exceed the time
+// limit on a slow machine.
+func loopCPUTime() time.Duration {
+	start := loopStart.Load()
+	if start == nil {
+		return 0
+	}
+	return host.CPUTime() - *start
 }
 
 // faultyInspect simulates library faults or checks the sandbox, depending on the file name.
@@ -56,6 +70,7 @@ func faultyInspect(ins *attachment.Inspector, a attachment.Attachment, size int6
 		go panic("a bug in a library")
 		select {}
 	case "endless.zip":
+		loopStart.Store(new(host.CPUTime()))
 		for i := 0; ; i++ {
 			_ = i
 		}
