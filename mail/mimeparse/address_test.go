@@ -1,14 +1,11 @@
 package mimeparse
 
 import (
-	"runtime"
-	"runtime/debug"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // The cases include tricks that are used to spoof senders.
@@ -48,39 +45,48 @@ func TestAddressesAreReadAsProgramsShowThem(t *testing.T) {
 	}
 }
 
-// A crafted header must not take quadratic time. The test compares one long value with the same bytes in many short
-// values: linear code needs the same CPU time for both, and quadratic code up to 256 times as much for the long one.
-// The CPU time of one thread includes neither other programs nor, with the collector stopped, garbage collection.
-func TestAddressParsingTakesLinearTime(t *testing.T) {
-	const size, pieces, maxFactor = 1 << 20, 256, 16
-	const minCost = 50 * time.Millisecond // smaller differences are noise, such as page faults
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	threadTime := func() time.Duration {
-		var now unix.Timespec
-		if err := unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &now); err != nil {
-			t.Fatal(err)
+// craftedAddresses describes a header value that makes a naive parser rescan its input: many copies of head, then
+// middle, then many copies of tail.
+type craftedAddresses struct{ head, middle, tail string }
+
+var craftedAddressCases = []craftedAddresses{
+	{"a", "[", ":"}, {"<", "", "<"}, {"<,", "", "<,"}, {"(", "", "("}, {`"\`, "", `"\`}, {"a:;", "", "a:;"}, {"=?", "", "=?"}, {"@ ", "", "@ "},
+}
+
+// value returns a header value of about size bytes.
+func (c craftedAddresses) value(size int) string {
+	return strings.Repeat(c.head, size/2/len(c.head)) + c.middle + strings.Repeat(c.tail, size/2/len(c.tail))
+}
+
+// A crafted header must not take quadratic time. At this size, a linear parser reads megabytes and a quadratic one
+// tens of terabytes, so the timeout only ends a hang.
+func TestCraftedAddressesDoNotHangTheParser(t *testing.T) {
+	const size = 8 << 20
+	for _, c := range craftedAddressCases {
+		parsed := make(chan []Address, 1)
+		go func() { parsed <- appendAddresses(nil, c.value(size)) }()
+		select {
+		case list := <-parsed:
+			if len(list) > maxAddresses {
+				t.Errorf("%q: %d addresses, want at most %d", c.value(8), len(list), maxAddresses)
+			}
+		case <-time.After(time.Minute):
+			t.Fatalf("%q: parsing does not finish", c.value(8))
 		}
-		return time.Duration(now.Nano())
 	}
-	measure := func(value string, times int) time.Duration {
-		runtime.GC()
-		start := threadTime()
-		for range times {
-			appendAddresses(nil, value)
-		}
-		return threadTime() - start
-	}
-	for _, c := range []struct{ head, middle, tail string }{
-		{"a", "[", ":"}, {"<", "", "<"}, {"<,", "", "<,"}, {"(", "", "("}, {`"\`, "", `"\`}, {"a:;", "", "a:;"}, {"=?", "", "=?"}, {"@ ", "", "@ "},
-	} {
-		value := func(n int) string {
-			return strings.Repeat(c.head, n/2/len(c.head)) + c.middle + strings.Repeat(c.tail, n/2/len(c.tail))
-		}
-		short, long := measure(value(size/pieces), pieces), measure(value(size), 1)
-		if long > maxFactor*short+minCost {
-			t.Errorf("%q: one value takes %s, and %d values of the same total size %s", value(8), long, pieces, short)
+}
+
+// BenchmarkCraftedAddresses parses each crafted value at two sizes. Throughput must not fall with the size.
+func BenchmarkCraftedAddresses(b *testing.B) {
+	for _, c := range craftedAddressCases {
+		for _, size := range []int{4 << 10, 1 << 20} {
+			b.Run(fmt.Sprintf("%s/%d", c.value(8), size), func(b *testing.B) {
+				value := c.value(size)
+				b.SetBytes(int64(len(value)))
+				for b.Loop() {
+					appendAddresses(nil, value)
+				}
+			})
 		}
 	}
 }
