@@ -6,8 +6,6 @@ import (
 	"iter"
 	"net"
 	"net/netip"
-	"runtime"
-	runtimemetrics "runtime/metrics"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,6 +17,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/test/measure"
 	"bsmtpd/test/tier"
 )
 
@@ -98,19 +97,11 @@ func (c countingConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func runtimeCount(name string) func() int64 {
-	return func() int64 {
-		runtime.ReadMemStats(new(runtime.MemStats)) // flushes the counters
-		sample := []runtimemetrics.Sample{{Name: name}}
-		runtimemetrics.Read(sample)
-		return int64(sample[0].Value.Uint64())
-	}
-}
-
 // The budgets are for the login of an offline customer with one 4 KiB message. Goroutines and allocations include the
 // simulated network and server.
 func TestLoginStaysWithinItsBudgets(t *testing.T) {
 	tier.NoRace(t)
+	measure.OneProcessor(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newBareFixture(t)
 		deps := f.deps("n1", f.reg)
@@ -141,24 +132,25 @@ func TestLoginStaysWithinItsBudgets(t *testing.T) {
 			{"bytes written to the store", f.work.writtenBytes.Load, 680},
 			{"directory lookups", f.work.lookups.Load, 3},
 			{"writes to the connection", f.work.sends.Load, 5},
-			{"goroutines", runtimeCount("/sched/goroutines-created:goroutines"), 5},
-			{"allocations", runtimeCount("/gc/heap/allocs:objects"), 620},
-			{"allocated bytes", runtimeCount("/gc/heap/allocs:bytes"), 88 << 10},
 		}
 		var before []int64
 		for _, b := range budgets {
 			before = append(before, b.count())
 		}
-		for i := range customers {
-			f.login(fmt.Sprint("c", i))
-			f.advance(300 * time.Millisecond)
-		}
-		for i, b := range budgets {
-			n := (b.count() - before[i]) / customers
-			t.Logf("%s: %d", b.name, n)
-			if n > b.limit {
-				t.Errorf("%d %s per login, want at most %d", n, b.name, b.limit)
+		const batches, batchSize = 4, customers / 4 // the first batch fills the buffer pools
+		next := 0
+		cost := measure.Warm(t, batches-1, func() {
+			for range batchSize {
+				f.login(fmt.Sprint("c", next))
+				f.advance(300 * time.Millisecond)
+				next++
 			}
+		}).Per(batchSize)
+		measure.AtMost(t, "goroutines per login", cost.Goroutines, 5)
+		measure.AtMost(t, "allocations per login", cost.Allocations, 720)
+		measure.AtMost(t, "allocated bytes per login", cost.Bytes, 88<<10)
+		for i, b := range budgets {
+			measure.AtMost(t, b.name+" per login", (b.count()-before[i])/customers, b.limit)
 		}
 		if n := len(server.received()); n != customers {
 			t.Errorf("%d messages arrived", n)

@@ -7,49 +7,15 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
-	"runtime"
 	"strings"
 	"testing"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
+	"bsmtpd/test/measure"
 	testtier "bsmtpd/test/tier"
 )
-
-// cost is the work that this process has done. It does not depend on the speed of the machine.
-type cost struct {
-	allocations, allocatedBytes int64
-	readBytes, writtenBytes     int64 // copied by system calls; 0 except on Linux
-}
-
-func currentCost() (c cost) {
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	c.allocations, c.allocatedBytes = int64(m.Mallocs), int64(m.TotalAlloc)
-	counters, _ := os.ReadFile("/proc/self/io")
-	fmt.Sscanf(string(counters), "rchar: %d\nwchar: %d", &c.readBytes, &c.writtenBytes)
-	return c
-}
-
-// costOf returns the cost of one call of f. It takes the minimum of many calls, which leaves out background work and
-// the filling of caches and buffer pools.
-func costOf(f func()) (least cost) {
-	for i := range 20 {
-		before := currentCost()
-		f()
-		after := currentCost()
-		c := cost{after.allocations - before.allocations, after.allocatedBytes - before.allocatedBytes,
-			after.readBytes - before.readBytes, after.writtenBytes - before.writtenBytes}
-		if i == 0 {
-			least = c
-		}
-		least = cost{min(least.allocations, c.allocations), min(least.allocatedBytes, c.allocatedBytes),
-			min(least.readBytes, c.readBytes), min(least.writtenBytes, c.writtenBytes)}
-	}
-	return least
-}
 
 // dialMX returns a function that sends an SMTP command and requires a positive reply, without allocating.
 func dialMX(t *testing.T, n *Node) (send func(data []byte)) {
@@ -81,29 +47,32 @@ func dialMX(t *testing.T, n *Node) (send func(data []byte)) {
 // takes, and into aligned memory for direct I/O.
 func TestCostOfAcceptingAMessage(t *testing.T) {
 	testtier.NoRace(t) // the race detector allocates, and makes sync.Pool drop buffers
+	measure.OneProcessor(t)
 	n, add := startNode(t, "office@jansen.example")
 	add(directory.Account{Login: "jansen", Quota: 1 << 30})
 	addDomains(t, n, directory.Domain{Name: "jansen.example", Login: "jansen", Kind: directory.KindCatchAll})
 	send := dialMX(t, n)
-	for _, tc := range []struct{ size, allocations, extraBytes int64 }{
-		{4 << 10, 380, 32 << 10},
-		{64 << 10, 380, 48 << 10},
-		{1 << 20, 1200, 256 << 10},
+	for _, tc := range []struct {
+		size, allocations, extraBytes int64
+		syscallSlack                  int64 // bytes of commands, replies, log records and padding
+	}{
+		{4 << 10, 380, 28 << 10, 2 << 10},
+		{64 << 10, 380, 48 << 10, 16 << 10},
+		{1 << 20, 1200, 256 << 10, 32 << 10},
 	} {
 		line := strings.Repeat("x", 62) + "\r\n"
 		message := "Message-ID: <1@client.example>\r\nSubject: cost\r\n\r\n" + strings.Repeat(line, int(tc.size)/len(line))
 		commands := bytes.SplitAfterN([]byte("MAIL FROM:<a@client.example>\r\nRCPT TO:<info@jansen.example>\r\nDATA\r\n"+message+".\r\n"), []byte("\n"), 4)
-		got := costOf(func() {
+		got := measure.Warm(t, 20, func() {
 			for _, c := range commands {
 				send(c)
 			}
 		})
-		const syscallSlack = 32 << 10                                                                            // commands, replies, and the padding of the log
-		limit := cost{tc.allocations, tc.size + tc.extraBytes, tc.size + syscallSlack, 2*tc.size + syscallSlack} // the client writes too
-		if got.allocations > limit.allocations || got.allocatedBytes > limit.allocatedBytes || got.readBytes > limit.readBytes || got.writtenBytes > limit.writtenBytes {
-			t.Errorf("a message of %d bytes exceeds the limit of %+v", tc.size, limit)
-		}
-		t.Logf("a message of %d bytes costs %+v", tc.size, got)
+		name := fmt.Sprintf("%d KiB: ", tc.size>>10)
+		measure.AtMost(t, name+"allocations", got.Allocations, tc.allocations)
+		measure.AtMost(t, name+"allocated bytes", got.Bytes, tc.size+tc.extraBytes)
+		measure.AtMost(t, name+"bytes read", got.BytesRead, tc.size+tc.syscallSlack)
+		measure.AtMost(t, name+"bytes written", got.BytesWritten, 2*tc.size+tc.syscallSlack) // the client writes too
 	}
 }
 
