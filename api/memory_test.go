@@ -1,12 +1,15 @@
 package api
 
-import "testing"
+import (
+	"testing"
+
+	"bsmtpd/test/measure"
+)
 
 func TestUnusedEndpointsAreNotBuilt(t *testing.T) {
-	const limit = 20_000 // building all endpoints takes several times as many
+	const limit = 11_000 // building all endpoints takes several times as many
 	server := newFixture(t).server
 	idle := &Server{deps: server.deps}
-	if n := testing.AllocsPerRun(1, func() { idle.buildHandlers() }); n > limit {
-		t.Errorf("building the handlers made %.0f allocations, want at most %d", n, limit)
-	}
+	cost := measure.Warm(t, 3, func() { idle.buildHandlers() })
+	measure.AtMost(t, "allocations", cost.Allocations, limit)
 }

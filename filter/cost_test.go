@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -12,22 +11,9 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail/mimeparse"
+	"bsmtpd/test/measure"
 	"bsmtpd/test/tier"
 )
-
-// allocations returns the average number of objects and bytes that a call of do allocates once its caches are warm.
-func allocations(do func()) (objects, bytes uint64) {
-	const runs = 100
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // a sync.Pool has a cache for each processor
-	do()
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	for range runs {
-		do()
-	}
-	runtime.ReadMemStats(&after)
-	return (after.Mallocs - before.Mallocs) / runs, (after.TotalAlloc - before.TotalAlloc) / runs
-}
 
 func TestChainAllocatesLittle(t *testing.T) {
 	tier.NoRace(t)
@@ -39,16 +25,21 @@ func TestChainAllocatesLittle(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		do             func()
-		objects, bytes uint64
+		objects, bytes int64
 	}{
-		{"unfiltered", func() { runUnfiltered(t, f) }, 10, 1 << 10},
+		{"unfiltered", func() { runUnfiltered(t, f) }, 4, 640},
 		{"plain text", chain(messageOfSize(4 << 10)), 230, 23 << 10},
 		{"HTML", chain(alternativeMessage()), 255, 31 << 10},
 		{"signed", chain(signed), 295, 32 << 10},
 	} {
-		if objects, bytes := allocations(c.do); objects > c.objects || bytes > c.bytes {
-			t.Errorf("%s: %d allocations of %d bytes in total, want at most %d of %d bytes", c.name, objects, bytes, c.objects, c.bytes)
-		}
+		const calls = 20
+		cost := measure.Warm(t, 5, func() {
+			for range calls {
+				c.do()
+			}
+		}).Per(calls)
+		measure.AtMost(t, c.name+": allocations", cost.Allocations, c.objects)
+		measure.AtMost(t, c.name+": bytes", cost.Bytes, c.bytes)
 	}
 }
 

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"runtime"
-	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +12,7 @@ import (
 	"bsmtpd/node/config"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
+	"bsmtpd/test/measure"
 )
 
 // Malformed mail is tagged, and mail with content that was not inspected is quarantined.
@@ -144,27 +143,10 @@ func discardingClamd(read *int) func(net.Conn) {
 	}
 }
 
+// The allocated bytes include garbage, so they are an upper bound on the memory in use at any time.
 func TestALargeMessageCostsLittleMemory(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the peak includes garbage, so it depends on GOGC
+	measure.OneProcessor(t)
 	const size = 50_000_000
-	var baseline, peak uint64
-	stop, stopped := make(chan struct{}), make(chan struct{})
-	go func() { // outside the synctest bubble, to sample in real time
-		defer close(stopped)
-		for {
-			var m runtime.MemStats
-			runtime.ReadMemStats(&m)
-			if baseline == 0 {
-				baseline = m.HeapAlloc
-			}
-			peak = max(peak, m.HeapAlloc)
-			select {
-			case <-stop:
-				return
-			case <-time.After(5 * time.Millisecond):
-			}
-		}
-	}()
 	temp := t.TempDir()
 	runCustomFixture(t, func(fx *fixture) { fx.keepBodies, fx.fs, fx.tempDir = false, host.System().FS, temp }, func(c *config.Config) {
 		c.Filter.Clamd.Address, c.Filter.Clamd.MaxMessage = "clamd:3310", 100_000_000
@@ -182,30 +164,27 @@ func TestALargeMessageCostsLittleMemory(t *testing.T) {
 		line := strings.Repeat("QUJD", 18) + "\r\n"
 		head := "From: anna@world.example\r\nTo: info@jansen.example\r\nSubject: photos\r\nMessage-ID: <1@world.example>\r\nDate: Sat, 1 Jan 2000 10:00:00 +0000\r\nMIME-Version: 1.0\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n" +
 			"--b\r\nContent-Type: text/plain\r\n\r\nhere they are\r\n--b\r\nContent-Type: image/jpeg\r\nContent-Transfer-Encoding: base64\r\n\r\n"
-		piece := strings.Repeat(line, 1000)
+		piece := []byte(strings.Repeat(line, 1000))
 		pieces := size / len(piece)
-		if _, err := fmt.Fprintf(c, "BDAT %d LAST\r\n%s", len(head)+pieces*len(piece)+len("--b--\r\n"), head); err != nil {
-			t.Fatal(err)
-		}
-		for range pieces {
-			if _, err := io.WriteString(c, piece); err != nil {
+		cost := measure.Cold(t, 1, func() {
+			if _, err := fmt.Fprintf(c, "BDAT %d LAST\r\n%s", len(head)+pieces*len(piece)+len("--b--\r\n"), head); err != nil {
 				t.Fatal(err)
 			}
-		}
-		io.WriteString(c, "--b--\r\n")
-		if r := c.readReply(); !strings.HasPrefix(r, "250") {
-			t.Fatal(r)
-		}
+			for range pieces {
+				if _, err := c.Write(piece); err != nil {
+					t.Fatal(err)
+				}
+			}
+			io.WriteString(c, "--b--\r\n")
+			if r := c.readReply(); !strings.HasPrefix(r, "250") {
+				t.Fatal(r)
+			}
+		})
+		measure.AtMost(t, "allocated bytes", cost.Bytes, 3400<<10)
 		if c := fx.takeOne(); c.decision.Verdict != history.Accept || read < pieces*len(piece) {
 			t.Errorf("%+v, and the scanner has read %d bytes", c.decision, read)
 		}
 	})
-	close(stop)
-	<-stopped
-	t.Logf("%d bytes took %d of memory at most", size, peak-baseline)
-	if peak-baseline > 32<<20 {
-		t.Errorf("a message of %d bytes took %d of memory", size, peak-baseline)
-	}
 }
 
 // Otherwise mail would be deferred until it bounces, although the scanner works.

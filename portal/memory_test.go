@@ -4,11 +4,11 @@ import (
 	"testing"
 
 	"bsmtpd/internal/metric"
+	"bsmtpd/test/measure"
 )
 
 func TestUnusedPortalIsNotLoaded(t *testing.T) {
-	const limit = 1000 // registering the pages takes thousands
-	if n := testing.AllocsPerRun(1, func() { New(Config{}, Deps{Metrics: metric.New()}) }); n > limit {
-		t.Errorf("New made %.0f allocations, want at most %d", n, limit)
-	}
+	const limit = 60 // registering the pages takes thousands
+	cost := measure.Warm(t, 3, func() { New(Config{}, Deps{Metrics: metric.New()}) })
+	measure.AtMost(t, "allocations", cost.Allocations, limit)
 }

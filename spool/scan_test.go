@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/test/measure"
 )
 
 func arrivals(t *testing.T, r Reader, from Item) (out []Arrival) {
@@ -153,11 +154,9 @@ func TestSummaryDecodersDoNotAllocate(t *testing.T) {
 	queue := kv.Encode(&Queue{Messages: 10, Bytes: 40960, Next: 1 << 50, Failing: true})
 	message := kv.Encode(&Message{From: "a@b.example", To: []Recipient{{Address: "x@y.example"}}, Arrived: 1 << 50, Hold: &Hold{By: "me"}})
 	var q Queue
-	n := testing.AllocsPerRun(10, func() {
+	cost := measure.Warm(t, 5, func() {
 		q.decode("account/a", queue)
 		decodeArrival("account/a", 1, message)
 	})
-	if n > 0 {
-		t.Errorf("got %.0f allocations, want 0", n)
-	}
+	measure.AtMost(t, "allocations", cost.Allocations, 0)
 }

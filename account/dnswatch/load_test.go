@@ -2,11 +2,11 @@ package dnswatch
 
 import (
 	"flag"
-	"runtime"
 	"testing"
 	"time"
 
 	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/test/measure"
 	"bsmtpd/test/tier"
 )
 
@@ -32,15 +32,9 @@ func TestADayOfManyDomains(t *testing.T) {
 				fx.publish(login+".example TXT", "v=spf1 mx ip4:203.0.113.0/24 -all")
 			}
 		}
-		heap := func() int64 {
-			var m runtime.MemStats
-			runtime.GC()
-			runtime.ReadMemStats(&m)
-			return int64(m.HeapAlloc)
-		}
 		queries := func() int64 { return fx.queries.Load() + fx.second.queries.Load() }
 		time.Sleep(time.Minute) // let the database compact after the import
-		t.Logf("before: a heap of %d KiB, with the database and the zones", heap()>>10)
+		t.Logf("before: a heap of %d KiB, with the database and the zones", measure.LiveHeap(t)>>10)
 		fx.watcher.SetLeader(true)
 		for n, wanted := range []int{*domains / 50, 0} {
 			startQueries, notices, peakQueries, peakHeap := queries(), 0, int64(0), int64(0)
@@ -50,7 +44,7 @@ func TestADayOfManyDomains(t *testing.T) {
 				before := queries()
 				notices += len(fx.collectNotices(time.Minute))
 				if peakQueries = max(peakQueries, queries()-before); minute%240 == 0 {
-					peakHeap = max(peakHeap, heap())
+					peakHeap = max(peakHeap, measure.LiveHeap(t))
 				}
 			}
 			s, err := fx.reader().Summary(now(), fx.watcher.NoticeSettings(), 0)

@@ -8,7 +8,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -23,6 +22,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/measure"
 	"bsmtpd/test/tier"
 )
 
@@ -130,16 +130,16 @@ func TestCopiesAreAttachedIfTheyFit(t *testing.T) {
 
 func TestASmallCopyAllocatesLittle(t *testing.T) {
 	tier.NoRace(t)
-	const maxAllocs, maxBytes, runs = 80, 12 << 10, 100
+	const maxAllocs, maxBytes, calls = 60, 11 << 10, 25
 	stage := newCopier(t, &mirroredCluster{}, 4096, 1)
 	synctest.Test(t, func(t *testing.T) { // stops the clock, on which the number of key agreements depends
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		allocs := testing.AllocsPerRun(runs, func() { stage() })
-		runtime.ReadMemStats(&after)
-		if size := (after.TotalAlloc - before.TotalAlloc) / runs; allocs > maxAllocs || size > maxBytes {
-			t.Errorf("%v allocations and %d bytes, want at most %d and %d", allocs, size, maxAllocs, maxBytes)
-		}
+		cost := measure.Warm(t, 3, func() {
+			for range calls {
+				stage()
+			}
+		}).Per(calls)
+		measure.AtMost(t, "allocations", cost.Allocations, maxAllocs)
+		measure.AtMost(t, "bytes", cost.Bytes, maxBytes)
 	})
 }
 

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/test/external"
+	"bsmtpd/test/measure"
 )
 
 func open(raw string) *mimeparse.Message {
@@ -174,15 +174,16 @@ func TestALargeMessageTakesLittleMemory(t *testing.T) {
 		}
 		return mimeparse.Open(io.MultiReader(all...), mimeparse.Primary)
 	}
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
 	var l wire.MailMessage
-	err := Read(large(), &l)
-	p, perr := sanitizer.Page(large())
-	runtime.ReadMemStats(&after)
-	if allocated := after.TotalAlloc - before.TotalAlloc; err != nil || perr != nil || len(p.images) != 0 || l.Files[0].Size < 50<<20 || allocated > 45<<20 {
-		t.Errorf("%v, %v, %+v, %d MiB", err, perr, l.Files, allocated>>20)
-	}
+	cost := measure.Cold(t, 1, func() {
+		if err := Read(large(), &l); err != nil || l.Files[0].Size < 50<<20 {
+			t.Errorf("Read returned the files %+v and error %v", l.Files, err)
+		}
+		if p, err := sanitizer.Page(large()); err != nil || len(p.images) != 0 {
+			t.Errorf("Page included the image or failed: %v", err)
+		}
+	})
+	measure.AtMost(t, "allocated bytes", cost.Bytes, 22<<20)
 	repeated := multipart("related", htmlHeader+strings.Repeat(`<img src="cid:a@b">`, 100), gifPart+strings.Repeat("x", 1<<20))
 	if n := len(renderPage(t, repeated, false)); n > 2*maxImageBytes {
 		t.Errorf("an image that is repeated a hundred times renders as %d bytes", n)

@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"testing"
 	"time"
+
+	"bsmtpd/test/measure"
 )
 
 // stdJSON encodes v with encoding/json, without HTML escaping or a trailing newline.
@@ -103,8 +105,8 @@ func TestALineHasAllFieldsAndIsReadTheFastWay(t *testing.T) {
 	}
 	r.Recipients = []Recipient{{Address: "x@y.example", DelayReason: "why"}}
 	q.Hold = nil // a hold would force the fallback to encoding/json
-	checkFastRead(t, r)
-	checkFastRead(t, q)
+	measure.AtMost(t, "allocations per QueueRow", checkRoundTrip(t, r).Allocations, 1)
+	measure.AtMost(t, "allocations per QueueSummary", checkRoundTrip(t, q).Allocations, 1)
 }
 
 func fillFields(v reflect.Value) {
@@ -127,13 +129,16 @@ func fillFields(v reflect.Value) {
 	}
 }
 
-func checkFastRead[T any](t *testing.T, v T) {
+// checkRoundTrip writes v as a line and reads it back. It returns the cost of reading.
+func checkRoundTrip[T any](t *testing.T, v T) measure.Cost {
 	text, err := AppendLine(nil, &v)
 	if want := stdJSON(t, v); err != nil || !bytes.Equal(text, want) {
 		t.Errorf("%v\n got %s\nwant %s", err, text, want)
 	}
 	var got T
-	if n := testing.AllocsPerRun(100, func() { err = ReadLine(text, &got) }); err != nil || n > 2 || !reflect.DeepEqual(got, v) {
-		t.Errorf("%v allocations, %v, %+v", n, err, got)
+	cost := measure.Warm(t, 5, func() { err = ReadLine(text, &got) })
+	if err != nil || !reflect.DeepEqual(got, v) {
+		t.Errorf("got %+v and error %v, want %+v", got, err, v)
 	}
+	return cost
 }

@@ -7,6 +7,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/measure"
 )
 
 // makeCab returns a cabinet with one folder. method is 0 for no compression and 1 for MSZIP.
@@ -76,7 +78,9 @@ func TestAProgramInACabinetIsFound(t *testing.T) {
 func TestCabBombIsUnreadable(t *testing.T) {
 	zeros := strings.Repeat("\x00", 1<<20)
 	c := makeCab(t, 1, testFile{"a", zeros}, testFile{"b", "text"})
-	wantBombStopped(t, "big.cab", strings.Replace(c, "\x00\x00\x10\x00\x00\x00\x00\x00", "\x00\x00\x00\x70\x00\x00\x00\x00", 1), sizeLimitText)
+	b := bomb{"big.cab", 27, strings.Replace(c, "\x00\x00\x10\x00\x00\x00\x00\x00", "\x00\x00\x00\x70\x00\x00\x00\x00", 1), sizeLimitText}
+	cost := measure.Cold(t, 2, func() { b.wantStopped(t) })
+	measure.AtMost(t, b.name+": allocated bytes", cost.Bytes, b.maxKiB<<10)
 }
 
 func FuzzCab(f *testing.F) {

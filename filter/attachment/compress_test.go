@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/measure"
 	"bsmtpd/test/tier"
 
 	"github.com/ulikunitz/xz"
@@ -89,15 +90,21 @@ func TestCompressionBombsAreUnreadable(t *testing.T) {
 	tier.NoRace(t)
 	zeros := strings.Repeat("\x00", 10<<20)
 	valid := makeGzip(t, zeros)
-	wantBombStopped(t, "zeros.gz", valid, sizeLimitText)
-	wantBombStopped(t, "lie.gz", valid[:len(valid)-4]+"\x01\x00\x00\x00", sizeLimitText)
-	wantBombStopped(t, "twice.gz", makeGzip(t, valid), sizeLimitText)
-	wantBombStopped(t, "tar.tgz", makeGzip(t, makeTar(t, testFile{"a.txt", "text"})+zeros), sizeLimitText)
-	wantBombStopped(t, "zeros.xz", makeXZ(t, zeros), sizeLimitText)
 
 	// This 32-byte block decompresses to 45 million zero bytes.
 	block := "\x31\x41\x59\x26\x53\x59\x0e\x09\xe2\xdf\x01\x5f\x8e\x40\x00\xc0\x00\x00\x08\x20\x00\x30\x80\x4d\x46\x42\xa0\x25\xa9\x0a\x80\x97"
-	wantBombStopped(t, "zeros.bz2", "BZh9"+strings.Repeat(block, 1000), sizeLimitText)
+
+	for _, b := range []bomb{
+		{"zeros.gz", 200, valid, sizeLimitText},
+		{"lie.gz", 200, valid[:len(valid)-4] + "\x01\x00\x00\x00", sizeLimitText},
+		{"twice.gz", 280, makeGzip(t, valid), sizeLimitText},
+		{"tar.tgz", 150, makeGzip(t, makeTar(t, testFile{"a.txt", "text"})+zeros), sizeLimitText},
+		{"zeros.xz", 17, makeXZ(t, zeros), sizeLimitText},
+		{"zeros.bz2", 4700, "BZh9" + strings.Repeat(block, 1000), sizeLimitText},
+	} {
+		cost := measure.Cold(t, 2, func() { b.wantStopped(t) })
+		measure.AtMost(t, b.name+": allocated bytes", cost.Bytes, b.maxKiB<<10)
+	}
 }
 
 func TestFilesAreFoundInEachTarFormat(t *testing.T) {
@@ -143,7 +150,9 @@ func TestSparseTarEntryHitsSizeLimit(t *testing.T) {
 		sum += int(b)
 	}
 	copy(head[148:], []byte{'0' + byte(sum>>15&7), '0' + byte(sum>>12&7), '0' + byte(sum>>9&7), '0' + byte(sum>>6&7), '0' + byte(sum>>3&7), '0' + byte(sum&7), 0, ' '})
-	wantBombStopped(t, "sparse.tar", string(head)+strings.Repeat("\x00", 1024), sizeLimitText)
+	b := bomb{"sparse.tar", 21, string(head) + strings.Repeat("\x00", 1024), sizeLimitText}
+	cost := measure.Cold(t, 2, func() { b.wantStopped(t) })
+	measure.AtMost(t, b.name+": allocated bytes", cost.Bytes, b.maxKiB<<10)
 }
 
 // exeBzip2 is exe compressed with bzip2, for which Go has no writer.

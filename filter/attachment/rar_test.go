@@ -5,6 +5,8 @@ import (
 	"hash/crc32"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/measure"
 )
 
 // rarBlock returns a RAR 5 block header (rarlab.com/technote.htm) followed by data.
@@ -54,7 +56,12 @@ func TestMultiVolumeRARIsUnreadable(t *testing.T) {
 func TestRARBombsAreUnreadable(t *testing.T) {
 	begin := rarMagic + rarBlock(1, 0, rarSingleVolume, "")
 	const method3, dictionary4G = 3 << 7, 15 << 10
-	wantBombStopped(t, "dictionary.rar", begin+rarFile("a.txt", "xxxxxx", method3|dictionary4G, 1<<32)+rarEnd, "unpacking requires more than 64 MiB of memory")
-	wantBombStopped(t, "size.rar", begin+rarFile("a.txt", "xxxxxx", method3, 1<<32)+rarEnd, sizeLimitText)
-	wantBombStopped(t, "old.rar", "RE~^"+strings.Repeat("x", 100), "it is a RAR 1.4 archive, an unsupported format")
+	for _, b := range []bomb{
+		{"dictionary.rar", 16, begin + rarFile("a.txt", "xxxxxx", method3|dictionary4G, 1<<32) + rarEnd, "unpacking requires more than 64 MiB of memory"},
+		{"size.rar", 370, begin + rarFile("a.txt", "xxxxxx", method3, 1<<32) + rarEnd, sizeLimitText},
+		{"old.rar", 19, "RE~^" + strings.Repeat("x", 100), "it is a RAR 1.4 archive, an unsupported format"},
+	} {
+		cost := measure.Cold(t, 2, func() { b.wantStopped(t) })
+		measure.AtMost(t, b.name+": allocated bytes", cost.Bytes, b.maxKiB<<10)
+	}
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
+	"bsmtpd/test/measure"
 	"bsmtpd/test/tier"
 
 	"github.com/ulikunitz/xz/lzma"
@@ -92,16 +93,21 @@ func Test7zBombsAreUnreadable(t *testing.T) {
 	tier.NoRace(t)
 	props, packedText := compressLZMA(t, "text")
 	huge := props[:1] + "\x00\x00\x00\x80"
-	wantBombStopped(t, "dictionary.7z", makeSevenZip(sevenZipLZMA, huge, packedText, testFile{"a.txt", "text"}), "unpacking requires more than 64 MiB of memory")
-	wantBombStopped(t, "dictionary2.7z", makeSevenZip(sevenZipLZMA2, "\x28", "\x00", testFile{"a.txt", "text"}), "unpacking requires more than 64 MiB of memory")
 
 	zeros := strings.Repeat("\x00", 9<<20)
 	props, packedZeros := compressLZMA(t, zeros)
-	wantBombStopped(t, "zeros.7z", makeSevenZip(sevenZipLZMA, props, packedZeros, testFile{"a.txt", zeros}), sizeLimitText)
 
-	// A tiny header that declares four billion streams.
-	wantBombStopped(t, "streams.7z", wrapSevenZip("", "\x01\x04\x06\x00\xF0\xFF\xFF\xFF\xFF\x0A\x01"), "this 7z archive is damaged")
-	wantBombStopped(t, "files.7z", wrapSevenZip("", "\x01\x05\xF0\xFF\xFF\xFF\xFF\x0E"), "this 7z archive is damaged")
+	for _, b := range []bomb{
+		{"dictionary.7z", 60, makeSevenZip(sevenZipLZMA, huge, packedText, testFile{"a.txt", "text"}), "unpacking requires more than 64 MiB of memory"},
+		{"dictionary2.7z", 60, makeSevenZip(sevenZipLZMA2, "\x28", "\x00", testFile{"a.txt", "text"}), "unpacking requires more than 64 MiB of memory"},
+		{"zeros.7z", 90, makeSevenZip(sevenZipLZMA, props, packedZeros, testFile{"a.txt", zeros}), sizeLimitText},
+		// A tiny header that declares four billion streams.
+		{"streams.7z", 15, wrapSevenZip("", "\x01\x04\x06\x00\xF0\xFF\xFF\xFF\xFF\x0A\x01"), "this 7z archive is damaged"},
+		{"files.7z", 15, wrapSevenZip("", "\x01\x05\xF0\xFF\xFF\xFF\xFF\x0E"), "this 7z archive is damaged"},
+	} {
+		cost := measure.Cold(t, 2, func() { b.wantStopped(t) })
+		measure.AtMost(t, b.name+": allocated bytes", cost.Bytes, b.maxKiB<<10)
+	}
 }
 
 func Test7zArchivePropertiesCannotHideTheFileCount(t *testing.T) {

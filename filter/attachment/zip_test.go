@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/measure"
 	"bsmtpd/test/tier"
 
 	"github.com/ulikunitz/xz"
@@ -148,30 +149,36 @@ func TestZIPBombsAreUnreadable(t *testing.T) {
 	for i := range 17 {
 		many = append(many, testFile{fmt.Sprint(i, ".zip"), flat})
 	}
-	wantBombStopped(t, "42.zip", makeZip(t, many...), sizeLimitText)
 
 	understated := makeRawZip(zipFile{name: "a.txt", content: deflateZeros(t, 10<<20), method: 8, size: 1000})
-	wantBombStopped(t, "lie.zip", understated.assemble(), sizeLimitText)
 
 	gz := makeGzip(t, strings.Repeat("\x00", 10<<20))
 	inside := zipFile{name: "lie.gz", content: gz[:len(gz)-4] + "\x01\x00\x00\x00"}
-	wantBombStopped(t, "gz.zip", makeRawZip(inside).assemble(), sizeLimitText)
 
 	// All directory entries point to the same data.
 	same := makeRawZip(zipFile{name: "a", content: deflateZeros(t, 1<<20), method: 8, size: 1 << 20})
 	same.directory = strings.Repeat(same.directory, 40)
 	same.files = 40
-	wantBombStopped(t, "overlap.zip", same.assemble(), sizeLimitText)
 
 	deep := "text"
 	for i := range 20 {
 		deep = makeZip(t, testFile{fmt.Sprint(i, ".zip"), deep})
 	}
-	wantBombStopped(t, "deep.zip", deep, "files are nested more than 10 levels deep")
 
 	full := makeRawZip(zipFile{name: "a", content: ""})
 	full.directory, full.files = strings.Repeat(full.directory, 100_000), 100_000
-	wantBombStopped(t, "many.zip", full.assemble(), "the message has more than 10000 files")
+
+	for _, b := range []bomb{
+		{"42.zip", 590, makeZip(t, many...), sizeLimitText},
+		{"lie.zip", 200, understated.assemble(), sizeLimitText},
+		{"gz.zip", 210, makeRawZip(inside).assemble(), sizeLimitText},
+		{"overlap.zip", 670, same.assemble(), sizeLimitText},
+		{"deep.zip", 820, deep, "files are nested more than 10 levels deep"},
+		{"many.zip", 18000, full.assemble(), "the message has more than 10000 files"},
+	} {
+		cost := measure.Cold(t, 2, func() { b.wantStopped(t) })
+		measure.AtMost(t, b.name+": allocated bytes", cost.Bytes, b.maxKiB<<10)
+	}
 }
 
 // zipFile describes a member for makeRawZip, which can write headers that no regular archiver would.

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/klauspost/compress/zstd"
+
+	"bsmtpd/test/measure"
 )
 
 // makeZstd compresses content as a stream, so that the frame declares a window and no size.
@@ -50,10 +52,15 @@ func TestZstandardFilesAreOpened(t *testing.T) {
 }
 
 func TestZstandardBombsAreUnreadable(t *testing.T) {
-	wantBombStopped(t, "stream.zst", zstdZeros("\x00\x38", 100), sizeLimitText)
-	wantBombStopped(t, "declared.zst", zstdZeros("\x80\x38"+u32(100<<17), 100), sizeLimitText)
-	wantBombStopped(t, "frames.zst", strings.Repeat(zstdZeros("\x00\x38", 1), 100), sizeLimitText)
-	wantBombStopped(t, "window.zst", withLargeWindow(zstdZeros("\x00\x38", 1000)), "unpacking requires more than 64 MiB")
+	for _, b := range []bomb{
+		{"stream.zst", 830, zstdZeros("\x00\x38", 100), sizeLimitText},
+		{"declared.zst", 15, zstdZeros("\x80\x38"+u32(100<<17), 100), sizeLimitText},
+		{"frames.zst", 830, strings.Repeat(zstdZeros("\x00\x38", 1), 100), sizeLimitText},
+		{"window.zst", 35, withLargeWindow(zstdZeros("\x00\x38", 1000)), "unpacking requires more than 64 MiB"},
+	} {
+		cost := measure.Cold(t, 2, func() { b.wantStopped(t) })
+		measure.AtMost(t, b.name+": allocated bytes", cost.Bytes, b.maxKiB<<10)
+	}
 }
 
 func FuzzZstd(f *testing.F) {

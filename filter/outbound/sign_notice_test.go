@@ -2,7 +2,6 @@ package outbound_test
 
 import (
 	"io"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/mail/msgauth"
+	"bsmtpd/test/measure"
 )
 
 func TestNoticeIsSignedWithProviderKey(t *testing.T) {
@@ -87,20 +87,21 @@ func TestFoldedHeaderIsSignedSealedAndVerifiedInLinearSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := "From: <info@jansen.example>\r\nSubject: x\r\n" + strings.Repeat(" x\r\n", 50_000) + "\r\n" + strings.Repeat("\r\n", 1<<20) + "hello\r\n"
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	sent := fx.mustSend(text)
-	verifier := msgauth.New(fx.dns, msgauth.Settings{AuthservID: "mx.provider.example"})
-	msg := msgauth.Message{Open: func() io.Reader { return strings.NewReader(sent) }}
-	report := verifier.Verify(t.Context(), msg)
-	seal, err := (*msgauth.Sealer)(sealer).Seal(t.Context(), msg, &report, time.Now())
-	sent = seal + sent
-	report = verifier.Verify(t.Context(), msg)
-	runtime.ReadMemStats(&after)
-	if err != nil || report.ARC.Result != msgauth.Pass || len(report.DKIM) != 1 || report.DKIM[0].Result != msgauth.Pass {
-		t.Errorf("ARC %+v, DKIM %+v, error %v", report.ARC, report.DKIM, err)
+	var report msgauth.Report
+	cost := measure.Cold(t, 1, func() {
+		sent := fx.mustSend(text)
+		verifier := msgauth.New(fx.dns, msgauth.Settings{AuthservID: "mx.provider.example"})
+		msg := msgauth.Message{Open: func() io.Reader { return strings.NewReader(sent) }}
+		report = verifier.Verify(t.Context(), msg)
+		seal, err := (*msgauth.Sealer)(sealer).Seal(t.Context(), msg, &report, time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		sent = seal + sent
+		report = verifier.Verify(t.Context(), msg)
+	})
+	if report.ARC.Result != msgauth.Pass || len(report.DKIM) != 1 || report.DKIM[0].Result != msgauth.Pass {
+		t.Errorf("ARC %+v, DKIM %+v", report.ARC, report.DKIM)
 	}
-	if n := after.TotalAlloc - before.TotalAlloc; n > 50*uint64(len(text)) {
-		t.Errorf("%d bytes were allocated for a message of %d", n, len(text))
-	}
+	measure.AtMost(t, "allocated bytes", cost.Bytes, 23*int64(len(text)))
 }

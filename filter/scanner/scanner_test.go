@@ -7,7 +7,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,8 @@ import (
 	"testing/iotest"
 	"testing/synctest"
 	"time"
+
+	"bsmtpd/test/measure"
 )
 
 // allConfigs returns a Config for each kind of scanner, all with the same address.
@@ -78,11 +79,11 @@ func TestScannerDownDefersOrPassesMail(t *testing.T) {
 // Each kind of scanner misbehavior must be classified correctly and use bounded memory.
 func TestBrokenScannerCostsLittle(t *testing.T) {
 	endless := func(text string) func(net.Conn) {
-		text = strings.Repeat(text, 100) // fewer system calls
+		data := []byte(strings.Repeat(text, 100)) // the loop must not allocate, because socket buffers decide how long it runs
 		return func(c net.Conn) {
 			go io.Copy(io.Discard, c)
 			for {
-				if _, err := io.WriteString(c, text); err != nil {
+				if _, err := c.Write(data); err != nil {
 					return
 				}
 			}
@@ -94,6 +95,7 @@ func TestBrokenScannerCostsLittle(t *testing.T) {
 			io.WriteString(c, text)
 		}
 	}
+	text := testMessage + strings.Repeat("more of the same\r\n", 20_000)
 	for name, handler := range map[string]func(net.Conn){
 		"hangs up at once":        func(net.Conn) {},
 		"hangs up in the middle":  after(10, ""),
@@ -107,16 +109,18 @@ func TestBrokenScannerCostsLittle(t *testing.T) {
 	} {
 		for kind, c := range allConfigs(t, serve(t, handler)) {
 			fx := newFixture(t, c)
-			var before, afterScan runtime.MemStats
-			runtime.ReadMemStats(&before)
-			r := fx.scan(testMessage + strings.Repeat("more of the same\r\n", 20_000))
-			runtime.ReadMemStats(&afterScan)
+			var r Result
+			cost := measure.Cold(t, 1, func() { r = fx.scan(text) })
 			if r.Failure != ProtocolError {
 				t.Errorf("%s, %s: %+v", kind, name, r)
 			}
-			if used := afterScan.TotalAlloc - before.TotalAlloc; used > 16*maxRspamdReply { // counts each buffer that a reply outgrows, twice under the race detector
-				t.Errorf("%s, %s: %d bytes of memory", kind, name, used)
+			// The costliest case is a response header of the maximum size. It takes 280 KiB, or 370 KiB if the
+			// client starts to send the message before the response arrives.
+			limit := int64(480 << 10)
+			if kind == "rspamd" && name == "an endless body" {
+				limit = 3 * maxRspamdReply // includes the buffers that the reply outgrows
 			}
+			measure.AtMost(t, kind+", "+name+": allocated bytes", cost.Bytes, limit)
 		}
 	}
 }
@@ -155,17 +159,18 @@ func TestALargeMessageTakesLittleMemory(t *testing.T) {
 	const size = 50 << 20
 	m := Message{Size: size, Open: func() io.Reader { return io.MultiReader(strings.NewReader(testMessage), endlessReader{}) }}
 	for kind, x := range map[string]struct {
-		c       func(testing.TB, string) Config
-		handler func(net.Conn)
+		c        func(testing.TB, string) Config
+		maxBytes int64
+		handler  func(net.Conn)
 	}{
-		"clamd": {clamdConfig, func(c net.Conn) { drain(c, size); io.WriteString(c, "stream: OK\x00"); io.Copy(io.Discard, c) }},
-		"rspamd": {rspamdConfig, func(c net.Conn) {
+		"clamd": {clamdConfig, 108 << 10, func(c net.Conn) { drain(c, size); io.WriteString(c, "stream: OK\x00"); io.Copy(io.Discard, c) }},
+		"rspamd": {rspamdConfig, 140 << 10, func(c net.Conn) {
 			drain(c, size)
 			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(cleanResponse), cleanResponse)
 			io.Copy(io.Discard, c)
 		}},
 		// This milter negotiates a single final response, so it can discard the 800 chunks without parsing them.
-		"milter": {milterConfig, func(c net.Conn) {
+		"milter": {milterConfig, 132 << 10, func(c net.Conn) {
 			io.WriteString(c, "\x00\x00\x00\x0dO\x00\x00\x00\x06\x00\x00\x01\xff\x00\x0f\xf0\x80")
 			drain(c, size)
 			io.WriteString(c, "\x00\x00\x00\x01c")
@@ -178,14 +183,12 @@ func TestALargeMessageTakesLittleMemory(t *testing.T) {
 			c.Milters[0].MaxMessage = size
 		}
 		fx := newFixture(t, c)
-		var before, afterScan runtime.MemStats
-		runtime.ReadMemStats(&before)
-		r := fx.Scanners()[0].Scan(t.Context(), testEnvelope(), m)
-		runtime.ReadMemStats(&afterScan)
-		used := afterScan.TotalAlloc - before.TotalAlloc
-		if t.Logf("%s: %d KiB", kind, used>>10); r.Failure != "" || used > 1<<20 {
-			t.Errorf("%s: %d bytes of memory for a message of %d: %+v", kind, used, size, r)
+		var r Result
+		cost := measure.Cold(t, 1, func() { r = fx.Scanners()[0].Scan(t.Context(), testEnvelope(), m) })
+		if r.Failure != "" {
+			t.Errorf("%s: %+v", kind, r)
 		}
+		measure.AtMost(t, kind+": allocated bytes", cost.Bytes, x.maxBytes)
 	}
 }
 

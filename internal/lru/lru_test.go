@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"bsmtpd/test/measure"
 )
 
 func expectEntries[K, V comparable](t *testing.T, c *Cache[K, V], want map[K]V) {
@@ -144,7 +146,6 @@ func TestConcurrentLoadsAreNeverStale(t *testing.T) {
 
 func TestHitsDoNotAllocate(t *testing.T) {
 	c, value := New[string, int](1), 7
-	if n := testing.AllocsPerRun(100, func() { c.Load(1, "a", func() (int, bool, error) { return value, true, nil }) }); n > 0 {
-		t.Errorf("a hit makes %v allocations", n)
-	}
+	cost := measure.Warm(t, 5, func() { c.Load(1, "a", func() (int, bool, error) { return value, true, nil }) })
+	measure.AtMost(t, "allocations per hit", cost.Allocations, 0)
 }

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"runtime"
 	"strings"
 	"testing"
 
+	"bsmtpd/test/measure"
 	"bsmtpd/test/tier"
 )
 
@@ -39,45 +39,45 @@ const (
 
 // pathologicalMessages are templates for hostile messages of any size, with their expected anomalies.
 var pathologicalMessages = []struct {
-	name string
-	head string
-	body string // repeated
-	want Anomalies
+	name    string
+	maxHeap int64 // limit on the live heap of the parser, in KiB
+	head    string
+	body    string // repeated
+	want    Anomalies
 }{
-	{"attachment", mixedHead + "--b\r\nContent-Type: application/zip\r\nContent-Transfer-Encoding: base64\r\n\r\n", base64Line, NoCloseDelimiter},
-	{"text", "From: a@example.net\r\n\r\n", textLine, LongText},
-	{"many parts", mixedHead, "--b\r\n\r\nx\r\n", TooManyParts},
-	{"parts without text", mixedHead, "--b\r\nContent-Type: application/x; name=abc\r\n", TooManyParts},
-	{"parts with much header", mixedHead, "--b\r\nContent-Type: application/x; name=abc\r\nX-Nothing: " + strings.Repeat("x", 30_000) + "\r\n\r\n", NoCloseDelimiter},
-	{"deep parts", "", "Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n", TooDeep},
-	{"deep messages", "", "Content-Type: message/rfc822\r\n\r\n", TooDeep},
-	{"header", "From: a@example.net\r\n", "X-Nothing: " + textLine, LongHeader},
-	{"one field", "From: a@example.net\r\nX-Nothing: ", " " + textLine, LongHeader},
-	{"one line", "From: a@example.net\r\nX-Nothing: ", "a b c ", LongHeader},
-	{"no boundary", mixedHead, textLine, NoBoundary},
-	{"a long boundary", "Content-Type: multipart/mixed; boundary=" + strings.Repeat("b", MaxBoundary+1) + "\r\n\r\n", textLine, LongBoundary},
-	{"nearly a boundary", strings.Replace(mixedHead, "=b", "=--------b", 1), "\r\n----------\r\n", NoBoundary},
-	{"dashes", mixedHead + "--b\r\n\r\n", "\n--", NoCloseDelimiter},
-	{"tags", "Content-Type: text/html\r\n\r\n", "<td style='color:red'>", LongText},
-	{"a tag", "Content-Type: text/html\r\n\r\n<a href='", "data", LongText},
-	{"a comment", "Content-Type: text/html\r\n\r\n<!--", "hello > ", LongText},
-	{"broken base64", "Content-Type: text/html\r\nContent-Transfer-Encoding: base64\r\n\r\n", "=a?", BadBase64 | InnerPadding},
-	{"broken quoted-printable", "Content-Transfer-Encoding: quoted-printable\r\n\r\n", "= =\t=Z", BadQuotedPrintable},
-	{"files in text", "From: a@example.net\r\n\r\n", "begin 644 x\r\n#0V%T\r\nend\r\n", EmbeddedFile},
-	{"a charset that lies", "Content-Type: text/html; charset=utf-16\r\n\r\n", "<p>\xD8\x00", LongText},
+	{"attachment", 96, mixedHead + "--b\r\nContent-Type: application/zip\r\nContent-Transfer-Encoding: base64\r\n\r\n", base64Line, NoCloseDelimiter},
+	{"text", 256, "From: a@example.net\r\n\r\n", textLine, LongText},
+	{"many parts", 400, mixedHead, "--b\r\n\r\nx\r\n", TooManyParts},
+	{"parts without text", 336, mixedHead, "--b\r\nContent-Type: application/x; name=abc\r\n", TooManyParts},
+	{"parts with much header", 192, mixedHead, "--b\r\nContent-Type: application/x; name=abc\r\nX-Nothing: " + strings.Repeat("x", 30_000) + "\r\n\r\n", NoCloseDelimiter},
+	{"deep parts", 304, "", "Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n", TooDeep},
+	{"deep messages", 1200, "", "Content-Type: message/rfc822\r\n\r\n", TooDeep},
+	{"header", 328, "From: a@example.net\r\n", "X-Nothing: " + textLine, LongHeader},
+	{"one field", 464, "From: a@example.net\r\nX-Nothing: ", " " + textLine, LongHeader},
+	{"one line", 384, "From: a@example.net\r\nX-Nothing: ", "a b c ", LongHeader},
+	{"no boundary", 96, mixedHead, textLine, NoBoundary},
+	{"a long boundary", 256, "Content-Type: multipart/mixed; boundary=" + strings.Repeat("b", MaxBoundary+1) + "\r\n\r\n", textLine, LongBoundary},
+	{"nearly a boundary", 96, strings.Replace(mixedHead, "=b", "=--------b", 1), "\r\n----------\r\n", NoBoundary},
+	{"dashes", 256, mixedHead + "--b\r\n\r\n", "\n--", NoCloseDelimiter},
+	{"tags", 104, "Content-Type: text/html\r\n\r\n", "<td style='color:red'>", LongText},
+	{"a tag", 176, "Content-Type: text/html\r\n\r\n<a href='", "data", LongText},
+	{"a comment", 176, "Content-Type: text/html\r\n\r\n<!--", "hello > ", LongText},
+	{"broken base64", 256, "Content-Type: text/html\r\nContent-Transfer-Encoding: base64\r\n\r\n", "=a?", BadBase64 | InnerPadding},
+	{"broken quoted-printable", 256, "Content-Transfer-Encoding: quoted-printable\r\n\r\n", "= =\t=Z", BadQuotedPrintable},
+	{"files in text", 416, "From: a@example.net\r\n\r\n", "begin 644 x\r\n#0V%T\r\nend\r\n", EmbeddedFile},
+	{"a charset that lies", 184, "Content-Type: text/html; charset=utf-16\r\n\r\n", "<p>\xD8\x00", LongText},
 }
 
 // TestMemoryIsBoundedWhateverTheSize parses 6 MiB of each pathological message and measures the heap.
 func TestMemoryIsBoundedWhateverTheSize(t *testing.T) {
 	tier.NoRace(t)
-	const size, bound = 6 << 20, 2 << 20
+	const size = 6 << 20
 	for _, c := range pathologicalMessages {
 		t.Run(c.name, func(t *testing.T) {
+			var grown int64
 			for _, mode := range []Mode{Primary, Alternate} {
-				r := &heapSampler{Reader: io.MultiReader(strings.NewReader(c.head), &repeatReader{text: c.body, n: size})}
-				runtime.GC()
-				var before runtime.MemStats
-				runtime.ReadMemStats(&before)
+				r := &heapSampler{t: t, Reader: io.MultiReader(strings.NewReader(c.head), &repeatReader{text: c.body, n: size})}
+				before := measure.LiveHeap(t)
 				v, err := Summarize(r, mode)
 				if err != nil || v.Size < size {
 					t.Errorf("%d bytes were read: %v", v.Size, err)
@@ -85,13 +85,12 @@ func TestMemoryIsBoundedWhateverTheSize(t *testing.T) {
 				if mode == Primary && !v.Anomalies.Has(c.want) {
 					t.Errorf("odd: %s; want %s", v.Anomalies, c.want)
 				}
-				if grown := int64(r.peak) - int64(before.HeapAlloc); grown > bound {
-					t.Errorf("the heap grew by %d KiB", grown>>10)
-				}
+				grown = max(grown, r.peak-before)
 				if !v.Anomalies.Ambiguous() {
 					break
 				}
 			}
+			measure.AtMost(t, "heap growth in bytes", grown, c.maxHeap<<10)
 		})
 	}
 }
@@ -99,16 +98,14 @@ func TestMemoryIsBoundedWhateverTheSize(t *testing.T) {
 // heapSampler is a reader that periodically samples the live heap size and records the peak.
 type heapSampler struct {
 	io.Reader
+	t     *testing.T
 	reads int
-	peak  uint64
+	peak  int64
 }
 
 func (s *heapSampler) Read(b []byte) (int, error) {
 	if s.reads++; s.reads%16 == 0 {
-		var now runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&now)
-		s.peak = max(s.peak, now.HeapAlloc)
+		s.peak = max(s.peak, measure.LiveHeap(s.t))
 	}
 	return s.Reader.Read(b)
 }

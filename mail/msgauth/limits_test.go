@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -18,6 +17,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/measure"
 	"bsmtpd/test/tier"
 )
 
@@ -180,6 +180,7 @@ func TestMemoryDoesNotGrowWithTheMessage(t *testing.T) {
 	v := New(shopZone(), Settings{})
 	m := signWith(t, sampleMessage, dkim.SignOptions{BodyCanonicalization: "simple"})
 	m = signWith(t, m, dkim.SignOptions{BodyCanonicalization: "relaxed"})
+	v.Verify(t.Context(), message(m)) // fills the DNS cache
 	for _, c := range []struct {
 		name            string
 		tail            io.Reader
@@ -191,13 +192,11 @@ func TestMemoryDoesNotGrowWithTheMessage(t *testing.T) {
 		{"white space", io.LimitReader(repeatReader(' '), 16<<20), Pass, Fail},
 		{"carriage returns", io.LimitReader(repeatReader('\r'), 16<<20), Fail, Fail},
 	} {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		p := v.Verify(t.Context(), Message{Open: func() io.Reader { return io.MultiReader(strings.NewReader(m), c.tail) }})
-		runtime.ReadMemStats(&after)
-		if n := after.TotalAlloc - before.TotalAlloc; n > 1<<20 {
-			t.Errorf("%s: %d octets were allocated", c.name, n)
-		}
+		var p Report
+		cost := measure.Cold(t, 1, func() {
+			p = v.Verify(t.Context(), Message{Open: func() io.Reader { return io.MultiReader(strings.NewReader(m), c.tail) }})
+		})
+		measure.AtMost(t, c.name+": allocated bytes", cost.Bytes, 48<<10)
 		if p.DKIM[0].Result != c.relaxed || p.DKIM[1].Result != c.simple {
 			t.Errorf("%s: %+v", c.name, p.DKIM)
 		}

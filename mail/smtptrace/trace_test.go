@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/test/measure"
 )
 
 var client = netip.MustParseAddr("192.0.2.10")
@@ -63,15 +64,14 @@ func TestASessionThatMatchesLateIsShownFromItsBeginning(t *testing.T) {
 		t.Error("lines are kept while tracing is off")
 	}
 	line := []byte("RCPT TO:<info@jansen.example>")
-	if n := testing.AllocsPerRun(10, func() {
+	cost := measure.Warm(t, 5, func() {
 		s.CommandReceived(line, false)
 		s.ReplySent(line)
 		s.SetAccount("jansen")
 		s.CountMessage("idle")
 		s.RecordData(4000)
-	}); n != 0 {
-		t.Errorf("%v allocations while tracing is off", n)
-	}
+	})
+	measure.AtMost(t, "allocations while tracing is off", cost.Allocations, 0)
 }
 
 func TestATraceOfAnAccountCoversItsUserMailboxes(t *testing.T) {

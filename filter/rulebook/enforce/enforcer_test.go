@@ -17,6 +17,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
+	"bsmtpd/test/measure"
 )
 
 const noon = mail.Time(1_800_000_000_000_000)
@@ -58,13 +59,13 @@ func newEnforcer(t *testing.T, specs ...rulebook.Spec) (*Enforcer, *fakeNode) {
 func TestWithoutRulesAMessageCostsNoRowAndNoMemory(t *testing.T) {
 	e, n := newEnforcer(t)
 	ctx, data, queued := t.Context(), strings.NewReader(""), &spool.Message{}
-	allocs := testing.AllocsPerRun(100, func() {
+	cost := measure.Warm(t, 5, func() {
 		e.CheckRecipient(ctx, rulebook.Mail{To: "info@jansen.example"})
 		e.CheckMessage(ctx, spool.EnqueueFiltered{}, history.Arrival{}, data)
 		e.BlocksDelivery(queued)
 	})
-	if allocs != 0 || n.reads != 1 {
-		t.Errorf("%v allocations; the rules were read %d times", allocs, n.reads)
+	if cost.Allocations != 0 || n.reads != 1 {
+		t.Errorf("%v allocations; the rules were read %d times", cost.Allocations, n.reads)
 	}
 }
 
