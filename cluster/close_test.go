@@ -13,27 +13,25 @@ import (
 
 // SIGTERM must stop the node even if its disk is unresponsive.
 func TestNodeStopsWithStalledDisk(t *testing.T) {
-	t.Parallel()
-	fx := newFixture(t)
-	fx.addAccount("jansen", 1<<20)
-	disk := &slowFS{}
-	fx.restartWith(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk })
-	release := disk.stall()
-	defer release()
-	go fx.sendMail("stuck", "jansen")
-	for !fx.node.logs.Writing.HasRunFor(time.Millisecond) {
-		time.Sleep(time.Millisecond)
-	}
-	closed := make(chan error, 1)
-	go func() { closed <- fx.node.Close() }()
-	select {
-	case err := <-closed:
-		if err == nil || !strings.Contains(err.Error(), "disk is stalled") {
-			t.Errorf("it says %v", err)
+	simulate(t, func(t *testing.T) {
+		fx := newFixture(t)
+		fx.addAccount("jansen", 1<<20)
+		disk := &slowFS{}
+		fx.restartWith(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk })
+		release := disk.stall()
+		defer release()
+		go fx.sendMail("stuck", "jansen")
+		for !fx.node.logs.Writing.HasRunFor(time.Millisecond) {
+			time.Sleep(time.Millisecond)
 		}
-	case <-time.After(time.Minute):
-		t.Error("it waits for its disk")
-	}
+		start := time.Now()
+		if err := fx.node.Close(); err == nil || !strings.Contains(err.Error(), "disk is stalled") {
+			t.Errorf("Close returned %v, want an error about the stalled disk", err)
+		}
+		if took := time.Since(start); took != 5*time.Second {
+			t.Errorf("Close took %s, want 5s", took)
+		}
+	})
 }
 
 // Raft completes no futures after its shutdown, so Close must not leave forwarded batches waiting.

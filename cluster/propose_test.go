@@ -137,28 +137,29 @@ func (fx *fixture) queueBehindStalledWrite(queued int, send func()) {
 }
 
 func TestWaitingProposalsShareNextBatch(t *testing.T) {
-	t.Parallel()
-	fx := newFixture(t)
-	fx.addAccount("jansen", 1<<20)
-	disk := &slowFS{}
-	fx.restartWith(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = time.Hour })
-	before := fx.node.progress().applied
-	release := disk.stall()
-	defer release()
-	var senders sync.WaitGroup
-	send := func() {
-		senders.Go(func() {
-			if _, err := fx.sendMail("x", "jansen"); err != nil {
-				t.Error(err)
-			}
-		})
-	}
-	fx.queueBehindStalledWrite(20, send)
-	release()
-	senders.Wait()
-	if entries := fx.node.progress().applied - before; entries != 2 {
-		t.Errorf("21 messages took %d entries, want 2: the first, and all that came meanwhile", entries)
-	}
+	simulate(t, func(t *testing.T) {
+		fx := newFixture(t)
+		fx.addAccount("jansen", 1<<20)
+		disk := &slowFS{}
+		fx.restartWith(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = time.Hour })
+		before := fx.node.progress().applied
+		release := disk.stall()
+		defer release()
+		var senders sync.WaitGroup
+		send := func() {
+			senders.Go(func() {
+				if _, err := fx.sendMail("x", "jansen"); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		fx.queueBehindStalledWrite(20, send)
+		release()
+		senders.Wait()
+		if entries := fx.node.progress().applied - before; entries != 2 {
+			t.Errorf("21 messages took %d entries, want 2: the first, and all that came meanwhile", entries)
+		}
+	})
 }
 
 func TestCloseFailsPendingProposals(t *testing.T) {
