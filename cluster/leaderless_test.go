@@ -30,13 +30,14 @@ func TestLongestGap(t *testing.T) {
 // The monotonic clock stops while a machine is suspended.
 func TestSuspendCountsAsLeaderless(t *testing.T) {
 	var c leaderContact
-	c.record(time.Now().Round(0).Add(-time.Minute))
-	if got := c.longestGap(time.Now(), time.Now()); got < time.Minute {
-		t.Fatalf("%s", got)
+	now := time.Now()
+	c.record(now.Round(0).Add(-time.Minute))
+	if got := c.longestGap(now, now); got != time.Minute {
+		t.Fatalf("the open gap is %s, want 1m", got)
 	}
-	c.record(time.Now()) // the gap must still be reported after contact resumes
-	if got := c.longestGap(time.Now(), time.Now().Add(-time.Second)); got < time.Minute {
-		t.Fatalf("then %s", got)
+	c.record(now) // the gap must still be reported after contact resumes
+	if got := c.longestGap(now, now.Add(-time.Second)); got != time.Minute {
+		t.Fatalf("the closed gap is %s, want 1m", got)
 	}
 }
 
