@@ -6,16 +6,20 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"bsmtpd/delivery"
 	"bsmtpd/mail"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/spool"
 )
 
@@ -237,26 +241,52 @@ func TestFormerLeaderClosesStreams(t *testing.T) {
 }
 
 func TestANodeThatSaysNothingIsNotUsable(t *testing.T) {
-	var streams atomic.Int64
-	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if streams.Add(1) > 1 { // the first stream has timed out
-			http.Error(w, "no more", http.StatusServiceUnavailable)
-			return
+	synctest.Test(t, func(t *testing.T) {
+		simulated, addr := simnet.New(), netip.MustParseAddr("127.0.0.1")
+		simulated.SetLink(addr, simnet.Link{}) // no latency
+		loopback := simulated.AddMachine(addr)
+		listener, err := loopback.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
 		}
-		fmt.Fprintln(w, `{"capacity":{"sessions":5,"open":true}}`)
-		w.(http.Flusher).Flush()
-		<-r.Context().Done()
-	}))
-	srv.EnableHTTP2 = true
-	srv.StartTLS()
-	defer srv.Close()
-	d := New(Deps{Client: clientFor(srv.Client().Transport, map[string]string{"n2": srv.URL}), Peers: func() []string { return []string{"n2"} }, Log: slog.New(slog.DiscardHandler)})
-	d.idleTimeout, d.reconnectDelay = 300*time.Millisecond, 10*time.Millisecond
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	go d.Run(ctx)
-	d.SetLeader(true)
-	waitFor(t, "the line is given up", func() bool { return streams.Load() > 1 && len(d.Nodes()) == 1 && !d.isUsable() })
+		var http2 http.Protocols
+		http2.SetUnencryptedHTTP2(true)
+		var streams atomic.Int64
+		srv := &http.Server{Protocols: &http2, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if streams.Add(1) > 1 { // the first stream has timed out
+				http.Error(w, "no more", http.StatusServiceUnavailable)
+				return
+			}
+			fmt.Fprintln(w, `{"capacity":{"sessions":5,"open":true}}`)
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		})}
+		go srv.Serve(listener)
+		defer srv.Close()
+		transport := &http.Transport{Protocols: &http2, DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			return loopback.Dial(ctx, network, netip.Addr{}, address)
+		}}
+		client := clientFor(transport, map[string]string{"n2": "http://" + listener.Addr().String()})
+		d := New(Deps{Client: client, Peers: func() []string { return []string{"n2"} }, Log: slog.New(slog.DiscardHandler)})
+		go d.Run(t.Context())
+		d.SetLeader(true)
+		for _, step := range []struct {
+			after   time.Duration // since the previous step
+			usable  bool
+			streams int64
+		}{
+			{0, true, 1},
+			{5*time.Second - 1, true, 1},
+			{1, false, 1},           // the idle timeout
+			{time.Second, false, 2}, // the reconnect delay
+		} {
+			time.Sleep(step.after)
+			synctest.Wait()
+			if len(d.Nodes()) != 1 || d.isUsable() != step.usable || streams.Load() != step.streams {
+				t.Fatalf("nodes %+v after %d streams, want %+v", d.Nodes(), streams.Load(), step)
+			}
+		}
+	})
 }
 
 func TestInvalidStreamIsRejected(t *testing.T) {
