@@ -25,6 +25,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	time.Local = time.UTC   // digests are due at a local time, and a seed must give the same run in every zone
 	debug.SetGCPercent(400) // a simulation has a small heap and allocates a lot
 	// A finished simulation stays reachable for one more collection, so without a limit the heap
 	// target grows with every cycle.
