@@ -1,9 +1,15 @@
 package main
 
 import (
+	"fmt"
+	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/test/harness"
 )
 
 // Without cgroups, a server's descendants are found through their parent PIDs.
@@ -12,22 +18,22 @@ func TestProcessGroupWithoutCgroup(t *testing.T) {
 		t.Skipf("no /proc here: %v", err)
 	}
 	g := &processGroup{}
-	r, err := startProcess(exec.Command("/bin/sh", "-c", "sh -c 'i=0; while [ $i -lt 200000 ]; do i=$((i+1)); done'; sleep 60 & wait"))
+	// The first child uses CPU time until its utime field in /proc is positive, and exits. The second child stays.
+	const script = `sh -c 'while read -r stat </proc/$$/stat; set -- $stat; [ "${14}" = 0 ]; do :; done'; sleep 600 & wait`
+	r, err := startProcess(exec.Command("/bin/sh", "-c", script))
 	if err != nil {
 		t.Fatal(err)
 	}
 	g.rootPID = r.cmd.Process.Pid
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		used, err := g.cpu()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if used > 0 && len(g.pids()) == 2 {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s of CPU in %d processes", used, len(g.pids()))
-		}
+	defer g.terminate()
+	harness.Until(t, "the second child sleeps", func() bool {
+		return slices.ContainsFunc(g.pids(), func(pid int) bool {
+			stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+			return strings.Contains(string(stat), " (sleep) S ")
+		})
+	})
+	if used, err := g.cpu(); err != nil || used == 0 {
+		t.Errorf("the group has used %s of CPU time: %v", used, err)
 	}
 	if m := g.memory(); m.processes != 2 || m.pss == 0 || m.rss < m.pss {
 		t.Errorf("memory %+v", m)

@@ -12,7 +12,7 @@ func TestWatchMemoryReportsPeakAboveLimit(t *testing.T) {
 	_, own, _ := memoryOf(os.Getpid())
 	limit := own + 32<<20
 	for buffer, wantErr := range map[int64]bool{1 << 20: false, limit + 16<<20: true} {
-		p, err := Start([]string{dd, "if=/dev/zero", "of=/dev/null", "count=1", fmt.Sprint("bs=", buffer)})
+		p, err := Start([]string{dd, "if=/dev/zero", "of=/dev/null", "count=1", "iflag=fullblock", fmt.Sprint("bs=", buffer)})
 		if err != nil {
 			t.Fatal(err)
 		}
