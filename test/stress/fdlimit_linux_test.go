@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -31,7 +32,13 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 	for _, c := range customers {
 		startCustomer(t, c)
 	}
-	load := &harness.Load{Ledger: ledger, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	var paused sync.Mutex // while it is held, the senders stay connected and send nothing
+	pause := func(r *rand.Rand) int {
+		paused.Lock()
+		defer paused.Unlock()
+		return r.IntN(60)
+	}
+	load := &harness.Load{Ledger: ledger, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: pause}
 	load.Start(6)
 	waitForMoreAcks(t, ledger, 100, "with few connections")
 	var conns []net.Conn
@@ -47,10 +54,11 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 		}
 		return strings.HasPrefix(got, "421 4.7.0") || got == "" // "" if closed without a greeting
 	})
-	cpu, start := s.cpuTime(), time.Now()
-	time.Sleep(time.Second)
-	if used, elapsed := s.cpuTime()-cpu, time.Since(start); used > elapsed*8/10 {
-		t.Errorf("with all connections taken it spends %s of %s", used, elapsed)
+	paused.Lock()
+	err := harness.Poll(s.checkIdle)
+	paused.Unlock()
+	if err != nil {
+		t.Errorf("the server is in a busy loop while all connections are in use: %v", err)
 	}
 	waitForMoreAcks(t, ledger, 20, "on existing connections")
 	for _, c := range conns {
@@ -108,6 +116,16 @@ func (s *server) limitFiles(t testing.TB, n uint64) uint64 {
 		t.Fatal(err)
 	}
 	return before.Cur
+}
+
+// checkIdle returns an error if the server's CPU time grows during a short pause.
+func (s *server) checkIdle() error {
+	before := s.cpuTime()
+	time.Sleep(200 * time.Millisecond)
+	if used := s.cpuTime() - before; used > 0 {
+		return fmt.Errorf("it has used another %s of CPU time", used)
+	}
+	return nil
 }
 
 // cpuTime returns the CPU time that the server has used.
