@@ -250,9 +250,10 @@ func TestFreeRADIUSKnowsThePassword(t *testing.T) {
 	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 454 4.7.0 temporary authentication failure")
 	harness.StartFreeRADIUS(t, dir)
 	// FreeRADIUS in Debian 12 sends no Message-Authenticator in its responses
-	if r := s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"); strings.Contains(r.Stdout, "<~* 454 4.7.0 ") {
-		s.Reload(harness.Settings{"auth.radius.require_message_authenticator": false, "auth.radius.timeout": "30s"})
-	}
+	probe := s.swaksAs("PLAIN", "jansen", "een goed wachtwoord")
+	hasAuthenticator := !strings.Contains(probe.Stdout, "<~* 454 4.7.0 ")
+	// The short timeout is only for requests that get no valid response.
+	s.Reload(harness.Settings{"auth.radius.require_message_authenticator": hasAuthenticator, "auth.radius.timeout": "30s"})
 	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen", "fout"), "<~* 535 5.7.8 username or password is wrong")
 	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~  250 2.0.0 queued as ")
 }

@@ -184,7 +184,7 @@ func TestRejectionByCustomerServerBounces(t *testing.T) {
 func TestARouteToTheServerItselfIsNoticed(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := startServer(t, harness.Settings{"node.hostname": "mx.provider.example", "delivery.connect_timeout": "2s"})
+	s := startServer(t, harness.Settings{"node.hostname": "mx.provider.example"})
 	_, port, _ := strings.Cut(s.SMTP(), ":")
 	// A TCP proxy hides the server's address, but not the hostname in its greeting.
 	forwarder := listen(t, "127.0.0.1:0", func(c net.Conn) {

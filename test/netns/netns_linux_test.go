@@ -72,7 +72,7 @@ func startEcho(t *testing.T, nw *Network, n int) string {
 
 // ping sends one byte and waits for its echo.
 func ping(c net.Conn, timeout time.Duration) error {
-	c.SetDeadline(time.Now().Add(timeout))
+	c.SetReadDeadline(time.Now().Add(timeout)) // the byte is sent even if the timeout has already expired
 	if _, err := c.Write([]byte("x")); err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func TestLinkIsCutInOneDirectionAndHealed(t *testing.T) {
 			t.Error("an octet and its echo went over a line that is cut")
 		}
 		nw.Heal()
-		c.SetDeadline(time.Now().Add(time.Minute)) // the missed echo now arrives
+		c.SetReadDeadline(time.Now().Add(time.Minute)) // the missed echo now arrives
 		if _, err := io.ReadFull(c, make([]byte, 1)); err != nil {
 			t.Errorf("after the line is good again: %v", err)
 		}
