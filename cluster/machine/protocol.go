@@ -93,8 +93,8 @@ func setActiveProtocol(tx kv.Tx, version int, now mail.Time) error {
 	return tx.Set([]byte(protocolKey), binary.BigEndian.AppendUint64(nil, uint64(version)))
 }
 
-// Finalize is the command that ends the rollback window, by activating a protocol version. The previous release stops
-// at this command whatever its result, so all checks must be made before it is proposed.
+// Finalize is the command that ends the rollback window, by activating a protocol version. A build that does not
+// support that version stops at the command, so all checks must be made before it is proposed.
 type Finalize struct {
 	Protocol int    `cbor:"1,keyasint"`
 	By       string `cbor:"2,keyasint"`

@@ -61,6 +61,18 @@ func TestTheActiveProtocolVersionRisesAndOnlyADowngradeLowersIt(t *testing.T) {
 	}
 }
 
+// The next release proposes this command in an entry of the current version.
+func TestTheFinalizationOfANewerProtocolVersionStopsTheNode(t *testing.T) {
+	r := newReplica(t, vfs.NewMem())
+	applyStamped(t, r, ProtocolVersion, cmd(Compare{}))
+	entry := stampedEntry(ProtocolVersion, cmd(Finalize{Protocol: ProtocolVersion + 1, By: "op"}))
+	tx := r.db.Begin()
+	defer tx.Discard()
+	if _, err := r.m.Apply(tx, Position{Index: r.m.Applied() + 1, Term: 1}, entry); !errors.Is(err, ErrBuildTooOld) {
+		t.Errorf("Apply returned %v", err)
+	}
+}
+
 func TestAnEntryOfANewerProtocolVersionStopsTheNode(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	entry := stampedEntry(ProtocolVersion+1, cmd(Compare{}))

@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/account/move"
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/move/transfer"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -25,7 +26,7 @@ func (s *Service) Start(ctx context.Context, login mail.Login, r wire.StartMove,
 		return plan, mail.Fail(mail.Invalid, "the token must be one word: the destination's API token itself, not a line of its api.token_file")
 	}
 	protocol, err := s.deps.Cluster.CommonProtocol()
-	if err != nil || protocol < move.Version {
+	if err != nil || protocol < machine.PreviousProtocol { // a plan names no lower version
 		return plan, cmp.Or[error](err, mail.Fail(mail.Conflict, "accounts can move once all nodes of this cluster have been upgraded"))
 	}
 	o, err := s.moves().Outgoing(login)

@@ -19,8 +19,11 @@ var shortLog = harness.Settings{
 func TestNodesCatchUpDuringAnUpgrade(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	for _, old := range []build{buildProtocol13, buildPrevious} {
+	for _, old := range []build{buildProtocol13, buildProtocol23, buildPrevious} {
 		t.Run(string(old), func(t *testing.T) {
+			if old == buildProtocol23 {
+				tier.Long(t)
+			}
 			t.Parallel()
 			tc := newTestClusterWith(t, 3, old, func(s *server) { s.Set(shortLog) })
 			tc.newSuspendedCustomer(t)
@@ -56,7 +59,7 @@ func (tc testCluster) catchUp(t *testing.T, store *mailStore, leader, follower *
 	running := slices.DeleteFunc(slices.Clone(tc), func(s *server) bool { return s == follower })
 	entry := leader // the node that receives the mail
 	for _, s := range running {
-		if s.build == buildProtocol13 { // upgraded nodes defer it
+		if s.build == buildProtocol13 || s.build == buildProtocol23 { // upgraded nodes defer it
 			entry = s
 		}
 	}

@@ -100,7 +100,12 @@ func TestClusterAtProtocol23DeliversWhileItIsUpgraded(t *testing.T) {
 				tc.waitProtocol(t, machine.PreviousProtocol)
 			} else {
 				tc[2].expectDeferral(t, l, tc[0], tc[1])
+				moveOut := tc[2].Try("account", "move", "jansen", "--to", "http://127.0.0.1:1", "--to-token-file", tc[0].Data+"/api-token")
+				expectContains(t, moveOut.Output(), "once all nodes of this cluster have been upgraded")
 			}
+			tc.transferLeadership(t, tc[2])
+			tc.upgrade(t, tc[2], old) // it can be rolled back
+			tc.upgrade(t, tc[2], buildCurrent)
 			tc.upgrade(t, tc[1], buildCurrent)
 			tc.transferLeadership(t, tc[2])
 			split.send(t)

@@ -47,8 +47,8 @@ func (im *importer) checkProtocol(required int) error {
 	if required < firstCheckedProtocol || im.Since(required) {
 		return nil
 	}
-	return errorf(mail.Invalid, `the mail or settings of %s need protocol version %d; run "bsmtpd cluster finalize" at the destination`,
-		im.login, required)
+	return errorf(mail.Invalid, "the mail or settings of %s need protocol version %d; "+
+		`cancel the move, upgrade the destination, and run "bsmtpd cluster finalize" there`, im.login, required)
 }
 
 func dropAccount(w *writer, _ *kind, _ *Record) error {
