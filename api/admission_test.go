@@ -18,12 +18,13 @@ import (
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tempdir"
 )
 
 // serveWithTokens starts a server with 8 slots, and the token "shop" for account jansen.
 func serveWithTokens(t *testing.T) (addr, adminToken string) {
 	t.Helper()
-	dir := t.TempDir()
+	dir := tempdir.Short(t)
 	file := filepath.Join(dir, "tokens")
 	if err := os.WriteFile(file, []byte("shop admin "+digest("shop")+" jansen\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -25,6 +25,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/test/tempdir"
 	"bsmtpd/test/tier"
 )
 
@@ -230,7 +231,7 @@ func startServer(t *testing.T, dir string, change func(*Config)) (*Server, func(
 }
 
 func TestSocketAndTCPListeners(t *testing.T) {
-	dir := t.TempDir()
+	dir := tempdir.Short(t)
 	s, stop := startServer(t, dir, nil)
 	socket := filepath.Join(dir, SocketName)
 	for _, name := range []string{SocketName, TokenName} {
@@ -322,7 +323,7 @@ func TestALongDataDirectoryGivesAClearError(t *testing.T) {
 // connect, even from the same address.
 func TestIdleCallersKeepNoHookOut(t *testing.T) {
 	const maxConns = 8
-	dir := t.TempDir()
+	dir := tempdir.Short(t)
 	s, _ := startServer(t, dir, func(c *Config) { c.MaxConnections = maxConns })
 	addr := s.Addrs()[1].String()
 	for i := range 3 * maxConns {
@@ -375,7 +376,7 @@ func getStatus(t *testing.T, addr, token string) int {
 
 // A running authenticated request is not evicted. New connections get 503 until a slot is free.
 func TestConnectionsBeyondTheLimitGet503(t *testing.T) {
-	dir := t.TempDir()
+	dir := tempdir.Short(t)
 	s, _ := startServer(t, dir, func(c *Config) { c.MaxConnections = 1 })
 	addr := s.Addrs()[1].String()
 	first, err := net.Dial("tcp", addr)

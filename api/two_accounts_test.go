@@ -12,6 +12,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
+	"bsmtpd/test/tempdir"
 )
 
 // zebra is a marker that appears in all of the other account's data and nowhere else.
@@ -49,7 +50,7 @@ func (fx *fixture) resetTo(t *testing.T, original *fixture) {
 	fx.resetHandlers() // ends background reads of the store
 	fx.store.Close()
 	fx.resetNode(t)
-	fx.server.deps.DataDir = t.TempDir()
+	fx.server.deps.DataDir = tempdir.Short(t)
 	fx.server.tokenAges = tokenAges{}
 	fx.server.rates = rateLimiter{}
 	fx.server.tokens.Store(&tokenSet{})

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 	"bsmtpd/spool"
+	"bsmtpd/test/tempdir"
 )
 
 // startNode starts a node with the given smtpd.postmaster setting. It returns the node and a function that adds
@@ -20,7 +21,7 @@ import (
 func startNode(t *testing.T, postmaster string) (*Node, func(directory.Account)) {
 	t.Helper()
 	h := host.System()
-	conf, err := config.Load(config.Options{FS: h.FS, DataDir: t.TempDir(), Flags: map[string]string{"smtpd.listen": "127.0.0.1:0", "api.address": "", "login.radius.listen": "",
+	conf, err := config.Load(config.Options{FS: h.FS, DataDir: tempdir.Short(t), Flags: map[string]string{"smtpd.listen": "127.0.0.1:0", "api.address": "", "login.radius.listen": "",
 		"node.provider_domains": "provider.example", "smtpd.postmaster": postmaster, "delivery.resolver": "127.0.0.1:9", "filter.lookups.resolver": "127.0.0.1:9"}})
 	if err != nil {
 		t.Fatal(err)

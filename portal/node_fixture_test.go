@@ -24,6 +24,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/node"
 	"bsmtpd/node/config"
+	"bsmtpd/test/tempdir"
 )
 
 // portalURL is the public URL of a nodeFixture's portal.
@@ -60,7 +61,7 @@ func (l *logBuffer) String() string {
 // node to loopback addresses.
 func startNode(t *testing.T, overrides map[string]string) *nodeFixture {
 	t.Helper()
-	sys, data := host.System(), t.TempDir()
+	sys, data := host.System(), tempdir.Short(t)
 	flags := map[string]string{"smtpd.listen": "127.0.0.1:0", "api.address": "127.0.0.1:0", "login.radius.listen": "", "node.hostname": "mx1.provider.example",
 		"portal.url": portalURL, "portal.name": "Lijnwerk mail", "delivery.resolver": "127.0.0.1:9", "filter.lookups.resolver": "127.0.0.1:9", "delivery.smarthost": "127.0.0.1:9"}
 	for k, v := range overrides {

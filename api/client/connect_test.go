@@ -14,6 +14,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/tempdir"
 )
 
 var errRefused = errors.New("connection refused")
@@ -77,7 +78,7 @@ func TestBearerTokenAndAccountHeader(t *testing.T) {
 
 func TestSocketDialsPathAndSendsNoToken(t *testing.T) {
 	_, s := serve(t, noContent)
-	path := t.TempDir() + "/admin.sock"
+	path := tempdir.Short(t) + "/admin.sock"
 	c := client.Socket(s, path)
 	defer c.Close()
 	check(t, errorOf(c.Status(t.Context())))

@@ -21,6 +21,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/root"
+	"bsmtpd/test/tempdir"
 	"bsmtpd/test/tier"
 )
 
@@ -38,6 +39,7 @@ func TestScripts(t *testing.T) {
 	tier.LongUnderRace(t)
 	testscript.Run(t, testscript.Params{
 		Dir:                 absolutePath(t, "testdata/script"),
+		WorkdirRoot:         tempdir.Short(t),
 		RequireExplicitExec: true,
 		UpdateScripts:       *update,
 		Setup: func(e *testscript.Env) error {

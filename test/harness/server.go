@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/host"
+	"bsmtpd/test/tempdir"
 )
 
 // ReadyLine is part of the line that a server logs when it is ready.
@@ -50,7 +51,7 @@ type Server struct {
 // unless the settings have node.data_dir. Most tests pass Isolated().With(...).
 func NewServer(t testing.TB, settings Settings) *Server {
 	t.Helper()
-	dir := t.TempDir()
+	dir := tempdir.Short(t)
 	s := &Server{T: t, Config: filepath.Join(dir, "bsmtpd.yaml"), Spawn: (*exec.Cmd).Start}
 	s.Ready = func() error { return s.Process().CheckLogged(ReadyLine) }
 	s.Set(Settings{"node.data_dir": filepath.Join(dir, "data")}.With(settings))

@@ -2,8 +2,8 @@
 # Runs each test that measures something alone, RUNS (20) times: measurements.sh [PACKAGE...]. Each run is a new process,
 # so that no earlier test has warmed a pool or a cache, and the runs differ in their number of processors.
 #
-# A test measures something if its own function calls package test/measure or time.Since. Tests of the later tiers
-# count only if they call test/measure, because the others are whole simulations or need root and peers.
+# A test measures something if its own function calls package test/measure or time.Since. The second rule applies
+# neither to the later tiers, which need root and peers, nor to simtest, whose runs the stage "scenarios" repeats.
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 go=${GO:-go}
@@ -25,7 +25,7 @@ measuring_tests() {
 		/[^[:alnum:]]measure[.][A-Z]/ { measures = 1 }
 		/time[.]Since[(]/ { times = 1 }
 		/^}/ || /^func .*}$/ {
-			if (test && (measures || times && tier == "unit")) print test, tier
+			if (test && (measures || times && tier == "unit" && FILENAME !~ /^.\/simtest\//)) print test, tier
 			test = ""
 		}' "$1"/*_test.go
 }
@@ -47,6 +47,7 @@ repeat() {
 directories=$("$go" list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.Dir}}{{end}}' "${@:-./...}") || exit 1
 passed=0 failed=0
 while read -r directory; do
+	[ -n "$directory" ] || continue
 	directory=.${directory#"$PWD"}
 	tests=$(measuring_tests "$directory")
 	[ -n "$tests" ] || continue
@@ -55,5 +56,9 @@ while read -r directory; do
 		if repeat "$directory" "$test" "$tier"; then passed=$((passed + 1)); else failed=$((failed + 1)); fi
 	done <<<"$tests"
 done <<<"$directories"
+if [ $((passed + failed)) = 0 ]; then
+	echo "no test in ${*:-./...} measures anything; see \"Machine independence\" in CONTRIBUTING.md" >&2
+	exit 1
+fi
 echo "$passed passed, $failed failed"
-[ $failed = 0 ] && [ $passed -gt 0 ]
+[ $failed = 0 ]

@@ -23,6 +23,7 @@ step() {
 }
 
 dir=$(mktemp -d) || exit 1
+long_tmp=$dir/temporary-directory # 39 bytes below /tmp, which leaves less room for the path of a Unix socket
 busy_loop=
 trap '[ -z "$busy_loop" ] || kill $busy_loop; rm -rf "$dir"' EXIT
 
@@ -41,7 +42,7 @@ prepare() {
 			return 1
 		fi
 	done
-	mkdir "$dir/bsmtpd" || return
+	mkdir "$dir/bsmtpd" "$long_tmp" || return
 	tar -c --exclude=./.git --exclude=./.cache --exclude=./bin . | tar -x -C "$dir/bsmtpd" || return
 	# The user cannot read root's module cache, so it gets its own from there.
 	"$go" mod download || return
@@ -59,7 +60,7 @@ step "preparing an ordinary user's copy" prepare || exit
 
 while kill -0 $$; do :; done &>/dev/null & # it ends with this script, even after SIGKILL
 busy_loop=$!
-step "unit tier with GOMAXPROCS=16 in $east" as_user GOMAXPROCS=16 TZ=$east CI=true make test
+step "unit tier with GOMAXPROCS=16 in $east" as_user GOMAXPROCS=16 TZ=$east TMPDIR="$long_tmp" CI=true make test
 step "unit tier with GOMAXPROCS=1 in $west" as_user GOMAXPROCS=1 TZ=$west CI=true make test
 step "each measuring test alone" as_user TZ=$east make test-measurements
 exit $status

@@ -20,6 +20,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/host"
 	"bsmtpd/node/config"
+	"bsmtpd/test/tempdir"
 )
 
 // machine is a directory in which the command runs. It can reach only the sockets in that directory and the
@@ -33,12 +34,7 @@ type machine struct {
 }
 
 func newMachine(t *testing.T) *machine {
-	dir, err := os.MkdirTemp("", "qs") // short enough for the admin socket
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return &machine{Net: host.System().Net, t: t, dir: dir}
+	return &machine{Net: host.System().Net, t: t, dir: tempdir.Short(t)}
 }
 
 func (m *machine) Dial(ctx context.Context, network string, local netip.Addr, address string) (net.Conn, error) {
