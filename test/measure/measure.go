@@ -73,7 +73,7 @@ func Warm(t testing.TB, runs int, f func()) Cost {
 // Cold returns the least cost of the given number of calls of f, each of which starts with every sync.Pool empty. No
 // garbage is collected during a call.
 //
-// The cost of a single call includes background work and initialization on first use, so its limit needs room for
+// The cost of a single call includes background work and initialization on first use, so its limit must allow for
 // both. An operation that needs a new setup for each call can use Least instead.
 func Cold(t testing.TB, runs int, f func()) Cost {
 	OneProcessor(t)
