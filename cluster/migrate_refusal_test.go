@@ -14,8 +14,8 @@ import (
 	"bsmtpd/mail"
 )
 
+// This test must not be parallel: it replaces machine.RecordKinds, which the nodes of other tests read.
 func TestDowngradesNameTheNewerDataThatTheyRefuse(t *testing.T) {
-	t.Parallel()
 	notes := record.OfCluster("test/", "<id>", "test notes", record.LastDowngradable+1, record.Reported, record.Refused)
 	defer func(old record.Kinds) { machine.RecordKinds = old }(machine.RecordKinds)
 	machine.RecordKinds = slices.Concat(machine.RecordKinds, record.Kinds{notes})
