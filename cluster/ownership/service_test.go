@@ -80,6 +80,11 @@ func (a *archive) DeleteOldVersions(_ context.Context, name string) {
 	})
 }
 
+func (a *archive) HasUndeletableVersions() (isLocked bool) {
+	a.with(func() { isLocked = a.isLocked })
+	return isLocked
+}
+
 func (a *archive) Markers() MarkerStore { return MarkerStore{a, "marker"} }
 
 func (a *archive) ReadMarker(ctx context.Context) ([]byte, bool, error) { return a.Markers().Read(ctx) }

@@ -161,3 +161,19 @@ func TestStoppedBackupsAreAWarning(t *testing.T) {
 		wantWarning("the marker in the object store")
 	})
 }
+
+// Versions accumulate only while the marker is rewritten at intervals, for a member with release 1.0.0.
+func TestUndeletableMarkerVersionsCauseAWarning(t *testing.T) {
+	for _, c := range []struct{ isLocked, onDemand, wantWarning bool }{
+		{isLocked: true, wantWarning: true},
+		{isLocked: true, onDemand: true},
+		{isLocked: false},
+	} {
+		a := newArchive("bucket")
+		a.isLocked = c.isLocked
+		warning := a.Markers().Warning(Marker{OnDemand: c.onDemand})
+		if hasWarning := warning != ""; hasWarning != c.wantWarning {
+			t.Errorf("%+v: the warning is %q", c, warning)
+		}
+	}
+}
