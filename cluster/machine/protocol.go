@@ -16,8 +16,8 @@ import (
 //
 // The state records the highest version that has been in use: the active version. It is a lower bound for
 // later entries, and only Downgrade resets it. While it is that of the previous release, nodes propose nothing newer
-// except Finalize, so that the upgrade can be rolled back. An older version rises as soon as all members support that,
-// even if the previous release has left its own upgrade unfinalized.
+// except Finalize, so that the upgrade can be rolled back. A lower active version rises as soon as all members support
+// a higher one, even if the upgrade to the previous release was never finalized.
 
 // FirstStampedProtocol is the first protocol version that entries carry. Entries without a version follow the
 // rules of the version before it.

@@ -26,7 +26,8 @@ func (s *Service) Start(ctx context.Context, login mail.Login, r wire.StartMove,
 		return plan, mail.Fail(mail.Invalid, "the token must be one word: the destination's API token itself, not a line of its api.token_file")
 	}
 	protocol, err := s.deps.Cluster.CommonProtocol()
-	if err != nil || protocol < machine.PreviousProtocol { // a plan names no lower version
+	// A plan states at least PreviousProtocol as the source's version, so every member must support it.
+	if err != nil || protocol < machine.PreviousProtocol {
 		return plan, cmp.Or[error](err, mail.Fail(mail.Conflict, "accounts can move once all nodes of this cluster have been upgraded"))
 	}
 	o, err := s.moves().Outgoing(login)

@@ -23,7 +23,7 @@ step() {
 }
 
 dir=$(mktemp -d) || exit 1
-long_tmp=$dir/temporary-directory # 39 bytes below /tmp, which leaves less room for the path of a Unix socket
+long_tmp=$dir/temporary-directory # 39 bytes below /tmp, to reveal Unix socket paths that are near the length limit
 busy_loop=
 trap '[ -z "$busy_loop" ] || kill $busy_loop; rm -rf "$dir"' EXIT
 

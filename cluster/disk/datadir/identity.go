@@ -75,7 +75,8 @@ type Identity struct {
 	// It is written before the state that requires it.
 	Protocol int `json:"protocol,omitempty"`
 
-	// Upgrade is set during the rollback window. The previous release ignores it, because it has no window then.
+	// Upgrade is set during the rollback window. The previous release ignores it, because the data has that
+	// release's own protocol version.
 	Upgrade Upgrade `json:"upgrade,omitzero"`
 
 	// TestCopy means that the node accepts and sends no mail, and changes nothing outside the directory. It is never
