@@ -41,6 +41,8 @@ type Recipient struct {
 	Address  Address `cbor:"1,keyasint"`
 	Original string  `cbor:"2,keyasint,omitempty"` // ORCPT "type;address", xtext decoded (RFC 3461 section 4.2)
 	Notify   Notify  `cbor:"3,keyasint,omitempty"`
+
+	Forwarding *Forwarding `cbor:"4,keyasint,omitempty"` // nil unless a forward produced it; needs protocol version 25
 }
 
 // Return is the RET parameter, which selects how much of a message a failure DSN includes (RFC 3461 section 4.3).

@@ -163,7 +163,7 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl, Secrets: cl.Credentials()}
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer,
 		Postmaster: func() mail.Address { return n.problemNotifier.Operator() }, PostmasterAccount: n.postmasterAccount,
-		Protocol: cl.CommonProtocol})
+		Protocol: cl.CommonProtocol, Quota: stateAdapter{cl}.accountQuota})
 	n.forward.SetNames(providerNames(c))
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.screened, Relay: cl.Relay(), Resolver: n.forward, Outbound: n.outbound,
 		IsForgedHeader: n.filter.IsForgedHeader, Barrier: b.readBarrier, Admit: n.admit, Log: n.log, Metrics: n.reg, ComposeBounce: n.composeBounce,
@@ -222,6 +222,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Queue: cl, Sign: n.signNotice, Resolver: n.forward, Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
 		Advice: func(host string, reply mail.Reply) string { return n.delivery.Advice(host, reply) }, Usage: cl.Spool().UsageBreakdown,
 		LoginRetired: cl.Directory().LoginRetired, FormerMailbox: cl.Directory().FormerMailbox, Admit: cl.CheckIntake,
+		Account: cl.Directory().Account, ProviderDomains: cl.Directory().ProviderDomains,
 	})
 	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
 		Recipients: n.noticeRouter().ForQueue})

@@ -3,6 +3,7 @@ package spool
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"bsmtpd/internal/kv"
@@ -144,7 +145,8 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 		if err := txn.reportDisposition(&msg, DispositionBounced, msg.To, c.By, c.Reason); err != nil {
 			return err
 		}
-		return txn.bounce(q, &msg, FailOperator, func(r *Recipient) mail.Reply {
+		f := failure{cause: FailOperator, at: txn.Now, toTrash: txn.TrashBounced, by: ByOperator}
+		return txn.bounce(q, &msg, f, func(r *Recipient) mail.Reply {
 			if r.LastReply.Code != 0 {
 				return r.LastReply
 			}
@@ -162,27 +164,20 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 // ByOperator is the TrashEntry.By of mail that an operator has bounced.
 const ByOperator = "an operator"
 
-// bounce removes a message from its queue and records a pending failure DSN for those remaining recipients that
-// require one. The reply function supplies the reply to report for each recipient.
-func (txn *Txn) bounce(q *Queue, msg *Message, cause FailCause, reply func(*Recipient) mail.Reply) error {
-	if txn.TrashBounced && cause == FailOperator {
-		bounced := make([]Recipient, len(msg.To))
-		for i, r := range msg.To {
-			r.LastReply = reply(&msg.To[i])
-			bounced[i] = r
-		}
-		if err := txn.trashBounced(msg, bounced, ByOperator, ""); err != nil {
-			return err
-		}
+// bounce fails the remaining recipients of a message, and removes it from its queue. The reply function supplies the
+// reply to report for each recipient.
+func (txn *Txn) bounce(q *Queue, msg *Message, f failure, reply func(*Recipient) mail.Reply) error {
+	failed := slices.Clone(msg.To)
+	for i := range failed {
+		failed[i].LastReply = reply(&msg.To[i])
 	}
-	if err := txn.dequeue(q, msg); err != nil { // after trashBounced, which reads the folder entries
+	if err := txn.fail(msg, failed, f); err != nil {
 		return err
 	}
-	to := dsnRecipients(msg, NotifyFailed, cause, reply, txn.Now)
-	if len(to) == 0 {
-		return txn.releaseBody(msg.Body)
+	if err := txn.dequeue(q, msg); err != nil { // after fail, which reads the folder entries
+		return err
 	}
-	return txn.addDSN(msg, to) // the DSN takes over the message's reference to the body
+	return txn.releaseBody(msg.Body)
 }
 
 // Apply holds or releases a whole queue. A hold asks a running delivery session to stop after its current message.

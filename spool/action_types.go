@@ -119,7 +119,7 @@ type DSNKey struct {
 // the original message.
 type PendingDSN struct {
 	Key      DSNKey         `cbor:"-"`
-	From     mail.Address   `cbor:"1,keyasint"` // the sender to notify; never the null address
+	From     mail.Address   `cbor:"1,keyasint"` // the envelope sender; null only if Report is set
 	Return   mail.Return    `cbor:"2,keyasint,omitempty"`
 	EnvID    string         `cbor:"3,keyasint,omitempty"`
 	Arrived  mail.Time      `cbor:"4,keyasint"`
@@ -131,6 +131,12 @@ type PendingDSN struct {
 	To       []DSNRecipient `cbor:"10,keyasint"`
 
 	Authenticated bool `cbor:"11,keyasint,omitempty"` // as in Message
+
+	Report *ForwardReport `cbor:"12,keyasint,omitempty"` // nil if the sender is to be notified
+
+	// These keep the filter's headers for a return. They are set only for forwarded mail in an inbound queue.
+	PrependHeaders string `cbor:"13,keyasint,omitempty"`
+	SkipBytes      int64  `cbor:"14,keyasint,omitempty"`
 }
 
 // NotifyAction is the Action field of a DSN (RFC 3464 section 2.3.3). The values are stored and must not change.
@@ -155,6 +161,8 @@ type DSNRecipient struct {
 	Remote      string       `cbor:"6,keyasint,omitempty"` // the server that sent Reply; empty for a local reply
 	LastAttempt mail.Time    `cbor:"7,keyasint,omitempty"`
 	RetryUntil  mail.Time    `cbor:"8,keyasint,omitempty"` // in a delay warning, when retries will end
+
+	Forwarding *mail.Forwarding `cbor:"9,keyasint,omitempty"` // as in Recipient; nil in a success DSN
 }
 
 // FailCause is why a recipient appears in a DSN, and selects the DSN's wording. The values are stored and must not
@@ -175,6 +183,17 @@ const (
 type DiscardDSN struct {
 	Key    DSNKey `cbor:"1,keyasint"`
 	Reason string `cbor:"2,keyasint"`
+
+	// Reported means that another DSN has included the recipients, so that forwarded copies are not returned.
+	Reported bool `cbor:"3,keyasint,omitempty"`
+}
+
+// MinProtocol returns the lowest protocol version that supports all fields set in c.
+func (c DiscardDSN) MinProtocol() int {
+	if c.Reported {
+		return ForwardingVersion
+	}
+	return 1
 }
 
 // NoResult implements command.WithoutResult.

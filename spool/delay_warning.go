@@ -48,7 +48,7 @@ func markDelayWarned(txn *Txn, it Item, notify bool) (dsnAdded bool, err error) 
 	if notify {
 		to, err := delayedRecipients(txn.Tx, &msg)
 		if err == nil {
-			err = txn.addDSNRetainingBody(&msg, to)
+			err = txn.addDSN(&msg, to)
 		}
 		if err != nil {
 			return false, err
@@ -86,7 +86,7 @@ func delayedRecipients(tx kv.Tx, msg *Message) ([]DSNRecipient, error) {
 			continue
 		}
 		rcpt := DSNRecipient{Address: r.Address, Original: r.Original, Action: NotifyDelayed, Cause: FailRemote,
-			Reply: r.LastReply, LastAttempt: q.LastAttempt, RetryUntil: msg.Expires}
+			Reply: r.LastReply, LastAttempt: q.LastAttempt, RetryUntil: msg.Expires, Forwarding: r.Forwarding}
 		if rcpt.Reply.Code == 0 {
 			rcpt.Reply = mail.Reply{Text: q.LastReason}
 		}

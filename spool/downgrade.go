@@ -95,7 +95,7 @@ func (r *Recipient) suppressFailureDSN() {
 
 func (m *Message) needsDowngrade() bool {
 	hasRetries := slices.ContainsFunc(m.To, func(r Recipient) bool { return r.UnknownSince != 0 || r.Deferral != Deferral{} })
-	return hasRetries || m.OriginalTo != "" ||
+	return hasRetries || m.HasForwarding() || m.OriginalTo != "" ||
 		m.PrependHeaders != "" || m.Tracked || m.Sender != nil || m.Authenticated || m.TLS != 0 || m.DelayWarned || m.Queue.IsQuarantine()
 }
 
@@ -128,6 +128,7 @@ func (m *Message) downgrade() {
 	m.PrependHeaders, m.SkipBytes, m.Tracked, m.Sender, m.TLS, m.DelayWarned = "", 0, false, nil, 0, false
 	for i := range m.To {
 		m.To[i].resetRetries()
+		m.To[i].Forwarding = nil
 	}
 }
 
@@ -189,7 +190,8 @@ func downgradeMessage(txn *Txn, msg *Message) error {
 }
 
 // DowngradeDSNs changes at most limit pending DSNs that builds at an older protocol version do not support, and returns
-// how many. It deletes delay warnings and success DSNs from mailboxes, and clears Authenticated in the others.
+// how many. It deletes delay warnings and success DSNs from mailboxes, and clears the newer fields in the others.
+// The message of a pending return remains in the trash.
 func DowngradeDSNs(txn *Txn, limit int) (changed int, err error) {
 	var dsns []PendingDSN
 	lower, upper := prefixRange([]byte(dsnPrefix))
@@ -198,7 +200,7 @@ func DowngradeDSNs(txn *Txn, limit int) (changed int, err error) {
 		if derr != nil {
 			continue
 		}
-		if dsn.isDelayWarning() || dsn.Authenticated {
+		if dsn.isDelayWarning() || dsn.Authenticated || dsn.Report != nil || dsn.HasForwarding() {
 			dsns = append(dsns, dsn)
 		}
 		if len(dsns) == limit {
@@ -211,10 +213,28 @@ func DowngradeDSNs(txn *Txn, limit int) (changed int, err error) {
 		case err != nil:
 		case dsn.isDelayWarning(), slices.ContainsFunc(dsn.To, isDelivered):
 			err = txn.deleteDSN(dsn.Key)
+		case dsn.Report != nil && !dsn.isBounceForCustomer():
+			err = txn.deleteDSN(dsn.Key)
 		default:
-			dsn.Authenticated = false
+			dsn.downgrade()
 			err = txn.Tx.Set(dsnKey(dsn.Key), kv.Encode(dsn))
 		}
 	}
 	return len(dsns), err
+}
+
+// isBounceForCustomer reports whether d is a return whose envelope sender is an address of the forwarding customer.
+func (d *PendingDSN) isBounceForCustomer() bool {
+	return d.IsReturn() && !d.From.IsNull() && d.To[0].Forwarding.Unverified
+}
+
+// downgrade clears the fields of d that older builds cannot decode.
+func (d *PendingDSN) downgrade() {
+	d.Authenticated = false
+	d.Report = nil
+	d.PrependHeaders = ""
+	d.SkipBytes = 0
+	for i := range d.To {
+		d.To[i].Forwarding = nil
+	}
 }

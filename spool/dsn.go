@@ -7,28 +7,34 @@ import (
 	"bsmtpd/mail"
 )
 
-// addDSN records a pending DSN for some recipients of a message. The DSN takes over a body reference from the
-// caller; a caller that has none to give uses addDSNRetainingBody.
-func (txn *Txn) addDSN(msg *Message, to []DSNRecipient) error {
-	seq, err := nextDSNSeq(txn.Tx)
-	if err != nil {
+// newDSN returns a pending DSN for some recipients of a message.
+func newDSN(msg *Message, to []DSNRecipient) PendingDSN {
+	dsn := PendingDSN{Key: DSNKey{ID: msg.ID, Queue: msg.Queue}, From: msg.From, Return: msg.Return, EnvID: msg.EnvID, Arrived: msg.Arrived,
+		Size: msg.BodySize(), Body: msg.Body, UTF8: msg.UTF8, EightBit: msg.EightBit, To: to, Authenticated: msg.Authenticated}
+	if dsn.HasForwarding() && !msg.Queue.IsOutbound() {
+		dsn.PrependHeaders = msg.PrependHeaders
+		dsn.SkipBytes = msg.SkipBytes
+	}
+	return dsn
+}
+
+// addDSN records a pending DSN for some recipients of a message.
+func (txn *Txn) addDSN(msg *Message, to []DSNRecipient) error { return txn.putDSN(newDSN(msg, to)) }
+
+// putDSN stores a pending DSN under a new sequence number, with its own reference to the body.
+func (txn *Txn) putDSN(dsn PendingDSN) (err error) {
+	if err := txn.retainBody(dsn.Body); err != nil {
 		return err
 	}
-	dsn := PendingDSN{From: msg.From, Return: msg.Return, EnvID: msg.EnvID, Arrived: msg.Arrived, Created: txn.Now,
-		Size: msg.BodySize(), Body: msg.Body, UTF8: msg.UTF8, EightBit: msg.EightBit, To: to, Authenticated: msg.Authenticated}
+	if dsn.Key.Seq, err = nextDSNSeq(txn.Tx); err != nil {
+		return err
+	}
+	dsn.Created = txn.Now
 	for i := range dsn.To {
 		dsn.To[i].Reply.Text = truncateText(dsn.To[i].Reply.Text)
 	}
-	txn.addEffect(EffectPendingDSN, msg.Queue, CauseNone)
-	return txn.Tx.Set(dsnKey(DSNKey{ID: msg.ID, Queue: msg.Queue, Seq: seq}), kv.Encode(dsn))
-}
-
-// addDSNRetainingBody is like addDSN, but adds a body reference for the DSN.
-func (txn *Txn) addDSNRetainingBody(msg *Message, to []DSNRecipient) error {
-	if err := txn.retainBody(msg.Body); err != nil {
-		return err
-	}
-	return txn.addDSN(msg, to)
+	txn.addEffect(EffectPendingDSN, dsn.Key.Queue, CauseNone)
+	return txn.Tx.Set(dsnKey(dsn.Key), kv.Encode(dsn))
 }
 
 func nextDSNSeq(tx kv.Tx) (uint64, error) {
@@ -62,33 +68,17 @@ func lastDSNSeq(tx kv.Tx) (last uint64, err error) {
 	return last, err
 }
 
-// dsnRecipients returns a DSN entry for each recipient whose NOTIFY setting requests failure notifications. It
-// returns nil if the sender is null.
-func dsnRecipients(msg *Message, action NotifyAction, cause FailCause, reply func(*Recipient) mail.Reply, now mail.Time) []DSNRecipient {
-	if msg.From.IsNull() {
-		return nil
+// PendingDSN returns the pending DSN with the key k, or nil if it is missing or undecodable.
+func (r Reader) PendingDSN(k DSNKey) (*PendingDSN, error) {
+	v, err := r.R.Get(dsnKey(k))
+	if err != nil || v == nil {
+		return nil, err
 	}
-	var out []DSNRecipient
-	for i := range msg.To {
-		if r := &msg.To[i]; r.Notify.OnFailure() {
-			out = append(out, DSNRecipient{Address: r.Address, Original: r.Original, Action: action, Cause: cause,
-				Reply: reply(r), LastAttempt: now})
-		}
+	dsn := &PendingDSN{Key: k}
+	if kv.Decode(v, dsn) != nil {
+		return nil, nil
 	}
-	return out
-}
-
-// addRefusalDSN records a pending bounce for a target that was refused while other targets were accepted.
-func (txn *Txn) addRefusalDSN(msg *Message, refusal Refusal) error {
-	cause, reply := FailQuota, mail.Reply{Code: 552, Status: mail.Status{5, 2, 2}, Text: "the mailbox is full"}
-	if refusal == NoAccount {
-		cause, reply = FailAccount, mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: txn.Wording("the account no longer exists", "there is no such account any more")}
-	}
-	to := dsnRecipients(msg, NotifyFailed, cause, func(*Recipient) mail.Reply { return reply }, txn.Now)
-	if len(to) == 0 {
-		return nil
-	}
-	return txn.addDSN(msg, to)
+	return dsn, nil
 }
 
 // deleteDSN deletes a pending DSN that is being queued or discarded, and releases its body.
@@ -111,4 +101,18 @@ func (txn *Txn) deleteDSN(k DSNKey) error {
 }
 
 // Apply deletes the pending DSN without sending it.
-func (c DiscardDSN) Apply(txn *Txn) error { return txn.deleteDSN(c.Key) }
+func (c DiscardDSN) Apply(txn *Txn) error { return txn.discardDSN(c) }
+
+// discardDSN deletes a pending DSN, and returns its forwarded copies unless another DSN has reported them.
+func (txn *Txn) discardDSN(c DiscardDSN) error {
+	dsn, err := Reader{R: txn.Tx}.PendingDSN(c.Key)
+	if err != nil {
+		return err
+	}
+	if dsn != nil && !c.Reported {
+		if err := txn.addReturns(*dsn); err != nil {
+			return err
+		}
+	}
+	return txn.deleteDSN(c.Key)
+}

@@ -22,7 +22,12 @@ func (txn *Txn) isForged(msg *Message) bool {
 	if !msg.Queue.IsAccount() || !txn.Since(DSNPolicyVersion) {
 		return false
 	}
-	return strings.Contains(msg.filterParams(), "; "+ForgedParam+";")
+	return hasForgedMark(msg.PrependHeaders)
+}
+
+// hasForgedMark reports whether the prepended headers of a message have ForgedParam.
+func hasForgedMark(headers string) bool {
+	return strings.Contains(filterParams(headers), "; "+ForgedParam+";")
 }
 
 // rejectionNote returns the text that precedes a rejection of msg in the history and the trash.
@@ -60,5 +65,5 @@ func (txn *Txn) ConfirmDelivery(id mail.ID, requests []Confirmation) error {
 	if len(to) == 0 {
 		return nil
 	}
-	return txn.addDSNRetainingBody(&delivered, to)
+	return txn.addDSN(&delivered, to)
 }

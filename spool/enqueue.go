@@ -51,7 +51,7 @@ func (txn *Txn) EnqueueNotice(c Enqueue, body []byte) (EnqueueResult, error) {
 }
 
 // EnqueueFiltered stores a message as one record for each target and one shared body. A target that is over
-// quota is refused. If another target is accepted, the refused recipients are bounced. If no target is accepted,
+// quota is refused. If another target is accepted, the refused recipients fail. If no target is accepted,
 // nothing is stored. With AllOrNone, nothing is stored unless every target is accepted.
 //
 // The sender of quarantined mail may be forged. So if only quarantines would receive the message and another target
@@ -65,7 +65,7 @@ func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult,
 		return EnqueueResult{}, err
 	}
 	out := EnqueueResult{Targets: make([]TargetResult, len(c.Targets))}
-	accepted, refused := 0, 0
+	accepted := 0
 	for i := range c.Targets {
 		t := &c.Targets[i]
 		if t.Queue.Login() != "" {
@@ -75,14 +75,15 @@ func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult,
 			}
 			out.Targets[i] = res
 		}
-		switch {
-		case out.Targets[i].Refusal == Accepted:
+		if out.Targets[i].Refusal == Accepted {
 			accepted++
-		case !t.Queue.IsQuarantine() && c.wantsFailureDSN(t):
-			refused++
 		}
 	}
-	if accepted < len(c.Targets) && ef.AllOrNone {
+	refused := len(c.Targets) - accepted
+	if refused > 0 && txn.Since(ForwardingVersion) {
+		refused -= c.omitKeptCopies(out.Targets)
+	}
+	if refused > 0 && ef.AllOrNone {
 		if err := ef.refuseAccepted(txn, &out); err != nil {
 			return EnqueueResult{}, err
 		}
@@ -107,18 +108,15 @@ func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult,
 	for _, i := range c.RepeatedTargets() {
 		out.Targets[i].ID = txn.NewID()
 	}
-	id, err := c.storeBody(txn, body, out.ID, accepted+refused)
+	id, err := c.storeBody(txn, body, out.ID, len(c.Targets))
 	if err != nil {
 		return EnqueueResult{}, err
 	}
 	for i := range c.Targets {
 		t := &c.Targets[i]
-		msg := ef.messageFor(i, out.IDOf(i), id, txn.Now)
+		msg := ef.messageFor(txn, i, out.IDOf(i), id)
 		if out.Targets[i].Refusal != Accepted {
-			if t.Queue.IsQuarantine() {
-				continue
-			}
-			if err := txn.addRefusalDSN(&msg, out.Targets[i].Refusal); err != nil {
+			if err := txn.failRefused(&msg, out.Targets[i].Refusal); err != nil {
 				return EnqueueResult{}, err
 			}
 			continue
@@ -264,19 +262,6 @@ func (c *Enqueue) validate(txn *Txn, body []byte) error {
 	return err
 }
 
-// wantsFailureDSN reports whether refusing target t requires a DSN to the sender.
-func (c *Enqueue) wantsFailureDSN(t *Target) bool {
-	if c.Envelope.From.IsNull() {
-		return false
-	}
-	for _, r := range t.To {
-		if r.Notify.OnFailure() {
-			return true
-		}
-	}
-	return false
-}
-
 // DeferEnqueue discards a message that another package has decided to defer, including its staged body. It returns
 // reply as the result's Deferral.
 func (txn *Txn) DeferEnqueue(ef EnqueueFiltered, reply mail.Reply) (EnqueueResult, error) {
@@ -312,13 +297,18 @@ func (c *Enqueue) storeBody(txn *Txn, body []byte, id mail.ID, refs int) (BodyID
 }
 
 // messageFor builds the message record for target i.
-func (ef *EnqueueFiltered) messageFor(i int, id mail.ID, body BodyID, now mail.Time) Message {
+func (ef *EnqueueFiltered) messageFor(txn *Txn, i int, id mail.ID, body BodyID) Message {
 	e, t := &ef.Enqueue.Envelope, &ef.Enqueue.Targets[i]
 	c := ef.copyFor(i).WithQueueID(&ef.Received, id, ef.Enqueue.Size)
 	msg := Message{ID: id, Queue: t.Queue, From: e.From, Return: e.Return, EnvID: e.EnvID, UTF8: e.UTF8,
-		EightBit: e.EightBit, Size: ef.sizeFor(i), Arrived: now, Body: body, PrependHeaders: c.PrependHeaders, SkipBytes: c.SkipBytes, Tracked: ef.Tracked, To: make([]Recipient, len(t.To))}
+		EightBit: e.EightBit, Size: ef.sizeFor(i), Arrived: txn.Now, Body: body, PrependHeaders: c.PrependHeaders, SkipBytes: c.SkipBytes, Tracked: ef.Tracked, To: make([]Recipient, len(t.To))}
 	for i, r := range t.To {
 		msg.To[i] = Recipient{Address: r.Address, Original: r.Original, Notify: r.Notify}
+		if r.Forwarding != nil && txn.Since(ForwardingVersion) { // a downgrade may have overtaken the command
+			f := *r.Forwarding
+			f.From = cmp.Or(f.From, e.From)
+			msg.To[i].Forwarding = &f
+		}
 	}
 	if t.Queue.IsOutbound() {
 		msg.From, msg.Sender, msg.TLS = cmp.Or(c.From, msg.From), c.Sender, c.TLS

@@ -135,7 +135,8 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 		}
 	}
 	age := txn.Now.Sub(msg.Arrived)
-	err = txn.bounce(q, msg, FailExpired, func(r *Recipient) mail.Reply {
+	f := failure{cause: FailExpired, at: txn.Now, toTrash: txn.Since(ForwardingVersion), by: "queue expiry"}
+	err = txn.bounce(q, msg, f, func(r *Recipient) mail.Reply {
 		if r.LastReply.Code != 0 {
 			return r.LastReply
 		}

@@ -293,7 +293,8 @@ func (lc *lifetimeChecker) warnDelayed(txn *Txn, msg *Message, notify bool) (boo
 		if !lc.isDelayed(msg, &r) {
 			continue
 		}
-		rcpt := DSNRecipient{Address: r.Address, Original: r.Original, Action: NotifyDelayed, Cause: FailRemote, Reply: r.LastReply, LastAttempt: lc.q.LastAttempt}
+		rcpt := DSNRecipient{Address: r.Address, Original: r.Original, Action: NotifyDelayed, Cause: FailRemote,
+			Reply: r.LastReply, LastAttempt: lc.q.LastAttempt, Forwarding: r.Forwarding}
 		if rcpt.Reply.Code == 0 {
 			rcpt.Reply = mail.Reply{Text: txn.unreachableText()}
 		}
@@ -306,7 +307,7 @@ func (lc *lifetimeChecker) warnDelayed(txn *Txn, msg *Message, notify bool) (boo
 		return false, nil
 	}
 	if notify && !txn.isForged(msg) {
-		if err := txn.addDSNRetainingBody(msg, to); err != nil {
+		if err := txn.addDSN(msg, to); err != nil {
 			return false, err
 		}
 	}
@@ -341,12 +342,7 @@ func (lc *lifetimeChecker) bounceExpired(txn *Txn, msg *Message) (bool, error) {
 	if len(remaining) == len(msg.To) {
 		return false, nil
 	}
-	err := errors.Join(txn.trashExpired(msg, withheld, mail.ForgedNote), txn.trashExpired(msg, expired, ""))
-	lastReply := func(r *Recipient) mail.Reply { return r.LastReply }
-	to := dsnRecipients(&Message{From: msg.From, To: expired}, NotifyFailed, FailExpired, lastReply, lc.q.LastAttempt)
-	if err == nil && len(to) > 0 {
-		err = txn.addDSNRetainingBody(msg, to)
-	}
+	err := errors.Join(lc.failExpired(txn, msg, withheld, true), lc.failExpired(txn, msg, expired, false))
 	if err != nil {
 		return false, err
 	}
@@ -358,11 +354,12 @@ func (lc *lifetimeChecker) bounceExpired(txn *Txn, msg *Message) (bool, error) {
 	return true, errors.Join(err, txn.putQueue(lc.q))
 }
 
-// trashExpired puts expired recipients in the trash, and reports them. note precedes their reply.
-func (txn *Txn) trashExpired(msg *Message, to []Recipient, note string) error {
+// failExpired fails expired recipients, and reports them. withheld is as in failure.
+func (lc *lifetimeChecker) failExpired(txn *Txn, msg *Message, to []Recipient, withheld bool) error {
 	if len(to) == 0 {
 		return nil
 	}
-	err := txn.reportDisposition(msg, DispositionBounced, to, "", note+to[0].LastReply.String())
-	return errors.Join(err, txn.trashBounced(msg, to, txn.Wording("queue expiry", "its age"), note))
+	f := failure{cause: FailExpired, at: lc.q.LastAttempt, toTrash: true, by: txn.Wording("queue expiry", "its age"), withheld: withheld}
+	err := txn.reportDisposition(msg, DispositionBounced, to, "", f.note()+to[0].LastReply.String())
+	return errors.Join(err, txn.fail(msg, to, f))
 }

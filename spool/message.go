@@ -1,6 +1,7 @@
 package spool
 
 import (
+	"slices"
 	"strings"
 
 	"bsmtpd/mail"
@@ -73,6 +74,11 @@ type Sender struct {
 	Forwarded bool       `cbor:"3,keyasint,omitempty"` // the message is forwarded from one of the customer's addresses
 }
 
+// HasForwarding reports whether a forward or a group has produced one of the recipients.
+func (m *Message) HasForwarding() bool {
+	return slices.ContainsFunc(m.To, func(r Recipient) bool { return r.Forwarding != nil })
+}
+
 // BodySize returns the size of the stored body in bytes.
 func (m *Message) BodySize() int64 { return m.Size - int64(len(m.PrependHeaders)) + m.SkipBytes }
 
@@ -113,6 +119,17 @@ type Recipient struct {
 
 	UnknownSince mail.Time `cbor:"5,keyasint,omitempty"` // when its grace period as an unknown user began; 0 if it has none
 	Deferral     Deferral  `cbor:"6,keyasint,omitzero"`  // zero if it is untried, or was last tried before protocol version 24
+
+	Forwarding *mail.Forwarding `cbor:"7,keyasint,omitempty"` // as in mail.Recipient
+}
+
+// ForwardingVersion is the protocol version that introduced Recipient.Forwarding. From that version, failed forwards
+// return their mail, and the trash also keeps expired outbound mail and copies that exceed the quota.
+const ForwardingVersion = 25
+
+// Envelope returns the recipient without its delivery state.
+func (r *Recipient) Envelope() mail.Recipient {
+	return mail.Recipient{Address: r.Address, Original: r.Original, Notify: r.Notify, Forwarding: r.Forwarding}
 }
 
 // resetRetries forgets the earlier attempts, except for their last reply.
@@ -150,7 +167,7 @@ const (
 func (m *Message) Envelope() mail.Envelope {
 	e := mail.Envelope{From: m.From, Return: m.Return, EnvID: m.EnvID, UTF8: m.UTF8, EightBit: m.EightBit}
 	for _, r := range m.To {
-		e.To = append(e.To, mail.Recipient{Address: r.Address, Original: r.Original, Notify: r.Notify})
+		e.To = append(e.To, r.Envelope())
 	}
 	return e
 }
@@ -230,6 +247,7 @@ const (
 	OverQuota
 	NoAccount          // the account was removed after RCPT
 	OtherTargetRefused // this quarantine had space, but the whole message is refused
+	NotKept            // the mailbox is full, but its forward has accepted the message, so nothing bounces
 )
 
 // TargetResult is the outcome of an Enqueue for one target. The recipients of a refused target are bounced if

@@ -113,6 +113,9 @@ func (m *RestoredMessage) newMessage(txn *Txn, hold Hold) Message {
 	msg.To = make([]Recipient, len(m.Message.To))
 	for i, to := range m.Message.To {
 		msg.To[i] = Recipient{Address: to.Address, Original: to.Original, Notify: to.Notify}
+		if txn.Since(ForwardingVersion) {
+			msg.To[i].Forwarding = to.Forwarding
+		}
 		if m.Queue.IsMailbox() { // the customer has had this mail; a POP3 UIDL in Original must not be used again
 			msg.To[i] = Recipient{Address: to.Address, Notify: mail.NotifyNever}
 		}

@@ -133,13 +133,13 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 			return false, 0, err
 		}
 	}
-	if txn.TrashBounced && len(bounced) > 0 {
-		if err := txn.trashBounced(&msg, bounced, truncateText(res.Remote), txn.rejectionNote(&msg)); err != nil {
-			return false, 0, err
-		}
+	remote := truncateText(res.Remote)
+	f := failure{cause: FailRemote, at: txn.Now, remote: remote, toTrash: txn.TrashBounced, by: remote, withheld: txn.withholdsBounce(&msg)}
+	if err := txn.keepFailed(&msg, bounced, f); err != nil {
+		return false, 0, err
 	}
 	if len(dsnTo) > 0 {
-		if err := txn.addDSNRetainingBody(&msg, dsnTo); err != nil {
+		if err := txn.addDSN(&msg, dsnTo); err != nil {
 			return false, 0, err
 		}
 	}
@@ -158,7 +158,8 @@ func (txn *Txn) dsnForResult(msg *Message, r Recipient, rr RecipientResult, remo
 	switch {
 	case msg.From.IsNull(), txn.withholdsBounce(msg):
 		return rcpt, false
-	case rr.Status == Failed && r.Notify.OnFailure():
+	case rr.Status == Failed && msg.reportsFailure(&r):
+		rcpt.Forwarding = r.Forwarding
 		rcpt.Action, rcpt.Cause = NotifyFailed, FailRemote
 		return rcpt, true
 	case rr.Status == Sent && rr.Relayed && r.Notify.OnSuccess():

@@ -78,9 +78,11 @@ func (c *Act) moveToTrash(txn *Txn, q *Queue, msg *Message) error {
 const TrashStoredVersion = 24
 
 // trashBounced puts the bounced recipients of a message into the trash. It skips outbound mail from the null
-// sender, because an undeliverable notification is not worth the space. note precedes the reply in the reason.
+// sender unless it is forwarded, because an undeliverable notification is not worth the space.
+// note precedes the reply in the reason.
 func (txn *Txn) trashBounced(msg *Message, to []Recipient, by, note string) error {
-	keep := !msg.From.IsNull() || msg.Queue.IsAccount()
+	isForwarded := func(r Recipient) bool { return r.Forwarding != nil }
+	keep := !msg.From.IsNull() || msg.Queue.IsAccount() || slices.ContainsFunc(to, isForwarded)
 	if txn.Since(TrashStoredVersion) {
 		keep = keep || msg.Queue.IsMailbox() || msg.IsSenderUnknown()
 	}
@@ -304,7 +306,9 @@ func (e *TrashEntry) removeFromDSNs(txn *Txn) (canceled []mail.Address, err erro
 			continue
 		}
 		if len(rest) > 0 {
-			if err := txn.addDSNRetainingBody(&e.Message, rest); err != nil {
+			remaining := newDSN(&e.Message, rest)
+			remaining.Report = dsn.Report
+			if err := txn.putDSN(remaining); err != nil {
 				return nil, err
 			}
 		}

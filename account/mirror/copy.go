@@ -103,7 +103,8 @@ func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, space
 				continue
 			}
 			meta := catalog.Metadata{Envelope: cmd.Enqueue.Envelope, Size: cmd.Enqueue.Size, Received: cmd.Received}
-			if meta.Envelope.To = to; len(cmd.Copies) > i {
+			meta.Envelope.To = mail.WithoutForwarding(to) // a resent copy is never bounced or returned
+			if len(cmd.Copies) > i {
 				meta.PrependHeaders, meta.SkipBytes = cmd.Copies[i].PrependHeaders, cmd.Copies[i].SkipBytes
 			}
 			c, result := s.stageOne(ctx, m, &meta, space, open)

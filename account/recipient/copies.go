@@ -11,8 +11,8 @@ import (
 
 // RemoteCopy is the copy of a forwarded message for one remote target.
 type RemoteCopy struct {
-	Copy   spool.Copy
-	Notify func(requested mail.Notify) mail.Notify // returns the target's NOTIFY value
+	Copy      spool.Copy
+	Recipient func(mail.Recipient) mail.Recipient // returns the target with its DSN parameters
 }
 
 // RemoteCopies holds a RemoteCopy for each remote target of a forward.
@@ -42,7 +42,7 @@ func (r *Result) RemoteCopies(base spool.Copy, separate bool, senderOf SenderFun
 		c.From = sender.From
 		c.OriginalFrom = sender.Original
 		c.Sender = r.Sender()
-		copies[t.To] = RemoteCopy{c, sender.Notify}
+		copies[t.To] = RemoteCopy{c, sender.Recipient}
 	}
 	return copies, nil
 }
@@ -76,10 +76,19 @@ func (d Delivery) AddWithCopy(targets []spool.Target, copies []spool.Copy, c spo
 	if i < 0 {
 		return append(targets, spool.Target{Queue: d.Queue, To: []mail.Recipient{d.To}}), append(copies, c)
 	}
-	if !d.isIn(targets[i]) {
-		targets[i].To = append(targets[i].To, d.To)
-	}
+	d.join(&targets[i])
 	return targets, copies
+}
+
+// join adds the recipient to t, unless its address is already there.
+func (d Delivery) join(t *spool.Target) {
+	for i := range t.To {
+		if t.To[i].Address == d.To.Address {
+			t.To[i].MergeForwarding(d.To)
+			return
+		}
+	}
+	t.To = append(t.To, d.To)
 }
 
 func (d Delivery) isIn(t spool.Target) bool {

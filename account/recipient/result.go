@@ -66,8 +66,27 @@ func (r *Result) Deliveries(rcpt mail.Recipient) []Delivery {
 	out := make([]Delivery, len(r.Expansion.Targets))
 	for i, t := range r.Expansion.Targets {
 		out[i] = Delivery{QueueOf(t.To, t.Destination), redirect(rcpt, t.To), t.Destination}
+		if t.Source.Login != "" {
+			out[i].To.Forwarding = r.forwarding(rcpt, t)
+		}
 	}
 	return out
+}
+
+// forwarding describes the target t of the recipient rcpt. If rcpt has been forwarded before, the addresses that the
+// sender used remain.
+func (r *Result) forwarding(rcpt mail.Recipient, t relay.Target) *mail.Forwarding {
+	f := mail.Forwarding{Rcpts: []mail.ForwardedRcpt{{Address: cmp.Or(rcpt.Address, r.Address), Copies: 1}}}
+	if rcpt.Forwarding != nil {
+		f = *rcpt.Forwarding
+		f.Rcpts = slices.Clone(f.Rcpts)
+	}
+	for i := range f.Rcpts {
+		f.Rcpts[i].Copies += len(r.Expansion.Targets) - 1
+	}
+	f.ForwardSource = t.Source
+	f.IsKeptCopy = t.IsKeptCopy
+	return &f
 }
 
 // redirect returns rcpt with its final address.
@@ -103,41 +122,6 @@ func (r Result) Only(keep func(relay.Target) bool) Result {
 // IsOwn reports whether a destination belongs to the same customer as the resolved address.
 func (r *Result) IsOwn(d directory.Destination) bool {
 	return r.Account != nil && d.Account != nil && d.Account.Login == r.Account.Login
-}
-
-// NeedsHolderQuota reports whether the address must be refused while its holder is over quota. That is not so if other
-// members would get the mail. A forward that keeps a copy has only its targets within the account as members.
-func (r *Result) NeedsHolderQuota() bool {
-	if r.Expansion == nil {
-		return true
-	}
-	keepsCopy := r.Expansion.Includes(r.Address)
-	return !slices.ContainsFunc(r.Expansion.Targets, func(t relay.Target) bool {
-		if !r.IsOwn(t.Destination) {
-			return !keepsCopy
-		}
-		return t.Destination.Holder().Login != r.Holder().Login
-	})
-}
-
-// HasIndependentMembers reports whether waiting for one full mailbox would delay another person's copy. A mailbox and
-// the remote targets of its own forward count as one person.
-func (r *Result) HasIndependentMembers() bool {
-	if r.NeedsHolderQuota() {
-		return false
-	}
-	targets := r.Expansion.Targets
-	i := slices.IndexFunc(targets, func(t relay.Target) bool { return t.Destination.Account != nil })
-	if i < 0 {
-		return false
-	}
-	local := targets[i]
-	return slices.ContainsFunc(targets, func(t relay.Target) bool {
-		if t.Destination.Account == nil {
-			return !slices.Contains(t.Via, relay.NormalizeAddress(local.To))
-		}
-		return t.Destination.Holder().Login != local.Destination.Holder().Login
-	})
 }
 
 // WithinAccount returns the result for a message that must not leave the customer, such as suspected spam. If a target
@@ -227,9 +211,7 @@ func (d Delivery) AddTo(targets []spool.Target) ([]spool.Target, int) {
 	if i < 0 {
 		i, targets = len(targets), append(targets, spool.Target{Queue: d.Queue})
 	}
-	if !d.isIn(targets[i]) {
-		targets[i].To = append(targets[i].To, d.To)
-	}
+	d.join(&targets[i])
 	return targets, i
 }
 

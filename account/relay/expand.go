@@ -30,6 +30,14 @@ type Target struct {
 
 	Via       []mail.Address // the part of Expansion.Via that leads to it
 	Forwarder mail.Login     // the last user mailbox of the original account in Via, if any
+
+	// Source gets the message back if it is undeliverable. It is zero for the original address in Expansion.Users, and
+	// while the cluster's protocol version cannot store it.
+	Source     mail.ForwardSource
+	IsPaused   bool // Source takes no new mail; see quota.Overflow
+	IsKeptCopy bool // as in mail.Forwarding
+
+	sourceOwner mail.Login // the account of Source, if that is a user mailbox
 }
 
 // HasRemoteTarget reports whether any target is a remote address.
@@ -52,19 +60,26 @@ type ForwardSender struct {
 	From        mail.Address // new envelope sender; empty to keep the original
 	Original    mail.Address // the original sender, if From does not encode it
 	SuppressDSN bool         // a DSN could not reach the sender
+	Unverified  bool         // bounces go to the customer, because the sender may be forged
 
 	// NoSender is set if the message must not leave, because every available sender domain would
 	// authenticate an unproven author.
 	NoSender bool
 }
 
-// Notify returns the NOTIFY value for a remote target. The sender's request is kept unless DSNs are suppressed.
-// Success is never reported, because the forwarding target is private to the customer.
-func (s ForwardSender) Notify(requested mail.Notify) mail.Notify {
-	if s.SuppressDSN || requested == mail.NotifySuccess {
-		return mail.NotifyNever
+// Recipient returns a remote target with the DSN parameters that suit this sender. The sender's request is kept unless
+// DSNs are suppressed. Success is never reported, because the forwarding target is private to the customer.
+func (s ForwardSender) Recipient(r mail.Recipient) mail.Recipient {
+	if s.SuppressDSN || r.Notify == mail.NotifySuccess {
+		r.Notify = mail.NotifyNever
 	}
-	return requested &^ mail.NotifySuccess
+	r.Notify &^= mail.NotifySuccess
+	if s.Unverified && r.Forwarding != nil {
+		f := *r.Forwarding
+		f.Unverified = true
+		r.Forwarding = &f
+	}
+	return r
 }
 
 // Limits of one expansion, including the members' own forwards. Further destinations are skipped.
@@ -121,7 +136,7 @@ type expander struct {
 	result            Expansion
 	account           mail.Login              // of the original address
 	path              []mail.Address          // from the original address to the current one
-	branch            Target                  // has the Via and Forwarder of the current address's targets
+	branch            Target                  // has the Via, Forwarder and Source of the current address's targets
 	expanded          map[mail.Address]bool   // for each of result.Via, whether it leads to a target
 	admitted          map[mail.Address]bool   // the addresses that count toward MaxExpansionTargets
 	listed            map[mail.Address]Target // the branch of each destination that the group or a nested group names
@@ -215,8 +230,9 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 	}
 	isUsers := f.From == "" || x.inMember
 	if isUsers && d.User != nil && d.User.Inactive == "" {
-		x.result.Users = append(x.result.Users, Target{To: a, Destination: d, Via: x.branch.Via})
+		x.result.Users = append(x.result.Users, Target{To: a, Destination: d, Via: x.branch.Via, Source: x.branch.Source})
 	}
+	x.setSource(d, f)
 	keepCopy := f.KeepCopy
 	for i, to := range f.Targets(a) {
 		ok, err := x.expandTarget(f, to, !isDomain(f.To[i]))
@@ -237,6 +253,7 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 		}
 	}
 	if keepCopy {
+		x.branch.IsKeptCopy = reached && f.From == ""
 		kept, err := x.keepCopy(a, d, f)
 		if err != nil {
 			return false, err
@@ -245,6 +262,19 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 	}
 	x.expanded[name] = reached
 	return reached, nil
+}
+
+// setSource makes the forward f of the destination d responsible for the current branch. A user stays responsible for
+// the mail that they pass on to a forward of their own account.
+func (x *expander) setSource(d directory.Destination, f *Forward) {
+	switch {
+	case d.User != nil && d.User.Inactive == "":
+		x.branch.Source = mail.ForwardSource{Login: d.User.Login, Created: d.User.Created}
+		x.branch.sourceOwner = d.Account.Login
+	case d.Account.Login != x.branch.sourceOwner:
+		x.branch.Source = mail.ForwardSource{Login: d.Account.Login, Created: d.Account.Created, Forward: f.From}
+		x.branch.sourceOwner = ""
+	}
 }
 
 // takesFallback reports whether the address a keeps its mail when no destination of its forward f is left. It does if
@@ -445,7 +475,10 @@ func (x *expander) addTarget(a mail.Address, d directory.Destination) bool {
 		return x.skip(a)
 	}
 	if !x.result.Includes(a) {
-		x.result.Targets = append(x.result.Targets, Target{To: a, Destination: d, Via: x.branch.Via, Forwarder: x.branch.Forwarder})
+		t := x.branch
+		t.To = a
+		t.Destination = d
+		x.result.Targets = append(x.result.Targets, t)
 	}
 	return true
 }

@@ -60,7 +60,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	9:  {3, 1, auditsFrozen, handle[spool.Act](applyAct)},
 	10: {2, 1, 0, handleNoReply[spool.HoldQueue](holdQueue)},
 	11: {2, 1, 0, handleNoReply[spool.Suspend](applySuspend)},
-	12: {1, 1, 0, onSpoolNoReply(spool.DiscardDSN.Apply)},
+	12: {2, 1, 0, onSpoolNoReply(spool.DiscardDSN.Apply)},
 	13: {1, 23, newMail, handleWithBody[intake.Message](applyMessage)},
 	14: {2, 2, 0, onSpool(spool.SettleWithTrash.Apply)},
 	15: {1, 2, auditsFrozen, handle[spool.ActWithTrash](actWithTrash)},

@@ -97,6 +97,8 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "spool.Recipient.Deferral", "spool.Message.Authenticated") // no command carries them
 		without = append(without, "spool.Message.OriginalTo", "history.Forward.Skipped")     // the recorded logs have their keys
 		without = append(without, "relay.Forward.Group")                                     // keeps the released lines of the restore commands
+		without = append(without, "mail.Recipient.Forwarding", "spool.Recipient.Forwarding") // the recorded logs have their keys
+		without = append(without, "spool.DiscardDSN.Reported")                               // keeps the released line
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)
 		}

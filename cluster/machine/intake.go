@@ -74,6 +74,8 @@ func (tx *txn) storeMessage(c *intake.Message, steps storeSteps, data []byte) (o
 		out, err = tx.queueResent(c, steps, body)
 	case c.Source == intake.Recovered:
 		out, err = tx.queueRecovered(c, steps, body)
+	case c.Mail.Enqueue.SettlesDSN != nil && tx.Since(spool.ForwardingVersion):
+		out, err = tx.queueDSN(c, steps, body)
 	default:
 		out, err = tx.queueMessage(c, steps, body)
 	}
@@ -149,8 +151,11 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 		return out, err
 	}
 
-	// 7. Record the success DSN for the recipients that have a mailbox.
+	// 7. Record the success DSN for the recipients that have a mailbox, and the notices about copies that did not fit.
 	if err := tx.ConfirmDelivery(out.ID, c.Confirmations); err != nil {
+		return out, err
+	}
+	if err := tx.reportNotKept(c.Mail.Enqueue.Targets, &out); err != nil {
 		return out, err
 	}
 

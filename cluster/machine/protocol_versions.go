@@ -73,6 +73,7 @@ import (
 //	    DSNs depend on the sender (spool.DSNPolicyVersion); recipients=when-reachable, the default of a new backup MX domain;
 //	    ownership markers are renewed on demand, and change their names (ownership.MarkerStore)
 //	25  release 1.2.0
+//	    failed forwards return their mail, and DSNs hide their destinations (spool.ForwardingVersion)
 const ProtocolVersion = 25
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.

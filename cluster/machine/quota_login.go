@@ -116,6 +116,9 @@ func (tx *txn) refund(q spool.QueueName, bytes, messages int64) error {
 	}
 	login := q.Login()
 	err := quota.Refund(tx.Tx, login, bytes, messages)
+	if err == nil && q.IsMailbox() && tx.Since(spool.ForwardingVersion) {
+		return tx.updateOverflow(login)
+	}
 	if mail.KindOf(err) != mail.Broken || kv.IsDamage(err) {
 		return err
 	}

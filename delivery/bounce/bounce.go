@@ -138,6 +138,10 @@ type Deps struct {
 	// FormerMailbox is directory.Reader.FormerMailbox.
 	FormerMailbox func(sender mail.Address, current directory.Destination, sent mail.Time) (m *directory.Account, found bool, err error)
 
+	// Account and ProviderDomains are as in directory.Reader. They locate the mailbox for a returned message.
+	Account         func(mail.Login) (*directory.Account, error)
+	ProviderDomains []mail.Domain
+
 	// Sign returns the DKIM-Signature headers for a DSN, or "" if there is no key. It may be nil.
 	Sign func(ctx context.Context, msg []byte) string
 }
@@ -159,6 +163,8 @@ type Service struct {
 	cfg    Config
 	rand   *rand.Rand
 	merged map[spool.DSNKey]bool // records that were sent as part of another DSN but are not yet cleared
+
+	contactedAt map[mail.Login]mail.Time // when an account's contact last got a report about returned mail
 }
 
 type metrics struct {
@@ -181,6 +187,7 @@ func New(cfg Config, d Deps) *Service {
 		panics:  d.Metrics.Counter("bounce_panics_total", "Panics while composing a DSN. Each indicates a bug and discards the DSN."),
 		delay:   d.Metrics.DurationHistogram("bounce_delay_seconds", "Time from a DSN becoming pending until it is queued."),
 	}}
+	s.contactedAt = map[mail.Login]mail.Time{}
 	s.leader.Store(!d.Clustered)
 	return s
 }
@@ -275,6 +282,7 @@ func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 		if !lastPage {
 			after = page[len(page)-1].Key
 		}
+		reports, page := splitReports(page)
 		var groups [][]spool.PendingDSN
 		if limit == 0 {
 			for i := range page {
@@ -286,6 +294,7 @@ func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 			groups, n = s.applyLimits(ctx, groups, now, limit)
 			coalescing += n
 		}
+		groups = append(groups, reports...)
 		failed, nodeDown := s.notifyAll(ctx, groups, originals.load(ctx, groups))
 		unsent += failed
 		if lastPage || nodeDown {

@@ -65,6 +65,10 @@ func Compose(dsn spool.PendingDSN, original io.Reader, opt Options) (Notice, err
 	if err != nil {
 		return Notice{}, err
 	}
+	if dsn.Report != nil {
+		return composeReport(&dsn, orig, opt)
+	}
+	dsn.To = hideDestinations(dsn.To)
 	expl := newExplanation(opt.Locale, &dsn, opt.Hostname)
 	expl.advice = opt.Advice
 	text, err := expl.render(&dsn, orig.kind)
@@ -162,8 +166,12 @@ func assemble(dsn *spool.PendingDSN, opt Options, subject, inReplyTo string, par
 	}
 	header("Auto-Submitted", "auto-replied") // RFC 3834 section 5: stops auto-responders
 	header("MIME-Version", "1.0")
-	header("Content-Type", "multipart/report; report-type=delivery-status;"+crlf+"\tboundary="+boundary)
 	n := Notice{UTF8: dsn.From.NeedsUTF8()}
+	if len(parts) == 1 { // a notice without a delivery status
+		n.Body = slices.Concat(b.Bytes(), []byte(parts[0].Header+crlf), parts[0].Content)
+		return n
+	}
+	header("Content-Type", "multipart/report; report-type=delivery-status;"+crlf+"\tboundary="+boundary)
 	var body bytes.Buffer
 	for _, p := range parts {
 		body.WriteString(crlf + "--" + boundary + crlf + p.Header + crlf)

@@ -71,13 +71,14 @@ func (e *explanation) render(dsn *spool.PendingDSN, attached string) (string, er
 	return e.Body.String(), err
 }
 
-func (e *explanation) addRecipient(r spool.DSNRecipient) error {
+// addResult adds the address of a recipient, and what has happened.
+func (e *explanation) addResult(r spool.DSNRecipient) error {
 	e.Paragraph(2, "<"+mailgen.Printable(string(r.Address), true)+">")
 	cause := causeName(r)
 	if err := e.Add(4, "cause-"+cause); err != nil {
 		return err
 	}
-	if replyText := mailgen.Printable(r.Reply.String(), true); replyText != "" {
+	if r.Reply.Code != 0 || r.Reply.Text != "" {
 		e.Remote = mailgen.Printable(r.Remote, true)
 		key := "diagnostic-remote"
 		if e.Remote == "" {
@@ -86,7 +87,26 @@ func (e *explanation) addRecipient(r spool.DSNRecipient) error {
 		if err := e.Add(4, key); err != nil {
 			return err
 		}
-		e.Paragraph(8, replyText)
+		e.Paragraph(8, mailgen.Printable(r.Reply.String(), true))
+	}
+	return nil
+}
+
+// addRecipient adds the result of a recipient, and the advice for the sender.
+func (e *explanation) addRecipient(r spool.DSNRecipient) error {
+	if err := e.addResult(r); err != nil {
+		return err
+	}
+	if r.Forwarding != nil {
+		e.Placeholders = []string{"{status}", statusOf(r).String()}
+		if err := e.Add(4, "status"); err != nil {
+			return err
+		}
+	}
+	if isPartial(r) {
+		if err := e.Add(4, "partial-"+actionName(actionOf(r))); err != nil {
+			return err
+		}
 	}
 	if e.advice != nil && r.Remote != "" {
 		if text := e.advice(r.Remote, r.Reply); text != "" {
@@ -98,7 +118,11 @@ func (e *explanation) addRecipient(r spool.DSNRecipient) error {
 		e.Placeholders = []string{"{until}", mailgen.DisplayTime(r.RetryUntil)}
 		return e.Add(4, "do-delayed-until")
 	}
-	return e.Add(4, "do-"+adviceName(r))
+	advice := adviceName(r)
+	if r.Forwarding != nil && actionOf(r) == spool.NotifyFailed && advice != "size" { // the sender's address was correct
+		advice = "forwarded"
+	}
+	return e.Add(4, "do-"+advice)
 }
 
 // causeName returns the suffix of the catalog key that describes the recipient's result.

@@ -24,6 +24,9 @@ import (
 // retried. One command queues the DSN and clears the first record. If the process dies before the others are
 // cleared, their recipients are reported again.
 func (s *Service) notify(ctx context.Context, dsns []spool.PendingDSN) error {
+	if dsns[0].Report != nil {
+		return s.sendReport(ctx, dsns[0])
+	}
 	dsns, err := s.discardMerged(ctx, dsns)
 	if err != nil || len(dsns) == 0 {
 		return err
@@ -73,7 +76,8 @@ func (s *Service) discardMerged(ctx context.Context, dsns []spool.PendingDSN) (r
 			remaining = append(remaining, dsn)
 			continue
 		}
-		if err := command.Do(ctx, s.deps.Queue, spool.DiscardDSN{Key: dsn.Key, Reason: "included in another DSN"}); err != nil && mail.KindOf(err) != mail.NotFound {
+		c := spool.DiscardDSN{Key: dsn.Key, Reason: "included in another DSN", Reported: dsn.HasForwarding()}
+		if err := command.Do(ctx, s.deps.Queue, c); err != nil && mail.KindOf(err) != mail.NotFound {
 			return nil, fmt.Errorf("clear pending DSN for %s: %w", dsn.Key.ID, err)
 		}
 		s.mu.Lock()
@@ -96,6 +100,9 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	if reason != "" {
 		return false, s.discard(ctx, dsn, discardSender, reason)
 	}
+	if dsn.To, err = s.inferForwarding(dsn.To); err != nil {
+		return false, fmt.Errorf("look up the recipients of %s: %w", dsn.Key.ID, err)
+	}
 	targets := res.Targets()
 	local := !slices.ContainsFunc(targets, func(t spool.Target) bool { return t.Queue.IsOutbound() })
 	var locale mailgen.Locale
@@ -115,12 +122,7 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 			"id", dsn.Key.ID.String(), "queue", string(dsn.Key.Queue), "error", err)
 		return false, s.discard(ctx, dsn, discardPoison, err.Error())
 	}
-	out, err := s.deps.Queue.Enqueue(ctx, spool.Enqueue{
-		Envelope:   mail.Envelope{From: mail.Null, UTF8: n.UTF8 || res.NeedsUTF8(), EightBit: n.EightBit},
-		Targets:    targets,
-		Size:       int64(len(n.Body)),
-		SettlesDSN: &dsn.Key,
-	}, bytes.NewReader(n.Body))
+	out, err := s.enqueue(ctx, &dsn, n, targets)
 	switch kind := mail.KindOf(err); {
 	case kind == mail.NotFound:
 		return false, nil // another node has already handled it
@@ -133,11 +135,33 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	case out.ID == 0:
 		return false, s.discard(ctx, dsn, discardRefused, refusalText(targets[0].Queue, out))
 	}
-	action := actionName(worstAction(&dsn))
+	return true, nil
+}
+
+// enqueue queues a composed DSN and clears dsn.Key. Its results are those of Queue.Enqueue.
+func (s *Service) enqueue(ctx context.Context, dsn *spool.PendingDSN, n Notice, targets []spool.Target) (spool.EnqueueResult, error) {
+	for _, t := range targets {
+		n.UTF8 = n.UTF8 || slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address.NeedsUTF8() })
+	}
+	out, err := s.deps.Queue.Enqueue(ctx, spool.Enqueue{
+		Envelope:   mail.Envelope{From: mail.Null, UTF8: n.UTF8, EightBit: n.EightBit},
+		Targets:    targets,
+		Size:       int64(len(n.Body)),
+		SettlesDSN: &dsn.Key,
+	}, bytes.NewReader(n.Body))
+	if err != nil || out.ID == 0 {
+		return out, err
+	}
+	if dsn.Report != nil {
+		s.deps.Log.Info("report about a forward queued", "id", dsn.Key.ID.String(), "report", out.ID.String(),
+			"kind", reportNames[dsn.Report.Kind], "mailbox", string(dsn.From))
+		return out, nil
+	}
+	action := actionName(worstAction(dsn))
 	s.metrics.queued.WithLabelValues(action).Inc()
 	s.metrics.delay.Observe(max(0, mail.At(time.Now()).Sub(dsn.Created).Seconds()))
 	s.deps.MailLog.Bounced(dsn.Key.ID, out.ID, dsn.From, action)
-	return true, nil
+	return out, nil
 }
 
 // resolve returns where a DSN goes, and replaces an SRS address in dsn.From with the original sender. reason is set
@@ -169,12 +193,15 @@ func (s *Service) resolve(dsn *spool.PendingDSN) (res recipient.Result, reason s
 			return res, "the sender's address has passed to another account since the message arrived", err
 		}
 	}
-	// The DSN would be lost at a forwarding target that has just failed.
-	return res.Only(func(t relay.Target) bool {
-		return !slices.ContainsFunc(dsn.To, func(r spool.DSNRecipient) bool {
-			return r.Action == spool.NotifyFailed && strings.EqualFold(string(r.Address), string(t.To))
-		})
-	}), "", nil
+	// The DSN would be lost at a forwarding target that has just failed, and a paused forward takes no new mail.
+	return res.Only(func(t relay.Target) bool { return !hasFailed(dsn, t.To) && !t.IsPaused }), "", nil
+}
+
+// hasFailed reports whether a DSN reports a failure for the address.
+func hasFailed(dsn *spool.PendingDSN, to mail.Address) bool {
+	return slices.ContainsFunc(dsn.To, func(r spool.DSNRecipient) bool {
+		return r.Action == spool.NotifyFailed && strings.EqualFold(string(r.Address), string(to))
+	})
 }
 
 // isFromFormerAccount reports whether a message may have been sent by a removed account with the login that res leads

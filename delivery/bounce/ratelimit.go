@@ -160,6 +160,9 @@ func (r *rateLimiter) evictExcess(sender senderKey) (keys []spool.DSNKey) {
 
 // refund undoes the accounting of decide for a DSN that could not be sent.
 func (r *rateLimiter) refund(dsn *spool.PendingDSN) {
+	if dsn.Report != nil { // it was not counted
+		return
+	}
 	key := keyOf(dsn)
 	delete(r.notifiedAt, key)
 	if win := r.senders[key.sender]; win != nil {

@@ -20,6 +20,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/srs"
+	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
 
@@ -46,8 +47,9 @@ type Deps struct {
 	Hostname  string
 	Relay     relay.Reader
 	Directory directory.Reader
-	Now       func() mail.Time    // the spool's clock
-	Protocol  func() (int, error) // returns the protocol version that the cluster may use
+	Now       func() mail.Time       // the spool's clock
+	Protocol  func() (int, error)    // returns the protocol version that the cluster may use
+	Quota     func(mail.Login) int64 // returns the quota of an account or user mailbox in bytes
 
 	Postmaster        func() mail.Address                // returns smtpd.postmaster; may be nil
 	PostmasterAccount func() (*directory.Account, error) // see recipient.Resolver
@@ -97,8 +99,14 @@ func (f *Forwarder) SRSDomain() mail.Domain {
 // lookup result for the address.
 func (f *Forwarder) Expand(to mail.Address, dest directory.Destination) (*relay.Expansion, error) {
 	x, err := f.deps.Relay.Expand(f.deps.Directory, to, dest)
-	if err != nil || x == nil || !x.IsAlias || dest.InMailbox() {
+	if err != nil || x == nil {
 		return x, err
+	}
+	if err := f.checkSources(x); err != nil {
+		return nil, err
+	}
+	if !x.IsAlias || dest.InMailbox() {
+		return x, nil
 	}
 	// The addresses on an alias domain's own recipient list exist even if their targets do not.
 	lists := learned.Reader{R: f.deps.Directory.R, Delimiters: f.deps.Directory.Delimiters}
@@ -111,6 +119,31 @@ func (f *Forwarder) Expand(to mail.Address, dest directory.Destination) (*relay.
 		return nil, nil
 	}
 	return x, nil
+}
+
+// checkSources marks the targets of paused forwards. Before spool.ForwardingVersion, it clears their sources instead.
+func (f *Forwarder) checkSources(x *relay.Expansion) error {
+	protocol, err := f.deps.Protocol()
+	if err != nil {
+		return err
+	}
+	usage := quota.Reader{R: f.deps.Directory.R}
+	for _, targets := range [][]relay.Target{x.Targets, x.Users} {
+		for i := range targets {
+			switch t := &targets[i]; {
+			case protocol < spool.ForwardingVersion:
+				t.Source = mail.ForwardSource{}
+				t.IsKeptCopy = false
+			case i > 0 && t.Source == targets[i-1].Source:
+				t.IsPaused = targets[i-1].IsPaused
+			default:
+				if t.IsPaused, err = usage.IsPaused(t.Source, f.deps.Quota); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // SeparatesCopies reports whether a message may have several copies in one outbound queue; see

@@ -96,12 +96,12 @@ func (f *Forwarder) prepareStored(res *recipient.Result, msg *spool.Message, dat
 func (f *Forwarder) storedTargets(res *recipient.Result, r *spool.Recipient, remote recipient.RemoteCopies,
 	own, other spool.Copy) (targets []spool.Target, copies []spool.Copy) {
 	separate := f.SeparatesCopies()
-	for _, d := range res.Deliveries(mail.Recipient{Address: r.Address, Original: r.Original, Notify: r.Notify}) {
+	for _, d := range res.Deliveries(r.Envelope()) {
 		c := other
 		switch {
 		case d.Queue.IsOutbound():
 			c = remote[d.To.Address].Copy
-			d.To.Notify = remote[d.To.Address].Notify(r.Notify)
+			d.To = remote[d.To.Address].Recipient(d.To)
 		case res.IsOwn(d.Destination):
 			c = own
 		}

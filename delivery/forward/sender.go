@@ -99,6 +99,7 @@ func (f *Forwarder) Sender(o ownership.Origin) (out relay.ForwardSender, err err
 		}
 		o.SenderVerified, out.SuppressDSN = false, true
 	}
+	out.Unverified = !o.SenderVerified
 	sender, usable := o.From, false
 	if o.SenderVerified {
 		usable, err = f.isUsableSender(sender, o.Submitter)

@@ -59,6 +59,7 @@ func (rt Router) add(out *Recipients, to mail.Address, skip func(spool.QueueName
 		deliveries = slices.DeleteFunc(deliveries, func(d recipient.Delivery) bool { return skip(d.Queue) })
 	}
 	for _, d := range deliveries {
+		d.To.Forwarding = nil // an undeliverable notice is not returned
 		out.To, _ = d.AddTo(out.To)
 	}
 	if res.Expansion != nil {

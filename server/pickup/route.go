@@ -93,7 +93,7 @@ func (s *submission) route(res recipient.Result, rcpt mail.Recipient, data []byt
 		switch {
 		case !d.Queue.IsOutbound():
 		case isForwarded:
-			d.To.Notify = c.Notify(rcpt.Notify)
+			d.To = c.Recipient(d.To)
 		case !slices.Contains(s.outbound, d.To.Address):
 			s.outbound = append(s.outbound, d.To.Address)
 		}
@@ -137,11 +137,14 @@ func (s *submission) resolve(addr string) (recipient.Result, error) {
 		return recipient.Result{}, rejectf("%v", err)
 	}
 	res, err := s.deps.Resolver.Resolve(to)
+	res, isActive := res.WithoutPaused()
 	switch to = res.Address; {
 	case err != nil:
 		return res, toRejection(err)
 	case res.Move == directory.MoveClosed && res.Kind != directory.Unknown:
 		return res, res.Move.Err("")
+	case !isActive:
+		return res, &rejection{string(to) + ": " + recipient.PausedReason, false}
 	case res.IsDisabled():
 		return res, rejectf("%s: account %s is disabled: %s", to, res.Holder().Login, res.Holder().Inactive)
 	case res.Exists():

@@ -180,6 +180,7 @@ func (m *routedMessage) add(queue spool.QueueName, to mail.Recipient, c spool.Co
 	t := &m.targets[idx]
 	if i := slices.IndexFunc(t.To, func(r mail.Recipient) bool { return r.Address == to.Address }); i >= 0 { // two forwards lead to the same address
 		t.To[i].Notify = unionNotify(t.To[i].Notify, to.Notify)
+		t.To[i].MergeForwarding(to)
 	} else {
 		t.To = append(t.To, to)
 	}

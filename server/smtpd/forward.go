@@ -222,16 +222,16 @@ func (h mxHandler) remoteCopies(t *transaction, fwd *forwardPlan, info *forwardI
 		return nil, err
 	}
 	c := spool.Copy{PrependHeaders: info.cancelIDs, From: from.From, OriginalFrom: from.Original}
-	return recipient.RemoteCopies{fwd.Address: {Copy: c, Notify: notifyUnless(from.From != "")}}, nil
+	return recipient.RemoteCopies{fwd.Address: {Copy: c, Recipient: notifyUnless(from.From != "")}}, nil
 }
 
 // notifyUnless returns a function that keeps the requested NOTIFY value, unless DSNs are suppressed.
-func notifyUnless(suppressed bool) func(mail.Notify) mail.Notify {
-	return func(requested mail.Notify) mail.Notify {
+func notifyUnless(suppressed bool) func(mail.Recipient) mail.Recipient {
+	return func(r mail.Recipient) mail.Recipient {
 		if suppressed {
-			return mail.NotifyNever
+			r.Notify = mail.NotifyNever
 		}
-		return requested
+		return r
 	}
 }
 
@@ -336,7 +336,7 @@ func (m *routedMessage) addForward(fwd *forwardPlan, r mail.Recipient, outcome p
 			quarantined = spoofed.Verdict >= policy.Quarantine
 		} else if d.Queue.IsOutbound() {
 			c = fwd.remote[d.To.Address].Copy
-			d.To.Notify = fwd.remote[d.To.Address].Notify(d.To.Notify)
+			d.To = fwd.remote[d.To.Address].Recipient(d.To)
 		} else if !res.IsOwn(d.Destination) {
 			c = spool.Copy{}
 		}

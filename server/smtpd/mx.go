@@ -156,6 +156,7 @@ func (h mxHandler) resolver(s *session) recipient.Resolver {
 func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName, directory.Destination, error) {
 	delete(s.tx.forwards, to)
 	res, err := h.resolver(s).Resolve(to)
+	res, isActive := res.WithoutPaused()
 	isPlanned := res.Expansion != nil || res.Returned
 	if isPlanned && len(s.tx.forwards) == 0 {
 		s.tx.oneCopyPerQueue = !h.forwarder.SeparatesCopies()
@@ -169,6 +170,9 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 			s.srv.log.Error("recipient lookup failed", "to", string(to), "error", err)
 		}
 		return "", d, asTemporary(err)
+	case !isActive:
+		return "", d, reject(reasonQuota, 452, mail.Status{4, 2, 2}, fmt.Sprintf("<%s>: the mailbox is full; try again later", to)).
+			withDetail("%s", recipient.PausedReason)
 	case res.Returned:
 		queue, err := s.tx.planSRSBounce(to, res)
 		return queue, directory.Destination{}, err

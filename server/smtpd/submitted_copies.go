@@ -30,7 +30,7 @@ func senderAccount(dir Directory, submitter mail.Login, from mail.Address) (mail
 
 // setSubmitted sets the submitter's outbound copy, which also replaces those of their own forwards.
 func (t *transaction) setSubmitted(submitted spool.Copy, suppressDSN bool) {
-	t.submitted = &recipient.RemoteCopy{Copy: submitted, Notify: notifyUnless(suppressDSN)}
+	t.submitted = &recipient.RemoteCopy{Copy: submitted, Recipient: notifyUnless(suppressDSN)}
 	mayBeShared := t.oneCopyPerQueue && len(t.to) > 1 // Delivered-To could then reveal a Bcc recipient
 	for _, fwd := range t.forwards {
 		if !fwd.approved || fwd.party() != "" {
@@ -41,16 +41,12 @@ func (t *transaction) setSubmitted(submitted spool.Copy, suppressDSN bool) {
 			continue
 		}
 		for _, target := range fwd.Expansion.Targets {
-			c, isRemote := fwd.remote[target.To]
-			if !isRemote {
+			if _, isRemote := fwd.remote[target.To]; !isRemote {
 				continue
 			}
-			c.Copy = submitted
+			c := *t.submitted
 			if !mayBeShared {
 				c.Copy.PrependHeaders = target.DeliveredToHeaders() + submitted.PrependHeaders
-			}
-			if suppressDSN {
-				c.Notify = t.submitted.Notify
 			}
 			fwd.remote[target.To] = c
 		}
@@ -62,8 +58,7 @@ func (t *transaction) setSubmitted(submitted spool.Copy, suppressDSN bool) {
 func (t *transaction) addSubmitted(routed *routedMessage) {
 	for i, to := range t.to {
 		if t.submitted != nil && t.queues[i].IsOutbound() && t.forwards[to.Address] == nil {
-			to.Notify = t.submitted.Notify(to.Notify)
-			routed.add(t.queues[i], to, t.submitted.Copy, history.Decision{})
+			routed.add(t.queues[i], t.submitted.Recipient(to), t.submitted.Copy, history.Decision{})
 		}
 	}
 }

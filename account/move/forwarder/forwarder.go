@@ -344,6 +344,8 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 	}
 	m := &move.Message{Key: move.MessageKey{Queue: msg.Queue, ID: msg.ID, Arrived: msg.Arrived}, Envelope: msg.Envelope(), BodyBytes: msg.BodySize(),
 		PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes, Expires: msg.Expires, Resent: msg.ID <= o.Resent}
+	m.Envelope.To = mail.WithoutForwarding(m.Envelope.To) // the destination may run an older release
+
 	if entries, _ := s.deps.History.Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login()); len(entries) > 0 { // mail must not depend on the history
 		a := &entries[0].Attempt
 		m.Client, m.Helo, m.Headers, m.Decision = a.Client, a.Helo, a.Headers, history.Decision{Verdict: a.Verdict, Score: a.Score, Reason: a.Reason}

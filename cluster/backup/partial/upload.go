@@ -175,6 +175,9 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	for _, c := range copies {
 		to := msg.To[slices.IndexFunc(msg.To, func(r spool.Recipient) bool { return r.Address == c.to })]
 		to.Deferral = spool.Deferral{} // the cluster may use an older protocol version than the backup
+		if u.protocol < spool.ForwardingVersion {
+			to.Forwarding = nil
+		}
 		if to.LastReply = (mail.Reply{}); noDSN {
 			to.Notify = mail.NotifyNever
 		}

@@ -1,0 +1,183 @@
+package bounce
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
+	"bsmtpd/delivery/mailgen"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// This file sends the pending DSNs that have a spool.ForwardReport. They are no backscatter, so the rate limit does not
+// apply.
+
+// splitReports separates the reports about forwards, each as a group of its own, from the DSNs for senders.
+func splitReports(page []spool.PendingDSN) (reports [][]spool.PendingDSN, others []spool.PendingDSN) {
+	for i, dsn := range page {
+		if dsn.Report != nil {
+			reports = append(reports, page[i:i+1])
+		} else {
+			others = append(others, dsn)
+		}
+	}
+	return reports, others
+}
+
+// sendReport queues a report about a forward. A return stays pending after any error, because it may hold the only copy
+// of its message.
+func (s *Service) sendReport(ctx context.Context, dsn spool.PendingDSN) error {
+	holder, err := s.deps.Account(dsn.Report.Source.Login)
+	if err != nil {
+		return err
+	}
+	if holder == nil || holder.Created != dsn.Report.Source.Created {
+		return s.discard(ctx, dsn, discardSender, "the mailbox that forwarded the message no longer exists")
+	}
+	dsn.From = s.mailboxAddress(holder)
+	dsn.Return = mail.ReturnHeaders
+	var targets []spool.Target
+	if dsn.IsReturn() {
+		targets = s.returnTargets(&dsn, holder)
+	} else if targets, err = s.noticeTargets(&dsn); err != nil {
+		return err
+	}
+	if len(targets) == 0 {
+		return s.discard(ctx, dsn, discardSender, "the mailbox is no longer forwarded")
+	}
+	n, err := s.composeSigned(ctx, dsn, mailgen.Locale(holder.Locale), false)
+	if err != nil {
+		return fmt.Errorf("compose the report about the forward of %s: %w", dsn.Key.ID, err)
+	}
+	_, err = s.enqueue(ctx, &dsn, n, targets)
+	if err != nil && mail.KindOf(err) != mail.NotFound { // otherwise another node has already handled it
+		return fmt.Errorf("queue the report about the forward of %s: %w", dsn.Key.ID, err)
+	}
+	return nil
+}
+
+// mailboxAddress returns the address of a user mailbox, or of an account's own mailbox.
+func (s *Service) mailboxAddress(a *directory.Account) mail.Address {
+	switch {
+	case a.IsMailbox():
+		return a.PrimaryAddress()
+	case len(s.deps.ProviderDomains) > 0:
+		return mail.Address(string(a.Login) + "@" + string(s.deps.ProviderDomains[0]))
+	}
+	return mail.Address(string(a.Login) + "@" + s.deps.Hostname)
+}
+
+// returnTargets returns the targets of the report about a returned message. The first is the holder's mailbox. An
+// account may never read that, so its contact also gets a report, at most once in limitWindow.
+func (s *Service) returnTargets(dsn *spool.PendingDSN, holder *directory.Account) []spool.Target {
+	targets := []spool.Target{{Queue: spool.MailboxQueue(holder.Login), To: []mail.Recipient{{Address: dsn.From, Notify: mail.NotifyNever}}}}
+	if holder.IsMailbox() || holder.Contact == "" || !s.takeContactReport(holder.Login) {
+		return targets
+	}
+	res, err := s.deps.Resolver.Resolve(holder.Contact)
+	if err != nil || res.Kind == directory.NoSuchMailbox { // the message must not wait for the contact
+		return targets
+	}
+	return addReaders(targets, &res, dsn)
+}
+
+// takeContactReport reports whether an account's contact may get a report now, and records that.
+func (s *Service) takeContactReport(login mail.Login) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := mail.At(time.Now())
+	maps.DeleteFunc(s.contactedAt, func(_ mail.Login, at mail.Time) bool { return windowExpired(at, now) })
+	if _, found := s.contactedAt[login]; found {
+		return false
+	}
+	s.contactedAt[login] = now
+	return true
+}
+
+// noticeTargets returns the destinations of a mailbox's forward, where its user reads their mail.
+func (s *Service) noticeTargets(dsn *spool.PendingDSN) ([]spool.Target, error) {
+	res, err := s.deps.Resolver.Resolve(dsn.To[0].Address)
+	if err != nil {
+		return nil, err
+	}
+	if res.Move == directory.MoveClosed {
+		return nil, res.Move.Err("")
+	}
+	if res.Expansion == nil || res.Holder().Login != dsn.Report.Source.Login {
+		return nil, nil
+	}
+	return addReaders(nil, &res, dsn), nil
+}
+
+// addReaders adds the final recipients of res to the targets of a report, except for the forwarder's mailbox and the
+// destinations that have just failed. The report is not returned if it fails, which would cause a loop.
+func addReaders(targets []spool.Target, res *recipient.Result, dsn *spool.PendingDSN) []spool.Target {
+	mailbox := spool.MailboxQueue(dsn.Report.Source.Login)
+	for _, d := range res.Deliveries(mail.Recipient{Notify: mail.NotifyNever}) {
+		if d.Queue != mailbox && !hasFailed(dsn, d.To.Address) {
+			d.To.Forwarding = nil
+			targets, _ = d.AddTo(targets)
+		}
+	}
+	return targets
+}
+
+// reportNames has the suffix of the catalog keys for each kind of report.
+var reportNames = map[spool.ReportKind]string{spool.ReportReturned: "returned", spool.ReportNotKept: "not-kept", spool.ReportPaused: "paused"}
+
+// composeReport builds a report about a forward, for the mailbox with the address dsn.From.
+func composeReport(dsn *spool.PendingDSN, orig attachedOriginal, opt Options) (Notice, error) {
+	name := reportNames[dsn.Report.Kind]
+	e := newExplanation(opt.Locale, dsn, opt.Hostname)
+	e.Account = mailgen.Printable(string(dsn.From), true)
+	if f := dsn.To[0].Forwarding; f != nil && len(f.Rcpts) > 0 {
+		e.Placeholders = []string{
+			"{sender}", mailgen.Printable(string(f.From), true),
+			"{rcpt}", mailgen.Printable(string(f.Rcpts[0].Address), true),
+		}
+	}
+	subject, err := e.Sentence("subject-" + name)
+	if err != nil {
+		return Notice{}, err
+	}
+	text, err := e.renderReport(dsn, name)
+	if err != nil {
+		return Notice{}, err
+	}
+	parts := []mailgen.Part{mailgen.TextPart(text, opt.Locale)}
+	if !dsn.IsReturn() {
+		return assemble(dsn, opt, subject, "", parts), nil
+	}
+	parts = append(parts, statusPart(dsn, opt.Hostname))
+	if orig.kind != "" {
+		parts = append(parts, orig.part)
+	}
+	return assemble(dsn, opt, subject, orig.messageID, parts), nil
+}
+
+// renderReport returns the complete text of the report with the given name.
+func (e *explanation) renderReport(dsn *spool.PendingDSN, name string) (string, error) {
+	if err := e.Add(0, "intro-"+name); err != nil {
+		return "", err
+	}
+	for _, r := range dsn.To {
+		if r.Action != spool.NotifyFailed {
+			continue
+		}
+		e.BlankLine()
+		if err := e.addResult(r); err != nil {
+			return "", err
+		}
+	}
+	for _, key := range []string{"do-" + name, "closing"} {
+		e.BlankLine()
+		if err := e.Add(0, key); err != nil {
+			return "", err
+		}
+	}
+	return e.Body.String(), nil
+}

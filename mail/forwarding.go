@@ -1,0 +1,60 @@
+package mail
+
+import "slices"
+
+// Forwarding describes a final recipient that a forward or a group has produced. It determines what a DSN may reveal,
+// and who gets the message if delivery fails and the sender is not notified. Recipients can share a Forwarding, so
+// change only a copy of it.
+type Forwarding struct {
+	ForwardSource
+
+	Rcpts []ForwardedRcpt `cbor:"4,keyasint"`           // the addresses that the sender used for this recipient
+	From  Address         `cbor:"5,keyasint,omitempty"` // the envelope sender before SRS; set when the message is queued
+
+	// Unverified means that the sender may be forged, and gets no DSN for this recipient.
+	Unverified bool `cbor:"6,keyasint,omitempty"`
+
+	// IsKeptCopy means that the recipient is a mailbox whose own forward also delivers the message elsewhere.
+	IsKeptCopy bool `cbor:"7,keyasint,omitempty"`
+}
+
+// ForwardSource identifies the forward that is responsible for a copy.
+type ForwardSource struct {
+	Login   Login   `cbor:"1,keyasint"`           // the user mailbox whose forward produced the copy, or else the account
+	Created Time    `cbor:"2,keyasint,omitempty"` // of Login, which distinguishes it from other holders of that login
+	Forward Address `cbor:"3,keyasint,omitempty"` // the forwarded address or "@domain"; empty for the forwards of a mailbox
+}
+
+// ForwardedRcpt is a RCPT address that is forwarded.
+type ForwardedRcpt struct {
+	Address Address `cbor:"1,keyasint"`
+	Copies  int     `cbor:"2,keyasint"` // the number of its final recipients
+}
+
+// MergeForwarding records that r also takes the place of other, which has the same final address. A DSN then names the
+// RCPT addresses of both.
+func (r *Recipient) MergeForwarding(other Recipient) {
+	if r.Forwarding == nil {
+		return
+	}
+	rcpts := []ForwardedRcpt{{Address: other.Address, Copies: 1}}
+	if other.Forwarding != nil {
+		rcpts = other.Forwarding.Rcpts
+	}
+	merged := *r.Forwarding
+	for _, rcpt := range rcpts {
+		if !slices.Contains(merged.Rcpts, rcpt) {
+			merged.Rcpts = append(slices.Clip(merged.Rcpts), rcpt)
+		}
+	}
+	r.Forwarding = &merged
+}
+
+// WithoutForwarding returns a copy of the recipients that has no Forwarding.
+func WithoutForwarding(to []Recipient) []Recipient {
+	to = slices.Clone(to)
+	for i := range to {
+		to[i].Forwarding = nil
+	}
+	return to
+}

@@ -1,0 +1,99 @@
+package spool
+
+import (
+	"slices"
+
+	"bsmtpd/mail"
+)
+
+// ForwardReport marks a PendingDSN that is for the holder of a forward instead of the sender.
+type ForwardReport struct {
+	Kind   ReportKind         `cbor:"1,keyasint"`
+	Source mail.ForwardSource `cbor:"2,keyasint"`
+}
+
+// ReportKind is the subject of a ForwardReport. The values are stored and must not change.
+type ReportKind uint8
+
+// The kinds of ForwardReport.
+const (
+	// ReportReturned is for a forwarded copy that has failed without a DSN. The command that queues the report also
+	// stores the message in the mailbox of the source.
+	ReportReturned ReportKind = 1
+
+	ReportNotKept ReportKind = 2 // the mailbox is too full to keep copies of forwarded mail
+	ReportPaused  ReportKind = 3 // returned mail exceeds the quota, so new mail for the forward is deferred
+)
+
+// IsReturn reports whether d returns its message to the holder of a forward.
+func (d *PendingDSN) IsReturn() bool { return d.Report != nil && d.Report.Kind == ReportReturned }
+
+// HasForwarding reports whether a forward or a group has produced one of the recipients.
+func (d *PendingDSN) HasForwarding() bool {
+	return slices.ContainsFunc(d.To, func(r DSNRecipient) bool { return r.Forwarding != nil })
+}
+
+// addReturns takes a DSN that will not be sent, and records a pending return for each forward that has failed in it.
+func (txn *Txn) addReturns(unsent PendingDSN) error {
+	if unsent.Report != nil || hasForgedMark(unsent.PrependHeaders) {
+		return nil
+	}
+	var sources []mail.ForwardSource
+	bySource := map[mail.ForwardSource][]DSNRecipient{}
+	for _, r := range unsent.To {
+		if !r.isReturnable(unsent.Key.Queue) {
+			continue
+		}
+		source := r.Forwarding.ForwardSource
+		if bySource[source] == nil {
+			sources = append(sources, source)
+		}
+		bySource[source] = append(bySource[source], r)
+	}
+	for _, source := range sources {
+		pending := unsent
+		pending.To = bySource[source]
+		pending.Report = &ForwardReport{Kind: ReportReturned, Source: source}
+		if err := txn.putDSN(pending); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isReturnable reports whether r is a forwarded copy that has failed in the queue q. A copy in the forwarder's own
+// queues is like mail that is not forwarded: otherwise all that their server rejects would fill their quota.
+func (r *DSNRecipient) isReturnable(q QueueName) bool {
+	if r.Forwarding == nil || r.Action != NotifyFailed {
+		return false
+	}
+	wasDelivered := q.IsMailbox() && r.Cause == FailOperator
+	return !wasDelivered && q.Login() != r.Forwarding.Login
+}
+
+// AddForwardNotice records a pending report about the forward of the mailbox with the address to. cause is the queued
+// message that has led to it.
+func (txn *Txn) AddForwardNotice(report ForwardReport, to mail.Address, cause Item) error {
+	msg, found, err := Reader{R: txn.Tx}.Message(cause.Queue, cause.ID)
+	if err != nil || !found {
+		return err
+	}
+	pending := newDSN(&msg, []DSNRecipient{{Address: to}})
+	pending.Report = &report
+	return txn.putDSN(pending)
+}
+
+// Returned returns the command that stores the message of a pending return for the address to. The new message shares
+// the body, and is never forwarded or bounced.
+func (d *PendingDSN) Returned(to mail.Address) EnqueueFiltered {
+	target := Target{Queue: MailboxQueue(d.Report.Source.Login), To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}
+	f := d.To[0].Forwarding
+	if len(f.Rcpts) > 0 {
+		target.OriginalTo = f.Rcpts[0].Address
+	}
+	envelope := mail.Envelope{From: f.From, UTF8: d.UTF8, EightBit: d.EightBit}
+	return EnqueueFiltered{
+		Enqueue: Enqueue{Envelope: envelope, Targets: []Target{target}, Size: d.Size, SharedBody: d.Body},
+		Copies:  []Copy{{PrependHeaders: d.PrependHeaders, SkipBytes: d.SkipBytes}},
+	}
+}
