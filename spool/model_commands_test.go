@@ -264,6 +264,7 @@ func (m *model) expire(t *rapid.T) {
 		default:
 			for _, a := range m.recipientsAt(location{"queue", it}) {
 				m.failRecipient(a, it)
+				m.trashBounced(a, it)
 			}
 			delete(m.expires, it)
 		}
@@ -290,6 +291,7 @@ func (m *model) purge(it Item) {
 	for _, a := range m.recipientsAt(location{"trash", it}) {
 		delete(m.locations, a)
 	}
+	maps.DeleteFunc(m.bounced, func(_ mail.Address, at Item) bool { return at == it })
 	delete(m.trashExpiry, it)
 }
 
@@ -344,6 +346,7 @@ func (m *model) recordAction(a Action, it Item) {
 		for _, to := range m.recipientsAt(location{"trash", it}) {
 			m.locations[to] = location{"queue", it}
 		}
+		m.requeueBounced(it)
 		delete(m.trashExpiry, it)
 		if it.Queue.IsOutbound() {
 			m.expires[it] = m.now.Add(m.settings.OutboundLifetime)

@@ -1,6 +1,7 @@
 package spool
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
@@ -41,6 +42,7 @@ type model struct {
 	content     map[mail.ID]string
 	size        map[mail.ID]int64
 	locations   map[mail.Address]location // no entry once the recipient has left the spool
+	bounced     map[mail.Address]Item     // the failed recipients that the trash keeps, apart from their DSNs
 	expires     map[Item]mail.Time        // outbound mail only
 	trashExpiry map[Item]mail.Time
 	claims      map[QueueName]ActiveClaim
@@ -96,7 +98,8 @@ func newModel(t *rapid.T) *model {
 	return &model{fixture: newFixture(t), t: t, rcpts: map[mail.Address]mail.Recipient{}, nullSender: map[mail.ID]bool{},
 		content: map[mail.ID]string{}, size: map[mail.ID]int64{}, locations: map[mail.Address]location{}, expires: map[Item]mail.Time{},
 		trashExpiry: map[Item]mail.Time{}, claims: map[QueueName]ActiveClaim{}, holds: map[QueueName]Hold{}, suspensions: map[SuspensionScope]Hold{},
-		staged: map[BodyID]string{}, stageExpiry: map[BodyID]mail.Time{}, lastTrigger: map[QueueName]mail.Time{}}
+		staged: map[BodyID]string{}, stageExpiry: map[BodyID]mail.Time{}, lastTrigger: map[QueueName]mail.Time{},
+		bounced: map[mail.Address]Item{}}
 }
 
 func draw[V any](t *rapid.T, label string, from ...V) V {
@@ -135,10 +138,18 @@ func (m *model) verify(t *rapid.T) {
 			t.Errorf("a DSN is pending for the null sender: %v", k)
 		}
 	}
+	bounced := map[mail.Address]Item{}
 	for it, entry := range r.trash {
 		for _, to := range entry.Message.To {
-			put(to.Address, location{"trash", it})
+			if slices.Contains(entry.Bounced, to.Address) {
+				bounced[to.Address] = it
+			} else {
+				put(to.Address, location{"trash", it})
+			}
 		}
+	}
+	if !maps.Equal(bounced, m.bounced) {
+		t.Errorf("the trash has the bounced recipients %v, want %v", bounced, m.bounced)
 	}
 	for a, p := range m.locations {
 		if got[a] != p {
@@ -190,7 +201,11 @@ func (m *model) recipientsAt(p location) (out []mail.Address) {
 // items returns the messages of q, or of all queues if q is empty, that are at a location of the given kind,
 // sorted.
 func (m *model) items(kind string, q QueueName) (out []Item) {
-	for _, p := range m.locations {
+	all := slices.Collect(maps.Values(m.locations))
+	for _, it := range m.bounced {
+		all = append(all, location{"trash", it})
+	}
+	for _, p := range all {
 		if p.kind == kind && (q == "" || p.item.Queue == q) && !slices.Contains(out, p.item) {
 			out = append(out, p.item)
 		}
@@ -208,6 +223,31 @@ func (m *model) failRecipient(a mail.Address, it Item) {
 		m.locations[a] = location{"dsn", it}
 	} else {
 		delete(m.locations, a)
+	}
+}
+
+// trashBounced keeps a failed recipient in the trash, except for outbound mail from the null sender.
+func (m *model) trashBounced(a mail.Address, it Item) {
+	if m.nullSender[it.ID] && it.Queue.IsOutbound() {
+		return
+	}
+	m.bounced[a] = it
+	m.trashExpiry[it] = m.now.Add(m.settings.TrashRetention)
+}
+
+// requeueBounced returns the bounced recipients of a message to its queue. That cancels a pending DSN, and otherwise
+// disables a second one.
+func (m *model) requeueBounced(it Item) {
+	for a, at := range m.bounced {
+		if at != it {
+			continue
+		}
+		if r := m.rcpts[a]; m.locations[a].kind != "dsn" {
+			r.Notify = cmp.Or(r.Notify&mail.NotifySuccess, mail.NotifyNever)
+			m.rcpts[a] = r
+		}
+		m.locations[a] = location{"queue", it}
+		delete(m.bounced, a)
 	}
 }
 
@@ -308,6 +348,9 @@ func (m *model) recordEnqueue(t *rapid.T, c Enqueue, out EnqueueResult, body str
 				m.locations[to.Address] = location{"queue", it}
 			} else {
 				m.failRecipient(to.Address, it)
+			}
+			if out.Targets[i].Refusal == OverQuota {
+				m.trashBounced(to.Address, it)
 			}
 		}
 		if out.Targets[i].Refusal == Accepted {

@@ -46,6 +46,8 @@ type groupSimulation struct {
 	node  *replica
 	log   [][]byte
 	model groupModel
+
+	sentNotKept bool // fullUser was notified that her copies are no longer kept
 }
 
 // runGroups runs one simulation and returns its log.
@@ -248,7 +250,7 @@ func (sim *groupSimulation) send() {
 	if id != 0 {
 		sim.release(m, id)
 		sim.checkCopies(m, id)
-		sim.checkBounces(bounced)
+		sim.checkBounces(m, bounced)
 		sim.checkSkipped(m, id)
 	}
 }
@@ -335,20 +337,6 @@ func (sim *groupSimulation) checkCopies(m *groupMessage, id mail.ID) {
 	if len(m.to) > 0 {
 		fail(0, "no copies for %v", m.to)
 	}
-}
-
-// checkBounces checks and discards the pending DSNs.
-func (sim *groupSimulation) checkBounces(want []mail.Address) {
-	dsns, err := sim.node.spool().PendingDSNs(spool.DSNKey{}, 10)
-	must(err)
-	var got []mail.Address
-	for _, dsn := range dsns {
-		for _, r := range dsn.To {
-			got = append(got, r.Address)
-		}
-		must(sim.submit(spool.DiscardDSN{Key: dsn.Key}, nil).Err)
-	}
-	expectAddresses("bounced", got, want)
 }
 
 func (sim *groupSimulation) checkSkipped(m *groupMessage, id mail.ID) {

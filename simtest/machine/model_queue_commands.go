@@ -155,7 +155,8 @@ func (m *spoolModel) expire(c spool.Expire, r machine.Reply) {
 		case m.isClaimed(it.Queue): // the message may be in transit
 			msg.expires = m.claims[it.Queue].Until
 		default:
-			if m.bounce(it, msg); !c.ReportBounces {
+			m.bounce(it, msg, m.protocol >= spool.ForwardingVersion)
+			if !c.ReportBounces {
 				m.omitFromHistory(it, msg)
 			}
 		}
@@ -236,11 +237,7 @@ func (m *spoolModel) act(c spool.Act, out spool.ActResult, toTrash bool) {
 		case spool.ActRelease:
 			msg.held = false
 		case spool.ActBounce:
-			if m.bounce(it, msg); toTrash {
-				for _, to := range msg.to {
-					m.trashBounced(it, msg, to)
-				}
-			}
+			m.bounce(it, msg, toTrash)
 		case spool.ActRemove:
 			delete(m.queues, it)
 			m.setState(it, msg, stateRemoved)

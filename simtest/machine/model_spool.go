@@ -248,7 +248,7 @@ func (m *spoolModel) enqueue(index uint64, a spool.EnqueueFiltered, body []byte,
 			m.setState(it, msg, stateFailedNoDSN)
 			continue
 		case refusals[i] != spool.Accepted:
-			m.bounce(it, msg)
+			m.bounce(it, msg, refusals[i] == spool.OverQuota && m.protocol >= spool.ForwardingVersion)
 			continue
 		case t.Queue.IsOutbound():
 			msg.expires = m.now.Add(m.settings.Spool.OutboundLifetime)
@@ -270,7 +270,11 @@ func (m *spoolModel) refusals(a spool.EnqueueFiltered) (out []spool.Refusal) {
 		}
 		out = append(out, refusal)
 	}
-	if a.AllOrNone && slices.ContainsFunc(out, func(r spool.Refusal) bool { return r != spool.Accepted }) {
+	if m.protocol >= spool.ForwardingVersion {
+		omitKeptCopies(a.Enqueue.Targets, out)
+	}
+	isRefused := func(r spool.Refusal) bool { return r != spool.Accepted && r != spool.NotKept }
+	if a.AllOrNone && slices.ContainsFunc(out, isRefused) {
 		for i := range out {
 			if out[i] == spool.Accepted {
 				out[i] = spool.OtherTargetRefused
@@ -282,9 +286,12 @@ func (m *spoolModel) refusals(a spool.EnqueueFiltered) (out []spool.Refusal) {
 }
 
 // bounce fails the remaining recipients of a message and removes it from its queue.
-func (m *spoolModel) bounce(it spool.Item, msg *message) {
+func (m *spoolModel) bounce(it spool.Item, msg *message, toTrash bool) {
 	for _, to := range msg.to {
 		m.failRecipient(it, msg, to)
+		if toTrash {
+			m.trashBounced(it, msg, to)
+		}
 	}
 	delete(m.queues, it)
 }
