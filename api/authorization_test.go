@@ -76,6 +76,7 @@ var accountRequests = map[string][]string{
 	"explain-relay":       {"?of={login}", "?of={login}&locale=nl", "?of=info@{domain}"},
 	"list-forwards":       {""},
 	"put-forward":         {`{"to":["pupil@jansen.example"]}`},
+	"resume-forward":      {`{"to":["pupil@jansen.example"]}`},
 	"remove-forward":      {""},
 	"list-mirrors":        {"", "?account={login}"},
 	"get-mirror":          {""},
@@ -153,7 +154,7 @@ var (
 	partnerDeniedOps = []string{"set-password", "remove-password", "set-contact", "set-mirror", "remove-mirror", "send-mirror", "set-user-mailbox-password"} // denied even for the partner's customers
 	webhookOps       = []string{"add-webhook", "remove-webhook", "try-webhook", "rotate-webhook", "resume-webhook"}                                          // also denied to partners
 
-	forwardOps = []string{"put-forward", "remove-forward"} // also denied to partners
+	forwardOps = []string{"put-forward", "resume-forward", "remove-forward"} // also denied to partners
 
 	// denied to staff who view the portal as a customer
 	viewerDeniedOps = []string{"visit-account"}
@@ -171,6 +172,7 @@ var mailboxUserRequests = map[string][]string{
 	"search-history": nil, "get-history": nil, "list-quarantine": nil, "get-quarantined": nil, "act-on-quarantine": nil, "list-forwards": nil,
 	"set-password":   {`{"old":"{login}{login}","password":"een goed wachtwoord"}`},
 	"put-forward":    {`{"to":["me@else.example"]}`},
+	"resume-forward": {`{"to":["me@else.example"]}`},
 	"remove-forward": {""},
 	"send-letter":    {`{"from":"{from}","to":"friend@else.example"}`},
 	"get-draft":      {"", "?folder=1&uid=1&all=true"},

@@ -196,11 +196,12 @@ func (fx *fixture) CommonProtocol() (int, error) {
 	if fx.unfinalized {
 		return 23, nil
 	}
-	return 24, nil
+	return 25, nil
 }
 
 func (fx *fixture) PutAccounts(_ context.Context, c directory.PutAccounts) (out []directory.PutResult, err error) {
-	c.KeepForwards = fx.unfinalized
+	protocol, _ := fx.CommonProtocol()
+	c.Protocol = directory.Protocol(protocol)
 	return out, fx.apply(func(txn *spool.Txn) error { out, err = c.Apply(txn.Tx, txn.Now); return err })
 }
 

@@ -74,7 +74,8 @@ func TestMailboxUserIsolation(t *testing.T) {
 	for _, p := range [][3]string{{"ursula", "ursula", "jansen"}, {"okapi", "okapi", "jansen"}, {"jansen", "walrus", "jansen"}, {zebra, zebra, zebra}} {
 		login, address := mail.Login(p[0]), mail.Address(p[1]+"@"+p[2]+".example")
 		parties = append(parties, mailboxParty{resourceOwner{p[0], p[2] + ".example", original.fillMailbox(login, address)}, string(address)})
-		noError(t, original.PutForward(original.ctx(), relay.PutForward{Login: login, From: address, To: []mail.Address{mail.Address(p[1] + "@else.example")}, KeepCopy: true, MaxForwards: 10}))
+		to := []mail.Address{mail.Address(p[1] + "@else.example"), "me@else.example"}
+		noError(t, original.PutForward(original.ctx(), relay.PutForward{Login: login, From: address, To: to, KeepCopy: true, MaxForwards: 10}))
 	}
 	callers := []role{{name: "session_user", principal: "account/ursula"}, {name: "her-admin"}, {name: "admin", account: "ursula", onBehalf: true}}
 	prepare := func(fx *fixture) *fixture {

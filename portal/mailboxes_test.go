@@ -45,6 +45,13 @@ func TestCustomersPartnersAndOperatorsManageMailboxes(t *testing.T) {
 	}
 	owner.post(groups, "group", all, "members", `"Smit, Bob" <bob@jansen.example>; Anna <anna@jansen.example>;`).
 		wantPage(groups, "bob@jansen.example, anna@jansen.example")
+	owner.post(groups, "group", all, "members", "anna, office")
+	owner.post(anna, "aliases", "head", "quota", "30 MiB", "locale", "en").wantPage(list, "now skips office@")
+	const bob = list + "/bob_jansen.example"
+	owner.post(bob, "aliases", "office", "locale", "en").wantPage(list, "resume it on the Groups page")
+	owner.get(bob).wantPage(bob, all, "added for an earlier mailbox")
+	owner.post(groups, "group", all, "members", "office, anna").wantPage(groups, "get no mail: office@", "Resume office@")
+	owner.post(groups+"/resume", "from", all, "kind", "group", "to", "office@jansen.example").wantPage(groups, "is included again")
 	partner.get("/as/jansen/groups").wantPage("/as/jansen/groups", all, "Only the customer")
 	owner.post(groups+"/remove", "group", all).wantPage(groups, "no groups yet")
 

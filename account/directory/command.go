@@ -21,9 +21,13 @@ type PutAccounts struct {
 	// Allowance of their own. An operator is not limited.
 	Allowance *Allowance `cbor:"21,keyasint,omitempty"`
 
-	// KeepForwards leaves the forwards of an address in effect when a mailbox loses it, as protocol versions before 24 do.
-	KeepForwards bool `cbor:"-"`
+	Protocol Protocol `cbor:"-"`
 }
+
+// Protocol is the protocol version under which a command is applied. Zero means the newest.
+type Protocol int
+
+func (p Protocol) since(version int) bool { return p == 0 || int(p) >= version }
 
 // Result implements command.WithResult.
 func (PutAccounts) Result() (_ []PutResult) { return }

@@ -115,6 +115,9 @@ func (d Destination) isListed(local string) bool {
 // not override.
 func (d Destination) IsKnown() bool { return d.User != nil || d.Route != nil }
 
+// IsAssigned reports whether the directory names the address: it has a mailbox or a route, or is on its domain's list.
+func (d Destination) IsAssigned() bool { return d.matched != "" }
+
 // Candidates yields the local parts that addr, the address that was looked up, may stand for, longest first. It
 // ends with the local part that matched.
 func (d Destination) Candidates(addr mail.Address) iter.Seq[string] {

@@ -7,9 +7,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// formerHolder is a user mailbox that has lost an address. The record outlives the mailbox, because that user's mail
+// FormerHolder is a mailbox that has lost an address. The record outlives the mailbox, because that user's mail
 // may still be queued, and its DSNs must not reach the next mailbox with the address.
-type formerHolder struct {
+type FormerHolder struct {
 	Login   mail.Login `cbor:"1,keyasint"`
 	Created mail.Time  `cbor:"2,keyasint"` // distinguishes the mailbox from a later one with the same login
 	Until   mail.Time  `cbor:"3,keyasint"`
@@ -18,13 +18,16 @@ type formerHolder struct {
 	// StopsForwards is set since protocol version 24. Before that, editing a forward did not renew its time, so a
 	// forward that seems older than Until may serve the address's present user.
 	StopsForwards bool `cbor:"5,keyasint,omitempty"`
+
+	// Reassigned is when a mailbox next got the address. It is 0 if none has since ReassignmentVersion.
+	Reassigned mail.Time `cbor:"6,keyasint,omitempty"`
 }
 
 // maxFormerHolders limits the former holders that are recorded for one address.
 const maxFormerHolders = 16
 
 // formerHolders returns the former holders of an address, oldest first. An undecodable record counts as missing.
-func formerHolders(r kv.Reader, address string) (holders []formerHolder, err error) {
+func formerHolders(r kv.Reader, address string) (holders []FormerHolder, err error) {
 	v, err := r.Get(joinKey(formerAddressPrefix, address))
 	if v == nil || kv.Decode(v, &holders) != nil {
 		return nil, err
@@ -40,25 +43,6 @@ func (a *Account) ActiveAddresses() []mail.Address {
 	return a.MailAddresses
 }
 
-// recordFormerAddresses records the addresses that a mailbox loses in a change from old, which may be nil, to a.
-func recordFormerAddresses(tx kv.Tx, now mail.Time, old, a *Account, stopsForwards bool) error {
-	for _, address := range old.ActiveAddresses() {
-		if slices.Contains(a.ActiveAddresses(), address) {
-			continue
-		}
-		holders, err := formerHolders(tx, string(address))
-		if err != nil {
-			return err
-		}
-		holder := formerHolder{old.Login, old.Created, now, old.Owner, stopsForwards}
-		holders = append(holders[max(len(holders)+1-maxFormerHolders, 0):], holder)
-		if err := tx.Set(joinKey(formerAddressPrefix, string(address)), kv.Encode(holders)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // FormerMailbox reports whether DSNs for mail that was sent from addr at the given time belong to a user mailbox that
 // has lost the address since. m is nil if that mailbox has been purged. current is the result of looking up addr.
 func (r Reader) FormerMailbox(addr mail.Address, current Destination, sent mail.Time) (m *Account, found bool, err error) {
@@ -67,7 +51,7 @@ func (r Reader) FormerMailbox(addr mail.Address, current Destination, sent mail.
 		if err != nil {
 			return nil, false, err
 		}
-		if i := slices.IndexFunc(holders, func(h formerHolder) bool { return h.Until >= sent }); i >= 0 {
+		if i := slices.IndexFunc(holders, func(h FormerHolder) bool { return h.Until >= sent }); i >= 0 {
 			return r.mailboxOf(holders[i], current)
 		}
 		if local == current.matched {
@@ -96,7 +80,7 @@ func (r Reader) MailboxLostAt(addr mail.Address, current Destination) (mail.Time
 }
 
 // mailboxOf returns the results of FormerMailbox for one former holder.
-func (r Reader) mailboxOf(h formerHolder, current Destination) (m *Account, found bool, err error) {
+func (r Reader) mailboxOf(h FormerHolder, current Destination) (m *Account, found bool, err error) {
 	if m, err = r.Account(h.Login); err != nil {
 		return nil, false, err
 	}
@@ -120,19 +104,42 @@ func (r Reader) FormerHolderSince(owner mail.Login, addr mail.Address, current D
 		if err != nil {
 			return "", err
 		}
-		i := slices.IndexFunc(holders, func(h formerHolder) bool { return h.StopsForwards && h.Owner == owner && h.Until >= since })
+		i := slices.IndexFunc(holders, func(h FormerHolder) bool { return h.StopsForwards && h.Owner == owner && h.Until >= since })
 		if i < 0 {
 			continue
 		}
-		first := holders[i]
-		if current.User == nil || current.User.Login != first.Login {
-			return first.Login, nil
+		isBack, err := r.IsSameMailbox(holders[i], current.User)
+		if isBack {
+			return "", err
 		}
-		state, err := r.RestoreState(current.User) // a restored mailbox has a new creation time
-		if state.Customer > first.Created {
-			return first.Login, err
-		}
-		return "", err
+		return holders[i].Login, err
 	}
 	return "", nil
+}
+
+// IsSameMailbox reports whether m, which may be nil, is the mailbox h or has been restored from it.
+func (r Reader) IsSameMailbox(h FormerHolder, m *Account) (bool, error) {
+	if m == nil || m.Login != h.Login {
+		return false, nil
+	}
+	state, err := r.RestoreState(m) // a restored mailbox has a new creation time
+	return state.Customer <= h.Created, err
+}
+
+// FormerHolders returns the mailboxes of any account that have lost addr, with or without its tags, in no particular
+// order. current is the result of looking up addr. Only a loss that stops forwards counts.
+func (r Reader) FormerHolders(addr mail.Address, current Destination) ([]FormerHolder, error) {
+	domain := addr.Domain()
+	if slices.Contains(r.ProviderDomains, domain) {
+		domain = "" // see heldAddresses
+	}
+	var all []FormerHolder
+	for local := range current.Candidates(addr) {
+		holders, err := formerHolders(r.R, local+"@"+string(domain))
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, holders...)
+	}
+	return slices.DeleteFunc(all, func(h FormerHolder) bool { return !h.StopsForwards }), nil
 }

@@ -21,6 +21,7 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 		defer fx.store.Close()
 		accounts := map[mail.Login]Account{}
 		domains := map[mail.Domain]mail.Login{}
+		lost := map[string]bool{} // the aliases that an account has given up
 		logins := []mail.Login{"anna", "bert", "cor", "dirk"}
 		names := []string{"info", "sales", "anna", "bert"}
 		addrs := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("2001:db8::1")}
@@ -38,6 +39,11 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 					rt.Fatalf("put %+v: %v, and the model says %v", a, p.Err(), want)
 				}
 				if p.Err() == nil {
+					for _, alias := range accounts[a.Login].Aliases {
+						if !slices.Contains(a.Aliases, alias) {
+							lost[alias] = true
+						}
+					}
 					accounts[a.Login] = a
 				}
 			},
@@ -74,7 +80,7 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 				delete(domains, name)
 			},
 			"": func(rt *rapid.T) {
-				if got, want := dumpRecords(t, fx.store), expectedRecords(accounts, domains); got != want {
+				if got, want := dumpRecords(t, fx.store), expectedRecords(accounts, domains, lost); got != want {
 					rt.Fatalf("rows\n%s\nwanted\n%s", got, want)
 				}
 			},
@@ -127,8 +133,11 @@ func dumpRecords(t *testing.T, r kv.Reader) string {
 	return strings.Join(out, "\n")
 }
 
-func expectedRecords(accounts map[mail.Login]Account, domains map[mail.Domain]mail.Login) string {
+func expectedRecords(accounts map[mail.Login]Account, domains map[mail.Domain]mail.Login, lost map[string]bool) string {
 	var out []string
+	for alias := range lost {
+		out = append(out, fmt.Sprintf("Af/%s@ ", alias))
+	}
 	for login, a := range accounts {
 		out = append(out, fmt.Sprintf("A/%s ", login), fmt.Sprintf("l/%s %s", login, login))
 		for _, s := range a.Aliases {

@@ -90,6 +90,9 @@ func DropAccount(tx kv.Tx, now mail.Time, login mail.Login) error {
 // DropMailboxIndex deletes a login from the list of an account's user mailboxes. DropAccount does so too, unless the
 // mailbox's record is damaged or missing.
 func DropMailboxIndex(tx kv.Tx, owner, login mail.Login) error {
+	if err := tx.Delete(mailboxTotalsKey(owner)); err != nil {
+		return err
+	}
 	return tx.Delete(append(loginPrefix(mailboxIndexPrefix, owner), login...))
 }
 

@@ -18,7 +18,7 @@ func (c PutAccounts) Apply(tx kv.Tx, now mail.Time) ([]PutResult, error) {
 
 // ApplyWith is like Apply, and also checks the accounts against the sending servers; see Reader.Servers.
 func (c PutAccounts) ApplyWith(tx kv.Tx, now mail.Time, servers ServerIndex) ([]PutResult, error) {
-	mailboxes := &mailboxChecker{dir: Reader{R: tx, Servers: servers}, allowance: c.Allowance, totals: map[mail.Login]*mailboxTotals{}}
+	mailboxes := &mailboxChecker{dir: Reader{R: tx, Servers: servers}, allowance: c.Allowance, totals: map[mail.Login]*MailboxTotals{}}
 	return putEach(tx, now, c.By, c.Items, func(tx kv.Tx, now mail.Time, log *auditLog, item PutAccount) (PutResult, error) {
 		return c.putAccount(tx, now, log, mailboxes, item)
 	})
@@ -70,6 +70,11 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 	if p, err := mailboxes.prepare(old, &a, now); err != nil || p.Reason != "" {
 		return p, err
 	}
+	if a.IsMailbox() && c.Protocol.since(mailboxTotalsVersion) {
+		if err := ensureMailboxTotals(tx, a.Owner); err != nil {
+			return PutResult{}, err
+		}
+	}
 	if readErr != nil {
 		if current, err = discardDamagedAccount(tx, now, a.Login); err != nil {
 			return PutResult{}, err
@@ -82,12 +87,12 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 			return PutResult{Version: current}, nil
 		}
 	}
-	return PutResult{Version: a.Version, Created: old == nil}, storeAccount(log, old, &a, !c.KeepForwards)
+	return PutResult{Version: a.Version, Created: old == nil}, storeAccount(log, old, &a, c.Protocol)
 }
 
 // storeAccount replaces old, which may be nil, with a, updates the indexes and audits the change.
-func storeAccount(log *auditLog, old, a *Account, stopsForwards bool) error {
-	if err := cmp.Or(indexAccount(log.tx, old, a), recordFormerAddresses(log.tx, log.now, old, a, stopsForwards)); err != nil {
+func storeAccount(log *auditLog, old, a *Account, protocol Protocol) error {
+	if err := cmp.Or(indexAccount(log.tx, old, a), recordFormerAddresses(log.tx, log.now, old, a, protocol)); err != nil {
 		return err
 	}
 	if err := log.tx.Set(accountKey(a.Login), kv.Encode(*a)); err != nil {
@@ -149,6 +154,7 @@ func indexAccount(tx kv.Tx, old, a *Account) error {
 	}
 	old, a = cmp.Or(old, &Account{}), cmp.Or(a, &Account{})
 	return cmp.Or(
+		updateMailboxTotals(tx, old, a),
 		updateIndex(tx, login, before, after, localPartKey),
 		updateIndex(tx, login, mailboxIndexKeys(old), mailboxIndexKeys(a), func(key string) []byte { return []byte(key) }),
 		updateIndex(tx, login, old.RelayNetworks, a.RelayNetworks, relayNetworkKey),

@@ -12,9 +12,10 @@ const (
 	relayNetworkPrefix  = "an/"
 	radiusNamePrefix    = "ar/"
 	mailboxIndexPrefix  = "Au/" // the login of a user mailbox
+	mailboxTotalsPrefix = "At/" // MailboxTotals
 	mailAddressPrefix   = "au/" // the login of a user mailbox
 	removalIndexPrefix  = "Aw/" // the login of a removed user mailbox
-	formerAddressPrefix = "Af/" // []formerHolder
+	formerAddressPrefix = "Af/" // []FormerHolder
 	localPartPrefix     = "l/"
 	auditPrefix         = "z/"  // AuditRecord
 	copiedRangeKey      = "zr"  // copiedRange
@@ -59,6 +60,8 @@ var RecordKinds = record.Kinds{
 
 	// The user mailboxes of an account, by login, by the time of their removal and by address.
 	MailboxIndexRecords,
+	record.OfAccount(mailboxTotalsPrefix, "<login>\x00", userMailboxes, mailboxTotalsVersion,
+		record.Deleted, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
 	record.OfAccount(removalIndexPrefix, "<time><mailbox>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
 	record.OfAccount(mailAddressPrefix, "<login>\x00<address>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless, record.Refused),
 	record.OfAccount(formerAddressPrefix, "<address>", "former mailbox addresses", UserMailboxVersion, record.Survives, record.NotMoved, record.Restored, record.Expendable("former mailbox addresses"), record.Dropped),

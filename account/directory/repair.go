@@ -98,6 +98,9 @@ func discardDamagedAccount(tx kv.Tx, now mail.Time, login mail.Login) (version u
 	if err := kv.SetAside(tx, accountKey(login), int64(now)); err != nil {
 		return 0, err
 	}
+	if err := kv.DeleteAll(tx, kv.Prefix(mailboxTotalsPrefix)); err != nil { // its owner and quota are unknown
+		return 0, err
+	}
 	var stale [][]byte
 	for _, prefix := range []string{addressPrefix, localPartPrefix, relayNetworkPrefix, radiusNamePrefix, mailboxIndexPrefix, mailAddressPrefix, removalIndexPrefix} {
 		for k, v := range tx.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {

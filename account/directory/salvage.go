@@ -229,6 +229,7 @@ func (s Salvage) recreateMailboxes() error {
 // may be outdated counts from now, so that the operator has time to undo it.
 func (s Salvage) reindexMailboxes() error {
 	err := errors.Join(kv.DeleteAll(s.Tx, kv.Prefix(mailboxIndexPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(mailAddressPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(removalIndexPrefix)))
+	err = errors.Join(err, kv.DeleteAll(s.Tx, kv.Prefix(mailboxTotalsPrefix)))
 	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(accountPrefix), func(key, value []byte) error {
 		m, err := accountTable.Decode(key, value)
 		if err != nil || !m.IsMailbox() {
@@ -251,6 +252,11 @@ func (r Reader) CheckMailboxes(report func(fault string)) (mailboxes int, err er
 	var expected int
 	for m := range accountTable.ScanAfter(r.R, "", &err) {
 		if !m.IsMailbox() {
+			if stored, found, _ := storedMailboxTotals(r.R, m.Login); found {
+				if counted, err := r.countMailboxes(m.Login); err == nil && counted != stored {
+					report(fmt.Sprintf("account %s has the mailbox totals %+v instead of %+v", m.Login, stored, counted))
+				}
+			}
 			continue
 		}
 		mailboxes++

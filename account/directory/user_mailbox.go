@@ -89,6 +89,12 @@ func (r Reader) MailboxLogins(owner mail.Login) (logins []mail.Login, err error)
 	return logins, err
 }
 
+// HasMailbox reports whether a login is among an account's MailboxLogins.
+func (r Reader) HasMailbox(owner, login mail.Login) (bool, error) {
+	v, err := r.R.Get(append(loginPrefix(mailboxIndexPrefix, owner), login...))
+	return v != nil, err
+}
+
 // LoginsOf returns the login of an account, followed by its MailboxLogins.
 func (r Reader) LoginsOf(account mail.Login) ([]mail.Login, error) {
 	mailboxes, err := r.MailboxLogins(account)

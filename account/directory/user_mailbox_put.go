@@ -11,21 +11,8 @@ import (
 // mailboxChecker applies the rules for user mailboxes to the items of one PutAccounts.
 type mailboxChecker struct {
 	dir       Reader
-	allowance *Allowance // see PutAccounts.Allowance
-	totals    map[mail.Login]*mailboxTotals
-}
-
-// mailboxTotals sums up an account's user mailboxes.
-type mailboxTotals struct {
-	records int       // including the removed ones
-	used    Allowance // without the removed ones
-}
-
-func (t *mailboxTotals) add(a *Account, sign int) {
-	if t.records += sign; a.Removed == 0 {
-		t.used.Mailboxes += sign
-		t.used.Space += int64(sign) * a.Quota
-	}
+	allowance *Allowance                    // see PutAccounts.Allowance
+	totals    map[mail.Login]*MailboxTotals // saves a recount for each item if the totals are not stored
 }
 
 // prepare checks a as the replacement of the stored record old, which may be nil, and completes the fields that
@@ -134,14 +121,11 @@ func (r Reader) checkMailAddress(a *Account, address mail.Address, anyDomain boo
 func (c *mailboxChecker) checkTotals(owner, old, a *Account) (PutResult, error) {
 	before := c.totals[a.Owner]
 	if before == nil {
-		before = new(mailboxTotals)
-		var err error
-		for m := range c.dir.MailboxesOf(a.Owner, &err) {
-			before.add(&m, 1)
-		}
-		if err != nil && !isUndecodable(err) {
+		totals, err := c.dir.MailboxTotals(a.Owner)
+		if err != nil {
 			return PutResult{}, err
 		}
+		before = &totals
 		c.totals[a.Owner] = before
 	}
 	after := *before
@@ -150,14 +134,14 @@ func (c *mailboxChecker) checkTotals(owner, old, a *Account) (PutResult, error) 
 	}
 	limit := cmp.Or(owner.Allowance, c.allowance)
 	switch {
-	case after.records > MaxMailboxes:
+	case after.Records > MaxMailboxes:
 		return putFailure(mail.Limit, "account %s has reached the limit of %d mailboxes, including removed ones that are still recoverable", a.Owner, MaxMailboxes), nil
 	case c.allowance == nil:
-	case after.used.Mailboxes > max(limit.Mailboxes, before.used.Mailboxes):
+	case after.Used.Mailboxes > max(limit.Mailboxes, before.Used.Mailboxes):
 		return putFailure(mail.Limit, "account %s may have %d mailboxes; ask your provider for more", a.Owner, limit.Mailboxes), nil
-	case after.used.Space > max(limit.Space, before.used.Space):
+	case after.Used.Space > max(limit.Space, before.Used.Space):
 		return putFailure(mail.Limit, "the mailboxes of account %s may have %s in total, of which %s are in use; choose a smaller quota, or ask your provider for more",
-			a.Owner, mail.Size(limit.Space), mail.Size(before.used.Space)), nil
+			a.Owner, mail.Size(limit.Space), mail.Size(before.Used.Space)), nil
 	}
 	if *before = after; old.Owner != a.Owner {
 		delete(c.totals, old.Owner)

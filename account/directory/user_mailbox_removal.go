@@ -47,13 +47,12 @@ func (r Reader) DomainMailboxes(d AccountDomain, removed bool) (mailboxes []Acco
 }
 
 // RemoveWithDomain removes the mailboxes, as DomainMailboxes has returned them, of a domain that has left their account.
-// For keepForwards, see PutAccounts.
-func RemoveWithDomain(tx kv.Tx, now mail.Time, by string, mailboxes []Account, keepForwards bool) error {
+func RemoveWithDomain(tx kv.Tx, now mail.Time, by string, mailboxes []Account, protocol Protocol) error {
 	log := auditLog{tx: tx, now: now, by: by}
 	for _, old := range mailboxes {
 		m := old
 		m.Removed, m.RemovedWithDomain, m.Changed, m.Version = now, true, now, m.Version+1
-		if err := storeAccount(&log, &old, &m, !keepForwards); err != nil {
+		if err := storeAccount(&log, &old, &m, protocol); err != nil {
 			return err
 		}
 	}
@@ -81,7 +80,11 @@ func (r Reader) Recovered(m Account, exists bool) (_ Account, omitted []string, 
 // mayBeRemoved returns logins that include those of an account's removed mailboxes: all removed mailboxes if they are
 // few, and otherwise the account's mailboxes. An import thus need not read every mailbox for each one that it adds.
 func (r Reader) mayBeRemoved(owner mail.Login, errp *error) (logins []mail.Login) {
-	const few = 100
+	totals, found, _ := storedMailboxTotals(r.R, owner) // they only shorten the search
+	if found && totals.Records == totals.Used.Mailboxes {
+		return nil
+	}
+	few := max(100, totals.Records)
 	for _, login := range r.R.Scan([]byte(removalIndexPrefix), removalIndexBound(math.MaxInt64), errp) {
 		if logins = append(logins, mail.Login(login)); len(logins) > few {
 			break

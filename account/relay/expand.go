@@ -289,22 +289,22 @@ func (x *expander) takesFallback(f *Forward, a mail.Address, d directory.Destina
 		return false, nil
 	}
 	for _, to := range f.Targets(a) {
-		if member, err := x.dir.Lookup(to); err != nil || f.isOwn(member) {
+		if member, err := x.dir.Lookup(to); err != nil || f.IsOwn(member) {
 			return false, err
 		}
 	}
 	return true, nil
 }
 
-// isOwn reports whether a destination belongs to the account that has the forward f of an address.
-func (f *Forward) isOwn(d directory.Destination) bool {
+// IsOwn reports whether a destination belongs to the account that has the forward f of an address.
+func (f *Forward) IsOwn(d directory.Destination) bool {
 	return d.Account != nil && d.Account.Login == f.Login
 }
 
-// isRemovedMember reports whether f refers to a user mailbox that has lost the address a, and not to its current recipient.
-// A forward that was set later means the latter, unless a is one of several members, since any edit renews f.Added. The
-// provider's forwards follow a user who has moved to the customer's server.
-func (f *Forward) isRemovedMember(dir directory.Reader, a mail.Address, d directory.Destination) (bool, error) {
+// hasLostMailbox reports whether the copy that f keeps at the address a was for a user mailbox, and would now reach a
+// catch-all. A forward that was set later means the latter, unless a is one of several members, since any edit renews
+// f.Added. The provider's forwards follow a user who has moved to the customer's server.
+func (f *Forward) hasLostMailbox(dir directory.Reader, a mail.Address, d directory.Destination) (bool, error) {
 	if !f.Group && !d.InMailbox() {
 		return false, nil
 	}
@@ -341,7 +341,7 @@ func (x *expander) keepCopy(a mail.Address, d directory.Destination, f *Forward)
 	if x.replicated {
 		return x.addTarget(a, d), nil
 	}
-	removed, err := f.isRemovedMember(x.dir, a, d)
+	removed, err := f.hasLostMailbox(x.dir, a, d)
 	if err != nil {
 		return false, err
 	}
@@ -361,6 +361,15 @@ func (x *expander) expandTarget(parent *Forward, a mail.Address, isNamed bool) (
 	if err != nil {
 		return false, err
 	}
+	if isNamed && !x.replicated && parent.aliases[a] == "" {
+		removed, err := parent.isRemoved(x.dir, a, d)
+		if err != nil {
+			return false, err
+		}
+		if removed {
+			return x.skip(a), nil
+		}
+	}
 	name := NormalizeAddress(a)
 	switch branch, isListed := x.listed[name]; {
 	case x.membersOnly && !isListed:
@@ -372,7 +381,7 @@ func (x *expander) expandTarget(parent *Forward, a mail.Address, isNamed bool) (
 	isMailbox := d.Kind == directory.Mailbox || d.User != nil
 	reached, seen := x.expanded[name]
 	switch {
-	case parent.Group && !parent.isOwn(d) && !x.replicated: // the address has left the account
+	case parent.Group && !parent.IsOwn(d) && !x.replicated: // the address has left the account
 		return x.skip(a), nil
 	case x.proposed == nil && d.Move == directory.MoveClosed && d.Kind != directory.Unknown:
 		return false, d.Move.Err("")
@@ -398,16 +407,6 @@ func (x *expander) expandTarget(parent *Forward, a mail.Address, isNamed bool) (
 	if !hasOwnForward && parent.isOutdated(a) {
 		return x.skip(a), nil
 	}
-	mayReachCatchAll := f == nil || f.isCatchAll()
-	if isNamed && mayReachCatchAll && !x.replicated {
-		removed, err := parent.isRemovedMember(x.dir, a, d)
-		if err != nil {
-			return false, err
-		}
-		if removed {
-			return x.skip(a), nil
-		}
-	}
 	switch {
 	case f != nil && !isMailbox && d.Account.Login == x.account:
 		return x.expand(a, d, f)
@@ -425,9 +424,6 @@ func (x *expander) setBranch(branch Target, inMember bool) {
 	x.branch = branch
 	x.inMember = inMember
 }
-
-// isCatchAll reports whether f forwards a whole domain to fixed addresses.
-func (f *Forward) isCatchAll() bool { return isDomain(f.From) && !slices.ContainsFunc(f.To, isDomain) }
 
 // isDomainAlias reports whether f only replaces the domain of every address.
 func (f *Forward) isDomainAlias() bool {

@@ -32,6 +32,8 @@ type Forward struct {
 	By       string         `cbor:"4,keyasint,omitempty"` // who set the forward at the time Added
 	Group    bool           `cbor:"5,keyasint,omitempty"` // the account's owner manages the forward
 
+	Bindings Bindings `cbor:"6,keyasint,omitempty"`
+
 	// These are as in Override.
 	inactive, unknown []mail.Address                `cbor:"-"`
 	aliases           map[mail.Address]mail.Address `cbor:"-"`
@@ -84,7 +86,16 @@ func (r Reader) forward(login mail.Login, from mail.Address) (*Forward, error) {
 	if err != nil || v == nil {
 		return nil, err
 	}
-	return decodeForward(login, from, v)
+	return DecodeForward(login, string(from), v)
+}
+
+// StoredForward returns the forward that a PutForward with this login and address would replace, or nil if there is none.
+func StoredForward(dir directory.Reader, login mail.Login, address mail.Address) (*Forward, error) {
+	from, err := forwardSource(directory.Reader{R: dir.R, ProviderDomains: dir.ProviderDomains}, login, address)
+	if err != nil {
+		return nil, err
+	}
+	return Reader{dir.R}.forward(login, from)
 }
 
 // HasForward reports whether exactly this address has a forward in an account.
@@ -102,11 +113,7 @@ func (r Reader) Forwards(login mail.Login, err *error) iter.Seq[Forward] {
 func (r Reader) forwardsStartingWith(login mail.Login, start string, err *error) iter.Seq[Forward] {
 	prefix := accountKey(forwardPrefix, login)
 	return kv.ScanFunc(r.R, kv.Prefix(string(prefix)+start), err, func(k, v []byte) (*Forward, error) {
-		from := mail.Address(k[len(prefix):])
-		if from == mailboxForwardName {
-			from = ""
-		}
-		return decodeForward(login, from, v)
+		return DecodeForward(login, string(k[len(prefix):]), v)
 	})
 }
 
@@ -115,7 +122,12 @@ func (r Reader) HasForwards() (bool, error) {
 	return kv.Any(r.R, kv.Prefix(forwardPrefix))
 }
 
-func decodeForward(login mail.Login, from mail.Address, v []byte) (*Forward, error) {
+// DecodeForward decodes the record of a forward. name is the part of its key that follows the login.
+func DecodeForward(login mail.Login, name string, v []byte) (*Forward, error) {
+	from := mail.Address(name)
+	if name == mailboxForwardName {
+		from = ""
+	}
 	f := &Forward{Login: login, From: from}
 	if err := kv.Decode(v, f); err != nil {
 		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the forward of %q in account %s is damaged: %w", from, login, err)}
@@ -133,6 +145,7 @@ type PutForward struct {
 	Provider    []mail.Domain  `cbor:"6,keyasint,omitempty"` // the ISP's own domains, needed to find who owns an address
 	By          string         `cbor:"7,keyasint"`
 	Group       *GroupOptions  `cbor:"8,keyasint,omitempty"` // set for a group that the account's owner manages
+	Bindings    Bindings       `cbor:"9,keyasint,omitempty"` // see Bind; without any, an unchanged forward keeps its own
 
 	// KeepAuthor leaves By and Added as they are when a forward changes, as protocol versions before 24 do.
 	KeepAuthor bool `cbor:"-"`
@@ -188,6 +201,10 @@ func (c PutForward) Plan(tx kv.Reader, now mail.Time) (old, updated *Forward, er
 	} else if c.KeepAuthor || updated.SameSettings(old) {
 		updated.Added = old.Added
 		updated.By = old.By
+	}
+	updated.Bindings = c.Bindings
+	if len(c.Bindings) == 0 && updated.SameSettings(old) {
+		updated.Bindings = old.Bindings
 	}
 	if err := checkTargetCount(dir, updated); err != nil {
 		return nil, nil, err

@@ -96,6 +96,9 @@ func reportForward(dir directory.Reader, account mail.Login, id ForwardID, moved
 		}
 	}
 	holders, err := o.holders(dir, account)
+	if o.Forward != nil {
+		o.Forward.Bindings = nil // the source may not support them, and Holders has their effect
+	}
 	return ForwardReport{Current: o, Holders: holders}, err
 }
 
@@ -126,10 +129,15 @@ func (o Override) holders(dir directory.Reader, account mail.Login) (map[mail.Ad
 			continue
 		}
 		removed := false
-		if o.Forward != nil {
-			if removed, err = o.Forward.isRemovedMember(dir, a, d); err != nil {
-				return nil, err
-			}
+		switch {
+		case o.Forward == nil || o.Aliases[a] != "":
+		case a == o.ID.From:
+			removed, err = o.Forward.hasLostMailbox(dir, a, d)
+		default:
+			removed, err = o.Forward.isRemoved(dir, a, d)
+		}
+		if err != nil {
+			return nil, err
 		}
 		disabled := d.User != nil && d.User.Inactive != ""
 		holders[a] = d.Holder().Login
@@ -154,12 +162,21 @@ func (r ForwardReport) Update(dir directory.Reader, account mail.Login) (*Overri
 			return nil, err
 		}
 	}
-	holders, err := o.holders(dir, account)
-	if err != nil {
-		return nil, err
-	}
 	frozen, err := Reader{dir.R}.forward(o.ID.Login, o.ID.From)
 	if err != nil && !isDecodeError(err) {
+		return nil, err
+	}
+	if o.Forward != nil {
+		f := *o.Forward
+		f.Login = o.ID.Login
+		f.From = o.ID.From
+		if frozen != nil {
+			f.Bindings = frozen.Bindings
+		}
+		o.Forward = &f
+	}
+	holders, err := o.holders(dir, account)
+	if err != nil {
 		return nil, err
 	}
 	isGroup := o.Forward != nil && o.Forward.Group

@@ -109,9 +109,14 @@ func (f *Forward) WithoutOrphans(dir directory.Reader) (*Forward, error) {
 }
 
 // ForExport returns the forward that has the effect of f in another cluster, or nil if no destination is left. It has no
-// orphaned copies, and keeps no copy for a mailbox that has lost the address.
-func (f *Forward) ForExport(dir directory.Reader) (*Forward, error) {
-	rest, err := f.WithoutOrphans(dir)
+// orphaned copies, and keeps no copy for a mailbox that has lost the address. It keeps its removed destinations only if it
+// may have bindings.
+func (f *Forward) ForExport(dir directory.Reader, withBindings bool) (*Forward, error) {
+	rest, err := f.withoutHistory(dir, withBindings)
+	if rest == nil {
+		return nil, err
+	}
+	rest, err = rest.WithoutOrphans(dir)
 	if err != nil || rest == nil || !f.keepsAddressCopy() {
 		return rest, err
 	}
@@ -119,7 +124,7 @@ func (f *Forward) ForExport(dir directory.Reader) (*Forward, error) {
 	if err != nil && !isDecodeError(err) {
 		return nil, err
 	}
-	removed, err := f.isRemovedMember(dir, f.From, d)
+	removed, err := f.hasLostMailbox(dir, f.From, d)
 	exported := *rest
 	exported.KeepCopy = !removed
 	return &exported, err

@@ -20,6 +20,9 @@ type GroupOptions struct {
 
 // MinProtocol returns the protocol version that the command's fields require.
 func (c PutForward) MinProtocol() int {
+	if len(c.Bindings) > 0 {
+		return BindingVersion
+	}
 	if c.Group != nil {
 		return OwnerGroupVersion
 	}

@@ -65,9 +65,11 @@ var (
 	AddressIndexRecords = record.OfAccount(addressPrefix, "<address>", kindName, 6, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept)
 	ServerRecords       = record.OfAccount(serverPrefix, "<login>\x00<server>", kindName, 6, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted)
 
-	ForwardRecords = record.WithField(record.WithField(
+	ForwardRecords = record.WithField(record.WithField(record.WithField(
 		record.OfAccount(forwardPrefix, "<login>\x00<address>", kindName, 6,
 			record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
 		"groups that owners manage", OwnerGroupVersion, func(f *Forward) bool { return f.Group }),
-		"forwards with more than 10 destinations", LargeGroupVersion, func(f *Forward) bool { return len(f.To) > MaxForwardTargets })
+		"forwards with more than 10 destinations", LargeGroupVersion, func(f *Forward) bool { return len(f.To) > MaxForwardTargets }),
+		"forwards to an address that a mailbox has lost (bsmtpd forward remove)", BindingVersion,
+		func(f *Forward) bool { return len(f.Bindings) > 0 })
 )

@@ -11,6 +11,14 @@ type RestoredForward struct {
 	Forward Forward      `cbor:"2,keyasint"`
 }
 
+// RestoreProtocol returns the protocol version that the forwards require, or 0 if any will do.
+func RestoreProtocol(forwards []RestoredForward) (protocol int) {
+	for _, f := range forwards {
+		protocol = max(protocol, ForwardRecords.RequiredProtocol(kv.Encode(f.Forward)))
+	}
+	return protocol
+}
+
 // RestoreForwards stores the forwards of a domain that has just been added to an account. If domain is empty, it
 // stores the forward of a new account's mailbox.
 func RestoreForwards(tx kv.Tx, login mail.Login, domain mail.Domain, forwards []RestoredForward) error {

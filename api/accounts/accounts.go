@@ -161,7 +161,8 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 	if err := checkFilter(policy.Scope{Login: acct.Login}, filter); err != nil {
 		return nil, err
 	}
-	contactErr := h.checkNewContact(ctx, &acct) // only a warning: the customer's domain may not be in DNS yet
+	old, _ := h.Node.Directory().StoredAccount(acct.Login) // the write reports a damaged record
+	contactErr := h.checkNewContact(ctx, &acct)            // only a warning: the customer's domain may not be in DNS yet
 	results, err := command.Propose(ctx, h.Node, directory.PutAccounts{
 		Items: []directory.PutAccount{{Account: acct, IfVersion: ifVersion}}, By: endpoint.CallerOf(ctx).Name, RouteBy: routeBy})
 	out, err := putResponse(results, err)
@@ -169,6 +170,7 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 		out.Body.Warning = "the contact address cannot receive notifications: " + contactErr.Error()
 	}
 	if err == nil {
+		addWarning(out, reusedAddressWarning(endpoint.CallerOf(ctx), h.Node.Directory(), old, &acct))
 		addWarning(out, accountRouteWarning(h.Node.Directory(), acct.Login))
 		scope := policy.Scope{Login: acct.Login}
 		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))

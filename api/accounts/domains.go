@@ -190,11 +190,13 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 		return nil, err
 	}
 	restored := h.restoreNotice(&d)
+	old, _ := h.Node.Directory().Domain(d.Name) // the write reports a damaged record
 	results, err := command.Propose(ctx, h.Node, directory.PutDomains{
 		Items: []directory.PutDomain{{Domain: d, IfVersion: ifVersion}}, By: endpoint.CallerOf(ctx).Name, RouteBy: routeBy})
 	out, err := putResponse(results, err)
 	addWarning(out, restored)
 	if err == nil {
+		addWarning(out, domainForwardsWarning(endpoint.CallerOf(ctx), h.Node.Directory(), &d, old))
 		addWarning(out, domainRouteWarning(h.Node.Directory(), d.Name))
 		scope := policy.Scope{Login: d.Login, Domain: d.Name}
 		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))

@@ -259,6 +259,7 @@ func versionOf(a *directory.Account) uint64 {
 func (imp *importer) recordAccount(p directory.PutResult, old, current *directory.Account, filter []wire.Field) {
 	imp.Done++
 	imp.checkContact(old, current)
+	imp.warn(reusedAddressWarning(endpoint.CallerOf(imp.ctx), imp.node.Directory(), old, current))
 	imp.warn(mailboxAliasWarning(old, current))
 	_ = current.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
 	imp.warn(joinNotes(passwordWarning("account", string(current.Login), current.Route, current.FallbackRoute), fallbackWarning(current, nil)))
@@ -334,6 +335,9 @@ func (imp *importer) writeDomains(items []directory.PutDomain, recs []directory.
 			continue
 		}
 		accepted = append(accepted, p)
+		if old != nil { // a search for each new domain would slow down large imports
+			imp.warn(domainForwardsWarning(endpoint.CallerOf(imp.ctx), imp.node.Directory(), &d, old))
+		}
 		_ = d.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
 		imp.warn(joinNotes(warnings[i], passwordWarning("domain", string(d.Name), d.Route, d.FallbackRoute), domainFallbackWarning(imp.node.Directory(), &d), addressPasswordWarning(&d)))
 		filter, err := imp.setFilter(policy.Scope{Login: d.Login, Domain: d.Name}, recs[i].Filter)

@@ -219,11 +219,11 @@ func (h *MailboxHandler) update(ctx context.Context, in *MailboxPath, change fun
 func (h *MailboxHandler) write(ctx context.Context, owner, old, m *directory.Account) (*mailboxResponse, error) {
 	c := endpoint.CallerOf(ctx)
 	if m.Quota == 0 {
-		others, err := storedMailboxes(h.Node.Directory(), owner.Login)
+		totals, err := h.Node.Directory().MailboxTotals(owner.Login)
 		if err != nil {
 			return nil, err
 		}
-		m.Quota = h.defaultQuota(c, owner, handedOut(others).Space-old.Quota)
+		m.Quota = h.defaultQuota(c, owner, totals.Used.Space-old.Quota)
 	}
 	checked, err := directory.CheckAccount(*m)
 	if err != nil {
@@ -294,8 +294,11 @@ func (h *MailboxHandler) checkMayChange(c endpoint.Caller, old, m *directory.Acc
 func (h *MailboxHandler) checkForwards(c endpoint.Caller, old, m *directory.Account) (err error) {
 	dir := h.Node.Directory()
 	added := addAndRemove(m.ActiveAddresses(), nil, old.ActiveAddresses())
+	if len(added) == 0 {
+		return nil
+	}
 	for _, f := range slices.Collect(h.Node.Relay().Forwards(m.Owner, &err)) {
-		if !isFormOfAny(dir, f.From, added) {
+		if !endpoint.IsFormOfAny(dir, f.From, added) {
 			continue
 		}
 		if f.Group {
@@ -312,14 +315,4 @@ func (h *MailboxHandler) checkForwards(c endpoint.Caller, old, m *directory.Acco
 		}
 	}
 	return endpoint.IgnoreCorrupt(err)
-}
-
-// isFormOfAny reports whether a is one of the addresses, with or without tags.
-func isFormOfAny(dir directory.Reader, a mail.Address, addresses []mail.Address) bool {
-	for local := range dir.Delimiters.Candidates(a) {
-		if slices.Contains(addresses, mail.Address(local+"@"+string(a.Domain()))) {
-			return true
-		}
-	}
-	return false
 }

@@ -23,21 +23,29 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 	}
 	forwarded := map[mail.Address]bool{}
 	for f := range h.Node.Relay().Forwards(owner.Login, new(error)) {
+		if len(added)+len(dropped) == 0 {
+			break
+		}
 		forwarded[f.From] = true
 		if slices.Contains(added, f.From) && !f.KeepCopy {
 			out = append(out, fmt.Sprintf("the mailbox gets no mail for %s, because that address is forwarded without keeping a copy; the provider can change or remove the forward", f.From))
 		}
-		if isFormOfAny(dir, f.From, dropped) {
+		if endpoint.IsFormOfAny(dir, f.From, dropped) {
 			state := endpoint.ForwardToWire(dir, f)
 			forwarded[f.From] = len(state.Stopped) < len(f.To)
 			if !strings.Contains(listed, state.Describe()) {
 				out = append(out, "the forward of "+state.Describe()+", and stays with the address")
 			}
 		}
-		if i := slices.IndexFunc(f.To, func(to mail.Address) bool { return slices.Contains(dropped, relay.NormalizeAddress(to)) }); i >= 0 {
-			out = append(out, fmt.Sprintf("a forward of %s still leads to %s", forwardName(&f), f.To[i]))
+		for _, ref := range f.References(dir, func(to mail.Address) bool { return endpoint.IsFormOfAny(dir, to, dropped) }) {
+			if ref.Removed {
+				out = append(out, fmt.Sprintf("a forward of %s now skips %s", forwardName(&f), ref.To))
+			} else {
+				out = append(out, fmt.Sprintf("a forward of %s still leads to %s", forwardName(&f), ref.To))
+			}
 		}
 	}
+	out = append(out, endpoint.DescribeReferences(c, dir, ofMailbox(m, endpoint.NewAddressReferences(c, dir, owner.Login, added)))...)
 	for _, address := range added {
 		if m.Version == 0 || old.IsMailbox() { // a converted account already got this mail
 			out = append(out, takeoverWarning(dir, owner, address))

@@ -70,9 +70,9 @@ func (h *MailboxHandler) lookup(in *MailboxPath) (owner, m *directory.Account, e
 		}
 		m, err = dir.MailboxAt(owner.Login, addresses[0])
 	} else {
-		var logins []mail.Login // read first, so that no error reveals the record of another account
+		var isOwn bool // read first, so that no error reveals the record of another account
 		login := mail.Login(strings.ToLower(in.Mailbox))
-		if logins, err = dir.MailboxLogins(owner.Login); slices.Contains(logins, login) {
+		if isOwn, err = dir.HasMailbox(owner.Login, login); isOwn {
 			m, err = dir.StoredAccount(login)
 		}
 	}
@@ -171,6 +171,7 @@ func (h *MailboxHandler) get(ctx context.Context, in *MailboxPath) (*endpoint.Re
 		return nil, err
 	}
 	out, err := h.toWire(endpoint.CallerOf(ctx), m)
+	out.Groups = memberships(h.Node.Directory(), m)
 	return &endpoint.Response[wire.UserMailbox]{Body: out}, err
 }
 

@@ -12,37 +12,48 @@ import (
 
 // ForwardToWire describes a stored forward. It ignores unreadable directory records.
 func ForwardToWire(dir directory.Reader, f relay.Forward) wire.Forward {
-	out := wire.Forward{Account: f.Login, From: f.From, To: f.To, Keep: f.KeepCopy, Added: f.Added.Std(), By: f.By}
-	out.Kind = wire.ForwardProvider
-	if f.Group {
-		out.Kind = wire.ForwardGroup
+	out := wire.Forward{Account: f.Login, To: f.To, Keep: f.KeepCopy, Added: f.Added.Std(), By: f.By}
+	out.From, out.Kind = ForwardName(dir, &f)
+	var stopped []mail.Address
+	if f.From != "" {
+		dest, _ := dir.Lookup(f.From)
+		rest, _ := f.InEffect(dir, dest)
+		stopped = f.MissingFrom(rest)
+		if rest != nil && f.Group {
+			stopped = skippedMembers(dir, &f, dest)
+		}
+	} else if holder, _ := dir.Account(f.Login); holder != nil && holder.IsMailbox() && holder.Inactive != "" {
+		stopped = f.To
 	}
+	out.Removed, _ = f.RemovedDestinations(dir)
+	for _, to := range f.To {
+		if slices.Contains(stopped, to) || slices.Contains(out.Removed, to) {
+			out.Stopped = append(out.Stopped, to)
+		}
+	}
+	if exported, err := f.ForExport(dir, false); err == nil {
+		out.Orphaned = f.MissingFrom(exported)
+		out.KeepStopped = exported != nil && exported.KeepCopy != f.KeepCopy
+	}
+	return out
+}
+
+// ForwardName returns the address and the kind that identify a stored forward in the API.
+func ForwardName(dir directory.Reader, f *relay.Forward) (from mail.Address, kind string) {
 	holder, _ := dir.Account(f.Login)
 	switch {
 	case holder != nil && holder.IsMailbox():
-		out.From = holder.PrimaryAddress()
-		out.Kind = wire.ForwardUser
-		if holder.Inactive != "" {
-			out.Stopped = f.To
-		}
-	case f.From == "": // the account's own address, which exists at each of the provider's domains
-		out.From = mail.Address(f.Login)
-		if len(dir.ProviderDomains) > 0 {
-			out.From += mail.Address("@" + dir.ProviderDomains[0])
-		}
-	default:
-		dest, _ := dir.Lookup(f.From)
-		rest, _ := f.InEffect(dir, dest)
-		out.Stopped = f.MissingFrom(rest)
-		if rest != nil && f.Group {
-			out.Stopped = skippedMembers(dir, &f, dest)
-		}
-		if exported, err := f.ForExport(dir); err == nil {
-			out.Orphaned = f.MissingFrom(exported)
-			out.KeepStopped = exported != nil && exported.KeepCopy != f.KeepCopy
-		}
+		return holder.PrimaryAddress(), wire.ForwardUser
+	case f.Group:
+		return f.From, wire.ForwardGroup
+	case f.From != "":
+		return f.From, wire.ForwardProvider
 	}
-	return out
+	from = mail.Address(f.Login) // the account's own address, which exists at each of the provider's domains
+	if len(dir.ProviderDomains) > 0 {
+		from += mail.Address("@" + dir.ProviderDomains[0])
+	}
+	return from, wire.ForwardProvider
 }
 
 // skippedMembers returns the members of a stored group that cannot receive mail. Its address leads to d.

@@ -16,6 +16,7 @@ import (
 type Node interface {
 	command.Proposer
 	Directory() directory.Reader
+	CommonProtocol() (int, error)
 	Relay() relay.Reader
 	Now() mail.Time // cluster time, for comparison with stored timestamps
 }

@@ -36,12 +36,13 @@ type ForwardHandler struct {
 func (h *ForwardHandler) Register(a huma.API) {
 	const tag, path = "forwards", "/forwards/{from}"
 	endpoint.Register(a, endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/forwards", tag, "list-forwards", "List an account's forwards, as JSON lines of Forward", endpoint.ScopeRead))), h.listForwards)
-	change := func(method, id, summary string) huma.Operation {
+	change := func(method, path, id, summary string) huma.Operation {
 		op := endpoint.Operation(method, path, tag, id, summary, endpoint.ScopeAdmin)
 		return endpoint.NotForPartners(endpoint.ForMailboxUser(endpoint.ForAccount(bySource, op)))
 	}
-	endpoint.Register(a, change("PUT", "put-forward", "Forward mail for a customer's address or domain"), h.putForward)
-	endpoint.Register(a, change("DELETE", "remove-forward", "Remove a forward"), h.removeForward)
+	endpoint.Register(a, change("PUT", path, "put-forward", "Forward mail for a customer's address or domain"), h.putForward)
+	endpoint.Register(a, change("POST", path+"/resume", "resume-forward", "Resume removed destinations of a forward"), h.resumeForward)
+	endpoint.Register(a, change("DELETE", path, "remove-forward", "Remove a forward"), h.removeForward)
 	endpoint.Register(a, endpoint.Operation("GET", "/forwards", tag, "list-all-forwards", "List the forwards of all accounts, as JSON lines of Forward", endpoint.ScopeRead), h.listAllForwards)
 	importOp := endpoint.Operation("POST", "/import/forwards", tag, "import-forwards", "Add or replace forwards from CSV; returns JSON lines of Progress", endpoint.ScopeAdmin)
 	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}}}
@@ -201,26 +202,51 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	ForwardPath
 	Body wire.PutForward
 }) (*WarningResponse, error) {
-	if in.Body.Kind == "" && isGroup(h.Node.Directory(), in.From) {
-		in.Body.Kind = wire.ForwardGroup
-	}
-	c, err := h.putCommand(ctx, in.From, in.Body)
-	if err == nil {
-		err = endpoint.CallerOf(ctx).CheckRecentCustomerLogin()
-	}
-	if err == nil {
-		err = c.Check(h.Node.Directory())
-	}
-	if err == nil {
-		err = command.Do(ctx, h.Node, c)
-	}
+	c, err := h.requestedCommand(ctx, in.From, in.Body)
 	if err != nil {
 		return nil, err
 	}
-	if c.Group != nil {
-		return &WarningResponse{skippedMembersWarning(h.Node.Directory(), c)}, nil
+	dir := h.Node.Directory()
+	if err := h.store(ctx, h.Node, dir, c); err != nil {
+		return nil, err
 	}
-	return &WarningResponse{cmp.Or(h.orphanWarning(c), h.unknownDomainWarning(ctx, c.To))}, nil
+	var warnings []string
+	if c.Group != nil {
+		warnings = append(warnings, skippedMembersWarning(dir, c))
+	} else {
+		warnings = append(warnings, cmp.Or(h.orphanWarning(c), h.unknownDomainWarning(ctx, c.To)))
+	}
+	warnings = append(warnings, removedWarnings(endpoint.CallerOf(ctx), dir, c)...)
+	warnings = slices.DeleteFunc(warnings, func(s string) bool { return s == "" })
+	return &WarningResponse{strings.Join(warnings, "; ")}, nil
+}
+
+// requestedCommand is putCommand for a request that changes one forward.
+func (h *ForwardHandler) requestedCommand(ctx context.Context, source string, f wire.PutForward) (relay.PutForward, error) {
+	if f.Kind == "" && isGroup(h.Node.Directory(), source) {
+		f.Kind = wire.ForwardGroup
+	}
+	c, err := h.putCommand(ctx, source, f)
+	if err != nil {
+		return c, err
+	}
+	return c, endpoint.CallerOf(ctx).CheckRecentCustomerLogin()
+}
+
+// store checks c against dir and proposes it to target. The forward's removed destinations stay removed, except those in resume.
+func (h *ForwardHandler) store(ctx context.Context, target command.Proposer, dir directory.Reader,
+	c relay.PutForward, resume ...mail.Address) error {
+	protocol, err := h.Node.CommonProtocol()
+	if err != nil {
+		return err
+	}
+	if err := c.Bind(dir, h.Node.Now(), protocol, resume...); err != nil {
+		return err
+	}
+	if err := c.Check(dir); err != nil {
+		return err
+	}
+	return command.Do(ctx, target, c)
 }
 
 // isGroup reports whether an address is a group that the account's owner manages. Commands report unreadable records.
@@ -252,9 +278,16 @@ const maxMembersInWarning = 10
 
 // skippedMembersWarning names the members of a stored group that cannot receive mail, or returns "" if there are none.
 func skippedMembersWarning(dir directory.Reader, c relay.PutForward) string {
+	stored, _ := relay.StoredForward(dir, c.Login, c.From)
+	if stored == nil || !stored.Group {
+		return ""
+	}
 	var skipped []string
-	for _, to := range endpoint.ForwardToWire(dir, relay.Forward{Login: c.Login, From: c.From, To: c.To, Group: true}).Stopped {
-		skipped = append(skipped, string(to))
+	group := endpoint.ForwardToWire(dir, *stored)
+	for _, to := range group.Stopped {
+		if !slices.Contains(group.Removed, to) { // see removedWarnings
+			skipped = append(skipped, string(to))
+		}
 	}
 	if len(skipped) == 0 {
 		return ""

@@ -54,12 +54,15 @@ func (h *ForwardHandler) importForwards(ctx context.Context, in *ForwardImportQu
 // warnOfSkippedMembers makes the last pass over the file, because a later row may add a group's member.
 func (h *ForwardHandler) warnOfSkippedMembers(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile) error {
 	for row, err := range readForwards(file.Open(), nil) {
-		if err != nil || !isGroup(file.Target.Directory, row.from) {
+		if err != nil {
 			continue
 		}
 		c, err := h.putCommand(ctx, row.from, row.PutForward)
 		if err != nil {
 			continue // the import has reported it
+		}
+		for _, warning := range removedWarnings(endpoint.CallerOf(ctx), file.Target.Directory, c) {
+			file.WarnTo(p)(row.line, warning)
 		}
 		if warning := skippedMembersWarning(file.Target.Directory, c); warning != "" {
 			file.WarnTo(p)(row.line, warning)
@@ -152,16 +155,14 @@ func (h *ForwardHandler) importRow(ctx context.Context, p *endpoint.Reporter, fi
 		return endpoint.Invalid(err)
 	}
 	if old != nil {
-		if exported, _ := old.ForExport(file.Target.Directory); updated.SameSettings(exported) {
+		if exported, _ := old.ForExport(file.Target.Directory, false); updated.SameSettings(exported) {
 			old = exported
 		}
 	}
 	change := wire.Change{Object: "forward/" + string(c.From), New: old == nil, Fields: changedFields(old, updated)}
 	if len(change.Fields) == 0 {
 		p.Unchanged++
-	} else if err := c.Check(file.Target.Directory); err != nil {
-		return err
-	} else if err := command.Do(ctx, file.Target, c); err != nil {
+	} else if err := h.store(ctx, file.Target, file.Target.Directory, c); err != nil {
 		return err
 	} else if p.DryRun {
 		p.Changes = append(p.Changes, change)

@@ -19,7 +19,8 @@ type Forward struct {
 	Kind    string         `json:"kind,omitempty" doc:"provider, group (the account's owner manages it) or user (a user mailbox's own forward)"`
 	Stopped []mail.Address `json:"stopped,omitempty" doc:"destinations without mail, as the mailbox or member is disabled or removed"`
 
-	Orphaned    []mail.Address `json:"orphaned,omitempty" doc:"the stopped destinations of a mailbox that has lost the address"`
+	Removed     []mail.Address `json:"removed,omitempty" doc:"the stopped destinations that have left their mailbox; they can be resumed"`
+	Orphaned    []mail.Address `json:"orphaned,omitempty" doc:"the destinations that are stopped because a mailbox has lost an address"`
 	KeepStopped bool           `json:"keep_stopped,omitempty" doc:"no copy is kept, because its mailbox has lost the address"`
 }
 
@@ -62,4 +63,18 @@ type PutForward struct {
 	To   []mail.Address `json:"to" minItems:"1"`
 	Keep bool           `json:"keep,omitempty"`
 	Kind string         `json:"kind,omitempty" doc:"provider, group or user; the default depends on the caller, and only operators can choose"`
+}
+
+// ResumeForward is a request to deliver to a forward's removed destinations again, whoever has their addresses now.
+type ResumeForward struct {
+	To   []mail.Address `json:"to" minItems:"1" maxItems:"510" doc:"destinations that the forward already has"`
+	Kind string         `json:"kind,omitempty" doc:"as in PutForward"`
+}
+
+// Membership is a group, or another forward of the account, that names an address of a user mailbox.
+type Membership struct {
+	From    mail.Address `json:"from" doc:"the group's address"`
+	Kind    string       `json:"kind" doc:"group or provider"`
+	To      mail.Address `json:"to" doc:"the mailbox's address in the group"`
+	Removed bool         `json:"removed,omitempty" doc:"the group skips the address, because the mailbox that was added has lost it"`
 }

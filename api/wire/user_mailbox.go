@@ -24,7 +24,8 @@ type UserMailbox struct {
 	HasPassword  bool         `json:"has_password"`
 	LoginAddress bool         `json:"login_address,omitempty" doc:"the login is also an address at the provider's domains"`
 
-	Forwards []Forward `json:"forwards,omitempty" doc:"the user's own forward, and those of the mailbox's addresses"`
+	Forwards []Forward    `json:"forwards,omitempty" doc:"the user's own forward, and those of the mailbox's addresses"`
+	Groups   []Membership `json:"groups,omitempty" doc:"the groups and forwards that name the mailbox; only in get-user-mailbox"`
 
 	Removed   time.Time `json:"removed,omitzero" doc:"when the mailbox was removed; it accepts no mail or logins, but can be recovered"`
 	KeptUntil time.Time `json:"kept_until,omitzero" doc:"when a removed mailbox and its mail are purged"`

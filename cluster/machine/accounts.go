@@ -109,6 +109,11 @@ func deleteAccount(tx *txn, c directory.RemoveAccount) error {
 	if err := checkNoMail(tx, c.Login); err != nil {
 		return err
 	}
+	if tx.Since(directory.ReassignmentVersion) {
+		if err := directory.RecordAccountLoss(tx.Tx, tx.Now, c.Login); err != nil {
+			return err
+		}
+	}
 	if err := errors.Join(c.Apply(tx.Tx, tx.Now), tx.history.DeleteAccount(c.Login), folders.DeleteAccount(tx.Tx, c.Login), tx.PurgeDeleted(c.Login)); err != nil {
 		return err
 	}
@@ -181,7 +186,7 @@ func putAccounts(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error
 // putAccountsWithDefaults gives each new account the filter defaults, and purges the records left by earlier accounts
 // with the same login.
 func putAccountsWithDefaults(tx *txn, c directory.PutAccounts, defaults policy.Settings) ([]directory.PutResult, error) {
-	c.KeepForwards = !tx.Since(24)
+	c.Protocol = tx.directoryProtocol()
 	results, err := putAccountsAndPublish(tx, c)
 	if err == nil {
 		err = endInactiveAccountSessions(tx, c, results)
@@ -318,6 +323,9 @@ func detachDomain(tx *txn, d *directory.Domain, by string) error {
 
 // directory returns the directory, with the rules for IP addresses of the command's protocol version.
 func (tx *txn) directory() directory.Reader { return relay.Directory(tx.Tx, tx.Protocol) }
+
+// directoryProtocol returns the command's protocol version, which is 1 for an entry that carries none.
+func (tx *txn) directoryProtocol() directory.Protocol { return directory.Protocol(max(tx.Protocol, 1)) }
 
 // domain returns the named domain, or nil if it does not exist or its record does not decode.
 func (tx *txn) domain(name mail.Domain) (*directory.Domain, error) {

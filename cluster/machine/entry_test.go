@@ -99,6 +99,8 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "relay.Forward.Group")                                     // keeps the released lines of the restore commands
 		without = append(without, "mail.Recipient.Forwarding", "spool.Recipient.Forwarding") // the recorded logs have their keys
 		without = append(without, "spool.DiscardDSN.Reported")                               // keeps the released line
+
+		without = append(without, "relay.Forward.Bindings", "relay.PutForward.Bindings") // the recorded logs have their keys
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)
 		}

@@ -19,7 +19,7 @@ func putForward(tx *txn, c relay.PutForward) error {
 	if err != nil {
 		return err
 	}
-	if updated.SameSettings(old) {
+	if updated.SameSettings(old) && len(c.Bindings) == 0 {
 		return nil
 	}
 	return tx.audit(c.By, "forward add", "account/"+string(c.Login), forwardJSON(c.From, updated), "")

@@ -73,7 +73,9 @@ import (
 //	    DSNs depend on the sender (spool.DSNPolicyVersion); recipients=when-reachable, the default of a new backup MX domain;
 //	    ownership markers are renewed on demand, and change their names (ownership.MarkerStore)
 //	25  release 1.2.0
-//	    failed forwards return their mail, and DSNs hide their destinations (spool.ForwardingVersion)
+//	    failed forwards return their mail, and DSNs hide their destinations (spool.ForwardingVersion);
+//	    forwards record which mailbox a destination means (relay.BindingVersion, directory.ReassignmentVersion);
+//	    the totals of an account's mailboxes are stored
 const ProtocolVersion = 25
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -41,7 +42,7 @@ func (c StartRestore) MinProtocol() int {
 	if c.Account == nil {
 		return 0
 	}
-	return max(c.Account.Account.RequiredProtocol(), c.Account.Filter.Settings.MinProtocol())
+	return max(c.Account.Account.RequiredProtocol(), c.Account.Filter.Settings.MinProtocol(), relay.RestoreProtocol(c.Account.Forwards))
 }
 
 // StartRestoreResult is the result of StartRestore.

@@ -79,15 +79,7 @@ func (c RestoreSettings) MinProtocol() int {
 	if c.Domain.LDAP != nil {
 		protocol = max(protocol, sources.Version)
 	}
-	for _, f := range c.Domain.Forwards {
-		if f.Forward.Group {
-			protocol = max(protocol, relay.OwnerGroupVersion)
-		}
-		if len(f.Forward.To) > relay.MaxForwardTargets {
-			protocol = max(protocol, relay.LargeGroupVersion)
-		}
-	}
-	return protocol
+	return max(protocol, relay.RestoreProtocol(c.Domain.Forwards))
 }
 
 // RestoreSettingsResult is the result of RestoreSettings.

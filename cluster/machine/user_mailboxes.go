@@ -75,6 +75,11 @@ func deleteMailboxes(tx *txn, c directory.RemoveAccount) (done bool, err error) 
 // removeDomainMailboxes removes the mailboxes whose address is in a domain that has left their account, and returns
 // their number. They stay with that account, so that their mail never reaches the domain's next owner.
 func removeDomainMailboxes(tx *txn, d directory.AccountDomain, by string) (int, error) {
+	if tx.Since(directory.ReassignmentVersion) {
+		if err := directory.RecordDomainLoss(tx.Tx, tx.Now, d); err != nil {
+			return 0, err
+		}
+	}
 	mailboxes, err := tx.directory().DomainMailboxes(d, false)
 	if err != nil {
 		return 0, err
@@ -83,7 +88,7 @@ func removeDomainMailboxes(tx *txn, d directory.AccountDomain, by string) (int, 
 	for i, m := range mailboxes {
 		logins[i] = m.Login
 	}
-	return len(mailboxes), cmp.Or(endAccountSessions(tx, logins), directory.RemoveWithDomain(tx.Tx, tx.Now, by, mailboxes, !tx.Since(24)))
+	return len(mailboxes), cmp.Or(endAccountSessions(tx, logins), directory.RemoveWithDomain(tx.Tx, tx.Now, by, mailboxes, tx.directoryProtocol()))
 }
 
 // recoverDomainMailboxes reverses removeDomainMailboxes. A mailbox whose address now has a route stays removed.

@@ -71,6 +71,11 @@ func updateForward(req *web.Request) error {
 		return err
 	case warning != "":
 		note = web.Note{Kind: "look", Text: req.Text("forward.no-domain")}
+		for stored := range req.API.Forwards(req.Ctx, req.Login(), client.Page{}) {
+			if stored.Kind == wire.ForwardUser && len(stored.Removed) > 0 {
+				note.Text = req.Text("forward.resume-hint")
+			}
+		}
 	}
 	return req.RedirectWithNote(req.Base+"/forward", note)
 }

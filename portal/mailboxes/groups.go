@@ -101,14 +101,23 @@ func saveGroup(req *web.Request) error {
 	if len(group.To) == 0 {
 		return renderGroups(req, req.Text("groups.error-invalid"))
 	}
-	warning, err := req.API.Forward(req.Ctx, string(address), group)
-	if err != nil {
+	if err := req.API.PutForward(req.Ctx, string(address), group); err != nil {
 		return renderGroupError(req, err)
 	}
+	forwards, err := accountForwards(req)
+	if err != nil {
+		return err
+	}
+	var skipped []string
+	if i := slices.IndexFunc(forwards, func(f wire.Forward) bool { return f.From == address }); i >= 0 {
+		for _, to := range forwards[i].Stopped {
+			skipped = append(skipped, string(to))
+		}
+	}
 	note := web.Note{Kind: "ok", Text: req.Text("groups.saved", "address", string(address))}
-	if _, members, found := strings.Cut(warning, ": "); found {
+	if len(skipped) > 0 {
 		note.Kind = "look"
-		note.Advice = req.Text("groups.skipped", "members", members)
+		note.Advice = req.Text("groups.skipped", "members", strings.Join(skipped, ", "))
 	}
 	return req.RedirectWithNote(req.Base+"/groups", note)
 }

@@ -33,6 +33,7 @@ func Register(s *web.Site) {
 	s.HandleOwner("GET /groups", showGroups)
 	s.HandleOwner("POST /groups", saveGroup)
 	s.HandleOwner("POST /groups/remove", removeGroup)
+	registerResume(s)
 }
 
 // page is the template data of all pages in this package.

@@ -36,12 +36,15 @@ const (
 
 // groupModel predicts who gets the mail for one domain.
 type groupModel struct {
-	kind      directory.DomainKind
-	routed    []string
-	users     map[string]userState
-	forwards  map[string]relay.PutForward // by the name of the group or user
-	addedAt   map[string]mail.Time        // of forwards
-	removedAt map[string]mail.Time        // of users; only since the upgrade was finalized
+	kind     directory.DomainKind
+	routed   []string
+	users    map[string]userState
+	forwards map[string]relay.PutForward // by the name of the group or user
+
+	// lost has, by forward and destination, the generation of the first mailbox that was removed since the destination
+	// was added and the upgrade was finalized.
+	lost       map[string]map[mail.Address]int
+	generation map[string]int // how often each user has been replaced by a namesake
 }
 
 // finalRecipient is an address in the queue that gets its mail.
@@ -81,16 +84,37 @@ func (m *groupModel) resolve(a mail.Address) (final []finalRecipient, skipped []
 func (m *groupModel) isRemovedMember(forward string, to mail.Address) bool {
 	user := strings.TrimPrefix(to.Local(), aliasPrefix)
 	f := m.forwards[forward]
+	generation, isLost := m.lost[forward][to]
 	switch {
-	case m.users[user] != userRemoved, m.removedAt[user] == 0:
+	case !isLost:
 		return false
-	case f.Group != nil:
-		return true
-	case m.kind == directory.KindPush:
-		return false
+	case m.users[user] != userRemoved:
+		return generation != m.generation[user]
 	}
-	hasOthers := slices.ContainsFunc(f.To, func(other mail.Address) bool { return other != to })
-	return hasOthers || m.addedAt[forward] < m.removedAt[user]
+	return f.Group != nil || m.kind != directory.KindPush
+}
+
+// recordRemoval marks the destinations that mean a user's present mailbox.
+func (m *groupModel) recordRemoval(user string) {
+	for name, f := range m.forwards {
+		for _, to := range f.To {
+			if _, isLost := m.lost[name][to]; !isLost && strings.TrimPrefix(to.Local(), aliasPrefix) == user {
+				m.lost[name][to] = m.generation[user]
+			}
+		}
+	}
+}
+
+// putForward stores a forward. Only the destinations that it already had, and that are not resumed, stay lost.
+func (m *groupModel) putForward(name string, c relay.PutForward, resume []mail.Address) {
+	lost := map[mail.Address]int{}
+	for _, to := range m.forwards[name].To {
+		if generation, isLost := m.lost[name][to]; isLost && slices.Contains(c.To, to) && !slices.Contains(resume, to) {
+			lost[to] = generation
+		}
+	}
+	m.forwards[name] = c
+	m.lost[name] = lost
 }
 
 // queueOf returns the queue of an address without regard to forwards, or "" if it gets no mail as a member.

@@ -54,7 +54,7 @@ type groupSimulation struct {
 func runGroups(seed uint64) [][]byte {
 	sim := &groupSimulation{rng: rand.New(rand.NewPCG(seed, 8)), node: newReplica("node", newMemStore(), nil)}
 	sim.model = groupModel{users: map[string]userState{}, forwards: map[string]relay.PutForward{},
-		addedAt: map[string]mail.Time{}, removedAt: map[string]mail.Time{}}
+		lost: map[string]map[mail.Address]int{}, generation: map[string]int{}}
 	sim.putAccount(directory.Account{Login: school})
 	sim.changeDomain()
 	for range stepsPerRun {
@@ -128,13 +128,18 @@ func (sim *groupSimulation) changeDomain() {
 	must(mustResult[[]directory.PutResult](sim.submit(c, nil))[0].Err())
 }
 
-// changeUser adds, disables, enables, removes or recovers a mailbox.
+// changeUser adds, disables, enables, removes, recovers or replaces a mailbox.
 func (sim *groupSimulation) changeUser() {
 	name := pick(sim.rng, userNames...)
 	a := directory.Account{Login: mail.Login(name), Owner: school, Quota: 1 << 20}
 	a.MailAddresses = []mail.Address{atSchool(name), atSchool(aliasPrefix + name)}
 	if name == fullUser {
 		a.Quota = 1
+	}
+	if sim.model.users[name] == userRemoved && sim.rng.IntN(2) == 0 {
+		must(sim.submit(directory.RemoveAccount{Login: a.Login, By: "op", Purge: true}, nil).Err)
+		delete(sim.model.forwards, name)
+		sim.model.generation[name]++
 	}
 	state := userActive
 	if sim.model.users[name] == userActive {
@@ -146,7 +151,7 @@ func (sim *groupSimulation) changeUser() {
 	case userRemoved:
 		a.Removed = 1
 		if sim.isFinalized() {
-			sim.model.removedAt[name] = sim.now()
+			sim.model.recordRemoval(name)
 		}
 	}
 	sim.putAccount(a)
@@ -196,6 +201,13 @@ func (sim *groupSimulation) changeForward(c relay.PutForward) {
 		return
 	}
 	c.MaxForwards = len(groupNames)
+	var resume []mail.Address
+	if sim.isFinalized() {
+		resume = c.To[:sim.rng.IntN(2)]
+		if err := c.Bind(sim.directory(), sim.now(), machine.ProtocolVersion, resume...); !sim.model.includes(c.To, c.From) {
+			must(err)
+		}
+	}
 	isTooLarge := len(c.To) > relay.MaxForwardTargets && !sim.isFinalized()
 	switch err := sim.submit(c, nil).Err; {
 	case isTooLarge:
@@ -204,13 +216,7 @@ func (sim *groupSimulation) changeForward(c relay.PutForward) {
 		expectErr(err, true, mail.Conflict)
 	default:
 		must(err)
-		sim.model.forwards[name] = c
-		for f := range (relay.Reader{R: sim.node.store}).Forwards(c.Login, &err) {
-			if f.From == "" || f.From == c.From {
-				sim.model.addedAt[name] = f.Added
-			}
-		}
-		must(err)
+		sim.model.putForward(name, c, resume)
 	}
 }
 

@@ -136,6 +136,10 @@ func (r *rollbackTest) work(t *testing.T) (backup string) {
 		s.mustAccept(offlineAddress, message)
 		r.queued = append(r.queued, number)
 	}
+	s.CLI("mailbox", "set", groupMember, "--add-alias", "gone") // must store no totals or reassignment before finalization
+	s.CLI("mailbox", "set", groupMember, "--remove-alias", "gone")
+	s.CLI("forward", "add", groupAddress, "--to", "gone@choir.example,alto@choir.example")
+	s.CLI("forward", "add", groupAddress, "--to", "alto@choir.example,gone@choir.example")
 	s.mustAccept(groupAddress, "Subject: rehearsal\r\n\r\ntext\r\n")
 	r.queueFromCustomer(t)
 	r.forwardTwice(t)

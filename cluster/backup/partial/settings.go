@@ -244,10 +244,10 @@ func (s *settingsReader) withoutStoppedCopies(f *relay.Forward) *relay.Forward {
 	if live, _ := f.WithoutOrphans(s.cluster.Directory()); !f.SameSettings(live) {
 		return f // this cluster has its own record of the former mailbox
 	}
-	rest, _ := f.ForExport(s.dir)
-	if d, _ := s.dir.Lookup(f.From); d.User != nil {
+	rest, _ := f.ForExport(s.dir, s.protocol >= relay.BindingVersion)
+	if d, _ := s.dir.Lookup(f.From); d.User != nil && rest != nil {
 		if m, _ := s.dir.StoredAccount(d.User.Login); m != nil && m.Inactive != "" {
-			rest, _ = f.WithoutCopies(s.dir)
+			rest, _ = rest.WithoutCopies(s.dir)
 		}
 	}
 	return rest

@@ -125,13 +125,13 @@ func putAudit(im *importer, _ *kind, rec *Record) error {
 	return im.Tx.Set(movedAuditKey(im.login, rec.Name), rec.Value)
 }
 
-// exportForward omits orphaned copies, which would restart at the destination.
+// exportForward keeps orphaned copies and removed destinations from restarting in the other cluster.
 func exportForward(x *Exporter, rec *Record) error {
-	f := relay.Forward{Login: x.login, From: mail.Address(rec.Name)}
-	if !bytes.ContainsRune(rec.Name, '@') || kv.Decode(rec.Value, &f) != nil {
-		return nil // a mailbox's own forward and a damaged one move as they are
+	f, err := relay.DecodeForward(x.login, string(rec.Name), rec.Value)
+	if err != nil {
+		return nil // a damaged forward moves as it is
 	}
-	rest, err := f.ForExport(x.dir)
+	rest, err := f.ForExport(x.dir, x.protocol >= relay.BindingVersion)
 	if rest == nil {
 		return cmp.Or(err, errSkip)
 	}

@@ -89,7 +89,7 @@ func (s Source) Plan(ctx context.Context, login mail.Login) (p Plan, err error) 
 // count counts the records, and adds the notes that depend on them.
 func (s Source) count(ctx context.Context, p *Plan) error {
 	state, now := s.Cluster.Spool().R, s.Cluster.Now()
-	x, err := records.NewExporter(s.Cluster.Directory(), p.Login, now)
+	x, err := records.NewExporter(s.Cluster.Directory(), p.Login, now, p.Protocol)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"io"
 
 	"bsmtpd/account/move"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/move/records"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -157,7 +158,11 @@ func (s Source) Export(ctx context.Context, login mail.Login, exportID string, s
 	if err := s.checkClosed(login); err != nil {
 		return Manifest{}, err
 	}
-	x, err := records.NewExporter(s.Cluster.Directory(), login, s.Cluster.Now())
+	active, err := machine.ActiveProtocol(s.Cluster.Spool().R)
+	if err != nil {
+		return Manifest{}, err
+	}
+	x, err := records.NewExporter(s.Cluster.Directory(), login, s.Cluster.Now(), machine.MaxProtocol(active))
 	if err != nil {
 		return Manifest{}, err
 	}

@@ -19,7 +19,8 @@ import (
 
 // ForwardCommand returns "bsmtpd forward".
 func ForwardCommand(a *cli.App) *cobra.Command {
-	return cli.Group("forward", "Manage mail forwarding", "", forwardAdd(a), forwardList(a), forwardRemove(a), forwardImport(a), forwardExport(a))
+	return cli.Group("forward", "Manage mail forwarding", "",
+		forwardAdd(a), forwardList(a), forwardResume(a), forwardRemove(a), forwardImport(a), forwardExport(a))
 }
 
 func forwardAdd(a *cli.App) *cobra.Command {
@@ -38,6 +39,9 @@ If the address has a user mailbox, a forward with --keep stops for destinations 
 the account while that mailbox is disabled, removed or without the address. In the last two
 cases, exports and account moves omit these destinations. To restart them for a new mailbox,
 remove the forward and add it again.
+
+A destination whose mailbox has lost the address stays skipped, even if you repeat it here.
+See "bsmtpd forward resume".
 
 --kind says who else can change the forward:
 
@@ -76,6 +80,37 @@ remove the forward and add it again.
 	}
 	c.Flags().StringSliceVar(&to, "to", nil, "comma-separated destinations; @DOMAIN keeps the local part (repeatable)")
 	c.Flags().BoolVar(&keep, "keep", false, "also deliver a copy to the customer")
+	c.Flags().StringVar(&kind, "kind", "", "kind of forward: provider, group or user")
+	return c
+}
+
+func forwardResume(a *cli.App) *cobra.Command {
+	var to []string
+	var kind string
+	c := &cobra.Command{
+		Use:   "resume ADDRESS|@DOMAIN --to ADDRESS...",
+		Short: "Resume skipped destinations of a group or forward",
+		Long: `A group or forward skips a destination once its mailbox is removed or loses the address,
+so that the next owner of the address does not get that mail. This command delivers to
+the destination again, whoever has the address now. Removing the destination from the
+forward and adding it again has the same effect.`,
+		Example: "  bsmtpd forward resume payroll@firm.example --to bob@firm.example",
+		Args:    cli.ExactArgs("ADDRESS"),
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
+			if len(to) == 0 {
+				return cli.Usagef("specify a destination with --to ADDRESS")
+			}
+			req := wire.ResumeForward{Kind: kind}
+			for _, dest := range to {
+				req.To = append(req.To, mail.Address(dest))
+			}
+			if err := cl.ResumeForward(c.Context(), args[0], req); err != nil {
+				return err
+			}
+			return a.PrintResult(map[string]any{"from": args[0], "resumed": to}, "%s includes %s again", args[0], strings.Join(to, ", "))
+		}),
+	}
+	c.Flags().StringSliceVar(&to, "to", nil, "comma-separated destinations to resume (repeatable)")
 	c.Flags().StringVar(&kind, "kind", "", "kind of forward: provider, group or user")
 	return c
 }

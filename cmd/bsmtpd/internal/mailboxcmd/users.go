@@ -125,6 +125,14 @@ func Show(ctx context.Context, a *cli.App, cl *client.Client, arg string) error 
 	for _, f := range m.Forwards {
 		sheet.Line("forward", f.Describe())
 	}
+	for _, g := range m.Groups {
+		if g.Removed {
+			sheet.Line("skipped by", fmt.Sprintf("%s; to resume: bsmtpd forward resume %s --to %s",
+				g.From, output.ShellQuote(string(g.From)), output.ShellQuote(string(g.To))))
+		} else {
+			sheet.Line("member of", fmt.Sprintf("%s, as %s", g.From, g.To))
+		}
+	}
 	sheet.Line("may send as", strings.Join(m.SendAs, " "))
 	sheet.Line("contact", string(m.Contact))
 	sheet.Line("locale", m.Locale)
