@@ -259,15 +259,16 @@ func (txn *Txn) tryCharge(it Item, size int64) (string, error) {
 	return "", nil
 }
 
-// cancelBounces cancels the pending failure DSNs of e's bounced recipients. If a recipient's DSN has already been
-// sent, it disables further failure DSNs for that recipient.
+// cancelBounces cancels the pending failure DSNs and returns of e's bounced recipients. If a recipient's DSN has
+// already been sent, it disables further failure DSNs for that recipient.
 func (e *TrashEntry) cancelBounces(txn *Txn) error {
-	if len(e.Bounced) == 0 || e.Message.From.IsNull() {
+	mayBePending := !e.Message.From.IsNull() || e.Message.HasForwarding()
+	if len(e.Bounced) == 0 || !mayBePending {
 		return nil
 	}
 	canceled, err := e.removeFromDSNs(txn)
 	wasWithheld := txn.Since(DSNPolicyVersion) && strings.HasPrefix(e.Reason, mail.ForgedNote)
-	if err != nil || wasWithheld {
+	if err != nil || wasWithheld || e.Message.From.IsNull() {
 		return err
 	}
 	for i := range e.Message.To {
