@@ -125,7 +125,8 @@ func (tx *txn) reportNotKept(targets []spool.Target, out *spool.EnqueueResult) e
 		}
 		to := targets[i].To[0]
 		notice := spool.ForwardReport{Kind: spool.ReportNotKept, Source: to.Forwarding.ForwardSource}
-		if err := tx.AddForwardNotice(notice, to.Address, acceptedItems(targets, out)[0]); err != nil {
+		accepted := slices.IndexFunc(out.Targets, func(r spool.TargetResult) bool { return r.Refusal == spool.Accepted })
+		if err := tx.AddForwardNotice(notice, to.Address, acceptedItems(targets, out)[accepted]); err != nil {
 			return err
 		}
 	}
