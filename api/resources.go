@@ -215,7 +215,7 @@ func (s *Server) connectResources() {
 	r.explain = diagnose.ExplainHandler{
 		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
 		Admit: d.Admit, ProbeTimeout: s.probeTimeout, UnmatchedLogins: d.UnmatchedLogins, Tracer: d.Tracer, ProbeOrigin: d.ProbeOrigin,
-		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer,
+		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer, Resolver: d.Resolver,
 	}
 	r.advice = diagnose.AdviceHandler{
 		Node: d.Node, Mailbox: d.Mailbox, Host: d.Host, Hostname: d.Hostname, MaxMessageSize: d.MaxMessageSize,

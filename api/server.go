@@ -74,6 +74,7 @@ type Deps struct {
 	Relay      sending.Relay           // nil if there is no relay
 	Registrar  sending.Registrar       // adds the servers of customers
 	Forwarding sending.Forwarder       // nil if there is no forwarding
+	Resolver   diagnose.Resolver       // may be nil
 	Hasher     identity.PasswordHasher // hashes new passwords
 	Users      identity.UserStore      // portal users and sessions
 	Auth       identity.Authenticator  // verifies portal logins

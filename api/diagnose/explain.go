@@ -38,6 +38,7 @@ type ExplainHandler struct {
 	DNS          domaindns.Monitor // may be nil
 	Rules        RuleStore         // may be nil
 	Tracer       Tracer            // may be nil
+	Resolver     Resolver          // may be nil
 	Host         host.Host
 	Admit        func() error
 	ProbeTimeout func() time.Duration

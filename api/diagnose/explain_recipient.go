@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/endpoint"
@@ -102,8 +103,14 @@ func (e *inboundExplainer) loadRecipient(text string) error {
 	if dest.User != nil && dest.User.Owner == e.acct.Login {
 		e.rcptMailbox = &recipientMailbox{Account: dest.User, to: a}
 		e.rcptMailbox.usage, err = e.h.Node.Quota().Usage(dest.User.Login)
+		e.rcptMailbox.loadForward(e.h.Resolver)
 	}
 	return err
+}
+
+// Resolver finds where the mail for an address goes. forward.Forwarder implements it.
+type Resolver interface {
+	Resolve(to mail.Address) (recipient.Result, error)
 }
 
 // recipientMailbox is the user mailbox of the address in a request.
@@ -111,17 +118,41 @@ type recipientMailbox struct {
 	*directory.Account
 	to    mail.Address
 	usage quota.Usage
+
+	isPaused         bool // its forward is paused; see quota.Overflow
+	forwardsWhenFull bool
+}
+
+// loadForward determines how a full mailbox affects its forward. resolver may be nil.
+func (m *recipientMailbox) loadForward(resolver Resolver) {
+	if resolver == nil {
+		return
+	}
+	res, err := resolver.Resolve(m.to)
+	if err != nil { // other checks report a move or a damaged forward
+		return
+	}
+	_, isActive := res.WithoutPaused()
+	m.isPaused = !isActive
+	m.forwardsWhenFull = !res.NeedsHolderQuota()
 }
 
 // check reports whether the mailbox accepts mail.
 func (m *recipientMailbox) check() wire.Check {
 	const name = "user-mailbox"
 	address := m.PrimaryAddress()
+	freeSpace := fmt.Sprintf("the user must delete mail, or raise the quota: bsmtpd mailbox set %s --quota SIZE", address)
 	switch {
 	case m.Inactive != "":
 		return endpoint.NewCheck(name, wire.Bad, fmt.Sprintf("see: bsmtpd mailbox show %s", address), "mail for %s is rejected: mailbox %s is disabled: %s", m.to, address, m.Inactive)
+	case m.isPaused:
+		return endpoint.NewCheck(name, wire.Bad, freeSpace,
+			"mail for %s is deferred: messages that could not be forwarded were returned, and exceed the quota", m.to)
+	case m.usage.Bytes >= m.Quota && m.forwardsWhenFull:
+		return endpoint.NewCheck(name, wire.Warn, freeSpace,
+			"mail for %s is forwarded without a copy: mailbox %s has reached its quota of %s", m.to, address, mail.Size(m.Quota))
 	case m.usage.Bytes >= m.Quota:
-		return endpoint.NewCheck(name, wire.Bad, fmt.Sprintf("the user must delete mail, or raise the quota: bsmtpd mailbox set %s --quota SIZE", address),
+		return endpoint.NewCheck(name, wire.Bad, freeSpace,
 			"mail for %s is not accepted: mailbox %s has reached its quota of %s", m.to, address, mail.Size(m.Quota))
 	}
 	return endpoint.NewCheck(name, wire.OK, "", "%s leads to mailbox %s, which uses %s of %s", m.to, address, mail.Size(m.usage.Bytes), mail.Size(m.Quota))
