@@ -97,3 +97,35 @@ func (d *PendingDSN) Returned(to mail.Address) EnqueueFiltered {
 		Copies:  []Copy{{PrependHeaders: d.PrependHeaders, SkipBytes: d.SkipBytes}},
 	}
 }
+
+// FindForwarded returns the ID of a message that may yet be returned to one of the logins, or 0 if there is none. It
+// searches the outbound queues and the pending DSNs, and skips undecodable records.
+func (r Reader) FindForwarded(logins []mail.Login) (id mail.ID, err error) {
+	isTheirs := func(f *mail.Forwarding) bool { return f != nil && slices.Contains(logins, f.Login) }
+	for q := range r.Queues(outboundPrefix, &err) {
+		if !q.Name.IsOutbound() {
+			break
+		}
+		var scanErr error
+		for msg := range r.Messages(q.Name, 0, &scanErr) {
+			if slices.ContainsFunc(msg.To, func(to Recipient) bool { return isTheirs(to.Forwarding) }) {
+				return msg.ID, nil
+			}
+		}
+		if scanErr != nil && !isUndecodable(scanErr) {
+			return 0, scanErr
+		}
+	}
+	if err != nil && !isUndecodable(err) {
+		return 0, err
+	}
+	var scanErr error
+	lower, upper := prefixRange([]byte(dsnPrefix))
+	for k, v := range r.R.Scan(lower, upper, &scanErr) {
+		dsn, err := decodeDSN(k, v)
+		if err == nil && slices.ContainsFunc(dsn.To, func(to DSNRecipient) bool { return isTheirs(to.Forwarding) }) {
+			return dsn.Key.ID, nil
+		}
+	}
+	return 0, scanErr
+}

@@ -115,7 +115,27 @@ func (s *Service) EndForwarding(ctx context.Context, login mail.Login, force boo
 	if err := s.checkOwner(ctx, o); err != nil {
 		return err
 	}
+	if o.Phase == move.Forwarding && !force {
+		if err := s.checkNoForwardedMail(login); err != nil {
+			return err
+		}
+	}
 	return command.Do(ctx, s.deps.Cluster, move.End{Ref: o.Ref, Force: force, By: by})
+}
+
+// checkNoForwardedMail returns an error if the forwards of an account or its users still have outbound mail here. Without
+// the account, such a message could not be returned if it fails.
+func (s *Service) checkNoForwardedMail(login mail.Login) error {
+	users, err := s.deps.Cluster.Directory().MailboxLogins(login)
+	if err != nil {
+		return err
+	}
+	id, err := s.deps.Cluster.Spool().FindForwarded(append(users, login))
+	if err != nil || id == 0 {
+		return err
+	}
+	return mail.Fail(mail.Conflict, fmt.Sprintf("message %s, from a forward of account %s, is still queued here and could be lost; "+
+		`try again later, or first run "bsmtpd queue bounce %[1]s"`, id, login))
 }
 
 // dropSources ends, at the destination, the moves of an account whose sources are silent, and reports whether there

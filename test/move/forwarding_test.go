@@ -135,3 +135,22 @@ func TestForwardingSurvivesLostRepliesAndAFullAccount(t *testing.T) {
 		}
 	}
 }
+
+func TestAFailedForwardReturnsToTheMovedAccount(t *testing.T) {
+	fx := newFixture(t)
+	fx.source.CLI("forward", "add", mailboxAddress, "--to", "jan@home.example")
+	fx.source.CLI("delivery", "suspend", "out/home.example")
+	original := "From: anna@sender.example\r\n\r\nHello.\r\n"
+	mustSend(t, fx.source, original)
+	fx.source.CLI(fx.moveArgs()...)
+	expectFailure(t, fx.source.Try("account", "move", login, "--end-forwarding"), "queue bounce")
+
+	fx.source.CLI("queue", "bounce", "--queue", "out/home.example")
+	harness.Until(t, "the message and its report are forwarded", func() bool {
+		return strings.Contains(fx.source.CLI("account", "show", login), "2 forwarded, 0 waiting")
+	})
+	fx.source.CLI("account", "move", login, "--end-forwarding")
+	if got := fetchAll(t, fx.destination); len(got) != 2 || !strings.HasSuffix(got[0], original) {
+		t.Errorf("the destination has %q", got)
+	}
+}
