@@ -31,7 +31,7 @@ func (fx *fixture) protocol() (int, error) {
 	if fx.unfinalized.Load() {
 		return spool.SeparateCopiesVersion - 1, nil
 	}
-	return spool.SeparateCopiesVersion, nil
+	return spool.ForwardingVersion, nil
 }
 
 // addForwards creates an SRS key and the given forwards, each written as "from > to to keep".

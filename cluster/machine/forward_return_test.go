@@ -1,0 +1,132 @@
+package machine
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"bsmtpd/account/move"
+	"bsmtpd/mail"
+	"bsmtpd/server/intake"
+	"bsmtpd/spool"
+)
+
+const (
+	homeQueue   spool.QueueName = "out/home.example"
+	returnQueue spool.QueueName = "mailbox/a"
+)
+
+// failForward forwards a message for account a to q, where it is rejected, and returns the pending DSNs.
+func (f *moveFixture) failForward(q spool.QueueName, change func(*spool.EnqueueFiltered, *mail.Recipient)) []spool.PendingDSN {
+	f.t.Helper()
+	m := spool.EnqueueFiltered{Enqueue: enqueueOf("text", q)}
+	m.Enqueue.Envelope.From = "eva@world.example"
+	to := &m.Enqueue.Targets[0].To[0]
+	to.Forwarding = &mail.Forwarding{
+		ForwardSource: mail.ForwardSource{Login: "a", Created: f.record("a").Created, Forward: "info@a.example"},
+		Rcpts:         []mail.ForwardedRcpt{{Address: "info@a.example", Copies: 1}},
+	}
+	change(&m, to)
+	c := cmd(intake.Message{Mail: m})
+	c.data = []byte("text")
+	f.settle(q, f.do(c).(spool.EnqueueResult).ID, spool.Failed, "no")
+	return f.pendingDSNs()
+}
+
+func fromVerified(*spool.EnqueueFiltered, *mail.Recipient)        {}
+func fromUnverified(_ *spool.EnqueueFiltered, to *mail.Recipient) { to.Forwarding.Unverified = true }
+func fromNull(m *spool.EnqueueFiltered, _ *mail.Recipient)        { m.Enqueue.Envelope.From = mail.Null }
+
+func (f *moveFixture) pendingDSNs() []spool.PendingDSN {
+	dsns, err := spool.Reader{R: f.db}.PendingDSNs(spool.DSNKey{}, 10)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return dsns
+}
+
+// reportCmd settles a pending DSN with a message that exceeds the quota of account a.
+func reportCmd(key spool.DSNKey) Command {
+	report := strings.Repeat("x", 2000)
+	e := enqueueOf(report, returnQueue)
+	e.SettlesDSN = &key
+	c := cmd(intake.Message{Source: intake.Notice, Mail: spool.EnqueueFiltered{Enqueue: e}})
+	c.data = []byte(report)
+	return c
+}
+
+func TestAReturnWaitsForAMoveAndIsStoredOnce(t *testing.T) {
+	f := newMoveFixture(t)
+	report := reportCmd(f.failForward(homeQueue, fromUnverified)[0].Key)
+	f.closeAccount()
+	f.wantError(report, mail.Limit, "being moved")
+	f.do(cmd(move.StartForwarding{Ref: f.ref}))
+	f.do(report)
+	f.wantError(report, mail.NotFound, "no longer pending")
+	if n := f.count(returnQueue); n != 2 {
+		t.Errorf("the mailbox has %d messages, want the original and the report", n)
+	}
+	f.verify()
+}
+
+func TestAReturnDoesNotReachTheNextHolderOfALogin(t *testing.T) {
+	f := newMoveFixture(t)
+	dsns := f.failForward(homeQueue, func(_ *spool.EnqueueFiltered, to *mail.Recipient) {
+		to.Notify = mail.NotifyNever
+		to.Forwarding.Created--
+	})
+	f.wantError(reportCmd(dsns[0].Key), mail.Conflict, "no longer exists")
+}
+
+func TestADiscardedDSNReturnsItsForwardedCopy(t *testing.T) {
+	for reported, want := range map[bool]int{false: 1, true: 0} {
+		f := newMoveFixture(t)
+		f.do(cmd(spool.DiscardDSN{Key: f.failForward(homeQueue, fromVerified)[0].Key, Reported: reported}))
+		returns := slices.DeleteFunc(f.pendingDSNs(), func(dsn spool.PendingDSN) bool { return !dsn.IsReturn() })
+		if len(returns) != want {
+			t.Errorf("reported is %t: %d returns, want %d", reported, len(returns), want)
+		}
+		f.verify()
+	}
+}
+
+func TestForgedSpamAndRejectionsByTheOwnServerAreNotReturned(t *testing.T) {
+	f := newMoveFixture(t)
+	f.do(accountCmd("bb", 1000))
+	f.failForward("account/a", fromNull)
+	dsns := f.failForward("account/bb", func(m *spool.EnqueueFiltered, to *mail.Recipient) {
+		to.Notify = mail.NotifyNever
+		m.Copies = []spool.Copy{{PrependHeaders: "X-Bsmtpd-Filter: v=1; " + spool.ForgedParam + ";\r\n"}}
+	})
+	if len(dsns) != 0 {
+		t.Errorf("pending: %+v", dsns)
+	}
+	if dsns := f.failForward("account/bb", fromNull); len(dsns) != 1 {
+		t.Errorf("pending after another customer's rejection: %+v", dsns)
+	}
+}
+
+func TestOnlyTheBounceOfACustomersOwnMailExceedsTheirQuota(t *testing.T) {
+	for _, authenticated := range []bool{false, true} {
+		f := newMoveFixture(t)
+		dsns := f.failForward(homeQueue, func(m *spool.EnqueueFiltered, _ *mail.Recipient) { m.Authenticated = authenticated })
+		if out := f.do(reportCmd(dsns[0].Key)).(spool.EnqueueResult); (out.ID != 0) != authenticated {
+			t.Errorf("authenticated is %t: %+v", authenticated, out)
+		}
+	}
+}
+
+func TestADowngradeLeavesNoForwardingInPendingDSNs(t *testing.T) {
+	f := newMoveFixture(t)
+	f.failForward(homeQueue, fromVerified)
+	f.failForward(homeQueue, fromUnverified)
+	f.failForward(homeQueue, fromNull)
+	for range 20 {
+		f.do(cmd(Downgrade{By: "op", Limit: DowngradeBatch}))
+	}
+	dsns := f.pendingDSNs()
+	isNewer := func(dsn spool.PendingDSN) bool { return dsn.Report != nil || dsn.HasForwarding() }
+	if len(dsns) != 2 || slices.ContainsFunc(dsns, isNewer) {
+		t.Errorf("pending: %+v", dsns)
+	}
+}
