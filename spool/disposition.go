@@ -21,7 +21,7 @@ const (
 // Disposition describes what happened to some recipients of a message in one queue.
 type Disposition struct {
 	Item        Item
-	Owner       mail.Login // the account that owns the queue or sent the message; empty if there is none
+	Owner       mail.Login // see OwnerOf
 	Kind        DispositionKind
 	To          []mail.Address
 	By          string        // the remote server or the acting user; empty for an automatic action
@@ -60,7 +60,7 @@ func (txn *Txn) reportDisposition(msg *Message, kind DispositionKind, to []Recip
 	if !msg.Tracked || txn.OnDisposition == nil || len(to) == 0 {
 		return nil
 	}
-	d := Disposition{Item: Item{Queue: msg.Queue, ID: msg.ID}, Owner: msg.owner(), Kind: kind, To: make([]mail.Address, len(to)), By: by, Reason: reason, Arrived: msg.Arrived}
+	d := Disposition{Item: Item{Queue: msg.Queue, ID: msg.ID}, Owner: msg.ownerFor(to), Kind: kind, To: make([]mail.Address, len(to)), By: by, Reason: reason, Arrived: msg.Arrived}
 	for i := range to {
 		d.To[i] = to[i].Address
 	}
@@ -69,13 +69,13 @@ func (txn *Txn) reportDisposition(msg *Message, kind DispositionKind, to []Recip
 
 // reportSettled calls Txn.OnDisposition for delivered and failed recipients. Consecutive recipients with the same
 // status and reply are reported together.
-func reportSettled(txn *Txn, msg *Message, settled []RecipientResult, remote string, lastFailure FailedAttempt) error {
+func reportSettled(txn *Txn, msg *Message, owner mail.Login, settled []RecipientResult, remote string, lastFailure FailedAttempt) error {
 	if !msg.Tracked || txn.OnDisposition == nil {
 		return nil
 	}
 	for len(settled) > 0 {
 		first := settled[0]
-		d := Disposition{Item: Item{Queue: msg.Queue, ID: msg.ID}, Owner: msg.owner(), By: remote, Reason: first.Reply.String(), Arrived: msg.Arrived}
+		d := Disposition{Item: Item{Queue: msg.Queue, ID: msg.ID}, Owner: owner, By: remote, Reason: first.Reply.String(), Arrived: msg.Arrived}
 		if first.Status == Failed {
 			d.Kind = DispositionBounced
 			d.Reason = txn.rejectionNote(msg) + d.Reason
@@ -95,9 +95,26 @@ func reportSettled(txn *Txn, msg *Message, settled []RecipientResult, remote str
 	return nil
 }
 
-func (m *Message) owner() mail.Login {
-	if login := m.Queue.Login(); login != "" || m.Sender == nil {
+// Owner returns the account or user mailbox whose mail the message is, or "" if there is none; see OwnerOf.
+func (m *Message) Owner() mail.Login { return m.ownerFor(m.To) }
+
+// ownerFor is Owner for recipients that may already have been removed from the message.
+func (m *Message) ownerFor(to []Recipient) mail.Login {
+	if len(to) == 0 {
+		return OwnerOf(m.Queue, m.Sender, nil)
+	}
+	return OwnerOf(m.Queue, m.Sender, to[0].Forwarding)
+}
+
+// OwnerOf returns the login whose mail a copy is, and whose history records it: the owner of its queue, or else of the
+// forward that produced it, or else its sender. It returns "" for the server's own outbound mail. f describes any of the
+// recipients, because outbound recipients share a copy only if they have passed the same forwards.
+func OwnerOf(q QueueName, sender *Sender, f *mail.Forwarding) mail.Login {
+	if login := q.Login(); login != "" || sender == nil {
 		return login
 	}
-	return m.Sender.Login
+	if f != nil {
+		return f.Login
+	}
+	return sender.Login
 }

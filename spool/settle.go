@@ -71,6 +71,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 	var bounced []Recipient // permanently rejected recipients
 	var settled []RecipientResult
 	changed, deferred, unreadable := false, false, false
+	owner := msg.Owner() // depends on the recipients, which are removed below
 	lastFailure := lastFailedAttempt(q, &msg, prevAttempt)
 	for _, rr := range res.To {
 		i := slices.IndexFunc(msg.To, func(r Recipient) bool { return r.Address == rr.Address })
@@ -119,7 +120,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 			return false, 0, err
 		}
 	}
-	if err := reportSettled(txn, &msg, settled, res.Remote, lastFailure); err != nil {
+	if err := reportSettled(txn, &msg, owner, settled, res.Remote, lastFailure); err != nil {
 		return false, 0, err
 	}
 	if deferred {

@@ -129,3 +129,28 @@ func FromHistoryEvent(id mail.ID, e *history.Event) Event {
 	}
 	return Event{Kind: Kind(kind.String()), MessageID: id.String(), To: e.To, By: e.By, Reason: e.Text}
 }
+
+// isAttempt reports whether the event comes from FromAttempt.
+func (e *Event) isAttempt() bool { return e.Verdict != "" }
+
+// IsFrom reports whether the event was published for a given history entry of its message.
+func (e *Event) IsFrom(entry history.Entry) bool {
+	if e.isAttempt() {
+		return e.Outbound == entry.Outbound && slices.Equal(e.To, entry.To)
+	}
+	return slices.ContainsFunc(entry.Events, func(event history.Event) bool {
+		published := FromHistoryEvent(entry.AttemptID.ID, &event)
+		return e.Kind == published.Kind && e.Reason == published.Reason && slices.Equal(e.To, published.To)
+	})
+}
+
+// AsEntry returns a history entry with only the recipients and the outcome of this event, whose message has the given ID.
+func (e *Event) AsEntry(id history.AttemptID) history.Entry {
+	a := history.Attempt{To: e.To, Outbound: e.Outbound}
+	if e.isAttempt() {
+		a.Verdict, _ = history.ParseVerdict(e.Verdict) // FromAttempt stores a valid name
+		return history.NewEntry(id, a)
+	}
+	kind, _ := history.ParseEventKind(string(e.Kind)) // as does FromHistoryEvent
+	return history.NewEntry(id, a, history.Event{Kind: kind, To: e.To, By: e.By, Text: e.Reason})
+}

@@ -2,13 +2,13 @@ package recipient
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-	"bsmtpd/spool/history"
 )
 
 // Result is the outcome of resolving one address.
@@ -105,11 +105,12 @@ func (r Result) Only(keep func(relay.Target) bool) Result {
 		return r
 	}
 	x := &relay.Expansion{Via: r.Expansion.Via, Users: r.Expansion.Users, Skipped: slices.Clip(r.Expansion.Skipped)}
+	x.SkippedVia = maps.Clone(r.Expansion.SkippedVia)
 	for _, t := range r.Expansion.Targets {
 		if keep(t) {
 			x.Targets = append(x.Targets, t)
 		} else {
-			x.Skipped = append(x.Skipped, t.To)
+			x.Skip(t.To, t.Via)
 		}
 	}
 	r.Expansion = x
@@ -131,7 +132,7 @@ func (r *Result) WithinAccount() Result {
 	isOwn := func(t relay.Target) bool { return r.IsOwn(t.Destination) }
 	if x := r.Expansion; x != nil && slices.ContainsFunc(x.Targets, func(t relay.Target) bool { return !isOwn(t) }) {
 		users := slices.DeleteFunc(slices.Clone(x.Users), func(t relay.Target) bool { return x.Includes(t.To) })
-		res.Expansion = &relay.Expansion{Via: x.Via, Targets: slices.Concat(x.Targets, users), Skipped: x.Skipped}
+		res.Expansion = &relay.Expansion{Via: x.Via, Targets: slices.Concat(x.Targets, users), Users: x.Users, Skipped: x.Skipped, SkippedVia: x.SkippedVia}
 	}
 	return res.Only(isOwn)
 }
@@ -189,19 +190,6 @@ func (r *Result) aliasTarget() *directory.AliasTarget {
 		return nil
 	}
 	return &directory.AliasTarget{Address: t.To, Destination: t.Destination}
-}
-
-// Record returns the history record of a forwarded address.
-func (r *Result) Record() history.Forward {
-	record := history.Forward{Login: r.Holder().Login, From: r.Address, Skipped: r.Expansion.Skipped}
-	for _, t := range r.Expansion.Targets {
-		if t.To == r.Address {
-			record.KeepCopy = true
-		} else {
-			record.To = append(record.To, t.To)
-		}
-	}
-	return record
 }
 
 // AddTo adds the recipient to the target of its queue, unless it is already there, and appends that target if it is

@@ -17,6 +17,8 @@ type Expansion struct {
 	Users   []Target       // the user mailboxes whose own forwards were followed; for a member, any forward is its own
 	Skipped []mail.Address // destinations that get no copy, such as disabled and removed ones
 
+	SkippedVia map[mail.Address][]mail.Address // the part of Via that leads to each of Skipped
+
 	// IsAlias is set if the address exists only through forwards of whole domains, each to one other domain.
 	IsAlias bool
 
@@ -38,6 +40,15 @@ type Target struct {
 	IsKeptCopy bool // as in mail.Forwarding
 
 	sourceOwner mail.Login // the account of Source, if that is a user mailbox
+}
+
+// Skip records a destination that gets no copy, and the forwarded addresses that lead to it.
+func (x *Expansion) Skip(a mail.Address, via []mail.Address) {
+	if x.SkippedVia == nil {
+		x.SkippedVia = map[mail.Address][]mail.Address{}
+	}
+	x.Skipped = append(x.Skipped, a)
+	x.SkippedVia[a] = via
 }
 
 // HasRemoteTarget reports whether any target is a remote address.
@@ -482,7 +493,7 @@ func (x *expander) addTarget(a mail.Address, d directory.Destination) bool {
 // skip records a destination that gets no copy, and returns false.
 func (x *expander) skip(a mail.Address) bool {
 	if len(x.result.Skipped) < MaxExpansionTargets && !slices.Contains(x.result.Skipped, a) {
-		x.result.Skipped = append(x.result.Skipped, a)
+		x.result.Skip(a, x.branch.Via)
 	}
 	return false
 }

@@ -118,9 +118,10 @@ func (h *SenderHandler) findByQueueID(c endpoint.Caller, step hop) (*wire.Histor
 	}
 	entries, err := h.Node.History().Lookup(history.AttemptID{ID: step.id}, c.Account)
 	var found *wire.HistoryRow
+	view := tracking.NewView(h.Node.Directory(), h.Node.History(), c)
 	for _, e := range entries {
 		delay := e.At.Std().Sub(step.at)
-		if e.Client != step.client || delay < -maxClockSkew || delay > slices.Max(searchWindows) || tracking.HidesEntry(h.Node.Directory(), c, &e) {
+		if e.Client != step.client || delay < -maxClockSkew || delay > slices.Max(searchWindows) || !view.FilterEntry(&e) {
 			continue
 		}
 		if row := tracking.EntryToWire(&e); found == nil || row.Sent { // a complaint is about the sender
@@ -138,13 +139,14 @@ func (h *SenderHandler) findAccepted(c endpoint.Caller, step hop, to string, win
 	if to != "" {
 		q.To = history.NewPattern(to)
 	}
+	tracking.NewView(h.Node.Directory(), h.Node.History(), c).Restrict(q)
 	page, err := h.Node.History().Search(q, history.Cursor{}, maxCandidates)
 	if err != nil {
 		return nil, err
 	}
 	var last *wire.HistoryRow
 	for _, e := range slices.Backward(page.Entries) { // oldest first
-		if row := tracking.EntryToWire(&e); row.State != "refused" && !tracking.HidesEntry(h.Node.Directory(), c, &e) {
+		if row := tracking.EntryToWire(&e); row.State != "refused" {
 			if last = &row; !row.Time.Before(step.at) {
 				break
 			}

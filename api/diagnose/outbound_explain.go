@@ -14,6 +14,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/queues"
+	"bsmtpd/api/tracking"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
@@ -58,6 +59,7 @@ type outboundExplainer struct {
 	acct      *directory.Account
 	mailboxes []mail.Login // the account's user mailboxes, in order
 	caller    endpoint.Caller
+	view      *tracking.View
 	id        mail.ID // the message named in the request; 0 if there is none
 
 	queues     []outboundQueue
@@ -84,6 +86,7 @@ func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
 	Locale  string `query:"locale" enum:"en,nl" doc:"add customer-facing text in this language"`
 }) (*endpoint.Response[wire.RelayExplain], error) {
 	e := &outboundExplainer{h: h, now: h.Node.Now(), subject: strings.TrimSpace(in.Subject), caller: endpoint.CallerOf(ctx), heldByRule: map[rulebook.ID]int64{}}
+	e.view = tracking.NewView(h.Node.Directory(), h.Node.History(), e.caller)
 	login, err := e.resolveAccount()
 	if err != nil {
 		return nil, err
@@ -204,13 +207,21 @@ func (e *outboundExplainer) findOwner() (mail.Login, error) {
 	names, err := node.Spool().QueuesContaining(id)
 	for _, q := range names {
 		m, ok, merr := node.Spool().Message(q, id)
-		if merr == nil && ok && queues.SenderAccount(e.h.Node.Directory(), &m) != "" {
+		if merr == nil && ok && e.canFind(&m) {
 			e.id = id
 			return m.Sender.Login, nil
 		}
 		err = cmp.Or(err, merr)
 	}
 	return "", err
+}
+
+// canFind reports whether m is an existing customer's outbound message that the caller may see.
+func (e *outboundExplainer) canFind(m *spool.Message) bool {
+	if m.Sender == nil || !e.caller.CanSee(m.Sender.Login) {
+		return false
+	}
+	return queues.SenderAccount(e.h.Node.Directory(), m) != "" && e.view.ShowsOutbound(m)
 }
 
 func loginOfAccount(a *directory.Account) mail.Login {
@@ -236,7 +247,7 @@ func (e *outboundExplainer) findByMessageID() (login mail.Login, err error) {
 			if scanned++; scanned > maxMessageScan {
 				return "", err
 			}
-			if m.Sender == nil || e.caller.Account != "" && !e.caller.CanSee(m.Sender.Login) || queues.SenderAccount(e.h.Node.Directory(), &m) == "" {
+			if !e.canFind(&m) {
 				continue
 			}
 			if opened++; opened > maxHeaderScan {
@@ -277,12 +288,15 @@ func (e *outboundExplainer) scanQueues() error {
 			break
 		}
 		stats := outboundQueue{Queue: q}
+		if e.caller.Account != "" && !q.LastOutcome.IsFailure() {
+			stats.LastReason = "" // it may be the reply to someone else's message
+		}
 		for m := range rd.Messages(q.Name, 0, &err) {
 			if n++; n > maxMessageScan {
 				e.partial = true
 				break
 			}
-			if m.Sender == nil || !e.covers(m.Sender.Login) || e.acct.LocalAfter(m.Arrived) {
+			if m.Sender == nil || !e.covers(m.Sender.Login) || e.acct.LocalAfter(m.Arrived) || !e.view.ShowsOutbound(&m) {
 				continue
 			}
 			if stats.messages++; stats.oldest == 0 {

@@ -160,8 +160,9 @@ func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoin
 		return nil, err
 	}
 	out := wire.Events{Events: make([]wire.Event, 0, len(page.Events)), Next: page.Next.Cursor(f.Login), More: page.More}
+	view := NewView(h.Node.Directory(), h.Node.History(), endpoint.CallerOf(ctx))
 	for i := range page.Events {
-		if !h.hidesEvent(endpoint.CallerOf(ctx), &page.Events[i]) {
+		if view.FilterEvent(&page.Events[i]) {
 			out.Events = append(out.Events, h.eventToWire(f.Login, &page.Events[i]))
 		}
 	}
@@ -255,12 +256,4 @@ func (h *EventHandler) eventToWire(login mail.Login, e *events.Event) wire.Event
 		d.Until = until
 	}
 	return wire.Event{ID: e.Position.Cursor(login), Type: string(e.Kind), Timestamp: at.Std(), Account: login, Data: d}
-}
-
-// hidesEvent is like HidesEntry, for an event.
-func (h *EventHandler) hidesEvent(c endpoint.Caller, e *events.Event) bool {
-	if c.Partner == "" || e.Outbound || e.Kind == events.Refused || e.Kind == events.Deferred || e.Kind == events.Quarantined {
-		return false
-	}
-	return allInMailbox(h.Node.Directory(), e.To)
 }

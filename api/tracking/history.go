@@ -53,6 +53,7 @@ func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
+	NewView(h.Node.Directory(), h.Node.History(), endpoint.CallerOf(ctx)).Restrict(q)
 	cursor, err := parseHistoryCursor(in.After)
 	if err != nil {
 		return nil, err
@@ -69,9 +70,6 @@ func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
 				return err
 			}
 			for i := range page.Entries {
-				if HidesEntry(h.Node.Directory(), endpoint.CallerOf(ctx), &page.Entries[i]) {
-					continue
-				}
 				if err := emit(h.historyRow(endpoint.CallerOf(ctx), &page.Entries[i])); err != nil {
 					return err
 				}
@@ -236,8 +234,9 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 		return nil, err
 	}
 	var out wire.History
+	view := NewView(h.Node.Directory(), h.Node.History(), endpoint.CallerOf(ctx))
 	for i := range entries {
-		if HidesEntry(h.Node.Directory(), endpoint.CallerOf(ctx), &entries[i]) {
+		if !view.FilterEntry(&entries[i]) {
 			continue
 		}
 		row := h.historyRow(endpoint.CallerOf(ctx), &entries[i])
@@ -361,22 +360,4 @@ func addressStrings(addrs []mail.Address) (out []string) {
 		out = append(out, string(a))
 	}
 	return out
-}
-
-// HidesEntry reports whether a history entry is hidden from the caller because its message went into the mailbox.
-// The entries of rejected and quarantined mail stay visible.
-func HidesEntry(dir directory.Reader, c endpoint.Caller, e *history.Entry) bool {
-	if c.Partner == "" || e.Outbound || e.State == history.StateRefused || e.State == history.StateQuarantined || e.State == history.StateExpired {
-		return false
-	}
-	return allInMailbox(dir, e.To)
-}
-
-// allInMailbox reports whether there are recipients, and mail for each of them is stored in a mailbox instead of
-// being pushed. A recipient that cannot be looked up counts as stored.
-func allInMailbox(dir directory.Reader, recipients []mail.Address) bool {
-	return len(recipients) > 0 && !slices.ContainsFunc(recipients, func(to mail.Address) bool {
-		dest, err := dir.Lookup(to)
-		return err == nil && !dest.InMailbox()
-	})
 }

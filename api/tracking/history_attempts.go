@@ -32,6 +32,13 @@ func (h *HistoryHandler) attemptEvents(ctx context.Context, e *history.Entry, ro
 	if err != nil || e.State != history.StateWaiting {
 		return out, err
 	}
+	if endpoint.CallerOf(ctx).Partner == "" && !e.Outbound {
+		deferred, err := h.deferredForwards(e)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, deferred...)
+	}
 	hits, err := h.Search.ByID(endpoint.CallerOf(ctx), e.AttemptID.ID)
 	for i := range hits {
 		match := &hits[i]
@@ -48,6 +55,24 @@ func (h *HistoryHandler) attemptEvents(ctx context.Context, e *history.Entry, ro
 		}
 	}
 	return out, err
+}
+
+// deferredForwards returns a "tried" event with the reply for each forwarded copy that a remote server has deferred.
+func (h *HistoryHandler) deferredForwards(e *history.Entry) (out []wire.HistoryEvent, err error) {
+	hits, err := h.Search.ByID(endpoint.Caller{}, e.AttemptID.ID) // customers cannot list outbound queues
+	for i := range hits {
+		m := &hits[i]
+		if m.QueueRecord == nil || !m.Queue.IsOutbound() || m.Owner() != e.Login {
+			continue
+		}
+		for _, to := range m.To {
+			if to.LastReply.Code != 0 {
+				out = append(out, wire.HistoryEvent{Time: m.QueueRecord.LastAttempt.Std(), What: "tried",
+					Recipients: []string{string(to.Address)}, Times: int64(max(m.Attempts, 1)), Words: to.LastReply.String()})
+			}
+		}
+	}
+	return out, endpoint.IgnoreCorrupt(err)
 }
 
 // lastFailureEvents returns a "tried" event for the last failure before each delivery. Recipients with the same

@@ -27,9 +27,10 @@ func (tx *txn) enqueueTracked(c *intake.Message, body []byte) (spool.EnqueueResu
 		tx.Flow.Rejected++
 		id = tx.NewID()
 	}
-	mains := mainTargets(c, &out)
+	mains := tx.mainTargets(c, &out)
+	hops := tx.forwardHops(c)
 	for i := range c.Mail.Enqueue.Targets {
-		login := targetOwner(c, i)
+		login := tx.targetOwner(c, i)
 		if login == "" || out.Targets[i].Refusal == spool.NoAccount {
 			continue
 		}
@@ -46,11 +47,11 @@ func (tx *txn) enqueueTracked(c *intake.Message, body []byte) (spool.EnqueueResu
 			}
 			continue
 		}
-		if err := tx.recordArrival(c, &out, covered, cmp.Or(out.Targets[i].ID, id), isMain); err != nil {
+		if err := tx.recordArrival(c, hops, &out, covered, cmp.Or(out.Targets[i].ID, id), isMain); err != nil {
 			return out, err
 		}
 	}
-	return out, tx.recordForwardOnly(c, mains, id)
+	return out, tx.recordForwardOnly(c, hops, mains, id)
 }
 
 // ownerExists reports whether the account that owns a message in q still exists. An account's own queues are
@@ -66,27 +67,49 @@ func (tx *txn) ownerExists(login mail.Login, q spool.QueueName) (bool, error) {
 	return a != nil, err
 }
 
-// targetOwner returns the account in whose history target i is recorded: the owner of the queue, or else the
-// sending account. It returns "" if there is neither.
-func targetOwner(c *intake.Message, i int) mail.Login {
-	login := c.Mail.Enqueue.Targets[i].Queue.Login()
-	if login == "" && i < len(c.Mail.Copies) && c.Mail.Copies[i].Sender != nil {
-		return c.Mail.Copies[i].Sender.Login
+// targetOwner returns the login in whose history target i is recorded, or "" if there is none.
+func (tx *txn) targetOwner(c *intake.Message, i int) mail.Login {
+	t := &c.Mail.Enqueue.Targets[i]
+	var sender *spool.Sender
+	if i < len(c.Mail.Copies) {
+		sender = c.Mail.Copies[i].Sender
 	}
-	return login
+	return spool.OwnerOf(t.Queue, sender, tx.forwardingOf(t))
+}
+
+// forwardingOf returns the Forwarding with which the first recipient of a target is stored.
+func (tx *txn) forwardingOf(t *spool.Target) *mail.Forwarding {
+	if len(t.To) == 0 || !tx.Since(spool.ForwardingVersion) {
+		return nil
+	}
+	return t.To[0].Forwarding
+}
+
+// isSentBy reports whether target i is mail that the login of the attempt a has sent. A copy from a user's forward never
+// is, and one from an account's forward only if that account submitted the message.
+func (tx *txn) isSentBy(a *history.Attempt, c *intake.Message, i int) bool {
+	t := &c.Mail.Enqueue.Targets[i]
+	if !t.Queue.IsOutbound() {
+		return false
+	}
+	sender := c.Mail.Copies[i].Sender
+	if sender.Forwarded || sender.Login != a.Login {
+		return false
+	}
+	return a.NoUserForward || tx.forwardingOf(t) == nil
 }
 
 // mainTargets returns the indexes of the targets that each account's main history record covers: those under the
 // message's ID, or else its first copy with an ID of its own.
-func mainTargets(c *intake.Message, out *spool.EnqueueResult) map[mail.Login][]int {
+func (tx *txn) mainTargets(c *intake.Message, out *spool.EnqueueResult) map[mail.Login][]int {
 	mains := map[mail.Login][]int{}
 	for i, t := range out.Targets {
-		if login := targetOwner(c, i); t.ID == 0 {
+		if login := tx.targetOwner(c, i); t.ID == 0 {
 			mains[login] = append(mains[login], i)
 		}
 	}
 	for i := range out.Targets {
-		if login := targetOwner(c, i); mains[login] == nil {
+		if login := tx.targetOwner(c, i); mains[login] == nil {
 			mains[login] = []int{i}
 		}
 	}
@@ -96,9 +119,9 @@ func mainTargets(c *intake.Message, out *spool.EnqueueResult) map[mail.Login][]i
 // recordArrival records a received or sent message in the history of the account that owns the targets with the
 // indexes in covered. Only the account's main record lists its forwards and counts in the statistics.
 // Recipients that are bounced or quarantined while others are accepted get an additional event.
-func (tx *txn) recordArrival(c *intake.Message, out *spool.EnqueueResult, covered []int, id mail.ID, isMain bool) error {
-	e, targets := &c.Mail.Enqueue, c.Mail.Enqueue.Targets
-	login := targetOwner(c, covered[0])
+func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.EnqueueResult, covered []int, id mail.ID, isMain bool) error {
+	targets := c.Mail.Enqueue.Targets
+	login := tx.targetOwner(c, covered[0])
 	primary := covered[0] // the verdict comes from the first target outside the quarantine, if any
 	for _, i := range covered {
 		if !targets[i].Queue.IsQuarantine() {
@@ -107,21 +130,26 @@ func (tx *txn) recordArrival(c *intake.Message, out *spool.EnqueueResult, covere
 		}
 	}
 	decision, quarantined := c.History.Decision(primary), targets[primary].Queue.IsQuarantine()
-	a := history.Attempt{Login: login, From: e.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: e.Size,
-		Verdict: decision.Verdict, Score: decision.Score, Reason: decision.Reason, Headers: c.History.Headers}
+	a, err := tx.newAttempt(c, hops, login)
+	if err != nil {
+		return err
+	}
+	a.Verdict = decision.Verdict
+	a.Score = decision.Score
+	a.Reason = decision.Reason
 	if quarantined {
 		a.Verdict = history.Quarantine
 	}
 	var extraEvents []history.Event
 	if isMain {
-		extraEvents = addForwards(&a, c.History.Forwards, out.ID != 0)
+		extraEvents = tx.addForwards(&a, hops, out.ID != 0)
 	} else if tx.history.CountVerdicts {
 		tx.history.CountVerdicts = false
 		defer func() { tx.history.CountVerdicts = true }()
 	}
 	for _, i := range covered {
 		t, res := &targets[i], out.Targets[i]
-		a.Outbound = a.Outbound || t.Queue.IsOutbound() && !c.Mail.Copies[i].Sender.Forwarded
+		a.Outbound = a.Outbound || tx.isSentBy(&a, c, i)
 		from := len(a.To)
 		for _, r := range t.To {
 			a.To = append(a.To, r.Address)
@@ -140,17 +168,36 @@ func (tx *txn) recordArrival(c *intake.Message, out *spool.EnqueueResult, covere
 				"the message was refused as a whole, for another recipient had no room")
 		case res.Refusal == spool.OverQuota:
 			extraEvents = append(extraEvents, history.Event{Kind: history.Bounced, To: to, Text: tx.overQuotaText(res)})
+		case res.Refusal == spool.NotKept:
+			extraEvents = withoutKeptCopy(extraEvents, to, tx.overQuotaText(res))
 		case t.OriginalTo != "" && t.Queue.IsMailbox() && len(to) > 1 && out.ID != 0: // they share one copy
 			extraEvents = append(extraEvents, history.Event{Kind: history.Forwarded, To: to[1:], Text: "to " + string(to[0])})
 		case t.Queue.IsQuarantine() && !quarantined:
 			extraEvents = append(extraEvents, history.Event{Kind: history.Quarantined, To: to, Text: c.History.Decision(i).Reason})
 		}
 	}
-	if err := tx.history.RecordArrival(id, &a); err != nil {
+	return tx.writeArrival(id, &a, extraEvents)
+}
+
+// newAttempt returns a login's record of a message, without recipients or a verdict.
+func (tx *txn) newAttempt(c *intake.Message, hops []history.Hop, login mail.Login) (history.Attempt, error) {
+	e := &c.Mail.Enqueue
+	a := history.Attempt{Login: login, From: e.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: e.Size, Headers: c.History.Headers}
+	if !tx.hasHops(c) {
+		return a, nil
+	}
+	isUser, err := tx.isForwardingUser(login, hops)
+	a.NoUserForward = !isUser
+	return a, err
+}
+
+// writeArrival writes an attempt with its first events.
+func (tx *txn) writeArrival(id mail.ID, a *history.Attempt, events []history.Event) error {
+	if err := tx.history.RecordArrival(id, a); err != nil {
 		return err
 	}
-	for _, e := range extraEvents {
-		if err := tx.history.RecordEvent(login, id, e); err != nil {
+	for _, e := range events {
+		if err := tx.history.RecordEvent(a.Login, id, e); err != nil {
 			return err
 		}
 	}

@@ -116,7 +116,7 @@ func reassignMessage(tx *txn, c *spool.Reassign, msg spool.Message, to spool.Que
 	if arrival.History.Headers, err = tx.inheritedHeaders(c.From.Login(), msg.ID); err != nil {
 		return 0, err
 	}
-	if err := tx.recordArrival(&arrival, &out, []int{0}, out.ID, true); err != nil {
+	if err := tx.recordArrival(&arrival, nil, &out, []int{0}, out.ID, true); err != nil {
 		return 0, err
 	}
 	if !msg.Tracked {

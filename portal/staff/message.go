@@ -176,7 +176,7 @@ var eventLabels = map[string]struct {
 	"delivered": {"Delivered to", "delivered", false}, "returned": {"Bounced for", "returned", true}, "removed": {"Removed from the queue for", "removed", true},
 	"restored": {"Restored for", "waiting", false}, "released": {"Released from quarantine for", "waiting", false},
 	"expired": {"Expired in quarantine for", "expired", true}, "purged": {"Purged for", "removed", true},
-	"skipped":     {"Not forwarded to", "", false},
+	"skipped":     {"No copy for", "", false},
 	"quarantined": {"Quarantined for", "quarantined", true}, "forwarded": {"Forwarded for", "delivered", false}, "copied": {"Forwarded with a local copy for", "", false},
 	"collected": {"Fetched by the customer for", "delivered", false}, "deleted": {"Deleted by the customer for", "removed", false},
 }

@@ -356,6 +356,9 @@ func (sim *groupSimulation) checkSkipped(m *groupMessage, id mail.ID) {
 			}
 		}
 	}
+	for _, to := range m.omittedCopies() {
+		m.skipped = append(m.skipped, to.Address)
+	}
 	expectAddresses("skipped", got, m.skipped)
 }
 

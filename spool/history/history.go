@@ -10,6 +10,7 @@ package history
 
 import (
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -65,7 +66,7 @@ const (
 	Copied      EventKind = 10 // like Forwarded, but the customer also kept a copy
 	Collected   EventKind = 11 // fetched by the customer
 	Deleted     EventKind = 12 // deleted from a folder by the customer
-	Skipped     EventKind = 13 // destinations of a forward got no copy; they are not listed as recipients
+	Skipped     EventKind = 13 // destinations of a forward got no copy, or a full mailbox kept none
 )
 
 var eventKindNames = [...]string{"", "delivered", "returned", "removed", "restored", "released", "expired", "purged", "quarantined", "forwarded", "copied",
@@ -73,6 +74,12 @@ var eventKindNames = [...]string{"", "delivered", "returned", "removed", "restor
 
 // String returns the event kind's name, as used in JSON.
 func (k EventKind) String() string { return nameOf(eventKindNames[:], int(k)) }
+
+// ParseEventKind parses a name returned by EventKind.String.
+func ParseEventKind(s string) (EventKind, error) {
+	i, err := parseName("event", eventKindNames[:], s)
+	return EventKind(i), err
+}
 
 // State is the current status of an attempt, summarized over all its recipients.
 type State uint8
@@ -142,6 +149,10 @@ type Attempt struct {
 	Outbound bool `cbor:"15,keyasint,omitempty"` // the account is the sender
 
 	Headers Headers `cbor:"-"` // empty if it was refused before DATA; logged by RecordTracedRefusals
+
+	// NoUserForward means that neither the attempt nor its events name a destination of a user's forward. It is never set
+	// before protocol version 25, which began to record those only in the user's own history.
+	NoUserForward bool `cbor:"-"`
 }
 
 // Arrival holds what the history records about a new message in addition to its envelope.
@@ -165,6 +176,23 @@ type Forward struct {
 	KeepCopy bool           `cbor:"4,keyasint,omitempty"` // the original recipient also gets the message
 
 	Skipped []mail.Address `cbor:"5,keyasint,omitempty"` // the destinations that get no copy
+
+	Hops []Hop `cbor:"6,keyasint,omitempty"` // what each login's history shows; empty before protocol version 25
+}
+
+// Hop is the part of a Forward that one account or user mailbox is responsible for. If it leads to another hop, it names
+// that hop's address instead of its destinations. The fields are as in Forward.
+type Hop struct {
+	Login    mail.Login     `cbor:"1,keyasint"`
+	From     mail.Address   `cbor:"2,keyasint"`
+	To       []mail.Address `cbor:"3,keyasint,omitempty"`
+	KeepCopy bool           `cbor:"4,keyasint,omitempty"`
+	Skipped  []mail.Address `cbor:"5,keyasint,omitempty"`
+}
+
+// Equal reports whether two hops forward the same address to the same destinations.
+func (h Hop) Equal(o Hop) bool {
+	return h.From == o.From && h.Login == o.Login && slices.Equal(h.To, o.To)
 }
 
 // SkippedVersion is the protocol version that introduced Forward.Skipped.

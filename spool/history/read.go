@@ -104,6 +104,11 @@ func decodeAttemptID(rest []byte) (id AttemptID, ok bool) {
 	return id, true
 }
 
+// NewEntry returns the entry of an attempt after the given events.
+func NewEntry(id AttemptID, a Attempt, events ...Event) Entry {
+	return Entry{Attempt: a, AttemptID: id, State: stateOf(&a, events), Events: events}
+}
+
 // decodeEntry decodes an attempt and its events into an Entry.
 func decodeEntry(login mail.Login, id AttemptID, v []byte, events [][]byte) (Entry, error) {
 	a, at, err := decodeAttempt(v)

@@ -101,6 +101,8 @@ const (
 	flagOutbound  = 2
 	flagHeaders   = 4 // Headers is appended; written only from protocol version 17 on
 	flagMoved     = 8 // the last 8 bytes are the time at which its ID was assigned; see moved.go
+
+	flagNoUserForward = 16
 )
 
 // encodeAttempt encodes an attempt, with the searchable fields first. It uses a custom format because CBOR is five
@@ -116,6 +118,9 @@ func encodeAttempt(a *Attempt, at mail.Time) []byte {
 	}
 	if a.Outbound {
 		flags |= flagOutbound
+	}
+	if a.NoUserForward {
+		flags |= flagNoUserForward
 	}
 	if a.Headers != (Headers{}) {
 		flags |= flagHeaders
@@ -243,6 +248,7 @@ func decodeAttempt(v []byte) (a Attempt, at mail.Time, err error) {
 	r.checkVersion()
 	flags := r.byte()
 	a.Outbound = flags&flagOutbound != 0
+	a.NoUserForward = flags&flagNoUserForward != 0
 	a.Verdict, at = Verdict(r.byte()), r.time()
 	a.Client, _ = netip.AddrFromSlice(r.take(uint64(r.byte())))
 	a.From = mail.Address(r.text())

@@ -34,6 +34,10 @@ type Query struct {
 
 	MessageID string // see mail.NormalizeMessageID; case is ignored
 	Subject   string // part of the subject; case is ignored
+
+	// Filter, if not nil, selects entries and may redact them. An entry must still match afterward, so that a search
+	// cannot confirm a hidden address.
+	Filter func(*Entry) bool
 }
 
 // selects reports whether the query covers the attempts of a login.
@@ -388,7 +392,14 @@ func (s *search) addMatch(k *parsedKey, v []byte) {
 	e, err := decodeEntry(k.login(), k.attempt, v, events)
 	if err != nil {
 		s.page.Damaged++
-	} else if s.q.State == AnyState || e.State == s.q.State {
+		return
+	}
+	if s.q.Filter != nil {
+		if !s.q.Filter(&e) || !s.match(encodeAttempt(&e.Attempt, e.At)) {
+			return
+		}
+	}
+	if s.q.State == AnyState || e.State == s.q.State {
 		s.page.Entries = append(s.page.Entries, e)
 	}
 }

@@ -1,0 +1,113 @@
+package machine
+
+import (
+	"slices"
+	"strings"
+
+	"bsmtpd/mail"
+	"bsmtpd/server/intake"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// This file records the forwards of a new message in the history.
+
+// hasHops reports whether the forwards of a message, if any, are recorded for each login that they pass.
+func (tx *txn) hasHops(c *intake.Message) bool {
+	lacksHops := func(fwd history.Forward) bool { return len(fwd.Hops) == 0 }
+	return tx.Since(spool.ForwardingVersion) && !slices.ContainsFunc(c.History.Forwards, lacksHops)
+}
+
+// forwardHops returns the hops of a message's forwards. Before spool.ForwardingVersion, each forward is a single hop.
+func (tx *txn) forwardHops(c *intake.Message) (hops []history.Hop) {
+	hasHops := tx.hasHops(c)
+	for _, fwd := range c.History.Forwards {
+		if !hasHops {
+			hops = append(hops, history.Hop{Login: fwd.Login, From: fwd.From, To: fwd.To, KeepCopy: fwd.KeepCopy, Skipped: fwd.Skipped})
+			continue
+		}
+		earlier := hops // several recipients can lead to one user
+		for _, hop := range fwd.Hops {
+			if !slices.ContainsFunc(earlier, hop.Equal) {
+				hops = append(hops, hop)
+			}
+		}
+	}
+	return hops
+}
+
+// isForwardingUser reports whether a login is a user mailbox that has one of the hops. An undecodable account counts
+// as a user mailbox.
+func (tx *txn) isForwardingUser(login mail.Login, hops []history.Hop) (bool, error) {
+	if !slices.ContainsFunc(hops, func(hop history.Hop) bool { return hop.Login == login }) {
+		return false, nil
+	}
+	a, err := tx.directory().StoredAccount(login)
+	return a == nil || a.IsMailbox(), ignoreUndecodable(err)
+}
+
+// addForwards adds the account's forwarded addresses to the recipients of a, because these are the addresses that
+// the customer and the sender recognize. If the message was stored, it returns a history event for each forward.
+func (tx *txn) addForwards(a *history.Attempt, hops []history.Hop, stored bool) (events []history.Event) {
+	for _, hop := range hops {
+		if hop.Login != a.Login {
+			continue
+		}
+		kind := history.Forwarded
+		if hop.KeepCopy {
+			kind = history.Copied // the address is already among the recipients
+		} else {
+			a.To = append(a.To, hop.From)
+		}
+		if !stored {
+			continue
+		}
+		onlyKeeps := hop.KeepCopy && len(hop.To) == 0
+		if !onlyKeeps || !tx.Since(spool.ForwardingVersion) {
+			to := make([]string, len(hop.To))
+			for i := range to {
+				to[i] = string(hop.To[i])
+			}
+			events = append(events, history.Event{Kind: kind, To: []mail.Address{hop.From}, Text: "to " + strings.Join(to, ", ")})
+		}
+		if len(hop.Skipped) > 0 {
+			events = append(events, history.Event{Kind: history.Skipped, To: hop.Skipped})
+		}
+	}
+	return events
+}
+
+// withoutKeptCopy changes the events of an arrival, so that the addresses in to are forwarded without a copy.
+func withoutKeptCopy(events []history.Event, to []mail.Address, reason string) []history.Event {
+	for _, a := range to {
+		i := slices.IndexFunc(events, func(e history.Event) bool { return e.Kind == history.Copied && e.To[0] == a })
+		if i >= 0 {
+			events[i].Kind = history.Forwarded
+		} else {
+			events = append(events, history.Event{Kind: history.Forwarded, To: []mail.Address{a}})
+		}
+	}
+	return append(events, history.Event{Kind: history.Skipped, To: to, Text: reason})
+}
+
+// recordForwardOnly records a message in the history of the logins that forward it and own none of its copies. mains is
+// the result of mainTargets.
+func (tx *txn) recordForwardOnly(c *intake.Message, hops []history.Hop, mains map[mail.Login][]int, id mail.ID) error {
+	for i, hop := range hops {
+		if mains[hop.Login] != nil || slices.ContainsFunc(hops[:i], func(o history.Hop) bool { return o.Login == hop.Login }) {
+			continue
+		}
+		if exists, err := tx.ownerExists(hop.Login, "out/"); err != nil || !exists {
+			return err
+		}
+		a, err := tx.newAttempt(c, hops, hop.Login)
+		if err != nil {
+			return err
+		}
+		events := tx.addForwards(&a, hops, true)
+		if err := tx.writeArrival(id, &a, events); err != nil {
+			return err
+		}
+	}
+	return nil
+}
