@@ -4,7 +4,6 @@ import (
 	"iter"
 	"time"
 
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -46,7 +45,7 @@ func markDelayWarned(txn *Txn, it Item, notify bool) (dsnAdded bool, err error) 
 		return false, err
 	}
 	if notify {
-		to, err := delayedRecipients(txn.Tx, &msg)
+		to, err := delayedRecipients(txn, &msg)
 		if err == nil {
 			err = txn.addDSN(&msg, to)
 		}
@@ -75,8 +74,8 @@ func (m *Message) needsDelayWarning() bool {
 
 // delayedRecipients returns the recipients to list in a delay warning. Each has its last reply or, if there is
 // none, the queue's last failure reason.
-func delayedRecipients(tx kv.Tx, msg *Message) ([]DSNRecipient, error) {
-	q, _, err := Reader{R: tx}.Queue(msg.Queue)
+func delayedRecipients(txn *Txn, msg *Message) ([]DSNRecipient, error) {
+	q, _, err := Reader{R: txn.Tx}.Queue(msg.Queue)
 	if err != nil && !isUndecodable(err) {
 		return nil, err
 	}
@@ -88,7 +87,7 @@ func delayedRecipients(tx kv.Tx, msg *Message) ([]DSNRecipient, error) {
 		rcpt := DSNRecipient{Address: r.Address, Original: r.Original, Action: NotifyDelayed, Cause: FailRemote,
 			Reply: r.LastReply, LastAttempt: q.LastAttempt, RetryUntil: msg.Expires, Forwarding: r.Forwarding}
 		if rcpt.Reply.Code == 0 {
-			rcpt.Reply = mail.Reply{Text: q.LastReason}
+			rcpt.Reply = mail.Reply{Text: txn.sharedReason(&q)}
 		}
 		out = append(out, rcpt)
 	}

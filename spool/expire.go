@@ -3,6 +3,7 @@ package spool
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"bsmtpd/mail"
@@ -130,7 +131,12 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 		return errors.Join(txn.reportDisposition(msg, DispositionExpired, msg.To, "", ""), txn.dequeue(q, msg), txn.releaseBody(msg.Body), txn.putQueue(q))
 	}
 	if c.ReportBounces {
-		if err := txn.reportDisposition(msg, DispositionBounced, msg.To, "", q.LastReason); err != nil {
+		reason := txn.sharedReason(q)
+		replied := slices.IndexFunc(msg.To, func(r Recipient) bool { return r.LastReply.Code != 0 })
+		if replied >= 0 && txn.Since(ForwardingVersion) {
+			reason = msg.To[replied].LastReply.String()
+		}
+		if err := txn.reportDisposition(msg, DispositionBounced, msg.To, "", reason); err != nil {
 			return err
 		}
 	}
@@ -140,7 +146,7 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 		if r.LastReply.Code != 0 {
 			return r.LastReply
 		}
-		return mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: fmt.Sprintf("could not be delivered in %.1f days: %s", age.Hours()/24, q.LastReason)}
+		return mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: fmt.Sprintf("could not be delivered in %.1f days: %s", age.Hours()/24, txn.sharedReason(q))}
 	})
 	if err != nil {
 		return err
@@ -148,6 +154,15 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 	out.Messages++
 	txn.reschedule(q)
 	return txn.putQueue(q)
+}
+
+// sharedReason returns why the untried mail in an outbound queue waits. It omits a reply to another message, which can
+// name that message's recipient.
+func (txn *Txn) sharedReason(q *Queue) string {
+	if q.LastOutcome == OutcomeDone && txn.Since(ForwardingVersion) {
+		return "the receiving server has not accepted the message"
+	}
+	return q.LastReason
 }
 
 // repairQueueByName is like repairQueue, but loads, reschedules and stores the queue record. The caller must not

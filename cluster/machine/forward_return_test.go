@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"bsmtpd/account/move"
 	"bsmtpd/mail"
@@ -127,6 +128,18 @@ func TestADowngradeLeavesNoForwardingInPendingDSNs(t *testing.T) {
 	dsns := f.pendingDSNs()
 	isNewer := func(dsn spool.PendingDSN) bool { return dsn.Report != nil || dsn.HasForwarding() }
 	if len(dsns) != 2 || slices.ContainsFunc(dsns, isNewer) {
+		t.Errorf("pending: %+v", dsns)
+	}
+}
+
+func TestExpiredMailDoesNotQuoteTheReplyToAnotherMessage(t *testing.T) {
+	f := newMoveFixture(t)
+	f.enqueueTo(homeQueue)
+	claim := f.do(cmd(spool.Claim{Queue: homeQueue, Node: "n", Cause: spool.CauseTimer, TTL: time.Minute})).(spool.ClaimResult)
+	f.do(cmd(spool.Finish{Queue: homeQueue, Session: claim.Session, Outcome: spool.OutcomeDone, Began: f.at, Reason: "452 <private@home.example> is full"}))
+	f.at = f.at.Add(30 * 24 * time.Hour)
+	f.do(cmd(spool.Expire{Limit: 10}))
+	if dsns := f.pendingDSNs(); len(dsns) != 1 || strings.Contains(dsns[0].To[0].Reply.Text, "private") {
 		t.Errorf("pending: %+v", dsns)
 	}
 }

@@ -90,8 +90,12 @@ func (fb *remoteFeedback) reportSpam(j *job, rr *spool.RecipientResult, host str
 		return
 	}
 	j.spamReported = true
+	reply := rr.Reply
+	if j.msg.HasForwarding() { // the text can name a private destination
+		reply.Text = ""
+	}
 	if fb.replyRules.Receiver(host) != "" || fb.complaints.Allow(sender, *fb.peer.Load(), time.Now()) {
-		fb.recordAbuse(relay.Evidence{Client: sender, Kind: relay.RejectedAsSpam, Detail: rr.Reply.String()})
+		fb.recordAbuse(relay.Evidence{Client: sender, Kind: relay.RejectedAsSpam, Detail: reply.String()})
 	}
 }
 
