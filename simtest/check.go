@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"bytes"
+	"maps"
 	"slices"
 	"sync"
 	"testing/synctest"
@@ -21,6 +22,8 @@ type checker struct {
 	cluster *nodeSet
 	peers   *peerSet
 	ledger  *ledger
+
+	forwards map[string][]finalCopy // by forwarded address
 
 	objects     objectChecker
 	monitor     livenessMonitor
@@ -52,6 +55,8 @@ func (ck *checker) Check() {
 	ck.checkBouncedOnce(s)
 	ck.checkRemovedStaysRemoved(s)
 	ck.checkContent(s)
+	ck.checkForwardedContent()
+	ck.checkDestinationsArePrivate(s)
 	ck.checkUsage()
 	ck.checkOrder()
 	ck.checkLoginAttempts()
@@ -64,7 +69,7 @@ func (ck *checker) Check() {
 }
 
 // checkNothingIsLost verifies that every accepted message was, for each recipient, delivered, bounced or removed by
-// the operator, or is still queued.
+// the operator, or is still queued. Only a copy that is not forwarded may fail without a DSN, at its sender's request.
 func (ck *checker) checkNothingIsLost(s *inventory) {
 	ck.t.Helper()
 	for _, msg := range ck.ledger.all() {
@@ -79,7 +84,15 @@ func (ck *checker) checkNothingIsLost(s *inventory) {
 				}
 			}
 			key := recipientKey{msg.Number, to}
-			if accounted := len(s.delivered[key]) + s.queued[key] + s.bounced[key] + s.trashed[key]; accounted < accepted {
+			if ck.forwards[to] != nil && accepted > 0 {
+				ck.checkForwarded(s, msg, to)
+				continue
+			}
+			accounted := len(s.delivered[key]) + s.queued[key] + s.bounced[key] + s.trashed[key]
+			if !msg.requestsDSN() {
+				accounted += s.failed[key]
+			}
+			if accounted < accepted {
 				ck.reportViolation(1, "message %d to %s was accepted %d times (%v) and is accounted for %d times: %d delivered, %d queued, %d bounced, %d removed: MAIL IS LOST",
 					msg.Number, to, accepted, msg.Acceptances(), accounted, len(s.delivered[key]), s.queued[key], s.bounced[key], s.trashed[key])
 			}
@@ -102,7 +115,7 @@ func (ck *checker) checkDuplicates(s *inventory) {
 		}
 		limit := msg.numUnknownOutcomes()
 		for _, c := range msg.Acceptances() {
-			if slices.Contains(c.To, key.to) {
+			if slices.Contains(c.To, key.to) || ck.isForwardedTo(msg, key.to) {
 				limit++
 			}
 		}
@@ -130,6 +143,12 @@ func (ck *checker) checkBouncedOnce(s *inventory) {
 			if slices.Contains(c.To, key.to) {
 				limit++
 			}
+		}
+		if copies := ck.forwards[key.to]; copies != nil { // they can fail at different times
+			limit *= len(copies)
+		}
+		if msg.NotifyNever {
+			limit = 0
 		}
 		if bounces > limit {
 			ck.reportViolation(2, "the sender of message %d received %d bounces for %s; at most %d can be explained", key.message, bounces, key.to, limit)
@@ -219,6 +238,9 @@ func (ck *checker) checkContent(s *inventory) {
 				want = msg.Converted
 			}
 			header, intact := bytes.CutSuffix(d.Data, want)
+			if intact && ck.isForwardedTo(msg, key.to) { // a forward adds further fields, and rewrites the sender
+				continue
+			}
 			header = stripAddedHeaders(header)
 			if !intact || !bytes.HasPrefix(header, []byte("Received: ")) || bytes.Count(header, []byte("\r\n")) > 4 {
 				ck.reportViolation(1, "message %d reached %s with different content: %.300q", msg.Number, key.to, d.Data)
@@ -231,12 +253,12 @@ func (ck *checker) checkContent(s *inventory) {
 }
 
 // checkUsage verifies that each account's usage is the sum of its messages, and that only the server's own
-// notifications exceed the quota. It also verifies the totals in each queue record.
+// notifications and returned mail exceed the quota. It also verifies the totals in each queue record.
 func (ck *checker) checkUsage() {
 	ck.t.Helper()
 	n := ck.cluster.Instance().Cluster()
 	limits := n.Settings().Limits
-	for login := range ck.peers.customers {
+	for _, login := range slices.AppendSeq(slices.Clone(ck.peers.users), maps.Keys(ck.peers.customers)) {
 		var bytes, messages, notices int64
 		for _, name := range []spool.QueueName{spool.AccountQueue(login), spool.MailboxQueue(login)} {
 			b, m, n := ck.queueTotals(name)
@@ -253,6 +275,8 @@ func (ck *checker) checkUsage() {
 			ck.reportViolation(1, "account %s is gone", login)
 		} else if q := limits.QuotaOf(a); u.Bytes-notices > q {
 			ck.reportViolation(3, "account %s holds %d bytes, %d of them in notices, above its quota of %d", login, u.Bytes, notices, q)
+		} else {
+			ck.checkExcessIsBounded(login, q)
 		}
 	}
 	var err error
@@ -265,13 +289,14 @@ func (ck *checker) checkUsage() {
 }
 
 // queueTotals returns the total size and the number of a queue's messages. notices is the size in bytes of the
-// messages with a null sender, which include the server's own notifications.
+// server's own notifications and of returned mail.
 func (ck *checker) queueTotals(name spool.QueueName) (bytes, messages, noticeBytes int64) {
 	var err error
 	for m := range ck.cluster.spoolState().Messages(name, 0, &err) {
 		bytes += m.Size
 		messages++
-		if m.From == mail.Null {
+		isNotice := m.From.IsNull() && ck.numberOf(m.From, m.Body) == 0
+		if isNotice || ck.returnedMessage(&m) != nil {
 			noticeBytes += m.Size
 		}
 	}
@@ -331,8 +356,13 @@ const maxIdleAttempts = 60
 func (ck *checker) checkIdleAttempts() {
 	ck.t.Helper()
 	idle := map[string][]attempt{}
+	failing := ck.countFailingCopies()
 	for _, a := range ck.journal.allAttempts() {
 		if a.sent > 0 {
+			continue
+		}
+		if a.cause == spool.CauseNew.String() && failing[a.queue] > 0 { // each needs its first attempt
+			failing[a.queue]--
 			continue
 		}
 		recent := append(idle[a.queue], a)

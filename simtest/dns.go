@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,7 @@ type DNS struct {
 type dnsZone struct {
 	mu    sync.Mutex // guards the fields below
 	mx    map[string][]*net.MX
+	txt   map[string][]string
 	addrs map[string][]netip.Addr
 	tlsa  map[string][]host.TLSA // nil until SetTLSA is called; then all answers are signed
 	down  bool
@@ -40,7 +42,7 @@ const (
 
 // NewDNS returns a resolver with no records.
 func NewDNS() *DNS {
-	return &DNS{dnsZone: &dnsZone{mx: map[string][]*net.MX{}, addrs: map[string][]netip.Addr{}}}
+	return &DNS{dnsZone: &dnsZone{txt: map[string][]string{}, mx: map[string][]*net.MX{}, addrs: map[string][]netip.Addr{}}}
 }
 
 // SetMX sets a domain's MX hosts, in order of preference. The host "." is the null MX of RFC 7505.
@@ -51,6 +53,13 @@ func (d *DNS) SetMX(domain string, hosts ...string) {
 	for i, h := range hosts {
 		d.mx[domain] = append(d.mx[domain], &net.MX{Host: h, Pref: uint16(10 * i)})
 	}
+}
+
+// SetTXT sets the TXT records of a name.
+func (d *DNS) SetTXT(name string, records ...string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.txt[name] = records
 }
 
 // SetAddrs sets a host's IP addresses.
@@ -117,10 +126,15 @@ func (d *DNS) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error
 	return nil, false, notFound(name)
 }
 
-// TXT implements host.DNS. There are no TXT records.
+// TXT implements host.DNS.
 func (d *DNS) TXT(ctx context.Context, name string) ([]string, error) {
 	if err := d.simulateQuery(ctx, name); err != nil {
 		return nil, err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if records := d.txt[strings.TrimSuffix(name, ".")]; records != nil {
+		return records, nil
 	}
 	return nil, notFound(name)
 }

@@ -21,55 +21,94 @@ type recipientKey struct {
 // inventory records what has become of each recipient of each message.
 type inventory struct {
 	delivered         map[recipientKey][]Delivery
-	queued            map[recipientKey]int // in queues and mailboxes
-	bounced           map[recipientKey]int // failure DSNs, whether pending, queued or delivered
-	unrecordedBounces map[recipientKey]int // failure DSNs whose delivery may not have been recorded
-	trashed           map[recipientKey]int // in the trash, or expired from it
+	queued            map[recipientKey]int  // in queues and mailboxes
+	bounced           map[recipientKey]int  // failure DSNs, whether pending, queued or delivered
+	unrecordedBounces map[recipientKey]int  // failure DSNs whose delivery may not have been recorded
+	trashed           map[recipientKey]int  // in the trash, or expired from it
+	failed            map[recipientKey]int  // likewise, but after a permanent failure
+	dsns              map[*Message][][]byte // the queued and delivered DSNs for each message's sender
 }
 
 func (ck *checker) takeInventory() *inventory {
-	inv := &inventory{delivered: map[recipientKey][]Delivery{}, queued: map[recipientKey]int{}, bounced: map[recipientKey]int{}, unrecordedBounces: map[recipientKey]int{}, trashed: map[recipientKey]int{}}
+	inv := &inventory{
+		delivered:         map[recipientKey][]Delivery{},
+		queued:            map[recipientKey]int{},
+		bounced:           map[recipientKey]int{},
+		unrecordedBounces: map[recipientKey]int{},
+		trashed:           map[recipientKey]int{},
+		failed:            map[recipientKey]int{},
+		dsns:              map[*Message][][]byte{},
+	}
 	for _, server := range ck.peers.servers {
 		for _, d := range server.Deliveries() {
-			if d.From == "" {
-				inv.countBounces(d.Data, inv.bounced)
-				if ck.isPossiblyUnrecorded(d) {
-					inv.countBounces(d.Data, inv.unrecordedBounces)
-				}
-				continue
+			if d.From != "" || numberFromHeader(d.Data) != 0 {
+				key := recipientKey{d.Number, d.To}
+				inv.delivered[key] = append(inv.delivered[key], d)
+			} else if ck.countDSN(inv, d.To, d.Data) && ck.isPossiblyUnrecorded(d) {
+				inv.countBounces(d.Data, inv.unrecordedBounces)
 			}
-			key := recipientKey{d.Number, d.To}
-			inv.delivered[key] = append(inv.delivered[key], d)
 		}
 	}
-	state := ck.cluster.spoolState()
 	for m := range ck.cluster.messages() {
-		if m.From.IsNull() {
-			inv.countBounces(ck.cluster.body(m.Body), inv.bounced)
-			continue
-		}
+		number := ck.numberOf(m.From, m.Body)
 		for _, to := range m.To {
-			inv.queued[recipientKey{numberFromSender(string(m.From)), string(to.Address)}]++
+			if number == 0 {
+				ck.countDSN(inv, string(to.Address), ck.cluster.body(m.Body))
+			} else {
+				inv.queued[recipientKey{number, string(to.Address)}]++
+			}
 		}
 	}
-	pending, err := state.PendingDSNs(spool.DSNKey{}, 1<<20)
-	ck.must("read the pending DSNs", err)
-	for _, dsn := range pending {
+	for _, dsn := range ck.pendingDSNs() {
 		for _, to := range dsn.To {
-			if to.Action == spool.NotifyFailed {
-				inv.bounced[recipientKey{numberFromSender(string(dsn.From)), string(to.Address)}]++
+			if to.Action == spool.NotifyFailed && to.Forwarding == nil {
+				inv.bounced[recipientKey{ck.numberOf(dsn.From, dsn.Body), string(to.Address)}]++
 			}
 		}
 	}
-	for _, r := range ck.removedMessages() {
-		for _, to := range r.Message.To {
-			if slices.Contains(r.Bounced, to.Address) { // counted as bounced instead
-				continue
-			}
-			inv.trashed[recipientKey{numberFromSender(string(r.Message.From)), string(to.Address)}]++
-		}
-	}
+	ck.countTrash(inv)
 	return inv
+}
+
+// numberOf returns the number of a stored test message, or 0 if it is a notification.
+func (ck *checker) numberOf(from mail.Address, body spool.BodyID) int {
+	if n := numberFromSender(string(from)); n != 0 {
+		return n
+	}
+	return numberFromHeader(ck.cluster.body(body))
+}
+
+// countDSN adds a notification to the inventory if it is for the sender of a test message, and reports whether it is.
+func (ck *checker) countDSN(inv *inventory, to string, data []byte) bool {
+	msg := ck.message(numberFromData(data))
+	if msg == nil || msg.From != to {
+		return false
+	}
+	inv.dsns[msg] = append(inv.dsns[msg], data)
+	inv.countBounces(data, inv.bounced)
+	return true
+}
+
+func (ck *checker) countTrash(inv *inventory) {
+	for _, r := range ck.removedMessages() {
+		number := numberFromSender(string(r.Message.From))
+		if r.Until > ck.cluster.Instance().Cluster().Now() { // the body still exists
+			number = ck.numberOf(r.Message.From, r.Message.Body)
+		}
+		for _, to := range r.Message.To {
+			if key := (recipientKey{number, string(to.Address)}); slices.Contains(r.Bounced, to.Address) {
+				inv.failed[key]++
+			} else {
+				inv.trashed[key]++
+			}
+		}
+	}
+}
+
+func (ck *checker) pendingDSNs() []spool.PendingDSN {
+	pending, err := ck.cluster.spoolState().PendingDSNs(spool.DSNKey{}, 1<<20)
+	ck.must("read the pending DSNs", err)
+	return pending
 }
 
 // removedMessages returns the entries that are in the trash, or that were seen there and have since expired. An

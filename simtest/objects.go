@@ -166,6 +166,9 @@ func (ck *checker) checkStoreBouncesNothing() {
 	}
 	for _, server := range ck.peers.servers {
 		for _, d := range server.Deliveries() {
+			if msg := ck.message(d.Number); msg != nil && len(ck.finalCopies(msg)) > 0 { // such DSNs omit the reply
+				continue
+			}
 			for _, report := range dsnRecipientPattern.FindAllString(string(d.Data), -1) {
 				if strings.Contains(report, "Action: failed") && !strings.Contains(report, "Diagnostic-Code: smtp;") {
 					ck.reportViolation(15, "message %d has bounced, but no server has rejected it: %q", numberFromData(d.Data), report)

@@ -246,7 +246,8 @@ type peerSet struct {
 
 	servers        []*Server
 	customers      map[mail.Login]*customer
-	defaultAccount mail.Login // the first account, used when a test names none
+	users          []mail.Login // the user mailboxes
+	defaultAccount mail.Login   // the first account, used when a test names none
 }
 
 // account returns the named customer, or fails the test.

@@ -186,7 +186,6 @@ func TestBounceToACustomerUsesTheAccountQueue(t *testing.T) {
 		if len(got) != 1 || got[0].From != "" || got[0].To != msg.From {
 			t.Errorf("pietersen got %+v", got)
 		}
-		msg.AllowLoss() // the ledger identifies messages by the sender, which was changed
 	})
 }
 

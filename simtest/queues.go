@@ -85,3 +85,15 @@ func (ck *checker) undrainedQueues() []string {
 	ck.must("read the queues", err)
 	return out
 }
+
+// checkNoDSNIsStuck verifies that no DSN stays pending for longer than the hourly limit explains. Invariant 1 counts
+// a pending DSN as a bounce.
+func (w *World) checkNoDSNIsStuck() {
+	w.t.Helper()
+	for start := time.Now(); len(w.checker.pendingDSNs()) > 0; w.Sleep(time.Minute) {
+		if time.Since(start) > time.Hour+attemptSlack {
+			w.reportViolation(8, "DSNs remain pending: %+v", w.checker.pendingDSNs())
+			return
+		}
+	}
+}

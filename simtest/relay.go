@@ -92,8 +92,8 @@ func (w *World) ProbeOpenRelay() {
 	}
 }
 
-// checkNoOpenRelay verifies that all mail delivered to remote domains was submitted by a customer or is a
-// notification.
+// checkNoOpenRelay verifies that all mail delivered to remote domains was submitted or forwarded by a customer, or is
+// a notification.
 func (ck *checker) checkNoOpenRelay() {
 	ck.t.Helper()
 	customerServers := map[*Server]bool{}
@@ -109,6 +109,9 @@ func (ck *checker) checkNoOpenRelay() {
 				continue
 			}
 			m := ck.ledger.find(d.Number)
+			if m != nil && ck.isForwardedTo(m, d.To) {
+				continue
+			}
 			if m == nil || m.submittingAccount() == "" || !slices.Contains(m.To, d.To) {
 				ck.reportViolation(10, "server %s got mail from <%s> to <%s>, which no customer has sent", s.name, d.From, d.To)
 			}

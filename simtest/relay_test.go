@@ -49,7 +49,6 @@ func TestOutboundMailGetsADelayWarningThenABounce(t *testing.T) {
 		msg := w.NewMessage(smallMessageSize, "who@elsewhere.example")
 		msg.From = "anna@jansen.example"
 		w.must("send", w.Submit("jansen", msg))
-		msg.AllowLoss() // the ledger identifies messages by the sender, which was changed
 		wantDSNs := func(n int) string {
 			t.Helper()
 			w.Sleep(time.Minute)

@@ -18,16 +18,17 @@ import (
 	"bsmtpd/simtest/simnet"
 )
 
-// Message is a test message in the ledger. Its number appears in its sender address and in its data, so that it can
-// be identified wherever it ends up.
+// Message is a test message in the ledger. Its number appears in its data and its default sender address, so that
+// it can be identified wherever it ends up.
 type Message struct {
 	Number int
 	From   string
 	To     []string
 	Data   []byte // with CRLF line endings, without dot-stuffing
 
-	Params    string // parameters of MAIL, each with a leading space
-	Converted []byte // the 7-bit form that must arrive instead of Data; nil if Data must arrive
+	Params      string // parameters of MAIL, each with a leading space
+	NotifyNever bool   // every RCPT has NOTIFY=NEVER
+	Converted   []byte // the 7-bit form that must arrive instead of Data; nil if Data must arrive
 
 	mu              sync.Mutex // guards the fields below
 	acceptances     []Acceptance
@@ -36,6 +37,8 @@ type Message struct {
 	lossAllowed     bool
 	submitter       string // see submittingAccount
 }
+
+func (m *Message) requestsDSN() bool { return m.From != "" && !m.NotifyNever }
 
 // AllowLoss exempts the message from checkNothingIsLost, for example because its bounce is expected to be
 // undeliverable.
@@ -113,6 +116,12 @@ func numberFromSender(from string) int {
 // if there is none.
 func numberFromData(data []byte) int {
 	return firstNumber(headerNumberPattern.FindStringSubmatch(string(data)))
+}
+
+// numberFromHeader is like numberFromData, but returns 0 for a DSN.
+func numberFromHeader(data []byte) int {
+	header, _, _ := bytes.Cut(data, []byte("\r\n\r\n"))
+	return numberFromData(header)
 }
 
 func firstNumber(match []string) int {
@@ -369,8 +378,12 @@ func (c *smtpClient) sendEnvelope(m *Message) (accepted []string, err error) {
 	if !r.isPositive() {
 		return nil, c.errIfClosing(r)
 	}
+	params := ""
+	if m.NotifyNever {
+		params = " NOTIFY=NEVER"
+	}
 	for _, to := range m.To {
-		if r, err = c.command("RCPT TO:<" + to + ">"); err != nil {
+		if r, err = c.command("RCPT TO:<" + to + ">" + params); err != nil {
 			return nil, err
 		}
 		m.setLastReply(r.text)

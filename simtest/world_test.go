@@ -139,6 +139,7 @@ type simulation struct {
 	w              *World
 	rng            *rand.Rand
 	senderMX       *Server // MX host of the external senders
+	deferringMX    *Server // only in the runs with forwards
 	accounts       []string
 	senders        sync.WaitGroup
 	timerFuncs     []func() // pending functions of after, parallel to timerDeadlines
@@ -199,12 +200,17 @@ func (sim *simulation) run(d time.Duration) {
 	events = append(events, sim.clusterEvents()...)
 	events = append(events, sim.keyEvents()...)
 	events = append(events, sim.objectEvents()...)
+	sim.runEvents(d, 3*time.Minute, events)
+}
+
+// runEvents runs random events at the given average interval, for the duration d.
+func (sim *simulation) runEvents(d, interval time.Duration, events []weightedEvent) {
 	total := 0
 	for _, e := range events {
 		total += e.weight
 	}
 	for end := time.Now().Add(d); time.Now().Before(end); {
-		sim.advance(time.Duration(sim.rng.ExpFloat64() * float64(3*time.Minute)))
+		sim.advance(time.Duration(sim.rng.ExpFloat64() * float64(interval)))
 		n := sim.rng.IntN(total)
 		for _, e := range events {
 			if n -= e.weight; n < 0 {
@@ -512,8 +518,8 @@ func (sim *simulation) blockSender() {
 	sim.w.Logf("block %s for %s: %v", e.Whom, e.Account, err)
 }
 
-// heal clears all faults and verifies that the queues drain.
-func (sim *simulation) heal() {
+// endFaults clears the faults of the nodes and the network, and all that have a timer.
+func (sim *simulation) endFaults() {
 	w := sim.w
 	w.Logf("everything is healed")
 	sim.healing = true
@@ -541,6 +547,12 @@ func (sim *simulation) heal() {
 		sim.healCluster()
 	}
 	w.Net.Heal()
+}
+
+// heal clears all faults and verifies that the queues drain.
+func (sim *simulation) heal() {
+	w := sim.w
+	sim.endFaults()
 	for _, s := range w.peers.servers {
 		s.SetBehavior(Behavior{})
 	}
@@ -554,4 +566,5 @@ func (sim *simulation) heal() {
 	// After many failures, the next attempt for outbound mail may be four hours away.
 	w.Retry("out/" + senderDomain)
 	w.WaitDrained(30 * time.Minute)
+	w.checkNoDSNIsStuck()
 }
