@@ -22,6 +22,7 @@ func (sim *simulation) check() {
 	sim.model.folders.checkDeleted(sim.node)
 	sim.model.spool.checkUsage(sim.node)
 	sim.model.spool.checkSchedule(sim.node)
+	sim.model.spool.checkOverflows(sim.node)
 	sim.checkRoutes()
 	hasOnlyOldEntries := len(sim.log) <= sim.unfinalizedEntries && sim.oldProtocol == sharedScheduleProtocol
 	if hasOnlyOldEntries && sim.node.m.Protocol() <= sharedScheduleProtocol {
@@ -80,7 +81,10 @@ func (m *spoolModel) checkCopies(node *replica) {
 	must(err)
 	for _, o := range pending {
 		for _, to := range o.To {
-			if to.Action != spool.NotifyDelayed {
+			switch {
+			case o.IsReturn():
+				record(o.Key.ID, o.Key.Queue, to.Address, stateReturnPending)
+			case o.Report == nil && to.Action != spool.NotifyDelayed:
 				record(o.Key.ID, o.Key.Queue, to.Address, stateDSNPending)
 			}
 		}
@@ -88,7 +92,7 @@ func (m *spoolModel) checkCopies(node *replica) {
 	var lost []copyKey
 	for k, f := range m.copies {
 		switch f.state {
-		case stateQueued, stateRemoved, stateDSNPending:
+		case stateQueued, stateRemoved, stateDSNPending, stateReturnPending:
 			if have[k] != f.state {
 				lost = append(lost, k)
 			}

@@ -187,13 +187,14 @@ func (m *historyModel) checkEntry(e *history.Entry) {
 		if status.notInHistory {
 			status.state = stateQueued
 		}
-		failed := slices.Contains([]copyState{stateDSNPending, stateDSNSent, stateDSNDiscarded, stateFailedNoDSN}, status.state) && !status.sent
+		failed := slices.Contains([]copyState{stateDSNPending, stateDSNSent, stateDSNDiscarded, stateFailedNoDSN, stateReturnPending}, status.state) && !status.sent
 		ok := map[history.EventKind]bool{
 			0: status.state == stateQueued && quarantined == (e.Verdict == history.Quarantine), history.Quarantined: status.state == stateQueued && quarantined,
 			history.Restored: status.state == stateQueued && !quarantined, history.Released: status.state == stateQueued && !quarantined, history.Forwarded: status == copyStatus{}, // forwarded under another ID
 			history.Expired:   status.state == statePurged && quarantined,
 			history.Delivered: status.sent, history.Bounced: failed,
 			history.Removed: status.state == stateRemoved || status.state == statePurged, history.Purged: status.state == statePurged || failed,
+			history.Skipped:   status.state == stateNotKept,
 			history.Collected: status.state == stateFetched, history.Deleted: status.state == stateDeleted,
 		}
 		if !ok[last] {

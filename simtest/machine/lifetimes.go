@@ -60,8 +60,7 @@ func (m *spoolModel) enforceLifetimes(r machine.Reply) {
 			if to.Address.Domain() != recipientDomain {
 				return false
 			}
-			m.failRecipient(it, msg, to)
-			m.trashBounced(it, msg, to)
+			m.failRecipients(it, msg, []mail.Recipient{to}, failureMode{toTrash: true})
 			return true
 		})
 		if len(msg.to) == 0 {

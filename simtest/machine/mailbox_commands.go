@@ -141,7 +141,7 @@ func (k copyKey) item() spool.Item { return spool.Item{Queue: k.queue, ID: k.id}
 func (m *spoolModel) removeCopy(k copyKey, state copyState) {
 	msg := m.queues[k.item()]
 	if msg.to = slices.DeleteFunc(slices.Clone(msg.to), func(r mail.Recipient) bool { return r.Address == k.to }); len(msg.to) == 0 {
-		delete(m.queues, k.item())
+		m.dequeue(k.item())
 	}
 	m.copies[k] = copyStatus{state: state, fetchedDuringPush: m.isClaimed(k.queue)}
 }

@@ -186,6 +186,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	}
 	delete(m.accounts, c.Login)
 	delete(m.restores, c.Login)
+	delete(m.spool.overflows, c.Login)
 	m.ownership.purgeRetained(func(d directory.AccountDomain) bool { return d.Login == c.Login })
 	m.clients.servers.removeAccount(c.Login)
 	m.clients.byCode.removeAccount(c.Login)

@@ -34,7 +34,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 	p = p.modeled()
 	switch c := p.payload.(type) {
 	case spool.Enqueue:
-		m.spool.enqueue(index, spool.EnqueueFiltered{Enqueue: c}, p.body, r)
+		m.enqueueNotice(index, c, p.body, r)
 	case machine.EnqueueFiltered:
 		m.spool.enqueue(index, c.Message, p.body, r)
 		m.history.recordEnqueue(c.Message, r)
@@ -165,7 +165,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 	case spool.Suspend:
 		m.spool.suspend(c, r.Err)
 	case spool.DiscardDSN:
-		m.spool.settleDSN(c.Key, stateDSNDiscarded, r.Err)
+		m.spool.discardDSN(c, r.Err)
 	case directory.Event:
 		m.spool.login(c, r)
 	case directory.TimedEvent:

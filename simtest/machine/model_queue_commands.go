@@ -76,6 +76,9 @@ func (m *spoolModel) settle(c spool.Settle, out spool.SettleResult, toTrash bool
 		if msg == nil {
 			continue
 		}
+		withheld := toTrash && msg.isForged() && it.Queue.IsAccount() && m.protocol >= spool.DSNPolicyVersion
+		var failed []mail.Recipient
+		var settled []copyKey
 		for _, rr := range res.To {
 			i := slices.IndexFunc(msg.to, func(r mail.Recipient) bool { return r.Address == rr.Address })
 			if i < 0 || out.Stale && rr.Status != spool.Sent || rr.Status == spool.Deferred {
@@ -83,19 +86,20 @@ func (m *spoolModel) settle(c spool.Settle, out spool.SettleResult, toTrash bool
 			}
 			k := copyKey{it.ID, it.Queue, rr.Address}
 			if rr.Status == spool.Failed {
-				m.failRecipient(it, msg, msg.to[i])
-				if toTrash {
-					m.trashBounced(it, msg, msg.to[i])
-				}
-			} else if rr.Relayed && msg.to[i].Notify.OnSuccess() && !msg.nullSender {
+				failed = append(failed, msg.to[i])
+			} else if rr.Relayed && msg.to[i].Notify.OnSuccess() && !msg.nullSender && !withheld {
 				m.copies[k] = copyStatus{state: stateDSNPending, sent: true}
 			} else {
 				m.copies[k] = copyStatus{state: stateDelivered, sent: true}
 			}
+			settled = append(settled, k)
+			msg.to = slices.Delete(msg.to, i, i+1)
+		}
+		m.failRecipients(it, msg, failed, failureMode{toTrash: toTrash, withheld: withheld})
+		for _, k := range settled {
 			if m.copies[k].state == stateDSNPending {
 				pending++
 			}
-			msg.to = slices.Delete(msg.to, i, i+1)
 		}
 		if len(msg.to) == 0 {
 			delete(m.queues, it)
@@ -155,7 +159,7 @@ func (m *spoolModel) expire(c spool.Expire, r machine.Reply) {
 		case m.isClaimed(it.Queue): // the message may be in transit
 			msg.expires = m.claims[it.Queue].Until
 		default:
-			m.bounce(it, msg, m.protocol >= spool.ForwardingVersion)
+			m.bounce(it, msg, failureMode{toTrash: m.protocol >= spool.ForwardingVersion})
 			if !c.ReportBounces {
 				m.omitFromHistory(it, msg)
 			}
@@ -237,9 +241,9 @@ func (m *spoolModel) act(c spool.Act, out spool.ActResult, toTrash bool) {
 		case spool.ActRelease:
 			msg.held = false
 		case spool.ActBounce:
-			m.bounce(it, msg, toTrash)
+			m.bounce(it, msg, failureMode{toTrash: toTrash, byOperator: true})
 		case spool.ActRemove:
-			delete(m.queues, it)
+			m.dequeue(it)
 			m.setState(it, msg, stateRemoved)
 			msg.remainingTTL = max(msg.expires-m.now, 0)
 			if !toTrash && !it.Queue.IsQuarantine() { // the legacy trash must be readable by older builds
@@ -281,6 +285,7 @@ func (m *spoolModel) requeue(it spool.Item, out *spool.ActResult) {
 	}
 	out.Done++
 	m.cancelDSN(inTrash, msg)
+	msg.dsnWithheld = false
 	m.restoreFromTrash(inTrash, msg)
 	m.setState(it, msg, stateQueued)
 	if existing != nil {
@@ -299,17 +304,22 @@ func (m *spoolModel) requeue(it spool.Item, out *spool.ActResult) {
 	m.queues[it] = msg
 }
 
-// trashBounced puts a bounced recipient into the trash, except for outbound mail from the null sender.
+// keepsBounced reports whether the trash keeps the failed recipients of a message. It omits outbound mail from the null
+// sender, unless that is forwarded.
+func (m *spoolModel) keepsBounced(q spool.QueueName, msg *message, failed []mail.Recipient) bool {
+	keepsStored := q.IsMailbox() && m.protocol >= spool.TrashStoredVersion
+	isForwarded := slices.ContainsFunc(failed, func(to mail.Recipient) bool { return to.Forwarding != nil })
+	return !msg.nullSender || q.IsAccount() || keepsStored || isForwarded
+}
+
+// trashBounced puts a bounced recipient into the trash.
 func (m *spoolModel) trashBounced(it spool.Item, msg *message, to mail.Recipient) {
-	keepsStored := it.Queue.IsMailbox() && m.protocol >= spool.TrashStoredVersion
-	if msg.nullSender && !it.Queue.IsAccount() && !keepsStored {
-		return
-	}
 	trashed := m.trash[it]
 	if trashed == nil {
 		trashed = &message{headers: msg.headers, skipBytes: msg.skipBytes, body: msg.body, bodyID: msg.bodyID, nullSender: msg.nullSender, arrivedAt: msg.arrivedAt, expires: msg.expires}
 	}
 	trashed.to, trashed.delayWarned, trashed.forwarded = append(trashed.to, to), msg.delayWarned, msg.forwarded
+	trashed.authenticated = msg.authenticated
 	if msg.held {
 		trashed.held, trashed.rule, trashed.suspended = true, msg.rule, msg.suspended
 	}
@@ -318,7 +328,7 @@ func (m *spoolModel) trashBounced(it spool.Item, msg *message, to mail.Recipient
 	m.bounced[copyKey{it.ID, it.Queue, to.Address}] = true
 }
 
-// cancelDSN models requeuing bounced mail. A pending failure DSN is canceled. If the DSN was already sent, further
+// cancelDSN models requeuing bounced mail. A pending DSN or return is canceled. If the DSN was already sent, further
 // failure DSNs are disabled.
 func (m *spoolModel) cancelDSN(it spool.Item, msg *message) {
 	for i := range msg.to {
@@ -328,8 +338,8 @@ func (m *spoolModel) cancelDSN(it spool.Item, msg *message) {
 			continue
 		}
 		delete(m.bounced, k)
-		if m.copies[k].state != stateDSNPending {
-			if to.Notify.OnFailure() && !msg.nullSender {
+		if state := m.copies[k].state; state != stateDSNPending && state != stateReturnPending {
+			if to.Notify.OnFailure() && !msg.nullSender && !msg.dsnWithheld {
 				if to.Notify &= mail.NotifySuccess; to.Notify == 0 {
 					to.Notify = mail.NotifyNever
 				}

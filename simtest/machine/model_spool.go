@@ -8,6 +8,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
+	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
 
@@ -25,12 +26,15 @@ const (
 	stateQueued       copyState = "queued"
 	stateRemoved      copyState = "removed" // moved to the trash by an operator
 	stateDSNPending   copyState = "owed"    // its DSN is pending
-	stateDSNSent      copyState = "told"    // its DSN was queued
+	stateDSNSent      copyState = "told"    // its DSN was queued, or it was returned
 	stateDSNDiscarded copyState = "waived"  // its DSN was discarded
 	stateFailedNoDSN  copyState = "nobody"  // failed, and no DSN is required
 	statePurged       copyState = "gone"    // deleted permanently
 	stateDelivered    copyState = "done"
 	stateMoved        copyState = "renamed" // continues in another queue or under another ID
+
+	stateReturnPending copyState = "returning" // failed, and its return to the forwarder is pending
+	stateNotKept       copyState = "omitted"   // its mailbox is full, and has forwarded the message
 
 	stateFetched copyState = "collected" // fetched by the customer
 	stateDeleted copyState = "deleted"   // deleted by the customer
@@ -60,6 +64,8 @@ type message struct {
 	held            bool      // it is on hold
 	delayWarned     bool      // its delay warning was issued or suppressed
 	forwarded       bool      // it is forwarded from a customer's address
+	authenticated   bool      // a customer has submitted it from their own address
+	dsnWithheld     bool      // in the trash: its last failure had no DSN, because the sender is forged
 	remainingTTL    mail.Time // quarantine lifetime that was left when it was removed
 
 	rule      rulebook.ID // the rule that holds it; 0 if there is none
@@ -80,7 +86,10 @@ type stagedBody struct {
 type pendingDSN struct {
 	to      []mail.Address
 	settled bool
+	report  *spool.ForwardReport
 }
+
+func (d pendingDSN) isReturn() bool { return d.report != nil && d.report.Kind == spool.ReportReturned }
 
 // spoolModel predicts the queues, the trash, the pending DSNs and the delivery claims.
 type spoolModel struct {
@@ -108,6 +117,10 @@ type spoolModel struct {
 	sessionIDs    map[uint64]bool             // delivery session IDs seen so far
 	maxRetry      int64                       // the longest Settings.Retry so far, in microseconds
 	grace         graceModel
+
+	failed         map[copyKey]failedCopy
+	overflows      map[mail.Login]quota.Overflow
+	forwardNotices map[forwardNotice]bool
 }
 
 func newSpoolModel(base *baseModel, rules *ruleModel, folderState *folderModel) *spoolModel {
@@ -132,6 +145,10 @@ func newSpoolModel(base *baseModel, rules *ruleModel, folderState *folderModel) 
 		sessionIDs:    map[uint64]bool{},
 		grace:         newGraceModel(),
 		maxRetry:      base.settings.Spool.Retry.Microseconds(),
+
+		failed:         map[copyKey]failedCopy{},
+		overflows:      map[mail.Login]quota.Overflow{},
+		forwardNotices: map[forwardNotice]bool{},
 	}
 }
 
@@ -171,20 +188,23 @@ func (m *spoolModel) queueLen(q spool.QueueName) int64 {
 	return n
 }
 
+func (m *spoolModel) quotaOf(login mail.Login) int64 {
+	return m.settings.Limits.QuotaOf(&directory.Account{Quota: m.accounts[login]})
+}
+
 // checkQuota predicts whether q's account accepts size more bytes.
 func (m *spoolModel) checkQuota(q spool.QueueName, size int64) spool.Refusal {
 	login := q.Login()
 	if login == "" {
 		return spool.Accepted
 	}
-	limit, ok := m.accounts[login]
-	if !ok {
+	if _, ok := m.accounts[login]; !ok {
 		return spool.NoAccount
 	}
 	if q.IsQuarantine() {
 		return spool.Accepted
 	}
-	if used, _ := m.usage(login); !m.ignoreQuota && used+size > m.settings.Limits.QuotaOf(&directory.Account{Quota: limit}) {
+	if used, _ := m.usage(login); !m.ignoreQuota && used+size > m.quotaOf(login) {
 		return spool.OverQuota
 	}
 	return spool.Accepted
@@ -230,25 +250,39 @@ func (m *spoolModel) enqueue(index uint64, a spool.EnqueueFiltered, body []byte,
 	if (out.ID != 0) != accepted || out.ID != 0 && uint64(out.ID)>>16 != index {
 		fail(0, "a message in entry %d got the ID %s; its queues say %v", index, out.ID, refusals)
 	}
+	if out.ID != 0 {
+		m.storeCopies(a, out.ID, content, refusals)
+	}
+}
+
+// storeCopies queues or fails the copies of an accepted message.
+func (m *spoolModel) storeCopies(a spool.EnqueueFiltered, id mail.ID, content string, refusals []spool.Refusal) {
+	c := a.Enqueue
+	hasForwarding := m.protocol >= spool.ForwardingVersion
 	for i, t := range c.Targets {
-		if out.ID == 0 {
-			break
-		}
-		it := spool.Item{Queue: t.Queue, ID: out.ID}
+		it := spool.Item{Queue: t.Queue, ID: id}
 		if m.queues[it] != nil {
-			fail(0, "the ID %s was given twice", out.ID)
+			fail(0, "the ID %s was given twice", id)
 		}
-		msg := &message{headers: copyOf(a, i).PrependHeaders, skipBytes: copyOf(a, i).SkipBytes, body: content, bodyID: out.ID, arrivedAt: m.now, nullSender: c.Envelope.From.IsNull(), to: slices.Clone(t.To)}
+		msg := &message{headers: copyOf(a, i).PrependHeaders, skipBytes: copyOf(a, i).SkipBytes, body: content, bodyID: id, arrivedAt: m.now, nullSender: c.Envelope.From.IsNull(), to: slices.Clone(t.To)}
 		if sender := copyOf(a, i).Sender; sender != nil {
 			msg.forwarded = sender.Forwarded
 		}
+		msg.authenticated = a.Authenticated && m.protocol >= spool.DSNPolicyVersion
+		if !hasForwarding {
+			msg.to = mail.WithoutForwarding(msg.to)
+		}
 		m.setState(it, msg, stateQueued)
 		switch {
+		case refusals[i] == spool.NotKept:
+			m.setState(it, msg, stateNotKept)
+			m.recordNotKept(t, spool.Item{Queue: c.Targets[slices.Index(refusals, spool.Accepted)].Queue, ID: id})
+			continue
 		case refusals[i] != spool.Accepted && t.Queue.IsQuarantine():
 			m.setState(it, msg, stateFailedNoDSN)
 			continue
 		case refusals[i] != spool.Accepted:
-			m.bounce(it, msg, refusals[i] == spool.OverQuota && m.protocol >= spool.ForwardingVersion)
+			m.bounce(it, msg, failureMode{toTrash: hasForwarding && refusals[i] == spool.OverQuota, withheld: hasForwarding && msg.isForged()})
 			continue
 		case t.Queue.IsOutbound():
 			msg.expires = m.now.Add(m.settings.Spool.OutboundLifetime)
@@ -265,6 +299,9 @@ func (m *spoolModel) refusals(a spool.EnqueueFiltered) (out []spool.Refusal) {
 	for i, t := range a.Enqueue.Targets {
 		login, size := t.Queue.Login(), sizeOf(a, i)
 		refusal := m.checkQuota(t.Queue, reserved[login]+size)
+		if refusal == spool.OverQuota && m.isQuotaExempt(a.Enqueue) {
+			refusal = spool.Accepted
+		}
 		if refusal == spool.Accepted && !t.Queue.IsQuarantine() {
 			reserved[login] += size
 		}
@@ -286,23 +323,27 @@ func (m *spoolModel) refusals(a spool.EnqueueFiltered) (out []spool.Refusal) {
 }
 
 // bounce fails the remaining recipients of a message and removes it from its queue.
-func (m *spoolModel) bounce(it spool.Item, msg *message, toTrash bool) {
-	for _, to := range msg.to {
-		m.failRecipient(it, msg, to)
-		if toTrash {
-			m.trashBounced(it, msg, to)
-		}
-	}
-	delete(m.queues, it)
+func (m *spoolModel) bounce(it spool.Item, msg *message, mode failureMode) {
+	m.failRecipients(it, msg, msg.to, mode)
+	m.dequeue(it)
 }
 
-func (m *spoolModel) failRecipient(it spool.Item, msg *message, to mail.Recipient) {
-	k := copyKey{it.ID, it.Queue, to.Address}
-	if to.Notify.OnFailure() && !msg.nullSender {
-		m.copies[k] = copyStatus{state: stateDSNPending}
-	} else {
-		m.copies[k] = copyStatus{state: stateFailedNoDSN}
+// failRecipients models the permanent failure of some recipients in one command.
+func (m *spoolModel) failRecipients(it spool.Item, msg *message, failed []mail.Recipient, mode failureMode) {
+	for _, to := range failed {
+		m.failRecipient(it, msg, to, mode)
+		if mode.toTrash && m.keepsBounced(it.Queue, msg, failed) {
+			m.trashBounced(it, msg, to)
+			m.trash[it].dsnWithheld = mode.withheld
+		}
 	}
+}
+
+// changeState sets the state of a copy, and keeps the rest of its status.
+func (m *spoolModel) changeState(k copyKey, state copyState) {
+	status := m.copies[k]
+	status.state = state
+	m.copies[k] = status
 }
 
 // trackDSN records a pending DSN that a generator has read, so that settleDSN can check the command for it.
@@ -310,9 +351,9 @@ func (m *spoolModel) trackDSN(dsn spool.PendingDSN) {
 	if _, ok := m.pendingDSNs[dsn.Key]; ok {
 		return
 	}
-	var d pendingDSN
+	d := pendingDSN{report: dsn.Report}
 	for _, to := range dsn.To {
-		if to.Action != spool.NotifyDelayed { // a delayed copy is still queued
+		if to.Action != spool.NotifyDelayed && to.Action != 0 { // a delayed copy is still queued, and a notice has none
 			d.to = append(d.to, to.Address)
 		}
 	}
@@ -327,10 +368,10 @@ func (m *spoolModel) settleDSN(k spool.DSNKey, state copyState, err error) {
 		return
 	}
 	for _, a := range d.to {
-		key := copyKey{k.ID, k.Queue, a}
-		status := m.copies[key]
-		status.state = state
-		m.copies[key] = status
+		m.changeState(copyKey{k.ID, k.Queue, a}, state)
+	}
+	if d.report != nil {
+		delete(m.forwardNotices, forwardNotice{spool.Item{Queue: k.Queue, ID: k.ID}, *d.report})
 	}
 	d.settled = true
 	m.pendingDSNs[k] = d

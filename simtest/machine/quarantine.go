@@ -193,12 +193,15 @@ func (m *spoolModel) releaseTo(release spool.ReleaseItem, msg *message, t spool.
 // downgrade clears the fields that builds at an older protocol version do not support.
 func (m *message) downgrade() {
 	m.headers, m.skipBytes, m.delayWarned, m.forwarded = "", 0, false, false
+	m.authenticated = false
+	m.to = mail.WithoutForwarding(m.to)
 }
 
 // downgrade models a downgrade. Messages lose their prepended headers. Mail in a quarantine or its trash moves to
 // the trash of the account's queue. A trash entry gets a new ID if the message is still queued there for other
 // recipients.
 func (m *spoolModel) downgrade(index uint64) {
+	m.downgradeReturns()
 	created := 0
 	moveToTrash := func(it spool.Item, msg *message, until mail.Time) {
 		to := it

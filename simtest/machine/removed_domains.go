@@ -185,7 +185,7 @@ func (m *ownershipModel) reassign(index uint64, c spool.Reassign, r machine.Repl
 		m.history.attempts.add(id, c.To, m.now)
 		m.rules.reopenRule(&moved)
 		if msg.to = slices.DeleteFunc(slices.Clone(msg.to), func(to mail.Recipient) bool { return !inOtherDomain(to) }); len(msg.to) == 0 {
-			delete(m.spool.queues, from)
+			m.spool.dequeue(from)
 		}
 	}
 }

@@ -42,6 +42,7 @@ type simulation struct {
 
 	acknowledged  []copyKey
 	restoreWeight int // of stepRestore; 0 in most runs, which leaves their steps to the rarer commands
+	forwardWeight int // of stepForward; likewise
 
 	objectWeight int // of objectGenerator.step; 0 in most runs, which leaves them free to downgrade
 
@@ -95,6 +96,9 @@ func newSimulation(seed uint64, bugs *plantedBugs) *simulation {
 	}
 	if seed%8 == 5 {
 		sim.restoreWeight = 10
+	}
+	if seed%5 == 2 {
+		sim.forwardWeight = 80
 	}
 	if seed%4 == 2 {
 		sim.objectWeight = 25

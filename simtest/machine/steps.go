@@ -79,6 +79,7 @@ func (sim *simulation) step() {
 		{3, sim.stepWebhooks},
 		{sim.objectWeight, sim.objectGen.step},
 		{sim.restoreWeight, sim.stepRestore},
+		{sim.forwardWeight, sim.stepForward},
 		{6, func() { sim.advanceFollower(false) }}, {2, func() { sim.advanceFollower(true) }}, {3, sim.node.flush}, {1, sim.stepPowerFailure}, {1, sim.delivery.killRandomSession}, {1, sim.restoreFollower}, {1, sim.skewClock}, {1, sim.stepDowngrade},
 	}
 	total := 0
@@ -281,7 +282,7 @@ func (g *spoolGenerator) newEnqueue() (spool.Enqueue, []byte) {
 	case 0:
 		c.Size += int64(g.rng.IntN(2)) // sometimes the wrong size
 	case 1, 2:
-		if dsn, ok := g.pickPendingDSN(); ok {
+		if dsn, ok := g.pickPendingDSN(); ok && !dsn.IsReturn() { // see report
 			c.Envelope.From, c.SettlesDSN = "", &dsn.Key
 		}
 	case 3, 4:
@@ -309,7 +310,8 @@ func (g *spoolGenerator) discardDSN() proposal {
 	if !ok {
 		dsn.Key = spool.DSNKey{ID: 1, Queue: "account/anna", Seq: 1}
 	}
-	return proposal{payload: spool.DiscardDSN{Key: dsn.Key, Reason: "nobody listens"}}
+	reported := dsn.HasForwarding() && g.rng.IntN(3) == 0
+	return proposal{payload: spool.DiscardDSN{Key: dsn.Key, Reason: "nobody listens", Reported: reported}}
 }
 
 func (g *spoolGenerator) oldestStaged() (spool.BodyID, *stagedBody) {
