@@ -2,6 +2,7 @@ package harness
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"maps"
@@ -47,12 +48,31 @@ type Ledger struct {
 	entries    map[int]*Entry
 	replies    map[string]int // reply counts, by reply code and enhanced status code
 	deliveries map[string][]Delivery
+	forwards   map[string]string // the forwarded address of each destination
 	violations []string
 }
 
 // NewLedger returns an empty ledger.
 func NewLedger() *Ledger {
-	return &Ledger{entries: map[int]*Entry{}, replies: map[string]int{}, deliveries: map[string][]Delivery{}}
+	return &Ledger{entries: map[int]*Entry{}, replies: map[string]int{}, deliveries: map[string][]Delivery{}, forwards: map[string]string{}}
+}
+
+// AddForward makes a delivery to the address to count as one to the forwarded address from.
+func (l *Ledger) AddForward(from, to string) {
+	l.WithLock(func() { l.forwards[to] = from })
+}
+
+// IsMissingMail reports whether an acknowledged message for the address has been neither delivered nor removed.
+func (l *Ledger) IsMissingMail(to string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for n, e := range l.entries {
+		isExpected := e.ID != "" && e.RemovedAt.IsZero() && !e.MaybeRemoved && slices.Contains(e.To, to)
+		if isExpected && len(l.deliveries[fmt.Sprintf("%d %s", n, to)]) == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // RecordViolation records a violation of a delivery guarantee. The caller must hold the ledger's lock; see
@@ -135,6 +155,7 @@ func (l *Ledger) RecordDelivery(to []string, body []byte, conn *CustomerConn) {
 		l.RecordViolation("message %d came while it was held", n)
 	}
 	for _, a := range to {
+		a = cmp.Or(l.forwards[a], a)
 		if !slices.Contains(e.To, a) {
 			l.RecordViolation("message %d came for %s, who is not among its recipients %v", n, a, e.To)
 		}

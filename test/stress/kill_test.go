@@ -76,16 +76,17 @@ func releaseAll(t testing.TB, s *server, l *harness.Ledger) {
 }
 
 // The server is stopped at random times, usually with SIGKILL and sometimes with SIGTERM. Some kills hit it during
-// startup.
+// startup. Some mail is forwarded, and must be delivered or returned.
 func TestKilledRepeatedlyLosesNoMail(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := newServer(t, harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
+	s := newServer(t, harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"}.With(forwardSettings(t)))
 	s.Expected = append(s.Expected, "cannot store message") // logged during shutdown
 	s.Start()
 	ledger, r := harness.NewLedger(), harness.Rand(1)
 	customers := newCustomers(t, s, ledger, 6)
-	load := &harness.Load{Ledger: ledger, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	forwarder := newForwarder(s, ledger, len(customers))
+	load := &harness.Load{Ledger: ledger, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers) + 1, Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
 	load.Start(6)
 	stop := make(chan struct{})
 	done := make(chan struct{}, 3)
@@ -127,7 +128,7 @@ func TestKilledRepeatedlyLosesNoMail(t *testing.T) {
 		startCustomer(t, c)
 	}
 	releaseAll(t, s, ledger)
-	s.drain()
+	forwarder.drain()
 	s.Stop()
 	t.Logf("%d kills, %d of them during a start; %d times asked to stop", n, startupKills, terms)
 	audit(t, ledger, s)
