@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -231,7 +232,9 @@ func (m *screeningModel) enqueueWithRules(index uint64, c machine.EnqueueWithRul
 	}
 	for _, match := range c.Matches {
 		for i, t := range e.Targets {
-			rule, msg := m.rules.activeRule(match.ID), m.spool.queues[spool.Item{Queue: t.Queue, ID: out.ID}]
+			it := spool.Item{Queue: t.Queue, ID: out.ID}
+			rule := m.rules.activeRule(match.ID)
+			msg := cmp.Or(m.spool.queues[it], m.spool.trash[it]) // a copy that exceeds the quota keeps its hold in the trash
 			if rule != nil && msg != nil && slices.Contains(match.Targets, i) && msg.canBeHeldBy(rule) && (t.Queue.IsPushed() || rule.Spec.Action == rulebook.Hold) {
 				msg.holdByRule(rule)
 			}
