@@ -140,6 +140,7 @@ func (sim *groupSimulation) changeUser() {
 		must(sim.submit(directory.RemoveAccount{Login: a.Login, By: "op", Purge: true}, nil).Err)
 		delete(sim.model.forwards, name)
 		sim.model.generation[name]++
+		sim.sentNotKept = sim.sentNotKept && name != fullUser
 	}
 	state := userActive
 	if sim.model.users[name] == userActive {
