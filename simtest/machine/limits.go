@@ -269,6 +269,7 @@ func (m *limitsModel) recordUsage(c *machine.EnqueueRelayed, out *spool.EnqueueR
 		for i, target := range c.Message.Enqueue.Targets {
 			if msg := m.spool.queues[spool.Item{Queue: target.Queue, ID: out.ID}]; msg != nil && status == relay.Unsafe && target.Queue.IsOutbound() {
 				msg.held = true
+				msg.suspended = true
 			} else if msg == nil && out.Targets[i].Refusal == spool.Accepted {
 				fail(0, "%s has no message for %s", target.Queue, out.ID)
 			}

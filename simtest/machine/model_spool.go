@@ -69,7 +69,7 @@ type message struct {
 	remainingTTL    mail.Time // quarantine lifetime that was left when it was removed
 
 	rule      rulebook.ID // the rule that holds it; 0 if there is none
-	suspended bool        // the hold ends when that rule ends
+	suspended bool        // the hold ends with that rule, or else with its sender's status
 }
 
 func (m *message) data() string { return m.headers + m.body[m.skipBytes:] }

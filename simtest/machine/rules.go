@@ -158,7 +158,10 @@ func (m *screeningModel) filterItems(items []spool.Item, match func(*message) bo
 }
 
 func (m *message) canBeHeldBy(r *rulebook.Rule) bool {
-	return r.Spec.Action == rulebook.Suspend && !m.held || r.Spec.Action == rulebook.Hold && (!m.held || m.rule != 0 && m.suspended)
+	if r.Spec.Action == rulebook.Hold {
+		return !m.held || m.suspended
+	}
+	return r.Spec.Action == rulebook.Suspend && !m.held
 }
 
 func (m *message) holdByRule(r *rulebook.Rule) {
