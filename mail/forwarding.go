@@ -1,6 +1,9 @@
 package mail
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // Forwarding describes a final recipient that a forward or a group has produced. It determines what a DSN may reveal,
 // and who gets the message if delivery fails and the sender is not notified. Recipients can share a Forwarding, so
@@ -21,9 +24,15 @@ type Forwarding struct {
 // ForwardSource identifies the forward that is responsible for a copy.
 type ForwardSource struct {
 	Login   Login   `cbor:"1,keyasint"`           // the user mailbox whose forward produced the copy, or else the account
-	Created Time    `cbor:"2,keyasint,omitempty"` // of Login, which distinguishes it from other holders of that login
+	Created Time    `cbor:"2,keyasint,omitempty"` // when Login was first created; a restore or a move keeps it
 	Forward Address `cbor:"3,keyasint,omitempty"` // the forwarded address or "@domain"; empty for the forwards of a mailbox
 }
+
+// IsMailbox reports whether the source is a forward of a mailbox, and not of another address or a domain.
+func (s ForwardSource) IsMailbox() bool { return s.Forward == "" }
+
+// IsDomain reports whether the source forwards a whole domain.
+func (s ForwardSource) IsDomain() bool { return strings.HasPrefix(string(s.Forward), "@") }
 
 // ForwardedRcpt is a RCPT address that is forwarded.
 type ForwardedRcpt struct {

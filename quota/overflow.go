@@ -17,6 +17,38 @@ type Overflow struct {
 
 	// NotKeptQuota is the quota at which the user was notified that copies are no longer kept, or 0.
 	NotKeptQuota int64 `cbor:"3,keyasint,omitempty"`
+
+	// Returned is the size of the returned mail and its reports, less what has since been deleted from the mailbox. It
+	// does not count against mail for the customer's server, because that customer may never read the mailbox.
+	Returned int64 `cbor:"4,keyasint,omitempty"`
+
+	// Recent has the IDs of the last returned messages, so that one with several failed copies is stored once.
+	Recent []mail.ID `cbor:"5,keyasint,omitempty"`
+}
+
+// maxRecent limits Overflow.Recent.
+const maxRecent = 16
+
+// AddReturned records a returned message.
+func (o *Overflow) AddReturned(id mail.ID, size int64) {
+	o.Returned += size
+	o.Recent = append(o.Recent, id)
+	o.Recent = o.Recent[max(0, len(o.Recent)-maxRecent):]
+}
+
+// ReturnedBytes returns an account's Overflow.Returned.
+func (r Reader) ReturnedBytes(login mail.Login) (int64, error) {
+	o, err := GetOverflow(r.R, login)
+	return o.Returned, err
+}
+
+// ChargeBesideReturned repeats a Charge that did not fit, without counting the returned mail.
+func ChargeBesideReturned(tx kv.Tx, login mail.Login, size, limit int64) (bool, error) {
+	returned, err := Reader{R: tx}.ReturnedBytes(login)
+	if err != nil || returned == 0 {
+		return false, err
+	}
+	return Charge(tx, login, size, limit+returned)
 }
 
 func overflowKey(login mail.Login) []byte { return append([]byte(overflowPrefix), login...) }
@@ -43,7 +75,9 @@ func SetOverflow(tx kv.Tx, login mail.Login, o Overflow) error {
 }
 
 // IsEmpty reports whether o records nothing.
-func (o *Overflow) IsEmpty() bool { return len(o.Paused) == 0 && o.NotKeptQuota == 0 }
+func (o *Overflow) IsEmpty() bool {
+	return len(o.Paused) == 0 && o.NotKeptQuota == 0 && o.Returned == 0
+}
 
 // Update removes what no longer applies at the given usage and quota. Like a quota warning, the notice about copies is
 // repeated only after much space has been freed.
@@ -57,9 +91,13 @@ func (o *Overflow) Update(used, limit int64) {
 	}
 }
 
-// Pause records that a forward has returned a message, which raised the usage to used, above the quota. It reports
-// whether the forward was active.
-func (o *Overflow) Pause(forward mail.Address, used int64) bool {
+// PauseIfOver pauses a forward if its returned message has raised the usage above the quota. It reports whether that
+// stops an active forward.
+func (o *Overflow) PauseIfOver(forward mail.Address, used, limit int64) bool {
+	if used <= limit {
+		return false
+	}
+	o.Update(used, limit)
 	o.UsageAfterReturn = used
 	if slices.Contains(o.Paused, forward) {
 		return false

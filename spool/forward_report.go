@@ -68,7 +68,8 @@ func (r *DSNRecipient) isReturnable(q QueueName) bool {
 		return false
 	}
 	wasDelivered := q.IsMailbox() && r.Cause == FailOperator
-	return !wasDelivered && q.Login() != r.Forwarding.Login
+	isPersonal := q.IsMailbox() && r.Forwarding.IsDomain() // an alias domain must not give a user's mail to the owner
+	return !wasDelivered && !isPersonal && q.Login() != r.Forwarding.Login
 }
 
 // AddForwardNotice records a pending report about the forward of the mailbox with the address to. cause is the queued

@@ -259,6 +259,9 @@ type TargetResult struct {
 	ID      mail.ID `cbor:"4,keyasint,omitempty"` // the copy's own ID if an earlier target has the same queue; otherwise 0
 }
 
+// HasFailed reports whether the target's recipients get the message neither in its queue nor through their forward.
+func (r TargetResult) HasFailed() bool { return r.Refusal != Accepted && r.Refusal != NotKept }
+
 // Stage is the command that stores one chunk of a body ahead of its envelope. The chunk accompanies the command.
 type Stage struct {
 	Body BodyID `cbor:"1,keyasint,omitempty"` // 0 for the first chunk; StageResult returns the ID

@@ -73,7 +73,7 @@ func (txn *Txn) fail(msg *Message, failed []Recipient, f failure) error {
 	return txn.addDSN(msg, to)
 }
 
-// keepFailed is fail without the DSN.
+// keepFailed puts failed recipients in the trash, and records the pending returns. The caller records the DSN.
 func (txn *Txn) keepFailed(msg *Message, failed []Recipient, f failure) error {
 	if len(failed) == 0 {
 		return nil

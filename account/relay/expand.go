@@ -243,7 +243,9 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 	if isUsers && d.User != nil && d.User.Inactive == "" {
 		x.result.Users = append(x.result.Users, Target{To: a, Destination: d, Via: x.branch.Via, Source: x.branch.Source})
 	}
-	x.setSource(d, f)
+	if err := x.setSource(d, f); err != nil {
+		return false, err
+	}
 	keepCopy := f.KeepCopy
 	for i, to := range f.Targets(a) {
 		ok, err := x.expandTarget(f, to, !isDomain(f.To[i]))
@@ -264,7 +266,7 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 		}
 	}
 	if keepCopy {
-		x.branch.IsKeptCopy = reached && f.From == ""
+		x.branch.IsKeptCopy = reached && x.isCopyOptional(d, f)
 		kept, err := x.keepCopy(a, d, f)
 		if err != nil {
 			return false, err
@@ -273,19 +275,6 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 	}
 	x.expanded[name] = reached
 	return reached, nil
-}
-
-// setSource makes the forward f of the destination d responsible for the current branch. A user stays responsible for
-// the mail that they pass on to a forward of their own account.
-func (x *expander) setSource(d directory.Destination, f *Forward) {
-	switch {
-	case d.User != nil && d.User.Inactive == "":
-		x.branch.Source = mail.ForwardSource{Login: d.User.Login, Created: d.User.Created}
-		x.branch.sourceOwner = d.Account.Login
-	case d.Account.Login != x.branch.sourceOwner:
-		x.branch.Source = mail.ForwardSource{Login: d.Account.Login, Created: d.Account.Created, Forward: f.From}
-		x.branch.sourceOwner = ""
-	}
 }
 
 // takesFallback reports whether the address a keeps its mail when no destination of its forward f is left. It does if

@@ -34,7 +34,7 @@ func (tx *txn) forwardQuarantined(c ForwardQuarantined) (spool.EnqueueResult, er
 		sameAccount := msg.Enqueue.Targets[i].Queue.Login() == c.Release.Item.Queue.Login()
 		isKeptCopy := slices.ContainsFunc(msg.Enqueue.Targets[i].To, func(to mail.Recipient) bool { return c.Release.Releases(to.Address) })
 		switch {
-		case r.Refusal == spool.Accepted, r.Refusal == spool.NotKept:
+		case !r.HasFailed():
 		case out.ID != 0 && !isKeptCopy && tx.Since(relay.LargeGroupVersion):
 		case r.Refusal == spool.NoAccount:
 			return out, mail.Fail(mail.Conflict, "the account of a forwarding destination no longer exists")

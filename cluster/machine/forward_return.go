@@ -3,6 +3,7 @@ package machine
 import (
 	"slices"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/server/intake"
@@ -41,68 +42,84 @@ func (tx *txn) queueReturn(dsn *spool.PendingDSN, report *intake.Message, steps 
 	if len(targets) == 0 || targets[0].Queue != mailbox || len(targets[0].To) == 0 {
 		return out, mail.Fail(mail.Invalid, "the report about a returned message must go to "+string(mailbox))
 	}
-	holder, err := tx.directory().Account(source.Login)
+	holder, err := relay.Reader{R: tx.Tx}.SourceHolder(source)
 	if err != nil {
 		return out, err
 	}
-	if holder == nil || holder.Created != source.Created {
+	if holder == nil {
 		return out, mail.Fail(mail.Conflict, "the mailbox that forwarded the message no longer exists")
 	}
-	address := targets[0].To[0].Address
-	if err := tx.storeReturned(dsn, address); err != nil {
-		return out, err
-	}
-	if out, err = tx.queueMessage(report, steps, body); err != nil {
-		return out, err
-	}
-	paused, err := tx.pauseIfOverQuota(source, tx.settings.Limits.QuotaOf(holder))
-	if err != nil || !paused || source.Forward != "" {
-		return out, err
-	}
-	notice := spool.ForwardReport{Kind: spool.ReportPaused, Source: source}
-	return out, tx.AddForwardNotice(notice, address, spool.Item{Queue: mailbox, ID: out.ID})
-}
-
-// storeReturned stores the message of a pending return, unless the mailbox has kept a copy.
-func (tx *txn) storeReturned(dsn *spool.PendingDSN, to mail.Address) error {
-	login := dsn.Report.Source.Login
-	kept, found, err := spool.Reader{R: tx.Tx}.Message(spool.MailboxQueue(login), dsn.Key.ID)
-	if err := ignoreUndecodable(err); err != nil {
-		return err
-	}
-	state, err := tx.moveState(login)
-	if err != nil {
-		return err
-	}
-	if found && kept.Body == dsn.Body && !state.IsFrozen() { // after a move, the copy here may be outdated
-		return nil
-	}
-	c := intake.Message{Mail: dsn.Returned(to)}
-	c.History.Decisions = []history.Decision{{Reason: "returned, because message " + dsn.Key.ID.String() + " could not be forwarded"}}
-	if c.History.Headers, err = tx.inheritedHeaders(login, dsn.Key.ID); err != nil {
-		return err
-	}
-	_, err = tx.queueMessage(&c, recordHistory, nil)
-	return err
-}
-
-// pauseIfOverQuota pauses a forward whose returned mail exceeds the quota, and reports whether that is new.
-func (tx *txn) pauseIfOverQuota(source mail.ForwardSource, limit int64) (bool, error) {
 	state, err := tx.moveState(source.Login)
-	if err != nil || state.IsFrozen() { // the destination of the move enforces the quota
-		return false, err
-	}
-	usage, err := quota.Get(tx.Tx, source.Login)
-	if err != nil || usage.Bytes <= limit {
-		return false, err
+	if err != nil {
+		return out, err
 	}
 	o, err := quota.GetOverflow(tx.Tx, source.Login)
 	if err != nil {
-		return false, err
+		return out, err
 	}
-	o.Update(usage.Bytes, limit)
-	isNew := o.Pause(source.Forward, usage.Bytes)
-	return isNew, quota.SetOverflow(tx.Tx, source.Login, o)
+	address := targets[0].To[0].Address
+	hasCopy, err := tx.hasCopyOf(dsn, o.Recent)
+	if err != nil {
+		return out, err
+	}
+	if !hasCopy || state.IsFrozen() { // after a move, the copy here may be outdated
+		if err := tx.storeReturned(dsn, address, &o); err != nil {
+			return out, err
+		}
+	}
+	out, err = tx.queueMessage(report, steps, body)
+	if err != nil || state.IsFrozen() { // the destination of the move enforces the quota
+		return out, err
+	}
+	o.Returned += report.Mail.Enqueue.Size
+
+	usage, err := quota.Get(tx.Tx, source.Login)
+	if err != nil {
+		return out, err
+	}
+	becamePaused := o.PauseIfOver(source.Forward, usage.Bytes, tx.settings.Limits.QuotaOf(holder))
+	if becamePaused && source.IsMailbox() {
+		notice := spool.ForwardReport{Kind: spool.ReportPaused, Source: source}
+		if err := tx.AddForwardNotice(notice, address, spool.Item{Queue: mailbox, ID: out.ID}); err != nil {
+			return out, err
+		}
+	}
+	return out, quota.SetOverflow(tx.Tx, source.Login, o)
+}
+
+// maxKeptDistance limits the search for a kept copy. Its ID is that of the forwarded copy, or lower by the number of
+// copies in the same outbound queue.
+const maxKeptDistance = 32
+
+// hasCopyOf reports whether the mailbox of a pending return already has the message, as a kept copy or among the
+// recently returned ones. A copy that it misses causes a duplicate.
+func (tx *txn) hasCopyOf(dsn *spool.PendingDSN, recent []mail.ID) (bool, error) {
+	candidates := slices.Clone(recent)
+	for distance := range mail.ID(maxKeptDistance) {
+		candidates = append(candidates, dsn.Key.ID-distance)
+	}
+	for _, id := range candidates {
+		msg, found, err := spool.Reader{R: tx.Tx}.Message(spool.MailboxQueue(dsn.Report.Source.Login), id)
+		if err := ignoreUndecodable(err); err != nil {
+			return false, err
+		}
+		if found && msg.Body == dsn.Body {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// storeReturned stores the message of a pending return for the address to, and adds it to o.
+func (tx *txn) storeReturned(dsn *spool.PendingDSN, to mail.Address, o *quota.Overflow) (err error) {
+	c := intake.Message{Mail: dsn.Returned(to)}
+	c.History.Decisions = []history.Decision{{Reason: "returned, because message " + dsn.Key.ID.String() + " could not be forwarded"}}
+	if c.History.Headers, err = tx.inheritedHeaders(dsn.Report.Source.Login, dsn.Key.ID); err != nil {
+		return err
+	}
+	out, err := tx.queueMessage(&c, recordHistory, nil)
+	o.AddReturned(out.ID, dsn.Size+int64(len(dsn.PrependHeaders))-dsn.SkipBytes)
+	return err
 }
 
 // reportNotKept records a notice for each user whose full mailbox has begun to omit the copies of forwarded mail.
@@ -133,8 +150,8 @@ func (tx *txn) reportNotKept(targets []spool.Target, out *spool.EnqueueResult) e
 	return nil
 }
 
-// updateOverflow updates an account's quota.Overflow after space has been freed.
-func (tx *txn) updateOverflow(login mail.Login) error {
+// updateOverflow updates an account's quota.Overflow after some bytes have been freed in its mailbox.
+func (tx *txn) updateOverflow(login mail.Login, freed int64) error {
 	o, err := quota.GetOverflow(tx.Tx, login)
 	if err != nil || o.IsEmpty() {
 		return err
@@ -147,6 +164,7 @@ func (tx *txn) updateOverflow(login mail.Login) error {
 	if err != nil {
 		return err
 	}
+	o.Returned = max(0, o.Returned-freed)
 	o.Update(usage.Bytes, tx.settings.Limits.QuotaOf(a))
 	return quota.SetOverflow(tx.Tx, login, o)
 }

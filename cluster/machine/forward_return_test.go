@@ -6,7 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -141,5 +143,35 @@ func TestExpiredMailDoesNotQuoteTheReplyToAnotherMessage(t *testing.T) {
 	f.do(cmd(spool.Expire{Limit: 10}))
 	if dsns := f.pendingDSNs(); len(dsns) != 1 || strings.Contains(dsns[0].To[0].Reply.Text, "private") {
 		t.Errorf("pending: %+v", dsns)
+	}
+}
+
+func TestAReturnReachesARestoredAccount(t *testing.T) {
+	f := newMoveFixture(t)
+	state := directory.RestoreState{AccountCreated: f.record("a").Created, Customer: 1}
+	f.write(func(tx kv.Tx) error { return directory.PutRestoreState(tx, "a", state) })
+	dsns := f.failForward(homeQueue, func(_ *spool.EnqueueFiltered, to *mail.Recipient) {
+		to.Forwarding.Unverified = true
+		to.Forwarding.Created = state.Customer
+	})
+	f.do(reportCmd(dsns[0].Key))
+	if n := f.count(returnQueue); n != 2 {
+		t.Errorf("the mailbox has %d messages, want the original and the report", n)
+	}
+}
+
+func TestAnAliasDomainDoesNotReturnTheMailOfAFullMailbox(t *testing.T) {
+	for forward, want := range map[mail.Address]int{"@a.example": 0, "team@a.example": 1} {
+		f := newMoveFixture(t)
+		const text = "too large for account bb"
+		e := enqueueOf(text, homeQueue)
+		to := mail.Recipient{Address: "bb@a.example", Forwarding: &mail.Forwarding{ForwardSource: mail.ForwardSource{Login: "a", Forward: forward}}}
+		e.Targets = append(e.Targets, spool.Target{Queue: "mailbox/bb", To: []mail.Recipient{to}})
+		c := cmd(intake.Message{Mail: spool.EnqueueFiltered{Enqueue: e}})
+		c.data = []byte(text)
+		f.do(c)
+		if got := len(f.pendingDSNs()); got != want {
+			t.Errorf("%s: %d returns, want %d", forward, got, want)
+		}
 	}
 }

@@ -45,6 +45,9 @@ func (tx *txn) charge(q spool.QueueName, size int64) (spool.TargetResult, error)
 		}
 		ok, err = quota.Charge(tx.Tx, login, size, limit)
 	}
+	if err == nil && !ok && q.IsAccount() {
+		ok, err = quota.ChargeBesideReturned(tx.Tx, login, size, limit)
+	}
 	if err != nil || ok {
 		return spool.TargetResult{}, err
 	}
@@ -117,7 +120,7 @@ func (tx *txn) refund(q spool.QueueName, bytes, messages int64) error {
 	login := q.Login()
 	err := quota.Refund(tx.Tx, login, bytes, messages)
 	if err == nil && q.IsMailbox() && tx.Since(spool.ForwardingVersion) {
-		return tx.updateOverflow(login)
+		return tx.updateOverflow(login, bytes)
 	}
 	if mail.KindOf(err) != mail.Broken || kv.IsDamage(err) {
 		return err

@@ -120,7 +120,7 @@ func (s *Salvage) Replay(p Position, entry []byte) error {
 	}
 	for i, reply := range res.Replies {
 		out, _ := reply.Value.(spool.EnqueueResult)
-		refused := slices.ContainsFunc(out.Targets, func(t spool.TargetResult) bool { return t.Refusal != spool.Accepted })
+		refused := slices.ContainsFunc(out.Targets, spool.TargetResult.HasFailed)
 		if s.mayDiffer() && cmds[i].kind == KindOf(directory.RemoveAccount{}) && mail.KindOf(reply.Err) != mail.NotFound {
 			if removal, ok := cmds[i].decodePayload().(directory.RemoveAccount); ok && reply.Err != nil {
 				s.failedRemovals[removal.Login] = true

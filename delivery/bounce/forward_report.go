@@ -1,9 +1,11 @@
 package bounce
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -31,19 +33,17 @@ func splitReports(page []spool.PendingDSN) (reports [][]spool.PendingDSN, others
 // sendReport queues a report about a forward. A return stays pending after any error, because it may hold the only copy
 // of its message.
 func (s *Service) sendReport(ctx context.Context, dsn spool.PendingDSN) error {
-	holder, err := s.deps.Account(dsn.Report.Source.Login)
+	holder, err := s.deps.SourceHolder(dsn.Report.Source)
 	if err != nil {
 		return err
 	}
-	if holder == nil || holder.Created != dsn.Report.Source.Created {
+	if holder == nil {
 		return s.discard(ctx, dsn, discardSender, "the mailbox that forwarded the message no longer exists")
 	}
 	dsn.From = s.mailboxAddress(holder)
 	dsn.Return = mail.ReturnHeaders
-	var targets []spool.Target
-	if dsn.IsReturn() {
-		targets = s.returnTargets(&dsn, holder)
-	} else if targets, err = s.noticeTargets(&dsn); err != nil {
+	targets, err := s.reportTargets(&dsn, holder)
+	if err != nil {
 		return err
 	}
 	if len(targets) == 0 {
@@ -71,15 +71,33 @@ func (s *Service) mailboxAddress(a *directory.Account) mail.Address {
 	return mail.Address(string(a.Login) + "@" + s.deps.Hostname)
 }
 
-// returnTargets returns the targets of the report about a returned message. The first is the holder's mailbox. An
-// account may never read that, so its contact also gets a report, at most once in limitWindow.
-func (s *Service) returnTargets(dsn *spool.PendingDSN, holder *directory.Account) []spool.Target {
-	targets := []spool.Target{{Queue: spool.MailboxQueue(holder.Login), To: []mail.Recipient{{Address: dsn.From, Notify: mail.NotifyNever}}}}
-	if holder.IsMailbox() || holder.Contact == "" || !s.takeContactReport(holder.Login) {
+// reportTargets returns the targets of a report. For a return, the first is the holder's mailbox. An account may never
+// read that, so its contact or else its server also gets a report, at most once in limitWindow.
+func (s *Service) reportTargets(dsn *spool.PendingDSN, holder *directory.Account) ([]spool.Target, error) {
+	mailbox := []spool.Target{{Queue: spool.MailboxQueue(holder.Login), To: []mail.Recipient{{Address: dsn.From, Notify: mail.NotifyNever}}}}
+	source := dsn.Report.Source
+	switch {
+	case dsn.Report.Kind == spool.ReportNotKept:
+		return s.addDestinations(nil, dsn)
+	case dsn.Report.Kind == spool.ReportPaused: // the destinations may reject this too
+		return s.addDestinations(s.addContact(mailbox, holder.Contact, dsn), dsn)
+	case holder.IsMailbox() || !s.takeContactReport(holder.Login):
+		return mailbox, nil
+	case holder.Contact != "" || source.IsMailbox():
+		return s.addContact(mailbox, holder.Contact, dsn), nil
+	}
+	postmaster := s.addContact(nil, mail.Address("postmaster@"+source.Forward.Domain()), dsn)
+	isElsewhere := func(t spool.Target) bool { return t.Queue != spool.AccountQueue(holder.Login) }
+	return append(mailbox, slices.DeleteFunc(postmaster, isElsewhere)...), nil
+}
+
+// addContact adds an address to the targets of a report, unless it is empty or cannot be resolved now.
+func (s *Service) addContact(targets []spool.Target, contact mail.Address, dsn *spool.PendingDSN) []spool.Target {
+	if contact == "" {
 		return targets
 	}
-	res, err := s.deps.Resolver.Resolve(holder.Contact)
-	if err != nil || res.Kind == directory.NoSuchMailbox { // the message must not wait for the contact
+	res, err := s.deps.Resolver.Resolve(contact)
+	if err != nil || res.Kind == directory.NoSuchMailbox {
 		return targets
 	}
 	return addReaders(targets, &res, dsn)
@@ -98,8 +116,8 @@ func (s *Service) takeContactReport(login mail.Login) bool {
 	return true
 }
 
-// noticeTargets returns the destinations of a mailbox's forward, where its user reads their mail.
-func (s *Service) noticeTargets(dsn *spool.PendingDSN) ([]spool.Target, error) {
+// addDestinations adds the destinations of a mailbox's forward, where its user reads their mail.
+func (s *Service) addDestinations(targets []spool.Target, dsn *spool.PendingDSN) ([]spool.Target, error) {
 	res, err := s.deps.Resolver.Resolve(dsn.To[0].Address)
 	if err != nil {
 		return nil, err
@@ -108,9 +126,9 @@ func (s *Service) noticeTargets(dsn *spool.PendingDSN) ([]spool.Target, error) {
 		return nil, res.Move.Err("")
 	}
 	if res.Expansion == nil || res.Holder().Login != dsn.Report.Source.Login {
-		return nil, nil
+		return targets, nil
 	}
-	return addReaders(nil, &res, dsn), nil
+	return addReaders(targets, &res, dsn), nil
 }
 
 // addReaders adds the final recipients of res to the targets of a report, except for the forwarder's mailbox and the
@@ -136,7 +154,7 @@ func composeReport(dsn *spool.PendingDSN, orig attachedOriginal, opt Options) (N
 	e.Account = mailgen.Printable(string(dsn.From), true)
 	if f := dsn.To[0].Forwarding; f != nil && len(f.Rcpts) > 0 {
 		e.Placeholders = []string{
-			"{sender}", mailgen.Printable(string(f.From), true),
+			"{sender}", mailgen.Printable(cmp.Or(string(f.From), "MAILER-DAEMON"), true),
 			"{rcpt}", mailgen.Printable(string(f.Rcpts[0].Address), true),
 		}
 	}

@@ -100,7 +100,7 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	if reason != "" {
 		return false, s.discard(ctx, dsn, discardSender, reason)
 	}
-	if dsn.To, err = s.inferForwarding(dsn.To); err != nil {
+	if dsn.To, err = s.inferForwarding(dsn.To, &res); err != nil {
 		return false, fmt.Errorf("look up the recipients of %s: %w", dsn.Key.ID, err)
 	}
 	targets := res.Targets()

@@ -4,6 +4,9 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -48,30 +51,44 @@ func isPartial(r spool.DSNRecipient) bool {
 }
 
 // inferForwarding marks the recipients whose ORCPT is a forwarded address. Their Forwarding is missing if the message
-// was accepted before spool.ForwardingVersion, or by the source of a move.
-func (s *Service) inferForwarding(to []spool.DSNRecipient) ([]spool.DSNRecipient, error) {
+// was accepted before spool.ForwardingVersion, or by the source of a move. reader is who gets the DSN.
+func (s *Service) inferForwarding(to []spool.DSNRecipient, reader *recipient.Result) ([]spool.DSNRecipient, error) {
 	to = slices.Clone(to)
-	copies := map[mail.Address]int{}
+	resolved := map[mail.Address]recipient.Result{}
 	for i, r := range to {
-		_, text, _ := strings.Cut(r.Original, ";")
-		original, err := mail.ParseAddress(text)
 		isProblem := r.Action == spool.NotifyFailed || r.Action == spool.NotifyDelayed
-		if !isProblem || r.Forwarding != nil || err != nil || original == r.Address {
+		if !isProblem || r.Forwarding != nil {
 			continue
 		}
-		if _, isKnown := copies[original]; !isKnown {
-			res, err := s.deps.Resolver.Resolve(original)
-			if mail.KindOf(err) == mail.Unavailable {
+		_, text, _ := strings.Cut(r.Original, ";")
+		original, err := mail.ParseAddress(text)
+		if err != nil || original == r.Address {
+			continue
+		}
+		res, isKnown := resolved[original]
+		if !isKnown {
+			res, err = s.deps.Resolver.Resolve(original)
+			if directory.IsMoving(err) { // after other errors, which the client's ORCPT can cause, the DSN must not wait
 				return nil, err
 			}
-			copies[original] = 0
-			if res.Expansion != nil {
-				copies[original] = len(res.Expansion.Targets)
-			}
+			resolved[original] = res
 		}
-		if n := copies[original]; n > 0 {
-			to[i].Forwarding = &mail.Forwarding{Rcpts: []mail.ForwardedRcpt{{Address: original, Copies: n}}}
+		if res.Expansion != nil && !isForwarder(reader, &res, r.Address) {
+			to[i].Forwarding = &mail.Forwarding{Rcpts: []mail.ForwardedRcpt{{Address: original, Copies: len(res.Expansion.Targets)}}}
 		}
 	}
 	return to, nil
+}
+
+// isForwarder reports whether reader is the user or the account that forwards the address of res to a destination.
+func isForwarder(reader, res *recipient.Result, destination mail.Address) bool {
+	i := slices.IndexFunc(res.Expansion.Targets, func(t relay.Target) bool { return t.To == destination })
+	if i < 0 {
+		return false
+	}
+	if user := res.Expansion.Targets[i].Forwarder; user != "" {
+		return reader.User != nil && reader.User.Login == user
+	}
+	isAccountMailbox := reader.Kind == directory.Mailbox && reader.Holder().Login == res.Account.Login
+	return isAccountMailbox || reader.Address == res.Account.Contact
 }

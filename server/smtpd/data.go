@@ -244,12 +244,11 @@ func (s *session) logQueued(m *spool.Enqueue, result spool.EnqueueResult, a *his
 			reasons = append(reasons, reason)
 		}
 	}
-	isBounced := func(t spool.TargetResult) bool { return t.Refusal != spool.Accepted && t.Refusal != spool.NotKept }
-	if slices.ContainsFunc(result.Targets, isBounced) {
+	if slices.ContainsFunc(result.Targets, spool.TargetResult.HasFailed) {
 		s.srv.metrics.bounces.Inc()
 	}
 	for i, t := range result.Targets {
-		if !isBounced(t) || i >= len(m.Targets) {
+		if !t.HasFailed() || i >= len(m.Targets) {
 			continue
 		}
 		rej := s.srv.rejectionForTargets(&spool.Enqueue{Targets: m.Targets[i : i+1], Size: m.Size}, spool.EnqueueResult{Targets: result.Targets[i : i+1]})

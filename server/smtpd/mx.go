@@ -216,7 +216,16 @@ func (h mxHandler) checkQuota(s *session, to mail.Address, res *recipient.Result
 	// recipient, whose rejection needs no bounce.
 	isComplaint := to == s.tx.complaintRcpt && len(s.tx.to) == 0 && res.Expansion == nil
 	// Check the declared SIZE against the quota at RCPT, where the client can still report which recipient failed.
-	if limit := h.limits().QuotaOf(a); u.Bytes >= limit || !quota.Fits(u, s.expectedSize(), limit) {
+	limit := h.limits().QuotaOf(a)
+	isFull := func() bool { return u.Bytes >= limit || !quota.Fits(u, s.expectedSize(), limit) }
+	if isFull() && res.Queue().IsAccount() && s.srv.deps.ReturnedBytes != nil {
+		returned, err := s.srv.deps.ReturnedBytes(a.Login)
+		if err != nil {
+			return err
+		}
+		u.Bytes -= returned
+	}
+	if isFull() {
 		if !isComplaint {
 			return s.srv.overQuota(to, a.Login, s.tx.size, u.Bytes, limit)
 		}

@@ -65,6 +65,9 @@ type Deps struct {
 	Grants        GrantValidator        // nil disables revalidation of logins
 	ODMRAuth      Authenticator         // verifies the separate ATRN secrets; if nil, Auth is used
 
+	// ReturnedBytes returns an account's quota.Overflow.Returned. It may be nil.
+	ReturnedBytes func(mail.Login) (int64, error)
+
 	// MovedHasRoom reports whether more mail can be accepted for an account that has moved to another cluster, given
 	// its quota in bytes.
 	MovedHasRoom func(mail.Login, int64) (bool, error)

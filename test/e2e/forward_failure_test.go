@@ -89,7 +89,7 @@ func TestReturnedMailOverTheQuotaPausesOnlyItsForward(t *testing.T) {
 		"forward add cas@school.example --to typo@home.example,cas@world.example --kind user",
 		"forward add class@school.example --to cas@school.example,anna@school.example --kind group")
 	s.mustSendFromOutside(t, "", "cas@school.example", 20_000)
-	want := map[string]int{"cas_school.example": 2, "smarthost:cas@world.example": 2}
+	want := map[string]int{"cas_school.example": 3, "smarthost:cas@world.example": 2}
 	s.await(t, "the message returns, and the user gets a notice", want, "cas_school.example")
 	if err := s.sendFromOutside("", "cas@school.example", 10); !strings.HasPrefix(fmt.Sprint(err), "452") {
 		t.Errorf("mail for the paused forward: %v", err)
@@ -102,6 +102,7 @@ func TestReturnedMailOverTheQuotaPausesOnlyItsForward(t *testing.T) {
 	s.mustSendFromOutside(t, "", "class@school.example", 10)
 	want["anna_school.example"] = 1
 	want["school"] = 2
+	want["office:postmaster@school.example"] = 1
 	s.await(t, "the group treats the member as full", want, "cas_school.example", "anna_school.example", "school")
 
 	s.emptyMailbox("cas_school.example")
@@ -112,17 +113,33 @@ func TestAFullMailboxForwardsWithoutCopies(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s := startSchool(t)
-	s.run("mailbox add cas@school.example --no-password --quota 10KiB", "forward add cas@school.example --to cas@home.example --kind user --keep")
-	for round := 1; round <= 2; round++ {
+	s.run("mailbox add cas@school.example --no-password --quota 10KiB")
+	for round, kind := range []string{" --kind user", ""} {
+		s.run("forward add cas@school.example --to cas@home.example --keep" + kind)
 		for range 3 {
 			s.mustSendFromOutside(t, "eva@world.example", "cas@school.example", 8000)
 		}
 		s.await(t, "all messages and one notice arrive, and nothing bounces",
-			map[string]int{"cas_school.example": 1, "smarthost:cas@home.example": 4 * round}, "cas_school.example")
+			map[string]int{"cas_school.example": 1, "smarthost:cas@home.example": 4 * (round + 1)}, "cas_school.example")
 		replies := converse(t, s.SMTP(), "EHLO mx.world.example", "MAIL FROM:<> SIZE=8000", "RCPT TO:<cas@school.example>", "QUIT")
 		if strings.Contains(replies, ".2.2 ") {
 			t.Errorf("with SIZE: %s", replies)
 		}
 		s.emptyMailbox("cas_school.example")
+		s.run("forward remove cas@school.example" + kind)
 	}
+}
+
+func TestReturnedMailDoesNotStopMailForTheCustomersServer(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	s := startSchool(t)
+	s.run("account set school --quota 10KiB", "forward add old@school.example --to typo@home.example,typo@world.example")
+	s.mustSendFromOutside(t, "eva@world.example", "old@school.example", 20_000)
+	s.await(t, "the message returns once, with two reports", map[string]int{"school": 3, "office:postmaster@school.example": 1}, "school")
+	if err := s.sendFromOutside("", "old@school.example", 10); !strings.HasPrefix(fmt.Sprint(err), "452") {
+		t.Errorf("mail for the paused forward: %v", err)
+	}
+	s.mustSendFromOutside(t, "", "team@school.example", 10)
+	s.mustSendFromOutside(t, "", "other@school.example", 2000)
 }
