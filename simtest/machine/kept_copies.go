@@ -95,15 +95,21 @@ func (m *spoolModel) updateOverflow(login mail.Login) {
 	if used < limit*notKeptResetPercent/100 {
 		o.NotKeptQuota = 0
 	}
+	if o.IsEmpty() {
+		o.Recent = nil
+	}
 	m.overflows[login] = o
 }
 
 // dequeue removes a message from its queue, if it is there. Space that is freed in a mailbox can resume its forwards.
 func (m *spoolModel) dequeue(it spool.Item) {
-	freesSpace := m.queues[it] != nil && it.Queue.IsMailbox()
+	msg := m.queues[it]
 	delete(m.queues, it)
-	if freesSpace {
-		m.updateOverflow(it.Queue.Login())
+	login := it.Queue.Login()
+	if o, exists := m.overflows[login]; exists && msg != nil && it.Queue.IsMailbox() {
+		o.Returned = max(0, o.Returned-msg.size())
+		m.overflows[login] = o
+		m.updateOverflow(login)
 	}
 }
 

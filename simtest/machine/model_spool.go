@@ -204,7 +204,11 @@ func (m *spoolModel) checkQuota(q spool.QueueName, size int64) spool.Refusal {
 	if q.IsQuarantine() {
 		return spool.Accepted
 	}
-	if used, _ := m.usage(login); !m.ignoreQuota && used+size > m.quotaOf(login) {
+	used, _ := m.usage(login)
+	if q.IsAccount() {
+		used -= m.overflows[login].Returned
+	}
+	if !m.ignoreQuota && used+size > m.quotaOf(login) {
 		return spool.OverQuota
 	}
 	return spool.Accepted

@@ -182,14 +182,22 @@ func (m *model) enqueueNotice(index uint64, c spool.Enqueue, body []byte, r mach
 		return
 	}
 	reportID := mustResult[spool.EnqueueResult](r).ID
-	if m.spool.queues[spool.Item{Queue: mailbox, ID: c.SettlesDSN.ID}] == nil { // the mailbox has not kept a copy
+	o := m.spool.overflows[source.Login]
+	isCopy := func(id mail.ID) bool {
+		msg := m.spool.queues[spool.Item{Queue: mailbox, ID: id}]
+		return msg != nil && msg.bodyID == failed.msg.bodyID
+	}
+	if !isCopy(c.SettlesDSN.ID) && !slices.ContainsFunc(o.Recent, isCopy) { // it is neither kept nor returned already
 		it := spool.Item{Queue: mailbox, ID: reportID - 1}
 		msg := &message{headers: failed.msg.headers, skipBytes: failed.msg.skipBytes, body: failed.msg.body, bodyID: failed.msg.bodyID,
 			nullSender: failed.msg.nullSender, arrivedAt: m.now, to: slices.Clone(c.Targets[0].To)}
 		m.spool.queues[it] = msg
 		m.spool.setState(it, msg, stateQueued)
 		m.history.attempts.add(it.ID, source.Login, m.now)
+		o.AddReturned(it.ID, msg.size())
 	}
+	o.Returned += c.Size
+	m.spool.overflows[source.Login] = o
 	m.spool.enqueue(index, spool.EnqueueFiltered{Enqueue: c}, body, r)
 	m.spool.pauseIfOverQuota(source, spool.Item{Queue: mailbox, ID: reportID})
 }
