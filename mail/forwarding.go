@@ -17,8 +17,9 @@ type Forwarding struct {
 	// Unverified means that the sender may be forged, and gets no DSN for this recipient.
 	Unverified bool `cbor:"6,keyasint,omitempty"`
 
-	// IsKeptCopy means that the recipient is a mailbox whose own forward also delivers the message elsewhere.
-	IsKeptCopy bool `cbor:"7,keyasint,omitempty"`
+	// KeptFor is set for the copy that a forwarding mailbox keeps. It lists other final recipients of that forward. If one
+	// of them accepts the message, a full mailbox omits its copy. It is not stored with the message.
+	KeptFor []Address `cbor:"7,keyasint,omitempty"`
 }
 
 // ForwardSource identifies the forward that is responsible for a copy.

@@ -306,6 +306,7 @@ func (ef *EnqueueFiltered) messageFor(txn *Txn, i int, id mail.ID, body BodyID) 
 		msg.To[i] = Recipient{Address: r.Address, Original: r.Original, Notify: r.Notify}
 		if r.Forwarding != nil && txn.Since(ForwardingVersion) { // a downgrade may have overtaken the command
 			f := *r.Forwarding
+			f.KeptFor = nil
 			f.From = cmp.Or(f.From, e.From)
 			msg.To[i].Forwarding = &f
 		}

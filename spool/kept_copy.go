@@ -9,12 +9,13 @@ import (
 // omitKeptCopies changes the refusal of a full mailbox to NotKept if its own forward has accepted the message. It
 // returns the number of such targets.
 func (c *Enqueue) omitKeptCopies(results []TargetResult) (omitted int) {
+	accepted := c.acceptedAddresses(results)
+	needsCopy := func(r mail.Recipient) bool {
+		return r.Forwarding == nil || !slices.ContainsFunc(r.Forwarding.KeptFor, func(a mail.Address) bool { return accepted[a] })
+	}
 	byRcpt := map[mail.Address]int{}
 	for i, t := range c.Targets {
-		if results[i].Refusal != OverQuota {
-			continue
-		}
-		if slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return !c.isForwardedOn(r, results) }) {
+		if results[i].Refusal != OverQuota || slices.ContainsFunc(t.To, needsCopy) {
 			continue
 		}
 		results[i].Refusal = NotKept
@@ -31,25 +32,18 @@ func (c *Enqueue) omitKeptCopies(results []TargetResult) (omitted int) {
 	return omitted
 }
 
-// isForwardedOn reports whether r is a kept copy, and an accepted target has another copy from the same forward.
-func (c *Enqueue) isForwardedOn(r mail.Recipient, results []TargetResult) bool {
-	if r.Forwarding == nil || !r.Forwarding.IsKeptCopy {
-		return false
-	}
-	isOwnAddress := func(rcpt mail.ForwardedRcpt) bool { return rcpt.Address == r.Address }
-	isSameForward := func(other mail.Recipient) bool {
-		f := other.Forwarding
-		if f == nil {
-			return false
-		}
-		return f.ForwardSource == r.Forwarding.ForwardSource || slices.ContainsFunc(f.Rcpts, isOwnAddress)
-	}
+// acceptedAddresses returns the recipients of the accepted targets, except for quarantines.
+func (c *Enqueue) acceptedAddresses(results []TargetResult) map[mail.Address]bool {
+	accepted := map[mail.Address]bool{}
 	for i, t := range c.Targets {
-		if results[i].Refusal == Accepted && !t.Queue.IsQuarantine() && slices.ContainsFunc(t.To, isSameForward) {
-			return true
+		if results[i].Refusal != Accepted || t.Queue.IsQuarantine() {
+			continue
+		}
+		for _, r := range t.To {
+			accepted[r.Address] = true
 		}
 	}
-	return false
+	return accepted
 }
 
 // subtractCopies lowers the number of final recipients of some RCPT addresses, so that a DSN does not suggest that an

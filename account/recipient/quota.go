@@ -17,7 +17,7 @@ func (r *Result) NeedsHolderQuota() bool {
 		return true
 	}
 	needsCopy := slices.ContainsFunc(r.Expansion.Targets, func(t relay.Target) bool {
-		isOptional := t.IsKeptCopy && r.Move != directory.MovedAway // the destination of a move stores every copy
+		isOptional := len(t.KeptFor) > 0 && r.Move != directory.MovedAway // the destination of a move stores every copy
 		return t.To == r.Address && !isOptional
 	})
 	return !slices.ContainsFunc(r.Expansion.Targets, func(t relay.Target) bool {

@@ -85,7 +85,7 @@ func (r *Result) forwarding(rcpt mail.Recipient, t relay.Target) *mail.Forwardin
 		f.Rcpts[i].Copies += len(r.Expansion.Targets) - 1
 	}
 	f.ForwardSource = t.Source
-	f.IsKeptCopy = t.IsKeptCopy
+	f.KeptFor = t.KeptFor
 	return &f
 }
 

@@ -35,9 +35,9 @@ type Target struct {
 
 	// Source gets the message back if it is undeliverable. It is zero for the original address in Expansion.Users, and
 	// while the cluster's protocol version cannot store it.
-	Source     mail.ForwardSource
-	IsPaused   bool // Source takes no new mail; see quota.Overflow
-	IsKeptCopy bool // as in mail.Forwarding
+	Source   mail.ForwardSource
+	IsPaused bool           // Source takes no new mail; see quota.Overflow
+	KeptFor  []mail.Address // as in mail.Forwarding
 
 	sourceOwner mail.Login // the account of Source, if that is a user mailbox
 }
@@ -266,7 +266,7 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 		}
 	}
 	if keepCopy {
-		x.branch.IsKeptCopy = reached && x.isCopyOptional(d, f)
+		x.branch.KeptFor = x.keptFor(a, d, f)
 		kept, err := x.keepCopy(a, d, f)
 		if err != nil {
 			return false, err

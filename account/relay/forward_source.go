@@ -12,7 +12,7 @@ import (
 // setSource makes the forward f of the destination d responsible for the current branch. A user stays responsible for
 // the mail that they pass on to a forward of their own account.
 func (x *expander) setSource(d directory.Destination, f *Forward) (err error) {
-	x.branch.IsKeptCopy = false
+	x.branch.KeptFor = nil
 	switch {
 	case d.User != nil && d.User.Inactive == "":
 		x.branch.sourceOwner = d.Account.Login
@@ -43,13 +43,30 @@ func (r Reader) SourceHolder(source mail.ForwardSource) (*directory.Account, err
 	return holder, nil
 }
 
-// isCopyOptional reports whether the forward f, whose destinations have been expanded, continues without its kept copy
-// if the mailbox is full. That applies to a mailbox's own forward, and to the provider's forward of a user's address to
-// another server. A copy for a colleague does not replace the user's.
-func (x *expander) isCopyOptional(d directory.Destination, f *Forward) bool {
-	if f.From == "" {
-		return true
+// keptFor returns up to MaxForwardTargets final recipients that can replace the copy that the expanded forward f keeps
+// at the address a. Any recipient of a mailbox's own forward can. For the provider's forward of a user's address, only a
+// remote one can, because a colleague's copy is no substitute.
+func (x *expander) keptFor(a mail.Address, d directory.Destination, f *Forward) (to []mail.Address) {
+	isOwnForward := f.From == ""
+	if !isOwnForward && d.User == nil {
+		return nil
 	}
-	isRemoteCopy := func(t Target) bool { return t.Source == x.branch.Source && t.Destination.Account == nil }
-	return d.User != nil && slices.ContainsFunc(x.result.Targets, isRemoteCopy)
+	destinations := f.Targets(a)
+	names := map[mail.Address]bool{}
+	for _, destination := range destinations {
+		names[NormalizeAddress(destination)] = true
+	}
+	isDestination := func(via mail.Address) bool { return names[via] }
+	for _, t := range x.result.Targets {
+		replaces := slices.Contains(destinations, t.To)
+		if isOwnForward {
+			replaces = replaces || slices.ContainsFunc(t.Via, isDestination)
+		} else {
+			replaces = replaces && t.Destination.Account == nil
+		}
+		if replaces && len(to) < MaxForwardTargets {
+			to = append(to, t.To)
+		}
+	}
+	return to
 }

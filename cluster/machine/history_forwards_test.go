@@ -17,7 +17,7 @@ func TestHistoryShowsThatAFullMailboxKeptNoCopy(t *testing.T) {
 	source := mail.ForwardSource{Login: "bb"}
 	var m intake.Message
 	m.Mail.Enqueue = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{
-		{Queue: "mailbox/bb", To: []mail.Recipient{{Address: own, Forwarding: &mail.Forwarding{ForwardSource: source, IsKeptCopy: true}}}},
+		{Queue: "mailbox/bb", To: []mail.Recipient{{Address: own, Forwarding: &mail.Forwarding{ForwardSource: source, KeptFor: []mail.Address{home}}}}},
 		{Queue: "mailbox/a", To: []mail.Recipient{{Address: home, Forwarding: &mail.Forwarding{ForwardSource: source}}}},
 	}}
 	m.Mail.Copies = make([]spool.Copy, 2)

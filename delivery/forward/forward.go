@@ -133,7 +133,7 @@ func (f *Forwarder) checkSources(x *relay.Expansion) error {
 			switch t := &targets[i]; {
 			case protocol < spool.ForwardingVersion:
 				t.Source = mail.ForwardSource{}
-				t.IsKeptCopy = false
+				t.KeptFor = nil
 			case i > 0 && t.Source == targets[i-1].Source:
 				t.IsPaused = targets[i-1].IsPaused
 			default:

@@ -57,7 +57,7 @@ func (g *spoolGenerator) forwardedMessage() proposal {
 			f.Rcpts = []mail.ForwardedRcpt{{Address: pick(g.rng, rcpt, "all@example.com"), Copies: len(c.Targets)}}
 			if t.Queue == mailbox {
 				f.ForwardSource = sources[0]
-				f.IsKeptCopy = true
+				f.KeptFor = []mail.Address{c.Targets[0].To[0].Address}
 			}
 			if g.rng.IntN(8) > 0 {
 				to.Forwarding = &f

@@ -143,3 +143,15 @@ func TestReturnedMailDoesNotStopMailForTheCustomersServer(t *testing.T) {
 	s.mustSendFromOutside(t, "", "team@school.example", 10)
 	s.mustSendFromOutside(t, "", "other@school.example", 2000)
 }
+
+func TestAFullMemberWhoForwardsToAnotherMemberCausesNoBounce(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	s := startSchool(t)
+	s.run("mailbox add cas@school.example --no-password --quota 1KiB",
+		"forward add cas@school.example --to anna@school.example --kind user --keep",
+		"forward add anna@school.example --to anna@home.example --kind user",
+		"forward add class@school.example --to anna@school.example,cas@school.example --kind group")
+	s.mustSendFromOutside(t, "eva@world.example", "class@school.example", 2000)
+	s.await(t, "the message and the notice arrive", map[string]int{"smarthost:anna@home.example": 2})
+}
