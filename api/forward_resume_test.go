@@ -23,7 +23,16 @@ func TestAReusedAddressListsOnlyTheForwardsThatTheCallerMaySee(t *testing.T) {
 	noError(t, owner.PutForward(ctx, group, wire.PutForward{To: head}))
 	noError(t, fx.admin.PutForward(ctx, foreign, wire.PutForward{To: head}))
 	noError(t, fx.admin.PutForward(ctx, "okapi@jansen.example", wire.PutForward{To: head, Kind: wire.ForwardUser}))
-	fx.must(owner.SetUserMailbox(ctx, "jansen", ursulaAddress, wire.UserMailboxPatch{RemoveAliases: head}))
+	for rank, caller := range []*client.Client{owner, fx.admin} {
+		fx.must(owner.SetUserMailbox(ctx, "jansen", ursulaAddress, wire.UserMailboxPatch{AddAliases: head}))
+		result, err := caller.SetUserMailbox(ctx, "jansen", ursulaAddress, wire.UserMailboxPatch{RemoveAliases: head})
+		noError(t, err)
+		for i, from := range []string{"okapi@jansen.example", foreign} {
+			if isListed := strings.Contains(strings.Join(result.Warnings, "\n"), "the forward of "+from); isListed != (i <= rank) {
+				t.Errorf("removal by caller %d, forward %s: the warnings are %q", rank, from, result.Warnings)
+			}
+		}
+	}
 	fx.clockOffset += time.Second
 
 	for rank, caller := range []*client.Client{fx.logIn("acme", longPassword).For("jansen"), owner, fx.admin} {
@@ -40,14 +49,15 @@ func TestAReusedAddressListsOnlyTheForwardsThatTheCallerMaySee(t *testing.T) {
 	wantRemoved := func(want bool) {
 		t.Helper()
 		m, err := owner.UserMailbox(ctx, "jansen", "okapi")
-		if err != nil || len(m.Groups) != 1 || m.Groups[0].Removed != want {
+		if err != nil || len(m.Groups) != 1 || m.Groups[0].Skipped != want {
 			t.Errorf("the mailbox has the groups %+v (%v)", m.Groups, err)
 		}
 	}
 	edit := strings.NewReader("from,to\n" + group + ",head@jansen.example " + ursulaAddress + "\n")
 	fx.must(fx.admin.ImportForwards(ctx, edit, "edit", false, nil))
 	wantRemoved(true)
-	wantKind(t, owner.ResumeForward(ctx, group, wire.ResumeForward{To: []mail.Address{foreign}}), mail.Invalid, "not a destination")
-	noError(t, owner.ResumeForward(ctx, group, wire.ResumeForward{To: head}))
+	_, err := owner.ResumeForward(ctx, group, wire.ResumeForward{To: []mail.Address{foreign}})
+	wantKind(t, err, mail.Invalid, "not a destination")
+	fx.must(owner.ResumeForward(ctx, group, wire.ResumeForward{To: head}))
 	wantRemoved(false)
 }

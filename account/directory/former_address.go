@@ -19,9 +19,17 @@ type FormerHolder struct {
 	// forward that seems older than Until may serve the address's present user.
 	StopsForwards bool `cbor:"5,keyasint,omitempty"`
 
-	// Reassigned is when a mailbox next got the address. It is 0 if none has since ReassignmentVersion.
-	Reassigned mail.Time `cbor:"6,keyasint,omitempty"`
+	// Identity is the mailbox's RestoreState.Customer, which a restore preserves. It is set since ReassignmentVersion.
+	Identity mail.Time `cbor:"6,keyasint,omitempty"`
+
+	// VacantAt is when ReassignmentVersion was activated, if the address had no new recipient at that time.
+	VacantAt mail.Time `cbor:"7,keyasint,omitempty"`
+
+	Address mail.Address `cbor:"-"` // set by Reader.FormerHolders
 }
+
+// IsLegacy reports whether the mailbox lost the address before ReassignmentVersion.
+func (h FormerHolder) IsLegacy() bool { return h.Identity == 0 }
 
 // maxFormerHolders limits the former holders that are recorded for one address.
 const maxFormerHolders = 16
@@ -123,7 +131,10 @@ func (r Reader) IsSameMailbox(h FormerHolder, m *Account) (bool, error) {
 		return false, nil
 	}
 	state, err := r.RestoreState(m) // a restored mailbox has a new creation time
-	return state.Customer <= h.Created, err
+	if h.IsLegacy() {
+		return state.Customer <= h.Created, err
+	}
+	return state.Customer == h.Identity, err
 }
 
 // FormerHolders returns the mailboxes of any account that have lost addr, with or without its tags, in no particular
@@ -135,11 +146,15 @@ func (r Reader) FormerHolders(addr mail.Address, current Destination) ([]FormerH
 	}
 	var all []FormerHolder
 	for local := range current.Candidates(addr) {
-		holders, err := formerHolders(r.R, local+"@"+string(domain))
+		address := local + "@" + string(domain)
+		holders, err := formerHolders(r.R, address)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, holders...)
+		for _, h := range holders {
+			h.Address = mail.Address(address)
+			all = append(all, h)
+		}
 	}
 	return slices.DeleteFunc(all, func(h FormerHolder) bool { return !h.StopsForwards }), nil
 }

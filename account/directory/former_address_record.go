@@ -12,7 +12,7 @@ import (
 // stopsForwardsVersion is the first protocol version that sets FormerHolder.StopsForwards.
 const stopsForwardsVersion = 24
 
-// ReassignmentVersion is the first protocol version that records FormerHolder.Reassigned, the loss of an address at the
+// ReassignmentVersion is the first protocol version that records FormerHolder.Identity, the loss of an address at the
 // provider's domains, and that of an alias whose domain leaves the account.
 const ReassignmentVersion = 25
 
@@ -32,8 +32,7 @@ func heldAddresses(a *Account, protocol Protocol) []mail.Address {
 	return addresses
 }
 
-// recordFormerAddresses records the addresses that a mailbox loses or takes over in a change from old to a. Either may
-// be nil.
+// recordFormerAddresses records the addresses that a mailbox loses in a change from old to a. Either may be nil.
 func recordFormerAddresses(tx kv.Tx, now mail.Time, old, a *Account, protocol Protocol) error {
 	before := heldAddresses(old, protocol)
 	after := heldAddresses(a, protocol)
@@ -53,13 +52,6 @@ func recordFormerAddresses(tx kv.Tx, now mail.Time, old, a *Account, protocol Pr
 		}
 		if err := recordLoss(tx, now, address, old, protocol); err != nil {
 			return err
-		}
-	}
-	for _, address := range after {
-		if protocol.since(ReassignmentVersion) && !slices.Contains(before, address) {
-			if err := recordReassignment(tx, now, address); err != nil {
-				return err
-			}
 		}
 	}
 	return nil
@@ -101,15 +93,52 @@ func recordLoss(tx kv.Tx, now mail.Time, address mail.Address, m *Account, proto
 	}
 	holder := FormerHolder{Login: m.Login, Created: m.Created, Until: now, Owner: m.Customer()}
 	holder.StopsForwards = protocol.since(stopsForwardsVersion)
+	if protocol.since(ReassignmentVersion) {
+		state, err := Reader{R: tx}.RestoreState(m)
+		if err != nil {
+			return err
+		}
+		holder.Identity = state.Customer
+	}
 	holders = append(holders[max(len(holders)+1-maxFormerHolders, 0):], holder)
 	return tx.Set(joinKey(formerAddressPrefix, string(address)), kv.Encode(holders))
 }
 
-func recordReassignment(tx kv.Tx, now mail.Time, address mail.Address) error {
-	holders, err := formerHolders(tx, string(address))
-	if len(holders) == 0 {
+// MarkVacantAddresses sets VacantAt in the last former holder of each address, if it is a legacy one for which isVacant
+// returns true.
+func MarkVacantAddresses(tx kv.Tx, now mail.Time, isVacant func(FormerHolder) (bool, error)) (err error) {
+	var addresses []string
+	prefix := []byte(formerAddressPrefix)
+	for key := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		addresses = append(addresses, string(key[len(prefix):]))
+	}
+	if err != nil {
 		return err
 	}
-	holders[len(holders)-1].Reassigned = now
-	return tx.Set(joinKey(formerAddressPrefix, string(address)), kv.Encode(holders))
+	for _, address := range addresses {
+		holders, err := formerHolders(tx, address)
+		if err != nil {
+			return err
+		}
+		if len(holders) == 0 {
+			continue
+		}
+		last := &holders[len(holders)-1]
+		if !last.StopsForwards || !last.IsLegacy() || last.VacantAt != 0 {
+			continue
+		}
+		last.Address = mail.Address(address)
+		vacant, err := isVacant(*last)
+		if err != nil {
+			return err
+		}
+		if !vacant {
+			continue
+		}
+		last.VacantAt = now
+		if err := tx.Set(joinKey(formerAddressPrefix, address), kv.Encode(holders)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -11,7 +11,7 @@ import (
 // BindingVersion is the protocol version that introduced Binding.
 const BindingVersion = 25
 
-// Binding preserves which mailbox a destination means when its forward is edited or leaves the cluster. Only an address
+// Binding preserves the intended mailbox of a destination when its forward is edited or leaves the cluster. Only an address
 // that a mailbox has lost needs one.
 type Binding struct {
 	Since   mail.Time               `cbor:"1,keyasint"`           // earlier losses of the address do not count
@@ -21,12 +21,14 @@ type Binding struct {
 // Bindings holds the bindings of a forward by normalized destination.
 type Bindings map[mail.Address]Binding
 
-// Bind sets c.Bindings, so that the destinations that the forward already has keep their meaning. New destinations and
-// those in resume mean their present recipient. The proposer calls it, because only a node knows the tag delimiters.
-//
-// If protocol has no bindings yet, Bind fails with mail.Conflict instead of letting c resume a destination by accident.
+// Bind sets c.Bindings, so that the destinations that the forward already has keep their intended mailbox. New destinations
+// and those in resume are for their present recipient. The proposer calls it, because only a node knows the tag delimiters.
 func (c *PutForward) Bind(dir directory.Reader, now mail.Time, protocol int, resume ...mail.Address) error {
 	c.Bindings = nil
+	c.Resumed = resume
+	if protocol < BindingVersion {
+		return nil
+	}
 	old, updated, err := c.Plan(dir.R, now)
 	if err != nil {
 		return err
@@ -37,25 +39,40 @@ func (c *PutForward) Bind(dir directory.Reader, now mail.Time, protocol int, res
 	if old == nil {
 		old = &Forward{}
 	}
-	bindings, err := old.bind(dir, updated.To, resume)
+	c.Bindings, err = old.bind(dir, updated.To, resume)
+	return err
+}
+
+// NeedsResume reports whether the normalized destination to is removed. It fails with mail.Invalid if resuming it would
+// reach no new recipient.
+func (f *Forward) NeedsResume(dir directory.Reader, to mail.Address) (bool, error) {
+	i := slices.IndexFunc(f.To, func(a mail.Address) bool { return NormalizeAddress(a) == to })
+	if i < 0 {
+		return false, mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a destination of this forward; add it instead", to))
+	}
+	d, err := dir.Lookup(to)
 	if err != nil {
-		return err
+		return false, err
 	}
-	if protocol >= BindingVersion || len(resume) > 0 {
-		c.Bindings = bindings
-		return nil
-	}
-	stillRemoved, err := updated.RemovedDestinations(dir)
+	h, err := readAddressHistory(dir, to, d)
 	if err != nil {
-		return err
+		return false, err
 	}
-	for _, to := range updated.To {
-		if bindings[NormalizeAddress(to)].Removed != nil && !slices.Contains(stillRemoved, to) {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("%s gets no mail from this forward, because its mailbox lost the address; "+
-				"omit it, and add it again afterward if its present recipient should get the mail", to))
-		}
+	state, err := f.stateOf(dir, f.To[i], h)
+	if err != nil {
+		return false, err
 	}
-	return nil
+	hasRecipient := h.mailbox() != nil || h.current.IsAssigned() || h.forward != nil
+	needsRecipient := f.Group || h.current.InMailbox() || h.current.Kind == directory.NoSuchMailbox
+	switch {
+	case f.Group && !f.IsOwn(d):
+		return false, mail.Fail(mail.Invalid, fmt.Sprintf("%s cannot be a member, because it has left account %s", to, f.Login))
+	case !state.isRemoved:
+		return false, nil
+	case needsRecipient && !hasRecipient:
+		return false, mail.Fail(mail.Invalid, fmt.Sprintf("no mailbox has the address %s; recover or add its mailbox first", to))
+	}
+	return true, nil
 }
 
 // bind returns the bindings for a forward that replaces f and has the given destinations, or nil if it needs none.
@@ -69,11 +86,11 @@ func (f *Forward) bind(dir directory.Reader, destinations, resume []mail.Address
 	}
 	bindings := Bindings{}
 	for _, to := range destinations {
-		h, err := lookupAddressHistory(dir, to)
+		h, err := addressHistoryIgnoringDamage(dir, to)
 		if err != nil {
 			return nil, err
 		}
-		meant, removed, err := f.evaluate(dir, to, h)
+		state, err := f.stateOf(dir, to, h)
 		if err != nil {
 			return nil, err
 		}
@@ -83,11 +100,11 @@ func (f *Forward) bind(dir directory.Reader, destinations, resume []mail.Address
 			b.Since = max(b.Since, h.former[n-1].Until+1)
 		}
 		switch {
-		case !kept[name]:
-		case removed:
-			b.Removed = meant
-		case meant != nil:
-			b.Since = meant.Until
+		case !kept[name]: // new or resumed, so no former holder counts
+		case state.isRemoved:
+			b.Removed = state.intended
+		case state.intended != nil:
+			b.Since = state.intended.Until
 		}
 		if b != (Binding{}) {
 			bindings[name] = b

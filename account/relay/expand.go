@@ -301,8 +301,8 @@ func (f *Forward) IsOwn(d directory.Destination) bool {
 	return d.Account != nil && d.Account.Login == f.Login
 }
 
-// hasLostMailbox reports whether the copy that f keeps at the address a was for a user mailbox, and would now reach a
-// catch-all. A forward that was set later means the latter, unless a is one of several members, since any edit renews
+// hasLostMailbox reports whether the copy that f delivers to the address a was for a user mailbox, and would now reach a
+// catch-all. A forward that was set later is for the latter, unless a is one of several members, since any edit renews
 // f.Added. The provider's forwards follow a user who has moved to the customer's server.
 func (f *Forward) hasLostMailbox(dir directory.Reader, a mail.Address, d directory.Destination) (bool, error) {
 	if !f.Group && !d.InMailbox() {
@@ -361,14 +361,14 @@ func (x *expander) expandTarget(parent *Forward, a mail.Address, isNamed bool) (
 	if err != nil {
 		return false, err
 	}
+	var state destinationState
 	if isNamed && !x.replicated && parent.aliases[a] == "" {
-		removed, err := parent.isRemoved(x.dir, a, d)
-		if err != nil {
+		if state, err = parent.readState(x.dir, a, d); err != nil {
 			return false, err
 		}
-		if removed {
-			return x.skip(a), nil
-		}
+	}
+	if state.isRemoved && !state.isLegacy {
+		return x.skip(a), nil
 	}
 	name := NormalizeAddress(a)
 	switch branch, isListed := x.listed[name]; {
@@ -408,6 +408,8 @@ func (x *expander) expandTarget(parent *Forward, a mail.Address, isNamed bool) (
 		return x.skip(a), nil
 	}
 	switch {
+	case state.isRemoved: // protocol version 24 checks moves and loops first
+		return x.skip(a), nil
 	case f != nil && !isMailbox && d.Account.Login == x.account:
 		return x.expand(a, d, f)
 	case f != nil:
@@ -424,6 +426,9 @@ func (x *expander) setBranch(branch Target, inMember bool) {
 	x.branch = branch
 	x.inMember = inMember
 }
+
+// isCatchAll reports whether f forwards a whole domain to fixed addresses.
+func (f *Forward) isCatchAll() bool { return isDomain(f.From) && !slices.ContainsFunc(f.To, isDomain) }
 
 // isDomainAlias reports whether f only replaces the domain of every address.
 func (f *Forward) isDomainAlias() bool {

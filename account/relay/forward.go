@@ -147,6 +147,8 @@ type PutForward struct {
 	Group       *GroupOptions  `cbor:"8,keyasint,omitempty"` // set for a group that the account's owner manages
 	Bindings    Bindings       `cbor:"9,keyasint,omitempty"` // see Bind; without any, an unchanged forward keeps its own
 
+	Resumed []mail.Address `cbor:"10,keyasint,omitempty"` // the destinations that Bindings resumes, for the audit log
+
 	// KeepAuthor leaves By and Added as they are when a forward changes, as protocol versions before 24 do.
 	KeepAuthor bool `cbor:"-"`
 }

@@ -134,7 +134,9 @@ func (o Override) holders(dir directory.Reader, account mail.Login) (map[mail.Ad
 		case a == o.ID.From:
 			removed, err = o.Forward.hasLostMailbox(dir, a, d)
 		default:
-			removed, err = o.Forward.isRemoved(dir, a, d)
+			var state destinationState
+			state, err = o.Forward.readState(dir, a, d)
+			removed = state.isRemoved
 		}
 		if err != nil {
 			return nil, err

@@ -20,7 +20,7 @@ type GroupOptions struct {
 
 // MinProtocol returns the protocol version that the command's fields require.
 func (c PutForward) MinProtocol() int {
-	if len(c.Bindings) > 0 {
+	if len(c.Bindings) > 0 || len(c.Resumed) > 0 {
 		return BindingVersion
 	}
 	if c.Group != nil {

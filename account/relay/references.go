@@ -31,7 +31,7 @@ func (f *Forward) References(dir directory.Reader, match func(mail.Address) bool
 		if !match(to) {
 			continue
 		}
-		h, err := lookupAddressHistory(dir, to)
+		h, err := addressHistoryIgnoringDamage(dir, to)
 		if err != nil {
 			continue
 		}
@@ -39,7 +39,8 @@ func (f *Forward) References(dir directory.Reader, match func(mail.Address) bool
 		if m := h.mailbox(); m != nil {
 			ref.Mailbox = m.Login
 		}
-		if _, ref.Removed, err = f.evaluate(dir, to, h); err == nil {
+		if state, err := f.stateOf(dir, to, h); err == nil {
+			ref.Removed = state.isRemoved
 			found = append(found, ref)
 		}
 	}

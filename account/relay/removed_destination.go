@@ -8,9 +8,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// A destination means the first mailbox that has had its address since it was added to the forward. While the address
-// leads anywhere else, the destination is removed, and gets no mail. Removing a mailbox changes no forward: the rule is
-// evaluated from the directory's former holders, and from the forward's Bindings.
+// The intended mailbox of a destination is the first one that has had its address since it was added to the forward.
+// While the address leads anywhere else, the destination counts as removed, and is skipped. Removing a mailbox changes no
+// forward: this state is derived from the directory's former holders, and from the forward's Bindings.
 
 // maxAliasDomains limits the alias domains that are followed to find the mailbox of a destination.
 const maxAliasDomains = 4
@@ -21,6 +21,8 @@ type addressHistory struct {
 	current directory.Destination
 	forward *Forward                 // of that single address; may be nil
 	former  []directory.FormerHolder // oldest first
+
+	isForwarded bool // a forward other than a catch-all applies to the destination, which has no mailbox or route
 }
 
 // readAddressHistory returns the history of the address a, which leads to d.
@@ -40,6 +42,9 @@ func readAddressHistory(dir directory.Reader, a mail.Address, d directory.Destin
 		if err != nil {
 			return h, err
 		}
+		if f != nil && !f.isCatchAll() {
+			h.isForwarded = true
+		}
 		if f != nil && !isDomain(f.From) {
 			h.forward = f
 		}
@@ -55,9 +60,9 @@ func readAddressHistory(dir directory.Reader, a mail.Address, d directory.Destin
 	return h, nil
 }
 
-// lookupAddressHistory is readAddressHistory for reports and edits, which an undecodable record must not prevent. The
-// history of "@domain" is empty.
-func lookupAddressHistory(dir directory.Reader, a mail.Address) (h addressHistory, err error) {
+// addressHistoryIgnoringDamage is readAddressHistory for reports and edits, which an undecodable record must not prevent.
+// It looks up a itself. The history of "@domain" is empty.
+func addressHistoryIgnoringDamage(dir directory.Reader, a mail.Address) (h addressHistory, err error) {
 	if isDomain(a) {
 		return h, nil
 	}
@@ -79,6 +84,9 @@ func (h addressHistory) mailbox() *directory.Account {
 	return h.current.User
 }
 
+// lastHolder returns the newest former holder, which must exist.
+func (h addressHistory) lastHolder() *directory.FormerHolder { return &h.former[len(h.former)-1] }
+
 func (h addressHistory) belongsTo(account mail.Login) bool {
 	return h.current.Account != nil && h.current.Account.Login == account
 }
@@ -86,96 +94,77 @@ func (h addressHistory) belongsTo(account mail.Login) bool {
 // RemovedDestinations returns the destinations of f whose mailbox no longer has the address.
 func (f *Forward) RemovedDestinations(dir directory.Reader) (removed []mail.Address, err error) {
 	for _, to := range f.To {
-		h, err := lookupAddressHistory(dir, to)
+		h, err := addressHistoryIgnoringDamage(dir, to)
 		if err != nil {
 			return nil, err
 		}
-		_, isRemoved, err := f.evaluate(dir, to, h)
+		state, err := f.stateOf(dir, to, h)
 		if err != nil {
 			return nil, err
 		}
-		if isRemoved {
+		if state.isRemoved {
 			removed = append(removed, to)
 		}
 	}
 	return removed, nil
 }
 
-// isRemoved reports whether the destination to, which leads to d, is removed.
-func (f *Forward) isRemoved(dir directory.Reader, to mail.Address, d directory.Destination) (bool, error) {
+// destinationState says whether a destination still leads to its intended mailbox.
+type destinationState struct {
+	intended  *directory.FormerHolder // nil if the present recipient is the intended one
+	isRemoved bool
+	isLegacy  bool // see legacyState
+}
+
+// readState returns the state of the destination to, which leads to d.
+func (f *Forward) readState(dir directory.Reader, to mail.Address, d directory.Destination) (destinationState, error) {
 	h, err := readAddressHistory(dir, to, d)
 	if err != nil {
-		return false, err
+		return destinationState{}, err
 	}
-	_, removed, err := f.evaluate(dir, to, h)
-	return removed, err
+	return f.stateOf(dir, to, h)
 }
 
-// evaluate returns the former holder that a destination means, or nil if it means the present recipient, and whether
-// the destination is removed.
-func (f *Forward) evaluate(dir directory.Reader, to mail.Address, h addressHistory) (*directory.FormerHolder, bool, error) {
+// stateOf returns the state of the destination to, whose history is h.
+func (f *Forward) stateOf(dir directory.Reader, to mail.Address, h addressHistory) (destinationState, error) {
 	if len(h.former)+len(f.Bindings) == 0 || NormalizeAddress(to) == f.From { // the latter keeps a copy; see hasLostMailbox
-		return nil, false, nil
+		return destinationState{}, nil
 	}
-	meant, err := f.formerHolder(dir, to, h)
-	if meant == nil || err != nil {
-		return nil, false, err
+	intended := f.intendedMailbox(to, h)
+	isLegacy, err := f.usesLegacyRule(dir, to, h, intended)
+	switch {
+	case err != nil:
+		return destinationState{}, err
+	case isLegacy:
+		return f.legacyState(dir, to, h, intended)
+	case intended == nil:
+		return destinationState{}, nil
 	}
-	isBack, err := dir.IsSameMailbox(*meant, h.mailbox())
+	isBack, err := dir.IsSameMailbox(*intended, h.mailbox())
 	if isBack || err != nil {
-		return nil, false, err
+		return destinationState{}, err
 	}
-	return meant, !f.followsUser(to, h, meant.Owner), nil
+	return destinationState{intended: intended, isRemoved: !f.followsUser(to, h, intended.Owner)}, nil
 }
 
-// formerHolder returns the first mailbox that has lost a destination's address since it was added, or nil if none has.
-func (f *Forward) formerHolder(dir directory.Reader, to mail.Address, h addressHistory) (*directory.FormerHolder, error) {
+// intendedMailbox returns the first mailbox that has lost a destination's address since it was added, or nil if none has.
+func (f *Forward) intendedMailbox(to mail.Address, h addressHistory) *directory.FormerHolder {
 	binding, isBound := f.Bindings[NormalizeAddress(to)]
 	if binding.Removed != nil {
-		return binding.Removed, nil
+		return binding.Removed
 	}
 	if !isBound {
 		binding.Since = f.Added
 	}
-	var previous, first *directory.FormerHolder
 	for i, holder := range h.former {
 		switch {
 		case f.Group && holder.Owner != f.Login: // never a member
-		case holder.Until < binding.Since:
-			previous = &h.former[i]
-		case first == nil:
-			first = &h.former[i]
+		case holder.IsLegacy() && holder.VacantAt == 0: // a recipient from before finalization keeps the mail
+		case holder.Until >= binding.Since, !isBound && f.wasCarriedOver(h, holder):
+			return &h.former[i]
 		}
 	}
-	if isBound || previous == nil {
-		return first, nil
-	}
-	carriedOver, err := f.wasCarriedOver(dir, h, previous, first)
-	if carriedOver {
-		return previous, err
-	}
-	return first, err
-}
-
-// wasCarriedOver reports whether a destination without a Binding still means the mailbox previous, which lost the address
-// before f.Added. Any edit renews that time, so this is assumed of a member whose address was then unassigned. next is the
-// following former holder, if any.
-func (f *Forward) wasCarriedOver(dir directory.Reader, h addressHistory, previous, next *directory.FormerHolder) (bool, error) {
-	hasMembers := f.Group || len(f.To) > 1
-	isRelated := previous.Owner == f.Login || h.belongsTo(previous.Owner)
-	wasElsewhere := h.current.Account != nil && h.current.Account.MovedIn > previous.Until
-	switch {
-	case !hasMembers, !isRelated, wasElsewhere:
-		return false, nil
-	case previous.Reassigned != 0:
-		return previous.Reassigned > f.Added, nil
-	case next != nil:
-		return next.Created > f.Added, nil
-	case h.mailbox() != nil:
-		state, err := dir.RestoreState(h.mailbox())
-		return state.Customer > f.Added, err
-	}
-	return h.forward == nil && !h.current.IsAssigned(), nil
+	return nil
 }
 
 // followsUser reports whether a destination stays in effect without its mailbox in the account owner, because the user

@@ -196,7 +196,7 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 	out, err := putResponse(results, err)
 	addWarning(out, restored)
 	if err == nil {
-		addWarning(out, domainForwardsWarning(endpoint.CallerOf(ctx), h.Node.Directory(), &d, old))
+		addWarning(out, strings.Join(domainForwardWarnings(endpoint.CallerOf(ctx), h.Node.Directory(), &d, old), "\n"))
 		addWarning(out, domainRouteWarning(h.Node.Directory(), d.Name))
 		scope := policy.Scope{Login: d.Login, Domain: d.Name}
 		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))

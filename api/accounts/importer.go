@@ -336,7 +336,9 @@ func (imp *importer) writeDomains(items []directory.PutDomain, recs []directory.
 		}
 		accepted = append(accepted, p)
 		if old != nil { // a search for each new domain would slow down large imports
-			imp.warn(domainForwardsWarning(endpoint.CallerOf(imp.ctx), imp.node.Directory(), &d, old))
+			for _, warning := range domainForwardWarnings(endpoint.CallerOf(imp.ctx), imp.node.Directory(), &d, old) {
+				imp.warn(warning)
+			}
 		}
 		_ = d.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
 		imp.warn(joinNotes(warnings[i], passwordWarning("domain", string(d.Name), d.Route, d.FallbackRoute), domainFallbackWarning(imp.node.Directory(), &d), addressPasswordWarning(&d)))

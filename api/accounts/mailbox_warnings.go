@@ -37,15 +37,9 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 				out = append(out, "the forward of "+state.Describe()+", and stays with the address")
 			}
 		}
-		for _, ref := range f.References(dir, func(to mail.Address) bool { return endpoint.IsFormOfAny(dir, to, dropped) }) {
-			if ref.Removed {
-				out = append(out, fmt.Sprintf("a forward of %s now skips %s", forwardName(&f), ref.To))
-			} else {
-				out = append(out, fmt.Sprintf("a forward of %s still leads to %s", forwardName(&f), ref.To))
-			}
-		}
 	}
-	out = append(out, endpoint.DescribeReferences(c, dir, ofMailbox(m, endpoint.NewAddressReferences(c, dir, owner.Login, added)))...)
+	out = append(out, endpoint.DescribeLostReferences(dir, endpoint.ChangedAddressReferences(c, dir, owner.Login, dropped))...)
+	out = append(out, endpoint.DescribeReferences(c, dir, ofMailbox(m, endpoint.ChangedAddressReferences(c, dir, owner.Login, added)))...)
 	for _, address := range added {
 		if m.Version == 0 || old.IsMailbox() { // a converted account already got this mail
 			out = append(out, takeoverWarning(dir, owner, address))
@@ -67,13 +61,6 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 		out = append(out, fmt.Sprintf("the mailbox is disabled while account %s is: %s", owner.Login, owner.Inactive))
 	}
 	return slices.DeleteFunc(out, func(s string) bool { return s == "" })
-}
-
-func forwardName(f *relay.Forward) string {
-	if f.From == "" {
-		return "the account's own address"
-	}
-	return string(f.From)
 }
 
 // takeoverWarning says where the mail for an address went before it got a mailbox, or returns "" if it was rejected.

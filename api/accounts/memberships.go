@@ -17,7 +17,7 @@ import (
 func memberships(dir directory.Reader, m *directory.Account) (groups []wire.Membership) {
 	for _, ref := range ofMailbox(m, endpoint.AccountReferences(dir, m.Owner, allAddresses(dir, m))) {
 		from, kind := endpoint.ForwardName(dir, ref.Forward)
-		groups = append(groups, wire.Membership{From: from, Kind: kind, To: ref.To, Removed: ref.Removed})
+		groups = append(groups, wire.Membership{From: from, Kind: kind, To: ref.To, Skipped: ref.Removed})
 	}
 	return groups
 }
@@ -44,19 +44,19 @@ func reusedAddressWarning(c endpoint.Caller, dir directory.Reader, old, a *direc
 	if !endpoint.IsAnyReused(dir, added) {
 		return ""
 	}
-	refs := endpoint.NewAddressReferences(c, dir, a.Customer(), added)
+	refs := endpoint.ChangedAddressReferences(c, dir, a.Customer(), added)
 	return joinNotes(endpoint.DescribeReferences(c, dir, endpoint.OnlyRemoved(refs))...)
 }
 
-// domainForwardsWarning lists the forwards into a domain that has just been given to an account. old is nil for a new domain.
-func domainForwardsWarning(c endpoint.Caller, dir directory.Reader, d, old *directory.Domain) string {
+// domainForwardWarnings lists the forwards into a domain that has just been given to an account. old is nil for a new domain.
+func domainForwardWarnings(c endpoint.Caller, dir directory.Reader, d, old *directory.Domain) []string {
 	hasSameOwner := old != nil && old.Login == d.Login
 	if hasSameOwner || c.Account != "" || c.Partner != "" {
-		return ""
+		return nil
 	}
 	refs := endpoint.DomainReferences(dir, d.Name)
 	if old == nil {
 		refs = endpoint.OnlyRemoved(refs)
 	}
-	return joinNotes(endpoint.DescribeReferences(c, dir, refs)...)
+	return endpoint.DescribeReferences(c, dir, refs)
 }

@@ -143,10 +143,9 @@ func (c *Client) AllForwards(ctx context.Context) iter.Seq2[wire.Forward, error]
 	return rows[wire.Forward](ctx, c, http.MethodGet, "/forwards", nil, nil)
 }
 
-// ResumeForward calls POST /forwards/{from}/resume to resume removed destinations of a forward.
-func (c *Client) ResumeForward(ctx context.Context, from string, req wire.ResumeForward) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/forwards/"+esc(from)+"/resume", nil, req)
-	return err
+// ResumeForward calls POST /forwards/{from}/resume to resume skipped destinations of a forward.
+func (c *Client) ResumeForward(ctx context.Context, from string, req wire.ResumeForward) (wire.ResumeForwardResult, error) {
+	return call[wire.ResumeForwardResult](ctx, c, http.MethodPost, "/forwards/"+esc(from)+"/resume", nil, req)
 }
 
 // RemoveForward calls DELETE /forwards/{from} to remove a forward.

@@ -32,9 +32,9 @@ func AccountReferences(dir directory.Reader, account mail.Login, addresses []mai
 	return findReferences(dir, relay.Reader{R: dir.R}.Forwards(account, new(error)), addressMatcher(dir, account, addresses))
 }
 
-// NewAddressReferences is AccountReferences for addresses that have just been assigned. If a mailbox has had one of them
-// before, it searches all forwards that the caller may see, which is too slow for every new address.
-func NewAddressReferences(c Caller, dir directory.Reader, account mail.Login, addresses []mail.Address) []relay.Reference {
+// ChangedAddressReferences is AccountReferences for addresses that have just been assigned or lost. If a mailbox has ever
+// lost one of them, it searches all forwards that the caller may see, which is too slow for every new address.
+func ChangedAddressReferences(c Caller, dir directory.Reader, account mail.Login, addresses []mail.Address) []relay.Reference {
 	if len(addresses) == 0 {
 		return nil
 	}
@@ -100,22 +100,44 @@ func OnlyRemoved(refs []relay.Reference) []relay.Reference {
 func DescribeReferences(c Caller, dir directory.Reader, refs []relay.Reference) []string {
 	var removed, active []string
 	for _, ref := range refs {
-		from, kind := ForwardName(dir, ref.Forward)
-		name := "the forward of " + string(from)
-		if kind == wire.ForwardGroup {
-			name = "the group " + string(from)
-		}
-		if ref.Removed {
+		name := forwardLabel(dir, ref.Forward)
+		d, _ := dir.Lookup(ref.To)
+		switch {
+		case ref.Forward.Group && !ref.Forward.IsOwn(d):
+			removed = append(removed, fmt.Sprintf("%s skips %s, which is outside the group's account", name, ref.To))
+		case ref.Removed:
+			from, kind := ForwardName(dir, ref.Forward)
 			advice := resumeAdvice(c, from, kind, ref.To)
-			if d, _ := dir.Lookup(ref.To); ref.Forward.Group && !ref.Forward.IsOwn(d) {
-				advice = "a group has no members outside its account"
-			}
 			removed = append(removed, fmt.Sprintf("%s skips %s, whose former mailbox lost the address (%s)", name, ref.To, advice))
-		} else {
+		default:
 			active = append(active, fmt.Sprintf("%s includes %s", name, ref.To))
 		}
 	}
-	texts := append(removed, active...)
+	return limitDescriptions(append(removed, active...))
+}
+
+// DescribeLostReferences returns a warning for each reference to an address that a mailbox has just lost.
+func DescribeLostReferences(dir directory.Reader, refs []relay.Reference) []string {
+	var texts []string
+	for _, ref := range refs {
+		effect := "still leads to"
+		if ref.Removed {
+			effect = "now skips"
+		}
+		texts = append(texts, fmt.Sprintf("%s %s %s", forwardLabel(dir, ref.Forward), effect, ref.To))
+	}
+	return limitDescriptions(texts)
+}
+
+func forwardLabel(dir directory.Reader, f *relay.Forward) string {
+	from, kind := ForwardName(dir, f)
+	if kind == wire.ForwardGroup {
+		return "the group " + string(from)
+	}
+	return "the forward of " + string(from)
+}
+
+func limitDescriptions(texts []string) []string {
 	if more := len(texts) - maxDescribedReferences; more > 0 {
 		texts = append(texts[:maxDescribedReferences], fmt.Sprintf("see the list of forwards for %d more", more))
 	}

@@ -25,9 +25,9 @@ func ForwardToWire(dir directory.Reader, f relay.Forward) wire.Forward {
 	} else if holder, _ := dir.Account(f.Login); holder != nil && holder.IsMailbox() && holder.Inactive != "" {
 		stopped = f.To
 	}
-	out.Removed, _ = f.RemovedDestinations(dir)
+	out.Skipped, _ = f.RemovedDestinations(dir)
 	for _, to := range f.To {
-		if slices.Contains(stopped, to) || slices.Contains(out.Removed, to) {
+		if slices.Contains(stopped, to) || slices.Contains(out.Skipped, to) {
 			out.Stopped = append(out.Stopped, to)
 		}
 	}

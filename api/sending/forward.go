@@ -41,7 +41,7 @@ func (h *ForwardHandler) Register(a huma.API) {
 		return endpoint.NotForPartners(endpoint.ForMailboxUser(endpoint.ForAccount(bySource, op)))
 	}
 	endpoint.Register(a, change("PUT", path, "put-forward", "Forward mail for a customer's address or domain"), h.putForward)
-	endpoint.Register(a, change("POST", path+"/resume", "resume-forward", "Resume removed destinations of a forward"), h.resumeForward)
+	endpoint.Register(a, change("POST", path+"/resume", "resume-forward", "Resume skipped destinations of a forward"), h.resumeForward)
 	endpoint.Register(a, change("DELETE", path, "remove-forward", "Remove a forward"), h.removeForward)
 	endpoint.Register(a, endpoint.Operation("GET", "/forwards", tag, "list-all-forwards", "List the forwards of all accounts, as JSON lines of Forward", endpoint.ScopeRead), h.listAllForwards)
 	importOp := endpoint.Operation("POST", "/import/forwards", tag, "import-forwards", "Add or replace forwards from CSV; returns JSON lines of Progress", endpoint.ScopeAdmin)
@@ -285,7 +285,7 @@ func skippedMembersWarning(dir directory.Reader, c relay.PutForward) string {
 	var skipped []string
 	group := endpoint.ForwardToWire(dir, *stored)
 	for _, to := range group.Stopped {
-		if !slices.Contains(group.Removed, to) { // see removedWarnings
+		if !slices.Contains(group.Skipped, to) { // see removedWarnings
 			skipped = append(skipped, string(to))
 		}
 	}

@@ -16,12 +16,24 @@ import (
 func (h *ForwardHandler) resumeForward(ctx context.Context, in *struct {
 	ForwardPath
 	Body wire.ResumeForward
-}) (*struct{}, error) {
-	c, err := h.requestedCommand(ctx, in.From, wire.PutForward{Kind: in.Body.Kind})
+}) (*endpoint.Response[wire.ResumeForwardResult], error) {
+	var resume []mail.Address
+	for _, text := range in.Body.To {
+		to, err := mail.ParseAddress(string(text))
+		if err != nil {
+			return nil, endpoint.Invalid(err)
+		}
+		resume = append(resume, relay.NormalizeAddress(to))
+	}
+	dir := h.Node.Directory()
+	kind := in.Body.Kind
+	if kind == "" && endpoint.CallerOf(ctx).Account == "" && resumesUserForward(dir, in.From, resume) {
+		kind = wire.ForwardUser
+	}
+	c, err := h.requestedCommand(ctx, in.From, wire.PutForward{Kind: kind})
 	if err != nil {
 		return nil, err
 	}
-	dir := h.Node.Directory()
 	f, err := relay.StoredForward(dir, c.Login, c.From)
 	if err != nil {
 		return nil, err
@@ -30,28 +42,46 @@ func (h *ForwardHandler) resumeForward(ctx context.Context, in *struct {
 	if f == nil || f.Group != wantsGroup {
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("%s has no forward of this kind; see: bsmtpd forward list %s", c.From, c.Login))
 	}
-	var resume []mail.Address
-	for _, text := range in.Body.To {
-		to, err := mail.ParseAddress(string(text))
-		if err != nil {
-			return nil, endpoint.Invalid(err)
-		}
-		to = relay.NormalizeAddress(to)
-		if !slices.ContainsFunc(f.To, func(a mail.Address) bool { return relay.NormalizeAddress(a) == to }) {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a destination of %s; add it to the forward instead", to, c.From))
-		}
-		d, err := dir.Lookup(to)
+	out := &endpoint.Response[wire.ResumeForwardResult]{}
+	for _, to := range resume {
+		isSkipped, err := f.NeedsResume(dir, to)
 		if err != nil {
 			return nil, err
 		}
-		if f.Group && !f.IsOwn(d) {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s cannot be a member, because it has left account %s", to, f.Login))
+		if isSkipped {
+			out.Body.Resumed = append(out.Body.Resumed, to)
+		} else {
+			out.Body.Unchanged = append(out.Body.Unchanged, to)
 		}
-		resume = append(resume, to)
+	}
+	if len(out.Body.Resumed) == 0 {
+		return out, nil
 	}
 	c.To = f.To
 	c.KeepCopy = f.KeepCopy
-	return nil, h.store(ctx, h.Node, dir, c, resume...)
+	return out, h.store(ctx, h.Node, dir, c, out.Body.Resumed...)
+}
+
+// resumesUserForward reports whether an operator's request without a kind concerns the user's own forward. It does if
+// there is one, unless the provider's forward of the address skips one of the destinations. It ignores unreadable records.
+func resumesUserForward(dir directory.Reader, address string, resume []mail.Address) bool {
+	from, err := mail.ParseAddress(address)
+	if err != nil {
+		return false
+	}
+	d, _ := dir.Lookup(from)
+	if d.User == nil {
+		return false
+	}
+	if own, _ := relay.StoredForward(dir, d.User.Login, from); own == nil {
+		return false
+	}
+	providers, _ := relay.StoredForward(dir, d.User.Owner, from)
+	if providers == nil {
+		return true
+	}
+	skipped, _ := providers.RemovedDestinations(dir)
+	return !slices.ContainsFunc(skipped, func(to mail.Address) bool { return slices.Contains(resume, relay.NormalizeAddress(to)) })
 }
 
 // removedWarnings describes the removed destinations of the forward that c has stored, and the account's forwards that

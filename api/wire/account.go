@@ -118,7 +118,7 @@ type FilterSetting struct {
 type Put struct {
 	Version uint64 `json:"version"`
 	Created bool   `json:"created"`
-	Warning string `json:"warning,omitempty" doc:"a related problem that may need attention"`
+	Warning string `json:"warning,omitempty" doc:"a related problem that may need attention; may have several lines"`
 
 	NoEffect string `json:"no_effect,omitempty" doc:"the submitted settings that have no effect, the reason and the fix"`
 

@@ -19,8 +19,8 @@ type Forward struct {
 	Kind    string         `json:"kind,omitempty" doc:"provider, group (the account's owner manages it) or user (a user mailbox's own forward)"`
 	Stopped []mail.Address `json:"stopped,omitempty" doc:"destinations without mail, as the mailbox or member is disabled or removed"`
 
-	Removed     []mail.Address `json:"removed,omitempty" doc:"the stopped destinations that have left their mailbox; they can be resumed"`
-	Orphaned    []mail.Address `json:"orphaned,omitempty" doc:"the destinations that are stopped because a mailbox has lost an address"`
+	Skipped     []mail.Address `json:"skipped,omitempty" doc:"destinations skipped until resumed, as their mailbox lost the address"`
+	Orphaned    []mail.Address `json:"orphaned,omitempty" doc:"destinations that an export omits, because a mailbox has lost an address"`
 	KeepStopped bool           `json:"keep_stopped,omitempty" doc:"no copy is kept, because its mailbox has lost the address"`
 }
 
@@ -65,10 +65,16 @@ type PutForward struct {
 	Kind string         `json:"kind,omitempty" doc:"provider, group or user; the default depends on the caller, and only operators can choose"`
 }
 
-// ResumeForward is a request to deliver to a forward's removed destinations again, whoever has their addresses now.
+// ResumeForward is a request to deliver to a forward's skipped destinations again, whoever has their addresses now.
 type ResumeForward struct {
 	To   []mail.Address `json:"to" minItems:"1" maxItems:"510" doc:"destinations that the forward already has"`
-	Kind string         `json:"kind,omitempty" doc:"as in PutForward"`
+	Kind string         `json:"kind,omitempty" doc:"as in PutForward; by default, that of the forward that skips them"`
+}
+
+// ResumeForwardResult is the response to ResumeForward.
+type ResumeForwardResult struct {
+	Resumed   []mail.Address `json:"resumed,omitempty" doc:"the destinations that get mail again"`
+	Unchanged []mail.Address `json:"unchanged,omitempty" doc:"the destinations that were not skipped"`
 }
 
 // Membership is a group, or another forward of the account, that names an address of a user mailbox.
@@ -76,5 +82,5 @@ type Membership struct {
 	From    mail.Address `json:"from" doc:"the group's address"`
 	Kind    string       `json:"kind" doc:"group or provider"`
 	To      mail.Address `json:"to" doc:"the mailbox's address in the group"`
-	Removed bool         `json:"removed,omitempty" doc:"the group skips the address, because the mailbox that was added has lost it"`
+	Skipped bool         `json:"skipped,omitempty" doc:"the group skips the address, because the mailbox that was added has lost it"`
 }

@@ -101,6 +101,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "spool.DiscardDSN.Reported")                               // keeps the released line
 
 		without = append(without, "relay.Forward.Bindings", "relay.PutForward.Bindings") // the recorded logs have their keys
+		without = append(without, "relay.PutForward.Resumed")                            // likewise
 		without = append(without, "history.Forward.Hops")                                // keeps the released lines
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)

@@ -14,6 +14,10 @@ func putForward(tx *txn, c relay.PutForward) error {
 	if err != nil {
 		return err
 	}
+	if len(c.Resumed) > 0 {
+		attrs := map[string]any{"from": c.From, "to": updated.To, "keep": updated.KeepCopy, "resumed": c.Resumed}
+		return tx.audit(c.By, "forward add", "account/"+string(c.Login), auditJSON(attrs), "")
+	}
 	if updated.SameSettings(old) && len(c.Bindings) == 0 {
 		return nil
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
@@ -87,6 +88,11 @@ func (m *Machine) activateProtocol(tx kv.Tx, version int) error {
 func setActiveProtocol(tx kv.Tx, version int, now mail.Time) error {
 	if version >= policy.SigningProtocol {
 		if err := policy.StartMailboxSigning(tx, now); err != nil {
+			return err
+		}
+	}
+	if version >= relay.BindingVersion {
+		if err := relay.MarkVacantAddresses(tx, now); err != nil {
 			return err
 		}
 	}

@@ -74,7 +74,7 @@ import (
 //	    ownership markers are renewed on demand, and change their names (ownership.MarkerStore)
 //	25  release 1.2.0
 //	    failed forwards return their mail, and DSNs hide their destinations (spool.ForwardingVersion);
-//	    forwards record which mailbox a destination means (relay.BindingVersion, directory.ReassignmentVersion);
+//	    forwards record the intended mailbox of a destination (relay.BindingVersion, directory.ReassignmentVersion);
 //	    the totals of an account's mailboxes are stored
 const ProtocolVersion = 25
 

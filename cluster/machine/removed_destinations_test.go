@@ -70,18 +70,86 @@ func TestANewOwnerOfAnAddressInheritsNoForward(t *testing.T) {
 	}
 }
 
-func TestAnEditBeforeFinalizationResumesNothing(t *testing.T) {
-	f := newPayrollFixture(t, relay.BindingVersion-1)
-	f.removeMailbox("bob")
-	f.put(mailboxOfA("desk", deskOfA, bobOfA))
-	f.wantForwarded(payroll)
-	c := relay.PutForward{Login: "a", From: payroll, To: []mail.Address{bobOfA, deskOfA}}
-	if err := c.Bind(f.dir(), f.at.Add(time.Minute), f.m.Protocol()); mail.KindOf(err) != mail.Conflict {
-		t.Errorf("the edit returned %v", err)
+func TestOnlyAReassignmentAfterFinalizationIsSkipped(t *testing.T) {
+	const home = "bob@home.example"
+	for name, c := range map[string]struct {
+		reassign Command
+		want     mail.Address
+	}{
+		"mailbox":  {putCmd(mailboxOfA("bob", bobOfA)), bobOfA},
+		"alias":    {putCmd(mailboxOfA("desk", deskOfA, bobOfA)), bobOfA},
+		"group":    {groupOfA(bobOfA, deskOfA), deskOfA},
+		"forward":  {forwardOfA(bobOfA, false, home), home},
+		"customer": {assignDomainCmd("b.example", "other"), "bob@b.example"},
+	} {
+		member := bobOfA
+		if name == "customer" {
+			member = c.want
+		}
+		setup := func(t *testing.T) *moveFixture {
+			f := newPayrollFixture(t, relay.BindingVersion-1)
+			f.put(directory.Account{Login: "other"})
+			f.do(assignDomainCmd("b.example", "a"))
+			f.put(mailboxOfA("bob", bobOfA, "bob@b.example"))
+			f.editPayroll([]mail.Address{member})
+			f.purgeBob()
+			return f
+		}
+		t.Run(name+" before", func(t *testing.T) {
+			f := setup(t)
+			f.do(c.reassign)
+			f.wantForwarded(payroll, c.want)
+			f.do(cmd(Finalize{Protocol: relay.BindingVersion}))
+			f.activateProtocol(ProtocolVersion)
+			f.wantForwarded(payroll, c.want)
+			f.editPayroll([]mail.Address{member, "new@home.example"})
+			f.wantForwarded(payroll, c.want, "new@home.example")
+		})
+		t.Run(name+" after", func(t *testing.T) {
+			f := setup(t)
+			f.do(cmd(Finalize{Protocol: relay.BindingVersion}))
+			f.activateProtocol(ProtocolVersion)
+			f.do(c.reassign)
+			f.wantForwarded(payroll)
+		})
 	}
-	f.editPayroll(c.To[1:])
-	f.editPayroll(c.To)
-	f.wantForwarded(payroll, c.To...)
+}
+
+func (f *moveFixture) purgeBob() {
+	f.removeMailbox("bob")
+	f.do(cmd(directory.RemoveAccount{Login: "bob", Purge: true}))
+	f.at = f.at.Add(time.Minute)
+}
+
+func TestFinalizationKeepsTheRoutingOfAVacantAddress(t *testing.T) {
+	f := newPayrollFixture(t, relay.BindingVersion-1)
+	f.do(assignDomainCmd("b.example", "a"))
+	f.do(forwardOfA("@b.example", false, "@a.example"))
+	f.do(groupOfA("direct@a.example", bobOfA))
+	f.do(groupOfA("indirect@a.example", "bob@b.example"))
+	f.purgeBob()
+	for _, protocol := range []int{relay.BindingVersion - 1, ProtocolVersion} {
+		f.activateProtocol(protocol)
+		f.wantForwarded("direct@a.example")
+		f.wantForwarded("indirect@a.example", bobOfA)
+	}
+}
+
+func TestARestoredMailboxInheritsNothingFromALaterNamesake(t *testing.T) {
+	f := newPayrollFixture(t, ProtocolVersion)
+	first := *f.record("bob")
+	restore := StartRestore{Login: "bob", Customer: first.Created, OwnerCustomer: f.record("a").Created}
+	restore.Account = &AccountBackup{Account: first}
+	f.purgeBob()
+	f.put(mailboxOfA("bob", bobOfA))
+	f.do(groupOfA("board@a.example", bobOfA))
+	for range 2 { // the second time, the purged mailbox is itself a restored one
+		f.purgeBob()
+		f.do(cmd(restore))
+		f.wantForwarded("board@a.example")
+		f.wantForwarded(payroll, bobOfA)
+		f.editPayroll([]mail.Address{bobOfA}, bobOfA)
+	}
 }
 
 func TestARemovedDestinationIsNotReachedIndirectly(t *testing.T) {

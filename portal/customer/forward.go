@@ -72,7 +72,7 @@ func updateForward(req *web.Request) error {
 	case warning != "":
 		note = web.Note{Kind: "look", Text: req.Text("forward.no-domain")}
 		for stored := range req.API.Forwards(req.Ctx, req.Login(), client.Page{}) {
-			if stored.Kind == wire.ForwardUser && len(stored.Removed) > 0 {
+			if stored.Kind == wire.ForwardUser && len(stored.Skipped) > 0 {
 				note.Text = req.Text("forward.resume-hint")
 			}
 		}

@@ -20,7 +20,8 @@ func registerResume(s *web.Site) {
 // resume resumes a removed destination of a forward, and returns to the page at back.
 func resume(req *web.Request, back string) error {
 	to := req.Form("to")
-	err := req.API.ResumeForward(req.Ctx, req.Form("from"), wire.ResumeForward{To: []mail.Address{mail.Address(to)}, Kind: req.Form("kind")})
+	request := wire.ResumeForward{To: []mail.Address{mail.Address(to)}, Kind: req.Form("kind")}
+	_, err := req.API.ResumeForward(req.Ctx, req.Form("from"), request)
 	if kind := mail.KindOf(err); kind == mail.Invalid || kind == mail.Conflict {
 		return req.RedirectWithNote(back, web.Note{Kind: "look", Text: req.Text("forward.resume-failed", "address", to)})
 	}

@@ -2,6 +2,7 @@ package staff
 
 import (
 	"net/url"
+	"strings"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
@@ -49,7 +50,7 @@ func addDomain(req *web.Request) error {
 	}
 	text := "Domain added. Check its DNS status below."
 	if put.Warning != "" {
-		text += " (" + put.Warning + ")"
+		text += " (" + strings.ReplaceAll(put.Warning, "\n", "; ") + ")"
 	}
 	return req.RedirectWithNote(customerPath(login)+"/domains/"+url.PathEscape(string(d)), web.Note{Kind: "ok", Text: text})
 }

@@ -229,8 +229,8 @@ func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 }
 
 func printWarning(a *cli.App, warning string) {
-	if warning != "" {
-		a.Note("%s", output.Sanitize(warning))
+	for line := range strings.Lines(warning) {
+		a.Note("%s", output.Sanitize(strings.TrimSuffix(line, "\n")))
 	}
 }
 

@@ -92,8 +92,8 @@ func forwardResume(a *cli.App) *cobra.Command {
 		Short: "Resume skipped destinations of a group or forward",
 		Long: `A group or forward skips a destination once its mailbox is removed or loses the address,
 so that the next owner of the address does not get that mail. This command delivers to
-the destination again, whoever has the address now. Removing the destination from the
-forward and adding it again has the same effect.`,
+the destination again, once the address has a new owner. Removing the destination from
+the forward and adding it again has the same effect, and also works for a catch-all.`,
 		Example: "  bsmtpd forward resume payroll@firm.example --to bob@firm.example",
 		Args:    cli.ExactArgs("ADDRESS"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
@@ -104,14 +104,22 @@ forward and adding it again has the same effect.`,
 			for _, dest := range to {
 				req.To = append(req.To, mail.Address(dest))
 			}
-			if err := cl.ResumeForward(c.Context(), args[0], req); err != nil {
+			result, err := cl.ResumeForward(c.Context(), args[0], req)
+			if err != nil {
 				return err
 			}
-			return a.PrintResult(map[string]any{"from": args[0], "resumed": to}, "%s includes %s again", args[0], strings.Join(to, ", "))
+			var texts []string
+			if len(result.Resumed) > 0 {
+				texts = append(texts, fmt.Sprintf("%s includes %s again", args[0], joinDestinations(result.Resumed, ", ")))
+			}
+			if len(result.Unchanged) > 0 {
+				texts = append(texts, "not skipped, so nothing to resume: "+joinDestinations(result.Unchanged, ", "))
+			}
+			return a.PrintResult(result, "%s", output.Sanitize(strings.Join(texts, "; ")))
 		}),
 	}
 	c.Flags().StringSliceVar(&to, "to", nil, "comma-separated destinations to resume (repeatable)")
-	c.Flags().StringVar(&kind, "kind", "", "kind of forward: provider, group or user")
+	c.Flags().StringVar(&kind, "kind", "", "kind of forward, if the address has two: provider, group or user")
 	return c
 }
 
@@ -223,8 +231,13 @@ the other rows are imported, and the exit code is 1.`,
 
 func forwardExport(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:     "export",
-		Short:   "Export the forwards of all accounts to standard output as CSV",
+		Use:   "export",
+		Short: "Export the forwards of all accounts to standard output as CSV",
+		Long: `Export the forwards of all accounts to standard output as CSV.
+
+The file omits skipped destinations, which would get mail on another server, and forwards
+that have no other destination. Each omission is reported on standard error. Importing
+the file into this server changes nothing.`,
 		Example: "  bsmtpd forward export > forwards.csv",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
@@ -234,7 +247,9 @@ func forwardExport(a *cli.App) *cobra.Command {
 			}
 			for f, err := range cl.AllForwards(c.Context()) {
 				if len(f.Orphaned) > 0 { // an import into another cluster would restart them
-					a.Note("%s", output.Sanitize(fmt.Sprintf("omitted the stopped copies of %s to %s", f.From, joinDestinations(f.Orphaned, ", "))))
+					for _, note := range omissionNotes(f) {
+						a.Note("%s", output.Sanitize(note))
+					}
 					f.To = slices.DeleteFunc(f.To, func(to mail.Address) bool { return slices.Contains(f.Orphaned, to) })
 				}
 				if len(f.Stopped) > len(f.Orphaned) && f.Kind != wire.ForwardGroup {
@@ -250,4 +265,21 @@ func forwardExport(a *cli.App) *cobra.Command {
 			return out.Flush()
 		}),
 	}
+}
+
+// omissionNotes describes what an export omits of a forward, and the effect on a server that imports it.
+func omissionNotes(f wire.Forward) (notes []string) {
+	copies := slices.DeleteFunc(slices.Clone(f.Orphaned), func(to mail.Address) bool { return slices.Contains(f.Skipped, to) })
+	if len(copies) > 0 {
+		notes = append(notes, fmt.Sprintf("omitted the stopped copies of %s to %s", f.From, joinDestinations(copies, ", ")))
+	}
+	if len(f.Skipped) == 0 {
+		return notes
+	}
+	notes = append(notes, fmt.Sprintf("omitted the skipped destinations of %s: %s", f.From, joinDestinations(f.Skipped, ", ")))
+	if len(f.Orphaned) == len(f.To) {
+		notes = append(notes, fmt.Sprintf("warning: %s is not exported, because no destination is left; on another server, "+
+			"its mail goes to its mailbox, the domain's catch-all or the customer's server, if there is one", f.From))
+	}
+	return notes
 }

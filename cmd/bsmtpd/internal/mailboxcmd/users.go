@@ -126,7 +126,7 @@ func Show(ctx context.Context, a *cli.App, cl *client.Client, arg string) error 
 		sheet.Line("forward", f.Describe())
 	}
 	for _, g := range m.Groups {
-		if g.Removed {
+		if g.Skipped {
 			sheet.Line("skipped by", fmt.Sprintf("%s; to resume: bsmtpd forward resume %s --to %s",
 				g.From, output.ShellQuote(string(g.From)), output.ShellQuote(string(g.To))))
 		} else {
