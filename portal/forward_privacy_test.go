@@ -227,3 +227,20 @@ func TestOnlyThoseWhoMaySeeAForwardSeeItsMail(t *testing.T) {
 		}
 	}
 }
+
+func TestHistoryHidesTheLocalDestinationOfAnotherCustomer(t *testing.T) {
+	fx := startForwardingFirm(t)
+	fx.addCustomer("third")
+	anna := fx.session("anna@firm.example")
+	fx.must(nil, anna.PutForward(t.Context(), "anna@firm.example", wire.PutForward{To: []mail.Address{"desk@other.example"}}))
+	fx.must(nil, fx.admin.PutForward(t.Context(), "desk@other.example", wire.PutForward{To: []mail.Address{"secret@third.example"}}))
+	fx.send(fx.node.ListenAddrs()["smtpd.listen"][0], "lawyer@world.example", "Hi", "anna@firm.example")
+	got := fmt.Sprint(fx.history(anna, wire.HistoryFilter{}))
+	if strings.Contains(got, "secret@") || !strings.Contains(got, "to desk@other.example") {
+		t.Errorf("the user's history must name only her own destination: %s", got)
+	}
+	got = fmt.Sprint(fx.history(fx.session("other"), wire.HistoryFilter{}))
+	if !strings.Contains(got, "to secret@third.example") {
+		t.Errorf("the other customer's history lacks their forward: %s", got)
+	}
+}

@@ -32,6 +32,7 @@ func (r *Result) hops() []history.Hop {
 		hops:  []history.Hop{{Login: r.Holder().Login, From: r.Address}},
 		index: map[mail.Address]int{},
 		users: map[mail.Address]*relay.Target{},
+		steps: x.Steps,
 	}
 	for i, user := range x.Users {
 		l.users[relay.NormalizeAddress(user.To)] = &x.Users[i]
@@ -53,17 +54,31 @@ type hopList struct {
 	hops  []history.Hop
 	index map[mail.Address]int           // of the hops after the first, by From
 	users map[mail.Address]*relay.Target // Expansion.Users, by normalized address
+	steps map[mail.Address]relay.Step
+}
+
+// startsHop returns the login and address of the hop that starts at via[i]. One starts at a user's forward, and where
+// the mail enters another account. Otherwise login is empty.
+func (l *hopList) startsHop(via []mail.Address, i int) (login mail.Login, from mail.Address) {
+	if user := l.users[via[i]]; user != nil {
+		return user.Destination.User.Login, user.To
+	}
+	step := l.steps[via[i]]
+	if i > 0 && step.Account != l.steps[via[i-1]].Account {
+		return step.Account, step.Address
+	}
+	return "", ""
 }
 
 // addTarget adds a final recipient and the hops that lead to it.
 func (l *hopList) addTarget(t relay.Target) {
 	hop := 0
-	for _, name := range t.Via {
-		if user := l.users[name]; user != nil {
-			hop = l.follow(hop, user.Destination.User.Login, user.To)
+	for i := range t.Via {
+		if login, from := l.startsHop(t.Via, i); login != "" {
+			hop = l.follow(hop, login, from)
 		}
 	}
-	if t.Destination.Account == nil { // the last forward may be another customer's
+	if t.Destination.Account == nil { // the account takes the place of a disabled user
 		hop = l.follow(hop, t.Source.Login, t.Via[len(t.Via)-1])
 	}
 	if t.To != l.hops[hop].From {
@@ -84,18 +99,18 @@ func (l *hopList) follow(hop int, login mail.Login, a mail.Address) int {
 	return l.index[a]
 }
 
-// addSkipped adds a destination that gets no copy to the last hop on the way to it. A user who gets no copy anywhere
-// takes the place of their destinations.
+// addSkipped adds a destination that gets no copy to the last hop on the way to it. A user or another customer who
+// gets no copy anywhere takes the place of their destinations.
 func (l *hopList) addSkipped(a mail.Address, via []mail.Address) {
 	hop := 0
-	for _, name := range via {
-		user := l.users[name]
-		if user == nil || user.Destination.User.Login == l.hops[hop].Login {
+	for i := range via {
+		login, from := l.startsHop(via, i)
+		if login == "" || login == l.hops[hop].Login {
 			continue
 		}
-		next, isReached := l.index[user.To]
+		next, isReached := l.index[from]
 		if !isReached {
-			a = user.To
+			a = from
 			break
 		}
 		hop = next

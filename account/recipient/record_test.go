@@ -32,3 +32,23 @@ func TestEachHopNamesOnlyItsOwnDestinations(t *testing.T) {
 		t.Errorf("within the account: got %s, want %s", got, want)
 	}
 }
+
+func TestAnotherCustomersDestinationsAreSkippedInTheirOwnHop(t *testing.T) {
+	via := []mail.Address{"info@school", "info@club"}
+	x := &relay.Expansion{
+		Targets: []relay.Target{{To: "head@home", Via: via[:1], Source: mail.ForwardSource{Login: "school"}}},
+		Steps:   map[mail.Address]relay.Step{via[0]: {Address: via[0], Account: "school"}, via[1]: {Address: via[1], Account: "club"}},
+	}
+	x.Skip("secret@shop", via)
+	info := Result{Address: via[0], Destination: directory.Destination{Account: &directory.Account{Login: "school"}}, Expansion: x}
+	want := "[{school info@school [head@home] false [info@club]}]"
+	if got := fmt.Sprint(info.Record().Hops); got != want {
+		t.Errorf("without a copy: got %s, want %s", got, want)
+	}
+	x.Targets = append(x.Targets, relay.Target{To: "bob@home", Via: via, Source: mail.ForwardSource{Login: "club"}})
+	all := info.Only(func(relay.Target) bool { return true })
+	want = "[{school info@school [head@home info@club] false []} {club info@club [bob@home] false [secret@shop]}]"
+	if got := fmt.Sprint(all.Record().Hops); got != want {
+		t.Errorf("with a copy: got %s, want %s", got, want)
+	}
+}

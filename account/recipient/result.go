@@ -104,7 +104,7 @@ func (r Result) Only(keep func(relay.Target) bool) Result {
 	if r.Expansion == nil {
 		return r
 	}
-	x := &relay.Expansion{Via: r.Expansion.Via, Users: r.Expansion.Users, Skipped: slices.Clip(r.Expansion.Skipped)}
+	x := &relay.Expansion{Via: r.Expansion.Via, Steps: r.Expansion.Steps, Users: r.Expansion.Users, Skipped: slices.Clip(r.Expansion.Skipped)}
 	x.SkippedVia = maps.Clone(r.Expansion.SkippedVia)
 	for _, t := range r.Expansion.Targets {
 		if keep(t) {
@@ -132,7 +132,9 @@ func (r *Result) WithinAccount() Result {
 	isOwn := func(t relay.Target) bool { return r.IsOwn(t.Destination) }
 	if x := r.Expansion; x != nil && slices.ContainsFunc(x.Targets, func(t relay.Target) bool { return !isOwn(t) }) {
 		users := slices.DeleteFunc(slices.Clone(x.Users), func(t relay.Target) bool { return x.Includes(t.To) })
-		res.Expansion = &relay.Expansion{Via: x.Via, Targets: slices.Concat(x.Targets, users), Users: x.Users, Skipped: x.Skipped, SkippedVia: x.SkippedVia}
+		withUsers := *x
+		withUsers.Targets = slices.Concat(x.Targets, users)
+		res.Expansion = &withUsers
 	}
 	return res.Only(isOwn)
 }

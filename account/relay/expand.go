@@ -18,11 +18,18 @@ type Expansion struct {
 	Skipped []mail.Address // destinations that get no copy, such as disabled and removed ones
 
 	SkippedVia map[mail.Address][]mail.Address // the part of Via that leads to each of Skipped
+	Steps      map[mail.Address]Step           // for each of Via
 
 	// IsAlias is set if the address exists only through forwards of whole domains, each to one other domain.
 	IsAlias bool
 
 	loop mail.Address // an address that forwards back to itself, if any
+}
+
+// Step is a forwarded address in an Expansion.
+type Step struct {
+	Address mail.Address // not normalized
+	Account mail.Login
 }
 
 // Target is a final recipient of an Expansion.
@@ -162,6 +169,7 @@ type expander struct {
 func (x *expander) run(a mail.Address, d directory.Destination, f *Forward) error {
 	x.account = d.Account.Login
 	x.result.IsAlias = true
+	x.result.Steps = map[mail.Address]Step{}
 	x.expanded = map[mail.Address]bool{}
 	if x.admitted == nil {
 		x.admitted = map[mail.Address]bool{}
@@ -237,6 +245,7 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 	x.result.IsAlias = x.result.IsAlias && f.isDomainAlias() && !existsWithout(f, a, d)
 	if _, seen := x.expanded[name]; !seen {
 		x.result.Via = append(x.result.Via, name)
+		x.result.Steps[name] = Step{Address: a, Account: d.Account.Login}
 		x.expanded[name] = true
 	}
 	isUsers := f.From == "" || x.inMember
