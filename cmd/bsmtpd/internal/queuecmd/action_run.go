@@ -300,10 +300,12 @@ func PrintActionResult(a *cli.App, action Action, total *wire.Progress, dryRun b
 		defer a.Note("of these, %s", total.DescribeUnsafe())
 	}
 	if action.Name == BounceAction.Name && total.Done > 0 && !a.JSON() {
+		defer a.Note("forwarded mail whose sender gets no bounce is returned whole to the forwarder's mailbox, even if it was on hold; " +
+			"for unwanted mail, use \"queue remove\"")
 		if dryRun {
 			defer a.Note("the senders would get a bounce, which cannot be recalled; \"queue remove\" sends no bounces")
 		} else {
-			defer a.Note("each sender gets a bounce, except for the null sender; " +
+			defer a.Note("each sender gets a bounce, except for the null sender and unverified senders of forwarded mail; " +
 				"\"queue requeue\" restores the mail within spool.trash_retention, but cannot recall the bounces")
 		}
 	}
