@@ -109,7 +109,7 @@ func TestAPartlyDeliveredMessageIsNotShownAsBounced(t *testing.T) {
 	fx := newFixture(t, responses)
 	for _, c := range []struct{ role, path, want, unwanted string }{
 		{"customer", "/my/history/" + row.ID, "<h1>Delivered to 2 of 4 recipients</h1>", "This message was returned"},
-		{"customer", "/my/history/" + row.ID, "Could not be delivered; returned to the sender", ""},
+		{"customer", "/my/history/" + row.ID, "Could not be delivered", "returned to the sender"},
 		{"customer", "/my/history", "delivered to 2 of 4 recipients", ""},
 		{"operator", "/history?hours=all", "delivered to 2 of 4", ""},
 	} {

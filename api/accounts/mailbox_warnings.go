@@ -19,7 +19,7 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 	dropped := addAndRemove(old.ActiveAddresses(), nil, m.ActiveAddresses())
 	var listed string
 	if len(added) > 0 || m.Removed != old.Removed || m.Inactive != old.Inactive {
-		listed = endpoint.DescribeForwards(c, dir, m.Login)
+		listed = endpoint.DescribeForwards(c, h.Node, m.Login)
 	}
 	forwarded := map[mail.Address]bool{}
 	for f := range h.Node.Relay().Forwards(owner.Login, new(error)) {
@@ -31,7 +31,7 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 			out = append(out, fmt.Sprintf("the mailbox gets no mail for %s, because that address is forwarded without keeping a copy; the provider can change or remove the forward", f.From))
 		}
 		if endpoint.IsFormOfAny(dir, f.From, dropped) {
-			state := endpoint.ForwardToWire(dir, f)
+			state := endpoint.ForwardToWire(h.Node, f)
 			forwarded[f.From] = len(state.Stopped) < len(f.To)
 			if !strings.Contains(listed, state.Describe()) {
 				out = append(out, "the forward of "+state.Describe()+", and stays with the address")

@@ -99,7 +99,7 @@ func (h *MailboxHandler) toWire(c endpoint.Caller, m *directory.Account) (wire.U
 	if err := cmp.Or(endpoint.IgnoreCorrupt(usageErr), endpoint.IgnoreCorrupt(err)); err != nil {
 		return out, err
 	}
-	out.Forwards, err = endpoint.MailboxForwards(c, h.Node.Directory(), m)
+	out.Forwards, err = endpoint.MailboxForwards(c, h.Node, m)
 	return out, err
 }
 
@@ -191,7 +191,7 @@ func (h *MailboxHandler) setPassword(ctx context.Context, in *struct {
 		err = h.Passwords.StoreSecret(ctx, secret)
 	}
 	out := wire.NewPassword{Account: m.Login, Name: string(m.PrimaryAddress()), Secret: secret.Generated}
-	out.Warning = endpoint.PasswordWarning(endpoint.CallerOf(ctx), h.Node.Directory(), m.Login)
+	out.Warning = endpoint.PasswordWarning(endpoint.CallerOf(ctx), h.Node, m.Login)
 	return &endpoint.Response[wire.NewPassword]{Body: out}, err
 }
 

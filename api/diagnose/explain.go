@@ -112,6 +112,9 @@ type inboundExplainer struct {
 	mailboxBytes int64
 	leasedSince  mail.Time // when a POP3 client leased the queue; 0 if there is no lease
 
+	returnedBytes int64        // see quota.Overflow.Returned
+	pausedAddress mail.Address // an address whose mail a paused forward defers
+
 	presenceErr error                 // error from reading the online status
 	unmatched   []wire.UnmatchedLogin // recent logins without an account; set for staff if the account has had none
 
@@ -289,7 +292,7 @@ func (e *inboundExplainer) runChecks() error {
 		checks = slices.Insert(checks, 1, intakeChecks...)
 	}
 	checks = slices.Insert(checks, 1, ruleChecks...)
-	if c, ok := e.checkRecipient(); ok { // the caller asked about this recipient specifically
+	if c, ok := e.checkRecipient(); ok { // a finding about one address is the most specific
 		checks = slices.Insert(checks, 1, c)
 	}
 	for _, c := range checks {

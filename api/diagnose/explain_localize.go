@@ -299,20 +299,19 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		return phrase{count: t.bounced, age: max(0, t.requeueDeadline.Sub(mail.At(t.now)))}
 	case "forwards":
 		if t.failedForward != nil {
-			return phrase{count: t.failedForward.bounces, quote: t.failedForward.replyText, from: string(t.failedForward.from), to: string(t.failedForward.to)}
+			return t.failedForward.phrase()
 		}
 	case "mailbox-forwards":
 		return phrase{quote: c.Found}
 	case "ldap":
 		return phrase{domain: string(t.failedLDAP)}
-	case "user-mailbox":
+	case "user-mailbox", "paused-forward":
+		if t.pausedAddress != "" {
+			return phrase{key: "paused-forward", to: string(t.pausedAddress)}
+		}
 		return phrase{to: string(t.rcptMailbox.to)}
 	case "recipient":
-		p := phrase{to: string(t.rejectedRcpt.to)}
-		if t.rejectedRcpt.unlisted {
-			p.key = "recipient-unlisted"
-		}
-		return p
+		return phrase{key: t.rejectedRcpt.textKey, to: string(t.rejectedRcpt.to)}
 	case "refused":
 		if isProblem {
 			return phrase{count: int(t.rejected.count), age: t.elapsed(t.rejected.last.At), quote: i18n.Causes(t.locale)[string(t.rejected.cause)]}
@@ -320,9 +319,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 	case "next-attempt", "queue", "presence":
 		return t.queuePhrase(c)
 	case "quota":
-		if t.isMostlyMailbox() && isProblem {
-			return phrase{adviceKey: "quota-mailbox"}
-		}
+		return t.quotaPhrase(isProblem)
 	case "quarantine":
 		return phrase{count: t.quarantined}
 	}

@@ -34,6 +34,9 @@ func (e *inboundExplainer) loadMailbox() error {
 		return err
 	}
 	e.mailboxBytes = mailboxQueue.Bytes
+	if e.returnedBytes, err = e.h.Node.Quota().ReturnedBytes(e.acct.Login); err != nil {
+		return err
+	}
 	lease, err := e.h.Node.Folders().Lease(e.acct.Login)
 	if lease.CoversQueue && lease.Expires > mail.At(e.now) {
 		e.leasedSince = lease.Acquired
@@ -44,6 +47,18 @@ func (e *inboundExplainer) loadMailbox() error {
 // isMostlyMailbox reports whether deleting mailbox mail would free more quota than delivering the queue.
 func (e *inboundExplainer) isMostlyMailbox() bool {
 	return e.serverless || e.mailboxBytes > e.queue.Bytes
+}
+
+// hasRoomBesideReturned reports whether the account has returned mail, and room for mail to its server, against which
+// returned mail does not count.
+func (e *inboundExplainer) hasRoomBesideReturned() bool {
+	hasServer := !e.mailboxOnly && !e.acct.IsMailbox()
+	return hasServer && e.returnedBytes > 0 && e.usage.Bytes-e.returnedBytes < e.quotaBytes
+}
+
+// isFullAndPaused reports whether the quota is full while a paused forward defers mail.
+func (e *inboundExplainer) isFullAndPaused() bool {
+	return e.usage.Bytes >= e.quotaBytes && e.pausedAddress != ""
 }
 
 // checkNoDomain returns the domains check for an account without domains.
@@ -79,6 +94,19 @@ func findMailboxRejection(to mail.Address, dest directory.Destination) *rejected
 	if dest.Accepts(to) {
 		return nil
 	}
-	return &rejectedRecipient{to, true, fmt.Sprintf("mail for %s is rejected: the address is not listed for mailbox domain %s", to, dest.Domain.Name),
+	return &rejectedRecipient{to, "recipient-unlisted", fmt.Sprintf("mail for %s is rejected: the address is not listed for mailbox domain %s", to, dest.Domain.Name),
 		fmt.Sprintf("if the address should exist, add it: bsmtpd domain set %s --add-address %s", dest.Domain.Name, to.Local())}
+}
+
+// quotaPhrase returns the customer-facing phrase for checkQuota.
+func (t *translator) quotaPhrase(isProblem bool) phrase {
+	switch {
+	case isProblem && t.hasRoomBesideReturned():
+		return phrase{key: "quota-returned", adviceKey: "quota-mailbox"}
+	case t.isFullAndPaused():
+		return phrase{key: "quota-paused", adviceKey: "quota-mailbox"}
+	case isProblem && t.isMostlyMailbox():
+		return phrase{adviceKey: "quota-mailbox"}
+	}
+	return phrase{}
 }

@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -8,10 +9,27 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
 )
 
+// ForwardNode is the part of the replicated state machine that determines the state of a forward.
+type ForwardNode interface {
+	Directory() directory.Reader
+	Settings() (spool.Settings, directory.Limits)
+}
+
 // ForwardToWire describes a stored forward. It ignores unreadable directory records.
-func ForwardToWire(dir directory.Reader, f relay.Forward) wire.Forward {
+func ForwardToWire(node ForwardNode, f relay.Forward) wire.Forward {
+	out := ForwardRouting(node.Directory(), f)
+	if len(out.Stopped) < len(f.To) {
+		out.PausedMailbox = PausedMailbox(node, &f)
+	}
+	return out
+}
+
+// ForwardRouting is the part of ForwardToWire that does not depend on quotas. dir may be that of a dry run.
+func ForwardRouting(dir directory.Reader, f relay.Forward) wire.Forward {
 	out := wire.Forward{Account: f.Login, To: f.To, Keep: f.KeepCopy, Added: f.Added.Std(), By: f.By}
 	out.From, out.Kind = ForwardName(dir, &f)
 	var stopped []mail.Address
@@ -36,6 +54,30 @@ func ForwardToWire(dir directory.Reader, f relay.Forward) wire.Forward {
 		out.KeepStopped = exported != nil && exported.KeepCopy != f.KeepCopy
 	}
 	return out
+}
+
+// PausedMailbox returns wire.Forward.PausedMailbox for a stored forward. It ignores unreadable records.
+func PausedMailbox(node ForwardNode, f *relay.Forward) string {
+	dir := node.Directory()
+	source := mail.ForwardSource{Login: f.Login, Forward: f.From}
+	if f.From != "" {
+		if dest, _ := dir.Lookup(f.From); dest.User != nil && dest.User.Inactive == "" {
+			source = mail.ForwardSource{Login: dest.User.Login}
+		}
+	}
+	holder, _ := dir.Account(source.Login)
+	if holder == nil {
+		return ""
+	}
+	_, limits := node.Settings()
+	isPaused, _ := quota.Reader{R: dir.R}.IsPaused(source, func(mail.Login) int64 { return limits.QuotaOf(holder) })
+	switch {
+	case !isPaused:
+		return ""
+	case holder.IsMailbox():
+		return string(holder.PrimaryAddress())
+	}
+	return string(holder.Login)
 }
 
 // ForwardName returns the address and the kind that identify a stored forward in the API.
@@ -65,38 +107,45 @@ func skippedMembers(dir directory.Reader, group *relay.Forward, d directory.Dest
 	return slices.DeleteFunc(slices.Clone(group.To), func(to mail.Address) bool { return !slices.Contains(expansion.Skipped, to) })
 }
 
-// MailboxForwards returns all forwards of a user mailbox: the user's own, which partners do not see, and then those of
-// its addresses. It omits corrupt records.
-func MailboxForwards(c Caller, dir directory.Reader, m *directory.Account) (out []wire.Forward, err error) {
-	var own []relay.Forward
-	if c.Partner == "" {
-		own = slices.Collect(relay.Reader{R: dir.R}.Forwards(m.Login, &err))
+// ForwardsOf returns the stored forwards of an account or a user mailbox. A user's own forward precedes those of the
+// mailbox's addresses. It omits corrupt records.
+func ForwardsOf(dir directory.Reader, holder *directory.Account) (out []relay.Forward, err error) {
+	out = slices.Collect(relay.Reader{R: dir.R}.Forwards(holder.Login, &err))
+	if err := IgnoreCorrupt(err); err != nil || !holder.IsMailbox() {
+		return out, err
 	}
-	if IgnoreCorrupt(err) != nil {
-		return nil, err
+	others, err := relay.AddressForwards(dir, holder)
+	return append(out, others...), IgnoreCorrupt(err)
+}
+
+// MailboxForwards describes all forwards of a user mailbox. Partners do not see the user's own.
+func MailboxForwards(c Caller, node ForwardNode, m *directory.Account) (out []wire.Forward, err error) {
+	forwards, err := ForwardsOf(node.Directory(), m)
+	for _, f := range forwards {
+		if c.Partner == "" || f.Login != m.Login {
+			out = append(out, ForwardToWire(node, f))
+		}
 	}
-	others, err := relay.AddressForwards(dir, m)
-	for _, f := range append(own, others...) {
-		out = append(out, ForwardToWire(dir, f))
-	}
-	return out, IgnoreCorrupt(err)
+	return out, err
 }
 
 // DescribeForwards lists the forwards of a user mailbox in one line. It returns "" for any other login, and if there
 // are no readable forwards.
-func DescribeForwards(c Caller, dir directory.Reader, login mail.Login) string {
+func DescribeForwards(c Caller, node ForwardNode, login mail.Login) string {
+	dir := node.Directory()
 	m, _ := dir.Account(login)
 	if m == nil || !m.IsMailbox() {
 		return ""
 	}
-	forwards, _ := MailboxForwards(c, dir, m)
+	forwards, _ := MailboxForwards(c, node, m)
 	var texts []string
 	for _, f := range forwards {
 		texts = append(texts, "the forward of "+f.Describe())
 	}
 	if c.Partner != "" && m.Inactive == "" {
-		for range (relay.Reader{R: dir.R}).Forwards(login, new(error)) {
-			texts = append(texts, "the user's own forward, which partners cannot see, is in effect")
+		for f := range (relay.Reader{R: dir.R}).Forwards(login, new(error)) {
+			state := cmp.Or(ForwardToWire(node, f).DescribePause(), "in effect")
+			texts = append(texts, "the user's own forward, which partners cannot see, is "+state)
 		}
 	}
 	return strings.Join(texts, "; ")
@@ -104,12 +153,12 @@ func DescribeForwards(c Caller, dir directory.Reader, login mail.Login) string {
 
 // PasswordWarning returns wire.NewPassword.Warning for a login. Someone who knew the old password of a user mailbox may
 // have set a forward or the contact address.
-func PasswordWarning(c Caller, dir directory.Reader, login mail.Login) string {
+func PasswordWarning(c Caller, node ForwardNode, login mail.Login) string {
 	var texts []string
-	if text := DescribeForwards(c, dir, login); text != "" {
+	if text := DescribeForwards(c, node, login); text != "" {
 		texts = append(texts, "a new password does not change forwards, so remove any that the user does not recognize: "+text)
 	}
-	if m, _ := dir.Account(login); m != nil && m.IsMailbox() && m.Contact != "" {
+	if m, _ := node.Directory().Account(login); m != nil && m.IsMailbox() && m.Contact != "" {
 		texts = append(texts, "login links still go to the contact address "+string(m.Contact))
 	}
 	return strings.Join(texts, "; ")

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
@@ -15,6 +16,7 @@ type Node interface {
 	command.Proposer
 	Policy() policy.Reader
 	Directory() directory.Reader
+	Settings() (spool.Settings, directory.Limits)
 	Credentials() credentials.Reader
 	Now() mail.Time // cluster time, for comparison with stored timestamps
 }

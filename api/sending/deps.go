@@ -10,12 +10,14 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
 	command.Proposer
 	Directory() directory.Reader
+	Settings() (spool.Settings, directory.Limits)
 	CommonProtocol() (int, error)
 	Relay() relay.Reader
 	Now() mail.Time // cluster time, for comparison with stored timestamps

@@ -108,7 +108,7 @@ func (h *ForwardHandler) listForwards(ctx context.Context, in *struct {
 	seq := func(errp *error) iter.Seq[wire.Forward] {
 		var forwards []wire.Forward
 		if acct.IsMailbox() {
-			forwards, *errp = endpoint.MailboxForwards(caller, dir, acct)
+			forwards, *errp = endpoint.MailboxForwards(caller, h.Node, acct)
 			return slices.Values(forwards)
 		}
 		stored := h.storedForwards(acct, errp)
@@ -118,7 +118,7 @@ func (h *ForwardHandler) listForwards(ctx context.Context, in *struct {
 			}
 		}
 		for _, f := range stored {
-			forwards = append(forwards, endpoint.ForwardToWire(dir, f))
+			forwards = append(forwards, endpoint.ForwardToWire(h.Node, f))
 		}
 		return slices.Values(forwards)
 	}
@@ -136,7 +136,7 @@ func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.Stre
 		for a := range endpoint.Paginate(endpoint.PageSize, accounts, &scanErr) {
 			var err error
 			for _, f := range h.storedForwards(&a, &err) {
-				if err := emit(endpoint.ForwardToWire(h.Node.Directory(), f)); err != nil {
+				if err := emit(endpoint.ForwardToWire(h.Node, f)); err != nil {
 					return err
 				}
 			}
@@ -212,7 +212,7 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	}
 	var warnings []string
 	if c.Group != nil {
-		warnings = append(warnings, skippedMembersWarning(dir, c))
+		warnings = append(warnings, skippedMembersWarning(h.Node.Directory(), c))
 	} else {
 		warnings = append(warnings, cmp.Or(h.orphanWarning(c), h.unknownDomainWarning(ctx, c.To)))
 	}
@@ -283,7 +283,7 @@ func skippedMembersWarning(dir directory.Reader, c relay.PutForward) string {
 		return ""
 	}
 	var skipped []string
-	group := endpoint.ForwardToWire(dir, *stored)
+	group := endpoint.ForwardRouting(dir, *stored)
 	for _, to := range group.Stopped {
 		if !slices.Contains(group.Skipped, to) { // see removedWarnings
 			skipped = append(skipped, string(to))

@@ -134,10 +134,11 @@ func existingKind(dir directory.Reader, row forwardRow) string {
 	from := relay.NormalizeAddress(mail.Address(row.from))
 	dest, _ := dir.Lookup(from)
 	if dest.User != nil {
-		forwards, _ := endpoint.MailboxForwards(endpoint.Caller{}, dir, dest.User)
+		forwards, _ := endpoint.ForwardsOf(dir, dest.User)
 		for _, f := range forwards {
-			if f.From == from && f.Keep == row.Keep && slices.Equal(f.To, row.To) {
-				return f.Kind
+			name, kind := endpoint.ForwardName(dir, &f)
+			if name == from && f.KeepCopy == row.Keep && slices.Equal(f.To, row.To) {
+				return kind
 			}
 		}
 	} else if isGroup(dir, row.from) {

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -22,6 +23,8 @@ type Forward struct {
 	Skipped     []mail.Address `json:"skipped,omitempty" doc:"destinations skipped until resumed, as their mailbox lost the address"`
 	Orphaned    []mail.Address `json:"orphaned,omitempty" doc:"destinations that an export omits, because a mailbox has lost an address"`
 	KeepStopped bool           `json:"keep_stopped,omitempty" doc:"no copy is kept, because its mailbox has lost the address"`
+
+	PausedMailbox string `json:"paused_mailbox,omitempty" doc:"set while new mail is deferred: the user or account whose returned mail exceeds the quota"`
 }
 
 // The kinds of forward. The address of a user mailbox can have both the provider's forward and the user's.
@@ -31,7 +34,7 @@ const (
 	ForwardUser     = "user"     // the user of the mailbox can also change it, and the owner can remove it
 )
 
-// Describe says in English where the forward leads, who set it and whether it is stopped.
+// Describe says in English where the forward leads, who set it and whether it is stopped or paused.
 func (f Forward) Describe() string {
 	text := string(f.From) + " to " + joinAddresses(f.To) + " ("
 	if f.Kind == ForwardUser {
@@ -41,13 +44,26 @@ func (f Forward) Describe() string {
 		text += "keeps a copy, "
 	}
 	text += "set by " + f.By + ")"
-	switch len(f.Stopped) {
-	case 0:
-		return text + " is in effect"
-	case len(f.To):
-		return text + " is stopped"
+	if len(f.Stopped) == 0 {
+		return text + " is " + cmp.Or(f.DescribePause(), "in effect")
 	}
-	return text + " is stopped for " + joinAddresses(f.Stopped)
+	text += " is stopped"
+	if len(f.Stopped) < len(f.To) {
+		text += " for " + joinAddresses(f.Stopped)
+	}
+	if f.PausedMailbox != "" {
+		text += ", and " + f.DescribePause()
+	}
+	return text
+}
+
+// DescribePause says in English why the forward is paused and what resumes it. It returns "" if it is not paused.
+func (f Forward) DescribePause() string {
+	if f.PausedMailbox == "" {
+		return ""
+	}
+	return "paused: new mail is deferred, because returned mail exceeds the quota of " + f.PausedMailbox +
+		"; delete mail there and empty Trash, or raise the quota"
 }
 
 func joinAddresses(list []mail.Address) string {

@@ -25,7 +25,7 @@ func inboundFix(req *web.Request, check string) *fixLink {
 		return &fixLink{req.Base + "/settings#mirror", "fix.mirror"}
 	case "recipient", "ldap":
 		return &fixLink{req.Base + "/senders#addresses", "senders.recipients"}
-	case "forwards":
+	case "forwards", "paused-forward":
 		return &fixLink{req.Base + "/sending#forwards", "sending.forwards"}
 	case "refused":
 		return &fixLink{req.Base + "/history?way=received&state=refused", "home.view-queued"}

@@ -71,10 +71,14 @@ func updateForward(req *web.Request) error {
 		return err
 	case warning != "":
 		note = web.Note{Kind: "look", Text: req.Text("forward.no-domain")}
-		for stored := range req.API.Forwards(req.Ctx, req.Login(), client.Page{}) {
-			if stored.Kind == wire.ForwardUser && len(stored.Skipped) > 0 {
-				note.Text = req.Text("forward.resume-hint")
-			}
+	}
+	for stored := range req.API.Forwards(req.Ctx, req.Login(), client.Page{}) {
+		switch {
+		case stored.Kind != wire.ForwardUser:
+		case stored.PausedMailbox != "":
+			note = web.Note{Kind: "look", Text: req.Text("forward.saved-paused")}
+		case warning != "" && len(stored.Skipped) > 0:
+			note.Text = req.Text("forward.resume-hint")
 		}
 	}
 	return req.RedirectWithNote(req.Base+"/forward", note)

@@ -117,7 +117,7 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 		return p.permitted(staffLink("View abuse cases", base+"/port25"))
 	case "double-login":
 		return p.permitted(staffLink("View sessions", base+"/port25"))
-	case "forwards":
+	case "forwards", "paused-forward":
 		return p.permitted(staffLink("View forwarding", base+"/forwards"))
 	case "refused":
 		return p.permitted(staffLink("View rejected mail", history+"&state=refused"))

@@ -131,10 +131,19 @@ func forwardList(a *cli.App) *cobra.Command {
 		Args:    cobra.MaximumNArgs(1),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			const advice = `add one with "bsmtpd forward add ADDRESS --to ADDRESS"`
+			var paused []wire.Forward
+			defer func() {
+				for _, f := range paused {
+					a.Note("%s", output.Sanitize("the forward of "+string(f.From)+" is "+f.DescribePause()))
+				}
+			}()
 			list := cli.List[wire.Forward]{
 				Columns: []string{"~FROM", "~TO", a.Label("KEEP COPY", "KEPT"), "ADDED", "BY", "KIND", "~STOPPED"},
 				Row: func(t *output.Table, f wire.Forward) {
 					t.Row(append(forwardCells(f, ", "), output.Timestamp(f.Added), f.By, f.Kind, joinDestinations(f.Stopped, ", "))...)
+					if f.PausedMailbox != "" {
+						paused = append(paused, f)
+					}
 				},
 				Empty: "there are no forwards; " + advice,
 			}
