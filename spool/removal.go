@@ -18,7 +18,6 @@ import "bsmtpd/mail"
 //	releaseOne       it is released from quarantine
 //	Complete         it is released from quarantine to a forward
 //	ReassignMessage  it follows its domain to another account
-//	requeue          it returns from the trash
 //
 // Another copy exists, or it is removed for a named cause:
 //

@@ -25,7 +25,7 @@ func (r Reader) AllForwards(err *error) iter.Seq[Forward] {
 	})
 }
 
-// References returns the destinations of f that match. It omits those that cannot be read.
+// References returns the destinations of f that match. It omits unreadable destinations.
 func (f *Forward) References(dir directory.Reader, match func(mail.Address) bool) (found []Reference) {
 	for _, to := range f.To {
 		if !match(to) {

@@ -81,7 +81,7 @@ type PutForward struct {
 	Kind string         `json:"kind,omitempty" doc:"provider, group or user; the default depends on the caller, and only operators can choose"`
 }
 
-// ResumeForward is a request to deliver to a forward's skipped destinations again, whoever has their addresses now.
+// ResumeForward is a request to deliver to a forward's skipped destinations again, under their new owners.
 type ResumeForward struct {
 	To   []mail.Address `json:"to" minItems:"1" maxItems:"510" doc:"destinations that the forward already has"`
 	Kind string         `json:"kind,omitempty" doc:"as in PutForward; by default, that of the forward that skips them"`

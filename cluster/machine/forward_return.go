@@ -14,7 +14,7 @@ import (
 // This file returns undeliverable forwarded mail, and records how a full mailbox affects its forwards.
 
 // queueDSN queues the message that settles a pending DSN. A report about a forward and a DSN for a customer's own mail
-// ignore the quota, because nobody would otherwise learn of the failure.
+// ignore the quota, because the failure would otherwise go unreported.
 func (tx *txn) queueDSN(c *intake.Message, steps storeSteps, body []byte) (spool.EnqueueResult, error) {
 	dsn, err := spool.Reader{R: tx.Tx}.PendingDSN(*c.Mail.Enqueue.SettlesDSN)
 	if err != nil {
