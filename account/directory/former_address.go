@@ -25,6 +25,9 @@ type FormerHolder struct {
 	// VacantAt is when ReassignmentVersion was activated, if the address had no new recipient at that time.
 	VacantAt mail.Time `cbor:"7,keyasint,omitempty"`
 
+	// WasRedirected means that the address had a new recipient at that time, but no mailbox. An example is a forward.
+	WasRedirected bool `cbor:"8,keyasint,omitempty"`
+
 	Address mail.Address `cbor:"-"` // set by Reader.FormerHolders
 }
 

@@ -132,10 +132,15 @@ func MarkVacantAddresses(tx kv.Tx, now mail.Time, isVacant func(FormerHolder) (b
 		if err != nil {
 			return err
 		}
-		if !vacant {
-			continue
+		d, err := Reader{R: tx}.Lookup(last.Address)
+		switch {
+		case vacant:
+			last.VacantAt = now
+		case kv.IsDamage(err), err != nil && mail.KindOf(err) != mail.Broken:
+			return err
+		default:
+			last.WasRedirected = err == nil && d.User == nil
 		}
-		last.VacantAt = now
 		if err := tx.Set(joinKey(formerAddressPrefix, address), kv.Encode(holders)); err != nil {
 			return err
 		}

@@ -8,7 +8,8 @@ import (
 
 // This file handles the addresses that a mailbox lost before BindingVersion. They keep the rule of protocol version 24,
 // which only keeps a removed member's mail from a catch-all. The exception is an address that was vacant at finalization,
-// and has been reassigned since. Neither an upgrade nor its finalization therefore changes where mail goes.
+// and has been reassigned since, or that has been given to a mailbox since. Neither an upgrade nor its finalization
+// therefore changes where mail goes.
 
 // MarkVacantAddresses records which addresses of former mailboxes have no new recipient when BindingVersion is activated.
 func MarkVacantAddresses(tx kv.Tx, now mail.Time) error {

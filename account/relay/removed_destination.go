@@ -157,9 +157,10 @@ func (f *Forward) intendedMailbox(to mail.Address, h addressHistory) *directory.
 		binding.Since = f.Added
 	}
 	for i, holder := range h.former {
+		hasNewMailbox := holder.WasRedirected && h.mailbox() != nil && h.address.Domain() == holder.Address.Domain()
 		switch {
 		case f.Group && holder.Owner != f.Login: // never a member
-		case holder.IsLegacy() && holder.VacantAt == 0: // a recipient from before finalization keeps the mail
+		case holder.IsLegacy() && holder.VacantAt == 0 && !hasNewMailbox: // a recipient from before finalization keeps the mail
 		case holder.Until >= binding.Since, !isBound && f.wasCarriedOver(h, holder):
 			return &h.former[i]
 		}

@@ -219,3 +219,15 @@ func TestAMovedForwardWaitsForItsRemovedMailbox(t *testing.T) {
 	f.put(mailboxOfA("bob", bobOfA))
 	wantRemoved(0)
 }
+
+func TestANewMailboxInheritsNothingFromAForwardThatPredatesFinalization(t *testing.T) {
+	f := newPayrollFixture(t, relay.BindingVersion-1)
+	f.editPayroll([]mail.Address{bobOfA})
+	f.purgeBob()
+	f.do(forwardOfA(bobOfA, false, "bob@home.example"))
+	f.do(cmd(Finalize{Protocol: relay.BindingVersion}))
+	f.activateProtocol(ProtocolVersion)
+	f.do(cmd(relay.RemoveForward{Login: "a", From: bobOfA}))
+	f.put(mailboxOfA("bob", bobOfA))
+	f.wantForwarded(payroll)
+}
