@@ -86,6 +86,10 @@ func isForwarder(reader, res *recipient.Result, destination mail.Address) bool {
 	if i < 0 {
 		return false
 	}
+	isForeign := func(via mail.Address) bool { return res.Expansion.Steps[via].Account != res.Account.Login }
+	if slices.ContainsFunc(res.Expansion.Targets[i].Via, isForeign) {
+		return false
+	}
 	if user := res.Expansion.Targets[i].Forwarder; user != "" {
 		return reader.User != nil && reader.User.Login == user
 	}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -58,4 +60,21 @@ func TestADSNHidesTheDestinationOfMailFromBeforeTheUpgrade(t *testing.T) {
 			t.Errorf("sent %q", sent)
 		}
 	})
+}
+
+func TestAnOlderDSNShowsAUserOnlyTheirOwnDestination(t *testing.T) {
+	firm := &directory.Account{Login: "firm"}
+	anna := recipient.Result{Destination: directory.Destination{Account: firm, User: &directory.Account{Login: "anna"}}}
+	anna.Expansion = &relay.Expansion{
+		Steps: map[mail.Address]relay.Step{"anna@firm": {Account: "firm"}, "x@other": {Account: "other"}},
+		Targets: []relay.Target{
+			{To: "anna@home", Forwarder: "anna", Via: []mail.Address{"anna@firm"}},
+			{To: "x@home", Forwarder: "anna", Via: []mail.Address{"anna@firm", "x@other"}},
+		},
+	}
+	for to, want := range map[mail.Address]bool{"anna@home": true, "x@home": false} {
+		if got := isForwarder(&anna, &anna, to); got != want {
+			t.Errorf("%s is shown: %t", to, got)
+		}
+	}
 }

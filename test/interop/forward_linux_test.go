@@ -74,7 +74,7 @@ func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
 			}
 		}
 		if domain == "pietersen.example" {
-			if from != "" || to != "anna@pietersen.example" || !strings.Contains(string(m.Body), "user unknown") {
+			if from != "" || to != "anna@pietersen.example" || !strings.Contains(string(m.Body), "Status: 5.1.1") || strings.Contains(string(m.Body), "end.example") {
 				t.Errorf("from <%s> to <%s>:\n%s", from, to, m.Body)
 			}
 			break
