@@ -20,6 +20,21 @@ type Forwarding struct {
 	// KeptFor is set for the copy that a forwarding mailbox keeps. It lists other final recipients of that forward. If one
 	// of them accepts the message, a full mailbox omits its copy. It is not stored with the message.
 	KeptFor []Address `cbor:"7,keyasint,omitempty"`
+
+	// OtherSources lists further mailboxes whose forwards lead to the same recipient, and share this copy.
+	OtherSources []ForwardSource `cbor:"8,keyasint,omitempty"`
+}
+
+// Sources returns every forward that gets the message back if this copy fails.
+func (f *Forwarding) Sources() []ForwardSource {
+	return append([]ForwardSource{f.ForwardSource}, f.OtherSources...)
+}
+
+// AddSource records that another forward shares this copy. Only a mailbox's forward needs its own return.
+func (f *Forwarding) AddSource(source ForwardSource) {
+	if source.IsMailbox() && source != f.ForwardSource && !slices.Contains(f.OtherSources, source) {
+		f.OtherSources = append(slices.Clip(f.OtherSources), source)
+	}
 }
 
 // ForwardSource identifies the forward that is responsible for a copy.
@@ -48,10 +63,13 @@ func (r *Recipient) MergeForwarding(other Recipient) {
 		return
 	}
 	rcpts := []ForwardedRcpt{{Address: other.Address, Copies: 1}}
+	merged := *r.Forwarding
 	if other.Forwarding != nil {
 		rcpts = other.Forwarding.Rcpts
+		for _, source := range other.Forwarding.Sources() {
+			merged.AddSource(source)
+		}
 	}
-	merged := *r.Forwarding
 	for _, rcpt := range rcpts {
 		if !slices.Contains(merged.Rcpts, rcpt) {
 			merged.Rcpts = append(slices.Clip(merged.Rcpts), rcpt)

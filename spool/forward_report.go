@@ -41,14 +41,18 @@ func (txn *Txn) addReturns(unsent PendingDSN) error {
 	var sources []mail.ForwardSource
 	bySource := map[mail.ForwardSource][]DSNRecipient{}
 	for _, r := range unsent.To {
-		if !r.isReturnable(unsent.Key.Queue) {
+		if r.Forwarding == nil || r.Action != NotifyFailed {
 			continue
 		}
-		source := r.Forwarding.ForwardSource
-		if bySource[source] == nil {
-			sources = append(sources, source)
+		for _, source := range r.Forwarding.Sources() {
+			if !r.isReturnable(unsent.Key.Queue, source) {
+				continue
+			}
+			if bySource[source] == nil {
+				sources = append(sources, source)
+			}
+			bySource[source] = append(bySource[source], r)
 		}
-		bySource[source] = append(bySource[source], r)
 	}
 	for _, source := range sources {
 		pending := unsent
@@ -61,15 +65,12 @@ func (txn *Txn) addReturns(unsent PendingDSN) error {
 	return nil
 }
 
-// isReturnable reports whether r is a forwarded copy that has failed in the queue q. A copy in the forwarder's own
+// isReturnable reports whether r, which has failed in the queue q, goes back to source. A copy in the forwarder's own
 // queues is like mail that is not forwarded: otherwise all that their server rejects would fill their quota.
-func (r *DSNRecipient) isReturnable(q QueueName) bool {
-	if r.Forwarding == nil || r.Action != NotifyFailed {
-		return false
-	}
+func (r *DSNRecipient) isReturnable(q QueueName, source mail.ForwardSource) bool {
 	wasDelivered := q.IsMailbox() && r.Cause == FailOperator
-	isPersonal := q.IsMailbox() && r.Forwarding.IsDomain() // an alias domain must not give a user's mail to the owner
-	return !wasDelivered && !isPersonal && q.Login() != r.Forwarding.Login
+	isPersonal := q.IsMailbox() && source.IsDomain() // an alias domain must not give a user's mail to the owner
+	return !wasDelivered && !isPersonal && q.Login() != source.Login
 }
 
 // AddForwardNotice records a pending report about the forward of the mailbox with the address to. cause is the queued

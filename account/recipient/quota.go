@@ -53,12 +53,15 @@ const PausedReason = "the forward is paused, because undeliverable mail was retu
 	"delete mail there, or raise the quota"
 
 // WithoutPaused returns the result without the targets of paused forwards; see quota.Overflow. A group does not wait
-// for one member: their full mailbox takes the place of their forward. Otherwise ok is false, and new mail for the
-// address must be deferred.
+// for one member: their full mailbox takes the place of their forward. Nor does the copy for a customer's server wait.
+// Otherwise ok is false, and new mail for the address must be deferred.
 func (r Result) WithoutPaused() (res Result, ok bool) {
 	isPaused := func(t relay.Target) bool { return t.IsPaused }
 	if r.Expansion == nil || !slices.ContainsFunc(r.Expansion.Targets, isPaused) {
 		return r, true
+	}
+	if r.canDeliverKeptCopyAlone() {
+		return r.Only(func(t relay.Target) bool { return !t.IsPaused || t.To == r.Address }), true
 	}
 	x := *r.Expansion
 	x.Targets = slices.DeleteFunc(slices.Clone(x.Targets), isPaused)
@@ -79,4 +82,14 @@ func (r Result) WithoutPaused() (res Result, ok bool) {
 	}
 	r.Expansion = &x
 	return r, true
+}
+
+// canDeliverKeptCopyAlone reports whether the address keeps a copy for the customer's server, and its other paused
+// targets are only the outside destinations of the account's forwards.
+func (r *Result) canDeliverKeptCopyAlone() bool {
+	mustWait := func(t relay.Target) bool {
+		isOutsideCopy := t.Source.Login == r.Account.Login && !r.IsOwn(t.Destination)
+		return t.IsPaused && t.To != r.Address && !isOutsideCopy
+	}
+	return r.Queue().IsAccount() && r.Expansion.Includes(r.Address) && !slices.ContainsFunc(r.Expansion.Targets, mustWait)
 }

@@ -86,6 +86,10 @@ func (r *Result) forwarding(rcpt mail.Recipient, t relay.Target) *mail.Forwardin
 	}
 	f.ForwardSource = t.Source
 	f.KeptFor = t.KeptFor
+	f.OtherSources = nil
+	for _, source := range t.OtherSources {
+		f.AddSource(source)
+	}
 	return &f
 }
 

@@ -46,6 +46,8 @@ type Target struct {
 	IsPaused bool           // Source takes no new mail; see quota.Overflow
 	KeptFor  []mail.Address // as in mail.Forwarding
 
+	OtherSources []mail.ForwardSource // of the later branches that lead to the same address
+
 	sourceOwner mail.Login // the account of Source, if that is a user mailbox
 }
 
@@ -484,12 +486,14 @@ func (x *expander) addTarget(a mail.Address, d directory.Destination) bool {
 	if !x.admit(a) {
 		return x.skip(a)
 	}
-	if !x.result.Includes(a) {
-		t := x.branch
-		t.To = a
-		t.Destination = d
-		x.result.Targets = append(x.result.Targets, t)
+	if i := slices.IndexFunc(x.result.Targets, func(t Target) bool { return t.To == a }); i >= 0 {
+		x.result.Targets[i].OtherSources = append(x.result.Targets[i].OtherSources, x.branch.Source)
+		return true
 	}
+	t := x.branch
+	t.To = a
+	t.Destination = d
+	x.result.Targets = append(x.result.Targets, t)
 	return true
 }
 

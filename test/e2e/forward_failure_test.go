@@ -155,3 +155,27 @@ func TestAFullMemberWhoForwardsToAnotherMemberCausesNoBounce(t *testing.T) {
 	s.mustSendFromOutside(t, "eva@world.example", "class@school.example", 2000)
 	s.await(t, "the message and the notice arrive", map[string]int{"smarthost:anna@home.example": 2})
 }
+
+func TestAPausedForwardStillDeliversTheCopyForTheCustomersServer(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	s := startSchool(t)
+	s.run("account set school --quota 30KiB", "delivery suspend account/school", "forward add shop@school.example --to typo@home.example --keep")
+	s.mustSendFromOutside(t, "", "shop@school.example", 20_000)
+	s.await(t, "the message returns", map[string]int{"school": 2}, "school")
+	s.mustSendFromOutside(t, "", "shop@school.example", 10)
+	s.run("delivery resume account/school")
+	s.await(t, "both arrive", map[string]int{"school": 2, "office:shop@school.example": 2, "office:postmaster@school.example": 1}, "school")
+}
+
+func TestASharedCopyReturnsToEachUserWhoForwardsThere(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	s := startSchool(t)
+	s.run("mailbox add cas@school.example --no-password",
+		"forward add anna@school.example --to typo@home.example --kind user",
+		"forward add cas@school.example --to typo@home.example --kind user",
+		"forward add class@school.example --to anna@school.example,cas@school.example --kind group")
+	s.mustSendFromOutside(t, "eva@world.example", "class@school.example", 10)
+	s.await(t, "both get it", map[string]int{"anna_school.example": 2, "cas_school.example": 2}, "anna_school.example", "cas_school.example")
+}
