@@ -27,6 +27,10 @@ func (n *proposer) Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult,
 // Settle records delivery results of a session.
 func (n *proposer) Settle(ctx context.Context, c spool.Settle) (spool.SettleResult, error) {
 	if !n.allSupport(c) {
+		c.Results = spool.WithoutHistory(c.Results)
+		c.Attempts = spool.WithoutRefusals(c.Attempts)
+	}
+	if !n.allSupport(c) {
 		c.Results = spool.WithoutDeferrals(c.Results)
 	}
 	if !n.allSupport(c) {
@@ -57,6 +61,11 @@ func hasBounces(results []spool.Result) bool {
 func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
 	if !hasBounces(c.Results) && n.allSupport(c) {
 		return propose[spool.FinishResult](ctx, n, c, nil)
+	}
+	if !n.allSupport(c) {
+		c.Results = spool.WithoutHistory(c.Results)
+		c.Attempts = spool.WithoutRefusals(c.Attempts)
+		c.Progress.Refusals = nil
 	}
 	if !n.allSupport(c) {
 		c.Results = spool.WithoutDeferrals(c.Results)

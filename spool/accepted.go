@@ -112,11 +112,13 @@ func resultsVersion(results []Result, prevAttempt mail.Time) int {
 	version := prevAttemptVersion(prevAttempt)
 	for i := range results {
 		for _, r := range results[i].To {
-			if results[i].IsExtra || r.Deferral != (Deferral{}) {
-				return routeScheduleProtocol
-			}
-			if r.StartsGrace {
-				version = acceptedProtocol
+			switch {
+			case r.Deferral.History != RetryHistory{}:
+				return BoundsVersion
+			case results[i].IsExtra, r.Deferral != Deferral{}:
+				version = routeScheduleProtocol
+			case r.StartsGrace:
+				version = max(version, acceptedProtocol)
 			}
 		}
 	}

@@ -77,10 +77,7 @@ type Settle struct {
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c Settle) MinProtocol() int {
-	if len(c.Attempts) > 0 {
-		return routeScheduleProtocol
-	}
-	return resultsVersion(c.Results, c.PrevAttempt)
+	return max(attemptsVersion(c.Attempts), resultsVersion(c.Results, c.PrevAttempt))
 }
 
 // Attempt reports a delivery attempt on one route. The fields without a comment are as in Finish and RouteState.
@@ -107,7 +104,8 @@ type Progress struct {
 	Delivered bool `cbor:"1,keyasint,omitempty"` // the server accepted some mail
 	// Deferred means that the server is reachable, but defers a recipient or all mail, probably not for long.
 	Deferred   bool      `cbor:"2,keyasint,omitempty"`
-	EarlyRetry mail.Time `cbor:"3,keyasint,omitempty"` // when the first Deferral.EarlyAt has passed; 0 if there is none
+	EarlyRetry mail.Time `cbor:"3,keyasint,omitempty"` // an extra attempt, such as for Deferral.EarlyAt; 0 if there is none
+	Refusals   *Refusals `cbor:"4,keyasint,omitempty"` // replaces RouteState.Refusals, unless it is nil
 }
 
 func prevAttemptVersion(at mail.Time) int {
@@ -195,10 +193,10 @@ type Finish struct {
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c Finish) MinProtocol() int {
-	version := resultsVersion(c.Results, c.PrevAttempt)
+	version := max(resultsVersion(c.Results, c.PrevAttempt), attemptsVersion(c.Attempts), c.Progress.version())
 	switch {
-	case len(c.Attempts) > 0, c.IsSplit, c.Progress != Progress{}:
-		return routeScheduleProtocol
+	case c.IsSplit:
+		return max(version, routeScheduleProtocol)
 	case len(c.Routes) > 0:
 		return max(version, routesProtocol)
 	}

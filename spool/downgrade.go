@@ -99,11 +99,11 @@ func (m *Message) needsDowngrade() bool {
 		m.PrependHeaders != "" || m.Tracked || m.Sender != nil || m.Authenticated || m.TLS != 0 || m.DelayWarned || m.Queue.IsQuarantine()
 }
 
-// DowngradeQueues clears the fields of protocol version 24 in at most limit queues, and returns how many it changed.
+// DowngradeQueues clears the fields of protocol version 24 and later in at most limit queues, and returns how many it changed.
 func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 	var queues []Queue
 	for q := range (Reader{R: txn.Tx}).Queues("", &err) {
-		if q.RetryAt != 0 || q.WorksOffline {
+		if q.RetryAt != 0 || q.WorksOffline || q.FastRetryAt != 0 || q.Refusals != (Refusals{}) {
 			queues = append(queues, q)
 		}
 		if len(queues) == limit {
@@ -115,6 +115,8 @@ func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 	}
 	for _, q := range queues {
 		q.RetryAt, q.WorksOffline = 0, false
+		q.FastRetryAt = 0
+		q.Refusals = Refusals{}
 		err = errors.Join(err, txn.putQueue(&q))
 	}
 	return len(queues), err

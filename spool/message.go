@@ -138,31 +138,6 @@ func (r *Recipient) resetRetries() {
 	r.Deferral = Deferral{}
 }
 
-// Deferral is what delivery knows about a recipient that stayed queued after an attempt.
-type Deferral struct {
-	At      mail.Time    `cbor:"1,keyasint,omitempty"`
-	RetryAt mail.Time    `cbor:"2,keyasint,omitempty"` // its regular retry; a Message.RetryAt of 0 overrides it
-	EarlyAt mail.Time    `cbor:"3,keyasint,omitempty"` // an extra retry before that; 0 if there is none
-	Scope   FailureScope `cbor:"4,keyasint,omitempty"`
-
-	Interruptions  int  `cbor:"5,keyasint,omitempty"` // consecutive attempts in which the connection was lost
-	LateRejections int  `cbor:"6,keyasint,omitempty"` // consecutive rejections after DATA that may concern another recipient
-	Kept           bool `cbor:"7,keyasint,omitempty"` // it was rejected in an extra attempt, and kept for a regular one
-	Skipped        bool `cbor:"8,keyasint,omitempty"` // it is untried, and its LastReply has the code of an earlier message
-}
-
-// FailureScope is what a temporary failure probably applies to.
-type FailureScope uint8
-
-// The scopes. The values are stored and must not change.
-const (
-	ScopeNone       FailureScope = 0 // a rejection, a local fault or a possible delivery, which waits for the regular retry
-	ScopeMessage    FailureScope = 1
-	ScopeRecipient  FailureScope = 2
-	ScopeRoute      FailureScope = 3
-	ScopeConnection FailureScope = 4
-)
-
 // Envelope returns the message's envelope with its remaining recipients.
 func (m *Message) Envelope() mail.Envelope {
 	e := mail.Envelope{From: m.From, Return: m.Return, EnvID: m.EnvID, UTF8: m.UTF8, EightBit: m.EightBit}

@@ -160,6 +160,8 @@ type Queue struct {
 
 	RetryAt      mail.Time `cbor:"22,keyasint,omitempty"` // see RouteState
 	WorksOffline bool      `cbor:"23,keyasint,omitempty"`
+	FastRetryAt  mail.Time `cbor:"24,keyasint,omitempty"`
+	Refusals     Refusals  `cbor:"25,keyasint,omitzero"` // in a split queue, those of ATRN sessions
 
 	unsaved queueChanges `cbor:"-"`
 }

@@ -45,6 +45,7 @@ type routeContext struct {
 	lastLogin        mail.Time // as in Queue
 	lastLoginTrigger mail.Time
 	offlineSince     mail.Time // see Txn.OfflineSince
+	hasBounds        bool      // see BoundsVersion
 }
 
 // after returns the state of a route after an event, including its next attempt. It is a pure function.
@@ -102,7 +103,12 @@ func (r *RouteState) endAttempt(a *Attempt, c *routeContext) {
 		trigger = r.Cause
 	}
 	dueCause := r.Cause
+	fastRetryAt := r.FastRetryAt
 	r.recordAttempt(a, c)
+	r.FastRetryAt = 0
+	if a.Progress.Deferred && c.hasBounds {
+		r.FastRetryAt = r.fastRetryAfterDeferral(a, fastRetryAt, c)
+	}
 	r.Next, r.Cause = 0, CauseNone
 	failed := a.Outcome.IsFailure()
 	switch {
@@ -126,61 +132,114 @@ func (r *RouteState) endAttempt(a *Attempt, c *routeContext) {
 		}
 		r.advance(a.Progress.EarlyRetry, CauseFastRetry)
 		if a.Progress.Deferred {
-			r.advance(r.nextFastRetry(c), CauseFastRetry)
+			r.advance(r.fastRetryAfterDeferral(a, fastRetryAt, c), CauseFastRetry)
 		}
 	}
 }
 
 // recordAttempt updates everything but the next attempt.
 func (r *RouteState) recordAttempt(a *Attempt, c *routeContext) {
+	wasUnreachable := r.Failing && r.LastOutcome == OutcomeFailed
+	r.recordFindings(a, c)
+	r.scheduleRegularRetry(a, c)
+	if a.Empty { // the next message starts afresh
+		r.Failing, r.Failures = false, 0
+	}
+	if a.Outcome.IsInconclusive() {
+		r.recordInconclusive(a)
+		return
+	}
+	r.LastAttempt, r.LastCause = a.Began, a.Cause
+	r.recordOutcome(a)
+	r.Failing = a.Outcome.IsFailure()
+	r.Failures = r.countFailures(a, wasUnreachable, c)
+	r.learnWorksOffline(a, c)
+}
+
+// recordFindings stores what only the session can determine.
+func (r *RouteState) recordFindings(a *Attempt, c *routeContext) {
 	r.HasProblem = a.HasProblem
 	r.HasSkipped = a.HasSkipped
 	r.LastSuccess = min(a.LastSuccess, c.now)
-	wasUnreachable := r.Failing && r.LastOutcome == OutcomeFailed
-	isInconclusive := a.Outcome.IsInconclusive()
+	wouldHaveFailed := a.Outcome.IsInconclusive() && r.lacksLine(c) // so it is none of the Refusals.Rounds
+	if a.Progress.Refusals != nil && c.hasBounds && !wouldHaveFailed {
+		r.Refusals = *a.Progress.Refusals
+	}
+}
+
+// scheduleRegularRetry sets RetryAt. Only an attempt that covers the deferred mail moves it, so that steady new mail
+// cannot postpone it (guarantee B3).
+func (r *RouteState) scheduleRegularRetry(a *Attempt, c *routeContext) {
 	isRegular := a.Cause.IsUrgent() || r.RetryAt <= a.Began
 	switch {
 	case a.Empty:
-		r.Failing, r.Failures = false, 0
 		r.RetryAt = 0
-		if isInconclusive {
-			return
-		}
 	case isRegular && !c.isOutbound:
 		r.RetryAt = a.Began.Add(c.Retry)
 	}
-	if !isInconclusive || !a.Unfinished { // mail must not expire because of an attempt that was stopped
-		r.LastAttempt, r.LastCause = a.Began, a.Cause
-	}
-	if !isInconclusive || !r.Failing {
-		r.LastOutcome, r.LastReason = a.Outcome, truncateText(a.Reason)
-		r.LastRemote, r.LastBanner = truncateText(a.Remote), truncateText(a.Banner)
-	}
-	if isInconclusive {
+}
+
+// recordInconclusive records an attempt that has revealed nothing about the server.
+func (r *RouteState) recordInconclusive(a *Attempt) {
+	if a.Empty {
 		return
 	}
-	r.Failing = a.Outcome.IsFailure()
+	if !a.Unfinished { // mail must not expire because of an attempt that was stopped
+		r.LastAttempt, r.LastCause = a.Began, a.Cause
+	}
+	if !r.Failing { // otherwise the last error still explains why mail waits
+		r.recordOutcome(a)
+	}
+}
+
+func (r *RouteState) recordOutcome(a *Attempt) {
+	r.LastOutcome, r.LastReason = a.Outcome, truncateText(a.Reason)
+	r.LastRemote, r.LastBanner = truncateText(a.Remote), truncateText(a.Banner)
+}
+
+// countFailures returns the route's position in the series of fast retries. Progress restarts the series, because a
+// server that is starting or limits its rate will soon accept more.
+func (r *RouteState) countFailures(a *Attempt, wasUnreachable bool, c *routeContext) int {
 	isFutileRequest := a.Cause.Properties().Request && !a.Progress.Delivered
-	isUnscheduled := a.Cause == CauseNew || isFutileRequest
+	isOnlyNewMail := a.Cause == CauseNew && !r.IsFastRetryDue(a.Began)
+	isUnscheduled := isOnlyNewMail || isFutileRequest
 	mayRestart := a.Cause != CauseFastRetry || a.Began < c.lastLoginTrigger.Add(c.Retry) // so that the series of a flapping server ends
 	switch {
 	case !r.Failing && !a.Progress.Deferred:
-		r.Failures = 0
-	case !r.Failing && wasUnreachable && mayRestart: // the server is starting
-		r.Failures = 1
+		return 0
+	case !r.Failing && wasUnreachable && mayRestart:
+		return 1
 	case !r.Failing && isUnscheduled: // it neither uses up nor restarts the fast retries of a reachable server
-		r.Failures = max(r.Failures, 1)
+		return max(r.Failures, 1)
 	case a.Progress.Delivered && !c.isOutbound:
-		r.Failures = 1
-	default:
-		r.Failures++
+		return 1
 	}
+	return r.Failures + 1
+}
+
+// learnWorksOffline records whether the route depends on the customer's line, because a logout pauses the fast retries
+// only of such routes.
+func (r *RouteState) learnWorksOffline(a *Attempt, c *routeContext) {
 	wasOffline := c.offlineSince != 0 && c.offlineSince < a.Began
 	if wasOffline && a.Progress.Delivered {
 		r.WorksOffline = true
 	} else if wasOffline && r.Failing && r.nextFastRetry(c) == 0 {
 		r.WorksOffline = false
 	}
+}
+
+// IsFastRetryDue reports whether an attempt serves as the fast retry of deferred mail, whatever its cause.
+func (r *RouteState) IsFastRetryDue(now mail.Time) bool {
+	return r.FastRetryAt != 0 && r.FastRetryAt <= now
+}
+
+// fastRetryAfterDeferral returns the time of the fast retry that follows Progress.Deferred, or 0 if there is none. An
+// attempt for new mail resends nothing, so it keeps the one that was scheduled.
+func (r *RouteState) fastRetryAfterDeferral(a *Attempt, scheduled mail.Time, c *routeContext) mail.Time {
+	if a.Cause == CauseNew && scheduled > a.Began {
+		return scheduled
+	}
+	return r.nextFastRetry(c)
 }
 
 // fastRetryAfterFailure returns the time of the fast retry that follows a failed attempt, or 0 if there is none.

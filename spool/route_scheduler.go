@@ -8,7 +8,7 @@ type routeScheduler struct{ *Txn }
 
 func (txn routeScheduler) context(q *Queue, needsPresence bool) (c routeContext, err error) {
 	c = routeContext{Settings: &txn.Settings, now: txn.Now, isOutbound: q.Name.IsOutbound(),
-		lastLogin: q.LastLogin, lastLoginTrigger: q.LastLoginTrigger}
+		lastLogin: q.LastLogin, lastLoginTrigger: q.LastLoginTrigger, hasBounds: txn.Since(BoundsVersion)}
 	if needsPresence && !c.isOutbound {
 		c.offlineSince, err = txn.offlineSince(q)
 	}
@@ -176,6 +176,7 @@ func (txn routeScheduler) endOnlyRoute(q *Queue, c *Finish) (at mail.Time, cause
 	}
 	r, err := txn.afterAttempt(q, q.Route(), false, &a)
 	q.setRoute(r)
+	q.Refusals = r.Refusals
 	return r.Next, r.Cause, err
 }
 
@@ -187,6 +188,9 @@ func (txn routeScheduler) endSeveralRoutes(q *Queue, c *Finish) (at mail.Time, c
 	}
 	if c.Cause == CauseATRN { // it uses none of the routes
 		c.recordOutcome(q)
+		if c.Progress.Refusals != nil && txn.Since(BoundsVersion) {
+			q.Refusals = *c.Progress.Refusals
+		}
 	} else {
 		s.LastSeenID = c.LastSeenID
 		q.setSplit(s)

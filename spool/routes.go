@@ -35,6 +35,9 @@ type RouteState struct {
 	WorksOffline bool      `cbor:"9,keyasint,omitempty"`  // it has accepted mail while the customer's line was down
 	HasSkipped   bool      `cbor:"16,keyasint,omitempty"` // its last attempt left mail untried, which new mail must not overtake
 
+	FastRetryAt mail.Time `cbor:"17,keyasint,omitempty"` // the next fast retry of deferred mail, which new mail does not postpone
+	Refusals    Refusals  `cbor:"18,keyasint,omitzero"`
+
 	// As in Queue.
 	LastAttempt mail.Time `cbor:"10,keyasint,omitempty"`
 	LastCause   Cause     `cbor:"11,keyasint,omitempty"`
@@ -51,13 +54,16 @@ func (r *RouteState) IsDue(now mail.Time) bool { return r.Next != 0 && r.Next <=
 func (q *Queue) Route() RouteState {
 	return RouteState{Failing: q.Failing, LastSuccess: q.LastSuccess, Failures: q.Failures, Next: q.Next, Cause: q.Cause,
 		RetryAt: q.RetryAt, WorksOffline: q.WorksOffline, LastAttempt: q.LastAttempt, LastCause: q.LastCause,
-		LastOutcome: q.LastOutcome, LastReason: q.LastReason, LastRemote: q.LastRemote, LastBanner: q.LastBanner}
+		LastOutcome: q.LastOutcome, LastReason: q.LastReason, LastRemote: q.LastRemote, LastBanner: q.LastBanner,
+		FastRetryAt: q.FastRetryAt, Refusals: q.Refusals}
 }
 
-// setRoute is the inverse of Route, except for the schedule and LastSuccess, which cover all routes.
+// setRoute is the inverse of Route, except for the schedule and LastSuccess, which cover all routes, and
+// for Refusals.
 func (q *Queue) setRoute(r RouteState) {
 	q.Failing, q.Failures = r.Failing, r.Failures
 	q.RetryAt = r.RetryAt
+	q.FastRetryAt = r.FastRetryAt
 	q.WorksOffline = r.WorksOffline
 	q.LastAttempt, q.LastCause = r.LastAttempt, r.LastCause
 	q.LastOutcome, q.LastReason = r.LastOutcome, r.LastReason

@@ -97,6 +97,9 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 			msg.To = slices.Delete(msg.To, i, i+1)
 		case Deferred:
 			msg.To[i].LastReply = rr.Reply
+			if !txn.Since(BoundsVersion) {
+				rr.Deferral.History = RetryHistory{}
+			}
 			if txn.Since(routeScheduleProtocol) {
 				msg.To[i].Deferral = rr.Deferral
 			}

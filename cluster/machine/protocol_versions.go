@@ -75,7 +75,8 @@ import (
 //	25  release 1.2.0
 //	    failed forwards return their mail, and DSNs hide their destinations (spool.ForwardingVersion);
 //	    forwards record the intended mailbox of a destination (relay.BindingVersion, directory.ReassignmentVersion);
-//	    the totals of an account's mailboxes are stored
+//	    the totals of an account's mailboxes are stored;
+//	    routes count their refusals, and deferred mail its transfers (spool.BoundsVersion)
 const ProtocolVersion = 25
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.

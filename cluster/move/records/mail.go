@@ -35,7 +35,7 @@ func (q queue) hooks(d *record.Kind) kind {
 	return kind{}
 }
 
-// exportQueue omits the retry state of protocol version 24, because the source may have been finalized since the move
+// exportQueue omits the retry state of protocol version 24 and later, because the source may have been finalized since the move
 // was planned. The routes of a split queue do not move, so the failure of one would delay the mail of all.
 func (q queue) exportQueue(x *Exporter, rec *Record) error {
 	split, err := spool.Reader{R: x.r}.Split(q(x.login))
@@ -45,6 +45,8 @@ func (q queue) exportQueue(x *Exporter, rec *Record) error {
 	return rewrite(rec, func(stored *spool.Queue) error {
 		stored.RetryAt = 0
 		stored.WorksOffline = false
+		stored.FastRetryAt = 0
+		stored.Refusals = spool.Refusals{}
 		if split.IsSplit() {
 			stored.Failing = false
 			stored.Failures = 0

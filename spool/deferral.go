@@ -1,0 +1,125 @@
+package spool
+
+import (
+	"slices"
+
+	"bsmtpd/mail"
+)
+
+// This file holds what delivery records about refusals. Package delivery/session interprets it.
+
+// BoundsVersion is the protocol version that introduced RetryHistory, Refusals and RouteState.FastRetryAt.
+const BoundsVersion = 25
+
+// Deferral is what delivery knows about a recipient that stayed queued after an attempt.
+type Deferral struct {
+	At      mail.Time    `cbor:"1,keyasint,omitempty"`
+	RetryAt mail.Time    `cbor:"2,keyasint,omitempty"` // its regular retry; a Message.RetryAt of 0 overrides it
+	EarlyAt mail.Time    `cbor:"3,keyasint,omitempty"` // an extra retry before that; 0 if there is none
+	Scope   FailureScope `cbor:"4,keyasint,omitempty"`
+
+	Interruptions  int  `cbor:"5,keyasint,omitempty"` // consecutive attempts in which the connection was lost
+	LateRejections int  `cbor:"6,keyasint,omitempty"` // consecutive rejections after DATA that may concern another recipient
+	Kept           bool `cbor:"7,keyasint,omitempty"` // it was rejected in an extra attempt, and kept for a regular one
+	Skipped        bool `cbor:"8,keyasint,omitempty"` // it is untried, and its LastReply has the code of an earlier message
+
+	History RetryHistory `cbor:"9,keyasint,omitzero"`
+}
+
+// RetryHistory is what a recipient's failed attempts at a customer's server have cost. It needs BoundsVersion.
+type RetryHistory struct {
+	Stage      uint8 `cbor:"1,keyasint,omitempty"` // the replyclass.Stage of the last failure
+	IsRejected bool  `cbor:"2,keyasint,omitempty"` // its reply was 5xx, even if Recipient.LastReply is temporary
+	AtFallback bool  `cbor:"3,keyasint,omitempty"` // it occurred at the fallback route
+
+	Transfers      int       `cbor:"4,keyasint,omitempty"` // how often the data was sent since TransfersSince
+	TransfersSince mail.Time `cbor:"5,keyasint,omitempty"` // the first transfer, or a later login
+	Backoffs       int       `cbor:"6,keyasint,omitempty"` // rejections and lost final replies, each of which doubles the delay
+
+	NeedsEvidence bool `cbor:"7,keyasint,omitempty"` // it was kept because its rejection may have been the server's fault
+	FirstRound    int  `cbor:"8,keyasint,omitempty"` // Refusals.Rounds at the first of the Backoffs
+}
+
+// FailureScope is what a temporary failure probably applies to.
+type FailureScope uint8
+
+// The scopes. The values are stored and must not change.
+const (
+	ScopeNone       FailureScope = 0 // a rejection, a local fault or a possible delivery, which waits for the regular retry
+	ScopeMessage    FailureScope = 1
+	ScopeRecipient  FailureScope = 2
+	ScopeRoute      FailureScope = 3
+	ScopeConnection FailureScope = 4
+)
+
+// Refusals counts what the server of a customer's route has refused, across attempts. It needs BoundsVersion.
+type Refusals struct {
+	Streak    RefusalStreak   `cbor:"1,keyasint,omitzero"`
+	Addresses AddressRefusals `cbor:"2,keyasint,omitzero"`
+
+	// Rejected counts the different messages that were rejected in a row, from RejectedSince, without evidence that the
+	// server works. RejectedAtRcpt is how many of them need only an accepted RCPT as evidence.
+	Rejected       int       `cbor:"3,keyasint,omitempty"`
+	RejectedAtRcpt int       `cbor:"4,keyasint,omitempty"`
+	RejectedSince  mail.Time `cbor:"5,keyasint,omitempty"`
+
+	// Rounds counts the regular retries at which rejected mail waited while the server was reachable.
+	Rounds int `cbor:"6,keyasint,omitempty"`
+}
+
+// RefusalStreak counts the refusals since a server last accepted mail.
+type RefusalStreak struct {
+	Since           mail.Time `cbor:"1,keyasint,omitempty"`
+	Messages        int       `cbor:"2,keyasint,omitempty"` // different messages
+	Deferrals       int       `cbor:"3,keyasint,omitempty"` // transactions that were deferred or cut off
+	BeforeRcptSince mail.Time `cbor:"4,keyasint,omitempty"` // since when no transaction has reached RCPT
+}
+
+// AddressRefusals records when a server has repeated its rejection of an address, for which many servers ban a client.
+type AddressRefusals struct {
+	RetriedAt  mail.Time `cbor:"1,keyasint,omitempty"` // the last scheduled retry that was rejected
+	Extra      int       `cbor:"2,keyasint,omitempty"` // rejections outside that schedule
+	ExtraAt    mail.Time `cbor:"3,keyasint,omitempty"` // the last of them
+	ProbedAt   mail.Time `cbor:"4,keyasint,omitempty"` // the last probe that was rejected
+	ProbesFail bool      `cbor:"5,keyasint,omitempty"` // no recipient has been accepted since the attempt of that probe began
+}
+
+// WithoutHistory returns a copy of results without the fields of BoundsVersion.
+func WithoutHistory(results []Result) []Result {
+	results = slices.Clone(results)
+	for i := range results {
+		results[i].To = slices.Clone(results[i].To)
+		for j := range results[i].To {
+			results[i].To[j].Deferral.History = RetryHistory{}
+		}
+	}
+	return results
+}
+
+// WithoutRefusals returns a copy of attempts without the fields of BoundsVersion.
+func WithoutRefusals(attempts []Attempt) []Attempt {
+	attempts = slices.Clone(attempts)
+	for i := range attempts {
+		attempts[i].Progress.Refusals = nil
+	}
+	return attempts
+}
+
+// attemptsVersion returns the protocol version that a command with these attempts requires.
+func attemptsVersion(attempts []Attempt) int {
+	version := 1
+	for i := range attempts {
+		version = max(version, routeScheduleProtocol, attempts[i].Progress.version())
+	}
+	return version
+}
+
+func (p Progress) version() int {
+	switch {
+	case p.Refusals != nil:
+		return BoundsVersion
+	case p != Progress{}:
+		return routeScheduleProtocol
+	}
+	return 1
+}
