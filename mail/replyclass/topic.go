@@ -31,7 +31,7 @@ var topicPatterns = []struct {
 	topic Topic
 	lists [][]string
 }{
-	{OneMessage, [][]string{{"greylist", "graylist", "grey list", "gray list", "postgrey"}}},
+	{OneMessage, [][]string{greylistingPhrases}},
 	{FullMailbox, [][]string{{"mailbox", "inbox", "mailfolder"}, {"full ", "storage"}}},
 	{RateLimit, [][]string{
 		{"per second", "seconds ", "minute", "hour", "per day", "today", "daily", "rate ", "bandwidth"},
@@ -86,3 +86,8 @@ func MentionsLimit(r mail.Reply) bool {
 func containsAny(text string, phrases []string) bool {
 	return slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(text, " "+phrase) })
 }
+
+var greylistingPhrases = []string{"greylist", "graylist", "grey list", "gray list", "postgrey"}
+
+// IsGreylisting reports whether a reply says that the server greylists the mail.
+func IsGreylisting(r mail.Reply) bool { return containsAny(normalize(r), greylistingPhrases) }
