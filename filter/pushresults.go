@@ -24,7 +24,8 @@ type pushResult struct {
 }
 
 // RecordPush updates the recipient cache with a reply from a customer's server during a push (guarantee F5). The
-// reply must be a success or mean "no such user". RecordPush never blocks.
+// reply must be a success, "no such user" for a probe with the null sender, or zero. Zero stands for a rejected message,
+// whose sender may be the cause, and only makes the next mail verify the recipient again. RecordPush never blocks.
 func (f *Filter) RecordPush(login mail.Login, to mail.Address, reply mail.Reply) {
 	select {
 	case f.pushResults <- pushResult{login, to, reply}:
@@ -61,15 +62,20 @@ func (f *Filter) processPushResults(ctx context.Context) error {
 	}
 }
 
-// learnFromPush records a recipient as known or unknown. Acceptance by a catch-all server is ignored, because it
-// proves nothing.
+// learnFromPush records a recipient as known, unknown or unverified. Acceptance by a catch-all server is ignored,
+// because it proves nothing.
 func (f *Filter) learnFromPush(p pushResult) error {
-	if !p.reply.Positive() {
+	if p.reply.Permanent() {
 		return f.recorder.RecordRecipient(p.login, p.to, learned.Unknown, probe.RedactReply(p.reply, p.to))
 	}
 	r, err := f.recorder.Recipient(p.login, p.to)
-	if err != nil || r.Listed || r.Domain.Server.Behavior == learned.CatchAll {
+	switch accepted := p.reply.Positive(); {
+	case err != nil:
 		return err
+	case !accepted && r.Verification.Status == learned.Known:
+		return f.recorder.RecordRecipient(p.login, p.to, learned.Unverified, "")
+	case !accepted, r.Listed, r.Domain.Server.Behavior == learned.CatchAll:
+		return nil
 	}
 	return f.recorder.RecordRecipient(p.login, p.to, learned.Known, "")
 }

@@ -42,6 +42,13 @@ func TestPushResultsUpdateRecipientCache(t *testing.T) {
 		f.RecordPush("jansen", "anna@jansen.example", accepted)
 		expectStatus("anna@jansen.example", learned.Known, "")
 
+		f.RecordPush("jansen", "anna@jansen.example", mail.Reply{}) // a bounce without a probe
+		f.RecordPush("jansen", "piet@jansen.example", mail.Reply{})
+		expectStatus("anna@jansen.example", learned.Unverified, "")
+		expectStatus("piet@jansen.example", learned.Unknown, "User unknown at …")
+		f.RecordPush("jansen", "anna@jansen.example", accepted)
+		expectStatus("anna@jansen.example", learned.Known, "")
+
 		if err := f.recorder.RecordServer("jansen", "all.example", learned.CatchAll, ""); err != nil {
 			t.Fatal(err)
 		}

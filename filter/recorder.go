@@ -194,7 +194,7 @@ func (rec *Recorder) Recipient(login mail.Login, to mail.Address) (learned.Recip
 }
 
 // RecordRecipient records that a customer's server accepted an address, or rejected it as unknown with replyText,
-// during a push or callout. No other results should be recorded.
+// during a push or callout. The status Unverified drops the cached result.
 func (rec *Recorder) RecordRecipient(login mail.Login, to mail.Address, s learned.Status, replyText string) error {
 	r, err := rec.Recipient(login, to)
 	if err != nil {
