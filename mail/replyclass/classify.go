@@ -1,12 +1,16 @@
-// Package replyclass classifies a permanent SMTP reply as concerning one message, one recipient, or all mail sent
-// to the server. Rejection.Classify returns that Class and a Decision to defer or bounce.
+// Package replyclass classifies a negative SMTP reply. Classify returns its Class, which says whether it concerns
+// one message, one recipient or all mail sent to the server, and its Topic, which says when a retry may succeed.
 //
 // A half-configured mail server answers everything with 5xx, and trusting the code alone would bounce its whole
-// queue. The reply text therefore matters as much as the code. See patterns.go for the rules and
+// queue. The reply text therefore matters as much as the code. See rules.go for the rules and
 // testdata/replies.txt for replies of real servers.
 package replyclass
 
-import "bsmtpd/mail"
+import (
+	"cmp"
+
+	"bsmtpd/mail"
+)
 
 // Stage is the point in an SMTP session at which a reply was received.
 type Stage uint8
@@ -64,43 +68,82 @@ const (
 // String returns the name used for the decision in test tables.
 func (d Decision) String() string { return [...]string{"keep", "return", "ask"}[d] }
 
-// Rejection is a permanent reply with the context needed to classify it.
-type Rejection struct {
-	Stage          Stage
-	Reply          mail.Reply
-	AcceptedOthers bool // the server has accepted other mail from the same queue in this session
-}
-
-// Classify returns the cause of the rejection and the action to take. If the server has accepted nothing, even "no
-// such user" is Undecided, because the route may point to the wrong host.
-func (r Rejection) Classify() (Class, Decision) {
-	class := r.class()
+// Decide returns the action for a permanent reply of class c. acceptedOthers means that the server has accepted other
+// mail from the same queue. Without that, even "no such user" is Undecided, because the route may point to the wrong
+// host.
+func (c Class) Decide(acceptedOthers bool) Decision {
 	switch {
-	case r.Stage < Mail:
-		if class < AuthRequired {
-			class = AllMail
-		}
-		return class, Defer
-	case class == Message:
-		return class, Bounce
-	case class < AuthRequired && r.AcceptedOthers:
-		return class, Bounce
-	case class < AuthRequired:
-		return class, Undecided
+	case c >= AuthRequired:
+		return Defer
+	case c == Message, acceptedOthers:
+		return Bounce
 	}
-	return class, Defer
+	return Undecided
 }
 
-// class returns the class of the first matching pattern, and falls back on the reply code.
-func (r Rejection) class() Class {
-	text := normalize(r.Reply)
-	for i := range patterns {
-		if patterns[i].matches(r.Stage, r.Reply.Code, text) {
-			return patterns[i].class
+// Topic is what a reply says about other mail and later attempts. It does not depend on the stage.
+type Topic uint8
+
+// The topics.
+const (
+	Unexplained     Topic = iota
+	ConnectionLimit       // too many messages or bytes for one connection
+	RateLimit             // too much mail in a period, from this client or for one user
+	SenderRateLimit       // the same for one sender
+	FullMailbox
+	OneRecipient // another problem of the recipient, such as an unverified address
+	Greylisting
+	OneMessage // the message's size, format or sender
+)
+
+// IsVolume reports whether the reply is about the amount of mail, so that the same message will be accepted later.
+func (t Topic) IsVolume() bool { return t == ConnectionLimit || t == RateLimit || t == SenderRateLimit }
+
+// Terms is a set of things that a reply mentions, whatever its class and topic.
+type Terms uint8
+
+// The terms.
+const (
+	Limit    Terms = 1 << iota // any limit, or the connection
+	Size                       // an amount of data, as opposed to a number of messages
+	EightBit                   // 8-bit content
+	noSuchUser
+	noRelaying // more than the word "relay", which may refer to the next hop ("relay host is down")
+	oneSender
+	wholeMessage // the sender or the content
+)
+
+// Cause is what a reply says about the reason for a failure.
+type Cause struct {
+	Class Class
+	Topic Topic
+	terms Terms
+}
+
+// Mentions reports whether the reply mentions any of the terms.
+func (c Cause) Mentions(t Terms) bool { return c.terms&t != 0 }
+
+// Classify returns the cause of a temporary or permanent negative reply.
+func Classify(stage Stage, r mail.Reply) Cause {
+	var c Cause
+	text := normalize(r)
+	for _, rule := range rules {
+		if rule.matches(stage, text) {
+			c.Class = cmp.Or(c.Class, rule.class)
+			c.Topic = cmp.Or(c.Topic, rule.topic)
+			c.terms |= rule.terms
 		}
 	}
-	if c := r.Reply.Code; r.Stage == Rcpt && (c == 550 || c == 551 || c == 553) && r.Reply.Status[1] != 7 {
-		return Recipient
+	if c.Topic == RateLimit && c.Mentions(oneSender) {
+		c.Topic = SenderRateLimit
 	}
-	return Unknown
+	hasAddressCode := r.Code == 550 || r.Code == 551 || r.Code == 553
+	isPolicy := r.Status[1] == 7
+	switch {
+	case stage < Mail && c.Class < AuthRequired: // the server knows nothing of the message yet
+		c.Class = AllMail
+	case stage == Rcpt && c.Class == Unknown && hasAddressCode && !isPolicy:
+		c.Class = Recipient
+	}
+	return c
 }

@@ -17,11 +17,12 @@ var stageNames = []string{"connect", "hello", "starttls", "mail", "rcpt", "data"
 
 // replyCase is one line of testdata/replies.txt.
 type replyCase struct {
-	rejection Rejection
-	class     string
-	decision  string
-	text      string
-	section   string
+	stage    Stage
+	reply    mail.Reply
+	class    string
+	decision string
+	text     string
+	section  string
 }
 
 func loadCases(t testing.TB) (out []replyCase) {
@@ -38,7 +39,7 @@ func loadCases(t testing.TB) (out []replyCase) {
 		if len(f) != 4 {
 			t.Fatalf("%q has %d columns, not 4", text, len(f))
 		}
-		tc := replyCase{rejection: Rejection{Stage: Stage(slices.Index(stageNames, f[0])), Reply: parseReply(t, f[1])}, class: f[2], decision: f[3], text: text, section: section}
+		tc := replyCase{stage: Stage(slices.Index(stageNames, f[0])), reply: parseReply(t, f[1]), class: f[2], decision: f[3], text: text, section: section}
 		out = append(out, tc)
 	}
 	return out
@@ -56,7 +57,8 @@ func parseReply(t testing.TB, text string) mail.Reply {
 
 func TestClassifyRealReplies(t *testing.T) {
 	for _, tc := range loadCases(t) {
-		if class, d := tc.rejection.Classify(); class.String() != tc.class || d.String() != tc.decision {
+		class := Classify(tc.stage, tc.reply).Class
+		if d := class.Decide(false); class.String() != tc.class || d.String() != tc.decision {
 			t.Errorf("%s: %s\n\tis taken for %s: %s\n\tnot for      %s: %s", tc.section, tc.text, class, d, tc.class, tc.decision)
 		}
 	}
@@ -66,10 +68,10 @@ func TestClassifyRealReplies(t *testing.T) {
 // trusted and bounces.
 func TestClassifyAfterAcceptedMail(t *testing.T) {
 	for _, tc := range loadCases(t) {
-		tc.rejection.AcceptedOthers = true
-		class, d := tc.rejection.Classify()
+		class := Classify(tc.stage, tc.reply).Class
+		d := class.Decide(true)
 		want := Defer
-		if tc.rejection.Stage >= Mail && class < AuthRequired {
+		if tc.stage >= Mail && class < AuthRequired {
 			want = Bounce
 		}
 		if d != want {
@@ -80,18 +82,37 @@ func TestClassifyAfterAcceptedMail(t *testing.T) {
 
 func FuzzReply(f *testing.F) {
 	for _, tc := range loadCases(f) {
-		f.Add(uint8(tc.rejection.Stage), tc.rejection.Reply.Code, tc.rejection.Reply.Text)
+		f.Add(uint8(tc.stage), tc.reply.Code, tc.reply.Text)
 	}
-	f.Fuzz(func(t *testing.T, stage uint8, code int, text string) {
-		r := Rejection{Stage: Stage(stage % 7), Reply: mail.Reply{Code: code, Text: text}}
-		class, d := r.Classify()
-		if class.String() == "" || r.Stage < Mail && d != Defer {
-			t.Fatalf("%q at %s: %d, %s", text, stageNames[r.Stage], class, d)
+	f.Fuzz(func(t *testing.T, n uint8, code int, text string) {
+		stage := Stage(n % 7)
+		r := mail.Reply{Code: code}
+		r.Status, r.Text = mail.ParseStatus(text)
+		c := Classify(stage, r)
+		if c.Class.String() == "" {
+			t.Fatalf("%q has the undefined class %d", r, c.Class)
 		}
-		// An address in the text must not affect the class.
-		r.Reply.Text += " <relay.spf@virus.example>:"
-		if a, _ := r.Classify(); a != class {
-			t.Fatalf("%q is about %s, with an address behind it about %s", text, class, a)
+		if stage < Mail && c.Class.Decide(true) != Defer {
+			t.Fatalf("%q at %s is not deferred", r, stageNames[stage])
+		}
+		if Classify(Connect, r).Topic != c.Topic {
+			t.Fatalf("the topic of %q depends on the stage", r)
+		}
+		r.Text += " <relay.spf@virus.example>:"
+		if got := Classify(stage, r); got != c {
+			t.Fatalf("the last address in %q changes the cause from %v to %v", r, c, got)
 		}
 	})
+}
+
+// A phrase with a capital, a hyphen or a replaced synonym would never match.
+func TestPhrasesAreNormalized(t *testing.T) {
+	for _, rule := range rules {
+		for _, phrase := range slices.Concat(rule.match...) {
+			words := strings.Trim(phrase, "#$. ")
+			if text := normalize(mail.Reply{Text: words}); !containsPhrase(text, words) {
+				t.Errorf("%q does not match its normalized form %q", phrase, text)
+			}
+		}
+	}
 }

@@ -31,7 +31,7 @@ func TestIsUnknownUser(t *testing.T) {
 // A server-wide or message-wide rejection never marks an address as unknown.
 func TestUnknownUserImpliesRecipientClass(t *testing.T) {
 	for _, l := range loadCases(t) {
-		if class, _ := l.rejection.Classify(); IsUnknownUser(l.rejection.Reply) && class != Recipient && l.rejection.Stage == Rcpt {
+		if class := Classify(l.stage, l.reply).Class; IsUnknownUser(l.reply) && class != Recipient && l.stage == Rcpt {
 			t.Errorf("%s", l.text)
 		}
 	}
