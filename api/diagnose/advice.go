@@ -160,7 +160,11 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 	if len(a.out.Missing) > 0 {
 		preamble = []string{"incomplete"}
 	}
-	a.addSection("allowlist", append(preamble, "allowlist"), a.selectSnippets(a.sources, "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk", "kopano", "spf"))
+	allowlist := append(slices.Clone(preamble), "allowlist")
+	if a.serverType == "stalwart" || a.serverType == "" {
+		allowlist = append(allowlist, "allowlist-stalwart", "allowlist-stalwart-rate")
+	}
+	a.addSection("allowlist", allowlist, a.selectSnippets(a.sources, "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk", "kopano", "spf"))
 	if a.maxSize > 0 {
 		a.addSection("size", []string{"size"}, a.selectSnippets(sizeSnippets(a.maxSize), "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk"))
 	}
@@ -274,11 +278,15 @@ var junkFolderSnippets = []wire.Snippet{
 	{For: "sieve", Text: "# Sieve, for Dovecot and Cyrus\nrequire \"fileinto\";\nif header :is \"X-Spam-Flag\" \"YES\" { fileinto \"Junk\"; }\n"},
 }
 
-// detectServerType identifies the server software from an SMTP banner. It returns a value of wire.Snippet.For, or
-// "" if the software is unknown.
+// detectServerType identifies the server software from an SMTP banner. It returns a value of
+// wire.SetupGuide.Server, or "" if the software is unknown.
 func detectServerType(banner string) string {
 	banner = strings.ToLower(banner)
-	for _, signature := range [][2]string{{".outlook.com", "microsoft365"}, {"microsoft esmtp", "exchange"}, {"postfix", "postfix"}, {"exim", "exim"}, {"qmail", "qmail"}} {
+	signatures := [][2]string{
+		{".outlook.com", "microsoft365"}, {"microsoft esmtp", "exchange"}, {"stalwart esmtp", "stalwart"},
+		{"postfix", "postfix"}, {"exim", "exim"}, {"qmail", "qmail"},
+	}
+	for _, signature := range signatures {
 		if strings.Contains(banner, signature[0]) {
 			return signature[1]
 		}

@@ -7,8 +7,25 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/i18n"
 )
+
+func TestAdviceWarnsOfStalwartsBan(t *testing.T) {
+	for banner, want := range map[string]bool{
+		"mail.jansen.example Stalwart ESMTP at your service": true,
+		"":                               true,
+		"stalwart.example ESMTP Postfix": false,
+	} {
+		for _, texts := range []string{adviceEN, adviceNL} {
+			a := adviceBuilder{catalog: i18n.Parse(texts), serverType: detectServerType(banner)}
+			a.write(&directory.Account{Login: "jansen"}, nil, "192.0.2.1", "")
+			if text := strings.Join(a.out.Sections[0].Text, " "); strings.Contains(text, "Allowed IPs") != want {
+				t.Errorf("the advice for the banner %q is: %s", banner, text)
+			}
+		}
+	}
+}
 
 func TestCatalogsHaveSamePlaceholders(t *testing.T) {
 	placeholders := func(texts map[string]string) (out []string) {
