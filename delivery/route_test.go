@@ -290,3 +290,32 @@ func TestConfigIsChecked(t *testing.T) {
 		t.Error("the errors must be joined, not wrapped")
 	}
 }
+
+func TestMXRecordWithAnIPAddress(t *testing.T) {
+	for name, tc := range map[string]struct {
+		addr, bounce  string
+		dials, queued int
+	}{
+		"public":      {addr: "192.0.2.51", dials: 1},
+		"internal":    {addr: "10.1.0.25", queued: 1},
+		"this server": {addr: "198.51.100.1", bounce: "554 5.4.6"},
+	} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			f.dns.mx = map[string][]*net.MX{"world.example": {{Host: tc.addr + "."}}}
+			f.serve(tc.addr+":25", &fakeMX{extensions: allExtensions})
+			f.sendOutbound("world.example", tc.bounce)
+			f.wantQueued(spool.OutboundQueue("world.example"), tc.queued)
+			if got := f.net.dialled(); len(got) != tc.dials {
+				t.Errorf("%s: dialed %v", name, got)
+			}
+		})
+	}
+}
+
+func TestAddressWithoutASourceHidesNoError(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "mail.jansen.example"}})
+		f.dns.addrs = map[string][]netip.Addr{"mail.jansen.example": addrs("192.0.2.9", "2001:db8::10")}
+		f.sendAndWantQueued(time.Second, spool.OutcomeFailed, "connect to 192.0.2.9:25")
+	}, func(c *Config) { c.SourceAddresses = []string{"203.0.113.1"} })
+}

@@ -14,6 +14,7 @@ import (
 
 func TestTheMostUsefulErrorIsReported(t *testing.T) {
 	ascending := []*ConnectError{
+		{Err: errNoSource},
 		{Unreachable: true, Err: syscall.ENETUNREACH},
 		{Unreachable: true, Err: syscall.ECONNREFUSED},
 		{Host: "mx", Err: errClosed},

@@ -190,7 +190,10 @@ func (c *Client) tryHosts(ctx context.Context, t Target, try func(h server, dest
 			if k+1 < len(h.addrs) || i+1 < len(t.Hosts) { // the caller traces the last failure
 				smtptrace.FromContext(ctx).Note(cerr.Error())
 			}
-			last, reached = moreSevere(last, cerr), reached || !cerr.Unreachable
+			last = moreSevere(last, cerr)
+			if !cerr.Unreachable && !errors.Is(cerr.Err, errNoSource) {
+				reached = true
+			}
 		}
 	}
 	switch {
@@ -202,7 +205,10 @@ func (c *Client) tryHosts(ctx context.Context, t Target, try func(h server, dest
 	return nil, domainError(550, mail.Status{5, 1, 2}, "domain %s does not exist or has no mail server: %s", t.Name, last)
 }
 
-var errExcluded = errors.New("the server was already tried, and no other is available")
+var (
+	errExcluded = errors.New("the server was already tried, and no other is available")
+	errNoSource = errors.New("no source address is configured")
+)
 
 // moreSevere chooses which of two failures to report. prev may be nil. Of equally severe ones it returns next, unless
 // this node has no route to that address, as is common with IPv6.
@@ -216,7 +222,8 @@ func moreSevere(prev, next *ConnectError) *ConnectError {
 	return next
 }
 
-// severity ranks a failure by how much it says about what to correct. A server that is down ranks lowest.
+// severity ranks a failure by how much it says about what to correct. Only an address that could not be tried ranks
+// below a server that is down.
 func (e *ConnectError) severity() int {
 	switch cause := e.Cause(); {
 	case e.PolicyFailed:
@@ -229,6 +236,8 @@ func (e *ConnectError) severity() int {
 		return 2
 	case e.Host != "":
 		return 1
+	case errors.Is(e.Err, errNoSource):
+		return -1
 	}
 	return 0
 }
@@ -263,10 +272,10 @@ func (c *Client) lookupAddrs(ctx context.Context, t Target, name string) (addrs 
 		return c.sessionAddrs, false, nil
 	}
 	if a, err := netip.ParseAddr(name); err == nil {
-		addrs = []netip.Addr{a}
-		if t.Outbound && !c.inOwnNetworks(a) { // an MX record must have a name (RFC 5321 section 5.1)
-			return nil, false, errors.New("the MX record contains a numeric address instead of a host name")
+		if t.FromMX { // RFC 5321 section 5.1 requires a name, but the mistake is common
+			a = a.WithZone("") // a remote domain must not choose the network interface
 		}
+		addrs = []netip.Addr{a}
 	} else {
 		ctx, cancel := c.withConnectTimeout(ctx)
 		defer cancel()
@@ -342,7 +351,7 @@ func (c *Client) dial(ctx context.Context, name string, dest netip.AddrPort) (*C
 	}
 	src, ok := c.Sources.pick(c.SourceIndex, dest.Addr())
 	if !ok {
-		return nil, fail(fmt.Errorf("no source address is configured for the address family of %s", dest.Addr()))
+		return nil, fail(fmt.Errorf("%w for the address family of %s", errNoSource, dest.Addr()))
 	}
 	dctx, cancel := c.withConnectTimeout(ctx)
 	defer cancel()

@@ -3,6 +3,7 @@ package resolver
 import (
 	"context"
 	"fmt"
+	"net/netip"
 
 	"bsmtpd/host"
 	"bsmtpd/mail/tlspolicy"
@@ -14,6 +15,9 @@ import (
 func (r *Resolver) resolveDANE(ctx context.Context, s tlspolicy.MXHost) (policy tlspolicy.HostPolicy, found bool, err error) {
 	dns, ok := r.deps.Host.DNS.(host.DANEResolver)
 	if !ok || !s.MXSigned {
+		return policy, false, nil
+	}
+	if _, err := netip.ParseAddr(s.Host); err == nil { // an IP address has no TLSA records
 		return policy, false, nil
 	}
 	lookupError := func(record string, err error) error {

@@ -284,3 +284,18 @@ func TestMostSevereErrorIsReported(t *testing.T) {
 		f.expectConnect("some.example", "TLSA records of mx1.some.example")
 	})
 }
+
+func TestMXRecordWithAnIPAddressObeysMTASTS(t *testing.T) {
+	runFixture(t, func(t *testing.T, f *fixture) {
+		f.addServer("some.example", "mx.some.example", serverTLS(f.certFor("mx.some.example")))
+		addr := f.addrs["mx.some.example"].String()
+		f.mx["some.example"] = []string{addr}
+		f.publishPolicy("some.example", "1", enforcePolicy)
+		f.expectConnect("some.example", "does not list MX host "+addr)
+
+		f.mx["signed.example"] = []string{addr}
+		f.signed["signed.example"] = true
+		f.dnsErrors[addr] = &servfailError{} // DANE must not look it up as a name
+		f.expectConnect("signed.example", addr+" encrypted")
+	})
+}
