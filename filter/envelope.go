@@ -311,7 +311,7 @@ type calloutRecorder struct{ f *Filter }
 var _ probe.Recorder = calloutRecorder{}
 
 func (c calloutRecorder) RecordRecipient(login mail.Login, to mail.Address, result probe.Result) {
-	if result.MaybeReinstalled || result.PostmasterOnly && c.f.isNewServer(login, to.Domain(), c.routeChangedAt(login, to.Domain())) {
+	if c.MayLackUsers(login, to.Domain(), result) {
 		return
 	}
 	status := learned.Known
@@ -319,6 +319,12 @@ func (c calloutRecorder) RecordRecipient(login mail.Login, to mail.Address, resu
 		status = learned.Unknown
 	}
 	c.logError(c.f.recorder.RecordRecipient(login, to, status, result.PublicText))
+}
+
+// MayLackUsers implements probe.Recorder.
+func (c calloutRecorder) MayLackUsers(login mail.Login, domain mail.Domain, result probe.Result) bool {
+	isNew := result.PostmasterOnly && c.f.isNewServer(login, domain, c.routeChangedAt(login, domain))
+	return isNew || result.MaybeReinstalled
 }
 
 // routeChangedAt returns when the account or domain, and thus possibly its route, was last changed.

@@ -140,6 +140,8 @@ func TestANewServerWithoutUsersCausesNoRejections(t *testing.T) {
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
 		srv.update(func() { srv.users["info"] = true })
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
+		fx.filter.RecordPush("jansen", "info@jansen.example", mail.Reply{Code: 250})
+		time.Sleep(time.Minute)
 		fx.sendExpect(externalIP, anna, sampleMessage, piet, "550 5.1.1")
 	})
 }
@@ -162,6 +164,7 @@ func TestANewServerAtTheOldAddressCausesNoRejections(t *testing.T) {
 		time.Sleep(time.Hour)
 		fx.sendExpect(externalIP, anna, sampleMessage, piet, "250")
 		srv.update(func() { srv.users["info"] = true })
+		fx.filter.RecordPush("jansen", "info@jansen.example", mail.Reply{Code: 250})
 		time.Sleep(time.Hour)
 		fx.sendExpect(externalIP, anna, sampleMessage, piet, "550 5.1.1")
 		time.Sleep(48 * time.Hour) // a second reinstallation

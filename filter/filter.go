@@ -89,6 +89,8 @@ type Deps struct {
 
 	ListSync ListSync // nil if no recipient list is synced
 
+	HasCalloutTurn func() bool // see probe.VerifierDeps.HasTurn
+
 	Self        *smtpclient.Identity
 	Sources     func() *smtpclient.Sources
 	RouteGuards smtpclient.RouteGuardFunc
@@ -157,7 +159,7 @@ func New(c Config, d Deps) (*Filter, error) {
 	}
 	f.domainLists = probe.NewDomainLists(d.Host.DNS, d.Log, d.Metrics)
 	f.verifier = probe.NewVerifier(c.Probe.Callouts, probe.VerifierDeps{Host: d.Host, Self: d.Self, Sources: d.Sources, RouteGuards: d.RouteGuards, Lines: d.Lines, Directory: d.Directory,
-		Recorder: calloutRecorder{f}, Log: d.Log, Metrics: d.Metrics})
+		Recorder: calloutRecorder{f}, HasTurn: d.HasCalloutTurn, Log: d.Log, Metrics: d.Metrics})
 	return f, f.SetConfig(c)
 }
 

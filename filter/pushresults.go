@@ -58,6 +58,7 @@ func (f *Filter) processPushResults(ctx context.Context) error {
 		}
 		if delete(recent, key); accepted {
 			recent[key] = true
+			f.verifier.ForgetRejection(p.to)
 		}
 	}
 }

@@ -3,17 +3,23 @@ package filter
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"bsmtpd/filter/learned"
+	"bsmtpd/filter/probe"
+	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
 
 func TestPushResultsUpdateRecipientCache(t *testing.T) {
 	withRecorder(t, func(c *fakeCluster, n *Recorder) {
 		f := &Filter{recorder: n, pushResults: make(chan pushResult, maxPushResults)}
+		h := host.Host{Rand: func(string) *rand.Rand { return nil }}
+		f.verifier = probe.NewVerifier(probe.CalloutConfig{}, probe.VerifierDeps{Host: h, Metrics: metric.New()})
 		ctx, cancel := context.WithCancel(context.Background())
 		defer synctest.Wait()
 		defer cancel()

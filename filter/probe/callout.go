@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/host"
+	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
@@ -26,7 +27,7 @@ const (
 	calloutTimeout     = 30 * time.Second // per connection step and per reply
 	idleTimeout        = 5 * time.Second  // how long an idle connection is kept open
 	maxCalloutsPerConn = 20
-	randomProbeTTL     = time.Hour       // how long the reply to a random address is cached
+	randomProbeTTL     = time.Hour       // how long the reply to a random address is cached at least
 	catchAllTTL        = 8 * time.Hour   // the same if the address was accepted
 	acceptedTTL        = 5 * time.Minute // after this, "no such user" is trusted only if a known recipient is accepted again
 	newServerGrace     = 24 * time.Hour  // how long a server that has lost a known user is presumed to be freshly reinstalled
@@ -64,6 +65,8 @@ type Recorder interface {
 	RecordServer(login mail.Login, domain mail.Domain, res Result)
 	// KnownRecipient returns a recipient that the domain's server has accepted before, or "".
 	KnownRecipient(login mail.Login, domain mail.Domain) mail.Address
+	// MayLackUsers reports whether a NoSuchUser result is ignored, because the server's users may not exist yet.
+	MayLackUsers(login mail.Login, domain mail.Domain, res Result) bool
 }
 
 // Directory provides the accounts and domains from which routes are derived.
@@ -83,6 +86,7 @@ type VerifierDeps struct {
 	Lines       smtpclient.Lines           // locates customers with dynamic addresses
 	Directory   Directory
 	Recorder    Recorder
+	HasTurn     func() bool // reports whether this node may repeat rejected callouts now; nil means always
 	Log         *slog.Logger
 	Metrics     *metric.Registry
 }
@@ -97,6 +101,8 @@ type Verifier struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
+
+	rejections *lru.Cache[string, rejection] // by rejectionKey
 
 	mu       sync.Mutex // guards the fields below and the marked fields of server; never held during network I/O
 	rng      *rand.Rand
@@ -125,12 +131,15 @@ type server struct {
 	backoffResult Result    // returned during the backoff
 	lastRefusal   string    // recipient and refusal of the latest callout; a repetition is not logged
 	domains       map[mail.Domain]*domainState
+
+	controlRepeats allowance // for addresses that should exist
+	otherRepeats   allowance // for recipients and random addresses
 }
 
 // domainState records how a server responds for one domain. Only the serving goroutine modifies it, with
 // Verifier.mu held.
 type domainState struct {
-	randomAddr       mail.Address // nonexistent probe address; reused until the reply is definite, to get past greylisting
+	randomAddr       mail.Address // nonexistent probe address; reused until it is accepted, to get past greylisting
 	randomReply      mail.Reply   // the reply for randomAddr; Code 0 if not probed yet
 	randomExpiry     time.Time    // when the probe must be repeated
 	lastAccepted     time.Time    // when the server last accepted any recipient, including postmaster
@@ -157,6 +166,7 @@ func NewVerifier(cfg CalloutConfig, deps VerifierDeps) *Verifier {
 	v := &Verifier{deps: deps, rng: deps.Host.Rand("callouts"), servers: map[serverKey]*server{}, callouts: map[mail.Address]*callout{},
 		outcomes: deps.Metrics.CounterVec("callouts_total", "Recipient verification callouts to customer servers, by outcome: exists, no-such-user, takes-all, refuses, unclear or silent.", "outcome")}
 	v.ctx, v.cancel = context.WithCancel(context.Background())
+	v.rejections = lru.New[string, rejection](maxRejections)
 	v.SetConfig(cfg)
 	return v
 }

@@ -140,35 +140,64 @@ func (sess *session) quit() {
 	sess.conn = nil
 }
 
-// verify runs one callout. It probes a random address and then the recipient. If the recipient is rejected and the
-// server has accepted no one recently, it also probes addresses that should exist, because a server with a broken
-// user directory rejects everyone.
+// verify runs one callout. It probes a random address and then the recipient.
 func (sess *session) verify(c *callout) Result {
-	domain := c.to.Domain()
-	ds, randomReply, backoff := sess.domainState(domain)
+	ds, backoff := sess.domainState(c.to.Domain())
 	if backoff != nil {
 		return *backoff
 	}
-	if randomReply.Code == 0 {
-		reply, err := sess.rcpt(ds.randomAddr)
-		if err != nil {
-			return errorResult(err)
+	lastReply, isRepeat := sess.lastRejection(c.to)
+	if err := sess.probeRandom(ds, isRepeat); err != nil {
+		return errorResult(err)
+	}
+	if r := ds.randomReply; !r.Permanent() {
+		return sess.newResult(c, r, classifyReply(r, r, ds.recentlyAccepted()))
+	}
+	repeats := &sess.server.otherRepeats
+	if isRepeat && !sess.mayProbe(c.to, repeats) {
+		res := sess.interpret(c, ds, lastReply)
+		if res.Outcome != NoSuchUser {
+			return res
 		}
-		randomReply = reply
-		sess.withLock(func() {
-			ds.randomReply, ds.randomExpiry, ds.controlsRejected = reply, time.Now().Add(randomProbeTTL), false
-			if reply.Positive() {
-				ds.randomExpiry = time.Now().Add(catchAllTTL)
-			}
-		})
+		if sess.verifier.deps.Recorder.MayLackUsers(c.login, c.to.Domain(), res) {
+			return sess.newResult(c, lastReply, Inconclusive)
+		}
+		repeats = new(allowance) // only a new reply may reject mail
 	}
-	if !randomReply.Permanent() {
-		return sess.newResult(c, randomReply, classifyReply(randomReply, randomReply, ds.recentlyAccepted()))
-	}
-	reply, err := sess.rcpt(c.to)
+	reply, err := sess.rcpt(c.to, repeats)
 	if err != nil {
 		return errorResult(err)
 	}
+	return sess.interpret(c, ds, reply)
+}
+
+// probeRandom updates ds.randomReply if it has expired. isRepeat leaves the allowance to a rejected recipient.
+func (sess *session) probeRandom(ds *domainState, isRepeat bool) (err error) {
+	reply := ds.randomReply
+	if time.Now().Before(ds.randomExpiry) && !reply.Temporary() {
+		return nil
+	}
+	mayRepeat := !isRepeat && sess.mayProbe(ds.randomAddr, &sess.server.otherRepeats)
+	if !reply.Permanent() || mayRepeat {
+		if reply, err = sess.rcpt(ds.randomAddr, &sess.server.otherRepeats); err != nil {
+			return err
+		}
+	}
+	ttl := randomProbeTTL
+	if reply.Positive() {
+		ttl = catchAllTTL
+	}
+	sess.withLock(func() {
+		ds.randomReply, ds.randomExpiry = reply, time.Now().Add(ttl)
+		ds.controlsRejected = false
+	})
+	return nil
+}
+
+// interpret returns the result for a recipient's reply. If that is a rejection and the server has accepted no one
+// recently, it also probes addresses that should exist, because a server with a broken user directory rejects everyone.
+func (sess *session) interpret(c *callout, ds *domainState, reply mail.Reply) Result {
+	domain := c.to.Domain()
 	if reply.Positive() {
 		sess.withLock(func() { ds.recordAccepted(c.to) })
 	}
@@ -184,7 +213,7 @@ func (sess *session) verify(c *callout) Result {
 			return errorResult(err)
 		}
 	}
-	res := sess.newResult(c, reply, classifyReply(reply, randomReply, ds.recentlyAccepted()))
+	res := sess.newResult(c, reply, classifyReply(reply, ds.randomReply, ds.recentlyAccepted()))
 	if res.Outcome == Inconclusive && reply.Status == (mail.Status{5, 4, 1}) && ds.controlsRejected && ds.knownRcpt == "" {
 		res.Outcome = Blocked // a Microsoft 365 tenant that has never accepted anybody
 	}
@@ -217,7 +246,11 @@ func (sess *session) probeControls(ds *domainState, domain mail.Domain) error {
 		if to == "" {
 			continue
 		}
-		reply, err := sess.rcpt(to)
+		if !sess.mayProbe(to, &sess.server.controlRepeats) {
+			userLost = true
+			continue
+		}
+		reply, err := sess.rcpt(to, &sess.server.controlRepeats)
 		if err != nil {
 			return err
 		}
@@ -256,9 +289,8 @@ func (sess *session) newResult(c *callout, reply mail.Reply, o Outcome) Result {
 	return res
 }
 
-// domainState returns a domain's state and the cached reply for its random address, if that is still valid. If the
-// server is in backoff, backoff is the result to return.
-func (sess *session) domainState(domain mail.Domain) (ds *domainState, randomReply mail.Reply, backoff *Result) {
+// domainState returns a domain's state. If the server is in backoff, backoff is the result to return.
+func (sess *session) domainState(domain mail.Domain) (ds *domainState, backoff *Result) {
 	sess.verifier.mu.Lock()
 	defer sess.verifier.mu.Unlock()
 	ds = sess.server.domains[domain]
@@ -269,17 +301,15 @@ func (sess *session) domainState(domain mail.Domain) (ds *domainState, randomRep
 		ds = &domainState{}
 		sess.server.domains[domain] = ds
 	}
-	if ds.randomAddr == "" || time.Now().After(ds.randomExpiry) && !ds.randomReply.Temporary() {
+	wasCatchAll := ds.randomReply.Positive() && time.Now().After(ds.randomExpiry)
+	if ds.randomAddr == "" || wasCatchAll {
 		ds.randomAddr, ds.randomReply = mail.Address(sess.randomLocalPart()+"@"+string(domain)), mail.Reply{}
-	}
-	if ds.randomReply.Temporary() {
-		ds.randomReply = mail.Reply{}
 	}
 	if time.Now().Before(sess.server.backoffUntil) {
 		res := sess.server.backoffResult
 		backoff = &res
 	}
-	return ds, ds.randomReply, backoff
+	return ds, backoff
 }
 
 // withLock calls change with Verifier.mu held.
@@ -300,8 +330,8 @@ func (sess *session) randomLocalPart() string {
 }
 
 // rcpt sends RCPT for one address in a separate transaction that never reaches DATA. An error means that the server
-// is unreachable or rejected an earlier command.
-func (sess *session) rcpt(to mail.Address) (mail.Reply, error) {
+// is unreachable or rejected an earlier command. A repeated rejection is charged to repeats.
+func (sess *session) rcpt(to mail.Address, repeats *allowance) (mail.Reply, error) {
 	reply, err := sess.tryRcpt(to)
 	if err != nil && sess.rcptCount > 0 && sess.verifier.ctx.Err() == nil { // the server may have closed the reused connection
 		sess.abort()
@@ -311,6 +341,7 @@ func (sess *session) rcpt(to mail.Address) (mail.Reply, error) {
 		sess.abort()
 		sess.withLock(func() { sess.server.backoffUntil = time.Now().Add(unreachableBackoff) })
 	}
+	sess.recordReply(to, reply, repeats)
 	return reply, err
 }
 

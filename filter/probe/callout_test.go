@@ -147,6 +147,9 @@ func (s *fakeStore) RecordServer(_ mail.Login, d mail.Domain, res Result) {
 	s.record("%s %s", d, res.Outcome)
 }
 func (s *fakeStore) KnownRecipient(mail.Login, mail.Domain) mail.Address { return "" }
+func (s *fakeStore) MayLackUsers(_ mail.Login, _ mail.Domain, res Result) bool {
+	return res.MaybeReinstalled
+}
 
 const unknownUser = "550 5.1.1 User unknown at exch01.jansen.local"
 

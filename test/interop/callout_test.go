@@ -35,6 +35,8 @@ func (fixedRouteDirectory) RecordRecipient(mail.Login, mail.Address, probe.Resul
 func (fixedRouteDirectory) RecordServer(mail.Login, mail.Domain, probe.Result)     {}
 func (fixedRouteDirectory) KnownRecipient(mail.Login, mail.Domain) mail.Address    { return "" }
 
+func (fixedRouteDirectory) MayLackUsers(mail.Login, mail.Domain, probe.Result) bool { return false }
+
 // checkCallouts verifies recipients at a server by callout, as the filter does, and checks the outcomes.
 func checkCallouts(t *testing.T, route string, want map[string]probe.Outcome) {
 	t.Helper()

@@ -363,3 +363,17 @@ func TestARequestBecomesACommand(t *testing.T) {
 		t.Error(a, err)
 	}
 }
+
+func TestMembersTakeTurns(t *testing.T) {
+	if f := newFixture(t); !f.reader().HasTurn("n1", f.now, time.Hour) {
+		t.Error("a single node has no turn")
+	}
+	f := newClusterFixture(t)
+	f.join("a")
+	hasTurn := func(node string, after time.Duration) bool {
+		return f.reader().HasTurn(node, f.now.Add(after), time.Hour)
+	}
+	if first := hasTurn("a", 0); hasTurn("n1", 0) == first || hasTurn("n1", time.Hour) != first {
+		t.Error("two members do not alternate")
+	}
+}

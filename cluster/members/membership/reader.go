@@ -2,9 +2,11 @@ package membership
 
 import (
 	"slices"
+	"time"
 
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
 )
 
 // Reader reads the membership records.
@@ -22,6 +24,15 @@ func (r Reader) Authority() (pem []byte, ok bool, err error) {
 // with a mail.Broken error.
 func (r Reader) Members() (out []Member, err error) {
 	return memberTable.List(r.R)
+}
+
+// HasTurn reports whether it is a node's turn, if the members take turns of the given length. A single node always has it.
+func (r Reader) HasTurn(node string, now mail.Time, length time.Duration) bool {
+	members, err := r.Members()
+	if len(members) <= 1 {
+		return err == nil
+	}
+	return members[int(now.Sub(0)/length)%len(members)].Node == node
 }
 
 // DamagedMembers returns the names of the members whose records do not decode.
