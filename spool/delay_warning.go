@@ -73,7 +73,7 @@ func (m *Message) needsDelayWarning() bool {
 }
 
 // delayedRecipients returns the recipients to list in a delay warning. Each has its last reply or, if there is
-// none, the queue's last failure reason.
+// none, the delayReason.
 func delayedRecipients(txn *Txn, msg *Message) ([]DSNRecipient, error) {
 	q, _, err := Reader{R: txn.Tx}.Queue(msg.Queue)
 	if err != nil && !isUndecodable(err) {
@@ -87,7 +87,7 @@ func delayedRecipients(txn *Txn, msg *Message) ([]DSNRecipient, error) {
 		rcpt := DSNRecipient{Address: r.Address, Original: r.Original, Action: NotifyDelayed, Cause: FailRemote,
 			Reply: r.LastReply, LastAttempt: q.LastAttempt, RetryUntil: msg.Expires, Forwarding: r.Forwarding}
 		if rcpt.Reply.Code == 0 {
-			rcpt.Reply = mail.Reply{Text: txn.sharedReason(&q)}
+			rcpt.Reply = mail.Reply{Text: txn.delayReason(&q, msg)}
 		}
 		out = append(out, rcpt)
 	}

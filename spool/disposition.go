@@ -40,9 +40,12 @@ type FailedAttempt struct {
 
 // lastFailedAttempt returns the last failed attempt for msg. It must be called while q's current session is still
 // running. prevAttempt is when the previous attempt began; an attempt that began before msg arrived does not count.
-func lastFailedAttempt(q *Queue, msg *Message, prevAttempt mail.Time) FailedAttempt {
+func (txn *Txn) lastFailedAttempt(q *Queue, msg *Message, prevAttempt mail.Time) FailedAttempt {
 	if prevAttempt < msg.Arrived {
 		return FailedAttempt{}
+	}
+	if q.LastOutcome.IsFailure() && q.Name.IsOutbound() {
+		return FailedAttempt{prevAttempt, txn.delayReason(q, msg)}
 	}
 	if q.LastOutcome.IsFailure() {
 		return FailedAttempt{prevAttempt, q.LastReason}
@@ -51,6 +54,9 @@ func lastFailedAttempt(q *Queue, msg *Message, prevAttempt mail.Time) FailedAtte
 		if msg.To[i].LastReply.Code != 0 {
 			return FailedAttempt{prevAttempt, msg.To[i].LastReply.String()}
 		}
+	}
+	if reason := msg.interruption(); reason != "" && txn.Since(BoundsVersion) {
+		return FailedAttempt{prevAttempt, reason}
 	}
 	return FailedAttempt{}
 }

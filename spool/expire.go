@@ -1,9 +1,11 @@
 package spool
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"bsmtpd/mail"
@@ -119,6 +121,9 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 		if err != nil {
 			return err
 		}
+		if txn.Since(BoundsVersion) && slices.ContainsFunc(msg.To, Recipient.isUntried) {
+			until = max(until, acceptsMailUntil(q.LastSuccess, msg))
+		}
 		if until > txn.Now {
 			return txn.postponeExpiry(msg, until)
 		}
@@ -131,7 +136,7 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 		return errors.Join(txn.reportDisposition(msg, DispositionExpired, msg.To, "", ""), txn.dequeue(q, msg), txn.releaseBody(msg.Body), txn.putQueue(q))
 	}
 	if c.ReportBounces {
-		reason := txn.sharedReason(q)
+		reason := txn.delayReason(q, msg)
 		replied := slices.IndexFunc(msg.To, func(r Recipient) bool { return r.LastReply.Code != 0 })
 		if replied >= 0 && txn.Since(ForwardingVersion) {
 			reason = msg.To[replied].LastReply.String()
@@ -146,7 +151,7 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 		if r.LastReply.Code != 0 {
 			return r.LastReply
 		}
-		return mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: fmt.Sprintf("could not be delivered in %.1f days: %s", age.Hours()/24, txn.sharedReason(q))}
+		return mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: fmt.Sprintf("could not be delivered in %.1f days: %s", age.Hours()/24, txn.delayReason(q, msg))}
 	})
 	if err != nil {
 		return err
@@ -156,11 +161,49 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 	return txn.putQueue(q)
 }
 
-// sharedReason returns why the untried mail in an outbound queue waits. It omits a reply to another message, which can
-// name that message's recipient.
-func (txn *Txn) sharedReason(q *Queue) string {
-	if q.LastOutcome == OutcomeDone && txn.Since(ForwardingVersion) {
-		return "the receiving server has not accepted the message"
+// isUntried reports whether the message has never been offered to a server for r.
+func (r Recipient) isUntried() bool { return r.LastReply == mail.Reply{} || r.Deferral.Skipped }
+
+// acceptsMailUntil returns how long a destination counts as working after its last delivery, so that msg does not
+// expire without an attempt. It returns 0 if there has been no delivery since msg arrived.
+func acceptsMailUntil(lastSuccess mail.Time, msg *Message) mail.Time {
+	if lastSuccess <= msg.Arrived {
+		return 0
+	}
+	return lastSuccess.Add(expiryGrace)
+}
+
+// ConnectError returns LastReason if the last attempt could not open an SMTP session, or else "". Any other reason may
+// quote the reply to a message, which in an outbound queue can be another customer's.
+func (q *Queue) ConnectError() string {
+	isReply := strings.HasPrefix(q.LastReason, "4") || strings.HasPrefix(q.LastReason, "5")
+	endedAtBanner := strings.HasSuffix(q.LastReason, strings.ReplaceAll(q.LastBanner, "\n", " "))
+	wasRefused := isReply && !endedAtBanner // a smarthost that refuses every message fails the attempt too
+	if q.LastOutcome != OutcomeFailed || wasRefused {
+		return ""
+	}
+	return q.LastReason
+}
+
+// interruption returns why the last transfer of m was cut off, or "" if it was not.
+func (m *Message) interruption() string {
+	for i := range m.To {
+		if r := &m.To[i]; r.Deferral.Interruptions > 0 {
+			return r.LastReply.String()
+		}
+	}
+	return ""
+}
+
+// delayReason returns why an outbound message waits, for recipients without a reply code. It omits a reply to another
+// message, which can name that message's sender or recipient.
+func (txn *Txn) delayReason(q *Queue, msg *Message) string {
+	const notAccepted = "the receiving server has not accepted the message"
+	switch {
+	case txn.Since(BoundsVersion):
+		return cmp.Or(msg.interruption(), q.ConnectError(), notAccepted)
+	case q.LastOutcome == OutcomeDone && txn.Since(ForwardingVersion):
+		return notAccepted
 	}
 	return q.LastReason
 }

@@ -69,7 +69,8 @@ type lifetimeChecker struct {
 	hosted    HostedName
 	stopped   bool // delivery is held, suspended, or blocked by a lease or a local fault
 
-	lastRegular mail.Time // every route with mail has had a regular attempt since this time
+	lastRegular mail.Time    // every route with mail has had a regular attempt since this time
+	routes      []RouteState // those with mail; nil when applying a command before BoundsVersion
 }
 
 // lastRegularAttempt returns the start of the last attempt on a route of q that is known not to be a fast retry.
@@ -91,7 +92,11 @@ func (r Reader) newLifetimeChecker(q *Queue, records []DomainLifetimes, now mail
 	for _, route := range split.Routes {
 		if route.Next != 0 {
 			lc.lastRegular = min(lc.lastRegular, q.lastRegularAttempt(route))
+			lc.routes = append(lc.routes, route)
 		}
+	}
+	if lc.routes == nil {
+		lc.routes = []RouteState{q.Route()}
 	}
 	return lc, errors.Join(err, splitErr)
 }
@@ -119,8 +124,34 @@ func (lc *lifetimeChecker) isDelayed(msg *Message, r *Recipient) bool {
 // isExpired reports whether msg must now bounce for r.
 func (lc *lifetimeChecker) isExpired(msg *Message, r *Recipient) bool {
 	domain := lc.lifetimes[lc.hosted.of(r.Address)]
-	return domain != nil && !lc.isDraining() && !r.Deferral.Skipped &&
-		max(domain.GraceUntil, msg.Hold.lastActive(lc.now).Add(expiryGrace), msg.Arrived.Add(domain.Lifetimes.MaxAge)) <= lc.lastRegular && lc.hasFailedAtAge(msg, r, domain.Lifetimes.MaxAge)
+	if domain == nil || lc.isDraining() || r.Deferral.Skipped {
+		return false
+	}
+	maxAge := domain.Lifetimes.MaxAge
+	deadline := max(domain.GraceUntil, msg.Hold.lastActive(lc.now).Add(expiryGrace), msg.Arrived.Add(maxAge))
+	return deadline <= lc.lastRegular && lc.hasFailedAtAge(msg, r, maxAge) && !lc.awaitsAttempt(msg, r, deadline)
+}
+
+// awaitsAttempt reports whether the attempts since deadline have left r out, although its server may accept it. The
+// spool does not know which route r uses.
+func (lc *lifetimeChecker) awaitsAttempt(msg *Message, r *Recipient, deadline mail.Time) bool {
+	dead := 0
+	for i := range lc.routes {
+		route := &lc.routes[i]
+		if route.Failing && acceptsMailUntil(route.LastSuccess, msg) <= lc.now {
+			dead++
+		}
+	}
+	if r.isUntried() {
+		return len(lc.routes) > 0 && dead == 0
+	}
+	hasOldReply := r.Deferral.History.Backoffs > 0 && r.Deferral.At < deadline
+	// A route can count as failing while its rejected addresses take turns.
+	rejectsAddresses := slices.ContainsFunc(lc.routes, func(route RouteState) bool {
+		return route.Refusals.Addresses.RetriedAt.Add(expiryGrace) > lc.now
+	})
+	mayAccept := dead < len(lc.routes) || rejectsAddresses
+	return hasOldReply && mayAccept
 }
 
 // needsCheck reports whether msg has reached the last day of its lifetime for r, and a periodic check of r's domain
@@ -256,6 +287,9 @@ func checkLifetimes(txn *Txn, name QueueName, isCurrent func(*DomainLifetimes) (
 	lc, err := r.newLifetimeChecker(&q, records, txn.Now)
 	if err != nil {
 		return nil, err
+	}
+	if !txn.Since(BoundsVersion) {
+		lc.routes = nil
 	}
 	for i := range records {
 		record := &records[i]

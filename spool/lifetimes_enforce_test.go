@@ -154,7 +154,7 @@ func TestOldMailStaysWhileItsQueueDrains(t *testing.T) {
 	s.StartSession(agedQueue, CauseNone)
 	s.EndSession(agedQueue, OutcomeFailed, func(f *Finish) { f.Sent = 500 })
 	s.enforceLifetimes()
-	s.offlineFor(time.Hour, 1)
+	s.offlineFor(expiryGrace, 1)
 	s.offlineFor(time.Hour, 0)
 }
 

@@ -72,7 +72,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 	var settled []RecipientResult
 	changed, deferred, unreadable := false, false, false
 	owner := msg.Owner() // depends on the recipients, which are removed below
-	lastFailure := lastFailedAttempt(q, &msg, prevAttempt)
+	lastFailure := txn.lastFailedAttempt(q, &msg, prevAttempt)
 	for _, rr := range res.To {
 		i := slices.IndexFunc(msg.To, func(r Recipient) bool { return r.Address == rr.Address })
 		if i < 0 || stale && rr.Status != Sent {

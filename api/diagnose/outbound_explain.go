@@ -288,8 +288,8 @@ func (e *outboundExplainer) scanQueues() error {
 			break
 		}
 		stats := outboundQueue{Queue: q}
-		if e.caller.Account != "" && !q.LastOutcome.IsFailure() {
-			stats.LastReason = "" // it may be the reply to someone else's message
+		if e.caller.Account != "" {
+			stats.LastReason = q.ConnectError()
 		}
 		for m := range rd.Messages(q.Name, 0, &err) {
 			if n++; n > maxMessageScan {
@@ -307,7 +307,7 @@ func (e *outboundExplainer) scanQueues() error {
 				e.heldByRule[rulebook.HoldingRule(m.Hold)]++
 			}
 			for _, to := range m.To {
-				if to.LastReply.Code != 0 {
+				if to.LastReply.Code != 0 || to.Deferral.Interruptions > 0 {
 					stats.lastReply = to.LastReply
 				}
 			}

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"slices"
 	"time"
 
 	"bsmtpd/mail"
@@ -35,10 +36,28 @@ func (e *environment) adaptToVersion(payload any) any {
 type graceModel struct {
 	stoppedUntil map[spool.QueueName]mail.Time // the latest time at which each queue was stopped
 	lastAttempt  map[spool.QueueName]mail.Time // Queue.LastAttempt before the current log entry
+	lastSuccess  map[spool.QueueName]mail.Time // the same for Queue.LastSuccess
+	untried      map[spool.Item]bool           // the outbound messages that had an untried recipient then
 }
 
 func newGraceModel() graceModel {
-	return graceModel{stoppedUntil: map[spool.QueueName]mail.Time{}, lastAttempt: map[spool.QueueName]mail.Time{}}
+	return graceModel{stoppedUntil: map[spool.QueueName]mail.Time{}, lastAttempt: map[spool.QueueName]mail.Time{},
+		lastSuccess: map[spool.QueueName]mail.Time{}, untried: map[spool.Item]bool{}}
+}
+
+// readAttempts reads the results of earlier attempts on q, which the model does not predict.
+func (g *graceModel) readAttempts(r spool.Reader, q spool.QueueName) {
+	rec, _, err := r.Queue(q)
+	must(err)
+	g.lastAttempt[q], g.lastSuccess[q] = rec.LastAttempt, rec.LastSuccess
+	if !q.IsOutbound() || rec.Messages == 0 {
+		return
+	}
+	isUntried := func(r spool.Recipient) bool { return r.LastReply == mail.Reply{} || r.Deferral.Skipped }
+	for m := range r.Messages(q, 0, &err) {
+		g.untried[spool.Item{Queue: q, ID: m.ID}] = slices.ContainsFunc(m.To, isUntried)
+	}
+	must(err)
 }
 
 // update runs before each command. It records that each hold or suspension has stopped its queues until now, or
@@ -82,10 +101,18 @@ func (g *graceModel) recordSessionStart(m *spoolModel, q spool.QueueName) {
 func (g *graceModel) deadline(m *spoolModel, it spool.Item, msg *message) mail.Time {
 	last := g.stoppedUntil[it.Queue]
 	switch {
-	case !it.Queue.IsOutbound() || msg.arrivedAt > last:
+	case !it.Queue.IsOutbound():
 		return 0
+	case msg.arrivedAt > last:
+		last = 0
 	case g.lastAttempt[it.Queue] < last: // no attempt since the queue was stopped
 		last = m.now
+	}
+	if success := g.lastSuccess[it.Queue]; g.untried[it] && success > msg.arrivedAt && m.protocol >= spool.BoundsVersion {
+		last = max(last, success)
+	}
+	if last == 0 {
+		return 0
 	}
 	return last.Add(24 * time.Hour)
 }

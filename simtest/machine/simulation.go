@@ -151,9 +151,7 @@ func (sim *simulation) submit(commands ...proposal) ([]machine.Reply, bool) {
 		commands[i].payload = sim.adaptToVersion(commands[i].payload)
 	}
 	for _, q := range queues {
-		rec, _, err := sim.node.spool().Queue(q)
-		must(err)
-		sim.model.spool.grace.lastAttempt[q] = rec.LastAttempt
+		sim.model.spool.grace.readAttempts(sim.node.spool(), q)
 	}
 	e := encodeEntry(at, commands...)
 	if len(sim.log) < sim.unfinalizedEntries {
