@@ -100,6 +100,7 @@ type inboundExplainer struct {
 	routes     queues.Routes
 	routeState spool.RouteState // the state of route
 	tallies    routeTallies
+	groups     delayGroups
 
 	failedNode           string // see ProbeOrigin.FailedNode; set only for staff
 	isFailedNodeDegraded bool
@@ -328,6 +329,7 @@ func (e *inboundExplainer) deliveryChecks(bounces wire.Check) []wire.Check {
 	if c, found := e.checkDeferred(lastAttempt.Verdict); found {
 		checks = slices.Insert(checks, slices.Index(checks, lastAttempt)+1, c)
 	}
+	checks = slices.Insert(checks, slices.Index(checks, lastAttempt), e.checkDelayGroups()...)
 	if e.failedRoute != nil { // the other checks describe the new route
 		checks = prioritizeCheck(checks, "route")
 	}

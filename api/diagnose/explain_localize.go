@@ -18,7 +18,6 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/replyclass"
-	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -236,27 +235,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 	case "hold":
 		return t.holdPhrase(c)
 	case "server":
-		if t.rejectsOneDomain() && c.Verdict == wire.Bad {
-			return phrase{key: "server-relay-denied", age: t.elapsed(t.replies.deniedSince), quote: t.replies.deniedReply.String(), adviceKey: "server-relay", domain: string(t.replies.deniedDomain)}
-		}
-		if t.problem == nil && c.Verdict == wire.Warn {
-			return phrase{key: "server-unknown", to: string(t.replies.unknownUser.Address), quote: t.replies.unknownUser.LastReply.String()}
-		}
-		if t.problem != nil && c.Verdict == wire.Bad {
-			p := phrase{age: t.elapsed(t.problem.Since), quote: t.problem.Rejection.Reply.String(), adviceKey: "server-" + rejectionKey(t.problem.Rejection)}
-			if p.domain = string(t.relayDeniedDomain()); p.domain != "" {
-				p.key = "server-relay-denied"
-			}
-			if cause := smtpclient.CauseOf(p.quote); cause != "" {
-				p.adviceKey = "port25-" + string(cause)
-				if smtpclient.IsLocalReply(t.problem.Rejection.Reply) {
-					p.key, p.quote = p.adviceKey, ""
-				}
-			} else if t.failedRoute != nil {
-				p.adviceKey = "port25-moved"
-			}
-			return p
-		}
+		return t.serverPhrase(c)
 	case "route":
 		if key := dynamicAddressKey(c.Found); key != "" {
 			return phrase{key: "route-" + key}
@@ -292,6 +271,12 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 			return phrase{key: "storage"}
 		}
 		return phrase{quote: reply}
+	case "interrupted":
+		return t.groups.interrupted.phrase()
+	case "kept":
+		return t.groups.kept.phrase()
+	case "stuck":
+		return t.groups.stuck.phrase()
 	case "returned":
 		if t.bounced == 0 && c.Verdict == wire.Warn {
 			return phrase{key: "returned-notices"}

@@ -62,7 +62,7 @@ func (t *routeTally) count(m *spool.Message, to *spool.Recipient, now mail.Time)
 	}
 }
 
-// countRouteMail assigns the oldest queued mail to its routes, and reports whether it left any out.
+// countRouteMail assigns the oldest queued mail to its routes and groups, and reports whether it left any out.
 func (e *inboundExplainer) countRouteMail() (isPartial bool) {
 	scanned := 0
 	for m := range e.h.Node.Spool().Messages(spool.AccountQueue(e.acct.Login), 0, new(error)) { // the message list reports corrupt records
@@ -72,6 +72,7 @@ func (e *inboundExplainer) countRouteMail() (isPartial bool) {
 		for i := range m.To {
 			e.tallies.add(e.routes.Lookup(m.To[i].Address, m.Arrived)).count(&m, &m.To[i], mail.At(e.now))
 		}
+		e.groupMessage(&m)
 		scanned += len(m.To)
 	}
 	return false
@@ -113,7 +114,7 @@ func (e *inboundExplainer) routeStatus(t *routeTally) wire.RouteStatus {
 	out.LastSuccess = state.LastSuccess.Std()
 	out.LastReply = state.LastReason
 	failedSinceDeferral := state.Failing && state.LastAttempt > t.deferred.Deferral.At
-	if t.Deferred > 0 && !failedSinceDeferral {
+	if t.Deferred > 0 && !failedSinceDeferral && !t.deferred.Deferral.History.AtFallback {
 		out.LastReply = t.deferred.LastReply.String()
 	}
 	hasUncountedMail := t.Partial && state.Cause != spool.CauseNone

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -45,8 +46,13 @@ func (e *inboundExplainer) checkServer() wire.Check {
 	if cause := smtpclient.CauseOf(problem.Rejection.Reply.String()); cause != "" {
 		advice = e.causeRemedy(cause)
 	}
-	earlier := fmt.Sprintf("the customer's server refused all mail before the account was last changed: %s", problem.Rejection.Reply)
-	finding := fmt.Sprintf("for the last %s, server %s has refused all mail: %s", e.formatElapsed(problem.Since), problem.Rejection.Remote, problem.Rejection.Reply)
+	verb := "refused"
+	if problem.Rejection.Reply.Temporary() {
+		verb = "deferred"
+	}
+	earlier := fmt.Sprintf("the customer's server %s all mail before the account was last changed: %s", verb, problem.Rejection.Reply)
+	finding := fmt.Sprintf("for the last %s, server %s has %s all mail: %s",
+		e.formatElapsed(problem.Since), problem.Rejection.Remote, verb, problem.Rejection.Reply)
 	if r := problem.Rejection; smtpclient.IsLocalReply(r.Reply) {
 		step := "TLS connection"
 		if replyclass.Class(r.Category) == replyclass.AuthRequired {
@@ -76,7 +82,8 @@ func (e *inboundExplainer) describeUnknownUser() string {
 
 // remedy returns the advice for a rejection by the customer's server.
 func (e *inboundExplainer) remedy(class replyclass.Class, r mail.Reply) string {
-	return strings.ReplaceAll(remedies[replyclass.RefineClass(class, r)], "LOGIN", string(e.acct.Login))
+	advice := cmp.Or(remedies[replyclass.RefineClass(class, r)], remedies[replyclass.AllMail])
+	return strings.ReplaceAll(advice, "LOGIN", string(e.acct.Login))
 }
 
 // rejectsOneDomain reports whether the customer's server accepts mail in general but denies relaying for one of the
@@ -104,7 +111,7 @@ func (e *inboundExplainer) loadReplies() {
 	n := 0
 	for m := range e.h.Node.Spool().Messages(spool.AccountQueue(e.acct.Login), 0, &err) {
 		for _, to := range m.To {
-			if to.LastReply.Code == 0 || spool.IsObjectFault(to.LastReply.Text) {
+			if to.LastReply.Code == 0 || spool.IsObjectFault(to.LastReply.Text) || to.Deferral.History.AtFallback {
 				continue
 			}
 			e.replies.refused, e.replies.permanent = true, e.replies.permanent || to.LastReply.Permanent()
@@ -176,4 +183,30 @@ func (e *inboundExplainer) checkBounces() (wire.Check, error) {
 	}
 	return endpoint.NewCheck("returned", wire.Warn, fmt.Sprintf("if this was unintended, fix the route or the server, then requeue the mail before %s: bsmtpd queue requeue --account %s --state returned", last.Until.Std().UTC().Format("2006-01-02 15:04 UTC"), e.acct.Login),
 		"%s bounced in the last %s, most recently %s: %s", count, formatAge(e.settings.TrashRetention), e.formatAgo(last.At), last.Reason), nil
+}
+
+// serverPhrase returns the phrase for the result of checkServer.
+func (t *translator) serverPhrase(c *wire.Check) phrase {
+	if t.rejectsOneDomain() && c.Verdict == wire.Bad {
+		return phrase{key: "server-relay-denied", age: t.elapsed(t.replies.deniedSince), quote: t.replies.deniedReply.String(), adviceKey: "server-relay", domain: string(t.replies.deniedDomain)}
+	}
+	if t.problem == nil && c.Verdict == wire.Warn {
+		return phrase{key: "server-unknown", to: string(t.replies.unknownUser.Address), quote: t.replies.unknownUser.LastReply.String()}
+	}
+	if t.problem != nil && c.Verdict == wire.Bad {
+		p := phrase{age: t.elapsed(t.problem.Since), quote: t.problem.Rejection.Reply.String(), adviceKey: "server-" + rejectionKey(t.problem.Rejection)}
+		if p.domain = string(t.relayDeniedDomain()); p.domain != "" {
+			p.key = "server-relay-denied"
+		}
+		if cause := smtpclient.CauseOf(p.quote); cause != "" {
+			p.adviceKey = "port25-" + string(cause)
+			if smtpclient.IsLocalReply(t.problem.Rejection.Reply) {
+				p.key, p.quote = p.adviceKey, ""
+			}
+		} else if t.failedRoute != nil {
+			p.adviceKey = "port25-moved"
+		}
+		return p
+	}
+	return phrase{}
 }

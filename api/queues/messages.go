@@ -134,11 +134,27 @@ func senderOf(m *spool.Message) string {
 
 // nextAttempt returns when a recipient is tried next, given the state of its route.
 func (h *Hit) nextAttempt(r *spool.Recipient, state *spool.RouteState) mail.Time {
+	if r.Deferral.History.Backoffs > 0 && h.RetryAt != 0 {
+		settings, _ := h.routes.Node.Settings()
+		return retryAfterBackoff(&r.Deferral, state, settings.Retry)
+	}
 	joinsFastRetries := r.Deferral.Scope > spool.ScopeMessage && state.Failures > 0
 	if joinsFastRetries && h.Queue.IsAccount() {
 		return state.Next
 	}
 	return max(state.Next, h.RetryAt)
+}
+
+// retryAfterBackoff returns the first regular retry of a route at which a recipient's delay has passed. For a rejected
+// address that is the earliest possible time, because a route's addresses take turns.
+func retryAfterBackoff(d *spool.Deferral, state *spool.RouteState, interval time.Duration) mail.Time {
+	if state.Cause == spool.CauseOperator {
+		return state.Next
+	}
+	due := d.RetryAt
+	first := max(state.Next, state.RetryAt)
+	skipped := (max(0, due.Sub(first)) + interval - 1) / interval
+	return first.Add(skipped * interval)
 }
 
 // delayReason returns why a recipient is still queued: its own last reply, or else that of its route.

@@ -29,6 +29,7 @@ type Routes struct {
 	Node interface {
 		Spool() spool.Reader
 		Directory() directory.Reader
+		Settings() (spool.Settings, directory.Limits)
 	}
 	Queue   *spool.Queue
 	Account *directory.Account // read on demand if nil

@@ -157,6 +157,9 @@ func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string,
 	if text.Catalog[advice] == "" {
 		advice = "rejecting-" + replyclass.RefineClass(replyclass.Class(p.Rejection.Category), reply).String()
 	}
+	if text.Catalog[advice] == "" {
+		advice = "rejecting-" + replyclass.AllMail.String()
+	}
 	for i, paragraph := range []string{intro, label, advice, "rejecting-queued"} {
 		if i > 0 {
 			text.BlankLine()

@@ -87,7 +87,8 @@ func showHome(req *web.Request) error {
 	p.Warnings = inboundWarnings(&e)
 	for i := range p.Warnings {
 		p.Warnings[i].Fix = inboundFix(req, p.Warnings[i].Name)
-		if name := p.Warnings[i].Name; name == "forwards" || name == "last-attempt" || name == "deferred" {
+		switch p.Warnings[i].Name {
+		case "forwards", "last-attempt", "deferred", "kept", "interrupted", "stuck":
 			p.Warnings[i].Said = req.TranslateDiagnostic(p.Warnings[i].Said)
 		}
 	}
@@ -125,7 +126,7 @@ func severity(c wire.Verdict) int {
 
 // deliveryChecks lists the checks that all concern delivery to the customer's server. Only the first one with the
 // worst verdict is shown.
-var deliveryChecks = []string{"server", "route", "port25", "last-attempt", "deferred", "banner"}
+var deliveryChecks = []string{"server", "route", "port25", "kept", "interrupted", "stuck", "last-attempt", "deferred", "banner"}
 
 // inboundWarnings returns the inbound checks to show to a customer, most severe first. It omits a failed attempt if
 // the customer is offline, which explains the failure. It also omits the queue checks, because the page shows the

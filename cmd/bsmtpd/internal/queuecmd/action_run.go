@@ -83,14 +83,15 @@ func actOnIDs(a *cli.App, c *cobra.Command, action Action, req wire.Action, in i
 		if len(f) == 0 {
 			continue
 		}
-		id, err := mail.ParseID(f[0])
+		prefix := queuePrefix(f[0])
+		id, err := mail.ParseID(f[0][len(prefix):])
 		if err != nil {
 			if total.Seen > 0 {
 				return fmt.Errorf("line %d: %w; %d earlier messages were %s", n, err, total.Done, action.PastTense)
 			}
 			return cli.Usagef("%v%s", err, invalidIDHint(f[0]))
 		}
-		req.IDs = append(req.IDs, id.String())
+		req.IDs = append(req.IDs, prefix+id.String())
 		if len(req.IDs) == wire.MaxIDs {
 			if err := RunAction(a, c, action, req, &total, 0); err != nil {
 				return err
@@ -110,6 +111,14 @@ func actOnIDs(a *cli.App, c *cobra.Command, action Action, req wire.Action, in i
 		defer a.Note("an ID also selects the copies in mailboxes, unless you add --state queued; to restore them: bsmtpd queue requeue ID")
 	}
 	return PrintActionResult(a, action, &total, req.DryRun)
+}
+
+// queuePrefix returns what precedes the ID in an argument of the form account/LOGIN:ID, or else "".
+func queuePrefix(arg string) string {
+	if !strings.HasPrefix(arg, "account/") {
+		return ""
+	}
+	return arg[:strings.LastIndex(arg, ":")+1]
 }
 
 // invalidIDHint suggests what the user may have meant by an argument that is not a queue ID.

@@ -32,7 +32,7 @@ func queueAction(a *cli.App, action Action) *cobra.Command {
 
 Select messages in one of these ways:
 
-  ID...   by queue ID
+  ID...   by queue ID; account/LOGIN:ID selects only that queue's copy
   -       by IDs from standard input, one per line
   flags   as in "bsmtpd queue search"; all conditions must match
   `+AllKeyword+`     `+allHelp+`
@@ -81,7 +81,7 @@ Exit code 3 means that nothing matched.`),
 				if action.appliesToTrash() {
 					req.Filter = &wire.Filter{State: wire.StateTrash}
 				}
-			case strings.Contains(args[0], "/"):
+			case strings.Contains(args[0], "/") && queuePrefix(args[0]) == "":
 				return actOnQueues(a, c, action, &req, args)
 			default:
 				return ActOnArgs(a, c, action, req, args)
