@@ -21,7 +21,7 @@ $(DEVELOPMENT): override export GOFLAGS := -gcflags=all=-dwarf=false -ldflags=-w
 export TOOL_ENV = GOGC=off GOMEMLIMIT=1GiB
 
 .PHONY: build packaged pgo cache-notice install uninstall deb demo site screens cluster provider \
-	test test-integration test-long test-measurements lint fuzz bench sim chaos clean
+	test test-integration test-long test-measurements lint fuzz bench sim backlogs chaos clean
 
 build: cache-notice
 	$(TOOL_ENV) $(GO) build $(BUILD_FLAGS) -o "$(BIN)" ./cmd/bsmtpd
@@ -113,6 +113,10 @@ bench: $(if $(PACKAGED),packaged)
 # sim runs many simulation seeds. Example: SEEDS=2000 DAYS=3 TEST=TestClusterWorld make sim.
 sim:
 	SEEDS=$(or $(SEEDS),200) FROM=$(or $(FROM),1) DAYS=$(or $(DAYS),1) TEST=$(or $(TEST),TestWorld) test/scripts/sim.sh
+
+# backlogs compares delivery with the previous release and Postfix. Example: SEEDS=1000 POSTFIX_SEEDS=0 make backlogs.
+backlogs:
+	test/scripts/backlogs.sh
 
 # chaos kills, pauses and partitions real nodes, fills their disks, and checks that no mail is lost.
 # It needs Linux and root. Example: SEED=17 MINUTES=30 NODES=5 make chaos.

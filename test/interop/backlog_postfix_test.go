@@ -24,18 +24,7 @@ var scenarioCount = flag.Uint64("scenarios", tier.Seeds[uint64](8, 8, 60), "how 
 func TestBacklogIsDeliveredNoWorseThanByPostfix(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	p := newPostfix(t)
-	var routes, transports []string
-	for i := range *scenarioCount {
-		port := harness.FreePort(t)
-		routes = append(routes, "127.0.0.1:"+port)
-		transports = append(transports, fmt.Sprintf("customer%d.example=smtp:[127.0.0.1]:%s", i, port))
-	}
-	// Postfix keeps its default concurrency and connection cache, but delivers only at ETRN.
-	p.postconf("myhostname=relay.example", "virtual_mailbox_domains=", "default_transport=discard", "defer_transports=smtp",
-		"transport_maps=inline:{"+strings.Join(transports, ",")+"}", "relay_domains=$transport_maps",
-		"minimal_backoff_time=1d", "maximal_backoff_time=1d")
-	p.start()
+	p, routes := startBacklogPostfix(t)
 	s := startServer(t, nil)
 	for i, route := range routes {
 		seed := harness.Seed() + uint64(i)
@@ -51,12 +40,46 @@ func TestBacklogIsDeliveredNoWorseThanByPostfix(t *testing.T) {
 	}
 }
 
+// This test measures Postfix for test/scripts/backlogs.sh, with the reply texts of TestGeneratedBacklogs.
+func TestPostfixBacklogFigures(t *testing.T) {
+	tier.Long(t)
+	p, routes := startBacklogPostfix(t)
+	for i, route := range routes {
+		seed := harness.Seed() + uint64(i)
+		sc := scenario.Generate(seed)
+		sc.QueueAll()
+		wording, err := scenario.DrawWording(seed, "../..")
+		requireNoError(t, err)
+		sc.Wording = wording
+		r := p.deliverBacklog(t, sc, fmt.Sprintf("customer%d.example", i), route)
+		run := scenario.Run{Scenario: sc, Log: r.log, End: scenario.StoppedRunTime, Bounces: r.bounces}
+		t.Log(run.Figures())
+	}
+}
+
+// startBacklogPostfix starts a Postfix that relays each domain customerN.example to routes[N].
+func startBacklogPostfix(t *testing.T) (p *postfix, routes []string) {
+	p = newPostfix(t)
+	var transports []string
+	for i := range *scenarioCount {
+		port := harness.FreePort(t)
+		routes = append(routes, "127.0.0.1:"+port)
+		transports = append(transports, fmt.Sprintf("customer%d.example=smtp:[127.0.0.1]:%s", i, port))
+	}
+	// Postfix keeps its default concurrency and connection cache, but delivers only at ETRN.
+	p.postconf("myhostname=relay.example", "virtual_mailbox_domains=", "default_transport=discard", "defer_transports=smtp",
+		"transport_maps=inline:{"+strings.Join(transports, ",")+"}", "relay_domains=$transport_maps",
+		"minimal_backoff_time=1d", "maximal_backoff_time=1d")
+	p.start()
+	return p, routes
+}
+
 // backlogResult is what a sender has achieved when it becomes idle. Mail is counted per recipient.
 type backlogResult struct {
 	log          scenario.Log
 	connections  int
 	errorsBefore []int // for each delivery, the error replies that preceded it
-	bounced      int
+	bounces      []scenario.Bounce
 	pending      int // acceptable mail that waits for a fast retry, or whose end of data got no reply
 }
 
@@ -79,7 +102,7 @@ func (r backlogResult) String() string {
 		sum += n
 	}
 	mean := float64(sum) / float64(max(1, r.delivered()))
-	return fmt.Sprintf("%9d %7d %7d %6d %11d %6.1f", r.delivered(), r.pending, r.bounced, r.log.Errors(), r.connections, mean)
+	return fmt.Sprintf("%9d %7d %7d %6d %11d %6.1f", r.delivered(), r.pending, len(r.bounces), r.log.Errors(), r.connections, mean)
 }
 
 func compareBacklogs(t *testing.T, sc *scenario.Scenario, got, want backlogResult) {
@@ -88,8 +111,8 @@ func compareBacklogs(t *testing.T, sc *scenario.Scenario, got, want backlogResul
 		t.Error("bsmtpd has delivered less than Postfix")
 	}
 	// Postfix bounces spam and mail for unknown users whenever it reaches them, and also bounces at a 5xx limit.
-	if limit := sc.Count(scenario.Message.MustBounce); got.bounced > limit {
-		t.Errorf("bsmtpd has bounced %d copies, want at most %d", got.bounced, limit)
+	if limit := sc.Count(scenario.Message.MayBounce); len(got.bounces) > limit {
+		t.Errorf("bsmtpd has bounced %d copies, want at most %d", len(got.bounces), limit)
 	}
 	// Postfix's order varies, so any of its errors could precede a delivery. Its parallel connections seldom reach a limit
 	// per connection, which costs bsmtpd an error each time, and once all messages that it has pipelined.
@@ -116,19 +139,21 @@ func serveScenario(t *testing.T, sc *scenario.Scenario, addr string) *scenario.S
 	return server
 }
 
-// sendBacklog submits the backlog to the SMTP server at addr, and returns the number of recipients.
-func sendBacklog(t *testing.T, sc *scenario.Scenario, addr, domain string) (copies int) {
+// sendBacklog submits the backlog to the SMTP server at addr, and returns its messages' IDs by queue ID.
+func sendBacklog(t *testing.T, sc *scenario.Scenario, addr, domain string) map[string]string {
+	ids := map[string]string{}
 	c := connect(t, addr).hello()
 	defer c.conn.Close()
 	for _, m := range sc.Backlog {
-		expectQueued(t, c.sendData(message{from: m.From, to: m.To(domain), body: []byte(m.Text())}))
-		copies += len(m.Users)
+		reply := c.sendData(message{from: m.From, to: m.To(domain), params: " ENVID=" + m.ID, body: []byte(m.Text())})
+		ids[expectQueued(t, reply)] = m.ID
 	}
-	return copies
+	return ids
 }
 
 func (p *postfix) deliverBacklog(t *testing.T, sc *scenario.Scenario, domain, route string) backlogResult {
-	copies := sendBacklog(t, sc, p.route("data"), domain)
+	ids := sendBacklog(t, sc, p.route("data"), domain)
+	copies := sc.Count(func(scenario.Message, string) bool { return true })
 	count := func(status string) int {
 		return len(regexp.MustCompile("@"+domain+">, relay=.* status="+status).FindAllString(p.log(), -1))
 	}
@@ -143,9 +168,16 @@ func (p *postfix) deliverBacklog(t *testing.T, sc *scenario.Scenario, domain, ro
 	connect(t, p.route("data")).hello().expect("250 ", "ETRN "+domain)
 	harness.Until(t, "Postfix has tried each recipient", func() bool { return count("") >= 2*copies })
 	r := newBacklogResult(sc, server)
-	r.bounced = count("bounced")
+	bounced := regexp.MustCompile(`(\w+): to=<(\w+)@` + domain + ">, relay=.* status=bounced")
+	for _, match := range bounced.FindAllStringSubmatch(p.log(), -1) {
+		r.bounces = append(r.bounces, scenario.Bounce{Copy: scenario.Copy{ID: ids[match[1]], User: match[2]}})
+	}
 	return r
 }
+
+// pausingCauses are the failures after which other mail may wait for a fast retry.
+var pausingCauses = []scenario.Cause{scenario.LateStart, scenario.Greylisting, scenario.SingleReset, scenario.LineDrop,
+	scenario.BadMessage, scenario.SenderDeferral}
 
 func (s *server) deliverBacklog(sc *scenario.Scenario, login string) backlogResult {
 	route := harness.FreeAddr(s.t, "127.0.0.1")
@@ -158,7 +190,7 @@ func (s *server) deliverBacklog(sc *scenario.Scenario, login string) backlogResu
 		server.Close()
 	}
 	s.CLI("login", "send", login, "--event", "stop")
-	sendBacklog(s.t, sc, s.SMTP(), domain)
+	ids := sendBacklog(s.t, sc, s.SMTP(), domain)
 	s.WaitDeferred(login, int64(len(sc.Backlog)))
 	server := serveScenario(s.t, sc, route)
 	s.CLI("login", "send", login, "--address", "127.0.0.1")
@@ -168,20 +200,21 @@ func (s *server) deliverBacklog(sc *scenario.Scenario, login string) backlogResu
 	queued := map[scenario.Copy]bool{}
 	for _, row := range s.queuedMessages(login) {
 		for _, to := range row.Recipients {
-			queued[scenario.Copy{From: row.Sender, User: strings.TrimSuffix(string(to.Address), "@"+domain)}] = true
+			queued[scenario.Copy{ID: ids[row.QueueID], User: strings.TrimSuffix(string(to.Address), "@"+domain)}] = true
 		}
 	}
 	r := newBacklogResult(sc, server)
 	fastRetry := q.NextCause == "retry" && q.NextAttempt.Sub(q.LastAttempt) < 5*time.Minute
 	// The fast retry of one recipient does not excuse the mail of others.
-	resets := sc.Count(func(m scenario.Message, _ string) bool { return m.ResetAt != "" })
-	routeMayStop := sc.LateStart.For > 0 || sc.Greylisting.For > 0 || resets > 0
+	routeMayStop := slices.ContainsFunc(r.log, func(e scenario.Event) bool {
+		return slices.Contains(pausingCauses, e.Cause)
+	})
 	for m, c := range sc.Copies {
-		acceptable := !m.MustBounce(c.User) && !m.NewSender && c.User != scenario.DeferredUser
+		acceptable := !m.MayBounce(c.User) && !m.NewSender && c.User != scenario.DeferredUser
 		switch {
 		case r.log.Delivery(c) >= 0:
 		case !queued[c]:
-			r.bounced++
+			r.bounces = append(r.bounces, scenario.Bounce{Copy: c})
 		case sc.Unanswered(m) && r.log.Tried(c):
 			r.pending++
 		case fastRetry && routeMayStop && acceptable:

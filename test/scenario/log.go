@@ -7,14 +7,37 @@ import (
 	"time"
 )
 
-// Event is a delivery or a refusal. A reset at the end of data is both. Errors that only follow from an earlier refusal,
-// such as a 503 to a pipelined command, are not events.
+// Cause is the true reason for a refusal, which its text need not reveal.
+type Cause string
+
+// The causes. Most are named after a field of Scenario.
+const (
+	LateStart      Cause = "late start"
+	Breakdown      Cause = "breakdown"
+	LineDrop       Cause = "line drop"
+	ClientRate     Cause = "client rate"
+	ConnLimit      Cause = "connection limit"
+	UserRate       Cause = "user rate"
+	UserDeferral   Cause = "deferred user"
+	NoSuchUser     Cause = "unknown user"
+	SenderDeferral Cause = "deferred sender"
+	Greylisting    Cause = "greylisting"
+	BadMessage     Cause = "bad message"  // Message.Always
+	SingleReset    Cause = "single reset" // Message.ResetAt
+)
+
+// Event is an accepted RCPT, a transfer of data, a delivery or a refusal. A reset at the end of data is both of the last
+// two. Errors that only follow from an earlier refusal, such as a 503 to a pipelined command, are not events.
 type Event struct {
 	Time       time.Duration // since the server's creation
+	Slept      time.Duration // how much of Time the server has spent delaying error replies
 	Connection int           // counted from 1
-	From       string
+	Began      int           // the length of the log at the transaction's MAIL command
+	ID         string        // the message; empty for a probe or a greeting
 	Users      []string
+	Bytes      int // of data, at the step Body
 	Delivered  bool
+	Cause      Cause
 	Refusal
 }
 
@@ -23,15 +46,65 @@ type Log []Event
 
 // Concerns reports whether the event delivered, refused or interrupted c.
 func (e Event) Concerns(c Copy) bool {
-	if e.From != c.From {
+	if e.ID != c.ID || !e.isResult() {
 		return false
 	}
-	return e.Reply == Reset || slices.Contains(e.Users, c.User)
+	endsEnvelope := e.At == Rcpt && e.Reply == Reset
+	return endsEnvelope || slices.Contains(e.Users, c.User)
 }
+
+func (e Event) isResult() bool { return e.Delivered || e.Reply != "" }
+
+func (e Event) isAcknowledged() bool { return e.Delivered && e.Reply == "" }
 
 // Delivery returns the index of the first delivery of c, or -1.
 func (l Log) Delivery(c Copy) int {
-	return slices.IndexFunc(l, func(e Event) bool { return e.Delivered && e.From == c.From && slices.Contains(e.Users, c.User) })
+	return slices.IndexFunc(l, func(e Event) bool { return e.Delivered && e.Concerns(c) })
+}
+
+// until returns the events up to and including time t.
+func (l Log) until(t time.Duration) Log {
+	if i := slices.IndexFunc(l, func(e Event) bool { return e.Time > t }); i >= 0 {
+		return l[:i]
+	}
+	return l
+}
+
+// attempt returns the times of the first and last event of the attempt that includes event i. A server cannot see
+// attempts, so a second in which the client is idle separates them.
+func (l Log) attempt(i int) (start, end time.Duration) {
+	continues := func(j int) bool {
+		idle := l[j].Time - l[j-1].Time - (l[j].Slept - l[j-1].Slept)
+		return idle < time.Second
+	}
+	first, last := i, i
+	for first > 0 && continues(first) {
+		first--
+	}
+	for last+1 < len(l) && continues(last+1) {
+		last++
+	}
+	return l[first].Time, l[last].Time
+}
+
+// isRepeat reports whether event j immediately repeats the transaction of event i, which followed a delivery on its
+// connection and may therefore have met a limit per connection.
+func (l Log) isRepeat(i, j int) bool {
+	if _, end := l.attempt(i); l[j].Time > end {
+		return false
+	}
+	return slices.ContainsFunc(l[:i], func(e Event) bool { return e.isAcknowledged() && e.Connection == l[i].Connection })
+}
+
+// isReleased reports whether the server accepted a message between events i and j that it had refused before.
+func (l Log) isReleased(i, j int) bool {
+	for k := i + 1; k < j; k++ {
+		isRefusal := func(e Event) bool { return e.ID == l[k].ID && e.Reply != "" }
+		if l[k].isAcknowledged() && slices.ContainsFunc(l[:k], isRefusal) {
+			return true
+		}
+	}
+	return false
 }
 
 // Tried reports whether any event concerns c.
@@ -49,20 +122,22 @@ func (l Log) Errors() (n int) {
 	return n
 }
 
-// String returns a line for each run of events with the same connection and reply.
+// String returns a line for each run of results or probes with the same connection and reply.
 func (l Log) String() string {
 	var b strings.Builder
 	var last Event
 	for _, e := range l {
+		if e.ID != "" && !e.isResult() {
+			continue
+		}
 		if e.Connection != last.Connection || e.Refusal != last.Refusal {
-			result := fmt.Sprintf("%s %.9s", e.At, e.Reply)
+			result := fmt.Sprintf("%s %.7s (%s)", e.At, e.Reply, e.Cause)
 			if e.Reply == "" {
-				result = "delivered"
+				result = "accepted"
 			}
 			fmt.Fprintf(&b, "\n%8s #%d %s:", e.Time.Round(time.Second), e.Connection, result)
 		}
-		name, _, _ := strings.Cut(e.From, "@")
-		fmt.Fprintf(&b, " %s%v", name, e.Users)
+		fmt.Fprintf(&b, " %s%v", e.ID, e.Users)
 		last = e
 	}
 	return b.String()

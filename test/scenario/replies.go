@@ -1,5 +1,7 @@
 package scenario
 
+import "strings"
+
 // Step is a point in an SMTP session at which the server replies.
 type Step string
 
@@ -9,6 +11,7 @@ const (
 	Mail      Step = "MAIL"
 	Rcpt      Step = "RCPT"
 	Data      Step = "DATA"
+	Body      Step = "body" // the transfer of the data, which has no reply but can be cut off
 	EndOfData Step = "end of data"
 )
 
@@ -18,6 +21,11 @@ type Refusal struct {
 	At    Step
 	Reply string
 }
+
+func (r Refusal) isRejection() bool { return strings.HasPrefix(r.Reply, "5") }
+
+// isTemporary reports whether r is a 4xx reply or a reset.
+func (r Refusal) isTemporary() bool { return r.Reply != "" && !r.isRejection() }
 
 // Reset in place of a reply resets the connection.
 const Reset = "(reset)"
@@ -70,6 +78,33 @@ var startRefusals = []Refusal{
 }
 
 var userRefusals = []Refusal{{Rcpt, MailboxFull}, {Rcpt, unexplained}}
+
+var senderRefusals = []Refusal{
+	{Mail, "452 4.4.5 Rate limit exceeded, try again later."}, // Stalwart
+	{Rcpt, "452 4.4.5 Rate limit exceeded, try again later."},
+	{EndOfData, "421 4.7.28 Too much unsolicited mail from this domain"},
+}
+
+var breakdownRefusals = []Refusal{
+	{Mail, "550 5.7.1 Command rejected"}, // Postfix with a milter
+	{Rcpt, unknownUser},
+	{Rcpt, "554 5.3.0 The database query failed"},
+	{EndOfData, spam},
+	{EndOfData, "554 5.3.0 The filter exited with status 1"},
+}
+
+var messageRejections = []Refusal{
+	{Rcpt, "550 5.1.0 Sender address rejected: User unknown"}, // Postfix
+	{EndOfData, spam},
+}
+
+var dataRefusals = []Refusal{
+	{Body, Reset},
+	{EndOfData, Reset},
+	{EndOfData, unexplained},
+	{EndOfData, "421 4.3.0 The scanner timed out"},
+	{EndOfData, "552 Too much mail data"}, // RFC 5321 section 4.5.3.1.9
+}
 
 var greylistRefusals = []Refusal{
 	{Rcpt, "450 4.2.0 <ADDRESS>: Recipient address rejected: Greylisted"}, // Postgrey

@@ -1,11 +1,10 @@
 // Package scenario generates a backlog of mail and a customer's SMTP server that limits, defers and interrupts its
 // delivery. test/interop compares bsmtpd with Postfix on these scenarios, and package delivery runs them in simulated time.
+// Run.Check judges a sender by the server's log.
 package scenario
 
 import (
 	"fmt"
-	"math/rand/v2"
-	"slices"
 	"strings"
 	"time"
 )
@@ -17,26 +16,40 @@ const (
 	UnknownUser  = "nobody"
 )
 
+// LimitedSender is the sender to which Scenario.SenderDeferral applies.
+const LimitedSender = "news@list.example"
+
 // RatePeriod is the length of the fixed windows in which rate limits count messages.
 const RatePeriod = time.Minute
 
 // Scenario is a backlog and the behavior of its server. The zero value accepts all mail.
 type Scenario struct {
 	Backlog    []Message
-	UsedBefore bool // the sender has delivered to this server before
+	UsedBefore bool     // the sender has delivered to this server before
+	Wording    *Wording // nil if each reply has its true text
+	Calls      Calls
 
 	Pipelining  bool
 	Chunking    bool
 	ErrorLimits bool // delay error replies and then disconnect, as Postfix does by default
 
 	ConnMessages Limit // messages per connection
-	ConnBytes    Limit // bytes per connection
+	ConnBytes    Limit // bytes per connection; its first message may exceed them
 	ClientRate   Limit // messages per RatePeriod
 	UserRate     Limit // messages for LimitedUser per RatePeriod
 
-	LateStart    Outage // all mail, from the server's creation
-	UserDeferral Outage // mail for DeferredUser, from the server's creation
-	Greylisting  Outage // each recipient of a message with NewSender, from its first attempt
+	LateStart      Outage // all mail, from the server's creation
+	UserDeferral   Outage // mail for DeferredUser, from the server's creation
+	Greylisting    Outage // each recipient of a message with NewSender, from its first attempt
+	SenderDeferral Outage // mail from LimitedSender, from the server's creation
+	Breakdown      Outage // all mail, with a 5xx reply, from the server's creation
+}
+
+// Calls describes a line that drops, and then refuses connections until the next call. Each call begins with a login.
+type Calls struct {
+	Drops int // the number of calls that can drop; the call after them lasts
+	Every time.Duration
+	Bytes int // the message data after which a call drops
 }
 
 // Limit is a refusal that applies above a maximum. Zero means no limit.
@@ -53,21 +66,27 @@ type Outage struct {
 
 // Message is a message of the backlog.
 type Message struct {
-	From      string   // unique in the backlog
+	ID        string        // its ENVID (RFC 3461), by which the server recognizes it at MAIL
+	Arrival   time.Duration // after the first login; 0 if it is already queued
+	From      string
 	Users     []string // local parts of the recipients
 	Lines     int      // length of the body
 	NewSender bool     // subject to greylisting
-	Spam      bool     // rejected at the end of data
+	Always    Refusal  // what happens at every attempt
 	ResetAt   Step     // where the server resets the connection, once; at EndOfData it keeps the message
 }
 
 // Copy identifies one recipient of one message.
-type Copy struct{ From, User string }
+type Copy struct{ ID, User string }
+
+const bodyLine = "One more line of an ordinary business message.\r\n"
 
 // Text returns the header and the body.
 func (m Message) Text() string {
-	return "From: " + m.From + "\r\nSubject: backlog\r\n\r\n" + strings.Repeat("One more line of an ordinary business message.\r\n", m.Lines)
+	return "From: someone@sender.example\r\nSubject: backlog\r\n\r\n" + strings.Repeat(bodyLine, m.Lines)
 }
+
+func (m Message) bodyBytes() int { return m.Lines * len(bodyLine) }
 
 // To returns the recipients' addresses in a domain.
 func (m Message) To(domain string) (to []string) {
@@ -77,17 +96,49 @@ func (m Message) To(domain string) (to []string) {
 	return to
 }
 
-// MustBounce reports whether the server will never accept the message for a user.
-func (m Message) MustBounce(user string) bool { return m.Spam || user == UnknownUser }
+// MayBounce reports whether the server always rejects the message for a user.
+func (m Message) MayBounce(user string) bool { return m.Always.isRejection() || user == UnknownUser }
+
+// IsDeliverable reports whether the server will at some time acknowledge the message for a user.
+func (m Message) IsDeliverable(user string) bool { return m.Always.At == "" && user != UnknownUser }
+
+// IsGood reports whether no failure is specific to the message, its sender or one of its recipients.
+func (s *Scenario) IsGood(m Message) bool {
+	for _, user := range m.Users {
+		isLimited := user == LimitedUser && s.UserRate.Max > 0
+		if isLimited || user == DeferredUser || !m.IsDeliverable(user) {
+			return false
+		}
+	}
+	exceedsCall := s.Calls.Drops > 0 && m.bodyBytes() >= s.Calls.Bytes
+	return !exceedsCall && !m.NewSender && m.ResetAt == "" && m.From != LimitedSender
+}
+
+// message returns the message with an ID, or the zero Message.
+func (s *Scenario) message(id string) Message {
+	for i := range s.Backlog {
+		if s.Backlog[i].ID == id {
+			return s.Backlog[i]
+		}
+	}
+	return Message{}
+}
 
 // Copies iterates over the backlog in order, once for each recipient.
 func (s *Scenario) Copies(yield func(Message, Copy) bool) {
 	for _, m := range s.Backlog {
 		for _, user := range m.Users {
-			if !yield(m, Copy{m.From, user}) {
+			if !yield(m, Copy{m.ID, user}) {
 				return
 			}
 		}
+	}
+}
+
+// QueueAll makes all mail arrive before the first login.
+func (s *Scenario) QueueAll() {
+	for i := range s.Backlog {
+		s.Backlog[i].Arrival = 0
 	}
 }
 
@@ -115,62 +166,13 @@ func (s *Scenario) Unanswered(m Message) bool {
 	return m.ResetAt == EndOfData
 }
 
-// Generate returns the scenario for a seed. It combines up to four kinds of failure.
-func Generate(seed uint64) *Scenario {
-	r := rand.New(rand.NewPCG(seed, 0))
-	s := &Scenario{UsedBefore: r.IntN(4) > 0, Pipelining: r.IntN(4) > 0, Chunking: r.IntN(2) == 0, ErrorLimits: r.IntN(2) == 0}
-	users := []string{"anna", "bram", LimitedUser, LimitedUser}
-	for range 25 + r.IntN(25) {
-		s.Backlog = append(s.Backlog, Message{Users: []string{pick(r, users...)}, Lines: 1 + r.IntN(80)})
-	}
-	change := func(n int, f func(*Message)) {
-		for range n {
-			f(&s.Backlog[r.IntN(len(s.Backlog))])
-		}
-	}
-	seconds := func(choices ...time.Duration) time.Duration { return pick(r, choices...) * time.Second }
-	failures := []func(){
-		func() { s.ConnMessages = Limit{pick(r, 1, 5, 10, 20), pick(r, connMessageRefusals...)} },
-		func() { s.ConnBytes = Limit{pick(r, 10_000, 30_000), pick(r, connByteRefusals...)} },
-		func() { s.ClientRate = Limit{pick(r, 5, 10, 20), pick(r, clientRateRefusals...)} },
-		func() { s.UserRate = Limit{pick(r, 4, 8), pick(r, userRateRefusals...)} },
-		func() { s.LateStart = Outage{seconds(3, 8, 50, 200), pick(r, startRefusals...)} },
-		func() {
-			s.UserDeferral = Outage{seconds(30, 200, 1800), pick(r, userRefusals...)}
-			head := slices.Repeat([]Message{{Users: []string{DeferredUser}, Lines: 1}}, pick(r, 1, 10, 60))
-			s.Backlog = slices.Insert(s.Backlog, pick(r, 0, 5), head...)
-		},
-		func() {
-			s.Greylisting = Outage{seconds(60, 300), pick(r, greylistRefusals...)}
-			change(pick(r, 1, 8, 200), func(m *Message) { m.NewSender = true })
-		},
-		func() { change(1+r.IntN(2), func(m *Message) { m.ResetAt = pick(r, Mail, Rcpt, Data, EndOfData) }) },
-		func() {
-			change(1+r.IntN(6), func(m *Message) { m.Users = []string{UnknownUser} })
-			change(r.IntN(3), func(m *Message) { m.Spam = true })
-		},
-	}
-	for _, i := range r.Perm(len(failures))[:1+r.IntN(4)] {
-		failures[i]()
-	}
-	if s.ClientRate.Max == 0 { // otherwise the number of delivered copies would depend on the sender's order
-		change(r.IntN(5), func(m *Message) { m.Users = []string{m.Users[0], "carla"} })
-	}
-	for i := range s.Backlog {
-		s.Backlog[i].From = fmt.Sprintf("m%d@sender.example", i)
-	}
-	return s
-}
-
-func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
-
 // String describes the scenario, with a line for each failure.
 func (s *Scenario) String() string {
 	text := fmt.Sprintf("%d messages; used before %t, PIPELINING %t, CHUNKING %t, error limits %t",
 		len(s.Backlog), s.UsedBefore, s.Pipelining, s.Chunking, s.ErrorLimits)
 	add := func(what string, amount any, r Refusal) {
 		if r.At != "" {
-			text += fmt.Sprintf("\n  %s %v, at %s: %s", what, amount, r.At, r.Reply)
+			text += fmt.Sprintf("\n  %s %v, at %s: %s", what, amount, r.At, s.Wording.apply(r.Reply))
 		}
 	}
 	add("messages per connection", s.ConnMessages.Max, s.ConnMessages.Refusal)
@@ -180,11 +182,20 @@ func (s *Scenario) String() string {
 	add("late start", s.LateStart.For, s.LateStart.Refusal)
 	add("deferred user", s.UserDeferral.For, s.UserDeferral.Refusal)
 	add("greylisting", s.Greylisting.For, s.Greylisting.Refusal)
+	add("deferred sender", s.SenderDeferral.For, s.SenderDeferral.Refusal)
+	add("breakdown", s.Breakdown.For, s.Breakdown.Refusal)
 	for _, m := range s.Backlog {
-		add("message", m.From, Refusal{m.ResetAt, Reset})
+		add("once", m.ID, Refusal{m.ResetAt, Reset})
+		add("always", fmt.Sprintf("%s (%d bytes)", m.ID, m.bodyBytes()), m.Always)
 	}
-	if n := s.Count(Message.MustBounce); n > 0 {
-		text += fmt.Sprintf("\n  %d copies are spam or for an unknown user", n)
+	if n := s.Count(func(_ Message, user string) bool { return user == UnknownUser }); n > 0 {
+		add("copies for an unknown user", n, Refusal{Rcpt, unknownUser})
+	}
+	if s.Calls.Drops > 0 {
+		text += fmt.Sprintf("\n  calls %+v", s.Calls)
+	}
+	if s.Wording != nil {
+		text += "\n  the reply texts are random"
 	}
 	return text
 }

@@ -21,11 +21,16 @@ const (
 
 const stoppedStartRefusals = 3
 
+// StoppedRunTime is the length of a measured run with a Stopped clock. It ends before the second call, and before
+// Postfix's first retry.
+const StoppedRunTime = 4 * time.Minute
+
 // Server is the SMTP server of a scenario.
 type Server struct {
 	scenario *Scenario
 	clock    Clock
 	started  time.Time
+	ctx      context.Context
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
 
@@ -33,29 +38,47 @@ type Server struct {
 	sessions  []*session
 	events    Log
 	firstSeen map[Copy]time.Duration // for greylisting
-	wasReset  map[string]bool        // by sender
+	wasReset  map[string]bool        // by message ID
+	listener  net.Listener           // nil while the line is down
+	calls     int
+	callBytes int           // message data in the current call
+	slept     time.Duration // see Event.Slept
 }
 
-// Serve serves the scenario on l until Close is called. Outages and rate windows start now.
+// Serve serves the scenario on l until Close is called. The first call, outages and rate windows start now.
 func (s *Scenario) Serve(l net.Listener, clock Clock) *Server {
 	ctx, cancel := context.WithCancel(context.Background())
-	srv := &Server{scenario: s, clock: clock, started: time.Now(), cancel: cancel,
+	srv := &Server{scenario: s, clock: clock, started: time.Now(), ctx: ctx, cancel: cancel,
 		firstSeen: map[Copy]time.Duration{}, wasReset: map[string]bool{}}
-	srv.wg.Go(func() {
-		<-ctx.Done()
+	srv.StartCall(func() net.Listener { return l })
+	return srv
+}
+
+// StartCall starts the next of Scenario.Calls. It calls listen if the line has dropped.
+func (s *Server) StartCall(listen func() net.Listener) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.calls++
+	s.callBytes = 0
+	if s.listener != nil {
+		return
+	}
+	l := listen()
+	s.listener = l
+	s.wg.Go(func() {
+		<-s.ctx.Done()
 		l.Close()
 	})
-	srv.wg.Go(func() {
+	s.wg.Go(func() {
 		for {
 			conn, err := l.Accept()
 			if err != nil {
 				return
 			}
-			context.AfterFunc(ctx, func() { conn.Close() })
-			srv.wg.Go(srv.newSession(conn).run)
+			context.AfterFunc(s.ctx, func() { conn.Close() })
+			s.wg.Go(s.newSession(conn).run)
 		}
 	})
-	return srv
 }
 
 // Close closes the listener and all connections, and waits for the sessions to end.
@@ -78,19 +101,74 @@ func (s *Server) now() time.Duration {
 	return time.Since(s.started)
 }
 
+// record logs an event of c's transaction. The caller must hold s.mu.
+func (s *Server) record(c *session, e Event) {
+	e.Time = time.Since(s.started).Truncate(time.Millisecond)
+	e.Slept = s.slept
+	e.Connection = c.number
+	e.Began = c.began
+	e.ID = c.message.ID
+	s.events = append(s.events, e)
+}
+
+// receive counts n bytes of c's message data, and reports whether the connection survives them.
+func (s *Server) receive(c *session, n int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.bytes += n
+	c.received += n
+	s.callBytes += n
+	calls := s.scenario.Calls
+	switch {
+	case s.calls <= calls.Drops && s.callBytes > calls.Bytes:
+		if s.listener != nil {
+			s.listener.Close()
+			s.listener = nil
+		}
+		c.cutBy = LineDrop
+	case c.message.Always.At == Body && c.received > c.message.bodyBytes()/2:
+		c.cutBy = BadMessage
+	}
+	return c.cutBy == ""
+}
+
+// endTransfer logs the message data that c has received since the last call.
+func (s *Server) endTransfer(c *session) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c.received == 0 {
+		return
+	}
+	e := Event{Users: c.users, Bytes: c.received, Cause: c.cutBy, Refusal: Refusal{At: Body}}
+	if len(c.users) == 0 {
+		e.Users = c.named
+	}
+	if c.cutBy != "" {
+		e.Reply = Reset
+	}
+	s.record(c, e)
+	c.received = 0
+	c.transfers++
+}
+
 // decide advances c's transaction by a step that concerns the given users. It returns the refusal, or "" to accept.
 func (s *Server) decide(c *session, step Step, users ...string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	reply := s.refusal(c, step, users)
-	delivered := step == EndOfData && reply == ""
-	resetDue := c.message.ResetAt == step && !s.wasReset[c.message.From]
-	if resetDue && reply == "" {
-		s.wasReset[c.message.From] = true
-		reply = Reset
+	if step == Mail {
+		c.began = len(s.events)
 	}
-	if delivered || reply != "" {
-		s.events = append(s.events, Event{s.now(), c.number, c.message.From, users, delivered, Refusal{step, reply}})
+	reply, cause := s.refusal(c, step, users)
+	resetDue := c.message.ResetAt == step && !s.wasReset[c.message.ID]
+	if resetDue && reply == "" {
+		s.wasReset[c.message.ID] = true
+		reply, cause = Reset, SingleReset
+	}
+	reply = s.scenario.Wording.apply(reply)
+	isKept := reply == "" || reply == Reset
+	delivered := step == EndOfData && isKept
+	if delivered || step == Rcpt || reply != "" {
+		s.record(c, Event{Users: users, Delivered: delivered, Cause: cause, Refusal: Refusal{step, reply}})
 	}
 	if step == EndOfData {
 		c.reservedClient = false
@@ -105,42 +183,48 @@ func (s *Server) decide(c *session, step Step, users ...string) string {
 	return reply
 }
 
-func (s *Server) refusal(c *session, step Step, users []string) string {
+func (s *Server) refusal(c *session, step Step, users []string) (string, Cause) {
 	sc := s.scenario
 	starting := s.now() < sc.LateStart.For
 	if s.clock == Stopped {
-		starting = len(s.events) < stoppedStartRefusals
+		starting = s.events.Errors() < stoppedStartRefusals
 	}
 	clientUsage, userUsage := s.rateUsage(c)
 	for _, rule := range []struct {
 		Refusal
+		cause   Cause
 		applies bool
 	}{
-		{sc.LateStart.Refusal, starting},
-		{sc.ConnMessages.Refusal, c.delivered >= sc.ConnMessages.Max},
-		{sc.ConnBytes.Refusal, c.bytes > sc.ConnBytes.Max},
-		{sc.ClientRate.Refusal, clientUsage >= sc.ClientRate.Max},
-		{Refusal{Rcpt, unknownUser}, slices.Contains(users, UnknownUser)},
-		{sc.UserDeferral.Refusal, slices.Contains(users, DeferredUser) && s.now() < sc.UserDeferral.For},
-		{sc.UserRate.Refusal, slices.Contains(users, LimitedUser) && userUsage >= sc.UserRate.Max},
-		{Refusal{EndOfData, spam}, c.message.Spam},
+		{sc.LateStart.Refusal, LateStart, starting},
+		{sc.Breakdown.Refusal, Breakdown, s.now() < sc.Breakdown.For},
+		{sc.ConnMessages.Refusal, ConnLimit, c.delivered >= sc.ConnMessages.Max},
+		{sc.ConnBytes.Refusal, ConnLimit, c.bytes > sc.ConnBytes.Max && c.transfers > 1},
+		{sc.ClientRate.Refusal, ClientRate, clientUsage >= sc.ClientRate.Max},
+		{Refusal{Rcpt, unknownUser}, NoSuchUser, slices.Contains(users, UnknownUser)},
+		{sc.UserDeferral.Refusal, UserDeferral, slices.Contains(users, DeferredUser) && s.now() < sc.UserDeferral.For},
+		{sc.UserRate.Refusal, UserRate, slices.Contains(users, LimitedUser) && userUsage >= sc.UserRate.Max},
+		{sc.SenderDeferral.Refusal, SenderDeferral, c.message.From == LimitedSender && s.now() < sc.SenderDeferral.For},
+		{c.message.Always, BadMessage, true},
 	} {
 		if rule.At == step && rule.applies {
-			return rule.Reply
+			return rule.Reply, rule.cause
 		}
 	}
-	if step == sc.Greylisting.At && c.message.NewSender && s.greylisted(c.message.From, users) {
-		return sc.Greylisting.Reply
+	if step == sc.Greylisting.At && c.message.NewSender && s.greylisted(c.message.ID, users) {
+		return sc.Greylisting.Reply, Greylisting
 	}
-	return ""
+	return "", ""
 }
 
 // rateUsage counts the messages of the current window, in all and for LimitedUser. It includes the open transactions of
 // other sessions than c, so that parallel connections cannot exceed a limit.
 func (s *Server) rateUsage(c *session) (client, user int) {
 	window := s.now().Truncate(RatePeriod)
-	for _, e := range s.events {
-		if e.Delivered && e.Time >= window {
+	for _, e := range slices.Backward(s.events) {
+		if e.Time < window {
+			break
+		}
+		if e.Delivered {
 			client++
 			if slices.Contains(e.Users, LimitedUser) {
 				user++
@@ -158,9 +242,9 @@ func (s *Server) rateUsage(c *session) (client, user int) {
 	return client, user
 }
 
-func (s *Server) greylisted(from string, users []string) (listed bool) {
+func (s *Server) greylisted(id string, users []string) (listed bool) {
 	for _, user := range users {
-		c := Copy{from, user}
+		c := Copy{id, user}
 		if _, ok := s.firstSeen[c]; !ok {
 			s.firstSeen[c] = s.now()
 		}

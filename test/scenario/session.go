@@ -15,7 +15,7 @@ import (
 const (
 	softErrorLimit = 10
 	hardErrorLimit = 20
-	ErrorDelay     = time.Second
+	errorDelay     = time.Second
 )
 
 const (
@@ -23,6 +23,9 @@ const (
 	needMail     = "503 5.5.1 Error: need MAIL command"
 	noRecipients = "554 5.5.1 Error: no valid recipients"
 )
+
+// segmentBytes is how much of a BDAT chunk is read at a time.
+const segmentBytes = 1460
 
 // session is one connection to a Server.
 type session struct {
@@ -32,6 +35,7 @@ type session struct {
 	number    int
 	delivered int // messages
 	bytes     int // of message data
+	transfers int
 	errors    int // since the last delivery
 	transaction
 }
@@ -39,6 +43,10 @@ type session struct {
 type transaction struct {
 	open           bool
 	message        Message
+	began          int      // see Event.Began
+	received       int      // bytes of data that are not yet logged
+	cutBy          Cause    // why the data was cut off
+	named          []string // all recipients
 	users          []string // accepted recipients
 	reservedClient bool     // has passed Scenario.ClientRate
 	reservedUser   bool     // has passed Scenario.UserRate
@@ -83,7 +91,10 @@ func (c *session) send(reply string) bool {
 	if c.server.scenario.ErrorLimits && reply[0] >= '4' {
 		c.errors++
 		if c.errors > softErrorLimit && c.server.clock == Running {
-			time.Sleep(ErrorDelay)
+			time.Sleep(errorDelay)
+			c.server.mu.Lock()
+			c.server.slept += errorDelay
+			c.server.mu.Unlock()
 		}
 	}
 	_, err := io.WriteString(c.conn, reply+"\r\n")
@@ -97,6 +108,7 @@ func (c *session) send(reply string) bool {
 }
 
 func (c *session) endTransaction() {
+	c.server.endTransfer(c)
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
 	c.transaction = transaction{}
@@ -116,9 +128,11 @@ func (c *session) handle(line string) string {
 		if c.server.scenario.Chunking {
 			reply += "250-CHUNKING\r\n"
 		}
-		return reply + "250-8BITMIME\r\n250 ENHANCEDSTATUSCODES"
+		return reply + "250-DSN\r\n250-8BITMIME\r\n250 ENHANCEDSTATUSCODES"
 	case "MAIL":
-		return c.mail(address)
+		_, id, _ := strings.Cut(arg, " ENVID=")
+		id, _, _ = strings.Cut(id, " ")
+		return c.mail(id)
 	case "RCPT":
 		return c.rcpt(address)
 	case "DATA":
@@ -133,26 +147,23 @@ func (c *session) handle(line string) string {
 	return okReply
 }
 
-func (c *session) mail(from string) string {
+func (c *session) mail(id string) string {
 	if c.open {
 		return "503 5.5.1 Error: nested MAIL command"
 	}
-	c.message = Message{From: from}
-	for _, m := range c.server.scenario.Backlog {
-		if m.From == from {
-			c.message = m
-		}
-	}
+	c.endTransaction()
+	c.message = c.server.scenario.message(id)
 	refusal := c.server.decide(c, Mail, c.message.Users...)
 	c.open = refusal == ""
 	return cmp.Or(refusal, okReply)
 }
 
 func (c *session) rcpt(address string) string {
+	user, _, _ := strings.Cut(address, "@")
+	c.named = append(c.named, user)
 	if !c.open {
 		return needMail
 	}
-	user, _, _ := strings.Cut(address, "@")
 	if refusal := c.server.decide(c, Rcpt, user); refusal != "" {
 		return strings.ReplaceAll(refusal, "ADDRESS", address)
 	}
@@ -177,25 +188,34 @@ func (c *session) data() string {
 	}
 	defer c.endTransaction()
 	c.send("354 End data with <CR><LF>.<CR><LF>")
-	n, err := io.Copy(io.Discard, c.r.DotReader())
-	if err != nil {
-		return Reset
+	for {
+		line, err := c.r.R.ReadSlice('\n')
+		if string(line) == ".\r\n" {
+			break
+		}
+		if err != nil || !c.server.receive(c, len(line)) {
+			return Reset
+		}
 	}
-	c.bytes += int(n)
+	c.server.endTransfer(c)
 	return c.endOfData()
 }
 
 func (c *session) bdat(arg string) string {
 	size, last, _ := strings.Cut(arg, " ")
 	n, _ := strconv.Atoi(size)
-	if _, err := c.r.R.Discard(n); err != nil {
-		return Reset
+	for n > 0 {
+		read, err := c.r.R.Discard(min(n, segmentBytes))
+		if err != nil || !c.server.receive(c, read) {
+			return Reset
+		}
+		n -= read
 	}
-	c.bytes += n
 	if last == "" {
 		return okReply
 	}
 	defer c.endTransaction()
+	c.server.endTransfer(c)
 	if refusal := c.dataRefusal(); refusal != "" {
 		return refusal
 	}

@@ -1,0 +1,233 @@
+package scenario
+
+import (
+	"slices"
+	"time"
+)
+
+// The numbers of bound 1 and of guarantee B31.
+const (
+	pauseAfter    = 3 // deferrals or cut-offs in a row
+	minPause      = 5 * time.Second
+	promptly      = 10 * time.Second
+	maxFastOutage = 10 * time.Minute
+)
+
+// checkOrder checks that the mail of one sender for one recipient arrives in order until the first refusal.
+func (j *judge) checkOrder() {
+	log := j.Log
+	if i := slices.IndexFunc(log, func(e Event) bool { return e.Reply != "" }); i >= 0 {
+		log = log[:i]
+	}
+	previous := map[[2]string]Copy{}
+	for m, c := range j.Copies {
+		pair := [2]string{m.From, c.User}
+		older, hasOlder := previous[pair]
+		if i := log.Delivery(c); i >= 0 && hasOlder && !log[:i].Tried(older) {
+			j.report(InOrder, log[i], "%v overtook the untried %v", c, older)
+		}
+		previous[pair] = c
+	}
+}
+
+// checkProgress checks that retries lead somewhere: deliverable mail that was only deferred has left after maxBackoff,
+// which is longer than any generated failure.
+func (j *judge) checkProgress(m Message, c Copy) {
+	if !j.Queued[c] || !m.IsDeliverable(c.User) || j.End < m.Arrival+maxBackoff {
+		return
+	}
+	if !slices.ContainsFunc(j.Log, func(e Event) bool { return j.mayBackOff(e) && e.Concerns(c) }) {
+		j.report(Progress, Event{}, "%v is still queued", c)
+	}
+}
+
+// checkTurn checks that the repeated transfer at index i does not precede untried good mail.
+func (j *judge) checkTurn(i int) {
+	e := j.Log[i]
+	start, _ := j.Log.attempt(i)
+	untried := j.untried(j.Log[:i], start)
+	if k := slices.IndexFunc(untried, j.IsGood); k >= 0 {
+		j.report(FailedGoesLast, e, "%s was sent again at %s, before the untried %s", e.ID, e.Time, untried[k].ID)
+	}
+}
+
+// checkThrottle checks that the client pauses after three temporary failures in a row, and the repeat of one. Failures on
+// one connection count separately only if they concern all mail and the client had to wait for each.
+func (j *judge) checkThrottle() {
+	var row []Event
+	for _, e := range j.Log {
+		if e.isAcknowledged() {
+			row = nil
+		}
+		if !e.isTemporary() {
+			continue
+		}
+		row = slices.DeleteFunc(row, func(old Event) bool {
+			return old.Time <= e.Time-minPause || old.Time < j.lastLogin(e.Time)
+		})
+		if n := len(row); n > 0 && row[n-1].Connection == e.Connection {
+			isThrottle := e.Cause == LateStart || e.Cause == ClientRate
+			if !isThrottle || j.Streaming() || row[n-1].ID == e.ID {
+				continue
+			}
+		}
+		row = append(row, e)
+		if len(row) > pauseAfter+1 {
+			j.report(ThrottleSlows, e, "%d failures in a row from %s to %s (%s)", len(row), row[0].Time, e.Time, e.Cause)
+		}
+	}
+}
+
+// deadline is the time by which a copy must be offered, and the reason.
+type deadline struct {
+	at    time.Duration
+	rule  Rule
+	after Event
+}
+
+// pauses adds up how long other mail's failures may delay a copy. A sender may pause after every third deferral, for a
+// third of minPause per deferral since the last delivery. A message counts once, and a sender or user three times.
+type pauses struct {
+	total    time.Duration
+	messages map[string]bool
+	causes   map[Cause]int
+}
+
+func newPauses() *pauses { return &pauses{messages: map[string]bool{}, causes: map[Cause]int{}} }
+
+// add counts e, which is the nth deferral since the last delivery.
+func (p *pauses) add(e Event, n int) {
+	isShared := e.Cause == SenderDeferral || e.Cause == UserDeferral || e.Cause == UserRate
+	isKnown := isShared && p.causes[e.Cause] == pauseAfter
+	if isKnown || p.messages[e.ID] {
+		return
+	}
+	p.messages[e.ID] = true
+	p.causes[e.Cause]++
+	if len(p.messages)%pauseAfter == 0 {
+		p.total += minPause * time.Duration(max(n, pauseAfter)) / pauseAfter
+	}
+}
+
+// checkWait checks that a copy is offered when it arrives, and again after each refusal that would apply to it.
+func (j *judge) checkWait(m Message, c Copy) {
+	due := deadline{at: m.Arrival, rule: GoodMailPasses}
+	paused := newPauses()
+	var slept time.Duration
+	var deferrals, backoffs int
+	isLate := func(now time.Duration) bool {
+		limit := due.at + paused.total + promptly
+		if now > limit {
+			j.report(due.rule, due.after, "%v waited until %s, want at most %s (after %q at %s)", c, now, limit, due.after.Cause, due.after.Time)
+		}
+		return now > limit
+	}
+	end := j.bounceTime(c)
+	for _, e := range j.Log.until(end) {
+		if e.Time >= due.at {
+			paused.total += e.Slept - slept
+		}
+		slept = e.Slept
+		if isLate(e.Time) {
+			return
+		}
+		isOwn := e.Concerns(c)
+		if e.isAcknowledged() {
+			if isOwn {
+				return
+			}
+			deferrals = 0
+		}
+		if e.isTemporary() {
+			deferrals++
+		}
+		if isOwn && j.mayBackOff(e) {
+			backoffs++
+		}
+		if next := j.retryAfter(e, m, c, backoffs); next.at > due.at {
+			due = next
+			paused = newPauses()
+		}
+		if e.isTemporary() && e.Time >= due.at {
+			paused.add(e, deferrals)
+		}
+	}
+	isLate(end)
+}
+
+// mayBackOff reports whether e is a rejection, or a reset that can come after the client has sent the end of data.
+func (j *judge) mayBackOff(e Event) bool {
+	if e.Cause == SingleReset {
+		return j.Unanswered(j.message(e.ID))
+	}
+	return e.isRejection() || e.Reply == Reset
+}
+
+// appliesTo reports whether the reason for the refusal e may keep a sender from offering c, a copy of m.
+func (e Event) appliesTo(m Message, c Copy) bool {
+	switch e.Cause {
+	case LateStart, ClientRate, LineDrop:
+		return true
+	case Breakdown:
+		return e.At != EndOfData || e.Concerns(c) // refusals after DATA never delay new mail
+	case UserRate, UserDeferral, NoSuchUser:
+		return slices.Contains(e.Users, c.User)
+	case SenderDeferral:
+		return m.From == LimitedSender
+	case BadMessage:
+		return e.ID == m.ID
+	}
+	return e.Concerns(c)
+}
+
+// retryAfter returns the deadline that e sets for c, or the zero deadline. backoffs counts c's rejections and lost replies.
+func (j *judge) retryAfter(e Event, m Message, c Copy, backoffs int) deadline {
+	regular := deadline{e.Time + retryInterval, RegularRetry, e}
+	fast, isFast := j.fastRetryAfter(e, m)
+	applies := e.appliesTo(m, c)
+	switch {
+	case applies && isFast:
+		return deadline{fast, FastRetry, e}
+	case e.isRejection() && backoffs > 0 && e.At == Rcpt: // rejected addresses take turns
+		regular.at = e.Time + maxBackoff
+	case !applies:
+		return deadline{}
+	case backoffs > 0:
+		regular.at = e.Time + backoff(backoffs)
+	}
+	if e.Cause == LineDrop {
+		call := e.Time.Truncate(j.Calls.Every) + j.Calls.Every
+		switch {
+		case backoffs > 0:
+			regular.at = max(regular.at, call) + retryInterval
+		case j.lastLogin(call) == call:
+			return deadline{call, GoodMailPasses, e}
+		default:
+			regular.at = call + retryInterval
+		}
+	}
+	return regular
+}
+
+// fastRetryAfter returns when m is due after e, if the server's true reply text calls for a fast retry (B31, B36).
+func (j *judge) fastRetryAfter(e Event, m Message) (at time.Duration, ok bool) {
+	if j.Wording != nil {
+		return 0, false
+	}
+	if e.At == EndOfData && m.bodyBytes() >= smallBytes { // its transfers are limited
+		return 0, false
+	}
+	switch e.Cause {
+	case LateStart:
+		return 2 * j.LateStart.For, true
+	case UserDeferral:
+		return 2 * j.UserDeferral.For, e.Reply != MailboxFull && j.UserDeferral.For <= maxFastOutage
+	case ClientRate, UserRate:
+		return e.Time + 2*RatePeriod, true
+	case Greylisting:
+		return e.Time + greylistRetry, true
+	case ConnLimit:
+		return e.Time, true
+	}
+	return 0, false
+}

@@ -1,0 +1,164 @@
+package scenario
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Run is what a sender has done with a scenario. Times count from the server's creation. A run must be shorter than the
+// five days after which rejected mail may bounce without evidence.
+type Run struct {
+	*Scenario
+	Log     Log
+	End     time.Duration
+	Logins  []time.Duration // those that were not debounced
+	Bounces []Bounce
+	Marks   []Mark
+	Queued  map[Copy]bool // at End
+}
+
+// Bounce is a copy that was returned to its sender.
+type Bounce struct {
+	Copy
+	Time time.Duration
+}
+
+// Mark is a user that was recorded as unknown in the recipient cache.
+type Mark struct {
+	User string
+	Time time.Duration
+}
+
+// Rule names a requirement that Run.Check enforces.
+type Rule string
+
+// The rules. The numbered bounds are those of doc/design/delivery.md.
+const (
+	OneOutcome      Rule = "one outcome"
+	InOrder         Rule = "order"
+	NoWrongBounce   Rule = "wrong bounce"
+	PromptBounce    Rule = "missing bounce"
+	Progress        Rule = "progress"
+	FastRetry       Rule = "fast retry"
+	GoodMailPasses  Rule = "bound 1, wait"
+	FailedGoesLast  Rule = "bound 1, turns"
+	ThrottleSlows   Rule = "bound 1, throttle"
+	FewTransfers    Rule = "bound 2, transfers"
+	NewMailAlone    Rule = "bound 2, new mail"
+	DelayDoubles    Rule = "bound 2, backoff"
+	FewBadAddresses Rule = "bound 2, addresses"
+	RegularRetry    Rule = "bound 2, retry"
+	BounceEvidence  Rule = "bound 3, evidence"
+	OnlyProbesMark  Rule = "bound 4, cache"
+)
+
+// Violation is a breach of a rule.
+type Violation struct {
+	Rule  Rule
+	Event Event // the event that breaks the rule, or the refusal after which the sender waited too long
+	Text  string
+}
+
+func (v Violation) String() string { return fmt.Sprintf("%s: %s", v.Rule, v.Text) }
+
+// judge collects the violations of a run.
+type judge struct {
+	*Run
+	violations []Violation
+}
+
+func (j *judge) report(rule Rule, e Event, format string, args ...any) {
+	j.violations = append(j.violations, Violation{rule, e, fmt.Sprintf(format, args...)})
+}
+
+// Check returns all violations. The server's clock must have been Running.
+func (r *Run) Check() []Violation {
+	j := &judge{Run: r}
+	for m, c := range r.Copies {
+		j.checkOutcome(c)
+		j.checkPromptBounce(m, c)
+		j.checkWait(m, c)
+		j.checkProgress(m, c)
+		j.checkBackoff(c)
+	}
+	for _, b := range r.Bounces {
+		j.checkBounce(b)
+	}
+	j.checkOrder()
+	j.checkThrottle()
+	j.checkTransfers()
+	j.checkAddressRefusals()
+	j.checkMarks()
+	return j.violations
+}
+
+// bounceTime returns when c bounced, or End.
+func (r *Run) bounceTime(c Copy) time.Duration {
+	if i := slices.IndexFunc(r.Bounces, func(b Bounce) bool { return b.Copy == c }); i >= 0 {
+		return r.Bounces[i].Time
+	}
+	return r.End
+}
+
+// lastLogin returns the time of the last login up to t that was not debounced.
+func (r *Run) lastLogin(t time.Duration) (last time.Duration) {
+	for _, login := range r.Logins {
+		if login <= t {
+			last = login
+		}
+	}
+	return last
+}
+
+// untried returns the messages that arrived before time t and do not appear in log.
+func (r *Run) untried(log Log, t time.Duration) (messages []Message) {
+	tried := map[string]bool{}
+	for _, e := range log {
+		tried[e.ID] = true
+	}
+	for _, m := range r.Backlog {
+		hasArrived := m.Arrival == 0 || m.Arrival < t
+		if hasArrived && !tried[m.ID] {
+			messages = append(messages, m)
+		}
+	}
+	return messages
+}
+
+// Figures returns the line that test/scripts/backlogs.sh adds up. Mail is counted per recipient, and waits in seconds.
+// Good mail that was not delivered has waited until End. No mail is good at a server that can reject any message,
+// because a sender could shorten the wait by bouncing it.
+func (r *Run) Figures() string {
+	var delivered, wrong, good, sent, useful int
+	var wait time.Duration
+	rejectsAny := r.Breakdown.isRejection() || r.ClientRate.isRejection() || r.ConnBytes.isRejection()
+	for m, c := range r.Copies {
+		end := r.End
+		if i := r.Log.Delivery(c); i >= 0 {
+			delivered++
+			end = r.Log[i].Time
+		}
+		if r.IsGood(m) && !rejectsAny {
+			good++
+			wait += end - m.Arrival
+		}
+	}
+	for _, b := range r.Bounces {
+		if r.message(b.ID).IsDeliverable(b.User) {
+			wrong++
+		}
+	}
+	size := map[string]int{}
+	counted := map[string]bool{}
+	for _, e := range r.Log {
+		sent += e.Bytes
+		size[e.ID] = max(size[e.ID], e.Bytes)
+		if e.Delivered && !counted[e.ID] {
+			counted[e.ID] = true
+			useful += size[e.ID]
+		}
+	}
+	return fmt.Sprintf("figures: delivered=%d bounced=%d wrong=%d good=%d wait=%.1f sent=%d useful=%d",
+		delivered, len(r.Bounces), wrong, good, wait.Seconds(), sent, useful)
+}

@@ -1,0 +1,132 @@
+package scenario
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// handmadeRun builds a run from steps such as "5m a defer", separated by commas. A step has a time, a message and what
+// happens to it on a new connection. Messages with capital letters are large, and "-" is a probe.
+func handmadeRun(t *testing.T, script string) *Run {
+	results := map[string]Event{
+		"deliver":  {Delivered: true, Refusal: Refusal{At: EndOfData}},
+		"lose":     {Delivered: true, Cause: BadMessage, Refusal: Refusal{EndOfData, Reset}},
+		"defer":    {Cause: BadMessage, Refusal: Refusal{EndOfData, unexplained}},
+		"reject":   {Cause: Breakdown, Refusal: Refusal{EndOfData, spam}},
+		"spam":     {Cause: BadMessage, Refusal: Refusal{EndOfData, spam}},
+		"known":    {Refusal: Refusal{At: Rcpt}},
+		"unknown":  {Cause: Breakdown, Refusal: Refusal{Rcpt, unknownUser}},
+		"throttle": {Cause: ClientRate, Refusal: Refusal{Mail, unexplained}},
+		"limit":    {Cause: ClientRate, Refusal: Refusal{Rcpt, "554 Rate limit exceeded"}},
+		"starting": {Cause: LateStart, Refusal: Refusal{Mail, unexplained}},
+	}
+	r := &Run{Scenario: &Scenario{LateStart: Outage{For: time.Minute}}, Queued: map[Copy]bool{}}
+	users := []string{"anna"}
+	for i, step := range strings.Split(script, ",") {
+		fields := strings.Fields(step)
+		at, err := time.ParseDuration(fields[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.End = at
+		c, action := Copy{strings.Trim(fields[1], "-"), users[0]}, fields[2]
+		if r.message(c.ID).ID != c.ID {
+			r.Backlog = append(r.Backlog, handmadeMessage(c, at, action))
+			r.Queued[c] = true
+		}
+		switch action {
+		case "login":
+			r.Logins = append(r.Logins, at)
+		case "mark":
+			r.Marks = append(r.Marks, Mark{c.User, at})
+		case "bounce":
+			r.Bounces = append(r.Bounces, Bounce{c, at})
+			delete(r.Queued, c)
+		case "deliver", "vanish":
+			delete(r.Queued, c)
+		}
+		e, isEvent := results[action]
+		if !isEvent {
+			continue
+		}
+		e.Time, e.Connection, e.Began, e.ID, e.Users = at, i, len(r.Log), c.ID, users
+		if e.At == EndOfData {
+			r.Log = append(r.Log, Event{Time: at, Connection: i, Began: e.Began, ID: c.ID, Users: users, Bytes: 100, Refusal: Refusal{At: Body}})
+		}
+		r.Log = append(r.Log, e)
+	}
+	return r
+}
+
+func handmadeMessage(c Copy, arrival time.Duration, action string) Message {
+	m := Message{ID: c.ID, Arrival: arrival, Users: []string{c.User}, Lines: len(c.ID)}
+	if c.ID != strings.ToLower(c.ID) {
+		m.Lines = largeLines
+	}
+	if action == "spam" {
+		m.Always = Refusal{EndOfData, spam}
+	}
+	return m
+}
+
+// Each script keeps its rule with the first text in place of %s, and breaks it with the second.
+func TestEachRuleCanBeBroken(t *testing.T) {
+	const threeRejections = "0s a reject, 0s b reject, 0s c reject, "
+	for _, c := range []struct {
+		rule                  Rule
+		script, keeps, breaks string
+	}{
+		{OneOutcome, "0s a %s", "deliver", "vanish"},
+		{OneOutcome, "0s a %s, 20m a deliver", "lose", "deliver"},
+		{InOrder, "0s a %s, 0s b deliver", "defer", "arrive"},
+		{NoWrongBounce, "0s a %s, 0s a bounce", "spam", "defer"},
+		{NoWrongBounce, "0s a %s, 0s b deliver, 0s a bounce", "spam", "limit"},
+		{PromptBounce, "0s a spam, 0s b deliver, %s a bounce", "0s", "20m"},
+		{Progress, "0s a defer, 5h a %s", "deliver", "defer"},
+		{FastRetry, "0s a starting, %s a deliver", "130s", "131s"},
+		{FastRetry, "0s a limit, %s a deliver", "130s", "131s"},
+		{GoodMailPasses, "0s a reject, 1m b arrive, %s b deliver", "70s", "71s"},
+		{GoodMailPasses, "0s d arrive, 0s a defer, 0s b defer, 0s c defer, %s d deliver", "15s", "16s"},
+		{GoodMailPasses, "0s d arrive, 0s a defer, 0s a defer, 0s a defer, %s - end", "10s", "11s"},
+		{FailedGoesLast, "0s A defer, 0s b %s, 5s A defer", "deliver", "arrive"},
+		{ThrottleSlows, "0s a throttle, 0s a throttle, 0s b throttle, 0s c throttle, %s d throttle", "5s", "4s"},
+		{FewTransfers, "0s A defer, 5s A defer, 15s A defer, %s A defer", "5m", "299s"},
+		{FewTransfers, "0s A defer, 5s A defer, 15s A defer, 5m A defer, %s A defer", "20m", "19m"},
+		{FewTransfers, "0s A defer, 20m A defer, %s A defer", "40m", "39m"},
+		{FewTransfers, "0s A defer, 20m A defer, 25m - %s, 25m A defer", "login", "nothing"},
+		{FewTransfers, "0s A defer, 20m A defer, 21m b %s, 25m b deliver, 25m A defer", "defer", "arrive"},
+		{FewTransfers, "0s %s defer, 0s aa defer, 5s aa defer, 15s aa defer, 35s aa defer", "bbb", "b"},
+		{NewMailAlone, "0s a defer, 7s b deliver, %s a defer", "15s", "7s"},
+		{DelayDoubles, "0s a lose, 20m a lose, %s a lose", "60m", "59m"},
+		{DelayDoubles, "0s a reject, 20m a reject, 1h a reject, 140m a reject, 5h a reject, %s a reject", "9h", "539m"},
+		{DelayDoubles, "0s a reject, 20m a %s, 25m - login, 25m a reject", "nothing", "reject"},
+		{FewBadAddresses, strings.Repeat("0s a unknown, ", 21) + "%s - unknown", "24h", "23h"},
+		{FewBadAddresses, strings.Repeat("0s a unknown, ", 21) + "1h %s known, 2h - unknown", "a", "b"},
+		{RegularRetry, "0s a defer, %s a defer", "20m", "21m"},
+		{RegularRetry, "0s a lose, 20m a lose, %s - end", "60m", "61m"},
+		{BounceEvidence, "0s a reject, 0s a bounce, 1m b reject, %s", "1m b bounce", "2m c reject, 2m c bounce"},
+		{BounceEvidence, "0s b %s, 0s a reject, 0s a bounce", "deliver", "arrive"},
+		{BounceEvidence, threeRejections + "0s %s, 0s a bounce", "d deliver", "- known"},
+		{BounceEvidence, threeRejections + "1m d deliver, 20m a reject, 20m b %s, 20m a bounce", "deliver", "defer"},
+		{BounceEvidence, "0s a unknown, 0s b unknown, 0s c unknown, 0s - %s, 0s a bounce", "known", "unknown"},
+		{OnlyProbesMark, "0s %s unknown, 0s - mark", "-", "a"},
+	} {
+		for text, want := range map[string]bool{c.keeps: false, c.breaks: true} {
+			script := fmt.Sprintf(c.script, text)
+			violations := handmadeRun(t, script).Check()
+			if got := slices.ContainsFunc(violations, func(v Violation) bool { return v.Rule == c.rule }); got != want {
+				t.Errorf("%q breaks %q: %t, want %t; violations: %v", script, c.rule, got, want, violations)
+			}
+		}
+	}
+}
+
+func TestFiguresCountADuplicateAsWaste(t *testing.T) {
+	got := handmadeRun(t, "0s a defer, 5s a lose, 20m a deliver, 20m b reject, 20m b bounce, 21m - end").Figures()
+	if want := "figures: delivered=1 bounced=1 wrong=1 good=2 wait=65.0 sent=400 useful=100"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
