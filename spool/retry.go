@@ -103,11 +103,10 @@ func (r *RouteState) endAttempt(a *Attempt, c *routeContext) {
 		trigger = r.Cause
 	}
 	dueCause := r.Cause
-	fastRetryAt := r.FastRetryAt
 	r.recordAttempt(a, c)
-	r.FastRetryAt = 0
-	if a.Progress.Deferred && c.hasBounds {
-		r.FastRetryAt = r.fastRetryAfterDeferral(a, fastRetryAt, c)
+	fastRetry := r.fastRetryAfterDeferral(a, c)
+	if c.hasBounds {
+		r.FastRetryAt = fastRetry
 	}
 	r.Next, r.Cause = 0, CauseNone
 	failed := a.Outcome.IsFailure()
@@ -130,10 +129,7 @@ func (r *RouteState) endAttempt(a *Attempt, c *routeContext) {
 		if a.Cause == CauseNew && a.Due > a.Began { // it may have read only the new mail
 			r.advance(a.Due, dueCause)
 		}
-		r.advance(a.Progress.EarlyRetry, CauseFastRetry)
-		if a.Progress.Deferred {
-			r.advance(r.fastRetryAfterDeferral(a, fastRetryAt, c), CauseFastRetry)
-		}
+		r.advance(fastRetry, CauseFastRetry)
 	}
 }
 
@@ -233,13 +229,18 @@ func (r *RouteState) IsFastRetryDue(now mail.Time) bool {
 	return r.FastRetryAt != 0 && r.FastRetryAt <= now
 }
 
-// fastRetryAfterDeferral returns the time of the fast retry that follows Progress.Deferred, or 0 if there is none. An
-// attempt for new mail resends nothing, so it keeps the one that was scheduled.
-func (r *RouteState) fastRetryAfterDeferral(a *Attempt, scheduled mail.Time, c *routeContext) mail.Time {
-	if a.Cause == CauseNew && scheduled > a.Began {
-		return scheduled
+// fastRetryAfterDeferral returns the time of the next extra attempt for deferred mail, or 0 if there is none. An attempt
+// for new mail resends nothing, so it keeps the one that was scheduled.
+func (r *RouteState) fastRetryAfterDeferral(a *Attempt, c *routeContext) mail.Time {
+	var first RouteState
+	first.advance(a.Progress.EarlyRetry, CauseFastRetry)
+	if a.Progress.Deferred {
+		first.advance(r.nextFastRetry(c), CauseFastRetry)
 	}
-	return r.nextFastRetry(c)
+	if a.Cause == CauseNew && r.FastRetryAt > a.Began && !a.Empty {
+		first.advance(r.FastRetryAt, CauseFastRetry)
+	}
+	return first.Next
 }
 
 // fastRetryAfterFailure returns the time of the fast retry that follows a failed attempt, or 0 if there is none.
@@ -285,6 +286,12 @@ const minNewMailBackoff = 30 * time.Second
 // NewMailBackoff returns how long new mail waits after the start of the nth consecutive failed attempt on an account
 // queue. It doubles from 30 seconds up to Settings.Retry.
 func NewMailBackoff(s Settings, n int) time.Duration { return backoff(minNewMailBackoff, s.Retry, n) }
+
+// RejectionBackoff returns the delay of a customer's message after its nth rejection or lost final reply. It doubles
+// from Settings.Retry up to Settings.SweepInterval.
+func RejectionBackoff(s Settings, n int) time.Duration {
+	return backoff(s.Retry, max(s.Retry, s.SweepInterval), n)
+}
 
 // OutboundBackoff returns the delay after the nth consecutive failed attempt on an outbound queue. It doubles from
 // OutboundRetryMin up to OutboundRetryMax. (RFC 5321 section 4.5.4.1 recommends 30 minutes or more after the first

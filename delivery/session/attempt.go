@@ -3,6 +3,7 @@ package session
 import (
 	"net/netip"
 	"sync"
+	"sync/atomic"
 
 	"bsmtpd/internal/stack"
 	"bsmtpd/mail"
@@ -25,14 +26,19 @@ type attempt struct {
 	interrupted bool          // the feeder did not reach the end of the queue
 	sharesSlot  bool          // another attempt stands for the session in the scheduler
 	wake        chan struct{} // signals new mail
+	failures    atomic.Int64  // transactions with a refusal so far, which orders those of different connections
 
-	client   client
-	feeder   *feeder
-	status   status
-	scopes   scopeJudge
-	policy   refusalPolicy
-	feedback remoteFeedback
-	results  resultRecorder
+	client    client
+	feeder    *feeder
+	status    status
+	rules     retryRules
+	scopes    scopeJudge
+	budget    errorBudget
+	refusals  refusalCount
+	addresses addressRation
+	policy    refusalPolicy
+	feedback  remoteFeedback
+	results   resultRecorder
 }
 
 // page is a run of consecutive messages.
@@ -48,7 +54,11 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	if s.routing.sourceIP != nil && key.hop.IsDirect() {
 		a.client.Sources = key.source.Sources()
 	}
+	a.rules = newRetryRules(a, s.routeSet.lastLogin(cause))
 	a.scopes.a = a
+	a.budget = errorBudget{a: a, earlier: state.Refusals.Streak.Deferrals}
+	a.refusals = refusalCount{a: a, stored: state.Refusals}
+	a.addresses = addressRation{a: a, stored: state.Refusals.Addresses}
 	a.policy = refusalPolicy{queue: s.queue, settings: &d.Settings, state: d.State, now: d.Now, recipientCache: d.RecipientCache, plan: &a.plan}
 	a.policy.serverState.init(&a.state, s.routeSet.problem.stored)
 	if s.routing.routes != nil && s.req.ATRN == nil && !key.route.ofAddress {
@@ -60,7 +70,7 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	a.feedback.peer.Store(&netip.Addr{})
 	a.results = resultRecorder{queue: s.queue, settings: &d.Settings, now: d.Now, log: d.Log, mailLog: d.MailLog, metrics: d.Metrics,
 		traces: d.Traces, feedback: &a.feedback, status: &a.status, control: s.control, reporter: s.reporter,
-		cause: cause, schedulesRoutes: s.schedulesRoutes()}
+		cause: cause, scheduleRetry: a.scheduleRetry}
 	return a
 }
 
@@ -81,21 +91,22 @@ func (a *attempt) run(newest mail.ID) {
 	a.deferRemaining(f)
 	f.cancel()
 	wg.Wait()
-	a.resolvePending(true)
 	for j := range f.out { // jobs that were read ahead but never started
 		f.abandonJob(j)
 	}
+	f.abandonPostponed()
 	a.interrupted = !f.finished
+	a.resolvePending(true)
 	if f.finished {
 		a.after = max(a.after, newest)
 	}
 }
 
-// progress returns the attempt's progress so far. A server that refuses all mail counts as failed, unless it has
-// disconnected, after which the next attempt reorders the mail.
+// progress returns the attempt's progress so far. A server that refuses all mail before DATA counts as failed, unless
+// it has disconnected, after which the next attempt reorders the mail.
 func (a *attempt) progress() progress {
 	n := a.status.snapshot()
-	if !n.connLost && a.policy.serverState.refusesAll() {
+	if !n.connLost && a.policy.serverState.refusesEnvelopes() {
 		n.failed = true
 	}
 	return n
@@ -104,7 +115,7 @@ func (a *attempt) progress() progress {
 // canContinue reports whether an attempt that is not running may go on with new mail.
 func (a *attempt) canContinue() bool {
 	n := a.progress()
-	return !a.interrupted && !n.outcome().IsFailure() && !a.scopes.hasStopped() && !a.isOverdue()
+	return !a.interrupted && !n.outcome().IsFailure() && !a.budget.hasStopped() && !a.isOverdue()
 }
 
 // report summarizes the attempt for the spool and for its session. newest is the last message for its route.
@@ -113,13 +124,13 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 	if a.interrupted || newest > a.after {
 		n.firstUnanswered = earliest(n.firstUnanswered, a.after+1)
 	}
-	n.hasWaiting = n.hasWaiting || a.scopes.hasStopped()
+	n.showMainRoute()
 	out := spool.Attempt{Route: a.state.ID, Due: a.state.Next, Cause: a.cause, Began: a.began, Outcome: n.outcome(), Reason: n.reason,
 		Remote: n.remote, Banner: n.banner, LastSuccess: a.state.LastSuccess, EarliestRetry: n.earliestRetry,
-		Unfinished: n.firstUnanswered != 0, HasSkipped: a.scopes.hasStopped()}
+		Unfinished: n.firstUnanswered != 0, HasSkipped: a.budget.hasLeftUntried()}
 	out.Empty = !out.Unfinished && !out.Outcome.IsFailure() && !n.hasWaiting
-	out.Progress = spool.Progress{Delivered: n.sent > 0 && !a.plan.route.inMailbox, Deferred: a.scopes.wantsRetry && n.hasWaiting,
-		EarlyRetry: n.earlyRetry}
+	out.Progress = spool.Progress{Delivered: n.sent > 0 && !a.plan.route.inMailbox, Deferred: a.scopes.wantsRetry.Load() && n.hasWaiting,
+		EarlyRetry: a.nextExtraAttempt(&out, &n), Refusals: a.refusals.report(&out)}
 	if st := &a.policy.serverState; n.answered == 0 && st.faultClass == replyclass.TLSRequired { // it may still be starting
 		out.Progress.Deferred = true
 	}
@@ -136,6 +147,17 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 		}
 	}
 	return out, n
+}
+
+// nextExtraAttempt returns spool.Progress.EarlyRetry.
+func (a *attempt) nextExtraAttempt(out *spool.Attempt, n *progress) mail.Time {
+	switch {
+	case out.Empty:
+		return 0
+	case a.interrupted && !a.rules.isOnlyNewMail() && !out.Outcome.IsFailure(): // the next attempt continues the round
+		return a.began
+	}
+	return earliest(n.earlyRetry, a.budget.resumeAt(a.refusals.snapshot().Streak.Deferrals))
 }
 
 // defersFailures reports whether an unusable route defers its messages one by one instead of failing the queue. That

@@ -40,8 +40,10 @@ type conn struct {
 	cfg     *Config
 	limiter *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
 
-	hostPort   string // see server
-	isFallback bool   // the server is a customer's fallback route
+	hostPort   string                   // see server
+	isFallback bool                     // the server is a customer's fallback route
+	mainError  *smtpclient.ConnectError // why that is used
+	probe      sentProbe                // the last one; only the writer uses it
 
 	answered     atomic.Int64 // messages that got a reply
 	delivered    atomic.Int64 // those with a delivered recipient

@@ -53,7 +53,7 @@ func (rp *refusalPolicy) needsRepair(connErr *smtpclient.ConnectError) bool {
 		return connErr.Reply.Permanent()
 	case cause.IsLogin() && !connErr.Reply.Temporary(): // by default, a login follows the check of the server's certificate
 		return true
-	case connErr.MaybeOtherHost && !route.WorksOffline:
+	case rp.mayBeOtherHost(connErr):
 		return false
 	case connErr.Reply.Permanent():
 		return true
@@ -63,4 +63,9 @@ func (rp *refusalPolicy) needsRepair(connErr *smtpclient.ConnectError) bool {
 		return hasLasted
 	}
 	return true
+}
+
+// mayBeOtherHost reports whether the customer is offline, and another host may have their IP address.
+func (rp *refusalPolicy) mayBeOtherHost(connErr *smtpclient.ConnectError) bool {
+	return connErr.MaybeOtherHost && !rp.serverState.route.WorksOffline
 }

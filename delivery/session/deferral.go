@@ -6,12 +6,11 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
-// This file decides when a deferred recipient is tried again.
+// This file sets the retry times of deferred recipients, which the retryRules read.
 
 const (
 	// EarlyRetryDelay is the interval of the extra retries between a recipient's first deferral and its first regular
@@ -21,8 +20,6 @@ const (
 
 	// keptPrefix begins the stored reply of a recipient with spool.Deferral.Kept.
 	keptPrefix = "refused during a fast retry, and kept for one more attempt: "
-	// skippedText replaces the server's text, which may name the sender of another message.
-	skippedText = "not tried yet, because the server defers earlier mail for this recipient"
 	// possibleDuplicate ends the stored reason if a connection was lost after the whole message had been sent.
 	possibleDuplicate = "; the server may have received the message"
 )
@@ -45,25 +42,6 @@ func regularRetry(m *spool.Message, d *spool.Deferral) mail.Time {
 		return min(m.RetryAt, d.RetryAt)
 	}
 	return d.RetryAt
-}
-
-// isDue reports whether the attempt tries a recipient of m, given its previous result.
-//
-// A rejected message may bounce after MaxTries attempts, and any customer's mail can be a wake-up message, so a
-// wake-up does not use up those attempts. It does retry the mail of a server that rejects everything, because the
-// customer may have repaired that server.
-func (a *attempt) isDue(m *spool.Message, r *spool.Recipient, now mail.Time) bool {
-	switch d := &r.Deferral; {
-	case regularRetry(m, d) <= now, d.EarlyAt != 0 && d.EarlyAt <= now:
-		return true
-	case a.cause == spool.CauseWakeup && r.LastReply.Permanent():
-		return a.policy.serverState.problem != nil
-	case a.cause == spool.CauseFastRetry && d.Scope == spool.ScopeConnection:
-		return true
-	case d.Scope > spool.ScopeMessage && a.state.Failures > 0 && a.schedulesRoutes(): // it was probably not the message's fault
-		return true
-	}
-	return a.cause.IsUrgent()
 }
 
 // isExtra reports whether results come from an attempt between the regular retries; see spool.Result.IsExtra.
@@ -89,8 +67,8 @@ func keepRejected(m *spool.Message, r *spool.RecipientResult) {
 		if prev.Kept {
 			return
 		}
-		*r = spool.RecipientResult{Address: r.Address, Status: spool.Deferred, Reply: temporary(keptPrefix, r.Reply)}
-		r.Deferral.Kept = true
+		kept := spool.Deferral{Kept: true, History: r.Deferral.History}
+		*r = spool.RecipientResult{Address: r.Address, Status: spool.Deferred, Reply: temporary(keptPrefix, r.Reply), Deferral: kept}
 	}
 	r.Deferral.LateRejections = prev.LateRejections
 }
@@ -101,64 +79,84 @@ func temporary(prefix string, r mail.Reply) mail.Reply {
 }
 
 // scheduleRetry sets the times in the Deferral of a deferred recipient of m, and returns that of its next attempt.
-func (rec *resultRecorder) scheduleRetry(m *spool.Message, r *spool.RecipientResult, isExtra bool, minDelay time.Duration) mail.Time {
-	now := rec.now()
-	delay := rec.settings.Retry
-	if rec.queue.IsOutbound() {
-		delay = spool.OutboundBackoff(*rec.settings, m.Attempts+1)
+func (a *attempt) scheduleRetry(m *spool.Message, r *spool.RecipientResult, isExtra bool, minDelay time.Duration) mail.Time {
+	d := &r.Deferral
+	d.At = a.now()
+	if a.queue.IsOutbound() {
+		d.RetryAt = a.deps.Now().Add(max(minDelay, spool.OutboundBackoff(a.deps.Settings, m.Attempts+1)))
+		a.recordWaiting(d.RetryAt, 0)
+		return d.RetryAt
 	}
 	prev := storedRecipient(m, r.Address).Deferral
-	d := &r.Deferral
-	d.At = now
-	d.RetryAt = now.Add(max(delay, minDelay))
-	if rec.schedulesRoutes && d.Scope != spool.ScopeNone {
-		if isExtra && prev.RetryAt > now {
-			d.RetryAt = prev.RetryAt
-		}
-		// The backlog of a full mailbox always has another untried message, which must not prolong the extra retries.
-		isBacklog := isExtra && d.Scope == spool.ScopeRecipient && replyclass.TopicOf(r.Reply) == replyclass.FullMailbox
-		switch next := now.Add(EarlyRetryDelay); {
-		case prev.EarlyAt > now:
-			d.EarlyAt = prev.EarlyAt
-		case prev.EarlyAt != 0 && next < prev.RetryAt, prev.Scope == spool.ScopeNone && next < d.RetryAt && !isBacklog:
-			d.EarlyAt = next
-		}
+	a.countBackoff(d, &prev, isExtra)
+	hasExtraRetries := a.schedulesRoutes() && d.Scope != spool.ScopeNone && d.History.Backoffs <= 1
+	switch delay := a.rules.delay(&d.History); {
+	case hasExtraRetries && isExtra && prev.RetryAt > d.At && prev.History.Backoffs <= 1:
+		d.RetryAt = prev.RetryAt
+	case prev.At == 0 || !a.schedulesRoutes():
+		d.RetryAt = a.deps.Now().Add(delay)
+	case d.History.Backoffs > 1:
+		d.RetryAt = a.began.Add(delay)
+	default:
+		d.RetryAt = a.rules.roundStart.Add(delay)
 	}
-	rec.recordWaiting(d.RetryAt, d.EarlyAt)
+	if hasExtraRetries {
+		d.EarlyAt = earlyRetry(d, &prev)
+	}
+	a.recordWaiting(d.RetryAt, d.EarlyAt)
 	return cmp.Or(d.EarlyAt, d.RetryAt)
 }
 
-// recordWaiting records that a deferred recipient stays queued. earlyAt may be 0.
-func (rec *resultRecorder) recordWaiting(retryAt, earlyAt mail.Time) {
-	if rec.schedulesRoutes {
-		retryAt = 0 // see spool.RouteState.RetryAt
+// countBackoff counts a rejection or a lost final reply in d. The fast retries for a limit on volume do not count.
+func (a *attempt) countBackoff(d, prev *spool.Deferral, isExtra bool) {
+	h := &d.History
+	mayHaveArrived := d.Interruptions > 0 && d.Scope == spool.ScopeNone
+	switch {
+	case h.Stage == 0: // a local fault
+		*h = prev.History
+		return
+	case !h.IsRejected && !mayHaveArrived:
+		h.Backoffs, h.FirstRound = 0, 0
+	case h.Backoffs == 0 || d.Scope == spool.ScopeNone || !isExtra:
+		h.Backoffs++
 	}
-	rec.status.recordRetryAt(retryAt)
-	if earlyAt != 0 {
-		rec.status.update(func(n *progress) { n.earlyRetry = earliest(n.earlyRetry, earlyAt.Add(earlyRetrySlack)) })
+	if h.IsRejected {
+		round := a.refusals.noteKeptMail()
+		h.FirstRound = min(cmp.Or(h.FirstRound, round), round)
 	}
 }
 
-// withoutSkipped returns the recipients of m that are still tried. Mail that waits behind a recipient's deferral gets
-// that reply once, so that queue lists, delay warnings and lifetimes cover it.
-func (a *attempt) withoutSkipped(m *spool.Message, to []spool.Recipient) (tried []spool.Recipient) {
-	if !a.scopes.hasStopped() {
-		return to
+// earlyRetry returns the next early retry of a deferred recipient, or 0. Early retries follow its first deferral and
+// its first transfer. A skipped message gets none, because the backlog of a full mailbox would prolong them forever.
+func earlyRetry(d, prev *spool.Deferral) mail.Time {
+	next := d.At.Add(EarlyRetryDelay)
+	isFirstDeferral := prev.Scope == spool.ScopeNone && !prev.Skipped
+	isFirst := isFirstDeferral || d.History.TransfersSince != prev.History.TransfersSince
+	switch {
+	case prev.EarlyAt > d.At:
+		return prev.EarlyAt
+	case prev.EarlyAt != 0 && next < prev.RetryAt, isFirst && next < d.RetryAt:
+		return next
 	}
-	var noted []spool.RecipientResult
-	for _, r := range to {
-		switch reply, skips := a.scopes.skips(r.Address, m.Size); {
-		case !skips:
-			tried = append(tried, r)
-		case reply.Code == 0 && m.Arrived > a.began: // the stop may be a wrong guess about older mail
-			a.status.recordUnanswered(m.ID)
-		case reply.Code != 0 && r.LastReply == mail.Reply{}:
-			reply.Text = skippedText
-			noted = append(noted, spool.RecipientResult{Address: r.Address, Status: spool.Deferred, Reply: reply, Deferral: spool.Deferral{Skipped: true}})
-		}
+	return 0
+}
+
+// recordNotDue records that a deferred recipient of m may stay queued without being tried.
+func (a *attempt) recordNotDue(m *spool.Message, d *spool.Deferral) {
+	a.recordWaiting(regularRetry(m, d), a.rules.nextExtraRetry(d))
+	awaitsRetry := a.rules.awaitsFastRetry(d) || d.History.AtFallback
+	if awaitsRetry && a.rules.isOnlyNewMail() { // the series of fast retries continues
+		a.scopes.wantsRetry.Store(true)
 	}
-	if len(noted) > 0 {
-		a.reporter.report(spool.Result{ID: m.ID, To: noted, IsExtra: true})
+}
+
+// recordWaiting records that a deferred recipient stays queued. earlyAt may be 0.
+func (a *attempt) recordWaiting(retryAt, earlyAt mail.Time) {
+	if a.schedulesRoutes() {
+		retryAt = 0 // see spool.RouteState.RetryAt
 	}
-	return tried
+	a.status.recordRetryAt(retryAt)
+	if earlyAt != 0 {
+		a.status.update(func(n *progress) { n.earlyRetry = earliest(n.earlyRetry, earlyAt.Add(earlyRetrySlack)) })
+	}
 }

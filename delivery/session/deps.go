@@ -113,8 +113,8 @@ type Forwards interface {
 // RecipientCache records which recipients a customer's server accepts. It is used only for accounts with filtering
 // enabled.
 type RecipientCache interface {
-	// RecordPush records the server's reply for a recipient that it accepted or rejected as unknown. It must not
-	// block.
+	// RecordPush records that the server has accepted a recipient, or has rejected a probe for it as unknown. A zero
+	// reply only withdraws an acceptance. RecordPush must not block.
 	RecordPush(login mail.Login, to mail.Address, reply mail.Reply)
 }
 

@@ -31,6 +31,7 @@ func (w *worker) canFailOver(c *conn) bool {
 // failOver excludes the server of c from the target and requeues its deferred recipients for the next server.
 func (w *worker) failOver(c *conn) {
 	w.failover.serversTried++
+	w.a.budget.restart()
 	w.feeder.failedOver.Store(true)
 	w.target.Exclude = append(slices.Clip(w.target.Exclude), c.Remote)
 	w.tracker.reset(true)
@@ -70,7 +71,7 @@ func (w *worker) reportDeferrals(j *job) (complete bool) {
 
 // holdDeferrals stores the deferred results in j, because the next server may accept their recipients, and returns
 // the other results. results[i] belongs to recipients[i].
-func (j *job) holdDeferrals(recipients []spool.Recipient, results []spool.RecipientResult, remote string) (decided []spool.RecipientResult) {
+func (w *worker) holdDeferrals(j *job, recipients []spool.Recipient, results []spool.RecipientResult, remote string) (decided []spool.RecipientResult) {
 	j.remote = remote
 	for i, r := range results {
 		if r.Status == spool.Deferred {
@@ -78,6 +79,9 @@ func (j *job) holdDeferrals(recipients []spool.Recipient, results []spool.Recipi
 		} else {
 			decided = append(decided, r)
 		}
+	}
+	if len(j.deferrals) > 0 {
+		w.feeder.order.closeJob(j)
 	}
 	return decided
 }

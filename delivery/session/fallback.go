@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
@@ -31,7 +32,59 @@ func (a *attempt) connectOrFallBack(ctx context.Context, t smtpclient.Target) (*
 	}
 	a.deps.Log.Info("the route is unreachable; using the fallback route", "queue", a.queue, "route", t.Name, "fallback", t.Fallback.Name, "error", connErr.Error())
 	c.isFallback, c.LastServer = true, true
+	c.mainError = connErr
 	return c, nil
+}
+
+// awaitMainRoute records that mail stays queued after the fallback at c, so that the main route keeps its fast retries.
+func (a *attempt) awaitMainRoute(c *conn) {
+	a.scopes.wantsRetry.Store(true)
+	a.status.update(func(n *progress) {
+		n.mainError = c.mainError
+		n.hasWaiting = true
+		n.answered++
+	})
+}
+
+// showMainRoute replaces the fallback's refusal with the error of the main route.
+func (p *progress) showMainRoute() {
+	if e := p.mainError; e != nil {
+		p.reason, p.isError = smtpclient.Printable(e.Error(), spool.MaxReplyTextBytes), true
+		p.remote, p.banner = e.Remote, e.Banner
+	}
+}
+
+// admitAtFallback removes the recipients from j that the fallback has refused and that are due only at the main route.
+// It reports whether any are left.
+func (a *attempt) admitAtFallback(j *job, c *conn) bool {
+	j.to = slices.DeleteFunc(j.to, func(r spool.Recipient) bool {
+		d := &r.Deferral
+		if !d.History.AtFallback || a.rules.isExempt(&j.msg, d) {
+			return false
+		}
+		isDue := a.rules.readinessAtLastServer(&j.msg, &r) <= optional
+		if isDue && isRejectedAddress(d) {
+			isDue = a.addresses.choose(&postponedMessage{condition: condition{readiness: due}}) >= 0
+		}
+		if !isDue {
+			a.awaitMainRoute(c)
+			a.recordNotDue(&j.msg, d)
+		}
+		return !isDue
+	})
+	return len(j.to) > 0
+}
+
+// recordUnfitForFallback defers recipients whose message cannot be sent to the fallback, for example because of its size.
+func (a *attempt) recordUnfitForFallback(c *conn, j *job, results []spool.RecipientResult) {
+	a.awaitMainRoute(c)
+	for i := range results {
+		h := &results[i].Deferral.History
+		h.NeedsEvidence = storedRecipient(&j.msg, results[i].Address).Deferral.History.NeedsEvidence
+		h.Stage = uint8(replyclass.Hello)
+		h.AtFallback = true
+	}
+	a.results.recordLocal(j, deferFailures(results))
 }
 
 // deferFailures turns the permanent failures at a fallback route into deferrals. The stored reply is temporary too,

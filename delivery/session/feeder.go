@@ -2,11 +2,11 @@ package session
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -26,7 +26,8 @@ type feeder struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	order mailOrder
+	order    mailOrder
+	smallest messageRef // the deferred message that a fast retry may always send; only id and size are set
 
 	// connected is set once a connection is established. Bodies are not read ahead until then, because most
 	// attempts find the server offline.
@@ -52,7 +53,7 @@ func newFeeder(a *attempt) *feeder {
 	f := &feeder{a: a, out: make(chan *job, maxReadAheadJobs), drained: make(chan struct{}),
 		needWorker: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
 	f.ctx, f.cancel = context.WithCancel(a.control.ctx)
-	f.order.deferredUsers = map[mail.Address]bool{}
+	f.order.settled = make(chan struct{}, 1)
 	f.expectsMail = a.cause == spool.CauseNew || a.queue.IsOutbound()
 	f.remote = newRemoteLoader(f)
 	if !a.queue.IsOutbound() {
@@ -63,7 +64,6 @@ func newFeeder(a *attempt) *feeder {
 
 func (f *feeder) run() {
 	defer f.remote.abandonLate()
-	defer f.abandonPostponed()
 	drained := sync.OnceFunc(func() { close(f.drained) })
 	for {
 		page, more, err := f.nextPage()
@@ -82,7 +82,7 @@ func (f *feeder) run() {
 		if !f.emitPostponed() {
 			return
 		}
-		if len(f.order.postponed) > 0 { // interrupted by new mail
+		if postponed, _ := f.order.count(); postponed > 0 { // interrupted by new mail
 			continue
 		}
 		if !f.remote.emitLate(true) {
@@ -91,8 +91,7 @@ func (f *feeder) run() {
 		if len(f.remote.late) > 0 { // interrupted by new mail
 			continue
 		}
-		drained()
-		if !f.linger() {
+		if !f.linger(drained) {
 			f.finished = true
 			return
 		}
@@ -128,12 +127,23 @@ func (f *feeder) handleMessage(m *spool.Message) bool {
 	}
 	to, ok := f.routeRecipients(m)
 	if len(to) > 0 && !f.skipsStopped(m) {
-		ok = f.emitMessage(m, f.selectRecipients(m, to))
+		ok = f.emitOrPostpone(m, to)
 	}
 	if ok {
 		f.a.after = m.ID
 	}
 	return ok
+}
+
+// emitOrPostpone emits m in order of arrival, unless it or similar mail has failed.
+func (f *feeder) emitOrPostpone(m *spool.Message, to []spool.Recipient) bool {
+	if slices.ContainsFunc(to, wasTried) {
+		f.learnFailures(m, to)
+	} else if f.order.isNext(m, to) {
+		return f.emitMessage(m, to)
+	}
+	f.postpone(m, to)
+	return true
 }
 
 func (f *feeder) mustEnd() bool { return f.a.isHalted() || f.ctx.Err() != nil }
@@ -178,7 +188,7 @@ func (f *feeder) routeRecipients(m *spool.Message) (to []spool.Recipient, ok boo
 
 // emitMessage emits m for some of its recipients. It returns false if the attempt must end.
 func (f *feeder) emitMessage(m *spool.Message, to []spool.Recipient) bool {
-	switch to = f.a.withoutSkipped(m, to); {
+	switch {
 	case len(to) == 0:
 		return true
 	case f.remote.bodies != nil && f.remote.bodies.IsRemote(m.Body):
@@ -213,6 +223,7 @@ func (f *feeder) emitJobs(m *spool.Message, to []spool.Recipient, loaded bool) b
 // emitJob sends a job to the workers. It returns false if the attempt must end.
 func (f *feeder) emitJob(j *job) bool {
 	f.outstanding.Add(1)
+	f.order.openJob(j)
 	f.remote.loadedBytes.Add(j.loadedBytes)
 	f.readAhead(j)
 	f.maybeRequestWorker()
@@ -271,7 +282,8 @@ func (f *feeder) readAhead(j *job) {
 }
 
 // jobDone records that a job is no longer outstanding.
-func (f *feeder) jobDone() {
+func (f *feeder) jobDone(j *job) {
+	f.order.closeJob(j)
 	if f.outstanding.Add(-1) == 0 {
 		signal(f.idle)
 	}
@@ -281,7 +293,7 @@ func (f *feeder) jobDone() {
 func (f *feeder) abandonJob(j *job) {
 	f.releaseReadAhead(j)
 	f.a.status.recordUnanswered(j.msg.ID)
-	f.jobDone()
+	f.jobDone(j)
 }
 
 // releaseReadAhead stops counting the body of j toward MaxReadAheadBytes and maxLoadedBytes.
@@ -291,20 +303,32 @@ func (f *feeder) releaseReadAhead(j *job) {
 	j.readAheadBytes = 0
 }
 
-// linger waits for new mail and reports whether the queue should be read again. It returns immediately if another
-// route waits. Otherwise it waits for the outstanding replies, and for Config.Linger if more mail is likely and no
-// other queue needs the session's slot.
-func (f *feeder) linger() bool {
+// linger reports whether there is more to emit. It waits for the outstanding replies, because a failure makes the
+// workers return their other jobs, and calls drained once none can return. Then it waits Config.Linger for new mail, if
+// more is likely and no other route or queue needs the session.
+func (f *feeder) linger(drained func()) bool {
 	a := f.a
+	wake := a.wake
 	if a.routeSet.hasBacklog.Load() || a.cfg.Linger == 0 {
-		return false
+		wake = nil
 	}
 	interval := min(a.cfg.Linger, BacklogPollInterval)
 	for waited := time.Duration(0); ; {
+		postponed, open := f.order.count()
+		if postponed > 0 {
+			return true
+		}
+		if open == 0 {
+			drained()
+		}
 		var idle <-chan struct{}
 		var poll <-chan time.Time
 		othersWait := waited > 0 && a.deps.Backlog != nil && a.deps.Backlog.Load()
 		switch {
+		case open > 0:
+			idle = f.order.settled
+		case wake == nil:
+			return false
 		case f.outstanding.Load() > 0:
 			idle = f.idle
 		case f.expectsMail && waited < a.cfg.Linger && !othersWait:
@@ -313,9 +337,12 @@ func (f *feeder) linger() bool {
 			return false
 		}
 		select {
-		case <-a.wake:
+		case <-wake:
 			f.expectsMail = true
-			return !a.scopes.hasStopped() && !a.isOverdue()
+			if !a.budget.hasStopped() && !a.isOverdue() {
+				return true
+			}
+			wake = nil
 		case <-a.control.stop:
 			return false
 		case <-f.ctx.Done():

@@ -7,9 +7,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/sevenbit"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
@@ -34,6 +36,14 @@ type job struct {
 	conversion     *sevenbit.Plan          // 7-bit or long-line conversion; nil to send the body unchanged
 	retries        int                     // times the job was requeued after a 503 reply to MAIL
 	spamReported   bool                    // a spam rejection has been counted against the sender
+	wasResent      bool                    // it was refused on an earlier connection, which may have reached a limit
+	began          int64                   // attempt.failures when its transaction began
+	transfers      atomic.Int32            // how often the attempt has begun to send its data
+	hasData        bool                    // it has done so in this transaction; only the writer uses it while a connection is open
+
+	// These are guarded by mailOrder.mu.
+	isOpen bool
+	epoch  int
 
 	// The remaining fields are guarded by pipeline.mu while a connection is open.
 	state             jobState
@@ -47,6 +57,7 @@ type job struct {
 func (j *job) reset() {
 	j.mail, j.data, j.final, j.sent = mail.Reply{}, mail.Reply{}, mail.Reply{}, false
 	j.rcpt, j.finals = make([]mail.Reply, len(j.to)), nil
+	j.hasData = false
 }
 
 // finalReply returns the reply to the message data that applies to recipient i, or the zero Reply if there is none.
@@ -201,7 +212,9 @@ func isUnsafeAddress(a mail.Address) bool {
 // new job with only the message, those recipients and their replies. The other fields of j are not copied, because
 // the writer may still be using them if the server rejected the message early.
 func (j *job) splitDecided() (decided *job, rest []spool.Recipient) {
-	part := job{msg: j.msg, batches: j.batches, state: j.state, mail: j.mail, data: j.data, final: j.final}
+	part := job{msg: j.msg, batches: j.batches, state: j.state, mail: j.mail, data: j.data, final: j.final,
+		wasResent: j.wasResent, began: j.began}
+	part.transfers.Store(j.transfers.Load())
 	for i, r := range j.to {
 		if j.isDecided(i) {
 			part.to, part.rcpt = append(part.to, r), append(part.rcpt, j.rcpt[i])
@@ -284,4 +297,29 @@ func (j *job) uniformResults(status spool.DeliveryStatus, reply mail.Reply) []sp
 		out[i] = spool.RecipientResult{Address: r.Address, Status: status, Reply: reply}
 	}
 	return out
+}
+
+// stage returns the SMTP stage that determined the result for recipient i of an answered job.
+func (j *job) stage(i int) replyclass.Stage {
+	switch {
+	case !j.mail.Positive():
+		return replyclass.Mail
+	case !j.rcpt[i].Positive():
+		return replyclass.Rcpt
+	case j.finalReply(i).Code != 0:
+		return replyclass.EndOfData
+	}
+	return replyclass.Data
+}
+
+// stageReached returns how far the transaction got before its connection was lost. The loss may have swallowed the
+// replies to the envelope of a large message.
+func (j *job) stageReached() replyclass.Stage {
+	switch {
+	case j.hasData && j.numAccepted() > 0, j.hasData && j.msg.Size >= largeMessage:
+		return replyclass.EndOfData
+	case j.mail.Positive():
+		return replyclass.Rcpt
+	}
+	return replyclass.Mail
 }

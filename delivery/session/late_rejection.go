@@ -51,7 +51,7 @@ func (r *refusal) nextLateCount() int {
 // isAmbiguous reports whether a late rejection may have been caused by another recipient of the same transaction.
 // It returns false once the limits on splitting and retrying are reached.
 func (rp *refusalPolicy) isAmbiguous(r *refusal) bool {
-	if !r.multiRecipient || !rp.isLateRejection(r) {
+	if !r.multiRecipient || !r.isLate {
 		return false
 	}
 	n := r.lateCount()

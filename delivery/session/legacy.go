@@ -17,6 +17,9 @@ import (
 func fillDeferrals(m *spool.Message) {
 	for i := range m.To {
 		r := &m.To[i]
+		if h := &r.Deferral.History; h.Stage == 0 && r.LastReply.Permanent() { // before spool.BoundsVersion, a move or a restore
+			h.NeedsEvidence = m.Queue.IsAccount() && m.RetryAt != 0
+		}
 		if r.Deferral.At != 0 || !wasTried(*r) {
 			continue
 		}
@@ -30,6 +33,7 @@ func fillDeferrals(m *spool.Message) {
 		if r.LastReply.Temporary() && !d.Kept && m.Queue.IsAccount() && !strings.HasPrefix(r.LastReply.Text, spool.FaultBody) {
 			d.Scope = spool.ScopeRoute // it is unknown, and this guess delays nothing
 		}
+		d.History = r.Deferral.History
 		r.Deferral = d
 	}
 }

@@ -2,151 +2,251 @@ package session
 
 import (
 	"cmp"
-	"math"
-	"slices"
+	"container/heap"
+	"math/bits"
+	"sync"
 
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
-const (
-	maxPostponed  = 200_000 // further such messages wait for a later attempt
-	postponeAfter = 2       // failures after which a message that breaks connections is sent last
-)
+// maxPostponed limits the messages in a mailOrder. Further ones wait for a later attempt.
+const maxPostponed = 200_000
 
-// mailOrder holds the messages that a feeder sends after the others, which go in order of arrival. An attempt may stop
-// early, and servers slow down or disconnect after a few errors, so mail that has failed must not block the rest.
+// mailOrder sorts the mail that does not go in order of arrival, so that mail that fails cannot block the rest. Untried
+// mail goes first, beginning with the senders, recipients and accounts that have had the fewest failures.
+//
+// Jobs that were emitted before a failure are stale. The workers return them unless they have started, and the feeder
+// waits for that before it continues.
 type mailOrder struct {
-	postponed     []postponedMessage
-	isSorted      bool
-	deferredUsers map[mail.Address]bool // recipients with an earlier deferral of spool.ScopeRecipient
+	settled chan struct{} // signals that no job is open
+
+	mu          sync.Mutex // guards what follows
+	postponed   postponedHeap
+	failures    map[party]int
+	largeFailed bool                       // the transfer of a large message has failed
+	retriedAt   map[mail.Address]mail.Time // when a rejected address was last retried
+	transfers   map[mail.ID]int32          // job.transfers of the returned jobs
+	open        int                        // emitted jobs without a result
+	epoch       int                        // increases when the emitted jobs become stale
+	feederEpoch int                        // the epoch of the jobs that the feeder emits
 }
 
-// postponedMessage is sent in the order of triedAt, so untried mail comes first and deferred mail takes turns.
+// party is a possible cause of a failure that several messages share. One field is set.
+type party struct {
+	sender, recipient mail.Address
+	account           mail.Login
+}
+
+// accountOf returns the customer who has sent an outbound message, or "".
+func accountOf(m *spool.Message) mail.Login {
+	if m.Sender == nil {
+		return ""
+	}
+	return m.Sender.Login
+}
+
+// postponedMessage is a message with those of its recipients that go on the same condition.
 type postponedMessage struct {
 	messageRef
+	condition
 	triedAt mail.Time
+	rank    int64 // see mailOrder.rank; it may have risen since
 }
 
-// messageRef identifies some recipients of a message that is not kept in memory.
-type messageRef struct {
-	id      mail.ID
-	to      []mail.Address
-	size    int64
-	isBlank bool // one of the recipients has no stored reply
+// condition decides whether a postponed message is sent when its turn comes.
+type condition struct {
+	readiness  readiness
+	isRejected bool
+	isRationed bool // its recipients were rejected at RCPT; see addressRation
+	isExpected bool // something suggests that those recipients are now accepted
+	isCostly   bool // the message is large, and has failed after DATA
 }
 
-func refTo(m *spool.Message, to []spool.Recipient) messageRef {
-	ref := messageRef{id: m.ID, size: m.Size}
-	for _, r := range to {
-		ref.to = append(ref.to, r.Address)
-		ref.isBlank = ref.isBlank || r.LastReply == mail.Reply{}
-	}
-	return ref
+type postponedHeap []postponedMessage
+
+func (h postponedHeap) Len() int      { return len(h) }
+func (h postponedHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+func (h *postponedHeap) Push(m any)   { *h = append(*h, m.(postponedMessage)) }
+
+func (h postponedHeap) Less(i, j int) bool {
+	a, b := &h[i], &h[j]
+	return cmp.Or(cmp.Compare(a.group(), b.group()), cmp.Compare(a.rank, b.rank), cmp.Compare(a.triedAt, b.triedAt), cmp.Compare(a.id, b.id)) < 0
 }
 
-// selectRecipients returns the recipients of m to emit now. It skips recipients that are not due, and postpones others.
-func (f *feeder) selectRecipients(m *spool.Message, to []spool.Recipient) []spool.Recipient {
-	o := &f.order
-	now := f.a.deps.Now()
-	first := to[:0]
-	var rest []spool.Recipient
-	for _, r := range to {
-		if r.Deferral.Scope == spool.ScopeRecipient && len(o.deferredUsers) < maxEvidence {
-			o.deferredUsers[r.Address] = true
-		}
-		switch {
-		case !f.a.isDue(m, &r, now):
-			f.a.results.recordWaiting(regularRetry(m, &r.Deferral), r.Deferral.EarlyAt)
-		case wasTried(r) || o.deferredUsers[r.Address]:
-			rest = append(rest, r)
-		default:
-			first = append(first, r)
-		}
-	}
-	switch triedAt, goesLast := f.rank(m, rest); {
-	case !goesLast:
-		return append(first, rest...)
-	case len(o.postponed) == maxPostponed:
-		f.a.status.recordRetryAt(0)
-	default:
-		o.postponed = append(o.postponed, postponedMessage{refTo(m, rest), triedAt})
-		o.isSorted = false
-	}
-	return first
+func (h *postponedHeap) Pop() any {
+	last := (*h)[len(*h)-1]
+	*h = (*h)[:len(*h)-1]
+	return last
 }
 
-// rank reports whether m is postponed for recipients that were tried or are in deferredUsers, and with which triedAt.
-func (f *feeder) rank(m *spool.Message, to []spool.Recipient) (triedAt mail.Time, goesLast bool) {
-	allUnknown := len(to) > 0
-	for _, r := range to {
-		isRejected := r.LastReply.Permanent()
-		allUnknown = allUnknown && isRejected && r.UnknownSince != 0
-		triedAt = max(triedAt, r.Deferral.At)
-		switch {
-		case !wasTried(r):
-			return 0, true
-		case r.LastReply.Temporary() && r.Deferral.Scope != spool.ScopeNone, r.Deferral.Interruptions >= postponeAfter,
-			isRejected && f.a.state.LastOutcome == spool.OutcomeLost && m.Attempts >= postponeAfter:
-			goesLast = true
-		}
+// group returns the first sort key. Within a readiness, rejected mail follows deferred mail.
+func (c *condition) group() int {
+	group := 2 * int(c.readiness)
+	if c.isRejected {
+		group++
 	}
-	if allUnknown {
-		return math.MaxInt64, true
-	}
-	return triedAt, goesLast
+	return group
 }
 
-// emitPostponed emits the postponed messages until there is new mail. It returns false if the attempt must end.
-func (f *feeder) emitPostponed() bool {
-	o := &f.order
-	if !o.isSorted {
-		slices.SortFunc(o.postponed, func(a, b postponedMessage) int {
-			return cmp.Or(cmp.Compare(a.triedAt, b.triedAt), cmp.Compare(a.id, b.id))
-		})
-		o.isSorted = true
+// rank returns the second sort key of m, which never falls. It is logarithmic in the number of failures, so that a
+// long queue is sorted again only a few times. The caller must hold o.mu.
+func (o *mailOrder) rank(m *postponedMessage) int64 {
+	if m.isRationed {
+		return max(m.rank, int64(o.retriedAt[m.to[0]]))
 	}
-	for len(o.postponed) > 0 {
-		m, to, ok := f.reread(o.postponed[0].messageRef)
-		if !ok || f.mustEnd() || !f.emitMessage(&m, to) {
-			return false
-		}
-		o.postponed = o.postponed[1:]
-		if len(o.postponed) > 0 && f.hasNewMail() {
-			break
+	rank := 0
+	if o.largeFailed {
+		rank = bits.Len64(uint64(m.size / largeMessage))
+	}
+	if m.readiness != untried {
+		return int64(rank)
+	}
+	level := func(p party) int { return bits.Len(uint(o.failures[p])) }
+	ofRecipients := level(party{recipient: m.to[0]})
+	for _, to := range m.to[1:] {
+		ofRecipients = min(ofRecipients, level(party{recipient: to}))
+	}
+	if m.account != "" {
+		rank += level(party{account: m.account})
+	}
+	return int64(rank + ofRecipients + level(party{sender: m.from}))
+}
+
+// blame counts a failure of m for some recipients. It reports whether that has changed the rank of m's account.
+func (o *mailOrder) blame(m *spool.Message, to []mail.Address, afterData bool) (movesAccount bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.failures == nil {
+		o.failures = map[party]int{}
+	}
+	count := func(p party) {
+		if len(o.failures) < maxEvidence || o.failures[p] > 0 {
+			o.failures[p]++
 		}
 	}
+	if afterData && m.Size >= largeMessage {
+		o.largeFailed = true
+	}
+	account := party{account: accountOf(m)}
+	if account.account != "" {
+		count(account)
+	}
+	count(party{sender: m.From})
+	for _, addr := range to {
+		count(party{recipient: addr})
+	}
+	return account.account != "" && bits.OnesCount(uint(o.failures[account])) == 1
+}
+
+// recordRetry lets other rejected addresses go before one that was retried at the given time.
+func (o *mailOrder) recordRetry(to mail.Address, at mail.Time) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.retriedAt == nil {
+		o.retriedAt = map[mail.Address]mail.Time{}
+	}
+	if len(o.retriedAt) < maxEvidence {
+		o.retriedAt[to] = max(o.retriedAt[to], at)
+	}
+}
+
+// invalidate makes the emitted jobs stale.
+func (o *mailOrder) invalidate() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.epoch++
+}
+
+// isNext reports whether no other mail must go before an untried message.
+func (o *mailOrder) isNext(m *spool.Message, to []spool.Recipient) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	hasUntried := len(o.postponed) > 0 && o.postponed[0].readiness == untried
+	if hasUntried || o.epoch > 0 {
+		return false
+	}
+	return o.failures == nil || o.rank(&postponedMessage{messageRef: refTo(m, to)}) == 0
+}
+
+// push adds a message, and reports whether there was room.
+func (o *mailOrder) push(m postponedMessage) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if len(o.postponed) == maxPostponed {
+		return false
+	}
+	m.rank = o.rank(&m)
+	heap.Push(&o.postponed, m)
 	return true
 }
 
-// abandonPostponed leaves the remaining postponed messages to the next attempt.
-func (f *feeder) abandonPostponed() {
-	for _, m := range f.order.postponed {
-		f.a.status.recordUnanswered(m.id)
+// pop removes the first message. It fails if there is none, or if open jobs must settle first, which isUndecided can
+// demand.
+func (o *mailOrder) pop(isUndecided func(*condition) bool) (_ postponedMessage, ok bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.open == 0 {
+		o.feederEpoch = o.epoch
+	}
+	for len(o.postponed) > 0 && o.feederEpoch == o.epoch {
+		first := &o.postponed[0]
+		if rank := o.rank(first); rank != first.rank {
+			first.rank = rank
+			heap.Fix(&o.postponed, 0)
+			continue
+		}
+		if o.open > 0 && isUndecided(&first.condition) {
+			break
+		}
+		return heap.Pop(&o.postponed).(postponedMessage), true
+	}
+	return postponedMessage{}, false
+}
+
+// count returns the numbers of postponed messages and of open jobs.
+func (o *mailOrder) count() (postponed, open int) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return len(o.postponed), o.open
+}
+
+// openJob records that the feeder emits j.
+func (o *mailOrder) openJob(j *job) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.open++
+	j.isOpen = true
+	j.epoch = o.feederEpoch
+	j.transfers.Store(o.transfers[j.msg.ID])
+	delete(o.transfers, j.msg.ID)
+}
+
+// closeJob records that j has a result, waits for another server, or was abandoned. Only the first call counts.
+func (o *mailOrder) closeJob(j *job) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !j.isOpen {
+		return
+	}
+	j.isOpen = false
+	if o.open--; o.open == 0 {
+		signal(o.settled)
 	}
 }
 
-// reread returns a message and ref's recipients, or none if there is nothing to do. ok is false after a read error.
-func (f *feeder) reread(ref messageRef) (m spool.Message, to []spool.Recipient, ok bool) {
-	a := f.a
-	isTried := func(to mail.Address) bool {
-		_, skips := a.scopes.skips(to, ref.size)
-		return !skips
+// recall reports whether j is stale, and if so keeps its number of transfers for the job that replaces it.
+func (o *mailOrder) recall(j *job) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !j.isOpen || j.epoch == o.epoch {
+		return false
 	}
-	if !ref.isBlank && !slices.ContainsFunc(ref.to, isTried) {
-		return m, nil, true
+	if n := j.transfers.Load(); n > 0 {
+		if o.transfers == nil {
+			o.transfers = map[mail.ID]int32{}
+		}
+		o.transfers[j.msg.ID] = n
 	}
-	var err error
-	for m = range a.deps.State.Messages(a.queue, ref.id-1, &err) {
-		break
-	}
-	if err = a.faults.ignoreDamaged(err); err != nil {
-		a.recordReadError(err)
-		return m, nil, false
-	}
-	if m.ID != ref.id || f.skipsStopped(&m) {
-		return m, nil, true
-	}
-	fillDeferrals(&m)
-	return m, slices.DeleteFunc(slices.Clone(m.To), func(r spool.Recipient) bool { return !slices.Contains(ref.to, r.Address) }), true
+	return true
 }

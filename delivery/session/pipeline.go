@@ -44,12 +44,12 @@ type pipeline struct {
 	onAnswered  func(*job)
 	recordLocal func(*job, []spool.RecipientResult)
 	onBodyError func(*job, error) // called if a body is unreadable before its transaction starts
-	onRemoved   func()            // called when a job leaves the tracker
+	onRemoved   func(*job)        // called when a job leaves the tracker
 	onProgress  func()            // called for each reply
 
-	isUnproven   func() bool                    // reports whether to send only one message at a time
-	nextProbe    func(last bool) mail.Address   // see serverState.nextProbe
-	onProbeReply func(mail.Address, mail.Reply) // receives the reply to a probe
+	isUnproven   func() bool                  // reports whether to send only one message at a time
+	nextProbe    func(last bool) mail.Address // see attempt.nextProbe
+	onProbeReply func(*job)                   // receives a probe with its replies
 
 	changed    chan struct{} // signals a new reply or a lost connection
 	readerDone chan struct{} // closed when readLoop returns
@@ -298,7 +298,7 @@ func (p *pipeline) completeJob(j *job) {
 	removed := p.tracker.advance(j)
 	p.mu.Unlock()
 	if removed {
-		p.onRemoved()
+		p.onRemoved(j)
 	}
 }
 
@@ -307,7 +307,7 @@ func (p *pipeline) removeJob(j *job) {
 	p.mu.Lock()
 	p.tracker.remove(j)
 	p.mu.Unlock()
-	p.onRemoved()
+	p.onRemoved(j)
 }
 
 func (p *pipeline) isFull() bool {

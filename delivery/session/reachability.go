@@ -88,7 +88,7 @@ func (a *attempt) reachability(n *progress) Reachability {
 	case r.Status != ReachReplied:
 	case n.sent > 0:
 		r.Status = ReachDelivered
-	case n.outcome().IsFailure() && !isDeferral:
+	case n.outcome().IsFailure() && !isDeferral, n.wasReset:
 		r.Status = ReachFailed
 	}
 	return r

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -15,28 +16,13 @@ const (
 	maxDeferredConns   = 20 // connections on which messages were only deferred
 )
 
-// reconnectPolicy decides whether a worker reconnects after losing its connection. It does no I/O.
+// reconnectPolicy decides whether a worker reconnects after a loss that the errorBudget does not cover. It does no I/O.
 //
 // If a connection removed mail from the queue, the worker always reconnects immediately, because some servers
-// accept only one message per connection. Unproductive connections are retried a limited number of times, so that
-// one message that makes the server disconnect does not block the others. If the server disconnects on every
-// message, the queue waits for its next retry.
+// accept only one message per connection. Unproductive connections are retried a limited number of times.
 type reconnectPolicy struct {
 	unanswered int
 	deferred   int
-	wasReset   bool
-}
-
-// forgiveReset reports whether a reset is the first since mail left the queue, which does not count as a failure.
-// completed is as in shouldReconnect.
-func (p *reconnectPolicy) forgiveReset(completed int64) bool {
-	if completed > 0 {
-		*p = reconnectPolicy{}
-		return true
-	}
-	isFirst := !p.wasReset
-	p.wasReset = true
-	return isFirst
 }
 
 // shouldReconnect records the outcome of a lost connection and reports whether to open another. answered is the
@@ -131,15 +117,14 @@ func (w *worker) recordPartialReplies(c *conn, cause error) {
 		}
 		n := len(j.to)
 		if w.recordReplies(j, c); len(j.to) < n && w.tracker.advance(j) {
-			w.feeder.jobDone()
+			w.feeder.jobDone(j)
 		}
 	}
 }
 
-// handleConnLost handles a lost connection and reports whether to reconnect. After one reset, the mail continues in
-// order. Otherwise the message that the server was processing is deferred, so that its record shows the failure and
-// other messages can proceed. Later messages count as not attempted. If the server disconnected between two messages,
-// none is deferred.
+// handleConnLost handles a lost connection and reports whether to reconnect. The message that the server was processing
+// is deferred first, so that other mail goes before it even if the next connection fails. Later messages count as not
+// attempted. If the server disconnected between two messages, none is deferred.
 func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	a := w.a
 	reason := smtpclient.Printable("connection lost: "+err.Error(), spool.MaxReplyTextBytes)
@@ -152,39 +137,61 @@ func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	}
 	answered, completed := c.answered.Load(), c.completed.Load()
 	j := w.tracker.first(jobInFlight)
-	wasCutOff := j != nil && closeErr == nil && j.mail.Code != 0
-	mayHaveArrived := wasCutOff && j.isUnconfirmed()
-	timedOut := c.Watchdog.Fired() && completed == 0
-	isReset := closeErr == nil && !mayHaveArrived && !timedOut && !errors.As(err, new(*smtpclient.ProtocolError))
 	failsOver := completed == 0 && w.canFailOver(c)
-	if isReset && !failsOver && a.req.ATRN == nil && !a.isHalted() && w.reconnect.forgiveReset(completed) {
-		w.noChunking = w.noChunking || completed == 0 // so that a second reset shows whether the message was sent
-		return true
+	concernsMessage := false // and not the route
+	if j != nil && isCutOff(j, answered, closeErr != nil) {
+		hangs := c.Watchdog.Fired() && completed == 0 && j.stageReached() < replyclass.EndOfData
+		w.deferCutOff(j, c, reason, closeErr == nil && j.isUnconfirmed(), failsOver)
+		hasBudget := a.schedulesRoutes() || a.queue.IsOutbound()
+		concernsMessage = hasBudget && !hangs
 	}
-	isAffected := answered == 0 || wasCutOff
-	isRateLimited := closeErr != nil && answered == 0 && j != nil && j.mail.Code == 0 && a.scopes.isRateLimited(closeErr.reply)
-	if j != nil && isAffected && !isRateLimited {
-		results, recipients := a.scopes.interrupted(j, reason, mayHaveArrived), j.to
-		j.clearDeferrals(results)
-		if j.to = nil; failsOver && !mayHaveArrived {
-			j.holdDeferrals(recipients, results, c.Host)
-		} else {
-			a.results.record(j, results, c.Host)
-		}
-		if w.tracker.advance(j) {
-			w.feeder.jobDone()
-		}
+	isLost := a.budget.isThrottled()
+	reconnect = !isLost
+	if !concernsMessage {
+		reconnect = w.reconnect.shouldReconnect(answered, completed, c.Watchdog.Fired())
+		isLost = answered == 0 || !reconnect
 	}
-	reconnect = w.reconnect.shouldReconnect(answered, completed, c.Watchdog.Fired()) && !isRateLimited
 	if failsOver {
 		w.failOver(c)
 		reconnect = true
 	}
 	a.status.update(func(n *progress) {
-		if n.connLost = answered == 0 || !reconnect; n.connLost {
+		n.connLost = isLost
+		n.wasReset = n.wasReset || closeErr == nil
+		if isLost || concernsMessage {
 			n.reason, n.isError = reason, true
 			n.remote, n.banner = c.Remote.String(), c.Banner
 		}
 	})
 	return reconnect
+}
+
+// isCutOff reports whether the loss of a connection counts as a failure of j, the first job in flight. A 421 reply after
+// other messages may be a limit per connection, which a new connection tests unless that would repeat a costly transfer.
+func isCutOff(j *job, answered int64, is421 bool) bool {
+	isCostly := j.msg.Size >= largeMessage || wasTried(j.to[0])
+	switch {
+	case answered == 0:
+		return true
+	case is421:
+		return isCostly && j.hasData && j.numAccepted() > 0
+	}
+	return j.mail.Code != 0 || j.stageReached() == replyclass.EndOfData
+}
+
+// deferCutOff defers a job during which the connection was lost, or holds it for the next server.
+func (w *worker) deferCutOff(j *job, c *conn, reason string, mayHaveArrived, failsOver bool) {
+	results, recipients := w.a.scopes.interrupted(j, c, reason, mayHaveArrived), j.to
+	j.reset() // its replies are no evidence, and may belong to recipients that have their results
+	w.countResults(j, results, c, failure{isDeferral: true, isCutOff: true})
+	j.clearDeferrals(results)
+	j.to = nil
+	if failsOver && !mayHaveArrived {
+		w.holdDeferrals(j, recipients, results, c.Host)
+	} else {
+		w.a.results.record(j, results, c.Host)
+	}
+	if w.tracker.advance(j) {
+		w.feeder.jobDone(j)
+	}
 }

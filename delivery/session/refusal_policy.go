@@ -45,9 +45,10 @@ func (rp *refusalPolicy) isUnproven(c *conn) bool {
 }
 
 // apply turns rejections that are the server's fault into deferrals, so that the mail stays queued as if the server
-// were down. Rejections that cannot be decided yet are moved to serverState.pending and omitted from the results.
-// decided[i] belongs to recipients[i].
-func (rp *refusalPolicy) apply(j *job, c *conn, results []spool.RecipientResult) (decided []spool.RecipientResult, recipients []spool.Recipient) {
+// were down. Rejections that wait for a probe or for evidence are moved to serverState.pending and omitted from the
+// results. decided[i] belongs to recipients[i].
+func (rp *refusalPolicy) apply(j *job, results []spool.RecipientResult, needs evidence, canFailOver bool) (decided []spool.RecipientResult, recipients []spool.Recipient) {
+	c := needs.conn
 	if c.isFallback { // its replies say nothing about the route's server
 		return deferFailures(results), j.to
 	}
@@ -69,50 +70,83 @@ func (rp *refusalPolicy) apply(j *job, c *conn, results []spool.RecipientResult)
 		} else {
 			st.recordAccepted(c.server(), rr.Address)
 		}
-		rp.cacheRecipient(rr)
+		rp.cacheRecipient(rr.Address, rr.Reply)
+		delete(st.rejected, rr.Address)
 	}
+	rp.confirm(acceptanceIn(j, results), c, j.began)
 	for i, rr := range results {
-		ref := refusal{job: &job{msg: j.msg, batches: j.batches}, stage: j.stage(i), multiRecipient: j.numAccepted() > 1 && !c.LMTP, lmtp: c.LMTP, result: rr, server: c.server(), host: c.Host}
 		if rr.Status == spool.Deferred && replyclass.IsRelayDenied(rr.Reply) {
-			st.recordFault(&ref, replyclass.RelayDenied, rp.plan.routeChangedAt())
+			st.recordFault(rp.newRefusal(j, i, rr, needs), replyclass.RelayDenied, rp.plan.routeChangedAt())
 		}
 		if rr.Status == spool.Failed {
-			if ref.unknownUser = rp.isUnknownUser(ref.stage, rr.Reply); ref.unknownUser {
-				ref.history = rp.acceptance(rr.Address)
-			}
-			if !rp.decide(&ref, false) {
-				st.pending = append(st.pending, ref)
+			r := rp.newRefusal(j, i, rr, needs)
+			r.decidedAt = st.version
+			rp.decide(r, false)
+			failsOver := canFailOver && r.result.Status == spool.Deferred
+			needsEvidence := rp.queue.IsAccount() && !failsOver
+			if !r.isDecided || needsEvidence {
+				st.pending = append(st.pending, r)
 				continue
 			}
-			rr = ref.result
-			if rr.Status == spool.Deferred && (ref.multiRecipient || j.batches > 0) && rp.isLateRejection(&ref) {
-				rr.Deferral.LateRejections = min(ref.nextLateCount(), MaxSplitTransmissions)
-				rr.Reply.Text = formatLatePrefix(rr.Deferral.LateRejections) + rr.Reply.Text
-			}
+			rp.conclude(r)
+			rr = r.result
 		}
 		decided, recipients = append(decided, rr), append(recipients, j.to[i])
 	}
 	return decided, recipients
 }
 
-// decide sets the delivery status of a refused recipient. It returns false if the decision must wait for a probe,
-// which never happens if final is set. The caller must hold serverState.mu.
-func (rp *refusalPolicy) decide(r *refusal, final bool) bool {
+// newRefusal describes the refusal of recipient i. The caller must hold serverState.mu.
+func (rp *refusalPolicy) newRefusal(j *job, i int, rr spool.RecipientResult, needs evidence) *refusal {
+	c, st := needs.conn, &rp.serverState
+	r := &refusal{job: &job{msg: j.msg, batches: j.batches}, stage: j.stage(i), result: rr, evidence: needs,
+		multiRecipient: j.numAccepted() > 1 && !c.LMTP, lmtp: c.LMTP, server: c.server(), host: c.Host}
+	r.at = rp.now()
+	r.isLate = rp.isLateRejection(r)
+	if r.unknownUser = rp.isUnknownUser(r.stage, rr.Reply); r.unknownUser {
+		r.history = rp.acceptance(rr.Address)
+	}
+	if isRejectedAddress(&rr.Deferral) {
+		r.witness = rp.witness(r.server, rr.Address)
+		r.namesUnknownUser = replyclass.IsUnknownUser(rr.Reply)
+		if st.rejected == nil || len(st.rejected) >= MaxPendingRefusals {
+			st.rejected = map[mail.Address]*refusal{}
+		}
+		st.rejected[rr.Address] = r
+	}
+	return r
+}
+
+// decide sets the delivery status that a refusal's reply and history allow, unless that must wait for a probe, which
+// never happens if final is set. The caller must hold serverState.mu.
+func (rp *refusalPolicy) decide(r *refusal, final bool) {
 	var decision replyclass.Decision
-	if r.unknownUser {
+	switch {
+	case r.isDecided:
+		return
+	case r.unknownUser:
 		decision = rp.decideUnknownUser(r, final)
-	} else {
+	default:
 		decision = rp.decideOther(r)
 	}
-	switch {
-	case decision == replyclass.Undecided && !final:
-		return false
-	case decision != replyclass.Bounce:
+	r.isDecided = decision != replyclass.Undecided || final
+	if r.isDecided && decision != replyclass.Bounce {
 		r.result.Status = spool.Deferred
-	case r.stage == replyclass.Rcpt && replyclass.IsUnknownUser(r.result.Reply):
-		rp.cacheRecipient(r.result)
 	}
-	return true
+}
+
+// conclude prepares the result of a refusal whose status is final. The caller must hold serverState.mu.
+func (rp *refusalPolicy) conclude(r *refusal) {
+	rr := &r.result
+	isGroup := r.multiRecipient || r.job.batches > 0
+	switch {
+	case rr.Status == spool.Deferred && isGroup && r.isLate:
+		rr.Deferral.LateRejections = min(r.nextLateCount(), MaxSplitTransmissions)
+		rr.Reply.Text = formatLatePrefix(rr.Deferral.LateRejections) + rr.Reply.Text
+	case rr.Status == spool.Failed && r.namesUnknownUser && rp.cachesRecipients():
+		rp.cacheRecipient(rr.Address, mail.Reply{})
+		rp.serverState.suspect(probe{r.server, rr.Address})
+	}
 }
 
 // decideOther judges a permanent refusal that is not about an unknown user.
@@ -122,8 +156,8 @@ func (rp *refusalPolicy) decideOther(r *refusal) replyclass.Decision {
 	if rp.queue.IsOutbound() && isAuthFailure(r.result.Reply) { // only the operator can correct the smarthost login
 		return replyclass.Defer
 	}
-	if decision == replyclass.Defer && expired && rp.serverState.lastSuccess > rp.now().Add(-recentSuccessWindow) {
-		decision = replyclass.Bounce // the server accepts other mail, and forged mail would fill the queue
+	if decision == replyclass.Defer && expired && rp.acceptsOtherMail() {
+		decision = replyclass.Bounce // forged mail would fill the queue
 	}
 	if decision == replyclass.Bounce && rp.isAmbiguous(r) {
 		return replyclass.Defer // the next attempt splits the recipients
@@ -131,58 +165,86 @@ func (rp *refusalPolicy) decideOther(r *refusal) replyclass.Decision {
 	return decision
 }
 
+func (rp *refusalPolicy) acceptsOtherMail() bool {
+	return rp.serverState.lastSuccess > rp.now().Add(-recentSuccessWindow)
+}
+
 // isAuthFailure reports whether a reply demands or refuses authentication (RFC 4954 section 6).
 func isAuthFailure(r mail.Reply) bool {
 	return slices.Contains([]int{530, 534, 535, 538}, r.Code) || r.Status == mail.Status{5, 7, 8}
 }
 
-// cacheRecipient records the reply of a customer's server in the recipient cache, if the account has filtering
-// enabled.
-func (rp *refusalPolicy) cacheRecipient(r spool.RecipientResult) {
-	if rp.recipientCache != nil && rp.plan.routes != nil && rp.plan.routes.account != nil && rp.plan.routes.account.Filtered {
-		rp.recipientCache.RecordPush(rp.queue.Login(), r.Address, r.Reply)
+// cachesRecipients reports whether the account has filtering enabled, which uses the recipient cache.
+func (rp *refusalPolicy) cachesRecipients() bool {
+	return rp.recipientCache != nil && rp.plan.routes != nil && rp.plan.routes.account != nil && rp.plan.routes.account.Filtered
+}
+
+func (rp *refusalPolicy) cacheRecipient(to mail.Address, reply mail.Reply) {
+	if rp.cachesRecipients() {
+		rp.recipientCache.RecordPush(rp.queue.Login(), to, reply)
 	}
 }
 
 // isRetryExpired reports whether m has been retried for unexplainedRetryPeriod. It checks the number of attempts as
-// well as the age, because the customer may have been offline.
+// well as the age, because the customer may have been offline. The regular retries that a rejected message has skipped
+// count too.
 func (rp *refusalPolicy) isRetryExpired(m *spool.Message) bool {
-	return rp.now() > m.Arrived.Add(unexplainedRetryPeriod) && time.Duration(m.Attempts)*rp.settings.Retry > unexplainedRetryPeriod/2
-}
-
-// handleProbeReply records the reply to a probe and reports the refusals that waited for it.
-func (a *attempt) handleProbeReply(c *conn, to mail.Address, r mail.Reply) {
-	if c.LMTP && to.IsOffice() && replyclass.IsUnknownUser(r) {
-		r = mail.Reply{} // a mailbox server need not have a postmaster, so this proves nothing
+	if rp.now() <= m.Arrived.Add(unexplainedRetryPeriod) {
+		return false
 	}
-	st := &a.policy.serverState
-	st.mu.Lock()
-	st.recordProbe(probe{c.server(), to}, r)
-	st.mu.Unlock()
-	a.resolvePending(false)
+	firstRound := 0
+	for i := range m.To {
+		firstRound = max(firstRound, m.To[i].Deferral.History.FirstRound)
+	}
+	attempts := m.Attempts
+	if firstRound > 0 {
+		attempts = max(attempts, rp.serverState.route.Refusals.Rounds-firstRound)
+	}
+	return time.Duration(attempts)*rp.settings.Retry > unexplainedRetryPeriod/2
 }
 
 // decidePending removes and returns the pending refusals that can be decided now, or all of them if final is set.
-func (rp *refusalPolicy) decidePending(final bool) []refusal {
+// isIsolated is as in requireEvidence.
+func (rp *refusalPolicy) decidePending(final, isIsolated bool) (decided []*refusal) {
 	st := &rp.serverState
 	st.mu.Lock()
-	pending := st.pending
-	st.pending = nil
-	var decided []refusal
-	for _, r := range pending {
-		if rp.decide(&r, final) {
-			decided = append(decided, r)
-		} else {
-			st.pending = append(st.pending, r)
-		}
+	defer st.mu.Unlock()
+	if isIsolated { // with several connections, an acceptance can end the count without confirming every rejection
+		unconfirmed := slices.DeleteFunc(slices.Clone(st.pending), func(r *refusal) bool { return r.isConfirmed || r.isInferred })
+		isIsolated = countMessages(unconfirmed) < faultThreshold
 	}
-	st.mu.Unlock()
+	excess := len(st.pending) - maxUnconfirmed
+	st.pending = slices.DeleteFunc(st.pending, func(r *refusal) bool {
+		mustEnd := final || excess > 0
+		excess--
+		if mustEnd || r.decidedAt != st.version {
+			r.decidedAt = st.version
+			rp.decide(r, mustEnd)
+		}
+		awaitsEvidence := rp.queue.IsAccount() && !r.isConfirmed && !mustEnd
+		if !r.isDecided || awaitsEvidence {
+			return false
+		}
+		if rp.queue.IsAccount() {
+			rp.requireEvidence(r, isIsolated)
+		}
+		rp.conclude(r)
+		if !r.isInferred || r.result.Status == spool.Failed {
+			decided = append(decided, r)
+		}
+		return true
+	})
 	return decided
 }
 
-// resolvePending reports the pending refusals that can be decided now. With final set, the others are deferred.
+// resolvePending reports the pending refusals that can be decided now. final means that the attempt has ended.
 func (a *attempt) resolvePending(final bool) {
-	decided := a.policy.decidePending(final)
+	isIsolated := false
+	if final {
+		hasUntried := a.interrupted || a.budget.hasLeftUntried() || a.status.snapshot().firstUnanswered != 0
+		isIsolated = !hasUntried && a.refusals.snapshot().Rejected < faultThreshold
+	}
+	decided := a.policy.decidePending(final, isIsolated)
 	for len(decided) > 0 { // group the results by message, so that they count as one attempt
 		ref, results := decided[0], []spool.RecipientResult(nil)
 		for len(decided) > 0 && decided[0].job.msg.ID == ref.job.msg.ID && decided[0].host == ref.host {
@@ -197,17 +259,4 @@ func (a *attempt) resolvePending(final bool) {
 // postmaster or abuse was accepted, since they exist even on a server without users.
 func (rp *refusalPolicy) isSuccessInconclusive() bool {
 	return rp.plan.routes != nil && (rp.plan.atrn != nil || rp.plan.routes.isStale() || rp.serverState.acceptingServer == "")
-}
-
-// stage returns the SMTP stage that determined the result for recipient i of an answered job.
-func (j *job) stage(i int) replyclass.Stage {
-	switch {
-	case !j.mail.Positive():
-		return replyclass.Mail
-	case !j.rcpt[i].Positive():
-		return replyclass.Rcpt
-	case j.finalReply(i).Code != 0:
-		return replyclass.EndOfData
-	}
-	return replyclass.Data
 }

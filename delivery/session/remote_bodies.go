@@ -194,13 +194,13 @@ func (l *remoteLoader) prefetchQueue(id mail.ID) {
 	}
 	a := l.f.a
 	var bodies []spool.BodyID
-	count, size, now := 0, int64(0), a.deps.Now()
+	count, size := 0, int64(0)
 	for m := range a.deps.State.Messages(a.queue, id-1, new(error)) { // the feeder reports errors when it gets there
 		if count < prefetchMessages/2 && size < prefetchBytes/2 {
 			l.refillAt = m.ID + 1
 		}
 		fillDeferrals(&m)
-		isDue := slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return a.isDue(&m, &r, now) })
+		isDue := slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return a.rules.readiness(&m, &r) <= optional })
 		if m.ID > l.prefetchedTo && m.Hold == nil && isDue {
 			bodies, l.prefetchedTo = append(bodies, m.Body), m.ID
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"time"
 
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -28,8 +29,8 @@ type resultRecorder struct {
 	control  *control
 	reporter *resultReporter
 
-	cause           spool.Cause
-	schedulesRoutes bool // see Session.schedulesRoutes
+	cause         spool.Cause
+	scheduleRetry func(m *spool.Message, r *spool.RecipientResult, isExtra bool, minDelay time.Duration) mail.Time
 }
 
 func (rec *resultRecorder) recordAll(j *job, reply mail.Reply) {
@@ -70,6 +71,8 @@ func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remot
 			rec.mailLog.Deferred(&entry, r.RetryAt.Std())
 		case spool.Failed:
 			isError = true
+			rr.Deferral = spool.Deferral{}
+			rr.StartsGrace = false
 			rec.mailLog.Failed(&entry)
 		}
 	}
@@ -123,11 +126,13 @@ func (rec *resultRecorder) deferRemote(j *job, err error) {
 		return
 	}
 	reply := mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: fault}
-	for _, r := range j.to {
+	results := j.uniformResults(spool.Deferred, reply)
+	for i, r := range j.to {
+		results[i].Deferral.History = r.Deferral.History
 		rec.count(spool.Deferred)
 		rec.mailLog.Deferred(&metric.Delivery{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: r.Address, Reply: reply, Delay: now.Sub(j.msg.Arrived)}, retryAt.Std())
 	}
-	rec.reporter.report(spool.Result{ID: j.msg.ID, To: j.uniformResults(spool.Deferred, reply), IsExtra: rec.cause == spool.CauseFastRetry})
+	rec.reporter.report(spool.Result{ID: j.msg.ID, To: results, IsExtra: rec.cause == spool.CauseFastRetry})
 }
 
 // recordStoreFault records in the session status that a message stays queued because of the object store. It returns

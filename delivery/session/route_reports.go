@@ -106,7 +106,7 @@ func (rs *routeSet) endAttempts(routes []*route) {
 			rs.isProven = true
 		}
 		st := &a.policy.serverState
-		rejection, isChanged := st.problemUpdate(a.plan.routeChangedAt())
+		rejection, isChanged := st.problemUpdate(a.plan.routeChangedAt(), a.refusals.alert())
 		switch {
 		case rejection != nil:
 			report.HasProblem = true
@@ -157,6 +157,8 @@ func (rs *routeSet) addAttempts(f *spool.Finish) {
 			}
 			f.Progress = cmp.Or(f.Progress, a.Progress) // that of mailboxes is zero
 		}
+	case rs.s.req.ATRN != nil && len(rs.ended) > 0:
+		f.Progress.Refusals = rs.ended[0].Progress.Refusals
 	}
 }
 

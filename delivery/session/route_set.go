@@ -245,6 +245,15 @@ func (rs *routeSet) stateOf(r *route) spool.RouteState {
 	return state
 }
 
+// lastLogin returns the time of the last login that was not debounced, which may have occurred during the session.
+func (rs *routeSet) lastLogin(cause spool.Cause) mail.Time {
+	if rs.isSplit && cause == spool.CauseLogin {
+		q, _, _ := rs.s.deps.State.Queue(rs.s.queue)
+		rs.queue.LastLoginTrigger = q.LastLoginTrigger
+	}
+	return rs.queue.LastLoginTrigger
+}
+
 // causeFor returns why a route without an attempt needs one now, or spool.CauseNone if it does not.
 func (rs *routeSet) causeFor(r *route, state *spool.RouteState) spool.Cause {
 	cause := rs.s.claimResult.Cause
@@ -312,6 +321,7 @@ func (rs *routeSet) prepare(r *route) bool {
 	}
 	r.attempt = rs.s.newAttempt(r.key, state, cause)
 	hasOlderWork := state.IsDue(rs.checkedAt) || state.HasSkipped || state.Failures > 0 || state.LastAttempt == 0
+	hasOlderWork = hasOlderWork || state.Refusals.Rounds > 0 // new mail may show that a rejected address works
 	switch {
 	case !rs.retriesRoutes(), rs.scannedAt != 0 && !isLate: // no older mail has been skipped or requeued
 		r.attempt.after = r.first - 1

@@ -82,6 +82,8 @@ func (p *pipeline) sendBDAT(j *job, r bodyReader) error {
 
 func (p *pipeline) writeBody(j *job, r bodyReader, w interface{ Write([]byte) (int, error) }) error {
 	p.c.Trace.RecordData(j.size())
+	j.transfers.Add(1)
+	j.hasData = true
 	if j.size() == 0 {
 		p.markSent(j)
 		return nil

@@ -11,6 +11,8 @@ import (
 const (
 	// MaxPendingRefusals is how many refusals may wait for a probe before it is sent ahead of the remaining mail.
 	MaxPendingRefusals = 100
+	// maxUnconfirmed is how many may wait for evidence. The mail of earlier ones stays queued.
+	maxUnconfirmed = 1000
 	// maxEvidence limits the accepted recipients and the probe replies that a session remembers.
 	maxEvidence = 10_000
 	// MaxTries is the number of attempts after which an unexplained refusal from a working server is final.
@@ -20,7 +22,7 @@ const (
 	maxConsecutiveBounces = 3
 	// maxSiblingProbes is how many further domains are probed at a server that does not know the first one.
 	maxSiblingProbes = 3
-	// dataRefusalThreshold is how many messages a server must refuse after DATA before the fault counts as the server's.
+	// dataRefusalThreshold is how many messages a smarthost must refuse after DATA to raise the alert.
 	dataRefusalThreshold = 3
 )
 
@@ -39,7 +41,10 @@ type serverState struct {
 	accepted           map[serverDomain]mail.Address // the last ordinary recipient accepted for each server and domain
 	probes             map[probe]mail.Reply          // the reply is zero if it never arrived or proves nothing
 	probeAccepted      bool                          // a probe, or mail for postmaster or abuse, was accepted
-	pending            []refusal                     // refusals that are waiting for a probe
+	pending            []*refusal                    // refusals that are waiting for a probe or for evidence
+	rejected           map[mail.Address]*refusal     // the latest rejections at RCPT
+	suspects           []probe                       // addresses whose mail has bounced as for an unknown user
+	version            int                           // increases with each change of accepted or probes
 	consecutiveRefused int                           // messages refused for their sender or content, with none accepted
 	lastRefusedID      mail.ID                       // the last message counted in consecutiveRefused
 
@@ -81,6 +86,19 @@ type refusal struct {
 
 	unknownUser bool             // see refusalPolicy.isUnknownUser
 	history     spool.Acceptance // set only if unknownUser is true
+
+	namesUnknownUser bool // the reply to RCPT says so unambiguously
+	isLate           bool // see refusalPolicy.isLateRejection
+	isInferred       bool // see refusalPolicy.inferRejection
+
+	isDecided bool // result has the status that the reply and the history allow
+	decidedAt int  // serverState.version at the last call of refusalPolicy.decide
+	evidence
+}
+
+func (r *refusal) class() replyclass.Class {
+	class, _ := replyclass.Rejection{Stage: r.stage, Reply: r.result.Reply}.Classify()
+	return class
 }
 
 func (r *refusal) domain() mail.Domain { return r.result.Address.Domain() }
@@ -92,7 +110,7 @@ func (r *refusal) storedRecipient() spool.Recipient {
 // probe returns the probe that decides the refusal: for an unknown user the domain's last accepted
 // recipient, otherwise the postmaster, whom every server must accept (RFC 5321 section 4.5.1).
 func (r *refusal) probe() probe {
-	if last := r.history.Last; last != "" && !last.NeedsUTF8() && !isUnsafeAddress(last) {
+	if last := r.history.Last; canProbe(last) {
 		return probe{r.server, last}
 	}
 	return probe{r.server, postmasterOf(r.domain())}
@@ -127,6 +145,7 @@ func (st *serverState) recordAccepted(server string, to mail.Address) {
 	if len(st.accepted) >= maxEvidence {
 		clear(st.accepted)
 	}
+	st.version++
 	st.acceptingServer, st.accepted[serverDomain{server, to.Domain()}] = server, to
 }
 
@@ -135,6 +154,7 @@ func (st *serverState) recordProbe(p probe, reply mail.Reply) {
 	if len(st.probes) >= maxEvidence {
 		clear(st.probes)
 	}
+	st.version++
 	st.probes[p] = reply
 	st.probeAccepted = st.probeAccepted || reply.Positive()
 	st.faultConfirmed = st.faultConfirmed || st.fault != nil && p.to.IsOffice() && rejectsDomain(reply)
@@ -211,6 +231,9 @@ func (st *serverState) recordFault(r *refusal, class replyclass.Class, changed m
 	if st.lastSuccess > changed && (m.Arrived < st.lastSuccess || forged) {
 		return
 	}
+	if r.stage >= replyclass.Data && m.Queue.IsAccount() { // see refusalCount.alert
+		return
+	}
 	st.fault, st.faultClass = r, class
 	if r.stage >= replyclass.Data {
 		st.dataRefusals++
@@ -229,8 +252,14 @@ func (st *serverState) nextProbe(server string, last bool) mail.Address {
 		return ""
 	}
 	for i := range st.pending {
-		if r := &st.pending[i]; r.server == server && !st.wasProbed(r) {
+		if r := st.pending[i]; r.server == server && !r.isDecided && !st.wasProbed(r) {
 			return r.probe().to
+		}
+	}
+	for _, r := range st.pending {
+		needsWitness := r.server == server && r.witness != "" && !r.isConfirmed
+		if needsWitness && !st.probes[probe{server, r.witness}].Permanent() {
+			return r.witness
 		}
 	}
 	fault := st.fault
@@ -268,7 +297,13 @@ func (st *serverState) isProblemStale(changed mail.Time) bool {
 	return st.problem != nil && st.problem.Since < changed
 }
 
-// refusesAll reports whether the server refuses all mail. Its queue then waits like that of a server that is down.
+// refusesEnvelopes reports whether the server refuses all mail before DATA. Its queue then waits like that of a server
+// that is down.
+func (st *serverState) refusesEnvelopes() bool {
+	return st.refusesAll() && st.fault.stage < replyclass.Data
+}
+
+// refusesAll reports whether the server refuses all mail.
 func (st *serverState) refusesAll() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -276,13 +311,19 @@ func (st *serverState) refusesAll() bool {
 }
 
 // problemUpdate returns the delivery problem to store, or nil if the server works again. ok is false if the stored
-// record needs no update.
-func (st *serverState) problemUpdate(changed mail.Time) (rejection *spool.Rejection, ok bool) {
+// record needs no update. alert is the result of refusalCount.alert.
+func (st *serverState) problemUpdate(changed mail.Time, alert *refusal) (rejection *spool.Rejection, ok bool) {
 	switch {
 	case st.refusesAll():
 		rejection = &spool.Rejection{Category: uint8(st.faultClass), Reply: st.fault.result.Reply, Remote: st.fault.server}
 	case st.noUsers != nil && st.acceptingServer == "":
 		rejection = st.noUsers
+	case alert != nil && st.acceptingServer == "":
+		class := alert.class()
+		if class < replyclass.AuthRequired {
+			class = replyclass.AllMail
+		}
+		rejection = &spool.Rejection{Category: uint8(class), Reply: alert.result.Reply, Remote: alert.server}
 	default:
 		return nil, st.problem != nil && (st.acceptingServer != "" || st.probeAccepted)
 	}

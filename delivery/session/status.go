@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -19,8 +20,10 @@ type status struct {
 type progress struct {
 	sent            int // number of recipients delivered
 	answered        int
-	failed          bool // a route could not be used
-	connLost        bool // a connection broke
+	failed          bool                     // a route could not be used
+	connLost        bool                     // a connection broke
+	wasReset        bool                     // one ended without a reply, even if only its message was deferred
+	mainError       *smtpclient.ConnectError // why the main route is unreachable, if mail waits for it after the fallback
 	remote          string
 	banner          string
 	reason          string

@@ -45,16 +45,6 @@ func (rp *refusalPolicy) isUnknownUser(stage replyclass.Stage, reply mail.Reply)
 	return class == replyclass.Recipient
 }
 
-// hasUnknownUser reports whether any result of an answered job is an unknown user.
-func (rp *refusalPolicy) hasUnknownUser(j *job, results []spool.RecipientResult) bool {
-	for i := range results {
-		if results[i].Status == spool.Failed && rp.isUnknownUser(j.stage(i), results[i].Reply) {
-			return true
-		}
-	}
-	return false
-}
-
 // acceptance reads a recipient's delivery history. If that fails, it assumes the history that defers longest.
 func (rp *refusalPolicy) acceptance(to mail.Address) spool.Acceptance {
 	a, err := rp.state.Acceptance(rp.queue, to, rp.now())
@@ -78,14 +68,15 @@ func (rp *refusalPolicy) decideUnknownUser(r *refusal, final bool) replyclass.De
 	if first {
 		since = now
 	}
+	r.result.StartsGrace = first
 	isOtherUser := func(a mail.Address) bool {
 		return a != "" && !a.IsOffice() && !strings.EqualFold(string(a), string(r.result.Address))
 	}
 	inSession, p := st.accepted[serverDomain{r.server, r.domain()}], r.probe()
-	canProbe := r.stage == replyclass.Rcpt // a server that checks recipients after DATA accepts every probe
+	trustsProbes := r.stage == replyclass.Rcpt // a server that checks recipients after DATA accepts every probe
 	acceptsOthers := isOtherUser(inSession) ||
 		!first && isOtherUser(r.history.Last) && r.history.LastAt >= since ||
-		canProbe && isOtherUser(p.to) && st.probes[p].Positive()
+		trustsProbes && isOtherUser(p.to) && st.probes[p].Positive()
 
 	period, reason := gracePeriod(acceptsOthers, r.history.Known)
 	until := since.Add(period)
@@ -93,15 +84,14 @@ func (rp *refusalPolicy) decideUnknownUser(r *refusal, final bool) replyclass.De
 	case rp.isAmbiguous(r):
 	case now >= until:
 		return replyclass.Bounce
-	case !acceptsOthers && canProbe && !final && !st.wasProbed(r):
+	case !acceptsOthers && trustsProbes && !final && !st.wasProbed(r):
 		return replyclass.Undecided
 	default:
-		if !acceptsOthers && canProbe {
+		if !acceptsOthers && trustsProbes {
 			rp.checkUsers(r, !first && st.lastSuccess < since)
 		}
 		r.result.Reply.Text = withDeadline(r.result.Reply.Text, reason, until)
 	}
-	r.result.StartsGrace = first
 	return replyclass.Defer
 }
 

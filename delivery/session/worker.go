@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"slices"
 	"sync"
 
 	"bsmtpd/mail"
@@ -114,10 +113,10 @@ func (w *worker) releaseJobs() {
 		j := w.tracker.jobs[0]
 		w.tracker.remove(j)
 		if w.reportDeferrals(j) {
-			w.feeder.jobDone()
+			w.feeder.jobDone(j)
 		} else if reply, ok := w.a.hopFailure(); ok && len(j.to) > 0 {
 			w.a.results.recordAll(j, reply)
-			w.feeder.jobDone()
+			w.feeder.jobDone(j)
 		} else {
 			w.feeder.abandonJob(j)
 		}
@@ -158,6 +157,9 @@ func (w *worker) take(j *job) bool {
 func (w *worker) run(c *conn) {
 	a := w.a
 	for w.awaitWork() {
+		if c == nil && w.returnStaleJobs() {
+			continue
+		}
 		if c == nil {
 			var connErr *smtpclient.ConnectError
 			if a.trackDial(func() { c, connErr = a.connect(smtptrace.NewContext(a.control.dialCtx, w.trace), w.target) }); connErr != nil {
@@ -212,76 +214,51 @@ func (w *worker) push(c *conn) error {
 		onAnswered:   func(j *job) { w.recordReplies(j, c) },
 		onRemoved:    w.feeder.jobDone,
 		isUnproven:   func() bool { return a.policy.isUnproven(c) },
-		nextProbe:    func(last bool) mail.Address { return a.policy.serverState.nextProbe(c.server(), last) },
-		onProbeReply: func(to mail.Address, r mail.Reply) { a.handleProbeReply(c, to, r) },
+		nextProbe:    func(last bool) mail.Address { return a.nextProbe(c, last) },
+		onProbeReply: func(j *job) { a.handleProbeReply(c, j) },
 		openBody:     a.openBody,
 		onBytesSent:  func(n int64) { a.deps.Metrics.bytes.Add(float64(n)) }}
 	if !a.queue.IsOutbound() || a.feedback.hosted {
 		p.signer = jobSigner{a.deps.Signer, a.deps.Cache}
 	}
 	if c.isFallback {
-		p.recordLocal = func(j *job, results []spool.RecipientResult) { a.results.recordLocal(j, deferFailures(results)) }
+		p.recordLocal = func(j *job, results []spool.RecipientResult) { a.recordUnfitForFallback(c, j, results) }
 	}
 	return p.push(w.feeder.out)
 }
 
-// admit removes the recipients that the attempt skips from j, and reports whether any are left. A job that another
-// server has deferred is always sent.
-func (w *worker) admit(j *job, c *conn) bool {
-	if len(j.deferrals) > 0 {
-		return true
+// returnStaleJobs returns the stale jobs to the feeder, so that no connection is opened for them. It reports whether
+// there were any. It must not be called while a pipeline is running.
+func (w *worker) returnStaleJobs() (found bool) {
+	for i := len(w.tracker.jobs) - 1; i >= 0; i-- {
+		if j := w.tracker.jobs[i]; w.feeder.takeBack(j) {
+			w.finishJob(j)
+			found = true
+		}
 	}
-	j.to = w.a.withoutSkipped(&j.msg, j.to)
-	if len(j.to) > 0 && w.a.scopes.expectsDeferral(&j.to[0]) {
-		c.credit.Store(0)
-	}
-	return len(j.to) > 0
+	return found
 }
 
-// recordReplies records the results that the replies to j determine. It leaves the recipients that must be sent
-// again in j.to.
-func (w *worker) recordReplies(j *job, c *conn) {
-	decided, rest := j.splitDecided()
-	if len(decided.to) == 0 {
-		return
+// admit reports whether the transaction of j begins now. Otherwise the job is finished.
+func (w *worker) admit(j *job, c *conn) bool {
+	a := w.a
+	if w.feeder.takeBack(j) {
+		return false
 	}
-	rawResults := decided.results(c.Ext.DSN)
-	if len(rest) == 0 && w.a.scopes.isConnectionScope(decided, rawResults, c) {
-		c.isSpent.Store(true)
-		return
+	if c.isFallback && !a.admitAtFallback(j, c) {
+		return false
 	}
-	w.a.scopes.judge(decided, rawResults, c, w.canFailOver(c))
-	c.credit.Add(creditStep)
-	if slices.ContainsFunc(rawResults, isSent) {
-		c.delivered.Add(1)
-	} else if rawResults[0].Deferral.Scope != spool.ScopeNone {
+	if a.budget.expectsRefusal(&j.to[0]) {
 		c.credit.Store(0)
 	}
-	results, recipients := w.a.policy.apply(decided, c, rawResults)
-	j.to, j.source = rest, c.Local
-	j.clearDeferrals(results)
-	c.answered.Add(1)
-	// An unknown user counts as progress even if it is deferred, so that junk cannot make the session fail.
-	isSettled := slices.ContainsFunc(results, func(r spool.RecipientResult) bool { return r.Status != spool.Deferred })
-	if isSettled || w.a.policy.hasUnknownUser(decided, rawResults) {
-		c.completed.Add(1)
-	}
-	if w.canFailOver(c) {
-		results = j.holdDeferrals(recipients, results, c.Host)
-	}
-	if len(results) > 0 {
-		w.a.results.record(j, results, c.Host)
-	}
-	if !w.a.policy.isUnproven(c) {
-		w.a.resolvePending(false)
-		w.establishedOnce.Do(w.onEstablished)
-	}
+	j.began = a.failures.Load()
+	return true
 }
 
 // finishJob removes a job whose results have been recorded. It must not be called while a pipeline is running.
 func (w *worker) finishJob(j *job) {
 	w.tracker.remove(j)
-	w.feeder.jobDone()
+	w.feeder.jobDone(j)
 }
 
 // recordConnection logs an established connection and stores its peer in the session status.
@@ -310,6 +287,9 @@ func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 	w.trace.Note(connErr.Error())
 	a.deps.Metrics.refused.Inc()
 	a.policy.recordConnectError(connErr)
+	if connErr.Reply.Temporary() && connErr.Host != "" && a.queue.IsAccount() && !a.policy.mayBeOtherHost(connErr) {
+		a.refusals.recordRefusedSession(connErr.Reply, connErr.Remote)
+	}
 	a.feedback.recordConnectError(connErr)
 	a.status.update(func(n *progress) {
 		n.remote, n.banner, n.isError = connErr.Remote, connErr.Banner, true

@@ -1,0 +1,155 @@
+package session
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// Servers ban a client that keeps naming addresses that they reject. A route therefore gets at most 20 repeated
+// rejections a day: 12 retries, 5 extra ones and a probe from delivery, and 2 from callouts.
+const (
+	AddressRetryInterval = 2 * time.Hour
+	maxExtraRejections   = 5
+	rationPeriod         = 24 * time.Hour
+)
+
+// addressRation limits how often a customer's server is offered addresses that it has rejected.
+type addressRation struct {
+	a *attempt
+
+	mu          sync.Mutex // guards what follows
+	stored      spool.AddressRefusals
+	accepted    map[mail.Address]bool // in this attempt, if rejected mail waits
+	hasAccepted bool                  // any recipient, in this attempt
+	isClosed    bool                  // a retry was rejected in this attempt
+}
+
+// expire forgets the extra rejections once all are a day old. The caller must hold ar.mu.
+func (ar *addressRation) expire() {
+	if ar.a.now().Sub(ar.stored.ExtraAt) >= rationPeriod {
+		ar.stored.Extra, ar.stored.ExtraAt = 0, 0
+	}
+}
+
+// hasExtra reports whether more than reserve extra rejections are left.
+func (ar *addressRation) hasExtra(reserve int) bool {
+	ar.mu.Lock()
+	defer ar.mu.Unlock()
+	ar.expire()
+	return ar.stored.Extra+reserve < maxExtraRejections
+}
+
+// isRetryDue reports whether the schedule allows a retry. The caller must hold ar.mu.
+func (ar *addressRation) isRetryDue() bool {
+	return ar.a.rules.hasPassed(ar.stored.RetriedAt.Add(AddressRetryInterval), ar.a.now())
+}
+
+// choose returns the index of the recipient of p that may be retried now, or -1.
+func (ar *addressRation) choose(p *postponedMessage) int {
+	hasExtra := ar.hasExtra(0)
+	ar.mu.Lock()
+	defer ar.mu.Unlock()
+	accepted := slices.IndexFunc(p.to, func(to mail.Address) bool { return ar.accepted[to] })
+	isAllowed := hasExtra || ar.isRetryDue()
+	switch {
+	case accepted >= 0 && isAllowed:
+		delete(ar.accepted, p.to[accepted]) // the rejection may be about the sender
+		return accepted
+	case ar.isClosed:
+	case p.isExpected && isAllowed, p.readiness == due && ar.isRetryDue():
+		return 0
+	}
+	return -1
+}
+
+// recordResults counts the replies to the RCPT commands of a job.
+func (ar *addressRation) recordResults(j *job, results []spool.RecipientResult) {
+	ar.mu.Lock()
+	defer ar.mu.Unlock()
+	for i := range results {
+		prev := &j.to[i].Deferral
+		isSameServer := prev.History.AtFallback == results[i].Deferral.History.AtFallback
+		isRetry := isRejectedAddress(prev) && isSameServer
+		switch {
+		case j.rcpt[i].Positive():
+			ar.recordAccepted(j.to[i].Address)
+			if isRetry { // the extra retries were justified
+				ar.stored = spool.AddressRefusals{ProbedAt: ar.stored.ProbedAt}
+			}
+		case !isRejectedAddress(&results[i].Deferral):
+		case j.wasResent:
+			ar.countExtra()
+		case isRetry && !ar.a.rules.isExempt(&j.msg, prev):
+			ar.countRetry()
+		}
+	}
+}
+
+func (ar *addressRation) recordAccepted(to mail.Address) {
+	ar.hasAccepted = true
+	if ar.a.state.Refusals.Rounds == 0 || len(ar.accepted) >= maxEvidence {
+		return
+	}
+	if ar.accepted == nil {
+		ar.accepted = map[mail.Address]bool{}
+	}
+	ar.accepted[to] = true
+}
+
+func (ar *addressRation) countRetry() {
+	ar.isClosed = true
+	if ar.isRetryDue() {
+		ar.stored.RetriedAt = ar.a.began
+	} else {
+		ar.countExtra()
+	}
+}
+
+func (ar *addressRation) countExtra() {
+	ar.expire()
+	ar.stored.Extra++
+	ar.stored.ExtraAt = ar.a.now()
+}
+
+// isFirstProbe reports whether no earlier attempt has had a probe rejected in the last day, or since the address was
+// last accepted.
+func (ar *addressRation) isFirstProbe(acceptedAt mail.Time) bool {
+	probedAt := ar.a.state.Refusals.Addresses.ProbedAt
+	return ar.a.now().Sub(probedAt) >= rationPeriod || acceptedAt > probedAt || ar.a.rules.overrides(probedAt)
+}
+
+// probesFail reports whether the server has rejected the probes of an earlier attempt, and accepted nobody since.
+func (ar *addressRation) probesFail() bool {
+	ar.mu.Lock()
+	defer ar.mu.Unlock()
+	return ar.a.state.Refusals.Addresses.ProbesFail && !ar.hasAccepted
+}
+
+// recordProbe counts the reply to the RCPT command of a probe.
+func (ar *addressRation) recordProbe(reply mail.Reply, isExtra bool) {
+	ar.mu.Lock()
+	defer ar.mu.Unlock()
+	switch {
+	case reply.Positive():
+		ar.hasAccepted = true
+	case !reply.Permanent():
+	case isExtra:
+		ar.countExtra()
+	default:
+		ar.stored.ProbedAt = ar.a.now()
+		ar.stored.ProbesFail = true
+	}
+}
+
+// snapshot returns the state for the next attempt.
+func (ar *addressRation) snapshot() spool.AddressRefusals {
+	ar.mu.Lock()
+	defer ar.mu.Unlock()
+	s := ar.stored
+	s.ProbesFail = s.ProbesFail && !ar.hasAccepted
+	return s
+}

@@ -1,0 +1,232 @@
+package session
+
+import (
+	"cmp"
+	"slices"
+
+	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/spool"
+)
+
+// This file moves a feeder's mail into its mailOrder and out again.
+
+// messageRef identifies some recipients of a message that is not kept in memory.
+type messageRef struct {
+	id      mail.ID
+	from    mail.Address
+	account mail.Login
+	to      []mail.Address
+	size    int64
+	arrived mail.Time
+	isBlank bool // one of the recipients has no stored reply
+}
+
+func refTo(m *spool.Message, to []spool.Recipient) messageRef {
+	ref := messageRef{id: m.ID, from: m.From, account: accountOf(m), size: m.Size, arrived: m.Arrived}
+	for _, r := range to {
+		ref.to = append(ref.to, r.Address)
+		ref.isBlank = ref.isBlank || r.LastReply == mail.Reply{}
+	}
+	return ref
+}
+
+// learnFailures takes the earlier failures of a message into account for the mail that resembles it.
+func (f *feeder) learnFailures(m *spool.Message, to []spool.Recipient) {
+	var failed []mail.Address
+	afterData := false
+	for _, r := range to {
+		d := &r.Deferral
+		if d.History.IsRejected {
+			f.a.refusals.noteKeptMail()
+		}
+		switch {
+		case isRejectedAddress(d) && d.History.Backoffs > 1:
+			f.order.recordRetry(r.Address, d.At)
+		case d.Scope != spool.ScopeNone, d.Interruptions > 0:
+			failed = append(failed, r.Address)
+			afterData = afterData || stageOf(d) == replyclass.EndOfData
+		}
+		if f.a.rules.joinsFastRetry(d) && m.Size < cmp.Or(f.smallest.size, largeMessage) {
+			f.smallest = messageRef{id: m.ID, size: m.Size}
+		}
+	}
+	if len(failed) > 0 {
+		f.order.blame(m, failed, afterData)
+		f.a.budget.learn(m, &to[0].Deferral)
+	}
+}
+
+// conditionFor returns the condition for sending m to a recipient.
+func (a *attempt) conditionFor(m *spool.Message, r *spool.Recipient) condition {
+	d := &r.Deferral
+	c := condition{readiness: a.rules.readiness(m, r), isRejected: d.History.IsRejected || r.LastReply.Permanent()}
+	c.isCostly = m.Size >= largeMessage && stageOf(d) == replyclass.EndOfData
+	c.isRationed = isRejectedAddress(d) && !d.History.AtFallback && !a.rules.isExempt(m, d)
+	if c.isRationed && c.readiness <= optional {
+		c.isExpected = d.Scope != spool.ScopeNone || d.Kept || a.rules.mayBeRepaired(r)
+	}
+	return c
+}
+
+// postpone adds m to the order, for those of the recipients to whom the attempt may send it.
+func (f *feeder) postpone(m *spool.Message, to []spool.Recipient) {
+	a := f.a
+	groups := map[condition][]spool.Recipient{}
+	for _, r := range to {
+		c := a.conditionFor(m, &r)
+		mayBeSmallest := m.Size < largeMessage && a.rules.joinsFastRetry(&r.Deferral)
+		if c.readiness > due {
+			a.recordNotDue(m, &r.Deferral)
+		}
+		if c.readiness != notDue || mayBeSmallest {
+			groups[c] = append(groups[c], r)
+		}
+	}
+	for c, group := range groups {
+		slices.SortStableFunc(group, func(a, b spool.Recipient) int { return cmp.Compare(a.Deferral.At, b.Deferral.At) })
+		p := postponedMessage{messageRef: refTo(m, group), condition: c, triedAt: group[0].Deferral.At}
+		if c.isRationed && c.readiness == due && !a.policy.acceptance(p.to[0]).Known {
+			p.rank = 1 // after the addresses that the server once accepted
+		}
+		if !f.order.push(p) {
+			a.budget.leave(&p)
+		}
+	}
+}
+
+// takeBack postpones a job again if it is stale, and reports whether it was. The worker must then remove it. A job
+// keeps its place if it is a batch, waits for another server, or tests a new connection.
+func (f *feeder) takeBack(j *job) bool {
+	if j.batches > 0 || len(j.deferrals) > 0 || j.wasResent || !f.order.recall(j) {
+		return false
+	}
+	f.postpone(&j.msg, j.to)
+	return true
+}
+
+// emitPostponed emits the postponed messages until there is new mail. It returns false if the attempt must end.
+func (f *feeder) emitPostponed() bool {
+	for {
+		if postponed, _ := f.order.count(); postponed == 0 {
+			return true
+		}
+		if f.mustEnd() {
+			return false
+		}
+		p, ok := f.order.pop(f.a.budget.isUndecided)
+		if ok {
+			if !f.offer(p) {
+				f.abandon(&p)
+				return false
+			}
+			if postponed, _ := f.order.count(); postponed > 0 && f.hasNewMail() {
+				return true
+			}
+			continue
+		}
+		select {
+		case <-f.order.settled:
+		case <-f.a.wake:
+			return true
+		case <-f.a.control.stop:
+		case <-f.ctx.Done():
+		}
+	}
+}
+
+// offer emits a message whose turn has come, if its condition is met. It returns false if the attempt must end.
+func (f *feeder) offer(p postponedMessage) bool {
+	a := f.a
+	if p.readiness > optional && p.id == f.smallest.id {
+		p.readiness = optional
+	}
+	if p.isRationed {
+		return f.offerAddresses(p)
+	}
+	f.noteSkipped(&p)
+	if len(p.to) == 0 || !a.budget.admits(&p) {
+		return true
+	}
+	m, to, ok := f.reread(p.messageRef)
+	return ok && f.emitMessage(&m, to)
+}
+
+// offerAddresses is like offer for recipients that were rejected at RCPT. Unless they are released, it emits only one.
+func (f *feeder) offerAddresses(p postponedMessage) bool {
+	a := f.a
+	if !a.budget.releasesRejected() {
+		i := a.addresses.choose(&p)
+		if i < 0 {
+			a.status.recordRetryAt(0)
+			return f.judgeUnsent(&p)
+		}
+		rest := p
+		rest.to = slices.Delete(slices.Clone(p.to), i, i+1)
+		if len(rest.to) > 0 && !f.order.push(rest) {
+			a.budget.leave(&rest)
+		}
+		p.to = p.to[i : i+1]
+	}
+	p.readiness = due
+	if !a.budget.admits(&p) {
+		return true
+	}
+	m, to, ok := f.reread(p.messageRef)
+	return ok && f.emitMessage(&m, to)
+}
+
+// judgeUnsent passes mail that the addressRation withholds to refusalPolicy.inferRejection. It returns false after a
+// read error.
+func (f *feeder) judgeUnsent(p *postponedMessage) bool {
+	a := f.a
+	if a.cause == spool.CauseFastRetry || !a.policy.hasRejectedAddress() {
+		return true
+	}
+	m, to, ok := f.reread(p.messageRef)
+	for i := range to {
+		a.policy.inferRejection(&m, &to[i])
+	}
+	a.resolvePending(false)
+	return ok
+}
+
+// noteSkipped removes the recipients from p whose envelope the server defers. Their untried mail gets the code of that
+// reply once, so that queue lists and delay warnings cover it.
+func (f *feeder) noteSkipped(p *postponedMessage) {
+	skipped := f.a.budget.skipEnvelopes(p)
+	if len(skipped) > 0 && p.isBlank && p.readiness == untried {
+		f.a.reporter.report(spool.Result{ID: p.id, To: skipped, IsExtra: true})
+	}
+}
+
+// abandonPostponed leaves the remaining postponed messages to the next attempt. The workers must have ended.
+func (f *feeder) abandonPostponed() {
+	for i := range f.order.postponed {
+		f.abandon(&f.order.postponed[i])
+	}
+}
+
+func (f *feeder) abandon(p *postponedMessage) {
+	if p.readiness <= due {
+		f.a.status.recordUnanswered(p.id)
+	}
+}
+
+// reread returns a message and ref's recipients, or none if there is nothing to do. ok is false after a read error.
+func (f *feeder) reread(ref messageRef) (m spool.Message, to []spool.Recipient, ok bool) {
+	a := f.a
+	var err error
+	for m = range a.deps.State.Messages(a.queue, ref.id-1, &err) {
+		break
+	}
+	if err = a.faults.ignoreDamaged(err); err != nil {
+		a.recordReadError(err)
+		return m, nil, false
+	}
+	if m.ID != ref.id || f.skipsStopped(&m) {
+		return m, nil, true
+	}
+	fillDeferrals(&m)
+	return m, slices.DeleteFunc(slices.Clone(m.To), func(r spool.Recipient) bool { return !slices.Contains(ref.to, r.Address) }), true
+}

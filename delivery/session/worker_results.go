@@ -1,0 +1,93 @@
+package session
+
+import (
+	"slices"
+
+	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/spool"
+)
+
+// This file turns the replies to a worker's jobs into results.
+
+// recordReplies records the results that the replies to j determine. It leaves the recipients that must be sent
+// again in j.to.
+func (w *worker) recordReplies(j *job, c *conn) {
+	decided, rest := j.splitDecided()
+	if len(decided.to) == 0 {
+		return
+	}
+	rawResults := decided.results(c.Ext.DSN)
+	isAtLimit := len(rest) == 0 && w.a.scopes.isConnectionScope(decided, rawResults, c)
+	if isAtLimit {
+		isFirst := !c.isSpent.Swap(true)
+		if w.a.scopes.mayResend(decided, rawResults) {
+			j.wasResent = isFirst
+			return
+		}
+	}
+	w.countResults(decided, rawResults, c, w.a.scopes.judge(decided, rawResults, c))
+	c.credit.Add(creditStep)
+	if slices.ContainsFunc(rawResults, isSent) {
+		c.delivered.Add(1)
+	} else if rawResults[0].Deferral.Scope != spool.ScopeNone {
+		c.credit.Store(0)
+	}
+	needs := evidence{conn: c, number: w.a.failures.Load(), isDoubted: isAtLimit}
+	results, recipients := w.a.policy.apply(decided, rawResults, needs, w.canFailOver(c))
+	j.to, j.source = rest, c.Local
+	j.clearDeferrals(results)
+	c.answered.Add(1)
+	// A rejection counts as progress even if the mail is kept, so that junk cannot make the session fail.
+	if slices.ContainsFunc(rawResults, func(r spool.RecipientResult) bool { return r.Status != spool.Deferred }) {
+		c.completed.Add(1)
+	}
+	if w.canFailOver(c) {
+		results = w.holdDeferrals(j, recipients, results, c.Host)
+	}
+	if len(results) > 0 {
+		w.a.results.record(j, results, c.Host)
+	}
+	w.a.resolvePending(false)
+	if !w.a.policy.isUnproven(c) {
+		w.establishedOnce.Do(w.onEstablished)
+	}
+}
+
+// countResults passes the results of a transaction to all that decide about the attempt's other mail.
+func (w *worker) countResults(j *job, results []spool.RecipientResult, c *conn, f failure) {
+	a := w.a
+	canFailOver := w.canFailOver(c)
+	a.budget.recordResults(j, results, canFailOver || f.isCutOff)
+	if a.queue.IsAccount() {
+		a.refusals.recordResults(j, results, c, f)
+		a.addresses.recordResults(j, results)
+	}
+	var failed []mail.Address
+	isRejected, afterData := true, false
+	for _, r := range results {
+		if r.Status != spool.Sent {
+			failed = append(failed, r.Address)
+			isRejected = isRejected && r.Status == spool.Failed
+			afterData = afterData || stageOf(&r.Deferral) == replyclass.EndOfData
+		}
+	}
+	if len(failed) == 0 {
+		return
+	}
+	hadItsTurn := a.failures.Add(1)-1 == j.began // otherwise it was sent before the order could react to the last failure
+	f.isDeferral = f.isDeferral && hadItsTurn
+	inARow := 0
+	if len(failed) == len(results) {
+		inARow = a.budget.recordFailure(&j.msg, f, c, canFailOver)
+	}
+	// A few rejections leave the order alone. They cost little, and need mail behind them as evidence.
+	isHarmless := isRejected && inARow < faultThreshold && j.msg.Size < largeMessage && !wasTried(j.to[0])
+	if isHarmless {
+		return
+	}
+	movesAccount := w.feeder.order.blame(&j.msg, failed, afterData)
+	if a.queue.IsAccount() || f.isCutOff || movesAccount { // outbound connections do not wait for each other at every refusal
+		w.feeder.order.invalidate()
+	}
+}
