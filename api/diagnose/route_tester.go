@@ -295,7 +295,7 @@ func (t *routeTester) checkDomains(c *smtpclient.Conn, domains []string) {
 }
 
 func (t *routeTester) reportReply(d string, stage replyclass.Stage, r mail.Reply) {
-	class, _ := replyclass.Rejection{Stage: stage, Reply: r}.Classify()
+	class := replyclass.Classify(stage, r).Class
 	v, key, adviceKey := wire.Bad, "refused", "refused"
 	switch {
 	case r.Positive():

@@ -29,7 +29,7 @@ func (rp *refusalPolicy) recordConnectError(connErr *smtpclient.ConnectError) {
 	case cause.IsLogin():
 		st.faultClass = replyclass.AuthRequired
 	case cause == "", cause == smtpclient.CauseNotLMTP:
-		st.faultClass, _ = replyclass.Rejection{Stage: replyclass.Connect, Reply: reply}.Classify()
+		st.faultClass = replyclass.Classify(replyclass.Connect, reply).Class
 	default:
 		st.faultClass = replyclass.TLSRequired
 	}

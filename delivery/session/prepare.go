@@ -107,17 +107,21 @@ func (s *jobSigner) sign(j *job, open func(*job) (bodyReader, error)) error {
 // eightBitRefused reports whether the previous attempt was rejected because of 8-bit data. The
 // message is then converted to 7-bit, whatever the server advertises.
 func (j *job) eightBitRefused() bool {
-	return slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return replyclass.Is8BitRejection(r.LastReply) })
+	return slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return is8BitRejection(r.LastReply) })
+}
+
+func is8BitRejection(r mail.Reply) bool {
+	return r.Permanent() && replyclass.Classify(replyclass.EndOfData, r).Mentions(replyclass.EightBit)
 }
 
 // retryAsSevenBit turns the first rejection of 8-bit data into a deferral. The reply is stored with
 // the recipient, so the next attempt converts the message, also after a restart or on another node.
 func retryAsSevenBit(m *spool.Message, rr *spool.RecipientResult, remote string) {
-	if rr.Status != spool.Failed || remote == "" || !replyclass.Is8BitRejection(rr.Reply) {
+	if rr.Status != spool.Failed || remote == "" || !is8BitRejection(rr.Reply) {
 		return
 	}
 	if !slices.ContainsFunc(m.To, func(r spool.Recipient) bool {
-		return r.Address == rr.Address && replyclass.Is8BitRejection(r.LastReply)
+		return r.Address == rr.Address && is8BitRejection(r.LastReply)
 	}) {
 		rr.Status = spool.Deferred
 	}

@@ -55,7 +55,7 @@ func (sj *scopeJudge) isConnectionScope(j *job, results []spool.RecipientResult,
 	for i, r := range results {
 		kind := kindOf(j, i, r.Reply)
 		if c.answered.Load() == 0 {
-			sj.onNewConn[kind] = r.Reply.Temporary() || replyclass.TopicOf(r.Reply).IsVolume()
+			sj.onNewConn[kind] = r.Reply.Temporary() || replyclass.Classify(kind.stage, r.Reply).Topic.IsVolume()
 		} else if sj.mayBeConnectionLimit(kind, r.Reply, c) {
 			return true
 		}
@@ -64,7 +64,8 @@ func (sj *scopeJudge) isConnectionScope(j *job, results []spool.RecipientResult,
 }
 
 func (sj *scopeJudge) mayBeConnectionLimit(kind replyKind, r mail.Reply, c *conn) bool {
-	topic := replyclass.TopicOf(r)
+	cause := replyclass.Classify(kind.stage, r)
+	topic := cause.Topic
 	hasDelivered := c.delivered.Load() > 0
 	isOutbound := sj.a.queue.IsOutbound()
 	concernsTransaction := kind.stage == replyclass.Mail || kind.stage == replyclass.Data
@@ -79,8 +80,8 @@ func (sj *scopeJudge) mayBeConnectionLimit(kind replyKind, r mail.Reply, c *conn
 		isUnexplained := r.Temporary() && topic == replyclass.Unexplained
 		return !isOutbound && c.refusedData.Load() && kind.stage == replyclass.EndOfData && isUnexplained
 	case isOutbound:
-		return r.Temporary() && concernsTransaction && topic != replyclass.OneMessage
-	case kind.stage != replyclass.Rcpt && r.Permanent() && replyclass.MentionsLimit(r): // even a size may be that of all messages
+		return r.Temporary() && concernsTransaction && topic != replyclass.OneMessage && topic != replyclass.Greylisting
+	case kind.stage != replyclass.Rcpt && r.Permanent() && cause.Mentions(replyclass.Limit): // even a size may be that of all messages
 		return true
 	case topic == replyclass.Unexplained:
 		return r.Temporary() || concernsTransaction
@@ -116,17 +117,18 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn) (f
 		}
 		r.Deferral.History = sj.history(j, i, j.stage(i), c)
 		r.Deferral.History.IsRejected = r.Status == spool.Failed
-		topic := replyclass.TopicOf(r.Reply)
-		if r.Status == spool.Failed && sj.isAboutVolume(j, topic, r.Reply, c) {
+		cause := replyclass.Classify(j.stage(i), r.Reply)
+		topic := cause.Topic
+		if r.Status == spool.Failed && sj.isAboutVolume(j, cause, c) {
 			r.Status, r.Reply = spool.Deferred, temporary(volumePrefix, r.Reply)
 		}
 		if !r.Reply.Temporary() || !sj.a.claimResult.SchedulesRoutes {
 			continue
 		}
-		concernsMessage := topic == replyclass.OneMessage || topic == replyclass.SenderRateLimit
+		concernsMessage := topic == replyclass.OneMessage || topic == replyclass.Greylisting || topic == replyclass.SenderRateLimit
 		f.isDeferral = f.isDeferral || !concernsMessage
 		r.Deferral.Scope = spool.ScopeMessage
-		takesMinutes := topic == replyclass.FullMailbox || replyclass.IsGreylisting(r.Reply) || replyclass.IsRelayDenied(r.Reply)
+		takesMinutes := topic == replyclass.FullMailbox || topic == replyclass.Greylisting || replyclass.IsRelayDenied(r.Reply)
 		if !takesMinutes && !sj.isLasting(j, i, r) {
 			r.Deferral.Scope = spool.ScopeRoute
 			sj.wantsRetry.Store(true)
@@ -152,11 +154,11 @@ func (sj *scopeJudge) history(j *job, i int, stage replyclass.Stage, c *conn) sp
 }
 
 // isAboutVolume reports whether a customer's server has rejected a message only because of the mail before it.
-func (sj *scopeJudge) isAboutVolume(j *job, topic replyclass.Topic, r mail.Reply, c *conn) bool {
-	if !topic.IsVolume() || !sj.a.queue.IsAccount() || sj.a.policy.isRetryExpired(&j.msg) {
+func (sj *scopeJudge) isAboutVolume(j *job, cause replyclass.Cause, c *conn) bool {
+	if !cause.Topic.IsVolume() || !sj.a.queue.IsAccount() || sj.a.policy.isRetryExpired(&j.msg) {
 		return false
 	}
-	isTooLarge := topic == replyclass.ConnectionLimit && c.answered.Load() == 0 && replyclass.IsAboutSize(r)
+	isTooLarge := cause.Topic == replyclass.ConnectionLimit && c.answered.Load() == 0 && cause.Mentions(replyclass.Size)
 	return !isTooLarge
 }
 

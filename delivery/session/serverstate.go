@@ -97,7 +97,7 @@ type refusal struct {
 }
 
 func (r *refusal) class() replyclass.Class {
-	class, _ := replyclass.Rejection{Stage: r.stage, Reply: r.result.Reply}.Classify()
+	class := replyclass.Classify(r.stage, r.result.Reply).Class
 	return class
 }
 
@@ -173,7 +173,8 @@ func (st *serverState) wasProbed(r *refusal) bool {
 // changed is when any route of the queue last changed. expired means that the message has been retried for
 // unexplainedRetryPeriod.
 func (st *serverState) decide(r *refusal, since, changed mail.Time, expired bool) replyclass.Decision {
-	class, decision := replyclass.Rejection{Stage: r.stage, Reply: r.result.Reply, AcceptedOthers: st.acceptingServer == r.server}.Classify()
+	class := replyclass.Classify(r.stage, r.result.Reply).Class
+	decision := class.Decide(st.acceptingServer == r.server)
 	switch {
 	case class == replyclass.Message && st.acceptingServer != r.server && st.countMessageRefusal(r):
 		if len(st.pending) >= MaxPendingRefusals {

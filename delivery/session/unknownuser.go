@@ -41,7 +41,7 @@ func (rp *refusalPolicy) isUnknownUser(stage replyclass.Stage, reply mail.Reply)
 	if stage >= replyclass.Data {
 		return replyclass.IsPerRecipient(reply)
 	}
-	class, _ := replyclass.Rejection{Stage: stage, Reply: reply}.Classify()
+	class := replyclass.Classify(stage, reply).Class
 	return class == replyclass.Recipient
 }
 

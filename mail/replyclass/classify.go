@@ -91,7 +91,6 @@ const (
 	RateLimit             // too much mail in a period, from this client or for one user
 	SenderRateLimit       // the same for one sender
 	FullMailbox
-	OneRecipient // another problem of the recipient, such as an unverified address
 	Greylisting
 	OneMessage // the message's size, format or sender
 )

@@ -151,9 +151,6 @@ var rules = []rule{
 	{class: Message, stages: []Stage{Mail}, match: allOf{{"#552"}}},
 	{topic: OneMessage, terms: wholeMessage, match: allOf{{"sender"}}},
 	{topic: OneMessage, match: allOf{{"spf ", "dkim", "dmarc", "4.1.7", "4.1.8", "4.2.3", "4.3.4", "4.6."}}},
-	{topic: OneRecipient, match: allOf{{
-		"4.1.1", "4.2.0", "4.2.1", "mailbox", "user unknown", "unknown user", "no such user",
-	}}},
 
 	// Vague words, which decide only if nothing else has.
 	{class: Recipient, stages: fromRcpt, match: allOf{{

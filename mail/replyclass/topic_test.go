@@ -24,7 +24,7 @@ func TestTopics(t *testing.T) {
 		"Too many messages in this mailbox":                             FullMailbox,
 		"4.2.0 Recipient address rejected: Greylisted":                  Greylisting,
 		"5.3.4 Message size exceeds fixed maximum message size":         OneMessage,
-		"4.1.1 <ratelimit@a.example>: unverified address":               OneRecipient,
+		"4.1.1 <ratelimit@a.example>: unverified address":               Unexplained,
 		"4.7.1 Service unavailable - try again later":                   Unexplained,
 		"5.4.0 Error: too many hops":                                    Unexplained,
 		"5.7.1 Spam message rejected, rated 15 of 5":                    Unexplained,
