@@ -65,7 +65,7 @@ func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResu
 	if !n.allSupport(c) {
 		c.Results = spool.WithoutHistory(c.Results)
 		c.Attempts = spool.WithoutRefusals(c.Attempts)
-		c.Progress.Refusals = nil
+		c.Progress = c.Progress.WithoutRefusals()
 	}
 	if !n.allSupport(c) {
 		c.Results = spool.WithoutDeferrals(c.Results)

@@ -74,9 +74,14 @@ func TestServerThatHangsUpAtEverythingIsLeftAlone(t *testing.T) {
 			f.enqueueFor("jansen", "x\r\n")
 		}
 		f.scheduler.Pause(false)
+		f.advance(4 * time.Second)
+		if n := m.connections(); n != session.ErrorBudget {
+			t.Fatalf("%d connections before the first pause", n)
+		}
 		f.advance(19 * time.Minute)
 		f.wantQueued(customerQueue, 10)
-		if q := f.accountQueue("jansen"); m.connections() != 1+session.MaxUnansweredConns || !q.Failing || q.LastOutcome != spool.OutcomeLost {
+		// Each message is offered once, and one at each of the remaining four fast retries.
+		if q := f.accountQueue("jansen"); m.connections() != 14 || q.LastOutcome != spool.OutcomeLost {
 			t.Fatalf("%d connections; %+v", m.connections(), q)
 		}
 	})

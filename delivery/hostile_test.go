@@ -23,7 +23,9 @@ func (f *fixture) sendAndWantQueued(d time.Duration, outcome spool.Outcome, reas
 	if q.Claim != nil {
 		f.t.Fatal("the session is still running")
 	}
-	if wait := q.Next.Sub(q.LastAttempt); q.LastSuccess == 0 && wait < 19*time.Minute || wait > 31*time.Minute {
+	wait := q.Next.Sub(q.LastAttempt)
+	isTooSoon := q.Failing && q.LastSuccess == 0 && wait < 19*time.Minute
+	if isTooSoon || wait > 31*time.Minute {
 		f.t.Fatal("the next attempt comes after", wait)
 	}
 }

@@ -90,7 +90,7 @@ func TestAMessageThatIsRefusedForItselfStaysWhole(t *testing.T) {
 			f.enqueueFor("jansen", "hello\r\n")
 			f.advance(time.Minute)
 			f.enqueueFor("jansen", "to three\r\n", "anna@jansen.example", "nobody@jansen.example", "piet@jansen.example")
-			f.advance(4 * time.Hour) // some of these rejections bounce only after several attempts
+			f.advance(10 * time.Hour) // some of these rejections bounce only at the sixth attempt
 			f.wantQueued(customerQueue, 0)
 			_, bounced := f.outcomes(m, "to three")
 			if transcript := m.transcript(); len(bounced) != 3 || strings.Count(transcript, "RCPT") != 1+3*(strings.Count(transcript, "MAIL")-1) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/test/tier"
 )
@@ -138,6 +139,7 @@ func TestMailForMadeUpNamesEnds(t *testing.T) {
 		f.fastForward(4*24*time.Hour - 12*time.Hour)
 		f.wantQueued(customerQueue, 9)
 		f.fastForward(2 * 24 * time.Hour)
+		f.advance(8 * session.AddressRetryInterval)
 		f.wantQueued(customerQueue, 0)
 	})
 }

@@ -31,7 +31,7 @@ func rebuiltServerScript(down, rebuilt *atomic.Bool) func(*mxConn, string) (stri
 	}
 }
 
-// checkServerReplacement takes a working server down, calls duringOutage to queue total messages, and brings the
+// checkServerReplacement takes a working server down, calls duringOutage for mail to total recipients, and brings the
 // server back without users. Nothing may bounce, and all mail must arrive once the users exist.
 func checkServerReplacement(t *testing.T, total int, duringOutage func(f *fixture)) {
 	forMainModes(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -46,9 +46,13 @@ func checkServerReplacement(t *testing.T, total int, duringOutage func(f *fixtur
 		rebuilt.Store(true)
 		f.advance(20 * time.Hour)
 		rebuilt.Store(false)
-		f.advance(time.Hour)
+		f.advance(session.AddressRetryInterval)
 		f.wantQueued(customerQueue, 0)
-		if len(f.pendingDSNs()) != 0 || len(m.received()) != 1+total {
+		recipients := 0
+		for _, msg := range m.received() {
+			recipients += len(msg.to)
+		}
+		if len(f.pendingDSNs()) != 0 || recipients != 1+total {
 			t.Fatalf("%d returned, %d arrived", len(f.pendingDSNs()), len(m.received()))
 		}
 	})
@@ -84,7 +88,7 @@ func TestMailForANewServerAtTheOldAddressBouncesAfterItsGracePeriod(t *testing.T
 		f.advance(3 * time.Hour)
 		f.enqueueNumbered(2)
 		f.advance(time.Hour)
-		f.fastForward(session.EmptyDomainGrace - 3*time.Hour)
+		f.fastForward(session.EmptyDomainGrace - 2*time.Hour)
 		f.wantQueued(customerQueue, 2)
 		if len(f.pendingDSNs()) != 3 {
 			t.Fatalf("%d returned, want those of the first day", len(f.pendingDSNs()))
@@ -222,7 +226,7 @@ func TestMailBetweenTwoAttemptsWaitsWithTheRestForANewServer(t *testing.T) {
 // The first message alone reaches MaxPendingRefusals, so the probe is sent before the remaining mail.
 func TestMessageWithManyRecipientsWaitsForNewServer(t *testing.T) {
 	tier.NoRace(t)
-	checkServerReplacement(t, 6, func(f *fixture) {
+	checkServerReplacement(t, session.MaxPendingRefusals+5, func(f *fixture) {
 		var staff []string
 		for i := range session.MaxPendingRefusals {
 			staff = append(staff, fmt.Sprintf("u%d@jansen.example", i))

@@ -39,7 +39,7 @@ func TestPushesUpdateRecipientCache(t *testing.T) {
 				return "550 5.1.1 User unknown"
 			}
 			return ""
-		}, []string{"jansen info 250", "jansen piet 550"}},
+		}, []string{"jansen info 250", "jansen piet 0", "jansen piet 550"}},
 		"one is full": {true, func(line string) string {
 			if strings.HasPrefix(line, "RCPT TO:<piet@") {
 				return "552 5.2.2 Mailbox full"

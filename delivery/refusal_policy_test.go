@@ -45,7 +45,11 @@ func TestMisconfiguredServerBouncesNothing(t *testing.T) {
 					t.Fatalf("%d returned, queue %+v", len(f.pendingDSNs()), q)
 				}
 				fixed.Store(true)
-				f.login("jansen")
+				if f.problem(customerQueue) != nil {
+					f.login("jansen")
+				} else { // nothing suggests a repair, so a login does not shorten the delay
+					f.trigger(customerQueue, spool.CauseOperator)
+				}
 				f.advance(time.Minute)
 				f.wantQueued(customerQueue, 0)
 				if m.bodies() != strings.Join(want, " ") {
@@ -120,11 +124,15 @@ func TestWakeUpsDoNotUseUpTheAttemptsOfRefusedMail(t *testing.T) {
 		}
 		f.scheduler.Pause(false)
 		f.advance(time.Minute)
-		f.wantQueued(customerQueue, 7)
+		f.wantQueued(customerQueue, 10)
 		for range 10 {
 			f.trigger(customerQueue, spool.CauseWakeup)
 			f.advance(time.Minute)
 		}
-		f.wantQueued(customerQueue, 7)
+		for _, msg := range f.wantQueued(customerQueue, 10) {
+			if msg.Attempts != 1 {
+				t.Fatalf("%d attempts, want 1", msg.Attempts)
+			}
+		}
 	})
 }

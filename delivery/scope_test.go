@@ -103,10 +103,10 @@ func TestSmallMessageIsTriedAtANearlyFullMailbox(t *testing.T) {
 			f.enqueueFor("jansen", strings.Repeat("large\r\n", 50))
 		}
 		f.backlog(1, "info")
-		f.advance(time.Second)
+		f.advance(time.Minute)
 		f.wantQueued(customerQueue, 10)
-		if n := m.count("DATA"); n != 4 {
-			t.Errorf("%d messages were tried, want 4", n)
+		if n := m.count("DATA"); n != 11 {
+			t.Errorf("%d transfers, want one for each message", n)
 		}
 	})
 }

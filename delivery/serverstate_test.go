@@ -310,7 +310,7 @@ func TestBriefLossOfUsersBouncesNothing(t *testing.T) {
 		f.advance(50 * time.Minute)
 		f.wantQueued(customerQueue, 20)
 		broken.Store(false)
-		f.advance(time.Hour)
+		f.advance(session.AddressRetryInterval)
 		f.wantQueued(customerQueue, 0)
 		if len(f.pendingDSNs()) != 0 || len(m.received()) != 21 {
 			t.Fatalf("%d returned, %d arrived", len(f.pendingDSNs()), len(m.received()))
@@ -318,7 +318,7 @@ func TestBriefLossOfUsersBouncesNothing(t *testing.T) {
 		broken.Store(true)
 		f.enqueueFor("jansen", "typo\r\n", "imfo@jansen.example")
 		f.advance(time.Hour)
-		f.fastForward(session.EmptyDomainGrace)
+		f.fastForward(session.EmptyDomainGrace + time.Hour)
 		f.wantQueued(customerQueue, 0)
 		if len(f.pendingDSNs()) != 1 || f.problem(customerQueue) != nil {
 			t.Fatalf("%d returned, trouble %+v", len(f.pendingDSNs()), f.problem(customerQueue))
@@ -430,9 +430,9 @@ func TestMailThatWaitedForItsCustomerIsNotGivenUpAtOnce(t *testing.T) {
 	})
 }
 
-// The customer's DNS or content filter is broken, so every message is rejected for its sender or content. A few
-// messages bounce, and the rest wait for the customer to fix it.
-func TestServerThatRejectsEveryMessageBouncesFew(t *testing.T) {
+// The customer's DNS or content filter is broken, so every message is rejected for its sender or content. The
+// mail waits for the customer to fix it.
+func TestServerThatRejectsEveryMessageBouncesNothing(t *testing.T) {
 	tier.LongUnderRace(t)
 	for _, reply := range []string{"MAIL 550 5.1.8 Sender address rejected: Domain not found", "end 550 5.7.1 Message rejected as spam"} {
 		forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -454,13 +454,13 @@ func TestServerThatRejectsEveryMessageBouncesFew(t *testing.T) {
 			}
 			f.scheduler.Pause(false)
 			f.advance(50 * time.Minute)
-			if n := len(f.pendingDSNs()); n == 0 || n > 10 {
+			if n := len(f.pendingDSNs()); n != 0 {
 				t.Fatal(n, "returned")
 			}
 			fixed.Store(true)
 			f.advance(time.Hour)
 			f.wantQueued(customerQueue, 0)
-			if n := len(f.pendingDSNs()) + len(m.received()); n != 40 && verb != "end" || len(f.pendingDSNs()) > 10 {
+			if len(m.received()) != 40 || len(f.pendingDSNs()) != 0 {
 				t.Fatalf("%d returned, %d arrived", len(f.pendingDSNs()), len(m.received()))
 			}
 		})

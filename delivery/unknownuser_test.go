@@ -87,7 +87,7 @@ func TestUsersOfOneDomainProveNothingForAnother(t *testing.T) {
 		f.advance(time.Hour)
 		f.wantQueued(customerQueue, 2)
 		u.set("anna@jansen.example", "bob@shop.example", "carl@shop.example")
-		f.advance(time.Hour)
+		f.advance(session.AddressRetryInterval)
 		f.wantQueued(customerQueue, 0)
 		f.wantBounces(0)
 	})
@@ -129,7 +129,7 @@ func TestManyRecipientsWaitForTheirDomainAfterData(t *testing.T) {
 			t.Errorf("%d transmissions in two days, want one per attempt after the first %d", n, session.MaxTries)
 		}
 		ready.Store(true)
-		f.advance(3 * time.Hour)
+		f.advance(7 * time.Hour) // the longest delay, and the search for the unknown user
 		if got, bounced := f.outcomes(m, "x"); len(got) != 40 || !slices.Equal(bounced, to[:1]) {
 			t.Errorf("delivered to %d of 40 users; bounced for %v", len(got), bounced)
 		}
@@ -225,7 +225,7 @@ func TestTheGracePeriodStartsWithTheFirstRefusalOnTheRoute(t *testing.T) {
 		f.advance(time.Hour)
 		f.fastForward(session.EmptyDomainGrace - 2*time.Hour)
 		f.wantQueued(customerQueue, 1)
-		f.advance(2 * time.Hour)
+		f.advance(4 * time.Hour) // the longest delay
 		f.wantBounces(1)
 	})
 }
@@ -248,8 +248,8 @@ func TestJunkNeitherDelaysMailNorRaisesAnAlarm(t *testing.T) {
 				if m.bodies() != "real" {
 					t.Fatalf("delivered %q", m.bodies())
 				}
-				f.advance(time.Hour)
-				f.wantQueued(customerQueue, 0)
+				f.advance(2 * session.AddressRetryInterval)
+				f.wantBounces(2)
 			})
 		})
 	}

@@ -106,6 +106,8 @@ type Progress struct {
 	Deferred   bool      `cbor:"2,keyasint,omitempty"`
 	EarlyRetry mail.Time `cbor:"3,keyasint,omitempty"` // an extra attempt, such as for Deferral.EarlyAt; 0 if there is none
 	Refusals   *Refusals `cbor:"4,keyasint,omitempty"` // replaces RouteState.Refusals, unless it is nil
+	// WasCutOff means that the last connection was lost, which counts against its message and not against the route.
+	WasCutOff bool `cbor:"5,keyasint,omitempty"`
 }
 
 func prevAttemptVersion(at mail.Time) int {

@@ -100,9 +100,16 @@ func WithoutHistory(results []Result) []Result {
 func WithoutRefusals(attempts []Attempt) []Attempt {
 	attempts = slices.Clone(attempts)
 	for i := range attempts {
-		attempts[i].Progress.Refusals = nil
+		attempts[i].Progress = attempts[i].Progress.WithoutRefusals()
 	}
 	return attempts
+}
+
+// WithoutRefusals returns p without the fields of BoundsVersion.
+func (p Progress) WithoutRefusals() Progress {
+	p.Refusals = nil
+	p.WasCutOff = false
+	return p
 }
 
 // attemptsVersion returns the protocol version that a command with these attempts requires.
@@ -116,7 +123,7 @@ func attemptsVersion(attempts []Attempt) int {
 
 func (p Progress) version() int {
 	switch {
-	case p.Refusals != nil:
+	case p != p.WithoutRefusals():
 		return BoundsVersion
 	case p != Progress{}:
 		return routeScheduleProtocol

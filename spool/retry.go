@@ -147,6 +147,9 @@ func (r *RouteState) recordAttempt(a *Attempt, c *routeContext) {
 	}
 	r.LastAttempt, r.LastCause = a.Began, a.Cause
 	r.recordOutcome(a)
+	if a.Progress.WasCutOff && c.hasBounds {
+		r.LastOutcome = OutcomeLost
+	}
 	r.Failing = a.Outcome.IsFailure()
 	r.Failures = r.countFailures(a, wasUnreachable, c)
 	r.learnWorksOffline(a, c)
@@ -183,7 +186,8 @@ func (r *RouteState) recordInconclusive(a *Attempt) {
 	if !a.Unfinished { // mail must not expire because of an attempt that was stopped
 		r.LastAttempt, r.LastCause = a.Began, a.Cause
 	}
-	if !r.Failing { // otherwise the last error still explains why mail waits
+	explainsWaiting := r.Failing || r.Refusals != Refusals{} // the last error does
+	if !explainsWaiting {
 		r.recordOutcome(a)
 	}
 }

@@ -104,6 +104,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "relay.PutForward.Resumed")                                  // likewise
 		without = append(without, "history.Forward.Hops")                                      // keeps the released lines
 		without = append(without, "spool.Deferral.History", "spool.Progress.Refusals")         // the recorded logs have their keys
+		without = append(without, "spool.Progress.WasCutOff")                                  // likewise
 		without = append(without, "spool.RouteState.FastRetryAt", "spool.RouteState.Refusals") // no command carries them
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)

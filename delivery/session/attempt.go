@@ -130,7 +130,7 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 		Unfinished: n.firstUnanswered != 0, HasSkipped: a.budget.hasLeftUntried()}
 	out.Empty = !out.Unfinished && !out.Outcome.IsFailure() && !n.hasWaiting
 	out.Progress = spool.Progress{Delivered: n.sent > 0 && !a.plan.route.inMailbox, Deferred: a.scopes.wantsRetry.Load() && n.hasWaiting,
-		EarlyRetry: a.nextExtraAttempt(&out, &n), Refusals: a.refusals.report(&out)}
+		EarlyRetry: a.nextExtraAttempt(&out, &n), Refusals: a.refusals.report(&out), WasCutOff: n.wasCutOff && !n.failed}
 	if st := &a.policy.serverState; n.answered == 0 && st.faultClass == replyclass.TLSRequired { // it may still be starting
 		out.Progress.Deferred = true
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -133,6 +134,7 @@ func earlyRetry(d, prev *spool.Deferral) mail.Time {
 	isFirstDeferral := prev.Scope == spool.ScopeNone && !prev.Skipped
 	isFirst := isFirstDeferral || d.History.TransfersSince != prev.History.TransfersSince
 	switch {
+	case d.Interruptions > 0 && stageOf(d) < replyclass.EndOfData: // each would cost a connection
 	case prev.EarlyAt > d.At:
 		return prev.EarlyAt
 	case prev.EarlyAt != 0 && next < prev.RetryAt, isFirst && next < d.RetryAt:

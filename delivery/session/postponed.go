@@ -86,6 +86,10 @@ func (f *feeder) postpone(m *spool.Message, to []spool.Recipient) {
 	for c, group := range groups {
 		slices.SortStableFunc(group, func(a, b spool.Recipient) int { return cmp.Compare(a.Deferral.At, b.Deferral.At) })
 		p := postponedMessage{messageRef: refTo(m, group), condition: c, triedAt: group[0].Deferral.At}
+		isRepaired := a.rules.mayBeRepaired(&group[0]) || a.rules.isExempt(m, &group[0].Deferral)
+		if c.isRejected && isRepaired { // it then goes in order of arrival
+			p.triedAt = 0
+		}
 		if c.isRationed && c.readiness == due && !a.policy.acceptance(p.to[0]).Known {
 			p.rank = 1 // after the addresses that the server once accepted
 		}

@@ -63,7 +63,11 @@ func (w *worker) handleConnEnd(c *conn, err error) (reconnect bool) {
 		if c.completed.Load() > 0 {
 			w.reconnect = reconnectPolicy{}
 		}
-		a.status.update(func(n *progress) { n.connLost = n.connLost && c.answered.Load() == 0 })
+		a.status.update(func(n *progress) {
+			if c.answered.Load() > 0 {
+				n.connLost, n.wasCutOff = false, false
+			}
+		})
 		if w.tracker.allDeferred() {
 			w.failOver(c)
 		}
@@ -157,6 +161,7 @@ func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	}
 	a.status.update(func(n *progress) {
 		n.connLost = isLost
+		n.wasCutOff = concernsMessage
 		n.wasReset = n.wasReset || closeErr == nil
 		if isLost || concernsMessage {
 			n.reason, n.isError = reason, true

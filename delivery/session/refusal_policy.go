@@ -141,6 +141,9 @@ func (rp *refusalPolicy) conclude(r *refusal) {
 	isGroup := r.multiRecipient || r.job.batches > 0
 	switch {
 	case rr.Status == spool.Deferred && isGroup && r.isLate:
+		if r.job.batches > 1 && rp.isAmbiguous(r) { // the next copy is for another group
+			rr.Deferral.History.Backoffs = 0
+		}
 		rr.Deferral.LateRejections = min(r.nextLateCount(), MaxSplitTransmissions)
 		rr.Reply.Text = formatLatePrefix(rr.Deferral.LateRejections) + rr.Reply.Text
 	case rr.Status == spool.Failed && r.namesUnknownUser && rp.cachesRecipients():

@@ -22,6 +22,7 @@ type progress struct {
 	answered        int
 	failed          bool                     // a route could not be used
 	connLost        bool                     // a connection broke
+	wasCutOff       bool                     // see spool.Progress
 	wasReset        bool                     // one ended without a reply, even if only its message was deferred
 	mainError       *smtpclient.ConnectError // why the main route is unreachable, if mail waits for it after the fallback
 	remote          string

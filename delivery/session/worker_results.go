@@ -82,7 +82,8 @@ func (w *worker) countResults(j *job, results []spool.RecipientResult, c *conn, 
 		inARow = a.budget.recordFailure(&j.msg, f, c, canFailOver)
 	}
 	// A few rejections leave the order alone. They cost little, and need mail behind them as evidence.
-	isHarmless := isRejected && inARow < faultThreshold && j.msg.Size < largeMessage && !wasTried(j.to[0])
+	isCostly := inARow > 1 && j.msg.Size >= largeMessage
+	isHarmless := isRejected && inARow < faultThreshold && !isCostly && !wasTried(j.to[0])
 	if isHarmless {
 		return
 	}

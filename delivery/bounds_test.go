@@ -1,0 +1,236 @@
+package delivery
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/delivery/session"
+	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
+	"bsmtpd/spool"
+)
+
+// These tests cover the parts of guarantee B38 that TestGeneratedBacklogs does not reach.
+
+// addWorkingCustomer is like addCustomer, and delivers a first message to info.
+func (f *fixture) addWorkingCustomer(m *fakeMX) *fakeMX {
+	f.addCustomer(m)
+	f.enqueueFor("jansen", "hello\r\n")
+	f.advance(time.Minute)
+	f.wantQueued(customerQueue, 0)
+	return m
+}
+
+// refuseBad returns a server that answers the data of messages that begin with "bad" with reply.
+func refuseBad(reply string) *fakeMX {
+	return &fakeMX{onData: func(_ *mxConn, msg *receivedMessage) string {
+		if strings.HasPrefix(msg.body, "bad") {
+			return reply
+		}
+		return "250 ok"
+	}}
+}
+
+func (f *fixture) wantAlert(want bool) {
+	f.t.Helper()
+	if p := f.problem(customerQueue); (p != nil) != want {
+		f.t.Fatalf("delivery problem: %+v", p)
+	}
+}
+
+func TestOnlineCustomerWithABrokenFilterLosesTwoMessages(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addWorkingCustomer(refuseBad("554 5.7.1 spam"))
+		for i := range 10 {
+			f.wantAlert(false)
+			f.enqueueFor("jansen", "bad\r\n")
+			f.advance(time.Second)
+			f.wantBounces(min(i+1, 2))
+		}
+		f.wantAlert(true)
+		f.enqueueFor("jansen", "good\r\n")
+		f.advance(time.Second)
+		f.wantQueued(customerQueue, 8)
+		f.wantAlert(false)
+		if n := m.count("DATA"); n != 12 {
+			t.Errorf("%d transfers, want one for each message", n)
+		}
+	})
+}
+
+func TestKeptMailBouncesAfterFiveDays(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addWorkingCustomer(refuseBad("554 5.7.1 spam"))
+		for _, body := range []string{"bad", "bad", "bad", "good"} {
+			f.enqueueFor("jansen", body+"\r\n")
+			f.advance(time.Second)
+		}
+		f.advance(64 * time.Hour)
+		if n := m.count("DATA") - 5; n != 18 {
+			t.Errorf("%d retries, want four in the first five hours and then one every four hours", n)
+		}
+		f.fastForward(55 * time.Hour)
+		f.wantBounces(2)
+		f.advance(5 * time.Hour)
+		f.wantBounces(3)
+	})
+}
+
+func TestLateAcceptanceIsNoEvidenceForUnexplainedRejections(t *testing.T) {
+	for delay, bounces := range map[time.Duration]int{0: 4, 10 * time.Second: 0} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			f.addCustomer(&fakeMX{onData: func(_ *mxConn, msg *receivedMessage) string {
+				if msg.body == "0\r\n" || msg.body == "5\r\n" {
+					return "250 ok"
+				}
+				time.Sleep(delay)
+				return "554 nope"
+			}})
+			f.backlog(6, "anna")
+			f.advance(time.Minute)
+			f.wantBounces(bounces)
+		})
+	}
+}
+
+func TestServerThatDefersEverySenderRaisesTheAlert(t *testing.T) {
+	for command, alert := range map[string]bool{"MAIL": true, "EHLO": true, "MAIL FROM:<sender": false} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			reply := "452 4.3.1 no room"
+			if command == "EHLO" {
+				reply = "421 4.3.1 no room"
+			}
+			f.addCustomer(&fakeMX{script: replyWhile(3*time.Hour, command, reply)})
+			f.backlog(1, "anna")
+			f.advance(99 * time.Minute)
+			f.wantAlert(false)
+			f.advance(21 * time.Minute)
+			f.wantAlert(alert)
+			f.advance(90 * time.Minute)
+			f.wantQueued(customerQueue, 0)
+			f.wantAlert(false)
+		})
+	}
+}
+
+func TestFullMailboxRaisesNoAlert(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addWorkingCustomer(&fakeMX{script: replyTo("RCPT TO:<full@", "452 no")})
+		f.backlog(30, "full")
+		f.advance(time.Hour)
+		f.wantAlert(false)
+	})
+}
+
+func TestRejectedAddressesAreRationedUntilOneIsAccepted(t *testing.T) {
+	for _, release := range []string{"new mail", "operator", "route"} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			var broken atomic.Bool
+			m := f.addWorkingCustomer(&fakeMX{script: func(_ *mxConn, line string) (string, bool) {
+				return "550 nope", broken.Load() && strings.HasPrefix(line, "RCPT")
+			}})
+			broken.Store(true)
+			users := junkRecipients(30)
+			f.enqueueBatch("kept", users...)
+			f.advance(5 * time.Hour)
+			if n := m.count("RCPT") - 31; n != 4 {
+				t.Errorf("%d repeated rejections in five hours, want a probe and three retries", n)
+			}
+			broken.Store(false)
+			switch release {
+			case "new mail":
+				f.enqueueFor("jansen", "new\r\n", users[7])
+			case "operator":
+				f.trigger(customerQueue, spool.CauseOperator)
+			case "route":
+				f.markRouteChanged()
+				f.trigger(customerQueue, spool.CauseSweep)
+			}
+			f.advance(time.Second)
+			f.wantQueued(customerQueue, 0)
+			f.wantBounces(0)
+		})
+	}
+}
+
+func TestBacklogOfADeletedUserBouncesTogether(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := &fakeMX{}
+		u := f.withUsers(m, "bob@jansen.example", "anna@jansen.example")
+		u.set("anna@jansen.example")
+		f.backlog(40, "bob")
+		f.advance(time.Minute)
+		f.fastForward(session.MissingUserGrace - time.Hour)
+		f.wantBounces(0)
+		f.advance(time.Hour + session.AddressRetryInterval)
+		f.wantQueued(customerQueue, 0)
+		if n := m.count("<bob@") - 41; n > 3 {
+			t.Errorf("%d repeated rejections", n)
+		}
+	})
+}
+
+func TestFallbackRefusalKeepsTheFastRetries(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		fallback := f.serve("192.0.2.20:25", &fakeMX{script: replyTo("RCPT TO:<anna@", "550 5.1.1 user unknown")})
+		f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "192.0.2.10"}, FallbackRoute: nexthop.Route{Host: "192.0.2.20"}})
+		f.backlog(1, "anna")
+		f.advance(40 * time.Second)
+		if q := f.accountQueue("jansen"); !strings.Contains(q.LastReason, "refused") || strings.Contains(q.LastReason, "550") {
+			t.Errorf("the route shows %q", q.LastReason)
+		}
+		f.enqueueFor("jansen", "new\r\n")
+		f.advance(time.Second)
+		f.wantQueued(customerQueue, 1)
+		f.serve(customerAddr, &fakeMX{})
+		f.advance(40 * time.Second)
+		f.wantQueued(customerQueue, 0)
+		if n := fallback.count("<anna@"); n != 1 {
+			t.Errorf("the fallback has refused the message %d times", n)
+		}
+	})
+}
+
+// sendNewsletter queues outbound mail of an account, one message a second.
+func (f *fixture) sendNewsletter(login, body string, n int) {
+	f.copies = []spool.Copy{{Sender: &spool.Sender{Login: mail.Login(login)}}}
+	for i := range n {
+		from := mail.Address(fmt.Sprintf("bounce-%d@%s.example", i, login))
+		f.enqueue(failoverQueue, mail.Envelope{From: from}, body+"\r\n", fmt.Sprintf("reader%d@world.example", i))
+		f.advance(time.Second)
+	}
+}
+
+func TestThrottledSendersDelayNoOtherCustomer(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := refuseBad("421 4.7.30 later")
+		f.addTwoMXHosts(m, nil)
+		for i, login := range []string{"bakker", "visser", "smit", "mulder"} {
+			f.sendNewsletter(login, "bad", 20)
+			if n := m.connections(); i == 0 && n != session.ErrorBudget {
+				t.Errorf("%d connections for the newsletter", n)
+			}
+			f.advance(6 * time.Minute)
+			f.sendNewsletter("jansen", "good", 1)
+			f.wantQueued(failoverQueue, 20*(i+1))
+		}
+	})
+}
+
+func TestThrottledSourceAddressSlowsAllMail(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := refuseBad("421 4.7.28 later")
+		f.addTwoMXHosts(m, nil)
+		for i := range 30 {
+			f.sendNewsletter(fmt.Sprint("customer", i), "bad", 1)
+		}
+		f.advance(30 * time.Minute)
+		if n := m.connections(); n != 3*session.ErrorBudget {
+			t.Errorf("%d connections, want three each at once and after 5 and 15 minutes", n)
+		}
+	})
+}
