@@ -27,7 +27,8 @@ type feeder struct {
 	cancel context.CancelFunc
 
 	order    mailOrder
-	smallest messageRef // the deferred message that a fast retry may always send; only id and size are set
+	smallest messageRef         // the deferred message that a fast retry may always send; only id and size are set
+	withheld []postponedMessage // mail for rejected addresses, which a later acceptance can release
 
 	// connected is set once a connection is established. Bodies are not read ahead until then, because most
 	// attempts find the server offline.
@@ -315,7 +316,7 @@ func (f *feeder) linger(drained func()) bool {
 	interval := min(a.cfg.Linger, BacklogPollInterval)
 	for waited := time.Duration(0); ; {
 		postponed, open := f.order.count()
-		if postponed > 0 {
+		if postponed > 0 || f.releaseWithheld() {
 			return true
 		}
 		if open == 0 {

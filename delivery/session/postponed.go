@@ -163,7 +163,7 @@ func (f *feeder) offerAddresses(p postponedMessage) bool {
 		i := a.addresses.choose(&p)
 		if i < 0 {
 			a.status.recordRetryAt(0)
-			return f.judgeUnsent(&p)
+			return f.withhold(&p)
 		}
 		rest := p
 		rest.to = slices.Delete(slices.Clone(p.to), i, i+1)
@@ -180,11 +180,24 @@ func (f *feeder) offerAddresses(p postponedMessage) bool {
 	return ok && f.emitMessage(&m, to)
 }
 
-// judgeUnsent passes mail that the addressRation withholds to refusalPolicy.inferRejection. It returns false after a
-// read error.
-func (f *feeder) judgeUnsent(p *postponedMessage) bool {
+// releaseWithheld postpones the withheld mail again if it is released, and reports whether there was any.
+func (f *feeder) releaseWithheld() bool {
+	if len(f.withheld) == 0 || !f.a.budget.releasesRejected() {
+		return false
+	}
+	for _, p := range f.withheld {
+		f.order.push(p) // without room, it waits for its own retry
+	}
+	f.withheld = nil
+	return true
+}
+
+// withhold sets aside mail that the addressRation does not allow. Once the server has rejected an address again, it
+// passes that mail to refusalPolicy.inferRejection instead. It returns false after a read error.
+func (f *feeder) withhold(p *postponedMessage) bool {
 	a := f.a
 	if a.cause == spool.CauseFastRetry || !a.policy.hasRejectedAddress() {
+		f.withheld = append(f.withheld, *p)
 		return true
 	}
 	m, to, ok := f.reread(p.messageRef)
