@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
 
@@ -70,5 +71,12 @@ func TestQueueListShowsTheRetryAfterABackoff(t *testing.T) {
 	fx.deferMessage(id, mail.Reply{Code: 554}, d)
 	if got := time.Unix(fx.queueRow(id).NextAttempt, 0).Sub(now).Round(10 * time.Minute); got != 80*time.Minute {
 		t.Errorf("the next attempt is in %s", got)
+	}
+	d.History.IsRejected, d.History.Stage = true, uint8(replyclass.Rcpt)
+	fx.deferMessage(id, mail.Reply{Code: 550}, d)
+	refusals := spool.Refusals{Addresses: spool.AddressRefusals{RetriedAt: mail.At(now)}}
+	fx.finishSession(spool.Finish{Outcome: spool.OutcomeDone, Progress: spool.Progress{Refusals: &refusals}})
+	if got := time.Unix(fx.queueRow(id).NextAttempt, 0).Sub(now).Round(10 * time.Minute); got != 2*time.Hour {
+		t.Errorf("the next attempt for a rejected address is in %s", got)
 	}
 }

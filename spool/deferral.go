@@ -2,6 +2,7 @@ package spool
 
 import (
 	"slices"
+	"time"
 
 	"bsmtpd/mail"
 )
@@ -74,6 +75,9 @@ type RefusalStreak struct {
 	Deferrals       int       `cbor:"3,keyasint,omitempty"` // transactions that were deferred or cut off
 	BeforeRcptSince mail.Time `cbor:"4,keyasint,omitempty"` // since when no transaction has reached RCPT
 }
+
+// AddressRetryInterval is the time between two scheduled retries of the addresses that a route has rejected.
+const AddressRetryInterval = 2 * time.Hour
 
 // AddressRefusals records when a server has repeated its rejection of an address, for which many servers ban a client.
 type AddressRefusals struct {

@@ -19,6 +19,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 )
@@ -134,7 +135,12 @@ func senderOf(m *spool.Message) string {
 
 // nextAttempt returns when a recipient is tried next, given the state of its route.
 func (h *Hit) nextAttempt(r *spool.Recipient, state *spool.RouteState) mail.Time {
-	if r.Deferral.History.Backoffs > 0 && h.RetryAt != 0 {
+	history := &r.Deferral.History
+	hasExtraRetries := history.Backoffs == 1 && r.Deferral.Scope != spool.ScopeNone
+	switch {
+	case history.AtFallback: // every retry tries the main route
+		return state.Next
+	case history.Backoffs > 0 && !hasExtraRetries && h.RetryAt != 0:
 		settings, _ := h.routes.Node.Settings()
 		return retryAfterBackoff(&r.Deferral, state, settings.Retry)
 	}
@@ -151,7 +157,14 @@ func retryAfterBackoff(d *spool.Deferral, state *spool.RouteState, interval time
 	if state.Cause == spool.CauseOperator {
 		return state.Next
 	}
-	due := d.RetryAt
+	var due mail.Time
+	if d.History.Backoffs > 1 {
+		due = d.RetryAt
+	}
+	if d.History.IsRejected && replyclass.Stage(d.History.Stage) == replyclass.Rcpt && !d.Kept {
+		due = max(due, state.Refusals.Addresses.RetriedAt.Add(spool.AddressRetryInterval))
+	}
+	due = due.Add(-interval / 100) // the tolerance of a delivery session
 	first := max(state.Next, state.RetryAt)
 	skipped := (max(0, due.Sub(first)) + interval - 1) / interval
 	return first.Add(skipped * interval)

@@ -12,7 +12,7 @@ import (
 // Servers ban a client that keeps naming addresses that they reject. A route therefore gets at most 20 repeated
 // rejections a day: 12 retries, 5 extra ones and a probe from delivery, and 2 from callouts.
 const (
-	AddressRetryInterval = 2 * time.Hour
+	AddressRetryInterval = spool.AddressRetryInterval
 	maxExtraRejections   = 5
 	rationPeriod         = 24 * time.Hour
 )
