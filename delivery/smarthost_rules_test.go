@@ -171,6 +171,34 @@ func TestBrokenNextHopDelaysOnlyItsOwnMail(t *testing.T) {
 }
 
 // A smarthost that is down says nothing about the MX hosts, which other domains share.
+func TestUnsentMailOfANextHopGetsNoReplyToAnotherMessage(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addMX("world.example", "mx.world.example")
+		f.serve(directAddr, &fakeMX{script: replyTo("MAIL", "421 4.7.0 not from news.example")})
+		for i := range 30 {
+			f.submit(mail.Login(fmt.Sprint("customer", i)), "a@news.example", "world.example", "news")
+		}
+		f.advance(2 * time.Second)
+		f.clockSkew.Store(int64(spool.DefaultSettings().OutboundLifetime - time.Hour))
+		f.trigger(outboundQueue, spool.CauseOperator)
+		f.advance(2 * time.Second)
+		unsent := 0
+		for _, m := range f.messages(outboundQueue) {
+			r := m.To[0]
+			wasOffered := r.Deferral.Interruptions > 0
+			if strings.Contains(r.LastReply.Text, "news.example") != wasOffered || r.Deferral.Skipped == wasOffered {
+				t.Errorf("%+v", r)
+			}
+			if !wasOffered {
+				unsent++
+			}
+		}
+		if unsent == 0 {
+			t.Error("every message was offered")
+		}
+	}, relayForJansen)
+}
+
 func TestSmarthostFailureDoesNotMarkMXHostsDown(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		direct := f.serve(directAddr, &fakeMX{script: replyTo("RCPT TO:<a@world", "554 5.7.1 Relay access denied")})

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -165,9 +166,29 @@ func (a *attempt) nextExtraAttempt(out *spool.Attempt, n *progress) mail.Time {
 func (a *attempt) defersFailures() bool { return a.queue.IsOutbound() && a.plan.isSplit }
 
 // hopFailure returns the deferral for the remaining messages, and whether they must be deferred; see defersFailures.
+// It does not say why a connection was lost, because that may be the reply to another customer's message.
 func (a *attempt) hopFailure() (reply mail.Reply, ok bool) {
 	n := a.status.snapshot()
-	return mail.Reply{Code: 451, Status: mail.Status{4, 4, 1}, Text: n.reason}, a.defersFailures() && n.outcome().IsFailure()
+	text := cmp.Or(n.connectError, "the connection was lost before this message was sent")
+	return mail.Reply{Code: 451, Status: mail.Status{4, 4, 1}, Text: text}, a.defersFailures() && n.outcome().IsFailure()
+}
+
+// deferUnsent defers a job with the reply of a hopFailure. Mail that a reachable server has never been offered counts
+// as untried on its last day, so that it goes first and does not expire. Until then its retry interval applies.
+func (a *attempt) deferUnsent(j *job, reply mail.Reply) {
+	n := a.status.snapshot()
+	isReachable := n.connectError == "" || n.sent > 0
+	results := j.uniformResults(spool.Deferred, reply)
+	for i := range results {
+		r, prev := &results[i], &j.to[i]
+		wasOffered := prev.Deferral.Scope != spool.ScopeNone || prev.Deferral.Interruptions > 0
+		if isReachable && wasOffered { // its own reason is more useful
+			r.Reply, r.Deferral = prev.LastReply, prev.Deferral
+			continue
+		}
+		r.Deferral.Skipped = isReachable && j.msg.ExpiresSoon(a.now())
+	}
+	a.results.recordLocal(j, results)
 }
 
 // deferRemaining defers the jobs that the workers have left because of a hopFailure. It does not wait for new mail,

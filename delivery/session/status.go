@@ -39,6 +39,8 @@ type progress struct {
 	earlyRetry      mail.Time // see spool.Progress
 	hasWaiting      bool      // some mail stays queued
 	firstUnanswered mail.ID   // lowest message ID of an abandoned job; 0 if there is none
+
+	connectError string // why a connection could not be opened
 }
 
 func (st *status) update(f func(*progress)) {

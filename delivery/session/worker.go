@@ -115,7 +115,7 @@ func (w *worker) releaseJobs() {
 		if w.reportDeferrals(j) {
 			w.feeder.jobDone(j)
 		} else if reply, ok := w.a.hopFailure(); ok && len(j.to) > 0 {
-			w.a.results.recordAll(j, reply)
+			w.a.deferUnsent(j, reply)
 			w.feeder.jobDone(j)
 		} else {
 			w.feeder.abandonJob(j)
@@ -294,6 +294,7 @@ func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 	a.status.update(func(n *progress) {
 		n.remote, n.banner, n.isError = connErr.Remote, connErr.Banner, true
 		n.reason = smtpclient.Printable(connErr.Error(), spool.MaxReplyTextBytes)
+		n.connectError = n.reason
 		n.failed = n.failed || !final
 		if n.reach.Status == ReachNotTried {
 			n.reach = a.reachOfError(connErr)
