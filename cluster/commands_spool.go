@@ -157,7 +157,7 @@ const (
 )
 
 // Act performs an operator's action on messages. If a delivery session may be transmitting some of them, the
-// session is asked to end, and the action is retried for up to busyTimeout.
+// action is retried for up to busyTimeout.
 func (n *proposer) Act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, busyTimeout)
 	defer cancel()

@@ -196,6 +196,8 @@ func (f *fixture) apply(command any, fn func(*spool.Txn) error) error {
 				p.Wake(e.Queue, e.Cause)
 			case spool.EffectAbortStalled:
 				p.AbortStalled(e.Queue)
+			case spool.EffectRecall:
+				p.Recall(e.Queue)
 			case spool.EffectStop:
 				p.Stop(e.Queue)
 			case spool.EffectResumed:

@@ -117,6 +117,9 @@ func (sch *Scheduler) handleWakeups(sysNow time.Time) {
 			if w.abortsStalled {
 				s.AbortStalled()
 			}
+			if w.recalls {
+				s.Recall()
+			}
 		}
 		switch {
 		case !isLeaderTerm(sch.term), w.cause == spool.CauseNone:
@@ -132,7 +135,7 @@ func (sch *Scheduler) handleWakeups(sysNow time.Time) {
 				s.Halt()
 			}
 		} else if s := sch.sessions[q]; s != nil {
-			s.Halt()
+			s.Stop()
 		}
 	}
 	if overflow {

@@ -214,13 +214,18 @@ func (sch *Scheduler) RelaysAll() bool { return sch.conf.Load().RelaysAll() }
 
 // Wake notifies the scheduler that a queue is due or has new mail. It never blocks.
 func (sch *Scheduler) Wake(queue spool.QueueName, cause spool.Cause) {
-	sch.wakeups.add(queue, cause, cause.Properties().Request)
+	sch.wakeups.add(wakeup{queue: queue, cause: cause, abortsStalled: cause.Properties().Request})
 }
 
 // AbortStalled makes the session of a queue, if there is one, give up a connection that makes no progress. It never
 // blocks.
 func (sch *Scheduler) AbortStalled(queue spool.QueueName) {
-	sch.wakeups.add(queue, spool.CauseNone, true)
+	sch.wakeups.add(wakeup{queue: queue, abortsStalled: true})
+}
+
+// Recall notifies the session of a queue, if there is one, of a spool.Recall. It never blocks.
+func (sch *Scheduler) Recall(queue spool.QueueName) {
+	sch.wakeups.add(wakeup{queue: queue, recalls: true})
 }
 
 // Stop asks the session of a queue, if there is one, to end after the messages in flight. The name spool.ScopeAll

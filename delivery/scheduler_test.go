@@ -107,36 +107,6 @@ func TestHeldAndPostponedMessagesArePassedOver(t *testing.T) {
 	})
 }
 
-// A message must not be delivered after its removal has been confirmed to the operator.
-func TestOperatorsChangeEndsTheSession(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
-		m := f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: func(*mxConn, *receivedMessage) string {
-			time.Sleep(time.Minute)
-			return "250 ok"
-		}})
-		f.scheduler.Pause(true)
-		f.enqueueFor("jansen", "1\r\n")
-		f.enqueueFor("jansen", "2\r\n")
-		third := f.enqueueFor("jansen", "3\r\n")
-		f.scheduler.Pause(false)
-		f.advance(time.Second)
-		remove := spool.Act{Action: spool.ActRemove, Items: []spool.Item{{Queue: customerQueue, ID: third}}, By: "op"}
-		if got := f.act(remove); len(got.Busy) != 1 {
-			t.Fatalf("%+v", got)
-		}
-		for got := f.act(remove); got.Done == 0; got = f.act(remove) { // as the cluster does
-			f.advance(20 * time.Millisecond)
-		}
-		if n := len(f.wantQueued(customerQueue, 1)); n != 1 || m.bodies() != "1" {
-			t.Fatal(m.bodies()) // the session ends after the first message
-		}
-		f.advance(10 * time.Minute)
-		if f.wantQueued(customerQueue, 0); m.bodies() != "1 2" {
-			t.Fatal(m.bodies())
-		}
-	})
-}
-
 func TestSuspendingAllDeliveryEndsEverySessionAfterTheMessageInFlight(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: func(*mxConn, *receivedMessage) string {
@@ -164,10 +134,14 @@ func TestStopInterruptsConnect(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.addCustomer(&fakeMX{extensions: allExtensions})
 		f.net.blackhole(customerAddr, true)
-		id := f.enqueueFor("jansen", "1\r\n")
+		f.enqueueFor("jansen", "1\r\n")
 		f.advance(time.Second)
-		if got := f.act(spool.Act{Action: spool.ActRemove, Items: []spool.Item{{Queue: customerQueue, ID: id}}, By: "op"}); len(got.Busy) != 1 {
-			t.Fatalf("%+v", got)
+		preempt := func(tx *spool.Txn) error {
+			_, err := tx.PreemptDelivery(customerQueue)
+			return err
+		}
+		if err := f.apply(nil, preempt); err != nil {
+			t.Fatal(err)
 		}
 		f.advance(time.Millisecond)
 		if q := f.accountQueue("jansen"); q.Claim != nil || q.Failing {
@@ -379,10 +353,10 @@ func TestLostHintsLoseNothing(t *testing.T) {
 
 func TestWakesAreBoundedAndKeepTheMostUrgentCause(t *testing.T) {
 	q := newWakeupQueue(2)
-	q.add("account/a", spool.CauseNew, false)
-	q.add("account/a", spool.CauseLogin, false)
-	q.add("account/b", spool.CauseNew, false)
-	q.add("account/c", spool.CauseNew, false)
+	q.add(wakeup{queue: "account/a", cause: spool.CauseNew})
+	q.add(wakeup{queue: "account/a", cause: spool.CauseLogin})
+	q.add(wakeup{queue: "account/b", cause: spool.CauseNew})
+	q.add(wakeup{queue: "account/c", cause: spool.CauseNew})
 	pending, _, overflow := q.drain()
 	if len(pending) != 2 || pending[0].cause != spool.CauseLogin || !overflow {
 		t.Fatal(pending, overflow)

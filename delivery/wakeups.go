@@ -28,20 +28,23 @@ type wakeup struct {
 	queue         spool.QueueName
 	cause         spool.Cause // CauseNone if it concerns only the running session
 	abortsStalled bool
+	recalls       bool
 }
 
 func newWakeupQueue(limit int) *wakeupQueue {
 	return &wakeupQueue{limit: limit, ready: make(chan struct{}, 1), index: map[spool.QueueName]int{}}
 }
 
-func (w *wakeupQueue) add(q spool.QueueName, c spool.Cause, abortsStalled bool) {
+func (w *wakeupQueue) add(u wakeup) {
 	w.mu.Lock()
-	if i, ok := w.index[q]; ok {
-		w.pending[i].cause = spool.MoreUrgent(w.pending[i].cause, c)
-		w.pending[i].abortsStalled = w.pending[i].abortsStalled || abortsStalled
+	if i, ok := w.index[u.queue]; ok {
+		p := &w.pending[i]
+		p.cause = spool.MoreUrgent(p.cause, u.cause)
+		p.abortsStalled = p.abortsStalled || u.abortsStalled
+		p.recalls = p.recalls || u.recalls
 	} else if len(w.pending) < w.limit {
-		w.index[q] = len(w.pending)
-		w.pending = append(w.pending, wakeup{q, c, abortsStalled})
+		w.index[u.queue] = len(w.pending)
+		w.pending = append(w.pending, u)
 	} else {
 		w.overflow = true
 	}

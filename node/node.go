@@ -406,6 +406,8 @@ func (n *Node) dispatchEffects(effects []spool.Effect) {
 			n.delivery.Wake(e.Queue, e.Cause)
 		case spool.EffectAbortStalled:
 			n.delivery.AbortStalled(e.Queue)
+		case spool.EffectRecall:
+			n.delivery.Recall(e.Queue)
 		case spool.EffectStop:
 			n.delivery.Stop(e.Queue)
 		case spool.EffectResumed:

@@ -87,10 +87,13 @@ func (txn *Txn) afterAct(q *Queue, c *Act, out *ActResult) error {
 	for _, it := range out.Busy {
 		busy = busy || it.Queue == q.Name
 	}
-	if busy {
+	switch {
+	case busy && c.Action.stopsDelivery() && txn.canRecall(q):
+		txn.addEffect(EffectRecall, q.Name, CauseOperator)
+	case busy:
 		q.ReservedUntil = txn.Now + reserveMicros
 		txn.addEffect(EffectStop, q.Name, CauseOperator)
-	} else if q.ReservedUntil > txn.Now && !q.isClaimed(txn.Now) {
+	case q.ReservedUntil > txn.Now && !q.isClaimed(txn.Now):
 		q.ReservedUntil = 0
 		if q.Next > txn.Now {
 			if _, err := txn.makeDue(q, q.Cause); err != nil {
@@ -122,7 +125,7 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 		out.Refused = append(out.Refused, fmt.Sprintf("%s is in quarantine: release it from there, or remove it", it.ID))
 		return nil
 	}
-	if q.isClaimed(txn.Now) && (c.Action == ActHold || c.Action == ActBounce || c.Action == ActRemove) {
+	if c.Action.stopsDelivery() && !txn.recall(q, it.ID) {
 		out.Busy = append(out.Busy, it)
 		return nil
 	}

@@ -29,6 +29,9 @@ func (a Action) String() string {
 // AppliesToTrash reports whether the action applies to mail in the trash rather than to queued mail.
 func (a Action) AppliesToTrash() bool { return a == ActRequeue || a == ActPurge }
 
+// stopsDelivery reports whether a message must not be in transit when the action is applied.
+func (a Action) stopsDelivery() bool { return a == ActHold || a == ActBounce || a == ActRemove }
+
 // Item identifies one message in one queue.
 type Item struct {
 	Queue QueueName `cbor:"1,keyasint"`
@@ -52,8 +55,8 @@ type ActResult struct {
 	Refused []string `cbor:"3,keyasint,omitempty"` // one explanation for each refused item
 
 	// Busy lists the items that were left unchanged because a delivery session has claimed their queue and may be
-	// sending them. The session has been asked to stop (EffectStop) and new sessions are briefly blocked, so the
-	// caller should retry.
+	// sending them. The session has been asked to leave them (EffectRecall) or to stop (EffectStop), so the caller
+	// should retry.
 	Busy []Item `cbor:"4,keyasint,omitempty"`
 }
 

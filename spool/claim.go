@@ -33,9 +33,11 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 	}
 	cause := claimCause(q, c.Cause, txn.Now)
 	since := txn.Now
+	var recalls []Recall
 	switch {
 	case renewal:
 		since, cause = q.Claim.Since, q.Claim.Cause
+		recalls = q.Claim.Recalls
 	case q.Claim != nil:
 		q.LastOutcome = OutcomeExpired
 		q.LastReason = "the push session on node " + q.Claim.Node + txn.Wording(" did not report a result", " was never heard of again")
@@ -56,7 +58,7 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 		q.Hold = nil // drop an expired hold
 	}
 	until := c.expiry(txn)
-	q.Claim = &ActiveClaim{Node: c.Node, Session: c.Session, Since: since, Until: until, Cause: cause}
+	q.Claim = &ActiveClaim{Node: c.Node, Session: c.Session, Since: since, Until: until, Cause: cause, Recalls: recalls}
 	q.schedule(until, CauseTimer)
 	return ClaimResult{Cause: cause, Session: c.Session, Until: until, Messages: q.Messages, LastLogin: q.LastLogin,
 		PrevAttempt: prevAttempt, SchedulesRoutes: txn.Since(routeScheduleProtocol)}, txn.putQueue(q)
@@ -148,6 +150,7 @@ func (c Finish) Apply(txn *Txn) (FinishResult, error) {
 		}
 	}
 	c.Began = min(c.Began, txn.Now) // the node's clock may also be ahead
+	q.reserveForRecalls()
 	if err := txn.scheduler().endSession(q, &c); err != nil {
 		return FinishResult{}, err
 	}

@@ -73,10 +73,14 @@ type Settle struct {
 	Results     []Result  `cbor:"3,keyasint"`
 	PrevAttempt mail.Time `cbor:"4,keyasint,omitempty"` // from ClaimResult; lets Txn.OnDisposition record why delivery was late
 	Attempts    []Attempt `cbor:"5,keyasint,omitempty"` // attempts that have ended while the session continues on other routes
+	Recalls     []Recall  `cbor:"6,keyasint,omitempty"` // those of the claim that the session confirms
 }
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c Settle) MinProtocol() int {
+	if len(c.Recalls) > 0 {
+		return BoundsVersion
+	}
 	return max(attemptsVersion(c.Attempts), resultsVersion(c.Results, c.PrevAttempt))
 }
 

@@ -9,7 +9,7 @@ import (
 
 // This file holds what delivery records about refusals. Package delivery/session interprets it.
 
-// BoundsVersion is the protocol version that introduced RetryHistory, Refusals and RouteState.FastRetryAt.
+// BoundsVersion is the protocol version that introduced RetryHistory, Refusals, Recall and RouteState.FastRetryAt.
 const BoundsVersion = 25
 
 // Deferral is what delivery knows about a recipient that stayed queued after an attempt.

@@ -103,7 +103,9 @@ func (m *Message) needsDowngrade() bool {
 func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 	var queues []Queue
 	for q := range (Reader{R: txn.Tx}).Queues("", &err) {
-		if q.RetryAt != 0 || q.WorksOffline || q.FastRetryAt != 0 || q.Refusals != (Refusals{}) {
+		hasRetries := q.RetryAt != 0 || q.WorksOffline || q.FastRetryAt != 0 || q.Refusals != Refusals{}
+		hasRecalls := q.Claim != nil && len(q.Claim.Recalls) > 0
+		if hasRetries || hasRecalls {
 			queues = append(queues, q)
 		}
 		if len(queues) == limit {
@@ -117,6 +119,9 @@ func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 		q.RetryAt, q.WorksOffline = 0, false
 		q.FastRetryAt = 0
 		q.Refusals = Refusals{}
+		if q.Claim != nil {
+			q.Claim.Recalls = nil
+		}
 		err = errors.Join(err, txn.putQueue(&q))
 	}
 	return len(queues), err

@@ -43,6 +43,7 @@ const (
 	EffectEvents // Login has a new event, or its webhooks changed; see package events
 
 	EffectAbortStalled // Queue's running session must give up a connection that makes no progress
+	EffectRecall       // Queue's running session must confirm the recalls in its claim
 )
 
 // MailboxGrowthStep is the number of messages by which a mailbox grows between two EffectMailboxGrowth effects.

@@ -79,6 +79,14 @@ func (m *Message) HasForwarding() bool {
 	return slices.ContainsFunc(m.To, func(r Recipient) bool { return r.Forwarding != nil })
 }
 
+// IsHeld reports whether the message has a hold that has not expired.
+func (m *Message) IsHeld(now mail.Time) bool {
+	if m.Hold == nil {
+		return false
+	}
+	return m.Hold.Until == 0 || m.Hold.Until > now
+}
+
 // BodySize returns the size of the stored body in bytes.
 func (m *Message) BodySize() int64 { return m.Size - int64(len(m.PrependHeaders)) + m.SkipBytes }
 

@@ -83,7 +83,10 @@ func (m *model) settle(t *rapid.T) {
 
 // drawResults draws delivery results for a queue. The last one is for a nonexistent message.
 func (m *model) drawResults(t *rapid.T, name QueueName) (out []Result) {
+	m.held = map[Item]bool{}
 	for _, it := range m.items("queue", name) {
+		msg, _, _ := m.reader().Message(it.Queue, it.ID)
+		m.held[it] = msg.Hold != nil
 		if draw(t, "has a result", 1, 1, 0) == 0 {
 			continue
 		}
@@ -107,7 +110,7 @@ func (m *model) recordResults(t *rapid.T, name QueueName, results []Result, out 
 	for _, res := range results[:len(results)-1] {
 		it := Item{name, res.ID}
 		for _, to := range res.To {
-			if m.recordResult(it, to, out.Stale) {
+			if m.recordResult(it, to, out.Stale || m.held[it] && name.IsAccount()) {
 				dsns++
 			}
 		}
@@ -317,8 +320,10 @@ func (m *model) act(t *rapid.T) {
 		if busy := slices.Contains(out.Busy, it); busy != (needsIdle && m.isClaimed(it.Queue)) {
 			t.Fatalf("%s of %v: busy %v, claimed %v", c.Action, it, busy, m.isClaimed(it.Queue))
 		} else if busy {
-			if q := m.queue(it.Queue); q.ReservedUntil <= m.now {
-				t.Fatalf("a session of %s is to end for the operator, and the next may begin at once", it.Queue)
+			q := m.queue(it.Queue)
+			isRecalled := slices.ContainsFunc(q.Claim.Recalls, func(r Recall) bool { return r.ID == it.ID && r.Until > m.now })
+			if isRecalled != it.Queue.IsAccount() || !isRecalled && q.ReservedUntil <= m.now {
+				t.Fatalf("%v is busy, but its queue is %+v with the claim %+v", it, q, q.Claim)
 			}
 			continue
 		}

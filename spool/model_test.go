@@ -47,6 +47,7 @@ type model struct {
 	trashExpiry map[Item]mail.Time
 	claims      map[QueueName]ActiveClaim
 	holds       map[QueueName]Hold
+	held        map[Item]bool // the individual holds before the current command
 	suspensions map[SuspensionScope]Hold
 	staged      map[BodyID]string
 	stageExpiry map[BodyID]mail.Time

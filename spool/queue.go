@@ -181,6 +181,7 @@ type ActiveClaim struct {
 	Since   mail.Time `cbor:"3,keyasint"`
 	Until   mail.Time `cbor:"4,keyasint"`
 	Cause   Cause     `cbor:"5,keyasint"`
+	Recalls []Recall  `cbor:"6,keyasint,omitempty"`
 }
 
 // Outcome is how a delivery attempt ended.

@@ -24,6 +24,9 @@ func (c Settle) Apply(txn *Txn) (SettleResult, error) {
 			return SettleResult{}, err
 		}
 	}
+	if !out.Stale {
+		q.Claim.confirmRecalls(c.Recalls, txn.Now)
+	}
 	txn.reschedule(q)
 	return out, txn.putQueue(q)
 }
@@ -66,6 +69,9 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 	msg, ok, err := Reader{R: txn.Tx}.Message(q.Name, res.ID)
 	if err != nil || !ok {
 		return false, 0, err
+	}
+	if msg.IsHeld(txn.Now) && txn.canRecall(q) { // it was held while its rejection awaited evidence
+		stale = true
 	}
 	var dsnTo []DSNRecipient
 	var bounced []Recipient // permanently rejected recipients

@@ -22,7 +22,7 @@ func (r Reader) NextToForward(o *Outgoing, now mail.Time) (next *spool.Message, 
 	logins, err := r.logins(o.Login)
 	for _, q := range Queues(logins...) {
 		for msg := range (spool.Reader{R: r.R}).Messages(q, o.Boundary, &err) {
-			if msg.Hold != nil && (msg.Hold.Until == 0 || msg.Hold.Until > now) {
+			if msg.IsHeld(now) {
 				held = true
 				continue
 			}

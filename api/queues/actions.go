@@ -427,7 +427,7 @@ func (h *ActionHandler) describeActiveDelivery(items []spool.Item) string {
 		}
 		last = item.Queue
 		if q, ok, err := h.Node.Spool().Queue(item.Queue); err == nil && ok && q.Claim != nil && q.Claim.Until > now {
-			return fmt.Sprintf("node %s is delivering mail from %s and has been asked to stop", q.Claim.Node, item.Queue)
+			return fmt.Sprintf("node %s is delivering mail from %s, so the message may be in transit", q.Claim.Node, item.Queue)
 		}
 	}
 	return ""

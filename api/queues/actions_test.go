@@ -45,7 +45,7 @@ func TestWaitingActionReportsReason(t *testing.T) {
 	w := &actionWorker{h: h, Reporter: endpoint.NewReporter(emit, func() {})}
 	synctest.Test(t, func(t *testing.T) {
 		_, err := w.runReportingWait(items, func() (spool.ActResult, error) { time.Sleep(20 * time.Second); return spool.ActResult{}, nil })
-		if err != nil || len(lines) != 1 || lines[0].Waits != "node n2 is delivering mail from account/jansen and has been asked to stop" {
+		if err != nil || len(lines) != 1 || lines[0].Waits != "node n2 is delivering mail from account/jansen, so the message may be in transit" {
 			t.Errorf("%+v, %v", lines, err)
 		}
 		if _, err := w.runReportingWait(items, func() (spool.ActResult, error) { return spool.ActResult{}, nil }); err != nil || len(lines) != 1 {

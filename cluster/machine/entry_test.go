@@ -100,12 +100,12 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "mail.Recipient.Forwarding", "spool.Recipient.Forwarding") // the recorded logs have their keys
 		without = append(without, "spool.DiscardDSN.Reported")                               // keeps the released line
 
-		without = append(without, "relay.Forward.Bindings", "relay.PutForward.Bindings")       // the recorded logs have their keys
-		without = append(without, "relay.PutForward.Resumed")                                  // likewise
-		without = append(without, "history.Forward.Hops")                                      // keeps the released lines
-		without = append(without, "spool.Deferral.History", "spool.Progress.Refusals")         // the recorded logs have their keys
-		without = append(without, "spool.Progress.WasCutOff")                                  // likewise
-		without = append(without, "spool.RouteState.FastRetryAt", "spool.RouteState.Refusals") // no command carries them
+		without = append(without, "relay.Forward.Bindings", "relay.PutForward.Bindings")                                                            // the recorded logs have their keys
+		without = append(without, "relay.PutForward.Resumed")                                                                                       // likewise
+		without = append(without, "history.Forward.Hops")                                                                                           // keeps the released lines
+		without = append(without, "spool.Deferral.History", "spool.Progress.Refusals")                                                              // the recorded logs have their keys
+		without = append(without, "spool.Progress.WasCutOff", "spool.Settle.Recalls", "spool.SettleWithTrash.Recalls", "spool.ActiveClaim.Recalls") // likewise
+		without = append(without, "spool.RouteState.FastRetryAt", "spool.RouteState.Refusals")                                                      // no command carries them
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)
 		}

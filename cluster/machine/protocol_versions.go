@@ -76,7 +76,7 @@ import (
 //	    failed forwards return their mail, and DSNs hide their destinations (spool.ForwardingVersion);
 //	    forwards record the intended mailbox of a destination (relay.BindingVersion, directory.ReassignmentVersion);
 //	    the totals of an account's mailboxes are stored;
-//	    routes count their refusals, and deferred mail its transfers (spool.BoundsVersion)
+//	    routes count their refusals, deferred mail counts its transfers, and claims have recalls (spool.BoundsVersion)
 const ProtocolVersion = 25
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"bsmtpd/mail"
@@ -23,7 +24,8 @@ type ATRN struct {
 	Claim       spool.ClaimResult
 	Conn        chan net.Conn // capacity 1; the session takes the connection from it
 
-	hasOtherRoutes bool // the session found mail that ATRN never delivers
+	hasOtherRoutes bool        // the session found mail that ATRN never delivers
+	isOver         atomic.Bool // the connection's results are recorded, so its mail has its usual routes again
 }
 
 // Matcher returns a function that reports whether a message in the account's queue has a requested recipient. After
@@ -52,12 +54,35 @@ func (a *ATRN) includes(dir Directory, to mail.Address, route accountRoute) bool
 	return hosted != nil && slices.Contains(a.Domains, hosted.Name)
 }
 
-// atrnRoute is the placeholder route for the domains that were requested with ATRN. An ATRN session tries
-// no other route.
+// atrnRoute is the placeholder route for the domains that were requested with ATRN.
 var atrnRoute = accountRoute{Route: nexthop.Route{Host: "the customer's ATRN connection"}}
 
+func (k *routeKey) isATRN() bool { return k.route == atrnRoute }
+
+// usesATRN reports whether the session has an ATRN connection that has not ended.
+func (r *routing) usesATRN() bool { return r.atrn != nil && !r.atrn.isOver.Load() }
+
+// awaitsATRN reports whether a route must wait for the ATRN connection. That has some of the route's mail, so an attempt
+// could not schedule the route.
+func (r *routing) awaitsATRN(route accountRoute) bool {
+	if !r.usesATRN() {
+		return false
+	}
+	return slices.ContainsFunc(r.atrn.Domains, func(name mail.Domain) bool {
+		d, err := r.dir.DomainFor(name)
+		return err != nil || route == routeOf(r.routes.account, d, nil)
+	})
+}
+
+// servesOtherRoutes reports whether an ATRN session also delivers on the account's other routes, which needs their
+// schedules.
+func (s *Session) servesOtherRoutes() bool {
+	split, _ := s.deps.State.Split(s.queue) // after an error, they wait for the next session
+	return split.IsSplit() && s.claimResult.SchedulesRoutes
+}
+
 // connectATRN starts an SMTP session on the customer's ATRN connection. There is only one connection, so it halts
-// the session if it has already been used or the handshake fails. Neither counts as a failed delivery attempt: a
+// the attempt if it has already been used or the handshake fails. Neither counts as a failed delivery attempt: a
 // failed handshake means that the customer's ATRN client could not reach their own server.
 func (a *attempt) connectATRN(ctx context.Context) (*conn, *smtpclient.ConnectError) {
 	var connErr *smtpclient.ConnectError
@@ -74,7 +99,7 @@ func (a *attempt) connectATRN(ctx context.Context) (*conn, *smtpclient.ConnectEr
 	default:
 		connErr = &smtpclient.ConnectError{Err: errors.New("the customer's ATRN connection has closed")}
 	}
-	a.control.halt()
+	a.control.haltAttempt()
 	return nil, connErr
 }
 

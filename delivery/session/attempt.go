@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"bsmtpd/internal/stack"
 	"bsmtpd/mail"
@@ -16,6 +17,8 @@ import (
 // its own evidence.
 type attempt struct {
 	*Session
+	control *control // that of the session, unless its routes can end separately
+
 	plan  routePlan
 	state spool.RouteState // before the attempt
 	cause spool.Cause
@@ -32,6 +35,7 @@ type attempt struct {
 	client    client
 	feeder    *feeder
 	status    status
+	transit   transit
 	rules     retryRules
 	scopes    scopeJudge
 	budget    errorBudget
@@ -51,7 +55,12 @@ type page struct {
 func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.Cause) *attempt {
 	d := &s.deps
 	a := &attempt{Session: s, plan: routePlan{&s.routing, key}, state: state, cause: cause, began: s.now(), wake: make(chan struct{}, 1)}
+	a.control = s.control
+	if s.routeSet.retriesRoutes() {
+		a.control = s.control.forAttempt()
+	}
 	a.client = client{Client: s.smtp, cfg: s.cfg, limiter: d.Limiter}
+	a.client.ConnContext = a.control.ctx
 	if s.routing.sourceIP != nil && key.hop.IsDirect() {
 		a.client.Sources = key.source.Sources()
 	}
@@ -62,15 +71,15 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	a.addresses = addressRation{a: a, stored: state.Refusals.Addresses}
 	a.policy = refusalPolicy{queue: s.queue, settings: &d.Settings, state: d.State, now: d.Now, recipientCache: d.RecipientCache, plan: &a.plan}
 	a.policy.serverState.init(&a.state, s.routeSet.problem.stored)
-	if s.routing.routes != nil && s.req.ATRN == nil && !key.route.ofAddress {
+	if s.routing.routes != nil && !key.isATRN() && !key.route.ofAddress {
 		a.policy.serverState.siblingDomains = s.routing.routes.siblingDomains
 	}
 	a.feedback = remoteFeedback{queue: s.queue, plan: &a.plan, settings: &d.Settings, dir: d.Directory, now: d.Now,
 		replyRules: d.ReplyRules, complaints: d.Complaints, recordAbuse: d.RecordAbuse, recordFailure: d.RecordFailure,
-		onSourceBlock: d.OnSourceBlock, status: &a.status, control: s.control, hosted: s.queue.IsOutbound() && s.routing.router != nil}
+		onSourceBlock: d.OnSourceBlock, status: &a.status, control: a.control, hosted: s.queue.IsOutbound() && s.routing.router != nil}
 	a.feedback.peer.Store(&netip.Addr{})
 	a.results = resultRecorder{queue: s.queue, settings: &d.Settings, now: d.Now, log: d.Log, mailLog: d.MailLog, metrics: d.Metrics,
-		traces: d.Traces, feedback: &a.feedback, status: &a.status, control: s.control, reporter: s.reporter,
+		traces: d.Traces, feedback: &a.feedback, status: &a.status, control: a.control, reporter: s.reporter,
 		cause: cause, scheduleRetry: a.scheduleRetry}
 	return a
 }
@@ -78,6 +87,8 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 // run delivers the route's messages after a.after. newest is the last one known, which may have left the queue. run can
 // be called again for new mail.
 func (a *attempt) run(newest mail.ID) {
+	deadline := time.AfterFunc(a.cfg.SessionLimit+a.cfg.MessageLimit, func() { a.control.cancel(errTooLong) })
+	defer deadline.Stop()
 	f := newFeeder(a)
 	a.feeder = f
 	defer f.cancel()
@@ -116,8 +127,12 @@ func (a *attempt) progress() progress {
 // canContinue reports whether an attempt that is not running may go on with new mail.
 func (a *attempt) canContinue() bool {
 	n := a.progress()
-	return !a.interrupted && !n.outcome().IsFailure() && !a.budget.hasStopped() && !a.isOverdue()
+	hasEnded := a.interrupted || a.control.isHalted() || a.plan.isATRN()
+	return !hasEnded && !n.outcome().IsFailure() && !a.budget.hasStopped() && !a.isOverdue()
 }
+
+// schedulesRoutes is like Session.schedulesRoutes. An ATRN connection is not one of the scheduled routes.
+func (a *attempt) schedulesRoutes() bool { return a.Session.schedulesRoutes() && !a.plan.isATRN() }
 
 // report summarizes the attempt for the spool and for its session. newest is the last message for its route.
 func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {

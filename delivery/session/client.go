@@ -101,7 +101,7 @@ func (a *attempt) trackDial(dial func()) {
 		dial()
 		return
 	}
-	defer a.deps.Slots.BeginDial(a.req.Cause, a.control.markCongested).Stop()
+	defer a.deps.Slots.BeginDial(a.req.Cause, a.markCongested).Stop()
 	dial()
 }
 

@@ -2,53 +2,96 @@ package session
 
 import (
 	"context"
-	"sync"
+	"slices"
 	"time"
 
 	"bsmtpd/spool"
 )
 
-// control holds the signals that stop or abort the goroutines of a session.
+// stopDelay is how long a stopping session waits for its transfers before it resumes delivery on the other routes.
+const stopDelay = 5 * time.Second
+
+// control holds the signals that stop or abort the goroutines of a session, or of one attempt.
 type control struct {
 	ctx    context.Context // canceling it closes all connections immediately
 	cancel context.CancelCauseFunc
-	stop   chan struct{} // closed when no further message may be started
-	once   sync.Once     // closes stop
 
-	dialCtx       context.Context // for lookups and connection attempts; canceled when stop is closed
-	cancelDial    context.CancelFunc
-	congested     context.Context // see smtpclient.Client.Congested
-	markCongested context.CancelFunc
-
-	limitOnce  sync.Once   // sets limitTimer
-	limitTimer *time.Timer // enforces Config.SessionLimit
+	// dialCtx is for lookups and connection attempts. Once it is canceled, no further message may be started.
+	dialCtx     context.Context
+	halt        context.CancelFunc // ends the session after the messages in flight
+	haltAttempt context.CancelFunc // does so only for the attempts that share this control
 }
 
 func newControl(parent context.Context) *control {
-	c := &control{stop: make(chan struct{})}
+	c := &control{}
 	c.ctx, c.cancel = context.WithCancelCause(parent)
-	c.dialCtx, c.cancelDial = context.WithCancel(c.ctx)
-	c.congested, c.markCongested = context.WithCancel(context.Background())
+	c.dialCtx, c.halt = context.WithCancel(c.ctx)
+	c.haltAttempt = c.halt
 	return c
 }
 
-// halt ends the session after the messages in flight, and cancels any connection attempts.
-func (c *control) halt() { c.once.Do(func() { close(c.stop); c.cancelDial() }) }
+// forAttempt returns the control for an attempt that can end before its session. The caller must cancel it.
+func (c *control) forAttempt() *control {
+	ctx, cancel := context.WithCancelCause(c.ctx)
+	dialCtx, haltAttempt := context.WithCancel(c.dialCtx)
+	cancelBoth := func(cause error) {
+		haltAttempt()
+		cancel(cause)
+	}
+	return &control{ctx: ctx, cancel: cancelBoth, dialCtx: dialCtx, halt: c.halt, haltAttempt: haltAttempt}
+}
+
+func (c *control) halted() <-chan struct{} { return c.dialCtx.Done() }
+
+func (c *control) isHalted() bool { return c.dialCtx.Err() != nil }
 
 // Halt ends the session after the messages in flight. It never blocks.
 func (s *Session) Halt() { s.control.halt() }
+
+// Stop is like Halt, but a long transfer on one route does not delay the others, unless the queue is held or suspended.
+func (s *Session) Stop() {
+	if !s.routeSet.canStopRoutes.Load() || s.isQueueStopped() {
+		s.Halt()
+	}
+	signal(s.stops)
+}
+
+// isQueueStopped reports whether the queue is held or suspended, or cannot be read.
+func (s *Session) isQueueStopped() bool {
+	q, _, err := s.deps.State.Queue(s.queue)
+	if err != nil || q.Hold != nil {
+		return true
+	}
+	suspension, err := s.deps.State.ActiveSuspension(s.queue, s.deps.Now())
+	return err != nil || suspension != nil
+}
+
+// continueStopping halts the running attempts of a stopping session, once those that it halted before have ended. The
+// session ends if they all finish within stopDelay. Otherwise the next checkpoint lets the other routes continue.
+func (rs *routeSet) continueStopping() {
+	isHalted := func(r *route) bool { return r.attempt.control.isHalted() }
+	if !rs.isStopping || slices.ContainsFunc(rs.running, isHalted) {
+		return
+	}
+	if len(rs.running) == 0 {
+		rs.s.Halt()
+		return
+	}
+	for _, r := range rs.running {
+		r.attempt.control.haltAttempt()
+	}
+	rs.nextCheckpoint = time.After(stopDelay)
+}
 
 // AbortStalled shortens the inactivity timeout of the session's connections, so that a dead one does not delay a new attempt.
 func (s *Session) AbortStalled() { s.smtp.Watchdogs.AbortStalled(spool.LivenessTimeout) }
 
 func (s *Session) isHalted() bool {
-	select {
-	case <-s.control.stop:
-		return true
-	default:
-		return s.control.ctx.Err() != nil || s.reporter != nil && !s.reporter.holdsClaim()
-	}
+	lostClaim := s.reporter != nil && !s.reporter.holdsClaim()
+	return lostClaim || s.control.isHalted()
 }
+
+func (a *attempt) isHalted() bool { return a.control.isHalted() || a.Session.isHalted() }
 
 // Wake notifies the session of new mail in its queue, or of a changed schedule. It never blocks.
 func (s *Session) Wake() { signal(s.changed) }
@@ -64,11 +107,11 @@ func signal(c chan<- struct{}) {
 // startTimeLimit starts the session's time limit, unless it is already running. It is not called before the first
 // connection or result, because a session that was halted while connecting would be restarted immediately, forever.
 func (s *Session) startTimeLimit() {
-	s.control.limitOnce.Do(func() { s.control.limitTimer = time.AfterFunc(s.cfg.SessionLimit, s.control.halt) })
+	s.limitOnce.Do(func() { s.limitTimer = time.AfterFunc(s.cfg.SessionLimit, s.Stop) })
 }
 
-func (c *control) stopTimeLimit() {
-	if c.limitTimer != nil {
-		c.limitTimer.Stop()
+func (s *Session) stopTimeLimit() {
+	if s.limitTimer != nil {
+		s.limitTimer.Stop()
 	}
 }

@@ -149,15 +149,18 @@ func (f *feeder) emitOrPostpone(m *spool.Message, to []spool.Recipient) bool {
 
 func (f *feeder) mustEnd() bool { return f.a.isHalted() || f.ctx.Err() != nil }
 
-// skipsStopped reports whether m is held or suspended. For a suspended message, it schedules another check.
+// skipsStopped reports whether m is held, suspended or recalled. In the last two cases, it schedules another check.
 func (f *feeder) skipsStopped(m *spool.Message) bool {
 	now := f.a.deps.Now()
 	switch {
-	case m.Hold != nil && (m.Hold.Until == 0 || m.Hold.Until > now):
+	case m.IsHeld(now):
 		f.a.status.recordRetryAt(0)
 		return true
 	case f.a.deps.IsSuspended != nil && f.a.deps.IsSuspended(m):
 		f.a.status.recordRetryAt(now.Add(suspendedRetryDelay))
+		return true
+	case f.a.transit.isRecalled(m.ID):
+		f.a.status.recordUnanswered(m.ID)
 		return true
 	}
 	return false
@@ -174,7 +177,7 @@ func (f *feeder) routeRecipients(m *spool.Message) (to []spool.Recipient, ok boo
 			return nil, false
 		case key == a.plan.routeKey:
 			to = append(to, r)
-		case a.plan.atrn == nil:
+		case a.plan.atrn == nil, a.plan.isSplit:
 			if !a.routeSet.scans.Swap(true) {
 				a.Wake()
 			}
@@ -232,7 +235,7 @@ func (f *feeder) emitJob(j *job) bool {
 	case f.out <- j:
 		return true
 	case <-f.ctx.Done():
-	case <-f.a.control.stop:
+	case <-f.a.control.halted():
 	}
 	f.abandonJob(j)
 	return false
@@ -284,6 +287,7 @@ func (f *feeder) readAhead(j *job) {
 
 // jobDone records that a job is no longer outstanding.
 func (f *feeder) jobDone(j *job) {
+	f.a.transit.end(j)
 	f.order.closeJob(j)
 	if f.outstanding.Add(-1) == 0 {
 		signal(f.idle)
@@ -344,7 +348,7 @@ func (f *feeder) linger(drained func()) bool {
 				return true
 			}
 			wake = nil
-		case <-a.control.stop:
+		case <-a.control.halted():
 			return false
 		case <-f.ctx.Done():
 			return false

@@ -41,6 +41,8 @@ type job struct {
 	transfers      atomic.Int32            // how often the attempt has begun to send its data
 	hasData        bool                    // it has done so in this transaction; only the writer uses it while a connection is open
 
+	isInTransit bool // guarded by transit.mu
+
 	// These are guarded by mailOrder.mu.
 	isOpen bool
 	epoch  int

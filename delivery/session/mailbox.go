@@ -36,6 +36,10 @@ func (w *worker) deliverToMailbox() {
 	a, quotaLeft := w.a, map[mail.Login]int64{}
 	for a.startTimeLimit(); w.awaitJob(); a.watchdog.recordProgress() {
 		j := w.tracker.jobs[0]
+		if !w.feeder.beginTransit(j) {
+			w.finishJob(j)
+			continue
+		}
 		byHolder := map[mail.Login][]spool.Recipient{}
 		var forwarded []spool.Recipient
 		served := map[string]bool{} // by readerOf

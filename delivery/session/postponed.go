@@ -133,7 +133,7 @@ func (f *feeder) emitPostponed() bool {
 		case <-f.order.settled:
 		case <-f.a.wake:
 			return true
-		case <-f.a.control.stop:
+		case <-f.a.control.halted():
 		case <-f.ctx.Done():
 		}
 	}

@@ -81,7 +81,7 @@ func (a *attempt) reachability(n *progress) Reachability {
 	r := n.reach
 	isDeferral := strings.HasPrefix(n.reason, "4")
 	switch {
-	case a.req.ATRN != nil: // the customer made the connection
+	case a.plan.isATRN(): // the customer made the connection
 		return Reachability{}
 	case n.hasBodyError: // another node may have an intact copy
 		r.Status = ReachFailed

@@ -261,5 +261,5 @@ func (a *attempt) resolvePending(final bool) {
 // works. That is the case if the mail went over ATRN or the route has since changed. It is also the case if only
 // postmaster or abuse was accepted, since they exist even on a server without users.
 func (rp *refusalPolicy) isSuccessInconclusive() bool {
-	return rp.plan.routes != nil && (rp.plan.atrn != nil || rp.plan.routes.isStale() || rp.serverState.acceptingServer == "")
+	return rp.plan.routes != nil && (rp.plan.isATRN() || rp.plan.routes.isStale() || rp.serverState.acceptingServer == "")
 }

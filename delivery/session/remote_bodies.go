@@ -125,7 +125,7 @@ func (l *remoteLoader) await(signal <-chan struct{}) bool {
 	case <-signal:
 		return true
 	case <-l.f.ctx.Done():
-	case <-l.f.a.control.stop:
+	case <-l.f.a.control.halted():
 	}
 	return false
 }

@@ -194,8 +194,10 @@ func (rep *resultReporter) settle(batch []spool.Result) {
 	}
 }
 
-// settleAttempts commits all results so far, and then the attempts. It reports whether that has succeeded.
-func (rep *resultReporter) settleAttempts(attempts []spool.Attempt) bool {
+// settleAfterResults commits all results so far, and then c for the session. It reports whether that has succeeded.
+func (rep *resultReporter) settleAfterResults(c spool.Settle) bool {
+	c.Queue = rep.queue
+	c.Session = rep.session
 	rep.whenIdle(func() {
 		for goal := rep.reported; rep.reported-len(rep.unreported) < goal; {
 			rep.commitBatch()
@@ -206,7 +208,7 @@ func (rep *resultReporter) settleAttempts(attempts []spool.Attempt) bool {
 	}
 	var res spool.SettleResult
 	err := rep.retry(func(ctx context.Context) (err error) {
-		res, err = rep.spool.Settle(ctx, spool.Settle{Queue: rep.queue, Session: rep.session, Attempts: attempts})
+		res, err = rep.spool.Settle(ctx, c)
 		return err
 	})
 	return err == nil && !res.Stale

@@ -54,11 +54,15 @@ func (rs *routeSet) checkpoint() {
 	}
 	rs.s.startTimeLimit()
 	rs.endAttempts(finished)
-	if !rs.s.reporter.settleAttempts(rs.ended) {
+	if !rs.s.reporter.settleAfterResults(spool.Settle{Attempts: rs.ended}) {
 		rs.s.Halt()
 		return
 	}
 	rs.ended = nil
+	if slices.ContainsFunc(finished, func(r *route) bool { return r.key.isATRN() }) {
+		rs.s.req.ATRN.isOver.Store(true)
+		rs.after = 0
+	}
 	if rs.problem.isChanged {
 		rs.reportProblem()
 		rs.loadProblem()
@@ -80,7 +84,8 @@ func (rs *routeSet) collect() {
 	}
 	for _, r := range rs.stored.Routes {
 		isIdle := r.Next == 0 && !r.Failing && !r.HasProblem
-		if rs.complete && rs.scannedAt != 0 && !isIdle && !hasMail(r.ID) {
+		hasSeenAllMail := rs.complete && rs.scannedAt != 0 && !rs.s.routing.usesATRN()
+		if hasSeenAllMail && !isIdle && !hasMail(r.ID) {
 			rs.ended = append(rs.ended, spool.Attempt{Route: r.ID, Due: r.Next, Outcome: spool.OutcomeNothingSent,
 				LastSuccess: r.LastSuccess, Empty: true})
 		}
@@ -98,8 +103,19 @@ func (rs *routeSet) endAttempts(routes []*route) {
 		}
 		r.attempt, r.seen = nil, a.after
 		report, n := a.report(r.newest)
-		if a.interrupted && !report.Outcome.IsFailure() { // a local fault, which another attempt would repeat
+		isLocalFault := a.interrupted && !report.Outcome.IsFailure() && !a.control.isHalted()
+		if isLocalFault { // another attempt would repeat it
 			rs.s.Halt()
+		}
+		if a.control != rs.s.control {
+			a.control.cancel(nil)
+		}
+		if a.plan.isATRN() == (rs.s.req.ATRN != nil) { // an ATRN session reports its other routes only as attempts
+			rs.total.add(&n)
+		}
+		if a.plan.isATRN() { // it proves nothing about a route's server
+			rs.atrnRefusals = report.Progress.Refusals
+			continue
 		}
 		if n.sent > 0 && !a.policy.isSuccessInconclusive() {
 			report.LastSuccess = rs.s.deps.Now()
@@ -121,7 +137,6 @@ func (rs *routeSet) endAttempts(routes []*route) {
 		default:
 			report.HasProblem = st.problem != nil
 		}
-		rs.total.add(&n)
 		if a.hasRun || !a.state.IsDue(a.began) { // otherwise the route stays due for the same cause
 			rs.ended = append(rs.ended, report)
 		}
@@ -144,6 +159,7 @@ func (rs *routeSet) anyHasProblem() bool {
 
 // addAttempts adds the unreported attempts to f, in the form that the spool expects.
 func (rs *routeSet) addAttempts(f *spool.Finish) {
+	f.Progress.Refusals = rs.atrnRefusals
 	switch {
 	case rs.retriesRoutes():
 		f.Attempts = rs.ended
@@ -157,17 +173,12 @@ func (rs *routeSet) addAttempts(f *spool.Finish) {
 			}
 			f.Progress = cmp.Or(f.Progress, a.Progress) // that of mailboxes is zero
 		}
-	case rs.s.req.ATRN != nil && len(rs.ended) > 0:
-		f.Progress.Refusals = rs.ended[0].Progress.Refusals
 	}
 }
 
 // reportProblem stores or clears the queue's delivery problem.
 func (rs *routeSet) reportProblem() {
 	s, p := rs.s, &rs.problem
-	if s.req.ATRN != nil { // an ATRN session proves nothing about the route's server
-		return
-	}
 	ctx, cancel := context.WithTimeout(s.reporter.ctx, CallTimeout)
 	defer cancel()
 	if r := p.rejection; r != nil {

@@ -44,6 +44,13 @@ type routeSet struct {
 	complete   bool        // the end of the queue was reached
 	scannedAt  mail.Time   // when reading last began at the head of the queue; 0 if only new mail was read
 
+	canStopRoutes atomic.Bool // each attempt has its own control
+	isStopping    bool        // see Session.Stop
+	hasRecalls    bool        // the session may have confirmed a spool.Recall
+
+	nextCheckpoint <-chan time.Time // nil if none is scheduled
+	atrnRefusals   *spool.Refusals  // from the ATRN connection
+
 	ended    []spool.Attempt // not yet reported
 	total    progress
 	isProven bool // deliveries prove that a route works
@@ -64,7 +71,6 @@ func (rs *routeSet) run() {
 	s := rs.s
 	rs.init()
 	defer rs.collect()
-	var checkpoint <-chan time.Time
 	for rs.scan(); len(rs.running) > 0; rs.scan() {
 		select {
 		case <-s.changed:
@@ -72,22 +78,34 @@ func (rs *routeSet) run() {
 				signal(rs.running[0].attempt.wake)
 			}
 			rs.reload()
+		case <-s.recalls:
+			rs.confirmRecalls()
+		case <-s.stops:
+			rs.isStopping = true
 		case <-rs.nextRetry():
 			rs.reload()
 		case r := <-rs.done:
-			rs.running = slices.DeleteFunc(rs.running, func(o *route) bool { return o == r })
-			if !rs.retriesRoutes() || len(rs.running) == 0 {
-				break
-			}
-			if len(rs.finished()) >= maxUnreported {
-				rs.checkpoint()
-			} else if checkpoint == nil {
-				checkpoint = time.After(checkpointDelay)
-			}
-		case <-checkpoint:
-			checkpoint = nil
+			rs.handleDone(r)
+		case <-rs.nextCheckpoint:
+			rs.nextCheckpoint = nil
 			rs.checkpoint()
 		}
+		rs.continueStopping()
+	}
+}
+
+// handleDone handles the end of a route's run.
+func (rs *routeSet) handleDone(r *route) {
+	rs.running = slices.DeleteFunc(rs.running, func(o *route) bool { return o == r })
+	if r.key.isATRN() { // the customer's next request needs the claim
+		rs.isStopping = true
+	}
+	switch {
+	case !rs.retriesRoutes() || len(rs.running) == 0:
+	case len(rs.finished()) >= maxUnreported:
+		rs.checkpoint()
+	case rs.nextCheckpoint == nil:
+		rs.nextCheckpoint = time.After(checkpointDelay)
 	}
 }
 
@@ -108,6 +126,7 @@ func (rs *routeSet) init() {
 		rs.initLegacy()
 		return
 	}
+	rs.canStopRoutes.Store(true)
 	hasSchedule := func(r spool.RouteState) bool { return r.LastAttempt != 0 }
 	if s.claimResult.Cause == spool.CauseNew && slices.ContainsFunc(rs.stored.Routes, hasSchedule) {
 		rs.after, rs.scannedAt = rs.stored.LastSeenID, 0
@@ -196,6 +215,8 @@ func (rs *routeSet) assign(m *spool.Message) error {
 			r = rs.routes[0]
 		}
 		switch {
+		case r == nil && rs.s.routing.awaitsATRN(key.route):
+			continue
 		case r == nil && len(rs.routes) == maxRoutes:
 			rs.total.firstUnanswered = earliest(rs.total.firstUnanswered, m.ID)
 			continue
@@ -231,7 +252,8 @@ func (rs *routeSet) add(key routeKey, first mail.ID) *route {
 // stateOf returns what the spool has recorded about a route.
 func (rs *routeSet) stateOf(r *route) spool.RouteState {
 	key := &r.key
-	if rs.stored.IsSplit() || key.route.ofAddress || key.route.inMailbox {
+	hasOwnRecord := rs.stored.IsSplit() || key.route.ofAddress || key.route.inMailbox
+	if hasOwnRecord && !key.isATRN() {
 		return rs.stored.Route(r.id)
 	}
 	state := rs.queue.Route()
@@ -257,12 +279,17 @@ func (rs *routeSet) lastLogin(cause spool.Cause) mail.Time {
 // causeFor returns why a route without an attempt needs one now, or spool.CauseNone if it does not.
 func (rs *routeSet) causeFor(r *route, state *spool.RouteState) spool.Cause {
 	cause := rs.s.claimResult.Cause
+	if cause == spool.CauseATRN && !r.key.isATRN() {
+		cause = spool.CauseNew
+	}
 	followsSession := cause.Properties().AllRoutes || !rs.stored.IsSplit() || state.LastAttempt == 0
 	awaitsRetry := state.Failing && state.Next != 0
 	switch {
 	case !rs.s.schedulesRoutes():
 		return rs.legacyCause(state)
 	case followsSession && !r.wasTried:
+	case r.key.isATRN():
+		return spool.CauseNone
 	case state.IsDue(rs.checkedAt):
 		cause = state.Cause
 	case r.newest > r.seen && !awaitsRetry:
@@ -320,6 +347,7 @@ func (rs *routeSet) prepare(r *route) bool {
 		rs.s.Halt() // the next session has the new routes
 	}
 	r.attempt = rs.s.newAttempt(r.key, state, cause)
+	rs.applyRecalls(r.attempt)
 	hasOlderWork := state.IsDue(rs.checkedAt) || state.HasSkipped || state.Failures > 0 || state.LastAttempt == 0
 	hasOlderWork = hasOlderWork || state.Refusals.Rounds > 0 // new mail may show that a rejected address works
 	switch {

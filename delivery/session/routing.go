@@ -47,10 +47,14 @@ func (s *Session) planRoutes() (err error) {
 	if !s.queue.IsOutbound() {
 		r.routes, err = s.deps.Cache.routeCache(s.deps.Directory, s.queue.Login())
 		r.router = r.routes
-		if err == nil && r.atrn == nil {
-			r.survey = r.routes.survey()
+		if err != nil {
+			return err
 		}
-		return err
+		r.survey = r.routes.survey()
+		if r.atrn != nil && !(r.isSplit && s.servesOtherRoutes()) {
+			r.survey = survey{}
+		}
+		return nil
 	}
 	r.hops = s.resolveNextHops()
 	r.isSplit = r.hops.IsSplit()
@@ -68,7 +72,7 @@ func (s *Session) planRoutes() (err error) {
 
 func (s *Session) resolveNextHops() SmarthostRules {
 	if slices.ContainsFunc(s.cfg.Smarthosts, func(r SmarthostRule) bool { return len(r.MX) > 0 }) {
-		defer s.deps.Slots.BeginDial(s.req.Cause, s.control.markCongested).Stop()
+		defer s.deps.Slots.BeginDial(s.req.Cause, s.markCongested).Stop()
 	}
 	ctx, cancel := context.WithTimeout(s.control.dialCtx, s.cfg.ConnectTimeout)
 	defer cancel()
@@ -86,7 +90,7 @@ func (r *routing) keyFor(m *spool.Message, to mail.Address) (key routeKey, err e
 	if r.router != nil {
 		key.route, err = r.router.lookup(to, m.Arrived)
 	}
-	if r.atrn != nil && r.atrn.includes(r.router.dir, to, key.route) {
+	if r.usesATRN() && r.atrn.includes(r.router.dir, to, key.route) {
 		key.route = atrnRoute
 	}
 	return key, err

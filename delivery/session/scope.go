@@ -74,7 +74,7 @@ func (sj *scopeJudge) mayBeConnectionLimit(kind replyKind, r mail.Reply, c *conn
 		return false
 	case topic == replyclass.ConnectionLimit:
 		return hasDelivered || !sj.onNewConn[kind] // refused mail may count toward the limit
-	case sj.a.req.ATRN != nil, topic == replyclass.FullMailbox, sj.onNewConn[kind]:
+	case sj.a.plan.isATRN(), topic == replyclass.FullMailbox, sj.onNewConn[kind]:
 		return false
 	case !hasDelivered: // the data of refused mail may count toward a limit on bytes
 		isUnexplained := r.Temporary() && topic == replyclass.Unexplained

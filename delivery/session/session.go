@@ -36,8 +36,13 @@ type Session struct {
 	smtp          smtpclient.Client
 	firstConnOnce sync.Once // records the login latency at the first connection
 	control       *control
+	markCongested func()      // see smtpclient.Client.Congested
+	limitOnce     sync.Once   // sets limitTimer
+	limitTimer    *time.Timer // enforces Config.SessionLimit
 	watchdog      *watchdog
 	changed       chan struct{} // see Wake
+	stops         chan struct{} // see Stop
+	recalls       chan struct{} // see Recall
 	faults        status        // local faults, which concern all routes
 	routing       routing
 	routeSet      routeSet
@@ -58,10 +63,13 @@ type Request struct {
 // New returns a session that connects with smtp. The caller must call Run. Canceling ctx closes all connections.
 func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, d Deps) *Session {
 	s := &Session{req: req, cfg: cfg, deps: d, queue: req.Queue, control: newControl(ctx), watchdog: new(watchdog)}
-	smtp.ConnContext, smtp.Congested = s.control.ctx, s.control.congested
+	smtp.ConnContext = s.control.ctx
+	smtp.Congested, s.markCongested = context.WithCancel(context.Background())
 	smtp.OnConnect, smtp.Watchdogs = s.onConnect, smtpclient.NewWatchdogSet()
 	s.smtp = smtp
 	s.changed = make(chan struct{}, 1)
+	s.stops = make(chan struct{}, 1)
+	s.recalls = make(chan struct{}, 1)
 	s.routing = routing{atrn: req.ATRN, sourceIP: req.SourceIP, dir: d.Directory}
 	s.routeSet.s = s
 	return s
@@ -99,7 +107,6 @@ func (s *Session) handlePanic(r any) {
 // ends only this session, and the result then requests a retry.
 func (s *Session) Run(reportCtx context.Context) (result Result) {
 	result = Result{Queue: s.queue, Cause: s.req.Cause, Retry: true}
-	defer s.control.cancelDial()
 	defer s.recoverPanic()
 	return s.run(reportCtx)
 }
@@ -156,9 +163,7 @@ func (s *Session) claim(ctx context.Context) (spool.ClaimResult, error) {
 
 func (s *Session) deliver() {
 	defer s.recoverPanic()
-	defer s.control.stopTimeLimit()
-	deadline := time.AfterFunc(s.cfg.SessionLimit+s.cfg.MessageLimit, func() { s.control.cancel(errTooLong) })
-	defer deadline.Stop()
+	defer s.stopTimeLimit()
 	s.startWatchdog()
 	defer s.watchdog.timer.Stop()
 	if err := s.planRoutes(); err != nil {
@@ -178,7 +183,8 @@ func (s *Session) now() mail.Time { return max(s.deps.Now(), s.deps.AppliedTime(
 // schedulesRoutes reports whether the spool retries the mail by the rules for customers' routes, which cover the
 // scope of a failure. Otherwise each deferred message only has its retry time.
 func (s *Session) schedulesRoutes() bool {
-	return s.claimResult.SchedulesRoutes && s.queue.IsAccount() && s.req.ATRN == nil
+	isOnlyATRN := s.req.ATRN != nil && !s.routing.isSplit
+	return s.claimResult.SchedulesRoutes && s.queue.IsAccount() && !isOnlyATRN
 }
 
 // readPage reads one page of messages whose IDs are greater than after.

@@ -68,7 +68,7 @@ func (a *attempt) runWorkers(f *feeder) {
 	done := make(chan struct{})
 	defer close(done)
 	w.onEstablished = func() {
-		if a.req.ATRN != nil {
+		if a.plan.isATRN() {
 			return
 		}
 		if a.queue.IsOutbound() {
@@ -87,7 +87,7 @@ func (a *attempt) runWorkers(f *feeder) {
 
 // connect opens a connection to a server of t, or uses the customer's connection in an ATRN session.
 func (a *attempt) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.ConnectError) {
-	if a.req.ATRN != nil {
+	if a.plan.isATRN() {
 		return a.connectATRN(ctx)
 	}
 	return a.connectOrFallBack(ctx, t)
@@ -206,7 +206,7 @@ func (w *worker) push(c *conn) error {
 	}
 	p := &pipeline{c: c, self: a.client.Self, policyReply: w.policyReply, ctx: a.control.ctx, tracker: &w.tracker,
 		recordLocal: a.results.recordLocal, onBodyError: a.results.recordBodyError, isStopping: a.isHalted,
-		awaitsQuit:   a.queue.IsOutbound() || a.req.ATRN != nil || a.cause == spool.CauseNew,
+		awaitsQuit:   a.queue.IsOutbound() || a.plan.isATRN() || a.cause == spool.CauseNew,
 		drained:      w.feeder.drained,
 		admit:        func(j *job) bool { return w.admit(j, c) },
 		onTaken:      w.feeder.releaseReadAhead,
@@ -242,7 +242,7 @@ func (w *worker) returnStaleJobs() (found bool) {
 // admit reports whether the transaction of j begins now. Otherwise the job is finished.
 func (w *worker) admit(j *job, c *conn) bool {
 	a := w.a
-	if w.feeder.takeBack(j) {
+	if w.feeder.takeBack(j) || !w.feeder.beginTransit(j) {
 		return false
 	}
 	if c.isFallback && !a.admitAtFallback(j, c) {

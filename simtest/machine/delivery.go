@@ -27,6 +27,8 @@ type session struct {
 	sent          int
 	halted        bool
 	connLost      bool
+	hasRecalls    bool      // it has yet to confirm them
+	recalled      []mail.ID // it ends at the first of these
 
 	schedulesRoutes bool        // from ClaimResult
 	split           spool.Split // when the session began
@@ -78,6 +80,10 @@ func (d *deliverySimulator) schedule() {
 		switch e.Kind {
 		case spool.EffectDue:
 			d.addToPlan(delivery.PlanItem{Queue: e.Queue, Cause: e.Cause, At: d.clock})
+		case spool.EffectRecall:
+			if s := d.sessions[e.Queue]; s != nil {
+				s.hasRecalls = true
+			}
 		case spool.EffectStop:
 			for _, s := range d.activeSessions() {
 				if s.queue == e.Queue || e.Queue == spool.QueueName(spool.ScopeAll) {
@@ -151,6 +157,8 @@ func (d *deliverySimulator) stepSession(s *session) {
 	switch {
 	case s.halted || s.connLost || !d.hasClaim(s):
 		d.finish(s)
+	case s.hasRecalls:
+		d.confirmRecalls(s)
 	case d.shouldFail(25):
 		d.countFault("a server is not to be reached")
 		s.connLost = true
@@ -158,6 +166,8 @@ func (d *deliverySimulator) stepSession(s *session) {
 		d.report(s)
 	case d.rng.IntN(12) == 0:
 		d.renewClaim(s)
+	case len(s.page) > 0 && slices.Contains(s.recalled, s.page[0].ID):
+		d.finish(s)
 	case len(s.page) > 0:
 		m := s.page[0]
 		s.page = s.page[1:]

@@ -52,6 +52,9 @@ func (m *spoolModel) claim(c spool.Claim, got spool.ClaimResult) {
 	if c.RecordEnd && !isRenewal {
 		m.grace.recordSessionStart(m, c.Queue)
 	}
+	if !isRenewal {
+		m.forgetRecalls(c.Queue)
+	}
 	m.claims[c.Queue] = spool.ActiveClaim{Node: c.Node, Session: got.Session, Until: got.Until}
 	if !m.isHeld(c.Queue) {
 		delete(m.holds, c.Queue)
@@ -69,6 +72,9 @@ func (m *spoolModel) checkStale(q spool.QueueName, session uint64, reportedStale
 
 func (m *spoolModel) settle(c spool.Settle, out spool.SettleResult, toTrash bool) {
 	m.checkStale(c.Queue, c.Session, out.Stale)
+	if !out.Stale {
+		m.confirmRecalls(c)
+	}
 	dequeued, pending := 0, 0
 	for _, res := range c.Results {
 		it := spool.Item{Queue: c.Queue, ID: res.ID}
@@ -77,11 +83,13 @@ func (m *spoolModel) settle(c spool.Settle, out spool.SettleResult, toTrash bool
 			continue
 		}
 		withheld := toTrash && msg.isForged() && it.Queue.IsAccount() && m.protocol >= spool.DSNPolicyVersion
+		isHeld := msg.held && it.Queue.IsAccount() && m.protocol >= spool.BoundsVersion
+		ignoresFailures := out.Stale || isHeld
 		var failed []mail.Recipient
 		var settled []copyKey
 		for _, rr := range res.To {
 			i := slices.IndexFunc(msg.to, func(r mail.Recipient) bool { return r.Address == rr.Address })
-			if i < 0 || out.Stale && rr.Status != spool.Sent || rr.Status == spool.Deferred {
+			if i < 0 || ignoresFailures && rr.Status != spool.Sent || rr.Status == spool.Deferred {
 				continue
 			}
 			k := copyKey{it.ID, it.Queue, rr.Address}
@@ -229,7 +237,7 @@ func (m *spoolModel) act(c spool.Act, out spool.ActResult, toTrash bool) {
 		case it.Queue.IsQuarantine() && c.Action != spool.ActRemove:
 			expected.Refused = append(expected.Refused, "")
 			continue
-		case m.isClaimed(it.Queue) && (c.Action == spool.ActHold || c.Action == spool.ActBounce || c.Action == spool.ActRemove):
+		case (c.Action == spool.ActHold || c.Action == spool.ActBounce || c.Action == spool.ActRemove) && !m.recall(it):
 			expected.Busy = append(expected.Busy, it)
 			continue
 		}

@@ -106,6 +106,7 @@ type spoolModel struct {
 	trashExpiry   map[spool.Item]mail.Time
 	bounced       map[copyKey]bool // copies that are in the trash because they bounced
 	claims        map[spool.QueueName]spool.ActiveClaim
+	recalls       map[spool.Item]spool.Recall
 	holds         map[spool.QueueName]mail.Time // expiry of each queue hold; 0 means indefinite
 	suspensions   map[spool.SuspensionScope]mail.Time
 	staged        map[spool.BodyID]*stagedBody
@@ -134,6 +135,7 @@ func newSpoolModel(base *baseModel, rules *ruleModel, folderState *folderModel) 
 		trashExpiry:   map[spool.Item]mail.Time{},
 		bounced:       map[copyKey]bool{},
 		claims:        map[spool.QueueName]spool.ActiveClaim{},
+		recalls:       map[spool.Item]spool.Recall{},
 		holds:         map[spool.QueueName]mail.Time{},
 		suspensions:   map[spool.SuspensionScope]mail.Time{},
 		staged:        map[spool.BodyID]*stagedBody{},

@@ -138,7 +138,7 @@ func (m *screeningModel) apply(index uint64, p proposal, r machine.Reply) {
 		act := spool.Act{Action: spool.ActHold, Items: m.filterItems(c.Items, func(msg *message) bool { return rule != nil && msg.canBeHeldBy(rule) })}
 		m.spool.act(act, mustResult[spool.ActResult](r), false)
 		for _, it := range act.Items {
-			if !m.spool.isClaimed(it.Queue) {
+			if !slices.Contains(mustResult[spool.ActResult](r).Busy, it) {
 				m.spool.queues[it].holdByRule(rule)
 			}
 		}

@@ -93,7 +93,8 @@ func (s *script) submit(p proposal) string {
 	}
 	text := fmt.Sprintf("entry %d: %s", len(s.log), s.formatReply(r))
 	for _, e := range effects {
-		kind := []string{"due", "dsn", "stop", "resumed"}[e.Kind]
+		kind := map[spool.EffectKind]string{spool.EffectDue: "due", spool.EffectPendingDSN: "dsn", spool.EffectStop: "stop",
+			spool.EffectResumed: "resumed", spool.EffectRecall: "recall"}[e.Kind]
 		text += fmt.Sprintf("\n%s %s %s", kind, e.Queue, e.Cause)
 		if e.Kind == spool.EffectDue {
 			s.plan.Add(s.clock, delivery.PlanItem{Queue: e.Queue, Cause: e.Cause, At: s.clock})

@@ -20,7 +20,7 @@ const (
 	rescanInterval = time.Minute            // between reconciliations, while any rule exists
 	retryInterval  = 5 * time.Second        // after a failed reconciliation
 	flushInterval  = time.Second            // minimum time between flushes of rejection counts and pending holds
-	busyRetryDelay = 100 * time.Millisecond // between retries while waiting for a delivery session to stop
+	busyRetryDelay = 100 * time.Millisecond // between retries while waiting for a delivery session
 	maxBusyRetries = 50                     // limit on those retries
 )
 

@@ -1,0 +1,128 @@
+package session
+
+import (
+	"slices"
+	"sync"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// This file lets an operator remove, hold or bounce a message while the session continues; see spool.Recall.
+
+// maxRecalled limits the messages that an attempt remembers as recalled. Beyond it, the attempt sends nothing more.
+const maxRecalled = 100_000
+
+// transit tracks which messages an attempt is sending, and which it must not start. A message stays recalled for the
+// rest of the attempt, which may have read it before the operator's change.
+type transit struct {
+	mu         sync.Mutex // guards what follows, and job.isInTransit
+	sending    []mail.ID  // one for each job
+	recalled   map[mail.ID]bool
+	recallsAll bool
+}
+
+// begin reports whether j may be sent, and if so records that it is in transit until end is called.
+func (t *transit) begin(j *job) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.recallsAll || t.recalled[j.msg.ID] {
+		return false
+	}
+	if !j.isInTransit {
+		j.isInTransit = true
+		t.sending = append(t.sending, j.msg.ID)
+	}
+	return true
+}
+
+// end records that j is finished. Its deliveries must have been passed to the resultReporter.
+func (t *transit) end(j *job) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if j.isInTransit {
+		j.isInTransit = false
+		i := slices.Index(t.sending, j.msg.ID)
+		t.sending = slices.Delete(t.sending, i, i+1)
+	}
+}
+
+func (t *transit) isRecalled(id mail.ID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.recallsAll || t.recalled[id]
+}
+
+// recall keeps a message from being started, and reports whether it is in transit already.
+func (t *transit) recall(id mail.ID) (isInTransit bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case len(t.recalled) == maxRecalled:
+		t.recallsAll = true
+	case t.recalled == nil:
+		t.recalled = map[mail.ID]bool{id: true}
+	default:
+		t.recalled[id] = true
+	}
+	return slices.Contains(t.sending, id)
+}
+
+// beginTransit reports whether j may be sent. If its message was recalled but is still queued, it waits for a later
+// attempt.
+func (f *feeder) beginTransit(j *job) bool {
+	if f.a.transit.begin(j) {
+		return true
+	}
+	f.reread(refTo(&j.msg, j.to)) // records why it stays queued
+	return false
+}
+
+// Recall notifies the session of a spool.Recall in its claim. It never blocks.
+func (s *Session) Recall() { signal(s.recalls) }
+
+// storedRecalls returns the recalls in the queue's claim. It halts the session if it cannot read them.
+func (rs *routeSet) storedRecalls() []spool.Recall {
+	s := rs.s
+	q, _, err := s.deps.State.Queue(s.queue)
+	if err != nil {
+		s.recordReadError(err)
+		s.Halt()
+	}
+	if q.Claim == nil {
+		return nil
+	}
+	return q.Claim.Recalls
+}
+
+// confirmRecalls withdraws the recalled messages from all attempts, and confirms those that are not in transit. The
+// others are confirmed when the operator's action is repeated.
+func (rs *routeSet) confirmRecalls() {
+	rs.hasRecalls = true
+	var confirmed []spool.Recall
+	for _, recall := range rs.storedRecalls() {
+		isInTransit := false
+		for _, r := range rs.routes {
+			if r.attempt != nil && r.attempt.transit.recall(recall.ID) {
+				isInTransit = true
+			}
+		}
+		if !isInTransit && !recall.IsConfirmed {
+			confirmed = append(confirmed, recall)
+		}
+	}
+	if len(confirmed) > 0 && !rs.s.reporter.settleAfterResults(spool.Settle{Recalls: confirmed}) {
+		rs.s.Halt()
+	}
+}
+
+// applyRecalls withdraws the recalled messages from a new attempt. A recall that is no longer stored has expired, or
+// the attempt will read the changed message.
+func (rs *routeSet) applyRecalls(a *attempt) {
+	if !rs.hasRecalls {
+		return
+	}
+	for _, recall := range rs.storedRecalls() {
+		a.transit.recall(recall.ID)
+	}
+}
