@@ -225,7 +225,7 @@ func TestThrottledSourceAddressSlowsAllMail(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := refuseBad("421 4.7.28 later")
 		f.addTwoMXHosts(m, nil)
-		f.dns.mx["world.example"] = f.dns.mx["world.example"][:1]
+		f.dns.mx["world.example"] = f.dns.mx["world.example"][1:]
 		for i := range 30 {
 			f.sendNewsletter(fmt.Sprint("customer", i), "bad", 1)
 		}

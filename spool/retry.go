@@ -239,7 +239,11 @@ func (r *RouteState) fastRetryAfterDeferral(a *Attempt, c *routeContext) mail.Ti
 	var first RouteState
 	first.advance(a.Progress.EarlyRetry, CauseFastRetry)
 	if a.Progress.Deferred {
-		first.advance(r.nextFastRetry(c), CauseFastRetry)
+		at := r.nextFastRetry(c)
+		if at == c.now && c.hasBounds { // a server that has delayed its replies needs a pause too
+			at = at.Add(FirstFastRetry)
+		}
+		first.advance(at, CauseFastRetry)
 	}
 	if a.Cause == CauseNew && r.FastRetryAt > a.Began && !a.Empty {
 		first.advance(r.FastRetryAt, CauseFastRetry)

@@ -15,6 +15,10 @@ const (
 	AddressRetryInterval = spool.AddressRetryInterval
 	maxExtraRejections   = 5
 	rationPeriod         = 24 * time.Hour
+
+	// firstExtraDelay separates the first two extra retries for a rate limit. It triples each time, so that the
+	// retries last until the first regular one.
+	firstExtraDelay = 30 * time.Second
 )
 
 // addressRation limits how often a customer's server is offered addresses that it has rejected.
@@ -48,6 +52,15 @@ func (ar *addressRation) isRetryDue() bool {
 	return ar.a.rules.hasPassed(ar.stored.RetriedAt.Add(AddressRetryInterval), ar.a.now())
 }
 
+// nextExtraRetry returns when the next extra retry is allowed without a request. The caller must hold ar.mu.
+func (ar *addressRation) nextExtraRetry() mail.Time {
+	delay := firstExtraDelay
+	for range ar.stored.Extra - 1 {
+		delay *= 3
+	}
+	return ar.stored.ExtraAt.Add(delay)
+}
+
 // choose returns the index of the recipient of p that may be retried now, or -1.
 func (ar *addressRation) choose(p *postponedMessage) int {
 	hasExtra := ar.hasExtra(0)
@@ -60,8 +73,14 @@ func (ar *addressRation) choose(p *postponedMessage) int {
 		delete(ar.accepted, p.to[accepted]) // the rejection may be about the sender
 		return accepted
 	case ar.isClosed:
-	case p.isExpected && isAllowed, p.readiness == due && ar.isRetryDue():
+	case ar.isRetryDue() && (p.isExpected || p.readiness == due):
 		return 0
+	case p.isExpected && hasExtra:
+		next := ar.nextExtraRetry()
+		if next <= ar.a.now() || ar.a.cause.Properties().Request {
+			return 0
+		}
+		ar.a.recordWaiting(0, next)
 	}
 	return -1
 }

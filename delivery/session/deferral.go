@@ -94,8 +94,10 @@ func (a *attempt) scheduleRetry(m *spool.Message, r *spool.RecipientResult, isEx
 	switch delay := a.rules.delay(&d.History); {
 	case hasExtraRetries && isExtra && prev.RetryAt > d.At && prev.History.Backoffs <= 1:
 		d.RetryAt = prev.RetryAt
-	case prev.At == 0 || !a.schedulesRoutes():
+	case !a.schedulesRoutes():
 		d.RetryAt = a.deps.Now().Add(delay)
+	case prev.At == 0: // a rejection is recorded some time after its transfer
+		d.RetryAt = cmp.Or(d.History.TransfersSince, a.deps.Now()).Add(delay)
 	case d.History.Backoffs > 1:
 		d.RetryAt = a.began.Add(delay)
 	default:
@@ -108,17 +110,23 @@ func (a *attempt) scheduleRetry(m *spool.Message, r *spool.RecipientResult, isEx
 	return cmp.Or(d.EarlyAt, d.RetryAt)
 }
 
-// countBackoff counts a rejection or a lost final reply in d. The fast retries for a limit on volume do not count.
+// countBackoff counts a rejection or a lost final reply in d. The fast retries for a limit on volume do not count,
+// unless they send the data after the first retry interval.
 func (a *attempt) countBackoff(d, prev *spool.Deferral, isExtra bool) {
 	h := &d.History
 	mayHaveArrived := d.Interruptions > 0 && d.Scope == spool.ScopeNone
+	isVolume := d.Scope != spool.ScopeNone
+	sentData := stageOf(d) == replyclass.EndOfData
+	isLateTransfer := sentData && d.At >= a.rules.transfersEnd(h)
 	switch {
 	case h.Stage == 0: // a local fault
 		*h = prev.History
 		return
 	case !h.IsRejected && !mayHaveArrived:
 		h.Backoffs, h.FirstRound = 0, 0
-	case h.Backoffs == 0 || d.Scope == spool.ScopeNone || !isExtra:
+	case isVolume && !sentData && prev.Scope == spool.ScopeNone: // an earlier rejection had another reason
+		h.Backoffs = 1
+	case h.Backoffs == 0, !isVolume, !isExtra, isLateTransfer:
 		h.Backoffs++
 	}
 	if h.IsRejected {
@@ -132,7 +140,9 @@ func (a *attempt) countBackoff(d, prev *spool.Deferral, isExtra bool) {
 func earlyRetry(d, prev *spool.Deferral) mail.Time {
 	next := d.At.Add(EarlyRetryDelay)
 	isFirstDeferral := prev.Scope == spool.ScopeNone && !prev.Skipped
-	isFirst := isFirstDeferral || d.History.TransfersSince != prev.History.TransfersSince
+	hasHistory := prev.History.Stage != 0 // it is not stored before spool.BoundsVersion
+	isFirstTransfer := hasHistory && d.History.TransfersSince != prev.History.TransfersSince
+	isFirst := isFirstDeferral || isFirstTransfer
 	switch {
 	case d.Interruptions > 0 && stageOf(d) < replyclass.EndOfData: // each would cost a connection
 	case prev.EarlyAt > d.At:

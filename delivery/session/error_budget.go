@@ -14,6 +14,9 @@ import (
 // server last accepted mail allows one more, so that bad mail delays the rest by only a few seconds each.
 const ErrorBudget = 3
 
+// maxExcused is after how many failures in a row a deferral counts even if its text blames the message or its sender.
+const maxExcused = 20
+
 // skippedText replaces the server's text for mail that was not offered.
 const skippedText = "not tried yet, because the server defers earlier mail for this recipient"
 
@@ -40,6 +43,7 @@ type failureRun struct {
 	all      int
 	deferred int // including lost
 	lost     int // connections
+	retried  int // those of mail that had failed before
 }
 
 // envelope is all that a server knows about a message at RCPT, apart from its size.
@@ -55,6 +59,7 @@ type deferredEnvelope struct {
 type failure struct {
 	isDeferral bool // it may show that the server accepts no mail for now
 	isCutOff   bool
+	isRetry    bool // the mail had failed before
 }
 
 // recordResults records the results of a transaction for each recipient. isInconclusive means that a deferral says
@@ -97,7 +102,10 @@ func (b *errorBudget) recordFailure(m *spool.Message, f failure, c *conn, canFai
 	if f.isCutOff {
 		b.run.lost++
 	}
-	isUsedUp := b.run.deferred >= ErrorBudget+b.earlier || b.run.lost >= ErrorBudget
+	if f.isRetry {
+		b.run.retried++
+	}
+	isUsedUp := max(b.run.deferred, b.run.lost) >= ErrorBudget+b.earlier
 	switch {
 	case b.a.queue.IsOutbound():
 		if f.isCutOff && !canFailOver {
@@ -170,10 +178,10 @@ func (b *errorBudget) meetsCondition(p *postponedMessage) bool {
 		isRequested := a.cause == spool.CauseOperator && a.queue.IsAccount()
 		return !b.isPaused || isRequested
 	case optional:
-		if p.isCostly || p.isRejected {
+		if p.isCostly || p.isRejected || p.isCutOff {
 			return !b.isPaused && b.run.all == 0
 		}
-		return !b.isPaused && b.run.all < ErrorBudget && b.run.lost == 0
+		return !b.isPaused && b.run.retried < ErrorBudget
 	case ifReleased:
 		if p.isRejected {
 			return !b.isPaused && b.releases
@@ -189,6 +197,9 @@ func (b *errorBudget) leave(p *postponedMessage) {
 	b.owesMail = b.owesMail || p.readiness <= due
 	b.leftUntried = b.leftUntried || p.readiness == untried
 	b.mu.Unlock()
+	if p.readiness == optional && !p.isRejected { // its turn may come at the next fast retry
+		b.a.scopes.wantsRetry.Store(true)
+	}
 	b.a.status.recordRetryAt(0)
 }
 
@@ -226,6 +237,13 @@ func (b *errorBudget) expectsRefusal(r *spool.Recipient) bool {
 	defer b.mu.Unlock()
 	wasRefused := wasTried(*r) && !b.isRecovering
 	return b.a.queue.IsAccount() && (wasRefused || b.earlier > 0)
+}
+
+// trustsText reports whether a reply's text can keep a deferral from counting.
+func (b *errorBudget) trustsText() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.run.all < maxExcused
 }
 
 func (b *errorBudget) hasRecovered() bool {

@@ -57,6 +57,7 @@ type postponedMessage struct {
 // condition decides whether a postponed message is sent when its turn comes.
 type condition struct {
 	readiness  readiness
+	isCutOff   bool // its last connection was lost
 	isRejected bool
 	isRationed bool // its recipients were rejected at RCPT; see addressRation
 	isExpected bool // something suggests that those recipients are now accepted
@@ -80,10 +81,14 @@ func (h *postponedHeap) Pop() any {
 	return last
 }
 
-// group returns the first sort key. Within a readiness, rejected mail follows deferred mail.
+// group returns the first sort key. Within a readiness, deferred mail is followed by mail that was cut off, and then by
+// rejected mail.
 func (c *condition) group() int {
-	group := 2 * int(c.readiness)
-	if c.isRejected {
+	group := 3 * int(c.readiness)
+	switch {
+	case c.isRejected:
+		group += 2
+	case c.isCutOff:
 		group++
 	}
 	return group
@@ -179,6 +184,18 @@ func (o *mailOrder) push(m postponedMessage) bool {
 	m.rank = o.rank(&m)
 	heap.Push(&o.postponed, m)
 	return true
+}
+
+// promote makes a message optional if it has a stricter condition.
+func (o *mailOrder) promote(id mail.ID) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for i := range o.postponed {
+		if m := &o.postponed[i]; m.id == id {
+			m.readiness = min(m.readiness, optional)
+		}
+	}
+	heap.Init(&o.postponed)
 }
 
 // pop removes the first message. It fails if there is none, or if open jobs must settle first, which isUndecided can

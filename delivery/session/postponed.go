@@ -61,6 +61,7 @@ func (f *feeder) learnFailures(m *spool.Message, to []spool.Recipient) {
 func (a *attempt) conditionFor(m *spool.Message, r *spool.Recipient) condition {
 	d := &r.Deferral
 	c := condition{readiness: a.rules.readiness(m, r), isRejected: d.History.IsRejected || r.LastReply.Permanent()}
+	c.isCutOff = d.Interruptions > 0
 	c.isCostly = m.Size >= largeMessage && stageOf(d) == replyclass.EndOfData
 	c.isRationed = isRejectedAddress(d) && !d.History.AtFallback && !a.rules.isExempt(m, d)
 	if c.isRationed && c.readiness <= optional {
@@ -111,6 +112,10 @@ func (f *feeder) takeBack(j *job) bool {
 
 // emitPostponed emits the postponed messages until there is new mail. It returns false if the attempt must end.
 func (f *feeder) emitPostponed() bool {
+	if f.smallest.id != 0 {
+		f.order.promote(f.smallest.id)
+		f.smallest.id = 0
+	}
 	for {
 		if postponed, _ := f.order.count(); postponed == 0 {
 			return true
@@ -142,9 +147,6 @@ func (f *feeder) emitPostponed() bool {
 // offer emits a message whose turn has come, if its condition is met. It returns false if the attempt must end.
 func (f *feeder) offer(p postponedMessage) bool {
 	a := f.a
-	if p.readiness > optional && p.id == f.smallest.id {
-		p.readiness = optional
-	}
 	if p.isRationed {
 		return f.offerAddresses(p)
 	}

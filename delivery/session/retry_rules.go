@@ -104,17 +104,19 @@ func (rr *retryRules) readinessAtLastServer(m *spool.Message, r *spool.Recipient
 func (rr *retryRules) isDue(m *spool.Message, r *spool.Recipient) bool {
 	a, d := rr.a, &r.Deferral
 	now := a.now()
+	isEarlyRetry := d.EarlyAt != 0 && d.EarlyAt <= now
 	switch {
 	case d.History.Backoffs > 1:
 		return rr.hasPassed(d.RetryAt, rr.roundStart) && !rr.isOnlyNewMail()
 	case a.cause == spool.CauseWakeup && r.LastReply.Permanent(): // any customer could otherwise use up its MaxTries
 		return regularRetry(m, d) <= now
-	case rr.startsRound, d.EarlyAt != 0 && d.EarlyAt <= now:
+	case rr.startsRound:
 		return true
 	case !a.schedulesRoutes():
-		return regularRetry(m, d) <= now
+		return isEarlyRetry || regularRetry(m, d) <= now
 	}
-	return rr.isFast && d.At < rr.roundStart // the round's first attempt has failed or paused
+	missedRound := d.At < rr.roundStart // its first attempt has failed or paused
+	return rr.isFast && (isEarlyRetry || missedRound)
 }
 
 // hasPassed reports whether a retry time has come. Regular retries are not exactly one interval apart.
@@ -127,7 +129,8 @@ func (rr *retryRules) awaitsFastRetry(d *spool.Deferral) bool {
 	if !rr.a.schedulesRoutes() {
 		return d.Scope == spool.ScopeConnection
 	}
-	return d.Scope > spool.ScopeMessage && d.History.Backoffs <= 1 && rr.a.state.Failures > 0
+	hasSeries := rr.a.state.Failures > 0 || isRejectedAddress(d) // the addressRation has its own series
+	return d.Scope > spool.ScopeMessage && d.History.Backoffs <= 1 && hasSeries
 }
 
 func (rr *retryRules) joinsFastRetry(d *spool.Deferral) bool {

@@ -90,14 +90,15 @@ func (sj *scopeJudge) mayBeConnectionLimit(kind replyKind, r mail.Reply, c *conn
 }
 
 // mayResend reports whether the bounds allow sending a refused job again at once. Other mail does not wait for a large
-// message that was only deferred.
-func (sj *scopeJudge) mayResend(j *job, results []spool.RecipientResult) bool {
+// message that was only deferred, or for one from a connection that has delivered nothing.
+func (sj *scopeJudge) mayResend(j *job, results []spool.RecipientResult, c *conn) bool {
 	isRejected := results[0].Status == spool.Failed
 	switch stage := j.stage(0); {
 	case sj.a.queue.IsOutbound():
 		return true
 	case stage == replyclass.EndOfData:
-		isWorthIt := isRejected || j.msg.Size < largeMessage || !sj.a.schedulesRoutes()
+		isPromising := j.msg.Size < largeMessage && c.delivered.Load() > 0
+		isWorthIt := isRejected || isPromising || !sj.a.schedulesRoutes()
 		return isWorthIt && sj.a.rules.mayResend(j)
 	case stage == replyclass.Rcpt && isRejected:
 		return !isRejectedAddress(&j.to[0].Deferral) && sj.a.addresses.hasExtra(0)
@@ -121,12 +122,17 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn) (f
 		topic := cause.Topic
 		if r.Status == spool.Failed && sj.isAboutVolume(j, cause, c) {
 			r.Status, r.Reply = spool.Deferred, temporary(volumePrefix, r.Reply)
+			r.Deferral.History.NeedsEvidence = true
 		}
 		if !r.Reply.Temporary() || !sj.a.claimResult.SchedulesRoutes {
 			continue
 		}
 		concernsMessage := topic == replyclass.OneMessage || topic == replyclass.Greylisting || topic == replyclass.SenderRateLimit
-		f.isDeferral = f.isDeferral || !concernsMessage
+		isExcused := concernsMessage && sj.a.budget.trustsText()
+		isLateRejection := r.Deferral.History.IsRejected && j.stage(i) == replyclass.EndOfData // it never delays other mail
+		if !isExcused && !isLateRejection {
+			f.isDeferral = true
+		}
 		r.Deferral.Scope = spool.ScopeMessage
 		takesMinutes := topic == replyclass.FullMailbox || topic == replyclass.Greylisting || replyclass.IsRelayDenied(r.Reply)
 		if !takesMinutes && !sj.isLasting(j, i, r) {

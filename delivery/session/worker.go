@@ -248,7 +248,7 @@ func (w *worker) admit(j *job, c *conn) bool {
 	if c.isFallback && !a.admitAtFallback(j, c) {
 		return false
 	}
-	if a.budget.expectsRefusal(&j.to[0]) {
+	if j.wasResent || a.budget.expectsRefusal(&j.to[0]) {
 		c.credit.Store(0)
 	}
 	j.began = a.failures.Load()

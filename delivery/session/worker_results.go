@@ -21,7 +21,7 @@ func (w *worker) recordReplies(j *job, c *conn) {
 	isAtLimit := len(rest) == 0 && w.a.scopes.isConnectionScope(decided, rawResults, c)
 	if isAtLimit {
 		isFirst := !c.isSpent.Swap(true)
-		if w.a.scopes.mayResend(decided, rawResults) {
+		if w.a.scopes.mayResend(decided, rawResults, c) {
 			j.wasResent = isFirst
 			return
 		}
@@ -77,13 +77,14 @@ func (w *worker) countResults(j *job, results []spool.RecipientResult, c *conn, 
 	}
 	hadItsTurn := a.failures.Add(1)-1 == j.began // otherwise it was sent before the order could react to the last failure
 	f.isDeferral = f.isDeferral && hadItsTurn
+	f.isRetry = wasTried(j.to[0])
 	inARow := 0
 	if len(failed) == len(results) {
 		inARow = a.budget.recordFailure(&j.msg, f, c, canFailOver)
 	}
 	// A few rejections leave the order alone. They cost little, and need mail behind them as evidence.
 	isCostly := inARow > 1 && j.msg.Size >= largeMessage
-	isHarmless := isRejected && inARow < faultThreshold && !isCostly && !wasTried(j.to[0])
+	isHarmless := isRejected && inARow < faultThreshold && !isCostly && !f.isRetry
 	if isHarmless {
 		return
 	}

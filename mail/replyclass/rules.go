@@ -83,11 +83,7 @@ var rules = []rule{
 		"non accepted domain", "not a gateway", "5.1.2", "5.7.54", "5.7.64",
 	}}},
 
-	// Unknown users. A failed sender verification quotes the same words.
-	{class: Message, stages: atRcpt, match: allOf{
-		{"sender verify failed", "domain of sender address"},
-		{"no such user", "user unknown", "unknown user", "does not exist", "5.1.1"},
-	}},
+	// Unknown users.
 	{class: Recipient, stages: fromRcpt, terms: noSuchUser, match: allOf{{
 		"user unknown", "unknown user", "unknown recipient", "no such user", "no such recipient", "no such mailbox",
 		"5.1.1", "5.1.10",

@@ -7,7 +7,8 @@ import (
 
 // The numbers of bound 1 and of guarantee B31.
 const (
-	pauseAfter    = 3 // deferrals or cut-offs in a row
+	pauseAfter    = 3  // deferrals or cut-offs in a row
+	maxExcused    = 20 // further ones if the text may blame each message
 	minPause      = 5 * time.Second
 	promptly      = 10 * time.Second
 	maxFastOutage = 10 * time.Minute
@@ -41,9 +42,12 @@ func (j *judge) checkProgress(m Message, c Copy) {
 	}
 }
 
-// checkTurn checks that the repeated transfer at index i does not precede untried good mail.
+// checkTurn checks that the repeated transfer at index i, unless it is of good mail, does not precede untried good mail.
 func (j *judge) checkTurn(i int) {
 	e := j.Log[i]
+	if j.IsGood(j.message(e.ID)) {
+		return
+	}
 	start, _ := j.Log.attempt(i)
 	untried := j.untried(j.Log[:i], start)
 	if k := slices.IndexFunc(untried, j.IsGood); k >= 0 {
@@ -51,31 +55,50 @@ func (j *judge) checkTurn(i int) {
 	}
 }
 
-// checkThrottle checks that the client pauses after three temporary failures in a row, and the repeat of one. Failures on
-// one connection count separately only if they concern all mail and the client had to wait for each.
+// checkThrottle checks that the client pauses when the server defers all mail. Within minPause, it may offer pauseAfter
+// messages and a pipelined one, plus one for each earlier deferral since the last delivery. It thus needs ten pauses to
+// get past 3,000 messages. Failures on one connection count separately only if the client had to wait for each.
 func (j *judge) checkThrottle() {
 	var row []Event
+	deferrals, limit := 0, pauseAfter+1
+	if j.Wording != nil {
+		limit += maxExcused
+	}
 	for _, e := range j.Log {
 		if e.isAcknowledged() {
 			row = nil
+			deferrals = 0
 		}
 		if !e.isTemporary() {
 			continue
 		}
+		deferrals++
+		if e.Cause != LateStart && e.Cause != ClientRate {
+			continue
+		}
 		row = slices.DeleteFunc(row, func(old Event) bool {
-			return old.Time <= e.Time-minPause || old.Time < j.lastLogin(e.Time)
+			isRepeated := old.ID == e.ID && e.ID != ""
+			return isRepeated || old.Time <= e.Time-minPause || old.Time < j.lastTrigger(e.Time)
 		})
-		if n := len(row); n > 0 && row[n-1].Connection == e.Connection {
-			isThrottle := e.Cause == LateStart || e.Cause == ClientRate
-			if !isThrottle || j.Streaming() || row[n-1].ID == e.ID {
-				continue
-			}
+		if n := len(row); n > 0 && row[n-1].Connection == e.Connection && j.Streaming() {
+			continue
 		}
 		row = append(row, e)
-		if len(row) > pauseAfter+1 {
+		if earlier := deferrals - len(row); len(row) > limit+earlier {
 			j.report(ThrottleSlows, e, "%d failures in a row from %s to %s (%s)", len(row), row[0].Time, e.Time, e.Cause)
 		}
 	}
+}
+
+// lastTrigger returns the time of the last login or new mail up to t.
+func (j *judge) lastTrigger(t time.Duration) time.Duration {
+	last := j.lastLogin(t)
+	for _, m := range j.Backlog {
+		if m.Arrival <= t {
+			last = max(last, m.Arrival)
+		}
+	}
+	return last
 }
 
 // deadline is the time by which a copy must be offered, and the reason.
@@ -144,7 +167,7 @@ func (j *judge) checkWait(m Message, c Copy) {
 		if isOwn && j.mayBackOff(e) {
 			backoffs++
 		}
-		if next := j.retryAfter(e, m, c, backoffs); next.at > due.at {
+		if next := j.retryAfter(e, m, c, backoffs); next.at > due.at || isOwn {
 			due = next
 			paused = newPauses()
 		}
@@ -189,11 +212,11 @@ func (j *judge) retryAfter(e Event, m Message, c Copy, backoffs int) deadline {
 	case applies && isFast:
 		return deadline{fast, FastRetry, e}
 	case e.isRejection() && backoffs > 0 && e.At == Rcpt: // rejected addresses take turns
-		regular.at = e.Time + maxBackoff
+		regular.at = e.Time + maxBackoff + retryInterval
 	case !applies:
 		return deadline{}
-	case backoffs > 0:
-		regular.at = e.Time + backoff(backoffs)
+	case backoffs > 1: // the first regular retry after the delay
+		regular.at = e.Time + backoff(backoffs) + retryInterval
 	}
 	if e.Cause == LineDrop {
 		call := e.Time.Truncate(j.Calls.Every) + j.Calls.Every
@@ -214,7 +237,7 @@ func (j *judge) fastRetryAfter(e Event, m Message) (at time.Duration, ok bool) {
 	if j.Wording != nil {
 		return 0, false
 	}
-	if e.At == EndOfData && m.bodyBytes() >= smallBytes { // its transfers are limited
+	if j.isTransferLimited(m, e) {
 		return 0, false
 	}
 	switch e.Cause {

@@ -9,6 +9,7 @@ import (
 // The numbers of bound 2.
 const (
 	retryInterval      = 20 * time.Minute
+	retryJitter        = retryInterval / 100 // by which a delay may end after the regular retry that serves it
 	greylistRetry      = 5 * time.Minute
 	maxBackoff         = 4 * time.Hour
 	maxTransfers       = 4 // in the retryInterval after the first transfer or a login
@@ -43,12 +44,14 @@ func (j *judge) checkGroup(group string, transfers []int) {
 	since, _ := j.Log.attempt(transfers[0])
 	nextRegular := since + retryInterval
 	count := 1
+	hasJoinedRoute := false // the route's regular retries need not be in step with the message's first one
 	for n, i := range transfers[1:] {
 		e, previous := j.Log[i], transfers[n]
 		if login := j.lastLogin(e.Time); login > since {
 			since = login
 			nextRegular = since + retryInterval
 			count = 0
+			hasJoinedRoute = false
 		}
 		if j.Log.isReleased(previous, i) {
 			continue
@@ -75,13 +78,34 @@ func (j *judge) checkGroup(group string, transfers []int) {
 				j.report(FewTransfers, e, "%s was sent %d times from %s to %s", group, count, since, e.Time)
 			}
 		case isRepeat:
-		case e.Time < nextRegular:
+		case e.Time < nextRegular && hasJoinedRoute:
 			j.report(FewTransfers, e, "%s was sent at %s, before its regular retry at %s", group, e.Time, nextRegular)
 		default:
+			hasJoinedRoute = nextRegular > since+retryInterval
 			start, _ := j.Log.attempt(i)
 			nextRegular = start + retryInterval
 		}
 	}
+}
+
+// isTransferLimited reports whether bound 2 may forbid a transfer of m in the minutes after the refusal e.
+func (j *judge) isTransferLimited(m Message, e Event) bool {
+	since, count := e.Time, 0
+	for _, transfer := range j.Log.until(e.Time) {
+		if transfer.At != Body || transfer.ID != m.ID {
+			continue
+		}
+		since = max(min(since, transfer.Time), j.lastLogin(e.Time))
+		if transfer.Time >= since {
+			count++
+		}
+	}
+	isLarge := m.bodyBytes() >= smallBytes
+	isLate := e.Time+greylistRetry >= since+retryInterval
+	if e.At == EndOfData && (isLarge || isLate) {
+		return true
+	}
+	return count >= maxTransfers-1
 }
 
 // isSmallestDeferred reports whether event i transfers a small message, and no smaller one is deferred at the same step.
@@ -101,9 +125,11 @@ func (j *judge) isSmallestDeferred(i int) bool {
 	})
 }
 
-// checkBackoff checks that a copy's delay doubles with each rejection and each lost final reply.
+// checkBackoff checks that a copy's delay doubles with each rejection and each lost final reply. The first delay is
+// that until the route's regular retry. The failures before it count as one, because checkTransfers limits them.
 func (j *judge) checkBackoff(c Copy) {
 	failures, previous := 0, -1
+	var first time.Duration // the first of the failures
 	for i, e := range j.Log {
 		if !e.Concerns(c) {
 			continue
@@ -118,11 +144,16 @@ func (j *judge) checkBackoff(c Copy) {
 				failures = 0
 			case p.isRejection() && j.Log.isRepeat(previous, i):
 				failures--
-			case failures == 1 && j.lastLogin(e.Time) > start:
-			case e.Time < start+backoff(failures):
+			case failures == 1 && e.Time < max(first, j.lastLogin(e.Time))+retryInterval:
+				failures--
+			case failures > 1 && e.Time < start+backoff(failures)-retryJitter:
 				j.report(DelayDoubles, p, "%v was retried at %s after failure %d at %s (%s), want a delay of %s",
 					c, e.Time, failures, start, p.Cause, backoff(failures))
 			}
+		}
+		if previous < 0 {
+			failures = 0
+			first = e.Time
 		}
 		previous = -1
 		if j.needsBackoff(e) {

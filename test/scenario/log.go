@@ -96,10 +96,16 @@ func (l Log) isRepeat(i, j int) bool {
 	return slices.ContainsFunc(l[:i], func(e Event) bool { return e.isAcknowledged() && e.Connection == l[i].Connection })
 }
 
-// isReleased reports whether the server accepted a message between events i and j that it had refused before.
+// isReleased reports whether the server accepted a message between events i and j that it had refused before, or whose
+// recipient it had rejected.
 func (l Log) isReleased(i, j int) bool {
 	for k := i + 1; k < j; k++ {
-		isRefusal := func(e Event) bool { return e.ID == l[k].ID && e.Reply != "" }
+		isRefusal := func(e Event) bool {
+			if e.At == Rcpt && e.isRejection() && slices.Contains(l[k].Users, e.Users[0]) {
+				return true
+			}
+			return e.ID == l[k].ID && e.Reply != ""
+		}
 		if l[k].isAcknowledged() && slices.ContainsFunc(l[:k], isRefusal) {
 			return true
 		}
