@@ -43,7 +43,7 @@ type failureRun struct {
 	all      int
 	deferred int // including lost
 	lost     int // connections
-	retried  int // those of mail that had failed before
+	retried  int // deferrals of mail that had failed before
 }
 
 // envelope is all that a server knows about a message at RCPT, apart from its size.
@@ -57,9 +57,9 @@ type deferredEnvelope struct {
 
 // failure is a transaction that has delivered nothing.
 type failure struct {
-	isDeferral bool // it may show that the server accepts no mail for now
-	isCutOff   bool
-	isRetry    bool // the mail had failed before
+	isDeferral      bool // it may show that the server accepts no mail for now
+	isCutOff        bool
+	isDeferredAgain bool // the mail had failed before
 }
 
 // recordResults records the results of a transaction for each recipient. isInconclusive means that a deferral says
@@ -102,7 +102,7 @@ func (b *errorBudget) recordFailure(m *spool.Message, f failure, c *conn, canFai
 	if f.isCutOff {
 		b.run.lost++
 	}
-	if f.isRetry {
+	if f.isDeferredAgain {
 		b.run.retried++
 	}
 	isUsedUp := max(b.run.deferred, b.run.lost) >= ErrorBudget+b.earlier

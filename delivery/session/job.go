@@ -37,6 +37,7 @@ type job struct {
 	retries        int                     // times the job was requeued after a 503 reply to MAIL
 	spamReported   bool                    // a spam rejection has been counted against the sender
 	wasResent      bool                    // it was refused on an earlier connection, which may have reached a limit
+	refusal        heldRefusal             // of a job that waits for the connection of another that wasResent
 	began          int64                   // attempt.failures when its transaction began
 	transfers      atomic.Int32            // how often the attempt has begun to send its data
 	hasData        bool                    // it has done so in this transaction; only the writer uses it while a connection is open
@@ -53,6 +54,12 @@ type job struct {
 	rcpt              []mail.Reply
 	finals            []mail.Reply // with LMTP, each recipient's reply to the message data, which replaces final; else nil
 	sent              bool         // the last chunk of the body is being written or has been written
+}
+
+// heldRefusal is a deferral that may be due to a limit per connection. It is recorded unless its job is sent again.
+type heldRefusal struct {
+	results []spool.RecipientResult
+	remote  string
 }
 
 // reset clears the job's replies for another transaction.

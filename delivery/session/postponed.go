@@ -100,13 +100,15 @@ func (f *feeder) postpone(m *spool.Message, to []spool.Recipient) {
 	}
 }
 
-// takeBack postpones a job again if it is stale, and reports whether it was. The worker must then remove it. A job
+// takeBack postpones or defers a job if it is stale, and reports whether it was. The worker must then remove it. A job
 // keeps its place if it is a batch, waits for another server, or tests a new connection.
 func (f *feeder) takeBack(j *job) bool {
 	if j.batches > 0 || len(j.deferrals) > 0 || j.wasResent || !f.order.recall(j) {
 		return false
 	}
-	f.postpone(&j.msg, j.to)
+	if !f.a.recordHeldRefusal(j) {
+		f.postpone(&j.msg, j.to)
+	}
 	return true
 }
 

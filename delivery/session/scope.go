@@ -117,7 +117,7 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn) (f
 			c.refusedData.Store(true)
 		}
 		r.Deferral.History = sj.history(j, i, j.stage(i), c)
-		r.Deferral.History.IsRejected = r.Status == spool.Failed
+		r.Deferral.History.IsRejected = r.Reply.Permanent()
 		cause := replyclass.Classify(j.stage(i), r.Reply)
 		topic := cause.Topic
 		if r.Status == spool.Failed && sj.isAboutVolume(j, cause, c) {

@@ -112,7 +112,7 @@ func (w *worker) releaseJobs() {
 	for len(w.tracker.jobs) > 0 {
 		j := w.tracker.jobs[0]
 		w.tracker.remove(j)
-		if w.reportDeferrals(j) {
+		if w.reportDeferrals(j) || w.a.recordHeldRefusal(j) {
 			w.feeder.jobDone(j)
 		} else if reply, ok := w.a.hopFailure(); ok && len(j.to) > 0 {
 			w.a.deferUnsent(j, reply)
@@ -251,6 +251,7 @@ func (w *worker) admit(j *job, c *conn) bool {
 	if j.wasResent || a.budget.expectsRefusal(&j.to[0]) {
 		c.credit.Store(0)
 	}
+	j.refusal = heldRefusal{}
 	j.began = a.failures.Load()
 	return true
 }

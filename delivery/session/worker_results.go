@@ -23,6 +23,7 @@ func (w *worker) recordReplies(j *job, c *conn) {
 		isFirst := !c.isSpent.Swap(true)
 		if w.a.scopes.mayResend(decided, rawResults, c) {
 			j.wasResent = isFirst
+			w.holdRefusal(j, decided, rawResults, c)
 			return
 		}
 	}
@@ -54,6 +55,26 @@ func (w *worker) recordReplies(j *job, c *conn) {
 	}
 }
 
+// holdRefusal keeps the results of a job that is to be sent again, so that they count if that does not happen.
+func (w *worker) holdRefusal(j, decided *job, results []spool.RecipientResult, c *conn) {
+	if !w.a.schedulesRoutes() || c.isFallback {
+		return
+	}
+	w.a.scopes.judge(decided, results, c)
+	if !slices.ContainsFunc(results, func(r spool.RecipientResult) bool { return r.Status != spool.Deferred }) {
+		j.refusal = heldRefusal{results, c.Host}
+	}
+}
+
+// recordHeldRefusal records the heldRefusal of j, and reports whether it had one.
+func (a *attempt) recordHeldRefusal(j *job) bool {
+	if j.refusal.results == nil {
+		return false
+	}
+	a.results.record(j, j.refusal.results, j.refusal.remote)
+	return true
+}
+
 // countResults passes the results of a transaction to all that decide about the attempt's other mail.
 func (w *worker) countResults(j *job, results []spool.RecipientResult, c *conn, f failure) {
 	a := w.a
@@ -77,14 +98,15 @@ func (w *worker) countResults(j *job, results []spool.RecipientResult, c *conn, 
 	}
 	hadItsTurn := a.failures.Add(1)-1 == j.began // otherwise it was sent before the order could react to the last failure
 	f.isDeferral = f.isDeferral && hadItsTurn
-	f.isRetry = wasTried(j.to[0])
+	isRetry := wasTried(j.to[0])
+	f.isDeferredAgain = isRetry && !isRejected
 	inARow := 0
 	if len(failed) == len(results) {
 		inARow = a.budget.recordFailure(&j.msg, f, c, canFailOver)
 	}
 	// A few rejections leave the order alone. They cost little, and need mail behind them as evidence.
 	isCostly := inARow > 1 && j.msg.Size >= largeMessage
-	isHarmless := isRejected && inARow < faultThreshold && !isCostly && !f.isRetry
+	isHarmless := isRejected && inARow < faultThreshold && !isCostly && !isRetry
 	if isHarmless {
 		return
 	}

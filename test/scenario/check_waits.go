@@ -109,7 +109,8 @@ type deadline struct {
 }
 
 // pauses adds up how long other mail's failures may delay a copy. A sender may pause after every third deferral, for a
-// third of minPause per deferral since the last delivery. A message counts once, and a sender or user three times.
+// third of minPause per deferral since the last delivery. A message counts once. A sender or user counts three
+// times, unless mail for the copy's own user has failed too.
 type pauses struct {
 	total    time.Duration
 	messages map[string]bool
@@ -119,9 +120,9 @@ type pauses struct {
 func newPauses() *pauses { return &pauses{messages: map[string]bool{}, causes: map[Cause]int{}} }
 
 // add counts e, which is the nth deferral since the last delivery.
-func (p *pauses) add(e Event, n int) {
+func (p *pauses) add(e Event, n int, isUserRefused bool) {
 	isShared := e.Cause == SenderDeferral || e.Cause == UserDeferral || e.Cause == UserRate
-	isKnown := isShared && p.causes[e.Cause] == pauseAfter
+	isKnown := isShared && p.causes[e.Cause] >= pauseAfter && !isUserRefused
 	if isKnown || p.messages[e.ID] {
 		return
 	}
@@ -138,6 +139,7 @@ func (j *judge) checkWait(m Message, c Copy) {
 	paused := newPauses()
 	var slept time.Duration
 	var deferrals, backoffs int
+	isUserRefused := false
 	isLate := func(now time.Duration) bool {
 		limit := due.at + paused.total + promptly
 		if now > limit {
@@ -164,6 +166,9 @@ func (j *judge) checkWait(m Message, c Copy) {
 		if e.isTemporary() {
 			deferrals++
 		}
+		if e.Reply != "" && slices.Contains(e.Users, c.User) {
+			isUserRefused = true
+		}
 		if isOwn && j.mayBackOff(e) {
 			backoffs++
 		}
@@ -172,7 +177,7 @@ func (j *judge) checkWait(m Message, c Copy) {
 			paused = newPauses()
 		}
 		if e.isTemporary() && e.Time >= due.at {
-			paused.add(e, deferrals)
+			paused.add(e, deferrals, isUserRefused)
 		}
 	}
 	isLate(end)

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 )
@@ -11,6 +12,7 @@ const (
 	retryInterval      = 20 * time.Minute
 	retryJitter        = retryInterval / 100 // by which a delay may end after the regular retry that serves it
 	greylistRetry      = 5 * time.Minute
+	maxRound           = 5 * time.Minute // how long the attempts of one regular retry take, with their pauses
 	maxBackoff         = 4 * time.Hour
 	maxTransfers       = 4 // in the retryInterval after the first transfer or a login
 	smallBytes         = 64 << 10
@@ -44,14 +46,14 @@ func (j *judge) checkGroup(group string, transfers []int) {
 	since, _ := j.Log.attempt(transfers[0])
 	nextRegular := since + retryInterval
 	count := 1
-	hasJoinedRoute := false // the route's regular retries need not be in step with the message's first one
+	isInStep := since == j.lastLogin(since) // with the route's regular retries, which count from the login
 	for n, i := range transfers[1:] {
 		e, previous := j.Log[i], transfers[n]
 		if login := j.lastLogin(e.Time); login > since {
 			since = login
 			nextRegular = since + retryInterval
 			count = 0
-			hasJoinedRoute = false
+			isInStep = true
 		}
 		if j.Log.isReleased(previous, i) {
 			continue
@@ -78,12 +80,13 @@ func (j *judge) checkGroup(group string, transfers []int) {
 				j.report(FewTransfers, e, "%s was sent %d times from %s to %s", group, count, since, e.Time)
 			}
 		case isRepeat:
-		case e.Time < nextRegular && hasJoinedRoute:
+		case !isInStep: // its own regular retry
+			isInStep = true
+		case e.Time < nextRegular:
 			j.report(FewTransfers, e, "%s was sent at %s, before its regular retry at %s", group, e.Time, nextRegular)
 		default:
-			hasJoinedRoute = nextRegular > since+retryInterval
 			start, _ := j.Log.attempt(i)
-			nextRegular = start + retryInterval
+			nextRegular = max(nextRegular, start-maxRound) + retryInterval
 		}
 	}
 }
@@ -121,7 +124,7 @@ func (j *judge) isSmallestDeferred(i int) bool {
 		}
 	}
 	return !slices.ContainsFunc(j.Backlog, func(other Message) bool {
-		return other.Lines < m.Lines && last[other.ID] == last[m.ID]
+		return other.Lines < m.Lines && last[other.ID] == last[m.ID] && !last[m.ID].isRejection()
 	})
 }
 
@@ -173,12 +176,15 @@ func (j *judge) needsBackoff(e Event) bool {
 	return e.isRejection() && !canNameVolume
 }
 
-// checkAddressRefusals limits the rejections at RCPT of probes and of copies that were rejected there before. The count
+// checkAddressRefusals limits the rejections at RCPT of probes and of copies whose last reply was one. The count
 // restarts when the server accepts such a copy.
 func (j *judge) checkAddressRefusals() {
 	rejected := map[Copy]bool{}
 	var times []time.Duration
 	for _, e := range j.Log {
+		if e.isTemporary() {
+			maps.DeleteFunc(rejected, func(c Copy, _ bool) bool { return e.Concerns(c) })
+		}
 		if e.At != Rcpt {
 			continue
 		}

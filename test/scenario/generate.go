@@ -84,7 +84,7 @@ func (g generator) failures() []func() {
 			g.insert(pick(r, 1, 2, 4), Message{Users: []string{"anna"}, Lines: pick(r, 20, largeLines, largeLines), Always: pick(r, dataRefusals...)})
 		},
 		func() {
-			g.Calls = Calls{Drops: pick(r, 2, 6), Every: seconds(290, 1510), Bytes: pick(r, 40_000, 200_000)}
+			g.Calls = Calls{Drops: pick(r, 2, 6), Every: seconds(293, 1513), Bytes: pick(r, 40_000, 200_000)}
 			g.insert(pick(r, 1, 2), Message{Users: []string{"anna"}, Lines: hugeLines})
 		},
 	}

@@ -87,26 +87,30 @@ func (l Log) attempt(i int) (start, end time.Duration) {
 	return l[first].Time, l[last].Time
 }
 
-// isRepeat reports whether event j immediately repeats the transaction of event i, which followed a delivery on its
-// connection and may therefore have met a limit per connection.
+// isRepeat reports whether event j immediately repeats the transaction of event i, which may have met a limit per
+// connection. It must have followed a delivery there, or any transfer if the limit would otherwise bounce it.
 func (l Log) isRepeat(i, j int) bool {
 	if _, end := l.attempt(i); l[j].Time > end {
 		return false
 	}
-	return slices.ContainsFunc(l[:i], func(e Event) bool { return e.isAcknowledged() && e.Connection == l[i].Connection })
+	wasRejected := slices.ContainsFunc(l[i:j], func(e Event) bool { return e.ID == l[i].ID && e.isRejection() })
+	return slices.ContainsFunc(l[:l[i].Began], func(e Event) bool {
+		isTransfer := wasRejected && e.At == Body
+		return e.Connection == l[i].Connection && (e.isAcknowledged() || isTransfer)
+	})
 }
 
-// isReleased reports whether the server accepted a message between events i and j that it had refused before, or whose
-// recipient it had rejected.
+// isReleased reports whether the server accepted a message or a recipient between events i and j that it had refused or
+// rejected before.
 func (l Log) isReleased(i, j int) bool {
 	for k := i + 1; k < j; k++ {
-		isRefusal := func(e Event) bool {
-			if e.At == Rcpt && e.isRejection() && slices.Contains(l[k].Users, e.Users[0]) {
-				return true
-			}
-			return e.ID == l[k].ID && e.Reply != ""
+		refusedMessage := func(e Event) bool { return e.ID == l[k].ID && e.Reply != "" }
+		if l[k].isAcknowledged() && slices.ContainsFunc(l[:k], refusedMessage) {
+			return true
 		}
-		if l[k].isAcknowledged() && slices.ContainsFunc(l[:k], isRefusal) {
+		rejectedUser := func(e Event) bool { return e.At == Rcpt && e.isRejection() && e.Users[0] == l[k].Users[0] }
+		isOtherMessage := l[k].ID != "" && l[k].ID != l[i].ID
+		if l[k].Refusal == (Refusal{At: Rcpt}) && isOtherMessage && slices.ContainsFunc(l[:k], rejectedUser) {
 			return true
 		}
 	}
