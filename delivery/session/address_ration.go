@@ -30,6 +30,7 @@ type addressRation struct {
 	accepted    map[mail.Address]bool // in this attempt, if rejected mail waits
 	hasAccepted bool                  // any recipient, in this attempt
 	isClosed    bool                  // a retry was rejected in this attempt
+	isLimited   bool                  // the server has named a limit on volume, so a retry would be wasted
 }
 
 // expire forgets the extra rejections once all are a day old. The caller must hold ar.mu.
@@ -69,6 +70,7 @@ func (ar *addressRation) choose(p *postponedMessage) int {
 	accepted := slices.IndexFunc(p.to, func(to mail.Address) bool { return ar.accepted[to] })
 	isAllowed := hasExtra || ar.isRetryDue()
 	switch {
+	case ar.isLimited:
 	case accepted >= 0 && isAllowed:
 		delete(ar.accepted, p.to[accepted]) // the rejection may be about the sender
 		return accepted
@@ -104,6 +106,8 @@ func (ar *addressRation) recordResults(j *job, results []spool.RecipientResult) 
 			ar.countExtra()
 		case isRetry && !ar.a.rules.isExempt(&j.msg, prev):
 			ar.countRetry()
+		case results[i].Deferral.Scope > spool.ScopeMessage:
+			ar.isLimited = true
 		}
 	}
 }

@@ -57,7 +57,7 @@ type postponedMessage struct {
 // condition decides whether a postponed message is sent when its turn comes.
 type condition struct {
 	readiness  readiness
-	isCutOff   bool // its last connection was lost
+	isCutOff   bool // its last transfer was cut off
 	isRejected bool
 	isRationed bool // its recipients were rejected at RCPT; see addressRation
 	isExpected bool // something suggests that those recipients are now accepted

@@ -61,7 +61,7 @@ func (f *feeder) learnFailures(m *spool.Message, to []spool.Recipient) {
 func (a *attempt) conditionFor(m *spool.Message, r *spool.Recipient) condition {
 	d := &r.Deferral
 	c := condition{readiness: a.rules.readiness(m, r), isRejected: d.History.IsRejected || r.LastReply.Permanent()}
-	c.isCutOff = d.Interruptions > 0
+	c.isCutOff = d.Interruptions > 0 && stageOf(d) == replyclass.EndOfData
 	c.isCostly = m.Size >= largeMessage && stageOf(d) == replyclass.EndOfData
 	c.isRationed = isRejectedAddress(d) && !d.History.AtFallback && !a.rules.isExempt(m, d)
 	if c.isRationed && c.readiness <= optional {

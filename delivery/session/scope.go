@@ -86,7 +86,8 @@ func (sj *scopeJudge) mayBeConnectionLimit(kind replyKind, r mail.Reply, c *conn
 	case topic == replyclass.Unexplained:
 		return r.Temporary() || concernsTransaction
 	}
-	return topic == replyclass.RateLimit
+	usesRation := kind.stage == replyclass.Rcpt && r.Permanent() // see addressRation
+	return topic == replyclass.RateLimit && !usesRation
 }
 
 // mayResend reports whether the bounds allow sending a refused job again at once. Other mail does not wait for a large

@@ -43,9 +43,12 @@ func (j *judge) checkProgress(m Message, c Copy) {
 }
 
 // checkTurn checks that the repeated transfer at index i, unless it is of good mail, does not precede untried good mail.
-func (j *judge) checkTurn(i int) {
+// A client cannot know which of its pipelined small messages a dropped line has cut off.
+func (j *judge) checkTurn(previous, i int) {
 	e := j.Log[i]
-	if j.IsGood(j.message(e.ID)) {
+	m := j.message(e.ID)
+	wasDropped := j.Log[previous].Cause == LineDrop && m.bodyBytes() < smallBytes
+	if j.IsGood(m) || wasDropped {
 		return
 	}
 	start, _ := j.Log.attempt(i)
@@ -141,11 +144,15 @@ func (j *judge) checkWait(m Message, c Copy) {
 	var deferrals, backoffs int
 	isUserRefused := false
 	isLate := func(now time.Duration) bool {
-		limit := due.at + paused.total + promptly
-		if now > limit {
+		for now > due.at+paused.total+promptly {
+			limit := due.at + paused.total + promptly
 			j.report(due.rule, due.after, "%v waited until %s, want at most %s (after %q at %s)", c, now, limit, due.after.Cause, due.after.Time)
+			if due.rule != FastRetry {
+				return true
+			}
+			due = j.regularRetryAfter(due.after, m, c, backoffs)
 		}
-		return now > limit
+		return false
 	}
 	end := j.bounceTime(c)
 	for _, e := range j.Log.until(end) {
@@ -210,15 +217,19 @@ func (e Event) appliesTo(m Message, c Copy) bool {
 
 // retryAfter returns the deadline that e sets for c, or the zero deadline. backoffs counts c's rejections and lost replies.
 func (j *judge) retryAfter(e Event, m Message, c Copy, backoffs int) deadline {
-	regular := deadline{e.Time + retryInterval, RegularRetry, e}
-	fast, isFast := j.fastRetryAfter(e, m)
-	applies := e.appliesTo(m, c)
-	switch {
-	case applies && isFast:
+	if fast, ok := j.fastRetryAfter(e, m); ok && e.appliesTo(m, c) {
 		return deadline{fast, FastRetry, e}
+	}
+	return j.regularRetryAfter(e, m, c, backoffs)
+}
+
+// regularRetryAfter is like retryAfter, but ignores the reply's text.
+func (j *judge) regularRetryAfter(e Event, m Message, c Copy, backoffs int) deadline {
+	regular := deadline{e.Time + retryInterval, RegularRetry, e}
+	switch {
 	case e.isRejection() && backoffs > 0 && e.At == Rcpt: // rejected addresses take turns
 		regular.at = e.Time + maxBackoff + retryInterval
-	case !applies:
+	case !e.appliesTo(m, c):
 		return deadline{}
 	case backoffs > 1: // the first regular retry after the delay
 		regular.at = e.Time + backoff(backoffs) + retryInterval

@@ -67,7 +67,7 @@ func (j *judge) checkGroup(group string, transfers []int) {
 			continue
 		}
 		if !isRepeat {
-			j.checkTurn(i)
+			j.checkTurn(previous, i)
 		}
 		count++
 		limit := maxTransfers
