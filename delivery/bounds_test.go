@@ -235,3 +235,128 @@ func TestThrottledSourceAddressSlowsAllMail(t *testing.T) {
 		}
 	})
 }
+
+func TestNewsletterDelaysNoOtherMailOfItsAccount(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := refuseBad("421 4.7.0 suspicious")
+		f.addTwoMXHosts(m, nil)
+		f.sendNewsletter("bakker", "bad", 20)
+		f.enqueue(failoverQueue, mail.Envelope{From: "anna@bakker.example"}, "good\r\n", "piet@world.example")
+		f.advance(time.Second)
+		f.wantQueued(failoverQueue, 20)
+	})
+}
+
+func TestPauseQuotesNoReplyToOtherCustomers(t *testing.T) {
+	for _, rules := range [][]SmarthostRule{nil, {{Route: "192.0.2.61", Accounts: []string{"other"}}}} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			queues := f.addGoogleDomains(2, &fakeMX{script: replyTo("MAIL", "421 4.7.0 TSS04 secret@bakker.example$")})
+			f.submit("bakker", "secret@bakker.example", "world0.example", "x")
+			f.advance(time.Minute)
+			f.submit("jansen", "anna@jansen.example", "world1.example", "x")
+			f.advance(time.Minute)
+			q := f.queueRecord(queues[1])
+			quoted := q.ConnectError() + f.wantQueued(queues[1], 1)[0].To[0].LastReply.Text
+			if strings.Contains(quoted, "secret") {
+				t.Errorf("a DSN would quote %q", quoted)
+			}
+		}, withRules(rules...), func(c *Config) { c.ReplyRules = []string{`google 421 "tss04" pause 4h`} })
+	}
+}
+
+// enqueueFromStrangers queues n messages from different senders at once.
+func (f *fixture) enqueueFromStrangers(n int, body string) {
+	f.scheduler.Pause(true)
+	for i := range n {
+		from := mail.Address(fmt.Sprintf("info@sender%d.example", i))
+		f.enqueue(customerQueue, mail.Envelope{From: from}, body+"\r\n", "info@jansen.example")
+	}
+	f.scheduler.Pause(false)
+}
+
+func TestGoodMailSoonPassesManyMessagesThatAreCutOff(t *testing.T) {
+	for _, protocol := range []int{spool.BoundsVersion - 1, spool.BoundsVersion} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			f.protocol = protocol
+			f.addWorkingCustomer(refuseBad("421 4.3.0 no"))
+			f.enqueueFromStrangers(90, "bad")
+			f.enqueueFromStrangers(1, "good")
+			f.advance(2 * time.Minute)
+			f.wantQueued(customerQueue, 90)
+		})
+	}
+}
+
+func TestDeferredMailSettlesToRegularRetriesBeforeFinalization(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.protocol = spool.BoundsVersion - 1
+		m := f.addWorkingCustomer(refuseBad("451 4.3.0 no"))
+		f.enqueueFromStrangers(1, "bad")
+		f.advance(2*time.Hour + 5*time.Minute)
+		before := m.count("DATA")
+		f.advance(time.Hour)
+		if n := m.count("DATA") - before; n != 3 {
+			t.Errorf("%d transfers in an hour", n)
+		}
+	})
+}
+
+func TestAcceptanceOfTheSmallestMessageReleasesTheRest(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		ready := time.Now().Add(3 * time.Minute)
+		f.addWorkingCustomer(&fakeMX{onData: func(_ *mxConn, msg *receivedMessage) string {
+			if msg.body != "hello\r\n" && time.Now().Before(ready) {
+				return "451 4.3.0 no"
+			}
+			return "250 ok"
+		}})
+		f.enqueueFromStrangers(2, "a longer one")
+		f.enqueueFromStrangers(1, "short")
+		f.advance(3 * time.Minute)
+		f.wantQueued(customerQueue, 0)
+	})
+}
+
+func TestRateLimitAtRcptIsRetriedForMinutes(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addCustomer(&fakeMX{script: replyWhile(6*time.Minute, "RCPT", "550 5.7.1 rate limit exceeded")})
+		f.backlog(10, "info")
+		f.advance(12 * time.Minute)
+		f.wantQueued(customerQueue, 0)
+		f.wantBounces(0)
+	})
+}
+
+func TestForgedMailForManyAddressesBouncesAfterFiveDays(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addWorkingCustomer(&fakeMX{script: replyTo("RCPT TO:<x", "550 5.7.23 SPF fail")})
+		f.enqueueBatch("forged", junkRecipients(30)...)
+		for range 10 {
+			f.advance(12 * time.Hour)
+			f.enqueueFor("jansen", "good\r\n")
+		}
+		f.wantBounces(0)
+		f.advance(6 * time.Hour)
+		f.wantBounces(30)
+	})
+}
+
+// The probe has the null sender, which passes the verification, so it is no reason to bounce at once.
+func TestBrokenSenderVerificationBouncesNothing(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		var isBroken, isProbe atomic.Bool
+		f.addWorkingCustomer(&fakeMX{script: func(_ *mxConn, line string) (string, bool) {
+			if strings.HasPrefix(line, "MAIL") {
+				isProbe.Store(strings.Contains(line, "<>"))
+			}
+			return "553 5.1.8 Domain of sender address does not exist", isBroken.Load() && !isProbe.Load() && strings.HasPrefix(line, "RCPT")
+		}})
+		isBroken.Store(true)
+		f.enqueueFromStrangers(5, "x")
+		f.advance(time.Hour)
+		isBroken.Store(false)
+		f.advance(5 * time.Hour)
+		f.wantQueued(customerQueue, 0)
+		f.wantBounces(0)
+	})
+}

@@ -80,8 +80,8 @@ func TestServerThatHangsUpAtEverythingIsLeftAlone(t *testing.T) {
 		}
 		f.advance(19 * time.Minute)
 		f.wantQueued(customerQueue, 10)
-		// Each message is offered once, and one at each of the remaining four fast retries.
-		if q := f.accountQueue("jansen"); m.connections() != 14 || q.LastOutcome != spool.OutcomeLost {
+		// Each message is offered once, and one at each of the remaining five fast retries.
+		if q := f.accountQueue("jansen"); m.connections() != 15 || q.LastOutcome != spool.OutcomeLost {
 			t.Fatalf("%d connections; %+v", m.connections(), q)
 		}
 	})

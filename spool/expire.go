@@ -177,7 +177,7 @@ func acceptsMailUntil(lastSuccess mail.Time, msg *Message) mail.Time {
 // quote the reply to a message, which in an outbound queue can be another customer's.
 func (q *Queue) ConnectError() string {
 	isReply := strings.HasPrefix(q.LastReason, "4") || strings.HasPrefix(q.LastReason, "5")
-	endedAtBanner := strings.HasSuffix(q.LastReason, strings.ReplaceAll(q.LastBanner, "\n", " "))
+	endedAtBanner := q.LastBanner != "" && strings.HasSuffix(q.LastReason, strings.ReplaceAll(q.LastBanner, "\n", " "))
 	wasRefused := isReply && !endedAtBanner // a smarthost that refuses every message fails the attempt too
 	if q.LastOutcome != OutcomeFailed || wasRefused {
 		return ""

@@ -66,7 +66,7 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	}
 	a.rules = newRetryRules(a, s.routeSet.lastLogin(cause))
 	a.scopes.a = a
-	a.budget = errorBudget{a: a, earlier: state.Refusals.Streak.Deferrals}
+	a.budget = errorBudget{a: a, earlier: earlierDeferrals(&state)}
 	a.refusals = refusalCount{a: a, stored: state.Refusals}
 	a.addresses = addressRation{a: a, stored: state.Refusals.Addresses}
 	a.policy = refusalPolicy{queue: s.queue, settings: &d.Settings, state: d.State, now: d.Now, recipientCache: d.RecipientCache, plan: &a.plan}
@@ -185,6 +185,9 @@ func (a *attempt) defersFailures() bool { return a.queue.IsOutbound() && a.plan.
 func (a *attempt) hopFailure() (reply mail.Reply, ok bool) {
 	n := a.status.snapshot()
 	text := cmp.Or(n.connectError, "the connection was lost before this message was sent")
+	if a.req.SkipReason != "" && a.plan.hop.IsDirect() { // that can be such a reply too
+		text = "delivery to this destination is paused because it has failed for other mail"
+	}
 	return mail.Reply{Code: 451, Status: mail.Status{4, 4, 1}, Text: text}, a.defersFailures() && n.outcome().IsFailure()
 }
 

@@ -62,6 +62,17 @@ type failure struct {
 	isDeferredAgain bool // the mail had failed before
 }
 
+// earlierDeferrals returns how often a route has deferred mail since its last delivery. Before spool.BoundsVersion, it
+// estimates that from the number of attempts.
+func earlierDeferrals(r *spool.RouteState) int {
+	const maxDoublings = 16
+	hasDelivered := r.LastSuccess >= r.LastAttempt
+	if n := r.Refusals.Streak.Deferrals; n > 0 || r.Failing || hasDelivered {
+		return n
+	}
+	return ErrorBudget<<min(r.Failures, maxDoublings) - ErrorBudget
+}
+
 // recordResults records the results of a transaction for each recipient. isInconclusive means that a deferral says
 // nothing about its envelope.
 func (b *errorBudget) recordResults(j *job, results []spool.RecipientResult, isInconclusive bool) {
@@ -181,7 +192,7 @@ func (b *errorBudget) meetsCondition(p *postponedMessage) bool {
 		if p.isCostly || p.isRejected || p.isCutOff {
 			return !b.isPaused && b.run.all == 0
 		}
-		return !b.isPaused && b.run.retried < ErrorBudget
+		return !b.isPaused && b.run.retried < ErrorBudget && b.run.lost == 0
 	case ifReleased:
 		if p.isRejected {
 			return !b.isPaused && b.releases
@@ -197,7 +208,7 @@ func (b *errorBudget) leave(p *postponedMessage) {
 	b.owesMail = b.owesMail || p.readiness <= due
 	b.leftUntried = b.leftUntried || p.readiness == untried
 	b.mu.Unlock()
-	if p.readiness == optional && !p.isRejected { // its turn may come at the next fast retry
+	if p.readiness <= optional && !p.isRejected { // its turn may come at the next fast retry
 		b.a.scopes.wantsRetry.Store(true)
 	}
 	b.a.status.recordRetryAt(0)

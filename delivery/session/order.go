@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"container/heap"
 	"math/bits"
+	"strings"
 	"sync"
 
 	"bsmtpd/mail"
@@ -36,6 +37,15 @@ type mailOrder struct {
 type party struct {
 	sender, recipient mail.Address
 	account           mail.Login
+}
+
+// senderOf returns a sender without the part that VERP varies, so that a newsletter counts as one sender.
+func senderOf(from mail.Address) mail.Address {
+	local := from.Local()
+	if i := strings.IndexAny(local, "+-="); i > 0 {
+		return mail.Address(local[:i] + "@" + string(from.Domain()))
+	}
+	return from
 }
 
 // accountOf returns the customer who has sent an outbound message, or "".
@@ -115,7 +125,7 @@ func (o *mailOrder) rank(m *postponedMessage) int64 {
 	if m.account != "" {
 		rank += level(party{account: m.account})
 	}
-	return int64(rank + ofRecipients + level(party{sender: m.from}))
+	return int64(rank + ofRecipients + level(party{sender: senderOf(m.from)}))
 }
 
 // blame counts a failure of m for some recipients. It reports whether that has changed the rank of m's account.
@@ -137,7 +147,7 @@ func (o *mailOrder) blame(m *spool.Message, to []mail.Address, afterData bool) (
 	if account.account != "" {
 		count(account)
 	}
-	count(party{sender: m.From})
+	count(party{sender: senderOf(m.From)})
 	for _, addr := range to {
 		count(party{recipient: addr})
 	}

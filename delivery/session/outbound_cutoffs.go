@@ -21,7 +21,7 @@ type cutOffs struct {
 
 // partiesOf returns the keys of a sender and of its account, which differ even for mail that has neither.
 func partiesOf(from mail.Address, login mail.Login) (sender, account party) {
-	return party{sender: "<" + from + ">", account: login}, party{account: login}
+	return party{sender: "<" + senderOf(from) + ">", account: login}, party{account: login}
 }
 
 func (o *outboundCutOffs) update(p party, f func(*cutOffs)) {

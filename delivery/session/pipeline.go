@@ -47,6 +47,7 @@ type pipeline struct {
 	onRemoved   func(*job)        // called when a job leaves the tracker
 	onProgress  func()            // called for each reply
 
+	needsNewConn func(*job) bool              // see worker.needsNewConn
 	isUnproven   func() bool                  // reports whether to send only one message at a time
 	nextProbe    func(last bool) mail.Address // see attempt.nextProbe
 	onProbeReply func(*job)                   // receives a probe with its replies

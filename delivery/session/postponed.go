@@ -62,7 +62,7 @@ func (a *attempt) conditionFor(m *spool.Message, r *spool.Recipient) condition {
 	d := &r.Deferral
 	c := condition{readiness: a.rules.readiness(m, r), isRejected: d.History.IsRejected || r.LastReply.Permanent()}
 	c.isCutOff = d.Interruptions > 0 && stageOf(d) == replyclass.EndOfData
-	c.isCostly = m.Size >= largeMessage && stageOf(d) == replyclass.EndOfData
+	c.isCostly = isCostly(m, d)
 	c.isRationed = isRejectedAddress(d) && !d.History.AtFallback && !a.rules.isExempt(m, d)
 	if c.isRationed && c.readiness <= optional {
 		c.isExpected = d.Scope != spool.ScopeNone || d.Kept || a.rules.mayBeRepaired(r)

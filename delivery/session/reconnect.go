@@ -120,7 +120,9 @@ func (w *worker) recordPartialReplies(c *conn, cause error) {
 			continue
 		}
 		n := len(j.to)
-		if w.recordReplies(j, c); len(j.to) < n && w.tracker.advance(j) {
+		w.recordReplies(j, c)
+		isCutOff := len(j.to) > 0 && j.hasData && j.numAccepted() > 0 && !c.LMTP // handleConnLost defers the other recipients
+		if len(j.to) < n && !isCutOff && w.tracker.advance(j) {
 			w.feeder.jobDone(j)
 		}
 	}

@@ -113,6 +113,7 @@ func (rp *refusalPolicy) newRefusal(j *job, i int, rr spool.RecipientResult, nee
 			st.rejected = map[mail.Address]*refusal{}
 		}
 		st.rejected[rr.Address] = r
+		st.lastRejected = r
 	}
 	return r
 }

@@ -145,6 +145,11 @@ func (rr *retryRules) mayBeRepaired(r *spool.Recipient) bool {
 
 func stageOf(d *spool.Deferral) replyclass.Stage { return replyclass.Stage(d.History.Stage) }
 
+// isCostly reports whether a large message has failed after its transfer.
+func isCostly(m *spool.Message, d *spool.Deferral) bool {
+	return m.Size >= largeMessage && stageOf(d) == replyclass.EndOfData
+}
+
 // isRejectedAddress reports whether the recipient's last reply was a 5xx to RCPT.
 func isRejectedAddress(d *spool.Deferral) bool {
 	return d.History.IsRejected && stageOf(d) == replyclass.Rcpt

@@ -177,8 +177,7 @@ func (sj *scopeJudge) isLasting(j *job, i int, r *spool.RecipientResult) bool {
 	if !isSame || a.budget.hasRecovered() {
 		return false
 	}
-	isCostly := j.msg.Size >= largeMessage && stageOf(&r.Deferral) == replyclass.EndOfData
-	if isCostly && r.Reply.Code != 0 && prev.Deferral.At <= a.state.LastSuccess {
+	if isCostly(&j.msg, &r.Deferral) && r.Reply.Code != 0 && prev.Deferral.At <= a.state.LastSuccess {
 		return true
 	}
 	isRegular := a.rules.startsRound && !a.cause.Properties().Request

@@ -8,7 +8,8 @@ import (
 
 // send sends one job, using the fastest method that is allowed for the server.
 func (p *pipeline) send(j *job) error {
-	if p.c.MaxMessages > 0 && p.started == p.c.MaxMessages {
+	isAtLimit := p.c.MaxMessages > 0 && p.started == p.c.MaxMessages
+	if isAtLimit || p.needsNewConn(j) {
 		p.c.isSpent.Store(true)
 	}
 	if p.c.isSpent.Load() {

@@ -43,6 +43,7 @@ type serverState struct {
 	probeAccepted      bool                          // a probe, or mail for postmaster or abuse, was accepted
 	pending            []*refusal                    // refusals that are waiting for a probe or for evidence
 	rejected           map[mail.Address]*refusal     // the latest rejections at RCPT
+	lastRejected       *refusal                      // the last of them
 	suspects           []probe                       // addresses whose mail has bounced as for an unknown user
 	version            int                           // increases with each change of accepted or probes
 	consecutiveRefused int                           // messages refused for their sender or content, with none accepted
@@ -97,8 +98,7 @@ type refusal struct {
 }
 
 func (r *refusal) class() replyclass.Class {
-	class := replyclass.Classify(r.stage, r.result.Reply).Class
-	return class
+	return replyclass.Classify(r.stage, r.result.Reply).Class
 }
 
 func (r *refusal) domain() mail.Domain { return r.result.Address.Domain() }

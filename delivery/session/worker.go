@@ -209,6 +209,7 @@ func (w *worker) push(c *conn) error {
 		awaitsQuit:   a.queue.IsOutbound() || a.plan.isATRN() || a.cause == spool.CauseNew,
 		drained:      w.feeder.drained,
 		admit:        func(j *job) bool { return w.admit(j, c) },
+		needsNewConn: func(j *job) bool { return w.needsNewConn(j, c) },
 		onTaken:      w.feeder.releaseReadAhead,
 		onProgress:   a.watchdog.recordProgress,
 		onAnswered:   func(j *job) { w.recordReplies(j, c) },
@@ -237,6 +238,12 @@ func (w *worker) returnStaleJobs() (found bool) {
 		}
 	}
 	return found
+}
+
+// needsNewConn reports whether j is the costly retry of a large message that must not use c. Refused data may count
+// toward a limit per connection, which the message would otherwise meet at every retry.
+func (w *worker) needsNewConn(j *job, c *conn) bool {
+	return c.refusedData.Load() && isCostly(&j.msg, &j.to[0].Deferral) && !w.a.plan.isATRN()
 }
 
 // admit reports whether the transaction of j begins now. Otherwise the job is finished.

@@ -147,6 +147,7 @@ func (j *judge) checkBackoff(c Copy) {
 				failures = 0
 			case p.isRejection() && j.Log.isRepeat(previous, i):
 				failures--
+			case p.At != EndOfData && j.lastLogin(e.Time) > start: // the server may have been repaired
 			case failures == 1 && e.Time < max(first, j.lastLogin(e.Time))+retryInterval:
 				failures--
 			case failures > 1 && e.Time < start+backoff(failures)-retryJitter:

@@ -128,6 +128,9 @@ func exportTrash(x *Exporter, rec *Record) error {
 func (x *Exporter) prepareMessage(m *spool.Message, id mail.ID) {
 	m.Authenticated = false // the sender need not be a customer of the destination
 	for i := range m.To {
+		if m.To[i].Deferral.Skipped { // it must still count as untried
+			m.To[i].LastReply = mail.Reply{}
+		}
 		m.To[i].Deferral = spool.Deferral{}
 	}
 	if m.Origin == nil {
