@@ -4,8 +4,14 @@
 // A Session is created from a Request and returns a Result. It claims the queue, and its routeSet runs an attempt
 // for each route that is due. In an attempt, a feeder reads the messages and turns them into jobs. A worker sends the
 // jobs over one connection at a time. On each connection, a pipeline sends commands as far ahead as the server allows,
-// and the jobTracker matches the replies to them. The scopeJudge decides what a temporary failure applies to, and the
-// refusalPolicy which refusals bounce mail. The resultRecorder logs the results, and the resultReporter commits them.
+// and the jobTracker matches the replies to them. The resultRecorder logs the results, and the resultReporter commits them.
+//
+// The four bounds of doc/design/delivery.md limit what the scopeJudge and the refusalPolicy conclude from a reply's text:
+//
+//  1. The mailOrder lets failed mail go last, and the errorBudget pauses an attempt.
+//  2. The retryRules limit transfers, and the addressRation repeated rejections.
+//  3. evidence.go and the refusalCount decide whether a rejection may bounce.
+//  4. probe.go marks unknown addresses.
 package session
 
 import (
