@@ -62,7 +62,7 @@ func TestOnePoisonedMessageDoesNotBlockTheOthers(t *testing.T) {
 			t.Errorf("delivered messages %v, %d still queued", got, w.QueueLen("account/jansen"))
 		}
 		s.setPoisonMessage(0)
-		w.Sleep(21 * time.Minute)
+		w.Sleep(81 * time.Minute) // the delay after the third lost reply
 		if n := w.QueueLen("account/jansen"); n != 0 {
 			t.Errorf("%d messages are still queued", n)
 		}

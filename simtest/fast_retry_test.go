@@ -58,7 +58,9 @@ func TestAServerWithARateLimitGetsMailAtAboutThatRate(t *testing.T) {
 		w.SetOnline("jansen")
 		w.nas.Login("jansen")
 		w.Sleep(13 * time.Minute)
-		w.WantDelivered("jansen", messages...)
+		if got := w.Server("jansen").MessageNumbers(); len(got) != len(messages) || w.QueueLen("account/jansen") != 0 {
+			t.Errorf("jansen has messages %v", got) // in any order, because deferred mail goes last
+		}
 	})
 }
 

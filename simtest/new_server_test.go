@@ -3,6 +3,8 @@ package simtest
 import (
 	"testing"
 	"time"
+
+	"bsmtpd/spool"
 )
 
 // A customer's server is reinstalled and gets its users back one by one, while the node restarts.
@@ -22,9 +24,10 @@ func TestANewServerWithoutUsersBouncesNothing(t *testing.T) {
 		w.cluster.nodes[0].Stop()
 		w.cluster.nodes[0].Start()
 		s.SetBehavior(Behavior{NoUsers: true, KnownUser: "anna@jansen.example"})
-		w.Sleep(45 * time.Minute)
+		w.Sleep(spool.AddressRetryInterval + 25*time.Minute) // the two addresses take turns
+		w.WantDelivered("jansen", append(messages, anna)...)
 		s.SetBehavior(Behavior{})
-		w.Sleep(25 * time.Minute)
+		w.Sleep(spool.AddressRetryInterval)
 		w.WantDelivered("jansen", append(messages, anna, bob)...)
 	})
 }

@@ -380,6 +380,9 @@ func TestALoginWhileASessionHangsInADeadConnection(t *testing.T) {
 					w.SetOnline("jansen")
 					w.nas.Login("jansen")
 					w.Sleep(31 * time.Second)
+					if stage != stageGreeting && stage != stageHello { // the message that was cut off goes last
+						messages = append(messages[1:], messages[0])
+					}
 					w.WantDelivered("jansen", messages...)
 				})
 			})
