@@ -78,9 +78,13 @@ func (sch *Scheduler) takeOver(ctx context.Context, req *atrnRequest) error {
 	defer cancel()
 	for reservedUntil := mail.Time(0); ; {
 		req.RequestedAt = time.Now()
+		sch.atrnClaims.Store(req, nil)
 		callCtx, cancelCall := context.WithTimeout(context.WithoutCancel(ctx), session.CallTimeout)
 		res, err := command.Propose(callCtx, sch.Spool, spool.TakeOver{Queue: req.queue, Node: sch.Self.Node, TTL: sch.conf.Load().ClaimTTL, ReservedUntil: reservedUntil})
 		cancelCall()
+		if err != nil || res.Denial != spool.Granted {
+			sch.atrnClaims.Delete(req)
+		}
 		if err != nil {
 			return err
 		}
@@ -111,6 +115,7 @@ func (sch *Scheduler) isClaimed(q spool.QueueName) bool {
 // serveATRN runs a session over c and waits for it to end. If no session can be started, it releases the claim.
 func (sch *Scheduler) serveATRN(req *atrnRequest, c net.Conn, stop <-chan struct{}) {
 	defer c.Close()
+	defer sch.atrnClaims.Delete(req)
 	req.Conn <- c
 	req.stop = stop
 	for deadline := time.Now().Add(takeOverTimeout); time.Now().Before(deadline); time.Sleep(takeOverPollInterval) {

@@ -327,17 +327,24 @@ func TestRateLimitAtRcptIsRetriedForMinutes(t *testing.T) {
 	})
 }
 
-func TestForgedMailForManyAddressesBouncesAfterFiveDays(t *testing.T) {
+// Other mail must wait for its own retry, because its sender may have been repaired.
+func TestOnlyForgedSpamFailsByTheRejectionOfAnotherAddress(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.addWorkingCustomer(&fakeMX{script: replyTo("RCPT TO:<x", "550 5.7.23 SPF fail")})
-		f.enqueueBatch("forged", junkRecipients(30)...)
+		f.copies = []spool.Copy{{PrependHeaders: "X-Bsmtpd-Filter: v=1;\r\n\tspam; " + spool.ForgedParam + ";\r\n"}}
+		f.enqueueBatch("forged", junkRecipients(80)...)
+		f.copies = nil
+		genuine := f.enqueueFor("jansen", "genuine\r\n", "xenia@jansen.example")
 		for range 10 {
 			f.advance(12 * time.Hour)
 			f.enqueueFor("jansen", "good\r\n")
 		}
-		f.wantBounces(0)
+		f.advance(time.Second)
+		f.wantQueued(customerQueue, 81)
 		f.advance(6 * time.Hour)
-		f.wantBounces(30)
+		if left := f.wantQueued(customerQueue, 1); left[0].ID != genuine {
+			t.Errorf("queued: %+v", left)
+		}
 	})
 }
 
@@ -358,5 +365,31 @@ func TestBrokenSenderVerificationBouncesNothing(t *testing.T) {
 		f.advance(5 * time.Hour)
 		f.wantQueued(customerQueue, 0)
 		f.wantBounces(0)
+	})
+}
+
+func TestOldJunkDoesNotDisableThePause(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := refuseBad("451 4.3.0 no")
+		m.script = replyTo("RCPT TO:<junk@", "450 4.1.8 Sender address rejected: Domain not found")
+		f.addWorkingCustomer(m)
+		f.backlog(1, "junk")
+		f.advance(15 * time.Minute)
+		f.enqueueFromStrangers(50, "bad")
+		f.advance(3 * time.Second)
+		if n := m.count("DATA") - 1; n != session.ErrorBudget {
+			t.Errorf("%d transfers before the first pause", n)
+		}
+	})
+}
+
+func TestRetriesThatSendNothingDelayNoNewMail(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addWorkingCustomer(refuseBad("554 5.7.1 spam"))
+		f.enqueueFromStrangers(3, "bad")
+		f.advance(8*time.Hour + 41*time.Minute) // just after the eleventh such retry in a row
+		f.enqueueFor("jansen", "good\r\n")
+		f.advance(time.Second)
+		f.wantQueued(customerQueue, 3)
 	})
 }

@@ -16,7 +16,8 @@ const (
 	idleThreshold  = 2 // consecutive idle sessions allowed without backoff
 	minIdleBackoff = time.Second
 	maxIdleBackoff = 5 * time.Minute
-	maxIdleQueues  = 10_000 // maximum number of queues tracked
+	maxLoopPause   = 30 * time.Second // a session that comes later than this after its backoff is not part of a busy loop
+	maxIdleQueues  = 10_000           // maximum number of queues tracked
 )
 
 // idleBackoff tracks the queues whose latest sessions were idle; see session.Result.Idle.
@@ -35,6 +36,10 @@ func (b idleBackoff) record(q spool.QueueName, idle bool, now mail.Time) {
 		return
 	}
 	i := b[q]
+	if now > i.until.Add(maxLoopPause) { // such as a regular retry that skips rejected mail
+		i.count = 0
+	}
+	i.until = now
 	if i.count++; i.count > idleThreshold {
 		i.until = now.Add(min(minIdleBackoff<<min(i.count-idleThreshold-1, 10), maxIdleBackoff))
 	}

@@ -217,3 +217,35 @@ func TestATRNConnectionDelaysNoOtherRoute(t *testing.T) {
 		f.wantQueued(customerQueue, 0)
 	})
 }
+
+func TestTimeLimitEndsASessionWithTwoBusyRoutes(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addCustomer(slowServer())
+		f.addCloud()
+		for _, to := range []string{"info@jansen.example", bob} {
+			for range 5 {
+				f.enqueueFor("jansen", "slow\r\n", to)
+			}
+			f.advance(20 * time.Second)
+		}
+		first := f.accountQueue("jansen").Claim.Session
+		f.advance(2 * slowTransfer)
+		if c := f.accountQueue("jansen").Claim; c == nil || c.Session == first {
+			t.Errorf("the claim is %+v", c)
+		}
+	}, func(c *Config) { c.SessionLimit = time.Minute })
+}
+
+func TestATRNClaimIsNoOrphanBeforeItsSessionStarts(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addFirewalledCustomer(&fakeMX{})
+		f.enqueueFor("jansen", "1\r\n")
+		f.advance(time.Minute)
+		if _, err := f.scheduler.ClaimATRN(t.Context(), "jansen", nil); err != nil {
+			t.Fatal(err)
+		}
+		if idle, err := f.scheduler.IdleQueues(t.Context(), []spool.QueueName{customerQueue}); err != nil || len(idle) > 0 {
+			t.Errorf("idle queues: %v, %v", idle, err)
+		}
+	})
+}

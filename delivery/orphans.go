@@ -52,9 +52,13 @@ func (sch *Scheduler) IdleQueues(ctx context.Context, queues []spool.QueueName) 
 }
 
 func (sch *Scheduler) handleIdleQuery(q *idleQuery) {
+	awaitsSession := map[spool.QueueName]bool{}
+	for req := range sch.atrnClaims.Range {
+		awaitsSession[req.(*atrnRequest).queue] = true
+	}
 	var out []spool.QueueName
 	for _, name := range q.queues {
-		if sch.sessions[name] == nil {
+		if sch.sessions[name] == nil && !awaitsSession[name] {
 			out = append(out, name)
 		}
 	}

@@ -120,6 +120,7 @@ type Scheduler struct {
 	assignments    chan *assignmentRequest
 	idleQueries    chan *idleQuery
 	atrnRequests   chan *atrnRequest
+	atrnClaims     sync.Map // its keys are the *atrnRequest that may hold a claim, even before they have a session
 
 	// Only the scheduler loop uses the following fields. Delays are measured on the monotonic clock. Deps.Now can
 	// jump, so it is used only for comparisons with stored times.

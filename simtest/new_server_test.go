@@ -27,7 +27,7 @@ func TestANewServerWithoutUsersBouncesNothing(t *testing.T) {
 		w.Sleep(spool.AddressRetryInterval + 25*time.Minute) // the two addresses take turns
 		w.WantDelivered("jansen", append(messages, anna)...)
 		s.SetBehavior(Behavior{})
-		w.Sleep(spool.AddressRetryInterval)
+		w.Sleep(spool.AddressRetryInterval + 20*time.Minute)
 		w.WantDelivered("jansen", append(messages, anna, bob)...)
 	})
 }

@@ -118,6 +118,7 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 		return err
 	}
 	if !ok {
+		q.dropRecall(it.ID)
 		out.Missing++
 		return nil
 	}

@@ -22,8 +22,11 @@ func (txn *Txn) isForged(msg *Message) bool {
 	if !msg.Queue.IsAccount() || !txn.Since(DSNPolicyVersion) {
 		return false
 	}
-	return hasForgedMark(msg.PrependHeaders)
+	return msg.IsForged()
 }
+
+// IsForged reports whether the filter has given m ForgedParam.
+func (m *Message) IsForged() bool { return hasForgedMark(m.PrependHeaders) }
 
 // hasForgedMark reports whether the prepended headers of a message have ForgedParam.
 func hasForgedMark(headers string) bool {

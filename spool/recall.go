@@ -40,7 +40,7 @@ func (txn *Txn) recall(q *Queue, id mail.ID) bool {
 	i := slices.IndexFunc(c.Recalls, func(r Recall) bool { return r.ID == id })
 	switch {
 	case i >= 0 && c.Recalls[i].IsConfirmed:
-		c.Recalls = slices.Delete(c.Recalls, i, i+1)
+		q.dropRecall(id)
 		return true
 	case i < 0 && len(c.Recalls) < maxRecalls:
 		c.Recalls = append(c.Recalls, Recall{ID: id, Until: txn.Now + reserveMicros})
@@ -50,6 +50,13 @@ func (txn *Txn) recall(q *Queue, id mail.ID) bool {
 
 func (c *ActiveClaim) expireRecalls(now mail.Time) {
 	c.Recalls = slices.DeleteFunc(c.Recalls, func(r Recall) bool { return r.Until <= now })
+}
+
+// dropRecall forgets the recall of a message that has left the queue.
+func (q *Queue) dropRecall(id mail.ID) {
+	if q.Claim != nil {
+		q.Claim.Recalls = slices.DeleteFunc(q.Claim.Recalls, func(r Recall) bool { return r.ID == id })
+	}
 }
 
 // confirmRecalls marks those of the given recalls that are still stored.

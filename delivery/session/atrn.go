@@ -103,6 +103,15 @@ func (a *attempt) connectATRN(ctx context.Context) (*conn, *smtpclient.ConnectEr
 	return nil, connErr
 }
 
+// closeIfUnused closes the connection unless an attempt has taken it.
+func (a *ATRN) closeIfUnused() {
+	select {
+	case c := <-a.Conn:
+		c.Close()
+	default:
+	}
+}
+
 // preserveSchedule adjusts f so that mail left in the queue keeps the retry time that it had before the ATRN
 // request.
 func (a *ATRN) preserveSchedule(f *spool.Finish) {

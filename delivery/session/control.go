@@ -66,17 +66,19 @@ func (s *Session) isQueueStopped() bool {
 	return err != nil || suspension != nil
 }
 
-// continueStopping halts the running attempts of a stopping session, once those that it halted before have ended. The
-// session ends if they all finish within stopDelay. Otherwise the next checkpoint lets the other routes continue.
+// continueStopping halts the running attempts of a stopping session, and lets the next checkpoint resume the other
+// routes if one takes longer than stopDelay. It halts the session when those attempts have ended, because two busy routes
+// could otherwise keep it open forever.
 func (rs *routeSet) continueStopping() {
 	isHalted := func(r *route) bool { return r.attempt.control.isHalted() }
 	if !rs.isStopping || slices.ContainsFunc(rs.running, isHalted) {
 		return
 	}
-	if len(rs.running) == 0 {
+	if len(rs.running) == 0 || rs.hasHaltedAttempts {
 		rs.s.Halt()
 		return
 	}
+	rs.hasHaltedAttempts = true
 	for _, r := range rs.running {
 		r.attempt.control.haltAttempt()
 	}

@@ -67,8 +67,9 @@ type failure struct {
 func earlierDeferrals(r *spool.RouteState) int {
 	const maxDoublings = 16
 	hasDelivered := r.LastSuccess >= r.LastAttempt
-	if n := r.Refusals.Streak.Deferrals; n > 0 || r.Failing || hasDelivered {
-		return n
+	isCounted := r.Refusals != spool.Refusals{}
+	if isCounted || r.Failing || hasDelivered {
+		return r.Refusals.Streak.Deferrals
 	}
 	return ErrorBudget<<min(r.Failures, maxDoublings) - ErrorBudget
 }

@@ -126,8 +126,7 @@ func (rp *refusalPolicy) hasRejectedAddress() bool {
 
 // inferRejection judges a recipient of m by its stored rejection, if the server has just rejected the same address in
 // the same way. The addressRation allows too few retries for each message of a deleted user to have its own, and that
-// mail would fill the quota. So would forged mail for invented addresses, for which any address is enough unless the
-// reason was an unknown user.
+// mail would fill the quota. So would forged spam for invented addresses, for which any address is enough.
 func (rp *refusalPolicy) inferRejection(m *spool.Message, to *spool.Recipient) {
 	st := &rp.serverState
 	st.mu.Lock()
@@ -138,7 +137,7 @@ func (rp *refusalPolicy) inferRejection(m *spool.Message, to *spool.Recipient) {
 	r := &refusal{job: &job{msg: *m}, stage: replyclass.Rcpt, isInferred: true, decidedAt: -1}
 	r.result = spool.RecipientResult{Address: to.Address, Status: spool.Failed, Reply: to.LastReply}
 	fresh := st.rejected[to.Address]
-	if fresh == nil && to.UnknownSince == 0 && rp.isRetryExpired(m) && !rp.acceptance(to.Address).Known {
+	if fresh == nil && m.IsForged() && rp.isRetryExpired(m) {
 		fresh = st.lastRejected
 	}
 	switch {

@@ -44,9 +44,10 @@ type routeSet struct {
 	complete   bool        // the end of the queue was reached
 	scannedAt  mail.Time   // when reading last began at the head of the queue; 0 if only new mail was read
 
-	canStopRoutes atomic.Bool // each attempt has its own control
-	isStopping    bool        // see Session.Stop
-	hasRecalls    bool        // the session may have confirmed a spool.Recall
+	canStopRoutes     atomic.Bool // each attempt has its own control
+	isStopping        bool        // see Session.Stop
+	hasHaltedAttempts bool        // for that reason
+	hasRecalls        bool        // the session may have confirmed a spool.Recall
 
 	nextCheckpoint <-chan time.Time // nil if none is scheduled
 	atrnRefusals   *spool.Refusals  // from the ATRN connection
@@ -97,8 +98,9 @@ func (rs *routeSet) run() {
 // handleDone handles the end of a route's run.
 func (rs *routeSet) handleDone(r *route) {
 	rs.running = slices.DeleteFunc(rs.running, func(o *route) bool { return o == r })
-	if r.key.isATRN() { // the customer's next request needs the claim
-		rs.isStopping = true
+	if r.key.isATRN() {
+		rs.s.req.ATRN.closeIfUnused()
+		rs.isStopping = true // the customer's next request needs the claim
 	}
 	switch {
 	case !rs.retriesRoutes() || len(rs.running) == 0:

@@ -232,6 +232,7 @@ func (m *spoolModel) act(c spool.Act, out spool.ActResult, toTrash bool) {
 		msg := m.queues[it]
 		switch {
 		case msg == nil:
+			delete(m.recalls, it)
 			expected.Missing++
 			continue
 		case it.Queue.IsQuarantine() && c.Action != spool.ActRemove:
