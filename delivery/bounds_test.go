@@ -319,9 +319,9 @@ func TestAcceptanceOfTheSmallestMessageReleasesTheRest(t *testing.T) {
 
 func TestRateLimitAtRcptIsRetriedForMinutes(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.addCustomer(&fakeMX{script: replyWhile(6*time.Minute, "RCPT", "550 5.7.1 rate limit exceeded")})
-		f.backlog(10, "info")
-		f.advance(12 * time.Minute)
+		f.addCustomer(&fakeMX{script: replyWhile(12*time.Minute, "RCPT", "550 5.7.1 rate limit exceeded")})
+		f.backlog(1, "info")
+		f.advance(24 * time.Minute)
 		f.wantQueued(customerQueue, 0)
 		f.wantBounces(0)
 	})
@@ -330,11 +330,11 @@ func TestRateLimitAtRcptIsRetriedForMinutes(t *testing.T) {
 // Other mail must wait for its own retry, because its sender may have been repaired.
 func TestOnlyForgedSpamFailsByTheRejectionOfAnotherAddress(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.addWorkingCustomer(&fakeMX{script: replyTo("RCPT TO:<x", "550 5.7.23 SPF fail")})
-		f.copies = []spool.Copy{{PrependHeaders: "X-Bsmtpd-Filter: v=1;\r\n\tspam; " + spool.ForgedParam + ";\r\n"}}
+		m := f.addWorkingCustomer(&fakeMX{script: replyTo("RCPT TO:<x", "550 5.7.23 SPF fail")})
+		f.copies = []spool.Copy{{PrependHeaders: "X-Bsmtpd-Filter: spam; " + spool.ForgedParam + ";\r\n"}}
 		f.enqueueBatch("forged", junkRecipients(80)...)
 		f.copies = nil
-		genuine := f.enqueueFor("jansen", "genuine\r\n", "xenia@jansen.example")
+		f.enqueueFor("jansen", "genuine\r\n", "xenia@jansen.example")
 		for range 10 {
 			f.advance(12 * time.Hour)
 			f.enqueueFor("jansen", "good\r\n")
@@ -342,8 +342,9 @@ func TestOnlyForgedSpamFailsByTheRejectionOfAnotherAddress(t *testing.T) {
 		f.advance(time.Second)
 		f.wantQueued(customerQueue, 81)
 		f.advance(6 * time.Hour)
-		if left := f.wantQueued(customerQueue, 1); left[0].ID != genuine {
-			t.Errorf("queued: %+v", left)
+		f.wantQueued(customerQueue, 0)
+		if n := m.count("<xenia@"); n != 2 {
+			t.Errorf("the genuine message has bounced after %d rejections", n)
 		}
 	})
 }

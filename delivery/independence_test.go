@@ -167,6 +167,8 @@ func TestMessageTimeLimitAbortsOnlyItsRoute(t *testing.T) {
 		if left[0].To[0].Deferral.Interruptions != 1 || left[1].Attempts != 0 || cloud.connections() != 1 {
 			t.Errorf("queued: %+v", left)
 		}
+		f.advance(5*time.Minute + time.Second)
+		f.wantBodies(cloud, "slow")
 	}, func(c *Config) {
 		c.SessionLimit = time.Minute
 		c.MessageLimit = 6 * time.Minute
