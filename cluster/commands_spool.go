@@ -152,17 +152,20 @@ func (n *proposer) Expire(ctx context.Context, c spool.Expire) (spool.ExpireResu
 
 // Retry interval and timeout for an operator's change that must wait for a delivery session to end.
 const (
-	busyRetry   = 20 * time.Millisecond
-	busyTimeout = 30 * time.Second
+	busyRetry    = 20 * time.Millisecond
+	maxBusyRetry = 250 * time.Millisecond
+	busyTimeout  = 30 * time.Second
 )
 
 // Act performs an operator's action on messages. If a delivery session may be transmitting some of them, the
 // action is retried for up to busyTimeout.
 func (n *proposer) Act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, busyTimeout)
+	waitCtx, cancelWait := context.WithTimeout(ctx, busyTimeout)
+	defer cancelWait()
+	ctx, cancel := context.WithTimeout(ctx, 2*busyTimeout) // so that the outcome of the last command is known
 	defer cancel()
 	var total spool.ActResult
-	for {
+	for delay := busyRetry; ; delay = min(2*delay, maxBusyRetry) {
 		res, err := n.actOnce(ctx, c)
 		if err != nil {
 			return total, err
@@ -173,7 +176,7 @@ func (n *proposer) Act(ctx context.Context, c spool.Act) (spool.ActResult, error
 		if len(res.Busy) == 0 {
 			return total, nil
 		}
-		if host.Sleep(ctx, busyRetry) != nil {
+		if host.Sleep(waitCtx, delay) != nil {
 			total.Busy = res.Busy
 			return total, mail.Fail(mail.Conflict, "the queue is still being delivered; try again, or hold the queue first")
 		}

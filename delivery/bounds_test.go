@@ -349,23 +349,43 @@ func TestOnlyForgedSpamFailsByTheRejectionOfAnotherAddress(t *testing.T) {
 	})
 }
 
-// The probe has the null sender, which passes the verification, so it is no reason to bounce at once.
-func TestBrokenSenderVerificationBouncesNothing(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
-		var isBroken, isProbe atomic.Bool
-		f.addWorkingCustomer(&fakeMX{script: func(_ *mxConn, line string) (string, bool) {
-			if strings.HasPrefix(line, "MAIL") {
-				isProbe.Store(strings.Contains(line, "<>"))
+// A probe has the null sender, which passes the check.
+func TestBrokenSenderCheckBouncesAtMostTwoMessages(t *testing.T) {
+	for reply, bounces := range map[string]int{"553 5.1.8 Domain of sender address does not exist": 0, "550 Sender verify failed": 2} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			var isBroken, isProbe atomic.Bool
+			f.addWorkingCustomer(&fakeMX{script: func(_ *mxConn, line string) (string, bool) {
+				if strings.HasPrefix(line, "MAIL") {
+					isProbe.Store(strings.Contains(line, "<>"))
+				}
+				return reply, isBroken.Load() && !isProbe.Load() && strings.HasPrefix(line, "RCPT")
+			}})
+			isBroken.Store(true)
+			for range 10 {
+				f.enqueueFromStrangers(1, "x")
+				f.advance(time.Minute)
 			}
-			return "553 5.1.8 Domain of sender address does not exist", isBroken.Load() && !isProbe.Load() && strings.HasPrefix(line, "RCPT")
-		}})
-		isBroken.Store(true)
-		f.enqueueFromStrangers(5, "x")
-		f.advance(time.Hour)
-		isBroken.Store(false)
-		f.advance(5 * time.Hour)
-		f.wantQueued(customerQueue, 0)
-		f.wantBounces(0)
+			f.wantAlert(bounces > 0)
+			isBroken.Store(false)
+			f.advance(5 * time.Hour)
+			f.wantQueued(customerQueue, 0)
+			f.wantBounces(bounces)
+		})
+	}
+}
+
+func TestOperatorsRetriesDoNotProlongTheDelay(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addWorkingCustomer(refuseBad("554 5.7.1 spam"))
+		f.enqueueFromStrangers(3, "bad")
+		for range 5 {
+			f.advance(time.Second)
+			f.trigger(customerQueue, spool.CauseOperator)
+		}
+		f.advance(time.Second)
+		if delay := f.wantQueued(customerQueue, 3)[0].RetryAt.Sub(f.now()); delay > 20*time.Minute {
+			t.Errorf("the next retry is in %s", delay)
+		}
 	})
 }
 
@@ -392,5 +412,19 @@ func TestRetriesThatSendNothingDelayNoNewMail(t *testing.T) {
 		f.enqueueFor("jansen", "good\r\n")
 		f.advance(time.Second)
 		f.wantQueued(customerQueue, 3)
+	})
+}
+
+func TestUnexplainedLimitForOneUserBouncesNothing(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		var offered atomic.Int32
+		f.addCustomer(&fakeMX{script: func(_ *mxConn, line string) (string, bool) {
+			return "550 No", strings.HasPrefix(line, "RCPT TO:<lisa@") && offered.Add(1) > 2
+		}})
+		const lisa = "lisa@jansen.example"
+		f.enqueueBatch("x", lisa, lisa, lisa, "anna@jansen.example")
+		f.advance(time.Minute)
+		f.wantBounces(0)
+		f.wantQueued(customerQueue, 1)
 	})
 }

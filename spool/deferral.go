@@ -59,7 +59,7 @@ type Refusals struct {
 	Addresses AddressRefusals `cbor:"2,keyasint,omitzero"`
 
 	// Rejected counts the different messages that were rejected in a row, from RejectedSince, without evidence that the
-	// server works. RejectedAtRcpt is how many of them need only an accepted RCPT as evidence.
+	// server works. RejectedAtRcpt is how many of them need only an accepted probe as evidence.
 	Rejected       int       `cbor:"3,keyasint,omitempty"`
 	RejectedAtRcpt int       `cbor:"4,keyasint,omitempty"`
 	RejectedSince  mail.Time `cbor:"5,keyasint,omitempty"`

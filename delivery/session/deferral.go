@@ -124,6 +124,8 @@ func (a *attempt) countBackoff(d, prev *spool.Deferral, isExtra bool) {
 		return
 	case !h.IsRejected && !mayHaveArrived:
 		h.Backoffs, h.FirstRound = 0, 0
+	case a.cause == spool.CauseOperator: // retrying too early must not prolong the wait
+		h.Backoffs = max(h.Backoffs, 1)
 	case isVolume && !sentData && prev.Scope == spool.ScopeNone: // an earlier rejection had another reason
 		h.Backoffs = 1
 	case h.Backoffs == 0, !isVolume, !isExtra, isLateTransfer:

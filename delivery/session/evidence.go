@@ -24,6 +24,7 @@ type acceptance uint8
 
 const (
 	acceptedNothing acceptance = iota
+	acceptedProbe              // which has the null sender
 	acceptedRecipient
 	acceptedMessage
 )
@@ -39,6 +40,17 @@ func acceptanceIn(j *job, results []spool.RecipientResult) (best acceptance) {
 		}
 	}
 	return best
+}
+
+// neededEvidence returns the least acceptance that confirms a rejection. A probe passes a broken check of senders.
+func neededEvidence(stage replyclass.Stage, reply mail.Reply) acceptance {
+	switch {
+	case stage != replyclass.Rcpt:
+		return acceptedMessage
+	case replyclass.Classify(stage, reply).Class == replyclass.Message:
+		return acceptedRecipient
+	}
+	return acceptedProbe
 }
 
 // evidence is what a rejection needs in order to bounce, and whether it has that.
@@ -61,8 +73,7 @@ func (rp *refusalPolicy) confirm(what acceptance, c *conn, began int64) {
 	var confirmed []*refusal
 	for _, r := range rp.serverState.pending {
 		isLater := r.conn == c || r.number <= began
-		isEnough := what == acceptedMessage || r.stage == replyclass.Rcpt
-		if isLater && isEnough && r.server == c.server() && !r.isConfirmed && !r.isDoubted {
+		if isLater && what >= neededEvidence(r.stage, r.result.Reply) && r.server == c.server() && !r.isConfirmed && !r.isDoubted {
 			confirmed = append(confirmed, r)
 		}
 	}

@@ -150,7 +150,7 @@ func (a *attempt) recordProbe(c *conn, to mail.Address, reply mail.Reply) {
 	}
 	isExempt := to.IsOffice() && a.policy.witness(c.server(), to) != to // it may work although the users do not
 	if reply.Positive() && !isExempt {
-		a.policy.confirm(acceptedRecipient, c, c.probe.began)
+		a.policy.confirm(acceptedProbe, c, c.probe.began)
 		a.refusals.recordAcceptedProbe()
 	}
 	st.mu.Unlock()

@@ -59,7 +59,7 @@ func (rc *refusalCount) recordResults(j *job, results []spool.RecipientResult, c
 		}
 	}
 	if slices.ContainsFunc(results, isRejection) {
-		rc.countRejection(j, latest, &results[latest].Deferral)
+		rc.countRejection(j, latest, &results[latest])
 	}
 	if isDelivered {
 		return
@@ -82,7 +82,7 @@ func (rc *refusalCount) confirmAddresses() {
 	}
 }
 
-func (rc *refusalCount) countRejection(j *job, i int, d *spool.Deferral) {
+func (rc *refusalCount) countRejection(j *job, i int, r *spool.RecipientResult) {
 	s, prev := &rc.stored, &j.to[i].Deferral
 	isCounted := s.Rejected > 0 && prev.History.IsRejected && prev.At >= s.RejectedSince
 	if isCounted || j.msg.ID == rc.lastRejected {
@@ -91,7 +91,7 @@ func (rc *refusalCount) countRejection(j *job, i int, d *spool.Deferral) {
 	rc.lastRejected = j.msg.ID
 	s.RejectedSince = cmp.Or(s.RejectedSince, rc.a.now())
 	s.Rejected++
-	if stageOf(d) == replyclass.Rcpt {
+	if neededEvidence(stageOf(&r.Deferral), r.Reply) == acceptedProbe {
 		s.RejectedAtRcpt++
 	}
 }

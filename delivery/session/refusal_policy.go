@@ -107,7 +107,11 @@ func (rp *refusalPolicy) newRefusal(j *job, i int, rr spool.RecipientResult, nee
 		r.history = rp.acceptance(rr.Address)
 	}
 	if isRejectedAddress(&rr.Deferral) {
-		r.witness = rp.witness(r.server, rr.Address)
+		if neededEvidence(r.stage, rr.Reply) == acceptedProbe {
+			mayBeUserLimit := slices.Contains(st.recentUsers, rr.Address)
+			r.isDoubted = r.isDoubted || mayBeUserLimit
+			r.witness = rp.witness(r.server, rr.Address)
+		}
 		r.namesUnknownUser = replyclass.IsUnknownUser(rr.Reply)
 		if st.rejected == nil || len(st.rejected) >= MaxPendingRefusals {
 			st.rejected = map[mail.Address]*refusal{}

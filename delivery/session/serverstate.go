@@ -1,6 +1,7 @@
 package session
 
 import (
+	"slices"
 	"sync"
 
 	"bsmtpd/mail"
@@ -15,6 +16,8 @@ const (
 	maxUnconfirmed = 1000
 	// maxEvidence limits the accepted recipients and the probe replies that a session remembers.
 	maxEvidence = 10_000
+	// maxRecentUsers covers the deliveries that the spool may not have recorded yet.
+	maxRecentUsers = 1000
 	// MaxTries is the number of attempts after which an unexplained refusal from a working server is final.
 	MaxTries = 6
 	// maxConsecutiveBounces is how many messages in a row bounce at once for their sender or content while the server
@@ -39,6 +42,7 @@ type serverState struct {
 	// From this session.
 	acceptingServer    string                        // the last server that accepted mail; see conn.server
 	accepted           map[serverDomain]mail.Address // the last ordinary recipient accepted for each server and domain
+	recentUsers        []mail.Address                // the latest accepted recipients, at most maxRecentUsers
 	probes             map[probe]mail.Reply          // the reply is zero if it never arrived or proves nothing
 	probeAccepted      bool                          // a probe, or mail for postmaster or abuse, was accepted
 	pending            []*refusal                    // refusals that are waiting for a probe or for evidence
@@ -145,6 +149,10 @@ func (st *serverState) recordAccepted(server string, to mail.Address) {
 	if len(st.accepted) >= maxEvidence {
 		clear(st.accepted)
 	}
+	if len(st.recentUsers) == maxRecentUsers {
+		st.recentUsers = slices.Delete(st.recentUsers, 0, maxRecentUsers/2)
+	}
+	st.recentUsers = append(st.recentUsers, to)
 	st.version++
 	st.acceptingServer, st.accepted[serverDomain{server, to.Domain()}] = server, to
 }
