@@ -171,7 +171,9 @@ func TestRejectionByCustomerServerBounces(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s := startServer(t, nil)
-	s.addCustomer("jansen", listen(t, "127.0.0.1:0", scriptedServer("220 customer.example", "250 customer.example", "250 ok", "250 ok", "550 5.1.1 nobody of that name", "data", "250 ok", "250 ok")))
+	s.addCustomer("jansen", listen(t, "127.0.0.1:0", scriptedServer("220 customer.example", "250 customer.example",
+		"250 ok", "250 ok", "550 5.1.1 nobody of that name", "data", "250 ok",
+		"250 reset", "250 ok", "250 ok", "close"))) // the probe
 	s.addCustomer("pietersen", "127.0.0.1:1")
 	expectQueued(t, s.send(newMessage("to nobody", "anna@jansen.example", "nobody@jansen.example")))
 	s.WaitEmpty("jansen")
