@@ -69,13 +69,14 @@ func (ar *addressRation) choose(p *postponedMessage) int {
 	defer ar.mu.Unlock()
 	accepted := slices.IndexFunc(p.to, func(to mail.Address) bool { return ar.accepted[to] })
 	isAllowed := hasExtra || ar.isRetryDue()
+	isWanted := p.isExpected || p.readiness == due
 	switch {
 	case ar.isLimited:
 	case accepted >= 0 && isAllowed:
 		delete(ar.accepted, p.to[accepted]) // the rejection may be about the sender
 		return accepted
 	case ar.isClosed:
-	case ar.isRetryDue() && (p.isExpected || p.readiness == due):
+	case isWanted && ar.isRetryDue():
 		return 0
 	case p.isExpected && hasExtra:
 		next := ar.nextExtraRetry()

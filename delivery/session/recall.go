@@ -95,7 +95,7 @@ func (rs *routeSet) storedRecalls() []spool.Recall {
 	return q.Claim.Recalls
 }
 
-// confirmRecalls withdraws the recalled messages from all attempts, and confirms those that are not in transit. The
+// confirmRecalls excludes the recalled messages from all attempts, and confirms those that are not in transit. The
 // others are confirmed when the operator's action is repeated.
 func (rs *routeSet) confirmRecalls() {
 	rs.hasRecalls = true
@@ -116,7 +116,7 @@ func (rs *routeSet) confirmRecalls() {
 	}
 }
 
-// applyRecalls withdraws the recalled messages from a new attempt. A recall that is no longer stored has expired, or
+// applyRecalls excludes the recalled messages from a new attempt. A recall that is no longer stored has expired, or
 // the attempt will read the changed message.
 func (rs *routeSet) applyRecalls(a *attempt) {
 	if !rs.hasRecalls {

@@ -116,7 +116,8 @@ func (rr *retryRules) isDue(m *spool.Message, r *spool.Recipient) bool {
 		return isEarlyRetry || regularRetry(m, d) <= now
 	}
 	missedRound := d.At < rr.roundStart // its first attempt has failed or paused
-	return rr.isFast && (isEarlyRetry || missedRound)
+	needsExtraAttempt := isEarlyRetry || missedRound
+	return rr.isFast && needsExtraAttempt
 }
 
 // hasPassed reports whether a retry time has come. Regular retries are not exactly one interval apart.

@@ -17,7 +17,10 @@ func (d *deliverySimulator) confirmRecalls(s *session) {
 	s.hasRecalls = false
 	q, _, err := d.node.spool().Queue(s.queue)
 	must(err)
-	if q.Claim == nil || len(s.results) > 0 && !d.report(s) {
+	if q.Claim == nil {
+		return
+	}
+	if len(s.results) > 0 && !d.report(s) {
 		return
 	}
 	act := spool.Act{Action: pick(d.rng, spool.ActHold, spool.ActBounce, spool.ActRemove), By: "op"}
