@@ -38,6 +38,28 @@ func (w *World) WantDelivered(name string, messages ...*Message) {
 	}
 }
 
+// retryBackedOffMail retries the customers' queues with mail whose delay has doubled, or whose address awaits its
+// turn. That mail can otherwise wait for hours (guarantee B38).
+func (w *World) retryBackedOffMail() {
+	w.t.Helper()
+	var queues []spool.QueueName
+	var err error
+	isBackedOff := func(r spool.Recipient) bool { return r.Deferral.History.Backoffs > 1 || r.Deferral.History.IsRejected }
+	state := w.cluster.spoolState()
+	for q := range state.Queues("", &err) {
+		for m := range state.Messages(q.Name, 0, &err) {
+			if q.Name.IsAccount() && slices.ContainsFunc(m.To, isBackedOff) {
+				queues = append(queues, q.Name)
+				break
+			}
+		}
+	}
+	w.must("read the queues", err)
+	for _, name := range queues {
+		w.Retry(string(name))
+	}
+}
+
 // WaitDrained waits until all queues that are delivered by SMTP are empty or held, and fails the test after
 // timeout. It allows time for one more attempt if all remaining mail got a permanent rejection but was kept because
 // the server's replies were in doubt (doc/design/delivery.md).

@@ -565,6 +565,7 @@ func (sim *simulation) heal() {
 	sim.senders.Wait()
 	// After many failures, the next attempt for outbound mail may be four hours away.
 	w.Retry("out/" + senderDomain)
+	w.retryBackedOffMail()
 	w.WaitDrained(30 * time.Minute)
 	w.checkNoDSNIsStuck()
 }
