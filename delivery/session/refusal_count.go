@@ -59,7 +59,7 @@ func (rc *refusalCount) recordResults(j *job, results []spool.RecipientResult, c
 		}
 	}
 	if slices.ContainsFunc(results, isRejection) {
-		rc.countRejection(j, latest, &results[latest])
+		rc.countRejection(j, &results[latest])
 	}
 	if isDelivered {
 		return
@@ -68,6 +68,15 @@ func (rc *refusalCount) recordResults(j *job, results []spool.RecipientResult, c
 	if !wasTried(j.to[latest]) && j.msg.ID != rc.lastID { // junk that a working server has refused before does not count
 		rc.lastID = j.msg.ID
 		s.Streak.Messages++
+	}
+}
+
+// recordHeldRefusal counts the heldRefusal of j if it is a rejection.
+func (rc *refusalCount) recordHeldRefusal(j *job) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if i := slices.IndexFunc(j.refusal.results, isRejection); i >= 0 {
+		rc.countRejection(j, &j.refusal.results[i])
 	}
 }
 
@@ -82,8 +91,8 @@ func (rc *refusalCount) confirmAddresses() {
 	}
 }
 
-func (rc *refusalCount) countRejection(j *job, i int, r *spool.RecipientResult) {
-	s, prev := &rc.stored, &j.to[i].Deferral
+func (rc *refusalCount) countRejection(j *job, r *spool.RecipientResult) {
+	s, prev := &rc.stored, storedRecipient(&j.msg, r.Address).Deferral
 	isCounted := s.Rejected > 0 && prev.History.IsRejected && prev.At >= s.RejectedSince
 	if isCounted || j.msg.ID == rc.lastRejected {
 		return

@@ -71,6 +71,7 @@ func (a *attempt) recordHeldRefusal(j *job) bool {
 	if j.refusal.results == nil {
 		return false
 	}
+	a.refusals.recordHeldRefusal(j)
 	a.results.record(j, j.refusal.results, j.refusal.remote)
 	return true
 }
