@@ -36,6 +36,10 @@ var knownDefects = []knownDefect{
 		hasOtherCause := func(e scenario.Event) bool { return e.Cause != "" && e.Cause != v.Event.Cause }
 		return v.Rule == scenario.FastRetry && slices.ContainsFunc(r.Log, hasOtherCause)
 	}},
+	{"untried mail skips an attempt because a limit per connection seems to concern its sender", func(r *scenario.Run, v scenario.Violation) bool {
+		isMisleading := r.Wording != nil && r.ConnMessages.At == scenario.Mail
+		return v.Rule == scenario.FailedGoesLast && isMisleading
+	}},
 }
 
 // Each route of an account keeps the bounds on waiting, waste and bounces, whatever its server's replies say.

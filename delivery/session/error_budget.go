@@ -15,7 +15,7 @@ import (
 const ErrorBudget = 3
 
 // maxExcused is after how many failures in a row a deferral counts even if its text blames the message or its sender.
-const maxExcused = 20
+const maxExcused = 15
 
 // skippedText replaces the server's text for mail that was not offered.
 const skippedText = "not tried yet, because the server defers earlier mail for this recipient"

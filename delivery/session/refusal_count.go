@@ -93,7 +93,7 @@ func (rc *refusalCount) confirmAddresses() {
 
 func (rc *refusalCount) countRejection(j *job, r *spool.RecipientResult) {
 	s, prev := &rc.stored, storedRecipient(&j.msg, r.Address).Deferral
-	isCounted := s.Rejected > 0 && prev.History.IsRejected && prev.At >= s.RejectedSince
+	isCounted := s.Rejected > 0 && prev.History.IsRejected && prev.At > s.RejectedSince
 	if isCounted || j.msg.ID == rc.lastRejected {
 		return
 	}

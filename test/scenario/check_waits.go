@@ -8,7 +8,7 @@ import (
 // The numbers of bound 1 and of guarantee B31.
 const (
 	pauseAfter    = 3  // deferrals or cut-offs in a row
-	maxExcused    = 20 // further ones if the text may blame each message
+	maxExcused    = 20 // further ones, pipelined or not, if the text may blame each message
 	minPause      = 5 * time.Second
 	promptly      = 10 * time.Second
 	maxFastOutage = 10 * time.Minute
