@@ -93,7 +93,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 	var got strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(commands)) {
 		sample, n := samples[kind], 0
-		without := []string{"nexthop.Route.MaxMessages"}                                     // keeps the released lines; package directory tests its key
+		without := []string{"nexthop.Route.MaxMessages", "nexthop.Route.MaxConnections"}     // keeps the released lines; package directory tests their keys
 		without = append(without, "spool.Recipient.Deferral", "spool.Message.Authenticated") // no command carries them
 		without = append(without, "spool.Message.OriginalTo", "history.Forward.Skipped")     // the recorded logs have their keys
 		without = append(without, "relay.Forward.Group")                                     // keeps the released lines of the restore commands

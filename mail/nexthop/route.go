@@ -44,7 +44,8 @@ type Route struct {
 	// only the name in the server's certificate.
 	Session bool `cbor:"10,keyasint,omitempty"`
 
-	MaxMessages uint16 `cbor:"11,keyasint,omitempty"` // messages per connection; 0 means no limit
+	MaxMessages    uint16 `cbor:"11,keyasint,omitempty"` // messages per connection; 0 means no limit
+	MaxConnections uint8  `cbor:"12,keyasint,omitempty"` // simultaneous connections; 0 means that only the configured limit applies
 }
 
 // DefaultPort returns the port that applies if r.Port is 0.

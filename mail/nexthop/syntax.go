@@ -14,7 +14,7 @@ import (
 // Syntax summarizes the syntax of a route, for help texts.
 const Syntax = "[smtps://|lmtp://|lmtps://][USER@]HOST[:PORT][/OPTION]..."
 
-const optionList = "none, opportunistic, require, verify, messages=N, pin=SHA256, cert=NAME or session"
+const optionList = "none, opportunistic, require, verify, messages=N, connections=N, pin=SHA256, cert=NAME or session"
 
 // Parse parses a route; see Syntax. HOST is a name or an IP address; an IPv6 address needs brackets if a port
 // follows. USER may be percent-encoded. The empty string yields the zero Route. An error never contains the part
@@ -125,6 +125,12 @@ func (r *Route) setOption(option string) error {
 			return fmt.Errorf("option %q needs a number of messages per connection from 1 to 65535, as in messages=10", option)
 		}
 		r.MaxMessages = uint16(n)
+	case name == "connections" && r.MaxConnections == 0:
+		n, err := strconv.ParseUint(value, 10, 8)
+		if err != nil || n == 0 || n > MaxConnectionLimit {
+			return fmt.Errorf("option %q needs a number of simultaneous connections from 1 to %d, as in connections=2", option, MaxConnectionLimit)
+		}
+		r.MaxConnections = uint8(n)
 	case hasValue || name == "pin" || name == "cert":
 		return fmt.Errorf("option %q is unknown, repeated or lacks its value; use %s", option, optionList)
 	case r.TLS != TLSDefault:
@@ -169,6 +175,9 @@ func (r Route) String() string {
 	}
 	if r.MaxMessages != 0 {
 		s += "/messages=" + strconv.Itoa(int(r.MaxMessages))
+	}
+	if r.MaxConnections != 0 {
+		s += "/connections=" + strconv.Itoa(int(r.MaxConnections))
 	}
 	return s
 }

@@ -23,6 +23,8 @@ var validRoutes = []struct {
 	{`OFFICE\a b+c@mail.example.com/opportunistic`, "OFFICE%5Ca%20b%2Bc@mail.example.com/opportunistic", 25, TLSOpportunistic, true},
 	{"a@mail.example.com/pin=SHA256:" + strings.Repeat("AB:", 31) + "AB/session", "a@mail.example.com/session/pin=" + pin, 25, TLSRequire, true},
 	{"mail.example.com/messages=010/verify", "mail.example.com/verify/messages=10", 25, TLSVerify, true},
+	{"mail.example.com/connections=1", "mail.example.com/connections=1", 25, TLSOpportunistic, true},
+	{"mail.example.com/connections=050/messages=2/verify", "mail.example.com/verify/messages=2/connections=50", 25, TLSVerify, true},
 	{"mail.example.com/cert=m365", "mail.example.com/cert=m365", 25, TLSRequire, true},
 }
 
@@ -45,6 +47,11 @@ func TestParseErrorsNameTheCauseAndHidePasswords(t *testing.T) {
 		"mail.example.com/messages=0":         "from 1 to 65535",
 		"mail.example.com/messages=65536":     "from 1 to 65535",
 		"a.example/messages=1/messages=2":     "repeated",
+		"mail.example.com/connections":        "from 1 to 50",
+		"mail.example.com/connections=0":      "from 1 to 50",
+		"mail.example.com/connections=51":     "from 1 to 50",
+		"mail.example.com/connections=257":    "from 1 to 50",
+		"a/connections=1/connections=2":       "repeated",
 		"lmtp:unix:/run/lmtp":                 "Postfix transport",
 		"mail.example.com/sesion":             "cert=NAME or session",
 		"mail.example.com/pin":                "lacks its value",
@@ -56,6 +63,13 @@ func TestParseErrorsNameTheCauseAndHidePasswords(t *testing.T) {
 		if _, err := Parse(in); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3") || strings.Contains(err.Error(), "cret") {
 			t.Errorf("Parse(%q): %v; want %q", in, err, want)
 		}
+	}
+}
+
+func TestCanonicalChecksTheConnectionLimit(t *testing.T) {
+	r := Route{Host: "mail.example.com", MaxConnections: 51}
+	if _, err := r.Canonical(); err == nil || !strings.Contains(err.Error(), "at most 50") {
+		t.Errorf("%s: %v", r, err)
 	}
 }
 

@@ -17,6 +17,8 @@ const (
 	MaxUserBytes     = 255  // RFC 4616 section 2
 	MaxPasswordBytes = 2048 // API keys that serve as passwords are longer than the 255 bytes of RFC 4616
 	MaxCertNameBytes = 64
+
+	MaxConnectionLimit = 50 // the highest Route.MaxConnections
 )
 
 const pinDigits = 64
@@ -39,6 +41,9 @@ func (r Route) canonical(allowed func(netip.Addr) bool) (Route, error) {
 	}
 	if r.Host == "" {
 		return Route{}, errors.New("the route has a port, a login or an option but no host; specify the host")
+	}
+	if r.MaxConnections > MaxConnectionLimit {
+		return Route{}, fmt.Errorf("the route allows %d connections; at most %d", r.MaxConnections, MaxConnectionLimit)
 	}
 	err := r.checkTLS()
 	if err == nil {
