@@ -104,25 +104,32 @@ func (a *Account) hasExtendedRoute() bool {
 }
 func (d *Domain) hasExtendedRoute() bool { return d.Route.IsExtended() || d.FallbackRoute.IsExtended() }
 
-// messageLimitVersion is the first protocol version with the route option messages=N.
-const messageLimitVersion = 24
+// The first protocol versions with the route options messages=N and connections=N.
+const (
+	messageLimitVersion    = 24
+	connectionLimitVersion = 25
+)
 
-func (a *Account) hasMessageLimit() bool {
-	return a.Route.MaxMessages != 0 || a.FallbackRoute.MaxMessages != 0
+func hasMessageLimit(r nexthop.Route) bool    { return r.MaxMessages != 0 }
+func hasConnectionLimit(r nexthop.Route) bool { return r.MaxConnections != 0 }
+
+// anyRoute reports whether one of the account's own routes matches.
+func (a *Account) anyRoute(matches func(nexthop.Route) bool) bool {
+	return matches(a.Route) || matches(a.FallbackRoute)
 }
 
-func (d *Domain) hasMessageLimit() bool {
-	return d.Route.MaxMessages != 0 || d.FallbackRoute.MaxMessages != 0 || anyHasMessageLimit(d.AddressRoutes)
-}
-
-func anyHasMessageLimit(routes []AddressRoute) bool {
-	return slices.ContainsFunc(routes, func(r AddressRoute) bool { return r.Route.MaxMessages != 0 })
+// anyRoute reports whether one of the domain's own routes matches, including those of single addresses.
+func (d *Domain) anyRoute(matches func(nexthop.Route) bool) bool {
+	addressMatches := func(r AddressRoute) bool { return matches(r.Route) }
+	return matches(d.Route) || matches(d.FallbackRoute) || slices.ContainsFunc(d.AddressRoutes, addressMatches)
 }
 
 // RequiredProtocol returns the protocol version that can decode the account.
 func (a *Account) RequiredProtocol() int {
 	switch {
-	case a.hasMessageLimit():
+	case a.anyRoute(hasConnectionLimit):
+		return connectionLimitVersion
+	case a.anyRoute(hasMessageLimit):
 		return messageLimitVersion
 	case a.IsMailbox() || a.Allowance != nil || a.NoLoginAddress || len(a.SendAs) > 0:
 		return UserMailboxVersion
@@ -139,7 +146,9 @@ func (a *Account) RequiredProtocol() int {
 // RequiredProtocol returns the protocol version that can decode the domain.
 func (d *Domain) RequiredProtocol() int {
 	switch {
-	case d.hasMessageLimit():
+	case d.anyRoute(hasConnectionLimit):
+		return connectionLimitVersion
+	case d.anyRoute(hasMessageLimit):
 		return messageLimitVersion
 	case len(d.AddressRoutes) > 0:
 		return UserMailboxVersion

@@ -29,6 +29,30 @@ func TestMessageLimitNeedsProtocol24(t *testing.T) {
 	}
 }
 
+func TestConnectionLimitNeedsProtocol25(t *testing.T) {
+	r := nexthop.Route{Host: "a", MaxConnections: 2}
+	older := nexthop.Route{Host: "b", MaxMessages: 10}
+	for i, record := range []interface{ RequiredProtocol() int }{
+		&Account{Route: r, FallbackRoute: older},
+		&Account{Route: older, FallbackRoute: r},
+		&Domain{Route: r, FallbackRoute: older},
+		&Domain{Route: older, FallbackRoute: r},
+		&Domain{AddressRoutes: []AddressRoute{{Route: older}, {Route: r}}},
+	} {
+		if got := record.RequiredProtocol(); got != 25 {
+			t.Errorf("record %d needs protocol version %d", i, got)
+		}
+	}
+	if got := string(kv.Encode(r)); got != "\xa2\x01\x61a\x0c\x02" {
+		t.Errorf("the route is stored as %x", got)
+	}
+	released := fnv.New64a()
+	released.Write([]byte("b:25/messages=10  false false"))
+	if RouteID(&Account{Route: older}, nil, nil) != released.Sum64() {
+		t.Error("the ID of a route without a connection limit has changed")
+	}
+}
+
 func TestCustomerHasLeftAnAddress(t *testing.T) {
 	a := netip.MustParseAddr("192.0.2.1")
 	past := []netip.Addr{a}

@@ -76,7 +76,8 @@ import (
 //	    failed forwards return their mail, and DSNs hide their destinations (spool.ForwardingVersion);
 //	    forwards record the intended mailbox of a destination (relay.BindingVersion, directory.ReassignmentVersion);
 //	    the totals of an account's mailboxes are stored;
-//	    routes count their refusals, deferred mail counts its transfers, and claims have recalls (spool.BoundsVersion)
+//	    routes count their refusals, deferred mail counts its transfers, and claims have recalls (spool.BoundsVersion);
+//	    the route option connections=N
 const ProtocolVersion = 25
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.
