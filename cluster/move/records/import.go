@@ -113,6 +113,12 @@ func (c Store) MinProtocol() (protocol int) {
 		case policy.AccountSettingsRecords, policy.DomainSettingsRecords:
 			settings, _ := decode[policy.Settings](&rec) // a damaged record moves as it is
 			protocol = max(protocol, settings.MinProtocol())
+		case directory.AccountRecords:
+			a, _ := decode[directory.Account](&rec) // Apply refuses a damaged record
+			protocol = max(protocol, a.RequiredProtocol())
+		case directory.DomainIndexRecords: // see exportDomain
+			d, _ := decode[directory.Domain](&rec)
+			protocol = max(protocol, d.RequiredProtocol())
 		default:
 			protocol = max(protocol, k.RequiredProtocol(rec.Value))
 		}

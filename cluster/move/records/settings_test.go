@@ -8,6 +8,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
+	"bsmtpd/internal/record"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
@@ -29,6 +30,29 @@ func TestNewerSettingsAreNotImportedInTheRollbackWindow(t *testing.T) {
 	} {
 		if err == nil || !strings.Contains(err.Error(), "cluster finalize") {
 			t.Errorf("the import returned %v", err)
+		}
+	}
+}
+
+// The previous release cannot decode a newer route option, so a batch with one must not even be proposed.
+func TestBatchNeedsTheProtocolOfItsRouteOptions(t *testing.T) {
+	patterns := map[*record.Kind]string{}
+	for _, k := range kinds() {
+		patterns[k.declared] = k.pattern
+	}
+	account, domain := patterns[directory.AccountRecords], patterns[directory.DomainIndexRecords]
+	for want, route := range map[int]nexthop.Route{
+		24: {Host: "mail.example", MaxMessages: 10},
+		25: {Host: "mail.example", MaxConnections: 2},
+	} {
+		for i, rec := range []Record{
+			{Kind: account, Value: kv.Encode(directory.Account{Route: route})},
+			{Kind: domain, Value: kv.Encode(directory.Domain{FallbackRoute: route})},
+			{Kind: domain, Value: kv.Encode(directory.Domain{AddressRoutes: []directory.AddressRoute{{Route: route}}})},
+		} {
+			if got := (Store{Records: []Record{rec}}).MinProtocol(); got != want {
+				t.Errorf("record %d with route %s needs protocol version %d; want %d", i, route, got, want)
+			}
 		}
 	}
 }
