@@ -36,10 +36,10 @@ func (c *Config) RelaysAll() bool {
 	return c.Smarthost != "" && !slices.ContainsFunc(c.SmarthostRules, SmarthostRule.isDirect)
 }
 
-// isDirect reports whether the rule's route is directRoute, with or without a limit on the messages per connection.
+// isDirect reports whether the rule's route is directRoute, with or without a limit on messages or connections.
 func (e SmarthostRule) isDirect() bool {
 	name, _, _ := strings.Cut(e.Route, "/")
-	if strings.Contains(e.Route, "/messages") {
+	if strings.Contains(e.Route, "/messages") || strings.Contains(e.Route, "/connections") {
 		return strings.EqualFold(name, directRoute)
 	}
 	return strings.EqualFold(e.Route, directRoute)
@@ -47,6 +47,9 @@ func (e SmarthostRule) isDirect() bool {
 
 // parseDirect returns the messages per connection of a direct route, or 0 if it has no limit.
 func parseDirect(text string) (maxMessages int, err error) {
+	if strings.Contains(text, "/connections") {
+		return 0, errors.New("the option connections=N needs a smarthost; remove it, and limit direct delivery with delivery.connections_per_destination")
+	}
 	if strings.Count(text, "/") > 1 {
 		return 0, errors.New("direct delivery has only the option messages=N; remove the others")
 	}
