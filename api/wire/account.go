@@ -16,7 +16,7 @@ type Account struct {
 	Locale    string       `json:"locale,omitempty" doc:"en (default) or nl"`
 	Access    string       `json:"access,omitempty" doc:"connection type: dialup, isdn or adsl"`
 	Inactive  string       `json:"inactive,omitempty" doc:"reason why the account is inactive and accepts no mail; empty if it is active"`
-	Route     string       `json:"route,omitempty" doc:"[smtps://|lmtp://|lmtps://][USER@]HOST[:PORT][/OPTION]..., with the options none, opportunistic, require, verify, pin=SHA256, cert=NAME, messages=N and session; defaults to the first fixed IP address, port 25" example:"mail.example.nl:2525"`
+	Route     string       `json:"route,omitempty" doc:"[smtps://|lmtp://|lmtps://][USER@]HOST[:PORT][/OPTION]..., with the options none, opportunistic, require, verify, pin=SHA256, cert=NAME, messages=N, connections=N and session; defaults to the first fixed IP address, port 25" example:"mail.example.nl:2525"`
 	Aliases   []string     `json:"aliases,omitempty" doc:"additional local parts at the provider's domains"`
 	Filtered  bool         `json:"filtered,omitempty" doc:"the spam filter is enabled"`
 	Filter    Filters      `json:"filter,omitempty" doc:"spam filter settings that override the provider's defaults; in a request, the settings to change"`

@@ -86,6 +86,8 @@ ROUTE is ` + nexthop.Syntax + `
   /pin=SHA256     require this certificate or public key; --dry-run shows it (repeatable)
   /cert=NAME      present this client certificate from the configuration (operators only)
   /messages=N     send at most N messages per connection
+  /connections=N  open at most N connections at a time (1 to 50), and never more than
+                  delivery.connections_per_account; 1 also keeps the order of arrival
   /session        connect to the address of the customer's current RADIUS session; needs
                   /pin or /verify
 
