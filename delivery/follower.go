@@ -69,10 +69,10 @@ func (sch *Scheduler) Capacity() Capacity {
 }
 
 // slots returns the current limit on this node's sessions, including sessions that released their slots while
-// connecting.
+// connecting. Further connections reduce it.
 func (sch *Scheduler) slots() int {
 	dialing, _ := sch.dialWaiters.releasedSlots()
-	return sch.conf.Load().Sessions + dialing
+	return sch.conf.Load().Sessions + dialing - sch.connSlots.furtherConns()
 }
 
 // handleAssignment starts the session that the leader has requested. If this node already has a session for the

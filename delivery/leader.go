@@ -181,13 +181,14 @@ func (sch *Scheduler) currentLimits(now time.Time) planLimits {
 	cfg := &sch.conf.Load().Config
 	l := cfg.limits()
 	dialing, backgroundDialing := sch.dialWaiters.releasedSlots()
+	further := sch.connSlots.furtherConns()
 	if sch.Remote == nil {
-		l.Sessions += dialing
+		l.Sessions += dialing - further
 		l.Background += backgroundDialing
 		return l
 	}
 	rs := &sch.remotes
-	rs.nodes = append(rs.nodes[:0], nodeLoad{name: sch.Self.Node, limit: cfg.Sessions + dialing,
+	rs.nodes = append(rs.nodes[:0], nodeLoad{name: sch.Self.Node, limit: max(1, cfg.Sessions+dialing-further),
 		running: len(sch.sessions) + rs.countByNode[sch.Self.Node], usable: true, storeFailing: sch.isStoreFailing()})
 	hasHealthy := !sch.health.isSick(sch.Self.Node)
 	for _, n := range sch.Remote.Nodes() {

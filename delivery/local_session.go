@@ -13,8 +13,9 @@ import (
 // localSession is a session that runs on this node, with the scheduler's state for it.
 type localSession struct {
 	*session.Session
-	item planItem
-	atrn *atrnRequest // nil unless the session uses an ATRN connection
+	item  planItem
+	slots *sessionSlots
+	atrn  *atrnRequest // nil unless the session uses an ATRN connection
 
 	// Only the scheduler loop uses these.
 	started     bool                 // the claim has been granted or denied
@@ -31,10 +32,11 @@ func (sch *Scheduler) startSession(ctx context.Context, it planItem) *localSessi
 // newSession creates a session without starting it. atrn is nil unless the session uses an ATRN connection.
 func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnRequest) *localSession {
 	cfg := sch.conf.Load()
+	slots := &sessionSlots{connSlots: sch.connSlots, queue: it.Queue, network: it.Dest.Network}
 	deps := session.Deps{
 		Node: sch.Self.Node, Spool: sch.Spool, Mailboxes: sch.Mailboxes, Forwards: sch.Forwards, State: sch.State, RemoteBodies: sch.RemoteBodies, Directory: sch.Directory,
 		Settings: sch.Settings(), Now: sch.Now, AppliedTime: sch.AppliedTime, LeaderContact: sch.LeaderContact, IsSuspended: sch.IsSuspended,
-		Slots: sch.dialWaiters, Backlog: &sch.backlog, Started: sch.started, Signer: sch.Signer, Cache: sch.Cache,
+		Slots: sch.dialWaiters, ConnSlots: slots, Backlog: &sch.backlog, Started: sch.started, Signer: sch.Signer, Cache: sch.Cache,
 		ReplyRules: cfg.replyRules, Complaints: sch.complaints, RecipientCache: sch.RecipientCache, RecordAbuse: sch.RecordAbuse, RecordFailure: sch.RecordFailure,
 		OnSourceBlock: sch.OnSourceBlock, Traces: sch.Traces, Log: sch.Log, MailLog: sch.MailLog, Metrics: sch.metrics.session,
 	}
@@ -48,7 +50,7 @@ func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnReq
 	if atrn != nil {
 		req.ATRN = &atrn.ATRN
 	}
-	return &localSession{Session: session.New(ctx, req, &cfg.session, smtp, deps), item: it, atrn: atrn}
+	return &localSession{Session: session.New(ctx, req, &cfg.session, smtp, deps), item: it, slots: slots, atrn: atrn}
 }
 
 // sourceIPFor returns the value of session.Request.SourceIP for a queue.
@@ -68,9 +70,11 @@ func (sch *Scheduler) smtpClient(cfg *parsedConfig) smtpclient.Client {
 
 func (sch *Scheduler) runSession(s *localSession) {
 	sch.sessions[s.item.Queue] = s
+	s.slots.begin()
 	sch.wg.Go(func() {
 		stack.GrowLarge()
 		result := s.Run(sch.reportCtx)
+		s.slots.end()
 		if result.AwaitsStore {
 			sch.storeWaiters.add(result.Queue)
 		}

@@ -34,9 +34,13 @@ func (sch *Scheduler) step(ctx context.Context) {
 			s.Halt()
 		}
 	}
+	for q, n := range sch.connSlots.takeChanges() {
+		sch.plan.SetFurtherConns(q, n)
+	}
 	if isLeaderTerm(sch.term) {
 		sch.leaderStep(ctx, now)
 	}
+	sch.connSlots.isPaced.Store(sch.plan.IsThrottled())
 	sch.metrics.waiting.Set(float64(len(sch.plan.waiting)))
 	sch.metrics.running.Set(float64(len(sch.sessions)))
 	sch.metrics.runningRemote.Set(float64(len(sch.remotes.byQueue)))

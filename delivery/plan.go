@@ -22,7 +22,7 @@ type planItem struct {
 type planLimits struct {
 	Sessions       int
 	Background     int // how many of the sessions a timer or sweep may start
-	PerNetwork     int // sessions per network of customers' servers; 0 for no limit
+	PerNetwork     int // connections per network of customers' servers; 0 for no limit
 	PerDestination int // upper bound on connections per remote destination; see destLimiter
 	MaxWaiting     int
 	Starting       int // sessions waiting for the result of their claim; 0 for no limit
@@ -311,6 +311,15 @@ func (p *plan) Adopt(it planItem) {
 		p.background++
 	}
 	p.addConns(r.dest, r.conns)
+}
+
+// SetFurtherConns records how many connections the session of a customer's queue has beyond its first.
+func (p *plan) SetFurtherConns(q spool.QueueName, n int) {
+	if r := p.running[q]; r != nil && r.dest.Network.IsValid() {
+		delta := 1 + n - r.conns
+		r.conns += delta
+		p.addConns(r.dest, delta)
+	}
 }
 
 // MarkStarted records that the claim of a queue's session has been granted or denied.

@@ -110,6 +110,7 @@ type Scheduler struct {
 	limiter        *rate.Limiter
 	wakeups        *wakeupQueue
 	dialWaiters    *dialWaiters
+	connSlots      *connSlots
 	complaints     *complaintLimiter
 	storeWaiters   storeWaiters
 	paused         atomic.Bool
@@ -166,6 +167,7 @@ func New(cfg Config, d Deps) *Scheduler {
 		started: make(chan spool.QueueName, 64), assignments: make(chan *assignmentRequest), idleQueries: make(chan *idleQuery), atrnRequests: make(chan *atrnRequest),
 		remoteEvents: make(chan remoteEvent, remoteEventBuffer), remotes: newRemoteSessions(), idleBackoff: idleBackoff{}, mxCache: newMXCache(), mxResults: make(chan mxResult, maxMXLookups)}
 	p.dialWaiters, p.complaints = &dialWaiters{onChange: p.wakeups.signal}, newComplaintLimiter()
+	p.connSlots = &connSlots{dialing: p.dialWaiters, bandwidth: p.limiter, onChange: p.wakeups.signal}
 	if d.Remote == nil {
 		p.SetLeader(true)
 		p.term = p.requestedTerm.Load()
@@ -191,6 +193,7 @@ func (sch *Scheduler) SetConfig(cfg Config) {
 	replyRules, _ := providers.New(cfg.ReplyRules)
 	sch.conf.Store(&parsedConfig{cfg, cfg.sessionConfig(), src, ownNetworks, replyRules})
 	sch.dialWaiters.setLimit(cfg.MaxConnecting)
+	sch.connSlots.setLimits(&cfg)
 	sch.wakeups.signal()
 }
 

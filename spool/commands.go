@@ -111,7 +111,8 @@ type Progress struct {
 	EarlyRetry mail.Time `cbor:"3,keyasint,omitempty"` // an extra attempt, such as for Deferral.EarlyAt; 0 if there is none
 	Refusals   *Refusals `cbor:"4,keyasint,omitempty"` // replaces RouteState.Refusals, unless it is nil
 	// WasCutOff means that the last connection was lost, which counts against its message and not against the route.
-	WasCutOff bool `cbor:"5,keyasint,omitempty"`
+	WasCutOff   bool         `cbor:"5,keyasint,omitempty"`
+	Concurrency *Concurrency `cbor:"6,keyasint,omitempty"` // replaces RouteState.Concurrency, unless it is nil
 }
 
 func prevAttemptVersion(at mail.Time) int {

@@ -9,7 +9,7 @@ import (
 
 // This file holds what delivery records about refusals. Package delivery/session interprets it.
 
-// BoundsVersion is the protocol version that introduced RetryHistory, Refusals, Recall and RouteState.FastRetryAt.
+// BoundsVersion is the protocol version that introduced RetryHistory, Refusals, Concurrency, Recall and RouteState.FastRetryAt.
 const BoundsVersion = 25
 
 // Deferral is what delivery knows about a recipient that stayed queued after an attempt.
@@ -113,6 +113,7 @@ func WithoutRefusals(attempts []Attempt) []Attempt {
 func (p Progress) WithoutRefusals() Progress {
 	p.Refusals = nil
 	p.WasCutOff = false
+	p.Concurrency = nil
 	return p
 }
 

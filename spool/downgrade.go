@@ -105,7 +105,7 @@ func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 	for q := range (Reader{R: txn.Tx}).Queues("", &err) {
 		hasRetries := q.RetryAt != 0 || q.WorksOffline || q.FastRetryAt != 0 || q.Refusals != Refusals{}
 		hasRecalls := q.Claim != nil && len(q.Claim.Recalls) > 0
-		if hasRetries || hasRecalls {
+		if hasRetries || hasRecalls || q.Concurrency != (Concurrency{}) {
 			queues = append(queues, q)
 		}
 		if len(queues) == limit {
@@ -119,6 +119,7 @@ func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 		q.RetryAt, q.WorksOffline = 0, false
 		q.FastRetryAt = 0
 		q.Refusals = Refusals{}
+		q.Concurrency = Concurrency{}
 		if q.Claim != nil {
 			q.Claim.Recalls = nil
 		}

@@ -158,10 +158,11 @@ type Queue struct {
 
 	Held int64 `cbor:"21,keyasint,omitempty"` // number of messages that are held individually
 
-	RetryAt      mail.Time `cbor:"22,keyasint,omitempty"` // see RouteState
-	WorksOffline bool      `cbor:"23,keyasint,omitempty"`
-	FastRetryAt  mail.Time `cbor:"24,keyasint,omitempty"`
-	Refusals     Refusals  `cbor:"25,keyasint,omitzero"` // in a split queue, those of ATRN sessions
+	RetryAt      mail.Time   `cbor:"22,keyasint,omitempty"` // see RouteState
+	WorksOffline bool        `cbor:"23,keyasint,omitempty"`
+	FastRetryAt  mail.Time   `cbor:"24,keyasint,omitempty"`
+	Refusals     Refusals    `cbor:"25,keyasint,omitzero"` // in a split queue, those of ATRN sessions
+	Concurrency  Concurrency `cbor:"26,keyasint,omitzero"` // unused in a split queue
 
 	unsaved queueChanges `cbor:"-"`
 }

@@ -164,6 +164,9 @@ func (r *RouteState) recordFindings(a *Attempt, c *routeContext) {
 	if a.Progress.Refusals != nil && c.hasBounds && !wouldHaveFailed {
 		r.Refusals = *a.Progress.Refusals
 	}
+	if a.Progress.Concurrency != nil && c.hasBounds {
+		r.Concurrency = *a.Progress.Concurrency
+	}
 }
 
 // scheduleRegularRetry sets RetryAt. Only an attempt that covers the deferred mail moves it, so that steady new mail

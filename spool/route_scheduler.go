@@ -177,6 +177,7 @@ func (txn routeScheduler) endOnlyRoute(q *Queue, c *Finish) (at mail.Time, cause
 	r, err := txn.afterAttempt(q, q.Route(), false, &a)
 	q.setRoute(r)
 	q.Refusals = r.Refusals
+	q.Concurrency = r.Concurrency
 	return r.Next, r.Cause, err
 }
 

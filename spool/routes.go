@@ -35,8 +35,9 @@ type RouteState struct {
 	WorksOffline bool      `cbor:"9,keyasint,omitempty"`  // it has accepted mail while the customer's line was down
 	HasSkipped   bool      `cbor:"16,keyasint,omitempty"` // its last attempt left mail untried, which new mail must not overtake
 
-	FastRetryAt mail.Time `cbor:"17,keyasint,omitempty"` // the next fast retry of deferred mail, which new mail does not postpone
-	Refusals    Refusals  `cbor:"18,keyasint,omitzero"`
+	FastRetryAt mail.Time   `cbor:"17,keyasint,omitempty"` // the next fast retry of deferred mail, which new mail does not postpone
+	Refusals    Refusals    `cbor:"18,keyasint,omitzero"`
+	Concurrency Concurrency `cbor:"19,keyasint,omitzero"`
 
 	// As in Queue.
 	LastAttempt mail.Time `cbor:"10,keyasint,omitempty"`
@@ -47,6 +48,13 @@ type RouteState struct {
 	LastBanner  string    `cbor:"15,keyasint,omitempty"`
 }
 
+// Concurrency is what a route has learned about parallel connections to its server. It needs BoundsVersion.
+type Concurrency struct {
+	Connections  int       `cbor:"1,keyasint,omitempty"` // the number that worked best; 0 means one
+	RefusedAbove int       `cbor:"2,keyasint,omitempty"` // how many the server allowed when it refused another
+	RefusedAt    mail.Time `cbor:"3,keyasint,omitempty"`
+}
+
 // IsDue reports whether the time of the route's next attempt has come.
 func (r *RouteState) IsDue(now mail.Time) bool { return r.Next != 0 && r.Next <= now }
 
@@ -55,11 +63,11 @@ func (q *Queue) Route() RouteState {
 	return RouteState{Failing: q.Failing, LastSuccess: q.LastSuccess, Failures: q.Failures, Next: q.Next, Cause: q.Cause,
 		RetryAt: q.RetryAt, WorksOffline: q.WorksOffline, LastAttempt: q.LastAttempt, LastCause: q.LastCause,
 		LastOutcome: q.LastOutcome, LastReason: q.LastReason, LastRemote: q.LastRemote, LastBanner: q.LastBanner,
-		FastRetryAt: q.FastRetryAt, Refusals: q.Refusals}
+		FastRetryAt: q.FastRetryAt, Refusals: q.Refusals, Concurrency: q.Concurrency}
 }
 
 // setRoute is the inverse of Route, except for the schedule and LastSuccess, which cover all routes, and
-// for Refusals.
+// for Refusals and Concurrency.
 func (q *Queue) setRoute(r RouteState) {
 	q.Failing, q.Failures = r.Failing, r.Failures
 	q.RetryAt = r.RetryAt

@@ -31,6 +31,7 @@ type attempt struct {
 	sharesSlot  bool          // another attempt stands for the session in the scheduler
 	wake        chan struct{} // signals new mail
 	failures    atomic.Int64  // transactions with a refusal so far, which orders those of different connections
+	cutOffs     atomic.Int64  // those that were cut off
 
 	client    client
 	feeder    *feeder
@@ -44,6 +45,8 @@ type attempt struct {
 	policy    refusalPolicy
 	feedback  remoteFeedback
 	results   resultRecorder
+
+	concurrency concurrency // guarded by workerPool.mu
 }
 
 // page is a run of consecutive messages.
@@ -81,8 +84,48 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	a.results = resultRecorder{queue: s.queue, settings: &d.Settings, now: d.Now, log: d.Log, mailLog: d.MailLog, metrics: d.Metrics,
 		traces: d.Traces, feedback: &a.feedback, status: &a.status, control: a.control, reporter: s.reporter,
 		cause: cause, scheduleRetry: a.scheduleRetry}
+	a.initConcurrency()
 	return a
 }
+
+// connectionLimit returns the configured limit on the route's connections.
+func (a *attempt) connectionLimit() int {
+	limit := a.cfg.ConnectionsPerAccount
+	if a.queue.IsOutbound() {
+		limit = a.req.MaxConns
+	}
+	for _, ofRoute := range []uint8{a.plan.route.MaxConnections, a.plan.hop.Route.MaxConnections} {
+		if ofRoute > 0 {
+			limit = min(limit, int(ofRoute))
+		}
+	}
+	return max(limit, 1)
+}
+
+// initConcurrency starts from the number of connections that worked last time, unless the route may have changed.
+func (a *attempt) initConcurrency() {
+	ceiling, stored := a.connectionLimit(), a.state.Concurrency
+	if a.plan.isATRN() || a.plan.route.inMailbox {
+		ceiling = 1
+	}
+	if stored != (spool.Concurrency{}) && a.plan.routes != nil {
+		a.plan.routes.refineChangedAt(a.state.LastSuccess)
+		if a.state.LastSuccess <= a.plan.routeChangedAt() {
+			stored = spool.Concurrency{}
+		}
+	}
+	a.concurrency = newConcurrency(ceiling, stored, a.now())
+}
+
+// hasWorked reports whether the route has accepted mail since it was set, and nothing has failed since.
+func (a *attempt) hasWorked() bool {
+	s := &a.state
+	hasFailed := s.Failing || s.HasProblem || s.Refusals.Streak != spool.RefusalStreak{} || a.failures.Load() > 0
+	return !hasFailed && s.LastSuccess > a.plan.routeChangedAt()
+}
+
+// failuresElsewhere returns the number of failures on other connections than c.
+func (a *attempt) failuresElsewhere(c *conn) int64 { return a.failures.Load() - c.failures.Load() }
 
 // run delivers the route's messages after a.after. newest is the last one known, which may have left the queue. run can
 // be called again for new mail.
@@ -95,7 +138,7 @@ func (a *attempt) run(newest mail.ID) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		stack.Grow()
-		defer close(f.out)
+		defer f.pool.close()
 		defer a.recoverPanic()
 		f.run()
 	})
@@ -103,8 +146,12 @@ func (a *attempt) run(newest mail.ID) {
 	a.deferRemaining(f)
 	f.cancel()
 	wg.Wait()
-	for j := range f.out { // jobs that were read ahead but never started
-		f.abandonJob(j)
+	for _, j := range f.pool.takeAll() {
+		if a.recordHeldRefusal(j) {
+			f.jobDone(j)
+		} else {
+			f.abandonJob(j)
+		}
 	}
 	f.abandonPostponed()
 	a.interrupted = !f.finished
@@ -147,6 +194,9 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 	out.Empty = !out.Unfinished && !out.Outcome.IsFailure() && !n.hasWaiting
 	out.Progress = spool.Progress{Delivered: n.sent > 0 && !a.plan.route.inMailbox, Deferred: a.scopes.wantsRetry.Load() && n.hasWaiting,
 		EarlyRetry: a.nextExtraAttempt(&out, &n), Refusals: a.refusals.report(&out), WasCutOff: n.wasCutOff && !n.failed}
+	if learned := a.concurrency.stored(); a.schedulesRoutes() && learned != a.state.Concurrency {
+		out.Progress.Concurrency = &learned
+	}
 	if st := &a.policy.serverState; n.answered == 0 && st.faultClass == replyclass.TLSRequired { // it may still be starting
 		out.Progress.Deferred = true
 	}
@@ -216,9 +266,9 @@ func (a *attempt) deferRemaining(f *feeder) {
 		return
 	}
 	f.remote.settle(false)
-	w := &worker{a: a, feeder: f}
+	w := f.pool.join()
 	defer w.releaseJobs()
-	hasJobs := func() bool { return !isClosed(f.drained) || len(f.out) > 0 }
+	hasJobs := func() bool { return !isClosed(f.drained) || f.pool.hasWaiting() }
 	for hasJobs() && w.awaitJob() {
 		w.releaseJobs()
 	}

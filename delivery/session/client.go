@@ -43,11 +43,15 @@ type conn struct {
 	hostPort   string                   // see server
 	isFallback bool                     // the server is a customer's fallback route
 	mainError  *smtpclient.ConnectError // why that is used
+	isFurther  bool                     // see further_conn.go
+	needsTest  bool                     // see isUntested
 	probe      sentProbe                // the last one; only the writer uses it
 
 	answered     atomic.Int64 // messages that got a reply
 	delivered    atomic.Int64 // those with a delivered recipient
 	completed    atomic.Int64 // those with a delivered, bounced or unknown recipient
+	failures     atomic.Int64 // its share of attempt.failures
+	isDoubted    atomic.Bool  // see workerPool.doubt
 	refusedData  atomic.Bool  // the server has refused a message after receiving it
 	isSpent      atomic.Bool  // it has reached a limit, so the remaining mail needs a new connection
 	mustFailOver atomic.Bool  // the server has deferred so much that the next one is tried
@@ -55,7 +59,7 @@ type conn struct {
 	// credit is how many messages may be in flight. It is 0 while a customer's server defers mail, which then gets one
 	// envelope at a time, because many servers slow down after a few errors.
 	credit atomic.Int64
-	// expectedLimit is how many messages were answered on the worker's last spent connection, or 0.
+	// expectedLimit is how many messages were answered on the route's last spent connection, or 0.
 	expectedLimit int64
 }
 

@@ -56,10 +56,11 @@ type Deps struct {
 	LeaderContact func(since time.Time) LeaderContact
 	IsSuspended   func(*spool.Message) bool
 
-	Limiter *rate.Limiter          // limits the bandwidth of message data; nil if there is no limit
-	Slots   Slots                  // is notified of outbound connection attempts
-	Backlog *atomic.Bool           // true while other queues wait for a slot; may be nil
-	Started chan<- spool.QueueName // receives the queue's name when the claim is granted or denied; may be nil
+	Limiter   *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
+	Slots     Slots         // is notified of outbound connection attempts
+	ConnSlots ConnSlots
+	Backlog   *atomic.Bool           // true while other queues wait for a slot; may be nil
+	Started   chan<- spool.QueueName // receives the queue's name when the claim is granted or denied; may be nil
 
 	ReplyRules     *providers.Table // the rules for replies from large providers
 	Complaints     ComplaintLimiter // limits the spam complaints that reach RecordAbuse
@@ -123,6 +124,18 @@ type Slots interface {
 	// BeginDial is called before a lookup or connection attempt. The scheduler may call shortenTimeout to reduce
 	// the connect timeout.
 	BeginDial(cause spool.Cause, shortenTimeout context.CancelFunc) Dial
+}
+
+// ConnSlots counts a session's connections beyond its first toward the node's limits.
+type ConnSlots interface {
+	// Acquire takes a slot for a further connection of a route, if one can be spared.
+	Acquire() bool
+	// Occupy takes a slot for the first connection of a further route, which does not wait for one.
+	Occupy()
+	// Yield reports whether other queues need a slot. If so, the caller must soon call Release(true).
+	Yield() bool
+	// Release returns a slot.
+	Release(wasYielded bool)
 }
 
 // Dial is a lookup or connection attempt in progress.

@@ -46,6 +46,15 @@ type failureRun struct {
 	retried  int // deferrals of mail that had failed before
 }
 
+// end records a delivery. If that began before the last failure, the server may have stopped accepting mail since.
+func (r *failureRun) end(isOlder bool) {
+	if isOlder {
+		*r = failureRun{all: min(r.all, 1), deferred: min(r.deferred, 1), lost: min(r.lost, 1)}
+	} else {
+		*r = failureRun{}
+	}
+}
+
 // envelope is all that a server knows about a message at RCPT, apart from its size.
 type envelope struct{ from, to mail.Address }
 
@@ -83,10 +92,10 @@ func (b *errorBudget) recordResults(j *job, results []spool.RecipientResult, isI
 		key := envelope{j.msg.From, r.Address}
 		switch {
 		case r.Status == spool.Sent:
-			b.run = failureRun{}
+			b.run.end(j.overlap > 0)
 			b.earlier = 0
 			b.isRecovering = b.isRecovering || wasTried(j.to[i])
-			b.releases = b.releases || j.to[i].Deferral.History.IsRejected
+			b.releases = b.releases || j.to[i].Deferral.History.IsRejected && j.overlap == 0
 			b.cutOffs.recordDelivery(&j.msg)
 			delete(b.envelopes, key)
 		case isInconclusive:

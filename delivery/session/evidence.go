@@ -59,9 +59,10 @@ type evidence struct {
 	number int64 // see attempt.failures
 	at     mail.Time
 
-	witness     mail.Address // for a rejection at RCPT, the recipient to probe; empty once that is done
-	isConfirmed bool
-	isDoubted   bool // no acceptance in this attempt can confirm it
+	witness       mail.Address // for a rejection at RCPT, the recipient to probe; empty once that is done
+	isConfirmed   bool
+	needsSameConn bool // the connection was untested, so the others prove nothing about it
+	isDoubted     bool // no acceptance in this attempt can confirm it
 }
 
 // confirm applies an acceptance on c to the pending rejections. began is attempt.failures at the start of its
@@ -72,7 +73,7 @@ func (rp *refusalPolicy) confirm(what acceptance, c *conn, began int64) {
 	}
 	var confirmed []*refusal
 	for _, r := range rp.serverState.pending {
-		isLater := r.conn == c || r.number <= began
+		isLater := r.conn == c || r.number <= began && !r.needsSameConn
 		if isLater && what >= neededEvidence(r.stage, r.result.Reply) && r.server == c.server() && !r.isConfirmed && !r.isDoubted {
 			confirmed = append(confirmed, r)
 		}
@@ -112,7 +113,7 @@ func (rp *refusalPolicy) witness(server string, to mail.Address) mail.Address {
 // ended with fewer than faultThreshold rejections in a row, and has tried all mail.
 func (rp *refusalPolicy) requireEvidence(r *refusal, isIsolated bool) {
 	h := &r.result.Deferral.History
-	isExcused := isIsolated && !h.NeedsEvidence && !r.isDoubted && !r.isInferred
+	isExcused := isIsolated && !h.NeedsEvidence && !r.isDoubted && !r.isInferred && !r.needsSameConn
 	if r.isConfirmed || isExcused || rp.hasReachedLimit(r) {
 		return
 	}

@@ -32,7 +32,7 @@ func (w *worker) canFailOver(c *conn) bool {
 func (w *worker) failOver(c *conn) {
 	w.failover.serversTried++
 	w.a.budget.restart()
-	w.feeder.failedOver.Store(true)
+	w.pool.recordFailOver()
 	w.target.Exclude = append(slices.Clip(w.target.Exclude), c.Remote)
 	w.tracker.reset(true)
 }
@@ -81,6 +81,7 @@ func (w *worker) holdDeferrals(j *job, recipients []spool.Recipient, results []s
 		}
 	}
 	if len(j.deferrals) > 0 {
+		w.pool.finish(j)
 		w.feeder.order.closeJob(j)
 	}
 	return decided

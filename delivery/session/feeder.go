@@ -12,8 +12,6 @@ import (
 
 const (
 	MaxPageMessages     = 64                    // message records read into memory at a time
-	maxReadAheadJobs    = 16                    // jobs buffered between the feeder and the workers
-	jobsPerExtraWorker  = 100                   // minimum number of jobs between requests for another worker
 	maxPageBytes        = 1 << 20               // approximate size limit of the records in a page
 	MaxReadAheadBytes   = 128 << 10             // total size of the bodies that are read ahead
 	BacklogPollInterval = 20 * time.Millisecond // how often a lingering session checks if other queues need its slot
@@ -22,18 +20,19 @@ const (
 // feeder reads the messages of one route and sends them to the workers as jobs.
 type feeder struct {
 	a      *attempt
-	out    chan *job
+	pool   *workerPool
 	ctx    context.Context
 	cancel context.CancelFunc
 
 	order    mailOrder
+	sizes    sizeOrder
 	smallest messageRef         // the deferred message that a fast retry may always send; only id and size are set
 	withheld []postponedMessage // mail for rejected addresses, which a later acceptance can release
 
 	// connected is set once a connection is established. Bodies are not read ahead until then, because most
 	// attempts find the server offline.
 	connected      atomic.Bool
-	readAheadBytes atomic.Int64 // total size of the bodies buffered in out
+	readAheadBytes atomic.Int64 // total size of the bodies that wait in the pool
 	signer         jobSigner    // adds the signed summary header to those bodies
 
 	remote *remoteLoader
@@ -41,22 +40,19 @@ type feeder struct {
 	outstanding atomic.Int64  // jobs emitted but not yet finished or abandoned
 	idle        chan struct{} // signals that outstanding has fallen to zero
 
-	jobsSinceGrowth int           // jobs emitted since the last request for another worker
-	needWorker      chan struct{} // signals that the backlog justifies another connection
-	failedOver      atomic.Bool   // a worker has failed over, so no more workers are requested
-
 	drained     chan struct{} // closed when the feeder first reaches the end of the queue
 	expectsMail bool          // more mail may follow, as it rarely does after a customer's backlog
 	finished    bool          // all messages of the attempt have been emitted
 }
 
 func newFeeder(a *attempt) *feeder {
-	f := &feeder{a: a, out: make(chan *job, maxReadAheadJobs), drained: make(chan struct{}),
-		needWorker: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
+	f := &feeder{a: a, drained: make(chan struct{}), idle: make(chan struct{}, 1)}
 	f.ctx, f.cancel = context.WithCancel(a.control.ctx)
 	f.order.settled = make(chan struct{}, 1)
 	f.expectsMail = a.cause == spool.CauseNew || a.queue.IsOutbound()
 	f.remote = newRemoteLoader(f)
+	f.pool = newWorkerPool(f)
+	f.sizes.isEnabled = a.queue.IsAccount() && a.connectionLimit() > 1 && !a.plan.route.inMailbox
 	if !a.queue.IsOutbound() {
 		f.signer = jobSigner{a.deps.Signer, a.deps.Cache}
 	}
@@ -86,6 +82,7 @@ func (f *feeder) run() {
 		if postponed, _ := f.order.count(); postponed > 0 { // interrupted by new mail
 			continue
 		}
+		f.sizes.forgetYielding()
 		if !f.remote.emitLate(true) {
 			return
 		}
@@ -136,15 +133,28 @@ func (f *feeder) handleMessage(m *spool.Message) bool {
 	return ok
 }
 
-// emitOrPostpone emits m in order of arrival, unless it or similar mail has failed.
+// emitOrPostpone emits m in order of arrival, unless smaller mail may pass it, or it or similar mail has failed.
 func (f *feeder) emitOrPostpone(m *spool.Message, to []spool.Recipient) bool {
+	var turn int64
+	yields := false
+	if slices.ContainsFunc(to, func(r spool.Recipient) bool { return !wasTried(r) }) {
+		turn, yields = f.sizes.assign(m, to)
+	}
+	isNext := false
 	if slices.ContainsFunc(to, wasTried) {
 		f.learnFailures(m, to)
-	} else if f.order.isNext(m, to) {
-		return f.emitMessage(m, to)
+	} else {
+		isNext = f.order.isNext(m, to)
 	}
-	f.postpone(m, to)
-	return true
+	if !isNext || yields {
+		f.postpone(m, to, placement{turn, isNext})
+		return true
+	}
+	if !f.emitYielding(turn) {
+		return false
+	}
+	f.sizes.begin(turn)
+	return f.emitMessage(m, to)
 }
 
 func (f *feeder) mustEnd() bool { return f.a.isHalted() || f.ctx.Err() != nil }
@@ -227,48 +237,15 @@ func (f *feeder) emitJobs(m *spool.Message, to []spool.Recipient, loaded bool) b
 // emitJob sends a job to the workers. It returns false if the attempt must end.
 func (f *feeder) emitJob(j *job) bool {
 	f.outstanding.Add(1)
+	j.turn = f.sizes.current
 	f.order.openJob(j)
 	f.remote.loadedBytes.Add(j.loadedBytes)
 	f.readAhead(j)
-	f.maybeRequestWorker()
-	select {
-	case f.out <- j:
-		return true
-	case <-f.ctx.Done():
-	case <-f.a.control.halted():
+	if !f.pool.put(j) {
+		f.abandonJob(j)
+		return false
 	}
-	f.abandonJob(j)
-	return false
-}
-
-// maybeRequestWorker requests another worker if the current ones cannot keep up with a long queue and the server is
-// accepting mail.
-func (f *feeder) maybeRequestWorker() {
-	if f.jobsSinceGrowth++; f.jobsSinceGrowth < jobsPerExtraWorker || len(f.out) < cap(f.out) || f.failedOver.Load() {
-		return
-	}
-	anySent := false
-	if f.a.status.update(func(n *progress) { anySent = n.sent > 0 }); !anySent {
-		return
-	}
-	select {
-	case f.needWorker <- struct{}{}:
-		f.jobsSinceGrowth = 0
-	default:
-	}
-}
-
-// spawnWorkers starts up to n extra workers for an outbound queue, one for each request on needWorker. Unlike mail
-// for a customer, outbound mail need not be delivered in order.
-func (f *feeder) spawnWorkers(n int, spawn func(), done <-chan struct{}) {
-	for range n {
-		select {
-		case <-f.needWorker:
-			spawn()
-		case <-done:
-			return
-		}
-	}
+	return true
 }
 
 // readAhead preloads a small body and adds its signed summary header (see jobSigner), so that the connection waits for
@@ -288,6 +265,7 @@ func (f *feeder) readAhead(j *job) {
 // jobDone records that a job is no longer outstanding.
 func (f *feeder) jobDone(j *job) {
 	f.a.transit.end(j)
+	f.pool.finish(j)
 	f.order.closeJob(j)
 	if f.outstanding.Add(-1) == 0 {
 		signal(f.idle)

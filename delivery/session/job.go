@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 	"unicode/utf8"
 
 	"bsmtpd/mail"
@@ -39,6 +40,10 @@ type job struct {
 	wasResent      bool                    // it was refused on an earlier connection, which may have reached a limit
 	refusal        heldRefusal             // of a job that waits for the connection of another that wasResent
 	began          int64                   // attempt.failures when its transaction began
+	beganElsewhere int64                   // attempt.failuresElsewhere at that time
+	overlap        int                     // how many of those followed before its result; set only in a decided job
+	cutOffsBefore  int64                   // attempt.cutOffs when its transaction began
+	turn           int64                   // see sizeOrder
 	transfers      atomic.Int32            // how often the attempt has begun to send its data
 	hasData        bool                    // it has done so in this transaction; only the writer uses it while a connection is open
 
@@ -46,14 +51,23 @@ type job struct {
 
 	// These are guarded by mailOrder.mu.
 	isOpen bool
+	isLong bool // see mailOrder.markLong
 	epoch  int
+
+	// These are guarded by workerPool.mu. Its owner may read them.
+	queueEntry
+	takenAt     time.Time // set if the message is large
+	wasDoubted  bool      // see workerPool.doubt
+	holdsGrowth bool      // it is counted in growth.doubts
 
 	// The remaining fields are guarded by pipeline.mu while a connection is open.
 	state             jobState
 	mail, data, final mail.Reply
 	rcpt              []mail.Reply
-	finals            []mail.Reply // with LMTP, each recipient's reply to the message data, which replaces final; else nil
-	sent              bool         // the last chunk of the body is being written or has been written
+	finals            []mail.Reply  // with LMTP, each recipient's reply to the message data, which replaces final; else nil
+	sent              bool          // the last chunk of the body is being written or has been written
+	beganAt, dataAt   time.Time     // when the transaction and its data began
+	took              time.Duration // see pacing.record
 }
 
 // heldRefusal is a deferral that may be due to a limit per connection. It is recorded unless its job is sent again.
@@ -67,7 +81,10 @@ func (j *job) reset() {
 	j.mail, j.data, j.final, j.sent = mail.Reply{}, mail.Reply{}, mail.Reply{}, false
 	j.rcpt, j.finals = make([]mail.Reply, len(j.to)), nil
 	j.hasData = false
+	j.dataAt = time.Time{}
 }
+
+func (j *job) isLarge() bool { return j.msg.Size >= largeMessage }
 
 // finalReply returns the reply to the message data that applies to recipient i, or the zero Reply if there is none.
 func (j *job) finalReply(i int) mail.Reply {
@@ -222,7 +239,7 @@ func isUnsafeAddress(a mail.Address) bool {
 // the writer may still be using them if the server rejected the message early.
 func (j *job) splitDecided() (decided *job, rest []spool.Recipient) {
 	part := job{msg: j.msg, batches: j.batches, state: j.state, mail: j.mail, data: j.data, final: j.final,
-		wasResent: j.wasResent, began: j.began}
+		wasResent: j.wasResent, wasDoubted: j.wasDoubted, began: j.began}
 	part.transfers.Store(j.transfers.Load())
 	for i, r := range j.to {
 		if j.isDecided(i) {
@@ -325,7 +342,7 @@ func (j *job) stage(i int) replyclass.Stage {
 // replies to the envelope of a large message.
 func (j *job) stageReached() replyclass.Stage {
 	switch {
-	case j.hasData && j.numAccepted() > 0, j.hasData && j.msg.Size >= largeMessage:
+	case j.hasData && j.numAccepted() > 0, j.hasData && j.isLarge():
 		return replyclass.EndOfData
 	case j.mail.Positive():
 		return replyclass.Rcpt

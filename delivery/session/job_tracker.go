@@ -3,6 +3,7 @@ package session
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
@@ -132,8 +133,9 @@ type bdatRejectedError struct{ reply mail.Reply }
 func (e *bdatRejectedError) Error() string { return "BDAT was refused: " + e.reply.String() }
 
 // begin records that the transaction of j is about to be sent.
-func (t *jobTracker) begin(j *job) {
+func (t *jobTracker) begin(j *job, now time.Time) {
 	j.reset()
+	j.beganAt = now
 	t.setState(j, jobInFlight)
 	t.inFlightBytes += j.msg.Size
 	t.last = j

@@ -17,10 +17,10 @@ const maxPostponed = 200_000
 // mailOrder sorts the mail that does not go in order of arrival, so that mail that fails cannot block the rest. Untried
 // mail goes first, beginning with the senders, recipients and accounts that have had the fewest failures.
 //
-// Jobs that were emitted before a failure are stale. The workers return them unless they have started, and the feeder
+// Jobs that were emitted before a failure are stale. They are taken back unless they have started, and the feeder
 // waits for that before it continues.
 type mailOrder struct {
-	settled chan struct{} // signals that no job is open
+	settled chan struct{} // signals that pop may succeed
 
 	mu          sync.Mutex // guards what follows
 	postponed   postponedHeap
@@ -29,6 +29,8 @@ type mailOrder struct {
 	retriedAt   map[mail.Address]mail.Time // when a rejected address was last retried
 	transfers   map[mail.ID]int32          // job.transfers of the returned jobs
 	open        int                        // emitted jobs without a result
+	long        int                        // those of them that the feeder does not wait for; see markLong
+	isReordered bool                       // untried mail was postponed for another reason than its size
 	epoch       int                        // increases when the emitted jobs become stale
 	feederEpoch int                        // the epoch of the jobs that the feeder emits
 }
@@ -60,8 +62,15 @@ func accountOf(m *spool.Message) mail.Login {
 type postponedMessage struct {
 	messageRef
 	condition
+	placement
 	triedAt mail.Time
 	rank    int64 // see mailOrder.rank; it may have risen since
+}
+
+// placement is the place of a message in the sizeOrder.
+type placement struct {
+	turn       int64
+	isYielding bool // that is the only reason for postponing it
 }
 
 // condition decides whether a postponed message is sent when its turn comes.
@@ -82,7 +91,8 @@ func (h *postponedHeap) Push(m any)   { *h = append(*h, m.(postponedMessage)) }
 
 func (h postponedHeap) Less(i, j int) bool {
 	a, b := &h[i], &h[j]
-	return cmp.Or(cmp.Compare(a.group(), b.group()), cmp.Compare(a.rank, b.rank), cmp.Compare(a.triedAt, b.triedAt), cmp.Compare(a.id, b.id)) < 0
+	return cmp.Or(cmp.Compare(a.group(), b.group()), cmp.Compare(a.rank, b.rank), cmp.Compare(a.triedAt, b.triedAt),
+		cmp.Compare(a.turn, b.turn), cmp.Compare(a.id, b.id)) < 0
 }
 
 func (h *postponedHeap) Pop() any {
@@ -173,12 +183,13 @@ func (o *mailOrder) invalidate() {
 	o.epoch++
 }
 
-// isNext reports whether no other mail must go before an untried message.
+// isNext reports whether no other mail must go before an untried message, except that of popYielding.
 func (o *mailOrder) isNext(m *spool.Message, to []spool.Recipient) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	hasUntried := len(o.postponed) > 0 && o.postponed[0].readiness == untried
-	if hasUntried || o.epoch > 0 {
+	o.isReordered = o.isReordered && hasUntried
+	if o.isReordered || o.epoch > 0 {
 		return false
 	}
 	return o.failures == nil || o.rank(&postponedMessage{messageRef: refTo(m, to)}) == 0
@@ -188,7 +199,11 @@ func (o *mailOrder) isNext(m *spool.Message, to []spool.Recipient) bool {
 func (o *mailOrder) push(m postponedMessage) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if len(o.postponed) == maxPostponed {
+	isFull := len(o.postponed) == maxPostponed
+	if m.readiness == untried && (isFull || !m.isYielding) {
+		o.isReordered = true
+	}
+	if isFull {
 		return false
 	}
 	m.rank = o.rank(&m)
@@ -208,12 +223,21 @@ func (o *mailOrder) promote(id mail.ID) {
 	heap.Init(&o.postponed)
 }
 
-// pop removes the first message. It fails if there is none, or if open jobs must settle first, which isUndecided can
-// demand.
-func (o *mailOrder) pop(isUndecided func(*condition) bool) (_ postponedMessage, ok bool) {
+// popYielding removes the first message if it only waits for a turn up to the given one.
+func (o *mailOrder) popYielding(turn int64) (_ postponedMessage, ok bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.open == 0 {
+	if len(o.postponed) == 0 || !o.postponed[0].isYielding || o.postponed[0].turn > turn {
+		return postponedMessage{}, false
+	}
+	return heap.Pop(&o.postponed).(postponedMessage), true
+}
+
+// pop removes the first message. It fails if there is none, or if open jobs must settle first, which mustWait can demand.
+func (o *mailOrder) pop(mustWait func(*postponedMessage) bool) (_ postponedMessage, ok bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.open == o.long {
 		o.feederEpoch = o.epoch
 	}
 	for len(o.postponed) > 0 && o.feederEpoch == o.epoch {
@@ -223,7 +247,7 @@ func (o *mailOrder) pop(isUndecided func(*condition) bool) (_ postponedMessage, 
 			heap.Fix(&o.postponed, 0)
 			continue
 		}
-		if o.open > 0 && isUndecided(&first.condition) {
+		if o.open > o.long && mustWait(first) {
 			break
 		}
 		return heap.Pop(&o.postponed).(postponedMessage), true
@@ -257,7 +281,22 @@ func (o *mailOrder) closeJob(j *job) {
 		return
 	}
 	j.isOpen = false
-	if o.open--; o.open == 0 {
+	o.open--
+	if j.isLong {
+		o.long--
+	}
+	if o.open == o.long {
+		signal(o.settled)
+	}
+}
+
+// markLong records that the transfer of j takes so long that other mail does not wait for its result.
+func (o *mailOrder) markLong(j *job) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if j.isOpen && !j.isLong {
+		j.isLong = true
+		o.long++
 		signal(o.settled)
 	}
 }
@@ -268,6 +307,9 @@ func (o *mailOrder) recall(j *job) bool {
 	defer o.mu.Unlock()
 	if !j.isOpen || j.epoch == o.epoch {
 		return false
+	}
+	if j.isLong && o.feederEpoch == o.epoch { // mail that must follow it may have been emitted again
+		o.epoch++
 	}
 	if n := j.transfers.Load(); n > 0 {
 		if o.transfers == nil {

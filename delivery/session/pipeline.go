@@ -36,9 +36,10 @@ type pipeline struct {
 	ctx         context.Context
 	openBody    func(*job) (bodyReader, error)
 	signer      jobSigner
-	drained     <-chan struct{} // closed when the feeder first reaches the end of the queue
-	admit       func(*job) bool // see worker.admit
-	onTaken     func(*job)      // called for each job received from the feeder
+	drained     <-chan struct{}            // closed when the feeder first reaches the end of the queue
+	admit       func(*job) bool            // see worker.admit
+	take        func() (j *job, more bool) // see workerPool.take
+	wake        <-chan struct{}            // signals that take may have a job
 	// onAnswered records the results of an answered job and leaves the recipients to resend in job.to. It is called
 	// from both goroutines.
 	onAnswered  func(*job)
@@ -58,27 +59,30 @@ type pipeline struct {
 	mu      sync.Mutex // guards the following fields and the replies of jobs in flight
 	tracker *jobTracker
 	win     window
+	pace    pacing
 	err     error       // why the connection was lost
 	awaited func() bool // the condition on which the writer is blocked in await, or nil
 
-	started     int // transactions; only the writer uses it
-	awaitsQuit  bool
+	started     int  // transactions; only the writer uses it
+	limitsDepth bool // other connections could take the mail; see pacing
+	awaitsQuit  func() bool
 	onBytesSent func(n int64)
 	isStopping  func() bool
 }
 
-// push sends the jobs in the tracker and then those from in, until in is closed and all are answered. It closes the
-// connection before returning. Unanswered jobs stay in the tracker. The error is nil if the connection ended
+// push sends the jobs in the tracker and then those from take, until there are no more and all are answered. It closes
+// the connection before returning. Unanswered jobs stay in the tracker. The error is nil if the connection ended
 // normally.
-func (p *pipeline) push(in <-chan *job) (err error) {
+func (p *pipeline) push() (err error) {
 	p.changed = make(chan struct{}, 1)
 	p.readerDone = make(chan struct{})
 	p.win = newWindow(int64(p.c.cfg.WindowBytes))
+	p.pace.roundTrip = p.c.RoundTrip
 	p.c.Watchdog.SetTimeout(p.c.cfg.CommandTimeout)
 	go p.readLoop()
 	var j *job
 	for err == nil {
-		if j, err = p.nextJob(in); j == nil || err != nil {
+		if j, err = p.nextJob(); j == nil || err != nil {
 			break
 		}
 		err = p.send(j)
@@ -197,15 +201,15 @@ func (p *pipeline) isIdle() bool { return len(p.tracker.expected) == 0 }
 
 // nextJob waits for the next job to send, and sends probes and resynchronizes as needed. It returns nil when this
 // connection has no more jobs to send and none is in flight.
-func (p *pipeline) nextJob(in <-chan *job) (*job, error) {
-	for {
+func (p *pipeline) nextJob() (*job, error) {
+	for more := true; ; {
 		p.mu.Lock()
 		err, needResync, full := p.err, p.tracker.needResync, p.isFull()
 		var j *job
 		isSpent := p.c.isSpent.Load()
 		stop := isSpent || p.isStopping()
 		if stop {
-			in = nil // do not start jobs that were read ahead
+			more = false // do not start jobs that were read ahead
 		}
 		if err == nil && !needResync && !full && !stop {
 			j = p.tracker.first(jobWaiting)
@@ -216,11 +220,11 @@ func (p *pipeline) nextJob(in <-chan *job) (*job, error) {
 			deferLimit = 1
 		}
 		atDeferLimit := p.tracker.count[jobDeferred] >= deferLimit
-		inputDone := in == nil || atDeferLimit || isClosed(p.drained) // check before reading in, so that no emitted job is missed
+		inputDone := !more || atDeferLimit || isClosed(p.drained) // check before taking, so that no emitted job is missed
 		finished := len(p.tracker.jobs) == 0 || allDeferred && inputDone || stop && p.tracker.count[jobInFlight] == 0
 		p.mu.Unlock()
 		if err == nil && p.ctx.Err() == nil && !isSpent { // a halted session still sends its probes
-			if to := p.nextProbe(finished && inputDone && len(in) == 0); to != "" {
+			if to := p.nextProbe(finished && inputDone); to != "" {
 				if err := p.probe(to); err != nil {
 					return nil, err
 				}
@@ -235,37 +239,31 @@ func (p *pipeline) nextJob(in <-chan *job) (*job, error) {
 				return nil, err
 			}
 			continue
-		case in == nil && finished:
+		case !more && finished:
 			return nil, nil
 		}
-		source, drained := in, p.drained
-		if full || atDeferLimit {
-			source = nil
-		}
-		if inputDone {
-			drained = nil
-		}
-		select {
-		case j, ok := <-source: // a job that is ready can share a TCP segment, so do not flush yet
-			if ok {
+		var wake <-chan struct{}
+		if more && !full && !atDeferLimit { // a job that is ready can share a TCP segment, so do not flush yet
+			if j, more = p.take(); j != nil {
 				return p.addJob(j), nil
 			}
-			in = nil
-			continue
-		default:
-			if allDeferred && inputDone {
-				return nil, nil
+			if !more {
+				continue
 			}
+			wake = p.wake
+		}
+		if allDeferred && inputDone {
+			return nil, nil
 		}
 		if err := p.c.W.Flush(); err != nil {
 			return nil, p.c.wrapError(err)
 		}
+		drained := p.drained
+		if inputDone {
+			drained = nil
+		}
 		select {
-		case j, ok := <-source:
-			if ok {
-				return p.addJob(j), nil
-			}
-			in = nil
+		case <-wake:
 		case <-drained:
 		case <-p.changed:
 		case <-p.ctx.Done():
@@ -283,12 +281,11 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// addJob adds a job from the feeder to the tracker and returns it.
+// addJob adds a job from the pool to the tracker and returns it.
 func (p *pipeline) addJob(j *job) *job {
 	p.mu.Lock()
 	p.tracker.add(j)
 	p.mu.Unlock()
-	p.onTaken(j)
 	return j
 }
 
@@ -313,7 +310,8 @@ func (p *pipeline) removeJob(j *job) {
 
 func (p *pipeline) isFull() bool {
 	n := p.tracker.count[jobInFlight]
-	return n >= p.c.maxInFlight() || p.win.isFull(n, p.tracker.inFlightBytes)
+	isDeep := p.limitsDepth && n >= p.pace.depth()
+	return isDeep || n >= p.c.maxInFlight() || p.win.isFull(n, p.tracker.inFlightBytes)
 }
 
 // resync waits for all outstanding replies and then resets the server's transaction state with RSET.
@@ -337,7 +335,7 @@ func (p *pipeline) quit() {
 	hasJobs := len(p.tracker.jobs) > 0
 	p.mu.Unlock()
 	p.c.WriteCommand("QUIT")
-	if !p.awaitsQuit && !hasJobs && !p.c.isSpent.Load() {
+	if !hasJobs && !p.c.isSpent.Load() && !p.awaitsQuit() {
 		p.c.W.Flush() // an error does not matter: the connection is closed next
 		return
 	}

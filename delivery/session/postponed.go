@@ -71,7 +71,7 @@ func (a *attempt) conditionFor(m *spool.Message, r *spool.Recipient) condition {
 }
 
 // postpone adds m to the order, for those of the recipients to whom the attempt may send it.
-func (f *feeder) postpone(m *spool.Message, to []spool.Recipient) {
+func (f *feeder) postpone(m *spool.Message, to []spool.Recipient, at placement) {
 	a := f.a
 	groups := map[condition][]spool.Recipient{}
 	for _, r := range to {
@@ -86,7 +86,7 @@ func (f *feeder) postpone(m *spool.Message, to []spool.Recipient) {
 	}
 	for c, group := range groups {
 		slices.SortStableFunc(group, func(a, b spool.Recipient) int { return cmp.Compare(a.Deferral.At, b.Deferral.At) })
-		p := postponedMessage{messageRef: refTo(m, group), condition: c, triedAt: group[0].Deferral.At}
+		p := postponedMessage{messageRef: refTo(m, group), condition: c, placement: at, triedAt: group[0].Deferral.At}
 		isRepaired := a.rules.mayBeRepaired(&group[0]) || a.rules.isExempt(m, &group[0].Deferral)
 		if c.isRejected && isRepaired { // it then goes in order of arrival
 			p.triedAt = 0
@@ -107,9 +107,39 @@ func (f *feeder) takeBack(j *job) bool {
 		return false
 	}
 	if !f.a.recordHeldRefusal(j) {
-		f.postpone(&j.msg, j.to)
+		f.postpone(&j.msg, j.to, placement{turn: j.turn})
 	}
 	return true
+}
+
+// invalidateJobs makes the emitted jobs stale, and takes back those that no worker has.
+func (f *feeder) invalidateJobs() {
+	f.order.invalidate()
+	var kept []*job
+	for _, j := range f.pool.takeAll() {
+		if f.takeBack(j) {
+			f.releaseReadAhead(j)
+			f.jobDone(j)
+		} else {
+			kept = append(kept, j)
+		}
+	}
+	f.pool.putBack(kept)
+}
+
+// emitYielding emits the mail that has let smaller mail pass, up to the given turn. It returns false if the attempt
+// must end.
+func (f *feeder) emitYielding(turn int64) bool {
+	for {
+		p, ok := f.order.popYielding(turn)
+		if !ok {
+			return true
+		}
+		if !f.offer(p) {
+			f.abandon(&p)
+			return false
+		}
+	}
 }
 
 // emitPostponed emits the postponed messages until there is new mail. It returns false if the attempt must end.
@@ -125,7 +155,10 @@ func (f *feeder) emitPostponed() bool {
 		if f.mustEnd() {
 			return false
 		}
-		p, ok := f.order.pop(f.a.budget.isUndecided)
+		hasEnoughLarge := f.sizes.isEnabled && f.pool.hasEnoughLarge()
+		p, ok := f.order.pop(func(m *postponedMessage) bool {
+			return hasEnoughLarge && m.size >= largeMessage || f.a.budget.isUndecided(&m.condition)
+		})
 		if ok {
 			if !f.offer(p) {
 				f.abandon(&p)
@@ -149,6 +182,7 @@ func (f *feeder) emitPostponed() bool {
 // offer emits a message whose turn has come, if its condition is met. It returns false if the attempt must end.
 func (f *feeder) offer(p postponedMessage) bool {
 	a := f.a
+	f.sizes.begin(p.turn)
 	if p.isRationed {
 		return f.offerAddresses(p)
 	}

@@ -45,9 +45,6 @@ func canProbe(to mail.Address) bool { return to != "" && !to.NeedsUTF8() && !isU
 func (a *attempt) nextProbe(c *conn, last bool) mail.Address {
 	for {
 		c.probe = sentProbe{began: a.failures.Load()}
-		if c.probe.began == 0 {
-			return ""
-		}
 		to := a.policy.serverState.nextProbe(c.server(), last)
 		if to == "" && last {
 			to, c.probe.isSuspect = a.nextOptionalProbe(c)

@@ -75,8 +75,8 @@ func (w *worker) handleConnEnd(c *conn, err error) (reconnect bool) {
 	case errors.As(err, &panicErr):
 		a.handlePanic(panicErr.value)
 		return false
-	case errors.As(err, &bdatErr) && !w.noChunking:
-		w.noChunking = true
+	case errors.As(err, &bdatErr) && c.Ext.Chunking:
+		w.pool.noChunking.Store(true)
 		return true
 	case errors.As(err, &readErr):
 		return w.deferUnreadable(err)
@@ -88,7 +88,9 @@ func (w *worker) handleConnEnd(c *conn, err error) (reconnect bool) {
 	if !isConnLost(err) || isCanceled {
 		return false
 	}
-	w.noChunking = w.noChunking || unconfirmed > 1
+	if unconfirmed > 1 {
+		w.pool.noChunking.Store(true)
+	}
 	reconnect = w.handleConnLost(c, err)
 	if w.tracker.reset(false); w.tracker.allDeferred() {
 		w.failOver(c)
@@ -145,7 +147,7 @@ func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	j := w.tracker.first(jobInFlight)
 	failsOver := completed == 0 && w.canFailOver(c)
 	concernsMessage := false // and not the route
-	if j != nil && isCutOff(j, answered, closeErr != nil) {
+	if j != nil && isCutOff(j, answered, closeErr != nil) && a.blamesCutOff(j) {
 		hangs := c.Watchdog.Fired() && completed == 0 && j.stageReached() < replyclass.EndOfData
 		w.deferCutOff(j, c, reason, closeErr == nil && j.isUnconfirmed(), failsOver)
 		hasBudget := a.schedulesRoutes() || a.queue.IsOutbound()
@@ -184,6 +186,16 @@ func isCutOff(j *job, answered int64, is421 bool) bool {
 		return isCostly && j.hasData && j.numAccepted() > 0
 	}
 	return j.mail.Code != 0 || j.stageReached() == replyclass.EndOfData
+}
+
+// blamesCutOff counts a lost connection, and reports whether j is deferred for it. If a customer's line drops, the small
+// messages on all but the first connection count as not attempted.
+func (a *attempt) blamesCutOff(j *job) bool {
+	if j.isLarge() || a.queue.IsOutbound() {
+		a.cutOffs.Add(1)
+		return true
+	}
+	return a.cutOffs.CompareAndSwap(j.cutOffsBefore, j.cutOffsBefore+1)
 }
 
 // deferCutOff defers a job during which the connection was lost, or holds it for the next server.

@@ -47,10 +47,12 @@ func (rc *refusalCount) recordResults(j *job, results []spool.RecipientResult, c
 	switch acceptanceIn(j, results) {
 	case acceptedMessage:
 		s.Streak = spool.RefusalStreak{}
-		s.Rejected, s.RejectedAtRcpt, s.RejectedSince = 0, 0, 0
-		rc.last, rc.lastRejected = nil, 0
+		rc.last = nil
+		rc.confirmAllBut(j.overlap)
 	case acceptedRecipient:
-		rc.confirmAddresses()
+		if j.overlap == 0 {
+			rc.confirmAddresses()
+		}
 	}
 	latest := 0 // the recipient that got furthest
 	for i := range results {
@@ -77,6 +79,18 @@ func (rc *refusalCount) recordHeldRefusal(j *job) {
 	defer rc.mu.Unlock()
 	if i := slices.IndexFunc(j.refusal.results, isRejection); i >= 0 {
 		rc.countRejection(j, &j.refusal.results[i])
+	}
+}
+
+// confirmAllBut ends the count of rejections, except for the last n. The caller must hold rc.mu.
+func (rc *refusalCount) confirmAllBut(n int) {
+	s := &rc.stored
+	confirmed := max(s.Rejected-n, 0)
+	s.Rejected -= confirmed
+	s.RejectedAtRcpt = max(s.RejectedAtRcpt-confirmed, 0)
+	if s.Rejected == 0 {
+		s.RejectedSince = 0
+		rc.lastRejected = 0
 	}
 }
 

@@ -55,15 +55,21 @@ type remoteLoader struct {
 	needsBodies bool          // false if all mail fails without a connection
 	settleOnce  sync.Once
 
-	prefetchedTo, refillAt mail.ID // the last prefetched message, and the one that triggers more prefetching
+	prefetched [2]prefetchRange // by sizeOrder.classOf, because the classes are emitted at different times
 
-	loadedBytes atomic.Int64  // total size of the jobs in feeder.out that have a remote body
+	loadedBytes atomic.Int64  // total size of the jobs in the pool that have a remote body
 	taken       chan struct{} // signals that loadedBytes has decreased
 
 	// late holds the remote messages since the store failed or became slow. Local mail overtakes them.
 	late           []lateMessage
 	latePrefetched int           // leading entries of late that were prefetched
 	delay          time.Duration // see MaxStoreDelay
+}
+
+// prefetchRange is how far the queue has been prefetched.
+type prefetchRange struct {
+	last     mail.ID
+	refillAt mail.ID // the message that triggers more prefetching
 }
 
 // lateMessage is a message that waits for the object store.
@@ -94,7 +100,7 @@ func (l *remoteLoader) isInUse() bool { return isClosed(l.connWanted) }
 func (l *remoteLoader) emit(m *spool.Message, to []spool.Recipient) bool {
 	if !l.isInUse() {
 		if l.f.a.cause.Properties().Online {
-			l.prefetchQueue(m.ID)
+			l.prefetchQueue(m)
 		}
 		close(l.connWanted)
 		if !l.await(l.connSettled) {
@@ -108,7 +114,7 @@ func (l *remoteLoader) emit(m *spool.Message, to []spool.Recipient) bool {
 		if !l.awaitRoom() {
 			return false
 		}
-		l.prefetchQueue(m.ID)
+		l.prefetchQueue(m)
 		expected, start := normalLoadTime+time.Duration(min(m.Size, maxLoadedBytes))*time.Second/normalLoadRate, time.Now()
 		err := l.load(m.Body, expected+max(0, MaxStoreDelay-l.delay), false)
 		if l.delay += max(0, time.Since(start)-expected); err == nil {
@@ -186,25 +192,32 @@ func (l *remoteLoader) load(id spool.BodyID, timeout time.Duration, yield bool) 
 	}
 }
 
-// prefetchQueue keeps the messages from id on prefetched. It works in batches, so that neighbors in a pack share a
+// prefetchQueue keeps the messages from first on prefetched. It works in batches, so that neighbors in a pack share a
 // request.
-func (l *remoteLoader) prefetchQueue(id mail.ID) {
-	if id < l.refillAt {
+func (l *remoteLoader) prefetchQueue(first *spool.Message) {
+	class := l.f.sizes.classOf(first.Size)
+	done := &l.prefetched[class]
+	if first.ID < done.refillAt {
 		return
 	}
 	a := l.f.a
 	var bodies []spool.BodyID
 	count, size := 0, int64(0)
-	for m := range a.deps.State.Messages(a.queue, id-1, new(error)) { // the feeder reports errors when it gets there
+	for m := range a.deps.State.Messages(a.queue, first.ID-1, new(error)) { // the feeder reports errors when it gets there
 		if count < prefetchMessages/2 && size < prefetchBytes/2 {
-			l.refillAt = m.ID + 1
+			done.refillAt = m.ID + 1
 		}
 		fillDeferrals(&m)
 		isDue := slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return a.rules.readiness(&m, &r) <= optional })
-		if m.ID > l.prefetchedTo && m.Hold == nil && isDue {
-			bodies, l.prefetchedTo = append(bodies, m.Body), m.ID
+		if l.f.sizes.classOf(m.Size) == class {
+			size += m.Size
+			if m.ID > done.last && m.Hold == nil && isDue {
+				bodies = append(bodies, m.Body)
+				done.last = m.ID
+			}
 		}
-		if count, size = count+1, size+m.Size; count == prefetchMessages || size >= prefetchBytes {
+		count++
+		if count == prefetchMessages || size >= prefetchBytes {
 			break
 		}
 	}

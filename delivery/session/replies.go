@@ -49,7 +49,9 @@ func (p *pipeline) matchReply(r mail.Reply) (done *job, err error) {
 		p.updateTimeout()
 	}
 	if done != nil {
-		p.win.ack(time.Now(), done.msg.Size)
+		now := time.Now()
+		p.win.ack(now, done.msg.Size)
+		done.took = p.pace.record(done, now)
 	}
 	return done, err
 }

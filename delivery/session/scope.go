@@ -98,7 +98,7 @@ func (sj *scopeJudge) mayResend(j *job, results []spool.RecipientResult, c *conn
 	case sj.a.queue.IsOutbound():
 		return true
 	case stage == replyclass.EndOfData:
-		isPromising := j.msg.Size < largeMessage && c.delivered.Load() > 0
+		isPromising := !j.isLarge() && (c.delivered.Load() > 0 || c.isUntested())
 		isWorthIt := isRejected || isPromising || !sj.a.schedulesRoutes()
 		return isWorthIt && sj.a.rules.mayResend(j)
 	case stage == replyclass.Rcpt && isRejected:

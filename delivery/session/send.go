@@ -49,7 +49,7 @@ func (p *pipeline) sendEnvelope(j *job, expectMore func()) {
 	if needReset {
 		p.tracker.expect(expectRset, nil, 0)
 	}
-	p.tracker.begin(j)
+	p.tracker.begin(j, time.Now())
 	p.tracker.expectEnvelope(j)
 	expectMore()
 	p.mu.Unlock()
@@ -85,6 +85,9 @@ func (p *pipeline) writeBody(j *job, r bodyReader, w interface{ Write([]byte) (i
 	p.c.Trace.RecordData(j.size())
 	j.transfers.Add(1)
 	j.hasData = true
+	p.mu.Lock()
+	j.dataAt = time.Now()
+	p.mu.Unlock()
 	if j.size() == 0 {
 		p.markSent(j)
 		return nil
@@ -190,7 +193,7 @@ func (p *pipeline) sendLockstep(j *job, r bodyReader) error {
 		}
 	}
 	p.mu.Lock()
-	p.tracker.begin(j)
+	p.tracker.begin(j, time.Now())
 	p.mu.Unlock()
 	for i, line := range j.commands(&p.c.Ext) {
 		kind, n := expectRcpt, i-1

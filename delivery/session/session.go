@@ -2,8 +2,8 @@
 // holds the tests that run both together against simulated servers.
 //
 // A Session is created from a Request and returns a Result. It claims the queue, and its routeSet runs an attempt
-// for each route that is due. In an attempt, a feeder reads the messages and turns them into jobs. A worker sends the
-// jobs over one connection at a time. On each connection, a pipeline sends commands as far ahead as the server allows,
+// for each route that is due. In an attempt, a feeder reads the messages and turns them into jobs. A workerPool
+// passes them to as many workers as the route's concurrency allows, each with one connection. On each connection, a pipeline sends commands as far ahead as the server allows,
 // and the jobTracker matches the replies to them. The resultRecorder logs the results, and the resultReporter commits them.
 //
 // The four bounds of doc/design/delivery.md limit what the scopeJudge and the refusalPolicy conclude from a reply's text:

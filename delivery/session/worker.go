@@ -2,7 +2,8 @@ package session
 
 import (
 	"context"
-	"sync"
+	"errors"
+	"slices"
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
@@ -16,31 +17,28 @@ const (
 )
 
 // worker sends a feeder's jobs over one connection at a time. Each job that it takes stays in its tracker until the
-// results are recorded. Jobs that remain when the worker ends are returned to the feeder.
+// results are recorded. Jobs that remain when the worker ends go to the other workers, or else back to the feeder.
 type worker struct {
 	a       *attempt
 	feeder  *feeder
+	pool    *workerPool
+	wake    chan struct{} // signals that the pool may have a job
 	target  smtpclient.Target
 	tracker jobTracker
 	trace   *smtptrace.Session
 
-	policyReply     mail.Reply // defers mail that requires the TLS policy; see relaxTLSPolicy
-	expectedLimit   int64      // see conn.expectedLimit
-	noChunking      bool       // the server rejected BDAT or disconnected with several messages unconfirmed
-	onEstablished   func()     // lets extra workers start, once connected to a proven server
-	establishedOnce sync.Once  // calls onEstablished
+	policyReply mail.Reply // defers mail that requires the TLS policy; see relaxTLSPolicy
+	reconnect   reconnectPolicy
+	failover    failoverState
+	hasLeft     bool // it no longer belongs to the pool
 
-	reconnect    reconnectPolicy
-	failover     failoverState
-	hasConnected bool // at least one connection was established
+	member
 }
 
-// runWorkers delivers all jobs from f. The first worker resolves the target, and extra workers start only after it
-// has connected.
+// runWorkers delivers all jobs from f. The first worker resolves the target, and the pool starts the others.
 func (a *attempt) runWorkers(f *feeder) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	w := &worker{a: a, feeder: f}
+	defer f.pool.wg.Wait()
+	w := f.pool.join()
 	defer w.releaseJobs()
 	if !w.awaitWork() {
 		return
@@ -58,31 +56,8 @@ func (a *attempt) runWorkers(f *feeder) {
 		return
 	}
 	t.NoReport, t.RequireTLS = a.allTLSOptional(), a.plan.requireTLS && t.Outbound
-	w.target = t
-	spawn := func() {
-		wg.Go(func() {
-			defer a.recoverPanic()
-			(&worker{a: a, feeder: f, target: t, onEstablished: func() {}}).runExtra()
-		})
-	}
-	done := make(chan struct{})
-	defer close(done)
-	w.onEstablished = func() {
-		if a.plan.isATRN() {
-			return
-		}
-		if a.queue.IsOutbound() {
-			wg.Go(func() { f.spawnWorkers(a.req.MaxConns-1, spawn, done) })
-			return
-		}
-		if a.claimResult.Messages < 2 {
-			return
-		}
-		for range a.cfg.ConnectionsPerAccount - 1 {
-			spawn()
-		}
-	}
-	w.run(nil)
+	w.target, f.pool.target = t, t
+	w.run()
 }
 
 // connect opens a connection to a server of t, or uses the customer's connection in an ATRN session.
@@ -93,17 +68,14 @@ func (a *attempt) connect(ctx context.Context, t smtpclient.Target) (*conn, *smt
 	return a.connectOrFallBack(ctx, t)
 }
 
-// runExtra runs an extra worker. Unlike the first worker, it connects before taking a job.
-func (w *worker) runExtra() {
+// runFurther runs a further worker. Unlike the first worker, it connects before taking a job.
+func (w *worker) runFurther() {
 	defer w.releaseJobs()
 	w.openTrace()
 	defer w.trace.Close()
-	c, connErr := w.a.connect(smtptrace.NewContext(w.a.control.dialCtx, w.trace), w.target)
-	if connErr != nil {
-		w.trace.Note(connErr.Error())
-		return
+	if w.useConnection() {
+		w.run()
 	}
-	w.run(c)
 }
 
 // releaseJobs empties the tracker when the worker ends. It reports held deferrals, and leaves unanswered recipients
@@ -123,99 +95,140 @@ func (w *worker) releaseJobs() {
 	}
 }
 
-// awaitJob waits until the tracker has a job. It returns false if the feeder has finished or the session is halted.
-func (w *worker) awaitJob() bool {
-	if len(w.tracker.jobs) == 0 {
-		j, ok := <-w.feeder.out
-		return ok && w.take(j)
-	}
-	return !w.a.isHalted()
-}
+// awaitJob waits until the tracker has a job. It returns false if there will be none or the session is halted.
+func (w *worker) awaitJob() bool { return w.await(nil) }
 
 // awaitWork is like awaitJob, but also returns true if the feeder needs a connection before it can emit a job.
 func (w *worker) awaitWork() bool {
-	if len(w.tracker.jobs) > 0 || isClosed(w.feeder.remote.connSettled) {
+	if isClosed(w.feeder.remote.connSettled) {
 		return w.awaitJob()
 	}
-	select {
-	case j, ok := <-w.feeder.out:
-		return ok && w.take(j)
-	case <-w.feeder.remote.connWanted:
-		return !w.a.isHalted()
-	}
+	return w.await(w.feeder.remote.connWanted)
 }
 
-// take adds a job from the feeder to the tracker. It returns false if the session is halted.
-func (w *worker) take(j *job) bool {
-	w.tracker.add(j)
-	w.feeder.releaseReadAhead(j)
+// await is like awaitJob, but also ends when other is ready.
+func (w *worker) await(other <-chan struct{}) bool {
+	for len(w.tracker.jobs) == 0 {
+		j, more := w.take()
+		if j != nil {
+			w.tracker.add(j)
+			break
+		}
+		if !more {
+			return false
+		}
+		select {
+		case <-w.wake:
+		case <-other:
+			return !w.a.isHalted()
+		case <-w.a.control.halted():
+			return false
+		}
+	}
 	return !w.a.isHalted()
 }
 
-// run sends the jobs from the tracker and the feeder over c, or over a new connection if c is nil. It reconnects as
-// needed, for example if the server limits the messages per connection.
-func (w *worker) run(c *conn) {
-	a := w.a
-	for w.awaitWork() {
-		if c == nil && w.returnStaleJobs() {
-			continue
-		}
-		if c == nil {
-			var connErr *smtpclient.ConnectError
-			if a.trackDial(func() { c, connErr = a.connect(smtptrace.NewContext(a.control.dialCtx, w.trace), w.target) }); connErr != nil {
-				if w.failBack() || w.relaxTLSPolicy(connErr) {
-					continue
-				}
-				w.handleConnectError(connErr)
-				return
-			}
-		}
-		w.hasConnected = true
-		a.recordConnection(c)
-		a.startTimeLimit()
-		w.feeder.connected.Store(true)
-		w.feeder.remote.settle(true)
-		if !a.policy.isUnproven(c) {
-			w.establishedOnce.Do(w.onEstablished)
-		}
-		reconnect := w.handleConnEnd(c, w.push(c))
-		if c.isSpent.Load() {
-			w.expectedLimit = c.answered.Load()
-		}
-		c = nil
-		if !reconnect {
+// take is like workerPool.take. The caller must add the job to the tracker.
+func (w *worker) take() (j *job, more bool) {
+	j, more = w.pool.take(w)
+	if j != nil {
+		w.feeder.releaseReadAhead(j)
+	}
+	return j, more
+}
+
+// run sends the jobs from the tracker and the pool. It reconnects as needed, for example if the server limits the
+// messages per connection.
+func (w *worker) run() {
+	for {
+		switch {
+		case len(w.tracker.jobs) == 0 && w.leave(), !w.awaitWork():
+			w.leave()
+			return
+		case w.returnStaleJobs():
+		case !w.useConnection():
 			return
 		}
 	}
-	if c != nil {
-		c.Close()
+}
+
+// useConnection opens a connection and sends jobs until it ends. It reports whether the worker continues.
+func (w *worker) useConnection() bool {
+	a := w.a
+	c, isFurther, connErr := w.dial()
+	if connErr != nil {
+		return w.handleDialError(connErr, isFurther)
 	}
+	a.recordConnection(c)
+	a.startTimeLimit()
+	w.feeder.connected.Store(true)
+	w.feeder.remote.settle(true)
+	if a.sharesSlot && !isFurther {
+		a.deps.ConnSlots.Occupy()
+		defer a.deps.ConnSlots.Release(false)
+	}
+	err := w.push(c)
+	if w.endsUntested(c, err) {
+		return !w.leave()
+	}
+	var closeErr *serverClosingError
+	isOrderly := err == nil || errors.As(err, &closeErr) && c.delivered.Load() > 0
+	w.pool.recordDisconnect(w, !isOrderly)
+	if c.isSpent.Load() {
+		w.pool.expectedLimit.Store(c.answered.Load())
+	}
+	serversTried := w.failover.serversTried
+	reconnect := w.handleConnEnd(c, err)
+	keepsJobs := isOrderly && c.delivered.Load() > 0 || w.failover.serversTried > serversTried
+	if reconnect && keepsJobs {
+		return true
+	}
+	return !w.leave() && reconnect
+}
+
+// leave ends the worker if the pool has others, and reports whether it has.
+func (w *worker) leave() bool {
+	if w.hasLeft {
+		return true
+	}
+	if !w.pool.hasOthers() {
+		return false
+	}
+	for _, j := range slices.Clone(w.tracker.jobs) {
+		if w.reportDeferrals(j) {
+			w.finishJob(j)
+		}
+	}
+	w.hasLeft = w.pool.leave(w)
+	return w.hasLeft
 }
 
 // push sends jobs over c until the connection ends.
 func (w *worker) push(c *conn) error {
 	a := w.a
-	if w.noChunking {
+	if w.pool.noChunking.Load() {
 		c.Ext.Chunking = false
 	}
 	c.WriteFence = a.checkClaim
-	c.expectedLimit = w.expectedLimit
+	c.expectedLimit = w.pool.expectedLimit.Load()
 	c.credit.Store(initialCredit)
 	if a.queue.IsOutbound() {
 		c.credit.Store(int64(a.cfg.WindowMessages))
 	}
 	p := &pipeline{c: c, self: a.client.Self, policyReply: w.policyReply, ctx: a.control.ctx, tracker: &w.tracker,
 		recordLocal: a.results.recordLocal, onBodyError: a.results.recordBodyError, isStopping: a.isHalted,
-		awaitsQuit:   a.queue.IsOutbound() || a.plan.isATRN() || a.cause == spool.CauseNew,
+		awaitsQuit:   w.awaitsQuit,
+		limitsDepth:  a.concurrency.ceiling > 1,
+		take:         w.take,
+		wake:         w.wake,
 		drained:      w.feeder.drained,
 		admit:        func(j *job) bool { return w.admit(j, c) },
 		needsNewConn: func(j *job) bool { return w.needsNewConn(j, c) },
-		onTaken:      w.feeder.releaseReadAhead,
 		onProgress:   a.watchdog.recordProgress,
 		onAnswered:   func(j *job) { w.recordReplies(j, c) },
 		onRemoved:    w.feeder.jobDone,
-		isUnproven:   func() bool { return a.policy.isUnproven(c) },
-		nextProbe:    func(last bool) mail.Address { return a.nextProbe(c, last) },
+		isUnproven:   func() bool { return a.policy.isUnproven(c) || c.isUntested() },
+		nextProbe:    func(last bool) mail.Address { return w.nextProbe(c, last) },
 		onProbeReply: func(j *job) { a.handleProbeReply(c, j) },
 		openBody:     a.openBody,
 		onBytesSent:  func(n int64) { a.deps.Metrics.bytes.Add(float64(n)) }}
@@ -225,7 +238,22 @@ func (w *worker) push(c *conn) error {
 	if c.isFallback {
 		p.recordLocal = func(j *job, results []spool.RecipientResult) { a.recordUnfitForFallback(c, j, results) }
 	}
-	return p.push(w.feeder.out)
+	return p.push()
+}
+
+// awaitsQuit reports whether another connection may follow at once, which the server could count together with this one.
+func (w *worker) awaitsQuit() bool {
+	a := w.a
+	return a.queue.IsOutbound() || a.plan.isATRN() || a.cause == spool.CauseNew || w.pool.hasOthers()
+}
+
+// nextProbe is like attempt.nextProbe, but leaves the probes to one connection.
+func (w *worker) nextProbe(c *conn, last bool) mail.Address {
+	if w.a.failures.Load() == 0 || !w.pool.sendsProbes(w) {
+		return ""
+	}
+	isLast := last && (w.a.isHalted() || !w.pool.hasWaiting())
+	return w.a.nextProbe(c, isLast)
 }
 
 // returnStaleJobs returns the stale jobs to the feeder, so that no connection is opened for them. It reports whether
@@ -260,6 +288,8 @@ func (w *worker) admit(j *job, c *conn) bool {
 	}
 	j.refusal = heldRefusal{}
 	j.began = a.failures.Load()
+	j.beganElsewhere = a.failuresElsewhere(c)
+	j.cutOffsBefore = a.cutOffs.Load()
 	return true
 }
 
@@ -287,7 +317,7 @@ func (a *attempt) recordConnection(c *conn) {
 // destination, its reply is recorded for every job. Otherwise the mail stays queued.
 func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 	a, f := w.a, w.feeder
-	mayExist := w.hasConnected || a.needsSecondLookup(connErr)
+	mayExist := f.connected.Load() || a.needsSecondLookup(connErr)
 	final := connErr.AppliesToAll && !mayExist
 	if a.isHalted() && !final { // halting the session canceled the attempt
 		return

@@ -18,23 +18,20 @@ func (w *worker) recordReplies(j *job, c *conn) {
 		return
 	}
 	rawResults := decided.results(c.Ext.DSN)
-	isAtLimit := len(rest) == 0 && w.a.scopes.isConnectionScope(decided, rawResults, c)
-	if isAtLimit {
-		isFirst := !c.isSpent.Swap(true)
-		if w.a.scopes.mayResend(decided, rawResults, c) {
-			j.wasResent = isFirst
-			w.holdRefusal(j, decided, rawResults, c)
-			return
-		}
+	isAtLimit := len(rest) == 0 && w.mayBeConnFault(decided, rawResults, c)
+	if isAtLimit && w.keepForOtherConn(j, decided, rawResults, c) {
+		return
 	}
+	decided.overlap = int(w.a.failuresElsewhere(c) - j.beganElsewhere)
 	w.countResults(decided, rawResults, c, w.a.scopes.judge(decided, rawResults, c))
 	c.credit.Add(creditStep)
-	if slices.ContainsFunc(rawResults, isSent) {
+	isDelivered := slices.ContainsFunc(rawResults, isSent)
+	if isDelivered {
 		c.delivered.Add(1)
 	} else if rawResults[0].Deferral.Scope != spool.ScopeNone {
 		c.credit.Store(0)
 	}
-	needs := evidence{conn: c, number: w.a.failures.Load(), isDoubted: isAtLimit}
+	needs := evidence{conn: c, number: w.a.failures.Load(), isDoubted: isAtLimit, needsSameConn: c.isUntested()}
 	results, recipients := w.a.policy.apply(decided, rawResults, needs, w.canFailOver(c))
 	j.to, j.source = rest, c.Local
 	j.clearDeferrals(results)
@@ -50,9 +47,32 @@ func (w *worker) recordReplies(j *job, c *conn) {
 		w.a.results.record(j, results, c.Host)
 	}
 	w.a.resolvePending(false)
-	if !w.a.policy.isUnproven(c) {
-		w.establishedOnce.Do(w.onEstablished)
+	if isDelivered {
+		w.pool.recordDelivery(w, j, c)
 	}
+}
+
+// mayBeConnFault reports whether another connection might deliver a job that c has not.
+func (w *worker) mayBeConnFault(j *job, results []spool.RecipientResult, c *conn) bool {
+	if c.isUntested() {
+		return mayBeRefusedConn(j, results, c)
+	}
+	return w.a.scopes.isConnectionScope(j, results, c)
+}
+
+// keepForOtherConn ends c after mayBeConnFault, and reports whether the refused job j is sent again.
+func (w *worker) keepForOtherConn(j, decided *job, results []spool.RecipientResult, c *conn) bool {
+	isFirst := !c.isSpent.Swap(true)
+	if !w.a.scopes.mayResend(decided, results, c) {
+		return false
+	}
+	j.wasResent = isFirst
+	if c.isUntested() {
+		w.pool.doubt(j, c)
+	} else {
+		w.holdRefusal(j, decided, results, c)
+	}
+	return true
 }
 
 // holdRefusal keeps the results of a job that is to be sent again, so that they count if that does not happen.
@@ -97,8 +117,13 @@ func (w *worker) countResults(j *job, results []spool.RecipientResult, c *conn, 
 	if len(failed) == 0 {
 		return
 	}
+	c.failures.Add(1)
 	hadItsTurn := a.failures.Add(1)-1 == j.began // otherwise it was sent before the order could react to the last failure
 	f.isDeferral = f.isDeferral && hadItsTurn
+	mayBeOverload := f.isCutOff || f.isDeferral && results[0].Deferral.Scope == spool.ScopeRoute
+	if hadItsTurn && mayBeOverload {
+		w.pool.halve()
+	}
 	isRetry := wasTried(j.to[0])
 	f.isDeferredAgain = isRetry && !isRejected
 	inARow := 0
@@ -113,6 +138,6 @@ func (w *worker) countResults(j *job, results []spool.RecipientResult, c *conn, 
 	}
 	movesAccount := w.feeder.order.blame(&j.msg, failed, afterData)
 	if a.queue.IsAccount() || f.isCutOff || movesAccount { // outbound connections do not wait for each other at every refusal
-		w.feeder.order.invalidate()
+		w.feeder.invalidateJobs()
 	}
 }

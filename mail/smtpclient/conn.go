@@ -89,7 +89,8 @@ type Conn struct {
 	LastServer bool   // the target has no further server to try
 	TLS        string // TLS version and cipher suite, or "none" and the reason
 
-	MaxMessages int // see Target.MaxMessages; the caller enforces it
+	MaxMessages int           // see Target.MaxMessages; the caller enforces it
+	RoundTrip   time.Duration // the shortest time that Command has taken
 
 	heloName   string // the name sent in EHLO
 	SkipPolicy bool   // the domain's TLS policy was not consulted (Target.SkipPolicy)
@@ -280,9 +281,14 @@ func (c *Conn) Command(command string) (Response, error) {
 		// after it.
 		return Response{}, &ProtocolError{"the server sent data with no command pending"}
 	}
+	start := time.Now()
 	c.WriteCommand(command)
 	if err := c.W.Flush(); err != nil {
 		return Response{}, c.DescribeError(err)
 	}
-	return c.ReadResponse()
+	resp, err := c.ReadResponse()
+	if took := time.Since(start); c.RoundTrip == 0 || took < c.RoundTrip {
+		c.RoundTrip = took
+	}
+	return resp, err
 }

@@ -92,6 +92,7 @@ type Target struct {
 	Fallback *Target // for the caller to try if Connect fails; may be nil
 
 	Exclude []netip.AddrPort // servers to skip because they were already tried
+	Only    netip.AddrPort   // if valid, all other servers are skipped
 }
 
 // RouteTarget returns the Target for a route.
@@ -171,7 +172,8 @@ func (c *Client) tryHosts(ctx context.Context, t Target, try func(h server, dest
 			if tried++; tried > MaxAddrs {
 				return nil, last
 			}
-			if slices.Contains(t.Exclude, dest) {
+			isOther := t.Only.IsValid() && dest != t.Only
+			if isOther || slices.Contains(t.Exclude, dest) {
 				last = moreSevere(last, &ConnectError{Remote: dest.String(), Err: errExcluded})
 				continue
 			}

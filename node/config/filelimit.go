@@ -29,20 +29,19 @@ func FitFileLimit(c Config, limit uint64) (_ Config, storeFiles int, warning str
 	files := int(min(limit, 1<<20))
 	storeFiles = min(max(files/4, minStoreFiles), maxStoreFiles)
 	available := files - storeFiles - reservedFiles
-	connsPerAccount := max(c.Delivery.ConnectionsPerAccount, 1)
 	// This reduction needs no warning: deliveries that wait for a remote server then wait without a socket.
 	c.Delivery.MaxConnecting = min(c.Delivery.MaxConnecting, available/8)
 	available -= c.Delivery.MaxConnecting
 	// Mailbox clients get what the other services leave, but at least one eighth. Each connection counts twice,
 	// because the client may upload a message.
-	needed := c.SMTPD.MaxConnections*filesPerSession + c.Delivery.Sessions*connsPerAccount + 2*c.API.MaxConnections
+	needed := c.SMTPD.MaxConnections*filesPerSession + c.Delivery.Sessions + 2*c.API.MaxConnections
 	c.Mailbox.MaxConnections = min(c.Mailbox.MaxConnections, max((available-needed)/2, available/8/2, 1))
 	available -= 2 * c.Mailbox.MaxConnections
 	if needed <= available {
 		return c, storeFiles, "", nil
 	}
 	c.SMTPD.MaxConnections = min(c.SMTPD.MaxConnections, max(available/2/filesPerSession, 1))
-	c.Delivery.Sessions = min(c.Delivery.Sessions, max(available/4/connsPerAccount, 1))
+	c.Delivery.Sessions = min(c.Delivery.Sessions, max(available/4, 1))
 	c.API.MaxConnections = min(c.API.MaxConnections, max(available/4/2, 1))
 	return c, storeFiles, fmt.Sprintf("reduced smtpd.max_connections to %d, delivery.sessions to %d and api.max_connections to %d", c.SMTPD.MaxConnections, c.Delivery.Sessions, c.API.MaxConnections), nil
 }

@@ -47,6 +47,7 @@ func (q queue) exportQueue(x *Exporter, rec *Record) error {
 		stored.WorksOffline = false
 		stored.FastRetryAt = 0
 		stored.Refusals = spool.Refusals{}
+		stored.Concurrency = spool.Concurrency{}
 		if split.IsSplit() {
 			stored.Failing = false
 			stored.Failures = 0

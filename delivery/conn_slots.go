@@ -1,0 +1,158 @@
+package delivery
+
+import (
+	"net/netip"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/time/rate"
+
+	"bsmtpd/spool"
+)
+
+// reservedShare is the fraction of a limit, and at least one slot, that further connections leave to new sessions.
+const reservedShare = 16
+
+// connSlots counts this node's connections toward Config.Sessions and Config.SessionsPerNetwork. A session's first
+// connection has the slot that the plan has given it. Further ones get only slots that no session needs. When sessions
+// start in the reserve, further connections close to restore it.
+type connSlots struct {
+	dialing   *dialWaiters
+	bandwidth *rate.Limiter
+	onChange  func()      // notifies the scheduler of takeChanges
+	isPaced   atomic.Bool // the pacer delays sessions
+
+	mu                sync.Mutex // guards what follows, and the counters of sessionSlots
+	limit, perNetwork int
+	used              int // excluding those that are being yielded
+	allFurther        int
+	byNetwork         map[netip.Prefix]int
+	changes           map[spool.QueueName]int
+}
+
+// sessionSlots implements session.ConnSlots for one session.
+type sessionSlots struct {
+	*connSlots
+	queue   spool.QueueName
+	network netip.Prefix // invalid if it is unknown
+	further int
+	counted int // its share of used
+}
+
+func (c *connSlots) setLimits(cfg *Config) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.limit, c.perNetwork = cfg.Sessions, cfg.SessionsPerNetwork
+}
+
+// takeChanges returns the number of further connections of each queue for which it has changed.
+func (c *connSlots) takeChanges() map[spool.QueueName]int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	changes := c.changes
+	c.changes = nil
+	return changes
+}
+
+// begin counts the session's first connection.
+func (s *sessionSlots) begin() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.use(1)
+}
+
+// end returns all slots of the session, which has more than one left only after a panic.
+func (s *sessionSlots) end() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.use(-s.counted)
+	s.allFurther -= s.further
+}
+
+// furtherConns returns the number of further connections of all sessions.
+func (c *connSlots) furtherConns() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.allFurther
+}
+
+// use changes the number of used slots. The caller must hold s.mu.
+func (s *sessionSlots) use(delta int) {
+	s.used += delta
+	s.counted += delta
+	if !s.network.IsValid() {
+		return
+	}
+	if s.byNetwork == nil {
+		s.byNetwork = map[netip.Prefix]int{}
+	}
+	s.byNetwork[s.network] += delta
+	if s.byNetwork[s.network] == 0 {
+		delete(s.byNetwork, s.network)
+	}
+}
+
+// addFurther changes the number of further connections that the plan counts. The caller must hold s.mu.
+func (s *sessionSlots) addFurther(delta int) {
+	s.further += delta
+	s.allFurther += delta
+	if s.changes == nil {
+		s.changes = map[spool.QueueName]int{}
+	}
+	s.changes[s.queue] = s.further
+	s.onChange()
+}
+
+// spare returns how many slots further connections may still take, which is negative if they have too many. The caller
+// must hold s.mu.
+func (s *sessionSlots) spare() int {
+	withoutReserve := func(limit int) int { return limit - max(1, limit/reservedShare) }
+	released, _ := s.dialing.releasedSlots()
+	spare := withoutReserve(s.limit) + released - s.used
+	if s.perNetwork > 0 && s.network.IsValid() {
+		spare = min(spare, withoutReserve(s.perNetwork)-s.byNetwork[s.network])
+	}
+	return spare
+}
+
+// Acquire implements session.ConnSlots. At the bandwidth limit, a further connection would only slow other queues down.
+func (s *sessionSlots) Acquire() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	lacksBandwidth := s.bandwidth.Limit() != rate.Inf && s.bandwidth.Tokens() < 0
+	if lacksBandwidth || s.isPaced.Load() || s.spare() <= 0 {
+		return false
+	}
+	s.use(1)
+	s.addFurther(1)
+	return true
+}
+
+// Occupy implements session.ConnSlots.
+func (s *sessionSlots) Occupy() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.use(1)
+	s.addFurther(1)
+}
+
+// Yield implements session.ConnSlots.
+func (s *sessionSlots) Yield() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.spare() >= 0 {
+		return false
+	}
+	s.use(-1)
+	return true
+}
+
+// Release implements session.ConnSlots.
+func (s *sessionSlots) Release(wasYielded bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !wasYielded {
+		s.use(-1)
+	}
+	s.addFurther(-1)
+}

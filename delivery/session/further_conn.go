@@ -1,0 +1,109 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/mail/smtptrace"
+	"bsmtpd/spool"
+)
+
+// A further connection is one that a route opens while it has another. A server may refuse it at any stage and with
+// any reply, which counts against neither the route nor a message. It is untested until it has delivered a message.
+
+// isUntested reports whether c is a further connection to a customer's server that has delivered nothing. c may be nil.
+func (c *conn) isUntested() bool { return c != nil && c.needsTest && c.delivered.Load() == 0 }
+
+// dial opens the worker's next connection. A further one goes to the same server of a customer as the first, because
+// its refusal is no reason to use another address or the fallback route.
+func (w *worker) dial() (c *conn, isFurther bool, connErr *smtpclient.ConnectError) {
+	a, start := w.a, time.Now()
+	isFurther, g := w.pool.beginDial()
+	ctx, t := a.control.dialCtx, w.target
+	isPinned := isFurther && a.queue.IsAccount() && len(t.Exclude) == 0
+	if isPinned {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(w.pool.dialCtx, dialTimeout+3*g.setup)
+		defer cancel()
+		t.Only, t.Fallback = g.server, nil
+	}
+	connect := func() { c, connErr = a.connect(smtptrace.NewContext(ctx, w.trace), t) }
+	if isFurther {
+		connect()
+	} else {
+		a.trackDial(connect)
+	}
+	if connErr == nil {
+		c.isFurther, c.needsTest = isFurther, isPinned
+		w.pool.recordConnection(w, c, time.Since(start))
+	}
+	return c, isFurther, connErr
+}
+
+// handleDialError handles a connection that could not be opened, and reports whether the worker continues.
+func (w *worker) handleDialError(connErr *smtpclient.ConnectError, isFurther bool) bool {
+	hadFailedOver := len(w.target.Exclude) > 0
+	switch {
+	case w.failBack():
+		return true
+	case !isFurther:
+		if w.relaxTLSPolicy(connErr) {
+			return true
+		}
+		w.handleConnectError(connErr)
+		return false
+	case !hadFailedOver:
+		w.pool.recordRefusal()
+	}
+	w.trace.Note("further connection not used: " + connErr.Error())
+	return !w.leave() // without other connections, the next one shows whether the server works
+}
+
+// mayBeRefusedConn reports whether a job may have failed only because its connection is a further one. A reply that
+// names another reason is believed once.
+func mayBeRefusedConn(j *job, results []spool.RecipientResult, c *conn) bool {
+	if !c.isUntested() || j.wasDoubted {
+		return false
+	}
+	for i, r := range results {
+		switch topic := replyclass.Classify(j.stage(i), r.Reply).Topic; {
+		case r.Status == spool.Sent:
+			return false
+		case c.answered.Load() > 0:
+		case topic == replyclass.FullMailbox, topic == replyclass.Greylisting, topic == replyclass.OneMessage:
+			return false
+		case replyclass.IsUnknownUser(r.Reply):
+			return false
+		}
+	}
+	return true
+}
+
+// endsUntested handles the end of an untested connection. It returns false if handleConnEnd must do so, because the
+// connection has ended normally or a message may be to blame.
+func (w *worker) endsUntested(c *conn, err error) bool {
+	if !c.isUntested() || w.a.isHalted() {
+		return false
+	}
+	j := w.tracker.first(jobInFlight)
+	isLostEarly := isConnLost(err) && !errors.As(err, new(*panicError)) && (j == nil || !j.hasData && !j.wasDoubted)
+	switch {
+	case c.isDoubted.Load() && j == nil:
+	case isLostEarly && j != nil:
+		w.pool.doubt(j, c)
+	case isLostEarly:
+		w.pool.recordRefusal()
+	default:
+		if err != nil || c.isSpent.Load() {
+			w.pool.dropUntested()
+		}
+		return false
+	}
+	w.trace.Note("further connection not used, because the server may have refused it")
+	w.pool.recordDisconnect(w, false)
+	w.tracker.reset(false)
+	return true
+}
