@@ -190,7 +190,7 @@ func suspendDelivery(req *web.Request) error {
 func confirmResume(req *web.Request, formErr error) error {
 	scope := req.HTTP.FormValue("scope")
 	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Resume delivery to " + scope + "?", Action: "/rules/resume", Back: "/rules", Hidden: [][2]string{{"scope", scope}},
-		Effects: []string{"Queued mail is delivered, oldest first."}, Undo: "Suspend delivery again.", Label: "Resume delivery"}, formErr)
+		Effects: []string{"Queued mail is delivered."}, Undo: "Suspend delivery again.", Label: "Resume delivery"}, formErr)
 }
 
 func showResume(req *web.Request) error { return confirmResume(req, nil) }
