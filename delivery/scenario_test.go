@@ -116,6 +116,7 @@ func (r *backlogRoute) serve(s *scenario.Scenario) {
 // collect completes r.Run from the server and the spool.
 func (r *backlogRoute) collect(start time.Time) {
 	r.Log, _ = r.server.Log()
+	r.Conns = r.server.Connections()
 	for _, dsn := range r.f.pendingDSNs() {
 		for _, to := range dsn.To {
 			if string(to.Address.Domain()) == r.domain {

@@ -94,10 +94,8 @@ func (a *attempt) connectionLimit() int {
 	if a.queue.IsOutbound() {
 		limit = a.req.MaxConns
 	}
-	for _, ofRoute := range []uint8{a.plan.route.MaxConnections, a.plan.hop.Route.MaxConnections} {
-		if ofRoute > 0 {
-			limit = min(limit, int(ofRoute))
-		}
+	if ofRoute := int(a.plan.route.MaxConnections); ofRoute > 0 {
+		limit = min(limit, ofRoute)
 	}
 	return max(limit, 1)
 }
@@ -121,7 +119,7 @@ func (a *attempt) initConcurrency() {
 func (a *attempt) hasWorked() bool {
 	s := &a.state
 	hasFailed := s.Failing || s.HasProblem || s.Refusals.Streak != spool.RefusalStreak{} || a.failures.Load() > 0
-	return !hasFailed && s.LastSuccess > a.plan.routeChangedAt()
+	return !hasFailed && s.LastSuccess > max(a.plan.routeChangedAt(), 0)
 }
 
 // failuresElsewhere returns the number of failures on other connections than c.

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"math"
 	"time"
 
 	"bsmtpd/mail"
@@ -15,41 +16,11 @@ const (
 	roundMessages = 4
 	minRoundTime  = 500 * time.Millisecond
 
-	minGain      = 1.15             // the least ratio of two rates that counts as an increase
-	maxLoss      = 0.7              // the ratio below which it counts as a decrease, although a round omits unfinished transfers
 	linearShare  = 0.7              // of the ideal gain, which ends a trial early
-	maxIdleTrial = 32               // rounds between two trials
+	lineMargin   = 1.3              // by which the connections may exceed the estimated capacity of the line
+	maxIdleTrial = 64               // rounds between two trials
 	downInterval = 10 * time.Second // between two trials of fewer connections
 )
-
-// throughput is the mail that was delivered in some time.
-type throughput struct {
-	messages int
-	bytes    int64
-	elapsed  time.Duration
-}
-
-func (t *throughput) add(size int64, elapsed time.Duration) {
-	t.messages++
-	t.bytes += size
-	t.elapsed += elapsed
-}
-
-// gainOver returns the ratios of t's rates to those of base.
-func (t throughput) gainOver(base throughput) (messages, bytes float64) {
-	speed := float64(max(base.elapsed, 1)) / float64(max(t.elapsed, 1))
-	return speed * float64(t.messages) / float64(base.messages), speed * float64(t.bytes) / float64(max(base.bytes, 1))
-}
-
-// exceeds reports whether t shows that a bottleneck did not limit base. Whatever the sizes of the messages, a full line
-// keeps the rate of bytes constant, and a busy server that of messages.
-func (t throughput) exceeds(base throughput) bool {
-	messages, bytes := t.gainOver(base)
-	if messages >= minGain {
-		return bytes >= minGain || bytes < maxLoss
-	}
-	return bytes >= minGain && messages < maxLoss
-}
 
 // concurrency finds the number of connections for a route. A trial changes the number for one round. More connections
 // stay if they raise the throughput, and fewer if they do not lower it. A concurrency does no I/O or locking.
@@ -62,6 +33,7 @@ type concurrency struct {
 	refusedAt    mail.Time // when it did so
 
 	base, round  throughput // with proven, and with limit
+	undisturbed  throughput // see gain
 	lastDelivery time.Time  // zero if the connections have lacked work since
 	idleRounds   int        // until the next trial
 	backoff      int        // idleRounds after the next trial that fails
@@ -115,7 +87,7 @@ func (c *concurrency) refuse(n int, now mail.Time) {
 
 func (c *concurrency) postponeTrial() {
 	c.idleRounds = c.backoff
-	c.backoff = min(2*c.backoff, maxIdleTrial)
+	c.backoff = min(4*c.backoff, maxIdleTrial)
 }
 
 // delivery is a message that the server has accepted.
@@ -132,6 +104,7 @@ func (c *concurrency) record(d delivery) {
 	elapsed, isMeasured := d.at.Sub(c.lastDelivery), !c.lastDelivery.IsZero()
 	if d.connections == 1 {
 		elapsed, isMeasured = d.took, true
+		c.undisturbed.add(throughputOf(d, elapsed))
 	}
 	c.lastDelivery = time.Time{}
 	if d.isSaturated {
@@ -140,10 +113,10 @@ func (c *concurrency) record(d delivery) {
 	switch {
 	case !isMeasured:
 	case d.connections == c.limit:
-		c.round.add(d.size, elapsed)
+		c.round.add(throughputOf(d, elapsed))
 		c.judgeRound()
 	case d.connections == c.proven: // the trial has not begun
-		c.base.add(d.size, elapsed)
+		c.base.add(throughputOf(d, elapsed))
 		c.round = throughput{}
 	default:
 		c.round = throughput{}
@@ -152,31 +125,65 @@ func (c *concurrency) record(d delivery) {
 
 func (c *concurrency) judgeRound() {
 	isComplete := c.round.messages >= roundMessages*c.limit && c.round.elapsed >= minRoundTime
-	isFirst := c.limit == 1 && c.proven == 1 && c.backoff == 1 // one message is enough to begin with
+	isFirst := c.limit == 1 && c.backoff == 1 // one message is enough to begin with
 	switch {
-	case c.limit > c.proven && c.scalesLinearly():
-		c.adoptTrial()
-		c.limit = min(3*c.proven, c.most())
-	case !isComplete && !isFirst:
-	case c.limit > c.proven && c.round.exceeds(c.base), c.limit < c.proven && !c.base.exceeds(c.round):
-		c.adoptTrial()
-	case c.limit != c.proven:
-		c.settle(c.proven)
-		c.postponeTrial()
-	default:
+	case c.limit > c.proven:
+		c.judgeMore(isComplete)
+	case c.limit < c.proven && isComplete:
+		c.endTrial(gain(&c.base, &c.round, &c.undisturbed) < minGain)
+	case c.limit == c.proven && (isComplete || isFirst):
 		c.base, c.round = c.round, throughput{}
 		c.beginTrial()
 	}
 }
 
-// scalesLinearly reports whether the connections of a trial hardly slow each other down, which a few messages can show.
-func (c *concurrency) scalesLinearly() bool {
-	messages, bytes := c.round.gainOver(c.base)
-	ideal := float64(c.limit) / float64(c.proven)
-	return c.round.messages >= c.limit && messages >= max(minGain, 1+linearShare*(ideal-1)) && bytes >= minGain*minGain
+// judgeMore judges a trial of more connections. A few messages suffice if they hardly slow each other down.
+func (c *concurrency) judgeMore(isComplete bool) {
+	g := gain(&c.round, &c.base, &c.undisturbed)
+	idealRise := float64(c.limit)/float64(c.proven) - 1
+	isLinear := g >= max(minGain, 1+linearShare*idealRise) && c.round.isAsFastAs(&c.base)
+	fillsLine := c.proven > 1 && c.limit == c.enoughForLine() // the last few add too little to measure
+	switch {
+	case c.round.messages >= c.limit && isLinear:
+		c.undisturbed.add(c.round)
+		c.endTrial(true)
+		c.limit = c.nextLimit(4)
+	case !isComplete:
+	case g >= minGain:
+		c.endTrial(true)
+		if c.proven < c.enoughForLine() {
+			c.limit = c.nextLimit(2)
+		}
+	default:
+		c.endTrial(fillsLine)
+	}
 }
 
-func (c *concurrency) adoptTrial() {
+// enoughForLine estimates how many connections fill the line, from the share of their time that depends on size.
+func (c *concurrency) enoughForLine() int {
+	u := &c.undisturbed
+	cost, _ := u.cost()
+	transfer := cost.perByte * u.size
+	isRefuted := c.base.lineUse(cost) > lineMargin // it is the server that takes time per byte
+	if isRefuted || transfer*float64(c.ceiling) <= u.took*lineMargin {
+		return math.MaxInt
+	}
+	return int(math.Ceil(u.took * lineMargin / transfer))
+}
+
+// nextLimit returns the limit for a trial that multiplies the connections by a factor, or by less near a full line.
+func (c *concurrency) nextLimit(factor int) int {
+	n := min(factor*c.proven, c.most())
+	return min(n, max(c.enoughForLine(), c.proven+(c.proven+1)/2))
+}
+
+// endTrial adopts the number of connections of the trial, or returns to the proven one.
+func (c *concurrency) endTrial(isAdopted bool) {
+	if !isAdopted {
+		c.settle(c.proven)
+		c.postponeTrial()
+		return
+	}
 	c.proven = c.limit
 	c.base, c.round = c.round, throughput{}
 }
@@ -191,6 +198,6 @@ func (c *concurrency) beginTrial() {
 		c.sinceDown = 0
 		c.limit = c.proven * 2 / 3
 	default:
-		c.limit = min(2*c.proven, c.most())
+		c.limit = c.nextLimit(2)
 	}
 }

@@ -65,6 +65,12 @@ type evidence struct {
 	isDoubted     bool // no acceptance in this attempt can confirm it
 }
 
+// needsWitnessOn reports whether a probe over c could supply the evidence.
+func (e *evidence) needsWitnessOn(c *conn) bool {
+	isUsable := e.conn == c || !e.needsSameConn
+	return isUsable && e.witness != "" && !e.isConfirmed
+}
+
 // confirm applies an acceptance on c to the pending rejections. began is attempt.failures at the start of its
 // transaction. The caller must hold serverState.mu.
 func (rp *refusalPolicy) confirm(what acceptance, c *conn, began int64) {

@@ -14,8 +14,13 @@ import (
 // A further connection is one that a route opens while it has another. A server may refuse it at any stage and with
 // any reply, which counts against neither the route nor a message. It is untested until it has delivered a message.
 
+// maxUntestedAnswers is after how many refused messages an untested connection is closed.
+const maxUntestedAnswers = 2
+
 // isUntested reports whether c is a further connection to a customer's server that has delivered nothing. c may be nil.
 func (c *conn) isUntested() bool { return c != nil && c.needsTest && c.delivered.Load() == 0 }
+
+func (c *conn) hasFailedTest() bool { return c.isUntested() && c.answered.Load() >= maxUntestedAnswers }
 
 // dial opens the worker's next connection. A further one goes to the same server of a customer as the first, because
 // its refusal is no reason to use another address or the fallback route.
@@ -63,7 +68,7 @@ func (w *worker) handleDialError(connErr *smtpclient.ConnectError, isFurther boo
 }
 
 // mayBeRefusedConn reports whether a job may have failed only because its connection is a further one. A reply that
-// names another reason is believed once.
+// names another reason is believed, up to maxUntestedAnswers.
 func mayBeRefusedConn(j *job, results []spool.RecipientResult, c *conn) bool {
 	if !c.isUntested() || j.wasDoubted {
 		return false
@@ -72,7 +77,6 @@ func mayBeRefusedConn(j *job, results []spool.RecipientResult, c *conn) bool {
 		switch topic := replyclass.Classify(j.stage(i), r.Reply).Topic; {
 		case r.Status == spool.Sent:
 			return false
-		case c.answered.Load() > 0:
 		case topic == replyclass.FullMailbox, topic == replyclass.Greylisting, topic == replyclass.OneMessage:
 			return false
 		case replyclass.IsUnknownUser(r.Reply):
@@ -97,7 +101,7 @@ func (w *worker) endsUntested(c *conn, err error) bool {
 	case isLostEarly:
 		w.pool.recordRefusal()
 	default:
-		if err != nil || c.isSpent.Load() {
+		if err != nil || c.isSpent.Load() || c.hasFailedTest() {
 			w.pool.dropUntested()
 		}
 		return false

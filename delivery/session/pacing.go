@@ -8,9 +8,10 @@ const pipelineSlack = 100 * time.Millisecond
 // pacing measures how long a connection takes for each message. It keeps the connection from taking mail that another
 // one could deliver sooner. It does no I/O or locking; pipeline.mu guards it.
 type pacing struct {
-	roundTrip time.Duration
-	lastReply time.Time     // the last final one
-	mean      time.Duration // of recent results of record; 0 before the first
+	roundTrip         time.Duration
+	overlapsEnvelopes bool          // the next envelope is sent before a final reply
+	lastReply         time.Time     // the last final one
+	mean              time.Duration // of recent results of record; 0 before the first
 }
 
 // record returns the time that an answered job has added to the connection's work. That excludes the round trips
@@ -21,7 +22,7 @@ func (p *pacing) record(j *job, now time.Time) time.Duration {
 	case j.dataAt.IsZero(): // it was refused before that
 	case j.data.Code == 0 && j.finals == nil: // BDAT
 		start = j.dataAt.Add(p.roundTrip)
-	case p.lastReply.IsZero():
+	case p.lastReply.IsZero() && p.overlapsEnvelopes:
 		start = j.dataAt
 	}
 	took := max(min(now.Sub(start), now.Sub(p.lastReply)), time.Microsecond)

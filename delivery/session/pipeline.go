@@ -77,7 +77,7 @@ func (p *pipeline) push() (err error) {
 	p.changed = make(chan struct{}, 1)
 	p.readerDone = make(chan struct{})
 	p.win = newWindow(int64(p.c.cfg.WindowBytes))
-	p.pace.roundTrip = p.c.RoundTrip
+	p.pace = pacing{roundTrip: p.c.RoundTrip, overlapsEnvelopes: p.c.Ext.Pipelining && !p.c.LMTP}
 	p.c.Watchdog.SetTimeout(p.c.cfg.CommandTimeout)
 	go p.readLoop()
 	var j *job

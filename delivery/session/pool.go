@@ -56,9 +56,10 @@ type growth struct {
 	server netip.AddrPort // of the last first connection
 	setup  time.Duration  // how long that took to open
 
-	isHealthy     bool // the route worked at its last attempt
+	isMainRoute   bool // that was not the fallback
 	hasAccepted   bool // the server has accepted mail, and no connection has been lost since
 	hasFailedOver bool
+	failures      int  // since the last delivery
 	doubts        int  // unfinished jobs with wasDoubted
 	wasRefused    bool // a further connection was refused; see confirmRefusal
 

@@ -48,7 +48,7 @@ func isInLongTransfer(w *worker) bool {
 func (p *workerPool) grow() {
 	a, g := p.f.a, &p.growth
 	isPossible := len(p.workers) < a.concurrency.most() && p.queue.free > 0 && p.count(isConnected) > 0
-	isInDoubt := g.hasFailedOver || g.wasRefused || g.doubts > 0
+	isInDoubt := g.hasFailedOver || g.wasRefused || g.doubts > 0 || g.failures >= faultThreshold
 	if !isPossible || isInDoubt || a.isHalted() {
 		return
 	}
@@ -75,7 +75,7 @@ func (p *workerPool) needsWorker() bool {
 	case p.count(isInLongTransfer) == active && active <= c.limit:
 		isFreeAndSmall := func(j *job) bool { return j.ahead == 0 && !j.isLarge() }
 		if slices.ContainsFunc(p.queue.waiting, isFreeAndSmall) {
-			return g.hasAccepted || g.isHealthy
+			return g.hasAccepted || g.isMainRoute && p.f.a.hasWorked()
 		}
 	}
 	if !g.hasAccepted || len(p.workers) >= c.limit {
@@ -103,7 +103,7 @@ func (p *workerPool) retires(w *worker) bool {
 		allowed++
 	}
 	switch {
-	case p.count(isWorking) > allowed:
+	case p.count(isWorking) > allowed, w.conn.hasFailedTest():
 		w.isRetiring = true
 	case a.deps.ConnSlots.Yield():
 		w.isRetiring = true
@@ -201,7 +201,7 @@ func (p *workerPool) recordConnection(w *worker, c *conn, setup time.Duration) {
 		return
 	}
 	g.hasAccepted = g.hasAccepted && g.server == c.Remote
-	g.isHealthy = !c.isFallback && p.f.a.hasWorked()
+	g.isMainRoute = !c.isFallback
 	g.server, g.setup = c.Remote, setup
 }
 
@@ -210,7 +210,7 @@ func (p *workerPool) recordDisconnect(w *worker, isLost bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if g := &p.growth; isLost {
-		g.hasAccepted, g.isHealthy = false, false
+		g.hasAccepted = false
 		g.wasRefused = false
 	}
 	w.conn = nil
@@ -231,23 +231,30 @@ func (p *workerPool) recordDelivery(w *worker, j *job, c *conn) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	sending := p.countSending(c)
 	w.hasDelivered = true
-	g.hasAccepted = true
+	g.hasAccepted, g.failures = true, 0
 	g.took = movingAverage(g.took, j.took)
 	g.worked += j.took
 	g.wasRefused = g.wasRefused || j.holdsGrowth
 	p.confirmRefusal()
 	isSaturated := p.queue.free > 0 || p.count(func(o *worker) bool { return o.jobs == 0 }) == 0
-	sending := 0
-	for _, o := range p.workers {
-		if o.hasConnected {
-			sending++
-		}
-	}
 	a.concurrency.record(delivery{at: time.Now(), size: j.msg.Size, took: j.took, connections: sending, isSaturated: isSaturated})
 	if p.hasRoom() {
 		signal(p.room)
 	}
+}
+
+// countSending returns the number of connections for a measurement. Without CHUNKING, the first message on each needs
+// further round trips, which would distort it. The caller must hold p.mu.
+func (p *workerPool) countSending(c *conn) (n int) {
+	startsSlowly := !c.Ext.Chunking && p.growth.took < 10*c.RoundTrip
+	for _, w := range p.workers {
+		if w.hasDelivered || w.hasConnected && !startsSlowly {
+			n++
+		}
+	}
+	return max(n, 1)
 }
 
 // recordRefusal records that a further connection could not be used while another was open.
@@ -285,11 +292,14 @@ func (p *workerPool) doubt(j *job, c *conn) {
 	}
 }
 
-// halve lowers the limit after a failure that the load on the server may have caused.
-func (p *workerPool) halve() {
+// recordFailure counts a transaction that has delivered nothing. It halves the limit if the load on the server may be the
+// cause.
+func (p *workerPool) recordFailure(mayBeOverload bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if n := p.count(func(w *worker) bool { return w.hasConnected && w.jobs > 0 }); n > 1 {
+	p.growth.failures++
+	isBusy := func(w *worker) bool { return w.hasConnected && w.jobs > 0 }
+	if mayBeOverload && p.count(isBusy) > 1 {
 		p.f.a.concurrency.lower(p.count(isWorking) / 2)
 	}
 }

@@ -45,7 +45,7 @@ func canProbe(to mail.Address) bool { return to != "" && !to.NeedsUTF8() && !isU
 func (a *attempt) nextProbe(c *conn, last bool) mail.Address {
 	for {
 		c.probe = sentProbe{began: a.failures.Load()}
-		to := a.policy.serverState.nextProbe(c.server(), last)
+		to := a.policy.serverState.nextProbe(c, last)
 		if to == "" && last {
 			to, c.probe.isSuspect = a.nextOptionalProbe(c)
 		}
@@ -64,6 +64,21 @@ func (a *attempt) nextProbe(c *conn, last bool) mail.Address {
 			a.recordProbe(c, to, mail.Reply{})
 		}
 	}
+}
+
+// nextOwnProbe returns the probe that shows whether an untested connection works, if a rejection on it needs that.
+func (a *attempt) nextOwnProbe(c *conn) mail.Address {
+	hasRation := a.addresses.hasExtra(0)
+	st := &a.policy.serverState
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	for _, r := range st.pending {
+		if hasRation && r.conn == c && r.needsWitnessOn(c) {
+			c.probe = sentProbe{began: a.failures.Load(), isExtra: true}
+			return r.witness
+		}
+	}
+	return ""
 }
 
 // nextOptionalProbe returns a probe that decides no bounce. A working recipient prevents a false alert. It also shows
@@ -125,6 +140,8 @@ func (a *attempt) handleProbeReply(c *conn, j *job) {
 		if replyclass.IsUnknownUser(reply) {
 			a.policy.cacheRecipient(to, reply)
 		}
+	case c.isUntested() && !reply.Positive(): // it may concern only the connection
+		a.recordProbe(c, to, mail.Reply{})
 	case j.mail.Positive():
 		a.recordProbe(c, to, reply)
 	default:
@@ -141,7 +158,7 @@ func (a *attempt) recordProbe(c *conn, to mail.Address, reply mail.Reply) {
 	st.mu.Lock()
 	st.recordProbe(probe{c.server(), to}, reply)
 	for _, r := range st.pending {
-		if r.witness == to && r.server == c.server() {
+		if r.witness == to && r.server == c.server() && r.needsWitnessOn(c) {
 			r.witness = ""
 		}
 	}

@@ -252,9 +252,10 @@ func (st *serverState) recordFault(r *refusal, class replyclass.Class, changed m
 	st.faultConfirmed = st.faultConfirmed || rejectsDomain(st.probes[r.probe()])
 }
 
-// nextProbe returns the address to probe at a server now, or "" if there is none. last means that no
+// nextProbe returns the address to probe over c now, or "" if there is none. last means that no
 // more mail is waiting for this connection.
-func (st *serverState) nextProbe(server string, last bool) mail.Address {
+func (st *serverState) nextProbe(c *conn, last bool) mail.Address {
+	server := c.server()
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if !last && len(st.pending) < MaxPendingRefusals {
@@ -266,7 +267,7 @@ func (st *serverState) nextProbe(server string, last bool) mail.Address {
 		}
 	}
 	for _, r := range st.pending {
-		needsWitness := r.server == server && r.witness != "" && !r.isConfirmed
+		needsWitness := r.server == server && r.needsWitnessOn(c)
 		if needsWitness && !st.probes[probe{server, r.witness}].Permanent() {
 			return r.witness
 		}

@@ -12,8 +12,11 @@ import (
 // across attempts.
 const maxPassingAge = 24 * time.Hour
 
+// minPassing is how many bytes of small mail may pass a large message, in addition to its own size.
+const minPassing = 1 << 20
+
 // sizeOrder lets small mail pass large mail. It gives each untried message a turn, which counts bytes as in fair
-// queueing: a message waits for all earlier mail that is not much larger, and then for its own size in smaller mail.
+// queueing: a message waits for all earlier mail that is not much larger, and then for a limited amount of smaller mail.
 // Mail with the same envelope keeps its order. Only the feeder's goroutine uses a sizeOrder.
 type sizeOrder struct {
 	isEnabled bool
@@ -64,6 +67,7 @@ func (o *sizeOrder) nextTurn(size int64) int64 {
 		o.ofSmall = start + size
 		return o.ofSmall
 	}
+	start += minPassing
 	class := bits.Len64(uint64(size/largeMessage)) - 1
 	for len(o.ofLarge) <= class {
 		o.ofLarge = append(o.ofLarge, 0)

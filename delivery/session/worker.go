@@ -249,7 +249,13 @@ func (w *worker) awaitsQuit() bool {
 
 // nextProbe is like attempt.nextProbe, but leaves the probes to one connection.
 func (w *worker) nextProbe(c *conn, last bool) mail.Address {
-	if w.a.failures.Load() == 0 || !w.pool.sendsProbes(w) {
+	switch {
+	case w.a.failures.Load() == 0:
+		return ""
+	case w.pool.sendsProbes(w):
+	case last && c.isUntested():
+		return w.a.nextOwnProbe(c)
+	default:
 		return ""
 	}
 	isLast := last && (w.a.isHalted() || !w.pool.hasWaiting())

@@ -120,14 +120,12 @@ func (w *worker) countResults(j *job, results []spool.RecipientResult, c *conn, 
 	c.failures.Add(1)
 	hadItsTurn := a.failures.Add(1)-1 == j.began // otherwise it was sent before the order could react to the last failure
 	f.isDeferral = f.isDeferral && hadItsTurn
-	mayBeOverload := f.isCutOff || f.isDeferral && results[0].Deferral.Scope == spool.ScopeRoute
-	if hadItsTurn && mayBeOverload {
-		w.pool.halve()
-	}
 	isRetry := wasTried(j.to[0])
 	f.isDeferredAgain = isRetry && !isRejected
 	inARow := 0
 	if len(failed) == len(results) {
+		concernsRoute := f.isDeferral && results[0].Deferral.Scope == spool.ScopeRoute
+		w.pool.recordFailure(concernsRoute || f.isCutOff && hadItsTurn)
 		inARow = a.budget.recordFailure(&j.msg, f, c, canFailOver)
 	}
 	// A few rejections leave the order alone. They cost little, and need mail behind them as evidence.

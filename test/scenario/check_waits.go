@@ -17,7 +17,7 @@ const (
 // checkOrder checks that the mail of one sender for one recipient arrives in order until the first refusal.
 func (j *judge) checkOrder() {
 	log := j.Log
-	if i := slices.IndexFunc(log, func(e Event) bool { return e.Reply != "" }); i >= 0 {
+	if i := slices.IndexFunc(log, func(e Event) bool { return e.Reply != "" && !j.isFree(e) }); i >= 0 {
 		log = log[:i]
 	}
 	previous := map[[2]string]Copy{}
@@ -29,6 +29,11 @@ func (j *judge) checkOrder() {
 		}
 		previous[pair] = c
 	}
+}
+
+// isFree reports whether e refuses a connection in a way that must cost no message its turn.
+func (j *judge) isFree(e Event) bool {
+	return e.Cause == TooManyConns && j.Wording == nil && e.isTemporary()
 }
 
 // checkProgress checks that retries lead somewhere: deliverable mail that was only deferred has left after maxBackoff,
@@ -61,6 +66,7 @@ func (j *judge) checkTurn(previous, i int) {
 // checkThrottle checks that the client pauses when the server defers all mail. Within minPause, it may offer pauseAfter
 // messages and a pipelined one, plus one for each earlier deferral since the last delivery. It thus needs ten pauses to
 // get past 3,000 messages. Failures on one connection count separately only if the client had to wait for each.
+// Other connections may each have begun a transaction before the first failure.
 func (j *judge) checkThrottle() {
 	var row []Event
 	deferrals, limit := 0, pauseAfter+1
@@ -86,11 +92,21 @@ func (j *judge) checkThrottle() {
 		if n := len(row); n > 0 && row[n-1].Connection == e.Connection && j.Streaming() {
 			continue
 		}
+		isOwnConn := func(old Event) bool { return old.Connection == e.Connection }
+		if len(row) > 0 && j.overlaps(row[0], e) && !slices.ContainsFunc(row, isOwnConn) {
+			continue
+		}
 		row = append(row, e)
 		if earlier := deferrals - len(row); len(row) > limit+earlier {
 			j.report(ThrottleSlows, e, "%d failures in a row from %s to %s (%s)", len(row), row[0].Time, e.Time, e.Cause)
 		}
 	}
+}
+
+// overlaps reports whether the client may have begun the transaction of e before it knew of an earlier refusal.
+func (j *judge) overlaps(earlier, e Event) bool {
+	isOpen := j.Conns[e.Connection-1].Time.Truncate(time.Millisecond) <= earlier.Time
+	return isOpen && e.Time <= earlier.Time+j.ScanTime
 }
 
 // lastTrigger returns the time of the last login or new mail up to t.
@@ -265,7 +281,7 @@ func (j *judge) fastRetryAfter(e Event, m Message) (at time.Duration, ok bool) {
 		return e.Time + 2*RatePeriod, true
 	case Greylisting:
 		return e.Time + greylistRetry, true
-	case ConnLimit:
+	case ConnLimit, TooManyConns:
 		return e.Time, true
 	}
 	return 0, false

@@ -47,6 +47,10 @@ func Generate(seed uint64) *Scenario {
 		}
 	}
 	g.trickle(pick(r, 0, 0, 15, len(s.Backlog)-1))
+	s.ScanTime = pick(r, 0, 310*time.Millisecond, 310*time.Millisecond, 2300*time.Millisecond)
+	if r.IntN(3) == 0 {
+		s.Connections = Limit{pick(r, 1, 1, 3), pick(r, connectionRefusals...)}
+	}
 	return s
 }
 

@@ -17,6 +17,7 @@ const (
 	LineDrop       Cause = "line drop"
 	ClientRate     Cause = "client rate"
 	ConnLimit      Cause = "connection limit"
+	TooManyConns   Cause = "too many connections" // Scenario.Connections
 	UserRate       Cause = "user rate"
 	UserDeferral   Cause = "deferred user"
 	NoSuchUser     Cause = "unknown user"
@@ -30,8 +31,10 @@ const (
 // two. Errors that only follow from an earlier refusal, such as a 503 to a pipelined command, are not events.
 type Event struct {
 	Time       time.Duration // since the server's creation
-	Slept      time.Duration // how much of Time the server has spent delaying error replies
+	Slept      time.Duration // how much of Time the server has spent scanning or delaying error replies, on all connections
+	Scanning   time.Duration // the scan time, if a scan on another connection is in progress
 	Connection int           // counted from 1
+	Untested   bool          // the connection was opened beside another, and has delivered nothing
 	Began      int           // the length of the log at the transaction's MAIL command
 	ID         string        // the message; empty for a probe or a greeting
 	Users      []string
@@ -75,7 +78,7 @@ func (l Log) until(t time.Duration) Log {
 func (l Log) attempt(i int) (start, end time.Duration) {
 	continues := func(j int) bool {
 		idle := l[j].Time - l[j-1].Time - (l[j].Slept - l[j-1].Slept)
-		return idle < time.Second
+		return idle < time.Second+l[j].Scanning
 	}
 	first, last := i, i
 	for first > 0 && continues(first) {
@@ -88,10 +91,14 @@ func (l Log) attempt(i int) (start, end time.Duration) {
 }
 
 // isRepeat reports whether event j immediately repeats the transaction of event i, which may have met a limit per
-// connection. It must have followed a delivery there, or any transfer if the limit would otherwise bounce it.
+// connection or on their number. For the former, it must have followed a delivery there, or any transfer if the limit would
+// otherwise bounce it.
 func (l Log) isRepeat(i, j int) bool {
 	if _, end := l.attempt(i); l[j].Time > end {
 		return false
+	}
+	if l[i].Untested {
+		return true
 	}
 	wasRejected := slices.ContainsFunc(l[i:j], func(e Event) bool { return e.ID == l[i].ID && e.isRejection() })
 	return slices.ContainsFunc(l[:l[i].Began], func(e Event) bool {

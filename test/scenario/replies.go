@@ -42,6 +42,16 @@ const (
 	gmailRate = "The user you are trying to contact is receiving mail at a rate that prevents additional messages from being delivered."
 )
 
+var connectionRefusals = []Refusal{
+	{Greeting, "421 4.7.0 customer.example Error: too many connections from 198.51.100.1"}, // Postfix
+	{Greeting, "554 5.7.0 Too many connections"},
+	{Greeting, Reset},
+	{Mail, "421 4.3.2 The maximum number of concurrent connections has exceeded a limit"}, // Exchange
+	{Mail, unexplained},
+	{Rcpt, unexplained},
+	{Rcpt, "550 5.7.0 Too many connections"},
+}
+
 var connMessageRefusals = []Refusal{
 	{Data, "452 4.4.5 Maximum number of messages per session exceeded."}, // Stalwart
 	{Mail, "452 4.5.3 Too many recipients: Too many messages sent"},      // OpenSMTPD

@@ -11,11 +11,19 @@ import (
 type Run struct {
 	*Scenario
 	Log     Log
+	Conns   []Connection
 	End     time.Duration
 	Logins  []time.Duration // those that were not debounced
 	Bounces []Bounce
 	Marks   []Mark
 	Queued  map[Copy]bool // at End
+}
+
+// Connection is a connection that the server has received.
+type Connection struct {
+	Time     time.Duration
+	Beside   int  // other connections that were open
+	IsExcess bool // it exceeded Scenario.Connections
 }
 
 // Bounce is a copy that was returned to its sender.
@@ -41,6 +49,7 @@ const (
 	PromptBounce    Rule = "missing bounce"
 	Progress        Rule = "progress"
 	FastRetry       Rule = "fast retry"
+	FewConnections  Rule = "connections"
 	GoodMailPasses  Rule = "bound 1, wait"
 	FailedGoesLast  Rule = "bound 1, turns"
 	ThrottleSlows   Rule = "bound 1, throttle"
@@ -86,6 +95,7 @@ func (r *Run) Check() []Violation {
 		j.checkBounce(b)
 	}
 	j.checkOrder()
+	j.checkConnections()
 	j.checkThrottle()
 	j.checkTransfers()
 	j.checkAddressRefusals()

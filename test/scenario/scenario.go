@@ -33,6 +33,9 @@ type Scenario struct {
 	Chunking    bool
 	ErrorLimits bool // delay error replies and then disconnect, as Postfix does by default
 
+	ScanTime    time.Duration // between the end of data and its reply; ignored with a Stopped clock
+	Connections Limit         // at a time; the refusal applies to every transaction of a further one
+
 	ConnMessages Limit // messages per connection
 	ConnBytes    Limit // bytes per connection; its first message may exceed them
 	ClientRate   Limit // messages per RatePeriod
@@ -175,6 +178,10 @@ func (s *Scenario) String() string {
 			text += fmt.Sprintf("\n  %s %v, at %s: %s", what, amount, r.At, s.Wording.apply(r.Reply))
 		}
 	}
+	if s.ScanTime > 0 {
+		text += fmt.Sprintf("\n  scan time %s", s.ScanTime)
+	}
+	add("connections", s.Connections.Max, s.Connections.Refusal)
 	add("messages per connection", s.ConnMessages.Max, s.ConnMessages.Refusal)
 	add("bytes per connection", s.ConnBytes.Max, s.ConnBytes.Refusal)
 	add("client rate", s.ClientRate.Max, s.ClientRate.Refusal)

@@ -43,6 +43,7 @@ type Server struct {
 	calls     int
 	callBytes int           // message data in the current call
 	slept     time.Duration // see Event.Slept
+	sleeping  int           // connections
 }
 
 // Serve serves the scenario on l until Close is called. The first call, outages and rate windows start now.
@@ -101,11 +102,64 @@ func (s *Server) now() time.Duration {
 	return time.Since(s.started)
 }
 
+// Connections returns the connections so far.
+func (s *Server) Connections() (all []Connection) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.sessions {
+		all = append(all, Connection{c.opened, c.beside, c.isExcess})
+	}
+	return all
+}
+
+// admit counts c as open until the returned function is called, unless it exceeds Scenario.Connections.
+func (s *Server) admit(c *session) (end func()) {
+	isOpen := func(o *session) bool { return o.isOpen }
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.clock == Running && slices.ContainsFunc(s.sessions, isOpen) { // the client may just have closed one
+		s.mu.Unlock()
+		time.Sleep(time.Microsecond)
+		s.mu.Lock()
+	}
+	for _, o := range s.sessions {
+		if o.isOpen {
+			c.beside++
+		}
+	}
+	c.opened = time.Since(s.started)
+	c.isExcess = s.scenario.Connections.Max > 0 && c.beside >= s.scenario.Connections.Max
+	c.isOpen = !c.isExcess
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		c.isOpen = false
+	}
+}
+
+// sleep delays a reply, if the clock is running.
+func (s *Server) sleep(d time.Duration) {
+	if s.clock == Running {
+		s.mu.Lock()
+		s.sleeping++
+		s.mu.Unlock()
+		time.Sleep(d)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.sleeping--
+		s.slept += d
+	}
+}
+
 // record logs an event of c's transaction. The caller must hold s.mu.
 func (s *Server) record(c *session, e Event) {
 	e.Time = time.Since(s.started).Truncate(time.Millisecond)
 	e.Slept = s.slept
+	if s.sleeping > 0 {
+		e.Scanning = s.scenario.ScanTime
+	}
 	e.Connection = c.number
+	e.Untested = c.beside > 0 && c.delivered == 0
 	e.Began = c.began
 	e.ID = c.message.ID
 	s.events = append(s.events, e)
@@ -159,6 +213,9 @@ func (s *Server) decide(c *session, step Step, users ...string) string {
 		c.began = len(s.events)
 	}
 	reply, cause := s.refusal(c, step, users)
+	if cause == TooManyConns && step == Greeting { // it concerns no mail
+		return s.scenario.Wording.apply(reply)
+	}
 	resetDue := c.message.ResetAt == step && !s.wasReset[c.message.ID]
 	if resetDue && reply == "" {
 		s.wasReset[c.message.ID] = true
@@ -195,6 +252,7 @@ func (s *Server) refusal(c *session, step Step, users []string) (string, Cause) 
 		cause   Cause
 		applies bool
 	}{
+		{sc.Connections.Refusal, TooManyConns, c.isExcess},
 		{sc.LateStart.Refusal, LateStart, starting},
 		{sc.Breakdown.Refusal, Breakdown, s.now() < sc.Breakdown.For},
 		{sc.ConnMessages.Refusal, ConnLimit, c.delivered >= sc.ConnMessages.Max},

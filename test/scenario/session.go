@@ -38,6 +38,12 @@ type session struct {
 	transfers int
 	errors    int // since the last delivery
 	transaction
+
+	// These are guarded by Server.mu.
+	opened   time.Duration
+	beside   int // other open connections at that time
+	isExcess bool
+	isOpen   bool
 }
 
 type transaction struct {
@@ -62,6 +68,7 @@ func (s *Server) newSession(conn net.Conn) *session {
 
 func (c *session) run() {
 	defer c.conn.Close()
+	end := c.server.admit(c)
 	reply := cmp.Or(c.server.decide(c, Greeting), "220 customer.example ESMTP")
 	for c.send(reply) {
 		line, err := c.r.ReadLine()
@@ -71,6 +78,7 @@ func (c *session) run() {
 		reply = c.handle(line)
 	}
 	c.endTransaction()
+	end()
 	tcp, ok := c.conn.(*net.TCPConn)
 	if !ok {
 		return
@@ -90,11 +98,8 @@ func (c *session) send(reply string) bool {
 	}
 	if c.server.scenario.ErrorLimits && reply[0] >= '4' {
 		c.errors++
-		if c.errors > softErrorLimit && c.server.clock == Running {
-			time.Sleep(errorDelay)
-			c.server.mu.Lock()
-			c.server.slept += errorDelay
-			c.server.mu.Unlock()
+		if c.errors > softErrorLimit {
+			c.server.sleep(errorDelay)
 		}
 	}
 	_, err := io.WriteString(c.conn, reply+"\r\n")
@@ -223,6 +228,7 @@ func (c *session) bdat(arg string) string {
 }
 
 func (c *session) endOfData() string {
+	c.server.sleep(c.server.scenario.ScanTime)
 	if refusal := c.server.decide(c, EndOfData, c.users...); refusal != "" {
 		return refusal
 	}
