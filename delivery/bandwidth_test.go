@@ -56,37 +56,36 @@ func (f *fixture) drain(n, size int) time.Duration {
 	return time.Since(start)
 }
 
-// The test sends 4 KiB messages over a 1 Mbit/s link with a 200 ms round trip. Utilization counts only the bodies;
-// commands and replies add about 4%.
+// The test sends 4 KiB messages over a 1 Mbit/s link with a 200 ms round trip. Utilization counts only the bodies,
+// and includes the search for the number of connections. Commands and replies add about 4%.
 func TestDrainSaturatesLink(t *testing.T) {
 	tier.LongUnderRace(t)
-	const n, size, bits = 500, 4096, 1_000_000
+	const n, size, bits = 700, 4096, 1_000_000
 	for _, tc := range []struct {
 		name           string
 		offers         []string
-		connections    int
+		senders        int
+		maxConns       int
 		minUse, maxUse float64
 	}{
-		{"chunking, one connection", allExtensions, 1, 0.90, 1},
-		{"pipelining, one connection", extensionsExcept("CHUNKING"), 1, 0.13, 0.15},
-		{"pipelining, four connections", extensionsExcept("CHUNKING"), 4, 0.50, 0.60},
-		{"pipelining, ten connections", extensionsExcept("CHUNKING"), 10, 0.85, 1},
-		{"no extension, ten connections", []string{"8BITMIME"}, 10, 0.30, 0.45},
+		{"chunking", allExtensions, n, 2, 0.90, 1},
+		{"pipelining", extensionsExcept("CHUNKING"), n, 16, 0.72, 1},
+		{"pipelining, one sender", extensionsExcept("CHUNKING"), 1, 1, 0.13, 0.15},
+		{"no extension", []string{"8BITMIME"}, n, 16, 0.40, 0.65},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
-				f.net.setBandwidth(bits, 200*time.Millisecond)
-				m := f.addCustomer(&fakeMX{extensions: tc.offers})
-				elapsed := f.drain(n, size)
-				use := float64(n*size*8) / bits / elapsed.Seconds()
-				t.Logf("%.1f %% of the line, %s", 100*use, elapsed)
-				if use < tc.minUse || use > tc.maxUse {
-					t.Errorf("%.1f %% of the line was used", 100*use)
+				s := f.addSite(&site{extensions: tc.offers, bits: bits, roundTrip: 200 * time.Millisecond}, "")
+				waits := s.drainAfter(func() {
+					for i := range n {
+						s.send(i%tc.senders, size)
+					}
+				})
+				use := float64(n*size*8) / bits / waits[n-1].Seconds()
+				if use < tc.minUse || use > tc.maxUse || s.mx.peakConns() > tc.maxConns {
+					t.Errorf("%.1f %% of the line was used, with %d connections", 100*use, s.mx.peakConns())
 				}
-				if got := m.connections(); got != tc.connections || len(m.received()) != n {
-					t.Errorf("%d messages over %d connections", len(m.received()), got)
-				}
-			}, func(c *Config) { c.ConnectionsPerAccount = tc.connections })
+			})
 		})
 	}
 }

@@ -103,7 +103,7 @@ func TestBodiesAreReadAheadOnceConnected(t *testing.T) {
 		if f.wantQueued(customerQueue, 0); state.bodies.Load() > 55 {
 			t.Fatal(state.bodies.Load(), "bodies were read")
 		}
-	})
+	}, oneConnection)
 }
 
 // A stopped session must end promptly, because an operator's change waits for it.

@@ -3,7 +3,7 @@ package delivery
 import (
 	"net/netip"
 	"sync"
-	"sync/atomic"
+	"time"
 
 	"golang.org/x/time/rate"
 
@@ -14,20 +14,28 @@ import (
 const reservedShare = 16
 
 // connSlots counts this node's connections toward Config.Sessions and Config.SessionsPerNetwork. A session's first
-// connection has the slot that the plan has given it. Further ones get only slots that no session needs. When sessions
-// start in the reserve, further connections close to restore it.
+// connection has the slot that the plan has given it. Further ones get only slots that no session needs. They close when
+// sessions start in the reserve, or wait for a slot.
 type connSlots struct {
 	dialing   *dialWaiters
 	bandwidth *rate.Limiter
-	onChange  func()      // notifies the scheduler of takeChanges
-	isPaced   atomic.Bool // the pacer delays sessions
+	onChange  func() // notifies the scheduler of takeChanges
 
 	mu                sync.Mutex // guards what follows, and the counters of sessionSlots
 	limit, perNetwork int
 	used              int // excluding those that are being yielded
 	allFurther        int
 	byNetwork         map[netip.Prefix]int
+	demand            slotDemand
+	refusedAt         time.Time // when this node last had no slot for the leader's assignment
 	changes           map[spool.QueueName]int
+}
+
+// slotDemand is why due queues wait in the leader's plan.
+type slotDemand struct {
+	isPaced  bool                  // the pacer delays them
+	isFull   bool                  // all slots are taken
+	networks map[netip.Prefix]bool // those of their network are; only networks with further connections are listed
 }
 
 // sessionSlots implements session.ConnSlots for one session.
@@ -43,6 +51,19 @@ func (c *connSlots) setLimits(cfg *Config) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.limit, c.perNetwork = cfg.Sessions, cfg.SessionsPerNetwork
+}
+
+func (c *connSlots) setDemand(d slotDemand) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.demand = d
+}
+
+// recordRefusal makes room for the leader's next assignments.
+func (c *connSlots) recordRefusal() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.refusedAt = time.Now()
 }
 
 // takeChanges returns the number of further connections of each queue for which it has changed.
@@ -106,6 +127,9 @@ func (s *sessionSlots) addFurther(delta int) {
 // spare returns how many slots further connections may still take, which is negative if they have too many. The caller
 // must hold s.mu.
 func (s *sessionSlots) spare() int {
+	if s.demand.isFull || s.demand.networks[s.network] || time.Since(s.refusedAt) < 2*fullNodeBackoff {
+		return -1
+	}
 	withoutReserve := func(limit int) int { return limit - max(1, limit/reservedShare) }
 	released, _ := s.dialing.releasedSlots()
 	spare := withoutReserve(s.limit) + released - s.used
@@ -120,7 +144,7 @@ func (s *sessionSlots) Acquire() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	lacksBandwidth := s.bandwidth.Limit() != rate.Inf && s.bandwidth.Tokens() < 0
-	if lacksBandwidth || s.isPaced.Load() || s.spare() <= 0 {
+	if lacksBandwidth || s.demand.isPaced || s.spare() <= 0 {
 		return false
 	}
 	s.use(1)

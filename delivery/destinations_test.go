@@ -184,10 +184,10 @@ func TestALongQueueGetsFurtherConnections(t *testing.T) {
 		for range 900 {
 			many = append(many, q)
 		}
-		f.enqueueEach(many[:50]...)
+		f.enqueueEach(many[:2]...)
 		f.advance(time.Minute)
 		if m.peakConns() != 1 {
-			t.Errorf("%d connections for 50 messages", m.peakConns())
+			t.Errorf("%d connections for 2 messages", m.peakConns())
 		}
 		f.enqueueEach(many...)
 		f.advance(time.Minute)

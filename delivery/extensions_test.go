@@ -12,6 +12,7 @@ import (
 	"io"
 	"math/big"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -142,6 +143,7 @@ func TestManyRecipientsTakeSeveralTransactions(t *testing.T) {
 		f.advance(time.Minute)
 		f.wantQueued(customerQueue, 0)
 		got := m.received()
+		slices.SortFunc(got, func(a, b receivedMessage) int { return len(b.to) - len(a.to) })
 		if len(got) != 3 || len(got[0].to) != 100 || len(got[2].to) != 50 {
 			t.Fatal(len(got))
 		}

@@ -198,7 +198,7 @@ func TestWindowBoundsWhatIsInFlight(t *testing.T) {
 				}
 				f.advance(15 * time.Minute)
 				f.wantQueued(customerQueue, 0)
-			}, opt)
+			}, opt, oneConnection)
 		})
 	}
 }

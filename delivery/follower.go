@@ -88,6 +88,7 @@ func (sch *Scheduler) handleAssignment(ctx context.Context, req *assignmentReque
 		req.reply <- NotStarted(mail.LowSpace, "the node's disk is nearly full")
 		return
 	case len(sch.sessions) >= sch.slots():
+		sch.connSlots.recordRefusal()
 		req.reply <- NotStarted(mail.Limit, "the node has no free delivery slots")
 		return
 	default:

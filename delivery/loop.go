@@ -40,7 +40,7 @@ func (sch *Scheduler) step(ctx context.Context) {
 	if isLeaderTerm(sch.term) {
 		sch.leaderStep(ctx, now)
 	}
-	sch.connSlots.isPaced.Store(sch.plan.IsThrottled())
+	sch.connSlots.setDemand(sch.plan.Demand())
 	sch.metrics.waiting.Set(float64(len(sch.plan.waiting)))
 	sch.metrics.running.Set(float64(len(sch.sessions)))
 	sch.metrics.runningRemote.Set(float64(len(sch.remotes.byQueue)))

@@ -1,6 +1,8 @@
 package delivery
 
 import (
+	"net/netip"
+
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -50,9 +52,10 @@ type plan struct {
 	classes     [2]priorityClass    // indexed by foreground and background
 
 	running    map[spool.QueueName]*activeQueue
-	background int                 // running queues in the background class
-	starting   int                 // running queues that await the result of their claim
-	conns      map[Destination]int // connections allotted to running queues
+	background int                  // running queues in the background class
+	starting   int                  // running queues that await the result of their claim
+	conns      map[Destination]int  // connections allotted to running queues
+	hasFurther map[Destination]bool // networks for which SetFurtherConns was called
 }
 
 const (
@@ -127,6 +130,7 @@ func newPlan(l planLimits, limiter *destLimiter) *plan {
 		future:      indexedHeap[waiter]{less: byTime, index: waiterIndex},
 		running:     map[spool.QueueName]*activeQueue{},
 		conns:       map[Destination]int{},
+		hasFurther:  map[Destination]bool{},
 	}
 	for i := range p.classes {
 		p.classes[i] = priorityClass{buckets: map[Destination]*bucket{}, ready: indexedHeap[bucket]{less: byTop, index: bucketIndex}}
@@ -263,6 +267,11 @@ func (p *plan) candidate() *waiter {
 	if len(p.running) >= p.limits.Sessions {
 		return nil
 	}
+	return p.best()
+}
+
+// best is like candidate, but ignores the limit on all sessions.
+func (p *plan) best() *waiter {
 	var best *waiter
 	for i := range p.classes {
 		b := p.classes[i].ready.top()
@@ -319,7 +328,26 @@ func (p *plan) SetFurtherConns(q spool.QueueName, n int) {
 		delta := 1 + n - r.conns
 		r.conns += delta
 		p.addConns(r.dest, delta)
+		p.hasFurther[r.dest] = true
 	}
+}
+
+// Demand returns the slots that further connections must leave to the waiting queues.
+func (p *plan) Demand() slotDemand {
+	d := slotDemand{isPaced: p.IsThrottled(), isFull: len(p.running) >= p.limits.Sessions && p.best() != nil}
+	for dest := range p.hasFurther {
+		isWanted := p.classes[foreground].buckets[dest] != nil || p.classes[background].buckets[dest] != nil
+		switch {
+		case p.conns[dest] == 0:
+			delete(p.hasFurther, dest)
+		case isWanted && p.isFull(dest):
+			if d.networks == nil {
+				d.networks = map[netip.Prefix]bool{}
+			}
+			d.networks[dest.Network] = true
+		}
+	}
+	return d
 }
 
 // MarkStarted records that the claim of a queue's session has been granted or denied.

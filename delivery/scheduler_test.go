@@ -436,9 +436,7 @@ func TestSeveralConnectionsShareAQueue(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, delay: 100 * time.Millisecond})
 		f.scheduler.Pause(true)
-		for range 40 {
-			f.enqueueFor("jansen", "x\r\n")
-		}
+		f.enqueueFromStrangers(40, "x\r\n")
 		f.scheduler.Pause(false)
 		f.advance(10 * time.Second)
 		f.wantQueued(customerQueue, 0)

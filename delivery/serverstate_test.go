@@ -397,7 +397,7 @@ func TestFurtherConnectionsWaitUntilAServerIsKnown(t *testing.T) {
 		f.markRouteChanged()
 		f.scheduler.Pause(true)
 		for i := range 50 {
-			f.enqueue(customerQueue, mail.Envelope{From: "anna@example.net"}, fmt.Sprintf("%d\r\n", i), "info@jansen.example")
+			f.enqueue(customerQueue, mail.Envelope{From: "anna@example.net"}, fmt.Sprintf("%d\r\n", i), fmt.Sprintf("u%d@jansen.example", i))
 		}
 		f.scheduler.Pause(false)
 		f.advance(10 * time.Minute)

@@ -128,6 +128,7 @@ func TestRefusedRecipientsTakeNothingElseWithThem(t *testing.T) {
 			}
 			return "250 2.0.0 ok"
 		}
+		f.scheduler.SetConfig(f.config(oneConnection)) // so that message 8 is the evidence for all rejections
 		f.addCustomer(m)
 		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n")

@@ -27,6 +27,7 @@ type site struct {
 
 	f        *fixture
 	mx       *fakeMX
+	served   []*mxConn  // see allowConnections; guarded by mx.mu
 	mu       sync.Mutex // guards what follows
 	arrivals []arrivedMessage
 	queued   int
@@ -74,6 +75,9 @@ func (f *fixture) addSite(s *site, options string) *site {
 	f.advance(time.Second)
 	return s
 }
+
+// oneConnection is the setting for tests of a single connection's pipeline.
+func oneConnection(c *Config) { c.ConnectionsPerAccount = 1 }
 
 // send queues a message from the nth sender. Its body begins with its number, which counts from 0.
 func (s *site) send(sender, size int) {

@@ -45,10 +45,12 @@ func (e SmarthostRule) isDirect() bool {
 	return strings.EqualFold(e.Route, directRoute)
 }
 
+var errConnectionsOption = errors.New("the option connections=N is only for routes to customers; remove it, and see delivery.connections_per_destination")
+
 // parseDirect returns the messages per connection of a direct route, or 0 if it has no limit.
 func parseDirect(text string) (maxMessages int, err error) {
 	if strings.Contains(text, "/connections") {
-		return 0, errors.New("the option connections=N needs a smarthost; remove it, and limit direct delivery with delivery.connections_per_destination")
+		return 0, errConnectionsOption
 	}
 	if strings.Count(text, "/") > 1 {
 		return 0, errors.New("direct delivery has only the option messages=N; remove the others")
@@ -120,6 +122,8 @@ func parseSmarthost(text string, defaultPort int) (nexthop.Route, error) {
 		return r, errors.New("a smarthost cannot use LMTP, which is for final delivery; use smtp:// or smtps://")
 	case r.Session:
 		return r, errors.New("the option session is only for routes to customers; remove it")
+	case r.MaxConnections != 0:
+		return r, errConnectionsOption
 	case r.Port == 0 && !r.ImplicitTLS:
 		r.Port = uint16(defaultPort)
 	}

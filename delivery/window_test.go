@@ -24,5 +24,5 @@ func TestALostConnectionPutsFewMessagesInDoubt(t *testing.T) {
 		if n := f.metric("delivery_duplicates_possible_total"); n < 10 || n > 17 {
 			t.Fatal(n, "messages may arrive twice")
 		}
-	})
+	}, oneConnection)
 }

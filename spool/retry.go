@@ -243,8 +243,8 @@ func (r *RouteState) fastRetryAfterDeferral(a *Attempt, c *routeContext) mail.Ti
 	first.advance(a.Progress.EarlyRetry, CauseFastRetry)
 	if a.Progress.Deferred {
 		at := r.nextFastRetry(c)
-		if at == c.now && c.hasBounds { // a server that has delayed its replies needs a pause too
-			at = at.Add(FirstFastRetry)
+		if at != 0 && c.hasBounds { // a server that has delayed its replies needs a pause too
+			at = max(at, c.now.Add(FirstFastRetry))
 		}
 		first.advance(at, CauseFastRetry)
 	}

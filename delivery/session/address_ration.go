@@ -103,7 +103,7 @@ func (ar *addressRation) recordResults(j *job, results []spool.RecipientResult) 
 				ar.stored = spool.AddressRefusals{ProbedAt: ar.stored.ProbedAt}
 			}
 		case !isRejectedAddress(&results[i].Deferral):
-		case j.wasResent:
+		case j.wasResent, j.wasDoubted:
 			ar.countExtra()
 		case isRetry && !ar.a.rules.isExempt(&j.msg, prev):
 			ar.countRetry()

@@ -19,7 +19,7 @@ const (
 	linearShare  = 0.7              // of the ideal gain, which ends a trial early
 	lineMargin   = 1.3              // by which the connections may exceed the estimated capacity of the line
 	maxIdleTrial = 64               // rounds between two trials
-	downInterval = 10 * time.Second // between two trials of fewer connections
+	downInterval = 30 * time.Second // between two trials of fewer connections
 )
 
 // concurrency finds the number of connections for a route. A trial changes the number for one round. More connections

@@ -52,6 +52,7 @@ func newFeeder(a *attempt) *feeder {
 	f.expectsMail = a.cause == spool.CauseNew || a.queue.IsOutbound()
 	f.remote = newRemoteLoader(f)
 	f.pool = newWorkerPool(f)
+	f.order.isParallel = f.pool.queue.keepsOrder
 	f.sizes.isEnabled = a.queue.IsAccount() && a.connectionLimit() > 1 && !a.plan.route.inMailbox
 	if !a.queue.IsOutbound() {
 		f.signer = jobSigner{a.deps.Signer, a.deps.Cache}

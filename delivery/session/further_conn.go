@@ -67,12 +67,12 @@ func (w *worker) handleDialError(connErr *smtpclient.ConnectError, isFurther boo
 	return !w.leave() // without other connections, the next one shows whether the server works
 }
 
+// isTestOf reports whether a failure of j casts doubt on c. It does not if j has failed on another connection.
+func isTestOf(c *conn, j *job) bool { return c.isUntested() && !j.wasDoubted && !j.wasResent }
+
 // mayBeRefusedConn reports whether a job may have failed only because its connection is a further one. A reply that
 // names another reason is believed, up to maxUntestedAnswers.
-func mayBeRefusedConn(j *job, results []spool.RecipientResult, c *conn) bool {
-	if !c.isUntested() || j.wasDoubted {
-		return false
-	}
+func mayBeRefusedConn(j *job, results []spool.RecipientResult) bool {
 	for i, r := range results {
 		switch topic := replyclass.Classify(j.stage(i), r.Reply).Topic; {
 		case r.Status == spool.Sent:
@@ -93,7 +93,7 @@ func (w *worker) endsUntested(c *conn, err error) bool {
 		return false
 	}
 	j := w.tracker.first(jobInFlight)
-	isLostEarly := isConnLost(err) && !errors.As(err, new(*panicError)) && (j == nil || !j.hasData && !j.wasDoubted)
+	isLostEarly := isConnLost(err) && !errors.As(err, new(*panicError)) && (j == nil || !j.hasData && isTestOf(c, j))
 	switch {
 	case c.isDoubted.Load() && j == nil:
 	case isLostEarly && j != nil:

@@ -50,9 +50,10 @@ type job struct {
 	isInTransit bool // guarded by transit.mu
 
 	// These are guarded by mailOrder.mu.
-	isOpen bool
-	isLong bool // see mailOrder.markLong
-	epoch  int
+	isOpen    bool
+	isUntried bool
+	isLong    bool // see mailOrder.markLong
+	epoch     int
 
 	// These are guarded by workerPool.mu. Its owner may read them.
 	queueEntry

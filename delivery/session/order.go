@@ -22,6 +22,8 @@ const maxPostponed = 200_000
 type mailOrder struct {
 	settled chan struct{} // signals that pop may succeed
 
+	isParallel bool // emitted jobs can pass each other, so failed mail waits for the results of untried mail
+
 	mu          sync.Mutex // guards what follows
 	postponed   postponedHeap
 	failures    map[party]int
@@ -30,6 +32,7 @@ type mailOrder struct {
 	transfers   map[mail.ID]int32          // job.transfers of the returned jobs
 	open        int                        // emitted jobs without a result
 	long        int                        // those of them that the feeder does not wait for; see markLong
+	openUntried int                        // those of them whose mail has not failed before
 	isReordered bool                       // untried mail was postponed for another reason than its size
 	epoch       int                        // increases when the emitted jobs become stale
 	feederEpoch int                        // the epoch of the jobs that the feeder emits
@@ -247,7 +250,8 @@ func (o *mailOrder) pop(mustWait func(*postponedMessage) bool) (_ postponedMessa
 			heap.Fix(&o.postponed, 0)
 			continue
 		}
-		if o.open > o.long && mustWait(first) {
+		wouldPass := o.isParallel && o.openUntried > 0 && first.readiness != untried
+		if o.open > o.long && (wouldPass || mustWait(first)) {
 			break
 		}
 		return heap.Pop(&o.postponed).(postponedMessage), true
@@ -268,6 +272,10 @@ func (o *mailOrder) openJob(j *job) {
 	defer o.mu.Unlock()
 	o.open++
 	j.isOpen = true
+	j.isUntried = !wasTried(j.to[0])
+	if j.isUntried {
+		o.openUntried++
+	}
 	j.epoch = o.feederEpoch
 	j.transfers.Store(o.transfers[j.msg.ID])
 	delete(o.transfers, j.msg.ID)
@@ -285,7 +293,10 @@ func (o *mailOrder) closeJob(j *job) {
 	if j.isLong {
 		o.long--
 	}
-	if o.open == o.long {
+	if j.isUntried {
+		o.openUntried--
+	}
+	if o.open == o.long || j.isUntried && o.openUntried == 0 {
 		signal(o.settled)
 	}
 }

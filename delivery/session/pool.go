@@ -110,12 +110,15 @@ func (p *workerPool) hasRoom() bool {
 	return n < maxReadAheadJobs || needsOtherMail && n < maxLookAheadJobs
 }
 
-// hasEnoughLarge reports whether further large messages should stay with the feeder, where new mail can pass them.
-func (p *workerPool) hasEnoughLarge() bool {
+// refusesLarge reports whether large messages must stay with the feeder for now, where new mail can pass them.
+func (p *workerPool) refusesLarge() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.queue.large >= 2*p.f.a.concurrency.limit
+	return p.f.sizes.isEnabled && p.hasEnoughLarge()
 }
+
+// hasEnoughLarge reports whether more large messages in the queue would be of no use. The caller must hold p.mu.
+func (p *workerPool) hasEnoughLarge() bool { return p.queue.large >= 2*p.f.a.concurrency.limit }
 
 // close records that no more jobs will be added.
 func (p *workerPool) close() {
@@ -150,8 +153,8 @@ func (p *workerPool) take(w *worker) (j *job, more bool) {
 	if j.isLarge() {
 		j.takenAt = time.Now()
 		w.large = append(w.large, j)
-		signal(p.f.order.settled) // see hasEnoughLarge
 		p.startTimer()
+		signal(p.f.order.settled) // see refusesLarge
 	}
 	if p.hasRoom() {
 		signal(p.room)

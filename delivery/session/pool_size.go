@@ -82,7 +82,7 @@ func (p *workerPool) needsWorker() bool {
 		return false
 	}
 	work := time.Duration(p.queue.free) * g.took
-	isBacklog := len(p.queue.waiting) >= maxReadAheadJobs || p.queue.large >= 2*c.limit
+	isBacklog := len(p.queue.waiting) >= maxReadAheadJobs || p.hasEnoughLarge()
 	if isBacklog { // it probably lasts as long again
 		work += g.worked
 	}

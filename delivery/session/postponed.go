@@ -155,9 +155,12 @@ func (f *feeder) emitPostponed() bool {
 		if f.mustEnd() {
 			return false
 		}
-		hasEnoughLarge := f.sizes.isEnabled && f.pool.hasEnoughLarge()
+		refusesLarge := f.pool.refusesLarge()
 		p, ok := f.order.pop(func(m *postponedMessage) bool {
-			return hasEnoughLarge && m.size >= largeMessage || f.a.budget.isUndecided(&m.condition)
+			if refusesLarge && m.size >= largeMessage {
+				return true
+			}
+			return f.a.budget.isUndecided(&m.condition)
 		})
 		if ok {
 			if !f.offer(p) {

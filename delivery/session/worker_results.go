@@ -54,8 +54,8 @@ func (w *worker) recordReplies(j *job, c *conn) {
 
 // mayBeConnFault reports whether another connection might deliver a job that c has not.
 func (w *worker) mayBeConnFault(j *job, results []spool.RecipientResult, c *conn) bool {
-	if c.isUntested() {
-		return mayBeRefusedConn(j, results, c)
+	if isTestOf(c, j) {
+		return mayBeRefusedConn(j, results)
 	}
 	return w.a.scopes.isConnectionScope(j, results, c)
 }
@@ -66,12 +66,12 @@ func (w *worker) keepForOtherConn(j, decided *job, results []spool.RecipientResu
 	if !w.a.scopes.mayResend(decided, results, c) {
 		return false
 	}
-	j.wasResent = isFirst
-	if c.isUntested() {
+	if isTestOf(c, j) {
 		w.pool.doubt(j, c)
-	} else {
-		w.holdRefusal(j, decided, results, c)
+		return true
 	}
+	j.wasResent = isFirst
+	w.holdRefusal(j, decided, results, c)
 	return true
 }
 

@@ -43,9 +43,10 @@ func (j *judge) mayAddConnection(log Log) bool {
 		return false
 	}
 	start, _ := log.attempt(len(log) - 1)
+	hasWorked := j.UsedBefore || slices.ContainsFunc(log, Event.isAcknowledged)
 	return slices.ContainsFunc(log, func(e Event) bool {
 		isLarge := e.At == Body && e.Bytes >= smallBytes
-		isProof := e.isAcknowledged() || isLarge && j.UsedBefore
+		isProof := e.isAcknowledged() || isLarge && hasWorked
 		return e.Time >= start && isProof
 	})
 }

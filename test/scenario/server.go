@@ -41,6 +41,7 @@ type Server struct {
 	wasReset  map[string]bool        // by message ID
 	listener  net.Listener           // nil while the line is down
 	calls     int
+	drops     int
 	callBytes int           // message data in the current call
 	slept     time.Duration // see Event.Slept
 	sleeping  int           // connections
@@ -112,8 +113,8 @@ func (s *Server) Connections() (all []Connection) {
 	return all
 }
 
-// admit counts c as open until the returned function is called, unless it exceeds Scenario.Connections.
-func (s *Server) admit(c *session) (end func()) {
+// admit counts c as open until release is called, unless it exceeds Scenario.Connections.
+func (s *Server) admit(c *session) {
 	isOpen := func(o *session) bool { return o.isOpen }
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,14 +128,16 @@ func (s *Server) admit(c *session) (end func()) {
 			c.beside++
 		}
 	}
+	c.drops = s.drops
 	c.opened = time.Since(s.started)
 	c.isExcess = s.scenario.Connections.Max > 0 && c.beside >= s.scenario.Connections.Max
 	c.isOpen = !c.isExcess
-	return func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		c.isOpen = false
-	}
+}
+
+func (s *Server) release(c *session) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.isOpen = false
 }
 
 // sleep delays a reply, if the clock is running.
@@ -178,6 +181,7 @@ func (s *Server) receive(c *session, n int) bool {
 		if s.listener != nil {
 			s.listener.Close()
 			s.listener = nil
+			s.drops++
 		}
 		c.cutBy = LineDrop
 	case c.message.Always.At == Body && c.received > c.message.bodyBytes()/2:
@@ -252,6 +256,7 @@ func (s *Server) refusal(c *session, step Step, users []string) (string, Cause) 
 		cause   Cause
 		applies bool
 	}{
+		{Refusal{step, Reset}, LineDrop, c.drops < s.drops},
 		{sc.Connections.Refusal, TooManyConns, c.isExcess},
 		{sc.LateStart.Refusal, LateStart, starting},
 		{sc.Breakdown.Refusal, Breakdown, s.now() < sc.Breakdown.For},

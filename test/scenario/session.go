@@ -42,6 +42,7 @@ type session struct {
 	// These are guarded by Server.mu.
 	opened   time.Duration
 	beside   int // other open connections at that time
+	drops    int // Server.drops at that time; a later drop ends the connection at its next step
 	isExcess bool
 	isOpen   bool
 }
@@ -68,7 +69,7 @@ func (s *Server) newSession(conn net.Conn) *session {
 
 func (c *session) run() {
 	defer c.conn.Close()
-	end := c.server.admit(c)
+	c.server.admit(c)
 	reply := cmp.Or(c.server.decide(c, Greeting), "220 customer.example ESMTP")
 	for c.send(reply) {
 		line, err := c.r.ReadLine()
@@ -78,7 +79,7 @@ func (c *session) run() {
 		reply = c.handle(line)
 	}
 	c.endTransaction()
-	end()
+	c.server.release(c)
 	tcp, ok := c.conn.(*net.TCPConn)
 	if !ok {
 		return
@@ -107,6 +108,7 @@ func (c *session) send(reply string) bool {
 		return false
 	}
 	if c.errors >= hardErrorLimit {
+		c.server.release(c) // the client need not wait for this reply
 		return c.send(tooManyErrors)
 	}
 	return true

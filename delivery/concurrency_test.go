@@ -1,0 +1,251 @@
+package delivery
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/delivery/session"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// wantWaits checks the median and the longest wait.
+func wantWaits(t *testing.T, waits []time.Duration, median, last float64) {
+	t.Helper()
+	gotMedian, gotLast := waits[len(waits)/2].Seconds(), waits[len(waits)-1].Seconds()
+	if gotMedian > median || gotLast > last {
+		t.Errorf("the median wait is %.2f s and the last %.2f s, want at most %.2f and %.2f", gotMedian, gotLast, median, last)
+	}
+}
+
+// Ten scanners need 3.5 s for half of the mail, and 6 s for all.
+func TestRouteRemembersItsConnections(t *testing.T) {
+	for seed := range uint64(3) {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			s := f.addSite(scannerSite(), "")
+			wantWaits(t, s.drain(mailSizes(seed, 120, 13_000)...), 4.8, 8)
+			f.restart()
+			wantWaits(t, s.drain(mailSizes(seed, 120, 13_000)...), 3.7, 6.7)
+			wantWaits(t, s.drain(equalSizes(10, 4000)...), 1.2, 1.2)
+			if s.drain(4000); s.mx.connections() != 1 {
+				t.Errorf("%d connections for one message", s.mx.connections())
+			}
+		})
+	}
+}
+
+func TestConnectionsThatAddNothingAreClosed(t *testing.T) {
+	slowLine := &site{extensions: allExtensions, bits: 128_000, roundTrip: 100 * time.Millisecond}
+	oneScanner := scannerSite()
+	oneScanner.scanners = 1
+	for name, s := range map[string]*site{"full line": slowLine, "busy server": oneScanner} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(t *testing.T, f *fixture) {
+				f.addSite(s, "").drain(mailSizes(1, 120, 1800)...)
+				stored := f.accountQueue("jansen").Concurrency
+				if s.mx.peakConns() != 2 || s.mx.connections() > 5 || stored != (spool.Concurrency{}) {
+					t.Errorf("%d connections, %d at a time; stored %+v", s.mx.connections(), s.mx.peakConns(), stored)
+				}
+			})
+		})
+	}
+}
+
+func TestRouteGivesUpConnectionsWhenItsLineFills(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s := f.addSite(scannerSite(), "")
+		s.drain(equalSizes(120, 2000)...)
+		f.net.setBandwidth(16_000, s.roundTrip)
+		s.drain(equalSizes(700, 1000)...)
+		if stored := f.accountQueue("jansen").Concurrency; stored.Connections > 2 {
+			t.Errorf("stored %+v", stored)
+		}
+	})
+}
+
+func TestConfiguredLimitsAreCeilings(t *testing.T) {
+	for _, tc := range []struct {
+		options       string
+		setting, want int
+	}{{"", 3, 3}, {"/connections=2", 16, 2}, {"/connections=9", 4, 4}} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			s := f.addSite(scannerSite(), tc.options)
+			if s.drain(equalSizes(60, 2000)...); s.mx.peakConns() != tc.want {
+				t.Errorf("%+v: %d connections", tc, s.mx.peakConns())
+			}
+		}, func(c *Config) { c.ConnectionsPerAccount = tc.setting })
+	}
+}
+
+func TestMailWithOneEnvelopeKeepsItsOrder(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s := scannerSite()
+		s.scanTime = 20 * time.Millisecond
+		f.addSite(s, "")
+		accept := s.mx.onData
+		s.mx.setOnData(func(c *mxConn, m *receivedMessage) string {
+			time.Sleep(time.Duration(len(m.body)%7) * 100 * time.Millisecond)
+			return accept(c, m)
+		})
+		sender := func(i int) int { return max(0, i-100) % 9 } // the first has a hundred messages
+		s.drainAfter(func() {
+			for i, size := range mailSizes(1, 200, 20_000) {
+				s.send(sender(i), size)
+			}
+		})
+		last := map[int]int{}
+		for _, n := range s.order() {
+			if n < last[sender(n)] {
+				t.Errorf("message %d arrived after %d", n, last[sender(n)])
+			}
+			last[sender(n)] = n
+		}
+		if position := slices.Index(s.order(), 101); position > 10 || s.mx.peakConns() < 4 {
+			t.Errorf("the second sender waited for %d messages, with %d connections", position, s.mx.peakConns())
+		}
+	})
+}
+
+// refusals are the ways in which a server refuses a connection: the prefix of a command, and the reply.
+var refusals = [][2]string{
+	{"EHLO", "421 4.7.0 too many connections"},
+	{"EHLO", "drop"},
+	{"EHLO", ""},
+	{"MAIL", "421 4.3.2 busy"},
+	{"MAIL", "drop"},
+	{"MAIL", "554 no"},
+	{"RCPT", "451 local problem"},
+	{"RCPT", "550 te veel verbindingen"},
+}
+
+// allowConnections makes s refuse the connections beyond the first n that are open.
+func (s *site) allowConnections(n int, refusal [2]string) {
+	isExcess := map[int]bool{}
+	s.mx.script = func(c *mxConn, line string) (string, bool) {
+		s.mx.mu.Lock()
+		defer s.mx.mu.Unlock()
+		if strings.HasPrefix(line, "EHLO") {
+			s.served = slices.DeleteFunc(s.served, func(o *mxConn) bool { return !s.mx.open[o.nc] })
+			if isExcess[c.n] = len(s.served) >= n; !isExcess[c.n] {
+				s.served = append(s.served, c)
+			}
+		}
+		return refusal[1], isExcess[c.n] && strings.HasPrefix(line, refusal[0])
+	}
+}
+
+func TestRefusedConnectionCostsNothing(t *testing.T) {
+	for _, refusal := range refusals {
+		for _, allowed := range []int{1, 3} {
+			t.Run(fmt.Sprint(allowed, refusal), func(t *testing.T) {
+				withFixture(t, func(t *testing.T, f *fixture) {
+					s := f.addSite(scannerSite(), "")
+					s.allowConnections(allowed, refusal)
+					fallback := f.addFallback(&fakeMX{extensions: allExtensions}, "")
+					sizes := equalSizes(60, 2000)
+					s.drain(sizes...)
+					deferred, sessions := f.metric("delivery_results_total", "deferred"), f.metric("delivery_sessions_total")
+					if deferred != 0 || sessions != 1 || fallback.connections() != 0 {
+						t.Errorf("%v deferrals, %v sessions, %d connections to the fallback", deferred, sessions, fallback.connections())
+					}
+					if s.drain(sizes...); s.mx.connections() != allowed {
+						t.Errorf("%d connections at the second drain", s.mx.connections())
+					}
+					f.advance(session.RefusalMemory)
+					if s.drain(sizes...); s.mx.connections() <= allowed {
+						t.Error("the limit was not tested again")
+					}
+				})
+			})
+		}
+	}
+}
+
+// The text suggests that the recipient is at fault, and the first connection shows that the server works.
+func TestMisleadingRefusalOfAConnectionBouncesNothing(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s := f.addSite(scannerSite(), "")
+		s.allowConnections(1, [2]string{"RCPT", "550 5.1.1 no such user"})
+		f.scheduler.Pause(true)
+		for i := range 40 {
+			f.enqueueFor("jansen", "x\r\n", fmt.Sprintf("u%d@jansen.example", i))
+		}
+		f.scheduler.Pause(false)
+		f.advance(time.Minute)
+		if f.wantBounces(0); len(s.mx.received()) < 34 || s.mx.connections() < 2 {
+			t.Errorf("%d messages over %d connections", len(s.mx.received()), s.mx.connections())
+		}
+	})
+}
+
+// The server accepts the mail that it is scanning when its filter breaks, which is no evidence for later rejections.
+func TestEarlierTransactionsAreNoEvidence(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s := f.addSite(scannerSite(), "")
+		s.drain(equalSizes(120, 2000)...)
+		accept, brokenAt := s.mx.onData, time.Now().Add(2*time.Second)
+		s.mx.setOnData(func(c *mxConn, m *receivedMessage) string {
+			if time.Now().After(brokenAt) {
+				return "554 5.7.1 spam"
+			}
+			return accept(c, m)
+		})
+		f.scheduler.Pause(true)
+		f.enqueueFromStrangers(70, "x\r\n")
+		f.scheduler.Pause(false)
+		f.advance(time.Minute)
+		if f.wantBounces(0); f.accountQueue("jansen").Messages < 3 {
+			t.Error("the filter broke too late")
+		}
+	})
+}
+
+func TestFurtherConnectionsGiveWayToLogins(t *testing.T) {
+	for name, limit := range map[string]func(*Config){
+		"sessions": func(c *Config) { c.Sessions = 8 },
+		"network":  func(c *Config) { c.SessionsPerNetwork = 8 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(t *testing.T, f *fixture) {
+				s := f.addSite(scannerSite(), "")
+				f.enqueueFromStrangers(400, "x\r\n")
+				f.advance(5 * time.Second)
+				if s.mx.peakConns() != 7 {
+					t.Errorf("%d connections before the storm", s.mx.peakConns())
+				}
+				account, _ := f.dir.Account("jansen")
+				for i := range 7 {
+					login := fmt.Sprint("c", i)
+					f.dir.putAccount(mail.Login(login), *account)
+					for k := range 20 {
+						f.enqueueFor(login, "x\r\n", fmt.Sprintf("u%d@%s.example", k, login))
+					}
+				}
+				f.advance(3 * time.Second)
+				for i := range 7 {
+					if n := f.accountQueue(fmt.Sprint("c", i)).Messages; n == 20 {
+						t.Errorf("customer %d has had no mail", i)
+					}
+				}
+				f.advance(2 * time.Minute)
+				if f.wantQueued(customerQueue, 0); s.mx.peakConns() != 8 {
+					t.Errorf("%d connections at a time", s.mx.peakConns())
+				}
+			}, limit)
+		})
+	}
+}
+
+func TestConcurrencyIsNotStoredBeforeFinalization(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.protocol = spool.BoundsVersion - 1
+		s := f.addSite(scannerSite(), "")
+		wantWaits(t, s.drain(equalSizes(120, 2000)...), 4.8, 8)
+		if stored := f.accountQueue("jansen").Concurrency; stored != (spool.Concurrency{}) {
+			t.Errorf("stored %+v", stored)
+		}
+	})
+}
