@@ -32,16 +32,23 @@ type target struct {
 	TimesPostfix       float64 `json:"times_postfix,omitempty"`  // minimum ratio of bsmtpd to Postfix
 	FractionOfPostfix  float64 `json:"part_postfix,omitempty"`   // maximum ratio of bsmtpd to Postfix
 	FractionOfBestPeer float64 `json:"part_best_peer,omitempty"` // maximum ratio of bsmtpd to the better of Postfix and Exim
+	Noise              float64 `json:"noise,omitempty"`          // fraction by which the ratio may exceed FractionOfPostfix
 }
 
 func (t target) String() string {
 	switch {
+	case t.Noise != 0:
+		exact := t
+		exact.Noise = 0
+		return fmt.Sprintf("%s, +%s %% for noise", exact, formatNumber(100*t.Noise))
 	case t.AtLeast != 0:
 		return "≥ " + formatNumber(t.AtLeast)
 	case t.AtMost != 0:
 		return "≤ " + formatNumber(t.AtMost)
 	case t.TimesPostfix != 0:
 		return "≥ " + formatNumber(t.TimesPostfix) + " × Postfix"
+	case t.FractionOfPostfix > 0.5:
+		return "≤ " + formatNumber(t.FractionOfPostfix) + " × Postfix"
 	case t.FractionOfPostfix != 0:
 		return fmt.Sprintf("≤ 1/%s of Postfix", formatNumber(1/t.FractionOfPostfix))
 	case t.FractionOfBestPeer != 0:
@@ -50,7 +57,7 @@ func (t target) String() string {
 	return ""
 }
 
-// targetMet returns "yes" or "no", or "" if there is no target or no data to compare with it.
+// targetMet returns "yes", "within noise" or "no", or "" if there is no target or no data to compare with it.
 func (m measurement) targetMet() string {
 	t, value, ratio := m.Target, median(m.Bsmtpd), m.ratio(m.Postfix)
 	var ok bool
@@ -70,6 +77,9 @@ func (m measurement) targetMet() string {
 		ok = ratio >= t.TimesPostfix
 	case t.FractionOfPostfix != 0:
 		ok = ratio <= t.FractionOfPostfix
+		if !ok && ratio <= t.FractionOfPostfix*(1+t.Noise) {
+			return "within noise"
+		}
 	default:
 		return ""
 	}

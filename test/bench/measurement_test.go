@@ -22,6 +22,9 @@ func TestTargetIsComparedWithMedian(t *testing.T) {
 		{"more than a third", measurement{Bsmtpd: []float64{200}, Postfix: []float64{400}, Target: target{FractionOfPostfix: 1. / 3}}, "no"},
 		{"a third of Postfix, though Exim is better", measurement{Bsmtpd: []float64{1}, Postfix: []float64{4}, Exim: []float64{2}, Target: target{FractionOfPostfix: 1. / 3}}, "yes"},
 		{"not a third of the better peer", measurement{Bsmtpd: []float64{1}, Postfix: []float64{4}, Exim: []float64{2}, Target: target{FractionOfBestPeer: 1. / 3}}, "no"},
+		{"equal to Postfix", measurement{Bsmtpd: []float64{100}, Postfix: []float64{100}, Target: target{FractionOfPostfix: 1, Noise: 0.05}}, "yes"},
+		{"4 % above Postfix", measurement{Bsmtpd: []float64{104}, Postfix: []float64{100}, Target: target{FractionOfPostfix: 1, Noise: 0.05}}, "within noise"},
+		{"6 % above Postfix", measurement{Bsmtpd: []float64{106}, Postfix: []float64{100}, Target: target{FractionOfPostfix: 1, Noise: 0.05}}, "no"},
 		{"quick enough", measurement{Bsmtpd: []float64{3}, Target: target{AtMost: 3}}, "yes"},
 		{"too few", measurement{Bsmtpd: []float64{89.9}, Target: target{AtLeast: 90}}, "no"},
 		{"no Postfix to compare with", measurement{Bsmtpd: []float64{89.9}, Target: target{TimesPostfix: 5}}, ""},
@@ -29,6 +32,18 @@ func TestTargetIsComparedWithMedian(t *testing.T) {
 	} {
 		if got := c.f.targetMet(); got != c.want {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestTargetShowsItsRatioToPostfix(t *testing.T) {
+	for want, target := range map[string]target{
+		"≤ 1/3 of Postfix":                 {FractionOfPostfix: 1. / 3},
+		"≤ 0.75 × Postfix":                 {FractionOfPostfix: 0.75},
+		"≤ 1.25 × Postfix, +5 % for noise": {FractionOfPostfix: 1.25, Noise: 0.05},
+	} {
+		if got := target.String(); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
