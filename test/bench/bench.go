@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -269,6 +268,3 @@ func waitUntil(ctx context.Context, interval time.Duration, what string, check f
 		}
 	}
 }
-
-// hasWord reports whether the space-separated list contains word.
-func hasWord(list, word string) bool { return slices.Contains(strings.Fields(list), word) }

@@ -3,40 +3,43 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"sync/atomic"
 	"time"
 )
 
-// drainSlowLink drains a queue over a 1 Mbit/s link with a 200 ms round trip. It measures the link utilization in
-// steady state.
+const slowLinkMessageSize = 4096
+
+// drainSlowLink drains a queue with default settings over a 1 Mbit/s link with a 200 ms round trip. It measures the
+// link utilization in steady state.
 func drainSlowLink(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource); err != nil {
 		return err
 	}
+	oneSender := load{bench: b, sessions: 16, size: slowLinkMessageSize}
+	manySenders := oneSender
+	rng := rand.New(rand.NewPCG(1, slowLinkMessageSize))
+	for i := range 40 {
+		from := fmt.Sprintf("sender%d@src.example", i)
+		manySenders.messages = append(manySenders.messages, testMessage{from, randomMessage(rng, slowLinkMessageSize)})
+	}
 	chunking, pipelining := []string{"PIPELINING", "CHUNKING"}, []string{"PIPELINING"}
 	for _, v := range []struct {
-		extensions  []string
-		connections int
-		servers     string // space-separated names of the servers worth measuring
-		target      target
+		name       string
+		extensions []string
+		mail       load
+		target     target
 	}{
-		{chunking, 1, "postfix bsmtpd", target{AtLeast: 90}},
-		{pipelining, 1, "postfix bsmtpd", target{AtLeast: 13}}, // one round trip per message
-		{pipelining, 2, "postfix bsmtpd", target{}},
-		{pipelining, 4, "bsmtpd", target{}},
-		{pipelining, 20, "postfix bsmtpd", target{}},
+		{"CHUNKING, one sender", chunking, oneSender, target{AtLeast: 90}},
+		// bsmtpd keeps this mail in order, which costs a round trip per message with any number of connections.
+		{"PIPELINING, one sender", pipelining, oneSender, target{AtLeast: 13}},
+		{"PIPELINING, 40 senders", pipelining, manySenders, target{AtLeast: 80}},
 	} {
-		f := measurement{
-			Name: fmt.Sprintf("utilization of a 1 Mbit/s link with 200 ms RTT, %s, connections: %d", v.extensions[len(v.extensions)-1], v.connections),
-			Unit: "%", Target: v.target,
-		}
+		f := measurement{Name: "utilization of a 1 Mbit/s link with 200 ms RTT, " + v.name, Unit: "%", Target: v.target}
 		for _, srv := range b.servers() {
-			if !hasWord(v.servers, srv.name()) || b.quick && v.connections > 1 && srv.name() == "postfix" {
-				continue
-			}
-			utilization, err := b.linkUtilization(ctx, srv, v.connections, v.extensions)
+			utilization, err := b.linkUtilization(ctx, srv, v.mail, v.extensions)
 			if err != nil {
-				return fmt.Errorf("%s, %d connections: %w", srv.name(), v.connections, err)
+				return fmt.Errorf("%s, %s: %w", srv.name(), v.name, err)
 			}
 			f.add(srv.name(), utilization*100)
 		}
@@ -45,8 +48,8 @@ func drainSlowLink(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// linkUtilization returns the fraction of the slow link's capacity that srv uses while draining a queue.
-func (b *bench) linkUtilization(ctx context.Context, srv server, connections int, extensions []string) (utilization float64, err error) {
+// linkUtilization returns the fraction of the slow link's capacity that srv uses while draining a queue of mail.
+func (b *bench) linkUtilization(ctx context.Context, srv server, mail load, extensions []string) (utilization float64, err error) {
 	shaperAddr, err := freeAddr()
 	if err != nil {
 		return 0, err
@@ -57,10 +60,10 @@ func (b *bench) linkUtilization(ctx context.Context, srv server, connections int
 	}
 	warmUp, duration := fullOrQuick(b, 5*time.Second, 2*time.Second), fullOrQuick(b, 20*time.Second, 3*time.Second)
 	l := link{rate: 1e6 / 8, delay: 100 * time.Millisecond}
-	err = b.withServer(ctx, srv, serverConfig{route: shaperAddr, connections: connections}, func() error {
+	err = b.withServer(ctx, srv, serverConfig{route: shaperAddr}, func() error {
 		// Queue more mail than the link can carry during the measurement.
-		n := int(l.rate * (warmUp + duration).Seconds() / 4096)
-		if err := queueMessages(ctx, srv, load{bench: b, sessions: 16, size: 4096}, n); err != nil {
+		n := int(l.rate * (warmUp + duration).Seconds() / slowLinkMessageSize)
+		if err := queueMessages(ctx, srv, mail, n); err != nil {
 			return err
 		}
 		var received atomic.Int64
