@@ -17,7 +17,7 @@ type link struct {
 
 const (
 	segmentSize   = 1448                  // maximum payload of a packet, in bytes
-	maxQueueDelay = 50 * time.Millisecond // size of the link's send queue, as transmission time
+	maxQueueDelay = 50 * time.Millisecond // how far a connection may send ahead of the link
 )
 
 // shaper is a TCP proxy that simulates a slow link in front of a customer's server.
@@ -135,11 +135,12 @@ func (s *shaper) forward(dst, src net.Conn, d *direction) {
 		}
 	}()
 	for {
-		d.wait()
 		b := make([]byte, segmentSize)
 		n, err := src.Read(b)
 		if n > 0 {
-			inFlight <- packet{b[:n], d.send(n, s.link)}
+			arrivesAt := d.send(n, s.link)
+			inFlight <- packet{b[:n], arrivesAt}
+			s.link.waitToSend(arrivesAt)
 		}
 		if err != nil {
 			break
@@ -149,17 +150,10 @@ func (s *shaper) forward(dst, src net.Conn, d *direction) {
 	<-done
 }
 
-// wait blocks until the send queue has drained to maxQueueDelay.
-func (d *direction) wait() {
-	for {
-		d.mu.Lock()
-		backlog := time.Until(d.idleAt)
-		d.mu.Unlock()
-		if backlog <= maxQueueDelay {
-			return
-		}
-		time.Sleep(backlog - maxQueueDelay)
-	}
+// waitToSend blocks a connection until its latest packet, which arrives at the given time, is within maxQueueDelay
+// of being transmitted. Busy connections thus take turns, and get equal shares of the rate.
+func (l link) waitToSend(arrivesAt time.Time) {
+	time.Sleep(time.Until(arrivesAt.Add(-l.delay - maxQueueDelay)))
 }
 
 // send queues n bytes for transmission and returns their arrival time.
