@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"io"
@@ -18,13 +19,13 @@ import (
 type arrival struct {
 	from               string    // sender
 	to                 string    // first recipient
-	data               []byte    // the message, if it came by BDAT and keepData is set; valid only during onMessage
+	data               []byte    // the message, if keepData is set; valid only during onMessage
 	size               int       // bytes of the message, if it came by DATA
 	encrypted          bool      // the session used STARTTLS
 	serverIP, clientIP string    // IP addresses, without ports
 	connectedAt        time.Time // when the connection was accepted
 	firstByteAt        time.Time // when the connection's first command arrived
-	doneAt             time.Time // when the end of the message arrived
+	doneAt             time.Time // when the end of the message had arrived, and any scan had ended
 }
 
 // customerServers simulates the mail servers of many customers. All advertise the same SMTP extensions and discard
@@ -33,14 +34,33 @@ type customerServers struct {
 	extensions []string
 	onMessage  func(arrival) // called for each message before the reply is sent
 	keepData   atomic.Bool
-	tlsConfig  atomic.Pointer[tls.Config] // if set, the servers offer STARTTLS
+	tlsConfig  atomic.Pointer[tls.Config]     // if set, the servers offer STARTTLS
+	scanner    atomic.Pointer[contentScanner] // if set, each message is scanned before the reply
 	listeners  []net.Listener
 	wg         sync.WaitGroup
 	sessions   sync.Pool // of *customerSession, for their buffers
 
-	mu     sync.Mutex // guards the fields below
-	conns  map[net.Conn]bool
-	closed bool
+	mu        sync.Mutex // guards the fields below
+	conns     map[net.Conn]bool
+	peakConns int
+	closed    bool
+}
+
+// contentScanner simulates the time that a server's content filter takes.
+type contentScanner struct {
+	duration time.Duration // per message
+	slots    chan struct{} // has an element for each running scan
+}
+
+func newContentScanner(duration time.Duration, concurrency int) *contentScanner {
+	return &contentScanner{duration, make(chan struct{}, concurrency)}
+}
+
+// scan waits for a free slot, and occupies it for the duration of one scan.
+func (c *contentScanner) scan() {
+	c.slots <- struct{}{}
+	time.Sleep(c.duration)
+	<-c.slots
 }
 
 // startCustomerServers starts a customer server on each address.
@@ -69,10 +89,18 @@ func (cs *customerServers) serve(l net.Listener) {
 			c.Close()
 		} else {
 			cs.conns[c] = true
+			cs.peakConns = max(cs.peakConns, len(cs.conns))
 			cs.wg.Go(func() { cs.serveConn(c) })
 		}
 		cs.mu.Unlock()
 	}
+}
+
+// peakConnections returns the highest number of simultaneous connections to all servers together.
+func (cs *customerServers) peakConnections() int {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return cs.peakConns
 }
 
 func (cs *customerServers) stop() {
@@ -186,7 +214,7 @@ func (s *customerSession) handleCommand(line string) bool {
 		s.reply("250 2.1.5 ok")
 	case "DATA":
 		s.reply("354 go ahead")
-		if !s.skipData() {
+		if !s.readData() {
 			return false
 		}
 		s.acceptMessage()
@@ -226,13 +254,18 @@ func (s *customerSession) readChunk(n int) error {
 }
 
 func (s *customerSession) acceptMessage() {
+	if scanner := s.servers.scanner.Load(); scanner != nil {
+		s.w.Flush() // earlier replies must not wait for this scan; after an error, the next read fails
+		scanner.scan()
+	}
 	s.current.doneAt = time.Now()
 	s.servers.onMessage(s.current)
 	s.reply("250 2.0.0 kept")
 }
 
-// skipData discards message data through the end-of-data marker. It returns false on a read error.
-func (s *customerSession) skipData() bool {
+// readData reads message data through the end-of-data marker. It returns false on a read error.
+func (s *customerSession) readData() bool {
+	keep := s.servers.keepData.Load()
 	s.current.size = 0
 	atLineStart := true // the previous read ended with a newline
 	for {
@@ -244,6 +277,12 @@ func (s *customerSession) skipData() bool {
 			return true
 		}
 		s.current.size += len(b)
+		if keep {
+			if atLineStart {
+				b = bytes.TrimPrefix(b, []byte(".")) // RFC 5321 section 4.5.2
+			}
+			s.current.data = append(s.current.data, b...)
+		}
 		atLineStart = err == nil
 	}
 }

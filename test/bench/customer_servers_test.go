@@ -4,8 +4,10 @@ import (
 	"bufio"
 	"net"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // A customer server must acknowledge a message even if the start of the next one arrives in the same segment, as
@@ -43,4 +45,18 @@ func TestCustomerServerRepliesBeforeNextMessageIsComplete(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestContentScannerLimitsConcurrentScans(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		scanner, start := newContentScanner(time.Second, 10), time.Now()
+		var wg sync.WaitGroup
+		for range 21 {
+			wg.Go(scanner.scan)
+		}
+		wg.Wait()
+		if got := time.Since(start); got != 3*time.Second {
+			t.Errorf("21 scans took %s, want 3s", got)
+		}
+	})
 }
