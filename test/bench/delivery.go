@@ -114,8 +114,17 @@ func queueMessages(ctx context.Context, srv server, l load, n int) error {
 	if _, err := l.send(ctx, srv.addr(), n); err != nil {
 		return err
 	}
-	err := waitUntil(ctx, 200*time.Millisecond, "nothing is being delivered", func() (bool, error) { return srv.isIdle(ctx) })
-	if err != nil {
+	return waitDeferred(ctx, srv, n)
+}
+
+// waitIdle waits until no delivery is in progress.
+func waitIdle(ctx context.Context, srv server) error {
+	return waitUntil(ctx, 200*time.Millisecond, "nothing is being delivered", func() (bool, error) { return srv.isIdle(ctx) })
+}
+
+// waitDeferred waits until no delivery is in progress, and returns an error unless n messages are then queued.
+func waitDeferred(ctx context.Context, srv server, n int) error {
+	if err := waitIdle(ctx, srv); err != nil {
 		return err
 	}
 	if got, err := srv.queued(ctx); err != nil || got != n {

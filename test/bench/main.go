@@ -28,6 +28,10 @@ type scenario struct {
 // scenarios returns all scenarios in the order in which they run.
 func scenarios() []scenario {
 	return []scenario{
+		{"wait-scanner", "wait for 120 messages after a login; the customer's server scans each for 0.5 s, ten at a time", 15 * time.Minute, waitScanner},
+		{"wait-adsl", "the same wait at 2 Mbit/s, with 6 MB first in the queue", 15 * time.Minute, waitADSL},
+		{"wait-isdn", "the same wait at 128 kbit/s, with small messages", 15 * time.Minute, waitISDN},
+		{"wait-rspamd", "the same wait at 50 Mbit/s; the customer's server is Postfix with Rspamd", 15 * time.Minute, waitRspamd},
 		{"push", "CPU time per login and delivery, 20,000 offline customers with one message; Postfix gets ETRN", 30 * time.Minute,
 			pushScenario{divisor: 5, messages: 1, target: target{FractionOfPostfix: 1. / 3}}.run},
 		{"push-tls", "push with STARTTLS, 2,000 customers", 8 * time.Minute, pushScenario{divisor: 50, messages: 1, startTLS: true}.run},

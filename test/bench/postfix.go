@@ -29,6 +29,7 @@ type postfix struct {
 	extraSettings string // appended to main.cf
 	routes        string // if set, the table of relay domains and their transports
 	processLimit  int    // per service
+	clientLimit   int    // simultaneous connections per client; 0 means no limit
 }
 
 var _ server = (*postfix)(nil)
@@ -165,6 +166,7 @@ func (p *postfix) mainCF(s serverConfig) string {
 	}
 	return strings.NewReplacer("$TABLE", table, "$DIR", p.dir, "$DOMAIN", domains, "$HOST", host, "$PORT", port, "$HOLD", hold,
 		"$RELAY", relay, "$CHAINS", strings.Join(chains, ", "), "$PROCESSES", strconv.Itoa(p.processLimit),
+		"$CLIENTLIMIT", strconv.Itoa(p.clientLimit),
 		"$MOST", strconv.Itoa(maxConcurrency), "$FIRST", strconv.Itoa(initialConcurrency)).Replace(config)
 }
 
@@ -200,7 +202,7 @@ maximal_backoff_time = 8000s
 queue_run_delay = 4000s
 message_size_limit = 52428800
 mailbox_size_limit = 0
-smtpd_client_connection_count_limit = 0
+smtpd_client_connection_count_limit = $CLIENTLIMIT
 maillog_file_prefixes = $DIR
 maillog_file = $DIR/mail.log
 `

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strconv"
 	"time"
 
 	"layeh.com/radius"
@@ -19,6 +20,7 @@ type accessServer struct {
 	response [radius.MaxPacketLength]byte
 
 	omitAddress bool // send no Framed-IP-Address
+	logouts     int  // part of Acct-Session-Id, so that a login after a logout starts a new session
 }
 
 func newAccessServer(addr string) (*accessServer, error) {
@@ -35,13 +37,28 @@ const (
 // login sends an accounting Start request and waits for the response. It returns the time of the first
 // transmission.
 func (a *accessServer) login(ctx context.Context, name string) (sent time.Time, err error) {
+	return a.request(ctx, rfc2866.AcctStatusType_Value_Start, name)
+}
+
+// logout sends an accounting Stop request for the latest login, and waits for the response.
+func (a *accessServer) logout(ctx context.Context, name string) error {
+	_, err := a.request(ctx, rfc2866.AcctStatusType_Value_Stop, name)
+	a.logouts++
+	return err
+}
+
+func (a *accessServer) request(ctx context.Context, status rfc2866.AcctStatusType, name string) (sent time.Time, err error) {
+	session := "bench-" + name
+	if a.logouts > 0 {
+		session += "-" + strconv.Itoa(a.logouts)
+	}
 	p := radius.New(radius.CodeAccountingRequest, []byte(radiusSecret))
 	a.id++
 	p.Identifier = a.id
 	for _, err := range []error{
-		rfc2866.AcctStatusType_Set(p, rfc2866.AcctStatusType_Value_Start),
+		rfc2866.AcctStatusType_Set(p, status),
 		rfc2865.UserName_SetString(p, name),
-		rfc2866.AcctSessionID_SetString(p, "bench-"+name),
+		rfc2866.AcctSessionID_SetString(p, session),
 		rfc2865.FramedIPAddress_Set(p, net.IPv4(127, 0, 0, 1)),
 		rfc2865.NASIdentifier_SetString(p, "nas1"),
 	} {

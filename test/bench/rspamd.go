@@ -55,12 +55,13 @@ func writeFiles(dir string, files map[string]string) error {
 	return nil
 }
 
-// postfixWithRspamd is Postfix with Rspamd as its milter. Both are in one process group, so its CPU time is their sum.
+// postfixWithRspamd is Postfix with Rspamd as its milter. With a cgroup, its CPU time is their sum.
 type postfixWithRspamd struct {
 	*postfix
-	nameServer string
-	rspamdDir  string
-	rspamd     *process
+	nameServer  string
+	needsCgroup bool // skip the scenario unless the process group can count Rspamd's CPU time
+	rspamdDir   string
+	rspamd      *process
 }
 
 func (p *postfixWithRspamd) start(ctx context.Context, s serverConfig) (err error) {
@@ -68,7 +69,7 @@ func (p *postfixWithRspamd) start(ctx context.Context, s serverConfig) (err erro
 		return err
 	}
 	socket := p.rspamdDir + "/run/milter.sock"
-	p.extraSettings = "smtpd_milters = unix:" + socket + "\nmilter_default_action = tempfail\n"
+	p.extraSettings += "smtpd_milters = unix:" + socket + "\nmilter_default_action = tempfail\n"
 	if err := configureRspamd(p.rspamdDir, p.nameServer, map[string]string{
 		"override.d/logging.inc":       `level = "silent";`, // only the result of each scan
 		"override.d/worker-normal.inc": "enabled = false;",
@@ -84,7 +85,7 @@ func (p *postfixWithRspamd) start(ctx context.Context, s serverConfig) (err erro
 	if err := p.postfix.start(ctx, s); err != nil {
 		return err
 	}
-	if p.procs.dir == "" {
+	if p.needsCgroup && p.procs.dir == "" {
 		return skipError("requires a cgroup to count the CPU time of Postfix and Rspamd together")
 	}
 	if p.rspamd, err = startProcess(p.procs.command(rspamdProgram, rspamdArgs(p.rspamdDir)...)); err != nil {
@@ -178,7 +179,7 @@ func compareWithRspamd(ctx context.Context, b *bench) error {
 	a.setup.hold = true
 	servers := func() []server {
 		nameServer := a.setup.settings["filter.ask.resolver"].([]string)[0]
-		return []server{&postfixWithRspamd{postfix: newPostfix(b), nameServer: nameServer}, newBsmtpd(b)}
+		return []server{&postfixWithRspamd{postfix: newPostfix(b), nameServer: nameServer, needsCgroup: true}, newBsmtpd(b)}
 	}
 	rate := measurement{Name: "accept and filter 4 KiB, 64 sessions; Postfix with Rspamd", Unit: "messages/s"}
 	cpu := measurement{Name: "CPU time per 1,000 messages, including Rspamd", Unit: "s"}

@@ -24,29 +24,38 @@ func variedMessages(key *rsa.PrivateKey, n, length int) ([]testMessage, error) {
 	for i := range out {
 		domain := fmt.Sprintf("shop%d.example", rng.IntN(200))
 		from := fmt.Sprintf("%s@%s", pick(rng, "anna", "peter", "service", "orders", "m.jansen"), domain)
-		header := fmt.Sprintf("From: %s <%s>\r\nTo: <%s>\r\nSubject: %s %d\r\nDate: Fri, 18 Dec 2026 %02d:%02d:00 +0100\r\nMessage-ID: <%x@%s>\r\nMIME-Version: 1.0\r\n",
-			pick(rng, "Anna Jansen", "Peter Smit", "The workshop", "Customer service"), from, recipient,
-			pick(rng, "Your order", "The drawings of Monday, part", "Invoice", "Re: delivery of machine", "Minutes of our meeting"), rng.IntN(100_000),
-			rng.IntN(24), rng.IntN(60), rng.Uint64(), domain)
-		body := randomProse(rng, length-len(header)-600, "", "\r\n\r\n")
-		if i%2 == 1 {
-			half := (length - len(header) - 900) / 2
-			header += "Content-Type: multipart/alternative; boundary=\"=_part\"\r\n"
-			body = "--=_part\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n" + randomProse(rng, half, "", "\r\n\r\n") +
-				"--=_part\r\nContent-Type: text/html; charset=utf-8\r\n\r\n<html><body>\r\n" + randomProse(rng, half, "<p>", "</p>\r\n") + "</body></html>\r\n--=_part--\r\n"
-		} else {
-			header += "Content-Type: text/plain; charset=utf-8\r\n"
+		var err error
+		if out[i], err = variedMessage(rng, key, i, from, recipient, length); err != nil {
+			return nil, err
 		}
-		signature := ""
-		if i%3 == 0 {
-			var err error
-			if signature, err = signDKIM(key, domain, header, body); err != nil {
-				return nil, err
-			}
-		}
-		out[i] = testMessage{from, signature + header + "\r\n" + body}
 	}
 	return out, nil
+}
+
+// variedMessage returns a message of about length bytes. Its number i determines whether it has HTML and a signature.
+func variedMessage(rng *rand.Rand, key *rsa.PrivateKey, i int, from, to string, length int) (testMessage, error) {
+	_, domain, _ := strings.Cut(from, "@")
+	header := fmt.Sprintf("From: %s <%s>\r\nTo: <%s>\r\nSubject: %s %d\r\nDate: Fri, 18 Dec 2026 %02d:%02d:00 +0100\r\nMessage-ID: <%x@%s>\r\nMIME-Version: 1.0\r\n",
+		pick(rng, "Anna Jansen", "Peter Smit", "The workshop", "Customer service"), from, to,
+		pick(rng, "Your order", "The drawings of Monday, part", "Invoice", "Re: delivery of machine", "Minutes of our meeting"), rng.IntN(100_000),
+		rng.IntN(24), rng.IntN(60), rng.Uint64(), domain)
+	body := randomProse(rng, length-len(header)-600, "", "\r\n\r\n")
+	if i%2 == 1 {
+		half := (length - len(header) - 900) / 2
+		header += "Content-Type: multipart/alternative; boundary=\"=_part\"\r\n"
+		body = "--=_part\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n" + randomProse(rng, half, "", "\r\n\r\n") +
+			"--=_part\r\nContent-Type: text/html; charset=utf-8\r\n\r\n<html><body>\r\n" + randomProse(rng, half, "<p>", "</p>\r\n") + "</body></html>\r\n--=_part--\r\n"
+	} else {
+		header += "Content-Type: text/plain; charset=utf-8\r\n"
+	}
+	signature := ""
+	if i%3 == 0 {
+		var err error
+		if signature, err = signDKIM(key, domain, header, body); err != nil {
+			return testMessage{}, err
+		}
+	}
+	return testMessage{from, signature + header + "\r\n" + body}, nil
 }
 
 func pick(rng *rand.Rand, choices ...string) string { return choices[rng.IntN(len(choices))] }
