@@ -1,4 +1,4 @@
-// Package delivery schedules queues and delivers their messages by SMTP: in order, fairly, and within the limits of
+// Package delivery schedules queues and delivers their messages by SMTP, fairly and within the limits of
 // each destination.
 //
 // Code that sends mail, or generates mail to send, belongs in this folder:
