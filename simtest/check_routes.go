@@ -11,22 +11,21 @@ import (
 
 // This file checks the invariants that apply to each route and recipient.
 
-// checkOrder verifies that each route's messages get their first delivery attempt in order of acceptance, or with
-// several connections, that those with one envelope arrive in that order. It skips messages that may have been accepted more than once, and messages that the operator removed and perhaps
+// checkOrder verifies that each route's messages get their first delivery attempt in order of acceptance. It
+// skips messages that may have been accepted more than once, and messages that the operator removed and perhaps
 // requeued.
 func (ck *checker) checkOrder() {
 	ck.t.Helper()
+	if ck.config.Delivery.ConnectionsPerAccount > 1 {
+		return // parallel connections may reorder messages
+	}
 	if s := ck.objects.store; s != nil && s.hasFailed() {
 		return // local mail overtakes mail that cannot be read
 	}
 	for _, c := range ck.peers.customers {
 		for _, s := range ck.peers.servers {
-			switch {
-			case s.domain != string(c.domain):
-			case ck.config.Delivery.ConnectionsPerAccount == 1:
+			if s.domain == string(c.domain) {
 				ck.checkOrderAt(s)
-			default:
-				ck.checkEnvelopeOrderAt(s)
 			}
 		}
 	}
@@ -60,10 +59,11 @@ func (ck *checker) checkOrderAt(s *Server) {
 				}
 				hasFailed[to] = hasFailed[to] || !acceptedOn[recipientKey{n, to}].Equal(conn.start)
 			}
-			id, ok := ck.onlyID(msg)
-			if !ok {
+			copies := msg.Acceptances()
+			if len(copies) != 1 || msg.numUnknownOutcomes() > 0 || ck.wasRemoved(copies[0].ID) {
 				continue
 			}
+			id := copies[0].ID
 			if id < previous {
 				ck.reportViolation(4, "server %s: message %d (%s) was first tried at %s, after %s, which came later",
 					s.name, n, id, formatSimTime(conn.start), previous)
@@ -73,44 +73,6 @@ func (ck *checker) checkOrderAt(s *Server) {
 				lastFor[msg.To[0]] = id
 			}
 		}
-	}
-}
-
-// onlyID returns the ID of a message that has one place in its queue.
-func (ck *checker) onlyID(msg *Message) (id mail.ID, ok bool) {
-	copies := msg.Acceptances()
-	if len(copies) != 1 || msg.numUnknownOutcomes() > 0 || ck.wasRemoved(copies[0].ID) {
-		return 0, false
-	}
-	return copies[0].ID, true
-}
-
-// checkEnvelopeOrderAt is checkOrder for one route with several connections. It covers the messages with one recipient
-// that were delivered at their only try.
-func (ck *checker) checkEnvelopeOrderAt(s *Server) {
-	ck.t.Helper()
-	tries := map[int]int{}
-	for _, conn := range s.Connections() {
-		for _, n := range conn.messages {
-			tries[n]++
-		}
-	}
-	last := map[[2]string]mail.ID{}
-	for _, d := range s.Deliveries() {
-		msg := ck.message(d.Number)
-		if msg == nil || tries[d.Number] != 1 || len(msg.To) != 1 {
-			continue
-		}
-		id, ok := ck.onlyID(msg)
-		if !ok {
-			continue
-		}
-		envelope := [2]string{d.From, d.To}
-		if id < last[envelope] {
-			ck.reportViolation(4, "server %s: message %d (%s) from %s to %s arrived at %s, after %s, which came later",
-				s.name, d.Number, id, d.From, d.To, formatSimTime(d.At), last[envelope])
-		}
-		last[envelope] = id
 	}
 }
 

@@ -116,8 +116,8 @@ func TestAStopAmidAPushLosesNothing(t *testing.T) {
 		w.Net.SetLink(s.addr, simnet.Link{Latency: 50 * time.Millisecond, Rate: 5000})
 		w.SetOffline("jansen")
 		var messages []*Message
-		for range 30 {
-			messages = append(messages, w.NewMessage(4000, "jansen"))
+		for i := range 30 {
+			messages = append(messages, w.NewRegularMessage(i%3, 4000, "jansen"))
 		}
 		w.must("post", w.Send(messages...))
 		w.Sleep(time.Minute)
@@ -135,7 +135,7 @@ func TestAStopAmidAPushLosesNothing(t *testing.T) {
 		w.Sleep(time.Minute)
 		w.Start()
 		w.WaitDrained(21 * time.Minute)
-		w.WantDelivered("jansen", messages...)
+		w.WantDeliveredBySender("jansen", messages...)
 	})
 }
 

@@ -67,7 +67,11 @@ type orderedSender struct {
 
 func (s *orderedSender) send() (deferred bool) {
 	if s.pending == nil {
-		s.pending = s.source.NewMessage(smallMessageSize, []string{movedLogin, movedMailbox}[len(s.sent)%2])
+		if len(s.sent)%2 == 0 {
+			s.pending = s.source.NewRegularMessage(0, smallMessageSize, movedLogin)
+		} else {
+			s.pending = s.source.NewMessage(smallMessageSize, movedMailbox)
+		}
 		s.sent = append(s.sent, s.pending)
 	}
 	m := s.pending

@@ -142,7 +142,7 @@ func (r *moveRun) setUp() {
 		return err
 	})
 	w.SetRefusing(movedLogin, true)
-	r.sender.pending = w.NewMessage(body.ChunkBytes+1000, movedLogin)
+	r.sender.pending = w.NewRegularMessage(0, body.ChunkBytes+1000, movedLogin)
 	r.sender.sent = []*Message{r.sender.pending}
 	for range 6 {
 		r.sender.send()

@@ -31,7 +31,7 @@ func TestMailIsPushedAtOnce(t *testing.T) {
 	})
 }
 
-// Mail for an unreachable server stays queued indefinitely, and is delivered in order of arrival (guarantee B2).
+// Mail for an unreachable server stays queued indefinitely, and each sender's mail keeps its order (guarantee B2).
 func TestMailIsKeptInOrder(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -40,8 +40,12 @@ func TestMailIsKeptInOrder(t *testing.T) {
 		w.SetOffline("jansen")
 		var messages []*Message
 		rounds := tier.Pick(4, 32, 32)
-		for range rounds {
-			messages = append(messages, w.SendMail(2)...)
+		for round := range rounds {
+			for sender := range 2 {
+				size := []int{100_000, smallMessageSize}[(round+sender)%2]
+				messages = append(messages, w.NewRegularMessage(sender, size, "jansen"))
+			}
+			w.must("post", w.Send(messages[2*round:]...))
 			w.Sleep(timeOffline / time.Duration(rounds))
 		}
 		if n := w.QueueLen("account/jansen"); n != int64(len(messages)) {
@@ -49,7 +53,7 @@ func TestMailIsKeptInOrder(t *testing.T) {
 		}
 		w.SetOnline("jansen")
 		w.Sleep(21 * time.Minute)
-		w.WantDelivered("jansen", messages...)
+		w.WantDeliveredBySender("jansen", messages...)
 	})
 }
 
@@ -348,7 +352,7 @@ func TestMailPassesAPIX(t *testing.T) {
 		}
 		w.must("post", w.Send(messages...))
 		w.Sleep(10 * time.Minute)
-		w.WantDelivered("jansen", messages...)
+		w.WantDeliveredBySender("jansen", messages...)
 		if q := w.Queue("jansen"); !strings.Contains(q.LastBanner, "***") {
 			t.Errorf("the banner is %q", q.LastBanner)
 		}

@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -35,6 +36,21 @@ func (w *World) WantDelivered(name string, messages ...*Message) {
 	}
 	if got := w.Server(name).MessageNumbers(); !slices.Equal(got, want) {
 		w.Errorf("%s has messages %v; expected %v; the queue's last reply: %q", name, got, want, w.Queue(name).LastReason)
+	}
+}
+
+// WantDeliveredBySender is like WantDelivered, but the mail of different senders may be in any order.
+func (w *World) WantDeliveredBySender(name string, messages ...*Message) {
+	w.t.Helper()
+	got, want := map[string][]int{}, map[string][]int{}
+	for _, msg := range messages {
+		want[msg.From] = append(want[msg.From], msg.Number)
+	}
+	for _, d := range w.Server(name).Deliveries() {
+		got[d.From] = append(got[d.From], d.Number)
+	}
+	if !maps.EqualFunc(got, want, slices.Equal) {
+		w.reportViolation(4, "%s has messages %v; expected %v", name, got, want)
 	}
 }
 

@@ -165,6 +165,14 @@ func (w *World) NewMessage(size int, to ...string) *Message {
 	return m
 }
 
+// NewRegularMessage is like NewMessage for an account, but all messages of the nth correspondent have the same envelope.
+// They must not bounce, because a DSN is recognized by its recipient.
+func (w *World) NewRegularMessage(n, size int, account string) *Message {
+	m := w.NewMessage(size, "regular@"+string(w.peers.account(account).domain))
+	m.From = fmt.Sprintf("regular%d@%s", n, senderDomain)
+	return m
+}
+
 // smallMessageSize is the message size for tests in which size does not matter.
 const smallMessageSize = 600
 

@@ -13,7 +13,7 @@ const (
 // checkConnections checks that a client opens a further connection only after a delivery in the same attempt, or beside a
 // large message. It must not repeat one that the server refuses, unless misleading texts or other failures hide the reason.
 func (j *judge) checkConnections() {
-	var refused time.Duration
+	refused := -refusalMemory
 	for _, c := range j.Conns {
 		if c.Beside == 0 {
 			continue
@@ -28,7 +28,7 @@ func (j *judge) checkConnections() {
 		if !c.IsExcess || j.Wording != nil {
 			continue
 		}
-		isRepeated := refused != 0 && c.Time < refused+refusalMemory
+		isRepeated := c.Time < refused+refusalMemory
 		if isRepeated && log.deliversSmoothlyAfter(refused, j.ScanTime) {
 			j.report(FewConnections, Event{}, "a connection was refused at %s, and again at %s", refused, c.Time)
 		}

@@ -48,13 +48,17 @@ func handmadeRun(t *testing.T, script string) *Run {
 		case "deliver", "vanish":
 			delete(r.Queued, c)
 		}
+		r.Conns = append(r.Conns, Connection{Time: at, IsExcess: action == "excess"})
+		if action == "further" || action == "excess" {
+			r.Conns[i].Beside = 1
+		}
 		e, isEvent := results[action]
 		if !isEvent {
 			continue
 		}
-		e.Time, e.Connection, e.Began, e.ID, e.Users = at, i, len(r.Log), c.ID, users
+		e.Time, e.Connection, e.Began, e.ID, e.Users = at, i+1, len(r.Log), c.ID, users
 		if e.At == EndOfData {
-			r.Log = append(r.Log, Event{Time: at, Connection: i, Began: e.Began, ID: c.ID, Users: users, Bytes: 100, Refusal: Refusal{At: Body}})
+			r.Log = append(r.Log, Event{Time: at, Connection: i + 1, Began: e.Began, ID: c.ID, Users: users, Bytes: 100, Refusal: Refusal{At: Body}})
 		}
 		r.Log = append(r.Log, e)
 	}
@@ -93,6 +97,8 @@ func TestEachRuleCanBeBroken(t *testing.T) {
 		{GoodMailPasses, "0s d arrive, 0s a defer, 0s a defer, 0s a defer, %s - end", "10s", "11s"},
 		{FailedGoesLast, "0s A spam, 0s b %s, 5s A spam", "deliver", "arrive"},
 		{ThrottleSlows, "0s e arrive, 0s a throttle, 0s b throttle, 0s c throttle, 0s d throttle, %s e throttle", "5s", "4s"},
+		{FewConnections, "0s a %s, 0s - further", "deliver", "defer"},
+		{FewConnections, "0s a deliver, 0s - excess, 1s b deliver, %s c deliver, %[1]s - excess", "12h", "11h"},
 		{FewTransfers, "0s A defer, 5s A defer, 15s A defer, %s A defer", "5m", "299s"},
 		{FewTransfers, "0s A defer, 5s A defer, 15s A defer, 5m A defer, %s A defer", "20m", "19m"},
 		{FewTransfers, "0s A defer, 20m A defer, %s A defer", "40m", "39m"},
