@@ -3,12 +3,12 @@ package delivery
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
-	"bsmtpd/delivery/session"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -109,78 +109,6 @@ func TestMailWithOneEnvelopeKeepsItsOrder(t *testing.T) {
 	})
 }
 
-// refusals are the ways in which a server refuses a connection: the prefix of a command, and the reply.
-var refusals = [][2]string{
-	{"EHLO", "421 4.7.0 too many connections"},
-	{"EHLO", "drop"},
-	{"EHLO", ""},
-	{"MAIL", "421 4.3.2 busy"},
-	{"MAIL", "drop"},
-	{"MAIL", "554 no"},
-	{"RCPT", "451 local problem"},
-	{"RCPT", "550 te veel verbindingen"},
-}
-
-// allowConnections makes s refuse the connections beyond the first n that are open.
-func (s *site) allowConnections(n int, refusal [2]string) {
-	isExcess := map[int]bool{}
-	s.mx.script = func(c *mxConn, line string) (string, bool) {
-		s.mx.mu.Lock()
-		defer s.mx.mu.Unlock()
-		if strings.HasPrefix(line, "EHLO") {
-			s.served = slices.DeleteFunc(s.served, func(o *mxConn) bool { return !s.mx.open[o.nc] })
-			if isExcess[c.n] = len(s.served) >= n; !isExcess[c.n] {
-				s.served = append(s.served, c)
-			}
-		}
-		return refusal[1], isExcess[c.n] && strings.HasPrefix(line, refusal[0])
-	}
-}
-
-func TestRefusedConnectionCostsNothing(t *testing.T) {
-	for _, refusal := range refusals {
-		for _, allowed := range []int{1, 3} {
-			t.Run(fmt.Sprint(allowed, refusal), func(t *testing.T) {
-				withFixture(t, func(t *testing.T, f *fixture) {
-					s := f.addSite(scannerSite(), "")
-					s.allowConnections(allowed, refusal)
-					fallback := f.addFallback(&fakeMX{extensions: allExtensions}, "")
-					sizes := equalSizes(60, 2000)
-					s.drain(sizes...)
-					deferred, sessions := f.metric("delivery_results_total", "deferred"), f.metric("delivery_sessions_total")
-					if deferred != 0 || sessions != 1 || fallback.connections() != 0 {
-						t.Errorf("%v deferrals, %v sessions, %d connections to the fallback", deferred, sessions, fallback.connections())
-					}
-					if s.drain(sizes...); s.mx.connections() != allowed {
-						t.Errorf("%d connections at the second drain", s.mx.connections())
-					}
-					f.advance(session.RefusalMemory)
-					if s.drain(sizes...); s.mx.connections() <= allowed {
-						t.Error("the limit was not tested again")
-					}
-				})
-			})
-		}
-	}
-}
-
-// The text suggests that the recipient is at fault, and the first connection shows that the server works.
-func TestMisleadingRefusalOfAConnectionBouncesNothing(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
-		s := f.addSite(scannerSite(), "")
-		s.allowConnections(1, [2]string{"RCPT", "550 5.1.1 no such user"})
-		f.scheduler.Pause(true)
-		for i := range 40 {
-			f.enqueueFor("jansen", "x\r\n", fmt.Sprintf("u%d@jansen.example", i))
-		}
-		f.scheduler.Pause(false)
-		f.advance(time.Minute)
-		if f.wantBounces(0); len(s.mx.received()) < 34 || s.mx.connections() < 2 {
-			t.Errorf("%d messages over %d connections", len(s.mx.received()), s.mx.connections())
-		}
-	})
-}
-
 // The server accepts the mail that it is scanning when its filter breaks, which is no evidence for later rejections.
 func TestEarlierTransactionsAreNoEvidence(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
@@ -248,4 +176,22 @@ func TestConcurrencyIsNotStoredBeforeFinalization(t *testing.T) {
 			t.Errorf("stored %+v", stored)
 		}
 	})
+}
+
+func TestBusyRoutesLeaveOtherCustomersTheirSlots(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addCustomer(&fakeMX{})
+		for i := range 4 {
+			domain, host := fmt.Sprintf("d%d.example", i), fmt.Sprintf("198.51.%d.10", 100+i)
+			f.dir.putDomain(mail.Domain(domain), "jansen", nexthop.Route{Host: host})
+			f.serve(host+":25", &fakeMX{extensions: allExtensions, onData: acceptAfter(time.Minute)})
+		}
+		f.enqueueFor("jansen", "x\r\n", "u@d0.example", "u@d1.example", "u@d2.example", "u@d3.example")
+		f.advance(10 * time.Second)
+		f.dir.putAccount("other", directory.Account{Route: nexthop.Route{Host: "192.0.2.10"}})
+		f.enqueueFor("other", "x\r\n")
+		f.advance(time.Second)
+		f.wantQueued(spool.AccountQueue("other"), 0)
+		f.advance(time.Minute)
+	}, func(c *Config) { c.Sessions = 4 })
 }

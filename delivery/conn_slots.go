@@ -152,12 +152,11 @@ func (s *sessionSlots) Acquire() bool {
 	return true
 }
 
-// Occupy implements session.ConnSlots.
-func (s *sessionSlots) Occupy() {
+// CountRoute implements session.ConnSlots. The route's network is unknown.
+func (s *sessionSlots) CountRoute(delta int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.use(1)
-	s.addFurther(1)
+	s.used += delta
 }
 
 // Yield implements session.ConnSlots.

@@ -130,8 +130,9 @@ type Slots interface {
 type ConnSlots interface {
 	// Acquire takes a slot for a further connection of a route, if one can be spared.
 	Acquire() bool
-	// Occupy takes a slot for the first connection of a further route, which does not wait for one.
-	Occupy()
+	// CountRoute counts the opening (1) or closing (-1) of a further route's first connection. That leaves fewer slots for
+	// further connections, but neither waits for one nor delays another queue.
+	CountRoute(delta int)
 	// Yield reports whether other queues need a slot. If so, the caller must soon call Release(true).
 	Yield() bool
 	// Release returns a slot.

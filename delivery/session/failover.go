@@ -32,7 +32,7 @@ func (w *worker) canFailOver(c *conn) bool {
 func (w *worker) failOver(c *conn) {
 	w.failover.serversTried++
 	w.a.budget.restart()
-	w.pool.recordFailOver()
+	w.pool.freeze()
 	w.target.Exclude = append(slices.Clip(w.target.Exclude), c.Remote)
 	w.tracker.reset(true)
 }

@@ -18,53 +18,54 @@ import (
 const maxUntestedAnswers = 2
 
 // isUntested reports whether c is a further connection to a customer's server that has delivered nothing. c may be nil.
-func (c *conn) isUntested() bool { return c != nil && c.needsTest && c.delivered.Load() == 0 }
+func (c *conn) isUntested() bool { return c != nil && c.testTimeout > 0 && c.delivered.Load() == 0 }
 
 func (c *conn) hasFailedTest() bool { return c.isUntested() && c.answered.Load() >= maxUntestedAnswers }
 
-// dial opens the worker's next connection. A further one goes to the same server of a customer as the first, because
-// its refusal is no reason to use another address or the fallback route.
-func (w *worker) dial() (c *conn, isFurther bool, connErr *smtpclient.ConnectError) {
+// dial opens the worker's next connection, or returns nil and whether the worker continues. A further connection goes to
+// the same server of a customer as the first, because its refusal is no reason to use another address or the fallback route.
+func (w *worker) dial() (c *conn, continues bool) {
 	a, start := w.a, time.Now()
 	isFurther, g := w.pool.beginDial()
 	ctx, t := a.control.dialCtx, w.target
 	isPinned := isFurther && a.queue.IsAccount() && len(t.Exclude) == 0
+	timeout := dialTimeout + 3*g.setup
 	if isPinned {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(w.pool.dialCtx, dialTimeout+3*g.setup)
+		ctx, cancel = context.WithTimeout(w.pool.dialCtx, timeout)
 		defer cancel()
 		t.Only, t.Fallback = g.server, nil
 	}
+	var connErr *smtpclient.ConnectError
 	connect := func() { c, connErr = a.connect(smtptrace.NewContext(ctx, w.trace), t) }
 	if isFurther {
 		connect()
 	} else {
 		a.trackDial(connect)
 	}
-	if connErr == nil {
-		c.isFurther, c.needsTest = isFurther, isPinned
-		w.pool.recordConnection(w, c, time.Since(start))
-	}
-	return c, isFurther, connErr
-}
-
-// handleDialError handles a connection that could not be opened, and reports whether the worker continues.
-func (w *worker) handleDialError(connErr *smtpclient.ConnectError, isFurther bool) bool {
-	hadFailedOver := len(w.target.Exclude) > 0
 	switch {
-	case w.failBack():
-		return true
-	case !isFurther:
-		if w.relaxTLSPolicy(connErr) {
-			return true
+	case connErr == nil:
+		c.isFurther = isFurther
+		if isPinned {
+			c.testTimeout = 2*timeout + 3*g.took
 		}
+		w.pool.recordConnection(w, c, time.Since(start))
+		return c, true
+	case w.failBack():
+		return nil, true
+	case !isFurther && w.relaxTLSPolicy(connErr):
+		return nil, true
+	case !isFurther:
 		w.handleConnectError(connErr)
-		return false
-	case !hadFailedOver:
+		return nil, false
+	case len(t.Exclude) > 0:
+	case ctx.Err() != nil:
+		w.pool.recordSilence(start)
+	default:
 		w.pool.recordRefusal()
 	}
 	w.trace.Note("further connection not used: " + connErr.Error())
-	return !w.leave() // without other connections, the next one shows whether the server works
+	return nil, !w.leave() // without other connections, the next one shows whether the server works
 }
 
 // isTestOf reports whether a failure of j casts doubt on c. It does not if j has failed on another connection.
@@ -93,7 +94,12 @@ func (w *worker) endsUntested(c *conn, err error) bool {
 		return false
 	}
 	j := w.tracker.first(jobInFlight)
-	isLostEarly := isConnLost(err) && !errors.As(err, new(*panicError)) && (j == nil || !j.hasData && isTestOf(c, j))
+	isLostEarly := isConnLost(err) && !errors.As(err, new(*panicError))
+	if j != nil {
+		isRefused := errors.As(err, new(*serverClosingError)) && w.a.rules.mayResend(j)
+		mayResend := !j.hasData || isRefused
+		isLostEarly = isLostEarly && mayResend && isTestOf(c, j)
+	}
 	switch {
 	case c.isDoubted.Load() && j == nil:
 	case isLostEarly && j != nil:

@@ -56,17 +56,19 @@ type growth struct {
 	server netip.AddrPort // of the last first connection
 	setup  time.Duration  // how long that took to open
 
-	isMainRoute   bool // that was not the fallback
-	hasAccepted   bool // the server has accepted mail, and no connection has been lost since
-	hasFailedOver bool
-	failures      int  // since the last delivery
-	doubts        int  // unfinished jobs with wasDoubted
-	wasRefused    bool // a further connection was refused; see confirmRefusal
+	isMainRoute bool // that was not the fallback
+	hasAccepted bool // the server has accepted mail, and no connection has been lost since
+	isFrozen    bool // no more workers are started
+	failures    int  // since the last delivery
+	doubts      int  // unfinished jobs with wasDoubted
+	wasRefused  bool // a further connection was refused; see confirmRefusal
+	allowed     int  // the workers at the last dial, less those that were refused since
 
-	took    time.Duration // per message, on average
-	worked  time.Duration // for all of them
-	yielded int           // slots that ConnSlots.Yield has asked for
-	timer   *time.Timer   // calls tick; nil if it is not running
+	deliveredAt time.Time     // of the last message
+	took        time.Duration // per message, on average
+	worked      time.Duration // for all of them
+	yielded     int           // slots that ConnSlots.Yield has asked for
+	timer       *time.Timer   // calls tick; nil if it is not running
 }
 
 func newWorkerPool(f *feeder) *workerPool {

@@ -60,8 +60,13 @@ func (p *pipeline) matchReply(r mail.Reply) (done *job, err error) {
 // timeout cannot be shortened, because aborting would cause a duplicate. The caller must hold p.mu.
 func (p *pipeline) updateTimeout() {
 	timeout := p.c.cfg.CommandTimeout
-	if len(p.tracker.expected) > 0 && p.tracker.expected[0].kind == expectFinal {
-		timeout = p.c.cfg.DataTimeout
+	if len(p.tracker.expected) > 0 {
+		switch kind := p.tracker.expected[0].kind; {
+		case kind == expectFinal:
+			timeout = p.c.cfg.DataTimeout
+		case kind <= expectRcpt && p.c.isUntested():
+			timeout = min(timeout, p.c.testTimeout)
+		}
 	}
 	p.c.Watchdog.SetCritical(len(p.tracker.expected) > 0 && p.tracker.expected[0].kind == expectFinal && p.tracker.expected[0].job.sent)
 	p.c.Watchdog.SetTimeout(timeout)

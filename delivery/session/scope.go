@@ -98,8 +98,8 @@ func (sj *scopeJudge) mayResend(j *job, results []spool.RecipientResult, c *conn
 	case sj.a.queue.IsOutbound():
 		return true
 	case stage == replyclass.EndOfData:
-		isPromising := !j.isLarge() && (c.delivered.Load() > 0 || c.isUntested())
-		isWorthIt := isRejected || isPromising || !sj.a.schedulesRoutes()
+		isPromising := !j.isLarge() && c.delivered.Load() > 0
+		isWorthIt := isRejected || isPromising || isTestOf(c, j) || !sj.a.schedulesRoutes()
 		return isWorthIt && sj.a.rules.mayResend(j)
 	case stage == replyclass.Rcpt && isRejected:
 		return !isRejectedAddress(&j.to[0].Deferral) && sj.a.addresses.hasExtra(0)

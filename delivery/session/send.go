@@ -52,12 +52,20 @@ func (p *pipeline) sendEnvelope(j *job, expectMore func()) {
 	p.tracker.begin(j, time.Now())
 	p.tracker.expectEnvelope(j)
 	expectMore()
+	p.shortenTimeout()
 	p.mu.Unlock()
 	if needReset {
 		p.c.WriteCommand("RSET")
 	}
 	for _, line := range j.commands(&p.c.Ext) {
 		p.c.WriteCommand(line)
+	}
+}
+
+// shortenTimeout keeps a silent untested connection from holding its message for long. The caller must hold p.mu.
+func (p *pipeline) shortenTimeout() {
+	if p.c.isUntested() {
+		p.updateTimeout()
 	}
 }
 
@@ -247,6 +255,7 @@ func (p *pipeline) sendBodyAndWait(j *job, r bodyReader) error {
 func (p *pipeline) roundTrip(kind expectKind, j *job, n int, line string) error {
 	p.mu.Lock()
 	p.tracker.expect(kind, j, n)
+	p.shortenTimeout()
 	p.mu.Unlock()
 	p.c.WriteCommand(line)
 	return p.await(p.isIdle)

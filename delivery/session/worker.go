@@ -155,17 +155,17 @@ func (w *worker) run() {
 // useConnection opens a connection and sends jobs until it ends. It reports whether the worker continues.
 func (w *worker) useConnection() bool {
 	a := w.a
-	c, isFurther, connErr := w.dial()
-	if connErr != nil {
-		return w.handleDialError(connErr, isFurther)
+	c, continues := w.dial()
+	if c == nil {
+		return continues
 	}
 	a.recordConnection(c)
 	a.startTimeLimit()
 	w.feeder.connected.Store(true)
 	w.feeder.remote.settle(true)
-	if a.sharesSlot && !isFurther {
-		a.deps.ConnSlots.Occupy()
-		defer a.deps.ConnSlots.Release(false)
+	if a.sharesSlot && !c.isFurther {
+		a.deps.ConnSlots.CountRoute(1)
+		defer a.deps.ConnSlots.CountRoute(-1)
 	}
 	err := w.push(c)
 	if w.endsUntested(c, err) {

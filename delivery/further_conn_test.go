@@ -1,0 +1,178 @@
+package delivery
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/delivery/session"
+)
+
+// refusals are the ways in which a server refuses a connection: the prefix of a command, and the reply.
+var refusals = [][2]string{
+	{"EHLO", "421 4.7.0 too many connections"},
+	{"EHLO", "drop"},
+	{"EHLO", ""},
+	{"MAIL", "421 4.3.2 busy"},
+	{"MAIL", "drop"},
+	{"MAIL", ""},
+	{"MAIL", "554 no"},
+	{"RCPT", "421 busy"},
+	{"RCPT", "451 local problem"},
+	{"RCPT", "550 te veel verbindingen"},
+}
+
+// allowConnections makes s refuse the connections beyond the first n that are open.
+func (s *site) allowConnections(n int, refusal [2]string) {
+	isExcess := map[int]bool{}
+	s.mx.script = func(c *mxConn, line string) (string, bool) {
+		s.mx.mu.Lock()
+		defer s.mx.mu.Unlock()
+		if strings.HasPrefix(line, "EHLO") {
+			s.served = slices.DeleteFunc(s.served, func(o *mxConn) bool { return !s.mx.open[o.nc] })
+			if isExcess[c.n] = len(s.served) >= n; !isExcess[c.n] {
+				s.served = append(s.served, c)
+			}
+		}
+		return refusal[1], isExcess[c.n] && strings.HasPrefix(line, refusal[0])
+	}
+}
+
+func TestRefusedConnectionCostsNothing(t *testing.T) {
+	for _, refusal := range refusals {
+		for _, allowed := range []int{1, 3} {
+			t.Run(fmt.Sprint(allowed, refusal), func(t *testing.T) {
+				withFixture(t, func(t *testing.T, f *fixture) {
+					s := f.addSite(scannerSite(), "")
+					s.allowConnections(allowed, refusal)
+					fallback := f.addFallback(&fakeMX{extensions: allExtensions}, "")
+					sizes := equalSizes(60, 2000)
+					s.drain(sizes...)
+					deferred, sessions := f.metric("delivery_results_total", "deferred"), f.metric("delivery_sessions_total")
+					if deferred != 0 || sessions != 1 || fallback.connections() != 0 {
+						t.Errorf("%v deferrals, %v sessions, %d connections to the fallback", deferred, sessions, fallback.connections())
+					}
+					if s.drain(sizes...); s.mx.connections() != allowed {
+						t.Errorf("%d connections at the second drain", s.mx.connections())
+					}
+					f.advance(session.RefusalMemory)
+					if s.drain(sizes...); s.mx.connections() <= allowed {
+						t.Error("the limit was not tested again")
+					}
+				})
+			})
+		}
+	}
+}
+
+// The text suggests that the recipient is at fault, and the first connection shows that the server works.
+func TestMisleadingRefusalOfAConnectionBouncesNothing(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s := f.addSite(scannerSite(), "")
+		s.allowConnections(1, [2]string{"RCPT", "550 5.1.1 no such user"})
+		f.scheduler.Pause(true)
+		for i := range 40 {
+			f.enqueueFor("jansen", "x\r\n", fmt.Sprintf("u%d@jansen.example", i))
+		}
+		f.scheduler.Pause(false)
+		f.advance(time.Minute)
+		if f.wantBounces(0); len(s.mx.received()) < 34 || s.mx.connections() < 2 {
+			t.Errorf("%d messages over %d connections", len(s.mx.received()), s.mx.connections())
+		}
+	})
+}
+
+func TestConnectionThatIsRefusedAfterDataCostsNothing(t *testing.T) {
+	for _, reply := range []string{"421 4.7.0 busy", "451 4.3.2 busy"} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			s := f.addSite(scannerSite(), "")
+			accept := s.mx.onData
+			s.mx.setOnData(func(c *mxConn, m *receivedMessage) string {
+				if c.n > 1 {
+					return reply
+				}
+				return accept(c, m)
+			})
+			s.drain(equalSizes(12, 70_000)...)
+			if deferred := f.metric("delivery_results_total", "deferred"); deferred != 0 || s.mx.connections() != 2 {
+				t.Errorf("%s: %v deferrals, %d connections", reply, deferred, s.mx.connections())
+			}
+		})
+	}
+}
+
+func (f *fixture) wantRefusedAbove(want int) {
+	f.t.Helper()
+	if stored := f.accountQueue("jansen").Concurrency; stored.RefusedAbove != want {
+		f.t.Errorf("stored %+v, want a limit of %d", stored, want)
+	}
+}
+
+// The backlog ends before the dial times out.
+func TestSilentServerIsRememberedAfterAShortBacklog(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s := f.addSite(scannerSite(), "")
+		s.allowConnections(1, [2]string{"EHLO", ""})
+		s.drain(equalSizes(6, 2000)...)
+		f.wantRefusedAbove(1)
+	})
+}
+
+func TestLimitIsRememberedDespiteASlowScan(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s := f.addSite(scannerSite(), "")
+		s.drain(equalSizes(120, 2000)...)
+		s.allowConnections(6, refusals[0])
+		accept := s.mx.onData
+		s.mx.setOnData(func(c *mxConn, m *receivedMessage) string {
+			if strings.HasPrefix(m.body, "3\r\n") {
+				time.Sleep(10 * time.Second)
+			}
+			return accept(c, m)
+		})
+		s.drain(equalSizes(40, 2000)...)
+		f.wantRefusedAbove(6)
+	})
+}
+
+func TestConnectionBesideALongTransferIsTriedOnce(t *testing.T) {
+	slowLine := &site{extensions: allExtensions, bits: 128_000, roundTrip: 100 * time.Millisecond}
+	appliance := adslSite()
+	appliance.isSerial = true
+	for s, limit := range map[*site]int{slowLine: 0, appliance: 1} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			f.addSite(s, "")
+			if limit > 0 {
+				s.allowConnections(limit, refusals[0])
+			}
+			s.drain(1000)
+			s.send(1, 2_000_000)
+			f.advance(2 * time.Second)
+			s.send(2, 1000)
+			f.advance(3 * time.Minute)
+			if f.wantRefusedAbove(limit); s.mx.connections() != 3 {
+				t.Errorf("%d connections for three messages", s.mx.connections())
+			}
+		})
+	}
+}
+
+func TestCanceledDialIsNoRefusal(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s := f.addSite(scannerSite(), "")
+		s.mx.script = func(c *mxConn, line string) (string, bool) {
+			if c.n == 2 && strings.HasPrefix(line, "EHLO") {
+				f.scheduler.Pause(true)
+				time.Sleep(50 * time.Millisecond)
+			}
+			return "", false
+		}
+		f.enqueueFromStrangers(60, "x")
+		f.advance(time.Minute)
+		if f.wantRefusedAbove(0); s.mx.connections() != 2 {
+			t.Errorf("%d connections", s.mx.connections())
+		}
+	})
+}
