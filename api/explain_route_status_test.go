@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -123,5 +124,19 @@ func TestExplainExaminesOnlyTheOldestMailOfAHugeQueue(t *testing.T) {
 	}
 	if r := fx.explain().Routes[0]; !r.Partial || r.Messages != 5001 {
 		t.Errorf("%+v", r)
+	}
+}
+
+func TestExplainReportsARefusedNumberOfConnections(t *testing.T) {
+	fx := newHealthyFixture(t)
+	enqueueAged(time.Minute)(fx)
+	for until, want := range map[time.Duration]bool{time.Hour: true, -time.Hour: false} {
+		limit := spool.Concurrency{RefusedAbove: 2, RefusedUntil: mail.At(time.Now().Add(until))}
+		fx.finishSession(spool.Finish{Outcome: spool.OutcomeDone, Progress: spool.Progress{Concurrency: &limit}})
+		checks := fx.explain().Checks
+		found := checks[slices.IndexFunc(checks, func(c wire.Check) bool { return c.Name == "last-attempt" })].Found
+		if strings.Contains(found, "allowed only 2 connections") != want {
+			t.Errorf("with a limit for %s: %s", until, found)
+		}
 	}
 }

@@ -195,3 +195,17 @@ func TestBusyRoutesLeaveOtherCustomersTheirSlots(t *testing.T) {
 		f.advance(time.Minute)
 	}, func(c *Config) { c.Sessions = 4 })
 }
+
+func TestChangeOfRouteAppliesToARunningBacklog(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s := f.addSite(scannerSite(), "")
+		f.enqueueFromStrangers(300, "x\r\n")
+		f.advance(3 * time.Second)
+		f.serve("192.0.2.11:25", &fakeMX{extensions: allExtensions})
+		f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "192.0.2.11"}})
+		f.advance(10 * time.Second)
+		if f.wantQueued(customerQueue, 0); len(s.mx.received()) > 80 {
+			t.Errorf("the old server has received %d messages", len(s.mx.received()))
+		}
+	})
+}

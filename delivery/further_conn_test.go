@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/delivery/session"
+	"bsmtpd/mail"
 )
 
 // refusals are the ways in which a server refuses a connection: the prefix of a command, and the reply.
@@ -173,6 +174,86 @@ func TestCanceledDialIsNoRefusal(t *testing.T) {
 		f.advance(time.Minute)
 		if f.wantRefusedAbove(0); s.mx.connections() != 2 {
 			t.Errorf("%d connections", s.mx.connections())
+		}
+	})
+}
+
+func TestBriefOutageLimitsARouteOnlyBriefly(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s := f.addSite(scannerSite(), "")
+		for _, want := range []int{16, 1} { // the second time, the server probably listens only while it is idle
+			s.drainAfter(func() {
+				for i := range 20 {
+					s.send(i, 1000)
+				}
+				time.AfterFunc(300*time.Millisecond, func() { s.mx.l.Close() })
+			})
+			f.serve(customerAddr, s.mx)
+			f.advance(10 * time.Minute)
+			if s.drain(equalSizes(60, 1000)...); s.mx.peakConns() != want {
+				t.Errorf("%d connections, want %d", s.mx.peakConns(), want)
+			}
+		}
+	})
+}
+
+func TestRoutesShareTheLimitOfTheirServer(t *testing.T) {
+	for _, allowed := range []int{20, 4} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			s := f.addSite(scannerSite(), "")
+			s.allowConnections(allowed, refusals[0])
+			account, _ := f.dir.Account("jansen")
+			for _, login := range []string{"jansen", "busy", "late"} {
+				f.dir.putAccount(mail.Login(login), *account)
+				for k := range 200 {
+					f.enqueueFor(login, "x\r\n", fmt.Sprintf("u%d@%s.example", k, login))
+				}
+				f.advance(3 * time.Second)
+				if q := f.accountQueue(login); q.Messages == 200 || q.Failing {
+					t.Errorf("with a limit of %d, %s has had no mail: %s", allowed, login, q.LastReason)
+				}
+			}
+			f.advance(3 * time.Minute)
+			if s.mx.peakConns() > 18 {
+				t.Errorf("%d connections at a time", s.mx.peakConns())
+			}
+		})
+	}
+}
+
+func TestRefusedLimitLeavesRoomForCallouts(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.scheduler.RecipientCache = &markRecorder{}
+		s := f.addSite(scannerSite(), "")
+		account, _ := f.dir.Account("jansen")
+		account.Filtered = true
+		f.dir.putAccount("jansen", *account)
+		s.allowConnections(3, refusals[0])
+		s.drain(equalSizes(40, 1000)...)
+		if s.drain(equalSizes(40, 1000)...); s.mx.peakConns() != 2 {
+			t.Errorf("%d connections at a time", s.mx.peakConns())
+		}
+	})
+}
+
+func TestRejectedSpamDoesNotSlowABacklog(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s := f.addSite(scannerSite(), "")
+		accept := s.mx.onData
+		s.mx.setOnData(func(c *mxConn, m *receivedMessage) string {
+			if reply := accept(c, m); len(m.body) < 1500 {
+				return reply
+			}
+			return "554 5.7.1 Spam message rejected"
+		})
+		f.scheduler.Pause(true)
+		for i := range 120 {
+			s.send(i, 1000+i%2*1000)
+		}
+		f.scheduler.Pause(false)
+		f.advance(12 * time.Second)
+		if n := len(s.mx.received()); n != 60 || len(s.order()) > 122 {
+			t.Errorf("%d messages accepted in %d transfers", n, len(s.order()))
 		}
 	})
 }

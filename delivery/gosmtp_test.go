@@ -127,7 +127,7 @@ func pushToGoSMTP(t *testing.T, chunking, withTLS bool) {
 	f := newFixture(t)
 	defer f.close()
 	f.stop()
-	f.scheduler = New(testConfig(), Deps{Host: host.System(), Self: Self{Node: "n1", Identity: smtpclient.Identity{Hostname: "bsmtp.example.net"}}, Spool: f, State: spool.Reader{R: f.db},
+	f.scheduler = New(f.config(oneConnection), Deps{Host: host.System(), Self: Self{Node: "n1", Identity: smtpclient.Identity{Hostname: "bsmtp.example.net"}}, Spool: f, State: spool.Reader{R: f.db},
 		Directory: f.dir, Settings: spool.DefaultSettings, Log: slog.New(slog.DiscardHandler),
 		MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New()})
 	f.done = make(chan struct{})

@@ -110,6 +110,7 @@ type Scheduler struct {
 	limiter        *rate.Limiter
 	wakeups        *wakeupQueue
 	dialWaiters    *dialWaiters
+	serverConns    session.ServerConns
 	connSlots      *connSlots
 	complaints     *complaintLimiter
 	storeWaiters   storeWaiters

@@ -52,7 +52,7 @@ type RouteState struct {
 type Concurrency struct {
 	Connections  int       `cbor:"1,keyasint,omitempty"` // the number that worked best; 0 means one
 	RefusedAbove int       `cbor:"2,keyasint,omitempty"` // how many the server allowed when it refused another
-	RefusedAt    mail.Time `cbor:"3,keyasint,omitempty"`
+	RefusedUntil mail.Time `cbor:"3,keyasint,omitempty"` // when more are tried again
 }
 
 // IsDue reports whether the time of the route's next attempt has come.

@@ -226,6 +226,10 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 	if q.LastSuccess != 0 && q.LastSuccess < q.LastAttempt {
 		text += "; last successful delivery " + e.formatAgo(q.LastSuccess)
 	}
+	if c := e.routeState.Concurrency; c.RefusedUntil > mail.At(e.now) {
+		text += fmt.Sprintf("; the server allowed only %s, which is the limit until %s or a change of route",
+			endpoint.Plural(c.RefusedAbove, "connection"), formatUTC(c.RefusedUntil))
+	}
 	retryAdvice := "to try from another node: bsmtpd queue retry --account " + string(e.acct.Login)
 	hasReply := hasReplyClass(q.LastReason, '4') || hasReplyClass(q.LastReason, '5')
 	switch advice := e.lastFaultAdvice(); {

@@ -112,7 +112,11 @@ func (a *attempt) initConcurrency() {
 			stored = spool.Concurrency{}
 		}
 	}
-	a.concurrency = newConcurrency(ceiling, stored, a.now())
+	headroom := 0
+	if a.policy.cachesRecipients() {
+		headroom = 1
+	}
+	a.concurrency = newConcurrency(ceiling, headroom, stored, a.now())
 }
 
 // hasWorked reports whether the route has accepted mail since it was set, and nothing has failed since.

@@ -51,6 +51,7 @@ type conn struct {
 	delivered    atomic.Int64 // those with a delivered recipient
 	completed    atomic.Int64 // those with a delivered, bounced or unknown recipient
 	failures     atomic.Int64 // its share of attempt.failures
+	testsFailed  atomic.Int64 // refusals while isUntested that no working connection has had
 	isDoubted    atomic.Bool  // see workerPool.doubt
 	refusedData  atomic.Bool  // the server has refused a message after receiving it
 	isSpent      atomic.Bool  // it has reached a limit, so the remaining mail needs a new connection

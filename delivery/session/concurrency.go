@@ -11,6 +11,9 @@ import (
 const (
 	// RefusalMemory is how long a route stays below a number of connections that its server has refused.
 	RefusalMemory = 12 * time.Hour
+	// unclearMemory replaces it if a brief outage may explain the refusal, unless that has happened within repeatPeriod.
+	unclearMemory = 5 * time.Minute
+	repeatPeriod  = 3 * 24 * time.Hour
 
 	// A round measures the throughput of one number of connections. It needs roundMessages for each, and minRoundTime.
 	roundMessages = 4
@@ -29,8 +32,9 @@ type concurrency struct {
 	proven  int // the number that has worked best
 	limit   int // the number to use now; it differs from proven during a trial
 
-	refusedAbove int       // the most that the server allows, or 0 if it has refused none
-	refusedAt    mail.Time // when it did so
+	refusedAbove int               // the most that the server allows, or 0 if no refusal applies
+	refusal      spool.Concurrency // the last one, even if it has expired; Connections is unused
+	headroom     int               // connections that the server's limit must leave to callouts
 
 	base, round  throughput // with proven, and with limit
 	undisturbed  throughput // see gain
@@ -41,10 +45,13 @@ type concurrency struct {
 }
 
 // newConcurrency continues from what earlier attempts have stored.
-func newConcurrency(ceiling int, stored spool.Concurrency, now mail.Time) concurrency {
-	c := concurrency{ceiling: ceiling, backoff: 1}
-	if now < stored.RefusedAt.Add(RefusalMemory) {
-		c.refusedAbove, c.refusedAt = stored.RefusedAbove, stored.RefusedAt
+func newConcurrency(ceiling, headroom int, stored spool.Concurrency, now mail.Time) concurrency {
+	c := concurrency{ceiling: ceiling, headroom: headroom, backoff: 1}
+	if now < stored.RefusedUntil.Add(repeatPeriod) {
+		c.refusal = stored
+	}
+	if now < stored.RefusedUntil {
+		c.refusedAbove = stored.RefusedAbove
 	}
 	c.settle(min(max(stored.Connections, 1), c.most()))
 	return c
@@ -52,7 +59,7 @@ func newConcurrency(ceiling int, stored spool.Concurrency, now mail.Time) concur
 
 // stored returns what the next attempt needs.
 func (c *concurrency) stored() spool.Concurrency {
-	s := spool.Concurrency{RefusedAbove: c.refusedAbove, RefusedAt: c.refusedAt}
+	s := spool.Concurrency{RefusedAbove: c.refusal.RefusedAbove, RefusedUntil: c.refusal.RefusedUntil}
 	if c.proven > 1 {
 		s.Connections = c.proven
 	}
@@ -62,7 +69,7 @@ func (c *concurrency) stored() spool.Concurrency {
 // most returns the number of connections that must not be exceeded.
 func (c *concurrency) most() int {
 	if c.refusedAbove > 0 {
-		return min(c.ceiling, c.refusedAbove)
+		return min(c.ceiling, max(c.refusedAbove-c.headroom, 1))
 	}
 	return c.ceiling
 }
@@ -80,9 +87,15 @@ func (c *concurrency) lower(n int) {
 }
 
 // refuse records that the server allows only n connections.
-func (c *concurrency) refuse(n int, now mail.Time) {
-	c.refusedAbove, c.refusedAt = n, now
-	c.settle(min(n, c.limit))
+func (c *concurrency) refuse(n int, isClear bool, now mail.Time) {
+	isRepeated := c.refusal.RefusedUntil != 0 && c.refusedAbove == 0
+	memory := unclearMemory
+	if isClear || isRepeated {
+		memory = RefusalMemory
+	}
+	c.refusedAbove = n
+	c.refusal = spool.Concurrency{RefusedAbove: n, RefusedUntil: max(c.refusal.RefusedUntil, now.Add(memory))}
+	c.settle(min(c.most(), c.limit))
 }
 
 func (c *concurrency) postponeTrial() {
@@ -90,7 +103,7 @@ func (c *concurrency) postponeTrial() {
 	c.backoff = min(4*c.backoff, maxIdleTrial)
 }
 
-// delivery is a message that the server has accepted.
+// delivery is a message that the server has received and answered.
 type delivery struct {
 	at          time.Time
 	size        int64

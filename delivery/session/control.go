@@ -56,6 +56,18 @@ func (s *Session) Stop() {
 	signal(s.stops)
 }
 
+// rerouteInterval is how often an attempt that is sending mail checks whether its routes have changed.
+const rerouteInterval = time.Second
+
+// stopIfRerouted stops the session after a change of route, so that the rest of a backlog uses the new one.
+func (a *attempt) stopIfRerouted() {
+	now, last := time.Since(a.start), a.routesCheckedAt.Load()
+	isDue := now-time.Duration(last) >= rerouteInterval && a.routesCheckedAt.CompareAndSwap(last, int64(now))
+	if isDue && a.plan.routes != nil && !a.plan.isATRN() && a.plan.routes.isStale() {
+		a.Stop()
+	}
+}
+
 // isQueueStopped reports whether the queue is held or suspended, or cannot be read.
 func (s *Session) isQueueStopped() bool {
 	q, _, err := s.deps.State.Queue(s.queue)

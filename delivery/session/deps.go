@@ -56,11 +56,12 @@ type Deps struct {
 	LeaderContact func(since time.Time) LeaderContact
 	IsSuspended   func(*spool.Message) bool
 
-	Limiter   *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
-	Slots     Slots         // is notified of outbound connection attempts
-	ConnSlots ConnSlots
-	Backlog   *atomic.Bool           // true while other queues wait for a slot; may be nil
-	Started   chan<- spool.QueueName // receives the queue's name when the claim is granted or denied; may be nil
+	Limiter     *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
+	Slots       Slots         // is notified of outbound connection attempts
+	ServerConns *ServerConns
+	ConnSlots   ConnSlots
+	Backlog     *atomic.Bool           // true while other queues wait for a slot; may be nil
+	Started     chan<- spool.QueueName // receives the queue's name when the claim is granted or denied; may be nil
 
 	ReplyRules     *providers.Table // the rules for replies from large providers
 	Complaints     ComplaintLimiter // limits the spam complaints that reach RecordAbuse

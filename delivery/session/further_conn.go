@@ -3,8 +3,10 @@ package session
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"time"
 
+	"bsmtpd/host"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
@@ -17,10 +19,14 @@ import (
 // maxUntestedAnswers is after how many refused messages an untested connection is closed.
 const maxUntestedAnswers = 2
 
+const reclaimPollInterval = 100 * time.Millisecond
+
 // isUntested reports whether c is a further connection to a customer's server that has delivered nothing. c may be nil.
 func (c *conn) isUntested() bool { return c != nil && c.testTimeout > 0 && c.delivered.Load() == 0 }
 
-func (c *conn) hasFailedTest() bool { return c.isUntested() && c.answered.Load() >= maxUntestedAnswers }
+func (c *conn) hasFailedTest() bool {
+	return c.isUntested() && c.testsFailed.Load() >= maxUntestedAnswers
+}
 
 // dial opens the worker's next connection, or returns nil and whether the worker continues. A further connection goes to
 // the same server of a customer as the first, because its refusal is no reason to use another address or the fallback route.
@@ -55,6 +61,8 @@ func (w *worker) dial() (c *conn, continues bool) {
 		return nil, true
 	case !isFurther && w.relaxTLSPolicy(connErr):
 		return nil, true
+	case !isFurther && w.awaitReclaimed(connErr):
+		return nil, true
 	case !isFurther:
 		w.handleConnectError(connErr)
 		return nil, false
@@ -62,10 +70,28 @@ func (w *worker) dial() (c *conn, continues bool) {
 	case ctx.Err() != nil:
 		w.pool.recordSilence(start)
 	default:
-		w.pool.recordRefusal()
+		w.pool.recordRefusal(connErr.Host != "")
 	}
 	w.trace.Note("further connection not used: " + connErr.Error())
 	return nil, !w.leave() // without other connections, the next one shows whether the server works
+}
+
+// awaitReclaimed reports whether a first connection should be tried again, because other routes' further connections may
+// have used up its server's limit. It waits for them to close, once for each worker.
+func (w *worker) awaitReclaimed(connErr *smtpclient.ConnectError) bool {
+	a := w.a
+	server, err := netip.ParseAddrPort(connErr.Remote)
+	if err != nil || w.hasReclaimed || !a.deps.ServerConns.reclaim(server) {
+		return false
+	}
+	w.hasReclaimed = true
+	for start := time.Now(); time.Since(start) < reclaimTime/2; {
+		a.watchdog.recordProgress()
+		if host.Sleep(a.control.dialCtx, reclaimPollInterval) != nil || !a.deps.ServerConns.reclaim(server) {
+			break
+		}
+	}
+	return true
 }
 
 // isTestOf reports whether a failure of j casts doubt on c. It does not if j has failed on another connection.
@@ -90,7 +116,7 @@ func mayBeRefusedConn(j *job, results []spool.RecipientResult) bool {
 // endsUntested handles the end of an untested connection. It returns false if handleConnEnd must do so, because the
 // connection has ended normally or a message may be to blame.
 func (w *worker) endsUntested(c *conn, err error) bool {
-	if !c.isUntested() || w.a.isHalted() {
+	if !c.isUntested() || w.a.control.ctx.Err() != nil {
 		return false
 	}
 	j := w.tracker.first(jobInFlight)
@@ -105,7 +131,7 @@ func (w *worker) endsUntested(c *conn, err error) bool {
 	case isLostEarly && j != nil:
 		w.pool.doubt(j, c)
 	case isLostEarly:
-		w.pool.recordRefusal()
+		w.pool.recordRefusal(true)
 	default:
 		if err != nil || c.isSpent.Load() || c.hasFailedTest() {
 			w.pool.dropUntested()

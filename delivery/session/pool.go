@@ -37,6 +37,7 @@ type workerPool struct {
 	isClosed bool      // the feeder has ended
 	workers  []*worker // oldest first
 	growth   growth
+	counted  serverUse // for growth.server
 }
 
 // member is the state of a worker in its pool.
@@ -62,6 +63,7 @@ type growth struct {
 	failures    int  // since the last delivery
 	doubts      int  // unfinished jobs with wasDoubted
 	wasRefused  bool // a further connection was refused; see confirmRefusal
+	isClear     bool // the server has said so, as opposed to looking like an outage
 	allowed     int  // the workers at the last dial, less those that were refused since
 
 	deliveredAt time.Time     // of the last message
@@ -171,7 +173,7 @@ func (p *workerPool) suits(j *job, w *worker) bool {
 	}
 	isLastMail := p.queue.free < len(p.workers)
 	switch {
-	case w.jobs > 0 && isLastMail:
+	case w.jobs > 0 && (isLastMail || p.hasSlowServer(w.conn)):
 		return false
 	case j.wasDoubted && w.conn.isUntested():
 		return false
@@ -179,6 +181,12 @@ func (p *workerPool) suits(j *job, w *worker) bool {
 		return p.count(func(o *worker) bool { return len(o.large) > 0 }) < p.f.a.concurrency.limit
 	}
 	return true
+}
+
+// hasSlowServer reports whether round trips hardly matter. A second message in flight would then only add a duplicate
+// after a crash. The caller must hold p.mu.
+func (p *workerPool) hasSlowServer(c *conn) bool {
+	return c != nil && p.growth.took >= max(20*c.RoundTrip, pipelineSlack)
 }
 
 // count returns the number of workers that match and are not retiring. The caller must hold p.mu.

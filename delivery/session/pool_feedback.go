@@ -24,7 +24,11 @@ func (p *workerPool) recordConnection(w *worker, c *conn, setup time.Duration) {
 	}
 	g.hasAccepted = g.hasAccepted && g.server == c.Remote
 	g.isMainRoute = !c.isFallback
+	if g.server != c.Remote {
+		p.countAs(serverUse{})
+	}
 	g.server, g.setup = c.Remote, setup
+	p.recount()
 }
 
 // recordDisconnect records that the connection of w has ended. isLost means that the route may be failing.
@@ -33,10 +37,21 @@ func (p *workerPool) recordDisconnect(w *worker, isLost bool) {
 	defer p.mu.Unlock()
 	if g := &p.growth; isLost {
 		g.hasAccepted = false
-		g.wasRefused = false
+		g.wasRefused, g.isClear = p.mayHaveBeenReplaced(w), false
 	}
 	w.conn = nil
 	p.wakeWorkers() // another may have to send the probes
+}
+
+// mayHaveBeenReplaced reports whether w has lost its connection just after the route opened its only other one. Some
+// servers keep only the newest. The caller must hold p.mu.
+func (p *workerPool) mayHaveBeenReplaced(w *worker) bool {
+	isNew := func(o *worker) bool { return o != w && !o.hasDelivered }
+	if len(p.workers) != 2 || p.count(isNew) != 1 {
+		return false
+	}
+	p.growth.allowed = 1
+	return true
 }
 
 // freeze keeps the pool from starting more workers.
@@ -46,8 +61,8 @@ func (p *workerPool) freeze() {
 	p.growth.isFrozen = true
 }
 
-// recordDelivery records that the server has accepted j from w.
-func (p *workerPool) recordDelivery(w *worker, j *job, c *conn) {
+// recordTransfer records that the server has accepted j from w, or else has rejected it after the same work.
+func (p *workerPool) recordTransfer(w *worker, j *job, c *conn, isDelivered bool) {
 	a, g := p.f.a, &p.growth
 	if a.concurrency.ceiling == 1 || c.isFallback {
 		return
@@ -55,18 +70,28 @@ func (p *workerPool) recordDelivery(w *worker, j *job, c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	sending := p.countSending(c)
-	w.hasDelivered = true
-	g.hasAccepted, g.failures = true, 0
-	g.deliveredAt = time.Now()
+	if isDelivered {
+		p.recordDelivery(w, j)
+	}
 	g.took = movingAverage(g.took, j.took)
 	g.worked += j.took
-	g.wasRefused = g.wasRefused || j.holdsGrowth
-	p.confirmRefusal()
 	isSaturated := p.queue.free > 0 || p.count(func(o *worker) bool { return o.jobs == 0 }) == 0
 	a.concurrency.record(delivery{at: time.Now(), size: j.msg.Size, took: j.took, connections: sending, isSaturated: isSaturated})
 	if p.hasRoom() {
 		signal(p.room)
 	}
+}
+
+// recordDelivery is the part of recordTransfer for an accepted message. The caller must hold p.mu.
+func (p *workerPool) recordDelivery(w *worker, j *job) {
+	g := &p.growth
+	w.hasDelivered = true
+	g.hasAccepted, g.failures = true, 0
+	g.deliveredAt = time.Now()
+	if j.holdsGrowth {
+		g.wasRefused, g.isClear = true, true
+	}
+	p.confirmRefusal()
 }
 
 // countSending returns the number of connections for a measurement. Without CHUNKING, the first message on each needs
@@ -81,13 +106,14 @@ func (p *workerPool) countSending(c *conn) (n int) {
 	return max(n, 1)
 }
 
-// recordRefusal records that a further connection could not be used while another was open.
-func (p *workerPool) recordRefusal() {
+// recordRefusal records that a further connection could not be used while another was open. isClear means that the
+// server has accepted the TCP connection.
+func (p *workerPool) recordRefusal(isClear bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.count(isConnected) > 0 && !p.f.a.isHalted() {
 		p.growth.allowed--
-		p.growth.wasRefused = true
+		p.growth.wasRefused, p.growth.isClear = true, isClear
 	}
 }
 
@@ -104,7 +130,7 @@ func (p *workerPool) recordSilence(start time.Time) {
 		g.isFrozen = true
 	case g.hasAccepted && g.deliveredAt.Sub(start) > 3*g.setup+minSilence:
 		g.allowed--
-		g.wasRefused = true
+		g.wasRefused, g.isClear = true, true
 		p.confirmRefusal()
 	default:
 		g.hasAccepted = false
@@ -122,7 +148,7 @@ func (p *workerPool) confirmRefusal() {
 	if allowed != a.concurrency.refusedAbove {
 		a.deps.Log.Info("the server refuses further connections; using fewer", "queue", a.queue, "remote", g.server, "connections", allowed)
 	}
-	a.concurrency.refuse(allowed, a.now())
+	a.concurrency.refuse(allowed, g.isClear, a.now())
 }
 
 // doubt records that j was refused on an untested connection, and is sent again on another. Its acceptance there

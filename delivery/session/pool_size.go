@@ -36,6 +36,8 @@ func (p *workerPool) newWorker() *worker {
 	return &worker{a: p.f.a, feeder: p.f, pool: p, target: p.target, wake: make(chan struct{}, 1)}
 }
 
+func isAny(*worker) bool { return true }
+
 func isConnected(w *worker) bool { return w.conn != nil }
 
 func isWorking(w *worker) bool { return w.hasConnected }
@@ -52,9 +54,10 @@ func (p *workerPool) grow() {
 	if !isPossible || isInDoubt || a.isHalted() {
 		return
 	}
-	for p.needsWorker() && a.deps.ConnSlots.Acquire() {
+	for p.needsWorker() && p.spareAtServer() > 0 && a.deps.ConnSlots.Acquire() {
 		w := p.newWorker()
 		p.workers = append(p.workers, w)
+		p.recount()
 		p.startTimer()
 		p.wg.Go(func() {
 			stack.Grow()
@@ -67,7 +70,7 @@ func (p *workerPool) grow() {
 // needsWorker reports whether another connection would get mail and save time. The caller must hold p.mu.
 func (p *workerPool) needsWorker() bool {
 	g, c := &p.growth, &p.f.a.concurrency
-	active := p.count(func(*worker) bool { return true })
+	active := p.count(isAny)
 	unserved := p.queue.free - p.count(func(w *worker) bool { return w.jobs == 0 })
 	switch {
 	case unserved <= 0 || len(p.workers) >= c.most():
@@ -92,7 +95,7 @@ func (p *workerPool) needsWorker() bool {
 // retires reports whether w must give up its connection because there are too many. The caller must hold p.mu.
 func (p *workerPool) retires(w *worker) bool {
 	if len(p.workers) == 1 {
-		w.isRetiring = false
+		p.setRetiring(w, false)
 	}
 	if w.isRetiring || !p.canSpare(w) {
 		return w.isRetiring
@@ -103,10 +106,10 @@ func (p *workerPool) retires(w *worker) bool {
 		allowed++
 	}
 	switch {
-	case p.count(isWorking) > allowed, w.conn.hasFailedTest():
-		w.isRetiring = true
+	case p.count(isWorking) > allowed, w.conn.hasFailedTest(), p.spareAtServer() < 0:
+		p.setRetiring(w, true)
 	case a.deps.ConnSlots.Yield():
-		w.isRetiring = true
+		p.setRetiring(w, true)
 		p.growth.yielded++
 	}
 	return w.isRetiring
@@ -114,8 +117,44 @@ func (p *workerPool) retires(w *worker) bool {
 
 // retiresIdle is like retires for a worker that has found no job.
 func (p *workerPool) retiresIdle(w *worker) bool {
-	w.isRetiring = w.jobs == 0 && p.canSpare(w) && time.Since(w.idleSince) >= idleTimeout
+	p.setRetiring(w, w.jobs == 0 && p.canSpare(w) && time.Since(w.idleSince) >= idleTimeout)
 	return w.isRetiring
+}
+
+// setRetiring sets w.isRetiring. The caller must hold p.mu.
+func (p *workerPool) setRetiring(w *worker, isRetiring bool) {
+	if w.isRetiring != isRetiring {
+		w.isRetiring = isRetiring
+		p.recount()
+	}
+}
+
+// recount updates the pool's share of the ServerConns. The caller must hold p.mu.
+func (p *workerPool) recount() {
+	p.countAs(serverUse{active: p.count(isAny), further: len(p.workers) - 1})
+}
+
+func (p *workerPool) countAs(use serverUse) {
+	if a := p.f.a; a.queue.IsAccount() && p.growth.server.IsValid() && use != p.counted {
+		a.deps.ServerConns.change(p.growth.server, p.counted, use)
+		p.counted = use
+	}
+}
+
+// spareAtServer is like ServerConns.spare. The caller must hold p.mu.
+func (p *workerPool) spareAtServer() int {
+	if p.f.a.queue.IsOutbound() { // the scheduler limits each destination
+		return 1
+	}
+	return p.f.a.deps.ServerConns.spare(p.growth.server, p.f.a.cfg)
+}
+
+// wait waits for the further workers, after the first has ended.
+func (p *workerPool) wait() {
+	p.wg.Wait()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.countAs(serverUse{})
 }
 
 // canSpare reports whether another worker has a connection that is as reliable as that of w. The caller must hold p.mu.
@@ -131,7 +170,7 @@ func (p *workerPool) leave(w *worker) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.workers) == 1 {
-		w.isRetiring = false
+		p.setRetiring(w, false)
 		return false
 	}
 	p.workers = slices.DeleteFunc(p.workers, func(o *worker) bool { return o == w })
@@ -140,6 +179,7 @@ func (p *workerPool) leave(w *worker) bool {
 	}
 	p.queue.putBack(w.tracker.jobs)
 	w.tracker = jobTracker{}
+	p.recount()
 	p.f.a.deps.ConnSlots.Release(p.growth.yielded > 0)
 	p.growth.yielded = max(p.growth.yielded-1, 0)
 	p.wakeWorkers()

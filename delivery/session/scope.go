@@ -24,8 +24,9 @@ type scopeJudge struct {
 	a          *attempt
 	wantsRetry atomic.Bool // see spool.Progress.Deferred
 
-	mu        sync.Mutex         // guards what follows
-	onNewConn map[replyKind]bool // refusals that the first message of a connection has had too
+	mu        sync.Mutex          // guards what follows
+	onNewConn map[replyKind]bool  // refusals that the first message of a connection has had too
+	ordinary  map[mail.Reply]bool // refusals on connections that were not untested
 }
 
 // replyKind is a reply without its text, which varies with the message.
@@ -40,6 +41,28 @@ func kindOf(j *job, i int, r mail.Reply) replyKind { return replyKind{j.stage(i)
 func isSent(r spool.RecipientResult) bool { return r.Status == spool.Sent }
 
 func isRejection(r spool.RecipientResult) bool { return r.Deferral.History.IsRejected }
+
+// recordOrdinary records the refusals on a connection that the server has admitted.
+func (sj *scopeJudge) recordOrdinary(results []spool.RecipientResult) {
+	for _, r := range results {
+		if r.Status == spool.Sent {
+			continue
+		}
+		sj.mu.Lock()
+		if sj.ordinary == nil || len(sj.ordinary) >= MaxPendingRefusals {
+			sj.ordinary = map[mail.Reply]bool{}
+		}
+		sj.ordinary[r.Reply] = true
+		sj.mu.Unlock()
+	}
+}
+
+// isOrdinary reports whether such a connection has had the very same replies, which then do not refuse a further one.
+func (sj *scopeJudge) isOrdinary(results []spool.RecipientResult) bool {
+	sj.mu.Lock()
+	defer sj.mu.Unlock()
+	return !slices.ContainsFunc(results, func(r spool.RecipientResult) bool { return !sj.ordinary[r.Reply] })
+}
 
 // isConnectionScope reports whether a job may have been refused because of the mail before it on its connection. That
 // is never so for the first job, so each connection makes progress.

@@ -19,6 +19,7 @@ import (
 	"errors"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"bsmtpd/mail"
@@ -52,6 +53,8 @@ type Session struct {
 	faults        status        // local faults, which concern all routes
 	routing       routing
 	routeSet      routeSet
+
+	routesCheckedAt atomic.Int64 // nanoseconds since start; see stopIfRerouted
 }
 
 // Request describes the delivery attempt that a session makes.

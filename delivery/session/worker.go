@@ -27,17 +27,18 @@ type worker struct {
 	tracker jobTracker
 	trace   *smtptrace.Session
 
-	policyReply mail.Reply // defers mail that requires the TLS policy; see relaxTLSPolicy
-	reconnect   reconnectPolicy
-	failover    failoverState
-	hasLeft     bool // it no longer belongs to the pool
+	policyReply  mail.Reply // defers mail that requires the TLS policy; see relaxTLSPolicy
+	reconnect    reconnectPolicy
+	failover     failoverState
+	hasReclaimed bool // see awaitReclaimed
+	hasLeft      bool // it no longer belongs to the pool
 
 	member
 }
 
 // runWorkers delivers all jobs from f. The first worker resolves the target, and the pool starts the others.
 func (a *attempt) runWorkers(f *feeder) {
-	defer f.pool.wg.Wait()
+	defer f.pool.wait()
 	w := f.pool.join()
 	defer w.releaseJobs()
 	if !w.awaitWork() {
@@ -283,6 +284,7 @@ func (w *worker) needsNewConn(j *job, c *conn) bool {
 // admit reports whether the transaction of j begins now. Otherwise the job is finished.
 func (w *worker) admit(j *job, c *conn) bool {
 	a := w.a
+	a.stopIfRerouted()
 	if w.feeder.takeBack(j) || !w.feeder.beginTransit(j) {
 		return false
 	}

@@ -18,7 +18,11 @@ func (w *worker) recordReplies(j *job, c *conn) {
 		return
 	}
 	rawResults := decided.results(c.Ext.DSN)
-	isAtLimit := len(rest) == 0 && w.mayBeConnFault(decided, rawResults, c)
+	isTest := c.isUntested() && !w.a.scopes.isOrdinary(rawResults)
+	if !c.isUntested() {
+		w.a.scopes.recordOrdinary(rawResults)
+	}
+	isAtLimit := len(rest) == 0 && w.mayBeConnFault(decided, rawResults, c, isTest)
 	if isAtLimit && w.keepForOtherConn(j, decided, rawResults, c) {
 		return
 	}
@@ -31,7 +35,10 @@ func (w *worker) recordReplies(j *job, c *conn) {
 	} else if rawResults[0].Deferral.Scope != spool.ScopeNone {
 		c.credit.Store(0)
 	}
-	needs := evidence{conn: c, number: w.a.failures.Load(), isDoubted: isAtLimit, needsSameConn: c.isUntested()}
+	if isTest {
+		c.testsFailed.Add(1)
+	}
+	needs := evidence{conn: c, number: w.a.failures.Load(), isDoubted: isAtLimit, needsSameConn: isTest && !isDelivered}
 	results, recipients := w.a.policy.apply(decided, rawResults, needs, w.canFailOver(c))
 	j.to, j.source = rest, c.Local
 	j.clearDeferrals(results)
@@ -47,15 +54,15 @@ func (w *worker) recordReplies(j *job, c *conn) {
 		w.a.results.record(j, results, c.Host)
 	}
 	w.a.resolvePending(false)
-	if isDelivered {
-		w.pool.recordDelivery(w, j, c)
+	if isDelivered || decided.stage(0) == replyclass.EndOfData && rawResults[0].Reply.Permanent() {
+		w.pool.recordTransfer(w, j, c, isDelivered)
 	}
 }
 
 // mayBeConnFault reports whether another connection might deliver a job that c has not.
-func (w *worker) mayBeConnFault(j *job, results []spool.RecipientResult, c *conn) bool {
+func (w *worker) mayBeConnFault(j *job, results []spool.RecipientResult, c *conn, isTest bool) bool {
 	if isTestOf(c, j) {
-		return mayBeRefusedConn(j, results)
+		return isTest && mayBeRefusedConn(j, results)
 	}
 	return w.a.scopes.isConnectionScope(j, results, c)
 }

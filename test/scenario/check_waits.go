@@ -52,7 +52,8 @@ func (j *judge) checkProgress(m Message, c Copy) {
 func (j *judge) checkTurn(previous, i int) {
 	e := j.Log[i]
 	m := j.message(e.ID)
-	wasDropped := j.Log[previous].Cause == LineDrop && m.bodyBytes() < smallBytes
+	isDrop := func(d Event) bool { return d.ID == e.ID && d.Cause == LineDrop }
+	wasDropped := slices.ContainsFunc(j.Log[previous:i], isDrop) && m.bodyBytes() < smallBytes
 	if j.IsGood(m) || wasDropped {
 		return
 	}
