@@ -103,7 +103,9 @@ func (f *feeder) postpone(m *spool.Message, to []spool.Recipient, at placement) 
 // takeBack postpones or defers a job if it is stale, and reports whether it was. The worker must then remove it. A job
 // keeps its place if it is a batch, waits for another server, or tests a new connection.
 func (f *feeder) takeBack(j *job) bool {
-	if j.batches > 0 || len(j.deferrals) > 0 || j.wasResent || !f.order.recall(j) {
+	hasUncountedTransfer := j.wasDoubted && j.transfers.Load() > 0 && j.refusal.results == nil
+	testsConn := j.wasResent || hasUncountedTransfer
+	if j.batches > 0 || len(j.deferrals) > 0 || testsConn || !f.order.recall(j) {
 		return false
 	}
 	if !f.a.recordHeldRefusal(j) {

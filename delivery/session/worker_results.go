@@ -75,6 +75,9 @@ func (w *worker) keepForOtherConn(j, decided *job, results []spool.RecipientResu
 	}
 	if isTestOf(c, j) {
 		w.pool.doubt(j, c)
+		if decided.stage(0) == replyclass.EndOfData { // the transfer counts if a working connection fails too
+			w.holdRefusal(j, decided, results, c)
+		}
 		return true
 	}
 	j.wasResent = isFirst
