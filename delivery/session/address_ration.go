@@ -113,6 +113,17 @@ func (ar *addressRation) recordResults(j *job, results []spool.RecipientResult) 
 	}
 }
 
+// recordUnsettled counts the rejections of a doubted job that is taken back. Its mail counts as untried, so they may recur.
+func (ar *addressRation) recordUnsettled(j *job) {
+	ar.mu.Lock()
+	defer ar.mu.Unlock()
+	for _, reply := range j.rcpt {
+		if j.mail.Positive() && reply.Permanent() {
+			ar.countExtra()
+		}
+	}
+}
+
 func (ar *addressRation) recordAccepted(to mail.Address) {
 	ar.hasAccepted = true
 	if ar.a.state.Refusals.Rounds == 0 || len(ar.accepted) >= maxEvidence {

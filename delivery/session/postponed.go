@@ -108,6 +108,9 @@ func (f *feeder) takeBack(j *job) bool {
 	if j.batches > 0 || len(j.deferrals) > 0 || testsConn || !f.order.recall(j) {
 		return false
 	}
+	if j.wasDoubted {
+		f.a.addresses.recordUnsettled(j)
+	}
 	if !f.a.recordHeldRefusal(j) {
 		f.postpone(&j.msg, j.to, placement{turn: j.turn})
 	}

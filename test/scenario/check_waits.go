@@ -139,6 +139,11 @@ type pauses struct {
 	causes   map[Cause]int
 }
 
+// pauseLength returns the pause that may follow the nth deferral since the last delivery.
+func pauseLength(n int) time.Duration {
+	return minPause * time.Duration(max(n, pauseAfter)) / pauseAfter
+}
+
 func newPauses() *pauses { return &pauses{messages: map[string]bool{}, causes: map[Cause]int{}} }
 
 // add counts e, which is the nth deferral since the last delivery.
@@ -151,7 +156,7 @@ func (p *pauses) add(e Event, n int, isUserRefused bool) {
 	p.messages[e.ID] = true
 	p.causes[e.Cause]++
 	if len(p.messages)%pauseAfter == 0 {
-		p.total += minPause * time.Duration(max(n, pauseAfter)) / pauseAfter
+		p.total += pauseLength(n)
 	}
 }
 
@@ -202,7 +207,7 @@ func (j *judge) checkWait(m Message, c Copy) {
 			due = next
 			paused = newPauses()
 		}
-		if e.isTemporary() && e.Time >= due.at {
+		if e.isTemporary() && e.Time+pauseLength(deferrals) > due.at {
 			paused.add(e, deferrals, isUserRefused)
 		}
 	}
