@@ -135,7 +135,7 @@ func TestAStopAmidAPushLosesNothing(t *testing.T) {
 		w.Sleep(time.Minute)
 		w.Start()
 		w.WaitDrained(21 * time.Minute)
-		w.WantDeliveredBySender("jansen", messages...)
+		w.WantDelivered("jansen", messages...)
 	})
 }
 

@@ -53,7 +53,7 @@ func TestMailIsKeptInOrder(t *testing.T) {
 		}
 		w.SetOnline("jansen")
 		w.Sleep(21 * time.Minute)
-		w.WantDeliveredBySender("jansen", messages...)
+		w.WantDelivered("jansen", messages...)
 	})
 }
 
@@ -352,7 +352,7 @@ func TestMailPassesAPIX(t *testing.T) {
 		}
 		w.must("post", w.Send(messages...))
 		w.Sleep(10 * time.Minute)
-		w.WantDeliveredBySender("jansen", messages...)
+		w.WantDelivered("jansen", messages...)
 		if q := w.Queue("jansen"); !strings.Contains(q.LastBanner, "***") {
 			t.Errorf("the banner is %q", q.LastBanner)
 		}

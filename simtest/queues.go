@@ -2,7 +2,6 @@ package simtest
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -27,30 +26,21 @@ func (w *World) QueueLen(queue string) int64 {
 	return q.Messages
 }
 
-// WantDelivered checks that an account's server has received exactly the given messages, in that order.
+// WantDelivered checks that an account's server has received exactly the given messages, and those of each sender in
+// that order.
 func (w *World) WantDelivered(name string, messages ...*Message) {
 	w.t.Helper()
 	var want []int
+	senders := map[int]string{}
 	for _, msg := range messages {
 		want = append(want, msg.Number)
+		senders[msg.Number] = msg.From
 	}
-	if got := w.Server(name).MessageNumbers(); !slices.Equal(got, want) {
+	bySender := func(numbers []int) []int {
+		return slices.SortedStableFunc(slices.Values(numbers), func(a, b int) int { return strings.Compare(senders[a], senders[b]) })
+	}
+	if got := w.Server(name).MessageNumbers(); !slices.Equal(bySender(got), bySender(want)) {
 		w.Errorf("%s has messages %v; expected %v; the queue's last reply: %q", name, got, want, w.Queue(name).LastReason)
-	}
-}
-
-// WantDeliveredBySender is like WantDelivered, but the mail of different senders may be in any order.
-func (w *World) WantDeliveredBySender(name string, messages ...*Message) {
-	w.t.Helper()
-	got, want := map[string][]int{}, map[string][]int{}
-	for _, msg := range messages {
-		want[msg.From] = append(want[msg.From], msg.Number)
-	}
-	for _, d := range w.Server(name).Deliveries() {
-		got[d.From] = append(got[d.From], d.Number)
-	}
-	if !maps.EqualFunc(got, want, slices.Equal) {
-		w.reportViolation(4, "%s has messages %v; expected %v", name, got, want)
 	}
 }
 

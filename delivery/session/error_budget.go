@@ -192,7 +192,11 @@ func (b *errorBudget) meetsCondition(p *postponedMessage) bool {
 	a := b.a
 	switch p.readiness {
 	case untried:
-		isCause := a.cause == spool.CauseNew && a.state.Refusals.Streak.Deferrals > 0 && p.arrived > a.claimResult.PrevAttempt
+		previous := a.claimResult.PrevAttempt
+		if a.routeSet.isSplit { // that attempt may belong to this session
+			previous = max(previous, a.state.LastAttempt)
+		}
+		isCause := a.cause == spool.CauseNew && a.state.Refusals.Streak.Deferrals > 0 && p.arrived > previous
 		isNew := isCause || p.arrived > a.began
 		return !b.isPaused || isNew
 	case due:

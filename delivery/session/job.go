@@ -39,27 +39,15 @@ type job struct {
 	spamReported   bool                    // a spam rejection has been counted against the sender
 	wasResent      bool                    // it was refused on an earlier connection, which may have reached a limit
 	refusal        heldRefusal             // of a job that waits for the connection of another that wasResent
-	began          int64                   // attempt.failures when its transaction began
-	beganElsewhere int64                   // attempt.failuresElsewhere at that time
-	overlap        int                     // how many of those followed before its result; set only in a decided job
-	cutOffsBefore  int64                   // attempt.cutOffs when its transaction began
 	turn           int64                   // see sizeOrder
 	transfers      atomic.Int32            // how often the attempt has begun to send its data
 	hasData        bool                    // it has done so in this transaction; only the writer uses it while a connection is open
 
 	isInTransit bool // guarded by transit.mu
 
-	// These are guarded by mailOrder.mu.
-	isOpen    bool
-	isUntried bool
-	isLong    bool // see mailOrder.markLong
-	epoch     int
-
-	// These are guarded by workerPool.mu. Its owner may read them.
-	queueEntry
-	takenAt     time.Time // set if the message is large
-	wasDoubted  bool      // see workerPool.doubt
-	holdsGrowth bool      // it is counted in growth.doubts
+	failureMarks
+	orderEntry // guarded by mailOrder.mu
+	queueEntry // guarded by workerPool.mu; its owner may read it
 
 	// The remaining fields are guarded by pipeline.mu while a connection is open.
 	state             jobState
@@ -69,6 +57,14 @@ type job struct {
 	sent              bool          // the last chunk of the body is being written or has been written
 	beganAt, dataAt   time.Time     // when the transaction and its data began
 	took              time.Duration // see pacing.record
+}
+
+// failureMarks relates a job's transaction to the failures on all connections of its attempt.
+type failureMarks struct {
+	began          int64 // attempt.failures when the transaction began
+	beganElsewhere int64 // attempt.failuresElsewhere at that time
+	cutOffsBefore  int64 // attempt.cutOffs at that time
+	overlap        int   // failures elsewhere between then and its result; set only in a decided job
 }
 
 // heldRefusal is a deferral that may be due to a limit per connection. It is recorded unless its job is sent again.
@@ -240,7 +236,8 @@ func isUnsafeAddress(a mail.Address) bool {
 // the writer may still be using them if the server rejected the message early.
 func (j *job) splitDecided() (decided *job, rest []spool.Recipient) {
 	part := job{msg: j.msg, batches: j.batches, state: j.state, mail: j.mail, data: j.data, final: j.final,
-		wasResent: j.wasResent, wasDoubted: j.wasDoubted, began: j.began}
+		wasResent: j.wasResent, failureMarks: j.failureMarks}
+	part.wasDoubted = j.wasDoubted
 	part.transfers.Store(j.transfers.Load())
 	for i, r := range j.to {
 		if j.isDecided(i) {

@@ -1,6 +1,9 @@
 package session
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // jobQueue holds the jobs that wait for a worker, and keeps the mail of one sender for one recipient in order. Such a
 // job waits until the earlier ones have their results, unless it follows them on the same connection. A jobQueue does no
@@ -21,12 +24,17 @@ type orderLink struct {
 	prev, next *orderLink
 }
 
-// queueEntry is the state of a job in its jobQueue.
+// queueEntry is the state of a job in its workerPool.
 type queueEntry struct {
 	links     []orderLink
 	ahead     int // links that follow another
 	isWaiting bool
 	owner     *worker // nil unless a worker has taken the job
+
+	takenAt     time.Time // set if the message is large
+	wasDoubted  bool      // see workerPool.doubt
+	doubtedAt   time.Time // set if another connection was open then
+	holdsGrowth bool      // it is counted in growth.doubts
 }
 
 // add appends a new job.

@@ -38,6 +38,14 @@ type mailOrder struct {
 	feederEpoch int                        // the epoch of the jobs that the feeder emits
 }
 
+// orderEntry is the state of an emitted job in its mailOrder.
+type orderEntry struct {
+	isOpen    bool
+	isUntried bool
+	isLong    bool // see mailOrder.markLong
+	epoch     int
+}
+
 // party is a possible cause of a failure that several messages share. One field is set.
 type party struct {
 	sender, recipient mail.Address

@@ -5,6 +5,9 @@ import "time"
 // pipelineSlack is how much work a connection may hold beyond that of two round trips.
 const pipelineSlack = 100 * time.Millisecond
 
+// assumedTime stands for the time per message until that is measured.
+const assumedTime = 40 * time.Millisecond
+
 // pacing measures how long a connection takes for each message. It keeps the connection from taking mail that another
 // one could deliver sooner. It does no I/O or locking; pipeline.mu guards it.
 type pacing struct {
@@ -36,7 +39,7 @@ func (p *pacing) record(j *job, now time.Time) time.Duration {
 // depth returns how many messages the connection needs in flight to stay busy.
 func (p *pacing) depth() int {
 	if p.mean == 0 {
-		return 2
+		return 2 + int(p.roundTrip/assumedTime)
 	}
 	return 2 + int((2*p.roundTrip+pipelineSlack)/p.mean)
 }

@@ -66,6 +66,7 @@ type growth struct {
 	isClear     bool // the server has said so, as opposed to looking like an outage
 	allowed     int  // the workers at the last dial, less those that were refused since
 
+	lostAt      time.Time     // when a connection was last lost
 	deliveredAt time.Time     // of the last message
 	took        time.Duration // per message, on average
 	worked      time.Duration // for all of them

@@ -37,6 +37,7 @@ func (p *workerPool) recordDisconnect(w *worker, isLost bool) {
 	defer p.mu.Unlock()
 	if g := &p.growth; isLost {
 		g.hasAccepted = false
+		g.lostAt = time.Now()
 		g.wasRefused, g.isClear = p.mayHaveBeenReplaced(w), false
 	}
 	w.conn = nil
@@ -88,7 +89,7 @@ func (p *workerPool) recordDelivery(w *worker, j *job) {
 	w.hasDelivered = true
 	g.hasAccepted, g.failures = true, 0
 	g.deliveredAt = time.Now()
-	if j.holdsGrowth {
+	if j.holdsGrowth && j.doubtedAt.After(g.lostAt) {
 		g.wasRefused, g.isClear = true, true
 	}
 	p.confirmRefusal()
@@ -152,7 +153,7 @@ func (p *workerPool) confirmRefusal() {
 }
 
 // doubt records that j was refused on an untested connection, and is sent again on another. Its acceptance there
-// shows that the server refuses further connections.
+// shows that the server refuses further connections, unless the others were lost too.
 func (p *workerPool) doubt(j *job, c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -161,6 +162,9 @@ func (p *workerPool) doubt(j *job, c *conn) {
 		j.wasDoubted, j.holdsGrowth = true, true
 		p.growth.doubts++
 		p.growth.allowed--
+		if p.count(isConnected) > 1 {
+			j.doubtedAt = time.Now()
+		}
 	}
 }
 

@@ -26,7 +26,7 @@ func (w *worker) recordReplies(j *job, c *conn) {
 	if isAtLimit && w.keepForOtherConn(j, decided, rawResults, c) {
 		return
 	}
-	decided.overlap = int(w.a.failuresElsewhere(c) - j.beganElsewhere)
+	decided.overlap = int(w.a.failuresElsewhere(c) - decided.beganElsewhere)
 	w.countResults(decided, rawResults, c, w.a.scopes.judge(decided, rawResults, c))
 	c.credit.Add(creditStep)
 	isDelivered := slices.ContainsFunc(rawResults, isSent)

@@ -203,7 +203,7 @@ func (j *judge) checkWait(m Message, c Copy) {
 		if isOwn && j.mayBackOff(e) {
 			backoffs++
 		}
-		if next := j.retryAfter(e, m, c, backoffs); next.at > due.at || isOwn {
+		if next := j.retryAfter(e, m, c, backoffs); next.at > due.at || isOwn && e.Cause != TooManyConns {
 			due = next
 			paused = newPauses()
 		}

@@ -34,7 +34,7 @@ type Event struct {
 	Slept      time.Duration // how much of Time the server has spent scanning or delaying error replies, on all connections
 	Scanning   time.Duration // the scan time, if a scan on another connection is in progress
 	Connection int           // counted from 1
-	Untested   bool          // the connection was opened beside another, and has delivered nothing
+	Untested   bool          // the connection is not the only one, and has delivered nothing
 	Began      int           // the length of the log at the transaction's MAIL command
 	ID         string        // the message; empty for a probe or a greeting
 	Users      []string

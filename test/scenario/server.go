@@ -162,7 +162,8 @@ func (s *Server) record(c *session, e Event) {
 		e.Scanning = s.scenario.ScanTime
 	}
 	e.Connection = c.number
-	e.Untested = c.beside > 0 && c.delivered == 0
+	hasOthers := c.beside > 0 || slices.ContainsFunc(s.sessions, func(o *session) bool { return o != c && o.isOpen })
+	e.Untested = hasOthers && c.delivered == 0
 	e.Began = c.began
 	e.ID = c.message.ID
 	s.events = append(s.events, e)
