@@ -6,7 +6,8 @@ const (
 	minGain = 1.15 // the least ratio of two rates that counts as an increase
 	maxLoss = 0.7  // the ratio below which it counts as a decrease, although a measurement omits unfinished transfers
 
-	minUniform = 4 // messages that can show that their size does not matter
+	minUniform    = 3 // messages that can show that their size does not matter
+	minRegression = 8 // messages that can show how it does, although they disturb each other
 )
 
 // throughput is the mail that was delivered in some time.
@@ -85,8 +86,13 @@ func gain(more, fewer, undisturbed *throughput) float64 {
 		cost, ok = ownCost, hasOwnCost
 	}
 	hasMoreBytes := bytes >= minGain*minGain
-	canRegress := more.isUniform() || hasMoreBytes && more.messages >= 2*minUniform
-	if !ok && canRegress {
+	both := *fewer
+	both.add(*more)
+	switch {
+	case ok:
+	case both.isUniform():
+		cost, ok = both.cost()
+	case more.isUniform(), hasMoreBytes && more.messages >= minRegression:
 		cost, ok = more.cost()
 	}
 	hasSameBytes := bytes > maxLoss && bytes < minGain
