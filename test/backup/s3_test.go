@@ -2,8 +2,8 @@ package backup
 
 import (
 	"path/filepath"
+	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
 	"bsmtpd/host"
@@ -66,10 +66,10 @@ func TestAnUnreachableRepositoryDoesNotAffectMail(t *testing.T) {
 		"backup.s3.access_key": "key", "backup.s3.secret_key": "secret"})
 	s.Start()
 	addCustomer(s)
+	// The ownership marker may fail first, which also raises the metric.
+	failure := regexp.MustCompile("the scheduled backup failed.*" + regexp.QuoteMeta(endpoint))
+	harness.Until(t, "the status names the cause of the failed backup", func() bool { return failure.MatchString(s.Try("status").Stdout) })
 	waitForMetric(t, s, "bsmtpd_backup_failing 1")
-	if status := s.Try("status").Stdout; !strings.Contains(status, "the scheduled backup failed") || !strings.Contains(status, endpoint) {
-		t.Errorf("the status does not name the cause:\n%s", status)
-	}
 	expectFailure(t, s.Try("backup", "list"), endpoint)
 	send(t, s, 1, 1<<10)
 	s.Stop()
