@@ -65,7 +65,7 @@ func (s *Server) StartCall(listen func() net.Listener) {
 	if s.listener != nil {
 		return
 	}
-	l := listen()
+	l, drops := listen(), s.drops
 	s.listener = l
 	s.wg.Go(func() {
 		<-s.ctx.Done()
@@ -78,7 +78,7 @@ func (s *Server) StartCall(listen func() net.Listener) {
 				return
 			}
 			context.AfterFunc(s.ctx, func() { conn.Close() })
-			s.wg.Go(s.newSession(conn).run)
+			s.wg.Go(s.newSession(conn, drops).run)
 		}
 	})
 }
@@ -128,7 +128,6 @@ func (s *Server) admit(c *session) {
 			c.beside++
 		}
 	}
-	c.drops = s.drops
 	c.opened = time.Since(s.started)
 	c.isExcess = s.scenario.Connections.Max > 0 && c.beside >= s.scenario.Connections.Max
 	c.isOpen = !c.isExcess
@@ -137,7 +136,7 @@ func (s *Server) admit(c *session) {
 func (s *Server) release(c *session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c.isOpen = false
+	c.isOpen, c.isClosed = false, true
 }
 
 // sleep delays a reply, if the clock is running.
@@ -162,7 +161,8 @@ func (s *Server) record(c *session, e Event) {
 		e.Scanning = s.scenario.ScanTime
 	}
 	e.Connection = c.number
-	hasOthers := c.beside > 0 || slices.ContainsFunc(s.sessions, func(o *session) bool { return o != c && o.isOpen })
+	isOther := func(o *session) bool { return o != c && !o.isClosed && !o.isExcess } // even if it still awaits admit
+	hasOthers := c.beside > 0 || slices.ContainsFunc(s.sessions, isOther)
 	e.Untested = hasOthers && c.delivered == 0
 	e.Began = c.began
 	e.ID = c.message.ID

@@ -42,9 +42,10 @@ type session struct {
 	// These are guarded by Server.mu.
 	opened   time.Duration
 	beside   int // other open connections at that time
-	drops    int // Server.drops at that time; a later drop ends the connection at its next step
+	drops    int // Server.drops at the start of its call; a later drop ends the connection at its next step
 	isExcess bool
-	isOpen   bool
+	isOpen   bool // admitted, and not yet closed
+	isClosed bool
 }
 
 type transaction struct {
@@ -59,10 +60,10 @@ type transaction struct {
 	reservedUser   bool     // has passed Scenario.UserRate
 }
 
-func (s *Server) newSession(conn net.Conn) *session {
+func (s *Server) newSession(conn net.Conn, drops int) *session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c := &session{server: s, conn: conn, r: textproto.NewReader(bufio.NewReader(conn)), number: len(s.sessions) + 1}
+	c := &session{server: s, conn: conn, r: textproto.NewReader(bufio.NewReader(conn)), number: len(s.sessions) + 1, drops: drops}
 	s.sessions = append(s.sessions, c)
 	return c
 }
