@@ -404,6 +404,28 @@ func TestOldJunkDoesNotDisableThePause(t *testing.T) {
 	})
 }
 
+func TestEarlierFastRetryDoesNotShortenAPause(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addWorkingCustomer(refuseBad("451 4.3.0 no"))
+		f.enqueueFromStrangers(50, "bad")
+		f.advance(spool.FirstFastRetry - time.Second)
+		f.enqueueFor("jansen", "bad too\r\n")
+		f.advance(time.Millisecond)
+		before := m.count("DATA")
+		if before <= 2*session.ErrorBudget {
+			t.Fatalf("%d transfers are too few for a second pause", before)
+		}
+		f.advance(spool.FirstFastRetry - time.Second)
+		if n := m.count("DATA") - before; n != 0 {
+			t.Errorf("%d transfers during the second pause", n)
+		}
+		f.advance(2 * time.Second)
+		if m.count("DATA") == before {
+			t.Error("the fast retry was lost")
+		}
+	})
+}
+
 func TestRetriesThatSendNothingDelayNoNewMail(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.addWorkingCustomer(refuseBad("554 5.7.1 spam"))

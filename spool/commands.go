@@ -113,6 +113,7 @@ type Progress struct {
 	// WasCutOff means that the last connection was lost, which counts against its message and not against the route.
 	WasCutOff   bool         `cbor:"5,keyasint,omitempty"`
 	Concurrency *Concurrency `cbor:"6,keyasint,omitempty"` // replaces RouteState.Concurrency, unless it is nil
+	IsPaused    bool         `cbor:"7,keyasint,omitempty"` // it ended early because of too many deferrals in a row
 }
 
 func prevAttemptVersion(at mail.Time) int {

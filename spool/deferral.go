@@ -114,6 +114,7 @@ func (p Progress) WithoutRefusals() Progress {
 	p.Refusals = nil
 	p.WasCutOff = false
 	p.Concurrency = nil
+	p.IsPaused = false
 	return p
 }
 

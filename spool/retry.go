@@ -127,7 +127,7 @@ func (r *RouteState) endAttempt(a *Attempt, c *routeContext) {
 		r.advance(r.RetryAt, CauseTimer) // guarantee B3
 		r.advance(a.EarliestRetry, CauseTimer)
 		if a.Cause == CauseNew && a.Due > a.Began { // it may have read only the new mail
-			r.advance(a.Due, dueCause)
+			r.advance(a.afterPause(a.Due, c), dueCause)
 		}
 		r.advance(fastRetry, CauseFastRetry)
 	}
@@ -251,7 +251,15 @@ func (r *RouteState) fastRetryAfterDeferral(a *Attempt, c *routeContext) mail.Ti
 	if a.Cause == CauseNew && r.FastRetryAt > a.Began && !a.Empty {
 		first.advance(r.FastRetryAt, CauseFastRetry)
 	}
-	return first.Next
+	return a.afterPause(first.Next, c)
+}
+
+// afterPause postpones a retry that would cut short the pause after a. It keeps 0, which means none.
+func (a *Attempt) afterPause(at mail.Time, c *routeContext) mail.Time {
+	if at != 0 && a.Progress.IsPaused && c.hasBounds {
+		return max(at, c.now.Add(FirstFastRetry))
+	}
+	return at
 }
 
 // fastRetryAfterFailure returns the time of the fast retry that follows a failed attempt, or 0 if there is none.

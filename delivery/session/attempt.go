@@ -196,6 +196,7 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 	out.Empty = !out.Unfinished && !out.Outcome.IsFailure() && !n.hasWaiting
 	out.Progress = spool.Progress{Delivered: n.sent > 0 && !a.plan.route.inMailbox, Deferred: a.scopes.wantsRetry.Load() && n.hasWaiting,
 		EarlyRetry: a.nextExtraAttempt(&out, &n), Refusals: a.refusals.report(&out), WasCutOff: n.wasCutOff && !n.failed}
+	out.Progress.IsPaused = a.schedulesRoutes() && a.budget.hasPaused()
 	if learned := a.concurrency.stored(); a.schedulesRoutes() && learned != a.state.Concurrency {
 		out.Progress.Concurrency = &learned
 	}

@@ -291,6 +291,12 @@ func (b *errorBudget) hasLeftUntried() bool {
 	return b.leftUntried
 }
 
+func (b *errorBudget) hasPaused() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.isPaused
+}
+
 // hasStopped reports whether further mail needs a new attempt.
 func (b *errorBudget) hasStopped() bool {
 	b.mu.Lock()
