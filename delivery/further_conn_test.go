@@ -68,6 +68,29 @@ func TestRefusedConnectionCostsNothing(t *testing.T) {
 	}
 }
 
+// Exim has one reply for all kinds of local problems.
+func TestRefusedConnectionIsNotMistakenForADeferredUser(t *testing.T) {
+	const reply = "451 Temporary local problem - please try later"
+	for _, command := range []string{"MAIL", "RCPT"} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			s := f.addSite(scannerSite(), "")
+			s.allowConnections(1, [2]string{command, reply})
+			refusesConnection := s.mx.script
+			s.mx.script = func(c *mxConn, line string) (string, bool) {
+				_, isRefused := refusesConnection(c, line)
+				return reply, isRefused || strings.HasPrefix(line, "RCPT TO:<dirk@")
+			}
+			f.scheduler.Pause(true)
+			f.enqueueFor("jansen", "x\r\n", "dirk@jansen.example")
+			f.enqueueFromStrangers(40, "x")
+			f.scheduler.Pause(false)
+			f.advance(time.Minute)
+			f.wantQueued(customerQueue, 1)
+			f.wantRefusedAbove(1)
+		})
+	}
+}
+
 // The text suggests that the recipient is at fault, and the first connection shows that the server works.
 func TestMisleadingRefusalOfAConnectionBouncesNothing(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {

@@ -26,7 +26,7 @@ type scopeJudge struct {
 
 	mu        sync.Mutex          // guards what follows
 	onNewConn map[replyKind]bool  // refusals that the first message of a connection has had too
-	ordinary  map[mail.Reply]bool // refusals on connections that were not untested
+	ordinary  map[refusalKey]bool // refusals on connections that were not untested
 }
 
 // replyKind is a reply without its text, which varies with the message.
@@ -42,26 +42,46 @@ func isSent(r spool.RecipientResult) bool { return r.Status == spool.Sent }
 
 func isRejection(r spool.RecipientResult) bool { return r.Deferral.History.IsRejected }
 
+// refusalKey is equal for refusals that have the same cause, as far as a client can tell.
+type refusalKey struct {
+	stage replyclass.Stage
+	reply mail.Reply
+	to    mail.Address // for a deferral at RCPT, whose text is often generic
+}
+
+func keyOf(j *job, i int, r *spool.RecipientResult) refusalKey {
+	key := refusalKey{stage: j.stage(i), reply: r.Reply}
+	if key.stage == replyclass.Rcpt && r.Reply.Temporary() {
+		key.to = r.Address
+	}
+	return key
+}
+
 // recordOrdinary records the refusals on a connection that the server has admitted.
-func (sj *scopeJudge) recordOrdinary(results []spool.RecipientResult) {
-	for _, r := range results {
+func (sj *scopeJudge) recordOrdinary(j *job, results []spool.RecipientResult) {
+	for i, r := range results {
 		if r.Status == spool.Sent {
 			continue
 		}
 		sj.mu.Lock()
 		if sj.ordinary == nil || len(sj.ordinary) >= MaxPendingRefusals {
-			sj.ordinary = map[mail.Reply]bool{}
+			sj.ordinary = map[refusalKey]bool{}
 		}
-		sj.ordinary[r.Reply] = true
+		sj.ordinary[keyOf(j, i, &r)] = true
 		sj.mu.Unlock()
 	}
 }
 
-// isOrdinary reports whether such a connection has had the very same replies, which then do not refuse a further one.
-func (sj *scopeJudge) isOrdinary(results []spool.RecipientResult) bool {
+// isOrdinary reports whether such a connection has had the very same refusals, which then do not refuse a further one.
+func (sj *scopeJudge) isOrdinary(j *job, results []spool.RecipientResult) bool {
 	sj.mu.Lock()
 	defer sj.mu.Unlock()
-	return !slices.ContainsFunc(results, func(r spool.RecipientResult) bool { return !sj.ordinary[r.Reply] })
+	for i := range results {
+		if !sj.ordinary[keyOf(j, i, &results[i])] {
+			return false
+		}
+	}
+	return true
 }
 
 // isConnectionScope reports whether a job may have been refused because of the mail before it on its connection. That

@@ -18,9 +18,9 @@ func (w *worker) recordReplies(j *job, c *conn) {
 		return
 	}
 	rawResults := decided.results(c.Ext.DSN)
-	isTest := c.isUntested() && !w.a.scopes.isOrdinary(rawResults)
+	isTest := c.isUntested() && !w.a.scopes.isOrdinary(decided, rawResults)
 	if !c.isUntested() {
-		w.a.scopes.recordOrdinary(rawResults)
+		w.a.scopes.recordOrdinary(decided, rawResults)
 	}
 	isAtLimit := len(rest) == 0 && w.mayBeConnFault(decided, rawResults, c, isTest)
 	if isAtLimit && w.keepForOtherConn(j, decided, rawResults, c) {
