@@ -165,6 +165,7 @@ func (j *judge) checkWait(m Message, c Copy) {
 	due := deadline{at: m.Arrival, rule: GoodMailPasses}
 	paused := newPauses()
 	var slept time.Duration
+	var rejection Event // the copy's last result, if that has rejected its address
 	var deferrals, backoffs int
 	isUserRefused := false
 	isLate := func(now time.Duration) bool {
@@ -203,7 +204,16 @@ func (j *judge) checkWait(m Message, c Copy) {
 		if isOwn && j.mayBackOff(e) {
 			backoffs++
 		}
-		if next := j.retryAfter(e, m, c, backoffs); next.at > due.at || isOwn && e.Cause != TooManyConns {
+		next := j.retryAfter(e, m, c, backoffs)
+		switch {
+		case isOwn && e.isRejection() && e.At == Rcpt:
+			rejection = e
+		case isOwn:
+			rejection = Event{}
+		case e.Cause == LineDrop && rejection.isRejection(): // the address still has to wait for its turn
+			next.at = max(next.at, j.regularRetryAfter(rejection, m, c, backoffs).at)
+		}
+		if next.at > due.at || isOwn && e.Cause != TooManyConns {
 			due = next
 			paused = newPauses()
 		}
