@@ -107,7 +107,8 @@ func (j *judge) checkThrottle() {
 // overlaps reports whether the client may have begun the transaction of e before it knew of an earlier refusal.
 func (j *judge) overlaps(earlier, e Event) bool {
 	conn := j.Conns[e.Connection-1]
-	isOpen := conn.Beside > 0 && conn.Time.Truncate(time.Millisecond) <= earlier.Time
+	isFurther := conn.Beside > 0 || e.Untested
+	isOpen := isFurther && conn.Time.Truncate(time.Millisecond) <= earlier.Time
 	isOpen = isOpen || e.Connection < earlier.Connection
 	return isOpen && e.Time <= earlier.Time+j.ScanTime
 }
