@@ -426,6 +426,29 @@ func TestEarlierFastRetryDoesNotShortenAPause(t *testing.T) {
 	})
 }
 
+func TestPausesAmidNewMailDoNotStarveAFastRetry(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := refuseBad("452 4.2.2 mailbox full")
+		m.script = replyTo("RCPT TO:<anna@", "451 4.3.0 no")
+		f.addWorkingCustomer(m)
+		f.enqueueFor("jansen", "x\r\n", "anna@jansen.example")
+		f.advance(time.Second)
+		before := m.count("RCPT TO:<anna@")
+		for round := range 5 {
+			f.scheduler.Pause(true)
+			f.enqueueFor("jansen", "good\r\n")
+			for i := range session.ErrorBudget {
+				f.enqueueFor("jansen", "bad\r\n", fmt.Sprintf("u%d-%d@jansen.example", round, i))
+			}
+			f.scheduler.Pause(false)
+			f.advance(spool.FirstFastRetry - time.Second)
+		}
+		if m.count("RCPT TO:<anna@") == before {
+			t.Error("the deferred message was not retried")
+		}
+	})
+}
+
 func TestRetriesThatSendNothingDelayNoNewMail(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.addWorkingCustomer(refuseBad("554 5.7.1 spam"))

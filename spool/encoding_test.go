@@ -52,7 +52,7 @@ func fill(v reflect.Value, n *int) {
 // other change loses data from existing records or makes them unreadable.
 func TestRecordEncodingIsStable(t *testing.T) {
 	var got strings.Builder
-	for _, record := range []any{&Queue{}, &Message{}, &PendingDSN{}, &TrashEntry{}, &Hold{}, &DamagedRecord{}} {
+	for _, record := range []any{&Queue{}, &Message{}, &PendingDSN{}, &TrashEntry{}, &Hold{}, &DamagedRecord{}, &Progress{}} {
 		n := 0
 		fill(reflect.ValueOf(record).Elem(), &n)
 		fmt.Fprintf(&got, "%T %x\n", record, kv.Encode(record))

@@ -254,9 +254,11 @@ func (r *RouteState) fastRetryAfterDeferral(a *Attempt, c *routeContext) mail.Ti
 	return a.afterPause(first.Next, c)
 }
 
-// afterPause postpones a retry that would cut short the pause after a. It keeps 0, which means none.
+// afterPause postpones a retry that would cut short the pause after a. It keeps 0, which means none. New mail that
+// is delivered postpones nothing, because a steady flow could then prevent all fast retries.
 func (a *Attempt) afterPause(at mail.Time, c *routeContext) mail.Time {
-	if at != 0 && a.Progress.IsPaused && c.hasBounds {
+	mayRecur := a.Cause == CauseNew && a.Progress.Delivered
+	if at != 0 && a.Progress.IsPaused && !mayRecur && c.hasBounds {
 		return max(at, c.now.Add(FirstFastRetry))
 	}
 	return at
