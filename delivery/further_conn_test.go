@@ -91,6 +91,44 @@ func TestRefusedConnectionIsNotMistakenForADeferredUser(t *testing.T) {
 	}
 }
 
+// The first connection has the same reply for junk, and accepts the other mail.
+func TestRefusalOfAConnectionThatResemblesARejectionBouncesNothing(t *testing.T) {
+	const generic = "550 Administrative prohibition"
+	for _, refusal := range [][2]string{{"MAIL", generic}, {"RCPT", generic}, {"RCPT", "550 5.1.1 no such user"}, {"data", generic}} {
+		t.Run(fmt.Sprint(refusal), func(t *testing.T) {
+			withFixture(t, func(t *testing.T, f *fixture) {
+				stage, reply := refusal[0], refusal[1]
+				s := f.addSite(scannerSite(), "")
+				s.mx.script = func(c *mxConn, line string) (string, bool) {
+					return reply, strings.HasPrefix(line, stage) && (c.n > 1 || strings.Contains(line, "<junk@"))
+				}
+				accept := s.mx.onData
+				s.mx.setOnData(func(c *mxConn, m *receivedMessage) string {
+					if c.n > 1 || strings.HasPrefix(m.body, "junk") {
+						return reply
+					}
+					return accept(c, m)
+				})
+				f.scheduler.Pause(true)
+				f.enqueue(customerQueue, mail.Envelope{From: "junk@sender.example"}, "junk\r\n", "junk@jansen.example")
+				for i := range 40 {
+					f.enqueueFor("jansen", "x\r\n", fmt.Sprintf("u%d@jansen.example", i))
+				}
+				f.scheduler.Pause(false)
+				f.advance(time.Minute)
+				for _, dsn := range f.pendingDSNs() {
+					if dsn.From != "junk@sender.example" {
+						t.Errorf("bounced the mail for %s", dsn.To[0].Address)
+					}
+				}
+				if len(s.mx.received()) < 25 || s.mx.connections() < 2 {
+					t.Errorf("%d messages over %d connections", len(s.mx.received()), s.mx.connections())
+				}
+			})
+		})
+	}
+}
+
 // The text suggests that the recipient is at fault, and the first connection shows that the server works.
 func TestMisleadingRefusalOfAConnectionBouncesNothing(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {

@@ -16,8 +16,12 @@ import (
 // A further connection is one that a route opens while it has another. A server may refuse it at any stage and with
 // any reply, which counts against neither the route nor a message. It is untested until it has delivered a message.
 
-// maxUntestedAnswers is after how many refused messages an untested connection is closed.
-const maxUntestedAnswers = 2
+const (
+	// maxUntestedAnswers is after how many refused messages an untested connection is closed.
+	maxUntestedAnswers = 2
+	// maxOrdinaryAnswers replaces it for refusals that working connections have too.
+	maxOrdinaryAnswers = 6
+)
 
 const reclaimPollInterval = 100 * time.Millisecond
 
@@ -25,7 +29,7 @@ const reclaimPollInterval = 100 * time.Millisecond
 func (c *conn) isUntested() bool { return c != nil && c.testTimeout > 0 && c.delivered.Load() == 0 }
 
 func (c *conn) hasFailedTest() bool {
-	return c.isUntested() && c.testsFailed.Load() >= maxUntestedAnswers
+	return c.isUntested() && (c.testsFailed.Load() >= maxUntestedAnswers || c.answered.Load() >= maxOrdinaryAnswers)
 }
 
 // dial opens the worker's next connection, or returns nil and whether the worker continues. A further connection goes to

@@ -46,13 +46,16 @@ func isRejection(r spool.RecipientResult) bool { return r.Deferral.History.IsRej
 type refusalKey struct {
 	stage replyclass.Stage
 	reply mail.Reply
-	to    mail.Address // for a deferral at RCPT, whose text is often generic
+	about mail.Address // the sender at MAIL, or the recipient at RCPT, because the text is often generic
 }
 
 func keyOf(j *job, i int, r *spool.RecipientResult) refusalKey {
 	key := refusalKey{stage: j.stage(i), reply: r.Reply}
-	if key.stage == replyclass.Rcpt && r.Reply.Temporary() {
-		key.to = r.Address
+	switch {
+	case key.stage == replyclass.Mail:
+		key.about = j.msg.From
+	case key.stage == replyclass.Rcpt && !replyclass.IsUnknownUser(r.Reply):
+		key.about = r.Address
 	}
 	return key
 }
@@ -72,7 +75,8 @@ func (sj *scopeJudge) recordOrdinary(j *job, results []spool.RecipientResult) {
 	}
 }
 
-// isOrdinary reports whether such a connection has had the very same refusals, which then do not refuse a further one.
+// isOrdinary reports whether such a connection has had the very same refusals, which then probably do not refuse a
+// further one. That saves a test, but is no evidence for a bounce.
 func (sj *scopeJudge) isOrdinary(j *job, results []spool.RecipientResult) bool {
 	sj.mu.Lock()
 	defer sj.mu.Unlock()

@@ -38,7 +38,7 @@ func (w *worker) recordReplies(j *job, c *conn) {
 	if isTest {
 		c.testsFailed.Add(1)
 	}
-	needs := evidence{conn: c, number: w.a.failures.Load(), isDoubted: isAtLimit, needsSameConn: isTest && !isDelivered}
+	needs := evidence{conn: c, number: w.a.failures.Load(), isDoubted: isAtLimit, needsSameConn: c.isUntested()}
 	results, recipients := w.a.policy.apply(decided, rawResults, needs, w.canFailOver(c))
 	j.to, j.source = rest, c.Local
 	j.clearDeferrals(results)
@@ -54,7 +54,8 @@ func (w *worker) recordReplies(j *job, c *conn) {
 		w.a.results.record(j, results, c.Host)
 	}
 	w.a.resolvePending(false)
-	if isDelivered || decided.stage(0) == replyclass.EndOfData && rawResults[0].Reply.Permanent() {
+	wasScanned := decided.stage(0) == replyclass.EndOfData && rawResults[0].Reply.Permanent() && !c.isUntested()
+	if isDelivered || wasScanned {
 		w.pool.recordTransfer(w, j, c, isDelivered)
 	}
 }
