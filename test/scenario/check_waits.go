@@ -207,7 +207,7 @@ func (j *judge) checkWait(m Message, c Copy) {
 		}
 		next := j.retryAfter(e, m, c, backoffs)
 		switch {
-		case isOwn && e.isRejection() && e.At == Rcpt:
+		case isOwn && e.isRejection() && e.At == Rcpt && e.Cause != TooManyConns:
 			rejection = e
 		case isOwn:
 			rejection = Event{}

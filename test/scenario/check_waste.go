@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -95,7 +96,10 @@ func (j *judge) checkGroup(group string, transfers []int) {
 func (j *judge) isTransferLimited(m Message, e Event) bool {
 	since, count := e.Time, 0
 	for _, transfer := range j.Log.until(e.Time) {
-		if transfer.At != Body || transfer.ID != m.ID {
+		// After a 421 reply, the server does not read the data that the client has pipelined.
+		isUnread := j.Streaming() && transfer.At != EndOfData && strings.HasPrefix(transfer.Reply, "421")
+		isTransfer := transfer.At == Body || isUnread
+		if !isTransfer || transfer.ID != m.ID {
 			continue
 		}
 		since = max(min(since, transfer.Time), j.lastLogin(e.Time))

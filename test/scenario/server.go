@@ -115,14 +115,11 @@ func (s *Server) Connections() (all []Connection) {
 
 // admit counts c as open until release is called, unless it exceeds Scenario.Connections.
 func (s *Server) admit(c *session) {
-	isOpen := func(o *session) bool { return o.isOpen }
+	if s.clock == Running { // the client may just have closed a connection, or be opening several
+		time.Sleep(time.Microsecond)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.clock == Running && slices.ContainsFunc(s.sessions, isOpen) { // the client may just have closed one
-		s.mu.Unlock()
-		time.Sleep(time.Microsecond)
-		s.mu.Lock()
-	}
 	for _, o := range s.sessions {
 		if o.isOpen {
 			c.beside++
