@@ -22,6 +22,7 @@ type ledger struct {
 	arrived    map[delivery]int
 	uncertain  map[delivery]int // number of attempts that timed out, and may have been stored nevertheless
 	rejected   map[int]int      // number of times that the sink has rejected a message, by number
+	untestedOn map[int]int      // by number, the connection of the last rejection if that had accepted nothing
 	violations []string         // errors that audit reports
 	failovers  int              // number of times a sender switched to another node
 	maxLatency time.Duration
@@ -40,7 +41,8 @@ const (
 )
 
 func newLedger() *ledger {
-	return &ledger{expected: map[delivery]int{}, arrived: map[delivery]int{}, uncertain: map[delivery]int{}, rejected: map[int]int{}}
+	return &ledger{expected: map[delivery]int{}, arrived: map[delivery]int{}, uncertain: map[delivery]int{}, rejected: map[int]int{},
+		untestedOn: map[int]int{}}
 }
 
 func (l *ledger) recordViolation(format string, args ...any) {
@@ -81,7 +83,7 @@ func (l *ledger) startSinkWith(t testing.TB, configure func(*harness.SMTPSink)) 
 	var wg sync.WaitGroup
 	t.Cleanup(func() { ln.Close(); wg.Wait() })
 	wg.Go(func() {
-		for {
+		for serial := 1; ; serial++ {
 			c, err := ln.Accept()
 			if err != nil {
 				return
@@ -89,7 +91,15 @@ func (l *ledger) startSinkWith(t testing.TB, configure func(*harness.SMTPSink)) 
 			wg.Go(func() {
 				defer c.Close()
 				defer context.AfterFunc(t.Context(), func() { c.Close() })()
-				sink := harness.SMTPSink{Extensions: []string{"PIPELINING"}, RejectMessage: l.reject, OnMessage: l.receive}
+				hasAccepted := false
+				sink := harness.SMTPSink{
+					Extensions:    []string{"PIPELINING"},
+					RejectMessage: func(m harness.ReceivedMessage) string { return l.reject(m, serial, hasAccepted) },
+					OnMessage: func(m harness.ReceivedMessage) {
+						hasAccepted = true
+						l.receive(m)
+					},
+				}
 				configure(&sink)
 				sink.Serve(c)
 			})
@@ -106,13 +116,23 @@ func numberOf(m harness.ReceivedMessage) int {
 	return number
 }
 
-func (l *ledger) reject(m harness.ReceivedMessage) (reply string) {
+// reject answers a message on the sink's nth connection. A further connection that has accepted nothing may be what the
+// server refuses, so one repetition on an older connection is not counted.
+func (l *ledger) reject(m harness.ReceivedMessage, n int, hasAccepted bool) (reply string) {
 	if !strings.Contains(m.To[0], rejectedAddress) {
 		return ""
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rejected[numberOf(m)]++
+	number := numberOf(m)
+	isTest := n < l.untestedOn[number]
+	delete(l.untestedOn, number)
+	if !isTest {
+		l.rejected[number]++
+	}
+	if !isTest && !hasAccepted {
+		l.untestedOn[number] = n
+	}
 	return "554 5.6.0 content rejected"
 }
 
