@@ -29,7 +29,10 @@ const reclaimPollInterval = 100 * time.Millisecond
 func (c *conn) isUntested() bool { return c != nil && c.testTimeout > 0 && c.delivered.Load() == 0 }
 
 func (c *conn) hasFailedTest() bool {
-	return c.isUntested() && (c.testsFailed.Load() >= maxUntestedAnswers || c.answered.Load() >= maxOrdinaryAnswers)
+	if !c.isUntested() {
+		return false
+	}
+	return c.testsFailed.Load() >= maxUntestedAnswers || c.answered.Load() >= maxOrdinaryAnswers
 }
 
 // dial opens the worker's next connection, or returns nil and whether the worker continues. A further connection goes to

@@ -26,7 +26,7 @@ type scopeJudge struct {
 
 	mu        sync.Mutex          // guards what follows
 	onNewConn map[replyKind]bool  // refusals that the first message of a connection has had too
-	ordinary  map[refusalKey]bool // refusals on connections that were not untested
+	ordinary  map[refusalKey]bool // refusals on connections that the server has admitted
 }
 
 // replyKind is a reply without its text, which varies with the message.

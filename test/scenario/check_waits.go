@@ -214,7 +214,8 @@ func (j *judge) checkWait(m Message, c Copy) {
 		case e.Cause == LineDrop && rejection.isRejection(): // the address still has to wait for its turn
 			next.at = max(next.at, j.regularRetryAfter(rejection, m, c, backoffs).at)
 		}
-		if next.at > due.at || isOwn && e.Cause != TooManyConns {
+		wasTried := isOwn && e.Cause != TooManyConns
+		if wasTried || next.at > due.at {
 			due = next
 			paused = newPauses()
 		}
