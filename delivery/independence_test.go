@@ -115,8 +115,10 @@ func TestHoldPreventsTheBounceOfARejectionThatAwaitsEvidence(t *testing.T) {
 		m := slowServer()
 		m.script = replyTo("RCPT TO:<nobody@", "550 5.1.1 user unknown")
 		f.addWorkingCustomer(m)
+		f.scheduler.Pause(true) // alone, the first message would bounce at once
 		id := f.enqueueFor("jansen", "typo\r\n", "nobody@jansen.example")
 		f.enqueueFor("jansen", "slow\r\n")
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		if !f.actWithin(time.Second, spool.ActHold, id) {
 			t.Fatal("the message was not held")
