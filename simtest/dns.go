@@ -2,6 +2,9 @@ package simtest
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -16,7 +19,37 @@ import (
 // DNS is a simulated resolver. Only the records that a test has added exist.
 type DNS struct {
 	*dnsZone
-	unreachable *atomic.Bool // makes the queries of one node time out; nil in World.DNS
+	unreachable *atomic.Bool               // makes the queries of one node time out; nil in World.DNS
+	denial      *atomic.Pointer[DNSDenial] // makes one node's answers wrong; nil in World.DNS
+}
+
+// DNSDenial is the fault of a resolver that denies existing names, as a filtering or misconfigured one does.
+type DNSDenial struct {
+	Share  float64 // of all names, from 0 to 1
+	Seed   uint64  // selects the names
+	NullMX bool    // MX queries for them return a null MX instead of NXDOMAIN
+}
+
+// SetDNSDenial makes the node's resolver deny names, also after a restart. The zero DNSDenial repairs it.
+func (n *Node) SetDNSDenial(d DNSDenial) {
+	n.logEvent("has a resolver that denies %.0f%% of all names (null MX: %t)", 100*d.Share, d.NullMX)
+	n.dnsDenial.Store(&d)
+}
+
+// denialOf returns the fault that applies to name, or nil if the resolver answers correctly.
+func (d *DNS) denialOf(name string) *DNSDenial {
+	if d.denial == nil {
+		return nil
+	}
+	denial := d.denial.Load()
+	if denial == nil {
+		return nil
+	}
+	sum := sha256.Sum256(fmt.Append(nil, denial.Seed, " ", strings.TrimSuffix(name, ".")))
+	if float64(binary.BigEndian.Uint32(sum[:])) >= denial.Share*(1<<32) {
+		return nil
+	}
+	return denial
 }
 
 // dnsZone is the state that the resolvers of all nodes share.
@@ -85,15 +118,22 @@ func (d *DNS) isDown() bool {
 	return d.down
 }
 
-// simulateQuery sleeps for the duration of a query, and returns a timeout error if DNS is down.
+// simulateQuery sleeps for the duration of a query. It returns a timeout error if DNS is down, and NXDOMAIN if the
+// resolver denies the name.
 func (d *DNS) simulateQuery(ctx context.Context, name string) error {
-	if !d.isDown() {
-		return host.Sleep(ctx, dnsLatency)
+	if d.isDown() {
+		if err := host.Sleep(ctx, dnsTimeout); err != nil {
+			return err
+		}
+		return &net.DNSError{Err: "no answer", Name: name, IsTimeout: true, IsTemporary: true}
 	}
-	if err := host.Sleep(ctx, dnsTimeout); err != nil {
+	if err := host.Sleep(ctx, dnsLatency); err != nil {
 		return err
 	}
-	return &net.DNSError{Err: "no answer", Name: name, IsTimeout: true, IsTemporary: true}
+	if d.denialOf(name) != nil {
+		return host.NotFoundError(name, host.ErrNoName)
+	}
+	return nil
 }
 
 func notFound(name string) error {
@@ -103,6 +143,10 @@ func notFound(name string) error {
 // MX implements host.DNS.
 func (d *DNS) MX(ctx context.Context, domain string) ([]*net.MX, bool, error) {
 	if err := d.simulateQuery(ctx, domain); err != nil {
+		denial := d.denialOf(domain)
+		if host.IsNotFound(err) && denial != nil && denial.NullMX {
+			return []*net.MX{{Host: "."}}, false, nil
+		}
 		return nil, false, err
 	}
 	d.mu.Lock()

@@ -37,6 +37,8 @@ type Node struct {
 	encryptionOff bool         // started with node.encryption.off
 	joinAttempts  int          // number of join requests so far
 	endPause      func()       // ends the disruption begun by Pause; nil if not paused
+
+	dnsDenial atomic.Pointer[DNSDenial] // nil if its resolver has never denied names
 }
 
 // nodeAddr returns the IP address of the node with the given number.
@@ -86,7 +88,7 @@ func (n *Node) config() *config.Config {
 }
 
 func (n *Node) host(proc *process) host.Host {
-	dns := &DNS{dnsZone: n.w.DNS.dnsZone, unreachable: &n.resolverDown}
+	dns := &DNS{dnsZone: n.w.DNS.dnsZone, unreachable: &n.resolverDown, denial: &n.dnsDenial}
 	return host.Host{Net: proc.machine, DNS: dns, FS: proc.disk, Name: func() string { return hostname(n.number) }, Rand: proc.rand}
 }
 
