@@ -56,7 +56,13 @@ func (fc *fakeCluster) RevokeToken(_ context.Context, id, by string) error {
 	return fc.err
 }
 
-func (fc *fakeCluster) Remove(_ context.Context, node, by, reason string) (wire.ClusterRemoved, error) {
+func (fc *fakeCluster) Remove(_ context.Context, node, by, reason string, force bool) (wire.ClusterRemoved, error) {
+	if node == "n1" && !force {
+		return wire.ClusterRemoved{}, mail.Fail(mail.Conflict, "n3 is down")
+	}
+	if node == "n1" {
+		return wire.ClusterRemoved{Node: node}, nil
+	}
 	if node != "n2" {
 		return wire.ClusterRemoved{}, mail.Fail(mail.NotFound, "there is no member "+node)
 	}
@@ -159,6 +165,12 @@ func TestAnOperatorSeesAndChangesTheMembers(t *testing.T) {
 	}
 	if r, err := fx.admin.RemoveMember(fx.ctx(), "n2", "it burned"); err != nil || r.Tokens[0] != "ab" {
 		t.Fatal(r, err)
+	}
+	if _, err := fx.admin.RemoveMember(fx.ctx(), "n1", ""); mail.KindOf(err) != mail.Conflict {
+		t.Errorf("a removal that costs the quorum: %v", err)
+	}
+	if _, err := fx.admin.ForceRemoveMember(fx.ctx(), "n1", ""); err != nil {
+		t.Errorf("a forced removal: %v", err)
 	}
 	_, err = fx.admin.RemoveMember(fx.ctx(), "n9", "")
 	wantKind(t, err, mail.NotFound, "n9")

@@ -92,7 +92,7 @@
 //	RPCs between nodes           rpc
 //	membership and addresses     members members_auth members_address join standalone
 //	certificates and the CA      identity certificates
-//	reconciliation and status    members_reconcile status
+//	reconciliation and status    members_reconcile members_quorum status
 //	Raft and leadership          raft raft_transport leader leaderless resign health
 //	cluster time                 clock_sync
 //	restarts with old data       peer_logs rollback

@@ -25,8 +25,8 @@ const (
 	reconcileInterval   = time.Second
 	configChangeTimeout = 10 * time.Second // for one change of the Raft configuration
 
-	configPoll    = 100 * time.Millisecond // interval of the checks in isUpToDate and awaitRemoval
-	maxPromoteLag = 1000                   // entries; isUpToDate does not wait for a node that is further behind
+	configPoll    = 100 * time.Millisecond // interval of the checks in awaitUpToDate and awaitRemoval
+	maxPromoteLag = 1000                   // entries; awaitUpToDate does not wait for a node that is further behind
 )
 
 // membershipReconciler is the component of a Node that, on the leader, updates the Raft configuration to match the
@@ -38,6 +38,9 @@ type membershipReconciler struct {
 	reportedOldMembers string        // see reportOldMembers
 	nextCert           *pki.Identity // latest result of signNextCert, or nil
 	recordedCert       *pki.Identity // latest certificate that recordReplacedCert has recorded
+
+	droppingVoter   atomic.Bool                 // dropVoter is running
+	demotionRefusal atomic.Pointer[quorumError] // see demotionWarning
 
 	rollbackTimer rollbackTimer
 
@@ -153,7 +156,24 @@ func (n *membershipReconciler) publishSelf(ctx context.Context) error {
 	case n.protocolPublished.Load(): // the cluster has since been downgraded (downgrade.go)
 		self.Protocol = m.Protocol
 	}
-	if !ok || view.fromPeerList || m.Address == self.Address && m.Site == self.Site && m.Learner == self.Learner && m.Version == self.Version && m.Protocol == self.Protocol {
+	if !ok || view.fromPeerList {
+		return nil
+	}
+	if self.Learner && !m.Learner {
+		if !caughtUp { // the voters are not known yet
+			return nil
+		}
+		if done, err := n.becomeLearner(ctx, func() error { return n.updateSelf(ctx, m, self) }); done {
+			return err
+		}
+		self.Learner = false
+	}
+	return n.updateSelf(ctx, m, self)
+}
+
+// updateSelf replaces the attributes in this node's member record m with those of self, if they differ.
+func (n *membershipReconciler) updateSelf(ctx context.Context, m, self membership.Member) error {
+	if m.Address == self.Address && m.Site == self.Site && m.Learner == self.Learner && m.Version == self.Version && m.Protocol == self.Protocol {
 		return nil
 	}
 	if m.Protocol < self.Protocol { // first, because the new record allows finalization
@@ -217,21 +237,34 @@ func (n *membershipReconciler) stepDown() error {
 	return n.TransferLeadership(ctx, "")
 }
 
-// isUpToDate reports whether a node applies, within statusTimeout, every entry that is committed
-// now. It uses only status fields that all builds report.
+// isUpToDate reports whether awaitUpToDate succeeds.
 func (n *membershipReconciler) isUpToDate(node string) bool {
-	ctx, cancel := context.WithTimeout(n.ctx, statusTimeout)
+	_, err := n.awaitUpToDate(n.ctx, node)
+	return err == nil
+}
+
+// awaitUpToDate waits at most statusTimeout until a node has applied every entry that is committed now, and returns
+// its latest status. The error is errBehind if the node responds but lacks entries. It uses only status fields that
+// all builds report.
+func (n *membershipReconciler) awaitUpToDate(ctx context.Context, node string) (SelfStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	target := n.raft.CommitIndex()
-	for {
-		s, err := n.fetchStatus(ctx, node)
-		if err == nil && s.Applied >= target {
-			return true
-		}
-		if err != nil || s.Applied+maxPromoteLag < target || host.Sleep(ctx, configPoll) != nil {
-			return false
-		}
+	status, err := n.fetchStatus(ctx, node)
+	if err != nil {
+		return status, err
 	}
+	for status.Applied < target {
+		if status.Applied+maxPromoteLag < target || host.Sleep(ctx, configPoll) != nil {
+			return status, errBehind
+		}
+		next, err := n.fetchStatus(ctx, node)
+		if err != nil {
+			return status, errBehind
+		}
+		status = next
+	}
+	return status, nil
 }
 
 // awaitRemoval waits until a removed node's name has left the Raft configuration. A new

@@ -68,6 +68,8 @@ type SelfStatus struct {
 
 	Leading bool `json:"leading,omitempty"` // it is the leader; false from older builds
 
+	DroppingVoter bool `json:"dropping_voter,omitempty"` // it is removing or demoting a member; see dropVoter
+
 	FinalizeAfter time.Time `json:"finalize_after,omitzero"` // end of its rollback window; zero if there is none
 
 	Encryption EncryptionStatus `json:"encryption,omitzero"`
@@ -160,6 +162,7 @@ func (n *Node) selfStatus(allSettings bool) SelfStatus {
 	s := SelfStatus{Term: n.raft.CurrentTerm(), LastIndex: n.raft.LastIndex(), Committed: n.raft.CommitIndex(), Applied: n.raft.AppliedIndex(),
 		Version: n.opts.Version, Protocol: machine.ProtocolVersion, DiskFree: -1, Leaving: n.isLeaving(), Drained: n.departure.drained.Load(), Clock: n.opts.Wall().Round(0).UTC()}
 	s.Leading = n.IsLeader()
+	s.DroppingVoter = n.droppingVoter.Load()
 	if !s.Leading {
 		s.LastContact = time.Since(n.raft.LastContact())
 	}
@@ -199,6 +202,7 @@ func (n *Node) selfStatus(allSettings bool) SelfStatus {
 func (n *Node) Warnings() (out wire.Warnings) {
 	rollback, _ := n.RollbackWarning()
 	out.Add(wire.TopicDivergence, rollback)
+	out.Add(wire.TopicQuorum, n.demotionWarning())
 	out.Add(wire.TopicVersions, n.oldMembersWarning())
 	out.Add(wire.TopicDegraded, n.faultWarnings()...)
 	out.Add(wire.TopicDamage, n.DamageWarning(), n.bodyRepair.Warning(), n.dropWarning())

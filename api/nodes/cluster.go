@@ -36,8 +36,8 @@ type Cluster interface {
 
 	// Remove removes a member, which may be this node. A leader transfers leadership first. Remove returns once the
 	// cluster operates without the member. It returns mail.NotFound if the node is not a member, and mail.Conflict
-	// if the cluster cannot do without it.
-	Remove(ctx context.Context, node, by, reason string) (wire.ClusterRemoved, error)
+	// if the cluster cannot do without it. force skips the check that the remaining voters have a quorum.
+	Remove(ctx context.Context, node, by, reason string, force bool) (wire.ClusterRemoved, error)
 
 	// Rotate replaces the cluster CA. It returns when all reachable nodes have certificates from the new CA, or
 	// after a timeout. It returns mail.Conflict if a node runs an older build.
@@ -150,8 +150,9 @@ func (h *ClusterHandler) revokeClusterToken(ctx context.Context, in *struct {
 func (h *ClusterHandler) removeMember(ctx context.Context, in *struct {
 	Node   string `path:"node" maxLength:"63"`
 	Reason string `query:"reason" maxLength:"500" doc:"reason to record in the audit log"`
+	Force  bool   `query:"force" doc:"remove the node even if the remaining voters that respond are no majority"`
 }) (*endpoint.Response[wire.ClusterRemoved], error) {
-	r, err := h.Cluster.Remove(ctx, in.Node, endpoint.CallerOf(ctx).Name, in.Reason)
+	r, err := h.Cluster.Remove(ctx, in.Node, endpoint.CallerOf(ctx).Name, in.Reason, in.Force)
 	return &endpoint.Response[wire.ClusterRemoved]{Body: r}, err
 }
 
@@ -248,7 +249,7 @@ func (Standalone) CreateToken(context.Context, int, time.Duration, string) (wire
 }
 func (Standalone) Tokens(context.Context) ([]wire.ClusterToken, error) { return nil, ErrStandalone }
 func (Standalone) RevokeToken(context.Context, string, string) error   { return ErrStandalone }
-func (Standalone) Remove(context.Context, string, string, string) (wire.ClusterRemoved, error) {
+func (Standalone) Remove(context.Context, string, string, string, bool) (wire.ClusterRemoved, error) {
 	return wire.ClusterRemoved{}, ErrStandalone
 }
 func (Standalone) Rotate(context.Context, string, string) (wire.ClusterRotated, error) {

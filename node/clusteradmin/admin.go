@@ -6,7 +6,6 @@ package clusteradmin
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"time"
 
@@ -82,18 +81,9 @@ func (a Admin) RevokeToken(ctx context.Context, id, by string) error {
 	return command.Do(ctx, a.Node, membership.RevokeToken{ID: id, By: by})
 }
 
-// Remove implements nodes.Cluster. If the node is the leader, leadership is transferred first, so that the
-// remaining nodes commit the removal.
-func (a Admin) Remove(ctx context.Context, node, by, reason string) (wire.ClusterRemoved, error) {
-	if err := a.Barrier(ctx); err != nil {
-		return wire.ClusterRemoved{}, err
-	}
-	if a.Leader() == node && leadership.HasOtherVoter(a.Node, node) {
-		if _, err := a.Transfer(ctx, ""); err != nil {
-			return wire.ClusterRemoved{}, fmt.Errorf("transfer leadership before removing the node: %w", err)
-		}
-	}
-	r, err := command.Propose(ctx, a, membership.RemoveMember{Node: node, By: by, Reason: reason})
+// Remove implements nodes.Cluster.
+func (a Admin) Remove(ctx context.Context, node, by, reason string, force bool) (wire.ClusterRemoved, error) {
+	r, err := a.RemoveMember(ctx, membership.RemoveMember{Node: node, By: by, Reason: reason}, force)
 	if err != nil {
 		return wire.ClusterRemoved{}, err
 	}

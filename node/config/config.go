@@ -204,7 +204,7 @@ type Cluster struct {
 	Listen          string        `key:"listen" default:"" doc:"HOST:PORT for cluster traffic. Raft replication, RPCs and joins share this port, using TLS with certificates from the cluster CA. If empty, the node runs standalone."`
 	Advertise       string        `key:"advertise" default:"" doc:"HOST:PORT advertised to the other nodes, such as a hostname or a container's external address. Defaults to listen."`
 	Site            string        `key:"site" default:"" doc:"Free-form location label shown in node lists, such as a room or data center."`
-	Learner         bool          `key:"learner" doc:"Run as a non-voting member. The node has a full replica and can do all work, but its failure or a slow link does not delay the others. A change requires a restart."`
+	Learner         bool          `key:"learner" doc:"Run as a non-voting member. The node has a full replica and can do all work, but its failure or a slow link does not delay the others. A voter becomes a learner only when a majority of the other voters respond. A change requires a restart."`
 	ElectionTimeout time.Duration `key:"election_timeout" default:"750ms" doc:"Election timeout in a cluster. A node starts an election after one to two times this period without contact from a leader. Use several times the longest round-trip time between nodes, and the same value on all nodes."`
 }
 

@@ -295,29 +295,27 @@ func clusterTokenRevoke(a *cli.App) *cobra.Command {
 	}
 }
 
-func clusterRemove(a *cli.App) *cobra.Command {
-	var reason string
-	c := &cobra.Command{
-		Use:   "remove NODE",
-		Short: "Permanently remove a node",
-		Long: `Permanently remove a failed or unneeded node. It no longer counts toward the quorum, and
-its certificates are revoked. Its name can be reused, but it cannot rejoin with its old
-data directory.`,
-		Example: `  bsmtpd cluster remove n3 --reason "mainboard died"`,
-		Args:    cli.ExactArgs("NODE"),
-		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			r, err := cl.RemoveMember(c.Context(), args[0], reason)
-			if err != nil {
-				return err
-			}
-			return printNodeRemoved(a, r)
-		}),
-	}
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
-	return c
+// removalFlags are the flags of "cluster remove" and "cluster leave".
+type removalFlags struct {
+	reason string
+	force  bool
 }
 
-func printNodeRemoved(a *cli.App, r wire.ClusterRemoved) error {
+func (f *removalFlags) addTo(c *cobra.Command) {
+	c.Flags().StringVar(&f.reason, "reason", "", "reason to record in the audit log")
+	c.Flags().BoolVar(&f.force, "force", false, "remove the node even if the cluster loses its quorum")
+}
+
+// remove removes a node and prints the result.
+func (f *removalFlags) remove(c *cobra.Command, a *cli.App, cl *client.Client, node string) error {
+	remove := cl.RemoveMember
+	if f.force {
+		remove = cl.ForceRemoveMember
+	}
+	r, err := remove(c.Context(), node, f.reason)
+	if err != nil {
+		return err
+	}
 	if err := a.PrintResult(r, "node %s removed and its certificates revoked", output.Sanitize(r.Node)); err != nil {
 		return err
 	}
@@ -327,14 +325,38 @@ func printNodeRemoved(a *cli.App, r wire.ClusterRemoved) error {
 	return nil
 }
 
+func clusterRemove(a *cli.App) *cobra.Command {
+	var flags removalFlags
+	c := &cobra.Command{
+		Use:   "remove NODE",
+		Short: "Permanently remove a node",
+		Long: `Permanently remove a failed or unneeded node. It no longer counts toward the quorum, and
+its certificates are revoked. Its name can be reused, but it cannot rejoin with its old
+data directory. If it is started again with that directory, it exits with code 78.
+
+Without --force, the command is refused unless a majority of the remaining voters respond
+and are up to date. Remove a lost node before a running one.`,
+		Example: `  bsmtpd cluster remove n3 --reason "mainboard died"`,
+		Args:    cli.ExactArgs("NODE"),
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
+			return flags.remove(c, a, cl, args[0])
+		}),
+	}
+	flags.addTo(c)
+	return c
+}
+
 func clusterLeave(a *cli.App) *cobra.Command {
-	var reason string
+	var flags removalFlags
 	c := &cobra.Command{
 		Use:   "leave",
 		Short: "Remove this node from the cluster",
 		Long: `Remove the local node, or the node given by --server, from the cluster. If it is the
 leader, leadership is transferred first. Stop the node afterward, because it no longer
-accepts mail. To rejoin, it needs an empty data directory and a new token.`,
+accepts mail. To rejoin, it needs an empty data directory and a new token.
+
+Without --force, the command is refused unless a majority of the remaining voters respond
+and are up to date.`,
 		Example: "  bsmtpd cluster leave && systemctl disable --now bsmtpd",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
@@ -342,14 +364,10 @@ accepts mail. To rejoin, it needs an empty data directory and a new token.`,
 			if err != nil {
 				return err
 			}
-			r, err := cl.RemoveMember(c.Context(), s.Node, reason)
-			if err != nil {
-				return err
-			}
-			return printNodeRemoved(a, r)
+			return flags.remove(c, a, cl, s.Node)
 		}),
 	}
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
+	flags.addTo(c)
 	return c
 }
 
