@@ -77,6 +77,8 @@ func (n *base) fail(err error) {
 			msg = "the node must stop: the disk is full"
 		case errors.Is(err, errDiverged):
 			msg = "the node must restart: it has diverged from the cluster"
+		case errors.Is(err, ErrRemoved):
+			msg = "the node must stop: it is no longer a member"
 		case errors.Is(err, machine.ErrBuildTooOld):
 			msg = "the node must stop: this build is too old for its cluster; its data is intact"
 		}

@@ -1,10 +1,8 @@
 package cluster
 
 import (
-	"encoding/json"
 	"errors"
 	"io/fs"
-	"path"
 	"sync/atomic"
 	"time"
 
@@ -165,11 +163,7 @@ func (v *memberView) isSuperseded(applied uint64) bool {
 // loadPeers reads the peers file, if there is one. A damaged file is not fatal, because the member records replace
 // it once the node has caught up.
 func (n *members) loadPeers() {
-	data, err := host.ReadFile(n.host.FS, path.Join(n.opts.Dir, datadir.PeersName), datadir.MaxPeersBytes)
-	p := &datadir.Peers{}
-	if err == nil {
-		err = json.Unmarshal(data, p)
-	}
+	p, err := datadir.LoadPeers(n.host, n.opts.Dir)
 	switch {
 	case err == nil:
 		n.savedPeers.Store(p)

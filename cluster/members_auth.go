@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/members/link"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
@@ -33,6 +35,7 @@ const (
 
 	memberRefreshInterval = time.Second // minimum time between fetches of the peers' member lists
 	permissivePeriod      = 10 * time.Second
+	removalCheckInterval  = time.Second
 )
 
 // unknownPeers is the state for handling peers that are not in the local view.
@@ -58,6 +61,16 @@ type membersReply struct {
 // authorizePeer implements pki.Authorizer. It does not block.
 func (n *members) authorizePeer(p pki.Peer) error {
 	view := n.view.Load()
+	err := n.checkPeer(view, p)
+	rejection, rejected := errors.AsType[*pki.AuthError](err)
+	if rejected && !view.partial && !view.peers.Contains(p.Node, p.Key[:]) {
+		rejection.AbsentAt = view.peers.Applied
+	}
+	return err
+}
+
+// checkPeer returns a *pki.AuthError unless view authorizes a peer.
+func (n *members) checkPeer(view *memberView, p pki.Peer) error {
 	if n.predatesJoin(view) {
 		return pki.RevokedSet(nil, view.peers.Revoked).Authorize(p)
 	}
@@ -203,3 +216,63 @@ func (n *members) isKnownToQuorum(m membership.Member, conf raft.Configuration) 
 }
 
 var errNotKnown = errors.New("the peer does not know this node yet")
+
+// ErrRemoved is the cause of a failed start of a node that was removed from its cluster. A restart does not help.
+var ErrRemoved = errors.New("this node was removed from its cluster")
+
+// removedError returns ErrRemoved with the operator's next step. source says where the removal is recorded.
+func (n *members) removedError(source string) error {
+	return fmt.Errorf("%w, according to %s; no data was deleted. Disable the service, or to add node %s again, "+
+		`move %s aside and join with a new token ("bsmtpd cluster token" on a member)`, ErrRemoved, source, n.opts.Node, n.opts.Dir)
+}
+
+// checkOwnRemoval returns ErrRemoved if this node has applied its own removal. IsRemoved alone does not prove that,
+// because a node that has joined may be replaying the log from before its admission.
+func (n *members) checkOwnRemoval() error {
+	view, id := n.view.Load(), n.certs.identity.Load()
+	revoked := id != nil && slices.Contains(view.peers.Revoked, pki.Serial(id.Cert()))
+	removedFounder := view.removed && !n.identity.Joined
+	if revoked || removedFounder {
+		return n.removedError("its own records")
+	}
+	return nil
+}
+
+// askPeersAboutRemoval returns ErrRemoved if this node was removed while it was down.
+//
+// A rejection alone proves nothing, because a peer that lags may not know of this node's admission. The peer's
+// member list must be newer than one that contains this node's key, and no other peer may accept this node.
+func (n *members) askPeersAboutRemoval(ctx context.Context) error {
+	id, known := n.certs.identity.Load(), n.view.Load().peers
+	self, err := pki.VerifyChain(id.Cert(), id.CA)
+	if err != nil || known.Applied == 0 || !known.Contains(self.Node, self.Key[:]) {
+		return nil
+	}
+	peers := n.PeerNames()
+	answers := make([]link.ProbeResult, len(peers))
+	inParallel(len(peers), func(i int) (err error) {
+		answers[i], err = n.link.Probe(ctx, peers[i])
+		return err
+	})
+	accepted := slices.ContainsFunc(answers, func(a link.ProbeResult) bool { return a.Accepted })
+	witness := slices.IndexFunc(answers, func(a link.ProbeResult) bool { return a.AbsentAt > known.Applied })
+	if accepted || witness < 0 {
+		return nil
+	}
+	return n.removedError("node " + peers[witness])
+}
+
+// removalCheckLoop stops a starting node as soon as it learns that it was removed. A node that is removed later keeps
+// running and defers mail, because it may be handling the request for its own removal.
+func (n *membershipReconciler) removalCheckLoop() {
+	for host.Sleep(n.ctx, removalCheckInterval) == nil && !n.caughtUp.Load() {
+		err := n.checkOwnRemoval()
+		if err == nil && n.Leader() == "" {
+			err = n.askPeersAboutRemoval(n.ctx)
+		}
+		if err != nil {
+			n.fail(err)
+			return
+		}
+	}
+}

@@ -258,6 +258,7 @@ func open(h host.Host, o Options) (*Node, error) {
 		for _, loop := range []func(){n.memberRefreshLoop, n.leaderlessLoop, n.advertiseLoop, n.watchQuorum, n.clockLoop, n.rollbackCheckLoop, n.syncAppliedLoop, n.compareLoop, n.repairLoop, n.bodyRepairLoop, n.removeDamagedStates} {
 			n.wg.Go(loop)
 		}
+		n.wg.Go(n.removalCheckLoop)
 		n.wg.Go(n.healthLoop)
 		n.wg.Go(func() { n.bodySync.follower.Run(n.ctx) })
 	}
@@ -331,6 +332,9 @@ func (n *Node) open() error {
 		return err
 	}
 	if err := n.openLink(); err != nil {
+		return err
+	}
+	if err := n.checkOwnRemoval(); err != nil {
 		return err
 	}
 	n.openBodySync()

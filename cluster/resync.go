@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path"
@@ -37,9 +36,8 @@ func canResync(h host.Host, dir, node string) bool { return len(otherVoters(h, d
 // otherVoters returns the other voters in a node's member list, or nil if the list is unreadable or
 // lacks the node itself.
 func otherVoters(h host.Host, dir, node string) (voters []string) {
-	var p datadir.Peers
-	data, err := host.ReadFile(h.FS, path.Join(dir, datadir.PeersName), datadir.MaxPeersBytes)
-	if err != nil || json.Unmarshal(data, &p) != nil || !p.Contains(node, nil) {
+	p, err := datadir.LoadPeers(h, dir)
+	if err != nil || !p.Contains(node, nil) {
 		return nil
 	}
 	for _, m := range p.Members {
@@ -127,6 +125,9 @@ func (n *logGuard) fetchVoteBounds(r *datadir.Resync) error {
 			r.RaisePromises(0, summary.required.Index, summary.required.Term)
 			r.Unknown = false
 			return nil
+		}
+		if err := n.askPeersAboutRemoval(n.ctx); err != nil {
+			return err
 		}
 		if time.Now().After(deadline) {
 			return mail.Fail(mail.Unavailable, fmt.Sprintf("this node's log was unreadable, so it can rejoin only after all other members have reported theirs; start %v, then this node again", missing))

@@ -9,7 +9,8 @@
 #   docker compose -f deploy/compose.yaml exec n1 bsmtpd cluster status
 #
 # The token is needed only to join. A node that loses its volume, including n1, does not
-# start. Run "bsmtpd cluster remove NODE" on another node, then join it again.
+# start. Run "bsmtpd cluster remove NODE" on another node, then join it again. A removed
+# node that still has its volume exits with code 78 at every start, so stop its container.
 name: bsmtpd
 
 x-node: &node

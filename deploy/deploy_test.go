@@ -319,3 +319,23 @@ func TestDockerfileMatchesGoModAndUsesVolume(t *testing.T) {
 		}
 	}
 }
+
+// Otherwise the socket unit would hold the clients of a removed node, and start it again without a pause.
+func TestExitCode78StopsTheSocketUnit(t *testing.T) {
+	unit, err := os.ReadFile("bsmtpd.service")
+	if err != nil {
+		t.Fatal(err)
+	}
+	match := regexp.MustCompile(`(?m)^RestartPreventExitStatus=78\nExecStopPost=-\+/bin/sh -c '(.*)'$`).FindSubmatch(unit)
+	if match == nil {
+		t.Fatal("bsmtpd.service does not handle exit code 78")
+	}
+	script := `systemctl() { echo "$@"; }; ` + strings.ReplaceAll(string(match[1]), "$$", "$")
+	for status, want := range map[string]string{"78": "--no-block stop bsmtpd.socket\n", "0": "", "1": "", "KILL": ""} {
+		cmd := exec.Command("/bin/sh", "-c", script)
+		cmd.Env = []string{"EXIT_STATUS=" + status}
+		if out, err := cmd.Output(); err != nil || string(out) != want {
+			t.Errorf("after exit status %s, systemctl gets %q, want %q (%v)", status, out, want, err)
+		}
+	}
+}

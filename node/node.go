@@ -78,6 +78,9 @@ import (
 // ProtocolVersion is the newest protocol version that this build supports.
 const ProtocolVersion = machine.ProtocolVersion
 
+// ErrRemoved is matched by the error of New or Node.Run if the node was removed from its cluster.
+var ErrRemoved = cluster.ErrRemoved
+
 // Options holds the configuration and dependencies of a Node.
 type Options struct {
 	Config        *config.Config

@@ -12,7 +12,8 @@
 #
 # Never delete bsmtpd-join, even after its token expires: it prevents bsmtpd-0 from creating
 # a second cluster. If a pod loses its volume, run "bsmtpd cluster remove POD" and put a
-# new token in that secret.
+# new token in that secret. A removed pod that still has its volume exits with code 78 at every
+# start and gets no traffic. To rejoin, it needs an empty volume as well as the token.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -3,6 +3,7 @@ package datadir
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"path"
 	"slices"
 
@@ -41,6 +42,19 @@ type Peer struct {
 // Contains reports whether a node is listed with the given key, or with any key if key is nil.
 func (p *Peers) Contains(node string, key []byte) bool {
 	return slices.ContainsFunc(p.Members, func(m Peer) bool { return m.Node == node && (key == nil || bytes.Equal(m.Key, key)) })
+}
+
+// LoadPeers reads the peers file of a data directory. The error matches fs.ErrNotExist if there is none.
+func LoadPeers(h host.Host, dir string) (*Peers, error) {
+	data, err := host.ReadFile(h.FS, path.Join(dir, PeersName), MaxPeersBytes)
+	if err != nil {
+		return nil, err
+	}
+	p := &Peers{}
+	if err := json.Unmarshal(data, p); err != nil {
+		return nil, fmt.Errorf("%s is damaged: %w", PeersName, err)
+	}
+	return p, nil
 }
 
 // Write replaces the peers file of a data directory.

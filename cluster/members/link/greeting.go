@@ -32,6 +32,7 @@ type helloReply struct {
 	Version   string     `json:"version,omitempty"`
 	Rejection string     `json:"refused,omitempty"` // explanation for the operator; empty if accepted
 	Reason    pki.Reason `json:"reason,omitempty"`
+	AbsentAt  uint64     `json:"absent_at,omitempty"` // see pki.AuthError; 0 from older builds
 }
 
 func (h hello) check() error {
@@ -82,7 +83,7 @@ func (l *Link) answerHello(rw io.ReadWriter, c *conn, rejectErr error) error {
 		g.Rejection = rejectErr.Error()
 		g.Rejection = g.Rejection[:min(len(g.Rejection), maxReasonBytes)]
 		if r, ok := rejectErr.(*pki.AuthError); ok {
-			g.Reason = r.Reason
+			g.Reason, g.AbsentAt = r.Reason, r.AbsentAt
 		}
 	}
 	if err := writeFrame(rw, g, maxGreetingBytes); err != nil && rejectErr == nil {
@@ -131,7 +132,7 @@ func (l *Link) checkDuplicate(p pki.Peer, h hello) error {
 	}
 	if address, ok := l.opts.Address(p.Node); ok {
 		switch responder, err := l.probe(l.ctx, p.Node, address); {
-		case err == nil && responder == h.Instance:
+		case err == nil && responder.Instance == h.Instance:
 			return nil
 		case err == nil:
 			return duplicateNodeError(p.Node, "at "+address)
@@ -153,33 +154,52 @@ func (l *Link) CheckAddressChange(ctx context.Context, node, instance, address s
 		return duplicateNodeError(node, "process "+other[:min(len(other), maxReasonBytes/10)])
 	}
 	if oldAddr, ok := l.opts.Address(node); ok && oldAddr != address {
-		if responder, err := l.probe(ctx, node, oldAddr); err == nil && responder != instance {
+		if responder, err := l.probe(ctx, node, oldAddr); err == nil && responder.Instance != instance {
 			return duplicateNodeError(node, "at "+oldAddr)
 		}
 	}
 	switch responder, err := l.probe(ctx, node, address); {
 	case err != nil:
 		return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s advertises the new address %s, but is unreachable there (%v); check node.cluster.listen, node.cluster.advertise and the firewall", node, address, err))
-	case responder != instance:
+	case responder.Instance != instance:
 		return duplicateNodeError(node, "at "+address)
 	}
 	return nil
 }
 
-// probe returns the instance ID of the process that answers as node at address.
-func (l *Link) probe(ctx context.Context, node, address string) (instance string, err error) {
+// ProbeResult is the answer of an authenticated node to Link.Probe.
+type ProbeResult struct {
+	Accepted bool   // the node accepts this node as a peer
+	AbsentAt uint64 // if it does not, see pki.AuthError
+}
+
+// Probe asks a node whether it accepts this node, without affecting any other connection. It returns an error
+// unless the node is running and has proved its identity.
+func (l *Link) Probe(ctx context.Context, node string) (ProbeResult, error) {
+	address, ok := l.opts.Address(node)
+	if !ok {
+		return ProbeResult{}, noAddressError(node)
+	}
+	g, err := l.probe(ctx, node, address)
+	if g.Rejection != "" {
+		return ProbeResult{AbsentAt: g.AbsentAt}, nil
+	}
+	return ProbeResult{Accepted: err == nil}, err
+}
+
+// probe returns the greeting of the process that answers as node at address.
+func (l *Link) probe(ctx context.Context, node, address string) (g helloReply, err error) {
 	defer func() { l.metrics.dialed.WithLabelValues("probe", outcomeLabel(err)).Inc() }()
 	ctx, cancel := context.WithTimeout(ctx, l.opts.HandshakeTimeout/4)
 	defer cancel()
 	tc, c, err := l.connect(ctx, node, address, protoRaft)
 	if err != nil {
-		return "", err
+		return g, err
 	}
 	defer c.Close()
 	stop := context.AfterFunc(ctx, func() { c.Close() })
 	defer stop()
-	g, err := l.greet(tc, node, true)
-	return g.Instance, err
+	return l.greet(tc, node, true)
 }
 
 func outcomeLabel(err error) string {

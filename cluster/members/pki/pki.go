@@ -60,6 +60,10 @@ const (
 type AuthError struct {
 	Reason Reason
 	Text   string
+
+	// AbsentAt is the Raft log index of a complete member list that lacks the peer's key, or 0. It tells a node that
+	// was removed from one whose admission has not replicated yet.
+	AbsentAt uint64
 }
 
 var _ error = (*AuthError)(nil)

@@ -20,7 +20,8 @@ import (
 // envNotifySocket is set by a service manager that expects readiness notifications; see sd_notify(3).
 const envNotifySocket = "NOTIFY_SOCKET"
 
-// exitConfig is EX_CONFIG of sysexits.h. The systemd unit lists it in RestartPreventExitStatus.
+// exitConfig is EX_CONFIG of sysexits.h. The systemd unit lists it in RestartPreventExitStatus, and stops
+// the socket unit after it.
 const exitConfig = 78
 
 const (

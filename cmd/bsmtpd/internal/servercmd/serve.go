@@ -51,7 +51,7 @@ A cluster node (one with node.cluster.listen set) never initializes itself, even
 With --join HOST:PORT, a node with a new or empty data directory joins a cluster before it
 starts. Give the address of any member, and run "bsmtpd cluster token" on that member to
 create the join token. A node that has already joined ignores --join, so the flag can stay
-in a service unit.
+in a service unit. A node that was removed from its cluster exits with code 78.
 
 After binding its ports, the server drops privileges and restricts its file access and
 system calls (node.user, node.sandbox). With systemd socket activation, the inherited
@@ -139,7 +139,10 @@ func serve(ctx context.Context, a *cli.App, source config.Options, joining bool,
 	source.User = cmp.Or(source.User, conf.Node.User)
 	started := false
 	defer func() {
-		if err != nil && !started {
+		switch {
+		case errors.Is(err, node.ErrRemoved):
+			err = &cli.ExitError{Code: exitConfig, Err: err}
+		case err != nil && !started:
 			err = startError(a, conf, err)
 		}
 	}()
