@@ -1,16 +1,20 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"path"
+	"strings"
 
 	"bsmtpd/cluster/consensus/snapshots"
 	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/members/link"
 	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
@@ -26,9 +30,88 @@ type RescueResult struct {
 	Tail    uint64 `json:"tail"`    // entries applied from the log that were not known to be committed
 }
 
+// CheckQuorumLost asks the other members whether a stopped node needs a Rescue. It returns an error of kind Conflict
+// if a majority of the voters is running, or would be once this node is started. It only reads the data directory.
+func CheckQuorumLost(ctx context.Context, h host.Host, dir, node string) error {
+	id, _, err := datadir.LoadIdentity(h, dir, node, false)
+	if err != nil {
+		return datadir.ExplainPermissions(h, dir, err)
+	}
+	peers, err := datadir.LoadPeers(h, dir)
+	if errors.Is(err, fs.ErrNotExist) { // a standalone node, or an interrupted rescue
+		return nil
+	}
+	if err != nil {
+		return cannotAskError(datadir.ExplainPermissions(h, dir, err))
+	}
+	var others []string
+	self := 0 // this node's votes
+	for _, m := range peers.Members {
+		switch {
+		case m.Learner:
+		case m.Node == node:
+			self = 1
+		default:
+			others = append(others, m.Node)
+		}
+	}
+	if len(others) == 0 {
+		return nil
+	}
+	running, err := runningMembers(ctx, h, dir, id, viewFromPeers(peers), others)
+	if err != nil {
+		return cannotAskError(datadir.ExplainPermissions(h, dir, err))
+	}
+	voters := len(others) + self
+	var finding string
+	switch {
+	case 2*len(running) > voters:
+		finding = fmt.Sprintf("a majority of the %d voters is still running (%s). Start this node, or replace it", voters, strings.Join(running, ", "))
+	case 2*(len(running)+self) > voters:
+		finding = fmt.Sprintf("this node and those still running (%s) are a majority of the %d voters. Start this node", strings.Join(running, ", "), voters)
+	default:
+		return nil
+	}
+	return mail.Fail(mail.Conflict, "nothing was changed, because "+finding+`; "bsmtpd cluster status" on a running node shows the members. `+
+		"A rescue would create a second cluster that delivers the same mail; --force does so anyway")
+}
+
+func cannotAskError(cause error) error {
+	return fmt.Errorf("nothing was changed, because the other members cannot be asked whether they are running: %w; if they are all stopped, add --force", cause)
+}
+
+// runningMembers returns those of the named members that answer and prove their identity. It opens no port.
+func runningMembers(ctx context.Context, h host.Host, dir string, id datadir.Identity, view *memberView, names []string) (running []string, err error) {
+	cert, err := datadir.LoadCertificate(h, dir, id)
+	if err != nil {
+		return nil, err
+	}
+	l, err := link.Open(h, link.Options{
+		Identity: func() *pki.Identity { return cert },
+		IsMember: func(p pki.Peer) bool { return view.peers.Contains(p.Node, p.Key[:]) }, // the CA may have been rotated
+		Address:  view.address,
+		Log:      slog.New(slog.DiscardHandler),
+		Registry: metric.New(),
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer l.Close()
+	errs := inParallel(len(names), func(i int) error {
+		_, err := l.Probe(ctx, names[i])
+		return err
+	})
+	for i, err := range errs {
+		if err == nil {
+			running = append(running, names[i])
+		}
+	}
+	return running, ctx.Err() // an interrupted probe proves nothing
+}
+
 // Rescue turns a stopped node, with all its mail, into the only member of a new cluster. It is the last resort when
 // a majority of the nodes is permanently lost. Changes that the other nodes had acknowledged but not yet replicated
-// to this node are lost.
+// to this node are lost. Callers use CheckQuorumLost first.
 //
 // Rescue applies every entry in the log, because each may have been acknowledged and no peer is left to confirm
 // that. If an entry was not acknowledged, the sender retries and the message is duplicated.
@@ -80,14 +163,18 @@ func (n *Node) rescue() (res RescueResult, err error) {
 	})
 }
 
-// removeClusterFiles durably deletes the node's certificate and what it has recorded about its peers.
+// removeClusterFiles durably deletes the node's certificate and what it has recorded about its peers. The member
+// list goes first, because CheckQuorumLost needs the certificate for as long as there is one.
 func (n *Node) removeClusterFiles() error {
-	for _, name := range []string{datadir.CertificateName, datadir.AuthorityName, peerLogsFile, datadir.PeersName} {
+	for _, name := range []string{datadir.PeersName, datadir.CertificateName, datadir.AuthorityName, peerLogsFile} {
 		if err := n.host.FS.Remove(path.Join(n.opts.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
+		if err := host.SyncDir(n.host.FS, n.opts.Dir); err != nil {
+			return err
+		}
 	}
-	return host.SyncDir(n.host.FS, n.opts.Dir)
+	return nil
 }
 
 // applyTail applies all remaining log entries, committed or not, and returns their number.

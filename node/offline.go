@@ -158,8 +158,13 @@ func (pr *progressReader) Read(p []byte) (int, error) {
 }
 
 // Rescue turns a stopped member into a single-node cluster. It is the last resort when a majority of the cluster is
-// permanently lost.
-func Rescue(h host.Host, c config.Node) (cluster.RescueResult, error) {
+// permanently lost. Unless force is set, it first asks the other members; see cluster.CheckQuorumLost.
+func Rescue(ctx context.Context, h host.Host, c config.Node, force bool) (cluster.RescueResult, error) {
+	if !force {
+		if err := cluster.CheckQuorumLost(ctx, h, c.DataDir, c.Name); err != nil {
+			return cluster.RescueResult{}, err
+		}
+	}
 	keyring, err := keysource.LoadDurable(h, keyConfig(c))
 	if err != nil {
 		return cluster.RescueResult{}, err

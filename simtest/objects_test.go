@@ -175,7 +175,7 @@ func TestARescuedNodeDeletesNoObjectUntilItAdoptsTheStore(t *testing.T) {
 	RunWith(t, 1, useObjectStore, func(w *World) {
 		messages, n := w.queueRemoteMail(), w.cluster.nodes[0]
 		w.Stop()
-		_, err := node.Rescue(host.Host{FS: n.disk, Rand: w.random.stream}, w.Config.Node)
+		_, err := node.Rescue(t.Context(), host.Host{FS: n.disk, Rand: w.random.stream}, w.Config.Node, false)
 		w.must("rescue", err)
 		w.Start()
 		objects := w.Store.Keys()

@@ -295,20 +295,21 @@ func (tc testCluster) testNewerDirectory(t *testing.T) {
 func (tc testCluster) testRemovedNode(t *testing.T) {
 	s := tc[2]
 	s.Stop()
+	typo := tc[0].Try("cluster", "remove", "n2")
+	if typo.Err() == nil {
+		t.Fatal("a node that the quorum needs was removed")
+	}
+	expectContains(t, typo.Output(), "n3 is down", `"bsmtpd cluster remove n3"`)
+	rescue := s.Try("cluster", "rescue", "--config", s.Config, "--the-others-are-gone")
+	if rescue.Err() == nil {
+		t.Fatal("a node was rescued while the others were running")
+	}
+	expectContains(t, rescue.Output(), "still running (n1, n2)")
 	tc[0].CLI("cluster", "remove", "n3")
-	s.Launch()
-	harness.Retry(t, "the node reports its removal", func() error {
-		err := s.Readyz()
-		if err == nil {
-			t.Fatal("it is ready")
-		}
-		if !strings.Contains(err.Error(), "node n3 was removed from cluster") {
-			return err
-		}
-		expectContains(t, err.Error(), "its certificate is revoked", "and join with a new token")
-		return nil
-	})
-	s.Stop()
+	expectContains(t, s.expectStartFailure(), "was removed from its cluster", "join with a new token")
+	if code := s.Wait(); code != 78 {
+		t.Errorf("the removed node exits with status %d", code)
+	}
 	tc[:2].waitHealthy(t)
 	// The node can rejoin with an empty directory and a new token.
 	if err := os.RemoveAll(s.Data); err != nil {

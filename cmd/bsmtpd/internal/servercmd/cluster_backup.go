@@ -275,7 +275,7 @@ func warnIfDiskIsSmaller(a *cli.App, file, dir string) {
 
 func clusterRescue(a *cli.App) *cobra.Command {
 	var o offlineFlags
-	var confirmed bool
+	var confirmed, force bool
 	c := &cobra.Command{
 		Use:   "rescue",
 		Short: "Recover from permanent quorum loss using this node alone",
@@ -286,10 +286,13 @@ safe, because a cluster without a majority accepts no mail and senders retry lat
 Mail that was committed only on the lost nodes cannot be recovered. Choose the most
 up-to-date node ("bsmtpd spool verify" shows its last Raft log entry). Stop it, run this
 command, start it, and add new nodes with empty data directories. Never start the other
-nodes of the old cluster with their existing data.`,
+nodes of the old cluster with their existing data.
+
+The command first asks the other members. Without --force, it changes nothing if a majority
+is still running, or would be once this node is started.`,
 		Example: "  bsmtpd cluster rescue --config /etc/bsmtpd/bsmtpd.yaml --the-others-are-gone",
 		Args:    cli.ExactArgs(),
-		RunE: func(*cobra.Command, []string) error {
+		RunE: func(c *cobra.Command, _ []string) error {
 			conf, err := o.loadConfig(a)
 			if err != nil {
 				return err
@@ -297,7 +300,7 @@ nodes of the old cluster with their existing data.`,
 			if !confirmed {
 				return cli.Usagef("this discards data that only the other nodes have; use --the-others-are-gone to confirm that they will never be started again")
 			}
-			result, err := node.Rescue(a.Host, conf.Node)
+			result, err := node.Rescue(c.Context(), a.Host, conf.Node, force)
 			if err != nil {
 				return err
 			}
@@ -308,5 +311,6 @@ nodes of the old cluster with their existing data.`,
 	}
 	o.addTo(c, a)
 	c.Flags().BoolVar(&confirmed, "the-others-are-gone", false, "confirm that no other node of this cluster will be started again with its existing data")
+	c.Flags().BoolVar(&force, "force", false, "rescue this node even if a majority is still running")
 	return c
 }
