@@ -1,8 +1,11 @@
 package delivery
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -10,6 +13,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/domaincheck"
 	"bsmtpd/mail/tlspolicy"
 )
 
@@ -81,6 +85,20 @@ func TestRequireTLSTriesEveryMX(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A host that only this node's resolver denies might support REQUIRETLS.
+func TestRequireTLSBounceNeedsConfirmationOfMissingHosts(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addMXHosts("not in DNS", "no REQUIRETLS")
+		unreachable := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+			return nil, errors.New("the node is down")
+		}}}
+		f.scheduler.Confirmer = domaincheck.NewConfirmer(unreachable, func() []string { return []string{"n2"} })
+		f.enqueueWithTLS(mail.TLSRequired, "a secret")
+		f.advance(time.Minute)
+		f.wantQueued(outboundQueue, 1)
+	})
 }
 
 func TestADeferredRequireTLSMessageDoesNotAffectOtherMail(t *testing.T) {

@@ -37,6 +37,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/domaincheck"
 	"bsmtpd/mail/replyclass/providers"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
@@ -90,6 +91,7 @@ type Deps struct {
 	RouteGuards smtpclient.RouteGuardFunc // restrict the routes that customers set
 	Lines       smtpclient.Lines          // locates customers with dynamic addresses
 	TLSPolicies smtpclient.PolicyResolver // for outbound mail; nil for opportunistic TLS only
+	Confirmer   *domaincheck.Confirmer    // confirms negative DNS answers; nil on a single node
 	Traces      *smtptrace.Registry       // nil disables SMTP tracing
 	Log         *slog.Logger
 	MailLog     *metric.MailLog

@@ -3,6 +3,7 @@
 // Its sub-packages implement mail protocols and formats that do not depend on accounts or on the queue.
 //
 //	dmarcreport           DMARC aggregate reports
+//	domaincheck           whether DNS names a mail server for a domain, confirmed by other nodes
 //	idn                   internationalized domain names
 //	mimeparse             MIME parser
 //	msgauth               SPF, DKIM, DMARC and ARC verification

@@ -35,6 +35,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/dmarcreport"
+	"bsmtpd/mail/domaincheck"
 	"bsmtpd/mail/msgauth"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
@@ -55,6 +56,7 @@ type buildState struct {
 	readBarrier func(context.Context) error // waits until the local state is up to date; nil on a standalone node
 	self        smtpclient.Identity
 	screened    screenedCluster
+	confirmer   *domaincheck.Confirmer // nil on a standalone node
 
 	failedLogins *auth.FailureRecorder
 }
@@ -65,6 +67,7 @@ func (n *Node) build() error {
 	if b.cfg.Node.Cluster.Listen != "" {
 		b.readBarrier = barrier.New(n.cluster.Barrier).Wait
 	}
+	b.confirmer = domaincheck.NewConfirmer(n.cluster.Client(), n.cluster.PeerNames)
 	if err := n.acme.Open(); err != nil {
 		return err
 	}
@@ -150,6 +153,7 @@ func (n *Node) buildServices(b *buildState) error {
 	n.abuseCollector = reputation.NewCollector(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: n.opts.Host, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
 		ReportAbuse: n.abuseCollector.ReportAbuse, OutboundBlock: cl.Port25().OutboundBlock, Filter: n.filter, SourceIPs: n.outboundSourceIPs, Log: n.log, Metrics: n.reg,
+		Confirmer:    b.confirmer,
 		ActivateDKIM: func(ctx context.Context, change relay.ChangeDKIM) error { return command.Do(ctx, cl, change) }})
 	n.buildMonitors(c)
 	n.ruleEnforcer = enforce.New(enforce.Deps{Cluster: cl, ReadBarrier: b.readBarrier, Log: n.log, Metrics: n.reg})
@@ -258,6 +262,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		RecordFailure:  n.abuseCollector.ReportFailure,
 		OnSourceBlock:  func(b session.SourceBlock) { n.ipMonitor.RecordBlock(b.Source, b.Receiver+" said: "+b.Reason) },
 		TLSPolicies:    n.tlsPolicies,
+		Confirmer:      b.confirmer,
 		RouteGuards:    n.routeGuard,
 		Lines:          topology.Lines{Node: stateAdapter{cl}},
 		LeaderContact: func(since time.Time) session.LeaderContact {

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/cluster/objects/offload"
 	"bsmtpd/delivery/dispatch"
 	"bsmtpd/mail/dmarcreport"
+	"bsmtpd/mail/domaincheck"
 	"bsmtpd/node/backup"
 )
 
@@ -20,6 +21,7 @@ func (n *Node) rpcHandlers() map[string]http.Handler {
 	handlers[backup.Route] = n.serveIfReady(func(w http.ResponseWriter, r *http.Request) { n.backups.ServeStatus(w, r) })
 	handlers[offload.Route] = n.serveIfReady(func(w http.ResponseWriter, r *http.Request) { n.objects.ServeHTTP(w, r) })
 	handlers[dmarcreport.RPCPath] = n.serveIfReady(func(w http.ResponseWriter, r *http.Request) { n.dmarcReports.ServeHTTP(w, r) })
+	handlers[domaincheck.RPCPath] = domaincheck.Handler(n.opts.Host.DNS)
 	maps.Copy(handlers, n.traces.Handlers())
 	maps.Copy(handlers, n.acme.Handlers())
 	return handlers

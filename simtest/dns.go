@@ -30,6 +30,11 @@ type DNSDenial struct {
 	NullMX bool    // MX queries for them return a null MX instead of NXDOMAIN
 }
 
+func (d DNSDenial) denies(name string) bool {
+	sum := sha256.Sum256(fmt.Append(nil, d.Seed, " ", strings.TrimSuffix(name, ".")))
+	return float64(binary.BigEndian.Uint32(sum[:])) < d.Share*(1<<32)
+}
+
 // SetDNSDenial makes the node's resolver deny names, also after a restart. The zero DNSDenial repairs it.
 func (n *Node) SetDNSDenial(d DNSDenial) {
 	n.logEvent("has a resolver that denies %.0f%% of all names (null MX: %t)", 100*d.Share, d.NullMX)
@@ -42,11 +47,7 @@ func (d *DNS) denialOf(name string) *DNSDenial {
 		return nil
 	}
 	denial := d.denial.Load()
-	if denial == nil {
-		return nil
-	}
-	sum := sha256.Sum256(fmt.Append(nil, denial.Seed, " ", strings.TrimSuffix(name, ".")))
-	if float64(binary.BigEndian.Uint32(sum[:])) >= denial.Share*(1<<32) {
+	if denial == nil || !denial.denies(name) {
 		return nil
 	}
 	return denial

@@ -66,6 +66,10 @@ type Refusals struct {
 
 	// Rounds counts the regular retries at which rejected mail waited while the server was reachable.
 	Rounds int `cbor:"6,keyasint,omitempty"`
+
+	// DeniedSince is the only field that an outbound queue uses. It is when a node's resolver first denied the domain
+	// while no other node answered, or 0 if a node has found the domain since.
+	DeniedSince mail.Time `cbor:"7,keyasint,omitempty"`
 }
 
 // RefusalStreak counts the refusals since a server last accepted mail.

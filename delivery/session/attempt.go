@@ -176,7 +176,7 @@ func (a *attempt) progress() progress {
 // canContinue reports whether an attempt that is not running may go on with new mail.
 func (a *attempt) canContinue() bool {
 	n := a.progress()
-	hasEnded := a.interrupted || a.control.isHalted() || a.plan.isATRN()
+	hasEnded := a.interrupted || a.control.isHalted() || a.plan.isATRN() || n.denial.hasDeferred
 	return !hasEnded && !n.outcome().IsFailure() && !a.budget.hasStopped() && !a.isOverdue()
 }
 
@@ -209,6 +209,9 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 
 	n.reach = a.reachability(&n)
 	n.feedback = a.feedback.summary(&n)
+	if n.remote != "" && a.plan.hop.IsDirect() {
+		n.denial.wasFound = true
+	}
 	if a.defersFailures() {
 		n.failed, n.connLost = false, false
 		if !a.plan.hop.IsDirect() { // the scheduler's destination is the MX hosts
@@ -271,8 +274,7 @@ func (a *attempt) deferRemaining(f *feeder) {
 	f.remote.settle(false)
 	w := f.pool.join()
 	defer w.releaseJobs()
-	hasJobs := func() bool { return !isClosed(f.drained) || f.pool.hasWaiting() }
-	for hasJobs() && w.awaitJob() {
+	for f.hasJobs() && w.awaitJob() {
 		w.releaseJobs()
 	}
 }

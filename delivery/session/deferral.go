@@ -84,7 +84,11 @@ func (a *attempt) scheduleRetry(m *spool.Message, r *spool.RecipientResult, isEx
 	d := &r.Deferral
 	d.At = a.now()
 	if a.queue.IsOutbound() {
-		d.RetryAt = a.deps.Now().Add(max(minDelay, spool.OutboundBackoff(a.deps.Settings, m.Attempts+1)))
+		delay := max(minDelay, spool.OutboundBackoff(a.deps.Settings, m.Attempts+1))
+		if a.status.snapshot().denial.hasDeferred {
+			delay = denialRetryDelay(storedRecipient(m, r.Address), &a.deps.Settings)
+		}
+		d.RetryAt = a.deps.Now().Add(delay)
 		a.recordWaiting(d.RetryAt, 0)
 		return d.RetryAt
 	}

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/domaincheck"
 	"bsmtpd/mail/replyclass/providers"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
@@ -55,6 +56,7 @@ type Deps struct {
 	AppliedTime   func() mail.Time
 	LeaderContact func(since time.Time) LeaderContact
 	IsSuspended   func(*spool.Message) bool
+	Confirmer     *domaincheck.Confirmer
 
 	Limiter     *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
 	Slots       Slots         // is notified of outbound connection attempts

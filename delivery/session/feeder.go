@@ -158,6 +158,9 @@ func (f *feeder) emitOrPostpone(m *spool.Message, to []spool.Recipient) bool {
 	return f.emitMessage(m, to)
 }
 
+// hasJobs reports whether the workers can get another job without waiting for new mail.
+func (f *feeder) hasJobs() bool { return !isClosed(f.drained) || f.pool.hasWaiting() }
+
 func (f *feeder) mustEnd() bool { return f.a.isHalted() || f.ctx.Err() != nil }
 
 // skipsStopped reports whether m is held, suspended or recalled. In the last two cases, it schedules another check.

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"strings"
 
-	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -92,12 +91,4 @@ func (a *attempt) reachability(n *progress) Reachability {
 		r.Status = ReachFailed
 	}
 	return r
-}
-
-// needsSecondLookup reports whether DNS denies a domain whose server had an address at the last attempt. The attempt
-// then only fails, so that a second lookup, in a cluster by another node, must agree before the mail bounces.
-func (a *attempt) needsSecondLookup(connErr *smtpclient.ConnectError) bool {
-	status := connErr.Reply.Status
-	isDenied := status == mail.Status{5, 1, 2} || status == mail.Status{5, 4, 4}
-	return isDenied && a.state.LastRemote != "" && !a.plan.isSplit
 }

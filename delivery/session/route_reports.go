@@ -160,6 +160,9 @@ func (rs *routeSet) anyHasProblem() bool {
 // addAttempts adds the unreported attempts to f, in the form that the spool expects.
 func (rs *routeSet) addAttempts(f *spool.Finish) {
 	f.Progress.Refusals = rs.atrnRefusals
+	if rs.s.queue.IsOutbound() {
+		f.Progress.Refusals = rs.total.denial.refusals(rs.queue.Refusals, rs.s.deps.AppliedTime())
+	}
 	switch {
 	case rs.retriesRoutes():
 		f.Attempts = rs.ended

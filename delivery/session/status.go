@@ -35,6 +35,7 @@ type progress struct {
 	awaitsStore     bool         // some of that mail can be sent when the store returns
 	feedback        DestFeedback // the state of the remote servers, for an outbound queue
 	reach           Reachability
+	denial          denialProgress
 	earliestRetry   mail.Time // see spool.Finish
 	earlyRetry      mail.Time // see spool.Progress
 	hasWaiting      bool      // some mail stays queued
@@ -121,6 +122,7 @@ func (p *progress) add(o *progress) {
 		p.firstUnanswered = earliest(p.firstUnanswered, o.firstUnanswered)
 	}
 	p.reach.add(o.reach)
+	p.denial.add(o.denial)
 	p.sent += o.sent
 	p.answered += o.answered
 	p.failed = p.failed || o.failed

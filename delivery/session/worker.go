@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/domaincheck"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
@@ -325,9 +326,14 @@ func (a *attempt) recordConnection(c *conn) {
 // destination, its reply is recorded for every job. Otherwise the mail stays queued.
 func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 	a, f := w.a, w.feeder
-	mayExist := f.connected.Load() || a.needsSecondLookup(connErr)
-	final := connErr.AppliesToAll && !mayExist
-	if a.isHalted() && !final { // halting the session canceled the attempt
+	final := connErr.AppliesToAll && !f.connected.Load()
+	var verdict domaincheck.Verdict
+	if final {
+		verdict = a.confirmDenial(connErr)
+		final = verdict.IsDisputed() || verdict.IsUnanswered() || !a.needsSecondLookup(connErr)
+	}
+	isIncomplete := !final || len(verdict.Silent) > 0
+	if a.isHalted() && isIncomplete { // halting the session canceled the attempt
 		return
 	}
 	w.trace.Note(connErr.Error())
@@ -342,16 +348,34 @@ func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 		n.reason = smtpclient.Printable(connErr.Error(), spool.MaxReplyTextBytes)
 		n.connectError = n.reason
 		n.failed = n.failed || !final
+		n.denial.add(denialProgress{wasFound: verdict.IsDisputed(), wasUnanswered: verdict.IsUnanswered()})
 		if n.reach.Status == ReachNotTried {
 			n.reach = a.reachOfError(connErr)
 		}
 	})
 	if final {
-		f.remote.settle(false)
+		w.replyToAll(connErr.Reply, verdict)
 	}
-	for final && w.awaitJob() {
+}
+
+// replyToAll records a local reply for every job, or a deferral if the verdict leaves a denial in doubt. After such a
+// deferral it does not wait for new mail, which would keep the queue from another node.
+func (w *worker) replyToAll(reply mail.Reply, verdict domaincheck.Verdict) {
+	a := w.a
+	w.feeder.remote.settle(false)
+	hasDeferred := false
+	for w.awaitJob() {
 		j := w.tracker.jobs[0]
-		a.results.recordAll(j, connErr.Reply)
+		if a.isInDoubt(verdict, &j.msg) {
+			hasDeferred = true
+			a.deferDenied(j, verdict)
+		} else {
+			a.results.recordAll(j, reply)
+		}
 		w.finishJob(j)
+		hasJobs := len(w.tracker.jobs) > 0 || w.feeder.hasJobs()
+		if hasDeferred && !hasJobs {
+			return
+		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"sync/atomic"
+	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/port25"
@@ -18,6 +19,7 @@ import (
 	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/domaincheck"
 )
 
 // Deps holds the dependencies of a Checker.
@@ -34,6 +36,8 @@ type Deps struct {
 
 	// OutboundBlock returns the abuse case that bars a client from sending, if any. It may be nil.
 	OutboundBlock func(mail.Login, netip.Addr) (*port25.Case, error)
+
+	Confirmer *domaincheck.Confirmer // confirms negative DNS answers; nil on a standalone server
 
 	Filter Filter // nil disables virus and spam scanning
 
@@ -75,7 +79,8 @@ type Checker struct {
 	config atomic.Pointer[Config]
 
 	dns                  *dnsCache
-	signers              *lru.Cache[string, crypto.Signer] // by encoded private key
+	deniedSince          *lru.Cache[mail.Domain, time.Time] // see recordUnanswered
+	signers              *lru.Cache[string, crypto.Signer]  // by encoded private key
 	unknownAuthorSenders senderSet
 }
 
@@ -91,6 +96,7 @@ func New(cfg Config, deps Deps) *Checker {
 		deps.SourceIPs = func() []netip.Addr { return nil }
 	}
 	checker := &Checker{deps: deps, dns: newDNSCache(), signers: lru.New[string, crypto.Signer](maxSigners)}
+	checker.deniedSince = lru.New[mail.Domain, time.Time](maxCachedLookups)
 	checker.SetConfig(cfg)
 	return checker
 }

@@ -25,6 +25,8 @@ const (
 	positiveTTL = 10 * time.Minute
 	negativeTTL = time.Minute // short, because the owner may fix the record
 	failureTTL  = 30 * time.Second
+
+	unconfirmedTTL = 5 * time.Second // for a negative answer about which no other node has answered
 )
 
 // dnsCache runs DNS-based checks and caches their results.

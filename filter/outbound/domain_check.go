@@ -2,14 +2,14 @@ package outbound
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/domaincheck"
 )
 
 // The results of lookupDomainStatus.
@@ -19,6 +19,9 @@ const (
 	domainNoServer = "has no mail server"
 	domainNullMX   = "takes no mail" // null MX
 )
+
+// maxRetryGap is the longest pause between a client's retries that continues the wait for another node's answer.
+const maxRetryGap = 5 * time.Hour
 
 // checkRcptDomain refuses recipients whose domain cannot receive mail, so that the sender learns of a typo
 // immediately rather than days later. A nonexistent domain is only deferred, because that may be a DNS fault.
@@ -63,30 +66,60 @@ func (tx *transaction) checkSenderDomain(ctx context.Context) error {
 // domainStatus is a cached lookupDomainStatus. known is false if DNS gave no answer in time.
 func (c *Checker) domainStatus(ctx context.Context, domain mail.Domain) (status string, known bool) {
 	return c.dns.lookup(ctx, "mx "+string(domain), func(ctx context.Context) (string, time.Duration) {
-		return lookupDomainStatus(ctx, c.deps.Host.DNS, string(domain))
+		return c.lookupDomainStatus(ctx, domain)
 	})
 }
 
-// lookupDomainStatus checks whether a domain has a mail server (RFC 5321 section 5.1). It returns the result and
-// its TTL for dnsCache.
-func lookupDomainStatus(ctx context.Context, dns host.DNS, domain string) (string, time.Duration) {
-	records, _, err := dns.MX(ctx, domain)
-	switch {
-	case err == nil && len(records) == 1 && strings.Trim(records[0].Host, ".") == "":
-		return domainNullMX, negativeTTL
-	case err == nil && len(records) > 0:
-		return domainOK, positiveTTL
-	case err != nil && !host.IsNotFound(err):
+// lookupDomainStatus checks whether a domain has a mail server, and asks the other nodes if it has none. It returns the
+// result and its TTL for dnsCache.
+func (c *Checker) lookupDomainStatus(ctx context.Context, domain mail.Domain) (string, time.Duration) {
+	status := domaincheck.Lookup(ctx, c.deps.Host.DNS, domain)
+	if status == domaincheck.Unknown {
 		return "", 0
 	}
-	addrs, _, err := dns.Addrs(ctx, domain)
-	switch {
-	case err == nil && len(addrs) > 0:
+	if status == domaincheck.Found {
+		c.deniedSince.Delete(domain)
 		return domainOK, positiveTTL
-	case err != nil && !host.IsNotFound(err):
-		return "", 0
-	case errors.Is(err, host.ErrNoName):
+	}
+	verdict := c.deps.Confirmer.Confirm(ctx, domaincheck.Denial{Domain: domain})
+	switch {
+	case verdict.IsDisputed():
+		c.deniedSince.Delete(domain)
+		return domainOK, negativeTTL
+	case differsInKind(status, verdict), status == domaincheck.NoServer:
+		return domainNoServer, negativeTTL
+	case status == domaincheck.NotFound && verdict.IsUnanswered():
+		return domainNotFound, unconfirmedTTL
+	case status == domaincheck.NotFound:
 		return domainNotFound, negativeTTL
+	case verdict.IsUnanswered() && c.recordUnanswered(domain) < domaincheck.UnconfirmedLimit:
+		return domainNoServer, unconfirmedTTL
 	}
-	return domainNoServer, negativeTTL
+	return domainNullMX, negativeTTL
+}
+
+// differsInKind reports whether the nodes that have answered deny a domain only in other ways than this one.
+func differsInKind(own domaincheck.Status, v domaincheck.Verdict) bool {
+	return len(v.Denials) > 0 && !slices.Contains(v.Denials, own)
+}
+
+// recordUnanswered records that no other node has confirmed a domain's null MX, and returns how long that has lasted.
+// There is no queued message to store the time with, so a restart begins the wait again.
+func (c *Checker) recordUnanswered(domain mail.Domain) time.Duration {
+	since, ok := c.deniedSince.Get(domain)
+	if !ok {
+		since = time.Now()
+	}
+	c.deniedSince.PutFor(domain, since, maxRetryGap)
+	return time.Since(since)
+}
+
+// isDeniedOnlyHere reports whether this node's resolver denies a domain, and no other node agrees.
+func (c *Checker) isDeniedOnlyHere(ctx context.Context, domain mail.Domain) bool {
+	status := domaincheck.Lookup(ctx, c.deps.Host.DNS, domain)
+	if !status.IsDenial() {
+		return false
+	}
+	verdict := c.deps.Confirmer.Confirm(ctx, domaincheck.Denial{Domain: domain})
+	return verdict.IsDisputed() || verdict.IsUnanswered() || differsInKind(status, verdict)
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"strings"
 	"testing"
@@ -15,6 +17,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/domaincheck"
 )
 
 // rcptReply returns the rejection reply for a recipient, or "" if it is accepted.
@@ -57,6 +60,57 @@ func TestMailToNonexistentDomainIsDeferred(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		if got := fx.rcptReply("b@exmaple.example"); got != "" {
 			t.Errorf("mail is still deferred after the domain was fixed: %s", got)
+		}
+	})
+}
+
+// peerNode is an http.RoundTripper for another node of the cluster, with its own resolver.
+type peerNode struct{ dns *fakeDNS }
+
+func (p peerNode) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	domaincheck.Handler(p.dns)(w, r)
+	return w.Result(), nil
+}
+
+// addPeer restarts the checker in a cluster of two, and returns the other node's resolver.
+func (fx *fixture) addPeer() *fakeDNS {
+	dns := &fakeDNS{mx: map[string][]string{}}
+	fx.deps.Confirmer = domaincheck.NewConfirmer(&http.Client{Transport: peerNode{dns}}, func() []string { return []string{"n2"} })
+	fx.start()
+	return dns
+}
+
+func TestANullMXNeedsConfirmationForAnHour(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fx := newFixture(t)
+		peer := fx.addPeer()
+		fx.dns.mx["far.example"] = []string{"."}
+		for i, step := range []struct {
+			after  time.Duration
+			peerMX string // or "down", or "" for NXDOMAIN
+			want   string
+		}{
+			{0, ".", "556"},
+			{2 * time.Minute, "", "450"},
+			{2 * time.Minute, "down", "450"},
+			{59 * time.Minute, "down", "450"},
+			{2 * time.Minute, "mx.far.example.", ""},
+			{2 * time.Minute, "down", "450"},
+			{24 * time.Hour, "down", "450"},
+			{time.Hour, "down", "556"},
+		} {
+			time.Sleep(step.after)
+			peer.update(func() {
+				clear(peer.mx)
+				peer.down = step.peerMX == "down"
+				if step.peerMX != "" {
+					peer.mx["far.example"] = []string{step.peerMX}
+				}
+			})
+			if code, _, _ := strings.Cut(fx.rcptReply("anna@far.example"), " "); code != step.want {
+				t.Errorf("step %d: reply %q, want %q", i, code, step.want)
+			}
 		}
 	})
 }
@@ -165,6 +219,15 @@ func TestSPFFailureIsRejectedOnlyByPolicy(t *testing.T) {
 		fx.dns.update(func() { fx.dns.down = false; fx.dns.txt["jansen.example"] = []string{"v=spf1 ip4:203.0.113.0/24 -all"} })
 		if got := mailReply("refuse", owned); got != "" {
 			t.Errorf("with a right record: %s", got)
+		}
+		fx.dns.update(func() { clear(fx.dns.txt); clear(fx.dns.mx) })
+		peer := fx.addPeer()
+		if got := mailReply("refuse", owned); !strings.HasPrefix(got, "550 5.7.23") {
+			t.Errorf("if two nodes deny the domain: %q", got)
+		}
+		peer.update(func() { peer.mx["jansen.example"] = []string{"mx.jansen.example"} })
+		if got := mailReply("refuse", owned); got != "" {
+			t.Errorf("if only this node denies the domain: %s", got)
 		}
 	})
 }

@@ -83,6 +83,8 @@ func (c *Checker) spfAdvice(ctx context.Context, domain mail.Domain, sources []n
 		return "", 0
 	case len(missing) == 0:
 		return "", positiveTTL
+	case c.isDeniedOnlyHere(ctx, domain):
+		return "", 0
 	}
 	current := dnsrecords.ReadSPF(ctx, c.deps.Host.DNS, string(domain))
 	if current.LookupError != "" {

@@ -16,6 +16,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/domaincheck"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/mail/tlspolicy"
 )
@@ -123,6 +124,9 @@ type ConnectError struct {
 	AppliesToAll bool                // Reply was generated locally and applies to all mail for the target
 	PolicyFailed bool                // the server does not meet the domain's TLS policy
 	Err          error
+
+	// Denial is the negative DNS answer on which a permanent Reply depends, or nil.
+	Denial *domaincheck.Denial
 
 	Unreachable    bool // none of the target's servers answered
 	MaybeOtherHost bool // the server that answered may not be the customer's; see Lines.HasLeft

@@ -198,13 +198,10 @@ func (c *Client) tryHosts(ctx context.Context, t Target, try func(h server, dest
 			}
 		}
 	}
-	switch {
-	case !t.Outbound || t.Truncated || missing < len(t.Hosts):
+	if !t.Outbound || t.Truncated || missing < len(t.Hosts) {
 		return nil, last
-	case t.FromMX:
-		return nil, domainError(550, mail.Status{5, 4, 4}, "the MX hosts of domain %s do not exist in DNS: %s", t.Name, last)
 	}
-	return nil, domainError(550, mail.Status{5, 1, 2}, "domain %s does not exist or has no mail server: %s", t.Name, last)
+	return nil, missingHostsError(t, last)
 }
 
 var (

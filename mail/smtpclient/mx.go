@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/domaincheck"
 )
 
 // maxMX is the maximum number of MX hosts used per domain.
@@ -58,7 +59,9 @@ func (c *Client) mxTarget(t Target, d mail.Domain, mxs []*net.MX) (Target, *Conn
 	// A null MX means that the domain accepts no mail (RFC 7505).
 	mxs = slices.DeleteFunc(mxs, func(m *net.MX) bool { return m.Host == "." || m.Host == "" })
 	if len(mxs) == 0 {
-		return t, domainError(556, mail.Status{5, 1, 10}, "domain %s accepts no mail (null MX)", d)
+		cerr := domainError(556, mail.Status{5, 1, 10}, "domain %s accepts no mail (null MX)", d)
+		cerr.Denial = &domaincheck.Denial{Domain: d}
+		return t, cerr
 	}
 	// "the sender-SMTP MUST randomize them to spread the load" (RFC 5321 section 5.1)
 	c.Rand.shuffle(len(mxs), func(i, j int) { mxs[i], mxs[j] = mxs[j], mxs[i] })
@@ -78,6 +81,18 @@ func (c *Client) mxTarget(t Target, d mail.Domain, mxs []*net.MX) (Target, *Conn
 		t.Hosts = append(t.Hosts, strings.TrimSuffix(strings.ToLower(m.Host), "."))
 	}
 	return t, nil
+}
+
+// missingHostsError returns the error for an outbound target none of whose hosts exists. last is that of a lookup.
+func missingHostsError(t Target, last *ConnectError) *ConnectError {
+	if !t.FromMX {
+		cerr := domainError(550, mail.Status{5, 1, 2}, "domain %s does not exist or has no mail server: %s", t.Name, last)
+		cerr.Denial = &domaincheck.Denial{Domain: mail.Domain(t.Name)}
+		return cerr
+	}
+	cerr := domainError(550, mail.Status{5, 4, 4}, "the MX hosts of domain %s do not exist in DNS: %s", t.Name, last)
+	cerr.Denial = &domaincheck.Denial{Domain: mail.Domain(t.Name), Hosts: t.Hosts}
+	return cerr
 }
 
 func mxLoopError(d mail.Domain) *ConnectError {

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"net/netip"
+	"slices"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/domaincheck"
 )
 
 const requireTLSPrefix = "the message may only be sent over validated TLS (REQUIRETLS)"
@@ -78,6 +80,8 @@ type mxFailures struct {
 	invalid      *ConnectError // the last host that does not exist, or is this server
 	temporary    *ConnectError // the last host that may qualify later
 
+	denial *domaincheck.Denial // the hosts that do not exist, any of which might qualify if DNS is wrong
+
 	reached   bool // some host answered
 	tlsFailed bool // some host failed the requirements, or the domain's TLS policy
 }
@@ -96,11 +100,22 @@ func (f *mxFailures) addNoncompliant(cerr *ConnectError) {
 func (f *mxFailures) addUnusable(cerr *ConnectError) {
 	if cerr.AppliesToAll {
 		f.invalid = cerr
+		f.addDenial(cerr.Denial)
 		return
 	}
 	f.temporary = moreSevere(f.temporary, cerr)
 	f.reached = f.reached || !cerr.Unreachable
 	f.tlsFailed = f.tlsFailed || cerr.PolicyFailed
+}
+
+func (f *mxFailures) addDenial(d *domaincheck.Denial) {
+	switch {
+	case d == nil:
+	case f.denial == nil:
+		f.denial = d
+	default:
+		f.denial.Hosts = slices.Concat(f.denial.Hosts, d.Hosts)
+	}
 }
 
 // result returns the error for the whole domain; complete is false if hosts were left untried. The error is
@@ -109,7 +124,9 @@ func (f *mxFailures) addUnusable(cerr *ConnectError) {
 func (f *mxFailures) result(complete bool) *ConnectError {
 	switch cerr := f.temporary; {
 	case cerr == nil && complete:
-		return cmp.Or(f.noncompliant, f.invalid)
+		cerr = cmp.Or(f.noncompliant, f.invalid)
+		cerr.Denial = f.denial
+		return cerr
 	case cerr == nil:
 		return requireTLSDeferral("the domain has more MX hosts than are tried in one attempt")
 	case !f.tlsFailed:
