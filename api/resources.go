@@ -216,6 +216,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
 		Admit: d.Admit, ProbeTimeout: s.probeTimeout, UnmatchedLogins: d.UnmatchedLogins, Tracer: d.Tracer, ProbeOrigin: d.ProbeOrigin,
 		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer, Resolver: d.Resolver,
+		DeliveryStop: d.DeliveryStop,
 	}
 	r.advice = diagnose.AdviceHandler{
 		Node: d.Node, Mailbox: d.Mailbox, Host: d.Host, Hostname: d.Hostname, MaxMessageSize: d.MaxMessageSize,
@@ -226,9 +227,11 @@ func (s *Server) connectResources() {
 		Node: d.Node, Metrics: d.Metrics, DataDir: d.DataDir, NodeName: d.Name, Version: d.Version,
 		NotReady: d.NotReady, Warnings: d.Warnings, Affected: d.Affected, Admit: d.Admit, Disk: d.Disk, Flow: d.Flow, Cluster: d.Cluster, UnmatchedLogins: d.UnmatchedLogins,
 		Rulebook: &r.rules, Search: &r.search, Summarizer: &r.summarizer, Setup: d.Setup, DNS: d.Host.DNS, Addresses: &r.addresses,
+		DeliveryStop: d.DeliveryStop,
 	}
 	r.status = diagnose.StatusHandler{
-		Node: d.Node, Cluster: d.Cluster, NodeName: d.Name, Version: d.Version, NotReady: d.NotReady, Warnings: d.Warnings,
+		DeliveryStop: d.DeliveryStop,
+		Node:         d.Node, Cluster: d.Cluster, NodeName: d.Name, Version: d.Version, NotReady: d.NotReady, Warnings: d.Warnings,
 		Sandbox: d.Sandbox, Encryption: d.Encryption, Setup: d.Setup, Leader: d.Leader, Started: s.started,
 		TokenWarnings: s.formerTokenWarnings, UnmatchedLogins: d.UnmatchedLogins, Rulebook: &r.rules, Settings: &r.settings,
 	}

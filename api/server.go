@@ -156,6 +156,8 @@ type Deps struct {
 	UnmatchedLogins diagnose.UnmatchedLoginsFunc
 	// Admit returns an error if the node cannot accept any new mail now. If it is nil, mail is always admitted.
 	Admit func() error
+	// DeliveryStop returns why no node delivers mail. It may be nil.
+	DeliveryStop diagnose.DeliveryStopFunc
 	// ProbeOrigin describes this node as the origin of network checks. It may be nil.
 	ProbeOrigin func() diagnose.ProbeOrigin
 	// CheckSpace returns an error if the data directory is low on disk space. It may be nil.

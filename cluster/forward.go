@@ -36,9 +36,11 @@ func (n *proposer) forward(ctx context.Context, leader string, b *batch) error {
 	for attempts := 0; ; attempts++ {
 		cctx, cancel := context.WithCancel(ctx)
 		done := make(chan error, 1)
+		start := time.Now()
 		go func() { done <- n.postBatch(cctx, leader, b) }()
 		err := n.awaitForward(done, b)
 		cancel()
+		n.health.RecordForward(leader, time.Since(start), err == nil)
 		var rejected *rejectionError
 		switch {
 		case err == nil:
@@ -108,7 +110,6 @@ func (n *proposer) postBatch(ctx context.Context, leader string, b *batch) error
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	switch resp.StatusCode {
 	case http.StatusNoContent:
-		n.health.RecordResponse(leader) // on a saturated link, polls may time out behind the batches
 		micros, _ := strconv.ParseInt(resp.Header.Get(headerRoundTrip), 10, 64)
 		n.pacer.SetRoundTrip(time.Duration(micros) * time.Microsecond)
 		if index, err := strconv.ParseUint(resp.Header.Get(headerEntry), 10, 64); err == nil && n.trans != nil {

@@ -66,7 +66,7 @@ func (n *proposer) Freshness() Freshness {
 const lagPollInterval = 100 * time.Millisecond
 
 // CheckLag returns an error if this node could not confirm a new message in time, because it is lagging, its disk
-// is stalled or slow, or it is cut off from the leader.
+// is stalled, its disk or link is slow, or it is cut off from the leader.
 func (n *proposer) CheckLag() error {
 	switch {
 	case n.lagging.Load():
@@ -74,7 +74,7 @@ func (n *proposer) CheckLag() error {
 	case n.link != nil && n.isDiskStalled():
 		return mail.Fail(mail.Unavailable, "this node's disk is stalled")
 	case n.health.Verdict().DeferMail:
-		return mail.Fail(mail.Unavailable, "this node's disk is slow, so it leaves new mail to the other nodes")
+		return mail.Fail(mail.Unavailable, "this node's disk or network is slow, so it leaves new mail to the other nodes")
 	case n.isCutOff():
 		return mail.Fail(mail.Unavailable, "this node has no working connection with the cluster's leader")
 	}

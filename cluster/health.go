@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -27,6 +29,8 @@ const (
 
 	maxTransfers  = 3   // in one handover; Raft allows each only one election timeout, which a slow leader can miss
 	maxFaultRunes = 500 // of a text from Options.DeliveryFaults
+
+	linkProbeIntervals = 2 // the timeout of a link probe, in intervals between reports
 )
 
 // healthLoop polls the peers and acts on the verdict; see package health.
@@ -34,16 +38,23 @@ func (n *Node) healthLoop() {
 	interval := max(minHealthInterval, healthElectionTimeouts*n.opts.ElectionTimeout)
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
+	measuredAt := time.Now()
 	for {
 		select {
 		case <-n.stop:
 			return
 		case <-ticker.C:
 		}
+		elapsed := max(interval, time.Since(measuredAt))
+		measuredAt = time.Now()
+		n.linkTraffic.Store(int64(float64(n.link.TakeTraffic()) / elapsed.Seconds()))
 		previous := n.health.Verdict()
 		poll := n.pollHealth(interval, previous.ProbeDisk)
 		verdict := n.health.Judge(time.Now(), poll)
 		n.publishFaults(previous.Faults, verdict.Faults)
+		if verdict.ProbeLinks != nil {
+			n.wg.Go(func() { n.probeLinks(verdict.ProbeLinks, linkProbeIntervals*interval) })
+		}
 		if verdict.HandOverTo != "" {
 			n.handOver(verdict.HandOverTo)
 		}
@@ -65,12 +76,13 @@ func (n *Node) pollHealth(timeout time.Duration, probeDisk bool) health.Poll {
 	for _, peer := range p.Peers {
 		wg.Go(func() {
 			var report health.Report
+			start := time.Now()
 			err := rpc.Call(ctx, n.Client(), http.MethodPost, peer, pathHealth, p.Report, &report, maxResponseBytes)
 			if err == nil {
 				n.health.RecordReport(time.Now(), peer, report)
 			}
 			if err == nil || mail.KindOf(err) == mail.NotFound { // an older build lacks the RPC
-				n.health.RecordResponse(peer)
+				n.health.RecordPoll(peer, time.Since(start))
 			}
 		})
 	}
@@ -95,6 +107,45 @@ func (n *Node) serveHealth(w http.ResponseWriter, r *http.Request) {
 	rpc.Respond(w, n.healthReport())
 }
 
+// probeLinks exchanges the same amount of data with each of the peers, over the connections that carry commands.
+func (n *Node) probeLinks(peers []string, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(n.ctx, timeout)
+	defer cancel()
+	durations := make([]time.Duration, len(peers))
+	errs := inParallel(len(peers), func(i int) error {
+		start := time.Now()
+		body, err := rpc.Open(ctx, n.Client(), http.MethodPost, peers[i], pathLinkProbe, bytes.NewReader(make([]byte, health.ProbeBytes)))
+		if err != nil {
+			return err
+		}
+		defer body.Close()
+		_, err = io.CopyN(io.Discard, body, health.ProbeBytes)
+		durations[i] = time.Since(start)
+		return err
+	})
+	times := map[string]time.Duration{}
+	for i, peer := range peers {
+		switch {
+		case errs[i] == nil:
+			times[peer] = durations[i]
+		case mail.KindOf(errs[i]) != mail.NotFound: // an older build lacks the RPC
+			times[peer] = timeout
+		}
+	}
+	n.log.Debug("probed the links to the other nodes", "times", times)
+	n.health.RecordProbe(times)
+}
+
+// serveLinkProbe returns the body of the request.
+func serveLinkProbe(w http.ResponseWriter, r *http.Request) {
+	data, err := io.ReadAll(http.MaxBytesReader(w, r.Body, health.ProbeBytes))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	w.Write(data) // the peer notices a failure
+}
+
 // healthReport returns this node's report. Eligibility is not readiness, because no follower of an unreachable leader
 // is ready. Nodes that fail to elect a leader become ineligible, so that a degraded node stands for election again.
 func (n *Node) healthReport() health.Report {
@@ -102,6 +153,10 @@ func (n *Node) healthReport() health.Report {
 	broken := n.Failed() != nil || strings.Contains(n.DamageWarning(), selfRepairText) || n.isDiskStalled()
 	behind := n.isMissingEntries() || n.CatchUpProgress() != nil || n.LeaderlessReason() != ""
 	r := health.Report{Eligible: !leaving && !broken && !behind, Applied: n.progress().applied, Delivery: map[string]string{}}
+	r.Traffic = n.linkTraffic.Load()
+	if n.opts.PauseReason != nil {
+		r.Paused = n.opts.PauseReason()
+	}
 	if n.opts.DeliveryFaults != nil {
 		for node, text := range n.opts.DeliveryFaults() { //deterministic: fills a map
 			r.Delivery[node] = fmt.Sprintf("%.*s", maxFaultRunes, text)
@@ -157,6 +212,14 @@ func (n *leaderState) faultWarnings() (out []string) {
 // DeliveryFault returns why a node cannot connect to the mail servers that other nodes reach, or "".
 func (n *leaderState) DeliveryFault(node string) string {
 	return n.health.Verdict().Faults[health.Fault{Node: node, Kind: health.Delivery}]
+}
+
+// PausedLeader describes the current leader if its last report says that it is paused. Otherwise the result is zero.
+func (n *leaderState) PausedLeader() health.PausedLeader {
+	if paused := n.health.Verdict().PausedLeader; paused.Node == n.Leader() {
+		return paused
+	}
+	return health.PausedLeader{}
 }
 
 // isCutOff reports whether this node cannot commit commands because its link to the leader works in only one direction.

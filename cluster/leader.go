@@ -30,6 +30,7 @@ type leaderState struct {
 	leaderlessReason atomic.Pointer[string] // see LeaderlessReason
 	departure        departure
 	health           health.Monitor
+	linkTraffic      atomic.Int64 // see health.Report.Traffic
 	snapshotBackoff  snapshotBackoff
 	catchingUp       sync.Map // for each follower that is catching up from a snapshot, the term in which it began
 	raftCalls        callGate

@@ -73,7 +73,7 @@ func newMetrics(r *metric.Registry) metrics {
 		snapshotErrors:    r.Counter("raft_snapshot_errors_total", "Snapshots that failed; the log grows until one succeeds."),
 
 		degraded: r.GaugeVec("cluster_node_degraded",
-			"1 for each fault of a running member: unreachable, cut_off, slow_disk or delivery. Every node reports all members.",
+			"1 for each fault of a running member: unreachable, cut_off, slow_disk, slow_link, paused or delivery. Every node reports all members.",
 			"node", "fault"),
 	}
 }

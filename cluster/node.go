@@ -70,6 +70,9 @@ type Options struct {
 	NotReady func() []string
 	// Warnings returns the warnings that SelfStatus reports in addition to Node.Warnings. It may be nil.
 	Warnings func() wire.Warnings
+	// PauseReason returns why this node starts no deliveries, with the remedy, or "". Such a node is unfit to lead. It
+	// must not block, and may be nil.
+	PauseReason func() string
 	// DeliveryFaults returns why nodes cannot deliver mail, by name, if this node is the leader. It must not block, and
 	// may be nil.
 	DeliveryFaults func() map[string]string

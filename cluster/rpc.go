@@ -17,6 +17,8 @@ const (
 	pathStatus  = "/v1/status"
 	pathHealth  = "/v1/health"
 
+	pathLinkProbe = "/v1/link-probe"
+
 	headerEntry = "Bsmtpd-Entry" // response header with the committed index of a forwarded batch
 	// headerRoundTrip is a response header with the part of a forwarded batch's latency that is due to the network, in
 	// microseconds. An older leader omits it.
@@ -36,6 +38,7 @@ func (n *Node) handler() http.Handler {
 	mux.HandleFunc("POST "+pathPropose, n.servePropose)
 	mux.HandleFunc("GET "+pathStatus, n.serveStatus)
 	mux.HandleFunc("POST "+pathHealth, n.serveHealth)
+	mux.HandleFunc("POST "+pathLinkProbe, serveLinkProbe)
 	mux.HandleFunc("POST "+pathMoved, n.serveAddressUpdate)
 	mux.HandleFunc("GET "+pathDigest, n.serveDigest)
 	mux.HandleFunc("POST "+bodysync.PathList, n.bodySync.guard(n.bodySync.server.ServeList))

@@ -85,7 +85,7 @@ func (sch *Scheduler) handleAssignment(ctx context.Context, req *assignmentReque
 		return
 	case s != nil:
 	case sch.paused.Load():
-		req.reply <- NotStarted(mail.LowSpace, "the node's disk is nearly full")
+		req.reply <- NotStarted(mail.LowSpace, "the node's deliveries are paused")
 		return
 	case len(sch.sessions) >= sch.slots():
 		sch.connSlots.recordRefusal()

@@ -240,12 +240,15 @@ func (sch *Scheduler) Recall(queue spool.QueueName) {
 func (sch *Scheduler) Stop(queue spool.QueueName) { sch.wakeups.addStop(queue) }
 
 // Pause stops or resumes starting sessions. It is used while the spool cannot record delivery results. Running
-// sessions end after the messages in flight.
+// sessions end after the messages in flight. A paused leader also assigns no sessions to other nodes.
 func (sch *Scheduler) Pause(on bool) {
 	if sch.paused.Swap(on) != on {
 		sch.wakeups.signal()
 	}
 }
+
+// IsPaused reports whether Pause is in effect.
+func (sch *Scheduler) IsPaused() bool { return sch.paused.Load() }
 
 // Run runs the scheduler loop until ctx is done. It then waits up to Config.StopTimeout for the messages in flight.
 func (sch *Scheduler) Run(ctx context.Context) error {

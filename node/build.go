@@ -319,6 +319,7 @@ func (n *Node) buildAPI(b *buildState) {
 		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Affected: n.affected, Admit: n.admit, Disk: n.diskUsage,
 		ProbeOrigin:  n.probeOrigin,
+		DeliveryStop: n.deliveryStop,
 		CheckSpace:   func() error { return n.diskSpace.Admit() },
 		Proxies:      func() []netip.Prefix { return n.portal.Proxies() },
 		ServiceAddrs: func() diagnose.ServiceAddrs { return n.publicAddrs(c) }, MaxMessageSize: n.smtpd.MaxMessageBytes,

@@ -111,9 +111,6 @@ func (n *Node) catchUpText() string {
 	return clusteradmin.CatchUpToWire(n.cluster.CatchUpProgress()).String()
 }
 
-// maxClockSkew is the largest offset from the other nodes' clocks that causes no warning.
-const maxClockSkew = 10 * time.Second
-
 // warnings returns the problems that need an operator's attention but do not stop the node from serving.
 func (n *Node) warnings() wire.Warnings {
 	return append(n.cluster.Warnings(), n.componentWarnings()...)
@@ -141,7 +138,7 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 	out.Add(wire.TopicService, n.pickup.Warnings()...)
 	out.Add(wire.TopicService, n.loginEvents.Warnings()...)
 	out.Add(wire.TopicService, n.opts.Config.UnboundWarnings(n.ListenAddrs())...)
-	if skew := n.cluster.ClockOffset().Round(time.Second); skew.Abs() > maxClockSkew {
+	if skew := n.cluster.ClockOffset().Round(time.Second); skew.Abs() > wire.MaxClockSkew {
 		out.Add(wire.TopicClock, fmt.Sprintf(wire.ClockSkewWarning+"%s ahead of most other nodes (negative means behind); correct it; the node uses cluster time until then", skew))
 	}
 	if n.opts.LogError != nil {

@@ -237,6 +237,7 @@ func (n *Node) openCluster() error {
 		ObjectStore: n.objects.Store, CheckObjectStore: n.objects.Check, ObjectCacheBytes: n.objects.CacheBytes,
 		Log: n.log, Registry: n.reg, OnEffects: n.dispatchEffects, OnLeadership: n.leadership.set, Screen: n.screenRecovered, SignNotice: n.signNotice,
 		RollbackWindow: n.rollbackWindow,
+		PauseReason:    n.pauseReason,
 		DeliveryFaults: n.scheduler.sickNodes,
 		OnFatal:        func(err error) { n.fatalErr <- err },
 	})

@@ -45,6 +45,7 @@ type ExplainHandler struct {
 	ProbeOrigin  func() ProbeOrigin // may be nil
 
 	UnmatchedLogins UnmatchedLoginsFunc
+	DeliveryStop    DeliveryStopFunc
 
 	Addresses  *topology.Addresses
 	DNSChecks  *domaindns.CheckHandler
@@ -84,6 +85,7 @@ type inboundExplainer struct {
 	presence       directory.Presence
 	probe          *probeResult
 	origin         ProbeOrigin
+	deliveryStop   *DeliveryStop          // nil while mail is delivered
 	problem        *spool.DeliveryProblem // set if the customer's server refuses all mail
 	replies        queuedReplies
 	failedForward  *failedForward // a forward whose mail bounces; nil if there is none
@@ -146,6 +148,7 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	if err := e.loadRecipient(in.Address); err != nil {
 		return nil, err
 	}
+	e.deliveryStop = h.DeliveryStop.get()
 	if h.ProbeOrigin != nil {
 		e.origin = h.ProbeOrigin()
 	}
@@ -293,6 +296,9 @@ func (e *inboundExplainer) runChecks() error {
 		checks = slices.Insert(checks, 1, intakeChecks...)
 	}
 	checks = slices.Insert(checks, 1, ruleChecks...)
+	if e.deliveryStop != nil {
+		checks = slices.Insert(checks, 1, e.deliveryStop.check(e.caller))
+	}
 	if c, ok := e.checkRecipient(); ok { // a finding about one address is the most specific
 		checks = slices.Insert(checks, 1, c)
 	}

@@ -484,6 +484,8 @@ func (e *inboundExplainer) checkNextAttempt() wire.Check {
 			"delivery is paused; a POP3 client has had the queue locked for %s", e.formatElapsed(e.leasedSince))
 	case q.Next == 0:
 		return endpoint.NewCheck("next-attempt", wire.Bad, "this is unexpected, and the watchdog will correct it within minutes; to retry now, use 'bsmtpd queue retry'", "mail is queued but no delivery attempt is scheduled")
+	case e.deliveryStop != nil:
+		return endpoint.NewCheck("next-attempt", wire.Skipped, "", "no attempts are made until deliveries resume")
 	case q.Next <= now:
 		return endpoint.NewCheck("next-attempt", wire.OK, "", "due now (%s); waiting for a free delivery slot", orUnknown(causeTexts[q.Cause]))
 	}

@@ -82,6 +82,8 @@ func localizeOutbound(checks []wire.Check, locale string) {
 		switch {
 		case strings.HasSuffix(c.Said, spool.FaultObjectStore) || strings.HasSuffix(c.Said, spool.FaultObjectDamaged):
 			key, c.Said = "storage", ""
+		case c.Name == "delivery":
+			key = "delivery-bad"
 		case c.Name != "refused":
 		case c.Verdict == wire.Warn && hasCase && strings.Contains(c.Said, " while case "): // an abuse case does not end automatically
 			key = "out-for-case-warn"

@@ -29,6 +29,7 @@ import (
 // verdict, so likelier causes come first. Each function returns any number of results. Most are in
 // outbound_checks.go.
 var outboundChecks = []func(*outboundExplainer) ([]wire.Check, error){
+	(*outboundExplainer).checkDeliveryStop,
 	(*outboundExplainer).checkMessage,    // the message named in the request
 	(*outboundExplainer).checkActive,     // account status
 	(*outboundExplainer).checkReputation, // server reputation
@@ -44,7 +45,7 @@ var outboundChecks = []func(*outboundExplainer) ([]wire.Check, error){
 
 // messageChecks lists the checks for a request about one queued message. That message was already accepted, so
 // rejections and sending limits are irrelevant.
-var messageChecks = outboundChecks[:3]
+var messageChecks = outboundChecks[:4]
 
 // RegisterRelayExplain adds the outbound explanation endpoints to the API.
 func (h *ExplainHandler) RegisterRelayExplain(a huma.API) {

@@ -41,6 +41,7 @@ type OverviewHandler struct {
 	DNS      host.DNS
 
 	UnmatchedLogins UnmatchedLoginsFunc
+	DeliveryStop    DeliveryStopFunc
 
 	Addresses  *topology.Addresses
 	Rulebook   *filtering.RuleHandler

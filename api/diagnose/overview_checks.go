@@ -41,14 +41,14 @@ type healthChecker struct {
 
 // Warning thresholds.
 const (
-	lowDiskBytes      = 10 << 30 // well above the level at which a node stops accepting mail
-	maxClockOffset    = 10 * time.Second
+	lowDiskBytes      = 10 << 30           // well above the level at which a node stops accepting mail
 	certExpiryWarning = 7 * 24 * time.Hour // certificates are normally renewed much earlier
 	maxMissedSweeps   = 2
 )
 
 func (c *healthChecker) run() []wire.Finding {
 	c.checkLeader()
+	c.checkDeliveryStop()
 	for _, m := range c.system.cluster.Members {
 		c.checkMember(&m)
 	}
@@ -130,8 +130,8 @@ func (c *healthChecker) checkMember(m *wire.ClusterMember) {
 		c.reportOK("node " + m.Node)
 	}
 	c.checkDisk(m)
-	if offset := time.Duration(m.ClockOffMS) * time.Millisecond; offset.Abs() > maxClockOffset {
-		c.report(wire.TopicClock, "clock of "+m.Node, wire.Warn, subject, fmt.Sprintf("The clock on %s is off by %s", m.Node, offset.Abs().Round(time.Second)),
+	if offset, isWrong := m.ClockSkew(); isWrong {
+		c.report(wire.TopicClock, "clock of "+m.Node, wire.Warn, subject, fmt.Sprintf("The clock on %s is off by %s", m.Node, offset.Abs()),
 			"The node uses the other nodes' time until its clock is corrected.", "Check that NTP is running on the node.")
 	} else {
 		c.reportOK("clock of " + m.Node)

@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -32,6 +33,7 @@ type StatusHandler struct {
 	TokenWarnings func() []string
 
 	UnmatchedLogins UnmatchedLoginsFunc
+	DeliveryStop    DeliveryStopFunc
 
 	Rulebook *filtering.RuleHandler
 	Settings *accounts.SettingsHandler
@@ -45,6 +47,9 @@ func (h *StatusHandler) Register(a huma.API) {
 func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Status], error) {
 	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Warnings: h.Warnings().Texts(), Leader: h.Leader()}
 	out.Ready = len(out.Reasons) == 0
+	if stop := h.DeliveryStop.get(); stop != nil {
+		out.Warnings = slices.Insert(out.Warnings, 0, stop.warning())
+	}
 	out.ProviderDomains = h.Node.Directory().ProviderDomains
 	if setting := h.Node.Directory().Delimiters.Setting(); setting != "+" {
 		out.RecipientDelimiter = &setting
@@ -101,9 +106,14 @@ func (h *StatusHandler) addQueueTotals(out *wire.Status) error {
 	if err != nil {
 		return err
 	}
-	for i := range suspensions {
-		if queues.IsHoldActive(&suspensions[i].Hold, now) {
-			out.Suspensions++
+	for _, s := range suspensions {
+		if !queues.IsHoldActive(&s.Hold, now) {
+			continue
+		}
+		out.Suspensions++
+		if s.Scope == spool.ScopeAll {
+			stop := DeliveryStop{Cause: s.Hold.By + " has suspended them", Advice: "to resume them: bsmtpd delivery resume all"}
+			out.Warnings = slices.Insert(out.Warnings, 0, stop.warning())
 		}
 	}
 	for q := range h.Node.Spool().Queues("", &err) {

@@ -90,6 +90,15 @@ type ClusterMember struct {
 	CatchUp *CatchUp `json:"catch_up,omitempty" doc:"progress of a node that is new or has missed too much of the Raft log; absent otherwise"`
 }
 
+// MaxClockSkew is how far a node's clock may differ from the other nodes' without a warning.
+const MaxClockSkew = 10 * time.Second
+
+// ClockSkew returns ClockOffMS rounded to seconds, and whether it exceeds MaxClockSkew.
+func (m *ClusterMember) ClockSkew() (skew time.Duration, isWrong bool) {
+	skew = (time.Duration(m.ClockOffMS) * time.Millisecond).Round(time.Second)
+	return skew, skew.Abs() > MaxClockSkew
+}
+
 // CatchUp is the progress of a node that fetches mail and a snapshot from the other nodes.
 type CatchUp struct {
 	Phase          string `json:"phase" doc:"comparing (finding the mail that the node lacks), bodies (fetching it), state (receiving the snapshot) or installing"`

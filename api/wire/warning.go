@@ -37,6 +37,7 @@ const (
 	TopicOwnership   Topic = "ownership"
 	TopicTestCopy    Topic = "test-copy"
 
+	TopicDeliveryStopped  Topic = "delivery-stopped"
 	TopicSchedule         Topic = "schedule"
 	TopicRefusingServers  Topic = "refusing-servers"
 	TopicDeferringServers Topic = "deferring-servers"

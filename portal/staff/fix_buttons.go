@@ -91,7 +91,7 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 	switch c.Name {
 	case "account":
 		return p.permitted(operatorLink("Enable account…", base+"/change#inactive"))
-	case "intake":
+	case "intake", "delivery":
 		return p.permitted(staffLink("View dashboard", "/"))
 	case "domains", "spf", "mirror", "recipient":
 		return p.domainFixes(c.Name)
@@ -174,6 +174,8 @@ func (f *fixFrame) OutboundFixes(login mail.Login, c wire.Check) []fixButton {
 	switch c.Name {
 	case "account":
 		return f.permitted(operatorLink("Enable account…", base+"/change#inactive"))
+	case "delivery":
+		return f.permitted(staffLink("View dashboard", "/"))
 	case "case":
 		return f.permitted(staffLink("View abuse cases", base+"/port25"))
 	case "rule":

@@ -53,7 +53,7 @@ var helpByTopic = map[wire.Topic]topicHelp{
 	},
 	wire.TopicDegraded: {
 		Title:   "Node degraded",
-		Meaning: "A node is running, but its disk is slow, its cluster port is blocked, or it cannot connect to mail servers.",
+		Meaning: "A node is running, but its disk is slow or full, its link to the other nodes is slow or blocked, or it cannot connect to mail servers.",
 		Effect:  "The other nodes take over its work as long as a majority is healthy. Mail sent to this node may be delayed.",
 		Action:  "Send an operator the text below. The warning ends automatically after the repair.",
 		fixes:   []fixButton{clusterLink},
@@ -204,6 +204,13 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		Meaning: "This server was restored from a backup as a test. It accepts no new mail and sends none.",
 		Effect:  "Customers are not affected. The data here is as old as the backup, and changes do not reach the live service.",
 		Action:  "Use the portal of the live service to help customers.",
+	},
+	wire.TopicDeliveryStopped: {
+		Title:   "Deliveries stopped",
+		Meaning: "The node that schedules all deliveries is paused, usually because its disk is full. No other node has taken over.",
+		Effect:  "No mail is delivered. It stays queued.",
+		Action:  "Alert an operator now, and send the text below.",
+		fixes:   []fixButton{clusterLink},
 	},
 	wire.TopicSchedule: {
 		Title:   "Delivery schedule",

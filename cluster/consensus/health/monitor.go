@@ -17,11 +17,11 @@ const (
 	probePolls  = 30 // between the probes of an idle disk whose fault lasts
 )
 
-// Least time between a handover by any node and the next one, by the fault of the leader. An unreachable leader stops
-// all other nodes, whereas a slow one only delays them.
+// Least time between a handover by any node and the next one, by the fault of the leader. An unreachable or paused
+// leader stops all other nodes, whereas a slow one only delays them.
 const (
-	unreachableHoldOff = time.Minute
-	slowDiskHoldOff    = 10 * time.Minute
+	stoppedHoldOff = time.Minute
+	slowHoldOff    = 10 * time.Minute
 
 	maxDoublings  = 4             // of the hold-off in a series of handovers, and of the pause between failed attempts
 	seriesTimeout = 6 * time.Hour // without a handover ends a series; longer than any hold-off
@@ -40,6 +40,7 @@ type Monitor struct {
 	unreachable  []string
 	leaderMisses int // consecutive polls that the current leader has missed
 	syncs        syncTimes
+	links        links
 	faultAges    map[Fault]int // in polls
 	handovers    handovers
 }
@@ -83,11 +84,11 @@ func (h *handovers) holdOff(fault Kind) time.Duration {
 	doublings := min(uint(h.latest.repeats), maxDoublings)
 	switch {
 	case h.wasDegraded:
-		return unreachableHoldOff
-	case fault == Unreachable:
-		return unreachableHoldOff << doublings
+		return stoppedHoldOff
+	case fault.isSlowness():
+		return slowHoldOff << doublings
 	}
-	return slowDiskHoldOff << doublings
+	return stoppedHoldOff << doublings
 }
 
 // Poll is the state of the local node after it has polled all peers.
@@ -105,10 +106,20 @@ type Verdict struct {
 	Faults     map[Fault]string // the persistent faults of all nodes, with their descriptions
 	CutOffTerm uint64           // the term whose leader this follower cannot reach, or 0
 	Abstain    bool             // this node should not stand for election, because a healthy quorum can do without it
-	DeferMail  bool             // this node should leave new mail to the others, because its disk is slow
+	DeferMail  bool             // this node should leave new mail to the others, because its disk or link is slow
 	Preferred  string           // the target of a leadership transfer that names none; "" leaves the choice to Raft
 	HandOverTo string           // the node to which this leader should transfer leadership now, or ""
 	ProbeDisk  bool             // this node's disk was slow and is idle, so it needs a write to measure it again
+	ProbeLinks []string         // the peers that should get a probe now; the caller must then call RecordProbe
+
+	PausedLeader PausedLeader // zero unless the leader is paused
+}
+
+// PausedLeader describes a leader whose pause stops the deliveries of all nodes.
+type PausedLeader struct {
+	Node      string
+	Reason    string // its Report.Paused
+	Successor string // a voter that could lead instead, or ""
 }
 
 // Verdict returns the last result of Judge. It does not block.
@@ -127,14 +138,13 @@ func (m *Monitor) RecordSync(took time.Duration) {
 	m.syncs.total += took
 }
 
-// RecordResponse records that a peer has answered a request of this node.
-func (m *Monitor) RecordResponse(peer string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+// recordResponse records that a peer has answered a request of this node.
+func (m *Monitor) recordResponse(peer string) {
 	if m.reached == nil {
 		m.reached = map[string]bool{}
 	}
 	m.reached[peer] = true
+	m.links.to(peer).hasResponded = true
 }
 
 // RecordReport stores the report from a peer's request or response.
@@ -160,6 +170,7 @@ func (m *Monitor) Complete(now time.Time, r Report) Report {
 func (m *Monitor) complete(now time.Time, r Report) Report {
 	r.SyncTime = m.syncs.mean
 	r.Unreachable = m.unreachable
+	r.SlowLinks = m.links.slowPeers()
 	if m.Verdict().CutOffTerm != 0 {
 		r.CutOffFrom = m.last.Leader
 	}
@@ -187,14 +198,22 @@ func (m *Monitor) Judge(now time.Time, p Poll) Verdict {
 	}
 	m.unreachable = slices.DeleteFunc(slices.Clone(p.Peers), func(peer string) bool { return m.reached[peer] })
 	clear(m.reached)
+	for _, peer := range m.unreachable {
+		m.links.to(peer).isSuspect = true
+	}
 	m.leaderMisses++
 	if !slices.Contains(m.unreachable, p.Leader) {
 		m.leaderMisses = 0
 	}
 
 	v := m.view(now, p)
-	fault := v.leaderFault(p.Node)
 	out := Verdict{Faults: m.persistent(v.faults()), Preferred: v.preferred(p.Node)}
+	out.ProbeLinks = m.links.beginProbe(p.Peers, m.polls)
+	if reason := v.reports[p.Leader].Paused; reason != "" {
+		out.PausedLeader = PausedLeader{Node: p.Leader, Reason: reason, Successor: v.successor(p.Leader, 0)}
+	}
+	faults := v.leaderFaults(p.Node)
+	fault := m.decisiveFault(p.Node, faults)
 	if m.leaderMisses >= cutOffPolls {
 		out.CutOffTerm = p.Term
 	}
@@ -202,21 +221,31 @@ func (m *Monitor) Judge(now time.Time, p Poll) Verdict {
 	if p.Leader != "" && p.Leader != p.Node {
 		m.handovers.wasDegraded = lasts
 	}
-	if idle && fault == SlowDisk {
-		out.ProbeDisk = !lasts || m.polls%probePolls == 0
+	if idle && slices.Contains(faults, SlowDisk) {
+		out.ProbeDisk = out.Faults[Fault{p.Node, SlowDisk}] == "" || m.polls%probePolls == 0
 	}
 	successor := v.successor(p.Node, m.last.Report.Applied) // under load, every follower is slightly behind
 	out.Abstain = lasts && successor != ""
 	if m.beginHandover(now, p, fault, successor != "") {
 		out.HandOverTo = successor
 	}
-	if successor != "" && fault == SlowDisk {
+	if successor != "" && fault.isSlowness() {
 		isSlowFollower := lasts && p.Leader != p.Node // a leader that stays must still store its bounces
 		out.DeferMail = isSlowFollower || m.polls < m.handovers.drainEnd
 	}
 	m.last = p
 	m.verdict.Store(&out)
 	return out
+}
+
+// decisiveFault returns the first of a node's leaderFaults that is persistent, or else the one that will be so first.
+// It returns "" if there are none.
+func (m *Monitor) decisiveFault(node string, faults []Kind) Kind {
+	if len(faults) == 0 {
+		return ""
+	}
+	age := func(k Kind) int { return min(m.faultAges[Fault{node, k}], faultPolls) }
+	return slices.MaxFunc(faults, func(a, b Kind) int { return age(a) - age(b) })
 }
 
 // view discards the expired reports, and returns the others together with this node's.
@@ -258,7 +287,7 @@ func (m *Monitor) beginHandover(now time.Time, p Poll, fault Kind, hasSuccessor 
 	}
 	h.duePolls++
 	h.drainEnd = m.polls + faultPolls
-	isDraining := fault == SlowDisk && h.duePolls <= drainPolls
+	isDraining := fault.isSlowness() && h.duePolls <= drainPolls
 	if isDraining || age < faultPolls {
 		return false
 	}

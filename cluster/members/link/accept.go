@@ -55,6 +55,7 @@ func (l *Link) acceptLoop() {
 // failure or a probe it closes the connection and returns nil.
 func (l *Link) handshake(raw net.Conn) (*tls.Conn, *conn) {
 	c := newConn(raw)
+	c.traffic = &l.traffic
 	defer context.AfterFunc(l.ctx, func() { c.Close() })()
 	c.SetDeadline(time.Now().Add(l.opts.HandshakeTimeout))
 	id := l.opts.Identity()

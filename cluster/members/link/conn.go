@@ -14,7 +14,8 @@ import (
 // waiting for TLS.
 type conn struct {
 	net.Conn
-	lastRead atomic.Int64 // Unix nanoseconds
+	lastRead atomic.Int64  // Unix nanoseconds
+	traffic  *atomic.Int64 // counts the bytes read and written; may be nil
 	once     sync.Once
 	closeErr error
 
@@ -46,14 +47,25 @@ func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
 		c.lastRead.Store(time.Now().UnixNano())
+		c.count(n)
 	}
 	return n, err
 }
+
+func (c *conn) count(bytes int) {
+	if c.traffic != nil {
+		c.traffic.Add(int64(bytes))
+	}
+}
+
+// TakeTraffic returns the number of bytes that the Link has sent and received since the previous call.
+func (l *Link) TakeTraffic() int64 { return l.traffic.Swap(0) }
 
 // Write implements net.Conn.
 func (c *conn) Write(p []byte) (int, error) {
 	c.writeMu.Lock()
 	defer c.writeMu.Unlock()
+	c.count(len(p))
 	if c.batch != nil {
 		return c.batch.Write(p)
 	}

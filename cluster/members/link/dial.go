@@ -54,6 +54,7 @@ func (l *Link) connect(ctx context.Context, node, address, proto string) (*tls.C
 	}
 	id := l.opts.Identity()
 	c := newConn(raw)
+	c.traffic = &l.traffic
 	c.proto, c.outbound = proto, true
 	conf := l.baseTLSConfig()
 	conf.NextProtos = []string{proto}

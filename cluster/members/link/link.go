@@ -18,6 +18,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -140,6 +141,7 @@ type Link struct {
 	raft       *Raft
 	rpc        rpcLayer
 	joins      joinLimiter
+	traffic    atomic.Int64 // see TakeTraffic
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc

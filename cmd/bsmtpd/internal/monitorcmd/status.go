@@ -75,7 +75,9 @@ func showStatus(ctx context.Context, a *cli.App, cl *client.Client, s *wire.Stat
 	for _, w := range s.Warnings {
 		p.Line("WARNING", w)
 	}
-	p.Line("WARNING", unhealthyNodesWarning(ctx, a, cl))
+	for _, w := range clusterWarnings(ctx, cl) {
+		p.Line("WARNING", w)
+	}
 	showSandbox(p, s.Confinement)
 	p.Line(p.Label("queued", "waiting"), formatQueued(s))
 	p.Line("in mailboxes", formatStored(s))
@@ -138,15 +140,26 @@ func showSandbox(p *output.Sheet, c *wire.Sandbox) {
 	}
 }
 
-// unhealthyNodesWarning names the other cluster members that are unreachable or not accepting mail. It returns ""
-// if there are none or the cluster status is unavailable.
-func unhealthyNodesWarning(ctx context.Context, a *cli.App, cl *client.Client) string {
+// clusterWarnings returns the problems that "bsmtpd cluster status" finds, or nil if that status is unavailable.
+func clusterWarnings(ctx context.Context, cl *client.Client) []string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	s, err := cl.Cluster(ctx)
 	if err != nil {
-		return ""
+		return nil
 	}
+	warnings := []string{unhealthyNodesWarning(&s)}
+	for _, m := range s.Members {
+		if skew, isWrong := m.ClockSkew(); isWrong {
+			warnings = append(warnings, fmt.Sprintf("the clock of %s is off by %s; check that NTP is running on it", m.Node, skew))
+		}
+	}
+	return warnings
+}
+
+// unhealthyNodesWarning names the other cluster members that are unreachable or not accepting mail. It returns ""
+// if there are none.
+func unhealthyNodesWarning(s *wire.Cluster) string {
 	var unreachable, unready []string
 	for _, m := range s.Members {
 		switch {
