@@ -274,7 +274,7 @@ func (sch *Scheduler) handleRemoteEvent(ev remoteEvent) {
 		delete(rs.querying, ev.queriedNode)
 	}
 	if ev.term == sch.term && ev.probe != nil {
-		if becameSick := sch.health.endProbe(ev.probe, sch.Now()); becameSick {
+		if becameSick := sch.health.endProbe(ev.probe); becameSick {
 			sch.retryFailedOn(ev.probe.node, sch.Now())
 		}
 	}

@@ -32,6 +32,7 @@ type historyKey struct {
 type queueHistory struct {
 	failures []nodeFailure // the nodes whose last session failed, oldest first
 	last     nodeFailure   // the last session, if it was unable to connect
+	service  service       // of its server; zero if it is unknown
 
 	deferredNode  string    // the node whose mail the server has deferred, perhaps by greylisting
 	deferredSince mail.Time // the first such deferral since a delivery
@@ -42,6 +43,7 @@ type queueHistory struct {
 type nodeFailure struct {
 	node          string
 	unreachableAt mail.Time // 0 unless it was unable to connect
+	isCharged     bool      // nodeHealth has counted the failure
 }
 
 // failureIndex returns the position of node in h.failures, or -1.
@@ -89,10 +91,15 @@ func (sch *Scheduler) recordReach(node string, res *session.Result, now mail.Tim
 	if sch.Remote == nil || status == session.ReachNotTried {
 		return
 	}
-	var h queueHistory
 	for _, id := range slices.Compact([]uint64{route, 0}) {
 		key := historyKey{res.Queue, id}
-		h = rs.historyOf(key)
+		h := rs.historyOf(key)
+		if id == 0 {
+			sch.recordEvidence(node, res, &h)
+		}
+		if server := cmp.Or(res.Reach.Missed, res.Reach.Server); server.Addr.IsValid() {
+			h.service = serviceOf(server)
+		}
 		h.record(node, status, res.Next != 0, now)
 		if len(h.failures) == 0 && h.deferredNode == "" {
 			rs.history.Delete(key)
@@ -100,8 +107,29 @@ func (sch *Scheduler) recordReach(node string, res *session.Result, now mail.Tim
 			rs.history.Put(key, h)
 		}
 	}
-	if res.Reach.Server.Addr.IsValid() {
-		sch.health.recordConnection(connection{node, res.Queue, res.Reach.Server}, h.failures, now)
+}
+
+// recordEvidence reports the connections of a session on node to sch.health. h is the queue's history before the
+// session. A server that has failed for several nodes was probably offline, so it counts against none.
+func (sch *Scheduler) recordEvidence(node string, res *session.Result, h *queueHistory) {
+	if missed := res.Reach.Missed; missed.Addr.IsValid() && len(h.failures) == 0 {
+		sch.health.recordMiss(node, connection{queue: res.Queue, server: missed})
+	}
+	if !isReached(res.Reach) {
+		return
+	}
+	reached := connection{node, res.Queue, res.Reach.Server}
+	if isPrompt(res.Reach) {
+		sch.health.recordSuccess(reached)
+	} else {
+		sch.health.recordMiss(node, connection{queue: res.Queue, server: reached.server})
+	}
+	hasFailedToo := h.failureIndex(node) >= 0
+	for i, f := range h.failures {
+		if f.unreachableAt != 0 && !f.isCharged && !hasFailedToo {
+			sch.health.recordMiss(f.node, reached)
+		}
+		h.failures[i].isCharged = true
 	}
 }
 
@@ -131,12 +159,25 @@ func (sch *Scheduler) retryFailedOn(node string, now mail.Time) {
 	}
 	slices.Sort(queues)
 	for _, q := range slices.Compact(queues) {
-		cause := spool.CauseTimer
-		if split, _ := sch.State.Split(q); split.IsSplit() {
-			cause = spool.CauseSweep // a timer tries only the routes that are due
-		}
-		sch.schedule(now, planItem{Queue: q, Cause: cause, At: now})
+		sch.retryEarly(q, now)
 	}
+}
+
+// retryEarly schedules a queue whose failure a sick node has probably caused.
+func (sch *Scheduler) retryEarly(q spool.QueueName, now mail.Time) {
+	cause := spool.CauseTimer
+	if split, _ := sch.State.Split(q); split.IsSplit() {
+		cause = spool.CauseSweep // a timer tries only the routes that are due
+	}
+	sch.schedule(now, planItem{Queue: q, Cause: cause, At: now})
+}
+
+// failedOnSickNode reports whether a session was unable to connect from a node that was found to be sick while it ran.
+func (sch *Scheduler) failedOnSickNode(node string, res *session.Result) bool {
+	isSickForServer := func(n nodeLoad) bool {
+		return n.name == node && slices.Contains(n.sickFor, serviceOf(res.Reach.Missed))
+	}
+	return res.Cause != spool.CauseSweep && slices.ContainsFunc(sch.remotes.nodes, isSickForServer)
 }
 
 // historyOf returns the history of a queue or route. A route starts with a copy of its queue's.
@@ -180,19 +221,30 @@ type nodeLoad struct {
 	usable  bool
 
 	storeFailing bool
-	sick         bool // see nodeHealth; false if no healthy node is usable
+	sickFor      []service // see nodeHealth; empty if no healthy node is usable
 }
 
-func (n nodeLoad) takesSessions() bool { return n.usable && !n.sick }
+func (n nodeLoad) isSick() bool { return len(n.sickFor) > 0 }
+
+func (n nodeLoad) takesSessions() bool { return n.usable && !n.isSick() }
+
+// mayFailFor reports whether the node is sick for a service, or for any if s is unknown.
+func (n nodeLoad) mayFailFor(s service) bool {
+	if s == (service{}) {
+		return n.isSick()
+	}
+	return slices.Contains(n.sickFor, s)
+}
 
 // chooseNode returns the index of the node for a queue's next session, or -1 if none has a free slot. Ties go to the
 // first node. The leader is listed first, because a local session needs no RPC.
 //
-// A sick node takes part only in sweeps, in case it is the only node that a customer's firewall admits.
+// A sick node takes part only for other services and in sweeps, in case it is the only node that a customer's firewall
+// admits.
 func chooseNode(nodes []nodeLoad, h *queueHistory, cause spool.Cause) int {
 	best := -1
 	for i, n := range nodes {
-		isExcluded := n.sick && cause != spool.CauseSweep
+		isExcluded := n.mayFailFor(h.service) && cause != spool.CauseSweep
 		if !n.usable || isExcluded || n.running >= n.limit {
 			continue
 		}
@@ -208,7 +260,7 @@ func (h *queueHistory) compare(a, b nodeLoad) int {
 	return cmp.Or(
 		falseFirst(a.storeFailing, b.storeFailing), // such a node would defer the same mail at every retry
 		cmp.Compare(h.failureIndex(a.name), h.failureIndex(b.name)),
-		falseFirst(a.sick, b.sick),
+		falseFirst(a.isSick(), b.isSick()),
 		falseFirst(a.name != h.deferredNode, b.name != h.deferredNode),
 		// The relative load includes the new session, so that the largest of several idle nodes is chosen.
 		cmp.Compare((a.running+1)*b.limit, (b.running+1)*a.limit),

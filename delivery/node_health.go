@@ -1,42 +1,68 @@
 package delivery
 
 import (
+	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"bsmtpd/delivery/session"
 	"bsmtpd/internal/lru"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 const (
-	minMissedServers = 3                // that a node must fail to reach before it can be sick
-	probeInterval    = 30 * time.Second // minimum time between the probes of one node
+	minMissedServers = 3                // on one port that a node must have missed before it can be sick
+	maxMissedServers = 8                // that are kept for one node and port
+	maxLaterSuccess  = 9                // prompt connections of a node after which it is no longer charged with a miss
+	maxHealthStates  = 1000             // pairs of a node and a service
+	probeInterval    = 30 * time.Second // minimum time between the probes of one node and service
 	electionGrace    = time.Minute      // allowed for a re-election, and then for the other nodes to connect
 )
 
-// nodeHealth finds the sick nodes, which reach none of several servers that other nodes reach. Deliveries alone
-// cannot show that, because a server that starts late also fails for one node and then works for the next. They only
-// select the servers for a probe; see node_probe.go. A node stays sick until it reaches a server with the same needs.
+// nodeHealth finds the sick nodes, whose connections to a service fail or are slow much more often than those of other
+// nodes. Deliveries alone cannot show that, because a server that starts late also fails for one node and then works
+// for the next. They only select the servers for a probe; see node_probe.go.
 //
 // Except for the atomic fields, only the leader's scheduler loop uses it.
 type nodeHealth struct {
-	log    *slog.Logger
-	nodes  map[string]*nodeState
-	latest [needsAll + 1]connection          // of any node
-	faults atomic.Pointer[map[string]string] // of the sick nodes; replaced at each change
+	log      *slog.Logger
+	states   map[healthKey]*healthState
+	suspects []*healthState                    // those that are sick, or have enough misses for a probe
+	faults   atomic.Pointer[map[string]string] // of the sick nodes; replaced at each change
 
 	history   atomic.Pointer[lru.Cache[historyKey, queueHistory]] // remoteSessions.history, for FailedNode
 	termStart time.Time
 }
 
-// connection is a node's successful connection to the server of a queue.
+// service is a class of servers on which nodes are compared: one smarthost, or all other servers on one port.
+type service struct {
+	port      uint16
+	smarthost string
+}
+
+func serviceOf(s session.Server) service { return service{s.Addr.Port(), s.Smarthost} }
+
+func (s service) String() string {
+	if s.smarthost != "" {
+		return "the smarthost " + s.smarthost
+	}
+	return fmt.Sprint("port ", s.port)
+}
+
+// minServers returns how many servers a node must miss. A single customer's firewall may admit only some nodes.
+func (s service) minServers() int {
+	if s.smarthost != "" {
+		return 1
+	}
+	return minMissedServers
+}
+
+// connection identifies the server of a queue, and a node that has reached it.
 type connection struct {
-	node   string
+	node   string // empty if none is known
 	queue  spool.QueueName
 	server session.Server
 }
@@ -63,13 +89,31 @@ func (c connection) needs() (n needs) {
 	return n
 }
 
-// nodeState is the evidence about one node. Its arrays are indexed by needs.
-type nodeState struct {
-	latest    [needsAll + 1]connection // its own
-	clearedAt [needsAll + 1]mail.Time  // its earlier failures are no evidence
-	missed    []connection             // of other nodes, to servers that it has failed to reach
+type healthKey struct {
+	node    string // empty for the state that only has the latest connections of all nodes
+	service service
+}
+
+// healthState is the evidence about one node's connections to one service.
+type healthState struct {
+	healthKey
+	latest [needsAll + 1]connection // its prompt connections, by their needs
+	missed []miss                   // oldest first
+	fault  string                   // why the node is sick, or empty
+
 	isProbing bool
+	probes    int // started so far
 	probedAt  time.Time
+}
+
+// miss is a server that a node has failed to reach, or has reached slowly.
+type miss struct {
+	connection
+	laterSuccess int // the node's prompt connections since
+}
+
+func (s *healthState) isSuspect() bool {
+	return s.fault != "" || len(s.missed) >= s.service.minServers()
 }
 
 // SickNodes returns the fault of each node that cannot connect to the servers that other nodes reach. Only the leader
@@ -90,109 +134,157 @@ func (nh *nodeHealth) sickNodes() map[string]string {
 
 func (nh *nodeHealth) isSick(node string) bool { return nh.sickNodes()[node] != "" }
 
+// isSickFor reports whether a node has a fault with a service.
+func (nh *nodeHealth) isSickFor(node string, s service) bool {
+	state := nh.states[healthKey{node, s}]
+	return state != nil && state.fault != ""
+}
+
 // beginTerm discards the evidence, unless this node was the leader within electionGrace.
 func (nh *nodeHealth) beginTerm(log *slog.Logger, wasLeader bool, now time.Time) {
 	isStale := !wasLeader && now.Sub(nh.termStart) > electionGrace
-	if isStale || nh.nodes == nil {
-		nh.nodes = map[string]*nodeState{}
+	if isStale || nh.states == nil {
+		nh.states = map[healthKey]*healthState{}
+		nh.suspects = nil
 		nh.faults.Store(nil)
 	}
-	for _, s := range nh.nodes {
+	for _, s := range nh.states {
 		s.isProbing = false // the end of a term cancels its probes
 	}
 	nh.log = log
 	nh.termStart = now
 }
 
-func (nh *nodeHealth) stateOf(node string) *nodeState {
-	if nh.nodes[node] == nil {
-		nh.nodes[node] = new(nodeState)
+// stateOf returns the state of a node and a service. Beyond maxHealthStates, changes to the result have no effect.
+func (nh *nodeHealth) stateOf(node string, s service) *healthState {
+	key := healthKey{node, s}
+	state := nh.states[key]
+	if state == nil {
+		state = &healthState{healthKey: key}
 	}
-	return nh.nodes[node]
+	if len(nh.states) < maxHealthStates {
+		nh.states[key] = state
+	}
+	return state
 }
 
-// recordConnection clears the node of c, and counts c against the nodes that were unable to connect for its queue.
-func (nh *nodeHealth) recordConnection(c connection, failures []nodeFailure, now mail.Time) {
-	nh.latest[c.needs()] = c
-	nh.stateOf(c.node).latest[c.needs()] = c
-	nh.clear(c.node, c.needs(), now)
-	for _, f := range failures {
-		s := nh.stateOf(f.node)
-		isCounted := slices.ContainsFunc(s.missed, func(o connection) bool { return o.queue == c.queue || o.server == c.server })
-		if f.unreachableAt > s.clearedAt[c.needs()] && !isCounted && len(s.missed) < minMissedServers {
-			s.missed = append(s.missed, c)
+// recordSuccess records the prompt connection c.
+func (nh *nodeHealth) recordSuccess(c connection) {
+	nh.stateOf("", serviceOf(c.server)).latest[c.needs()] = c
+	s := nh.stateOf(c.node, serviceOf(c.server))
+	s.latest[c.needs()] = c
+	if s.fault != "" { // only a probe ends a fault, and it needs the servers
+		return
+	}
+	for i := range s.missed {
+		if c.needs().includes(s.missed[i].needs()) {
+			s.missed[i].laterSuccess++
 		}
 	}
+	s.missed = slices.DeleteFunc(s.missed, func(m miss) bool { return m.laterSuccess > maxLaterSuccess })
 }
 
-// clear discards the evidence that a node lacks any of the things in working.
-func (nh *nodeHealth) clear(node string, working needs, now mail.Time) {
-	s := nh.stateOf(node)
-	for n := range needsAll + 1 {
-		if working.includes(n) {
-			s.clearedAt[n] = now
+// recordMiss charges a node with the server of c. Servers that another node has reached displace the others, most of
+// which are offline.
+func (nh *nodeHealth) recordMiss(node string, c connection) {
+	s := nh.stateOf(node, serviceOf(c.server))
+	if s.fault != "" {
+		return
+	}
+	i := slices.IndexFunc(s.missed, func(m miss) bool { return m.queue == c.queue || m.server.Addr == c.server.Addr })
+	if i < 0 && len(s.missed) == maxMissedServers {
+		i = max(0, slices.IndexFunc(s.missed, func(m miss) bool { return m.node == "" }))
+	}
+	if i >= 0 {
+		if c.node == "" && s.missed[i].node != "" {
+			return
 		}
+		s.missed = slices.Delete(s.missed, i, i+1)
 	}
-	s.missed = slices.DeleteFunc(s.missed, func(c connection) bool { return working.includes(c.needs()) })
-	if nh.isSick(node) && len(s.missed) < minMissedServers {
-		nh.log.Info("a node can connect to servers again and gets deliveries", "peer", node)
-		nh.setFault(node, "")
+	s.missed = append(s.missed, miss{connection: c})
+	if s.isSuspect() && !slices.Contains(nh.suspects, s) {
+		nh.suspects = append(nh.suspects, s)
 	}
 }
 
-// setFault marks a node as sick, or as healthy if fault is empty.
-func (nh *nodeHealth) setFault(node, fault string) {
-	faults := map[string]string{}
-	maps.Copy(faults, nh.sickNodes())
-	faults[node] = fault
+// setFault makes a node sick for a service, or healthy if fault is empty.
+func (nh *nodeHealth) setFault(changed *healthState, fault string) {
+	changed.fault = fault
 	if fault == "" {
-		delete(faults, node)
+		changed.missed = nil
+	}
+	faults := map[string]string{}
+	for _, s := range nh.suspects {
+		if s.fault != "" {
+			faults[s.node] = strings.TrimPrefix(faults[s.node]+"; "+s.fault, "; ")
+		}
 	}
 	nh.faults.Store(&faults)
 }
 
-// markSick sets the field sick of the nodes, if a healthy node can deliver instead. It forgets removed nodes.
+// markSick sets the field sickFor of the nodes, if a healthy node can deliver instead. It forgets removed nodes.
 func (nh *nodeHealth) markSick(nodes []nodeLoad, hasHealthy bool, now time.Time) {
-	for name := range nh.sickNodes() {
-		if i := slices.IndexFunc(nodes, func(n nodeLoad) bool { return n.name == name }); i >= 0 {
-			nodes[i].sick = hasHealthy
-		} else if now.Sub(nh.termStart) > electionGrace {
-			nh.setFault(name, "")
+	nh.suspects = slices.DeleteFunc(nh.suspects, func(s *healthState) bool { return !s.isSuspect() && !s.isProbing })
+	for _, s := range nh.suspects {
+		i := slices.IndexFunc(nodes, func(n nodeLoad) bool { return n.name == s.node })
+		switch {
+		case i < 0 && now.Sub(nh.termStart) > electionGrace:
+			nh.setFault(s, "")
+		case i >= 0 && s.fault != "" && hasHealthy:
+			nodes[i].sickFor = append(nodes[i].sickFor, s.service)
 		}
 	}
 }
 
-// beginProbe returns the probe that a node needs now, or nil.
-func (nh *nodeHealth) beginProbe(node string, now time.Time) *nodeProbe {
-	s := nh.nodes[node]
-	if s == nil || len(s.missed) < minMissedServers || s.isProbing || now.Sub(s.probedAt) < probeInterval {
+// beginProbe returns the probe that a suspect needs now, or nil.
+func (nh *nodeHealth) beginProbe(s *healthState, nodes []nodeLoad, now time.Time) *nodeProbe {
+	if !s.isSuspect() || s.isProbing || now.Sub(s.probedAt) < probeInterval {
 		return nil
 	}
+	p := &nodeProbe{healthKey: s.healthKey, fault: s.fault}
+	for _, n := range nodes {
+		if n.usable && n.name != s.node && !nh.isSickFor(n.name, s.service) {
+			p.references = append(p.references, n.name)
+		}
+	}
+	if len(p.references) == 0 && s.fault == "" {
+		return nil
+	}
+	p.turn = s.probes
+	s.probes++
 	s.isProbing = true
 	s.probedAt = now
-	p := &nodeProbe{node: node, missed: slices.Clone(s.missed), servers: slices.Clone(s.missed), fault: nh.sickNodes()[node]}
-	for _, c := range slices.Concat(s.latest[:], nh.latest[:]) { // the missed servers may all have a firewall, or be offline by now
-		isComparable := slices.ContainsFunc(s.missed, func(o connection) bool { return c.needs().includes(o.needs()) })
-		if c.node != "" && isComparable && !slices.Contains(p.servers, c) {
-			p.servers = append(p.servers, c)
+	for _, m := range s.missed {
+		p.missed = append(p.missed, m.connection)
+	}
+	for _, c := range slices.Concat(s.latest[:], nh.stateOf("", s.service).latest[:]) {
+		if c.node != "" {
+			p.controls = append(p.controls, c)
 		}
 	}
 	return p
 }
 
 // endProbe records the result of a probe.
-func (nh *nodeHealth) endProbe(p *nodeProbe, now mail.Time) (becameSick bool) {
-	s := nh.stateOf(p.node)
+func (nh *nodeHealth) endProbe(p *nodeProbe) (becameSick bool) {
+	s := nh.stateOf(p.node, p.service)
 	s.isProbing = false
-	switch {
-	case p.fault == "":
-		nh.clear(p.node, needsAll, now)
-	case !slices.Equal(s.missed, p.missed): // it has reached a server meanwhile
-	case !nh.isSick(p.node):
-		nh.log.Warn("a node gets no deliveries until it can connect to servers again; check its uplink, firewall and DNS resolver",
-			"peer", p.node, "fault", p.fault)
-		nh.setFault(p.node, p.fault)
-		return true
+	if s.fault != "" {
+		if p.fault == "" {
+			nh.log.Info("a node can connect to servers again and gets deliveries", "peer", s.node, "service", s.service)
+			nh.setFault(s, "")
+		}
+		return false
 	}
-	return false
+	s.missed = slices.DeleteFunc(s.missed, func(m miss) bool { return slices.Contains(p.missed, m.connection) })
+	for _, c := range p.confirmed {
+		nh.recordMiss(s.node, c)
+	}
+	if p.fault == "" {
+		return false
+	}
+	nh.log.Warn("a node loses its deliveries until it can connect to servers again; check its uplink, firewall and DNS resolver",
+		"peer", s.node, "fault", p.fault)
+	nh.setFault(s, p.fault)
+	return true
 }

@@ -17,24 +17,53 @@ import (
 // probeTimeout limits one connection of a probe, including its DNS lookup.
 const probeTimeout = 10 * time.Second
 
-// nodeProbe tests whether a node is sick, with connections that carry no mail.
+// nodeProbe tests whether a node is sick for a service, with connections that carry no mail.
 type nodeProbe struct {
-	node    string
-	missed  []connection // as in nodeState
-	servers []connection // the node is healthy if it reaches any of them
-	fault   string       // why the node is sick, or empty; updated by the probe
+	healthKey
+	missed     []connection // as in healthState
+	controls   []connection // recent successes, because the missed servers may all have a firewall, or be offline by now
+	references []string     // the nodes with which it can be compared
+	turn       int          // selects one of references
+
+	// The probe updates the remaining fields.
+	fault     string       // why the node is sick, or empty
+	confirmed []connection // missed servers that another node has reached, if the node is sick or they are too few to tell
+}
+
+// reference returns the node with which the probed one is compared on the server of c. The nodes take turns, because
+// one of them may have the same fault.
+func (p *nodeProbe) reference(c connection) string {
+	if slices.Contains(p.references, c.node) {
+		return c.node
+	}
+	return p.references[p.turn%len(p.references)]
+}
+
+// withControls returns the servers, followed by the other controls that are comparable with a missed one.
+func (p *nodeProbe) withControls(servers, missed []connection) []connection {
+	for _, c := range p.controls {
+		isListed := slices.ContainsFunc(servers, func(o connection) bool { return o.server == c.server })
+		if isComparable(c, missed) && !isListed {
+			servers = append(slices.Clip(servers), c)
+		}
+	}
+	return servers
 }
 
 // startProbes starts the probes that are due. Their results are sent to sch.remoteEvents.
 func (sch *Scheduler) startProbes(now time.Time) {
-	for _, n := range sch.remotes.nodes {
-		p := sch.health.beginProbe(n.name, now)
+	for _, s := range sch.health.suspects {
+		p := sch.health.beginProbe(s, sch.remotes.nodes, now)
 		if p == nil {
 			continue
 		}
 		ctx, term := sch.termCtx, sch.term
 		sch.wg.Go(func() {
-			p.fault = sch.findFault(ctx, p)
+			if p.fault == "" {
+				sch.findFault(ctx, p)
+			} else if sch.hasRecovered(ctx, p) {
+				p.fault = ""
+			}
 			select {
 			case sch.remoteEvents <- remoteEvent{term: term, probe: p}:
 			case <-ctx.Done():
@@ -43,35 +72,78 @@ func (sch *Scheduler) startProbes(now time.Time) {
 	}
 }
 
-// findFault returns why the node of p is sick, or "" if it is not. The node must fail both before and after the other
-// nodes succeed, so that the start or end of a shared outage is not taken for its fault.
-func (sch *Scheduler) findFault(ctx context.Context, p *nodeProbe) string {
-	if slices.ContainsFunc(sch.probeAll(ctx, p.node, p.servers), isReached) {
-		return ""
+// findFault compares the node of p with other nodes, and sets p.fault if it is sick. The node and the others take
+// turns, so that the start or end of a shared outage is not taken for its fault. The first round ends most probes,
+// because the missed servers are offline or have started since.
+func (sch *Scheduler) findFault(ctx context.Context, p *nodeProbe) {
+	var c comparison
+	for _, conn := range p.missed {
+		c.add(conn)
 	}
-	if p.fault != "" {
-		return p.fault
+	if !sch.compareRound(ctx, p, &c) {
+		return
 	}
-	for _, c := range p.missed {
-		if !isReached(sch.probeFrom(ctx, c.node, c)) {
-			return ""
+	missed := c.missed()
+	c.servers = slices.DeleteFunc(c.servers, func(s comparedServer) bool { return !isComparable(s.connection, missed) })
+	if len(c.servers) < p.service.minServers() {
+		p.confirm(missed)
+		return
+	}
+	for _, conn := range p.withControls(c.connections(), missed)[len(c.servers):] {
+		c.add(conn)
+	}
+	for len(c.servers) < minMissedServers { // a smarthost gets several connections, so that timeouts overlap
+		c.add(missed[0])
+	}
+	for !c.isSick() {
+		if c.isHealthy() || !sch.compareRound(ctx, p, &c) {
+			return
 		}
 	}
-	results := sch.probeAll(ctx, p.node, p.missed)
-	if slices.ContainsFunc(results, func(r session.Reachability) bool { return r.Status != session.ReachUnreachable }) {
-		return ""
-	}
-	return "cannot connect to servers that other nodes reach: " + results[0].Reason
+	p.confirm(c.missed())
+	p.fault = fmt.Sprintf("its connections to %s fail or are slow, unlike those of other nodes: %s", p.service, c.reason)
 }
 
-func isReached(r session.Reachability) bool { return r.Server.Addr.IsValid() }
+// confirm records that the references have reached the missed servers.
+func (p *nodeProbe) confirm(missed []connection) {
+	for _, c := range missed {
+		c.node = p.reference(c)
+		p.confirmed = append(p.confirmed, c)
+	}
+}
 
-// probeAll makes a node connect to several servers concurrently.
-func (sch *Scheduler) probeAll(ctx context.Context, node string, servers []connection) []session.Reachability {
+// compareRound runs one round of a comparison, and reports whether the node may still be sick.
+func (sch *Scheduler) compareRound(ctx context.Context, p *nodeProbe, c *comparison) bool {
+	servers := c.connections()
+	own := sch.probeAll(ctx, servers, func(connection) string { return p.node })
+	hasMiss := slices.ContainsFunc(own, func(r session.Reachability) bool { return !isPrompt(r) })
+	if c.misses == 0 && !hasMiss {
+		return false
+	}
+	return c.recordRound(own, sch.probeAll(ctx, servers, p.reference))
+}
+
+// hasRecovered reports whether the sick node of p makes healthyRun prompt connections in a row to any server.
+func (sch *Scheduler) hasRecovered(ctx context.Context, p *nodeProbe) bool {
+	servers := p.withControls(p.missed, p.missed)
+	for range healthyRun {
+		var prompt []connection
+		for i, r := range sch.probeAll(ctx, servers, func(connection) string { return p.node }) {
+			if isPrompt(r) {
+				prompt = append(prompt, servers[i])
+			}
+		}
+		servers = prompt[:min(len(prompt), minMissedServers)]
+	}
+	return len(servers) > 0
+}
+
+// probeAll connects to several servers concurrently, each from the node that from returns.
+func (sch *Scheduler) probeAll(ctx context.Context, servers []connection, from func(connection) string) []session.Reachability {
 	results := make([]session.Reachability, len(servers))
 	var wg sync.WaitGroup
 	for i, c := range servers {
-		wg.Go(func() { results[i] = sch.probeFrom(ctx, node, c) })
+		wg.Go(func() { results[i] = sch.probeFrom(ctx, from(c), c) })
 	}
 	wg.Wait()
 	return results
@@ -89,7 +161,7 @@ func (sch *Scheduler) probeFrom(ctx context.Context, node string, c connection) 
 		return session.Reachability{}
 	}
 	if report.Reach == nil { // the node was rolled back to a release without probes, and must not stay sick
-		return session.Reachability{Server: c.server}
+		return session.Reachability{Status: session.ReachReplied, Server: c.server}
 	}
 	return *report.Reach
 }
@@ -99,6 +171,7 @@ func (sch *Scheduler) probeFrom(ctx context.Context, node string, c connection) 
 func (sch *Scheduler) probe(ctx context.Context, q spool.QueueName, s session.Server) session.Reachability {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+	start := time.Now()
 	result := session.Reachability{Status: session.ReachUnreachable}
 	if s.Name != "" {
 		if _, _, err := sch.Host.DNS.Addrs(ctx, s.Name); err != nil {
@@ -109,7 +182,9 @@ func (sch *Scheduler) probe(ctx context.Context, q spool.QueueName, s session.Se
 	cfg := sch.conf.Load()
 	c := sch.smtpClient(cfg)
 	c.ConnContext = ctx
-	c.OnConnect = func() { result = session.Reachability{Status: session.ReachReplied, Server: s} }
+	c.OnConnect = func() {
+		result = session.Reachability{Status: session.ReachReplied, Server: s, Delay: time.Since(start)}
+	}
 	if sourceIP := sch.sourceIPFor(cfg, q); sourceIP != nil && s.UsesPool {
 		c.Sources = sourceIP(nil).Sources()
 	}

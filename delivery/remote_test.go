@@ -17,15 +17,15 @@ func TestLeastLoadedNodeIsChosen(t *testing.T) {
 		want  int
 	}{
 		{nil, -1},
-		{[]nodeLoad{{"a", 10, 0, true, false, false}, {"b", 10, 0, true, false, false}}, 0},    // the leader wins a tie
-		{[]nodeLoad{{"a", 10, 1, true, false, false}, {"b", 10, 0, true, false, false}}, 1},    // the lower load
-		{[]nodeLoad{{"a", 10, 0, true, false, false}, {"b", 200, 0, true, false, false}}, 1},   // the larger of two idle nodes
-		{[]nodeLoad{{"a", 10, 5, true, false, false}, {"b", 200, 120, true, false, false}}, 0}, // relative to the limit: 0.6 and 0.605
-		{[]nodeLoad{{"a", 10, 10, true, false, false}, {"b", 10, 9, false, false, false}}, -1}, // one is full and the other unusable
-		{[]nodeLoad{{"a", 10, 12, true, false, false}, {"b", 10, 9, true, false, false}}, 1},   // over a limit that was lowered
-		{[]nodeLoad{{"a", 0, 0, true, false, false}, {"b", 1, 0, true, false, false}}, 1},      // a node without slots
-		{[]nodeLoad{{"a", 1, 0, false, false, false}, {"b", 1, 1, true, false, false}, {"c", 2, 1, true, false, false}}, 2},
-		{[]nodeLoad{{"a", 1, 0, true, true, false}, {"b", 1, 1, true, false, false}}, 0}, // local mail can still be delivered
+		{[]nodeLoad{{"a", 10, 0, true, false, nil}, {"b", 10, 0, true, false, nil}}, 0},    // the leader wins a tie
+		{[]nodeLoad{{"a", 10, 1, true, false, nil}, {"b", 10, 0, true, false, nil}}, 1},    // the lower load
+		{[]nodeLoad{{"a", 10, 0, true, false, nil}, {"b", 200, 0, true, false, nil}}, 1},   // the larger of two idle nodes
+		{[]nodeLoad{{"a", 10, 5, true, false, nil}, {"b", 200, 120, true, false, nil}}, 0}, // relative to the limit: 0.6 and 0.605
+		{[]nodeLoad{{"a", 10, 10, true, false, nil}, {"b", 10, 9, false, false, nil}}, -1}, // one is full and the other unusable
+		{[]nodeLoad{{"a", 10, 12, true, false, nil}, {"b", 10, 9, true, false, nil}}, 1},   // over a limit that was lowered
+		{[]nodeLoad{{"a", 0, 0, true, false, nil}, {"b", 1, 0, true, false, nil}}, 1},      // a node without slots
+		{[]nodeLoad{{"a", 1, 0, false, false, nil}, {"b", 1, 1, true, false, nil}, {"c", 2, 1, true, false, nil}}, 2},
+		{[]nodeLoad{{"a", 1, 0, true, true, nil}, {"b", 1, 1, true, false, nil}}, 0}, // local mail can still be delivered
 	} {
 		if got := chooseNode(c.nodes, &queueHistory{}, spool.CauseNew); got != c.want {
 			t.Errorf("%v: %d, want %d", c.nodes, got, c.want)

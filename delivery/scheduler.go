@@ -347,6 +347,9 @@ func (sch *Scheduler) finishSession(node string, res session.Result) {
 	if res.StillClaimed && sch.watchClaim(res.Queue, now) {
 		return
 	}
+	if sch.failedOnSickNode(node, &res) {
+		sch.retryEarly(res.Queue, now)
+	}
 	if pendingCause == spool.CauseNone {
 		return
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/netip"
 	"strings"
+	"time"
 
 	"bsmtpd/mail/smtpclient"
 )
@@ -20,11 +21,13 @@ const (
 	ReachUnreachable ReachStatus = 4 // no connection was established
 )
 
-// Server is a server that has accepted a connection.
+// Server is a server to which a session has connected, or has tried to.
 type Server struct {
 	Name     string         `json:"name,omitempty"` // the host name, if Addr came from DNS
 	Addr     netip.AddrPort `json:"addr"`
 	UsesPool bool           `json:"pool,omitempty"` // the source address came from Request.SourceIP
+
+	Smarthost string `json:"smarthost,omitempty"` // as "host:port", if the server is one
 }
 
 // Reachability reports a session's connections to the leader, which chooses the node for the next session.
@@ -32,12 +35,19 @@ type Reachability struct {
 	Status ReachStatus `json:"status,omitempty"` // the worst of all routes
 	Server Server      `json:"server,omitzero"`  // of any route; zero if none accepted a connection
 	Reason string      `json:"reason,omitempty"` // why a probe failed
+
+	Delay  time.Duration `json:"delay,omitempty"` // of the DNS lookup and the TCP handshake for Server
+	Missed Server        `json:"missed,omitzero"` // an address of any route that did not accept a connection, if no other did
 }
 
 func (r *Reachability) add(o Reachability) {
 	r.Status = max(r.Status, o.Status)
 	if o.Server.Addr.IsValid() {
 		r.Server = o.Server
+		r.Delay = o.Delay
+	}
+	if o.Missed.Addr.IsValid() {
+		r.Missed = o.Missed
 	}
 }
 
@@ -46,12 +56,16 @@ func (a *attempt) serverAt(name string, addr netip.AddrPort) Server {
 	if a.plan.route.Session || name == addr.Addr().String() {
 		name = ""
 	}
-	return Server{Name: name, Addr: addr, UsesPool: a.routing.sourceIP != nil && a.plan.hop.IsDirect()}
+	s := Server{Name: name, Addr: addr, UsesPool: a.routing.sourceIP != nil && a.plan.hop.IsDirect()}
+	if a.plan.hop.Route.Host != "" {
+		s.Smarthost = a.plan.hop.Server()
+	}
+	return s
 }
 
 // reachOfConn returns the Reachability that an established connection shows.
 func (a *attempt) reachOfConn(c *conn) Reachability {
-	r := Reachability{Status: ReachReplied, Server: a.serverAt(c.Host, c.Remote)}
+	r := Reachability{Status: ReachReplied, Server: a.serverAt(c.Host, c.Remote), Delay: c.ConnectTime}
 	if c.isFallback { // another node may reach the route itself
 		r.Status = ReachFailed
 	}
@@ -64,10 +78,13 @@ func (a *attempt) reachOfError(connErr *smtpclient.ConnectError) Reachability {
 	if isSkipped || errors.Is(connErr, smtpclient.ErrNoSession) {
 		return Reachability{}
 	}
+	addr, _ := netip.ParseAddrPort(connErr.Remote)
+	if connErr.Unreachable && addr.IsValid() {
+		return Reachability{Status: ReachUnreachable, Missed: a.serverAt("", addr)}
+	}
 	if connErr.Host == "" {
 		return Reachability{Status: ReachUnreachable}
 	}
-	addr, _ := netip.ParseAddrPort(connErr.Remote)
 	r := Reachability{Status: ReachFailed, Server: a.serverAt(connErr.Host, addr)}
 	if connErr.Reply.Temporary() {
 		r.Status = ReachReplied

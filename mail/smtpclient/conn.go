@@ -92,6 +92,7 @@ type Conn struct {
 
 	MaxMessages int           // see Target.MaxMessages; the caller enforces it
 	RoundTrip   time.Duration // the shortest time that Command has taken
+	ConnectTime time.Duration // of the address lookup and the TCP handshake
 
 	heloName   string // the name sent in EHLO
 	SkipPolicy bool   // the domain's TLS policy was not consulted (Target.SkipPolicy)

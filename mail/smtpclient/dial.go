@@ -145,6 +145,8 @@ type server struct {
 	addrs   []netip.Addr
 	policy  *tlspolicy.HostPolicy // nil if no TLS policy lookup applies
 	dnsInfo tlspolicy.MXHost
+
+	lookupTime time.Duration // for addrs
 }
 
 // tryHosts calls try for each address of each of the target's hosts, in order, until one succeeds.
@@ -244,10 +246,13 @@ func (e *ConnectError) severity() int {
 // resolveHost looks up a host's addresses and TLS policy.
 func (c *Client) resolveHost(ctx context.Context, t Target, name string) (server, error) {
 	h := server{name: name}
-	signed, err := false, error(nil)
-	if h.addrs, signed, err = c.lookupAddrs(ctx, t, name); err != nil {
+	start := time.Now()
+	addrs, signed, err := c.lookupAddrs(ctx, t, name)
+	if err != nil {
 		return h, err
 	}
+	h.addrs = addrs
+	h.lookupTime = time.Since(start)
 	if c.Policies == nil || !t.Outbound || t.SkipPolicy || t.Name[0] == '[' {
 		return h, nil
 	}
@@ -311,6 +316,7 @@ func (c *Client) connectAddr(ctx context.Context, t Target, h server, dest netip
 		}
 		conn.policy, conn.SkipPolicy, conn.Trace, conn.LMTP = h.policy, t.SkipPolicy, trace, t.LMTP
 		conn.MaxMessages = t.MaxMessages
+		conn.ConnectTime += h.lookupTime
 		trace.SetState("greeting")
 		stop := context.AfterFunc(ctx, func() { conn.raw.Close() })
 		cerr = conn.handshake(ctx, c.Self, attempt)
@@ -374,6 +380,7 @@ func (c *Client) dial(ctx context.Context, name string, dest netip.AddrPort) (*C
 		c.OnConnect()
 	}
 	conn := newConn(c.ConnContext, nc, c.GreetingTimeout, c.Buffers)
+	conn.ConnectTime = time.Since(start)
 	if c.Watchdogs != nil {
 		conn.unregister = c.Watchdogs.add(conn.Watchdog)
 	}

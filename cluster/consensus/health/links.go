@@ -13,18 +13,31 @@ import (
 const ProbeBytes = 64 << 10
 
 const (
-	suspiciousPoll  = 150 * time.Millisecond // above the link's round-trip time; less than TCP takes to retransmit
-	minSlowTransfer = time.Second            // for a forwarded command or a probe
-	maxRoundTrips   = 10                     // that a probe needs on a good link, including TCP slow start
-	roundTripPolls  = 64                     // responses of which the fastest is the link's round-trip time
+	minDelay  = 150 * time.Millisecond // of a request that counts as delayed; less than TCP takes to retransmit
+	longDelay = time.Second            // of a probe, or of a forwarded command with its commit
+
+	// A link to a distant site is no fault. See link.roundTrip.
+	roundTripPolls  = 32
+	steadyPolls     = 3
+	maxRoundTrip    = 350 * time.Millisecond
+	probeRoundTrips = 10 // that a probe may need, including TCP slow start
+
+	// Nor is a link of little capacity. Its capacity shows in the fastest of the latest probes.
+	capacityProbes = 64
+	maxIdleProbe   = 400 * time.Millisecond
 
 	// busyTraffic is the Report.Traffic from which a node's link works, however long a probe waits for it.
-	busyTraffic = 512 << 10
+	busyTraffic = 1 << 20
+)
 
-	// A link's score rises with each slow or failed probe, and falls with any other. The link is slow from slowScore
-	// until the score is 0.
-	slowScore = 3
-	maxScore  = 5
+// A link is slow from the time that its score reaches slowScore until it falls to 0. The score rises if more than one
+// probe in three is delayed on this link, but not on all others.
+const (
+	delayedPoints = 2 // twice that after longDelay
+	promptPoints  = -1
+	sharedPoints  = -5 // the probe was delayed on all other links
+	slowScore     = 8
+	maxScore      = 12
 
 	restPolls = 15 // between the probes of a link at maxScore
 )
@@ -32,34 +45,77 @@ const (
 // link is the evidence about the link to one peer.
 type link struct {
 	pollTimes    []time.Duration // of the latest polls that were answered
-	hasResponded bool            // since the last probe began; a peer that is down thus fails only one probe
+	probeTimes   []time.Duration
+	hasResponded bool // since the last probe began; a peer that is down thus fails only one probe
 	isSuspect    bool
 	score        int
 	isSlow       bool
 	restUntil    int // value of Monitor.polls
 }
 
+// appendRecent appends a duration, and keeps at most limit of them.
+func appendRecent(times []time.Duration, d time.Duration, limit int) []time.Duration {
+	times = append(times, d)
+	return times[max(0, len(times)-limit):]
+}
+
+// fastest returns the least of limit and times.
+func fastest(times []time.Duration, limit time.Duration) time.Duration {
+	return slices.Min(append([]time.Duration{limit}, times...))
+}
+
+// roundTrip returns the duration of the fastest of the latest polls. If the last few took about equally long, only
+// they count, because the route may have changed. Delays from packet loss are not steady.
 func (l *link) roundTrip() time.Duration {
-	if len(l.pollTimes) == 0 {
-		return 0
+	last := l.pollTimes[max(0, len(l.pollTimes)-steadyPolls):]
+	least := fastest(last, maxRoundTrip)
+	if slices.ContainsFunc(last, func(d time.Duration) bool { return d > least+least/4 }) {
+		return fastest(l.pollTimes, maxRoundTrip)
 	}
-	return slices.Min(l.pollTimes)
+	return least
 }
 
 func (l *link) recordPoll(took time.Duration) {
-	l.pollTimes = append(l.pollTimes, took)
-	l.pollTimes = l.pollTimes[max(0, len(l.pollTimes)-roundTripPolls):]
-	if took >= l.roundTrip()+suspiciousPoll {
+	l.pollTimes = appendRecent(l.pollTimes, took, roundTripPolls)
+	if took >= l.roundTrip()+minDelay {
 		l.isSuspect = true
 	}
 }
 
-func (l *link) recordProbe(isSlow bool, poll int) {
-	if isSlow {
-		l.score = min(l.score+1, maxScore)
-	} else {
-		l.score = max(l.score-1, 0)
+// probeResult is the result of a probe on one link.
+type probeResult struct {
+	took    time.Duration
+	traffic int64 // the peer's Report.Traffic
+}
+
+// isMuchSlowerThan reports whether a link that needs the given time for a probe would have been slowFactor times as
+// fast, even with the peer's other traffic.
+func (r probeResult) isMuchSlowerThan(other time.Duration) bool {
+	probes := 1 + float64(r.traffic)*r.took.Seconds()/(2*ProbeBytes)
+	return r.took.Seconds() >= slowFactor*probes*other.Seconds()
+}
+
+// isDelayed reports whether a probe has failed, or took longer than the link's distance, capacity and load explain.
+func (l *link) isDelayed(r probeResult) bool {
+	isLong := r.took >= max(minDelay, probeRoundTrips*l.roundTrip())
+	return isLong && r.traffic < busyTraffic && r.isMuchSlowerThan(fastest(l.probeTimes, maxIdleProbe))
+}
+
+// pointsFor returns the points for a probe, given its durations on the other links that did not delay it.
+func (l *link) pointsFor(r probeResult, others []time.Duration) int {
+	switch {
+	case len(others) == 0:
+		return sharedPoints
+	case !l.isDelayed(r), !r.isMuchSlowerThan(slices.Min(others)):
+		return promptPoints
+	case r.took >= longDelay:
+		return 2 * delayedPoints
 	}
+	return delayedPoints
+}
+
+func (l *link) addPoints(points, poll int) {
+	l.score = min(max(l.score+points, 0), maxScore)
 	if l.score >= slowScore || l.score == 0 {
 		l.isSlow = l.score > 0
 	}
@@ -80,7 +136,7 @@ func (ls *links) to(peer string) *link {
 		ls.byPeer = map[string]*link{}
 	}
 	if ls.byPeer[peer] == nil {
-		ls.byPeer[peer] = new(link)
+		ls.byPeer[peer] = &link{isSuspect: true} // the first probe measures its capacity
 	}
 	return ls.byPeer[peer]
 }
@@ -126,7 +182,7 @@ func (m *Monitor) RecordForward(leader string, took time.Duration, isCommitted b
 	if isCommitted { // on a saturated link, polls may time out behind the commands
 		m.recordResponse(leader)
 	}
-	if !isCommitted || took >= minSlowTransfer {
+	if !isCommitted || took >= longDelay {
 		m.links.to(leader).isSuspect = true
 	}
 }
@@ -137,18 +193,19 @@ func (m *Monitor) RecordProbe(times map[string]time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.links.isProbing = false
-	if len(times) == 0 {
-		return
+	results := map[string]probeResult{}
+	prompt := map[string]time.Duration{}
+	for peer, took := range times { //deterministic: fills maps
+		results[peer] = probeResult{took, m.reports[peer].Traffic}
+		if !m.links.to(peer).isDelayed(results[peer]) {
+			prompt[peer] = took
+		}
 	}
-	fastest := slices.Min(slices.Collect(maps.Values(times)))
-	for peer, took := range times { //deterministic: each has its own link
+	for peer, r := range results { //deterministic: each has its own link
+		others := maps.Clone(prompt)
+		delete(others, peer)
 		l := m.links.to(peer)
-		traffic := m.reports[peer].Traffic
-		isLong := took >= max(minSlowTransfer, maxRoundTrips*l.roundTrip())
-
-		// The fastest peer would have needed this long for the probe and for the other traffic of this peer.
-		work := 1 + float64(traffic)*took.Seconds()/(2*ProbeBytes)
-		expected := time.Duration(work * float64(fastest))
-		l.recordProbe(isLong && took >= slowFactor*expected && traffic < busyTraffic, m.polls)
+		l.addPoints(l.pointsFor(r, slices.Collect(maps.Values(others))), m.polls)
+		l.probeTimes = appendRecent(l.probeTimes, r.took, capacityProbes)
 	}
 }
