@@ -18,6 +18,8 @@ import (
 // failingSync is the duration of a sync on a disk that is slow, but does not count as stalled.
 const failingSync = 2 * time.Second
 
+const degradedMetric = "cluster_node_degraded"
+
 func defaultElectionTimeout(c *config.Config) {
 	c.Node.Cluster.ElectionTimeout = config.Default().Node.Cluster.ElectionTimeout
 }
@@ -49,6 +51,18 @@ func breakDisk(n *Node) (repair func()) {
 	return func() { n.disk.syncDelay.Store(0) }
 }
 
+func fillNodeDisk(n *Node) (repair func()) {
+	n.w.journal.allowError("low disk space")
+	n.SetDiskFree(uint64(n.w.Config.Node.LowSpace.HardBytes) - 1)
+	n.w.checker.monitor.disabled = true
+	return func() {
+		n.SetDiskFree(diskBytes / 2)
+		n.w.checker.monitor.disabled = false
+	}
+}
+
+func breakLink(n *Node) (repair func()) { return n.losePackets(0.2) }
+
 // While a majority is healthy, acceptance recovers within a minute, and mail for a reachable server leaves by its
 // second retry. Every node reports the fault until it is repaired.
 func TestADegradedLeaderDoesNotStopAHealthyMajority(t *testing.T) {
@@ -64,6 +78,8 @@ func TestADegradedLeaderDoesNotStopAHealthyMajority(t *testing.T) {
 		{"uplink", 3, breakUplink, health.Delivery, retrySoon},
 		{"resolver", 3, breakResolver, health.Delivery, retrySoon},
 		{"firewall", 3, breakClusterPort, health.Unreachable, defaultElectionTimeout},
+		{"full disk", 3, fillNodeDisk, health.Paused, retrySoon},
+		{"lossy link", 3, breakLink, health.SlowLink, nil},
 		{"disk", tier.Pick(3, 3, 5), breakDisk, health.SlowDisk, defaultElectionTimeout},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -88,6 +104,9 @@ func TestADegradedLeaderDoesNotStopAHealthyMajority(t *testing.T) {
 					w.Errorf("that is more than a minute")
 				}
 
+				if c.kind == health.Paused || c.kind == health.SlowLink { // the followers accept some mail meanwhile
+					w.pollUntil(time.Second, partialFaultRecovery, "another node leads", func() bool { return slices.Contains(healthy, w.cluster.leader()) })
+				}
 				term := healthy[0].status().Term
 				if !healthy[0].acceptsPromptly(accounts...) {
 					w.Fatalf("acceptance has failed again")
@@ -132,13 +151,17 @@ func (w *World) wantSlowNodeAvoided(slow *Node) {
 
 // acceptsPromptly sends the node a message, and reports whether it was accepted without waiting for a slow disk.
 func (n *Node) acceptsPromptly(to ...string) bool {
+	return n.acceptsWithin(failingSync, n.w.NewMessage(smallMessageSize, to...))
+}
+
+// acceptsWithin sends m to the node, and reports whether it was accepted within the given time after its end.
+func (n *Node) acceptsWithin(limit time.Duration, m *Message) bool {
 	c, err := n.w.dialNode(n.w.senders, n, dialTimeout)
 	if err != nil {
 		return false
 	}
 	defer c.conn.Close()
-	m := n.w.NewMessage(smallMessageSize, to...)
-	return c.send(m) == nil && m.IsAccepted() && m.Acceptances()[0].Latency < failingSync
+	return c.send(m) == nil && m.IsAccepted() && m.Acceptances()[0].Latency < limit
 }
 
 func (w *World) wantDeliveryBySecondRetry(accounts []string) {
@@ -155,7 +178,7 @@ func (w *World) wantDeliveryBySecondRetry(accounts []string) {
 // awaitFaultReport waits until the metric of a fault has the given value on every node, and there is no other fault.
 func (w *World) awaitFaultReport(degraded *Node, kind health.Kind, want float64) {
 	w.t.Helper()
-	const name = "cluster_node_degraded"
+	const name = degradedMetric
 	for _, n := range w.cluster.nodes {
 		w.pollUntil(5*time.Second, 10*time.Minute, fmt.Sprintf("%s is %v on %s", name, want, n.name), func() bool {
 			return n.metric(name, []string{degraded.name, string(kind)}) == want && n.metric(name, nil) == want

@@ -39,6 +39,9 @@ type Node struct {
 	endPause      func()       // ends the disruption begun by Pause; nil if not paused
 
 	dnsDenial atomic.Pointer[DNSDenial] // nil if its resolver has never denied names
+
+	connectFault atomic.Pointer[connectFault] // nil if there is none
+	isFarAway    bool                         // its links to the other nodes are slow
 }
 
 // nodeAddr returns the IP address of the node with the given number.
@@ -89,7 +92,7 @@ func (n *Node) config() *config.Config {
 
 func (n *Node) host(proc *process) host.Host {
 	dns := &DNS{dnsZone: n.w.DNS.dnsZone, unreachable: &n.resolverDown, denial: &n.dnsDenial}
-	return host.Host{Net: proc.machine, DNS: dns, FS: proc.disk, Name: func() string { return hostname(n.number) }, Rand: proc.rand}
+	return host.Host{Net: nodeNet{proc.machine, n}, DNS: dns, FS: proc.disk, Name: func() string { return hostname(n.number) }, Rand: proc.rand}
 }
 
 // rng returns a named random stream that is specific to this node.

@@ -16,10 +16,28 @@ var nodeLink = simnet.Link{Latency: 500 * time.Microsecond, Window: 4 << 20}
 
 // setPeerLinks sets the links between n and all other nodes.
 func (n *Node) setPeerLinks(l simnet.Link) {
+	n.isFarAway = l != nodeLink
 	for _, other := range n.w.cluster.nodes {
 		if other != n {
 			n.w.Net.SetLinkBetween(n.addr, other.addr, l)
 		}
+	}
+}
+
+// losePackets makes the links between n and the other nodes lose a share of their packets.
+func (n *Node) losePackets(share float64) (repair func()) {
+	set := func(share float64) {
+		for _, other := range n.w.cluster.nodes {
+			if other != n {
+				n.w.Net.SetLoss(n.addr, other.addr, simnet.Loss{Share: share, Seed: n.w.Seed})
+			}
+		}
+	}
+	set(share)
+	endDisruption := n.w.cluster.beginDisruption(nil) // a commit can time out on any node
+	return func() {
+		set(0)
+		endDisruption()
 	}
 }
 
@@ -132,7 +150,8 @@ const recoveryTime = time.Minute
 // handoverTime is how long a degraded leader may take to hand over. It would be 30 s with the default election timeout.
 const handoverTime = 30 * electionTimeout
 
-// beginDisruption records the start of a disruption of n, and returns a function that records its end.
+// beginDisruption records the start of a disruption of n, or of all nodes if n is nil. It returns a function that
+// records its end.
 func (ns *nodeSet) beginDisruption(n *Node) (end func()) {
 	d := &disruption{node: n, from: time.Now()}
 	ns.disruptions = append(ns.disruptions, d)

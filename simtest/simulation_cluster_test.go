@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"bsmtpd/api/client"
@@ -25,7 +24,7 @@ func (sim *simulation) clusterEvents() []weightedEvent {
 	return []weightedEvent{
 		{6, sim.partitionMinority}, {4, sim.isolateLeader}, {5, sim.partitionOneWay}, {4, sim.pauseNode}, {5, sim.resetNodeConns}, {4, sim.slowNodeLinks}, {1, sim.crashAllNodes},
 		{3, sim.transferLeadership}, {2, sim.replaceNode}, {2, sim.toggleLearner}, {4, sim.compactLog}, {2, sim.checkBackup},
-		{4, sim.leaveNodeBehind}, {6, sim.degradeLeader},
+		{4, sim.leaveNodeBehind}, {6, sim.degradeNode},
 	}
 }
 
@@ -76,46 +75,6 @@ func (sim *simulation) partitionOneWay() {
 		sim.startPartition("a cluster port is firewalled", func() { sim.w.cluster.Firewall(n) })
 	}
 }
-
-// degradeLeader gives the leader a fault that heartbeats do not show. If the cluster was healthy, and no hold-off
-// applies, the other nodes must soon accept mail without delay (guarantee C28).
-func (sim *simulation) degradeLeader() {
-	w := sim.w
-	leader := w.cluster.leader()
-	if leader == nil || w.cluster.onHeal != nil {
-		return
-	}
-	const mailbox = "jansen@" + providerDomain
-	isImpaired := func(n *Node) bool {
-		hasDiskFault := n.disk.syncDelay.Load() > 0 || n.disk.isNearlyFull() // the node may not have noticed it yet
-		return n.isDown() || n.removed || n.learner || hasDiskFault || !n.acceptsPromptly(mailbox)
-	}
-	mustRecover := w.journal.count(handingOver) == 0 && !slices.ContainsFunc(w.cluster.nodes, isImpaired)
-	faults := []struct {
-		part   string
-		inject func(*Node) (repair func())
-	}{{"uplink", breakUplink}, {"resolver", breakResolver}, {"cluster port", breakClusterPort}, {"disk", breakDisk}}
-	fault := faults[sim.rng.IntN(len(faults))]
-	w.countFault("the leader's %s fails", fault.part)
-	leader.logEvent("has a failing %s", fault.part)
-	if fault.part == "uplink" { // no route works from this node
-		w.checker.monitor.working = ""
-	}
-	sim.after(sim.randomDuration(time.Minute, 15*time.Minute), fault.inject(leader))
-	if !mustRecover {
-		return
-	}
-	w.countFault("recovery from a degraded leader is checked")
-	w.pollUntil(3*electionTimeout, handoverTime, "the healthy nodes accept mail", func() bool {
-		if slices.ContainsFunc(w.cluster.nodes, (*Node).isDown) { // an earlier event has scheduled a crash
-			return true
-		}
-		return !slices.ContainsFunc(w.cluster.nodes, func(n *Node) bool { return n != leader && isImpaired(n) })
-	})
-}
-
-// handingOver is the log message of a handover.
-const handingOver = "this node is degraded and is transferring leadership"
 
 func (sim *simulation) pauseNode() {
 	n := sim.randomNode()

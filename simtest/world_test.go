@@ -148,6 +148,9 @@ type simulation struct {
 
 	failingDisk *disk // the disk last chosen by failDisk
 	healing     bool  // set by heal; no new faults are injected
+
+	hasPartialFault bool
+	checkServers    []*Server // see prepareDeliveryCheck
 }
 
 const (

@@ -1,6 +1,7 @@
 package simnet
 
 import (
+	"math/rand/v2"
 	"net/netip"
 	"time"
 )
@@ -44,6 +45,34 @@ func (n *Net) linkBetween(a, b netip.Addr) Link {
 		l.Rate = y.Rate
 	}
 	return l
+}
+
+// Loss describes the packet loss on a link.
+type Loss struct {
+	Share float64 // of the packets in each direction, from 0 to 1
+	Seed  uint64
+}
+
+// SetLoss sets the loss between two addresses, also for existing connections. It only affects TCP, as a delay.
+func (n *Net) SetLoss(a, b netip.Addr, l Loss) {
+	n.update(func() {
+		n.losses[Direction{a, b}] = l
+		n.losses[Direction{b, a}] = l
+		for c := range n.conns {
+			n.applyLoss(c)
+		}
+	})
+}
+
+// applyLoss sets the loss of the data that c sends. The caller must hold n.mu.
+func (n *Net) applyLoss(c *conn) {
+	l := n.losses[Direction{c.local.Addr(), c.remote.Addr()}]
+	c.out.mu.Lock()
+	defer c.out.mu.Unlock()
+	if l.Share != c.out.lossShare {
+		c.out.lossShare = l.Share
+		c.out.lossRand = rand.New(rand.NewPCG(l.Seed, uint64(c.local.Port())<<16|uint64(c.remote.Port())))
+	}
 }
 
 // Direction identifies the traffic from one address to another.

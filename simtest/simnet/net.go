@@ -30,6 +30,7 @@ type Net struct {
 	conns       map[*conn]struct{} // open connection ends
 	links       map[netip.Addr]Link
 	pairLinks   map[Direction]Link // set by SetLinkBetween, for both directions
+	losses      map[Direction]Loss
 	blackholed  map[netip.Addr]bool
 	refusing    map[netip.Addr]bool
 	firewalled  map[netip.AddrPort]bool
@@ -48,6 +49,7 @@ func New() *Net {
 		conns:       map[*conn]struct{}{},
 		links:       map[netip.Addr]Link{},
 		pairLinks:   map[Direction]Link{},
+		losses:      map[Direction]Loss{},
 		blackholed:  map[netip.Addr]bool{},
 		refusing:    map[netip.Addr]bool{},
 		firewalled:  map[netip.AddrPort]bool{},
@@ -385,6 +387,8 @@ func (m *Machine) connect(key string, from, to netip.AddrPort, remote net.Addr) 
 	toServer, toClient := newStream(link), newStream(link)
 	clientConn := &conn{machine: m, in: toClient, out: toServer, local: from, remote: to, localAddr: localAddr, remoteAddr: remote}
 	serverConn := &conn{machine: l.machine, in: toServer, out: toClient, local: to, remote: from, localAddr: remote, remoteAddr: localAddr, perPacket: l.perPacket}
+	n.applyLoss(clientConn)
+	n.applyLoss(serverConn)
 	select {
 	case l.conns <- serverConn:
 	default:

@@ -2,6 +2,7 @@ package simnet
 
 import (
 	"io"
+	"math/rand/v2"
 	"net"
 	"os"
 	"sync"
@@ -12,6 +13,14 @@ import (
 const (
 	segmentBytes = 1460     // maximum payload of one packet
 	windowBytes  = 64 << 10 // default for Link.Window
+
+	// As in Linux, the retransmission timeout starts at minRTO and doubles with each further loss.
+	minRTO = 200 * time.Millisecond
+	maxRTO = 2 * time.Minute
+
+	// flightBytes is how much data one loss holds up. A packet that is lost before the end of a flight is retransmitted
+	// without a timeout.
+	flightBytes = 16 << 10
 )
 
 // stream is one direction of a connection. Its packets arrive in order, each at its scheduled time. Readers and
@@ -34,6 +43,9 @@ type stream struct {
 	blocked    bool // the link drops all traffic
 	blockedAt  time.Time
 	blackholed bool // blocked permanently; see Net.BlackholeConns
+
+	lossShare float64 // see Net.SetLoss
+	lossRand  *rand.Rand
 
 	readDeadline, writeDeadline time.Time
 	readClosed, writeClosed     bool // the reader or writer has closed its own end
@@ -188,6 +200,7 @@ func (s *stream) tryWrite(p []byte) (n int, wakeAt time.Time, changed <-chan str
 		s.discard(now, n)
 		return n, wakeAt, nil, nil
 	}
+	s.stallForLosses(now, n)
 	for rest := p[:n]; len(rest) > 0; {
 		k := min(len(rest), segmentBytes)
 		s.queue = append(s.queue, segment{append([]byte(nil), rest[:k]...), s.scheduleArrival(now, k)})
@@ -196,6 +209,18 @@ func (s *stream) tryWrite(p []byte) (n int, wakeAt time.Time, changed <-chan str
 	s.size += n
 	s.notify()
 	return n, wakeAt, nil, nil
+}
+
+// stallForLosses occupies the link for the retransmission timeouts of n bytes sent now. A retransmission also needs
+// its acknowledgment to arrive.
+func (s *stream) stallForLosses(now time.Time, n int) {
+	for ; n > 0 && s.lossShare > 0; n -= flightBytes {
+		for rto, share := minRTO, s.lossShare; s.lossRand.Float64() < share; rto = min(2*rto, maxRTO) {
+			s.scheduleArrival(now, 0)
+			s.busyUntil = s.busyUntil.Add(rto)
+			share = 1 - (1-s.lossShare)*(1-s.lossShare)
+		}
+	}
 }
 
 // scheduleArrival reserves the link for n bytes sent now, and returns their arrival time.
