@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -27,8 +28,8 @@ const (
 	minHealthInterval      = 2 * time.Second
 	healthElectionTimeouts = 2
 
-	maxTransfers  = 3   // in one handover; Raft allows each only one election timeout, which a slow leader can miss
-	maxFaultRunes = 500 // of a text from Options.DeliveryFaults
+	handoverTimeout = 10 * time.Second
+	maxFaultRunes   = 500 // of a text from Options.DeliveryFaults
 
 	linkProbeIntervals = 2 // the timeout of a link probe, in intervals between reports
 )
@@ -165,17 +166,21 @@ func (n *Node) healthReport() health.Report {
 	return n.health.Complete(time.Now(), r)
 }
 
+// handOver tries to transfer leadership for up to handoverTimeout. Raft allows each attempt only one election timeout,
+// which a slow leader can miss.
 func (n *leaderState) handOver(to string) {
 	n.log.Warn("this node is degraded and is transferring leadership", "to", to)
-	for range maxTransfers {
-		ctx, cancel := context.WithTimeout(n.ctx, resignTimeout)
+	ctx, cancel := context.WithTimeout(n.ctx, handoverTimeout)
+	defer cancel()
+	for {
 		err := n.TransferLeadership(ctx, to)
-		cancel()
 		if err == nil || n.raft.State() != raft.Leader {
 			return
 		}
-		n.log.Info("the leadership transfer was not confirmed; retrying if this node remains the leader", "error", err)
-		if host.Sleep(n.ctx, resignRetry) != nil {
+		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+			n.log.Info("the leadership transfer was not confirmed; retrying if this node remains the leader", "error", err)
+		}
+		if host.Sleep(ctx, resignRetry) != nil {
 			return
 		}
 	}

@@ -4,15 +4,18 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
@@ -25,6 +28,7 @@ type uplink struct {
 	isBlocked atomic.Pointer[func(address string) bool]
 	dnsError  atomic.Pointer[net.DNSError]
 	dials     atomic.Int64
+	delay     atomic.Int64 // of each connection
 }
 
 func (u *uplink) block(isBlocked func(address string) bool) { u.isBlocked.Store(&isBlocked) }
@@ -36,6 +40,7 @@ func (u *uplink) Dial(ctx context.Context, network string, local netip.Addr, add
 	if isBlocked := u.isBlocked.Load(); isBlocked != nil && (*isBlocked)(address) {
 		return nil, &net.OpError{Op: "dial", Err: syscall.ENETUNREACH}
 	}
+	time.Sleep(time.Duration(u.delay.Load()))
 	return u.Net.Dial(ctx, network, local, address)
 }
 
@@ -148,6 +153,7 @@ func TestSickNodeDeliversIfNoOtherNodeCan(t *testing.T) {
 			}
 			f.advance(retryInterval)
 			f.wantDelivered(servers, "1")
+			f.advance(probeInterval + scanInterval)
 			f.wantSick()
 		})
 	}
@@ -177,6 +183,109 @@ func TestSharedFaultsMakeNoNodeSick(t *testing.T) {
 			})
 		})
 	}
+}
+
+// mailToNewDomains sends one message to each of n new remote domains, one at a time, and returns their queues.
+func (f *clusterFixture) mailToNewDomains(n int, network byte, interval time.Duration) []spool.QueueName {
+	queues := f.addRemoteDomains(n, fmt.Sprint("remote", network, "-"), distinctAddrs(network))
+	for i := range queues {
+		f.serve(distinctAddrs(network)(i)[0]+":25", &fakeMX{extensions: allExtensions})
+	}
+	for _, q := range queues {
+		f.enqueueEach(q)
+		f.advance(interval)
+	}
+	return queues
+}
+
+func TestNodeLosesOnlyThePortThatItCannotReach(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
+		const otherPort = "192.0.2.1:2525"
+		for name, n := range f.nodes { // only n1 reaches the customer, and its port 25 is blocked
+			n.uplink.block(func(address string) bool { return (name == "n1") != (address == otherPort) })
+		}
+		f.dir.putAccount("c1", directory.Account{Route: nexthop.Route{Host: "192.0.2.1", Port: 2525}})
+		customer := f.serve(otherPort, &fakeMX{extensions: allExtensions})
+		var queues []spool.QueueName
+		for i := range byte(minMissedServers) {
+			f.mailInTurn(1, "1")
+			queues = append(queues, f.mailToNewDomains(1, 100+i, time.Second)...)
+		}
+		f.advance(10 * time.Second)
+		f.wantSick("n1")
+		for _, q := range append(queues, f.mailToNewDomains(2, 110, time.Second)...) {
+			f.wantQueued(q, 0)
+		}
+		f.mailInTurn(1, "2")
+		f.advance(2 * retryInterval)
+		f.wantDelivered([]*fakeMX{customer}, "1 1 1 2")
+		f.wantSick("n1")
+	})
+}
+
+func TestNodeThatCannotReachTheOnlySmarthostIsSick(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
+		f.serve("192.0.2.25:587", &fakeMX{extensions: allExtensions})
+		f.nodes["n1"].uplink.setDown(true)
+		q := f.mailToNewDomains(1, 100, 10*time.Second)[0]
+		f.wantQueued(q, 0)
+		if fault := f.nodes["n1"].SickNodes()["n1"]; !strings.Contains(fault, "the smarthost 192.0.2.25:587") {
+			t.Errorf("fault %q", fault)
+		}
+		f.nodes["n1"].uplink.setDown(false)
+		f.advance(probeInterval + scanInterval)
+		f.wantSick()
+	}, func(c *Config) { c.Smarthost = "192.0.2.25:587" })
+}
+
+// failShare makes a share of the connections fail at random.
+func (u *uplink) failShare(share float64, seed uint64) {
+	var mu sync.Mutex
+	rng := rand.New(rand.NewPCG(seed, 0))
+	u.block(func(string) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return rng.Float64() < share
+	})
+}
+
+func TestNodesAreComparedByFailuresAndDelay(t *testing.T) {
+	failOften := func(u *uplink, seed uint64) { u.failShare(0.6, seed) }
+	beSlow := func(u *uplink, _ uint64) { u.delay.Store(int64(5 * time.Second)) }
+	for name, impair := range map[string]func(*uplink, uint64){"failures": failOften, "delay": beSlow} {
+		for _, nodes := range [][]string{{"n1"}, {"n1", "n2", "n3"}} {
+			t.Run(fmt.Sprint(name, nodes), func(t *testing.T) {
+				withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
+					for i, node := range nodes {
+						impair(f.nodes[node].uplink, uint64(i))
+					}
+					wasSick := false
+					for i := range byte(60) {
+						f.mailToNewDomains(1, 100+i, 15*time.Second)
+						wasSick = wasSick || len(f.nodes["n1"].SickNodes()) > 0
+					}
+					if wasSick != (len(nodes) == 1) {
+						t.Errorf("a node was sick: %t", wasSick)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestCustomersFirewallsMakeNoNodeSick(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
+		f.nodes["n1"].uplink.block(func(address string) bool { return strings.HasPrefix(address, "192.0.2.") })
+		f.mailToNewDomains(1, 100, time.Second)
+		servers := f.addCustomers(minMissedServers+1, slowServers(0))
+		f.mailInTurn(len(servers), "1")
+		f.wantSick()
+		f.advance(retryInterval)
+		f.wantSick()
+		for i := range servers {
+			f.wantQueued(spool.AccountQueue(customerLogin(i)), 0)
+		}
+	})
 }
 
 func TestDeadResolverMakesANodeSick(t *testing.T) {
@@ -273,18 +382,19 @@ func TestQueuesOfASickNodeAreRetriedAtOnce(t *testing.T) {
 		f.dir.putDomain("first.example", "c5", nexthop.Route{Host: "192.0.2.5"})
 		f.enqueueFor("c5", "1\r\n", "info@first.example", "info@second.example") // splits the queue
 		f.advance(time.Second)
-		f.mailInTurn(4, "1")
-		if got := leader.FailedNode(spool.AccountQueue("c4")); got != "n1" {
+		f.mailInTurn(1, "1")
+		if got := leader.FailedNode(spool.AccountQueue("c1")); got != "n1" {
 			t.Errorf("failed node %q, want n1", got)
 		}
-		for i := range minMissedServers {
-			f.trigger(spool.AccountQueue(customerLogin(i)), spool.CauseOperator)
+		for _, login := range []string{"c2", "c3", "c4"} {
+			f.enqueueFor(login, "1\r\n")
+			f.advance(time.Second)
 		}
 		f.advance(5 * time.Second)
 		f.wantDelivered(servers, "1")
 		before := maps.Clone(f.claims)
 		f.advance(3 * time.Minute)
-		if f.claims["n1"] != before["n1"] || leader.FailedNode(spool.AccountQueue("c4")) != "" {
+		if f.claims["n1"] != before["n1"] || leader.FailedNode(spool.AccountQueue("c1")) != "" {
 			t.Errorf("n1 still has failed queues; sessions per node: %v, then %v", before, f.claims)
 		}
 	})

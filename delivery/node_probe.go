@@ -14,8 +14,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// probeTimeout limits one connection of a probe, including its DNS lookup.
-const probeTimeout = 10 * time.Second
+const (
+	probeTimeout = 10 * time.Second       // for one connection, including its DNS lookup
+	probePause   = 500 * time.Millisecond // after a connection, so that the server can close it before the next
+)
 
 // nodeProbe tests whether a node is sick for a service, with connections that carry no mail.
 type nodeProbe struct {
@@ -146,6 +148,9 @@ func (sch *Scheduler) probeAll(ctx context.Context, servers []connection, from f
 		wg.Go(func() { results[i] = sch.probeFrom(ctx, from(c), c) })
 	}
 	wg.Wait()
+	if slices.ContainsFunc(results, isReached) {
+		host.Sleep(ctx, probePause) // after a cancellation, the next connections fail at once
+	}
 	return results
 }
 

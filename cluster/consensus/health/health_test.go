@@ -19,6 +19,10 @@ func TestFaultsAndSuccessor(t *testing.T) {
 	blocked := cutOff
 	blocked.CutOffFrom = "a"
 	behind := Report{Eligible: true, Applied: 9}
+	paused := ok
+	paused.Paused = "of a full disk"
+	lossy := ok
+	lossy.SlowLinks = []string{"a"}
 	for _, c := range []struct {
 		name      string
 		voters    int
@@ -52,6 +56,15 @@ func TestFaultsAndSuccessor(t *testing.T) {
 		{"stopped with a dead uplink", 3, []Report{{Delivery: map[string]string{"c": "timeout"}}, ok}, "", ""},
 		{"the leader blocks one follower", 3, []Report{ok, blocked, ok}, "b cut_off", ""},
 		{"the leader blocks both", 3, []Report{ok, blocked, blocked}, "a unreachable", "b"},
+		{"paused leader", 3, []Report{paused, ok, ok}, "a paused", "b"},
+		{"two are paused", 3, []Report{paused, paused, ok}, "a paused, b paused", "c"},
+		{"all are paused", 3, []Report{paused, paused, paused}, "", ""},
+		{"paused, and a follower is down", 3, []Report{paused, ok}, "a paused", "b"},
+		{"paused, and the fit voter is behind", 3, []Report{paused, paused, behind}, "a paused, b paused", ""},
+		{"paused, and only a learner is fit", 2, []Report{paused, paused, ok}, "", ""},
+		{"slow leader and paused follower", 3, []Report{slow, paused, ok}, "a slow_disk, b paused", "c"},
+		{"lossy leader", 3, []Report{ok, lossy, lossy}, "a slow_link", "b"},
+		{"one lossy link", 3, []Report{ok, lossy, ok}, "", ""},
 		{"dead uplink", 3, []Report{{Delivery: map[string]string{"a": "timeout"}}, ok, ok}, "a delivery", ""},
 	} {
 		names := []string{"a", "b", "c", "d", "e"}
@@ -89,7 +102,7 @@ func newFixture(leader string) *fixture {
 func (f *fixture) poll(r Report, peers ...string) Verdict {
 	f.now = f.now.Add(time.Second)
 	for _, peer := range peers {
-		f.RecordResponse(peer)
+		f.RecordPoll(peer, time.Millisecond)
 		f.RecordReport(f.now, peer, r)
 	}
 	voters := []string{"a", "b", "c"}
@@ -115,20 +128,20 @@ func TestHandoversAreRateLimited(t *testing.T) {
 	wantHandover("after a failed attempt", report(2), faultPolls*time.Second+drain)
 	wantHandover("after two failed attempts", report(2), 2*faultPolls*time.Second+drain)
 	f.term += 2
-	wantHandover("elected again", report(2), slowDiskHoldOff+drain)
+	wantHandover("elected again", report(2), slowHoldOff+drain)
 	f.term += 2
-	wantHandover("third of a series", report(2), 2*slowDiskHoldOff+drain)
+	wantHandover("third of a series", report(2), 2*slowHoldOff+drain)
 
 	previous := f.Complete(f.now, Report{})
 	f = newFixture("a")
 	f.RecordReport(f.now, "b", previous)
-	wantHandover("after a peer's handover", report(2, "a"), 4*unreachableHoldOff)
+	wantHandover("after a peer's handover", report(2, "a"), 4*stoppedHoldOff)
 
 	f.term += 2
 	f.now = f.now.Add(seriesTimeout)
 	wantHandover("after a quiet period", report(2, "a"), (reportPolls+1)*time.Second)
 	f.term += 2
-	wantHandover("second of a new series", report(2, "a"), unreachableHoldOff)
+	wantHandover("second of a new series", report(2, "a"), stoppedHoldOff)
 
 	f.RecordSync(2 * time.Second)
 	f.leader = "b"
@@ -137,7 +150,7 @@ func TestHandoversAreRateLimited(t *testing.T) {
 	}
 	f.leader = "a"
 	f.term += 2
-	wantHandover("slow before it was elected", report(2), unreachableHoldOff-faultPolls*time.Second+drain)
+	wantHandover("slow before it was elected", report(2), stoppedHoldOff-faultPolls*time.Second+drain)
 }
 
 func TestASlowLeaderDefersMailOnlyForItsHandover(t *testing.T) {

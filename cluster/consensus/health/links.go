@@ -16,15 +16,11 @@ const (
 	minDelay  = 150 * time.Millisecond // of a request that counts as delayed; less than TCP takes to retransmit
 	longDelay = time.Second            // of a probe, or of a forwarded command with its commit
 
-	// A link to a distant site is no fault. See link.roundTrip.
-	roundTripPolls  = 32
-	steadyPolls     = 3
-	maxRoundTrip    = 350 * time.Millisecond
-	probeRoundTrips = 10 // that a probe may need, including TCP slow start
+	// A link to a distant site, or one of little capacity, is no fault. These are the limits of its baselines.
+	maxRoundTrip = 350 * time.Millisecond
+	maxIdleProbe = 400 * time.Millisecond
 
-	// Nor is a link of little capacity. Its capacity shows in the fastest of the latest probes.
-	capacityProbes = 64
-	maxIdleProbe   = 400 * time.Millisecond
+	probeRoundTrips = 10 // that a probe may need, including TCP slow start
 
 	// busyTraffic is the Report.Traffic from which a node's link works, however long a probe waits for it.
 	busyTraffic = 1 << 20
@@ -35,49 +31,50 @@ const (
 const (
 	delayedPoints = 2 // twice that after longDelay
 	promptPoints  = -1
-	sharedPoints  = -5 // the probe was delayed on all other links
+	clearPoints   = -5 // the link is steady, or all other links have delayed this probe or the previous one
 	slowScore     = 8
 	maxScore      = 12
 
 	restPolls = 15 // between the probes of a link at maxScore
 )
 
+// baseline is how long a request takes on an idle link. It rises only if steadyRun requests in a row take about equally
+// long, which delays from packet loss or load rarely do.
+type baseline struct {
+	value time.Duration
+	run   int           // the latest requests that took about as long as the first of them
+	first time.Duration // of that run
+}
+
+const steadyRun = 5
+
+func (b *baseline) record(took time.Duration) {
+	jitter := b.first/5 + 5*time.Millisecond
+	if b.run == 0 || (took-b.first).Abs() > jitter {
+		b.run = 0
+		b.first = took
+	}
+	b.run++
+	b.value = min(b.value, took)
+	if b.run == steadyRun {
+		b.value = min(b.first, took)
+	}
+}
+
 // link is the evidence about the link to one peer.
 type link struct {
-	pollTimes    []time.Duration // of the latest polls that were answered
-	probeTimes   []time.Duration
-	hasResponded bool // since the last probe began; a peer that is down thus fails only one probe
-	isSuspect    bool
-	score        int
-	isSlow       bool
-	restUntil    int // value of Monitor.polls
-}
-
-// appendRecent appends a duration, and keeps at most limit of them.
-func appendRecent(times []time.Duration, d time.Duration, limit int) []time.Duration {
-	times = append(times, d)
-	return times[max(0, len(times)-limit):]
-}
-
-// fastest returns the least of limit and times.
-func fastest(times []time.Duration, limit time.Duration) time.Duration {
-	return slices.Min(append([]time.Duration{limit}, times...))
-}
-
-// roundTrip returns the duration of the fastest of the latest polls. If the last few took about equally long, only
-// they count, because the route may have changed. Delays from packet loss are not steady.
-func (l *link) roundTrip() time.Duration {
-	last := l.pollTimes[max(0, len(l.pollTimes)-steadyPolls):]
-	least := fastest(last, maxRoundTrip)
-	if slices.ContainsFunc(last, func(d time.Duration) bool { return d > least+least/4 }) {
-		return fastest(l.pollTimes, maxRoundTrip)
-	}
-	return least
+	polls, probes baseline
+	hasResponded  bool // since the last probe began; a peer that is down thus fails only one probe
+	wasDelayed    bool // in the last probe
+	isSuspect     bool
+	score         int
+	isSlow        bool
+	restUntil     int // value of Monitor.polls
 }
 
 func (l *link) recordPoll(took time.Duration) {
-	l.pollTimes = appendRecent(l.pollTimes, took, roundTripPolls)
-	if took >= l.roundTrip()+minDelay {
+	l.polls.record(took)
+	if took >= min(l.polls.value, maxRoundTrip)+minDelay {
 		l.isSuspect = true
 	}
 }
@@ -97,17 +94,21 @@ func (r probeResult) isMuchSlowerThan(other time.Duration) bool {
 
 // isDelayed reports whether a probe has failed, or took longer than the link's distance, capacity and load explain.
 func (l *link) isDelayed(r probeResult) bool {
-	isLong := r.took >= max(minDelay, probeRoundTrips*l.roundTrip())
-	return isLong && r.traffic < busyTraffic && r.isMuchSlowerThan(fastest(l.probeTimes, maxIdleProbe))
+	isLong := r.took >= max(minDelay, probeRoundTrips*min(l.polls.value, maxRoundTrip))
+	return isLong && r.traffic < busyTraffic && r.isMuchSlowerThan(min(l.probes.value, maxIdleProbe))
 }
 
-// pointsFor returns the points for a probe, given its durations on the other links that did not delay it.
+// pointsFor returns the points for a probe, given its durations on the other links that are prompt.
 func (l *link) pointsFor(r probeResult, others []time.Duration) int {
+	isSteady := l.probes.run >= steadyRun
+	mayBecomeBaseline := l.probes.run > 1 && !isSteady && r.took < probeRoundTrips*maxRoundTrip
 	switch {
-	case len(others) == 0:
-		return sharedPoints
+	case len(others) == 0, isSteady && !l.isDelayed(r):
+		return clearPoints
 	case !l.isDelayed(r), !r.isMuchSlowerThan(slices.Min(others)):
 		return promptPoints
+	case mayBecomeBaseline:
+		return 0
 	case r.took >= longDelay:
 		return 2 * delayedPoints
 	}
@@ -136,7 +137,7 @@ func (ls *links) to(peer string) *link {
 		ls.byPeer = map[string]*link{}
 	}
 	if ls.byPeer[peer] == nil {
-		ls.byPeer[peer] = &link{isSuspect: true} // the first probe measures its capacity
+		ls.byPeer[peer] = &link{isSuspect: true} // the first probes measure its baseline
 	}
 	return ls.byPeer[peer]
 }
@@ -197,15 +198,18 @@ func (m *Monitor) RecordProbe(times map[string]time.Duration) {
 	prompt := map[string]time.Duration{}
 	for peer, took := range times { //deterministic: fills maps
 		results[peer] = probeResult{took, m.reports[peer].Traffic}
-		if !m.links.to(peer).isDelayed(results[peer]) {
+		l := m.links.to(peer)
+		l.probes.record(took)
+		isDelayed := l.isDelayed(results[peer])
+		if !isDelayed && !l.wasDelayed {
 			prompt[peer] = took
 		}
+		l.wasDelayed = isDelayed
 	}
 	for peer, r := range results { //deterministic: each has its own link
 		others := maps.Clone(prompt)
 		delete(others, peer)
 		l := m.links.to(peer)
 		l.addPoints(l.pointsFor(r, slices.Collect(maps.Values(others))), m.polls)
-		l.probeTimes = appendRecent(l.probeTimes, r.took, capacityProbes)
 	}
 }

@@ -99,26 +99,20 @@ func checkClusterHealth(s wire.Cluster) error {
 		problems = append(problems, "the queried node "+s.Node+" is not a member: it was removed or has not been admitted yet")
 	}
 	for _, m := range s.Members {
+		skew, isClockWrong := m.ClockSkew()
 		switch {
 		case !m.Reachable:
 			problems = append(problems, m.Node+" is unreachable")
 		case !m.Ready:
 			problems = append(problems, m.Node+" is not ready: "+strings.Join(m.Reasons, "; "))
-		case clockSkew(m).Abs() > maxClockSkew:
-			problems = append(problems, fmt.Sprintf("the clock of %s is off by %s", m.Node, clockSkew(m)))
+		case isClockWrong:
+			problems = append(problems, fmt.Sprintf("the clock of %s is off by %s", m.Node, skew))
 		}
 	}
 	if len(problems) == 0 {
 		return nil
 	}
 	return errors.New("the cluster is unhealthy: " + strings.Join(problems, "; "))
-}
-
-// maxClockSkew is how far a node's clock may differ from the other nodes' before the cluster counts as unhealthy.
-const maxClockSkew = 10 * time.Second
-
-func clockSkew(m wire.ClusterMember) time.Duration {
-	return (time.Duration(m.ClockOffMS) * time.Millisecond).Round(time.Second)
 }
 
 // showClusterStatus prints the cluster's members as a table.
@@ -135,7 +129,8 @@ func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 	for i, m := range s.Members {
 		contact, applied, lag, clock, disk, ready := "", "", "", "", "", "no answer"
 		if m.Reachable {
-			contact, applied, lag, clock = "unknown", fmt.Sprint(m.Applied), fmt.Sprint(m.Lag), clockSkew(m).String()
+			skew, _ := m.ClockSkew()
+			contact, applied, lag, clock = "unknown", fmt.Sprint(m.Applied), fmt.Sprint(m.Lag), skew.String()
 			if m.LastContactMS >= 0 {
 				contact = fmt.Sprint(time.Duration(m.LastContactMS) * time.Millisecond)
 			}
