@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// This file compares the links to the peers. Forwarded commands and polls only arouse suspicion, because the leader has
-// more of them to serve than the other nodes. A probe then gives all peers the same work.
+// This file compares the links to the peers. Forwarded commands and polls only trigger a probe, because the leader has
+// more of them to serve than the other nodes. The probe gives all peers the same work.
 
 // ProbeBytes is the size of a probe's request, and of its response.
 const ProbeBytes = 64 << 10
@@ -128,8 +128,8 @@ func (l *link) addPoints(points, poll int) {
 
 // links holds the evidence about all peers.
 type links struct {
-	byPeer    map[string]*link
-	isProbing bool
+	byPeer  map[string]*link
+	probing []string // the peers of the probe in progress
 }
 
 func (ls *links) to(peer string) *link {
@@ -148,19 +148,28 @@ func (ls *links) slowPeers() []string {
 	return slices.DeleteFunc(peers, func(peer string) bool { return !ls.byPeer[peer].isSlow })
 }
 
-// beginProbe returns the peers to probe now, or nil. It forgets the nodes that are no longer peers.
-func (ls *links) beginProbe(peers []string, poll int) []string {
+// expire forgets the nodes that are no longer peers, and clears the links that cannot be compared with another.
+func (ls *links) expire(peers []string, isRunning func(peer string) bool) {
 	maps.DeleteFunc(ls.byPeer, func(peer string, _ *link) bool { return !slices.Contains(peers, peer) })
+	for _, peer := range peers {
+		if !slices.ContainsFunc(peers, func(other string) bool { return other != peer && isRunning(other) }) {
+			ls.to(peer).addPoints(-maxScore, 0)
+		}
+	}
+}
+
+// beginProbe returns the peers to probe now, or nil.
+func (ls *links) beginProbe(peers []string, poll int) []string {
 	running := slices.DeleteFunc(slices.Clone(peers), func(peer string) bool { return !ls.to(peer).hasResponded })
 	isDue := func(peer string) bool {
 		l := ls.to(peer)
 		isInDoubt := l.isSuspect || l.score > 0
 		return isInDoubt && poll >= l.restUntil
 	}
-	if ls.isProbing || len(running) < 2 || !slices.ContainsFunc(running, isDue) {
+	if ls.probing != nil || len(running) < 2 || !slices.ContainsFunc(running, isDue) {
 		return nil
 	}
-	ls.isProbing = true
+	ls.probing = running
 	for _, peer := range running {
 		ls.to(peer).hasResponded = false
 		ls.to(peer).isSuspect = false
@@ -193,7 +202,12 @@ func (m *Monitor) RecordForward(leader string, took time.Duration, isCommitted b
 func (m *Monitor) RecordProbe(times map[string]time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.links.isProbing = false
+	for _, peer := range m.links.probing {
+		if _, hasTime := times[peer]; !hasTime {
+			m.links.to(peer).addPoints(-maxScore, m.polls)
+		}
+	}
+	m.links.probing = nil
 	results := map[string]probeResult{}
 	prompt := map[string]time.Duration{}
 	for peer, took := range times { //deterministic: fills maps

@@ -59,6 +59,7 @@ func slowPolls(seed uint64, polls int, b, c path, traffic int64) (slow []int, pr
 	for i := range polls {
 		f.RecordPoll("b", b(rng, i, false))
 		f.RecordPoll("c", c(rng, i, false))
+		f.RecordReport(f.now, "c", Report{})
 		if i >= 10 {
 			f.RecordReport(f.now, "b", Report{Traffic: traffic})
 		}
@@ -143,6 +144,30 @@ func TestAPeerThatIsDownFailsOnlyOneProbe(t *testing.T) {
 	for range 2 * faultPolls {
 		if v := f.poll(Report{}, "c"); v.ProbeLinks != nil {
 			t.Fatalf("a further probe of %v", v.ProbeLinks)
+		}
+	}
+}
+
+// A mark that no probe can clear would keep a paused leader from handing over to the only other node.
+func TestALinkThatCannotBeComparedIsNotSlow(t *testing.T) {
+	for name, next := range map[string]func(*fixture){
+		"the other peer is down": func(f *fixture) { f.poll(Report{}, "b") },
+		"it runs an older build": func(f *fixture) {
+			if f.poll(Report{}, "b", "c").ProbeLinks != nil {
+				f.RecordProbe(map[string]time.Duration{"c": time.Millisecond})
+			}
+		},
+	} {
+		f := newFixture("a")
+		for f.poll(Report{}, "b", "c").ProbeLinks != nil {
+			f.RecordProbe(map[string]time.Duration{"b": probeTimeout, "c": time.Millisecond})
+		}
+		before := f.Complete(f.now, Report{}).SlowLinks
+		for range restPolls {
+			next(f)
+		}
+		if after := f.Complete(f.now, Report{}).SlowLinks; len(before) != 1 || len(after) != 0 {
+			t.Errorf("%s: the slow links were %v, and are %v", name, before, after)
 		}
 	}
 }

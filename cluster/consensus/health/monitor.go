@@ -208,6 +208,7 @@ func (m *Monitor) Judge(now time.Time, p Poll) Verdict {
 
 	v := m.view(now, p)
 	out := Verdict{Faults: m.persistent(v.faults()), Preferred: v.preferred(p.Node)}
+	m.links.expire(p.Peers, v.isRunning)
 	out.ProbeLinks = m.links.beginProbe(p.Peers, m.polls)
 	if reason := v.reports[p.Leader].Paused; reason != "" {
 		out.PausedLeader = PausedLeader{Node: p.Leader, Reason: reason, Successor: v.successor(p.Leader, 0)}

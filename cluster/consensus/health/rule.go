@@ -103,17 +103,18 @@ func (v view) leaderFaults(node string) (faults []Kind) {
 	return faults
 }
 
-// isWorking reports whether a node is running and not paused.
-func (v view) isWorking(node string) bool {
-	r, isRunning := v.reports[node]
-	return isRunning && r.Paused == ""
+func (v view) isRunning(node string) bool {
+	_, hasReport := v.reports[node]
+	return hasReport
 }
+
+// isWorking reports whether a node is running and not paused.
+func (v view) isWorking(node string) bool { return v.isRunning(node) && v.reports[node].Paused == "" }
 
 // hasBadLink reports whether a running node is reported as Unreachable or with a SlowLink.
 func (v view) hasBadLink(node string) bool {
-	_, isRunning := v.reports[node]
 	isLinkFault := func(k Kind) bool { return k == Unreachable || k == SlowLink }
-	return isRunning && slices.ContainsFunc(v.leaderFaults(node), isLinkFault)
+	return v.isRunning(node) && slices.ContainsFunc(v.leaderFaults(node), isLinkFault)
 }
 
 // describe returns the cause and the remedy of one of a node's leaderFaults.
@@ -140,7 +141,7 @@ func (v view) faults() map[Fault]string {
 			out[Fault{node, kind}] = v.describe(Fault{node, kind})
 		}
 		for name, text := range v.reports[node].Delivery { //deterministic: fills a map
-			if _, isRunning := v.reports[name]; isRunning {
+			if v.isRunning(name) {
 				out[Fault{name, Delivery}] = text
 			}
 		}
