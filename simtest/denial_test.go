@@ -1,12 +1,14 @@
 package simtest
 
 import (
+	"crypto/tls"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"bsmtpd/host"
 	"bsmtpd/node/config"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
@@ -95,6 +97,51 @@ func TestOneNodesResolverBouncesNoMail(t *testing.T) {
 			}
 			w.wantBounces(0)
 		}
+	})
+}
+
+func TestOneNodesResolverSendsNoMailToAWebsite(t *testing.T) {
+	tier.NoRace(t)
+	t.Parallel()
+	runDenialScenario(t, func(w *World, leader *Node, _ []*Node) {
+		server, website := w.AddRemoteMX("far.example"), w.AddRemoteMX("www.example")
+		w.DNS.SetAddrs("far.example", website.addr)
+		w.DNS.SetAddrs("plain.example", website.addr)
+		leader.SetDNSDenial(DNSDenial{Share: 1, OnlyMX: true})
+		leader.submit("far.example")
+		leader.submit("plain.example") // has no MX records
+		w.Sleep(time.Second)
+		if n := len(website.Deliveries()); n != 1 {
+			w.Errorf("the domains' own address got %d messages, want 1", n)
+		}
+		w.pollUntil(time.Minute, 6*time.Minute, "the MX host gets its mail", func() bool { return len(server.Deliveries()) == 1 })
+	})
+}
+
+func TestRequireTLSMailBouncesOnlyAfterASecondNode(t *testing.T) {
+	tier.NoRace(t)
+	t.Parallel()
+	runDenialScenario(t, func(w *World, leader *Node, followers []*Node) {
+		good, bad := w.AddRemoteMX("good.example"), w.AddRemoteMX("bad.example")
+		cert := selfSigned("mx.good.example")
+		w.DNS.SetTLSA("mx.good.example", host.TLSA{Usage: 3, Data: cert.Certificate[0]})
+		good.SetBehavior(Behavior{TLS: &tls.Config{Certificates: []tls.Certificate{cert}}, RequireTLS: true})
+		denial := DNSDenial{Share: 0.5}
+		for !denial.denies("_25._tcp.mx.good.example") || slices.ContainsFunc([]string{"good.example", "mx.good.example"}, denial.denies) {
+			denial.Seed++
+		}
+		w.must("transfer", leader.proc.node.Cluster().TransferLeadership(w.t.Context(), followers[0].name)) // node 1 restarts
+		followers[0].SetDNSDenial(denial)
+		for _, s := range []*Server{good, bad} {
+			m := w.NewMessage(smallMessageSize, "anna@"+s.domain)
+			m.Params = " REQUIRETLS"
+			w.submitOverTLS("jansen", m)
+			w.Sleep(10 * time.Second)
+		}
+		if len(good.Deliveries()) != 1 {
+			w.Errorf("the server that qualifies got no mail")
+		}
+		w.wantBounces(1)
 	})
 }
 

@@ -28,6 +28,7 @@ type DNSDenial struct {
 	Share  float64 // of all names, from 0 to 1
 	Seed   uint64  // selects the names
 	NullMX bool    // MX queries for them return a null MX instead of NXDOMAIN
+	OnlyMX bool    // all other queries for them succeed
 }
 
 func (d DNSDenial) denies(name string) bool {
@@ -131,7 +132,7 @@ func (d *DNS) simulateQuery(ctx context.Context, name string) error {
 	if err := host.Sleep(ctx, dnsLatency); err != nil {
 		return err
 	}
-	if d.denialOf(name) != nil {
+	if denial := d.denialOf(name); denial != nil && !denial.OnlyMX {
 		return host.NotFoundError(name, host.ErrNoName)
 	}
 	return nil
@@ -152,7 +153,7 @@ func (d *DNS) MX(ctx context.Context, domain string) ([]*net.MX, bool, error) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if r := d.mx[domain]; len(r) > 0 {
+	if r := d.mx[domain]; len(r) > 0 && d.denialOf(domain) == nil {
 		return slices.Clone(r), d.tlsa != nil, nil
 	}
 	return nil, false, notFound(domain)

@@ -75,7 +75,7 @@ func selfSigned(name string) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// submitOverTLS restarts a single node with a certificate on port 465, and submits messages there
+// submitOverTLS restarts the first node with a certificate on port 465, and submits messages there
 // from an account's server. All must be accepted.
 func (w *World) submitOverTLS(account string, messages ...*Message) {
 	w.t.Helper()
@@ -83,10 +83,10 @@ func (w *World) submitOverTLS(account string, messages ...*Message) {
 	key, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
 	w.must("encode the key", err)
 	relay.ListenTLS, relay.TLSCert, relay.TLSKey = []string{n.addr.String() + ":465"}, "/cert.pem", "/key.pem"
-	w.Stop()
+	n.Stop()
 	w.must("write the certificate", host.WriteFile(n.disk, relay.TLSCert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]})))
 	w.must("write the key", host.WriteFile(n.disk, relay.TLSKey, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
-	w.Start()
+	n.Start()
 
 	plain, err := w.Server(account).machine.Dial(w.t.Context(), "tcp", netip.Addr{}, relay.ListenTLS[0])
 	w.must("dial", err)

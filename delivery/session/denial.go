@@ -2,7 +2,9 @@ package session
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,8 +24,11 @@ const (
 	maxDenialRetry   = 15 * time.Minute
 )
 
-// denialStatus is the status of such a deferral: "directory server failure" (RFC 3463 section 3.5).
-var denialStatus = mail.Status{4, 4, 3}
+// The statuses of such deferrals (RFC 3463 section 3.5).
+var (
+	denialStatus     = mail.Status{4, 4, 3} // "directory server failure"
+	secondNodeStatus = mail.Status{4, 4, 4} // "unable to route"; see needsSecondNode
+)
 
 // denialProgress is what attempts have learned about their domain's presence in DNS.
 type denialProgress struct {
@@ -60,6 +65,42 @@ func (a *attempt) confirmDenial(connErr *smtpclient.ConnectError) (v domaincheck
 	return v
 }
 
+// checkImplicitMX returns an error if t is the address of a domain for which another node finds MX records. A server
+// at that address, usually a website's, would reject the mail.
+func (a *attempt) checkImplicitMX(t smtpclient.Target) *smtpclient.ConnectError {
+	isImplicit := t.Outbound && !t.FromMX && !strings.HasPrefix(t.Name, "[")
+	if !isImplicit || !a.deps.Confirmer.HasPeers() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(a.control.dialCtx, a.client.ConnectTimeout)
+	defer cancel()
+	if _, _, err := a.client.Host.DNS.Addrs(ctx, t.Name); err != nil {
+		return nil // the connection attempt reports it
+	}
+	v := a.deps.Confirmer.Confirm(ctx, domaincheck.Denial{Domain: a.queue.Domain(), OnlyMX: true})
+	if !v.IsDisputed() {
+		return nil
+	}
+	err := fmt.Errorf("the DNS resolver of node %s finds no MX records for %s, but node %s does", a.deps.Node, t.Name, v.FoundBy)
+	return &smtpclient.ConnectError{Err: err}
+}
+
+// needsSecondNode reports whether another node must make an attempt before a reply of this node bounces j. Replies such
+// as that for REQUIRETLS depend on several DNS answers, which the other nodes cannot confirm one by one.
+func (a *attempt) needsSecondNode(j *job, connErr *smtpclient.ConnectError) bool {
+	isDenial := connErr.Denial != nil && connErr.Reply.Status != mail.Status{5, 7, 30}
+	if isDenial || !connErr.Reply.Permanent() {
+		return false
+	}
+	isFirst := func(r spool.Recipient) bool { return r.LastReply.Status != secondNodeStatus }
+	return a.deps.Confirmer.HasPeers() && slices.ContainsFunc(j.to, isFirst)
+}
+
+// deferToSecondNode defers a job for which needsSecondNode is true.
+func (a *attempt) deferToSecondNode(j *job, reply mail.Reply) {
+	a.deferBriefly(j, secondNodeStatus, fmt.Sprintf("another node must confirm the result of node %s: %s", a.deps.Node, reply.Text))
+}
+
 // needsSecondLookup reports whether DNS denies a domain whose server had an address at the last attempt. The attempt
 // then only fails, because a standalone server has nobody to ask, and nodes may share a resolver.
 func (a *attempt) needsSecondLookup(connErr *smtpclient.ConnectError) bool {
@@ -86,13 +127,18 @@ func (a *attempt) deferDenied(j *job, v domaincheck.Verdict) {
 		others = "no other node confirms that (no answer from " + strings.Join(v.Silent, ", ") + ")"
 	}
 	text := fmt.Sprintf("the DNS resolver of node %s finds no mail server for %s, but %s", a.deps.Node, a.queue.Domain(), others)
-	a.status.update(func(n *progress) { n.denial.hasDeferred = true })
-	a.results.recordAll(j, mail.Reply{Code: 451, Status: denialStatus, Text: smtpclient.Printable(text, spool.MaxReplyTextBytes)})
+	a.deferBriefly(j, denialStatus, text)
 }
 
-// denialRetryDelay returns the delay of a recipient after deferDenied. prev is its stored record.
+// deferBriefly defers a job until another node's attempt.
+func (a *attempt) deferBriefly(j *job, status mail.Status, text string) {
+	a.status.update(func(n *progress) { n.denial.hasDeferred = true })
+	a.results.recordAll(j, mail.Reply{Code: 451, Status: status, Text: smtpclient.Printable(text, spool.MaxReplyTextBytes)})
+}
+
+// denialRetryDelay returns the delay of a recipient after deferBriefly. prev is its stored record.
 func denialRetryDelay(prev spool.Recipient, s *spool.Settings) time.Duration {
-	if prev.LastReply.Status != denialStatus {
+	if status := prev.LastReply.Status; status != denialStatus && status != secondNodeStatus {
 		return firstDenialRetry
 	}
 	last := prev.Deferral.RetryAt.Sub(prev.Deferral.At)

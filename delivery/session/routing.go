@@ -137,6 +137,11 @@ func (a *attempt) outboundTarget() (t smtpclient.Target, connErr *smtpclient.Con
 		r := mail.Reply{Code: 550, Status: mail.Status{5, 7, 30}, Text: "REQUIRETLS cannot be guaranteed because this message must be sent through a smarthost"}
 		return smtpclient.Target{}, &smtpclient.ConnectError{AppliesToAll: true, Reply: r, Err: errors.New(r.Text)}
 	}
-	a.trackDial(func() { t, connErr = a.plan.hop.Target(a.control.dialCtx, &a.client.Client, a.cfg, a.queue.Domain()) })
+	a.trackDial(func() {
+		t, connErr = a.plan.hop.Target(a.control.dialCtx, &a.client.Client, a.cfg, a.queue.Domain())
+		if connErr == nil {
+			connErr = a.checkImplicitMX(t)
+		}
+	})
 	return t, connErr
 }

@@ -354,22 +354,26 @@ func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 		}
 	})
 	if final {
-		w.replyToAll(connErr.Reply, verdict)
+		w.replyToAll(connErr, verdict)
 	}
 }
 
-// replyToAll records a local reply for every job, or a deferral if the verdict leaves a denial in doubt. After such a
+// replyToAll records a local reply for every job, or a deferral if only this node's resolver supports it. After such a
 // deferral it does not wait for new mail, which would keep the queue from another node.
-func (w *worker) replyToAll(reply mail.Reply, verdict domaincheck.Verdict) {
-	a := w.a
+func (w *worker) replyToAll(connErr *smtpclient.ConnectError, verdict domaincheck.Verdict) {
+	a, reply := w.a, connErr.Reply
 	w.feeder.remote.settle(false)
 	hasDeferred := false
 	for w.awaitJob() {
 		j := w.tracker.jobs[0]
-		if a.isInDoubt(verdict, &j.msg) {
+		switch {
+		case a.isInDoubt(verdict, &j.msg):
 			hasDeferred = true
 			a.deferDenied(j, verdict)
-		} else {
+		case a.needsSecondNode(j, connErr):
+			hasDeferred = true
+			a.deferToSecondNode(j, reply)
+		default:
 			a.results.recordAll(j, reply)
 		}
 		w.finishJob(j)

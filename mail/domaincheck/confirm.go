@@ -59,6 +59,9 @@ type response struct {
 	Status Status `json:"status"`
 }
 
+// HasPeers reports whether there are other nodes to ask.
+func (c *Confirmer) HasPeers() bool { return c != nil && len(c.peers()) > 0 }
+
 // Confirm asks all other nodes at once. It returns when one contradicts d, all have replied, or confirmTimeout has
 // passed.
 func (c *Confirmer) Confirm(ctx context.Context, d Denial) Verdict {

@@ -31,6 +31,8 @@ func (s Status) IsDenial() bool { return s == NotFound || s == NoServer || s == 
 type Denial struct {
 	Domain mail.Domain `json:"domain"`
 	Hosts  []string    `json:"hosts,omitempty"` // the MX hosts that have no address; empty if the domain itself is denied
+
+	OnlyMX bool `json:"only_mx,omitempty"` // the domain has an address, but no MX records
 }
 
 // Lookup reports whether a domain names a mail server (RFC 5321 section 5.1). It does not resolve the MX hosts.
@@ -76,6 +78,9 @@ func lookupAddrs(ctx context.Context, dns host.DNS, name string) Status {
 // check repeats the lookups behind another node's denial. It returns Found if they contradict it.
 func (d Denial) check(ctx context.Context, dns host.DNS) Status {
 	status, hosts := lookupHosts(ctx, dns, d.Domain)
+	if d.OnlyMX && status == Found && len(hosts) == 0 {
+		return NoServer
+	}
 	if status != Found || len(d.Hosts) == 0 {
 		return status
 	}
