@@ -190,13 +190,13 @@ func (sch *Scheduler) currentLimits(now time.Time) planLimits {
 	rs := &sch.remotes
 	rs.nodes = append(rs.nodes[:0], nodeLoad{name: sch.Self.Node, limit: max(1, cfg.Sessions+dialing-further),
 		running: len(sch.sessions) + rs.countByNode[sch.Self.Node], usable: true, storeFailing: sch.isStoreFailing()})
-	hasHealthy := !sch.health.isSick(sch.Self.Node)
+	available := append(make([]string, 0, 8), sch.Self.Node) // including the nodes in a backoff
 	for _, n := range sch.Remote.Nodes() {
 		if n.Name == sch.Self.Node {
 			continue
 		}
-		if n.Usable && !sch.health.isSick(n.Name) {
-			hasHealthy = true
+		if n.Usable {
+			available = append(available, n.Name)
 		}
 		until, inBackoff := rs.backoffUntil[n.Name]
 		if inBackoff && !now.Before(until) {
@@ -208,7 +208,7 @@ func (sch *Scheduler) currentLimits(now time.Time) planLimits {
 		dialing += n.Dialing
 		backgroundDialing += n.BackgroundDialing
 	}
-	sch.health.markSick(rs.nodes, hasHealthy, now)
+	sch.health.markSick(rs.nodes, available, now)
 	l.Sessions = clusterSlots(rs.nodes, len(sch.sessions)+len(rs.byQueue))
 	l.Background = backgroundShare(l.Sessions-dialing) + backgroundDialing
 	return l
@@ -274,7 +274,7 @@ func (sch *Scheduler) handleRemoteEvent(ev remoteEvent) {
 		delete(rs.querying, ev.queriedNode)
 	}
 	if ev.term == sch.term && ev.probe != nil {
-		if becameSick := sch.health.endProbe(ev.probe); becameSick {
+		if becameSick := sch.health.endProbe(ev.probe, time.Now()); becameSick {
 			sch.retryFailedOn(ev.probe.node, sch.Now())
 		}
 	}

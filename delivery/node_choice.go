@@ -5,8 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -120,7 +122,7 @@ func (sch *Scheduler) recordEvidence(node string, res *session.Result, h *queueH
 	}
 	reached := connection{node, res.Queue, res.Reach.Server}
 	if isPrompt(res.Reach) {
-		sch.health.recordSuccess(reached)
+		sch.health.recordSuccess(reached, time.Now())
 	} else {
 		sch.health.recordMiss(node, connection{queue: res.Queue, server: reached.server})
 	}
@@ -175,7 +177,7 @@ func (sch *Scheduler) retryEarly(q spool.QueueName, now mail.Time) {
 // failedOnSickNode reports whether a session was unable to connect from a node that was found to be sick while it ran.
 func (sch *Scheduler) failedOnSickNode(node string, res *session.Result) bool {
 	isSickForServer := func(n nodeLoad) bool {
-		return n.name == node && slices.Contains(n.sickFor, serviceOf(res.Reach.Missed))
+		return n.name == node && n.isSickFor(serviceOf(res.Reach.Missed))
 	}
 	return res.Cause != spool.CauseSweep && slices.ContainsFunc(sch.remotes.nodes, isSickForServer)
 }
@@ -200,17 +202,36 @@ func (sch *Scheduler) nodeFor(it planItem) int {
 		rs.dueRoutes[it.Queue] = key.route
 	}
 	h := rs.historyOf(key)
+	hasSickNode := slices.ContainsFunc(rs.nodes, func(n nodeLoad) bool { return len(n.sickFor) > 0 })
+	if hasSickNode && h.service == (service{}) {
+		h.service = sch.expectedService(it.Queue)
+	}
 	i := chooseNode(rs.nodes, &h, it.Cause)
 	if i < 0 || !h.rulesOut(rs.nodes[i].name) || !it.Cause.Properties().Background {
 		return i
 	}
-	isWorthWaiting := func(n nodeLoad) bool { return n.takesSessions() && n.running >= n.limit && !h.rulesOut(n.name) }
+	isWorthWaiting := func(n nodeLoad) bool { return n.takes(h.service) && n.running >= n.limit && !h.rulesOut(n.name) }
 	if h.slotWaits < maxSlotWaits && slices.ContainsFunc(rs.nodes, isWorthWaiting) {
 		h.slotWaits++
 		rs.history.Put(key, h)
 		return -1
 	}
 	return i
+}
+
+// expectedService returns the service of a queue's default route. A failed session reveals that of any other route.
+func (sch *Scheduler) expectedService(q spool.QueueName) service {
+	if q.IsAccount() {
+		a, _ := sch.Directory.Account(q.Login()) // the session reports a read error
+		return service{port: cmp.Or(directory.RouteOf(a, nil).Port, nexthop.PortSMTP)}
+	}
+	cfg := sch.conf.Load()
+	mx, _ := sch.mxCache.entries.Get(q.Domain())
+	rules := cfg.session.Smarthosts.ForDomain(q.Domain(), func() ([]string, error) { return mx.primary, nil })
+	if hop := rules[len(rules)-1].NextHop; !hop.IsDirect() {
+		return service{hop.Route.Port, hop.Server()}
+	}
+	return service{port: uint16(cfg.OutboundPort)}
 }
 
 // nodeLoad is a node's current load and health.
@@ -221,30 +242,23 @@ type nodeLoad struct {
 	usable  bool
 
 	storeFailing bool
-	sickFor      []service // see nodeHealth; empty if no healthy node is usable
+	sickFor      []service // see nodeHealth; without the services for which no healthy node is usable
 }
 
-func (n nodeLoad) isSick() bool { return len(n.sickFor) > 0 }
+func (n nodeLoad) isSickFor(s service) bool { return slices.Contains(n.sickFor, s) }
 
-func (n nodeLoad) takesSessions() bool { return n.usable && !n.isSick() }
-
-// mayFailFor reports whether the node is sick for a service, or for any if s is unknown.
-func (n nodeLoad) mayFailFor(s service) bool {
-	if s == (service{}) {
-		return n.isSick()
-	}
-	return slices.Contains(n.sickFor, s)
-}
+// takes reports whether the node gets the sessions for a service.
+func (n nodeLoad) takes(s service) bool { return n.usable && !n.isSickFor(s) }
 
 // chooseNode returns the index of the node for a queue's next session, or -1 if none has a free slot. Ties go to the
 // first node. The leader is listed first, because a local session needs no RPC.
 //
-// A sick node takes part only for other services and in sweeps, in case it is the only node that a customer's firewall
-// admits.
+// A node that is sick for the queue's service takes part only in sweeps, in case it is the only node that a customer's
+// firewall admits.
 func chooseNode(nodes []nodeLoad, h *queueHistory, cause spool.Cause) int {
 	best := -1
 	for i, n := range nodes {
-		isExcluded := n.mayFailFor(h.service) && cause != spool.CauseSweep
+		isExcluded := n.isSickFor(h.service) && cause != spool.CauseSweep
 		if !n.usable || isExcluded || n.running >= n.limit {
 			continue
 		}
@@ -260,7 +274,7 @@ func (h *queueHistory) compare(a, b nodeLoad) int {
 	return cmp.Or(
 		falseFirst(a.storeFailing, b.storeFailing), // such a node would defer the same mail at every retry
 		cmp.Compare(h.failureIndex(a.name), h.failureIndex(b.name)),
-		falseFirst(a.isSick(), b.isSick()),
+		falseFirst(a.isSickFor(h.service), b.isSickFor(h.service)),
 		falseFirst(a.name != h.deferredNode, b.name != h.deferredNode),
 		// The relative load includes the new session, so that the largest of several idle nodes is chosen.
 		cmp.Compare((a.running+1)*b.limit, (b.running+1)*a.limit),
@@ -278,11 +292,11 @@ func falseFirst(a, b bool) int {
 }
 
 // clusterSlots returns the cluster's current session limit: the running sessions on all nodes plus the free slots
-// of the nodes that take sessions.
+// of the nodes that take sessions for port 25, as most are.
 func clusterSlots(nodes []nodeLoad, running int) int {
 	total := running
 	for _, n := range nodes {
-		if n.takesSessions() {
+		if n.takes(service{port: nexthop.PortSMTP}) {
 			total += max(0, n.limit-n.running)
 		}
 	}

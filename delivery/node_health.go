@@ -19,6 +19,7 @@ const (
 	maxLaterSuccess  = 9                // prompt connections of a node after which it is no longer charged with a miss
 	maxHealthStates  = 1000             // pairs of a node and a service
 	probeInterval    = 30 * time.Second // minimum time between the probes of one node and service
+	faultExpiry      = time.Hour        // without a connection of any node to the service, which may have been replaced
 	electionGrace    = time.Minute      // allowed for a re-election, and then for the other nodes to connect
 )
 
@@ -100,6 +101,7 @@ type healthState struct {
 	latest [needsAll + 1]connection // its prompt connections, by their needs
 	missed []miss                   // oldest first
 	fault  string                   // why the node is sick, or empty
+	usedAt time.Time                // of any node's last connection; only in the state without a node
 
 	isProbing bool
 	probes    int // started so far
@@ -131,8 +133,6 @@ func (nh *nodeHealth) sickNodes() map[string]string {
 	}
 	return nil
 }
-
-func (nh *nodeHealth) isSick(node string) bool { return nh.sickNodes()[node] != "" }
 
 // isSickFor reports whether a node has a fault with a service.
 func (nh *nodeHealth) isSickFor(node string, s service) bool {
@@ -169,8 +169,10 @@ func (nh *nodeHealth) stateOf(node string, s service) *healthState {
 }
 
 // recordSuccess records the prompt connection c.
-func (nh *nodeHealth) recordSuccess(c connection) {
-	nh.stateOf("", serviceOf(c.server)).latest[c.needs()] = c
+func (nh *nodeHealth) recordSuccess(c connection, now time.Time) {
+	all := nh.stateOf("", serviceOf(c.server))
+	all.latest[c.needs()] = c
+	all.usedAt = now
 	s := nh.stateOf(c.node, serviceOf(c.server))
 	s.latest[c.needs()] = c
 	if s.fault != "" { // only a probe ends a fault, and it needs the servers
@@ -222,13 +224,17 @@ func (nh *nodeHealth) setFault(changed *healthState, fault string) {
 	nh.faults.Store(&faults)
 }
 
-// markSick sets the field sickFor of the nodes, if a healthy node can deliver instead. It forgets removed nodes.
-func (nh *nodeHealth) markSick(nodes []nodeLoad, hasHealthy bool, now time.Time) {
+// markSick sets the field sickFor of the nodes, for the services that another of the available nodes can take over. It
+// forgets removed nodes and unused services.
+func (nh *nodeHealth) markSick(nodes []nodeLoad, available []string, now time.Time) {
 	nh.suspects = slices.DeleteFunc(nh.suspects, func(s *healthState) bool { return !s.isSuspect() && !s.isProbing })
 	for _, s := range nh.suspects {
 		i := slices.IndexFunc(nodes, func(n nodeLoad) bool { return n.name == s.node })
+		isRemoved := i < 0 && now.Sub(nh.termStart) > electionGrace
+		isUnused := s.fault != "" && now.Sub(nh.stateOf("", s.service).usedAt) > faultExpiry
+		hasHealthy := slices.ContainsFunc(available, func(node string) bool { return !nh.isSickFor(node, s.service) })
 		switch {
-		case i < 0 && now.Sub(nh.termStart) > electionGrace:
+		case isRemoved, isUnused:
 			nh.setFault(s, "")
 		case i >= 0 && s.fault != "" && hasHealthy:
 			nodes[i].sickFor = append(nodes[i].sickFor, s.service)
@@ -241,7 +247,7 @@ func (nh *nodeHealth) beginProbe(s *healthState, nodes []nodeLoad, now time.Time
 	if !s.isSuspect() || s.isProbing || now.Sub(s.probedAt) < probeInterval {
 		return nil
 	}
-	p := &nodeProbe{healthKey: s.healthKey, fault: s.fault}
+	p := &nodeProbe{healthKey: s.healthKey, wasSick: s.fault != "", fault: s.fault}
 	for _, n := range nodes {
 		if n.usable && n.name != s.node && !nh.isSickFor(n.name, s.service) {
 			p.references = append(p.references, n.name)
@@ -266,11 +272,11 @@ func (nh *nodeHealth) beginProbe(s *healthState, nodes []nodeLoad, now time.Time
 }
 
 // endProbe records the result of a probe.
-func (nh *nodeHealth) endProbe(p *nodeProbe) (becameSick bool) {
+func (nh *nodeHealth) endProbe(p *nodeProbe, now time.Time) (becameSick bool) {
 	s := nh.stateOf(p.node, p.service)
 	s.isProbing = false
-	if s.fault != "" {
-		if p.fault == "" {
+	if p.wasSick {
+		if p.fault == "" && s.fault != "" {
 			nh.log.Info("a node can connect to servers again and gets deliveries", "peer", s.node, "service", s.service)
 			nh.setFault(s, "")
 		}
@@ -285,6 +291,7 @@ func (nh *nodeHealth) endProbe(p *nodeProbe) (becameSick bool) {
 	}
 	nh.log.Warn("a node loses its deliveries until it can connect to servers again; check its uplink, firewall and DNS resolver",
 		"peer", s.node, "fault", p.fault)
+	nh.stateOf("", s.service).usedAt = now
 	nh.setFault(s, p.fault)
 	return true
 }

@@ -226,14 +226,21 @@ func TestNodeLosesOnlyThePortThatItCannotReach(t *testing.T) {
 func TestNodeThatCannotReachTheOnlySmarthostIsSick(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
 		f.serve("192.0.2.25:587", &fakeMX{extensions: allExtensions})
-		f.nodes["n1"].uplink.setDown(true)
+		f.nodes["n1"].uplink.block(func(address string) bool { return address == "192.0.2.25:587" })
 		q := f.mailToNewDomains(1, 100, 10*time.Second)[0]
 		f.wantQueued(q, 0)
 		if fault := f.nodes["n1"].SickNodes()["n1"]; !strings.Contains(fault, "the smarthost 192.0.2.25:587") {
 			t.Errorf("fault %q", fault)
 		}
-		f.nodes["n1"].uplink.setDown(false)
-		f.advance(probeInterval + scanInterval)
+		before := f.claims["n1"]
+		f.addCustomers(1, slowServers(0))
+		f.mailInTurn(1, "1")
+		f.wantQueued(f.mailToNewDomains(1, 101, time.Second)[0], 0)
+		if got := f.claims["n1"] - before; got != 1 {
+			t.Errorf("n1 had %d sessions, want only the customer's", got)
+		}
+
+		f.advance(faultExpiry + scanInterval) // as if the smarthost had been replaced
 		f.wantSick()
 	}, func(c *Config) { c.Smarthost = "192.0.2.25:587" })
 }

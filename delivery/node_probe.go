@@ -26,6 +26,7 @@ type nodeProbe struct {
 	controls   []connection // recent successes, because the missed servers may all have a firewall, or be offline by now
 	references []string     // the nodes with which it can be compared
 	turn       int          // selects one of references
+	wasSick    bool
 
 	// The probe updates the remaining fields.
 	fault     string       // why the node is sick, or empty
@@ -61,7 +62,7 @@ func (sch *Scheduler) startProbes(now time.Time) {
 		}
 		ctx, term := sch.termCtx, sch.term
 		sch.wg.Go(func() {
-			if p.fault == "" {
+			if !p.wasSick {
 				sch.findFault(ctx, p)
 			} else if sch.hasRecovered(ctx, p) {
 				p.fault = ""

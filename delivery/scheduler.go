@@ -327,7 +327,8 @@ func (sch *Scheduler) finishLocal(res session.Result) {
 func (sch *Scheduler) finishSession(node string, res session.Result) {
 	now := sch.Now()
 	sch.recordReach(node, &res, now)
-	hasAlternative := slices.ContainsFunc(sch.remotes.nodes, func(n nodeLoad) bool { return n.name != node && n.takesSessions() })
+	isAlternative := func(n nodeLoad) bool { return n.name != node && n.takes(serviceOf(res.Reach.Missed)) }
+	hasAlternative := slices.ContainsFunc(sch.remotes.nodes, isAlternative)
 	if res.Feedback.Status == session.DestUnreachable && hasAlternative && !sch.plan.ConfirmUnreachable(res.Queue, node) {
 		res.Feedback = session.DestFeedback{}
 	}
