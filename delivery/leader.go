@@ -274,9 +274,7 @@ func (sch *Scheduler) handleRemoteEvent(ev remoteEvent) {
 		delete(rs.querying, ev.queriedNode)
 	}
 	if ev.term == sch.term && ev.probe != nil {
-		if becameSick := sch.health.endProbe(ev.probe, time.Now()); becameSick {
-			sch.retryFailedOn(ev.probe.node, sch.Now())
-		}
+		sch.handleProbe(ev.probe)
 	}
 	s := rs.byQueue[ev.queue]
 	if ev.term != sch.term || s == nil {

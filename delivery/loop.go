@@ -93,6 +93,7 @@ func (sch *Scheduler) nextStepAt() time.Time {
 	if sch.paused.Load() {
 		return at
 	}
+	at = sch.health.nextProbeAt(at)
 	if sch.plan.IsThrottled() {
 		at = earlier(at, sch.pacer.nextUpdate())
 	}

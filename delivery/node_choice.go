@@ -165,7 +165,7 @@ func (sch *Scheduler) retryFailedOn(node string, now mail.Time) {
 	}
 }
 
-// retryEarly schedules a queue whose failure a sick node has probably caused.
+// retryEarly schedules a queue whose last node has probably caused its failure.
 func (sch *Scheduler) retryEarly(q spool.QueueName, now mail.Time) {
 	cause := spool.CauseTimer
 	if split, _ := sch.State.Split(q); split.IsSplit() {

@@ -31,7 +31,7 @@ const (
 type nodeHealth struct {
 	log      *slog.Logger
 	states   map[healthKey]*healthState
-	suspects []*healthState                    // those that are sick, or have enough misses for a probe
+	suspects []*healthState                    // those that need a probe
 	faults   atomic.Pointer[map[string]string] // of the sick nodes; replaced at each change
 
 	history   atomic.Pointer[lru.Cache[historyKey, queueHistory]] // remoteSessions.history, for FailedNode
@@ -114,8 +114,10 @@ type miss struct {
 	laterSuccess int // the node's prompt connections since
 }
 
+// isSuspect reports whether the node needs a probe. Remote servers are rarely offline, so each of them gets one.
 func (s *healthState) isSuspect() bool {
-	return s.fault != "" || len(s.missed) >= s.service.minServers()
+	isNewRemote := func(m miss) bool { return m.node == "" && m.queue.IsOutbound() }
+	return s.fault != "" || len(s.missed) >= s.service.minServers() || slices.ContainsFunc(s.missed, isNewRemote)
 }
 
 // SickNodes returns the fault of each node that cannot connect to the servers that other nodes reach. Only the leader
@@ -240,6 +242,16 @@ func (nh *nodeHealth) markSick(nodes []nodeLoad, available []string, now time.Ti
 			nodes[i].sickFor = append(nodes[i].sickFor, s.service)
 		}
 	}
+}
+
+// nextProbeAt returns the earlier of limit and the next time at which a probe becomes due.
+func (nh *nodeHealth) nextProbeAt(limit time.Time) time.Time {
+	for _, s := range nh.suspects {
+		if due := s.probedAt.Add(probeInterval); time.Until(due) > 0 {
+			limit = earlier(limit, due)
+		}
+	}
+	return limit
 }
 
 // beginProbe returns the probe that a suspect needs now, or nil.

@@ -211,7 +211,7 @@ func TestNodeLosesOnlyThePortThatItCannotReach(t *testing.T) {
 			f.mailInTurn(1, "1")
 			queues = append(queues, f.mailToNewDomains(1, 100+i, time.Second)...)
 		}
-		f.advance(10 * time.Second)
+		f.advance(probeInterval + 10*time.Second)
 		f.wantSick("n1")
 		for _, q := range append(queues, f.mailToNewDomains(2, 110, time.Second)...) {
 			f.wantQueued(q, 0)
@@ -220,6 +220,14 @@ func TestNodeLosesOnlyThePortThatItCannotReach(t *testing.T) {
 		f.advance(2 * retryInterval)
 		f.wantDelivered([]*fakeMX{customer}, "1 1 1 2")
 		f.wantSick("n1")
+	})
+}
+
+func TestRemoteServerThatOneNodeMissesGetsItsMailAtOnce(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
+		f.nodes["n1"].uplink.setDown(true)
+		f.wantQueued(f.mailToNewDomains(1, 100, 5*time.Second)[0], 0)
+		f.wantSick()
 	})
 }
 
@@ -320,12 +328,12 @@ func TestOneNodeCannotMarkADestinationAsDown(t *testing.T) {
 			f.enqueueEach(q)
 			f.advance(time.Second)
 		}
-		f.wantDials("2 0 0")
+		f.wantDials("3 1 0") // including a probe from n1 and n2
 		f.trigger(queues[0], spool.CauseOperator)
 		f.advance(time.Second)
 		f.enqueueEach(queues[2])
 		f.advance(time.Second)
-		f.wantDials("2 1 0")
+		f.wantDials("3 2 0")
 	})
 }
 

@@ -75,6 +75,19 @@ func (sch *Scheduler) startProbes(now time.Time) {
 	}
 }
 
+// handleProbe records the result of a probe, and retries the queues that another node can deliver.
+func (sch *Scheduler) handleProbe(p *nodeProbe) {
+	if becameSick := sch.health.endProbe(p, time.Now()); becameSick {
+		sch.retryFailedOn(p.node, sch.Now())
+		return
+	}
+	for _, c := range p.confirmed {
+		if sch.remotes.historyOf(historyKey{queue: c.queue}).last.node == p.node {
+			sch.retryEarly(c.queue, sch.Now())
+		}
+	}
+}
+
 // findFault compares the node of p with other nodes, and sets p.fault if it is sick. The node and the others take
 // turns, so that the start or end of a shared outage is not taken for its fault. The first round ends most probes,
 // because the missed servers are offline or have started since.
