@@ -105,7 +105,7 @@ func (n *leaderState) leaderHint() string {
 	if leader := n.Leader(); leader != "" {
 		return fmt.Sprintf(" (the leader is %s)", leader)
 	}
-	return " (no quorum; \"bsmtpd cluster status\" shows the unreachable nodes)"
+	return " (no quorum, so deliveries have stopped; \"bsmtpd cluster status\" shows the unreachable nodes)"
 }
 
 // leadershipLoop handles this node's gains and losses of leadership.
@@ -171,10 +171,13 @@ func (n *proposer) proposeSettings(ctx context.Context) error {
 }
 
 // TransferLeadership transfers leadership to the named node or, if to is empty, to the most up-to-date one,
-// preferring nodes that are not degraded.
+// preferring nodes that are not degraded. It refuses a paused node, unless all voters are paused.
 func (n *leaderState) TransferLeadership(ctx context.Context, to string) error {
 	if to == "" {
 		to = n.health.Verdict().Preferred
+	}
+	if fault := n.health.Verdict().Faults[health.Fault{Node: to, Kind: health.Paused}]; fault != "" {
+		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s cannot lead, because no node would deliver mail: %s", to, fault))
 	}
 	// Raft rejects all commands during a transfer. Its timeout does not end a second transfer to a follower whose
 	// replication is still busy, so the cluster would stop until that follower has caught up.

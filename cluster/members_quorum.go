@@ -35,7 +35,12 @@ var (
 // remaining voters would have no quorum. If the node is the leader, leadership is transferred first, so that the
 // remaining nodes commit the removal.
 func (n *Node) RemoveMember(ctx context.Context, c membership.RemoveMember, force bool) (result membership.RemoveResult, err error) {
-	if err := n.Barrier(ctx); err != nil {
+	err = n.Barrier(ctx)
+	if err != nil && n.Leader() == "" {
+		return result, mail.Fail(mail.Unavailable, fmt.Sprintf(`node %s was not removed, because that needs a quorum: %s. Start the missing nodes; `+
+			`if they are lost for good, see "bsmtpd cluster rescue --help"`, c.Node, n.describePeers(ctx)))
+	}
+	if err != nil {
 		return result, err
 	}
 	remove := func() (err error) {

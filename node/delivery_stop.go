@@ -12,18 +12,25 @@ func (n *Node) pauseReason() string {
 	switch {
 	case scheduler == nil, !scheduler.IsPaused():
 		return ""
+	case n.cluster.ResourceShortage() != nil:
+		return `it cannot write to its spool; run "bsmtpd status --all" on it for the remedy`
 	case mail.KindOf(n.diskSpace.Admit()) == mail.Unavailable:
-		return `it is out of disk space or file descriptors; "bsmtpd status --all" shows what to free`
+		return `it is out of disk space; run "bsmtpd status --all" on it to see what to free`
 	}
-	return "of a local fault; see its log"
+	return "see its log for the cause"
 }
 
 // deliveryStop returns why no node delivers mail, or nil.
 func (n *Node) deliveryStop() *diagnose.DeliveryStop {
+	if n.cluster.IsRemoved() { // it knows nothing about the cluster any more
+		return nil
+	}
 	if n.cluster.LeaderlessReason() != "" {
 		return &diagnose.DeliveryStop{
-			Cause:  "the cluster has no leader, or this node cannot reach it",
-			Advice: `start the nodes that "bsmtpd cluster status" shows as unreachable`,
+			IsLeaderless: true,
+			Cause:        "this node finds no leader",
+			Advice: `run "bsmtpd cluster status" on each node; start those that are down, and check the cluster port; ` +
+				`if a majority is lost for good, see "bsmtpd cluster rescue --help"`,
 		}
 	}
 	paused := n.cluster.PausedLeader()
@@ -35,11 +42,11 @@ func (n *Node) deliveryStop() *diagnose.DeliveryStop {
 		return nil
 	}
 	stop := &diagnose.DeliveryStop{
-		Cause:  paused.Node + " schedules them, but is paused because " + paused.Reason,
-		Advice: "they resume automatically after the repair",
+		Cause:  paused.Node + " has paused the scheduler: " + paused.Reason,
+		Advice: "deliveries then resume automatically",
 	}
 	if paused.Successor != "" {
-		stop.Advice = "to resume them now: bsmtpd cluster transfer " + paused.Successor
+		stop.Advice = "to resume deliveries now: bsmtpd cluster transfer " + paused.Successor
 	}
 	return stop
 }

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 	"bsmtpd/test/tier"
 )
 
@@ -70,6 +71,10 @@ func TestAPausedLeaderStaysOnlyIfNoVoterIsFit(t *testing.T) {
 		w.pollUntil(time.Second, partialFaultRecovery, "the fit node leads", func() bool { return w.cluster.leader() == first })
 		w.pollUntil(time.Second, 30*time.Minute, "the mail arrives", func() bool { return len(server.Deliveries()) == 1 })
 		second.wantDeliveryStop()
+		w.Sleep(partialFaultRecovery / 4)
+		if err := first.proc.node.Cluster().TransferLeadership(w.t.Context(), second.name); mail.KindOf(err) != mail.Conflict {
+			w.Errorf("a transfer to a paused node: %v", err)
+		}
 
 		repairs[2]()
 		second.Stop()

@@ -9,6 +9,8 @@ import (
 type DeliveryStop struct {
 	Cause  string
 	Advice string // with the command that helps
+
+	IsLeaderless bool // this node has no leader, but the others may have one
 }
 
 // DeliveryStopFunc returns the fault that stops all deliveries, or nil. An operator's suspension is no fault. The
@@ -22,16 +24,21 @@ func (f DeliveryStopFunc) get() *DeliveryStop {
 	return f()
 }
 
-const deliveriesStopped = "deliveries have stopped"
+func (s *DeliveryStop) summary() string {
+	if s.IsLeaderless {
+		return "deliveries have stopped, unless the other nodes form a quorum"
+	}
+	return "deliveries have stopped for all customers"
+}
 
-func (s *DeliveryStop) warning() string { return deliveriesStopped + ": " + s.Cause + "; " + s.Advice }
+func (s *DeliveryStop) warning() string { return s.summary() + ": " + s.Cause + "; " + s.Advice }
 
 // check returns the failed check for an account's explanation. Customers do not get the cause.
 func (s *DeliveryStop) check(caller endpoint.Caller) wire.Check {
 	if caller.Account != "" {
-		return endpoint.NewCheck("delivery", wire.Bad, "the mail stays queued", "%s for all customers", deliveriesStopped)
+		return endpoint.NewCheck("delivery", wire.Bad, "the mail stays queued", "%s", s.summary())
 	}
-	return endpoint.NewCheck("delivery", wire.Bad, s.Advice, "%s for all customers: %s", deliveriesStopped, s.Cause)
+	return endpoint.NewCheck("delivery", wire.Bad, s.Advice, "%s: %s", s.summary(), s.Cause)
 }
 
 func (e *outboundExplainer) checkDeliveryStop() ([]wire.Check, error) {
@@ -44,7 +51,7 @@ func (e *outboundExplainer) checkDeliveryStop() ([]wire.Check, error) {
 // checkDeliveryStop reports a DeliveryStop in the overview, unless checkLeader has reported its cause.
 func (c *healthChecker) checkDeliveryStop() {
 	stop := c.h.DeliveryStop.get()
-	if stop == nil || c.system.cluster.Leader == "" {
+	if stop == nil || stop.IsLeaderless {
 		return
 	}
 	leader := "member/" + c.system.cluster.Leader

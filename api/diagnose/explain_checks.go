@@ -34,7 +34,11 @@ func (e *inboundExplainer) checkActive() wire.Check {
 // checkIntake checks whether this server accepts new mail at all. That is not specific to the account, but
 // customers report such an outage individually.
 func (e *inboundExplainer) checkIntake() wire.Check {
-	if err := e.h.Admit(); err != nil {
+	err := e.h.Admit()
+	if e.deliveryStop != nil && e.deliveryStop.IsLeaderless {
+		err = errors.New("it has no leader")
+	}
+	if err != nil {
 		return endpoint.NewCheck("intake", wire.Bad, "this affects all customers; for details: bsmtpd status", "this server is not accepting new mail: %v", err)
 	}
 	return endpoint.NewCheck("intake", wire.OK, "", "this server is accepting new mail")

@@ -129,7 +129,7 @@ func (v view) describe(f Fault) string {
 		return fmt.Sprintf("most nodes' requests to it fail, or take at least %d times as long as those to another node; "+
 			"check its network for packet loss or congestion, and its CPU load", slowFactor)
 	}
-	return "its deliveries are paused, because " + v.reports[f.Node].Paused
+	return "it has paused its deliveries: " + v.reports[f.Node].Paused
 }
 
 // faults returns all faults with their descriptions. These contain no measurements, so that the dashboard can merge

@@ -42,10 +42,12 @@ Exit code 1 means that the server is not ready or, with --all, that a problem wa
 			if err != nil {
 				return err
 			}
+			cluster := fetchCluster(c.Context(), cl)
+			s.Warnings = append(s.Warnings, clockWarnings(&cluster)...)
 			if a.JSON() {
 				err = a.PrintJSON(s)
 			} else {
-				err = showStatus(c.Context(), a, cl, &s)
+				err = showStatus(a, &s, &cluster)
 			}
 			if err == nil && !s.Ready {
 				return fmt.Errorf("the server is not ready: %s", strings.Join(s.Reasons, "; "))
@@ -57,7 +59,7 @@ Exit code 1 means that the server is not ready or, with --all, that a problem wa
 	return c
 }
 
-func showStatus(ctx context.Context, a *cli.App, cl *client.Client, s *wire.Status) error {
+func showStatus(a *cli.App, s *wire.Status, cluster *wire.Cluster) error {
 	now := time.Now()
 	p := a.Sheet()
 	p.Line("node", s.Node)
@@ -75,9 +77,7 @@ func showStatus(ctx context.Context, a *cli.App, cl *client.Client, s *wire.Stat
 	for _, w := range s.Warnings {
 		p.Line("WARNING", w)
 	}
-	for _, w := range clusterWarnings(ctx, cl) {
-		p.Line("WARNING", w)
-	}
+	p.Line("WARNING", unhealthyNodesWarning(cluster))
 	showSandbox(p, s.Confinement)
 	p.Line(p.Label("queued", "waiting"), formatQueued(s))
 	p.Line("in mailboxes", formatStored(s))
@@ -140,15 +140,16 @@ func showSandbox(p *output.Sheet, c *wire.Sandbox) {
 	}
 }
 
-// clusterWarnings returns the problems that "bsmtpd cluster status" finds, or nil if that status is unavailable.
-func clusterWarnings(ctx context.Context, cl *client.Client) []string {
+// fetchCluster returns the cluster's status, which has no members if it is unavailable.
+func fetchCluster(ctx context.Context, cl *client.Client) wire.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	s, err := cl.Cluster(ctx)
-	if err != nil {
-		return nil
-	}
-	warnings := []string{unhealthyNodesWarning(&s)}
+	s, _ := cl.Cluster(ctx) // a standalone server has none
+	return s
+}
+
+// clockWarnings names the members whose clocks are wrong.
+func clockWarnings(s *wire.Cluster) (warnings []string) {
 	for _, m := range s.Members {
 		if skew, isWrong := m.ClockSkew(); isWrong {
 			warnings = append(warnings, fmt.Sprintf("the clock of %s is off by %s; check that NTP is running on it", m.Node, skew))
