@@ -66,9 +66,11 @@ func CheckQuorumLost(ctx context.Context, h host.Host, dir, node string) error {
 	var finding string
 	switch {
 	case 2*len(running) > voters:
-		finding = fmt.Sprintf("a majority of the %d voters is still running (%s). Start this node if it is stopped, or replace it", voters, strings.Join(running, ", "))
+		finding = fmt.Sprintf("a majority of the %d voters is still running (%s). Start this node if it is stopped, or replace it",
+			voters, strings.Join(running, ", "))
 	case 2*(len(running)+self) > voters:
-		finding = fmt.Sprintf("this node and those still running (%s) are a majority of the %d voters. Start this node if it is stopped", strings.Join(running, ", "), voters)
+		finding = fmt.Sprintf("this node and those still running (%s) are a majority of the %d voters. Start this node if it is stopped",
+			strings.Join(running, ", "), voters)
 	default:
 		return nil
 	}

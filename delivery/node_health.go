@@ -192,7 +192,8 @@ func (nh *nodeHealth) recordSuccess(c connection, now time.Time) {
 // which are offline.
 func (nh *nodeHealth) recordMiss(node string, c connection) {
 	s := nh.stateOf(node, serviceOf(c.server))
-	if s.fault != "" {
+	isTracked := nh.states[s.healthKey] == s
+	if s.fault != "" || !isTracked {
 		return
 	}
 	i := slices.IndexFunc(s.missed, func(m miss) bool { return m.queue == c.queue || m.server.Addr == c.server.Addr })

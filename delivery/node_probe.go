@@ -30,6 +30,7 @@ type nodeProbe struct {
 
 	// The probe updates the remaining fields.
 	fault     string       // why the node is sick, or empty
+	reachable []connection // missed servers that the first round has reached only from another node
 	confirmed []connection // missed servers that another node has reached, if the node is sick or they are too few to tell
 }
 
@@ -81,7 +82,7 @@ func (sch *Scheduler) handleProbe(p *nodeProbe) {
 		sch.retryFailedOn(p.node, sch.Now())
 		return
 	}
-	for _, c := range p.confirmed {
+	for _, c := range p.reachable {
 		if sch.remotes.historyOf(historyKey{queue: c.queue}).last.node == p.node {
 			sch.retryEarly(c.queue, sch.Now())
 		}
@@ -100,6 +101,7 @@ func (sch *Scheduler) findFault(ctx context.Context, p *nodeProbe) {
 		return
 	}
 	missed := c.missed()
+	p.reachable = missed
 	c.servers = slices.DeleteFunc(c.servers, func(s comparedServer) bool { return !isComparable(s.connection, missed) })
 	if len(c.servers) < p.service.minServers() {
 		p.confirm(missed)
