@@ -142,6 +142,18 @@ func TestRequireTLSMailBouncesOnlyAfterASecondNode(t *testing.T) {
 			w.Errorf("the server that qualifies got no mail")
 		}
 		w.wantBounces(1)
+
+		// The only two nodes take turns, and one of them denies the domain.
+		followers[1].Stop()
+		followers[0].SetDNSDenial(DNSDenial{Share: 1})
+		w.Sleep(time.Minute)
+		m := w.NewMessage(smallMessageSize, "anna@"+bad.domain)
+		m.Params = " REQUIRETLS"
+		w.submitOverTLS("jansen", m)
+		w.Sleep(time.Minute)
+		w.wantBounces(2)
+		relay := &w.Config.Relay // the stopped node has no certificate
+		relay.ListenTLS, relay.TLSCert, relay.TLSKey = nil, "", ""
 	})
 }
 

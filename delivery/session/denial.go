@@ -92,7 +92,7 @@ func (a *attempt) needsSecondNode(j *job, connErr *smtpclient.ConnectError) bool
 	if isDenial || !connErr.Reply.Permanent() {
 		return false
 	}
-	isFirst := func(r spool.Recipient) bool { return r.LastReply.Status != secondNodeStatus }
+	isFirst := func(r spool.Recipient) bool { return !awaitsOtherNode(r) }
 	return a.deps.Confirmer.HasPeers() && slices.ContainsFunc(j.to, isFirst)
 }
 
@@ -136,9 +136,14 @@ func (a *attempt) deferBriefly(j *job, status mail.Status, text string) {
 	a.results.recordAll(j, mail.Reply{Code: 451, Status: status, Text: smtpclient.Printable(text, spool.MaxReplyTextBytes)})
 }
 
+// awaitsOtherNode reports whether a recipient's last result came from deferBriefly.
+func awaitsOtherNode(r spool.Recipient) bool {
+	return r.LastReply.Status == denialStatus || r.LastReply.Status == secondNodeStatus
+}
+
 // denialRetryDelay returns the delay of a recipient after deferBriefly. prev is its stored record.
 func denialRetryDelay(prev spool.Recipient, s *spool.Settings) time.Duration {
-	if status := prev.LastReply.Status; status != denialStatus && status != secondNodeStatus {
+	if !awaitsOtherNode(prev) {
 		return firstDenialRetry
 	}
 	last := prev.Deferral.RetryAt.Sub(prev.Deferral.At)
