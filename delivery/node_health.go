@@ -188,19 +188,36 @@ func (nh *nodeHealth) recordSuccess(c connection, now time.Time) {
 	s.missed = slices.DeleteFunc(s.missed, func(m miss) bool { return m.laterSuccess > maxLaterSuccess })
 }
 
-// recordMiss charges a node with the server of c. Servers that another node has reached displace the others, most of
-// which are offline.
+// displacedBy returns the index of the miss that must make room for c, or -1. A server counts once for each of its
+// queues, but only up to minMissedServers, which limits a probe's connections to it. Servers that another node has
+// reached are kept in preference to the others, most of which are offline.
+func (s *healthState) displacedBy(c connection) int {
+	var sameServer []int
+	for i, m := range s.missed {
+		if m.queue == c.queue {
+			return i
+		}
+		if m.server.Addr == c.server.Addr {
+			sameServer = append(sameServer, i)
+		}
+	}
+	switch {
+	case len(sameServer) >= minMissedServers:
+		return sameServer[0]
+	case len(s.missed) >= maxMissedServers:
+		return max(0, slices.IndexFunc(s.missed, func(m miss) bool { return m.node == "" }))
+	}
+	return -1
+}
+
+// recordMiss charges a node with the server of c.
 func (nh *nodeHealth) recordMiss(node string, c connection) {
 	s := nh.stateOf(node, serviceOf(c.server))
 	isTracked := nh.states[s.healthKey] == s
 	if s.fault != "" || !isTracked {
 		return
 	}
-	i := slices.IndexFunc(s.missed, func(m miss) bool { return m.queue == c.queue || m.server.Addr == c.server.Addr })
-	if i < 0 && len(s.missed) == maxMissedServers {
-		i = max(0, slices.IndexFunc(s.missed, func(m miss) bool { return m.node == "" }))
-	}
-	if i >= 0 {
+	if i := s.displacedBy(c); i >= 0 {
 		if c.node == "" && s.missed[i].node != "" {
 			return
 		}

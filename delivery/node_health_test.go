@@ -231,6 +231,32 @@ func TestRemoteServerThatOneNodeMissesGetsItsMailAtOnce(t *testing.T) {
 	})
 }
 
+// One provider's MX hosts can be all that a node has tried, or can be the only ones that do not admit it.
+func TestDomainsOnOneServerMakeANodeSickUnlessItReachesAnother(t *testing.T) {
+	for _, reachesAnother := range []bool{false, true} {
+		withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
+			const provider = "192.0.100.1"
+			f.serve(provider+":25", &fakeMX{extensions: allExtensions})
+			f.nodes["n1"].uplink.block(func(address string) bool { return address == provider+":25" })
+			if reachesAnother {
+				f.mailToNewDomains(1, 101, time.Second)
+			}
+			queues := f.addRemoteDomains(minMissedServers, "hosted", func(int) []string { return []string{provider} })
+			for _, q := range queues {
+				f.enqueueEach(q)
+				f.advance(time.Second)
+			}
+			f.advance(2 * probeInterval)
+			for _, q := range queues {
+				f.wantQueued(q, 0)
+			}
+			if isSick := len(f.nodes["n1"].SickNodes()) > 0; isSick == reachesAnother {
+				t.Errorf("n1 reaches another server: %t; it is sick: %t", reachesAnother, isSick)
+			}
+		})
+	}
+}
+
 func TestNodeThatCannotReachTheOnlySmarthostIsSick(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
 		f.serve("192.0.2.25:587", &fakeMX{extensions: allExtensions})
