@@ -41,7 +41,6 @@ type Node struct {
 	dnsDenial atomic.Pointer[DNSDenial] // nil if its resolver has never denied names
 
 	connectFault atomic.Pointer[connectFault] // nil if there is none
-	isFarAway    bool                         // its links to the other nodes are slow
 }
 
 // nodeAddr returns the IP address of the node with the given number.

@@ -16,12 +16,18 @@ var nodeLink = simnet.Link{Latency: 500 * time.Microsecond, Window: 4 << 20}
 
 // setPeerLinks sets the links between n and all other nodes.
 func (n *Node) setPeerLinks(l simnet.Link) {
-	n.isFarAway = l != nodeLink
 	for _, other := range n.w.cluster.nodes {
 		if other != n {
 			n.w.Net.SetLinkBetween(n.addr, other.addr, l)
 		}
 	}
+}
+
+// hasSlowLink reports whether a link to another node is slow. A connection stays slow after setPeerLinks has restored
+// its link.
+func (n *Node) hasSlowLink() bool {
+	isSlow := func(other *Node) bool { return other != n && !n.w.Net.UsesOnly(n.addr, other.addr, nodeLink) }
+	return slices.ContainsFunc(n.w.cluster.nodes, isSlow)
 }
 
 // losePackets makes the links between n and the other nodes lose a share of their packets.

@@ -132,7 +132,7 @@ func (sim *simulation) isClusterHealthy() bool {
 			return true
 		}
 		hasDiskFault := n.disk.syncDelay.Load() > 0 || n.disk.isNearlyFull() // the node may not have noticed it yet
-		return hasDiskFault || n.isFarAway || n.metric(degradedMetric, nil) > 0 || !n.keepsAccepting()
+		return hasDiskFault || n.hasSlowLink() || n.metric(degradedMetric, nil) > 0 || !n.keepsAccepting()
 	}
 	return w.journal.count(handingOver) == 0 && !w.DNS.isDown() && !slices.ContainsFunc(w.cluster.nodes, isImpaired)
 }

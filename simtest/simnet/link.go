@@ -47,6 +47,18 @@ func (n *Net) linkBetween(a, b netip.Addr) Link {
 	return l
 }
 
+// UsesOnly reports whether l is the link between a and b, both for new connections and for the open ones.
+func (n *Net) UsesOnly(a, b netip.Addr, l Link) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conns {
+		if c.local.Addr() == a && c.remote.Addr() == b && c.out.link != l {
+			return false
+		}
+	}
+	return n.linkBetween(a, b) == l
+}
+
 // Loss describes the packet loss on a link.
 type Loss struct {
 	Share float64 // of the packets in each direction, from 0 to 1
