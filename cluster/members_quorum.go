@@ -38,7 +38,7 @@ func (n *Node) RemoveMember(ctx context.Context, c membership.RemoveMember, forc
 	err = n.Barrier(ctx)
 	if err != nil && n.Leader() == "" {
 		return result, mail.Fail(mail.Unavailable, fmt.Sprintf(`node %s was not removed, because that needs a quorum: %s. Start the missing nodes; `+
-			`if they are lost for good, see "bsmtpd cluster rescue --help"`, c.Node, n.describePeers(ctx)))
+			`if they are permanently lost, see "bsmtpd cluster rescue --help"`, c.Node, n.describePeers(ctx)))
 	}
 	if err != nil {
 		return result, err

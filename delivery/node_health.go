@@ -188,7 +188,7 @@ func (nh *nodeHealth) recordSuccess(c connection, now time.Time) {
 	s.missed = slices.DeleteFunc(s.missed, func(m miss) bool { return m.laterSuccess > maxLaterSuccess })
 }
 
-// displacedBy returns the index of the miss that must make room for c, or -1. A server counts once for each of its
+// displacedBy returns the index of the miss that c replaces, or -1. A server counts once for each of its
 // queues, but only up to minMissedServers, which limits a probe's connections to it. Servers that another node has
 // reached are kept in preference to the others, most of which are offline.
 func (s *healthState) displacedBy(c connection) int {

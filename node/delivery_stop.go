@@ -22,7 +22,7 @@ func (n *Node) pauseReason() string {
 
 // deliveryStop returns why no node delivers mail, or nil.
 func (n *Node) deliveryStop() *diagnose.DeliveryStop {
-	if n.cluster.IsRemoved() { // it knows nothing about the cluster any more
+	if n.cluster.IsRemoved() { // its view of the cluster is stale
 		return nil
 	}
 	if n.cluster.LeaderlessReason() != "" {
@@ -30,7 +30,7 @@ func (n *Node) deliveryStop() *diagnose.DeliveryStop {
 			IsLeaderless: true,
 			Cause:        "this node finds no leader",
 			Advice: `run "bsmtpd cluster status" on each node; start those that are down, and check the cluster port; ` +
-				`if a majority is lost for good, see "bsmtpd cluster rescue --help"`,
+				`if a majority is permanently lost, see "bsmtpd cluster rescue --help"`,
 		}
 	}
 	paused := n.cluster.PausedLeader()

@@ -102,7 +102,7 @@ func (a *attempt) deferToSecondNode(j *job, reply mail.Reply) {
 }
 
 // needsSecondLookup reports whether DNS denies a domain whose server had an address at the last attempt. The attempt
-// then only fails, because a standalone server has nobody to ask, and nodes may share a resolver.
+// then only fails, because a standalone server has no peers, and nodes may share a resolver.
 func (a *attempt) needsSecondLookup(connErr *smtpclient.ConnectError) bool {
 	status := connErr.Reply.Status
 	isDenied := status == mail.Status{5, 1, 2} || status == mail.Status{5, 4, 4}

@@ -239,7 +239,7 @@ func (m *Monitor) Judge(now time.Time, p Poll) Verdict {
 	return out
 }
 
-// decisiveFault returns the first of a node's leaderFaults that is persistent, or else the one that will be so first.
+// decisiveFault returns the most severe of a node's leaderFaults that is persistent, or else the oldest.
 // It returns "" if there are none.
 func (m *Monitor) decisiveFault(node string, faults []Kind) Kind {
 	if len(faults) == 0 {
