@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Kind classifies an Error. Callers branch on the Kind; the error text is for humans.
+// Kind classifies an Error. Callers branch on the Kind and the Code; the error text is for humans.
 type Kind uint8
 
 // The kinds of failure.
@@ -53,6 +53,7 @@ type Error struct {
 	Kind   Kind
 	Status Status // if zero, the code that builds the reply derives it from Kind
 	Err    error
+	Code   Code // may be empty
 }
 
 var _ error = (*Error)(nil)
@@ -85,11 +86,29 @@ func KindOf(err error) Kind {
 	if errors.As(err, &e) {
 		return e.Kind
 	}
-	var d interface{ Damaged() }
-	if errors.As(err, &d) {
+	if isDamage(err) {
 		return Broken
 	}
 	return Other
+}
+
+// isDamage reports whether err comes from a damaged file on this node.
+func isDamage(err error) bool {
+	var d interface{ Damaged() }
+	return errors.As(err, &d)
+}
+
+// IsUndecodable reports whether err means that a record was read but cannot be decoded. Every replica has the same
+// record, so a command may skip or replace it. A damaged file is not undecodable: it affects one node only, and its
+// records must not be treated as absent.
+func IsUndecodable(err error) bool { return KindOf(err) == Broken && !isDamage(err) }
+
+// IgnoreUndecodable returns nil if IsUndecodable reports true for err, and otherwise err.
+func IgnoreUndecodable(err error) error {
+	if IsUndecodable(err) {
+		return nil
+	}
+	return err
 }
 
 // Fail returns an Error with the given kind and text.

@@ -237,7 +237,7 @@ func problemError(p *wire.Problem) error {
 	if p.Tries != nil {
 		return &mail.Error{Kind: mail.ParseKind(p.Kind), Err: &wire.LoginError{Text: p.Detail, Tries: *p.Tries}}
 	}
-	return mail.Fail(mail.ParseKind(p.Kind), p.Detail)
+	return mail.Fail(mail.ParseKind(p.Kind), p.Detail).WithCode(p.Code)
 }
 
 // call sends a request and decodes the response as one JSON value. An empty response yields the zero value.

@@ -96,7 +96,7 @@ func ProblemOf(err error) *wire.Problem {
 		kind = mail.Unavailable
 	}
 	status := wire.StatusOf(kind)
-	p := &wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Detail: err.Error()}
+	p := &wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Code: mail.CodeOf(err), Detail: err.Error()}
 	var loginErr *wire.LoginError
 	if errors.As(err, &loginErr) {
 		p.Tries = &loginErr.Tries
