@@ -28,6 +28,9 @@ type Disposition struct {
 	Reason      string        // the remote server's reply, or the reason for the action
 	LastFailure FailedAttempt // for delivered mail, the last failure that delayed it
 
+	// IsWithheld means that a DispositionBounced caused no DSN, because the sender is forged.
+	IsWithheld bool
+
 	Arrived mail.Time // when the message arrived
 }
 
@@ -63,10 +66,18 @@ func (txn *Txn) lastFailedAttempt(q *Queue, msg *Message, prevAttempt mail.Time)
 
 // reportDisposition calls Txn.OnDisposition for the given recipients, if the message is tracked.
 func (txn *Txn) reportDisposition(msg *Message, kind DispositionKind, to []Recipient, by, reason string) error {
+	return txn.report(msg, to, Disposition{Kind: kind, By: by, Reason: reason})
+}
+
+// report completes d from a message and its recipients, and calls Txn.OnDisposition if the message is tracked.
+func (txn *Txn) report(msg *Message, to []Recipient, d Disposition) error {
 	if !msg.Tracked || txn.OnDisposition == nil || len(to) == 0 {
 		return nil
 	}
-	d := Disposition{Item: Item{Queue: msg.Queue, ID: msg.ID}, Owner: msg.ownerFor(to), Kind: kind, To: make([]mail.Address, len(to)), By: by, Reason: reason, Arrived: msg.Arrived}
+	d.Item = Item{Queue: msg.Queue, ID: msg.ID}
+	d.Owner = msg.ownerFor(to)
+	d.Arrived = msg.Arrived
+	d.To = make([]mail.Address, len(to))
 	for i := range to {
 		d.To[i] = to[i].Address
 	}
@@ -84,7 +95,8 @@ func reportSettled(txn *Txn, msg *Message, owner mail.Login, settled []Recipient
 		d := Disposition{Item: Item{Queue: msg.Queue, ID: msg.ID}, Owner: owner, By: remote, Reason: first.Reply.String(), Arrived: msg.Arrived}
 		if first.Status == Failed {
 			d.Kind = DispositionBounced
-			d.Reason = txn.rejectionNote(msg) + d.Reason
+			d.IsWithheld = txn.withholdsBounce(msg)
+			d.Reason = rejectionNote(d.IsWithheld) + d.Reason
 		} else {
 			d.LastFailure = lastFailure
 		}

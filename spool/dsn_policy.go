@@ -33,9 +33,9 @@ func hasForgedMark(headers string) bool {
 	return strings.Contains(filterParams(headers), "; "+ForgedParam+";")
 }
 
-// rejectionNote returns the text that precedes a rejection of msg in the history and the trash.
-func (txn *Txn) rejectionNote(msg *Message) string {
-	if txn.withholdsBounce(msg) {
+// rejectionNote returns the text that precedes a rejection in the history and the trash.
+func rejectionNote(isWithheld bool) string {
+	if isWithheld {
 		return mail.ForgedNote
 	}
 	return ""

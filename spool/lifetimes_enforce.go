@@ -394,6 +394,7 @@ func (lc *lifetimeChecker) failExpired(txn *Txn, msg *Message, to []Recipient, w
 		return nil
 	}
 	f := failure{cause: FailExpired, at: lc.q.LastAttempt, toTrash: true, by: txn.Wording("queue expiry", "its age"), withheld: withheld}
-	err := txn.reportDisposition(msg, DispositionBounced, to, "", f.note()+to[0].LastReply.String())
+	reason := rejectionNote(withheld) + to[0].LastReply.String()
+	err := txn.report(msg, to, Disposition{Kind: DispositionBounced, Reason: reason, IsWithheld: withheld})
 	return errors.Join(err, txn.fail(msg, to, f))
 }

@@ -78,7 +78,7 @@ func (txn *Txn) keepFailed(msg *Message, failed []Recipient, f failure) error {
 		return nil
 	}
 	if f.toTrash {
-		if err := txn.trashBounced(msg, failed, f.by, f.note()); err != nil {
+		if err := txn.trashBounced(msg, failed, f.by, f.withheld); err != nil {
 			return err
 		}
 	}
@@ -89,14 +89,6 @@ func (txn *Txn) keepFailed(msg *Message, failed []Recipient, f failure) error {
 		}
 	}
 	return txn.addReturns(newDSN(msg, unreported))
-}
-
-// note returns the text that precedes the reply in the history and the trash.
-func (f *failure) note() string {
-	if f.withheld {
-		return mail.ForgedNote
-	}
-	return ""
 }
 
 // reportsFailure reports whether the envelope allows a failure DSN for the recipient r.

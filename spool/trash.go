@@ -79,8 +79,8 @@ const TrashStoredVersion = 24
 
 // trashBounced puts the bounced recipients of a message into the trash. It skips outbound mail from the null
 // sender unless it is forwarded, because an undeliverable notification is not worth the space.
-// note precedes the reply in the reason.
-func (txn *Txn) trashBounced(msg *Message, to []Recipient, by, note string) error {
+// withheld is as in failure.
+func (txn *Txn) trashBounced(msg *Message, to []Recipient, by string, withheld bool) error {
 	isForwarded := func(r Recipient) bool { return r.Forwarding != nil }
 	keep := !msg.From.IsNull() || msg.Queue.IsAccount() || slices.ContainsFunc(to, isForwarded)
 	if txn.Since(TrashStoredVersion) {
@@ -92,7 +92,7 @@ func (txn *Txn) trashBounced(msg *Message, to []Recipient, by, note string) erro
 	if err := txn.retainBody(msg.Body); err != nil {
 		return err
 	}
-	reason := truncateText(note + to[0].LastReply.String())
+	reason := truncateText(rejectionNote(withheld) + to[0].LastReply.String())
 	r := TrashEntry{Message: *msg, At: txn.Now, By: by, Reason: reason, Until: txn.Now.Add(txn.Settings.TrashRetention)}
 	r.Message.To = to
 	for i := range to {
