@@ -6,7 +6,32 @@ import "errors"
 // meaning of a released code never change.
 type Code string
 
-// The codes.
+// The codes of logins, settings and webmail. api/endpoint/codes.go gives the meaning of every code.
+const (
+	CodeAccountDisabled      Code = "account-disabled"
+	CodeAccountMoved         Code = "account-moved"
+	CodeAccountMoving        Code = "account-moving"
+	CodeAddressSyntax        Code = "address-syntax"
+	CodeAttachmentMissing    Code = "attachment-missing"
+	CodeConfirmationRequired Code = "confirmation-required"
+	CodeDomainNotInDNS       Code = "domain-not-in-dns"
+	CodeDomainWithoutDot     Code = "domain-without-dot"
+	CodeForwardingLoop       Code = "forwarding-loop"
+	CodeLinkExpired          Code = "link-expired"
+	CodeLoginNotRecent       Code = "login-not-recent"
+	CodeMailboxRemoved       Code = "mailbox-removed"
+	CodeObjectStoreFailure   Code = "object-store-failure"
+	CodeProviderOnly         Code = "provider-only"
+	CodeRateLimited          Code = "rate-limited"
+	CodeSubmissionRejected   Code = "submission-rejected"
+	CodeTooManyWrongCodes    Code = "too-many-wrong-codes"
+	CodeTooManyWrongLogins   Code = "too-many-wrong-logins"
+	CodeUnknownField         Code = "unknown-field"
+	CodeUpgradeIncomplete    Code = "upgrade-incomplete"
+	CodeWrongCurrentPassword Code = "wrong-current-password"
+)
+
+// The codes of account moves.
 const (
 	CodeMoveRevoked Code = "move-revoked"
 )
