@@ -10,7 +10,6 @@ import (
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -105,7 +104,7 @@ func (n *members) loadMembers(applied uint64) {
 
 // isReadFailure reports whether err is a failure to read records, as opposed to a failure to decode one.
 func isReadFailure(err error) bool {
-	return err != nil && (kv.IsDamage(err) || mail.KindOf(err) != mail.Broken)
+	return err != nil && !mail.IsUndecodable(err)
 }
 
 // onMembersChanged updates the view after an entry has changed the member records. It blocks the application of

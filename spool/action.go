@@ -58,7 +58,7 @@ func (c Release) Apply(txn *Txn) (ActResult, error) {
 	}
 	for _, it := range c.Items {
 		msg, ok, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
-		if err != nil && !isUndecodable(err) { // Act.Apply reports a damaged record
+		if err != nil && !mail.IsUndecodable(err) { // Act.Apply reports a damaged record
 			return ActResult{}, err
 		}
 		minExpiry := txn.Now.Add(expiryGrace)
@@ -110,7 +110,7 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 		return c.actOnTrash(txn, q, it, out)
 	}
 	msg, ok, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		out.Refused = append(out.Refused, fmt.Sprintf("%s: %v; it was set aside", it.ID, err))
 		return txn.repairQueue(q)
 	}

@@ -5,6 +5,7 @@ import (
 	"io"
 	"strings"
 
+	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 )
 
@@ -29,7 +30,7 @@ func (txn *Txn) releaseBody(id BodyID) error {
 // ignoreDamagedRefCount turns the error for an undecodable reference count into an EffectDamaged, so that the
 // damage does not keep a message in its queue. It returns other errors unchanged.
 func (txn *Txn) ignoreDamagedRefCount(err error) error {
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		txn.reportDamage("", err)
 		return nil
 	}

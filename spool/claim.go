@@ -171,7 +171,7 @@ func hasMessageAfter(tx kv.Tx, name QueueName, id mail.ID) (bool, error) {
 	for range (Reader{R: tx}).Messages(name, id, &err) {
 		return true, nil
 	}
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		err = nil
 	}
 	return false, err

@@ -38,7 +38,7 @@ func (c WarnDelayed) Apply(txn *Txn) (warned int, err error) {
 
 func markDelayWarned(txn *Txn, it Item, notify bool) (dsnAdded bool, err error) {
 	msg, ok, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
-	if isUndecodable(err) { // the next delivery session reports the damage
+	if mail.IsUndecodable(err) { // the next delivery session reports the damage
 		return false, nil
 	}
 	if err != nil || !ok || !msg.needsDelayWarning() {
@@ -76,7 +76,7 @@ func (m *Message) needsDelayWarning() bool {
 // none, the delayReason.
 func delayedRecipients(txn *Txn, msg *Message) ([]DSNRecipient, error) {
 	q, _, err := Reader{R: txn.Tx}.Queue(msg.Queue)
-	if err != nil && !isUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, err
 	}
 	var out []DSNRecipient
@@ -111,12 +111,12 @@ func (r Reader) DelayedMessages(now mail.Time, age time.Duration, err *error) it
 					return
 				}
 			}
-			if scanErr != nil && !isUndecodable(scanErr) {
+			if scanErr != nil && !mail.IsUndecodable(scanErr) {
 				*err = scanErr
 				return
 			}
 		}
-		if isUndecodable(*err) {
+		if mail.IsUndecodable(*err) {
 			*err = nil
 		}
 	}

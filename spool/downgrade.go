@@ -112,7 +112,7 @@ func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 			break
 		}
 	}
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		err = nil
 	}
 	for _, q := range queues {

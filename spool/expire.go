@@ -96,7 +96,7 @@ func (c *Expire) expireMessages(txn *Txn, limit int, out *ExpireResult) (int, er
 		}
 		msg, ok, err := Reader{R: txn.Tx}.Message(name, id)
 		switch {
-		case isUndecodable(err):
+		case mail.IsUndecodable(err):
 			err = txn.repairQueueByName(name)
 			out.Damaged++
 		case err == nil && ok && c.SkipHeld && name.IsOutbound() && msg.Hold != nil:

@@ -150,7 +150,7 @@ func (e holdEnds) startGrace(q *Queue, renewal bool) error {
 		}
 		return e.setEnd(SuspensionScope(q.Name), e.now)
 	}
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		err = nil
 	}
 	return err

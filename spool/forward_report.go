@@ -114,11 +114,11 @@ func (r Reader) FindForwarded(logins []mail.Login) (id mail.ID, err error) {
 				return msg.ID, nil
 			}
 		}
-		if scanErr != nil && !isUndecodable(scanErr) {
+		if scanErr != nil && !mail.IsUndecodable(scanErr) {
 			return 0, scanErr
 		}
 	}
-	if err != nil && !isUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return 0, err
 	}
 	var scanErr error

@@ -191,7 +191,7 @@ func (r Reader) CountOlderThan(q QueueName, d mail.Domain, age time.Duration, no
 			}
 		}
 	}
-	if isUndecodable(err) { // a damaged message would not bounce
+	if mail.IsUndecodable(err) { // a damaged message would not bounce
 		err = nil
 	}
 	return messages, bytes, err

@@ -179,7 +179,7 @@ func (r Reader) AgingMessages(now mail.Time, err *error) iter.Seq[AgingMessage] 
 	return func(yield func(AgingMessage) bool) {
 		for records := range r.scanLifetimes([]byte(lifetimesPrefix), err) {
 			more, scanErr := r.yieldAging(records, now, yield)
-			if scanErr != nil && !isUndecodable(scanErr) { // a damaged record must not hide other queues
+			if scanErr != nil && !mail.IsUndecodable(scanErr) { // a damaged record must not hide other queues
 				*err = scanErr
 				return
 			}
@@ -243,7 +243,7 @@ func (c EnforceLifetimes) Apply(txn *Txn, isCurrent func(*DomainLifetimes) (bool
 			if err == nil && ok {
 				ok, err = do(lc, &msg)
 			}
-			if err != nil && !isUndecodable(err) { // the next delivery session reports a damaged record
+			if err != nil && !mail.IsUndecodable(err) { // the next delivery session reports a damaged record
 				return err
 			}
 			if ok && err == nil {
@@ -274,7 +274,7 @@ func (c EnforceLifetimes) Apply(txn *Txn, isCurrent func(*DomainLifetimes) (bool
 func checkLifetimes(txn *Txn, name QueueName, isCurrent func(*DomainLifetimes) (bool, error)) (*lifetimeChecker, error) {
 	r := Reader{R: txn.Tx, HostedName: txn.HostedName}
 	q, _, err := r.Queue(name)
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		return &lifetimeChecker{q: &q}, nil // without lifetimes, so nothing is delayed or expired
 	}
 	if err != nil {

@@ -39,7 +39,7 @@ type RemoveOptions struct {
 // the record, which may be large.
 func (txn *Txn) RemoveCopies(it Item, to []mail.Address, opts RemoveOptions) (removed []mail.Address, err error) {
 	msg, ok, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		return nil, txn.repairQueueByName(it.Queue)
 	}
 	if err != nil || !ok {
@@ -100,7 +100,7 @@ func (txn *Txn) CopyToMailbox(msg Message, to mail.Address) (TargetResult, error
 // recipient yet. No quota is charged.
 func (txn *Txn) AddMailboxRecipient(targetID mail.ID, msg *Message, to mail.Address) (bool, error) {
 	target, ok, err := Reader{R: txn.Tx}.Message(MailboxQueue(msg.Queue.Login()), targetID)
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		return false, nil
 	}
 	if !ok || target.Body != msg.Body || target.PrependHeaders != msg.PrependHeaders || target.SkipBytes != msg.SkipBytes || target.Hold != nil ||

@@ -51,7 +51,7 @@ func (c SetProblem) Apply(txn *Txn) error {
 		return txn.Tx.Delete(problemKey(c.Queue))
 	}
 	p, ok, err := Reader{R: txn.Tx}.Problem(c.Queue)
-	if err != nil && !isUndecodable(err) { // a damaged record is replaced
+	if err != nil && !mail.IsUndecodable(err) { // a damaged record is replaced
 		return err
 	}
 	if !ok || c.Reset {

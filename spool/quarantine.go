@@ -47,7 +47,7 @@ func (c *ReleaseQuarantine) releaseOne(txn *Txn, ri *ReleaseItem, out *ActResult
 	}
 	msg, ok, err := Reader{R: txn.Tx}.Message(ri.Item.Queue, ri.Item.ID)
 	switch {
-	case isUndecodable(err):
+	case mail.IsUndecodable(err):
 		out.Refused = append(out.Refused, fmt.Sprintf("%s: %v; it was set aside", ri.Item.ID, err))
 		return txn.repairQueueByName(ri.Item.Queue)
 	case err != nil:
@@ -115,7 +115,7 @@ func (ri *ReleaseItem) releaseTo(txn *Txn, msg *Message, rest []Recipient, t *Ta
 	released.Queue, released.To, released.PrependHeaders, released.SkipBytes, released.Expires = t.Queue, to, ri.PrependHeaders, ri.SkipBytes, 0
 	released.Size = msg.BodySize() - ri.SkipBytes + int64(len(ri.PrependHeaders))
 	existing, ok, err := Reader{R: txn.Tx}.Message(released.Queue, released.ID)
-	if isUndecodable(err) { // set aside the damaged record that has the same key
+	if mail.IsUndecodable(err) { // set aside the damaged record that has the same key
 		err = txn.repairQueueByName(released.Queue)
 	}
 	if err != nil {

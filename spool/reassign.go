@@ -91,7 +91,7 @@ func (txn *Txn) Discard(name QueueName, last mail.ID, limit int) (n int, err err
 		}
 		queued = append(queued, msg)
 	}
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		err = txn.repairQueueByName(name)
 	}
 	var trashed []TrashEntry

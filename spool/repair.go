@@ -58,10 +58,6 @@ func (r Reader) DamagedRecords(from string, err *error) iter.Seq[DamagedRecord] 
 	}
 }
 
-// isUndecodable reports whether err means that a record was read but cannot be decoded, as opposed to disk
-// corruption.
-func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
-
 // setAside moves an undecodable record under damagedPrefix and reports the damage.
 func (txn *Txn) setAside(key []byte, q QueueName, decodeErr error) error {
 	txn.reportDamage(q, decodeErr)
@@ -80,7 +76,7 @@ func (txn *Txn) refund(q QueueName, bytes, messages int64) error {
 		return nil
 	}
 	err := txn.Refund(q, bytes, messages)
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		txn.reportDamage(q, err)
 		return nil
 	}
@@ -216,7 +212,7 @@ func (r Reader) Usage(login mail.Login) (bytes, messages int64, err error) {
 			messages++
 			bytes += m.Size
 		}
-		if rerr != nil && !isUndecodable(rerr) {
+		if rerr != nil && !mail.IsUndecodable(rerr) {
 			return 0, 0, rerr
 		}
 	}

@@ -146,7 +146,7 @@ func (txn *Txn) skipInDigest(q QueueName, id mail.ID) error {
 	for range r.Messages(q, position.UpTo, &err) {
 		return nil
 	}
-	if err != nil && !isUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	position.UpTo = id

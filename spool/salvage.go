@@ -325,7 +325,7 @@ func (s Salvage) reindex(bodies body.Recount, externalRefs BodyRefs, prune bool)
 		}
 		useErr = errors.Join(useErr, bodies.AddRef(id))
 	})
-	if isUndecodable(oerr) {
+	if mail.IsUndecodable(oerr) {
 		oerr = nil
 	}
 	return errors.Join(err, oerr, useErr)

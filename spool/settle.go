@@ -40,7 +40,7 @@ func (c Settle) settleAll(txn *Txn, q *Queue) (SettleResult, error) {
 	out := SettleResult{Stale: !q.isClaimedBy(c.Session)}
 	for i := range results {
 		removed, dsns, err := settleOne(txn, q, &results[i], out.Stale, c.PrevAttempt)
-		if isUndecodable(err) { // a damaged record must not block the other results
+		if mail.IsUndecodable(err) { // a damaged record must not block the other results
 			out.Damaged++
 			continue
 		}

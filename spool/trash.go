@@ -179,7 +179,7 @@ const minRequeuedLifetime = 24 * time.Hour
 func (c *Act) requeue(txn *Txn, q *Queue, key []byte, r *TrashEntry, out *ActResult) error {
 	it := Item{Queue: q.Name, ID: r.Message.ID}
 	existing, exists, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
-	if err != nil && !isUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	if !exists {
@@ -246,7 +246,7 @@ func (txn *Txn) tryCharge(it Item, size int64) (string, error) {
 	}
 	res, err := txn.Charge(it.Queue, size)
 	switch {
-	case isUndecodable(err):
+	case mail.IsUndecodable(err):
 		return err.Error(), nil
 	case err != nil:
 		return "", err

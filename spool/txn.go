@@ -85,7 +85,7 @@ func (txn *Txn) addEffect(kind EffectKind, q QueueName, cause Cause) {
 // loadQueue reads a queue's record. It returns an empty Queue if there is none, and rebuilds a damaged one.
 func (txn *Txn) loadQueue(name QueueName) (*Queue, error) {
 	q, _, err := Reader{R: txn.Tx}.readQueue(name)
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		return txn.rebuildQueue(name, err)
 	}
 	if err != nil {

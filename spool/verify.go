@@ -101,7 +101,7 @@ func (v *verifier) verifyMessages() error {
 		}
 		q, ok, err := v.Queue(name)
 		switch {
-		case mail.KindOf(err) == mail.Broken && !kv.IsDamage(err): // verifyQueues reports this
+		case mail.IsUndecodable(err): // verifyQueues reports this
 		case err != nil:
 			return err
 		case !ok:
@@ -270,7 +270,7 @@ func (v *verifier) verifyBodies(batchSize int) error {
 func (v *verifier) bodyRefs(addRef func(id BodyID, size int64, owner string), report bool) error {
 	var externalErr error
 	for _, refs := range v.externalRefs {
-		if err := refs(addRef); !isUndecodable(err) {
+		if err := refs(addRef); !mail.IsUndecodable(err) {
 			externalErr = errors.Join(externalErr, err)
 		} else if report {
 			v.warnf("%s", err)

@@ -76,7 +76,7 @@ func copyRecord(tx kv.Tx, rec *AuditRecord, limit uint64) error {
 	owners := map[string]string{} // never iterated, so the result is deterministic
 	for _, name := range domains {
 		d, err := Reader{R: tx}.Domain(mail.Domain(name))
-		if err != nil && !isUndecodable(err) {
+		if err != nil && !mail.IsUndecodable(err) {
 			return err
 		}
 		if d != nil {
@@ -120,7 +120,7 @@ func copyToOwner(tx kv.Tx, rec *AuditRecord, limit uint64) error {
 	if owner != nil {
 		return appendAccountAudit(tx, owner.Login, rec, limit)
 	}
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		return nil
 	}
 	return err

@@ -225,7 +225,7 @@ func (r Reader) prepareAddressRoutes(d, old *Domain, now mail.Time) (PutResult, 
 			if a != nil && removed.Restorable(a.Created, now) {
 				d.AddressRoutes = removed.AddressRoutes
 			}
-			if isUndecodable(err) {
+			if mail.IsUndecodable(err) {
 				err = nil
 			}
 			return PutResult{}, err
@@ -317,7 +317,7 @@ func (r Reader) PushedUntil(a *Account, name mail.Domain) (mail.Time, error) {
 			return rec.At, nil
 		}
 	}
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		err = nil
 	}
 	return 0, err

@@ -83,7 +83,7 @@ func (r Reader) CountAudience() (customers int64, skipped SkipCounts, err error)
 			customers++
 		}
 	}
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) { // undecodable accounts are also skipped when sending
+	if mail.IsUndecodable(err) { // undecodable accounts are also skipped when sending
 		err = nil
 	}
 	return customers, skipped, err
@@ -235,7 +235,7 @@ func (r Reader) NextAnnouncementStep(a *Announcement) (c AdvanceAnnouncement, re
 			break
 		}
 	}
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+	if mail.IsUndecodable(err) {
 		err = nil
 	}
 	return c, nil, err

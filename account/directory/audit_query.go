@@ -60,7 +60,7 @@ func (r Reader) localAuditPage(a *Account, before uint64, limit int) (AuditPage,
 		copied = copiedRange{First: last + 1, Since: a.LocalSince()}
 	}
 	copies, decodeErr := r.accountAudit(a, before, limit+1)
-	if decodeErr != nil && !isUndecodable(decodeErr) {
+	if decodeErr != nil && !mail.IsUndecodable(decodeErr) {
 		return AuditPage{}, decodeErr
 	}
 	var out AuditPage

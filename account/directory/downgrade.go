@@ -173,7 +173,7 @@ func (r Reader) CheckDowngrade() error {
 			return mail.Fail(mail.Conflict, fmt.Sprintf(`older builds do not support the fallback route or relay networks of account %s; remove them first: bsmtpd account set %[1]s --fallback-route "" --relay-network ""`, a.Login))
 		}
 	}
-	if err != nil && !isUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	err = nil
@@ -182,7 +182,7 @@ func (r Reader) CheckDowngrade() error {
 			return mail.Fail(mail.Conflict, fmt.Sprintf(`older builds do not support the fallback route or subdomains of domain %s; remove them first: bsmtpd domain set %[1]s --fallback-route "" --subdomains=false`, d.Name))
 		}
 	}
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		return nil
 	}
 	return err

@@ -42,7 +42,7 @@ func recordFormerAddresses(tx kv.Tx, now mail.Time, old, a *Account, protocol Pr
 		}
 		if protocol.since(ReassignmentVersion) && address.Domain() != "" {
 			d, err := Reader{R: tx}.Domain(address.Domain())
-			if ignoreUndecodable(err) != nil {
+			if mail.IgnoreUndecodable(err) != nil {
 				return err
 			}
 			hasDomain := d != nil && d.Login == old.Owner
@@ -78,7 +78,7 @@ func RecordDomainLoss(tx kv.Tx, now mail.Time, d AccountDomain) (err error) {
 			}
 		}
 	}
-	return ignoreUndecodable(err)
+	return mail.IgnoreUndecodable(err)
 }
 
 func recordLoss(tx kv.Tx, now mail.Time, address mail.Address, m *Account, protocol Protocol) error {
@@ -136,7 +136,7 @@ func MarkVacantAddresses(tx kv.Tx, now mail.Time, isVacant func(FormerHolder) (b
 		switch {
 		case vacant:
 			last.VacantAt = now
-		case kv.IsDamage(err), err != nil && mail.KindOf(err) != mail.Broken:
+		case err != nil && !mail.IsUndecodable(err):
 			return err
 		default:
 			last.WasRedirected = err == nil && d.User == nil

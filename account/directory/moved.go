@@ -36,7 +36,7 @@ func ImportAccount(tx kv.Tx, a Account, servers ServerIndex) error {
 func SetMovedIn(tx kv.Tx, login mail.Login, at mail.Time) error {
 	a, err := accountTable.Get(tx, accountKey(login))
 	if a == nil {
-		if isUndecodable(err) {
+		if mail.IsUndecodable(err) {
 			return nil
 		}
 		return err
@@ -78,7 +78,7 @@ func requireReserved(r kv.Reader, n Names) error {
 // DropAccount deletes an account record with its index records and presence. Its domains must be gone.
 func DropAccount(tx kv.Tx, now mail.Time, login mail.Login) error {
 	old, err := accountTable.Get(tx, accountKey(login))
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		old, err = &Account{Login: login}, nil
 	}
 	if err != nil {
@@ -99,14 +99,15 @@ func DropMailboxIndex(tx kv.Tx, owner, login mail.Login) error {
 // DropDomain deletes a domain that is in the index of an account.
 func DropDomain(tx kv.Tx, login mail.Login, name mail.Domain) error {
 	d, err := domainTable.Get(tx, domainKey(name))
-	if isUndecodable(err) || d != nil && d.Login == login {
+	isOwn := d != nil && d.Login == login
+	if isOwn || mail.IsUndecodable(err) {
 		err = tx.Delete(domainKey(name))
 	}
 	if err != nil {
 		return err
 	}
 	n, err := domainCount(tx, login)
-	if err != nil && !isUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	return errors.Join(tx.Delete(domainIndexKey(login, name)), setDomainCount(tx, login, max(n, 1)-1))

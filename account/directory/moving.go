@@ -84,7 +84,7 @@ func (r Reader) MovesWith(login mail.Login) (mail.Login, error) {
 		return a.Customer(), nil
 	}
 	owner, reservedErr := r.ReservedMailboxOwner(login)
-	return cmp.Or(owner, login), cmp.Or(ignoreUndecodable(err), reservedErr)
+	return cmp.Or(owner, login), cmp.Or(mail.IgnoreUndecodable(err), reservedErr)
 }
 
 // ReservedMailboxOwner returns the account that is moving here with a user mailbox, or "".

@@ -134,7 +134,7 @@ func (s accessServer) write(tx kv.Tx, nas string) error {
 // Limits.SessionLifetime. An error is a disk error or mail.Broken.
 func (r Reader) Presence(login mail.Login, now mail.Time, lifetime time.Duration) (Presence, error) {
 	p, err := presenceTable.Get(r.R, presenceKey(login))
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		err = &mail.Error{Op: "directory", Kind: mail.Broken,
 			Err: fmt.Errorf("the online status of %s is unknown because its record is damaged (%w); the next login event recreates it", login, err)}
 	}

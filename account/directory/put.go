@@ -45,7 +45,7 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 		return putFailure(mail.Invalid, "account %s: %v", item.Account.Login, err), nil
 	}
 	old, readErr := Reader{R: tx}.StoredAccount(a.Login)
-	if readErr != nil && !isUndecodable(readErr) {
+	if readErr != nil && !mail.IsUndecodable(readErr) {
 		return PutResult{}, readErr
 	}
 	var current uint64

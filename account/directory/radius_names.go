@@ -120,7 +120,7 @@ func (r Reader) checkRealm(login mail.Login, name string) (conflict string, err 
 		return "", err
 	}
 	other, err := r.Account(owner)
-	if err != nil && !isUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return "", err
 	}
 	if other != nil && slices.ContainsFunc(other.RADIUSNames, func(s string) bool { return s != user && StripRealm(s) == user }) {

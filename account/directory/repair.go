@@ -24,10 +24,6 @@ import (
 // every replica has the same bytes. Corruption on only the local disk is a *kv.DamageError, and is never moved
 // aside.
 
-// isUndecodable reports whether err is about a record that exists but cannot be decoded, rather than about local
-// disk damage.
-func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
-
 // repairer reads presence and access server records for an event, and resets undecodable ones.
 type repairer struct {
 	tx      kv.Tx
@@ -45,7 +41,7 @@ func (r *repairer) summary() string { return strings.Join(r.repairs, "; ") }
 
 func (r *repairer) presence(login mail.Login) (Presence, error) {
 	p, err := presenceTable.Get(r.tx, presenceKey(login))
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		err = r.setAside(presenceKey(login), err)
 	}
 	if err != nil || p == nil {
@@ -56,7 +52,7 @@ func (r *repairer) presence(login mail.Login) (Presence, error) {
 
 func (r *repairer) server(nas string) (accessServer, error) {
 	s, err := readServer(r.tx, nas)
-	if !isUndecodable(err) {
+	if !mail.IsUndecodable(err) {
 		return s, err
 	}
 	if err := r.setAside(serverKey(nas), err); err != nil {
@@ -72,7 +68,7 @@ func (r *repairer) server(nas string) (accessServer, error) {
 func lenientServerReader(r kv.Reader) func(nas string) (accessServer, error) {
 	return func(nas string) (accessServer, error) {
 		s, err := readServer(r, nas)
-		if isUndecodable(err) {
+		if mail.IsUndecodable(err) {
 			return accessServer{}, nil
 		}
 		return s, err
@@ -81,7 +77,7 @@ func lenientServerReader(r kv.Reader) func(nas string) (accessServer, error) {
 
 // wrapAccountError adds repair instructions to an error about an undecodable account record.
 func wrapAccountError(login mail.Login, err error) error {
-	if !isUndecodable(err) {
+	if !mail.IsUndecodable(err) {
 		return err
 	}
 	return &mail.Error{Op: "directory", Kind: mail.Broken,

@@ -181,7 +181,7 @@ func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutA
 				domains = append(domains, PutDomain{Domain: *d, IfVersion: d.Version})
 			}
 		}
-		if err != nil && !isUndecodable(err) {
+		if err != nil && !mail.IsUndecodable(err) {
 			return nil, nil, err
 		}
 	}

@@ -187,11 +187,12 @@ func (s Salvage) recoverAliases() error {
 	return kv.Each(s.Tx, kv.Prefix(localPartPrefix), func(key, login []byte) error {
 		alias := string(key[len(localPartPrefix):])
 		a, err := accountTable.Get(s.Tx, accountKey(mail.Login(login)))
-		if isUndecodable(err) || err == nil && (a == nil || a.Quota != placeholderQuota || a.Changed != s.Now || alias == string(login)) {
-			return nil
-		}
 		if err != nil {
-			return err
+			return mail.IgnoreUndecodable(err)
+		}
+		isPlaceholder := a != nil && a.Quota == placeholderQuota && a.Changed == s.Now
+		if !isPlaceholder || alias == string(login) {
+			return nil
 		}
 		a.Aliases = append(a.Aliases, alias)
 		return s.Tx.Set(accountKey(a.Login), kv.Encode(a))
@@ -279,5 +280,5 @@ func (r Reader) CheckMailboxes(report func(fault string)) (mailboxes int, err er
 	if expected < 0 {
 		report(fmt.Sprintf("%d index records refer to mailboxes or addresses that do not exist", -expected))
 	}
-	return mailboxes, ignoreUndecodable(err)
+	return mailboxes, mail.IgnoreUndecodable(err)
 }

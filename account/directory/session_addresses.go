@@ -38,7 +38,7 @@ func addressUseKey(a netip.Addr, login mail.Login) []byte { return append(addres
 func (p *Presence) recordAddress(tx kv.Tx, a netip.Addr, at mail.Time, isNew bool) error {
 	key := addressUseKey(a, p.Login)
 	use, err := addressUseTable.Get(tx, key)
-	if err != nil && !isUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	if use != nil && isNew && at > use.Seen {
@@ -104,13 +104,13 @@ func (r Reader) IsReassigned(login mail.Login, a netip.Addr, now mail.Time, life
 	a = a.Unmap()
 	own, err := addressUseTable.Get(r.R, addressUseKey(a, login))
 	if own == nil {
-		return false, ignoreUndecodable(err)
+		return false, mail.IgnoreUndecodable(err)
 	}
 	if owner, err := r.ByAddress(a); err != nil || owner != "" {
 		return false, err
 	}
 	if p, err := r.Presence(login, now, lifetime); err != nil || p.isOnlineAt(a) {
-		return false, ignoreUndecodable(err)
+		return false, mail.IgnoreUndecodable(err)
 	}
 	others, err := r.otherUses(login, a)
 	if err != nil || !slices.ContainsFunc(others, func(u addressUse) bool { return u.From >= own.Seen }) {
@@ -119,7 +119,7 @@ func (r Reader) IsReassigned(login mail.Login, a netip.Addr, now mail.Time, life
 	online, busyUntil := 0, mail.Time(0)
 	for _, u := range others {
 		p, err := r.Presence(u.login, now, lifetime)
-		if ignoreUndecodable(err) != nil {
+		if mail.IgnoreUndecodable(err) != nil {
 			return false, err
 		}
 		until := u.Seen
@@ -148,13 +148,6 @@ func (r Reader) otherUses(login mail.Login, a netip.Addr) (uses []addressUse, er
 	}
 	slices.SortStableFunc(uses, func(a, b addressUse) int { return cmp.Compare(a.From, b.From) })
 	return uses, err
-}
-
-func ignoreUndecodable(err error) error {
-	if isUndecodable(err) {
-		return nil
-	}
-	return err
 }
 
 // HasLeft reports whether the customer has logged out, or had an address only in a former session. Another machine

@@ -44,7 +44,7 @@ func (r Reader) HostedName(name mail.Domain) (mail.Domain, error) {
 	switch {
 	case d != nil:
 		return d.Name, nil
-	case isUndecodable(err):
+	case mail.IsUndecodable(err):
 		return name, nil
 	}
 	return name, err

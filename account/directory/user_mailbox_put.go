@@ -27,7 +27,7 @@ func (c *mailboxChecker) prepare(old, a *Account, now mail.Time) (PutResult, err
 	}
 	owner, err := c.dir.StoredAccount(a.Owner)
 	switch {
-	case isUndecodable(err):
+	case mail.IsUndecodable(err):
 		return putFailure(mail.Broken, "%v", err), nil
 	case err != nil:
 		return PutResult{}, err
@@ -94,7 +94,7 @@ func (c *mailboxChecker) checkAddresses(old, a *Account) (PutResult, error) {
 func (r Reader) checkMailAddress(a *Account, address mail.Address, anyDomain bool) (PutResult, error) {
 	d, err := r.Domain(address.Domain())
 	switch owned := d != nil && d.Login == a.Owner; {
-	case isUndecodable(err):
+	case mail.IsUndecodable(err):
 		return putFailure(mail.Broken, "%v", err), nil
 	case err != nil:
 		return PutResult{}, err

@@ -41,7 +41,7 @@ func (r Reader) DomainMailboxes(d AccountDomain, removed bool) (mailboxes []Acco
 		if m != nil && m.PrimaryAddress().Domain() == d.Name && (m.Removed != 0) == removed && m.RemovedWithDomain == removed {
 			mailboxes = append(mailboxes, *m)
 		}
-		err = ignoreUndecodable(err)
+		err = mail.IgnoreUndecodable(err)
 	}
 	return mailboxes, err
 }

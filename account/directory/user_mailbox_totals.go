@@ -48,7 +48,7 @@ func (r Reader) countMailboxes(owner mail.Login) (totals MailboxTotals, err erro
 	for m := range r.MailboxesOf(owner, &err) {
 		totals.add(&m, 1)
 	}
-	return totals, ignoreUndecodable(err)
+	return totals, mail.IgnoreUndecodable(err)
 }
 
 // ensureMailboxTotals stores an account's totals if they are missing.

@@ -36,7 +36,7 @@ func (r Reader) Attempts(h *Hook) (attempts []Attempt, err error) {
 	for n := h.AttemptCount; n > 0 && h.AttemptCount-n < MaxStoredAttempts; n-- {
 		var a Attempt
 		found, err := r.get(key(attemptPrefix, h.Login, h.Number, n%MaxStoredAttempts), &a, "")
-		if err != nil && !isUndecodable(err) {
+		if err != nil && !mail.IsUndecodable(err) {
 			return nil, err
 		}
 		if found && err == nil {

@@ -62,7 +62,7 @@ func (c Expire) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 				f, _, err = r.loadFeed(login)
 			}
 		}
-		if isUndecodable(err) {
+		if mail.IsUndecodable(err) {
 			continue
 		}
 		if err == nil {

@@ -19,7 +19,7 @@ type GlobalState struct {
 
 // GlobalState returns the global settings. used reports whether any feed has ever been enabled.
 func (r Reader) GlobalState() (global GlobalState, used bool, err error) {
-	if used, err = r.get([]byte(globalKey), &global, ""); isUndecodable(err) {
+	if used, err = r.get([]byte(globalKey), &global, ""); mail.IsUndecodable(err) {
 		return GlobalState{}, true, nil // the next SetEnabled rewrites the record
 	}
 	return global, used, err
@@ -183,7 +183,7 @@ func Publish(tx kv.Tx, now mail.Time, global GlobalState, login mail.Login, e Ev
 		f, err = r.bindToAccount(f, found)
 	}
 	switch {
-	case isUndecodable(err), mail.KindOf(err) == mail.NotFound:
+	case mail.IsUndecodable(err), mail.KindOf(err) == mail.NotFound:
 		return false, nil
 	case err != nil || !f.Enabled && !global.Enabled:
 		return false, err
@@ -229,7 +229,7 @@ func (c SetEnabled) apply(tx kv.Tx, now mail.Time) (changed bool, err error) {
 		return true, tx.Set([]byte(globalKey), kv.Encode(global))
 	}
 	f, err := r.Feed(c.Login)
-	if isUndecodable(err) && c.Enabled {
+	if mail.IsUndecodable(err) && c.Enabled {
 		if f, err = r.rebuildFeed(c.Login); err == nil {
 			f, err = r.bindToAccount(f, true)
 		}
@@ -263,7 +263,7 @@ func (f *Feed) enable(tx kv.Tx, now mail.Time) error {
 // as dropped, and Expire deletes them later.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	f, found, err := Reader{tx}.loadFeed(login)
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		f, err = Reader{tx}.rebuildFeed(login)
 	}
 	if err != nil || !found {

@@ -243,7 +243,7 @@ func (r Reader) checkURLUnused(f *Feed, url string) error {
 			return mail.Fail(mail.Exists, fmt.Sprintf("url: webhook %d of account %s already uses this URL; if its secret is lost, rotate it", h.Number, f.Login))
 		}
 	}
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		return nil
 	}
 	return err
@@ -258,7 +258,8 @@ type RemoveHook struct {
 // Apply implements Command.
 func (c RemoveHook) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	f, h, err := Reader{tx}.FindHook(c.Hook)
-	if err != nil && (h == nil || !isUndecodable(err)) {
+	isRemovable := h != nil && mail.IsUndecodable(err)
+	if err != nil && !isRemovable {
 		return Result{}, err
 	}
 	f.HookCount--

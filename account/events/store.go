@@ -38,10 +38,6 @@ func (r Reader) get(k []byte, v any, advice string) (found bool, err error) {
 	return true, nil
 }
 
-// isUndecodable reports whether err is about a record that is corrupt on all replicas, rather than about local disk
-// damage.
-func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
-
 // Command is a change to feeds or webhooks that every replica applies.
 type Command interface {
 	Apply(tx kv.Tx, now mail.Time) (Result, error)

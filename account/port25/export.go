@@ -53,7 +53,7 @@ func (r Reader) Export() (out Export, err error) {
 			}
 		}
 	}
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return Export{}, err
 	}
 	slices.SortFunc(out.Open, func(a, b ExportEntry) int { return a.Address.Compare(b.Address) })

@@ -98,7 +98,7 @@ func (c RecordAbuse) Apply(tx kv.Tx, now mail.Time, accountExists func(mail.Logi
 // entry.
 func (r RejectionCount) save(tx kv.Tx, now mail.Time) error {
 	all, err := (Reader{tx}).Rejections(r.Client.Login)
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	r.At, r.Reply.Text = now, truncate(r.Reply.Text, maxDetailBytes)

@@ -222,11 +222,13 @@ const verificationGrace = 2 * 24 * time.Hour
 // mail can be in transit, and determines how long the replaced key is retained.
 func (c ChangeDKIM) Apply(tx kv.Tx, now mail.Time, queueLifetime time.Duration) (changed bool, err error) {
 	d, err := Reader{tx}.DKIM(c.Login, c.Domain)
-	if err != nil && (!c.Remove || c.Selector != "" || mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
-		return false, err
-	}
-	if c.Remove && c.Selector == "" && (d != nil || err != nil) {
+	removesAll := c.Remove && c.Selector == ""
+	exists := d != nil || mail.IsUndecodable(err)
+	if removesAll && exists {
 		return true, tx.Delete(dkimKey(c.Login, c.Domain))
+	}
+	if err != nil {
+		return false, err
 	}
 	k := d.find(func(k *DKIMKey) bool {
 		return k.Selector == c.Selector && bytes.HasPrefix(k.RSA, c.RSAPrefix)

@@ -211,7 +211,7 @@ func (x *expander) mailboxForward(d directory.Destination) (*Forward, error) {
 		return nil, nil
 	}
 	f, err := x.forward(d, d.Holder().Login, "")
-	if isDecodeError(err) && len(x.path) > 0 && !x.replicated { // a member's damaged forward must not defer the group
+	if mail.IsUndecodable(err) && len(x.path) > 0 && !x.replicated { // a member's damaged forward must not defer the group
 		return nil, nil
 	}
 	return f, err

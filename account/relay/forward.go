@@ -188,7 +188,7 @@ func (c PutForward) Plan(tx kv.Reader, now mail.Time) (old, updated *Forward, er
 		return nil, nil, err
 	}
 	old, err = Reader{tx}.forward(c.Login, from)
-	if err != nil && !isDecodeError(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, nil, err
 	}
 	if c.Group != nil {
@@ -216,9 +216,6 @@ func (c PutForward) Plan(tx kv.Reader, now mail.Time) (old, updated *Forward, er
 	}
 	return old, updated, nil
 }
-
-// isDecodeError reports whether err means that a single record cannot be decoded. Such a record may be overwritten.
-func isDecodeError(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
 // parseTargets validates c.To and returns it without duplicates.
 func (c *PutForward) parseTargets() ([]mail.Address, error) {
@@ -301,7 +298,7 @@ func (c *PutForward) checkLimit(tx kv.Reader) (err error) {
 	for range (Reader{tx}).Forwards(c.Login, &err) {
 		n++
 	}
-	if err != nil && !isDecodeError(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	if limit := min(c.MaxForwards, MaxForwards); n >= limit {
@@ -318,7 +315,7 @@ func (c RemoveForward) Apply(tx kv.Tx) (*Forward, error) {
 	}
 	old, err := Reader{tx}.forward(c.Login, from)
 	switch {
-	case err != nil && !isDecodeError(err):
+	case err != nil && !mail.IsUndecodable(err):
 		return nil, err
 	case err != nil:
 		old = &Forward{Login: c.Login, From: from}

@@ -68,7 +68,7 @@ func ReportForwards(dir directory.Reader, account mail.Login, known []ForwardID)
 		report, err := reportForward(dir, account, id, state == directory.MovedAway)
 		if err == nil {
 			reports = append(reports, report)
-		} else if !isDecodeError(err) {
+		} else if !mail.IsUndecodable(err) {
 			return nil, err
 		}
 	}
@@ -165,7 +165,7 @@ func (r ForwardReport) Update(dir directory.Reader, account mail.Login) (*Overri
 		}
 	}
 	frozen, err := Reader{dir.R}.forward(o.ID.Login, o.ID.From)
-	if err != nil && !isDecodeError(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, err
 	}
 	if o.Forward != nil {
@@ -206,7 +206,7 @@ func (r ForwardReport) Update(dir directory.Reader, account mail.Login) (*Overri
 		}
 	}
 	stored, err := Reader{dir.R}.current(account, o.ID, true)
-	if isDecodeError(err) {
+	if mail.IsUndecodable(err) {
 		return &o, nil
 	}
 	if err != nil || o.hasEffectOf(stored) {

@@ -78,7 +78,7 @@ func checkGrowth(dir directory.Reader, group mail.Address, proposed *Forward) er
 // enclosingGroups returns f.From, followed by the forwarded addresses and domains of its account that may lead to it.
 func enclosingGroups(dir directory.Reader, f *Forward) (groups []mail.Address, err error) {
 	others := slices.Collect(Reader{dir.R}.Forwards(f.Login, &err))
-	if err != nil && !isDecodeError(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, err
 	}
 	parents := map[mail.Address][]mail.Address{} // by destination

@@ -25,7 +25,7 @@ func isVacant(r kv.Reader, h directory.FormerHolder) (bool, error) {
 		f, err = Reader{r}.forward(h.Owner, h.Address)
 	}
 	switch {
-	case isDecodeError(err):
+	case mail.IsUndecodable(err):
 		return false, nil
 	case err != nil:
 		return false, err

@@ -76,7 +76,7 @@ func (x *expander) forwardedLocalParts(a mail.Address) (names []string, err erro
 			names = append(names, f.From.Local())
 		}
 	}
-	if isDecodeError(err) {
+	if mail.IsUndecodable(err) {
 		err = nil
 	}
 	return names, err

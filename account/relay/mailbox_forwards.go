@@ -24,7 +24,7 @@ func AddressForwards(dir directory.Reader, m *directory.Account) ([]Forward, err
 	for _, address := range m.MailAddresses {
 		var err error
 		candidates := slices.Collect(Reader{dir.R}.forwardsStartingWith(m.Owner, address.Local(), &err))
-		if err != nil && !isDecodeError(err) {
+		if err != nil && !mail.IsUndecodable(err) {
 			return nil, err
 		}
 		for _, f := range candidates {
@@ -32,7 +32,7 @@ func AddressForwards(dir directory.Reader, m *directory.Account) ([]Forward, err
 				continue
 			}
 			part, err := f.ofMailbox(dir, m)
-			if err != nil && !isDecodeError(err) {
+			if err != nil && !mail.IsUndecodable(err) {
 				return nil, err
 			}
 			if part != nil {
@@ -80,7 +80,7 @@ func (f *Forward) WithoutCopies(dir directory.Reader) (*Forward, error) {
 	rest.To = nil
 	for _, to := range f.To {
 		d, err := dir.Lookup(to)
-		if err != nil && !isDecodeError(err) {
+		if err != nil && !mail.IsUndecodable(err) {
 			return nil, err
 		}
 		if d.Account != nil && d.Account.Login == f.Login {
@@ -99,7 +99,7 @@ func (f *Forward) WithoutOrphans(dir directory.Reader) (*Forward, error) {
 		return f, nil
 	}
 	d, err := dir.Lookup(f.From)
-	if err != nil && !isDecodeError(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, err
 	}
 	if former, err := f.formerMailbox(dir, d); former == "" || err != nil {
@@ -121,7 +121,7 @@ func (f *Forward) ForExport(dir directory.Reader, withBindings bool) (*Forward, 
 		return rest, err
 	}
 	d, err := dir.Lookup(f.From)
-	if err != nil && !isDecodeError(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, err
 	}
 	removed, err := f.hasLostMailbox(dir, f.From, d)

@@ -41,7 +41,7 @@ func overrideKey(account mail.Login, id ForwardID) []byte {
 // SetOverride stores an override. It deletes the record instead if the frozen forward has the same effect.
 func SetOverride(tx kv.Tx, account mail.Login, o Override) error {
 	frozen, err := Reader{tx}.forward(o.ID.Login, o.ID.From)
-	if err != nil && !isDecodeError(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	if err == nil && o.hasEffectOf(Override{Forward: frozen}) {

@@ -43,7 +43,7 @@ func (c RemoveForward) MinProtocol() int {
 // HasGroup implements directory.ServerIndex. An undecodable record is no group.
 func (r Reader) HasGroup(login mail.Login, address mail.Address) (bool, error) {
 	f, err := r.forward(login, address)
-	if isDecodeError(err) {
+	if mail.IsUndecodable(err) {
 		return false, nil
 	}
 	return f != nil && f.Group, err

@@ -67,10 +67,10 @@ func addressHistoryIgnoringDamage(dir directory.Reader, a mail.Address) (h addre
 		return h, nil
 	}
 	d, err := dir.Lookup(a)
-	if err == nil || isDecodeError(err) {
+	if err == nil || mail.IsUndecodable(err) {
 		h, err = readAddressHistory(dir, a, d)
 	}
-	if isDecodeError(err) {
+	if mail.IsUndecodable(err) {
 		return h, nil
 	}
 	return h, err

@@ -245,7 +245,7 @@ func putReputation(tx kv.Tx, rep *Reputation, profile *sendProfile) error {
 // as an empty one.
 func loadReputation(tx kv.Tx, c Client) (*Reputation, sendProfile, error) {
 	rep, err := Reader{tx}.Reputation(c)
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, sendProfile{}, err
 	}
 	row, err := tx.Get(clientKey(profilePrefix, c))

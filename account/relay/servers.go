@@ -244,7 +244,7 @@ func (c PutServer) Apply(tx kv.Tx, now mail.Time) (old, updated *Server, err err
 		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("the note is too long: %d bytes (limit %d)", len(c.Note), maxNoteBytes))
 	}
 	updated = &Server{Login: c.Login, Name: name, Note: c.Note, Added: now, By: c.By}
-	if old, err = (Reader{tx}).Server(updated.Client()); err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	if old, err = (Reader{tx}).Server(updated.Client()); err != nil && !mail.IsUndecodable(err) {
 		return nil, nil, err
 	}
 	if old == nil {
@@ -275,7 +275,7 @@ func (c *PutServer) checkLimit(tx kv.Tx) (err error) {
 	for range (Reader{tx}).Servers(c.Login, &err) {
 		n++
 	}
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	if limit := min(c.MaxServers, MaxServers); n >= limit {
@@ -293,7 +293,7 @@ func (c RemoveServer) Apply(tx kv.Tx) (*Server, error) {
 	client := Client{c.Login, name}
 	old, err := Reader{tx}.Server(client)
 	switch {
-	case kv.IsDamage(err) || err != nil && mail.KindOf(err) != mail.Broken:
+	case err != nil && !mail.IsUndecodable(err):
 		return nil, err
 	case err != nil:
 		old = &Server{Login: c.Login, Name: name}

@@ -53,7 +53,7 @@ func decodeUsage(row []byte) (u Usage) {
 // login itself. Reputation is not shared, so that a user's stolen password does not block the account's other users.
 func chargedAccount(r kv.Reader, login mail.Login) (mail.Login, error) {
 	account, err := directory.Reader{R: r}.Customer(login)
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+	if mail.IsUndecodable(err) {
 		return login, nil
 	}
 	return account, err

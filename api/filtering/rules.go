@@ -209,7 +209,7 @@ func (h *RuleHandler) removeRule(ctx context.Context, in *struct {
 	Reason string `query:"reason" maxLength:"200" doc:"reason to record in the audit log"`
 }) (*endpoint.Response[wire.Rule], error) {
 	out, err := h.loadRule(in.Rule)
-	if err != nil && !rulebook.IsUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, err
 	}
 	suspends := out.Action == string(rulebook.Suspend)

@@ -97,7 +97,7 @@ func checkNoMail(tx *txn, login mail.Login) error {
 			login, u.Messages, mail.Size(u.Bytes), login))
 	}
 	quarantine, _, err := spool.Reader{R: tx.Tx}.Queue(spool.QuarantineQueue(login))
-	if err = ignoreUndecodable(err); err == nil && quarantine.Messages > 0 {
+	if err = mail.IgnoreUndecodable(err); err == nil && quarantine.Messages > 0 {
 		err = mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has %d messages in quarantine; remove them first: bsmtpd quarantine remove --account %s",
 			login, quarantine.Messages, login))
 	}
@@ -279,7 +279,7 @@ func updateDomainDefaults(tx *txn, names []mail.Domain, wasBackup map[policy.Sco
 		default:
 			err = policy.SetDefaults(tx.Tx, scope, nil)
 		}
-		if ignoreUndecodable(err) != nil {
+		if mail.IgnoreUndecodable(err) != nil {
 			return err
 		}
 	}
@@ -330,7 +330,7 @@ func (tx *txn) directoryProtocol() directory.Protocol { return directory.Protoco
 // domain returns the named domain, or nil if it does not exist or its record does not decode.
 func (tx *txn) domain(name mail.Domain) (*directory.Domain, error) {
 	d, err := directory.Reader{R: tx.Tx}.Domain(name)
-	if err != nil && mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+	if mail.IsUndecodable(err) {
 		return nil, nil
 	}
 	return d, err
@@ -375,7 +375,7 @@ func (tx *txn) ownerCheck() learned.OwnershipFunc {
 			d, err = directory.Reader{R: tx.Tx}.DomainFor(domain)
 			owned = d != nil && d.Login == login
 		}
-		if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+		if mail.IsUndecodable(err) {
 			err = nil
 		}
 		cache[key] = owned

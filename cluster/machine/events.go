@@ -28,7 +28,7 @@ func loadFeedState(r kv.Reader) (*events.GlobalState, error) {
 		return nil, err
 	}
 	protocol, _, err := membership.Reader{R: r}.CommonProtocol(eventsProtocol)
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, err
 	}
 	if protocol < eventsProtocol {
@@ -76,8 +76,13 @@ func (tx *txn) publish(subject mail.Login, e events.Event) error {
 		return nil
 	}
 	login, err := directory.Reader{R: tx.Tx}.Customer(subject)
-	if err = ignoreUndecodable(err); err != nil || !tx.feeds.Enabled && !tx.feedLogins[login] || login != subject && e.Kind == events.Status {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
+	}
+	hasFeed := tx.feeds.Enabled || tx.feedLogins[login]
+	isMailboxStatus := login != subject && e.Kind == events.Status
+	if !hasFeed || isMailboxStatus {
+		return nil
 	}
 	if state, err := tx.moveState(login); err != nil || state.IsFrozen() { // the feed continues in the other cluster
 		return err
@@ -147,7 +152,7 @@ func putAccountsAndPublish(tx *txn, c directory.PutAccounts) ([]directory.PutRes
 		prev, oldErr := directory.Reader{R: tx.Tx}.Account(a.Login)
 		updated, newErr := directory.Reader{R: overlay}.Account(a.Login)
 		for _, err := range []error{oldErr, newErr} {
-			if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+			if err != nil && !mail.IsUndecodable(err) {
 				return nil, err
 			}
 		}

@@ -100,7 +100,7 @@ func (tx *txn) hasCopyOf(dsn *spool.PendingDSN, recent []mail.ID) (bool, error) 
 	}
 	for _, id := range candidates {
 		msg, found, err := spool.Reader{R: tx.Tx}.Message(spool.MailboxQueue(dsn.Report.Source.Login), id)
-		if err := ignoreUndecodable(err); err != nil {
+		if err := mail.IgnoreUndecodable(err); err != nil {
 			return false, err
 		}
 		if found && msg.Body == dsn.Body {
@@ -158,7 +158,7 @@ func (tx *txn) updateOverflow(login mail.Login, freed int64) error {
 	}
 	a, err := tx.directory().Account(login)
 	if err != nil || a == nil {
-		return ignoreUndecodable(err)
+		return mail.IgnoreUndecodable(err)
 	}
 	usage, err := quota.Get(tx.Tx, login)
 	if err != nil {

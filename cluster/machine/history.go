@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -61,7 +60,7 @@ func (tx *txn) ownerExists(login mail.Login, q spool.QueueName) (bool, error) {
 		return true, nil
 	}
 	a, err := directory.Reader{R: tx.Tx}.Account(login)
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) { // an undecodable account still exists
+	if mail.IsUndecodable(err) { // an undecodable account still exists
 		return true, nil
 	}
 	return a != nil, err
@@ -227,8 +226,12 @@ func (tx *txn) recordDisposition(d spool.Disposition) error {
 	}
 	if tx.Since(15) && (d.Item.Queue.IsOutbound() || d.Kind == spool.DispositionPurged) { // may outlive its account
 		a, err := directory.Reader{R: tx.Tx}.Account(login)
-		if err = ignoreUndecodable(err); err != nil || a.CreatedAfter(d.Arrived) || d.Item.Queue.IsOutbound() && a.LocalAfter(d.Arrived) {
+		if err != nil && !mail.IsUndecodable(err) {
 			return err
+		}
+		wasSentBeforeMove := d.Item.Queue.IsOutbound() && a.LocalAfter(d.Arrived)
+		if a.CreatedAfter(d.Arrived) || wasSentBeforeMove {
+			return nil
 		}
 	}
 	e := history.Event{Kind: dispositionEvents[d.Kind], To: d.To, By: d.By, Text: d.Reason, LastFailureAt: d.LastFailure.At, LastFailure: d.LastFailure.Reason}
@@ -249,7 +252,7 @@ func recordRefusals(tx *txn, c history.RecordRefusals) error {
 		exists, cached := cache[login]
 		if !cached {
 			a, err := directory.Reader{R: tx.Tx}.Account(login)
-			if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+			if err != nil && !mail.IsUndecodable(err) {
 				return err
 			}
 			exists = a != nil || err != nil // an undecodable account still exists

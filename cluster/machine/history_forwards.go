@@ -43,7 +43,7 @@ func (tx *txn) isForwardingUser(login mail.Login, hops []history.Hop) (bool, err
 		return false, nil
 	}
 	a, err := tx.directory().StoredAccount(login)
-	return a == nil || a.IsMailbox(), ignoreUndecodable(err)
+	return a == nil || a.IsMailbox(), mail.IgnoreUndecodable(err)
 }
 
 // addForwards adds the account's forwarded addresses to the recipients of a, because these are the addresses that

@@ -85,7 +85,7 @@ func (tx *txn) countInbound(msg *spool.EnqueueFiltered, out *spool.EnqueueResult
 		}
 		if !tx.Since(directory.UserMailboxVersion) {
 			counted = nil
-		} else if owner, err := (directory.Reader{R: tx.Tx}).Customer(login); ignoreUndecodable(err) != nil {
+		} else if owner, err := (directory.Reader{R: tx.Tx}).Customer(login); mail.IgnoreUndecodable(err) != nil {
 			return err
 		} else {
 			login = owner
@@ -118,5 +118,5 @@ func (tx *txn) usageDomain(login mail.Login, name mail.Domain) (mail.Domain, err
 	if d != nil && d.Login == login {
 		return d.Name, nil
 	}
-	return name, ignoreUndecodable(err)
+	return name, mail.IgnoreUndecodable(err)
 }

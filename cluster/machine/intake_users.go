@@ -24,7 +24,7 @@ func (tx *txn) markUserCopies(c *intake.Message) error {
 			continue
 		}
 		holder, err := tx.directory().StoredAccount(t.Queue.Login())
-		if err := ignoreUndecodable(err); err != nil {
+		if err := mail.IgnoreUndecodable(err); err != nil {
 			return err
 		}
 		if holder != nil && holder.IsMailbox() {

@@ -9,7 +9,6 @@ import (
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/filter/rulebook"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -167,7 +166,7 @@ func (tx *txn) checkResentTargets(e *spool.Enqueue, account mail.Login) error {
 	valid := e.SettlesDSN == nil && (len(e.Targets) <= 1 || tx.Since(directory.UserMailboxVersion))
 	for _, t := range e.Targets {
 		owner, err := directory.Reader{R: tx.Tx}.Customer(t.Queue.Login())
-		if ignoreUndecodable(err) != nil {
+		if mail.IgnoreUndecodable(err) != nil {
 			return err
 		}
 		valid = valid && owner == account && t.Queue.IsFetchable()
@@ -217,7 +216,7 @@ func (tx *txn) resendArrival(c *catalog.MarkResent) (history.Arrival, error) {
 
 func expireMirrorCopies(tx *txn, c catalog.Expire) (int, error) {
 	members, err := membership.Reader{R: tx.Tx}.Members()
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) { // ignore undecodable members
+	if err != nil && !mail.IsUndecodable(err) { // ignore undecodable members
 		return 0, err
 	}
 	var nodes []string

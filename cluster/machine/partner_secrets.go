@@ -76,7 +76,7 @@ func revokeAccess(tx *txn, partner, by string, logins ...mail.Login) error {
 	}
 	return users.EndReaderSessions(tx.Tx, func(address mail.Address) (bool, error) {
 		d, err := directory.Reader{R: tx.Tx}.DomainFor(address.Domain())
-		return d != nil && lost[d.Login], ignoreUndecodable(err)
+		return d != nil && lost[d.Login], mail.IgnoreUndecodable(err)
 	})
 }
 

@@ -73,7 +73,7 @@ func (m *Machine) activateProtocol(tx kv.Tx, version int) error {
 		return nil
 	}
 	common, _, err := membership.Reader{R: tx}.CommonProtocol(version)
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	if common < version {

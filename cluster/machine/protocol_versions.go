@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"bsmtpd/cluster/members/membership"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -128,7 +127,7 @@ func CheckProposal(payload any, protocol int, node string) error {
 // window, so new code must use Since instead.
 func (tx *txn) ifAllSupport(protocol int, fn func() error) error {
 	common, _, err := membership.Reader{R: tx.Tx}.CommonProtocol(protocol)
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	if common < protocol {

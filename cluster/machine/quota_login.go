@@ -39,7 +39,7 @@ func (tx *txn) charge(q spool.QueueName, size int64) (spool.TargetResult, error)
 		limit = math.MaxInt64
 	}
 	ok, err := quota.Charge(tx.Tx, login, size, limit)
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+	if mail.IsUndecodable(err) {
 		if err := tx.recountUsage(login, err); err != nil {
 			return spool.TargetResult{}, err
 		}
@@ -122,7 +122,7 @@ func (tx *txn) refund(q spool.QueueName, bytes, messages int64) error {
 	if err == nil && q.IsMailbox() && tx.Since(spool.ForwardingVersion) {
 		return tx.updateOverflow(login, bytes)
 	}
-	if mail.KindOf(err) != mail.Broken || kv.IsDamage(err) {
+	if !mail.IsUndecodable(err) {
 		return err
 	}
 	return tx.recountUsage(login, err)
@@ -176,7 +176,7 @@ func recordLogin(tx *txn, c interface {
 // undecodable record.
 func (tx *txn) offlineSince(login mail.Login) (mail.Time, error) {
 	p, err := directory.Reader{R: tx.Tx}.Presence(login, tx.Now, tx.settings.Limits.SessionLifetime)
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return 0, err
 	}
 	if _, timedOut := p.TimedOutSession(); p.LastEvent == 0 || p.Online || timedOut {

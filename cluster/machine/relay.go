@@ -8,7 +8,6 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -28,7 +27,7 @@ func (tx *txn) recordReputationChange(c relay.Client, status relay.Status, by, r
 func recordAbuse(tx *txn, c relay.RecordAbuse) ([]relay.StatusChange, error) {
 	changes, err := c.Apply(tx.Tx, tx.Now, func(login mail.Login) (bool, error) {
 		a, err := directory.Reader{R: tx.Tx}.Account(login)
-		if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+		if mail.IsUndecodable(err) {
 			return true, nil // an undecodable account still exists
 		}
 		return a != nil, err
@@ -51,7 +50,7 @@ func recordFailures(tx *txn, c relay.RecordFailures) ([]relay.StatusChange, erro
 // recordComplaint records a feedback loop complaint, and returns the resulting reputation change.
 func recordComplaint(tx *txn, c relay.RecordComplaint) ([]relay.StatusChange, error) {
 	a, err := directory.Reader{R: tx.Tx}.Account(c.Message.Client.Login)
-	if err := ignoreUndecodable(err); err != nil {
+	if err := mail.IgnoreUndecodable(err); err != nil {
 		return nil, err
 	}
 	if a == nil || a.LocalAfter(c.Message.Submitted) {

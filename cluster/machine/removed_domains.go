@@ -30,11 +30,11 @@ func retainDomain(tx *txn, domain *directory.Domain, mailboxes int) error {
 		return err
 	}
 	created, err := tx.accountCreated(d.Login)
-	if ignoreUndecodable(err) != nil {
+	if mail.IgnoreUndecodable(err) != nil {
 		return err
 	}
 	filter, err := policy.Reader{R: tx.Tx}.Settings(policy.Scope{Login: d.Login, Domain: d.Name})
-	if ignoreUndecodable(err) != nil {
+	if mail.IgnoreUndecodable(err) != nil {
 		return err
 	}
 	relayData, err := relay.Reader{R: tx.Tx}.DomainRecords(d.Login, d.Name)
@@ -104,7 +104,7 @@ func restoreDomain(tx *txn, d directory.AccountDomain) error {
 		return err
 	}
 	created, err := tx.accountCreated(d.Login)
-	if ignoreUndecodable(err) != nil {
+	if mail.IgnoreUndecodable(err) != nil {
 		return err
 	}
 	if !removed.Restorable(created, tx.Now) {
@@ -215,12 +215,4 @@ func purgeRetained(tx *spool.Txn, domains ...directory.RemovedDomain) error {
 		}
 	}
 	return nil
-}
-
-// ignoreUndecodable returns err, or nil if it only says that a record does not decode, which is the same on all replicas.
-func ignoreUndecodable(err error) error {
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
-		return nil
-	}
-	return err
 }

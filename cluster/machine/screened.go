@@ -140,7 +140,8 @@ func (tx *txn) reopenRules(requeued []spool.Item) error {
 // queuedMessage returns a queued message, or the zero Message if it is missing or damaged.
 func (tx *txn) queuedMessage(it spool.Item) (spool.Message, error) {
 	msg, ok, err := spool.Reader{R: tx.Tx}.Message(it.Queue, it.ID)
-	if rulebook.IsUndecodable(err) || err == nil && !ok {
+	isMissing := err == nil && !ok
+	if isMissing || mail.IsUndecodable(err) {
 		return spool.Message{}, nil
 	}
 	return msg, err

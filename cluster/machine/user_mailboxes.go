@@ -148,5 +148,5 @@ func refuseMailbox(r kv.Reader, payload any) error {
 	if m != nil && m.IsMailbox() {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("%s is the mailbox %s, which has no %s of its own; use its account %s", login, m.PrimaryAddress(), what, m.Owner))
 	}
-	return ignoreUndecodable(err)
+	return mail.IgnoreUndecodable(err)
 }

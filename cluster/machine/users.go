@@ -7,7 +7,6 @@ import (
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -242,7 +241,7 @@ func expireSessions(tx *txn, c users.Expire) (int, error) {
 func (tx *txn) accountCreated(login mail.Login) (mail.Time, error) {
 	a, err := directory.Reader{R: tx.Tx}.Account(login)
 	switch {
-	case err != nil && mail.KindOf(err) == mail.Broken && !kv.IsDamage(err):
+	case mail.IsUndecodable(err):
 		return 0, mail.Fail(mail.Broken, err.Error())
 	case err != nil || a == nil:
 		return 0, err

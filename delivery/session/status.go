@@ -2,7 +2,6 @@ package session
 
 import (
 	"cmp"
-	"errors"
 	"sync"
 
 	"bsmtpd/mail"
@@ -85,8 +84,7 @@ func (st *status) ignoreDamaged(err error) error {
 	if mail.KindOf(err) != mail.Broken {
 		return err
 	}
-	var file interface{ Damaged() }
-	if !errors.As(err, &file) {
+	if mail.IsUndecodable(err) {
 		st.update(func(p *progress) { p.damaged = true })
 	}
 	return nil

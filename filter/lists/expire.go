@@ -62,7 +62,7 @@ func expireEntry(tx kv.Tx, now mail.Time, indexKey []byte) error {
 		return nil // a malformed index key refers to no entry
 	}
 	e, err := entryTable.Get(tx, key)
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	if e == nil || e.Until != until {

@@ -76,10 +76,10 @@ func putEntry(tx kv.Tx, now mail.Time, e Entry, checkOwner func(mail.Login, mail
 	}
 	if e.Account != "" {
 		err := checkOwner(e.Account, e.Domain)
-		if kind := mail.KindOf(err); err != nil && (kv.IsDamage(err) || kind != mail.NotFound && kind != mail.Broken) {
+		if err != nil && mail.KindOf(err) != mail.NotFound && !mail.IsUndecodable(err) {
 			return PutResult{}, err
 		} else if err != nil {
-			return failure(kind, "%v", err), nil
+			return failure(mail.KindOf(err), "%v", err), nil
 		}
 	}
 	old, err := getPrevious(tx, e.Key())
@@ -112,7 +112,7 @@ func putEntry(tx kv.Tx, now mail.Time, e Entry, checkOwner func(mail.Login, mail
 // so that it can be overwritten.
 func getPrevious(tx kv.Tx, k Key) (*Entry, error) {
 	old, err := entryTable.Get(tx, entryKey(k))
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+	if mail.IsUndecodable(err) {
 		return &Entry{Account: k.Account, Domain: k.Domain, Pattern: k.Pattern, Reason: "(its row was damaged)"}, nil
 	}
 	return old, err
@@ -163,7 +163,7 @@ func loadMeta(tx kv.Tx, key []byte) (Meta, error) {
 		return Meta{}, nil
 	case err == nil:
 		return *meta, nil
-	case mail.KindOf(err) != mail.Broken || kv.IsDamage(err):
+	case !mail.IsUndecodable(err):
 		return Meta{}, err
 	}
 	var rebuilt Meta

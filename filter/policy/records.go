@@ -56,7 +56,7 @@ func (c Put) Apply(tx kv.Tx) (PutResult, error) {
 		return PutResult{}, &mail.Error{Kind: mail.Invalid, Err: err}
 	}
 	stored, err := Reader{R: tx}.StoredSettings(c.Scope)
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+	if mail.IsUndecodable(err) {
 		stored, err = nil, nil // overwrite the undecodable record
 	}
 	if err != nil {

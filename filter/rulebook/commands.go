@@ -108,7 +108,7 @@ func (Remove) Result() (_ Rule) { return }
 // mail stays on hold.
 func (c Remove) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
 	r, err := getActiveRule(tx, c.ID, now)
-	if IsUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		r, err = Rule{ID: c.ID, Spec: Spec{Action: Hold}, By: c.By, Reason: "it was damaged", At: now}, nil
 	}
 	if err != nil {
@@ -209,7 +209,7 @@ func (r *Rule) addRejections(tx kv.Tx, now mail.Time, n int64) error {
 // lookupRule reads a rule that need not exist. If the rule is missing or undecodable, ok is false and err is nil.
 func lookupRule(tx kv.Tx, id ID) (r Rule, ok bool, err error) {
 	r, err = Reader{R: tx}.Rule(id)
-	if mail.KindOf(err) == mail.NotFound || IsUndecodable(err) {
+	if mail.KindOf(err) == mail.NotFound || mail.IsUndecodable(err) {
 		return r, false, nil
 	}
 	return r, err == nil, err

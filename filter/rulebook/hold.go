@@ -127,7 +127,7 @@ func (c ReleaseSuspended) Apply(txn *spool.Txn) (spool.ActResult, error) {
 func filterByHold(tx kv.Tx, items []spool.Item, match func(*spool.Hold) bool) (out []spool.Item, err error) {
 	for _, it := range items {
 		msg, ok, err := spool.Reader{R: tx}.Message(it.Queue, it.ID)
-		if err != nil && !IsUndecodable(err) {
+		if err != nil && !mail.IsUndecodable(err) {
 			return nil, err
 		}
 		if err == nil && ok && match(msg.Hold) {

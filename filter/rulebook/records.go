@@ -30,10 +30,6 @@ func decodeRule(id ID, v []byte) (Rule, error) {
 	return r, nil
 }
 
-// IsUndecodable reports whether err is about a record that was read intact but cannot be decoded. Unlike local disk
-// damage, such an error is the same on all nodes.
-func IsUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
-
 // Rule returns the rule with the given ID. It fails with mail.NotFound if there is none.
 func (r Reader) Rule(id ID) (Rule, error) {
 	v, err := r.R.Get(recordKey(rulePrefix, id))
@@ -98,7 +94,7 @@ type HeldScan struct {
 func (r Reader) ScanHeld(s *HeldScan, err *error) iter.Seq2[ID, spool.Item] {
 	reader := spool.Reader{R: r.R}
 	canContinue := func(e error) bool {
-		if IsUndecodable(e) {
+		if mail.IsUndecodable(e) {
 			s.Partial = true
 		} else if e != nil {
 			*err = e

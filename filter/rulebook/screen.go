@@ -78,7 +78,7 @@ func Reopen(tx *spool.Txn, h *spool.Hold) error {
 		if IsUnheldOrSuspended(h) {
 			r.Spec.Action = Suspend
 		}
-	case IsUndecodable(err): // the status already reports it
+	case mail.IsUndecodable(err): // the status already reports it
 		return nil
 	case err != nil || r.Stage != StageEnded || r.Reopened:
 		return err

@@ -5,6 +5,7 @@ import (
 
 	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -23,7 +24,7 @@ func (q *Queue) Reassign(ctx context.Context, c spool.Reassign) (spool.ReassignR
 	moved := make([]*spool.Message, len(c.IDs)) // as each message will be queued
 	for i, id := range c.IDs {
 		msg, ok, err := q.cluster.Spool().Message(c.From, id)
-		if err != nil && !rulebook.IsUndecodable(err) {
+		if err != nil && !mail.IsUndecodable(err) {
 			return spool.ReassignResult{}, err
 		}
 		if err != nil || !ok {

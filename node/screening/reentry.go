@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -109,7 +110,8 @@ func (q *Queue) releaseBatch(ctx context.Context, c spool.ReleaseQuarantine) (sp
 // quarantinedMessage returns a message that is about to be released, or nil if it is missing or damaged, which the release reports.
 func (q *Queue) quarantinedMessage(item spool.Item) (*spool.Message, error) {
 	msg, ok, err := q.cluster.Spool().Message(item.Queue, item.ID)
-	if rulebook.IsUndecodable(err) || err == nil && !ok {
+	isMissing := err == nil && !ok
+	if isMissing || mail.IsUndecodable(err) {
 		return nil, nil
 	}
 	return &msg, err

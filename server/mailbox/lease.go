@@ -3,7 +3,6 @@ package mailbox
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -193,10 +192,7 @@ func (l *Lease) loadListings(includeQueue bool) (err error) {
 		}
 		// One corrupt record must not block access to the other messages. A damaged file remains an error, because
 		// it hides many messages, and a client that misses their UIDLs would later download them all again.
-		var damage interface{ Damaged() }
-		if mail.KindOf(err) == mail.Broken && !errors.As(err, &damage) {
-			err = nil
-		}
+		err = mail.IgnoreUndecodable(err)
 	}
 	slices.SortStableFunc(l.Listings, func(a, b Listing) int { return cmp.Compare(a.ID, b.ID) })
 	l.prefetchQueue()

@@ -130,8 +130,6 @@ func corruptError(what string, err error) error {
 	return &mail.Error{Op: "spool", Kind: mail.Broken, Err: fmt.Errorf("%s is damaged: %w", what, err)}
 }
 
-func isCorrupt(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
-
 func invalidf(format string, args ...any) error {
 	return &mail.Error{Op: "spool", Kind: mail.Invalid, Err: fmt.Errorf(format, args...)}
 }

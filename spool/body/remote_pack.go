@@ -1,6 +1,10 @@
 package body
 
-import "bytes"
+import (
+	"bytes"
+
+	"bsmtpd/mail"
+)
 
 // A pack is uploaded between two commands, BeginPack and CommitPack. Commands never read chunk records, which differ
 // between replicas, so CommitPack cannot see whether a body was deleted during the upload. BeginPack therefore
@@ -59,7 +63,7 @@ func (w Writer) checkUpload(chunks int) error {
 // CanUpload reports whether BeginPack would reserve a local chunk.
 func (r Reader) CanUpload(id ChunkID) (bool, error) {
 	count, err := readRefCount(r.R, id.Body)
-	if isCorrupt(err) {
+	if mail.IsUndecodable(err) {
 		return false, nil
 	}
 	return err == nil && count.StagedUntil == 0 && id.N >= 0 && id.N < count.Chunks, err

@@ -122,7 +122,7 @@ func (r Reader) scanLocal(keys kv.Range, err *error) iter.Seq[LocalChunkInfo] {
 				count, countErr = readRefCount(r.R, id)
 				last = id
 			}
-			if countErr != nil && !isCorrupt(countErr) {
+			if countErr != nil && !mail.IsUndecodable(countErr) {
 				*err = countErr
 				return
 			}

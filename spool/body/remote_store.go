@@ -138,7 +138,7 @@ func (w Writer) leavePack(c RemoteChunk) error {
 	}
 	old, err := w.reader().Pack(c.Pack)
 	if old == nil {
-		if isCorrupt(err) {
+		if mail.IsUndecodable(err) {
 			return nil
 		}
 		return err

@@ -137,7 +137,7 @@ func (s RemoteSalvage) restoreChunks() error {
 		}
 		current, err := Reader{R: s.Tx}.RemoteChunk(c.ChunkID)
 		switch {
-		case isCorrupt(err):
+		case mail.IsUndecodable(err):
 		case err != nil, !s.Gaps.Contains(remoteKey(c.ChunkID)), current != nil && current.Pack >= c.Pack:
 			return err
 		}
@@ -182,7 +182,7 @@ func (s RemoteSalvage) restoreStore() error {
 	for _, key := range keys {
 		if store, err := objectStores.Get(s.Tx, key); store != nil {
 			return w.putObjectStore(*store)
-		} else if err != nil && !isCorrupt(err) {
+		} else if err != nil && !mail.IsUndecodable(err) {
 			return err
 		} else if err == nil && !s.Gaps.Contains(key) {
 			break

@@ -115,7 +115,7 @@ func (w Writer) expire(key []byte, res *ExpireResult) error {
 	id := ID(binary.BigEndian.Uint64(key[len(stagedPrefix)+8:]))
 	c, err := readRefCount(w.Tx, id)
 	switch {
-	case isCorrupt(err): // safe to delete: a body in the staged index has no references
+	case mail.IsUndecodable(err): // safe to delete: a body in the staged index has no references
 		res.Damaged = append(res.Damaged, err)
 		return w.dropDamaged(id)
 	case err == nil && c.StagedUntil != 0:
@@ -174,7 +174,7 @@ func (r Reader) FutureChunkKeys(applied uint64) (keys []kv.Range, err error) {
 		}
 		id := ID(binary.BigEndian.Uint64(key[len(stagedPrefix)+8:]))
 		c, err := readRefCount(r.R, id)
-		if err != nil && !isCorrupt(err) {
+		if err != nil && !mail.IsUndecodable(err) {
 			return nil, err
 		}
 		if c.StagedUntil != 0 && id < later {

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
 )
 
 // VerifyOptions gives Reader.Verify the references to check and the callbacks for its findings.
@@ -125,7 +126,7 @@ func (v *verifier) compareBodies(from, below ID, refsByID map[ID]bodyRefs) error
 				return err
 			}
 		}
-		if isCorrupt(remoteErr) { // verifyRemote reports it
+		if mail.IsUndecodable(remoteErr) { // verifyRemote reports it
 			return nil
 		}
 		return remoteErr

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
 )
 
 // checkRemoteChunk returns an error if the records do not lead to a chunk's data. It does not read the object.
@@ -77,7 +78,7 @@ func (v *verifier) verifyRemoteChunk(name, value []byte, actual map[PackNumber]P
 // verifyReservation checks that the pack with the encoded number is pending.
 func (v *verifier) verifyReservation(what string, number []byte) error {
 	p, err := packs.Get(v.R, append([]byte(packPrefix), number...))
-	if isCorrupt(err) { // verifyPacks reports it
+	if mail.IsUndecodable(err) { // verifyPacks reports it
 		return nil
 	}
 	if err == nil && (p == nil || p.State != PackPending) {
@@ -89,7 +90,7 @@ func (v *verifier) verifyReservation(what string, number []byte) error {
 func (v *verifier) verifyIndexRecord(location, value []byte) error {
 	id, ok := ParseChunkName(value[:min(len(value), chunkIDLen)])
 	c, err := v.RemoteChunk(id)
-	if err != nil && !isCorrupt(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	if key := packIndexPrefix + string(location); !ok || c == nil || string(packIndexKey(c.Pack, c.Offset)) != key {

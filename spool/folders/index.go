@@ -36,7 +36,7 @@ type indexProgress struct {
 // readProgress returns an account's indexing progress. If the record is missing or damaged, indexing starts from
 // the beginning.
 func readProgress(r kv.Reader, login mail.Login) (p indexProgress, err error) {
-	if _, err = readRecord(r, accountKey(progressPrefix, login), &p); isCorrupt(err) {
+	if _, err = readRecord(r, accountKey(progressPrefix, login), &p); mail.IsUndecodable(err) {
 		return indexProgress{}, nil
 	}
 	return p, err
@@ -88,7 +88,7 @@ func (cmd Index) Apply(tx *spool.Txn, created mail.Time) (done bool, err error) 
 // records.
 func ensureFolders(tx *spool.Txn, login mail.Login, created mail.Time) error {
 	mb, err := Reader{R: tx.Tx}.Mailbox(login)
-	if isCorrupt(err) {
+	if mail.IsUndecodable(err) {
 		mb, err = repairMailbox(tx, login, created, err)
 	}
 	switch {
@@ -143,7 +143,7 @@ func (u *update) indexBatch(p indexProgress, limit int) (n int, last mail.ID, er
 		for k, v := range u.Tx.Scan(append(first, 0), kv.PrefixEnd(first[:len(first)-8]), &err) {
 			last, n = mail.ID(keySuffix(k)), n+1+len(v)/refBytesPerUnit
 			_, exists, merr := reader.Message(queue, last)
-			if merr != nil && !isCorrupt(merr) {
+			if merr != nil && !mail.IsUndecodable(merr) {
 				return 0, 0, merr
 			}
 			if !exists {
@@ -154,7 +154,7 @@ func (u *update) indexBatch(p indexProgress, limit int) (n int, last mail.ID, er
 			}
 		}
 	}
-	if isCorrupt(err) { // a damaged message is in no folder until it is repaired
+	if mail.IsUndecodable(err) { // a damaged message is in no folder until it is repaired
 		err = nil
 	}
 	for i := 0; err == nil && i < len(missing); i++ {

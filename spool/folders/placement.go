@@ -60,7 +60,7 @@ func placementOf(r Reader, msg *spool.Message, ref entryRef, junk bool) (spool.P
 // ignoreUnusable returns nil for an error that must not keep mail from being moved: a damaged record, or
 // a folder that does not exist or cannot be created.
 func ignoreUnusable(err error) error {
-	if kind := mail.KindOf(err); isCorrupt(err) || kind == mail.NotFound || kind == mail.Limit || kind == mail.Invalid {
+	if kind := mail.KindOf(err); mail.IsUndecodable(err) || kind == mail.NotFound || kind == mail.Limit || kind == mail.Invalid {
 		return nil
 	}
 	return err

@@ -19,7 +19,7 @@ func (r Reader) IsIndexed(login mail.Login, created mail.Time) (bool, error) {
 		return false, err
 	}
 	mb, err := r.Mailbox(login)
-	if isCorrupt(err) {
+	if mail.IsUndecodable(err) {
 		return false, nil
 	}
 	return mb.AccountCreated == created, err
@@ -120,7 +120,7 @@ func (r Reader) FiledCopies(login mail.Login, err *error) iter.Seq[Copy] {
 
 // Lease returns an account's lease, which may have expired, or the zero value if there is none.
 func (r Reader) Lease(login mail.Login) (l Lease, err error) {
-	if _, err = readRecord(r.R, accountKey(leasePrefix, login), &l); isCorrupt(err) {
+	if _, err = readRecord(r.R, accountKey(leasePrefix, login), &l); mail.IsUndecodable(err) {
 		return Lease{}, nil // a damaged lease would soon have expired anyway
 	}
 	return l, err

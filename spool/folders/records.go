@@ -60,9 +60,6 @@ func decode(k, value []byte, v any) error {
 	return nil
 }
 
-// isCorrupt reports whether err means that a record was read but cannot be decoded, as opposed to disk corruption.
-func isCorrupt(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
-
 // DeleteAccount deletes the folders and lease of an empty account that is being removed. Folders that do not track
 // the spool are kept, as they would be on a node at an older protocol version. Index ensures that a later account
 // with the same login does not inherit them.

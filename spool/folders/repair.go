@@ -57,7 +57,7 @@ func (u *update) repairEntries(it spool.Item) error {
 	}
 	for _, ref := range refs {
 		_, ok, err := Reader{R: u.Tx}.Entry(u.login, ref.Folder, ref.UID)
-		if err != nil && !isCorrupt(err) {
+		if err != nil && !mail.IsUndecodable(err) {
 			return err
 		}
 		if ok || ref.Held != nil {

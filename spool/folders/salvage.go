@@ -26,7 +26,8 @@ func Salvage(tx *spool.Txn, login mail.Login, created mail.Time, gaps kv.Gaps) e
 		return kv.DeleteAll(tx.Tx, accountRange(refPrefix, login))
 	}
 	e, err := readEpoch(tx.Tx)
-	if isCorrupt(err) || err == nil && e.Cluster == "" {
+	isLost := err == nil && e.Cluster == ""
+	if isLost || mail.IsUndecodable(err) {
 		if e, err = repairEpoch(tx, errors.New("the UID era was lost")); err == nil {
 			err = tx.Tx.Set([]byte(epochKey), kv.Encode(e))
 		}
@@ -50,7 +51,8 @@ func accountRange(prefix string, login mail.Login) kv.Range {
 // salvageFolders recreates the lost records of the mailbox and of its folders.
 func salvageFolders(tx *spool.Txn, login mail.Login, created mail.Time, gaps kv.Gaps) error {
 	mb, err := Reader{R: tx.Tx}.Mailbox(login)
-	if isCorrupt(err) || err == nil && mb.LastFolderID == 0 {
+	isLost := err == nil && mb.LastFolderID == 0
+	if isLost || mail.IsUndecodable(err) {
 		mb, err = repairMailbox(tx, login, created, errors.New("the list of folders was lost"))
 	}
 	if err == nil {

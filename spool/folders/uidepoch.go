@@ -41,7 +41,7 @@ func (e *uidEpoch) advance(f *Folder) {
 // be proposed before mail is accepted.
 func (r Reader) IsFromOtherCluster(cluster string) (bool, error) {
 	e, err := readEpoch(r.R)
-	if isCorrupt(err) {
+	if mail.IsUndecodable(err) {
 		return true, nil
 	}
 	return e.Cluster != "" && e.Cluster != cluster, err
@@ -55,7 +55,7 @@ type SetCluster struct {
 // Apply records the cluster ID. If it replaces a different one, the UIDs of all folders skip ahead.
 func (c SetCluster) Apply(tx *spool.Txn) error {
 	e, err := readEpoch(tx.Tx)
-	if isCorrupt(err) {
+	if mail.IsUndecodable(err) {
 		e, err = repairEpoch(tx, err)
 	}
 	if err != nil || e.Cluster == c.Cluster {

@@ -62,7 +62,7 @@ func OnMessageChange(tx *spool.Txn, it spool.Item, msg *spool.Message) error {
 	u := update{Txn: tx, login: login}
 	err = errors.Join(u.syncMessage(it, msg), u.flush())
 	switch {
-	case isCorrupt(err): // the next Index command repairs the record and reindexes
+	case mail.IsUndecodable(err): // the next Index command repairs the record and reindexes
 		reportDamage(tx, login, err)
 		return tx.Tx.Set(accountKey(progressPrefix, login), kv.Encode(indexProgress{}))
 	case mail.KindOf(err) == mail.Limit || mail.KindOf(err) == mail.NotFound:
@@ -159,7 +159,7 @@ func (u *update) deleteEntry(ref entryRef) error {
 		return err
 	}
 	e, ok, err := Reader{R: u.Tx}.Entry(u.login, ref.Folder, ref.UID)
-	if isCorrupt(err) {
+	if mail.IsUndecodable(err) {
 		return u.deleteDamagedEntry(f, ref.UID, err)
 	}
 	if !ok {
@@ -170,7 +170,7 @@ func (u *update) deleteEntry(ref entryRef) error {
 }
 
 func (u *update) readRefs(it spool.Item) (refs []entryRef, err error) {
-	if _, err = readRecord(u.Tx, refKey(it), &refs); isCorrupt(err) {
+	if _, err = readRecord(u.Tx, refKey(it), &refs); mail.IsUndecodable(err) {
 		return u.repairRefs(it, err)
 	}
 	return refs, err
@@ -241,7 +241,7 @@ func (u *update) hideEntry(msg *spool.Message, ref entryRef) (entryRef, error) {
 		return ref, nil
 	}
 	e, ok, err := Reader{R: u.Tx}.Entry(u.login, ref.Folder, ref.UID)
-	if err != nil && !isCorrupt(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return ref, err
 	}
 	if !ok {

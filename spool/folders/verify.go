@@ -29,7 +29,7 @@ func (r Reader) Verify(report func(text string)) (accounts int64, err error) {
 		accounts++
 		login := mail.Login(bytes.TrimSuffix(k[len(progressPrefix):], []byte{0}))
 		for _, verr := range []error{v.checkFolders(login), v.checkQueue(spool.MailboxQueue(login)), v.checkQueue(spool.AccountQueue(login))} {
-			if verr != nil && !isCorrupt(verr) { // undecodable records have already been reported
+			if verr != nil && !mail.IsUndecodable(verr) { // undecodable records have already been reported
 				return accounts, verr
 			}
 		}
@@ -59,7 +59,7 @@ func (v verifier) checkFolders(login mail.Login) error {
 	for i := 0; err == nil && i < len(folders); i++ {
 		f, counted := folders[i], folders[i]
 		for e := range v.Entries(login, f.ID, UIDRange{1, MaxUID}, &err) {
-			if err := v.checkEntry(login, &f, &e); err != nil && !isCorrupt(err) {
+			if err := v.checkEntry(login, &f, &e); err != nil && !mail.IsUndecodable(err) {
 				return err
 			}
 		}
@@ -91,7 +91,7 @@ func (v verifier) checkEntry(login mail.Login, f *Folder, e *Entry) error {
 // checkQueue checks that each visible recipient of each message in q has an entry.
 func (v verifier) checkQueue(q spool.QueueName) (err error) {
 	for msg := range (spool.Reader{R: v.R}).Messages(q, 0, &err) {
-		if err := v.checkMessage(&msg); err != nil && !isCorrupt(err) {
+		if err := v.checkMessage(&msg); err != nil && !mail.IsUndecodable(err) {
 			return err
 		}
 	}

@@ -72,7 +72,7 @@ func (c Put) Apply(tx kv.Tx, now mail.Time, accountCreated func(relay.Client) (m
 			continue
 		}
 		created, err := accountCreated(it.Client())
-		if err != nil && (kv.IsDamage(err) || mail.KindOf(err) != mail.NotFound && mail.KindOf(err) != mail.Broken) {
+		if err != nil && mail.KindOf(err) != mail.NotFound && !mail.IsUndecodable(err) {
 			return nil, err
 		} else if err != nil {
 			out[i] = failedResult(mail.KindOf(err), "%v", err)

@@ -15,7 +15,7 @@ func RevokeIssued(tx kv.Tx, now mail.Time, login mail.Login, issuer string) (ser
 			issued = append(issued, s)
 		}
 	}
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, err
 	}
 	for _, s := range issued {

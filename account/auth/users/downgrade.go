@@ -1,6 +1,9 @@
 package users
 
-import "bsmtpd/internal/kv"
+import (
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
 
 // EndNewerSessions ends up to limit sessions that older builds cannot decode, for a downgrade, and returns their number.
 func EndNewerSessions(tx kv.Tx, limit int) (n int, err error) {
@@ -12,7 +15,7 @@ func EndNewerSessions(tx kv.Tx, limit int) (n int, err error) {
 			}
 		}
 	}
-	err = ignoreUndecodable(err)
+	err = mail.IgnoreUndecodable(err)
 	for i := range newer {
 		if err == nil {
 			err = deleteSession(tx, &newer[i])

@@ -39,7 +39,7 @@ func (c Expire) prunePasskeys(tx kv.Tx, createdAt func(mail.Login) (mail.Time, e
 	var stale []Passkey
 	for p := range (Reader{tx}).Passkeys(kindAccount, &err) {
 		created, lookupErr := createdAt(p.Principal.Account())
-		if ignoreUndecodable(lookupErr) != nil {
+		if mail.IgnoreUndecodable(lookupErr) != nil {
 			return 0, lookupErr
 		}
 		if lookupErr == nil && created != p.OwnerCreated {
@@ -48,7 +48,7 @@ func (c Expire) prunePasskeys(tx kv.Tx, createdAt func(mail.Login) (mail.Time, e
 			}
 		}
 	}
-	if err = ignoreUndecodable(err); err != nil {
+	if err = mail.IgnoreUndecodable(err); err != nil {
 		return 0, err
 	}
 	for i := range stale {
@@ -69,7 +69,7 @@ func (c Expire) pruneSessions(tx kv.Tx, now mail.Time) (n int, err error) {
 			}
 		}
 	}
-	if err = ignoreUndecodable(err); err != nil {
+	if err = mail.IgnoreUndecodable(err); err != nil {
 		return 0, err
 	}
 	for i := range expired {
@@ -90,7 +90,7 @@ func (c Expire) pruneOrphans(tx kv.Tx, createdAt func(mail.Login) (mail.Time, er
 				break
 			}
 			created, err := createdAt(mail.Login(k[len(prefix):]))
-			if ignoreUndecodable(err) != nil {
+			if mail.IgnoreUndecodable(err) != nil {
 				return err
 			}
 			if err != nil {

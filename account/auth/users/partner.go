@@ -38,7 +38,7 @@ func (AssignPartner) NoResult() {}
 // time.
 func (c AssignPartner) Apply(tx kv.Tx, now, accountCreated mail.Time) (previous string, err error) {
 	old, err := Reader{tx}.Referral(c.Login)
-	if err = ignoreUndecodable(err); err != nil {
+	if err = mail.IgnoreUndecodable(err); err != nil {
 		return "", err
 	}
 	if old != nil {
@@ -71,7 +71,7 @@ func (c AssignPartner) Apply(tx kv.Tx, now, accountCreated mail.Time) (previous 
 // with the same names. accountCreated is the present account's creation time.
 func (ref *Referral) isCurrent(r kv.Reader, accountCreated mail.Time) (bool, error) {
 	p, err := Reader{r}.User(ref.Partner)
-	return p != nil && p.Role == Partner && p.Created == ref.PartnerCreated && ref.AccountCreated == accountCreated, ignoreUndecodable(err)
+	return p != nil && p.Role == Partner && p.Created == ref.PartnerCreated && ref.AccountCreated == accountCreated, mail.IgnoreUndecodable(err)
 }
 
 // PartnerOf returns the name of an account's partner, or "" if it has none. accountCreated is the account's

@@ -104,7 +104,7 @@ func (c PutPasskey) Apply(tx kv.Tx, now mail.Time) error {
 			n++
 		}
 	}
-	if err = ignoreUndecodable(err); err == nil && n >= MaxPasskeys {
+	if err = mail.IgnoreUndecodable(err); err == nil && n >= MaxPasskeys {
 		err = mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d passkeys has been reached; remove one first", n))
 	}
 	if err != nil {
@@ -138,7 +138,7 @@ func (c RemovePasskey) Apply(tx kv.Tx) (names []string, err error) {
 			continue
 		}
 		p, err := Reader{tx}.Passkey(d)
-		if err = ignoreUndecodable(err); err != nil {
+		if err = mail.IgnoreUndecodable(err); err != nil {
 			return nil, err
 		}
 		if p != nil {

@@ -32,7 +32,7 @@ func (c Put) Apply(tx kv.Tx, now mail.Time) (old, user *User, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	if old, err = (Reader{tx}).User(name); err != nil && kv.IsDamage(err) || err != nil && mail.KindOf(err) != mail.Broken {
+	if old, err = (Reader{tx}).User(name); err != nil && !mail.IsUndecodable(err) {
 		return nil, nil, err
 	}
 	user = &User{Name: name, Created: now}

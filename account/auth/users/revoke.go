@@ -46,7 +46,7 @@ func (r Reader) PasskeyRemoved(s *Session) (removed bool, err error) {
 // EndReaderSessions deletes the sessions and login links of the readers whose addresses match.
 func EndReaderSessions(tx kv.Tx, match func(mail.Address) (bool, error)) (err error) {
 	sessions := slices.Collect(Reader{tx}.Sessions(kindReader, &err))
-	if err := ignoreUndecodable(err); err != nil {
+	if err := mail.IgnoreUndecodable(err); err != nil {
 		return err
 	}
 	for i := range sessions {

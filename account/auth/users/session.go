@@ -129,7 +129,7 @@ func checkLinkRate(tx kv.Tx, principal Principal, now mail.Time) (err error) {
 			return mail.Fail(mail.Limit, "a link was sent recently; check your inbox and spam folder")
 		}
 	}
-	return ignoreUndecodable(err)
+	return mail.IgnoreUndecodable(err)
 }
 
 // evictSessions deletes sessions so that a new one fits within MaxSessions. Logins that await a TOTP code go first,
@@ -139,8 +139,11 @@ func evictSessions(tx kv.Tx, principal Principal) (err error) {
 	for s := range (Reader{tx}).Sessions(principal, &err) {
 		sessions = append(sessions, s)
 	}
-	if err != nil && mail.KindOf(err) != mail.Broken || len(sessions) < MaxSessions {
-		return ignoreUndecodable(err)
+	if err != nil && !mail.IsUndecodable(err) {
+		return err
+	}
+	if len(sessions) < MaxSessions {
+		return nil
 	}
 	slices.SortFunc(sessions, func(a, b Session) int {
 		if a.AwaitingTOTP != b.AwaitingTOTP {
@@ -157,13 +160,6 @@ func evictSessions(tx kv.Tx, principal Principal) (err error) {
 		}
 	}
 	return nil
-}
-
-func ignoreUndecodable(err error) error {
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
-		return nil
-	}
-	return err
 }
 
 func deleteSession(tx kv.Tx, s *Session) error {
@@ -202,7 +198,7 @@ func deleteSessions(tx kv.Tx, principal Principal, except Digest) (n int, err er
 			sessions = append(sessions, s)
 		}
 	}
-	if err = ignoreUndecodable(err); err != nil {
+	if err = mail.IgnoreUndecodable(err); err != nil {
 		return 0, err
 	}
 	for i := range sessions {

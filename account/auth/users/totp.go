@@ -102,7 +102,7 @@ func (c PutTOTP) Apply(tx kv.Tx, now mail.Time) error {
 		return mail.Fail(mail.Invalid, "invalid 2FA secret or recovery codes")
 	}
 	t, err := Reader{tx}.TOTP(c.Principal)
-	if err = ignoreUndecodable(err); err != nil {
+	if err = mail.IgnoreUndecodable(err); err != nil {
 		return err
 	}
 	if t != nil && t.OwnerCreated == c.OwnerCreated {

@@ -177,7 +177,3 @@ func firstKeys(r kv.Reader, keys kv.Range, limit int) ([][]byte, error) {
 func errDamaged(what string, err error) error {
 	return &mail.Error{Op: "mirror", Kind: mail.Broken, Err: fmt.Errorf("%s is damaged: %w", what, err)}
 }
-
-// isUndecodable reports whether err is about a record that is corrupt on all replicas, rather than about local disk
-// damage.
-func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }

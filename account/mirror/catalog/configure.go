@@ -32,7 +32,7 @@ func (c *Configure) Check(r Reader) (old *Mirror, err error) {
 	old, err = r.Mirror(c.Login, c.Domain)
 	revokesKey := c.Disable || c.Key != nil
 	switch {
-	case isUndecodable(err) && revokesKey: // disabling or rekeying repairs a corrupt record
+	case mail.IsUndecodable(err) && revokesKey: // disabling or rekeying repairs a corrupt record
 		return nil, nil
 	case err != nil:
 		return nil, err
@@ -89,7 +89,7 @@ func NoMirrorError(domain mail.Domain) error {
 func DeleteMirror(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain) (existed bool, err error) {
 	m, err := Reader{tx}.Mirror(login, domain)
 	switch {
-	case isUndecodable(err): // nodes destroy the orphaned key, and the copies expire normally
+	case mail.IsUndecodable(err): // nodes destroy the orphaned key, and the copies expire normally
 		return true, tx.Delete(mirrorKey(login, domain))
 	case err != nil || m == nil:
 		return false, err

@@ -132,7 +132,7 @@ func (c *StagedCopy) Apply(txn *spool.Txn, messageID mail.ID) error {
 	}
 	size, err := int64(0), error(nil)
 	if c.Body != 0 {
-		if size, err = txn.BodyStore().StagedSize(c.Body); err != nil && mail.KindOf(err) != mail.Invalid && !isUndecodable(err) {
+		if size, err = txn.BodyStore().StagedSize(c.Body); err != nil && mail.KindOf(err) != mail.Invalid && !mail.IsUndecodable(err) {
 			return err
 		}
 	}
@@ -149,7 +149,7 @@ func (c *StagedCopy) Apply(txn *spool.Txn, messageID mail.ID) error {
 
 func (c *StagedCopy) store(txn *spool.Txn, messageID mail.ID, staged bool, size int64) (bool, error) {
 	mirror, err := Reader{txn.Tx}.Mirror(c.Ref.Login, c.Domain)
-	if err != nil && !isUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return false, err
 	}
 	if mirror == nil || messageID == 0 {
@@ -226,7 +226,7 @@ func (r Reader) CopiesOf(ref KeyRef, e *history.Entry, now mail.Time) (found []C
 			}
 		}
 	}
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		err = nil
 	}
 	return found, err
@@ -267,7 +267,7 @@ func deleteCopy(txn *spool.Txn, key []byte) error {
 	if !ok {
 		return nil
 	}
-	if err := txn.BodyStore().Release(id.Body); err != nil && !isUndecodable(err) {
+	if err := txn.BodyStore().Release(id.Body); err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
 	var c Copy

@@ -19,7 +19,7 @@ func retainedKey(login mail.Login, domain mail.Domain) []byte {
 // A record that does not decode is left for DeleteMirror.
 func Retain(tx kv.Tx, login mail.Login, domain mail.Domain) (bool, error) {
 	m, err := Reader{tx}.Mirror(login, domain)
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		return false, nil
 	}
 	if err != nil || m == nil {
@@ -37,7 +37,7 @@ func Restore(tx kv.Tx, login mail.Login, domain mail.Domain) (bool, error) {
 func PurgeRetained(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain) (bool, error) {
 	key := retainedKey(login, domain)
 	m, err := Reader{tx}.RetainedMirror(login, domain)
-	if isUndecodable(err) { // nodes destroy a key that no record refers to
+	if mail.IsUndecodable(err) { // nodes destroy a key that no record refers to
 		return true, tx.Delete(key)
 	}
 	if err != nil || m == nil {

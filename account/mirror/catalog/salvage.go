@@ -4,6 +4,7 @@ import (
 	"io"
 
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 )
@@ -25,7 +26,8 @@ func DropUnreadable(txn *spool.Txn) error {
 		if body.IsRemoteError(err) { // the damage to this node's disk does not affect it
 			return nil
 		}
-		if isUndecodable(err) || err == nil && size != c.Size {
+		hasWrongSize := err == nil && size != c.Size
+		if hasWrongSize || mail.IsUndecodable(err) {
 			return deleteCopy(txn, key)
 		}
 		return err

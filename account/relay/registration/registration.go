@@ -151,7 +151,7 @@ func (r Reader) scanPending(prefix string, now mail.Time, errp *error) iter.Seq[
 		address, login, _ := strings.Cut(string(key[len(pendingPrefix):]), "\x00")
 		a, _ := netip.ParseAddr(address) // an invalid address matches no request
 		q, err := r.Request(mail.Login(login), a, now)
-		if kind := mail.KindOf(err); err != nil && (kv.IsDamage(err) || kind != mail.NotFound && kind != mail.Broken) {
+		if err != nil && mail.KindOf(err) != mail.NotFound && !mail.IsUndecodable(err) {
 			return nil, err
 		}
 		if q == nil || !q.IsPending() { // the marker has outlived its account or a damaged record

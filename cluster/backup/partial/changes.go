@@ -81,7 +81,7 @@ func readChanges(dir directory.Reader, login mail.Login, domains map[mail.Domain
 			}
 		}
 	}
-	if isUndecodable(err) {
+	if mail.IsUndecodable(err) {
 		c.unknown, err = true, nil
 	}
 	return c, err

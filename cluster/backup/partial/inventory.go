@@ -76,7 +76,7 @@ func newInventory(state kv.Reader, account *directory.Account, budget *memoryBud
 		all, err = r.Folders(account.Login)
 		inv.subscribed = mb.Subscribed
 	}
-	if err != nil && !isUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, err
 	}
 	if inv.hasFolders = len(all) >= 2 && all[0].ID == folders.Inbox && all[1].ID == folders.Waiting; !inv.hasFolders {
@@ -94,8 +94,6 @@ func newInventory(state kv.Reader, account *directory.Account, budget *memoryBud
 	inv.folders = append(inv.folders, &folders.Folder{Name: QuarantineName}, &folders.Folder{Name: OutboundName})
 	return inv, nil
 }
-
-func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
 // defaultFolder returns the folder of a copy that has no entry.
 func (inv *inventory) defaultFolder(q spool.QueueName) *folders.Folder {
@@ -157,7 +155,7 @@ func (inv *inventory) addStoredMail() error {
 				return err
 			}
 		}
-		if err != nil && !isUndecodable(err) { // a damaged message counts as missing
+		if err != nil && !mail.IsUndecodable(err) { // a damaged message counts as missing
 			return err
 		}
 	}

@@ -65,7 +65,7 @@ func (u *uploader) run(ctx context.Context, messages [][]*mailCopy) error {
 // command checks the quota again.
 func (u *uploader) withinQuota(messages [][]*mailCopy) ([][]*mailCopy, error) {
 	usage, err := quota.Get(u.cluster.Spool().R, u.Login)
-	if err != nil && !isUndecodable(err) {
+	if err != nil && !mail.IsUndecodable(err) {
 		return nil, err
 	}
 	free := u.cluster.Settings().Limits.QuotaOf(u.live.account) - usage.Bytes

@@ -105,7 +105,7 @@ func (c PutToken) Apply(tx kv.Tx, now mail.Time) error {
 func pruneTokens(tx kv.Tx, now mail.Time) (map[string]pki.TokenRecord, error) {
 	live := map[string]pki.TokenRecord{}
 	tokens, err := Reader{R: tx}.Tokens()
-	if ignoreUndecodable(err) != nil {
+	if mail.IgnoreUndecodable(err) != nil {
 		return nil, err
 	}
 	for _, t := range tokens {
@@ -197,7 +197,7 @@ func (c Admit) redeemToken(tx kv.Tx, now mail.Time) error {
 //     it cannot read.
 func checkNewMember(tx kv.Tx, m Member, now mail.Time) error {
 	members, err := Reader{R: tx}.Members()
-	if ignoreUndecodable(err) != nil {
+	if mail.IgnoreUndecodable(err) != nil {
 		return err
 	}
 	if len(members) >= MaxMembers {
@@ -208,7 +208,7 @@ func checkNewMember(tx kv.Tx, m Member, now mail.Time) error {
 			"check node.cluster.listen and advertise on %s, or remove %s first if it no longer exists",
 			members[i].Node, m.Address, m.Node, m.Node, members[i].Node))
 	}
-	if protocol, _, err := (Reader{R: tx}).CommonProtocol(m.effectiveProtocol()); ignoreUndecodable(err) != nil {
+	if protocol, _, err := (Reader{R: tx}).CommonProtocol(m.effectiveProtocol()); mail.IgnoreUndecodable(err) != nil {
 		return err
 	} else if m.effectiveProtocol() < protocol {
 		return mail.Fail(mail.Denied, fmt.Sprintf("node %s runs an older build (%s) than all members and cannot read their data; upgrade it", m.Node, orUnknown(m.Version)))
@@ -242,7 +242,7 @@ func pruneRevocations(tx kv.Tx, now mail.Time) (int, error) {
 			n++
 		}
 	}
-	if ignoreUndecodable(err) != nil {
+	if mail.IgnoreUndecodable(err) != nil {
 		return 0, err
 	}
 	for _, serial := range expiredSerials {
@@ -320,7 +320,7 @@ func checkVoters(tx kv.Tx, node string, losesVote bool) error {
 		return nil
 	}
 	members, err := Reader{R: tx}.Members()
-	if ignoreUndecodable(err) != nil {
+	if mail.IgnoreUndecodable(err) != nil {
 		return err
 	}
 	isVoter := slices.ContainsFunc(members, func(m Member) bool { return m.Node == node && !m.Learner })
@@ -335,7 +335,7 @@ func checkVoters(tx kv.Tx, node string, losesVote bool) error {
 // mail.NotFound if there is no such member.
 func (c RemoveMember) Apply(tx kv.Tx, now mail.Time) (RemoveResult, error) {
 	m, ok, err := Reader{R: tx}.Member(c.Node)
-	damaged := isUndecodable(err)
+	damaged := mail.IsUndecodable(err)
 	switch {
 	case err != nil && !damaged:
 		return RemoveResult{}, err
@@ -374,7 +374,7 @@ func (c RemoveMember) Apply(tx kv.Tx, now mail.Time) (RemoveResult, error) {
 // token that admitted it (see pki.TokenRecord.Redeem).
 func revokeTokens(tx kv.Tx, match func(pki.TokenRecord) bool) (ids []string, err error) {
 	tokens, err := Reader{R: tx}.Tokens()
-	if ignoreUndecodable(err) != nil {
+	if mail.IgnoreUndecodable(err) != nil {
 		return nil, err
 	}
 	for _, t := range tokens {

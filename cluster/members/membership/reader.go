@@ -72,7 +72,7 @@ func (r Reader) Revoked() (names, serials []string, err error) {
 		serials = append(serials, v.Serial)
 		names = append(names, v.Node)
 	}
-	if ignoreUndecodable(err) != nil {
+	if mail.IgnoreUndecodable(err) != nil {
 		return nil, nil, err
 	}
 	slices.Sort(names)

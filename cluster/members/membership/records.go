@@ -107,15 +107,3 @@ func getRecord(r kv.Reader, key []byte, v any) (bool, error) {
 	}
 	return true, decode(key, value, v)
 }
-
-// isUndecodable reports whether err is about a record that exists but does not decode, as opposed to disk damage.
-func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
-
-// ignoreUndecodable returns nil if err only reports undecodable records, and err otherwise. An undecodable record
-// must not block operations on other records.
-func ignoreUndecodable(err error) error {
-	if isUndecodable(err) {
-		return nil
-	}
-	return err
-}

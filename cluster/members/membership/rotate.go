@@ -34,7 +34,7 @@ func (c RotateCA) Apply(tx kv.Tx) (res RotateResult, err error) {
 		return res, err
 	}
 	var old authority
-	if _, err := getRecord(tx, []byte(authorityKey), &old); ignoreUndecodable(err) != nil {
+	if _, err := getRecord(tx, []byte(authorityKey), &old); mail.IgnoreUndecodable(err) != nil {
 		return res, err
 	} else if err == nil && old.Cluster != c.Cluster {
 		return res, mail.Fail(mail.Conflict, fmt.Sprintf("the CA belongs to cluster %.80s, but this is cluster %s", c.Cluster, old.Cluster))

@@ -141,7 +141,7 @@ func (p *pin) release(bodies body.Writer) error {
 			return nil
 		}
 	}
-	return ignoreUndecodable(bodies.Release(p.Body))
+	return mail.IgnoreUndecodable(bodies.Release(p.Body))
 }
 
 // releasePins deletes one batch of a move's pins, and reports whether none are left.
@@ -197,7 +197,7 @@ func DropUnreadable(tx kv.Tx) error {
 			size, err = io.Copy(io.Discard, r)
 		}
 		switch {
-		case isUndecodable(err) || err == nil && size != p.Size:
+		case mail.IsUndecodable(err), err == nil && size != p.Size:
 			return tx.Delete(key)
 		case mail.KindOf(err) == mail.Unavailable: // the body is in the object store
 			return nil

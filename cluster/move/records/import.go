@@ -177,7 +177,7 @@ func (tx *Txn) writer(login mail.Login) (writer, error) {
 	if a != nil {
 		w.created, w.owner = a.Created, a.Owner
 	}
-	return w, ignoreUndecodable(err)
+	return w, mail.IgnoreUndecodable(err)
 }
 
 // importer stores the records of one batch.

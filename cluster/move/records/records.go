@@ -175,17 +175,6 @@ func errorf(kind mail.Kind, format string, args ...any) error {
 	return mail.Fail(kind, fmt.Sprintf(format, args...))
 }
 
-// isUndecodable reports whether err is about a record that is corrupt on all replicas, rather than about local disk
-// damage.
-func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
-
-func ignoreUndecodable(err error) error {
-	if isUndecodable(err) {
-		return nil
-	}
-	return err
-}
-
 // decode returns the value of a record, or mail.Broken.
 func decode[T any](rec *Record) (value T, err error) {
 	if err := kv.Decode(rec.Value, &value); err != nil {

@@ -23,11 +23,11 @@ func (a *account) hasPrincipal(p users.Principal) (bool, error) {
 	}
 	d, err := dir.DomainFor(address.Domain())
 	if err != nil || d != nil {
-		return d != nil && d.Login == a.login, ignoreUndecodable(err)
+		return d != nil && d.Login == a.login, mail.IgnoreUndecodable(err)
 	}
 	dir.ProviderDomains = []mail.Domain{address.Domain()} // the state does not list them
 	dest, err := dir.Lookup(address)
-	return dest.Account != nil && dest.Holder().Login == a.login, ignoreUndecodable(err)
+	return dest.Account != nil && dest.Holder().Login == a.login, mail.IgnoreUndecodable(err)
 }
 
 // listByPrincipal returns the records under a prefix whose keys continue with one of the account's principals, and
@@ -122,7 +122,7 @@ func dropSession(w *writer, _ *kind, rec *Record) error {
 func exportReferral(x *Exporter, rec *Record) error {
 	partner, err := users.Reader{R: x.r}.PartnerOf(x.login, x.created)
 	if rec.Value = []byte(partner); partner == "" {
-		return cmp.Or(ignoreUndecodable(err), errSkip)
+		return cmp.Or(mail.IgnoreUndecodable(err), errSkip)
 	}
 	return nil
 }

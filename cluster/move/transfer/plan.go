@@ -15,7 +15,6 @@ import (
 	"bsmtpd/cluster/move/records"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/rulebook"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -73,7 +72,7 @@ func (s Source) Plan(ctx context.Context, login mail.Login) (p Plan, err error) 
 		return p, err
 	}
 	err = cmp.Or(s.count(ctx, &p), s.countBodies(ctx, &p), s.describeSettings(&p))
-	if kind := mail.KindOf(err); kind == mail.Limit || kind == mail.Broken && !kv.IsDamage(err) {
+	if mail.KindOf(err) == mail.Limit || mail.IsUndecodable(err) {
 		p.problemf("%v", err)
 		return p, nil
 	}

@@ -73,7 +73,7 @@ type Reader struct{ R kv.Reader }
 // Ledger returns the cluster's claims. A record that does not decode counts as empty, so that adopting repairs it.
 func (r Reader) Ledger() (Ledger, error) {
 	l, err := ledgerTable.GetOrZero(r.R, []byte(ledgerKey))
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+	if mail.IsUndecodable(err) {
 		return Ledger{}, nil
 	}
 	return l, err

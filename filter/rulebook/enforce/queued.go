@@ -135,21 +135,12 @@ func (e *Enforcer) scanQueued(r *rulebook.Matcher, err *error) iter.Seq[*spool.M
 					return
 				}
 			}
-			if *err = ignoreUndecodable(merr); *err != nil {
+			if *err = mail.IgnoreUndecodable(merr); *err != nil {
 				return
 			}
 		}
-		*err = cmp.Or(ignoreUndecodable(qerr), readErr)
+		*err = cmp.Or(mail.IgnoreUndecodable(qerr), readErr)
 	}
-}
-
-// ignoreUndecodable returns nil if err is about an undecodable record, which is left for the delivery session to
-// detect. It returns other errors unchanged.
-func ignoreUndecodable(err error) error {
-	if rulebook.IsUndecodable(err) {
-		return nil
-	}
-	return err
 }
 
 // matchesQueued reports whether r matches any recipient of a queued message. It reads the history and the message
