@@ -33,7 +33,13 @@ const (
 
 // The codes of account moves.
 const (
-	CodeMoveRevoked Code = "move-revoked"
+	// The destination of an account move sends these to the source.
+	CodeMoveRevoked      Code = "move-revoked"       // the account is served, but the move's credential was revoked
+	CodeMoveUnknown      Code = "move-unknown"       // no move has this credential
+	CodeMoveNotOpened    Code = "move-not-opened"    // the move is staging or canceled
+	CodeMoveNoAccount    Code = "move-no-account"    // the account does not exist
+	CodeMoveOnward       Code = "move-onward"        // the account has moved on, and its new cluster has not confirmed it
+	CodeMoveOtherCluster Code = "move-other-cluster" // the request is meant for another cluster
 )
 
 // CodeOf returns the first Code in err's chain, or "" if there is none.
