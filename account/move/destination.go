@@ -26,7 +26,11 @@ func loadIncoming(r kv.Reader, ref Ref) (*Incoming, error) {
 }
 
 func (in *Incoming) wrongPhase() error {
-	return conflictf("move %s of account %s is in phase %s at the destination", in.ID, in.Login, in.Phase)
+	err := mail.Fail(mail.Conflict, fmt.Sprintf("move %s of account %s is in phase %s at the destination", in.ID, in.Login, in.Phase))
+	if in.Phase == Opened {
+		return err
+	}
+	return err.WithCode(mail.CodeMoveNotOpened)
 }
 
 // Reserve is the command that starts a move at the destination, and reserves the account's names. Repeating it

@@ -79,11 +79,15 @@ type Report struct {
 	Full      bool        `cbor:"4,keyasint,omitempty"` // as in Outgoing
 
 	FullMailboxes []mail.Login `cbor:"5,keyasint,omitempty"` // as in Outgoing
+	ProblemCause  Cause        `cbor:"6,keyasint,omitempty"` // as in Outgoing
 }
 
 // MinProtocol returns the protocol version that the command needs.
 func (c Report) MinProtocol() int {
-	if len(c.FullMailboxes) > 0 {
+	switch {
+	case c.ProblemCause != 0:
+		return CauseVersion
+	case len(c.FullMailboxes) > 0:
 		return directory.UserMailboxVersion
 	}
 	return 0
@@ -103,7 +107,8 @@ func (c Report) Apply(tx *spool.Txn) error {
 	} else if o.Problem == "" && tx.Since(RecoveryVersion) {
 		o.FailingSince = tx.Now
 	}
-	o.Problem, o.Full, o.FullMailboxes = truncate(c.Problem), c.Full, c.FullMailboxes[:min(len(c.FullMailboxes), MaxFullMailboxes)]
+	o.Problem, o.ProblemCause = truncate(c.Problem), c.ProblemCause
+	o.Full, o.FullMailboxes = c.Full, c.FullMailboxes[:min(len(c.FullMailboxes), MaxFullMailboxes)]
 	if it := c.Forwarded; it != nil {
 		logins, err := Reader{R: tx.Tx}.logins(c.Login)
 		if err != nil {

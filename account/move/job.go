@@ -39,6 +39,8 @@ type Progress struct {
 	Copied  int64  `cbor:"2,keyasint,omitempty"` // the part that the destination has
 	Problem string `cbor:"3,keyasint,omitempty"` // why the last attempt failed
 	Stalled bool   `cbor:"4,keyasint,omitempty"` // the problem needs an operator
+
+	ProblemCause Cause `cbor:"5,keyasint,omitempty"` // 0 before CauseVersion; read it through Cause
 }
 
 // Job returns the job of a move, or nil if StartJob has not been applied for it.
@@ -66,7 +68,7 @@ func loadJob(r kv.Reader, ref Ref) (*Outgoing, *Job, error) {
 // instruct stores a job, and makes the leader begin a new attempt.
 func (j *Job) instruct(tx *spool.Txn, login mail.Login) error {
 	j.Revision++
-	j.Progress.Problem, j.Progress.Stalled = "", false
+	j.Progress = Progress{Bytes: j.Progress.Bytes, Copied: j.Progress.Copied}
 	tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectForward, Login: login, Text: JobInstructed})
 	return jobTable.Put(tx.Tx, loginKey(jobPrefix, login), *j)
 }
@@ -114,7 +116,8 @@ func (c StartJob) Apply(tx *spool.Txn) error {
 		err = audit(tx.Tx, tx.Now, c.By, "update", c.Ref, "to "+c.URL)
 	}
 	if c.Cluster != "" {
-		o.To.Cluster, o.Problem, o.FailingSince = c.Cluster, "", 0
+		o.To.Cluster = c.Cluster
+		o.clearProblem()
 	}
 	o.To.URL, job.CA, job.Hosts = c.URL, c.CA, c.Hosts
 	return cmp.Or(err, o.store(tx.Tx), job.instruct(tx, c.Login))
@@ -161,6 +164,14 @@ type ReportProgress struct {
 	Ref      `cbor:"1,keyasint"`
 	Revision int64    `cbor:"2,keyasint"` // of the job that the leader worked on
 	Progress Progress `cbor:"3,keyasint"`
+}
+
+// MinProtocol returns the protocol version that the command needs.
+func (c ReportProgress) MinProtocol() int {
+	if c.Progress.ProblemCause != 0 {
+		return CauseVersion
+	}
+	return 0
 }
 
 // NoResult implements command.WithoutResult.

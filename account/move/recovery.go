@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -18,31 +17,6 @@ import (
 
 // RecoveryVersion is the protocol version that introduced the commands in this file.
 const RecoveryVersion = 23
-
-// The replies of a destination that takes no mail for a move until an operator acts. The source recognizes them by
-// their text, which includes that of earlier releases.
-const (
-	UnknownText   = "this cluster does not know the move"
-	RevokedText   = "the destination no longer accepts mail for move"
-	noAccountText = "the destination has no account"
-)
-
-// IsLost reports whether a problem says that the destination has forgotten the move or the account, has not opened the
-// account, or has revoked the credential.
-func IsLost(problem string) bool {
-	return slices.ContainsFunc([]string{UnknownText, RevokedText, noAccountText, "in phase staging at the destination", "in phase canceled at the destination"},
-		func(text string) bool { return strings.Contains(problem, text) })
-}
-
-// ErrNoAccount returns the error of a destination that lacks an account.
-func ErrNoAccount(login mail.Login) error {
-	return mail.Fail(mail.NotFound, noAccountText+" "+string(login))
-}
-
-// ErrRevoked returns the error, of the given kind, of a destination that has revoked a move's credential.
-func ErrRevoked(kind mail.Kind, ref Ref) error {
-	return mail.Fail(kind, fmt.Sprintf("%s %s of account %s", RevokedText, ref.ID, ref.Login))
-}
 
 // IsIntact reports whether the account that the move has opened has not been removed since.
 func (in *Incoming) IsIntact() bool { return in != nil && in.Phase == Opened && len(in.Earlier) > 0 }

@@ -3,6 +3,7 @@ package move
 import (
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net/netip"
@@ -116,10 +117,12 @@ func (m *Message) check(login mail.Login) error {
 // Encode returns the reply as it is sent.
 func (r Reply) Encode() []byte { return kv.Encode(r) }
 
+var errNoConfirmation = errors.New("not a confirmation")
+
 // DecodeReply decodes the reply to a request for an account. Anything else, such as a proxy's page, is an error.
 func DecodeReply(data []byte, login mail.Login) (r Reply, err error) {
 	if kv.Decode(data, &r) != nil || r.Account != login {
-		return Reply{}, fmt.Errorf("the destination's reply %.40q is not a confirmation", data)
+		return Reply{}, fmt.Errorf("the destination's reply %.40q is %w", data, errNoConfirmation)
 	}
 	return r, nil
 }

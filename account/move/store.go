@@ -173,9 +173,12 @@ func (r Reader) Conflicts(id ID, c *Candidate, protocol int) (conflicts []string
 func (o *Outgoing) enter(phase Phase, now mail.Time) {
 	o.Phase, o.Changed, o.DrainUntil = phase, now, 0
 	if !o.IsActive() {
-		o.Secret, o.Problem, o.FailingSince, o.Full, o.FullMailboxes = "", "", 0, false, nil
+		o.Secret, o.Full, o.FullMailboxes = "", false, nil
+		o.clearProblem()
 	}
 }
+
+func (o *Outgoing) clearProblem() { o.Problem, o.ProblemCause, o.FailingSince = "", 0, 0 }
 
 func (o *Outgoing) store(tx kv.Tx) error {
 	err := outgoingTable.Put(tx, loginKey(outgoingPrefix, o.Login), *o)

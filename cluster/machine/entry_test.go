@@ -107,6 +107,8 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "spool.Progress.WasCutOff", "spool.Settle.Recalls", "spool.SettleWithTrash.Recalls", "spool.ActiveClaim.Recalls") // likewise
 		without = append(without, "spool.RouteState.FastRetryAt", "spool.RouteState.Refusals")                                                      // no command carries them
 		without = append(without, "spool.Progress.Concurrency", "spool.Progress.IsPaused", "spool.RouteState.Concurrency")                          // package spool tests their keys
+
+		without = append(without, "move.Report.ProblemCause", "move.Progress.ProblemCause") // keeps the released lines
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/account/move"
@@ -61,19 +60,33 @@ func (s *Service) Cancel(ctx context.Context, login mail.Login, force bool, by s
 	return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Force: true, By: by})
 }
 
-// reopen serves a moved account here again, unless the destination accepts its mail.
+// reopen serves a moved account here again, unless the destination may still serve it.
 func (s *Service) reopen(ctx context.Context, o *move.Outgoing, ca, by string) error {
 	probeCtx, cancel := context.WithTimeout(ctx, forceTimeout)
 	defer cancel()
-	switch err := s.probe(probeCtx, o, route{o.To.URL, ca}); {
-	case err == nil:
-		return tooLate(o.Login)
-	case strings.Contains(err.Error(), move.RevokedText):
-		return mail.Fail(mail.Conflict, fmt.Sprintf("the destination still serves account %s; to forward its mail again, run %s", o.Login, repeatCommand(o.Login, o.To.URL)))
-	case move.IsLost(err.Error()):
+	probeErr := s.probe(probeCtx, o, route{o.To.URL, ca})
+	if err := checkReopening(o, probeErr); err != nil {
+		return err
+	}
+	if move.CauseOf(probeErr) == move.CauseLost {
 		s.cancelAtDestination(ctx, o, ca) // a destination that was restored in phase staging has reserved the names
 	}
 	return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Force: true, By: by})
+}
+
+// checkReopening returns mail.Conflict unless the result of a probe allows the source to serve a moved account again.
+func checkReopening(o *move.Outgoing, probeErr error) error {
+	switch cause := move.CauseOf(probeErr); {
+	case probeErr == nil:
+		return tooLate(o.Login)
+	case cause.AllowsReopening():
+		return nil
+	case cause == move.CauseRevoked:
+		return mail.Fail(mail.Conflict, fmt.Sprintf("the destination still serves account %s; to forward its mail again, run %s",
+			o.Login, repeatCommand(o.Login, o.To.URL)))
+	}
+	return mail.Fail(mail.Conflict, fmt.Sprintf("the destination may still serve account %s (%v); "+
+		"if it has failed permanently, stop the server at %s and repeat the command", o.Login, probeErr, o.To.URL))
 }
 
 // cancelAtDestination asks the destination once to cancel a move. It returns the outcome, or 0 if there is no answer.

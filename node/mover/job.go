@@ -144,7 +144,7 @@ func (s *Service) settle(ctx context.Context, o *move.Outgoing, phase move.Phase
 	case move.Canceled:
 		err = command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Confirmed: true, By: by})
 	default:
-		err = &peerError{mail.Fail(mail.Invalid, fmt.Sprintf("unknown phase %d", phase))}
+		err = unusableReply(mail.Invalid, fmt.Sprintf("unknown phase %d", phase))
 	}
 	if err == nil {
 		s.deps.Log.Info("account move finished", "account", o.Login, "move", o.ID, "destination", o.To.URL, "outcome", phase.String())
@@ -170,7 +170,7 @@ func (j *job) reserve(ctx context.Context, final bool) error {
 			return err
 		}
 		if time.Since(start) > readyTimeout {
-			return &peerError{mail.Fail(mail.Unavailable, "it is still forwarding or deleting the mail from the account's earlier stay")}
+			return unusableReply(mail.Unavailable, "it is still forwarding or deleting the mail from the account's earlier stay")
 		}
 		if err := host.Sleep(ctx, pollInterval); err != nil {
 			return err
@@ -279,7 +279,7 @@ func checkOffered(requested, offer []transfer.Body) error {
 	}
 	for _, b := range requested {
 		if !offered[b] {
-			return &peerError{mail.Fail(mail.Invalid, fmt.Sprintf("it has requested body %s, which does not belong to the account", b.ID))}
+			return unusableReply(mail.Invalid, fmt.Sprintf("it has requested body %s, which does not belong to the account", b.ID))
 		}
 	}
 	return nil
@@ -338,23 +338,29 @@ func (j *job) report(ctx context.Context, p move.Progress) {
 // fail handles a failed attempt. It cancels a move that cannot succeed, and otherwise reports the problem.
 func (j *job) fail(ctx context.Context, err error) {
 	j.failures.Inc()
-	kind, remote := mail.KindOf(err), errors.As(err, new(*peerError))
+	kind, remote := mail.KindOf(err), move.CauseOf(err).IsRemote()
 	if j.answered {
 		j.closedFailures++
 	}
-	hopeless := kind == mail.Exists || !remote && (kind == mail.Broken || kind == mail.NotFound) || j.closedFailures >= maxClosedFailures
+	unreadable := kind == mail.Broken || kind == mail.NotFound
+	damagedHere := unreadable && !remote
 	// A copy reuses the IDs of bodies that the original has sent, so it must start again even if it is adopted.
-	hopeless = hopeless || errors.Is(err, ownership.ErrCopy) && j.outgoing.Phase == move.Copying
+	mustRestart := errors.Is(err, ownership.ErrCopy) && j.outgoing.Phase == move.Copying
+	hopeless := kind == mail.Exists || damagedHere || mustRestart || j.closedFailures >= maxClosedFailures
 	if hopeless && j.record.CancelBy == "" {
 		j.deps.Log.Warn("canceling the account move", "account", j.outgoing.Login, "error", err)
 		if command.Do(ctx, j.deps.Cluster, move.RequestCancel{Ref: j.outgoing.Ref, Reason: err.Error(), By: jobActor}) == nil {
 			return
 		}
 	}
+	protocol, _ := j.deps.Cluster.CommonProtocol() // after an error, only the text is recorded
 	p := j.progress
-	p.Problem, p.Stalled = err.Error(), remote && kind == mail.Denied
+	p.Problem = err.Error()
+	p.ProblemCause = move.StoredCause(err, protocol)
+	p.Stalled = remote && kind == mail.Denied
 	// The text of a network error can differ each time.
-	if p != j.progress && (j.progress.Problem == "" || p.Stalled != j.progress.Stalled || time.Since(j.lastReport) > 12*maxRetry) {
+	isDue := j.progress.Problem == "" || p.Stalled != j.progress.Stalled || time.Since(j.lastReport) > 12*maxRetry
+	if p != j.progress && isDue {
 		j.deps.Log.Warn("the account move failed and is retried", "account", j.outgoing.Login, "phase", j.outgoing.Phase.String(), "error", err)
 		j.report(ctx, p)
 	}

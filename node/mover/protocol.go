@@ -139,14 +139,14 @@ func (p *peer) call(ctx context.Context, step string, r request) (out reply, err
 func (p *peer) send(ctx context.Context, step string, body io.Reader) (out reply, err error) {
 	text, err := p.exchange(ctx, step, body)
 	if err == nil && (json.Unmarshal(text, &out) != nil || out.Cluster == "") {
-		err = &peerError{mail.Fail(mail.Invalid, "the reply is not from bsmtpd's API; check the URL")}
+		err = &move.PeerError{Cause: move.CauseNoReply, Err: mail.Fail(mail.Invalid, "the reply is not from bsmtpd's API; check the URL")}
 	}
 	return out, err
 }
 
 var errStalled = mail.Fail(mail.Unavailable, "no answer within "+stallTimeout.String())
 
-// exchange sends a request and returns the reply. Errors are *peerError.
+// exchange sends a request and returns the reply. Errors are *move.PeerError.
 func (p *peer) exchange(ctx context.Context, step string, body io.Reader) (text []byte, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -167,10 +167,21 @@ func (p *peer) exchange(ctx context.Context, step string, body io.Reader) (text 
 		return text, nil
 	case context.Cause(ctx) == errStalled:
 		err = errStalled
-	case errors.As(err, new(x509.UnknownAuthorityError)), errors.As(err, new(x509.HostnameError)):
-		err = mail.Fail(mail.Denied, err.Error()+"; use the name in its certificate, and --to-ca for a private CA")
+	case isCertificateError(err):
+		err = &mail.Error{Kind: mail.Denied, Err: fmt.Errorf("%w; use the name in its certificate, and --to-ca for a private CA", err)}
+	default:
+		return nil, move.RequestFailed(err)
 	}
-	return nil, &peerError{err}
+	return nil, &move.PeerError{Cause: move.CauseNoReply, Err: err}
+}
+
+func isCertificateError(err error) bool {
+	return errors.As(err, new(x509.UnknownAuthorityError)) || errors.As(err, new(x509.HostnameError))
+}
+
+// unusableReply returns the error for a successful reply of the destination with which the move cannot continue.
+func unusableReply(kind mail.Kind, text string) error {
+	return &move.PeerError{Cause: move.CausePeer, Err: mail.Fail(kind, text)}
 }
 
 // watchedReader restarts a timer whenever it is read.
@@ -184,11 +195,3 @@ func (w *watchedReader) Read(b []byte) (int, error) {
 	w.timer.Reset(stallTimeout)
 	return n, err
 }
-
-const peerErrorPrefix = "destination: "
-
-// peerError is a failure of the destination, or of the connection to it.
-type peerError struct{ err error }
-
-func (e *peerError) Error() string { return peerErrorPrefix + e.err.Error() }
-func (e *peerError) Unwrap() error { return e.err }

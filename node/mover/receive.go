@@ -14,7 +14,7 @@ import (
 
 // This file is the destination's side of the protocol.
 
-var errUnknownMove = mail.Fail(mail.Denied, move.UnknownText)
+var errUnknownMove = mail.Fail(mail.Denied, "this cluster does not know the move").WithCode(mail.CodeMoveUnknown)
 
 // Authenticate returns the name under which the holder of a move's credential is audited.
 func (s *Service) Authenticate(token string) (string, error) {
@@ -83,7 +83,8 @@ func (s *Service) readRequest(body io.Reader, in *move.Incoming) (r request, err
 		return r, mail.Fail(mail.Invalid, "cannot read the request: "+err.Error())
 	}
 	if r.Cluster != "" && r.Cluster != s.clusterID() && !in.AcceptsMail() {
-		return r, mail.Fail(mail.Denied, fmt.Sprintf("the URL leads to another cluster (%s) than when the move began (%.64s)", s.clusterID(), r.Cluster))
+		text := fmt.Sprintf("the URL leads to another cluster (%s) than when the move began (%.64s)", s.clusterID(), r.Cluster)
+		return r, mail.Fail(mail.Denied, text).WithCode(mail.CodeMoveOtherCluster)
 	}
 	return r, nil
 }

@@ -79,12 +79,12 @@ func explainPeerError(err error) error {
 		return nil
 	}
 	text := err.Error()
-	switch kind := mail.KindOf(err); {
+	switch kind, cause := mail.KindOf(err), move.CauseOf(err); {
 	case kind == mail.Exists:
 		return err
-	case kind == mail.NotFound && !move.IsLost(text):
+	case kind == mail.NotFound && !cause.IsDisconnected():
 		text += "; check that the URL leads to api.address, and that the destination runs a release that can move accounts"
-	case kind == mail.Denied && !strings.Contains(text, "--to-ca") && !strings.Contains(text, "another cluster"):
+	case kind == mail.Denied && !isCertificateError(err) && cause != move.CauseOtherCluster:
 		text += "; use a token of the destination with scope admin and without an account"
 	}
 	return mail.Fail(mail.Conflict, text)
@@ -158,8 +158,10 @@ func (s *Service) resume(ctx context.Context, o *move.Outgoing, r wire.StartMove
 	if err != nil || r.DryRun {
 		return err
 	}
-	if record != nil && r.CA == "" && r.URL == o.To.URL && move.IsLost(o.Problem+record.Progress.Problem) {
-		r.CA = record.CA // the connection works
+	if record != nil && r.CA == "" && r.URL == o.To.URL {
+		if o.Cause().IsDisconnected() || record.Progress.Cause().IsDisconnected() {
+			r.CA = record.CA // the connection works
+		}
 	}
 	var out reply
 	if o.IsRunning() {

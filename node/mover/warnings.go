@@ -2,7 +2,6 @@ package mover
 
 import (
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -105,10 +104,10 @@ func repeatCommand(login mail.Login, url string) string {
 
 // withAdvice returns the problem of a move that has no outcome yet, and what to do about it.
 func withAdvice(o *move.Outgoing, p move.Progress) string {
-	switch {
-	case !strings.Contains(p.Problem, peerErrorPrefix): // a problem in this cluster
+	switch cause := p.Cause(); {
+	case !cause.IsRemote():
 		return p.Problem
-	case strings.Contains(p.Problem, move.RevokedText):
+	case cause == move.CauseRevoked:
 		return p.Problem + "; run " + repeatCommand(o.Login, o.To.URL)
 	case p.Stalled:
 		return fmt.Sprintf("%s; if the destination serves the account, or its URL or CA has changed, run %s; otherwise run %s", p.Problem, repeatCommand(o.Login, o.To.URL), commandLine(o.Login, "--cancel --force"))
@@ -137,16 +136,18 @@ func (s *Service) outgoingWarning(o *move.Outgoing) string {
 		}
 		return fmt.Sprintf("the move of account %s has not been started completely; run %s, and then start it again", o.Login, commandLine(o.Login, "--cancel"))
 	}
-	if o.Problem == "" || !move.IsLost(o.Problem) && now.Sub(o.FailingSince) < failingWarningAge {
+	cause := o.Cause()
+	mayEndByItself := !cause.IsDisconnected() && now.Sub(o.FailingSince) < failingWarningAge
+	if o.Problem == "" || mayEndByItself {
 		return ""
 	}
 	text := fmt.Sprintf("mail for account %s is not forwarded to %s: %s", o.Login, o.To, o.Problem)
 	switch {
-	case strings.Contains(o.Problem, move.RevokedText):
+	case cause == move.CauseRevoked:
 		return text + "; run " + repeatCommand(o.Login, o.To.URL)
-	case move.IsLost(o.Problem):
+	case cause == move.CauseLost:
 		return fmt.Sprintf("%s; if the destination serves the account, run %s, with another URL if it has moved on; if no cluster serves it, %s", text, repeatCommand(o.Login, o.To.URL), reopenAdvice(o))
-	case strings.Contains(o.Problem, peerErrorPrefix):
+	case cause.IsRemote():
 		return fmt.Sprintf("%s; the mail waits here; if the destination's URL has changed, run %s; if it is gone permanently, %s", text, repeatCommand(o.Login, "URL"), reopenAdvice(o))
 	}
 	return text // a problem in this cluster, which comes with its own advice

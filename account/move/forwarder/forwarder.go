@@ -12,7 +12,6 @@ import (
 	"io"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -48,7 +47,8 @@ type Deps struct {
 	// Protocol returns the protocol version that the cluster may use.
 	Protocol func() (int, error)
 
-	// Send passes size bytes to the Receiver at the destination of a move, and returns its reply.
+	// Send passes size bytes to the Receiver at the destination of a move, and returns its reply. A failure of the
+	// destination or of the connection is a *move.PeerError.
 	Send func(ctx context.Context, o *move.Outgoing, request io.Reader, size int64) ([]byte, error)
 
 	// MayRevoke reports whether this cluster may revoke a move's credential. An error keeps the move from ending.
@@ -266,14 +266,25 @@ func (s *Service) step(ctx context.Context, login mail.Login, probe bool) (more 
 	if err != nil || !o.IsForwarding() {
 		return false, err
 	}
-	if more, err = s.advance(ctx, o, probe); err == nil || ctx.Err() != nil || errors.Is(err, mail.ErrEnding) {
+	more, err = s.advance(ctx, o, probe)
+	if err == nil || ctx.Err() != nil || errors.Is(err, mail.ErrEnding) {
 		return more, err
 	}
-	if problem := move.ProblemText(err); problem != o.Problem {
-		s.deps.Log.Warn("cannot forward the mail of a moved account; will retry", "account", login, "to", o.To.String(), "error", err)
-		s.commit(ctx, move.Report{Ref: o.Ref, Problem: problem, Full: o.Full, FullMailboxes: o.FullMailboxes}) // if this fails, the next attempt repeats it
-	}
+	s.reportProblem(ctx, o, err)
 	return false, err
+}
+
+// reportProblem logs and records a failure, unless the move already has that problem.
+func (s *Service) reportProblem(ctx context.Context, o *move.Outgoing, failure error) {
+	protocol, _ := s.deps.Protocol() // after an error, only the text is recorded
+	c := move.Report{Ref: o.Ref, Full: o.Full, FullMailboxes: o.FullMailboxes}
+	c.Problem = move.ProblemText(failure)
+	c.ProblemCause = move.StoredCause(failure, protocol)
+	if c.Problem == o.Problem && c.ProblemCause == o.ProblemCause {
+		return
+	}
+	s.deps.Log.Warn("cannot forward the mail of a moved account; will retry", "account", o.Login, "to", o.To.String(), "error", failure)
+	s.commit(ctx, c) // if this fails, the next attempt repeats it
 }
 
 func (s *Service) advance(ctx context.Context, o *move.Outgoing, probe bool) (more bool, err error) {
@@ -293,7 +304,7 @@ func (s *Service) advance(ctx context.Context, o *move.Outgoing, probe bool) (mo
 		return false, fmt.Errorf(`the move cannot end while mail is on hold; remove that mail, or run "bsmtpd queue release --account %s"`, o.Login)
 	case o.Phase == move.Ending:
 		// An earlier attempt may have revoked the credential.
-		if _, err := s.confirm(ctx, o); err != nil && !strings.Contains(err.Error(), move.RevokedText) {
+		if _, err := s.confirm(ctx, o); err != nil && move.CauseOf(err) != move.CauseRevoked {
 			return false, err
 		}
 		return true, s.finish(ctx, o)
@@ -321,8 +332,8 @@ func (s *Service) probe(ctx context.Context, o *move.Outgoing) (resending bool, 
 	return false, s.commit(ctx, move.Report{Ref: o.Ref, Full: reply.Full, FullMailboxes: reply.FullMailboxes})
 }
 
-// confirm is the probe that precedes each deletion at the source. A forced end needs no reply, and neither does an
-// account that is moving back, unless the destination reports that it has lost the move.
+// confirm is the probe that precedes each deletion at the source. A forced end needs no confirmation. An account
+// that is moving back needs none after the failures that move.Cause.AllowsReturn lists.
 func (s *Service) confirm(ctx context.Context, o *move.Outgoing) (resending bool, err error) {
 	if o.Deleting && (o.Forced || o.Returning) {
 		return false, nil
@@ -330,7 +341,7 @@ func (s *Service) confirm(ctx context.Context, o *move.Outgoing) (resending bool
 	switch resending, err = s.probe(ctx, o); {
 	case err == nil || resending:
 		return resending, err
-	case o.Forced, o.Returning && !move.IsLost(err.Error()):
+	case o.Forced, o.Returning && move.CauseOf(err).AllowsReturn():
 		return false, nil
 	}
 	return false, fmt.Errorf("the account is kept until the destination confirms that it has it: %w", err)

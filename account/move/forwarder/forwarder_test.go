@@ -153,6 +153,8 @@ type fixture struct {
 	unreachable, noAnswer atomic.Bool
 	refusing              atomic.Bool // the destination's Store queues nothing, and returns no error
 	requests              atomic.Int64
+
+	failure atomic.Pointer[mail.Error] // if set, the destination's reply to every request
 }
 
 // withFixture applies the setup commands at the source before the move.
@@ -194,7 +196,10 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture), setup ...any) {
 
 func (f *fixture) send(ctx context.Context, o *move.Outgoing, request io.Reader, _ int64) ([]byte, error) {
 	if f.requests.Add(1); f.unreachable.Load() {
-		return nil, errors.New("connection refused")
+		return nil, move.RequestFailed(errors.New("connection refused"))
+	}
+	if failure := f.failure.Load(); failure != nil {
+		return nil, move.RequestFailed(failure)
 	}
 	dst := f.destination
 	r := Receiver{Moves: move.Reader{R: dst.db}, Directory: directory.Reader{R: dst.db}, Spool: spool.Reader{R: dst.db}, Quota: quota.Reader{R: dst.db}, Proposer: dst,
@@ -211,9 +216,12 @@ func (f *fixture) send(ctx context.Context, o *move.Outgoing, request io.Reader,
 		}}
 	reply, err := r.Receive(ctx, o.Ref, request)
 	if f.noAnswer.Load() {
-		return nil, io.ErrUnexpectedEOF
+		return nil, move.RequestFailed(io.ErrUnexpectedEOF)
 	}
-	return reply, err
+	if err != nil {
+		return nil, move.RequestFailed(err)
+	}
+	return reply, nil
 }
 
 func (f *fixture) wantStatus(t *testing.T, text string) {

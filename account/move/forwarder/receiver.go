@@ -115,9 +115,11 @@ func (r *Receiver) checkOnwardMove(login mail.Login) error {
 	o, err := r.Moves.Outgoing(login)
 	switch {
 	case o.IsForwarding() && o.Problem != "":
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("account %s has moved on to %s, and its forwarding fails; see \"bsmtpd status\" at the destination", login, o.To))
+		text := fmt.Sprintf(`account %s has moved on to %s, and its forwarding fails; see "bsmtpd status" at the destination`, login, o.To)
+		return mail.Fail(mail.Unavailable, text).WithCode(mail.CodeMoveOnward)
 	case o != nil && o.Returning:
-		return directory.MoveClosed.Err(login)
+		closed := directory.MoveClosed.Err(login)
+		return &mail.Error{Kind: mail.KindOf(closed), Code: mail.CodeMoveOnward, Err: closed}
 	}
 	return err
 }

@@ -33,12 +33,12 @@ func TestIdleMoveIsProbed(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.destination.do(move.Revoke{Ref: ref})
 		f.source.wantMail("old")
-		if o, _ := f.moves.Outgoing(ref.Login); !move.IsLost(o.Problem) || o.FailingSince == 0 {
+		if o, _ := f.moves.Outgoing(ref.Login); o.ProblemCause != move.CauseRevoked || o.FailingSince == 0 {
 			t.Errorf("the move is %+v", o)
 		}
 		f.reconnect(t)
 		f.source.wantMail("old") // the destination has lost nothing, so nothing is sent again
-		if o, _ := f.moves.Outgoing(ref.Login); o.Problem != "" || o.FailingSince != 0 {
+		if o, _ := f.moves.Outgoing(ref.Login); o.Problem != "" || o.ProblemCause != 0 || o.FailingSince != 0 {
 			t.Errorf("the move is %+v", o)
 		}
 	})
@@ -108,6 +108,77 @@ func TestAccountIsKeptUntilTheDestinationConfirmsTheEnd(t *testing.T) {
 	})
 }
 
+const (
+	revokedText = "the destination no longer accepts mail for move m of account jansen"
+	unknownText = "this cluster does not know the move"
+)
+
+func reply(code mail.Code, text string) *mail.Error {
+	return mail.Fail(mail.Denied, text).WithCode(code)
+}
+
+func TestOnlyARevokedCredentialEndsAMoveWithoutConfirmation(t *testing.T) {
+	for failure, want := range map[*mail.Error]move.Phase{
+		reply(mail.CodeMoveRevoked, unknownText): move.Ended,
+		reply("", revokedText):                   move.Ended, // release 1.1.0
+		reply(mail.CodeMoveUnknown, revokedText): move.Ending,
+		reply("denied", revokedText):             move.Ending,
+		reply("from-the-future", revokedText):    move.Ending,
+		reply("", unknownText):                   move.Ending,
+	} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			time.Sleep(2 * time.Hour)
+			f.failure.Store(failure)
+			f.source.do(move.End{Ref: ref})
+			f.source.wantMail()
+			if o, _ := f.moves.Outgoing(ref.Login); o.Phase != want {
+				t.Errorf("after %q with code %q, the move is %s, want %s", failure, failure.Code, o.Phase, want)
+			}
+		})
+	}
+}
+
+func TestOnlyListedFailuresLetAReturningAccountDeleteItsCopy(t *testing.T) {
+	for failure, isDeleted := range map[*mail.Error]bool{
+		reply(mail.CodeMoveOnward, unknownText):   true,
+		reply("", "no leader"):                    true, // release 1.1.0
+		reply("", unknownText):                    false,
+		reply(mail.CodeMoveUnknown, "no leader"):  false,
+		reply(mail.CodeMoveRevoked, "no leader"):  false,
+		reply(mail.CodeMoveNoAccount, "reworded"): false,
+		reply(mail.CodeMoveNotOpened, "reworded"): false,
+		reply("unavailable", "no leader"):         false,
+		reply("from-the-future", "no leader"):     false,
+	} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			f.failure.Store(failure)
+			account := move.Candidate{Names: directory.Names{Login: ref.Login}, Earlier: []move.ID{ref.ID}}
+			f.source.do(move.Reserve{ID: "back", Account: account, SecretHash: move.Secret("t").Hash(), Final: true})
+			time.Sleep(2 * scanInterval)
+			synctest.Wait()
+			if o, _ := f.moves.Outgoing(ref.Login); o.CopyDeleted != isDeleted {
+				t.Errorf("after %q with code %q, the move is %+v", failure, failure.Code, o)
+			}
+		})
+	}
+}
+
+func TestCauseIsStoredOnlyAfterFinalization(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.source.unfinalized.Store(true)
+		f.failure.Store(reply(mail.CodeMoveUnknown, revokedText))
+		f.source.wantMail("old")
+		if o, _ := f.moves.Outgoing(ref.Login); o.ProblemCause != 0 || o.Cause() != move.CauseRevoked {
+			t.Errorf("before the finalization, the move is %+v", o)
+		}
+		f.source.unfinalized.Store(false)
+		f.source.wantMail("old")
+		if o, _ := f.moves.Outgoing(ref.Login); o.Cause() != move.CauseLost {
+			t.Errorf("after the finalization, the move is %+v", o)
+		}
+	})
+}
+
 // The account moves on, and the third cluster loses it after the second has deleted its copy.
 func TestCopyOutlastsALossFurtherDownTheChain(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
@@ -117,7 +188,7 @@ func TestCopyOutlastsALossFurtherDownTheChain(t *testing.T) {
 		f.destination.do(move.StartForwarding{Ref: onward})
 		time.Sleep(2 * time.Second)
 		f.destination.do(move.DeleteCopy{Ref: onward})
-		f.destination.do(move.Report{Ref: onward, Problem: move.UnknownText})
+		f.destination.do(move.Report{Ref: onward, Problem: "unknown move", ProblemCause: move.CauseLost})
 		time.Sleep(2 * time.Hour)
 		f.source.wantMail("old")
 		f.destination.do(move.Abort{Ref: onward, Force: true})
