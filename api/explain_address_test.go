@@ -41,6 +41,9 @@ func TestExplainReportsARejectedRecipient(t *testing.T) {
 		e.Says != c.Says || !strings.HasPrefix(e.Says, "Mail for Kees@jansen.example is being rejected") || !strings.Contains(hit, "is rejected") {
 		t.Errorf("%+v\n%s\n%s", c, e.Says, hit)
 	}
+	if e.Refusal != "unknown-user" || !strings.Contains(c.Found, "(unknown-user)") {
+		t.Errorf("code %q in the finding %q", e.Refusal, c.Found)
+	}
 	if e, hit := explain("info@jansen.example"); e.Verdict != wire.OK || hit != "receives mail for info@jansen.example" {
 		t.Errorf("another recipient in the domain: %s, %s", e.Summary, hit)
 	}

@@ -121,6 +121,7 @@ func newFixtureOn(t testing.TB, network host.Net) *fixture {
 	sys := host.System()
 	fx.server = New(testConfig(), Deps{
 		Node: fx, Mirror: fakeMirror{fx}, LDAP: fakeLDAP{fx}, Orders: fakeOrders{fx}, Registrar: fakeRegistrar{fx}, Hasher: fastHasher{}, Users: fx, Auth: fakeAuthenticator{fx}, Port25: fakePort25{fx}, Events: fakeEvents{fx}, Filter: &fx.filter, Log: slog.New(slog.DiscardHandler), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New(),
+		Resolver: rcptChecks{fx}, Verifier: rcptChecks{fx},
 		Host:    host.Host{Net: fx.net, DNS: fx.net, FS: sys.FS, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		DataDir: tempdir.Short(t), Name: "n1", Version: "test", Hostname: "mx1.provider.example",
 		PushSourceIPs: func() []netip.Addr { return fx.sources }, NotReady: func() []string { return fx.notReady }, Admit: func() error { return fx.admitErr },

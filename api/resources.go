@@ -215,7 +215,8 @@ func (s *Server) connectResources() {
 	r.explain = diagnose.ExplainHandler{
 		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
 		Admit: d.Admit, ProbeTimeout: s.probeTimeout, UnmatchedLogins: d.UnmatchedLogins, Tracer: d.Tracer, ProbeOrigin: d.ProbeOrigin,
-		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer, Resolver: d.Resolver,
+		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer,
+		Resolver: d.Resolver, Verifier: d.Verifier,
 		DeliveryStop: d.DeliveryStop,
 	}
 	r.advice = diagnose.AdviceHandler{

@@ -71,10 +71,11 @@ type Deps struct {
 
 	Node       Node
 	Filter     filtering.Filter
-	Relay      sending.Relay           // nil if there is no relay
-	Registrar  sending.Registrar       // adds the servers of customers
-	Forwarding sending.Forwarder       // nil if there is no forwarding
-	Resolver   diagnose.Resolver       // may be nil
+	Relay      sending.Relay     // nil if there is no relay
+	Registrar  sending.Registrar // adds the servers of customers
+	Forwarding sending.Forwarder // nil if there is no forwarding
+	Resolver   diagnose.Resolver
+	Verifier   diagnose.Verifier
 	Hasher     identity.PasswordHasher // hashes new passwords
 	Users      identity.UserStore      // portal users and sessions
 	Auth       identity.Authenticator  // verifies portal logins

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	resolver "bsmtpd/account/recipient"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
@@ -125,6 +126,9 @@ type dryRun struct {
 	steps []policy.DryRunStep
 	note  string // set by the running check
 
+	onlyCheck    string                // if not empty, the other envelope checks are skipped
+	verification resolver.Verification // see Transaction.noteRefusal
+
 	workerMemory int64 // memory that the running stage used in a worker process
 }
 
@@ -141,6 +145,9 @@ func allocatedBytes() int64 {
 // runCheck runs an envelope check and records it as a step. A rejection is only recorded; other errors are
 // returned.
 func (d *dryRun) runCheck(name string, stage func() error) error {
+	if d.onlyCheck != "" && name != d.onlyCheck {
+		return nil
+	}
 	allocBefore, start := allocatedBytes(), time.Now()
 	err := stage()
 	s := policy.DryRunStep{Name: name, Duration: time.Since(start), Memory: allocatedBytes() - allocBefore, Note: d.note}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	resolver "bsmtpd/account/recipient"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
@@ -111,6 +112,7 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 		return err
 	}
 	r = r.DiscardBefore(rcpt.changedAt)
+	rcpt.verifiedAt = r.Verification.Last
 	status, replyText, unlisted := r.Status(), r.Verification.ReplyText, false
 	if mode == policy.Listed && rcpt.isUnlisted(r) {
 		// An outdated list does not show that the recipient is unknown, even during a harvest attack.
@@ -271,6 +273,7 @@ func (tx *Transaction) handleCallout(rcpt *recipient, result probe.Result) error
 
 func (tx *Transaction) rejectUnknown(rcpt *recipient, replyText string) error {
 	tx.countRecipient(rcpt, false)
+	tx.noteRefusal(rcpt, resolver.UnknownUser)
 	if replyText != "" {
 		replyText = ", which said: " + strings.ReplaceAll(replyText, "…", "...") // replies must be ASCII
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	resolver "bsmtpd/account/recipient"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
@@ -39,6 +40,7 @@ func inExemptHour(to mail.Address, now mail.Time) bool {
 func (tx *Transaction) handleHarvest(ctx context.Context, rcpt *recipient, status learned.Status, callout bool) error {
 	if status == learned.Unknown {
 		tx.countRecipient(rcpt, false)
+		tx.noteRefusal(rcpt, resolver.Harvest)
 		return tx.reject("harvest", replyHarvest, harvestReason)
 	}
 	if !callout || tx.dryRun != nil {
@@ -74,6 +76,7 @@ func (tx *Transaction) deferHarvest(rcpt *recipient) error {
 	if tx.dryRun == nil {
 		tx.filter.retries.record(tx.client.From, rcpt.addr, time.Now())
 	}
+	tx.noteRefusal(rcpt, resolver.Harvest)
 	return tx.reject("harvest", replyHarvest, harvestReason)
 }
 

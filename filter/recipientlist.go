@@ -6,6 +6,7 @@ import (
 	"hash/fnv"
 	"time"
 
+	resolver "bsmtpd/account/recipient"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -91,10 +92,14 @@ const readBarrierTimeout = 10 * time.Second
 // harvestListAge is the age up to which harvest protection defers an unlisted recipient without trying a sync.
 const harvestListAge = time.Minute
 
-// isListCurrent is ListSync.IsCurrent for a recipient's domain.
+// isListCurrent is ListSync.IsCurrent for a recipient's domain. A dry run starts no sync, so it assumes that the next one
+// succeeds if the last one did.
 func (tx *Transaction) isListCurrent(rcpt *recipient, since mail.Time) (bool, error) {
-	if tx.filter.deps.ListSync == nil || tx.dryRun != nil {
+	if tx.filter.deps.ListSync == nil {
 		return true, nil
+	}
+	if tx.dryRun != nil {
+		since = 0
 	}
 	return tx.filter.deps.ListSync.IsCurrent(rcpt.account.Login, rcpt.domain, since)
 }
@@ -157,6 +162,7 @@ func (tx *Transaction) rejectUnlisted(ctx context.Context, rcpt *recipient) erro
 		tx.filter.unlisted.forget(unlistedKey(tx.client.From, rcpt.addr))
 	}
 	tx.countRecipient(rcpt, false)
+	tx.noteRefusal(rcpt, resolver.NotListed)
 	return tx.reject("unknown_recipient", mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
 		Text: fmt.Sprintf("<%s>: user unknown: not on the recipient list for %s; check the address", rcpt.addr, rcpt.domain)}, "")
 }
@@ -179,8 +185,11 @@ func (tx *Transaction) deferUnlisted(rcpt *recipient, since mail.Time) error {
 	case waited >= maxUnverifiedWait, waited >= minRetryDelay && tx.filter.deps.Now() >= synced.Add(maxUnverifiedWait):
 		return nil
 	}
-	tx.filter.unlisted.add(unlistedKey(tx.client.From, rcpt.addr), time.Now(), since)
-	tx.filter.retries.record(tx.client.From, rcpt.addr, time.Now())
+	if tx.dryRun == nil {
+		tx.filter.unlisted.add(unlistedKey(tx.client.From, rcpt.addr), time.Now(), since)
+		tx.filter.retries.record(tx.client.From, rcpt.addr, time.Now())
+	}
+	tx.noteRefusal(rcpt, resolver.ListOutdated)
 	return tx.reject("outdated_list", mail.Reply{Code: 450, Status: mail.Status{4, 1, 1},
 		Text: fmt.Sprintf("<%s>: the recipient list for %s is being updated; try again later", rcpt.addr, rcpt.domain)}, "")
 }

@@ -49,6 +49,8 @@ type recipient struct {
 	fromHarvester bool   // the client's network has tried many unknown recipients
 	refusal       string // the reply with which the customer's server refused the callout; see probe.Result.Refusal
 
+	verifiedAt mail.Time // when the customer's server last answered for the address
+
 	allowlisted     bool // an allowlist entry matches the sender
 	allowIfVerified bool // an allow entry applies if the sender is authenticated; checkLists decides
 	ownPost         bool // the account sent this message, and a mailing list returns it

@@ -38,7 +38,8 @@ type ExplainHandler struct {
 	DNS          domaindns.Monitor // may be nil
 	Rules        RuleStore         // may be nil
 	Tracer       Tracer            // may be nil
-	Resolver     Resolver          // may be nil
+	Resolver     Resolver
+	Verifier     Verifier
 	Host         host.Host
 	Admit        func() error
 	ProbeTimeout func() time.Duration
@@ -91,12 +92,12 @@ type inboundExplainer struct {
 	failedForward  *failedForward // a forward whose mail bounces; nil if there is none
 	failedRoute    *routeChange   // a route change since which delivery has been failing; nil if there is none
 	rejected       rejectionStats
-	openCase       *port25.Case       // an open abuse case; nil if there is none
-	bypassedDomain mail.Domain        // a domain with a hostname that bypasses the filter
-	rejectedRcpt   *rejectedRecipient // set if mail for the address in the request is rejected
-	rcptMailbox    *recipientMailbox  // set if that address has a user mailbox
-	failedLDAP     mail.Domain        // a domain whose last LDAP sync failed
-	untriedRoute   *routeChange       // a route change with neither a delivery nor a known failure since; nil if there is none
+	openCase       *port25.Case      // an open abuse case; nil if there is none
+	bypassedDomain mail.Domain       // a domain with a hostname that bypasses the filter
+	rcpt           rcptDecision      // about the address in the request
+	rcptMailbox    *recipientMailbox // set if that address has a user mailbox
+	failedLDAP     mail.Domain       // a domain whose last LDAP sync failed
+	untriedRoute   *routeChange      // a route change with neither a delivery nor a known failure since; nil if there is none
 	out            wire.Explain
 
 	routes     queues.Routes
@@ -145,7 +146,7 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	if e.presence.LastEvent == 0 && !e.forCustomer {
 		e.unmatched = h.UnmatchedLogins.get(ctx)
 	}
-	if err := e.loadRecipient(in.Address); err != nil {
+	if err := e.loadRecipient(ctx, in.Address); err != nil {
 		return nil, err
 	}
 	e.deliveryStop = h.DeliveryStop.get()

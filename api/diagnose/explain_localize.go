@@ -298,7 +298,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		}
 		return phrase{to: string(t.rcptMailbox.to)}
 	case "recipient":
-		return phrase{key: t.rejectedRcpt.textKey, to: string(t.rejectedRcpt.to)}
+		return phrase{key: refusalTextKeys[t.rcpt.Refusal], to: string(t.rcpt.Address)}
 	case "refused":
 		if isProblem {
 			return phrase{count: int(t.rejected.count), age: t.elapsed(t.rejected.last.At), quote: i18n.Causes(t.locale)[string(t.rejected.cause)]}

@@ -89,15 +89,6 @@ func (e *inboundExplainer) checkMailboxOnly() wire.Check {
 	return endpoint.NewCheck("mailbox", wire.OK, "", "all mail is stored in the mailbox for the customer to fetch; no mail server is needed")
 }
 
-// findMailboxRejection implements findRecipientRejection for a domain whose mail is not pushed.
-func findMailboxRejection(to mail.Address, dest directory.Destination) *rejectedRecipient {
-	if dest.Accepts(to) {
-		return nil
-	}
-	return &rejectedRecipient{to, "recipient-unlisted", fmt.Sprintf("mail for %s is rejected: the address is not listed for mailbox domain %s", to, dest.Domain.Name),
-		fmt.Sprintf("if the address should exist, add it: bsmtpd domain set %s --add-address %s", dest.Domain.Name, to.Local())}
-}
-
 // quotaPhrase returns the customer-facing phrase for checkQuota.
 func (t *translator) quotaPhrase(isProblem bool) phrase {
 	switch {

@@ -1,98 +1,23 @@
 package diagnose
 
 import (
+	"context"
 	"fmt"
-	"slices"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/recipient"
-	"bsmtpd/account/relay"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/ldapsync/sources"
-	"bsmtpd/filter/learned"
-	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 	"bsmtpd/quota"
 )
 
-// rejectedRecipient describes a single customer address whose mail is rejected.
-type rejectedRecipient struct {
-	to      mail.Address
-	textKey string // of the customer-facing text
-	finding string
-	advice  string
-}
-
-// findRecipientRejection returns why mail for an address is rejected, or nil if the stored data gives no reason to
-// reject it. It follows the same logic as (*filter.Transaction).verifyRecipient.
-func (h *ExplainHandler) findRecipientRejection(acct *directory.Account, to mail.Address) (*rejectedRecipient, error) {
-	dest, err := h.Node.Directory().Lookup(to)
-	d := dest.Domain
-	if err != nil || d == nil || d.Login != acct.Login {
-		return nil, err
-	}
-	expansion, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest)
-	if err == nil && expansion != nil && expansion.IsAlias {
-		own, err := h.Node.Learned().Recipient(d.Login, to, h.Node.Now())
-		if err != nil || own.Listed || own.BaseListed {
-			return nil, err
-		}
-		if len(expansion.Targets) == 1 && !slices.Contains(expansion.Via, relay.NormalizeAddress(expansion.Targets[0].To)) {
-			return h.findRecipientRejection(acct, expansion.Targets[0].To)
-		}
-	}
-	switch {
-	case err != nil:
-		return nil, err
-	case expansion != nil && len(expansion.Targets) == 0:
-		return &rejectedRecipient{to, "recipient-no-members",
-			fmt.Sprintf("mail for %s is rejected: no destination of its forward can receive mail", to),
-			fmt.Sprintf("check the destinations: bsmtpd forward list %s", acct.Login)}, nil
-	case dest.InMailbox() && expansion == nil:
-		return findMailboxRejection(to, dest), nil
-	case dest.InMailbox(), to.IsOffice(), dest.Route != nil:
-		return nil, nil
-	case expansion != nil && !expansion.DeliversTo(acct.Login):
-		return nil, nil // a forwarded address need not exist on the customer's server
-	}
-	_, layers, err := h.Settings.Layers(policy.Scope{Login: d.Login, Domain: d.Name})
-	if err != nil {
-		return nil, endpoint.IgnoreCorrupt(err)
-	}
-	rules := policy.Resolve(layers...)
-	mode, listOnly := rules.Recipients, !acct.Filtered || rules.Off
-	if listOnly {
-		enforced, err := h.Node.Policy().ListEnforced(policy.Scope{Login: d.Login, Domain: d.Name})
-		if err != nil || !enforced {
-			return nil, err
-		}
-		mode = policy.Listed
-	}
-	r, err := h.Node.Learned().Recipient(d.Login, learned.AddressOf(learned.LocalPart(to), d.Name), h.Node.Now())
-	if err != nil {
-		return nil, err
-	}
-	r = r.DiscardBefore(accounts.ServerChangedAt(h.Node.Directory(), d))
-	switch {
-	case mode == policy.Off:
-	case mode == policy.Listed && r.Domain.List.Addresses > 0 && !r.Listed && !r.BaseListed:
-		return &rejectedRecipient{to, "recipient-unlisted",
-			fmt.Sprintf("mail for %s is rejected: the address is not on the recipient list of %s", to, d.Name),
-			"if the address exists, add it: bsmtpd recipients add " + string(to)}, nil
-	case !listOnly && r.Status() == learned.Unknown:
-		return &rejectedRecipient{to, "recipient-bad",
-			fmt.Sprintf("mail for %s is rejected because the customer's server reported an unknown user at %s: %s", to, formatUTC(r.Verification.Last), r.Verification.ReplyText),
-			"if the address has since been created, clear the cached result: bsmtpd recipients reset " + string(to)}, nil
-	}
-	return nil, nil
-}
-
 // loadRecipient checks the recipient address in the request, or else that of a user mailbox. Without either, it
 // looks for a paused forward.
-func (e *inboundExplainer) loadRecipient(text string) error {
+func (e *inboundExplainer) loadRecipient(ctx context.Context, text string) error {
 	if text == "" && e.acct.IsMailbox() {
 		text = string(e.acct.PrimaryAddress())
 	}
@@ -104,21 +29,25 @@ func (e *inboundExplainer) loadRecipient(text string) error {
 	if err != nil {
 		return endpoint.Invalid(err)
 	}
-	if e.rejectedRcpt, err = e.h.findRecipientRejection(e.acct, a); err != nil {
-		return err
+	res, err := e.h.Resolver.ResolveInbound(a)
+	if err != nil { // other checks report a move or a damaged forward
+		res = recipient.Result{}
+		if res.Destination, err = e.h.Node.Directory().Lookup(a); err != nil {
+			return err
+		}
+	} else if e.covers(res.Destination) {
+		if e.rcpt, err = e.h.decideRcpt(ctx, a, res); err != nil {
+			return err
+		}
 	}
-	res := e.resolve(a)
-	if _, isActive := res.WithoutPaused(); !isActive {
+	e.out.Refusal = string(e.rcpt.Refusal)
+	if e.rcpt.Refusal == recipient.ForwardPaused {
 		e.pausedAddress = a
 	}
-	dest, err := e.h.Node.Directory().Lookup(a)
-	if err != nil {
-		return err
-	}
-	if dest.User == nil || !e.covers(dest) {
+	if res.User == nil || !e.covers(res.Destination) {
 		return nil
 	}
-	e.rcptMailbox = &recipientMailbox{Account: dest.User, to: a, isPaused: e.pausedAddress != "", forwardsWhenFull: !res.NeedsHolderQuota()}
+	e.rcptMailbox = &recipientMailbox{Account: res.User, to: a, isPaused: e.pausedAddress != "", forwardsWhenFull: !res.NeedsHolderQuota()}
 	return e.rcptMailbox.loadUsage(e.h.Node.Quota())
 }
 
@@ -128,23 +57,6 @@ func (e *inboundExplainer) covers(d directory.Destination) bool {
 		return false
 	}
 	return d.Account.Login == e.acct.Login || d.Holder().Login == e.acct.Login
-}
-
-// resolve returns where the mail for an address goes, or the zero value if that is unknown or another customer's.
-func (e *inboundExplainer) resolve(a mail.Address) recipient.Result {
-	if e.h.Resolver == nil {
-		return recipient.Result{}
-	}
-	res, err := e.h.Resolver.Resolve(a)
-	if err != nil || !e.covers(res.Destination) { // other checks report a move or a damaged forward
-		return recipient.Result{}
-	}
-	return res
-}
-
-// Resolver finds where the mail for an address goes. forward.Forwarder implements it.
-type Resolver interface {
-	Resolve(to mail.Address) (recipient.Result, error)
 }
 
 // recipientMailbox is the user mailbox of the address in a request.
@@ -202,10 +114,7 @@ func (e *inboundExplainer) checkRecipient() (c wire.Check, ok bool) {
 		advice := "delete mail and empty Trash, or raise the quota; to see which mailbox is full: bsmtpd forward list " + string(e.acct.Login)
 		return endpoint.NewCheck("paused-forward", wire.Bad, advice, pausedFinding, e.pausedAddress), true
 	}
-	if e.rejectedRcpt == nil {
-		return c, false
-	}
-	return endpoint.NewCheck("recipient", wire.Bad, e.rejectedRcpt.advice, "%s", e.rejectedRcpt.finding), true
+	return e.rcpt.check()
 }
 
 // checkLDAP warns about the first domain whose last LDAP sync failed. Another check reports an offline customer.

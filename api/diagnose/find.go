@@ -46,6 +46,7 @@ const (
 
 // finder collects the results of one free-text search.
 type finder struct {
+	ctx context.Context
 	h   *FindHandler
 	dir directory.Reader
 	wire.SearchResults
@@ -55,7 +56,7 @@ func (h *FindHandler) findAny(ctx context.Context, in *struct {
 	Query string `query:"q" required:"true" maxLength:"1000" doc:"an email address, domain, login, IP address, queue ID or Message-ID"`
 }) (*endpoint.Response[wire.SearchResults], error) {
 	text := strings.Trim(endpoint.ExtractAddress(in.Query), "<>\"', ")
-	f := &finder{h: h, dir: h.Node.Directory(), SearchResults: wire.SearchResults{Query: text, Hits: []wire.Hit{}, Looked: []string{}}}
+	f := &finder{ctx: ctx, h: h, dir: h.Node.Directory(), SearchResults: wire.SearchResults{Query: text, Hits: []wire.Hit{}, Looked: []string{}}}
 	if text == "" {
 		return nil, mail.Fail(mail.Invalid, "q: specify an email address, domain, login, IP address, queue ID or Message-ID")
 	}
@@ -92,7 +93,7 @@ func (f *finder) findWithMessageID(query, text string) error {
 		query = text
 	}
 	id := mail.NormalizeMessageID(query)
-	byID := &finder{h: f.h, dir: f.dir}
+	byID := &finder{ctx: f.ctx, h: f.h, dir: f.dir}
 	if id != "" {
 		if err := byID.searchHistory("messages with the Message-ID "+id, &history.Query{MessageID: id}, params{"message_id": id}); err != nil {
 			return err
@@ -254,8 +255,11 @@ func (f *finder) findEmail(text string) error {
 // describeRecipient returns the text for an account found by its email address, including the reason if mail for
 // that address is rejected.
 func (f *finder) describeRecipient(dest directory.Destination, a mail.Address) string {
-	if rejection, err := f.h.Explain.findRecipientRejection(dest.Account, a); err == nil && rejection != nil {
-		return rejection.finding + "; " + rejection.advice
+	if res, err := f.h.Explain.Resolver.ResolveInbound(a); err == nil && res.IsOwn(dest) {
+		decision, _ := f.h.Explain.decideRcpt(f.ctx, a, res) // after an error there is no refusal to describe
+		if c, isRefused := decision.check(); isRefused {
+			return c.Found + "; " + c.Advice
+		}
 	}
 	if u := dest.User; u != nil {
 		return fmt.Sprintf("receives mail for %s in mailbox %s (user name %s)", a, u.PrimaryAddress(), u.Login)

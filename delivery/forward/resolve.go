@@ -14,11 +14,24 @@ import (
 
 // Resolve returns where mail that originates on this server goes; see recipient.Resolver.
 func (f *Forwarder) Resolve(to mail.Address) (recipient.Result, error) {
-	r := recipient.Resolver{Directory: f.deps.Directory, Forwards: f, Hostname: f.deps.Hostname, PostmasterAccount: f.deps.PostmasterAccount, Local: true}
+	r := f.resolver()
+	r.Local = true
+	r.PostmasterAccount = f.deps.PostmasterAccount
+	return r.Resolve(to)
+}
+
+// ResolveInbound returns where mail from an SMTP client goes. Unlike the MX listener, it never creates the postmaster's
+// account.
+func (f *Forwarder) ResolveInbound(to mail.Address) (recipient.Result, error) {
+	return f.resolver().Resolve(to)
+}
+
+func (f *Forwarder) resolver() recipient.Resolver {
+	r := recipient.Resolver{Directory: f.deps.Directory, Forwards: f, Hostname: f.deps.Hostname}
 	if f.deps.Postmaster != nil {
 		r.Postmaster = f.deps.Postmaster()
 	}
-	return r.Resolve(to)
+	return r
 }
 
 // PrepareUnverified prepares the forwarding of a message whose authors cannot be verified. It returns the copies for the

@@ -156,13 +156,13 @@ func (h mxHandler) resolver(s *session) recipient.Resolver {
 func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName, directory.Destination, error) {
 	delete(s.tx.forwards, to)
 	res, err := h.resolver(s).Resolve(to)
-	res, isActive := res.WithoutPaused()
+	res, refusal := res.Admit()
 	isPlanned := res.Expansion != nil || res.Returned
 	if isPlanned && len(s.tx.forwards) == 0 {
 		s.tx.oneCopyPerQueue = !h.forwarder.SeparatesCopies()
 	}
 	d := res.Destination
-	switch mayRelay := s.srv.deps.IsRelayClient; {
+	switch {
 	case errors.As(err, new(*policy.Rejection)):
 		return "", d, toRejection(err)
 	case err != nil:
@@ -170,28 +170,11 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 			s.srv.log.Error("recipient lookup failed", "to", string(to), "error", err)
 		}
 		return "", d, asTemporary(err)
-	case !isActive:
-		return "", d, reject(reasonQuota, 452, mail.Status{4, 2, 2}, fmt.Sprintf("<%s>: the mailbox is full; try again later", to)).
-			withDetail("%s", recipient.PausedReason)
+	case refusal != "":
+		return "", d, s.refusalReply(to, d, refusal)
 	case res.Returned:
 		queue, err := s.tx.planSRSBounce(to, res)
 		return queue, directory.Destination{}, err
-	case d.Move == directory.MoveClosed:
-		return "", d, beingMoved(to)
-	case d.DirectoryEmpty:
-		return "", d, reject(reasonRelay, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: no customers are configured yet; try again later", to))
-	case d.Kind == directory.Unknown && mayRelay != nil && mayRelay(s.client): // the operator means to relay this mail
-		return "", d, reject(reasonRelay, 454, mail.Status{4, 7, 1}, fmt.Sprintf("<%s>: relay access denied on this port; use the submission port, or add this listener to relay.listen", to))
-	case d.Kind == directory.Unknown:
-		return "", d, reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: relay access denied", to))
-	case d.Kind != directory.Customer && !res.Exists():
-		return "", d, noMailbox(to)
-	case res.IsDisabled():
-		return "", d, mailboxUnavailable(to).withDetail("account %s is disabled: %s", d.Holder().Login, d.Holder().Inactive)
-	case res.NoMembers:
-		return "", d, noMailbox(to).withDetail("all destinations of its forward are disabled or do not exist")
-	case !res.Exists():
-		return "", d, noMailbox(to).withDetail("the address is not on the list for mailbox domain %s", to.Domain())
 	}
 	if res.Expansion != nil {
 		if err := s.tx.planForward(to, res); err != nil || !res.NeedsHolderQuota() {
@@ -199,6 +182,34 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		}
 	}
 	return res.Queue(), d, h.checkQuota(s, to, &res)
+}
+
+// refusalReply returns the reply to RCPT for a refusal by recipient.Result.Admit.
+func (s *session) refusalReply(to mail.Address, d directory.Destination, refusal recipient.Refusal) *rejection {
+	switch refusal {
+	case recipient.ForwardPaused:
+		return reject(reasonQuota, 452, mail.Status{4, 2, 2}, fmt.Sprintf("<%s>: the mailbox is full; try again later", to)).
+			withDetail("%s", recipient.PausedReason)
+	case recipient.BeingMoved:
+		return beingMoved(to)
+	case recipient.NoCustomers:
+		return reject(reasonRelay, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: no customers are configured yet; try again later", to))
+	case recipient.RelayDenied:
+		if mayRelay := s.srv.deps.IsRelayClient; mayRelay != nil && mayRelay(s.client) { // the operator means to relay this mail
+			return reject(reasonRelay, 454, mail.Status{4, 7, 1},
+				fmt.Sprintf("<%s>: relay access denied on this port; use the submission port, or add this listener to relay.listen", to))
+		}
+		return reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: relay access denied", to))
+	case recipient.NoMailbox:
+		return noMailbox(to)
+	case recipient.Disabled:
+		return mailboxUnavailable(to).withDetail("account %s is disabled: %s", d.Holder().Login, d.Holder().Inactive)
+	case recipient.NoMembers:
+		return noMailbox(to).withDetail("all destinations of its forward are disabled or do not exist")
+	case recipient.NotInMailboxDomain:
+		return noMailbox(to).withDetail("the address is not on the list for mailbox domain %s", to.Domain())
+	}
+	return reject(reasonUnavailable, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: temporary lookup failure; try again later", to))
 }
 
 // checkQuota rejects a recipient whose account or mailbox would exceed its quota.

@@ -1,0 +1,83 @@
+package diagnose
+
+import (
+	"context"
+	"fmt"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// Resolver resolves an address as the MX listener does. forward.Forwarder implements it.
+type Resolver interface {
+	ResolveInbound(to mail.Address) (recipient.Result, error)
+}
+
+// Verifier runs the MX listener's recipient verification without side effects. filter.Filter implements it.
+type Verifier interface {
+	DryRunVerification(ctx context.Context, to mail.Address, d directory.Destination) (recipient.Verification, error)
+}
+
+// rcptDecision is the MX listener's decision about an address, apart from the quota and the checks of the client.
+type rcptDecision struct {
+	recipient.Verification
+	resolved recipient.Result
+}
+
+// decideRcpt runs the MX listener's checks on a resolved address of a customer. It causes no callout, greylist entry
+// or count.
+func (h *ExplainHandler) decideRcpt(ctx context.Context, to mail.Address, res recipient.Result) (d rcptDecision, err error) {
+	d.resolved, d.Refusal = res.Admit()
+	d.Address = to
+	if d.Refusal != "" || res.Returned {
+		return d, nil
+	}
+	d.Verification, err = h.Verifier.DryRunVerification(ctx, to, d.resolved.Destination)
+	return d, endpoint.IgnoreCorrupt(err)
+}
+
+// check returns the finding for a refusal of the address. It reports false for an accepted address, and for a refusal
+// that another check explains.
+func (d *rcptDecision) check() (wire.Check, bool) {
+	verdict, result := wire.Bad, "rejected"
+	var reason, advice string
+	switch d.Refusal {
+	case recipient.NoMembers:
+		reason = "no destination of its forward can receive mail"
+		advice = fmt.Sprintf("check the destinations: bsmtpd forward list %s", d.resolved.Account.Login)
+	case recipient.NotInMailboxDomain:
+		domain := d.resolved.DomainName(d.Address)
+		reason = fmt.Sprintf("the address is not listed for mailbox domain %s", domain)
+		advice = fmt.Sprintf("if the address should exist, add it: bsmtpd domain set %s --add-address %s", domain, d.Address.Local())
+	case recipient.NotListed:
+		reason = "the address is not on the recipient list of its domain"
+		advice = "if the address exists, add it: bsmtpd recipients add " + string(d.Address)
+	case recipient.UnknownUser:
+		reason = fmt.Sprintf("the customer's server reported an unknown user at %s, so senders get: %s", formatUTC(d.CheckedAt), d.Reply)
+		advice = "if the address has since been created, clear the cached result: bsmtpd recipients reset " + string(d.Address)
+	case recipient.ListOutdated:
+		verdict, result = wire.Warn, "deferred"
+		reason = "the address is not on the recipient list, which is out of date"
+		advice = "check the LDAP sync: bsmtpd recipients ldap sync " + string(d.Address.Domain())
+	case recipient.Harvest:
+		verdict, result = wire.Warn, "deferred"
+		reason = "directory harvest protection is active, and the address is not confirmed"
+		advice = "if the address exists, add it: bsmtpd recipients add " + string(d.Address)
+	default:
+		return wire.Check{}, false
+	}
+	return endpoint.NewCheck("recipient", verdict, advice, "mail for %s is %s (%s): %s", d.Address, result, d.Refusal, reason), true
+}
+
+// refusalTextKeys maps the refusals for which check has a finding to the keys of their customer-facing texts.
+var refusalTextKeys = map[recipient.Refusal]string{
+	recipient.NoMembers:          "recipient-no-members",
+	recipient.NotInMailboxDomain: "recipient-unlisted",
+	recipient.NotListed:          "recipient-unlisted",
+	recipient.UnknownUser:        "recipient-bad",
+	recipient.ListOutdated:       "recipient-unconfirmed",
+	recipient.Harvest:            "recipient-unconfirmed",
+}
