@@ -57,7 +57,7 @@ func (t *Text) Add(indent int, names ...string) error {
 const maxUnwrappedBytes = 900
 
 // Paragraph adds text as an indented, wrapped paragraph. SPF records are not wrapped.
-func (t *Text) Paragraph(indent int, text string) {
+func (t *Text) Paragraph(indent int, text string) { //textmatch: layout
 	margin := strings.Repeat(" ", indent)
 	if before, record, found := strings.Cut(text, "v=spf1 "); found && before != "" && len(text) > wrapWidth-indent && len(record) < maxUnwrappedBytes {
 		t.Paragraph(indent, before) // readers copy the record, and a partial one would be harmful

@@ -79,7 +79,7 @@ func AddressToASCII(s string) string {
 
 // Display replaces the A-labels in text with their Unicode form. A label that could be mistaken for another is left
 // unchanged; see displayLabel.
-func Display(text string) string {
+func Display(text string) string { //textmatch: decodes names for display
 	if !strings.Contains(text, acePrefix) { // the common case
 		return text
 	}

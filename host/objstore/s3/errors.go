@@ -171,7 +171,7 @@ func (s *Store) classifyResponse(e minio.ErrorResponse) failure {
 }
 
 // clean makes the service's text safe for logs and terminals.
-func (s *Store) clean(text string) string {
+func (s *Store) clean(text string) string { //textmatch: redacts secrets
 	for _, secret := range []string{s.keys.secret, s.keys.token} {
 		if secret != "" {
 			text = strings.ReplaceAll(text, secret, "[secret]")

@@ -13,7 +13,7 @@ const TextWidth = 100
 
 // Wrap breaks text at spaces into lines of at most width characters. Longer words are not split. Neither are bsmtpd
 // command lines and quoted commands after "run", so that they can be copied.
-func Wrap(text string, width int) []string {
+func Wrap(text string, width int) []string { //textmatch: layout
 	var lines []string
 	line := ""
 	words := strings.Fields(text)
