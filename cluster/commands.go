@@ -79,8 +79,17 @@ func (n *proposer) RecordRefusals(ctx context.Context, c history.RecordRefusals)
 	if len(c.Attempts) == 0 || !n.allSupport(history.RecordTracedRefusals{}) {
 		return nil
 	}
+	if !n.storesCauses() {
+		c = c.WithoutCauses()
+	}
 	_, err := propose[machine.None](ctx, n, c.Traced(), nil)
 	return err
+}
+
+// storesCauses reports whether commands may carry a history.Cause.
+func (n *proposer) storesCauses() bool {
+	protocol, err := n.CommonProtocol()
+	return err == nil && protocol >= history.CauseVersion
 }
 
 // ExpireRelay deletes expired records about customers' outbound mail. It does nothing if a member's protocol

@@ -244,7 +244,7 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 	c := intake.Message{Source: intake.Recovered, Hold: hold,
 		Mail: spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: envelope, Targets: []spool.Target{target}, Size: m.BodySize()},
 			Copies: []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64, Sender: m.Sender, TLS: m.TLS}}},
-		History: history.Arrival{Decisions: []history.Decision{{Reason: fmt.Sprintf("recovered from diverged node %s, where it was %s", n.opts.Node, m.ID)}}},
+		History: history.ArrivalFor(fmt.Sprintf("recovered from diverged node %s, where it was %s", n.opts.Node, m.ID)),
 	}
 	source := old.Spool()
 	source.Remote = objcache.Uncached{Context: n.ctx, Store: n.opts.ObjectStore, State: source.Bodies()}

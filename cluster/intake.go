@@ -27,6 +27,9 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 		m.Pickup.Node = n.opts.Node
 	}
 	n.omitSkipped(m.History.Forwards)
+	if !n.storesCauses() {
+		m.History = m.History.WithoutCauses()
+	}
 	if protocol, err := n.CommonProtocol(); err != nil || protocol < spool.DSNPolicyVersion {
 		m.Mail.Authenticated = false
 		m.Confirmations = nil

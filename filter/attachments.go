@@ -63,7 +63,8 @@ func (sc *messageScan) checkAttachments(ctx context.Context) {
 		if ctx.Err() == nil {
 			sc.filter.deps.Log.Error("attachment inspection failed; message deferred", "error", err)
 		}
-		sc.addFinding(policy.Finding{Stage: "files", Class: policy.Forced, Action: policy.Defer, Note: "attachment inspection failed temporarily: " + err.Error()})
+		sc.addFinding(policy.Finding{Stage: "files", Class: policy.Forced, Action: policy.Defer, Cause: policy.CauseTempFailure,
+			Note: "attachment inspection failed temporarily: " + err.Error()})
 	}
 }
 

@@ -94,7 +94,7 @@ func (tx *Transaction) CheckRecipient(ctx context.Context, to mail.Address, d di
 		}
 		if err := tx.runCheck(check.name, func() error { return check.run(tx, ctx, subject) }); err != nil {
 			if r := (*policy.Rejection)(nil); verified.refusal != "" && errors.As(err, &r) {
-				r.Detail = policy.WithCalloutRefusal(cmp.Or(r.Detail, r.Text), to, verified.refusal)
+				r.Detail, r.Callout = policy.WithCalloutRefusal(cmp.Or(r.Detail, r.Text), to, verified.refusal)
 			}
 			return err
 		}

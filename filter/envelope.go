@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -33,7 +34,7 @@ func (tx *Transaction) checkRate(context.Context) error {
 	if allow(time.Now(), tx.clientIP, perMinute(tx.config.MessageRate)) {
 		return nil
 	}
-	return tx.reject("messages", replyRateLimited, "")
+	return tx.reject("messages", policy.CauseRateLimited, replyRateLimited, "")
 }
 
 func (tx *Transaction) checkGlobalBlock(ctx context.Context) error {
@@ -44,7 +45,7 @@ func (tx *Transaction) checkGlobalBlock(ctx context.Context) error {
 	if err != nil || !a.Blocked() || !a.Entry.Final {
 		return err
 	}
-	return tx.reject("blocked", blockReply(a.Entry), describeEntry(a.Entry))
+	return tx.reject("blocked", policy.CauseBlocked, blockReply(a.Entry), describeEntry(a.Entry))
 }
 
 // checkBlocklists checks the provider's and the customer's lists, and then the DNSBLs. An allowlisted sender is
@@ -69,21 +70,24 @@ func (tx *Transaction) checkBlocklists(ctx context.Context, rcpt *recipient) err
 		rcpt.allowIfVerified = true
 		return nil
 	case a.Blocked():
-		return reject("blocked", blockReply(a.Entry), describeEntry(a.Entry))
+		return reject("blocked", policy.CauseBlocked, blockReply(a.Entry), describeEntry(a.Entry))
 	case a.Allowed():
 		rcpt.allowlisted = true
 		return nil
 	}
 	if reply, listed := tx.checkDNSBL(ctx); listed {
-		return reject("block_list", reply, "")
+		return reject("block_list", policy.CauseDNSBL, reply, "")
 	}
 	return nil
 }
 
 // deferForDNS is like reject, but always defers. It is used when a DNS failure leaves it unknown whether the sender
 // is allowlisted.
-func (tx *Transaction) deferForDNS(reason string, r mail.Reply, detail string) error {
-	return tx.reject(reason, replyTempFail, "temporary DNS failure while checking the allowlist: "+strings.TrimPrefix(detail+"; ", "; ")+r.Text)
+func (tx *Transaction) deferForDNS(reason string, _ policy.Cause, r mail.Reply, detail string) error {
+	if detail != "" {
+		detail += "; "
+	}
+	return tx.reject(reason, policy.CauseDNSFailure, replyTempFail, "temporary DNS failure while checking the allowlist: "+detail+r.Text)
 }
 
 // checkDNSBL reports whether the client's DNSBL weight reaches the threshold, and if so returns the rejection
@@ -203,7 +207,7 @@ func (tx *Transaction) callOut(ctx context.Context, rcpt *recipient) error {
 		return nil
 	}
 	tx.filter.retries.record(tx.client.From, rcpt.addr, time.Now())
-	return tx.reject("asking", replyVerifying, "")
+	return tx.reject("asking", policy.CauseVerifying, replyVerifying, "")
 }
 
 // verify runs a callout, and keeps a refusal for the history. waited is the time since the recipient was first
@@ -226,20 +230,23 @@ func (tx *Transaction) verify(ctx context.Context, rcpt *recipient, waited time.
 // noteRefusals adds the first callout refusal of each account to the reasons of that account's outcomes, from where
 // it reaches the history (guarantee F5). The history has one reason per account. A user mailbox gets
 // none, because it would reveal another recipient.
-func (tx *Transaction) noteRefusals(outcomes []policy.Outcome) {
+func (sc *messageScan) noteRefusals(outcomes []policy.Outcome) {
 	first := map[mail.Login]*recipient{}
-	for i := range tx.rcpts {
-		if rcpt := &tx.rcpts[i]; rcpt.refusal != "" && first[rcpt.holder.Login] == nil {
+	for i := range sc.rcpts {
+		if rcpt := &sc.rcpts[i]; rcpt.refusal != "" && first[rcpt.holder.Login] == nil {
 			first[rcpt.holder.Login] = rcpt
 		}
 	}
 	for i := range outcomes {
-		if rcpt := first[tx.rcpts[i].holder.Login]; rcpt != nil {
-			if signals := policy.ParseSignals(outcomes[i].Reason); signals != nil { // leave space for the refusal
-				outcomes[i].Reason = briefSignals(signals)
-			}
-			outcomes[i].Reason = policy.WithCalloutRefusal(outcomes[i].Reason, rcpt.addr, rcpt.refusal)
+		o, rcpt := &outcomes[i], first[sc.rcpts[i].holder.Login]
+		if rcpt == nil {
+			continue
 		}
+		if o.Cause == policy.CauseSpam { // leave space for the refusal
+			o.Reason = briefSignals(policy.Signals(sc.findingsFor(i)))
+		}
+		o.Cause = cmp.Or(o.Cause, policy.CauseOther)
+		o.Reason, o.Callout = policy.WithCalloutRefusal(o.Reason, rcpt.addr, rcpt.refusal)
 	}
 }
 
@@ -263,7 +270,8 @@ func (tx *Transaction) handleCallout(rcpt *recipient, result probe.Result) error
 	case probe.Unavailable:
 		if rcpt.rules.Recipients == policy.Required {
 			rcpt.refusal = "" // the reason includes it
-			return tx.reject("asking", replyVerifying, "recipient verification is required, but the customer's server is unavailable: "+result.Reply.String())
+			return tx.reject("asking", policy.CauseVerifying, replyVerifying,
+				"recipient verification is required, but the customer's server is unavailable: "+result.Reply.String())
 		}
 	case probe.Exists:
 		tx.countRecipient(rcpt, true)
@@ -277,7 +285,7 @@ func (tx *Transaction) rejectUnknown(rcpt *recipient, replyText string) error {
 	if replyText != "" {
 		replyText = ", which said: " + strings.ReplaceAll(replyText, "…", "...") // replies must be ASCII
 	}
-	return tx.reject("unknown_recipient", mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
+	return tx.reject("unknown_recipient", policy.CauseUnknownUser, mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
 		Text: fmt.Sprintf("<%s>: user unknown on the recipient's server%s", rcpt.addr, replyText)}, "")
 }
 
@@ -305,7 +313,8 @@ func (tx *Transaction) checkGreylist(ctx context.Context, rcpt *recipient) error
 	if err != nil || g.Pass {
 		return err
 	}
-	return tx.reject("greylist", replyGreylisted, fmt.Sprintf("greylisted: server first seen at %s; a later retry will be accepted", g.Entry.FirstSeen.Std().UTC().Format(time.RFC3339)))
+	return tx.reject("greylist", policy.CauseGreylisted, replyGreylisted,
+		fmt.Sprintf("greylisted: server first seen at %s; a later retry will be accepted", g.Entry.FirstSeen.Std().UTC().Format(time.RFC3339)))
 }
 
 // calloutRecorder stores the results of callouts to customers' servers.

@@ -233,7 +233,8 @@ func (f *Filter) CheckConnection(client netip.Addr) error {
 		return nil
 	}
 	if cfg.ConnectionRate > 0 && !f.connLimiter.Allow(time.Now(), client, perMinute(cfg.ConnectionRate)) {
-		return f.reject("connections", mail.Reply{Code: 421, Status: mail.Status{4, 7, 0}, Text: "too many connections from your address within a minute; try again later"}, "")
+		return f.reject("connections", policy.CauseRateLimited, mail.Reply{Code: 421, Status: mail.Status{4, 7, 0},
+			Text: "too many connections from your address within a minute; try again later"}, "")
 	}
 	f.dnsbl.Prefetch(client)
 	return nil
@@ -255,7 +256,7 @@ func (f *Filter) logPanic(stage string, p any) {
 }
 
 // reject counts a rejection under the metric label reason and returns it as an error.
-func (f *Filter) reject(reason string, r mail.Reply, detail string) error {
+func (f *Filter) reject(reason string, cause policy.Cause, r mail.Reply, detail string) error {
 	f.metrics.rejected.WithLabelValues(reason).Inc()
-	return &policy.Rejection{Reply: r, Reason: reason, Detail: detail}
+	return &policy.Rejection{Reply: r, Reason: reason, Detail: detail, Cause: cause}
 }

@@ -245,7 +245,7 @@ func (fx *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.R
 				c.data = a.Copies[i].PrependHeaders + data.String()[a.Copies[i].SkipBytes:]
 			}
 			c.decision, c.copy = hist.Decisions[i], a.Copies[i]
-			fx.assertKnownCause(c.decision.Verdict, c.decision.Reason, "")
+			fx.assertKnownCause(&history.Attempt{Verdict: c.decision.Verdict, Reason: c.decision.Reason, Cause: c.decision.Cause})
 		}
 		fx.copies = append(fx.copies, c)
 	}
@@ -257,14 +257,21 @@ func (fx *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.R
 var scoreReasons = regexp.MustCompile(`\(\d+\.\d\)|^(rspamd|clamd|sieve|milter\S*)\b`)
 
 // assertKnownCause fails the test if the portal has no explanation for a verdict's reason.
-func (fx *fixture) assertKnownCause(v history.Verdict, reason, reply string) {
-	if v != history.Accept && policy.CauseOf(reason, reply) == policy.CauseOther && !scoreReasons.MatchString(reason) {
-		fx.t.Errorf("no customer explanation for %q (%s): add it to filter/policy/cause.go", reason, reply)
+func (fx *fixture) assertKnownCause(a *history.Attempt) {
+	if a.Reason != "" && a.Cause.Code == "" {
+		fx.t.Errorf("no cause is stored for %q (%s)", a.Reason, a.Reply)
+	}
+	cause := policy.Cause(a.Cause.Code)
+	if a.Verdict != history.Accept && cause.Public() == "" && !scoreReasons.MatchString(a.Reason) {
+		fx.t.Errorf("no customer explanation for %q (%s): give it a cause from filter/policy/cause.go", a.Reason, a.Reply)
+	}
+	if !strings.HasSuffix(a.Reason, a.Cause.Callout) {
+		fx.t.Errorf("reason %q lacks the callout refusal %q", a.Reason, a.Cause.Callout)
 	}
 }
 
 func (fx *fixture) recordRejection(a history.Attempt) {
-	fx.assertKnownCause(a.Verdict, a.Reason, a.Reply)
+	fx.assertKnownCause(&a)
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
 	fx.rejected = append(fx.rejected, a)

@@ -99,7 +99,7 @@ func TestOneMembersLoopDoesNotStopOtherForwards(t *testing.T) {
 func (relayFor) CheckMessage(_ context.Context, env relay.Envelope, _ policy.Message) (relay.OutboundResult, error) {
 	if strings.HasSuffix(env.From.Local(), "+blocked") {
 		reply := mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "the message cannot be checked now; try again later"}
-		return relay.OutboundResult{}, &policy.Rejection{Reply: reply}
+		return relay.OutboundResult{}, &policy.Rejection{Reply: reply, Cause: policy.CauseTempFailure}
 	}
 	return relay.OutboundResult{}, nil
 }

@@ -30,7 +30,7 @@ func (sc *messageScan) checkGTUBE(context.Context) {
 	const note = "GTUBE: the standard test for spam filters"
 	sc.addFinding(policy.Finding{Stage: gtubeStage, Score: gtubeScore, Note: note})
 	if sc.outbound {
-		sc.addFinding(policy.Finding{Stage: gtubeStage, Class: policy.Forced, Action: policy.Reject, Note: note})
+		sc.addFinding(policy.Finding{Stage: gtubeStage, Class: policy.Forced, Action: policy.Reject, Cause: policy.CauseSpam, Note: note})
 	}
 }
 

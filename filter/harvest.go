@@ -41,7 +41,7 @@ func (tx *Transaction) handleHarvest(ctx context.Context, rcpt *recipient, statu
 	if status == learned.Unknown {
 		tx.countRecipient(rcpt, false)
 		tx.noteRefusal(rcpt, resolver.Harvest)
-		return tx.reject("harvest", replyHarvest, harvestReason)
+		return tx.reject("harvest", policy.CauseHarvesting, replyHarvest, harvestReason)
 	}
 	if !callout || tx.dryRun != nil {
 		return tx.deferHarvest(rcpt)
@@ -77,7 +77,7 @@ func (tx *Transaction) deferHarvest(rcpt *recipient) error {
 		tx.filter.retries.record(tx.client.From, rcpt.addr, time.Now())
 	}
 	tx.noteRefusal(rcpt, resolver.Harvest)
-	return tx.reject("harvest", replyHarvest, harvestReason)
+	return tx.reject("harvest", policy.CauseHarvesting, replyHarvest, harvestReason)
 }
 
 // hasWaitedEnough reports whether to accept a recipient that still cannot be verified. Otherwise a long attack could

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/filter/policy"
 	"bsmtpd/filter/scanner"
 	"bsmtpd/mail"
 )
@@ -161,12 +162,12 @@ func (tx *Transaction) checkScannerHealth(_ context.Context, rcpt *recipient) er
 	reply := mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "mail for <" + string(rcpt.addr) + "> cannot be checked now; try again later"}
 	if tx.dryRun == nil {
 		if tx.filter.deferred.take(tx.client.From, rcpt.addr, now) {
-			return tx.reject("waiting", reply, "deferred again for this recipient so that other recipients are not delayed")
+			return tx.reject("waiting", policy.CauseTempFailure, reply, "deferred again for this recipient so that other recipients are not delayed")
 		}
 		name = tx.filter.health.blockingScanner(now)
 	}
 	if name != "" {
-		return tx.reject("engine_down", reply, "scanner unavailable: "+name)
+		return tx.reject("engine_down", policy.CauseTempFailure, reply, "scanner unavailable: "+name)
 	}
 	return nil
 }

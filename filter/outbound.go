@@ -64,7 +64,7 @@ func (sc *messageScan) outboundVerdict(rules *policy.Rules) (out policy.Outbound
 	for _, f := range slices.Concat(append([][]policy.Finding{sc.findings}, sc.rcptFindings...)...) {
 		switch f.Class {
 		case policy.Virus:
-			return policy.OutboundResult{Verdict: policy.Reject, Virus: strings.TrimPrefix(f.Note, virusPrefix), Reason: f.Note}
+			return policy.OutboundResult{Verdict: policy.Reject, Virus: f.Virus, Reason: f.Note}
 		case policy.Unscanned:
 			if f.Hides&policy.HiddenVirus != 0 && verdict != policy.Reject { // a stage failed
 				verdict, out.Reason = policy.Defer, f.Note

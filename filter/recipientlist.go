@@ -163,7 +163,7 @@ func (tx *Transaction) rejectUnlisted(ctx context.Context, rcpt *recipient) erro
 	}
 	tx.countRecipient(rcpt, false)
 	tx.noteRefusal(rcpt, resolver.NotListed)
-	return tx.reject("unknown_recipient", mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
+	return tx.reject("unknown_recipient", policy.CauseUnknownUser, mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
 		Text: fmt.Sprintf("<%s>: user unknown: not on the recipient list for %s; check the address", rcpt.addr, rcpt.domain)}, "")
 }
 
@@ -190,6 +190,6 @@ func (tx *Transaction) deferUnlisted(rcpt *recipient, since mail.Time) error {
 		tx.filter.retries.record(tx.client.From, rcpt.addr, time.Now())
 	}
 	tx.noteRefusal(rcpt, resolver.ListOutdated)
-	return tx.reject("outdated_list", mail.Reply{Code: 450, Status: mail.Status{4, 1, 1},
+	return tx.reject("outdated_list", policy.CauseVerifying, mail.Reply{Code: 450, Status: mail.Status{4, 1, 1},
 		Text: fmt.Sprintf("<%s>: the recipient list for %s is being updated; try again later", rcpt.addr, rcpt.domain)}, "")
 }

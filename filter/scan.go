@@ -186,10 +186,12 @@ func (sc *messageScan) checkLists(ctx context.Context) {
 		case a.Allowed():
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Allowed, Note: describeEntry(a.Entry)})
 		case a.Blocked():
-			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Forced, Action: sc.blockedVerdict(ctx, rcpt, verified), TempError: mayPass, Note: describeEntry(a.Entry), Reply: blockReply(a.Entry)})
+			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Forced, Action: sc.blockedVerdict(ctx, rcpt, verified),
+				Cause: policy.CauseBlocked, TempError: mayPass, Note: describeEntry(a.Entry), Reply: blockReply(a.Entry)})
 		case rcpt.allowIfVerified: // the allow entry did not apply, so run the DNSBL check skipped at RCPT
 			if reply, listed := sc.checkDNSBL(ctx); listed {
-				sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Forced, Action: policy.Reject, TempError: mayPass, Note: reply.Text, Reply: reply})
+				sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Forced, Action: policy.Reject,
+					Cause: policy.CauseDNSBL, TempError: mayPass, Note: reply.Text, Reply: reply})
 			}
 		}
 	}
@@ -267,6 +269,7 @@ func (sc *messageScan) noteSignals(outcomes []policy.Outcome) {
 			continue // the signals of an allowlisted sender do not count
 		}
 		outcomes[i].Reason = briefSignals(signals)
+		outcomes[i].Cause = policy.CauseSpam
 	}
 }
 
@@ -330,10 +333,12 @@ func (sc *messageScan) buildHeaders(o *policy.Outcome, rcpt *recipient, key *pol
 	var b strings.Builder
 	b.Grow(typicalSummaryBytes + len(sc.auth.Header))
 	if key != nil {
-		h := sc.view.Header
-		b.WriteString(policy.Summary{Verdict: min(o.Verdict, policy.Quarantine), Score: o.Score, Node: sc.filter.deps.Node, At: sc.filter.deps.Now(), Reason: o.Reason, Domain: rcpt.domain, Category: o.Category,
-			Junk: marks.junk, Forged: marks.forged}.
-			Header(*key, policy.MessageIdentity{MessageID: h.Get("Message-ID"), Date: h.Get("Date"), From: h.Get("From")}))
+		summary := policy.Summary{
+			Verdict: min(o.Verdict, policy.Quarantine), Score: o.Score, Category: o.Category,
+			Reason: o.Reason, Cause: o.Cause, Files: o.Files,
+			Node: sc.filter.deps.Node, At: sc.filter.deps.Now(), Domain: rcpt.domain, Junk: marks.junk, Forged: marks.forged,
+		}
+		b.WriteString(summary.Header(*key, policy.IdentityOf(sc.view.Header.Get)))
 	}
 	if spam {
 		b.WriteString(policy.SpamFlag)

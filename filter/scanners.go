@@ -111,23 +111,22 @@ func headerPrefixLen(r io.Reader, n int) (int64, error) {
 	return int64(offset), nil
 }
 
-// virusPrefix precedes the virus name in a finding's note.
-const virusPrefix = "virus "
-
 // addScanResult converts a scanner's result to findings.
 func (sc *messageScan) addScanResult(r *scanner.Result) {
 	switch {
 	case r.Failure != "" && r.Action == scanner.Defer:
-		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: policy.Defer, Note: "scanner unavailable: " + r.Scanner + ": " + r.FailureText})
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: policy.Defer, Cause: policy.CauseTempFailure,
+			Note: "scanner unavailable: " + r.Scanner + ": " + r.FailureText})
 		return
 	case r.Failure != "" && r.Action == scanner.Quarantine:
-		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: policy.Quarantine, Hides: policy.HiddenVirus, Note: "not scanned by " + r.Scanner + ": " + r.FailureText})
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: policy.Quarantine, Hides: policy.HiddenVirus,
+			Cause: policy.CauseUnscanned, Note: "not scanned by " + r.Scanner + ": " + r.FailureText})
 		return
 	case r.Failure != "":
 		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Unscanned, Note: "not scanned by " + r.Scanner + ": " + r.FailureText})
 		return
 	case r.Virus != "":
-		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Virus, Note: virusPrefix + r.Virus,
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Virus, Virus: r.Virus, Note: "virus " + r.Virus,
 			Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the message contains a virus: " + r.Virus}})
 	case r.Scored && !r.Forced:
 		sc.addScannerScore(r)
@@ -135,7 +134,8 @@ func (sc *messageScan) addScanResult(r *scanner.Result) {
 		sc.addFinding(policy.Finding{Stage: r.Scanner, Score: scannerAllowScore, Note: strings.TrimSuffix(r.Scanner+" allowlist: "+formatReasons(r), ": ")})
 	case r.Action != scanner.None:
 		verdict := map[scanner.Action]policy.Verdict{scanner.Tag: policy.Tag, scanner.Quarantine: policy.Quarantine, scanner.Defer: policy.Defer, scanner.Reject: policy.Reject}[r.Action]
-		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: verdict, Reply: r.Reply, Note: strings.TrimSuffix(r.Scanner+": "+formatReasons(r), ": ")})
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: verdict, Reply: r.Reply,
+			Cause: policy.CauseScanner, Note: strings.TrimSuffix(r.Scanner+": "+formatReasons(r), ": ")})
 	}
 	if r.Heuristic != "" {
 		sc.addFinding(policy.Finding{Stage: r.Scanner, Score: 3, Note: r.Scanner + ": " + r.Heuristic})
@@ -148,7 +148,8 @@ func (sc *messageScan) addScanResult(r *scanner.Result) {
 			if sc.rcpts[i].addr != rejected.To {
 				continue
 			}
-			f := policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: policy.Reject, Reply: rejected.Reply, Note: "rejected by " + r.Scanner + " for this recipient"}
+			f := policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: policy.Reject, Reply: rejected.Reply,
+				Cause: policy.CauseScanner, Note: "rejected by " + r.Scanner + " for this recipient"}
 			if rejected.Reply.Temporary() { // a Reject verdict could send the copy to quarantine
 				f.Action, f.Note = policy.Defer, "deferred by "+r.Scanner+" for this recipient"
 			}

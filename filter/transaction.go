@@ -79,11 +79,11 @@ func (tx *Transaction) runCheck(name string, check func() error) (err error) {
 
 // reject returns a rejection and counts it under the metric label reason. It is not counted in a dry run, or if
 // checkOriginalClient will turn it into a finding.
-func (tx *Transaction) reject(reason string, r mail.Reply, detail string) error {
+func (tx *Transaction) reject(reason string, cause policy.Cause, r mail.Reply, detail string) error {
 	if tx.dryRun != nil || tx.client.Upstream && !tx.clientPending {
-		return &policy.Rejection{Reply: r, Reason: reason, Detail: detail}
+		return &policy.Rejection{Reply: r, Reason: reason, Detail: detail, Cause: cause}
 	}
-	return tx.filter.reject(reason, r, detail)
+	return tx.filter.reject(reason, cause, r, detail)
 }
 
 // countRecipient counts a recipient for harvest detection, except in a dry run. An upstream MX host is exempt,

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 )
 
@@ -58,7 +59,7 @@ func (sc *messageScan) checkOriginalClient(ctx context.Context) {
 		switch {
 		case errors.As(err, &r):
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "blocked", Class: policy.Forced, Action: policy.Reject,
-				TempError: r.Temporary(), Note: cmp.Or(r.Detail, r.Text)})
+				Cause: r.Cause, TempError: r.Temporary(), Note: cmp.Or(r.Detail, r.Text)})
 		case err != nil:
 			sc.err = err
 			return
@@ -77,5 +78,7 @@ func upstreamDecision(rules *policy.Rules, findings []policy.Finding) policy.Dec
 	if pending >= 0 {
 		return rules.Decide(findings[pending : pending+1])
 	}
-	return policy.Decision{Verdict: policy.Quarantine, Score: d.Score, Reason: d.Reason, Category: d.Category}
+	d.Verdict = policy.Quarantine
+	d.Reply = mail.Reply{}
+	return d
 }

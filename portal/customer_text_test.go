@@ -55,8 +55,8 @@ func TestACustomerSeesTheFullHistoryOfAForgedMessage(t *testing.T) {
 func TestACalloutRefusalIsShownOnce(t *testing.T) {
 	const refusal = "info@jansen.example: 554 5.7.1 refused; ask the help desk"
 	for _, other := range []string{"", "listed on bl.example"} {
-		row := wire.HistoryRow{ID: "000000000S002", Account: "jansen", Verdict: "accept", State: "delivered", Callout: refusal,
-			Reason: policy.WithCalloutRefusal(other, "info@jansen.example", "554 5.7.1 refused; ask the help desk")}
+		row := wire.HistoryRow{ID: "000000000S002", Account: "jansen", Verdict: "accept", State: "delivered"}
+		row.Reason, row.Callout = policy.WithCalloutRefusal(other, "info@jansen.example", "554 5.7.1 refused; ask the help desk")
 		responses := defaultResponses()
 		responses["GET /history/"+row.ID] = wire.History{Rows: []wire.HistoryRow{row}}
 		fx := newFixture(t, responses)

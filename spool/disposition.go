@@ -31,6 +31,12 @@ type Disposition struct {
 	// IsWithheld means that a DispositionBounced caused no DSN, because the sender is forged.
 	IsWithheld bool
 
+	// These are the facts that Reason states, if any.
+	FromFolder  string  // the folder from which the message was deleted
+	ToFolder    string  // the folder to which it was moved
+	ForwardedAs mail.ID // the new message, if the released one was forwarded
+	Quote       string  // with IsWithheld or ForwardedAs: the reply or the user's reason alone
+
 	Arrived mail.Time // when the message arrived
 }
 
@@ -96,6 +102,7 @@ func reportSettled(txn *Txn, msg *Message, owner mail.Login, settled []Recipient
 		if first.Status == Failed {
 			d.Kind = DispositionBounced
 			d.IsWithheld = txn.withholdsBounce(msg)
+			d.Quote = d.Reason
 			d.Reason = rejectionNote(d.IsWithheld) + d.Reason
 		} else {
 			d.LastFailure = lastFailure

@@ -394,7 +394,7 @@ func (lc *lifetimeChecker) failExpired(txn *Txn, msg *Message, to []Recipient, w
 		return nil
 	}
 	f := failure{cause: FailExpired, at: lc.q.LastAttempt, toTrash: true, by: txn.Wording("queue expiry", "its age"), withheld: withheld}
-	reason := rejectionNote(withheld) + to[0].LastReply.String()
-	err := txn.report(msg, to, Disposition{Kind: DispositionBounced, Reason: reason, IsWithheld: withheld})
+	reply := to[0].LastReply.String()
+	err := txn.report(msg, to, Disposition{Kind: DispositionBounced, Reason: rejectionNote(withheld) + reply, Quote: reply, IsWithheld: withheld})
 	return errors.Join(err, txn.fail(msg, to, f))
 }

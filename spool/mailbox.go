@@ -30,6 +30,8 @@ type RemoveOptions struct {
 	By     string
 	Reason string
 
+	FromFolder, ToFolder string // as in Disposition
+
 	// MaxTrashBytes bounds the bytes of the account's deleted mail in the trash. With 0 the copies are not kept.
 	MaxTrashBytes int64
 }
@@ -51,7 +53,9 @@ func (txn *Txn) RemoveCopies(it Item, to []mail.Address, opts RemoveOptions) (re
 		if i < 0 || isRemoved[a] {
 			continue
 		}
-		if err := txn.reportDisposition(&msg, opts.Kind, msg.To[i:i+1], truncateText(opts.By), truncateText(opts.Reason)); err != nil {
+		d := Disposition{Kind: opts.Kind, By: truncateText(opts.By), Reason: truncateText(opts.Reason),
+			FromFolder: opts.FromFolder, ToFolder: opts.ToFolder}
+		if err := txn.report(&msg, msg.To[i:i+1], d); err != nil {
 			return nil, err
 		}
 		if opts.Kind == DispositionFetched {

@@ -219,6 +219,9 @@ type EnqueueResult struct {
 	ID       mail.ID        `cbor:"1,keyasint,omitempty"`
 	Targets  []TargetResult `cbor:"2,keyasint"`           // parallel to Enqueue.Targets
 	Deferral *mail.Reply    `cbor:"3,keyasint,omitempty"` // the reply, if the message was deferred before any target was tried
+
+	// DeferralCause is the policy.Cause of Deferral. It is empty before history.CauseVersion.
+	DeferralCause string `cbor:"4,keyasint,omitempty"`
 }
 
 // Refusal is the reason why a message was not queued for a target, or Accepted.

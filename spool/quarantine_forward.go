@@ -55,7 +55,8 @@ func (c *ForwardQuarantined) Complete(txn *Txn, newID mail.ID) error {
 			rest = append(rest, r)
 		}
 	}
-	if err := txn.reportDisposition(msg, DispositionReleased, released, c.By, reason); err != nil {
+	d := Disposition{Kind: DispositionReleased, By: c.By, Reason: reason, ForwardedAs: newID, Quote: c.Reason}
+	if err := txn.report(msg, released, d); err != nil {
 		return err
 	}
 	if len(rest) > 0 {

@@ -66,10 +66,10 @@ type Submission struct {
 
 // ChargeResult is the result of Submission.Charge.
 type ChargeResult struct {
-	Rejection     *mail.Reply // set if the message is deferred or rejected; nothing was charged
-	HoldReason    string      // set if the message is accepted but must be held
-	BurstAlarm    bool        // this message raised a BurstAlarm
-	BecameSuspect bool        // this message made its server suspect; set only by ChargeLegacy
+	Rejection     *Rejection // set if the message is deferred or rejected; nothing was charged
+	HoldReason    string     // set if the message is accepted but must be held
+	BurstAlarm    bool       // this message raised a BurstAlarm
+	BecameSuspect bool       // this message made its server suspect; set only by ChargeLegacy
 }
 
 // Charge counts a message of size bytes against the sending limits. If a limit is reached, it charges nothing and
@@ -123,9 +123,15 @@ func (s *Submission) chargeLimits(tx kv.Tx, now mail.Time, size int64) (*sendPro
 
 // CheckLimits returns the rejection that Charge would return given the node's local state, or nil. It charges
 // nothing.
-func (s *Submission) CheckLimits(r kv.Reader, now mail.Time, size int64) (*mail.Reply, error) {
+func (s *Submission) CheckLimits(r kv.Reader, now mail.Time, size int64) (*Rejection, error) {
 	state, err := s.readState(r, now)
 	return s.decide(&state, now, size).Rejection, err
+}
+
+// Rejection is the reply to a message that exceeds a sending limit.
+type Rejection struct {
+	mail.Reply
+	ForReputation bool // the server is suspect or blocked; otherwise the limit is that of the account's plan
 }
 
 // limitState holds the records against which a message is checked.
@@ -222,7 +228,7 @@ func (c *rateCounters) encode() []byte {
 }
 
 // checkPlan returns a 4xx reply for the first plan limit that a message of size bytes would exceed, or nil.
-func (s *Submission) checkPlan(state *limitState, now mail.Time, size int64) *mail.Reply {
+func (s *Submission) checkPlan(state *limitState, now mail.Time, size int64) *Rejection {
 	p, c, usage := &s.Plan, &state.counts, &state.usage
 	if limit := p.RecipientLimit(s.AccountDomain == ""); limit > 0 && s.Recipients > limit {
 		return s.deferReply("too many recipients (%d): a message %s is limited to %d; send it in smaller batches", s.Recipients, s.describeSender(), limit)
@@ -255,28 +261,30 @@ func (s *Submission) describeSender() string {
 	return "from " + string(s.AccountDomain)
 }
 
-func (s *Submission) deferReply(format string, args ...any) *mail.Reply {
-	return &mail.Reply{Code: 450, Status: mail.Status{4, 7, 1}, Text: fmt.Sprintf(format, args...)}
+func (s *Submission) deferReply(format string, args ...any) *Rejection {
+	return &Rejection{Reply: mail.Reply{Code: 450, Status: mail.Status{4, 7, 1}, Text: fmt.Sprintf(format, args...)}}
 }
 
 // checkSuspectLimit returns a 4xx reply if a suspect server has reached its rate limit, and nil otherwise.
-func (s *Submission) checkSuspectLimit(profile *sendProfile) *mail.Reply {
+func (s *Submission) checkSuspectLimit(profile *sendProfile) *Rejection {
 	limit := s.Plan.SuspectMessages
 	if limit == 0 || profile.suspectWindow.sum() < limit {
 		return nil
 	}
-	return s.deferReply("server %s is suspected of sending spam and is limited to %d messages in 5 minutes to new recipients; check what it is sending, and try again after %s",
+	r := s.deferReply("server %s is suspected of sending spam and is limited to %d messages in 5 minutes to new recipients; check what it is sending, and try again after %s",
 		s.Client, limit, FormatTime(profile.suspectWindow.availableAt(limit)))
+	r.ForReputation = true
+	return r
 }
 
-func blockedReply(c Client) *mail.Reply {
-	return &mail.Reply{Code: 554, Status: mail.Status{5, 7, 1},
-		Text: fmt.Sprintf("server %s is blocked for sending spam; fix the cause, then ask your provider to unblock it", c)}
+func blockedReply(c Client) *Rejection {
+	return &Rejection{ForReputation: true, Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 1},
+		Text: fmt.Sprintf("server %s is blocked for sending spam; fix the cause, then ask your provider to unblock it", c)}}
 }
 
 // CheckMail runs at MAIL and rejects blocked servers. Sending limits are not checked until there is a remote
 // recipient, because they do not apply to mail between customers.
-func (s *Submission) CheckMail(r kv.Reader, now mail.Time) (*mail.Reply, error) {
+func (s *Submission) CheckMail(r kv.Reader, now mail.Time) (*Rejection, error) {
 	state, err := s.readSender(r, now)
 	if err == nil && state.blocked != nil && !s.HoldUnsafe {
 		return blockedReply(*state.blocked), nil
@@ -284,17 +292,17 @@ func (s *Submission) CheckMail(r kv.Reader, now mail.Time) (*mail.Reply, error) 
 	return nil, err
 }
 
-func (s *Submission) rateLimitReply(account mail.Login, c *rateCounters) *mail.Reply {
+func (s *Submission) rateLimitReply(account mail.Login, c *rateCounters) *Rejection {
 	return s.deferReply("rate limit reached: account %s has sent %d messages in 5 minutes; try again after %s", account, c.all.sum(), FormatTime(c.all.availableAt(s.Plan.Messages)))
 }
 
 // CheckRcpt runs at RCPT and returns nil if the recipient is allowed. s must describe all recipients so far,
 // including the new one. An account that has reached its rate limit is deferred here, before the message is
 // transferred.
-func (s *Submission) CheckRcpt(r kv.Reader, now mail.Time) (*mail.Reply, error) {
+func (s *Submission) CheckRcpt(r kv.Reader, now mail.Time) (*Rejection, error) {
 	// RFC 5321 section 4.5.3.1.10: earlier recipients still get the message
-	tooManyRecipients := func(format string, args ...any) (*mail.Reply, error) {
-		return &mail.Reply{Code: 452, Status: mail.Status{4, 5, 3}, Text: fmt.Sprintf(format, args...)}, nil
+	tooManyRecipients := func(format string, args ...any) (*Rejection, error) {
+		return &Rejection{Reply: mail.Reply{Code: 452, Status: mail.Status{4, 5, 3}, Text: fmt.Sprintf(format, args...)}}, nil
 	}
 	if limit := s.Plan.RecipientLimit(s.AccountDomain == ""); limit > 0 && s.Recipients > limit && !s.Bounce {
 		return tooManyRecipients("too many recipients: a message %s is limited to %d; send the rest separately", s.describeSender(), limit)

@@ -29,8 +29,9 @@ func (e *inboundExplainer) checkRejections() (c wire.Check, ok bool) {
 	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, State: history.StateRefused, Since: mail.At(e.now).Add(-inboundRejectionLookback)}
 	var partial bool
 	for entry := range e.scanHistory(q, maxHistoryScan, &partial) {
-		cause := policy.CauseOf(entry.Reason, entry.Reply)
-		if entry.Verdict != history.Reject || cause != policy.CauseOverQuota && cause != policy.CauseTooLarge && cause != policy.CauseDisabled {
+		cause := policy.ExplainAttempt(&entry.Attempt).Cause
+		isLegitimate := cause == policy.CauseOverQuota || cause == policy.CauseTooLarge || cause == policy.CauseDisabled
+		if entry.Verdict != history.Reject || !isLegitimate {
 			continue
 		}
 		if e.rejected.count += max(1, entry.Count); e.rejected.last == nil {

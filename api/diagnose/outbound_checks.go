@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -237,9 +238,15 @@ func (e *outboundExplainer) checkRejections() ([]wire.Check, error) {
 // even to registered servers.
 func (e *outboundExplainer) checkWrongPort() []wire.Check {
 	for entry := range e.rejectedAttempts() {
+		if policy.ExplainAttempt(&entry.Attempt).Cause != policy.CauseRelayDenied {
+			continue
+		}
 		c, registered, err := e.h.Node.Relay().ClientAt(entry.Client)
-		if err != nil || !registered || c.Login != e.acct.Login || strings.Contains(entry.Reply+entry.Reason, notRegisteredText) || !strings.Contains(entry.Reply+entry.Reason, "relay access denied") ||
-			e.wasAcceptedSince(&relay.RejectionCount{At: entry.At, From: entry.From}) {
+		if err != nil {
+			continue
+		}
+		isOwn := registered && c.Login == e.acct.Login
+		if !isOwn || e.wasAcceptedSince(&relay.RejectionCount{At: entry.At, From: entry.From}) {
 			continue
 		}
 		replyText := entry.Reply
@@ -249,10 +256,7 @@ func (e *outboundExplainer) checkWrongPort() []wire.Check {
 	return nil
 }
 
-const (
-	maxSenderDomains  = 3                               // domains per account that rejectedAttempts searches
-	notRegisteredText = "ask your provider to register" // part of the SMTP reply to an unregistered server
-)
+const maxSenderDomains = 3 // domains per account that rejectedAttempts searches
 
 // checkUnregistered reports unregistered hosts that tried to send mail from the account's domains. This happens
 // when a customer has a second line or their IP address changes.
@@ -260,9 +264,11 @@ func (e *outboundExplainer) checkUnregistered() ([]wire.Check, error) {
 	var out []wire.Check
 	var seen []netip.Addr
 	for entry := range e.rejectedAttempts() {
-		replyText := entry.Reply + entry.Reason
-		viaSubmission := strings.Contains(replyText, notRegisteredText) // at the MX listener, a forger is rejected just like the customer
-		if !viaSubmission && !(strings.Contains(replyText, "relay access denied") && e.isCustomerIP(entry.Client)) || slices.Contains(seen, entry.Client) {
+		cause := policy.ExplainAttempt(&entry.Attempt).Cause
+		viaSubmission := cause == policy.CauseUnregistered
+		viaMX := cause == policy.CauseRelayDenied && e.isCustomerIP(entry.Client) // a forger is rejected just like the customer
+		mayBeCustomer := viaSubmission || viaMX
+		if !mayBeCustomer || slices.Contains(seen, entry.Client) {
 			continue
 		}
 		if _, registered, err := e.h.Node.Relay().ClientAt(entry.Client); registered || err != nil {

@@ -80,9 +80,10 @@ func SignalsToWire(signals []policy.Signal) (out []wire.Signal) {
 
 func (h *QuarantineHandler) quarantinedToWire(c endpoint.Caller, match *Hit) *wire.Quarantined {
 	sum, _, _, _ := policy.CutSummary(match.PrependHeaders)
+	why := sum.Explain()
 	out := &wire.Quarantined{QueueID: match.ID.String(), Account: match.Queue.Login(), Sender: senderOf(&match.Message), Size: match.Size,
-		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score, Reason: sum.Reason, Cause: string(policy.CauseOf(sum.Reason, "")), Settings: policy.FileSettings(sum.Reason), Apart: string(sum.Category)}
-	out.Signals = SignalsToWire(policy.ParseSignals(sum.Reason))
+		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score,
+		Reason: sum.Reason, Cause: why.Cause.Public(), Settings: why.Files, Signals: SignalsToWire(why.Signals), Apart: string(sum.Category)}
 	out.Barred, _ = h.ReleaseGuard.denialReason(c, &match.Message) // an attempt to release it reports the error
 	for _, r := range match.To {
 		if c.Address != "" && !strings.EqualFold(string(r.Address), string(c.Address)) {

@@ -51,11 +51,9 @@ func (g *ReleaseGuard) denialReason(c endpoint.Caller, msg *spool.Message) (stri
 	return denialTexts[b], err
 }
 
-// helpdeskDenialReason permits only mail that was quarantined for its spam score. The help desk cannot read a message,
-// so it cannot judge a forged or blocked sender either.
+// helpdeskDenialReason permits only mail that was quarantined as spam, and that no rule would hold.
 func (g *ReleaseGuard) helpdeskDenialReason(msg *spool.Message) (string, error) {
-	sum, _, _, found := policy.CutSummary(msg.PrependHeaders)
-	if !found || sum.Verdict < policy.Quarantine || sum.Category != policy.CategorySpam || policy.CauseOf(sum.Reason, "") != policy.CauseOther {
+	if !policy.HelpdeskMayRelease(msg.PrependHeaders) {
 		return "the help desk can release only spam; ask an operator", nil
 	}
 	if g.WouldHold != nil {

@@ -322,9 +322,14 @@ func (h *HistoryHandler) isInJunk(it spool.Item) bool {
 // EntryToWire converts a history entry to its API form, without the subject.
 func EntryToWire(e *history.Entry) wire.HistoryRow {
 	out := wire.HistoryRow{ID: e.AttemptID.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Helo: e.Helo, Size: e.Size, MessageID: e.Headers.MessageID,
-		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Cause: verdictCause(e), Settings: policy.FileSettings(e.Reason), Reply: e.Reply, State: e.State.String(), Times: e.Count}
-	out.Signals = queues.SignalsToWire(policy.ParseSignals(e.Reason))
-	_, out.Callout = policy.CutCalloutRefusal(e.Reason)
+		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Reply: e.Reply, State: e.State.String(), Times: e.Count}
+	why := policy.ExplainAttempt(&e.Attempt)
+	if e.Verdict != history.Accept {
+		out.Cause = why.Cause.Public()
+	}
+	out.Settings = why.Files
+	out.Signals = queues.SignalsToWire(why.Signals)
+	out.Callout = why.Callout
 	if e.From.IsNull() && e.Count == 0 {
 		out.Sender = wire.NullSender
 	}
@@ -342,17 +347,15 @@ func EntryToWire(e *history.Entry) wire.HistoryRow {
 		}
 	}
 	for _, event := range e.Events {
-		out.Events = append(out.Events, wire.HistoryEvent{Time: event.At.Std(), What: event.Kind.String(), Recipients: addressStrings(event.To), By: event.By, Words: event.Text})
+		out.Events = append(out.Events, eventToWire(&event))
 	}
 	return out
 }
 
-// verdictCause returns the machine-readable cause of an entry's verdict, or "" if the verdict is accept.
-func verdictCause(e *history.Entry) string {
-	if e.Verdict == history.Accept {
-		return ""
-	}
-	return string(policy.CauseOf(e.Reason, e.Reply))
+func eventToWire(e *history.Event) wire.HistoryEvent {
+	note := e.Explain()
+	return wire.HistoryEvent{Time: e.At.Std(), What: e.Kind.String(), Recipients: addressStrings(e.To), By: e.By, Words: e.Text,
+		Note: note.Kind.String(), Value: note.Value, Quote: note.Quote}
 }
 
 func addressStrings(addrs []mail.Address) (out []string) {

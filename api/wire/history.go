@@ -43,7 +43,7 @@ type HistoryRow struct {
 	Score      float64        `json:"score,omitempty" doc:"spam score"`
 	Reason     string         `json:"reason,omitempty" doc:"reason for the verdict"`
 	Signals    []Signal       `json:"signals,omitempty" doc:"the parts of the score, if reason lists them"`
-	Cause      string         `json:"cause,omitempty" doc:"machine-readable reason for localization, such as own-domain, forged or no-room (over quota); empty if the reason is the overall content score or there is none"`
+	Cause      string         `json:"cause,omitempty" doc:"machine-readable reason for localization, such as own-domain, forged, rule or no-room (over quota); empty if the reason is the overall content score or there is none"`
 	Settings   []string       `json:"settings,omitempty" doc:"keys of the attachment settings that caused the quarantine or rejection"`
 	Callout    string         `json:"callout,omitempty" doc:"the recipient and the reply, if the customer's server refused a callout for a reason other than an unknown user; also part of reason"`
 	Barred     string         `json:"barred,omitempty" doc:"why the caller cannot release the message from quarantine; empty if allowed. Only when a single entry is requested"`
@@ -96,6 +96,10 @@ type HistoryEvent struct {
 	By         string    `json:"by,omitempty" doc:"the server that accepted or rejected the message, or the acting user"`
 	Words      string    `json:"words,omitempty" doc:"the server's response, or the reason"`
 	Times      int64     `json:"times,omitempty" doc:"number of attempts; words is the response to the last one"`
+
+	Note  string `json:"note,omitempty" doc:"machine-readable meaning of words: to (forwarded to addresses), as or forwarded (as a new message), reassigned (moved with its domain, as a new message), from-folder, to-folder or withheld (no bounce was sent, because the sender is forged)"`
+	Value string `json:"value,omitempty" doc:"with note: the addresses, the new queue ID or the folder"`
+	Quote string `json:"quote,omitempty" doc:"with note: the part of words that a server or a user wrote"`
 }
 
 // History holds the history entries of one attempt, one for each account involved.

@@ -109,6 +109,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "spool.Progress.Concurrency", "spool.Progress.IsPaused", "spool.RouteState.Concurrency")                          // package spool tests their keys
 
 		without = append(without, "move.Report.ProblemCause", "move.Progress.ProblemCause") // keeps the released lines
+		without = append(without, "history.Attempt.Cause", "history.Decision.Cause")        // package history tests their keys
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)
 		}

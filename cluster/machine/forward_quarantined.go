@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -25,6 +26,9 @@ func (tx *txn) forwardQuarantined(c ForwardQuarantined) (spool.EnqueueResult, er
 	}
 	if c.History.Headers, err = tx.inheritedHeaders(c.Release.Item.Queue.Login(), c.Release.Item.ID); err != nil {
 		return spool.EnqueueResult{}, err
+	}
+	for i := range c.History.Decisions { // their reasons name who released the message
+		c.History.Decisions[i].Cause = policy.CauseOther.Record()
 	}
 	out, err := tx.storeMessage(&intake.Message{Mail: msg, History: c.History}, recordHistory|countUsage, nil)
 	if err != nil {
@@ -50,6 +54,7 @@ func (tx *txn) forwardQuarantined(c ForwardQuarantined) (spool.EnqueueResult, er
 	// The original message is no longer queued. Its history refers to the forwarded message, which records what
 	// happens next.
 	event := history.Event{Kind: history.Forwarded, To: append([]mail.Address{c.Release.Recipient}, c.Release.OtherRecipients...), Text: "as message " + out.ID.String()}
+	event.Note = history.Note{Kind: history.NoteAs, Value: out.ID.String()}
 	if err := tx.history.RecordEvent(c.Release.Item.Queue.Login(), c.Release.Item.ID, event); err != nil {
 		return out, err
 	}

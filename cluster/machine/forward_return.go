@@ -113,7 +113,7 @@ func (tx *txn) hasCopyOf(dsn *spool.PendingDSN, recent []mail.ID) (bool, error) 
 // storeReturned stores the message of a pending return for the address to, and adds it to o.
 func (tx *txn) storeReturned(dsn *spool.PendingDSN, to mail.Address, o *quota.Overflow) (err error) {
 	c := intake.Message{Mail: dsn.Returned(to)}
-	c.History.Decisions = []history.Decision{{Reason: "returned, because message " + dsn.Key.ID.String() + " could not be forwarded"}}
+	c.History = history.ArrivalFor("returned, because message " + dsn.Key.ID.String() + " could not be forwarded")
 	if c.History.Headers, err = tx.inheritedHeaders(dsn.Report.Source.Login, dsn.Key.ID); err != nil {
 		return err
 	}

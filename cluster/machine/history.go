@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -136,6 +137,7 @@ func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.E
 	a.Verdict = decision.Verdict
 	a.Score = decision.Score
 	a.Reason = decision.Reason
+	a.Cause = decision.Cause
 	if quarantined {
 		a.Verdict = history.Quarantine
 	}
@@ -155,27 +157,34 @@ func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.E
 		}
 		switch to := a.To[from:len(a.To):len(a.To)]; {
 		case res.Refusal == spool.OverQuota && c.Mail.AllOrNone:
-			a.Verdict, a.Reason = history.Defer, tx.overQuotaText(res)
+			refuse(&a, history.Defer, policy.CauseOverQuota, tx.overQuotaText(res))
 		case res.Refusal == spool.OtherTargetRefused && c.Mail.AllOrNone:
 			if a.Verdict != history.Defer {
-				a.Verdict, a.Reason = history.Defer, "deferred because another recipient is over quota"
+				refuse(&a, history.Defer, policy.CauseTempFailure, "deferred because another recipient is over quota")
 			}
 		case res.Refusal == spool.OverQuota && out.ID == 0:
-			a.Verdict, a.Reason = history.Reject, tx.overQuotaText(res)
+			refuse(&a, history.Reject, policy.CauseOverQuota, tx.overQuotaText(res))
 		case res.Refusal == spool.OtherTargetRefused && a.Verdict != history.Reject:
-			a.Verdict, a.Reason = history.Reject, tx.Wording("rejected because another recipient is over quota",
-				"the message was refused as a whole, for another recipient had no room")
+			refuse(&a, history.Reject, policy.CauseOther, tx.Wording("rejected because another recipient is over quota",
+				"the message was refused as a whole, for another recipient had no room"))
 		case res.Refusal == spool.OverQuota:
 			extraEvents = append(extraEvents, history.Event{Kind: history.Bounced, To: to, Text: tx.overQuotaText(res)})
 		case res.Refusal == spool.NotKept:
 			extraEvents = withoutKeptCopy(extraEvents, to, tx.overQuotaText(res))
 		case t.OriginalTo != "" && t.Queue.IsMailbox() && len(to) > 1 && out.ID != 0: // they share one copy
-			extraEvents = append(extraEvents, history.Event{Kind: history.Forwarded, To: to[1:], Text: "to " + string(to[0])})
+			extraEvents = append(extraEvents, forwardEvent(history.Forwarded, to[1:], to[:1]))
 		case t.Queue.IsQuarantine() && !quarantined:
 			extraEvents = append(extraEvents, history.Event{Kind: history.Quarantined, To: to, Text: c.History.Decision(i).Reason})
 		}
 	}
 	return tx.writeArrival(id, &a, extraEvents)
+}
+
+// refuse replaces the filter's verdict on an attempt.
+func refuse(a *history.Attempt, verdict history.Verdict, cause policy.Cause, reason string) {
+	a.Verdict = verdict
+	a.Reason = reason
+	a.Cause = cause.Record()
 }
 
 // newAttempt returns a login's record of a message, without recipients or a verdict.
@@ -235,11 +244,27 @@ func (tx *txn) recordDisposition(d spool.Disposition) error {
 		}
 	}
 	e := history.Event{Kind: dispositionEvents[d.Kind], To: d.To, By: d.By, Text: d.Reason, LastFailureAt: d.LastFailure.At, LastFailure: d.LastFailure.Reason}
+	e.Note = dispositionNote(&d)
 	if err := tx.history.RecordEvent(login, d.Item.ID, e); err != nil || d.Kind != spool.DispositionRequeued || !d.Item.Queue.IsQuarantine() {
 		return err
 	}
 	// The message was restored to the quarantine.
 	return tx.history.RecordEvent(login, d.Item.ID, history.Event{Kind: history.Quarantined, To: d.To})
+}
+
+// dispositionNote returns the note for the reason of a disposition.
+func dispositionNote(d *spool.Disposition) history.Note {
+	switch {
+	case d.IsWithheld:
+		return history.Note{Kind: history.NoteDSNWithheld, Quote: d.Quote}
+	case d.ForwardedAs != 0:
+		return history.Note{Kind: history.NoteReleasedAs, Value: d.ForwardedAs.String(), Quote: d.Quote}
+	case d.FromFolder != "":
+		return history.Note{Kind: history.NoteFromFolder, Value: d.FromFolder}
+	case d.ToFolder != "":
+		return history.Note{Kind: history.NoteToFolder, Value: d.ToFolder}
+	}
+	return history.Note{Kind: history.NoteOther}
 }
 
 // recordRefusals records refused attempts in the history. An attempt for an account that has since been removed is

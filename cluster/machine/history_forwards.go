@@ -64,17 +64,23 @@ func (tx *txn) addForwards(a *history.Attempt, hops []history.Hop, stored bool) 
 		}
 		onlyKeeps := hop.KeepCopy && len(hop.To) == 0
 		if !onlyKeeps || !tx.Since(spool.ForwardingVersion) {
-			to := make([]string, len(hop.To))
-			for i := range to {
-				to[i] = string(hop.To[i])
-			}
-			events = append(events, history.Event{Kind: kind, To: []mail.Address{hop.From}, Text: "to " + strings.Join(to, ", ")})
+			events = append(events, forwardEvent(kind, []mail.Address{hop.From}, hop.To))
 		}
 		if len(hop.Skipped) > 0 {
 			events = append(events, history.Event{Kind: history.Skipped, To: hop.Skipped})
 		}
 	}
 	return events
+}
+
+// forwardEvent returns the event for recipients whose mail is forwarded to the given destinations.
+func forwardEvent(kind history.EventKind, recipients, destinations []mail.Address) history.Event {
+	names := make([]string, len(destinations))
+	for i, a := range destinations {
+		names[i] = string(a)
+	}
+	list := strings.Join(names, ", ")
+	return history.Event{Kind: kind, To: recipients, Text: "to " + list, Note: history.Note{Kind: history.NoteTo, Value: list}}
 }
 
 // withoutKeptCopy changes the events of an arrival, so that the addresses in to are forwarded without a copy.

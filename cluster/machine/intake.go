@@ -4,10 +4,13 @@ import (
 	"fmt"
 
 	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/relay"
+	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // storeSteps is a set of the optional steps of storeMessage.
@@ -99,7 +102,7 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 		}
 	}
 	if decision.ExceededLimit != nil {
-		if out, err = tx.DeferEnqueue(c.Mail, decision.ExceededLimit.Reply()); err != nil {
+		if out, err = tx.deferMessage(c, decision.ExceededLimit.Reply(), policy.CauseRule); err != nil {
 			return out, err
 		}
 		return out, tx.storeMirrorCopies(c.MirrorCopies, &out)
@@ -113,7 +116,7 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 	}
 
 	// 3. Charge the sending limits, which may also hold or defer the message.
-	var deferral *mail.Reply
+	var deferral *relay.Rejection
 	if c.Submission != nil {
 		if deferral, err = tx.chargeSender(c.Submission, &c.Mail); err != nil {
 			return out, err
@@ -126,7 +129,7 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 	}
 	switch {
 	case deferral != nil:
-		out, err = tx.DeferEnqueue(c.Mail, *deferral)
+		out, err = tx.deferMessage(c, deferral.Reply, policy.LimitCause(deferral.ForReputation))
 	case steps&recordHistory != 0:
 		out, err = tx.enqueueTracked(c, body)
 	default:
@@ -161,6 +164,15 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 
 	// 8. Count the message for the rules that matched.
 	return out, decision.RecordMatches(tx.Tx, tx.Now)
+}
+
+// deferMessage discards a message that exceeds a limit, and returns the reply and its cause to the proposer.
+func (tx *txn) deferMessage(c *intake.Message, reply mail.Reply, cause policy.Cause) (spool.EnqueueResult, error) {
+	out, err := tx.DeferEnqueue(c.Mail, reply)
+	if err == nil && tx.Since(history.CauseVersion) { // an older proposer could not decode the result
+		out.DeferralCause = string(cause)
+	}
+	return out, err
 }
 
 // queueRecovered queues a message from a diverged node under a new queue ID. It never bounces: if the account does not

@@ -24,7 +24,7 @@ func (tx *txn) evaluateRules(matches []rulebook.Match, msg *spool.EnqueueFiltere
 
 // chargeSender charges a message to its sender's limits, and holds its outbound copies if the sender is unsafe.
 // If a limit is exceeded, it returns the reply that defers the message.
-func (tx *txn) chargeSender(sub *relay.Submission, msg *spool.EnqueueFiltered) (deferral *mail.Reply, err error) {
+func (tx *txn) chargeSender(sub *relay.Submission, msg *spool.EnqueueFiltered) (deferral *relay.Rejection, err error) {
 	charge := sub.Charge
 	if !tx.Since(relay.ReputationVersion) {
 		charge = sub.ChargeLegacy

@@ -206,7 +206,7 @@ func (tx *txn) originalHold(c *catalog.MarkResent) (hold *spool.Hold, err error)
 
 // resendArrival returns what the history records about a resent mirror copy.
 func (tx *txn) resendArrival(c *catalog.MarkResent) (history.Arrival, error) {
-	arrival := history.Arrival{Decisions: []history.Decision{{Reason: "sent again from the mirror"}}}
+	arrival := history.ArrivalFor("sent again from the mirror")
 	original, err := catalog.Reader{R: tx.Tx}.OriginalID(c.Ref, c.Copy)
 	if err == nil {
 		arrival.Headers, err = tx.inheritedHeaders(c.Ref.Login, original)

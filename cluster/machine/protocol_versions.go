@@ -77,6 +77,7 @@ import (
 //	    the totals of an account's mailboxes are stored;
 //	    the problem of an account move has a cause (move.CauseVersion);
 //	    routes count their refusals, deferred mail counts its transfers, and claims have recalls (spool.BoundsVersion);
+//	    the history stores causes (history.CauseVersion);
 //	    the route option connections=N
 const ProtocolVersion = 25
 

@@ -112,7 +112,7 @@ func reassignMessage(tx *txn, c *spool.Reassign, msg spool.Message, to spool.Que
 	if err != nil || out.ID == 0 {
 		return 0, err
 	}
-	arrival := intake.Message{Mail: a, History: history.Arrival{Decisions: []history.Decision{{Reason: "moved with the domain from another account"}}}}
+	arrival := intake.Message{Mail: a, History: history.ArrivalFor("moved with the domain from another account")}
 	if arrival.History.Headers, err = tx.inheritedHeaders(c.From.Login(), msg.ID); err != nil {
 		return 0, err
 	}
@@ -123,6 +123,7 @@ func reassignMessage(tx *txn, c *spool.Reassign, msg spool.Message, to spool.Que
 		return out.ID, nil
 	}
 	moved := history.Event{Kind: history.Forwarded, Text: "with the domain to another account, as message " + out.ID.String()}
+	moved.Note = history.Note{Kind: history.NoteReassigned, Value: out.ID.String()}
 	for _, r := range a.Enqueue.Targets[0].To {
 		moved.To = append(moved.To, r.Address)
 	}

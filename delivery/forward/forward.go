@@ -170,7 +170,8 @@ func (f *Forwarder) ReverseSRS(to mail.Address) (mail.Address, error) {
 	if local := to.Domain() == f.SRSDomain() || strings.EqualFold(string(to.Domain()), f.deps.Hostname) || slices.Contains(f.deps.Directory.ProviderDomains, to.Domain()); !local {
 		return "", nil
 	}
-	return "", &policy.Rejection{Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: fmt.Sprintf("<%s>: %v", to, err)}, Reason: "forwarded"}
+	reply := mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: fmt.Sprintf("<%s>: %v", to, err)}
+	return "", &policy.Rejection{Reply: reply, Reason: "forwarded", Cause: policy.CauseUnknownUser}
 }
 
 // DeliveredTo returns the addresses through which a message has already been forwarded. They come from its

@@ -45,8 +45,12 @@ func TestDigestReasonIsLocalized(t *testing.T) {
 		{"its words", mailgen.English, "its words"},
 		{"its words", mailgen.Dutch, ""},
 	} {
-		if got := quarantineReason(c.reason, c.locale); got != c.want {
+		if got := quarantineReason(policy.Summary{Reason: c.reason}, c.locale); got != c.want {
 			t.Errorf("%s, %s: %q", c.locale, c.reason, got)
 		}
+	}
+	blocked := policy.Summary{Reason: forged, Cause: policy.CauseBlocked}
+	if got := quarantineReason(blocked, mailgen.English); got != "The sender is on your blocklist or ours." {
+		t.Errorf("with a stored cause: %q", got)
 	}
 }

@@ -190,18 +190,20 @@ func (d *Digester) itemPlaceholders(item *digestItem, rcpts Recipients, catalog 
 	}
 	return []string{
 		"{subject}", subject, "{from}", from, "{sender}", sender, "{to}", strings.Join(to, ", "), "{when}", formatTime(item.Arrived),
-		"{why}", cmp.Or(quarantineReason(item.summary.Reason, locale), catalog["digest-no-reason"]), "{preview}", excerpt, "{until}", until,
+		"{why}", cmp.Or(quarantineReason(item.summary, locale), catalog["digest-no-reason"]), "{preview}", excerpt, "{until}", until,
 	}
 }
 
 // quarantineReason returns the reason for quarantining in the recipient's language, or "" if the generic text for
 // suspected spam applies. Reasons that name files are not translated.
-func quarantineReason(reason string, locale mailgen.Locale) string {
-	switch c := policy.CauseOf(reason, ""); {
-	case c == policy.CauseFile, c == policy.CauseUnscanned, c == policy.CauseVirus, c == policy.CauseOther && locale == mailgen.English:
-		return defang(reason, maxReasonBytes)
+func quarantineReason(summary policy.Summary, locale mailgen.Locale) string {
+	switch cause := summary.Explain().Cause; {
+	case cause == policy.CauseFile, cause == policy.CauseUnscanned, cause == policy.CauseVirus:
+		return defang(summary.Reason, maxReasonBytes)
+	case cause.Public() == "" && locale == mailgen.English:
+		return defang(summary.Reason, maxReasonBytes)
 	default:
-		return i18n.Causes(string(locale))[string(c)]
+		return i18n.Causes(string(locale))[cause.Public()]
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 )
 
@@ -23,9 +24,11 @@ func (tx *transaction) checkAccount(context.Context) error {
 	case err != nil:
 		return err
 	case a == nil:
-		return reject("relay", 554, mail.Status{5, 7, 1}, "relay access denied", "the account no longer exists")
+		return reject("relay", policy.CauseNotAllowed, 554, mail.Status{5, 7, 1},
+			"relay access denied", "the account no longer exists")
 	case a.Inactive != "":
-		return reject("inactive", 554, mail.Status{5, 7, 1}, fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive), "")
+		return reject("inactive", policy.CauseDisabled, 554, mail.Status{5, 7, 1},
+			fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive), "")
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/domaincheck"
 )
@@ -28,7 +29,8 @@ const maxRetryGap = 5 * time.Hour
 func (tx *transaction) checkRcptDomain(ctx context.Context, to mail.Address) error {
 	domain := to.Domain()
 	if strings.HasPrefix(string(domain), "[") {
-		return reject("relay", 554, mail.Status{5, 1, 2}, fmt.Sprintf("<%s>: address literals are not allowed in outbound mail; use a domain name", to), "")
+		return reject("relay", policy.CauseOther, 554, mail.Status{5, 1, 2},
+			fmt.Sprintf("<%s>: address literals are not allowed in outbound mail; use a domain name", to), "")
 	}
 	status, known := tx.checker.domainStatus(ctx, domain)
 	if !known || status == domainOK {
@@ -38,9 +40,11 @@ func (tx *transaction) checkRcptDomain(ctx context.Context, to mail.Address) err
 	case err != nil || d.Kind != directory.Unknown: // the customer's own forward
 		return err
 	case status == domainNullMX: // RFC 7505 section 4.1
-		return reject("null_mx", 556, mail.Status{5, 1, 10}, fmt.Sprintf("<%s>: domain %s does not accept mail (null MX)", to, domain), "")
+		return reject("null_mx", policy.CauseNoDomain, 556, mail.Status{5, 1, 10},
+			fmt.Sprintf("<%s>: domain %s does not accept mail (null MX)", to, domain), "")
 	}
-	return reject("no_domain", 450, mail.Status{4, 1, 2}, fmt.Sprintf("<%s>: domain %s %s according to DNS; check the spelling", to, domain, status), "")
+	return reject("no_domain", policy.CauseNoDomain, 450, mail.Status{4, 1, 2},
+		fmt.Sprintf("<%s>: domain %s %s according to DNS; check the spelling", to, domain, status), "")
 }
 
 // checkSenderDomain sets tx.unroutableSender if the sender's domain does not exist. Web servers and document

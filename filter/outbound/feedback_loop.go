@@ -145,7 +145,8 @@ func (f *FeedbackLoop) checkReporter(from mail.Address, authenticate func() (pol
 	case err != nil || slices.Contains(auth.Authors, from.Domain()):
 		return "", err
 	case auth.TempError:
-		return "", reject("complaint", 451, mail.Status{4, 7, 0}, "cannot authenticate the reporter because DNS failed; try again later", string(from))
+		return "", reject("complaint", policy.CauseTempFailure, 451, mail.Status{4, 7, 0},
+			"cannot authenticate the reporter because DNS failed; try again later", string(from))
 	}
 	return resultUnauthenticated, nil
 }

@@ -31,7 +31,8 @@ func (tx *transaction) checkRcptLimits(_ context.Context, to mail.Address) error
 		return err
 	}
 	if tx.env.From.IsNull() && s.Recipients > 1 {
-		return reject("relay_limit", 452, mail.Status{4, 5, 3}, "a message without a sender is limited to one address; send it separately to the others", "")
+		return reject("relay_limit", policy.CauseSendLimit, 452, mail.Status{4, 5, 3},
+			"a message without a sender is limited to one address; send it separately to the others", "")
 	}
 	if tx.checker.unknownAuthorSenders.contains(tx.env) {
 		s.AccountDomain = ""
@@ -81,11 +82,11 @@ func (tx *transaction) newSubmission(author mail.Address, numRcpts int) (relay.S
 }
 
 // limitError converts the result of a limit check to an error, which is nil if the check passed.
-func limitError(r *mail.Reply, err error) error {
+func limitError(r *relay.Rejection, err error) error {
 	if err != nil || r == nil {
 		return err
 	}
-	return &policy.Rejection{Reply: *r, Reason: "relay_limit"}
+	return &policy.Rejection{Reply: r.Reply, Reason: "relay_limit", Cause: policy.LimitCause(r.ForReputation)}
 }
 
 // senderSet remembers envelope senders whose message had too many recipients because its author is outside the

@@ -30,7 +30,8 @@ func (nopFilter) ScanOutbound(context.Context, policy.Client, mail.Login, []mail
 // checkScannerHealth defers a recipient while a required scanner is down, which avoids transferring the message.
 func (tx *transaction) checkScannerHealth(_ context.Context, to mail.Address) error {
 	if scanner := tx.checker.deps.Filter.UnavailableScanner(); scanner != "" {
-		return reject("engine_down", 451, mail.Status{4, 7, 1}, fmt.Sprintf("mail for <%s> cannot be checked now; try again later", to), "scanner unavailable: "+scanner)
+		return reject("engine_down", policy.CauseTempFailure, 451, mail.Status{4, 7, 1},
+			fmt.Sprintf("mail for <%s> cannot be checked now; try again later", to), "scanner unavailable: "+scanner)
 	}
 	return nil
 }
@@ -48,16 +49,19 @@ func (tx *transaction) scan(ctx context.Context) error {
 		return err
 	case res.Virus != "":
 		tx.reportAbuse(relay.SentVirus, res.Virus)
-		return reject("virus", 554, mail.Status{5, 7, 1}, fmt.Sprintf("the message contains a virus (%s) and was not sent; scan the computer it came from", res.Virus), res.Reason)
+		return reject("virus", policy.CauseVirus, 554, mail.Status{5, 7, 1},
+			fmt.Sprintf("the message contains a virus (%s) and was not sent; scan the computer it came from", res.Virus), res.Reason)
 	case res.Unscanned:
-		return reject("unscanned", 552, mail.Status{5, 3, 4}, "the message is too large or too complex for the virus scanner and was not sent; split the files up or share them another way", res.Reason)
+		return reject("unscanned", policy.CauseUnscanned, 552, mail.Status{5, 3, 4},
+			"the message is too large or too complex for the virus scanner and was not sent; split the files up or share them another way", res.Reason)
 	case res.Verdict == policy.Reject:
 		tx.reportAbuse(relay.SentSpam, res.Reason)
-		return reject("spam", 550, mail.Status{5, 7, 1}, "the message looks like spam and was not sent; "+
+		return reject("spam", policy.CauseSentSpam, 550, mail.Status{5, 7, 1}, "the message looks like spam and was not sent; "+
 			"if you did not write it, your server or password is compromised, so change the password; "+
 			"otherwise reword the message or contact your provider", res.Reason)
 	case res.Verdict == policy.Defer:
-		return reject("engine_down", 451, mail.Status{4, 7, 1}, "the message cannot be checked now; try again later", res.Reason)
+		return reject("engine_down", policy.CauseTempFailure, 451, mail.Status{4, 7, 1},
+			"the message cannot be checked now; try again later", res.Reason)
 	}
 	tx.probableSpam = res.Verdict == policy.Tag
 	return nil

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/ownership"
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 )
 
@@ -33,7 +34,8 @@ func (c *Checker) CheckAuthors(env relay.Envelope, open func() io.Reader) error 
 	}
 	from, sender := ownership.ReadAuthors(open()), ownership.ReadSenders(open())
 	if from.Incomplete || sender.Incomplete {
-		return reject("relay", 550, mail.Status{5, 7, 1}, fmt.Sprintf("the From or Sender header is too long to be checked; use only your address %s", user.PrimaryAddress()), "")
+		return reject("relay", policy.CauseNotAllowed, 550, mail.Status{5, 7, 1},
+			fmt.Sprintf("the From or Sender header is too long to be checked; use only your address %s", user.PrimaryAddress()), "")
 	}
 	return c.rejectColleagues(user, "From or Sender address", slices.Concat(from.Addresses, sender.Addresses)...)
 }
@@ -60,8 +62,9 @@ func (c *Checker) rejectColleagues(user *directory.Account, place string, addres
 		if _, err := mail.ParseAddress(string(a)); err != nil { // a header may contain anything
 			a = "@" + mail.Address(a.Domain())
 		}
-		return reject("relay", 550, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: not allowed as your %s; send as %s, or ask the administrator of account %s to let you use this address",
-			a, place, user.PrimaryAddress(), user.Owner), "")
+		return reject("relay", policy.CauseNotAllowed, 550, mail.Status{5, 7, 1},
+			fmt.Sprintf("<%s>: not allowed as your %s; send as %s, or ask the administrator of account %s to let you use this address",
+				a, place, user.PrimaryAddress(), user.Owner), "")
 	}
 	return nil
 }

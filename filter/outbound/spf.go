@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/account/dnsrecords"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 )
 
@@ -68,7 +69,7 @@ func (tx *transaction) checkSPF(ctx context.Context) error {
 	if !known || advice == "" {
 		return nil
 	}
-	return reject("spf", 550, mail.Status{5, 7, 23}, advice, "")
+	return reject("spf", policy.CauseNotAllowed, 550, mail.Status{5, 7, 23}, advice, "")
 }
 
 // maxAdvisedRecordLen is the maximum length of a suggested SPF record in a reply.

@@ -114,7 +114,7 @@ func formatFileGroups(groups []fileGroup, shown []int, total int) string {
 }
 
 // pathAndDesc returns a file's shortened path and description. It escapes anything in the sender-chosen name that
-// would be parsed as a setting.
+// looks like a setting.
 func (f *Finding) pathAndDesc() (file, desc string) {
 	file, desc = f.File, strings.TrimPrefix(f.Note, f.File+" ")
 	if file == "" {
@@ -147,14 +147,16 @@ func truncateMiddle(s string, limit int) string {
 	return s[:head] + "…" + s[tail:]
 }
 
-// FileSettings returns the keys of the file settings that a reason text (Decision.Reason) names.
-func FileSettings(reason string) (keys []string) {
+// blockingSettings returns the value of Decision.Files for the files that cause verdict v.
+func (r *Rules) blockingSettings(findings []Finding, v Verdict) string {
+	var keys []string
 	for _, s := range fileSettings {
-		if strings.Contains(reason, "["+s.Key+"]") {
+		hasFile := func(f Finding) bool { return f.Class == HasFile && f.Setting == s.Key }
+		if r.Files[s.Key] == v && slices.ContainsFunc(findings, hasFile) {
 			keys = append(keys, s.Key)
 		}
 	}
-	return keys
+	return strings.Join(keys, ",")
 }
 
 // fileRejection returns the reply that names the files the recipient does not accept. Replies must be ASCII.

@@ -3,7 +3,6 @@ package policy
 import (
 	"bytes"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -52,7 +51,7 @@ func TestManyBadFilesFitIntoOneReplyAndOneRow(t *testing.T) {
 	}
 	findings = append(findings, fileFinding("last.hta", "is an HTML application", "html-applications"))
 	r := rules.Decide(findings)
-	if len(r.Reason) > maxFileReasonLen || !slices.Equal(FileSettings(r.Reason), []string{"windows-programs", "html-applications"}) || !strings.Contains(r.Reason, "0.exe") || !strings.HasSuffix(r.Reason, "and 97 more") {
+	if len(r.Reason) > maxFileReasonLen || r.Files != "windows-programs,html-applications" || !strings.Contains(r.Reason, "0.exe") || !strings.HasSuffix(r.Reason, "and 97 more") {
 		t.Errorf("%d bytes: %s", len(r.Reason), r.Reason)
 	}
 	if s := r.Reply.String(); len(s) > 500 || strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' }) {

@@ -1,6 +1,8 @@
 package policy
 
 import (
+	"slices"
+
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 )
@@ -17,17 +19,25 @@ const (
 	RestrictedToProvider Restriction = "provider" // the recipient domain has release=off
 )
 
+// The causes of the quarantined mail that may be released without an operator. Any other cause permits nothing.
+var (
+	helpdeskCauses = []Cause{CauseSpam, CauseScanner}
+	customerCauses = []Cause{CauseSpam, CauseScanner, CauseSpoofed, CauseForged, CauseUnscanned, CauseFile, CauseBlocked, CauseDNSBL}
+)
+
+// HelpdeskMayRelease reports whether a message was quarantined only as spam. The help desk cannot read a message, so it
+// cannot judge a forged or blocked sender. headers are as for ReleaseRestriction.
+func HelpdeskMayRelease(headers string) bool {
+	s, _, _, found := CutSummary(headers)
+	return found && s.Verdict >= Quarantine && s.Category == CategorySpam && slices.Contains(helpdeskCauses, s.Explain().Cause)
+}
+
 // ReleaseRestriction returns the restriction on a message in an account's quarantine. headers must be the headers
 // that this system prepended, because those in the message itself can be forged. With several recipients, the
 // strictest domain applies. A user mailbox has its owner's settings.
 func (r Reader) ReleaseRestriction(login mail.Login, to []mail.Address, headers string, defaults Settings) (Restriction, error) {
-	switch s, _, _, found := CutSummary(headers); {
-	case !found || s.Verdict < Quarantine:
-		return RestrictedUnknown, nil // the summary header did not fit, or is damaged
-	case s.Category == CategoryVirus:
-		return RestrictedVirus, nil
-	case s.Category != CategorySpam && s.Category != CategoryRule && s.Category != CategoryUnscanned && s.Category != CategoryFile:
-		return RestrictedUnknown, nil // a category from a newer build
+	if restriction := verdictRestriction(headers); restriction != Unrestricted {
+		return restriction, nil
 	}
 	setting, err := LookupSetting("release")
 	if err != nil {
@@ -59,6 +69,21 @@ func (r Reader) ReleaseRestriction(login mail.Login, to []mail.Address, headers 
 		}
 	}
 	return Unrestricted, nil
+}
+
+// verdictRestriction returns the restriction that follows from the summary header alone.
+func verdictRestriction(headers string) Restriction {
+	switch s, _, _, found := CutSummary(headers); {
+	case !found || s.Verdict < Quarantine:
+		return RestrictedUnknown // the summary header did not fit, or is damaged
+	case s.Category == CategoryVirus, s.Cause == CauseVirus:
+		return RestrictedVirus
+	case s.Category != CategorySpam && s.Category != CategoryRule && s.Category != CategoryUnscanned && s.Category != CategoryFile:
+		return RestrictedUnknown // a category from a newer build
+	case s.Cause != "" && !slices.Contains(customerCauses, s.Cause): // without a cause, the category alone decides
+		return RestrictedUnknown
+	}
+	return Unrestricted
 }
 
 // restrictionForError returns the restriction for unreadable settings. Damaged settings are assumed to have had

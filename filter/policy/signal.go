@@ -12,7 +12,7 @@ import (
 // Signal is one contribution to a spam score. The Note of a scored Finding has the form "NAME: DETAIL" or "NAME".
 //
 // The history and the summary header store a message's signals as its reason, in the form "NAME: DETAIL (2.5), NAME
-// (-0.5)". ParseSignals reads them back.
+// (-0.5)". Such a reason has CauseSpam, and its Explanation has the signals.
 type Signal struct {
 	Name   string // a fixed text, such as "SPF fail", by which the portal finds the translation
 	Detail string // what it applies to, such as a domain
@@ -105,15 +105,12 @@ func shorten(s string, limit int) string {
 	return strings.ToValidUTF8(s[:limit-len("...")], "") + "..."
 }
 
-// signalText matches the first signal in a reason. The summary header has square brackets in place of parentheses.
-var signalText = regexp.MustCompile(`^([^()\[\]]+) [(\[](-?\d{1,9}\.\d)[)\]](?:, |$)`)
+// signalText matches the first signal in a list. The summary header has square brackets in place of parentheses. A
+// semicolon ends the list.
+var signalText = regexp.MustCompile(`^([^()\[\]]+) [(\[](-?\d{1,9}\.\d)[)\]](?:, |; .*|$)`)
 
-// ParseSignals returns the signals that a reason lists, or nil if it is another kind of reason.
-func ParseSignals(reason string) (signals []Signal) {
-	reason, _ = CutCalloutRefusal(reason)
-	if CauseOf(reason, "") != CauseOther {
-		return nil
-	}
+// parseSignals reverses FormatSignals. It returns nil if reason does not start with a list of signals.
+func parseSignals(reason string) (signals []Signal) {
 	for reason != "" {
 		m := signalText.FindStringSubmatch(reason)
 		if m == nil {
@@ -121,7 +118,8 @@ func ParseSignals(reason string) (signals []Signal) {
 		}
 		name, detail, _ := strings.Cut(m[1], ": ")
 		points, _ := strconv.ParseFloat(m[2], 64) // the pattern admits only valid numbers
-		signals, reason = append(signals, Signal{name, detail, points}), reason[len(m[0]):]
+		signals = append(signals, Signal{name, detail, points})
+		reason = reason[len(m[0]):]
 	}
 	return signals
 }

@@ -15,15 +15,16 @@ func TestSignalsSurviveTheHistoryAndTheHeader(t *testing.T) {
 		{Class: Virus, Note: "virus Eicar"},
 	}))
 	header, _, _, _ := CutSummary(Summary{Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, MessageIdentity{}))
-	for _, text := range []string{reason, header.Reason, WithCalloutRefusal(reason, "a@b.example", "554 no")} {
-		got := ParseSignals(text)
+	withCallout, _ := WithCalloutRefusal(reason, "a@b.example", "554 no")
+	for _, text := range []string{reason, header.Reason, withCallout} {
+		got := parseSignals(text)
 		if len(got) != 3 || got[0].Name != ContentSignal || got[0].Points != 7 || !strings.HasPrefix(got[0].Detail, "words: 'pills'") ||
 			!slices.Equal(got[1:], []Signal{{"invalid HELO", "x 9.9, SPF pass", 0.7}, {"DMARC pass", "shop.example", -0.5}}) {
 			t.Errorf("%q has the signals %v", text, got)
 		}
 	}
 	for _, other := range []string{"", "virus Eicar (1.0)", "released by piet"} {
-		if got := ParseSignals(other); got != nil {
+		if got := explainLegacy(other, "").Signals; got != nil {
 			t.Errorf("%q has the signals %v", other, got)
 		}
 	}
@@ -33,13 +34,10 @@ func FuzzSignalsRoundTrip(f *testing.F) {
 	f.Add("a: b (1.0), c", uint8(3))
 	f.Add(strings.Repeat("é", 200), uint8(40))
 	f.Fuzz(func(t *testing.T, note string, n uint8) {
-		ParseSignals(note)
+		parseSignals(note)
 		findings := append(slices.Repeat([]Finding{{Score: 0.1, Note: "x" + note}}, int(n)), Finding{Stage: "words", Score: 9, Note: note})
 		reason := FormatSignals(Signals(findings))
-		if strings.Contains(reason, calloutRefusalPrefix) {
-			return
-		}
-		if got := ParseSignals(reason); len(reason) > maxSignalsText || len(got) == 0 || got[0].Points != 9 {
+		if got := parseSignals(reason); len(reason) > maxSignalsText || len(got) == 0 || got[0].Points != 9 {
 			t.Errorf("%q has the signals %v", reason, got)
 		}
 	})

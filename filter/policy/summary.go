@@ -33,6 +33,8 @@ type Summary struct {
 	Node     string
 	At       mail.Time
 	Reason   string
+	Cause    Cause       // empty with the verdict Accept, and in headers of release 1.1 and earlier
+	Files    string      // as in Decision
 	Domain   mail.Domain // recipient domain of this copy; empty if there are several
 	Category Category
 	Junk     bool // with the verdict Tag: a mailbox files the message in Junk; see spool.Message.IsJunk
@@ -64,6 +66,12 @@ func (s Summary) Header(key Key, id MessageIdentity) string {
 	}
 	if s.Category != CategorySpam {
 		pairs = append(pairs, "apart="+sanitizeToken(string(s.Category)))
+	}
+	if s.Cause != "" && s.Verdict != Accept {
+		pairs = append(pairs, "cause="+sanitizeToken(string(s.Cause)))
+	}
+	if s.Files != "" && s.Verdict != Accept {
+		pairs = append(pairs, "files="+sanitizeToken(s.Files))
 	}
 	if s.Forged && s.Verdict == Tag {
 		pairs = append(pairs, spool.ForgedParam)
@@ -281,6 +289,10 @@ func parseSummary(params string) Summary {
 			s.Domain = mail.Domain(value)
 		case "apart":
 			s.Category = Category(value)
+		case "cause":
+			s.Cause = Cause(value)
+		case "files":
+			s.Files = value
 		}
 	}
 	return s

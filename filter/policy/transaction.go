@@ -43,6 +43,9 @@ type Rejection struct {
 	mail.Reply
 	Reason string // metric label
 	Detail string // for the log and the history; not disclosed to the client
+
+	Cause   Cause
+	Callout string // as in Decision; Detail ends with it
 }
 
 var _ error = (*Rejection)(nil)

@@ -59,6 +59,8 @@ type Finding struct {
 	TempError bool   // a DNS failure left this uncertain, so a rejection that depends on it becomes a deferral
 	Note      string // short description for the history and the summary header; for Scored, see Signal
 
+	Cause   Cause      // for Forced; the other classes imply their cause
+	Virus   string     // for Virus: its name
 	Hides   Hidden     // for Uninspected and Unscanned, and for Forced if a scanner could not inspect the message
 	Setting string     // for HasFile: the key of the setting that applies
 	File    string     // for HasFile: the file's path within its containers; Note starts with it
@@ -72,6 +74,10 @@ type Decision struct {
 	Reason   string     // describes the deciding findings
 	Reply    mail.Reply // for Reject and Defer
 	Category Category   // for quarantined and rejected mail, and for accepted mail that is marked as unscanned
+
+	Cause   Cause  // set whenever Reason is
+	Files   string // with CauseFile: the keys of the settings that block the files, separated by commas
+	Callout string // "ADDRESS: REPLY" if the customer's server refused a callout
 }
 
 // Category distinguishes quarantined mail that is not ordinary spam. Such mail is listed separately, because
@@ -102,6 +108,23 @@ func (f *Finding) category() Category {
 	return CategorySpam
 }
 
+// cause returns the Cause of a verdict that f decides.
+func (f *Finding) cause() Cause {
+	switch f.Class {
+	case Virus:
+		return CauseVirus
+	case Unscanned, Uninspected:
+		return CauseUnscanned
+	case Spoofed:
+		return CauseSpoofed
+	case Forged:
+		return CauseForged
+	case HasFile:
+		return CauseFile
+	}
+	return cmp.Or(f.Cause, CauseOther)
+}
+
 // outranks reports whether c is more serious than other.
 func (c Category) outranks(other Category) bool {
 	order := []Category{CategorySpam, CategoryRule, CategoryUnscanned, CategoryFile, CategoryVirus}
@@ -124,22 +147,19 @@ func (r *Rules) Decide(findings []Finding) Decision {
 			out.Score += f.Score
 			continue
 		}
-		v, outranks, reply := r.verdictFor(f, allowed), f.category().outranks(out.Category), f.Reply
-		note := f.Note
-		if f.Class == HasFile && v >= Quarantine {
-			if note = r.describeFiles(findings, v); v == Reject {
-				reply = fileRejection(note)
-			}
+		d := r.decideFinding(f, findings, allowed, maybeAllowed)
+		category := out.Category
+		outranks := d.Verdict >= Quarantine && f.category().outranks(category)
+		if outranks {
+			category = f.category()
 		}
-		if v == Reject && (f.TempError || maybeAllowed && r.verdictFor(f, true) != Reject) {
-			v, reply = Defer, mail.Reply{}
+		bothQuarantine := d.Verdict == Quarantine && out.Verdict == Quarantine
+		replacesReason := bothQuarantine && outranks
+		if isStricter(d.Verdict, out.Verdict) || replacesReason {
+			d.Score = out.Score
+			out = d
 		}
-		if isStricter(v, out.Verdict) || v == out.Verdict && v == Quarantine && outranks {
-			out.Verdict, out.Reason, out.Reply = v, note, reply
-		}
-		if v >= Quarantine && outranks {
-			out.Category = f.category()
-		}
+		out.Category = category
 	}
 	if allowed {
 		out.Score = min(out.Score, 0)
@@ -155,16 +175,39 @@ func (r *Rules) Decide(findings []Finding) Decision {
 		if v == Reject && maybeAllowed {
 			v = Defer
 		}
-		out.Verdict, out.Reason, out.Reply = v, FormatSignals(Signals(findings)), defaultReply(v, signalsForSender(findings))
+		out = Decision{Verdict: v, Score: out.Score, Category: out.Category, Cause: CauseSpam,
+			Reason: FormatSignals(Signals(findings)), Reply: defaultReply(v, signalsForSender(findings))}
 	}
-	if i := slices.IndexFunc(findings, func(f Finding) bool { return f.Class == Unscanned }); i >= 0 && out.Verdict == Accept && r.Unscanned == Tag {
-		out.Reason, out.Category = findings[i].Note, CategoryUnscanned
+	unscanned := slices.IndexFunc(findings, func(f Finding) bool { return f.Class == Unscanned })
+	if unscanned >= 0 && out.Verdict == Accept && r.Unscanned == Tag {
+		out.Reason = findings[unscanned].Note
+		out.Cause = CauseUnscanned
+		out.Category = CategoryUnscanned
 	}
 	out.Reason = printable(out.Reason)
 	if out.Reply.Code == 0 {
 		out.Reply = defaultReply(out.Verdict, out.Reason)
 	}
 	return out
+}
+
+// decideFinding returns the decision that f, one of findings, calls for by itself. It has no score and no category.
+func (r *Rules) decideFinding(f *Finding, findings []Finding, allowed, maybeAllowed bool) Decision {
+	d := Decision{Verdict: r.verdictFor(f, allowed), Reason: f.Note, Reply: f.Reply, Cause: f.cause()}
+	if f.Class == HasFile && d.Verdict >= Quarantine {
+		d.Reason = r.describeFiles(findings, d.Verdict)
+		d.Files = r.blockingSettings(findings, d.Verdict)
+		if d.Verdict == Reject {
+			d.Reply = fileRejection(d.Reason)
+		}
+	}
+	mayBeExempt := maybeAllowed && r.verdictFor(f, true) != Reject
+	isUncertain := f.TempError || mayBeExempt
+	if d.Verdict == Reject && isUncertain {
+		d.Verdict = Defer
+		d.Reply = mail.Reply{}
+	}
+	return d
 }
 
 // ForComplaints returns the rules for the postmaster and abuse addresses. Complaints quote spam and its

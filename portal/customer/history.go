@@ -2,6 +2,7 @@ package customer
 
 import (
 	"cmp"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -97,7 +98,7 @@ func actorLabel(req *web.Request, e *wire.HistoryEvent) string {
 	case e.By == "":
 		return ""
 	case e.What == "collected" || e.What == "deleted": // the customer did this; show the protocol and IP address
-		if protocol, address, ok := strings.Cut(e.By, " from "); ok {
+		if protocol, address, ok := splitClient(e.By); ok {
 			return req.Text("timeline.client", "protocol", protocol, "address", address)
 		}
 		return e.By
@@ -107,6 +108,17 @@ func actorLabel(req *web.Request, e *wire.HistoryEvent) string {
 		return e.By
 	}
 	return req.Text("timeline.provider")
+}
+
+// splitClient splits the actor of a mailbox session, which starts with the protocol and ends with the client's IP address.
+func splitClient(actor string) (protocol, address string, ok bool) {
+	words := strings.Fields(actor)
+	if len(words) < 2 {
+		return "", "", false
+	}
+	address = words[len(words)-1]
+	_, err := netip.ParseAddr(address)
+	return words[0], address, err == nil
 }
 
 // adminSocket is the actor recorded for a command whose system user is unknown.
@@ -200,9 +212,9 @@ func showTimeline(req *web.Request) error {
 		}
 		if e.What == "returned" && isUser(e.By) {
 			s.Name = "canceled"
-		} else if reply, forged := strings.CutPrefix(e.Words, mail.ForgedNote); forged && e.What == "returned" {
+		} else if e.Note == "withheld" {
 			s.Name = "not-returned"
-			s.Reply = reply
+			s.Reply = e.Quote
 		} else if e.What == "returned" && (e.By == "" || strings.HasPrefix(e.Words, "4")) { // bounced without a permanent rejection
 			s.Name = "undeliverable"
 		}

@@ -39,14 +39,21 @@ func reasonText(req *web.Request, actor, reason string) string {
 	return req.EnglishOr(reason, "diagnostic.other")
 }
 
-// eventNotes maps the prefixes of stored history notes to catalog keys. No prefix starts with another.
+// eventNotes maps the notes of history events to catalog keys.
 var eventNotes = map[string]string{
-	"to ": "timeline.note-to", "as message ": "timeline.note-as", "from folder ": "timeline.note-from-folder", "moved to folder ": "timeline.note-to-folder",
-	"with the domain to another account, as message ": "timeline.note-reassigned",
+	"to": "timeline.note-to", "as": "timeline.note-as", "forwarded": "timeline.note-forwarded", "reassigned": "timeline.note-reassigned",
+	"from-folder": "timeline.note-from-folder", "to-folder": "timeline.note-to-folder",
 }
 
 // eventText returns the details of a history event in the page's language.
 func eventText(req *web.Request, e *wire.HistoryEvent) string {
+	if key, ok := eventNotes[e.Note]; ok {
+		text := req.Text(key, "value", e.Value)
+		if e.Quote != "" {
+			text = e.Quote + "; " + text
+		}
+		return text
+	}
 	switch e.What {
 	case "delivered":
 		return e.Words
@@ -58,16 +65,7 @@ func eventText(req *web.Request, e *wire.HistoryEvent) string {
 		}
 		return e.Words // a remote reply or an operator's reason
 	case "forwarded", "copied", "collected", "deleted":
-		for prefix, key := range eventNotes {
-			if value, ok := strings.CutPrefix(e.Words, prefix); ok {
-				return req.Text(key, "value", value)
-			}
-		}
 		return reasonText(req, "", e.Words)
-	case "released":
-		if reason, id, ok := strings.Cut(e.Words, "forwarded as message "); ok {
-			return reason + req.Text("timeline.note-forwarded", "value", id)
-		}
 	}
 	return reasonText(req, e.By, e.Words)
 }

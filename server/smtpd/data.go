@@ -11,6 +11,7 @@ import (
 
 	"github.com/emersion/go-smtp"
 
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/server/intake"
@@ -147,24 +148,25 @@ func (s *session) failData(err error) error {
 		}
 		s.logDataRefusal(s.onlyRecipient(), r.Reply, r.detail)
 		if !r.inHistory {
-			s.recordMessageRejection(r.Reply, r.detail)
+			s.recordMessageRejection(r)
 		}
 		s.reportDenied(s.tx.env.From, s.onlyRecipient(), r.Reply)
 		s.rejectionLogged = true
 		return s.replyError(r)
 	case errors.As(err, &f) && !f.HangUp:
-		sent := s.softBounce(&rejection{Reply: f.Reply}).Reply
-		s.logDataRefusal(s.onlyRecipient(), sent, "")
-		s.recordMessageRejection(sent, "")
+		sent := s.softBounce(&rejection{Reply: f.Reply}).withCause(faultCause(f))
+		s.logDataRefusal(s.onlyRecipient(), sent.Reply, "")
+		s.recordMessageRejection(sent)
 		s.rejectionLogged = true
 	case errors.Is(err, strict.ErrReset):
 	default:
 		s.srv.log.Info("message transfer aborted; nothing was stored", "client", s.clientName, "from", string(s.tx.env.From), "error", err)
-		r := mail.Reply{} // no reply could be sent
+		lost := &rejection{detail: connectionLostText, cause: policy.CauseOther.Record()} // no reply could be sent
 		if f != nil {
-			r = f.Reply
+			lost.Reply = f.Reply
+			lost.withCause(faultCause(f))
 		}
-		s.recordMessageRejection(r, connectionLostText)
+		s.recordMessageRejection(lost)
 	}
 	return err
 }
@@ -202,8 +204,8 @@ func (s *session) store() (mail.ID, *rejection) {
 	if err != nil {
 		return 0, s.storeFailure(err)
 	}
-	if result.Deferral != nil {
-		return 0, reject(reasonLimit, result.Deferral.Code, result.Deferral.Status, result.Deferral.Text)
+	if d := result.Deferral; d != nil {
+		return 0, reject(reasonLimit, d.Code, d.Status, d.Text).withCause(policy.Cause(result.DeferralCause))
 	}
 	if result.ID == 0 {
 		r := s.srv.rejectionForTargets(&m, result)

@@ -150,19 +150,20 @@ func (t *transaction) routeRecipients(outcomes []policy.Outcome) (routedMessage,
 // refuse returns the rejection or deferral of the whole message that the outcome deciding calls for. It keeps each
 // account's own reason for the history, because a reason can name the account's domains, addresses and correspondents.
 func (t *transaction) refuse(outcomes []policy.Outcome, deciding *policy.Outcome) error {
-	t.filterReasons = map[mail.Login]string{}
+	t.filterDecisions = map[mail.Login]policy.Decision{}
 	for i := range outcomes {
-		if login := t.queues[i].Login(); outcomes[i].Verdict == deciding.Verdict && t.filterReasons[login] == "" {
-			t.filterReasons[login] = outcomes[i].Reason
+		login := t.queues[i].Login()
+		if _, found := t.filterDecisions[login]; !found && outcomes[i].Verdict == deciding.Verdict {
+			t.filterDecisions[login] = outcomes[i].Decision
 		}
 	}
-	return &policy.Rejection{Reply: deciding.Reply, Reason: reasonFilter, Detail: deciding.Reason}
+	return &policy.Rejection{Reply: deciding.Reply, Reason: reasonFilter, Detail: deciding.Reason, Cause: deciding.Cause}
 }
 
 // copyFor returns the copy and the history record that result from an outcome.
 func copyFor(o policy.Outcome) (spool.Copy, history.Decision) {
 	return spool.Copy{PrependHeaders: o.PrependHeaders, SkipBytes: o.SkipBytes, Expires: o.QuarantineUntil, QuarantineLimit: o.QuarantineLimit},
-		history.Decision{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Reason}
+		history.Decision{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Reason, Cause: o.CauseRecord()}
 }
 
 // add adds a recipient to a queue's target. Each target gets one copy, which follows the strictest verdict among its

@@ -241,7 +241,7 @@ const noUnalignedDomain = "every available sender domain is aligned with its una
 // noSenderRejection defers a message that has no usable envelope sender. The client keeps it until the operator has set one up.
 func noSenderRejection() *rejection {
 	return reject(reasonRelay, 451, mail.Status{4, 7, 1}, "the address in the From header is not verified as yours; change it, or ask the provider to set relay.srs_domain").
-		withDetail("%s", noUnalignedDomain)
+		withCause(policy.CauseNotAllowed).withDetail("%s", noUnalignedDomain)
 }
 
 // forwardInfo holds the facts about a message that all its forwards share.
@@ -282,7 +282,7 @@ func (fwd *forwardPlan) checkTargets(ctx context.Context, ft FilterTransaction, 
 		case err != nil:
 			return err
 		case outcome.Verdict == policy.Defer:
-			return &policy.Rejection{Reply: outcome.Reply, Reason: reasonFilter, Detail: outcome.Reason}
+			return &policy.Rejection{Reply: outcome.Reply, Reason: reasonFilter, Detail: outcome.Reason, Cause: outcome.Cause}
 		case outcome.Verdict != policy.Accept:
 			fwd.spoofed[target.To] = outcome
 		}

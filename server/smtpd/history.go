@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
@@ -40,7 +41,7 @@ func (s *session) newAttempt() history.Attempt {
 }
 
 // recordRejection records a rejection before DATA. to is empty unless a recipient was rejected.
-func (s *session) recordRejection(from, to mail.Address, r mail.Reply, detail string) {
+func (s *session) recordRejection(from, to mail.Address, r *rejection) {
 	if s.srv.deps.OnRejected == nil {
 		return
 	}
@@ -58,20 +59,20 @@ func (s *session) recordRejection(from, to mail.Address, r mail.Reply, detail st
 			a.Login, a.Outbound = d.Holder().Login, false
 		}
 	}
-	s.recordAttempt(a, r, detail)
+	s.recordAttempt(a, r)
 }
 
 // recordMessageRejection records the rejection of a whole message in the history of each affected customer.
-func (s *session) recordMessageRejection(r mail.Reply, detail string) {
+func (s *session) recordMessageRejection(r *rejection) {
 	if s.srv.deps.OnRejected == nil || len(s.tx.to) == 0 { // an SRS probe or a relay test has no queue
 		return
 	}
 	for _, t := range s.tx.targets() {
-		s.recordTargetRejection(&t, r, detail)
+		s.recordTargetRejection(&t, r)
 	}
 }
 
-func (s *session) recordTargetRejection(t *spool.Target, r mail.Reply, detail string) {
+func (s *session) recordTargetRejection(t *spool.Target, r *rejection) {
 	a := s.newAttempt()
 	a.Login, a.Size = t.Queue.Login(), s.tx.body.size
 	if submitter := s.tx.submitter; submitter != nil && t.Queue.IsOutbound() {
@@ -80,13 +81,17 @@ func (s *session) recordTargetRejection(t *spool.Target, r mail.Reply, detail st
 	for _, to := range t.To {
 		a.To = append(a.To, to.Address)
 	}
-	if s.tx.filterReasons != nil {
-		detail = s.tx.filterReasons[a.Login]
+	if s.tx.filterDecisions != nil {
+		own, found := s.tx.filterDecisions[a.Login]
+		if !found { // the message was deferred for another account
+			own.Cause = policy.CauseTempFailure
+		}
+		r = &rejection{Reply: r.Reply, detail: own.Reason, cause: own.CauseRecord()}
 	}
-	s.recordAttempt(a, r, detail)
+	s.recordAttempt(a, r)
 }
 
-func (s *session) recordAttempt(a history.Attempt, r mail.Reply, detail string) {
+func (s *session) recordAttempt(a history.Attempt, r *rejection) {
 	a.Verdict = history.Reject
 	if r.Code == 0 || r.Temporary() {
 		a.Verdict = history.Defer
@@ -94,7 +99,8 @@ func (s *session) recordAttempt(a history.Attempt, r mail.Reply, detail string) 
 	if r.Code != 0 {
 		a.Reply = r.String()
 	}
-	if a.Reason = detail; detail == "" {
+	a.Cause = r.cause
+	if a.Reason = r.detail; r.detail == "" {
 		// Strip a leading "<address>: ", because attempts are aggregated by reason.
 		a.Reason = r.Text
 		if _, rest, ok := strings.Cut(r.Text, ">: "); ok && r.Text[0] == '<' {

@@ -2,11 +2,14 @@ package smtpd
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
 	"testing"
 
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
 	"bsmtpd/spool/history"
 )
 
@@ -29,7 +32,8 @@ func TestRejectionIsRecordedInHistory(t *testing.T) {
 	}
 	a := <-attempts
 	if a.Verdict != history.Reject || a.From != "a@shop.example" || len(a.To) != 1 || a.To[0] != "x@elsewhere.example" || a.Helo != "shop.example" ||
-		a.Reason != "relay access denied" || !strings.HasPrefix(a.Reply, "554 5.7.1") || !a.Client.IsLoopback() {
+		a.Reason != "relay access denied" || !strings.HasPrefix(a.Reply, "554 5.7.1") || !a.Client.IsLoopback() ||
+		a.Cause != policy.CauseRelayDenied.Record() {
 		t.Errorf("%+v", a)
 	}
 	if len(attempts) > 0 {
@@ -80,5 +84,24 @@ func TestAMessageThatBreaksOffOrIsFaultyIsInTheHistory(t *testing.T) {
 	c.Close()
 	if a := <-attempts; a.Login != "jansen" || a.Verdict != history.Defer || a.Reply != "" || !strings.Contains(a.Reason, "before the end of the message") || len(a.To) != 1 {
 		t.Errorf("aborted transaction: %+v", a)
+	}
+}
+
+// The status code of a reply does not determine its cause.
+func TestRejectionsNameTheirCause(t *testing.T) {
+	byRule := &policy.Rejection{Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "relay access denied"}, Cause: policy.CauseRule}
+	for r, want := range map[*rejection]policy.Cause{
+		beingMoved("a@b.example"):                      policy.CauseTempFailure,
+		mailboxUnavailable("a@b.example"):              policy.CauseDisabled,
+		new(Server).overQuota("", "a", 10, 5, 9):       policy.CauseTooLarge,
+		new(Server).overQuota("", "a", 5, 5, 9):        policy.CauseOverQuota,
+		verificationRejection("the code is wrong"):     policy.CauseOther,
+		toRejection(byRule):                            policy.CauseRule,
+		toRejection(&policy.Rejection{}):               policy.CauseOther,
+		toRejection(errors.New("relay access denied")): policy.CauseTempFailure,
+	} {
+		if r.cause != want.Record() {
+			t.Errorf("%s: %+v, want %s", r, r.cause, want)
+		}
 	}
 }

@@ -193,13 +193,16 @@ func (s *session) refusalReply(to mail.Address, d directory.Destination, refusal
 	case recipient.BeingMoved:
 		return beingMoved(to)
 	case recipient.NoCustomers:
-		return reject(reasonRelay, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: no customers are configured yet; try again later", to))
+		return reject(reasonRelay, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: no customers are configured yet; try again later", to)).
+			withCause(policy.CauseTempFailure)
 	case recipient.RelayDenied:
 		if mayRelay := s.srv.deps.IsRelayClient; mayRelay != nil && mayRelay(s.client) { // the operator means to relay this mail
 			return reject(reasonRelay, 454, mail.Status{4, 7, 1},
-				fmt.Sprintf("<%s>: relay access denied on this port; use the submission port, or add this listener to relay.listen", to))
+				fmt.Sprintf("<%s>: relay access denied on this port; use the submission port, or add this listener to relay.listen", to)).
+				withCause(policy.CauseRelayDenied)
 		}
-		return reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: relay access denied", to))
+		return reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: relay access denied", to)).
+			withCause(policy.CauseRelayDenied)
 	case recipient.NoMailbox:
 		return noMailbox(to)
 	case recipient.Disabled:

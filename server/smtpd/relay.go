@@ -115,9 +115,11 @@ const probeAddress mail.Address = "nobody@nowhere.invalid"
 // because the server may have lost its data.
 func (h relayHandler) rejectUnauthenticated(s *session) error {
 	if d, err := h.mx.dir.Lookup(probeAddress); err != nil || d.DirectoryEmpty {
-		return reject(reasonRelay, 451, mail.Status{4, 3, 0}, "no customers are configured yet; try again later")
+		return reject(reasonRelay, 451, mail.Status{4, 3, 0}, "no customers are configured yet; try again later").
+			withCause(policy.CauseTempFailure)
 	}
-	return reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("relay access denied: log in first, or ask your provider to register %s", s.clientName))
+	return reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("relay access denied: log in first, or ask your provider to register %s", s.clientName)).
+		withCause(policy.CauseUnregistered)
 }
 
 // isOutboundOnly reports whether a customer's message has only remote recipients. Headers in this server's name are
@@ -184,10 +186,12 @@ func (h relayHandler) rcptUnauthenticated(s *session, to mail.Address) (queue sp
 		return "", reject(reasonUnavailable, 451, mail.Status{4, 3, 0}, fmt.Sprintf("%s: you were only just recognized as a customer; send the message again", s.clientName))
 	}
 	if _, registered, err := h.outbound.LookupClient(s.client); (registered || err != nil) && !s.isUpstream() { // see lookupClient
-		return "", reject(reasonRelay, 454, mail.Status{4, 7, 1}, fmt.Sprintf("<%s>: relay access denied on this port; use the submission port, or log in", to))
+		return "", reject(reasonRelay, 454, mail.Status{4, 7, 1}, fmt.Sprintf("<%s>: relay access denied on this port; use the submission port, or log in", to)).
+			withCause(policy.CauseRelayDenied)
 	}
 	if rej.Code == 554 && s.isTooWeakForAuth() {
-		return "", reject(rej.reason, rej.Code, rej.Status, rej.Text+"; "+tlsTooWeakForAuth().Text)
+		rej.Text += "; " + tlsTooWeakForAuth().Text
+		return "", rej
 	}
 	return queue, err
 }

@@ -9,7 +9,9 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/server/smtpd/strict"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Values of the "reason" label of smtpd_refused_total. strict.Cause defines further values.
@@ -37,12 +39,27 @@ const (
 	reasonNoMail      = "nothing_to_collect"
 )
 
+// causeByReason has the causes that a reason implies. Any other rejection has policy.CauseOther, unless it names its cause.
+var causeByReason = map[string]policy.Cause{
+	reasonHeader:      policy.CauseTooLarge,
+	reasonLoop:        policy.CauseLoop,
+	reasonSize:        policy.CauseTooLarge,
+	reasonInactive:    policy.CauseDisabled,
+	reasonMailbox:     policy.CauseUnknownUser,
+	reasonQuota:       policy.CauseOverQuota,
+	reasonMemory:      policy.CauseTempFailure,
+	reasonLowSpace:    policy.CauseTempFailure,
+	reasonUnavailable: policy.CauseTempFailure,
+	reasonInternal:    policy.CauseTempFailure,
+}
+
 // rejection is a negative reply and the reason under which it is counted.
 type rejection struct {
 	mail.Reply
 	reason string
-	detail string // logged, but not sent to the client
-	hangUp bool   // close the connection after the reply
+	detail string        // logged, but not sent to the client
+	cause  history.Cause // for the history
+	hangUp bool          // close the connection after the reply
 
 	inHistory bool // the enqueue command has already recorded it in the history
 }
@@ -52,7 +69,25 @@ var _ error = (*rejection)(nil)
 func (r *rejection) Error() string { return r.String() }
 
 func reject(reason string, code int, status mail.Status, text string) *rejection {
-	return &rejection{Reply: mail.Reply{Code: code, Status: status, Text: text}, reason: reason}
+	r := &rejection{Reply: mail.Reply{Code: code, Status: status, Text: text}, reason: reason}
+	return r.withCause(causeByReason[reason])
+}
+
+// withCause sets the cause that the history records. An empty cause stands for policy.CauseOther.
+func (r *rejection) withCause(cause policy.Cause) *rejection {
+	r.cause = cmp.Or(cause, policy.CauseOther).Record()
+	return r
+}
+
+// faultCause returns the cause of a rejection by the protocol layer.
+func faultCause(f *strict.Fault) policy.Cause {
+	switch f.Cause {
+	case strict.CauseSize:
+		return policy.CauseTooLarge
+	case strict.CauseStopping, strict.CauseEvicted:
+		return policy.CauseTempFailure
+	}
+	return policy.CauseOther
 }
 
 // withDetail adds an explanation that is logged but not sent to the client.
@@ -86,7 +121,8 @@ func toRejection(err error) *rejection {
 	}
 	var policyErr *policy.Rejection
 	if errors.As(err, &policyErr) {
-		r := reject(cmp.Or(policyErr.Reason, reasonFilter), policyErr.Code, policyErr.Status, policyErr.Text)
+		r := reject(cmp.Or(policyErr.Reason, reasonFilter), policyErr.Code, policyErr.Status, policyErr.Text).withCause(policyErr.Cause)
+		r.cause.Callout = policyErr.Callout
 		r.detail, r.hangUp = policyErr.Detail, policyErr.Code == 421
 		return r
 	}
@@ -120,9 +156,9 @@ func rejectionForKind(e *mail.Error) *rejection {
 	case mail.NotFound:
 		return reject(reasonMailbox, 550, mail.Status{5, 1, 1}, text)
 	case mail.Invalid:
-		return reject(reasonInternal, 554, mail.Status{5, 6, 0}, text)
+		return reject(reasonInternal, 554, mail.Status{5, 6, 0}, text).withCause(policy.CauseOther)
 	case mail.Denied:
-		return reject(reasonRelay, 554, mail.Status{5, 7, 1}, text)
+		return reject(reasonRelay, 554, mail.Status{5, 7, 1}, text).withCause(policy.CauseNotAllowed)
 	case mail.Limit:
 		return reject(reasonUnavailable, 451, mail.Status{4, 3, 2}, text)
 	case mail.Unavailable:
@@ -209,6 +245,7 @@ func quarantineDeferral(m *spool.Enqueue, result spool.EnqueueResult) *rejection
 func (s *Server) overQuota(addr mail.Address, login mail.Login, size, usage, quota int64) *rejection {
 	if size > quota { // freeing space would not help
 		return reject(reasonQuota, 552, mail.Status{5, 2, 3}, withAddress(addr, "message is larger than the entire mailbox quota")).
+			withCause(policy.CauseTooLarge).
 			withDetail("account %s has a quota of %s, and the message size is %s", login, mail.Size(quota), mail.Size(size))
 	}
 	var breakdown spool.UsageBreakdown

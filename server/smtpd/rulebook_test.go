@@ -24,7 +24,8 @@ func TestARuleRefusesItsRecipientsAndNoOthers(t *testing.T) {
 				t.Errorf("%+v", l)
 			}
 			if strings.HasPrefix(l.To.Local(), "list") {
-				return &policy.Rejection{Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "not now"}, Reason: rulebook.RejectReason, Detail: "refused by rule 7"}
+				return &policy.Rejection{Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "not now"}, Reason: rulebook.RejectReason,
+					Detail: "refused by rule 7", Cause: policy.CauseRule}
 			}
 			return nil
 		}
@@ -41,7 +42,7 @@ func TestARuleRefusesItsRecipientsAndNoOthers(t *testing.T) {
 	c.cmd("RCPT TO:<info@customer.example>", "250")
 	c.cmd("DATA", "354")
 	c.cmd("Subject: hello\r\n\r\nHello\r\n.", "250")
-	if a := <-attempts; a.Verdict != history.Defer || a.Reason != "refused by rule 7" || a.Login == "" {
+	if a := <-attempts; a.Verdict != history.Defer || a.Reason != "refused by rule 7" || a.Cause != policy.CauseRule.Record() || a.Login == "" {
 		t.Errorf("%+v", a)
 	}
 }

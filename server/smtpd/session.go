@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/server/smtpd/strict"
@@ -94,25 +95,25 @@ type transaction struct {
 	reservedBytes   int64             // this transaction's share of bodyPool.overhead
 	body            body
 	header          headerScanner
-	received        spool.Received                // the header with which body starts
-	identity        history.Headers               // empty until the message header has arrived
-	filter          FilterTransaction             // the inbound filter's state
-	filterReasons   map[mail.Login]string         // why the filter refused the message, by account; nil unless it did
-	rcptLimitLogged bool                          // a "too many recipients" reply has been logged
-	submitter       *relay.Client                 // nil for an external sender
-	senderAccount   mail.Login                    // see senderAccount
-	tls             mail.TLS                      // set by the REQUIRETLS parameter
-	forwards        map[mail.Address]*forwardPlan // forwarded recipients and SRS bounces
-	oneCopyPerQueue bool                          // Forwarder.SeparatesCopies was false at the first of forwards
-	submitted       *recipient.RemoteCopy         // the submitter's outbound copy; nil if there is none
-	budget          recipient.Budget              // counts the final recipients
-	srsProbe        mail.Address                  // the sole recipient of a message that will be rejected; see acceptSRSProbe
-	relayTestRcpt   mail.Address                  // the sole recipient of an open relay test message; see matchRelayTest
-	verification    *registration.Request         // the request whose code is the sole recipient; see matchVerification
-	caseReplies     []mail.Address                // reply addresses of abuse cases; see matchCaseReply
-	casePostmaster  mail.Address                  // the recipient that replaces them
-	complaintRcpt   mail.Address                  // the recipient of a possible complaint; see matchComplaintAddress
-	overQuotaRcpt   mail.Address                  // complaintRcpt if its account is full; it must be the sole recipient
+	received        spool.Received                 // the header with which body starts
+	identity        history.Headers                // empty until the message header has arrived
+	filter          FilterTransaction              // the inbound filter's state
+	filterDecisions map[mail.Login]policy.Decision // why the filter refused the message, by account; nil unless it did
+	rcptLimitLogged bool                           // a "too many recipients" reply has been logged
+	submitter       *relay.Client                  // nil for an external sender
+	senderAccount   mail.Login                     // see senderAccount
+	tls             mail.TLS                       // set by the REQUIRETLS parameter
+	forwards        map[mail.Address]*forwardPlan  // forwarded recipients and SRS bounces
+	oneCopyPerQueue bool                           // Forwarder.SeparatesCopies was false at the first of forwards
+	submitted       *recipient.RemoteCopy          // the submitter's outbound copy; nil if there is none
+	budget          recipient.Budget               // counts the final recipients
+	srsProbe        mail.Address                   // the sole recipient of a message that will be rejected; see acceptSRSProbe
+	relayTestRcpt   mail.Address                   // the sole recipient of an open relay test message; see matchRelayTest
+	verification    *registration.Request          // the request whose code is the sole recipient; see matchVerification
+	caseReplies     []mail.Address                 // reply addresses of abuse cases; see matchCaseReply
+	casePostmaster  mail.Address                   // the recipient that replaces them
+	complaintRcpt   mail.Address                   // the recipient of a possible complaint; see matchComplaintAddress
+	overQuotaRcpt   mail.Address                   // complaintRcpt if its account is full; it must be the sole recipient
 }
 
 // resetTransaction discards the current transaction and releases its resources.

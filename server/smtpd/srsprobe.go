@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 )
 
@@ -31,10 +32,11 @@ func (s *session) acceptSRSProbe(to mail.Address) *rejection {
 // rejectSRSProbeMessage rejects the message of a transaction whose recipient acceptSRSProbe has accepted.
 func (s *session) rejectSRSProbeMessage() error {
 	r := srsNeedsNullSender(s.tx.srsProbe)
-	s.recordRejection(s.tx.env.From, s.tx.srsProbe, r.Reply, "")
+	s.recordRejection(s.tx.env.From, s.tx.srsProbe, r)
 	return s.failData(r)
 }
 
 func srsNeedsNullSender(to mail.Address) *rejection {
-	return reject(reasonRelay, 550, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: this SRS address accepts only delivery notifications (sender <>) for forwarded mail", to))
+	return reject(reasonRelay, 550, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: this SRS address accepts only delivery notifications (sender <>) for forwarded mail", to)).
+		withCause(policy.CauseNotAllowed)
 }

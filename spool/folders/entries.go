@@ -179,7 +179,10 @@ func (d Delete) Apply(tx *spool.Txn) (result EditResult, err error) {
 			if entriesByID[e.ID] == nil {
 				messages = append(messages, e.ID)
 			}
-			result.UIDs, entriesByID[e.ID], removal.Reason = append(result.UIDs, e.UID), append(entriesByID[e.ID], *e), "from folder "+f.Name
+			result.UIDs = append(result.UIDs, e.UID)
+			entriesByID[e.ID] = append(entriesByID[e.ID], *e)
+			removal.Reason = "from folder " + f.Name
+			removal.FromFolder = f.Name
 			return nil
 		})
 		for i := 0; err == nil && i < len(messages); i++ {
@@ -337,7 +340,8 @@ func (t *Transfer) copyMessage(u *update, from, to *cachedFolder, e *Entry) (UID
 	if err != nil || !t.Move {
 		return uid, err
 	}
-	return uid, u.removeCopies(from.ID, []Entry{*e}, spool.RemoveOptions{Kind: spool.DispositionFetched, By: t.By, Reason: "moved to folder " + to.Name})
+	removal := spool.RemoveOptions{Kind: spool.DispositionFetched, By: t.By, Reason: "moved to folder " + to.Name, ToFolder: to.Name}
+	return uid, u.removeCopies(from.ID, []Entry{*e}, removal)
 }
 
 // mergeWithNewest tries to add a copy that is leaving the queue to the folder's newest message, if both have the

@@ -141,12 +141,14 @@ type Attempt struct {
 	Age int64 `cbor:"11,keyasint,omitempty"` // in microseconds
 
 	// Count, if not 0, is the number of attempts that were aggregated because there were too many to record
-	// individually. They share Login, Verdict, Reason and the first PrefixBits bits of Client.
+	// individually. They share Login, Verdict, Reason, Cause and the first PrefixBits bits of Client.
 	Count      int64 `cbor:"12,keyasint,omitempty"`
 	PrefixBits uint8 `cbor:"13,keyasint,omitempty"`
 	Duration   int64 `cbor:"14,keyasint,omitempty"` // microseconds from the first to the last aggregated attempt
 
 	Outbound bool `cbor:"15,keyasint,omitempty"` // the account is the sender
+
+	Cause Cause `cbor:"16,keyasint,omitzero"` // of Reason
 
 	Headers Headers `cbor:"-"` // empty if it was refused before DATA; logged by RecordTracedRefusals
 
@@ -203,6 +205,7 @@ type Decision struct {
 	Verdict Verdict `cbor:"1,keyasint,omitempty"`
 	Score   int64   `cbor:"2,keyasint,omitempty"` // in hundredths, as in Attempt
 	Reason  string  `cbor:"3,keyasint,omitempty"`
+	Cause   Cause   `cbor:"4,keyasint,omitzero"`
 }
 
 // Decision returns the decision for target i. The default is Accept.
@@ -220,6 +223,7 @@ type Event struct {
 	To   []mail.Address // nil means all recipients
 	By   string         // the remote server or the acting user
 	Text string         // the server's reply, or the reason
+	Note Note           // read it through Explain
 
 	// LastFailureAt and LastFailure are the time and reason of the last failed attempt before a delivery.
 	LastFailureAt mail.Time // 0 if no attempt failed

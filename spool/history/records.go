@@ -103,12 +103,14 @@ const (
 	flagMoved     = 8 // the last 8 bytes are the time at which its ID was assigned; see moved.go
 
 	flagNoUserForward = 16
+	flagCause         = 32 // Cause is appended; earlier builds ignore it
 )
 
 // encodeAttempt encodes an attempt, with the searchable fields first. It uses a custom format because CBOR is five
 // times slower.
 func encodeAttempt(a *Attempt, at mail.Time) []byte {
 	n := 48 + len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply) + len(a.Headers.MessageID) + len(a.Headers.Subject)
+	n += len(a.Cause.Code) + len(a.Cause.Files) + len(a.Cause.Callout)
 	for _, to := range a.To {
 		n += len(to) + 2
 	}
@@ -124,6 +126,9 @@ func encodeAttempt(a *Attempt, at mail.Time) []byte {
 	}
 	if a.Headers != (Headers{}) {
 		flags |= flagHeaders
+	}
+	if a.Cause != (Cause{}) {
+		flags |= flagCause
 	}
 	b := append(make([]byte, 0, n), formatVersion, flags, byte(a.Verdict))
 	b = binary.BigEndian.AppendUint64(b, uint64(at))
@@ -145,6 +150,11 @@ func encodeAttempt(a *Attempt, at mail.Time) []byte {
 	}
 	if flags&flagHeaders != 0 {
 		b = appendText(appendText(b, a.Headers.MessageID), a.Headers.Subject)
+	}
+	if flags&flagCause != 0 {
+		b = appendText(b, a.Cause.Code)
+		b = appendText(b, a.Cause.Files)
+		b = appendText(b, a.Cause.Callout)
 	}
 	return b
 }
@@ -264,6 +274,9 @@ func decodeAttempt(v []byte) (a Attempt, at mail.Time, err error) {
 	if flags&flagHeaders != 0 {
 		a.Headers.MessageID, a.Headers.Subject = string(r.text()), string(r.text())
 	}
+	if flags&flagCause != 0 {
+		a.Cause = Cause{Code: string(r.text()), Files: string(r.text()), Callout: string(r.text())}
+	}
 	return a, at, r.err
 }
 
@@ -279,10 +292,15 @@ func encodeEvent(e *Event) []byte {
 		b = appendText(b, string(to))
 	}
 	b = appendText(appendText(b, e.By), e.Text)
-	if e.LastFailureAt == 0 { // builds below protocol version 10 read only this far
+	if e.LastFailureAt == 0 && e.Note.Kind == 0 { // builds below protocol version 10 read only this far
 		return b
 	}
-	return appendText(binary.BigEndian.AppendUint64(b, uint64(e.LastFailureAt)), e.LastFailure)
+	b = appendText(binary.BigEndian.AppendUint64(b, uint64(e.LastFailureAt)), e.LastFailure)
+	if e.Note.Kind == 0 { // builds below CauseVersion read only this far
+		return b
+	}
+	b = append(b, byte(e.Note.Kind))
+	return appendText(appendText(b, e.Note.Value), e.Note.Quote)
 }
 
 func decodeEvent(v []byte) (e Event, err error) {
@@ -292,8 +310,13 @@ func decodeEvent(v []byte) (e Event, err error) {
 	e.To = r.addresses()
 	e.By, e.Text = string(r.text()), string(r.text())
 	if len(r.b) > 0 {
-		if failedAt, reason := r.time(), r.text(); failedAt != 0 { // a reason is never encoded without a time
+		if failedAt, reason := r.time(), r.text(); failedAt != 0 { // a reason counts only with a time
 			e.LastFailureAt, e.LastFailure = failedAt, string(reason)
+		}
+	}
+	if len(r.b) > 0 {
+		if note := (Note{Kind: NoteKind(r.byte()), Value: string(r.text()), Quote: string(r.text())}); note.Kind != 0 {
+			e.Note = note
 		}
 	}
 	return e, r.err

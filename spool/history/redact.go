@@ -20,6 +20,7 @@ func (e *Entry) Redact(isHidden func(mail.Address) bool) {
 		}
 		if event.IsForward() {
 			event.Text = ""
+			event.Note = Note{}
 		}
 		events = append(events, event)
 	}

@@ -25,6 +25,9 @@ type Writer struct {
 	// CountVerdicts adds the command's attempts to the statistics. It is not set for mail that is queued again.
 	CountVerdicts bool
 
+	// OmitCauses stores records without a Cause or Note. It is set before CauseVersion.
+	OmitCauses bool
+
 	Observer Observer // nil if there is none
 }
 
@@ -42,7 +45,11 @@ func (w *Writer) RecordArrival(id mail.ID, a *Attempt) error {
 }
 
 func (w *Writer) put(attemptID AttemptID, a *Attempt, at mail.Time) error {
-	a.Helo, a.Reason, a.Reply = truncate(a.Helo), truncate(a.Reason), truncate(a.Reply)
+	if w.OmitCauses {
+		a.Cause = Cause{}
+	}
+	a.truncateReason()
+	a.Helo, a.Reply = truncate(a.Helo), truncate(a.Reply)
 	a.Headers = NewHeaders(a.Headers.MessageID, a.Headers.Subject)
 	key := attemptKey(a.Login, attemptID)
 	if err := w.Tx.Set(key, encodeAttempt(a, at)); err != nil {
@@ -76,6 +83,10 @@ func (w *Writer) put(attemptID AttemptID, a *Attempt, at mail.Time) error {
 // RecordEvent records an event for a message that RecordArrival has recorded, or for some of its recipients.
 func (w *Writer) RecordEvent(login mail.Login, id mail.ID, e Event) error {
 	e.At, e.By, e.Text, e.LastFailure = w.Now, truncate(e.By), truncate(e.Text), truncate(e.LastFailure)
+	e.Note = e.storedNote()
+	if w.OmitCauses {
+		e.Note = Note{}
+	}
 	if w.Observer != nil {
 		if err := w.Observer.OnEvent(login, id, e); err != nil {
 			return err

@@ -96,7 +96,8 @@ func (e *Enforcer) reject(r *rulebook.Rule, replyPrefix string) error {
 	e.rejections[r.ID]++
 	e.mu.Unlock()
 	signal(e.flushWake)
-	rej := &policy.Rejection{Reply: r.Reply(), Reason: rulebook.RejectReason, Detail: "refused by provider " + r.ID.String()}
+	rej := &policy.Rejection{Reply: r.Reply(), Reason: rulebook.RejectReason, Cause: policy.CauseRule,
+		Detail: "refused by provider " + r.ID.String()}
 	if rej.Text = replyPrefix + rej.Text; r.Spec.Action == rulebook.Limit {
 		rej.Detail = "over the limit of provider " + r.ID.String()
 	}

@@ -60,6 +60,7 @@ type groupKey struct {
 	outbound bool
 	verdict  history.Verdict
 	reason   string
+	cause    history.Cause
 	network  string
 }
 
@@ -83,6 +84,7 @@ func (r *Recorder) RecordRefusal(a history.Attempt) {
 	}
 	k, bits := groupOf(&a)
 	size := len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply) + len(a.Headers.MessageID) + len(a.Headers.Subject)
+	size += len(a.Cause.Files) + len(a.Cause.Callout)
 	for _, to := range a.To {
 		size += len(to)
 	}
@@ -107,7 +109,7 @@ const (
 )
 
 func groupOf(a *history.Attempt) (k groupKey, bits int) {
-	k = groupKey{login: a.Login, outbound: a.Outbound, verdict: a.Verdict, reason: a.Reason}
+	k = groupKey{login: a.Login, outbound: a.Outbound, verdict: a.Verdict, reason: a.Reason, cause: a.Cause}
 	bits = ipv6PrefixBits
 	if a.Client.Unmap().Is4() {
 		bits = ipv4PrefixBits
@@ -120,13 +122,14 @@ func groupOf(a *history.Attempt) (k groupKey, bits int) {
 
 // addToAggregate counts an attempt in its group's aggregate. r.mu must be held.
 func (r *Recorder) addToAggregate(k groupKey, bits int, a *history.Attempt, now time.Time) {
-	agg, reply := r.aggregates[k], a.Reply // the first reply is kept, because its status code identifies the cause
+	agg, reply := r.aggregates[k], a.Reply // the first reply stands for all
 	if agg == nil && len(r.aggregates) >= maxGroups {
-		k = groupKey{verdict: a.Verdict, reason: "various reasons"}
+		k = groupKey{verdict: a.Verdict, reason: "various reasons", cause: history.Cause{Code: history.OtherCode}}
 		agg, reply = r.aggregates[k], ""
 	}
 	if agg == nil {
-		agg = &aggregate{attempt: history.Attempt{Login: k.login, Outbound: k.outbound, Verdict: k.verdict, Reason: k.reason, Reply: reply}, first: now}
+		common := history.Attempt{Login: k.login, Outbound: k.outbound, Verdict: k.verdict, Reason: k.reason, Cause: k.cause, Reply: reply}
+		agg = &aggregate{attempt: common, first: now}
 		if net, err := a.Client.Unmap().Prefix(bits); err == nil && k.network != "" {
 			agg.attempt.Client, agg.attempt.PrefixBits = net.Addr(), uint8(bits)
 		}

@@ -1,6 +1,10 @@
 package policy
 
-import "testing"
+import (
+	"testing"
+
+	"bsmtpd/mail"
+)
 
 var rewordedReasons = []struct {
 	want            Cause
@@ -33,7 +37,7 @@ var rewordedReasons = []struct {
 	{CauseUnscanned, "the filter failed at it (proof)", "internal filter error (proof)"},
 	{CauseUnscanned, "clamd has not looked at it: EOF", "not scanned by clamd: EOF"},
 	{CauseFile, "a.zip cannot be looked into: it is cut off [unreadable-files]", "a.zip cannot be inspected: it is truncated [unreadable-files]"},
-	{CauseOther, "like a message that was taught as unwanted (6.0)", "similar to a message trained as unwanted (6.0)"},
+	{CauseSpam, "like a message that was taught as unwanted (6.0)", "similar to a message trained as unwanted (6.0)"},
 }
 
 func TestLegacyAndCurrentReasonsHaveTheSameCause(t *testing.T) {
@@ -41,7 +45,7 @@ func TestLegacyAndCurrentReasonsHaveTheSameCause(t *testing.T) {
 		for _, reason := range []string{c.legacy, c.current} {
 			header := Summary{Verdict: Quarantine, Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, MessageIdentity{})
 			stored, _, _, _ := CutSummary(header)
-			if got, fromHeader := CauseOf(reason, ""), CauseOf(stored.Reason, ""); got != c.want || fromHeader != c.want {
+			if got, fromHeader := explainLegacy(reason, "").Cause, explainLegacy(stored.Reason, "").Cause; got != c.want || fromHeader != c.want {
 				t.Errorf("%q: cause %q, from the header %q; want %q", reason, got, fromHeader, c.want)
 			}
 		}
@@ -51,7 +55,7 @@ func TestLegacyAndCurrentReasonsHaveTheSameCause(t *testing.T) {
 func TestSpamRejectionHasNoCauseInEitherWording(t *testing.T) {
 	const reason = "words: viagra (9.0)"
 	for _, reply := range []string{"550 5.7.1 the recipient's filter takes this for unwanted mail: " + reason, defaultReply(Reject, reason).String()} {
-		if got := CauseOf(reason, reply); got != CauseOther {
+		if got := explainLegacy(reason, reply).Cause; got != CauseSpam {
 			t.Errorf("%q: cause %q, want none", reply, got)
 		}
 	}
@@ -63,6 +67,35 @@ func TestVirusReleaseIsBarredRegardlessOfWording(t *testing.T) {
 		header := Summary{Verdict: Quarantine, Category: CategoryVirus, Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, MessageIdentity{})
 		if got, err := (Reader{}).ReleaseRestriction("ann", nil, header, nil); got != RestrictedVirus || err != nil {
 			t.Errorf("%q: barred %q, error %v; want %q", reason, got, err, RestrictedVirus)
+		}
+	}
+}
+
+// The cause shown to a customer must survive a round trip through the summary header, and must not depend on
+// sender-chosen file names.
+func TestALegacyCauseOutlivesTheHeader(t *testing.T) {
+	for reason, want := range map[string]Cause{
+		"spoofed sender: claims to be from jansen.example but was not sent by that domain": CauseSpoofed,
+		"DMARC check failed: no signature of it, SPF fails":                                CauseForged,
+		"virus Eicar (test)":                                         CauseVirus,
+		"internal filter error (proof)":                              CauseUnscanned,
+		"there is no room: 13MiB of 20MiB are used":                  CauseOverQuota,
+		"block @example.net, by person/marloes: spam since May":      CauseBlocked,
+		"virus free.exe is a program for Windows [windows-programs]": CauseFile,
+		"the word viagra (4.2), a link to example.net (3.0)":         CauseSpam,
+	} {
+		field := Summary{Verdict: Quarantine, Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, MessageIdentity{})
+		s, _, _, _ := CutSummary(field)
+		if a, b := explainLegacy(reason, "").Cause, explainLegacy(s.Reason, "").Cause; a != want || b != want {
+			t.Errorf("%q: %q, and %q out of the header; want %q", reason, a, b, want)
+		}
+	}
+	for reply, want := range map[string]Cause{
+		"552 5.2.2 <info@jansen.example>: mailbox full": CauseOverQuota,
+		mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: defaultReply(Reject, "the word viagra (4.2)").Text}.String(): CauseSpam,
+	} {
+		if got := explainLegacy("whatever", reply).Cause; got != want {
+			t.Errorf("%q: %q, want %q", reply, got, want)
 		}
 	}
 }
