@@ -54,6 +54,7 @@ type fixture struct {
 	busy          map[mail.ID]bool
 	limits        directory.Limits
 	notReady      []string
+	diskFull      bool
 	admitErr      error // returned by Deps.Admit
 	sources       []netip.Addr
 
@@ -125,6 +126,7 @@ func newFixtureOn(t testing.TB, network host.Net) *fixture {
 		Host:    host.Host{Net: fx.net, DNS: fx.net, FS: sys.FS, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		DataDir: tempdir.Short(t), Name: "n1", Version: "test", Hostname: "mx1.provider.example",
 		PushSourceIPs: func() []netip.Addr { return fx.sources }, NotReady: func() []string { return fx.notReady }, Admit: func() error { return fx.admitErr },
+		IsDiskFull:          func() bool { return fx.diskFull },
 		AuditPasswordExport: func(context.Context, string) error { return fx.auditErr },
 	})
 	socket := serveHTTP(t, network, fx.server.admin)

@@ -268,8 +268,8 @@ func TestTheOverviewIsCurrent(t *testing.T) {
 	noError(t, fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "all"}))
 	expect("bad All delivery has been suspended")
 	noError(t, fx.admin.Resume(fx.ctx(), "all"))
-	fx.notReady = []string{wire.NoSpace}
+	fx.notReady, fx.diskFull = []string{"reworded"}, true
 	expect("bad n1 is not accepting mail: disk full")
-	fx.notReady = nil
+	fx.notReady, fx.diskFull = nil, false
 	expect("")
 }

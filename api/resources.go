@@ -226,7 +226,8 @@ func (s *Server) connectResources() {
 	}
 	r.overview = diagnose.OverviewHandler{
 		Node: d.Node, Metrics: d.Metrics, DataDir: d.DataDir, NodeName: d.Name, Version: d.Version,
-		NotReady: d.NotReady, Warnings: d.Warnings, Affected: d.Affected, Admit: d.Admit, Disk: d.Disk, Flow: d.Flow, Cluster: d.Cluster, UnmatchedLogins: d.UnmatchedLogins,
+		NotReady: d.NotReady, IsDiskFull: d.IsDiskFull, Warnings: d.Warnings, Affected: d.Affected, Admit: d.Admit,
+		Disk: d.Disk, Flow: d.Flow, Cluster: d.Cluster, UnmatchedLogins: d.UnmatchedLogins,
 		Rulebook: &r.rules, Search: &r.search, Summarizer: &r.summarizer, Setup: d.Setup, DNS: d.Host.DNS, Addresses: &r.addresses,
 		DeliveryStop: d.DeliveryStop,
 	}

@@ -146,6 +146,8 @@ type Deps struct {
 	Proxies func() []netip.Prefix
 	// NotReady returns the reasons why the node should receive no traffic. It may be nil.
 	NotReady func() []string
+	// IsDiskFull reports whether a full disk is among those reasons. It may be nil.
+	IsDiskFull func() bool
 	// Warnings returns problems that need an operator's attention but do not stop the node from serving. It may be
 	// nil.
 	Warnings func() wire.Warnings
@@ -261,6 +263,9 @@ func New(cfg Config, deps Deps) *Server {
 	if deps.Warnings == nil {
 		deps.Warnings = func() wire.Warnings { return nil }
 	}
+	if deps.IsDiskFull == nil {
+		deps.IsDiskFull = func() bool { return false }
+	}
 	if deps.NotReady == nil {
 		deps.NotReady = func() []string { return nil }
 	}
@@ -373,7 +378,7 @@ func (s *Server) Listen() error {
 }
 
 // CertificateWarnings returns warnings for the operator about the API's TLS certificate.
-func (s *Server) CertificateWarnings() []string { return s.certs.Load().Warnings("api.") }
+func (s *Server) CertificateWarnings() []host.CertWarning { return s.certs.Load().Warnings("api.") }
 
 func isLoopback(a net.Addr) bool {
 	ap, err := netip.ParseAddrPort(a.String())

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/api/wire"
 	"bsmtpd/cluster/bodies/bodyrepair"
 	"bsmtpd/cluster/consensus/logadapter"
 	"bsmtpd/cluster/disk/atrest"
@@ -177,29 +178,36 @@ func (s *damageStats) wakeRepair() {
 	}
 }
 
-// DamageWarning returns the status warning about damage that has not stopped the node, or "" if none
+// damageWarning returns the status warning about damage that has not stopped the node, or "" if none
 // was found since the start.
-func (n *base) DamageWarning() string {
+func (n *base) damageWarning() (text string, cause wire.WarningCause) {
 	n.damage.mu.Lock()
 	last, other, count := n.damage.last, n.damage.other, n.damage.count
 	n.damage.mu.Unlock()
 	if last == nil {
-		return ""
+		return "", ""
 	}
 	var advice string
+	var needsRepair bool
 	switch chunks, complete := n.bodyRepair.Repaired(); {
 	case other != nil:
 		last, advice = other, n.damageAdvice(false)
+		needsRepair = true
 	case n.bodyRepair.Failure() == nil && n.bodyRepair.Warning() != "": // the damaged file is gone, so a resync would not help
 		advice = "check the disk and its kernel log"
 	case !complete:
 		advice = n.damageAdvice(n.bodyRepair.Failure() == nil)
+		needsRepair = true
 	case chunks > 0:
 		advice = fmt.Sprintf("the message data was repaired from other members (chunks: %d), but check the disk and its kernel log", chunks)
 	default:
 		advice = "no stored message is affected, but check the disk and its kernel log"
 	}
-	return fmt.Sprintf("%s (failed reads since the start: %d); %s", last, count, advice)
+	cause = wire.WarningOther
+	if needsRepair && n.canRepair() {
+		cause = wire.WarningSelfRepair
+	}
+	return fmt.Sprintf("%s (failed reads since the start: %d); %s", last, count, advice), cause
 }
 
 // stateLogger returns the logger for the state store. A fatal error stops the node.

@@ -77,7 +77,7 @@ func TestRetainedMailSurvivesOpenFailures(t *testing.T) {
 	for range 3 * maxReadFailures {
 		fx.node.pruneRetained(true)
 	}
-	if warning := fx.node.DamageWarning(); warning != "" {
+	if warning, _ := fx.node.damageWarning(); warning != "" {
 		t.Errorf("the node says: %s", warning)
 	}
 	disk.hook.Store(nil)
@@ -104,7 +104,7 @@ func TestSegmentReleasedDuringReadIsNotDamage(t *testing.T) {
 		return nil
 	})
 	fx.wantReadable(ids, 0)
-	if warning := fx.node.DamageWarning(); warning != "" {
+	if warning, _ := fx.node.damageWarning(); warning != "" {
 		t.Errorf("the node says: %s", warning)
 	}
 }

@@ -135,8 +135,9 @@ func TestDamagedHistoryIsDroppedOnAnyRead(t *testing.T) {
 				fx.node.Close()
 				damageMiddleOf(t, fx.disk, "Hi/")
 				find(fx)
-				if _, err := fx.sendMail("new", "jansen"); err != nil || fx.node.DamageWarning() != "" {
-					t.Errorf("new mail: %v; unrepaired damage: %q", err, fx.node.DamageWarning())
+				_, err := fx.sendMail("new", "jansen")
+				if warning, _ := fx.node.damageWarning(); err != nil || warning != "" {
+					t.Errorf("new mail: %v; unrepaired damage: %q", err, warning)
 				}
 				fx.crash(1)
 				fx.start(false)

@@ -31,8 +31,8 @@ import (
 // sees it. On a conflict it requests a resync and stops; diverged_requeue.go recovers its mail after
 // the restart. See doc/design/cluster.md.
 
-// errDiverged is the response of a diverged node to every Raft RPC. The leader recognizes its text.
-var errDiverged = errors.New("this node has diverged from the cluster")
+// errDiverged is the response of a diverged node to every Raft RPC. See isDivergedResponse.
+var errDiverged = errors.New(divergedResponse)
 
 // rejectDiverged answers an RPC with errDiverged if the node has diverged, and reports whether it did.
 func (n *logGuard) rejectDiverged(rpc raft.RPC) bool {
@@ -131,7 +131,7 @@ type divergedPeers struct {
 
 // recordPeerDivergence updates divergedPeers with the result of a Raft RPC.
 func (n *logGuard) recordPeerDivergence(node string, accepted bool, err error) {
-	diverged := err != nil && strings.Contains(err.Error(), errDiverged.Error())
+	diverged := isDivergedResponse(err)
 	if !diverged && !accepted {
 		return
 	}

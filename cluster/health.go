@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"bsmtpd/api/wire"
 	"bsmtpd/cluster/consensus/health"
 	"bsmtpd/cluster/members/link"
 	"bsmtpd/host"
@@ -151,7 +152,8 @@ func serveLinkProbe(w http.ResponseWriter, r *http.Request) {
 // is ready. Nodes that fail to elect a leader become ineligible, so that a degraded node stands for election again.
 func (n *Node) healthReport() health.Report {
 	leaving := n.isLeaving() || n.opts.Learner
-	broken := n.Failed() != nil || strings.Contains(n.DamageWarning(), selfRepairText) || n.isDiskStalled()
+	_, damage := n.damageWarning()
+	broken := n.Failed() != nil || damage == wire.WarningSelfRepair || n.isDiskStalled()
 	behind := n.isMissingEntries() || n.CatchUpProgress() != nil || n.LeaderlessReason() != ""
 	r := health.Report{Eligible: !leaving && !broken && !behind, Applied: n.progress().applied, Delivery: map[string]string{}}
 	r.Traffic = n.linkTraffic.Load()
@@ -203,14 +205,15 @@ func (n *leaderState) publishFaults(previous, current map[health.Fault]string) {
 }
 
 // faultWarnings returns a warning for each fault of any member.
-func (n *leaderState) faultWarnings() (out []string) {
+func (n *leaderState) faultWarnings() (out wire.Warnings) {
 	for f, text := range n.health.Verdict().Faults { //deterministic: sorted below
 		if f.Kind == health.Delivery {
 			text += `; check its uplink, firewall and DNS resolver, and run "bsmtpd delivery check DOMAIN" on it`
 		}
-		out = append(out, fmt.Sprintf("%s is degraded: %s", f.Node, text))
+		detail := wire.WarningDetail{Cause: wire.WarningDegraded, Node: f.Node, Reason: text}
+		out.AddDetailed(wire.TopicDegraded, fmt.Sprintf("%s is degraded: %s", f.Node, text), detail)
 	}
-	slices.Sort(out)
+	slices.SortFunc(out, func(a, b wire.Warning) int { return strings.Compare(a.Text, b.Text) })
 	return out
 }
 

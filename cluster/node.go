@@ -68,6 +68,8 @@ type Options struct {
 
 	// NotReady returns the reasons why this node should receive no traffic, for SelfStatus.
 	NotReady func() []string
+	// IsDiskFull reports whether a full disk is among those reasons.
+	IsDiskFull func() bool
 	// Warnings returns the warnings that SelfStatus reports in addition to Node.Warnings. It may be nil.
 	Warnings func() wire.Warnings
 	// PauseReason returns why this node starts no deliveries, with the remedy, or "". Such a node is unfit to lead. It

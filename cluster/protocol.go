@@ -123,16 +123,23 @@ func (n *store) checkSupport(payload any) error {
 }
 
 // oldMembersWarning returns a warning that names the members older than the previous release, or "" if there are none.
-func (n *store) oldMembersWarning() string {
+func (n *store) oldMembersWarning() (text string, detail wire.WarningDetail) {
 	if protocol, _ := n.CommonProtocol(); protocol >= machine.PreviousProtocol {
-		return ""
+		return "", detail
 	}
+	names, advice := n.describeOldMembers()
+	reason := fmt.Sprintf("%s%d%s", wire.OldMembers, machine.PreviousProtocol, names)
+	return reason + "; " + advice, wire.WarningDetail{Cause: wire.WarningOldMembers, Reason: reason, Advice: advice}
+}
+
+// describeOldMembers returns the end of the reason in oldMembersWarning, and its advice.
+func (n *store) describeOldMembers() (suffix, advice string) {
 	members, _ := n.Membership().Members()
 	if len(members) == 0 {
-		return fmt.Sprintf(wire.OldMembers+"%d or unknown; wait until this node has caught up, or replace it if its member records are damaged", machine.PreviousProtocol)
+		return " or unknown", "wait until this node has caught up, or replace it if its member records are damaged"
 	}
 	var names []string
-	advice := "upgrade and restart each named node, or remove it if it is permanently down (to continue a downgrade instead, see doc/howto/upgrade-older.md)"
+	advice = "upgrade and restart each named node, or remove it if it is permanently down (to continue a downgrade instead, see doc/howto/upgrade-older.md)"
 	for _, m := range members {
 		if m.Protocol >= machine.PreviousProtocol {
 			continue
@@ -142,12 +149,12 @@ func (n *store) oldMembersWarning() string {
 			advice = `to finish the downgrade, stop each node in turn, run "bsmtpd spool downgrade" and start the older build; to cancel it, restart every node with the current build`
 		}
 	}
-	return fmt.Sprintf(wire.OldMembers+"%d: %s; %s", machine.PreviousProtocol, strings.Join(names, ", "), advice)
+	return ": " + strings.Join(names, ", "), advice
 }
 
 // reportOldMembers updates the metric for oldMembersWarning, and logs each change of it.
 func (n *membershipReconciler) reportOldMembers() {
-	warning := n.oldMembersWarning()
+	warning, _ := n.oldMembersWarning()
 	switch {
 	case warning == n.reportedOldMembers:
 	case warning != "":

@@ -7,10 +7,9 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
-	"slices"
-	"strings"
 	"time"
 
+	"bsmtpd/api/wire"
 	"bsmtpd/cluster/bodies/bodyrepair"
 	"bsmtpd/cluster/bodies/bodystore"
 	"bsmtpd/cluster/bodies/reclaim"
@@ -27,7 +26,7 @@ import (
 // repairInterval is how often a node that still serves checks whether it can stop for a repair.
 const repairInterval = 5 * time.Second
 
-// selfRepairText is the part of a damaged node's warning by which its peers recognize it.
+// selfRepairText is part of the advice of a damaged node. Peers that run release 1.1.0 recognize the node by it.
 const selfRepairText = "this node repairs itself from its peers"
 
 // canRepair reports whether a resync can replace this node's state.
@@ -131,7 +130,7 @@ func (n *Node) transferToHealthyPeer() {
 
 // isHealthy reports whether a member is in service and reports no damage.
 func (m *MemberStatus) isHealthy() bool {
-	damaged := slices.ContainsFunc(m.Self.Warnings, func(w string) bool { return strings.Contains(w, selfRepairText) })
+	_, damaged := wire.JoinWarnings(m.Self.Warnings, m.Self.WarningTopics, m.Self.WarningDetails).Find(wire.WarningSelfRepair)
 	return m.Reachable && !m.Self.Leaving && len(m.Self.NotReady) == 0 && !damaged
 }
 

@@ -152,7 +152,7 @@ func TestDamagedBodiesAreRepairedWithoutARestart(t *testing.T) {
 		s.crash(victim, 1)
 		s.start(victim)
 		s.waitConverged()
-		if w := victim.DamageWarning(); strings.Contains(w, ".blob") {
+		if w, _ := victim.damageWarning(); strings.Contains(w, ".blob") {
 			t.Errorf("the repair has not survived a crash: %s", w)
 		}
 	})

@@ -62,7 +62,9 @@ type SelfStatus struct {
 	SourceIPs     []netip.Addr    `json:"sources,omitzero"`    // see Options.SourceIPs; nil from older builds
 	IPPool        []ippool.Status `json:"pool,omitzero"`       // see Options.IPPool; nil from older builds
 
-	WarningTopics []wire.Topic `json:"warning_topics,omitempty"` // of each of Warnings; nil from older builds
+	WarningTopics  []wire.Topic         `json:"warning_topics,omitempty"`  // of each of Warnings; nil from older builds
+	WarningDetails []wire.WarningDetail `json:"warning_details,omitempty"` // likewise
+	DiskFull       *bool                `json:"disk_full,omitempty"`       // see Options.IsDiskFull; nil from older builds
 
 	SharedSettings map[string]string `json:"rules,omitempty"` // see Options.SharedSettings; nil from older builds
 
@@ -179,7 +181,10 @@ func (n *Node) selfStatus(allSettings bool) SelfStatus {
 	if n.opts.Warnings != nil {
 		warnings = append(warnings, n.opts.Warnings()...)
 	}
-	s.Warnings, s.WarningTopics = warnings.Texts(), warnings.Topics()
+	s.Warnings, s.WarningTopics, s.WarningDetails = warnings.Texts(), warnings.Topics(), warnings.Details()
+	if n.opts.IsDiskFull != nil {
+		s.DiskFull = new(n.opts.IsDiskFull())
+	}
 	if n.opts.NotReady != nil {
 		s.NotReady = n.opts.NotReady()
 	}
@@ -203,9 +208,12 @@ func (n *Node) Warnings() (out wire.Warnings) {
 	rollback, _ := n.RollbackWarning()
 	out.Add(wire.TopicDivergence, rollback)
 	out.Add(wire.TopicQuorum, n.demotionWarning())
-	out.Add(wire.TopicVersions, n.oldMembersWarning())
-	out.Add(wire.TopicDegraded, n.faultWarnings()...)
-	out.Add(wire.TopicDamage, n.DamageWarning(), n.bodyRepair.Warning(), n.dropWarning())
+	text, detail := n.oldMembersWarning()
+	out.AddDetailed(wire.TopicVersions, text, detail)
+	out = append(out, n.faultWarnings()...)
+	text, cause := n.damageWarning()
+	out.AddDetailed(wire.TopicDamage, text, wire.WarningDetail{Cause: cause})
+	out.Add(wire.TopicDamage, n.bodyRepair.Warning(), n.dropWarning())
 	out.Add(wire.TopicDivergence, n.comparer.warning(), n.divergedPeersWarning())
 	out.Add(wire.TopicMirror, n.logAgeWarning())
 	out.Add(wire.TopicDamage, n.keptWarnings()...)

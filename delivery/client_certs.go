@@ -97,7 +97,7 @@ func (c *ClientCerts) Warnings() (out []string) {
 		out = append(out, c.loadErr.Error())
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.byName)) {
-		if w := c.byName[name].Warning(); w != "" {
+		if w := c.byName[name].Warning().Text; w != "" {
 			out = append(out, "delivery.client_certificates: "+w)
 		}
 	}

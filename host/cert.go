@@ -195,52 +195,74 @@ func (c *CertReloader) refresh() *certState {
 
 func (s *certState) notAfter() time.Time { return s.cert.Leaf.NotAfter }
 
+// CertProblem is the kind of a CertWarning.
+type CertProblem uint8
+
+// The problems of certificates.
+const (
+	CertOther    CertProblem = iota
+	CertExpiring             // the certificate in use is valid, but its renewal is overdue or has failed
+	CertExpired
+	CertECDSA // any problem of an additional ECDSA certificate from a file
+)
+
+// CertWarning is a message for the operator about a certificate.
+type CertWarning struct {
+	Problem CertProblem
+	Text    string
+}
+
 // Warnings returns the messages for the operator about both certificates. Each starts with prefix and the name of a
 // setting.
-func (c *CertReloader) Warnings(prefix string) (warnings []string) {
+func (c *CertReloader) Warnings(prefix string) (warnings []CertWarning) {
 	if c == nil || c.certFile == "" {
 		return nil
 	}
-	if w := c.Warning(); w != "" {
-		warnings = append(warnings, prefix+"tls_cert: "+w)
+	if w := c.Warning(); w.Text != "" {
+		warnings = append(warnings, CertWarning{w.Problem, prefix + "tls_cert: " + w.Text})
 	}
 	first, second := c.Certificates()
 	if second == nil {
 		return warnings
 	}
 	prefix += "tls_ecdsa_cert: "
-	if w := c.ecdsa.Warning(); w != "" {
-		warnings = append(warnings, prefix+w)
+	if w := c.ecdsa.Warning(); w.Text != "" {
+		warnings = append(warnings, CertWarning{CertECDSA, prefix + w.Text})
 	}
 	if name := uncoveredName(first.Leaf, second.Leaf); name != "" {
-		warnings = append(warnings, fmt.Sprintf("%sthe certificate in %s is not used, because it does not cover %s; "+
-			"replace it with one for all names in tls_cert", prefix, c.ecdsa.certFile, name))
+		text := fmt.Sprintf("%sthe certificate in %s is not used, because it does not cover %s; "+
+			"replace it with one for all names in tls_cert", prefix, c.ecdsa.certFile, name)
+		warnings = append(warnings, CertWarning{CertECDSA, text})
 	}
 	return warnings
 }
 
 // Warning returns a message for the operator if the first certificate is about to expire or its replacement cannot be
-// loaded, and "" otherwise. Renewal tools act when a third of the lifetime is left, so the warning starts no
+// loaded, and the zero value otherwise. Renewal tools act when a third of the lifetime is left, so the warning starts no
 // earlier than the last sixth.
-func (c *CertReloader) Warning() string {
+func (c *CertReloader) Warning() (w CertWarning) {
 	if c == nil || c.certFile == "" {
-		return ""
+		return w
 	}
 	cur := c.refresh()
 	notAfter := cur.notAfter()
 	remaining := time.Until(notAfter)
-	expiry := "expires on"
+	problem, expiry := CertExpiring, "expires on"
 	if remaining <= 0 {
-		expiry = "expired on"
+		problem, expiry = CertExpired, "expired on"
 	}
 	expiry = fmt.Sprintf("%s %s", expiry, notAfter.UTC().Format("2006-01-02 15:04 MST"))
 	switch lifetime := notAfter.Sub(cur.cert.Leaf.NotBefore); {
 	case cur.loadErr != "":
-		return fmt.Sprintf("cannot load the new certificate in %s (%s); still using the previous one, which %s", c.certFile, cur.loadErr, expiry)
+		w.Text = fmt.Sprintf("cannot load the new certificate in %s (%s); still using the previous one, which %s",
+			c.certFile, cur.loadErr, expiry)
 	case remaining < min(lifetime/6, certExpiryWarning):
-		return fmt.Sprintf("the certificate in %s %s: renew it; the new file is loaded without a restart", c.certFile, expiry)
+		w.Text = fmt.Sprintf("the certificate in %s %s: renew it; the new file is loaded without a restart", c.certFile, expiry)
+	default:
+		return w
 	}
-	return ""
+	w.Problem = problem
+	return w
 }
 
 func (c *CertReloader) readFiles() (f certPEM, err error) {

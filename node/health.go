@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/api/diagnose"
 	"bsmtpd/api/wire"
+	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/node/clusteradmin"
 	"bsmtpd/node/config"
@@ -66,6 +67,11 @@ func (n *Node) NotReady() []string {
 		reasons = append(reasons, err.Error())
 	}
 	return reasons
+}
+
+// isDiskFull reports whether a full disk is among the reasons of NotReady.
+func (n *Node) isDiskFull() bool {
+	return n.ready.Load() && mail.KindOf(n.diskSpace.Admit()) == mail.Unavailable
 }
 
 // probeOrigin describes this node for the network checks of "account explain".
@@ -130,7 +136,8 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 		return n.testCopyWarnings()
 	}
 	if err := n.diskSpace.Admit(); mail.KindOf(err) == mail.LowSpace { // NotReady reports more severe conditions
-		out.Add(wire.TopicDisk, wire.LowSpaceWarning+err.Error())
+		detail := wire.WarningDetail{Cause: wire.WarningLowSpace, Reason: err.Error()}
+		out.AddDetailed(wire.TopicDisk, wire.LowSpaceWarning+detail.Reason, detail)
 	}
 	if n.configWatcher != nil {
 		out.Add(wire.TopicConfig, n.configWatcher.Warnings()...)
@@ -139,25 +146,27 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 	out.Add(wire.TopicService, n.loginEvents.Warnings()...)
 	out.Add(wire.TopicService, n.opts.Config.UnboundWarnings(n.ListenAddrs())...)
 	if skew := n.cluster.ClockOffset().Round(time.Second); skew.Abs() > wire.MaxClockSkew {
-		out.Add(wire.TopicClock, fmt.Sprintf(wire.ClockSkewWarning+"%s ahead of most other nodes (negative means behind); correct it; the node uses cluster time until then", skew))
+		text := fmt.Sprintf("%s%s ahead of most other nodes (negative means behind); correct it; "+
+			"the node uses cluster time until then", wire.ClockSkewWarning, skew)
+		out.AddDetailed(wire.TopicClock, text, wire.WarningDetail{Cause: wire.WarningClockSkew})
 	}
 	if n.opts.LogError != nil {
 		if err := n.opts.LogError(); err != nil {
 			out.Add(wire.TopicLog, fmt.Sprintf("this node is dropping log messages (%v): free up space for the log, or restart the server if the log reader has exited", err))
 		}
 	}
-	out.Add(wire.TopicEncryption, n.keySource.Warnings()...)
+	out = append(out, n.keySource.Warnings()...)
 	if err := n.cluster.RekeyError(); err != nil {
-		out.Add(wire.TopicEncryption, wire.ReencryptionWarning+err.Error())
+		out.AddDetailed(wire.TopicEncryption, wire.ReencryptionWarning+err.Error(), wire.WarningDetail{Cause: wire.WarningReencryption})
 	}
 	out.Add(wire.TopicSandbox, n.sandboxWarnings()...)
-	out.Add(wire.TopicTLS, n.smtpd.CertWarnings()...)
-	out.Add(wire.TopicTLS, n.mailboxCertWarnings()...)
+	addCertWarnings(&out, n.smtpd.CertWarnings())
+	addCertWarnings(&out, n.mailboxCertWarnings())
 	out.Add(wire.TopicTLS, n.clientCerts.Warnings()...)
-	out.Add(wire.TopicTLS, n.acme.Warnings()...)
-	out.Add(wire.TopicTLS, n.api.CertificateWarnings()...)
+	addCertWarnings(&out, n.acme.Warnings())
+	addCertWarnings(&out, n.api.CertificateWarnings())
 	out.Add(wire.TopicExposure, config.ExposureWarnings(n.appliedConfig.Load(), n.ListenAddrs())...)
-	out.Add(wire.TopicTLS, n.starttlsWarnings()...)
+	out.AddDetailed(wire.TopicTLS, n.starttlsWarning(), wire.WarningDetail{Cause: wire.WarningNoSTARTTLS})
 	out.Add(wire.TopicForwarding, n.srsMX.Warnings()...)
 	out.Add(wire.TopicForwarding, n.forward.Warnings()...)
 	out.Add(wire.TopicSourceIP, n.ipMonitor.Warnings()...)
@@ -183,6 +192,19 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 			"if domains existed before, check that this is the right data directory and cluster")
 	}
 	return out
+}
+
+var certCauses = map[host.CertProblem]wire.WarningCause{
+	host.CertOther:    wire.WarningCertOther,
+	host.CertExpiring: wire.WarningCertExpiring,
+	host.CertExpired:  wire.WarningCertExpired,
+	host.CertECDSA:    wire.WarningCertECDSA,
+}
+
+func addCertWarnings(out *wire.Warnings, warnings []host.CertWarning) {
+	for _, w := range warnings {
+		out.AddDetailed(wire.TopicTLS, w.Text, wire.WarningDetail{Cause: certCauses[w.Problem]})
+	}
 }
 
 // affected returns the complete list that the warnings of a topic abbreviate.

@@ -44,7 +44,7 @@ func (n *Node) serveIMAP(ctx context.Context) error {
 
 // mailboxCertWarnings returns the warnings about the mailbox's TLS certificate, unless it uses that of the MX
 // listener.
-func (n *Node) mailboxCertWarnings() []string {
+func (n *Node) mailboxCertWarnings() []host.CertWarning {
 	if n.opts.Config.Mailbox.TLSCert != "" {
 		return n.mailbox.CertWarnings()
 	}

@@ -51,14 +51,15 @@ func describeLimits(c *config.Config) wire.ServerLimits {
 	}
 }
 
-// starttlsWarnings returns a warning if a public MX listener does not offer STARTTLS. The remedy also covers
+// starttlsWarning returns a warning if a public MX listener does not offer STARTTLS. The remedy also covers
 // the other SMTP and mailbox listeners, which use the same certificate by default.
-func (n *Node) starttlsWarnings() []string {
+func (n *Node) starttlsWarning() string {
 	listener := config.PublicMXListener(n.appliedConfig.Load(), addrStrings(n.smtpd.PlaintextMXAddrs()))
 	if listener == "" {
-		return nil
+		return ""
 	}
-	return []string{fmt.Sprintf("%s on %s, so mail arrives unencrypted and some senders refuse to deliver; set acme.directory, or smtpd.tls_cert and smtpd.tls_key", wire.NoSTARTTLS, listener)}
+	return fmt.Sprintf("%s on %s, so mail arrives unencrypted and some senders refuse to deliver; "+
+		"set acme.directory, or smtpd.tls_cert and smtpd.tls_key", wire.NoSTARTTLS, listener)
 }
 
 func addrStrings(addrs []net.Addr) (out []string) {

@@ -57,6 +57,6 @@ func testCopyTiers(tiers []tier) (out []tier) {
 // testCopyWarnings replaces Node.componentWarnings, most of which are about services that a test copy does not run.
 func (n *Node) testCopyWarnings() (out wire.Warnings) {
 	out.Add(wire.TopicTestCopy, wire.TestCopyNotice)
-	out.Add(wire.TopicEncryption, n.keySource.Warnings()...)
+	out = append(out, n.keySource.Warnings()...)
 	return out
 }

@@ -25,20 +25,21 @@ import (
 // OverviewHandler serves the health checks and queue statistics of the cluster. Call Init before use, and Close
 // afterward.
 type OverviewHandler struct {
-	Node     Node
-	Metrics  *metric.Registry
-	DataDir  string
-	NodeName string // this node's name
-	Version  string
-	NotReady func() []string
-	Warnings func() wire.Warnings
-	Affected func(wire.Topic) []wire.Affected // may be nil
-	Admit    func() error
-	Disk     func() (Disk, error) // may be nil
-	Flow     FlowFunc             // may be nil
-	Cluster  Cluster
-	Setup    func() Setup // nil disables the checks of the provider's own setup
-	DNS      host.DNS
+	Node       Node
+	Metrics    *metric.Registry
+	DataDir    string
+	NodeName   string // this node's name
+	Version    string
+	NotReady   func() []string
+	IsDiskFull func() bool
+	Warnings   func() wire.Warnings
+	Affected   func(wire.Topic) []wire.Affected // may be nil
+	Admit      func() error
+	Disk       func() (Disk, error) // may be nil
+	Flow       FlowFunc             // may be nil
+	Cluster    Cluster
+	Setup      func() Setup // nil disables the checks of the provider's own setup
+	DNS        host.DNS
 
 	UnmatchedLogins UnmatchedLoginsFunc
 	DeliveryStop    DeliveryStopFunc

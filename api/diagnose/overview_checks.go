@@ -109,7 +109,8 @@ func (c *healthChecker) checkMember(m *wire.ClusterMember) {
 	subject := "member/" + m.Node
 	if m.Node == c.h.NodeName { // bypass the cache, so that an operator sees the effect of a fix immediately
 		warnings := c.h.Warnings()
-		m.Reasons, m.Warnings, m.WarningTopics = c.h.NotReady(), warnings.Texts(), warnings.Topics()
+		m.Warnings, m.WarningTopics, m.WarningDetails = warnings.Texts(), warnings.Topics(), warnings.Details()
+		m.Reasons, m.DiskFull = c.h.NotReady(), new(c.h.IsDiskFull())
 		m.Ready = len(m.Reasons) == 0
 	}
 	switch {
@@ -121,7 +122,7 @@ func (c *healthChecker) checkMember(m *wire.ClusterMember) {
 		return
 	case !m.Ready && m.CatchUp != nil:
 		c.report(wire.TopicCatchUp, "node "+m.Node, wire.Warn, subject, m.Node+" is catching up", strings.Join(m.Reasons, "; "), "Wait, and keep the other nodes running. The node accepts mail when it has caught up.")
-	case !m.Ready && strings.Contains(strings.Join(m.Reasons, " "), wire.NoSpace):
+	case !m.Ready && m.IsDiskFull():
 		c.report(wire.TopicDisk, "node "+m.Node, wire.Bad, "removed", m.Node+" is not accepting mail: disk full", strings.Join(m.Reasons, "; "), c.freeSpaceAdvice(m))
 		return
 	case !m.Ready:
@@ -171,12 +172,13 @@ func describeIPFault(fault string) (problem, advice string) {
 // the topic comes from the latter.
 func (c *healthChecker) collectWarnings(m *wire.ClusterMember) {
 	for _, w := range m.WarningsWithTopics() {
-		if strings.HasPrefix(w.Text, wire.LowSpaceWarning) || strings.HasPrefix(w.Text, wire.ClockSkewWarning) {
+		if w.Cause == wire.WarningLowSpace || w.Cause == wire.WarningClockSkew {
 			continue // checkMember reports these itself
 		}
-		if c.nodesByWarning[w.Text] == nil {
+		i := slices.IndexFunc(c.warnings, func(known wire.Warning) bool { return known.Text == w.Text })
+		if i < 0 {
 			c.warnings = append(c.warnings, w)
-		} else if i := slices.Index(c.warnings, wire.Warning{Topic: wire.TopicOther, Text: w.Text}); i >= 0 {
+		} else if c.warnings[i].Topic == wire.TopicOther {
 			c.warnings[i] = w
 		}
 		c.nodesByWarning[w.Text] = append(c.nodesByWarning[w.Text], m.Node)
@@ -186,24 +188,21 @@ func (c *healthChecker) collectWarnings(m *wire.ClusterMember) {
 // reportWarnings reports each node warning once, with the nodes that have it. Nodes have similar configurations, so
 // they often share warnings.
 func (c *healthChecker) reportWarnings() {
-	for _, warning := range c.warnings {
-		w, nodes := warning.Text, c.nodesByWarning[warning.Text]
-		if c.reportTLSWarning(w, nodes) {
-			continue
+	for _, w := range c.warnings {
+		nodes := c.nodesByWarning[w.Text]
+		names, subject := strings.Join(nodes, ", "), "member/"+nodes[0]
+		tls, isTLS := tlsProblems[w.Cause]
+		switch {
+		case isTLS:
+			c.report(wire.TopicTLS, "warning", tls.verdict, subject, fmt.Sprintf(tls.heading, names), w.Text, "")
+		case w.Cause == wire.WarningOldMembers:
+			advice := "To accept mail again: " + w.Advice + "."
+			c.report(wire.TopicVersions, "protocol", wire.Bad, subject, "Mail is not accepted on "+names, w.Reason, advice)
+		case w.Cause == wire.WarningDegraded: // every node reports it
+			c.report(wire.TopicDegraded, "health of "+w.Node, wire.Warn, "member/"+w.Node, w.Node+" is degraded", w.Reason, "")
+		default:
+			c.report(w.Topic, "warning", wire.Warn, subject, "Warning on "+names, w.Text, "")
 		}
-		if strings.HasPrefix(w, wire.OldMembers) {
-			reason, advice, _ := strings.Cut(w, "; ")
-			c.report(wire.TopicVersions, "protocol", wire.Bad, "member/"+nodes[0], "Mail is not accepted on "+strings.Join(nodes, ", "), reason, "To accept mail again: "+advice+".")
-			continue
-		}
-		if warning.Topic == wire.TopicDegraded { // every node reports it, and the text starts with the affected one
-			node, _, _ := strings.Cut(w, " ")
-			finding, reason, _ := strings.Cut(w, ": ")
-			c.report(warning.Topic, "health of "+node, wire.Warn, "member/"+node, finding, reason, "")
-			continue
-		}
-		finding := "Warning on " + strings.Join(nodes, ", ")
-		c.report(warning.Topic, "warning", wire.Warn, "member/"+nodes[0], finding, w, "")
 	}
 }
 

@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"fmt"
-	"strings"
 
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/queues"
@@ -71,12 +70,8 @@ func (c *healthChecker) lowSpaceReason(m *wire.ClusterMember) string {
 		}
 		return ""
 	}
-	for _, w := range m.Warnings {
-		if reason, ok := strings.CutPrefix(w, wire.LowSpaceWarning); ok {
-			return reason
-		}
-	}
-	return ""
+	w, _ := m.WarningsWithTopics().Find(wire.WarningLowSpace)
+	return w.Reason
 }
 
 // freeSpaceAdvice lists what uses a node's disk space, how much it uses, and how to free it.

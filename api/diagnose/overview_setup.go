@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/api/wire"
@@ -58,37 +57,24 @@ func (c *healthChecker) checkBackup(s Setup) {
 	}
 }
 
-// tlsProblems lists the node warnings about TLS, which get their own heading and severity. A warning matches if it
-// contains both the setting and the text.
-var tlsProblems = []struct {
-	setting, text, heading string
-	verdict                wire.Verdict
+// tlsProblems lists the node warnings about TLS that get their own heading and severity.
+var tlsProblems = map[wire.WarningCause]struct {
+	heading string
+	verdict wire.Verdict
 }{
-	{"tls_cert", wire.NoSTARTTLS, "STARTTLS is not offered on %s", wire.Warn},
-	{"tls_cert", " expired on ", "A TLS certificate has expired on %s", wire.Bad},
-	{"tls_cert", " expires on ", "A TLS certificate needs renewal on %s", wire.Warn},
-	{"tls_ecdsa_cert", "", "An ECDSA certificate needs replacing on %s", wire.Warn}, // clients can get the other one
-	{"acme: ", "the current certificate expired on ", "A TLS certificate has expired on %s", wire.Bad},
-	{"acme: ", "the current certificate expires on ", "A TLS certificate needs renewal on %s", wire.Warn},
-}
-
-// reportTLSWarning reports a warning of the given nodes if it is about TLS, and returns whether it is.
-func (c *healthChecker) reportTLSWarning(warning string, nodes []string) bool {
-	for _, p := range tlsProblems {
-		if strings.Contains(warning, p.setting) && strings.Contains(warning, p.text) {
-			c.report(wire.TopicTLS, "warning", p.verdict, "member/"+nodes[0], fmt.Sprintf(p.heading, strings.Join(nodes, ", ")), warning, "")
-			return true
-		}
-	}
-	return false
+	wire.WarningNoSTARTTLS:   {"STARTTLS is not offered on %s", wire.Warn},
+	wire.WarningCertExpired:  {"A TLS certificate has expired on %s", wire.Bad},
+	wire.WarningCertExpiring: {"A TLS certificate needs renewal on %s", wire.Warn},
+	wire.WarningCertECDSA:    {"An ECDSA certificate needs replacing on %s", wire.Warn}, // clients can get the other one
 }
 
 // reportTLSPassed lists the TLS checks as passed on a public server if no node has a warning about TLS.
 func (c *healthChecker) reportTLSPassed(s Setup) {
-	isTLS := func(w string) bool {
-		return strings.Contains(w, "tls_cert") || strings.Contains(w, "tls_ecdsa_cert") || strings.HasPrefix(w, "acme: ")
+	isTLS := func(w wire.Warning) bool {
+		_, hasHeading := tlsProblems[w.Cause]
+		return hasHeading || w.Cause == wire.WarningCertOther
 	}
-	if s.Public && !slices.ContainsFunc(c.warnings.Texts(), isTLS) {
+	if s.Public && !slices.ContainsFunc(c.warnings, isTLS) {
 		c.reportOK("STARTTLS")
 		c.reportOK("TLS certificates")
 	}

@@ -47,7 +47,7 @@ func TestExpiredCertificateIsAnError(t *testing.T) {
 		acmeFailure + "expired on 2001-01-01 00:00 UTC":                                         true,
 		acmeFailure + "expires on 2101-01-01 00:00 UTC":                                         false,
 	} {
-		c := healthChecker{warnings: wire.Warnings{{Text: warning}}, nodesByWarning: map[string][]string{warning: {"mx2"}}}
+		c := healthChecker{warnings: wire.JoinWarnings([]string{warning}, nil, nil), nodesByWarning: map[string][]string{warning: {"mx2"}}}
 		c.reportWarnings()
 		c.reportTLSPassed(Setup{Public: true})
 		if len(c.findings) != 1 || (c.findings[0].Verdict == wire.Bad) != expired || strings.Contains(c.findings[0].Found, "expired on mx2") != expired {

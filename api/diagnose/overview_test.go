@@ -98,10 +98,28 @@ func (emptyNode) Settings() (spool.Settings, directory.Limits) {
 
 func TestAnOldMemberIsAProblemWithAdvice(t *testing.T) {
 	const warning = wire.OldMembers + "22: n3 (version 13); upgrade each of them"
-	checker := healthChecker{warnings: wire.Warnings{{Text: warning}}, nodesByWarning: map[string][]string{warning: {"n1", "n2"}}}
+	checker := healthChecker{warnings: wire.JoinWarnings([]string{warning}, nil, nil), nodesByWarning: map[string][]string{warning: {"n1", "n2"}}}
 	checker.reportWarnings()
 	if f := checker.findings[0]; f.Verdict != wire.Bad || !strings.Contains(f.Found, "n1, n2") || !strings.HasSuffix(f.Why, "n3 (version 13)") || !strings.Contains(f.Advice, "upgrade each") {
 		t.Errorf("%+v", f)
+	}
+}
+
+func TestFindingsFollowTheCauseOfAWarning(t *testing.T) {
+	var warnings wire.Warnings
+	warnings.Add(wire.TopicConfig, wire.LowSpaceWarning+"smtpd.tls_cert expired on Monday")
+	warnings.AddDetailed(wire.TopicTLS, "reworded 1", wire.WarningDetail{Cause: wire.WarningCertExpired})
+	warnings.AddDetailed(wire.TopicClock, "reworded 2", wire.WarningDetail{Cause: wire.WarningClockSkew})
+	warnings.AddDetailed(wire.TopicDegraded, "reworded 3", wire.WarningDetail{Cause: wire.WarningDegraded, Node: "n3"})
+	c := healthChecker{nodesByWarning: map[string][]string{}}
+	c.collectWarnings(&wire.ClusterMember{Node: "n2", Warnings: warnings.Texts(), WarningDetails: warnings.Details()})
+	c.reportWarnings()
+	var found []string
+	for _, f := range c.findings {
+		found = append(found, f.Found)
+	}
+	if got := strings.Join(found, "; "); got != "Warning on n2; A TLS certificate has expired on n2; n3 is degraded" {
+		t.Error(got)
 	}
 }
 

@@ -45,7 +45,9 @@ func (h *StatusHandler) Register(a huma.API) {
 }
 
 func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Status], error) {
-	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Warnings: h.Warnings().Texts(), Leader: h.Leader()}
+	own := h.Warnings()
+	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Leader: h.Leader()}
+	out.Warnings = own.Texts()
 	out.Ready = len(out.Reasons) == 0
 	if stop := h.DeliveryStop.get(); stop != nil {
 		out.Warnings = slices.Insert(out.Warnings, 0, stop.warning())
@@ -96,7 +98,20 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	}
 	out.Warnings = append(append(out.Warnings, dormant...), h.TokenWarnings()...)
 	err = h.addRules(&out)
+	out.WarningDetails = detailsOf(out.Warnings, own)
 	return &endpoint.Response[wire.Status]{Body: out}, err
+}
+
+// detailsOf returns a detail for each text. Those that are not among the node's own warnings get wire.WarningOther.
+func detailsOf(texts []string, own wire.Warnings) (details []wire.WarningDetail) {
+	for _, text := range texts {
+		detail := wire.WarningDetail{Cause: wire.WarningOther}
+		if i := slices.IndexFunc(own, func(w wire.Warning) bool { return w.Text == text }); i >= 0 {
+			detail = own[i].WarningDetail
+		}
+		details = append(details, detail)
+	}
+	return details
 }
 
 // addQueueTotals adds the counts of queues, messages and suspensions to out.

@@ -77,6 +77,10 @@ type ClusterMember struct {
 	WarningTopics    []Topic   `json:"warning_topics,omitempty" doc:"the kind of each warning, in the same order; absent if not reported"`
 	CertificateUntil time.Time `json:"certificate_until,omitzero" doc:"expiration time of the node certificate, which renews automatically after two thirds of its lifetime"`
 
+	WarningDetails []WarningDetail `json:"warning_details,omitempty" doc:"the cause of each warning, in the same order; absent if not reported"`
+
+	DiskFull *bool `json:"disk_full,omitempty" doc:"the node is not ready because its disk is full; absent if not reported"`
+
 	Sources []netip.Addr `json:"sources,omitzero" doc:"source IPs for delivery to customers; empty if the operating system chooses, absent if not reported"`
 
 	Pool []PoolAddress `json:"pool,omitzero" doc:"source IPs for outbound mail; empty if the same as sources, absent if not reported"`

@@ -155,4 +155,6 @@ type Status struct {
 
 	Protocol int             `json:"protocol,omitempty" doc:"protocol version in use"`
 	Rollback *RollbackWindow `json:"rollback_window,omitempty" doc:"present while the upgrade can be rolled back"`
+
+	WarningDetails []WarningDetail `json:"warning_details,omitempty" doc:"the cause of each warning, in the same order; absent if not reported"`
 }

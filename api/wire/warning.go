@@ -63,22 +63,68 @@ const (
 	TopicMirror      Topic = "mirror"
 )
 
+// WarningCause identifies a warning more precisely than its Topic. Later releases may add causes.
+type WarningCause string
+
+// Values of WarningCause.
+const (
+	WarningOther WarningCause = "other"
+
+	WarningLowSpace     WarningCause = "low-space"     // new mail is deferred, because the disk is nearly full
+	WarningClockSkew    WarningCause = "clock-skew"    // the clock differs from that of most other nodes
+	WarningOldMembers   WarningCause = "old-members"   // new mail is deferred, because a member is too old
+	WarningDegraded     WarningCause = "degraded"      // a member, not necessarily this one, is degraded
+	WarningSelfRepair   WarningCause = "self-repair"   // the node is damaged, and repairs itself from its peers
+	WarningKeyMissing   WarningCause = "key-missing"   // a restart would fail without the active encryption key
+	WarningReencryption WarningCause = "re-encryption" // re-encryption has failed, and is retried
+
+	WarningNoSTARTTLS   WarningCause = "no-starttls"          // the public MX listener has no certificate
+	WarningCertExpired  WarningCause = "certificate-expired"  // a listener's certificate has expired
+	WarningCertExpiring WarningCause = "certificate-expiring" // it has not been renewed
+	WarningCertECDSA    WarningCause = "certificate-ecdsa"    // the additional ECDSA certificate needs replacing
+	WarningCertOther    WarningCause = "certificate"          // another problem with a listener's certificate
+)
+
+// WarningDetail is the part of a warning that programs can rely on.
+type WarningDetail struct {
+	Cause  WarningCause `json:"cause" doc:"such as low-space, or other; later releases may add causes"`
+	Node   string       `json:"node,omitempty" doc:"the degraded node"`
+	Reason string       `json:"reason,omitempty" doc:"for some causes, the part of the warning that gives the reason"`
+	Advice string       `json:"advice,omitempty" doc:"for some causes, the part of the warning that says what to do"`
+}
+
 // Warning is a problem on a node that needs attention but does not affect its readiness.
 type Warning struct {
 	Topic Topic
 	Text  string
+	WarningDetail
 }
 
 // Warnings lists the warnings of a node.
 type Warnings []Warning
 
-// Add appends a warning for each text that is not empty.
+// Add appends a warning with cause WarningOther for each text that is not empty.
 func (w *Warnings) Add(topic Topic, texts ...string) {
 	for _, text := range texts {
-		if text != "" {
-			*w = append(*w, Warning{topic, text})
+		w.AddDetailed(topic, text, WarningDetail{Cause: WarningOther})
+	}
+}
+
+// AddDetailed appends a warning, unless its text is empty.
+func (w *Warnings) AddDetailed(topic Topic, text string, detail WarningDetail) {
+	if text != "" {
+		*w = append(*w, Warning{Topic: topic, Text: text, WarningDetail: detail})
+	}
+}
+
+// Find returns the first warning with a cause.
+func (w Warnings) Find(cause WarningCause) (_ Warning, found bool) {
+	for _, warning := range w {
+		if warning.Cause == cause {
+			return warning, true
 		}
 	}
+	return Warning{}, false
 }
 
 // Texts returns the text of each warning.
@@ -97,16 +143,45 @@ func (w Warnings) Topics() (topics []Topic) {
 	return topics
 }
 
-// WarningsWithTopics pairs m.Warnings with m.WarningTopics. Those of an older node get TopicOther.
-func (m *ClusterMember) WarningsWithTopics() (out Warnings) {
-	for i, text := range m.Warnings {
+// Details returns the detail of each warning.
+func (w Warnings) Details() (details []WarningDetail) {
+	for _, warning := range w {
+		details = append(details, warning.WarningDetail)
+	}
+	return details
+}
+
+// JoinWarnings is the inverse of Texts, Topics and Details. The warnings of an older node may lack a topic, and then get
+// TopicOther, or a detail, which is then derived from the text.
+func JoinWarnings(texts []string, topics []Topic, details []WarningDetail) (out Warnings) {
+	for i, text := range texts {
 		topic := TopicOther
-		if i < len(m.WarningTopics) {
-			topic = m.WarningTopics[i]
+		if i < len(topics) {
+			topic = topics[i]
 		}
-		out.Add(topic, text)
+		if i < len(details) {
+			out.AddDetailed(topic, text, details[i])
+		} else {
+			out.AddDetailed(topic, text, legacyWarningDetail(text))
+		}
 	}
 	return out
+}
+
+// WarningsWithTopics returns the member's warnings with their topics and details.
+func (m *ClusterMember) WarningsWithTopics() Warnings {
+	return JoinWarnings(m.Warnings, m.WarningTopics, m.WarningDetails)
+}
+
+// DetailedWarnings returns the node's warnings with their details. All have TopicOther.
+func (s *Status) DetailedWarnings() Warnings { return JoinWarnings(s.Warnings, nil, s.WarningDetails) }
+
+// IsDiskFull reports whether the member is not ready because its disk is full.
+func (m *ClusterMember) IsDiskFull() bool {
+	if m.DiskFull != nil {
+		return *m.DiskFull
+	}
+	return legacyIsDiskFull(m.Reasons)
 }
 
 // TopicReport holds the current problems of one Topic.

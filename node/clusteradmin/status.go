@@ -66,7 +66,8 @@ func memberToWire(m cluster.MemberStatus, leader string, leaderIndex uint64) wir
 	}
 	out.Term, out.Applied, out.DiskFree, out.Reasons = s.Term, s.Applied, s.DiskFree, s.NotReady
 	out.Encryption, out.Confinement = EncryptionToWire(s.Encryption), SandboxToWire(s.Sandbox)
-	out.Warnings, out.WarningTopics = s.Warnings, s.WarningTopics
+	out.Warnings, out.WarningTopics, out.WarningDetails = s.Warnings, s.WarningTopics, s.WarningDetails
+	out.DiskFull = s.DiskFull
 	out.Sources, out.Pool = s.SourceIPs, topology.PoolToWire(m.Node, s.IPPool)
 	out.CatchUp = CatchUpToWire(s.CatchUp)
 	out.Lag = leaderIndex - min(leaderIndex, s.Applied)

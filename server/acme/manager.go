@@ -355,33 +355,40 @@ func (m *Manager) accept(c *certificate, chain []byte) (*tls.Certificate, error)
 }
 
 // Warnings returns the problems that need the operator's attention. Each starts with a configuration key.
-func (m *Manager) Warnings() []string {
+func (m *Manager) Warnings() (warnings []host.CertWarning) {
 	if !m.cfg.Enabled() {
 		return nil
 	}
-	st, warnings := m.rsa.snapshot(), slices.Clone(m.server.bindErrors)
-	inUse := "listeners use a self-signed certificate meanwhile"
+	add := func(problem host.CertProblem, text string) {
+		warnings = append(warnings, host.CertWarning{Problem: problem, Text: text})
+	}
+	for _, text := range m.server.bindErrors {
+		add(host.CertOther, text)
+	}
+	st := m.rsa.snapshot()
+	problem, inUse := host.CertOther, "listeners use a self-signed certificate meanwhile"
 	if st.leaf != nil {
 		verb := "expires"
+		problem = host.CertExpiring
 		if time.Now().After(st.leaf.NotAfter) {
-			verb = "expired"
+			problem, verb = host.CertExpired, "expired"
 		}
 		inUse = fmt.Sprintf("the current certificate %s on %s", verb, st.leaf.NotAfter.UTC().Format(timeFormat))
 	}
 	switch {
 	case st.failure.Count > 0:
-		warnings = append(warnings, st.failure.warning("a certificate for "+m.names[0], inUse))
+		add(problem, st.failure.warning("a certificate for "+m.names[0], inUse))
 	case st.leaf == nil:
-		warnings = append(warnings, fmt.Sprintf("acme: the first certificate for %s is being ordered; %s", m.names[0], inUse))
-	case time.Now().After(st.leaf.NotAfter):
-		warnings = append(warnings, fmt.Sprintf("acme: %s; if it is not replaced within minutes, check this node's clock", inUse))
+		add(problem, fmt.Sprintf("acme: the first certificate for %s is being ordered; %s", m.names[0], inUse))
+	case problem == host.CertExpired:
+		add(problem, fmt.Sprintf("acme: %s; if it is not replaced within minutes, check this node's clock", inUse))
 	}
 	if st := m.ecdsa.snapshot(); st.failure.Count > 0 {
 		inUse = "all clients get the RSA certificate"
 		if st.leaf != nil && time.Now().Before(st.leaf.NotAfter) && m.missingName(st.leaf) == "" {
 			inUse += " after " + st.leaf.NotAfter.UTC().Format(timeFormat)
 		}
-		warnings = append(warnings, st.failure.warning("an ECDSA certificate for "+m.names[0], inUse))
+		add(host.CertOther, st.failure.warning("an ECDSA certificate for "+m.names[0], inUse))
 	}
 	return warnings
 }

@@ -138,7 +138,11 @@ func (f *fixture) wantOrders(want ...time.Duration) {
 // wantWarning checks that the warnings contain text, or that there are none if text is empty.
 func (f *fixture) wantWarning(text string) {
 	f.t.Helper()
-	if got := strings.Join(f.m.Warnings(), "\n"); !strings.Contains(got, text) || text == "" && got != "" {
+	var got string
+	for _, w := range f.m.Warnings() {
+		got += w.Text + "\n"
+	}
+	if !strings.Contains(got, text) || text == "" && got != "" {
 		f.t.Fatalf("warnings %q, want %q", got, text)
 	}
 }
@@ -197,6 +201,9 @@ func TestFailedRenewalKeepsTheCertificate(t *testing.T) {
 		f.sleep(31 * day)
 		f.restart()
 		f.wantWarning("the current certificate expired on")
+		if w := f.m.Warnings()[0]; w.Problem != host.CertExpired {
+			t.Errorf("the warning is %+v", w)
+		}
 		f.wantServed(1)
 	})
 }

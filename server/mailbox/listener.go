@@ -108,7 +108,7 @@ func (l *Listener) Addrs(implicitTLS bool) (addrs []net.Addr) {
 func (s *Service) HasTLS() bool { return s.certs != nil }
 
 // CertWarnings returns warnings for the operator about the certificates.
-func (s *Service) CertWarnings() []string { return s.certs.Warnings("mailbox.") }
+func (s *Service) CertWarnings() []host.CertWarning { return s.certs.Warnings("mailbox.") }
 
 // Protocol serves the connections that a Listener accepts.
 type Protocol interface {

@@ -121,13 +121,14 @@ func isCertRejected(err error) bool {
 
 // CertWarnings returns warnings for the operator about the listeners' certificates. Each starts with the
 // configuration key.
-func (s *Server) CertWarnings() (out []string) {
-	seen := map[string]bool{}
+func (s *Server) CertWarnings() (out []host.CertWarning) {
+	seen := map[host.CertWarning]bool{}
 	for _, l := range s.listeners {
 		for _, warning := range l.certs.Warnings("") {
 			if !seen[warning] { // listeners may share a certificate
 				seen[warning] = true
-				out = append(out, l.name+"."+warning)
+				warning.Text = l.name + "." + warning.Text
+				out = append(out, warning)
 			}
 		}
 	}

@@ -262,7 +262,7 @@ func TestExpiringCertificateWarning(t *testing.T) {
 		check(t, err)
 		want := func(text string) {
 			t.Helper()
-			if got := c.Warning(); text == "" && got != "" || !strings.Contains(got, text) {
+			if got := c.Warning().Text; text == "" && got != "" || !strings.Contains(got, text) {
 				t.Errorf("%s: %q; want %q", time.Now(), got, text)
 			}
 		}
@@ -314,7 +314,14 @@ func TestECDSAFilesAreUsedOnlyWhileValidForAllNames(t *testing.T) {
 			if _, cert := certs.Certificates(); (got == cert) != wantSecond {
 				t.Errorf("the second certificate is used: %t, want %t", got == cert, wantSecond)
 			}
-			if all := strings.Join(certs.Warnings(""), "\n"); !strings.Contains(all, warning) || (all == "") != (warning == "") {
+			var all string
+			for _, w := range certs.Warnings("") {
+				all += w.Text
+				if w.Problem != host.CertECDSA {
+					t.Errorf("the warning is %+v", w)
+				}
+			}
+			if !strings.Contains(all, warning) || (all == "") != (warning == "") {
 				t.Errorf("warnings %q, want %q", all, warning)
 			}
 		}

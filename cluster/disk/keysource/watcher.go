@@ -36,7 +36,7 @@ type Watcher struct {
 	sem     chan struct{}          // a lock, held while the keys are loaded and used
 	config  atomic.Pointer[Config] // as of the last reload
 	changed chan struct{}          // signals a reload to Run
-	warning atomic.Pointer[string]
+	warning atomic.Pointer[wire.Warning]
 }
 
 // NewWatcher returns a Watcher for the configuration that the node started with.
@@ -115,30 +115,39 @@ func (w *Watcher) Keys() (atrest.Keyring, error) {
 // updateWarning sets or clears the warning about what would happen at the next start with the loaded keys.
 func (w *Watcher) updateWarning(keyring atrest.Keyring, err error) {
 	w.deps.OnLoad(keyring)
-	var warning string
+	var warning wire.Warning
 	switch inUse := w.deps.ActiveKey(); {
 	case err != nil:
-		warning = wire.RestartWarning + err.Error()
+		warning = keyMissing(err.Error())
 	case inUse != "" && len(keyring.Keys) == 0:
-		warning = wire.RestartWarning + fmt.Sprintf("the data directory is encrypted with key %s, but no key is configured; "+
-			"restore the setting, and add node.encryption.off if you want to disable encryption", inUse)
+		warning = keyMissing(fmt.Sprintf("the data directory is encrypted with key %s, but no key is configured; "+
+			"restore the setting, and add node.encryption.off if you want to disable encryption", inUse))
 	case inUse != "" && !keyring.Has(inUse):
-		warning = wire.RestartWarning + fmt.Sprintf(`the data directory is encrypted with key %s, which %s no longer provides; restore the key, or run "bsmtpd key rotate" now`, inUse, keyring.Source)
+		warning = keyMissing(fmt.Sprintf("the data directory is encrypted with key %s, which %s no longer provides; "+
+			`restore the key, or run "bsmtpd key rotate" now`, inUse, keyring.Source))
 	case keyring.ShouldEncrypt() && keyring.Keys[0].Name() != inUse:
-		warning = fmt.Sprintf(`%s lists key %s first, but it is not active yet; run "bsmtpd key rotate"`, keyring.Source, keyring.Keys[0].Name())
+		warning = wire.Warning{Topic: wire.TopicEncryption, WarningDetail: wire.WarningDetail{Cause: wire.WarningOther}}
+		warning.Text = fmt.Sprintf(`%s lists key %s first, but it is not active yet; run "bsmtpd key rotate"`,
+			keyring.Source, keyring.Keys[0].Name())
 	default:
 		w.warning.Store(nil)
 		return
 	}
 	if prev := w.warning.Swap(&warning); prev == nil || *prev != warning {
-		w.deps.Log.Warn("the at-rest encryption key needs attention", "why", warning)
+		w.deps.Log.Warn("the at-rest encryption key needs attention", "why", warning.Text)
 	}
 }
 
+// keyMissing returns the warning that a restart would fail.
+func keyMissing(reason string) wire.Warning {
+	detail := wire.WarningDetail{Cause: wire.WarningKeyMissing, Reason: reason}
+	return wire.Warning{Topic: wire.TopicEncryption, Text: wire.RestartWarning + reason, WarningDetail: detail}
+}
+
 // Warnings returns the current problem with the key, if there is one.
-func (w *Watcher) Warnings() []string {
-	if text := w.warning.Load(); text != nil {
-		return []string{*text}
+func (w *Watcher) Warnings() wire.Warnings {
+	if warning := w.warning.Load(); warning != nil {
+		return wire.Warnings{*warning}
 	}
 	return nil
 }

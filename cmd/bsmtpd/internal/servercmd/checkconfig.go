@@ -213,7 +213,9 @@ func checkCertificates(a *cli.App, c *config.Config) (certWarnings []string, err
 		if loadErr != nil {
 			err = errors.Join(err, fmt.Errorf("%s.%w", section, loadErr))
 		}
-		certWarnings = append(certWarnings, certs.Warnings(section+".")...)
+		for _, w := range certs.Warnings(section + ".") {
+			certWarnings = append(certWarnings, w.Text)
+		}
 	}
 	check("smtpd", c.SMTPD.TLSCert, c.SMTPD.TLSKey, c.SMTPD.ECDSAFiles)
 	check("relay", c.Relay.TLSCert, c.Relay.TLSKey, c.Relay.ECDSAFiles)

@@ -151,9 +151,9 @@ func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 			}
 		}
 		t.Note("encryption", m.Encryption.String())
-		for _, w := range m.Warnings {
+		for _, w := range m.WarningsWithTopics() {
 			if !isRepeatedFault(s.Members, i, w) {
-				t.Note("WARNING", w)
+				t.Note("WARNING", w.Text)
 			}
 		}
 	}
@@ -173,14 +173,13 @@ func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 
 // isRepeatedFault reports whether a warning of members[i] names a degraded node and is shown elsewhere: under that
 // node if it has the warning, and otherwise under the first that has it.
-func isRepeatedFault(members []wire.ClusterMember, i int, warning string) bool {
-	node, _, isFault := strings.Cut(warning, " is degraded: ")
-	if !isFault || node == members[i].Node {
+func isRepeatedFault(members []wire.ClusterMember, i int, w wire.Warning) bool {
+	if w.Cause != wire.WarningDegraded || w.Node == members[i].Node {
 		return false
 	}
 	for j, m := range members {
-		takesPrecedence := j < i || m.Node == node
-		if takesPrecedence && slices.Contains(m.Warnings, warning) {
+		takesPrecedence := j < i || m.Node == w.Node
+		if takesPrecedence && slices.Contains(m.Warnings, w.Text) {
 			return true
 		}
 	}

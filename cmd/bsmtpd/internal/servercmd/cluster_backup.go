@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -67,11 +66,9 @@ func printBackupKey(ctx context.Context, a *cli.App, cl *client.Client) {
 	if err != nil || s.Encryption == nil || !s.Encryption.On {
 		return
 	}
-	for _, w := range s.Warnings {
-		if reason, lost := strings.CutPrefix(w, wire.RestartWarning); lost {
-			a.Note("warning: this backup cannot be restored without key %s: %s", output.Sanitize(s.Encryption.Key), output.Sanitize(reason))
-			return
-		}
+	if w, found := s.DetailedWarnings().Find(wire.WarningKeyMissing); found {
+		a.Note("warning: this backup cannot be restored without key %s: %s", output.Sanitize(s.Encryption.Key), output.Sanitize(w.Reason))
+		return
 	}
 	if output.IsTerminal(a.Err) {
 		a.Note("restoring this backup requires key %s", output.Sanitize(s.Encryption.Key))

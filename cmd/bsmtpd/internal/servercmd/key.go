@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -166,12 +165,10 @@ func waitForReencryption(ctx context.Context, a *cli.App, cl *client.Client) (wi
 		case !s.Encryption.Rewriting:
 			return *s.Encryption, nil
 		}
-		for _, w := range s.Warnings {
-			if strings.HasPrefix(w, wire.ReencryptionWarning) && !warned {
-				warned = true
-				clearProgress(a)
-				a.Note("%s", w)
-			}
+		if w, found := s.DetailedWarnings().Find(wire.WarningReencryption); found && !warned {
+			warned = true
+			clearProgress(a)
+			a.Note("%s", w.Text)
 		}
 		if output.IsTerminal(a.Err) {
 			fmt.Fprintf(a.Err, "\r\x1b[K%s left to re-encrypt", output.Size(s.Encryption.LeftBytes))

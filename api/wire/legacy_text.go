@@ -1,0 +1,58 @@
+package wire
+
+import (
+	"slices"
+	"strings"
+)
+
+// This file serves nodes before release 1.2.0, which report their warnings and their reasons for not being ready only as
+// text. The sentences are those of release 1.1.0, and must not change.
+
+// legacyCauses lists the warnings that are recognized by two parts of their text. The first match counts.
+var legacyCauses = []struct {
+	subject, text string
+	cause         WarningCause
+}{
+	{"this node repairs itself from its peers", "", WarningSelfRepair},
+	{"tls_cert", "STARTTLS is not offered", WarningNoSTARTTLS},
+	{"tls_cert", " expired on ", WarningCertExpired},
+	{"tls_cert", " expires on ", WarningCertExpiring},
+	{"tls_ecdsa_cert", "", WarningCertECDSA},
+	{"acme: ", "the current certificate expired on ", WarningCertExpired},
+	{"acme: ", "the current certificate expires on ", WarningCertExpiring},
+	{"tls_cert", "", WarningCertOther},
+}
+
+func legacyWarningDetail(text string) WarningDetail {
+	if reason, ok := strings.CutPrefix(text, "new mail is refused: "); ok {
+		return WarningDetail{Cause: WarningLowSpace, Reason: reason}
+	}
+	if reason, ok := strings.CutPrefix(text, "a restart would fail: "); ok {
+		return WarningDetail{Cause: WarningKeyMissing, Reason: reason}
+	}
+	if node, reason, ok := strings.Cut(text, " is degraded: "); ok && !strings.Contains(node, " ") {
+		return WarningDetail{Cause: WarningDegraded, Node: node, Reason: reason}
+	}
+	switch {
+	case strings.HasPrefix(text, "the clock of this machine is "):
+		return WarningDetail{Cause: WarningClockSkew}
+	case strings.HasPrefix(text, "encryption at rest cannot go on with its work, and tries again: "):
+		return WarningDetail{Cause: WarningReencryption}
+	case strings.HasPrefix(text, "new mail is deferred while a member is below protocol version "):
+		reason, advice, _ := strings.Cut(text, "; ")
+		return WarningDetail{Cause: WarningOldMembers, Reason: reason, Advice: advice}
+	}
+	for _, c := range legacyCauses {
+		if strings.Contains(text, c.subject) && strings.Contains(text, c.text) {
+			return WarningDetail{Cause: c.cause}
+		}
+	}
+	if strings.HasPrefix(text, "acme: ") {
+		return WarningDetail{Cause: WarningCertOther}
+	}
+	return WarningDetail{Cause: WarningOther}
+}
+
+func legacyIsDiskFull(reasons []string) bool {
+	return slices.ContainsFunc(reasons, func(r string) bool { return strings.Contains(r, "the mail store is out of space") })
+}
