@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"strings"
 	"syscall"
 )
 
@@ -15,11 +14,10 @@ import (
 // because the caller is better placed to name the relevant one. The result wraps err. Other errors are returned
 // unchanged.
 func SimplifyError(err error) error {
-	msg := describeError(err)
-	if err == nil || msg == err.Error() {
-		return err
+	if err == nil {
+		return nil
 	}
-	return &simplifiedError{msg, err}
+	return withText(err, describeError(err))
 }
 
 type simplifiedError struct {
@@ -80,13 +78,4 @@ func describeDNSError(e *net.DNSError) string {
 		return "the DNS lookup timed out"
 	}
 	return "DNS: " + e.Err
-}
-
-// stripPackageNames returns the text of err without the prefixes "tls: " and "x509: ".
-func stripPackageNames(err error) string {
-	s := err.Error()
-	for _, name := range []string{"tls: ", "x509: "} {
-		s = strings.ReplaceAll(s, name, "")
-	}
-	return s
 }

@@ -23,8 +23,7 @@ func ExplainPermissionError(fsys FS, dir string, err error) error {
 	if _, isSystem := fsys.(systemFS); err == nil || !isSystem {
 		return nil
 	}
-	// Some errors include their cause only as text.
-	if !errors.Is(err, fs.ErrPermission) && !strings.Contains(err.Error(), syscall.EACCES.Error()) {
+	if !errors.Is(err, fs.ErrPermission) && !mentionsEACCES(err) {
 		return nil
 	}
 	dir = filepath.Clean(dir)

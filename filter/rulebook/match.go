@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/netip"
 	"regexp"
+	"regexp/syntax"
 	"strings"
 
 	"bsmtpd/mail"
@@ -45,9 +46,13 @@ func compilePattern(name, s string, unanchored bool) (pattern, error) {
 	case !unanchored:
 		expr = "^" + expr + "$"
 	}
-	re, err := regexp.Compile("(?is)" + expr)
+	const flags = "(?is)"
+	re, err := regexp.Compile(flags + expr)
+	if e, ok := errors.AsType[*syntax.Error](err); ok {
+		e.Expr = strings.Replace(e.Expr, flags, "", 1) // the operator has not written them
+	}
 	if err != nil {
-		return pattern{}, invalidf("%s: %s", name, strings.Replace(err.Error(), "(?is)", "", 1))
+		return pattern{}, invalidf("%s: %s", name, err)
 	}
 	return pattern{re}, nil
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -97,7 +96,7 @@ func recoverBlobPanic(err *error) {
 	if p == nil {
 		return
 	}
-	if text, ok := p.(string); ok && strings.HasPrefix(text, "unknown metadata type") {
+	if isBlobPanic(p) {
 		*err = &DamageError{Err: errors.New("a blob file is missing or cannot be opened")}
 		return
 	}
@@ -111,7 +110,7 @@ func recoverLeakPanic(err *error) {
 	if p == nil {
 		return
 	}
-	if text, ok := p.(string); ok && strings.HasPrefix(text, "element has outstanding references") {
+	if isLeakPanic(p) {
 		*err = errors.New("the state store was closed after a blob file could not be opened")
 		return
 	}

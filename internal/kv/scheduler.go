@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -86,7 +85,7 @@ type scheduledDB struct {
 func (db scheduledDB) Schedule(grant pebble.CompactionGrantHandle) (started bool) {
 	defer func() {
 		p := recover()
-		if err, ok := p.(error); ok && strings.HasPrefix(err.Error(), "did not find manual compaction") {
+		if isCanceledCompactionPanic(p) {
 			started = db.Schedule(grant)
 		} else if p != nil {
 			panic(p)

@@ -29,9 +29,3 @@ func InUse(state tls.ConnectionState) bool {
 	return state.Version < tls.VersionTLS12 ||
 		!slices.ContainsFunc(secureSuites, func(s *tls.CipherSuite) bool { return s.ID == state.CipherSuite })
 }
-
-// IsMismatch reports whether a server's handshake failed because the client offered no acceptable version or cipher
-// suite. crypto/tls has no error values for this.
-func IsMismatch(err error) bool {
-	return strings.Contains(err.Error(), "unsupported versions") || strings.Contains(err.Error(), "no cipher suite")
-}

@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -299,23 +298,6 @@ func (l *loader) position(n *yaml.Node) string {
 		return l.opts.File
 	}
 	return fmt.Sprintf("%s:%d", l.opts.File, n.Line)
-}
-
-var yamlErrorPattern = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
-
-// syntaxProblem converts an error of the YAML parser to a Problem.
-func (l *loader) syntaxProblem(err error) Problem {
-	p := Problem{Source: l.opts.File, Message: err.Error()}
-	if m := yamlErrorPattern.FindStringSubmatch(err.Error()); m != nil {
-		p.Message = "invalid YAML: " + m[2]
-		if strings.Contains(m[2], "cannot start any token") {
-			p.Message += "; indent with spaces, not tabs, and quote strings that begin with @, ` or %"
-		}
-		if m[1] != "" {
-			p.Source += ":" + m[1]
-		}
-	}
-	return p
 }
 
 // loadFlags applies the flags, which override all other sources.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net"
-	"strings"
 	"sync/atomic"
 
 	"bsmtpd/host"
@@ -98,11 +97,10 @@ func (l *listener) listen(deps *Deps) (err error) {
 
 // handshakeAdvice returns a hint for the operator about a failed TLS handshake, or "" if there is none.
 func (l *listener) handshakeAdvice(err error) string {
-	msg := err.Error()
 	switch {
 	case isCertRejected(err):
 		return "the client does not trust this server's certificate and sent no mail; check that the certificate is valid and matches the MX host name"
-	case strings.Contains(msg, "does not look like a TLS handshake") && l.implicitTLS:
+	case isPlaintext(err) && l.implicitTLS:
 		return "the client sent plaintext on an implicit TLS port; select SSL/TLS in the client, or use the STARTTLS port"
 	case l.isMX() || l.legacyTLS || !legacytls.IsMismatch(err):
 		return ""
@@ -110,13 +108,6 @@ func (l *listener) handshakeAdvice(err error) string {
 		return "the client supports only outdated TLS; update it, register its IP address if static, or set relay.legacy_tls"
 	}
 	return "the client supports only outdated TLS; update it, or set relay.legacy_tls"
-}
-
-// isCertRejected reports whether the client aborted the handshake because it distrusts the server's certificate. In
-// TLS 1.3, OpenSSL sends that alert unencrypted after encryption has started, which shows up as a bad record MAC.
-func isCertRejected(err error) bool {
-	msg := err.Error()
-	return strings.Contains(msg, "bad record MAC") || strings.Contains(msg, "remote error") && strings.Contains(msg, "certificate")
 }
 
 // CertWarnings returns warnings for the operator about the listeners' certificates. Each starts with the
