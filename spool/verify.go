@@ -16,6 +16,8 @@ type Inconsistency struct {
 	// operator can repair them, or they merely waste space.
 	Lost bool
 	Text string
+
+	OnlyRemoved bool // the loss affects only mail in the trash
 }
 
 // VerifyResult counts what Reader.Verify has checked.
@@ -54,11 +56,15 @@ type verifier struct {
 const progressInterval = 1000
 
 func (v *verifier) lostf(format string, args ...any) {
-	v.fault(Inconsistency{true, fmt.Sprintf(format, args...)})
+	v.fault(Inconsistency{Lost: true, Text: fmt.Sprintf(format, args...)})
+}
+
+func (v *verifier) lostRemovedf(format string, args ...any) {
+	v.fault(Inconsistency{Lost: true, OnlyRemoved: true, Text: fmt.Sprintf(format, args...)})
 }
 
 func (v *verifier) warnf(format string, args ...any) {
-	v.fault(Inconsistency{false, fmt.Sprintf(format, args...)})
+	v.fault(Inconsistency{Text: fmt.Sprintf(format, args...)})
 }
 
 // countRecord counts one record and periodically reports progress.
@@ -259,15 +265,18 @@ const maxBodyBatch = 1 << 19
 
 // verifyBodies checks each body against the messages, pending DSNs and trash entries that refer to it.
 func (v *verifier) verifyBodies(batchSize int) error {
-	bodies, bytes, err := v.Bodies().Verify(body.VerifyOptions{EachRef: v.bodyRefs, BatchSize: batchSize, ReportLoss: v.lostf, ReportLeak: v.warnf, OnRecord: v.countRecord})
+	bodies, bytes, err := v.Bodies().Verify(body.VerifyOptions{EachRef: v.bodyRefs, BatchSize: batchSize,
+		ReportLoss: v.lostf, ReportRemovedLoss: v.lostRemovedf, ReportLeak: v.warnf, OnRecord: v.countRecord})
 	v.result.Bodies += bodies
 	v.result.Bytes += bytes
 	return err
 }
 
-// bodyRefs calls addRef for every reference to a body. If report is set, it also reports undecodable records other
+// bodyRefs calls add for every reference to a body. If report is set, it also reports undecodable records other
 // than messages.
-func (v *verifier) bodyRefs(addRef func(id BodyID, size int64, owner string), report bool) error {
+func (v *verifier) bodyRefs(add func(id BodyID, size int64, owner string, isRemoved bool), report bool) error {
+	addRef := func(id BodyID, size int64, owner string) { add(id, size, owner, false) }
+	addRemoved := func(id BodyID, size int64, owner string) { add(id, size, owner, true) }
 	var externalErr error
 	for _, refs := range v.externalRefs {
 		if err := refs(addRef); !mail.IsUndecodable(err) {
@@ -298,6 +307,6 @@ func (v *verifier) bodyRefs(addRef func(id BodyID, size int64, owner string), re
 			}
 			return nil
 		}),
-		v.trashBodyRefs(addRef, report),
+		v.trashBodyRefs(addRemoved, report),
 	)
 }

@@ -222,10 +222,10 @@ func (m *model) Check(*rapid.T) {
 	}
 	fault := func(format string, args ...any) { m.Errorf(format, args...) }
 	bodies, size, err := m.reader().Verify(VerifyOptions{BatchSize: 2, ReportLoss: fault, ReportLeak: fault, OnRecord: func() {},
-		EachRef: func(addRef func(ID, int64, string), _ bool) error {
+		EachRef: func(addRef func(ID, int64, string, bool), _ bool) error {
 			for id, t := range m.committed {
 				for range t.refs {
-					addRef(id, int64(len(t.data)), "somebody")
+					addRef(id, int64(len(t.data)), "somebody", false)
 				}
 			}
 			return nil

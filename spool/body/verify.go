@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"iter"
 	"slices"
 
@@ -14,16 +15,17 @@ import (
 // VerifyOptions gives Reader.Verify the references to check and the callbacks for its findings.
 type VerifyOptions struct {
 	// EachRef calls addRef for every reference to a body, with the expected size and a human-readable description
-	// of the owner. It is called once per batch, and first is true on the first call.
-	EachRef func(addRef func(id ID, size int64, owner string), first bool) error
+	// of the owner. isRemoved marks an owner in the trash. EachRef is called once per batch, and first is true on the first call.
+	EachRef func(addRef func(id ID, size int64, owner string, isRemoved bool), first bool) error
 
 	// BatchSize limits the number of bodies whose references are counted in one pass. This bounds the memory of
 	// Verify, at about 60 bytes per body.
 	BatchSize int
 
-	ReportLoss func(format string, args ...any) // called for mail that is unreadable or would be deleted too early
-	ReportLeak func(format string, args ...any) // called for faults that only waste space
-	OnRecord   func()                           // called for each record read
+	ReportLoss        func(format string, args ...any) // called for mail that is unreadable or would be deleted too early
+	ReportRemovedLoss func(format string, args ...any) // called instead if all of that mail is in the trash
+	ReportLeak        func(format string, args ...any) // called for faults that only waste space
+	OnRecord          func()                           // called for each record read
 }
 
 // bodyRefs summarizes the references to one body.
@@ -31,6 +33,8 @@ type bodyRefs struct {
 	refs  int32
 	size  int64
 	owner string // describes one of the owners, for fault reports
+
+	isLive bool // some owner is not in the trash
 }
 
 // Verify checks each body against its references, and returns the number and total size of the bodies. To bound
@@ -53,12 +57,12 @@ func (v *verifier) run() error {
 	for from, more := ID(0), true; more; {
 		refsByID := map[ID]bodyRefs{}
 		below := ^ID(0)
-		err := v.EachRef(func(id ID, size int64, owner string) {
+		err := v.EachRef(func(id ID, size int64, owner string, isRemoved bool) {
 			if id < from || id >= below {
 				return
 			}
 			want := refsByID[id]
-			refsByID[id] = bodyRefs{want.refs + 1, size, owner}
+			refsByID[id] = bodyRefs{want.refs + 1, size, owner, want.isLive || !isRemoved}
 			if len(refsByID) > 2*v.BatchSize {
 				below = dropUpperHalf(refsByID)
 			}
@@ -160,7 +164,7 @@ func (v *verifier) reportMissing(refsByID map[ID]bodyRefs) {
 	}
 	slices.Sort(missing)
 	for _, id := range missing {
-		v.ReportLoss("%s: its body is missing", refsByID[id].owner)
+		v.reportLoss(refsByID[id], "its body is missing")
 	}
 }
 
@@ -178,17 +182,17 @@ func (v *verifier) compareBody(b storedBody, refsByID map[ID]bodyRefs) error {
 	case kv.IsDamage(err):
 		return err
 	case err != nil && referenced:
-		v.ReportLoss("%s: %s", want.owner, err)
+		v.reportLoss(want, "%s", err)
 	case err != nil:
 		v.ReportLeak("%s", err)
 	case b.readErr != nil && referenced:
-		v.ReportLoss("%s: its body cannot be read: %s", want.owner, b.readErr)
+		v.reportLoss(want, "its body cannot be read: %s", b.readErr)
 	case b.readErr != nil:
 		v.ReportLeak("body %s cannot be read: %s", b.id, b.readErr)
 	case referenced && (b.chunks != record.Chunks || b.size != want.size):
-		v.ReportLoss("%s: its body has %d bytes in %d chunks instead of %d bytes in %d", want.owner, b.size, b.chunks, want.size, record.Chunks)
+		v.reportLoss(want, "its body has %d bytes in %d chunks instead of %d bytes in %d", b.size, b.chunks, want.size, record.Chunks)
 	case referenced && int(want.refs) > record.Refs:
-		v.ReportLoss("%s: its body has %d references but a reference count of %d, so it would be deleted too early", want.owner, want.refs, record.Refs)
+		v.reportLoss(want, "its body has %d references but a reference count of %d, so it would be deleted too early", want.refs, record.Refs)
 	case referenced && int(want.refs) < record.Refs:
 		v.ReportLeak("the body of %s has a reference count of %d but %d references, so it would never be deleted", want.owner, record.Refs, want.refs)
 	case !referenced && record.StagedUntil == 0:
@@ -201,4 +205,13 @@ func (v *verifier) compareBody(b storedBody, refsByID map[ID]bodyRefs) error {
 		return err
 	}
 	return nil
+}
+
+// reportLoss reports the loss of a body that has the given references.
+func (v *verifier) reportLoss(refs bodyRefs, format string, args ...any) {
+	report := v.ReportRemovedLoss
+	if refs.isLive {
+		report = v.ReportLoss
+	}
+	report("%s: %s", refs.owner, fmt.Sprintf(format, args...))
 }

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/internal/kv"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"pgregory.net/rapid"
 )
 
@@ -17,10 +18,10 @@ func (m *model) faults() string {
 		return func(format string, args ...any) { fmt.Fprintf(&out, kind+format+"\n", args...) }
 	}
 	_, _, err := m.reader().Verify(VerifyOptions{BatchSize: 1, ReportLoss: report("loss: "), ReportLeak: report("leak: "), OnRecord: func() {},
-		EachRef: func(addRef func(ID, int64, string), _ bool) error {
+		EachRef: func(addRef func(ID, int64, string, bool), _ bool) error {
 			for id, b := range m.committed {
 				for range b.refs {
-					addRef(id, int64(len(b.data)), "somebody")
+					addRef(id, int64(len(b.data)), "somebody", false)
 				}
 			}
 			return nil
@@ -29,6 +30,28 @@ func (m *model) faults() string {
 		m.Fatal(err)
 	}
 	return out.String()
+}
+
+func TestLossIsOfRemovedMailOnlyIfAllOwnersAreRemoved(t *testing.T) {
+	var lost, removed []string
+	record := func(list *[]string) func(string, ...any) {
+		return func(_ string, args ...any) { *list = append(*list, fmt.Sprint(args[0])) }
+	}
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: quietLogger{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	options := VerifyOptions{BatchSize: 2, ReportLoss: record(&lost), ReportRemovedLoss: record(&removed), OnRecord: func() {}}
+	options.EachRef = func(addRef func(ID, int64, string, bool), _ bool) error {
+		addRef(1, 1, "trash", true)
+		addRef(2, 1, "shared", false)
+		addRef(2, 1, "shared", true)
+		return nil
+	}
+	if _, _, err := (Reader{R: db}).Verify(options); err != nil || fmt.Sprint(lost, removed) != "[shared] [trash]" {
+		t.Errorf("lost %q, removed %q, error %v", lost, removed, err)
+	}
 }
 
 func TestVerifyFindsFaultsInRemoteRecords(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
-	"strings"
 
 	"bsmtpd/cluster/objects/pack"
 	"bsmtpd/host/objstore"
@@ -171,5 +170,8 @@ func describeDamage(err error) string {
 	if errors.Is(err, objstore.ErrNotFound) {
 		return "missing"
 	}
-	return "damaged (" + strings.Replace(err.Error(), pack.ErrCorrupt.Error()+": ", "", 1) + ")"
+	if e, ok := errors.AsType[*pack.CorruptError](err); ok {
+		return "damaged (" + e.Location + e.Detail + ")"
+	}
+	return "damaged (" + err.Error() + ")"
 }

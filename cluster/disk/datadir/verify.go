@@ -278,7 +278,8 @@ func (v *verifier) checkRecords(db *kv.Store) {
 		reader.Log = bodystore.New(v.log, v.checkRetained(db), nil)
 	}
 	totals, err := reader.Verify(func(f spool.Inconsistency) {
-		lost, onlyTrash = lost || f.Lost, onlyTrash && strings.HasPrefix(f.Text, "removed message ")
+		lost = lost || f.Lost
+		onlyTrash = onlyTrash && f.OnlyRemoved
 		c.addFault(f.Text)
 	}, func(records int64) { v.progress("records", records) }, machine.BodyRefs(db))
 	if hash, herr := machine.Hash(reader); herr == nil {

@@ -58,8 +58,22 @@ var (
 	ErrVersion = errors.New("the pack was written by a newer version of bsmtpd; upgrade to read it")
 )
 
+// CorruptError describes the damage of a pack. It wraps ErrCorrupt.
+type CorruptError struct {
+	Location string // the object and offset, followed by ": "; empty if they are unknown
+	Detail   string
+}
+
+// Error implements error.
+func (e *CorruptError) Error() string {
+	return fmt.Sprintf("%s%v: %s", e.Location, ErrCorrupt, e.Detail)
+}
+
+// Unwrap returns ErrCorrupt.
+func (e *CorruptError) Unwrap() error { return ErrCorrupt }
+
 func corrupt(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", ErrCorrupt, fmt.Sprintf(format, args...))
+	return &CorruptError{Detail: fmt.Sprintf(format, args...)}
 }
 
 // ID identifies a pack. It selects the pack's encryption key, so two different packs must never have the same ID.

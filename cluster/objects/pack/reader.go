@@ -133,7 +133,11 @@ func (r *Reader) errorAt(offset uint32, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%s at offset %d: %w", r.object, offset, err)
+	location := fmt.Sprintf("%s at offset %d: ", r.object, offset)
+	if e, ok := err.(*CorruptError); ok {
+		return &CorruptError{Location: location, Detail: e.Detail}
+	}
+	return fmt.Errorf("%s%w", location, err)
 }
 
 // Contents returns the table of contents, in offset order. size is the size of the stored pack.
