@@ -144,11 +144,20 @@ func mentionedNames(rec *AuditRecord) (logins, domains []string) {
 		default:
 			logins = append(logins, name)
 		}
-		if _, login, ok := strings.Cut(line, " for account "); ok {
-			logins = append(logins, login)
-		}
-		if _, domain, ok := strings.Cut(line, " for domain "); ok {
-			domains = append(domains, domain)
+	}
+	if rec.Action != "lists change" {
+		return logins, domains
+	}
+	var owners []ListOwner
+	if rec.Batch != nil {
+		owners = rec.Batch.Owners
+	} else {
+		owners = legacyMentionedOwners(lines[1:])
+	}
+	for _, owner := range owners {
+		logins = append(logins, string(owner.Account))
+		if owner.Domain != "" {
+			domains = append(domains, string(owner.Domain))
 		}
 	}
 	return logins, domains

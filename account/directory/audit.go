@@ -34,6 +34,24 @@ type AuditRecord struct {
 	Before string    `cbor:"5,keyasint,omitempty"` // the object as JSON; empty if it did not exist
 	After  string    `cbor:"6,keyasint,omitempty"`
 	Reason string    `cbor:"7,keyasint,omitempty"`
+
+	// Batch is set for actions on messages and for "lists change", from AuditBatchVersion on. An account's copy has none.
+	Batch *AuditBatch `cbor:"8,keyasint,omitempty"`
+}
+
+// AuditBatchVersion is the protocol version that introduced AuditRecord.Batch.
+const AuditBatchVersion = 25
+
+// AuditBatch holds what programs need of an action on several objects, whose Object and After are for humans.
+type AuditBatch struct {
+	Selection string      `cbor:"1,keyasint,omitempty"` // the filter that selected the messages; empty if they were named by ID
+	Owners    []ListOwner `cbor:"2,keyasint,omitempty"` // of the list entry in each line of After
+}
+
+// ListOwner is the domain or else the account to which a list entry applies. It is zero for the provider's entries.
+type ListOwner struct {
+	Account mail.Login  `cbor:"1,keyasint,omitempty"`
+	Domain  mail.Domain `cbor:"2,keyasint,omitempty"`
 }
 
 // Apply appends the record to the audit log with the next sequence number, and sets At to now.

@@ -187,6 +187,8 @@ type auditFilter struct {
 
 // keep reports whether rec concerns the account, and removes the parts of rec that concern other accounts.
 func (f *auditFilter) keep(rec *AuditRecord) bool {
+	batch := rec.Batch
+	rec.Batch = nil // it may name other accounts
 	object, _, _ := strings.Cut(rec.Object, " ")
 	kind, name, _ := strings.Cut(object, "/")
 	switch {
@@ -195,7 +197,7 @@ func (f *auditFilter) keep(rec *AuditRecord) bool {
 	case f.ownsQueue(object):
 		return true
 	case isBatch(rec):
-		return f.keepBatchLines(rec)
+		return f.keepBatchLines(rec, batch)
 	}
 	return kind == "list" && (f.owns(rec.Before) || f.owns(rec.After))
 }
@@ -225,6 +227,11 @@ func (f *auditFilter) keepDomain(rec *AuditRecord, name string) bool {
 // owns reports whether an object's JSON names the account as its owner.
 func (f *auditFilter) owns(text string) bool { return parseAuditedOwner(text) == f.login }
 
+// isOwner reports whether the owner of a list entry was the account or one of its domains when record seq was written.
+func (f *auditFilter) isOwner(o ListOwner, seq uint64) bool {
+	return string(o.Account) == f.login || f.hadDomain(string(o.Domain), seq)
+}
+
 // parseAuditedOwner returns the account that an object's JSON names as its owner, or "".
 func parseAuditedOwner(text string) string {
 	var obj struct{ Account string }
@@ -235,19 +242,21 @@ func parseAuditedOwner(text string) string {
 }
 
 // keepBatchLines reduces the record of a batch operation to the account's lines, and reports whether there are any.
-func (f *auditFilter) keepBatchLines(rec *AuditRecord) bool {
+func (f *auditFilter) keepBatchLines(rec *AuditRecord, batch *AuditBatch) bool {
 	var ownLines []string
-	n := 0
-	for line := range strings.SplitSeq(rec.After, "\n") {
-		n++
+	lines := strings.Split(rec.After, "\n")
+	for i, line := range lines {
 		first, _, _ := strings.Cut(line, " ")
 		owned := f.ownsQueue(first) // account/jansen ID
 		switch rec.Action {
 		case "password import": // jansen, jansen/office
 			owned = first == f.login || strings.HasPrefix(first, f.login+"/")
-		case "lists change": // block add spam@else.example for account jansen
-			_, domain, _ := strings.Cut(line, " for domain ")
-			owned = strings.HasSuffix(line, " for account "+f.login) || f.hadDomain(domain, rec.Seq)
+		case "lists change":
+			if batch == nil {
+				owned = f.legacyOwnsListLine(line, rec.Seq)
+			} else {
+				owned = i < len(batch.Owners) && f.isOwner(batch.Owners[i], rec.Seq)
+			}
 		}
 		if owned {
 			ownLines = append(ownLines, line)
@@ -256,7 +265,7 @@ func (f *auditFilter) keepBatchLines(rec *AuditRecord) bool {
 	if len(ownLines) == 0 {
 		return false
 	}
-	if len(ownLines) < n {
+	if len(ownLines) < len(lines) {
 		rec.Reason = "" // the reason may mention other accounts
 	}
 	rec.After, rec.Object = strings.Join(ownLines, "\n"), fmt.Sprintf("%d of account %s", len(ownLines), f.login)

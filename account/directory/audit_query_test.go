@@ -2,6 +2,7 @@ package directory
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -162,4 +163,16 @@ func TestViewsAndQuotaChangesAreNotRouteChanges(t *testing.T) {
 	wantChanged(created, true)
 	wantChanged(since, false)
 	wantChanged(0, true)
+}
+
+func TestStoredOwnersDecideWhoSeesAListChange(t *testing.T) {
+	rec := AuditRecord{Action: "lists change", Object: "list/3 entries", After: "a for account jansen\nb, reworded\nc, reworded",
+		Batch: &AuditBatch{Owners: []ListOwner{{Account: "zebra"}, {Account: "jansen"}, {Domain: "shop.example"}}}}
+	if logins, domains := mentionedNames(&rec); !slices.Contains(logins, "zebra") || !slices.Contains(domains, "shop.example") {
+		t.Errorf("the record mentions %q and %q", logins, domains)
+	}
+	f := auditFilter{login: "jansen", hadDomain: func(name string, _ uint64) bool { return name == "shop.example" }}
+	if !f.keep(&rec) || rec.After != "b, reworded\nc, reworded" || rec.Batch != nil {
+		t.Errorf("the account sees %+v", rec)
+	}
 }

@@ -72,7 +72,12 @@ func matchesName(query, name string) bool {
 }
 
 func auditToWire(r *directory.AuditRecord) wire.AuditRecord {
-	return wire.AuditRecord{Seq: r.Seq, At: r.At.Std(), By: r.By, Action: r.Action, Object: r.Object, Before: r.Before, After: r.After, Reason: r.Reason}
+	out := wire.AuditRecord{Seq: r.Seq, At: r.At.Std(), By: r.By, Action: r.Action, Object: r.Object,
+		Before: r.Before, After: r.After, Reason: r.Reason}
+	if r.Batch != nil {
+		out.Selection = &r.Batch.Selection
+	}
+	return out
 }
 
 const maxAuditPage = 1000 // records per response

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
 
@@ -18,8 +19,10 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 	added := addAndRemove(m.ActiveAddresses(), nil, old.ActiveAddresses())
 	dropped := addAndRemove(old.ActiveAddresses(), nil, m.ActiveAddresses())
 	var listed string
+	var listedForwards []wire.Forward
 	if len(added) > 0 || m.Removed != old.Removed || m.Inactive != old.Inactive {
 		listed = endpoint.DescribeForwards(c, h.Node, m.Login)
+		listedForwards, _ = endpoint.MailboxForwards(c, h.Node, m)
 	}
 	forwarded := map[mail.Address]bool{}
 	for f := range h.Node.Relay().Forwards(owner.Login, new(error)) {
@@ -33,7 +36,8 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 		if endpoint.IsFormOfAny(dir, f.From, dropped) {
 			state := endpoint.ForwardToWire(h.Node, f)
 			forwarded[f.From] = len(state.Stopped) < len(f.To)
-			if !strings.Contains(listed, state.Describe()) {
+			isListed := slices.ContainsFunc(listedForwards, func(l wire.Forward) bool { return l.From == state.From && l.Kind == state.Kind })
+			if !isListed {
 				out = append(out, "the forward of "+state.Describe()+", and stays with the address")
 			}
 		}

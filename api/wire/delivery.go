@@ -99,6 +99,16 @@ type AuditRecord struct {
 	Before string    `json:"before,omitempty" doc:"the object before the change, as JSON"`
 	After  string    `json:"after,omitempty"`
 	Reason string    `json:"reason,omitempty"`
+
+	Selection *string `json:"selection,omitempty" doc:"the filter of an action on messages; empty if there was none, absent if not recorded"`
+}
+
+// MessageSelection returns the filter that selected the messages of an action, or "" if there was none.
+func (r *AuditRecord) MessageSelection() string {
+	if r.Selection != nil {
+		return *r.Selection
+	}
+	return legacySelection(r.Object)
 }
 
 // AuditPage is a page of an account's audit log, which records changes and views.

@@ -2,11 +2,12 @@ package wire
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 )
 
-// This file serves nodes before release 1.2.0, which report their warnings and their reasons for not being ready only as
-// text. The sentences are those of release 1.1.0, and must not change.
+// This file serves nodes before release 1.2.0, which report warnings, reasons for not being ready and damaged objects only
+// as text, and the audit records and backups that they have recorded. The sentences are those of release 1.1.0, and must not change.
 
 // legacyCauses lists the warnings that are recognized by two parts of their text. The first match counts.
 var legacyCauses = []struct {
@@ -55,4 +56,31 @@ func legacyWarningDetail(text string) WarningDetail {
 
 func legacyIsDiskFull(reasons []string) bool {
 	return slices.ContainsFunc(reasons, func(r string) bool { return strings.Contains(r, "the mail store is out of space") })
+}
+
+// legacySelection returns the filter in an audit record's object such as "3 messages of sender=x", or "".
+func legacySelection(object string) string {
+	count, selection, _ := strings.Cut(object, " messages of ")
+	if _, err := strconv.Atoi(count); err != nil {
+		return ""
+	}
+	return selection
+}
+
+func legacyObjectDamage(reason string) string { return strings.TrimPrefix(reason, "the object is ") }
+
+func legacyBackupCause(problem string) BackupCause {
+	switch {
+	case problem == "":
+		return ""
+	case problem == "it lacks mail that the node could not read":
+		return BackupLacksMail
+	case problem == "it is damaged":
+		return BackupDamaged
+	case problem == "it is no longer in the repository":
+		return BackupMissing
+	case strings.HasPrefix(problem, "the repository cannot be read"):
+		return BackupUnreadable
+	}
+	return BackupNeedsKey // the only other problem
 }

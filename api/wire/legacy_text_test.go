@@ -50,3 +50,16 @@ func FuzzWarningText(f *testing.F) {
 		}
 	})
 }
+
+func TestOnlyOlderRecordsAreReadByTheirText(t *testing.T) {
+	backup := KnownBackup{Problem: "the repository cannot be read (timeout)"}
+	audit := AuditRecord{Object: "3 messages of sender=x"}
+	object := DamagedObject{Reason: "the object is missing"}
+	if backup.ProblemCause() != BackupUnreadable || audit.MessageSelection() != "sender=x" || object.Damage() != "missing" {
+		t.Errorf("older records: %q, %q, %q", backup.ProblemCause(), audit.MessageSelection(), object.Damage())
+	}
+	backup.Cause, audit.Selection, object.Cause = BackupDamaged, new(""), "corrupt"
+	if backup.ProblemCause() != BackupDamaged || audit.MessageSelection() != "" || object.Damage() != "corrupt" {
+		t.Errorf("newer records: %q, %q, %q", backup.ProblemCause(), audit.MessageSelection(), object.Damage())
+	}
+}

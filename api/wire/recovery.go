@@ -18,6 +18,28 @@ type KnownBackup struct {
 	Checked time.Time `json:"checked,omitzero" doc:"when the backup was last seen in backup.repo; absent if it is stored elsewhere, where the server cannot check it"`
 	Problem string    `json:"problem,omitempty" doc:"why the backup cannot be restored in full"`
 	Advice  string    `json:"advice,omitempty" doc:"what to do about the problem"`
+
+	Cause BackupCause `json:"cause,omitempty" doc:"of the problem: lacks-mail, damaged, missing, unreadable or needs-key; absent if not reported"`
+}
+
+// BackupCause is the reason why a backup cannot be restored in full. Later releases may add causes.
+type BackupCause string
+
+// Values of BackupCause.
+const (
+	BackupLacksMail  BackupCause = "lacks-mail" // the node could not read all mail
+	BackupDamaged    BackupCause = "damaged"
+	BackupMissing    BackupCause = "missing"    // it is no longer in the repository
+	BackupUnreadable BackupCause = "unreadable" // the repository cannot be read
+	BackupNeedsKey   BackupCause = "needs-key"  // the node lacks its encryption key
+)
+
+// ProblemCause returns b.Cause, also for a backup that an older node has recorded. It is empty if there is no problem.
+func (b KnownBackup) ProblemCause() BackupCause {
+	if b.Cause != "" {
+		return b.Cause
+	}
+	return legacyBackupCause(b.Problem)
 }
 
 // String names the backup and its location.

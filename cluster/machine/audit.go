@@ -88,7 +88,12 @@ func auditAction(tx *txn, c spool.Act, res spool.ActResult, err error) (spool.Ac
 	} else if res.Done == 1 && len(ids) == 1 {
 		object = ids[0]
 	}
-	return res, tx.audit(c.By, "queue "+c.Action.String(), object, strings.Join(ids, "\n"), c.Reason)
+	rec := directory.AuditRecord{By: c.By, Action: "queue " + c.Action.String(), Object: object, Reason: c.Reason}
+	rec.After = strings.Join(ids, "\n")
+	if tx.Since(directory.AuditBatchVersion) {
+		rec.Batch = &directory.AuditBatch{Selection: c.Filter}
+	}
+	return res, tx.writeAudit(rec)
 }
 
 func holdQueue(tx *txn, c spool.HoldQueue) error {
@@ -142,6 +147,7 @@ func applySuspend(tx *txn, c spool.Suspend) error {
 // other records from the audit log.
 func auditLists(tx *txn, c lists.Put, results []lists.PutResult) error {
 	var changed []string
+	var owners []directory.ListOwner
 	rec := directory.AuditRecord{By: c.By}
 	for i := range results {
 		d := &results[i]
@@ -154,6 +160,7 @@ func auditLists(tx *txn, c lists.Put, results []lists.PutResult) error {
 			rec.Action, rec.After, rec.Reason = d.Entry.Action()+" remove", "", c.Items[i].Entry.Reason
 		}
 		changed = append(changed, rec.Action+" "+d.Entry.Key().String())
+		owners = append(owners, listOwner(d.Entry.Key()))
 	}
 	switch {
 	case len(changed) == 0:
@@ -161,8 +168,18 @@ func auditLists(tx *txn, c lists.Put, results []lists.PutResult) error {
 	case len(changed) > 1:
 		rec.Action = "lists change"
 		rec.Object, rec.Before, rec.After, rec.Reason = fmt.Sprintf("list/%d entries", len(changed)), "", strings.Join(changed, "\n"), ""
+		if tx.Since(directory.AuditBatchVersion) {
+			rec.Batch = &directory.AuditBatch{Owners: owners}
+		}
 	}
 	return tx.writeAudit(rec)
+}
+
+func listOwner(k lists.Key) directory.ListOwner {
+	if k.Domain != "" {
+		return directory.ListOwner{Domain: k.Domain}
+	}
+	return directory.ListOwner{Account: k.Account}
 }
 
 func listEntryJSON(e *lists.Entry) string {

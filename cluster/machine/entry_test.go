@@ -110,6 +110,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 
 		without = append(without, "move.Report.ProblemCause", "move.Progress.ProblemCause") // keeps the released lines
 		without = append(without, "history.Attempt.Cause", "history.Decision.Cause")        // package history tests their keys
+		without = append(without, "directory.AuditRecord.Batch")                            // no command carries it
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)
 		}

@@ -76,6 +76,7 @@ import (
 //	    forwards record the intended mailbox of a destination (relay.BindingVersion, directory.ReassignmentVersion);
 //	    the totals of an account's mailboxes are stored;
 //	    the problem of an account move has a cause (move.CauseVersion);
+//	    audit records of batches store their selection and owners (directory.AuditBatchVersion);
 //	    routes count their refusals, deferred mail counts its transfers, and claims have recalls (spool.BoundsVersion);
 //	    the history stores causes (history.CauseVersion);
 //	    the route option connections=N

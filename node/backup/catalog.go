@@ -24,13 +24,13 @@ const (
 	maxCauseLength  = 1000 // characters of an error message, which is sent to other nodes
 )
 
-// The values of wire.KnownBackup.Problem that do not depend on the keys.
-const (
-	problemLacksMail  = "it lacks mail that the node could not read"
-	problemDamaged    = "it is damaged"
-	problemMissing    = "it is no longer in the repository"
-	problemUnreadable = "the repository cannot be read"
-)
+// problemTexts holds the values of wire.KnownBackup.Problem that do not depend on the keys.
+var problemTexts = map[wire.BackupCause]string{
+	wire.BackupLacksMail:  "it lacks mail that the node could not read",
+	wire.BackupDamaged:    "it is damaged",
+	wire.BackupMissing:    "it is no longer in the repository",
+	wire.BackupUnreadable: "the repository cannot be read",
+}
 
 // entry is a backup in the catalog or in a listing.
 type entry struct {
@@ -41,10 +41,13 @@ type entry struct {
 func newEntry(b wire.Backup, repo, setting string) entry {
 	e := entry{wire.KnownBackup{ID: b.ID, At: b.At, Node: b.Node, Repo: repo, Key: b.Key}, setting}
 	if b.LostChunks > 0 {
-		e.Problem = problemLacksMail
+		e.setProblem(wire.BackupLacksMail)
 	}
 	return e
 }
+
+// setProblem sets the cause and the text of the entry's problem. An empty cause clears both.
+func (e *entry) setProblem(cause wire.BackupCause) { e.Cause, e.Problem = cause, problemTexts[cause] }
 
 func indexOf(entries []entry, id string) int {
 	return slices.IndexFunc(entries, func(e entry) bool { return e.ID == id && id != "" })
@@ -102,9 +105,9 @@ func (m *monitor) listOwn(ctx context.Context, repo Repo, setting string, catalo
 	for _, b := range slices.Backward(backupsToWire(all)) {
 		e := newEntry(b, repo.Store.String(), setting)
 		if i := indexOf(catalog, b.ID); i >= 0 {
-			e.KnownBackup = catalog[i].KnownBackup // also known if the manifest is damaged
-			if e.Problem == problemMissing {       // the disk is back
-				e.Problem = newEntry(b, "", "").Problem
+			e.KnownBackup = catalog[i].KnownBackup      // also known if the manifest is damaged
+			if e.ProblemCause() == wire.BackupMissing { // the disk is back
+				e.setProblem(newEntry(b, "", "").Cause)
 			}
 		} else if isInherited := b.Cluster == self.RestoredFrom && b.Damage == "" && b.At.Before(self.Created.Std()); b.Foreign || b.Cluster != repo.Cluster && !isInherited {
 			continue
@@ -114,7 +117,7 @@ func (m *monitor) listOwn(ctx context.Context, repo Repo, setting string, catalo
 				return nil, err
 			}
 			if !hasIntact[e.Key] {
-				e.Problem = problemDamaged
+				e.setProblem(wire.BackupDamaged)
 			}
 		}
 		listed = append(listed, e)
@@ -129,8 +132,10 @@ func withAbsent(listed, expected []entry, setting string, cause error) []entry {
 		if e.Setting != setting || indexOf(listed, e.ID) >= 0 {
 			continue
 		}
-		if e.Problem = problemMissing; cause != nil {
-			e.Problem = fmt.Sprintf("%s (%.*s)", problemUnreadable, maxCauseLength, cause)
+		e.setProblem(wire.BackupMissing)
+		if cause != nil {
+			e.setProblem(wire.BackupUnreadable)
+			e.Problem += fmt.Sprintf(" (%.*s)", maxCauseLength, cause)
 		}
 		listed = append(listed, e)
 	}

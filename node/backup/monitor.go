@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -96,7 +95,7 @@ func (m *monitor) run(ctx context.Context) {
 			m.list(ctx)
 		}
 		k := m.snapshot()
-		if slices.ContainsFunc(k.listed, func(e entry) bool { return strings.HasPrefix(e.Problem, problemUnreadable) }) {
+		if slices.ContainsFunc(k.listed, func(e entry) bool { return e.ProblemCause() == wire.BackupUnreadable }) {
 			timer.Reset(pollInterval)
 		}
 		own, query := k.own(), askRecovery
@@ -242,8 +241,9 @@ func (m *monitor) recordVerified(ctx context.Context, job backups.Job, result wi
 			if i < 0 || catalog[i].Repo != result.Repo || b.LostChunks > 0 || b.Key != "" && !keys.Has(b.Key) {
 				continue
 			}
-			if catalog[i].Problem = ""; !b.OK {
-				catalog[i].Problem = problemDamaged
+			catalog[i].setProblem("")
+			if !b.OK {
+				catalog[i].setProblem(wire.BackupDamaged)
 			}
 		}
 		return catalog

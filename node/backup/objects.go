@@ -184,7 +184,11 @@ func objectResultToWire(r objrepair.Result) wire.ObjectsVerified {
 				messages[i].Reason = "already removed"
 			}
 		}
-		out.Damaged = append(out.Damaged, wire.DamagedObject{Object: o.Name, Reason: o.Reason, Chunks: o.Chunks, Messages: messages})
+		damaged := wire.DamagedObject{Object: o.Name, Reason: o.Reason, Cause: "corrupt", Chunks: o.Chunks, Messages: messages}
+		if o.IsMissing {
+			damaged.Cause = "missing"
+		}
+		out.Damaged = append(out.Damaged, damaged)
 	}
 	return out
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/api/wire"
@@ -82,6 +81,7 @@ func (k knowledge) judged(include func(node string) bool) (out []wire.KnownBacku
 // judge returns b with its problem and advice.
 func (k knowledge) judge(b wire.KnownBackup) wire.KnownBackup {
 	if b.Problem == "" && b.Key != "" && !k.keys.Has(b.Key) {
+		b.Cause = wire.BackupNeedsKey
 		b.Problem = fmt.Sprintf("it needs key %s, which node.encryption does not supply", b.Key)
 	}
 	if b.Problem != "" {
@@ -106,12 +106,12 @@ func (k knowledge) advice(e wire.KnownBackup) string {
 	if k.clustered {
 		run += " on node " + k.node
 	}
-	switch {
-	case e.Problem == problemLacksMail && k.hasObjects: // a backup does not mark the objects that it cannot read
+	switch cause := e.ProblemCause(); {
+	case cause == wire.BackupLacksMail && k.hasObjects: // a backup does not mark the objects that it cannot read
 		return `run "bsmtpd objects repair"; if that mail has been repaired or removed, ` + run
-	case e.Problem == problemLacksMail:
+	case cause == wire.BackupLacksMail:
 		return "if that mail has been repaired or removed, " + run
-	case strings.HasPrefix(e.Problem, problemUnreadable):
+	case cause == wire.BackupUnreadable:
 		return "if that is fixed, " + run
 	}
 	return run

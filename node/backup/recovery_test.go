@@ -69,7 +69,7 @@ func TestRecoveryCombinesItsSources(t *testing.T) {
 
 func TestTheReportOfANodeOutlastsItsOutage(t *testing.T) {
 	lacking, repaired := madeAt(1, "b", "").KnownBackup, madeAt(2, "b", "").KnownBackup
-	lacking.Problem = problemLacksMail
+	lacking.Cause, lacking.Problem = wire.BackupLacksMail, problemTexts[wire.BackupLacksMail]
 	k := knowledge{node: "a"}
 	k.setPeers([]peerStatus{{Node: "b", Recovery: wire.Recovery{Unusable: &lacking}}})
 	for range 2 {
@@ -112,7 +112,7 @@ func TestABackupAfterAKeyChangeIsRetriedWithoutASchedule(t *testing.T) {
 
 func TestABackupThatLacksMailLeadsToARepairOfTheObjectStore(t *testing.T) {
 	for _, hasObjects := range []bool{false, true} {
-		advice := knowledge{hasObjects: hasObjects}.advice(wire.KnownBackup{Problem: problemLacksMail})
+		advice := knowledge{hasObjects: hasObjects}.advice(wire.KnownBackup{Cause: wire.BackupLacksMail, Problem: "it is damaged"})
 		if strings.Contains(advice, `"bsmtpd objects repair"`) != hasObjects {
 			t.Errorf("with objects: %v: %s", hasObjects, advice)
 		}

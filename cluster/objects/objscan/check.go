@@ -28,13 +28,14 @@ const (
 	AssumeLost
 )
 
-// The values of Finding.Reason.
+// The values of Finding.Reason. They are stored in body.Pack.Damage, and must not change.
 const (
 	ReasonMissing = "the object is missing"
 	ReasonCorrupt = "the object is corrupt"
 )
 
 // DamageAccepted is the body.Pack.Damage of a pack that lacks only removed mail, which no backup could supply.
+// It must not change.
 const DamageAccepted = "the object lacks only removed mail"
 
 // CountDamaged returns the number of packs that are marked as damaged, except those with DamageAccepted.

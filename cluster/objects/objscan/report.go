@@ -17,6 +17,8 @@ type DamagedObject struct {
 	Reason   string
 	Chunks   int // the unreadable ones
 	Messages []lostmail.Message
+
+	IsMissing bool // otherwise it is corrupt
 }
 
 // Report lists damaged objects and the messages that they affect. Call Add for each Finding, and then FindMessages.
@@ -36,7 +38,8 @@ func (r *Report) Add(f Finding) {
 	}
 	position := len(r.Objects)
 	if position < maxReportedObjects {
-		r.Objects = append(r.Objects, DamagedObject{Name: ObjectName(f.Pack), Reason: f.Reason, Chunks: len(f.Damaged)})
+		o := DamagedObject{Name: ObjectName(f.Pack), Reason: f.Reason, IsMissing: f.Reason == ReasonMissing, Chunks: len(f.Damaged)}
+		r.Objects = append(r.Objects, o)
 	} else {
 		r.MoreObjects++
 	}

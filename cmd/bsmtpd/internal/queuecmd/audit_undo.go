@@ -123,8 +123,8 @@ func overlapsUndo(rec, other *wire.AuditRecord) bool {
 // must be undone alone, such as one for messages selected by ID: those records are indistinguishable even for
 // unrelated operations.
 func operationKey(r *wire.AuditRecord) string {
-	n, selection, _ := strings.Cut(r.Object, " ")
-	if _, err := strconv.Atoi(n); err != nil || !strings.HasPrefix(selection, "messages of ") {
+	selection := r.MessageSelection()
+	if selection == "" {
 		return ""
 	}
 	return strings.Join([]string{r.By, r.Action, r.Reason, selection}, "\x00")
