@@ -182,26 +182,10 @@ func (t *Test) tryForm(n int, required bool) outcome {
 	switch {
 	case !ok:
 		return disconnected
-	case r.Permanent(), r.Temporary() && strings.Contains(strings.ToLower(r.Text), "relay access denied"): // Postfix sends this with 454
+	case r.Permanent(), isDeferredRelayDenial(r):
 		return t.reset(rejected)
 	}
 	return t.reset(inconclusive)
-}
-
-// clientRejectionPatterns lists reply texts and enhanced status codes (RFC 3463, RFC 7372) that indicate a
-// rejection of the sender, the client, its HELO or its lack of TLS, or a match in an unspecified access list.
-// Postfix and Exim report all of these at RCPT.
-var clientRejectionPatterns = [...]string{"sender", "client host", "helo", "ehlo", "tls", "encrypt", "spf", "blocked", "blacklist", "blocklist", "black list",
-	"access denied", "administrative prohibition", " 5.1.7 ", " 5.1.8 ", " 5.7.10 ", " 5.7.23 ", " 5.7.24 ", " 5.7.25 ", " 5.7.27 "}
-
-// isClientRejection reports whether a rejection may be specific to the test client, so that other clients could
-// still relay.
-func (t *Test) isClientRejection(r mail.Reply, local string) bool {
-	text := strings.NewReplacer(local, "", string(t.Domain), "", "relay access denied", "").Replace(strings.ToLower(r.String()) + " ")
-	if r.Code == 530 && !strings.Contains(text, "auth") && !strings.Contains(text, "log") {
-		return true // 530 also means that STARTTLS is required (RFC 3207 section 4)
-	}
-	return slices.ContainsFunc(clientRejectionPatterns[:], func(pattern string) bool { return strings.Contains(text, pattern) })
 }
 
 // markInconclusive notes in the transcript why the last reply is inconclusive, and resets the transaction.
