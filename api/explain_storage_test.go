@@ -6,18 +6,21 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
 func TestExplainDoesNotBlameTheCustomerForTheObjectStore(t *testing.T) {
-	for fault, advice := range map[string]string{spool.FaultObjectStore: "bsmtpd status", spool.FaultObjectDamaged: "bsmtpd objects repair"} {
+	const reason = "connection refused" // the cause decides, not the text
+	for cause, advice := range map[fault.Cause]string{fault.ObjectStore: "bsmtpd status", fault.ObjectDamaged: "bsmtpd objects repair"} {
 		fx := newFixture(t)
 		fx.addAccount("jansen")
 		fx.enqueue("account/jansen", "anna@example.net", "info@jansen.example", 100, time.Minute)
 		noError(t, fx.apply(func(txn *spool.Txn) error {
 			claim, err := spool.Claim{Queue: "account/jansen", Node: "n1", TTL: time.Minute}.Apply(txn)
 			if err == nil {
-				_, err = spool.Finish{Queue: "account/jansen", Session: claim.Session, Began: txn.Now, Outcome: spool.OutcomeDone, Reason: fault}.Apply(txn)
+				_, err = spool.Finish{Queue: "account/jansen", Session: claim.Session, Began: txn.Now, Outcome: spool.OutcomeDone,
+					Reason: reason, Fault: fault.Info{Cause: cause}}.Apply(txn)
 			}
 			return err
 		}))
@@ -29,7 +32,7 @@ func TestExplainDoesNotBlameTheCustomerForTheObjectStore(t *testing.T) {
 				c = check
 			}
 		}
-		if c.Verdict != wire.Bad || !strings.Contains(c.Found, fault) || !strings.Contains(c.Advice, advice) || !strings.Contains(c.Says, "our storage") {
+		if c.Verdict != wire.Bad || !strings.Contains(c.Found, reason) || !strings.Contains(c.Advice, advice) || !strings.Contains(c.Says, "our storage") {
 			t.Errorf("%+v", c)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -66,6 +67,7 @@ func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResu
 		c.Results = spool.WithoutHistory(c.Results)
 		c.Attempts = spool.WithoutRefusals(c.Attempts)
 		c.Progress = c.Progress.WithoutRefusals()
+		c.Fault = fault.Info{}
 	}
 	if !n.allSupport(c) {
 		c.Results = spool.WithoutDeferrals(c.Results)
@@ -98,6 +100,10 @@ func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResu
 // SetProblem records the problem that a delivery session found with a queue's server. It does nothing if a member's
 // protocol version is too old.
 func (n *proposer) SetProblem(ctx context.Context, c spool.SetProblem) error {
+	if c.Rejection != nil && !n.allSupport(c) {
+		c.Rejection = new(*c.Rejection)
+		c.Rejection.Info = fault.Info{}
+	}
 	_, err := proposeOptional[machine.None](ctx, n, c)
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -15,15 +16,15 @@ func TestLastingTLSOrLoginFailureIsAProblem(t *testing.T) {
 	for _, c := range []struct {
 		route, password string
 		verb, reply     string // the server's fault
-		cause           smtpclient.Cause
+		cause           fault.Cause
 		atOnce          bool
 	}{
-		{server + "/pin=" + strings.Repeat("ab", 32), "", "", "", smtpclient.CausePinMismatch, true},
-		{server + "/verify", "", "", "", smtpclient.CauseUnverified, true},
-		{server + "/require", "", "EHLO", "250 mail.jansen.example", smtpclient.CauseNoStartTLS, true},
-		{server + "/require", "", "STARTTLS", "454 4.7.0 not available", smtpclient.CauseTLSFailed, false},
-		{server + "/require", "", "STARTTLS", "no SMTP reply", smtpclient.CauseTLSFailed, false},
-		{"user@" + server + "/require", "secret", "AUTH", "454 4.7.0 try later", smtpclient.CauseLoginDeferred, false},
+		{server + "/pin=" + strings.Repeat("ab", 32), "", "", "", fault.PinMismatch, true},
+		{server + "/verify", "", "", "", fault.Unverified, true},
+		{server + "/require", "", "EHLO", "250 mail.jansen.example", fault.NoStartTLS, true},
+		{server + "/require", "", "STARTTLS", "454 4.7.0 not available", fault.TLSFailed, false},
+		{server + "/require", "", "STARTTLS", "no SMTP reply", fault.TLSFailed, false},
+		{"user@" + server + "/require", "secret", "AUTH", "454 4.7.0 try later", fault.LoginDeferred, false},
 	} {
 		for _, address := range []string{server, "192.0.2.99"} {
 			withFixture(t, func(t *testing.T, f *fixture) {
@@ -40,7 +41,7 @@ func TestLastingTLSOrLoginFailureIsAProblem(t *testing.T) {
 				isOwn := address == server
 
 				f.advance(3 * time.Minute)
-				if got := f.problemCause(); (got != "") != (isOwn && c.atOnce) {
+				if got := f.problemCause(); (got != fault.None) != (isOwn && c.atOnce) {
 					t.Errorf("%+v, online at %s: early problem %q", c, address, got)
 				}
 				f.advance(20 * time.Minute)
@@ -53,12 +54,12 @@ func TestLastingTLSOrLoginFailureIsAProblem(t *testing.T) {
 	}
 }
 
-// problemCause returns the cause of the customer's delivery problem, or "" if there is none.
-func (f *fixture) problemCause() smtpclient.Cause {
+// problemCause returns the cause of the customer's delivery problem, or fault.None if there is none.
+func (f *fixture) problemCause() fault.Cause {
 	if p := f.problem(customerQueue); p != nil {
-		return smtpclient.CauseOf(p.Rejection.Reply.String())
+		return p.Rejection.Info.RepairCause()
 	}
-	return ""
+	return fault.None
 }
 
 func TestTLSProblemFollowsItsCause(t *testing.T) {
@@ -70,7 +71,7 @@ func TestTLSProblemFollowsItsCause(t *testing.T) {
 		}})
 		f.addRoute("192.0.2.10/pin="+strings.Repeat("ab", 32), "")
 		f.enqueueFor("jansen", "mail\r\n")
-		for _, want := range []smtpclient.Cause{smtpclient.CauseNoStartTLS, smtpclient.CausePinMismatch} {
+		for _, want := range []fault.Cause{fault.NoStartTLS, fault.PinMismatch} {
 			f.advance(21 * time.Minute)
 			if got := f.problemCause(); got != want {
 				t.Errorf("got %q, want %q", got, want)

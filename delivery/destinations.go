@@ -10,6 +10,7 @@ import (
 	"bsmtpd/delivery/session"
 	"bsmtpd/internal/lru"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
@@ -58,6 +59,7 @@ type destState struct {
 
 	failedNode string          // the first node that could not reach the destination since its last reply
 	downReason string          // why the destination is marked down; empty if it is up
+	downFault  fault.Info      // describes downReason
 	probeAt    mail.Time       // when a session may next probe the destination
 	probeQueue spool.QueueName // the queue whose session is probing; empty if there is none
 }
@@ -90,20 +92,21 @@ func (l *destLimiter) connLimit(dest Destination) int {
 
 // skipReason returns why a queue must not connect now, or "" if it may. It lets one queue probe a destination that
 // is down once probeAt is reached, or earlier for an urgent cause such as an operator's request.
-func (l *destLimiter) skipReason(it planItem, now mail.Time) string {
+func (l *destLimiter) skipReason(it planItem, now mail.Time) (reason string, info fault.Info) {
 	if it.Dest.MXSet == "" {
-		return ""
+		return "", info
 	}
 	d, ok := l.states.Get(it.Dest)
-	switch {
-	case !ok || d.downReason == "":
-		return ""
-	case d.probeQueue == "" && (now >= d.probeAt || it.Cause.Properties().Request):
+	if !ok || d.downReason == "" {
+		return "", info
+	}
+	isProbeDue := now >= d.probeAt || it.Cause.Properties().Request
+	if d.probeQueue == "" && isProbeDue {
 		d.probeQueue = it.Queue
-		return ""
+		return "", info
 	}
 	l.skipped.Put(it.Queue, it.Dest)
-	return d.downReason
+	return d.downReason, d.downFault
 }
 
 // sessionConns returns how many connections a session may open to dest if used connections exist and no other queue
@@ -158,6 +161,7 @@ func (l *destLimiter) applyFeedback(dest Destination, now mail.Time, fb session.
 		d.window, d.cooldownUntil = max(1, min(d.window, l.maxConns)/2), now.Add(throttleCooldown)
 	case session.DestUnreachable, session.DestPaused:
 		d.downReason, d.probeAt = fb.Reason, now.Add(fb.RetryAfter)
+		d.downFault = fb.Fault
 	}
 	return retry
 }

@@ -93,7 +93,8 @@ func (sch *Scheduler) handleAssignment(ctx context.Context, req *assignmentReque
 		return
 	default:
 		dest, _ := sch.destination(req.Queue)
-		s = sch.startSession(ctx, planItem{Queue: req.Queue, Cause: req.Cause, Dest: dest, MaxConns: req.MaxConns, SkipReason: req.SkipReason})
+		s = sch.startSession(ctx, planItem{Queue: req.Queue, Cause: req.Cause, Dest: dest, MaxConns: req.MaxConns,
+			SkipReason: req.SkipReason, SkipFault: req.SkipFault})
 	}
 	sch.backlog.Store(req.Backlog)
 	req.reply <- nil

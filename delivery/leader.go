@@ -256,7 +256,8 @@ func (sch *Scheduler) dispatchRemote(it planItem, node string) {
 		case <-ctx.Done():
 		}
 	}
-	a := Assignment{Queue: it.Queue, Cause: it.Cause, Backlog: sch.backlog.Load(), MaxConns: it.MaxConns, SkipReason: it.SkipReason}
+	a := Assignment{Queue: it.Queue, Cause: it.Cause, Backlog: sch.backlog.Load(), MaxConns: it.MaxConns,
+		SkipReason: it.SkipReason, SkipFault: it.SkipFault}
 	sch.wg.Go(func() {
 		report, err := sch.Remote.Push(ctx, node, a, func() { notify(remoteEvent{started: true}) })
 		if report.Cause == spool.CauseNone {

@@ -46,7 +46,7 @@ func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnReq
 	}
 	smtp := sch.smtpClient(cfg)
 	smtp.RouteGuards, smtp.Lines = sch.RouteGuards, sch.Lines
-	req := session.Request{Queue: it.Queue, Cause: it.Cause, MaxConns: it.MaxConns, SkipReason: it.SkipReason}
+	req := session.Request{Queue: it.Queue, Cause: it.Cause, MaxConns: it.MaxConns, SkipReason: it.SkipReason, SkipFault: it.SkipFault}
 	req.SourceIP = sch.sourceIPFor(cfg, it.Queue)
 	if atrn != nil {
 		req.ATRN = &atrn.ATRN

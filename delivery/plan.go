@@ -5,6 +5,7 @@ import (
 
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
@@ -16,8 +17,9 @@ type planItem struct {
 	Dest  Destination // the zero value if it is unknown
 
 	// The following fields are set by plan.Next and apply to outbound queues.
-	MaxConns   int    // connections that the session may open
-	SkipReason string // if not empty, the attempt fails for this reason without connecting
+	MaxConns   int        // connections that the session may open
+	SkipReason string     // if not empty, the attempt fails for this reason without connecting
+	SkipFault  fault.Info // describes SkipReason
 }
 
 // planLimits holds the concurrency limits of a plan.
@@ -295,7 +297,8 @@ func (p *plan) Next(now mail.Time) []planItem {
 	for w := p.nextWaiter(); w != nil; w = p.nextWaiter() {
 		p.remove(w)
 		delete(p.waiting, w.Queue)
-		if w.SkipReason = p.destLimiter.skipReason(w.planItem, now); w.SkipReason == "" {
+		w.SkipReason, w.SkipFault = p.destLimiter.skipReason(w.planItem, now)
+		if w.SkipReason == "" {
 			w.MaxConns = p.maxConns(w)
 		}
 		p.running[w.Queue] = &activeQueue{dest: w.Dest, conns: w.MaxConns, class: w.class, starting: true}

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
@@ -20,6 +21,8 @@ type Assignment struct {
 	// The following fields apply to outbound queues.
 	MaxConns   int    `json:"lanes,omitempty"` // connections that the session may open
 	SkipReason string `json:"aside,omitempty"` // if not empty, the attempt fails for this reason without connecting
+
+	SkipFault fault.Info `json:"fault,omitzero"` // describes SkipReason
 
 	// Probe, if set, requests only a connection to this server of the queue; see nodeProbe.
 	Probe session.Server `json:"probe,omitzero"`

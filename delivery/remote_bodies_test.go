@@ -14,6 +14,7 @@ import (
 	"bsmtpd/delivery/session"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 )
@@ -190,11 +191,11 @@ func TestStoreOutageDefersOnlyRemoteMailUntilTheStoreReturns(t *testing.T) {
 		f.advance(time.Second)
 		wantBodies(t, m, "3 4")
 		for _, msg := range f.wantQueued(customerQueue, 2) {
-			if r := msg.To[0].LastReply; r.Code != 451 || r.Text != spool.FaultObjectStore || msg.Attempts != 1 {
+			if r := msg.To[0].LastReply; r.Code != 451 || msg.To[0].LastFault != fault.ObjectStore || msg.Attempts != 1 {
 				t.Fatalf("%+v", msg)
 			}
 		}
-		if q := f.accountQueue("jansen"); q.Failing || q.LastReason != spool.FaultObjectStore {
+		if q := f.accountQueue("jansen"); q.Failing || q.LastFault.Cause != fault.ObjectStore {
 			t.Fatalf("%+v", q)
 		}
 		s.set(func() { s.down = false })
@@ -251,16 +252,16 @@ func TestIdleTimeoutDuringALoadIsNotTheServersFailure(t *testing.T) {
 		s.set(func() { s.latency = time.Hour })
 		f.scheduler.Pause(false)
 		f.advance(2 * time.Minute)
-		if q := f.accountQueue("jansen"); q.Failing || q.LastReason != spool.FaultObjectStore {
+		if q := f.accountQueue("jansen"); q.Failing || q.LastFault.Cause != fault.ObjectStore {
 			t.Fatalf("%+v", q)
 		}
 	}, func(c *Config) { c.CommandTimeout = 30 * time.Second })
 }
 
 func TestReadErrorNeverDeliversATruncatedMessage(t *testing.T) {
-	causes := map[string]error{spool.FaultObjectStore: io.ErrUnexpectedEOF, spool.FaultObjectDamaged: body.ErrObjectDamaged}
+	causes := map[fault.Cause]error{fault.ObjectStore: io.ErrUnexpectedEOF, fault.ObjectDamaged: body.ErrObjectDamaged}
 	for _, mode := range []string{"chunking", "pipelining", "plain"} {
-		for fault, cause := range causes {
+		for want, cause := range causes {
 			for goodOpen := range 2 { // fail before the transaction, or within it
 				withFixture(t, func(t *testing.T, f *fixture) {
 					s, m := f.useStore(), f.addCustomer(&fakeMX{extensions: serverModes[mode].extensions})
@@ -272,7 +273,7 @@ func TestReadErrorNeverDeliversATruncatedMessage(t *testing.T) {
 					f.enqueueFor("jansen", "2\r\n")
 					f.advance(time.Second)
 					wantBodies(t, m, "2")
-					if msg, q := f.wantQueued(customerQueue, 1)[0], f.accountQueue("jansen"); msg.To[0].LastReply.Text != fault || q.Failing {
+					if msg, q := f.wantQueued(customerQueue, 1)[0], f.accountQueue("jansen"); msg.To[0].LastFault != want || q.Failing {
 						t.Fatalf("%s, %d: %+v %+v", mode, goodOpen, msg, q)
 					}
 				})

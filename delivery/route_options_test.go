@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 )
@@ -31,26 +32,26 @@ func (f *fixture) serveTLS(conf *tls.Config, m *fakeMX) *fakeMX {
 func TestRouteOptionsDeliverOrDefer(t *testing.T) {
 	for _, c := range []struct {
 		route, password string
-		cause           smtpclient.Cause
+		cause           fault.Cause
 	}{
-		{"smtps://HOST", "", ""},
-		{"smtps://user@HOST/pin=OTHER/pin=KEY", "secret", ""},
-		{"user@HOST/pin=CERT", "secret", ""},
-		{"HOST:27/cert=gateway", "", ""},
-		{"user@HOST/pin=OTHER", "secret", smtpclient.CausePinMismatch}, // OTHER is in the chain, but not the leaf
-		{"smtps://user@HOST/pin=OTHER", "secret", smtpclient.CausePinMismatch},
-		{"user@HOST", "secret", smtpclient.CauseUnverified},
-		{"HOST/verify/pin=KEY", "", smtpclient.CauseUnverified},
-		{"user@HOST:26/pin=KEY", "secret", smtpclient.CauseNoStartTLS},
-		{"HOST:26/cert=gateway", "", smtpclient.CauseNoStartTLS},
-		{"smtps://HOST:26", "", smtpclient.CausePlainPort},
-		{"HOST:465", "", smtpclient.CauseTLSPort},
-		{"HOST/cert=typo", "", smtpclient.CauseCertUnknown},
-		{"HOST:27/require", "", smtpclient.CauseCertRefused},
-		{"user@HOST/pin=KEY", "", smtpclient.CauseNoPassword},
-		{"user@HOST:26/none", "secret", smtpclient.CauseNoAuth},
-		{"user@HOST/pin=KEY", "Wrong-Pa55word", smtpclient.CauseLoginRefused},
-		{"lmtp://HOST:25", "", smtpclient.CauseNotLMTP},
+		{"smtps://HOST", "", fault.None},
+		{"smtps://user@HOST/pin=OTHER/pin=KEY", "secret", fault.None},
+		{"user@HOST/pin=CERT", "secret", fault.None},
+		{"HOST:27/cert=gateway", "", fault.None},
+		{"user@HOST/pin=OTHER", "secret", fault.PinMismatch}, // OTHER is in the chain, but not the leaf
+		{"smtps://user@HOST/pin=OTHER", "secret", fault.PinMismatch},
+		{"user@HOST", "secret", fault.Unverified},
+		{"HOST/verify/pin=KEY", "", fault.Unverified},
+		{"user@HOST:26/pin=KEY", "secret", fault.NoStartTLS},
+		{"HOST:26/cert=gateway", "", fault.NoStartTLS},
+		{"smtps://HOST:26", "", fault.PlainPort},
+		{"HOST:465", "", fault.TLSPort},
+		{"HOST/cert=typo", "", fault.CertUnknown},
+		{"HOST:27/require", "", fault.CertRefused},
+		{"user@HOST/pin=KEY", "", fault.NoPassword},
+		{"user@HOST:26/none", "secret", fault.NoAuth},
+		{"user@HOST/pin=KEY", "Wrong-Pa55word", fault.LoginRefused},
+		{"lmtp://HOST:25", "", fault.NotLMTP},
 	} {
 		withFixture(t, func(t *testing.T, f *fixture) {
 			conf, _ := selfSignedCert(t, "mail.jansen.example")
@@ -89,13 +90,16 @@ func TestRouteOptionsDeliverOrDefer(t *testing.T) {
 				bodies, commands = bodies+m.bodies(), commands+m.transcript()
 			}
 			reason, problem := f.accountQueue("jansen").LastReason, f.problem(customerQueue)
-			if smtpclient.CauseOf(reason) != c.cause || (bodies == "mail") != (c.cause == "") || len(f.messages(customerQueue)) == 0 != (c.cause == "") || len(f.pendingDSNs()) > 0 {
+			if f.accountQueue("jansen").LastFault.RepairCause() != c.cause || (bodies == "mail") != (c.cause == fault.None) || len(f.messages(customerQueue)) == 0 != (c.cause == fault.None) || len(f.pendingDSNs()) > 0 {
 				t.Errorf("%+v: reason %q, delivered %q, bounces %v", c, reason, bodies, f.pendingDSNs())
 			}
-			if mayLogIn := c.cause == "" || c.cause == smtpclient.CauseLoginRefused; strings.Contains(commands, "AUTH") != (mayLogIn && c.password != "") {
+			if old := fault.LegacyInfo(reason, "", ""); old.RepairCause() != c.cause { // used until the upgrade is finalized
+				t.Errorf("%+v: the text %q has the cause %q", c, reason, old.Cause)
+			}
+			if mayLogIn := c.cause == fault.None || c.cause == fault.LoginRefused; strings.Contains(commands, "AUTH") != (mayLogIn && c.password != "") {
 				t.Errorf("%+v: commands:\n%s", c, commands)
 			}
-			if c.cause == smtpclient.CausePinMismatch && !strings.Contains(reason, "pin="+smtpclient.PinOf(leaf)) {
+			if c.cause == fault.PinMismatch && !strings.Contains(reason, "pin="+smtpclient.PinOf(leaf)) {
 				t.Errorf("%+v: no fingerprint in %q", c, reason)
 			}
 			if c.cause.IsLogin() && (problem == nil || replyclass.Class(problem.Rejection.Category) != replyclass.AuthRequired) {

@@ -7,6 +7,7 @@
 //	idn                   internationalized domain names
 //	mimeparse             MIME parser
 //	msgauth               SPF, DKIM, DMARC and ARC verification
+//	fault                 the causes of failed deliveries
 //	nexthop               routes to configured servers, and their syntax
 //	replyclass            classification of permanent SMTP replies
 //	replyclass/providers  the replies of large mailbox providers

@@ -148,7 +148,9 @@ func (n *Node) buildServices(b *buildState) error {
 	}
 	b.failedLogins = &auth.FailureRecorder{Directory: cl.Directory(), Relay: cl.Relay(), Sessions: stateAdapter{cl}.onlineSessions,
 		IsKnownAddress: func(login mail.Login, a netip.Addr) bool { return n.auth.IsKnownAddress(login, a) },
-		Record:         func(client relay.Client, r mail.Reply) { n.abuseCollector.ReportRejection(client, r, "", "") }}
+		Record: func(client relay.Client, r mail.Reply, cause relay.RejectionCause) {
+			n.abuseCollector.ReportRejection(client, r, cause, "", "")
+		}}
 	n.auth = auth.New(c.Auth, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Credentials(), Directory: cl.Directory(), Proposer: cl, CatchUp: b.readBarrier, OnWrongPassword: b.failedLogins.RecordWrongPassword, Log: n.log, Metrics: n.reg})
 	n.abuseCollector = reputation.NewCollector(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: n.opts.Host, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,

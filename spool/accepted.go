@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // The spool records which recipients a customer's server has accepted, so that delivery can tell a
@@ -115,6 +116,8 @@ func resultsVersion(results []Result, prevAttempt mail.Time) int {
 			switch {
 			case r.Deferral.History != RetryHistory{}:
 				return BoundsVersion
+			case r.Fault != fault.None:
+				return FaultVersion
 			case results[i].IsExtra, r.Deferral != Deferral{}:
 				version = routeScheduleProtocol
 			case r.StartsGrace:

@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // reserveMicros is how long a queue is closed to new delivery sessions after its session was asked to stop for an
@@ -150,12 +151,8 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 			return err
 		}
 		f := failure{cause: FailOperator, at: txn.Now, toTrash: txn.TrashBounced, by: ByOperator}
-		return txn.bounce(q, &msg, f, func(r *Recipient) mail.Reply {
-			if r.LastReply.Code != 0 {
-				return r.LastReply
-			}
-			return mail.Reply{Code: 554, Status: mail.Status{5, 4, 0}, Text: strings.TrimSuffix(txn.Wording("delivery canceled by the administrator: ", "returned by the operator: ")+c.Reason, ": ")}
-		})
+		text := strings.TrimSuffix(txn.Wording("delivery canceled by the administrator: ", "returned by the operator: ")+c.Reason, ": ")
+		return txn.bounce(q, &msg, f, mail.Reply{Code: 554, Status: mail.Status{5, 4, 0}, Text: text}, fault.Canceled)
 	case ActRemove:
 		if err := txn.reportDisposition(&msg, DispositionRemoved, msg.To, c.By, c.Reason); err != nil {
 			return err
@@ -168,12 +165,14 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 // ByOperator is the TrashEntry.By of mail that an operator has bounced.
 const ByOperator = "an operator"
 
-// bounce fails the remaining recipients of a message, and removes it from its queue. The reply function supplies the
-// reply to report for each recipient.
-func (txn *Txn) bounce(q *Queue, msg *Message, f failure, reply func(*Recipient) mail.Reply) error {
+// bounce fails the remaining recipients of a message, and removes it from its queue. A recipient whose last reply
+// has no code gets the given reply and cause.
+func (txn *Txn) bounce(q *Queue, msg *Message, f failure, reply mail.Reply, cause fault.Cause) error {
 	failed := slices.Clone(msg.To)
 	for i := range failed {
-		failed[i].LastReply = reply(&msg.To[i])
+		if failed[i].LastReply.Code == 0 {
+			txn.setReply(&failed[i], reply, cause)
+		}
 	}
 	if err := txn.fail(msg, failed, f); err != nil {
 		return err

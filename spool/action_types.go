@@ -1,6 +1,9 @@
 package spool
 
-import "bsmtpd/mail"
+import (
+	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
+)
 
 // Action is an operator's action on messages. The values are stored and must not change.
 type Action uint8
@@ -166,6 +169,8 @@ type DSNRecipient struct {
 	RetryUntil  mail.Time    `cbor:"8,keyasint,omitempty"` // in a delay warning, when retries will end
 
 	Forwarding *mail.Forwarding `cbor:"9,keyasint,omitempty"` // as in Recipient; nil in a success DSN
+
+	Fault fault.Cause `cbor:"10,keyasint,omitempty"` // with FailOperator, the recipient's LastFault
 }
 
 // FailCause is why a recipient appears in a DSN, and selects the DSN's wording. The values are stored and must not

@@ -3,6 +3,7 @@ package spool
 import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // Apply grants or renews a delivery session's claim on a queue. An expired claim does not block a new one, because
@@ -41,6 +42,7 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 	case q.Claim != nil:
 		q.LastOutcome = OutcomeExpired
 		q.LastReason = "the push session on node " + q.Claim.Node + txn.Wording(" did not report a result", " was never heard of again")
+		q.LastFault = txn.storedInfo(fault.Info{Cause: fault.Other})
 	}
 	if c.RecordEnd {
 		if err := txn.holdEnds().startGrace(q, renewal); err != nil {
@@ -150,6 +152,7 @@ func (c Finish) Apply(txn *Txn) (FinishResult, error) {
 		}
 	}
 	c.Began = min(c.Began, txn.Now) // the node's clock may also be ahead
+	c.Fault = txn.storedInfo(c.Fault)
 	q.reserveForRecalls()
 	if err := txn.scheduler().endSession(q, &c); err != nil {
 		return FinishResult{}, err
@@ -181,6 +184,7 @@ func (c *Finish) recordOutcome(q *Queue) {
 	q.LastAttempt, q.LastCause = c.Began, c.Cause
 	if !q.Failing || !c.Outcome.IsInconclusive() {
 		q.LastOutcome, q.LastReason, q.LastRemote, q.LastBanner = c.Outcome, truncateText(c.Reason), truncateText(c.Remote), truncateText(c.Banner)
+		q.LastFault = c.Fault
 	}
 	switch {
 	case c.Outcome.IsFailure():

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // Limits on the size of one command.
@@ -101,6 +102,8 @@ type Attempt struct {
 	Unfinished    bool      `cbor:"13,keyasint,omitempty"` // it was stopped before it had tried the route's mail
 	Empty         bool      `cbor:"14,keyasint,omitempty"` // no mail is left for the route
 	HasSkipped    bool      `cbor:"15,keyasint,omitempty"`
+
+	Fault fault.Info `cbor:"16,keyasint,omitzero"`
 }
 
 // Progress describes how far an attempt got at a customer's server.
@@ -155,6 +158,8 @@ type RecipientResult struct {
 	// StartsGrace sets Recipient.UnknownSince of a deferred recipient to the current time.
 	StartsGrace bool     `cbor:"5,keyasint,omitempty"`
 	Deferral    Deferral `cbor:"6,keyasint,omitzero"` // for a deferred recipient
+
+	Fault fault.Cause `cbor:"7,keyasint,omitempty"` // the cause of Reply, unless Status is Sent; needs FaultVersion
 }
 
 // SettleResult is the result of a Settle.
@@ -197,12 +202,16 @@ type Finish struct {
 	Attempts []Attempt    `cbor:"16,keyasint,omitempty"`
 	Progress Progress     `cbor:"17,keyasint,omitzero"`
 	IsSplit  bool         `cbor:"18,keyasint,omitempty"` // the queue is still split, even if no route had an attempt
+
+	Fault fault.Info `cbor:"19,keyasint,omitzero"` // describes Reason; needs FaultVersion
 }
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c Finish) MinProtocol() int {
 	version := max(resultsVersion(c.Results, c.PrevAttempt), attemptsVersion(c.Attempts), c.Progress.version())
 	switch {
+	case c.Fault != fault.Info{}:
+		return max(version, FaultVersion)
 	case c.IsSplit:
 		return max(version, routeScheduleProtocol)
 	case len(c.Routes) > 0:

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // This file holds what delivery records about refusals. Package delivery/session interprets it.
@@ -92,23 +93,25 @@ type AddressRefusals struct {
 	ProbesFail bool      `cbor:"5,keyasint,omitempty"` // no recipient has been accepted since the attempt of that probe began
 }
 
-// WithoutHistory returns a copy of results without the fields of BoundsVersion.
+// WithoutHistory returns a copy of results without the fields of BoundsVersion and FaultVersion.
 func WithoutHistory(results []Result) []Result {
 	results = slices.Clone(results)
 	for i := range results {
 		results[i].To = slices.Clone(results[i].To)
 		for j := range results[i].To {
 			results[i].To[j].Deferral.History = RetryHistory{}
+			results[i].To[j].Fault = fault.None
 		}
 	}
 	return results
 }
 
-// WithoutRefusals returns a copy of attempts without the fields of BoundsVersion.
+// WithoutRefusals returns a copy of attempts without the fields of BoundsVersion and FaultVersion.
 func WithoutRefusals(attempts []Attempt) []Attempt {
 	attempts = slices.Clone(attempts)
 	for i := range attempts {
 		attempts[i].Progress = attempts[i].Progress.WithoutRefusals()
+		attempts[i].Fault = fault.Info{}
 	}
 	return attempts
 }
@@ -127,6 +130,9 @@ func attemptsVersion(attempts []Attempt) int {
 	version := 1
 	for i := range attempts {
 		version = max(version, routeScheduleProtocol, attempts[i].Progress.version())
+		if attempts[i].Fault != (fault.Info{}) {
+			version = max(version, FaultVersion)
+		}
 	}
 	return version
 }

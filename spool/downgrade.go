@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // DowngradeTrash moves at most limit trash entries to legacyTrashPrefix, for builds that do not support
@@ -57,6 +58,7 @@ func downgradeTrashEntry(txn *Txn, key []byte, r TrashEntry) error {
 		}
 	}
 	r.Bounced, r.Placements = nil, nil
+	r.DSN = DSNUnrecorded
 	r.Message.downgrade()
 	queue := it.Queue
 	if queue.IsQuarantine() {
@@ -94,7 +96,9 @@ func (r *Recipient) suppressFailureDSN() {
 }
 
 func (m *Message) needsDowngrade() bool {
-	hasRetries := slices.ContainsFunc(m.To, func(r Recipient) bool { return r.UnknownSince != 0 || r.Deferral != Deferral{} })
+	hasRetries := slices.ContainsFunc(m.To, func(r Recipient) bool {
+		return r.UnknownSince != 0 || r.Deferral != Deferral{} || r.LastFault != fault.None
+	})
 	return hasRetries || m.HasForwarding() || m.OriginalTo != "" ||
 		m.PrependHeaders != "" || m.Tracked || m.Sender != nil || m.Authenticated || m.TLS != 0 || m.DelayWarned || m.Queue.IsQuarantine()
 }
@@ -105,7 +109,7 @@ func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 	for q := range (Reader{R: txn.Tx}).Queues("", &err) {
 		hasRetries := q.RetryAt != 0 || q.WorksOffline || q.FastRetryAt != 0 || q.Refusals != Refusals{}
 		hasRecalls := q.Claim != nil && len(q.Claim.Recalls) > 0
-		if hasRetries || hasRecalls || q.Concurrency != (Concurrency{}) {
+		if hasRetries || hasRecalls || q.Concurrency != (Concurrency{}) || q.LastFault != (fault.Info{}) {
 			queues = append(queues, q)
 		}
 		if len(queues) == limit {
@@ -120,6 +124,7 @@ func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 		q.FastRetryAt = 0
 		q.Refusals = Refusals{}
 		q.Concurrency = Concurrency{}
+		q.LastFault = fault.Info{}
 		if q.Claim != nil {
 			q.Claim.Recalls = nil
 		}
@@ -133,6 +138,7 @@ func (m *Message) downgrade() {
 	m.Size = m.BodySize()
 	m.Authenticated = false
 	m.OriginalTo = ""
+	m.ClearFaults()
 	m.PrependHeaders, m.SkipBytes, m.Tracked, m.Sender, m.TLS, m.DelayWarned = "", 0, false, nil, 0, false
 	for i := range m.To {
 		m.To[i].resetRetries()
@@ -208,7 +214,8 @@ func DowngradeDSNs(txn *Txn, limit int) (changed int, err error) {
 		if derr != nil {
 			continue
 		}
-		if dsn.isDelayWarning() || dsn.Authenticated || dsn.Report != nil || dsn.HasForwarding() {
+		hasFault := slices.ContainsFunc(dsn.To, func(r DSNRecipient) bool { return r.Fault != fault.None })
+		if dsn.isDelayWarning() || dsn.Authenticated || dsn.Report != nil || dsn.HasForwarding() || hasFault {
 			dsns = append(dsns, dsn)
 		}
 		if len(dsns) == limit {
@@ -244,5 +251,6 @@ func (d *PendingDSN) downgrade() {
 	d.SkipBytes = 0
 	for i := range d.To {
 		d.To[i].Forwarding = nil
+		d.To[i].Fault = fault.None
 	}
 }

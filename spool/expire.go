@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // expiryGrace is how far the expiry of held mail is postponed at a time. It is also the minimum time for which mail
@@ -147,12 +147,8 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 	}
 	age := txn.Now.Sub(msg.Arrived)
 	f := failure{cause: FailExpired, at: txn.Now, toTrash: txn.Since(ForwardingVersion), by: "queue expiry"}
-	err = txn.bounce(q, msg, f, func(r *Recipient) mail.Reply {
-		if r.LastReply.Code != 0 {
-			return r.LastReply
-		}
-		return mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: fmt.Sprintf("could not be delivered in %.1f days: %s", age.Hours()/24, txn.delayReason(q, msg))}
-	})
+	text := fmt.Sprintf("could not be delivered in %.1f days: %s", age.Hours()/24, txn.delayReason(q, msg))
+	err = txn.bounce(q, msg, f, mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: text}, fault.Other)
 	if err != nil {
 		return err
 	}
@@ -176,9 +172,8 @@ func acceptsMailUntil(lastSuccess mail.Time, msg *Message) mail.Time {
 // ConnectError returns LastReason if the last attempt could not open an SMTP session, or else "". Any other reason may
 // quote the reply to a message, which in an outbound queue can be another customer's.
 func (q *Queue) ConnectError() string {
-	isReply := strings.HasPrefix(q.LastReason, "4") || strings.HasPrefix(q.LastReason, "5")
-	endedAtBanner := q.LastBanner != "" && strings.HasSuffix(q.LastReason, strings.ReplaceAll(q.LastBanner, "\n", " "))
-	wasRefused := isReply && !endedAtBanner // a smarthost that refuses every message fails the attempt too
+	last := q.Fault()
+	wasRefused := last.IsRefusal() && last.Cause != fault.Banner // a smarthost that refuses every message fails the attempt too
 	if q.LastOutcome != OutcomeFailed || wasRefused {
 		return ""
 	}

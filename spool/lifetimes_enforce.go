@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // Age alone never bounces a customer's mail. A message bounces when an attempt fails after it has reached its
@@ -21,25 +21,6 @@ const (
 	maxLifetimeCheckGap   = 2 * time.Hour    // a longer gap counts as an interruption
 	drainWindow           = time.Hour        // a queue counts as draining for this long after a delivery
 )
-
-// Prefixes of the failure reasons for local faults. Such reasons say nothing about the customer's server and must
-// not be shown to external senders. The strings are stored and must not change.
-const (
-	FaultBug   = "internal error"
-	FaultStuck = "the push session moved nothing"
-	FaultQueue = "the queue cannot be read"
-	FaultBody  = "the message cannot be read from the spool"
-
-	FaultObjectStore   = FaultBody + ": the object store is unavailable"
-	FaultObjectDamaged = FaultBody + ": its object in the object store is missing or corrupt"
-)
-
-// IsObjectFault reports whether a stored reason or reply text means that mail could not be read from the object store.
-func IsObjectFault(text string) bool { return text == FaultObjectStore || text == FaultObjectDamaged }
-
-func isLocalFault(text string) bool {
-	return slices.ContainsFunc([]string{FaultBug, FaultStuck, FaultQueue, FaultBody}, func(f string) bool { return strings.HasPrefix(text, f) })
-}
 
 // EnforceLifetimes is the command that checks queues, records delay warnings and bounces mail according to the
 // domains' Lifetimes. Items that no longer qualify are skipped.
@@ -81,9 +62,17 @@ func (q *Queue) lastRegularAttempt(r RouteState) mail.Time {
 	return r.LastAttempt
 }
 
+// hasLocalFault reports whether the last attempt says nothing about the server. One unreadable message does not count.
+func (q *Queue) hasLocalFault() bool {
+	last := q.Fault()
+	concernsOneMessage := last.Cause == fault.Body && last.IsDeferral()
+	return !last.Cause.PermitsExpiry() && !concernsOneMessage
+}
+
 func (r Reader) newLifetimeChecker(q *Queue, records []DomainLifetimes, now mail.Time) (*lifetimeChecker, error) {
 	s, err := r.ActiveSuspension(q.Name, now)
-	lc := &lifetimeChecker{q: q, now: now, hosted: r.HostedName, lifetimes: map[mail.Domain]*DomainLifetimes{}, stopped: s != nil || q.isHeld(now) || isLocalFault(q.LastReason)}
+	lc := &lifetimeChecker{q: q, now: now, hosted: r.HostedName, lifetimes: map[mail.Domain]*DomainLifetimes{}}
+	lc.stopped = s != nil || q.isHeld(now) || q.hasLocalFault()
 	for i := range records {
 		lc.lifetimes[records[i].Domain] = &records[i]
 	}
@@ -105,7 +94,8 @@ func (r Reader) newLifetimeChecker(q *Queue, records []DomainLifetimes, now mail
 // faults do not count.
 func (lc *lifetimeChecker) hasFailedAtAge(msg *Message, r *Recipient, age time.Duration) bool {
 	ended := lc.q.Claim == nil && lc.q.LastAttempt >= msg.Arrived.Add(age) // an expired claim has no known outcome
-	return age != 0 && !lc.stopped && ended && !isLocalFault(r.LastReply.Text) && (lc.q.Failing || r.LastReply != mail.Reply{})
+	hasFailed := lc.q.Failing || r.LastReply != mail.Reply{}
+	return age != 0 && !lc.stopped && ended && hasFailed && r.Fault().PermitsExpiry()
 }
 
 // isDraining reports whether the queue has delivered mail recently. A whole queue counts as failing if one of its
@@ -365,8 +355,8 @@ func (lc *lifetimeChecker) bounceExpired(txn *Txn, msg *Message) (bool, error) {
 		}
 		domain := lc.lifetimes[lc.hosted.of(r.Address)]
 		format := txn.Wording("mail for %s expires after %s in the queue; %s", "mail for %s waits no longer than %s; %s")
-		r.LastReply = mail.Reply{Code: 451, Status: mail.Status{4, 4, 7},
-			Text: truncateText(fmt.Sprintf(format, domain.Domain, mail.FormatDuration(domain.Lifetimes.MaxAge), reason))}
+		text := truncateText(fmt.Sprintf(format, domain.Domain, mail.FormatDuration(domain.Lifetimes.MaxAge), reason))
+		txn.setReply(&r, mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: text}, fault.Other)
 		if wasRejected && txn.isForged(msg) {
 			withheld = append(withheld, r)
 		} else {

@@ -97,7 +97,7 @@ func TestOldMailGetsGraceAfterInterruption(t *testing.T) {
 		"attempts fail by a fault of ours": func(s *scenario, _ mail.ID) {
 			for range 100 {
 				s.StartSession(agedQueue, CauseNone)
-				s.EndSession(agedQueue, OutcomeFailed, func(f *Finish) { f.Reason = FaultQueue + ": input/output error" })
+				s.EndSession(agedQueue, OutcomeFailed, func(f *Finish) { f.Reason = "the queue cannot be read: input/output error" })
 				s.enforceLifetimes()
 				s.Advance(30 * time.Minute)
 			}
@@ -173,7 +173,7 @@ func TestUnreadableMailGetsNoDSN(t *testing.T) {
 	s.StartSession(agedQueue, CauseNone)
 	s.EndSession(agedQueue, OutcomeDone, func(f *Finish) {
 		f.Results = []Result{{ID: id, To: []RecipientResult{{Address: "x@a.example", Status: Deferred,
-			Reply: mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: FaultBody + ": /var/spool/7: input/output error"}}}}}
+			Reply: mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the message cannot be read from the spool: /var/spool/7: input/output error"}}}}}
 	})
 	if s.enforceLifetimes(); s.queue(agedQueue).Messages != 1 || len(s.pendingDSNs()) != 0 {
 		t.Errorf("pending DSNs: %+v", s.pendingDSNs())

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool/body"
 )
 
@@ -129,6 +130,8 @@ type Recipient struct {
 	Deferral     Deferral  `cbor:"6,keyasint,omitzero"`  // zero if it is untried, or was last tried before protocol version 24
 
 	Forwarding *mail.Forwarding `cbor:"7,keyasint,omitempty"` // as in mail.Recipient
+
+	LastFault fault.Cause `cbor:"8,keyasint,omitempty"` // the cause of LastReply; read it with Fault
 }
 
 // ForwardingVersion is the protocol version that introduced Recipient.Forwarding. From that version, failed forwards

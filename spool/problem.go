@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // DeliveryProblem records that a queue's server rejects all mail because the server or the route is misconfigured.
@@ -23,6 +24,7 @@ type Rejection struct {
 	Category uint8      `cbor:"1,keyasint"` // replyclass.Class
 	Reply    mail.Reply `cbor:"2,keyasint"`
 	Remote   string     `cbor:"3,keyasint,omitempty"` // the server, as named in the route
+	Info     fault.Info `cbor:"4,keyasint,omitzero"`  // needs FaultVersion; read it with Fault
 }
 
 // HasSameCause reports whether two rejections have the same category and reply code, and so need the same fix.
@@ -36,6 +38,14 @@ type SetProblem struct {
 	Queue     QueueName  `cbor:"1,keyasint"`
 	Rejection *Rejection `cbor:"2,keyasint,omitempty"`
 	Reset     bool       `cbor:"3,keyasint,omitempty"` // start a new problem, because the route has changed since the first report
+}
+
+// MinProtocol returns the lowest protocol version that supports all fields set in c.
+func (c SetProblem) MinProtocol() int {
+	if c.Rejection != nil && c.Rejection.Info != (fault.Info{}) {
+		return FaultVersion
+	}
+	return 1
 }
 
 // Apply records or clears the problem. No problem is recorded for a queue that no longer exists.
@@ -58,6 +68,7 @@ func (c SetProblem) Apply(txn *Txn) error {
 		p = DeliveryProblem{Since: txn.Now}
 	}
 	p.Rejection = *c.Rejection
+	p.Rejection.Info = txn.storedInfo(p.Rejection.Info)
 	p.Rejection.Reply.Text, p.Rejection.Remote = truncateText(p.Rejection.Reply.Text), truncateText(p.Rejection.Remote)
 	txn.addEffect(EffectPendingDSN, c.Queue, CauseNone)
 	return txn.Tx.Set(problemKey(c.Queue), kv.Encode(p))

@@ -23,6 +23,7 @@ import (
 	"unicode"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // QueueName identifies a queue. It has one of four forms:
@@ -163,6 +164,8 @@ type Queue struct {
 	FastRetryAt  mail.Time   `cbor:"24,keyasint,omitempty"`
 	Refusals     Refusals    `cbor:"25,keyasint,omitzero"` // in a split queue, those of ATRN sessions
 	Concurrency  Concurrency `cbor:"26,keyasint,omitzero"` // unused in a split queue
+
+	LastFault fault.Info `cbor:"27,keyasint,omitzero"` // describes LastReason, unless that is a 2xx reply; read it with Fault
 
 	unsaved queueChanges `cbor:"-"`
 }

@@ -1,6 +1,9 @@
 package spool
 
-import "bsmtpd/mail"
+import (
+	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
+)
 
 // This file lists every function that removes a recipient's copy of an accepted message, and implements what they do
 // with a copy that has failed. TestEveryRemovalIsListed compares the list with the code. The causes in quotes are
@@ -49,8 +52,12 @@ type failure struct {
 }
 
 func (f *failure) dsnRecipient(r *Recipient) DSNRecipient {
-	return DSNRecipient{Address: r.Address, Original: r.Original, Forwarding: r.Forwarding, Action: NotifyFailed,
+	out := DSNRecipient{Address: r.Address, Original: r.Original, Forwarding: r.Forwarding, Action: NotifyFailed,
 		Cause: f.cause, Reply: r.LastReply, Remote: f.remote, LastAttempt: f.at}
+	if f.cause == FailOperator {
+		out.Fault = r.LastFault
+	}
+	return out
 }
 
 // fail handles recipients that have failed permanently. Each gets a pending DSN if its sender is to be notified, and
@@ -114,7 +121,7 @@ func (txn *Txn) failRefused(msg *Message, refusal Refusal) error {
 		f.withheld = hasForgedMark(msg.PrependHeaders)
 	}
 	for i := range msg.To {
-		msg.To[i].LastReply = reply
+		txn.setReply(&msg.To[i], reply, fault.Other)
 	}
 	if err := txn.fail(msg, msg.To, f); err != nil {
 		return err

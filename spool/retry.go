@@ -197,6 +197,7 @@ func (r *RouteState) recordInconclusive(a *Attempt) {
 
 func (r *RouteState) recordOutcome(a *Attempt) {
 	r.LastOutcome, r.LastReason = a.Outcome, truncateText(a.Reason)
+	r.LastFault = a.Fault
 	r.LastRemote, r.LastBanner = truncateText(a.Remote), truncateText(a.Banner)
 }
 

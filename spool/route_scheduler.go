@@ -98,6 +98,7 @@ func (txn routeScheduler) afterAttempt(q *Queue, r RouteState, isRecorded bool, 
 	if !isRecorded {
 		r.Next, r.Cause = txn.Now, q.PendingCause
 	}
+	a.Fault = txn.storedInfo(a.Fault)
 	r = r.after(routeEvent{kind: eventAttempt, attempt: a}, &c)
 	if q.PendingCause == CauseBackoff {
 		r = r.after(routeEvent{kind: eventNewMail}, &c)
@@ -162,7 +163,7 @@ func (txn routeScheduler) endOnlyRoute(q *Queue, c *Finish) (at mail.Time, cause
 		q.LastSuccess = txn.Now
 	}
 	a := Attempt{Cause: c.Cause, Began: c.Began, Outcome: c.Outcome, Reason: c.Reason, Remote: c.Remote, Banner: c.Banner,
-		LastSuccess: q.LastSuccess, EarliestRetry: c.EarliestRetry, Progress: c.Progress}
+		LastSuccess: q.LastSuccess, EarliestRetry: c.EarliestRetry, Progress: c.Progress, Fault: c.Fault}
 	a.Progress.Delivered = a.Progress.Delivered || c.Sent > 0
 	if c.Outcome.IsFailure() {
 		var problem []byte

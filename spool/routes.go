@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // Retry state belongs to a route (guarantee B37). An account queue is split if its mail has several routes, whose
@@ -40,12 +41,13 @@ type RouteState struct {
 	Concurrency Concurrency `cbor:"19,keyasint,omitzero"`
 
 	// As in Queue.
-	LastAttempt mail.Time `cbor:"10,keyasint,omitempty"`
-	LastCause   Cause     `cbor:"11,keyasint,omitempty"`
-	LastOutcome Outcome   `cbor:"12,keyasint,omitempty"`
-	LastReason  string    `cbor:"13,keyasint,omitempty"`
-	LastRemote  string    `cbor:"14,keyasint,omitempty"`
-	LastBanner  string    `cbor:"15,keyasint,omitempty"`
+	LastAttempt mail.Time  `cbor:"10,keyasint,omitempty"`
+	LastCause   Cause      `cbor:"11,keyasint,omitempty"`
+	LastOutcome Outcome    `cbor:"12,keyasint,omitempty"`
+	LastReason  string     `cbor:"13,keyasint,omitempty"`
+	LastRemote  string     `cbor:"14,keyasint,omitempty"`
+	LastBanner  string     `cbor:"15,keyasint,omitempty"`
+	LastFault   fault.Info `cbor:"20,keyasint,omitzero"`
 }
 
 // Concurrency is what a route has learned about parallel connections to its server. It needs BoundsVersion.
@@ -63,7 +65,7 @@ func (q *Queue) Route() RouteState {
 	return RouteState{Failing: q.Failing, LastSuccess: q.LastSuccess, Failures: q.Failures, Next: q.Next, Cause: q.Cause,
 		RetryAt: q.RetryAt, WorksOffline: q.WorksOffline, LastAttempt: q.LastAttempt, LastCause: q.LastCause,
 		LastOutcome: q.LastOutcome, LastReason: q.LastReason, LastRemote: q.LastRemote, LastBanner: q.LastBanner,
-		FastRetryAt: q.FastRetryAt, Refusals: q.Refusals, Concurrency: q.Concurrency}
+		LastFault: q.LastFault, FastRetryAt: q.FastRetryAt, Refusals: q.Refusals, Concurrency: q.Concurrency}
 }
 
 // setRoute is the inverse of Route, except for the schedule and LastSuccess, which cover all routes, and
@@ -75,6 +77,7 @@ func (q *Queue) setRoute(r RouteState) {
 	q.WorksOffline = r.WorksOffline
 	q.LastAttempt, q.LastCause = r.LastAttempt, r.LastCause
 	q.LastOutcome, q.LastReason = r.LastOutcome, r.LastReason
+	q.LastFault = r.LastFault
 	q.LastRemote, q.LastBanner = r.LastRemote, r.LastBanner
 }
 

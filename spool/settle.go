@@ -2,7 +2,6 @@ package spool
 
 import (
 	"slices"
-	"strings"
 
 	"bsmtpd/mail"
 )
@@ -94,7 +93,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 			}
 			if rr.Status == Failed {
 				r := msg.To[i]
-				r.LastReply = rr.Reply
+				txn.setReply(&r, rr.Reply, rr.Fault)
 				r.resetRetries() // a requeued message gets a new grace period
 				bounced = append(bounced, r)
 			} else if err := txn.recordAccepted(q.Name, rr.Address); err != nil {
@@ -102,7 +101,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 			}
 			msg.To = slices.Delete(msg.To, i, i+1)
 		case Deferred:
-			msg.To[i].LastReply = rr.Reply
+			txn.setReply(&msg.To[i], rr.Reply, rr.Fault)
 			if !txn.Since(BoundsVersion) {
 				rr.Deferral.History = RetryHistory{}
 			}
@@ -113,7 +112,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 				msg.To[i].UnknownSince = txn.Now
 			}
 			deferred = deferred || !msg.To[i].Deferral.Skipped
-			unreadable = unreadable || strings.HasPrefix(rr.Reply.Text, FaultBody)
+			unreadable = unreadable || msg.To[i].Fault().IsUnreadable()
 		}
 	}
 	if !changed {

@@ -1,10 +1,10 @@
 package spool
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/internal/kv"
@@ -26,6 +26,37 @@ type TrashEntry struct {
 	Bounced []mail.Address `cbor:"6,keyasint,omitempty"`
 
 	Placements []Placement `cbor:"7,keyasint,omitempty"`
+
+	DSN DSNStatus `cbor:"8,keyasint,omitempty"` // set if Bounced is; needs FaultVersion
+}
+
+// DSNStatus says whether the bounced recipients of a TrashEntry could cause a DSN.
+type DSNStatus uint8
+
+// The statuses. The values are stored and must not change.
+const (
+	DSNUnrecorded DSNStatus = 0 // see legacy_text.go
+	DSNAllowed    DSNStatus = 1
+	DSNWithheld   DSNStatus = 2 // the sender is forged
+)
+
+// dsnStatus returns the DSNStatus to store.
+func (txn *Txn) dsnStatus(isWithheld bool) DSNStatus {
+	switch {
+	case !txn.Since(FaultVersion):
+		return DSNUnrecorded
+	case isWithheld:
+		return DSNWithheld
+	}
+	return DSNAllowed
+}
+
+// allowedDSN reports whether the sender may have been notified about e's bounced recipients.
+func (e *TrashEntry) allowedDSN(txn *Txn) bool {
+	if e.DSN == DSNUnrecorded {
+		return !txn.Since(DSNPolicyVersion) || !legacyWithheld(e.Reason)
+	}
+	return e.DSN == DSNAllowed
 }
 
 func (e *TrashEntry) item() Item { return Item{Queue: e.Message.Queue, ID: e.Message.ID} }
@@ -95,6 +126,7 @@ func (txn *Txn) trashBounced(msg *Message, to []Recipient, by string, withheld b
 	reason := truncateText(rejectionNote(withheld) + to[0].LastReply.String())
 	r := TrashEntry{Message: *msg, At: txn.Now, By: by, Reason: reason, Until: txn.Now.Add(txn.Settings.TrashRetention)}
 	r.Message.To = to
+	r.DSN = txn.dsnStatus(withheld)
 	for i := range to {
 		r.Bounced = append(r.Bounced, to[i].Address)
 	}
@@ -120,6 +152,9 @@ func (txn *Txn) putTrash(r TrashEntry) error {
 				return err
 			}
 		} else {
+			if len(r.Bounced) == 0 && len(existing.Bounced) > 0 { // an operator's reason replaces the earlier one
+				r.DSN = cmp.Or(existing.DSN, txn.dsnStatus(legacyWithheld(existing.Reason)))
+			}
 			r.merge(&existing, txn.Since(14))
 			if err := errors.Join(txn.deleteTrash(key, it, existing.Until), txn.releaseBody(existing.Message.Body)); err != nil {
 				return err
@@ -267,9 +302,11 @@ func (e *TrashEntry) cancelBounces(txn *Txn) error {
 		return nil
 	}
 	canceled, err := e.removeFromDSNs(txn)
-	wasWithheld := txn.Since(DSNPolicyVersion) && strings.HasPrefix(e.Reason, mail.ForgedNote)
-	if err != nil || wasWithheld || e.Message.From.IsNull() {
+	if err != nil {
 		return err
+	}
+	if e.Message.From.IsNull() || !e.allowedDSN(txn) {
+		return nil
 	}
 	for i := range e.Message.To {
 		to := &e.Message.To[i]

@@ -18,7 +18,7 @@ type FailureRecorder struct {
 	Relay          relay.Reader
 	IsKnownAddress func(mail.Login, netip.Addr) bool             // reports whether the account has logged in from the address
 	Sessions       func(mail.Login) ([]directory.Session, error) // returns the account's network sessions
-	Record         func(relay.Client, mail.Reply)
+	Record         func(relay.Client, mail.Reply, relay.RejectionCause)
 }
 
 // RecordWrongPassword records a wrong password for a sending account. The customer's server then cannot send any
@@ -26,10 +26,12 @@ type FailureRecorder struct {
 // because it may be password guessing.
 func (f *FailureRecorder) RecordWrongPassword(c relay.Client, from netip.Addr) {
 	r := mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "username or password is wrong"}
+	cause := relay.RejectedOther
 	if !f.isCustomerAddress(c.Login, from.Unmap().WithZone("")) {
-		r.Text += relay.UnknownAddressSuffix
+		cause = relay.RejectedUnknownAddress
+		r.Text += ", from an address that is not known as the customer's"
 	}
-	f.Record(c, r)
+	f.Record(c, r, cause)
 }
 
 // RecordRejection records a failed login from one of the customer's own addresses. It helps to explain why a
@@ -53,7 +55,7 @@ func (f *FailureRecorder) RecordRejection(c relay.Client, from netip.Addr, err e
 	}
 	if from = from.Unmap().WithZone(""); f.isCustomerAddress(c.Login, from) {
 		r.Text += fmt.Sprintf(", from <%s>", from)
-		f.Record(c, r)
+		f.Record(c, r, relay.RejectedOther)
 	}
 }
 

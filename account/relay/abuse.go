@@ -23,15 +23,36 @@ type RecordAbuse struct {
 // Result implements command.WithResult.
 func (RecordAbuse) Result() (_ []StatusChange) { return }
 
+// MinProtocol returns the lowest protocol version that supports all fields set in c.
+func (c RecordAbuse) MinProtocol() int {
+	if slices.ContainsFunc(c.Rejections, func(r RejectionCount) bool { return r.StoredCause != RejectedUnrecorded }) {
+		return RejectionCauseVersion
+	}
+	return 1
+}
+
 // Observation is a piece of evidence and the number of times a node observed it.
 type Observation struct {
 	Evidence Evidence `cbor:"1,keyasint"`
 	Count    int      `cbor:"2,keyasint"`
 }
 
-// UnknownAddressSuffix ends the reply text for a server's wrong password if the attempt came from an IP address
-// that is not known to belong to the customer.
-const UnknownAddressSuffix = ", from an address that is not known as the customer's"
+// RejectionCause is why a client received a negative reply.
+type RejectionCause uint8
+
+// The causes. The values are stored and must not change.
+const (
+	RejectedUnrecorded     RejectionCause = 0 // see legacy_text.go
+	RejectedOther          RejectionCause = 1
+	RejectedOpenCase       RejectionCause = 2 // an abuse case is open for the client's IP address
+	RejectedUnknownAddress RejectionCause = 3 // a wrong password came from an IP address that is not known as the customer's
+)
+
+// RejectionCauseVersion is the protocol version that introduced RejectionCount.StoredCause.
+const RejectionCauseVersion = 25
+
+// ReasonOpenCase is the policy.Rejection.Reason for RejectedOpenCase.
+const ReasonOpenCase = "relay_case"
 
 // RejectionCount records a negative SMTP reply that a client received Count times.
 type RejectionCount struct {
@@ -41,6 +62,23 @@ type RejectionCount struct {
 	To     mail.Address `cbor:"4,keyasint,omitempty"`
 	Count  int          `cbor:"5,keyasint"`
 	At     mail.Time    `cbor:"6,keyasint,omitempty"` // when the latest occurrence was recorded
+
+	StoredCause RejectionCause `cbor:"7,keyasint,omitempty"` // read it with Cause
+}
+
+// Cause returns why the client received the reply.
+func (r *RejectionCount) Cause() RejectionCause {
+	if r.StoredCause == RejectedUnrecorded {
+		return legacyRejectionCause(r.Reply.Text)
+	}
+	return r.StoredCause
+}
+
+// ClearCauses removes the field of RejectionCauseVersion from each rejection.
+func ClearCauses(rejections []RejectionCount) {
+	for i := range rejections {
+		rejections[i].StoredCause = RejectedUnrecorded
+	}
 }
 
 // maxRejections is the number of rejections stored per account.

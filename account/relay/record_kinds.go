@@ -43,7 +43,7 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(profilePrefix, "<login>\x00<server>", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(legacyCorrespondentPrefix, "<login>\x00<server>\x00<bucket>", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(unknownRecipientsPrefix, "<login>\x00<server>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(rejectionPrefix, "<login>\x00", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Expendable("sending counters"), record.Kept),
+	RejectionRecords,
 	record.OfAccount(reputationPrefix, "<login>\x00<server>", kindName, 6, record.Deleted, record.Copied, record.Restored, record.Reported, record.Kept),
 	record.OfAccount(correspondentPrefix, "<login>\x00<server>\x00<bucket>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(listingPrefix, "<login>\x00<server>", kindName, 6, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Kept),
@@ -64,6 +64,8 @@ var RecordKinds = record.Kinds{
 var (
 	AddressIndexRecords = record.OfAccount(addressPrefix, "<address>", kindName, 6, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept)
 	ServerRecords       = record.OfAccount(serverPrefix, "<login>\x00<server>", kindName, 6, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted)
+
+	RejectionRecords = record.OfAccount(rejectionPrefix, "<login>\x00", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Expendable("sending counters"), record.Kept)
 
 	ForwardRecords = record.WithField(record.WithField(record.WithField(
 		record.OfAccount(forwardPrefix, "<login>\x00<address>", kindName, 6,

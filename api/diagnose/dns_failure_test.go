@@ -8,13 +8,14 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail/nexthop"
+	"bsmtpd/mail/smtpclient"
 )
 
 func TestDNSFailureIsNotAnSMTPFailure(t *testing.T) {
 	for _, cause := range []*net.DNSError{{Err: "connection refused"}, {IsTimeout: true}} {
 		err := host.SimplifyError(cause)
 		advice := connectAdvice(err, nexthop.Route{})
-		class := classifyReason(err.Error(), true)
+		class := classifyFault(smtpclient.FaultOf(err), true)
 		if !strings.Contains(advice, "resolver") || class == wire.WaitsClosed {
 			t.Errorf("%v: class %q, advice %q", err, class, advice)
 		}

@@ -20,6 +20,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -100,9 +101,13 @@ type inboundExplainer struct {
 	untriedRoute   *routeChange      // a route change with neither a delivery nor a known failure since; nil if there is none
 	out            wire.Explain
 
+	domainCauses []domaindns.Causes // parallel to out.Domains
+	routeCause   fault.Cause        // why the route check has failed
+
 	routes     queues.Routes
 	routeState spool.RouteState // the state of route
 	tallies    routeTallies
+	delayed    *routeTally // the worst route whose mail waits after a failure; nil if there is none
 	groups     delayGroups
 
 	failedNode           string // see ProbeOrigin.FailedNode; set only for staff
@@ -226,6 +231,7 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 	dnsCtx, cancel := context.WithTimeout(ctx, e.h.ProbeTimeout())
 	defer cancel()
 	e.out.Domains = make([]wire.DomainCheck, len(domains))
+	e.domainCauses = make([]domaindns.Causes, len(domains))
 	e.mailboxOnly = needsNoServer(e.h.Node.Directory(), e.acct, domains)
 	e.serverless = e.mailboxOnly && e.queue.Messages == 0
 	e.chooseRoute(domains)
@@ -238,10 +244,12 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 	}
 	for i := range domains {
 		if !useDNS || i >= maxCheckedDomains {
-			e.out.Domains[i] = e.h.DNSChecks.RunChecks(dnsCtx, e.acct, &domains[i], false)
+			e.out.Domains[i], e.domainCauses[i] = e.h.DNSChecks.RunChecks(dnsCtx, e.acct, &domains[i], false)
 			continue
 		}
-		wg.Go(func() { e.out.Domains[i] = e.h.DNSChecks.RunChecks(dnsCtx, e.acct, &domains[i], true) })
+		wg.Go(func() {
+			e.out.Domains[i], e.domainCauses[i] = e.h.DNSChecks.RunChecks(dnsCtx, e.acct, &domains[i], true)
+		})
 	}
 	wg.Wait()
 	return e.findRouteChange()
@@ -340,7 +348,7 @@ func (e *inboundExplainer) deliveryChecks(bounces wire.Check) []wire.Check {
 	if e.failedRoute != nil { // the other checks describe the new route
 		checks = prioritizeCheck(checks, "route")
 	}
-	if cause, _ := e.connectionFault(); cause != "" {
+	if cause, _ := e.connectionFault(); cause != fault.None {
 		checks = prioritizeCheck(checks, "port25")
 	}
 	if e.isOffline() { // an offline customer's server cannot be checked, and may be fine

@@ -3,19 +3,17 @@ package diagnose
 import (
 	"cmp"
 	_ "embed"
-	"errors"
-	"net"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/api/domaindns"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
@@ -42,12 +40,12 @@ func (e *inboundExplainer) localize(locale string) {
 	}
 	t := translator{e, explainCatalog(locale), locale}
 	for i := range e.out.Checks {
-		t.translate(&e.out.Checks[i], nil)
+		t.translate(&e.out.Checks[i], nil, e.routeCause)
 	}
 	for i := range e.out.Domains {
 		d := &e.out.Domains[i]
 		for j := range d.Checks {
-			t.translate(&d.Checks[j], d)
+			t.translate(&d.Checks[j], d, e.domainCauses[i][j])
 		}
 	}
 	for i := range e.out.Routes {
@@ -65,49 +63,56 @@ func (e *inboundExplainer) localize(locale string) {
 	}
 }
 
-// localizeOutbound adds customer-facing text in the given locale to the checks of outbound mail. If locale is
-// empty, it only clears their quoted text.
-func localizeOutbound(checks []wire.Check, locale string) {
-	if locale == "" {
-		for i := range checks {
-			checks[i].Said = "" // already part of Found
-		}
-		return
+// withText gives a check the customer-facing text with a catalog key, instead of the one for its name and verdict.
+func (e *outboundExplainer) withText(c wire.Check, key string) wire.Check {
+	if e.catalog == nil {
+		return c
 	}
-	catalog := explainCatalog(locale)
-	hasCase := slices.ContainsFunc(checks, func(c wire.Check) bool { return c.Name == "case" })
+	c.Says = cmp.Or(e.catalog[key], e.catalog["skip"])
+	c.Do = e.catalog[key+"-do"]
+	return c
+}
+
+// localize adds customer-facing text to the checks that have none. Without a locale, it only clears their quoted text.
+func (e *outboundExplainer) localize(checks []wire.Check) {
 	for i := range checks {
 		c := &checks[i]
-		key := "out-" + c.Name + "-" + string(c.Verdict)
 		switch {
-		case strings.HasSuffix(c.Said, spool.FaultObjectStore) || strings.HasSuffix(c.Said, spool.FaultObjectDamaged):
-			key, c.Said = "storage", ""
+		case c.Says != "":
 		case c.Name == "delivery":
-			key = "delivery-bad"
-		case c.Name != "refused":
-		case c.Verdict == wire.Warn && hasCase && strings.Contains(c.Said, " while case "): // an abuse case does not end automatically
-			key = "out-for-case-warn"
-		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "454 "):
-			key = "out-auth-failures-warn"
-		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "535 "):
-			key = "out-device-warn"
-		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "450 4.1.2 "): // the recipient domain is not in DNS, which may last for days
-			key = "out-no-domain-warn"
-		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "5"): // the server's reputation has since been restored
-			key = "out-unblocked-warn"
-		case c.Verdict == wire.Bad && strings.HasPrefix(c.Said, "535 "):
-			key = "out-password-bad"
-		// the mail stays on the customer's server and has not bounced
-		case strings.HasPrefix(c.Said, "4") || strings.HasPrefix(c.Said, "535 "):
-			key = "out-deferred-" + string(c.Verdict)
+			*c = e.withText(*c, "delivery-bad")
+		default:
+			*c = e.withText(*c, "out-"+c.Name+"-"+string(c.Verdict))
 		}
-		if c.Says = catalog[key]; c.Says == "" {
-			c.Says = catalog["skip"]
-		}
-		if c.Do = catalog[key+"-do"]; c.Verdict != wire.Warn && c.Verdict != wire.Bad {
-			c.Said = ""
+		isProblem := c.Verdict == wire.Warn || c.Verdict == wire.Bad
+		if e.catalog == nil || !isProblem {
+			c.Said = "" // already part of Found
 		}
 	}
+}
+
+// rejectionTextKey returns the catalog key for a reply that a customer's server has received.
+func rejectionTextKey(r *relay.RejectionCount, v wire.Verdict, hasCase bool) string {
+	code := r.Reply.Code
+	switch {
+	case v == wire.Bad && code == 535:
+		return "out-password-bad"
+	case v != wire.Warn:
+	case hasCase && r.Cause() == relay.RejectedOpenCase: // an abuse case does not end automatically
+		return "out-for-case-warn"
+	case code == 454:
+		return "out-auth-failures-warn"
+	case code == 535:
+		return "out-device-warn"
+	case code == 450 && r.Reply.Status == mail.Status{4, 1, 2}: // the recipient domain is not in DNS, which may last for days
+		return "out-no-domain-warn"
+	case r.Reply.Permanent(): // the server's reputation has since been restored
+		return "out-unblocked-warn"
+	}
+	if isRetryable(r) { // the mail stays on the customer's server and has not bounced
+		return "out-deferred-" + string(v)
+	}
+	return "out-refused-" + string(v)
 }
 
 // outboundSummary returns a one-sentence summary of the outbound checks for the customer, or "" if locale is empty.
@@ -143,9 +148,9 @@ type phrase struct {
 }
 
 // translate sets the customer-facing fields of a check: Says, Do and Said. d is the domain that was checked, or nil
-// for a check of the whole account.
-func (t *translator) translate(c *wire.Check, d *wire.DomainCheck) {
-	p := t.phraseFor(c, d)
+// for a check of the whole account. cause is why a route check has failed.
+func (t *translator) translate(c *wire.Check, d *wire.DomainCheck, cause fault.Cause) {
+	p := t.phraseFor(c, d, cause)
 	key := cmp.Or(p.key, c.Name+"-"+string(c.Verdict))
 	args := []string{"count", strconv.Itoa(p.count), "age", t.formatAge(p.age), "waiting", t.queuedText(), "percent", strconv.Itoa(t.quotaPercent()),
 		"route", t.route.Host, "former", t.formerRoute(), "now", displayRoute(t.route), "port", strconv.Itoa(int(cmp.Or(t.route.Port, 25))), "domain", cmp.Or(p.domain, t.domainFor(c, d)), "from", p.from, "to", p.to}
@@ -227,7 +232,7 @@ func (t *translator) elapsed(at mail.Time) time.Duration { return max(0, mail.At
 
 // phraseFor returns the phrase for a check. The zero phrase selects the default text for the check's name and
 // verdict.
-func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
+func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck, cause fault.Cause) phrase {
 	isProblem := c.Verdict == wire.Warn || c.Verdict == wire.Bad
 	switch c.Name {
 	case "account":
@@ -239,19 +244,19 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 	case "server":
 		return t.serverPhrase(c)
 	case "route":
-		if key := dynamicAddressKey(c.Found); key != "" {
-			return phrase{key: "route-" + key}
+		if cause.IsDynamicAddress() {
+			return phrase{key: "route-" + cause.String()}
 		}
 		if c.Verdict == wire.Bad && (d == nil && t.route == (nexthop.Route{}) || d != nil && d.Route == "" && d.Kind == "") {
 			return phrase{key: "route-none"}
 		}
-		if strings.Contains(c.Found, domaindns.NoPassword) {
+		if cause == fault.NoPassword {
 			return phrase{key: "route-password"}
 		}
 		if t.untriedRoute != nil && c.Verdict == wire.Warn && d == nil {
 			return phrase{key: "route-untried", age: t.elapsed(t.untriedRoute.at)}
 		}
-		if cause, _ := t.connectionFault(); cause != "" && t.failedRoute != nil && isProblem {
+		if cause, _ := t.connectionFault(); cause != fault.None && t.failedRoute != nil && isProblem {
 			return phrase{key: "route-unusable", age: t.elapsed(t.failedRoute.at)}
 		}
 		if t.failedRoute != nil && isProblem {
@@ -268,11 +273,10 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 	case "last-attempt":
 		return t.attemptPhrase(isProblem)
 	case "deferred":
-		reply := delayedRoute(t.out.Routes).LastReply
-		if strings.HasSuffix(reply, spool.FaultObjectStore) || strings.HasSuffix(reply, spool.FaultObjectDamaged) {
+		if t.delayed.cause.IsObjectFault() {
 			return phrase{key: "storage"}
 		}
-		return phrase{quote: reply}
+		return phrase{quote: t.delayed.LastReply}
 	case "interrupted":
 		return t.groups.interrupted.phrase()
 	case "kept":
@@ -379,33 +383,33 @@ func holdReason(h *spool.Hold, locale string) string {
 }
 
 func (t *translator) probePhrase(c *wire.Check) phrase {
-	var timeout net.Error
 	switch cause, text := t.connectionFault(); {
-	case cause != "":
-		return phrase{key: "port25-" + string(cause), quote: text}
+	case cause != fault.None:
+		return phrase{key: "port25-" + cause.String(), quote: text}
 	case c.Verdict != wire.Bad || t.probe == nil:
 		return phrase{}
 	case t.failedRoute != nil:
 		return phrase{key: "port25-moved"}
 	case t.probe.refused:
 		return phrase{key: "port25-refused", quote: t.probe.Err.Error()}
-	case isDNSFailure(t.probe.Err.Error()):
+	case t.probe.fault.Cause == fault.DNS:
 		return phrase{key: "route-warn"}
 	case t.presence.LastEvent != 0 && !t.presence.Online: // the customer is offline, so any refusal came from another host
-	case !(errors.As(t.probe.Err, &timeout) && timeout.Timeout()) && strings.Contains(t.probe.Err.Error(), "refused"):
+	case t.probe.fault.Cause == fault.Closed:
 		return phrase{key: "port25-closed"}
 	}
 	return phrase{key: "port25-silent"}
 }
 
 func (t *translator) attemptPhrase(isProblem bool) phrase {
-	p, reason := phrase{age: t.elapsed(t.queue.LastAttempt)}, t.queue.LastReason
-	gotReply := hasReplyClass(reason, '4') || hasReplyClass(reason, '5')
+	p := phrase{age: t.elapsed(t.queue.LastAttempt)}
+	last := t.queue.Fault()
+	gotReply := last.IsRefusal()
 	if isProblem && t.awaitsObjectStore() {
 		return phrase{key: "storage"}
 	}
 	if isProblem {
-		p.quote = reason
+		p.quote = t.queue.LastReason
 	}
 	cause, _ := t.connectionFault()
 	switch {
@@ -415,7 +419,7 @@ func (t *translator) attemptPhrase(isProblem bool) phrase {
 		}
 	case t.isRetrying():
 		p.key = "last-attempt-busy"
-	case t.lastAttemptFailed() && cause != "":
+	case t.lastAttemptFailed() && cause != fault.None:
 		p.key = "last-attempt-route"
 	case t.lastAttemptFailed() && gotReply:
 		p.key = "last-attempt-refused"
@@ -423,7 +427,7 @@ func (t *translator) attemptPhrase(isProblem bool) phrase {
 		p.key = "last-attempt-bad"
 	case t.queue.LastOutcome == spool.OutcomeLost:
 		p.key = "last-attempt-lost"
-	case isProblem && hasReplyClass(reason, '5') && !t.replies.permanent: // none of the rejected mail is still queued
+	case isProblem && last.IsRejection() && !t.replies.permanent: // none of the rejected mail is still queued
 		p.key = "last-attempt-returned"
 	}
 	return p

@@ -4,12 +4,27 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 )
 
 func TestDeferralByAnAbuseCaseIsExplained(t *testing.T) {
-	checks := []wire.Check{{Name: "case", Verdict: wire.Bad}, {Name: "refused", Verdict: wire.Warn, Said: "450 4.7.1 account jansen cannot send from this address while case 1 is open"}}
-	if localizeOutbound(checks, "nl"); !strings.Contains(checks[1].Do, "als het dossier is gesloten") {
-		t.Errorf("customer text for mail deferred by the case: %+v", checks[1])
+	const caseText = "account jansen cannot send from this address while case 1 is open"
+	e := outboundExplainer{catalog: explainCatalog("nl")}
+	for _, c := range []struct {
+		text  string
+		cause relay.RejectionCause
+		want  bool
+	}{
+		{caseText, relay.RejectedUnrecorded, true},
+		{"reworded", relay.RejectedOpenCase, true},
+		{caseText, relay.RejectedOther, false},
+	} {
+		r := relay.RejectionCount{Reply: mail.Reply{Code: 450, Status: mail.Status{4, 7, 1}, Text: c.text}, StoredCause: c.cause}
+		check := e.withText(wire.Check{}, rejectionTextKey(&r, wire.Warn, true))
+		if strings.Contains(check.Do, "als het dossier is gesloten") != c.want {
+			t.Errorf("%+v: customer text %+v", c, check)
+		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
@@ -25,6 +26,7 @@ type routeTally struct {
 	lastDeferred mail.ID
 	newestMail   mail.Time       // latest arrival of an untried message
 	deferred     spool.Recipient // the most recently deferred recipient
+	cause        fault.Cause     // of RouteStatus.LastReply
 }
 
 // routeTallies holds the routes of an account by ID.
@@ -81,6 +83,7 @@ func (e *inboundExplainer) countRouteMail() (isPartial bool) {
 // listRoutes sets the routes of the explanation, worst first.
 func (e *inboundExplainer) listRoutes() {
 	isPartial := e.countRouteMail()
+	var listed []*routeTally
 	for _, t := range e.tallies {
 		t.Partial = isPartial
 		if isPartial && len(e.tallies) == 1 {
@@ -89,15 +92,21 @@ func (e *inboundExplainer) listRoutes() {
 			t.Held = e.queue.Held
 		}
 		if t.Messages > 0 || t.Route != "" {
-			e.out.Routes = append(e.out.Routes, e.routeStatus(t))
+			t.RouteStatus = e.routeStatus(t)
+			listed = append(listed, t)
 		}
 	}
 	worstFirst := []wire.Verdict{wire.Bad, wire.Warn, wire.OK}
-	slices.SortFunc(e.out.Routes, func(a, b wire.RouteStatus) int {
+	slices.SortFunc(listed, func(a, b *routeTally) int {
 		byVerdict := slices.Index(worstFirst, a.Verdict) - slices.Index(worstFirst, b.Verdict)
 		return cmp.Or(byVerdict, cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Route, b.Route))
 	})
-	e.out.Routes = e.out.Routes[:min(len(e.out.Routes), maxListedRoutes)]
+	for _, t := range listed[:min(len(listed), maxListedRoutes)] {
+		e.out.Routes = append(e.out.Routes, t.RouteStatus)
+		if e.delayed == nil && t.Verdict != wire.OK && t.State != wire.RouteHeld {
+			e.delayed = t
+		}
+	}
 }
 
 // routeStatus combines the queued mail of a route with its retry state.
@@ -113,9 +122,11 @@ func (e *inboundExplainer) routeStatus(t *routeTally) wire.RouteStatus {
 	out.LastAttempt = max(state.LastAttempt, t.deferred.Deferral.At).Std()
 	out.LastSuccess = state.LastSuccess.Std()
 	out.LastReply = state.LastReason
+	t.cause = state.Fault().Cause
 	failedSinceDeferral := state.Failing && state.LastAttempt > t.deferred.Deferral.At
 	if t.Deferred > 0 && !failedSinceDeferral && !t.deferred.Deferral.History.AtFallback {
 		out.LastReply = t.deferred.LastReply.String()
+		t.cause = t.deferred.Fault()
 	}
 	hasUncountedMail := t.Partial && state.Cause != spool.CauseNone
 	if t.Messages == 0 && !hasUncountedMail {
@@ -154,19 +165,9 @@ func (e *inboundExplainer) routeActivity(t *routeTally, state *spool.RouteState)
 	return wire.RouteWaiting
 }
 
-// delayedRoute returns the worst route whose mail waits after a failure, or nil if there is none.
-func delayedRoute(routes []wire.RouteStatus) *wire.RouteStatus {
-	for i := range routes {
-		if r := &routes[i]; r.Verdict != wire.OK && r.State != wire.RouteHeld {
-			return r
-		}
-	}
-	return nil
-}
-
 // checkDeferred reports mail that waits after a failure, unless the check of the last attempt shows a failure.
 func (e *inboundExplainer) checkDeferred(lastAttempt wire.Verdict) (_ wire.Check, found bool) {
-	r := delayedRoute(e.out.Routes)
+	r := e.delayed
 	if r == nil || lastAttempt == wire.Warn || lastAttempt == wire.Bad {
 		return wire.Check{}, false
 	}

@@ -10,7 +10,6 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
-	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -43,7 +42,7 @@ func (e *inboundExplainer) checkServer() wire.Check {
 		return endpoint.NewCheck("server", wire.OK, "", "no sign that the customer's server is refusing all mail")
 	}
 	advice := e.remedy(replyclass.Class(problem.Rejection.Category), problem.Rejection.Reply) + "; the mail stays queued in the meantime"
-	if cause := smtpclient.CauseOf(problem.Rejection.Reply.String()); cause != "" {
+	if cause := problem.Rejection.Fault().Cause; cause.NeedsRepair() {
 		advice = e.causeRemedy(cause)
 	}
 	verb := "refused"
@@ -53,7 +52,7 @@ func (e *inboundExplainer) checkServer() wire.Check {
 	earlier := fmt.Sprintf("the customer's server %s all mail before the account was last changed: %s", verb, problem.Rejection.Reply)
 	finding := fmt.Sprintf("for the last %s, server %s has %s all mail: %s",
 		e.formatElapsed(problem.Since), problem.Rejection.Remote, verb, problem.Rejection.Reply)
-	if r := problem.Rejection; smtpclient.IsLocalReply(r.Reply) {
+	if r := problem.Rejection; r.IsLocal() {
 		step := "TLS connection"
 		if replyclass.Class(r.Category) == replyclass.AuthRequired {
 			step = "login"
@@ -111,7 +110,7 @@ func (e *inboundExplainer) loadReplies() {
 	n := 0
 	for m := range e.h.Node.Spool().Messages(spool.AccountQueue(e.acct.Login), 0, &err) {
 		for _, to := range m.To {
-			if to.LastReply.Code == 0 || spool.IsObjectFault(to.LastReply.Text) || to.Deferral.History.AtFallback {
+			if to.LastReply.Code == 0 || to.Fault().IsObjectFault() || to.Deferral.History.AtFallback {
 				continue
 			}
 			e.replies.refused, e.replies.permanent = true, e.replies.permanent || to.LastReply.Permanent()
@@ -198,9 +197,9 @@ func (t *translator) serverPhrase(c *wire.Check) phrase {
 		if p.domain = string(t.relayDeniedDomain()); p.domain != "" {
 			p.key = "server-relay-denied"
 		}
-		if cause := smtpclient.CauseOf(p.quote); cause != "" {
-			p.adviceKey = "port25-" + string(cause)
-			if smtpclient.IsLocalReply(t.problem.Rejection.Reply) {
+		if cause := t.problem.Rejection.Fault().Cause; cause.NeedsRepair() {
+			p.adviceKey = "port25-" + cause.String()
+			if t.problem.Rejection.IsLocal() {
 				p.key, p.quote = p.adviceKey, ""
 			}
 		} else if t.failedRoute != nil {

@@ -5,11 +5,10 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/mail/smtpclient"
+	"bsmtpd/mail/fault"
 )
 
 // UnmatchedLoginsFunc returns the recent logins that matched no account, newest first. It may be nil.
@@ -22,23 +21,11 @@ func (f UnmatchedLoginsFunc) get(ctx context.Context) []wire.UnmatchedLogin {
 	return f(ctx)
 }
 
-// dynamicAddressKey returns the catalog key for a text that reports smtpclient.ErrNoSession or
-// smtpclient.ErrReassigned, and otherwise "".
-func dynamicAddressKey(text string) string {
-	switch {
-	case strings.HasSuffix(text, smtpclient.ErrNoSession.Error()):
-		return "no-session"
-	case strings.HasSuffix(text, smtpclient.ErrReassigned.Error()):
-		return "reassigned"
-	}
-	return ""
-}
-
 // routeVerdict returns the account's verdict for a domain's failed route check. A missing or stale dynamic address is
 // normal while the customer is offline, and otherwise the reason why mail waits.
-func (e *inboundExplainer) routeVerdict(c *wire.Check) wire.Verdict {
+func (e *inboundExplainer) routeVerdict(c *wire.Check, cause fault.Cause) wire.Verdict {
 	switch {
-	case dynamicAddressKey(c.Found) == "":
+	case !cause.IsDynamicAddress():
 		return c.Verdict
 	case e.isOffline():
 		return wire.Warn

@@ -15,7 +15,6 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
@@ -28,6 +27,14 @@ func (e *outboundExplainer) formatElapsed(t mail.Time) string { return formatAge
 func withQuote(c wire.Check, quote string) wire.Check {
 	c.Said = quote
 	return c
+}
+
+// withResult quotes the last result of q in a check, unless the fault is in the object store.
+func (e *outboundExplainer) withResult(c wire.Check, q *outboundQueue, quote string) wire.Check {
+	if q.cause.IsObjectFault() {
+		return e.withText(c, "storage")
+	}
+	return withQuote(c, quote)
 }
 
 // checkMessage reports why the message named in the request is still queued.
@@ -46,11 +53,12 @@ func (e *outboundExplainer) checkMessage() ([]wire.Check, error) {
 				m.To[0].Address, q.paused.By, e.formatElapsed(q.paused.At), q.paused.Reason), q.paused.Reason))
 		default:
 			advice := "delivery is retried automatically; see the remote server's reply for the reason"
-			if spool.IsObjectFault(q.lastReply.Text) {
-				advice = objectFaultAdvice(q.lastReply.Text)
+			if q.cause.IsObjectFault() {
+				advice = objectFaultAdvice(q.cause)
 			}
-			out = append(out, withQuote(endpoint.NewCheck("message", wire.Warn, advice, "the message to %s has been queued for %s (%s): %s",
-				m.To[0].Address, e.formatElapsed(m.Arrived), endpoint.Plural(q.attempts(m), "attempt"), q.lastResult()), cmp.Or(q.lastReply.String(), q.LastReason)))
+			c := endpoint.NewCheck("message", wire.Warn, advice, "the message to %s has been queued for %s (%s): %s",
+				m.To[0].Address, e.formatElapsed(m.Arrived), endpoint.Plural(q.attempts(m), "attempt"), q.lastResult())
+			out = append(out, e.withResult(c, q, cmp.Or(q.lastReply.String(), q.LastReason)))
 		}
 	}
 	return out, nil
@@ -226,7 +234,8 @@ func (e *outboundExplainer) checkRejections() ([]wire.Check, error) {
 		if isRetryable(&r) && (e.now.Sub(r.At) > clientRetryWindow || !loginFailure && e.wasAcceptedSince(&r)) {
 			v, advice, finding = wire.OK, "", "no longer deferred: "+finding
 		}
-		out = append(out, withQuote(endpoint.NewCheck("refused", v, advice, "%s", finding), replyText))
+		c := withQuote(endpoint.NewCheck("refused", v, advice, "%s", finding), replyText)
+		out = append(out, e.withText(c, rejectionTextKey(&r, v, e.hasCase)))
 	}
 	if out = append(out, e.checkWrongPort()...); len(out) == 0 {
 		out = append(out, endpoint.NewCheck("refused", wire.OK, "", "no mail was rejected in the last 24 hours"))
@@ -355,7 +364,7 @@ func isAccountLoginFailure(r *relay.RejectionCount) bool {
 // isFromUnknownIP reports whether a rejection is a failed login from an unfamiliar IP address, which may not be the
 // customer's.
 func isFromUnknownIP(r *relay.RejectionCount) bool {
-	return strings.HasSuffix(r.Reply.Text, relay.UnknownAddressSuffix)
+	return r.Cause() == relay.RejectedUnknownAddress
 }
 
 // rejectionAdvice returns the advice for a rejection that this server sent to a customer's server.
@@ -406,8 +415,10 @@ func (e *outboundExplainer) checkQueues() ([]wire.Check, error) {
 			out = append(out, withQuote(endpoint.NewCheck("queue", wire.Bad, "to resume delivery: "+q.resumeCommand, "%s; %s paused delivery to this destination %s ago: %s",
 				finding, q.paused.By, e.formatElapsed(q.paused.At), cmp.Or(q.paused.Reason, "no reason given")), string(q.Name[len("out/"):])))
 		case q.Failing || q.lastReply.Code != 0:
-			out = append(out, withQuote(endpoint.NewCheck("queue", wire.Warn, "delivery is retried automatically; to retry now: bsmtpd queue retry "+string(q.Name), "%s; last result: %s", finding, q.lastResult()),
-				strings.TrimSuffix(string(q.Name[len("out/"):])+": "+cmp.Or(q.lastReply.String(), q.LastReason), ": ")))
+			advice := "delivery is retried automatically; to retry now: bsmtpd queue retry " + string(q.Name)
+			c := endpoint.NewCheck("queue", wire.Warn, advice, "%s; last result: %s", finding, q.lastResult())
+			quote := strings.TrimSuffix(string(q.Name.Domain())+": "+cmp.Or(q.lastReply.String(), q.LastReason), ": ")
+			out = append(out, e.withResult(c, q, quote))
 		default:
 			out = append(out, endpoint.NewCheck("queue", wire.OK, "", "%s; awaiting delivery", finding))
 		}

@@ -17,7 +17,9 @@ import (
 	"bsmtpd/api/tracking"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
@@ -61,7 +63,9 @@ type outboundExplainer struct {
 	mailboxes []mail.Login // the account's user mailboxes, in order
 	caller    endpoint.Caller
 	view      *tracking.View
-	id        mail.ID // the message named in the request; 0 if there is none
+	catalog   i18n.Catalog // nil if no locale is requested
+	hasCase   bool         // an earlier check has found an abuse case
+	id        mail.ID      // the message named in the request; 0 if there is none
 
 	queues     []outboundQueue
 	heldByRule map[rulebook.ID]int64 // number of the account's outbound messages held by each rule
@@ -78,7 +82,8 @@ type outboundQueue struct {
 	paused         *spool.Hold // the queue's hold or suspension; nil if there is none
 	resumeCommand  string      // command line that ends paused
 	oldest         mail.Time
-	lastReply      mail.Reply // the remote server's reply for one of the recipients
+	lastReply      mail.Reply  // the remote server's reply for one of the recipients
+	cause          fault.Cause // of lastResult
 	requested      *spool.Message
 }
 
@@ -88,6 +93,9 @@ func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
 }) (*endpoint.Response[wire.RelayExplain], error) {
 	e := &outboundExplainer{h: h, now: h.Node.Now(), subject: strings.TrimSpace(in.Subject), caller: endpoint.CallerOf(ctx), heldByRule: map[rulebook.ID]int64{}}
 	e.view = tracking.NewView(h.Node.Directory(), h.Node.History(), e.caller)
+	if in.Locale != "" {
+		e.catalog = explainCatalog(in.Locale)
+	}
 	login, err := e.resolveAccount()
 	if err != nil {
 		return nil, err
@@ -113,6 +121,7 @@ func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
 			return nil, err
 		}
 		out.Checks = append(out.Checks, checks...)
+		e.hasCase = slices.ContainsFunc(out.Checks, func(c wire.Check) bool { return c.Name == "case" })
 	}
 	for _, c := range out.Checks {
 		if wire.Worse(out.Verdict, c.Verdict) == out.Verdict {
@@ -122,7 +131,7 @@ func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
 			out.Summary = strings.TrimSuffix(c.Found+"; "+c.Advice, "; ")
 		}
 	}
-	localizeOutbound(out.Checks, in.Locale)
+	e.localize(out.Checks)
 	out.Says = outboundSummary(out.Checks, out.Verdict, in.Locale)
 	return &endpoint.Response[wire.RelayExplain]{Body: out}, nil
 }
@@ -292,6 +301,9 @@ func (e *outboundExplainer) scanQueues() error {
 		if e.caller.Account != "" {
 			stats.LastReason = q.ConnectError()
 		}
+		if stats.LastReason != "" {
+			stats.cause = q.Fault().Cause
+		}
 		for m := range rd.Messages(q.Name, 0, &err) {
 			if n++; n > maxMessageScan {
 				e.partial = true
@@ -310,6 +322,7 @@ func (e *outboundExplainer) scanQueues() error {
 			for _, to := range m.To {
 				if to.LastReply.Code != 0 || to.Deferral.Interruptions > 0 {
 					stats.lastReply = to.LastReply
+					stats.cause = to.Fault()
 				}
 			}
 			if m.ID == e.id {

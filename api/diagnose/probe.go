@@ -6,13 +6,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"strconv"
-	"strings"
 	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/host"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
@@ -23,6 +22,7 @@ type probeResult struct {
 	banner  string            // first line of the greeting, as received
 	cert    *x509.Certificate // the certificate of a server that could not be used; may be nil
 	refused bool              // Err is the server's reply
+	fault   fault.Info        // describes Err
 	Err     error
 }
 
@@ -43,10 +43,11 @@ func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account
 		return probeResult{remote: conn.Remote.String(), banner: conn.Greeting}
 	}
 	p := probeResult{remote: failure.Remote, banner: failure.Greeting, cert: leafOf(failure.Certificates), refused: failure.Reply.Code != 0, Err: failure}
+	p.fault = failure.Fault()
 	switch {
 	case failure.Unreachable:
 		p.Err = cmp.Or(errors.Unwrap(failure.Err), failure.Err) // without the address
-	case failure.Host == "" || p.refused || failure.Cause() != "":
+	case failure.Host == "" || p.refused || p.fault.Cause.NeedsRepair():
 	case p.banner == "":
 		p.Err = fmt.Errorf("connected, but received no banner: %w", cmp.Or(host.SimplifyError(ctx.Err()), failure.Err))
 	default:
@@ -63,24 +64,19 @@ func leafOf(chain []*x509.Certificate) *x509.Certificate {
 	return chain[0]
 }
 
-// isDNSFailure reports whether an error text from host.SimplifyError describes a DNS lookup without an answer.
-func isDNSFailure(text string) bool {
-	return strings.Contains(text, "DNS: ") || strings.Contains(text, "DNS lookup timed out")
-}
-
 // connectAdvice returns the advice for a failed connection to a route.
 func connectAdvice(err error, route nexthop.Route) string {
 	port := strconv.Itoa(int(route.Port))
-	var timeout net.Error
+	info := smtpclient.FaultOf(err)
 	switch {
 	case errors.Is(err, smtpclient.ErrInternalRoute):
 		return "if this address is intended, set the same route as an operator: bsmtpd account route, or bsmtpd domain route"
-	case isDNSFailure(err.Error()):
+	case info.Cause == fault.DNS:
 		return "the DNS lookup failed; check this server's resolver and the name servers of the route's host"
-	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
+	case info.TimedOut:
 		return "the customer's connection is down, or a firewall drops traffic to port " + port +
 			"; ask the customer to allow the addresses listed by 'bsmtpd delivery sources'"
-	case strings.Contains(err.Error(), "refused"):
+	case info.Cause == fault.Closed:
 		return "the host is up, but nothing is listening on port " + port + "; ask the customer to check that the mail server is running on that port and that the router forwards the port to it"
 	}
 	return "check the route, and ask the customer whether the server is running and reachable"

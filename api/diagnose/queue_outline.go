@@ -37,7 +37,7 @@ func (h *OverviewHandler) outlineQueues(stop <-chan struct{}) (*queueStats, erro
 	out := &queueStats{isOutline: true}
 	err := h.scanQueues(stop, out, func(scanner *queues.Scanner, q *spool.Queue) (*wire.QueueSummary, error) {
 		sum := scanner.State(q)
-		mayDefer := hasReplyClass(q.LastReason, '4') || hasReplyClass(q.LastReason, '5') || defersSome(q, time.Time{})
+		mayDefer := q.Fault().IsRefusal() || defersSome(q, time.Time{})
 		if q.Name.IsMailbox() || q.Held == 0 && !mayDefer {
 			return sum, nil
 		}

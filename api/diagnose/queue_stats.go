@@ -16,6 +16,7 @@ import (
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
@@ -98,7 +99,7 @@ func (h *OverviewHandler) scanQueues(stop <-chan struct{}, out *queueStats, summ
 		} else if q.Name.IsAccount() && defersSome(&q, sum.Oldest) && now.Std().Sub(sum.Oldest) > longDeferral {
 			out.deferringSome = append(out.deferringSome, sum.Account)
 		}
-		row := toQueueAge(sum, out.presence.offline, now.Std())
+		row := toQueueAge(sum, q.Fault(), out.presence.offline, now.Std())
 		out.add(&row)
 		out.addReason(&row)
 	}
@@ -114,8 +115,9 @@ func (h *OverviewHandler) scanQueues(stop <-chan struct{}, out *queueStats, summ
 // defersSome reports whether a queue's server has accepted other mail since the oldest message arrived. The server
 // may then be missing one of the customer's domains.
 func defersSome(q *spool.Queue, oldest time.Time) bool {
-	return q.Hold == nil && q.Held == 0 && q.Claim == nil && !q.Failing && q.LastOutcome == spool.OutcomeDone && q.LastSuccess.Std().After(oldest) &&
-		!spool.IsObjectFault(q.LastReason)
+	isWaiting := q.Hold == nil && q.Held == 0 && q.Claim == nil
+	isReachable := !q.Failing && q.LastOutcome == spool.OutcomeDone
+	return isWaiting && isReachable && q.LastSuccess.Std().After(oldest) && !q.Fault().Cause.IsObjectFault()
 }
 
 func (s *queueStats) add(row *wire.QueueAge) {
@@ -150,7 +152,7 @@ func (s *queueStats) addReason(row *wire.QueueAge) {
 }
 
 // toQueueAge converts a queue summary to a wire.QueueAge, choosing the main reason why its mail is queued.
-func toQueueAge(q *wire.QueueSummary, offline map[mail.Login]mail.Time, now time.Time) wire.QueueAge {
+func toQueueAge(q *wire.QueueSummary, last fault.Info, offline map[mail.Login]mail.Time, now time.Time) wire.QueueAge {
 	out := wire.QueueAge{Name: q.Queue, Account: q.Account, Messages: q.Messages, Bytes: q.Bytes, Oldest: q.Oldest, Quota: q.QuotaPercent}
 	copy(out.Ages[:], q.Ages)
 	name := spool.QueueName(q.Queue)
@@ -171,7 +173,7 @@ func toQueueAge(q *wire.QueueSummary, offline map[mail.Login]mail.Time, now time
 	case isOffline && q.Account != "":
 		out.Why, out.Since = wire.WaitsOffline, offlineSince.Std()
 	case q.LastWords != "" && (q.Failing || q.LastOutcome != ""):
-		out.Why, out.Words, out.Failures, out.Trying = classifyReason(q.LastWords, q.Failing), q.LastWords, q.Failures, q.Active != ""
+		out.Why, out.Words, out.Failures, out.Trying = classifyFault(last, q.Failing), q.LastWords, q.Failures, q.Active != ""
 		if q.Failing {
 			out.Since = q.FailingSince()
 		}
@@ -181,28 +183,23 @@ func toQueueAge(q *wire.QueueSummary, offline map[mail.Login]mail.Time, now time
 	return out
 }
 
-// classifyReason maps a queue's last SMTP reply or network error to one of the wire.Waits constants.
-func classifyReason(text string, failing bool) string {
+// classifyFault maps the end of a queue's last attempt to one of the wire.Waits constants.
+func classifyFault(last fault.Info, failing bool) string {
 	switch {
-	case spool.IsObjectFault(text):
+	case last.Cause.IsObjectFault():
 		return wire.WaitsStorage
-	case hasReplyClass(text, '4'):
+	case last.IsDeferral():
 		return wire.WaitsDeferred
-	case hasReplyClass(text, '5'):
+	case last.IsRejection():
 		return wire.WaitsDenied
 	case !failing:
 		return wire.WaitsDue
-	case strings.Contains(text, "refused") && !isDNSFailure(text):
+	case last.Cause == fault.Closed:
 		return wire.WaitsClosed
-	case strings.Contains(text, "timed out") || strings.Contains(text, "timeout") || strings.Contains(text, "deadline"):
+	case last.TimedOut:
 		return wire.WaitsTimeout
 	}
 	return wire.WaitsFailing
-}
-
-// hasReplyClass reports whether text starts with an SMTP reply code whose first digit is class.
-func hasReplyClass(text string, class byte) bool {
-	return len(text) > 3 && text[0] == class && '0' <= text[1] && text[1] <= '9' && '0' <= text[2] && text[2] <= '9' && (text[3] == ' ' || text[3] == '-')
 }
 
 // sortKeys maps each value of wire.QueuesView.Sort to its sort key. Rows are sorted by descending key, then by

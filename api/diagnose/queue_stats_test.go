@@ -9,14 +9,17 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/mail/fault"
+	"bsmtpd/mail/smtpclient"
 )
 
-// classifyReason matches error text, so it must stay in step with the wording of host.SimplifyError.
-func TestClassifyReasonRecognizesTimeouts(t *testing.T) {
+func TestClassifyFaultRecognizesTimeouts(t *testing.T) {
 	for _, err := range []error{os.ErrDeadlineExceeded, context.DeadlineExceeded, syscall.ETIMEDOUT, &net.DNSError{IsTimeout: true}} {
-		text := host.SimplifyError(&net.OpError{Op: "dial", Net: "tcp", Err: err}).Error()
-		if got := classifyReason(text, true); got != wire.WaitsTimeout {
-			t.Errorf("classifyReason(%q) = %q, want %q", text, got, wire.WaitsTimeout)
+		err = host.SimplifyError(&net.OpError{Op: "dial", Net: "tcp", Err: err})
+		for _, last := range []fault.Info{smtpclient.FaultOf(err), fault.LegacyInfo(err.Error(), "", "")} {
+			if got := classifyFault(last, true); got != wire.WaitsTimeout {
+				t.Errorf("%q with %+v is %q, want %q", err, last, got, wire.WaitsTimeout)
+			}
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package diagnose
 
 import (
-	"cmp"
 	"context"
 	"crypto/x509"
 	_ "embed"
@@ -17,6 +16,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
@@ -128,7 +128,10 @@ func (t *routeTester) checkAddress(ctx context.Context) bool {
 	defer cancel()
 	addrs, err := t.h.Addresses.ResolveRoute(dnsCtx, t.acct.Login, t.route)
 	if err != nil {
-		key := cmp.Or(dynamicAddressKey(err.Error()), "no-name")
+		key := "no-name"
+		if cause := smtpclient.FaultOf(err).Cause; cause.IsDynamicAddress() {
+			key = cause.String()
+		}
 		t.addCheck(name, wire.Bad, key, key, "detail", causeText(err))
 		return false
 	}
@@ -161,7 +164,7 @@ func (t *routeTester) reportBlocked(name string, a netip.Addr) {
 	t.addCheck(name, wire.Bad, key, adviceKey, "address", a.String(), "line", publicIP)
 }
 
-// causeText returns the text of the error that err wraps, which omits the name that was looked up.
+// causeText returns the text of the error that err wraps, which omits the name or address.
 func causeText(err error) string {
 	if cause := errors.Unwrap(err); cause != nil {
 		return cause.Error()
@@ -182,21 +185,24 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	if remote == "" {
 		remote = t.route.String()
 	}
-	reason = strings.TrimPrefix(reason, "connect to "+failure.Remote+": ")
-	cause, cert := failure.Cause(), leafOf(failure.Certificates)
-	if cause == "" && failure.Host != "" && failure.Greeting == "" && t.hasImplicitTLS(ctx) {
-		cause = smtpclient.CauseTLSPort
+	info := failure.Fault()
+	if info.Cause.IsDialFailure() {
+		reason = causeText(failure.Err)
+	}
+	cause, cert := info.RepairCause(), leafOf(failure.Certificates)
+	if cause == fault.None && failure.Host != "" && failure.Greeting == "" && t.hasImplicitTLS(ctx) {
+		cause = fault.TLSPort
 	}
 	fixed := correctRoute(t.route, cause, cert)
 	fail := func(key string) {
 		t.addCheck(name, wire.Bad, key, key, "remote", remote, "detail", reason, "fixed", fixed.String())
 	}
 	switch {
-	case cause == smtpclient.CauseTLSFailed:
-		fail(string(cause))
+	case cause == fault.TLSFailed:
+		fail(cause.String())
 		t.checkClientCert()
-	case cause != "":
-		fail(string(cause))
+	case cause != fault.None:
+		fail(cause.String())
 	case mayBeLMTP(failure):
 		fixed.LMTP, reason = true, failure.Greeting
 		fail("not-smtp")
@@ -204,7 +210,7 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 		fail("loop")
 	case errors.Is(failure.Err, smtpclient.ErrInternalRoute):
 		t.addCheck(name, wire.Bad, "forbidden-address", "forbidden-address", "address", remote)
-	case failure.Unreachable && strings.Contains(reason, "refused"):
+	case failure.Unreachable && info.Cause == fault.Closed:
 		fail("closed")
 	case failure.Reply.Code != 0:
 		fail("session-refused")
@@ -212,7 +218,7 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	default:
 		fail("silent")
 	}
-	if cause != smtpclient.CauseUnverified {
+	if cause != fault.Unverified {
 		t.suggestPin(cert)
 	}
 	return nil
@@ -254,7 +260,7 @@ func (t *routeTester) hasImplicitTLS(ctx context.Context) bool {
 // be nil.
 func (t *routeTester) suggestPin(cert *x509.Certificate) {
 	if cert != nil && t.route.Pins == "" {
-		t.addCheck("certificate", wire.OK, "pin", "", "fixed", correctRoute(t.route, smtpclient.CausePinMismatch, cert).String())
+		t.addCheck("certificate", wire.OK, "pin", "", "fixed", correctRoute(t.route, fault.PinMismatch, cert).String())
 	}
 }
 

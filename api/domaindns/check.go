@@ -17,12 +17,13 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
 
-// NoPassword is part of the finding for a route that cannot log in.
-const NoPassword = "has a user name but no password"
+// Causes holds why route checks have failed, by their index in wire.DomainCheck.Checks.
+type Causes map[int]fault.Cause
 
 // CheckHandler checks a domain's MX records, SPF record and route on request.
 type CheckHandler struct {
@@ -46,27 +47,33 @@ func (h *CheckHandler) checkDomain(ctx context.Context, in *endpoint.DomainPath)
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
-	return &endpoint.Response[wire.DomainCheck]{Body: h.RunChecks(ctx, acct, d, true)}, nil
+	out, _ := h.RunChecks(ctx, acct, d, true)
+	return &endpoint.Response[wire.DomainCheck]{Body: out}, nil
 }
 
 // RunChecks checks a domain's MX records, its route or mailbox, and its SPF record. The overall verdict is the
 // worst of the individual ones. If useDNS is false, the checks that need DNS are omitted.
-func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d *directory.Domain, useDNS bool) wire.DomainCheck {
+func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d *directory.Domain, useDNS bool) (wire.DomainCheck, Causes) {
+	causes := Causes{}
 	out := wire.DomainCheck{Domain: d.Name, Login: d.Login, Kind: string(d.Kind), MX: []string{}, Verdict: wire.Skipped, Subdomains: d.Subdomains, BackupMX: d.BackupMX}
 	if useDNS {
 		out.Checks = append(out.Checks, h.checkMX(ctx, d, &out))
 	}
 	out.AddressRoutes = endpoint.AddressRoutes(d)
 	if route := directory.RouteOf(acct, d); d.IsPushed() {
-		out.Route, out.Checks = route.String(), append(out.Checks, h.checkRoute(ctx, d.Login, route, useDNS))
+		c, cause := h.checkRoute(ctx, d.Login, route, useDNS)
+		causes[len(out.Checks)] = cause
+		out.Checks = append(out.Checks, c)
+		out.Route = route.String()
 		out.FallbackRoute = directory.FallbackOf(acct, d).String()
 	} else {
 		out.Checks = append(out.Checks, checkMailbox(d))
 	}
 	for _, r := range d.AddressRoutes {
-		if c := h.checkRoute(ctx, d.Login, r.Route.WithPort(), useDNS); c.Verdict != wire.OK {
+		if c, cause := h.checkRoute(ctx, d.Login, r.Route.WithPort(), useDNS); c.Verdict != wire.OK {
 			address := r.Addresses[0] + "@" + string(d.Name)
 			c.Found, c.Advice = address+": "+c.Found, "to correct or test the route: bsmtpd domain route add "+address+" --to ROUTE"
+			causes[len(out.Checks)] = cause
 			out.Checks = append(out.Checks, c)
 		}
 	}
@@ -78,7 +85,7 @@ func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d
 	for _, c := range out.Checks {
 		out.Verdict = wire.Worse(out.Verdict, c.Verdict)
 	}
-	return out
+	return out, causes
 }
 
 func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wire.DomainCheck) wire.Check {
@@ -168,18 +175,18 @@ func countUpToPref(records []*net.MX, pref uint16) (n int) {
 }
 
 // checkRoute checks that a route is set and, if useDNS is true, that its host resolves.
-func (h *CheckHandler) checkRoute(ctx context.Context, login mail.Login, route nexthop.Route, useDNS bool) wire.Check {
+func (h *CheckHandler) checkRoute(ctx context.Context, login mail.Login, route nexthop.Route, useDNS bool) (wire.Check, fault.Cause) {
 	c := wire.Check{Name: "route", Verdict: wire.OK, Found: "mail is delivered to " + route.String()}
 	if route == (nexthop.Route{}) {
 		return wire.Check{Name: "route", Verdict: wire.Bad, Found: "no route or fixed IP address is configured",
-			Advice: "set an IP address (bsmtpd account set LOGIN --address IP) or a route (--route HOST)"}
+			Advice: "set an IP address (bsmtpd account set LOGIN --address IP) or a route (--route HOST)"}, fault.Other
 	}
 	if route.User != "" && route.Password == "" {
-		return wire.Check{Name: "route", Verdict: wire.Bad, Found: fmt.Sprintf("route %s %s, so mail waits", route, NoPassword),
-			Advice: "set the password (bsmtpd account set or domain set --route-password-file FILE)"}
+		return wire.Check{Name: "route", Verdict: wire.Bad, Found: fmt.Sprintf("route %s has a user name but no password, so mail waits", route),
+			Advice: "set the password (bsmtpd account set or domain set --route-password-file FILE)"}, fault.NoPassword
 	}
 	if !useDNS && !route.Session {
-		return c
+		return c, fault.None
 	}
 	addrs, err := h.Addresses.ResolveRoute(ctx, login, route)
 	switch {
@@ -202,8 +209,9 @@ func (h *CheckHandler) checkRoute(ctx context.Context, login mail.Login, route n
 		if owner, err := h.Node.Directory().ByAddress(target); err == nil && owner != "" && endpoint.CallerOf(ctx).CanSee(owner) {
 			c.Found += fmt.Sprintf(" (fixed address of account %s)", owner)
 		}
+		return c, fault.None
 	}
-	return c
+	return c, smtpclient.FaultOf(err).Cause
 }
 
 // checkMailbox reports which addresses of a domain are delivered to the mailbox. It replaces checkRoute for a

@@ -19,6 +19,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
@@ -173,13 +174,14 @@ func retryAfterBackoff(d *spool.Deferral, state *spool.RouteState, interval time
 // delayReason returns why a recipient is still queued: its own last reply, or else that of its route.
 func (h *Hit) delayReason(r *spool.Recipient, state *spool.RouteState) string {
 	reason := r.LastReply.String()
-	lacksReply := reason == "" || r.LastReply.Text == spool.FaultObjectStore
+	lacksReply := reason == "" || r.Fault() == fault.ObjectStore
+	awaitsRetry := h.state == wire.StateDeferred && state.Cause != spool.CauseNew
 	switch {
 	case lacksReply && state.Failing:
 		return cmp.Or(state.LastReason, reason)
 	case reason != "", !h.Queue.IsAccount(), h.state == wire.StateHold, state.LastOutcome != spool.OutcomeDone:
 		return reason
-	case state.Failures > 0, strings.HasPrefix(state.LastReason, "4") && h.state == wire.StateDeferred && state.Cause != spool.CauseNew:
+	case state.Failures > 0, awaitsRetry && state.Fault().IsDeferral():
 		return "not tried yet, because earlier mail was deferred: " + state.LastReason
 	}
 	return ""

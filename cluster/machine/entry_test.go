@@ -108,9 +108,12 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "spool.RouteState.FastRetryAt", "spool.RouteState.Refusals")                                                      // no command carries them
 		without = append(without, "spool.Progress.Concurrency", "spool.Progress.IsPaused", "spool.RouteState.Concurrency")                          // package spool tests their keys
 
-		without = append(without, "move.Report.ProblemCause", "move.Progress.ProblemCause") // keeps the released lines
-		without = append(without, "history.Attempt.Cause", "history.Decision.Cause")        // package history tests their keys
-		without = append(without, "directory.AuditRecord.Batch")                            // no command carries it
+		without = append(without, "move.Report.ProblemCause", "move.Progress.ProblemCause")                   // keeps the released lines
+		without = append(without, "history.Attempt.Cause", "history.Decision.Cause")                          // package history tests their keys
+		without = append(without, "directory.AuditRecord.Batch")                                              // no command carries it
+		without = append(without, "spool.Finish.Fault", "spool.Attempt.Fault", "spool.RecipientResult.Fault") // the recorded logs have their keys
+		without = append(without, "spool.Rejection.Info", "relay.RejectionCount.StoredCause")                 // likewise
+		without = append(without, "spool.RouteState.LastFault", "spool.Recipient.LastFault")                  // no command carries them
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)
 		}

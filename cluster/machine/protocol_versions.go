@@ -79,6 +79,8 @@ import (
 //	    audit records of batches store their selection and owners (directory.AuditBatchVersion);
 //	    routes count their refusals, deferred mail counts its transfers, and claims have recalls (spool.BoundsVersion);
 //	    the history stores causes (history.CauseVersion);
+//	    queues, routes, recipients and the trash store the cause of a failure (spool.FaultVersion);
+//	    so do the rejections of customers' servers (relay.RejectionCauseVersion);
 //	    the route option connections=N
 const ProtocolVersion = 25
 

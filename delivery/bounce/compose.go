@@ -16,6 +16,7 @@ import (
 
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
@@ -89,14 +90,15 @@ func Compose(dsn spool.PendingDSN, original io.Reader, opt Options) (Notice, err
 // redactOperatorReason returns a copy of to without the operator's reason for bouncing the message. The reason is
 // not meant for the sender, and remains in the log and the audit log.
 func redactOperatorReason(to []spool.DSNRecipient) []spool.DSNRecipient {
-	const (
-		byOperator    = "delivery canceled by the administrator"
-		oldByOperator = "returned by the operator" // stored by older protocol versions
-	)
 	out := slices.Clone(to)
 	for i := range out {
-		if r := &out[i].Reply; out[i].Cause == spool.FailOperator && (strings.HasPrefix(r.Text, byOperator) || strings.HasPrefix(r.Text, oldByOperator)) {
-			r.Text = byOperator
+		r := &out[i]
+		hasReason := r.Fault == fault.Canceled
+		if r.Fault == fault.None {
+			hasReason = legacyHasOperatorReason(r)
+		}
+		if hasReason {
+			r.Reply.Text = "delivery canceled by the administrator"
 		}
 	}
 	return out

@@ -13,7 +13,6 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
-	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -148,12 +147,12 @@ func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string,
 	intro := "rejecting-intro"
 	label := "rejecting-reply"
 	quote := reply.String()
-	if smtpclient.IsLocalReply(reply) {
+	if p.Rejection.IsLocal() {
 		intro = "rejecting-intro-connection"
 		label = "rejecting-error"
 		quote = reply.Text
 	}
-	advice := "rejecting-" + string(smtpclient.CauseOf(reply.String()))
+	advice := "rejecting-" + p.Rejection.Fault().RepairCause().String()
 	if text.Catalog[advice] == "" {
 		advice = "rejecting-" + replyclass.RefineClass(replyclass.Class(p.Rejection.Category), reply).String()
 	}

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"log/slog"
 	"net/mail"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -15,6 +16,7 @@ import (
 
 	"bsmtpd/delivery/mailgen"
 	ours "bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
@@ -209,6 +211,34 @@ func TestTLSProblemNoticeNamesTheRemedy(t *testing.T) {
 	for locale, want := range map[mailgen.Locale]string{mailgen.English: "was replaced", mailgen.Dutch: "vervangen"} {
 		body, err := composeProblem(&p, Recipients{Locale: locale}, "mx.example", 0)
 		if err != nil || !strings.Contains(string(body), want) || strings.Contains(string(body), "530 5.7.0") {
+			t.Errorf("%v\n%s", err, body)
+		}
+	}
+}
+
+func TestEveryFaultThatNeedsRepairHasItsAdvice(t *testing.T) {
+	usesAdviceOfItsClass := []fault.Cause{fault.NoPassword, fault.LoginRefused, fault.NotLMTP}
+	for locale, catalog := range catalogs {
+		for _, c := range fault.Causes() {
+			needsAdvice := c.NeedsRepair() && !slices.Contains(usesAdviceOfItsClass, c)
+			if needsAdvice && catalog["rejecting-"+c.String()] == "" {
+				t.Errorf("%v: no advice for %q", locale, c)
+			}
+		}
+	}
+}
+
+func TestProblemNoticeFollowsTheStoredCause(t *testing.T) {
+	for _, c := range []struct {
+		text string
+		info fault.Info
+	}{
+		{"TLS: the server's certificate does not match the route's pin", fault.Info{Cause: fault.Other, ReplyClass: 5}},
+		{"reworded", fault.Info{Cause: fault.PinMismatch}},
+	} {
+		p := spool.DeliveryProblem{Queue: "account/jansen", Rejection: spool.Rejection{Reply: ours.Reply{Code: 530, Text: c.text}, Info: c.info}}
+		body, err := composeProblem(&p, Recipients{Locale: mailgen.English}, "mx.example", 0)
+		if err != nil || strings.Contains(string(body), "was replaced") != (c.info.Cause == fault.PinMismatch) {
 			t.Errorf("%v\n%s", err, body)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
@@ -94,7 +95,9 @@ func (a *attempt) connectATRN(ctx context.Context) (*conn, *smtpclient.ConnectEr
 		}
 		a.status.update(func(n *progress) {
 			n.remote, n.banner = connErr.Remote, connErr.Banner
-			n.reason = smtpclient.Printable(fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", connErr), spool.MaxReplyTextBytes)
+			reason := fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", connErr)
+			n.reason = smtpclient.Printable(reason, spool.MaxReplyTextBytes)
+			n.fault = fault.Info{Cause: fault.Other}
 		})
 	default:
 		connErr = &smtpclient.ConnectError{Err: errors.New("the customer's ATRN connection has closed")}

@@ -190,9 +190,10 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 		n.firstUnanswered = earliest(n.firstUnanswered, a.after+1)
 	}
 	n.showMainRoute()
-	out := spool.Attempt{Route: a.state.ID, Due: a.state.Next, Cause: a.cause, Began: a.began, Outcome: n.outcome(), Reason: n.reason,
+	out := spool.Attempt{Route: a.state.ID, Due: a.state.Next, Cause: a.cause, Began: a.began, Outcome: n.outcome(),
 		Remote: n.remote, Banner: n.banner, LastSuccess: a.state.LastSuccess, EarliestRetry: n.earliestRetry,
 		Unfinished: n.firstUnanswered != 0, HasSkipped: a.budget.hasLeftUntried()}
+	out.Reason, out.Fault = n.report()
 	out.Empty = !out.Unfinished && !out.Outcome.IsFailure() && !n.hasWaiting
 	out.Progress = spool.Progress{Delivered: n.sent > 0 && !a.plan.route.inMailbox, Deferred: a.scopes.wantsRetry.Load() && n.hasWaiting,
 		EarlyRetry: a.nextExtraAttempt(&out, &n), Refusals: a.refusals.report(&out), WasCutOff: n.wasCutOff && !n.failed}
@@ -202,9 +203,6 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 	}
 	if st := &a.policy.serverState; n.answered == 0 && st.faultClass == replyclass.TLSRequired { // it may still be starting
 		out.Progress.Deferred = true
-	}
-	if out.Outcome == spool.OutcomeDone && n.storeFault != "" {
-		out.Reason = n.storeFault
 	}
 
 	n.reach = a.reachability(&n)
@@ -258,6 +256,7 @@ func (a *attempt) deferUnsent(j *job, reply mail.Reply) {
 		wasOffered := prev.Deferral.Scope != spool.ScopeNone || prev.Deferral.Interruptions > 0
 		if isReachable && wasOffered { // its own reason is more useful
 			r.Reply, r.Deferral = prev.LastReply, prev.Deferral
+			r.Fault = prev.LastFault
 			continue
 		}
 		r.Deferral.Skipped = isReachable && j.msg.ExpiresSoon(a.now())

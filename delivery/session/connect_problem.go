@@ -2,6 +2,7 @@ package session
 
 import (
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
@@ -24,18 +25,18 @@ func (rp *refusalPolicy) recordConnectError(connErr *smtpclient.ConnectError) {
 		return
 	}
 	reply := connErr.AsReply()
-	cause := connErr.Cause()
+	cause := connErr.RepairCause()
 	switch {
 	case cause.IsLogin():
 		st.faultClass = replyclass.AuthRequired
-	case cause == "", cause == smtpclient.CauseNotLMTP:
+	case cause == fault.None, cause == fault.NotLMTP:
 		st.faultClass = replyclass.Classify(replyclass.Connect, reply).Class
 	default:
 		st.faultClass = replyclass.TLSRequired
 	}
-	st.fault = &refusal{result: spool.RecipientResult{Reply: reply}, server: connErr.Remote}
+	st.fault = &refusal{result: spool.RecipientResult{Reply: reply}, server: connErr.Remote, connectFault: connErr.Fault()}
 	st.faultConfirmed = true
-	if p := st.problem; p != nil && smtpclient.CauseOf(p.Rejection.Reply.String()) != cause {
+	if p := st.problem; p != nil && p.Rejection.Fault().RepairCause() != cause {
 		p.Rejection.Reply = mail.Reply{} // forces an update, because different causes share a class and a reply code
 	}
 }
@@ -44,12 +45,12 @@ func (rp *refusalPolicy) recordConnectError(connErr *smtpclient.ConnectError) {
 // The caller must hold serverState.mu.
 func (rp *refusalPolicy) needsRepair(connErr *smtpclient.ConnectError) bool {
 	route := rp.serverState.route
-	hasLasted := route.Failures >= lastingFailures && smtpclient.CauseOf(route.LastReason) == connErr.Cause()
+	hasLasted := route.Failures >= lastingFailures && route.Fault().RepairCause() == connErr.RepairCause()
 	if rp.queue.IsOutbound() {
 		hasLasted = route.Failures >= lastingOutboundFailures || rp.plan.isSplit // which counts no failures
 	}
-	switch cause := connErr.Cause(); {
-	case cause == "", cause == smtpclient.CauseNotLMTP:
+	switch cause := connErr.RepairCause(); {
+	case cause == fault.None, cause == fault.NotLMTP:
 		return connErr.Reply.Permanent()
 	case cause.IsLogin() && !connErr.Reply.Temporary(): // by default, a login follows the check of the server's certificate
 		return true
@@ -57,9 +58,9 @@ func (rp *refusalPolicy) needsRepair(connErr *smtpclient.ConnectError) bool {
 		return false
 	case connErr.Reply.Permanent():
 		return true
-	case cause == smtpclient.CauseTLSFailed, cause == smtpclient.CauseTLSPort, cause == smtpclient.CauseLoginDeferred:
+	case cause == fault.TLSFailed, cause == fault.TLSPort, cause == fault.LoginDeferred:
 		return hasLasted
-	case cause == smtpclient.CauseCertUnknown: // another node may have the certificate
+	case cause == fault.CertUnknown: // another node may have the certificate
 		return hasLasted
 	}
 	return true

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
@@ -26,6 +27,49 @@ const (
 )
 
 func wasTried(r spool.Recipient) bool { return r.LastReply != mail.Reply{} && !r.Deferral.Skipped }
+
+// lastCause returns the cause of a recipient's last reply.
+func lastCause(r *spool.Recipient) fault.Cause {
+	if r.LastFault == fault.None {
+		return legacyCauseOf(r.LastReply)
+	}
+	return r.LastFault
+}
+
+// fillDeferrals derives the missing spool.Deferral of tried recipients from their last results. It is missing after a
+// move or a requeue, and before protocol version 24.
+func fillDeferrals(m *spool.Message) {
+	for i := range m.To {
+		r := &m.To[i]
+		if h := &r.Deferral.History; h.Stage == 0 && r.LastReply.Permanent() { // before spool.BoundsVersion, a move or a restore
+			h.NeedsEvidence = m.Queue.IsAccount() && m.RetryAt != 0
+		}
+		if r.Deferral.At == 0 && wasTried(*r) {
+			r.Deferral = deriveDeferral(m, r)
+		}
+	}
+}
+
+func deriveDeferral(m *spool.Message, r *spool.Recipient) spool.Deferral {
+	cause := lastCause(r)
+	d := spool.Deferral{RetryAt: m.RetryAt, Kept: cause == fault.Kept, History: r.Deferral.History}
+	switch r.LastFault {
+	case fault.None:
+		d.LateRejections = parseLatePrefix(r.LastReply)
+	case fault.LateRejection:
+		d.LateRejections = 1
+	}
+	if r.LastReply.Code == 0 {
+		d.Interruptions = m.Attempts
+		if cause != fault.Unconfirmed {
+			d.Scope = spool.ScopeConnection
+		}
+	}
+	if r.LastReply.Temporary() && !d.Kept && m.Queue.IsAccount() && !cause.IsUnreadable() {
+		d.Scope = spool.ScopeRoute // it is unknown, and this guess delays nothing
+	}
+	return d
+}
 
 // storedRecipient returns a recipient of m as it was stored before this attempt.
 func storedRecipient(m *spool.Message, to mail.Address) spool.Recipient {
@@ -70,6 +114,7 @@ func keepRejected(m *spool.Message, r *spool.RecipientResult) {
 		}
 		kept := spool.Deferral{Kept: true, History: r.Deferral.History}
 		*r = spool.RecipientResult{Address: r.Address, Status: spool.Deferred, Reply: temporary(keptPrefix, r.Reply), Deferral: kept}
+		r.Fault = fault.Kept
 	}
 	r.Deferral.LateRejections = prev.LateRejections
 }

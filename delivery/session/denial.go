@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/domaincheck"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -133,12 +134,13 @@ func (a *attempt) deferDenied(j *job, v domaincheck.Verdict) {
 // deferBriefly defers a job until another node's attempt.
 func (a *attempt) deferBriefly(j *job, status mail.Status, text string) {
 	a.status.update(func(n *progress) { n.denial.hasDeferred = true })
-	a.results.recordAll(j, mail.Reply{Code: 451, Status: status, Text: smtpclient.Printable(text, spool.MaxReplyTextBytes)})
+	reply := mail.Reply{Code: 451, Status: status, Text: smtpclient.Printable(text, spool.MaxReplyTextBytes)}
+	a.results.recordLocal(j, j.localDeferrals(fault.AwaitsNode, reply))
 }
 
 // awaitsOtherNode reports whether a recipient's last result came from deferBriefly.
 func awaitsOtherNode(r spool.Recipient) bool {
-	return r.LastReply.Status == denialStatus || r.LastReply.Status == secondNodeStatus
+	return lastCause(&r) == fault.AwaitsNode
 }
 
 // denialRetryDelay returns the delay of a recipient after deferBriefly. prev is its stored record.

@@ -3,6 +3,7 @@ package session
 import (
 	"time"
 
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -25,6 +26,8 @@ type DestFeedback struct {
 	Status     DestStatus    `json:"how,omitempty"`
 	Reason     string        `json:"words,omitempty"` // the server's reply or the network error
 	RetryAfter time.Duration `json:"for,omitempty"`   // delay before retrying an unreachable or paused destination
+
+	Fault fault.Info `json:"fault,omitzero"` // describes the Reason of an unreachable or paused destination
 }
 
 // unreachableRetryDelay is how long an unreachable destination is skipped. The actual delay is at most half of a
@@ -45,6 +48,7 @@ func (fb *remoteFeedback) recordConnectError(connErr *smtpclient.ConnectError) {
 		switch {
 		case connErr.Unreachable:
 			n.feedback = DestFeedback{Status: DestUnreachable, Reason: reason, RetryAfter: min(unreachableRetryDelay, fb.settings.OutboundRetryMin/2)}
+			n.feedback.Fault = connErr.Fault()
 		case connErr.Reply.Code != 0 && n.feedback.Status == DestUnknown:
 			n.feedback = DestFeedback{Status: DestThrottled, Reason: reason}
 		}

@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -27,7 +26,7 @@ func (a *attempt) connectOrFallBack(ctx context.Context, t smtpclient.Target) (*
 	smtptrace.FromContext(ctx).Note(connErr.Error() + "; trying the fallback route " + t.Fallback.Name)
 	c, fallbackErr := a.client.connect(ctx, *t.Fallback)
 	if fallbackErr != nil {
-		connErr.Err = fmt.Errorf("%w%s%s", connErr.Err, smtpclient.FallbackSeparator, fallbackErr)
+		connErr.AddFallback(fallbackErr)
 		return nil, connErr
 	}
 	a.deps.Log.Info("the route is unreachable; using the fallback route", "queue", a.queue, "route", t.Name, "fallback", t.Fallback.Name, "error", connErr.Error())
@@ -49,7 +48,7 @@ func (a *attempt) awaitMainRoute(c *conn) {
 // showMainRoute replaces the fallback's refusal with the error of the main route.
 func (p *progress) showMainRoute() {
 	if e := p.mainError; e != nil {
-		p.reason, p.isError = smtpclient.Printable(e.Error(), spool.MaxReplyTextBytes), true
+		p.setError(e.Error(), e.Fault())
 		p.remote, p.banner = e.Remote, e.Banner
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/sevenbit"
 	"bsmtpd/mail/smtpclient"
@@ -319,6 +320,15 @@ func (j *job) uniformResults(status spool.DeliveryStatus, reply mail.Reply) []sp
 	out := make([]spool.RecipientResult, len(j.to))
 	for i, r := range j.to {
 		out[i] = spool.RecipientResult{Address: r.Address, Status: status, Reply: reply}
+	}
+	return out
+}
+
+// localDeferrals returns a deferral with a locally generated reply for each recipient.
+func (j *job) localDeferrals(cause fault.Cause, reply mail.Reply) []spool.RecipientResult {
+	out := j.uniformResults(spool.Deferred, reply)
+	for i := range out {
+		out[i].Fault = cause
 	}
 	return out
 }

@@ -2,55 +2,12 @@ package session
 
 import (
 	"cmp"
-	"fmt"
-	"strings"
 
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
-// This file is kept for mail that was last tried with protocol version 23 or earlier, and for clusters with such a
-// member. See spool/legacy_schedule.go.
-
-// fillDeferrals derives the missing spool.Deferral of tried recipients from their stored replies. Older builds parse
-// the same words, so they must not change.
-func fillDeferrals(m *spool.Message) {
-	for i := range m.To {
-		r := &m.To[i]
-		if h := &r.Deferral.History; h.Stage == 0 && r.LastReply.Permanent() { // before spool.BoundsVersion, a move or a restore
-			h.NeedsEvidence = m.Queue.IsAccount() && m.RetryAt != 0
-		}
-		if r.Deferral.At != 0 || !wasTried(*r) {
-			continue
-		}
-		d := spool.Deferral{RetryAt: m.RetryAt, LateRejections: parseLatePrefix(r.LastReply), Kept: strings.HasPrefix(r.LastReply.Text, keptPrefix)}
-		if r.LastReply.Code == 0 {
-			d.Interruptions = m.Attempts
-			if !strings.HasSuffix(r.LastReply.Text, possibleDuplicate) {
-				d.Scope = spool.ScopeConnection
-			}
-		}
-		if r.LastReply.Temporary() && !d.Kept && m.Queue.IsAccount() && !strings.HasPrefix(r.LastReply.Text, spool.FaultBody) {
-			d.Scope = spool.ScopeRoute // it is unknown, and this guess delays nothing
-		}
-		d.History = r.Deferral.History
-		r.Deferral = d
-	}
-}
-
-// parseLatePrefix is the inverse of formatLatePrefix. It returns 0 for a reply without the prefix.
-func parseLatePrefix(r mail.Reply) (n int) {
-	switch {
-	case !r.Permanent():
-		return 0
-	case strings.HasPrefix(r.Text, LatePrefix):
-		return 1
-	}
-	if _, err := fmt.Sscanf(r.Text, latePrefixFormat, &n); err != nil || n < 0 {
-		return 0
-	}
-	return min(n, MaxSplitTransmissions)
-}
+// This file is kept for clusters with a member of protocol version 23 or earlier.
+// See spool/legacy_schedule.go.
 
 // initLegacy completes the routes of a split queue from its one schedule. A partial session reads only new mail.
 func (rs *routeSet) initLegacy() {

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/replyclass/providers"
 	"bsmtpd/mail/smtpclient"
@@ -136,6 +137,7 @@ func (fb *remoteFeedback) applyThrottling(action providers.Action, host string, 
 	case action.Pause > 0:
 		fb.status.update(func(n *progress) {
 			n.feedback = DestFeedback{Status: DestPaused, Reason: reason, RetryAfter: action.Pause}
+			n.feedback.Fault = fault.OfReply(fault.Other, reply)
 		})
 		fb.control.halt()
 	case action.Throttle || action.SourceBlocked:

@@ -3,7 +3,6 @@ package session
 import (
 	"errors"
 	"net/netip"
-	"strings"
 	"time"
 
 	"bsmtpd/mail/smtpclient"
@@ -95,7 +94,6 @@ func (a *attempt) reachOfError(connErr *smtpclient.ConnectError) Reachability {
 // reachability returns the Reachability of an attempt that has ended.
 func (a *attempt) reachability(n *progress) Reachability {
 	r := n.reach
-	isDeferral := strings.HasPrefix(n.reason, "4")
 	switch {
 	case a.plan.isATRN(): // the customer made the connection
 		return Reachability{}
@@ -104,7 +102,7 @@ func (a *attempt) reachability(n *progress) Reachability {
 	case r.Status != ReachReplied:
 	case n.sent > 0:
 		r.Status = ReachDelivered
-	case n.outcome().IsFailure() && !isDeferral, n.wasReset:
+	case n.outcome().IsFailure() && !n.fault.IsDeferral(), n.wasReset:
 		r.Status = ReachFailed
 	}
 	return r

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
@@ -136,8 +137,10 @@ func (w *worker) recordPartialReplies(c *conn, cause error) {
 func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	a := w.a
 	reason := smtpclient.Printable("connection lost: "+err.Error(), spool.MaxReplyTextBytes)
+	info := fault.Info{Cause: fault.Other, TimedOut: smtpclient.FaultOf(err).TimedOut}
 	var closeErr *serverClosingError
 	if errors.As(err, &closeErr) {
+		info = fault.OfReply(fault.Other, closeErr.reply)
 		reason = smtpclient.Printable(closeErr.reply.String(), spool.MaxReplyTextBytes)
 		if a.queue.IsOutbound() {
 			a.feedback.applyThrottling(a.feedback.replyRules.Match(c.Host, closeErr.reply), c.Host, c.Local, closeErr.reply)
@@ -168,7 +171,7 @@ func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 		n.wasCutOff = concernsMessage
 		n.wasReset = n.wasReset || closeErr == nil
 		if isLost || concernsMessage {
-			n.reason, n.isError = reason, true
+			n.setError(reason, info)
 			n.remote, n.banner = c.Remote.String(), c.Banner
 		}
 	})

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -130,10 +131,10 @@ func (rc *refusalCount) countRefusal(r *refusal) {
 }
 
 // recordRefusedSession counts a server's deferral of the greeting or EHLO.
-func (rc *refusalCount) recordRefusedSession(reply mail.Reply, server string) {
+func (rc *refusalCount) recordRefusedSession(connErr *smtpclient.ConnectError) {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	rc.countRefusal(&refusal{result: spool.RecipientResult{Reply: reply}, server: server})
+	rc.countRefusal(&refusal{result: spool.RecipientResult{Reply: connErr.Reply}, server: connErr.Remote, connectFault: connErr.Fault()})
 }
 
 // recordAcceptedProbe records that the server's refusals before DATA were about those messages only.

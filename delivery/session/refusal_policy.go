@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
@@ -151,6 +152,7 @@ func (rp *refusalPolicy) conclude(r *refusal) {
 		}
 		rr.Deferral.LateRejections = min(r.nextLateCount(), MaxSplitTransmissions)
 		rr.Reply.Text = formatLatePrefix(rr.Deferral.LateRejections) + rr.Reply.Text
+		rr.Fault = fault.LateRejection
 	case rr.Status == spool.Failed && r.namesUnknownUser && rp.cachesRecipients():
 		rp.cacheRecipient(rr.Address, mail.Reply{})
 		rp.serverState.suspect(probe{r.server, rr.Address})

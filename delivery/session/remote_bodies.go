@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
@@ -121,7 +122,7 @@ func (l *remoteLoader) emit(m *spool.Message, to []spool.Recipient) bool {
 			return l.f.emitJobs(m, to, true)
 		}
 	}
-	l.late = append(l.late, lateMessage{refTo(m, to), m.Body, showsFault(m, to, spool.FaultObjectStore, l.f.a.deps.Now())})
+	l.late = append(l.late, lateMessage{refTo(m, to), m.Body, showsFault(m, to, fault.ObjectStore, l.f.a.deps.Now())})
 	return len(l.late) < maxLateMessages || l.emitLate(false)
 }
 
@@ -272,7 +273,7 @@ func (l *remoteLoader) emitLate(yield bool) bool {
 func (l *remoteLoader) finishLate(late lateMessage, loadErr error) bool {
 	a := l.f.a
 	if loadErr != nil && late.noted {
-		a.results.recordStoreFault(spool.FaultObjectStore, loadErr)
+		a.results.recordStoreFault(fault.ObjectStore, loadErr)
 		return true
 	}
 	m, to, ok := l.f.reread(late.messageRef)

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
@@ -48,6 +50,7 @@ func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remot
 	now := rec.now()
 	r := spool.Result{ID: j.msg.ID, To: results, Remote: remote, IsExtra: rec.isExtra(&j.msg, results, now)}
 	sent, reason, isError := 0, "", false
+	var info fault.Info
 	for i := range results {
 		rr := &results[i]
 		if r.IsExtra {
@@ -57,8 +60,14 @@ func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remot
 		retryAsSevenBit(&j.msg, rr, remote)
 		rec.feedback.reportUnknownRecipient(&j.msg, rr, remote)
 		rec.count(rr.Status)
+		if rr.Status != spool.Sent {
+			rr.Fault = cmp.Or(rr.Fault, fault.Other)
+		}
 		if !isError {
 			reason = rr.Reply.String()
+		}
+		if !isError && rr.Status != spool.Sent { // a delivery has no fault, which keeps the usual records small
+			info = fault.OfReply(rr.Fault, rr.Reply)
 		}
 		entry := metric.Delivery{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: rr.Address, Remote: remote, Reply: rr.Reply, Delay: now.Sub(j.msg.Arrived)}
 		switch rr.Status {
@@ -79,8 +88,10 @@ func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remot
 	rec.status.update(func(n *progress) {
 		n.answered++
 		n.sent += sent
-		if !n.failed && !n.connLost && (isError || !n.isError) {
+		hidesError := n.isError && !isError
+		if !n.failed && !n.connLost && !hidesError {
 			n.reason, n.isError = smtpclient.Printable(reason, spool.MaxReplyTextBytes), isError
+			n.fault = info
 		}
 	})
 	rec.reporter.report(r)
@@ -105,8 +116,15 @@ func (rec *resultRecorder) recordBodyError(j *job, err error) {
 		rec.retryMissingBody(j, err)
 		return
 	}
-	rec.recordLocal(j, j.uniformResults(spool.Deferred, mail.Reply{Code: 451, Status: mail.Status{4, 3, 0},
-		Text: smtpclient.Printable(spool.FaultBody+": "+err.Error(), spool.MaxReplyTextBytes)}))
+	text := smtpclient.Printable(unreadableText+": "+err.Error(), spool.MaxReplyTextBytes)
+	rec.recordLocal(j, j.localDeferrals(fault.Body, mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: text}))
+}
+
+const unreadableText = "the message cannot be read from the spool"
+
+var storeFaultTexts = map[fault.Cause]string{
+	fault.ObjectStore:   unreadableText + ": the object store is unavailable",
+	fault.ObjectDamaged: unreadableText + ": its object in the object store is missing or corrupt",
 }
 
 // deferRemote defers a message whose body cannot be read from the object store. The stored reply omits err, because
@@ -117,16 +135,16 @@ func (rec *resultRecorder) deferRemote(j *job, err error) {
 		rec.control.halt()
 		return
 	}
-	fault, now := spool.FaultObjectStore, rec.now()
+	cause, now := fault.ObjectStore, rec.now()
 	if errors.Is(err, body.ErrObjectDamaged) {
-		fault = spool.FaultObjectDamaged
+		cause = fault.ObjectDamaged
 	}
-	retryAt := rec.recordStoreFault(fault, err)
-	if showsFault(&j.msg, j.to, fault, now) {
+	retryAt := rec.recordStoreFault(cause, err)
+	if showsFault(&j.msg, j.to, cause, now) {
 		return
 	}
-	reply := mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: fault}
-	results := j.uniformResults(spool.Deferred, reply)
+	reply := mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: storeFaultTexts[cause]}
+	results := j.localDeferrals(cause, reply)
 	for i, r := range j.to {
 		results[i].Deferral.History = r.Deferral.History
 		rec.count(spool.Deferred)
@@ -137,16 +155,16 @@ func (rec *resultRecorder) deferRemote(j *job, err error) {
 
 // recordStoreFault records in the session status that a message stays queued because of the object store. It returns
 // when the queue is retried at the latest.
-func (rec *resultRecorder) recordStoreFault(fault string, err error) (retryAt mail.Time) {
-	outage, first := fault == spool.FaultObjectStore, false
+func (rec *resultRecorder) recordStoreFault(cause fault.Cause, err error) (retryAt mail.Time) {
+	outage, first := cause == fault.ObjectStore, false
 	if retryAt = rec.now().Add(rec.settings.Retry); outage {
 		retryAt = min(retryAt, rec.now().Add(missingBodyRetryDelay))
 	}
 	rec.status.recordRetryAt(retryAt)
 	rec.status.update(func(n *progress) {
-		first = n.storeFault == ""
+		first = n.storeFault == fault.None
 		n.answered++
-		n.storeFault, n.awaitsStore = fault, n.awaitsStore || outage
+		n.storeFault, n.awaitsStore = cause, n.awaitsStore || outage
 	})
 	if first {
 		rec.log.Warn("cannot read queued mail from the object store; will retry", "queue", rec.queue, "error", err)
@@ -156,8 +174,8 @@ func (rec *resultRecorder) recordStoreFault(fault string, err error) (retryAt ma
 
 // showsFault reports whether recording a fault for the recipients to would add nothing to the record of m. A long
 // outage then costs no commands.
-func showsFault(m *spool.Message, to []spool.Recipient, fault string, now mail.Time) bool {
-	return !m.ExpiresSoon(now) && !slices.ContainsFunc(to, func(r spool.Recipient) bool { return r.LastReply.Text != fault })
+func showsFault(m *spool.Message, to []spool.Recipient, cause fault.Cause, now mail.Time) bool {
+	return !m.ExpiresSoon(now) && !slices.ContainsFunc(to, func(r spool.Recipient) bool { return r.Fault() != cause })
 }
 
 func (rec *resultRecorder) count(status spool.DeliveryStatus) {

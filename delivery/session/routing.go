@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -132,7 +133,7 @@ func (a *attempt) target() (smtpclient.Target, *smtpclient.ConnectError) {
 func (a *attempt) outboundTarget() (t smtpclient.Target, connErr *smtpclient.ConnectError) {
 	switch {
 	case a.plan.hop.IsDirect() && a.req.SkipReason != "":
-		return smtpclient.Target{}, &smtpclient.ConnectError{Err: errors.New(a.req.SkipReason)}
+		return smtpclient.Target{}, &smtpclient.ConnectError{Err: &fault.Error{Info: a.req.SkipFault, Err: errors.New(a.req.SkipReason)}}
 	case a.plan.hop.Route.Host != "" && a.plan.requireTLS: // RFC 8689 section 4.2.1
 		r := mail.Reply{Code: 550, Status: mail.Status{5, 7, 30}, Text: "REQUIRETLS cannot be guaranteed because this message must be sent through a smarthost"}
 		return smtpclient.Target{}, &smtpclient.ConnectError{AppliesToAll: true, Reply: r, Err: errors.New(r.Text)}

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/replyclass/providers"
 	"bsmtpd/mail/smtpclient"
@@ -234,10 +235,12 @@ func (sj *scopeJudge) isLasting(j *job, i int, r *spool.RecipientResult) bool {
 // interrupted returns the results for a job during which the connection was lost. A message that the server may have
 // received gets no scope, and so no extra retries.
 func (sj *scopeJudge) interrupted(j *job, c *conn, reason string, mayHaveArrived bool) []spool.RecipientResult {
+	cause := fault.Other
 	if mayHaveArrived {
+		cause = fault.Unconfirmed
 		reason = smtpclient.Printable(reason, spool.MaxReplyTextBytes-len(possibleDuplicate)) + possibleDuplicate
 	}
-	results := j.uniformResults(spool.Deferred, mail.Reply{Status: mail.Status{4, 4, 2}, Text: reason})
+	results := j.localDeferrals(cause, mail.Reply{Status: mail.Status{4, 4, 2}, Text: reason})
 	for i := range results {
 		d := &results[i].Deferral
 		d.Interruptions = j.to[i].Deferral.Interruptions + 1

@@ -1,10 +1,12 @@
 package session
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
@@ -88,6 +90,7 @@ type refusal struct {
 	result         spool.RecipientResult
 	server         string
 	host           string
+	connectFault   fault.Info // zero unless it stands for a failed connection
 
 	unknownUser bool             // see refusalPolicy.isUnknownUser
 	history     spool.Acceptance // set only if unknownUser is true
@@ -103,6 +106,12 @@ type refusal struct {
 
 func (r *refusal) class() replyclass.Class {
 	return replyclass.Classify(r.stage, r.result.Reply).Class
+}
+
+// rejection returns the refusal as the reason for a delivery problem.
+func (r *refusal) rejection(class replyclass.Class) *spool.Rejection {
+	info := cmp.Or(r.connectFault, fault.OfReply(fault.Other, r.result.Reply))
+	return &spool.Rejection{Category: uint8(class), Reply: r.result.Reply, Remote: r.server, Info: info}
 }
 
 func (r *refusal) domain() mail.Domain { return r.result.Address.Domain() }
@@ -272,15 +281,15 @@ func (st *serverState) nextProbe(c *conn, last bool) mail.Address {
 			return r.witness
 		}
 	}
-	fault := st.fault
-	if !last || fault == nil || fault.stage >= replyclass.Data || fault.server != server || st.acceptingServer != "" || st.probeAccepted {
+	suspect := st.fault
+	if !last || suspect == nil || suspect.stage >= replyclass.Data || suspect.server != server || st.acceptingServer != "" || st.probeAccepted {
 		return ""
 	}
-	switch probed := st.wasProbed(fault); {
+	switch probed := st.wasProbed(suspect); {
 	case st.faultConfirmed && probed:
 		return st.nextPostmaster()
 	case !st.faultConfirmed && !probed:
-		return fault.probe().to
+		return suspect.probe().to
 	}
 	return ""
 }
@@ -325,7 +334,7 @@ func (st *serverState) refusesAll() bool {
 func (st *serverState) problemUpdate(changed mail.Time, alert *refusal) (rejection *spool.Rejection, ok bool) {
 	switch {
 	case st.refusesAll():
-		rejection = &spool.Rejection{Category: uint8(st.faultClass), Reply: st.fault.result.Reply, Remote: st.fault.server}
+		rejection = st.fault.rejection(st.faultClass)
 	case st.noUsers != nil && st.acceptingServer == "":
 		rejection = st.noUsers
 	case alert != nil && st.acceptingServer == "":
@@ -333,7 +342,7 @@ func (st *serverState) problemUpdate(changed mail.Time, alert *refusal) (rejecti
 		if class < replyclass.AuthRequired {
 			class = replyclass.AllMail
 		}
-		rejection = &spool.Rejection{Category: uint8(class), Reply: alert.result.Reply, Remote: alert.server}
+		rejection = alert.rejection(class)
 	default:
 		return nil, st.problem != nil && (st.acceptingServer != "" || st.probeAccepted)
 	}

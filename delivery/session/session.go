@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -61,9 +62,10 @@ type Session struct {
 type Request struct {
 	Queue      spool.QueueName
 	Cause      spool.Cause
-	MaxConns   int    // maximum number of connections for an outbound queue
-	SkipReason string // if not empty, the attempt fails for this reason without connecting
-	ATRN       *ATRN  // nil if the session opens its own connections
+	MaxConns   int        // maximum number of connections for an outbound queue
+	SkipReason string     // if not empty, the attempt fails for this reason without connecting
+	SkipFault  fault.Info // describes SkipReason
+	ATRN       *ATRN      // nil if the session opens its own connections
 
 	// SourceIP chooses the source addresses for a sender's outbound mail. If nil, those of the SMTP client are used.
 	SourceIP func(*spool.Sender) smtpclient.SourceIP
@@ -108,7 +110,7 @@ func (s *Session) recoverPanic() {
 func (s *Session) handlePanic(r any) {
 	s.deps.Metrics.panics.Inc()
 	s.deps.Log.Error("panic in delivery session", "queue", s.queue, "panic", r, "stack", string(debug.Stack()))
-	s.faults.update(func(n *progress) { n.failed, n.reason, n.isError = true, spool.FaultBug, true })
+	s.faults.recordFailure("internal error", fault.Info{Cause: fault.Bug})
 	s.control.cancel(&panicError{r})
 }
 
@@ -180,7 +182,7 @@ func (s *Session) deliver() {
 		return
 	}
 	if s.req.SkipReason != "" && !s.routing.isSplit && s.routing.router == nil {
-		s.faults.update(func(n *progress) { n.failed, n.isError, n.reason = true, true, s.req.SkipReason })
+		s.faults.recordFailure(s.req.SkipReason, s.req.SkipFault)
 		return
 	}
 	s.routeSet.run()
@@ -214,16 +216,14 @@ func (s *Session) readPage(after mail.ID) (page []spool.Message, more bool, err 
 }
 
 // errStuck is the cause with which the watchdog cancels a stalled session.
-var errStuck = errors.New(spool.FaultStuck)
+var errStuck = errors.New("the push session moved nothing")
 
 var errTooLong = errors.New("the session ran longer than session_time_limit plus message_time_limit")
 
 // recordReadError logs a failure to read the state store and marks the session as failed.
 func (s *Session) recordReadError(err error) {
 	s.deps.Log.Error("cannot read queue", "queue", s.queue, "error", err)
-	s.faults.update(func(n *progress) {
-		n.failed, n.isError, n.reason = true, true, smtpclient.Printable(spool.FaultQueue+": "+err.Error(), spool.MaxReplyTextBytes)
-	})
+	s.faults.recordFailure("the queue cannot be read: "+err.Error(), fault.Info{Cause: fault.Queue})
 }
 
 func (s *Session) finish(result *Result) {
@@ -236,9 +236,7 @@ func (s *Session) finish(result *Result) {
 		lastSeen = min(lastSeen, id-1)
 	}
 	outcome := n.outcome()
-	if outcome == spool.OutcomeDone && n.storeFault != "" {
-		n.reason = n.storeFault
-	}
+	n.reason, n.fault = n.report()
 	result.AwaitsStore = n.awaitsStore
 	result.Idle = outcome == spool.OutcomeNothingSent
 	result.Feedback = n.feedback
@@ -248,7 +246,7 @@ func (s *Session) finish(result *Result) {
 	}
 	f := spool.Finish{Queue: s.queue, Session: s.claimResult.Session, Outcome: outcome, Began: s.attemptTime, Reason: n.reason,
 		Remote: n.remote, Banner: n.banner, Damaged: n.damaged, EarliestRetry: n.earliestRetry, LastSeenID: max(lastSeen, 1),
-		Cause: s.claimResult.Cause}
+		Cause: s.claimResult.Cause, Fault: n.fault}
 	if rs.isProven {
 		f.Sent = n.sent
 	}

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -27,10 +28,11 @@ type progress struct {
 	remote          string
 	banner          string
 	reason          string
+	fault           fault.Info   // describes reason
 	isError         bool         // reason describes a failure
 	damaged         bool         // some message records could not be decoded
 	hasBodyError    bool         // this node could not read some bodies
-	storeFault      string       // why mail in the object store was deferred; empty if none was
+	storeFault      fault.Cause  // why mail in the object store was deferred, if any was
 	awaitsStore     bool         // some of that mail can be sent when the store returns
 	feedback        DestFeedback // the state of the remote servers, for an outbound queue
 	reach           Reachability
@@ -90,6 +92,29 @@ func (st *status) ignoreDamaged(err error) error {
 	return nil
 }
 
+// setError records the failure that describes the attempt.
+func (p *progress) setError(reason string, info fault.Info) {
+	p.reason = smtpclient.Printable(reason, spool.MaxReplyTextBytes)
+	p.fault = info
+	p.isError = true
+}
+
+// recordFailure records a failure that keeps the session from using any route.
+func (st *status) recordFailure(reason string, info fault.Info) {
+	st.update(func(p *progress) {
+		p.failed = true
+		p.setError(reason, info)
+	})
+}
+
+// report returns the reason to store. Mail that waits for the object store takes precedence over the server's replies.
+func (p *progress) report() (reason string, info fault.Info) {
+	if p.outcome() == spool.OutcomeDone && p.storeFault != fault.None {
+		return storeFaultTexts[p.storeFault], fault.Info{Cause: p.storeFault}
+	}
+	return p.reason, p.fault
+}
+
 func (p *progress) outcome() spool.Outcome {
 	switch {
 	case p.failed:
@@ -110,6 +135,7 @@ func (p *progress) add(o *progress) {
 	}
 	if isWorse && !p.outcome().IsFailure() {
 		p.reason, p.isError = o.reason, o.isError
+		p.fault = o.fault
 		p.remote, p.banner = o.remote, o.banner
 	}
 	isNews := o.feedback.Status != DestUnknown && p.feedback.Status <= DestOK

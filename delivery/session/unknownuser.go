@@ -115,20 +115,15 @@ func (rp *refusalPolicy) awaitsUsers(r *spool.Recipient) bool {
 // The report does not delay the queue.
 func (rp *refusalPolicy) checkUsers(r *refusal, idle bool) {
 	st, p := &rp.serverState, r.probe()
-	rejection := spool.Rejection{Reply: r.result.Reply, Remote: r.server}
 	switch {
 	case r.lmtp && p.to.IsOffice() && idle && st.lastSuccess <= rp.plan.routeChangedAt(): // it has never accepted a user
-		rejection.Category = uint8(replyclass.AllMail)
+		st.noUsers = r.rejection(replyclass.AllMail)
 	case !st.probes[p].Permanent():
-		return
 	case p.to.IsOffice() && st.lastSuccess <= rp.plan.routeChangedAt(): // the route probably leads to the wrong host
-		rejection.Category = uint8(replyclass.RelayDenied)
+		st.noUsers = r.rejection(replyclass.RelayDenied)
 	case !p.to.IsOffice() && r.history.Known && idle: // the server has lost its users
-		rejection.Category = uint8(replyclass.AllMail)
-	default:
-		return
+		st.noUsers = r.rejection(replyclass.AllMail)
 	}
-	st.noUsers = &rejection
 }
 
 // withDeadline appends the reason for a deferral and its end to a reply text. The text is stored with

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtpclient"
-	"bsmtpd/spool"
 )
 
 // maxGreetingReplies is the number of replies before the first transaction that may each take GreetingTimeout.
@@ -45,10 +45,10 @@ func (s *Session) checkStalled() {
 		w.timer.Reset(w.timeout - idle)
 		return
 	}
-	reason := fmt.Sprintf("%s for %s and was terminated", spool.FaultStuck, idle.Round(time.Second))
+	reason := fmt.Sprintf("%s for %s and was terminated", errStuck, idle.Round(time.Second))
 	s.deps.Metrics.stuck.Inc()
 	s.deps.Log.Error(fmt.Sprintf("delivery session terminated after stalling for %s; will retry; please report this bug", idle.Round(time.Second)),
 		"queue", s.queue, "session", s.claimResult.Session)
-	s.faults.update(func(n *progress) { n.failed, n.reason, n.isError = true, reason, true })
+	s.faults.recordFailure(reason, fault.Info{Cause: fault.Stalled})
 	s.control.cancel(errStuck)
 }

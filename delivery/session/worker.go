@@ -340,12 +340,12 @@ func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 	a.deps.Metrics.refused.Inc()
 	a.policy.recordConnectError(connErr)
 	if connErr.Reply.Temporary() && connErr.Host != "" && a.queue.IsAccount() && !a.policy.mayBeOtherHost(connErr) {
-		a.refusals.recordRefusedSession(connErr.Reply, connErr.Remote)
+		a.refusals.recordRefusedSession(connErr)
 	}
 	a.feedback.recordConnectError(connErr)
 	a.status.update(func(n *progress) {
-		n.remote, n.banner, n.isError = connErr.Remote, connErr.Banner, true
-		n.reason = smtpclient.Printable(connErr.Error(), spool.MaxReplyTextBytes)
+		n.remote, n.banner = connErr.Remote, connErr.Banner
+		n.setError(connErr.Error(), connErr.Fault())
 		n.connectError = n.reason
 		n.failed = n.failed || !final
 		n.denial.add(denialProgress{wasFound: verdict.IsDisputed(), wasUnanswered: verdict.IsUnanswered()})

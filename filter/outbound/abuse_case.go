@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 )
@@ -25,7 +26,7 @@ func (tx *transaction) checkAbuseCase(context.Context, mail.Address) error {
 		return err
 	}
 	if c.OtherAccount || customer != tx.env.Client.Login {
-		return reject("relay_case", policy.CauseOther, 450, mail.Status{4, 7, 1},
+		return reject(relay.ReasonOpenCase, policy.CauseOther, 450, mail.Status{4, 7, 1},
 			"sending from this address is suspended while its owner has an open abuse case; see the notification in the owner's mailbox", "")
 	}
 	reason := "your server is an open relay"
@@ -34,6 +35,6 @@ func (tx *transaction) checkAbuseCase(context.Context, mail.Address) error {
 	} else if c.Listed && c.OpenRelayForm == 0 {
 		reason = "your server is listed as an open relay"
 	}
-	return reject("relay_case", policy.CauseOther, 450, mail.Status{4, 7, 1},
+	return reject(relay.ReasonOpenCase, policy.CauseOther, 450, mail.Status{4, 7, 1},
 		fmt.Sprintf("account %s cannot send from this address while case %d is open: %s; see the notification in your mailbox", tx.env.Client.Login, c.Number, reason), "")
 }

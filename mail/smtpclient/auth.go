@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // Credentials are the user name and password for SMTP AUTH (RFC 4954). They are sent over any connection that meets
@@ -19,7 +20,8 @@ const maxCommandBytes = 510
 // authenticate logs in with PLAIN (RFC 4616) or, if the server lacks it, with LOGIN.
 func (c *Conn) authenticate(cred *Credentials) *ConnectError {
 	if cred.Password == "" {
-		return c.connectError(mail.Reply{}, fmt.Errorf("cannot log in to %s: %s", c.Host, textNoPassword))
+		err := fmt.Errorf("cannot log in to %s: the route has a user name but no password", c.Host)
+		return c.connectError(mail.Reply{}, fault.Wrap(fault.NoPassword, err))
 	}
 	encode := func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
 	plain := encode("\x00" + cred.User + "\x00" + cred.Password)
@@ -33,7 +35,8 @@ func (c *Conn) authenticate(cred *Credentials) *ConnectError {
 	case slices.Contains(offered, "LOGIN"):
 		lines = []string{"AUTH LOGIN", encode(cred.User), encode(cred.Password)}
 	default:
-		return c.connectError(mail.Reply{}, fmt.Errorf("cannot log in to %s: %s", c.Host, textNoAuth))
+		err := fmt.Errorf("cannot log in to %s: the server offers neither AUTH PLAIN nor AUTH LOGIN", c.Host)
+		return c.connectError(mail.Reply{}, fault.Wrap(fault.NoAuth, err))
 	}
 	for i, line := range lines {
 		resp, err := c.secretCommand(line, i > 0)
@@ -43,8 +46,10 @@ func (c *Conn) authenticate(cred *Credentials) *ConnectError {
 		case resp.Code == 235:
 			c.redactor.loggedIn = true
 			return nil
-		case resp.Code >= 400:
-			return c.refusalError(resp.Reply, textLoginRefused)
+		case resp.Temporary():
+			return c.refusalError(resp.Reply, fault.LoginDeferred, "login refused")
+		case resp.Code >= 500:
+			return c.refusalError(resp.Reply, fault.LoginRefused, "login refused")
 		case resp.Code != 334:
 			return c.connectError(mail.Reply{}, &ProtocolError{fmt.Sprintf("the server replied to AUTH with code %d", resp.Code)})
 		}

@@ -17,6 +17,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/domaincheck"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/mail/tlspolicy"
 )
@@ -131,6 +132,9 @@ type ConnectError struct {
 
 	Unreachable    bool // none of the target's servers answered
 	MaybeOtherHost bool // the server that answered may not be the customer's; see Lines.HasLeft
+
+	dialFailed bool        // no TCP connection was made to Remote
+	fallback   fault.Cause // see AddFallback
 
 	retryLegacyTLS bool // retry with TLS settings for old servers
 	retryCleartext bool // retry without TLS
@@ -263,7 +267,7 @@ func (c *Conn) DescribeError(err error) error {
 	case errors.As(err, &protoErr):
 		return err
 	case c.Watchdog.Fired():
-		return errors.New("the connection timed out: the server stopped responding") // err only says that the connection was closed locally
+		return timeoutError("the connection timed out: the server stopped responding") // err only says that the connection was closed locally
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.EPIPE):
 		return errClosed
 	}

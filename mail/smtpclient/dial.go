@@ -18,6 +18,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/mail/tlspolicy"
@@ -226,12 +227,12 @@ func moreSevere(prev, next *ConnectError) *ConnectError {
 // severity ranks a failure by how much it says about what to correct. Only an address that could not be tried ranks
 // below a server that is down.
 func (e *ConnectError) severity() int {
-	switch cause := e.Cause(); {
+	switch cause := e.RepairCause(); {
 	case e.PolicyFailed:
 		return 5
-	case cause == CauseTLSFailed:
+	case cause == fault.TLSFailed:
 		return 3
-	case cause != "":
+	case cause != fault.None:
 		return 4
 	case e.Reply.Code != 0:
 		return 2
@@ -364,12 +365,13 @@ func (c *Client) dial(ctx context.Context, name string, dest netip.AddrPort) (*C
 	nc, err := c.Host.Net.Dial(dctx, "tcp", src, dest.String())
 	if err != nil {
 		if dctx.Err() != nil && ctx.Err() == nil {
-			err = fmt.Errorf("connection to %s timed out after %s", dest, time.Since(start).Round(time.Second))
+			err = timeoutError(fmt.Sprintf("connection to %s timed out after %s", dest, time.Since(start).Round(time.Second)))
 		} else {
 			err = fmt.Errorf("connect to %s: %w", dest, host.SimplifyError(err))
 		}
 		cerr := fail(err)
 		cerr.Unreachable = true
+		cerr.dialFailed = true
 		return nil, cerr
 	}
 	if c.Self.listensOn(dest, localAddr(nc)) {

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 )
 
@@ -21,14 +22,16 @@ func (c *Conn) handshake(ctx context.Context, self *Identity, attempt tlsAttempt
 	}
 	resp, err := c.readBanner()
 	if err != nil {
-		if !attempt.implicit && c.Remote.Port() == nexthop.PortImplicitTLS && !errors.As(err, new(*ProtocolError)) {
-			err = fmt.Errorf("no banner, and %s: %w", textTLSPort, cmp.Or(host.SimplifyError(ctx.Err()), err))
+		mayAwaitTLS := !attempt.implicit && c.Remote.Port() == nexthop.PortImplicitTLS
+		if mayAwaitTLS && !errors.As(err, new(*ProtocolError)) {
+			err = cmp.Or(host.SimplifyError(ctx.Err()), err)
+			err = fault.Wrap(fault.TLSPort, fmt.Errorf("no banner, and port 465 usually expects implicit TLS: %w", err))
 		}
 		return c.connectError(mail.Reply{}, err)
 	}
 	c.Banner, c.Greeting = resp.Text, strings.TrimSpace(fmt.Sprint(resp.Code, " ", Printable(resp.lines[0], MaxReplyText)))
 	if !resp.Positive() { // only the first digit matters, here and below; codes other than 220 occur (RFC 5321 section 4.2.1)
-		return c.connectError(resp.Reply, errors.New("the server rejected the session in its banner"))
+		return c.connectError(resp.Reply, fault.Wrap(fault.Banner, errors.New("the server rejected the session in its banner")))
 	}
 	c.PIX = !c.LMTP && IsPIX(strings.Join(resp.lines, "\n"))
 	if cerr := c.hello(self, c.firstWord(resp)); cerr != nil || attempt.implicit {
@@ -80,8 +83,10 @@ func (c *Conn) helloLMTP() *ConnectError {
 	switch {
 	case err != nil:
 		return c.connectError(mail.Reply{}, err)
+	case resp.Code/10 == 50: // the command is unknown (RFC 5321 section 4.2.1)
+		return c.refusalError(resp.Reply, fault.NotLMTP, "LHLO refused")
 	case !resp.Positive():
-		return c.refusalError(resp.Reply, textNotLMTP)
+		return c.refusalError(resp.Reply, fault.Other, "LHLO refused")
 	}
 	c.Ext, c.ServerName = parseExtensions(resp.lines), c.firstWord(resp)
 	return nil
@@ -93,14 +98,17 @@ func (c *Conn) firstWord(resp Response) string {
 }
 
 func (c *Conn) connectError(reply mail.Reply, err error) *ConnectError {
+	if refusesClientCert(reply) && !fault.CauseOf(err).IsLogin() {
+		err = fault.Wrap(fault.CertRefused, err)
+	}
 	return &ConnectError{Host: c.Host, Remote: c.Remote.String(), Local: c.Local, Banner: c.Banner, Greeting: c.Greeting, Certificates: c.Certificates, Reply: reply, Err: err}
 }
 
 // refusalError returns the error for a refused command. It puts what was refused before the reply's text, because
 // only the reply is recorded.
-func (c *Conn) refusalError(reply mail.Reply, what string) *ConnectError {
+func (c *Conn) refusalError(reply mail.Reply, cause fault.Cause, what string) *ConnectError {
 	reply.Text = Printable(what+": "+reply.Text, MaxReplyText)
-	return c.connectError(reply, errors.New(what))
+	return c.connectError(reply, fault.Wrap(cause, errors.New(what)))
 }
 
 func (c *Conn) loopError() *ConnectError {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // Identity describes this server, for use in EHLO and to detect routes that loop back to it.
@@ -38,7 +39,8 @@ func (id *Identity) clientCert(name string) (cert *tls.Certificate, err error) {
 		cert = id.ClientCert(name)
 	}
 	if cert == nil {
-		return nil, fmt.Errorf("%s %q: it is not in delivery.client_certificates on %s", textCertUnknown, name, id.Hostname)
+		err := fmt.Errorf("unknown client certificate %q: it is not in delivery.client_certificates on %s", name, id.Hostname)
+		return nil, fault.Wrap(fault.CertUnknown, err)
 	}
 	return cert, nil
 }
@@ -56,10 +58,10 @@ func ForbidsClientAuth(cert *tls.Certificate) bool {
 	return !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageClientAuth) && !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)
 }
 
-// explainClientCert turns CauseCertRefused into CauseCertUsage if that applies to cert, which may be nil.
+// explainClientCert turns fault.CertRefused into fault.CertUsage if that applies to cert, which may be nil.
 func (e *ConnectError) explainClientCert(cert *tls.Certificate) {
-	if ForbidsClientAuth(cert) && e.Cause() == CauseCertRefused {
-		e.Err = fmt.Errorf("%s: %s", textCertUsage, e.Error())
+	if ForbidsClientAuth(cert) && e.RepairCause() == fault.CertRefused {
+		e.Err = fault.Wrap(fault.CertUsage, fmt.Errorf("the client certificate is not valid for client authentication: %s", e.Error()))
 		e.Reply = mail.Reply{}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
+
+	"bsmtpd/mail/fault"
 )
 
 // PinOf returns the pin to recommend for a certificate: the SHA-256 fingerprint of its public key, which survives a
@@ -23,5 +25,6 @@ func verifyPins(leaf *x509.Certificate, pins []string) error {
 	if slices.Contains(pins, PinOf(leaf)) || slices.Contains(pins, fingerprint(leaf.Raw)) {
 		return nil
 	}
-	return fmt.Errorf("%s; it presented pin=%s", textPinMismatch, PinOf(leaf))
+	err := fmt.Errorf("the server's certificate does not match the route's pin; it presented pin=%s", PinOf(leaf))
+	return fault.Wrap(fault.PinMismatch, err)
 }

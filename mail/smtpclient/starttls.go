@@ -6,10 +6,10 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"strings"
 
 	"bsmtpd/internal/legacytls"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/tlspolicy"
 )
@@ -78,19 +78,21 @@ func (c *Conn) startTLS(ctx context.Context, self *Identity, t tlsAttempt) *Conn
 	if cerr != nil && cerr.Reply.Code == 0 && !cerr.Loop {
 		// In TLS 1.3 the client finishes the handshake first. If the server rejects it, for example for lack of a
 		// client certificate, the error appears only now.
-		return c.handleTLSFailure(t, fmt.Errorf("TLS: %w", cerr.Err))
+		return c.handleTLSFailure(t, tlsError(cerr.Err))
 	}
 	return cerr
 }
+
+var errPlainPort = fault.Wrap(fault.PlainPort, errors.New("the port does not use implicit TLS: the server answered in plaintext"))
 
 // handshakeTLS performs the TLS handshake and switches the connection to TLS.
 func (c *Conn) handshakeTLS(ctx context.Context, self *Identity, t tlsAttempt) error {
 	tc := tls.Client(c.raw, c.tlsConfig(self, t))
 	if err := tc.HandshakeContext(ctx); err != nil {
 		if t.implicit && errors.As(err, new(tls.RecordHeaderError)) {
-			return fmt.Errorf("TLS: %s: the server answered in plaintext", textPlainPort)
+			return tlsError(errPlainPort)
 		}
-		return fmt.Errorf("TLS: %w%s", c.DescribeError(err), certificateAdvice(err))
+		return tlsError(fmt.Errorf("%w%s", c.DescribeError(err), certificateAdvice(err)))
 	}
 	c.net, c.Secure = tc, true
 	st := tc.ConnectionState()
@@ -102,30 +104,24 @@ func (c *Conn) handshakeTLS(ctx context.Context, self *Identity, t tlsAttempt) e
 	return nil
 }
 
-// certificateAdvice returns a suffix for a handshake error that was caused by a certificate that crypto/tls cannot
-// read, and "" for other errors. crypto/tls reads every certificate, even if it does not verify them.
-// It cannot read one with a non-ASCII DNS name or a critical subject key identifier, for example. go.mod allows
-// negative serial numbers.
-func certificateAdvice(err error) string {
-	if msg := err.Error(); strings.Contains(msg, "failed to parse certificate") || strings.Contains(msg, "unsupported type of public key") {
-		return "; the server needs a well-formed certificate with an RSA, Ed25519 or NIST ECDSA key"
-	}
-	return ""
-}
-
 // handleNoStartTLS handles a server that does not offer or rejects STARTTLS. It fails if TLS is required, and
 // continues in cleartext otherwise.
 func (c *Conn) handleNoStartTLS(t tlsAttempt, reply mail.Reply, reason string) *ConnectError {
 	c.TLSFailure = &tlspolicy.Failure{Result: tlspolicy.NoStartTLS, Text: reason}
-	if requiredBy := t.requiredBy(); requiredBy != "" {
-		cerr := c.connectError(mail.Reply{}, fmt.Errorf("%s: %s, and %s", c.Host, reason, requiredBy))
-		if t.domainPolicy == nil && reply.Code != 0 {
-			return c.refusalError(reply, textTLSRefused)
-		}
-		cerr.PolicyFailed = t.domainPolicy != nil
-		return cerr
+	requiredBy := t.requiredBy()
+	if requiredBy == "" {
+		return c.useCleartext(reason)
 	}
-	return c.useCleartext(reason)
+	err := fmt.Errorf("%s: %s, and %s", c.Host, reason, requiredBy)
+	switch {
+	case t.domainPolicy != nil:
+		cerr := c.connectError(mail.Reply{}, err)
+		cerr.PolicyFailed = true
+		return cerr
+	case reply.Code != 0:
+		return c.refusalError(reply, fault.TLSFailed, "STARTTLS refused")
+	}
+	return c.connectError(mail.Reply{}, fault.Wrap(fault.NoStartTLS, err))
 }
 
 // useCleartext records why the session continues without TLS.
@@ -144,8 +140,8 @@ func (c *Conn) handleTLSFailure(t tlsAttempt, err error) *ConnectError {
 	requiredBy := t.requiredBy()
 	if t.domainPolicy != nil && requiredBy != "" {
 		err = fmt.Errorf("%s: %w, and %s", c.Host, c.TLSFailure, requiredBy)
-	} else if !strings.HasPrefix(err.Error(), "TLS: ") { // the prefix identifies CauseTLSFailed
-		err = fmt.Errorf("TLS: %w", err)
+	} else if fault.CauseOf(err) == fault.None { // otherwise it comes from tlsError
+		err = tlsError(err)
 	}
 	cerr := c.connectError(mail.Reply{}, err)
 	cerr.retryCleartext, cerr.PolicyFailed = requiredBy == "", t.domainPolicy != nil && requiredBy != ""

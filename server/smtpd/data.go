@@ -150,7 +150,7 @@ func (s *session) failData(err error) error {
 		if !r.inHistory {
 			s.recordMessageRejection(r)
 		}
-		s.reportDenied(s.tx.env.From, s.onlyRecipient(), r.Reply)
+		s.reportDenied(s.tx.env.From, s.onlyRecipient(), r.Reply, r.reason)
 		s.rejectionLogged = true
 		return s.replyError(r)
 	case errors.As(err, &f) && !f.HangUp:

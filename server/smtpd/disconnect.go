@@ -21,9 +21,15 @@ func (s *Server) Disconnect(c relay.Client) {
 	}
 }
 
-// reportDenied passes a negative reply to Deps.OnRelayDenied if the client is a customer.
-func (s *session) reportDenied(from, to mail.Address, r mail.Reply) {
-	if s.tx.submitter != nil && s.srv.deps.OnRelayDenied != nil {
-		s.srv.deps.OnRelayDenied(*s.tx.submitter, r, from, to)
+// reportDenied passes a negative reply to Deps.OnRelayDenied if the client is a customer. reason is that of
+// its rejection.
+func (s *session) reportDenied(from, to mail.Address, r mail.Reply, reason string) {
+	if s.tx.submitter == nil || s.srv.deps.OnRelayDenied == nil {
+		return
 	}
+	cause := relay.RejectedOther
+	if reason == relay.ReasonOpenCase {
+		cause = relay.RejectedOpenCase
+	}
+	s.srv.deps.OnRelayDenied(*s.tx.submitter, r, cause, from, to)
 }

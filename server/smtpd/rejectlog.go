@@ -51,7 +51,7 @@ func (s *session) logRejection(f *strict.Fault) {
 	s.logLimited(stage, from, to, f.Reply, detail)
 	if s.pendingRejection != nil && s.pendingRejection.reason != reasonSyntax && s.pendingRejection.reason != reasonSequence {
 		s.recordRejection(from, to, &rejection{Reply: f.Reply, detail: detail, cause: s.pendingRejection.cause})
-		s.reportDenied(from, to, f.Reply)
+		s.reportDenied(from, to, f.Reply, s.pendingRejection.reason)
 	}
 }
 

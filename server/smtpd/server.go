@@ -102,7 +102,7 @@ type Deps struct {
 	OnRejected func(history.Attempt)
 
 	// OnRelayDenied, if not nil, is called with each negative reply to a customer's submission. It must not block.
-	OnRelayDenied func(c relay.Client, r mail.Reply, from, to mail.Address)
+	OnRelayDenied func(c relay.Client, r mail.Reply, cause relay.RejectionCause, from, to mail.Address)
 
 	Traces  *smtptrace.Registry // nil disables tracing
 	Log     *slog.Logger

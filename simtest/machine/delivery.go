@@ -7,6 +7,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/delivery"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
@@ -227,12 +228,17 @@ func (d *deliverySimulator) deliver(s *session, m *spool.Message) {
 		switch {
 		case d.shouldFail(8):
 			rr.Status, rr.Reply.Code = spool.Failed, 550
+			rr.Fault = fault.Other
 		case d.shouldFail(5):
 			rr.Status, rr.Reply.Code = spool.Deferred, 451
 			rr.StartsGrace = s.queue.IsAccount() && len(m.To) > 1
 			r.RetryAt = d.clock + mail.Time(d.rng.Int64N(3*3600*1_000_000))
 			s.recordRetry(r.RetryAt)
 			rr.Deferral = d.deferral(s, r.RetryAt)
+			rr.Fault = rotate(r.RetryAt, fault.None, fault.Other, fault.Kept, fault.AwaitsNode)
+			if s.queue.IsAccount() { // the model does not extend the lifetime of outbound mail
+				rr.Fault = rotate(r.RetryAt, fault.None, fault.Other, fault.Body)
+			}
 		default:
 			d.recordDelivery(copyKey{m.ID, s.queue, to.Address})
 			s.sent++
@@ -325,6 +331,7 @@ func (d *deliverySimulator) finish(s *session) {
 	case s.lastSeenID == 0:
 		c.Outcome = spool.OutcomeNothingSent
 	}
+	c.Fault = d.attemptFault(c.Outcome)
 	if attempts := d.attempts(s, c.Outcome); s.schedulesRoutes {
 		c.Attempts = attempts
 		c.IsSplit = slices.Contains(splitQueues, s.queue)
@@ -341,6 +348,19 @@ func (d *deliverySimulator) finish(s *session) {
 		d.clearResults(s)
 		d.releaseSlot(s.queue)
 	}
+}
+
+// rotate selects a value by a time. Unlike pick, it leaves the random sequence of rareSeeds unchanged.
+func rotate[T any](at mail.Time, values ...T) T { return values[int(at%1009)%len(values)] }
+
+// attemptFault returns a description of an attempt with the given outcome. A node sends none until it has seen the
+// finalization.
+func (d *deliverySimulator) attemptFault(outcome spool.Outcome) fault.Info {
+	if !outcome.IsFailure() {
+		return rotate(d.clock, fault.Info{}, fault.Info{Cause: fault.Body, ReplyClass: 4})
+	}
+	return rotate(d.clock, fault.Info{}, fault.Info{Cause: fault.Bug}, fault.Info{Cause: fault.Banner, ReplyClass: 4},
+		fault.Info{Cause: fault.Unreachable, TimedOut: true, Fallback: fault.PinMismatch})
 }
 
 // killSession simulates a session that crashes without reporting anything.

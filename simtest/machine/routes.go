@@ -79,6 +79,7 @@ func (d *deliverySimulator) attempts(s *session, outcome spool.Outcome) (all []s
 		if d.shouldFail(3) {
 			a.Outcome = spool.OutcomeLost
 		}
+		a.Fault = d.attemptFault(a.Outcome)
 		a.Empty = !a.Outcome.IsFailure()
 		for _, m := range d.node.messages(s.queue) {
 			if routeOf(&m).id == id {

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/quota"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -400,6 +401,7 @@ func (g *noticeGenerator) problemCommand() proposal {
 		fallthrough
 	case 2:
 		c.Rejection = &spool.Rejection{Category: 14, Reply: mail.Reply{Code: 554, Text: "Relay access denied"}}
+		c.Rejection.Info = rotate(mail.Time(g.seq), fault.Info{}, fault.OfReply(fault.Other, c.Rejection.Reply))
 		return proposal{payload: c}
 	}
 	body := []byte(fmt.Sprintf("the server takes nothing %d", g.seq))

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/srs"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -175,6 +176,7 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	for _, c := range copies {
 		to := msg.To[slices.IndexFunc(msg.To, func(r spool.Recipient) bool { return r.Address == c.to })]
 		to.Deferral = spool.Deferral{} // the cluster may use an older protocol version than the backup
+		to.LastFault = fault.None
 		if u.protocol < spool.ForwardingVersion {
 			to.Forwarding = nil
 		}

@@ -81,6 +81,7 @@ func hooks() map[*record.Kind]kind {
 		port25.AccountRecords:       {export: exportPort25, put: putPort25, drop: dropPort25},
 		events.FeedRecords:          {export: exportFeed},
 		relay.ForwardRecords:        {export: exportForward},
+		relay.RejectionRecords:      {export: exportRejections},
 		relay.ServerRecords:         {put: putServer, drop: dropServer},
 		registration.RequestRecords: {put: putRequests, drop: dropRequests},
 

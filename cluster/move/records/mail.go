@@ -9,6 +9,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/record"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -25,6 +26,8 @@ func (q queue) hooks(d *record.Kind) kind {
 	switch d {
 	case spool.QueueRecords:
 		return kind{export: q.exportQueue, put: putQueue, drop: q.dropQueue}
+	case spool.ProblemRecords:
+		return kind{export: exportProblem}
 	case spool.DigestRecords:
 		return kind{mapIDs: mapDigestPosition}
 	case spool.MessageRecords:
@@ -48,12 +51,23 @@ func (q queue) exportQueue(x *Exporter, rec *Record) error {
 		stored.FastRetryAt = 0
 		stored.Refusals = spool.Refusals{}
 		stored.Concurrency = spool.Concurrency{}
+		stored.LastFault = fault.Info{}
 		if split.IsSplit() {
 			stored.Failing = false
 			stored.Failures = 0
 		}
 		return nil
 	})
+}
+
+// exportProblem omits the cause; see exportQueue. An undecodable record is harmless, and is copied as it is.
+func exportProblem(_ *Exporter, rec *Record) error {
+	var p spool.DeliveryProblem
+	if kv.Decode(rec.Value, &p) == nil {
+		p.Rejection.Info = fault.Info{}
+		rec.Value = kv.Encode(p)
+	}
+	return nil
 }
 
 // putQueue stores a queue without its totals, schedule and claim. Storing its messages updates the first two.
@@ -119,15 +133,17 @@ func (q queue) exportMessage(x *Exporter, rec *Record) error {
 func exportTrash(x *Exporter, rec *Record) error {
 	e, err := decodeMail[spool.TrashEntry](rec)
 	x.prepareMessage(&e.Message, nameID(rec))
+	e.DSN = spool.DSNUnrecorded // see exportQueue
 	x.Contents.Deleted.add(e.Message.Size)
 	rec.Value = kv.Encode(e)
 	return err
 }
 
 // prepareMessage records how this cluster has presented a message, unless it came from another one. It omits the
-// deferrals (see exportQueue), which delivery then derives from the last replies.
+// deferrals and causes (see exportQueue), which are then derived from the last replies.
 func (x *Exporter) prepareMessage(m *spool.Message, id mail.ID) {
 	m.Authenticated = false // the sender need not be a customer of the destination
+	m.ClearFaults()
 	for i := range m.To {
 		if m.To[i].Deferral.Skipped { // it must still count as untried
 			m.To[i].LastReply = mail.Reply{}

@@ -317,3 +317,13 @@ func exportFeed(x *Exporter, rec *Record) error {
 		return nil
 	}))
 }
+
+// exportRejections omits the causes; see exportQueue. An undecodable record is expendable, and is copied as it is.
+func exportRejections(_ *Exporter, rec *Record) error {
+	var all []relay.RejectionCount
+	if kv.Decode(rec.Value, &all) == nil {
+		relay.ClearCauses(all)
+		rec.Value = kv.Encode(all)
+	}
+	return nil
+}

@@ -26,10 +26,16 @@ const (
 	proposeTimeout = 20 * time.Second // per command
 )
 
+// Proposer commits the Collector's commands. It is implemented by cluster.Node.
+type Proposer interface {
+	command.Proposer
+	CommonProtocol() (int, error)
+}
+
 // Collector batches this node's abuse evidence and rejections into RecordAbuse commands, and its delivery failures
 // into RecordFailures commands.
 type Collector struct {
-	proposer command.Proposer
+	proposer Proposer
 	log      *slog.Logger
 	wake     chan struct{} // capacity 1; signaled when there is something to flush
 
@@ -49,7 +55,7 @@ type rejectionKey struct {
 }
 
 // NewCollector returns a Collector. It accepts reports even before Run is called.
-func NewCollector(proposer command.Proposer, log *slog.Logger, r *metric.Registry) *Collector {
+func NewCollector(proposer Proposer, log *slog.Logger, r *metric.Registry) *Collector {
 	return &Collector{proposer: proposer, log: log, wake: make(chan struct{}, 1), observations: map[relay.Evidence]int{}, rejections: map[rejectionKey]*relay.RejectionCount{},
 		evidence: r.CounterVec("relay_abuse_signals_total", "Abuse signals for customer servers, by type: virus, spam, called-spam (rejected as spam by a remote server), "+
 			"strangers (unknown recipients) or block-list.", "offence"),
@@ -82,7 +88,7 @@ func (c *Collector) ReportFailure(f relay.Failure) {
 }
 
 // ReportRejection queues a negative reply that a customer's server received. It never blocks.
-func (c *Collector) ReportRejection(client relay.Client, r mail.Reply, from, to mail.Address) {
+func (c *Collector) ReportRejection(client relay.Client, r mail.Reply, cause relay.RejectionCause, from, to mail.Address) {
 	k := rejectionKey{client, r.Code, relay.ReplyPattern(r.Text)}
 	c.mu.Lock()
 	rej := c.rejections[k]
@@ -91,7 +97,7 @@ func (c *Collector) ReportRejection(client relay.Client, r mail.Reply, from, to 
 		c.rejections[k] = rej
 	}
 	if rej != nil {
-		*rej = relay.RejectionCount{Client: client, Reply: r, From: from, To: to, Count: rej.Count + 1}
+		*rej = relay.RejectionCount{Client: client, Reply: r, From: from, To: to, Count: rej.Count + 1, StoredCause: cause}
 	}
 	c.mu.Unlock()
 	c.signal()
@@ -151,6 +157,9 @@ func (c *Collector) flush(ctx context.Context) {
 	for more := true; more; {
 		var cmd relay.RecordAbuse
 		cmd, more = c.nextBatch()
+		if common, err := c.proposer.CommonProtocol(); err != nil || common < relay.RejectionCauseVersion {
+			relay.ClearCauses(cmd.Rejections)
+		}
 		if n := len(cmd.Observations) + len(cmd.Rejections); n == 0 || !c.propose(ctx, cmd, n) {
 			return
 		}

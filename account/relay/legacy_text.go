@@ -1,0 +1,16 @@
+package relay
+
+// This file serves the rejections that have no cause: those recorded before RejectionCauseVersion was finalized, and
+// those that came with an account from another cluster. It holds copies of their texts, which must not change.
+
+import "strings"
+
+func legacyRejectionCause(text string) RejectionCause {
+	switch {
+	case strings.HasSuffix(text, ", from an address that is not known as the customer's"):
+		return RejectedUnknownAddress
+	case strings.Contains(text, " while case "):
+		return RejectedOpenCase
+	}
+	return RejectedOther
+}

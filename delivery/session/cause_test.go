@@ -1,0 +1,35 @@
+package session
+
+import (
+	"testing"
+
+	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
+	"bsmtpd/spool"
+)
+
+func TestAServerCannotStandInForAnotherNode(t *testing.T) {
+	for cause, want := range map[fault.Cause]bool{fault.AwaitsNode: true, fault.Other: false, fault.None: true} {
+		r := spool.Recipient{LastReply: mail.Reply{Code: 451, Status: secondNodeStatus}, LastFault: cause}
+		if awaitsOtherNode(r) != want {
+			t.Errorf("cause %q: want %v", cause, want)
+		}
+	}
+}
+
+func TestMissingDeferralFollowsTheStoredCause(t *testing.T) {
+	for _, c := range []struct {
+		text  string
+		cause fault.Cause
+		kept  bool
+	}{
+		{keptPrefix, fault.None, true},
+		{keptPrefix, fault.Other, false},
+		{"reworded", fault.Kept, true},
+	} {
+		m := spool.Message{Queue: "account/a", To: []spool.Recipient{{LastReply: mail.Reply{Code: 451, Text: c.text}, LastFault: c.cause}}}
+		if fillDeferrals(&m); m.To[0].Deferral.Kept != c.kept {
+			t.Errorf("%+v: got %+v", c, m.To[0].Deferral)
+		}
+	}
+}

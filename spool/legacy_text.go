@@ -1,0 +1,25 @@
+package spool
+
+// This file serves the trash and problem records that have no cause: those written before FaultVersion was finalized,
+// and those that came with an account from another cluster. It holds copies of their texts, which must not change.
+
+import (
+	"strings"
+
+	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
+)
+
+// legacyWithheld reports whether the reason of a trash entry says that its recipients got no DSN.
+func legacyWithheld(reason string) bool {
+	return strings.HasPrefix(reason, "no bounce sent to the forged sender: ")
+}
+
+// legacyRejection describes the reply of a Rejection. A TLS or login failure without a reply is stored with code 530.
+func legacyRejection(r mail.Reply) fault.Info {
+	info := fault.LegacyInfo(r.String(), "", "")
+	if r.Code == 530 && fault.LegacyInfo(r.Text, "", "").Cause.NeedsRepair() {
+		info.ReplyClass = 0
+	}
+	return info
+}
