@@ -133,7 +133,8 @@ func defaultText(k *key) string {
 }
 
 func (l *loader) addProblem(source, path, text string) {
-	if strings.HasPrefix(path, dnsblKey) { // the message may quote a zone that contains an access key
+	// The message may quote a zone that contains an access key.
+	if strings.HasPrefix(path, dnsblKey) { //textmatch: redacts
 		path, text = probe.HideKeys(path), probe.HideKeys(text)
 	}
 	l.problems = append(l.problems, Problem{Source: source, Key: path, Message: text})
@@ -353,7 +354,7 @@ func (l *loader) validate(root reflect.Value) {
 				text = urlPasswordMessage
 			}
 			for _, value := range withPassword {
-				text = strings.ReplaceAll(text, value, redacted)
+				text = strings.ReplaceAll(text, value, redacted) //textmatch: redacts
 			}
 			if !reported[key] {
 				l.addProblem(l.sourceOf(path), path, text)

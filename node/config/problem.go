@@ -62,7 +62,7 @@ var keyPrefixPattern = regexp.MustCompile(`^([a-z0-9_]+(?:\[\d+\])?(?:\.[a-z0-9_
 var listIndexPattern = regexp.MustCompile(`\[\d+\]`)
 
 // splitCheckError splits an error from a section's Check into the full key path and the message.
-func splitCheckError(section string, err error) (path, text string) {
+func splitCheckError(section string, err error) (path, text string) { //textmatch: every Check starts its errors with the key
 	// Keep each error on one line, because errors are shown as a list.
 	msg := strings.ReplaceAll(err.Error(), "\n", "; ")
 	if m := keyPrefixPattern.FindStringSubmatch(msg); m != nil {

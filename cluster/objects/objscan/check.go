@@ -57,6 +57,8 @@ type Finding struct {
 	Pack    body.Pack
 	Reason  string             // empty if all of its chunks are readable
 	Damaged []body.RemoteChunk // the unreadable ones
+
+	IsMissing bool // the object does not exist
 }
 
 // Totals counts what Check has examined.
@@ -154,7 +156,7 @@ func (r Reader) checkPack(ctx context.Context, p body.Pack, depth Depth) (f Find
 		chunks = append(chunks, c)
 	}
 	if err == nil && depth == AssumeLost && len(chunks) > 0 {
-		return Finding{p, ReasonMissing, chunks}, ctx.Err()
+		return Finding{Pack: p, Reason: ReasonMissing, Damaged: chunks, IsMissing: true}, ctx.Err()
 	}
 	for err == nil && len(chunks) > 0 {
 		n, size := 0, 0
@@ -183,7 +185,10 @@ func (r Reader) addDamage(f *Finding, chunks []body.RemoteChunk, results []Resul
 		if current == nil || *current != chunks[i] {
 			continue
 		}
-		if f.Damaged, f.Reason = append(f.Damaged, chunks[i]), ReasonCorrupt; errors.Is(result.Damage, objstore.ErrNotFound) {
+		f.Damaged = append(f.Damaged, chunks[i])
+		f.IsMissing = errors.Is(result.Damage, objstore.ErrNotFound)
+		f.Reason = ReasonCorrupt
+		if f.IsMissing {
 			f.Reason = ReasonMissing
 		}
 	}

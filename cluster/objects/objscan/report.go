@@ -38,7 +38,7 @@ func (r *Report) Add(f Finding) {
 	}
 	position := len(r.Objects)
 	if position < maxReportedObjects {
-		o := DamagedObject{Name: ObjectName(f.Pack), Reason: f.Reason, IsMissing: f.Reason == ReasonMissing, Chunks: len(f.Damaged)}
+		o := DamagedObject{Name: ObjectName(f.Pack), Reason: f.Reason, IsMissing: f.IsMissing, Chunks: len(f.Damaged)}
 		r.Objects = append(r.Objects, o)
 	} else {
 		r.MoreObjects++

@@ -116,8 +116,11 @@ func missingObjects(t *testing.T, s objstore.Store) {
 		t.Helper()
 		for _, name := range names {
 			for _, length := range []int64{objstore.ToEnd, 0, 1} {
-				if _, err := s.Get(t.Context(), name, 0, length); !errors.Is(err, objstore.ErrNotFound) || !strings.Contains(err.Error(), s.String()+"/"+name) {
+				_, err := s.Get(t.Context(), name, 0, length)
+				if !errors.Is(err, objstore.ErrNotFound) {
 					t.Errorf("Get(%s, 0, %d): %v", name, length, err)
+				} else if !strings.Contains(err.Error(), s.String()+"/"+name) { //textmatch: tests the text itself
+					t.Errorf("Get(%s, 0, %d) does not name the object: %v", name, length, err)
 				}
 			}
 			if err := s.Delete(t.Context(), name); err != nil {
