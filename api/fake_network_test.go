@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"syscall"
 
 	"bsmtpd/host"
 )
@@ -40,7 +41,7 @@ func (n *fakeNetwork) Dial(ctx context.Context, network string, local netip.Addr
 	n.mu.Unlock()
 	banner, ok := n.banners[address]
 	if !ok {
-		return nil, &net.OpError{Op: "dial", Net: network, Err: errors.New("connection refused")}
+		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
 	}
 	clientConn, serverConn := net.Pipe()
 	go func() {

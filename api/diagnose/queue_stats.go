@@ -244,8 +244,10 @@ func (h *OverviewHandler) listQueueStats(ctx context.Context, in *wire.QueuesVie
 		if r.Why == wire.WaitsMailbox && !mailboxes {
 			continue
 		}
-		if name != "" && !strings.Contains(r.Name, name) || in.Why != "" && r.Why != in.Why || minAge > 0 && r.Oldest.After(cutoff) ||
-			text != "" && !strings.Contains(strings.ToLower(r.Words), text) {
+		hasText := text == "" || strings.Contains(strings.ToLower(r.Words), text) //textmatch: the user's search
+		hasReason := in.Why == "" || r.Why == in.Why
+		isOldEnough := minAge <= 0 || !r.Oldest.After(cutoff)
+		if !strings.Contains(r.Name, name) || !hasText || !hasReason || !isOldEnough {
 			continue
 		}
 		if in.After == "" || cmp.Or(cmp.Compare(afterKey, sortKey(r)), strings.Compare(r.Name, afterName)) > 0 {

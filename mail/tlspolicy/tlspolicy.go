@@ -143,7 +143,8 @@ func classifyCertError(err error, leaf *x509.Certificate) *Failure {
 		return &Failure{CertExpired, fmt.Sprintf("a certificate in the chain is expired or not yet valid; the server certificate is valid from %s to %s",
 			leaf.NotBefore.UTC().Format(time.DateOnly), leaf.NotAfter.UTC().Format(time.DateOnly))}
 	}
-	return &Failure{CertNotTrusted, "the certificate is not signed by a trusted CA: " + strings.TrimPrefix(err.Error(), "x509: ")}
+	detail := strings.TrimPrefix(err.Error(), "x509: ") //textmatch: layout
+	return &Failure{CertNotTrusted, "the certificate is not signed by a trusted CA: " + detail}
 }
 
 // formatNames lists the first few DNS names of a certificate for an error message.

@@ -1,11 +1,16 @@
 package transfer
 
 import (
+	"bytes"
+	"fmt"
 	"testing"
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
@@ -50,4 +55,46 @@ func TestTheRetryStateOfRoutesDoesNotMove(t *testing.T) {
 	if due, err := b.node.Spool().Due(b.node.Now(), 10); err != nil || len(due) != 1 {
 		t.Errorf("the due queues are %v: %v", due, err)
 	}
+}
+
+// The destination may run a release that cannot decode them.
+func TestCausesDoNotMove(t *testing.T) {
+	t.Parallel()
+	const to = "info@jansen.example"
+	a, b := newFixture(t), newFixture(t)
+	a.putAccount(directory.Account{Login: login})
+	var results []spool.Result
+	for _, status := range []spool.DeliveryStatus{spool.Deferred, spool.Failed} {
+		r := spool.RecipientResult{Address: to, Status: status, Reply: mail.Reply{Code: 550}, Fault: fault.Other}
+		results = append(results, spool.Result{ID: a.receive(fmt.Sprint(status), target(accountQueue, to)), To: []spool.RecipientResult{r}})
+	}
+	claim, err := a.node.Claim(t.Context(), spool.Claim{Queue: accountQueue, Node: "n1", TTL: time.Hour})
+	a.must(err)
+	info := fault.Info{Cause: fault.PinMismatch}
+	a.ok(a.node.Finish(t.Context(), spool.Finish{Queue: accountQueue, Session: claim.Session, Outcome: spool.OutcomeFailed,
+		Began: a.node.Now(), Results: results, Fault: info}))
+	a.must(a.node.SetProblem(t.Context(), spool.SetProblem{Queue: accountQueue, Rejection: &spool.Rejection{Info: info}}))
+	a.ok(command.Propose(t.Context(), a.node, relay.RecordAbuse{Rejections: []relay.RejectionCount{
+		{Client: relay.Client{Login: login}, Count: 1, StoredCause: relay.RejectedOpenCase}}}))
+
+	check := func(f *fixture, want int) {
+		t.Helper()
+		q, _, err := f.node.Spool().Queue(accountQueue)
+		f.must(err)
+		p, _, err := f.node.Spool().Problem(accountQueue)
+		f.must(err)
+		rejections, err := f.node.Relay().Rejections(login)
+		f.must(err)
+		causes := []uint8{uint8(q.LastFault.Cause), uint8(p.Rejection.Info.Cause), uint8(rejections[0].StoredCause),
+			uint8(f.messages(accountQueue)[0].To[0].LastFault)}
+		for e := range f.node.Spool().QueueTrash(accountQueue, 0, &err) {
+			causes = append(causes, uint8(e.DSN), uint8(e.Message.To[0].LastFault))
+		}
+		if len(causes)-bytes.Count(causes, []byte{0}) != want {
+			t.Errorf("the causes are %v, of which %d must be set", causes, want)
+		}
+	}
+	check(a, 6)
+	begin(a, b, "move").complete()
+	check(b, 0)
 }
