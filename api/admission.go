@@ -80,7 +80,8 @@ func writeRateLimited(w http.ResponseWriter, class callerClass, perMinute int, w
 	seconds := int((wait + time.Second - 1) / time.Second)
 	w.Header().Set("Retry-After", strconv.Itoa(seconds))
 	endpoint.SendProblem(w, wire.Problem{
-		Title: http.StatusText(http.StatusTooManyRequests), Status: http.StatusTooManyRequests, Kind: mail.Limit.String(), RetryAfter: seconds,
+		Title: http.StatusText(http.StatusTooManyRequests), Status: http.StatusTooManyRequests,
+		Kind: mail.Limit.String(), Code: mail.CodeRateLimited, RetryAfter: seconds,
 		Detail: fmt.Sprintf("rate limit of %d requests per minute exceeded (api.rate_limit.%s); retry in %d s", perMinute, class, seconds),
 	})
 }

@@ -195,7 +195,7 @@ func (s *Server) requireToken(next http.Handler) http.Handler {
 			return
 		}
 		if !strings.EqualFold(scheme, "Bearer") || secret == "" {
-			s.writeUnauthorized(w, "no-token", "missing token; send the header Authorization: Bearer TOKEN")
+			s.writeUnauthorized(w, "no-token", mail.Fail(mail.Denied, "missing token; send the header Authorization: Bearer TOKEN"))
 			return
 		}
 		c, err := s.callerForToken(r.Context(), strings.TrimSpace(secret))
@@ -208,11 +208,11 @@ func (s *Server) requireToken(next http.Handler) http.Handler {
 			c, err = s.actOnBehalf(c, r.Header.Get(wire.ForHeader))
 		}
 		if mail.KindOf(err) == mail.Denied && c.Name == "" {
-			s.writeUnauthorized(w, "wrong-token", err.Error())
+			s.writeUnauthorized(w, "wrong-token", err)
 			return
 		}
 		if err != nil {
-			endpoint.WriteProblem(w, wire.StatusOf(mail.KindOf(err)), mail.KindOf(err), err.Error())
+			endpoint.WriteProblem(w, err)
 			return
 		}
 		endpoint.ServeUntilRevoked(next, w, r.WithContext(context.WithValue(r.Context(), endpoint.CallerKey{}, c)), func(ctx context.Context) bool {
@@ -221,10 +221,9 @@ func (s *Server) requireToken(next http.Handler) http.Handler {
 	})
 }
 
-func (s *Server) writeUnauthorized(w http.ResponseWriter, reason, text string) {
+func (s *Server) writeUnauthorized(w http.ResponseWriter, reason string, err error) {
 	s.metrics.rejected.WithLabelValues(reason).Inc()
-	w.Header().Set("WWW-Authenticate", `Bearer realm="bsmtpd"`)
-	endpoint.WriteProblem(w, http.StatusUnauthorized, mail.Denied, text)
+	endpoint.WriteUnauthorized(w, err)
 }
 
 // withSocketCaller gives callers on the admin socket full rights. The socket's file mode controls access.

@@ -130,37 +130,32 @@ func (s *Server) authorizeUser(c *endpoint.Caller, name string) error {
 
 // recheckSession is middleware that authorizes a session again after catchUp. The session may have been ended, or
 // its role changed, through another node.
-func (s *Server) recheckSession(a huma.API) func(huma.Context, func(huma.Context)) {
-	return func(ctx huma.Context, next func(huma.Context)) {
-		c := endpoint.CallerOf(ctx.Context())
-		if c.Session == nil || s.deps.Replica == nil {
-			next(ctx)
-			return
-		}
-		session, err := s.deps.Users.Users().Session(c.Session.Digest)
-		behalf := c.OnBehalfOf
-		if err == nil {
-			c, err = s.callerForSession(session)
-		}
-		if err == nil {
-			c, err = s.actOnBehalf(c, behalf)
-		}
-		status := wire.StatusOf(mail.KindOf(err))
-		if mail.KindOf(err) == mail.Denied && c.Name == "" {
-			status = http.StatusUnauthorized
-		}
-		denial := ""
-		if err != nil {
-			denial = err.Error()
-		} else if denial = c.DenialReason(ctx.Operation()); denial != "" {
-			status = http.StatusForbidden
-		}
-		if denial != "" {
-			huma.WriteErr(a, ctx, status, denial)
-			return
-		}
-		next(huma.WithValue(ctx, endpoint.CallerKey{}, c))
+func (s *Server) recheckSession(ctx huma.Context, next func(huma.Context)) {
+	c := endpoint.CallerOf(ctx.Context())
+	if c.Session == nil || s.deps.Replica == nil {
+		next(ctx)
+		return
 	}
+	session, err := s.deps.Users.Users().Session(c.Session.Digest)
+	behalf := c.OnBehalfOf
+	if err == nil {
+		c, err = s.callerForSession(session)
+	}
+	if err == nil {
+		c, err = s.actOnBehalf(c, behalf)
+	}
+	if mail.KindOf(err) == mail.Denied && c.Name == "" {
+		endpoint.WriteUnauthorized(endpoint.ResponseWriter(ctx), err)
+		return
+	}
+	if err == nil {
+		err = c.CheckOperation(ctx.Operation())
+	}
+	if err != nil {
+		endpoint.WriteProblem(endpoint.ResponseWriter(ctx), err)
+		return
+	}
+	next(huma.WithValue(ctx, endpoint.CallerKey{}, c))
 }
 
 func (s *Server) authorizeCustomer(c *endpoint.Caller, login mail.Login) error {

@@ -37,7 +37,7 @@ func (s *Server) newAPI(mux *http.ServeMux) huma.API {
 		RejectUnknownQueryParameters: true,
 		Transformers:                 []huma.Transformer{endpoint.TransformError, endpoint.HideWords},
 	})
-	a.UseMiddleware(s.checkScope(a), s.catchUp(a), s.recheckSession(a), s.checkAccount(a))
+	a.UseMiddleware(s.checkScope, s.catchUp, s.recheckSession, s.checkAccount)
 	return a
 }
 
@@ -84,7 +84,7 @@ func (s *Server) buildHandlers() (admin, tcp http.Handler) {
 }
 
 func unknownEndpoint(w http.ResponseWriter, r *http.Request) {
-	endpoint.WriteProblem(w, http.StatusNotFound, mail.NotFound, fmt.Sprintf("unknown endpoint %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix))
+	endpoint.WriteProblem(w, mail.Fail(mail.NotFound, fmt.Sprintf("unknown endpoint %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix)))
 }
 
 // openAPIDocument holds the encoded OpenAPI document. It is generated on first use, because that takes longer than
@@ -95,6 +95,7 @@ func (s *Server) newOpenAPIDocument() openAPIDocument {
 	a := s.newAPI(http.NewServeMux())
 	s.registerAll(a)
 	describeJSONLines(a.OpenAPI())
+	a.OpenAPI().Components.Schemas.Map()["Problem"].Properties["code"].Description = endpoint.DescribeCodes()
 	js, err := a.OpenAPI().MarshalJSON()
 	if err != nil {
 		panic("api: cannot generate the OpenAPI document: " + err.Error())
@@ -148,7 +149,7 @@ func (s *Server) wrapHandler(listenerName string, next http.Handler) http.Handle
 				s.metrics.panics.Inc()
 				s.log.Error("API handler panicked", "method", r.Method, "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
 				if rw.status == 0 {
-					endpoint.WriteProblem(rw, http.StatusInternalServerError, mail.Other, "internal error; see the server log for details")
+					endpoint.WriteProblem(rw, mail.Fail(mail.Other, "internal error; see the server log for details"))
 				} else {
 					panic(http.ErrAbortHandler) // so that the client does not mistake the response for complete
 				}

@@ -25,7 +25,7 @@ func (s *Server) guardMetrics(metrics http.Handler) http.Handler {
 		c := endpoint.CallerOf(r.Context())
 		if c.Account != "" || c.Partner != "" || c.Scope != endpoint.ScopeMetrics && !c.Scope.Allows(endpoint.ScopeRead) {
 			s.metrics.rejected.WithLabelValues("scope").Inc()
-			endpoint.WriteProblem(w, http.StatusForbidden, mail.Denied, "metrics require a token with scope metrics, read or admin that is not restricted to an account")
+			endpoint.WriteProblem(w, mail.Fail(mail.Denied, "metrics require a token with scope metrics, read or admin that is not restricted to an account"))
 			return
 		}
 		metrics.ServeHTTP(w, r)

@@ -17,28 +17,26 @@ import (
 
 // catchUp is middleware that waits until this node has applied what was committed before the request, unless stale
 // reads are allowed. It reports the data's freshness in a response header.
-func (s *Server) catchUp(a huma.API) func(huma.Context, func(huma.Context)) {
-	return func(ctx huma.Context, next func(huma.Context)) {
-		if s.deps.Replica == nil {
-			next(ctx)
+func (s *Server) catchUp(ctx huma.Context, next func(huma.Context)) {
+	if s.deps.Replica == nil {
+		next(ctx)
+		return
+	}
+	freshness, _ := ctx.Operation().Metadata[endpoint.FreshnessMeta].(endpoint.Freshness)
+	stale, _ := ctx.Context().Value(endpoint.StaleKey{}).(bool)
+	if !stale && freshness != endpoint.AllowStale {
+		err := endpoint.WaitFresh(ctx.Context(), s.deps.Replica, freshness)
+		if err != nil && freshness == endpoint.UpToDate {
+			ctx.SetHeader(wire.AsOfHeader, s.deps.Replica.AsOf().String())
+			endpoint.WriteProblem(endpoint.ResponseWriter(ctx), mail.Fail(mail.Unavailable, s.staleMessage(err, ctx.Method())))
 			return
 		}
-		freshness, _ := ctx.Operation().Metadata[endpoint.FreshnessMeta].(endpoint.Freshness)
-		stale, _ := ctx.Context().Value(endpoint.StaleKey{}).(bool)
-		if !stale && freshness != endpoint.AllowStale {
-			err := endpoint.WaitFresh(ctx.Context(), s.deps.Replica, freshness)
-			if err != nil && freshness == endpoint.UpToDate {
-				ctx.SetHeader(wire.AsOfHeader, s.deps.Replica.AsOf().String())
-				huma.WriteErr(a, ctx, http.StatusServiceUnavailable, s.staleMessage(err, ctx.Method()))
-				return
-			}
-			if err != nil {
-				ctx = huma.WithValue(ctx, endpoint.LagKey{}, err)
-			}
+		if err != nil {
+			ctx = huma.WithValue(ctx, endpoint.LagKey{}, err)
 		}
-		ctx.SetHeader(wire.AsOfHeader, s.deps.Replica.AsOf().String())
-		next(ctx)
 	}
+	ctx.SetHeader(wire.AsOfHeader, s.deps.Replica.AsOf().String())
+	next(ctx)
 }
 
 // staleMessage returns the error text for a request that failed because this node could not catch up.
@@ -51,20 +49,18 @@ func (s *Server) staleMessage(err error, method string) string {
 
 // checkScope is middleware that rejects callers whose scope or role does not permit the operation, regardless of
 // its parameters.
-func (s *Server) checkScope(a huma.API) func(huma.Context, func(huma.Context)) {
-	return func(ctx huma.Context, next func(huma.Context)) {
-		c := endpoint.CallerOf(ctx.Context())
-		if denial := c.DenialReason(ctx.Operation()); denial != "" {
-			reason := "scope"
-			if c.Account != "" && c.Scope.Allows(ctx.Operation().Metadata[endpoint.ScopeMeta].(endpoint.Scope)) {
-				reason = "account"
-			}
-			s.metrics.rejected.WithLabelValues(reason).Inc()
-			huma.WriteErr(a, ctx, http.StatusForbidden, denial)
-			return
+func (s *Server) checkScope(ctx huma.Context, next func(huma.Context)) {
+	c := endpoint.CallerOf(ctx.Context())
+	if err := c.CheckOperation(ctx.Operation()); err != nil {
+		reason := "scope"
+		if c.Account != "" && c.Scope.Allows(ctx.Operation().Metadata[endpoint.ScopeMeta].(endpoint.Scope)) {
+			reason = "account"
 		}
-		next(ctx)
+		s.metrics.rejected.WithLabelValues(reason).Inc()
+		endpoint.WriteProblem(endpoint.ResponseWriter(ctx), err)
+		return
 	}
+	next(ctx)
 }
 
 // hasLostAccess reports whether a token no longer grants the rights of original. A read error does not count as a
@@ -82,21 +78,19 @@ func (s *Server) hasLostAccess(ctx context.Context, token string, original endpo
 
 // checkAccount is middleware that limits account-restricted callers to their own resources. It runs after catchUp,
 // so ownership is as fresh as the data that the request reads.
-func (s *Server) checkAccount(a huma.API) func(huma.Context, func(huma.Context)) {
-	return func(ctx huma.Context, next func(huma.Context)) {
-		if c := endpoint.CallerOf(ctx.Context()); c.Account != "" {
-			if err := s.checkOwner(&c, ctx); err != nil {
-				huma.WriteErr(a, ctx, endpoint.ProblemOf(err).Status, err.Error())
-				return
-			}
-			if err := s.auditAccountView(ctx.Context(), c, ctx.Operation()); err != nil {
-				huma.WriteErr(a, ctx, endpoint.ProblemOf(err).Status, err.Error())
-				return
-			}
-			ctx = huma.WithValue(ctx, endpoint.CallerKey{}, c)
+func (s *Server) checkAccount(ctx huma.Context, next func(huma.Context)) {
+	if c := endpoint.CallerOf(ctx.Context()); c.Account != "" {
+		if err := s.checkOwner(&c, ctx); err != nil {
+			endpoint.WriteProblem(endpoint.ResponseWriter(ctx), err)
+			return
 		}
-		next(ctx)
+		if err := s.auditAccountView(ctx.Context(), c, ctx.Operation()); err != nil {
+			endpoint.WriteProblem(endpoint.ResponseWriter(ctx), err)
+			return
+		}
+		ctx = huma.WithValue(ctx, endpoint.CallerKey{}, c)
 	}
+	next(ctx)
 }
 
 // auditAccountView records, once per session, that a partner viewed a customer's account. Operations that show only

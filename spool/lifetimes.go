@@ -2,7 +2,6 @@ package spool
 
 import (
 	"errors"
-	"fmt"
 	"iter"
 	"slices"
 	"time"
@@ -34,8 +33,8 @@ func (l Lifetimes) Check() error {
 		if value == 0 || minimum <= value && value <= MaxLifetime {
 			return nil
 		}
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%s: %s is not allowed; use %s to %s, or none", name,
-			mail.FormatDuration(value), mail.FormatDuration(minimum), mail.FormatDuration(MaxLifetime)))
+		return mail.InvalidField(name, "%s is not allowed; use %s to %s, or none",
+			mail.FormatDuration(value), mail.FormatDuration(minimum), mail.FormatDuration(MaxLifetime))
 	}
 	if err := checkRange("delay_after", l.DelayAfter, MinDelayAfter); err != nil {
 		return err
@@ -44,8 +43,8 @@ func (l Lifetimes) Check() error {
 		return err
 	}
 	if l.MaxAge != 0 && l.DelayAfter >= l.MaxAge {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("delay_after: %s must be shorter than max_age (%s), when the message is bounced",
-			mail.FormatDuration(l.DelayAfter), mail.FormatDuration(l.MaxAge)))
+		return mail.InvalidField("delay_after", "%s must be shorter than max_age (%s), when the message is bounced",
+			mail.FormatDuration(l.DelayAfter), mail.FormatDuration(l.MaxAge))
 	}
 	return nil
 }

@@ -148,7 +148,7 @@ func (a *Authenticator) HashPassword(ctx context.Context, password string, scram
 	}
 	h, err := pwhash.NewScram(password, salt, generated)
 	if err != nil {
-		return "", mail.Fail(mail.Invalid, err.Error())
+		return "", mail.InField("password", mail.Fail(mail.Invalid, err.Error()))
 	}
 	return h, nil
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
@@ -44,7 +43,7 @@ func (f *FailureRecorder) RecordRejection(c relay.Client, from netip.Addr, err e
 	}
 	var r mail.Reply
 	switch {
-	case e.Kind == mail.Limit && strings.Contains(e.Error(), RateLimitText): // mail.Limit can also mean overload
+	case mail.CodeOf(err) == mail.CodeTooManyWrongLogins: // mail.Limit can also mean overload
 		r = mail.Reply{Code: 454, Status: mail.Status{4, 7, 0}, Text: RateLimitText}
 	case e.Kind == mail.Conflict:
 		r = mail.Reply{Code: 454, Status: mail.Status{4, 7, 0}, Text: "the secret was revoked"}

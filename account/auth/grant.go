@@ -52,7 +52,7 @@ func errPasswordChanged() error {
 func (a *Authenticator) Validate(ctx context.Context, g credentials.Grant) error {
 	switch err := a.deps.Directory.CheckOpen(g.Client.Login); {
 	case mail.KindOf(err) == mail.Conflict:
-		return &mail.Error{Kind: mail.Denied, Err: &directory.MovingError{Moved: true}}
+		return directory.MovingError{Moved: true}.Wrap(mail.Denied)
 	case err != nil:
 		return hideLogin(err)
 	}
@@ -63,7 +63,7 @@ func (a *Authenticator) Validate(ctx context.Context, g credentials.Grant) error
 	case account == nil || account.Created != g.AccountCreated:
 		return mail.Fail(mail.Denied, "the account has been removed")
 	case account.Inactive != "":
-		return mail.Fail(mail.Denied, "the account is disabled")
+		return mail.Fail(mail.Denied, "the account is disabled").WithCode(mail.CodeAccountDisabled)
 	}
 	setAt, err := a.secretSetAt(g)
 	switch {

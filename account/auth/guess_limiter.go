@@ -125,7 +125,8 @@ func (g *guessLimiter) checkLocked(cfg *settings, id *identity, from netip.Addr)
 	if wait == 0 {
 		return nil
 	}
-	return mail.Fail(mail.Limit, fmt.Sprintf(RateLimitText+"; try again in %s", max(wait, time.Second).Round(time.Second)))
+	return mail.Fail(mail.Limit, fmt.Sprintf(RateLimitText+"; try again in %s", max(wait, time.Second).Round(time.Second))).
+		WithCode(mail.CodeTooManyWrongLogins)
 }
 
 // remaining returns how many more wrong passwords are allowed, and the wait for the next attempt after those. n is

@@ -50,7 +50,7 @@ func (a *Authenticator) lookup(name string) (identity, error) {
 // only the other cluster may know it. The error therefore must not reveal which login an address belongs to.
 func hideLogin(err error) error {
 	if moving := new(directory.MovingError); errors.As(err, &moving) {
-		return &mail.Error{Kind: mail.KindOf(err), Err: &directory.MovingError{Moved: moving.Moved}}
+		return directory.MovingError{Moved: moving.Moved}.Wrap(mail.KindOf(err))
 	}
 	return wrapUnavailable(err)
 }
@@ -156,7 +156,8 @@ func (id *identity) checkEnabled() error {
 	if id.account.Inactive == "" {
 		return nil
 	}
-	err := mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", id.Login, id.account.Inactive))
+	err := mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", id.Login, id.account.Inactive)).
+		WithCode(mail.CodeAccountDisabled)
 	err.Status = statusDisabled
 	return err
 }

@@ -197,7 +197,11 @@ func (r Reader) checkAssigned(old, a *Account) (PutResult, error) {
 		case err != nil:
 			return PutResult{}, err
 		case conflict != "":
-			return putFailure(mail.Exists, "account %s: %s", a.Login, conflict), nil
+			field := "addresses"
+			if c.Kind == RelayNetwork {
+				field = "relay_networks"
+			}
+			return putFailure(mail.Exists, "account %s: %s", a.Login, conflict).inField(field), nil
 		}
 	}
 	return PutResult{}, nil

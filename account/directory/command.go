@@ -123,6 +123,20 @@ type PutResult struct {
 	Created bool   `cbor:"2,keyasint,omitempty"`
 	Kind    uint8  `cbor:"3,keyasint,omitempty"` // the mail.Kind of the failure
 	Reason  string `cbor:"4,keyasint,omitempty"` // error text; empty on success
+
+	Code  mail.Code `cbor:"5,keyasint,omitempty"` // of the failure; may be empty
+	Field string    `cbor:"6,keyasint,omitempty"` // the field that caused the failure, if there is one
+}
+
+// causedBy adds the code and the field of err to a failure.
+func (p PutResult) causedBy(err error) PutResult {
+	p.Code = mail.CodeOf(err)
+	return p.inField(mail.FieldOf(err))
+}
+
+func (p PutResult) inField(field string) PutResult {
+	p.Field = field
+	return p
 }
 
 // Err returns the item's error, or nil if it succeeded.
@@ -130,5 +144,9 @@ func (p PutResult) Err() error {
 	if p.Reason == "" {
 		return nil
 	}
-	return mail.Fail(mail.Kind(p.Kind), p.Reason)
+	err := mail.Fail(mail.Kind(p.Kind), p.Reason).WithCode(p.Code)
+	if p.Field != "" {
+		err.Err = mail.InField(p.Field, err.Err)
+	}
+	return err
 }

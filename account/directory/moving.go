@@ -29,7 +29,7 @@ func (s MoveState) IsFrozen() bool { return s >= MoveClosed }
 // Err returns a *MovingError if the account is frozen, and nil otherwise.
 func (s MoveState) Err(login mail.Login) error {
 	if s == MovedAway {
-		return &mail.Error{Kind: mail.Conflict, Err: &MovingError{Login: login, Moved: true}}
+		return MovingError{Login: login, Moved: true}.Wrap(mail.Conflict)
 	}
 	return s.TemporaryErr(login)
 }
@@ -39,7 +39,7 @@ func (s MoveState) TemporaryErr(login mail.Login) error {
 	if !s.IsFrozen() {
 		return nil
 	}
-	return &mail.Error{Kind: mail.Limit, Err: &MovingError{Login: login, Moved: s == MovedAway}}
+	return MovingError{Login: login, Moved: s == MovedAway}.Wrap(mail.Limit)
 }
 
 // IsMoving reports whether err is about an account that is not open in this cluster.
@@ -49,6 +49,15 @@ func IsMoving(err error) bool { return errors.As(err, new(*MovingError)) }
 type MovingError struct {
 	Login mail.Login // empty if it is unknown or must not be shown
 	Moved bool       // the account is open in another cluster, so a retry will not succeed
+}
+
+// Wrap returns an error of the given kind with e as its cause, and the matching code.
+func (e MovingError) Wrap(kind mail.Kind) error {
+	code := mail.CodeAccountMoving
+	if e.Moved {
+		code = mail.CodeAccountMoved
+	}
+	return &mail.Error{Kind: kind, Code: code, Err: &e}
 }
 
 // Error implements error.
@@ -334,8 +343,11 @@ func (r Reader) takenOwnNames(n *Names) (taken []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	for _, conflict := range userNames {
+		taken = append(taken, conflict.Error())
+	}
 	reserved, err := r.reservedForOthers(n)
-	return slices.Concat(taken, userNames, reserved), err
+	return append(taken, reserved...), err
 }
 
 func (r Reader) ownerOf(name indexedName) (mail.Login, error) {

@@ -42,7 +42,7 @@ func putEach[T any](tx kv.Tx, now mail.Time, by string, items []T, put func(kv.T
 func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxes *mailboxChecker, item PutAccount) (PutResult, error) {
 	a, err := CheckAccount(item.Account)
 	if err != nil {
-		return putFailure(mail.Invalid, "account %s: %v", item.Account.Login, err), nil
+		return putFailure(mail.Invalid, "account %s: %v", item.Account.Login, err).causedBy(err), nil
 	}
 	old, readErr := Reader{R: tx}.StoredAccount(a.Login)
 	if readErr != nil && !mail.IsUndecodable(readErr) {
@@ -65,7 +65,7 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 		return p, err
 	}
 	if err := a.CompleteRoutes(old, c.RouteBy); err != nil {
-		return putFailure(mail.Denied, "account %s: %v", a.Login, err), nil
+		return putFailure(mail.Denied, "account %s: %v", a.Login, err).causedBy(err), nil
 	}
 	if p, err := mailboxes.prepare(old, &a, now); err != nil || p.Reason != "" {
 		return p, err
@@ -118,7 +118,7 @@ func checkUnique(tx kv.Reader, a *Account) (PutResult, error) {
 		return PutResult{}, err
 	}
 	if other != "" && other != a.Login {
-		return putFailure(mail.Exists, "account %s: the login is an alias of account %s", a.Login, other), nil
+		return putFailure(mail.Exists, "account %s: the login is an alias of account %s", a.Login, other).inField("login"), nil
 	}
 	for _, s := range a.Aliases {
 		other, err := readOwner(tx, localPartKey(s))
@@ -126,7 +126,7 @@ func checkUnique(tx kv.Reader, a *Account) (PutResult, error) {
 			return PutResult{}, err
 		}
 		if other != "" && other != a.Login {
-			return putFailure(mail.Exists, "account %s: alias %s belongs to account %s", a.Login, s, other), nil
+			return putFailure(mail.Exists, "account %s: alias %s belongs to account %s", a.Login, s, other).inField("aliases"), nil
 		}
 	}
 	if p, err := checkNotReserved(tx, accountNames(a)); err != nil || p.Reason != "" {
@@ -137,7 +137,7 @@ func checkUnique(tx kv.Reader, a *Account) (PutResult, error) {
 		return PutResult{}, err
 	}
 	if len(taken) > 0 {
-		return putFailure(mail.Exists, "account %s: %s", a.Login, taken[0]), nil
+		return putFailure(mail.Exists, "account %s: %v", a.Login, taken[0]).causedBy(taken[0]), nil
 	}
 	return PutResult{}, nil
 }
@@ -198,7 +198,7 @@ func (c PutDomains) Apply(tx kv.Tx, now mail.Time) ([]PutResult, error) {
 func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, item PutDomain) (PutResult, error) {
 	d, err := CheckDomain(item.Domain)
 	if err != nil {
-		return putFailure(mail.Invalid, "%v", err), nil
+		return putFailure(mail.Invalid, "%v", err).causedBy(err), nil
 	}
 	old, err := domainTable.Get(tx, domainKey(d.Name))
 	if err != nil {
@@ -226,7 +226,7 @@ func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, item PutDo
 	}
 	d.Created, d.Changed, d.Version = now, now, current+1
 	if err := d.CompleteRoutes(old, c.RouteBy); err != nil {
-		return putFailure(mail.Denied, "domain %s: %v", d.Name, err), nil
+		return putFailure(mail.Denied, "domain %s: %v", d.Name, err).causedBy(err), nil
 	}
 	if p, err := (Reader{R: tx}).prepareAddressRoutes(&d, old, now); err != nil || p.Reason != "" {
 		return p, err
@@ -353,6 +353,9 @@ func errNoDomain(name mail.Domain) error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", name))
 }
 
+// nameFields maps a kind of record to the API's field that names it.
+var nameFields = map[string]string{"account": "login", "domain": "name"}
+
 // checkVersion returns a failure unless the version that the writer expects matches the current one. Version 0
 // means that the record does not exist.
 func checkVersion(kind, name string, want, current uint64) PutResult {
@@ -360,7 +363,8 @@ func checkVersion(kind, name string, want, current uint64) PutResult {
 	case want == AnyVersion || want == current:
 		return PutResult{}
 	case want == 0:
-		return putFailure(mail.Exists, "%s %s already exists (version %d); to change it, run: bsmtpd %s set %s", kind, name, current, kind, name)
+		const format = "%s %s already exists (version %d); to change it, run: bsmtpd %[1]s set %[2]s"
+		return putFailure(mail.Exists, format, kind, name, current).inField(nameFields[kind])
 	case current == 0:
 		return putFailure(mail.NotFound, "there is no %s %s", kind, name)
 	}

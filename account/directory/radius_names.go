@@ -85,7 +85,7 @@ func userNameOwner(r kv.Reader, name string) (mail.Login, error) {
 }
 
 // takenUserNames describes each name in n that would take over the login events of another account.
-func (r Reader) takenUserNames(n *Names) (taken []string, err error) {
+func (r Reader) takenUserNames(n *Names) (taken []error, err error) {
 	for i, name := range append([]string{string(n.Login)}, n.RADIUSNames...) {
 		owner, err := userNameOwner(r.R, name)
 		text := ""
@@ -101,8 +101,12 @@ func (r Reader) takenUserNames(n *Names) (taken []string, err error) {
 		if err != nil {
 			return nil, err
 		}
+		field := "radius_names"
+		if i == 0 {
+			field = "login"
+		}
 		if text != "" {
-			taken = append(taken, text)
+			taken = append(taken, mail.InField(field, errors.New(text)))
 		}
 	}
 	return taken, nil

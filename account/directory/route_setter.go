@@ -76,7 +76,8 @@ func (r routing) complete(old routing, by RouteSetter, sameOwner bool) error {
 	unchanged := r.route.WithoutPassword() == old.route.WithoutPassword()
 	*r.customer, *r.partner = by.customerFlag(*r.route, unchanged && *old.customer), by.partnerFlag(*r.route, unchanged && *old.partner)
 	if *r.customer && (r.route.LMTP || r.route.ClientCert != "") {
-		return mail.Fail(mail.Denied, "only the provider can set a route with LMTP or a client certificate; contact your provider")
+		return mail.Fail(mail.Denied, "only the provider can set a route with LMTP or a client certificate; contact your provider").
+			WithCode(mail.CodeProviderOnly)
 	}
 	if *r.customer && by == RouteUnstated && r.route.Password != "" && r.route.Password != old.route.Password {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("the password would be sent to %s, a route that a customer or partner has set; "+

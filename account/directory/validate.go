@@ -24,40 +24,40 @@ const (
 func CheckAccount(a Account) (Account, error) {
 	login, err := mail.ParseLogin(string(a.Login))
 	if err != nil {
-		return a, err
+		return a, mail.InField("login", err)
 	}
 	a.Login, a.CustomerRoute, a.PartnerRoute = login, false, false // only a RouteSetter sets these flags
 	if a.Addresses, err = checkAddresses(a.Addresses); err != nil {
-		return a, err
+		return a, mail.InField("addresses", err)
 	}
 	if a.Aliases, err = checkAliases(a.Login, a.Aliases); err != nil {
-		return a, err
+		return a, mail.InField("aliases", err)
 	}
 	if a.RADIUSNames, err = checkRADIUSNames(a.RADIUSNames); err != nil {
-		return a, err
+		return a, mail.InField("radius_names", err)
 	}
 	if a.Route, err = a.Route.Canonical(); err != nil {
-		return a, err
+		return a, mail.InField("route", err)
 	}
 	if a.FallbackRoute, err = a.FallbackRoute.Canonical(); err != nil {
-		return a, fmt.Errorf("fallback: %w", err)
+		return a, mail.InField("fallback_route", fmt.Errorf("fallback: %w", err))
 	}
 	if a.RelayNetworks, err = CheckRelayNetworks(a.RelayNetworks); err != nil {
-		return a, err
+		return a, mail.InField("relay_networks", err)
 	}
 	if a.Contact != "" {
 		if a.Contact, err = parseMailbox(string(a.Contact)); err != nil {
-			return a, fmt.Errorf("contact: %w", err)
+			return a, mail.FieldErrorf("contact", "%w", err)
 		}
 	}
 	if a.Quota < 0 || a.Quota > MaxQuota {
-		return a, fmt.Errorf("quota of %d bytes is not allowed; use 0 for the default, or up to %s", a.Quota, mail.Size(MaxQuota))
+		return a, mail.InField("quota", fmt.Errorf("quota of %d bytes is not allowed; use 0 for the default, or up to %s", a.Quota, mail.Size(MaxQuota)))
 	}
 	if err := checkInactiveReason(a.Inactive); err != nil {
-		return a, err
+		return a, mail.InField("inactive", err)
 	}
 	if a.SendAs, err = checkSendAs(a.SendAs); err != nil {
-		return a, err
+		return a, mail.InField("send_as", err)
 	}
 	if err := checkUserMailbox(&a); err != nil {
 		return a, err
@@ -147,31 +147,31 @@ func checkInactiveReason(s string) error {
 func CheckDomain(d Domain) (Domain, error) {
 	name, err := mail.ParseDomain(string(d.Name))
 	if err != nil {
-		return d, err
+		return d, mail.InField("name", err)
 	}
 	for i := range len(name) {
 		if name[i] >= 0x80 {
-			return d, fmt.Errorf("domain %q: write international labels in their ASCII form (xn--...)", name)
+			return d, mail.InField("name", fmt.Errorf("domain %q: write international labels in their ASCII form (xn--...)", name))
 		}
 	}
 	d.Name, d.CustomerRoute, d.PartnerRoute = name, false, false // only a RouteSetter sets these flags
 	if d.Login, err = mail.ParseLogin(string(d.Login)); err != nil {
-		return d, fmt.Errorf("domain %s: %w", name, err)
+		return d, mail.InField("login", fmt.Errorf("domain %s: %w", name, err))
 	}
 	if d.Route, err = d.Route.Canonical(); err != nil {
-		return d, fmt.Errorf("domain %s: %w", name, err)
+		return d, mail.InField("route", fmt.Errorf("domain %s: %w", name, err))
 	}
 	if d.FallbackRoute, err = d.FallbackRoute.Canonical(); err != nil {
-		return d, fmt.Errorf("domain %s: fallback: %w", name, err)
+		return d, mail.InField("fallback_route", fmt.Errorf("domain %s: fallback: %w", name, err))
 	}
 	if d.Kind, err = ParseKind(string(d.Kind)); err != nil {
-		return d, fmt.Errorf("domain %s: %w", name, err)
+		return d, mail.InField("kind", fmt.Errorf("domain %s: %w", name, err))
 	}
 	if d.Addresses, err = checkMailboxAddresses(&d); err != nil {
-		return d, fmt.Errorf("domain %s: %w", name, err)
+		return d, mail.InField("addresses", fmt.Errorf("domain %s: %w", name, err))
 	}
 	if d.AddressRoutes, err = checkAddressRoutes(name, d.AddressRoutes); err != nil {
-		return d, fmt.Errorf("domain %s: %w", name, err)
+		return d, mail.InField("address_routes", fmt.Errorf("domain %s: %w", name, err))
 	}
 	return d, nil
 }

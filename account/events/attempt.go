@@ -28,6 +28,13 @@ type Attempt struct {
 	By       string        `cbor:"7,keyasint,omitempty"` // who requested a manual attempt; empty otherwise
 }
 
+// Outcome is an Attempt that was just made, with the cause of its failure. Only the Attempt is stored.
+type Outcome struct {
+	Attempt
+	AddressBlocked bool // the endpoint's address is not public, or belongs to the provider
+	UnknownCA      bool // the endpoint's certificate is not signed by a trusted CA
+}
+
 // Succeeded reports whether the endpoint returned a 2xx status.
 func (a *Attempt) Succeeded() bool { return a.Status/100 == 2 }
 

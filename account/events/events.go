@@ -6,7 +6,6 @@
 package events
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -46,7 +45,7 @@ func ParseKindFilter(names []string) (KindFilter, error) {
 	var f KindFilter
 	for name := range strings.FieldsSeq(strings.ToLower(strings.ReplaceAll(strings.Join(names, " "), ",", " "))) {
 		if !slices.Contains(Kinds(), Kind(name)) {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("types: unknown event type %.40q; choose from %s", name, strings.Join(KindFilter(Kinds()).Strings(), ", ")))
+			return nil, mail.InvalidField("types", "unknown event type %.40q; choose from %s", name, strings.Join(KindFilter(Kinds()).Strings(), ", "))
 		}
 		f = append(f, Kind(name))
 	}

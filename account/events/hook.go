@@ -91,7 +91,7 @@ func (h *Hook) Host() string {
 // differently between builds.
 func CheckURL(rawURL string) (*url.URL, error) {
 	invalid := func(format string, args ...any) (*url.URL, error) {
-		return nil, mail.Fail(mail.Invalid, "url: "+fmt.Sprintf(format, args...))
+		return nil, mail.InvalidField("url", format, args...)
 	}
 	u, err := url.Parse(strings.TrimSpace(rawURL))
 	switch {
@@ -240,7 +240,7 @@ func (r Reader) checkURLUnused(f *Feed, url string) error {
 	others, err := r.Hooks(f)
 	for _, h := range others {
 		if h.URL == url {
-			return mail.Fail(mail.Exists, fmt.Sprintf("url: webhook %d of account %s already uses this URL; if its secret is lost, rotate it", h.Number, f.Login))
+			return mail.InField("url", mail.Fail(mail.Exists, fmt.Sprintf("url: webhook %d of account %s already uses this URL; if its secret is lost, rotate it", h.Number, f.Login)))
 		}
 	}
 	if mail.IsUndecodable(err) {
@@ -278,7 +278,7 @@ type RotateSecret struct {
 // Apply implements Command.
 func (c RotateSecret) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	if len(c.Secret) != SecretBytes || c.Overlap < 0 || c.Overlap > maxOverlap {
-		return Result{}, mail.Fail(mail.Invalid, "overlap: must be between 0 and 30 days")
+		return Result{}, mail.InvalidField("overlap", "must be between 0 and 30 days")
 	}
 	return c.Hook.update(tx, func(_ *Feed, h *Hook) error {
 		h.Secret, h.OldSecret, h.OldSecretUntil = c.Secret, h.Secret, now.Add(c.Overlap)

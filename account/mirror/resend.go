@@ -69,7 +69,7 @@ func (s *Service) Resend(ctx context.Context, m *catalog.Mirror, req catalog.Res
 	})
 	if errors.Is(err, errWrongPassword) {
 		s.Log.Info("wrong mirror password", "domain", string(m.Domain), "by", by)
-		return counts, mail.Fail(mail.Invalid, fmt.Sprintf("password: wrong password for the mirror of %s", m.Domain))
+		return counts, mail.InvalidField("password", "wrong password for the mirror of %s", m.Domain)
 	}
 	if err != nil {
 		return counts, err

@@ -172,7 +172,7 @@ func (s *Service) Configure(ctx context.Context, c catalog.Configure, password s
 		return err
 	}
 	if maxRetention := s.cfg.Load().MaxRetention; c.Retention > maxRetention && (old == nil || c.Retention != old.Retention) {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("keep: the maximum retention period is %g days (mirror.max_retention)", math.Floor(maxRetention.Hours()/24*100)/100))
+		return mail.InvalidField("keep", "the maximum retention period is %g days (mirror.max_retention)", math.Floor(maxRetention.Hours()/24*100)/100)
 	}
 	if password != "" {
 		if *c.Key, err = s.newKey(ctx, normalizePassword(password)); err != nil {
@@ -196,7 +196,7 @@ func (s *Service) Configure(ctx context.Context, c catalog.Configure, password s
 // to it.
 func (s *Service) newKey(ctx context.Context, password string) (key catalog.Key, err error) {
 	if utf8.RuneCountInString(password) < minPasswordChars || len(password) > maxPasswordBytes {
-		return key, mail.Fail(mail.Invalid, fmt.Sprintf("password: must be at least %d characters and at most %d bytes long", minPasswordChars, maxPasswordBytes))
+		return key, mail.InvalidField("password", "must be at least %d characters and at most %d bytes long", minPasswordChars, maxPasswordBytes)
 	}
 	secret := keySecret{ID: catalog.KeyID(s.randomID()), Hour: catalog.FirstLiveHour(s.Cluster.Now())}
 	s.readRandom(secret.Salt[:])

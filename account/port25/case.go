@@ -333,7 +333,8 @@ func (c CloseCase) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 			return err
 		}
 		if cs.OpenRelayForm != 0 && !c.Force {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("%s is an open relay and has not passed a test since; test it again, or close the case anyway", cs.Address))
+			return mail.Fail(mail.Conflict, fmt.Sprintf("%s is an open relay and has not passed a test since; test it again, or close the case anyway", cs.Address)).
+				WithCode(mail.CodeConfirmationRequired)
 		}
 		if err := e.closeCase(cs, c.By, c.Reason); err != nil {
 			return err

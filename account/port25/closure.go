@@ -99,7 +99,8 @@ func (c CloseLine) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		case !e.ADSL:
 			return mail.Fail(mail.Conflict, fmt.Sprintf("only ADSL lines can be closed; if account %s has one, run: bsmtpd account set %[1]s --access adsl", c.Login))
 		case !cs.IsOverdue(now) && !c.Force:
-			return mail.Fail(mail.Conflict, fmt.Sprintf("the customer is not overdue in case %d; wait for their deadline, or close the line anyway", c.Case))
+			return mail.Fail(mail.Conflict, fmt.Sprintf("the customer is not overdue in case %d; wait for their deadline, or close the line anyway", c.Case)).
+				WithCode(mail.CodeConfirmationRequired)
 		}
 		return e.closeLine(cs, c.By, c.Reason)
 	})

@@ -95,7 +95,7 @@ type RequestException struct {
 // Apply implements Command.
 func (c RequestException) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	if c.Category != Partner && c.Category != Colocation && c.Category != ThirdParty {
-		return Result{}, mail.Fail(mail.Invalid, fmt.Sprintf("ground: unknown category %q; use %s, %s or %s", c.Category, Partner, Colocation, ThirdParty))
+		return Result{}, mail.InvalidField("ground", "unknown category %q; use %s, %s or %s", c.Category, Partner, Colocation, ThirdParty)
 	}
 	if err := checkText("reason", c.Justification, MaxReasonBytes); err != nil {
 		return Result{}, err
@@ -173,7 +173,7 @@ var transitions = map[ExceptionState]struct {
 func (c DecideException) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	transition, ok := transitions[c.To]
 	if !ok {
-		return Result{}, mail.Fail(mail.Invalid, fmt.Sprintf("decision: unknown value %q; use %s, %s or %s", c.To, Granted, Refused, Withdrawn))
+		return Result{}, mail.InvalidField("decision", "unknown value %q; use %s, %s or %s", c.To, Granted, Refused, Withdrawn)
 	}
 	if err := checkText("reason", c.Reason, MaxReasonBytes); err != nil {
 		return Result{}, err

@@ -62,7 +62,7 @@ func checkLoop(x expander, from mail.Address) error {
 
 func loopError(from, repeated mail.Address) error {
 	return mail.Fail(mail.Conflict, fmt.Sprintf("forwarding loop: mail for %s would reach %s twice; "+
-		"change that forward first, or use --keep to keep a local copy", from, repeated))
+		"change that forward first, or use --keep to keep a local copy", from, repeated)).WithCode(mail.CodeForwardingLoop)
 }
 
 // forwardedLocalParts returns the local parts in a's domain that have their own forward.

@@ -110,5 +110,6 @@ func (o *GroupOptions) checkAddress(dir directory.Reader, address mail.Address) 
 }
 
 func providerForwardError(from mail.Address) error {
-	return mail.Fail(mail.Denied, fmt.Sprintf("%s has a forward that only the provider can change", from))
+	return mail.Fail(mail.Denied, fmt.Sprintf("%s has a forward that only the provider can change", from)).
+		WithCode(mail.CodeProviderOnly)
 }

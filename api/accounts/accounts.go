@@ -269,7 +269,7 @@ func applyAccountPatch(a *directory.Account, p *wire.AccountPatch) error {
 	if p.Route != nil {
 		route, err := nexthop.Parse(*p.Route)
 		if err != nil {
-			return err
+			return mail.InField("route", err)
 		}
 		a.Route = route
 	}

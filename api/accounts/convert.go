@@ -41,7 +41,7 @@ func accountFromWire(w *wire.Account) (directory.Account, error) {
 		return a, endpoint.Invalid(err)
 	}
 	if a.Route, err = nexthop.Parse(w.Route); err != nil {
-		return a, endpoint.Invalid(err)
+		return a, endpoint.Invalid(mail.InField("route", err))
 	}
 	if err := patchAccountRouting(&a, &wire.AccountPatch{FallbackRoute: w.FallbackRoute, RelayNetworks: &w.RelayNetworks, RADIUSNames: &w.RADIUSNames,
 		RoutePassword: w.RoutePassword, FallbackRoutePassword: w.FallbackRoutePassword}); err != nil {
@@ -64,7 +64,7 @@ func parseAddrs(list []string) ([]netip.Addr, error) {
 	for _, s := range list {
 		ip, err := netip.ParseAddr(s)
 		if err != nil {
-			return nil, fmt.Errorf("%q is not an IP address", s)
+			return nil, mail.InField("addresses", fmt.Errorf("%q is not an IP address", s))
 		}
 		out = append(out, ip.Unmap())
 	}

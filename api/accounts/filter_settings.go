@@ -187,7 +187,8 @@ func (h *SettingsHandler) stripProviderOnly(c endpoint.Caller, scope policy.Scop
 			return nil, err
 		}
 		if current, _ := setting.Effective(layers...); v != own[setting.Key] && v != current {
-			return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s is %s for %s and can only be changed by your provider", setting.Key, current, scope))
+			return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s is %s for %s and can only be changed by your provider", setting.Key, current, scope)).
+				WithCode(mail.CodeProviderOnly)
 		}
 		delete(requested, setting.Key)
 	}

@@ -37,7 +37,7 @@ func parseLifetime(dst *time.Duration, name string, raw *string) (err error) {
 		*dst = 0
 	default:
 		if *dst, err = mail.ParseDuration(text); err != nil {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("%s: invalid duration %q; use a value such as 36h, 5d or none", name, *raw))
+			return mail.InvalidField(name, "invalid duration %q; use a value such as 36h, 5d or none", *raw)
 		}
 	}
 	return nil
@@ -76,9 +76,10 @@ func (c *LifetimesChange) checkConfirmed(maxBounces int64) error {
 	if c.bounces <= maxBounces {
 		return nil
 	}
-	return mail.Fail(mail.Conflict, fmt.Sprintf("max_age: queued mail for %s would bounce (messages: %d, %s), so the queue lifetime and delay warning were not changed; "+
-		"to confirm: bsmtpd domain set %[1]s --max-age %[4]s",
-		c.domain, c.bounces, mail.Size(c.bounceBytes), formatLifetime(c.new.MaxAge)))
+	err := mail.FieldErrorf("max_age", "queued mail for %s would bounce (messages: %d, %s), "+
+		"so the queue lifetime and delay warning were not changed; to confirm: bsmtpd domain set %[1]s --max-age %[4]s",
+		c.domain, c.bounces, mail.Size(c.bounceBytes), formatLifetime(c.new.MaxAge))
+	return &mail.Error{Kind: mail.Conflict, Code: mail.CodeConfirmationRequired, Err: err}
 }
 
 // Write commits the lifetimes that have changed.

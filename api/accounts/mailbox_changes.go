@@ -84,7 +84,7 @@ func (h *MailboxHandler) newMailbox(owner *directory.Account, req *wire.AddUserM
 		return nil, mail.Fail(mail.Exists, fmt.Sprintf("%s is an alias of mailbox %s; remove it there first", addresses[0], other.PrimaryAddress()))
 	case !req.New && !req.Convert:
 		return nil, mail.Fail(mail.Exists, fmt.Sprintf("a mailbox for %s was removed on %s and still has its mail; for the same user: bsmtpd mailbox recover %[1]s; for another user: bsmtpd mailbox add %[1]s --new",
-			addresses[0], other.Removed.Std().Format(time.DateOnly)))
+			addresses[0], other.Removed.Std().Format(time.DateOnly))).WithCode(mail.CodeMailboxRemoved)
 	}
 	m := &directory.Account{Locale: owner.Locale, NoLoginAddress: true}
 	switch {

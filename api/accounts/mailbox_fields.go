@@ -9,6 +9,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 )
 
 // This file handles the account fields that concern user mailboxes and sender addresses, and requests under
@@ -29,7 +30,7 @@ func (h *MailboxHandler) patchAccount(a *directory.Account, p *wire.AccountPatch
 	allowance := h.allowanceOf(a)
 	if p.MaxMailboxes != nil {
 		if *p.MaxMailboxes < 0 || *p.MaxMailboxes > directory.MaxMailboxes {
-			return fmt.Errorf("allow 0 to %d mailboxes", directory.MaxMailboxes)
+			return mail.InField("max_mailboxes", fmt.Errorf("allow 0 to %d mailboxes", directory.MaxMailboxes))
 		}
 		if a.Allowance == nil { // each mailbox keeps its default share
 			allowance.Space = min(allowance.Space/int64(max(allowance.Mailboxes, 1))*int64(*p.MaxMailboxes), directory.MaxQuota)
@@ -37,7 +38,7 @@ func (h *MailboxHandler) patchAccount(a *directory.Account, p *wire.AccountPatch
 		allowance.Mailboxes = *p.MaxMailboxes
 	}
 	if allowance.Space = *cmp.Or(p.MailboxSpace, &allowance.Space); allowance.Mailboxes > 0 && allowance.Space == 0 {
-		return errors.New("the allowed mailboxes would have no space; set their total space too")
+		return mail.InField("mailbox_space", errors.New("the allowed mailboxes would have no space; set their total space too"))
 	}
 	a.Allowance = &allowance
 	return nil

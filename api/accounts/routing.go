@@ -29,7 +29,7 @@ func setFallback(route *nexthop.Route, text *string) (err error) {
 		return nil
 	}
 	if *route, err = nexthop.Parse(*text); err != nil {
-		return fmt.Errorf("fallback: %w", err)
+		return mail.InField("fallback_route", fmt.Errorf("fallback: %w", err))
 	}
 	return nil
 }
@@ -42,15 +42,15 @@ func patchAccountRouting(a *directory.Account, p *wire.AccountPatch) error {
 	}
 	networks, err := directory.ParseRelayNetworks(slices.Concat(list, p.AddRelayNetworks))
 	if err != nil {
-		return err
+		return mail.InField("relay_networks", err)
 	}
 	remove, err := directory.ParseRelayNetworks(p.RemoveRelayNetworks)
 	if err != nil {
-		return err
+		return mail.InField("relay_networks", err)
 	}
 	for _, n := range remove {
 		if !slices.Contains(networks, n) { // the operator must not believe that these clients can no longer relay
-			return fmt.Errorf("%s is not a relay network of account %s; see: bsmtpd account show %[2]s", n, a.Login)
+			return mail.InField("relay_networks", fmt.Errorf("%s is not a relay network of account %s; see: bsmtpd account show %[2]s", n, a.Login))
 		}
 	}
 	a.RelayNetworks = addAndRemove(networks, nil, remove)
@@ -66,7 +66,7 @@ func patchRADIUSNames(a *directory.Account, p *wire.AccountPatch) error {
 	for _, name := range p.RemoveRADIUSNames {
 		matches := func(s string) bool { return directory.FoldRADIUSName(s) == directory.FoldRADIUSName(name) }
 		if !slices.ContainsFunc(a.RADIUSNames, matches) {
-			return fmt.Errorf("%s is not a RADIUS name of account %s; see: bsmtpd account show %[2]s", name, a.Login)
+			return mail.InField("radius_names", fmt.Errorf("%s is not a RADIUS name of account %s; see: bsmtpd account show %[2]s", name, a.Login))
 		}
 		a.RADIUSNames = slices.DeleteFunc(a.RADIUSNames, matches)
 	}
@@ -96,7 +96,7 @@ func (h *Handler) inheritRouting(w *wire.Account) (version uint64) {
 func patchDomainRouting(d *directory.Domain, p *wire.DomainPatch) (err error) {
 	if p.Route != nil {
 		if d.Route, err = nexthop.Parse(*p.Route); err != nil {
-			return err
+			return mail.InField("route", err)
 		}
 	}
 	if err := setFallback(&d.FallbackRoute, p.FallbackRoute); err != nil {

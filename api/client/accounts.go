@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -38,7 +37,7 @@ func (c *Client) ExplainAddress(ctx context.Context, login mail.Login, address, 
 	path := "/accounts/" + esc(string(login)) + "/explain"
 	e, err := call[wire.Explain](ctx, c, http.MethodGet, path, q, nil)
 	// an older server, during a rolling upgrade
-	if address != "" && mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), "unknown query parameter") {
+	if address != "" && mail.CodeOf(err) == mail.CodeUnknownField {
 		q.Del("address")
 		return call[wire.Explain](ctx, c, http.MethodGet, path, q, nil)
 	}
@@ -92,7 +91,7 @@ func (c *Client) ExportAccountsWith(ctx context.Context, w io.Writer, format str
 		q.Set("passwords", "true")
 	}
 	err := c.copyTo(ctx, w, "/export/accounts", q)
-	if o.Mailboxes && mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), "unknown query parameter") { // an older server has no mailboxes
+	if o.Mailboxes && mail.CodeOf(err) == mail.CodeUnknownField { // an older server has no mailboxes
 		q.Del("mailboxes")
 		return c.copyTo(ctx, w, "/export/accounts", q)
 	}

@@ -2,8 +2,8 @@
 // through a URL ([URL], [SecureURL]) or in-process ([Local]).
 //
 // Errors are *mail.Error. Their kind is Unavailable if the node cannot be reached, and otherwise the kind that the
-// node returned. A rate-limited request is retried for at most two minutes, within the deadline of its context; see
-// [wire.RateLimited].
+// node returned. [mail.CodeOf] and [mail.FieldOf] return the code and the field of a [wire.Problem]. A rate-limited
+// request is retried for at most two minutes, within the deadline of its context; see [wire.RateLimited].
 //
 // Most methods are generated from the OpenAPI document and methods.txt, into the files *_gen.go.
 package client
@@ -229,15 +229,23 @@ func responseError(resp *http.Response) error {
 	return problemError(&p)
 }
 
+// problemError converts a problem to a *mail.Error with its kind, code and field.
 func problemError(p *wire.Problem) error {
-	if p.RetryAfter > 0 {
+	if p.Code == "" {
+		p.Code, p.Field = legacyCause(p)
+	}
+	err := mail.Fail(mail.ParseKind(p.Kind), p.Detail).WithCode(p.Code)
+	switch {
+	case p.RetryAfter > 0:
 		wait := time.Duration(min(p.RetryAfter, math.MaxInt32)) * time.Second
-		return &mail.Error{Kind: mail.ParseKind(p.Kind), Err: &wire.RateLimited{Text: p.Detail, RetryAfter: wait}}
+		err.Err = &wire.RateLimited{Text: p.Detail, RetryAfter: wait}
+	case p.Tries != nil:
+		err.Err = &wire.LoginError{Text: p.Detail, Tries: *p.Tries}
+	case p.Field != "":
+		reason, prefixed := strings.CutPrefix(p.Detail, p.Field+": ")
+		err.Err = &mail.FieldError{Field: p.Field, Value: p.Value, Prefixed: prefixed, Err: errors.New(reason)}
 	}
-	if p.Tries != nil {
-		return &mail.Error{Kind: mail.ParseKind(p.Kind), Err: &wire.LoginError{Text: p.Detail, Tries: *p.Tries}}
-	}
-	return mail.Fail(mail.ParseKind(p.Kind), p.Detail).WithCode(p.Code)
+	return err
 }
 
 // call sends a request and decodes the response as one JSON value. An empty response yields the zero value.

@@ -58,7 +58,7 @@ func (h *FindHandler) findAny(ctx context.Context, in *struct {
 	text := strings.Trim(endpoint.ExtractAddress(in.Query), "<>\"', ")
 	f := &finder{ctx: ctx, h: h, dir: h.Node.Directory(), SearchResults: wire.SearchResults{Query: text, Hits: []wire.Hit{}, Looked: []string{}}}
 	if text == "" {
-		return nil, mail.Fail(mail.Invalid, "q: specify an email address, domain, login, IP address, queue ID or Message-ID")
+		return nil, mail.InvalidField("q", "specify an email address, domain, login, IP address, queue ID or Message-ID")
 	}
 	err := f.findWithMessageID(in.Query, text)
 	if ip, perr := netip.ParseAddr(text); perr == nil && h.isSourceIP(ctx, ip.Unmap()) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -215,7 +214,7 @@ var sortKeys = map[string]func(*wire.QueueAge) int64{
 func (h *OverviewHandler) listQueueStats(ctx context.Context, in *wire.QueuesView) (*endpoint.Response[wire.QueuesPage], error) {
 	minAge, err := queues.ParseAge(in.Older)
 	if err != nil {
-		return nil, endpoint.Invalid(fmt.Errorf("older: %w", err))
+		return nil, mail.InvalidField("older", "%w", err)
 	}
 	cache := h.caches.queues
 	switch in.By {
@@ -235,7 +234,7 @@ func (h *OverviewHandler) listQueueStats(ctx context.Context, in *wire.QueuesVie
 	value, afterName, _ := strings.Cut(in.After, queues.CursorSep)
 	afterKey, err := strconv.ParseInt(value, 10, 64)
 	if in.After != "" && err != nil {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("after: invalid cursor %q; use the cursor from the previous page", in.After))
+		return nil, mail.InvalidField("after", "invalid cursor %q; use the cursor from the previous page", in.After)
 	}
 	page := endpoint.Top[*wire.QueueAge]{N: in.Limit, Compare: func(a, b *wire.QueueAge) int {
 		return cmp.Or(cmp.Compare(sortKey(b), sortKey(a)), strings.Compare(a.Name, b.Name))

@@ -138,43 +138,43 @@ func ForMoveSource(op huma.Operation) huma.Operation {
 	return op
 }
 
-// DenialReason returns why the caller may not use an endpoint, or "" if they may. It does not check who owns the
-// resource named in the request.
-func (c Caller) DenialReason(op *huma.Operation) string {
+// CheckOperation returns mail.Denied if the caller may not use an endpoint. It does not check who owns the resource
+// named in the request.
+func (c Caller) CheckOperation(op *huma.Operation) error {
 	required, _ := op.Metadata[ScopeMeta].(Scope)
 	if c.MoveToken != "" {
 		if op.Metadata[moveSourceMeta] == nil {
-			return "the credential of a move is valid only for that move"
+			return mail.Fail(mail.Denied, "the credential of a move is valid only for that move")
 		}
-		return ""
+		return nil
 	}
 	if c.StaleLogin && op.Metadata[recentLoginMeta] != nil {
-		return wire.LogInAgain
+		return c.CheckRecentLogin()
 	}
 	if op.Metadata[anyCallerMeta] != nil {
-		return ""
+		return nil
 	}
 	switch {
 	case c.NeedsTOTP:
-		return c.Name + " must set up two-factor authentication first (portal.require_2fa)"
+		return mail.Fail(mail.Denied, c.Name+" must set up two-factor authentication first (portal.require_2fa)")
 	case c.Scope == ScopeQuarantine && op.Metadata[quarantineUserMeta] != nil:
-		return ""
+		return nil
 	case c.ReleasesSpam() && op.Metadata[spamReleaseMeta] != nil:
-		return ""
+		return nil
 	case c.Scope == ScopeHelpdesk && op.Metadata[spamReleaseMeta] != nil:
-		return "the help desk can release spam only if an operator sets api.helpdesk_release"
+		return mail.Fail(mail.Denied, "the help desk can release spam only if an operator sets api.helpdesk_release")
 	case c.Partner != "" && op.Metadata[noPartnerMeta] != nil:
-		return "only the customer can do this, not a partner"
+		return mail.Fail(mail.Denied, "only the customer can do this, not a partner")
 	case op.Metadata[customerOnlyMeta] != nil && c.Session != nil && c.Session.Principal.Account() == "":
-		return "only the customer can access their folders"
+		return mail.Fail(mail.Denied, "only the customer can access their folders")
 	case required == "" || !c.Scope.Allows(required):
-		return "this endpoint requires scope " + string(required) + ", but " + c.Name + " has scope " + string(c.Scope)
+		return mail.Fail(mail.Denied, "this endpoint requires scope "+string(required)+", but "+c.Name+" has scope "+string(c.Scope))
 	case c.Account != "" && op.Metadata[OwnerMeta] == nil:
-		return "this endpoint is for the provider only, and " + c.Name + " is restricted to account " + string(c.Account)
+		return mail.Fail(mail.Denied, "this endpoint is for the provider only, and "+c.Name+" is restricted to account "+string(c.Account))
 	case c.Partner != "" && c.Account == "" && op.Metadata[partnerMeta] == nil:
-		return "specify the customer with the header " + wire.ForHeader + ": LOGIN"
+		return mail.Fail(mail.Denied, "specify the customer with the header "+wire.ForHeader+": LOGIN")
 	}
-	return ""
+	return nil
 }
 
 // ByLogin is the OwnerFunc for endpoints with a login in the path.

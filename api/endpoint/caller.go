@@ -96,7 +96,7 @@ func (c Caller) VisibleQueues(queues []spool.QueueName) []spool.QueueName {
 // Endpoints use RequireRecentLogin, unless only some of their requests create a secret.
 func (c Caller) CheckRecentLogin() error {
 	if c.StaleLogin {
-		return mail.Fail(mail.Denied, wire.LogInAgain)
+		return mail.Fail(mail.Denied, wire.LogInAgain).WithCode(mail.CodeLoginNotRecent)
 	}
 	return nil
 }

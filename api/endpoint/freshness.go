@@ -70,10 +70,10 @@ func ExtractStaleParam(next http.Handler) http.Handler {
 		stale, err := strconv.ParseBool(q.Get(wire.StaleParam))
 		switch {
 		case err != nil:
-			WriteProblem(w, http.StatusUnprocessableEntity, mail.Invalid, fmt.Sprintf("%s=%q: use true or false", wire.StaleParam, q.Get(wire.StaleParam)))
+			WriteProblem(w, Invalid(fmt.Errorf("%s=%q: use true or false", wire.StaleParam, q.Get(wire.StaleParam))))
 			return
 		case stale && r.Method != http.MethodGet:
-			WriteProblem(w, http.StatusUnprocessableEntity, mail.Invalid, wire.StaleParam+" applies only to reads; changes require a quorum")
+			WriteProblem(w, mail.Fail(mail.Invalid, wire.StaleParam+" applies only to reads; changes require a quorum"))
 			return
 		}
 		q.Del(wire.StaleParam)

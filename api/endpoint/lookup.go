@@ -53,7 +53,8 @@ func CheckNotRemoved(m *directory.Account) error {
 	if m.Removed == 0 {
 		return nil
 	}
-	return mail.Fail(mail.Invalid, fmt.Sprintf("mailbox %s has been removed; recover it first: bsmtpd mailbox recover %s", m.PrimaryAddress(), m.Login))
+	return mail.Fail(mail.Invalid, fmt.Sprintf("mailbox %s has been removed; recover it first: bsmtpd mailbox recover %s", m.PrimaryAddress(), m.Login)).
+		WithCode(mail.CodeMailboxRemoved)
 }
 
 // RequireFound passes on the result of a lookup, but turns a nil value without an error into mail.NotFound. kind

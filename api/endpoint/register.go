@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -73,7 +75,8 @@ func hideStoreDetails(ctx context.Context, err error) error {
 	if c := CallerOf(ctx); c.Account == "" && c.Partner == "" || !body.IsRemoteError(err) {
 		return err
 	}
-	return mail.Fail(mail.Unavailable, wire.ObjectStoreFailure+"; it is not lost, try again later")
+	return mail.Fail(mail.Unavailable, wire.ObjectStoreFailure+"; it is not lost, try again later").
+		WithCode(mail.CodeObjectStoreFailure)
 }
 
 // problemError adapts a wire.Problem to huma.StatusError.
@@ -96,7 +99,10 @@ func ProblemOf(err error) *wire.Problem {
 		kind = mail.Unavailable
 	}
 	status := wire.StatusOf(kind)
-	p := &wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Code: mail.CodeOf(err), Detail: err.Error()}
+	p := &wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Code: codeOf(kind, err), Detail: err.Error()}
+	if fieldErr, ok := errors.AsType[*mail.FieldError](err); ok {
+		p.Field, p.Value = fieldErr.Field, fieldErr.Value
+	}
 	var loginErr *wire.LoginError
 	if errors.As(err, &loginErr) {
 		p.Tries = &loginErr.Tries
@@ -110,7 +116,15 @@ func TransformError(_ huma.Context, _ string, v any) (any, error) {
 	if !ok {
 		return v, nil
 	}
-	p := &wire.Problem{Title: e.Title, Status: e.Status, Kind: wire.KindOf(e.Status).String(), Detail: e.Detail}
+	kind := wire.KindOf(e.Status)
+	p := &wire.Problem{Title: e.Title, Status: e.Status, Kind: kind.String(), Code: genericCode(kind), Detail: e.Detail}
+	if len(e.Errors) > 0 {
+		_, p.Field, _ = strings.Cut(e.Errors[0].Location, ".") // such as "body.quota" or "query.limit"
+	}
+	if i := slices.IndexFunc(e.Errors, isUnknownField); i >= 0 {
+		p.Code = mail.CodeUnknownField
+		_, p.Field, _ = strings.Cut(e.Errors[i].Location, ".")
+	}
 	for _, d := range e.Errors {
 		text := d.Message
 		if d.Location != "" {
@@ -127,9 +141,21 @@ func TransformError(_ huma.Context, _ string, v any) (any, error) {
 	return p, nil
 }
 
-// WriteProblem builds and writes an error response, for handlers that run outside huma.
-func WriteProblem(w http.ResponseWriter, status int, kind mail.Kind, detail string) {
-	SendProblem(w, wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Detail: detail})
+// WriteProblem writes the response for an error that does not come from an endpoint's handler.
+func WriteProblem(w http.ResponseWriter, err error) { SendProblem(w, *ProblemOf(err)) }
+
+// WriteUnauthorized is like WriteProblem, with the status for missing or invalid credentials.
+func WriteUnauthorized(w http.ResponseWriter, err error) {
+	p := ProblemOf(err)
+	p.Title, p.Status = http.StatusText(http.StatusUnauthorized), http.StatusUnauthorized
+	w.Header().Set("WWW-Authenticate", `Bearer realm="bsmtpd"`)
+	SendProblem(w, *p)
+}
+
+// ResponseWriter returns the writer of a request, for middleware that rejects it.
+func ResponseWriter(ctx huma.Context) http.ResponseWriter {
+	_, w := humago.Unwrap(ctx)
+	return w
 }
 
 // SendProblem writes p as an application/problem+json response.

@@ -73,7 +73,7 @@ type DryRunQuery struct {
 
 func (q *DryRunQuery) parse() (out policy.DryRunRequest, err error) {
 	if out.Helo = q.Helo; strings.ContainsAny(q.Helo, "\r\n\x00") {
-		return out, mail.Fail(mail.Invalid, "helo: must not contain line breaks")
+		return out, mail.InvalidField("helo", "must not contain line breaks")
 	}
 	if q.To != "" {
 		if out.To, err = mail.ParseAddress(idn.AddressToASCII(q.To)); err != nil {
@@ -99,7 +99,7 @@ func (q *DryRunQuery) parse() (out policy.DryRunRequest, err error) {
 	}
 	if q.Client != "" {
 		if out.Client, err = netip.ParseAddr(q.Client); err != nil {
-			return out, mail.Fail(mail.Invalid, "client: "+q.Client+" is not an IP address; use a value such as 192.0.2.7")
+			return out, mail.InvalidField("client", "%s is not an IP address; use a value such as 192.0.2.7", q.Client)
 		}
 		out.Client = out.Client.Unmap()
 	}

@@ -202,7 +202,7 @@ func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoi
 // blocks a customer or the provider's own domain.
 func (h *ListHandler) checkRiskyEntry(c endpoint.Caller, e *lists.Entry) error {
 	needsForce := func(reason string) error {
-		return mail.Fail(mail.Conflict, reason+"; confirm that this is intended (--force)")
+		return mail.Fail(mail.Conflict, reason+"; confirm that this is intended (--force)").WithCode(mail.CodeConfirmationRequired)
 	}
 	if reason := e.Pattern.BreadthWarning(); reason != "" {
 		return needsForce(reason)

@@ -79,15 +79,18 @@ func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn 
 // rate-limited logins, it adds the number of attempts left. Other errors are returned unchanged.
 func (h *SessionHandler) redactLoginError(req *wire.LogIn, clientAddr netip.Addr, err error) error {
 	kind := mail.KindOf(err)
-	if req.Link != "" || req.Issued != nil || req.Passkey != nil || kind != mail.Denied && kind != mail.Limit || h.Auth.IsDisabled(err) || directory.IsMoving(err) {
+	byPassword := req.Link == "" && req.Issued == nil && req.Passkey == nil
+	rejected := kind == mail.Denied || kind == mail.Limit
+	if !byPassword || !rejected || h.Auth.IsDisabled(err) || directory.IsMoving(err) {
 		return err
 	}
-	text := err.Error()
+	text, code := err.Error(), mail.CodeOf(err)
 	if kind == mail.Denied {
-		text = BadCredentialsText
+		text, code = BadCredentialsText, ""
 	}
 	remaining, wait := h.Auth.RemainingAttempts(req.Name, clientAddr)
-	return &mail.Error{Kind: kind, Err: &wire.LoginError{Text: text, Tries: wire.AttemptsLeft{Left: remaining, Wait: int((wait + time.Second - 1) / time.Second)}}}
+	tries := wire.AttemptsLeft{Left: remaining, Wait: int((wait + time.Second - 1) / time.Second)}
+	return &mail.Error{Kind: kind, Code: code, Err: &wire.LoginError{Text: text, Tries: tries}}
 }
 
 // authenticate identifies a user by password, login link, passkey or OpenID Connect, and returns the command that
@@ -162,7 +165,8 @@ func (h *SessionHandler) authenticateLink(ctx context.Context, start *users.Star
 		invalid = start.Lifetime <= 0
 	}
 	if invalid {
-		return mail.Fail(mail.Denied, "this link has expired or was already used; request a new one")
+		return mail.Fail(mail.Denied, "this link has expired or was already used; request a new one").
+			WithCode(mail.CodeLinkExpired)
 	}
 	clientAddr := start.Session.ClientAddr
 	start.LinkDigest, start.Session = l.Digest, *l
@@ -252,7 +256,8 @@ func CheckEnabled(a *directory.Account) error {
 	if a.Inactive == "" {
 		return nil
 	}
-	return mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive))
+	return mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive)).
+		WithCode(mail.CodeAccountDisabled)
 }
 
 // PasswordSetAt returns when an account's password was set, or 0 if it has no local password. created is the

@@ -206,7 +206,7 @@ func (h *SessionHandler) registerPasskey(ctx context.Context, in *struct{ Body w
 	b := &in.Body
 	name := strings.Join(strings.Fields(b.Name), " ")
 	if n := utf8.RuneCountInString(name); n == 0 || n > wire.MaxPasskeyNameLength {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("name: the passkey name must be 1 to %d characters long", wire.MaxPasskeyNameLength))
+		return nil, mail.InvalidField("name", "the passkey name must be 1 to %d characters long", wire.MaxPasskeyNameLength)
 	}
 	rp, err := h.relyingParty()
 	if err != nil {

@@ -121,10 +121,10 @@ func (h *PasswordHandler) setServerPassword(ctx context.Context, in *struct {
 	}
 	server, err := relay.ParseServerName(in.Server)
 	if err != nil {
-		return nil, endpoint.Invalid(err)
+		return nil, endpoint.Invalid(mail.InField("server", err))
 	}
 	if in.Body.Password != "" || in.Body.Hash != "" || in.Body.ATRN {
-		return nil, mail.Fail(mail.Invalid, "the password of a sending account is always generated and cannot be supplied")
+		return nil, mail.InField("password", mail.Fail(mail.Invalid, "the password of a sending account is always generated and cannot be supplied"))
 	}
 	return h.putSecret(ctx, relay.Client{Login: login, Server: server}, &in.Body)
 }
@@ -158,9 +158,10 @@ func (h *PasswordHandler) NewSecret(ctx context.Context, client relay.Client, re
 	case req.Hash != "":
 		s.Item.Hash, err = h.ImportHash(ctx, req.Hash, false)
 	case req.Password != "":
-		if err = validatePassword(client.Login, req.Password); err == nil {
-			s.Item.Hash, err = h.Hasher.HashPassword(ctx, req.Password, req.Scram, false)
+		if err := validatePassword(client.Login, req.Password); err != nil {
+			return s, mail.InField("password", err)
 		}
+		s.Item.Hash, err = h.Hasher.HashPassword(ctx, req.Password, req.Scram, false)
 	default:
 		s.Generated = h.Hasher.GenerateSecret()
 		s.Item.Hash, err = h.Hasher.HashPassword(ctx, s.Generated, req.Scram, true)

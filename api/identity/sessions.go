@@ -116,7 +116,7 @@ func parseDigest(id string) (d users.Digest, err error) {
 	if b, err := hex.DecodeString(id); err == nil && len(b) == len(d) {
 		return users.Digest(b), nil
 	}
-	return d, mail.Fail(mail.Invalid, "id: invalid session ID; use an ID from the session list")
+	return d, mail.InvalidField("id", "invalid session ID; use an ID from the session list")
 }
 
 func (h *SessionHandler) proposeEndSessions(ctx context.Context, c users.EndSessions) error {

@@ -199,7 +199,7 @@ func (h *UserHandler) changePassword(ctx context.Context, in *struct{ Body wire.
 // wire.WrongCurrentPassword.
 func oldPasswordError(err error) error {
 	if mail.KindOf(err) == mail.Denied {
-		return mail.Fail(mail.Invalid, wire.WrongCurrentPassword)
+		return mail.Fail(mail.Invalid, wire.WrongCurrentPassword).WithCode(mail.CodeWrongCurrentPassword)
 	}
 	return err
 }

@@ -97,7 +97,7 @@ func (h *LoginHandler) eventFromWire(c endpoint.Caller, w *wire.LoginEvent, sour
 	}
 	if w.Address != "" {
 		if ev.Address, err = netip.ParseAddr(w.Address); err != nil {
-			return ev, mail.Fail(mail.Invalid, fmt.Sprintf("address: %q is not an IP address", w.Address))
+			return ev, mail.InvalidField("address", "%q is not an IP address", w.Address)
 		}
 		ev.Address = ev.Address.Unmap()
 	}

@@ -85,7 +85,7 @@ func parseLoginAndAddr(name, address string) (mail.Login, netip.Addr, error) {
 	}
 	a, err := netip.ParseAddr(strings.TrimSpace(address))
 	if err != nil || a.Zone() != "" {
-		return "", a, mail.Fail(mail.Invalid, fmt.Sprintf("address: %q is not a single IP address", address))
+		return "", a, mail.InvalidField("address", "%q is not a single IP address", address)
 	}
 	return login, a.Unmap(), nil
 }
@@ -214,7 +214,7 @@ func (h *Handler) addComplaint(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if !isText(c.Text) {
-		return nil, mail.Fail(mail.Invalid, "complaint: not a text file; save the message with its headers as .eml or .txt")
+		return nil, mail.InvalidField("complaint", "not a text file; save the message with its headers as .eml or .txt")
 	}
 	if len(c.Text) > port25.MaxComplaintBytes { // truncate rather than delay the block; the headers come first
 		const truncationMark = wire.ComplaintTruncated

@@ -57,8 +57,11 @@ func foldEncodedWords(encoded string) string {
 	return strings.ReplaceAll(encoded, "?= =?", "?=\r\n =?")
 }
 
-func fieldError(field, format string, args ...any) error {
-	return mail.Fail(mail.Invalid, field+": "+fmt.Sprintf(format, args...))
+// addressSyntaxError returns the error for a piece of an address list that is not an address.
+func addressSyntaxError(field, piece string) error {
+	err := mail.FieldErrorf(field, "%.100q is not understood; use anna@example.net or Anna <anna@example.net>, separated by commas", piece)
+	err.Value = fmt.Sprintf("%.100s", piece)
+	return &mail.Error{Kind: mail.Invalid, Code: mail.CodeAddressSyntax, Err: err}
 }
 
 var messageIDRE = lazyRegexp(`<[!-;=?-~]{1,250}>`)
@@ -88,27 +91,27 @@ func parseDraft(d *wire.DraftMessage, complete bool) (fields addressFields, err 
 	for i, f := range [][2]string{{"From", d.From}, {"To", d.To}, {"Cc", d.Cc}, {"Bcc", d.Bcc}} {
 		name := strings.ToLower(f[0])
 		if len(f[1]) > maxListBytes {
-			return fields, fieldError(name, "must not exceed %s", mail.Size(maxListBytes))
+			return fields, mail.InvalidField(name, "must not exceed %s", mail.Size(maxListBytes))
 		}
 		fields[i] = addressField{f[0], parseList(f[1], true)}
 		for _, e := range fields[i].entries {
 			if complete && e.address == "" {
-				return fields, fieldError(name, "%.100q is not understood; use anna@example.net or Anna <anna@example.net>, separated by commas", e.text)
+				return fields, addressSyntaxError(name, e.text)
 			}
 		}
 	}
 	switch {
 	case len(d.Subject) > maxDraftSubject:
-		err = fieldError("subject", "must not exceed %d bytes", maxSubject)
+		err = mail.InvalidField("subject", "must not exceed %d bytes", maxSubject)
 	case len(d.Text)-strings.Count(d.Text, "\r\n") > MaxDraftBytes:
-		err = fieldError("text", "must not exceed %s", mail.Size(MaxDraftBytes))
+		err = mail.InvalidField("text", "must not exceed %s", mail.Size(MaxDraftBytes))
 	case len(d.Attachments) > wire.MaxDraftFiles:
-		err = fieldError("attachments", "a message may have at most %d", wire.MaxDraftFiles)
+		err = mail.InvalidField("attachments", "a message may have at most %d", wire.MaxDraftFiles)
 	}
 	return fields, err
 }
 
-// Compose builds a message to send. Its errors are mail.Invalid and start with the name of the invalid field. The
+// Compose builds a message to send. Its errors are mail.Invalid and name the invalid field. The
 // caller must check that the user may send from the From address.
 func Compose(d *wire.DraftMessage, now time.Time) (*Message, error) {
 	fields, err := parseDraft(d, true)
@@ -118,9 +121,9 @@ func Compose(d *wire.DraftMessage, now time.Time) (*Message, error) {
 	from, recipients := fields[0].entries, slices.Concat(fields[1].entries, fields[2].entries, fields[3].entries)
 	switch {
 	case len(from) != 1:
-		return nil, fieldError("from", "specify exactly one address")
+		return nil, mail.InvalidField("from", "specify exactly one address")
 	case len(recipients) == 0 || len(recipients) > maxRecipients:
-		return nil, fieldError("to", "specify 1 to %d addresses in To, Cc and Bcc together", maxRecipients)
+		return nil, mail.InvalidField("to", "specify 1 to %d addresses in To, Cc and Bcc together", maxRecipients)
 	}
 	msg := newMessage(d, fields, now)
 	for _, e := range recipients {

@@ -3,7 +3,6 @@ package mirrors
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -150,7 +149,7 @@ func (h *Handler) setMirror(ctx context.Context, in *struct {
 	if retention := strings.ToLower(strings.TrimSpace(in.Body.Keep)); retention != "" {
 		var err error
 		if c.Retention, err = mail.ParseDuration(retention); err != nil || c.Retention == 0 {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("keep: invalid retention period %q; use a value such as 2h or 3d", retention))
+			return nil, mail.InvalidField("keep", "invalid retention period %q; use a value such as 2h or 3d", retention)
 		}
 	}
 	return h.changeMirror(ctx, &in.DomainPath, c, in.Body.Password)
@@ -203,10 +202,10 @@ func (h *Handler) resend(ctx context.Context, in *struct {
 	}
 	if in.Body.ID != "" {
 		if req.Message, err = mail.ParseID(in.Body.ID); err != nil || req.Message == 0 {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("id: %q is not a message ID; use an ID from the history", in.Body.ID))
+			return nil, mail.InvalidField("id", "%q is not a message ID; use an ID from the history", in.Body.ID)
 		}
 		if !in.Body.Since.IsZero() || !in.Body.Until.IsZero() {
-			return nil, mail.Fail(mail.Invalid, "id: select either one message or a time range")
+			return nil, mail.InvalidField("id", "select either one message or a time range")
 		}
 	}
 	var counts catalog.DecisionCounts
@@ -214,11 +213,11 @@ func (h *Handler) resend(ctx context.Context, in *struct {
 	case m == nil:
 		err = catalog.NoMirrorError(d.Name)
 	case req.Since > req.Until:
-		err = mail.Fail(mail.Invalid, "since: the start time is after the end time or in the future")
+		err = mail.InvalidField("since", "the start time is after the end time or in the future")
 	case in.Body.DryRun:
 		counts, err = h.Mirror.PreviewResend(ctx, m, req)
 	case strings.TrimSpace(in.Body.Password) == "":
-		err = mail.Fail(mail.Invalid, "password: the mirror password is required to decrypt the copies")
+		err = mail.InvalidField("password", "the mirror password is required to decrypt the copies")
 	default:
 		counts, err = h.Mirror.Resend(ctx, m, req, in.Body.Password, endpoint.CallerOf(ctx).Name)
 	}

@@ -128,7 +128,7 @@ func (h *Handler) receive(ctx context.Context, in *struct {
 		_, w := humago.Unwrap(hctx)
 		reply, err := h.Service.Receive(ctx, in.Step, endpoint.CallerOf(ctx).MoveToken, h.Streams.BodyReader(hctx), endpoint.CallerOf(ctx).Name)
 		if err != nil {
-			endpoint.SendProblem(w, *endpoint.ProblemOf(err))
+			endpoint.WriteProblem(w, err)
 			return
 		}
 		hctx.SetHeader("Content-Type", "application/octet-stream")

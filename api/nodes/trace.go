@@ -64,11 +64,11 @@ func (h *TraceHandler) trace(ctx context.Context, in *wire.TraceQuery) (*huma.St
 	}
 	duration, err := mail.ParseDuration(cmp.Or(in.For, "1h"))
 	if err != nil || duration == 0 || duration > maxTraceDuration {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("for: invalid duration %q; use a value such as 30s or 10m, up to 24h", in.For))
+		return nil, mail.InvalidField("for", "invalid duration %q; use a value such as 30s or 10m, up to 24h", in.For)
 	}
 	if filter.Account != "" {
 		if _, err := endpoint.LookupAccount(h.Node.Directory(), string(filter.Account)); err != nil {
-			return nil, err
+			return nil, mail.InField("account", err)
 		}
 	}
 	if h.Tracer == nil {

@@ -49,7 +49,7 @@ var actionsByName = map[string]spool.Action{"hold": spool.ActHold, "release": sp
 
 func (h *ActionHandler) actOnMessages(ctx context.Context, in *struct{ Body wire.Action }) (*huma.StreamResponse, error) {
 	if in.Body.Learn {
-		return nil, mail.Fail(mail.Invalid, "learn: applies only to quarantined mail; to train on other mail, use /messages/{id}/lesson")
+		return nil, mail.InvalidField("learn", "applies only to quarantined mail; to train on other mail, use /messages/{id}/lesson")
 	}
 	return h.runAction(ctx, &in.Body, false)
 }

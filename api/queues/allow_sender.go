@@ -33,7 +33,7 @@ func (h *ActionHandler) newAllowlister(c endpoint.Caller, req *wire.Action, quar
 	case !req.AllowSender:
 		return nil, nil
 	case !quarantine || actionsByName[req.Action] != spool.ActRelease:
-		return nil, mail.Fail(mail.Invalid, "allow_sender: applies only to a release from quarantine")
+		return nil, mail.InvalidField("allow_sender", "applies only to a release from quarantine")
 	case c.Address != "" || c.Mailbox != "":
 		return nil, mail.Fail(mail.Denied, "only the account owner can allow a sender, because the allowlist affects the whole account")
 	case len(req.IDs) == 0 || len(req.IDs) > wire.MaxAllowIDs:

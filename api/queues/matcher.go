@@ -111,10 +111,10 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 		}
 	}
 	if m.minAge, err = ParseAge(f.MinAge); err != nil {
-		return nil, endpoint.Invalid(fmt.Errorf("min_age: %w", err))
+		return nil, mail.InvalidField("min_age", "%w", err)
 	}
 	if m.maxAge, err = ParseAge(f.MaxAge); err != nil {
-		return nil, endpoint.Invalid(fmt.Errorf("max_age: %w", err))
+		return nil, mail.InvalidField("max_age", "%w", err)
 	}
 	switch f.State {
 	case "", wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateQueued:

@@ -56,7 +56,7 @@ func parseCursor(text string) (Cursor, error) {
 	queue, id, _ := strings.Cut(text, CursorSep)
 	n, err := mail.ParseID(id)
 	if err != nil || !spool.QueueName(queue).Valid() {
-		return Cursor{}, mail.Fail(mail.Invalid, fmt.Sprintf("after: invalid cursor %q; use the QUEUE:ID of the last item on the previous page", text))
+		return Cursor{}, mail.InvalidField("after", "invalid cursor %q; use the QUEUE:ID of the last item on the previous page", text)
 	}
 	return Cursor{Queue: spool.QueueName(queue), ID: n}, nil
 }

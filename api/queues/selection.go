@@ -3,7 +3,6 @@ package queues
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -28,7 +27,7 @@ func (m *Matcher) applySelection(c endpoint.Caller, req *wire.Action) error {
 		for _, text := range req.Queues {
 			q := spool.QueueName(strings.ToLower(text))
 			if !q.Valid() {
-				return mail.Fail(mail.Invalid, fmt.Sprintf("queues: invalid queue name %q; use account/LOGIN, mailbox/LOGIN or out/DOMAIN", text))
+				return mail.InvalidField("queues", "invalid queue name %q; use account/LOGIN, mailbox/LOGIN or out/DOMAIN", text)
 			}
 			if !c.CanSee(q.Login()) {
 				return c.NotFoundError()

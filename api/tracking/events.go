@@ -27,7 +27,7 @@ type EventService interface {
 	// done.
 	Await(ctx context.Context, login mail.Login, poll func() (found bool))
 	// DeliverNow sends one event to a webhook immediately.
-	DeliverNow(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Attempt, error)
+	DeliverNow(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Outcome, error)
 }
 
 // EventHandler serves event feeds and webhooks.
@@ -179,7 +179,7 @@ func (h *EventHandler) startPosition(f *events.Feed, after string, last int) (ev
 	}
 	p, err := events.ParseCursor(f.Login, after)
 	if err != nil {
-		return p, endpoint.Invalid(fmt.Errorf("after: %w", err))
+		return p, mail.InvalidField("after", "%w", err)
 	}
 	return p, nil
 }

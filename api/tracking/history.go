@@ -96,7 +96,7 @@ func parseHistoryCursor(text string) (c history.Cursor, err error) {
 		c.Login, err = mail.ParseLogin(login)
 	}
 	if err != nil {
-		return c, mail.Fail(mail.Invalid, fmt.Sprintf("after: invalid cursor %q; use the ID:ACCOUNT of the last entry on the previous page", text))
+		return c, mail.InvalidField("after", "invalid cursor %q; use the ID:ACCOUNT of the last entry on the previous page", text)
 	}
 	return c, nil
 }
@@ -170,7 +170,7 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	}
 	net, err := netip.ParsePrefix(text)
 	if err != nil {
-		return net, mail.Fail(mail.Invalid, fmt.Sprintf("client: %q is not an IP address or a network such as 192.0.2.0/24", text))
+		return net, mail.InvalidField("client", "%q is not an IP address or a network such as 192.0.2.0/24", text)
 	}
 	return net.Masked(), nil
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
-	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -147,7 +146,7 @@ func normalizeWebhookURL(text string) (string, error) {
 	if _, err := netip.ParseAddr(u.Hostname()); err != nil {
 		name, err := endpoint.ParseDomain(u.Hostname())
 		if err != nil {
-			return "", endpoint.Invalid(fmt.Errorf("url: %w", err))
+			return "", mail.InvalidField("url", "%w", err)
 		}
 		u.Host = strings.TrimSuffix(net.JoinHostPort(string(name), u.Port()), ":")
 	}
@@ -198,8 +197,20 @@ func (h *EventHandler) testWebhook(ctx context.Context, in *struct {
 			return nil, err
 		}
 	}
-	attempt, err := h.Events.DeliverNow(ctx, hook, &e, endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.WebhookDelivery]{Body: attemptToWire(ctx, hook.Login, &attempt)}, err
+	outcome, err := h.Events.DeliverNow(ctx, hook, &e, endpoint.CallerOf(ctx).Name)
+	if err != nil {
+		return nil, err
+	}
+	out := attemptToWire(ctx, hook.Login, &outcome.Attempt)
+	switch {
+	case outcome.AddressBlocked:
+		out.Cause = wire.WebhookAddressBlocked
+	case outcome.UnknownCA:
+		out.Cause = wire.WebhookUnknownCA
+	case !outcome.Succeeded():
+		out.Cause = wire.WebhookOtherFailure
+	}
+	return &endpoint.Response[wire.WebhookDelivery]{Body: out}, nil
 }
 
 func (h *EventHandler) rotateWebhook(ctx context.Context, in *struct {
@@ -212,7 +223,7 @@ func (h *EventHandler) rotateWebhook(ctx context.Context, in *struct {
 	}
 	c := events.RotateSecret{Hook: hook.ID(), Secret: h.newWebhookSecret(), By: endpoint.CallerOf(ctx).Name}
 	if c.Overlap, err = mail.ParseDuration(cmp.Or(in.Body.Overlap, "24h")); err != nil {
-		return nil, endpoint.Invalid(fmt.Errorf("overlap: %w", err))
+		return nil, mail.InvalidField("overlap", "%w", err)
 	}
 	return h.changeWebhook(ctx, in.WebhookPath, c, c.Secret)
 }

@@ -35,7 +35,7 @@ func (h *Handler) maxAttachmentBytes() int64 {
 }
 
 func errTooLarge(limit int64) error {
-	return mail.Fail(mail.Invalid, fmt.Sprintf("attachments: together they must not exceed %s; remove one, or send a link instead", mail.Size(limit)))
+	return mail.InvalidField("attachments", "together they must not exceed %s; remove one, or send a link instead", mail.Size(limit))
 }
 
 // uploadRequest is a request whose body is a file.
@@ -202,7 +202,7 @@ func (h *Handler) openAttachments(mbox *mailbox.Mailbox, d *wire.DraftMessage) (
 	var size int64
 	for i := 0; err == nil && i < len(d.Attachments); i++ {
 		if u := set.byID[d.Attachments[i].ID]; u == nil {
-			err = mail.Fail(mail.Invalid, fmt.Sprintf("attachments: %q is no longer available; remove it, or attach it again", mailview.CleanFileName(d.Attachments[i].Name)))
+			err = missingAttachmentError(mailview.CleanFileName(d.Attachments[i].Name))
 		} else if set.content, size = append(set.content, io.NewSectionReader(u.file, 0, u.size)), size+u.size; size > limit {
 			err = errTooLarge(limit)
 		}
@@ -263,4 +263,10 @@ func (h *Handler) extractAttachments(login mail.Login, files iter.Seq2[wire.Atta
 		}
 	}
 	return nil
+}
+
+func missingAttachmentError(name string) error {
+	err := mail.FieldErrorf("attachments", "%q is no longer available; remove it, or attach it again", name)
+	err.Value = name
+	return &mail.Error{Kind: mail.Invalid, Code: mail.CodeAttachmentMissing, Err: err}
 }

@@ -87,7 +87,7 @@ func (h *Handler) receivesAt(login mail.Login, a mail.Address) bool {
 // reopenDraft returns msg, which must be in the Drafts folder, for editing.
 func (h *Handler) reopenDraft(mbox *mailbox.Mailbox, f folders.Folder, msg *wire.MailMessage) (d wire.DraftMessage, err error) {
 	if drafts, err := specialFolder(mbox, folders.Drafts); err != nil || drafts.ID != f.ID {
-		return d, cmp.Or(err, error(mail.Fail(mail.Invalid, "folder: only a message in the Drafts folder can be edited")))
+		return d, cmp.Or(err, error(mail.InvalidField("folder", "only a message in the Drafts folder can be edited")))
 	}
 	saved := storedMessage{f.ID, folders.UID(msg.UID)}
 	if err = h.parseStored(mbox, saved, func(m *mimeparse.Message) error { d = mailview.Reopen(msg, m); return nil }); err != nil {

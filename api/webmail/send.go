@@ -3,7 +3,6 @@ package webmail
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"iter"
 	"net/netip"
@@ -139,7 +138,7 @@ func (h *Handler) sendMessage(ctx context.Context, in *draftRequest) (*endpoint.
 		return nil, err
 	}
 	if ok, err := h.maySendAs(mbox.Login, msg.From); !ok {
-		return nil, cmp.Or(err, error(mail.Fail(mail.Invalid, fmt.Sprintf("from: this address does not belong to account %s", mbox.Login))))
+		return nil, cmp.Or(err, error(mail.InvalidField("from", "this address does not belong to account %s", mbox.Login)))
 	}
 	// A send continues after its client has disconnected, because the second request of a double click waits for it.
 	ctx = context.WithoutCancel(ctx)

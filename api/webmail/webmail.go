@@ -3,7 +3,6 @@ package webmail
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"math"
 	"net/netip"
@@ -244,7 +243,7 @@ func (h *Handler) actOnMessages(ctx context.Context, in *struct {
 	var uids []folders.UID
 	for _, n := range slices.Compact(slices.Sorted(slices.Values(in.Body.UIDs))) {
 		if n < 1 || n > math.MaxUint32 {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("uids: invalid message UID %d", n))
+			return nil, mail.InvalidField("uids", "invalid message UID %d", n)
 		}
 		if _, ok, err := mbox.Entry(f.ID, folders.UID(n)); ok || err != nil { // the command reports the error
 			uids = append(uids, folders.UID(n))
@@ -309,7 +308,7 @@ func moveMessages(ctx context.Context, mbox *mailbox.Mailbox, from folders.Ref, 
 		to = trash.ID
 	}
 	if to == 0 || to == from.ID || to == folders.Waiting {
-		return nil, mail.Fail(mail.Invalid, "to: specify a folder other than the source folder and the queue folder")
+		return nil, mail.InvalidField("to", "specify a folder other than the source folder and the queue folder")
 	}
 	result, err := mbox.Move(ctx, from, uids, folders.Ref{ID: to})
 	return result.UIDs, err

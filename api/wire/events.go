@@ -98,7 +98,16 @@ type WebhookDelivery struct {
 	Words  string    `json:"words,omitempty" doc:"start of the error response, or the reason why there was no response"`
 	Millis int64     `json:"milliseconds"`
 	By     string    `json:"by,omitempty" doc:"the user who triggered the delivery manually"`
+
+	Cause string `json:"cause,omitempty" doc:"why a test delivery failed, such as address-blocked, unknown-ca or other"`
 }
+
+// Values of WebhookDelivery.Cause. Later releases may add more.
+const (
+	WebhookAddressBlocked = "address-blocked" // the receiver's address is not public, or belongs to the provider
+	WebhookUnknownCA      = "unknown-ca"      // the receiver's certificate is not signed by a trusted CA
+	WebhookOtherFailure   = "other"
+)
 
 // AddWebhook is a request to create a webhook.
 type AddWebhook struct {

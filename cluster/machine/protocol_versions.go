@@ -119,11 +119,11 @@ func CheckProposal(payload any, protocol int, node string) error {
 		return nil
 	case protocol == PreviousProtocol:
 		return mail.Fail(mail.Conflict, "this change is not possible until the upgrade is finalized: once all nodes are upgraded, "+
-			`run "bsmtpd cluster finalize", after which you cannot roll back`)
+			`run "bsmtpd cluster finalize", after which you cannot roll back`).WithCode(mail.CodeUpgradeIncomplete)
 	}
 	return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build that does not support this change (command %d needs protocol version %d, and the node "+
 		"has %d): upgrade it first, or remove it if it is permanently down; after \"bsmtpd cluster downgrade\", finish or cancel the downgrade instead",
-		node, KindOf(payload), required, protocol))
+		node, KindOf(payload), required, protocol)).WithCode(mail.CodeUpgradeIncomplete)
 }
 
 // ifAllSupport calls fn only if all members support the protocol version. It guards the changes that an older

@@ -89,7 +89,7 @@ func New(deps Deps) *Syncer {
 // Configure validates and stores a source. It does not start a sync.
 func (s *Syncer) Configure(ctx context.Context, c sources.Configure) (err error) {
 	if c.Settings, err = checkSettings(c.Settings); err != nil {
-		return mail.Fail(mail.Invalid, err.Error())
+		return &mail.Error{Kind: mail.Invalid, Err: err}
 	}
 	u, _ := parseURL(c.Settings.Server.URL)
 	if a, err := netip.ParseAddr(u.host); err == nil && !c.Settings.Server.LoginAddress { // every connection is checked too
@@ -98,7 +98,7 @@ func (s *Syncer) Configure(ctx context.Context, c sources.Configure) (err error)
 			return err
 		}
 		if err := checkDestination(guard, netip.AddrPortFrom(a, u.port)); err != nil {
-			return mail.Fail(mail.Invalid, "url: "+err.Error())
+			return mail.InvalidField("url", "%v", err)
 		}
 	}
 	return command.Do(ctx, s.deps.Proposer, c)

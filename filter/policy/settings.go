@@ -142,7 +142,7 @@ func (s Setting) ParseValue(value string) (string, error) {
 	if s.parse != nil {
 		canonical, err := s.parse(value)
 		if err != nil {
-			return "", fmt.Errorf("%s: %w", s.Key, err)
+			return "", mail.FieldErrorf(s.Key, "%w", err)
 		}
 		return canonical, nil
 	}
@@ -155,7 +155,7 @@ func (s Setting) ParseValue(value string) (string, error) {
 	case slices.Contains(s.Values, Off) && slices.Contains([]string{"no", "false", "0", "nee", "uit", "onwaar"}, word):
 		return Off, nil
 	}
-	return "", fmt.Errorf("%s: unknown value %q; use %s", s.Key, value, orList(s.Values))
+	return "", mail.FieldErrorf(s.Key, "unknown value %q; use %s", value, orList(s.Values))
 }
 
 func orList(words []string) string {

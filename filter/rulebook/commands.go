@@ -27,7 +27,7 @@ func (c Add) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
 		return Rule{}, err
 	}
 	if err := checkText(c.Reason); err != nil {
-		return Rule{}, invalidf("reason: %v; describe why the rule is needed", err)
+		return Rule{}, mail.InvalidField("reason", "%v; describe why the rule is needed", err)
 	}
 	rules, _, err := Reader{R: tx}.Rules()
 	if err != nil {

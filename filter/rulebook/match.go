@@ -2,6 +2,7 @@ package rulebook
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
 	"regexp"
 	"regexp/syntax"
@@ -52,7 +53,7 @@ func compilePattern(name, s string, unanchored bool) (pattern, error) {
 		e.Expr = strings.Replace(e.Expr, flags, "", 1) // the operator has not written them
 	}
 	if err != nil {
-		return pattern{}, invalidf("%s: %s", name, err)
+		return pattern{}, mail.InvalidField(name, "%v", err)
 	}
 	return pattern{re}, nil
 }
@@ -92,7 +93,7 @@ func Compile(r Rule) (*Matcher, error) {
 	}
 	prefixes, err := mail.ParseNetworks([]string{c.Client})
 	if err != nil {
-		return m, invalidf("client: %v", err)
+		return m, mail.InvalidField("client", "%v", err)
 	}
 	m.client = prefixes[0]
 	return m, nil
@@ -166,7 +167,7 @@ func NewRuleSet(rules []Rule, prev *RuleSet) (rs *RuleSet, err error) {
 		if m == nil {
 			var cerr error
 			if m, cerr = Compile(r); cerr != nil {
-				err = invalidf("%s: %v", r.ID, cerr)
+				err = mail.Fail(mail.Invalid, fmt.Sprintf("%s: %v", r.ID, cerr))
 				continue
 			}
 		}

@@ -16,12 +16,8 @@ import (
 	"bsmtpd/spool"
 )
 
-func invalidf(format string, args ...any) error {
-	return mail.Fail(mail.Invalid, fmt.Sprintf(format, args...))
-}
-
 // Normalize validates a Spec entered by a user and returns it in canonical form. Errors are of kind mail.Invalid
-// and start with the name of the invalid field. A rule that matches all mail is rejected unless allowAll is set.
+// and name the invalid field. A rule that matches all mail is rejected unless allowAll is set.
 //
 // Normalize must run before a rule is proposed and not when it is applied, because builds may differ in the regular
 // expressions that they accept.
@@ -37,7 +33,8 @@ func Normalize(s Spec, allowAll bool) (Spec, error) {
 		return s, err
 	}
 	if !allowAll && s.When.matchesAll() {
-		return s, invalidf("all: this rule would match %s; add a condition, or confirm with all", Conditions{Direction: s.When.Direction})
+		return s, mail.InvalidField("all", "this rule would match %s; add a condition, or confirm with all", Conditions{Direction: s.When.Direction}).
+			WithCode(mail.CodeConfirmationRequired)
 	}
 	return s, nil
 }
@@ -47,27 +44,27 @@ func (s *Spec) validate() error {
 	c, holds := &s.When, s.Action.HoldsMail()
 	switch {
 	case !holds && s.Action != Refuse && s.Action != Limit:
-		return invalidf("action: unknown value %q; use hold, suspend, refuse or limit", s.Action)
+		return mail.InvalidField("action", "unknown value %q; use hold, suspend, refuse or limit", s.Action)
 	case c.Direction != "" && c.Direction != Sent && c.Direction != Received:
-		return invalidf("way: unknown direction %q; use sent or received", c.Direction)
+		return mail.InvalidField("way", "unknown direction %q; use sent or received", c.Direction)
 	case s.Permanent && s.Action != Refuse:
-		return invalidf("permanent: applies only to refuse rules")
+		return mail.InvalidField("permanent", "applies only to refuse rules")
 	case s.Reply != "" && holds:
-		return invalidf("reply: hold and suspend rules accept the message, so they have no reply text")
+		return mail.InvalidField("reply", "hold and suspend rules accept the message, so they have no reply text")
 	case len(s.Reply) > MaxText || strings.ContainsFunc(s.Reply, func(r rune) bool { return r < ' ' || r > '~' }):
-		return invalidf("reply: must be one line of ASCII text, at most %d characters", MaxText)
+		return mail.InvalidField("reply", "must be one line of ASCII text, at most %d characters", MaxText)
 	case s.Action != Limit && (s.Rate != 0 || s.Period != 0):
-		return invalidf("rate: applies only to limit rules")
+		return mail.InvalidField("rate", "applies only to limit rules")
 	case s.Action == Limit && (s.Rate < 1 || s.Rate > MaxRate || s.Period < MinPeriod || s.Period > MaxPeriod):
-		return invalidf("rate: a limit rule needs a rate such as 100/1h: 1 to %d messages per 1m to 1d", MaxRate)
+		return mail.InvalidField("rate", "a limit rule needs a rate such as 100/1h: 1 to %d messages per 1m to 1d", MaxRate)
 	case s.Action == Suspend && c.Client+c.Helo+c.Subject != "":
-		return invalidf("action: a suspend rule applies at delivery and cannot match the client, HELO or subject; use hold")
+		return mail.InvalidField("action", "a suspend rule applies at delivery and cannot match the client, HELO or subject; use hold")
 	case len(s.Reply) > 3 && strings.Trim(s.Reply[:3], "0123456789") == "" && strings.ContainsAny(s.Reply[:1], "45") && s.Reply[3] == ' ':
-		return invalidf("reply: omit the reply code; it is 451, or 550 for a permanent rule")
+		return mail.InvalidField("reply", "omit the reply code; it is 451, or 550 for a permanent rule")
 	case s.Action == Suspend && spool.QueueName(c.Route).IsMailbox():
-		return invalidf("route: a mailbox is never pushed, so there is nothing to suspend; use hold")
+		return mail.InvalidField("route", "a mailbox is never pushed, so there is nothing to suspend; use hold")
 	case !holds && c.Subject != "" && c.dependsOnRecipient():
-		return invalidf("subject: is checked after DATA, where a rejection affects all recipients; " +
+		return mail.InvalidField("subject", "is checked after DATA, where a rejection affects all recipients; "+
 			"remove the account, domain, recipient and route conditions (account is allowed for outbound mail), or use hold")
 	}
 	return nil
@@ -106,7 +103,7 @@ func normalizeConditions(c Conditions) (Conditions, error) {
 			text, err = f.parse(strings.ToLower(idn.StripInvisible(text)))
 		}
 		if err != nil {
-			return c, invalidf("%s: %v", f.name, err)
+			return c, mail.InvalidField(f.name, "%v", err)
 		}
 		*f.text = text
 	}
@@ -228,7 +225,7 @@ func ParseRate(s string) (rate int64, period time.Duration, err error) {
 	rate, rerr := strconv.ParseInt(count, 10, 64)
 	period, perr := mail.ParseDuration(per)
 	if rerr != nil || perr != nil {
-		return 0, 0, invalidf("rate: invalid value %q; use messages per period, such as 100/1h or 20/10m", s)
+		return 0, 0, mail.InvalidField("rate", "invalid value %q; use messages per period, such as 100/1h or 20/10m", s)
 	}
 	return rate, period, nil
 }
@@ -256,7 +253,7 @@ func ParseLifetime(s string) (time.Duration, error) {
 	}
 	d, err := mail.ParseDuration(s)
 	if err != nil || d < time.Second || d > MaxLifetime {
-		return 0, invalidf("for: invalid duration %q; use a value such as 30m, 4h or 7d (at most 366d), or never for no expiry", s)
+		return 0, mail.InvalidField("for", "invalid duration %q; use a value such as 30m, 4h or 7d (at most 366d), or never for no expiry", s)
 	}
 	return d, nil
 }

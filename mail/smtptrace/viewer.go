@@ -26,24 +26,24 @@ type Filter struct {
 
 // ParseFilter parses a user's trace query. Errors are of kind mail.Invalid.
 func ParseFilter(q wire.TraceQuery) (f Filter, err error) {
-	invalid := func(format string, args ...any) (Filter, error) {
-		return Filter{}, mail.Fail(mail.Invalid, fmt.Sprintf(format, args...))
+	invalid := func(field, format string, args ...any) (Filter, error) {
+		return Filter{}, mail.InvalidField(field, format, args...)
 	}
 	if text := strings.Trim(q.Client, " []"); q.Client != "" {
 		if a, err := netip.ParseAddr(text); err == nil {
 			f.Client = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen())
 		} else if f.Client, err = netip.ParsePrefix(text); err != nil {
-			return invalid("client: %q is not an IP address or network; use a value such as 192.0.2.10 or 192.0.2.0/24", q.Client)
+			return invalid("client", "%q is not an IP address or network; use a value such as 192.0.2.10 or 192.0.2.0/24", q.Client)
 		}
 	}
 	if q.Account != "" {
 		if f.Account, err = mail.ParseLogin(q.Account); err != nil {
-			return invalid("account: %v", err)
+			return invalid("account", "%v", err)
 		}
 	}
 	if text := strings.TrimPrefix(strings.TrimPrefix(strings.Trim(q.Address, " <>"), "*@"), "@"); q.Address != "" {
 		if _, err := netip.ParseAddr(text); err == nil || strings.Contains(text, "*") {
-			return invalid("address: %q is not an email address or domain; use the client filter for IP addresses (wildcards are not supported)", q.Address)
+			return invalid("address", "%q is not an email address or domain; use the client filter for IP addresses (wildcards are not supported)", q.Address)
 		}
 		if strings.Contains(text, "@") {
 			var a mail.Address
@@ -55,7 +55,7 @@ func ParseFilter(q wire.TraceQuery) (f Filter, err error) {
 			text = string(d)
 		}
 		if f.Address = strings.ToLower(text); err != nil {
-			return invalid("address: %v; use a value such as info@example.net or example.net", err)
+			return invalid("address", "%v; use a value such as info@example.net or example.net", err)
 		}
 	}
 	if f == (Filter{}) {

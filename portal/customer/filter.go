@@ -130,7 +130,7 @@ func updateFilter(req *web.Request) error {
 		current, err = req.API.SetAccountFilter(req.Ctx, req.Login(), changed)
 	}
 	if mail.KindOf(err) == mail.Invalid {
-		key, _, _ := strings.Cut(err.Error(), ":")
+		key := mail.FieldOf(err)
 		if _, ok := changed[key]; !ok {
 			return err
 		}

@@ -1,6 +1,7 @@
 package customer
 
 import (
+	"errors"
 	"net/http"
 	"strconv"
 	"strings"
@@ -62,16 +63,16 @@ func updateLDAP(req *web.Request) error {
 	if err == nil {
 		return req.Redirect(domainURL + "/ldap")
 	}
-	field, reason, _ := strings.Cut(err.Error(), ": ")
-	if mail.KindOf(err) != mail.Invalid || !req.HasText("ldap."+field) {
+	invalid, ok := errors.AsType[*mail.FieldError](err)
+	if !ok || mail.KindOf(err) != mail.Invalid || !req.HasText("ldap."+invalid.Field) {
 		return err
 	}
-	key := "ldap.wrong-" + field
+	key := "ldap.wrong-" + invalid.Field
 	if !req.HasText(key) {
 		key = "ldap.wrong"
 	}
 	p.Fields = req.PostedFields()
-	p.Fields.ErrorField, p.Fields.Error = field, req.EnglishOr(reason, key)
+	p.Fields.ErrorField, p.Fields.Error = invalid.Field, req.EnglishOr(invalid.Err.Error(), key)
 	return req.RenderStatus("customer-ldap", http.StatusUnprocessableEntity, p)
 }
 
@@ -79,7 +80,7 @@ func saveLDAP(req *web.Request, domain mail.Domain) error {
 	const maxMinutes = 24 * 60
 	minutes, err := strconv.Atoi(req.Form("interval_minutes"))
 	if req.Form("interval_minutes") != "" && (err != nil || minutes < 1 || minutes > maxMinutes) {
-		return mail.Fail(mail.Invalid, "interval_minutes: enter a number from 1 to 1440")
+		return mail.InvalidField("interval_minutes", "enter a number from 1 to 1440")
 	}
 	_, err = req.API.PutLDAP(req.Ctx, domain, wire.PutLDAP{Password: req.HTTP.PostFormValue("password"), LDAPSettings: wire.LDAPSettings{
 		URL: req.Form("url"), LoginAddress: req.Form("login_address") != "", CA: req.Form("ca"), Fingerprint: req.Form("fingerprint"), NoTLS: req.Form("no_tls") != "",

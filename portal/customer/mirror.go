@@ -92,8 +92,8 @@ func updateMirror(req *web.Request) error {
 	switch {
 	case web.IsFieldError(err, "password"):
 		return renderMirrorError(req, "new", "mirror.short")
-	case mail.KindOf(err) == mail.Conflict && strings.Contains(err.Error(), "--destroy"):
-		return renderMirrorError(req, "new", "mirror.confirm-required")
+	case mail.CodeOf(err) == mail.CodeConfirmationRequired:
+		return renderMirrorError(req, "new", web.CodeKeys[mail.CodeConfirmationRequired])
 	case err != nil:
 		return err
 	case set.Password != "":

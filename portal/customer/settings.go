@@ -59,10 +59,8 @@ func updateContact(req *web.Request) error {
 	err := req.API.SetContact(req.Ctx, req.Login(), wire.PutContact{Contact: &contact, Locale: &locale})
 	if mail.KindOf(err) == mail.Invalid {
 		errorText := req.Text("settings.no-address")
-		if strings.Contains(err.Error(), wire.NoDot) {
-			errorText = req.Text("settings.no-dot")
-		} else if strings.Contains(err.Error(), wire.NoSuchDomain) {
-			errorText = req.Text("settings.no-domain", "domain", string(contact.Domain()))
+		if code := mail.CodeOf(err); code == mail.CodeDomainWithoutDot || code == mail.CodeDomainNotInDNS {
+			errorText = req.CodeText(code, "domain", string(contact.Domain()))
 		}
 		return renderSettings(req, http.StatusUnprocessableEntity, &settingsPage{Contact: string(contact), ContactError: errorText})
 	}
@@ -108,8 +106,8 @@ func updateRoute(req *web.Request) error {
 		p.RouteError = req.Text("settings.route-addresses-wrong")
 	case kind == mail.Invalid:
 		p.RouteError = req.Text("settings.route-wrong")
-	case kind == mail.Denied && strings.Contains(err.Error(), "LMTP"):
-		p.RouteError = req.Text("settings.route-provider")
+	case mail.CodeOf(err) == mail.CodeProviderOnly:
+		p.RouteError = req.CodeText(mail.CodeProviderOnly)
 	case kind == mail.Limit:
 		p.RouteError = req.Text("settings.route-rate-limit")
 	default:

@@ -2,10 +2,10 @@ package customer
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 
 	"bsmtpd/api/client"
@@ -183,20 +183,10 @@ func sentNote(req *web.Request, sent wire.DraftSent) web.Note {
 
 // explain describes on the page why the API did not send the message.
 func (p *composePage) explain(req *web.Request, err error) {
-	kind, detail := mail.KindOf(err), errorDetail(req, err)
-	field, reason, _ := strings.Cut(err.Error(), ": ")
+	kind, field := mail.KindOf(err), mail.FieldOf(err)
 	switch {
 	case kind == mail.Invalid && slices.Contains([]string{"from", "to", "cc", "bcc", "subject", "text", "attachments"}, field):
 		p.Error, p.Field = req.Text("compose.wrong-"+field), field
-		// The API quotes the piece of an address list that it does not understand, or the name of a missing file.
-		if quoted, qerr := strconv.QuotedPrefix(reason); qerr == nil && !web.SMTPReplyPattern.MatchString(reason) {
-			piece, _ := strconv.Unquote(quoted)
-			if detail = req.Text("compose.not-understood", "text", piece); field == "attachments" {
-				detail = req.Text("compose.file-gone", "name", piece)
-			}
-		} else if field == "attachments" {
-			detail = req.Text("compose.files-limit", "max", wire.MaxDraftFiles, "size", req.Site.Formatter(req.Lang).Size(p.MaxBytes()))
-		}
 	case kind == mail.Invalid || kind == mail.Denied:
 		p.Error = req.Text("compose.refused")
 	case kind == mail.Limit:
@@ -204,14 +194,27 @@ func (p *composePage) explain(req *web.Request, err error) {
 	default:
 		p.Error = req.Text("compose.unsure")
 	}
-	p.Details = []string{detail}
+	p.Details = []string{p.sendErrorDetail(req, err)}
 }
 
-// errorDetail returns the text of an API error, which may contain an SMTP reply, in the page's language.
-func errorDetail(req *web.Request, err error) string {
-	kind := mail.KindOf(err)
-	if kind != mail.Other && kind != mail.Broken && web.SMTPReplyPattern.MatchString(err.Error()) {
+// sendErrorDetail returns the reason why the API did not send the message, in the page's language.
+func (p *composePage) sendErrorDetail(req *web.Request, err error) string {
+	invalid, ok := errors.AsType[*mail.FieldError](err)
+	switch code := mail.CodeOf(err); {
+	case code == mail.CodeSubmissionRejected:
 		return req.TranslateReply(err.Error())
+	case !ok:
+	case code == mail.CodeAddressSyntax:
+		return req.CodeText(code, "text", invalid.Value)
+	case code == mail.CodeAttachmentMissing:
+		return req.CodeText(code, "name", invalid.Value)
+	case invalid.Field == "attachments":
+		return req.Text("compose.files-limit", "max", wire.MaxDraftFiles, "size", req.Site.Formatter(req.Lang).Size(p.MaxBytes()))
 	}
-	return req.EnglishOr(req.PublicErrorText(kind, err), web.ErrorKeys[kind.String()])
+	return errorDetail(req, err)
+}
+
+// errorDetail returns the text of an API error in the page's language.
+func errorDetail(req *web.Request, err error) string {
+	return req.EnglishOr(req.PublicErrorText(err), web.ErrorKeys[mail.KindOf(err).String()])
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"bsmtpd/api/wire"
@@ -86,19 +85,23 @@ func startSession(req *web.Request, result wire.LoggedIn, next string) error {
 	return req.Redirect(next)
 }
 
+// accountErrors gives loginPage.Error for the codes that are about the state of the account.
+var accountErrors = map[mail.Code]string{
+	mail.CodeAccountDisabled: "closed",
+	mail.CodeAccountMoving:   "moving",
+	mail.CodeAccountMoved:    "moved",
+}
+
 // renderLoginError shows the login form again with the reason for the failure. It returns errors of unexpected
 // kinds unchanged.
 func renderLoginError(req *web.Request, p *loginPage, err error) error {
 	kind := mail.KindOf(err)
-	if p.Error = web.MoveReason(err); p.Error != "" {
+	if p.Error = accountErrors[mail.CodeOf(err)]; p.Error != "" {
 		return renderLogin(req, wire.StatusOf(kind), p)
 	}
 	switch kind {
 	case mail.Denied:
 		p.Error = "denied"
-		if isDisabled(err) {
-			p.Error = "closed"
-		}
 	case mail.Invalid:
 		p.Error = "empty"
 	case mail.Limit:
@@ -113,12 +116,6 @@ func renderLoginError(req *web.Request, p *loginPage, err error) error {
 		p.AttemptsLeft, p.Wait = loginErr.Tries.Left, time.Duration(loginErr.Tries.Wait)*time.Second
 	}
 	return renderLogin(req, wire.StatusOf(kind), p)
-}
-
-// isDisabled reports whether a login was denied because the account or user is disabled. Older nodes say "closed".
-func isDisabled(err error) bool {
-	text := err.Error()
-	return strings.Contains(text, "is disabled") || strings.Contains(text, "is inactive") || strings.Contains(text, "is closed")
 }
 
 // codePage is the template data of the form that asks for a two-factor authentication code.
@@ -140,25 +137,20 @@ func submitCode(req *web.Request) error {
 	switch kind := mail.KindOf(err); {
 	case err == nil:
 		return startSession(req, result, p.Next)
-	case kind == mail.Denied && strings.Contains(err.Error(), "link"):
+	case mail.CodeOf(err) == mail.CodeLinkExpired:
 		req.SetCookie(web.PendingLoginCookie, "", 0)
 		return req.Redirect("/login?ended=1")
 	case kind == mail.Denied, kind == mail.Invalid:
 		p.Error = "wrong"
 		return req.RenderStatus("login-code", wire.StatusOf(kind), p)
-	case kind == mail.Limit:
-		p.Error = codeLimitKind(err)
+	case mail.CodeOf(err) == mail.CodeTooManyWrongCodes:
+		p.Error = "limit"
+		return req.RenderStatus("login-code", wire.StatusOf(kind), p)
+	case kind == mail.Limit: // the limit of the client's address
+		p.Error = "throttled"
 		return req.RenderStatus("login-code", wire.StatusOf(kind), p)
 	}
 	return err
-}
-
-// codeLimitKind names the limit that rejected a code: "limit" is the user's, and "throttled" that of the client's address.
-func codeLimitKind(err error) string {
-	if strings.Contains(err.Error(), "codes were wrong") {
-		return "limit"
-	}
-	return "throttled"
 }
 
 // endAllSessions logs a customer out everywhere. A login by link does not count as recent while an older session

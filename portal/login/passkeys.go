@@ -4,7 +4,6 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"net/http"
-	"strings"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -47,7 +46,7 @@ func logInWithPasskey(req *web.Request) error {
 	switch {
 	case err == nil:
 		return startSession(req, result, p.Next)
-	case mail.KindOf(err) == mail.Denied && !isDisabled(err):
+	case mail.KindOf(err) == mail.Denied && mail.CodeOf(err) != mail.CodeAccountDisabled:
 		p.Error, p.ErrorDetail = "passkey", err.Error()
 		return renderLogin(req, http.StatusForbidden, p)
 	}
@@ -94,7 +93,7 @@ func addPasskey(req *web.Request) error {
 		p.Error = "exists"
 	case kind == mail.Limit:
 		p.Error = "many"
-	case kind == mail.Denied && !strings.Contains(err.Error(), wire.LogInAgain):
+	case kind == mail.Denied && mail.CodeOf(err) != mail.CodeLoginNotRecent:
 		p.Error, p.ErrorDetail = "refused", err.Error()
 	default:
 		return err

@@ -99,8 +99,8 @@ func changePassword(req *web.Request) error {
 	}
 	switch kind := mail.KindOf(err); {
 	case err == nil:
-	case kind == mail.Invalid && strings.Contains(err.Error(), wire.WrongCurrentPassword):
-		p.OldPasswordError = req.Text("profile.password-old-wrong")
+	case mail.CodeOf(err) == mail.CodeWrongCurrentPassword:
+		p.OldPasswordError = req.CodeText(mail.CodeWrongCurrentPassword)
 	case kind == mail.Invalid:
 		p.NewPasswordError = req.Text("profile.password-weak", "count", minPasswordLength(req))
 	case kind == mail.Limit:

@@ -156,14 +156,11 @@ func renderGroupError(req *web.Request, err error) error {
 	case mail.Limit:
 		return renderGroups(req, req.Text("groups.error-limit"))
 	}
-	if strings.Contains(err.Error(), "only the provider can change") {
+	switch code := mail.CodeOf(err); code {
+	case mail.CodeProviderOnly:
 		return renderGroups(req, req.EnglishOr(err.Error(), "groups.error-exists"))
-	}
-	if strings.Contains(err.Error(), "runs an older build") {
-		return renderGroups(req, req.Text("groups.error-upgrade"))
-	}
-	if strings.Contains(err.Error(), "forwarding loop") {
-		return renderGroups(req, req.Text("groups.error-loop"))
+	case mail.CodeUpgradeIncomplete, mail.CodeForwardingLoop:
+		return renderGroups(req, req.CodeText(code))
 	}
 	return err
 }

@@ -78,15 +78,15 @@ func (p *page) render(req *web.Request, name string, formErr error) error {
 	}
 	kind := mail.KindOf(formErr)
 	key := map[mail.Kind]string{mail.Invalid: "invalid", mail.NotFound: "domain", mail.Exists: "exists", mail.Limit: "limit", mail.Denied: "denied"}[kind]
-	if key == "" || strings.Contains(formErr.Error(), wire.LogInAgain) {
+	if key == "" || mail.CodeOf(formErr) == mail.CodeLoginNotRecent {
 		return formErr
 	}
 	if posted := req.PostedFields(); posted.Values.Has("quota") { // the password form leaves the settings as they are
 		p.Fields = posted
 	}
-	text, _, hasCommand := strings.Cut(formErr.Error(), "bsmtpd mailbox ")
-	if p.Fields.Error = req.EnglishOr(text, "mailboxes.error-"+key); hasCommand {
-		p.Fields.Error = req.Text("mailboxes.error-removed")
+	p.Fields.Error = req.EnglishOr(formErr.Error(), "mailboxes.error-"+key)
+	if mail.CodeOf(formErr) == mail.CodeMailboxRemoved { // the API's text names commands
+		p.Fields.Error = req.CodeText(mail.CodeMailboxRemoved)
 	}
 	return req.RenderStatus(name, http.StatusUnprocessableEntity, p)
 }
@@ -136,7 +136,7 @@ func formQuota(req *web.Request) (int64, error) {
 	}
 	n, err := mail.ParseQuota(req.Form("quota"))
 	if err != nil {
-		return 0, mail.Fail(mail.Invalid, "quota: "+err.Error())
+		return 0, mail.InvalidField("quota", "%v", err)
 	}
 	return int64(n), nil
 }

@@ -77,7 +77,7 @@ func setPassword(req *web.Request) error {
 	}
 	if p.Fields = req.PostedFields(); err != nil {
 		p.Fields.Values.Del("password")
-		return req.RenderFormError("account-security", p, &p.Fields, err, "server", "server", "password", "password")
+		return req.RenderFormError("account-security", p, &p.Fields, err, "server", "password")
 	}
 	p.Fields = web.NewFields()
 	note := web.Note{Kind: "ok", Text: "Password changed for " + created.Name + "."}
@@ -158,7 +158,7 @@ func setPartner(req *web.Request) error {
 			return perr
 		}
 		p.Fields = req.PostedFields()
-		return req.RenderFormError("account-security", p, &p.Fields, err, "partner", "partner")
+		return req.RenderFormError("account-security", p, &p.Fields, err, "partner")
 	}
 	text := "The customer is not assigned to a partner now."
 	if req.Form("partner") != "" {

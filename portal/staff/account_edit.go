@@ -103,8 +103,9 @@ func updateAccount(req *web.Request) error {
 		put, err = req.API.SetAccount(req.Ctx, login, patch)
 	}
 	if err != nil {
-		return req.RenderFormError("account-change", p, &p.Fields, err, "send-as", "send as", "space", "space", "mailboxes", "mailboxes",
-			"radius", "radius name", "fallback", "fallback", "networks", "relay network", "quota", "quota", "alias", "alias", "alias", "local part", "contact", "contact", "address", "address")
+		return req.RenderFormError("account-change", p, &p.Fields, err, "send-as=send_as", "space=mailbox_space",
+			"mailboxes=max_mailboxes", "radius=radius_names", "fallback=fallback_route", "networks=relay_networks",
+			"quota", "alias=aliases", "contact", "address=addresses", "inactive")
 	}
 	if put.Warning != "" {
 		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: "Customer updated, but " + put.Warning + "."})
@@ -122,14 +123,14 @@ func patchMailboxFields(req *web.Request, patch *wire.AccountPatch) error {
 	if text := req.Form("mailboxes"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil {
-			return mail.Fail(mail.Invalid, "mailboxes: enter a number")
+			return mail.InField("max_mailboxes", mail.Fail(mail.Invalid, "mailboxes: enter a number"))
 		}
 		patch.MaxMailboxes = &n
 	}
 	if text := req.Form("space"); text != "" {
 		size, err := mail.ParseQuota(text)
 		if err != nil {
-			return mail.Fail(mail.Invalid, "space: "+err.Error())
+			return mail.InField("mailbox_space", mail.Fail(mail.Invalid, "space: "+err.Error()))
 		}
 		patch.MailboxSpace = new(int64(size))
 	}
@@ -287,7 +288,7 @@ func updateRoute(req *web.Request) error {
 		result, err = req.API.SetAccountRoute(req.Ctx, p.Login, change)
 	}
 	if err != nil {
-		return req.RenderFormError("account-route", p, &p.Fields, err, "route", "route")
+		return req.RenderFormError("account-route", p, &p.Fields, err, "route")
 	}
 	if result.Taken && p.ForAddresses {
 		return req.RedirectWithNote(domainPath(p.Login, p.Domain), web.Note{Kind: "ok", Text: "Saved. Queued mail follows the change."})

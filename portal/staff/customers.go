@@ -126,7 +126,7 @@ func addCustomer(req *web.Request) error {
 		_, err = req.API.AddAccount(req.Ctx, a)
 	}
 	if err != nil {
-		return req.RenderFormError("account-new", p, &p.Fields, err, "route", "route host", "address", "address", "route", "route", "contact", "contact", "quota", "quota", "login", "login", "login", "account")
+		return req.RenderFormError("account-new", p, &p.Fields, err, "login", "address=addresses", "route", "contact", "quota")
 	}
 	path := "/customers/" + url.PathEscape(strings.ToLower(string(a.Login)))
 	domain := req.Form("domain")
@@ -146,7 +146,7 @@ func parseQuota(text string) (int64, error) {
 	}
 	n, err := mail.ParseQuota(text)
 	if err != nil {
-		return 0, mail.Fail(mail.Invalid, "quota: "+err.Error())
+		return 0, mail.InvalidField("quota", "%v", err)
 	}
 	return int64(n), nil
 }

@@ -45,7 +45,7 @@ func setDomainKind(req *web.Request) error {
 	kind, addresses := req.Form("kind"), mailboxAddresses(req)
 	if _, err := req.API.SetDomain(req.Ctx, d.Name, wire.DomainPatch{Kind: &kind, Addresses: &addresses}); err != nil {
 		p := newDomainKindForm(d, req.PostedFields())
-		return req.RenderFormError("domain-kind", p, &p.Fields, err, "addresses", "address")
+		return req.RenderFormError("domain-kind", p, &p.Fields, err, "addresses")
 	}
 	return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "ok", Text: "Saved. The change applies to new mail only."})
 }

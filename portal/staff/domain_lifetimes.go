@@ -49,7 +49,7 @@ func setDomainLifetimes(req *web.Request) error {
 	}
 	if err != nil {
 		p := newLifetimesForm(d, req.PostedFields())
-		return req.RenderFormError("domain-lifetimes", p, &p.Fields, err, "delay_after", "delay_after", "max_age", "max_age")
+		return req.RenderFormError("domain-lifetimes", p, &p.Fields, err, "delay_after", "max_age")
 	}
 	return req.RedirectWithNote(path, web.Note{Kind: "ok", Text: "Saved. The change also applies to mail already queued."})
 }

@@ -39,7 +39,7 @@ func setDomainRouting(req *web.Request) error {
 	put, err := req.API.SetDomain(req.Ctx, d.Name, patch)
 	if err != nil {
 		p := newDomainRoutingForm(d, req.PostedFields())
-		return req.RenderFormError("domain-routing", p, &p.Fields, err, "fallback", "fallback")
+		return req.RenderFormError("domain-routing", p, &p.Fields, err, "fallback=fallback_route")
 	}
 	if put.Warning != "" {
 		return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "look", Text: "Saved, but " + put.Warning + "."})

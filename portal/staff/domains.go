@@ -46,7 +46,7 @@ func addDomain(req *web.Request) error {
 	d := mail.Domain(req.Form("domain"))
 	put, err := req.API.AddDomain(req.Ctx, wire.Domain{Name: d, Login: login, Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Kind: req.Form("kind"), Addresses: mailboxAddresses(req)})
 	if err != nil {
-		return req.RenderFormError("domain-new", p, &p.Fields, err, "route", "route", "addresses", "address", "domain", "domain")
+		return req.RenderFormError("domain-new", p, &p.Fields, err, "route", "addresses", "domain=name")
 	}
 	text := "Domain added. Check its DNS status below."
 	if put.Warning != "" {
@@ -224,7 +224,8 @@ func renderDomainError(req *web.Request, formErr error, field string) error {
 		return err
 	}
 	p.Fields = req.PostedFields()
-	return req.RenderFormError("domain", p, &p.Fields, formErr, field, "")
+	p.Fields.ErrorField = field
+	return req.RenderFormError("domain", p, &p.Fields, formErr)
 }
 
 func addDKIMKey(req *web.Request) error {

@@ -74,8 +74,8 @@ func renderRulesError(req *web.Request, form string, formErr error) error {
 		return err
 	}
 	p.Fields, p.Form = req.PostedFields(), form
-	if p.NeedsConfirmation = mail.KindOf(formErr) == mail.Conflict; p.NeedsConfirmation {
-		formErr = mail.Fail(mail.Conflict, strings.NewReplacer(" (--force)", "", " (--sure)", "").Replace(formErr.Error())) // a checkbox replaces the flag
+	if p.NeedsConfirmation = mail.CodeOf(formErr) == mail.CodeConfirmationRequired; p.NeedsConfirmation {
+		formErr = mail.Fail(mail.Conflict, strings.ReplaceAll(formErr.Error(), " (--force)", "")) // a checkbox replaces the flag
 	}
 	return req.RenderFormError("rules", p, &p.Fields, formErr)
 }

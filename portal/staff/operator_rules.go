@@ -41,11 +41,8 @@ func addRule(req *web.Request) error {
 		r.Action, r.Permanent = "refuse", true
 	}
 	renderError := func(err error) error {
-		var fieldHints []string
-		for _, name := range []string{"account", "domain", "recipient", "route", "sender", "client", "helo", "subject", "reply", "rate", "reason"} {
-			fieldHints = append(fieldHints, name, name+":")
-		}
-		return req.RenderFormError("rule-new", p, &p.Fields, err, fieldHints...)
+		return req.RenderFormError("rule-new", p, &p.Fields, err,
+			"account", "domain", "recipient", "route", "sender", "client", "helo", "subject", "reply", "rate", "reason")
 	}
 	fingerprint := fmt.Sprintf("%x", fmt.Sprintf("%#v", r.RuleTerms))
 	if req.Form("do") == "add" && req.Form("tried") == fingerprint {

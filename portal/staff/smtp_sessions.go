@@ -72,7 +72,7 @@ func traceSessions(req *web.Request) error {
 			_, err = req.API.RetryQueue(req.Ctx, "account/"+q.Account)
 		}
 		if err != nil {
-			return req.RenderFormError("trace", p, &p.Fields, err, "client", "client:", "address", "address:", "account", "no account")
+			return req.RenderFormError("trace", p, &p.Fields, err, "client", "address", "account")
 		}
 		if n++; n > maxTraceLines {
 			p.Truncated = true

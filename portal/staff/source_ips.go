@@ -51,8 +51,9 @@ func renderSourceIPsError(req *web.Request, formErr error) error {
 	}
 	req.HTTP.ParseForm()
 	p.Fields = web.Fields{Values: req.HTTP.Form}
-	if text := formErr.Error(); strings.Contains(text, "use --force") {
-		formErr = mail.Fail(mail.KindOf(formErr), strings.Replace(text, "use --force", "select “Allow less than two weeks’ notice”", 1))
+	if mail.CodeOf(formErr) == mail.CodeConfirmationRequired { // a checkbox replaces the flag
+		text := strings.Replace(formErr.Error(), "use --force", "select “Allow less than two weeks’ notice”", 1)
+		formErr = mail.Fail(mail.KindOf(formErr), text)
 	}
 	return req.RenderFormError("source-ips", p, &p.Fields, formErr)
 }

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"maps"
 	"net/http"
 	"net/url"
@@ -67,23 +68,19 @@ var routeUser = regexp.MustCompile(`^\s*(?i:[sl]mtps?://)?[^:]*`)
 
 // RenderFormError shows a form again with an error that the user can correct. It returns other errors unchanged.
 //
-// fieldHints alternates field names and keywords. An error message that starts with a field's name and a colon
-// belongs to that field. Otherwise it belongs to the first field whose keyword it contains.
-func (req *Request) RenderFormError(name string, p View, f *Fields, err error, fieldHints ...string) error {
+// inputs names the inputs that can show an error, as "FIELD" if the API's field has the same name, and otherwise as
+// "INPUT=FIELD". An error in any other field leaves f.ErrorField unchanged.
+func (req *Request) RenderFormError(name string, p View, f *Fields, err error, inputs ...string) error {
 	switch mail.KindOf(err) {
 	case mail.Invalid, mail.Exists, mail.Conflict, mail.NotFound, mail.Limit, mail.OverQuota:
 	default:
 		return err
 	}
 	f.Error = err.Error()
-	for i := len(fieldHints) - 2; i >= 0; i -= 2 {
-		if strings.Contains(strings.ToLower(f.Error), fieldHints[i+1]) {
-			f.ErrorField = fieldHints[i]
-		}
-	}
-	if field, _, ok := strings.Cut(f.Error, ":"); ok {
-		if i := slices.Index(fieldHints, field); i >= 0 && i%2 == 0 {
-			f.ErrorField = field
+	for _, pair := range inputs {
+		input, field, _ := strings.Cut(pair, "=")
+		if mail.FieldOf(err) == cmp.Or(field, input) {
+			f.ErrorField = input
 		}
 	}
 	return req.RenderStatus(name, http.StatusUnprocessableEntity, p)
@@ -91,5 +88,5 @@ func (req *Request) RenderFormError(name string, p View, f *Fields, err error, f
 
 // IsFieldError reports whether err is an API validation error for the given field.
 func IsFieldError(err error, field string) bool {
-	return mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), field+": ")
+	return mail.KindOf(err) == mail.Invalid && mail.FieldOf(err) == field
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -210,7 +211,7 @@ func (req *Request) renderError(err error) {
 		req.redirectToLogin("ended")
 		return
 	}
-	if kind == mail.Denied && strings.Contains(err.Error(), wire.LogInAgain) {
+	if mail.CodeOf(err) == mail.CodeLoginNotRecent {
 		req.redirectToLogin("again")
 		return
 	}
@@ -218,49 +219,31 @@ func (req *Request) renderError(err error) {
 		req.Site.Log.Error("cannot serve portal page", "path", req.HTTP.URL.Path, "error", err)
 	}
 	req.Writer.Header().Set("Content-Type", "text/html; charset=utf-8")
-	p := errorPage{Kind: kind.String(), Text: req.PublicErrorText(kind, err), Missing: kind == mail.NotFound, Refused: kind == mail.Denied, Temporary: kind == mail.Unavailable}
-	if isObjectStoreFailure(err) {
-		p.key = objectStoreKey
-	}
+	p := errorPage{Kind: kind.String(), Text: req.PublicErrorText(err), Missing: kind == mail.NotFound, Refused: kind == mail.Denied, Temporary: kind == mail.Unavailable}
+	p.CatalogKey = errorKey(err)
 	if serr := req.RenderStatus("error", wire.StatusOf(kind), &p); serr != nil {
 		http.Error(req.Writer, err.Error(), wire.StatusOf(kind))
 	}
 }
 
-// MoveReason returns "moving" or "moved" if err says that the account is not open in this cluster, and otherwise "".
-func MoveReason(err error) string {
-	switch text := err.Error(); {
-	case strings.Contains(text, "is being moved to another server"):
-		return "moving"
-	case strings.Contains(text, "has moved to another server"):
-		return "moved"
-	}
-	return ""
-}
-
 // PublicErrorText returns the error message to show to the user. Only staff see the details of internal errors,
 // because customers cannot act on them and they may contain file names.
-func (req *Request) PublicErrorText(kind mail.Kind, err error) string {
-	if reason := MoveReason(err); reason != "" && !req.IsStaff() {
-		return req.Text("login." + reason)
+func (req *Request) PublicErrorText(err error) string {
+	if req.IsStaff() {
+		return err.Error()
 	}
-	if kind == mail.NotFound && !req.IsStaff() {
-		return req.Text("error.missing-more")
-	}
-	if (kind == mail.Other || kind == mail.Broken) && !req.IsStaff() {
-		return req.Text("error.internal")
-	}
-	if isObjectStoreFailure(err) && !req.IsStaff() {
-		return req.Text(objectStoreKey)
+	kind := mail.KindOf(err)
+	hidesDetails := kind == mail.NotFound || kind == mail.Other || kind == mail.Broken
+	if hidesDetails || slices.Contains(sharedCodes, mail.CodeOf(err)) {
+		return req.Text(errorKey(err))
 	}
 	return err.Error()
 }
 
 // errorPage is the template data of the error page.
 type errorPage struct {
-	key string // catalog key, if Kind does not determine it
-
 	Frame
+	CatalogKey                  string // names the text that replaces the English error message in other languages
 	Kind, Text                  string
 	Missing, Refused, Temporary bool
 }

@@ -1,11 +1,9 @@
 package web
 
 import (
-	"cmp"
 	"regexp"
-	"strings"
+	"slices"
 
-	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
 
@@ -20,14 +18,41 @@ var ErrorKeys = map[string]string{
 	mail.Other.String(): "error.internal", mail.Broken.String(): "error.internal",
 }
 
-// CatalogKey names the text that replaces the English error message in other languages.
-func (p *errorPage) CatalogKey() string { return cmp.Or(p.key, ErrorKeys[p.Kind]) }
+// CodeKeys maps the error codes for which customers see a sentence of their own to catalog keys. A page that expects
+// a code shows it with CodeText.
+var CodeKeys = map[mail.Code]string{
+	mail.CodeAccountDisabled:      "login.disabled",
+	mail.CodeAccountMoved:         "login.moved",
+	mail.CodeAccountMoving:        "login.moving",
+	mail.CodeAddressSyntax:        "compose.not-understood",
+	mail.CodeAttachmentMissing:    "compose.file-gone",
+	mail.CodeConfirmationRequired: "mirror.confirm-required",
+	mail.CodeDomainNotInDNS:       "settings.no-domain",
+	mail.CodeDomainWithoutDot:     "settings.no-dot",
+	mail.CodeForwardingLoop:       "groups.error-loop",
+	mail.CodeLoginNotRecent:       "login.recent",
+	mail.CodeMailboxRemoved:       "mailboxes.error-removed",
+	mail.CodeObjectStoreFailure:   "error.object-store",
+	mail.CodeProviderOnly:         "settings.route-provider",
+	mail.CodeTooManyWrongCodes:    "code.limit",
+	mail.CodeUpgradeIncomplete:    "groups.error-upgrade",
+	mail.CodeWrongCurrentPassword: "profile.password-old-wrong",
+}
 
-// objectStoreKey is the catalog key for a message that cannot be read from the object store.
-const objectStoreKey = "error.object-store"
+// sharedCodes lists the codes whose sentence fits every page.
+var sharedCodes = []mail.Code{mail.CodeAccountMoved, mail.CodeAccountMoving, mail.CodeObjectStoreFailure}
 
-func isObjectStoreFailure(err error) bool {
-	return mail.KindOf(err) == mail.Unavailable && strings.Contains(err.Error(), wire.ObjectStoreFailure)
+// errorKey returns the catalog key that describes an error on any page.
+func errorKey(err error) string {
+	if code := mail.CodeOf(err); slices.Contains(sharedCodes, code) {
+		return CodeKeys[code]
+	}
+	return ErrorKeys[mail.KindOf(err).String()]
+}
+
+// CodeText returns the sentence for a code in CodeKeys. args alternates the names and values of its placeholders.
+func (req *Request) CodeText(code mail.Code, args ...any) string {
+	return req.Text(CodeKeys[code], args...)
 }
 
 // EnglishOr returns text on an English page, and the catalog entry for key on any other.
@@ -40,10 +65,10 @@ func (req *Request) EnglishOr(text, key string) string {
 
 // ErrorText describes an API error in the page's language.
 func (req *Request) ErrorText(err error) string {
-	if isObjectStoreFailure(err) {
-		return req.EnglishOr(req.PublicErrorText(mail.Unavailable, err), objectStoreKey)
+	if mail.CodeOf(err) == mail.CodeObjectStoreFailure {
+		return req.EnglishOr(req.PublicErrorText(err), errorKey(err))
 	}
-	return req.EnglishOr(err.Error(), ErrorKeys[mail.KindOf(err).String()])
+	return req.EnglishOr(err.Error(), errorKey(err))
 }
 
 // SMTPReplyPattern matches an SMTP error reply at the start of a text or after a colon. Its groups are the whole reply,
@@ -74,20 +99,6 @@ func (req *Request) TranslateReply(text string) string {
 	return subjectPrefix.FindString(text) + req.Text("diagnostic.code", "code", m[2]) + ". " + reason
 }
 
-// networkErrors classifies connection errors. The first match applies.
-var networkErrors = []struct {
-	pattern *regexp.Regexp
-	key     string
-}{
-	{regexp.MustCompile(`(?i)connection refused`), "diagnostic.refused"},
-	{regexp.MustCompile(`does not exist in DNS|no A or AAAA record|no DNS record|no such host`), "diagnostic.no-name"},
-	{regexp.MustCompile(`\bDNS\b|\blook ?up `), "diagnostic.dns"},
-	{regexp.MustCompile(`timeout|timed out|deadline exceeded|within (the time limit|\d)|\bin time\b`), "diagnostic.timeout"},
-	{regexp.MustCompile(`unreachable|is not reached|no route to host`), "diagnostic.unreachable"},
-	{regexp.MustCompile(`TLS\b|\btls: |certificate`), "diagnostic.tls"},
-	{regexp.MustCompile(`connection (reset|lost|closed)|lost connection|closed the connection|hung up|broken pipe|\bEOF\b`), "diagnostic.lost"},
-}
-
 // TranslateDiagnostic translates the result of a connection to a remote server. That server's own reply is kept.
 func (req *Request) TranslateDiagnostic(text string) string {
 	subject := subjectPrefix.FindString(text)
@@ -97,10 +108,5 @@ func (req *Request) TranslateDiagnostic(text string) string {
 	if m := SMTPReplyPattern.FindStringSubmatch(text); m != nil {
 		return subject + m[1]
 	}
-	for _, e := range networkErrors {
-		if e.pattern.MatchString(text[len(subject):]) {
-			return subject + req.Text(e.key)
-		}
-	}
-	return subject + req.Text("diagnostic.other")
+	return subject + req.Text(legacyDiagnosticKey(text[len(subject):]))
 }

@@ -116,13 +116,14 @@ func submitError(prefix string, err error) error {
 		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("relay session aborted: %w", err)}
 	}
 	kind, e := mail.Limit, smtpErr.EnhancedCode
+	reply := fmt.Errorf("%s%d %d.%d.%d %s", prefix, smtpErr.Code, e[0], e[1], e[2], smtpErr.Message)
 	switch {
 	case smtpErr.Code >= 500:
 		kind = mail.Invalid
 	case e == smtp.EnhancedCode{4, 5, 3}: // an MTA would split the recipients, but retrying Submit would fail again
-		kind, prefix = mail.Invalid, "to: "+prefix
+		kind, reply = mail.Invalid, mail.FieldErrorf("to", "%w", reply)
 	case smtpErr.Code == 421 || e[1] == 3:
 		kind = mail.Unavailable
 	}
-	return mail.Fail(kind, fmt.Sprintf("%s%d %d.%d.%d %s", prefix, smtpErr.Code, e[0], e[1], e[2], smtpErr.Message))
+	return &mail.Error{Kind: kind, Code: mail.CodeSubmissionRejected, Err: reply}
 }

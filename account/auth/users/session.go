@@ -102,7 +102,8 @@ func (c StartSession) consumeCredentials(tx kv.Tx, now mail.Time) error {
 			return err
 		}
 		if link == nil || !link.Link || link.Principal != principal || link.Expires <= now {
-			return mail.Fail(mail.Denied, "this link has expired or has already been used; request a new one")
+			return mail.Fail(mail.Denied, "this link has expired or has already been used; request a new one").
+				WithCode(mail.CodeLinkExpired)
 		}
 		if err := deleteSession(tx, link); err != nil {
 			return err

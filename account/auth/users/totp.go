@@ -61,7 +61,8 @@ func (c CountTOTPAttempt) Apply(tx kv.Tx, now mail.Time) error {
 	case remaining <= 0:
 		t.Attempts, t.FirstAttempt = 0, now
 	case t.Attempts >= MaxTOTPAttempts:
-		return mail.Fail(mail.Limit, fmt.Sprintf("five codes were wrong; try again in %d minutes", (remaining+time.Minute-1)/time.Minute))
+		return mail.Fail(mail.Limit, fmt.Sprintf("five codes were wrong; try again in %d minutes", (remaining+time.Minute-1)/time.Minute)).
+			WithCode(mail.CodeTooManyWrongCodes)
 	}
 	t.Attempts++
 	return totpTable.Put(tx, totpKey(c.Principal), *t)

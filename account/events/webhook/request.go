@@ -86,10 +86,11 @@ func sign(secrets [][]byte, id, timestamp string, body []byte) string {
 	return strings.Join(signatures, " ")
 }
 
-// deliver sends one event to a webhook. A failure of the endpoint is reported in the Attempt. An error is a local
+// deliver sends one event to a webhook. A failure of the endpoint is reported in the Outcome. An error is a local
 // failure, and the attempt does not count.
-func (s *Sender) deliver(ctx context.Context, h *events.Hook, e *events.Event) (events.Attempt, error) {
-	attempt, start := events.Attempt{At: s.deps.Now(), Event: e.Position, Kind: e.Kind}, time.Now()
+func (s *Sender) deliver(ctx context.Context, h *events.Hook, e *events.Event) (events.Outcome, error) {
+	attempt := events.Outcome{Attempt: events.Attempt{At: s.deps.Now(), Event: e.Position, Kind: e.Kind}}
+	start := time.Now()
 	reqCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	status, response, err := s.post(reqCtx, h, e, attempt.At)
@@ -100,9 +101,11 @@ func (s *Sender) deliver(ctx context.Context, h *events.Hook, e *events.Event) (
 		return attempt, &mail.Error{Kind: mail.Unavailable, Err: err}
 	case err != nil:
 		response = describeError(err)
+		attempt.AddressBlocked = errors.Is(err, errBlockedAddr)
+		_, attempt.UnknownCA = errors.AsType[x509.UnknownAuthorityError](err)
 	}
 	attempt.Status, attempt.Response, attempt.Duration = status, smtpclient.Printable(strings.Join(strings.Fields(response), " "), events.MaxResponseBytes), time.Since(start)
-	s.attempts.WithLabelValues(outcomeLabel(&attempt, err)).Inc()
+	s.attempts.WithLabelValues(outcomeLabel(&attempt.Attempt, err)).Inc()
 	return attempt, nil
 }
 

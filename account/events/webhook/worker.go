@@ -130,7 +130,8 @@ func (s *Sender) deliverBatch(ctx context.Context, id events.HookID) (progress *
 		} else if err != nil {
 			return progress, false, err
 		}
-		if progress.Attempts = append(progress.Attempts[max(0, len(progress.Attempts)-events.MaxStoredAttempts+1):], attempt); !attempt.Succeeded() {
+		progress.Attempts = append(progress.Attempts[max(0, len(progress.Attempts)-events.MaxStoredAttempts+1):], attempt.Attempt)
+		if !attempt.Succeeded() {
 			s.deps.Log.Info("webhook delivery failed", "account", id.Login, "webhook", id.Number, "host", h.Host(), "status", attempt.Status, "words", attempt.Response)
 			return progress, true, nil
 		}

@@ -37,17 +37,18 @@ func (c *Configure) Check(r Reader) (old *Mirror, err error) {
 	case err != nil:
 		return nil, err
 	case c.Retention != 0 && (c.Retention < MinRetention || c.Retention > MaxRetention || c.Retention%time.Hour != 0):
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("keep: invalid retention %s; use whole hours or days, at least 1h", c.Retention))
+		return nil, mail.InvalidField("keep", "invalid retention %s; use whole hours or days, at least 1h", c.Retention)
 	case old == nil && c.Disable:
 		return nil, NoMirrorError(c.Domain)
 	case old == nil && c.Key == nil:
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("password: %s has no mirror yet, so a password is required", c.Domain))
+		return nil, mail.InvalidField("password", "%s has no mirror yet, so a password is required", c.Domain)
 	case old == nil || !revokesKey || c.Destroy:
 		return old, nil
 	}
 	s, err := r.State(old.Ref())
 	if err == nil && s.Copies > 0 {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf("this permanently deletes the mirrored copies of %s (%d); confirm with --destroy", c.Domain, s.Copies))
+		err = mail.Fail(mail.Conflict, fmt.Sprintf("this permanently deletes the mirrored copies of %s (%d); confirm with --destroy", c.Domain, s.Copies)).
+			WithCode(mail.CodeConfirmationRequired)
 	}
 	return old, err
 }

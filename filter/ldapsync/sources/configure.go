@@ -51,7 +51,7 @@ func (c Configure) Apply(tx kv.Tx, now mail.Time) error {
 		s.Settings.Password, s.Settings.SetBy = old.Settings.Password, old.Settings.SetBy
 	}
 	if s.Settings.Server.BindDN != "" && s.Settings.Password == "" {
-		return mail.Fail(mail.Invalid, "password: enter the bind password; a stored one is kept only if you entered it, and the URL, TLS settings and bind DN are unchanged")
+		return mail.InvalidField("password", "enter the bind password; a stored one is kept only if you entered it, and the URL, TLS settings and bind DN are unchanged")
 	}
 	if err := table.Put(tx, c.Key.at(sourcePrefix), s); err != nil {
 		return err

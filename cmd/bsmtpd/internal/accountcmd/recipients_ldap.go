@@ -163,7 +163,7 @@ func readCAFile(a *cli.App, name string) (string, error) {
 // putLDAP saves a source. It prompts for the password if the server asks for one.
 func putLDAP(ctx context.Context, a *cli.App, cl *client.Client, domain mail.Domain, put wire.PutLDAP) (wire.LDAPSource, error) {
 	source, err := cl.PutLDAP(ctx, domain, put)
-	if put.Password != "" || mail.KindOf(err) != mail.Invalid || !strings.HasPrefix(err.Error(), "password: ") {
+	if put.Password != "" || mail.KindOf(err) != mail.Invalid || mail.FieldOf(err) != "password" {
 		return source, err
 	}
 	terminal, ok := a.In.(*os.File)

@@ -2,7 +2,6 @@ package accountcmd
 
 import (
 	"context"
-	"strings"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
@@ -20,7 +19,8 @@ func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, pars
 		return err
 	}
 	result, err := cl.PutRecipients(ctx, domain, wire.RecipientsList{Addresses: parsed.addresses, DryRun: true})
-	isEstimate := mail.KindOf(err) == mail.Denied || mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), "body.dry_run")
+	isOldServer := mail.CodeOf(err) == mail.CodeUnknownField && mail.FieldOf(err) == "dry_run"
+	isEstimate := isOldServer || mail.KindOf(err) == mail.Denied
 	if err != nil && !isEstimate {
 		return err
 	}

@@ -171,10 +171,13 @@ func webhookTest(a *cli.App) *cobra.Command {
 			err = a.PrintJSON(attempt)
 		}
 		reason := output.Sanitize(formatWebhookResponse(attempt))
-		switch {
-		case strings.Contains(reason, "is not public"):
+		if attempt.Cause == "" {
+			attempt.Cause = legacyWebhookCause(attempt)
+		}
+		switch attempt.Cause {
+		case wire.WebhookAddressBlocked:
 			reason += "; the operator can allow it in events.networks"
-		case strings.Contains(reason, "unknown authority"):
+		case wire.WebhookUnknownCA:
 			reason += "; the operator can add the CA to events.ca_file"
 		}
 		return cmp.Or(err, fmt.Errorf("webhook delivery failed: %s", reason))

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
 )
 
 // RuleCommand returns "bsmtpd rule".
@@ -142,12 +143,20 @@ func rejectEmptyFlags(c *cobra.Command, flags ...string) error {
 	return nil
 }
 
+// allAsFlag spells the field "all" as a flag in the server's request for a confirmation.
+var allAsFlag = strings.NewReplacer("confirm with all", "confirm with --all", "say all", "say --all")
+
 // toFlagError converts the server's validation error for a field into a usage error for the corresponding flag.
 func toFlagError(c *cobra.Command, err error) error {
-	switch name, text, _ := strings.Cut(err.Error(), ": "); {
-	case name == "action" || name == "all":
-		return cli.Usagef("%s", strings.NewReplacer("confirm with all", "confirm with --all", "say all", "say --all").Replace(text))
-	case c.Flags().Lookup(name) != nil:
+	e, ok := errors.AsType[*mail.FieldError](err)
+	switch {
+	case !ok || !e.Prefixed:
+		return err
+	case mail.CodeOf(err) == mail.CodeConfirmationRequired:
+		return cli.Usagef("%s", allAsFlag.Replace(e.Err.Error()))
+	case e.Field == "action":
+		return cli.Usagef("%v", e.Err)
+	case c.Flags().Lookup(e.Field) != nil:
 		return cli.Usagef("--%v", err)
 	}
 	return err

@@ -2,12 +2,12 @@ package relaycmd
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/mail"
 )
 
 func port25CloseLine(a *cli.App) *cobra.Command {
@@ -48,7 +48,7 @@ The line stays closed until you run "bsmtpd port25 reopen-line" or close the cas
 // withForceHint adds the flag to an error that offers to proceed anyway. The server's message names no flag, because
 // the portal shows it too.
 func withForceHint(err error) error {
-	if strings.HasSuffix(err.Error(), " anyway") {
+	if mail.CodeOf(err) == mail.CodeConfirmationRequired {
 		return fmt.Errorf("%w with --force", err)
 	}
 	return err

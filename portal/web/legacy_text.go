@@ -1,0 +1,30 @@
+package web
+
+import "regexp"
+
+// This file serves the diagnostics that are stored without a cause: the attempts of webhooks, and delivery attempts and
+// queue states as the API reports them. It only selects the translation that replaces an English diagnostic.
+
+// networkErrors classifies connection errors. The first match applies.
+var networkErrors = []struct {
+	pattern *regexp.Regexp
+	key     string
+}{
+	{regexp.MustCompile(`(?i)connection refused`), "diagnostic.refused"},
+	{regexp.MustCompile(`does not exist in DNS|no A or AAAA record|no DNS record|no such host`), "diagnostic.no-name"},
+	{regexp.MustCompile(`\bDNS\b|\blook ?up `), "diagnostic.dns"},
+	{regexp.MustCompile(`timeout|timed out|deadline exceeded|within (the time limit|\d)|\bin time\b`), "diagnostic.timeout"},
+	{regexp.MustCompile(`unreachable|is not reached|no route to host`), "diagnostic.unreachable"},
+	{regexp.MustCompile(`TLS\b|\btls: |certificate`), "diagnostic.tls"},
+	{regexp.MustCompile(`connection (reset|lost|closed)|lost connection|closed the connection|hung up|broken pipe|\bEOF\b`), "diagnostic.lost"},
+}
+
+// legacyDiagnosticKey returns the catalog key for the text of a connection error.
+func legacyDiagnosticKey(text string) string {
+	for _, e := range networkErrors {
+		if e.pattern.MatchString(text) {
+			return e.key
+		}
+	}
+	return "diagnostic.other"
+}
