@@ -309,6 +309,9 @@ func (fx *fixture) requestAs(r role, op operation, input string, owner resourceO
 	}
 	rec := httptest.NewRecorder()
 	fx.server.tcp.ServeHTTP(rec, req)
+	if rec.Code >= 400 && problemCode(rec.Body.String()) == "" {
+		fx.t.Errorf("%s %s as %s: the error has no code: %s", op.method, path, r.name, rec.Body)
+	}
 	return rec.Code, rec.Body.String()
 }
 

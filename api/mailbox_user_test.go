@@ -64,7 +64,7 @@ func (p mailboxParty) fill(text string) string {
 }
 
 // The user of a mailbox, by session or token, tries every operation on their own objects and on those of a colleague,
-// the owner and a stranger. Only the listed operations are allowed, and only on their own objects.
+// the owner, a stranger and a missing user. Only the listed operations are allowed, and only on their own objects.
 func TestMailboxUserIsolation(t *testing.T) {
 	tier.LongUnderRace(t)
 	original, _, _ := newTwoAccountFixture(t)
@@ -77,6 +77,8 @@ func TestMailboxUserIsolation(t *testing.T) {
 		to := []mail.Address{mail.Address(p[1] + "@else.example"), "me@else.example"}
 		noError(t, original.PutForward(original.ctx(), relay.PutForward{Login: login, From: address, To: to, KeepCopy: true, MaxForwards: 10}))
 	}
+	missing := resourceOwner{"unknown", "jansen.example", mail.NewID(1<<40, 0).String()}
+	parties = append(parties, mailboxParty{missing, "unknown@jansen.example"})
 	callers := []role{{name: "session_user", principal: "account/ursula"}, {name: "her-admin"}, {name: "admin", account: "ursula", onBehalf: true}}
 	prepare := func(fx *fixture) *fixture {
 		fx.resetTo(t, original)
@@ -133,6 +135,8 @@ func (fx *fixture) checkMailboxUser(r role, op operation, input string, allowed 
 		switch {
 		case !allowed && code != 403, allowed && i == 0 && code/100 != 2, allowed && i > 0 && namesParty && code != 404:
 			fx.t.Error(desc)
+		case code == 404 && problemCode(text) != "not-found":
+			fx.t.Error("the code distinguishes another's object from a missing one: " + desc)
 		case slices.ContainsFunc(secrets, func(s string) bool { return strings.Contains(text, s) }):
 			fx.t.Error("another's data: " + desc)
 		}

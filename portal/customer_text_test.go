@@ -11,6 +11,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/sender"
+	"bsmtpd/mail"
 )
 
 // A message that forges the customer's own domain is quarantined, released, held and released again. The customer
@@ -105,8 +106,12 @@ func TestAnUndeliverableContactShowsWhatToEnter(t *testing.T) {
 	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.AuditPage{}
 	fx := newFixture(t, responses)
 	fx.role, fx.account = "customer", "jansen"
-	for reason, wantText := range map[string]string{wire.NoDot: "The domain is incomplete. Enter the full address, such as jan@jansen.example.", wire.NoSuchDomain: "The domain jansen does not exist", "has no @": "Enter a valid email address"} {
-		responses["PUT /accounts/jansen/contact"] = wire.Problem{Status: http.StatusUnprocessableEntity, Kind: "invalid", Detail: "address jan@jansen: it " + reason}
+	for reason, wantText := range map[mail.Code]string{
+		mail.CodeDomainWithoutDot: "The domain is incomplete. Enter the full address, such as jan@jansen.example.",
+		mail.CodeDomainNotInDNS:   "The domain jansen does not exist",
+		"invalid":                 "Enter a valid email address",
+	} {
+		responses["PUT /accounts/jansen/contact"] = wire.Problem{Status: http.StatusUnprocessableEntity, Kind: "invalid", Code: reason, Detail: wire.NoDot}
 		code, text, _ := fx.request("/my/settings", url.Values{"contact": {"jan@jansen"}})
 		if code != http.StatusUnprocessableEntity || !strings.Contains(text, wantText) || !strings.Contains(text, `value="jan@jansen"`) {
 			t.Errorf("%s: %d %s", reason, code, text)

@@ -266,7 +266,7 @@ func TestEmptyStaffPagesSayWhatToDo(t *testing.T) {
 func TestStaffForms(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen", Locale: "nl"}, Domains: []wire.Domain{{Name: "jansen.example", Login: "jansen"}}}
-	responses["POST /accounts"] = wire.Problem{Status: 409, Kind: "exists", Detail: "address 192.0.2.10 belongs to account bakker"}
+	responses["POST /accounts"] = wire.Problem{Status: 409, Kind: "exists", Code: "exists", Field: "addresses", Detail: "address 192.0.2.10 belongs to account bakker"}
 	responses["PUT /accounts/jansen/route"] = wire.RouteTestResult{Route: "192.0.2.7:25", Verdict: wire.Bad, Checks: []wire.Check{{Name: "server", Verdict: wire.Bad, Found: "nothing listens", Advice: "start it"}}}
 	responses["PATCH /domains/jansen.example/ages"] = wire.DomainLifetimes{MaxAge: "2d", Returns: 3}
 	responses["PUT /accounts/jansen/password"] = wire.NewPassword{Account: "jansen", Name: "jansen", Secret: "made-up-secret"}
@@ -305,7 +305,7 @@ func TestStaffForms(t *testing.T) {
 			t.Errorf("%s: the redirect or a cookie contains the secret: %v", c.path, h)
 		}
 	}
-	responses["POST /accounts"] = wire.Problem{Status: 422, Kind: "invalid", Detail: `contact: address "piet" has no @`}
+	responses["POST /accounts"] = wire.Problem{Status: 422, Kind: "invalid", Code: "invalid", Field: "contact", Detail: `contact: address "piet" has no @`}
 	if _, text, _ := fx.request("/customers/new", url.Values{"login": {"piet"}, "contact": {"piet"}}); !strings.Contains(text, `<span class="error" id="contact-hint">`) {
 		t.Error("the error is not shown at the contact field:", text)
 	}

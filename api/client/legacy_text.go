@@ -11,8 +11,7 @@ import (
 // this package and the commands depend. The sentences are those of the older releases, and must not change.
 
 var (
-	legacyUnknownField = regexp.MustCompile(
-		`(?:: |; )(?:query\.([\w.]+): unknown query parameter|body\.([\w.]+): unexpected property)(?:;|$)`)
+	legacyUnknownField = regexp.MustCompile(`(?:query\.(\S+): )?unknown query parameter|body\.(\S+): unexpected property`)
 	legacyFieldPrefix  = regexp.MustCompile(`^([a-z_]+): `)
 	legacyConfirmation = regexp.MustCompile(`(?:close the (?:case|line) anyway|confirm with (?:all|--destroy)|say all|` +
 		`confirm that this is intended \(--force\)|use --force (?:if the change cannot wait|to activate the key anyway))$`)

@@ -59,7 +59,7 @@ func ParseFilter(q wire.TraceQuery) (f Filter, err error) {
 		}
 	}
 	if f == (Filter{}) {
-		return invalid("specify a client, account or address to trace (client 0.0.0.0/0 matches all IPv4 clients)")
+		return f, mail.Fail(mail.Invalid, "specify a client, account or address to trace (client 0.0.0.0/0 matches all IPv4 clients)")
 	}
 	return f, nil
 }

@@ -217,8 +217,8 @@ func disableTOTP(req *web.Request) error {
 		return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("profile.factor-removed")})
 	case kind == mail.Denied:
 		return renderProfile(req, http.StatusUnprocessableEntity, &profilePage{CodeError: req.Text("code.wrong")})
-	case kind == mail.Limit && codeLimitKind(err) == "limit":
-		return renderProfile(req, http.StatusTooManyRequests, &profilePage{CodeError: req.Text("code.limit")})
+	case mail.CodeOf(err) == mail.CodeTooManyWrongCodes:
+		return renderProfile(req, http.StatusTooManyRequests, &profilePage{CodeError: req.CodeText(mail.CodeTooManyWrongCodes)})
 	case kind == mail.Limit:
 		return renderProfile(req, http.StatusTooManyRequests, &profilePage{CodeError: req.Text("code.throttled")})
 	}

@@ -65,7 +65,8 @@ func (req *Request) IsStaff() bool { return req.Me.Role == "operator" || req.Me.
 // this node's stale data, which operators need most when the cluster is broken.
 func (req *Request) serve(h Handler) {
 	err := h(req)
-	if mail.KindOf(err) == mail.Unavailable && !isObjectStoreFailure(err) && req.HTTP.Method == http.MethodGet && req.Ctx.Err() == nil {
+	clusterUnavailable := mail.KindOf(err) == mail.Unavailable && mail.CodeOf(err) != mail.CodeObjectStoreFailure
+	if clusterUnavailable && req.HTTP.Method == http.MethodGet && req.Ctx.Err() == nil {
 		req.API.ReadStale(func(a wire.AsOf) { req.AsOf = &a })
 		if serr := h(req); serr == nil {
 			return

@@ -1,0 +1,144 @@
+package api
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/body"
+)
+
+// problemCode returns the code in an error response.
+func problemCode(response string) mail.Code {
+	var p wire.Problem
+	json.Unmarshal([]byte(response), &p)
+	return p.Code
+}
+
+func wantCause(t testing.TB, err error, code mail.Code, field string) {
+	t.Helper()
+	if mail.CodeOf(err) != code || mail.FieldOf(err) != field {
+		t.Errorf("%v: code %q and field %q, want %q and %q", err, mail.CodeOf(err), mail.FieldOf(err), code, field)
+	}
+}
+
+func TestOpenAPIListsEveryErrorCode(t *testing.T) {
+	var doc struct {
+		Components struct {
+			Schemas map[string]struct{ Properties map[string]map[string]any }
+		}
+	}
+	noError(t, json.Unmarshal([]byte(openAPIJSON(t)), &doc))
+	property := doc.Components.Schemas["Problem"].Properties["code"]
+	if property["enum"] != nil {
+		t.Error("an enum makes generated clients reject the codes of later releases")
+	}
+	source, err := os.ReadFile("../mail/code.go")
+	noError(t, err)
+	var codes []string
+	for _, m := range regexp.MustCompile(`\bCode\s*= "([^"]*)"`).FindAllStringSubmatch(string(source), -1) {
+		codes = append(codes, m[1])
+	}
+	for kind := mail.Other; kind <= mail.Broken; kind++ {
+		codes = append(codes, kind.String())
+	}
+	description := fmt.Sprint(property["description"])
+	for _, code := range codes {
+		if strings.Count(description, "\n- `"+code+"`: ") != 1 {
+			t.Errorf("code %s must be listed once; see api/endpoint/codes.go", code)
+		}
+	}
+	if listed := strings.Count(description, "\n- `"); listed != len(codes) {
+		t.Errorf("%d codes are listed, but %d are declared", listed, len(codes))
+	}
+}
+
+func TestProblemTakesItsCodeFromTheCause(t *testing.T) {
+	moving := directory.MoveClosed.Err("jansen")
+	remote := &body.RemoteError{Err: os.ErrNotExist}
+	for want, err := range map[mail.Code]error{
+		mail.CodeAccountMoving:      &mail.Error{Kind: mail.Limit, Err: fmt.Errorf("stopped after 3 messages: %w", moving)},
+		mail.CodeObjectStoreFailure: &mail.Error{Kind: mail.Unavailable, Err: remote},
+		"limit":                     mail.Fail(mail.Limit, moving.Error()),
+		"unavailable":               &mail.Error{Kind: mail.Unavailable, Err: mail.Fail(mail.NotFound, "at a peer").WithCode("not-found")},
+		"other":                     os.ErrClosed,
+	} {
+		if got := endpoint.ProblemOf(err).Code; got != want {
+			t.Errorf("%v: code %q, want %q", err, got, want)
+		}
+	}
+}
+
+// These responses are written by huma, by middleware and by the router.
+func TestErrorsOutsideHandlersHaveACode(t *testing.T) {
+	fx := newFixture(t)
+	for _, c := range []struct{ method, path, body, code, field string }{
+		{"GET", "/nowhere", "", "not-found", ""},
+		{"GET", "/accounts?stale=maybe", "", "invalid", ""},
+		{"GET", "/accounts?limit=many", "", "invalid", "limit"},
+		{"GET", "/accounts?colour=red", "", "unknown-field", "colour"},
+		{"POST", "/accounts", `{"login":"piet","colour":"red"}`, "unknown-field", "colour"},
+		{"POST", "/accounts", `{"login":"piet","quota":"much"}`, "invalid", "quota"},
+		{"POST", "/accounts", `{`, "invalid", ""},
+	} {
+		_, text := fx.rawAdmin(c.method, wire.Prefix+c.path, c.body)
+		var p wire.Problem
+		noError(t, json.Unmarshal([]byte(text), &p))
+		if string(p.Code) != c.code || p.Field != c.field {
+			t.Errorf("%s %s %s: %s", c.method, c.path, c.body, text)
+		}
+	}
+	wantCause(t, errOf(fx.clientWithToken("").Me(fx.ctx())), "denied", "")
+	wantCause(t, errOf(fx.clientWithToken("wrong").Me(fx.ctx())), "denied", "")
+}
+
+func TestCodesAndFieldsReachTheClient(t *testing.T) {
+	fx := newFixture(t)
+	fx.enableAll()
+	fx.addAccount("jansen", "192.0.2.10")
+	ctx := fx.ctx()
+	add := func(a wire.Account) error { return errOf(fx.admin.AddAccount(ctx, a)) }
+	// The results of a command.
+	wantCause(t, add(wire.Account{Login: "jansen"}), "exists", "login")
+	wantCause(t, add(wire.Account{Login: "piet", Addresses: []string{"192.0.2.10"}}), "exists", "addresses")
+	wantCause(t, add(wire.Account{Login: "piet", Aliases: []string{"jansen"}}), "exists", "aliases")
+	wantCause(t, add(wire.Account{Login: "piet", RADIUSNames: []string{"jansen"}}), "exists", "radius_names")
+	// The text of these errors names another field.
+	wantCause(t, add(wire.Account{Login: "piet", Route: "contact address"}), "invalid", "route")
+	wantCause(t, add(wire.Account{Login: "piet", Contact: "route"}), "invalid", "contact")
+
+	wantCause(t, errOf(fx.admin.SetAccountFilter(ctx, "jansen", wire.Filters{"greylist": "maybe"})), "invalid", "greylist")
+	wantCause(t, fx.admin.SetContact(ctx, "jansen", wire.PutContact{Contact: new(mail.Address("jan@jansen"))}), mail.CodeDomainWithoutDot, "")
+	everything := wire.NewRule{Reason: "test", RuleTerms: wire.RuleTerms{Action: "hold"}}
+	wantCause(t, errOf(fx.admin.TestRule(ctx, everything)), mail.CodeConfirmationRequired, "all")
+
+	for state, code := range map[directory.MoveState]mail.Code{
+		directory.MoveClosed: mail.CodeAccountMoving,
+		directory.MovedAway:  mail.CodeAccountMoved,
+	} {
+		noError(t, fx.apply(func(txn *spool.Txn) error { return directory.SetMoveState(txn.Tx, "jansen", state) }))
+		wantCause(t, errOf(fx.sessionOf("account/jansen").Me(ctx)), code, "")
+	}
+}
+
+func TestCodeDoesNotRevealWhichNamesExist(t *testing.T) {
+	fx := newSchoolFixture(t, "")
+	fx.addAccount(zebra)
+	fx.addUser("marloes", "operator")
+	for _, name := range []string{"marloes", "jansen", "ursula@jansen.example", "unknown", "unknown@jansen.example"} {
+		_, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Name: name, Password: "wrong"})
+		wantCause(t, err, "denied", "")
+	}
+	partner := fx.sessionOf("person/acme")
+	for _, login := range []mail.Login{zebra, "unknown"} {
+		wantCause(t, errOf(partner.For(login).Account(fx.ctx(), login)), "not-found", "")
+	}
+}
