@@ -117,8 +117,9 @@ func TestCodesAndFieldsReachTheClient(t *testing.T) {
 
 	wantCause(t, errOf(fx.admin.SetAccountFilter(ctx, "jansen", wire.Filters{"greylist": "maybe"})), "invalid", "greylist")
 	wantCause(t, fx.admin.SetContact(ctx, "jansen", wire.PutContact{Contact: new(mail.Address("jan@jansen"))}), mail.CodeDomainWithoutDot, "")
-	everything := wire.NewRule{Reason: "test", RuleTerms: wire.RuleTerms{Action: "hold"}}
-	wantCause(t, errOf(fx.admin.TestRule(ctx, everything)), mail.CodeConfirmationRequired, "all")
+	customer := wire.ListPut{ListEntry: wire.ListEntry{Whom: "jansen.example"}}
+	wantCause(t, errOf(fx.admin.PutEntry(ctx, customer)), mail.CodeConfirmationRequired, "")
+	wantCause(t, errOf(fx.clientWithToken("").LogIn(ctx, wire.LogIn{Link: "session_unknown"})), mail.CodeLinkExpired, "")
 
 	for state, code := range map[directory.MoveState]mail.Code{
 		directory.MoveClosed: mail.CodeAccountMoving,

@@ -21,8 +21,8 @@ func TestAPIErrorsMarkTheirField(t *testing.T) {
 		{base + "/domains/new", "domain=jansen.example", "domain"}, {base + "/domains/new", "domain=a..b", "domain"}, {base + "/domains/new", "domain=b.example&route=a+b", "route"},
 		{base + "/domains/jansen.example/kind", "kind=box&addresses=a..b", "addresses"}, {base + "/domains/jansen.example/ages", "max_age=x", "max_age"},
 		{"/sessions/trace", "for=5s&account=nobody", "account"}, {"/sessions/trace", "for=5s&client=x", "client"},
-		{base + "/change", "fallback=a+b", "fallback"}, {base + "/change", "networks=x", "networks"}, {base + "/change", "send-as=a..b", "send-as"},
-		{base + "/change", "mailboxes=x", "mailboxes"}, {base + "/change", "mailboxes=-1", "mailboxes"}, {base + "/change", "space=x", "space"},
+		{base + "/change", "fallback=a+b", "fallback"}, {base + "/change", "networks=x", "networks"}, {base + "/change", "mailboxes=&send-as=a..b", "send-as"},
+		{base + "/change", "mailboxes=x", "mailboxes"}, {base + "/change", "mailboxes=-1", "mailboxes"}, {base + "/change", "mailboxes=&space=x", "space"},
 		{"/rules/new", "action=hold&client=x&reason=test", "client"},
 	} {
 		form, _ := url.ParseQuery(c[1])

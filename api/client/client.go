@@ -242,7 +242,7 @@ func problemError(p *wire.Problem) error {
 	case p.Tries != nil:
 		err.Err = &wire.LoginError{Text: p.Detail, Tries: *p.Tries}
 	case p.Field != "":
-		reason, prefixed := strings.CutPrefix(p.Detail, p.Field+": ")
+		reason, prefixed := strings.CutPrefix(p.Detail, p.Field+": ") //textmatch: layout; FieldError adds the prefix again
 		err.Err = &mail.FieldError{Field: p.Field, Value: p.Value, Prefixed: prefixed, Err: errors.New(reason)}
 	}
 	return err

@@ -166,7 +166,7 @@ func requestedRoute(req *wire.RouteRequest) (nexthop.Route, error) {
 		route, err = route.Canonical()
 	}
 	if err != nil {
-		return route, endpoint.Invalid(err)
+		return route, endpoint.Invalid(mail.InField("route", err))
 	}
 	return route, nil
 }

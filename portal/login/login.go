@@ -49,7 +49,7 @@ func showLogin(req *web.Request) error {
 func renderLogin(req *web.Request, status int, p *loginPage) error {
 	settings := req.Site.Settings()
 	p.Title, p.Links, p.Issuer, p.Origin = req.Text("login.title"), settings.URL != "", settings.SSO.Name, passkeyOrigin(req)
-	if p.Error != "denied" || p.AttemptsLeft > maxAttemptsShown {
+	if p.Error != "denied" || p.AttemptsLeft > maxAttemptsShown { //textmatch: Error is a key of the template
 		p.AttemptsLeft = -1
 	}
 	return req.RenderStatus("login", status, p)

@@ -75,7 +75,8 @@ func renderRulesError(req *web.Request, form string, formErr error) error {
 	}
 	p.Fields, p.Form = req.PostedFields(), form
 	if p.NeedsConfirmation = mail.CodeOf(formErr) == mail.CodeConfirmationRequired; p.NeedsConfirmation {
-		formErr = mail.Fail(mail.Conflict, strings.ReplaceAll(formErr.Error(), " (--force)", "")) // a checkbox replaces the flag
+		text := strings.ReplaceAll(formErr.Error(), " (--force)", "") //textmatch: layout; a checkbox replaces the flag
+		formErr = mail.Fail(mail.Conflict, text)
 	}
 	return req.RenderFormError("rules", p, &p.Fields, formErr)
 }

@@ -52,7 +52,7 @@ func renderSourceIPsError(req *web.Request, formErr error) error {
 	req.HTTP.ParseForm()
 	p.Fields = web.Fields{Values: req.HTTP.Form}
 	if mail.CodeOf(formErr) == mail.CodeConfirmationRequired { // a checkbox replaces the flag
-		text := strings.Replace(formErr.Error(), "use --force", "select “Allow less than two weeks’ notice”", 1)
+		text := strings.Replace(formErr.Error(), "use --force", "select “Allow less than two weeks’ notice”", 1) //textmatch: layout
 		formErr = mail.Fail(mail.KindOf(formErr), text)
 	}
 	return req.RenderFormError("source-ips", p, &p.Fields, formErr)

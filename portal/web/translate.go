@@ -1,7 +1,6 @@
 package web
 
 import (
-	"regexp"
 	"slices"
 
 	"bsmtpd/mail"
@@ -71,13 +70,6 @@ func (req *Request) ErrorText(err error) string {
 	return req.EnglishOr(err.Error(), errorKey(err))
 }
 
-// SMTPReplyPattern matches an SMTP error reply at the start of a text or after a colon. Its groups are the whole reply,
-// its codes, and the enhanced status code alone.
-var SMTPReplyPattern = regexp.MustCompile(`(?:^|: )(([45]\d\d(?: ([45]\.\d+\.\d+))?)(?: .*|$))`)
-
-// subjectPrefix matches the domain or address that a diagnostic starts with, and its colon.
-var subjectPrefix = regexp.MustCompile(`^[^\s:]+\.[^\s:]+(?:: |$)`)
-
 // statusCauses maps unambiguous enhanced status codes to keys of i18n.Causes.
 var statusCauses = map[string]string{
 	"4.1.2": "no-domain", "5.1.10": "no-domain", "5.2.3": "too-large", "5.3.4": "too-large", "5.4.6": "loop",
@@ -89,24 +81,24 @@ func (req *Request) TranslateReply(text string) string {
 		return text
 	}
 	reason := req.Text("diagnostic.other")
-	m := SMTPReplyPattern.FindStringSubmatch(text)
-	if m == nil {
+	d := parseDiagnostic(text)
+	if d.reply == "" {
 		return reason
 	}
-	if cause, ok := statusCauses[m[3]]; ok {
+	if cause, ok := statusCauses[d.status]; ok {
 		reason = req.Site.Formatter(req.Lang).causeText(cause)
 	}
-	return subjectPrefix.FindString(text) + req.Text("diagnostic.code", "code", m[2]) + ". " + reason
+	return d.subject + req.Text("diagnostic.code", "code", d.codes) + ". " + reason
 }
 
 // TranslateDiagnostic translates the result of a connection to a remote server. That server's own reply is kept.
 func (req *Request) TranslateDiagnostic(text string) string {
-	subject := subjectPrefix.FindString(text)
-	if req.Lang == English || text == subject {
+	d := parseDiagnostic(text)
+	switch {
+	case req.Lang == English || d.rest == "":
 		return text
+	case d.reply != "":
+		return d.subject + d.reply
 	}
-	if m := SMTPReplyPattern.FindStringSubmatch(text); m != nil {
-		return subject + m[1]
-	}
-	return subject + req.Text(legacyDiagnosticKey(text[len(subject):]))
+	return d.subject + req.Text(legacyDiagnosticKey(d.rest))
 }

@@ -41,6 +41,9 @@ func TestWhatIsSubmittedPassesTheRelay(t *testing.T) {
 	if mail.KindOf(err) != mail.Invalid || !strings.HasPrefix(err.Error(), "to: c@world.example: 452") || len(f.stored()) != 0 {
 		t.Errorf("one of two is refused: %v, and %d are stored", err, len(f.stored()))
 	}
+	if mail.CodeOf(err) != mail.CodeSubmissionRejected || mail.FieldOf(err) != "to" {
+		t.Errorf("%v: code %q, field %q", err, mail.CodeOf(err), mail.FieldOf(err))
+	}
 	id, err := srv.Submit("bakker", clientIP, "a@bakker.example", []mail.Address{"b@world.example"}, bytes.NewReader(data), int64(len(data)))
 	check(t, err)
 	got := f.stored()[0].Body

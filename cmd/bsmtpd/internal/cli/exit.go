@@ -67,7 +67,8 @@ func (a *App) Finish(err error) int {
 	a.printStaleness()
 	if err != nil && !errors.Is(err, ErrNoMatch) {
 		for line := range strings.SplitSeq(err.Error()+a.connectionHint(err), "\n") {
-			if !strings.HasPrefix(line, "bsmtpd ") { // some usage errors already begin with the command name
+			// Some usage errors already begin with the command name.
+			if !strings.HasPrefix(line, "bsmtpd ") { //textmatch: layout
 				line = "bsmtpd: " + line
 			}
 			fmt.Fprintln(a.Err, idn.Display(output.Sanitize(line)))

@@ -146,8 +146,9 @@ func showQuarantined(a *cli.App, q *wire.Quarantined) error {
 	p.WrappedLine(p.Label("preview", "text"), q.Words)
 	if q.Barred == "" {
 		p.Line("release", "bsmtpd quarantine release "+q.QueueID)
+	} else {
+		p.WrappedLine("release", "not permitted: "+q.Barred)
 	}
-	p.WrappedLine("release", strings.TrimSuffix("not permitted: "+q.Barred, "not permitted: "))
 	return p.Flush()
 }
 

@@ -14,8 +14,10 @@ import (
 	"bsmtpd/mail/nexthop"
 )
 
-// serverNote marks the sending servers that a migration has added.
+// serverNote marks the sending servers that a migration has added. It is stored, and must not change.
 const serverNote = "from mynetworks in Postfix"
+
+func isMigrated(s wire.RelayServer) bool { return s.Note == serverNote } //textmatch: a fixed marker
 
 // foreignSenderEffect describes what happens to a relay client's mail from a domain that it may not send as.
 const foreignSenderEffect = "the envelope sender of such mail is rewritten"

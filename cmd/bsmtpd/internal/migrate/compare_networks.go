@@ -104,7 +104,7 @@ func (c *Changes) reportExtraNetworks() {
 		}
 	}
 	for _, host := range hostPrefixes(c.server.sendingServers) {
-		if s := c.server.sendingServers[host.Addr()]; s.Note == serverNote && c.plan.Accounts[s.Account] != nil {
+		if s := c.server.sendingServers[host.Addr()]; isMigrated(s) && c.plan.Accounts[s.Account] != nil {
 			check(host, fmt.Sprintf("bsmtpd relay server remove %s %s", s.Account, s.Server))
 		}
 	}

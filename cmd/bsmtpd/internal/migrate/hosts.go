@@ -132,7 +132,7 @@ func (p *planner) planRelayClients(ctx context.Context) (hasClients bool, err er
 // checkExclusive reports a customer's host that is or may be the route of other customers too, unless an operator has
 // registered it. unresolved are the host names of the routes whose addresses are unknown.
 func (p *planner) checkExclusive(addr netip.Addr, login mail.Login, unresolved []string) {
-	if s := p.server.sendingServers[addr]; s.Account != "" && s.Note != serverNote {
+	if s := p.server.sendingServers[addr]; s.Account != "" && !isMigrated(s) {
 		return
 	}
 	at := p.cfg.Position("mynetworks")

@@ -248,7 +248,7 @@ func (r *reasonCounts) suppress(text string) bool {
 	if *r == nil {
 		*r = reasonCounts{}
 	}
-	_, reason, _ := strings.Cut(text, ": ")
+	_, reason, _ := strings.Cut(text, ": ") //textmatch: groups equal texts for display
 	(*r)[reason]++
 	return reason != "" && (*r)[reason] > maxErrorsPerReason
 }

@@ -153,7 +153,7 @@ func toFlagError(c *cobra.Command, err error) error {
 	case !ok || !e.Prefixed:
 		return err
 	case mail.CodeOf(err) == mail.CodeConfirmationRequired:
-		return cli.Usagef("%s", allAsFlag.Replace(e.Err.Error()))
+		return cli.Usagef("%s", allAsFlag.Replace(e.Err.Error())) //textmatch: layout
 	case e.Field == "action":
 		return cli.Usagef("%v", e.Err)
 	case c.Flags().Lookup(e.Field) != nil:

@@ -41,7 +41,7 @@ func (s *smtpSession) run() error {
 	command, reply := "", "220 localhost ESMTP"
 	for {
 		fmt.Fprintf(s.app.Out, "%s\r\n", reply)
-		if err := s.app.Out.Flush(); err != nil || strings.HasPrefix(reply, "221") {
+		if err := s.app.Out.Flush(); err != nil || strings.HasPrefix(reply, "221") { //textmatch: a reply code
 			return err
 		}
 		line, err := s.in.ReadSlice('\n')
