@@ -47,5 +47,5 @@ func (sc *messageScan) classifyWith(training classifier.TokenStore) policy.Findi
 	if v.Score < 0 {
 		score = neutralScore + hamScale*v.Score
 	}
-	return policy.Finding{Stage: "words", Score: score, Note: strings.Join(v.Reasons, ", ")}
+	return policy.Finding{Stage: "words", Score: score, Note: strings.Join(v.Reasons, ", "), Abstained: v.Abstained}
 }

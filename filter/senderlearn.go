@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"bsmtpd/account/ownership"
-	"bsmtpd/filter/classifier"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/sender"
@@ -58,7 +57,8 @@ func (sc *messageScan) learnReputation(outcomes []policy.Outcome) {
 		}
 		for _, f := range findings {
 			if f.Class == policy.Scored && f.Stage != sender.Stage && f.Score != scannerAllowScore {
-				score, abstained = score+f.Score, abstained || strings.Contains(f.Note, classifier.UnknownLanguage)
+				score += f.Score
+				abstained = abstained || f.Abstained
 			}
 		}
 		vote := learned.Vote{Domain: domain, Login: rcpt.account.Login, Created: rcpt.account.Created}

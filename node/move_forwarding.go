@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/account/move"
 	"bsmtpd/account/move/forwarder"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -28,6 +29,9 @@ func (n *Node) newMoveReceiver(b *buildState) *forwarder.Receiver {
 			if !n.historySubjects.Load() {
 				a.Headers.Subject = ""
 			}
+			// The source sends no cause, because the destination may run an older release.
+			summary, _, _, _ := policy.CutSummary(m.Copies[0].PrependHeaders)
+			a.Decisions[0].Cause = summary.CauseRecord()
 			return b.screened.StoreMessage(ctx, intake.Message{Mail: m, History: a, Forwarded: r}, body)
 		}}
 }

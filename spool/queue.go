@@ -176,7 +176,22 @@ type Hold struct {
 	Reason string    `cbor:"2,keyasint,omitempty"`
 	At     mail.Time `cbor:"3,keyasint"`
 	Until  mail.Time `cbor:"4,keyasint,omitempty"` // 0 means until it is released
+
+	Rule RuleHold `cbor:"5,keyasint,omitempty"`
 }
+
+// RuleHold says what ends the hold of an operator rule. It is 0 for other holds, and before RuleHoldVersion. The values
+// are stored and must not change.
+type RuleHold uint8
+
+// The values of RuleHold.
+const (
+	UntilReleased RuleHold = 1 // an operator releases the message
+	UntilRuleEnds RuleHold = 2 // the message is released when the rule ends
+)
+
+// RuleHoldVersion is the protocol version that introduced Hold.Rule.
+const RuleHoldVersion = 25
 
 // ActiveClaim is a delivery session's lock on a queue. No other session may deliver the queue's mail before Until.
 type ActiveClaim struct {

@@ -265,6 +265,10 @@ func (h *ActionHandler) releasedHeaders(msg *spool.Message, keys []policy.Key, b
 		return "", err
 	}
 	sum.Verdict, sum.Node, sum.At = policy.Accept, h.NodeName, h.Node.Now()
-	sum.Reason = strings.TrimSuffix("released by "+by+"; quarantined for: "+sum.Reason, "; quarantined for: ")
+	reason := "released by " + by
+	if sum.Reason != "" {
+		reason += "; quarantined for: " + sum.Reason
+	}
+	sum.Reason = reason
 	return before + sum.Header(keys[0], policy.IdentityOf(header.Get)) + after, nil
 }

@@ -355,7 +355,7 @@ func EntryToWire(e *history.Entry) wire.HistoryRow {
 func eventToWire(e *history.Event) wire.HistoryEvent {
 	note := e.Explain()
 	return wire.HistoryEvent{Time: e.At.Std(), What: e.Kind.String(), Recipients: addressStrings(e.To), By: e.By, Words: e.Text,
-		Note: note.Kind.String(), Value: note.Value, Quote: note.Quote}
+		Meaning: note.Kind.String(), Value: note.Value, Quote: note.Quote}
 }
 
 func addressStrings(addrs []mail.Address) (out []string) {

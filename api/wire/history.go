@@ -97,9 +97,9 @@ type HistoryEvent struct {
 	Words      string    `json:"words,omitempty" doc:"the server's response, or the reason"`
 	Times      int64     `json:"times,omitempty" doc:"number of attempts; words is the response to the last one"`
 
-	Note  string `json:"note,omitempty" doc:"machine-readable meaning of words: to (forwarded to addresses), as or forwarded (as a new message), reassigned (moved with its domain, as a new message), from-folder, to-folder or withheld (no bounce was sent, because the sender is forged)"`
-	Value string `json:"value,omitempty" doc:"with note: the addresses, the new queue ID or the folder"`
-	Quote string `json:"quote,omitempty" doc:"with note: the part of words that a server or a user wrote"`
+	Meaning string `json:"meaning,omitempty" doc:"machine-readable meaning of words: to (forwarded to addresses), as or forwarded (as a new message), reassigned (moved with its domain, as a new message), from-folder, to-folder or withheld (no bounce was sent, because the sender is forged)"`
+	Value   string `json:"value,omitempty" doc:"with meaning: the addresses, the new queue ID or the folder"`
+	Quote   string `json:"quote,omitempty" doc:"with meaning: the part of words that a server or a user wrote"`
 }
 
 // History holds the history entries of one attempt, one for each account involved.

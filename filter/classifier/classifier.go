@@ -22,6 +22,8 @@ type Result struct {
 	Score float64
 	// Reasons describes the strongest evidence for the verdict, for display.
 	Reasons []string
+	// Abstained is set if the model did not score the words, because it lacks their language.
+	Abstained bool
 }
 
 // IsSpam reports whether the message is classified as spam.
@@ -62,13 +64,14 @@ func (e *extractor) classify(m Model, msg *mimeparse.Summary, report mimeparse.R
 		e.extract(msg.WithoutOriginal())
 		remarks = append(remarks, string(report))
 	}
-	if !e.worst.coverage.isKnownLanguage() {
+	abstained := !e.worst.coverage.isKnownLanguage()
+	if abstained {
 		e.abstain()
 		remarks = append(remarks, UnknownLanguage)
 	}
 	traitScore := weightUnit*float64(e.traitSum) - min(weightUnit*float64(e.traitCredit), maxTraitCredit)
 	score := max(traitScore+e.worst.score(), minBaseScore) + similarity + tokenScore
-	return Result{Score: score, Reasons: append(remarks, e.reasons(score > 0, similarity, tokenScore)...)}
+	return Result{Score: score, Reasons: append(remarks, e.reasons(score > 0, similarity, tokenScore)...), Abstained: abstained}
 }
 
 // minBaseScore is the lowest score without training, so that the model cannot outweigh other evidence, such as a

@@ -204,10 +204,7 @@ func (s *Syncer) run(ctx context.Context, k sources.Key, previous mail.Time, fin
 		return mail.Fail(mail.Conflict, "the sync was interrupted")
 	}
 	if err != nil {
-		text := err.Error()
-		if password := string(src.Settings.Password); password != "" { // a server may quote the request
-			text = strings.ReplaceAll(text, password, "[secret]")
-		}
+		text := withoutPassword(err.Error(), string(src.Settings.Password))
 		finish.Problem, finish.Detail = problemOf(err), smtpclient.Printable(text, maxDetailBytes)
 	} else if stored, err := s.deps.Sources.IsStored(k, locals); err == nil && stored {
 		finish.Unchanged = true
@@ -249,4 +246,12 @@ func (s *Syncer) read(ctx context.Context, src *sources.Source) ([]string, error
 
 func (s *Syncer) presence(login mail.Login) (directory.Presence, error) {
 	return s.deps.Directory.Presence(login, s.deps.Now(), s.deps.Limits().SessionLifetime)
+}
+
+// withoutPassword removes the password from an error text, because a server may quote the request.
+func withoutPassword(text, password string) string { //textmatch: redacts secrets
+	if password == "" {
+		return text
+	}
+	return strings.ReplaceAll(text, password, "[secret]")
 }

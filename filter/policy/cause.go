@@ -71,6 +71,11 @@ func (d *Decision) CauseRecord() history.Cause {
 	return history.Cause{Code: string(d.Cause), Files: d.Files, Callout: d.Callout}
 }
 
+// CauseRecord returns the cause of the summary's verdict in the form that the history stores.
+func (s Summary) CauseRecord() history.Cause {
+	return history.Cause{Code: string(s.Cause), Files: s.Files}
+}
+
 // Explanation is the machine-readable form of a stored reason.
 type Explanation struct {
 	Cause   Cause
@@ -83,9 +88,7 @@ type Explanation struct {
 func ExplainAttempt(a *history.Attempt) Explanation { return explain(a.Cause, a.Reason, a.Reply) }
 
 // Explain returns the explanation of the summary's verdict.
-func (s Summary) Explain() Explanation {
-	return explain(history.Cause{Code: string(s.Cause), Files: s.Files}, s.Reason, "")
-}
+func (s Summary) Explain() Explanation { return explain(s.CauseRecord(), s.Reason, "") }
 
 func explain(stored history.Cause, reason, reply string) Explanation {
 	if stored.Code == "" {

@@ -115,7 +115,7 @@ func formatFileGroups(groups []fileGroup, shown []int, total int) string {
 
 // pathAndDesc returns a file's shortened path and description. It escapes anything in the sender-chosen name that
 // looks like a setting.
-func (f *Finding) pathAndDesc() (file, desc string) {
+func (f *Finding) pathAndDesc() (file, desc string) { //textmatch: layout
 	file, desc = f.File, strings.TrimPrefix(f.Note, f.File+" ")
 	if file == "" {
 		file, desc = f.Note, ""

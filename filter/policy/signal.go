@@ -33,7 +33,7 @@ const (
 )
 
 // Signals returns the signals of the scored findings, in order, with their points rounded to tenths.
-func Signals(findings []Finding) (signals []Signal) {
+func Signals(findings []Finding) (signals []Signal) { //textmatch: splits the format NAME: DETAIL
 	for _, f := range findings {
 		points := math.Round(f.Score*10) / 10
 		if f.Class != Scored || points == 0 {
@@ -87,7 +87,7 @@ func FormatSignals(signals []Signal) string {
 
 // signalsForSender lists the signals that an SMTP reply may reveal. It omits those in the message's favor and the
 // details of the sender stage, which would disclose the account's correspondents and other domains.
-func signalsForSender(findings []Finding) string {
+func signalsForSender(findings []Finding) string { //textmatch: splits the format NAME: DETAIL
 	findings = slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return f.Score < 0 })
 	for i := range findings {
 		if f := &findings[i]; f.Stage == SenderStage {
@@ -110,7 +110,7 @@ func shorten(s string, limit int) string {
 var signalText = regexp.MustCompile(`^([^()\[\]]+) [(\[](-?\d{1,9}\.\d)[)\]](?:, |; .*|$)`)
 
 // parseSignals reverses FormatSignals. It returns nil if reason does not start with a list of signals.
-func parseSignals(reason string) (signals []Signal) {
+func parseSignals(reason string) (signals []Signal) { //textmatch: decodes a list, whatever its words
 	for reason != "" {
 		m := signalText.FindStringSubmatch(reason)
 		if m == nil {

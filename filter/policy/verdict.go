@@ -59,12 +59,13 @@ type Finding struct {
 	TempError bool   // a DNS failure left this uncertain, so a rejection that depends on it becomes a deferral
 	Note      string // short description for the history and the summary header; for Scored, see Signal
 
-	Cause   Cause      // for Forced; the other classes imply their cause
-	Virus   string     // for Virus: its name
-	Hides   Hidden     // for Uninspected and Unscanned, and for Forced if a scanner could not inspect the message
-	Setting string     // for HasFile: the key of the setting that applies
-	File    string     // for HasFile: the file's path within its containers; Note starts with it
-	Reply   mail.Reply // the reply if this finding rejects or defers the message; Code 0 selects the default
+	Abstained bool       // for Scored: the classifier lacks the language of the message
+	Cause     Cause      // for Forced; the other classes imply their cause
+	Virus     string     // for Virus: its name
+	Hides     Hidden     // for Uninspected and Unscanned, and for Forced if a scanner could not inspect the message
+	Setting   string     // for HasFile: the key of the setting that applies
+	File      string     // for HasFile: the file's path within its containers; Note starts with it
+	Reply     mail.Reply // the reply if this finding rejects or defers the message; Code 0 selects the default
 }
 
 // Decision is the verdict on a message for one recipient, with its reason.
@@ -75,9 +76,10 @@ type Decision struct {
 	Reply    mail.Reply // for Reject and Defer
 	Category Category   // for quarantined and rejected mail, and for accepted mail that is marked as unscanned
 
-	Cause   Cause  // set whenever Reason is
-	Files   string // with CauseFile: the keys of the settings that block the files, separated by commas
-	Callout string // "ADDRESS: REPLY" if the customer's server refused a callout
+	Abstained bool   // for Scored: the classifier lacks the language of the message
+	Cause     Cause  // set whenever Reason is
+	Files     string // with CauseFile: the keys of the settings that block the files, separated by commas
+	Callout   string // "ADDRESS: REPLY" if the customer's server refused a callout
 }
 
 // Category distinguishes quarantined mail that is not ordinary spam. Such mail is listed separately, because

@@ -232,4 +232,8 @@ func Import(tx kv.Tx, now mail.Time, r Rule) (ID, error) {
 }
 
 // DetachHold turns the hold of a rule that does not exist in this cluster into one that an operator releases.
-func DetachHold(h *spool.Hold) { h.By, h.Reason = h.By+" of the previous cluster", heldReason }
+func DetachHold(h *spool.Hold) {
+	h.By += " of the previous cluster"
+	h.Reason = heldReason
+	h.Rule = 0
+}

@@ -208,10 +208,15 @@ const (
 
 // NewHold returns the hold that the rule places on a message at tx.Now.
 func (r *Rule) NewHold(tx *spool.Txn) *spool.Hold {
+	h := &spool.Hold{By: r.ID.String(), Reason: tx.Wording(heldReason, legacyHeldReason), At: tx.Now, Rule: spool.UntilReleased}
 	if r.Spec.Action == Suspend {
-		return &spool.Hold{By: r.ID.String(), Reason: suspendedReason, At: tx.Now}
+		h.Reason = suspendedReason
+		h.Rule = spool.UntilRuleEnds
 	}
-	return &spool.Hold{By: r.ID.String(), Reason: tx.Wording(heldReason, legacyHeldReason), At: tx.Now}
+	if !tx.Since(spool.RuleHoldVersion) {
+		h.Rule = 0
+	}
+	return h
 }
 
 // HoldingRule returns the ID of the rule that placed h, or 0 if h is nil or was not placed by a rule.
@@ -226,7 +231,15 @@ func HoldingRule(h *spool.Hold) ID {
 // IsUnheldOrSuspended reports whether h is nil or the hold of a suspend rule. Such a message is eventually
 // delivered without operator action, so any other hold may replace h.
 func IsUnheldOrSuspended(h *spool.Hold) bool {
-	return h == nil || h.Reason == suspendedReason && HoldingRule(h) != 0
+	switch {
+	case h == nil:
+		return true
+	case HoldingRule(h) == 0:
+		return false
+	case h.Rule == 0:
+		return isLegacySuspension(h)
+	}
+	return h.Rule == spool.UntilRuleEnds
 }
 
 // CanReplaceHold reports whether the rule may place its hold on a message whose current hold is h, which may be

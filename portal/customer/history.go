@@ -157,12 +157,20 @@ type timelineStep struct {
 
 // reasonWithoutCallout returns a message's reason without its last part, if that quotes a callout refusal. The page
 // shows the refusal separately.
-func reasonWithoutCallout(row *wire.HistoryRow) string {
+func reasonWithoutCallout(row *wire.HistoryRow) string { //textmatch: layout
 	rest, ok := strings.CutSuffix(row.Reason, row.Callout)
 	if !ok || row.Callout == "" {
 		return row.Reason
 	}
 	return rest[:max(strings.LastIndex(rest, "; "), 0)]
+}
+
+// isUndeliverable reports whether an event is a bounce without a permanent rejection.
+func isUndeliverable(e *wire.HistoryEvent) bool { //textmatch: the class of an SMTP reply code
+	if e.What != "returned" {
+		return false
+	}
+	return e.By == "" || strings.HasPrefix(e.Words, "4")
 }
 
 func showTimeline(req *web.Request) error {
@@ -212,10 +220,10 @@ func showTimeline(req *web.Request) error {
 		}
 		if e.What == "returned" && isUser(e.By) {
 			s.Name = "canceled"
-		} else if e.Note == "withheld" {
+		} else if e.Meaning == "withheld" {
 			s.Name = "not-returned"
 			s.Reply = e.Quote
-		} else if e.What == "returned" && (e.By == "" || strings.HasPrefix(e.Words, "4")) { // bounced without a permanent rejection
+		} else if isUndeliverable(&e) {
 			s.Name = "undeliverable"
 		}
 		p.Steps = append(p.Steps, s)

@@ -39,7 +39,7 @@ func reasonText(req *web.Request, actor, reason string) string {
 	return req.EnglishOr(reason, "diagnostic.other")
 }
 
-// eventNotes maps the notes of history events to catalog keys.
+// eventNotes maps the meanings of history events to catalog keys.
 var eventNotes = map[string]string{
 	"to": "timeline.note-to", "as": "timeline.note-as", "forwarded": "timeline.note-forwarded", "reassigned": "timeline.note-reassigned",
 	"from-folder": "timeline.note-from-folder", "to-folder": "timeline.note-to-folder",
@@ -47,7 +47,7 @@ var eventNotes = map[string]string{
 
 // eventText returns the details of a history event in the page's language.
 func eventText(req *web.Request, e *wire.HistoryEvent) string {
-	if key, ok := eventNotes[e.Note]; ok {
+	if key, ok := eventNotes[e.Meaning]; ok {
 		text := req.Text(key, "value", e.Value)
 		if e.Quote != "" {
 			text = e.Quote + "; " + text

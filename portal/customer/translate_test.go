@@ -30,8 +30,8 @@ func TestServerTextIsTranslated(t *testing.T) {
 		{event("held", "admin.sock", "op verzoek"), "op verzoek"},
 		{req.TranslateDiagnostic("an unknown failure"), nl["diagnostic.other"]},
 		{req.TranslateReply("a@example.com: 552 5.3.4 too large"), "a@example.com: SMTP-code 552 5.3.4. " + i18n.Causes(web.Dutch)["too-large"]},
-		{eventText(req, &wire.HistoryEvent{What: "collected", Words: "from folder X", Note: "to-folder", Value: "Werk"}), "verplaatst naar map Werk"},
-		{eventText(req, &wire.HistoryEvent{What: "released", Note: "forwarded", Value: "7", Quote: "op verzoek"}),
+		{eventText(req, &wire.HistoryEvent{What: "collected", Words: "from folder X", Meaning: "to-folder", Value: "Werk"}), "verplaatst naar map Werk"},
+		{eventText(req, &wire.HistoryEvent{What: "released", Meaning: "forwarded", Value: "7", Quote: "op verzoek"}),
 			"op verzoek; " + req.Text("timeline.note-forwarded", "value", "7")},
 		{event("released", "person/anna", "forwarded as message 7"), "forwarded as message 7"}, // a user's own words
 		{event("held", "person/anna", "op verzoek"), "op verzoek"},

@@ -101,11 +101,7 @@ func (s *session) recordAttempt(a history.Attempt, r *rejection) {
 	}
 	a.Cause = r.cause
 	if a.Reason = r.detail; r.detail == "" {
-		// Strip a leading "<address>: ", because attempts are aggregated by reason.
-		a.Reason = r.Text
-		if _, rest, ok := strings.Cut(r.Text, ">: "); ok && r.Text[0] == '<' {
-			a.Reason = rest
-		}
+		a.Reason = withoutAddress(r.Text) // attempts are aggregated by reason
 	}
 	s.srv.deps.OnRejected(a)
 }

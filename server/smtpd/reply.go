@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/policy"
@@ -273,6 +274,14 @@ func withAddress(addr mail.Address, text string) string {
 		return text
 	}
 	return fmt.Sprintf("<%s>: %s", addr, text)
+}
+
+// withoutAddress reverses withAddress.
+func withoutAddress(text string) string { //textmatch: layout
+	if _, rest, ok := strings.Cut(text, ">: "); ok && text[0] == '<' {
+		return rest
+	}
+	return text
 }
 
 const maxReplyText = 480 // a reply line is limited to 512 octets (RFC 5321 section 4.5.3.1.5)

@@ -17,7 +17,6 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
-	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -177,9 +176,6 @@ func (r *Receiver) store(ctx context.Context, in *move.Incoming, m *move.Message
 	}
 	envelope, decision := m.Envelope, m.Decision
 	envelope.To, decision.Verdict = nil, min(decision.Verdict, history.Tag) // the queue says whether this copy is quarantined
-	// The source sends no Cause, because the destination may run an older release.
-	summary, _, _, _ := policy.CutSummary(m.PrependHeaders)
-	decision.Cause = history.Cause{Code: string(summary.Cause), Files: summary.Files}
 	msg := spool.EnqueueFiltered{
 		Enqueue: spool.Enqueue{Envelope: envelope, Targets: []spool.Target{{Queue: queue, To: m.Envelope.To}}, Size: m.BodyBytes},
 		Copies:  []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64}},

@@ -171,6 +171,9 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	if u.protocol < spool.OriginalToVersion {
 		m.Message.OriginalTo = ""
 	}
+	if h := msg.Hold; h != nil { // the restore replaces the hold, and the cluster may not support Hold.Rule
+		m.Message.Hold = &spool.Hold{By: h.By, Reason: h.Reason, At: h.At, Until: h.Until}
+	}
 	m.Message.Authenticated = false // the sender's address may have changed hands
 	noDSN := u.isSenderReassigned(msg)
 	for _, c := range copies {
