@@ -13,7 +13,7 @@ var routeErrorPattern = regexp.MustCompile(`^(.*?) \(technische melding: (.*)\)$
 
 // translateRouteResult translates the network error in a route test result.
 func translateRouteResult(req *web.Request, found string) string {
-	if m := routeErrorPattern.FindStringSubmatch(found); m != nil {
+	if m := routeErrorPattern.FindStringSubmatch(found); m != nil { //textmatch: finds the English part of a Dutch text
 		return m[1] + ": " + req.TranslateDiagnostic(m[2])
 	}
 	return found
