@@ -1,5 +1,7 @@
 package main_test
 
+import "regexp"
+
 // This file holds the architecture rules that TestArchitectureRules enforces. They apply to all
 // code except _test.go files. Do not change a table just to make the test pass: a rejected import
 // usually means that the code is in the wrong package.
@@ -191,3 +193,26 @@ var ioExceptions = []struct{ packages, names, reason string }{
 // packageStateExceptions may have mutable package variables. The harness keeps what belongs to the
 // whole test process, such as its flags and the ports in use.
 const packageStateExceptions = "test/harness"
+
+// Only these files of a package may match on text for people.
+const (
+	legacyTextFile  = "legacy_text.go"  // parses our own text, for records and peers that have no code
+	foreignTextFile = "foreign_text.go" // parses the text of other programs
+)
+
+// textAdapters are the packages whose job is to interpret the text of other programs.
+const textAdapters = "mail/replyclass/... filter/scanner"
+
+// textFields matches the string fields that hold text for people, as "package.Type.Field".
+var textFields = regexp.MustCompile(`(?i)(reason|note|problem|detail|error|errors|errortext|warning|warnings|reply|replytext|` +
+	`\.said|\.says|\.found|\.advice|\.words|\.explanation|\.barred|(reply|warning|finding|event|problem)\.text)$`)
+
+// keywordFields match textFields, but hold a keyword.
+const keywordFields = "smtpd.rejection.reason"
+
+// The library functions that checkTextMatches interprets, by their full names.
+var (
+	stringMatchers     = regexp.MustCompile(`^strings\.(Contains|Has(Prefix|Suffix)|(Last)?Index|Cut(Prefix|Suffix)?|Trim(Prefix|Suffix)|EqualFold|Replace(All)?|Split(N|Seq)?|Count)$`)
+	patternMatchers    = regexp.MustCompile(`^(\(\*regexp\.Regexp\)\.(Match|Find).*|fmt\.Sscanf)$`)
+	stringTransformers = regexp.MustCompile(`^(strings\.|cmp\.Or$)`)
+)

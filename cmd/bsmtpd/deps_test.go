@@ -149,6 +149,7 @@ func checkModule(t *testing.T, dir string) *checkedModule {
 		}
 	}
 	m.checkFolders()
+	m.checkTextMatches()
 	return m
 }
 
@@ -221,6 +222,8 @@ func (m *checkedModule) staleEntries() []string {
 	mustExist("packageStateExceptions", packageStateExceptions)
 	mustBeUsed("commonModules", commonModules)
 	mustBeUsed("stateLeaves", stateLeaves)
+	mustBeUsed("keywordFields", keywordFields)
+	mustExist("textAdapters", textAdapters)
 	for _, f := range topFolders {
 		mustExist("topFolders", f.name+"/...")
 		mustBeUsed("topFolders "+f.name, f.modules)

@@ -1,0 +1,1 @@
+package filter // want needs a comment
