@@ -96,7 +96,8 @@ func TestRouteOptionsDeliverOrDefer(t *testing.T) {
 			if old := fault.LegacyInfo(reason, "", ""); old.RepairCause() != c.cause { // used until the upgrade is finalized
 				t.Errorf("%+v: the text %q has the cause %q", c, reason, old.Cause)
 			}
-			if mayLogIn := c.cause == fault.None || c.cause == fault.LoginRefused; strings.Contains(commands, "AUTH") != (mayLogIn && c.password != "") {
+			mayLogIn := c.cause == fault.None || c.cause == fault.LoginRefused
+			if strings.Contains(commands, "AUTH") != (mayLogIn && c.password != "") {
 				t.Errorf("%+v: commands:\n%s", c, commands)
 			}
 			if c.cause == fault.PinMismatch && !strings.Contains(reason, "pin="+smtpclient.PinOf(leaf)) {

@@ -1,7 +1,7 @@
 package spool
 
 // This file serves the trash and problem records that have no cause: those written before FaultVersion was finalized,
-// and those that came with an account from another cluster. It holds copies of their texts, which must not change.
+// and records moved from another cluster. It holds copies of their texts, which must not change.
 
 import (
 	"strings"

@@ -1,7 +1,7 @@
 package relay
 
 // This file serves the rejections that have no cause: those recorded before RejectionCauseVersion was finalized, and
-// those that came with an account from another cluster. It holds copies of their texts, which must not change.
+// records moved from another cluster. It holds copies of their texts, which must not change.
 
 import "strings"
 

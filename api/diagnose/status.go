@@ -102,7 +102,7 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	return &endpoint.Response[wire.Status]{Body: out}, err
 }
 
-// detailsOf returns a detail for each text. Those that are not among the node's own warnings get wire.WarningOther.
+// detailsOf returns a detail for each text. A text that is not one of the node's own warnings gets wire.WarningOther.
 func detailsOf(texts []string, own wire.Warnings) (details []wire.WarningDetail) {
 	for _, text := range texts {
 		detail := wire.WarningDetail{Cause: wire.WarningOther}

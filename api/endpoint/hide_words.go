@@ -8,11 +8,12 @@ import (
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/classifier"
 )
 
 // quotedWords matches, in a JSON string, the classifier's signal from its first quoted word. The group is what ends the
 // signal: its points (see policy.FormatSignals) or the end of the string.
-var quotedWords = regexp.MustCompile(`words: '(?:[^"\\]|\\.)*?( [(\[]-?\d+\.\d[)\]]|")`)
+var quotedWords = regexp.MustCompile(classifier.QuotedWordsMarker + `'(?:[^"\\]|\\.)*?( [(\[]-?\d+\.\d[)\]]|")`)
 
 // HideWords is a huma.Transformer for the help desk. It removes the text that the classifier quotes from a subject or
 // body. It applies to whole responses, because reasons, SMTP replies, bounces and abuse evidence all repeat these words.

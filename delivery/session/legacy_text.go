@@ -1,7 +1,7 @@
 package session
 
 // This file serves the recipients that have no spool.Recipient.LastFault: those last tried before spool.FaultVersion
-// was finalized, and those that came with an account from another cluster. It holds copies of the texts in their
+// was finalized, and records moved from another cluster. It holds copies of the texts in their
 // replies, which must not change.
 
 import (

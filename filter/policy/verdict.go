@@ -193,7 +193,7 @@ func (r *Rules) Decide(findings []Finding) Decision {
 	return out
 }
 
-// decideFinding returns the decision that f, one of findings, calls for by itself. It has no score and no category.
+// decideFinding returns the decision that f, one of findings, alone requires. It has no score and no category.
 func (r *Rules) decideFinding(f *Finding, findings []Finding, allowed, maybeAllowed bool) Decision {
 	d := Decision{Verdict: r.verdictFor(f, allowed), Reason: f.Note, Reply: f.Reply, Cause: f.cause()}
 	if f.Class == HasFile && d.Verdict >= Quarantine {

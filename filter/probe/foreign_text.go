@@ -35,7 +35,8 @@ func RedactReply(r mail.Reply, to mail.Address, names ...string) string {
 func isSensitive(word string, to mail.Address, names []string) bool {
 	for _, n := range names {
 		first, _, _ := strings.Cut(n, ".")
-		if n != "" && (strings.EqualFold(word, n) || strings.EqualFold(word, first)) {
+		isName := strings.EqualFold(word, n) || strings.EqualFold(word, first)
+		if n != "" && isName {
 			return true
 		}
 	}

@@ -1,7 +1,7 @@
 package fault
 
 // This file serves the queue, route, recipient and problem records that have no Cause: those written before protocol
-// version 25 was finalized, and those that came with an account from another cluster. It holds copies of the texts that
+// version 25 was finalized, and records moved from another cluster. It holds copies of the texts that
 // such records contain. Logs of earlier protocol versions are applied with them, so they must not change.
 // A 2xx reply needs no Cause, because its code alone decides the result.
 

@@ -142,7 +142,8 @@ func (f *fixture) wantWarning(text string) {
 	for _, w := range f.m.Warnings() {
 		got += w.Text + "\n"
 	}
-	if !strings.Contains(got, text) || text == "" && got != "" {
+	isUnexpected := text == "" && got != ""
+	if isUnexpected || !strings.Contains(got, text) {
 		f.t.Fatalf("warnings %q, want %q", got, text)
 	}
 }

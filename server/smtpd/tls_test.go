@@ -262,7 +262,9 @@ func TestExpiringCertificateWarning(t *testing.T) {
 		check(t, err)
 		want := func(text string) {
 			t.Helper()
-			if got := c.Warning().Text; text == "" && got != "" || !strings.Contains(got, text) {
+			got := c.Warning().Text
+			isUnexpected := text == "" && got != ""
+			if isUnexpected || !strings.Contains(got, text) {
 				t.Errorf("%s: %q; want %q", time.Now(), got, text)
 			}
 		}
