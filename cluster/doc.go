@@ -93,7 +93,7 @@
 //	membership and addresses     members members_auth members_address join standalone
 //	certificates and the CA      identity certificates
 //	reconciliation and status    members_reconcile members_quorum status
-//	Raft and leadership          raft raft_transport leader leaderless resign health
+//	Raft and leadership          raft raft_transport foreign_text leader leaderless resign health
 //	cluster time                 clock_sync
 //	restarts with old data       peer_logs rollback
 //	divergence and resync        diverged diverged_requeue resync
