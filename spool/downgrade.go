@@ -99,7 +99,8 @@ func (m *Message) needsDowngrade() bool {
 	hasRetries := slices.ContainsFunc(m.To, func(r Recipient) bool {
 		return r.UnknownSince != 0 || r.Deferral != Deferral{} || r.LastFault != fault.None
 	})
-	return hasRetries || m.HasForwarding() || m.OriginalTo != "" ||
+	hasRuleHold := m.Hold != nil && m.Hold.Rule != 0
+	return hasRetries || hasRuleHold || m.HasForwarding() || m.OriginalTo != "" ||
 		m.PrependHeaders != "" || m.Tracked || m.Sender != nil || m.Authenticated || m.TLS != 0 || m.DelayWarned || m.Queue.IsQuarantine()
 }
 
@@ -139,6 +140,9 @@ func (m *Message) downgrade() {
 	m.Authenticated = false
 	m.OriginalTo = ""
 	m.ClearFaults()
+	if h := m.Hold; h != nil {
+		m.Hold = &Hold{By: h.By, Reason: h.Reason, At: h.At, Until: h.Until}
+	}
 	m.PrependHeaders, m.SkipBytes, m.Tracked, m.Sender, m.TLS, m.DelayWarned = "", 0, false, nil, 0, false
 	for i := range m.To {
 		m.To[i].resetRetries()

@@ -52,6 +52,13 @@ func copyAudit(tx *kv.Overlay, limit uint64) error {
 		return err
 	}
 	for _, key := range keys {
+		isNew, err := tx.IsNew([]byte(key))
+		if err != nil {
+			return err
+		}
+		if !isNew { // DowngradeAudit has rewritten it
+			continue
+		}
 		v, err := tx.Get([]byte(key))
 		if err != nil {
 			return err

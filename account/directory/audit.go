@@ -206,11 +206,12 @@ func (r Reader) AuditMentioning(text string, before uint64, errp *error) iter.Se
 	}
 }
 
-// The CBOR map keys that auditMayMatch reads.
+// The CBOR map keys that are read without decoding the record.
 const (
 	auditByField     = 2
 	auditActionField = 3
 	auditObjectField = 4
+	auditBatchField  = 8
 )
 
 // auditMayMatch reports whether the By, Action or Object of an encoded record satisfies match. It also returns true

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"bsmtpd/internal/cborscan"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
@@ -60,6 +61,33 @@ func ClearRouteSetters(tx kv.Tx, limit int) (changed int, err error) {
 	}
 	more, err := clearRouteFlags(tx, domainTable, limit-changed, func(d *Domain) (*bool, *bool) { return &d.CustomerRoute, &d.PartnerRoute })
 	return changed + more, err
+}
+
+// DowngradeAudit clears Batch in up to limit audit records, because older builds cannot decode it.
+func DowngradeAudit(tx kv.Tx, limit int) (changed int, err error) {
+	var found []*AuditRecord
+	for k, v := range tx.Scan([]byte(auditPrefix), kv.PrefixEnd([]byte(auditPrefix)), &err) {
+		lacksBatch := cborscan.Value(v).Fields(func(field uint64, _ cborscan.Value) bool { return field != auditBatchField })
+		if lacksBatch {
+			continue
+		}
+		if rec, derr := decodeAuditRecord(k, v); derr == nil && rec.Batch != nil {
+			found = append(found, rec)
+		}
+		if len(found) == limit {
+			break
+		}
+	}
+	if err != nil {
+		return 0, err
+	}
+	for _, rec := range found {
+		rec.Batch = nil
+		if err := tx.Set(auditKey(rec.Seq), kv.Encode(rec)); err != nil {
+			return 0, err
+		}
+	}
+	return len(found), nil
 }
 
 // DowngradeDomains converts up to limit domains to KindPush, for builds without domain kinds. The audit log records

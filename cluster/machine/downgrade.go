@@ -46,7 +46,8 @@ const DowngradeProtocol = 1
 const DowngradeBatch = 1000
 
 // deleteBatchFactor multiplies Downgrade.Limit for the filter's learned state and the records of accepted
-// recipients. There may be millions of these, and they only need to be deleted.
+// recipients. There may be millions of these, and they only need to be deleted. It also applies to audit records,
+// because each step scans the whole audit log.
 const deleteBatchFactor = 20
 
 // Downgrade is the command for one step of a downgrade. It converts up to Limit records of each kind. The scan of
@@ -173,10 +174,11 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	drop(c.Limit, users.RecordKinds...)
 	drop(c.Limit, directory.RecordKinds...)
 	res.More = res.More || res.LastLogin != "" || res.LastMessage != (spool.Item{})
-	if !res.More { // run these last, because they scan all queues or domains
+	if !res.More { // run these last, because they scan all queues, domains or audit records
 		run(c.Limit, spoolStep(spool.DowngradeQueues))
 		run(c.Limit, stateStep(directory.ClearRouteSetters))
 		run(c.Limit, stateStep(downgradeCredentials))
+		run(c.Limit*deleteBatchFactor, stateStep(directory.DowngradeAudit))
 		run(c.Limit, func(limit int) (int, error) { return directory.DowngradeDomains(tx.Tx, tx.Now, limit) })
 	}
 	return res, err

@@ -1,7 +1,10 @@
 package machine
 
 import (
+	"maps"
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -133,5 +136,39 @@ func TestTheOlderBuildFindsNoPasskeys(t *testing.T) {
 			t.Errorf("after %d steps something newer is there: %v, %v", i, hasNewer, err)
 		}
 		r.apply(uint64(3+i), entryOf(3000, cmd(Downgrade{By: "op", Limit: DowngradeBatch})))
+	}
+}
+
+func TestDowngradeClearsTheBatchesOfAuditRecords(t *testing.T) {
+	r := newReplica(t, vfs.NewMem())
+	defer r.close()
+	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), mailCmd("text", "account/anna")))
+	var err error
+	queued := slices.Collect(spool.Reader{R: r.db}.Messages("account/anna", 0, &err))
+	hold := spool.Act{Action: spool.ActHold, By: "op", Reason: "test", Items: []spool.Item{{Queue: "account/anna", ID: queued[0].ID}}}
+	applyStamped(t, r, ProtocolVersion, cmd(hold))
+	dir := directory.Reader{R: r.db}
+	want := slices.Collect(dir.Audit(0, &err))
+	if err != nil || want[len(want)-1].Batch == nil {
+		t.Fatalf("the hold was audited as %+v, %v", want, err)
+	}
+	copies := func() map[string]string {
+		rows := map[string]string{}
+		for k, v := range r.db.Scan([]byte("z"), []byte("{"), &err) {
+			if !strings.HasPrefix(string(k), "z/") {
+				rows[string(k)] = string(v)
+			}
+		}
+		return rows
+	}
+	wantCopies := copies()
+
+	applyStamped(t, r, ProtocolVersion, cmd(Downgrade{Limit: DowngradeBatch}))
+	want[len(want)-1].Batch = nil
+	if got := slices.Collect(dir.Audit(0, &err)); err != nil || !slices.Equal(got, want) {
+		t.Errorf("the audit log is %+v, want %+v; %v", got, want, err)
+	}
+	if got := copies(); len(got) == 0 || !maps.Equal(got, wantCopies) {
+		t.Errorf("the accounts' copies are %q, want %q", got, wantCopies)
 	}
 }
