@@ -29,7 +29,14 @@ func (d *deliverySimulator) confirmRecalls(s *session) {
 		act.Items = append(act.Items, spool.Item{Queue: s.queue, ID: r.ID})
 	}
 	_, ok := d.submit(proposal{payload: spool.SettleWithTrash{Queue: s.queue, Session: s.id, Recalls: q.Claim.Recalls}})
-	if ok && !d.shouldFail(4) {
+	if !ok || d.shouldFail(4) {
+		return
+	}
+	switch {
+	case act.Action == spool.ActHold && d.faultsDisabled: // heal has already released all holds
+	case act.Action == spool.ActRemove && d.isUpgraded():
+		d.submit(proposal{payload: spool.ActWithTrash(act)})
+	default:
 		d.submit(proposal{payload: act})
 	}
 }
