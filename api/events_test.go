@@ -28,8 +28,8 @@ func (e fakeEvents) Propose(_ context.Context, cmd events.Command) (done events.
 	return done, err
 }
 
-func (fakeEvents) DeliverNow(_ context.Context, _ *events.Hook, e *events.Event, by string) (events.Outcome, error) {
-	return events.Outcome{Attempt: events.Attempt{At: e.At, Event: e.Position, Kind: e.Kind, Status: 204, By: by}}, nil
+func (fakeEvents) DeliverNow(_ context.Context, _ *events.Hook, e *events.Event, by string) (events.Attempt, error) {
+	return events.Attempt{At: e.At, Event: e.Position, Kind: e.Kind, Status: 204, By: by}, nil
 }
 
 // publishLogin adds a login event to an account's feed.

@@ -86,7 +86,7 @@ func (n *proposer) RecordRefusals(ctx context.Context, c history.RecordRefusals)
 	return err
 }
 
-// storesCauses reports whether commands may carry a history.Cause.
+// storesCauses reports whether commands may carry a history.Cause or an events.Cause.
 func (n *proposer) storesCauses() bool {
 	protocol, err := n.CommonProtocol()
 	return err == nil && protocol >= history.CauseVersion
@@ -150,6 +150,9 @@ func (n *proposer) SendPort25Notice(ctx context.Context, c port25.MarkNotified, 
 
 // ChangeEvents proposes a command for event feeds and webhooks.
 func (n *proposer) ChangeEvents(ctx context.Context, c events.Command) (events.Result, error) {
+	if !n.storesCauses() {
+		c = events.WithoutCauses(c)
+	}
 	return propose[events.Result](ctx, n, c, nil)
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"bsmtpd/account/events"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -56,5 +57,15 @@ func TestCommandsCarryCausesOnlyAfterFinalization(t *testing.T) {
 	fx.must(err)
 	if logged, stored := record(); logged != 2 || stored != 2 {
 		t.Errorf("after finalization: %d causes in the log, %d in the history", logged, stored)
+	}
+}
+
+func TestWebhookAttemptsAreRecordedBeforeFinalization(t *testing.T) {
+	t.Parallel()
+	fx := &fixture{t: t, disk: diskOfPreviousRelease(t)}
+	fx.start(false)
+	c := events.RecordManualAttempt{Hook: events.HookID{Login: "jansen", Number: 1}, Attempt: events.Attempt{Cause: events.CauseTimeout}}
+	if _, err := fx.node.ChangeEvents(t.Context(), c); mail.KindOf(err) != mail.NotFound { // it was applied, and found no webhook
+		t.Errorf("got %v", err)
 	}
 }

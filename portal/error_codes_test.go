@@ -6,9 +6,12 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/events"
+	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/portal/web"
 )
 
@@ -24,12 +27,30 @@ func TestEveryErrorCodeHasASentenceInEachLanguage(t *testing.T) {
 				t.Errorf("%s.txt lacks %s, the sentence for code %s", lang, key, code)
 			}
 		}
+		for _, failure := range allFailures() {
+			if catalog[web.FailureKeys[failure]] == "" {
+				t.Errorf("%s.txt lacks a sentence for failure %q", lang, failure)
+			}
+		}
 		for kind := mail.Other; kind <= mail.Broken; kind++ { // every other code is shown by its kind
 			if catalog[web.ErrorKeys[kind.String()]] == "" {
 				t.Errorf("%s.txt lacks a sentence for kind %s", lang, kind)
 			}
 		}
 	}
+}
+
+// allFailures returns every class that the API reports for a delivery attempt or a webhook.
+func allFailures() (all []wire.Failure) {
+	for _, c := range fault.Causes() {
+		for _, info := range []fault.Info{{Cause: c}, {Cause: c, TimedOut: true}, {Cause: c, ReplyClass: 4}, {Cause: c, ReplyClass: 5}} {
+			all = append(all, queues.FailureToWire(info))
+		}
+	}
+	for _, c := range events.Causes {
+		all = append(all, wire.Failure(c))
+	}
+	return all
 }
 
 func TestLoginPageFollowsTheCodeAndNotTheText(t *testing.T) {

@@ -87,7 +87,7 @@ func delayedRecipients(txn *Txn, msg *Message) ([]DSNRecipient, error) {
 		rcpt := DSNRecipient{Address: r.Address, Original: r.Original, Action: NotifyDelayed, Cause: FailRemote,
 			Reply: r.LastReply, LastAttempt: q.LastAttempt, RetryUntil: msg.Expires, Forwarding: r.Forwarding}
 		if rcpt.Reply.Code == 0 {
-			rcpt.Reply = mail.Reply{Text: txn.delayReason(&q, msg)}
+			rcpt.Reply = mail.Reply{Text: txn.delay(&q, msg, q.LastAttempt).Reason}
 		}
 		out = append(out, rcpt)
 	}

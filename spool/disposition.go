@@ -1,6 +1,9 @@
 package spool
 
-import "bsmtpd/mail"
+import (
+	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
+)
 
 // DispositionKind classifies what happened to recipients of a message.
 type DispositionKind uint8
@@ -27,6 +30,7 @@ type Disposition struct {
 	By          string        // the remote server or the acting user; empty for an automatic action
 	Reason      string        // the remote server's reply, or the reason for the action
 	LastFailure FailedAttempt // for delivered mail, the last failure that delayed it
+	Fault       fault.Info    // describes the Reason of a bounce
 
 	// IsWithheld means that a DispositionBounced caused no DSN, because the sender is forged.
 	IsWithheld bool
@@ -44,7 +48,13 @@ type Disposition struct {
 // attempt failed.
 type FailedAttempt struct {
 	At     mail.Time
-	Reason string // the server's reply or the network error
+	Reason string     // the server's reply or the network error
+	Fault  fault.Info // describes Reason
+}
+
+// failedAttempt returns the last reply for r as an attempt at the given time.
+func (r *Recipient) failedAttempt(at mail.Time) FailedAttempt {
+	return FailedAttempt{at, r.LastReply.String(), r.StoredFault()}
 }
 
 // lastFailedAttempt returns the last failed attempt for msg. It must be called while q's current session is still
@@ -54,18 +64,18 @@ func (txn *Txn) lastFailedAttempt(q *Queue, msg *Message, prevAttempt mail.Time)
 		return FailedAttempt{}
 	}
 	if q.LastOutcome.IsFailure() && q.Name.IsOutbound() {
-		return FailedAttempt{prevAttempt, txn.delayReason(q, msg)}
+		return txn.delay(q, msg, prevAttempt)
 	}
 	if q.LastOutcome.IsFailure() {
-		return FailedAttempt{prevAttempt, q.LastReason}
+		return FailedAttempt{prevAttempt, q.LastReason, q.LastFault}
 	}
 	for i := range msg.To {
 		if msg.To[i].LastReply.Code != 0 {
-			return FailedAttempt{prevAttempt, msg.To[i].LastReply.String()}
+			return msg.To[i].failedAttempt(prevAttempt)
 		}
 	}
-	if reason := msg.interruption(); reason != "" && txn.Since(BoundsVersion) {
-		return FailedAttempt{prevAttempt, reason}
+	if cutOff := msg.interruption(prevAttempt); cutOff.Reason != "" && txn.Since(BoundsVersion) {
+		return cutOff
 	}
 	return FailedAttempt{}
 }
@@ -102,6 +112,7 @@ func reportSettled(txn *Txn, msg *Message, owner mail.Login, settled []Recipient
 		if first.Status == Failed {
 			d.Kind = DispositionBounced
 			d.IsWithheld = txn.withholdsBounce(msg)
+			d.Fault = fault.OfReply(first.Fault, first.Reply)
 			d.Quote = d.Reason
 			d.Reason = rejectionNote(d.IsWithheld) + d.Reason
 		} else {

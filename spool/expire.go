@@ -1,7 +1,6 @@
 package spool
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -136,18 +135,18 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 		return errors.Join(txn.reportDisposition(msg, DispositionExpired, msg.To, "", ""), txn.dequeue(q, msg), txn.releaseBody(msg.Body), txn.putQueue(q))
 	}
 	if c.ReportBounces {
-		reason := txn.delayReason(q, msg)
+		last := txn.delay(q, msg, q.LastAttempt)
 		replied := slices.IndexFunc(msg.To, func(r Recipient) bool { return r.LastReply.Code != 0 })
 		if replied >= 0 && txn.Since(ForwardingVersion) {
-			reason = msg.To[replied].LastReply.String()
+			last = msg.To[replied].failedAttempt(q.LastAttempt)
 		}
-		if err := txn.reportDisposition(msg, DispositionBounced, msg.To, "", reason); err != nil {
+		if err := txn.report(msg, msg.To, Disposition{Kind: DispositionBounced, Reason: last.Reason, Fault: last.Fault}); err != nil {
 			return err
 		}
 	}
 	age := txn.Now.Sub(msg.Arrived)
 	f := failure{cause: FailExpired, at: txn.Now, toTrash: txn.Since(ForwardingVersion), by: "queue expiry"}
-	text := fmt.Sprintf("could not be delivered in %.1f days: %s", age.Hours()/24, txn.delayReason(q, msg))
+	text := fmt.Sprintf("could not be delivered in %.1f days: %s", age.Hours()/24, txn.delay(q, msg, q.LastAttempt).Reason)
 	err = txn.bounce(q, msg, f, mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: text}, fault.Other)
 	if err != nil {
 		return err
@@ -180,27 +179,30 @@ func (q *Queue) ConnectError() string {
 	return q.LastReason
 }
 
-// interruption returns why the last transfer of m was cut off, or "" if it was not.
-func (m *Message) interruption() string {
+// interruption returns why the last transfer of m was cut off, as an attempt at the given time. It is zero if it was not.
+func (m *Message) interruption(at mail.Time) FailedAttempt {
 	for i := range m.To {
 		if r := &m.To[i]; r.Deferral.Interruptions > 0 {
-			return r.LastReply.String()
+			return r.failedAttempt(at)
 		}
 	}
-	return ""
+	return FailedAttempt{}
 }
 
-// delayReason returns why an outbound message waits, for recipients without a reply code. It omits a reply to another
+// delay returns why an outbound message waits, for recipients without a reply code. It omits a reply to another
 // message, which can name that message's sender or recipient.
-func (txn *Txn) delayReason(q *Queue, msg *Message) string {
-	const notAccepted = "the receiving server has not accepted the message"
+func (txn *Txn) delay(q *Queue, msg *Message, at mail.Time) FailedAttempt {
+	notAccepted := FailedAttempt{at, "the receiving server has not accepted the message", fault.Info{Cause: fault.Other}}
+	cutOff := msg.interruption(at)
 	switch {
-	case txn.Since(BoundsVersion):
-		return cmp.Or(msg.interruption(), q.ConnectError(), notAccepted)
+	case txn.Since(BoundsVersion) && cutOff.Reason != "":
+		return cutOff
+	case txn.Since(BoundsVersion) && q.ConnectError() == "":
+		return notAccepted
 	case q.LastOutcome == OutcomeDone && txn.Since(ForwardingVersion):
 		return notAccepted
 	}
-	return q.LastReason
+	return FailedAttempt{at, q.LastReason, q.LastFault}
 }
 
 // repairQueueByName is like repairQueue, but loads, reschedules and stores the queue record. The caller must not

@@ -32,6 +32,14 @@ func (r *Recipient) Fault() fault.Cause {
 	return r.LastFault
 }
 
+// StoredFault describes LastReply. It is zero for a record without a cause.
+func (r *Recipient) StoredFault() fault.Info {
+	if r.LastFault == fault.None {
+		return fault.Info{}
+	}
+	return fault.OfReply(r.LastFault, r.LastReply)
+}
+
 // Fault describes the rejection.
 func (r *Rejection) Fault() fault.Info {
 	if r.Info.Cause == fault.None {

@@ -385,6 +385,8 @@ func (lc *lifetimeChecker) failExpired(txn *Txn, msg *Message, to []Recipient, w
 	}
 	f := failure{cause: FailExpired, at: lc.q.LastAttempt, toTrash: true, by: txn.Wording("queue expiry", "its age"), withheld: withheld}
 	reply := to[0].LastReply.String()
-	err := txn.report(msg, to, Disposition{Kind: DispositionBounced, Reason: rejectionNote(withheld) + reply, Quote: reply, IsWithheld: withheld})
+	d := Disposition{Kind: DispositionBounced, Reason: rejectionNote(withheld) + reply, Quote: reply, IsWithheld: withheld}
+	d.Fault = to[0].StoredFault()
+	err := txn.report(msg, to, d)
 	return errors.Join(err, txn.fail(msg, to, f))
 }

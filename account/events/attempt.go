@@ -26,13 +26,7 @@ type Attempt struct {
 	Response string        `cbor:"5,keyasint,omitempty"` // start of an error response, or why there was no response
 	Duration time.Duration `cbor:"6,keyasint,omitempty"`
 	By       string        `cbor:"7,keyasint,omitempty"` // who requested a manual attempt; empty otherwise
-}
-
-// Outcome is an Attempt that was just made, with the cause of its failure. Only the Attempt is stored.
-type Outcome struct {
-	Attempt
-	AddressBlocked bool // the endpoint's address is not public, or belongs to the provider
-	UnknownCA      bool // the endpoint's certificate is not signed by a trusted CA
+	Cause    Cause         `cbor:"8,keyasint,omitempty"` // why it failed; needs CauseVersion
 }
 
 // Succeeded reports whether the endpoint returned a 2xx status.
@@ -87,7 +81,9 @@ func (c RecordProgress) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 			h.Failures, h.FailingSince, h.RetryAt = 0, 0, 0
 		}
 		if len(c.Attempts) > 0 {
-			if h.LastAttempt = c.Attempts[len(c.Attempts)-1]; !h.LastAttempt.Succeeded() {
+			h.LastAttempt = c.Attempts[len(c.Attempts)-1]
+			h.LastAttempt.Cause = ""
+			if !h.LastAttempt.Succeeded() {
 				h.recordFailure(now)
 			}
 		}

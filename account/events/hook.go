@@ -54,7 +54,7 @@ type Hook struct {
 	NoticePending bool       `cbor:"14,keyasint,omitempty"` // the customer has not yet been notified of the stop
 
 	AttemptCount uint64  `cbor:"15,keyasint,omitempty"` // total number of recorded attempts
-	LastAttempt  Attempt `cbor:"16,keyasint,omitzero"`  // latest automatic attempt
+	LastAttempt  Attempt `cbor:"16,keyasint,omitzero"`  // latest automatic attempt, without its Cause
 }
 
 // State returns "active", "failing", "given-up" or "gone".

@@ -18,10 +18,14 @@ const (
 var RecordKinds = record.Kinds{
 	record.OfCluster(globalKey, "", kindName, 13, record.Reported, record.Kept),
 	record.OfAccount(hookPrefix, "<login>\x00<hook:8>", kindName, 13, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(attemptPrefix, "<login>\x00<hook:8><slot:8>", kindName, 13, record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("events"), record.Kept),
+	AttemptRecords,
 	FeedRecords,
 	record.OfAccount(eventPrefix, "<login>\x00<number:8>", kindName, 13, record.Expires, record.Copied, record.NotRestored, record.Expendable("events"), record.Kept),
 }
 
-// FeedRecords is the kind that other packages refer to.
+// FeedRecords is the kind of the feeds.
 var FeedRecords = record.OfAccount(feedPrefix, "<login>", kindName, 13, record.Expires, record.Copied, record.NotRestored, record.Reported, record.Kept)
+
+// AttemptRecords is the kind of the delivery attempts of webhooks.
+var AttemptRecords = record.OfAccount(attemptPrefix, "<login>\x00<hook:8><slot:8>", kindName, 13,
+	record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("events"), record.Kept)

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool/history"
@@ -23,6 +24,7 @@ type failedForward struct {
 	bounces    int
 	lastBounce mail.Time
 	replyText  string // the remote server's reply for the last bounce
+	replyClass wire.Failure
 
 	isUsers   bool // it is a user's own forward
 	isPrivate bool // the caller may see neither the destination nor its mail
@@ -78,7 +80,7 @@ func (f *failedForward) phrase() phrase {
 	if f.isPrivate {
 		return phrase{key: "forwards-private", from: string(f.from)}
 	}
-	p := phrase{count: f.bounces, quote: f.replyText, from: string(f.from), to: string(f.to)}
+	p := phrase{count: f.bounces, quote: f.replyText, failure: f.replyClass, from: string(f.from), to: string(f.to)}
 	if f.isUsers {
 		p.adviceKey = "forwards-user"
 	}
@@ -131,6 +133,7 @@ func (e *inboundExplainer) findFailedForward(holder *directory.Account, forwards
 					}
 					if failure.bounces++; event.At > failure.lastBounce {
 						failure.lastBounce, failure.replyText = event.At, event.Text
+						failure.replyClass = queues.FailureToWire(event.Fault)
 					}
 				}
 			}

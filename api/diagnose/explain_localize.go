@@ -87,6 +87,7 @@ func (e *outboundExplainer) localize(checks []wire.Check) {
 		isProblem := c.Verdict == wire.Warn || c.Verdict == wire.Bad
 		if e.catalog == nil || !isProblem {
 			c.Said = "" // already part of Found
+			c.Failure = ""
 		}
 	}
 }
@@ -140,8 +141,9 @@ type phrase struct {
 	key       string // catalog key; defaults to the check's name and verdict
 	adviceKey string // catalog key for the advice; defaults to key
 	age       time.Duration
-	count     int    // number of messages
-	quote     string // untranslated text, such as a server's reply or an operator's reason
+	count     int          // number of messages
+	quote     string       // untranslated text, such as a server's reply or an operator's reason
+	failure   wire.Failure // the class of quote, if that is the result of an attempt
 	domain    string
 
 	from, to string // addresses, such as a forward's source and destination
@@ -160,6 +162,7 @@ func (t *translator) translate(c *wire.Check, d *wire.DomainCheck, cause fault.C
 	}
 	c.Do, _ = t.catalog.Translate(cmp.Or(p.adviceKey, key)+"-do", args...)
 	c.Said = p.quote
+	c.Failure = p.failure
 }
 
 // formerRoute returns the route before a failed route change, or "" if there was no such change.
@@ -276,7 +279,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck, cause fault.C
 		if t.delayed.cause.IsObjectFault() {
 			return phrase{key: "storage"}
 		}
-		return phrase{quote: t.delayed.LastReply}
+		return phrase{quote: t.delayed.LastReply, failure: t.delayed.LastFailure}
 	case "interrupted":
 		return t.groups.interrupted.phrase()
 	case "kept":
@@ -410,6 +413,7 @@ func (t *translator) attemptPhrase(isProblem bool) phrase {
 	}
 	if isProblem {
 		p.quote = t.queue.LastReason
+		p.failure = queues.FailureToWire(t.queue.LastFault)
 	}
 	cause, _ := t.connectionFault()
 	switch {

@@ -122,10 +122,12 @@ func (e *inboundExplainer) routeStatus(t *routeTally) wire.RouteStatus {
 	out.LastAttempt = max(state.LastAttempt, t.deferred.Deferral.At).Std()
 	out.LastSuccess = state.LastSuccess.Std()
 	out.LastReply = state.LastReason
+	out.LastFailure = queues.FailureToWire(state.LastFault)
 	t.cause = state.Fault().Cause
 	failedSinceDeferral := state.Failing && state.LastAttempt > t.deferred.Deferral.At
 	if t.Deferred > 0 && !failedSinceDeferral && !t.deferred.Deferral.History.AtFallback {
 		out.LastReply = t.deferred.LastReply.String()
+		out.LastFailure = queues.FailureToWire(t.deferred.StoredFault())
 		t.cause = t.deferred.Fault()
 	}
 	hasUncountedMail := t.Partial && state.Cause != spool.CauseNone

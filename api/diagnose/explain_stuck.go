@@ -42,7 +42,7 @@ func (g *delayGroup) add(m *spool.Message, matches func(spool.Recipient) bool) {
 }
 
 func (g *delayGroup) phrase() phrase {
-	return phrase{quote: g.recipient.LastReply.String()}
+	return phrase{quote: g.recipient.LastReply.String(), failure: queues.FailureToWire(g.recipient.StoredFault())}
 }
 
 // delayGroups holds the mail that can stay queued although its route is not failing.

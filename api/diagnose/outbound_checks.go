@@ -34,6 +34,7 @@ func (e *outboundExplainer) withResult(c wire.Check, q *outboundQueue, quote str
 	if q.cause.IsObjectFault() {
 		return e.withText(c, "storage")
 	}
+	c.Failure = q.failure
 	return withQuote(c, quote)
 }
 

@@ -82,8 +82,9 @@ type outboundQueue struct {
 	paused         *spool.Hold // the queue's hold or suspension; nil if there is none
 	resumeCommand  string      // command line that ends paused
 	oldest         mail.Time
-	lastReply      mail.Reply  // the remote server's reply for one of the recipients
-	cause          fault.Cause // of lastResult
+	lastReply      mail.Reply   // the remote server's reply for one of the recipients
+	cause          fault.Cause  // of lastResult
+	failure        wire.Failure // likewise
 	requested      *spool.Message
 }
 
@@ -303,6 +304,7 @@ func (e *outboundExplainer) scanQueues() error {
 		}
 		if stats.LastReason != "" {
 			stats.cause = q.Fault().Cause
+			stats.failure = queues.FailureToWire(q.LastFault)
 		}
 		for m := range rd.Messages(q.Name, 0, &err) {
 			if n++; n > maxMessageScan {
@@ -323,6 +325,7 @@ func (e *outboundExplainer) scanQueues() error {
 				if to.LastReply.Code != 0 || to.Deferral.Interruptions > 0 {
 					stats.lastReply = to.LastReply
 					stats.cause = to.Fault()
+					stats.failure = queues.FailureToWire(to.StoredFault())
 				}
 			}
 			if m.ID == e.id {

@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
@@ -88,6 +89,11 @@ func (t *routeTester) addCheck(name string, v wire.Verdict, key, adviceKey strin
 	t.checks = append(t.checks, c)
 }
 
+// setFailure classifies the error in the last check.
+func (t *routeTester) setFailure(info fault.Info) {
+	t.checks[len(t.checks)-1].Failure = queues.FailureToWire(info)
+}
+
 func (t *routeTester) run(ctx context.Context, domains []string) {
 	defer t.release()
 	ctx, cancel := context.WithTimeout(ctx, routeTestTimeout)
@@ -129,10 +135,12 @@ func (t *routeTester) checkAddress(ctx context.Context) bool {
 	addrs, err := t.h.Addresses.ResolveRoute(dnsCtx, t.acct.Login, t.route)
 	if err != nil {
 		key := "no-name"
-		if cause := smtpclient.FaultOf(err).Cause; cause.IsDynamicAddress() {
-			key = cause.String()
+		info := smtpclient.FaultOf(err)
+		if info.Cause.IsDynamicAddress() {
+			key = info.Cause.String()
 		}
 		t.addCheck(name, wire.Bad, key, key, "detail", causeText(err))
+		t.setFailure(info)
 		return false
 	}
 	var texts []string
@@ -196,6 +204,7 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	fixed := correctRoute(t.route, cause, cert)
 	fail := func(key string) {
 		t.addCheck(name, wire.Bad, key, key, "remote", remote, "detail", reason, "fixed", fixed.String())
+		t.setFailure(info)
 	}
 	switch {
 	case cause == fault.TLSFailed:
@@ -291,6 +300,7 @@ func (t *routeTester) checkDomains(c *smtpclient.Conn, domains []string) {
 		}
 		if err != nil {
 			t.addCheck("domain", wire.Warn, "broken", "broken", "domain", d, "detail", err.Error())
+			t.setFailure(smtpclient.FaultOf(err))
 			return
 		}
 		t.reportReply(d, stage, resp.Reply)

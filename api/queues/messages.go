@@ -121,7 +121,8 @@ func ToQueueRow(h *Hit) wire.QueueRow {
 		if h.Arrived <= state.LastAttempt {
 			out.Failures = max(out.Failures, FailedAttempts(state))
 		}
-		out.Recipients = append(out.Recipients, wire.Recipient{Address: string(r.Address), DelayReason: h.delayReason(r, &state)})
+		reason, _ := h.delayReason(r, &state)
+		out.Recipients = append(out.Recipients, wire.Recipient{Address: string(r.Address), DelayReason: reason})
 	}
 	return out
 }
@@ -171,20 +172,34 @@ func retryAfterBackoff(d *spool.Deferral, state *spool.RouteState, interval time
 	return first.Add(skipped * interval)
 }
 
+// Delay returns the first reason that ToQueueRow gives for a recipient, and its class.
+func (h *Hit) Delay() (string, wire.Failure) {
+	for i := range h.To {
+		var state spool.RouteState
+		if h.routes != nil {
+			state = h.routes.stateFor(&h.Message, h.To[i].Address)
+		}
+		if reason, info := h.delayReason(&h.To[i], &state); reason != "" {
+			return reason, FailureToWire(info)
+		}
+	}
+	return "", ""
+}
+
 // delayReason returns why a recipient is still queued: its own last reply, or else that of its route.
-func (h *Hit) delayReason(r *spool.Recipient, state *spool.RouteState) string {
+func (h *Hit) delayReason(r *spool.Recipient, state *spool.RouteState) (string, fault.Info) {
 	reason := r.LastReply.String()
 	lacksReply := reason == "" || r.Fault() == fault.ObjectStore
 	awaitsRetry := h.state == wire.StateDeferred && state.Cause != spool.CauseNew
 	switch {
-	case lacksReply && state.Failing:
-		return cmp.Or(state.LastReason, reason)
-	case reason != "", !h.Queue.IsAccount(), h.state == wire.StateHold, state.LastOutcome != spool.OutcomeDone:
-		return reason
+	case lacksReply && state.Failing && state.LastReason != "":
+		return state.LastReason, state.LastFault
+	case reason != "", state.Failing, !h.Queue.IsAccount(), h.state == wire.StateHold, state.LastOutcome != spool.OutcomeDone:
+		return reason, r.StoredFault()
 	case state.Failures > 0, awaitsRetry && state.Fault().IsDeferral():
-		return "not tried yet, because earlier mail was deferred: " + state.LastReason
+		return "not tried yet, because earlier mail was deferred: " + state.LastReason, state.LastFault
 	}
-	return ""
+	return "", fault.Info{}
 }
 
 func toMessageInfo(h *Hit) wire.MessageInfo {

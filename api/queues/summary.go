@@ -69,6 +69,7 @@ func summaryToWire(q *spool.Queue, suspension *spool.Suspension, now mail.Time) 
 		LastRemote: q.LastRemote, LastBanner: q.LastBanner, LastSuccess: q.LastSuccess.Std(), LastLogin: q.LastLogin.Std(),
 		LastTrigger: q.LastLoginTrigger.Std(), Debounced: q.Debounced, Hold: holdToWire(q.Hold),
 	}
+	out.LastFailure = FailureToWire(q.LastFault)
 	if q.Claim != nil && q.Claim.Until > now {
 		out.Active = q.Claim.Node
 	}

@@ -27,7 +27,7 @@ type EventService interface {
 	// done.
 	Await(ctx context.Context, login mail.Login, poll func() (found bool))
 	// DeliverNow sends one event to a webhook immediately.
-	DeliverNow(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Outcome, error)
+	DeliverNow(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Attempt, error)
 }
 
 // EventHandler serves event feeds and webhooks.

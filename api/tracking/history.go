@@ -354,8 +354,12 @@ func EntryToWire(e *history.Entry) wire.HistoryRow {
 
 func eventToWire(e *history.Event) wire.HistoryEvent {
 	note := e.Explain()
-	return wire.HistoryEvent{Time: e.At.Std(), What: e.Kind.String(), Recipients: addressStrings(e.To), By: e.By, Words: e.Text,
+	out := wire.HistoryEvent{Time: e.At.Std(), What: e.Kind.String(), Recipients: addressStrings(e.To), By: e.By, Words: e.Text,
 		Meaning: note.Kind.String(), Value: note.Value, Quote: note.Quote}
+	if e.Kind == history.Bounced {
+		out.Failure = queues.FailureToWire(e.Fault)
+	}
+	return out
 }
 
 func addressStrings(addrs []mail.Address) (out []string) {

@@ -46,12 +46,13 @@ func (h *HistoryHandler) attemptEvents(ctx context.Context, e *history.Entry, ro
 			continue
 		}
 		r := queues.ToQueueRow(match)
-		n, reason, to := max(r.Attempts, r.Failures), "", []string(nil)
+		tried := wire.HistoryEvent{Time: match.QueueRecord.LastAttempt.Std(), What: "tried", Times: int64(max(r.Attempts, r.Failures))}
+		tried.Words, tried.Failure = match.Delay()
 		for _, rcpt := range r.Recipients {
-			reason, to = cmp.Or(reason, rcpt.DelayReason), append(to, rcpt.Address)
+			tried.Recipients = append(tried.Recipients, rcpt.Address)
 		}
-		if n > 0 {
-			out = append(out, wire.HistoryEvent{Time: match.QueueRecord.LastAttempt.Std(), What: "tried", Recipients: to, Times: int64(n), Words: reason})
+		if tried.Times > 0 {
+			out = append(out, tried)
 		}
 	}
 	return out, err
@@ -68,7 +69,8 @@ func (h *HistoryHandler) deferredForwards(e *history.Entry) (out []wire.HistoryE
 		for _, to := range m.To {
 			if to.LastReply.Code != 0 {
 				out = append(out, wire.HistoryEvent{Time: m.QueueRecord.LastAttempt.Std(), What: "tried",
-					Recipients: []string{string(to.Address)}, Times: int64(max(m.Attempts, 1)), Words: to.LastReply.String()})
+					Recipients: []string{string(to.Address)}, Times: int64(max(m.Attempts, 1)), Words: to.LastReply.String(),
+					Failure: queues.FailureToWire(to.StoredFault())})
 			}
 		}
 	}
@@ -85,6 +87,7 @@ func lastFailureEvents(events []history.Event) (out []wire.HistoryEvent) {
 		i := slices.IndexFunc(out, func(o wire.HistoryEvent) bool { return o.Time.Equal(e.LastFailureAt.Std()) && o.Words == e.LastFailure })
 		if i < 0 {
 			i, out = len(out), append(out, wire.HistoryEvent{Time: e.LastFailureAt.Std(), What: "tried", Words: e.LastFailure})
+			out[i].Failure = queues.FailureToWire(e.Fault)
 		}
 		out[i].Recipients = append(out[i].Recipients, addressStrings(e.To)...)
 	}

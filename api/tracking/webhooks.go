@@ -197,20 +197,8 @@ func (h *EventHandler) testWebhook(ctx context.Context, in *struct {
 			return nil, err
 		}
 	}
-	outcome, err := h.Events.DeliverNow(ctx, hook, &e, endpoint.CallerOf(ctx).Name)
-	if err != nil {
-		return nil, err
-	}
-	out := attemptToWire(ctx, hook.Login, &outcome.Attempt)
-	switch {
-	case outcome.AddressBlocked:
-		out.Cause = wire.WebhookAddressBlocked
-	case outcome.UnknownCA:
-		out.Cause = wire.WebhookUnknownCA
-	case !outcome.Succeeded():
-		out.Cause = wire.WebhookOtherFailure
-	}
-	return &endpoint.Response[wire.WebhookDelivery]{Body: out}, nil
+	attempt, err := h.Events.DeliverNow(ctx, hook, &e, endpoint.CallerOf(ctx).Name)
+	return &endpoint.Response[wire.WebhookDelivery]{Body: attemptToWire(ctx, hook.Login, &attempt)}, err
 }
 
 func (h *EventHandler) rotateWebhook(ctx context.Context, in *struct {
@@ -269,7 +257,7 @@ func (h *EventHandler) webhookToWire(ctx context.Context, f *events.Feed, hook *
 
 func attemptToWire(ctx context.Context, login mail.Login, a *events.Attempt) wire.WebhookDelivery {
 	out := wire.WebhookDelivery{Time: a.At.Std(), Event: a.Event.Cursor(login), Type: string(a.Kind), Taken: a.Succeeded(), Status: int64(a.Status), Words: a.Response,
-		Millis: a.Duration.Milliseconds(), By: a.By}
+		Millis: a.Duration.Milliseconds(), By: a.By, Cause: string(a.Cause)}
 	if endpoint.CallerOf(ctx).Partner != "" && a.Status != 0 { // a redirect or a 404 page may repeat the URL
 		out.Words = ""
 	}

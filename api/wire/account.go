@@ -256,6 +256,7 @@ type RouteStatus struct {
 	Failures    int       `json:"failures,omitempty" doc:"consecutive failed delivery attempts"`
 	LastAttempt time.Time `json:"last_attempt,omitzero"`
 	LastReply   string    `json:"last_reply,omitempty" doc:"the last reply or error for the queued mail, or else for the route"`
+	LastFailure Failure   `json:"last_failure,omitempty" doc:"class of last_reply; see failure in Check"`
 	LastSuccess time.Time `json:"last_success,omitzero"`
 	NextAttempt time.Time `json:"next_attempt,omitzero" doc:"present if the state is waiting"`
 }

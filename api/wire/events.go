@@ -99,10 +99,10 @@ type WebhookDelivery struct {
 	Millis int64     `json:"milliseconds"`
 	By     string    `json:"by,omitempty" doc:"the user who triggered the delivery manually"`
 
-	Cause string `json:"cause,omitempty" doc:"why a test delivery failed, such as address-blocked, unknown-ca or other"`
+	Cause string `json:"cause,omitempty" doc:"why it failed: address-blocked, unknown-ca, or as failure in Check; absent from the list of webhooks and from older attempts"`
 }
 
-// Values of WebhookDelivery.Cause. Later releases may add more.
+// Values of WebhookDelivery.Cause, besides those of Failure. Later releases may add more.
 const (
 	WebhookAddressBlocked = "address-blocked" // the receiver's address is not public, or belongs to the provider
 	WebhookUnknownCA      = "unknown-ca"      // the receiver's certificate is not signed by a trusted CA

@@ -96,6 +96,7 @@ type HistoryEvent struct {
 	By         string    `json:"by,omitempty" doc:"the server that accepted or rejected the message, or the acting user"`
 	Words      string    `json:"words,omitempty" doc:"the server's response, or the reason"`
 	Times      int64     `json:"times,omitempty" doc:"number of attempts; words is the response to the last one"`
+	Failure    Failure   `json:"failure,omitempty" doc:"for a failed attempt or a bounce: class of words; see failure in Check"`
 
 	Meaning string `json:"meaning,omitempty" doc:"machine-readable meaning of words: to (forwarded to addresses), as or forwarded (as a new message), reassigned (moved with its domain, as a new message), from-folder, to-folder or withheld (no bounce was sent, because the sender is forged)"`
 	Value   string `json:"value,omitempty" doc:"with meaning: the addresses, the new queue ID or the folder"`

@@ -7,7 +7,8 @@ import (
 )
 
 // This file serves nodes before release 1.2.0, which report warnings, reasons for not being ready and damaged objects only
-// as text, and the audit records and backups that they have recorded. The sentences are those of release 1.1.0, and must not change.
+// as text, and the audit records, backups and queues that they have recorded.
+// The sentences are those of release 1.1.0, and must not change.
 
 // legacyCauses lists the warnings that are recognized by two parts of their text. The first match counts.
 var legacyCauses = []struct {
@@ -83,4 +84,16 @@ func legacyBackupCause(problem string) BackupCause {
 		return BackupUnreadable
 	}
 	return BackupNeedsKey // the only other problem
+}
+
+// legacyReplyFailure returns the class of the 4xx or 5xx reply in the LastWords of a queue, or "" if there is none.
+func legacyReplyFailure(words string) Failure {
+	hasCode := len(words) > 3 && strings.Contains(" -", words[3:4])
+	switch {
+	case hasCode && words[0] == '4':
+		return FailureDeferred
+	case hasCode && words[0] == '5':
+		return FailureRejected
+	}
+	return ""
 }

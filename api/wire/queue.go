@@ -147,6 +147,7 @@ type QueueSummary struct {
 	LastCause   string    `json:"last_cause,omitempty"`
 	LastOutcome string    `json:"last_outcome,omitempty"`
 	LastWords   string    `json:"last_words,omitempty" doc:"the remote server's last response"`
+	LastFailure Failure   `json:"last_failure,omitempty" doc:"class of last_words; see failure in Check"`
 	LastRemote  string    `json:"last_remote,omitempty"`
 	LastBanner  string    `json:"last_banner,omitempty"`
 	LastSuccess time.Time `json:"last_success,omitzero"`
@@ -175,8 +176,18 @@ func (q *QueueSummary) FailingSince() time.Time {
 // AcceptsNothing reports whether the server's last reply was 4xx or 5xx and it has accepted nothing since the oldest
 // message arrived. An attempt in progress does not change the result.
 func (q *QueueSummary) AcceptsNothing() bool {
-	refused := len(q.LastWords) > 3 && (q.LastWords[0] == '4' || q.LastWords[0] == '5') && (q.LastWords[3] == ' ' || q.LastWords[3] == '-')
+	refused := q.WasDeferred() || q.lastFailure() == FailureRejected
 	return refused && q.Oldest.Before(q.LastAttempt) && q.LastSuccess.Before(q.Oldest)
+}
+
+// WasDeferred reports whether the server's last reply was 4xx.
+func (q *QueueSummary) WasDeferred() bool { return q.lastFailure() == FailureDeferred }
+
+func (q *QueueSummary) lastFailure() Failure {
+	if q.LastFailure == "" {
+		return legacyReplyFailure(q.LastWords)
+	}
+	return q.LastFailure
 }
 
 func (q *QueueSummary) visitFields(l *lineCodec) {
@@ -198,6 +209,7 @@ func (q *QueueSummary) visitFields(l *lineCodec) {
 	l.stringField("last_cause", &q.LastCause, false)
 	l.stringField("last_outcome", &q.LastOutcome, false)
 	l.stringField("last_words", &q.LastWords, false)
+	l.stringField("last_failure", (*string)(&q.LastFailure), false)
 	l.stringField("last_remote", &q.LastRemote, false)
 	l.stringField("last_banner", &q.LastBanner, false)
 	l.timeField("last_success", &q.LastSuccess)

@@ -115,6 +115,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "spool.Rejection.Info", "relay.RejectionCount.StoredCause")                 // likewise
 		without = append(without, "spool.RouteState.LastFault", "spool.Recipient.LastFault")                  // no command carries them
 		without = append(without, "spool.Hold.Rule")                                                          // package spool tests its key
+		without = append(without, "events.Attempt.Cause")                                                     // package events tests its key
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)
 		}

@@ -7,6 +7,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -168,7 +169,8 @@ func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.E
 			refuse(&a, history.Reject, policy.CauseOther, tx.Wording("rejected because another recipient is over quota",
 				"the message was refused as a whole, for another recipient had no room"))
 		case res.Refusal == spool.OverQuota:
-			extraEvents = append(extraEvents, history.Event{Kind: history.Bounced, To: to, Text: tx.overQuotaText(res)})
+			bounce := history.Event{Kind: history.Bounced, To: to, Text: tx.overQuotaText(res), Fault: fault.Info{Cause: fault.Other}}
+			extraEvents = append(extraEvents, bounce)
 		case res.Refusal == spool.NotKept:
 			extraEvents = withoutKeptCopy(extraEvents, to, tx.overQuotaText(res))
 		case t.OriginalTo != "" && t.Queue.IsMailbox() && len(to) > 1 && out.ID != 0: // they share one copy
@@ -245,6 +247,7 @@ func (tx *txn) recordDisposition(d spool.Disposition) error {
 	}
 	e := history.Event{Kind: dispositionEvents[d.Kind], To: d.To, By: d.By, Text: d.Reason, LastFailureAt: d.LastFailure.At, LastFailure: d.LastFailure.Reason}
 	e.Note = dispositionNote(&d)
+	e.Fault = cmp.Or(d.Fault, d.LastFailure.Fault)
 	if err := tx.history.RecordEvent(login, d.Item.ID, e); err != nil || d.Kind != spool.DispositionRequeued || !d.Item.Queue.IsQuarantine() {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -64,10 +65,13 @@ func TestAWithheldBounceHasANote(t *testing.T) {
 	id := f.storeAt(history.CauseVersion, "account/a", m).ID
 	claim := f.firstReplyAt(history.CauseVersion, cmd(spool.Claim{Queue: "account/a", Node: "n", Cause: spool.CauseOperator, TTL: time.Minute}))
 	failed := spool.RecipientResult{Address: recipientFor("account/a"), Status: spool.Failed, Reply: mail.Reply{Code: 550, Text: "no"}}
+	failed.Fault = fault.Other
 	f.firstReplyAt(history.CauseVersion, cmd(spool.SettleWithTrash{Queue: "account/a", Session: claim.Value.(spool.ClaimResult).Session,
 		Results: []spool.Result{{ID: id, To: []spool.RecipientResult{failed}}}}))
 	want := history.Note{Kind: history.NoteDSNWithheld, Quote: failed.Reply.String()}
 	if events := f.newestEntry("a").Events; len(events) != 1 || events[0].Note != want {
 		t.Errorf("events %+v, want the note %+v", events, want)
+	} else if !events[0].Fault.IsRejection() {
+		t.Errorf("the bounce has the cause %+v", events[0].Fault)
 	}
 }

@@ -169,7 +169,7 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 // deferMessage discards a message that exceeds a limit, and returns the reply and its cause to the proposer.
 func (tx *txn) deferMessage(c *intake.Message, reply mail.Reply, cause policy.Cause) (spool.EnqueueResult, error) {
 	out, err := tx.DeferEnqueue(c.Mail, reply)
-	if err == nil && tx.Since(history.CauseVersion) { // an older proposer could not decode the result
+	if err == nil && tx.Since(history.CauseVersion) {
 		out.DeferralCause = string(cause)
 	}
 	return out, err

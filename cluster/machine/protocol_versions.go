@@ -80,7 +80,7 @@ import (
 //	    routes count their refusals, deferred mail counts its transfers, and claims have recalls (spool.BoundsVersion);
 //	    the history and the holds of rules store causes (history.CauseVersion, spool.RuleHoldVersion);
 //	    queues, routes, recipients and the trash store the cause of a failure (spool.FaultVersion);
-//	    so do the rejections of customers' servers (relay.RejectionCauseVersion);
+//	    so do the rejections of customers' servers (relay.RejectionCauseVersion) and webhook attempts (events.CauseVersion);
 //	    the route option connections=N
 const ProtocolVersion = 25
 

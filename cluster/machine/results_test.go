@@ -14,9 +14,8 @@ import (
 	"github.com/fxamacker/cbor/v2"
 )
 
-// Command results are sent between nodes, which run different versions during an upgrade. A field without a tag is
-// encoded under its Go name, so renaming it requires a cbor tag with the old name. Run with -update after adding a
-// command.
+// A field without a tag is encoded under its Go name, so renaming it requires a cbor tag with the old name. Run with
+// -update after adding a command.
 func TestResultEncodingIsStable(t *testing.T) {
 	const path = "testdata/results.golden"
 	var got strings.Builder

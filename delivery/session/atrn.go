@@ -98,6 +98,9 @@ func (a *attempt) connectATRN(ctx context.Context) (*conn, *smtpclient.ConnectEr
 			reason := fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", connErr)
 			n.reason = smtpclient.Printable(reason, spool.MaxReplyTextBytes)
 			n.fault = fault.Info{Cause: fault.Other}
+			if connErr.Reply.Code == 0 {
+				n.fault = atrnFault(connErr.Fault())
+			}
 		})
 	default:
 		connErr = &smtpclient.ConnectError{Err: errors.New("the customer's ATRN connection has closed")}
@@ -131,4 +134,12 @@ func (a *ATRN) preserveSchedule(f *spool.Finish) {
 	if f.EarliestRetry == 0 || a.PrevQueue.Next < f.EarliestRetry {
 		f.EarliestRetry = a.PrevQueue.Next
 	}
+}
+
+// atrnFault describes a failure to open the reversed session. That says nothing about the route, so it needs no repair.
+func atrnFault(info fault.Info) fault.Info {
+	if info.Cause.NeedsRepair() {
+		return fault.Info{Cause: fault.Other}
+	}
+	return info
 }

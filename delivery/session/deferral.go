@@ -61,7 +61,7 @@ func deriveDeferral(m *spool.Message, r *spool.Recipient) spool.Deferral {
 	}
 	if r.LastReply.Code == 0 {
 		d.Interruptions = m.Attempts
-		if cause != fault.Unconfirmed {
+		if !cause.IsUnconfirmed() {
 			d.Scope = spool.ScopeConnection
 		}
 	}

@@ -131,13 +131,38 @@ func (w *worker) recordPartialReplies(c *conn, cause error) {
 	}
 }
 
+// lossFault describes the error that ended an established session. Its cause never needs a repair.
+func lossFault(err error) fault.Info {
+	info := smtpclient.FaultOf(err)
+	switch {
+	case info.TimedOut:
+		info.Cause = fault.Silent
+	case info.Cause == fault.TLS, info.Cause == fault.CertRefused:
+		info.Cause = fault.TLS
+	default:
+		info.Cause = fault.Lost
+	}
+	return fault.Info{Cause: info.Cause, TimedOut: info.TimedOut}
+}
+
+// cutOffCause returns the cause for the recipients of a message that was in transit when its session ended.
+func cutOffCause(session fault.Cause, mayHaveArrived bool) fault.Cause {
+	switch {
+	case !mayHaveArrived:
+		return session
+	case session == fault.Silent:
+		return fault.Unanswered
+	}
+	return fault.Unconfirmed
+}
+
 // handleConnLost handles a lost connection and reports whether to reconnect. The message that the server was processing
 // is deferred first, so that other mail goes before it even if the next connection fails. Later messages count as not
 // attempted. If the server disconnected between two messages, none is deferred.
 func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	a := w.a
 	reason := smtpclient.Printable("connection lost: "+err.Error(), spool.MaxReplyTextBytes)
-	info := fault.Info{Cause: fault.Other, TimedOut: smtpclient.FaultOf(err).TimedOut}
+	info := lossFault(err)
 	var closeErr *serverClosingError
 	if errors.As(err, &closeErr) {
 		info = fault.OfReply(fault.Other, closeErr.reply)
@@ -152,7 +177,7 @@ func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	concernsMessage := false // and not the route
 	if j != nil && isCutOff(j, answered, closeErr != nil) && a.blamesCutOff(j) {
 		hangs := c.Watchdog.Fired() && completed == 0 && j.stageReached() < replyclass.EndOfData
-		w.deferCutOff(j, c, reason, closeErr == nil && j.isUnconfirmed(), failsOver)
+		w.deferCutOff(j, c, reason, cutOffCause(info.Cause, closeErr == nil && j.isUnconfirmed()), failsOver)
 		hasBudget := a.schedulesRoutes() || a.queue.IsOutbound()
 		concernsMessage = hasBudget && !hangs
 	}
@@ -202,13 +227,13 @@ func (a *attempt) blamesCutOff(j *job) bool {
 }
 
 // deferCutOff defers a job during which the connection was lost, or holds it for the next server.
-func (w *worker) deferCutOff(j *job, c *conn, reason string, mayHaveArrived, failsOver bool) {
-	results, recipients := w.a.scopes.interrupted(j, c, reason, mayHaveArrived), j.to
+func (w *worker) deferCutOff(j *job, c *conn, reason string, cause fault.Cause, failsOver bool) {
+	results, recipients := w.a.scopes.interrupted(j, c, reason, cause), j.to
 	j.reset() // its replies are no evidence, and may belong to recipients that have their results
 	w.countResults(j, results, c, failure{isDeferral: true, isCutOff: true})
 	j.clearDeferrals(results)
 	j.to = nil
-	if failsOver && !mayHaveArrived {
+	if failsOver && !cause.IsUnconfirmed() {
 		w.holdDeferrals(j, recipients, results, c.Host)
 	} else {
 		w.a.results.record(j, results, c.Host)

@@ -234,10 +234,9 @@ func (sj *scopeJudge) isLasting(j *job, i int, r *spool.RecipientResult) bool {
 
 // interrupted returns the results for a job during which the connection was lost. A message that the server may have
 // received gets no scope, and so no extra retries.
-func (sj *scopeJudge) interrupted(j *job, c *conn, reason string, mayHaveArrived bool) []spool.RecipientResult {
-	cause := fault.Other
+func (sj *scopeJudge) interrupted(j *job, c *conn, reason string, cause fault.Cause) []spool.RecipientResult {
+	mayHaveArrived := cause.IsUnconfirmed()
 	if mayHaveArrived {
-		cause = fault.Unconfirmed
 		reason = smtpclient.Printable(reason, spool.MaxReplyTextBytes-len(possibleDuplicate)) + possibleDuplicate
 	}
 	results := j.localDeferrals(cause, mail.Reply{Status: mail.Status{4, 4, 2}, Text: reason})

@@ -40,6 +40,13 @@ const (
 	Unconfirmed   Cause = 17 // the connection was lost after the whole message had been sent
 	Canceled      Cause = 18 // an operator bounced the message, and the text has the operator's reason
 
+	// Failures of a lookup or a connection that no cause above describes.
+	NoName     Cause = 19 // the host's name or address is not in DNS
+	Lost       Cause = 20 // the connection was closed or reset
+	Silent     Cause = 21 // the server stopped responding during a session
+	Unanswered Cause = 22 // as Unconfirmed, but the server stopped responding
+	TLS        Cause = 23 // the server sent a TLS alert, or does not meet the domain's TLS policy
+
 	// These last until the route or its server is corrected.
 	PinMismatch   Cause = 32
 	Unverified    Cause = 33 // the certificate fails nexthop.TLSVerify
@@ -88,6 +95,11 @@ var causes = [256]struct {
 	LateRejection: {"late-rejection", remote},
 	Unconfirmed:   {"unconfirmed", remote},
 	Canceled:      {"canceled", remote},
+	NoName:        {"no-name", remote},
+	Lost:          {"lost", remote},
+	Silent:        {"silent", remote},
+	Unanswered:    {"unanswered", remote},
+	TLS:           {"tls", remote},
 	PinMismatch:   {"pin-mismatch", repair},
 	Unverified:    {"unverified", repair},
 	NoStartTLS:    {"no-starttls", repair},
@@ -134,6 +146,9 @@ func (c Cause) IsDynamicAddress() bool { return c == NoSession || c == Reassigne
 
 // IsDialFailure reports whether a TCP connection could not be made. The text then names the address.
 func (c Cause) IsDialFailure() bool { return c == Closed || c == Unreachable }
+
+// IsUnconfirmed reports whether the server may have accepted the message without a reply.
+func (c Cause) IsUnconfirmed() bool { return c == Unconfirmed || c == Unanswered }
 
 // IsObjectFault reports whether mail could not be read from the object store.
 func (c Cause) IsObjectFault() bool { return c == ObjectStore || c == ObjectDamaged }

@@ -5,7 +5,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"slices"
 	"syscall"
 
 	"bsmtpd/host"
@@ -27,21 +29,32 @@ func FaultOf(err error) fault.Info {
 
 func networkCause(err error) fault.Cause {
 	var dns *net.DNSError
+	var op *net.OpError
 	switch {
 	case errors.Is(err, ErrNoSession):
 		return fault.NoSession
 	case errors.Is(err, ErrReassigned):
 		return fault.Reassigned
 	case host.IsNotFound(err):
-		return fault.Other
+		return fault.NoName
 	case errors.As(err, &dns):
 		return fault.DNS
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return fault.Closed
 	case isCertificateAlert(err):
 		return fault.CertRefused
+	case errors.As(err, &op) && op.Op == "remote error": // an alert, as crypto/tls reports it
+		return fault.TLS
+	case isLost(err):
+		return fault.Lost
 	}
 	return fault.Other
+}
+
+// isLost reports whether the other side has closed or reset a connection.
+func isLost(err error) bool {
+	lost := []error{errClosed, io.EOF, io.ErrUnexpectedEOF, syscall.EPIPE, syscall.ECONNRESET}
+	return slices.ContainsFunc(lost, func(target error) bool { return errors.Is(err, target) })
 }
 
 // timeoutError reports that one of this package's timeouts has expired.
@@ -75,8 +88,15 @@ func (e *ConnectError) Fault() fault.Info {
 	if e.Reply.Code != 0 {
 		info.ReplyClass = uint8(e.Reply.Code / 100)
 	}
-	if e.dialFailed && info.Cause == fault.Other {
+	isGeneral := info.Cause == fault.Other || info.Cause == fault.Lost
+	switch {
+	case !isGeneral:
+	case e.dialFailed:
 		info.Cause = fault.Unreachable
+	case e.Reply.Code != 0:
+		info.Cause = fault.Other
+	case e.PolicyFailed:
+		info.Cause = fault.TLS
 	}
 	info.Fallback = e.fallback
 	return info

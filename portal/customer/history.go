@@ -238,7 +238,7 @@ func showTimeline(req *web.Request) error {
 		}
 		for _, t := range row.Tries {
 			if t.What == "tried" {
-				p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "tried", Reply: req.TranslateDiagnostic(t.Words), Count: t.Times, Failed: true})
+				p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "tried", Reply: req.TranslateDiagnostic(t.Words, t.Failure), Count: t.Times, Failed: true})
 			}
 		}
 		p.Steps = append(p.Steps, next)

@@ -71,7 +71,7 @@ func showHome(req *web.Request) error {
 		p.Progress = e.Progress
 	}
 	for i := range p.Routes {
-		p.Routes[i].LastReply = req.TranslateDiagnostic(p.Routes[i].LastReply)
+		p.Routes[i].LastReply = req.TranslateDiagnostic(p.Routes[i].LastReply, p.Routes[i].LastFailure)
 	}
 	for q, err := range req.API.QueuesIn(req.Ctx, wire.StateQuarantine, false, false, web.ClientPage("", 1)) {
 		if err != nil {
@@ -89,7 +89,7 @@ func showHome(req *web.Request) error {
 		p.Warnings[i].Fix = inboundFix(req, p.Warnings[i].Name)
 		switch p.Warnings[i].Name {
 		case "forwards", "last-attempt", "deferred", "kept", "interrupted", "stuck":
-			p.Warnings[i].Said = req.TranslateDiagnostic(p.Warnings[i].Said)
+			p.Warnings[i].Said = req.TranslateDiagnostic(p.Warnings[i].Said, p.Warnings[i].Failure)
 		}
 	}
 	if p.Warnings, err = appendOutboundWarnings(req, p.Warnings); err != nil {

@@ -12,11 +12,11 @@ import (
 var routeErrorPattern = regexp.MustCompile(`^(.*?) \(technische melding: (.*)\)$`)
 
 // translateRouteResult translates the network error in a route test result.
-func translateRouteResult(req *web.Request, found string) string {
-	if m := routeErrorPattern.FindStringSubmatch(found); m != nil { //textmatch: finds the English part of a Dutch text
-		return m[1] + ": " + req.TranslateDiagnostic(m[2])
+func translateRouteResult(req *web.Request, c *wire.Check) string {
+	if m := routeErrorPattern.FindStringSubmatch(c.Found); m != nil { //textmatch: finds the English part of a Dutch text
+		return m[1] + ": " + req.TranslateDiagnostic(m[2], c.Failure)
 	}
-	return found
+	return c.Found
 }
 
 // translateOutbound translates the text that an outbound check quotes.
@@ -25,7 +25,7 @@ func translateOutbound(req *web.Request, c wire.Check) wire.Check {
 	case "refused":
 		c.Said = req.TranslateReply(c.Said)
 	case "queue":
-		c.Said = req.TranslateDiagnostic(c.Said)
+		c.Said = req.TranslateDiagnostic(c.Said, c.Failure)
 	}
 	return c
 }
@@ -58,10 +58,10 @@ func eventText(req *web.Request, e *wire.HistoryEvent) string {
 	case "delivered":
 		return e.Words
 	case "tried":
-		return req.TranslateDiagnostic(e.Words)
+		return req.TranslateDiagnostic(e.Words, e.Failure)
 	case "returned":
 		if e.By == "" {
-			return req.TranslateDiagnostic(e.Words)
+			return req.TranslateDiagnostic(e.Words, e.Failure)
 		}
 		return e.Words // a remote reply or an operator's reason
 	case "forwarded", "copied", "collected", "deleted":

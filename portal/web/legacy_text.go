@@ -2,8 +2,9 @@ package web
 
 import "regexp"
 
-// This file serves the diagnostics that are stored without a cause: the attempts of webhooks, and delivery attempts and
-// queue states as the API reports them. It only selects the translation that replaces an English diagnostic.
+// This file serves the delivery and webhook attempts that have no cause: those recorded before protocol version 25 was
+// finalized, and those that came with an account from another cluster.
+// It only selects the translation that replaces an English diagnostic.
 
 // networkErrors classifies connection errors. The first match applies.
 var networkErrors = []struct {

@@ -1,8 +1,10 @@
 package web
 
 import (
+	"cmp"
 	"slices"
 
+	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
 
@@ -91,14 +93,33 @@ func (req *Request) TranslateReply(text string) string {
 	return d.subject + req.Text("diagnostic.code", "code", d.codes) + ". " + reason
 }
 
-// TranslateDiagnostic translates the result of a connection to a remote server. That server's own reply is kept.
-func (req *Request) TranslateDiagnostic(text string) string {
+// FailureKeys maps the classes of failures, and the causes of failed webhook deliveries, to catalog keys.
+var FailureKeys = map[wire.Failure]string{
+	wire.FailureRefused:        "diagnostic.refused",
+	wire.FailureNoName:         "diagnostic.no-name",
+	wire.FailureDNS:            "diagnostic.dns",
+	wire.FailureTimeout:        "diagnostic.timeout",
+	wire.FailureUnreachable:    "diagnostic.unreachable",
+	wire.FailureTLS:            "diagnostic.tls",
+	wire.FailureLost:           "diagnostic.lost",
+	wire.FailureOther:          "diagnostic.other",
+	wire.FailureDeferred:       "diagnostic.other", // if the text has no reply to show
+	wire.FailureRejected:       "diagnostic.other",
+	wire.WebhookUnknownCA:      "diagnostic.tls",
+	wire.WebhookAddressBlocked: "diagnostic.other",
+}
+
+// TranslateDiagnostic translates the result of a connection to a remote server. That server's own reply is kept, and
+// any other text is replaced by the sentence for failure.
+func (req *Request) TranslateDiagnostic(text string, failure wire.Failure) string {
 	d := parseDiagnostic(text)
 	switch {
 	case req.Lang == English || d.rest == "":
 		return text
 	case d.reply != "":
 		return d.subject + d.reply
+	case failure == "":
+		return d.subject + req.Text(legacyDiagnosticKey(d.rest))
 	}
-	return d.subject + req.Text(legacyDiagnosticKey(d.rest))
+	return d.subject + req.Text(cmp.Or(FailureKeys[failure], "diagnostic.other"))
 }

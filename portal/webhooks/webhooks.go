@@ -129,7 +129,7 @@ func renderWebhook(req *web.Request, p *webhookPage, formErr error) (err error) 
 	}
 	for i, c := range p.Hook.Calls {
 		if c.Status == 0 {
-			p.Hook.Calls[i].Words = req.TranslateDiagnostic(c.Words)
+			p.Hook.Calls[i].Words = req.TranslateDiagnostic(c.Words, wire.Failure(c.Cause))
 		}
 	}
 	p.Title = req.Text("events.hook", "number", p.Hook.Number)

@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // captureTx keeps the last value that is written under each key prefix of three bytes.
@@ -39,6 +40,7 @@ func TestCausesAreStoredOnlyAfterFinalization(t *testing.T) {
 	a, e := plainAttempt, plainEvent
 	a.Cause = Cause{Code: "file", Files: "old-macros", Callout: "x"}
 	e.Note = Note{Kind: NoteDSNWithheld, Value: "v", Quote: "q"}
+	e.Fault = fault.Info{Cause: fault.Unreachable, ReplyClass: 4, TimedOut: true}
 
 	plainEvent.At = 1
 	attempt, event := store(t, true, a, e)
@@ -49,7 +51,7 @@ func TestCausesAreStoredOnlyAfterFinalization(t *testing.T) {
 	if got, _, err := decodeAttempt(attempt); err != nil || got.Cause != a.Cause {
 		t.Errorf("cause %+v, %v", got.Cause, err)
 	}
-	if got, err := decodeEvent(event); err != nil || got.Explain() != e.Note || got.LastFailureAt != 0 {
+	if got, err := decodeEvent(event); err != nil || got.Explain() != e.Note || got.Fault != e.Fault || got.LastFailureAt != 0 {
 		t.Errorf("event %+v, %v", got, err)
 	}
 }
@@ -108,5 +110,13 @@ func TestCommandsEncodeCausesUnderNewKeys(t *testing.T) {
 	}
 	if got := hex.EncodeToString(kv.Encode(refusals)); !strings.Contains(got, "10"+encoded) {
 		t.Errorf("attempt: %s", got)
+	}
+}
+
+func TestADeliveryStoresTheCauseOfItsLastFailure(t *testing.T) {
+	e := Event{Kind: Delivered, Text: "250 ok", LastFailureAt: 1, LastFailure: "timed out", Fault: fault.Info{Cause: fault.NoName}}
+	_, event := store(t, false, Attempt{Login: "a"}, e)
+	if got, err := decodeEvent(event); err != nil || got.Fault != e.Fault || got.Note != (Note{}) {
+		t.Errorf("event %+v, %v", got, err)
 	}
 }

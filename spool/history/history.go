@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // Limits on the contents of one record.
@@ -228,6 +229,10 @@ type Event struct {
 	// LastFailureAt and LastFailure are the time and reason of the last failed attempt before a delivery.
 	LastFailureAt mail.Time // 0 if no attempt failed
 	LastFailure   string
+
+	// Fault describes the LastFailure of a delivery, or the Text of a bounce. It is zero before CauseVersion, and its
+	// Fallback is not stored.
+	Fault fault.Info
 }
 
 // AttemptID identifies an attempt by the ID from the command that recorded it and, for RecordRefusals, its sequence

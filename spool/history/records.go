@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 const (
@@ -292,15 +293,25 @@ func encodeEvent(e *Event) []byte {
 		b = appendText(b, string(to))
 	}
 	b = appendText(appendText(b, e.By), e.Text)
-	if e.LastFailureAt == 0 && e.Note.Kind == 0 { // builds below protocol version 10 read only this far
+	hasFault := e.Fault.Cause != fault.None
+	hasCause := hasFault || e.Note.Kind != 0
+	if e.LastFailureAt == 0 && !hasCause { // builds below protocol version 10 read only this far
 		return b
 	}
 	b = appendText(binary.BigEndian.AppendUint64(b, uint64(e.LastFailureAt)), e.LastFailure)
-	if e.Note.Kind == 0 { // builds below CauseVersion read only this far
+	if !hasCause { // builds below CauseVersion read only this far
 		return b
 	}
 	b = append(b, byte(e.Note.Kind))
-	return appendText(appendText(b, e.Note.Value), e.Note.Quote)
+	b = appendText(appendText(b, e.Note.Value), e.Note.Quote)
+	if !hasFault {
+		return b
+	}
+	var timedOut byte
+	if e.Fault.TimedOut {
+		timedOut = 1
+	}
+	return append(b, byte(e.Fault.Cause), e.Fault.ReplyClass, timedOut)
 }
 
 func decodeEvent(v []byte) (e Event, err error) {
@@ -317,6 +328,11 @@ func decodeEvent(v []byte) (e Event, err error) {
 	if len(r.b) > 0 {
 		if note := (Note{Kind: NoteKind(r.byte()), Value: string(r.text()), Quote: string(r.text())}); note.Kind != 0 {
 			e.Note = note
+		}
+	}
+	if len(r.b) > 0 {
+		if info := (fault.Info{Cause: fault.Cause(r.byte()), ReplyClass: r.byte(), TimedOut: r.byte() != 0}); info.Cause != fault.None {
+			e.Fault = info
 		}
 	}
 	return e, r.err

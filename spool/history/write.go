@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 )
 
 // Writer writes the history records of one command. Recording needs no reads, except to update the
@@ -25,7 +26,7 @@ type Writer struct {
 	// CountVerdicts adds the command's attempts to the statistics. It is not set for mail that is queued again.
 	CountVerdicts bool
 
-	// OmitCauses stores records without a Cause or Note. It is set before CauseVersion.
+	// OmitCauses stores records without a Cause, Note or Fault. It is set before CauseVersion.
 	OmitCauses bool
 
 	Observer Observer // nil if there is none
@@ -86,6 +87,7 @@ func (w *Writer) RecordEvent(login mail.Login, id mail.ID, e Event) error {
 	e.Note = e.storedNote()
 	if w.OmitCauses {
 		e.Note = Note{}
+		e.Fault = fault.Info{}
 	}
 	if w.Observer != nil {
 		if err := w.Observer.OnEvent(login, id, e); err != nil {

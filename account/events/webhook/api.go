@@ -42,13 +42,13 @@ func (s *Sender) Warnings() []string {
 }
 
 // DeliverNow sends an event to a webhook immediately, regardless of the webhook's state, and records the attempt.
-func (s *Sender) DeliverNow(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Outcome, error) {
+func (s *Sender) DeliverNow(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Attempt, error) {
 	if err := s.deps.Ready(); err != nil {
-		return events.Outcome{}, err
+		return events.Attempt{}, err
 	}
 	attempts, err := s.deps.Reader.Attempts(h)
 	if err != nil {
-		return events.Outcome{}, err
+		return events.Attempt{}, err
 	}
 	recent := 0
 	for _, attempt := range attempts {
@@ -57,7 +57,7 @@ func (s *Sender) DeliverNow(ctx context.Context, h *events.Hook, e *events.Event
 		}
 	}
 	if recent >= maxManualPerMinute || !s.acquireManualSlot(h.Login) {
-		return events.Outcome{}, mail.Fail(mail.Limit, fmt.Sprintf("manual webhook deliveries are limited to one at a time and %d per minute; try again shortly", maxManualPerMinute))
+		return events.Attempt{}, mail.Fail(mail.Limit, fmt.Sprintf("manual webhook deliveries are limited to one at a time and %d per minute; try again shortly", maxManualPerMinute))
 	}
 	defer s.releaseManualSlot(h.Login)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*requestTimeout) // count the attempt even if the caller disconnects
@@ -65,7 +65,7 @@ func (s *Sender) DeliverNow(ctx context.Context, h *events.Hook, e *events.Event
 	attempt, err := s.deliver(ctx, h, e)
 	if err == nil {
 		attempt.By = by
-		_, err = s.Propose(ctx, events.RecordManualAttempt{Hook: h.ID(), Attempt: attempt.Attempt})
+		_, err = s.Propose(ctx, events.RecordManualAttempt{Hook: h.ID(), Attempt: attempt})
 	}
 	return attempt, err
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -94,9 +95,9 @@ func (d *restrictedDialer) resolve(ctx context.Context, name string) ([]netip.Ad
 	addrs, _, err := d.host.DNS.Addrs(ctx, name)
 	switch {
 	case host.IsNotFound(err):
-		return nil, fmt.Errorf("no IP address found for %s", name)
+		return nil, fault.Wrap(fault.NoName, fmt.Errorf("no IP address found for %s", name))
 	case err != nil: // the text of err could reveal the resolver
-		return nil, fmt.Errorf("DNS lookup for %s failed", name)
+		return nil, fault.Wrap(fault.DNS, fmt.Errorf("DNS lookup for %s failed", name))
 	}
 	return addrs, nil
 }

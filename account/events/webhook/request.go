@@ -15,11 +15,13 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"bsmtpd/account/events"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -86,10 +88,10 @@ func sign(secrets [][]byte, id, timestamp string, body []byte) string {
 	return strings.Join(signatures, " ")
 }
 
-// deliver sends one event to a webhook. A failure of the endpoint is reported in the Outcome. An error is a local
+// deliver sends one event to a webhook. A failure of the endpoint is reported in the Attempt. An error is a local
 // failure, and the attempt does not count.
-func (s *Sender) deliver(ctx context.Context, h *events.Hook, e *events.Event) (events.Outcome, error) {
-	attempt := events.Outcome{Attempt: events.Attempt{At: s.deps.Now(), Event: e.Position, Kind: e.Kind}}
+func (s *Sender) deliver(ctx context.Context, h *events.Hook, e *events.Event) (events.Attempt, error) {
+	attempt := events.Attempt{At: s.deps.Now(), Event: e.Position, Kind: e.Kind}
 	start := time.Now()
 	reqCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -101,11 +103,12 @@ func (s *Sender) deliver(ctx context.Context, h *events.Hook, e *events.Event) (
 		return attempt, &mail.Error{Kind: mail.Unavailable, Err: err}
 	case err != nil:
 		response = describeError(err)
-		attempt.AddressBlocked = errors.Is(err, errBlockedAddr)
-		_, attempt.UnknownCA = errors.AsType[x509.UnknownAuthorityError](err)
+		attempt.Cause = causeOf(err)
+	case status/100 != 2:
+		attempt.Cause = events.CauseOther
 	}
 	attempt.Status, attempt.Response, attempt.Duration = status, smtpclient.Printable(strings.Join(strings.Fields(response), " "), events.MaxResponseBytes), time.Since(start)
-	s.attempts.WithLabelValues(outcomeLabel(&attempt.Attempt, err)).Inc()
+	s.attempts.WithLabelValues(outcomeLabel(&attempt, err)).Inc()
 	return attempt, nil
 }
 
@@ -149,6 +152,33 @@ func describeError(err error) string {
 		return opErr.Err.Error()
 	}
 	return err.Error()
+}
+
+// causeOf returns the cause of a request that got no response.
+func causeOf(err error) events.Cause {
+	info := smtpclient.FaultOf(err)
+	isTLS := errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(tls.RecordHeaderError))
+	switch {
+	case errors.Is(err, errBlockedAddr):
+		return events.CauseAddressBlocked
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return events.CauseUnknownCA
+	case info.Cause == fault.Closed:
+		return events.CauseRefused
+	case info.Cause == fault.NoName:
+		return events.CauseNoName
+	case info.Cause == fault.DNS:
+		return events.CauseDNS
+	case info.TimedOut:
+		return events.CauseTimeout
+	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
+		return events.CauseUnreachable
+	case isTLS, info.Cause == fault.TLS, info.Cause == fault.CertRefused:
+		return events.CauseTLS
+	case info.Cause == fault.Lost:
+		return events.CauseLost
+	}
+	return events.CauseOther
 }
 
 func outcomeLabel(attempt *events.Attempt, err error) string {

@@ -404,13 +404,13 @@ func TestANodeThatIsSilentKeepsItsAddressForADay(t *testing.T) {
 func TestDNSAndRedirectsCannotReachInternalAddresses(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		hook := f.addHook("anna")
-		try := func(address string) events.Outcome {
+		try := func(address string) events.Attempt {
 			f.withLock(func() { f.address = address })
 			c, err := f.sender.DeliverNow(context.Background(), f.readHook(hook), &events.Event{Kind: events.Test}, "anna")
 			f.must(nil, err)
 			return c
 		}
-		if c := try("10.0.0.1 192.0.2.1 ::ffff:127.0.0.1"); c.Response != errBlockedAddr.Error() || !c.AddressBlocked || len(f.dialed) > 0 {
+		if c := try("10.0.0.1 192.0.2.1 ::ffff:127.0.0.1"); c.Response != errBlockedAddr.Error() || c.Cause != events.CauseAddressBlocked || len(f.dialed) > 0 {
 			t.Errorf("%+v, after dialling %v", c, f.dialed)
 		}
 		f.respondWith(307)
@@ -420,11 +420,11 @@ func TestDNSAndRedirectsCannotReachInternalAddresses(t *testing.T) {
 	})
 }
 
-func TestOutcomeReportsAnUnknownCA(t *testing.T) {
+func TestAttemptReportsAnUnknownCA(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.sender.settings.Load().transport.TLSClientConfig.RootCAs = x509.NewCertPool()
 		c, err := f.sender.DeliverNow(t.Context(), f.readHook(f.addHook("anna")), &events.Event{Kind: events.Test}, "anna")
-		if err != nil || !c.UnknownCA || c.AddressBlocked {
+		if err != nil || c.Cause != events.CauseUnknownCA {
 			t.Errorf("%+v, %v", c, err)
 		}
 	})

@@ -130,7 +130,7 @@ func (s *Sender) deliverBatch(ctx context.Context, id events.HookID) (progress *
 		} else if err != nil {
 			return progress, false, err
 		}
-		progress.Attempts = append(progress.Attempts[max(0, len(progress.Attempts)-events.MaxStoredAttempts+1):], attempt.Attempt)
+		progress.Attempts = append(progress.Attempts[max(0, len(progress.Attempts)-events.MaxStoredAttempts+1):], attempt)
 		if !attempt.Succeeded() {
 			s.deps.Log.Info("webhook delivery failed", "account", id.Login, "webhook", id.Number, "host", h.Host(), "status", attempt.Status, "words", attempt.Response)
 			return progress, true, nil

@@ -80,6 +80,7 @@ func hooks() map[*record.Kind]kind {
 
 		port25.AccountRecords:       {export: exportPort25, put: putPort25, drop: dropPort25},
 		events.FeedRecords:          {export: exportFeed},
+		events.AttemptRecords:       {export: exportWebhookAttempt},
 		relay.ForwardRecords:        {export: exportForward},
 		relay.RejectionRecords:      {export: exportRejections},
 		relay.ServerRecords:         {put: putServer, drop: dropServer},

@@ -318,6 +318,16 @@ func exportFeed(x *Exporter, rec *Record) error {
 	}))
 }
 
+// exportWebhookAttempt omits the cause, as exportRejections does.
+func exportWebhookAttempt(_ *Exporter, rec *Record) error {
+	var a events.Attempt
+	if kv.Decode(rec.Value, &a) == nil {
+		a.Cause = ""
+		rec.Value = kv.Encode(a)
+	}
+	return nil
+}
+
 // exportRejections omits the causes; see exportQueue. An undecodable record is expendable, and is copied as it is.
 func exportRejections(_ *Exporter, rec *Record) error {
 	var all []relay.RejectionCount

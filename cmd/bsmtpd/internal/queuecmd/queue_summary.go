@@ -175,7 +175,7 @@ func queueState(now time.Time, q *wire.QueueSummary) string {
 		parts = append(parts, FormatFailure(&wire.Failing{Times: q.Failures, Since: q.FailingSince(), Words: q.LastWords, Trying: q.Active != ""}))
 	case q.Active != "":
 		parts = append(parts, "retrying, last: "+q.LastWords)
-	case strings.HasPrefix(q.LastWords, "4"): // the server is reachable but defers some or all mail
+	case q.WasDeferred(): // the server is reachable but defers some or all mail
 		parts = append(parts, "last: "+q.LastWords)
 	}
 	return strings.Join(parts, ", ")
