@@ -1,6 +1,8 @@
 package session
 
 import (
+	"io"
+	"os"
 	"testing"
 
 	"bsmtpd/mail"
@@ -30,6 +32,19 @@ func TestMissingDeferralFollowsTheStoredCause(t *testing.T) {
 		m := spool.Message{Queue: "account/a", To: []spool.Recipient{{LastReply: mail.Reply{Code: 451, Text: c.text}, LastFault: c.cause}}}
 		if fillDeferrals(&m); m.To[0].Deferral.Kept != c.kept {
 			t.Errorf("%+v: got %+v", c, m.To[0].Deferral)
+		}
+	}
+}
+
+func TestACutOffMessageKeepsWhyItsSessionEnded(t *testing.T) {
+	for err, want := range map[error][2]fault.Cause{
+		io.EOF:                 {fault.Lost, fault.Unconfirmed},
+		os.ErrDeadlineExceeded: {fault.Silent, fault.Unanswered},
+	} {
+		cause := lossFault(err).Cause
+		got := [2]fault.Cause{cutOffCause(cause, false), cutOffCause(cause, true)}
+		if got != want || got[0].IsUnconfirmed() || !got[1].IsUnconfirmed() {
+			t.Errorf("%v: got %v, want %v", err, got, want)
 		}
 	}
 }
