@@ -111,6 +111,9 @@ func TestCodesAndFieldsReachTheClient(t *testing.T) {
 	wantCause(t, add(wire.Account{Login: "piet", Addresses: []string{"192.0.2.10"}}), "exists", "addresses")
 	wantCause(t, add(wire.Account{Login: "piet", Aliases: []string{"jansen"}}), "exists", "aliases")
 	wantCause(t, add(wire.Account{Login: "piet", RADIUSNames: []string{"jansen"}}), "exists", "radius_names")
+	for domain, code := range map[mail.Domain]mail.Code{"a..b": "invalid", "jansen.example": "exists"} {
+		wantCause(t, errOf(fx.admin.AddDomain(ctx, wire.Domain{Name: domain, Login: "jansen"})), code, "domain")
+	}
 	// The text of these errors names another field.
 	wantCause(t, add(wire.Account{Login: "piet", Route: "contact address"}), "invalid", "route")
 	wantCause(t, add(wire.Account{Login: "piet", Contact: "route"}), "invalid", "contact")

@@ -56,4 +56,8 @@ func TestExplainReportsARejectedRecipient(t *testing.T) {
 	if e, _ := explain("kees@jansen.example"); e.Verdict != wire.OK {
 		t.Errorf("after the recipient became known: %s", e.Summary)
 	}
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Inactive: new("ended")}))
+	if e, hit := explain("kees@jansen.example"); e.Refusal != "disabled" || !strings.Contains(hit, "is refused (disabled)") {
+		t.Errorf("disabled account: %q, %s", e.Refusal, hit)
+	}
 }

@@ -216,7 +216,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
 		Admit: d.Admit, ProbeTimeout: s.probeTimeout, UnmatchedLogins: d.UnmatchedLogins, Tracer: d.Tracer, ProbeOrigin: d.ProbeOrigin,
 		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer,
-		Resolver: d.Resolver, Verifier: d.Verifier,
+		Resolver: d.Resolver, Verifier: d.Verifier, RuleAgainst: d.RuleAgainst,
 		DeliveryStop: d.DeliveryStop,
 	}
 	r.advice = diagnose.AdviceHandler{

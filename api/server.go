@@ -130,6 +130,8 @@ type Deps struct {
 	ClientCert smtpclient.ClientCertFunc
 	// DryRunRule reports what an operator rule would match, without applying it.
 	DryRunRule func(context.Context, rulebook.Spec) (rulebook.DryRunResult, error)
+	// RuleAgainst returns the rule that refuses a recipient for every sender. It may be nil.
+	RuleAgainst diagnose.RuleAgainstFunc
 	// WouldHold returns the rule that would hold a message if it were not quarantined. It may be nil.
 	WouldHold func(spool.Message) (rulebook.ID, error)
 	// MaxMessageSize returns the size limit for inbound mail, in bytes. It may be nil.

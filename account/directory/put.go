@@ -354,7 +354,7 @@ func errNoDomain(name mail.Domain) error {
 }
 
 // nameFields maps a kind of record to the API's field that names it.
-var nameFields = map[string]string{"account": "login", "domain": "name"}
+var nameFields = map[string]string{"account": "login", "domain": "domain"}
 
 // checkVersion returns a failure unless the version that the writer expects matches the current one. Version 0
 // means that the record does not exist.

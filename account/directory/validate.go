@@ -147,11 +147,11 @@ func checkInactiveReason(s string) error {
 func CheckDomain(d Domain) (Domain, error) {
 	name, err := mail.ParseDomain(string(d.Name))
 	if err != nil {
-		return d, mail.InField("name", err)
+		return d, mail.InField("domain", err)
 	}
 	for i := range len(name) {
 		if name[i] >= 0x80 {
-			return d, mail.InField("name", fmt.Errorf("domain %q: write international labels in their ASCII form (xn--...)", name))
+			return d, mail.InField("domain", fmt.Errorf("domain %q: write international labels in their ASCII form (xn--...)", name))
 		}
 	}
 	d.Name, d.CustomerRoute, d.PartnerRoute = name, false, false // only a RouteSetter sets these flags

@@ -29,6 +29,9 @@ const (
 	Harvest      Refusal = "harvest"
 )
 
+// ByRule is the refusal by an operator's rule.
+const ByRule Refusal = "rule"
+
 // Admit decides whether the MX listener accepts new mail for the address, apart from the quota and the filter. It returns
 // the result without the targets of paused forwards, and the reason for a refusal or "".
 func (r Result) Admit() (Result, Refusal) {

@@ -48,6 +48,7 @@ type ExplainHandler struct {
 
 	UnmatchedLogins UnmatchedLoginsFunc
 	DeliveryStop    DeliveryStopFunc
+	RuleAgainst     RuleAgainstFunc // may be nil
 
 	Addresses  *topology.Addresses
 	DNSChecks  *domaindns.CheckHandler

@@ -8,7 +8,9 @@ import (
 	"bsmtpd/account/recipient"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // Resolver resolves an address as the MX listener does. forward.Forwarder implements it.
@@ -21,10 +23,14 @@ type Verifier interface {
 	DryRunVerification(ctx context.Context, to mail.Address, d directory.Destination) (recipient.Verification, error)
 }
 
+// RuleAgainstFunc returns the operator's rule that refuses a recipient for every sender, or nil if there is none.
+type RuleAgainstFunc func(mail.Address, spool.QueueName) (*rulebook.Rule, error)
+
 // rcptDecision is the MX listener's decision about an address, apart from the quota and the checks of the client.
 type rcptDecision struct {
 	recipient.Verification
 	resolved recipient.Result
+	rule     *rulebook.Rule // set for recipient.ByRule
 }
 
 // decideRcpt runs the MX listener's checks on a resolved address of a customer. It causes no callout, greylist entry
@@ -36,7 +42,29 @@ func (h *ExplainHandler) decideRcpt(ctx context.Context, to mail.Address, res re
 		return d, nil
 	}
 	d.Verification, err = h.Verifier.DryRunVerification(ctx, to, d.resolved.Destination)
+	if err != nil {
+		return d, endpoint.IgnoreCorrupt(err)
+	}
+	if d.Refusal != "" || h.RuleAgainst == nil {
+		return d, nil
+	}
+	d.rule, err = h.RuleAgainst(to, d.resolved.Queue())
+	if d.rule != nil {
+		d.Refusal = recipient.ByRule
+		d.Address = to
+	}
 	return d, endpoint.IgnoreCorrupt(err)
+}
+
+// describe returns the finding and the advice for any refusal, or "" if the address is accepted.
+func (d *rcptDecision) describe() string {
+	if c, ok := d.check(); ok {
+		return c.Found + "; " + c.Advice
+	}
+	if d.Refusal == "" {
+		return ""
+	}
+	return fmt.Sprintf("mail for %s is refused (%s); see: bsmtpd account explain %[1]s", d.Address, d.Refusal)
 }
 
 // check returns the finding for a refusal of the address. It reports false for an accepted address, and for a refusal
@@ -66,6 +94,12 @@ func (d *rcptDecision) check() (wire.Check, bool) {
 		verdict, result = wire.Warn, "deferred"
 		reason = "directory harvest protection is active, and the address is not confirmed"
 		advice = "if the address exists, add it: bsmtpd recipients add " + string(d.Address)
+	case recipient.ByRule:
+		if !d.rule.Spec.Permanent {
+			result = "deferred"
+		}
+		reason = fmt.Sprintf("provider %s applies to it", d.rule.ID)
+		advice = fmt.Sprintf("see: bsmtpd rule show %d", d.rule.ID)
 	default:
 		return wire.Check{}, false
 	}
@@ -80,4 +114,5 @@ var refusalTextKeys = map[recipient.Refusal]string{
 	recipient.UnknownUser:        "recipient-bad",
 	recipient.ListOutdated:       "recipient-unconfirmed",
 	recipient.Harvest:            "recipient-unconfirmed",
+	recipient.ByRule:             "recipient-rule",
 }

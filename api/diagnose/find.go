@@ -257,8 +257,8 @@ func (f *finder) findEmail(text string) error {
 func (f *finder) describeRecipient(dest directory.Destination, a mail.Address) string {
 	if res, err := f.h.Explain.Resolver.ResolveInbound(a); err == nil && res.IsOwn(dest) {
 		decision, _ := f.h.Explain.decideRcpt(f.ctx, a, res) // after an error there is no refusal to describe
-		if c, isRefused := decision.check(); isRefused {
-			return c.Found + "; " + c.Advice
+		if text := decision.describe(); text != "" {
+			return text
 		}
 	}
 	if u := dest.User; u != nil {

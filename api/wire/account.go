@@ -225,7 +225,7 @@ type Explain struct {
 	Presence *Presence     `json:"presence,omitempty"`
 	Banner   string        `json:"banner,omitempty" doc:"the server's SMTP banner, from a live probe or the last delivery attempt"`
 
-	Refusal string `json:"refusal,omitempty" doc:"why the MX listener refuses the requested address, apart from the quota: forward-paused, being-moved, disabled, no-members, not-in-mailbox-domain, not-listed, list-outdated, unknown-user or harvest"`
+	Refusal string `json:"refusal,omitempty" doc:"why the MX listener refuses the requested address for every sender, apart from the quota: forward-paused, being-moved, disabled, no-members, not-in-mailbox-domain, not-listed, list-outdated, unknown-user, harvest or rule"`
 
 	Routes   []RouteStatus     `json:"routes,omitempty" doc:"up to 50 routes, worst first"`
 	Progress *DeliveryProgress `json:"progress,omitempty" doc:"present while a delivery session is running"`

@@ -164,7 +164,7 @@ func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.E
 				refuse(&a, history.Defer, policy.CauseTempFailure, "deferred because another recipient is over quota")
 			}
 		case res.Refusal == spool.OverQuota && out.ID == 0:
-			refuse(&a, history.Reject, policy.CauseOverQuota, tx.overQuotaText(res))
+			refuse(&a, history.Reject, quotaCause(c.Mail.Enqueue.Size, res), tx.overQuotaText(res))
 		case res.Refusal == spool.OtherTargetRefused && a.Verdict != history.Reject:
 			refuse(&a, history.Reject, policy.CauseOther, tx.Wording("rejected because another recipient is over quota",
 				"the message was refused as a whole, for another recipient had no room"))
@@ -216,6 +216,14 @@ func (tx *txn) writeArrival(id mail.ID, a *history.Attempt, events []history.Eve
 
 func (tx *txn) overQuotaText(r spool.TargetResult) string {
 	return fmt.Sprintf(tx.Wording("over quota: %s of %s used", "there is no room: %s of %s are used"), mail.Size(r.Usage), mail.Size(r.Quota))
+}
+
+// quotaCause returns the cause of a rejection by the quota. Freeing space does not help a message that exceeds the whole quota.
+func quotaCause(size int64, r spool.TargetResult) policy.Cause {
+	if size > r.Quota {
+		return policy.CauseTooLarge
+	}
+	return policy.CauseOverQuota
 }
 
 // dispositionEvents maps each spool disposition to its kind of history event.

@@ -38,7 +38,7 @@ func (f *fixture) newestEntry(login mail.Login) history.Entry {
 }
 
 func TestAQuotaRefusalReplacesTheCauseOfTheFilter(t *testing.T) {
-	for protocol, want := range map[int]policy.Cause{history.CauseVersion - 1: "", history.CauseVersion: policy.CauseOverQuota} {
+	for protocol, want := range map[int]policy.Cause{history.CauseVersion - 1: "", history.CauseVersion: policy.CauseTooLarge} {
 		f := newFixture(t)
 		tagged := history.Decision{Verdict: history.Tag, Reason: "why", Cause: policy.CauseForged.Record()}
 		f.storeAt(protocol, "account/bb", intake.Message{History: history.Arrival{Decisions: []history.Decision{tagged}}})
@@ -73,5 +73,13 @@ func TestAWithheldBounceHasANote(t *testing.T) {
 		t.Errorf("events %+v, want the note %+v", events, want)
 	} else if !events[0].Fault.IsRejection() {
 		t.Errorf("the bounce has the cause %+v", events[0].Fault)
+	}
+}
+
+func TestAMessageThatExceedsTheWholeQuotaIsTooLarge(t *testing.T) {
+	for size, want := range map[int64]policy.Cause{100: policy.CauseOverQuota, 101: policy.CauseTooLarge} {
+		if got := quotaCause(size, spool.TargetResult{Usage: 10, Quota: 100}); got != want {
+			t.Errorf("%d bytes: %q, want %q", size, got, want)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package enforce
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -131,6 +132,27 @@ func TestHoldRuleCoversUnscannedAndQuarantinedMail(t *testing.T) {
 		m.Queue = spool.QuarantineQueue(login)
 		if id, err := e.WouldHold(m); id != want || err != nil {
 			t.Errorf("%s: %s, %v", m.Queue, id, err)
+		}
+	}
+}
+
+func TestRuleAgainstIgnoresRulesForSomeSenders(t *testing.T) {
+	refuse := func(c rulebook.Conditions) rulebook.Spec { return rulebook.Spec{Action: rulebook.Refuse, When: c} }
+	e, _ := newEnforcer(t,
+		refuse(rulebook.Conditions{Sender: "<>"}),
+		refuse(rulebook.Conditions{Recipient: "info@jansen.example", Subject: "*"}),
+		refuse(rulebook.Conditions{Recipient: "old@jansen.example"}))
+	for to, want := range map[mail.Address]rulebook.ID{"info@jansen.example": 0, "old@jansen.example": 3} {
+		rule, err := e.RuleAgainst(to, spool.AccountQueue("jansen"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := cmp.Or(rule, &rulebook.Rule{}).ID; got != want {
+			t.Errorf("%s: %s, want %s", to, got, want)
+		}
+		err = e.CheckRecipient(t.Context(), rulebook.Mail{From: "anna@world.example", To: to, Queue: spool.AccountQueue("jansen")})
+		if (err != nil) != (want != 0) {
+			t.Errorf("%s at RCPT: %v", to, err)
 		}
 	}
 }

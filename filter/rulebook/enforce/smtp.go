@@ -11,6 +11,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail/mimeparse"
+	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -31,10 +32,7 @@ func (e *Enforcer) CheckRecipient(ctx context.Context, msg rulebook.Mail) error 
 }
 
 func (e *Enforcer) checkRecipient(ctx context.Context, rs *rulebook.RuleSet, msg rulebook.Mail) error {
-	if msg.ToAccount = msg.Queue.Login(); rs.NeedsRoute {
-		msg.NextHop = e.nextHop(msg.Queue, msg.To)
-	}
-	msg = e.withOwners(msg)
+	msg = e.withDestination(rs, msg)
 	replyPrefix := fmt.Sprintf("<%s>: ", msg.To)
 	if err := e.checkRejectRules(ctx, rs, &msg, false, replyPrefix); err != nil {
 		return err
@@ -55,6 +53,34 @@ func (e *Enforcer) checkRecipient(ctx context.Context, rs *rulebook.RuleSet, msg
 		}
 	}
 	return nil
+}
+
+// withDestination completes msg with the account and the next hop of its queue, and the owners of its accounts.
+func (e *Enforcer) withDestination(rs *rulebook.RuleSet, msg rulebook.Mail) rulebook.Mail {
+	msg.ToAccount = msg.Queue.Login()
+	if rs.NeedsRoute {
+		msg.NextHop = e.nextHop(msg.Queue, msg.To)
+	}
+	return e.withOwners(msg)
+}
+
+// RuleAgainst returns the rule by which CheckRecipient rejects or defers a recipient for every sender, or nil if there is
+// none. It counts no match.
+func (e *Enforcer) RuleAgainst(to mail.Address, queue spool.QueueName) (*rulebook.Rule, error) {
+	rs, err := e.ruleSet()
+	if err != nil {
+		return nil, err
+	}
+	namesSender := func(m *rulebook.Matcher) bool {
+		c := &m.Spec.When
+		return c.Sender != "" || c.Client != "" || c.Helo != ""
+	}
+	general := rulebook.RuleSet{Rules: slices.DeleteFunc(slices.Clone(rs.Rules), namesSender)}
+	msg := e.withDestination(rs, rulebook.Mail{To: to, Queue: queue})
+	if m := general.RejectingRule(&msg, false, e.Cluster.Now()); m != nil {
+		return &m.Rule, nil
+	}
+	return nil, nil
 }
 
 // checkRejectRules returns a rejection if a refuse rule matches msg. Before rejecting permanently, it catches up
