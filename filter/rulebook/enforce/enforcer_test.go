@@ -140,7 +140,7 @@ func TestRuleAgainstIgnoresRulesForSomeSenders(t *testing.T) {
 	refuse := func(c rulebook.Conditions) rulebook.Spec { return rulebook.Spec{Action: rulebook.Refuse, When: c} }
 	e, _ := newEnforcer(t,
 		refuse(rulebook.Conditions{Sender: "<>"}),
-		refuse(rulebook.Conditions{Recipient: "info@jansen.example", Subject: "*"}),
+		refuse(rulebook.Conditions{Subject: "*offer*"}),
 		refuse(rulebook.Conditions{Recipient: "old@jansen.example"}))
 	for to, want := range map[mail.Address]rulebook.ID{"info@jansen.example": 0, "old@jansen.example": 3} {
 		rule, err := e.RuleAgainst(to, spool.AccountQueue("jansen"))
