@@ -167,7 +167,8 @@ func (f textFunction) visitSwitch(s *ast.SwitchStmt) {
 
 func (f textFunction) visitCall(call *ast.CallExpr) {
 	fn := f.callee(call)
-	if fn == nil || len(call.Args) == 0 {
+	hasOrigin := func(arg ast.Expr) bool { return f.originsOf(arg) != 0 }
+	if fn == nil || !slices.ContainsFunc(call.Args, hasOrigin) {
 		return
 	}
 	name := fn.FullName()
