@@ -118,7 +118,8 @@ func (c *Announce) Check(r Reader, now mail.Time) error {
 	case ahead > maxNoticePeriod:
 		return mail.Fail(mail.Invalid, date+" is more than a year away; announce the change closer to that date")
 	case ahead < minNoticePeriod && !c.ShortNotice:
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%s is only %d days away, and customers need 14 days to update their firewalls; use --force if the change cannot wait", date, ahead/day)).
+		return mail.Fail(mail.Invalid, fmt.Sprintf("%s is only %d days away, and customers need 14 days to update their firewalls; "+
+			"use --force if the change cannot wait", date, ahead/day)).
 			WithCode(mail.CodeConfirmationRequired)
 	}
 	all, err := r.Announcements()

@@ -240,7 +240,8 @@ func (r Reader) checkURLUnused(f *Feed, url string) error {
 	others, err := r.Hooks(f)
 	for _, h := range others {
 		if h.URL == url {
-			return mail.InField("url", mail.Fail(mail.Exists, fmt.Sprintf("url: webhook %d of account %s already uses this URL; if its secret is lost, rotate it", h.Number, f.Login)))
+			text := fmt.Sprintf("url: webhook %d of account %s already uses this URL; if its secret is lost, rotate it", h.Number, f.Login)
+			return mail.InField("url", mail.Fail(mail.Exists, text))
 		}
 	}
 	if mail.IsUndecodable(err) {

@@ -3,7 +3,7 @@ package web
 import "regexp"
 
 // This file serves the delivery and webhook attempts that have no cause: those recorded before protocol version 25 was
-// finalized, and those that came with an account from another cluster.
+// finalized, and records moved from another cluster.
 // It only selects the translation that replaces an English diagnostic.
 
 // networkErrors classifies connection errors. The first match applies.

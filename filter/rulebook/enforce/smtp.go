@@ -10,8 +10,8 @@ import (
 
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
-	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
