@@ -5,8 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/learned"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -59,5 +61,23 @@ func TestExplainReportsARejectedRecipient(t *testing.T) {
 	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Inactive: new("ended")}))
 	if e, hit := explain("kees@jansen.example"); e.Refusal != "disabled" || !strings.Contains(hit, "is refused (disabled)") {
 		t.Errorf("disabled account: %q, %s", e.Refusal, hit)
+	}
+}
+
+func TestExplainReportsARuleAgainstAUserMailbox(t *testing.T) {
+	fx := newSchoolFixture(t, "")
+	fx.setDeps(func(d *Deps) {
+		d.RuleAgainst = func(mail.Address, spool.QueueName) (*rulebook.Rule, error) { return &rulebook.Rule{ID: 7}, nil }
+	})
+	for c, advice := range map[*client.Client]string{
+		fx.admin:                       "see: bsmtpd rule show 7",
+		fx.sessionOf("account/jansen"): "contact your provider",
+	} {
+		e, err := c.ExplainAddress(fx.ctx(), "jansen", "ursula@jansen.example", "en", false, false)
+		noError(t, err)
+		check := findCheck(t, e, "recipient")
+		if e.Refusal != "rule" || check.Advice != advice || !strings.Contains(check.Says, "one of our rules") {
+			t.Errorf("refusal %q, %+v", e.Refusal, check)
+		}
 	}
 }

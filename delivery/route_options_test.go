@@ -90,7 +90,11 @@ func TestRouteOptionsDeliverOrDefer(t *testing.T) {
 				bodies, commands = bodies+m.bodies(), commands+m.transcript()
 			}
 			reason, problem := f.accountQueue("jansen").LastReason, f.problem(customerQueue)
-			if f.accountQueue("jansen").LastFault.RepairCause() != c.cause || (bodies == "mail") != (c.cause == fault.None) || len(f.messages(customerQueue)) == 0 != (c.cause == fault.None) || len(f.pendingDSNs()) > 0 {
+			succeeds := c.cause == fault.None
+			wasReceived := bodies == "mail"
+			isQueued := len(f.messages(customerQueue)) > 0
+			cause := f.accountQueue("jansen").LastFault.RepairCause()
+			if cause != c.cause || wasReceived != succeeds || isQueued == succeeds || len(f.pendingDSNs()) > 0 {
 				t.Errorf("%+v: reason %q, delivered %q, bounces %v", c, reason, bodies, f.pendingDSNs())
 			}
 			if old := fault.LegacyInfo(reason, "", ""); old.RepairCause() != c.cause { // used until the upgrade is finalized

@@ -230,8 +230,11 @@ func (n *Node) openCluster() error {
 	n.log.Info("opening the state store", "cache_size", store.CacheSize, "memtable_size", store.MemtableSize)
 	n.cluster, err = cluster.Open(n.opts.Host, cluster.Options{
 		Dir: c.Node.DataDir, Node: c.Node.Name, Init: n.opts.Init, Version: n.opts.Version,
-		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, ElectionTimeout: c.Node.Cluster.ElectionTimeout,
-		NotReady: n.NotReady, IsDiskFull: n.isDiskFull, Warnings: n.advertisedWarnings, SourceIPs: n.scheduler.sourceIPs, IPPool: n.ipPoolStatus, SharedSettings: n.advertisedSettings, JoinSettings: n.joinSettings, Sandbox: n.sandbox.Load, RPCHandlers: n.rpcHandlers(),
+		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site,
+		Learner: c.Node.Cluster.Learner, ElectionTimeout: c.Node.Cluster.ElectionTimeout,
+		NotReady: n.NotReady, IsDiskFull: n.isDiskFull, Warnings: n.advertisedWarnings, SourceIPs: n.scheduler.sourceIPs,
+		IPPool: n.ipPoolStatus, SharedSettings: n.advertisedSettings, JoinSettings: n.joinSettings,
+		Sandbox: n.sandbox.Load, RPCHandlers: n.rpcHandlers(),
 		Settings: clusterSettings(c), ProviderDomains: c.Node.ProviderDomains, Delimiters: c.Node.Delimiters(), Keyring: keyring,
 		ApplyTimeout: c.Node.Raft.ApplyTimeout, StandaloneElectionTimeout: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.RetainBytes), MaxLogAge: c.Node.Raft.Retention,
 		CacheBytes: int64(store.CacheSize), MemTableBytes: uint64(store.MemtableSize), SimulatedTime: n.opts.SimulatedTime, Wall: n.opts.Wall, OpenFiles: files,

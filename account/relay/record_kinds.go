@@ -65,7 +65,8 @@ var (
 	AddressIndexRecords = record.OfAccount(addressPrefix, "<address>", kindName, 6, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept)
 	ServerRecords       = record.OfAccount(serverPrefix, "<login>\x00<server>", kindName, 6, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted)
 
-	RejectionRecords = record.OfAccount(rejectionPrefix, "<login>\x00", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Expendable("sending counters"), record.Kept)
+	RejectionRecords = record.OfAccount(rejectionPrefix, "<login>\x00", kindName, 6,
+		record.Deleted, record.Copied, record.NotRestored, record.Expendable("sending counters"), record.Kept)
 
 	ForwardRecords = record.WithField(record.WithField(record.WithField(
 		record.OfAccount(forwardPrefix, "<login>\x00<address>", kindName, 6,

@@ -271,7 +271,8 @@ func (s *Submission) checkSuspectLimit(profile *sendProfile) *Rejection {
 	if limit == 0 || profile.suspectWindow.sum() < limit {
 		return nil
 	}
-	r := s.deferReply("server %s is suspected of sending spam and is limited to %d messages in 5 minutes to new recipients; check what it is sending, and try again after %s",
+	r := s.deferReply("server %s is suspected of sending spam and is limited to %d messages in 5 minutes to new recipients; "+
+		"check what it is sending, and try again after %s",
 		s.Client, limit, FormatTime(profile.suspectWindow.availableAt(limit)))
 	r.ForReputation = true
 	return r

@@ -51,7 +51,8 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 		return e.checkActiveSession()
 	}
 	if e.awaitsObjectStore() {
-		return endpoint.NewCheck("last-attempt", wire.Bad, objectFaultAdvice(last.Cause), "the last attempt %s deferred older mail: %s", e.formatAgo(q.LastAttempt), q.LastReason)
+		return endpoint.NewCheck("last-attempt", wire.Bad, objectFaultAdvice(last.Cause),
+			"the last attempt %s deferred older mail: %s", e.formatAgo(q.LastAttempt), q.LastReason)
 	}
 	text := fmt.Sprintf("last attempt %s (%s)", e.formatAgo(q.LastAttempt), orUnknown(causeTexts[q.LastCause]))
 	if e.failedNode != "" {
@@ -83,12 +84,15 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 		advice = e.origin.Node + " is degraded and may have caused this error; run this command on another node"
 		return endpoint.NewCheck("last-attempt", wire.Bad, advice, "%s", text)
 	case failed && e.failedNode == "" && e.routeState.Cause == spool.CauseFastRetry:
-		return endpoint.NewCheck("last-attempt", wire.Bad, fmt.Sprintf("the server may still be starting or limiting its rate, so the delay between attempts doubles up to %s; see the server and port 25 checks for the current state", formatAge(e.settings.Retry)), "%s", text)
+		advice := fmt.Sprintf("the server may still be starting or limiting its rate, so the delay between attempts doubles up to %s; "+
+			"see the server and port 25 checks for the current state", formatAge(e.settings.Retry))
+		return endpoint.NewCheck("last-attempt", wire.Bad, advice, "%s", text)
 	case failed && e.origin.Node != "" && !last.IsRefusal() && !e.forCustomer:
 		advice = "the customer's server, the network or the node that made the attempt may be at fault; see the port 25 check; "
 		return endpoint.NewCheck("last-attempt", wire.Bad, advice+retryAdvice, "%s", text)
 	case failed:
-		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's server or the network caused this error; see the server and port 25 checks for the current state", "%s", text)
+		const advice = "the customer's server or the network caused this error; see the server and port 25 checks for the current state"
+		return endpoint.NewCheck("last-attempt", wire.Bad, advice, "%s", text)
 	case last.IsRefusal():
 		return endpoint.NewCheck("last-attempt", wire.Warn, "the customer's server did not accept all messages; see its reply for the reason", "%s", text)
 	}

@@ -107,6 +107,12 @@ func (m *recipientMailbox) check() wire.Check {
 }
 
 func (e *inboundExplainer) checkRecipient() (c wire.Check, ok bool) {
+	if c, ok := e.rcpt.check(); ok {
+		if e.forCustomer && e.rcpt.Refusal == recipient.ByRule {
+			c.Advice = "contact your provider"
+		}
+		return c, true
+	}
 	if e.rcptMailbox != nil {
 		return e.rcptMailbox.check(), true
 	}
@@ -114,7 +120,7 @@ func (e *inboundExplainer) checkRecipient() (c wire.Check, ok bool) {
 		advice := "delete mail and empty Trash, or raise the quota; to see which mailbox is full: bsmtpd forward list " + string(e.acct.Login)
 		return endpoint.NewCheck("paused-forward", wire.Bad, advice, pausedFinding, e.pausedAddress), true
 	}
-	return e.rcpt.check()
+	return c, false
 }
 
 // checkLDAP warns about the first domain whose last LDAP sync failed. Another check reports an offline customer.

@@ -212,7 +212,8 @@ const keywordFields = "smtpd.rejection.reason"
 
 // The library functions that checkTextMatches interprets, by their full names.
 var (
-	stringMatchers     = regexp.MustCompile(`^strings\.(Contains|Has(Prefix|Suffix)|(Last)?Index|Cut(Prefix|Suffix)?|Trim(Prefix|Suffix)|EqualFold|Replace(All)?|Split(N|Seq)?|Count)$`)
+	stringMatchers = regexp.MustCompile(`^strings\.(Contains|Has(Prefix|Suffix)|(Last)?Index|Cut(Prefix|Suffix)?|` +
+		`Trim(Prefix|Suffix)|EqualFold|Replace(All)?|Split(N|Seq)?|Count)$`)
 	patternMatchers    = regexp.MustCompile(`^(\(\*regexp\.Regexp\)\.(Match|Find).*|fmt\.Sscanf)$`)
 	stringTransformers = regexp.MustCompile(`^(strings\.|cmp\.Or$)`)
 )

@@ -56,7 +56,9 @@ func isSensitive(word string, to mail.Address, names []string) bool {
 			}
 		}
 		host, _, _ := strings.Cut(part, ":")
-		if last := host[strings.LastIndexByte(host, '.')+1:]; last != host && len(last) >= 2 && strings.IndexFunc(last, func(r rune) bool { return !unicode.IsLetter(r) }) < 0 {
+		last := host[strings.LastIndexByte(host, '.')+1:]
+		isAlphabetic := !strings.ContainsFunc(last, func(r rune) bool { return !unicode.IsLetter(r) })
+		if last != host && len(last) >= 2 && isAlphabetic {
 			return true
 		}
 	}

@@ -46,7 +46,7 @@ func addDomain(req *web.Request) error {
 	d := mail.Domain(req.Form("domain"))
 	put, err := req.API.AddDomain(req.Ctx, wire.Domain{Name: d, Login: login, Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Kind: req.Form("kind"), Addresses: mailboxAddresses(req)})
 	if err != nil {
-		return req.RenderFormError("domain-new", p, &p.Fields, err, "route", "addresses", "domain=name")
+		return req.RenderFormError("domain-new", p, &p.Fields, err, "route", "addresses", "domain")
 	}
 	text := "Domain added. Check its DNS status below."
 	if put.Warning != "" {

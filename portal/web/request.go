@@ -220,7 +220,13 @@ func (req *Request) renderError(err error) {
 		req.Site.Log.Error("cannot serve portal page", "path", req.HTTP.URL.Path, "error", err)
 	}
 	req.Writer.Header().Set("Content-Type", "text/html; charset=utf-8")
-	p := errorPage{Kind: kind.String(), Text: req.PublicErrorText(err), Missing: kind == mail.NotFound, Refused: kind == mail.Denied, Temporary: kind == mail.Unavailable}
+	p := errorPage{
+		Kind:      kind.String(),
+		Text:      req.PublicErrorText(err),
+		Missing:   kind == mail.NotFound,
+		Refused:   kind == mail.Denied,
+		Temporary: kind == mail.Unavailable,
+	}
 	p.CatalogKey = errorKey(err)
 	if serr := req.RenderStatus("error", wire.StatusOf(kind), &p); serr != nil {
 		http.Error(req.Writer, err.Error(), wire.StatusOf(kind))

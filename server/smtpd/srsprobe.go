@@ -37,6 +37,7 @@ func (s *session) rejectSRSProbeMessage() error {
 }
 
 func srsNeedsNullSender(to mail.Address) *rejection {
-	return reject(reasonRelay, 550, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: this SRS address accepts only delivery notifications (sender <>) for forwarded mail", to)).
+	return reject(reasonRelay, 550, mail.Status{5, 7, 1},
+		fmt.Sprintf("<%s>: this SRS address accepts only delivery notifications (sender <>) for forwarded mail", to)).
 		withCause(policy.CauseNotAllowed)
 }
