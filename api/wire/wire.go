@@ -32,12 +32,12 @@ const (
 // Problem is the body of an error response (RFC 9457). A stream that fails sends it in a StreamFailure.
 type Problem struct {
 	Title  string        `json:"title,omitempty"`
-	Status int           `json:"status"`         // HTTP status code
-	Kind   string        `json:"kind"`           // name of a mail.Kind, such as "not-found"
-	Code   mail.Code     `json:"code,omitempty"` // the cause, or else Kind; absent before release 1.2.0
+	Status int           `json:"status"`           // HTTP status code
+	Kind   string        `json:"kind"`             // name of a mail.Kind, such as "not-found"
+	Detail string        `json:"detail,omitempty"` // the error and how to fix it
+	Code   mail.Code     `json:"code,omitempty"`   // the cause, or else Kind; absent before release 1.2.0
 	Field  string        `json:"field,omitempty" doc:"the field or parameter of the request that caused the error, if it is known"`
 	Value  string        `json:"value,omitempty" doc:"the rejected part of the field; set for the codes address-syntax and attachment-missing"`
-	Detail string        `json:"detail,omitempty"` // the error and how to fix it
 	Errors []string      `json:"errors,omitempty"` // one error for each invalid field
 	Tries  *AttemptsLeft `json:"tries,omitempty" doc:"remaining attempts after a failed login"`
 
