@@ -104,7 +104,10 @@ func (s ForwardSender) Recipient(r mail.Recipient) mail.Recipient {
 // DeliversTo reports whether any target belongs to the given account or user mailbox.
 func (x *Expansion) DeliversTo(login mail.Login) bool {
 	return slices.ContainsFunc(x.Targets, func(t Target) bool {
-		return t.Destination.Account != nil && (t.Destination.Account.Login == login || t.Destination.Holder().Login == login)
+		if t.Destination.Account == nil {
+			return false
+		}
+		return t.Destination.Account.Login == login || t.Destination.Holder().Login == login
 	})
 }
 

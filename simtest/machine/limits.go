@@ -49,8 +49,8 @@ func (g *relayGenerator) reputationCommand() proposal {
 	if g.rng.IntN(3) == 0 {
 		return proposal{payload: relay.SetStatus{Client: client, Status: pick(g.rng, relay.Safe, relay.Safe, relay.Suspect, relay.Unsafe), Reason: "he said so", By: "op"}}
 	}
-	return proposal{payload: relay.RecordAbuse{Thresholds: thresholds, Rejections: []relay.RejectionCount{{Client: client, Reply: mail.Reply{Code: 450}, Count: 1,
-		StoredCause: relay.RejectedOpenCase}},
+	rejection := relay.RejectionCount{Client: client, Reply: mail.Reply{Code: 450}, Count: 1, StoredCause: relay.RejectedOpenCase}
+	return proposal{payload: relay.RecordAbuse{Thresholds: thresholds, Rejections: []relay.RejectionCount{rejection},
 		Observations: []relay.Observation{{Evidence: relay.Evidence{Client: client, Kind: pick(g.rng, relay.SentSpam, relay.SentVirus), Detail: pick(g.rng, "", "Eicar")}, Count: 1 + g.rng.IntN(2)}}}}
 }
 

@@ -2,8 +2,8 @@ package history
 
 import "strings"
 
-// This file serves the events that have no Note: those recorded before CauseVersion, in this cluster or in the one that
-// an account came from. It holds the texts as they were stored then. Do not reword them.
+// This file serves the events that have no Note: those recorded before CauseVersion, in this cluster or in an account's
+// former cluster. It holds the texts as they were stored then. Do not reword them.
 
 // legacyPrefixes lists the texts of forwards and folder events. No prefix starts with another.
 var legacyPrefixes = []struct {
