@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -71,6 +72,7 @@ func TestDryRunVerificationHasNoSideEffects(t *testing.T) {
 		fx.setOnline("jansen")
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
 		fx.sendExpect(externalIP, anna, sampleMessage, []string{"piet@jansen.example"}, "550 5.1.1")
+		synctest.Wait() // the verifier caches its result after it has answered RCPT
 		fx.wantSameDecision("piet@jansen.example", recipient.UnknownUser)
 		fx.setPolicy("jansen", "greylist=on")
 		time.Sleep(time.Minute) // the recorder stores its pending counts
