@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"bsmtpd/account/auth/users"
+	"bsmtpd/account/inbox"
 	"bsmtpd/api/endpoint"
-	"bsmtpd/api/identity"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -138,6 +138,10 @@ var accountRequests = map[string][]string{
 	"set-address-route":   {`{"addresses":["bob"],"route":"mail.nowhere.example","dry_run":true}`, `{"addresses":["bob"],"route":"mail.nowhere.example"}`},
 	"set-domain-route":    {`{"route":"mail.nowhere.example","dry_run":true}`, `{"route":"10.0.0.1"}`},
 
+	"create-inbox-links": {`{"address":"x@{domain}"}`, `{"waiting":true}`},
+	"list-inbox-links":   {""},
+	"revoke-inbox-links": {`{"all":true}`},
+
 	"list-user-mailboxes":       {""},
 	"add-user-mailbox":          {`{"address":"{role}@{domain}","quota":1000}`},
 	"get-user-mailbox":          {""},
@@ -155,6 +159,13 @@ var (
 	webhookOps       = []string{"add-webhook", "remove-webhook", "try-webhook", "rotate-webhook", "resume-webhook"}                                          // also denied to partners
 
 	forwardOps = []string{"put-forward", "resume-forward", "remove-forward"} // also denied to partners
+
+	inboxLinkOps = []string{"create-inbox-links", "list-inbox-links", "revoke-inbox-links"} // also denied to partners
+
+	// All that the holder of an emergency inbox link may use.
+	inboxOps = []string{
+		"get-mailbox", "list-letters", "get-letter", "get-letter-html", "get-letter-source", "get-letter-file", "get-draft", "upload-file", "send-letter",
+	}
 
 	// denied to staff who view the portal as a customer
 	viewerDeniedOps = []string{"visit-account"}
@@ -231,13 +242,15 @@ type role struct {
 func (r role) canCall(op operation) bool {
 	_, open := accountRequests[op.ID]
 	switch {
+	case r.scope == endpoint.ScopeInbox:
+		return slices.Contains(inboxOps, op.ID)
 	case r.principal != "" && r.name != "session_customer" && slices.Contains(customerOnlyOps, op.ID), r.principal != "" && slices.Contains(mailboxCopyOps, op.ID):
 		return false
 	case r.scope == endpoint.ScopeQuarantine:
 		return slices.Contains(readerOps, op.ID)
 	case r.name == "session_partner":
 		return slices.Contains(partnerOps, op.ID)
-	case r.name == "session_partner_for" && slices.Contains(slices.Concat(partnerDeniedOps, webhookOps, forwardOps), op.ID), r.name == "session_looks" && slices.Contains(viewerDeniedOps, op.ID):
+	case r.name == "session_partner_for" && slices.Contains(slices.Concat(partnerDeniedOps, webhookOps, forwardOps, inboxLinkOps), op.ID), r.name == "session_looks" && slices.Contains(viewerDeniedOps, op.ID):
 		return false
 	}
 	return r.scope.Allows(op.Security[0]["bearer"][0]) && (r.account == "" || open && r.account != "gone")
@@ -256,6 +269,10 @@ func (fx *fixture) startSession(token string, owner users.Principal) users.Sessi
 		fx.must(nil, err)
 		login = at.Account.Login
 	}
+	if a := owner.Inbox(); a != "" {
+		login = "jansen"
+		s.Name = fx.ensureInboxLink(login, a)
+	}
 	if name := owner.User(); name != "" {
 		p, err := fx.Users().User(name)
 		fx.must(nil, err)
@@ -265,7 +282,7 @@ func (fx *fixture) startSession(token string, owner users.Principal) users.Sessi
 		fx.must(nil, err)
 		s.OwnerCreated = a.Created
 		if owner.Account() != "" {
-			s.PasswordSetAt, err = identity.PasswordSetAt(fx.server.deps.Node.Credentials(), login, a.Created)
+			s.PasswordSetAt, err = fx.server.deps.Node.Credentials().PasswordSetAt(login, a.Created)
 			fx.must(nil, err)
 		}
 	}
@@ -274,10 +291,20 @@ func (fx *fixture) startSession(token string, owner users.Principal) users.Sessi
 	return s
 }
 
+// ensureInboxLink creates an emergency inbox link for an address unless it has one, and returns its ID.
+func (fx *fixture) ensureInboxLink(login mail.Login, address mail.Address) string {
+	item := inbox.Item{Address: address, Digest: inbox.DigestOf(string(address))}
+	if _, err := fx.InboxLinks().LinkByDigest(item.Digest, fx.Now()); err != nil {
+		fx.must(fx.CreateInboxLinks(fx.ctx(), inbox.Create{Login: login, Items: []inbox.Item{item}, Lifetime: time.Hour}, false))
+	}
+	return inbox.IDOf(item.Digest)
+}
+
 var roles = []role{ // restricted roles first, because the others can change ownership
 	{name: "his-login", scope: endpoint.ScopeLogin, account: "jansen"}, {name: "his-read", scope: endpoint.ScopeRead, account: "jansen"}, {name: "his-admin", scope: endpoint.ScopeAdmin, account: "jansen"},
 	{name: "gone-login", scope: endpoint.ScopeLogin, account: "gone"}, {name: "gone-read", scope: endpoint.ScopeRead, account: "gone"}, {name: "gone-admin", scope: endpoint.ScopeAdmin, account: "gone"},
 	{name: "session_reader", scope: endpoint.ScopeQuarantine, account: "jansen", principal: "reader/x@jansen.example"},
+	{name: "session_inbox", scope: endpoint.ScopeInbox, account: "jansen", principal: "inbox/x@jansen.example"},
 	{name: "session_customer", scope: endpoint.ScopeAdmin, account: "jansen", principal: "account/jansen"},
 	{name: "session_partner", scope: endpoint.ScopeAdmin, principal: "person/acme"},
 	{name: "session_partner_for", scope: endpoint.ScopeAdmin, account: "jansen", principal: "person/acme", onBehalf: true},

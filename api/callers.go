@@ -96,6 +96,8 @@ func (s *Server) callerForSession(session *users.Session) (endpoint.Caller, erro
 		err = c.SetRole(session.Role, "")
 	case owner.Reader() != "":
 		err = s.authorizeReader(&c, owner.Reader())
+	case owner.Inbox() != "":
+		err = s.authorizeInbox(&c, owner.Inbox())
 	default:
 		err = s.authorizeCustomer(&c, owner.Account())
 	}
@@ -172,7 +174,7 @@ func (s *Server) authorizeCustomer(c *endpoint.Caller, login mail.Login) error {
 	if err := identity.CheckEnabled(a); err != nil {
 		return err
 	}
-	passwordSetAt, err := identity.PasswordSetAt(s.deps.Node.Credentials(), login, a.Created)
+	passwordSetAt, err := s.deps.Node.Credentials().PasswordSetAt(login, a.Created)
 	if err != nil {
 		return err
 	}
@@ -202,6 +204,15 @@ func (s *Server) authorizeReader(c *endpoint.Caller, address mail.Address) error
 		return err
 	}
 	c.Role, c.Scope, c.Account, c.Address = "reader", endpoint.ScopeQuarantine, holder.Login, address
+	return nil
+}
+
+func (s *Server) authorizeInbox(c *endpoint.Caller, address mail.Address) error {
+	link, err := s.resources.sessions.AuthorizeInbox(address, c.Session.Name)
+	if err != nil {
+		return err
+	}
+	c.Role, c.Scope, c.Account, c.Address = wire.RoleInbox, endpoint.ScopeInbox, link.Login, address
 	return nil
 }
 

@@ -14,6 +14,7 @@
 //	filtering   allow and block lists, operator rules, filter tests and training
 //	historyview history entries as text and CSV, for the command line and the portal
 //	identity    portal sessions, users and passwords
+//	inboxlinks  the links of emergency inboxes
 //	lineaccess  port 25 access and login events
 //	mailcopy    mailbox import and export
 //	mailview    renders and composes messages for webmail

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/auth/pwhash"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/identity"
@@ -23,6 +24,15 @@ import (
 var _ identity.UserStore = (*fixture)(nil)
 
 func (fx *fixture) Users() users.Reader { return users.Reader{R: fx.store} }
+
+func (fx *fixture) InboxLinks() inbox.Reader { return inbox.Reader{R: fx.store} }
+
+func (fx *fixture) CreateInboxLinks(_ context.Context, c inbox.Create, _ bool) ([]mail.Address, error) {
+	return nil, fx.apply(func(txn *spool.Txn) error {
+		_, err := c.Apply(txn.Tx, txn.Now)
+		return err
+	})
+}
 
 func (fx *fixture) PutUser(_ context.Context, c users.Put) error {
 	return fx.apply(func(txn *spool.Txn) error { _, _, err := c.Apply(txn.Tx, txn.Now); return err })
@@ -113,7 +123,7 @@ func (auth fakeAuthenticator) Authenticate(ctx context.Context, name, password s
 		return credentials.Grant{}, err
 	}
 	grant := credentials.Grant{Client: identified, AccountCreated: a.Created}
-	if grant.SetAt, err = identity.PasswordSetAt(auth.fx.server.deps.Node.Credentials(), identified.Login, a.Created); grant.SetAt == 0 {
+	if grant.SetAt, err = auth.fx.server.deps.Node.Credentials().PasswordSetAt(identified.Login, a.Created); grant.SetAt == 0 {
 		grant.RadiusPassword = credentials.Cleartext(password)
 	}
 	return grant, err

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/api/endpoint"
@@ -30,6 +31,9 @@ import (
 // ProposeCommand implements command.Proposer.
 func (fx *fixture) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	switch cmd := req.Command().(type) {
+	case inbox.Revoke:
+		links, err := applyWithResult(fx, func(txn *spool.Txn) ([]inbox.Link, error) { return cmd.Apply(txn.Tx, txn.Now) })
+		return len(links), err
 	case relay.PutServer:
 		return nil, fx.PutServer(ctx, cmd)
 	case relay.RemoveServer:

@@ -14,7 +14,7 @@ import (
 
 // RateLimits are the request rates of authenticated callers, under the key api.rate_limit.
 type RateLimits struct {
-	Customer  int `key:"customer" default:"1200" reload:"yes" doc:"Limit shared by all tokens and sessions of an account. The account's per-address quarantine users share a separate limit of the same size."`
+	Customer  int `key:"customer" default:"1200" reload:"yes" doc:"Limit shared by all tokens and sessions of an account. The users of its per-address quarantines and emergency inboxes share a separate limit of the same size."`
 	Partner   int `key:"partner" default:"6000" reload:"yes" doc:"Limit shared by all sessions of a partner, across all of the partner's customers."`
 	Operator  int `key:"operator" default:"0" reload:"yes" doc:"Limit for each operator, help desk user, and token that is not restricted to an account, except tokens with scope login."`
 	LoginHook int `key:"login_hook" default:"0" reload:"yes" doc:"Limit for each token with scope login that is not restricted to an account."`
@@ -63,7 +63,7 @@ func (l RateLimits) check() error {
 type principal struct {
 	class   callerClass
 	name    string
-	readers bool // per-address quarantine users, who must not use up the customer's limit
+	readers bool // users of one address's quarantine or emergency inbox, who must not use up the customer's limit
 }
 
 // principalOf returns the principal for a caller. It must be called before actOnBehalf changes the caller's
@@ -73,7 +73,7 @@ func principalOf(c endpoint.Caller) principal {
 	case c.Partner != "":
 		return principal{class: classPartner, name: c.Partner}
 	case c.Account != "":
-		return principal{class: classCustomer, name: string(c.Account), readers: c.Scope == endpoint.ScopeQuarantine}
+		return principal{class: classCustomer, name: string(c.Account), readers: c.Address != ""}
 	case c.Scope == endpoint.ScopeLogin:
 		return principal{class: classLoginHook, name: c.Name}
 	}

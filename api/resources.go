@@ -13,6 +13,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/filtering"
 	"bsmtpd/api/identity"
+	"bsmtpd/api/inboxlinks"
 	"bsmtpd/api/lineaccess"
 	"bsmtpd/api/mailcopy"
 	"bsmtpd/api/mirrors"
@@ -74,6 +75,7 @@ type resources struct {
 	access       lineaccess.Handler
 	logins       lineaccess.LoginHandler
 	webmail      webmail.Handler
+	inboxLinks   inboxlinks.Handler
 	mailcopy     mailcopy.Handler
 	explain      diagnose.ExplainHandler
 	advice       diagnose.AdviceHandler
@@ -209,8 +211,9 @@ func (s *Server) connectResources() {
 	}
 	r.webmail = webmail.Handler{
 		Node: d.Node, Mailbox: d.Mailbox, Submit: d.Submit, Host: d.Host, Log: s.log, State: webmail.NewState(),
-		SubmitSize: d.SubmitSize, Streams: &r.streams,
+		SubmitSize: d.SubmitSize, Inboxes: d.Users, Streams: &r.streams,
 	}
+	r.inboxLinks = inboxlinks.Handler{Node: d.Node, Store: d.Users, Secrets: d.Hasher, PortalURL: d.PortalURL}
 	r.mailcopy = mailcopy.Handler{Node: d.Node, Mailbox: d.Mailbox, Streams: &r.streams}
 	r.explain = diagnose.ExplainHandler{
 		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
@@ -291,6 +294,7 @@ func (s *Server) registerAll(a huma.API) {
 	r.find.RegisterFind(a)
 	r.messages.Register(a)
 	r.webmail.Register(a)
+	r.inboxLinks.Register(a)
 	r.mailcopy.Register(a)
 	r.history.Register(a)
 	r.events.Register(a)

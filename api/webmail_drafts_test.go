@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/inbox"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -159,7 +160,7 @@ func TestConcurrentMessagesWithAttachmentsAreLimited(t *testing.T) {
 	d := wire.DraftMessage{Draft: wire.Draft{From: "kees@jansen.example", To: "anna@else.example"}}
 	// Each send starts the next one before it ends.
 	depth := 0
-	fx.server.deps.Submit = func(mail.Login, netip.Addr, mail.Address, []mail.Address, io.Reader, int64) (mail.ID, error) {
+	fx.server.deps.Submit = func(mail.Login, netip.Addr, mail.Address, []mail.Address, io.Reader, int64, *inbox.Submission) (mail.ID, error) {
 		if depth++; depth == 10 {
 			return 0, mail.Fail(mail.Invalid, "no limit")
 		}

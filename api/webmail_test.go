@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/inbox"
 	"bsmtpd/api/client"
 	"bsmtpd/api/webmail"
 	"bsmtpd/api/wire"
@@ -44,7 +45,7 @@ func (fx *fixture) enableWebmail() *fakeWebmailBackend {
 	return b
 }
 
-func (b *fakeWebmailBackend) submit(_ mail.Login, _ netip.Addr, _ mail.Address, _ []mail.Address, data io.Reader, _ int64) (mail.ID, error) {
+func (b *fakeWebmailBackend) submit(_ mail.Login, _ netip.Addr, _ mail.Address, _ []mail.Address, data io.Reader, _ int64, _ *inbox.Submission) (mail.ID, error) {
 	text, err := io.ReadAll(data)
 	if err != nil {
 		return 0, err

@@ -47,7 +47,7 @@ func TestANodeThatStopsAnswersTheOthers(t *testing.T) {
 					b := newBatch([]*proposal{{}})
 					h := machine.Header{Term: term, Origin: 77, Seq: seq.Add(1)}
 					h.AppendTo(b.entry[:0])
-					if _, err := fx.node.inbox.doOnce("n2", h, func() (uint64, error) { return fx.node.appendForwarded(h, b.entry) }); err != nil {
+					if _, err := fx.node.seenBatches.doOnce("n2", h, func() (uint64, error) { return fx.node.appendForwarded(h, b.entry) }); err != nil {
 						return
 					}
 				}

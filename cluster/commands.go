@@ -182,6 +182,12 @@ func (n *proposer) SendLoginLink(ctx context.Context, c machine.SendLoginLink, b
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
+// CreateInboxLinks creates emergency inbox links, and queues the notice about them.
+func (n *proposer) CreateInboxLinks(ctx context.Context, c machine.CreateInboxLinks, body []byte) error {
+	_, err := propose[spool.EnqueueResult](ctx, n, c, body)
+	return err
+}
+
 // AddServer adds a customer's sending server, or stores a request for it.
 func (n *proposer) AddServer(ctx context.Context, c machine.AddServer, body []byte) error {
 	_, err := propose[spool.EnqueueResult](ctx, n, c, body)

@@ -28,7 +28,7 @@ const maxForwardBytes = machine.HeaderBytes + machine.MaxCommandBytes + machine.
 // forward sends a batch to the leader. After an error the outcome is unknown, unless the error satisfies
 // isNotProposed or has kind Invalid.
 //
-// A retry may deliver the batch twice, which the leader's inbox detects. A leader that has lost its inbox has
+// A retry may deliver the batch twice, which the leader's batch cache detects. A leader that has lost its batch cache has
 // restarted, so it can only be leader in a later term, in which the batch is not valid.
 func (n *proposer) forward(ctx context.Context, leader string, b *batch) error {
 	machine.Header{Term: b.term, Origin: n.outbox.origin, Seq: b.seq, Protocol: n.entryProtocol()}.AppendTo(b.entry[:0])
@@ -56,7 +56,7 @@ func (n *proposer) forward(ctx context.Context, leader string, b *batch) error {
 		case <-ctx.Done():
 			return err
 		}
-		// Retry only while the leader is known. After a long partition it may not recognize a duplicate (maxInbox).
+		// Retry only while the leader is known. After a long partition it may not recognize a duplicate (maxCachedBatches).
 		if current, term := n.leaderAndTerm(); current != leader || term != b.term || len(b.result) > 0 {
 			return err
 		}
@@ -139,7 +139,7 @@ func (n *proposer) servePropose(w http.ResponseWriter, r *http.Request) {
 	}
 	defer n.intakeCounts.begin(messages)()
 	peer, _ := link.PeerOf(r)
-	switch index, err := n.inbox.doOnce(peer.Node, h, func() (uint64, error) { return n.appendForwarded(h, body.Bytes()) }); {
+	switch index, err := n.seenBatches.doOnce(peer.Node, h, func() (uint64, error) { return n.appendForwarded(h, body.Bytes()) }); {
 	case err == nil:
 		w.Header().Set(headerEntry, strconv.FormatUint(index, 10))
 		w.Header().Set(headerRoundTrip, strconv.FormatInt(n.commitRoundTrip(peer.Node).Microseconds(), 10))
@@ -181,29 +181,29 @@ func (n *proposer) appendForwarded(h machine.Header, entry []byte) (uint64, erro
 	return f.Index(), nil
 }
 
-// inbox deduplicates forwarded batches on the leader, so that a retry after a lost response does not create a
-// second entry. A later leader does not need the inbox, because a batch is valid only in its own term.
-type inbox struct {
+// batchCache deduplicates forwarded batches on the leader, so that a retry after a lost response does not create a
+// second entry. A later leader does not need the batch cache, because a batch is valid only in its own term.
+type batchCache struct {
 	mu      sync.Mutex // guards the fields below
-	entries map[machine.Header]*inboxEntry
+	entries map[machine.Header]*batchCacheEntry
 	order   map[string][]machine.Header // for each sending node, oldest first
 }
 
-// inboxEntry is the result of appending a forwarded batch.
-type inboxEntry struct {
+// batchCacheEntry is the result of appending a forwarded batch.
+type batchCacheEntry struct {
 	done  chan struct{}
 	index uint64 // valid after done is closed
 	err   error  // valid after done is closed
 }
 
-// maxInbox is the number of batches in the inbox for each node. It is large enough that a batch is never evicted
+// maxCachedBatches is the number of batches in the batch cache for each node. It is large enough that a batch is never evicted
 // before its retry. A node retries only a batch that it has not applied, so all batches that the leader has appended
-// for it since are still in flight. Package pacing limits those to far fewer than maxInbox.
-const maxInbox = 4096
+// for it since are still in flight. Package pacing limits those to far fewer than maxCachedBatches.
+const maxCachedBatches = 4096
 
 // doOnce calls do to append a node's batch with header h, and returns the entry's index. For a duplicate it waits for
 // the first call and returns the same result.
-func (i *inbox) doOnce(node string, h machine.Header, do func() (uint64, error)) (uint64, error) {
+func (i *batchCache) doOnce(node string, h machine.Header, do func() (uint64, error)) (uint64, error) {
 	h.At = 0
 	i.mu.Lock()
 	e := i.entries[h]
@@ -212,13 +212,13 @@ func (i *inbox) doOnce(node string, h machine.Header, do func() (uint64, error))
 		<-e.done
 		return e.index, e.err
 	}
-	e = &inboxEntry{done: make(chan struct{})}
+	e = &batchCacheEntry{done: make(chan struct{})}
 	if i.entries == nil {
-		i.entries, i.order = map[machine.Header]*inboxEntry{}, map[string][]machine.Header{}
+		i.entries, i.order = map[machine.Header]*batchCacheEntry{}, map[string][]machine.Header{}
 	}
 	i.entries[h] = e
 	order := append(i.order[node], h)
-	if len(order) > maxInbox {
+	if len(order) > maxCachedBatches {
 		delete(i.entries, order[0])
 		order = order[1:]
 	}

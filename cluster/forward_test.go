@@ -44,18 +44,18 @@ func TestABatchSentToTheWrongNodeCanBeSentAgain(t *testing.T) {
 
 // A node that has lost a response may retry after the other nodes have sent any number of batches.
 func TestBusyNodesDoNotEvictAnotherNodesBatchFromTheInbox(t *testing.T) {
-	var in inbox
+	var in batchCache
 	var last uint64
 	appendEntry := func() (uint64, error) { last++; return last, nil }
 	retried := machine.Header{Term: 1, Origin: 1, Seq: 1}
 	first, _ := in.doOnce("quiet", retried, appendEntry)
-	for seq := range uint64(2 * maxInbox) {
+	for seq := range uint64(2 * maxCachedBatches) {
 		in.doOnce("busy", machine.Header{Term: 1, Origin: 2, Seq: seq}, appendEntry)
 	}
 	if again, _ := in.doOnce("quiet", retried, appendEntry); again != first {
 		t.Errorf("the batch is in entries %d and %d", first, again)
 	}
-	if len(in.entries) != maxInbox+1 {
-		t.Errorf("the inbox holds %d batches, want %d", len(in.entries), maxInbox+1)
+	if len(in.entries) != maxCachedBatches+1 {
+		t.Errorf("the batch cache holds %d batches, want %d", len(in.entries), maxCachedBatches+1)
 	}
 }

@@ -47,7 +47,7 @@ type proposer struct {
 	batchWG      sync.WaitGroup
 
 	outbox       *outbox
-	inbox        inbox
+	seenBatches  batchCache
 	pool         chunkPool // buffers for incoming bodies
 	intakeCounts intakeCounters
 	unmatched    unmatchedLogins

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/events"
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
@@ -123,6 +124,9 @@ func (n *store) Credentials() credentials.Reader { return credentials.Reader{R: 
 
 // Users returns a reader for portal users and their sessions.
 func (n *store) Users() users.Reader { return users.Reader{R: n.db} }
+
+// InboxLinks returns a reader for the links of emergency inboxes.
+func (n *store) InboxLinks() inbox.Reader { return inbox.Reader{R: n.db} }
 
 // Learned returns a reader for the filter's learned data.
 func (n *store) Learned() learned.Reader {

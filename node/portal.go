@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/account/auth/oidc"
 	"bsmtpd/account/auth/users"
+	"bsmtpd/account/inbox"
 	"bsmtpd/api/identity"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
@@ -114,4 +115,17 @@ func (s userStore) MailLoginLink(ctx context.Context, start users.StartSession, 
 	}
 	_, err = s.Node.SendLoginLink(ctx, machine.SendLoginLink{Start: start, Notice: msg}, body)
 	return err
+}
+
+// CreateInboxLinks implements identity.UserStore.
+func (s userStore) CreateInboxLinks(ctx context.Context, c inbox.Create, notifyOwner bool) (notified []mail.Address, err error) {
+	cmd := machine.CreateInboxLinks{Create: c}
+	var body []byte
+	if notifyOwner {
+		composer := notice.PortalComposer{Hostname: s.owner.hostname, Now: s.Now}
+		if cmd.Notice, body, notified, err = composer.InboxLinks(s.owner.noticeRouter(), &c); err != nil {
+			return nil, err
+		}
+	}
+	return notified, s.Node.CreateInboxLinks(ctx, cmd, body)
 }

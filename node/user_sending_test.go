@@ -31,7 +31,7 @@ func (f holdFixture) addMailboxes(logins ...mail.Login) {
 func (f holdFixture) submit(want string, login mail.Login, from, author mail.Address, to ...mail.Address) mail.ID {
 	f.t.Helper()
 	text := "From: " + string(author) + "\r\nSubject: lunch\r\n\r\nAt noon?\r\n"
-	id, err := f.node.smtpd.Submit(login, netip.MustParseAddr("127.0.0.1"), from, to, strings.NewReader(text), int64(len(text)))
+	id, err := f.node.smtpd.Submit(login, netip.MustParseAddr("127.0.0.1"), from, to, strings.NewReader(text), int64(len(text)), nil)
 	if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 		f.t.Fatalf("%s from <%s> as %s to %v: %v, want %q", login, from, author, to, err, want)
 	}

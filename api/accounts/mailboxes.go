@@ -85,7 +85,7 @@ func (h *MailboxHandler) lookup(in *MailboxPath) (owner, m *directory.Account, e
 // toWire describes the stored record of a mailbox.
 func (h *MailboxHandler) toWire(c endpoint.Caller, m *directory.Account) (wire.UserMailbox, error) {
 	usage, usageErr := h.Node.Quota().Usage(m.Login)
-	passwordSetAt, err := identity.PasswordSetAt(h.Node.Credentials(), m.Login, m.Created)
+	passwordSetAt, err := h.Node.Credentials().PasswordSetAt(m.Login, m.Created)
 	out := wire.UserMailbox{
 		Address: m.PrimaryAddress(), Aliases: m.MailAddresses[1:], Login: m.Login, Account: m.Owner,
 		Quota: m.Quota, UsedBytes: usage.Bytes, Messages: usage.Messages,

@@ -9,6 +9,7 @@ import (
 	"net/url"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 )
 
 // LogIn calls POST /sessions to log in with a username and password or a login link, and get a temporary bearer token.
@@ -97,6 +98,23 @@ func (c *Client) Disable2FA(ctx context.Context, code string) error {
 	q.Set("code", code)
 	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/me/factor", q, nil)
 	return err
+}
+
+// CreateInboxLinks calls POST /accounts/{login}/inbox-links to create emergency inbox links, whose holders can read and
+// answer the waiting mail of one address.
+func (c *Client) CreateInboxLinks(ctx context.Context, login mail.Login, req wire.InboxLinkRequest) (wire.InboxLinksCreated, error) {
+	return call[wire.InboxLinksCreated](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/inbox-links", nil, req)
+}
+
+// InboxLinks calls GET /accounts/{login}/inbox-links to list an account's emergency inbox links, without their secrets.
+func (c *Client) InboxLinks(ctx context.Context, login mail.Login) (wire.InboxLinkList, error) {
+	return call[wire.InboxLinkList](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/inbox-links", nil, nil)
+}
+
+// RevokeInboxLinks calls POST /accounts/{login}/inbox-links/revoke to revoke emergency inbox links, and end their
+// sessions.
+func (c *Client) RevokeInboxLinks(ctx context.Context, login mail.Login, sel wire.InboxLinkSelection) (wire.InboxLinksRevoked, error) {
+	return call[wire.InboxLinksRevoked](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/inbox-links/revoke", nil, sel)
 }
 
 // StartPasskeyLogin calls POST /sessions/passkeys to get a WebAuthn challenge for logging in with a passkey.

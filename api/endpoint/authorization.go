@@ -41,6 +41,7 @@ func ForAnyCaller(op huma.Operation) huma.Operation {
 const (
 	anyCallerMeta      = "everybody"
 	quarantineUserMeta = "reader"       // see ForQuarantineUser
+	inboxUserMeta      = "inbox"        // see ForInboxUser
 	mailboxUserMeta    = "mailbox"      // see ForMailboxUser
 	partnerMeta        = "partner"      // see ForPartner
 	noPartnerMeta      = "own"          // see NotForPartners
@@ -91,6 +92,14 @@ func NotForStaff(op huma.Operation) huma.Operation {
 func ForQuarantineUser(op huma.Operation) huma.Operation {
 	op.Metadata[quarantineUserMeta] = true
 	return ForMailboxUser(op)
+}
+
+// ForInboxUser opens an endpoint to the holders of emergency inbox links, who can use no other. The handler must limit
+// them to the queued mail of Caller.Address, and must not change it.
+func ForInboxUser(op huma.Operation) huma.Operation {
+	op.Metadata[inboxUserMeta] = true
+	op.Description += " The holder of an emergency inbox link can call it for that inbox."
+	return op
 }
 
 // ForSpamRelease opens an endpoint to the help desk if api.helpdesk_release is set. The handler must limit such a caller
@@ -145,6 +154,12 @@ func (c Caller) CheckOperation(op *huma.Operation) error {
 	if c.MoveToken != "" {
 		if op.Metadata[moveSourceMeta] == nil {
 			return mail.Fail(mail.Denied, "the credential of a move is valid only for that move")
+		}
+		return nil
+	}
+	if c.Scope == ScopeInbox {
+		if op.Metadata[inboxUserMeta] == nil {
+			return mail.Fail(mail.Denied, "an emergency inbox link only lets you read and answer mail")
 		}
 		return nil
 	}

@@ -26,6 +26,7 @@ const (
 	// The following scopes are for login sessions and endpoints; tokens cannot have them.
 	ScopeHelpdesk   Scope = "help"   // ScopeRead, plus retrying queues
 	ScopeQuarantine Scope = "reader" // access the quarantined mail of one address
+	ScopeInbox      Scope = "inbox"  // read and answer the queued mail of one address
 	ScopePublic     Scope = "open"   // marks an endpoint that requires no scope
 )
 
@@ -40,7 +41,7 @@ type Caller struct {
 	Role      string // see wire.Me
 	Scope     Scope
 	Account   mail.Login   // restricts the caller to this account; empty if unrestricted
-	Address   mail.Address // if set, restricts the caller to quarantined mail for this address
+	Address   mail.Address // if set, restricts the caller to the quarantine or the emergency inbox of this address
 	Mailbox   mail.Address // set if Account is a user mailbox, once ownership has been checked; see ForMailboxUser
 	Partner   string       // the partner's name; a partner must specify which customer a request is for
 	ViaSocket bool

@@ -54,7 +54,11 @@ func (h *SessionHandler) linkExposure(acct *directory.Account) (string, error) {
 	case directory.IsPartnerRoute(acct, dest.Domain.Via(dest.Route)):
 		return "a former partner set the route of the contact address; check the route and set it again", nil
 	}
-	return "", nil
+	covered, err := h.Store.InboxLinks().IsCovered(acct.Login, acct.Contact, h.Node.Now())
+	if covered {
+		return "an emergency inbox link covers the contact address", nil
+	}
+	return "", err
 }
 
 // inheritedLoginTime returns the login time of the oldest session that could read a link to the account's contact address

@@ -9,10 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -46,6 +44,9 @@ func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn 
 	req := &in.Body
 	if err := h.Store.Ready(); err != nil {
 		return nil, err
+	}
+	if req.InboxCode != "" {
+		return h.logInToInbox(ctx, req.InboxCode)
 	}
 	token, digest := h.newToken()
 	start, err := h.authenticate(ctx, req, token)
@@ -150,7 +151,7 @@ func (h *SessionHandler) authenticateLink(ctx context.Context, start *users.Star
 	}
 	invalid := l == nil || !l.Link || l.Expires <= h.Node.Now()
 	if !invalid && l.Principal.Account() != "" {
-		passwordSetAt, err := PasswordSetAt(h.Node.Credentials(), l.Principal.Account(), l.OwnerCreated)
+		passwordSetAt, err := h.Node.Credentials().PasswordSetAt(l.Principal.Account(), l.OwnerCreated)
 		if err != nil {
 			return err
 		}
@@ -258,14 +259,4 @@ func CheckEnabled(a *directory.Account) error {
 	}
 	return mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive)).
 		WithCode(mail.CodeAccountDisabled)
-}
-
-// PasswordSetAt returns when an account's password was set, or 0 if it has no local password. created is the
-// account's creation time; the password of a former account with the same login is ignored.
-func PasswordSetAt(secrets credentials.Reader, login mail.Login, created mail.Time) (mail.Time, error) {
-	secret, err := secrets.Secret(relay.Client{Login: login})
-	if err != nil || secret == nil || secret.AccountCreated != created {
-		return 0, err
-	}
-	return secret.SetAt, nil
 }

@@ -71,7 +71,7 @@ func (h *SessionHandler) mailLink(
 	token, start.Digest = h.newToken()
 	link := "/link?" + url.Values{"t": {token}}.Encode()
 	if principal.Account() != "" {
-		if start.Session.PasswordSetAt, err = PasswordSetAt(h.Node.Credentials(), acct.Login, acct.Created); err != nil {
+		if start.Session.PasswordSetAt, err = h.Node.Credentials().PasswordSetAt(acct.Login, acct.Created); err != nil {
 			return err
 		}
 		if start.Session.InheritedSince, err = h.inheritedLoginTime(acct, &start.Session); err != nil {

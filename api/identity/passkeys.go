@@ -149,7 +149,7 @@ func (h *SessionHandler) prepareAccountSession(start *users.StartSession) error 
 	if err != nil {
 		return err
 	}
-	start.Session.PasswordSetAt, err = PasswordSetAt(h.Node.Credentials(), login, a.Created)
+	start.Session.PasswordSetAt, err = h.Node.Credentials().PasswordSetAt(login, a.Created)
 	return err
 }
 

@@ -50,13 +50,15 @@ type SessionHandler struct {
 // RegisterSessions adds the session endpoints to the API.
 func (h *SessionHandler) RegisterSessions(a huma.API) {
 	const tag = "sessions"
+	me := endpoint.Operation("GET", "/me", tag, "me", "Get the caller's identity and permissions", endpoint.ScopePublic)
+	logOut := endpoint.Operation("DELETE", "/me", tag, "log-out", "Log out of the current session", endpoint.ScopePublic)
 	endpoint.Register(a, endpoint.Operation("POST", "/sessions", tag, "log-in", "Log in with a username and password or a login link, and get a temporary bearer token", endpoint.ScopePublic), h.logIn)
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/sessions/issuer", tag, "ask-issuer", "Get the OpenID Connect authorization URL for staff single sign-on", endpoint.ScopePublic)), h.startOIDCLogin)
 	endpoint.Register(a, endpoint.Operation("POST", "/sessions/links", tag, "send-link", "Send a login link by email", endpoint.ScopePublic), h.requestLink)
 	endpoint.Register(a, endpoint.Operation("GET", "/sessions", tag, "list-sessions", "List login sessions, as JSON lines of SessionInfo", endpoint.ScopeRead), h.listSessions)
 	endpoint.Register(a, endpoint.Operation("DELETE", "/sessions", tag, "end-sessions", "Revoke a session, or all sessions of a user", endpoint.ScopeAdmin), h.endSessions)
-	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("GET", "/me", tag, "me", "Get the caller's identity and permissions", endpoint.ScopePublic)), h.getMe)
-	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("DELETE", "/me", tag, "log-out", "Log out of the current session", endpoint.ScopePublic)), h.logOut)
+	endpoint.Register(a, endpoint.ForInboxUser(endpoint.ForAnyCaller(me)), h.getMe)
+	endpoint.Register(a, endpoint.ForInboxUser(endpoint.ForAnyCaller(logOut)), h.logOut)
 	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("GET", "/me/sessions", tag, "own-sessions", "List your sessions, as JSON lines of SessionInfo", endpoint.ScopePublic)), h.listOwnSessions)
 	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("DELETE", "/me/sessions", tag, "end-own-sessions", "Revoke one of your sessions, or all except the current one", endpoint.ScopePublic)), h.endOwnSessions)
 	endpoint.Register(a, endpoint.ForAnyCaller(endpoint.Operation("POST", "/me/factor", tag, "new-factor", "Generate a 2FA secret; it takes effect once confirmed", endpoint.ScopePublic)), h.newTOTP)

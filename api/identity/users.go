@@ -14,6 +14,7 @@ import (
 	"bsmtpd/account/auth/pwhash"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
@@ -27,6 +28,11 @@ type UserStore interface {
 	command.Proposer
 	Users() users.Reader
 	StartSession(context.Context, users.StartSession) error
+
+	InboxLinks() inbox.Reader
+	// CreateInboxLinks stores new emergency inbox links. If notifyOwner is set, it also queues a notice to the account's
+	// owner, and returns its recipients.
+	CreateInboxLinks(ctx context.Context, c inbox.Create, notifyOwner bool) ([]mail.Address, error)
 
 	// Ready returns an error if logins are currently impossible. CheckLoginLinks returns an error if login links
 	// cannot be mailed.

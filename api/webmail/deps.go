@@ -4,6 +4,7 @@ package webmail
 
 import (
 	"bsmtpd/account/directory"
+	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -11,4 +12,5 @@ import (
 type Node interface {
 	Spool() spool.Reader
 	Directory() directory.Reader
+	Now() mail.Time
 }

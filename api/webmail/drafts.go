@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/account/inbox"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/mailview"
 	"bsmtpd/api/wire"
@@ -62,7 +63,7 @@ func (h *Handler) draftFromMessage(ctx context.Context, mbox *mailbox.Mailbox, i
 	if err != nil {
 		return d, err
 	}
-	isOwn := func(a mail.Address) bool { return h.receivesAt(mbox.Login, a) } // only for a suggestion; sendMessage checks again
+	isOwn := func(a mail.Address) bool { return h.receivesAt(mbox, a) } // only for a suggestion; sendMessage checks again
 	switch in.Mode {
 	case "edit":
 		return h.reopenDraft(mbox, f, msg)
@@ -78,10 +79,13 @@ func (h *Handler) draftFromMessage(ctx context.Context, mbox *mailbox.Mailbox, i
 	return d, err
 }
 
-// receivesAt reports whether an email address leads to an account or user mailbox.
-func (h *Handler) receivesAt(login mail.Login, a mail.Address) bool {
+// receivesAt reports whether an email address leads to a mailbox or emergency inbox.
+func (h *Handler) receivesAt(mbox *mailbox.Mailbox, a mail.Address) bool {
+	if own := mbox.Recipient(); own != "" {
+		return inbox.Covers(own, a)
+	}
 	dest, err := h.Node.Directory().Lookup(a)
-	return err == nil && dest.Account != nil && dest.Holder().Login == login
+	return err == nil && dest.Account != nil && dest.Holder().Login == mbox.Login
 }
 
 // reopenDraft returns msg, which must be in the Drafts folder, for editing.

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/ownership"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/endpoint"
@@ -22,7 +23,9 @@ import (
 )
 
 // SubmitFunc submits a customer's message for relaying and returns its queue ID. smtpd.Server provides one.
-type SubmitFunc func(login mail.Login, clientAddr netip.Addr, from mail.Address, to []mail.Address, data io.Reader, size int64) (mail.ID, error)
+type SubmitFunc func(
+	login mail.Login, clientAddr netip.Addr, from mail.Address, to []mail.Address, data io.Reader, size int64, fromInbox *inbox.Submission,
+) (mail.ID, error)
 
 const (
 	maxTrackedSends = 1000        // sent messages that each node remembers for deduplication
@@ -83,8 +86,11 @@ func (h *Handler) maySendAs(login mail.Login, a mail.Address) (bool, error) {
 }
 
 // defaultFrom returns the From address of the last sent message, or else the address of the user mailbox or the
-// account's address at the provider. It returns "" if there is none.
+// account's address at the provider. It returns "" if there is none. An emergency inbox has only its own address.
 func (h *Handler) defaultFrom(mbox *mailbox.Mailbox) string {
+	if own := mbox.Recipient(); own != "" {
+		return string(own)
+	}
 	for _, header := range newestHeaders(mbox, folders.Sent, 1) {
 		var head wire.MailSummary
 		mailview.ReadHeader(header, &head)
@@ -105,6 +111,9 @@ func (h *Handler) defaultFrom(mbox *mailbox.Mailbox) string {
 func newestHeaders(mbox *mailbox.Mailbox, use folders.SpecialUse, limit int) iter.Seq2[folders.UID, mimeparse.Header] {
 	return func(yield func(folders.UID, mimeparse.Header) bool) {
 		f, err := specialFolder(mbox, use)
+		if use == folders.Sent && mbox.Recipient() != "" { // an emergency inbox queues its copies
+			f, err = mbox.Folder(folders.Waiting)
+		}
 		if err != nil {
 			return
 		}
@@ -137,6 +146,9 @@ func (h *Handler) sendMessage(ctx context.Context, in *draftRequest) (*endpoint.
 	if err != nil {
 		return nil, err
 	}
+	if own := mbox.Recipient(); own != "" && !inbox.Covers(own, msg.From) {
+		return nil, mail.InvalidField("from", "an emergency inbox can send only as %s", own)
+	}
 	if ok, err := h.maySendAs(mbox.Login, msg.From); !ok {
 		return nil, cmp.Or(err, error(mail.InvalidField("from", "this address does not belong to account %s", mbox.Login)))
 	}
@@ -163,11 +175,18 @@ func (h *Handler) submit(ctx context.Context, mbox *mailbox.Mailbox, d *wire.Dra
 	defer files.release()
 	clientAddr, _ := ctx.Value(endpoint.ClientAddrKey{}).(netip.Addr) // zero for the admin socket
 	data, size := msg.Open(files.content)
-	id, err := h.Submit(mbox.Login, clientAddr, msg.From, msg.To, data, size)
+	fromInbox, err := h.inboxSubmission(ctx, mbox, len(msg.To), size)
+	if err != nil {
+		return wire.DraftSent{}, err
+	}
+	id, err := h.Submit(mbox.Login, clientAddr, msg.From, msg.To, data, size, fromInbox)
 	if err != nil {
 		return wire.DraftSent{}, err
 	}
 	files.markStored()
+	if fromInbox != nil { // the copy is already queued, and nothing else may change
+		return wire.DraftSent{QueueID: id.String()}, nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
 	_, _, err = appendCopy(ctx, mbox, folders.Sent, msg, files)
@@ -176,6 +195,23 @@ func (h *Handler) submit(ctx context.Context, mbox *mailbox.Mailbox, d *wire.Dra
 	}
 	flagOriginal(ctx, mbox, d)
 	return wire.DraftSent{QueueID: id.String(), NoCopy: h.copyFailure(mbox, err)}, nil
+}
+
+// inboxSubmission describes a message from an emergency inbox, or returns nil for other mail. The command that stores
+// the message checks the limit and the quota again; failing here saves the transfer of a large body.
+func (h *Handler) inboxSubmission(ctx context.Context, mbox *mailbox.Mailbox, recipients int, size int64) (*inbox.Submission, error) {
+	if mbox.Recipient() == "" {
+		return nil, nil
+	}
+	sub := &inbox.Submission{Login: mbox.Login, LinkID: endpoint.CallerOf(ctx).Session.Name, Recipients: recipients}
+	if err := h.Inboxes.InboxLinks().CheckLimit(sub, h.Node.Now()); err != nil {
+		return nil, err
+	}
+	used, quota, err := mbox.Quota()
+	if err == nil && used+size > quota {
+		err = inbox.ErrCopyOverQuota()
+	}
+	return sub, err
 }
 
 // appendCopy stores the author's copy of a message in the Sent or Drafts folder.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/inbox"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/mailview"
 	"bsmtpd/api/wire"
@@ -26,6 +27,7 @@ import (
 type Handler struct {
 	Node    Node
 	Mailbox *mailbox.Service // may be nil
+	Inboxes interface{ InboxLinks() inbox.Reader }
 	Submit  SubmitFunc
 	Host    host.Host
 	Log     *slog.Logger
@@ -40,19 +42,22 @@ func (h *Handler) Register(a huma.API) {
 	customerOp := func(method, path, id, summary string) huma.Operation {
 		return endpoint.NotForStaff(endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation(method, "/accounts/{login}/mail"+path, "webmail", id, summary, endpoint.ScopeAdmin))))
 	}
+	inboxOp := func(method, path, id, summary string) huma.Operation {
+		return endpoint.ForInboxUser(customerOp(method, path, id, summary))
+	}
 	const messagePath = "/folders/{folder}/letters/{uid}"
-	endpoint.Register(a, customerOp("GET", "", "get-mailbox", "Get an account's folders and storage usage"), h.getMailbox)
+	endpoint.Register(a, inboxOp("GET", "", "get-mailbox", "Get an account's folders and storage usage"), h.getMailbox)
 	endpoint.Register(a, customerOp("POST", "/folders", "add-folder", "Create a folder"), h.addFolder)
 	endpoint.Register(a, customerOp("POST", "/folders/{folder}/actions", "act-on-letters", "Flag, move or delete messages in a folder; a failed request may be partially applied"), h.actOnMessages)
-	endpoint.Register(a, customerOp("GET", "/folders/{folder}/letters", "list-letters", "List or search the messages in a folder, newest first"), h.listMessages)
-	endpoint.Register(a, customerOp("GET", messagePath, "get-letter", "Get a decoded message without marking it as read"), h.getMessage)
-	endpoint.Register(a, customerOp("GET", messagePath+"/html", "get-letter-html", "Get a message as sanitized HTML for a sandboxed frame"), h.getMessageHTML)
-	endpoint.Register(a, customerOp("GET", messagePath+"/source", "get-letter-source", "Download the raw message"), h.getMessageSource)
-	endpoint.Register(a, customerOp("GET", messagePath+"/files/{part}", "get-letter-file", "Download an attachment"), h.getAttachment)
-	endpoint.Register(a, customerOp("GET", "/draft", "get-draft", "Get a prefilled draft for a new message, a reply or a forward, or a saved draft; nothing is stored"), h.getDraft)
-	endpoint.Register(a, customerOp("POST", "/uploads", "upload-file", "Keep the file in the request body on this node, as an attachment for a message to save or send"), h.uploadFile)
+	endpoint.Register(a, inboxOp("GET", "/folders/{folder}/letters", "list-letters", "List or search the messages in a folder, newest first"), h.listMessages)
+	endpoint.Register(a, inboxOp("GET", messagePath, "get-letter", "Get a decoded message without marking it as read"), h.getMessage)
+	endpoint.Register(a, inboxOp("GET", messagePath+"/html", "get-letter-html", "Get a message as sanitized HTML for a sandboxed frame"), h.getMessageHTML)
+	endpoint.Register(a, inboxOp("GET", messagePath+"/source", "get-letter-source", "Download the raw message"), h.getMessageSource)
+	endpoint.Register(a, inboxOp("GET", messagePath+"/files/{part}", "get-letter-file", "Download an attachment"), h.getAttachment)
+	endpoint.Register(a, inboxOp("GET", "/draft", "get-draft", "Get a prefilled draft for a new message, a reply or a forward, or a saved draft; nothing is stored"), h.getDraft)
+	endpoint.Register(a, inboxOp("POST", "/uploads", "upload-file", "Keep the file in the request body on this node, as an attachment for a message to save or send"), h.uploadFile)
 	save := customerOp("POST", "/drafts", "save-draft", "Save a message in the Drafts folder, replacing its earlier version")
-	send := customerOp("POST", "/send", "send-letter", "Send a message as an authenticated submission from the account, to all recipients or none")
+	send := inboxOp("POST", "/send", "send-letter", "Send a message as an authenticated submission from the account, to all recipients or none")
 	const maxBodyBytes = 8 * mailview.MaxDraftBytes // a JSON escape can take six bytes per character
 	save.MaxBodyBytes, send.MaxBodyBytes = maxBodyBytes, maxBodyBytes
 	endpoint.Register(a, save, h.saveDraft)
@@ -146,6 +151,9 @@ func (h *Handler) openMailbox(ctx context.Context, in endpoint.LoginPath) (*mail
 	if err != nil {
 		return nil, err
 	}
+	if caller := endpoint.CallerOf(ctx); caller.Scope == endpoint.ScopeInbox {
+		session.RestrictTo(caller.Address)
+	}
 	return session.OpenMailbox(ctx)
 }
 
@@ -181,6 +189,9 @@ func (h *Handler) getMailbox(ctx context.Context, in *endpoint.LoginPath) (*endp
 	out := wire.Mailbox{MaxAttachmentBytes: h.maxAttachmentBytes()}
 	for _, f := range all {
 		out.Folders = append(out.Folders, folderToWire(f))
+	}
+	if mbox.Recipient() != "" { // the usage includes other recipients' mail
+		return &endpoint.Response[wire.Mailbox]{Body: out}, nil
 	}
 	if out.UsedBytes, out.QuotaBytes, err = mbox.Quota(); err != nil {
 		return nil, err

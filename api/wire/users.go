@@ -76,6 +76,8 @@ type LogIn struct {
 	Link     string `json:"link,omitempty" doc:"instead of name and password: the token from an emailed login link or from the previous login step"`
 	Code     string `json:"code,omitempty" doc:"a 2FA code or recovery code"`
 
+	InboxCode string `json:"inbox_code,omitempty" doc:"instead of name and password: the code at the end of an emergency inbox link"`
+
 	Issued  *OIDCCallback     `json:"issued,omitempty" doc:"instead of name and password: the OpenID Connect response"`
 	Passkey *PasskeyAssertion `json:"passkey,omitempty" doc:"instead of name and password: the passkey assertion"`
 }
@@ -96,9 +98,9 @@ type Link struct {
 // Me is the caller's identity and permissions.
 type Me struct {
 	Name    string       `json:"name" doc:"the caller's name in the audit log"`
-	Role    string       `json:"role" doc:"operator, helpdesk, partner, customer, mailbox (user of a mailbox that belongs to an account), reader (per-address quarantine user) or token"`
+	Role    string       `json:"role" doc:"operator, helpdesk, partner, customer, mailbox (user of a mailbox that belongs to an account), reader (per-address quarantine user), inbox (holder of an emergency inbox link) or token"`
 	Account mail.Login   `json:"account,omitempty" doc:"the account that the caller is restricted to"`
-	Address mail.Address `json:"address,omitempty" doc:"the address of the caller's mailbox, or the address whose quarantine a reader can view"`
+	Address mail.Address `json:"address,omitempty" doc:"the address of the caller's mailbox, quarantine or emergency inbox"`
 	Scope   string       `json:"scope"`
 	Since   time.Time    `json:"since,omitzero"`
 	Until   time.Time    `json:"until,omitzero"`

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/events"
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/move"
 	"bsmtpd/account/port25"
@@ -141,6 +142,9 @@ func deleteAccount(tx *txn, c directory.RemoveAccount) error {
 		if err := registration.DeleteAccount(tx.Tx, c.Login); err != nil {
 			return err
 		}
+	}
+	if err := tx.endInboxLinks(c.Login, nil); err != nil {
+		return err
 	}
 	for _, q := range []spool.QueueName{spool.AccountQueue(c.Login), spool.MailboxQueue(c.Login), spool.QuarantineQueue(c.Login)} {
 		if err := tx.DeleteQueue(q); err != nil {
@@ -314,6 +318,9 @@ func detachDomain(tx *txn, d *directory.Domain, by string) error {
 		if err := sources.Delete(tx.Tx, sources.Key{Login: d.Login, Domain: d.Name}); err != nil {
 			return err
 		}
+	}
+	if err := tx.endInboxLinks(d.Login, func(link *inbox.Link) bool { return link.Domain == d.Name }); err != nil {
+		return err
 	}
 	return errors.Join(learned.DeleteDomain(tx.Tx, tx.Now, d.Login, d.Name), policy.DeleteSettings(tx.Tx, policy.Scope{Login: d.Login, Domain: d.Name}),
 		relay.DeleteDomain(tx.Tx, d.Login, d.Name), deleteMirror(tx, d),

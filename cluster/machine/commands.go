@@ -8,6 +8,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/events"
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/move"
 	"bsmtpd/account/port25"
@@ -289,6 +290,10 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	440: {1, 23, 0, onStateUntimed(claims.Set.Apply)},
 	441: {1, 23, 0, handleNoReply[claims.Adopt](adoptOwnership)},
 	442: {1, 23, 0, onStateUntimed(claims.PutMarker.Apply)},
+
+	460: {1, inbox.Version, 0, handleNotice[CreateInboxLinks]()},
+	461: {1, inbox.Version, 0, handleNoReply[inbox.Use](useInboxLink)},
+	462: {1, inbox.Version, 0, handle[inbox.Revoke](revokeInboxLinks)},
 
 	kindRecallChunks: {1, 21, 0, onBodies(body.RecallChunks.Apply)},
 })

@@ -123,6 +123,13 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 		}
 	}
 
+	fromInbox := c.Inbox != nil && deferral == nil
+	if fromInbox {
+		if err := tx.chargeInbox(c); err != nil {
+			return out, err
+		}
+	}
+
 	// 4. Queue the message and write its history.
 	if err := tx.markUserCopies(c); err != nil {
 		return out, err
@@ -134,6 +141,9 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 		out, err = tx.enqueueTracked(c, body)
 	default:
 		out, err = tx.EnqueueUntracked(c.Mail, body)
+	}
+	if err == nil && fromInbox {
+		err = checkInboxCopy(c, &out)
 	}
 	if err != nil {
 		return out, err

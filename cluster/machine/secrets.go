@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"bsmtpd/account/auth/credentials"
-	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
@@ -27,6 +26,11 @@ func putSecrets(tx *txn, c credentials.Put) ([]credentials.PutResult, error) {
 			continue
 		}
 		it := &c.Items[i]
+		if it.Server == "" && it.ATRNSecret == "" {
+			if err := tx.endInboxLinks(it.Login, nil); err != nil {
+				return nil, err
+			}
+		}
 		names = append(names, it.Client().String())
 		rec.Action, rec.Object = "password set", "account/"+string(it.Login)
 		rec.After = secretJSON(it.Server, it.ATRNSecret != "")
@@ -69,7 +73,7 @@ func removeSecret(tx *txn, c credentials.Remove) error {
 	}
 	if c.Server == "" && !c.ATRN && tx.Since(15) {
 		// Sessions from before the password was set would become valid again.
-		if _, err := (users.EndSessions{Principal: users.AccountPrincipal(c.Login)}).Apply(tx.Tx); err != nil {
+		if err := endAccountAccess(tx, []mail.Login{c.Login}); err != nil {
 			return err
 		}
 	}

@@ -88,7 +88,7 @@ func removeDomainMailboxes(tx *txn, d directory.AccountDomain, by string) (int, 
 	for i, m := range mailboxes {
 		logins[i] = m.Login
 	}
-	return len(mailboxes), cmp.Or(endAccountSessions(tx, logins), directory.RemoveWithDomain(tx.Tx, tx.Now, by, mailboxes, tx.directoryProtocol()))
+	return len(mailboxes), cmp.Or(endAccountAccess(tx, logins), directory.RemoveWithDomain(tx.Tx, tx.Now, by, mailboxes, tx.directoryProtocol()))
 }
 
 // recoverDomainMailboxes reverses removeDomainMailboxes. A mailbox whose address now has a route stays removed.

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/inbox"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -123,18 +124,24 @@ func endInactiveAccountSessions(tx *txn, c directory.PutAccounts, results []dire
 		if err == nil && (a.Inactive != "" || a.Removed != 0) {
 			logins, err = tx.directory().LoginsOf(a.Login)
 		}
-		if err = cmp.Or(err, endAccountSessions(tx, logins)); err != nil {
+		if err = cmp.Or(err, endAccountAccess(tx, logins)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func endAccountSessions(tx *txn, logins []mail.Login) (err error) {
-	for i := 0; err == nil && i < len(logins); i++ {
-		_, err = users.EndSessions{Principal: users.AccountPrincipal(logins[i])}.Apply(tx.Tx)
+// endAccountAccess deletes the sessions, login links and emergency inbox links of accounts.
+func endAccountAccess(tx *txn, logins []mail.Login) error {
+	for _, login := range logins {
+		if _, err := (users.EndSessions{Principal: users.AccountPrincipal(login)}).Apply(tx.Tx); err != nil {
+			return err
+		}
+		if err := tx.endInboxLinks(login, nil); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // endSessions ends portal sessions and returns their number. It writes an audit record if they are ended by someone
@@ -233,7 +240,12 @@ func assignPartner(tx *txn, c users.AssignPartner) error {
 }
 
 func expireSessions(tx *txn, c users.Expire) (int, error) {
-	return c.Apply(tx.Tx, tx.Now, tx.accountCreated)
+	sessions, err := c.Apply(tx.Tx, tx.Now, tx.accountCreated)
+	if err != nil || !tx.Since(inbox.Version) {
+		return sessions, err
+	}
+	links, err := inbox.Expire(tx.Tx, tx.Now, c.Limit)
+	return sessions + links, err
 }
 
 // accountCreated returns the creation time of an account, or 0 if the account does not exist. It returns a

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/events"
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/move"
 	"bsmtpd/account/port25"
@@ -40,6 +41,7 @@ var Kinds = slices.Concat(
 	findings.RecordKinds,
 	credentials.RecordKinds,
 	users.RecordKinds,
+	inbox.RecordKinds,
 	policy.RecordKinds,
 	learned.RecordKinds,
 	lists.RecordKinds,

@@ -6,6 +6,7 @@ package intake
 import (
 	"slices"
 
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/move"
 	"bsmtpd/account/relay"
@@ -49,6 +50,10 @@ type Message struct {
 
 	// Confirmations are the success DSNs that the sender has requested from mailboxes. They need Mail.Authenticated.
 	Confirmations []spool.Confirmation `cbor:"12,keyasint,omitempty"`
+
+	// Inbox is set for mail from an emergency inbox. Such mail is stored only if it is within the inbox's limit, and if the
+	// author's copy, which must be among the targets, fits the quota.
+	Inbox *inbox.Submission `cbor:"13,keyasint,omitempty"`
 }
 
 // Source says where a message comes from, which selects the steps that store it. The values are stored and must not

@@ -92,12 +92,20 @@ func (m *Mailbox) Watch() (changed <-chan struct{}, stop func()) {
 func (m *Mailbox) Folders() ([]folders.Folder, error) {
 	all, err := m.reader.Folders(m.Login)
 	folders.ResolveJunk(all)
+	all = slices.DeleteFunc(all, func(f folders.Folder) bool { return m.hidesFolder(f.ID) })
+	for i := range all {
+		all[i] = m.viewFolder(all[i])
+	}
 	return slices.DeleteFunc(all, func(f folders.Folder) bool { return m.isUser && f.ID == folders.Waiting && f.Messages == 0 }), err
 }
 
 // Folder returns the current state of a folder, or mail.NotFound if it has been removed.
 func (m *Mailbox) Folder(id folders.FolderID) (folders.Folder, error) {
-	return m.reader.Folder(m.Login, id)
+	if m.hidesFolder(id) {
+		return folders.Folder{}, mail.Fail(mail.NotFound, "no such folder")
+	}
+	f, err := m.reader.Folder(m.Login, id)
+	return m.viewFolder(f), err
 }
 
 // FolderByName returns the named folder, or mail.NotFound.
@@ -123,18 +131,20 @@ func (m *Mailbox) Subscriptions() ([]string, error) {
 
 // Entry returns the folder entry with the given UID, and whether it exists.
 func (m *Mailbox) Entry(folder folders.FolderID, uid folders.UID) (folders.Entry, bool, error) {
-	return m.reader.Entry(m.Login, folder, uid)
+	e, ok, err := m.reader.Entry(m.Login, folder, uid)
+	e, visible := m.viewEntry(folder, e)
+	return e, ok && visible, err
 }
 
 // Entries iterates over a folder's entries in a UID range; see folders.Reader.Entries. The loop body must not block
 // on a client.
 func (m *Mailbox) Entries(folder folders.FolderID, s folders.UIDRange, err *error) iter.Seq[folders.Entry] {
-	return m.reader.Entries(m.Login, folder, s, err)
+	return m.viewEntries(folder, m.reader.Entries(m.Login, folder, s, err))
 }
 
 // NewestFirst iterates over a folder's entries in descending UID order; see folders.Reader.NewestFirst.
 func (m *Mailbox) NewestFirst(folder folders.FolderID, below folders.UID, err *error) iter.Seq[folders.Entry] {
-	return m.reader.NewestFirst(m.Login, folder, below, err)
+	return m.viewEntries(folder, m.reader.NewestFirst(m.Login, folder, below, err))
 }
 
 // ManageFolder applies a folder operation such as create, rename or subscribe. It sets c.Login and returns the

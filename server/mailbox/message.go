@@ -37,6 +37,9 @@ type Message struct {
 
 // Message looks up a copy. It returns mail.NotFound if the copy has been removed or is on hold.
 func (s *Session) Message(c folders.Copy) (*Message, error) {
+	if s.hidesCopy(c) {
+		return nil, errGone()
+	}
 	item := c.Item(s.Login)
 	m, ok, err := s.service.deps.Spool.Message(item.Queue, item.ID)
 	if err != nil {
@@ -45,7 +48,11 @@ func (s *Session) Message(c folders.Copy) (*Message, error) {
 	for i := 0; ok && m.Hold == nil && i < len(m.To); i++ {
 		if m.To[i].Address == c.To {
 			signer := s.service.signer()
-			return &Message{Copy: c, From: m.From, Arrived: m.Arrived, Size: sizeFor(&m, c.To, signer), record: m, spool: s.service.deps.Spool, signer: signer}, nil
+			msg := &Message{Copy: c, From: m.From, Arrived: m.Arrived, Size: sizeFor(&m, c.To, signer), record: m, spool: s.service.deps.Spool, signer: signer}
+			if err := s.checkVisible(msg); err != nil {
+				return nil, err
+			}
+			return msg, nil
 		}
 	}
 	return nil, errGone()

@@ -14,6 +14,8 @@ type Session struct {
 	accountCreated mail.Time // distinguishes the account from a later one with the same login
 	isUser         bool      // the login is a user mailbox, which has no queue
 
+	recipient mail.Address // see RestrictTo
+
 	validate func() error // checks the login's credential; nil if the caller of NewSession authorized the client
 }
 

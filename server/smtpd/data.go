@@ -200,6 +200,7 @@ func (s *session) store() (mail.ID, *rejection) {
 	t.adoptAddedMessageID(routed.copies)
 	routed.arrival.Headers = t.identity
 	msg := intake.Message{Mail: a, History: routed.arrival, Submission: routed.submission, Confirmations: confirmations}
+	msg.Inbox = s.inboxSubmission()
 	result, err := s.srv.deps.Queue.StoreMessage(ctx, msg, t.body.reader())
 	if err != nil {
 		return 0, s.storeFailure(err)
@@ -222,6 +223,9 @@ func (s *session) store() (mail.ID, *rejection) {
 // storeFailure converts an error from checking or storing a message to a reply. It logs internal errors and
 // timeouts.
 func (s *session) storeFailure(err error) *rejection {
+	if r := s.inboxRejection(err); r != nil {
+		return r
+	}
 	r := toRejection(asTemporary(err))
 	if r.reason == reasonInternal || errors.Is(err, context.DeadlineExceeded) {
 		s.srv.log.Error("cannot store message", "client", s.clientName, "from", string(s.tx.env.From), "error", err)

@@ -207,6 +207,10 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	if err := h.outbound.CheckAuthors(env, func() io.Reader { return s.tx.body.reader() }); err != nil {
 		return routedMessage{}, err
 	}
+	copiesAuthor := s.inboxSubmission() != nil
+	if len(env.To) == 0 && copiesAuthor { // the author's copy skips the inbound filter, so it needs the outbound checks
+		env.To = []mail.Address{env.From}
+	}
 	if len(env.To) == 0 {
 		return h.mx.data(s)
 	}
@@ -235,6 +239,9 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	}
 	routed, err := s.tx.routeRecipients(outcomes)
 	routed.submission = submission
+	if err == nil && copiesAuthor {
+		s.tx.addAuthorCopy(&routed)
+	}
 	return routed, err
 }
 

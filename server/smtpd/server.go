@@ -370,6 +370,7 @@ func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 	sess.fromUpstream = l.isMX() && s.deps.Filter.IsUpstreamMX(client)
 	if isInternal {
 		sess.authClient = &internal.client
+		sess.internal = internal
 	}
 	sess.conn, sess.trace = strict.New(c, cfg.connConfig, &s.pool, sess), s.deps.Traces.OpenInbound(l.name, client)
 	sess.conn.SetTrace(sess.trace)

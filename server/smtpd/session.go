@@ -55,6 +55,7 @@ type session struct {
 	fallbacks clientFallbacks
 
 	authClient *relay.Client                // the authenticated client, or nil
+	internal   *internalConn                // nil unless Submit has opened the session
 	grant      atomic.Pointer[watchedGrant] // nil if the client has not used AUTH
 
 	ipAccount  mail.Login                   // the account that has the client's IP address, if any

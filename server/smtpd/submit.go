@@ -8,9 +8,11 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/emersion/go-smtp"
 
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 )
@@ -23,6 +25,9 @@ type internalConn struct {
 	net.Conn
 	client relay.Client
 	addr   netip.Addr
+
+	fromInbox *inbox.Submission     // nil unless the message is from an emergency inbox
+	refusal   atomic.Pointer[error] // see inboxRejection
 }
 
 // RemoteAddr implements net.Conn. It returns the customer's IP address.
@@ -54,7 +59,12 @@ func (s *Server) MaxSubmitBytes() int64 {
 // session's own timeouts apply.
 //
 // It returns mail.Invalid for a permanent rejection, and mail.Limit or mail.Unavailable for a temporary one.
-func (s *Server) Submit(login mail.Login, clientIP netip.Addr, from mail.Address, to []mail.Address, data io.Reader, size int64) (mail.ID, error) {
+//
+// If fromInbox is not nil, the author also gets a copy in the account's queue, and the errors of package inbox are
+// returned unchanged.
+func (s *Server) Submit(
+	login mail.Login, clientIP netip.Addr, from mail.Address, to []mail.Address, data io.Reader, size int64, fromInbox *inbox.Submission,
+) (mail.ID, error) {
 	l := s.submitListener()
 	if l == nil {
 		return 0, mail.Fail(mail.Invalid, "outbound mail is not enabled on this server")
@@ -69,11 +79,15 @@ func (s *Server) Submit(login mail.Login, clientIP netip.Addr, from mail.Address
 		return 0, mail.Fail(mail.Unavailable, "this server is shutting down; try again in a minute")
 	}
 	clientConn, serverConn := net.Pipe()
-	s.admit(&internalConn{serverConn, relay.Client{Login: login}, clientIP}, l)
+	conn := &internalConn{Conn: serverConn, client: relay.Client{Login: login}, addr: clientIP, fromInbox: fromInbox}
+	s.admit(conn, l)
 	s.running.Done()
 	c := smtp.NewClient(clientConn)
 	defer c.Close()
 	id, err := sendMessage(c, from, to, data, size)
+	if refusal := conn.refusal.Load(); refusal != nil {
+		return 0, *refusal
+	}
 	if err == nil {
 		_ = c.Quit() // the message is already stored
 	}

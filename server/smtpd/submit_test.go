@@ -27,24 +27,24 @@ func TestWhatIsSubmittedPassesTheRelay(t *testing.T) {
 	clientIP, data := netip.MustParseAddr("192.0.2.7"), []byte("Subject: x\r\n\r\n.\r\nmore\r\n")
 	var srv *Server
 	f.beforeListen = func(s *Server) {
-		if _, err := s.Submit("bakker", clientIP, "a@bakker.example", []mail.Address{"b@world.example"}, bytes.NewReader(data), int64(len(data))); mail.KindOf(err) != mail.Invalid {
+		if _, err := s.Submit("bakker", clientIP, "a@bakker.example", []mail.Address{"b@world.example"}, bytes.NewReader(data), int64(len(data)), nil); mail.KindOf(err) != mail.Invalid {
 			t.Errorf("without a relay: %v", err)
 		}
 		srv, s.deps.Outbound = s, singleSenderChecker{}
 		check(t, s.AddRelay(RelayConfig{Listen: []string{"127.0.0.1:0", f.cfg.Listen[0]}, MaxMessage: 1 << 20}))
 	}
 	f.serve()
-	if _, err := srv.Submit("jansen", clientIP, "a@bakker.example", []mail.Address{"b@world.example"}, bytes.NewReader(data), int64(len(data))); mail.KindOf(err) != mail.Invalid || !strings.Contains(err.Error(), "554 5.7.1 not you") {
+	if _, err := srv.Submit("jansen", clientIP, "a@bakker.example", []mail.Address{"b@world.example"}, bytes.NewReader(data), int64(len(data)), nil); mail.KindOf(err) != mail.Invalid || !strings.Contains(err.Error(), "554 5.7.1 not you") {
 		t.Errorf("unauthorized sender address: %v", err)
 	}
-	_, err := srv.Submit("bakker", clientIP, "a@bakker.example", []mail.Address{"b@world.example", "c@world.example"}, bytes.NewReader(data), int64(len(data)))
+	_, err := srv.Submit("bakker", clientIP, "a@bakker.example", []mail.Address{"b@world.example", "c@world.example"}, bytes.NewReader(data), int64(len(data)), nil)
 	if mail.KindOf(err) != mail.Invalid || !strings.HasPrefix(err.Error(), "to: c@world.example: 452") || len(f.stored()) != 0 {
 		t.Errorf("one of two is refused: %v, and %d are stored", err, len(f.stored()))
 	}
 	if mail.CodeOf(err) != mail.CodeSubmissionRejected || mail.FieldOf(err) != "to" {
 		t.Errorf("%v: code %q, field %q", err, mail.CodeOf(err), mail.FieldOf(err))
 	}
-	id, err := srv.Submit("bakker", clientIP, "a@bakker.example", []mail.Address{"b@world.example"}, bytes.NewReader(data), int64(len(data)))
+	id, err := srv.Submit("bakker", clientIP, "a@bakker.example", []mail.Address{"b@world.example"}, bytes.NewReader(data), int64(len(data)), nil)
 	check(t, err)
 	got := f.stored()[0].Body
 	if id == 0 || !strings.HasPrefix(got, "Received: from webmail ([192.0.2.7])") || !strings.Contains(got, "with ESMTPA") || !strings.HasSuffix(got, string(data)) {

@@ -94,3 +94,13 @@ func getRecord[T any](r kv.Reader, prefix string, c relay.Client) (*T, error) {
 func corruptError(c relay.Client, err error) error {
 	return &mail.Error{Op: "secrets", Kind: mail.Broken, Err: fmt.Errorf("the secret of %s is damaged; set a new one: %w", c, err)}
 }
+
+// PasswordSetAt returns when an account's password was set, or 0 if it has no local password. created is the
+// account's creation time; the password of a former account with the same login is ignored.
+func (r Reader) PasswordSetAt(login mail.Login, created mail.Time) (mail.Time, error) {
+	secret, err := r.Secret(relay.Client{Login: login})
+	if err != nil || secret == nil || secret.AccountCreated != created {
+		return 0, err
+	}
+	return secret.SetAt, nil
+}

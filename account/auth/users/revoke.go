@@ -60,3 +60,20 @@ func EndReaderSessions(tx kv.Tx, match func(mail.Address) (bool, error)) (err er
 	}
 	return nil
 }
+
+// EndInboxSessions deletes the sessions that were opened with one link to the emergency inbox of an address.
+func EndInboxSessions(tx kv.Tx, address mail.Address, linkID string) (err error) {
+	sessions := slices.Collect(Reader{tx}.Sessions(InboxPrincipal(address), &err))
+	if err := mail.IgnoreUndecodable(err); err != nil {
+		return err
+	}
+	for i := range sessions {
+		if sessions[i].Name != linkID {
+			continue
+		}
+		if err := deleteSession(tx, &sessions[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}

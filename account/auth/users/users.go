@@ -45,6 +45,7 @@ func (r Role) Valid() bool { return r == Operator || r == Helpdesk || r == Partn
 //	person/marloes           a staff user or partner
 //	account/jansen           a customer, or the user of a mailbox that belongs to one
 //	reader/info@jansen.nl    the reader of a single address
+//	inbox/info@jansen.nl     the holder of an emergency inbox link
 //	oidc/<digest>            a staff user who uses single sign-on; see OIDCPrincipal
 type Principal string
 
@@ -53,6 +54,7 @@ const (
 	kindUser    = "person/"
 	kindAccount = "account/"
 	kindReader  = "reader/"
+	kindInbox   = "inbox/"
 	kindOIDC    = "oidc/"
 )
 
@@ -60,6 +62,9 @@ const (
 func UserPrincipal(name string) Principal            { return Principal(kindUser + name) }
 func AccountPrincipal(login mail.Login) Principal    { return Principal(kindAccount + string(login)) }
 func ReaderPrincipal(address mail.Address) Principal { return Principal(kindReader + string(address)) }
+
+// InboxPrincipal returns the principal of those who hold a link to the emergency inbox of an address.
+func InboxPrincipal(address mail.Address) Principal { return Principal(kindInbox + string(address)) }
 
 // OIDCPrincipal returns the principal of a single sign-on user. Only the issuer and subject together identify a
 // user: names and email addresses can be reassigned, and different issuers can use the same subject.
@@ -78,6 +83,9 @@ func (p Principal) Account() mail.Login { return mail.Login(p.nameOfKind(kindAcc
 
 // Reader returns the reader's address, or "" if p is not a reader.
 func (p Principal) Reader() mail.Address { return mail.Address(p.nameOfKind(kindReader)) }
+
+// Inbox returns the address of the emergency inbox, or "" if p is not the holder of a link to one.
+func (p Principal) Inbox() mail.Address { return mail.Address(p.nameOfKind(kindInbox)) }
 
 // OIDCDigest returns the digest of the issuer and subject, or "" if p is not a single sign-on user.
 func (p Principal) OIDCDigest() string { return p.nameOfKind(kindOIDC) }
@@ -100,7 +108,8 @@ func (p Principal) nameOfKind(kind string) string {
 }
 
 func (p Principal) validate() error {
-	if p.User() == "" && p.Account() == "" && p.Reader() == "" && p.OIDCDigest() == "" || len(p) > 400 || strings.ContainsRune(string(p), 0) {
+	unknownKind := p.User() == "" && p.Account() == "" && p.Reader() == "" && p.Inbox() == "" && p.OIDCDigest() == ""
+	if unknownKind || len(p) > 400 || strings.ContainsRune(string(p), 0) {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("%.80q is not a valid user identifier", string(p)))
 	}
 	return nil
@@ -131,7 +140,7 @@ type Session struct {
 	OwnerCreated mail.Time `cbor:"5,keyasint,omitempty"` // creation time of the account or user, to detect reuse of the name
 
 	// Role and Name come from the identity provider at login. They are set for single sign-on. For a reader, Name is
-	// the login of the user mailbox that had the address, if any.
+	// the login of the user mailbox that had the address, if any. For an emergency inbox, it is the ID of the link.
 	Role Role   `cbor:"6,keyasint,omitempty"`
 	Name string `cbor:"7,keyasint,omitempty"`
 

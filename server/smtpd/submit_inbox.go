@@ -1,0 +1,41 @@
+package smtpd
+
+import (
+	"bsmtpd/account/inbox"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// A message from an emergency inbox is an internal submission with a copy for its author. One command stores both, so
+// neither exists without the other.
+
+// inboxSubmission returns the description of a message from an emergency inbox, or nil for other mail.
+func (s *session) inboxSubmission() *inbox.Submission {
+	if s.internal == nil {
+		return nil
+	}
+	return s.internal.fromInbox
+}
+
+// addAuthorCopy adds the envelope sender as a recipient in the submitter's queue. The copy follows no forward, and has
+// the headers of the outbound copies, so that the customer's server can verify its DKIM signature.
+func (t *transaction) addAuthorCopy(routed *routedMessage) {
+	c := spool.Copy{PrependHeaders: t.submitted.Copy.PrependHeaders}
+	routed.add(spool.AccountQueue(t.submitter.Login), mail.Recipient{Address: t.env.From}, c, history.Decision{})
+}
+
+// inboxRejection returns the reply if storing has failed with a refusal of an emergency inbox, and otherwise nil. It
+// also passes the error to Submit, because a reply has no room for its code.
+func (s *session) inboxRejection(err error) *rejection {
+	if s.inboxSubmission() == nil {
+		return nil
+	}
+	switch mail.CodeOf(err) {
+	case mail.CodeInboxSendLimit, mail.CodeInboxCopyOverQuota, mail.CodeLinkExpired:
+		s.internal.refusal.Store(&err)
+		return reject(reasonLimit, 451, mail.Status{4, 7, 0}, causeText(err)).withCause(policy.LimitCause(false))
+	}
+	return nil
+}
