@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"bsmtpd/portal/customer"
+	"bsmtpd/portal/inbox"
 	"bsmtpd/portal/login"
 	"bsmtpd/portal/mailboxes"
 	"bsmtpd/portal/staff"
@@ -22,6 +23,7 @@ func registerRoutes(site *web.Site, files assets) {
 	staff.Register(site)
 	customer.Register(site)
 	mailboxes.Register(site)
+	inbox.Register(site)
 	webhooks.Register(site)
 }
 

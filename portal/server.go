@@ -10,6 +10,7 @@
 //	customer  pages for customers, their partners and quarantine users
 //	staff     pages for operators and the help desk
 //	mailboxes the pages that manage user mailboxes, for both customers and staff
+//	inbox     the page that manages links to emergency inboxes, for both customers and operators
 //	webhooks  event and webhook pages, for both customers and staff
 package portal
 
@@ -121,7 +122,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			if p == http.ErrAbortHandler {
 				panic(p)
 			}
-			s.deps.Log.Error("panic in portal handler; please report this bug", "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
+			s.deps.Log.Error("panic in portal handler; please report this bug", "path", web.LogPath(r), "panic", p, "stack", string(debug.Stack()))
 			if rec.status == 0 {
 				http.Error(rec, "Internal server error. See the server log for details.", http.StatusInternalServerError)
 			}

@@ -161,6 +161,8 @@ func defaultResponses() map[string]any {
 
 		"GET /accounts/*/mailboxes": hostileValue[wire.UserMailboxes](), "GET /accounts/*/mailboxes/anna": mailbox,
 
+		"GET /accounts/*/inbox-links": hostileValue[wire.InboxLinkList](),
+
 		"GET /customers": hostileValue[wire.Customers](), "GET /accounts/*": account, "GET /accounts/*/explain": hostileValue[wire.Explain](),
 		"GET /access": hostileLines[wire.Port25Status](), "GET /access/summary": hostileValue[wire.Port25Summary](), "GET /accounts/*/access": hostileValue[wire.Port25Status](), "GET /accounts/*/access/cases/1": hostileValue[wire.Port25Case](),
 		"GET /accounts/*/trail": hostileValue[wire.AuditPage](), "GET /relay/explain": hostileValue[wire.RelayExplain](), "GET /accounts/*/relay-servers": hostileLines[wire.RelayServer](),
@@ -184,6 +186,7 @@ var staffPaths = []string{"/sessions", "/sessions/trace?account=jansen", "/custo
 	"/customers/jansen/domains/new", "/customers/jansen/domains/jansen.example", "/customers/jansen/domains/jansen.example/kind", "/customers/jansen/domains/jansen.example/routing", "/customers/jansen/domains/jansen.example/ages", "/customers/jansen/domains/jansen.example/remove", "/customers/jansen/relay", "/senders/requests", "/customers/jansen/relay/decide?decision=refuse&address=%3Cscript%3Ealert(1)", "/customers/jansen/relay/trust?status=unsafe&server=%3Cscript%3Ealert(1)", "/customers/jansen/remove",
 	"/rules/new", "/rules/new?account=%3Cscript%3Ealert(1)", "/rules/7", "/rules/7/end",
 	"/customers/jansen/mailboxes", "/customers/jansen/mailboxes/anna", "/customers/jansen/mailboxes/anna/remove",
+	"/customers/jansen/inbox-links",
 	"/webhooks", "/customers/jansen/events", "/customers/jansen/events/webhooks/1",
 	"/warnings/tls", "/dns", "/dns?state=wrong", "/dns/send", "/dns/skip",
 	"/port25", "/port25?all=1", "/port25/accept", "/customers/jansen/port25", "/customers/jansen/port25/cases/1", "/customers/jansen/port25/cases/1/close-line", "/customers/jansen/port25/reopen-line", "/customers/jansen/port25/decide?decision=grant&address=%3Cscript%3Ealert(1)", "/customers/jansen/port25/disconnect?session=%3Cscript%3Ealert(1)",

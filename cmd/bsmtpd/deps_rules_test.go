@@ -70,8 +70,9 @@ var importLimits = map[string]string{
 	"internal/lru": "",
 
 	// The portal reaches the server only through the API.
-	"portal":           "portal/customer portal/login portal/mailboxes portal/staff portal/web portal/webhooks api/wire internal/i18n internal/metric mail github.com/prometheus",
+	"portal":           "portal/customer portal/inbox portal/login portal/mailboxes portal/staff portal/web portal/webhooks api/wire internal/i18n internal/metric mail github.com/prometheus",
 	"portal/customer":  "api/client api/wire mail portal/web",
+	"portal/inbox":     "api/wire mail portal/web",
 	"portal/login":     "api/client api/wire mail portal/web github.com/boombuler/barcode",
 	"portal/staff":     "api/client api/wire mail portal/web",
 	"portal/web":       "api/client api/historyview api/wire internal/forwarded internal/i18n internal/textfile mail mail/idn",
@@ -119,7 +120,7 @@ var restrictedPackages = []struct{ packages, importers, reason string }{
 	{apiPackages, "node/... api " + apiPackages, useAnInterface},
 	{"internal/kv", statePackages + " cluster/...", "read the state through a state package's Reader"},
 	{"host/sandbox", "cmd/bsmtpd/internal/servercmd", "the sandbox applies to the whole process, so only the server command sets it up"},
-	{"portal/customer portal/mailboxes portal/staff portal/web portal/webhooks", "portal/...", "only the portal uses its pages"},
+	{"portal/customer portal/inbox portal/mailboxes portal/staff portal/web portal/webhooks", "portal/...", "only the portal uses its pages"},
 	{"portal/login", "portal node/...", useAnInterface},
 }
 

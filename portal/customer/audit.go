@@ -29,7 +29,7 @@ func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) 
 		}
 		if actor, ok := customerLabel(req, r.By); ok {
 			l.Actor = actor
-		} else if kind, actor, _ := strings.Cut(r.By, "/"); kind == "reader" || kind == "person" || kind == "oidc" {
+		} else if kind, actor, _ := strings.Cut(r.By, "/"); kind == "reader" || kind == "inbox" || kind == "person" || kind == "oidc" {
 			l.Actor = actor
 		} else if kind == "account" {
 			l.Actor = mailboxName(req, actor)
@@ -116,6 +116,8 @@ func describeChanges(req *web.Request, r *wire.AuditRecord) (out []string) {
 		if json.Unmarshal([]byte(r.After), &f) == nil {
 			out = append(out, f.From+" → "+strings.Join(f.To, ", "))
 		}
+	case "inbox link add", "inbox link remove", "inbox link use":
+		out = describeInboxLinks(req, r)
 	case "filter set":
 		before, after := parseFilterSettings(r.Before), parseFilterSettings(r.After)
 		for _, key := range strings.Fields(r.Before + " " + r.After) {

@@ -31,7 +31,7 @@ func auditActionsInSource(t *testing.T) map[string]bool {
 			out[kind+" "+verb] = true
 		}
 	}
-	action := regexp.MustCompile(`^(account|domain|filter|recipients|password|person|factor|passkey|queue|quarantine|message|lists|block|allow|forward|relay server|dkim|delivery|cluster|member|token) [a-z]*$`)
+	action := regexp.MustCompile(`^(account|domain|filter|recipients|password|person|factor|passkey|queue|quarantine|message|lists|block|allow|forward|inbox link|relay server|dkim|delivery|cluster|member|token) [a-z]*$`)
 	files, err := filepath.Glob("../../cluster/machine/*.go")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no source", err)

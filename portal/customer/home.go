@@ -27,6 +27,7 @@ type homePage struct {
 	Info        wire.AccountInfo
 	FilterChart *web.FilterChart
 	Mailbox     string // text that gives the address of a mailbox-only account without domains
+	InboxLinks  bool   // mail is queued, and the user can create inbox links for it
 }
 
 // QuotaKey returns the catalog key of the storage heading. Its 80% threshold matches the quota warning of the API's
@@ -69,6 +70,7 @@ func showHome(req *web.Request) error {
 	if p.Queue.Messages > 0 {
 		p.Routes = e.Routes
 		p.Progress = e.Progress
+		p.InboxLinks = req.OffersInboxLinks(&info)
 	}
 	for i := range p.Routes {
 		p.Routes[i].LastReply = req.TranslateDiagnostic(p.Routes[i].LastReply, p.Routes[i].LastFailure)

@@ -19,6 +19,8 @@ type settingsPage struct {
 	Offers  []wire.Offer
 	Audit   []auditLine
 
+	InboxLinks bool // the user can create inbox links
+
 	Contact, ContactError string
 	Route, RouteDomain    string
 	TestResult            *wire.RouteTestResult // result of a failed route test; nil otherwise
@@ -43,6 +45,7 @@ func renderSettings(req *web.Request, status int, p *settingsPage) error {
 		p.Route = p.Info.Route
 	}
 	p.Domains = p.Info.Domains
+	p.InboxLinks = req.OffersInboxLinks(&p.Info)
 	if p.Offers, err = req.API.Offers(req.Ctx, req.Login()); err != nil {
 		return err
 	}

@@ -40,12 +40,12 @@ func (p *composePage) OneLine(list string) string {
 	return strings.Join(strings.FieldsFunc(list, func(r rune) bool { return r == '\r' || r == '\n' }), "; ")
 }
 
-// folderOrInbox returns the ID of the first folder that matches, or else that of the inbox.
-func (p *composePage) folderOrInbox(match func(wire.MailFolder) bool) int64 {
+// folderOrStart returns the path of the first folder that matches, or else that of the start folder.
+func (p *composePage) folderOrStart(req *web.Request, match func(wire.MailFolder) bool) string {
 	if i := slices.IndexFunc(p.mailbox.Folders, match); i >= 0 {
-		return p.mailbox.Folders[i].ID
+		return folderPath(req, p.mailbox.Folders[i].ID)
 	}
-	return inboxID
+	return folderPath(req, startFolder(req))
 }
 
 func (p *composePage) render(req *web.Request, status int) error {
@@ -59,11 +59,14 @@ func (p *composePage) render(req *web.Request, status int) error {
 	if p.Replaces.UID != 0 {
 		p.Title, p.Back = req.Text("compose.edit"), p.draftsPath(req)
 	}
+	if req.InEmergencyInbox() {
+		p.From = string(req.Me.Address)
+	}
 	return req.RenderStatus("customer-webmail-compose", status, p)
 }
 
 func (p *composePage) draftsPath(req *web.Request) string {
-	return folderPath(req, p.folderOrInbox(func(f wire.MailFolder) bool { return f.Use == wire.UseDrafts }))
+	return p.folderOrStart(req, func(f wire.MailFolder) bool { return f.Use == wire.UseDrafts })
 }
 
 // showCompose shows the form for a new message, a reply, a forward or a saved draft.
@@ -85,7 +88,7 @@ func showCompose(req *web.Request) (err error) {
 		p.Draft, err = replyDraft(req, ref)
 	}
 	if mail.KindOf(err) == mail.NotFound {
-		return req.RedirectWithNote(req.Base+"/mail", web.Note{Kind: "look", Text: req.Text("message.gone")})
+		return req.RedirectWithNote(req.Base+"/mail", goneNote(req))
 	} else if err != nil {
 		return err
 	}
@@ -127,7 +130,8 @@ func translateForward(req *web.Request, text string) string {
 }
 
 // submitCompose sends or saves the composed message. On any error, it shows the form again with the user's input.
-// It also tries to save a message that was not sent, because uploads stay on one node for a limited time.
+// It also tries to save a message that was not sent, because uploads stay on one node for a limited time. An
+// emergency inbox has no drafts.
 func submitCompose(req *web.Request) error {
 	p := &composePage{}
 	p.mailbox, _ = req.API.Mailbox(req.Ctx, req.Login()) // if this fails, so does the call below, which keeps the input
@@ -137,10 +141,13 @@ func submitCompose(req *web.Request) error {
 	}
 	p.DraftMessage = form.draft()
 	status, action := http.StatusUnprocessableEntity, form.value("do")
+	saves := action == "save" || action == "attach"
 	switch {
 	case len(form.refused) > 0:
 		p.Error, p.Details, p.Field = req.Text("compose.files-refused"), form.refused, "attachments"
-	case action == "save" || action == "attach":
+	case saves && req.InEmergencyInbox(): // the form keeps the uploaded files
+		status = http.StatusOK
+	case saves:
 		saved, err := req.API.SaveDraft(req.Ctx, req.Login(), p.DraftMessage)
 		if err == nil {
 			target := fmt.Sprintf("%s/mail/write?folder=%d&uid=%d&mode=edit", req.Base, saved.Folder, saved.UID)
@@ -157,12 +164,12 @@ func submitCompose(req *web.Request) error {
 	default:
 		sent, err := req.API.SendDraft(req.Ctx, req.Login(), p.DraftMessage)
 		if err == nil {
-			return req.RedirectWithNote(folderPath(req, p.folderOrInbox(func(f wire.MailFolder) bool { return f.ID == p.Folder })), sentNote(req, sent))
+			return req.RedirectWithNote(p.folderOrStart(req, func(f wire.MailFolder) bool { return f.ID == p.Folder }), sentNote(req, sent))
 		}
 		p.explain(req, err)
 		status = wire.StatusOf(mail.KindOf(err))
 	}
-	if !form.truncated { // part of a form must not replace a whole draft
+	if !form.truncated && !req.InEmergencyInbox() { // part of a form must not replace a whole draft
 		if saved, err := req.API.SaveDraft(req.Ctx, req.Login(), p.DraftMessage); err == nil {
 			p.Saved, p.Key, p.Replaces = true, saved.Key, saved.DraftRef
 		}
@@ -172,6 +179,9 @@ func submitCompose(req *web.Request) error {
 
 func sentNote(req *web.Request, sent wire.DraftSent) web.Note {
 	n := web.Note{Kind: "ok", Text: req.Text("compose.sent")}
+	if req.InEmergencyInbox() {
+		n.Text = req.Text("inbox.sent")
+	}
 	if sent.Again {
 		n.Text = req.Text("compose.already-sent")
 	}
@@ -183,6 +193,10 @@ func sentNote(req *web.Request, sent wire.DraftSent) web.Note {
 
 // explain describes on the page why the API did not send the message.
 func (p *composePage) explain(req *web.Request, err error) {
+	if code := mail.CodeOf(err); code == mail.CodeInboxSendLimit || code == mail.CodeInboxCopyOverQuota {
+		p.Error = req.CodeText(code)
+		return
+	}
 	kind, field := mail.KindOf(err), mail.FieldOf(err)
 	switch {
 	case kind == mail.Invalid && slices.Contains([]string{"from", "to", "cc", "bcc", "subject", "text", "attachments"}, field):

@@ -14,21 +14,44 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// registerWebmail adds the webmail pages. The API restricts them to the customer.
+// registerWebmail adds the webmail pages. The API restricts them to the customer. An emergency inbox has those that
+// read the queue or send mail.
 func registerWebmail(s *web.Site) {
-	s.HandleUser("GET /mail", showFolder)
 	s.HandleUser("POST /mail/folders", addFolder)
-	s.HandleUser("GET /mail/write", showCompose)
-	s.HandleUser("POST /mail/write", submitCompose)
-	s.HandleUser("GET /mail/{folder}", showFolder)
 	s.HandleUser("POST /mail/{folder}", actOnMessages)
-	s.HandleUser("GET /mail/{folder}/{uid}", showMessage)
-	s.HandleUser("GET /mail/{folder}/{uid}/html", showMessageFrame)
-	s.HandleUser("GET /mail/{folder}/{uid}/source", downloadSource)
-	s.HandleUser("GET /mail/{folder}/{uid}/files/{part}", downloadAttachment)
+	s.HandleUserOrInbox("GET /mail", showFolder)
+	s.HandleUserOrInbox("GET /mail/write", showCompose)
+	s.HandleUserOrInbox("POST /mail/write", submitCompose)
+	s.HandleUserOrInbox("GET /mail/{folder}", requireVisibleFolder(showFolder))
+	s.HandleUserOrInbox("GET /mail/{folder}/{uid}", requireVisibleFolder(showMessage))
+	s.HandleUserOrInbox("GET /mail/{folder}/{uid}/html", showMessageFrame)
+	s.HandleUserOrInbox("GET /mail/{folder}/{uid}/source", downloadSource)
+	s.HandleUserOrInbox("GET /mail/{folder}/{uid}/files/{part}", downloadAttachment)
 }
 
-const inboxID = 1 // folder ID of the inbox
+// Fixed folder IDs.
+const (
+	inboxID   = 1
+	waitingID = 2 // the account's delivery queue
+)
+
+// startFolder returns the ID of the folder that webmail opens first.
+func startFolder(req *web.Request) int64 {
+	if req.InEmergencyInbox() {
+		return waitingID
+	}
+	return inboxID
+}
+
+// requireVisibleFolder redirects the holder of an inbox link who requests any folder but the queue.
+func requireVisibleFolder(h web.Handler) web.Handler {
+	return func(req *web.Request) error {
+		if req.InEmergencyInbox() && parseNumber(req.HTTP.PathValue("folder")) != waitingID {
+			return req.RedirectToInbox()
+		}
+		return h(req)
+	}
+}
 
 // parseNumber parses a folder ID, message UID or part number. It returns 0 if text is invalid.
 func parseNumber(text string) int64 {
@@ -79,7 +102,7 @@ func (n folderNav) OffersSpam() bool {
 	return !n.InJunk() && !n.Folder.IsWaiting() && !n.Folder.IsSentOrDrafts()
 }
 
-// loadFolders loads the account's folders. The current folder is the one in the path, or else the inbox.
+// loadFolders loads the account's folders. The current folder is the one in the path, or else the start folder.
 func loadFolders(req *web.Request) (out folderNav, err error) {
 	if out.Usage, err = req.API.Mailbox(req.Ctx, req.Login()); err != nil {
 		return out, err
@@ -90,12 +113,15 @@ func loadFolders(req *web.Request) (out folderNav, err error) {
 		if strings.EqualFold(f.Name, f.Use) && slices.Contains(order, f.Use) { // translate the name unless the customer has renamed the folder
 			view.Label = req.Text("folder." + f.Use)
 		}
+		if req.InEmergencyInbox() {
+			view.Label = req.Text("inbox.title")
+		}
 		out.Folders = append(out.Folders, view)
 	}
 	slices.SortFunc(out.Folders, func(a, b folderView) int {
 		return cmp.Or(slices.Index(order, a.Use)-slices.Index(order, b.Use), strings.Compare(strings.ToLower(a.Name), strings.ToLower(b.Name)))
 	})
-	id := parseNumber(cmp.Or(req.HTTP.PathValue("folder"), strconv.Itoa(inboxID)))
+	id := parseNumber(cmp.Or(req.HTTP.PathValue("folder"), strconv.FormatInt(startFolder(req), 10)))
 	i := slices.IndexFunc(out.Folders, func(f folderView) bool { return f.ID == id })
 	if i < 0 {
 		return out, web.NotFound()

@@ -49,12 +49,12 @@ func showMessage(req *web.Request) error {
 		return err
 	}
 	if p.Mail, err = req.API.MailMessage(req.Ctx, ref); mail.KindOf(err) == mail.NotFound {
-		return req.RedirectWithNote(folderPath(req, ref.Folder), web.Note{Kind: "look", Text: req.Text("message.gone")})
+		return req.RedirectWithNote(folderPath(req, ref.Folder), goneNote(req))
 	} else if err != nil {
 		return err
 	}
-	// A browser prefetch must not mark the message as read.
-	if !p.Mail.Seen && req.HTTP.Method == http.MethodGet && req.HTTP.Header.Get("Sec-Purpose") == "" {
+	isPrefetch := req.HTTP.Method != http.MethodGet || req.HTTP.Header.Get("Sec-Purpose") != ""
+	if !p.Mail.Seen && !isPrefetch && !req.InEmergencyInbox() {
 		// Ignore errors, so that the message can be read even while the cluster cannot commit changes.
 		_, _ = req.API.ActOnMail(req.Ctx, ref.Login, ref.Folder, wire.MailAction{Action: "seen", UIDs: []int64{ref.UID}, UIDValidity: p.Folder.UIDValidity})
 	}
@@ -65,6 +65,14 @@ func showMessage(req *web.Request) error {
 		p.Text = splitLinks(p.Mail.Text)
 	}
 	return req.Render("customer-webmail-message", p)
+}
+
+// goneNote returns the note about a message that is no longer in its folder.
+func goneNote(req *web.Request) web.Note {
+	if req.InEmergencyInbox() {
+		return web.Note{Kind: "look", Text: req.Text("inbox.message-gone")}
+	}
+	return web.Note{Kind: "look", Text: req.Text("message.gone")}
 }
 
 // textSegment is a run of plain text or a link in a message body.

@@ -74,15 +74,22 @@ const (
 	linkCookieTTL = 30 * time.Minute
 )
 
-// startSession stores a new session in the session cookie and redirects to next. It ends the browser's previous
-// session, if any.
+// startSession completes a login other than by inbox link, and redirects to next.
 func startSession(req *web.Request, result wire.LoggedIn, next string) error {
+	replaceSession(req, result)
+	if req.Cookie(web.InboxCookie) != "" {
+		req.SetCookie(web.InboxCookie, "", 0)
+	}
+	return req.Redirect(next)
+}
+
+// replaceSession stores a new session in the session cookie. It ends the browser's previous session, if any.
+func replaceSession(req *web.Request, result wire.LoggedIn) {
 	if req.Cookie(web.SessionCookie) != "" {
 		req.API.LogOut(req.Ctx) // the old session may have ended already
 	}
 	req.SetCookie(web.SessionCookie, result.Token, time.Until(result.Until))
 	req.SetCookie(web.PendingLoginCookie, "", 0)
-	return req.Redirect(next)
 }
 
 // accountErrors gives loginPage.Error for the codes that are about the state of the account.
@@ -225,6 +232,10 @@ func logOut(req *web.Request) error {
 	req.SetCookie(web.SessionCookie, "", 0)
 	if err != nil && mail.KindOf(err) != mail.Denied {
 		return err
+	}
+	if req.Cookie(web.InboxCookie) != "" {
+		req.SetCookie(web.InboxCookie, "", 0)
+		return req.Redirect(wire.InboxPath)
 	}
 	return req.Redirect("/login")
 }

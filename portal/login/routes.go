@@ -2,7 +2,10 @@
 // pages on which users manage their own credentials and sessions.
 package login
 
-import "bsmtpd/portal/web"
+import (
+	"bsmtpd/api/wire"
+	"bsmtpd/portal/web"
+)
 
 // Register adds the login pages and the pages under /me.
 func Register(s *web.Site) {
@@ -13,6 +16,9 @@ func Register(s *web.Site) {
 	s.Mux.HandleFunc("POST /login/link", s.Public(sendLink))
 	s.Mux.HandleFunc("GET /link", s.Public(showLinkForm))
 	s.Mux.HandleFunc("POST /link", s.Public(redeemLink))
+	s.Mux.HandleFunc("GET "+wire.InboxPath, s.Public(showInboxForm))
+	s.Mux.HandleFunc("GET "+wire.InboxPath+"/{code...}", s.Public(showInboxForm))
+	s.Mux.HandleFunc("POST "+wire.InboxPath, s.Public(openInbox))
 	s.Mux.HandleFunc("POST /login/passkey/ask", s.Public(passkeyLoginOptions))
 	s.Mux.HandleFunc("POST /login/passkey", s.Public(logInWithPasskey))
 	s.Mux.HandleFunc("GET /login/staff", s.Public(startOIDC))

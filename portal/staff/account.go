@@ -45,6 +45,7 @@ type accountPage struct {
 	Quarantined  wire.QueueSummary
 	LanguageName string // the customer's locale, such as "en"
 	Audit        []AuditRow
+	InboxLinks   bool // the user can create inbox links
 }
 
 // Used returns the percentage of the account's quota that is in use.
@@ -96,6 +97,7 @@ func showAccount(req *web.Request) error {
 	// first page would show.
 	p.Live = req.Query("live") != ""
 	p.Checking = !p.Live && req.Cookie(web.NoteCookie) == "" && req.AsOf == nil
+	p.InboxLinks = req.OffersInboxLinks(&a)
 	p.LanguageName = cmp.Or(a.Locale, web.English)
 	if p.Diagnosis, err = req.API.ExplainTo(req.Ctx, a.Login, p.LanguageName, p.Live, p.Live); err != nil {
 		return err

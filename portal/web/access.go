@@ -38,6 +38,9 @@ func (s *Site) RequireLogin(h Handler) http.HandlerFunc {
 			if req.IsStaff() && !strings.HasPrefix(r.URL.Path, "/as/") {
 				req.Lang = English // staff pages are not translated
 			}
+			if req.InEmergencyInbox() {
+				return s.serveInbox(req, h)
+			}
 			if me.Need && !strings.HasPrefix(r.URL.Path, "/me") {
 				return req.Redirect("/me/factor")
 			}

@@ -87,7 +87,7 @@ func (d *csvDownload) Write(b []byte) (int, error) {
 		d.started = true
 		d.w.Header().Set("Content-Type", "text/csv; charset=utf-8")
 		d.w.Header().Set("Content-Disposition", wire.DownloadDisposition(d.name))
-		if _, err := d.w.Write([]byte("\ufeff")); err != nil { // Excel needs a byte order mark to detect UTF-8
+		if _, err := d.w.Write([]byte(byteOrderMark)); err != nil {
 			return 0, err
 		}
 	}

@@ -38,6 +38,17 @@ func All[T any](seq func(func(T, error) bool)) ([]T, error) {
 	return out, err
 }
 
+// Items returns the items of a list as a sequence for Paginate.
+func Items[T any](list []T) func(func(T, error) bool) {
+	return func(yield func(T, error) bool) {
+		for _, item := range list {
+			if !yield(item, nil) {
+				return
+			}
+		}
+	}
+}
+
 // Pager is the data of the template "pager".
 type Pager struct {
 	First, Last       int    // positions of the first and last item shown, counted from 1

@@ -43,6 +43,7 @@ const (
 	OIDCCookie         = "bsmtpd-asked" // the state of an OpenID Connect login in progress
 	NextCookie         = "bsmtpd-next"  // the page to return to after a login by link
 	NoteCookie         = "bsmtpd-note"  // the Note for the next page
+	InboxCookie        = "bsmtpd-inbox" // set if the latest session began with an inbox link, whose holder has no password
 	LangCookie         = "bsmtpd-lang"
 )
 
@@ -177,8 +178,13 @@ func (req *Request) Referrer(fallback string) string {
 }
 
 // redirectToLogin redirects to the login page, which returns to the current page afterward. reason is "ended" if
-// the session has ended, "again" if the page requires a recent login, or empty.
+// the session has ended, "again" if the page requires a recent login, or empty. The holder of an inbox link is
+// redirected to wire.InboxPath instead.
 func (req *Request) redirectToLogin(reason string) {
+	path := "/login"
+	if req.Cookie(InboxCookie) != "" {
+		path, reason = wire.InboxPath, "ended"
+	}
 	next := req.HTTP.URL.RequestURI()
 	if req.HTTP.Method != http.MethodGet { // the posted values are lost, so return to the form's page
 		next = req.Referrer("/")
@@ -190,7 +196,6 @@ func (req *Request) redirectToLogin(reason string) {
 	if reason != "" {
 		q.Set(reason, "1")
 	}
-	path := "/login"
 	if len(q) > 0 {
 		path += "?" + q.Encode()
 	}
@@ -217,7 +222,7 @@ func (req *Request) renderError(err error) {
 		return
 	}
 	if kind == mail.Other || kind == mail.Broken {
-		req.Site.Log.Error("cannot serve portal page", "path", req.HTTP.URL.Path, "error", err)
+		req.Site.Log.Error("cannot serve portal page", "path", LogPath(req.HTTP), "error", err)
 	}
 	req.Writer.Header().Set("Content-Type", "text/html; charset=utf-8")
 	p := errorPage{

@@ -27,7 +27,8 @@ type Site struct {
 	Catalogs map[string]i18n.Catalog // by language
 	Settings func() *Settings        // returns the current settings, which a reload replaces
 
-	templates map[string]func() *template.Template // by language
+	templates     map[string]func() *template.Template // by language
+	inboxPatterns []string                             // the routes that an emergency inbox has
 }
 
 // Settings is the part of the portal's configuration that pages use.

@@ -1,0 +1,105 @@
+// Package inbox serves the portal page on which an account's owner or an operator creates, lists and revokes the links
+// to emergency inboxes. The holder of a link opens it in package login, and uses the webmail of package customer.
+package inbox
+
+import (
+	"net/http"
+	"strconv"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+const (
+	pagePath     = "/inbox-links"
+	linksPerPage = 100
+)
+
+// Register adds the page under both the customer and the staff paths.
+func Register(s *web.Site) {
+	ownerOnly := func(h web.Handler) web.Handler {
+		return func(req *web.Request) error {
+			if !req.ManagesInboxLinks() {
+				return web.NotFound()
+			}
+			return h(req)
+		}
+	}
+	s.HandleOwner("GET "+pagePath, ownerOnly(showLinks))
+	s.HandleOwner("POST "+pagePath, ownerOnly(createLinks))
+	s.HandleOwner("POST "+pagePath+"/revoke", ownerOnly(revokeLinks))
+	s.HandleOperatorForm("/customers/{login}"+pagePath, showLinks, createLinks)
+	s.HandleOperatorForm("/customers/{login}"+pagePath+"/revoke", nil, revokeLinks)
+}
+
+// page is the template data that the pages of this package share.
+type page struct {
+	web.Frame
+	Login   mail.Login // the account
+	PageURL string     // URL of the account's list of links
+}
+
+func newPage(req *web.Request) page {
+	p := page{Frame: web.Frame{Title: req.Text("inbox.title"), Current: "settings"}, Login: req.Login(), PageURL: req.Base + pagePath}
+	if req.Base == "" {
+		p.Login = mail.Login(req.HTTP.PathValue("login"))
+		p.Current = "customers"
+		p.PageURL = "/customers/" + string(p.Login) + pagePath
+	}
+	return p
+}
+
+// listPage is the template data of the form for new links and the list of valid ones.
+type listPage struct {
+	page
+	Fields    web.Fields
+	CanCreate bool // the account has a pushed domain
+	Links     []wire.InboxLink
+	Total     int // links on all pages
+	Pager     web.Pager
+}
+
+// DayChoices returns the lifetimes that a link can have, in days.
+func (*listPage) DayChoices() (days []int) {
+	for n := range wire.MaxInboxLinkDays {
+		days = append(days, n+1)
+	}
+	return days
+}
+
+func showLinks(req *web.Request) error {
+	return renderLinks(req, http.StatusOK, web.NewFields("days", strconv.Itoa(wire.DefaultInboxLinkDays)))
+}
+
+func renderLinks(req *web.Request, status int, fields web.Fields) error {
+	p := &listPage{page: newPage(req), Fields: fields}
+	account, err := req.API.Account(req.Ctx, p.Login)
+	if err != nil {
+		return err
+	}
+	list, err := req.API.InboxLinks(req.Ctx, p.Login)
+	if err != nil {
+		return err
+	}
+	p.CanCreate = req.OffersInboxLinks(&account)
+	p.Total = len(list.Links)
+	p.Links, p.Pager, err = web.Paginate(req, p.PageURL, web.Items(list.Links), linksPerPage)
+	if err != nil {
+		return err
+	}
+	return req.RenderStatus("inbox-links", status, p)
+}
+
+func revokeLinks(req *web.Request) error {
+	p := newPage(req)
+	result, err := req.API.RevokeInboxLinks(req.Ctx, p.Login, wire.InboxLinkSelection{ID: req.Form("id"), All: req.Form("all") != ""})
+	alreadyEnded := mail.KindOf(err) == mail.NotFound
+	if err != nil && !alreadyEnded {
+		return err
+	}
+	if result.Revoked == 0 {
+		return req.RedirectWithNote(p.PageURL, web.Note{Kind: "look", Text: req.Text("inbox-links.already-ended")})
+	}
+	return req.RedirectWithNote(p.PageURL, web.Note{Kind: "ok", Text: req.Text("inbox-links.revoked", "count", result.Revoked)})
+}
