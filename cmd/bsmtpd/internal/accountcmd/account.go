@@ -23,7 +23,7 @@ import (
 func AccountCommand(a *cli.App) *cobra.Command {
 	return cli.Group("account", "Manage and troubleshoot customer accounts", "",
 		accountAdd(a), accountSet(a), accountRoute(a), accountPassword(a), accountList(a), accountFind(a), accountShow(a), accountRemove(a),
-		accountExplain(a), accountAudit(a), accountAdvice(a), accountImport(a), accountExport(a), accountMove(a), accountMoves(a))
+		accountExplain(a), accountAudit(a), accountAdvice(a), accountInbox(a), accountImport(a), accountExport(a), accountMove(a), accountMoves(a))
 }
 
 // accountFlags are the flags that describe an account.
