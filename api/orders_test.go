@@ -54,6 +54,26 @@ func TestACustomerOrdersAtTheDisplayedPrice(t *testing.T) {
 	}
 }
 
+// filterOrders is an OrderService that offers only the spam filter.
+type filterOrders struct{ fakeOrders }
+
+func (filterOrders) Offers() []wire.Offer {
+	return []wire.Offer{{Name: "Filter", Price: "1", Filter: true}}
+}
+
+func TestAnOrderNeverLowersTheQuota(t *testing.T) {
+	fx := newFixture(t)
+	fx.setDeps(func(d *Deps) { d.Orders = filterOrders{fakeOrders{fx}} })
+	fx.addAccount("jansen", "192.0.2.10")
+	fx.limits.Quota = 2 * fx.limits.QuotaFiltered
+	noError(t, fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "Filter", Price: "1"}))
+	a, err := fx.admin.Account(fx.ctx(), "jansen")
+	noError(t, err)
+	if !a.Filtered || a.QuotaBytes != fx.limits.Quota {
+		t.Errorf("%+v", a)
+	}
+}
+
 // slowOrders delays each order.
 type slowOrders struct {
 	fakeOrders

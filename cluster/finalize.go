@@ -180,6 +180,9 @@ func (n *Node) proposeFinalize(ctx context.Context, by string) error {
 	if err == nil && n.InRollbackWindow() {
 		err = mail.Fail(mail.Conflict, "the upgrade was not finalized, because a downgrade has begun")
 	}
+	if err == nil {
+		n.proposeWithheldSettings(ctx) // finalizeLoop retries
+	}
 	return err
 }
 
@@ -190,7 +193,10 @@ func (n *Node) finalizeLoop() {
 			continue
 		}
 		if n.directoryProtocol() == machine.ProtocolVersion && !n.InRollbackWindow() {
-			return
+			if n.proposeWithheldSettings(n.ctx) {
+				return
+			}
+			continue
 		}
 		n.ensureUpgradeRecorded() // the window can also open later, when the last member reaches the previous release
 		if err := n.finalizeIfDue(); err != nil && n.ctx.Err() == nil {

@@ -92,6 +92,33 @@ func TestOnlyFinalizeEndsTheRollbackWindowOfAServer(t *testing.T) {
 	}
 }
 
+func TestNewSettingsWaitForFinalize(t *testing.T) {
+	t.Parallel()
+	fx := &fixture{t: t, disk: diskOfPreviousRelease(t)}
+	fx.start(false)
+	want := machine.DefaultSettings()
+	want.Limits.Quota++
+	want.Limits.DeferWhenFull = true
+	if err := fx.node.PutSettings(t.Context(), want); err != nil {
+		t.Fatal(err)
+	}
+	if got := fx.node.Settings().Limits; got.DeferWhenFull || got.Quota != want.Limits.Quota {
+		t.Errorf("before finalizing: %+v", got)
+	}
+	if _, err := fx.node.Finalize(t.Context(), "op"); err != nil {
+		t.Fatal(err)
+	}
+	if !fx.node.Settings().Limits.DeferWhenFull {
+		t.Error("finalizing has not applied the setting")
+	}
+	if err := fx.node.proposeSettings(t.Context()); err != nil { // as a new leader does
+		t.Fatal(err)
+	}
+	if got := fx.node.Settings(); got != want {
+		t.Errorf("after an election: %+v", got.Limits)
+	}
+}
+
 func TestSalvageKeepsTheRollbackWindow(t *testing.T) {
 	t.Parallel()
 	fx := &fixture{t: t, disk: diskOfPreviousRelease(t)}

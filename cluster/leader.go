@@ -14,7 +14,6 @@ import (
 	"bsmtpd/cluster/disk/fulldisk"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
-	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -160,14 +159,6 @@ func (n *Node) setLeading(leading bool) {
 	if leading {
 		n.wg.Go(func() { n.proposeSettings(n.ctx) })
 	}
-}
-
-// proposeSettings replicates this node's configured settings if they differ from the cluster's.
-func (n *proposer) proposeSettings(ctx context.Context) error {
-	if n.opts.Settings == (machine.Settings{}) || n.opts.Settings == n.Settings() {
-		return nil
-	}
-	return command.Do(ctx, n, n.opts.Settings)
 }
 
 // TransferLeadership transfers leadership to the named node or, if to is empty, to the most up-to-date one,

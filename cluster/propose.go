@@ -51,6 +51,7 @@ type proposer struct {
 	pool         chunkPool // buffers for incoming bodies
 	intakeCounts intakeCounters
 	unmatched    unmatchedLogins
+	ownSettings  ownSettings
 	lagging      atomic.Bool   // see CheckLag
 	lagWake      chan struct{} // capacity 1; signaled when lagging is set
 }

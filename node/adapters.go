@@ -36,6 +36,15 @@ func (a stateAdapter) commitAbuseNotice(ctx context.Context, c relay.Client, sin
 	return a.Node.SendAbuseNotice(ctx, machine.SendAbuseNotice{Client: c, Since: since, Notice: msg}, body)
 }
 
+// defersWhenFull reports whether an account defers mail when it is full. An unreadable account follows the default.
+func (a stateAdapter) defersWhenFull(login mail.Login) bool {
+	acct, _ := a.Node.Directory().Account(login)
+	if acct == nil {
+		return a.limits().DeferWhenFull
+	}
+	return a.limits().DefersWhenFull(acct)
+}
+
 // accountQuota returns an account's quota in bytes, or 0 if it has none or cannot be read.
 func (a stateAdapter) accountQuota(login mail.Login) int64 {
 	acct, err := a.Node.Directory().Account(login)

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -142,6 +143,7 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 	if n.configWatcher != nil {
 		out.Add(wire.TopicConfig, n.configWatcher.Warnings()...)
 	}
+	out = append(out, n.quotaWarnings()...)
 	out.Add(wire.TopicService, n.pickup.Warnings()...)
 	out.Add(wire.TopicService, n.loginEvents.Warnings()...)
 	out.Add(wire.TopicService, n.opts.Config.UnboundWarnings(n.ListenAddrs())...)
@@ -218,6 +220,10 @@ func (n *Node) affected(topic wire.Topic) (out []wire.Affected) {
 		domains = n.ldapSync.AffectedDomains()
 	case wire.TopicMirror:
 		domains = n.mirror.Load().AffectedDomains()
+	case wire.TopicQuota:
+		for _, login := range n.filled.stillFull(n.cluster, math.MaxInt) {
+			out = append(out, wire.Affected{Account: login})
+		}
 	case wire.TopicMoves:
 		for _, problem := range n.mover.Problems() {
 			out = append(out, wire.Affected{Text: problem})

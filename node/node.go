@@ -150,6 +150,7 @@ type Node struct {
 	problemNotifier  *notice.ProblemNotifier
 	digester         *notice.Digester
 	quotaNotifier    *notice.QuotaNotifier
+	filled           filledAccounts
 	backups          *backup.Service
 	objects          *offload.Service
 	owner            *ownership.Service // nil on a test copy
@@ -241,6 +242,7 @@ func (n *Node) openCluster() error {
 		ObjectStore: n.objects.Store, CheckObjectStore: n.objects.Check, ObjectCacheBytes: n.objects.CacheBytes,
 		Log: n.log, Registry: n.reg, OnEffects: n.dispatchEffects, OnLeadership: n.leadership.set, Screen: n.screenRecovered, SignNotice: n.signNotice,
 		RollbackWindow: n.rollbackWindow,
+		OnSettings:     n.settingsChanged,
 		PauseReason:    n.pauseReason,
 		DeliveryFaults: n.scheduler.sickNodes,
 		OnFatal:        func(err error) { n.fatalErr <- err },

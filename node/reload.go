@@ -5,7 +5,6 @@ import (
 
 	"bsmtpd/cluster/disk/fulldisk"
 	"bsmtpd/host"
-	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 )
@@ -94,13 +93,15 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 
 // putSettings proposes the cluster-wide settings of c if they differ from the current ones.
 func (n *Node) putSettings(ctx context.Context, c *config.Config) error {
-	for tries := 3; n.cluster.Settings() != clusterSettings(c); tries-- {
-		err := command.Do(ctx, n.cluster, clusterSettings(c))
-		if err != nil && (tries == 0 || mail.KindOf(err) != mail.Unavailable || host.Sleep(ctx, n.opts.Config.Node.Raft.ApplyTimeout) != nil) {
+	for tries := 3; ; tries-- {
+		err := n.cluster.PutSettings(ctx, clusterSettings(c))
+		if err == nil {
+			return nil
+		}
+		if tries == 0 || mail.KindOf(err) != mail.Unavailable || host.Sleep(ctx, n.opts.Config.Node.Raft.ApplyTimeout) != nil {
 			return err
 		}
 	}
-	return nil
 }
 
 // fitToFileLimit returns c with its limits lowered to fit the open file limit. If that is impossible, it returns c

@@ -61,4 +61,19 @@ func TestCustomersPartnersAndOperatorsManageMailboxes(t *testing.T) {
 	operator.get("/customers/cas_jansen.example").wantPage(staffList+"/cas_jansen.example", "Set password")
 	operator.post("/customers/jansen/change", "mailboxes", "40", "space", "8GiB")
 	owner.get(list).wantPage(list, "3 of 40", "of 8 GiB")
+	confirmLowerQuotas(fx, owner, operator)
+}
+
+// confirmLowerQuotas checks that a quota below the usage of jansen or their mailbox for bob is saved only after confirmation.
+func confirmLowerQuotas(fx *nodeFixture, owner, operator *browser) {
+	const bob, change = "/my/mailboxes/bob_jansen.example", "/customers/jansen/change"
+	for _, to := range []string{"bob@jansen.example", "info@jansen.example"} {
+		fx.sendMail(to, "Subject: hello\r\n\r\nhello")
+	}
+	owner.post(bob, "quota", "50B", "locale", "en").wantPage(bob, "Nothing was changed yet", "returned to the sender", "Save anyway")
+	operator.post(change, "quota", "50B", "when-full", "defer").wantPage(change, "Nothing was changed yet", "will be deferred", "Save anyway")
+	operator.get("/customers/jansen").wantPage("/customers/jansen", "of 20 MiB", "new mail is rejected")
+	operator.post(change, "quota", "50B", "when-full", "defer", "do", "anyway").wantPage("/customers/jansen", "of 50 B", "over its new quota")
+	owner.post(bob, "quota", "50B", "locale", "en").wantPage(bob, "would be delayed")
+	owner.post(bob, "quota", "50B", "locale", "en", "do", "anyway").wantPage("/my/mailboxes", "is now full")
 }

@@ -18,6 +18,9 @@ type Usage struct {
 	Messages int64 `cbor:"2,keyasint,omitempty"`
 }
 
+// AddedHeaderBytes is a generous estimate of the headers that this server adds to a message. They count toward the quota.
+const AddedHeaderBytes = 4 << 10
+
 func usageKey(login mail.Login) []byte { return append([]byte(usagePrefix), login...) }
 
 var decodeUsage = kv.NewDecoder[Usage]()

@@ -85,6 +85,38 @@ func TestAFullAccountIsRejectedDuringSMTP(t *testing.T) {
 	})
 }
 
+// A full account that defers replies 452, unless a retry is futile or another recipient needs another reply (guarantee B11).
+func TestAFullAccountCanDefer(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		for login, choice := range map[string]string{"jansen": "defer", "bakker": "defer", "visser": "reject"} {
+			w.AddAccountWith(login, func(a *wire.Account) { a.Quota, a.WhenFull = 6000, choice })
+			w.SetOffline(login)
+		}
+		w.AddAccount("pietersen")
+		senderMX := w.AddRemoteMX(senderDomain)
+		send := func(want string, size int, to ...string) {
+			t.Helper()
+			msg := w.NewMessage(size, to...)
+			w.must("post", w.Send(msg))
+			if !strings.HasPrefix(msg.LastReply(), want) {
+				t.Errorf("%d bytes to %v: got %q, want %s", size, to, msg.LastReply(), want)
+			}
+		}
+		send("250", 4000, "jansen", "bakker", "visser")
+		send("452 4.2.2", 3000, "jansen", "bakker")
+		send("552 5.2.2", 3000, "jansen", "visser")
+		send("552 5.2.3", 7000, "jansen")
+		send("250", 3000, "jansen", "pietersen")
+		w.Sleep(time.Minute)
+		if queued, bounces := w.QueueLen("account/jansen"), len(senderMX.Deliveries()); queued != 1 || bounces != 1 {
+			t.Errorf("%d messages are queued and %d have bounced, want 1 of each", queued, bounces)
+		}
+		w.mustCallAPI("account set jansen --quota", setQuota("jansen", 3500))
+		send("452 4.2.2 <", 1000, "jansen")
+	})
+}
+
 // A message that fits the quota of one recipient but not of another is accepted. A bounce for the latter goes to
 // the outbound queue of the sender's domain (guarantee B11).
 func TestAnOverQuotaRecipientBounces(t *testing.T) {

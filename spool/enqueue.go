@@ -26,6 +26,23 @@ func (c *Enqueue) RepeatedTargets() (indexes []int) {
 // IDOf returns the ID of the copy for target i.
 func (r *EnqueueResult) IDOf(i int) mail.ID { return cmp.Or(r.Targets[i].ID, r.ID) }
 
+// AllDefer reports whether every target is full and defers the message. Nothing was stored then.
+func (r *EnqueueResult) AllDefer() bool {
+	return len(r.Targets) > 0 && !slices.ContainsFunc(r.Targets, func(t TargetResult) bool { return !t.Defers })
+}
+
+// WaitingQuarantine returns the index of a quarantine that has refused the message c but could accept it later, or -1.
+func (r *EnqueueResult) WaitingQuarantine(c *Enqueue) int {
+	for i, t := range r.Targets[:min(len(r.Targets), len(c.Targets))] {
+		fitsLater := t.Refusal == OverQuota && c.Size <= t.Quota
+		mayAccept := fitsLater || t.Refusal == OtherTargetRefused
+		if mayAccept && c.Targets[i].Queue.IsQuarantine() {
+			return i
+		}
+	}
+	return -1
+}
+
 // Enqueue is like EnqueueUntracked for a message whose copies do not differ.
 func (txn *Txn) Enqueue(c Enqueue, body []byte) (EnqueueResult, error) {
 	return txn.EnqueueUntracked(EnqueueFiltered{Enqueue: c}, body)

@@ -246,6 +246,9 @@ type TargetResult struct {
 	Usage   int64   `cbor:"2,keyasint,omitempty"` // bytes in use at the time of the refusal
 	Quota   int64   `cbor:"3,keyasint,omitempty"`
 	ID      mail.ID `cbor:"4,keyasint,omitempty"` // the copy's own ID if an earlier target has the same queue; otherwise 0
+
+	// Defers is set with OverQuota if the account defers mail when it is full, and the message would fit its whole quota.
+	Defers bool `cbor:"5,keyasint,omitempty"`
 }
 
 // HasFailed reports whether the target's recipients get the message neither in its queue nor through their forward.

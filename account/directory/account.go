@@ -83,6 +83,8 @@ type Account struct {
 	// SendAs lists further sender addresses: addresses, "@domain" or SendAsAny. Only an operator sets it for an
 	// account. A user mailbox gets it from its owner, and only for addresses that the owner may use.
 	SendAs []string `cbor:"31,keyasint,omitempty" json:"send_as,omitempty"`
+
+	WhenFull WhenFull `cbor:"34,keyasint,omitempty" json:"when_full,omitempty"` // empty for the default; see Limits.DefersWhenFull
 }
 
 // Domain is a mail domain that belongs to one account.
@@ -112,6 +114,8 @@ type Domain struct {
 type Limits struct {
 	Quota         int64 `cbor:"1,keyasint"` // default quota in bytes
 	QuotaFiltered int64 `cbor:"2,keyasint"` // default quota in bytes for accounts with the spam filter on
+
+	DeferWhenFull bool `cbor:"6,keyasint,omitempty"` // applies to accounts without an Account.WhenFull
 
 	// SessionLifetime is how long a session stays online without any event. If it is 0, a session lasts until its
 	// Stop or a restart of its access server. Settings written by builds without this field decode as 0.

@@ -155,6 +155,8 @@ func (d *Domain) anyRoute(matches func(nexthop.Route) bool) bool {
 // RequiredProtocol returns the protocol version that can decode the account.
 func (a *Account) RequiredProtocol() int {
 	switch {
+	case a.WhenFull != "":
+		return WhenFullVersion
 	case a.anyRoute(hasConnectionLimit):
 		return connectionLimitVersion
 	case a.anyRoute(hasMessageLimit):

@@ -37,6 +37,7 @@ func (r *Record) columns() columns {
 		{name: "allowance", field: &a.Allowance, get: r.getAllowance, set: r.setAllowance},
 		{name: "owner", field: &a.Owner},
 		{name: "mail_addresses", field: &a.MailAddresses},
+		{name: "when_full", class: appended, field: &a.WhenFull},
 		{name: "route_password", class: writeOnly, field: &r.Passwords.Route},
 		{name: "fallback_route_password", class: writeOnly, field: &r.Passwords.Fallback},
 		{name: "password_hash", class: onRequest, field: &r.PasswordHash},
@@ -84,6 +85,7 @@ type columnClass int
 const (
 	optional  columnClass = iota // omitted from JSON if empty, so that older builds can read the record
 	basic                        // always exported; see Record.IsComplete
+	appended                     // like optional, but follows RecordWriter.LastColumns, so that released CSV columns keep their positions
 	onRequest                    // see RecordWriter.Passwords
 	writeOnly                    // never exported
 )

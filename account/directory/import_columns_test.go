@@ -23,6 +23,7 @@ func fullRecords() (account, mailbox Account, domain Domain) {
 		Contact: `"a b"@example.nl`, Locale: LocaleNL, Inactive: "no", Access: AccessADSL, Route: route, Aliases: []string{"=a", "jörg"},
 		Filtered: true, FallbackRoute: fallback, RelayNetworks: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
 		RADIUSNames: []string{"a b", "c@isp"}, Allowance: &Allowance{3, 1 << 30}, NoLoginAddress: true, SendAs: []string{"*", "@a.example"}}
+	account.WhenFull = FullDefers
 	mailbox = Account{Login: "anna", Owner: "jansen", MailAddresses: []mail.Address{"anna@a.example", "r&d@a.example"}, Quota: 1,
 		Aliases: []string{"an"}, NoLoginAddress: true, SendAs: []string{"info@a.example"}}
 	domain = Domain{Name: "a.example", Login: "jansen", Route: route, Kind: KindMailbox, Addresses: []string{"a=b", "c|d"},

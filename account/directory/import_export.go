@@ -120,7 +120,7 @@ type RecordWriter struct {
 	extraColumns []string
 	header       []string // nil until it has been written
 
-	LastColumns []string // the keys of Record.Filter to write after the other CSV columns, except the password hash
+	LastColumns []string // the keys of Record.Filter to write after the optional CSV columns
 }
 
 // NewRecordWriter returns a writer whose output ReadRecords can read. extra names the keys of Record.Filter to
@@ -162,7 +162,7 @@ func (w *RecordWriter) writeHeader() error {
 		return nil
 	}
 	cs := new(Record).columns()
-	w.header = slices.Concat(basicColumns, w.extraColumns, cs.names(optional), w.LastColumns)
+	w.header = slices.Concat(basicColumns, w.extraColumns, cs.names(optional), w.LastColumns, cs.names(appended))
 	if w.Passwords {
 		w.header = append(w.header, cs.names(onRequest)...)
 	}

@@ -14,7 +14,7 @@ import (
 
 // A user mailbox is an Account record with an Owner. Its mail, folders, quota, password, quarantine and history are
 // stored under its own login, like an account's. It has no domains, line or route, and its owner's plan, filter
-// settings and sending limits apply.
+// settings, WhenFull and sending limits apply.
 
 // UserMailboxVersion is the first protocol version with user mailboxes, routes for single addresses and
 // Account.SendAs.
@@ -64,6 +64,7 @@ func (a *Account) inherit(owner *Account) {
 		owner = &Account{Plan: PlanFree, Inactive: "its account " + string(a.Owner) + " does not exist"}
 	}
 	a.Plan, a.Filtered, a.Inactive = owner.Plan, owner.Filtered, cmp.Or(a.Inactive, owner.Inactive)
+	a.WhenFull = owner.WhenFull
 	if a.Removed != 0 {
 		a.Inactive = RemovedReason
 	}
@@ -179,5 +180,6 @@ func checkUserMailbox(a *Account) (err error) {
 		}
 	}
 	a.MailAddresses, a.Plan, a.Filtered = addresses, "", false // see inherit
+	a.WhenFull = ""
 	return nil
 }

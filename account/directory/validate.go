@@ -53,6 +53,9 @@ func CheckAccount(a Account) (Account, error) {
 	if a.Quota < 0 || a.Quota > MaxQuota {
 		return a, mail.InField("quota", fmt.Errorf("quota of %d bytes is not allowed; use 0 for the default, or up to %s", a.Quota, mail.Size(MaxQuota)))
 	}
+	if a.WhenFull, err = ParseWhenFull(string(a.WhenFull)); err != nil {
+		return a, mail.InField("when_full", err)
+	}
 	if err := checkInactiveReason(a.Inactive); err != nil {
 		return a, mail.InField("inactive", err)
 	}

@@ -106,6 +106,7 @@ func (h *Handler) getAccount(ctx context.Context, in *endpoint.LoginPath) (*endp
 	}
 	_, limits := h.Node.Settings()
 	out.QuotaBytes, out.UsedBytes, out.Messages = limits.QuotaOf(acct), usage.Bytes, usage.Messages
+	out.DefersWhenFull = limits.DefersWhenFull(acct)
 	if endpoint.CallerOf(ctx).Account == "" { // the other cluster's address is not for customers
 		d, err := move.Reader{R: dir.R}.Describe(login)
 		if err != nil && mail.KindOf(err) != mail.Broken {
@@ -148,6 +149,7 @@ func (h *Handler) putAccount(ctx context.Context, in *struct {
 		}
 		old, _ := h.Node.Directory().Account(acct.Login) // the write replaces a damaged record
 		version = min(version, cmp.Or(inheritMailboxFields(&acct, old, &w), version))
+		version = min(version, cmp.Or(inheritWhenFull(&acct, old, &w), version))
 		h.Mailboxes.fillQuota(ctx, h.Node.Directory(), &acct)
 		return h.writeAccount(ctx, acct, cmp.Or(w.Version, version), w.Filter, directory.RouteUnstated)
 	}
@@ -170,6 +172,8 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 		out.Body.Warning = "the contact address cannot receive notifications: " + contactErr.Error()
 	}
 	if err == nil {
+		out.Body.OverQuota = overQuota(h.Node, old, &acct)
+		addWarning(out, out.Body.OverQuota.Text())
 		addWarning(out, reusedAddressWarning(endpoint.CallerOf(ctx), h.Node.Directory(), old, &acct))
 		addWarning(out, accountRouteWarning(h.Node.Directory(), acct.Login))
 		scope := policy.Scope{Login: acct.Login}
@@ -222,6 +226,7 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 		if acct, err = endpoint.RequireFound(acct, err, "account", login); err != nil {
 			return nil, err
 		}
+		old := *acct
 		oldAddrs = slices.Clone(acct.Addresses)
 		if err := cmp.Or(checkInherited(acct, &in.Body), applyAccountPatch(acct, &in.Body), h.Mailboxes.patchAccount(acct, &in.Body)); err != nil {
 			return nil, endpoint.Invalid(err)
@@ -231,13 +236,30 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 		if err != nil {
 			return nil, endpoint.Invalid(err)
 		}
+		if in.Body.UnlessOverQuota {
+			if unsaved := unsavedAccount(h.Node, &old, &checked); unsaved != nil {
+				return unsaved, nil
+			}
+		}
 		return h.writeAccount(ctx, checked, acct.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil, acct.CustomerRoute))
 	})
-	if p := &in.Body; err == nil && (p.Route != nil || p.FallbackRoute != nil || p.RoutePassword+p.FallbackRoutePassword != "" || p.Addresses != nil || p.AddAddresses != nil || p.RemoveAddresses != nil) {
+	if err != nil {
+		return out, err
+	}
+	if out.Body.OverQuota.PreventedSave() {
+		return out, nil
+	}
+	if changesDelivery(&in.Body) {
 		h.retryAfterRouteChange(ctx, login)
 		addWarning(out, h.staleAddressWarning(login, oldAddrs))
 	}
-	return out, err
+	return out, nil
+}
+
+// changesDelivery reports whether a patch includes a route or the IP addresses.
+func changesDelivery(p *wire.AccountPatch) bool {
+	hasRoute := p.Route != nil || p.FallbackRoute != nil || p.RoutePassword+p.FallbackRoutePassword != ""
+	return hasRoute || p.Addresses != nil || p.AddAddresses != nil || p.RemoveAddresses != nil
 }
 
 // retryAfterRouteChange triggers delivery of an account's queued mail after a route change (guarantee B12), so that
@@ -262,6 +284,9 @@ func applyAccountPatch(a *directory.Account, p *wire.AccountPatch) error {
 	setIfGiven(&a.Inactive, p.Inactive)
 	if p.Quota != nil {
 		a.Quota = *p.Quota
+	}
+	if err := patchWhenFull(a, p); err != nil {
+		return err
 	}
 	if p.Filtered != nil {
 		a.Filtered = *p.Filtered

@@ -18,7 +18,7 @@ func accountToWire(a *directory.Account) wire.Account {
 		Inactive: a.Inactive, Route: a.Route.String(), Aliases: a.Aliases, Filtered: a.Filtered,
 		Created: a.Created.Std(), Changed: a.Changed.Std(), Version: a.Version,
 		FallbackRoute: fallbackToWire(a.FallbackRoute), RelayNetworks: directory.FormatRelayNetworks(a.RelayNetworks), RADIUSNames: a.RADIUSNames,
-		SendAs: a.SendAs, Allowance: (*wire.Allowance)(a.Allowance),
+		SendAs: a.SendAs, Allowance: (*wire.Allowance)(a.Allowance), WhenFull: string(a.WhenFull),
 	}
 	if a.NoLoginAddress {
 		out.LoginAddress = new(false)
@@ -35,6 +35,7 @@ func accountFromWire(w *wire.Account) (directory.Account, error) {
 		Login: w.Login, Plan: directory.Plan(w.Plan), Quota: w.Quota, Contact: normalizeContact(w.Contact), Locale: directory.Locale(w.Locale),
 		Access: directory.Access(w.Access), Inactive: w.Inactive, Aliases: w.Aliases, Filtered: w.Filtered,
 		SendAs: directory.SendAsToASCII(w.SendAs), NoLoginAddress: w.LoginAddress != nil && !*w.LoginAddress, Allowance: (*directory.Allowance)(w.Allowance),
+		WhenFull: directory.WhenFull(w.WhenFull),
 	}
 	var err error
 	if a.Addresses, err = parseAddrs(w.Addresses); err != nil {

@@ -89,6 +89,10 @@ func (imp *accountImporter) checkMailbox(rec *directory.Record, old, a *director
 	if a.Plan == directory.PlanPaid || a.Filtered || slices.ContainsFunc(slices.Collect(maps.Values(rec.Filter)), func(value string) bool { return value != "" }) {
 		imp.noteNoEffect(fmt.Sprintf("the plan and filter settings have no effect for mailbox %s, because those of account %s apply", a.PrimaryAddress(), a.Owner))
 	}
+	if a.WhenFull != "" {
+		imp.noteNoEffect(fmt.Sprintf("when_full has no effect for mailbox %s, because that of account %s applies", a.PrimaryAddress(), a.Owner))
+		a.WhenFull = ""
+	}
 	rec.Filter, a.Plan, a.Filtered = nil, directory.PlanFree, false // as they are stored
 	imp.handler.fillQuota(imp.ctx, imp.node.Directory(), a)
 	return nil

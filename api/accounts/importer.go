@@ -261,6 +261,7 @@ func (imp *importer) recordAccount(p directory.PutResult, old, current *director
 	imp.checkContact(old, current)
 	imp.warn(reusedAddressWarning(endpoint.CallerOf(imp.ctx), imp.node.Directory(), old, current))
 	imp.warn(mailboxAliasWarning(old, current))
+	imp.warn(overQuota(imp.node, old, current).Text())
 	_ = current.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
 	imp.warn(joinNotes(passwordWarning("account", string(current.Login), current.Route, current.FallbackRoute), fallbackWarning(current, nil)))
 	switch {

@@ -120,6 +120,15 @@ func (h *MailboxHandler) patch(ctx context.Context, in *struct {
 	Body wire.UserMailboxPatch
 }) (*mailboxResponse, error) {
 	p := &in.Body
+	if p.UnlessOverQuota && p.Quota != nil {
+		unsaved, err := h.unsavedMailbox(endpoint.CallerOf(ctx), &in.MailboxPath, *p.Quota)
+		if err != nil {
+			return nil, err
+		}
+		if unsaved != nil {
+			return unsaved, nil
+		}
+	}
 	return h.update(ctx, &in.MailboxPath, func(m *directory.Account) (err error) {
 		if err := endpoint.CheckNotRemoved(m); err != nil {
 			return err
@@ -218,12 +227,9 @@ func (h *MailboxHandler) update(ctx context.Context, in *MailboxPath, change fun
 // write stores m in place of old, which is empty for a new mailbox.
 func (h *MailboxHandler) write(ctx context.Context, owner, old, m *directory.Account) (*mailboxResponse, error) {
 	c := endpoint.CallerOf(ctx)
-	if m.Quota == 0 {
-		totals, err := h.Node.Directory().MailboxTotals(owner.Login)
-		if err != nil {
-			return nil, err
-		}
-		m.Quota = h.defaultQuota(c, owner, totals.Used.Space-old.Quota)
+	var err error
+	if m.Quota, err = h.quotaOrDefault(c, owner, old, m.Quota); err != nil {
+		return nil, err
 	}
 	checked, err := directory.CheckAccount(*m)
 	if err != nil {
@@ -244,6 +250,7 @@ func (h *MailboxHandler) write(ctx context.Context, owner, old, m *directory.Acc
 	if c.Account != "" {
 		cmd.Allowance = new(h.DefaultAllowance())
 	}
+	replaced, _ := h.Node.Directory().StoredAccount(m.Login) // unlike old, also a converted account; the write reports an error
 	deleted, err := h.deleteOutsideCopies(ctx, old, cmd)
 	if err == nil {
 		_, err = putResponse(command.Propose(ctx, h.Node, cmd))
@@ -259,6 +266,9 @@ func (h *MailboxHandler) write(ctx context.Context, owner, old, m *directory.Acc
 		return nil, err
 	}
 	out := wire.UserMailboxResult{Warnings: append(deleted, h.warnings(c, owner, old, m)...)}
+	if out.OverQuota = overQuota(h.Node, replaced, m); out.OverQuota != nil {
+		out.Warnings = append(out.Warnings, out.OverQuota.Warning)
+	}
 	if contactErr != nil {
 		out.Warnings = append(out.Warnings, "the contact address cannot receive notifications: "+contactErr.Error())
 	}

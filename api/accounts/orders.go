@@ -71,10 +71,12 @@ func (h *Handler) placeOrder(ctx context.Context, in *struct {
 		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("the price of %s has changed to %s; the order was not placed", o.Name, o.Price))
 	}
 	version := acct.Version
+	_, limits := h.Node.Settings()
+	quota := max(o.Quota, limits.QuotaOf(acct)) // the filter's default may be lower, but an upgrade takes no storage away
 	acct.Plan = cmp.Or(directory.Plan(o.Plan), acct.Plan)
 	acct.Filtered = acct.Filtered || o.Filter
-	if _, limits := h.Node.Settings(); o.Quota > limits.QuotaOf(acct) {
-		acct.Quota = o.Quota
+	if quota > limits.QuotaOf(acct) {
+		acct.Quota = quota
 	}
 	checked, err := directory.CheckAccount(*acct)
 	if err != nil {

@@ -63,8 +63,9 @@ type adviceBuilder struct {
 	sources      []wire.Snippet
 	mxHosts      []string // hostnames for MX records, most preferred first
 	maxSize      int64    // largest accepted message in bytes; 0 if unknown
-	mailboxOnly  bool     // see needsNoServer
-	providerAddr string   // the account's email address at the provider's domain
+	quotaBytes   int64
+	mailboxOnly  bool   // see needsNoServer
+	providerAddr string // the account's email address at the provider's domain
 	ports        mailboxPorts
 	out          wire.SetupGuide
 }
@@ -116,6 +117,8 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 	if h.MaxMessageSize != nil {
 		a.maxSize = h.MaxMessageSize()
 	}
+	_, limits := h.Node.Settings()
+	a.quotaBytes = limits.QuotaOf(acct)
 	guessableHosts := ""
 	if in.DNS {
 		guessableHosts = h.findGuessableHosts(ctx, pushedDomains(domains))
@@ -149,7 +152,7 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 	} else if len(domains) == 0 {
 		names = []string{string(acct.Login)}
 	}
-	a.replacer = strings.NewReplacer("{domains}", strings.Join(names, ", "), "{domain}", names[0], "{addresses}", addresses, "{missing}", strings.Join(a.out.Missing, ", "), "{found}", guessableHosts, "{field}", policy.SummaryHeader, "{largest}", fmt.Sprintf("%d MB", a.maxSize/1e6))
+	a.replacer = strings.NewReplacer("{domains}", strings.Join(names, ", "), "{domain}", names[0], "{addresses}", addresses, "{missing}", strings.Join(a.out.Missing, ", "), "{found}", guessableHosts, "{field}", policy.SummaryHeader, "{largest}", formatSizeLimit(a.largestMessage()))
 	if a.mailboxOnly {
 		a.writeMailboxOnly(domains)
 		return
@@ -166,7 +169,7 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 	}
 	a.addSection("allowlist", allowlist, a.selectSnippets(a.sources, "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk", "kopano", "spf"))
 	if a.maxSize > 0 {
-		a.addSection("size", []string{"size"}, a.selectSnippets(sizeSnippets(a.maxSize), "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk"))
+		a.addSection("size", a.sizeParagraphs("size"), a.selectSnippets(sizeSnippets(a.maxSize), "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk"))
 	}
 	if acct.Filtered {
 		paragraphs := []string{"recipients", "recipients-list"}
@@ -197,7 +200,7 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 // writeMailboxOnly adds the sections for a customer who needs no mail server.
 func (a *adviceBuilder) writeMailboxOnly(domains []directory.Domain) {
 	a.out.Text, a.out.Missing = a.text("intro-mailbox"), nil
-	a.addSection("mailbox", append([]string{"mailbox"}, a.clientSetupParagraphs()...), nil)
+	a.addSection("mailbox", slices.Concat([]string{"mailbox"}, a.clientSetupParagraphs(), a.sizeParagraphs("size-mailbox")), nil)
 	a.writeMX("mx-mailbox", domains)
 	a.writeAutoconfig(domains)
 }

@@ -84,6 +84,7 @@ type inboundExplainer struct {
 	suspension     *spool.Suspension
 	usage          quota.Usage
 	quotaBytes     int64
+	defersWhenFull bool
 	settings       spool.Settings
 	presence       directory.Presence
 	probe          *probeResult
@@ -212,6 +213,7 @@ func (e *inboundExplainer) loadState(login mail.Login) error {
 	var limits directory.Limits
 	e.settings, limits = node.Settings()
 	e.quotaBytes = limits.QuotaOf(e.acct)
+	e.defersWhenFull = limits.DefersWhenFull(e.acct)
 	if e.queueExists {
 		sum, err := e.h.Summarizer.Summarize(e.queue, true, e.now)
 		if err != nil {

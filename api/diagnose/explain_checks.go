@@ -260,21 +260,24 @@ func (e *inboundExplainer) checkQuota() wire.Check {
 	}
 	text := fmt.Sprintf("%s of %s used (%.0f%%) by %s", mail.Size(e.usage.Bytes), mail.Size(e.quotaBytes), percent, endpoint.Plural(int(e.usage.Messages), "message"))
 	cleanupAdvice := fmt.Sprintf("ask the customer to delete mail and empty Trash, or raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login)
+	outcome := wire.QuotaOutcome(e.defersWhenFull)
+	raiseAdvice := fmt.Sprintf("raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login)
 	switch {
 	case percent >= 80 && e.hasRoomBesideReturned():
 		return endpoint.NewCheck("quota", wire.Warn, cleanupAdvice,
 			"%s; mail for the customer's server is still accepted, and %s of returned mail does not count against it", text, mail.Size(e.returnedBytes))
-	case e.isFullAndPaused():
+	case e.isFullAndPaused() && !e.defersWhenFull:
 		return endpoint.NewCheck("quota", wire.Bad, "mail for paused forwards is deferred, and other mail that needs storage is rejected; "+cleanupAdvice,
 			"the quota is full: %s", text)
 	case e.usage.Bytes >= e.quotaBytes && e.isMostlyMailbox():
-		return endpoint.NewCheck("quota", wire.Bad, "new mail is rejected; "+cleanupAdvice, "the quota is full: %s; %s is in the mailbox", text, mail.Size(e.mailboxBytes))
+		return endpoint.NewCheck("quota", wire.Bad, "new mail is "+outcome+"; "+cleanupAdvice,
+			"the quota is full: %s; %s is in the mailbox", text, mail.Size(e.mailboxBytes))
 	case percent >= 80 && e.isMostlyMailbox():
-		return endpoint.NewCheck("quota", wire.Warn, "new mail will soon be rejected; "+cleanupAdvice, "%s; %s is in the mailbox", text, mail.Size(e.mailboxBytes))
+		return endpoint.NewCheck("quota", wire.Warn, "new mail will soon be "+outcome+"; "+cleanupAdvice, "%s; %s is in the mailbox", text, mail.Size(e.mailboxBytes))
 	case e.usage.Bytes >= e.quotaBytes:
-		return endpoint.NewCheck("quota", wire.Bad, fmt.Sprintf("new mail is rejected; drain the queue or raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login), "the quota is full: %s", text)
+		return endpoint.NewCheck("quota", wire.Bad, "new mail is "+outcome+"; drain the queue or "+raiseAdvice, "the quota is full: %s", text)
 	case percent >= 80:
-		return endpoint.NewCheck("quota", wire.Warn, fmt.Sprintf("new mail will soon be rejected; raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login), "%s", text)
+		return endpoint.NewCheck("quota", wire.Warn, "new mail will soon be "+outcome+"; "+raiseAdvice, "%s", text)
 	}
 	return endpoint.NewCheck("quota", wire.OK, "", "%s", text)
 }

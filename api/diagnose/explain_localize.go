@@ -313,7 +313,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck, cause fault.C
 	case "next-attempt", "queue", "presence":
 		return t.queuePhrase(c)
 	case "quota":
-		return t.quotaPhrase(isProblem)
+		return t.quotaPhrase(c.Verdict)
 	case "quarantine":
 		return phrase{count: t.quarantined}
 	}

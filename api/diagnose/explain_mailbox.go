@@ -90,14 +90,22 @@ func (e *inboundExplainer) checkMailboxOnly() wire.Check {
 }
 
 // quotaPhrase returns the customer-facing phrase for checkQuota.
-func (t *translator) quotaPhrase(isProblem bool) phrase {
-	switch {
-	case isProblem && t.hasRoomBesideReturned():
-		return phrase{key: "quota-returned", adviceKey: "quota-mailbox"}
-	case t.isFullAndPaused():
-		return phrase{key: "quota-paused", adviceKey: "quota-mailbox"}
-	case isProblem && t.isMostlyMailbox():
-		return phrase{adviceKey: "quota-mailbox"}
+func (t *translator) quotaPhrase(verdict wire.Verdict) phrase {
+	if verdict == wire.OK {
+		return phrase{}
 	}
-	return phrase{}
+	key := "quota-" + string(verdict)
+	p := phrase{key: key, adviceKey: key}
+	switch {
+	case t.hasRoomBesideReturned():
+		return phrase{key: "quota-returned", adviceKey: "quota-mailbox"}
+	case t.defersWhenFull:
+		p.key += "-defers"
+	case t.isFullAndPaused():
+		p.key = "quota-paused"
+	}
+	if t.isFullAndPaused() || t.isMostlyMailbox() {
+		p.adviceKey = "quota-mailbox"
+	}
+	return p
 }

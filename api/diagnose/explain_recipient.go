@@ -48,6 +48,8 @@ func (e *inboundExplainer) loadRecipient(ctx context.Context, text string) error
 		return nil
 	}
 	e.rcptMailbox = &recipientMailbox{Account: res.User, to: a, isPaused: e.pausedAddress != "", forwardsWhenFull: !res.NeedsHolderQuota()}
+	_, limits := e.h.Node.Settings()
+	e.rcptMailbox.defersWhenFull = limits.DefersWhenFull(res.User)
 	return e.rcptMailbox.loadUsage(e.h.Node.Quota())
 }
 
@@ -67,6 +69,7 @@ type recipientMailbox struct {
 
 	isPaused         bool // its forward is paused; see quota.Overflow
 	forwardsWhenFull bool
+	defersWhenFull   bool
 	hasOmittedCopies bool // and little space has been freed since
 }
 
@@ -99,6 +102,9 @@ func (m *recipientMailbox) check() wire.Check {
 	case m.hasOmittedCopies && m.forwardsWhenFull:
 		return endpoint.NewCheck(name, wire.Warn, freeSpace, "mail for %s that does not fit is forwarded without a copy: mailbox %s uses %s of %s",
 			m.to, address, mail.Size(m.usage.Bytes), mail.Size(m.Quota))
+	case m.usage.Bytes >= m.Quota && m.defersWhenFull:
+		return endpoint.NewCheck(name, wire.Bad, freeSpace,
+			"mail for %s is deferred: mailbox %s has reached its quota of %s", m.to, address, mail.Size(m.Quota))
 	case m.usage.Bytes >= m.Quota:
 		return endpoint.NewCheck(name, wire.Bad, freeSpace,
 			"mail for %s is not accepted: mailbox %s has reached its quota of %s", m.to, address, mail.Size(m.Quota))

@@ -32,6 +32,8 @@ type Account struct {
 	LoginAddress *bool      `json:"login_address,omitempty" doc:"the login is an address at the provider's domains. Responses omit true. Unchanged if omitted from a PUT"`
 	Allowance    *Allowance `json:"allowance,omitempty" doc:"the user mailboxes that the customer may hand out; absent for the default. Unchanged if omitted from a PUT"`
 
+	WhenFull string `json:"when_full,omitempty" doc:"reject (552), defer (452) or default: the reply to new mail while the account is full. Responses omit default. Unchanged if omitted from a PUT"`
+
 	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"password for the user in route. If omitted or empty, the stored one is kept unless the host or user changes"`
 	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"like route_password, for fallback_route"`
 }
@@ -46,6 +48,8 @@ type AccountInfo struct {
 	Partner    string   `json:"partner,omitempty" doc:"the partner who manages the account and has the customer's view of it"`
 	Factor     bool     `json:"factor,omitempty" doc:"two-factor authentication is enabled for the portal"`
 	Move       string   `json:"move,omitempty" doc:"what a move to or from another cluster means for the account; empty if it is in none"`
+
+	DefersWhenFull bool `json:"defers_when_full,omitempty" doc:"the effective choice: new mail is deferred instead of rejected while the account is full"`
 
 	MailboxCount  int            `json:"mailbox_count,omitempty" doc:"number of user mailboxes, including removed ones"`
 	Owner         mail.Login     `json:"owner,omitempty" doc:"if the login is that of a user mailbox, its account"`
@@ -87,6 +91,9 @@ type AccountPatch struct {
 	MailboxSpace     *int64 `json:"mailbox_space,omitempty" doc:"the allowance's space in bytes"`
 	DefaultAllowance bool   `json:"default_allowance,omitempty" doc:"restore the default allowance, before the other two fields apply"`
 
+	WhenFull        *string `json:"when_full,omitempty" doc:"reject, defer or default"`
+	UnlessOverQuota bool    `json:"unless_over_quota,omitempty" doc:"change nothing if the response would have over_quota"`
+
 	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"as in Account"`
 	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"as in Account"`
 }
@@ -123,6 +130,8 @@ type Put struct {
 	NoEffect string `json:"no_effect,omitempty" doc:"the submitted settings that have no effect, the reason and the fix"`
 
 	Queued *QueuedMove `json:"queued,omitempty" doc:"only in the response to a domain patch with move_queued"`
+
+	OverQuota *OverQuota `json:"over_quota,omitempty" doc:"the change puts the account over its quota"`
 }
 
 // Domain is a mail domain of one account.

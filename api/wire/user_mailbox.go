@@ -74,6 +74,8 @@ type UserMailboxPatch struct {
 	SendAs        *[]string       `json:"send_as,omitempty"`
 	Locale        *string         `json:"locale,omitempty"`
 	Contact       *mail.Address   `json:"contact,omitempty" doc:"not for partners"`
+
+	UnlessOverQuota bool `json:"unless_over_quota,omitempty" doc:"change nothing if the response would have over_quota"`
 }
 
 // UserMailboxResult is the response to a change of a user mailbox.
@@ -81,4 +83,6 @@ type UserMailboxResult struct {
 	UserMailbox
 	Secret   string   `json:"secret,omitempty" doc:"the generated password; returned only once"`
 	Warnings []string `json:"warnings,omitempty" doc:"consequences that may need attention"`
+
+	OverQuota *OverQuota `json:"over_quota,omitempty" doc:"the change puts the mailbox over its quota"`
 }

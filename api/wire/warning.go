@@ -45,6 +45,7 @@ const (
 	TopicSmarthost        Topic = "smarthost"
 	TopicSuspension       Topic = "suspension"
 	TopicRules            Topic = "rules"
+	TopicQuota            Topic = "quota"
 	TopicNAS              Topic = "nas"
 
 	TopicSourceIP       Topic = "source-ip"
@@ -77,6 +78,8 @@ const (
 	WarningSelfRepair   WarningCause = "self-repair"   // the node is damaged, and repairs itself from its peers
 	WarningKeyMissing   WarningCause = "key-missing"   // a restart would fail without the active encryption key
 	WarningReencryption WarningCause = "re-encryption" // re-encryption has failed, and is retried
+
+	WarningOverQuota WarningCause = "over-quota" // accounts are full, because a default quota was lowered
 
 	WarningNoSTARTTLS   WarningCause = "no-starttls"          // the public MX listener has no certificate
 	WarningCertExpired  WarningCause = "certificate-expired"  // a listener's certificate has expired

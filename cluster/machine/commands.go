@@ -80,7 +80,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	kindDowngrade: {2, 4, memberCache, handle[Downgrade](applyDowngrade)},
 	kindCompare:   {1, 2, 0, handleNoReply(func(*txn, Compare) error { return nil })}, // sets ApplyResult.Compare
 	kindFinalize:  {1, 24, memberCache, handleNoReply[Finalize](applyFinalize)},
-	30:            {2, 1, 0, handleNoReply[Settings](putSettings)},
+	30:            {3, 1, 0, handleNoReply[Settings](putSettings)},
 
 	40: {1, 1, memberCache, handleNoReply[membership.InitCluster](initCluster)},
 	41: {1, 1, memberCache, handleNoReply[membership.PutToken](putToken)},

@@ -93,12 +93,13 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 	var got strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(commands)) {
 		sample, n := samples[kind], 0
-		without := []string{"nexthop.Route.MaxMessages", "nexthop.Route.MaxConnections"}     // keeps the released lines; package directory tests their keys
-		without = append(without, "spool.Recipient.Deferral", "spool.Message.Authenticated") // no command carries them
-		without = append(without, "spool.Message.OriginalTo", "history.Forward.Skipped")     // the recorded logs have their keys
-		without = append(without, "relay.Forward.Group")                                     // keeps the released lines of the restore commands
-		without = append(without, "mail.Recipient.Forwarding", "spool.Recipient.Forwarding") // the recorded logs have their keys
-		without = append(without, "spool.DiscardDSN.Reported")                               // keeps the released line
+		without := []string{"nexthop.Route.MaxMessages", "nexthop.Route.MaxConnections"}          // keeps the released lines; package directory tests their keys
+		without = append(without, "spool.Recipient.Deferral", "spool.Message.Authenticated")      // no command carries them
+		without = append(without, "spool.Message.OriginalTo", "history.Forward.Skipped")          // the recorded logs have their keys
+		without = append(without, "relay.Forward.Group")                                          // keeps the released lines of the restore commands
+		without = append(without, "mail.Recipient.Forwarding", "spool.Recipient.Forwarding")      // the recorded logs have their keys
+		without = append(without, "directory.Account.WhenFull", "directory.Limits.DeferWhenFull") // see TestDeferralNeedsAFinalizedUpgrade
+		without = append(without, "spool.DiscardDSN.Reported")                                    // keeps the released line
 
 		without = append(without, "relay.Forward.Bindings", "relay.PutForward.Bindings")                                                            // the recorded logs have their keys
 		without = append(without, "relay.PutForward.Resumed")                                                                                       // likewise

@@ -149,6 +149,7 @@ func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.E
 		tx.history.CountVerdicts = false
 		defer func() { tx.history.CountVerdicts = true }()
 	}
+	isDeferred := tx.isRefusalTemporary(c, out)
 	for _, i := range covered {
 		t, res := &targets[i], out.Targets[i]
 		a.Outbound = a.Outbound || tx.isSentBy(&a, c, i)
@@ -157,9 +158,9 @@ func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.E
 			a.To = append(a.To, r.Address)
 		}
 		switch to := a.To[from:len(a.To):len(a.To)]; {
-		case res.Refusal == spool.OverQuota && c.Mail.AllOrNone:
+		case res.Refusal == spool.OverQuota && isDeferred:
 			refuse(&a, history.Defer, policy.CauseOverQuota, tx.overQuotaText(res))
-		case res.Refusal == spool.OtherTargetRefused && c.Mail.AllOrNone:
+		case res.Refusal == spool.OtherTargetRefused && isDeferred:
 			if a.Verdict != history.Defer {
 				refuse(&a, history.Defer, policy.CauseTempFailure, "deferred because another recipient is over quota")
 			}
@@ -180,6 +181,17 @@ func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.E
 		}
 	}
 	return tx.writeArrival(id, &a, extraEvents)
+}
+
+// isRefusalTemporary reports whether the client retries the whole message after a target has refused it.
+func (tx *txn) isRefusalTemporary(c *intake.Message, out *spool.EnqueueResult) bool {
+	if c.Mail.AllOrNone {
+		return true
+	}
+	if out.ID != 0 || c.Source != intake.Client || !tx.Since(directory.WhenFullVersion) {
+		return false
+	}
+	return out.AllDefer() || out.WaitingQuarantine(&c.Mail.Enqueue) >= 0
 }
 
 // refuse replaces the filter's verdict on an attempt.

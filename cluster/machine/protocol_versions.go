@@ -76,6 +76,7 @@ import (
 //	    forwards record the intended mailbox of a destination (relay.BindingVersion, directory.ReassignmentVersion);
 //	    the totals of an account's mailboxes are stored;
 //	    links to emergency inboxes (account/inbox);
+//	    a full account can defer mail (directory.WhenFullVersion);
 //	    the problem of an account move has a cause (move.CauseVersion);
 //	    audit records of batches store their selection and owners (directory.AuditBatchVersion);
 //	    routes count their refusals, deferred mail counts its transfers, and claims have recalls (spool.BoundsVersion);

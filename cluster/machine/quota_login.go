@@ -52,7 +52,8 @@ func (tx *txn) charge(q spool.QueueName, size int64) (spool.TargetResult, error)
 		return spool.TargetResult{}, err
 	}
 	u, err := quota.Get(tx.Tx, login)
-	return spool.TargetResult{Refusal: spool.OverQuota, Usage: u.Bytes, Quota: limit}, err
+	defers := tx.settings.Limits.DefersWhenFull(a) && size <= limit
+	return spool.TargetResult{Refusal: spool.OverQuota, Usage: u.Bytes, Quota: limit, Defers: defers}, err
 }
 
 // notifyProblems queues a notice about stuck queues. The recipients' accounts may be full, so the notice is charged

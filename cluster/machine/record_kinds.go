@@ -3,6 +3,7 @@ package machine
 import (
 	"slices"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
 	"bsmtpd/cluster/move/records"
 	"bsmtpd/cluster/schema"
@@ -19,7 +20,8 @@ const (
 // RecordKinds declares all records in the state store: those of this package, and of all others.
 var RecordKinds = slices.Concat(schema.Kinds, records.RecordKinds, record.Kinds{
 	AppliedRecord,
-	record.OfCluster(settingsKey, "", "replicated settings", 1, record.Reported, record.Kept),
+	record.WithField(record.OfCluster(settingsKey, "", "replicated settings", 1, record.Reported, record.Kept),
+		"deferrals for full accounts (set quota.when_full to reject)", directory.WhenFullVersion, func(s *Settings) bool { return s.Limits.DeferWhenFull }),
 	record.OfCluster(protocolKey, "", "protocol versions", FirstStampedProtocol, record.Harmless, record.Converted),
 	record.OfCluster(termPrefix, "<term:8>", "Raft terms", TermRecordsProtocol, record.Harmless, record.Kept),
 })

@@ -21,7 +21,7 @@ func TestResultEncodingIsStable(t *testing.T) {
 	var got strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(commands)) {
 		result, n := reflect.New(commands[kind].replyType), 0
-		fillDistinct(result.Elem(), &n, "spool.EnqueueResult.DeferralCause", "spool.Hold.Rule")
+		fillDistinct(result.Elem(), &n, "spool.EnqueueResult.DeferralCause", "spool.Hold.Rule", "spool.TargetResult.Defers")
 		text, err := cbor.Diagnose(kv.Encode(result.Interface()))
 		if err != nil {
 			t.Fatalf("command %d: %v", kind, err)

@@ -33,7 +33,8 @@ func TestConnectionLimitIsRefusedInTheRollbackWindow(t *testing.T) {
 	checked := 0
 	for _, spec := range commands {
 		sample, n := reflect.New(spec.payloadType), 0
-		fillDistinct(sample.Elem(), &n, "nexthop.Route.MaxConnections", "relay.Forward.Bindings", "mail.Recipient.Forwarding")
+		fillDistinct(sample.Elem(), &n, "nexthop.Route.MaxConnections", "relay.Forward.Bindings", "mail.Recipient.Forwarding",
+			"directory.Account.WhenFull")
 		for i, route := range routesIn(sample) {
 			checked++
 			payload := sample.Elem().Interface()

@@ -21,6 +21,20 @@ type Settings struct {
 // NoResult implements command.WithoutResult.
 func (Settings) NoResult() {}
 
+// MinProtocol returns the protocol version that the command needs.
+func (s Settings) MinProtocol() int {
+	if s.Limits.DeferWhenFull {
+		return directory.WhenFullVersion
+	}
+	return 0
+}
+
+// ForPreviousRelease returns s without the settings that need a finalized upgrade.
+func (s Settings) ForPreviousRelease() Settings {
+	s.Limits.DeferWhenFull = false
+	return s
+}
+
 // DefaultSettings returns the defaults documented in doc/reference/guarantees.md.
 func DefaultSettings() Settings {
 	return Settings{Spool: spool.DefaultSettings(), Limits: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30, SessionLifetime: 48 * time.Hour}}

@@ -41,6 +41,8 @@ type QuotaDeps struct {
 	Folders folders.Reader
 	// Limit returns an account's quota in bytes, or 0 if the account does not exist.
 	Limit func(mail.Login) int64
+	// Defers reports whether an account defers mail when it is full. It may be nil.
+	Defers func(mail.Login) bool
 	// IsFrozen reports whether an account is not open in this cluster, and gets no warnings. It may be nil.
 	IsFrozen func(mail.Login) bool
 	// UserAddress returns the address of a user mailbox, or "" for an account. It may be nil.
@@ -232,7 +234,11 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 	if err != nil {
 		return nil, err
 	}
-	paragraphs := [][]string{{userVariant("full-intro", user)}}
+	outcome := "full-rejects"
+	if n.deps.Defers != nil && n.deps.Defers(c.login) {
+		outcome = "full-defers"
+	}
+	paragraphs := [][]string{{userVariant("full-intro", user), outcome}}
 	minFolderBytes := (queue.examined + mailbox.examined) * minFolderPercent / 100
 	if mailbox.junk > minFolderBytes {
 		paragraphs = append(paragraphs, []string{"full-junk"})

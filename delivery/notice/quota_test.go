@@ -176,6 +176,21 @@ func TestAWarningSaysWhatFillsTheQuota(t *testing.T) {
 	}
 }
 
+func TestQuotaWarningSaysWhatHappensToNewMail(t *testing.T) {
+	for defers, want := range map[bool]string{false: "new mail is rejected", true: "new mail is delayed"} {
+		f := &quotaFixture{}
+		n := NewQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Spool: f, Folders: noFolders, Now: func() ours.Time { return 1 },
+			Defers: func(ours.Login) bool { return defers }})
+		body, err := n.compose(&thresholdChange{login: "jansen", used: 90, limit: 100}, Recipients{Locale: mailgen.English})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if text := strings.Join(strings.Fields(string(body)), " "); !strings.Contains(text, want) {
+			t.Errorf("%q is missing in %s", want, body)
+		}
+	}
+}
+
 func TestQuotaWarningShowsNoSenderForUploadedMail(t *testing.T) {
 	withQuotaNotifier(t, mailgen.English, func(f *quotaFixture, _ *QuotaNotifier) {
 		f.advance(0)

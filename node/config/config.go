@@ -371,11 +371,13 @@ func (s Spool) Check() error {
 type Quota struct {
 	Default  mail.Size `key:"default" default:"20MiB" reload:"yes" doc:"Default account quota."`
 	Filtered mail.Size `key:"filtered" default:"1GiB" reload:"yes" doc:"Default quota for accounts with the spam filter enabled."`
+
+	WhenFull string `key:"when_full" default:"reject" reload:"yes" doc:"What a full account does with new mail: reject it with 552, or defer it with 452, so that senders retry for days. \"bsmtpd account set --when-full\" overrides it."`
 }
 
 // Limits converts q to directory.Limits. The caller must set SessionLifetime, which comes from login.session_ttl.
 func (q Quota) Limits() directory.Limits {
-	return directory.Limits{Quota: int64(q.Default), QuotaFiltered: int64(q.Filtered)}
+	return directory.Limits{Quota: int64(q.Default), QuotaFiltered: int64(q.Filtered), DeferWhenFull: q.WhenFull == string(directory.FullDefers)}
 }
 
 // Check validates the quota section.
@@ -383,6 +385,8 @@ func (q Quota) Check() error {
 	var errs validator
 	errs.sizeRange("default", q.Default, 1, 1<<50)
 	errs.sizeRange("filtered", q.Filtered, 1, 1<<50)
+	isKnown := q.WhenFull == string(directory.FullRejects) || q.WhenFull == string(directory.FullDefers)
+	errs.failIf(!isKnown, "when_full", "%q is unknown; use reject or defer", q.WhenFull)
 	return errors.Join(errs...)
 }
 

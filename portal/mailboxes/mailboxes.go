@@ -49,6 +49,8 @@ type page struct {
 	Domains []wire.Domain
 	Mailbox wire.UserMailbox
 	Secret  string // a generated password
+
+	OverQuota *wire.OverQuota // set if the posted form needs confirmation
 }
 
 func newPage(req *web.Request) *page {
@@ -164,6 +166,11 @@ func addMailbox(req *web.Request) error {
 // finish reports a change. A generated password is shown only in the response, because a note is stored in a cookie.
 func (p *page) finish(req *web.Request, key string, result wire.UserMailboxResult) error {
 	note := web.Note{Kind: "ok", Text: req.Text(key, "address", string(result.Address))}
+	if result.OverQuota != nil { // its English warning is replaced
+		note.Kind = "look"
+		note.Text += " " + req.Text("mailboxes.now-over-quota")
+		result.Warnings = slices.DeleteFunc(result.Warnings, func(w string) bool { return w == result.OverQuota.Warning })
+	}
 	if len(result.Warnings) > 0 {
 		note.Kind, note.Advice = "look", req.Text("mailboxes.warning", "text", strings.Join(result.Warnings, "; "))
 	}
@@ -178,7 +185,7 @@ func updateMailbox(req *web.Request) error {
 	p := newPage(req)
 	quota, err := formQuota(req)
 	patch := wire.UserMailboxPatch{Aliases: new(formList[mail.Address](req, "aliases")), Quota: &quota, SendAs: new(formList[string](req, "send-as")),
-		Locale: new(req.Form("locale")), Disabled: new(req.Form("disabled"))}
+		Locale: new(req.Form("locale")), Disabled: new(req.Form("disabled")), UnlessOverQuota: req.Form("do") != "anyway"}
 	if !p.Partner {
 		patch.Contact = new(mail.Address(req.Form("contact")))
 	}
@@ -188,6 +195,13 @@ func updateMailbox(req *web.Request) error {
 	}
 	if err != nil {
 		return renderMailbox(req, "mailbox", err)
+	}
+	if result.OverQuota.PreventedSave() {
+		p.Title = string(result.Address)
+		p.Mailbox = result.UserMailbox
+		p.OverQuota = result.OverQuota
+		p.Fields = req.PostedFields()
+		return req.RenderStatus("mailbox", http.StatusUnprocessableEntity, p)
 	}
 	return p.finish(req, "mailboxes.saved", result)
 }

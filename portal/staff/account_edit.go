@@ -50,6 +50,9 @@ type accountForm struct {
 	web.Frame
 	Login  mail.Login
 	Fields web.Fields
+
+	OverQuota    *wire.OverQuota // set if the posted form needs confirmation
+	LostPassword bool            // the posted form had a password, which is not shown again
 }
 
 // RADIUSNames returns the lines of the form's list of RADIUS names.
@@ -63,7 +66,7 @@ func showAccountForm(req *web.Request) error {
 	p := &accountForm{Frame: web.Frame{Title: "Edit " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields(
 		"contact", string(a.Contact), "locale", cmp.Or(a.Locale, "en"), "plan", cmp.Or(a.Plan, "free"), "access", a.Access, "address", strings.Join(a.Addresses, " "),
 		"alias", strings.Join(a.Aliases, " "), "inactive", a.Inactive, "networks", strings.Join(a.RelayNetworks, " "),
-		"radius", strings.Join(a.RADIUSNames, "\n"), "send-as", strings.Join(a.SendAs, " "))}
+		"radius", strings.Join(a.RADIUSNames, "\n"), "send-as", strings.Join(a.SendAs, " "), "when-full", a.WhenFull)}
 	if a.Allowance != nil {
 		p.Fields.Values.Set("mailboxes", strconv.Itoa(a.Allowance.Mailboxes))
 		p.Fields.Values.Set("space", mail.Size(a.Allowance.Space).Exact())
@@ -98,6 +101,10 @@ func updateAccount(req *web.Request) error {
 		Addresses: &addresses, Aliases: &aliases, Filtered: &filtered, Quota: &quota,
 		FallbackRoute: new(req.Form("fallback")), RelayNetworks: new(splitList(req.Form("networks"))),
 		FallbackRoutePassword: req.HTTP.PostFormValue("fallback-password"), RADIUSNames: new(splitLines(req.Form("radius")))}
+	patch.UnlessOverQuota = req.Form("do") != "anyway"
+	if req.HTTP.PostForm.Has("when-full") { // a form from an older node lacks it
+		patch.WhenFull = new(req.Form("when-full"))
+	}
 	var put wire.Put
 	if err = cmp.Or(err, patchMailboxFields(req, &patch)); err == nil {
 		put, err = req.API.SetAccount(req.Ctx, login, patch)
@@ -106,6 +113,11 @@ func updateAccount(req *web.Request) error {
 		return req.RenderFormError("account-change", p, &p.Fields, err, "send-as=send_as", "space=mailbox_space",
 			"mailboxes=max_mailboxes", "radius=radius_names", "fallback=fallback_route", "networks=relay_networks",
 			"quota", "alias=aliases", "contact", "address=addresses", "inactive")
+	}
+	if put.OverQuota.PreventedSave() {
+		p.OverQuota = put.OverQuota
+		p.LostPassword = patch.FallbackRoutePassword != ""
+		return req.RenderStatus("account-change", http.StatusUnprocessableEntity, p)
 	}
 	if put.Warning != "" {
 		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: "Customer updated, but " + put.Warning + "."})

@@ -121,6 +121,7 @@ func addCustomer(req *web.Request) error {
 	p := &addCustomerPage{Frame: web.Frame{Title: "Add customer", Current: "customers"}, Fields: req.PostedFields()}
 	a := wire.Account{Login: mail.Login(req.Form("login")), Plan: req.Form("plan"), Contact: mail.Address(req.Form("contact")), Locale: req.Form("locale"),
 		Access: req.Form("access"), Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Filtered: req.Form("filtered") != "", Addresses: strings.Fields(strings.ReplaceAll(req.Form("address"), ",", " "))}
+	a.WhenFull = req.Form("when-full")
 	var err error
 	if a.Quota, err = parseQuota(req.Form("quota")); err == nil {
 		_, err = req.API.AddAccount(req.Ctx, a)

@@ -262,6 +262,12 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		Action:  "Open the rule to see its author and reason. Ask that operator whether it is still needed, or whether its mail can be released.",
 		fixes:   []fixButton{rulesLink},
 	},
+	wire.TopicQuota: {
+		Title:   "Accounts over the default quota",
+		Meaning: "The default quota was lowered in the configuration, and some customers already store more than that.",
+		Effect:  "Their stored mail is safe. New mail for them is rejected, or deferred if the operator has chosen that.",
+		Action:  "Ask an operator to give these customers a quota of their own, or to raise the default again.",
+	},
 	wire.TopicNAS: {
 		Title:   "Access server reports no logins",
 		Meaning: "A network access server (NAS) reports when a customer comes online, which starts the delivery of their mail. One has been silent for unusually long.",

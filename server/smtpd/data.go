@@ -52,6 +52,7 @@ func (s *session) Data(io.Reader) (err error) {
 	s.trace.CountMessage("idle")
 	s.srv.deps.Traces.Inc(smtptrace.In)
 	s.rejectedRcpts, s.loggedRejections = 0, 0
+	s.fullRcpts = 0
 	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: queuedPrefix + id.String()}
 }
 
@@ -257,7 +258,8 @@ func (s *session) logQueued(m *spool.Enqueue, result spool.EnqueueResult, a *his
 		if !t.HasFailed() || i >= len(m.Targets) {
 			continue
 		}
-		rej := s.srv.rejectionForTargets(&spool.Enqueue{Targets: m.Targets[i : i+1], Size: m.Size}, spool.EnqueueResult{Targets: result.Targets[i : i+1]})
+		t.Defers = false // the message was accepted, so this copy has bounced
+		rej := s.srv.rejectionForTargets(&spool.Enqueue{Targets: m.Targets[i : i+1], Size: m.Size}, spool.EnqueueResult{Targets: []spool.TargetResult{t}})
 		for _, r := range m.Targets[i].To {
 			s.logDataRefusal(r.Address, rej.Reply, rej.detail)
 		}

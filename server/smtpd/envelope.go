@@ -282,10 +282,16 @@ func (s *session) resolver() recipient.Resolver {
 }
 
 // rejectRecipient counts a rejected recipient, and closes the connection once max_rejected_recipients is exceeded. "Too
-// many recipients" replies and deferrals by a rule do not count. They are not the client's fault, and disconnecting
-// would keep the message from ever reaching the other recipients. The same applies to an upstream MX host.
+// many recipients" replies and deferrals by a rule do not count, nor do up to max_recipients deferrals by a quota. They
+// are not the client's fault, and disconnecting would keep the message from ever reaching the other recipients.
+// The same applies to an upstream MX host.
 func (s *session) rejectRecipient(r *rejection) *rejection {
-	if s.isUpstream() || r.hangUp || r.reason == reasonSyntax || r.Status == (mail.Status{4, 5, 3}) || r.reason == rulebook.RejectReason && r.Temporary() {
+	isDeferral := r.reason == rulebook.RejectReason && r.Temporary()
+	if r.reason == reasonQuota && r.Temporary() {
+		s.fullRcpts++
+		isDeferral = s.fullRcpts <= s.cfg.MaxRecipients
+	}
+	if s.isUpstream() || r.hangUp || r.reason == reasonSyntax || r.Status == (mail.Status{4, 5, 3}) || isDeferral {
 		return r
 	}
 	s.rejectedRcpts++

@@ -98,15 +98,16 @@ type storedMessage struct {
 
 // fixture is a Server with a fake queue, directory and disk.
 type fixture struct {
-	t            testing.TB
-	cfg          Config
-	disk         *vfs.MemFS
-	net          host.Net
-	srv          *Server
-	beforeListen func(*Server) // called between New and Listen
-	reg          *metric.Registry
-	log          bytes.Buffer
-	stop         func()
+	t             testing.TB
+	cfg           Config
+	disk          *vfs.MemFS
+	net           host.Net
+	srv           *Server
+	beforeListen  func(*Server) // called between New and Listen
+	deferWhenFull bool
+	reg           *metric.Registry
+	log           bytes.Buffer
+	stop          func()
 
 	mu             sync.Mutex
 	messages       []storedMessage
@@ -139,7 +140,9 @@ func (f *fixture) serve() *fixture {
 	log := slog.New(slog.NewTextHandler(lockedWriter{f}, nil))
 	s, err := New(f.cfg, Deps{Host: host.Host{Net: f.net, FS: host.MemFS(f.disk)}, Hostname: "mx.example", TempDir: "data/tmp", Queue: f, Directory: f, Usage: fakeUsage{f},
 		DirectoryVersion: f.directoryVersion,
-		Limits:           func() directory.Limits { return directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30} },
+		Limits: func() directory.Limits {
+			return directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30, DeferWhenFull: f.deferWhenFull}
+		},
 		Admit: func() error {
 			f.mu.Lock()
 			defer f.mu.Unlock()

@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
@@ -91,11 +92,11 @@ func TestAMessageThatBreaksOffOrIsFaultyIsInTheHistory(t *testing.T) {
 func TestRejectionsNameTheirCause(t *testing.T) {
 	byRule := &policy.Rejection{Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "relay access denied"}, Cause: policy.CauseRule}
 	for r, want := range map[*rejection]policy.Cause{
-		beingMoved("a@b.example"):                      policy.CauseTempFailure,
-		mailboxUnavailable("a@b.example"):              policy.CauseDisabled,
-		new(Server).overQuota("", "a", 10, 5, 9):       policy.CauseTooLarge,
-		new(Server).overQuota("", "a", 5, 5, 9):        policy.CauseOverQuota,
-		verificationRejection("the code is wrong"):     policy.CauseOther,
+		beingMoved("a@b.example"):         policy.CauseTempFailure,
+		mailboxUnavailable("a@b.example"): policy.CauseDisabled,
+		new(Server).overQuota("", "a", 10, spool.TargetResult{Usage: 5, Quota: 9}): policy.CauseTooLarge,
+		new(Server).overQuota("", "a", 5, spool.TargetResult{Usage: 5, Quota: 9}):  policy.CauseOverQuota,
+		verificationRejection("the code is wrong"):                                 policy.CauseOther,
 		toRejection(byRule):                            policy.CauseRule,
 		toRejection(&policy.Rejection{}):               policy.CauseOther,
 		toRejection(errors.New("relay access denied")): policy.CauseTempFailure,

@@ -215,7 +215,7 @@ func (s *session) refusalReply(to mail.Address, d directory.Destination, refusal
 	return reject(reasonUnavailable, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: temporary lookup failure; try again later", to))
 }
 
-// checkQuota rejects a recipient whose account or mailbox would exceed its quota.
+// checkQuota rejects or defers a recipient whose account or mailbox would exceed its quota.
 func (h mxHandler) checkQuota(s *session, to mail.Address, res *recipient.Result) error {
 	a := res.Holder()
 	if res.Move == directory.MovedAway {
@@ -241,7 +241,8 @@ func (h mxHandler) checkQuota(s *session, to mail.Address, res *recipient.Result
 	}
 	if isFull() {
 		if !isComplaint {
-			return s.srv.overQuota(to, a.Login, s.tx.size, u.Bytes, limit)
+			full := spool.TargetResult{Refusal: spool.OverQuota, Usage: u.Bytes, Quota: limit, Defers: h.limits().DefersWhenFull(a)}
+			return s.srv.overQuota(to, a.Login, s.tx.size, full)
 		}
 		s.tx.overQuotaRcpt = to
 	}

@@ -208,7 +208,8 @@ func (s *Server) rejectionForTargets(m *spool.Enqueue, result spool.EnqueueResul
 	}
 	for i, t := range result.Targets {
 		if t.Refusal == spool.OverQuota && i < len(m.Targets) {
-			return s.overQuota("", m.Targets[i].Queue.Login(), m.Size, t.Usage, t.Quota)
+			t.Defers = result.AllDefer() // one reply covers all recipients
+			return s.overQuota("", m.Targets[i].Queue.Login(), m.Size, t)
 		}
 	}
 	for i, t := range result.Targets {
@@ -222,32 +223,26 @@ func (s *Server) rejectionForTargets(m *spool.Enqueue, result spool.EnqueueResul
 // quarantineDeferral returns a temporary reply if a recipient's quarantine could accept the message later, or else nil.
 // Quarantined mail may be legitimate, and one large uninspected message can fill a quarantine.
 func quarantineDeferral(m *spool.Enqueue, result spool.EnqueueResult) *rejection {
-	for i, t := range result.Targets[:min(len(result.Targets), len(m.Targets))] {
-		queue := m.Targets[i].Queue
-		var detail string
-		switch {
-		case t.Refusal == spool.OtherTargetRefused && queue.IsQuarantine():
-			detail = "has space, but another recipient's account is full or no longer exists"
-		case t.Refusal == spool.OverQuota && queue.IsQuarantine() && m.Size <= t.Quota:
-			detail = fmt.Sprintf("has no space for %s: %s of %s used", mail.Size(m.Size), mail.Size(t.Usage), mail.Size(t.Quota))
-		default:
-			continue
-		}
-		return reject(reasonQuota, 452, mail.Status{4, 2, 2}, "mailbox full; try again later").
-			withDetail("the quarantine of account %s %s", queue.Login(), detail)
+	i := result.WaitingQuarantine(m)
+	if i < 0 {
+		return nil
 	}
-	return nil
+	detail := "has space, but another recipient's account is full or no longer exists"
+	if t := result.Targets[i]; t.Refusal == spool.OverQuota {
+		detail = fmt.Sprintf("has no space for %s: %s of %s used", mail.Size(m.Size), mail.Size(t.Usage), mail.Size(t.Quota))
+	}
+	return reject(reasonQuota, 452, mail.Status{4, 2, 2}, "mailbox full; try again later").
+		withDetail("the quarantine of account %s %s", m.Targets[i].Queue.Login(), detail)
 }
 
 // overQuota returns the reply for an account that has no space for a message. addr is the recipient, or empty after
 // DATA. Replies reveal only that a mailbox is full and what fills it, or that it is unavailable. The login, the
 // sizes and the reason appear only in the log and in "bsmtpd account explain".
-
-func (s *Server) overQuota(addr mail.Address, login mail.Login, size, usage, quota int64) *rejection {
-	if size > quota { // freeing space would not help
+func (s *Server) overQuota(addr mail.Address, login mail.Login, size int64, full spool.TargetResult) *rejection {
+	if size > full.Quota { // freeing space would not help
 		return reject(reasonQuota, 552, mail.Status{5, 2, 3}, withAddress(addr, "message is larger than the entire mailbox quota")).
 			withCause(policy.CauseTooLarge).
-			withDetail("account %s has a quota of %s, and the message size is %s", login, mail.Size(quota), mail.Size(size))
+			withDetail("account %s has a quota of %s, and the message size is %s", login, mail.Size(full.Quota), mail.Size(size))
 	}
 	var breakdown spool.UsageBreakdown
 	breakdownText := ""
@@ -257,8 +252,12 @@ func (s *Server) overQuota(addr mail.Address, login mail.Login, size, usage, quo
 			breakdownText = fmt.Sprintf(", %s in the queue and %s in the mailbox", mail.Size(breakdown.Queue), mail.Size(breakdown.Mailbox))
 		}
 	}
-	return reject(reasonQuota, 552, mail.Status{5, 2, 2}, withAddress(addr, breakdown.Annotate("mailbox full"))).
-		withDetail("account %s has no space for %s: %s of %s used%s", login, mail.Size(size), mail.Size(usage), mail.Size(quota), breakdownText)
+	text := withAddress(addr, breakdown.Annotate("mailbox full"))
+	r := reject(reasonQuota, 552, mail.Status{5, 2, 2}, text)
+	if full.Defers {
+		r = reject(reasonQuota, 452, mail.Status{4, 2, 2}, text+"; try again later")
+	}
+	return r.withDetail("account %s has no space for %s: %s of %s used%s", login, mail.Size(size), mail.Size(full.Usage), mail.Size(full.Quota), breakdownText)
 }
 
 func noMailbox(addr mail.Address) *rejection {

@@ -1,6 +1,9 @@
 package smtpd
 
-import "bsmtpd/server/smtpd/strict"
+import (
+	"bsmtpd/quota"
+	"bsmtpd/server/smtpd/strict"
+)
 
 // An upstream MX host (filter.upstream_mx) passes on mail that it has already accepted, so a permanent rejection
 // would make it bounce the mail. It gets temporary replies instead, and keeps the mail queued (guarantee F19).
@@ -20,15 +23,12 @@ func (s *session) softBounce(r *rejection) *rejection {
 	return &soft
 }
 
-// addedHeaderBytes is a generous estimate of the headers that this server adds to a message.
-const addedHeaderBytes = 4 << 10
-
 // expectedSize returns the size in bytes that must fit in a recipient's quota at RCPT. An upstream MX host's message
 // is stored for all recipients or none, so an account that is too full for the added headers must be deferred at
 // RCPT, where that does not delay the other accounts.
 func (s *session) expectedSize() int64 {
 	if s.isUpstream() && s.tx.size > 0 {
-		return s.tx.size + addedHeaderBytes
+		return s.tx.size + quota.AddedHeaderBytes
 	}
 	return s.tx.size
 }

@@ -33,7 +33,7 @@ type accountFlags struct {
 	addAliases, removeAliases                      []string
 	radiusNames, addRADIUSNames, removeRADIUSNames []string
 	route, quota, plan, access                     string
-	contact, locale, inactive                      string
+	contact, locale, inactive, whenFull            string
 	active, filtered                               bool
 	routing                                        routingFlags
 	mailboxes                                      mailboxFlags
@@ -46,6 +46,7 @@ func (f *accountFlags) addTo(c *cobra.Command) {
 	s.StringArrayVar(&f.radiusNames, "radius-name", nil, "user name with which the customer's line logs in, if it is not the login (repeatable)")
 	s.StringVar(&f.route, "route", "", routeHelp+" (default: the first fixed address, port 25)")
 	s.StringVar(&f.quota, "quota", "", "storage quota for queue and mailbox combined, such as 20MiB or 1GiB (0 for the server default)")
+	s.StringVar(&f.whenFull, "when-full", "", "reply to new mail while the quota is full: reject (552), defer (452, so senders retry) or default (quota.when_full)")
 	s.StringVar(&f.plan, "plan", "", "service plan, which sets the sending limits and price: free or paid")
 	s.StringVar(&f.access, "access", "", "connection type: dialup, isdn or adsl")
 	s.StringVar(&f.contact, "contact", "", "email address of the technical contact")
@@ -67,7 +68,8 @@ func (f *accountFlags) check() error {
 	for _, c := range []struct {
 		flag, value string
 		allowed     []string
-	}{{"plan", f.plan, []string{"free", "paid"}}, {"access", f.access, []string{"dialup", "isdn", "adsl"}}, {"locale", f.locale, []string{"en", "nl"}}} {
+	}{{"plan", f.plan, []string{"free", "paid"}}, {"access", f.access, []string{"dialup", "isdn", "adsl"}}, {"locale", f.locale, []string{"en", "nl"}},
+		{"when-full", f.whenFull, []string{"reject", "defer", "default"}}} {
 		if c.value != "" && !slices.Contains(c.allowed, c.value) {
 			return cli.Usagef("--%s %s: use %s", c.flag, c.value, strings.Join(c.allowed, ", "))
 		}
@@ -102,7 +104,7 @@ func accountAdd(a *cli.App) *cobra.Command {
 			account := wire.Account{Login: login, Addresses: f.addresses, Plan: f.plan, Quota: quota,
 				Contact: mail.Address(f.contact), Locale: f.locale, Access: f.access, Inactive: f.inactive, Route: f.route,
 				Aliases: f.aliases, Filtered: f.filtered, FallbackRoute: cli.IfChanged(c, "fallback-route", f.routing.fallback), RelayNetworks: f.routing.networks,
-				RADIUSNames: withoutEmpty(f.radiusNames)}
+				RADIUSNames: withoutEmpty(f.radiusNames), WhenFull: f.whenFull}
 			if account.RoutePassword, account.FallbackRoutePassword, err = f.routing.readPasswords(a); err != nil {
 				return err
 			}
@@ -117,6 +119,7 @@ func accountAdd(a *cli.App) *cobra.Command {
 			if err := a.PrintResult(result, "account %s added", login); err != nil {
 				return err
 			}
+			printNewQuota(c.Context(), a, cl, login)
 			if result.Warning != "" && !a.JSON() {
 				a.Note("warning: %s", output.Sanitize(result.Warning))
 			}
@@ -257,7 +260,7 @@ func (f *accountFlags) patch(a *cli.App, c *cobra.Command) (patch wire.AccountPa
 		from *string
 		to   **string
 	}{"plan": {&f.plan, &patch.Plan}, "locale": {&f.locale, &patch.Locale}, "access": {&f.access, &patch.Access},
-		"route": {&f.route, &patch.Route}, "inactive": {&f.inactive, &patch.Inactive}} {
+		"route": {&f.route, &patch.Route}, "inactive": {&f.inactive, &patch.Inactive}, "when-full": {&f.whenFull, &patch.WhenFull}} {
 		if changed(flag) {
 			*to.to = to.from
 		}
@@ -404,6 +407,9 @@ func showAccount(ctx context.Context, a *cli.App, cl *client.Client, info *wire.
 	sheet.Line("locale", info.Locale)
 	sheet.Line("filtered", output.YesNo(info.Filtered))
 	sheet.Line("quota", formatQuota(info.Quota))
+	if info.WhenFull != "" || info.DefersWhenFull {
+		sheet.Line("when full", formatWhenFull(info))
+	}
 	sheet.Line(a.Label("storage", "holds"), fmt.Sprintf("%s, %s of %s", output.Plural(info.Messages, "message"), output.Size(info.UsedBytes), output.Size(info.QuotaBytes)))
 	for _, d := range info.Domains {
 		sheet.Line("domain", formatDomainLine(a, &d))

@@ -61,7 +61,8 @@ each account in it to its exported state, but keeps any domains added since.
   csv    A header row names the columns: login, addresses, plan, quota, contact, locale,
          access, inactive, route, aliases, filtered, domains, fallback_route,
          relay_networks, radius_names, send_as, login_address, allowance (such as
-         "10 5GiB"), route_password, fallback_route_password, password_hash, and the
+         "10 5GiB"), when_full (reject, defer, or empty for the default),
+         route_password, fallback_route_password, password_hash, and the
          account's filter settings (spam, greylist and so on). Separate RADIUS names with
          commas, and other list items with spaces. Route passwords are never exported,
          and an empty cell keeps any password.
@@ -71,8 +72,8 @@ each account in it to its exported state, but keeps any domains added since.
   jsonl  One object per line, with the fields of "bsmtpd account show -o json". This
          format includes each domain's filter settings. To get those as CSV, use
          "bsmtpd domain export". An export omits unset subdomains, backup MX, fallback
-         and address routes, relay networks, RADIUS names, send_as and allowances, so importing it
-         does not clear them.
+         and address routes, relay networks, RADIUS names, send_as, allowances and when_full,
+         so importing it does not clear them.
 
 A user's mailbox is a record of its own, anywhere in the file. Write its address in the
 login column and any aliases in mail_addresses. An export has the mailbox's login there

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/account/dnsrecords"
+	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
@@ -27,6 +28,9 @@ type result struct {
 	Records  []record `json:"records"`
 	TLSA     []record `json:"tlsa,omitempty"` // optional, unlike Records
 	Ports    []port   `json:"ports"`
+
+	Quota         int64 `json:"default_quota"` // bytes
+	QuotaFiltered int64 `json:"default_quota_filtered"`
 
 	Token        string    `json:"token,omitempty"` // the value for --join
 	TokenExpires time.Time `json:"token_expires,omitzero"`
@@ -61,6 +65,8 @@ type port struct {
 func (r *run) describe(ctx context.Context, c *config.Config) {
 	res := &r.result
 	res.Node, res.Config, res.Data, res.Next = c.Node.Name, r.configFile, c.Node.DataDir, r.startCommand()
+	res.Quota = int64(c.Quota.Default)
+	res.QuotaFiltered = int64(c.Quota.Filtered)
 	if r.serving {
 		res.Next = r.clientCommand("status --all")
 	}
@@ -116,6 +122,7 @@ func (r *run) print(c *config.Config) error {
 	}
 	r.printSummary(c)
 	r.printLogins()
+	r.printQuota(c)
 	r.printf("\nDNS records to publish:\n\n%s\n", res.zone)
 	r.printf("The owner of the IP address sets the PTR record.\n")
 	if r.invitation == nil {
@@ -178,6 +185,14 @@ func (r *run) printSummary(c *config.Config) {
 	if r.stoppedService {
 		r.printf("  %-14s %s\n", "Service", "stopped for the setup")
 	}
+}
+
+// printQuota prints the default quota and how to change it.
+func (r *run) printQuota(c *config.Config) {
+	r.printf("\nThe default quota is %s per account, or %s with the spam filter. Mail for a full account is %s.\n",
+		c.Quota.Default.AsSet(), c.Quota.Filtered.AsSet(), wire.QuotaOutcome(c.Quota.Limits().DeferWhenFull))
+	r.printf("To change that, set quota.default, quota.filtered or quota.when_full (reject or defer) on every node, and reload.\n")
+	r.printf("For example, in %s:\n\n  quota:\n    default: 1GiB\n", output.Sanitize(r.configFile))
 }
 
 // sendmailState says what the sendmail command needs to reach a server with the given pickup directory.

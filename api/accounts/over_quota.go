@@ -1,0 +1,109 @@
+package accounts
+
+import (
+	"cmp"
+	"fmt"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// overQuota describes the effect of replacing the account or user mailbox old with a, if that lowers its quota to its
+// usage or below. Otherwise it returns nil, also if old is nil or the usage is unreadable.
+func overQuota(node Node, old, a *directory.Account) *wire.OverQuota {
+	_, limits := node.Settings()
+	limit := limits.QuotaOf(a)
+	if old == nil || limit >= limits.QuotaOf(old) {
+		return nil
+	}
+	usage, err := node.Quota().Usage(a.Login)
+	if err != nil {
+		return nil
+	}
+	if usage.Bytes < limit {
+		return nil
+	}
+	name := "account " + string(a.Login)
+	customer := a
+	if a.IsMailbox() {
+		name = "mailbox " + string(a.PrimaryAddress())
+		owner, _ := node.Directory().Account(a.Owner) // the write reports a missing or corrupt owner
+		customer = cmp.Or(owner, a)
+	}
+	out := &wire.OverQuota{QuotaBytes: limit, UsedBytes: usage.Bytes, Defers: limits.DefersWhenFull(customer)}
+	out.Warning = fmt.Sprintf("%s is over its new quota: it uses %s of %s, so new mail is %s until space is freed or the quota is raised",
+		name, mail.Size(usage.Bytes), mail.Size(limit), wire.QuotaOutcome(out.Defers))
+	return out
+}
+
+// unsavedAccount returns the response to a patch with unless_over_quota that would replace old with a, or nil if the
+// patch may be saved.
+func unsavedAccount(node Node, old, a *directory.Account) *endpoint.Response[wire.Put] {
+	over := overQuota(node, old, a)
+	if over == nil {
+		return nil
+	}
+	over.NotSaved = true
+	return &endpoint.Response[wire.Put]{Body: wire.Put{Version: old.Version, Warning: over.Warning, OverQuota: over}}
+}
+
+// unsavedMailbox is like unsavedAccount, for a patch that sets the quota of a user mailbox.
+func (h *MailboxHandler) unsavedMailbox(c endpoint.Caller, in *MailboxPath, quota int64) (*mailboxResponse, error) {
+	owner, old, err := h.lookup(in)
+	if err != nil {
+		return nil, err
+	}
+	m := *old
+	if m.Quota, err = h.quotaOrDefault(c, owner, old, quota); err != nil {
+		return nil, err
+	}
+	over := overQuota(h.Node, old, &m)
+	if over == nil {
+		return nil, nil
+	}
+	over.NotSaved = true
+	out := wire.UserMailboxResult{Warnings: []string{over.Warning}, OverQuota: over}
+	out.UserMailbox, err = h.toWire(c, old)
+	return &mailboxResponse{Body: out}, err
+}
+
+// quotaOrDefault returns the requested quota for the mailbox old, which is empty if it is new, or the default for 0.
+func (h *MailboxHandler) quotaOrDefault(c endpoint.Caller, owner, old *directory.Account, quota int64) (int64, error) {
+	if quota != 0 {
+		return quota, nil
+	}
+	totals, err := h.Node.Directory().MailboxTotals(owner.Login)
+	if err != nil {
+		return 0, err
+	}
+	return h.defaultQuota(c, owner, totals.Used.Space-old.Quota), nil
+}
+
+// inheritWhenFull copies the stored choice to a if a PUT request omits it. It returns the version of the record that it
+// copied from, or 0.
+func inheritWhenFull(a, old *directory.Account, w *wire.Account) (version uint64) {
+	if old == nil || old.WhenFull == "" || w.WhenFull != "" {
+		return 0
+	}
+	a.WhenFull = old.WhenFull
+	return old.Version
+}
+
+// patchWhenFull applies a patch to an account's WhenFull. A user mailbox keeps that of its owner.
+func patchWhenFull(a *directory.Account, p *wire.AccountPatch) error {
+	if p.WhenFull == nil {
+		return nil
+	}
+	choice, err := directory.ParseWhenFull(*p.WhenFull)
+	if err != nil {
+		return mail.InField("when_full", err)
+	}
+	if a.IsMailbox() && choice != a.WhenFull {
+		return fmt.Errorf("mailbox %s follows its account when it is full; change that: bsmtpd account set %s --when-full %s",
+			a.PrimaryAddress(), a.Owner, cmp.Or(choice, "default"))
+	}
+	a.WhenFull = choice
+	return nil
+}
