@@ -112,7 +112,9 @@ func TestAFullAccountCanDefer(t *testing.T) {
 		if queued, bounces := w.QueueLen("account/jansen"), len(senderMX.Deliveries()); queued != 1 || bounces != 1 {
 			t.Errorf("%d messages are queued and %d have bounced, want 1 of each", queued, bounces)
 		}
-		w.mustCallAPI("account set jansen --quota", setQuota("jansen", 3500))
+		usage, err := w.cluster.Instance().Cluster().Quota().Usage("jansen")
+		w.must("read the usage", err)
+		w.mustCallAPI("account set jansen --quota", setQuota("jansen", usage.Bytes))
 		send("452 4.2.2 <", 1000, "jansen")
 	})
 }

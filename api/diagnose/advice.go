@@ -152,7 +152,9 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 	} else if len(domains) == 0 {
 		names = []string{string(acct.Login)}
 	}
-	a.replacer = strings.NewReplacer("{domains}", strings.Join(names, ", "), "{domain}", names[0], "{addresses}", addresses, "{missing}", strings.Join(a.out.Missing, ", "), "{found}", guessableHosts, "{field}", policy.SummaryHeader, "{largest}", formatSizeLimit(a.largestMessage()))
+	a.replacer = strings.NewReplacer("{domains}", strings.Join(names, ", "), "{domain}", names[0], "{addresses}", addresses,
+		"{missing}", strings.Join(a.out.Missing, ", "), "{found}", guessableHosts, "{field}", policy.SummaryHeader,
+		"{largest}", formatSizeLimit(a.largestMessage()))
 	if a.mailboxOnly {
 		a.writeMailboxOnly(domains)
 		return

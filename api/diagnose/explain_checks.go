@@ -273,7 +273,8 @@ func (e *inboundExplainer) checkQuota() wire.Check {
 		return endpoint.NewCheck("quota", wire.Bad, "new mail is "+outcome+"; "+cleanupAdvice,
 			"the quota is full: %s; %s is in the mailbox", text, mail.Size(e.mailboxBytes))
 	case percent >= 80 && e.isMostlyMailbox():
-		return endpoint.NewCheck("quota", wire.Warn, "new mail will soon be "+outcome+"; "+cleanupAdvice, "%s; %s is in the mailbox", text, mail.Size(e.mailboxBytes))
+		return endpoint.NewCheck("quota", wire.Warn, "new mail will soon be "+outcome+"; "+cleanupAdvice,
+			"%s; %s is in the mailbox", text, mail.Size(e.mailboxBytes))
 	case e.usage.Bytes >= e.quotaBytes:
 		return endpoint.NewCheck("quota", wire.Bad, "new mail is "+outcome+"; drain the queue or "+raiseAdvice, "the quota is full: %s", text)
 	case percent >= 80:

@@ -32,7 +32,7 @@ type Account struct {
 	LoginAddress *bool      `json:"login_address,omitempty" doc:"the login is an address at the provider's domains. Responses omit true. Unchanged if omitted from a PUT"`
 	Allowance    *Allowance `json:"allowance,omitempty" doc:"the user mailboxes that the customer may hand out; absent for the default. Unchanged if omitted from a PUT"`
 
-	WhenFull string `json:"when_full,omitempty" doc:"reject (552), defer (452) or default: the reply to new mail while the account is full. Responses omit default. Unchanged if omitted from a PUT"`
+	WhenFull string `json:"when_full,omitempty" doc:"reject or defer new mail while full, or default, which responses omit. Unchanged if omitted from a PUT"`
 
 	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"password for the user in route. If omitted or empty, the stored one is kept unless the host or user changes"`
 	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"like route_password, for fallback_route"`

@@ -252,10 +252,9 @@ func (s *Server) overQuota(addr mail.Address, login mail.Login, size int64, full
 			breakdownText = fmt.Sprintf(", %s in the queue and %s in the mailbox", mail.Size(breakdown.Queue), mail.Size(breakdown.Mailbox))
 		}
 	}
-	text := withAddress(addr, breakdown.Annotate("mailbox full"))
-	r := reject(reasonQuota, 552, mail.Status{5, 2, 2}, text)
+	r := reject(reasonQuota, 552, mail.Status{5, 2, 2}, withAddress(addr, breakdown.Annotate("mailbox full")))
 	if full.Defers {
-		r = reject(reasonQuota, 452, mail.Status{4, 2, 2}, text+"; try again later")
+		r = reject(reasonQuota, 452, mail.Status{4, 2, 2}, withAddress(addr, breakdown.Annotate("mailbox full")+"; try again later"))
 	}
 	return r.withDetail("account %s has no space for %s: %s of %s used%s", login, mail.Size(size), mail.Size(full.Usage), mail.Size(full.Quota), breakdownText)
 }

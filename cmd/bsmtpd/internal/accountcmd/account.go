@@ -46,7 +46,8 @@ func (f *accountFlags) addTo(c *cobra.Command) {
 	s.StringArrayVar(&f.radiusNames, "radius-name", nil, "user name with which the customer's line logs in, if it is not the login (repeatable)")
 	s.StringVar(&f.route, "route", "", routeHelp+" (default: the first fixed address, port 25)")
 	s.StringVar(&f.quota, "quota", "", "storage quota for queue and mailbox combined, such as 20MiB or 1GiB (0 for the server default)")
-	s.StringVar(&f.whenFull, "when-full", "", "reply to new mail while the quota is full: reject (552), defer (452, so senders retry) or default (quota.when_full)")
+	s.StringVar(&f.whenFull, "when-full", "",
+		"reply to new mail while the quota is full: reject (552), defer (452, so senders retry) or default (quota.when_full)")
 	s.StringVar(&f.plan, "plan", "", "service plan, which sets the sending limits and price: free or paid")
 	s.StringVar(&f.access, "access", "", "connection type: dialup, isdn or adsl")
 	s.StringVar(&f.contact, "contact", "", "email address of the technical contact")
