@@ -133,7 +133,7 @@ var accountRequests = map[string][]string{
 	"get-draft":           {"", "?folder=2&uid=1&all=true", "?folder=2&uid=1&mode=forward"},
 	"upload-file":         {"?name=a.txt"},
 	"save-draft":          {`{"from":"info@{domain}","to":"friend@"}`},
-	"send-letter":         {`{"from":"info@{domain}","to":"friend@else.example"}`},
+	"send-letter":         {`{"from":"x@{domain}","to":"friend@else.example"}`},
 	"set-account-route":   {`{"route":"127.0.0.1"}`, `{"route":"192.0.2.10:22","dry_run":true}`},
 	"set-address-route":   {`{"addresses":["bob"],"route":"mail.nowhere.example","dry_run":true}`, `{"addresses":["bob"],"route":"mail.nowhere.example"}`},
 	"set-domain-route":    {`{"route":"mail.nowhere.example","dry_run":true}`, `{"route":"10.0.0.1"}`},

@@ -73,7 +73,8 @@ func principalOf(c endpoint.Caller) principal {
 	case c.Partner != "":
 		return principal{class: classPartner, name: c.Partner}
 	case c.Account != "":
-		return principal{class: classCustomer, name: string(c.Account), readers: c.Address != ""}
+		isReader := c.Scope == endpoint.ScopeQuarantine || c.Scope == endpoint.ScopeInbox
+		return principal{class: classCustomer, name: string(c.Account), readers: isReader}
 	case c.Scope == endpoint.ScopeLogin:
 		return principal{class: classLoginHook, name: c.Name}
 	}

@@ -38,6 +38,7 @@ func (fx *fixture) enableAll() {
 	fx.setDeps(func(d *Deps) {
 		d.Cluster = &fakeCluster{}
 		d.DNSWatch = fakeDNSWatch{fx}
+		d.PortalURL = func() string { return "https://portal.example" }
 	})
 	fx.enableWebmail()
 	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}

@@ -62,7 +62,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	10: {2, 1, 0, handleNoReply[spool.HoldQueue](holdQueue)},
 	11: {2, 1, 0, handleNoReply[spool.Suspend](applySuspend)},
 	12: {2, 1, 0, onSpoolNoReply(spool.DiscardDSN.Apply)},
-	13: {1, 23, newMail, handleWithBody[intake.Message](applyMessage)},
+	13: {2, 23, newMail, handleWithBody[intake.Message](applyMessage)},
 	14: {2, 2, 0, onSpool(spool.SettleWithTrash.Apply)},
 	15: {1, 2, auditsFrozen, handle[spool.ActWithTrash](actWithTrash)},
 	16: {1, 2, 0, onSpoolNoReply(spool.SetProblem.Apply)},

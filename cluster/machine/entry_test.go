@@ -182,7 +182,7 @@ func TestExtendedCommandsKeepTheirPreviousEncoding(t *testing.T) {
 		}
 		value := payload.Elem().Interface()
 		c := Command{kind: kind, version: payloadVersion(kind, value), payload: kv.Encode(value), data: cs[0].data}
-		released := 22
+		released := max(22, commands[kind].protocol)
 		if _, hasRoutes := value.(spool.Finish); hasRoutes {
 			released = 23
 		}

@@ -101,14 +101,6 @@ func (tx *txn) endInboxLinks(login mail.Login, match func(*inbox.Link) bool) err
 	return err
 }
 
-// chargeInbox counts a message from an emergency inbox against its limit. An error discards the whole command.
-func (tx *txn) chargeInbox(c *intake.Message) error {
-	if !tx.Since(inbox.Version) { // a downgrade has overtaken the command
-		return inbox.ErrEnded()
-	}
-	return c.Inbox.Charge(tx.Tx, tx.Now)
-}
-
 // checkInboxCopy returns an error unless the account's queue has accepted the author's copy of a message from an
 // emergency inbox. The error discards the whole command, so nothing is sent or charged.
 func checkInboxCopy(c *intake.Message, out *spool.EnqueueResult) error {

@@ -125,7 +125,7 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 
 	fromInbox := c.Inbox != nil && deferral == nil
 	if fromInbox {
-		if err := tx.chargeInbox(c); err != nil {
+		if err := c.Inbox.Charge(tx.Tx, tx.Now); err != nil {
 			return out, err
 		}
 	}
