@@ -24,7 +24,7 @@ const maxPagesPerKind = 2
 var (
 	idRE          = regexp.MustCompile(`/[0-9A-V]{13}`)
 	uidRE         = regexp.MustCompile(`(/mail/\d+)/\d+`)
-	nameRE        = regexp.MustCompile(`^(/customers|/as|/queues/[a-z]+|/people|/domains)/[^/?]+`)
+	nameRE        = regexp.MustCompile(`^(/customers|/as|/queues/[a-z]+|/people|/domains|/inbox)/[^/?]+`)
 	ignoredParams = []string{"after", "q", "back", "next", "domain", "account", "sender", "older", "younger", "sort", "why", "whom", "all", "folder", "uid", "days"} // query parameters that pageKind ignores
 )
 
@@ -92,11 +92,7 @@ func TestEveryPageIsAccessible(t *testing.T) {
 	if *screenshotDir != "" {
 		t.Skip("this run only takes screenshots")
 	}
-	axe, err := os.ReadFile(external.Path(t, "axe"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	fx := demo(t)
+	axe, fx := readAxe(t), demo(t)
 	customer := []string{"jansen"} // axe needs about a CPU second per page, and staff users have many pages
 	for _, user := range tier.Pick(customer, customer, demoUsers) {
 		if user == "anna" {
@@ -108,20 +104,38 @@ func TestEveryPageIsAccessible(t *testing.T) {
 			}
 			t.Run(user+", "+mode.String(), func(t *testing.T) {
 				b := newTab(t, fx, mode).logIn(user)
-				b.crawl(1, func(path string) {
-					// Inject axe through the DevTools protocol, because the page does not allow third-party
-					// scripts.
-					mustRun(b, chromedp.Evaluate[chromedp.Void](string(axe)+";void 0"))
-					for _, v := range mustRun(b, chromedp.Evaluate[[]violation](`axe.run({resultTypes:["violations"]}).then(r => r.violations)`, chromedp.EvalAwaitPromise)) {
-						if slices.Contains([]string{"serious", "critical"}, v.Impact) {
-							t.Errorf("%s: %s (%s): %s\n%s", path, v.Help, v.ID, v.Nodes[0].HTML, v.Nodes[0].FailureSummary)
-						}
-					}
-					if wide := mustRun(b, chromedp.Evaluate[[]string](overflowScript)); len(wide) > 0 {
-						t.Errorf("%s is wider than the screen:\n%s", path, strings.Join(wide, "\n"))
-					}
-				})
+				b.crawl(1, func(string) { b.checkAccessible(axe) })
 			})
 		}
+	}
+	t.Run("emergency inbox", func(t *testing.T) {
+		visitInboxPages(t, displayMode{narrow: true, dark: true, language: "nl"}, func(b *browserTab, _ string) { b.checkAccessible(axe) })
+	})
+}
+
+// readAxe returns the source of axe-core. It skips the test if that is not installed.
+func readAxe(t *testing.T) string {
+	t.Helper()
+	axe, err := os.ReadFile(external.Path(t, "axe"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(axe)
+}
+
+// checkAccessible fails the test if the current page has a serious violation or is wider than the screen.
+func (b *browserTab) checkAccessible(axe string) {
+	b.t.Helper()
+	path := mustRun(b, chromedp.Location())
+	// Inject axe through the DevTools protocol, because the page does not allow third-party scripts.
+	mustRun(b, chromedp.Evaluate[chromedp.Void](axe+";void 0"))
+	const script = `axe.run({resultTypes:["violations"]}).then(r => r.violations)`
+	for _, v := range mustRun(b, chromedp.Evaluate[[]violation](script, chromedp.EvalAwaitPromise)) {
+		if slices.Contains([]string{"serious", "critical"}, v.Impact) {
+			b.t.Errorf("%s: %s (%s): %s\n%s", path, v.Help, v.ID, v.Nodes[0].HTML, v.Nodes[0].FailureSummary)
+		}
+	}
+	if wide := mustRun(b, chromedp.Evaluate[[]string](overflowScript)); len(wide) > 0 {
+		b.t.Errorf("%s is wider than the screen:\n%s", path, strings.Join(wide, "\n"))
 	}
 }

@@ -257,7 +257,13 @@ type customerServer struct {
 // server rejects every recipient with that reply.
 func startCustomerServer(t *testing.T, rejectReply string) *customerServer {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	return startCustomerServerAt(t, "127.0.0.1:0", rejectReply)
+}
+
+// startCustomerServerAt is like startCustomerServer for a given listening address.
+func startCustomerServerAt(t *testing.T, address, rejectReply string) *customerServer {
+	t.Helper()
+	l, err := net.Listen("tcp", address)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,8 +18,8 @@ import (
 )
 
 // translatedTemplates lists the templates, other than customer-*, that exist in both languages.
-var translatedTemplates = []string{"error", "events", "login", "login-code", "login-link", "mailbox", "mailbox-password", "mailbox-remove",
-	"mailboxes", "partner", "passkey", "profile", "rate-limit", "two-factor", "webhook"}
+var translatedTemplates = []string{"error", "events", "inbox-links", "inbox-links-created", "login", "login-code", "login-inbox", "login-link",
+	"mailbox", "mailbox-password", "mailbox-remove", "mailboxes", "partner", "passkey", "profile", "rate-limit", "two-factor", "webhook"}
 
 // screenshots records the templates captured so far, as "LANGUAGE/TEMPLATE".
 type screenshots map[string]bool
@@ -130,6 +130,11 @@ func TestScreens(t *testing.T) {
 			b = newTab(t, rateLimitedFixture(t).withCustomer(t), mode)
 			b.logIn("jansen").open("/my/settings")
 			s.capture(b, "jansen")
+		})
+	}
+	for _, mode := range slices.Concat(languages, styles) {
+		t.Run("emergency inbox, "+mode.String(), func(t *testing.T) {
+			visitInboxPages(t, mode, func(b *browserTab, name string) { s.capture(b, name) })
 		})
 	}
 	// These change the sample data, so they come last.
