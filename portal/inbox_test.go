@@ -95,8 +95,8 @@ func checkOpeningALink(t *testing.T, fx *nodeFixture, owner *browser) {
 		t.Error("the code is in the log")
 	}
 
-	owner.get("/my/trail").wantPage("/my/trail", "Emergency inbox link createdinfo@jansen.exampleValid until", "Emergency inbox link revokedinfo@jansen.example",
-		"Emergency inbox openedinfo@jansen.exampleFrom IP address 127.0.0.1")
+	owner.get("/my/trail").wantPage("/my/trail", "Emergency inbox link createdinfo@jansen.exampleValid until",
+		"Emergency inbox link revokedinfo@jansen.example", "Emergency inbox openedinfo@jansen.exampleFrom IP address 127.0.0.1")
 	owner.get("/language?to=nl&back=/my/trail").wantPage("/my/trail", "Link naar noodinbox gemaakt", "Geldig tot", "Noodinbox geopend", "ingetrokken")
 	owner.get("/language?to=en")
 

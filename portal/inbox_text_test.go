@@ -55,7 +55,7 @@ func TestResultsOfCreatingInboxLinksAreExplained(t *testing.T) {
 		{own, created, "3 more addresses have waiting mail, but no link"},
 		{own, conflict("conflict"), "Your provider has not set up links"},
 		{own, conflict(mail.CodeUpgradeIncomplete), "has finished an upgrade"},
-		{own, conflict(mail.CodeTooManyInboxLinks), "Revoke those that are no longer needed"},
+		{own, conflict(mail.CodeTooManyInboxLinks), "Revoke the links that you no longer need"},
 		{staff, conflict("conflict"), "portal.url is empty"},
 		{staff, created, "A notice to the customer is queued for &lt;script"},
 		{staff, wire.InboxLinksCreated{Links: created.Links}, "could not be notified"},
@@ -68,6 +68,16 @@ func TestResultsOfCreatingInboxLinksAreExplained(t *testing.T) {
 				t.Errorf("%s lacks %q, or has unescaped text: %s", c.path, c.want, page)
 			}
 		}
+	}
+}
+
+func TestCreatingInboxLinksAsksForARecentLogin(t *testing.T) {
+	stale := wire.Problem{Status: http.StatusForbidden, Kind: "denied", Code: mail.CodeLoginNotRecent, Detail: "log in again"}
+	fx := newFixture(t, map[string]any{"POST /accounts/jansen/inbox-links": stale})
+	fx.role, fx.account = "customer", "jansen"
+	_, _, header := fx.request("/my/inbox-links", url.Values{"waiting": {"yes"}, "days": {"3"}})
+	if got := header.Get("Location"); got != "/login?again=1" {
+		t.Errorf("the browser is sent to %q", got)
 	}
 }
 

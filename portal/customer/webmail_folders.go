@@ -14,8 +14,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// registerWebmail adds the webmail pages. The API restricts them to the customer. An emergency inbox has those that
-// read the queue or send mail.
+// registerWebmail adds the webmail pages. The API restricts them to the customer. An emergency inbox has only
+// the pages for reading the queue and sending mail.
 func registerWebmail(s *web.Site) {
 	s.HandleUser("POST /mail/folders", addFolder)
 	s.HandleUser("POST /mail/{folder}", actOnMessages)

@@ -33,7 +33,7 @@ func Register(s *web.Site) {
 	s.HandleOperatorForm("/customers/{login}"+pagePath+"/revoke", nil, revokeLinks)
 }
 
-// page is the template data that the pages of this package share.
+// page is the common template data of the list and the result page.
 type page struct {
 	web.Frame
 	Login   mail.Login // the account

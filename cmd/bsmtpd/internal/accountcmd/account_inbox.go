@@ -82,8 +82,7 @@ func loginAndEither(argument, flag string, flagSet *bool) cobra.PositionalArgs {
 	}
 }
 
-// printNewInboxLinks prints the link for one address by itself, and those for waiting mail as CSV, unless -o selects a
-// format.
+// printNewInboxLinks prints new links. Without -o, it prints only the URL for one address, and CSV for waiting mail.
 func printNewInboxLinks(a *cli.App, created wire.InboxLinksCreated, waiting bool) error {
 	if a.JSON() {
 		return a.PrintJSON(created)
