@@ -115,6 +115,7 @@ var accountRequests = map[string][]string{
 	"act-on-quarantine":   {`{"action":"release","ids":["{id}"]}`, `{"action":"remove","filter":{"account":"{login}"}}`, `{"action":"release","filter":{"domain":"{domain}"}}`, `{"action":"release","all":true}`},
 	"list-offers":         {""},
 	"order":               {`{"name":"More room","price":"2.50"}`},
+	"set-outage-notice":   {`{"after":"2h"}`},
 	"set-contact":         {`{"contact":"me@{domain}"}`, `{"locale":"nl"}`},
 	"get-trail":           {"", "?after=3&limit=1"},
 	"advise-account":      {"?dns=false", "?locale=nl"},

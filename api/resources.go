@@ -114,7 +114,7 @@ func (s *Server) connectResources() {
 	}
 	r.accounts = accounts.Handler{
 		Node: d.Node, UserStore: d.Users, Orders: d.Orders, Host: d.Host, Log: s.log, Settings: &r.settings,
-		Streams: &r.streams, Suspensions: &r.suspensions, Mailboxes: &r.mailboxes,
+		Streams: &r.streams, Suspensions: &r.suspensions, Mailboxes: &r.mailboxes, Resolver: d.Resolver,
 	}
 	r.mailboxes = accounts.MailboxHandler{
 		Node: d.Node, DefaultAllowance: func() directory.Allowance { return s.config().Mailboxes.allowance() },

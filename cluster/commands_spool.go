@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"bsmtpd/account/outage"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/move/records"
 	"bsmtpd/host"
@@ -111,6 +112,12 @@ func (n *proposer) SetProblem(ctx context.Context, c spool.SetProblem) error {
 // NotifyProblems queues a notice about queues whose server accepts no mail.
 func (n *proposer) NotifyProblems(ctx context.Context, c spool.NotifyProblems, body []byte) (spool.EnqueueResult, error) {
 	return propose[spool.EnqueueResult](ctx, n, c, body)
+}
+
+// ReportOutage records the start or end of a customer's outage, and queues its notice. It returns mail.NotFound if a
+// member's protocol version is too old.
+func (n *proposer) ReportOutage(ctx context.Context, r outage.Report, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return n.proposeOptionalNotice(ctx, machine.ReportOutage{Report: r, Notice: notice}, body)
 }
 
 // WarnDelayed schedules delay warnings for senders. It does nothing if a member's protocol version is too old;

@@ -91,6 +91,7 @@ func (n *Node) build() error {
 		n.housekeeper.SetActive,
 		n.bounce.SetLeader,
 		n.problemNotifier.SetLeader,
+		n.outageNotifier.SetLeader,
 		n.quotaNotifier.SetLeader,
 		n.customerMonitor.SetLeader,
 		n.port25.SetLeader,
@@ -236,6 +237,7 @@ func (n *Node) buildDelivery(b *buildState) {
 	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
 		Recipients: n.noticeRouter().ForQueue})
 	n.problemNotifier.SetOperator(c.SMTPD.Postmaster)
+	n.buildOutageNotifier(remote != nil)
 	n.quotaNotifier = notice.NewQuotaNotifier(notice.QuotaDeps{Clustered: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: stateAdapter{cl}.accountQuota,
 		Folders: cl.Folders(), Defers: stateAdapter{cl}.defersWhenFull,
 		IsFrozen: cl.Directory().IsFrozen, UserAddress: stateAdapter{cl}.userAddress, Owners: n.noticeRouter().Owners, Commit: stateAdapter{cl}.commitQuotaWarning, Now: cl.Now, Log: n.log})

@@ -148,6 +148,7 @@ type Node struct {
 	housekeeper      *delivery.Housekeeper
 	bounce           *bounce.Service
 	problemNotifier  *notice.ProblemNotifier
+	outageNotifier   *notice.OutageNotifier
 	digester         *notice.Digester
 	quotaNotifier    *notice.QuotaNotifier
 	filled           filledAccounts
@@ -265,6 +266,7 @@ func (n *Node) rollbackWindow() (time.Duration, bool) {
 func clusterSettings(c *config.Config) machine.Settings {
 	limits := c.Quota.Limits()
 	limits.SessionLifetime = c.Login.SessionTTL
+	limits.OutageDelay = c.Spool.OutageNotice
 	return machine.Settings{Spool: c.Spool.Settings(), Limits: limits}
 }
 
@@ -315,6 +317,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"mailbox indexer", n.whenReady(n.mailbox.Run)},
 			{"mirrors", func(ctx context.Context) error { return n.mirror.Load().Run(ctx, n.readyCh) }},
 			{"problem notices", n.whenReady(n.problemNotifier.Run)},
+			{"outage notices", n.whenReady(n.outageNotifier.Run)},
 			{"quota warnings", n.whenReady(n.quotaNotifier.Run)},
 			{"digests", n.whenReady(n.digester.Run)},
 			{"backups", func(ctx context.Context) error { return n.backups.Run(ctx, n.readyCh) }},

@@ -243,6 +243,18 @@ func decodeDue(k, v []byte) (Due, error) {
 	return Due{Queue: QueueName(rest), At: mail.Time(at), Cause: Cause(v[0])}, nil
 }
 
+// ScheduledQueues yields the queues that await an attempt, at any time. Its cost does not depend on the other queues.
+func (r Reader) ScheduledQueues(err *error) iter.Seq[QueueName] {
+	return func(yield func(QueueName) bool) {
+		lower, upper := prefixRange([]byte(schedPrefix))
+		for k, v := range r.R.Scan(lower, upper, err) {
+			if d, derr := decodeDue(k, v); derr == nil && !yield(d.Queue) {
+				return
+			}
+		}
+	}
+}
+
 // NextDue returns the earliest time in the schedule, or 0 if the schedule is empty.
 func (r Reader) NextDue() (mail.Time, error) {
 	lower, upper := prefixRange([]byte(schedPrefix))

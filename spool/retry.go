@@ -137,6 +137,7 @@ func (r *RouteState) endAttempt(a *Attempt, c *routeContext) {
 func (r *RouteState) recordAttempt(a *Attempt, c *routeContext) {
 	wasUnreachable := r.Failing && r.LastOutcome == OutcomeFailed
 	r.recordFindings(a, c)
+	r.recordDowntime(a, c)
 	r.scheduleRegularRetry(a, c)
 	if a.Empty { // the next message starts afresh
 		r.Failing, r.Failures = false, 0

@@ -127,6 +127,7 @@ func (txn routeScheduler) recordAttempts(q *Queue, attempts []Attempt) (Split, e
 		worst.LastAttempt, worst.LastCause = q.LastAttempt, q.LastCause
 	}
 	q.setRoute(worst)
+	q.Downtime = Downtime{}
 	q.setSplit(s)
 	return s, nil
 }
@@ -179,6 +180,7 @@ func (txn routeScheduler) endOnlyRoute(q *Queue, c *Finish) (at mail.Time, cause
 	q.setRoute(r)
 	q.Refusals = r.Refusals
 	q.Concurrency = r.Concurrency
+	q.Downtime = r.Downtime
 	return r.Next, r.Cause, err
 }
 

@@ -39,6 +39,7 @@ type RouteState struct {
 	FastRetryAt mail.Time   `cbor:"17,keyasint,omitempty"` // the next fast retry of deferred mail, which new mail does not postpone
 	Refusals    Refusals    `cbor:"18,keyasint,omitzero"`
 	Concurrency Concurrency `cbor:"19,keyasint,omitzero"`
+	Downtime    Downtime    `cbor:"21,keyasint,omitzero"`
 
 	// As in Queue.
 	LastAttempt mail.Time  `cbor:"10,keyasint,omitempty"`
@@ -65,11 +66,11 @@ func (q *Queue) Route() RouteState {
 	return RouteState{Failing: q.Failing, LastSuccess: q.LastSuccess, Failures: q.Failures, Next: q.Next, Cause: q.Cause,
 		RetryAt: q.RetryAt, WorksOffline: q.WorksOffline, LastAttempt: q.LastAttempt, LastCause: q.LastCause,
 		LastOutcome: q.LastOutcome, LastReason: q.LastReason, LastRemote: q.LastRemote, LastBanner: q.LastBanner,
-		LastFault: q.LastFault, FastRetryAt: q.FastRetryAt, Refusals: q.Refusals, Concurrency: q.Concurrency}
+		LastFault: q.LastFault, FastRetryAt: q.FastRetryAt, Refusals: q.Refusals, Concurrency: q.Concurrency, Downtime: q.Downtime}
 }
 
 // setRoute is the inverse of Route, except for the schedule and LastSuccess, which cover all routes, and
-// for Refusals and Concurrency.
+// for Refusals, Concurrency and Downtime.
 func (q *Queue) setRoute(r RouteState) {
 	q.Failing, q.Failures = r.Failing, r.Failures
 	q.RetryAt = r.RetryAt

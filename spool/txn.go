@@ -103,6 +103,7 @@ func (txn *Txn) putQueue(q *Queue) error {
 	}
 	if q.Messages == 0 {
 		q.RetryAt = 0
+		q.Downtime = Downtime{}
 	}
 	disposable := q.Name.IsOutbound() || *q == Queue{Name: q.Name}
 	if q.Messages == 0 && !q.isClaimed(txn.Now) && q.Hold == nil && disposable {

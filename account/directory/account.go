@@ -84,7 +84,8 @@ type Account struct {
 	// account. A user mailbox gets it from its owner, and only for addresses that the owner may use.
 	SendAs []string `cbor:"31,keyasint,omitempty" json:"send_as,omitempty"`
 
-	WhenFull WhenFull `cbor:"34,keyasint,omitempty" json:"when_full,omitempty"` // empty for the default; see Limits.DefersWhenFull
+	WhenFull     WhenFull    `cbor:"34,keyasint,omitempty" json:"when_full,omitempty"` // empty for the default; see Limits.DefersWhenFull
+	OutageNotice OutageDelay `cbor:"32,keyasint,omitempty" json:"outage_notice,omitempty"`
 }
 
 // Domain is a mail domain that belongs to one account.
@@ -120,6 +121,8 @@ type Limits struct {
 	// SessionLifetime is how long a session stays online without any event. If it is 0, a session lasts until its
 	// Stop or a restart of its access server. Settings written by builds without this field decode as 0.
 	SessionLifetime time.Duration `cbor:"3,keyasint,omitempty"`
+
+	OutageDelay time.Duration `cbor:"4,keyasint,omitempty"` // default time before an outage notice; 0 for none
 }
 
 // QuotaOf returns the account's effective quota in bytes.

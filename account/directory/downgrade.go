@@ -157,6 +157,8 @@ func (a *Account) RequiredProtocol() int {
 	switch {
 	case a.WhenFull != "":
 		return WhenFullVersion
+	case a.OutageNotice != OutageDefault:
+		return OutageVersion
 	case a.anyRoute(hasConnectionLimit):
 		return connectionLimitVersion
 	case a.anyRoute(hasMessageLimit):

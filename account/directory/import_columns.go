@@ -38,6 +38,7 @@ func (r *Record) columns() columns {
 		{name: "owner", field: &a.Owner},
 		{name: "mail_addresses", field: &a.MailAddresses},
 		{name: "when_full", class: appended, field: &a.WhenFull},
+		{name: "outage_notice", class: appended, field: &a.OutageNotice},
 		{name: "route_password", class: writeOnly, field: &r.Passwords.Route},
 		{name: "fallback_route_password", class: writeOnly, field: &r.Passwords.Fallback},
 		{name: "password_hash", class: onRequest, field: &r.PasswordHash},

@@ -24,6 +24,7 @@ func fullRecords() (account, mailbox Account, domain Domain) {
 		Filtered: true, FallbackRoute: fallback, RelayNetworks: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
 		RADIUSNames: []string{"a b", "c@isp"}, Allowance: &Allowance{3, 1 << 30}, NoLoginAddress: true, SendAs: []string{"*", "@a.example"}}
 	account.WhenFull = FullDefers
+	account.OutageNotice = "2h"
 	mailbox = Account{Login: "anna", Owner: "jansen", MailAddresses: []mail.Address{"anna@a.example", "r&d@a.example"}, Quota: 1,
 		Aliases: []string{"an"}, NoLoginAddress: true, SendAs: []string{"info@a.example"}}
 	domain = Domain{Name: "a.example", Login: "jansen", Route: route, Kind: KindMailbox, Addresses: []string{"a=b", "c|d"},

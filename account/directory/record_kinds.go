@@ -99,9 +99,10 @@ var (
 	AccountAuditRecords = record.OfAccount(accountAuditPrefix, "<login>\x00<^seq:8>", "audit log", 15, record.CleanedUp, record.FrozenExceptAudit, record.NotRestored, record.Expendable("audit log"), record.Kept)
 
 	AccountRecords = record.WithField(record.WithField(
-		record.WithField(
+		record.WithField(record.WithField(
 			record.OfAccount(accountPrefix, "<login>", "accounts", 1, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted),
 			"replies for full accounts (bsmtpd account set --when-full default)", WhenFullVersion, func(a *Account) bool { return a.WhenFull != "" }),
+			"outage notices (bsmtpd account set --outage-notice default)", OutageVersion, func(a *Account) bool { return a.OutageNotice != OutageDefault }),
 		extendedRoutes+" (bsmtpd account set --route or --fallback-route)", NextHopVersion, (*Account).hasExtendedRoute),
 		`settings for senders and mailboxes (bsmtpd account set --send-as "" --mailboxes default --login-address)`, UserMailboxVersion,
 		func(a *Account) bool {

@@ -65,6 +65,9 @@ func CheckAccount(a Account) (Account, error) {
 	if err := checkUserMailbox(&a); err != nil {
 		return a, err
 	}
+	if err := checkOutageNotice(&a); err != nil {
+		return a, mail.InField("outage_notice", err)
+	}
 	return checkEnums(a)
 }
 

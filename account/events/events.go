@@ -26,6 +26,8 @@ const (
 	Login       Kind = "login"
 	Logout      Kind = "logout"
 	Status      Kind = "status"
+	Outage      Kind = "outage"  // the account's server has been down for the time that it chose
+	Resumed     Kind = "resumed" // that server accepts mail again
 
 	Gap  Kind = "gap"  // events are missing here; cannot be filtered out
 	Test Kind = "test" // never stored in a feed
@@ -34,7 +36,7 @@ const (
 // Kinds returns the kinds that a KindFilter can select.
 func Kinds() []Kind {
 	return []Kind{Accepted, Refused, Deferred, Quarantined, "delivered", "collected", "forwarded", "returned",
-		"released", "expired", "removed", "restored", "purged", "deleted", "skipped", Login, Logout, Status}
+		"released", "expired", "removed", "restored", "purged", "deleted", "skipped", Login, Logout, Status, Outage, Resumed}
 }
 
 // KindFilter selects event kinds. An empty filter selects all kinds, including any added in later releases.
@@ -98,6 +100,9 @@ type Event struct {
 	Name   string    `cbor:"17,keyasint,omitempty"` // name of that object
 	State  string    `cbor:"18,keyasint,omitempty"`
 	Until  mail.Time `cbor:"19,keyasint,omitempty"` // when State ends automatically
+
+	Since   mail.Time `cbor:"20,keyasint,omitempty"` // when an outage began
+	Waiting int64     `cbor:"21,keyasint,omitempty"` // the messages that are queued during or after it; Size is their total
 }
 
 // FromAttempt returns the event for an SMTP transaction in the history that occurred delayMicros ago.

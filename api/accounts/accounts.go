@@ -34,6 +34,7 @@ type Handler struct {
 	Node      Node
 	UserStore UserStore
 	Orders    OrderService // may be nil
+	Resolver  Resolver     // may be nil
 	Host      host.Host
 	Log       *slog.Logger
 
@@ -54,6 +55,7 @@ func (h *Handler) RegisterAccounts(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("PUT", "/accounts/{login}", tag, "put-account", "Add or replace an account", endpoint.ScopeAdmin), h.putAccount)
 	endpoint.Register(a, endpoint.Operation("PATCH", "/accounts/{login}", tag, "set-account", "Update fields of an account", endpoint.ScopeAdmin), h.PatchAccount)
 	endpoint.Register(a, endpoint.Operation("DELETE", "/accounts/{login}", tag, "remove-account", "Remove an account that has no domains or mail", endpoint.ScopeAdmin), h.removeAccount)
+	h.registerOutageNotice(a)
 }
 
 func (h *Handler) listAccounts(ctx context.Context, in *endpoint.Page) (*huma.StreamResponse, error) {
@@ -107,6 +109,9 @@ func (h *Handler) getAccount(ctx context.Context, in *endpoint.LoginPath) (*endp
 	_, limits := h.Node.Settings()
 	out.QuotaBytes, out.UsedBytes, out.Messages = limits.QuotaOf(acct), usage.Bytes, usage.Messages
 	out.DefersWhenFull = limits.DefersWhenFull(acct)
+	if out.Outage, err = h.describeOutageNotice(acct); err != nil {
+		return nil, err
+	}
 	if endpoint.CallerOf(ctx).Account == "" { // the other cluster's address is not for customers
 		d, err := move.Reader{R: dir.R}.Describe(login)
 		if err != nil && mail.KindOf(err) != mail.Broken {
@@ -176,6 +181,7 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 		addWarning(out, out.Body.OverQuota.Text())
 		addWarning(out, reusedAddressWarning(endpoint.CallerOf(ctx), h.Node.Directory(), old, &acct))
 		addWarning(out, accountRouteWarning(h.Node.Directory(), acct.Login))
+		addWarning(out, h.outageWarning(old, &acct))
 		scope := policy.Scope{Login: acct.Login}
 		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
 		out.Body.NoEffect = h.Settings.putNoEffectNote(scope, filter)
@@ -279,6 +285,7 @@ func applyAccountPatch(a *directory.Account, p *wire.AccountPatch) error {
 	setIfGiven(&a.Plan, p.Plan)
 	setIfGiven(&a.Contact, p.Contact)
 	a.Contact = normalizeContact(a.Contact)
+	setIfGiven(&a.OutageNotice, p.OutageNotice)
 	setIfGiven(&a.Locale, p.Locale)
 	setIfGiven(&a.Access, p.Access)
 	setIfGiven(&a.Inactive, p.Inactive)

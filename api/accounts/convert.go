@@ -20,6 +20,9 @@ func accountToWire(a *directory.Account) wire.Account {
 		FallbackRoute: fallbackToWire(a.FallbackRoute), RelayNetworks: directory.FormatRelayNetworks(a.RelayNetworks), RADIUSNames: a.RADIUSNames,
 		SendAs: a.SendAs, Allowance: (*wire.Allowance)(a.Allowance), WhenFull: string(a.WhenFull),
 	}
+	if a.OutageNotice != directory.OutageDefault {
+		out.OutageNotice = new(string(a.OutageNotice))
+	}
 	if a.NoLoginAddress {
 		out.LoginAddress = new(false)
 	}
@@ -37,6 +40,7 @@ func accountFromWire(w *wire.Account) (directory.Account, error) {
 		SendAs: directory.SendAsToASCII(w.SendAs), NoLoginAddress: w.LoginAddress != nil && !*w.LoginAddress, Allowance: (*directory.Allowance)(w.Allowance),
 		WhenFull: directory.WhenFull(w.WhenFull),
 	}
+	setIfGiven(&a.OutageNotice, w.OutageNotice)
 	var err error
 	if a.Addresses, err = parseAddrs(w.Addresses); err != nil {
 		return a, endpoint.Invalid(err)

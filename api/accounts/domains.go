@@ -198,6 +198,7 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 	if err == nil {
 		addWarning(out, strings.Join(domainForwardWarnings(endpoint.CallerOf(ctx), h.Node.Directory(), &d, old), "\n"))
 		addWarning(out, domainRouteWarning(h.Node.Directory(), d.Name))
+		addWarning(out, h.Accounts.domainOutageWarning(&d))
 		scope := policy.Scope{Login: d.Login, Domain: d.Name}
 		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
 		out.Body.NoEffect = joinNotes(h.Settings.putNoEffectNote(scope, filter), routeNoEffect(&d))

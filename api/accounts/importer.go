@@ -59,6 +59,8 @@ type importer struct {
 	checkReachable func(context.Context, mail.Address) error // see Handler.checkReachable
 	contactLookups int                                       // number of contact addresses checked in DNS
 
+	checkOutageContact func(*directory.Account) (problem, warning string) // see Handler.checkOutageContact
+
 	settingsNoEffect func(directory.Reader, policy.Scope, policy.Settings) string // explains settings that have no effect
 	noEffectLine     int                                                          // the last line that noteNoEffect counted
 
@@ -84,7 +86,7 @@ func (h *ImportHandler) newImporter(ctx context.Context, p *endpoint.Reporter, f
 	settings := *h.Settings
 	settings.Node = targetNode{h.Node, file.Target}
 	return importer{Reporter: p, node: settings.Node, ctx: ctx, reportChanges: reportChanges && p.DryRun, file: file.Name, batchIsFull: file.BatchIsFull,
-		checkReachable: h.Accounts.checkReachable, settingsNoEffect: settings.settingsNoEffect}
+		checkReachable: h.Accounts.checkReachable, checkOutageContact: h.Accounts.checkOutageContact, settingsNoEffect: settings.settingsNoEffect}
 }
 
 // checkNames refuses a new domain without a dot, which is usually free text such as "none". It only warns if the
@@ -172,6 +174,7 @@ func (imp *accountImporter) commit() error {
 		err = imp.putDomains(accepted)
 	}
 	if err == nil {
+		imp.checkOutageContacts(accepted)
 		err = imp.putPasswords(accepted)
 	}
 	if err != nil {

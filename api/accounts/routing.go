@@ -89,6 +89,9 @@ func (h *Handler) inheritRouting(w *wire.Account) (version uint64) {
 	if old != nil && w.RADIUSNames == nil && len(old.RADIUSNames) > 0 {
 		w.RADIUSNames, version = old.RADIUSNames, old.Version
 	}
+	if old != nil && w.OutageNotice == nil && old.OutageNotice != directory.OutageDefault {
+		w.OutageNotice, version = new(string(old.OutageNotice)), old.Version
+	}
 	return version
 }
 

@@ -187,6 +187,12 @@ func (c *Client) SetAccountRoute(ctx context.Context, login mail.Login, r wire.R
 	return call[wire.RouteTestResult](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/route", nil, r)
 }
 
+// SetOutageNotice calls PUT /accounts/{login}/outage-notice to set how long mail waits for the customer's server before
+// the customer is notified.
+func (c *Client) SetOutageNotice(ctx context.Context, login mail.Login, p wire.PutOutageNotice) (wire.OutageNotice, error) {
+	return call[wire.OutageNotice](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/outage-notice", nil, p)
+}
+
 // PutEntry calls POST /lists to block or allow a sender, domain, client or network. The allowlist does not bypass
 // attachment, macro or virus checks; to allow file types, see set-domain-filter.
 func (c *Client) PutEntry(ctx context.Context, p wire.ListPut) (wire.ListResult, error) {

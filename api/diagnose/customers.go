@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -114,8 +115,33 @@ func (h *FindHandler) customerToWire(a *directory.Account, now time.Time) (wire.
 	if out.Failures > 0 {
 		out.Words = q.LastReason
 	}
+	routes, err := node.Spool().RouteStates(&q)
+	if err != nil {
+		return out, err
+	}
+	if since, reason := longestDown(routes); since != 0 && q.Messages > q.Held {
+		out.DownSince = since.Std()
+		out.Words = cmp.Or(out.Words, reason)
+	}
 	if t, ok, err := node.Spool().Problem(name); err == nil && ok {
 		out.Refuses, out.Words = true, t.Rejection.Reply.String()
 	}
 	return out, nil
+}
+
+// longestDown returns since when one of the routes has taken no mail, and its last error. It returns 0 if all work.
+// Unlike spool.Downtime, it includes a server whose refusals look like those of single mailboxes.
+func longestDown(routes []spool.RouteState) (since mail.Time, reason string) {
+	for i := range routes {
+		r := &routes[i]
+		start := r.Downtime.Since
+		if start == 0 && r.Next != 0 && r.RefusesMail() {
+			start = r.Refusals.Streak.Since
+		}
+		isLongest := since == 0 || start < since
+		if start != 0 && isLongest {
+			since, reason = start, r.LastReason
+		}
+	}
+	return since, reason
 }

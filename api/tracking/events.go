@@ -246,6 +246,8 @@ func (h *EventHandler) eventToWire(login mail.Login, e *events.Event) wire.Event
 	}
 	d := wire.EventData{Message: e.MessageID, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Size: e.Size, Client: e.Client, Verdict: e.Verdict,
 		Score: float64(e.Score) / 100, Reason: e.Reason, Reply: e.Reply, By: e.By, Times: e.Count, Of: e.Object, Name: e.Name, State: e.State}
+	d.Since = e.Since.Std()
+	d.Waiting = e.Waiting
 	if e.MessageID != "" {
 		d.Cluster = h.ClusterID
 	}

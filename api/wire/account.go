@@ -34,6 +34,8 @@ type Account struct {
 
 	WhenFull string `json:"when_full,omitempty" doc:"reject or defer new mail while full, or default, which responses omit. Unchanged if omitted from a PUT"`
 
+	OutageNotice *string `json:"outage_notice,omitempty" doc:"time before an outage notice, such as 2h, or off, or default. Unchanged if omitted from a PUT"`
+
 	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"password for the user in route. If omitted or empty, the stored one is kept unless the host or user changes"`
 	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"like route_password, for fallback_route"`
 }
@@ -49,7 +51,8 @@ type AccountInfo struct {
 	Factor     bool     `json:"factor,omitempty" doc:"two-factor authentication is enabled for the portal"`
 	Move       string   `json:"move,omitempty" doc:"what a move to or from another cluster means for the account; empty if it is in none"`
 
-	DefersWhenFull bool `json:"defers_when_full,omitempty" doc:"the effective choice: new mail is deferred instead of rejected while the account is full"`
+	DefersWhenFull bool         `json:"defers_when_full,omitempty" doc:"the effective choice: new mail is deferred instead of rejected while the account is full"`
+	Outage         OutageNotice `json:"outage,omitzero" doc:"the outage notice as it applies now"`
 
 	MailboxCount  int            `json:"mailbox_count,omitempty" doc:"number of user mailboxes, including removed ones"`
 	Owner         mail.Login     `json:"owner,omitempty" doc:"if the login is that of a user mailbox, its account"`
@@ -86,6 +89,8 @@ type AccountPatch struct {
 
 	SendAs       *[]string `json:"send_as,omitempty"`
 	LoginAddress *bool     `json:"login_address,omitempty"`
+
+	OutageNotice *string `json:"outage_notice,omitempty" doc:"as in Account"`
 
 	MaxMailboxes     *int   `json:"max_mailboxes,omitempty" doc:"the allowance's number of mailboxes; on a default allowance, the space changes in proportion"`
 	MailboxSpace     *int64 `json:"mailbox_space,omitempty" doc:"the allowance's space in bytes"`

@@ -33,4 +33,6 @@ type Customer struct {
 	Refuses      bool    `json:"refuses,omitempty" doc:"the customer's server refuses all mail"`
 	Held         bool    `json:"held,omitempty"`
 	Words        string  `json:"words,omitempty" doc:"server response from the last delivery attempt, if it failed"`
+
+	DownSince time.Time `json:"down_since,omitzero" doc:"since when a server of the customer has taken none of its waiting mail"`
 }

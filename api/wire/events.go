@@ -35,6 +35,9 @@ type EventData struct {
 	Name  string    `json:"name,omitempty" doc:"name of that object"`
 	State string    `json:"state,omitempty" doc:"the new state; for a gap, its cause: dropped, restored or paused"`
 	Until time.Time `json:"until,omitzero" doc:"when the state expires; no event is sent at that time"`
+
+	Since   time.Time `json:"since,omitzero" doc:"when an outage began"`
+	Waiting int64     `json:"waiting,omitempty" doc:"number of queued messages in an outage or resumed event; size is their total"`
 }
 
 // Events is a page of an event feed.

@@ -206,6 +206,8 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	198: {1, 13, 0, handleNotice[SendWebhookNotice]()},
 	199: {1, 13, feedCache, handleEvents[events.Pause]()},
 
+	450: {1, 25, 0, handleNotice[ReportOutage]()},
+
 	200: {1, 13, 0, handleNoReply[spool.SetLifetimes](setLifetimes)},
 	201: {1, 13, 0, handle[spool.EnforceLifetimes](enforceLifetimes)},
 	202: {1, 13, auditsFrozen | keepsFrozenMail, handleNoReply[AuditTrace](auditTrace)},

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/events"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/move"
+	"bsmtpd/account/outage"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/members/membership"
@@ -151,6 +152,7 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	drop(c.Limit, findings.RecordKinds...)
 	drop(c.Limit, rulebook.RecordKinds...)
 	drop(c.Limit, claims.RecordKinds...)
+	drop(c.Limit, outage.RecordKinds...)
 	drop(c.Limit, relay.RecordKinds...)
 	drop(c.Limit, history.RecordKinds...)
 	if err != nil {

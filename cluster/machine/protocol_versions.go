@@ -80,6 +80,7 @@ import (
 //	    the problem of an account move has a cause (move.CauseVersion);
 //	    audit records of batches store their selection and owners (directory.AuditBatchVersion);
 //	    routes count their refusals, deferred mail counts its transfers, and claims have recalls (spool.BoundsVersion);
+//	    routes measure their downtime (spool.DowntimeVersion), and customers get outage notices (directory.OutageVersion);
 //	    the history and the holds of rules store causes (history.CauseVersion, spool.RuleHoldVersion);
 //	    queues, routes, recipients and the trash store the cause of a failure (spool.FaultVersion);
 //	    so do the rejections of customers' servers (relay.RejectionCauseVersion) and webhook attempts (events.CauseVersion);

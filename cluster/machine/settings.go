@@ -26,12 +26,16 @@ func (s Settings) MinProtocol() int {
 	if s.Limits.DeferWhenFull {
 		return directory.WhenFullVersion
 	}
+	if s.Limits.OutageDelay != 0 {
+		return directory.OutageVersion
+	}
 	return 0
 }
 
 // ForPreviousRelease returns s without the settings that need a finalized upgrade.
 func (s Settings) ForPreviousRelease() Settings {
 	s.Limits.DeferWhenFull = false
+	s.Limits.OutageDelay = 0
 	return s
 }
 
@@ -70,6 +74,7 @@ func (s Settings) Check() error {
 		{"trash_retention", int64(s.Spool.TrashRetention), 0},
 		{"quota", s.Limits.Quota, 1},
 		{"quota_filtered", s.Limits.QuotaFiltered, 1},
+		{"outage_notice", int64(s.Limits.OutageDelay), 0},
 		{"session_ttl", int64(s.Limits.SessionLifetime), 0},
 	} {
 		if d.value < d.min {

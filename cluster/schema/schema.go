@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/inbox"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/move"
+	"bsmtpd/account/outage"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
@@ -49,6 +50,7 @@ var Kinds = slices.Concat(
 	sources.RecordKinds,
 	port25.RecordKinds,
 	events.RecordKinds,
+	outage.RecordKinds,
 	relay.RecordKinds[:1], registration.RecordKinds, relay.RecordKinds[1:], // the requests for servers follow the servers
 	spool.RecordKinds,
 	quota.RecordKinds,

@@ -50,7 +50,7 @@ const statePackages = `
 	mail/fault mail/mimeparse mail/nexthop mail/replyclass mail/replyclass/providers mail/srs mail/tlspolicy mail/tnef
 	account/auth/credentials account/auth/pwhash account/auth/users account/auth/webauthn
 	account/directory account/dnswatch/findings account/events account/inbox account/mirror/catalog
-	account/move account/port25 account/relay account/relay/registration
+	account/move account/outage account/port25 account/relay account/relay/registration
 	filter/attachment filter/attachment/vba filter/classifier filter/ldapsync/sources filter/learned filter/lists
 	filter/outbound/arf filter/policy filter/rulebook
 	delivery/ippool server/intake cluster/machine cluster/members/membership cluster/move/records

@@ -1,7 +1,7 @@
 // Package notice composes and sends the mail that the server generates, other than DSNs.
 //
 // Most kinds of notice have their own type: QuotaNotifier, Digester (quarantine digests), ProblemNotifier (delivery
-// alerts), AbuseNotifier, DeliverabilityNotifier, Port25Notifier, WebhookNotifier, Announcer (new source IPs) and
+// alerts), OutageNotifier, AbuseNotifier, DeliverabilityNotifier, Port25Notifier, WebhookNotifier, Announcer (new source IPs) and
 // PortalComposer (login links and orders). ComposeDNS composes DNS notices, and ServerNotice those about requests for
 // sending servers. Router chooses the Recipients and their queues.
 package notice

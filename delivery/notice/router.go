@@ -50,15 +50,16 @@ func checkExists(to mail.Address, d directory.Destination) error {
 // add adds the final recipients of an address to out, except for those in the queues that skip accepts. skip may be
 // nil.
 func (rt Router) add(out *Recipients, to mail.Address, skip func(spool.QueueName) bool) error {
+	return rt.addExcept(out, to, func(d recipient.Delivery) bool { return skip != nil && skip(d.Queue) })
+}
+
+// addExcept adds the final recipients of an address to out, except for those that skip accepts.
+func (rt Router) addExcept(out *Recipients, to mail.Address, skip func(recipient.Delivery) bool) error {
 	res, err := rt.resolve(to)
 	if err != nil {
 		return err
 	}
-	deliveries := res.Deliveries(mail.Recipient{Notify: mail.NotifyNever})
-	if skip != nil {
-		deliveries = slices.DeleteFunc(deliveries, func(d recipient.Delivery) bool { return skip(d.Queue) })
-	}
-	for _, d := range deliveries {
+	for _, d := range slices.DeleteFunc(res.Deliveries(mail.Recipient{Notify: mail.NotifyNever}), skip) {
 		d.To.Forwarding = nil // an undeliverable notice is not returned
 		out.To, _ = d.AddTo(out.To)
 	}

@@ -328,6 +328,8 @@ type Spool struct {
 	OutboundLifetime time.Duration `key:"outbound_queue_lifetime" default:"5d" reload:"yes" doc:"Queue lifetime of outbound mail, after which it bounces. It does not apply to mail queued for customers."`
 	StageTTL         time.Duration `key:"incomplete_body_ttl" default:"1h" reload:"yes" doc:"How long to keep the body of a message left incomplete by a node failure."`
 	TrashRetention   time.Duration `key:"trash_retention" default:"72h" reload:"yes" doc:"How long deleted data can be restored: removed and bounced mail, mail deleted by customers, and a removed domain's DKIM keys, forwards and mirror. With 0, it is destroyed immediately."`
+
+	OutageNotice time.Duration `key:"outage_notice" default:"0s" reload:"yes" doc:"Default time that a customer's server may take no mail before the customer is notified, from 1m to 30d. With 0, only accounts that have turned the notice on get it."`
 }
 
 // History holds the settings of the message history.
@@ -364,6 +366,9 @@ func (s Spool) Check() error {
 	errs.durationRange("outbound_queue_lifetime", s.OutboundLifetime, time.Minute, 365*day)
 	errs.durationRange("incomplete_body_ttl", s.StageTTL, time.Minute, 7*day)
 	errs.durationRange("trash_retention", s.TrashRetention, 0, 365*day)
+	if s.OutageNotice != 0 {
+		errs.durationRange("outage_notice", s.OutageNotice, directory.MinOutageDelay, directory.MaxOutageDelay)
+	}
 	return errors.Join(errs...)
 }
 
@@ -375,7 +380,7 @@ type Quota struct {
 	WhenFull string `key:"when_full" default:"reject" reload:"yes" doc:"What a full account does with new mail: reject it with 552, or defer it with 452, so that senders retry for days. \"bsmtpd account set --when-full\" overrides it."`
 }
 
-// Limits converts q to directory.Limits. The caller must set SessionLifetime, which comes from login.session_ttl.
+// Limits converts q to directory.Limits. The caller must set SessionLifetime and OutageDelay, which come from other sections.
 func (q Quota) Limits() directory.Limits {
 	return directory.Limits{Quota: int64(q.Default), QuotaFiltered: int64(q.Filtered), DeferWhenFull: q.WhenFull == string(directory.FullDefers)}
 }

@@ -35,6 +35,7 @@ func Register(s *web.Site) {
 	s.HandleOwner("GET /usage", showUsage)
 	s.HandleOwner("GET /settings", showSettings)
 	s.HandleOwner("POST /settings", updateContact)
+	s.HandleOwner("POST /outage-notice", updateOutageNotice)
 	s.HandleOwner("POST /route", updateRoute)
 	s.HandleOwner("GET /order", showOrder)
 	s.HandleOwner("POST /order", placeOrder)

@@ -26,6 +26,9 @@ type settingsPage struct {
 	TestResult            *wire.RouteTestResult // result of a failed route test; nil otherwise
 	RouteAddresses        string
 	RouteError            string
+
+	OutageChoices []outageChoice
+	OutageError   string
 }
 
 func showSettings(req *web.Request) error {
@@ -46,6 +49,7 @@ func renderSettings(req *web.Request, status int, p *settingsPage) error {
 	}
 	p.Domains = p.Info.Domains
 	p.InboxLinks = req.OffersInboxLinks(&p.Info)
+	p.OutageChoices = outageChoices(req, &p.Info)
 	if p.Offers, err = req.API.Offers(req.Ctx, req.Login()); err != nil {
 		return err
 	}
@@ -70,7 +74,7 @@ func updateContact(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("settings.saved")})
+	return redirectAfterSaving(req)
 }
 
 // updateRoute tests a new route and saves it if the test passes. Otherwise it renders the settings page with the

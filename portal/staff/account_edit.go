@@ -71,6 +71,9 @@ func showAccountForm(req *web.Request) error {
 		p.Fields.Values.Set("mailboxes", strconv.Itoa(a.Allowance.Mailboxes))
 		p.Fields.Values.Set("space", mail.Size(a.Allowance.Space).Exact())
 	}
+	if a.OutageNotice != nil {
+		p.Fields.Values.Set("outage", *a.OutageNotice)
+	}
 	if a.FallbackRoute != nil {
 		p.Fields.Values.Set("fallback", *a.FallbackRoute)
 	}
@@ -105,6 +108,9 @@ func updateAccount(req *web.Request) error {
 	if req.HTTP.PostForm.Has("when-full") { // a form from an older node lacks it
 		patch.WhenFull = new(req.Form("when-full"))
 	}
+	if req.HTTP.PostForm.Has("outage") { // likewise
+		patch.OutageNotice = new(req.Form("outage"))
+	}
 	var put wire.Put
 	if err = cmp.Or(err, patchMailboxFields(req, &patch)); err == nil {
 		put, err = req.API.SetAccount(req.Ctx, login, patch)
@@ -112,7 +118,7 @@ func updateAccount(req *web.Request) error {
 	if err != nil {
 		return req.RenderFormError("account-change", p, &p.Fields, err, "send-as=send_as", "space=mailbox_space",
 			"mailboxes=max_mailboxes", "radius=radius_names", "fallback=fallback_route", "networks=relay_networks",
-			"quota", "alias=aliases", "contact", "address=addresses", "inactive")
+			"quota", "alias=aliases", "contact", "address=addresses", "inactive", "outage=outage_notice")
 	}
 	if put.OverQuota.PreventedSave() {
 		p.OverQuota = put.OverQuota

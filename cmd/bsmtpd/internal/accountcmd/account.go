@@ -34,6 +34,7 @@ type accountFlags struct {
 	radiusNames, addRADIUSNames, removeRADIUSNames []string
 	route, quota, plan, access                     string
 	contact, locale, inactive, whenFull            string
+	outageNotice                                   string
 	active, filtered                               bool
 	routing                                        routingFlags
 	mailboxes                                      mailboxFlags
@@ -51,6 +52,7 @@ func (f *accountFlags) addTo(c *cobra.Command) {
 	s.StringVar(&f.plan, "plan", "", "service plan, which sets the sending limits and price: free or paid")
 	s.StringVar(&f.access, "access", "", "connection type: dialup, isdn or adsl")
 	s.StringVar(&f.contact, "contact", "", "email address of the technical contact")
+	s.StringVar(&f.outageNotice, "outage-notice", "", "notify the contact when the server has taken no mail for this time, such as 2h; or off, or default")
 	s.StringVar(&f.locale, "locale", "", "language of customer notifications: en or nl")
 	s.StringVar(&f.inactive, "inactive", "", "disable the account with this reason, and stop accepting its mail")
 	s.BoolVar(&f.filtered, "filtered", false, "enable the spam filter, which also raises the default quota")
@@ -106,6 +108,7 @@ func accountAdd(a *cli.App) *cobra.Command {
 				Contact: mail.Address(f.contact), Locale: f.locale, Access: f.access, Inactive: f.inactive, Route: f.route,
 				Aliases: f.aliases, Filtered: f.filtered, FallbackRoute: cli.IfChanged(c, "fallback-route", f.routing.fallback), RelayNetworks: f.routing.networks,
 				RADIUSNames: withoutEmpty(f.radiusNames), WhenFull: f.whenFull}
+			account.OutageNotice = cli.IfChanged(c, "outage-notice", f.outageNotice)
 			if account.RoutePassword, account.FallbackRoutePassword, err = f.routing.readPasswords(a); err != nil {
 				return err
 			}
@@ -231,7 +234,7 @@ func (f *accountFlags) addSetFlags(c *cobra.Command) {
 	cli.GroupFlags(c, "Aliases and mailboxes", "alias", "add-alias", "remove-alias", "login-address", "mailboxes", "mailbox-space")
 	cli.GroupFlags(c, "Connection", "access", "address", "add-address", "remove-address",
 		"radius-name", "add-radius-name", "remove-radius-name")
-	cli.GroupFlags(c, "Delivery", "route", "route-password-file", "fallback-route", "fallback-route-password-file")
+	cli.GroupFlags(c, "Delivery", "route", "route-password-file", "fallback-route", "fallback-route-password-file", "outage-notice")
 	cli.GroupFlags(c, "Sending", "relay-network", "add-relay-network", "remove-relay-network", "send-as")
 }
 
@@ -266,6 +269,7 @@ func (f *accountFlags) patch(a *cli.App, c *cobra.Command) (patch wire.AccountPa
 			*to.to = to.from
 		}
 	}
+	patch.OutageNotice = cli.IfChanged(c, "outage-notice", f.outageNotice)
 	if f.active {
 		patch.Inactive = new(string)
 	}
@@ -405,6 +409,7 @@ func showAccount(ctx context.Context, a *cli.App, cl *client.Client, info *wire.
 	}
 	sheet.Line("aliases", strings.Join(info.Aliases, " "))
 	sheet.Line("contact", string(info.Contact))
+	showOutageNotice(sheet, info, now)
 	sheet.Line("locale", info.Locale)
 	sheet.Line("filtered", output.YesNo(info.Filtered))
 	sheet.Line("quota", formatQuota(info.Quota))
@@ -421,6 +426,24 @@ func showAccount(ctx context.Context, a *cli.App, cl *client.Client, info *wire.
 	sheet.Line("created", output.Since(now, info.Created))
 	sheet.Line("changed", output.Since(now, info.Changed))
 	return sheet.Flush()
+}
+
+// showOutageNotice adds an account's outage notice to its description, unless it is off by default.
+func showOutageNotice(sheet *output.Sheet, info *wire.AccountInfo, now time.Time) {
+	switch o := &info.Outage; {
+	case o.After != "" && info.OutageNotice == nil:
+		sheet.Line("outage notice", "after "+o.After+" (default)")
+	case o.After != "":
+		sheet.Line("outage notice", "after "+o.After)
+	case info.OutageNotice != nil:
+		sheet.Line("outage notice", "off")
+	}
+	if info.Outage.Warning != "" {
+		sheet.Line("  warning", info.Outage.Warning)
+	}
+	if !info.Outage.Since.IsZero() {
+		sheet.Line("  reported", "down since "+output.Since(now, info.Outage.Since))
+	}
 }
 
 func accountRemove(a *cli.App) *cobra.Command {

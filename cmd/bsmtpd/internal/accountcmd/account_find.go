@@ -79,6 +79,8 @@ func customerState(c *wire.Customer) string {
 		return "not accepting mail: " + c.Words
 	case c.Failures > 0 && c.Messages > 0:
 		return fmt.Sprintf("failing (%d): %s", c.Failures, c.Words)
+	case !c.DownSince.IsZero():
+		return fmt.Sprintf("taking no mail since %s: %s", output.Timestamp(c.DownSince), c.Words)
 	case c.Heard && c.Online:
 		return "online"
 	case c.Heard:

@@ -61,7 +61,7 @@ each account in it to its exported state, but keeps any domains added since.
   csv    A header row names the columns: login, addresses, plan, quota, contact, locale,
          access, inactive, route, aliases, filtered, domains, fallback_route,
          relay_networks, radius_names, send_as, login_address, allowance (such as
-         "10 5GiB"), when_full (reject, defer, or empty for the default),
+         "10 5GiB"), when_full (reject, defer, or empty for the default), outage_notice,
          route_password, fallback_route_password, password_hash, and the
          account's filter settings (spam, greylist and so on). Separate RADIUS names with
          commas, and other list items with spaces. Route passwords are never exported,

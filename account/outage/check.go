@@ -1,0 +1,159 @@
+package outage
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// abandonAfter is how long an outage stays open while no mail waits, for example because the customer fetches it.
+const abandonAfter = 7 * 24 * time.Hour
+
+// Env holds the time and the replicated settings.
+type Env struct {
+	Now    mail.Time
+	Spool  spool.Settings
+	Limits directory.Limits
+}
+
+// Finding is a report with the facts for its notice and event.
+type Finding struct {
+	Report
+	Account *directory.Account
+	Queue   spool.Queue
+
+	// These are set for Began.
+	Routes    []spool.RouteState // those that have been down for the chosen time, the longest first
+	IsCovered bool               // the notice of a delivery problem has reported them
+}
+
+// Reader reads the state that outage reports depend on.
+type Reader struct {
+	r     kv.Reader
+	spool spool.Reader
+	dir   directory.Reader
+}
+
+// NewReader returns a Reader for a state.
+func NewReader(r kv.Reader) Reader { return Reader{r, spool.Reader{R: r}, directory.Reader{R: r}} }
+
+// Open returns the reported outage of an account, or nil if it has none.
+func (r Reader) Open(login mail.Login) (*Outage, error) {
+	return outages.Get(r.r, key(openPrefix, login))
+}
+
+// Check returns the report that is due for an account. Its Change is None if there is none.
+func (r Reader) Check(login mail.Login, env Env) (f Finding, err error) {
+	f.Login = login
+	if f.Account, err = r.dir.Account(login); err != nil || f.Account == nil {
+		return f, err
+	}
+	open, err := r.Open(login)
+	if err != nil {
+		return f, err
+	}
+	delay := env.Limits.OutageDelayOf(f.Account)
+	isOff := delay == 0 || f.Account.Inactive != ""
+	if isOff && open == nil {
+		return f, nil
+	}
+	if state, err := r.dir.MoveState(login); err != nil || state != directory.NotMoving {
+		return f, err
+	}
+	if f.Queue, _, err = r.spool.Queue(spool.AccountQueue(login)); err != nil {
+		return f, err
+	}
+	routes, err := r.spool.RouteStates(&f.Queue)
+	if err != nil {
+		return f, err
+	}
+	if open == nil {
+		err = r.checkBegin(&f, routes, delay, &env)
+		return f, err
+	}
+	f.Since = open.Since
+	hasResumed, err := r.hasResumed(&f, open, routes, delay)
+	isIdle := f.Queue.Messages == 0 && max(f.Queue.LastAttempt, open.ReportedAt).Add(abandonAfter) < env.Now
+	switch {
+	case hasResumed && !isOff:
+		f.Change = Resumed
+	case isOff, isIdle:
+		f.Change = Abandoned
+	}
+	return f, err
+}
+
+// checkBegin completes f if an outage is to be reported.
+func (r Reader) checkBegin(f *Finding, routes []spool.RouteState, delay time.Duration, env *Env) error {
+	f.Routes = slices.DeleteFunc(routes, func(route spool.RouteState) bool {
+		showsFailure := route.LastOutcome != spool.OutcomeExpired && spool.IsCustomerFault(route.Fault().Cause)
+		return !showsFailure || route.Downtime.Observed < delay || !route.Downtime.IsCurrent(&env.Spool, env.Now)
+	})
+	if len(f.Routes) == 0 {
+		return nil
+	}
+	slices.SortStableFunc(f.Routes, func(a, b spool.RouteState) int { return cmp.Compare(a.Downtime.Since, b.Downtime.Since) })
+	if isWaiting, err := r.hasWaited(&f.Queue, delay, env.Now); err != nil || !isWaiting {
+		return err
+	}
+	restoredAt, err := budgets.GetOrZero(r.r, key(budgetPrefix, f.Login))
+	if err != nil || restoredAt > env.Now.Add((reportBurst-1)*reportInterval) {
+		return err
+	}
+	problem, hasProblem, err := r.spool.Problem(f.Queue.Name)
+	if mail.IgnoreUndecodable(err) != nil {
+		return err
+	}
+	isOtherRoute := func(route spool.RouteState) bool { return route.ID != 0 && !route.HasProblem }
+	f.IsCovered = hasProblem && !slices.ContainsFunc(f.Routes, isOtherRoute)
+	if f.IsCovered && problem.NotifiedAt == 0 { // its notice follows shortly
+		return nil
+	}
+	f.Change = Began
+	f.Since = f.Routes[0].Downtime.Since
+	return nil
+}
+
+// hasWaited reports whether q is neither held nor suspended, and has had mail for the given time.
+func (r Reader) hasWaited(q *spool.Queue, delay time.Duration, now mail.Time) (bool, error) {
+	isStopped, err := r.spool.IsStopped(q, now)
+	if err != nil || isStopped {
+		return false, err
+	}
+	for oldest := range r.spool.Messages(q.Name, 0, &err) {
+		return oldest.Arrived.Add(delay) <= now, nil
+	}
+	return false, err
+}
+
+// hasResumed reports whether a reported route, or its replacement, has accepted mail, and the outage does not continue
+// on any route.
+func (r Reader) hasResumed(f *Finding, open *Outage, routes []spool.RouteState, delay time.Duration) (bool, error) {
+	if f.Queue.LastSuccess <= open.ReportedAt {
+		return false, nil
+	}
+	hasAccepted, isAnyDown := false, false
+	for _, route := range routes {
+		isReported := route.ID == 0 || slices.Contains(open.Routes, route.ID)
+		isDown := route.Downtime.Since != 0 && f.Queue.Messages > 0
+		isOutage := isReported || route.Downtime.Observed >= delay
+		if isDown && isOutage {
+			return false, nil
+		}
+		isAnyDown = isAnyDown || isDown
+		if isReported && route.LastSuccess > open.ReportedAt {
+			hasAccepted = true
+		}
+	}
+	if hasAccepted || isAnyDown {
+		return hasAccepted, nil
+	}
+	servers, err := Servers(r.dir, f.Account)
+	isConfigured := func(s Server) bool { return slices.Contains(open.Routes, s.RouteID) }
+	return err == nil && !slices.ContainsFunc(servers, isConfigured), err
+}

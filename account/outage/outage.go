@@ -1,0 +1,96 @@
+// Package outage decides when a customer is notified that their server is down, and that delivery has resumed. It
+// derives both from the spool.Downtime of the account's routes, and stores what has been reported.
+//
+// The package is deterministic. notice.OutageNotifier finds the due reports with [Reader], and the state machine
+// applies each [Report] together with its notice and event. See doc/design/queue.md.
+package outage
+
+import (
+	"fmt"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/record"
+	"bsmtpd/mail"
+)
+
+// An account gets at most reportBurst outage reports in a row, and then one per reportInterval.
+const (
+	reportBurst    = 2
+	reportInterval = 6 * time.Hour
+)
+
+const (
+	openPrefix   = "out/" // Outage
+	budgetPrefix = "ouq/" // when the account's whole reportBurst is available again
+	kindName     = "outage notices"
+)
+
+// RecordKinds declares the records of this package. Their loss can only repeat or omit a notice.
+var RecordKinds = record.Kinds{declare(openPrefix), declare(budgetPrefix)}
+
+func declare(prefix string) *record.Kind {
+	return record.OfAccount(prefix, "<login>", kindName, directory.OutageVersion,
+		record.Deleted, record.Copied, record.NotRestored, record.Expendable(kindName), record.Dropped)
+}
+
+var (
+	outages = kv.Table[Outage]{Prefix: openPrefix, FromKey: func(o *Outage, name []byte) { o.Login = mail.Login(name) }}
+	budgets = kv.Table[mail.Time]{Prefix: budgetPrefix}
+)
+
+func key(prefix string, login mail.Login) []byte { return []byte(prefix + string(login)) }
+
+// Outage is an outage that has been reported and has not ended. An account has at most one, however many routes fail.
+type Outage struct {
+	Login      mail.Login `cbor:"-"`
+	Since      mail.Time  `cbor:"1,keyasint"`
+	ReportedAt mail.Time  `cbor:"2,keyasint"`
+	Routes     []uint64   `cbor:"3,keyasint"` // the spool.RouteState.ID of the routes that were reported
+}
+
+// Change is a step in the reporting of an outage. The values are stored and must not change.
+type Change uint8
+
+// The changes.
+const (
+	None      Change = 0
+	Began     Change = 1
+	Resumed   Change = 2 // the server has accepted mail again
+	Abandoned Change = 3 // the notice was turned off, or no mail has waited for a long time; nobody is notified
+)
+
+// Report identifies a change that is due for an account.
+type Report struct {
+	Login  mail.Login `cbor:"1,keyasint"`
+	Change Change     `cbor:"2,keyasint"`
+	Since  mail.Time  `cbor:"3,keyasint"` // when the outage began
+}
+
+// Apply records the report, and returns the finding that it is based on. It returns mail.NotFound if the report is
+// already recorded or no longer due.
+func (c Report) Apply(tx kv.Tx, env Env) (Finding, error) {
+	f, err := NewReader(tx).Check(c.Login, env)
+	if err != nil {
+		return f, err
+	}
+	if f.Change == None || f.Report != c {
+		return f, mail.Fail(mail.NotFound, fmt.Sprintf("this outage report for account %s is not due", c.Login))
+	}
+	if c.Change != Began {
+		return f, tx.Delete(key(openPrefix, c.Login))
+	}
+	restoredAt, err := budgets.GetOrZero(tx, key(budgetPrefix, c.Login))
+	if err != nil {
+		return f, err
+	}
+	if err := budgets.Put(tx, key(budgetPrefix, c.Login), max(restoredAt, env.Now).Add(reportInterval)); err != nil {
+		return f, err
+	}
+	o := Outage{Since: c.Since, ReportedAt: env.Now}
+	for _, r := range f.Routes {
+		o.Routes = append(o.Routes, r.ID)
+	}
+	return f, outages.Put(tx, key(openPrefix, c.Login), o)
+}

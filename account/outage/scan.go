@@ -1,0 +1,154 @@
+package outage
+
+import (
+	"net/netip"
+	"slices"
+
+	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
+	"bsmtpd/spool"
+)
+
+// massFailure is the number of accounts without any response from which the provider's network or resolver is suspected.
+const massFailure = 10
+
+// DueReports is the result of Reader.Due.
+type DueReports struct {
+	Findings []Finding
+	Withheld int // outages that may be the provider's
+}
+
+// Due returns at most limit reports that are due. It reads only the accounts that have mail waiting or an open outage,
+// except while it rules out a mass failure. It skips accounts with damaged records.
+func (r Reader) Due(env Env, limit int) (due DueReports, err error) {
+	open, err := outages.List(r.r)
+	if err != nil {
+		return due, err
+	}
+	down, silent, err := r.downAccounts(&env)
+	if err != nil {
+		return due, err
+	}
+	for _, o := range open {
+		down = append(down, o.Login)
+	}
+	slices.Sort(down)
+	evidence := networkEvidence{r: r}
+	for _, login := range slices.Compact(down) {
+		f, err := r.Check(login, env)
+		if mail.IgnoreUndecodable(err) != nil {
+			return due, err
+		}
+		if err != nil || f.Change == None {
+			continue
+		}
+		isCertain := true
+		if f.Change == Began && silent >= massFailure {
+			if isCertain, err = evidence.confirms(f.Routes); err != nil {
+				return due, err
+			}
+		}
+		if !isCertain {
+			due.Withheld++
+		} else if due.Findings = append(due.Findings, f); len(due.Findings) == limit {
+			break
+		}
+	}
+	return due, nil
+}
+
+// downAccounts returns the accounts with mail for a route that is down, and how many of them give no response.
+func (r Reader) downAccounts(env *Env) (down []mail.Login, silent int, err error) {
+	var scanErr error
+	for name := range r.spool.ScheduledQueues(&scanErr) {
+		if !name.IsAccount() {
+			continue
+		}
+		q, _, err := r.spool.Queue(name)
+		if mail.IgnoreUndecodable(err) != nil {
+			return nil, 0, err
+		}
+		routes, err := r.spool.RouteStates(&q)
+		if err != nil {
+			return nil, 0, err
+		}
+		routes = slices.DeleteFunc(routes, func(route spool.RouteState) bool { return !route.Downtime.IsCurrent(&env.Spool, env.Now) })
+		if len(routes) > 0 {
+			down = append(down, name.Login())
+		}
+		if slices.ContainsFunc(routes, isSilent) {
+			silent++
+		}
+	}
+	return down, silent, scanErr
+}
+
+// isSilent reports whether the route fails as it would if the provider's network or resolver were down.
+func isSilent(route spool.RouteState) bool {
+	return route.Fault().Cause == fault.Unreachable || failsInDNS(route)
+}
+
+func failsInDNS(route spool.RouteState) bool {
+	cause := route.Fault().Cause
+	return cause == fault.DNS || cause == fault.NoName
+}
+
+// networkEvidence shows from the last delivery to each customer when the provider's side has worked. It reads the
+// queues on first use.
+type networkEvidence struct {
+	r          Reader
+	deliveries map[bool][]mail.Time // sorted; the key is whether they are limited to routes with a host name
+}
+
+// confirms reports whether one of the routes has responded, or other customers have received mail while it was down.
+func (e *networkEvidence) confirms(routes []spool.RouteState) (bool, error) {
+	for _, route := range routes {
+		if !isSilent(route) {
+			return true, nil
+		}
+		times, err := e.load(failsInDNS(route))
+		if err != nil {
+			return false, err
+		}
+		// The older half is ignored, because deliveries that were in progress can outlast the start of a fault.
+		d := route.Downtime
+		i, _ := slices.BinarySearch(times, d.Since.Add(d.LastFailure.Sub(d.Since)/2))
+		if i < len(times) && times[i] <= d.LastFailure {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+func (e *networkEvidence) load(needsDNS bool) (times []mail.Time, err error) {
+	if times, ok := e.deliveries[needsDNS]; ok {
+		return times, nil
+	}
+	for q := range e.r.spool.Queues("", &err) {
+		if !q.Name.IsAccount() || q.LastSuccess == 0 {
+			continue
+		}
+		if !needsDNS || e.usesDNS(q.Name.Login()) {
+			times = append(times, q.LastSuccess)
+		}
+	}
+	slices.Sort(times)
+	if e.deliveries == nil {
+		e.deliveries = map[bool][]mail.Time{}
+	}
+	e.deliveries[needsDNS] = times
+	return times, mail.IgnoreUndecodable(err)
+}
+
+// usesDNS reports whether all routes of an account have a host name. An unreadable account is no evidence.
+func (e *networkEvidence) usesDNS(login mail.Login) bool {
+	a, err := e.r.dir.Account(login)
+	if err != nil || a == nil {
+		return false
+	}
+	servers, err := Servers(e.r.dir, a)
+	return err == nil && !slices.ContainsFunc(servers, func(s Server) bool {
+		_, err := netip.ParseAddr(s.Route.Host)
+		return err == nil
+	})
+}

@@ -1,0 +1,86 @@
+package customer
+
+import (
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// outageDelays are the times that the settings page offers for the outage notice.
+var outageDelays = []string{"15m", "30m", "1h", "2h", "4h", "8h", "24h", "3d"}
+
+// outageChoice is an option of the outage notice's menu.
+type outageChoice struct {
+	Value, Label string
+	Selected     bool
+}
+
+// outageChoices returns the menu for an account. It includes a time that was set in another way.
+func outageChoices(req *web.Request, info *wire.AccountInfo) []outageChoice {
+	current := "default"
+	if info.OutageNotice != nil {
+		current = *info.OutageNotice
+	}
+	values := append([]string{"default", "off"}, outageDelays...)
+	if !slices.Contains(values, current) {
+		values = append(values, current)
+	}
+	var choices []outageChoice
+	for _, value := range values {
+		label := outageLabel(req, value)
+		if value == "default" {
+			label = req.Text("outage.default", "choice", outageLabel(req, info.Outage.Default))
+		}
+		choices = append(choices, outageChoice{value, label, value == current})
+	}
+	return choices
+}
+
+// outageLabel describes a time in its largest whole unit. Any other value means off.
+func outageLabel(req *web.Request, value string) string {
+	delay, err := mail.ParseDuration(value)
+	if err != nil {
+		return req.Text("outage.off")
+	}
+	name, unit := "outage.minute", time.Minute
+	switch day := 24 * time.Hour; {
+	case delay%day == 0:
+		name, unit = "outage.day", day
+	case delay%time.Hour == 0:
+		name, unit = "outage.hour", time.Hour
+	}
+	count := int(delay / unit)
+	if count > 1 {
+		name += "s"
+	}
+	return req.Text(name, "count", strconv.Itoa(count))
+}
+
+func updateOutageNotice(req *web.Request) error {
+	_, err := req.API.SetOutageNotice(req.Ctx, req.Login(), wire.PutOutageNotice{After: req.Form("after")})
+	if mail.KindOf(err) == mail.Invalid {
+		return renderSettings(req, http.StatusUnprocessableEntity, &settingsPage{OutageError: req.Text("outage.invalid")})
+	}
+	if err != nil {
+		return err
+	}
+	return redirectAfterSaving(req)
+}
+
+// redirectAfterSaving returns to the settings, with a warning if the outage notice would not arrive.
+func redirectAfterSaving(req *web.Request) error {
+	note := web.Note{Kind: "ok", Text: req.Text("settings.saved")}
+	info, err := req.API.Account(req.Ctx, req.Login())
+	if err != nil {
+		return err
+	}
+	if info.Outage.Problem != "" {
+		note = web.Note{Kind: "look", Text: note.Text + " " + req.Text("outage."+info.Outage.Problem)}
+	}
+	return req.RedirectWithNote(req.Base+"/settings", note)
+}
