@@ -15,7 +15,7 @@ import (
 )
 
 // registerWebmail adds the webmail pages. The API restricts them to the customer. An emergency inbox has only
-// the pages for reading the queue and sending mail.
+// the pages that show queued mail or send mail.
 func registerWebmail(s *web.Site) {
 	s.HandleUser("POST /mail/folders", addFolder)
 	s.HandleUser("POST /mail/{folder}", actOnMessages)
