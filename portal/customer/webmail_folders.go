@@ -15,7 +15,7 @@ import (
 )
 
 // registerWebmail adds the webmail pages. The API restricts them to the customer. An emergency inbox has only
-// the pages that show queued mail or send mail.
+// the read-only pages and the compose form.
 func registerWebmail(s *web.Site) {
 	s.HandleUser("POST /mail/folders", addFolder)
 	s.HandleUser("POST /mail/{folder}", actOnMessages)
