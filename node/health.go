@@ -144,6 +144,7 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 		out.Add(wire.TopicConfig, n.configWatcher.Warnings()...)
 	}
 	out = append(out, n.quotaWarnings()...)
+	out = append(out, n.outageWarnings()...)
 	out.Add(wire.TopicService, n.pickup.Warnings()...)
 	out.Add(wire.TopicService, n.loginEvents.Warnings()...)
 	out.Add(wire.TopicService, n.opts.Config.UnboundWarnings(n.ListenAddrs())...)

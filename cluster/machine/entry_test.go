@@ -118,7 +118,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "spool.Hold.Rule")                                                          // package spool tests its key
 		without = append(without, "events.Attempt.Cause")                                                     // package events tests its key
 
-		without = append(without, "directory.Account.OutageNotice", "directory.Limits.OutageDelay") // keeps the released lines
+		without = append(without, "directory.Account.OutageNotice", "directory.Limits.OutageDelay") // see TestOutageNoticesNeedAFinalizedUpgrade
 		without = append(without, "spool.RouteState.Downtime")                                      // no command carries it
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)

@@ -61,6 +61,14 @@ func outageLabel(req *web.Request, value string) string {
 	return req.Text(name, "count", strconv.Itoa(count))
 }
 
+// outageWarning says why an account's outage notice would not arrive. It returns "" if it would.
+func outageWarning(req *web.Request, info *wire.AccountInfo) string {
+	if name := "outage.problem-" + info.Outage.Problem; req.HasText(name) {
+		return req.Text(name)
+	}
+	return info.Outage.Warning // a newer node may know more problems
+}
+
 func updateOutageNotice(req *web.Request) error {
 	_, err := req.API.SetOutageNotice(req.Ctx, req.Login(), wire.PutOutageNotice{After: req.Form("after")})
 	if mail.KindOf(err) == mail.Invalid {
@@ -79,8 +87,8 @@ func redirectAfterSaving(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	if info.Outage.Problem != "" {
-		note = web.Note{Kind: "look", Text: note.Text + " " + req.Text("outage."+info.Outage.Problem)}
+	if warning := outageWarning(req, &info); warning != "" {
+		note = web.Note{Kind: "look", Text: note.Text + " " + warning}
 	}
 	return req.RedirectWithNote(req.Base+"/settings", note)
 }

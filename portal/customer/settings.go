@@ -28,6 +28,7 @@ type settingsPage struct {
 	RouteError            string
 
 	OutageChoices []outageChoice
+	OutageWarning string
 	OutageError   string
 }
 
@@ -50,6 +51,7 @@ func renderSettings(req *web.Request, status int, p *settingsPage) error {
 	p.Domains = p.Info.Domains
 	p.InboxLinks = req.OffersInboxLinks(&p.Info)
 	p.OutageChoices = outageChoices(req, &p.Info)
+	p.OutageWarning = outageWarning(req, &p.Info)
 	if p.Offers, err = req.API.Offers(req.Ctx, req.Login()); err != nil {
 		return err
 	}

@@ -72,8 +72,8 @@ each account in it to its exported state, but keeps any domains added since.
   jsonl  One object per line, with the fields of "bsmtpd account show -o json". This
          format includes each domain's filter settings. To get those as CSV, use
          "bsmtpd domain export". An export omits unset subdomains, backup MX, fallback
-         and address routes, relay networks, RADIUS names, send_as, allowances and when_full,
-         so importing it does not clear them.
+         and address routes, relay networks, RADIUS names, send_as, allowances, when_full and
+         outage_notice, so importing it does not clear them.
 
 A user's mailbox is a record of its own, anywhere in the file. Write its address in the
 login column and any aliases in mail_addresses. An export has the mailbox's login there

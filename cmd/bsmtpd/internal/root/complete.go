@@ -85,6 +85,8 @@ func flagChoices(c *cobra.Command, f *pflag.Flag) []string {
 		return []string{"csv", "jsonl"}
 	case "access":
 		return []string{"dialup", "isdn", "adsl"}
+	case "outage-notice":
+		return []string{"30m", "2h", "off", "default"}
 	case "when-full":
 		return []string{"reject", "defer", "default"}
 	case "plan":
