@@ -86,7 +86,7 @@ type columnClass int
 const (
 	optional  columnClass = iota // omitted from JSON if empty, so that older builds can read the record
 	basic                        // always exported; see Record.IsComplete
-	appended                     // like optional, but follows RecordWriter.LastColumns, so that released CSV columns keep their positions
+	appended                     // like optional, but last in a CSV file, so that the released columns keep their positions
 	onRequest                    // see RecordWriter.Passwords
 	writeOnly                    // never exported
 )

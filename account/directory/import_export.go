@@ -162,10 +162,11 @@ func (w *RecordWriter) writeHeader() error {
 		return nil
 	}
 	cs := new(Record).columns()
-	w.header = slices.Concat(basicColumns, w.extraColumns, cs.names(optional), w.LastColumns, cs.names(appended))
+	w.header = slices.Concat(basicColumns, w.extraColumns, cs.names(optional), w.LastColumns)
 	if w.Passwords {
 		w.header = append(w.header, cs.names(onRequest)...)
 	}
+	w.header = append(w.header, cs.names(appended)...)
 	return w.csv.Write(w.header)
 }
 
