@@ -32,6 +32,8 @@ func TestAnOutageReportIsAppliedOnlyWhileItIsDue(t *testing.T) {
 	settings := DefaultSettings()
 	settings.Limits.OutageDelay = time.Hour
 	f.do(settings)
+	f.index++
+	f.apply(f.index, Header{At: f.now, Protocol: ProtocolVersion}.AppendTo(nil))
 	failForAnHour := func(cause fault.Cause) outage.Report {
 		since := f.now.Add(settings.Spool.Retry)
 		for range 4 {
