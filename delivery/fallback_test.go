@@ -38,7 +38,7 @@ func TestFallbackIsUsedOnlyWhileTheRouteIsUnreachable(t *testing.T) {
 	})
 }
 
-// Guarantee B40.
+// Guarantee B43.
 func TestFallbackBouncesNothing(t *testing.T) {
 	tier.LongUnderRace(t)
 	for name, m := range map[string]*fakeMX{

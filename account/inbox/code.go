@@ -27,8 +27,8 @@ func NewCode(secret string) string {
 	return strings.Join(groups, "-")
 }
 
-// DigestOf returns the digest under which a code is stored. It ignores case and everything but letters and digits, and
-// reads the letter O as 0, and I and L as 1.
+// DigestOf returns the digest under which a code is stored. It ignores case and all but alphanumeric characters, and
+// reads O as 0, and I and L as 1.
 func DigestOf(code string) users.Digest {
 	canonical := strings.Map(func(r rune) rune {
 		r = unicode.ToLower(r)

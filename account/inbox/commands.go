@@ -129,7 +129,7 @@ type Revoke struct {
 // Result implements command.WithResult. It is the number of unexpired links that were deleted.
 func (Revoke) Result() (_ int) { return }
 
-// Apply deletes the links, and returns those that had not expired.
+// Apply deletes the links, and returns the unexpired ones.
 func (c Revoke) Apply(tx kv.Tx, now mail.Time) ([]Link, error) {
 	return Delete(tx, now, c.Login, func(link *Link) bool {
 		switch {
@@ -142,8 +142,8 @@ func (c Revoke) Apply(tx kv.Tx, now mail.Time) ([]Link, error) {
 	})
 }
 
-// Delete deletes the account's links that match, or all if match is nil, with their sessions. It returns those that had
-// not expired. It also deletes the account's damaged links.
+// Delete deletes the account's links that match, or all if match is nil, with their sessions. It returns the
+// unexpired ones. It also deletes the account's damaged links.
 func Delete(tx kv.Tx, now mail.Time, login mail.Login, match func(*Link) bool) (ended []Link, err error) {
 	links, err := deleteLinks(tx, kv.Prefix(accountKey(linkPrefix, login)), match, 0)
 	return slices.DeleteFunc(links, func(link Link) bool { return link.Expires <= now }), err
@@ -159,7 +159,7 @@ func Expire(tx kv.Tx, now mail.Time, limit int) (int, error) {
 	return len(links) + counters, err
 }
 
-// deleteLinks deletes the damaged links in a key range, and those that match. It returns the latter. A nil match selects
+// deleteLinks deletes and returns the matching links in a key range, and also deletes damaged ones. A nil match selects
 // all, and a limit of 0 means none.
 func deleteLinks(tx kv.Tx, keys kv.Range, match func(*Link) bool, limit int) (links []Link, err error) {
 	var stale [][]byte

@@ -134,7 +134,7 @@ func (h *Handler) selectOne(login mail.Login, text string) ([]mail.Address, erro
 }
 
 // selectWaiting returns, in order, the addresses with waiting mail that get a link, and the number that remain without
-// one. It prefers those that have no link, and then those with the most mail, so that mail for invented addresses cannot
+// one. It prefers addresses without a link, and then the busiest ones, so that mail for invented addresses cannot
 // displace real users.
 func (h *Handler) selectWaiting(login mail.Login, waiting map[mail.Address]int) (selected []mail.Address, omitted int, err error) {
 	links := map[mail.Address]int{}

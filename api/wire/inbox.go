@@ -22,7 +22,7 @@ const (
 // InboxLinkRequest is a request for emergency inbox links. It sets either Address or Waiting.
 type InboxLinkRequest struct {
 	Address string `json:"address,omitempty" doc:"create a link for this address, whose mail must be pushed to the account's server"`
-	Waiting bool   `json:"waiting,omitempty" doc:"create links for up to 500 addresses with waiting mail, first for those that have no link"`
+	Waiting bool   `json:"waiting,omitempty" doc:"create links for up to 500 addresses with waiting mail, starting with addresses that have no link"`
 	Days    int    `json:"days,omitempty" doc:"how long the links last, from 1 to 14 days; the default is 3"`
 	Reason  string `json:"reason,omitempty" doc:"for the audit log"`
 }
@@ -50,7 +50,7 @@ type NewInboxLink struct {
 type InboxLinksCreated struct {
 	Links    []NewInboxLink `json:"links" doc:"sorted by address; empty if no mail waits"`
 	Omitted  int            `json:"omitted,omitempty" doc:"number of addresses with waiting mail that still have no link"`
-	Notified []mail.Address `json:"notified,omitempty" doc:"where the owner was told of the links, if someone else created them"`
+	Notified []mail.Address `json:"notified,omitempty" doc:"the recipients of the notice to the owner, if someone else created the links; if empty, the notice is only in the account's webmail"`
 }
 
 // InboxLinkList lists an account's unexpired emergency inbox links.

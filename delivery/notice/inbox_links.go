@@ -14,6 +14,7 @@ import (
 // It names their addresses, and contains no link. It also returns the addresses that the notice is sent to.
 func (c *PortalComposer) InboxLinks(router Router, links *inbox.Create) (spool.Enqueue, []byte, []mail.Address, error) {
 	rcpts := router.Owners(links.Login)
+	notified := targetAddresses(rcpts.To)
 	if len(rcpts.To) == 0 { // the account has a mailbox even if no address routes to it
 		rcpts.To = mailboxTarget(links.Login, c.Hostname)
 	}
@@ -33,5 +34,5 @@ func (c *PortalComposer) InboxLinks(router Router, links *inbox.Create) (spool.E
 		return spool.Enqueue{}, nil, nil, err
 	}
 	body := buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<inbox.%s@%s>", mail.ID(now), c.Hostname), now)
-	return enqueueCommand(rcpts, body), body, targetAddresses(rcpts.To), nil
+	return enqueueCommand(rcpts, body), body, notified, nil
 }

@@ -27,7 +27,7 @@ func (t *transaction) addAuthorCopy(routed *routedMessage) {
 }
 
 // inboxRejection returns the reply if storing has failed with a refusal of an emergency inbox, and otherwise nil. It
-// also passes the error to Submit, because a reply has no room for its code.
+// also passes the error to Submit, because an SMTP reply cannot carry its code.
 func (s *session) inboxRejection(err error) *rejection {
 	if s.inboxSubmission() == nil {
 		return nil
