@@ -245,7 +245,9 @@ func TestWhichRefusalsAreAnOutage(t *testing.T) {
 				if slices.Contains(tc.want, noticeRejecting) {
 					w.Sleep(30 * time.Minute)
 				}
-				if row := w.customerRow("jansen"); tc.want != nil && row.DownSince.IsZero() {
+				row := w.customerRow("jansen")
+				lacksOutage := tc.want != nil && row.DownSince.IsZero()
+				if lacksOutage || row.Words == "" {
 					t.Errorf("the customer list shows %+v", row)
 				}
 				s.SetBehavior(Behavior{})

@@ -28,7 +28,7 @@ type Finding struct {
 	Queue   spool.Queue
 
 	// These are set for Began.
-	Routes    []spool.RouteState // those that have been down for the chosen time, the longest first
+	Routes    []spool.RouteState // the routes that exceed the chosen time, by the start of their downtime
 	IsCovered bool               // the notice of a delivery problem has reported them
 }
 
@@ -98,7 +98,8 @@ func (r Reader) checkBegin(f *Finding, routes []spool.RouteState, delay time.Dur
 		return nil
 	}
 	slices.SortStableFunc(f.Routes, func(a, b spool.RouteState) int { return cmp.Compare(a.Downtime.Since, b.Downtime.Since) })
-	if isWaiting, err := r.hasWaited(&f.Queue, delay, env.Now); err != nil || !isWaiting {
+	oldest, err := r.waitingSince(&f.Queue, env.Now)
+	if err != nil || env.Now.Sub(oldest) < delay {
 		return err
 	}
 	restoredAt, err := budgets.GetOrZero(r.r, key(budgetPrefix, f.Login))
@@ -115,20 +116,20 @@ func (r Reader) checkBegin(f *Finding, routes []spool.RouteState, delay time.Dur
 		return nil
 	}
 	f.Change = Began
-	f.Since = f.Routes[0].Downtime.Since
+	f.Since = max(f.Routes[0].Downtime.Since, oldest)
 	return nil
 }
 
-// hasWaited reports whether q is neither held nor suspended, and has had mail for the given time.
-func (r Reader) hasWaited(q *spool.Queue, delay time.Duration, now mail.Time) (bool, error) {
+// waitingSince returns the arrival time of the oldest message in q, or now if q is empty, held or suspended.
+func (r Reader) waitingSince(q *spool.Queue, now mail.Time) (mail.Time, error) {
 	isStopped, err := r.spool.IsStopped(q, now)
 	if err != nil || isStopped {
-		return false, err
+		return now, err
 	}
 	for oldest := range r.spool.Messages(q.Name, 0, &err) {
-		return oldest.Arrived.Add(delay) <= now, nil
+		return oldest.Arrived, nil
 	}
-	return false, err
+	return now, err
 }
 
 // hasResumed reports whether a reported route, or its replacement, has accepted mail, and the outage does not continue

@@ -58,7 +58,7 @@ const (
 	None      Change = 0
 	Began     Change = 1
 	Resumed   Change = 2 // the server has accepted mail again
-	Abandoned Change = 3 // the notice was turned off, or no mail has waited for a long time; nobody is notified
+	Abandoned Change = 3 // the notice was turned off, or no mail has waited for a long time; it has no notice
 )
 
 // Report identifies a change that is due for an account.

@@ -112,7 +112,8 @@ func (h *FindHandler) customerToWire(a *directory.Account, now time.Time) (wire.
 	out.Messages = q.Messages
 	out.Failures = queues.FailedAttempts(q.Route())
 	out.Held = suspension != nil || queues.IsHoldActive(q.Hold, mail.At(now))
-	if out.Failures > 0 {
+	isRefused := q.Messages > q.Held && q.Fault().IsRefusal() && q.LastSuccess < q.LastAttempt
+	if out.Failures > 0 || isRefused {
 		out.Words = q.LastReason
 	}
 	routes, err := node.Spool().RouteStates(&q)

@@ -53,7 +53,7 @@ func (rt Router) add(out *Recipients, to mail.Address, skip func(spool.QueueName
 	return rt.addExcept(out, to, func(d recipient.Delivery) bool { return skip != nil && skip(d.Queue) })
 }
 
-// addExcept adds the final recipients of an address to out, except for those that skip accepts.
+// addExcept is like add, but skip is required and gets the whole delivery.
 func (rt Router) addExcept(out *Recipients, to mail.Address, skip func(recipient.Delivery) bool) error {
 	res, err := rt.resolve(to)
 	if err != nil {

@@ -1,7 +1,6 @@
 package accountcmd
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"strings"
@@ -81,10 +80,12 @@ func customerState(c *wire.Customer) string {
 		return fmt.Sprintf("failing (%d): %s", c.Failures, c.Words)
 	case !c.DownSince.IsZero():
 		return fmt.Sprintf("taking no mail since %s: %s", output.Timestamp(c.DownSince), c.Words)
+	case c.Words != "":
+		return "mail deferred: " + c.Words
 	case c.Heard && c.Online:
 		return "online"
 	case c.Heard:
 		return "offline since " + output.Timestamp(c.Since)
 	}
-	return cmp.Or(c.Words, "never seen")
+	return "never seen"
 }
