@@ -210,7 +210,7 @@ func formatEvent(e *wire.Event) string {
 	add("", strings.TrimSpace(d.Of+" "+d.Name))
 	add("is ", d.State)
 	add("until ", output.Timestamp(d.Until))
-	add("down since ", output.Timestamp(d.Since))
+	add("outage began ", output.Timestamp(d.Since))
 	if d.Waiting > 0 {
 		add("with ", output.Plural(d.Waiting, "message")+" waiting")
 	}
