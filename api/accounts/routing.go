@@ -73,8 +73,8 @@ func patchRADIUSNames(a *directory.Account, p *wire.AccountPatch) error {
 	return nil
 }
 
-// inheritRouting copies the existing account's fallback route, relay networks and RADIUS names to a PUT request that
-// omits them, because the client may predate them. It returns the record version that it copied from, or
+// inheritRouting copies the existing account's fallback route, relay networks, RADIUS names and outage notice to a PUT
+// request that omits them, because the client may predate them. It returns the record version that it copied from, or
 // directory.AnyVersion.
 func (h *Handler) inheritRouting(w *wire.Account) (version uint64) {
 	login, _ := mail.ParseLogin(string(w.Login))
