@@ -67,7 +67,7 @@ func (h *Handler) uploadFile(ctx context.Context, in *uploadRequest) (*endpoint.
 		return nil, err
 	}
 	defer release()
-	u, err := h.copyToTemp(mbox.Login, h.Streams.BodyReader(in.request), limit)
+	u, err := h.copyToTemp(mbox, h.Streams.BodyReader(in.request), limit)
 	if err != nil {
 		return nil, err
 	}
@@ -82,12 +82,12 @@ func (h *Handler) uploadFile(ctx context.Context, in *uploadRequest) (*endpoint.
 
 // copyToTemp copies content to a temporary file, which the caller must close or add to the upload store. It stops as
 // soon as the size exceeds limit.
-func (h *Handler) copyToTemp(login mail.Login, content io.Reader, limit int64) (*upload, error) {
+func (h *Handler) copyToTemp(mbox *mailbox.Mailbox, content io.Reader, limit int64) (*upload, error) {
 	file, err := h.Mailbox.CreateTemp()
 	if err != nil {
 		return nil, err
 	}
-	u := &upload{login: login, file: file}
+	u := &upload{login: mbox.Login, inbox: mbox.Recipient(), file: file}
 	if u.id, u.size, err = copyAndHash(file, io.LimitReader(content, limit+1)); err != nil {
 		file.Close()
 		return nil, fmt.Errorf("store attachment: %w", err)
@@ -218,7 +218,7 @@ func (h *Handler) openAttachments(mbox *mailbox.Mailbox, d *wire.DraftMessage) (
 func (h *Handler) findAttachments(mbox *mailbox.Mailbox, d *wire.DraftMessage, list mailview.FileLister, set *attachmentSet, limit int64) error {
 	for id, u := range set.byID {
 		if u == nil {
-			if u = set.store.acquire(mbox.Login, id); u != nil {
+			if u = set.store.acquire(mbox.Login, mbox.Recipient(), id); u != nil {
 				set.add(u)
 			}
 		}
@@ -235,7 +235,7 @@ func (h *Handler) findAttachments(mbox *mailbox.Mailbox, d *wire.DraftMessage, l
 		sources = append(sources, storedMessage{folders.FolderID(d.Folder), folders.UID(d.UID)})
 	}
 	for i := 0; i < len(sources) && set.missing > 0; i++ {
-		err := h.parseStored(mbox, sources[i], func(m *mimeparse.Message) error { return h.extractAttachments(mbox.Login, list(m), set, limit) })
+		err := h.parseStored(mbox, sources[i], func(m *mimeparse.Message) error { return h.extractAttachments(mbox, list(m), set, limit) })
 		if err != nil && mail.KindOf(err) != mail.NotFound {
 			return err
 		}
@@ -244,9 +244,9 @@ func (h *Handler) findAttachments(mbox *mailbox.Mailbox, d *wire.DraftMessage, l
 }
 
 // extractAttachments adds the files that are missing from set to the upload store and to set.
-func (h *Handler) extractAttachments(login mail.Login, files iter.Seq2[wire.Attachment, io.Reader], set *attachmentSet, limit int64) error {
+func (h *Handler) extractAttachments(mbox *mailbox.Mailbox, files iter.Seq2[wire.Attachment, io.Reader], set *attachmentSet, limit int64) error {
 	for _, content := range files {
-		u, err := h.copyToTemp(login, content, maxExtractedBytes)
+		u, err := h.copyToTemp(mbox, content, maxExtractedBytes)
 		if err != nil {
 			return err
 		}

@@ -32,6 +32,7 @@ const (
 // upload is an attachment in a temporary file.
 type upload struct {
 	login mail.Login
+	inbox mail.Address // the emergency inbox whose holders alone can use the file; empty for the account itself
 	id    string
 	size  int64
 	file  interface {
@@ -69,7 +70,7 @@ type uploadStore struct {
 func (s *uploadStore) add(u *upload, lifetime time.Duration) *upload {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if earlier := s.find(u.login, u.id); earlier != nil {
+	if earlier := s.find(u.login, u.inbox, u.id); earlier != nil {
 		u.file.Close()
 		u = earlier
 	} else {
@@ -109,11 +110,12 @@ func (s *uploadStore) victim(login mail.Login) (victim *upload) {
 	return victim
 }
 
-// acquire returns an account's upload, or nil if there is none. The caller must release it.
-func (s *uploadStore) acquire(login mail.Login, id string) *upload {
+// acquire returns an upload of an account or of one of its emergency inboxes, or nil if there is none. The caller must
+// release it.
+func (s *uploadStore) acquire(login mail.Login, inbox mail.Address, id string) *upload {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	u := s.find(login, id)
+	u := s.find(login, inbox, id)
 	if u != nil {
 		u.refs++
 	}
@@ -135,9 +137,9 @@ func (s *uploadStore) setLifetime(u *upload, lifetime time.Duration) {
 
 // The methods below require s.mu.
 
-func (s *uploadStore) find(login mail.Login, id string) *upload {
+func (s *uploadStore) find(login mail.Login, inbox mail.Address, id string) *upload {
 	for _, u := range s.uploads {
-		if u.login == login && u.id == id {
+		if u.login == login && u.inbox == inbox && u.id == id {
 			return u
 		}
 	}

@@ -40,10 +40,10 @@ func TestUploadsAreEvictedFairlyAndExpire(t *testing.T) {
 		wantClosed("account limit", "j2")
 		add("bakker", "b2", 60, time.Hour)
 		wantClosed("node limit", "j1")
-		if s.acquire("bakker", "j3") != nil {
+		if s.acquire("bakker", "", "j3") != nil {
 			t.Fatal("an account can use another account's upload")
 		}
-		inUse := s.acquire("jansen", "j3")
+		inUse := s.acquire("jansen", "", "j3")
 		time.Sleep(2 * time.Hour)
 		wantClosed("expiry", "b1", "b2")
 		s.release(inUse)

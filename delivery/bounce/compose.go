@@ -166,7 +166,13 @@ func assemble(dsn *spool.PendingDSN, opt Options, subject, inReplyTo string, par
 		header("In-Reply-To", inReplyTo)
 		header("References", inReplyTo)
 	}
-	header("Auto-Submitted", "auto-replied") // RFC 3834 section 5: stops auto-responders
+	// RFC 3834 section 5: both values stop auto-responders. A report about a forward replies to no mail of its recipient,
+	// so an emergency inbox hides it.
+	if dsn.Report != nil {
+		header("Auto-Submitted", "auto-generated")
+	} else {
+		header("Auto-Submitted", "auto-replied")
+	}
 	header("MIME-Version", "1.0")
 	n := Notice{UTF8: dsn.From.NeedsUTF8()}
 	if len(parts) == 1 { // a notice without a delivery status

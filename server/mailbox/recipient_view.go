@@ -74,23 +74,29 @@ func (s *Session) checkVisible(m *Message) error {
 	return err
 }
 
-// isNotice reports whether a mail system has generated the message on its own accord (RFC 3834 section 5), and not as a
-// report on other mail (RFC 6522). That includes all of our login links, quarantine links, digests and quota warnings.
+// isNotice reports whether a mail system has generated the message on its own accord (RFC 3834 section 5). That includes
+// all mail that this server writes except DSNs: login links, quarantine links, digests, notices about abuse cases, and
+// reports about forwards, which describe other people's mail.
 //
 // The header decides, because a mark in the queue would be missing from the notices of earlier releases, and from those
 // that return through a forward, a move or MailMirror. A forged header hides only the forger's message.
 func (m *Message) isNotice() (bool, error) {
-	header, err := m.parseHeader("From", "Content-Type")
-	if err != nil {
+	header, err := m.parseHeader("From", "Content-Type", "Auto-Submitted")
+	if err != nil || !hasPrefixFold(header.Get("Auto-Submitted"), "auto-generated") {
 		return false, err
 	}
 	authors := header.Addresses("From")
 	fromMailSystem := len(authors) == 1 && hasPrefixFold(authors[0].Addr, "MAILER-DAEMON@")
-	if !fromMailSystem || hasPrefixFold(header.Get("Content-Type"), "multipart/report") {
+	isReport := hasPrefixFold(header.Get("Content-Type"), "multipart/report") // Sendmail marks its DSNs as auto-generated
+	if fromMailSystem && !isReport {
+		return true, nil
+	}
+	if !m.From.IsNull() {
 		return false, nil
 	}
-	header, err = m.parseHeader("Auto-Submitted") // may read from the object store
-	return hasPrefixFold(header.Get("Auto-Submitted"), "auto-generated"), err
+	// Only this server's own mail lacks a Received header. Looking for one may read from the object store.
+	header, err = m.parseHeader("Received")
+	return err == nil && header.Get("Received") == "", err
 }
 
 // parseHeader returns a header that has at least the named fields.

@@ -132,6 +132,10 @@ func TestAnEmergencyInboxShowsOnlyItsWaitingMail(t *testing.T) {
 		}
 	}
 
+	s.run("forward add shop@school.example --to typo@secret.example")
+	s.mustSendFromOutside(t, "eva@world.example", "shop@school.example", 10)
+	harness.Until(t, "the contact gets a report about the failed forward", func() bool { return len(s.storedIDs("school")) == 2 })
+
 	head := s.openInbox(t, "Head <HEAD@school.example>")
 	head.wantSubjects("Shared")
 	s.sendSubject(t, "Your login link", "head@school.example")
@@ -161,10 +165,10 @@ func TestAnEmergencyInboxShowsOnlyItsWaitingMail(t *testing.T) {
 	wantCounts(t, s.mailboxText("school"), map[string]int{"Subject: Emergency inbox links": 2, "secret@school.example": 1, "/inbox/": 0})
 	wantCounts(t, s.CLI("audit", "list", "-o", "json"), map[string]int{"inbox link add": 2, "inbox link use": 1})
 
-	// The inbox has hidden four notices. Only the held message stays in the queue.
+	// The inbox has hidden five notices. Only the held message stays in the queue.
 	s.run("queue release account/school")
 	s.await(t, "all mail is still delivered", map[string]int{
-		"office:head@school.example": 5, "office:Head@school.example": 1, "office:head+tag@school.example": 1, "office:secret@school.example": 2,
+		"office:head@school.example": 6, "office:Head@school.example": 1, "office:head+tag@school.example": 1, "office:secret@school.example": 2,
 	})
 }
 
@@ -201,6 +205,13 @@ func TestAnEmergencyInboxSendsWithACopyOrNotAtAll(t *testing.T) {
 	if mail.KindOf(err) != mail.Invalid {
 		t.Errorf("sending as a colleague: %v", err)
 	}
+	file, err := s.api.UploadFile(t.Context(), "school", "salaries.csv", "text/csv", strings.NewReader("secret"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	withFile := wire.DraftMessage{Draft: wire.Draft{From: "head@school.example", To: "eva@world.example"}, Attachments: []wire.DraftFile{file}}
+	_, err = head.SendDraft(t.Context(), "school", withFile)
+	wantCode(t, "attaching the owner's upload", err, mail.CodeAttachmentMissing)
 
 	var colleagues []string
 	for i := range 98 {

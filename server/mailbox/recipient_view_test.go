@@ -1,0 +1,54 @@
+package mailbox_test
+
+import (
+	"strings"
+	"testing"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/test/mailboxtest"
+)
+
+func TestAnEmergencyInboxHidesNoticesButNotDSNs(t *testing.T) {
+	const (
+		address   = "eva@jansen.example"
+		received  = "Received: from mx.world.example\r\n"
+		daemon    = "From: Mail Delivery System <MAILER-DAEMON@mail.example.net>\r\n"
+		person    = "From: bob@world.example\r\n"
+		generated = "Auto-Submitted: auto-generated\r\n"
+		report    = "Content-Type: multipart/report; report-type=delivery-status; boundary=b\r\n"
+	)
+	withFixture(t, func(t *testing.T, fx *mailboxtest.Fixture) {
+		mbox := openMailbox(t, fx)
+		mbox.RestrictTo(address)
+		for _, c := range []struct {
+			name   string
+			sender mail.Address
+			header string
+			hidden bool
+		}{
+			{"a login link", mail.Null, daemon + generated, true},
+			{"a digest that another server has forwarded", "srs@world.example", received + daemon + generated, true},
+			{"a notice with the secret reply address of an abuse case", mail.Null, "From: case-1-secret@mail.example.net\r\n" + generated, true},
+			{"a report about a forward", mail.Null, daemon + generated + report, true},
+			{"our DSN", mail.Null, daemon + "Auto-Submitted: auto-replied\r\n" + report, false},
+			{"Sendmail's DSN", mail.Null, received + daemon + "Auto-Submitted: auto-generated (failure)\r\n" + report, false},
+			{"an out-of-office reply", mail.Null, received + person + generated, false},
+			{"a shop's receipt", "bob@world.example", received + person + generated, false},
+		} {
+			data := c.header + "\r\nHello.\r\n"
+			target := spool.Target{Queue: spool.AccountQueue("jansen"), To: []mail.Recipient{{Address: address}}}
+			m := spool.Enqueue{Envelope: mail.Envelope{From: c.sender}, Targets: []spool.Target{target}, Size: int64(len(data))}
+			queued, err := fx.Node.Enqueue(t.Context(), m, strings.NewReader(data))
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = mbox.Message(folders.Copy{ID: queued.ID, To: address, Queued: true})
+			isHidden := mail.KindOf(err) == mail.NotFound
+			if isHidden != c.hidden {
+				t.Errorf("%s: got %v, want hidden: %v", c.name, err, c.hidden)
+			}
+		}
+	})
+}
