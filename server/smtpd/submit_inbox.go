@@ -20,10 +20,12 @@ func (s *session) inboxSubmission() *inbox.Submission {
 }
 
 // addAuthorCopy adds the envelope sender as a recipient in the submitter's queue. The copy follows no forward, and has
-// the headers of the outbound copies, so that the customer's server can verify its DKIM signature.
+// the headers of the outbound copies, so that the customer's server can verify its DKIM signature. It gets no delay
+// warning, from which the author would conclude that the message has not been sent.
 func (t *transaction) addAuthorCopy(routed *routedMessage) {
 	c := spool.Copy{PrependHeaders: t.submitted.Copy.PrependHeaders}
-	routed.add(spool.AccountQueue(t.submitter.Login), mail.Recipient{Address: t.env.From}, c, history.Decision{})
+	author := mail.Recipient{Address: t.env.From, Notify: mail.NotifyFailure}
+	routed.add(spool.AccountQueue(t.submitter.Login), author, c, history.Decision{})
 }
 
 // inboxRejection returns the reply if storing has failed with a refusal of an emergency inbox, and otherwise nil. It

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 )
@@ -49,5 +50,12 @@ func TestWhatIsSubmittedPassesTheRelay(t *testing.T) {
 	got := f.stored()[0].Body
 	if id == 0 || !strings.HasPrefix(got, "Received: from webmail ([192.0.2.7])") || !strings.Contains(got, "with ESMTPA") || !strings.HasSuffix(got, string(data)) {
 		t.Errorf("%s: %q", id, got)
+	}
+
+	_, err = srv.Submit("bakker", clientIP, "a@bakker.example", []mail.Address{"b@world.example"}, bytes.NewReader(data), int64(len(data)), &inbox.Submission{})
+	check(t, err)
+	own := f.stored()[1].Targets[1]
+	if own.Queue != "account/bakker" || own.To[0].Address != "a@bakker.example" || own.To[0].Notify != mail.NotifyFailure {
+		t.Errorf("the author's copy from an emergency inbox is %+v, want one without delay warnings", own)
 	}
 }
