@@ -149,14 +149,49 @@ func Delete(tx kv.Tx, now mail.Time, login mail.Login, match func(*Link) bool) (
 	return slices.DeleteFunc(links, func(link Link) bool { return link.Expires <= now }), err
 }
 
-// Expire deletes up to limit expired links, and as many outdated sending counters. It returns their number.
+// DeleteAll deletes the links of all accounts. It is for a restored backup, whose links may have been revoked since.
+func DeleteAll(tx kv.Tx) error {
+	_, err := deleteLinks(tx, kv.Prefix([]byte(linkPrefix)), nil, 0)
+	return err
+}
+
+// Expire deletes up to limit expired links, as many codes without a link, and as many outdated sending counters. It
+// returns their number.
 func Expire(tx kv.Tx, now mail.Time, limit int) (int, error) {
 	links, err := deleteLinks(tx, kv.Prefix([]byte(linkPrefix)), func(link *Link) bool { return link.Expires <= now }, limit)
 	if err != nil {
 		return 0, err
 	}
+	codes, err := deleteOrphanedCodes(tx, limit)
+	if err != nil {
+		return 0, err
+	}
 	counters, err := expireSentLogs(tx, now, limit)
-	return len(links) + counters, err
+	return len(links) + codes + counters, err
+}
+
+// deleteOrphanedCodes deletes up to limit index records whose links were damaged or discarded, and returns their number.
+// They would prevent a downgrade.
+func deleteOrphanedCodes(tx kv.Tx, limit int) (n int, err error) {
+	var stale [][]byte
+	for key, login := range tx.Scan([]byte(codePrefix), kv.PrefixEnd([]byte(codePrefix)), &err) {
+		var digest users.Digest
+		copy(digest[:], key[len(codePrefix):])
+		link, err := tx.Get(linkKey(mail.Login(login), IDOf(digest)))
+		if err != nil {
+			return 0, err
+		}
+		if link != nil {
+			continue
+		}
+		if stale = append(stale, slices.Clone(key)); len(stale) == limit {
+			break
+		}
+	}
+	if err != nil {
+		return 0, err
+	}
+	return len(stale), kv.DeleteKeys(tx, stale)
 }
 
 // deleteLinks deletes and returns the matching links in a key range, and also deletes damaged ones. A nil match selects

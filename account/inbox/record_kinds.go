@@ -10,8 +10,8 @@ const (
 	kindName = "emergency inbox links (bsmtpd account inbox revoke LOGIN --all)"
 )
 
-// RecordKinds declares the records of this package. A move or a restore of an account copies none of them, and a salvage
-// discards them, because an older state could revive a revoked link.
+// RecordKinds declares the records of this package. A move or a restore of an account copies none of them. A full restore
+// and a salvage discard the links, because an older state could revive a revoked link.
 var RecordKinds = record.Kinds{
 	record.OfAccount(linkPrefix, "<login>\x00<link>", kindName, Version,
 		record.CleanedUp, record.NotMoved, record.NotRestored, record.Discarded, record.Refused),

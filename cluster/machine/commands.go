@@ -237,7 +237,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	390: {1, 21, accountCache | moveStep, onSpoolNoReply(move.Begin.Apply)},
 	391: {1, 21, accountCache | moveStep, onSpool(move.Close.Apply)},
 	392: {1, 21, accountCache | moveStep, onSpoolNoReply(move.Abort.Apply)},
-	393: {1, 21, accountCache | moveStep, onSpoolNoReply(move.StartForwarding.Apply)},
+	393: {1, 21, accountCache | moveStep, handleNoReply[move.StartForwarding](startForwarding)},
 	394: {1, 21, accountCache | moveStep, onSpoolNoReply(move.End.Apply)},
 	395: {2, 21, accountCache | moveStep, onSpool(move.Reserve.Apply)},
 	396: {1, 21, accountCache | moveStep, onSpool(move.Open.Apply)},

@@ -9,6 +9,8 @@ import (
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/inbox"
+	"bsmtpd/account/move"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -101,13 +103,40 @@ func (tx *txn) endInboxLinks(login mail.Login, match func(*inbox.Link) bool) err
 	return err
 }
 
+// startForwarding records that an account has moved away. That ends its emergency inbox links, even if the account is
+// reopened here later.
+func startForwarding(tx *txn, c move.StartForwarding) error {
+	if err := c.Apply(&tx.Txn); err != nil {
+		return err
+	}
+	state, err := tx.directory().MoveState(c.Login)
+	if err != nil || state != directory.MovedAway { // a late duplicate of the command
+		return err
+	}
+	return tx.endInboxLinks(c.Login, nil)
+}
+
+// chargeInbox counts a message against the limit of its emergency inbox. A salvage discards damaged links, so it stores
+// the message even without its link.
+func (tx *txn) chargeInbox(s *inbox.Submission) error {
+	err := s.Charge(tx.Tx, tx.Now)
+	isRefused := isCommandError(err) && !kv.IsDamage(err)
+	if isRefused && tx.replay.waiveLimit() {
+		return nil
+	}
+	return err
+}
+
 // checkInboxCopy returns an error unless the account's queue has accepted the author's copy of a message from an
 // emergency inbox. The error discards the whole command, so nothing is sent or charged.
-func checkInboxCopy(c *intake.Message, out *spool.EnqueueResult) error {
+func (tx *txn) checkInboxCopy(c *intake.Message, out *spool.EnqueueResult) error {
 	for i, target := range c.Mail.Enqueue.Targets {
 		if target.Queue == spool.AccountQueue(c.Inbox.Login) && out.Targets[i].Refusal == spool.Accepted {
 			return nil
 		}
+	}
+	if tx.replay.waiveLimit() {
+		return nil
 	}
 	return inbox.ErrCopyOverQuota()
 }

@@ -125,7 +125,7 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 
 	fromInbox := c.Inbox != nil && deferral == nil
 	if fromInbox {
-		if err := c.Inbox.Charge(tx.Tx, tx.Now); err != nil {
+		if err := tx.chargeInbox(c.Inbox); err != nil {
 			return out, err
 		}
 	}
@@ -143,7 +143,7 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 		out, err = tx.EnqueueUntracked(c.Mail, body)
 	}
 	if err == nil && fromInbox {
-		err = checkInboxCopy(c, &out)
+		err = tx.checkInboxCopy(c, &out)
 	}
 	if err != nil {
 		return out, err

@@ -47,7 +47,7 @@ func (m Move) IsFrozen() bool { return m == Frozen || m == FrozenExceptMail || m
 func (m Move) IsCopied() bool { return m == Copied || m.IsFrozen() }
 
 // Restore says whether the restore of one account reads its records from the backup. A full restore has all
-// replicated records, except those of the members.
+// replicated records, except those of the members and the links of emergency inboxes.
 type Restore uint8
 
 // The decisions for a restore.

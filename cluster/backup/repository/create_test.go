@@ -11,13 +11,17 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/inbox"
 	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/cluster/consensus/dump"
 	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
@@ -77,6 +81,21 @@ func TestRestoreCanSuspendDelivery(t *testing.T) {
 		if want {
 			must(t, restored.node.Suspend(t.Context(), spool.Suspend{Scope: spool.ScopeAll, Resume: true, By: "test"}))
 		}
+	}
+}
+
+func TestRestoreDoesNotReviveEmergencyInboxLinks(t *testing.T) {
+	s, store := newServer(t, atrest.Keyring{}), newStore()
+	login, digest := testQueue.Login(), inbox.DigestOf("the code")
+	_, err := command.Propose(t.Context(), s.node, directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: "a.example", Login: login}}}})
+	must(t, err)
+	links := inbox.Create{Login: login, Lifetime: inbox.MaxLifetime, Items: []inbox.Item{{Address: "eva@a.example", Digest: digest}}}
+	must(t, s.node.CreateInboxLinks(t.Context(), machine.CreateInboxLinks{Create: links}, nil))
+	s.backup(store)
+
+	restored := restore(t, store, s.keyring, "", repository.RestoreOptions{}, s.mail).node
+	if link, err := restored.InboxLinks().LinkByDigest(digest, restored.Now()); mail.CodeOf(err) != mail.CodeLinkExpired {
+		t.Errorf("the restored server has the link %+v: %v", link, err)
 	}
 }
 

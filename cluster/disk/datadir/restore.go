@@ -9,6 +9,7 @@ import (
 	"path"
 	"slices"
 
+	"bsmtpd/account/inbox"
 	accountmove "bsmtpd/account/move"
 	"bsmtpd/cluster/consensus/dump"
 	"bsmtpd/cluster/consensus/raftlog"
@@ -51,8 +52,8 @@ type RestoreOptions struct {
 type BodyImporter func(db *kv.Store, cluster string, now mail.Time, chunks ChunkSource) error
 
 // Restore creates a data directory from the output of cluster.Node.Backup. The result is the only node of a new
-// cluster, with all mail, accounts and settings, but no member records. An incomplete or damaged backup is rejected
-// and leaves no files behind.
+// cluster, with all mail, accounts and settings, but no member records or emergency inbox links. An incomplete or
+// damaged backup is rejected and leaves no files behind.
 func Restore(h host.Host, o RestoreOptions, r io.Reader) (dump.Info, error) {
 	return RestoreParts(h, o, func() (*dump.Reader, error) {
 		plaintext, err := atrest.Unseal(r, o.Keyring)
@@ -159,6 +160,9 @@ func restoreState(h host.Host, o RestoreOptions, in *dump.Reader, chunks ChunkSo
 		})
 		if err == nil {
 			err = accountmove.CloseRestored(kv.Direct{Store: db}, max(o.Now, in.Header.Now), mail.NewID(in.Header.Applied, mail.MaxPlace))
+		}
+		if err == nil {
+			err = inbox.DeleteAll(kv.Direct{Store: db})
 		}
 		if err == nil && o.SuspendDelivery {
 			err = suspendDelivery(db, max(o.Now, in.Header.Now))
