@@ -39,6 +39,7 @@ func (sim *simulation) check() {
 	sim.model.clients.checkSecrets(sim.node)
 	sim.model.users.checkSessions(sim.node)
 	sim.model.limits.checkLimits(sim.node)
+	sim.model.inbox.checkLinks(sim.node)
 	sim.checkPort25()
 	sim.model.folders.checkFolders(sim.node)
 	sim.model.folders.checkLeases(sim.node)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/lists"
@@ -65,6 +66,7 @@ type model struct {
 	clients       *relayClientModel
 	users         *userModel
 	limits        *limitsModel
+	inbox         *inboxModel
 	pickup        *pickupModel
 	mirrors       *mirrorModel
 	ownership     *ownershipModel
@@ -107,6 +109,7 @@ func newModel() *model {
 	m.clients = newRelayClientModel(base, m.spool)
 	m.users = newUserModel(base, m.spool)
 	m.limits = newLimitsModel(base, m.spool, m.history)
+	m.inbox = newInboxModel(base, m.spool, m.users, m.limits)
 	m.pickup = newPickupModel(m.limits)
 	m.mirrors = newMirrorModel(base, m.spool, m.history, m.limits)
 	m.ownership = newOwnershipModel(base, m.rules, m.spool, m.history, m.dkim, m.learned, m.policies, m.forwards,
@@ -160,6 +163,7 @@ func (m *model) usesRouting() (used bool) {
 // detachDomain updates all feature models for a domain that leaves its account.
 func (m *model) detachDomain(name mail.Domain) {
 	m.ownership.retain(name)
+	m.inbox.endLinks(func(link inbox.Link) bool { return link.Domain == name })
 	m.learned.removeDomain(name, m.now)
 	m.policies.removeIf(func(scope policy.Scope) bool { return scope.Domain == name })
 	m.forwards.removeDomain(name)
@@ -192,6 +196,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	m.clients.byCode.removeAccount(c.Login)
 	m.clients.removeRequests(c.Login)
 	m.port25.removeAccount(c.Login)
+	m.inbox.removeAccount(c.Login)
 	delete(m.webhooks.hooks, c.Login)
 	m.folders.removeAccount(c.Login)
 	m.mailbox.evictDeleted(c.Login, 0)

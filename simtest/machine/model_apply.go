@@ -31,6 +31,9 @@ import (
 func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 	m.spool.grace.update(m.spool)
 	defer m.mailbox.syncEntries()
+	if handled := m.inbox.apply(index, p, r); handled {
+		return
+	}
 	p = p.modeled()
 	switch c := p.payload.(type) {
 	case spool.Enqueue:
@@ -199,6 +202,10 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		delete(m.domains, c.Name)
 	case machine.Downgrade:
 		if m.objects.store.Mode != body.StoreOff {
+			expectErr(r.Err, true, mail.Conflict)
+			break
+		}
+		if c.AfterLogin == "" && m.inbox.hasRecords() {
 			expectErr(r.Err, true, mail.Conflict)
 			break
 		}

@@ -43,6 +43,7 @@ type simulation struct {
 	acknowledged  []copyKey
 	restoreWeight int // of stepRestore; 0 in most runs, which leaves their steps to the rarer commands
 	forwardWeight int // of stepForward; likewise
+	inboxWeight   int // of stepInbox; likewise
 
 	objectWeight int // of objectGenerator.step; 0 in most runs, which leaves them free to downgrade
 
@@ -96,6 +97,9 @@ func newSimulation(seed uint64, bugs *plantedBugs) *simulation {
 	}
 	if seed%8 == 5 {
 		sim.restoreWeight = 10
+	}
+	if seed%8 == 4 {
+		sim.inboxWeight = 60
 	}
 	if seed%5 == 2 {
 		sim.forwardWeight = 80
