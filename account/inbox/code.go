@@ -37,7 +37,7 @@ func DigestOf(code string) users.Digest {
 			return '0'
 		case r == 'i' || r == 'l':
 			return '1'
-		case unicode.IsLetter(r) || unicode.IsDigit(r):
+		case unicode.In(r, unicode.L, unicode.Nd):
 			return r
 		}
 		return -1

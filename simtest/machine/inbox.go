@@ -20,7 +20,7 @@ import (
 
 // This file generates and models the links of emergency inboxes, and the mail that their holders send.
 
-// stepInbox proposes a command for a new link, or for one that exists or has just ended.
+// stepInbox proposes a command that creates links, or uses a stored link, which the same entry may revoke first.
 func (sim *simulation) stepInbox() {
 	m := sim.model.inbox
 	if len(m.links) == 0 || sim.rng.IntN(6) == 0 {
@@ -223,7 +223,7 @@ func (m *inboxModel) removeAccount(login mail.Login) {
 	m.sent = slices.DeleteFunc(m.sent, func(s inboxCharge) bool { return s.login == login })
 }
 
-// endLinks deletes the matching links and their sessions, and returns the number of those that had not expired.
+// endLinks deletes the matching links and their sessions, and returns the number of unexpired links among them.
 func (m *inboxModel) endLinks(match func(inbox.Link) bool) (unexpired int) {
 	for id, link := range m.links {
 		if !match(link) {

@@ -87,7 +87,8 @@ func TestRestoreCanSuspendDelivery(t *testing.T) {
 func TestRestoreDoesNotReviveEmergencyInboxLinks(t *testing.T) {
 	s, store := newServer(t, atrest.Keyring{}), newStore()
 	login, digest := testQueue.Login(), inbox.DigestOf("the code")
-	_, err := command.Propose(t.Context(), s.node, directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: "a.example", Login: login}}}})
+	domain := directory.Domain{Name: "a.example", Login: login}
+	_, err := command.Propose(t.Context(), s.node, directory.PutDomains{Items: []directory.PutDomain{{Domain: domain}}})
 	must(t, err)
 	links := inbox.Create{Login: login, Lifetime: inbox.MaxLifetime, Items: []inbox.Item{{Address: "eva@a.example", Digest: digest}}}
 	must(t, s.node.CreateInboxLinks(t.Context(), machine.CreateInboxLinks{Create: links}, nil))
