@@ -127,6 +127,9 @@ func TestFirstNodeIsCompleteAndCanBeRepeated(t *testing.T) {
 		!slices.ContainsFunc(first.Records, func(r record) bool { return strings.HasPrefix(r.Value, "v=DKIM1") }) {
 		t.Errorf("result: %+v", first)
 	}
+	if first.Quota != 1<<30 {
+		t.Errorf("the default quota is reported as %d", first.Quota)
+	}
 	text, secret := m.read("bsmtpd.yaml"), m.read("radius.secret")
 	for _, interrupted := range []bool{false, true} {
 		if interrupted { // before its last step
