@@ -11,8 +11,8 @@ import (
 
 // ownSettings holds this node's configured values of the replicated settings.
 type ownSettings struct {
-	reloaded   atomic.Pointer[machine.Settings] // replaces Options.Settings; nil before the first reload
-	isWithheld atomic.Bool                      // the last proposal omitted settings that need a finalized upgrade
+	reloaded    atomic.Pointer[machine.Settings] // replaces Options.Settings; nil before the first reload
+	hasWithheld atomic.Bool                      // a proposal has omitted settings that need a finalized upgrade
 }
 
 // PutSettings replaces this node's configured settings, and replicates them. The node proposes them again whenever it
@@ -24,7 +24,19 @@ func (n *proposer) PutSettings(ctx context.Context, s machine.Settings) error {
 
 // proposeSettings replicates this node's configured settings if they differ from the cluster's.
 func (n *proposer) proposeSettings(ctx context.Context) error {
-	configured := *cmp.Or(n.ownSettings.reloaded.Load(), &n.opts.Settings)
+	for {
+		reloaded := n.ownSettings.reloaded.Load()
+		if err := n.replicateSettings(ctx, *cmp.Or(reloaded, &n.opts.Settings)); err != nil {
+			return err
+		}
+		if reloaded == n.ownSettings.reloaded.Load() { // otherwise this proposal may have undone that of a reload
+			return nil
+		}
+	}
+}
+
+// replicateSettings proposes as much of the configured settings as all members support.
+func (n *proposer) replicateSettings(ctx context.Context, configured machine.Settings) error {
 	if configured == (machine.Settings{}) {
 		return nil
 	}
@@ -32,23 +44,24 @@ func (n *proposer) proposeSettings(ctx context.Context) error {
 	next := configured
 	if !n.allSupport(next) && n.allSupport(current) {
 		next = next.ForPreviousRelease()
+		n.ownSettings.hasWithheld.Store(true)
 	}
-	if next != current {
-		if err := command.Do(ctx, n, next); err != nil {
-			return err
-		}
-		if n.opts.OnSettings != nil {
-			n.opts.OnSettings(current, next, n.Directory())
-		}
+	if next == current {
+		return nil
 	}
-	n.ownSettings.isWithheld.Store(next != configured)
+	if err := command.Do(ctx, n, next); err != nil {
+		return err
+	}
+	if n.opts.OnSettings != nil {
+		n.opts.OnSettings(current, next, n.Directory())
+	}
 	return nil
 }
 
 // proposeWithheldSettings replicates the settings that have waited for the upgrade to be finalized. It logs a failure,
 // and reports whether there was none.
 func (n *proposer) proposeWithheldSettings(ctx context.Context) bool {
-	if !n.ownSettings.isWithheld.Load() {
+	if !n.ownSettings.hasWithheld.Load() {
 		return true
 	}
 	err := n.proposeSettings(ctx)
