@@ -144,7 +144,10 @@ func (m *Mailbox) Entries(folder folders.FolderID, s folders.UIDRange, err *erro
 
 // NewestFirst iterates over a folder's entries in descending UID order; see folders.Reader.NewestFirst.
 func (m *Mailbox) NewestFirst(folder folders.FolderID, below folders.UID, err *error) iter.Seq[folders.Entry] {
-	return m.viewEntries(folder, m.reader.NewestFirst(m.Login, folder, below, err))
+	if m.recipient != "" {
+		return m.newestVisibleFirst(folder, below, err)
+	}
+	return m.reader.NewestFirst(m.Login, folder, below, err)
 }
 
 // ManageFolder applies a folder operation such as create, rename or subscribe. It sets c.Login and returns the

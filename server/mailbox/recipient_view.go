@@ -2,6 +2,7 @@ package mailbox
 
 import (
 	"iter"
+	"slices"
 	"strings"
 
 	"bsmtpd/account/inbox"
@@ -50,6 +51,32 @@ func (s *Session) viewEntries(folder folders.FolderID, entries iter.Seq[folders.
 			if e, visible := s.viewEntry(folder, e); visible && !yield(e) {
 				return
 			}
+		}
+	}
+}
+
+// scanWindow is the number of UIDs that newestVisibleFirst reads in one scan.
+const scanWindow = 1024
+
+// newestVisibleFirst is NewestFirst for a restricted session. Such a session skips most of a large queue, so it scans
+// ranges of entries instead of seeking each one.
+func (m *Mailbox) newestVisibleFirst(folder folders.FolderID, below folders.UID, err *error) iter.Seq[folders.Entry] {
+	return func(yield func(folders.Entry) bool) {
+		for upper := below; *err == nil; {
+			var window folders.UIDRange
+			for newest := range m.reader.NewestFirst(m.Login, folder, upper, err) {
+				window = folders.UIDRange{From: max(newest.UID, scanWindow) - scanWindow + 1, To: newest.UID}
+				break
+			}
+			if window.To == 0 {
+				return
+			}
+			for _, e := range slices.Backward(slices.Collect(m.Entries(folder, window, err))) {
+				if !yield(e) {
+					return
+				}
+			}
+			upper = window.From
 		}
 	}
 }

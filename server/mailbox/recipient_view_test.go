@@ -1,6 +1,8 @@
 package mailbox_test
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -48,6 +50,33 @@ func TestAnEmergencyInboxHidesNoticesButNotDSNs(t *testing.T) {
 			isHidden := mail.KindOf(err) == mail.NotFound
 			if isHidden != c.hidden {
 				t.Errorf("%s: got %v, want hidden: %v", c.name, err, c.hidden)
+			}
+		}
+	})
+}
+
+func TestAnEmergencyInboxListsEachOfItsEntriesInALargeQueueOnce(t *testing.T) {
+	withFixture(t, func(t *testing.T, fx *mailboxtest.Fixture) {
+		var colleagues []mail.Address
+		for i := range 340 { // the second scan ends at eva's entry 1364
+			colleagues = append(colleagues, mail.Address(fmt.Sprintf("user%d@jansen.example", i)))
+		}
+		queue := spool.AccountQueue("jansen")
+		mbox := openMailbox(t, fx)
+		for range 7 {
+			fx.Enqueue(queue, "Subject: Hello\r\n\r\n", colleagues...)
+			fx.Enqueue(queue, "Subject: Hello\r\n\r\n", "eva@jansen.example")
+		}
+		fx.Enqueue(queue, "Subject: Hello\r\n\r\n", "Eva@jansen.example")
+		mbox.RestrictTo("eva@jansen.example")
+		for below, want := range map[folders.UID][]folders.UID{0: {2388, 2387, 2046, 1705, 1364, 1023, 682, 341}, 1023: {682, 341}, 341: nil} {
+			var err error
+			var got []folders.UID
+			for e := range mbox.NewestFirst(folders.Waiting, below, &err) {
+				got = append(got, e.UID)
+			}
+			if err != nil || !slices.Equal(got, want) {
+				t.Errorf("below %d: got %v, want %v: %v", below, got, want, err)
 			}
 		}
 	})
