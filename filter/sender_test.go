@@ -99,6 +99,10 @@ func TestMailFromACorrespondentIsNotSpam(t *testing.T) {
 		write("From: bob@else.example\r\n")
 		fx.wantSignal(false, signal, externalIP, anna, spam)
 		write("From: info@jansen.example\r\n")
+		const own = "info@jansen.example" // the recipient of the copy of an emergency inbox
+		_, err := fx.filter.ScanOutbound(fx.t.Context(), policy.Client{From: own}, "jansen", []mail.Address{own}, asMessage(messageFrom(own)))
+		fx.must(err)
+		fx.wantSignal(false, signal, externalIP, anna, fx.signDKIM("jansen.example", strings.Replace(messageWithScore("1"), anna, own, 1)))
 		fx.wantSignal(true, signal, externalIP, anna, spam)
 		time.Sleep(time.Minute) // now from the replicated state
 		got := fx.wantSignal(true, signal, externalIP, anna, spam)

@@ -112,7 +112,9 @@ func (sc *messageScan) learnCorrespondents(login mail.Login, to []mail.Address) 
 		return
 	}
 	for _, a := range to {
-		sc.filter.senders.addCorrespondent(account.Customer(), a)
+		if !strings.EqualFold(string(a), string(author)) { // the copy for an emergency inbox is no correspondence
+			sc.filter.senders.addCorrespondent(account.Customer(), a)
+		}
 	}
 }
 
