@@ -134,7 +134,9 @@ func TestInboxRecipientsCountForTwentyFourHours(t *testing.T) {
 	f.wantCode("a new link, just within the day", sendFromInbox(2, 1, 10), mail.CodeInboxSendLimit)
 	f.at = first.Add(oneDay)
 	f.wantCode("the second message still counts", sendFromInbox(2, 61, 10), mail.CodeInboxSendLimit)
-	f.do(sendFromInbox(2, 60, 10))
+	if err := f.try(sendFromInbox(2, 60, 10)).Err; err != nil {
+		t.Errorf("exactly a day after the first message: %v", err)
+	}
 }
 
 func TestARefusedInboxMessageChargesNothing(t *testing.T) {
