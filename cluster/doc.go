@@ -87,7 +87,7 @@
 //	message bodies in the log    bodies bodies_retained bodies_expiry bodies_rekey bodies_reclaim
 //	encryption at rest           encryption
 //	applying log entries         fsm
-//	proposing commands           commands commands_spool intake logins protocol propose outbox forward
+//	proposing commands           commands commands_spool intake logins settings protocol propose outbox forward
 //	consistent reads and lag     freshness
 //	RPCs between nodes           rpc
 //	membership and addresses     members members_auth members_address join standalone
