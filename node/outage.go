@@ -15,7 +15,7 @@ func (n *Node) buildOutageNotifier(clustered bool) {
 		return outage.Env{Now: cl.Now(), Spool: settings.Spool, Limits: settings.Limits}
 	}
 	n.outageNotifier = notice.NewOutageNotifier(notice.OutageDeps{
-		Hostname: n.hostname, Outages: outage.NewReader(cl.Spool().R), Router: n.noticeRouter(), Env: env,
+		Hostname: n.hostname, Outages: outage.NewScanner(outage.NewReader(cl.Spool().R)), Router: n.noticeRouter(), Env: env,
 		PortalURL: func() string { return *n.portalURL.Load() }, Commit: cl.ReportOutage, Log: n.log, Clustered: clustered,
 	})
 }

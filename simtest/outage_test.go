@@ -354,3 +354,72 @@ func TestAnOutageMovesWithItsAccount(t *testing.T) {
 		r.destination.wantNotices(movedLogin, noticeDown, noticeResumed)
 	})
 }
+
+// A customer with a forgotten route still learns about the outages of their main server.
+func TestADeadRouteHidesNoOtherOutage(t *testing.T) {
+	runOutage(t, func(w *World) {
+		w.addWatchedAccount("jansen", "2m")
+		dead := w.AddRemoteMX("dead.example")
+		w.Net.SetRefusing(dead.addr, true)
+		w.mustCallAPI("domain add", func(ctx context.Context, c *client.Client) error {
+			_, err := c.AddDomain(ctx, wire.Domain{Name: "old.example", Login: "jansen", Route: dead.addr.String()})
+			return err
+		})
+		w.Send(w.NewMessage(500, "info@old.example"))
+		w.Sleep(5 * time.Minute)
+		w.SendMail(1)
+		w.Sleep(time.Minute)
+		w.wantNotices("jansen", noticeDown)
+		w.SetRefusing("jansen", true)
+		w.SendMail(1)
+		w.Sleep(6 * time.Minute)
+		if text := w.wantNotices("jansen", noticeDown, noticeDown)[1]; strings.Contains(text, dead.addr.String()) {
+			t.Errorf("the second notice repeats the first: %s", text)
+		}
+		w.SetRefusing("jansen", false)
+		w.Sleep(6 * time.Minute)
+		w.wantNotices("jansen", noticeDown, noticeDown, noticeResumed)
+		w.Net.SetRefusing(dead.addr, false)
+		w.Sleep(3 * time.Minute)
+		w.wantNotices("jansen", noticeDown, noticeDown, noticeResumed, noticeResumed)
+	})
+}
+
+// The notice about a server that rejected mail says nothing about an outage that begins after that mail is gone.
+func TestAnOldProblemNoticeCoversNoLaterOutage(t *testing.T) {
+	tier.NoRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		s := w.addWatchedAccount("jansen", "1h")
+		s.SetBehavior(Behavior{Replies: map[string]string{stageMail: "530 5.7.0 authentication required"}})
+		first := w.SendMail(1)
+		w.Sleep(33 * time.Minute)
+		w.Remove(first[0].Acceptances()[0].ID)
+		w.SetRefusing("jansen", true)
+		w.SendMail(1)
+		w.Sleep(90 * time.Minute)
+		w.wantNotices("jansen", noticeRejecting, noticeDown)
+	})
+}
+
+// Customers who are offline on purpose do not keep a notice from a customer whose host name has lapsed, even if the only
+// other customer has an IP address as route and receives mail all the time.
+func TestOfflineCustomersWithholdNoOutageNotice(t *testing.T) {
+	runOutage(t, func(w *World) {
+		var names []string
+		for i := range 10 {
+			names = append(names, fmt.Sprint("customer", i))
+			w.AddAccount(names[i])
+			w.SetOffline(names[i])
+		}
+		w.AddAccount("busy")
+		w.AddAccountWith("jansen", func(a *wire.Account) { a.OutageNotice, a.Route = new("2m"), "lapsed.example" })
+		w.Sleep(20 * time.Second)
+		w.SendMail(1, append(names, "jansen")...)
+		for range 40 {
+			w.SendMail(1, "busy")
+			w.Sleep(10 * time.Second)
+		}
+		w.wantNotices("jansen", noticeDown)
+	})
+}

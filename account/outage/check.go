@@ -30,6 +30,8 @@ type Finding struct {
 	// These are set for Began.
 	Routes    []spool.RouteState // the routes that exceed the chosen time, by the start of their downtime
 	IsCovered bool               // the notice of a delivery problem has reported them
+
+	open []Outage // the account's outages, including the change
 }
 
 // Reader reads the state that outage reports depend on.
@@ -42,9 +44,10 @@ type Reader struct {
 // NewReader returns a Reader for a state.
 func NewReader(r kv.Reader) Reader { return Reader{r, spool.Reader{R: r}, directory.Reader{R: r}} }
 
-// Open returns the reported outage of an account, or nil if it has none.
-func (r Reader) Open(login mail.Login) (*Outage, error) {
-	return outages.Get(r.r, key(openPrefix, login))
+// Open returns the reported outages of an account, oldest first.
+func (r Reader) Open(login mail.Login) ([]Outage, error) {
+	open, err := outages.GetOrZero(r.r, key(openPrefix, login))
+	return open.List, err
 }
 
 // Check returns the report that is due for an account. Its Change is None if there is none.
@@ -53,13 +56,12 @@ func (r Reader) Check(login mail.Login, env Env) (f Finding, err error) {
 	if f.Account, err = r.dir.Account(login); err != nil || f.Account == nil {
 		return f, err
 	}
-	open, err := r.Open(login)
-	if err != nil {
+	if f.open, err = r.Open(login); err != nil {
 		return f, err
 	}
 	delay := env.Limits.OutageDelayOf(f.Account)
 	isOff := delay == 0 || f.Account.Inactive != ""
-	if isOff && open == nil {
+	if isOff && len(f.open) == 0 {
 		return f, nil
 	}
 	if state, err := r.dir.MoveState(login); err != nil || state != directory.NotMoving {
@@ -72,27 +74,50 @@ func (r Reader) Check(login mail.Login, env Env) (f Finding, err error) {
 	if err != nil {
 		return f, err
 	}
-	if open == nil {
-		err = r.checkBegin(&f, routes, delay, &env)
-		return f, err
+	for i, open := range f.open {
+		hasResumed, err := r.hasResumed(&f, &open, routes, delay)
+		isIdle := f.Queue.Messages == 0 && max(f.Queue.LastAttempt, open.ReportedAt).Add(abandonAfter) < env.Now
+		switch {
+		case err != nil:
+			return f, err
+		case hasResumed && !isOff:
+			f.Change = Resumed
+		case isOff, isIdle:
+			f.Change = Abandoned
+		default:
+			continue
+		}
+		f.Since = open.Since
+		f.open = slices.Delete(f.open, i, i+1)
+		return f, nil
 	}
-	f.Since = open.Since
-	hasResumed, err := r.hasResumed(&f, open, routes, delay)
-	isIdle := f.Queue.Messages == 0 && max(f.Queue.LastAttempt, open.ReportedAt).Add(abandonAfter) < env.Now
-	switch {
-	case hasResumed && !isOff:
-		f.Change = Resumed
-	case isOff, isIdle:
-		f.Change = Abandoned
+	if len(f.open) < maxOpen {
+		err = r.checkBegin(&f, routes, delay, &env)
 	}
 	return f, err
+}
+
+// includes reports whether the failure of a route is part of the outage, because the route has not worked since.
+func (o *Outage) includes(route *spool.RouteState, q *spool.Queue) bool {
+	if route.ID == 0 {
+		return true
+	}
+	if slices.Contains(o.Routes, route.ID) {
+		return route.LastSuccess <= o.ReportedAt
+	}
+	lastWorked := route.LastSuccess
+	if q.LastSuccess < route.Downtime.Since { // the route may be new, and replace the one that has worked
+		lastWorked = q.LastSuccess
+	}
+	return lastWorked <= o.Since
 }
 
 // checkBegin completes f if an outage is to be reported.
 func (r Reader) checkBegin(f *Finding, routes []spool.RouteState, delay time.Duration, env *Env) error {
 	f.Routes = slices.DeleteFunc(routes, func(route spool.RouteState) bool {
 		showsFailure := route.LastOutcome != spool.OutcomeExpired && spool.IsCustomerFault(route.Fault().Cause)
-		return !showsFailure || route.Downtime.Observed < delay || !route.Downtime.IsCurrent(&env.Spool, env.Now)
+		isReported := slices.ContainsFunc(f.open, func(o Outage) bool { return o.includes(&route, &f.Queue) })
+		return isReported || !showsFailure || route.Downtime.Observed < delay || !route.Downtime.IsCurrent(&env.Spool, env.Now)
 	})
 	if len(f.Routes) == 0 {
 		return nil
@@ -111,12 +136,19 @@ func (r Reader) checkBegin(f *Finding, routes []spool.RouteState, delay time.Dur
 		return err
 	}
 	isOtherRoute := func(route spool.RouteState) bool { return route.ID != 0 && !route.HasProblem }
-	f.IsCovered = hasProblem && !slices.ContainsFunc(f.Routes, isOtherRoute)
-	if f.IsCovered && problem.NotifiedAt == 0 { // its notice follows shortly
+	isProblem := hasProblem && !slices.ContainsFunc(f.Routes, isOtherRoute)
+	if isProblem && problem.NotifiedAt == 0 { // its notice follows shortly
 		return nil
 	}
+	hasWorkedSince := func(route spool.RouteState) bool { return route.LastSuccess > problem.NotifiedAt }
+	f.IsCovered = isProblem && oldest <= problem.NotifiedAt && !slices.ContainsFunc(f.Routes, hasWorkedSince)
 	f.Change = Began
 	f.Since = max(f.Routes[0].Downtime.Since, oldest)
+	began := Outage{Since: f.Since, ReportedAt: env.Now}
+	for i := range f.Routes {
+		began.Routes = append(began.Routes, f.Routes[i].ID)
+	}
+	f.open = append(f.open, began)
 	return nil
 }
 
@@ -133,7 +165,7 @@ func (r Reader) waitingSince(q *spool.Queue, now mail.Time) (mail.Time, error) {
 }
 
 // hasResumed reports whether a reported route, or its replacement, has accepted mail, and the outage does not continue
-// on any route.
+// on any route. It ignores the other routes that were down before the outage.
 func (r Reader) hasResumed(f *Finding, open *Outage, routes []spool.RouteState, delay time.Duration) (bool, error) {
 	if f.Queue.LastSuccess <= open.ReportedAt {
 		return false, nil
@@ -142,6 +174,9 @@ func (r Reader) hasResumed(f *Finding, open *Outage, routes []spool.RouteState, 
 	for _, route := range routes {
 		isReported := route.ID == 0 || slices.Contains(open.Routes, route.ID)
 		isDown := route.Downtime.Since != 0 && f.Queue.Messages > 0
+		if !isReported && isDown && route.Downtime.Since < open.Since {
+			continue
+		}
 		isOutage := isReported || route.Downtime.Observed >= delay
 		if isDown && isOutage {
 			return false, nil

@@ -1,7 +1,7 @@
 // Package outage decides when a customer is notified that their server is down, and that delivery has resumed. It
 // derives both from the spool.Downtime of the account's routes, and stores what has been reported.
 //
-// The package is deterministic. notice.OutageNotifier finds the due reports with [Reader], and the state machine
+// The package is deterministic. notice.OutageNotifier finds the due reports with [Scanner], and the state machine
 // applies each [Report] together with its notice and event. See doc/design/queue.md.
 package outage
 
@@ -21,8 +21,11 @@ const (
 	reportInterval = 6 * time.Hour
 )
 
+// maxOpen limits the outages that an account has at the same time.
+const maxOpen = 8
+
 const (
-	openPrefix   = "out/" // Outage
+	openPrefix   = "out/" // openOutages
 	budgetPrefix = "ouq/" // when the account's whole reportBurst is available again
 	kindName     = "outage notices"
 )
@@ -36,18 +39,24 @@ func declare(prefix string) *record.Kind {
 }
 
 var (
-	outages = kv.Table[Outage]{Prefix: openPrefix, FromKey: func(o *Outage, name []byte) { o.Login = mail.Login(name) }}
+	outages = kv.Table[openOutages]{Prefix: openPrefix, FromKey: func(o *openOutages, name []byte) { o.Login = mail.Login(name) }}
 	budgets = kv.Table[mail.Time]{Prefix: budgetPrefix}
 )
 
 func key(prefix string, login mail.Login) []byte { return []byte(prefix + string(login)) }
 
-// Outage is an outage that has been reported and has not ended. An account has at most one, however many routes fail.
+// Outage is an outage that has been reported and has not ended. Routes that fail together share one. A route that fails
+// after it has worked during an outage gets its own.
 type Outage struct {
-	Login      mail.Login `cbor:"-"`
-	Since      mail.Time  `cbor:"1,keyasint"`
-	ReportedAt mail.Time  `cbor:"2,keyasint"`
-	Routes     []uint64   `cbor:"3,keyasint"` // the spool.RouteState.ID of the routes that were reported
+	Since      mail.Time `cbor:"1,keyasint"`
+	ReportedAt mail.Time `cbor:"2,keyasint"`
+	Routes     []uint64  `cbor:"3,keyasint"` // the spool.RouteState.ID of the routes that were reported
+}
+
+// openOutages is the record of an account's outages.
+type openOutages struct {
+	Login mail.Login `cbor:"-"`
+	List  []Outage   `cbor:"1,keyasint"` // oldest first; never empty
 }
 
 // Change is a step in the reporting of an outage. The values are stored and must not change.
@@ -78,19 +87,21 @@ func (c Report) Apply(tx kv.Tx, env Env) (Finding, error) {
 	if f.Change == None || f.Report != c {
 		return f, mail.Fail(mail.NotFound, fmt.Sprintf("this outage report for account %s is not due", c.Login))
 	}
-	if c.Change != Began {
+	if c.Change == Began {
+		if err := chargeBudget(tx, c.Login, env.Now); err != nil {
+			return f, err
+		}
+	}
+	if len(f.open) == 0 {
 		return f, tx.Delete(key(openPrefix, c.Login))
 	}
-	restoredAt, err := budgets.GetOrZero(tx, key(budgetPrefix, c.Login))
+	return f, outages.Put(tx, key(openPrefix, c.Login), openOutages{List: f.open})
+}
+
+func chargeBudget(tx kv.Tx, login mail.Login, now mail.Time) error {
+	restoredAt, err := budgets.GetOrZero(tx, key(budgetPrefix, login))
 	if err != nil {
-		return f, err
+		return err
 	}
-	if err := budgets.Put(tx, key(budgetPrefix, c.Login), max(restoredAt, env.Now).Add(reportInterval)); err != nil {
-		return f, err
-	}
-	o := Outage{Since: c.Since, ReportedAt: env.Now}
-	for _, r := range f.Routes {
-		o.Routes = append(o.Routes, r.ID)
-	}
-	return f, outages.Put(tx, key(openPrefix, c.Login), o)
+	return budgets.Put(tx, key(budgetPrefix, login), max(restoredAt, now).Add(reportInterval))
 }

@@ -9,10 +9,33 @@ import (
 	"bsmtpd/spool"
 )
 
-// massFailure is the number of accounts without any response from which the provider's network or resolver is suspected.
-const massFailure = 10
+const (
+	// massFailure is the number of accounts without any response from which the provider's network is suspected. Its
+	// resolver is suspected if that many fail in DNS.
+	massFailure = 10
 
-// DueReports is the result of Reader.Due.
+	maxRemembered = 1500 // times in each list of Scanner.deliveries; a day of polls
+)
+
+// Scanner finds the reports that are due. It is not safe for concurrent use.
+type Scanner struct {
+	r Reader
+
+	// deliveries holds the latest delivery that each earlier scan has seen, with the keys of networkEvidence.deliveries. A
+	// queue records only its last one, which on a busy queue always follows another account's last failed attempt.
+	deliveries map[bool][]mail.Time
+}
+
+// NewScanner returns a Scanner for the state of r.
+func NewScanner(r Reader) *Scanner { return &Scanner{r: r, deliveries: map[bool][]mail.Time{}} }
+
+// silentAccounts counts the accounts that give no response.
+type silentAccounts struct {
+	all   int
+	inDNS int
+}
+
+// DueReports is the result of Scanner.Due.
 type DueReports struct {
 	Findings []Finding
 	Withheld int // outages that may be the provider's
@@ -20,7 +43,8 @@ type DueReports struct {
 
 // Due returns at most limit reports that are due. It reads only the accounts that have mail waiting or an open outage,
 // except while it rules out a mass failure. It skips accounts with damaged records.
-func (r Reader) Due(env Env, limit int) (due DueReports, err error) {
+func (s *Scanner) Due(env Env, limit int) (due DueReports, err error) {
+	r := s.r
 	open, err := outages.List(r.r)
 	if err != nil {
 		return due, err
@@ -33,7 +57,7 @@ func (r Reader) Due(env Env, limit int) (due DueReports, err error) {
 		down = append(down, o.Login)
 	}
 	slices.Sort(down)
-	evidence := networkEvidence{r: r}
+	evidence := networkEvidence{r: r, earlier: s.deliveries, suspectsDNS: silent.inDNS >= massFailure}
 	for _, login := range slices.Compact(down) {
 		f, err := r.Check(login, env)
 		if mail.IgnoreUndecodable(err) != nil {
@@ -43,7 +67,7 @@ func (r Reader) Due(env Env, limit int) (due DueReports, err error) {
 			continue
 		}
 		isCertain := true
-		if f.Change == Began && silent >= massFailure {
+		if f.Change == Began && silent.all >= massFailure {
 			if isCertain, err = evidence.confirms(f.Routes); err != nil {
 				return due, err
 			}
@@ -58,7 +82,7 @@ func (r Reader) Due(env Env, limit int) (due DueReports, err error) {
 }
 
 // downAccounts returns the accounts with mail for a route that is down, and how many of them give no response.
-func (r Reader) downAccounts(env *Env) (down []mail.Login, silent int, err error) {
+func (r Reader) downAccounts(env *Env) (down []mail.Login, silent silentAccounts, err error) {
 	var scanErr error
 	for name := range r.spool.ScheduledQueues(&scanErr) {
 		if !name.IsAccount() {
@@ -66,26 +90,31 @@ func (r Reader) downAccounts(env *Env) (down []mail.Login, silent int, err error
 		}
 		q, _, err := r.spool.Queue(name)
 		if mail.IgnoreUndecodable(err) != nil {
-			return nil, 0, err
+			return nil, silent, err
 		}
 		routes, err := r.spool.RouteStates(&q)
 		if err != nil {
-			return nil, 0, err
+			return nil, silent, err
 		}
 		routes = slices.DeleteFunc(routes, func(route spool.RouteState) bool { return !route.Downtime.IsCurrent(&env.Spool, env.Now) })
 		if len(routes) > 0 {
 			down = append(down, name.Login())
 		}
 		if slices.ContainsFunc(routes, isSilent) {
-			silent++
+			silent.all++
+		}
+		if slices.ContainsFunc(routes, failsInDNS) {
+			silent.inDNS++
 		}
 	}
 	return down, silent, scanErr
 }
 
-// isSilent reports whether the route fails as it would if the provider's network or resolver were down.
+// isSilent reports whether the route fails as it would if the provider's network, access servers or resolver were down.
+// A firewall can refuse a connection in the server's place.
 func isSilent(route spool.RouteState) bool {
-	return route.Fault().Cause == fault.Unreachable || failsInDNS(route)
+	cause := route.Fault().Cause
+	return cause.IsDialFailure() || cause == fault.NoSession || failsInDNS(route)
 }
 
 func failsInDNS(route spool.RouteState) bool {
@@ -96,8 +125,10 @@ func failsInDNS(route spool.RouteState) bool {
 // networkEvidence shows from the last delivery to each customer when the provider's side has worked. It reads the
 // queues on first use.
 type networkEvidence struct {
-	r          Reader
-	deliveries map[bool][]mail.Time // sorted; the key is whether they are limited to routes with a host name
+	r           Reader
+	suspectsDNS bool
+	deliveries  map[bool][]mail.Time // sorted; the key is whether they are limited to routes with a host name
+	earlier     map[bool][]mail.Time // Scanner.deliveries
 }
 
 // confirms reports whether one of the routes has responded, or other customers have received mail while it was down.
@@ -106,7 +137,7 @@ func (e *networkEvidence) confirms(routes []spool.RouteState) (bool, error) {
 		if !isSilent(route) {
 			return true, nil
 		}
-		times, err := e.load(failsInDNS(route))
+		times, err := e.load(e.suspectsDNS && failsInDNS(route))
 		if err != nil {
 			return false, err
 		}
@@ -132,6 +163,11 @@ func (e *networkEvidence) load(needsDNS bool) (times []mail.Time, err error) {
 			times = append(times, q.LastSuccess)
 		}
 	}
+	if len(times) > 0 {
+		earlier := append(e.earlier[needsDNS], slices.Max(times))
+		e.earlier[needsDNS] = earlier[max(0, len(earlier)-maxRemembered):]
+	}
+	times = append(times, e.earlier[needsDNS]...)
 	slices.Sort(times)
 	if e.deliveries == nil {
 		e.deliveries = map[bool][]mail.Time{}

@@ -55,8 +55,8 @@ func (h *Handler) describeOutageNotice(a *directory.Account) (out wire.OutageNot
 	out.Default = formatOutageDelay(limits.OutageDelay)
 	out.Problem, out.Warning = h.checkOutageContact(a)
 	open, err := outage.NewReader(h.Node.Directory().R).Open(a.Login)
-	if open != nil {
-		out.Since = open.Since.Std()
+	if len(open) > 0 {
+		out.Since = open[len(open)-1].Since.Std()
 	}
 	return out, err
 }

@@ -8,7 +8,7 @@ type OutageNotice struct {
 	Default string    `json:"default,omitempty" doc:"the provider's default for after; absent if that is off"`
 	Problem string    `json:"problem,omitempty" doc:"why the notice would reach only the account's mailbox: no-contact, undeliverable or same-server"`
 	Warning string    `json:"warning,omitempty" doc:"the problem in words"`
-	Since   time.Time `json:"since,omitzero" doc:"the start of the outage that has been reported and has not ended"`
+	Since   time.Time `json:"since,omitzero" doc:"the start of the latest outage that has been reported and has not ended"`
 }
 
 // The values of OutageNotice.Problem.

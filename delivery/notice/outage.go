@@ -26,7 +26,7 @@ const (
 // OutageDeps are the dependencies of an OutageNotifier.
 type OutageDeps struct {
 	Hostname  string
-	Outages   outage.Reader
+	Outages   *outage.Scanner
 	Router    Router
 	Env       func() outage.Env
 	PortalURL func() string // returns "" if there is no portal
