@@ -90,7 +90,7 @@ func TestAFullAccountCanDefer(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
 		for login, choice := range map[string]string{"jansen": "defer", "bakker": "defer", "visser": "reject"} {
-			w.AddAccountWith(login, func(a *wire.Account) { a.Quota, a.WhenFull = 6000, choice })
+			w.AddAccountWith(login, func(a *wire.Account) { a.Quota, a.WhenFull = 60_000, choice })
 			w.SetOffline(login)
 		}
 		w.AddAccount("pietersen")
@@ -103,18 +103,18 @@ func TestAFullAccountCanDefer(t *testing.T) {
 				t.Errorf("%d bytes to %v: got %q, want %s", size, to, msg.LastReply(), want)
 			}
 		}
-		send("250", 4000, "jansen", "bakker", "visser")
-		send("452 4.2.2", 3000, "jansen", "bakker")
-		send("552 5.2.2", 3000, "jansen", "visser")
-		send("552 5.2.3", 7000, "jansen")
-		send("250", 3000, "jansen", "pietersen")
+		send("250", 40_000, "jansen", "bakker", "visser")
+		send("452 4.2.2", 30_000, "jansen", "bakker")
+		send("552 5.2.2", 30_000, "jansen", "visser")
+		send("552 5.2.3", 70_000, "jansen")
+		send("250", 30_000, "jansen", "pietersen")
 		w.Sleep(time.Minute)
 		if queued, bounces := w.QueueLen("account/jansen"), len(senderMX.Deliveries()); queued != 1 || bounces != 1 {
 			t.Errorf("%d messages are queued and %d have bounced, want 1 of each", queued, bounces)
 		}
 		usage, err := w.cluster.Instance().Cluster().Quota().Usage("jansen")
 		w.must("read the usage", err)
-		w.mustCallAPI("account set jansen --quota", setQuota("jansen", usage.Bytes))
+		w.mustCallAPI("account set jansen --quota", setQuota("jansen", usage.Bytes+100)) // too little for the added headers
 		send("452 4.2.2 <", 1000, "jansen")
 	})
 }

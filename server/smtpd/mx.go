@@ -231,7 +231,12 @@ func (h mxHandler) checkQuota(s *session, to mail.Address, res *recipient.Result
 	isComplaint := to == s.tx.complaintRcpt && len(s.tx.to) == 0 && res.Expansion == nil
 	// Check the declared SIZE against the quota at RCPT, where the client can still report which recipient failed.
 	limit := h.limits().QuotaOf(a)
-	isFull := func() bool { return u.Bytes >= limit || !quota.Fits(u, s.expectedSize(), limit) }
+	defers := h.limits().DefersWhenFull(a)
+	size := s.expectedSize()
+	if defers && s.tx.size <= limit { // after DATA, a copy that does not fit may bounce; an empty account defers nothing
+		size = max(size, min(s.tx.size+quota.AddedHeaderBytes, limit))
+	}
+	isFull := func() bool { return u.Bytes >= limit || !quota.Fits(u, size, limit) }
 	if isFull() && res.Queue().IsAccount() && s.srv.deps.ReturnedBytes != nil {
 		returned, err := s.srv.deps.ReturnedBytes(a.Login)
 		if err != nil {
@@ -241,7 +246,7 @@ func (h mxHandler) checkQuota(s *session, to mail.Address, res *recipient.Result
 	}
 	if isFull() {
 		if !isComplaint {
-			full := spool.TargetResult{Refusal: spool.OverQuota, Usage: u.Bytes, Quota: limit, Defers: h.limits().DefersWhenFull(a)}
+			full := spool.TargetResult{Refusal: spool.OverQuota, Usage: u.Bytes, Quota: limit, Defers: defers}
 			return s.srv.overQuota(to, a.Login, s.tx.size, full)
 		}
 		s.tx.overQuotaRcpt = to
