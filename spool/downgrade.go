@@ -110,8 +110,7 @@ func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 	for q := range (Reader{R: txn.Tx}).Queues("", &err) {
 		hasRetries := q.RetryAt != 0 || q.WorksOffline || q.FastRetryAt != 0 || q.Refusals != Refusals{}
 		hasRecalls := q.Claim != nil && len(q.Claim.Recalls) > 0
-		hasFailure := q.LastFault != fault.Info{} || q.Downtime != Downtime{}
-		if hasRetries || hasRecalls || hasFailure || q.Concurrency != (Concurrency{}) {
+		if hasRetries || hasRecalls || q.Concurrency != (Concurrency{}) || q.LastFault != (fault.Info{}) {
 			queues = append(queues, q)
 		}
 		if len(queues) == limit {
@@ -126,7 +125,6 @@ func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
 		q.FastRetryAt = 0
 		q.Refusals = Refusals{}
 		q.Concurrency = Concurrency{}
-		q.Downtime = Downtime{}
 		q.LastFault = fault.Info{}
 		if q.Claim != nil {
 			q.Claim.Recalls = nil

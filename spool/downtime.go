@@ -3,6 +3,7 @@ package spool
 import (
 	"time"
 
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
 )
@@ -85,5 +86,22 @@ func (r Reader) RouteStates(q *Queue) ([]RouteState, error) {
 	if err != nil || split.IsSplit() {
 		return split.Routes, err
 	}
-	return []RouteState{q.Route()}, nil
+	route := q.Route()
+	route.Downtime, err = r.downtime(q)
+	return []RouteState{route}, err
+}
+
+// downtime returns the Downtime of a queue's only route. It has its own record, which only attempts without a delivery
+// write, so new mail and logins do not pay for it. The record is ignored if the queue is empty or has had a delivery
+// since, and if it is damaged.
+func (r Reader) downtime(q *Queue) (Downtime, error) {
+	value, err := r.R.Get(downtimeKey(q.Name))
+	if err != nil || value == nil {
+		return Downtime{}, err
+	}
+	var d Downtime
+	if kv.Decode(value, &d) != nil || q.Messages == 0 || d.LastFailure < q.LastSuccess {
+		return Downtime{}, nil
+	}
+	return d, nil
 }

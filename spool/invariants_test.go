@@ -77,6 +77,8 @@ func (fx *fixture) readRecord(r *state, kind string, k, v []byte) {
 		r.queues[q.Name] = q
 	case "qr":
 		decode(new(Split))
+	case "qo":
+		decode(new(Downtime))
 	case "s":
 		at := mail.Time(num())
 		r.sched[QueueName(k)] = append(r.sched[QueueName(k)], at)

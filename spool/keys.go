@@ -61,6 +61,8 @@ func lifetimesKey(q QueueName, d mail.Domain) []byte {
 
 func problemKey(q QueueName) []byte { return append([]byte(problemPrefix), q...) }
 
+func downtimeKey(q QueueName) []byte { return append([]byte(downtimePrefix), q...) }
+
 func digestKey(q QueueName) []byte { return append([]byte(digestPrefix), q...) }
 
 func suspendKey(s SuspensionScope) []byte { return append([]byte(suspendPrefix), s...) }

@@ -164,7 +164,6 @@ type Queue struct {
 	FastRetryAt  mail.Time   `cbor:"24,keyasint,omitempty"`
 	Refusals     Refusals    `cbor:"25,keyasint,omitzero"` // in a split queue, those of ATRN sessions
 	Concurrency  Concurrency `cbor:"26,keyasint,omitzero"` // unused in a split queue
-	Downtime     Downtime    `cbor:"28,keyasint,omitzero"` // likewise
 
 	LastFault fault.Info `cbor:"27,keyasint,omitzero"` // describes LastReason, unless that is a 2xx reply; read it with Fault
 

@@ -9,6 +9,7 @@ const (
 	queuePrefix        = "q/"             // Queue
 	problemPrefix      = "qt/"            // DeliveryProblem
 	splitPrefix        = "qr/"            // Split
+	downtimePrefix     = "qo/"            // Downtime, of a queue that is not split
 	digestPrefix       = "qd/"            // DigestPosition
 	acceptedPrefix     = "qa/"            // see accepted.go
 	lifetimesPrefix    = "ag/"            // DomainLifetimes
@@ -37,7 +38,7 @@ const (
 var RecordKinds = record.Kinds{
 	QueueRecords, ProblemRecords, DigestRecords, AcceptedRecords, LifetimeRecords,
 	record.OfAccount(suspendPrefix, "<queue>", "suspensions", 1, record.Survives, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	SplitRecords, MessageRecords, TrashRecords,
+	SplitRecords, DowntimeRecords, MessageRecords, TrashRecords,
 	record.OfAccount(legacyTrashPrefix, "<id><queue>", "removed messages", 1, record.Expires, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(dsnPrefix, "<id><seq><queue>", "pending DSNs", 1, record.Expires, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
 
@@ -71,4 +72,7 @@ var (
 	MessageRecords  = record.OfAccount(messagePrefix, "<queue>\x00<id:8>", "messages and their holds", 1, record.CleanedUp, record.FrozenExceptMail, record.Restored, record.Reported, record.Converted)
 	TrashRecords    = record.OfAccount(trashPrefix, "<queue>\x00<id:8>", "removed messages", 2, record.Expires, record.FrozenExceptMail, record.NotRestored, record.Reported, record.Converted)
 	HoldEndRecords  = record.OfCluster(holdEndPrefix, "<scope>", "ends of holds", 8, record.Harmless, record.Dropped)
+
+	DowntimeRecords = record.OfAccount(downtimePrefix, "<queue>", "downtimes", DowntimeVersion,
+		record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable("downtimes"), record.Dropped)
 )

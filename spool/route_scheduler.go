@@ -1,6 +1,9 @@
 package spool
 
-import "bsmtpd/mail"
+import (
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
 
 // routeScheduler implements scheduler. It reads the routes of a queue, passes each event to RouteState.after, and
 // derives the queue's schedule from the results.
@@ -127,7 +130,6 @@ func (txn routeScheduler) recordAttempts(q *Queue, attempts []Attempt) (Split, e
 		worst.LastAttempt, worst.LastCause = q.LastAttempt, q.LastCause
 	}
 	q.setRoute(worst)
-	q.Downtime = Downtime{}
 	q.setSplit(s)
 	return s, nil
 }
@@ -173,14 +175,21 @@ func (txn routeScheduler) endOnlyRoute(q *Queue, c *Finish) (at mail.Time, cause
 	} else if q.Messages > 0 {
 		a.Unfinished, err = hasMessageAfter(txn.Tx, q.Name, c.LastSeenID)
 	}
+	before := q.Route()
+	hasDowntime := c.Sent == 0 && q.Name.IsAccount() && txn.Since(DowntimeVersion)
+	if err == nil && hasDowntime {
+		before.Downtime, err = Reader{R: txn.Tx}.downtime(q)
+	}
 	if err != nil {
 		return 0, 0, err
 	}
-	r, err := txn.afterAttempt(q, q.Route(), false, &a)
+	r, err := txn.afterAttempt(q, before, false, &a)
 	q.setRoute(r)
 	q.Refusals = r.Refusals
 	q.Concurrency = r.Concurrency
-	q.Downtime = r.Downtime
+	if err == nil && r.Downtime != before.Downtime {
+		err = txn.Tx.Set(downtimeKey(q.Name), kv.Encode(r.Downtime))
+	}
 	return r.Next, r.Cause, err
 }
 

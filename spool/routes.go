@@ -66,11 +66,11 @@ func (q *Queue) Route() RouteState {
 	return RouteState{Failing: q.Failing, LastSuccess: q.LastSuccess, Failures: q.Failures, Next: q.Next, Cause: q.Cause,
 		RetryAt: q.RetryAt, WorksOffline: q.WorksOffline, LastAttempt: q.LastAttempt, LastCause: q.LastCause,
 		LastOutcome: q.LastOutcome, LastReason: q.LastReason, LastRemote: q.LastRemote, LastBanner: q.LastBanner,
-		LastFault: q.LastFault, FastRetryAt: q.FastRetryAt, Refusals: q.Refusals, Concurrency: q.Concurrency, Downtime: q.Downtime}
+		LastFault: q.LastFault, FastRetryAt: q.FastRetryAt, Refusals: q.Refusals, Concurrency: q.Concurrency}
 }
 
 // setRoute is the inverse of Route, except for the schedule and LastSuccess, which cover all routes, and
-// for Refusals, Concurrency and Downtime.
+// for Refusals and Concurrency.
 func (q *Queue) setRoute(r RouteState) {
 	q.Failing, q.Failures = r.Failing, r.Failures
 	q.RetryAt = r.RetryAt

@@ -103,7 +103,6 @@ func (txn *Txn) putQueue(q *Queue) error {
 	}
 	if q.Messages == 0 {
 		q.RetryAt = 0
-		q.Downtime = Downtime{}
 	}
 	disposable := q.Name.IsOutbound() || *q == Queue{Name: q.Name}
 	if q.Messages == 0 && !q.isClaimed(txn.Now) && q.Hold == nil && disposable {
@@ -210,6 +209,11 @@ func (txn *Txn) deleteQueueRecords(q *Queue) error {
 	name := q.Name
 	if name.IsAccount() && txn.Since(routesProtocol) {
 		if err := txn.Tx.Delete(splitKey(name)); err != nil {
+			return err
+		}
+	}
+	if name.IsAccount() && txn.Since(DowntimeVersion) {
+		if err := txn.Tx.Delete(downtimeKey(name)); err != nil {
 			return err
 		}
 	}

@@ -51,7 +51,6 @@ func (q queue) exportQueue(x *Exporter, rec *Record) error {
 		stored.FastRetryAt = 0
 		stored.Refusals = spool.Refusals{}
 		stored.Concurrency = spool.Concurrency{}
-		stored.Downtime = spool.Downtime{}
 		stored.LastFault = fault.Info{}
 		if split.IsSplit() {
 			stored.Failing = false
