@@ -23,12 +23,14 @@ address, and send mail from that address. All mail is still delivered when the s
 
 func inboxAdd(a *cli.App) *cobra.Command {
 	var request wire.InboxLinkRequest
+	var days string
 	c := &cobra.Command{
 		Use:   "add LOGIN [ADDRESS]",
 		Short: "Create a link for one address, or for all addresses with waiting mail",
 		Long: fmt.Sprintf(`Create a link to the emergency inbox of an address whose mail is pushed. The link is shown
 only once; pass it on by phone or chat. Its last part is a code that can also be typed at /inbox
 in the portal. The customer is notified of links that they did not create themselves.
+While the account's contact address has a link, no login links are sent to that address.
 
 With --waiting, print CSV with a new link for each of up to %d addresses with waiting mail.
 Addresses without a link come first, so repeating the command covers the rest. Earlier links
@@ -36,9 +38,9 @@ stay valid.`, wire.MaxInboxLinksPerRequest),
 		Example: `  bsmtpd account inbox add jansen kees@jansen.example
   bsmtpd account inbox add jansen --waiting --days 7 > links.csv`,
 		Args: loginAndEither("ADDRESS", "waiting", &request.Waiting),
-		RunE: func(c *cobra.Command, args []string) error {
-			if request.Days < 1 || request.Days > wire.MaxInboxLinkDays {
-				return cli.Usagef("--days %d: use 1 to %d", request.Days, wire.MaxInboxLinkDays)
+		RunE: func(c *cobra.Command, args []string) (err error) {
+			if request.Days, err = parseLinkDays(days); err != nil {
+				return err
 			}
 			login, cl, err := a.AccountClient(args[0])
 			if err != nil {
@@ -62,9 +64,23 @@ stay valid.`, wire.MaxInboxLinksPerRequest),
 		},
 	}
 	c.Flags().BoolVar(&request.Waiting, "waiting", false, "create links for the addresses with waiting mail")
-	c.Flags().IntVar(&request.Days, "days", wire.DefaultInboxLinkDays, fmt.Sprintf("days until the link expires, at most %d", wire.MaxInboxLinkDays))
+	c.Flags().StringVar(&days, "days", strconv.Itoa(wire.DefaultInboxLinkDays),
+		fmt.Sprintf("`number` of days until the link expires, at most %d", wire.MaxInboxLinkDays))
 	c.Flags().StringVar(&request.Reason, "reason", "", "reason to record in the audit log")
 	return c
+}
+
+// parseLinkDays parses the value of --days. It also accepts the unit that duration flags require, as in 3d.
+func parseLinkDays(text string) (int, error) {
+	days, err := strconv.Atoi(strings.TrimSuffix(strings.ToLower(text), "d"))
+	errInvalid := cli.Usagef("--days %q is not a valid number of days; use 1 to %d", text, wire.MaxInboxLinkDays)
+	if err != nil {
+		return 0, errInvalid
+	}
+	if days < 1 || days > wire.MaxInboxLinkDays {
+		return 0, errInvalid
+	}
+	return days, nil
 }
 
 // loginAndEither requires LOGIN, and either a second argument or a Boolean flag.
