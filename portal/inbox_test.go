@@ -73,7 +73,7 @@ func checkOpeningALink(t *testing.T, fx *nodeFixture, owner *browser) {
 		t.Errorf("the link's page has the headers %v", header)
 	}
 	owner.get(link).wantPage(link, "You are logged in as jansen", "logs you out")
-	owner.get(linksPath).wantPage(linksPath, "info@jansen.example", "Not opened yet").wantNoSource(code)
+	owner.get(linksPath).wantPage(linksPath, "info@jansen.example", "Not opened yet", "no login links").wantNoSource(code)
 
 	holder.get("/login").wantPage("/login", "Open your emergency inbox")
 	holder.post("/inbox", "code", " ").wantPage("/inbox", "Enter the code.")
@@ -121,16 +121,19 @@ func checkReadingInAnInbox(t *testing.T, fx *nodeFixture, owner *browser) {
 	holder.post(waitingPath, "do", "delete", "uid", "2", "sure", "1").wantPage("/my/mail", "Nothing was changed", "The offer")
 	holder.get("/language?to=nl&back=/my/mail").wantPage("/my/mail", "Noodinbox", "alsnog afgeleverd")
 	holder.post("/logout").wantPage("/inbox", "Noodinbox").wantNoSource("gesloten")
-	holder.openInbox(owner.createLink(linksPath, "new@jansen.example")).wantPage("/my/mail", "Er wacht geen e-mail", "uw eigen mailserver")
+	holder.openInbox(owner.createLink(linksPath, "new@jansen.example")).wantPage("/my/mail", "Er wacht geen e-mail", "uw eigen mailserver").
+		wantNoSource("alsnog afgeleverd")
 }
 
 func checkWritingInAnInbox(t *testing.T, fx *nodeFixture, owner *browser) {
 	holder := fx.newBrowser().openInbox(owner.createLink(linksPath, "info@jansen.example"))
-	holder.get(composePath).wantPage(composePath, "info@jansen.example").wantNoSource("Save draft", `id="from"`)
+	holder.get(composePath).wantPage(composePath, "info@jansen.example", "must also fit in the storage").wantNoSource("Save draft", `id="from"`)
 	holder.composeRequest(map[string]string{"do": "attach", "subject": "Prices", "text": "See the list."}, "list.txt", "ten euros")().
 		wantPage(composePath, "list.txt", "See the list.").wantNoSource(`role="alert"`, "Draft saved")
 	holder.composeRequest(map[string]string{"do": "send", "to": "piet"})().
 		wantPage(composePath, "“piet” is not understood", "it is not saved", "list.txt", "See the list.")
+	holder.composeRequest(map[string]string{"do": "send", "to": strings.Repeat("anna@else.example,", 101)})().
+		wantPage(composePath, "Enter 1 to 100 addresses")
 	holder.composeRequest(map[string]string{"do": "send", "to": "anna@else.example"})().
 		wantPage(waitingPath, "Message sent. A copy", "Prices", "To: anna@else.example")
 

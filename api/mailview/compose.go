@@ -19,7 +19,6 @@ const (
 	MaxDraftBytes   = 2 * maxTextBytes // size of the body text, which may include a forwarded text
 	maxListBytes    = 64 << 10         // size of an address list
 	maxDraftSubject = maxSubject + len("Fwd: ")
-	maxRecipients   = 100
 	maxReferences   = 20
 )
 
@@ -122,8 +121,8 @@ func Compose(d *wire.DraftMessage, now time.Time) (*Message, error) {
 	switch {
 	case len(from) != 1:
 		return nil, mail.InvalidField("from", "specify exactly one address")
-	case len(recipients) == 0 || len(recipients) > maxRecipients:
-		return nil, mail.InvalidField("to", "specify 1 to %d addresses in To, Cc and Bcc together", maxRecipients)
+	case len(recipients) == 0 || len(recipients) > wire.MaxDraftRecipients:
+		return nil, mail.InvalidField("to", "specify 1 to %d addresses in To, Cc and Bcc together", wire.MaxDraftRecipients)
 	}
 	msg := newMessage(d, fields, now)
 	for _, e := range recipients {

@@ -182,6 +182,9 @@ type Draft struct {
 	UIDValidity uint32 `json:"uid_validity,omitempty" doc:"the folder's uid_validity when uid was read"`
 }
 
+// MaxDraftRecipients is the number of addresses that a DraftMessage may have in To, Cc and Bcc together.
+const MaxDraftRecipients = 100
+
 // Limits on the attachments of a DraftMessage. Mailbox.MaxAttachmentBytes is the size limit in effect.
 const (
 	MaxDraftFiles     = 100

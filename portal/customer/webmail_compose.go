@@ -222,6 +222,8 @@ func (p *composePage) sendErrorDetail(req *web.Request, err error) string {
 		return req.CodeText(code, "text", invalid.Value)
 	case code == mail.CodeAttachmentMissing:
 		return req.CodeText(code, "name", invalid.Value)
+	case invalid.Field == "to":
+		return req.Text("compose.recipients-limit", "max", wire.MaxDraftRecipients)
 	case invalid.Field == "attachments":
 		return req.Text("compose.files-limit", "max", wire.MaxDraftFiles, "size", req.Site.Formatter(req.Lang).Size(p.MaxBytes()))
 	}
