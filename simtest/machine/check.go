@@ -31,6 +31,7 @@ func (sim *simulation) check() {
 	sim.checkAcknowledged()
 	sim.checkProblems()
 	sim.model.notices.checkDigests(sim.node)
+	sim.model.outages.checkOutages(sim.node)
 	sim.model.learned.checkLearned(sim.node)
 	sim.model.lists.checkLists(sim.node)
 	sim.model.history.checkHistory(sim.node)

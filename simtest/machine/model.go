@@ -54,6 +54,7 @@ type model struct {
 	mailbox       *mailboxModel
 	history       *historyModel
 	notices       *noticeModel
+	outages       *outageModel
 	announcements *announcementModel
 	port25        *port25Model
 	dkim          *dkimModel
@@ -110,6 +111,7 @@ func newModel() *model {
 	m.users = newUserModel(base, m.spool)
 	m.limits = newLimitsModel(base, m.spool, m.history)
 	m.inbox = newInboxModel(base, m.spool, m.users, m.limits)
+	m.outages = &outageModel{spool: m.spool, open: map[mail.Login][]mail.Time{}}
 	m.pickup = newPickupModel(m.limits)
 	m.mirrors = newMirrorModel(base, m.spool, m.history, m.limits)
 	m.ownership = newOwnershipModel(base, m.rules, m.spool, m.history, m.dkim, m.learned, m.policies, m.forwards,
@@ -198,6 +200,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	m.port25.removeAccount(c.Login)
 	m.inbox.removeAccount(c.Login)
 	delete(m.webhooks.hooks, c.Login)
+	delete(m.outages.open, c.Login)
 	m.folders.removeAccount(c.Login)
 	m.mailbox.evictDeleted(c.Login, 0)
 	delete(m.forwards.byAccount, c.Login)

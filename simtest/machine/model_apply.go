@@ -155,6 +155,8 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.dnsWatch.recordSPFStatus(index, c, p.body, r)
 	case machine.SendQuotaWarning:
 		m.notices.sendQuotaWarning(index, c, p.body, r)
+	case machine.ReportOutage:
+		m.outages.report(index, c, p.body, r)
 	case spool.SetLifetimes:
 		m.spool.setLifetimes(c, r.Err)
 	case spool.EnforceLifetimes:
@@ -205,7 +207,8 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 			expectErr(r.Err, true, mail.Conflict)
 			break
 		}
-		if c.AfterLogin == "" && m.inbox.hasRecords() {
+		hasNewerData := m.inbox.hasRecords() || m.settings != m.settings.ForPreviousRelease()
+		if c.AfterLogin == "" && hasNewerData {
 			expectErr(r.Err, true, mail.Conflict)
 			break
 		}
@@ -226,6 +229,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		clear(m.lists.entries)
 		clear(m.history.attempts)
 		clear(m.notices.warnedThreshold)
+		clear(m.outages.open)
 		m.dnsWatch.reset()
 		clear(m.rules.byID)
 		clear(m.notices.digestCursor)

@@ -249,6 +249,11 @@ func (m *spoolModel) enqueue(index uint64, a spool.EnqueueFiltered, body []byte,
 			}
 			fail(guarantee, "a message of %d bytes for %s was answered with refusal %d; expected %d", c.Size, c.Targets[i].Queue, res.Refusal, refusals[i])
 		}
+		q := c.Targets[i].Queue
+		defers := m.settings.Limits.DeferWhenFull && !q.IsQuarantine() && sizeOf(a, i) <= m.quotaOf(q.Login())
+		if res.Refusal == spool.OverQuota && res.Defers != defers {
+			fail(0, "a message of %d bytes for the full queue %s was answered with %+v", sizeOf(a, i), q, res)
+		}
 	}
 	if c.Staged != 0 {
 		delete(m.staged, c.Staged)

@@ -44,6 +44,7 @@ type simulation struct {
 	restoreWeight int // of stepRestore; 0 in most runs, which leaves their steps to the rarer commands
 	forwardWeight int // of stepForward; likewise
 	inboxWeight   int // of stepInbox; likewise
+	outageWeight  int // of stepOutage; likewise
 
 	objectWeight int // of objectGenerator.step; 0 in most runs, which leaves them free to downgrade
 
@@ -100,6 +101,9 @@ func newSimulation(seed uint64, bugs *plantedBugs) *simulation {
 	}
 	if seed%8 == 4 {
 		sim.inboxWeight = 60
+	}
+	if seed%8 == 1 {
+		sim.outageWeight = 30
 	}
 	if seed%5 == 2 {
 		sim.forwardWeight = 80
