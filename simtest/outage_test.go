@@ -423,3 +423,15 @@ func TestOfflineCustomersWithholdNoOutageNotice(t *testing.T) {
 		w.wantNotices("jansen", noticeDown)
 	})
 }
+
+// A customer without a route may collect their mail, and cannot run the operator's commands.
+func TestTheOutageNoticeOfAnAccountWithoutARoute(t *testing.T) {
+	runOutage(t, func(w *World) {
+		w.AddAccountWith("jansen", func(a *wire.Account) { a.OutageNotice, a.Route, a.Addresses = new("1m"), "", nil })
+		w.SendMail(1)
+		w.Sleep(4 * time.Minute)
+		if text := w.wantNotices("jansen", noticeDown)[0]; !strings.Contains(text, "ATRN") || strings.Contains(text, "--route") {
+			t.Errorf("the notice is: %s", text)
+		}
+	})
+}

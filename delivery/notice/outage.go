@@ -145,11 +145,9 @@ func (n *OutageNotifier) addOutage(text *mailgen.Text, f *outage.Finding) error 
 		route := &f.Routes[i]
 		text.Remote = mailgen.Printable(cmp.Or(serverName(servers, route.ID), route.LastRemote), true)
 		text.BlankLine()
-		if err := text.Add(0, outageAdvice(text, route), "outage-error"); err != nil {
+		if err := addRouteProblem(text, route); err != nil {
 			return err
 		}
-		text.BlankLine()
-		text.Paragraph(4, mailgen.Printable(route.LastReason, true))
 	}
 	text.BlankLine()
 	portalURL := strings.TrimRight(n.deps.PortalURL(), "/")
@@ -173,12 +171,23 @@ func serverName(servers []outage.Server, id uint64) string {
 	return ""
 }
 
+// addRouteProblem says what is wrong with the route to text.Remote.
+func addRouteProblem(text *mailgen.Text, route *spool.RouteState) error {
+	if text.Remote == "" { // its last error is an instruction for the operator
+		return text.Add(0, "outage-no-route")
+	}
+	if err := text.Add(0, outageAdvice(text, route), "outage-error"); err != nil {
+		return err
+	}
+	text.BlankLine()
+	text.Paragraph(4, mailgen.Printable(route.LastReason, true))
+	return nil
+}
+
 // outageAdvice returns the name of the text that says what is wrong with a route.
 func outageAdvice(text *mailgen.Text, route *spool.RouteState) string {
 	last := route.Fault()
 	switch name := "outage-" + last.Cause.String(); {
-	case text.Remote == "":
-		return "outage-no-route"
 	case last.IsRefusal():
 		return "outage-refuses"
 	case last.Cause.IsDynamicAddress():
