@@ -93,6 +93,21 @@ func (w *World) customerRow(login string) (row wire.Customer) {
 	return row
 }
 
+// serverVerdict returns the result of the check "server" in an account's explanation.
+func (w *World) serverVerdict(login mail.Login) (verdict wire.Verdict) {
+	w.t.Helper()
+	w.mustCallAPI("account explain", func(ctx context.Context, c *client.Client) error {
+		explanation, err := c.Explain(ctx, login, false, false)
+		for _, check := range explanation.Checks {
+			if check.Name == "server" {
+				verdict = check.Verdict
+			}
+		}
+		return err
+	})
+	return verdict
+}
+
 // retryEachMinute lets the scenarios use short times.
 func retryEachMinute(c *config.Config) { c.Spool.Retry = time.Minute }
 
@@ -249,6 +264,9 @@ func TestWhichRefusalsAreAnOutage(t *testing.T) {
 				lacksOutage := tc.want != nil && row.DownSince.IsZero()
 				if lacksOutage || row.Words == "" {
 					t.Errorf("the customer list shows %+v", row)
+				}
+				if verdict := w.serverVerdict("jansen"); (verdict == wire.OK) != (tc.want == nil) {
+					t.Errorf("the explanation calls the server %s", verdict)
 				}
 				s.SetBehavior(Behavior{})
 				w.Retry("account/jansen")

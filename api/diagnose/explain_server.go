@@ -38,6 +38,10 @@ func (e *inboundExplainer) checkServer() wire.Check {
 	if problem == nil && e.replies.unknownUser.Address != "" {
 		return endpoint.NewCheck("server", wire.Warn, "if the address should exist, the customer must add it to the server before that time; otherwise the mail bounces", "%s", e.describeUnknownUser())
 	}
+	if route := e.refusingRoute(); problem == nil && route != nil {
+		return endpoint.NewCheck("server", wire.Warn, remedies[replyclass.AllMail]+"; the mail stays queued in the meantime",
+			"for the last %s, server %s has accepted no mail: %s", e.formatElapsed(route.Downtime.Since), route.LastRemote, route.LastReason)
+	}
 	if problem == nil {
 		return endpoint.NewCheck("server", wire.OK, "", "no sign that the customer's server is refusing all mail")
 	}
@@ -71,6 +75,17 @@ func (e *inboundExplainer) checkServer() wire.Check {
 		finding += "; " + e.describeUnknownUser()
 	}
 	return endpoint.NewCheck("server", wire.Bad, advice, "%s", finding)
+}
+
+// refusingRoute returns a route whose server is reachable but accepts nothing, as an outage notice reports it, or nil.
+func (e *inboundExplainer) refusingRoute() *spool.RouteState {
+	routes, _ := e.h.Node.Spool().RouteStates(&e.queue) // the queue check reports unreadable records
+	for _, route := range routes {
+		if route.Downtime.Observed > 0 && !route.Failing && route.RefusesMail() {
+			return &route
+		}
+	}
+	return nil
 }
 
 // describeUnknownUser describes the oldest recipient that is deferred as an unknown user. The stored reply
@@ -189,7 +204,11 @@ func (t *translator) serverPhrase(c *wire.Check) phrase {
 	if t.rejectsOneDomain() && c.Verdict == wire.Bad {
 		return phrase{key: "server-relay-denied", age: t.elapsed(t.replies.deniedSince), quote: t.replies.deniedReply.String(), adviceKey: "server-relay", domain: string(t.replies.deniedDomain)}
 	}
-	if t.problem == nil && c.Verdict == wire.Warn {
+	hasNoProblem := t.problem == nil && c.Verdict == wire.Warn
+	if route := t.refusingRoute(); hasNoProblem && route != nil && t.replies.unknownUser.Address == "" {
+		return phrase{key: "server-bad", age: t.elapsed(route.Downtime.Since), quote: route.LastReason, adviceKey: "server-everybody"}
+	}
+	if hasNoProblem {
 		return phrase{key: "server-unknown", to: string(t.replies.unknownUser.Address), quote: t.replies.unknownUser.LastReply.String()}
 	}
 	if t.problem != nil && c.Verdict == wire.Bad {
