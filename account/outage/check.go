@@ -106,7 +106,7 @@ func (o *Outage) includes(route *spool.RouteState, q *spool.Queue) bool {
 		return route.LastSuccess <= o.ReportedAt
 	}
 	lastWorked := route.LastSuccess
-	if q.LastSuccess < route.Downtime.Since { // the route may be new, and replace the one that has worked
+	if q.LastSuccess < route.Downtime.Since { // a new route has no deliveries, but may replace a working route
 		lastWorked = q.LastSuccess
 	}
 	return lastWorked <= o.Since
