@@ -27,11 +27,11 @@ func TestALowerDefaultQuotaNamesTheFullAccounts(t *testing.T) {
 	if got := setDefault(2000); len(got) != 1 || !strings.Contains(got[0], ": jansen;") {
 		t.Errorf("after lowering: %q", got)
 	}
-	if got := setDefault(5000); len(got) != 0 {
+	if got := setDefault(8000); len(got) != 0 {
 		t.Errorf("after raising: %q", got)
 	}
 
-	wantRejected(t, sendMessage(t, n, "jansen@provider.example", 3000), "452", "4.2.2 mailbox full")
+	wantRejected(t, sendMessage(t, n, "jansen@provider.example", 6000), "452", "4.2.2 mailbox full")
 	page, err := history.Reader{R: n.cluster.Spool().R}.Search(&history.Query{Login: "jansen"}, history.Cursor{}, 10)
 	if err != nil {
 		t.Fatal(err)
