@@ -251,7 +251,9 @@ func (r role) canCall(op operation) bool {
 		return slices.Contains(readerOps, op.ID)
 	case r.name == "session_partner":
 		return slices.Contains(partnerOps, op.ID)
-	case r.name == "session_partner_for" && slices.Contains(slices.Concat(partnerDeniedOps, webhookOps, forwardOps, inboxLinkOps), op.ID), r.name == "session_looks" && slices.Contains(viewerDeniedOps, op.ID):
+	case r.name == "session_partner_for" && slices.Contains(slices.Concat(partnerDeniedOps, webhookOps, forwardOps, inboxLinkOps), op.ID):
+		return false
+	case r.name == "session_looks" && slices.Contains(viewerDeniedOps, op.ID):
 		return false
 	}
 	return r.scope.Allows(op.Security[0]["bearer"][0]) && (r.account == "" || open && r.account != "gone")

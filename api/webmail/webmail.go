@@ -54,8 +54,10 @@ func (h *Handler) Register(a huma.API) {
 	endpoint.Register(a, inboxOp("GET", messagePath+"/html", "get-letter-html", "Get a message as sanitized HTML for a sandboxed frame"), h.getMessageHTML)
 	endpoint.Register(a, inboxOp("GET", messagePath+"/source", "get-letter-source", "Download the raw message"), h.getMessageSource)
 	endpoint.Register(a, inboxOp("GET", messagePath+"/files/{part}", "get-letter-file", "Download an attachment"), h.getAttachment)
-	endpoint.Register(a, inboxOp("GET", "/draft", "get-draft", "Get a prefilled draft for a new message, a reply or a forward, or a saved draft; nothing is stored"), h.getDraft)
-	endpoint.Register(a, inboxOp("POST", "/uploads", "upload-file", "Keep the file in the request body on this node, as an attachment for a message to save or send"), h.uploadFile)
+	draft := inboxOp("GET", "/draft", "get-draft", "Get a prefilled draft for a new message, a reply or a forward, or a saved draft; nothing is stored")
+	upload := inboxOp("POST", "/uploads", "upload-file", "Keep the file in the request body on this node, as an attachment for a message to save or send")
+	endpoint.Register(a, draft, h.getDraft)
+	endpoint.Register(a, upload, h.uploadFile)
 	save := customerOp("POST", "/drafts", "save-draft", "Save a message in the Drafts folder, replacing its earlier version")
 	send := inboxOp("POST", "/send", "send-letter", "Send a message as an authenticated submission from the account, to all recipients or none")
 	const maxBodyBytes = 8 * mailview.MaxDraftBytes // a JSON escape can take six bytes per character
