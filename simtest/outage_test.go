@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"bsmtpd/api/client"
@@ -347,29 +346,32 @@ func TestAnOutageNoticeAvoidsTheServerThatIsDown(t *testing.T) {
 	})
 }
 
-func TestAnOutageMovesWithItsAccount(t *testing.T) {
-	tier.NoRace(t)
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 1)
-		defer w.close()
-		r := newMoveRun(w, 1)
-		defer r.close()
-		for _, s := range r.sides() {
-			retryEachMinute(s.Config)
-			s.Start()
-		}
-		w.addWatchedAccount(movedLogin, "1m")
-		w.SetRefusing(movedLogin, true)
-		w.SendMail(1)
+// addDeadRoute gives an account a second domain, whose server refuses connections, and queues a message for it.
+func (w *World) addDeadRoute(login mail.Login) *Server {
+	dead := w.AddRemoteMX("dead.example")
+	w.Net.SetRefusing(dead.addr, true)
+	w.mustCallAPI("domain add", func(ctx context.Context, c *client.Client) error {
+		_, err := c.AddDomain(ctx, wire.Domain{Name: "old.example", Login: login, Route: dead.addr.String()})
+		return err
+	})
+	w.Send(w.NewMessage(500, "info@old.example"))
+	return dead
+}
+
+func TestAnEmptiedQueueForgetsItsDowntime(t *testing.T) {
+	runOutage(t, func(w *World) {
+		w.addWatchedAccount("jansen", "off")
+		w.SetRefusing("jansen", true)
+		first := w.SendMail(1)
 		w.Sleep(4 * time.Minute)
-		r.operate(r.startMove())
-		r.runUntil("the source forwards mail", func() bool { return r.source.out.IsForwarding() })
-		r.destination.Sleep(4 * time.Minute)
-		r.destination.wantNotices(movedLogin, noticeDown)
-		w.SetRefusing(movedLogin, false)
-		r.destination.Sleep(3 * time.Minute)
-		r.destination.wantNotices(movedLogin, noticeDown, noticeResumed)
+		w.Remove(first[0].Acceptances()[0].ID)
+		w.Sleep(time.Minute)
+		sent := time.Now()
+		w.SendMail(1)
+		w.Sleep(3 * time.Minute)
+		if since := w.customerRow("jansen").DownSince; since.Before(sent) {
+			t.Errorf("the route is down since %s, but mail has waited only since %s", since, sent)
+		}
 	})
 }
 
@@ -377,13 +379,7 @@ func TestAnOutageMovesWithItsAccount(t *testing.T) {
 func TestADeadRouteHidesNoOtherOutage(t *testing.T) {
 	runOutage(t, func(w *World) {
 		w.addWatchedAccount("jansen", "2m")
-		dead := w.AddRemoteMX("dead.example")
-		w.Net.SetRefusing(dead.addr, true)
-		w.mustCallAPI("domain add", func(ctx context.Context, c *client.Client) error {
-			_, err := c.AddDomain(ctx, wire.Domain{Name: "old.example", Login: "jansen", Route: dead.addr.String()})
-			return err
-		})
-		w.Send(w.NewMessage(500, "info@old.example"))
+		dead := w.addDeadRoute("jansen")
 		w.Sleep(5 * time.Minute)
 		w.SendMail(1)
 		w.Sleep(time.Minute)

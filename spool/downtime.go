@@ -92,16 +92,22 @@ func (r Reader) RouteStates(q *Queue) ([]RouteState, error) {
 }
 
 // downtime returns the Downtime of a queue's only route. It has its own record, which only attempts without a delivery
-// write, so new mail and logins do not pay for it. The record is ignored if the queue is empty or has had a delivery
-// since, and if it is damaged.
+// write, so new mail and logins do not pay for it. The record is ignored if it is damaged, or if the queue has had a
+// delivery since or no longer has any of the mail that failed.
 func (r Reader) downtime(q *Queue) (Downtime, error) {
 	value, err := r.R.Get(downtimeKey(q.Name))
 	if err != nil || value == nil {
 		return Downtime{}, err
 	}
 	var d Downtime
-	if kv.Decode(value, &d) != nil || q.Messages == 0 || d.LastFailure < q.LastSuccess {
+	if kv.Decode(value, &d) != nil || d.LastFailure < q.LastSuccess {
 		return Downtime{}, nil
 	}
-	return d, nil
+	for oldest := range r.Messages(q.Name, 0, &err) {
+		if oldest.Arrived <= d.LastFailure {
+			return d, nil
+		}
+		break
+	}
+	return Downtime{}, mail.IgnoreUndecodable(err)
 }

@@ -170,6 +170,15 @@ func (r Reader) hasResumed(f *Finding, open *Outage, routes []spool.RouteState, 
 	if f.Queue.LastSuccess <= open.ReportedAt {
 		return false, nil
 	}
+	servers, err := Servers(r.dir, f.Account)
+	if mail.IgnoreUndecodable(err) != nil {
+		return false, err
+	}
+	isSplit := slices.ContainsFunc(servers, func(s Server) bool { return s.RouteID != servers[0].RouteID })
+	hasLostStates := isSplit && routes[0].ID == 0 && !slices.Contains(open.Routes, 0)
+	if hasLostStates { // as after a move; the next session shows which route has accepted mail
+		return false, nil
+	}
 	hasAccepted, isAnyDown := false, false
 	for _, route := range routes {
 		isReported := route.ID == 0 || slices.Contains(open.Routes, route.ID)
@@ -189,7 +198,6 @@ func (r Reader) hasResumed(f *Finding, open *Outage, routes []spool.RouteState, 
 	if hasAccepted || isAnyDown {
 		return hasAccepted, nil
 	}
-	servers, err := Servers(r.dir, f.Account)
 	isConfigured := func(s Server) bool { return slices.Contains(open.Routes, s.RouteID) }
 	return err == nil && !slices.ContainsFunc(servers, isConfigured), err
 }

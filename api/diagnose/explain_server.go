@@ -38,7 +38,7 @@ func (e *inboundExplainer) checkServer() wire.Check {
 	if problem == nil && e.replies.unknownUser.Address != "" {
 		return endpoint.NewCheck("server", wire.Warn, "if the address should exist, the customer must add it to the server before that time; otherwise the mail bounces", "%s", e.describeUnknownUser())
 	}
-	if route := e.refusingRoute(); problem == nil && route != nil {
+	if route := e.replies.refusingRoute; problem == nil && route != nil {
 		return endpoint.NewCheck("server", wire.Warn, remedies[replyclass.AllMail]+"; the mail stays queued in the meantime",
 			"for the last %s, server %s has accepted no mail: %s", e.formatElapsed(route.Downtime.Since), route.LastRemote, route.LastReason)
 	}
@@ -77,8 +77,11 @@ func (e *inboundExplainer) checkServer() wire.Check {
 	return endpoint.NewCheck("server", wire.Bad, advice, "%s", finding)
 }
 
-// refusingRoute returns a route whose server is reachable but accepts nothing, as an outage notice reports it, or nil.
-func (e *inboundExplainer) refusingRoute() *spool.RouteState {
+// findRefusingRoute returns a route whose server is reachable but accepts nothing, as an outage notice reports it, or nil.
+func (e *inboundExplainer) findRefusingRoute() *spool.RouteState {
+	if e.queue.Messages <= e.queue.Held {
+		return nil
+	}
 	routes, _ := e.h.Node.Spool().RouteStates(&e.queue) // the queue check reports unreadable records
 	for _, route := range routes {
 		if route.Downtime.Observed > 0 && !route.Failing && route.RefusesMail() {
@@ -118,9 +121,12 @@ type queuedReplies struct {
 	deniedReply  mail.Reply
 
 	unknownUser spool.Recipient // the first recipient that is deferred as an unknown user
+
+	refusingRoute *spool.RouteState // see findRefusingRoute
 }
 
 func (e *inboundExplainer) loadReplies() {
+	e.replies.refusingRoute = e.findRefusingRoute()
 	var err error // ignored; the message list reports corrupt records
 	n := 0
 	for m := range e.h.Node.Spool().Messages(spool.AccountQueue(e.acct.Login), 0, &err) {
@@ -205,7 +211,7 @@ func (t *translator) serverPhrase(c *wire.Check) phrase {
 		return phrase{key: "server-relay-denied", age: t.elapsed(t.replies.deniedSince), quote: t.replies.deniedReply.String(), adviceKey: "server-relay", domain: string(t.replies.deniedDomain)}
 	}
 	hasNoProblem := t.problem == nil && c.Verdict == wire.Warn
-	if route := t.refusingRoute(); hasNoProblem && route != nil && t.replies.unknownUser.Address == "" {
+	if route := t.replies.refusingRoute; hasNoProblem && route != nil && t.replies.unknownUser.Address == "" {
 		return phrase{key: "server-bad", age: t.elapsed(route.Downtime.Since), quote: route.LastReason, adviceKey: "server-everybody"}
 	}
 	if hasNoProblem {

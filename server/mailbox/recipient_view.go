@@ -105,8 +105,8 @@ func (s *Session) checkVisible(m *Message) error {
 // all mail that this server writes except DSNs: login links, quarantine links, digests, notices about abuse cases, and
 // reports about forwards, which describe other people's mail.
 //
-// The header decides, because a mark in the queue would be missing from the notices of earlier releases, and from those
-// that return through a forward, a move or MailMirror. A forged header hides only the forger's message.
+// The header decides, because a mark in the queue would be missing from the links and digests of earlier releases, and
+// from any that return through a forward, a move or MailMirror. A forged header hides only the forger's message.
 func (m *Message) isNotice() (bool, error) {
 	header, err := m.parseHeader("From", "Content-Type", "Auto-Submitted")
 	if err != nil || !hasPrefixFold(header.Get("Auto-Submitted"), "auto-generated") {
