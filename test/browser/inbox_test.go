@@ -22,6 +22,8 @@ const inboxAddress = "kees@jansen.example"
 func newPortalServer(t *testing.T, extra harness.Settings) *harness.Server {
 	address := harness.FreeAddr(t, "127.0.0.1")
 	settings := harness.Settings{"api.address": address, "portal.url": "http://" + address, "relay.listen": []string{"127.0.0.1:0"}, "smtpd.greet_wait": "0s"}
+	settings["delivery.resolver"] = []string{"127.0.0.1:1"} // the machine's resolver may deny that the recipients' domains exist
+	settings["filter.lookups.resolver"] = []string{"127.0.0.1:1"}
 	return harness.NewServer(t, harness.Isolated().With(settings).With(extra))
 }
 
