@@ -50,7 +50,7 @@ type NewInboxLink struct {
 type InboxLinksCreated struct {
 	Links    []NewInboxLink `json:"links" doc:"sorted by address; empty if no mail waits"`
 	Omitted  int            `json:"omitted,omitempty" doc:"number of addresses with waiting mail that still have no link"`
-	Notified []mail.Address `json:"notified,omitempty" doc:"recipients of the notice to the owner, which is sent if someone else created the links"`
+	Notified []mail.Address `json:"notified,omitempty" doc:"if someone else created the links: where the owner is notified, except on the account's own server"`
 }
 
 // InboxLinkList lists an account's unexpired emergency inbox links.

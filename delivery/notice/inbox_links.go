@@ -3,6 +3,7 @@ package notice
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"bsmtpd/account/inbox"
 	"bsmtpd/delivery/mailgen"
@@ -11,10 +12,12 @@ import (
 )
 
 // InboxLinks composes the notice that tells an account's owner of emergency inbox links that someone else has created.
-// It names their addresses, and contains no link. It also returns the addresses that the notice is sent to.
+// It names their addresses, and contains no link. It also returns the recipients who can read the notice while the
+// account's server is down.
 func (c *PortalComposer) InboxLinks(router Router, links *inbox.Create) (spool.Enqueue, []byte, []mail.Address, error) {
 	rcpts := router.Owners(links.Login)
-	notified := targetAddresses(rcpts.To)
+	waitsForServer := func(t spool.Target) bool { return t.Queue == spool.AccountQueue(links.Login) }
+	notified := targetAddresses(slices.DeleteFunc(slices.Clone(rcpts.To), waitsForServer))
 	if len(rcpts.To) == 0 { // the account has a mailbox even if no address routes to it
 		rcpts.To = mailboxTarget(links.Login, c.Hostname)
 	}

@@ -177,7 +177,10 @@ func TestAnEmergencyInboxWithholdsLoginLinks(t *testing.T) {
 	t.Parallel()
 	s := startOutage(t)
 	s.run("account set school --contact Head@school.example")
-	s.createLink(t, "head@school.example")
+	created, err := s.api.CreateInboxLinks(t.Context(), "school", wire.InboxLinkRequest{Address: "head@school.example"})
+	if err != nil || !slices.Equal(created.Notified, []mail.Address{"school@provider.example"}) {
+		t.Fatalf("the contact's copy waits in the queue, but these count as notified: %v, %v", created.Notified, err)
+	}
 	if err := s.api.SendLink(t.Context(), wire.Link{To: "school"}); err != nil {
 		t.Fatal(err)
 	}
