@@ -48,7 +48,10 @@ func (s *Session) Message(c folders.Copy) (*Message, error) {
 	for i := 0; ok && m.Hold == nil && i < len(m.To); i++ {
 		if m.To[i].Address == c.To {
 			signer := s.service.signer()
-			msg := &Message{Copy: c, From: m.From, Arrived: m.Arrived, Size: sizeFor(&m, c.To, signer), record: m, spool: s.service.deps.Spool, signer: signer}
+			msg := &Message{
+				Copy: c, From: m.From, Arrived: m.Arrived, Size: sizeFor(&m, c.To, signer),
+				record: m, spool: s.service.deps.Spool, signer: signer,
+			}
 			if err := s.checkVisible(msg); err != nil {
 				return nil, err
 			}

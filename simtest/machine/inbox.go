@@ -174,7 +174,8 @@ func (m *inboxModel) use(c inbox.Use, err error) {
 	}
 	link.Uses++
 	m.links[c.ID] = link
-	m.users.sessions[c.Session] = users.Session{Principal: users.InboxPrincipal(link.Address), Name: c.ID, Expires: min(link.Expires, m.now.Add(c.Lifetime))}
+	expires := min(link.Expires, m.now.Add(c.Lifetime))
+	m.users.sessions[c.Session] = users.Session{Principal: users.InboxPrincipal(link.Address), Name: c.ID, Expires: expires}
 }
 
 func (m *inboxModel) revoke(c inbox.Revoke, count int) {
