@@ -27,7 +27,7 @@ var recoveryFaults = []recoveryFault{
 	{"the server is killed", false, (*recoveryRun).kill},
 	{"an older backup is restored", true, (*recoveryRun).restoreOlderBackup},
 	{"an old copy of the data directory is put back", true, (*recoveryRun).putBackImage},
-	{"the object store is lost", true, func(r *recoveryRun, s *side, release func()) { r.loseObjects(s, release, 1) }},
+	{"the object store is lost", true, (*recoveryRun).loseStore},
 	{"some objects are lost", true, func(r *recoveryRun, s *side, release func()) { r.loseObjects(s, release, 0.4) }},
 	{"the object store is full", false, func(r *recoveryRun, s *side, _ func()) { r.bucket.fill(s.Config.Objects.Prefix) }},
 	{"the repository is full", false, func(r *recoveryRun, s *side, _ func()) { r.bucket.fill(s.repoPrefix()) }},
@@ -51,7 +51,7 @@ func (r *recoveryRun) kill(s *side, release func()) {
 
 func (r *recoveryRun) putBackImage(s *side, release func()) {
 	r.powerOff(s, release)
-	s.node().RestoreImage(s.images[r.rng.IntN(len(s.images))].afterCrash(100, r.rng))
+	s.node().RestoreImage(s.images[r.rng.IntN(len(s.images))].afterCrash(100, r.dataRNG))
 	s.Start()
 }
 
@@ -67,14 +67,14 @@ func (r *recoveryRun) restoreOlderBackup(s *side, release func()) {
 	}
 	s.restores++
 	s.node().disk, s.Config.Objects.Prefix = d, fmt.Sprintf("%s-%d/", s.name, s.restores)
-	s.images = []*disk{d.afterCrash(100, r.rng)}
+	s.images = []*disk{d.afterCrash(100, r.dataRNG)}
 	s.Start()
 	s.Objects("enable")
 }
 
 // openRepo opens a side's repository from another machine.
 func (r *recoveryRun) openRepo(s *side, d *disk) (host.Host, backup.Repo) {
-	random := randSource(r.rng.Uint64())
+	random := randSource(r.dataRNG.Uint64())
 	h := host.Host{Net: r.source.senders, DNS: s.DNS, FS: d, Rand: random.stream}
 	store, err := backup.OpenStore(context.Background(), h, backup.Location{Repo: s.Config.Backup.Repo, S3: s.Config.Backup.S3, Getenv: func(string) string { return "" }})
 	s.must("open the repository", err)
@@ -91,10 +91,12 @@ func (r *recoveryRun) restoreBackup(s *side, o backup.RestoreOptions) (*disk, er
 	return d, err
 }
 
+func (r *recoveryRun) loseStore(s *side, release func()) { r.loseObjects(s, release, 1) }
+
 // loseObjects deletes each object of a side's store with the given probability.
 func (r *recoveryRun) loseObjects(s *side, release func(), probability float64) {
 	for _, key := range s.Store.Keys() {
-		if strings.HasPrefix(key, s.Config.Objects.Prefix) && r.rng.Float64() < probability {
+		if strings.HasPrefix(key, s.Config.Objects.Prefix) && r.dataRNG.Float64() < probability {
 			s.Logf("%s is lost", key)
 			s.Store.put(key, nil)
 		}
@@ -139,7 +141,7 @@ func (r *recoveryRun) copyServer(s *side) *clone {
 	w := newSibling(r.source.World, r.rng.Uint64())
 	w.Store, *w.Config = s.Store, *s.Config
 	n := w.addNumberedNode(firstCloneNode + len(r.clones))
-	n.disk = s.node().disk.afterCrash(100, r.rng)
+	n.disk = s.node().disk.afterCrash(100, r.dataRNG)
 	n.disk.setFree(diskBytes / 2)
 	s.clone = &clone{side{World: w, name: "clone of the " + s.name}, r.bucket.addClone(n.addr)}
 	r.clones = append(r.clones, s.clone)

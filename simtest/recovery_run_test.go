@@ -66,8 +66,10 @@ type recoveryRun struct {
 	source, destination *side
 	proxy               *moveProxy
 	bucket              *sharedBucket
-	rng                 *rand.Rand
 	keepSeconds         int64 // for "account move --keep"
+
+	// The number of draws from dataRNG depends on the order of goroutines. They must not change the faults of a seed.
+	rng, dataRNG *rand.Rand
 
 	clones    []*clone
 	passwords map[string]string // for POP3, by login
@@ -98,8 +100,16 @@ func newRecoveryRun(w *World) *recoveryRun {
 	w.Store = w.newObjectStore()
 	destination := newDestination(w, 1)
 	destination.Store, destination.peers = w.Store, w.peers
-	r := &recoveryRun{source: &side{World: w, name: "source", resident: "bakker"}, destination: &side{World: destination, name: "destination", resident: "visser"},
-		proxy: newMoveProxy(destination), rng: w.random.stream("recovery"), passwords: map[string]string{}, destroyed: map[int]bool{}, restored: map[string]storedMail{}}
+	r := &recoveryRun{
+		source:      &side{World: w, name: "source", resident: "bakker"},
+		destination: &side{World: destination, name: "destination", resident: "visser"},
+		proxy:       newMoveProxy(destination),
+		rng:         w.random.stream("recovery"),
+		dataRNG:     w.random.stream("recovery data"),
+		passwords:   map[string]string{},
+		destroyed:   map[int]bool{},
+		restored:    map[string]storedMail{},
+	}
 	r.bucket = &sharedBucket{store: w.Store, announce: r.announce, limits: map[string]int{}, clones: map[netip.Addr]*cloneAccess{}, seen: map[string]bool{}}
 	w.Store.intercept = r.bucket.intercept
 	if r.rng.IntN(4) == 0 {
@@ -238,7 +248,7 @@ func (r *recoveryRun) send(s *side, to string) *Message {
 // takeCopies makes a backup and a disk image of both servers, for later faults.
 func (r *recoveryRun) takeCopies() {
 	for _, s := range r.sides() {
-		s.images = append(s.images, s.node().disk.afterCrash(100, r.rng))
+		s.images = append(s.images, s.node().disk.afterCrash(100, r.dataRNG))
 		r.run(s, "backup create")
 	}
 }
