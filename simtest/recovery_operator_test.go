@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 )
 
 // This file simulates an operator who does only what the program advises.
@@ -168,6 +169,9 @@ func (r *recoveryRun) runAdvised(s *side, command, clause string) error {
 		r.bucket.addSpace(s.Config.Objects.Prefix)
 		return r.runAdvised(s, command, clause)
 	case err != nil && strings.Contains(err.Error(), "holds newer objects"): // without a marker, only the repair's listing shows that
+		r.follow(s, err.Error())
+		return nil
+	case mail.CodeOf(err) == mail.CodeAccountMoving && strings.HasSuffix(command, "--remove-lost"): // only the repair knows whose mail is lost
 		r.follow(s, err.Error())
 		return nil
 	case command == "cluster adopt":

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"bsmtpd/mail"
 	"bsmtpd/test/tier"
 )
 
@@ -22,15 +23,7 @@ func TestTheAdviceOfStatusLeadsToRecovery(t *testing.T) {
 	run := func(seed uint64) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, seed, 1)
-				defer w.close()
-				r := newRecoveryRun(w)
-				defer r.close()
-				r.setUp()
-				r.injectFaults(covered)
-				r.recover()
-				r.completeMove()
-				r.checkNothingBounced()
+				runRecovery(t, seed, func(r *recoveryRun) { r.injectFaults(covered) })
 			})
 		})
 	}
@@ -50,6 +43,45 @@ func TestTheAdviceOfStatusLeadsToRecovery(t *testing.T) {
 		}
 		run(all[0] + n)
 	}
+}
+
+// The destination has received an account whose source has forgotten the move. Its mail can be neither read nor removed.
+func TestLostMailOfAnAbandonedMove(t *testing.T) {
+	tier.Integration(t)
+	tier.LongUnderRace(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		runRecovery(t, 1, func(r *recoveryRun) {
+			verify := recoveryPhases[slices.IndexFunc(recoveryPhases, func(p phase) bool { return p.name == "move: verify 1" })]
+			reached, release := r.reach(verify, r.source, true, func() {})
+			if !reached {
+				t.Fatal("the account has not arrived at the destination")
+			}
+			r.strike(recoveryFault{destroys: true, inject: (*recoveryRun).putBackImage}, r.source, release)
+			time.Sleep(time.Minute) // the destination uploads the mail
+			r.strike(recoveryFault{destroys: true, inject: (*recoveryRun).loseStore}, r.destination, func() {})
+
+			if _, err := r.run(r.destination, "objects repair --remove-lost"); mail.CodeOf(err) != mail.CodeAccountMoving {
+				t.Errorf("the repair returns %v, want an error about the moving account", err)
+			}
+			if n := r.destination.QueueLen("mailbox/" + r.destination.resident); n != 1 {
+				t.Errorf("the other account has %d messages, want only the one that a backup has", n)
+			}
+		})
+	})
+}
+
+// runRecovery starts both servers, calls inject, and has the operator recover from its faults and complete the move.
+func runRecovery(t *testing.T, seed uint64, inject func(*recoveryRun)) {
+	w := newWorld(t, seed, 1)
+	defer w.close()
+	r := newRecoveryRun(w)
+	defer r.close()
+	r.setUp()
+	inject(r)
+	r.recover()
+	r.completeMove()
+	r.checkNothingBounced()
 }
 
 // A series of at least minCoveringRuns continues until it has covered every phase and fault, or has maxCoveringRuns.

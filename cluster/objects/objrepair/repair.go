@@ -3,24 +3,13 @@ package objrepair
 import (
 	"context"
 	"fmt"
-	"slices"
-	"time"
 
 	"bsmtpd/cluster/bodies/lostmail"
 	"bsmtpd/cluster/objects/objscan"
-	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
-)
-
-const (
-	// The removal of a message is repeated while a delivery session holds its queue.
-	maxBusyAttempts = 60
-	busyDelay       = 500 * time.Millisecond
-
-	maxRefusals = 20 // warnings about messages that cannot be removed
 )
 
 // NoBackupsAdvice is the way to remove lost mail although backups could not be searched.
@@ -176,45 +165,4 @@ func (j Job) updateAccepted(ctx context.Context, r *Result, state body.Reader, a
 	}
 	r.unlisted = len(unlisted)
 	return nil
-}
-
-// removeLost moves the unreadable messages to the trash, and accepts their damage.
-func (j Job) removeLost(ctx context.Context, r *Restored, state body.Reader, by string) error {
-	var items []spool.Item
-	err := lostmail.EachUse(state.R, r.lostBodies(), func(use spool.BodyUse) {
-		if !use.Removed {
-			items = append(items, use.Item)
-		}
-	})
-	if err != nil {
-		return err
-	}
-	refusals := 0
-	for batch := range slices.Chunk(items, spool.MaxItems) {
-		for attempt := 1; ; attempt++ {
-			result, err := j.Cluster.Act(ctx, spool.Act{Action: spool.ActRemove, Items: batch, By: by, Reason: "lost in the object store"})
-			if err != nil {
-				return err
-			}
-			r.Removed += result.Done
-			for _, reason := range result.Refused {
-				if refusals++; refusals <= maxRefusals {
-					r.Warnings = append(r.Warnings, "not removed: "+reason)
-				}
-			}
-			if batch = result.Busy; len(batch) == 0 {
-				break
-			}
-			if attempt == maxBusyAttempts {
-				return mail.Fail(mail.Unavailable, fmt.Sprintf("queue %s is being delivered; try again", batch[0].Queue))
-			}
-			if err := host.Sleep(ctx, busyDelay); err != nil {
-				return err
-			}
-		}
-	}
-	if err := j.Cluster.Barrier(ctx); err != nil {
-		return err
-	}
-	return j.updateAccepted(ctx, &r.Result, state, acceptUnlisted)
 }

@@ -1,0 +1,116 @@
+package objrepair
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/move"
+	"bsmtpd/cluster/bodies/lostmail"
+	"bsmtpd/host"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/body"
+)
+
+const (
+	// The removal of a message is repeated while a delivery session holds its queue.
+	maxBusyAttempts = 60
+	busyDelay       = 500 * time.Millisecond
+
+	maxRefusals = 20 // warnings about messages that cannot be removed
+)
+
+// removeLost moves the unreadable messages to the trash, and accepts their damage. An account that is closed for a move
+// cannot change, so its messages stay, and are reported as an error after all others have been removed.
+func (j Job) removeLost(ctx context.Context, r *Restored, state body.Reader, by string) error {
+	items, closed, err := findRemovable(state.R, r.lostBodies())
+	if err != nil {
+		return err
+	}
+	if err := j.remove(ctx, r, items, by); err != nil {
+		return err
+	}
+	if err := j.Cluster.Barrier(ctx); err != nil {
+		return err
+	}
+	if err := j.updateAccepted(ctx, &r.Result, state, acceptUnlisted); err != nil {
+		return err
+	}
+	if closed != "" {
+		return errClosed(state.R, closed)
+	}
+	return nil
+}
+
+// findRemovable returns the messages that have one of the bodies, without those of logins that are closed for a move.
+// closed is the first such login, or "".
+func findRemovable(state kv.Reader, bodies []body.ID) (items []spool.Item, closed mail.Login, err error) {
+	var stateErr error
+	err = lostmail.EachUse(state, bodies, func(use spool.BodyUse) {
+		if use.Removed {
+			return
+		}
+		login := use.Queue.Login()
+		moveState, err := directory.Reader{R: state}.MoveState(login)
+		stateErr = cmp.Or(stateErr, err)
+		if moveState == directory.MoveClosed {
+			closed = cmp.Or(closed, login)
+			return
+		}
+		items = append(items, use.Item)
+	})
+	return items, closed, cmp.Or(err, stateErr)
+}
+
+// errClosed returns the error for the lost mail of a login that is closed for a move, with the way to end that move.
+func errClosed(state kv.Reader, login mail.Login) error {
+	account, err := directory.Reader{R: state}.MovesWith(login)
+	if err != nil {
+		return err
+	}
+	in, err := move.Reader{R: state}.Staged(account)
+	if err != nil {
+		return err
+	}
+	advice := "see " + move.CommandLine(account, "--status")
+	if in != nil && in.Phase == move.Staging {
+		advice = in.StagingAdvice()
+	}
+	text := fmt.Sprintf("the lost mail of account %s was not removed, because the account is being moved; "+
+		"repeat the repair when the move has ended; %s", account, advice)
+	return mail.Fail(mail.Limit, text).WithCode(mail.CodeAccountMoving)
+}
+
+// remove moves messages to the trash, and records the outcome in r.
+func (j Job) remove(ctx context.Context, r *Restored, items []spool.Item, by string) error {
+	refusals := 0
+	for batch := range slices.Chunk(items, spool.MaxItems) {
+		for attempt := 1; ; attempt++ {
+			result, err := j.Cluster.Act(ctx, spool.Act{Action: spool.ActRemove, Items: batch, By: by, Reason: "lost in the object store"})
+			if err != nil {
+				return err
+			}
+			r.Removed += result.Done
+			for _, reason := range result.Refused {
+				if refusals++; refusals <= maxRefusals {
+					r.Warnings = append(r.Warnings, "not removed: "+reason)
+				}
+			}
+			if batch = result.Busy; len(batch) == 0 {
+				break
+			}
+			if attempt == maxBusyAttempts {
+				return mail.Fail(mail.Unavailable, fmt.Sprintf("queue %s is being delivered; try again", batch[0].Queue))
+			}
+			if err := host.Sleep(ctx, busyDelay); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
