@@ -27,7 +27,7 @@ var recoveryFaults = []recoveryFault{
 	{"the server is killed", false, (*recoveryRun).kill},
 	{"an older backup is restored", true, (*recoveryRun).restoreOlderBackup},
 	{"an old copy of the data directory is put back", true, (*recoveryRun).putBackImage},
-	{"the object store is lost", true, (*recoveryRun).loseStore},
+	{"the object store is lost", true, func(r *recoveryRun, s *side, release func()) { r.loseObjects(s, release, 1) }},
 	{"some objects are lost", true, func(r *recoveryRun, s *side, release func()) { r.loseObjects(s, release, 0.4) }},
 	{"the object store is full", false, func(r *recoveryRun, s *side, _ func()) { r.bucket.fill(s.Config.Objects.Prefix) }},
 	{"the repository is full", false, func(r *recoveryRun, s *side, _ func()) { r.bucket.fill(s.repoPrefix()) }},
@@ -90,8 +90,6 @@ func (r *recoveryRun) restoreBackup(s *side, o backup.RestoreOptions) (*disk, er
 	s.Logf("backup %s of the %s, made at %s, is restored: %v", result.Backup.ID, s.name, formatSimTime(result.Backup.At), err)
 	return d, err
 }
-
-func (r *recoveryRun) loseStore(s *side, release func()) { r.loseObjects(s, release, 1) }
 
 // loseObjects deletes each object of a side's store with the given probability.
 func (r *recoveryRun) loseObjects(s *side, release func(), probability float64) {

@@ -172,6 +172,7 @@ func (r *recoveryRun) runAdvised(s *side, command, clause string) error {
 		r.follow(s, err.Error())
 		return nil
 	case mail.CodeOf(err) == mail.CodeAccountMoving && strings.HasSuffix(command, "--remove-lost"): // only the repair knows whose mail is lost
+		s.hasRemovedMail = true
 		r.follow(s, err.Error())
 		return nil
 	case command == "cluster adopt":
@@ -211,12 +212,20 @@ var operatorFacts = map[string]func(*recoveryRun, *side) bool{
 	"it serves the account again, as after a restore": sourceServes,
 	"it is gone or has ended the forwarding":          sourceHasEnded,
 	"the source is gone or has deleted the account":   sourceHasEnded,
+	"the source still has the account's mail":         sourceHasMail,
 	"its source has given up":                         sourceServes,
 	"its source has given that move up":               sourceServes,
 }
 
 func destinationServes(r *recoveryRun, _ *side) bool { return r.destination.serves() }
 func sourceServes(r *recoveryRun, _ *side) bool      { return r.source.serves() }
+func sourceHasMail(r *recoveryRun, _ *side) bool {
+	o := r.source.outgoing()
+	if !o.IsActive() {
+		return r.source.serves()
+	}
+	return !o.Deleting
+}
 func sourceHasEnded(r *recoveryRun, _ *side) bool {
 	return !r.source.serves() && !r.source.outgoing().IsActive()
 }

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/mail"
 	"bsmtpd/test/tier"
 )
 
@@ -43,32 +42,6 @@ func TestTheAdviceOfStatusLeadsToRecovery(t *testing.T) {
 		}
 		run(all[0] + n)
 	}
-}
-
-// The destination has received an account whose source has forgotten the move. Its mail can be neither read nor removed.
-func TestLostMailOfAnAbandonedMove(t *testing.T) {
-	tier.Integration(t)
-	tier.LongUnderRace(t)
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		runRecovery(t, 1, func(r *recoveryRun) {
-			verify := recoveryPhases[slices.IndexFunc(recoveryPhases, func(p phase) bool { return p.name == "move: verify 1" })]
-			reached, release := r.reach(verify, r.source, true, func() {})
-			if !reached {
-				t.Fatal("the account has not arrived at the destination")
-			}
-			r.strike(recoveryFault{destroys: true, inject: (*recoveryRun).putBackImage}, r.source, release)
-			time.Sleep(time.Minute) // the destination uploads the mail
-			r.strike(recoveryFault{destroys: true, inject: (*recoveryRun).loseStore}, r.destination, func() {})
-
-			if _, err := r.run(r.destination, "objects repair --remove-lost"); mail.CodeOf(err) != mail.CodeAccountMoving {
-				t.Errorf("the repair returns %v, want an error about the moving account", err)
-			}
-			if n := r.destination.QueueLen("mailbox/" + r.destination.resident); n != 1 {
-				t.Errorf("the other account has %d messages, want only the one that a backup has", n)
-			}
-		})
-	})
 }
 
 // runRecovery starts both servers, calls inject, and has the operator recover from its faults and complete the move.

@@ -73,20 +73,5 @@ func (r Reader) describeOutgoing(o *Outgoing) (Description, error) {
 	return d, err
 }
 
-// StagingAdvice says how to end a move in phase Staging that its source does not complete.
-func (in *Incoming) StagingAdvice() string {
-	cancel := CommandLine(in.Login, "--cancel")
-	ifGone := "run " + cancel + ", and restore the account from a backup of either cluster"
-	if in.Imported {
-		ifGone = "run " + CommandLine(in.Login, "--end-forwarding --force") + " to serve it here"
-	}
-	return "if its source has given up, run " + cancel + "; if the source is gone or has deleted the account, " + ifGone
-}
-
-// CommandLine returns "bsmtpd account move" with flags, in quotes.
-func CommandLine(login mail.Login, flags string) string {
-	return fmt.Sprintf(`"bsmtpd account move %s %s"`, login, flags)
-}
-
 // FormatTime returns a time as the messages about moves show it.
 func FormatTime(t mail.Time) string { return t.Std().UTC().Format("2006-01-02 15:04 UTC") }

@@ -178,7 +178,7 @@ func (s *Service) resume(ctx context.Context, o *move.Outgoing, r wire.StartMove
 			return mail.Fail(mail.Conflict, fmt.Sprintf("account %s has moved to %s, and can move on only from there; its mail cannot be forwarded to %s: %v; if the destination has lost the account permanently, %s",
 				o.Login, o.To, r.URL, reconnectErr, reopenAdvice(o)))
 		case err != nil && record != nil:
-			return fmt.Errorf("%w; if the destination was restored or replaced, run %s", err, move.CommandLine(o.Login, "--cancel --force"))
+			return fmt.Errorf("%w; if the destination was restored or replaced, run %s", err, commandLine(o.Login, "--cancel --force"))
 		}
 	}
 	if c.Hosts = out.Hosts; err == nil {

@@ -93,8 +93,13 @@ func (s *Service) surveyMoves() (warnings []string, sources int) {
 	return warnings, sources
 }
 
+// commandLine returns "bsmtpd account move" with flags, in quotes.
+func commandLine(login mail.Login, flags string) string {
+	return fmt.Sprintf(`"bsmtpd account move %s %s"`, login, flags)
+}
+
 func repeatCommand(login mail.Login, url string) string {
-	return move.CommandLine(login, "--to "+url+" --to-token-file FILE")
+	return commandLine(login, "--to "+url+" --to-token-file FILE")
 }
 
 // withAdvice returns the problem of a move that has no outcome yet, and what to do about it.
@@ -105,10 +110,9 @@ func withAdvice(o *move.Outgoing, p move.Progress) string {
 	case cause == move.CauseRevoked:
 		return p.Problem + "; run " + repeatCommand(o.Login, o.To.URL)
 	case p.Stalled:
-		return fmt.Sprintf("%s; if the destination serves the account, or its URL or CA has changed, run %s; otherwise run %s",
-			p.Problem, repeatCommand(o.Login, o.To.URL), move.CommandLine(o.Login, "--cancel --force"))
+		return fmt.Sprintf("%s; if the destination serves the account, or its URL or CA has changed, run %s; otherwise run %s", p.Problem, repeatCommand(o.Login, o.To.URL), commandLine(o.Login, "--cancel --force"))
 	}
-	return p.Problem + "; if the destination is gone permanently, run " + move.CommandLine(o.Login, "--cancel --force")
+	return p.Problem + "; if the destination is gone permanently, run " + commandLine(o.Login, "--cancel --force")
 }
 
 func (s *Service) runningWarning(o *move.Outgoing, p move.Progress) string {
@@ -130,8 +134,7 @@ func (s *Service) outgoingWarning(o *move.Outgoing) string {
 		if record, err := s.moves().Job(o.Ref); record != nil || err != nil || now.Sub(o.Began) < failingWarningAge {
 			return ""
 		}
-		return fmt.Sprintf("the move of account %s has not been started completely; run %s, and then start it again",
-			o.Login, move.CommandLine(o.Login, "--cancel"))
+		return fmt.Sprintf("the move of account %s has not been started completely; run %s, and then start it again", o.Login, commandLine(o.Login, "--cancel"))
 	}
 	cause := o.Cause()
 	mayEndByItself := !cause.IsDisconnected() && now.Sub(o.FailingSince) < failingWarningAge
@@ -152,7 +155,7 @@ func (s *Service) outgoingWarning(o *move.Outgoing) string {
 
 // reopenAdvice says how to serve a moved account at the source again.
 func reopenAdvice(o *move.Outgoing) string {
-	advice := "run " + move.CommandLine(o.Login, "--cancel --force") + " to serve it here"
+	advice := "run " + commandLine(o.Login, "--cancel --force") + " to serve it here"
 	if o.Deleting {
 		advice += ", and then " + restoreAdvice(o)
 	}
@@ -177,12 +180,18 @@ func (s *Service) incomingWarning(in *move.Incoming, sources int) string {
 	switch {
 	case in.Purged: // see move.MarkPurged
 		return fmt.Sprintf("mail for account %s is deferred, because its move back here was canceled; if the other cluster serves the account, run %s there; otherwise run %s to reject the mail, or to restore the account from a backup",
-			in.Login, repeatCommand(in.Login, "URL"), move.CommandLine(in.Login, "--end-forwarding"))
+			in.Login, repeatCommand(in.Login, "URL"), commandLine(in.Login, "--end-forwarding"))
 	case in.AcceptsMail() && silent:
 		return fmt.Sprintf("%s has not been in contact about account %s since %s; if it serves the account again, as after a restore, run %s there; if it is gone or has ended the forwarding, run %s once",
-			in.From, in.Login, move.FormatTime(in.Heard), repeatCommand(in.Login, "URL"), move.CommandLine(in.Login, "--end-forwarding"))
+			in.From, in.Login, move.FormatTime(in.Heard), repeatCommand(in.Login, "URL"), commandLine(in.Login, "--end-forwarding"))
 	case in.Phase != move.Staging || !silent && s.deps.Cluster.Now().Sub(in.Began) < stagingWarningAge:
 		return ""
 	}
-	return fmt.Sprintf("account %s has been moving here since %s; %s", in.Login, move.FormatTime(in.Began), in.StagingAdvice())
+	text := fmt.Sprintf("account %s has been moving here since %s; if its source has given up, run %s", in.Login, move.FormatTime(in.Began), commandLine(in.Login, "--cancel"))
+	if in.Imported {
+		text += fmt.Sprintf("; if the source is gone or has deleted the account, run %s to serve it here", commandLine(in.Login, "--end-forwarding --force"))
+	} else {
+		text += fmt.Sprintf("; if the source is gone or has deleted the account, run %s, and restore the account from a backup of either cluster", commandLine(in.Login, "--cancel"))
+	}
+	return text
 }

@@ -47,27 +47,42 @@ func (j Job) removeLost(ctx context.Context, r *Restored, state body.Reader, by 
 	return nil
 }
 
-// findRemovable returns the messages that have one of the bodies, without those of logins that are closed for a move.
-// closed is the first such login, or "".
+// findRemovable returns the messages that have one of the bodies, without those of closed logins. closed is the first
+// such login, or "".
 func findRemovable(state kv.Reader, bodies []body.ID) (items []spool.Item, closed mail.Login, err error) {
-	var stateErr error
+	var moveErr error
 	err = lostmail.EachUse(state, bodies, func(use spool.BodyUse) {
 		if use.Removed {
 			return
 		}
 		login := use.Queue.Login()
-		moveState, err := directory.Reader{R: state}.MoveState(login)
-		stateErr = cmp.Or(stateErr, err)
-		if moveState == directory.MoveClosed {
+		switch skip, err := isClosed(state, login); {
+		case err != nil:
+			moveErr = cmp.Or(moveErr, err)
+		case skip:
 			closed = cmp.Or(closed, login)
-			return
+		default:
+			items = append(items, use.Item)
 		}
-		items = append(items, use.Item)
 	})
-	return items, closed, cmp.Or(err, stateErr)
+	return items, closed, cmp.Or(err, moveErr)
 }
 
-// errClosed returns the error for the lost mail of a login that is closed for a move, with the way to end that move.
+// isClosed reports whether a move keeps all mail of a login from changing. Mail that awaits forwarding can be removed,
+// and must be if it is lost, because it keeps the forwarding from ending.
+func isClosed(state kv.Reader, login mail.Login) (bool, error) {
+	moveState, err := directory.Reader{R: state}.MoveState(login)
+	if err != nil {
+		return false, err
+	}
+	if moveState != directory.MoveClosed {
+		return false, nil
+	}
+	o, err := move.Reader{R: state}.Covering(login)
+	return !o.IsForwarding(), err
+}
+
+// errClosed returns the error for the lost mail of a closed login.
 func errClosed(state kv.Reader, login mail.Login) error {
 	account, err := directory.Reader{R: state}.MovesWith(login)
 	if err != nil {
@@ -77,13 +92,23 @@ func errClosed(state kv.Reader, login mail.Login) error {
 	if err != nil {
 		return err
 	}
-	advice := "see " + move.CommandLine(account, "--status")
-	if in != nil && in.Phase == move.Staging {
-		advice = in.StagingAdvice()
-	}
-	text := fmt.Sprintf("the lost mail of account %s was not removed, because the account is being moved; "+
-		"repeat the repair when the move has ended; %s", account, advice)
+	text := fmt.Sprintf("the lost mail of accounts that are being moved, such as %s, was not removed; %s", account, closedAdvice(account, in))
 	return mail.Fail(mail.Limit, text).WithCode(mail.CodeAccountMoving)
+}
+
+// closedAdvice says what to do about the lost mail of a closed account. in is its incoming move, or nil. The operator
+// must not wait for that move, which would open the damaged copy, and later delete the source's.
+func closedAdvice(account mail.Login, in *move.Incoming) string {
+	command := func(flags string) string { return fmt.Sprintf(`"bsmtpd account move %s %s"`, account, flags) }
+	if in == nil || in.Phase != move.Staging {
+		return "see " + command("--status") + ", and repeat the repair when the move has ended"
+	}
+	ifGone := command("--cancel") + " here"
+	if in.Imported {
+		ifGone = command("--end-forwarding --force") + " here, repeat the repair"
+	}
+	return fmt.Sprintf("if the source still has the account's mail, run %s here, which deletes this copy, and move the account again; "+
+		"if the source is gone or has deleted the account, run %s, and restore the account from a backup of the source", command("--cancel"), ifGone)
 }
 
 // remove moves messages to the trash, and records the outcome in r.

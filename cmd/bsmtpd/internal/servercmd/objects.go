@@ -114,8 +114,9 @@ readable again if the provider recovers their objects. "bsmtpd status" warns unt
 until --remove-lost has moved them to the trash. That flag removes nothing if a backup
 cannot be searched; if the backups are lost, name an empty directory with --repo.
 
-The exit code is 0 if the store works afterward, even if mail is lost. The command changes
-nothing in a store that is unreachable, at another location, or owned by another cluster.`,
+The exit code is 0 if the store works afterward, even if mail is lost, but 1 if --remove-lost
+has left the mail of an account that is being moved. The command changes nothing in a store
+that is unreachable, at another location, or owned by another cluster.`,
 		Example: `  bsmtpd objects repair
   bsmtpd objects repair --repo /mnt/backup/bsmtpd
   bsmtpd objects repair --remove-lost`,
