@@ -269,8 +269,8 @@ func (r *recoveryRun) checkBackup(s *side) error {
 	if err != nil {
 		return fmt.Errorf("a backup of the %s fails: %w", s.name, err)
 	}
-	if c := s.clone; c != nil && c.clusterID() == s.clusterID() {
-		if _, err := r.run(&c.side, "backup create"); err == nil {
+	if s.sharesIDWithClone() {
+		if _, err := r.run(&s.clone.side, "backup create"); err == nil {
 			return fmt.Errorf("both the %s and its clone make backups", s.name)
 		}
 	}

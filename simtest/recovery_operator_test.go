@@ -175,7 +175,7 @@ func (r *recoveryRun) runAdvised(s *side, command, clause string) error {
 		s.hasRemovedMail = true
 		r.follow(s, err.Error())
 		return nil
-	case command == "cluster adopt":
+	case command == "cluster adopt" && s.sharesIDWithClone():
 		time.Sleep(time.Second) // for a request of the clone that is on its way
 		r.bucket.setMayOwn(s.clone, false)
 	case strings.HasPrefix(command, "objects repair"):
