@@ -148,7 +148,9 @@ func (r *recoveryRun) copyServer(s *side) *clone {
 }
 
 // sharesIDWithClone reports whether a clone has the side's cluster ID. After a restore, it alone owns the former ID.
-func (s *side) sharesIDWithClone() bool { return s.clone != nil && s.clone.clusterID() == s.clusterID() }
+func (s *side) sharesIDWithClone() bool {
+	return s.clone != nil && s.clone.clusterID() == s.clusterID()
+}
 
 func (s *side) removeClone() {
 	if s.clone != nil {
