@@ -1,12 +1,17 @@
 package simtest
 
 import (
+	"context"
+	"io"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"bsmtpd/account/move"
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/host/objstore/remote"
 	"bsmtpd/mail"
 	"bsmtpd/test/tier"
 )
@@ -19,6 +24,7 @@ func TestRemovalOfLostMailDuringAMove(t *testing.T) {
 	for name, inject := range map[string]func(*recoveryRun){
 		"the source has forgotten the move": (*recoveryRun).loseCopyOfForgottenMove,
 		"the source is down":                (*recoveryRun).loseCopyWhileSourceIsDown,
+		"the source is gone":                (*recoveryRun).loseCopyAndSource,
 		"the forwarding is ending":          (*recoveryRun).loseMailToForward,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -29,12 +35,14 @@ func TestRemovalOfLostMailDuringAMove(t *testing.T) {
 
 const removeLostCommand = "objects repair --remove-lost"
 
-// loseStore deletes a side's objects, and excuses the loss of its resident's mail. Unlike strike, it works while
-// the other side is down.
+// loseStore deletes a side's objects, and excuses the loss of its resident's mail that the last backup lacks. Unlike
+// strike, it works while the other side is down.
 func (r *recoveryRun) loseStore(s *side) {
 	r.loseObjects(s, func() {}, 1)
+	backups := r.listBackups(s)
+	inBackup := r.mailInBackup(s, backups[len(backups)-1].ID)
 	for m := range s.cluster.messages() {
-		if m.Queue.Login() == mail.Login(s.resident) {
+		if _, found := inBackup[m.Body]; !found && m.Queue.Login() == mail.Login(s.resident) {
 			r.destroyed[numberFromSender(string(m.From))] = true
 		}
 	}
@@ -78,6 +86,50 @@ func (r *recoveryRun) loseCopyWhileSourceIsDown() {
 	_, err = r.run(d, cancel)
 	d.must(cancel, err)
 	r.source.Start()
+}
+
+// Without the source, the account is opened here, and its backup supplies the lost mail.
+func (r *recoveryRun) loseCopyAndSource() {
+	d := r.destination
+	release := r.stageAccount()
+	backupID, err := r.run(r.source, "backup create") // has all mail, because the account is closed
+	d.must("back up the source", err)
+	want := r.source.QueueLen("mailbox/" + movedLogin)
+	r.powerOff(r.source, release)
+	time.Sleep(time.Minute) // the destination uploads the mail
+	r.loseStore(d)
+	for _, command := range []string{"account move jansen --end-forwarding --force", removeLostCommand} {
+		_, err := r.run(d, command)
+		d.must(command, err)
+	}
+	r.restoreFromSource(backupID)
+	if n := d.QueueLen("mailbox/" + movedLogin); n != want {
+		d.Fatalf("the restored mailbox has %d messages, want %d", n, want)
+	}
+	d.mustCallAPI("queue release", func(ctx context.Context, c *client.Client) error { // restored queue mail is on hold
+		_, err := c.Act(ctx, wire.Action{Action: "release", Filter: &wire.Filter{Account: movedLogin}}, nil)
+		return err
+	})
+	r.source.Start()
+}
+
+// restoreFromSource runs "backup restore --repo" for the moved account at the destination.
+func (r *recoveryRun) restoreFromSource(backupID string) {
+	_, repo := r.openRepo(r.source, newDisk())
+	request := wire.RestoreAccount{BackupAccount: wire.BackupAccount{Backup: backupID, Login: movedLogin}}
+	request.ClientRepo = repo.Store.String()
+	r.destination.mustCallAPI("backup restore", func(ctx context.Context, c *client.Client) error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		return c.RestoreAccount(ctx, request, func(e wire.BackupEvent) error {
+			if e.Job != "" {
+				go remote.Serve(ctx, repo.Store, func(ctx context.Context, data []byte) (io.ReadCloser, error) {
+					return c.ExchangeBackupStore(ctx, e.Job, data)
+				})
+			}
+			return nil
+		})
+	})
 }
 
 // A lost message that awaits forwarding can be removed, so that the forwarding ends.
