@@ -73,7 +73,7 @@ func (c *Caller) SetRole(r users.Role, name string) error {
 	switch r {
 	case users.Operator:
 		c.Scope = ScopeAdmin
-	case users.Helpdesk:
+	case users.Helpdesk, users.Support:
 		c.Scope = ScopeHelpdesk
 	case users.Partner:
 		c.Scope, c.Partner = ScopeAdmin, name
@@ -81,6 +81,12 @@ func (c *Caller) SetRole(r users.Role, name string) error {
 		return mail.Fail(mail.Denied, fmt.Sprintf("unknown role %q", r))
 	}
 	return nil
+}
+
+// HasHelpdeskRole reports whether the caller is a staff user who must not see message content: the help desk or support.
+// It is also true while that user views the portal as a customer.
+func (c Caller) HasHelpdeskRole() bool {
+	return c.Role == string(users.Helpdesk) || c.Role == string(users.Support)
 }
 
 // CanSeeMailIn reports whether the caller may see the messages of a queue, including those in its trash.

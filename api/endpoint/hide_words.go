@@ -6,7 +6,6 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
-	"bsmtpd/account/auth/users"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/classifier"
 )
@@ -15,10 +14,11 @@ import (
 // signal: its points (see policy.FormatSignals) or the end of the string.
 var quotedWords = regexp.MustCompile(classifier.QuotedWordsMarker + `'(?:[^"\\]|\\.)*?( [(\[]-?\d+\.\d[)\]]|")`)
 
-// HideWords is a huma.Transformer for the help desk. It removes the text that the classifier quotes from a subject or
-// body. It applies to whole responses, because reasons, SMTP replies, bounces and abuse evidence all repeat these words.
+// HideWords is a huma.Transformer for the help desk and support. It removes the text that the classifier quotes from a
+// subject or body. It applies to whole responses, because reasons, SMTP replies, bounces and abuse evidence all repeat
+// these words.
 func HideWords(ctx huma.Context, _ string, v any) (any, error) {
-	if CallerOf(ctx.Context()).Role != string(users.Helpdesk) {
+	if !CallerOf(ctx.Context()).HasHelpdeskRole() {
 		return v, nil
 	}
 	text, err := wire.AppendLine(nil, v)

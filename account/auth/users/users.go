@@ -34,6 +34,7 @@ type Role string
 const (
 	Operator Role = "operator" // full access
 	Helpdesk Role = "helpdesk" // may view everything except message content, and retry queues
+	Support  Role = "support"  // Helpdesk, and may raise quotas, hold and release queues, release spam and edit sender lists
 	Partner  Role = "partner"  // has a customer's access to the assigned accounts
 )
 
