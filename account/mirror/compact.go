@@ -34,7 +34,8 @@ func compactSize(prefix []byte, messageSize int64) int64 {
 	return int64(compactOverhead) + paddedSize(int64(len(prefix))+messageSize)
 }
 
-// newCompactCipher returns the cipher of one copy. Its key depends on both the ratchet and the hour's secret.
+// newCompactCipher returns the cipher of one copy. Its key is HKDF-SHA-256 of the ratchet's value, with the hour's
+// secret as the salt and compactMagic as the info.
 func newCompactCipher(r *ratchet, secret *keySecret) (cipher.AEAD, error) {
 	key, err := hkdf.Key(sha256.New, r.value[:], secret.Chain[:], compactMagic, 32)
 	if err != nil {

@@ -95,7 +95,8 @@ type hourlyKey struct {
 }
 
 // newCipher returns the cipher and nonce for one stanza. The key is derived from the stanza's ephemeral share and
-// so is used only once, which makes a zero nonce safe.
+// so is used only once, which makes a zero nonce safe. The cipher is ChaCha20-Poly1305. Its key is HKDF-SHA-256 of
+// the hour's secret, with the share as the salt and stanzaType as the info.
 func (h *hourlyKey) newCipher(s *age.Stanza) (cipher.AEAD, []byte, error) {
 	if len(s.Args) != 1 {
 		return nil, nil, age.ErrIncorrectIdentity

@@ -38,7 +38,7 @@ type ratchet struct {
 }
 
 // startRatchet performs a key agreement with a mirror's public key, and exports the first value (RFC 9180,
-// section 5.3).
+// section 5.3). It uses HPKE in base mode with X25519, HKDF-SHA-256, ratchetInfo and an empty exporter context.
 func startRatchet(public string, now time.Time) (ratchet, error) {
 	//lint:ignore SA1019 the released key format is X25519
 	if _, err := age.ParseX25519Recipient(public); err != nil {
