@@ -73,7 +73,8 @@ func (s *Server) hasLostAccess(ctx context.Context, token string, original endpo
 	if err != nil {
 		return mail.KindOf(err) == mail.Denied || mail.KindOf(err) == mail.NotFound
 	}
-	return current.Scope != original.Scope || current.Account != original.Account || current.Partner != original.Partner
+	changedRole := current.Role != original.Role || current.Scope != original.Scope
+	return changedRole || current.Account != original.Account || current.Partner != original.Partner
 }
 
 // checkAccount is middleware that limits account-restricted callers to their own resources. It runs after catchUp,

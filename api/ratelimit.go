@@ -16,7 +16,7 @@ import (
 type RateLimits struct {
 	Customer  int `key:"customer" default:"1200" reload:"yes" doc:"Limit shared by all tokens and sessions of an account. The users of its per-address quarantines and emergency inboxes share a separate limit of the same size."`
 	Partner   int `key:"partner" default:"6000" reload:"yes" doc:"Limit shared by all sessions of a partner, across all of the partner's customers."`
-	Operator  int `key:"operator" default:"0" reload:"yes" doc:"Limit for each operator, help desk user, and token that is not restricted to an account, except tokens with scope login."`
+	Operator  int `key:"operator" default:"0" reload:"yes" doc:"Limit for each staff user and for each token that is not restricted to an account, except tokens with scope login."`
 	LoginHook int `key:"login_hook" default:"0" reload:"yes" doc:"Limit for each token with scope login that is not restricted to an account."`
 }
 

@@ -168,6 +168,9 @@ func (n *proposer) SendWebhookNotice(ctx context.Context, c events.MarkNotified,
 // StartSession starts a portal session.
 func (n *proposer) StartSession(ctx context.Context, c users.StartSession) error {
 	if !n.allSupport(c) {
+		c = c.WithoutSupportRole()
+	}
+	if !n.allSupport(c) {
 		c = c.WithoutCredential()
 	}
 	_, err := propose[machine.None](ctx, n, c, nil)

@@ -31,7 +31,7 @@ func (n *Node) applyPortalConfig(c *portal.Config) {
 		c.OIDC.Issuer = ""
 	}
 	n.oidc.SetConfig(oidc.Config{Issuer: c.OIDC.Issuer, ClientID: c.OIDC.ClientID, ClientSecret: c.OIDC.Secret, RedirectURL: redirectURL,
-		GroupsClaim: c.OIDC.Claim, OperatorGroups: c.OIDC.Operators, HelpdeskGroups: c.OIDC.Helpdesk})
+		GroupsClaim: c.OIDC.Claim, OperatorGroups: c.OIDC.Operators, SupportGroups: c.OIDC.Support, HelpdeskGroups: c.OIDC.Helpdesk})
 }
 
 // oidcAdapter adapts the OpenID Connect client for staff logins to the API's interface.
@@ -52,6 +52,8 @@ func (o oidcAdapter) Redeem(ctx context.Context, resp wire.OIDCCallback) (identi
 	switch {
 	case claims.Operator:
 		out.Role = users.Operator
+	case claims.Support:
+		out.Role = users.Support
 	case claims.Helpdesk:
 		out.Role = users.Helpdesk
 	}

@@ -23,7 +23,7 @@ type Config struct {
 
 	Offers []Offer `key:"offers" reload:"yes" doc:"Upgrades that customers can order in the portal after seeing the price. An order takes effect immediately, is recorded with its price in the account's audit log, and is reported to smtpd.postmaster."`
 
-	Require2FA bool `key:"require_2fa" default:"false" reload:"yes" doc:"Require two-factor authentication (2FA) for operators and the help desk. Users must set it up before they can do anything else. For portal.oidc logins, 2FA is left to the identity provider."`
+	Require2FA bool `key:"require_2fa" default:"false" reload:"yes" doc:"Require two-factor authentication (2FA) for operators, support and the help desk. Users must set it up before they can do anything else. For portal.oidc logins, 2FA is left to the identity provider."`
 	OIDC       OIDC `key:"oidc" doc:"Single sign-on (SSO) for staff with OpenID Connect. At the identity provider, register portal.url followed by /login/issuer as the redirect URI. Empty: disabled."`
 }
 
@@ -36,6 +36,7 @@ type OIDC struct {
 	Name       string   `key:"name" default:"" reload:"yes" doc:"Name of the identity provider on the login button. Empty: the issuer's host name."`
 	Claim      string   `key:"claim" default:"groups" reload:"yes" doc:"Claim that lists the user's groups. It is read at each login."`
 	Operators  []string `key:"operators" default:"" reload:"yes" doc:"Groups whose members get the operator role (full access)."`
+	Support    []string `key:"support" default:"" reload:"yes" doc:"Groups whose members get the support role. Until an upgrade from 1.1.0 is finalized, they get the help desk role."`
 	Helpdesk   []string `key:"helpdesk" default:"" reload:"yes" doc:"Groups whose members get the help desk role (view everything except message content, and retry queues)."`
 }
 
@@ -57,8 +58,8 @@ func (o OIDC) check(portalURL string) error {
 	if portalURL == "" {
 		errs = append(errs, errors.New("oidc.issuer: requires portal.url for the redirect URI"))
 	}
-	if len(o.Operators)+len(o.Helpdesk) == 0 {
-		errs = append(errs, errors.New("oidc.operators: is empty, and so is oidc.helpdesk; list at least one group that may log in"))
+	if len(o.Operators)+len(o.Support)+len(o.Helpdesk) == 0 {
+		errs = append(errs, errors.New("oidc.operators: is empty, and so are oidc.support and oidc.helpdesk; list at least one group that may log in"))
 	}
 	return errors.Join(errs...)
 }

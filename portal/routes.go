@@ -30,7 +30,7 @@ func registerRoutes(site *web.Site, files assets) {
 // landingPage shows or redirects to the start page for the user's role.
 func landingPage(req *web.Request) error {
 	switch req.Me.Role {
-	case "operator", "helpdesk":
+	case "operator", "support", "helpdesk":
 		return staff.Dashboard(req)
 	case "partner":
 		return req.Redirect("/partner")

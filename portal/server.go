@@ -104,7 +104,7 @@ func (s *Server) SetConfig(c Config) {
 	}
 	s.settings.Store(&settings{csrf: csrf, Settings: web.Settings{
 		Name: c.Name, URL: c.URL, PublicHost: publicHost, Help: c.Help, HelpNL: c.HelpNL, Proxies: proxies,
-		SSO: web.SSO{Name: c.OIDC.displayName(), Operators: c.OIDC.Operators, Helpdesk: c.OIDC.Helpdesk},
+		SSO: web.SSO{Name: c.OIDC.displayName(), Operators: c.OIDC.Operators, Support: c.OIDC.Support, Helpdesk: c.OIDC.Helpdesk},
 	}})
 }
 

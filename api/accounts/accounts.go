@@ -53,7 +53,8 @@ func (h *Handler) RegisterAccounts(a huma.API) {
 	endpoint.Register(a, addOp, h.addAccount)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}", tag, "get-account", "Get an account with its domains and usage", endpoint.ScopeRead)), h.getAccount)
 	endpoint.Register(a, endpoint.Operation("PUT", "/accounts/{login}", tag, "put-account", "Add or replace an account", endpoint.ScopeAdmin), h.putAccount)
-	endpoint.Register(a, endpoint.Operation("PATCH", "/accounts/{login}", tag, "set-account", "Update fields of an account", endpoint.ScopeAdmin), h.PatchAccount)
+	patchOp := endpoint.Operation("PATCH", "/accounts/{login}", tag, "set-account", "Update fields of an account", endpoint.ScopeAdmin)
+	endpoint.Register(a, forRaisingQuota(patchOp), h.PatchAccount)
 	endpoint.Register(a, endpoint.Operation("DELETE", "/accounts/{login}", tag, "remove-account", "Remove an account that has no domains or mail", endpoint.ScopeAdmin), h.removeAccount)
 	h.registerOutageNotice(a)
 }
@@ -226,6 +227,10 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
+	c := endpoint.CallerOf(ctx)
+	if err := checkOnlyQuota(c, in.Body, wire.AccountPatch{Quota: in.Body.Quota, UnlessOverQuota: in.Body.UnlessOverQuota}); err != nil {
+		return nil, err
+	}
 	var oldAddrs []netip.Addr
 	out, err := retryOnConflict(func() (*endpoint.Response[wire.Put], error) {
 		acct, err := h.Node.Directory().Account(login)
@@ -241,6 +246,9 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 		checked, err := directory.CheckAccount(*acct)
 		if err != nil {
 			return nil, endpoint.Invalid(err)
+		}
+		if err := checkQuotaNotLowered(c, h.Node, &old, &checked); err != nil {
+			return nil, err
 		}
 		if in.Body.UnlessOverQuota {
 			if unsaved := unsavedAccount(h.Node, &old, &checked); unsaved != nil {

@@ -119,9 +119,12 @@ func (h *MailboxHandler) patch(ctx context.Context, in *struct {
 	MailboxPath
 	Body wire.UserMailboxPatch
 }) (*mailboxResponse, error) {
-	p := &in.Body
-	if p.UnlessOverQuota && p.Quota != nil {
-		unsaved, err := h.unsavedMailbox(endpoint.CallerOf(ctx), &in.MailboxPath, *p.Quota)
+	c, p := endpoint.CallerOf(ctx), &in.Body
+	if err := checkOnlyQuota(c, *p, wire.UserMailboxPatch{Quota: p.Quota, UnlessOverQuota: p.UnlessOverQuota}); err != nil {
+		return nil, err
+	}
+	if p.UnlessOverQuota && p.Quota != nil && !c.IsSupport() { // support is refused a lower quota, not asked to confirm it
+		unsaved, err := h.unsavedMailbox(c, &in.MailboxPath, *p.Quota)
 		if err != nil {
 			return nil, err
 		}
@@ -236,6 +239,9 @@ func (h *MailboxHandler) write(ctx context.Context, owner, old, m *directory.Acc
 		return nil, endpoint.Invalid(err)
 	}
 	m = &checked
+	if err := checkQuotaNotLowered(c, h.Node, old, m); err != nil {
+		return nil, err
+	}
 	if err := h.checkMayChange(c, old, m); err != nil {
 		return nil, err
 	}

@@ -36,7 +36,8 @@ func (h *MailboxHandler) Register(a huma.API) {
 	addOp.DefaultStatus = 201
 	endpoint.Register(a, addOp, h.add)
 	endpoint.Register(a, op("GET", "/{mailbox}", "get-user-mailbox", "Get a user mailbox", endpoint.ScopeRead), h.get)
-	endpoint.Register(a, op("PATCH", "/{mailbox}", "set-user-mailbox", "Update fields of a user mailbox", endpoint.ScopeAdmin), h.patch)
+	patchOp := op("PATCH", "/{mailbox}", "set-user-mailbox", "Update fields of a user mailbox", endpoint.ScopeAdmin)
+	endpoint.Register(a, forRaisingQuota(patchOp), h.patch)
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.NotForPartners(op("PUT", "/{mailbox}/password", "set-user-mailbox-password", "Set or generate the password of a user mailbox", endpoint.ScopeAdmin))), h.setPassword)
 	endpoint.Register(a, op("DELETE", "/{mailbox}", "remove-user-mailbox", "Remove a user mailbox; it stays recoverable for as long as the trash keeps mail", endpoint.ScopeAdmin), h.remove)
 	endpoint.Register(a, op("POST", "/{mailbox}/recover", "recover-user-mailbox", "Recover a removed user mailbox with its mail and password", endpoint.ScopeAdmin), h.recover)

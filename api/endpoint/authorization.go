@@ -2,6 +2,7 @@ package endpoint
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -49,6 +50,7 @@ const (
 	recentLoginMeta    = "recent"       // see RequireRecentLogin
 	moveSourceMeta     = "move"         // see ForMoveSource
 	spamReleaseMeta    = "spam-release" // see ForSpamRelease
+	supportMeta        = "support"      // see ForSupport
 	NoViewAuditMeta    = "glance"       // see WithoutViewAudit
 )
 
@@ -102,11 +104,19 @@ func ForInboxUser(op huma.Operation) huma.Operation {
 	return op
 }
 
-// ForSpamRelease opens an endpoint to the help desk if api.helpdesk_release is set. The handler must limit such a caller
-// to releasing spam.
+// ForSupport opens an endpoint with ScopeAdmin to the support role. If the endpoint can do more than that role may, the
+// handler must check Caller.IsSupport.
+func ForSupport(op huma.Operation) huma.Operation {
+	op.Metadata[supportMeta] = true
+	op.Description = strings.TrimSpace(op.Description + " The support role can call it.")
+	return op
+}
+
+// ForSpamRelease opens an endpoint to the support role, and to the help desk if api.helpdesk_release is set. The handler
+// must limit such a caller to releasing spam.
 func ForSpamRelease(op huma.Operation) huma.Operation {
 	op.Metadata[spamReleaseMeta] = true
-	op.Description += " With api.helpdesk_release, the help desk can call it to release spam."
+	op.Description += " The support role can call it to release spam, and so can the help desk with api.helpdesk_release."
 	return op
 }
 
@@ -178,10 +188,14 @@ func (c Caller) CheckOperation(op *huma.Operation) error {
 		return nil
 	case c.Scope == ScopeHelpdesk && op.Metadata[spamReleaseMeta] != nil:
 		return mail.Fail(mail.Denied, "the help desk can release spam only if an operator sets api.helpdesk_release")
+	case c.IsSupport() && op.Metadata[supportMeta] != nil:
+		return nil
 	case c.Partner != "" && op.Metadata[noPartnerMeta] != nil:
 		return mail.Fail(mail.Denied, "only the customer can do this, not a partner")
 	case op.Metadata[customerOnlyMeta] != nil && c.Session != nil && c.Session.Principal.Account() == "":
 		return mail.Fail(mail.Denied, "only the customer can access their folders")
+	case c.IsSupport() && !c.Scope.Allows(required):
+		return mail.Fail(mail.Denied, c.Name+" has the support role, which cannot do this; ask an operator")
 	case required == "" || !c.Scope.Allows(required):
 		return mail.Fail(mail.Denied, "this endpoint requires scope "+string(required)+", but "+c.Name+" has scope "+string(c.Scope))
 	case c.Account != "" && op.Metadata[OwnerMeta] == nil:

@@ -123,8 +123,17 @@ func (c Caller) CanSeeQuarantinedContent() bool {
 	return c.Scope == ScopeQuarantine || c.Scope.Allows(ScopeAdmin)
 }
 
-// ReleasesSpam reports whether the caller is a help desk user who may release quarantined spam.
-func (c Caller) ReleasesSpam() bool { return c.Scope == ScopeHelpdesk && c.HelpdeskRelease }
+// IsSupport reports whether the caller has the rights of the support role: ScopeHelpdesk and the endpoints with
+// ForSupport. It is false while the user views the portal as a customer.
+func (c Caller) IsSupport() bool { return c.Scope == ScopeHelpdesk && c.Role == string(users.Support) }
+
+// ReleasesSpam reports whether the caller is a support or help desk user who may release quarantined spam, and no other mail.
+func (c Caller) ReleasesSpam() bool {
+	if c.IsSupport() {
+		return true
+	}
+	return c.Scope == ScopeHelpdesk && c.HelpdeskRelease
+}
 
 // CanSeeHistorySubjects reports whether the caller may see and search the subjects in the history. Subjects are message
 // content. Partners are excluded because the history also covers outbound mail and mail for the customer's mailbox.

@@ -31,14 +31,19 @@ type ListHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *ListHandler) Register(a huma.API) {
 	const tag = "lists"
+	forEditors := func(op huma.Operation) huma.Operation {
+		return endpoint.ForSupport(endpoint.ForAccount(endpoint.ByCaller, op))
+	}
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/lists", tag, "list-entries", "List the blocklist and allowlist entries of the provider or a customer, as JSON lines of ListEntry. "+
 		"The allowlist does not bypass attachment, macro or virus checks", endpoint.ScopeRead)), h.listEntries)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/lists", tag, "put-entry", "Block or allow a sender, domain, client or network. The allowlist does not bypass attachment, macro or virus checks; "+
-		"to allow file types, see set-domain-filter", endpoint.ScopeAdmin)), h.putEntry)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("DELETE", "/lists", tag, "remove-entry", "Remove a blocklist or allowlist entry", endpoint.ScopeAdmin)), h.removeEntry)
+	endpoint.Register(a, forEditors(endpoint.Operation("POST", "/lists", tag, "put-entry",
+		"Block or allow a sender, domain, client or network. The allowlist does not bypass attachment, macro or virus checks; "+
+			"to allow file types, see set-domain-filter", endpoint.ScopeAdmin)), h.putEntry)
+	endpoint.Register(a, forEditors(endpoint.Operation("DELETE", "/lists", tag, "remove-entry",
+		"Remove a blocklist or allowlist entry", endpoint.ScopeAdmin)), h.removeEntry)
 	importOp := endpoint.Operation("POST", "/import/lists", tag, "import-entries", "Import blocklist and allowlist entries from CSV, JSON lines or plain text; returns JSON lines of Progress", endpoint.ScopeAdmin)
 	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}, "text/plain": {}, wire.JSONLines: {}}}
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, importOp), h.importEntries)
+	endpoint.Register(a, forEditors(importOp), h.importEntries)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/export/lists", tag, "export-entries", "Export the blocklist and allowlist of the provider or a customer as CSV", endpoint.ScopeRead)), h.exportEntries)
 }
 
@@ -169,10 +174,8 @@ func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPu
 		return nil, err
 	}
 	e := lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: pattern, Allow: b.List == wire.ListAllow, Final: b.Final, Reason: b.Reason, Until: endpoint.StateTime(h.Node.Now(), b.Until)}
-	if !b.Sure {
-		if err := h.checkRiskyEntry(c, &e); err != nil {
-			return nil, err
-		}
+	if err := h.checkRiskyEntry(c, &e, b.Sure); err != nil {
+		return nil, err
 	}
 	if b.DryRun {
 		old, err := h.Node.Lists().Entry(k)
@@ -199,9 +202,17 @@ func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoi
 }
 
 // checkRiskyEntry returns mail.Conflict for an entry that is probably a mistake: its pattern is very broad, or it
-// blocks a customer or the provider's own domain.
-func (h *ListHandler) checkRiskyEntry(c endpoint.Caller, e *lists.Entry) error {
+// blocks a customer or the provider's own domain. force skips the check, except that support cannot add such an entry
+// for all customers.
+func (h *ListHandler) checkRiskyEntry(c endpoint.Caller, e *lists.Entry, force bool) error {
+	needsOperator := c.IsSupport() && e.Account == ""
+	if force && !needsOperator {
+		return nil
+	}
 	needsForce := func(reason string) error {
+		if needsOperator {
+			return mail.Fail(mail.Denied, reason+"; only an operator can add this entry for all customers")
+		}
 		return mail.Fail(mail.Conflict, reason+"; confirm that this is intended (--force)").WithCode(mail.CodeConfirmationRequired)
 	}
 	if reason := e.Pattern.BreadthWarning(); reason != "" {

@@ -101,8 +101,8 @@ func (imp *entryImporter) add(line lists.Line) error {
 	if err == nil && len(line.Reason) > lists.MaxReasonBytes { // keeps the batch small
 		err = fmt.Errorf("the reason is longer than %d bytes", lists.MaxReasonBytes)
 	}
-	if err == nil && !imp.force {
-		err = imp.h.checkRiskyEntry(endpoint.CallerOf(imp.ctx), &line.Entry)
+	if err == nil {
+		err = imp.h.checkRiskyEntry(endpoint.CallerOf(imp.ctx), &line.Entry, imp.force)
 	}
 	if err != nil {
 		return imp.reject(line.Number, fmt.Errorf("%s: %w", line.Pattern, err))

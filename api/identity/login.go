@@ -191,7 +191,7 @@ func (h *SessionHandler) authenticateOIDC(ctx context.Context, start *users.Star
 	if err != nil {
 		return err
 	}
-	if user.Role != users.Operator && user.Role != users.Helpdesk {
+	if !user.Role.IsStaff() {
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is not in a group that is allowed to log in", user.Name))
 	}
 	start.Lifetime, start.Session.Principal, start.Session.Name, start.Session.Role = oidcSessionLifetime(user.AuthTime, time.Now()), users.OIDCPrincipal(user.Issuer, user.Subject), user.Name, user.Role

@@ -131,7 +131,8 @@ func (h *QuarantineHandler) actOnQuarantine(ctx context.Context, in *struct{ Bod
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: quarantined mail can only be released or removed", req.Action))
 	}
 	if endpoint.CallerOf(ctx).ReleasesSpam() && (actionsByName[req.Action] != spool.ActRelease || req.Learn || req.AllowSender) {
-		return nil, mail.Fail(mail.Denied, "the help desk can only release spam; ask an operator to remove mail, train the classifier or allow a sender")
+		return nil, mail.Fail(mail.Denied, "support and the help desk can only release spam; ask an operator to remove mail, "+
+			"train the classifier or allow the sender of a message, which reveals its From address")
 	}
 	if len(req.IDs) == 0 {
 		f := wire.Filter{}

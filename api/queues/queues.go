@@ -35,8 +35,12 @@ func (h *Handler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("GET", "/queues/preview", tag, "preview-queues", "Get the totals and the largest queues without reading every message", endpoint.ScopeRead), h.previewQueues)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/queues/retry", tag, "retry-queues", "Retry several or all queues now; returns JSON lines of Progress", endpoint.ScopeHelpdesk)), h.retryQueues)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("GET", "/queues/{kind}/{name}", tag, "get-queue", "Get a queue", endpoint.ScopeRead)), h.getQueue)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/hold", tag, "hold-queue", "Put a queue on hold, including mail that arrives later", endpoint.ScopeAdmin)), h.holdQueue)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/release", tag, "release-queue", "Release a queue; individually held messages stay on hold", endpoint.ScopeAdmin)), h.releaseQueue)
+	holdOp := func(verb, summary string) huma.Operation {
+		op := endpoint.Operation("POST", "/queues/{kind}/{name}/"+verb, tag, verb+"-queue", summary, endpoint.ScopeAdmin)
+		return endpoint.ForSupport(endpoint.ForAccount(endpoint.ByQueue, op))
+	}
+	endpoint.Register(a, holdOp("hold", "Put a queue on hold, including mail that arrives later"), h.holdQueue)
+	endpoint.Register(a, holdOp("release", "Release a queue; individually held messages stay on hold"), h.releaseQueue)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/retry", tag, "retry-queue", "Retry a queue now", endpoint.ScopeHelpdesk)), h.retryQueue)
 }
 

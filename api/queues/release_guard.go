@@ -54,7 +54,7 @@ func (g *ReleaseGuard) denialReason(c endpoint.Caller, msg *spool.Message) (stri
 // helpdeskDenialReason permits only mail that was quarantined as spam, and that no rule would hold.
 func (g *ReleaseGuard) helpdeskDenialReason(msg *spool.Message) (string, error) {
 	if !policy.HelpdeskMayRelease(msg.PrependHeaders) {
-		return "the help desk can release only spam; ask an operator", nil
+		return "support and the help desk can release only spam; ask an operator", nil
 	}
 	if g.WouldHold != nil {
 		if id, err := g.WouldHold(*msg); id != 0 || err != nil {

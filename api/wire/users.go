@@ -15,7 +15,7 @@ const ForHeader = "Bsmtpd-Account"
 // User is a portal user: a staff member or a partner.
 type User struct {
 	Name   string       `json:"name" example:"marloes"`
-	Role   string       `json:"role" doc:"operator: full access; helpdesk: can view everything except message content, and retry queues; partner: customer access to assigned accounts"`
+	Role   string       `json:"role" doc:"operator: full access; helpdesk: can view everything except message content, and retry queues; support: can also raise quotas, hold and release queues, release spam and edit allowlists and blocklists; partner: customer access to assigned accounts"`
 	Mail   mail.Address `json:"mail,omitempty"`
 	Closed bool         `json:"closed,omitempty" doc:"the user is disabled and cannot log in"`
 	Factor bool         `json:"factor" doc:"two-factor authentication is enabled"`
@@ -25,7 +25,7 @@ type User struct {
 
 // PutUser is a request to add or update a portal user. Omitted fields are unchanged.
 type PutUser struct {
-	Role     string       `json:"role,omitempty" enum:"operator,helpdesk,partner"`
+	Role     string       `json:"role,omitempty" enum:"operator,support,helpdesk,partner"`
 	Mail     mail.Address `json:"mail,omitempty"`
 	Closed   *bool        `json:"closed,omitempty" doc:"disable the user"`
 	Password string       `json:"password,omitempty" doc:"a new password"`
@@ -98,7 +98,7 @@ type Link struct {
 // Me is the caller's identity and permissions.
 type Me struct {
 	Name    string       `json:"name" doc:"the caller's name in the audit log"`
-	Role    string       `json:"role" doc:"operator, helpdesk, partner, customer, mailbox (user of a mailbox that belongs to an account), reader (per-address quarantine user), inbox (holder of an emergency inbox link) or token"`
+	Role    string       `json:"role" doc:"operator, support, helpdesk, partner, customer, mailbox (user of a mailbox that belongs to an account), reader (per-address quarantine user), inbox (holder of an emergency inbox link) or token"`
 	Account mail.Login   `json:"account,omitempty" doc:"the account that the caller is restricted to"`
 	Address mail.Address `json:"address,omitempty" doc:"the address of the caller's mailbox, quarantine or emergency inbox"`
 	Scope   string       `json:"scope"`
@@ -113,7 +113,7 @@ type Me struct {
 	Own     bool         `json:"own,omitempty" doc:"the caller has a password that can be changed on this server"`
 
 	HistorySubjects bool `json:"history_subjects,omitempty" doc:"the caller can see and search subjects in the history"`
-	ReleasesSpam    bool `json:"releases_spam,omitempty" doc:"the caller is a help desk user who may release spam from quarantine"`
+	ReleasesSpam    bool `json:"releases_spam,omitempty" doc:"the caller is a support or help desk user who may release only spam from quarantine"`
 
 	RecentUntil time.Time `json:"recent_until,omitzero" doc:"the session can use endpoints that require a recent login until this time"`
 }

@@ -127,7 +127,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	93:  {1, 7, 0, onState(relay.Expire.Apply)},
 	95:  {1, 7, 0, handleNotice[RecordSPFStatus]()},
 
-	96:  {1, 8, 0, handleNoReply[users.Put](putUser)},
+	96:  {2, 8, 0, handleNoReply[users.Put](putUser)},
 	97:  {1, 8, 0, handleNoReply[users.Remove](removeUser)},
 	98:  {2, 8, 0, handleNoReply[users.StartSession](startSession)},
 	99:  {1, 8, auditsFrozen | keepsFrozenMail, handle[users.EndSessions](endSessions)},

@@ -75,7 +75,7 @@ import (
 //	    failed forwards return their mail, and DSNs hide their destinations (spool.ForwardingVersion);
 //	    forwards record the intended mailbox of a destination (relay.BindingVersion, directory.ReassignmentVersion);
 //	    the totals of an account's mailboxes are stored;
-//	    links to emergency inboxes (account/inbox);
+//	    links to emergency inboxes (account/inbox); the support role (users.SupportVersion);
 //	    a full account can defer mail (directory.WhenFullVersion);
 //	    the problem of an account move has a cause (move.CauseVersion);
 //	    audit records of batches store their selection and owners (directory.AuditBatchVersion);

@@ -25,8 +25,8 @@ var (
 	customerCauses = []Cause{CauseSpam, CauseScanner, CauseSpoofed, CauseForged, CauseUnscanned, CauseFile, CauseBlocked, CauseDNSBL}
 )
 
-// HelpdeskMayRelease reports whether a message was quarantined only as spam. The help desk cannot read a message, so it
-// cannot judge a forged or blocked sender. headers are as for ReleaseRestriction.
+// HelpdeskMayRelease reports whether a message was quarantined only as spam. Support and the help desk cannot read a
+// message, so they cannot judge a forged or blocked sender. headers are as for ReleaseRestriction.
 func HelpdeskMayRelease(headers string) bool {
 	s, _, _, found := CutSummary(headers)
 	return found && s.Verdict >= Quarantine && s.Category == CategorySpam && slices.Contains(helpdeskCauses, s.Explain().Cause)

@@ -14,8 +14,9 @@ import (
 func registerAccount(s *web.Site) {
 	s.HandleStaff("GET /customers/{login}", showAccount)
 	s.HandleStaff("POST /customers/{login}/try", retryAccount)
-	s.HandleOperatorForm("/customers/{login}/hold", showHoldAccount, holdAccount)
-	s.HandleOperatorForm("/customers/{login}/release", nil, releaseAccount)
+	s.HandleSupportForm("/customers/{login}/hold", showHoldAccount, holdAccount)
+	s.HandleSupportForm("/customers/{login}/release", nil, releaseAccount)
+	s.HandleSupportForm("/customers/{login}/quota", showQuotaForm, raiseQuota)
 	s.HandleOperatorForm("/customers/{login}/change", showAccountForm, updateAccount)
 	s.HandleOperatorForm("/customers/{login}/filter", showFilter, updateFilter)
 	s.HandleOperatorForm("/customers/{login}/route", showRouteForm, updateRoute)

@@ -73,7 +73,7 @@ func (f *fixFrame) SplitWarning(warning string) wire.Check {
 	if i < 0 {
 		i = strings.LastIndex(first.Text, ": ")
 	}
-	if i < 0 && !f.IsOperator() { // the help desk is not shown the advice
+	if i < 0 && !f.IsOperator() { // only operators are shown the advice
 		return wire.Check{Found: warning}
 	}
 	if i < 0 {
@@ -96,6 +96,9 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 	case "domains", "spf", "mirror", "recipient":
 		return p.domainFixes(c.Name)
 	case "quota":
+		if p.IsSupport() {
+			return p.permitted(staffLink("Raise quota…", base+"/quota"))
+		}
 		return p.permitted(operatorLink("Change quota…", base+"/change#quota"))
 	case "hold":
 		return p.holdFixes()
@@ -131,7 +134,7 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 func (p *accountPage) holdFixes() []fixButton {
 	switch q, login := p.Diagnosis.Queue, p.Account.Login; {
 	case q != nil && q.Hold != nil:
-		return p.permitted(fixButton{Label: "Release mail", Path: customerPath(login) + "/release", Post: true, operatorOnly: true})
+		return p.permitted(fixButton{Label: "Release mail", Path: customerPath(login) + "/release", Post: true, operatorOnly: !p.IsSupport()})
 	case q != nil && q.Suspended != "":
 		return p.permitted(resumeLink(q.Suspended), suspensionsLink)
 	case q != nil && q.HeldMessages > 0:

@@ -16,8 +16,8 @@ import (
 // provider's and customers' blocklists and allowlists.
 func registerListsAndSuspensions(s *web.Site) {
 	s.HandleStaff("GET /rules", showRules)
-	s.HandleOperatorForm("/rules/add", nil, addListEntry)
-	s.HandleOperatorForm("/rules/remove", showRemoveListEntry, removeListEntry)
+	s.HandleSupportForm("/rules/add", nil, addListEntry)
+	s.HandleSupportForm("/rules/remove", showRemoveListEntry, removeListEntry)
 	s.HandleOperatorForm("/rules/suspend", nil, suspendDelivery)
 	s.HandleOperatorForm("/rules/resume", showResume, resumeDelivery)
 }

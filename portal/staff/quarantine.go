@@ -16,7 +16,7 @@ import (
 // registerQuarantine registers the staff view of all customers' quarantined mail.
 func registerQuarantine(s *web.Site) {
 	s.HandleStaff("GET /quarantine", showQuarantine)
-	s.HandleStaff("GET /quarantine/act", showQuarantineAction) // the API decides what the help desk may do
+	s.HandleStaff("GET /quarantine/act", showQuarantineAction) // the API decides what each role may do
 	s.HandleStaff("POST /quarantine/act", actOnQuarantine)
 }
 
@@ -150,7 +150,7 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 		p.Effects = append(p.Effects, "Sender: "+sender.Describe(true)+".")
 	}
 	if result.Barred > 0 {
-		barred := "The help desk can release only spam. Ask an operator about " + plural(req, int(result.Barred), "selected message") + "."
+		barred := "Your role can release only spam. Ask an operator about " + plural(req, int(result.Barred), "selected message") + "."
 		if p.Effects = append(p.Effects, barred); result.Done == 0 {
 			return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: barred})
 		}

@@ -2,6 +2,7 @@ package web
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,7 +50,7 @@ func (s *Site) RequireLogin(h Handler) http.HandlerFunc {
 	}
 }
 
-// RequireStaff wraps the handler of a page for operators and the help desk. Other users get a "not found" error.
+// RequireStaff wraps the handler of a page for staff of any role. Other users get a "not found" error.
 func (s *Site) RequireStaff(h Handler) http.HandlerFunc {
 	return s.RequireLogin(func(req *Request) error {
 		if !req.IsStaff() {
@@ -59,24 +60,34 @@ func (s *Site) RequireStaff(h Handler) http.HandlerFunc {
 	})
 }
 
-// HandleStaff registers a page for operators and the help desk.
+// HandleStaff registers a page for staff of any role.
 func (s *Site) HandleStaff(pattern string, h Handler) { s.Mux.HandleFunc(pattern, s.RequireStaff(h)) }
 
-// HandleOperatorForm registers a form for operators: show handles GET and submit handles POST. Read-only staff
+// HandleOperatorForm registers a form for operators: show handles GET and submit handles POST. Other staff
 // cannot open the form. show is nil if the form has no page of its own.
 func (s *Site) HandleOperatorForm(path string, show, submit Handler) {
-	requireOperator := func(h Handler) Handler {
+	s.handleStaffForm(path, show, submit, "operator")
+}
+
+// HandleSupportForm is like HandleOperatorForm, for a form that the support role can use too.
+func (s *Site) HandleSupportForm(path string, show, submit Handler) {
+	s.handleStaffForm(path, show, submit, "support", "operator")
+}
+
+func (s *Site) handleStaffForm(path string, show, submit Handler, roles ...string) {
+	requireRole := func(h Handler) Handler {
 		return func(req *Request) error {
-			if req.Me.Role != "operator" {
-				return mail.Fail(mail.Denied, DisplayName(req.Me.Name)+" does not have the operator role; ask an operator to make this change")
+			if !slices.Contains(roles, req.Me.Role) {
+				lacks := " does not have the " + strings.Join(roles, " or ") + " role"
+				return mail.Fail(mail.Denied, DisplayName(req.Me.Name)+lacks+"; ask an operator to make this change")
 			}
 			return h(req)
 		}
 	}
 	if show != nil {
-		s.HandleStaff("GET "+path, requireOperator(show))
+		s.HandleStaff("GET "+path, requireRole(show))
 	}
-	s.HandleStaff("POST "+path, requireOperator(submit))
+	s.HandleStaff("POST "+path, requireRole(submit))
 }
 
 // HandleCustomer registers a page about one account. The customer reaches it under /my. The customer's partner and

@@ -115,13 +115,21 @@ func (req *Request) RenderStatus(name string, status int, p View) error {
 }
 
 // HidesContent reports whether message content, including the author and subject, is hidden from the user.
-func (f *Frame) HidesContent() bool { return f.Me.Role == "helpdesk" || f.ViewingAsCustomer }
+func (f *Frame) HidesContent() bool {
+	return f.Me.Role == "helpdesk" || f.IsSupport() || f.ViewingAsCustomer
+}
 
 // ShowsHistorySubjects reports whether the user can see and search the subjects in the history.
 func (f *Frame) ShowsHistorySubjects() bool { return f.Me.HistorySubjects && !f.HidesContent() }
 
 // IsOperator reports whether the user has the operator role, which may make changes.
 func (f *Frame) IsOperator() bool { return f.Me.Role == "operator" }
+
+// IsSupport reports whether the user has the support role.
+func (f *Frame) IsSupport() bool { return f.Me.Role == "support" }
+
+// HasSupportRights reports whether the user may raise quotas, hold and release queues, and edit sender lists.
+func (f *Frame) HasSupportRights() bool { return f.IsOperator() || f.IsSupport() }
 
 // ContentSecurityPolicy allows only same-origin resources, and no inline scripts or styles. Browsers therefore
 // never run code that a sender has put in a subject.

@@ -60,7 +60,9 @@ func (s *Site) newRequest(w http.ResponseWriter, r *http.Request) *Request {
 }
 
 // IsStaff reports whether the user has the operator or help desk role.
-func (req *Request) IsStaff() bool { return req.Me.Role == "operator" || req.Me.Role == "helpdesk" }
+func (req *Request) IsStaff() bool {
+	return req.Me.Role == "operator" || req.Me.Role == "support" || req.Me.Role == "helpdesk"
+}
 
 // serve calls h and renders any error. If a GET request fails because other nodes are unreachable, it retries with
 // this node's stale data, which operators need most when the cluster is broken.

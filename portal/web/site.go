@@ -43,6 +43,6 @@ type Settings struct {
 
 // SSO describes the OpenID Connect provider for staff logins.
 type SSO struct {
-	Name                string   // empty if single sign-on is not configured
-	Operators, Helpdesk []string // the groups that have each role
+	Name                         string   // empty if single sign-on is not configured
+	Operators, Support, Helpdesk []string // the groups that have each role
 }

@@ -14,6 +14,7 @@ var newFeatureCommands = [][]string{
 	{"account", "set", "jansen", "--outage-notice", "2h"},
 	{"account", "set", "jansen", "--when-full", "defer"},
 	{"account", "inbox", "add", "jansen", "info@jansen.example"},
+	{"user", "add", "sam", "--role", "support"},
 }
 
 // The nodes are upgraded from the previous release one at a time under load. No running node defers a message, and

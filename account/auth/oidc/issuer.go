@@ -41,7 +41,7 @@ type Config struct {
 	RedirectURL  string // callback URL to which the browser returns
 	GroupsClaim  string // name of the claim that lists a user's groups
 
-	OperatorGroups, HelpdeskGroups []string // groups that grant each role
+	OperatorGroups, SupportGroups, HelpdeskGroups []string // groups that grant each role
 }
 
 // String implements fmt.Stringer. It omits the client secret.
@@ -50,9 +50,9 @@ func (c Config) String() string { return "issuer " + c.Issuer }
 // User is a user authenticated by the identity provider. Only Issuer and Subject together identify the user
 // uniquely.
 type User struct {
-	Issuer, Subject, Name string
-	Operator, Helpdesk    bool
-	AuthTime              time.Time // auth_time of the ID token; zero if it has none
+	Issuer, Subject, Name       string
+	Operator, Support, Helpdesk bool
+	AuthTime                    time.Time // auth_time of the ID token; zero if it has none
 }
 
 // Limits.
@@ -275,7 +275,10 @@ func (i *Issuer) loadUser(ctx context.Context, p *oidc.Provider, cfg Config, id 
 	inAnyGroup := func(wanted []string) bool {
 		return slices.ContainsFunc(groups, func(g string) bool { return slices.Contains(wanted, g) })
 	}
-	return User{Issuer: id.Issuer, Subject: id.Subject, Name: userClaims.displayName(id.Subject), Operator: inAnyGroup(cfg.OperatorGroups), Helpdesk: inAnyGroup(cfg.HelpdeskGroups), AuthTime: authTime}, nil
+	return User{
+		Issuer: id.Issuer, Subject: id.Subject, Name: userClaims.displayName(id.Subject), AuthTime: authTime,
+		Operator: inAnyGroup(cfg.OperatorGroups), Support: inAnyGroup(cfg.SupportGroups), Helpdesk: inAnyGroup(cfg.HelpdeskGroups),
+	}, nil
 }
 
 // claims holds the claims about a user. Their JSON types vary between identity providers.

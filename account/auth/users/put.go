@@ -46,7 +46,7 @@ func (c Put) Apply(tx kv.Tx, now mail.Time) (old, user *User, err error) {
 		user.Role = c.Role
 	}
 	if !user.Role.Valid() {
-		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("user %s: invalid role %.40q; use operator, helpdesk or partner", name, user.Role))
+		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("user %s: invalid role %.40q; use operator, support, helpdesk or partner", name, user.Role))
 	}
 	if c.Hash != "" {
 		if len(c.Hash) > pwhash.MaxHashBytes {

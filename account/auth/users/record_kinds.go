@@ -20,7 +20,8 @@ const (
 // An account's records include its creation time, so a later account with the same login does not inherit them.
 // Expire deletes the stale records.
 var RecordKinds = record.Kinds{
-	record.OfCluster(userPrefix, "<name>", kindName, 8, record.Reported, record.Kept),
+	record.WithField(record.OfCluster(userPrefix, "<name>", kindName, 8, record.Reported, record.Kept),
+		"support users (bsmtpd user set --role helpdesk)", SupportVersion, func(u *User) bool { return u.Role == Support }),
 	TOTPRecords, PasskeyRecords, PasskeyIndexRecords, SessionRecords, SessionIndexRecords, ReferralRecords,
 	record.OfAccount(partnerIndexPrefix, "<partner>\x00<login>", kindName, 8, record.Expires, record.Reindexed, record.NotRestored, record.Reported, record.Kept),
 }

@@ -16,6 +16,9 @@ func (s *Session) recordsCredential() bool {
 
 // MinProtocol returns the protocol version that the command's fields need, or 0 if any will do.
 func (c StartSession) MinProtocol() int {
+	if c.Session.Role == Support {
+		return SupportVersion
+	}
 	if c.Session.recordsCredential() {
 		return credentialsVersion
 	}

@@ -39,7 +39,10 @@ const (
 )
 
 // Valid reports whether r is a known role.
-func (r Role) Valid() bool { return r == Operator || r == Helpdesk || r == Partner }
+func (r Role) Valid() bool { return r.IsStaff() || r == Partner }
+
+// IsStaff reports whether r is a role of the provider's own staff.
+func (r Role) IsStaff() bool { return r == Operator || r == Support || r == Helpdesk }
 
 // Principal identifies a party that can log in:
 //

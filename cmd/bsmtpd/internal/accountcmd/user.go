@@ -22,6 +22,8 @@ Their role determines their permissions:
 
   operator   full access
   helpdesk   can retry queues and view everything except message content
+  support    like helpdesk, and can raise quotas, hold and release queues, release spam,
+             and edit allowlists and blocklists
   partner    manages accounts assigned with "bsmtpd user assign", but cannot open their
              mailboxes or set their account passwords
 
@@ -62,7 +64,7 @@ func userAdd(a *cli.App) *cobra.Command {
 			return PrintPassword(a, result, "user "+result.Name+" added with role "+f.role)
 		}),
 	}
-	c.Flags().StringVar(&f.role, "role", "operator", "role: operator, helpdesk or partner")
+	c.Flags().StringVar(&f.role, "role", "operator", "role: operator, support, helpdesk or partner")
 	c.Flags().StringVar(&f.email, "email", "", "email address")
 	return c
 }
@@ -103,7 +105,7 @@ func userSet(a *cli.App) *cobra.Command {
 		},
 	}
 	s := c.Flags()
-	s.StringVar(&f.role, "role", "", "role: operator, helpdesk or partner")
+	s.StringVar(&f.role, "role", "", "role: operator, support, helpdesk or partner")
 	s.StringVar(&f.email, "email", "", "email address")
 	s.BoolVar(&disable, "disable", false, "disable the user and revoke their sessions")
 	s.BoolVar(&enable, "enable", false, "enable the user")

@@ -75,7 +75,7 @@ func flagChoices(c *cobra.Command, f *pflag.Flag) []string {
 			return []string{"push", "mailbox", "catch-all"}
 		}
 	case "role":
-		return []string{"operator", "helpdesk", "partner"}
+		return []string{"operator", "support", "helpdesk", "partner"}
 	case "locale", "customer-text":
 		return []string{"en", "nl"}
 	case "format":
