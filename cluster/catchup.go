@@ -25,7 +25,7 @@ import (
 //
 // hashicorp/raft compares a leader's entries only with the log, so it rejects every request
 // that refers to a compacted entry. It also installs every snapshot, which would delete
-// acknowledged entries that follow it. See doc/design/cluster.md.
+// acknowledged entries that follow it.
 //
 // A compacted entry cannot be compared with the leader's. Acknowledging it is still safe: only an entry of an earlier
 // term can differ, and Raft never commits one by counting acknowledgments. Demanding a newer snapshot would not work,
