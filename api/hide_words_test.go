@@ -38,7 +38,7 @@ func TestHelpdeskSeesNoWordsOfAMessage(t *testing.T) {
 		_, err := events.Publish(txn.Tx, txn.Now, events.GlobalState{}, "jansen", events.Event{Kind: events.Refused, Reason: outbound, Reply: reply})
 		return errors.Join(err,
 			w.RecordArrival(id, &history.Attempt{Login: "jansen", From: "x@jansen.example", To: to, Client: netip.MustParseAddr("192.0.2.10"), Verdict: history.Tag, Reason: inbound,
-				Headers: history.NewHeaders("<1@jansen.example>", "")}),
+				Headers: history.NewHeaders("<1@jansen.example>", "", nil)}),
 			w.RecordEvent("jansen", id, history.Event{Kind: history.Bounced, To: to, Text: reply}))
 	}))
 	header := wire.HeaderFields{Summary: []string{}, Received: []string{"from pc ([192.0.2.10]) by mx1.provider.example with ESMTP; " + now.Std().Format(time.RFC1123Z)}}

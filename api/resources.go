@@ -220,7 +220,7 @@ func (s *Server) connectResources() {
 		Admit: d.Admit, ProbeTimeout: s.probeTimeout, UnmatchedLogins: d.UnmatchedLogins, Tracer: d.Tracer, ProbeOrigin: d.ProbeOrigin,
 		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer,
 		Resolver: d.Resolver, Verifier: d.Verifier, RuleAgainst: d.RuleAgainst,
-		DeliveryStop: d.DeliveryStop,
+		DeliveryStop: d.DeliveryStop, History: &r.history,
 	}
 	r.advice = diagnose.AdviceHandler{
 		Node: d.Node, Mailbox: d.Mailbox, Host: d.Host, Hostname: d.Hostname, MaxMessageSize: d.MaxMessageSize,

@@ -82,8 +82,20 @@ func (n *proposer) RecordRefusals(ctx context.Context, c history.RecordRefusals)
 	if !n.storesCauses() {
 		c = c.WithoutCauses()
 	}
-	_, err := propose[machine.None](ctx, n, c.Traced(), nil)
+	traced := c.Traced()
+	if !n.storesFrom() {
+		for i := range traced.Headers {
+			traced.Headers[i].From = ""
+		}
+	}
+	_, err := propose[machine.None](ctx, n, traced, nil)
 	return err
+}
+
+// storesFrom reports whether commands may carry history.Headers.From.
+func (n *proposer) storesFrom() bool {
+	protocol, err := n.CommonProtocol()
+	return err == nil && protocol >= history.FromVersion
 }
 
 // storesCauses reports whether commands may carry a history.Cause or an events.Cause.

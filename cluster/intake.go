@@ -30,6 +30,9 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 	if !n.storesCauses() {
 		m.History = m.History.WithoutCauses()
 	}
+	if m.History.Headers.From != "" && !n.storesFrom() {
+		m.History.Headers.From = ""
+	}
 	if protocol, err := n.CommonProtocol(); err != nil || protocol < spool.DSNPolicyVersion {
 		m.Mail.Authenticated = false
 		m.Confirmations = nil

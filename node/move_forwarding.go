@@ -27,7 +27,7 @@ func (n *Node) newMoveReceiver(b *buildState) *forwarder.Receiver {
 		Protocol: cl.CommonProtocol, Admit: n.admit, FS: cl.TempFS(tmp), TempDir: tmp,
 		Store: func(ctx context.Context, r *move.Receipt, m spool.EnqueueFiltered, a history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
 			if !n.historySubjects.Load() {
-				a.Headers.Subject = ""
+				a.Headers = history.Headers{MessageID: a.Headers.MessageID}
 			}
 			// The source sends no cause, because the destination may run an older release.
 			summary, _, _, _ := policy.CutSummary(m.Copies[0].PrependHeaders)

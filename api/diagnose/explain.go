@@ -17,6 +17,7 @@ import (
 	"bsmtpd/api/lineaccess"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/topology"
+	"bsmtpd/api/tracking"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -52,6 +53,7 @@ type ExplainHandler struct {
 
 	Addresses  *topology.Addresses
 	DNSChecks  *domaindns.CheckHandler
+	History    *tracking.HistoryHandler
 	Settings   *accounts.SettingsHandler
 	Summarizer *queues.Summarizer
 }

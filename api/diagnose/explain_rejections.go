@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/historyview"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -45,6 +46,9 @@ func (e *inboundExplainer) checkRejections() (c wire.Check, ok bool) {
 	when := e.formatAgo(last.At)
 	if last.From != "" { // an aggregate has no sender
 		when += " from " + string(last.From)
+	}
+	if from := historyview.OtherFrom(string(last.From), e.h.History.HeaderFrom(e.caller, nil, last)); from != "" {
+		when += " (From: " + from + ")"
 	}
 	return endpoint.NewCheck("refused", wire.Warn, "the senders received an error; to list rejected mail: "+search,
 		"%s for this account %s rejected in the last 24 hours, most recently %s: %s", countMessages(int(e.rejected.count), partial), wasWere(e.rejected.count), when, cmp.Or(last.Reply, last.Reason)), true

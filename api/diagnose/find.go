@@ -12,6 +12,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/historyview"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/topology"
 	"bsmtpd/api/tracking"
@@ -167,7 +168,7 @@ func (f *finder) findMessage(id history.AttemptID) error {
 		return err
 	}
 	if len(entries) > 0 {
-		f.addAttempt(f.h.History.Row(&entries[0]))
+		f.addAttempt(f.row(nil, &entries[0]))
 		return nil
 	}
 	if id.Seq != 0 {
@@ -184,9 +185,16 @@ func (f *finder) findMessage(id history.AttemptID) error {
 	return err
 }
 
+// row converts a history entry, with the From addresses that the caller may see. q is the search that found it, or nil.
+func (f *finder) row(q *history.Query, e *history.Entry) wire.HistoryRow {
+	row := f.h.History.Row(e)
+	row.HeaderFrom = f.h.History.HeaderFrom(endpoint.CallerOf(f.ctx), q, e)
+	return row
+}
+
 func (f *finder) addAttempt(row wire.HistoryRow) {
 	f.addMessageHit(wire.Hit{Kind: wire.HitMessage, Name: row.ID, Time: row.Time, Sender: row.Sender, Recipients: row.Recipients, Account: row.Account, State: row.State, Verdict: row.Verdict, Text: row.Reason,
-		InMailbox: row.InMailbox, InJunk: row.InJunk})
+		HeaderFrom: row.HeaderFrom, InMailbox: row.InMailbox, InJunk: row.InJunk})
 }
 
 func (f *finder) addMessageHit(hit wire.Hit) {
@@ -202,6 +210,7 @@ type params = map[string]string
 // all selects the same messages in GET /history.
 func (f *finder) searchHistory(description string, q *history.Query, all params) error {
 	q.AllAccounts = q.Login == ""
+	f.h.History.MatchHeaderFrom(endpoint.CallerOf(f.ctx), q)
 	f.addSearched(description)
 	if err := f.h.History.SelectLogins(q); err != nil {
 		return err
@@ -209,7 +218,7 @@ func (f *finder) searchHistory(description string, q *history.Query, all params)
 	page, err := f.h.Node.History().Search(q, history.Cursor{}, maxAttemptScan)
 	rows := make([]wire.HistoryRow, 0, len(page.Entries))
 	for i := range page.Entries {
-		rows = append(rows, f.h.History.Row(&page.Entries[i]))
+		rows = append(rows, f.row(q, &page.Entries[i]))
 	}
 	messages := wire.MergeHistory(rows)
 	for _, m := range messages[:min(len(messages), maxHits)] {
@@ -221,9 +230,10 @@ func (f *finder) searchHistory(description string, q *history.Query, all params)
 	return err
 }
 
-// mailingServiceHint is shown when a search for a sender finds nothing. Users search for the From header, but the
-// history records the envelope sender.
-const mailingServiceHint = "Invoices and newsletters are often sent through a mailing service and are listed under its address. Search for the recipient instead."
+// addSenderHint explains why a search for a sender may have found nothing.
+func (f *finder) addSenderHint() {
+	f.addHint(historyview.SenderHint(f.h.History.FromAccess(endpoint.CallerOf(f.ctx))))
+}
 
 func (f *finder) findEmail(text string) error {
 	a, err := mail.ParseAddress(idn.AddressToASCII(text))
@@ -247,7 +257,7 @@ func (f *finder) findEmail(text string) error {
 	err = f.searchHistory("messages from "+string(a), &history.Query{From: history.NewPattern(string(a))}, params{"from": string(a)})
 	if len(f.Hits) == 0 {
 		f.addHint("If this is a Message-ID, also search for the sender or recipient. Mail that was rejected before DATA is recorded without its Message-ID.")
-		f.addHint(mailingServiceHint)
+		f.addSenderHint()
 	}
 	return err
 }
@@ -320,7 +330,7 @@ func (f *finder) findParentDomain(host mail.Domain) error {
 			return nil
 		}
 	}
-	f.addHint(mailingServiceHint)
+	f.addSenderHint()
 	return nil
 }
 

@@ -145,5 +145,20 @@ func (c Caller) CanSeeSubjectsOf(login mail.Login) bool {
 	return c.CanSeeHistorySubjects() && (c.Account == "" || c.Account == login)
 }
 
+// HistoryFromAccess returns what the caller may do with the From addresses in the history. recorded is the setting
+// history.subjects. From follows the rules for subjects, except that the help desk and support may match a complete
+// address. They cannot while they view the portal as a customer.
+func (c Caller) HistoryFromAccess(recorded bool) wire.FromAccess {
+	switch {
+	case !recorded:
+		return wire.FromOff
+	case c.CanSeeHistorySubjects():
+		return wire.FromFull
+	case c.HasHelpdeskRole() && c.Account == "":
+		return wire.FromAddress
+	}
+	return wire.FromHidden
+}
+
 // CanSeeDeleted reports whether the caller may see and restore mail that customers have deleted.
 func (c Caller) CanSeeDeleted() bool { return c.Account == "" && c.Partner == "" }

@@ -17,20 +17,22 @@ import (
 // there. textfile.Writer escapes only the start of a field.
 var embeddedFormula = regexp.MustCompile(`;([ "\pC]*[-=+@＝＋－＠])`)
 
-// CSVHeader returns the names of the columns of CSVRow. They are part of the stable interface.
-func CSVHeader() []string {
-	return []string{"at", "id", "from", "to", "size", "what_became_of_it", "subject", "message_id"}
+// CSVHeader returns the names of the columns of CSVRow. They are part of the stable interface. extra names the
+// caller's own columns, which keep their position when a column is added.
+func CSVHeader(extra ...string) []string {
+	return slices.Concat([]string{"at", "id", "from", "to", "size", "what_became_of_it", "subject", "message_id"}, extra, []string{"header_from"})
 }
 
 // CSVRow returns the cells of an entry, with its time in zone. They contain untrusted text, which the caller must
-// sanitize. formatDelay is passed to Outcome.
-func CSVRow(r *wire.HistoryRow, zone *time.Location, formatDelay func(time.Duration) string) []string {
+// sanitize. formatDelay is passed to Outcome. extra holds the cells of the caller's own columns.
+func CSVRow(r *wire.HistoryRow, zone *time.Location, formatDelay func(time.Duration) string, extra ...string) []string {
 	size := ""
 	if r.Size != 0 {
 		size = strconv.FormatInt(r.Size, 10)
 	}
 	join := func(addresses []string) string { return strings.Join(addresses, " ") }
 	cells := []string{r.Time.In(zone).Format(time.DateTime), r.ID, Sender(r), join(r.Recipients), size, Outcome(r, join, formatDelay), r.Subject, r.MessageID}
+	cells = append(append(cells, extra...), join(r.HeaderFrom))
 	for i := range cells {
 		cells[i] = embeddedFormula.ReplaceAllString(cells[i], ";'$1")
 	}

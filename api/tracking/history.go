@@ -70,7 +70,7 @@ func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
 				return err
 			}
 			for i := range page.Entries {
-				if err := emit(h.historyRow(endpoint.CallerOf(ctx), &page.Entries[i])); err != nil {
+				if err := emit(h.historyRow(endpoint.CallerOf(ctx), q, &page.Entries[i])); err != nil {
 					return err
 				}
 				remaining--
@@ -138,6 +138,7 @@ func (h *HistoryHandler) buildQuery(c endpoint.Caller, f *wire.HistoryFilter) (*
 	if err := h.addHeaderConditions(c, f, q); err != nil {
 		return nil, err
 	}
+	h.MatchHeaderFrom(c, q)
 	if c.Account != "" && q.Subject != "" { // see Caller.CanSeeSubjectsOf
 		return q, nil
 	}
@@ -239,7 +240,7 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 		if !view.FilterEntry(&entries[i]) {
 			continue
 		}
-		row := h.historyRow(endpoint.CallerOf(ctx), &entries[i])
+		row := h.historyRow(endpoint.CallerOf(ctx), nil, &entries[i])
 		if row.Holds, err = h.holdEvents(&entries[i]); err != nil {
 			return nil, err
 		}
@@ -289,17 +290,18 @@ func (h *HistoryHandler) mirroredDomains(e *history.Entry, row *wire.HistoryRow)
 	return out, nil
 }
 
-// historyRow converts a history entry for a caller.
-func (h *HistoryHandler) historyRow(c endpoint.Caller, e *history.Entry) wire.HistoryRow {
+// historyRow converts a history entry for a caller. q is the search that found it, or nil.
+func (h *HistoryHandler) historyRow(c endpoint.Caller, q *history.Query, e *history.Entry) wire.HistoryRow {
 	out := h.Row(e)
+	out.HeaderFrom = h.HeaderFrom(c, q, e)
 	if h.KeepSubjects() && c.CanSeeSubjectsOf(e.Login) {
 		out.Subject = e.Headers.Subject
 	}
 	return out
 }
 
-// Row converts a history entry, without the subject. It sets InMailbox and InJunk from the spool, because the history
-// does not distinguish a mailbox from a queue.
+// Row converts a history entry, without the subject and From. It sets InMailbox and InJunk from the spool, because the
+// history does not distinguish a mailbox from a queue.
 func (h *HistoryHandler) Row(e *history.Entry) wire.HistoryRow {
 	out := EntryToWire(e)
 	if e.State == history.StateWaiting && !e.Outbound {
@@ -319,7 +321,7 @@ func (h *HistoryHandler) isInJunk(it spool.Item) bool {
 	return err == nil && ok && m.IsJunk()
 }
 
-// EntryToWire converts a history entry to its API form, without the subject.
+// EntryToWire converts a history entry to its API form, without the subject and From.
 func EntryToWire(e *history.Entry) wire.HistoryRow {
 	out := wire.HistoryRow{ID: e.AttemptID.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Helo: e.Helo, Size: e.Size, MessageID: e.Headers.MessageID,
 		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Reply: e.Reply, State: e.State.String(), Times: e.Count}

@@ -42,6 +42,7 @@ type Hit struct {
 	// The remaining fields are set only for messages.
 	Time       time.Time  `json:"time,omitzero"`
 	Sender     string     `json:"sender,omitempty"`
+	HeaderFrom []string   `json:"header_from,omitempty" doc:"see HistoryRow"`
 	Recipients []string   `json:"recipients,omitempty"`
 	Account    mail.Login `json:"account,omitempty"`
 	State      string     `json:"state,omitempty" doc:"see HistoryRow"`

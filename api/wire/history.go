@@ -11,8 +11,8 @@ import (
 type HistoryFilter struct {
 	Account mail.Login `query:"account" doc:"filter by account"`
 	To      string     `query:"to" doc:"filter by recipient: an address, @DOMAIN or part of an address; * is a wildcard"`
-	From    string     `query:"from" doc:"filter by sender, in the same format as the recipient filter; <> for the null sender"`
-	Whom    string     `query:"whom" doc:"filter by sender or recipient, in the same format as the recipient filter"`
+	From    string     `query:"from" doc:"filter by envelope sender or From address, in the same format as the recipient filter; <> for the null sender. history_from of GET /me says whether From is searched"`
+	Whom    string     `query:"whom" doc:"filter by sender, as in from, or by recipient"`
 	Domain  string     `query:"domain" doc:"filter by recipient domain"`
 	Since   time.Time  `query:"since" doc:"earliest time, inclusive"`
 	Until   time.Time  `query:"until" doc:"latest time, inclusive"`
@@ -25,6 +25,17 @@ type HistoryFilter struct {
 	Subject   string `query:"subject" doc:"filter by part of the subject, ignoring case; requires the setting history.subjects and a caller who may read mail"`
 }
 
+// FromAccess says what a caller can do with the From addresses in the history.
+type FromAccess string
+
+// Values of FromAccess.
+const (
+	FromOff     FromAccess = "off"     // they are not recorded, because the setting history.subjects is off
+	FromHidden  FromAccess = "hidden"  // neither see nor match them
+	FromAddress FromAccess = "address" // match a complete address, and see only that
+	FromFull    FromAccess = "full"    // see and search them, like subjects
+)
+
 // HistoryRow is an entry in the message history: one attempt to send mail to or from a customer, or an aggregate of
 // similar attempts.
 type HistoryRow struct {
@@ -33,6 +44,7 @@ type HistoryRow struct {
 	Account    mail.Login     `json:"account,omitempty" doc:"empty if the attempt was rejected before an account was identified"`
 	Sent       bool           `json:"sent,omitempty" doc:"the message was sent by the account"`
 	Sender     string         `json:"sender" doc:"MAILER-DAEMON for the null sender"`
+	HeaderFrom []string       `json:"header_from,omitempty" doc:"the addresses in the From header, which can be forged; see history_from of GET /me"`
 	Recipients []string       `json:"recipients"`
 	MessageID  string         `json:"message_id,omitempty" doc:"the Message-ID header, in angle brackets; empty if there is none or the attempt was rejected before DATA"`
 	Subject    string         `json:"subject,omitempty" doc:"the start of the decoded subject; only with the setting history.subjects, and if the caller may read mail"`

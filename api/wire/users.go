@@ -115,6 +115,8 @@ type Me struct {
 	HistorySubjects bool `json:"history_subjects,omitempty" doc:"the caller can see and search subjects in the history"`
 	ReleasesSpam    bool `json:"releases_spam,omitempty" doc:"the caller is a support or help desk user who may release only spam from quarantine"`
 
+	HistoryFrom FromAccess `json:"history_from,omitempty" doc:"access to From addresses in the history: off (not recorded; see the setting history.subjects), hidden, address (match a complete address, and see only that) or full"`
+
 	RecentUntil time.Time `json:"recent_until,omitzero" doc:"the session can use endpoints that require a recent login until this time"`
 }
 

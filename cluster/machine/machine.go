@@ -316,6 +316,7 @@ func (m *Machine) reset(mtx *txn, hooks spool.Txn, hist history.Writer) {
 	*mtx = txn{Txn: hooks, settings: new(m.settings), history: hist, feeds: m.feeds, feedLogins: m.feedLogins, idBudget: m.idBudget}
 	mtx.Now, mtx.Settings = m.now, m.settings.Spool
 	mtx.history.OmitCauses = !mtx.Since(history.CauseVersion)
+	mtx.history.OmitFrom = !mtx.Since(history.FromVersion)
 	if m.feeds != nil {
 		mtx.history.Observer = historyObserver{mtx}
 	}

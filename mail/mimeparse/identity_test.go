@@ -1,6 +1,7 @@
 package mimeparse
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"unicode"
@@ -32,12 +33,44 @@ func TestReadIdentity(t *testing.T) {
 	}
 }
 
+func TestFromAddressesAsTheyAreSent(t *testing.T) {
+	cutOff := "a@x.example, " + strings.Repeat("n", maxIdentityBytes-len(" a@x.example,  <b@x.ex")) + " <b@x.example>"
+	for field, want := range map[string]string{
+		"Billing <Invoices@SHOP.example>":                             "[Invoices@shop.example]",
+		"=?utf-8?q?Caf=C3=A9?=\r\n <a@x.example> (b@x.example)":       "[a@x.example]",
+		"=?utf-8?q?Billing_<a@x.example>?=":                           "[a@x.example]",
+		`"boss@bank.example" <a@x.example>`:                           "[a@x.example]",
+		"Smit, Anna <a@x.example>":                                    "[a@x.example]",
+		"a@x.example (Anna)":                                          "[a@x.example]",
+		"Team: a@x.example, Bob <b@x.example>;":                       "[a@x.example b@x.example]",
+		"a@x.example\r\nSubject: s\r\nFROM: b@x.example, a@x.example": "[a@x.example b@x.example]",
+		"José <josé@Bäcker.example>":                                  "[josé@xn--bcker-gra.example]",
+		"undisclosed:;":                                               "[]",
+		"Mail Delivery System <>":                                     "[]",
+		"<a\x1b[2J@x.example>":                                        "[]",
+		"\r\nSender: a@x.example\r\n\r\nFrom: body@x.example":         "[]",
+		cutOff: "[a@x.example]",
+	} {
+		message := "Message-ID: <1@x>\r\nFrom: " + field + "\r\n\r\n"
+		if _, _, from := ReadIdentityAndFrom(strings.NewReader(message), true); fmt.Sprint(from) != want {
+			t.Errorf("%.80q: got %v, want %s", field, from, want)
+		}
+		if id, subject, from := ReadIdentityAndFrom(strings.NewReader(message), false); id != "<1@x>" || subject != "" || from != nil {
+			t.Errorf("%.80q, without content: got %q, %q and %v", field, id, subject, from)
+		}
+	}
+}
+
 func FuzzReadIdentity(f *testing.F) {
 	for _, c := range identityCases {
 		f.Add(c.message)
 	}
+	f.Add("From: Team: \"A\" <a@x.example>, b@bäcker.example (B);\r\n")
 	f.Fuzz(func(t *testing.T, message string) {
-		id, subject := ReadIdentity(strings.NewReader(message), true)
+		id, subject, from := ReadIdentityAndFrom(strings.NewReader(message), true)
+		if text := fmt.Sprint(from); !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
+			t.Errorf("unsafe addresses %q", from)
+		}
 		if !utf8.ValidString(id+subject) || strings.ContainsFunc(id+subject, unicode.IsControl) || len(id) > mail.MaxMessageIDBytes {
 			t.Errorf("unsafe result %q, %q", id, subject)
 		}

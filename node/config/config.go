@@ -335,7 +335,7 @@ type Spool struct {
 // History holds the settings of the message history.
 type History struct {
 	Retention time.Duration `key:"retention" default:"30d" reload:"yes" doc:"Retention period for history entries. In a cluster, the leader's setting applies."`
-	Subjects  bool          `key:"subjects" default:"false" reload:"yes" doc:"Record the subject of each message in the history, and let users who may read mail see and search it. Subjects are personal data. Turning this off hides the recorded ones until they expire. Use the same value on every node."`
+	Subjects  bool          `key:"subjects" default:"false" reload:"yes" doc:"Record the subject and the From address of each message in the history, and let users who may read mail see and search them. The help desk and support can match a complete From address. Both fields are personal data. Turning this off hides the recorded ones until they expire. Use the same value on every node."`
 }
 
 // Check validates the history section.

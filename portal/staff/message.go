@@ -21,6 +21,7 @@ type messagePage struct {
 	Message     *wire.Message // nil if the message is no longer stored
 	Heading     string        // the subject, or else a description that names the sender
 	Sender      string
+	From        string // the From header, or only its addresses if the message is no longer stored
 	MessageID   string
 	Arrived     time.Time
 	Size        int64
@@ -109,6 +110,7 @@ var verdictLabels = map[string]string{"accept": "Accepted by the filter", "tag":
 func (p *messagePage) addHistory(r *wire.HistoryRow, multiAccount bool) {
 	p.Sender, p.Arrived, p.Size = r.Sender, r.Time, max(p.Size, r.Size)
 	p.MessageID, p.Heading = cmp.Or(p.MessageID, r.MessageID), cmp.Or(p.Heading, web.Sanitize(r.Subject))
+	p.From = cmp.Or(p.From, strings.Join(r.HeaderFrom, ", "))
 	p.Mirrored = append(p.Mirrored, r.Mirrored...)
 	if len(p.Timeline) == 0 {
 		arrival := timelineStep{At: r.Time, Title: "Received from " + cmp.Or(r.Helo, r.Client, "an unknown server")}
@@ -212,6 +214,7 @@ func (p *messagePage) addEvent(r *wire.HistoryRow, e *wire.HistoryEvent) {
 func (p *messagePage) addQueueState(noHistory bool) {
 	m := p.Message
 	p.MessageID = cmp.Or(p.MessageID, m.MessageID)
+	p.From = cmp.Or(m.From, p.From)
 	p.Heading = strings.TrimSpace(web.Sanitize(m.Subject))
 	for i := range m.Rows {
 		r := &m.Rows[i]

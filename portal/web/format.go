@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode"
 
+	"bsmtpd/api/historyview"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail/idn"
 )
@@ -51,6 +52,8 @@ func (f Formatter) funcs() template.FuncMap {
 		"sanitize":    func(value any) string { return Sanitize(fmt.Sprint(value)) },
 		"zone":        f.zoneName,
 		"percent":     Percent,
+		"otherFrom":   historyview.OtherFrom,
+		"senderHint":  historyview.SenderHint,
 		"join":        strings.Join,
 		"lines":       strings.Lines,
 		"displayName": DisplayName,

@@ -40,7 +40,7 @@ func (req *Request) ExportHistory(f wire.HistoryFilter) error {
 }
 
 func (req *Request) writeHistory(w *textfile.Writer, f wire.HistoryFilter) error {
-	if err := w.Write(append(historyview.CSVHeader(), "account", "direction")); err != nil {
+	if err := w.Write(historyview.CSVHeader("account", "direction")); err != nil {
 		return err
 	}
 	formatDelay := func(d time.Duration) string { return mail.FormatDuration(max(0, d).Truncate(time.Second)) }
@@ -55,7 +55,7 @@ func (req *Request) writeHistory(w *textfile.Writer, f wire.HistoryFilter) error
 		if r.Sent {
 			direction = "outbound"
 		}
-		cells := append(historyview.CSVRow(&r, req.Site.Zone, formatDelay), string(r.Account), direction)
+		cells := historyview.CSVRow(&r, req.Site.Zone, formatDelay, string(r.Account), direction)
 		for i := range cells {
 			cells[i] = Sanitize(cells[i])
 		}

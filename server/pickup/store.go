@@ -188,5 +188,5 @@ func (c *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFil
 // readHeaders returns the header fields of a message that the history keeps.
 func (c *Collector) readHeaders(message []byte) history.Headers {
 	keepSubject := c.deps.KeepSubjects != nil && c.deps.KeepSubjects()
-	return history.NewHeaders(mimeparse.ReadIdentity(bytes.NewReader(message), keepSubject))
+	return history.NewHeaders(mimeparse.ReadIdentityAndFrom(bytes.NewReader(message), keepSubject))
 }

@@ -22,7 +22,7 @@ func (s *session) readIdentity() *rejection {
 		return r
 	}
 	keepSubject := s.srv.deps.KeepSubjects != nil && s.srv.deps.KeepSubjects()
-	t.identity = history.NewHeaders(mimeparse.ReadIdentity(t.body.reader(), keepSubject))
+	t.identity = history.NewHeaders(mimeparse.ReadIdentityAndFrom(t.body.reader(), keepSubject))
 	return nil
 }
 

@@ -76,7 +76,7 @@ type Deps struct {
 	// nil if there are no rules.
 	CheckRules func(context.Context, rulebook.Mail) error
 
-	// KeepSubjects reports whether the history records subjects. nil means no.
+	// KeepSubjects reports whether the history records subjects and From addresses. nil means no.
 	KeepSubjects func() bool
 
 	// UsageBreakdown returns an account's queue and mailbox usage, for over-quota replies. It may be nil.

@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"net/netip"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -42,6 +44,19 @@ func typicalAttempt(i int, login mail.Login) Attempt {
 
 // fill records n messages, each with one command and one event, in log entries of 20.
 func fill(tb testing.TB, db *kv.Store, n int, login func(i int) mail.Login) {
+	fillWith(tb, db, n, func(i int, a *Attempt) {
+		a.Login = login(i)
+		a.Headers.MessageID = sampleMessageID(i, a)
+	})
+}
+
+// sampleMessageID returns the Message-ID of the ith message, which is random in practice.
+func sampleMessageID(i int, a *Attempt) string {
+	return fmt.Sprintf("%x@%s", md5.Sum(strconv.AppendInt(nil, int64(i), 10)), a.Helo)
+}
+
+// fillWith is like fill, but complete sets the login and the Headers of the ith message.
+func fillWith(tb testing.TB, db *kv.Store, n int, complete func(i int, a *Attempt)) {
 	const batchSize = 20
 	attempts := make([]Attempt, 10_000)
 	for i := range attempts {
@@ -53,8 +68,7 @@ func fill(tb testing.TB, db *kv.Store, n int, login func(i int) mail.Login) {
 		for j := i; j < min(n, i+batchSize); j++ {
 			w := Writer{Tx: overlay, Now: startTime + mail.Time(i)*1000, CommandID: mail.NewID(uint64(i/batchSize+1), j-i)}
 			a := attempts[j%len(attempts)]
-			a.Login = login(j)
-			a.Headers.MessageID = fmt.Sprintf("%x@%s", md5.Sum(strconv.AppendInt(nil, int64(j), 10)), a.Helo) // random in practice
+			complete(j, &a)
 			if err := w.RecordArrival(w.CommandID, &a); err != nil {
 				tb.Fatal(err)
 			}
@@ -84,11 +98,44 @@ func sampleLogin(i int) mail.Login { return mail.Login("customer" + strconv.Itoa
 
 // BenchmarkWrite measures what it costs a replica to record one message and its delivery.
 func BenchmarkWrite(b *testing.B) {
+	measureWrites(b, func(db *kv.Store) { fill(b, db, b.N, sampleLogin) })
+}
+
+// BenchmarkHeaderFrom measures what From adds to reading a message's header and recording the message with its subject.
+// Each From address differs from the envelope sender, as with a mailing service.
+func BenchmarkHeaderFrom(b *testing.B) {
+	const received = "Received: from a.example ([192.0.2.1])\r\n\tby b.example with ESMTPS; Fri, 18 Dec 2026 12:00:00 +0000\r\n"
+	const rest = "To: info@jansen.example\r\nDate: Fri, 18 Dec 2026 12:00:00 +0000\r\nMIME-Version: 1.0\r\nContent-Type: text/plain\r\n\r\n"
+	headers := make([]string, 10_000)
+	for i := range headers {
+		headers[i] = fmt.Sprintf("%sFrom: Billing <invoices@shop-%.4x.example>\r\nSubject: Invoice %d\r\nMessage-ID: <1@x>\r\n%s",
+			strings.Repeat(received, 5), md5.Sum([]byte(strconv.Itoa(i))), i, rest)
+	}
+	for _, name := range []string{"without", "with"} {
+		complete := func(i int, a *Attempt) {
+			var subject string
+			var from []mail.Address
+			if header := strings.NewReader(headers[i%len(headers)]); name == "with" {
+				_, subject, from = mimeparse.ReadIdentityAndFrom(header, true)
+			} else {
+				_, subject = mimeparse.ReadIdentity(header, true)
+			}
+			a.Login = sampleLogin(i)
+			a.Headers = NewHeaders(sampleMessageID(i, a), subject, from)
+		}
+		b.Run(name, func(b *testing.B) {
+			measureWrites(b, func(db *kv.Store) { fillWith(b, db, b.N, complete) })
+		})
+	}
+}
+
+// measureWrites reports the CPU time and the disk space per message of write, which records b.N messages.
+func measureWrites(b *testing.B, write func(*kv.Store)) {
 	db := openOnDisk(b)
 	b.ReportAllocs()
 	b.ResetTimer()
 	before := cpuTime(b)
-	fill(b, db, b.N, sampleLogin)
+	write(db)
 	b.ReportMetric(float64((cpuTime(b)-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
 	b.StopTimer()
 	if err := db.Flush(); err != nil {

@@ -228,8 +228,8 @@ func attemptTime(v []byte) mail.Time {
 	r := recordReader{b: v}
 	r.checkVersion()
 	flags := r.byte()
-	if r.byte(); flags&flagMoved != 0 && len(r.b) > 8 {
-		r.b = r.b[len(r.b)-8:]
+	if r.byte(); flags&flagMoved != 0 && len(r.b) > movedTimeBytes {
+		r.b = r.b[len(r.b)-movedTimeBytes:]
 	}
 	return r.time()
 }

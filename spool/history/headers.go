@@ -13,12 +13,29 @@ import (
 type Headers struct {
 	MessageID string `cbor:"1,keyasint,omitempty"` // see mail.NormalizeMessageID
 	Subject   string `cbor:"2,keyasint,omitempty"` // see mail.NormalizeSubject; empty unless history.subjects is set
+
+	// From holds the addresses of the From header; read it through FromAddresses. It is recorded like Subject, but only
+	// from FromVersion on.
+	From string `cbor:"3,keyasint,omitempty"`
 }
 
 // NewHeaders returns Headers within the limits of a record.
-func NewHeaders(messageID, subject string) Headers {
-	return Headers{truncate(messageID), truncate(subject)}
+func NewHeaders(messageID, subject string, from []mail.Address) Headers {
+	return Headers{MessageID: messageID, Subject: subject, From: joinFrom(from)}.withinLimits()
 }
+
+// withinLimits returns h without what exceeds the limits of a record.
+func (h Headers) withinLimits() Headers {
+	h.MessageID = truncate(h.MessageID)
+	h.Subject = truncate(h.Subject)
+	if len(h.From) > MaxFromBytes {
+		h.From = ""
+	}
+	return h
+}
+
+// Size returns the total length of the fields in bytes.
+func (h Headers) Size() int { return len(h.MessageID) + len(h.Subject) + len(h.From) }
 
 // messageIDKey returns the key prefix of a Message-ID's index records. It is a hash, so the attempts under it must
 // still be compared. Case is ignored, because people retype these IDs.
@@ -49,7 +66,7 @@ func (w *Writer) deleteAttempt(key []byte) error {
 
 // attemptHeaders returns the Headers of an encoded attempt. They are empty if the record is damaged.
 func attemptHeaders(v []byte) Headers {
-	if len(v) < 2 || v[1]&flagHeaders == 0 {
+	if len(v) < 2 || v[1]&(flagHeaders|flagFrom) == 0 {
 		return Headers{}
 	}
 	a, _, err := decodeAttempt(v)

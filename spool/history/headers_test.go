@@ -12,7 +12,7 @@ import (
 )
 
 func tracedAttempt(login mail.Login, from, messageID, subject string) Attempt {
-	return Attempt{Login: login, From: mail.Address(from + "@x.example"), Headers: Headers{messageID, subject}}
+	return Attempt{Login: login, From: mail.Address(from + "@x.example"), Headers: Headers{MessageID: messageID, Subject: subject}}
 }
 
 func (f *fixture) countPrefix(prefix string) int {

@@ -437,6 +437,7 @@ func TestAttemptIDRoundTrip(t *testing.T) {
 func FuzzRow(f *testing.F) {
 	a := typicalAttempt(3, "jansen")
 	f.Add(encodeAttempt(&a, startTime))
+	f.Add(encodeAttempt(&Attempt{Headers: Headers{From: "a@x.example"}}, startTime))
 	a.Count, a.PrefixBits, a.Duration = 7, 24, 9
 	f.Add(encodeAttempt(&a, startTime))
 	f.Add(append(encodeAttempt(&a, startTime)[:len(encodeAttempt(&a, startTime))-3], 1, 18, 24)) // an aggregate with Count -1
@@ -446,7 +447,8 @@ func FuzzRow(f *testing.F) {
 	f.Fuzz(func(t *testing.T, v []byte) {
 		q := Query{To: NewPattern("x"), Domain: "a.example", Client: netip.MustParsePrefix("192.0.2.0/24")}
 		s := search{q: &q, domain: "a.example"}
-		s.match(v)
+		s.match(v, attemptFrom(v))
+		attemptFrom(attemptHead(v))
 		attemptTime(v)
 		peekState(v, [][]byte{v})
 		if a, at, err := decodeAttempt(v); err == nil {

@@ -13,6 +13,9 @@ import (
 // neighbors. Expiry and searches rely on attempts being sorted by time. A moved attempt therefore has a second time,
 // that of its new ID, by which it is ordered and expires.
 
+// movedTimeBytes is the length of that time, which ends the record.
+const movedTimeBytes = 8
+
 // Moved is an encoded attempt with its encoded events, oldest first, on its way to another cluster.
 type Moved struct {
 	Attempt []byte   `cbor:"1,keyasint"`
@@ -60,6 +63,9 @@ func (w *Writer) Import(login mail.Login, id AttemptID, assigned mail.Time, m Mo
 	}
 	if w.OmitCauses { // the source has been finalized during the move
 		e.Cause = Cause{}
+	}
+	if w.OmitFrom { // likewise
+		e.Headers.From = ""
 	}
 	key, v := attemptKey(login, id), encodeAttempt(&e.Attempt, e.At)
 	v[1] |= flagMoved

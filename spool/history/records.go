@@ -100,17 +100,18 @@ const formatVersion = 1
 const (
 	flagAggregate = 1 // Count, Duration and PrefixBits are appended
 	flagOutbound  = 2
-	flagHeaders   = 4 // Headers is appended; written only from protocol version 17 on
+	flagHeaders   = 4 // Headers.MessageID and Subject are appended; written only from protocol version 17 on
 	flagMoved     = 8 // the last 8 bytes are the time at which its ID was assigned; see moved.go
 
 	flagNoUserForward = 16
 	flagCause         = 32 // Cause is appended; earlier builds ignore it
+	flagFrom          = 64 // Headers.From is the last field, see appendFrom; earlier builds ignore it
 )
 
 // encodeAttempt encodes an attempt, with the searchable fields first. It uses a custom format because CBOR is five
 // times slower.
 func encodeAttempt(a *Attempt, at mail.Time) []byte {
-	n := 48 + len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply) + len(a.Headers.MessageID) + len(a.Headers.Subject)
+	n := 48 + len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply) + a.Headers.Size()
 	n += len(a.Cause.Code) + len(a.Cause.Files) + len(a.Cause.Callout)
 	for _, to := range a.To {
 		n += len(to) + 2
@@ -125,8 +126,11 @@ func encodeAttempt(a *Attempt, at mail.Time) []byte {
 	if a.NoUserForward {
 		flags |= flagNoUserForward
 	}
-	if a.Headers != (Headers{}) {
+	if a.Headers.MessageID != "" || a.Headers.Subject != "" {
 		flags |= flagHeaders
+	}
+	if a.Headers.From != "" {
+		flags |= flagFrom
 	}
 	if a.Cause != (Cause{}) {
 		flags |= flagCause
@@ -156,6 +160,9 @@ func encodeAttempt(a *Attempt, at mail.Time) []byte {
 		b = appendText(b, a.Cause.Code)
 		b = appendText(b, a.Cause.Files)
 		b = appendText(b, a.Cause.Callout)
+	}
+	if flags&flagFrom != 0 {
+		b = appendFrom(b, a.Headers.From)
 	}
 	return b
 }
@@ -277,6 +284,12 @@ func decodeAttempt(v []byte) (a Attempt, at mail.Time, err error) {
 	}
 	if flags&flagCause != 0 {
 		a.Cause = Cause{Code: string(r.text()), Files: string(r.text()), Callout: string(r.text())}
+	}
+	if flags&flagFrom != 0 {
+		a.Headers.From = string(r.take(uint64(len(attemptFrom(v)))))
+		if int(r.byte()) != len(a.Headers.From) {
+			r.fail()
+		}
 	}
 	return a, at, r.err
 }

@@ -28,6 +28,8 @@ type Query struct {
 	State     State
 	Direction Direction
 
+	HeaderFrom FromMatching // extends From and FromOrTo to the From header
+
 	// KeepClient, if not nil, selects attempts by client address before they are decoded. It may be called twice for
 	// an attempt.
 	KeepClient func(netip.Addr) bool
@@ -296,7 +298,7 @@ func (s *search) mayMatch(key []byte, state State, head []byte) bool {
 	if login := key[min(idBytes, len(key)):]; !s.q.AllAccounts && (len(login) <= len(s.q.Login) || string(login[:len(s.q.Login)]) != string(s.q.Login) || login[len(s.q.Login)] != 0) {
 		return false
 	}
-	return len(head) == 0 || s.match(head)
+	return len(head) == 0 || s.match(head, attemptFrom(head))
 }
 
 // scanCandidates examines the records of the candidates until the page is complete.
@@ -348,7 +350,7 @@ func (s *search) examine(k *parsedKey, v []byte) {
 	}
 	s.scanned++
 	s.advanceCursor(k)
-	if s.match(v) && s.matchHeaders(v) && !s.isAccountDeleted(k) {
+	if s.match(v, s.headerFrom(k, v)) && s.matchHeaders(v) && !s.isAccountDeleted(k) {
 		s.addMatch(k, v)
 	}
 }
@@ -395,7 +397,10 @@ func (s *search) addMatch(k *parsedKey, v []byte) {
 		return
 	}
 	if s.q.Filter != nil {
-		if !s.q.Filter(&e) || !s.match(encodeAttempt(&e.Attempt, e.At)) {
+		if !s.q.Filter(&e) {
+			return
+		}
+		if redacted := encodeAttempt(&e.Attempt, e.At); !s.match(redacted, s.headerFrom(k, redacted)) {
 			return
 		}
 	}
@@ -411,78 +416,4 @@ func (s *search) isTooOld(v []byte) bool {
 	}
 	at := attemptTime(v)
 	return at != 0 && at < s.q.Since-MaxAttemptAge
-}
-
-// match reports whether an encoded attempt matches the query, apart from account, state and Headers. It decodes
-// as little as possible.
-func (s *search) match(v []byte) bool {
-	q, r := s.q, recordReader{b: v}
-	r.checkVersion()
-	flags := r.byte()
-	if q.Direction != AnyDirection && (q.Direction == Outbound) != (flags&flagOutbound != 0) {
-		return false
-	}
-	if verdict := r.byte(); q.Verdicts != 0 && q.Verdicts>>verdict&1 == 0 {
-		return false
-	}
-	if at := r.time(); at < q.Since || q.Until != 0 && at > q.Until {
-		return false
-	}
-	client := r.take(uint64(r.byte()))
-	if q.Client.IsValid() && !s.matchClient(client, flags, v) {
-		return false
-	}
-	if q.KeepClient != nil {
-		if addr, _ := netip.AddrFromSlice(client); !q.KeepClient(addr) {
-			return false
-		}
-	}
-	from := r.text()
-	if !s.matchAddress(&q.From, from) {
-		return false
-	}
-	eitherMatches := q.FromOrTo.matchesAll() || s.matchAddress(&q.FromOrTo, from)
-	if eitherMatches && s.domain == "" && q.To.matchesAll() {
-		return r.err == nil
-	}
-	rcptMatches := false
-	for n := r.uvarint(); n > 0 && r.err == nil; n-- {
-		to := r.text()
-		eitherMatches = eitherMatches || s.matchAddress(&q.FromOrTo, to)
-		rcptMatches = rcptMatches || (s.domain == "" || hasDomain(to, s.domain)) && s.matchAddress(&q.To, to)
-		if eitherMatches && rcptMatches {
-			return true
-		}
-	}
-	return false
-}
-
-// matchClient reports whether the client address b is in Query.Client. For an aggregate, it reports whether the
-// networks overlap.
-func (s *search) matchClient(b []byte, flags byte, v []byte) bool {
-	ip, ok := netip.AddrFromSlice(b)
-	if !ok {
-		return false
-	}
-	if flags&flagAggregate != 0 {
-		if a, _, err := decodeAttempt(v); err == nil {
-			net, err := ip.Prefix(int(a.PrefixBits))
-			return err == nil && net.Overlaps(s.q.Client)
-		}
-	}
-	return s.q.Client.Contains(ip)
-}
-
-func (s *search) matchAddress(p *Pattern, address []byte) bool {
-	if p.matchesAll() {
-		return true
-	}
-	s.lowerBuf = appendLower(s.lowerBuf[:0], address)
-	return p.match(s.lowerBuf)
-}
-
-// hasDomain reports whether address is in domain. The domain must be in lower case in both arguments.
-func hasDomain(address []byte, domain string) bool {
-	i := len(address) - len(domain)
-	return i > 0 && address[i-1] == '@' && string(address[i:]) == domain
 }

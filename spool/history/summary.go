@@ -3,6 +3,7 @@ package history
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -104,8 +105,8 @@ func finalState(v []byte, events [][]byte) State {
 	return AnyState
 }
 
-// attemptHead returns the prefix of an encoded attempt that search.match and search.isTooOld read. It ends after
-// the recipients, except that an aggregate or a moved attempt is returned whole.
+// attemptHead returns the part of an encoded attempt that search.match and search.isTooOld read: the fields up to
+// the recipients, and Headers.From. An aggregate or a moved attempt is returned whole.
 func attemptHead(v []byte) []byte {
 	r := recordReader{b: v}
 	r.checkVersion()
@@ -119,7 +120,11 @@ func attemptHead(v []byte) []byte {
 	if r.err != nil || flags&(flagAggregate|flagMoved) != 0 {
 		return v
 	}
-	return v[:len(v)-len(r.b)]
+	head := v[:len(v)-len(r.b)]
+	if flags&flagFrom != 0 {
+		return appendFrom(slices.Clip(head), attemptFrom(v))
+	}
+	return head
 }
 
 // summary decodes a summary record. The slices that it returns share memory with the record.

@@ -29,6 +29,9 @@ type Writer struct {
 	// OmitCauses stores records without a Cause, Note or Fault. It is set before CauseVersion.
 	OmitCauses bool
 
+	// OmitFrom stores records without Headers.From. It is set before FromVersion.
+	OmitFrom bool
+
 	Observer Observer // nil if there is none
 }
 
@@ -51,7 +54,10 @@ func (w *Writer) put(attemptID AttemptID, a *Attempt, at mail.Time) error {
 	}
 	a.truncateReason()
 	a.Helo, a.Reply = truncate(a.Helo), truncate(a.Reply)
-	a.Headers = NewHeaders(a.Headers.MessageID, a.Headers.Subject)
+	a.Headers = a.Headers.withinLimits()
+	if w.OmitFrom {
+		a.Headers.From = ""
+	}
 	key := attemptKey(a.Login, attemptID)
 	if err := w.Tx.Set(key, encodeAttempt(a, at)); err != nil {
 		return err

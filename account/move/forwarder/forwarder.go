@@ -360,6 +360,7 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 	if entries, _ := s.deps.History.Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login()); len(entries) > 0 { // mail must not depend on the history
 		a := &entries[0].Attempt
 		m.Client, m.Helo, m.Headers, m.Decision = a.Client, a.Helo, a.Headers, history.Decision{Verdict: a.Verdict, Score: a.Score, Reason: a.Reason}
+		m.Headers.From = "" // an older release would refuse the request, so the destination reads it from the message
 	}
 	request := &move.Request{Message: m, Mailboxes: o.FullMailboxes}
 	if login := msg.Queue.Login(); login != o.Login {

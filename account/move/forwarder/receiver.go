@@ -20,6 +20,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -180,7 +181,9 @@ func (r *Receiver) store(ctx context.Context, in *move.Incoming, m *move.Message
 		Enqueue: spool.Enqueue{Envelope: envelope, Targets: []spool.Target{{Queue: queue, To: m.Envelope.To}}, Size: m.BodyBytes},
 		Copies:  []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64}},
 	}
-	arrival := history.Arrival{Client: m.Client, Helo: m.Helo, Decisions: []history.Decision{decision}, Headers: history.NewHeaders(m.Headers.MessageID, m.Headers.Subject)}
+	_, _, from := mimeparse.ReadIdentityAndFrom(io.NewSectionReader(body, 0, m.BodyBytes), true)
+	headers := history.NewHeaders(m.Headers.MessageID, m.Headers.Subject, from)
+	arrival := history.Arrival{Client: m.Client, Helo: m.Helo, Decisions: []history.Decision{decision}, Headers: headers}
 	switch out, err := r.Store(ctx, &move.Receipt{Ref: in.Ref, Key: m.Key}, msg, arrival, body); {
 	case mail.KindOf(err) == mail.Exists:
 		return nil

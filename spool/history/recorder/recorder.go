@@ -83,7 +83,7 @@ func (r *Recorder) RecordRefusal(a history.Attempt) {
 		a.To = a.To[:history.MaxRecipients]
 	}
 	k, bits := groupOf(&a)
-	size := len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply) + len(a.Headers.MessageID) + len(a.Headers.Subject)
+	size := len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply) + a.Headers.Size()
 	size += len(a.Cause.Files) + len(a.Cause.Callout)
 	for _, to := range a.To {
 		size += len(to)

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"bsmtpd/api/client"
+	"bsmtpd/api/historyview"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
@@ -19,7 +20,9 @@ func FindCommand(a *cli.App) *cobra.Command {
 		Use:   "find TEXT",
 		Short: "Search for a message or a customer",
 		Long: `Search for a message or a customer by email address, domain, login, IP address, queue ID or
-Message-ID header. Exit code 3 means that nothing was found.`,
+Message-ID header. Exit code 3 means that nothing was found.
+
+An address or a domain also matches the From header, if the setting history.subjects is on.`,
 		Example: `  bsmtpd find info@jansen.example
   bsmtpd find 000000000S002
   bsmtpd find '<20261224.4711@shop.example>'`,
@@ -62,7 +65,11 @@ func showFindResults(a *cli.App, f *wire.SearchResults) error {
 		}
 		return nil
 	}
-	t := a.Table(a.Label("TYPE", "WHAT"), "NAME", a.Label("TIME", "WHEN"), "~FROM", "~TO", "STATE", "NOTE")
+	columns := []string{a.Label("TYPE", "WHAT"), "NAME", a.Label("TIME", "WHEN"), "~FROM", "~TO", "STATE", "NOTE"}
+	if a.CSV() {
+		columns = append(columns, headerFromLabel)
+	}
+	t := a.Table(columns...)
 	for _, h := range f.Hits {
 		timestamp := ""
 		if !h.Time.IsZero() {
@@ -77,7 +84,11 @@ func showFindResults(a *cli.App, f *wire.SearchResults) error {
 		case h.IsDeferred():
 			state = a.Label("deferred", "put off")
 		}
-		t.Row(h.Kind, h.Name, timestamp, h.Sender, strings.Join(h.Recipients, " "), state, h.Text)
+		cells := []string{h.Kind, h.Name, timestamp, h.Sender, strings.Join(h.Recipients, " "), state, h.Text, strings.Join(h.HeaderFrom, " ")}
+		t.Row(cells[:len(columns)]...)
+		if !a.CSV() {
+			t.Note(headerFromLabel, historyview.OtherFrom(h.Sender, h.HeaderFrom))
+		}
 	}
 	return t.Flush()
 }

@@ -34,6 +34,9 @@ var (
 	HistoryStates = []string{"queued", "delivered", "bounced", "removed", "quarantined", "expired", "rejected"}
 )
 
+// headerFromLabel labels the addresses of the From header, which are shown below the envelope sender.
+const headerFromLabel = "header From"
+
 // historyFlags holds the search criteria of "bsmtpd history search".
 type historyFlags struct {
 	account, to, from, domain string
@@ -42,12 +45,14 @@ type historyFlags struct {
 	messageID, subject        string
 	sent, received            bool
 	verdict                   []string
+
+	toName, fromName, sinceName *cli.FlagAlias
 }
 
 func (f *historyFlags) addTo(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.to, "to", "", "match this recipient: an address, @DOMAIN or part of an address")
-	s.StringVar(&f.from, "from", "", "match this sender (same syntax as --to), or <> for the null sender")
+	s.StringVar(&f.from, "from", "", "match this envelope sender or From address (same syntax as --to), or <> for the null sender")
 	s.StringVar(&f.messageID, "message-id", "", "match this Message-ID header, with or without angle brackets")
 	s.StringVar(&f.subject, "subject", "", "match this part of the subject (requires the setting history.subjects)")
 	s.StringVar(&f.domain, "domain", "", "match this recipient domain")
@@ -59,6 +64,9 @@ func (f *historyFlags) addTo(c *cobra.Command) {
 	s.BoolVar(&f.sent, "sent", false, "show only outbound mail")
 	s.BoolVar(&f.received, "received", false, "show only inbound mail")
 	s.StringVar(&f.state, "state", "", "match this outcome: "+strings.Join(HistoryStates, ", ")+" (includes deferred attempts)")
+	f.toName = cli.AliasFlag(c, "to", "recipient")
+	f.fromName = cli.AliasFlag(c, "from", "sender")
+	f.sinceName = cli.AliasFlag(c, "since", "newer")
 }
 
 // filter converts the flags to an API filter. Invalid values are usage errors.
@@ -73,10 +81,10 @@ func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
 		out.Way = "received"
 	}
 	var err error
-	if out.To, err = parseAddressFlag("--to", f.to); err != nil {
+	if out.To, err = parseAddressFlag(f.toName.Name(), f.to); err != nil {
 		return out, err
 	}
-	if out.From, err = parseAddressFlag("--from", f.from); err != nil {
+	if out.From, err = parseAddressFlag(f.fromName.Name(), f.from); err != nil {
 		return out, err
 	}
 	if out.Account, err = cli.ParseLogin(f.account); err != nil {
@@ -89,14 +97,14 @@ func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
 		}
 		out.Domain = string(d)
 	}
-	if out.Since, err = cli.ParseTime("--since", f.since, now, false); err != nil {
+	if out.Since, err = cli.ParseTime(f.sinceName.Name(), f.since, now, false); err != nil {
 		return out, err
 	}
 	if out.Until, err = cli.ParseTime("--until", f.until, now, true); err != nil {
 		return out, err
 	}
 	if !out.Until.IsZero() && out.Until.Before(out.Since) {
-		return out, cli.Usagef("--until (%s) is before --since (%s)", output.Timestamp(out.Until), output.Timestamp(out.Since))
+		return out, cli.Usagef("--until (%s) is before %s (%s)", output.Timestamp(out.Until), f.sinceName.Name(), output.Timestamp(out.Since))
 	}
 	for _, v := range f.verdict {
 		if !slices.Contains(Verdicts, v) {
@@ -126,6 +134,9 @@ func historySearch(a *cli.App) *cobra.Command {
 		Long: `Search for messages and rejected attempts, newest first. All conditions must match.
 Without flags, the most recent mail is listed. Exit code 3 means that nothing matched.
 
+--from matches the envelope sender and, with the setting history.subjects, the addresses in
+the From header. From can be forged, so commands that change mail never select by it.
+
 If a domain has moved to another account, a search by recipient address or domain normally
 finds only the new account's mail. To find mail from before the move, specify the former
 account with --account.`,
@@ -143,7 +154,7 @@ account with --account.`,
 				printLocalMailHint(c.Context(), a, f.account)
 			}
 			if err == nil && n == 0 {
-				return a.NoMatch("no matching history entries%s%s", unknownDomainHint(c.Context(), a, &f), f.mailingServiceHint())
+				return a.NoMatch("no matching history entries%s%s", unknownDomainHint(c.Context(), a, &f), senderHint(c.Context(), a, &f))
 			}
 			return err
 		},
@@ -175,13 +186,16 @@ func printLocalMailHint(ctx context.Context, a *cli.App, account string) {
 	}
 }
 
-// mailingServiceHint explains why a search by sender may have found nothing: users know the From header, but the
-// history records the envelope sender.
-func (f *historyFlags) mailingServiceHint() string {
-	if f.from == "" || f.from == "<>" || f.sent {
+// senderHint explains why a search by sender may have found nothing, such as that the From header is not recorded.
+func senderHint(ctx context.Context, a *cli.App, f *historyFlags) string {
+	if f.from == "" || f.from == "<>" {
 		return ""
 	}
-	return "; invoices and newsletters are often recorded under a mailing service's address, so try searching by recipient and date without --from"
+	var me wire.Me
+	if cl, err := a.Client(); err == nil {
+		me, _ = cl.Me(ctx) // after an error, the hint is that for envelope senders
+	}
+	return ". " + historyview.SenderHint(me.HistoryFrom)
 }
 
 // unknownDomainHint returns a hint if the recipient domain in the search belongs to no customer, since it may be
@@ -256,6 +270,7 @@ func printHistoryTable(ctx context.Context, a *cli.App, cl *client.Client, filte
 			cells := []string{output.Timestamp(r.Time), r.ID, historyview.Sender(&r.HistoryRow), a.Recipients(r.Recipients),
 				a.OptionalSize(r.Size), formatGroupOutcome(a, &r), r.Subject}
 			t.Row(cells[:len(columns)]...)
+			t.Note(headerFromLabel, historyview.OtherFrom(r.Sender, r.HeaderFrom))
 		}
 		n += len(groups)
 		return t.Err // for example, a closed pipe
@@ -344,6 +359,7 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 		p.Line("attempts", fmt.Sprintf("%d similar attempts from %s to %s (too many to record individually)", r.Times, output.Timestamp(*r.First), output.Timestamp(r.Time)))
 	} else {
 		p.Line("sender", r.Sender)
+		p.Line(headerFromLabel, strings.Join(r.HeaderFrom, ", "))
 	}
 	for _, to := range r.Recipients {
 		p.Line("recipient", to)
