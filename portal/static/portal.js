@@ -104,6 +104,35 @@ for (const all of document.querySelectorAll("input[data-select-all]")) {
   window.addEventListener("pageshow", update); // the browser may have restored a selection
 }
 
+// Keep each address in a list on one line. If it is too long for that, wrap it after the @ or at other punctuation
+// instead of within a word. Neither affects copying or searching.
+{
+  const longPart = 14; // characters before or after the @ that fit in the narrowest column
+  const longAddress = 32; // a longer address is likely to wrap anyway, so it need not start a new line
+
+  function wrappable(address) {
+    const span = document.createElement("span");
+    span.classList.toggle("unbroken", address.length <= longAddress);
+    const halves = address.match(/[^@]*@|[^@]+/g);
+    const [first, ...rest] = halves.flatMap(half => half.length > longPart ? half.split(/(?=[.+_=])/) : [half]);
+    span.append(first);
+    for (const part of rest) span.append(document.createElement("wbr"), part);
+    return span;
+  }
+
+  const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+  const texts = [];
+  while (walker.nextNode()) {
+    const text = walker.currentNode;
+    if (text.data.includes("@") && text.parentElement.matches(":is(table, ul, dl) :not(option, textarea, code, pre)")) texts.push(text);
+  }
+  for (const text of texts) {
+    const line = document.createElement("span"); // one element, in case the parent is a grid or a flex container
+    for (const word of text.data.split(/(\s+)/)) line.append(word.includes("@") ? wrappable(word) : word);
+    text.replaceWith(line);
+  }
+}
+
 // Refuse attachments that are too large as soon as they are chosen, instead of after the upload.
 for (const input of document.querySelectorAll("input[data-max-bytes]")) {
   input.form.addEventListener("change", event => {
