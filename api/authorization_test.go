@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -21,8 +22,7 @@ import (
 )
 
 // accountRequests lists the operations open to account-restricted callers, with the query strings or bodies to
-// test. {login}, {domain} and {id} are replaced with a resourceOwner's values. All other operations must be denied
-// to such callers.
+// test. {login}, {domain} and {id} are replaced with a resourceOwner's values.
 var accountRequests = map[string][]string{
 	"list-accounts":      {""},
 	"get-account":        {""},
@@ -152,36 +152,9 @@ var accountRequests = map[string][]string{
 	"recover-user-mailbox":      {""},
 }
 
-// Some sessions may use fewer operations than a token for the same account.
-var (
-	readerOps        = []string{"list-quarantine", "get-quarantined", "act-on-quarantine"}
-	partnerOps       = []string{"list-accounts", "find-customers"}                                                                                           // allowed without selecting an account
-	partnerDeniedOps = []string{"set-password", "remove-password", "set-contact", "set-mirror", "remove-mirror", "send-mirror", "set-user-mailbox-password"} // denied even for the partner's customers
-	webhookOps       = []string{"add-webhook", "remove-webhook", "try-webhook", "rotate-webhook", "resume-webhook"}                                          // also denied to partners
-
-	forwardOps = []string{"put-forward", "resume-forward", "remove-forward"} // also denied to partners
-
-	inboxLinkOps = []string{"create-inbox-links", "list-inbox-links", "revoke-inbox-links"} // also denied to partners
-
-	// All that the holder of an emergency inbox link may use.
-	inboxOps = []string{
-		"get-mailbox", "list-letters", "get-letter", "get-letter-html", "get-letter-source", "get-letter-file", "get-draft", "upload-file", "send-letter",
-	}
-
-	// denied to staff who view the portal as a customer
-	viewerDeniedOps = []string{"visit-account"}
-
-	// Denied to all sessions except the customer's own.
-	customerOnlyOps = []string{"get-mailbox", "add-folder", "act-on-letters", "list-letters", "get-letter", "get-letter-html", "get-letter-source", "get-letter-file", "get-draft", "upload-file", "save-draft", "send-letter"}
-
-	// Denied to all sessions.
-	mailboxCopyOps = []string{"get-mailbox-index", "list-folder-index", "list-imported-messages", "start-mailbox-import", "import-folder", "import-message", "update-imported-message", "start-mailbox-export"}
-)
-
 // mailboxUserRequests is like accountRequests, for callers whose account is a user mailbox; see
-// TestMailboxUserIsolation. A nil list stands for that in accountRequests. They also have customerOnlyOps.
+// TestMailboxUserIsolation. For other operations, accountRequests applies.
 var mailboxUserRequests = map[string][]string{
-	"search-history": nil, "get-history": nil, "list-quarantine": nil, "get-quarantined": nil, "act-on-quarantine": nil, "list-forwards": nil,
 	"set-password":   {`{"old":"{login}{login}","password":"een goed wachtwoord"}`},
 	"put-forward":    {`{"to":["me@else.example"]}`},
 	"resume-forward": {`{"to":["me@else.example"]}`},
@@ -232,31 +205,52 @@ func (fx *fixture) operations() (out []operation) {
 // role is a test caller with an API token or a session. Its name is also its token.
 type role struct {
 	name    string
-	scope   endpoint.Scope
+	column  string         // in testdata/roles.txt
+	scope   endpoint.Scope // of a token
 	account string
 
 	principal users.Principal // set for a session
 	onBehalf  bool            // send the account in wire.ForHeader
 }
 
-// canCall reports whether the tables above allow the role to use op.
-func (r role) canCall(op operation) bool {
-	_, open := accountRequests[op.ID]
-	switch {
-	case r.scope == endpoint.ScopeInbox:
-		return slices.Contains(inboxOps, op.ID)
-	case r.principal != "" && r.name != "session_customer" && slices.Contains(customerOnlyOps, op.ID), r.principal != "" && slices.Contains(mailboxCopyOps, op.ID):
-		return false
-	case r.scope == endpoint.ScopeQuarantine:
-		return slices.Contains(readerOps, op.ID)
-	case r.name == "session_partner":
-		return slices.Contains(partnerOps, op.ID)
-	case r.name == "session_partner_for" && slices.Contains(slices.Concat(partnerDeniedOps, webhookOps, forwardOps, inboxLinkOps), op.ID):
-		return false
-	case r.name == "session_looks" && slices.Contains(viewerDeniedOps, op.ID):
-		return false
+// access is a cell of testdata/roles.txt.
+type access string
+
+const (
+	allowed       access = "yes"
+	partlyAllowed access = "part"
+	refused       access = "-"
+)
+
+// readRoleTable returns testdata/roles.txt by operation ID and column.
+func readRoleTable(t *testing.T) map[string]map[string]access {
+	text, err := os.ReadFile("testdata/roles.txt")
+	noError(t, err)
+	var columns []string
+	table := map[string]map[string]access{}
+	for line := range strings.Lines(string(text)) {
+		cells := strings.Fields(line)
+		switch {
+		case len(cells) == 0 || cells[0] == "#":
+		case columns == nil:
+			columns = cells
+		case len(cells) != len(columns):
+			t.Fatalf("testdata/roles.txt: %s has %d cells, want %d", cells[0], len(cells), len(columns))
+		default:
+			table[cells[0]] = map[string]access{}
+			for i := 1; i < len(cells); i++ {
+				table[cells[0]][columns[i]] = access(cells[i])
+			}
+		}
 	}
-	return r.scope.Allows(op.Security[0]["bearer"][0]) && (r.account == "" || open && r.account != "gone")
+	return table
+}
+
+// concernsOnlyCaller reports whether op is about the caller's own login, or precedes authentication.
+func (op operation) concernsOnlyCaller() bool {
+	path := strings.TrimPrefix(op.path, wire.Prefix)
+	logsIn := op.method == "POST" && strings.HasPrefix(path, "/sessions")
+	return logsIn || path == "/me" || strings.HasPrefix(path, "/me/")
 }
 
 // isRestricted reports whether the role must not learn about other accounts.
@@ -304,17 +298,26 @@ func (fx *fixture) ensureInboxLink(login mail.Login, address mail.Address) strin
 }
 
 var roles = []role{ // restricted roles first, because the others can change ownership
-	{name: "his-login", scope: endpoint.ScopeLogin, account: "jansen"}, {name: "his-read", scope: endpoint.ScopeRead, account: "jansen"}, {name: "his-admin", scope: endpoint.ScopeAdmin, account: "jansen"},
-	{name: "gone-login", scope: endpoint.ScopeLogin, account: "gone"}, {name: "gone-read", scope: endpoint.ScopeRead, account: "gone"}, {name: "gone-admin", scope: endpoint.ScopeAdmin, account: "gone"},
-	{name: "session_reader", scope: endpoint.ScopeQuarantine, account: "jansen", principal: "reader/x@jansen.example"},
-	{name: "session_inbox", scope: endpoint.ScopeInbox, account: "jansen", principal: "inbox/x@jansen.example"},
-	{name: "session_customer", scope: endpoint.ScopeAdmin, account: "jansen", principal: "account/jansen"},
-	{name: "session_partner", scope: endpoint.ScopeAdmin, principal: "person/acme"},
-	{name: "session_partner_for", scope: endpoint.ScopeAdmin, account: "jansen", principal: "person/acme", onBehalf: true},
-	{name: "session_looks", scope: endpoint.ScopeRead, account: "jansen", principal: "person/marloes", onBehalf: true},
-	{name: "session_helpdesk", scope: endpoint.ScopeHelpdesk, principal: "person/anna"},
-	{name: "login", scope: endpoint.ScopeLogin}, {name: "read", scope: endpoint.ScopeRead}, {name: "admin", scope: endpoint.ScopeAdmin},
-	{name: "session_operator", scope: endpoint.ScopeAdmin, principal: "person/marloes"}, {name: "socket", scope: endpoint.ScopeAdmin},
+	{name: "his-login", column: "own-login", scope: endpoint.ScopeLogin, account: "jansen"},
+	{name: "his-read", column: "own-read", scope: endpoint.ScopeRead, account: "jansen"},
+	{name: "his-admin", column: "own-admin", scope: endpoint.ScopeAdmin, account: "jansen"},
+	{name: "gone-login", column: "gone", scope: endpoint.ScopeLogin, account: "gone"},
+	{name: "gone-read", column: "gone", scope: endpoint.ScopeRead, account: "gone"},
+	{name: "gone-admin", column: "gone", scope: endpoint.ScopeAdmin, account: "gone"},
+	{name: "session_reader", column: "reader", account: "jansen", principal: "reader/x@jansen.example"},
+	{name: "session_inbox", column: "inbox", account: "jansen", principal: "inbox/x@jansen.example"},
+	{name: "session_customer", column: "customer", account: "jansen", principal: "account/jansen"},
+	{name: "session_partner", column: "partner", principal: "person/acme"},
+	{name: "session_partner_for", column: "partner-for", account: "jansen", principal: "person/acme", onBehalf: true},
+	{name: "session_operator_views", column: "viewer", account: "jansen", principal: "person/marloes", onBehalf: true},
+	{name: "session_support_views", column: "viewer", account: "jansen", principal: "person/sam", onBehalf: true},
+	{name: "session_helpdesk", column: "helpdesk", principal: "person/anna"},
+	{name: "session_support", column: "support", principal: "person/sam"},
+	{name: "login", column: "login", scope: endpoint.ScopeLogin},
+	{name: "read", column: "read", scope: endpoint.ScopeRead},
+	{name: "admin", column: "admin", scope: endpoint.ScopeAdmin},
+	{name: "session_operator", column: "operator", principal: "person/marloes"},
+	{name: "socket", column: "admin", scope: endpoint.ScopeAdmin},
 }
 
 func (fx *fixture) requestAs(r role, op operation, input string, owner resourceOwner) (int, string) {
@@ -330,7 +333,7 @@ func (fx *fixture) requestAs(r role, op operation, input string, owner resourceO
 	req.Header.Set("Authorization", "Bearer "+r.name)
 	if r.principal != "" { // a new session each time, because an earlier request may have ended it
 		s := fx.startSession(r.name, r.principal)
-		if r.name == "session_looks" {
+		if r.column == "viewer" {
 			fx.must(nil, fx.ViewAccount(fx.ctx(), users.ViewAccount{Digest: s.Digest, Login: "jansen"}))
 		}
 	}
@@ -345,17 +348,26 @@ func (fx *fixture) requestAs(r role, op operation, input string, owner resourceO
 	return rec.Code, rec.Body.String()
 }
 
-// Every operation is tested with every role. Account-restricted callers may use only those in accountRequests, and
+// Every operation is tested with every role, against testdata/roles.txt. For account-restricted callers,
 // no response or error may contain the other account's data. That account's resources, even corrupt ones, must be
 // indistinguishable from missing ones and remain unchanged.
-func TestAccountIsolation(t *testing.T) {
+func TestEveryEndpointWithEveryRole(t *testing.T) {
 	tier.LongUnderRace(t)
 	original, jansen, other := newTwoAccountFixture(t)
 	fx := newFixture(t)
-	for _, op := range original.operations() {
+	table, operations := readRoleTable(t), original.operations()
+	if len(table) != len(operations) {
+		t.Errorf("testdata/roles.txt has %d endpoints, and the API %d", len(table), len(operations))
+	}
+	for _, op := range operations {
+		rights := table[op.ID]
+		if rights == nil {
+			t.Errorf("testdata/roles.txt lacks %s", op.ID)
+			continue
+		}
 		t.Run(op.ID, func(t *testing.T) {
 			fx.resetTo(t, original)
-			fx.checkAllRoles(op, jansen, other)
+			fx.checkAllRoles(op, rights, jansen, other)
 		})
 		t.Run(op.ID+"/damaged", func(t *testing.T) {
 			fx.resetTo(t, original)
@@ -364,16 +376,13 @@ func TestAccountIsolation(t *testing.T) {
 					noError(t, fx.apply(func(txn *spool.Txn) error { return txn.Tx.Set([]byte(key), []byte("no zebra wrote this")) }))
 				}
 			}
-			fx.checkAllRoles(op, jansen, other)
+			fx.checkAllRoles(op, rights, jansen, other)
 		})
 	}
 }
 
 // checkAllRoles tests one operation with every role.
-func (fx *fixture) checkAllRoles(op operation, jansen, other resourceOwner) {
-	if strings.HasPrefix(op.path, wire.Prefix+"/me") || op.method == "POST" && strings.HasPrefix(op.path, wire.Prefix+"/sessions") {
-		return // these operations concern only the caller, or precede authentication
-	}
+func (fx *fixture) checkAllRoles(op operation, rights map[string]access, jansen, other resourceOwner) {
 	var lines []string
 	for _, r := range roles {
 		if r.principal != "" {
@@ -391,14 +400,18 @@ func (fx *fixture) checkAllRoles(op operation, jansen, other resourceOwner) {
 	before := fx.recordsWith(zebra)
 	removed := map[string]bool{} // inputs whose resource an earlier role has deleted
 	for _, r := range roles {
-		allowed := r.canCall(op)
+		right := rights[r.column]
+		mustSucceed := right == allowed && r.account != "" && !op.concernsOnlyCaller()
 		for _, input := range inputs {
 			code, text := fx.requestAs(r, op, input, jansen)
-			if (code != 403) != allowed || allowed && r.account != "" && code/100 != 2 && !(removed[input] && code == 404) {
+			wasRemoved := removed[input] && code == 404
+			switch {
+			case right == partlyAllowed:
+			case (code == 403) != (right == refused), mustSucceed && code/100 != 2 && !wasRemoved:
 				fx.t.Errorf("%s asks with %q: %d %s", r.name, input, code, text)
 			}
 			removed[input] = removed[input] || op.method == "DELETE" && code/100 == 2
-			if r.isRestricted() {
+			if r.isRestricted() && !op.concernsOnlyCaller() {
 				fx.checkNoLeak(r, op, input, other, text)
 			}
 		}

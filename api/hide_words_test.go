@@ -25,6 +25,7 @@ func TestHelpdeskSeesNoWordsOfAMessage(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
 	fx.addUser("anna", "helpdesk")
+	fx.addUser("sam", "support")
 	fx.addUser("otto", "operator")
 	fx.must(fx.admin.SetFeed(fx.ctx(), "jansen", true))
 	fx.quarantineSpam("jansen", inbound, "x@jansen.example")
@@ -43,7 +44,7 @@ func TestHelpdeskSeesNoWordsOfAMessage(t *testing.T) {
 	}))
 	header := wire.HeaderFields{Summary: []string{}, Received: []string{"from pc ([192.0.2.10]) by mx1.provider.example with ESMTP; " + now.Std().Format(time.RFC1123Z)}}
 
-	for name, sees := range map[string]bool{"anna": false, "otto": true} {
+	for name, sees := range map[string]bool{"anna": false, "sam": false, "otto": true} {
 		token := fx.sessionToken(name, longPassword)
 		check, err := fx.clientWithToken(token).CheckHeader(fx.ctx(), header)
 		noError(t, err)

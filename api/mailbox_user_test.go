@@ -86,13 +86,13 @@ func TestMailboxUserIsolation(t *testing.T) {
 		return fx
 	}
 	unchanged := prepare(newFixture(t))
-	scratch := newFixture(t)
+	scratch, table := newFixture(t), readRoleTable(t)
 	for _, op := range original.operations() {
-		if op.path == wire.Prefix+"/me" || strings.HasPrefix(op.path, wire.Prefix+"/me/") || op.method == "POST" && strings.HasPrefix(op.path, wire.Prefix+"/sessions") {
-			continue // these operations concern only the caller, or precede authentication
+		if op.concernsOnlyCaller() {
+			continue
 		}
-		inputs, allowed := mailboxUserRequests[op.ID]
-		if allowed = allowed || slices.Contains(customerOnlyOps, op.ID); inputs == nil {
+		inputs, isAllowed := mailboxUserRequests[op.ID], table[op.ID]["mailbox"] == allowed
+		if inputs == nil {
 			inputs = accountRequests[op.ID]
 		}
 		if inputs == nil {
@@ -100,11 +100,11 @@ func TestMailboxUserIsolation(t *testing.T) {
 		}
 		for _, r := range callers {
 			fx := unchanged
-			if allowed {
+			if isAllowed {
 				fx = prepare(scratch)
 			}
 			for _, input := range inputs {
-				fx.checkMailboxUser(r, op, input, allowed, parties)
+				fx.checkMailboxUser(r, op, input, isAllowed, parties)
 			}
 		}
 	}

@@ -190,11 +190,11 @@ func TestOpeningAMessageIsAudited(t *testing.T) {
 		}
 		return out
 	}
-	support := fx.newBrowser("anna", "helpdesk")
-	if code, page := support.post("/messages/"+id+"/text", url.Values{"part": {"header"}}); code != 403 || strings.Contains(page, "alert(1)") {
+	helpdesk := fx.newBrowser("anna", "helpdesk")
+	if code, page := helpdesk.post("/messages/"+id+"/text", url.Values{"part": {"header"}}); code != 403 || strings.Contains(page, "alert(1)") {
 		t.Errorf("help desk: %d %s", code, page)
 	}
-	if _, page := support.get("/messages/" + id + "/text"); strings.Contains(page, "<button name") || !strings.Contains(page, "Only operators can open") {
+	if _, page := helpdesk.get("/messages/" + id + "/text"); strings.Contains(page, "<button name") || !strings.Contains(page, "Only operators can open") {
 		t.Error(page)
 	}
 	if got := opened(); len(got) != 0 {
@@ -287,20 +287,21 @@ func TestUntrustedTextIsEscapedOnMailPages(t *testing.T) {
 	checkPages(b, pages...)
 	pages = pages[:len(pages)-3]
 	checkPages(fx.newBrowser("anna", "helpdesk"), pages...)
+	checkPages(fx.newBrowser("sam", "support"), pages...)
 }
 
 // The API makes the authorization decisions, so portal forms cannot bypass them.
-func TestSupportStaffCanOnlyRetry(t *testing.T) {
+func TestHelpdeskCanOnlyRetry(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	fx.enqueue("account/jansen", "a@x.example", "info@jansen.example", 10, time.Hour)
-	support := fx.newBrowser("anna", "helpdesk")
-	if code, page := support.post("/retry", url.Values{"pick": {"account/jansen"}}); code != 200 || !strings.Contains(page, "Retry started") {
+	helpdesk := fx.newBrowser("anna", "helpdesk")
+	if code, page := helpdesk.post("/retry", url.Values{"pick": {"account/jansen"}}); code != 200 || !strings.Contains(page, "Retry started") {
 		t.Error(code, page)
 	}
 	before := maps.Clone(fx.recordsWith("jansen"))
 	for path, form := range map[string]url.Values{"/confirm": {"do": {"remove"}, "pick": {"account/jansen"}, "reason": {"x"}, "messages": {"9"}}, "/queues/hold": {"pick": {"account/jansen"}, "reason": {"x"}}, "/queues/release": {"pick": {"account/jansen"}}} {
-		if code, page := support.post(path, form); code != 403 {
+		if code, page := helpdesk.post(path, form); code != 403 {
 			t.Errorf("%s: %d %s", path, code, page)
 		}
 	}

@@ -115,7 +115,8 @@ func newTwoAccountFixture(t *testing.T) (fx *fixture, jansen, other resourceOwne
 	}
 	noError(t, fx.admin.RequestPort25(fx.ctx(), "jansen", wire.PutPort25Request{Address: "192.0.2.10", Ground: "colocation", Why: "rack 12"}))
 	noError(t, fx.admin.DecidePort25(fx.ctx(), "jansen", wire.PutPort25Decision{Address: "192.0.2.10", Decision: "ask", Reason: "what does it run?"}))
-	for name, put := range map[string]wire.PutUser{"marloes": {Role: "operator"}, "anna": {Role: "helpdesk"}, "acme": {Role: "partner"}, "stripes": {Role: "partner", Mail: "x@zebra.example"}} {
+	for name, put := range map[string]wire.PutUser{"marloes": {Role: "operator"}, "anna": {Role: "helpdesk"}, "sam": {Role: "support"},
+		"acme": {Role: "partner"}, "stripes": {Role: "partner", Mail: "x@zebra.example"}} {
 		fx.must(fx.admin.PutUser(fx.ctx(), name, put))
 	}
 	for _, server := range []string{"192.0.2.10", "office"} {

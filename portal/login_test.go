@@ -261,7 +261,8 @@ func TestOIDCLogin(t *testing.T) {
 	issuer := harness.NewOIDCIssuer()
 	defer issuer.Close()
 	fx := startNode(t, map[string]string{"portal.oidc.issuer": issuer.URL, "portal.oidc.client_id": issuer.ClientID, "portal.oidc.secret": issuer.Secret,
-		"portal.oidc.operators": "admins", "portal.oidc.helpdesk": "support", "portal.oidc.name": "Lijnwerk"})
+		"portal.oidc.operators": "admins", "portal.oidc.support": "second-line", "portal.oidc.helpdesk": "support",
+		"portal.oidc.name": "Lijnwerk"})
 	b := fx.newBrowser()
 	b.get("/login").wantPage("/login", "Log in with Lijnwerk")
 	issuer.SetClaims(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"admins"}, "auth_time": time.Now().Unix()}, nil)
@@ -276,6 +277,8 @@ func TestOIDCLogin(t *testing.T) {
 	issuer.SetClaims(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"support"}}, nil)
 	b.get("/login/staff").wantPage("/")
 	b.get("/people/add").wantPage("/people/add", "Access denied")
+	issuer.SetClaims(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"support", "second-line"}}, nil)
+	b.get("/login/staff?next=/rules").wantPage("/rules", "Block or allow a sender")
 	issuer.SetClaims(map[string]any{"sub": "18", "preferred_username": "marloes", "groups": []string{"sales"}}, nil)
 	other := fx.newBrowser()
 	other.get("/login/staff").wantPage("/login/issuer", "Login with Lijnwerk failed", "not in a group that is allowed to log in")

@@ -32,7 +32,7 @@ func fixResponses() map[string]any {
 // and that each role can open everything it is offered.
 func checkFixes(t *testing.T, fx *fixture, page, want, command string) {
 	t.Helper()
-	for _, fx.role = range []string{"operator", "helpdesk"} {
+	for _, fx.role = range []string{"operator", "support", "helpdesk"} {
 		code, text, _ := fx.request(page, nil)
 		if code != http.StatusOK || strings.Contains(text, "<script>alert") {
 			t.Fatalf("%s: status %d, or unescaped text:\n%s", page, code, text)

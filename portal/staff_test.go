@@ -186,7 +186,7 @@ var staffPaths = []string{"/sessions", "/sessions/trace?account=jansen", "/custo
 	"/customers/jansen/domains/new", "/customers/jansen/domains/jansen.example", "/customers/jansen/domains/jansen.example/kind", "/customers/jansen/domains/jansen.example/routing", "/customers/jansen/domains/jansen.example/ages", "/customers/jansen/domains/jansen.example/remove", "/customers/jansen/relay", "/senders/requests", "/customers/jansen/relay/decide?decision=refuse&address=%3Cscript%3Ealert(1)", "/customers/jansen/relay/trust?status=unsafe&server=%3Cscript%3Ealert(1)", "/customers/jansen/remove",
 	"/rules/new", "/rules/new?account=%3Cscript%3Ealert(1)", "/rules/7", "/rules/7/end",
 	"/customers/jansen/mailboxes", "/customers/jansen/mailboxes/anna", "/customers/jansen/mailboxes/anna/remove",
-	"/customers/jansen/inbox-links",
+	"/customers/jansen/inbox-links", "/customers/jansen/quota",
 	"/webhooks", "/customers/jansen/events", "/customers/jansen/events/webhooks/1",
 	"/warnings/tls", "/dns", "/dns?state=wrong", "/dns/send", "/dns/skip",
 	"/port25", "/port25?all=1", "/port25/accept", "/customers/jansen/port25", "/customers/jansen/port25/cases/1", "/customers/jansen/port25/cases/1/close-line", "/customers/jansen/port25/reopen-line", "/customers/jansen/port25/decide?decision=grant&address=%3Cscript%3Ealert(1)", "/customers/jansen/port25/disconnect?session=%3Cscript%3Ealert(1)",

@@ -1,0 +1,104 @@
+package api
+
+import (
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// The endpoints that support can call only in part; see testdata/roles.txt.
+func TestSupportRole(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addUser("sam", "support")
+	fx.addUserMailbox(fx.admin, wire.AddUserMailbox{Address: annaAddress, Quota: 1 << 30})
+	ctx, support := fx.ctx(), fx.logIn("sam", longPassword)
+	size := func(bytes int64) *int64 { return &bytes }
+
+	t.Run("quota of an account", func(t *testing.T) {
+		set := func(p wire.AccountPatch) error { return errOf(support.SetAccount(ctx, "jansen", p)) }
+		noError(t, set(wire.AccountPatch{Quota: size(50 << 30), UnlessOverQuota: true}))
+		wantKind(t, set(wire.AccountPatch{Quota: size(49 << 30)}), mail.Denied, "lower it from 50GiB")
+		wantKind(t, set(wire.AccountPatch{Quota: size(0)}), mail.Denied, "lower it from 50GiB")
+		for _, p := range []wire.AccountPatch{
+			{Route: new("mail.else.example")}, {Addresses: &[]string{}}, {Contact: new(mail.Address("x@else.example"))},
+			{Inactive: new("unpaid")}, {Filter: wire.Filters{"spam": "reject"}}, {AddRelayNetworks: []string{"192.0.2.0/24"}},
+		} {
+			p.Quota = size(60 << 30)
+			wantKind(t, set(p), mail.Denied, "only raise the quota")
+		}
+		if a, err := support.Account(ctx, "jansen"); err != nil || a.QuotaBytes != 50<<30 {
+			t.Errorf("got quota %d, %v; want 50 GiB", a.QuotaBytes, err)
+		}
+	})
+
+	t.Run("quota of a user mailbox", func(t *testing.T) {
+		set := func(p wire.UserMailboxPatch) error {
+			return errOf(support.SetUserMailbox(ctx, "jansen", annaAddress, p))
+		}
+		noError(t, set(wire.UserMailboxPatch{Quota: size(2 << 30)}))
+		wantKind(t, set(wire.UserMailboxPatch{Quota: size(1 << 30), UnlessOverQuota: true}), mail.Denied, "lower it from 2GiB")
+		wantKind(t, set(wire.UserMailboxPatch{AddAliases: []mail.Address{"boss"}}), mail.Denied, "only raise the quota")
+	})
+
+	t.Run("quarantine", func(t *testing.T) {
+		ids := []string{fx.quarantineSpam("jansen", "content: words: 'winner' (7.5)", "x@jansen.example")}
+		fx.quarantine("jansen", policy.Summary{Verdict: policy.Quarantine, Node: "n1", Category: policy.CategoryVirus}, "x@jansen.example")
+		for _, a := range []wire.Action{
+			{Action: "remove", IDs: ids}, {Action: "release", IDs: ids, Learn: true}, {Action: "release", IDs: ids, AllowSender: true, DryRun: true},
+			{Action: "release", Filter: &wire.Filter{Subject: "won"}, DryRun: true},
+		} {
+			wantKind(t, errOf(support.ActOnQuarantine(ctx, a, nil)), mail.Denied, "")
+		}
+		for _, q := range collect(t, support.QuarantinePreviewsNewestFirst(ctx, wire.Filter{}, client.Page{})) {
+			if q.From+q.Subject+q.Words != "" || strings.Contains(q.Reason, "winner") {
+				t.Errorf("support sees %+v", q)
+			}
+		}
+		p, err := support.ActOnQuarantine(ctx, wire.Action{Action: "release", All: true}, nil)
+		noError(t, err)
+		if p.Done != 1 || p.Barred != 1 {
+			t.Errorf("got %+v; want the spam released and the virus barred", p)
+		}
+	})
+
+	t.Run("very broad entries", func(t *testing.T) {
+		put := func(account mail.Login) error {
+			return errOf(support.PutEntry(ctx, wire.ListPut{Sure: true, ListEntry: wire.ListEntry{Whom: "com", List: "block", Account: account}}))
+		}
+		noError(t, put("jansen"))
+		wantKind(t, put(""), mail.Denied, "only an operator")
+	})
+}
+
+func TestSupportUsesThePortalForms(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.enqueue("account/jansen", "a@x.example", "info@jansen.example", 10, time.Hour)
+	support, helpdesk := fx.newBrowser("sam", "support"), fx.newBrowser("anna", "helpdesk")
+	for _, c := range []struct {
+		path string
+		form url.Values
+		want string
+	}{
+		{"/customers/jansen/quota", url.Values{"quota": {"1 KiB"}}, "more than the current quota"},
+		{"/customers/jansen/quota", url.Values{"quota": {"40 GiB"}}, "is now 40GiB"},
+		{"/customers/jansen/hold", url.Values{"reason": {"new server"}}, "Release mail"},
+		{"/customers/jansen/release", nil, "Hold…"},
+		{"/rules/add", url.Values{"whom": {"a@x.example"}, "list": {"allow"}, "account": {"jansen"}, "reason": {"call"}}, "Remove…"},
+		{"/rules/remove", url.Values{"whom": {"a@x.example"}, "account": {"jansen"}}, "removed"},
+	} {
+		if code, _ := helpdesk.post(c.path, c.form); code != 403 {
+			t.Errorf("%s: the help desk gets status %d", c.path, code)
+		}
+		if _, page := support.post(c.path, c.form); !strings.Contains(page, c.want) {
+			t.Errorf("%s: want %q in\n%s", c.path, c.want, page)
+		}
+	}
+}
