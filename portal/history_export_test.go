@@ -32,7 +32,7 @@ func TestHistoryDateRangeAppliesToPagesAndExport(t *testing.T) {
 			count       int
 		}{
 			{dates + "&after=000000000S003", `since=2026-12-01&amp;until=2026-12-02">`, 2}, // first and next page
-			{dates + "&format=csv", "2033-05-18 04:33:20,000000000S002,'=1+1@else.example,a@jansen.example b@jansen.example,,\"in the mailbox, filed in Junk\",,,jansen,inbound\n", 120},
+			{dates + "&format=csv", "2033-05-18 04:33:20,000000000S002,'=1+1@else.example,a@jansen.example b@jansen.example,,\"in the mailbox, filed in Junk\",,,jansen,inbound,\n", 120},
 			{"since=2026-12-02&until=2026-12-01&format=csv", "before the start date", 1},
 			{"since=2026-02-30", "year-month-day", 1},
 		} {

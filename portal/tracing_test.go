@@ -27,7 +27,8 @@ func (fx *nodeFixture) sendMail(to, message string) (code int, text string) {
 	return code, text
 }
 
-const tracedMessage = "Message-ID: <Abc123@world.example>\r\nSubject: =?utf-8?q?Caf=C3=A9_<b>menu</b>?=\r\n\r\nhello"
+const tracedMessage = "From: Billing <=sum&co@shop.example>\r\n" +
+	"Message-ID: <Abc123@world.example>\r\nSubject: =?utf-8?q?Caf=C3=A9_<b>menu</b>?=\r\n\r\nhello"
 
 func TestMailIsTracedByItsMessageID(t *testing.T) {
 	fx := startNode(t, map[string]string{"smtpd.max_message": "64KiB"})
@@ -54,13 +55,16 @@ func TestMailIsTracedByItsMessageID(t *testing.T) {
 		piet.get("/my/history?message_id="+q).wantPage("/my/history", "No matching messages")
 	}
 
-	// Subjects are not recorded by default.
+	// Subjects and From addresses are not recorded by default.
+	onlyID := history.Headers{MessageID: "<Abc123@world.example>"}
 	queueID, err := history.ParseAttemptID(id)
 	fx.must(nil, err)
-	if entries, err := fx.node.Cluster().History().Lookup(queueID, ""); err != nil || len(entries) != 1 || entries[0].Headers.Subject != "" {
+	if entries, err := fx.node.Cluster().History().Lookup(queueID, ""); err != nil || len(entries) != 1 || entries[0].Headers != onlyID {
 		t.Errorf("%+v, %v", entries, err)
 	}
 	helpdesk.get("/history?subject=menu").wantPage("/history", "history.subjects")
+	helpdesk.get("/history?from=invoices@shop.example").wantPage("/history", "The From header is not recorded")
+	jansen.get("/my/history?q=invoices@shop.example").wantPage("/my/history", "We do not record the From address")
 
 	// A message that is rejected after DATA can be traced too. Rejections reach the history with a delay.
 	if code, text := fx.sendMail("info@jansen.example", "Message-ID: <large@world.example>\r\n\r\n"+strings.Repeat("0123456789\r\n", 6000)); code != 552 {
@@ -88,7 +92,18 @@ func TestHistorySubjectsAreOnlyForThoseWhoMayReadMail(t *testing.T) {
 	helpdesk := fx.newBrowser().logIn("daan", fx.addUser("daan", "helpdesk"))
 	partner := fx.newBrowser().logIn("acme", fx.addUser("acme", "partner"))
 	fx.must(nil, fx.admin.SetPartner(t.Context(), "jansen", "acme"))
-	fx.sendMail("info@jansen.example", tracedMessage)
+	_, reply := fx.sendMail("info@jansen.example", tracedMessage)
+	id := reply[strings.LastIndexByte(reply, ' ')+1:]
+
+	const from = "From address: =sum&amp;co@shop.example"
+	jansen.get("/my/history?q=@shop.example").wantPage("/my/history", "anna@world.example", from)
+	jansen.get("/my/history/"+id).wantPage("/my/history/"+id, from)
+	operator.get("/find?q=info@jansen.example").wantPage("/find", from)
+	helpdesk.get("/history?from="+url.QueryEscape("=sum&co@shop.example")).wantPage("/history", from)
+	helpdesk.get("/history?from=@shop.example").wantPage("/history", "only a complete address")
+	if _, csv := operator.fetch("/history?format=csv"); !strings.Contains(csv, ",jansen,inbound,'=sum&co@shop.example") {
+		t.Errorf("the export is %q", csv)
+	}
 
 	const escaped = "Café &lt;b&gt;menu&lt;/b&gt;"
 	jansen.get("/my/history?subject=CAF%C3%89").wantPage("/my/history", escaped)
@@ -98,6 +113,9 @@ func TestHistorySubjectsAreOnlyForThoseWhoMayReadMail(t *testing.T) {
 	for base, b := range map[string]*browser{"": helpdesk, "/as/jansen": partner} {
 		if b.get(base+"/history").wantPage(base+"/history", "anna@world.example"); strings.Contains(b.body, "Café") || strings.Contains(b.body, `name="subject"`) {
 			t.Errorf("%s shows subjects", b.url)
+		}
+		if strings.Contains(b.body, "shop.example") {
+			t.Errorf("%s shows From", b.url)
 		}
 		if b.get(base + "/history?subject=menu"); b.code != http.StatusForbidden {
 			t.Errorf("%s: status %d", b.url, b.code)

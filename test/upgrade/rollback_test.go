@@ -56,7 +56,7 @@ const (
 
 // start starts the previous release.
 func (c rollbackCase) start(t *testing.T) *rollbackTest {
-	settings := harness.Settings{}
+	settings := harness.Settings{"history.subjects": true}
 	if c.nodes == 1 {
 		settings["node.cluster.listen"] = nil
 	}
@@ -100,6 +100,7 @@ func (r *rollbackTest) run(t *testing.T) {
 	r.work(t)
 
 	backup := install(buildCurrent)
+	s.expectFromInHistory(t, false)
 	firstEnd := s.rollbackWindowEnd(t)
 	for _, restore := range [][]string{{"cluster", "restore", backup}, {"backup", "restore", "--repo", r.repo}} {
 		harness.MustRun(t, append(append([]string{buildPrevious.binary(t)}, restore...), "--config", s.Config, "--data", t.TempDir())...)
@@ -117,6 +118,7 @@ func (r *rollbackTest) run(t *testing.T) {
 		t.Errorf("the status still has a rollback window:\n%s", status)
 	}
 	backup = r.work(t)
+	s.expectFromInHistory(t, true)
 	r.deliverQueued(t)
 	r.releaseAll(t, s)
 	r.ledger.audit(t, tc)
@@ -125,6 +127,14 @@ func (r *rollbackTest) run(t *testing.T) {
 	}
 	tc.stopAndCompare(t)
 	s.expectRefusal(t, buildPrevious, backup, r.repo)
+}
+
+// expectFromInHistory checks whether the history has recorded any From address.
+func (s *server) expectFromInHistory(t *testing.T, want bool) {
+	t.Helper()
+	if got := strings.Contains(s.CLI("history", "search", "-o", "json"), `"header_from"`); got != want {
+		t.Errorf("the history has a From address: %v, want %v", got, want)
+	}
 }
 
 // work accepts, queues and delivers mail, and makes a backup in the repository and in the file that it returns.

@@ -118,7 +118,8 @@ func (c *cluster) receive(q spool.QueueName, body string) spool.Item {
 	c.t.Helper()
 	m := spool.EnqueueFiltered{Copies: []spool.Copy{{PrependHeaders: "X-Verdict: 1\r\n", Expires: now().Add(30 * 24 * time.Hour), QuarantineLimit: 1 << 20}},
 		Enqueue: spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}}
-	return spool.Item{Queue: q, ID: c.do(intake.Message{Mail: m}, []byte(body)...).(spool.EnqueueResult).ID}
+	arrival := history.Arrival{Headers: history.Headers{From: "recorded@source.example"}}
+	return spool.Item{Queue: q, ID: c.do(intake.Message{Mail: m, History: arrival}, []byte(body)...).(spool.EnqueueResult).ID}
 }
 
 // wantMail waits for a retry, and checks the bodies and queues of the account's mail in order of arrival.
@@ -214,7 +215,11 @@ func (f *fixture) send(ctx context.Context, o *move.Outgoing, request io.Reader,
 			out, _ := reply.(spool.EnqueueResult)
 			return out, err
 		}}
-	reply, err := r.Receive(ctx, o.Ref, request)
+	var sent strings.Builder
+	reply, err := r.Receive(ctx, o.Ref, io.TeeReader(request, &sent))
+	if strings.Contains(sent.String(), "recorded@source.example") {
+		dst.t.Error("the request has Headers.From")
+	}
 	if f.noAnswer.Load() {
 		return nil, move.RequestFailed(io.ErrUnexpectedEOF)
 	}
@@ -245,6 +250,18 @@ func TestMailIsForwardedAtOnceInOrderAndOnlyOnce(t *testing.T) {
 		f.noAnswer.Store(false)
 		f.destination.wantMail("1", "2 in quarantine/jansen", "3")
 		f.source.wantMail("old")
+	})
+}
+
+// Release 1.1.0 refuses a request with Headers.From, so the destination reads the address from the message.
+func TestDestinationReadsFromItself(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.source.receive(mailbox, "From: Billing <invoices@shop.example>\r\n\r\n")
+		synctest.Wait()
+		page, err := history.Reader{R: f.destination.db}.Search(&history.Query{Login: ref.Login}, history.Cursor{}, 1)
+		if err != nil || len(page.Entries) != 1 || page.Entries[0].Headers.From != "invoices@shop.example" {
+			t.Errorf("%+v, %v", page.Entries, err)
+		}
 	})
 }
 
