@@ -17,8 +17,8 @@ const MaxFromBytes = 255
 // fromSeparator separates the addresses in Headers.From. No address contains it.
 const fromSeparator = "\n"
 
-// joinFrom returns the value of Headers.From for a list of addresses. It omits those that do not fit, because a
-// truncated address would be a different one.
+// joinFrom returns the value of Headers.From for a list of addresses. It omits an address that does not fit, because
+// a truncated address would be a different one.
 func joinFrom(addresses []mail.Address) (joined string) {
 	for _, a := range addresses {
 		longer := string(a)
