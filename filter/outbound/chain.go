@@ -45,7 +45,7 @@ var dataSteps = []struct {
 	{"limits", (*transaction).checkDataLimits},    // all sending limits
 	{"missing", (*transaction).addMissingHeaders}, // headers that large receivers require
 	{"feedback", (*transaction).addFeedbackID},    // the header by which complaints are traced
-	{"signed", (*transaction).addSignature},       // DKIM, over the final message
+	{"signed", (*transaction).addSignatures},      // DKIM, over the final message
 	{"tls", (*transaction).readTLSRequired},       // the TLS-Required header
 	{"answers", (*transaction).checkSenderDomain}, // whether bounces can reach the sender
 }

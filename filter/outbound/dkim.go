@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/emersion/go-msgauth/dkim"
@@ -19,7 +20,7 @@ import (
 
 // SignConfig holds the DKIM signing settings.
 type SignConfig struct {
-	Domain mail.Domain `key:"domain" default:"" reload:"yes" doc:"Fallback signing domain, owned by the provider. It signs mail whose From domain has no DKIM key, so that receivers can identify the provider. That includes bounces and notices. It does not sign mail whose From address is in the same organizational domain, unless the customer owns that address. Create its key with \"bsmtpd dkim add DOMAIN\". Empty: no fallback signature."`
+	Domain mail.Domain `key:"domain" default:"" reload:"yes" doc:"The provider's signing domain, by which receivers and feedback loops identify the provider. It signs outbound mail, bounces and notices, and adds a second signature to mail that a customer's key signs. It does not sign mail whose From address is in the same organizational domain, unless the customer owns that address and has no key for it. Create its key with \"bsmtpd dkim add DOMAIN\". Empty: no such signature."`
 }
 
 func (c SignConfig) check() error {
@@ -38,46 +39,80 @@ var oversignedHeaders = []string{"From", "To", "Subject", "Date"}
 var optionalHeaders = []string{"Sender", "Reply-To", "Cc", "Message-ID", "In-Reply-To", "References", "MIME-Version", "Content-Type",
 	"Content-Transfer-Encoding", "Content-Disposition", "List-Id", "List-Unsubscribe", "List-Unsubscribe-Post", "Auto-Submitted"}
 
-// addSignature prepends a DKIM signature for the author's domain. It does so even if the message is already signed,
-// because that signature may be invalid, for example if it covered a Bcc header.
-func (tx *transaction) addSignature(ctx context.Context) error {
+// addSignatures prepends a DKIM signature for the author's domain, and one for the provider's. It does so even if the
+// message is already signed, because that signature may be invalid, for example if it covered a Bcc header.
+func (tx *transaction) addSignatures(ctx context.Context) error {
 	if tx.submission.Author == "" {
 		return nil
 	}
-	keys, err := tx.signingKeys()
-	if err != nil || keys == nil {
+	domains, err := tx.signingKeys()
+	if err != nil {
 		return err
 	}
-	k := tx.checker.selectKey(ctx, keys)
-	if k == nil {
-		return nil
+	wire := sync.OnceValues(tx.wireMessage)
+	signatures := ""
+	for _, keys := range domains {
+		k := tx.checker.selectKey(ctx, keys)
+		if k == nil {
+			continue
+		}
+		open, err := wire()
+		signature := ""
+		if err == nil {
+			signature, err = tx.checker.sign(keys.Domain, k, tx.signedHeaders(), open())
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil { // deferring would not help, because every retry would fail too
+			tx.checker.deps.Log.Error("DKIM signing failed; sending the message without this signature",
+				"domain", keys.Domain, "selector", k.Selector, "error", err)
+		}
+		signatures += signature
 	}
-	msg, err := tx.wireMessage()
-	signature := ""
-	if err == nil {
-		signature, err = tx.checker.sign(keys.Domain, k, tx.signedHeaders(), msg)
-	}
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	if err != nil { // deferring would not help, because every retry would fail too
-		tx.checker.deps.Log.Error("DKIM signing failed; sending the message unsigned", "domain", keys.Domain, "selector", k.Selector, "error", err)
-		return nil
-	}
-	// The headers added earlier are signed too, so the signature goes above them.
+	// The headers added earlier are signed too, so the signatures go above them.
 	rest := tx.prepend.String()
 	tx.prepend.Reset()
-	tx.prepend.WriteString(signature)
+	tx.prepend.WriteString(signatures)
 	tx.prepend.WriteString(rest)
 	return nil
+}
+
+// signingKeys returns the keys of the domains that sign the message: an author's, and then the provider's. Feedback
+// loops send complaints to the signing domain, so the provider's key also signs mail that has a key of its own.
+func (tx *transaction) signingKeys() ([]*relay.DKIM, error) {
+	own, err := tx.firstAuthorKeys()
+	if ignoreBroken(err) != nil {
+		return nil, err
+	}
+	var domains []*relay.DKIM
+	mustNotAlign := tx.unowned
+	if own != nil {
+		domains = append(domains, own)
+		mustNotAlign = tx.authors // the second signature identifies the provider, and must never pass DMARC
+	}
+	provider := tx.config.DKIM.Domain
+	if provider == "" || mustNotAlign.Aligned(provider) {
+		return domains, nil
+	}
+	keys, err := tx.checker.deps.Relay.DKIM("", provider)
+	switch {
+	case err != nil && own == nil:
+		return nil, ignoreBroken(err)
+	case err != nil:
+		tx.checker.deps.Log.Error("cannot read the provider's DKIM key; sending the message without its signature", "domain", provider, "error", err)
+	case keys != nil:
+		domains = append(domains, keys)
+	}
+	return domains, nil
 }
 
 // maxParentDomains is the number of domain levels searched for a key, starting with the author's.
 const maxParentDomains = 5
 
-// signingKeys returns the keys for an author's domain, or else the provider's fallback keys; nil if there are
-// none. It skips keys whose domain is aligned with an author address that the account does not own.
-func (tx *transaction) signingKeys() (*relay.DKIM, error) {
+// firstAuthorKeys returns the keys of the first author that has any, or nil. It skips keys whose domain is aligned
+// with an author address that the account does not own.
+func (tx *transaction) firstAuthorKeys() (*relay.DKIM, error) {
 	authors := []mail.Address{tx.authors.Primary}
 	for _, a := range tx.authors.Addresses {
 		if !slices.ContainsFunc(authors, func(b mail.Address) bool { return b.Domain() == a.Domain() }) {
@@ -89,12 +124,8 @@ func (tx *transaction) signingKeys() (*relay.DKIM, error) {
 			continue
 		}
 		if keys, err := tx.authorKeys(a); keys != nil || err != nil {
-			return keys, ignoreBroken(err)
+			return keys, err
 		}
-	}
-	if fallback := tx.config.DKIM.Domain; fallback != "" && !tx.unowned.Aligned(fallback) {
-		keys, err := tx.checker.deps.Relay.DKIM("", fallback)
-		return keys, ignoreBroken(err)
 	}
 	return nil, nil
 }
@@ -147,23 +178,25 @@ func (tx *transaction) signedHeaders() []string {
 	return out
 }
 
-// wireMessage returns the message as it will be delivered, apart from the signature: with the prepended headers,
-// and with overlong lines broken as delivery does. It appends a CRLF, which ends the header of a message without a
-// body, and is otherwise ignored (RFC 6376 section 3.4.4).
-func (tx *transaction) wireMessage() (io.Reader, error) {
+// wireMessage returns a function that opens the message as it will be delivered, apart from the signatures: with the
+// prepended headers, and with overlong lines broken as delivery does. It appends a CRLF, which ends the header of a
+// message without a body, and is otherwise ignored (RFC 6376 section 3.4.4).
+func (tx *transaction) wireMessage() (func() io.Reader, error) {
 	headers := tx.prepend.String()
 	open := func() (io.ReadCloser, error) {
 		return io.NopCloser(io.MultiReader(strings.NewReader(headers), tx.msg.Open())), nil
 	}
-	msg, _ := open()
 	plan, err := sevenbit.NewLongLinePlan(open)
 	if err != nil && !sevenbit.IsTooManyParts(err) { // a message with too many parts is delivered unchanged
 		return nil, err
 	}
-	if plan != nil {
-		msg = io.NopCloser(plan.Reader(msg))
-	}
-	return io.MultiReader(msg, strings.NewReader("\r\n")), nil
+	return func() io.Reader {
+		msg, _ := open()
+		if plan != nil {
+			msg = io.NopCloser(plan.Reader(msg))
+		}
+		return io.MultiReader(msg, strings.NewReader("\r\n"))
+	}, nil
 }
 
 // selectKey returns the newest key whose DNS record is published, or nil.

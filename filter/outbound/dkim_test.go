@@ -1,8 +1,10 @@
 package outbound_test
 
 import (
+	"fmt"
 	"io"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -157,16 +159,33 @@ func TestAMessageWithoutAnAuthorIsItsSenders(t *testing.T) {
 	}
 }
 
+// cpuTime returns the user and system time of the process.
+func cpuTime(b *testing.B) time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
+// BenchmarkSign compares the customer's signature alone with the customer's and the provider's.
 func BenchmarkSign(b *testing.B) {
 	fx := newFixture(b)
 	fx.publish(fx.addKey("jansen", "jansen.example", false))
-	for _, size := range []int{4 << 10, 1 << 20} {
+	fx.publish(fx.addKey("", "provider.example", false))
+	for _, size := range []int{4 << 10, 100 << 10, 1 << 20} {
 		text := testMessage + strings.Repeat("A line of the text, as long as most.\r\n", size/38)
-		b.Run(mail.Size(size).String(), func(b *testing.B) {
-			for b.Loop() {
-				fx.mustSend(text)
-			}
-		})
+		for i, provider := range []mail.Domain{"", "provider.example"} {
+			fx.cfg.DKIM.Domain = provider
+			fx.start()
+			b.Run(fmt.Sprintf("size=%s/signatures=%d", mail.Size(size), i+1), func(b *testing.B) {
+				start := cpuTime(b)
+				for b.Loop() {
+					fx.mustSend(text)
+				}
+				b.ReportMetric((cpuTime(b)-start).Seconds()*1e3/float64(b.N), "cpu-ms/op")
+			})
+		}
 	}
 }
 
@@ -187,6 +206,7 @@ func TestTheSignatureOfAMessageWithLongLinesHoldsWhereItArrives(t *testing.T) {
 	fx := newFixture(t)
 	fx.publish(fx.addKey("jansen", "jansen.example", true))
 	long := strings.Repeat("<td>a long table</td> ", 300)
+	fx.signAsProvider()
 	for name, text := range map[string]string{
 		"a page without MIME": "From: <info@jansen.example>\r\nTo: anna@else.example\r\n\r\n" + long + "\r\nend\r\n",
 		"HTML":                "From: <info@jansen.example>\r\nMIME-Version: 1.0\r\nContent-Type: text/html; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n<p>é</p>" + long,
@@ -203,6 +223,9 @@ func TestTheSignatureOfAMessageWithLongLinesHoldsWhereItArrives(t *testing.T) {
 		arrived, err := io.ReadAll(plan.Reader(strings.NewReader(out)))
 		if got := verifyDKIM(fx, string(arrived)); err != nil || got["jansen.example bsmtp1"] != msgauth.Pass || got["jansen.example bsmtp1e"] != msgauth.Pass {
 			t.Errorf("%s: a receiver finds %v (%v)", name, got, err)
+		}
+		if got := verifyDKIM(fx, string(arrived))["provider.example bsmtp1"]; got != msgauth.Pass {
+			t.Errorf("%s: the provider's signature has the result %q", name, got)
 		}
 	}
 }

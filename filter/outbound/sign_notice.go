@@ -73,9 +73,9 @@ func (c *Checker) providerKeys(author mail.Domain) (keys []relay.DKIM, err error
 func (c *Checker) signComposed(domain mail.Domain, k *relay.DKIMKey, msg []byte) (string, error) {
 	tx := &transaction{msg: policy.Message{Open: func() io.Reader { return bytes.NewReader(msg) }}}
 	tx.header = mimeparse.Open(tx.msg.Open(), mimeparse.Primary).Header
-	wire, err := tx.wireMessage()
+	open, err := tx.wireMessage()
 	if err != nil {
 		return "", err
 	}
-	return c.sign(domain, k, slices.Concat(tx.signedHeaders(), optionalHeaders), wire)
+	return c.sign(domain, k, slices.Concat(tx.signedHeaders(), optionalHeaders), open())
 }

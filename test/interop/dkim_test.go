@@ -27,8 +27,33 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// signWithDKIM passes messages from example.net through the outbound checker. It returns the signed messages and
-// the domain's DKIM TXT records, by DNS name.
+// addDKIMKey gives a domain an active RSA and Ed25519 key, and adds their TXT records to published.
+func addDKIMKey(t *testing.T, tx kv.Tx, login mail.Login, domain mail.Domain, published map[string]string) {
+	t.Helper()
+	now := mail.At(time.Now())
+	rsa, err := dnsrecords.NewRSA()
+	if err != nil {
+		t.Fatal(err)
+	}
+	ed25519, _ := dnsrecords.NewEd25519(host.RandReader(host.System().Rand("dkim")))
+	selector, err := relay.PutDKIM{Login: login, Domain: domain, RSA: rsa, Ed25519: ed25519, By: "op"}.Apply(tx, now)
+	if err == nil {
+		_, err = relay.ChangeDKIM{Login: login, Domain: domain, Selector: selector, Forced: true}.Apply(tx, now, time.Hour)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	records, err := dnsrecords.DKIMRecords(domain, &relay.DKIMKey{Selector: selector, RSA: rsa, Ed25519: ed25519})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range records {
+		published[r.Name] = r.Text
+	}
+}
+
+// signWithDKIM passes messages from example.net through the outbound checker, which signs them for that domain and
+// for the provider. It returns the signed messages and the DKIM TXT records, by DNS name.
 func signWithDKIM(t *testing.T, messages []string) (out []string, keys map[string]string) {
 	t.Helper()
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
@@ -37,21 +62,13 @@ func signWithDKIM(t *testing.T, messages []string) (out []string, keys map[strin
 	}
 	defer db.Close()
 	now := func() mail.Time { return mail.At(time.Now()) }
-	put := relay.PutDKIM{Login: "anna", Domain: "example.net", By: "op"}
-	if put.RSA, err = dnsrecords.NewRSA(); err != nil {
-		t.Fatal(err)
-	}
-	put.Ed25519, _ = dnsrecords.NewEd25519(host.RandReader(host.System().Rand("dkim")))
 	tx := db.Begin()
-	selector, err := put.Apply(tx, now())
+	keys = map[string]string{}
+	addDKIMKey(t, tx, "anna", "example.net", keys)
+	addDKIMKey(t, tx, "", "provider.example", keys)
+	_, err = directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "anna"}}}}.Apply(tx, now())
 	if err == nil {
-		_, err = relay.ChangeDKIM{Login: put.Login, Domain: put.Domain, Selector: selector, Forced: true}.Apply(tx, now(), time.Hour)
-	}
-	if err == nil {
-		_, err = directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: put.Login}}}}.Apply(tx, now())
-	}
-	if err == nil {
-		_, err = directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: put.Domain, Login: put.Login}}}}.Apply(tx, now())
+		_, err = directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: "example.net", Login: "anna"}}}}.Apply(tx, now())
 	}
 	if err == nil {
 		err = tx.Commit()
@@ -59,20 +76,8 @@ func signWithDKIM(t *testing.T, messages []string) (out []string, keys map[strin
 	if err != nil {
 		t.Fatal(err)
 	}
-	reader := relay.Reader{R: db}
-	d, err := reader.DKIM("anna", "example.net")
-	if err != nil {
-		t.Fatal(err)
-	}
-	records, err := dnsrecords.DKIMRecords("example.net", d.ActiveKey())
-	if err != nil {
-		t.Fatal(err)
-	}
-	keys = map[string]string{}
-	for _, r := range records {
-		keys[r.Name] = r.Text
-	}
-	checker := outbound.New(outbound.Config{MaxServers: 1}, outbound.Deps{Host: host.System(), Hostname: "relay.provider.example", Relay: reader,
+	config := outbound.Config{MaxServers: 1, DKIM: outbound.SignConfig{Domain: "provider.example"}}
+	checker := outbound.New(config, outbound.Deps{Host: host.System(), Hostname: "relay.provider.example", Relay: relay.Reader{R: db},
 		Directory: directory.Reader{R: db}, Now: now, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Metrics: metric.New()})
 	envelope := relay.Envelope{Client: relay.Client{Login: "anna"}, From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}
 	for _, msg := range messages {
@@ -137,11 +142,11 @@ func TestDkimpyAcceptsOurSignatures(t *testing.T) {
 		return strings.TrimSpace(string(out))
 	}
 	for _, msg := range signed {
-		if got := check(msg); got != "True True" {
+		if got := check(msg); got != "True True True True" {
 			t.Errorf("by RSA and Ed25519: %s, for\n%.2000s", got, msg)
 		}
 	}
-	if got := check(strings.Replace(signed[0], "ten boxes", "two boxes", 1)); got != "False False" {
+	if got := check(strings.Replace(signed[0], "ten boxes", "two boxes", 1)); got != "False False False False" {
 		t.Errorf("of another text: %s", got)
 	}
 }
@@ -164,7 +169,7 @@ func TestOpenDKIMAcceptsOurSignatures(t *testing.T) {
 	sc := newScanner(t, scanner.Config{Milters: []scanner.MilterConfig{milterConfig("opendkim", scannerConfig(socket))}})
 	for _, text := range signed {
 		text = strings.TrimSuffix(text, "\r\n") + "\r\n" // end with CRLF as DATA does; OpenDKIM ignores an unterminated line
-		if r := scan(t, sc, text); len(r.Headers) != 1 || strings.Count(r.Headers[0].Value, "dkim=pass") != 2 {
+		if r := scan(t, sc, text); len(r.Headers) != 1 || strings.Count(r.Headers[0].Value, "dkim=pass") != 4 {
 			t.Errorf("by RSA and Ed25519: %+v, for\n%.2000s", r.Headers, text)
 		}
 	}
