@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
@@ -25,6 +26,10 @@ func (dw fakeDNSWatch) Findings() findings.Reader           { return findings.Re
 func (dw fakeDNSWatch) CheckDomain(_ context.Context, _ *directory.Account, d *directory.Domain) (findings.Findings, error) {
 	status, err := dw.Findings().Status(findings.Key{Login: d.Login, Domain: d.Name})
 	return status.Faults, err
+}
+
+func (fakeDNSWatch) CheckDMARC(context.Context, mail.Domain) (dnsrecords.DMARC, error) {
+	return dnsrecords.DMARC{}, mail.Fail(mail.Unavailable, "no resolvers")
 }
 
 func (dw fakeDNSWatch) Decide(_ context.Context, c findings.Decide) error {

@@ -138,7 +138,7 @@ func (s *Server) connectResources() {
 		Addresses: &r.addresses,
 	}
 	r.dnsWatch = domaindns.MonitorHandler{
-		Node: d.Node, DNS: d.DNSWatch, ProbeTimeout: s.probeTimeout, Streams: &r.streams,
+		Node: d.Node, DNS: d.DNSWatch, ProbeTimeout: s.probeTimeout, Streams: &r.streams, Checks: &r.dnsChecks,
 	}
 	r.sessions = identity.SessionHandler{
 		Node: d.Node, Hasher: d.Hasher, Store: d.Users, Auth: d.Auth, OIDC: d.OIDC, PortalURL: d.PortalURL,

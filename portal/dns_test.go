@@ -40,6 +40,28 @@ func TestACustomerSeesDNSMonitoringFindings(t *testing.T) {
 	}
 }
 
+func TestDMARCAdviceIsShownWithoutAWarning(t *testing.T) {
+	responses := defaultResponses()
+	responses["GET /domains/*/check"] = wire.DomainCheck{Domain: "jansen.example"}
+	responses["GET /accounts/*/explain"] = wire.Explain{Domains: []wire.DomainCheck{{Domain: "jansen.example"}}}
+	responses["GET /queues"], responses["GET /relay/explain"] = []any{}, wire.RelayExplain{}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	for want, check := range map[string]wire.DMARCCheck{
+		`<code class="copy">v=DMARC1; p=none</code>`: {Verdict: "missing", Suggested: &wire.TXTRecord{Text: "v=DMARC1; p=none"}},
+		"Correct it instead of adding another":       {Verdict: "invalid", Found: []string{hostile}},
+		"also applies to this domain":                {Verdict: "inherited", Policy: "reject"},
+	} {
+		responses["GET /domains/*/dns"] = wire.DNSDomain{Domain: "jansen.example", DMARC: &check}
+		if _, text, _ := fx.request("/my/domains/jansen.example", nil); !strings.Contains(text, want) || strings.Contains(text, "<script>alert") {
+			t.Errorf("%s: want %q in %s", check.Verdict, want, text)
+		}
+		if _, text, _ := fx.request("/my/", nil); strings.Contains(text, "<h3>jansen.example") || strings.Contains(text, "need updating") {
+			t.Errorf("%s: the overview asks for a change: %s", check.Verdict, text)
+		}
+	}
+}
+
 func TestOnlyAnOperatorSendsOrSkipsDNSNotices(t *testing.T) {
 	fx := newFixture(t, defaultResponses())
 	fx.role = "helpdesk"

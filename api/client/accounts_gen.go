@@ -200,10 +200,20 @@ func (c *Client) PutEntry(ctx context.Context, p wire.ListPut) (wire.ListResult,
 }
 
 // SetupGuide calls GET /accounts/{login}/advice to get setup instructions for the customer, in the account's language.
-// An empty locale selects the account's language.
 func (c *Client) SetupGuide(ctx context.Context, login mail.Login, locale string, dns bool) (wire.SetupGuide, error) {
 	q := url.Values{}
 	q.Set("dns", fmt.Sprint(dns))
 	add(q, "locale", locale)
+	return call[wire.SetupGuide](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/advice", q, nil)
+}
+
+// SetupGuideFor calls GET /accounts/{login}/advice to get setup instructions for the customer, in the account's
+// language. It is [Client.SetupGuide] for one kind of mail server, from [wire.ServerSoftware]. An empty locale selects
+// the account's language.
+func (c *Client) SetupGuideFor(ctx context.Context, login mail.Login, software, locale string, dns bool) (wire.SetupGuide, error) {
+	q := url.Values{}
+	q.Set("dns", fmt.Sprint(dns))
+	add(q, "locale", locale)
+	add(q, "software", software)
 	return call[wire.SetupGuide](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/advice", q, nil)
 }

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -59,7 +60,7 @@ func (h *AdviceHandler) Register(a huma.API) {
 type adviceBuilder struct {
 	catalog      i18n.Catalog
 	replacer     *strings.Replacer
-	serverType   string // see wire.SetupGuide.Server
+	serverType   string // the selected software, or else wire.SetupGuide.Server
 	sources      []wire.Snippet
 	mxHosts      []string // hostnames for MX records, most preferred first
 	maxSize      int64    // largest accepted message in bytes; 0 if unknown
@@ -70,11 +71,19 @@ type adviceBuilder struct {
 	out          wire.SetupGuide
 }
 
-func (h *AdviceHandler) advise(ctx context.Context, in *struct {
+// adviceRequest holds the parameters of a request for setup instructions.
+type adviceRequest struct {
 	endpoint.LoginPath
-	DNS    bool   `query:"dns" default:"true" doc:"check the account's domains for host names that spammers guess, such as mail and mx"`
-	Locale string `query:"locale" enum:"en,nl" doc:"language to use instead of the account's"`
-}) (*endpoint.Response[wire.SetupGuide], error) {
+	DNS      bool   `query:"dns" default:"true" doc:"look up SPF and DMARC records, and host names that spammers guess, such as mail and mx"`
+	Locale   string `query:"locale" enum:"en,nl" doc:"language to use instead of the account's"`
+	Software string `query:"software" maxLength:"100" doc:"omit the settings for other mail servers than this one, such as postfix or exchange"`
+}
+
+func (h *AdviceHandler) advise(ctx context.Context, in *adviceRequest) (*endpoint.Response[wire.SetupGuide], error) {
+	software, err := wire.ParseServerSoftware(in.Software)
+	if err != nil && in.Software != "" {
+		return nil, mail.Fail(mail.Invalid, "software: "+err.Error())
+	}
 	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
@@ -102,8 +111,9 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return nil, err
 	}
-	a := adviceBuilder{catalog: i18n.Parse(adviceEN), serverType: detectServerType(q.LastBanner), sources: topology.Snippets(topology.WithUpcoming(addrs, upcoming))}
-	a.out = wire.SetupGuide{Account: login, Locale: in.Locale, Server: a.serverType, Missing: missing}
+	a := adviceBuilder{catalog: i18n.Parse(adviceEN), sources: topology.Snippets(topology.WithUpcoming(addrs, upcoming))}
+	a.out = wire.SetupGuide{Account: login, Locale: in.Locale, Server: detectServerType(q.LastBanner), Software: software, Missing: missing}
+	a.serverType = cmp.Or(software, a.out.Server)
 	if in.Locale == "" {
 		a.out.Locale = string(acct.Locale)
 	}
@@ -141,18 +151,15 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 	if !a.mailboxOnly {
 		shown = pushedDomains(domains)
 	}
-	for _, d := range shown[:min(len(shown), maxShownDomains)] {
+	for _, d := range shown {
 		names = append(names, string(d.Name))
-	}
-	if len(shown) > maxShownDomains {
-		names = append(names, "…")
 	}
 	if len(domains) == 0 && a.mailboxOnly {
 		names = []string{a.providerAddr}
 	} else if len(domains) == 0 {
 		names = []string{string(acct.Login)}
 	}
-	a.replacer = strings.NewReplacer("{domains}", strings.Join(names, ", "), "{domain}", names[0], "{addresses}", addresses,
+	a.replacer = strings.NewReplacer("{domains}", abbreviateDomains(names), "{domain}", names[0], "{addresses}", addresses,
 		"{missing}", strings.Join(a.out.Missing, ", "), "{found}", guessableHosts, "{field}", policy.SummaryHeader,
 		"{largest}", formatSizeLimit(a.largestMessage()))
 	if a.mailboxOnly {
@@ -236,6 +243,7 @@ func (a *adviceBuilder) formatSources(addrs []netip.Addr, upcoming []topology.Up
 func (a *adviceBuilder) text(name string) string { return a.replacer.Replace(a.catalog[name]) }
 
 func (a *adviceBuilder) addSection(title string, paragraphs []string, snippets []wire.Snippet) {
+	snippets = a.neededSnippets(title, snippets)
 	if a.out.Locale == string(directory.LocaleNL) {
 		snippets = withDutchComments(snippets)
 	}

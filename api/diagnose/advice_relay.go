@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
@@ -68,11 +69,16 @@ func (a *adviceBuilder) writeRelay(ctx context.Context, h *AdviceHandler, login 
 			authParagraph = "relay-known"
 		}
 		a.substitute("{relay}", strings.Join(addrs.Relay, ", "), "{servers}", strings.Join(r.servers, ", "), "{user}", r.user)
+		var dmarc []wire.DMARCCheck
 		if useDNS {
+			var wg sync.WaitGroup
+			wg.Go(func() { dmarc = h.checkDMARC(ctx, domains) })
 			if records := h.missingSendingRecords(ctx, domains); len(records) > 0 {
 				a.addSection("records", []string{"records", "records-spf"}, records)
 			}
+			wg.Wait()
 		}
+		a.writeDMARC(domains, dmarc)
 		a.addSection("relay", []string{"relay", authParagraph}, a.selectSnippets(r.snippets(), "postfix", "exim", "exchange", "sendmail", "qmail", "plesk", "kopano", "microsoft365"))
 		if len(names) > 0 {
 			fetchParagraphs = append(fetchParagraphs, "collect-etrn")
@@ -81,7 +87,10 @@ func (a *adviceBuilder) writeRelay(ctx context.Context, h *AdviceHandler, login 
 	}
 	if len(addrs.ODMR) > 0 && len(names) > 0 {
 		a.substitute("{odmr}", strings.Join(addrs.ODMR, ", "))
-		fetchParagraphs = append(fetchParagraphs, "collect-odmr", "collect-clear")
+		fetchParagraphs = append(fetchParagraphs, "collect-odmr")
+		if a.needs("collect", "fetchmail") {
+			fetchParagraphs = append(fetchParagraphs, "collect-clear")
+		}
 		fetchSnippets = append(fetchSnippets, odmrSnippets(addrs.ODMR[0], login, names)...)
 	}
 	if len(fetchParagraphs) > 0 {

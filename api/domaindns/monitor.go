@@ -6,11 +6,13 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
@@ -26,6 +28,8 @@ type Monitor interface {
 	ResolverProblem(context.Context) string
 	// CheckDomain checks a domain's DNS records immediately. It returns mail.Unavailable during a resolver problem.
 	CheckDomain(context.Context, *directory.Account, *directory.Domain) (findings.Findings, error)
+	// CheckDMARC looks up a domain's DMARC record. It returns mail.Unavailable during a resolver problem.
+	CheckDMARC(context.Context, mail.Domain) (dnsrecords.DMARC, error)
 	NoticeSettings() findings.Settings
 	Findings() findings.Reader
 	Decide(context.Context, findings.Decide) error
@@ -40,6 +44,7 @@ type MonitorHandler struct {
 	ProbeTimeout func() time.Duration
 
 	Streams *endpoint.Streamer
+	Checks  *CheckHandler
 }
 
 // Register adds the handler's endpoints to the API.
@@ -138,30 +143,46 @@ func (h *MonitorHandler) getDNS(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
+	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
+	defer cancel()
+	var dmarc *wire.DMARCCheck
+	var wg sync.WaitGroup
+	if in.DNS { // concurrently, so that a slow DMARC lookup takes no time from the monitored records
+		wg.Go(func() { dmarc = new(h.Checks.CheckDMARC(ctx, d.Name)) })
+	}
+	out, err := h.monitoredRecords(ctx, acct, d, in.DNS)
+	wg.Wait()
+	if err != nil {
+		return nil, err
+	}
+	out.DMARC = dmarc
+	return &endpoint.Response[wire.DNSDomain]{Body: out}, nil
+}
+
+// monitoredRecords returns the stored monitoring state of a domain, and if live is set also its current records.
+func (h *MonitorHandler) monitoredRecords(ctx context.Context, acct *directory.Account, d *directory.Domain, live bool) (wire.DNSDomain, error) {
 	if DisabledReason(h.DNS) != "" || acct.Inactive != "" {
-		return &endpoint.Response[wire.DNSDomain]{Body: wire.DNSDomain{Domain: d.Name, Login: d.Login, State: "unwatched", Faults: []wire.DNSRecord{}}}, nil
+		return wire.DNSDomain{Domain: d.Name, Login: d.Login, State: "unwatched", Faults: []wire.DNSRecord{}}, nil
 	}
 	rd := h.DNS.Findings()
 	summary, err := rd.BaseSummary(h.Node.Now(), h.DNS.NoticeSettings())
 	if err != nil {
-		return nil, err
+		return wire.DNSDomain{}, err
 	}
 	status, err := rd.Status(findings.Key{Login: d.Login, Domain: d.Name})
 	if err != nil {
-		return nil, err
+		return wire.DNSDomain{}, err
 	}
 	status.Removed = 0 // the domain exists, so it was added again after any removal
 	out := statusToWire(summary, &status)
-	if in.DNS {
-		ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
-		defer cancel()
-		live, err := h.DNS.CheckDomain(ctx, acct, d)
+	if live {
+		current, err := h.DNS.CheckDomain(ctx, acct, d)
 		if err != nil && mail.KindOf(err) != mail.Unavailable {
-			return nil, err
+			return wire.DNSDomain{}, err
 		}
-		out.Live = findingsToWire(live)
+		out.Live = findingsToWire(current)
 	}
-	return &endpoint.Response[wire.DNSDomain]{Body: out}, nil
+	return out, nil
 }
 
 func (h *MonitorHandler) actOnDNS(ctx context.Context, in *struct{ Body wire.DNSAction }) (*struct{}, error) {

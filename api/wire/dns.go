@@ -42,7 +42,25 @@ type DNSDomain struct {
 	Reminded bool      `json:"reminded,omitempty" doc:"no further reminder will be sent"`
 
 	Live []DNSRecord `json:"live,omitempty" doc:"current state of all monitored records; only for a single domain, and only if the resolvers are working"`
+
+	DMARC *DMARCCheck `json:"dmarc,omitempty" doc:"advice on the DMARC record, which does not affect the other fields; only for a single domain"`
 }
+
+// DMARCCheck is advice on the DMARC record that applies to a domain.
+type DMARCCheck struct {
+	Name      string     `json:"name" doc:"DNS name of the record, which may be that of a parent domain"`
+	Verdict   string     `json:"verdict" enum:"published,inherited,missing,multiple,invalid,dangling-cname,unknown"`
+	Why       string     `json:"why,omitempty" doc:"description of the verdict"`
+	Found     []string   `json:"found" doc:"the published records, or the target of a dangling CNAME"`
+	Policy    string     `json:"policy,omitempty" enum:"none,quarantine,reject" doc:"the policy for the domain, if a valid record applies"`
+	Suggested *TXTRecord `json:"suggested,omitempty" doc:"a record to publish; only if the verdict is missing"`
+}
+
+// DMARCUnknown is the verdict of a DMARCCheck whose DNS lookup failed.
+const DMARCUnknown = "unknown"
+
+// Applies reports whether a valid record applies to the domain.
+func (c DMARCCheck) Applies() bool { return c.Policy != "" }
 
 // DNSRecord is the result of checking the DNS records of one type and name.
 type DNSRecord struct {

@@ -67,6 +67,7 @@ type SetupGuide struct {
 	Account  mail.Login     `json:"account"`
 	Locale   string         `json:"locale"`
 	Server   string         `json:"server,omitempty" doc:"the customer's server software, detected from its banner: postfix, exim, exchange, microsoft365, qmail or stalwart; empty if unknown"`
+	Software string         `json:"software,omitempty" doc:"the server software to which the instructions are limited; empty if they cover all"`
 	Text     string         `json:"text" doc:"introduction"`
 	Sections []SetupSection `json:"sections"`
 	Missing  []string       `json:"missing,omitempty" doc:"nodes that did not report their source IPs; wait until they do, or the customer's server will reject their mail"`

@@ -207,7 +207,7 @@ type domainView struct {
 type dnsRecord struct {
 	Kind, Name      string
 	Found, Expected string
-	State           string // "ok", "change", "add", "remove" or "unknown"
+	State           string // "ok", "change", "add", "remove" or "unknown"; for DMARC also "suggested" or "repair"
 }
 
 func (d *domainView) add(r dnsRecord) {
@@ -252,6 +252,7 @@ func loadDNSRecords(req *web.Request, d *domainView) {
 			}
 		}
 	}
+	addDMARC(req, d)
 }
 
 // addMX adds table rows that pair the published MX records with the expected ones.

@@ -130,7 +130,7 @@ func loadDomainPage(req *web.Request) (*domainPage, error) {
 	if p.Keys, err = web.Optional(req.API.DKIM(req.Ctx, string(d.Name))); err != nil {
 		return nil, err
 	}
-	if p.DNS, err = web.Optional(req.API.DNSDomain(req.Ctx, d.Name, false)); err != nil {
+	if p.DNS, err = web.Optional(req.API.DNSDomain(req.Ctx, d.Name, true)); err != nil {
 		return nil, err
 	}
 	if spf, serr := req.API.SPF(req.Ctx, string(d.Name)); serr == nil {

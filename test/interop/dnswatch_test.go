@@ -129,6 +129,17 @@ func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 	s.CLI("account", "add", "mueller", "--route", customerSink.addr, "--locale", "nl")
 	s.CLI("domain", "add", "müller.example", "--account", "mueller")
 	harness.Until(t, "a domain that is an alias is right", func() bool { return s.Try("dns", "check", "alias.example").Code == 0 })
+	for records, want := range map[string]string{
+		"":                              "suggested  v=DMARC1; p=none",
+		"*.jansen CNAME shop\n":         "suggested  v=DMARC1; p=none",
+		"_dmarc.jansen CNAME service\n": "CNAME whose target has no DMARC record",
+		"_dmarc.jansen CNAME service\nservice TXT \"v=DMARC1; p=reject\"\n": "correct  dmarc _dmarc.jansen.example",
+	} {
+		z.update(providerMX("jansen") + providerMX(mueller) + others + records)
+		if out := s.CLI("dns", "check", "jansen.example"); !strings.Contains(out, want) {
+			t.Errorf("with %q, the check lacks %q:\n%s", records, want, out)
+		}
+	}
 
 	wrong := providerMX("jansen") + "jansen MX 20 old.other\nmail.jansen CNAME server.jansen\nserver.jansen A 192.0.2.10\n" + others
 	z.update(wrong + providerMX(mueller))

@@ -1,7 +1,10 @@
 package accountcmd
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -13,19 +16,20 @@ import (
 
 func accountAdvice(a *cli.App) *cobra.Command {
 	var quick bool
-	var locale string
+	var locale, software string
 	c := &cobra.Command{
 		Use:   "advice LOGIN",
 		Short: "Print setup instructions for a customer",
 		Long: `Print instructions for configuring a customer's mail server, firewall and DNS, so that
 their server accepts mail from bsmtpd and spammers cannot deliver to it directly. The text
 is addressed to the customer, in their language. It lists the source IPs of all nodes and
-shows the instructions for the customer's server software first.
+shows the instructions for the customer's server software first. With --software, it omits
+the settings for other servers and for firewalls, and keeps the steps that all need.
 
 If a node does not respond, the instructions warn that the list of source IPs is
 incomplete, and the exit code is 1.`,
 		Example: `  bsmtpd account advice jansen
-  bsmtpd account advice jansen | mail -s "Your mail server" boss@jansen-office.example`,
+  bsmtpd account advice jansen --software exchange | mail -s "Your mail server" boss@jansen-office.example`,
 		Args: cli.ExactArgs("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
 			login, err := cli.ParseLogin(args[0])
@@ -35,16 +39,25 @@ incomplete, and the exit code is 1.`,
 			if locale != "" && locale != "en" && locale != "nl" {
 				return cli.Usagef("--locale %s: use en or nl", locale)
 			}
+			if c.Flags().Changed("software") {
+				if software, err = wire.ParseServerSoftware(software); err != nil {
+					return cli.Usagef("--software: %v", err)
+				}
+			}
 			cl, err := a.Client()
 			if err != nil {
 				return err
 			}
-			adv, err := cl.SetupGuide(c.Context(), login, locale, !quick)
+			adv, err := cl.SetupGuideFor(c.Context(), login, software, locale, !quick)
 			if err != nil {
 				return err
 			}
+			if adv.Software != software {
+				return errors.New("the server's release does not support --software; upgrade it, or omit the flag")
+			}
 			if !a.JSON() {
 				showAdvice(a, &adv)
+				suggestSoftware(a, &adv)
 			} else if err := a.PrintJSON(adv); err != nil {
 				return err
 			}
@@ -55,8 +68,18 @@ incomplete, and the exit code is 1.`,
 		},
 	}
 	c.Flags().StringVar(&locale, "locale", "", "language: en or nl (default: the account's language)")
-	c.Flags().BoolVar(&quick, "quick", false, "do not check the customer's DNS for host names that spammers can guess, such as mail.DOMAIN")
+	c.Flags().StringVar(&software, "software", "", "print only the settings for one mail server: "+strings.Join(wire.ServerSoftware(), ", "))
+	c.Flags().BoolVar(&quick, "quick", false, "do not look up SPF, DMARC, or host names that spammers can guess, such as mail.DOMAIN")
 	return c
+}
+
+// suggestSoftware points to --software if the instructions are for several mail servers. It writes to standard error,
+// because standard output is sent to the customer.
+func suggestSoftware(a *cli.App, adv *wire.SetupGuide) {
+	hasAlternatives := slices.ContainsFunc(adv.Sections, func(s wire.SetupSection) bool { return len(s.Snippets) > 1 })
+	if adv.Software == "" && hasAlternatives {
+		a.Note("to print only one mail server's settings, add --software NAME, such as --software %s", cmp.Or(adv.Server, "postfix"))
+	}
 }
 
 const adviceWidth = 76 // line width suitable for email

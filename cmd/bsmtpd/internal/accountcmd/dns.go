@@ -142,7 +142,9 @@ func dnsCheck(a *cli.App) *cobra.Command {
 		Short: "Compare a domain's DNS records with the expected values",
 		Long: `Look up all monitored DNS records of a domain and show the actual and expected values. The
 result is not stored and no notification is sent. The exit code is 1 if a record is
-incorrect or cannot be verified.`,
+incorrect or cannot be verified.
+
+The DMARC record is checked too, but only as advice: it never affects the exit code.`,
 		Example: "  bsmtpd dns check jansen.example",
 		Args:    cli.ExactArgs("DOMAIN"),
 		RunE: a.WithDomain(func(c *cobra.Command, _ []string, cl *client.Client, name mail.Domain) error {
@@ -174,15 +176,12 @@ incorrect or cannot be verified.`,
 func showDNS(a *cli.App, d *wire.DNSDomain) {
 	fmt.Fprintf(a.Out, "%s (account %s)\n", idn.Display(string(d.Domain)), d.Login)
 	for _, r := range d.Live {
-		fmt.Fprintf(a.Out, "  %-7s  %-4s  %s\n", cli.DNSStateNames.Name(r.State), r.Topic, strings.TrimSuffix(output.Sanitize(r.Name+": "+r.Why), ": "))
+		showDNSRecord(a, cli.DNSStateNames.Name(r.State), r.Topic, r.Name, r.Why)
 		printValues := func(title string, values []string) {
 			if len(values) == 0 && r.State == "wrong" {
 				values = []string{"(none)"}
 			}
-			for _, v := range values {
-				fmt.Fprintf(a.Out, "%17s%-9s  %s\n", "", title, output.Sanitize(v))
-				title = ""
-			}
+			showDNSValues(a, title, values...)
 		}
 		printValues("found", r.Found)
 		printValues("expected", r.Wanted)
@@ -190,8 +189,34 @@ func showDNS(a *cli.App, d *wire.DNSDomain) {
 			printValues("", []string{"(in a zone file, each name needs a trailing dot)"})
 		}
 	}
+	if d.DMARC != nil {
+		showDMARC(a, d.DMARC)
+	}
 	if !d.Since.IsZero() {
 		fmt.Fprintf(a.Out, "monitoring state: %s since %s; notification: %s\n", cli.DNSStateNames.Name(d.State), output.Timestamp(d.Since), cli.DNSNoticeNames.Name(formatNoticeState(d)))
+	}
+}
+
+func showDMARC(a *cli.App, c *wire.DMARCCheck) {
+	state := "advice" // also after a failed lookup, because "unknown" stands for exit code 1
+	if c.Applies() {
+		state = "correct"
+	}
+	showDNSRecord(a, state, "dmarc", c.Name, c.Why)
+	showDNSValues(a, "found", c.Found...)
+	if c.Suggested != nil {
+		showDNSValues(a, "suggested", c.Suggested.Text)
+	}
+}
+
+func showDNSRecord(a *cli.App, state, topic, name, why string) {
+	fmt.Fprintf(a.Out, "  %-7s  %-5s %s\n", state, topic, strings.TrimSuffix(output.Sanitize(name+": "+why), ": "))
+}
+
+func showDNSValues(a *cli.App, title string, values ...string) {
+	for _, v := range values {
+		fmt.Fprintf(a.Out, "%17s%-9s  %s\n", "", title, output.Sanitize(v))
+		title = ""
 	}
 }
 

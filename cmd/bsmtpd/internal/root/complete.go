@@ -76,6 +76,8 @@ func flagChoices(c *cobra.Command, f *pflag.Flag) []string {
 		}
 	case "role":
 		return []string{"operator", "support", "helpdesk", "partner"}
+	case "software":
+		return wire.ServerSoftware()
 	case "locale", "customer-text":
 		return []string{"en", "nl"}
 	case "format":
