@@ -56,6 +56,9 @@ func (tx *transaction) addSignatures(ctx context.Context) error {
 		if k == nil {
 			continue
 		}
+		if signatures != "" {
+			k = withoutEd25519(k)
+		}
 		open, err := wire()
 		signature := ""
 		if err == nil {
@@ -76,6 +79,14 @@ func (tx *transaction) addSignatures(ctx context.Context) error {
 	tx.prepend.WriteString(signatures)
 	tx.prepend.WriteString(rest)
 	return nil
+}
+
+// withoutEd25519 returns the RSA part of a key, for the second signature. All receivers support RSA, and OpenDKIM
+// verifies only three signatures by default.
+func withoutEd25519(k *relay.DKIMKey) *relay.DKIMKey {
+	rsaOnly := *k
+	rsaOnly.Ed25519 = nil
+	return &rsaOnly
 }
 
 // signingKeys returns the keys of the domains that sign the message: an author's, and then the provider's. Feedback

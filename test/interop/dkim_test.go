@@ -142,11 +142,11 @@ func TestDkimpyAcceptsOurSignatures(t *testing.T) {
 		return strings.TrimSpace(string(out))
 	}
 	for _, msg := range signed {
-		if got := check(msg); got != "True True True True" {
-			t.Errorf("by RSA and Ed25519: %s, for\n%.2000s", got, msg)
+		if got := check(msg); got != "True True True" {
+			t.Errorf("by RSA, Ed25519 and the provider: %s, for\n%.2000s", got, msg)
 		}
 	}
-	if got := check(strings.Replace(signed[0], "ten boxes", "two boxes", 1)); got != "False False False False" {
+	if got := check(strings.Replace(signed[0], "ten boxes", "two boxes", 1)); got != "False False False" {
 		t.Errorf("of another text: %s", got)
 	}
 }
@@ -169,8 +169,8 @@ func TestOpenDKIMAcceptsOurSignatures(t *testing.T) {
 	sc := newScanner(t, scanner.Config{Milters: []scanner.MilterConfig{milterConfig("opendkim", scannerConfig(socket))}})
 	for _, text := range signed {
 		text = strings.TrimSuffix(text, "\r\n") + "\r\n" // end with CRLF as DATA does; OpenDKIM ignores an unterminated line
-		if r := scan(t, sc, text); len(r.Headers) != 1 || strings.Count(r.Headers[0].Value, "dkim=pass") != 4 {
-			t.Errorf("by RSA and Ed25519: %+v, for\n%.2000s", r.Headers, text)
+		if r := scan(t, sc, text); len(r.Headers) != 1 || strings.Count(r.Headers[0].Value, "dkim=pass") != 3 {
+			t.Errorf("by RSA, Ed25519 and the provider: %+v, for\n%.2000s", r.Headers, text)
 		}
 	}
 }
