@@ -119,7 +119,9 @@ func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	const mueller = "xn--mller-kva"
-	others := providerMX("shop") + "alias CNAME shop\n"
+	others := providerMX("shop") + "alias CNAME shop\n*.shop CNAME shop\n" +
+		providerMX("a.hosted") + "_dmarc.hosted CNAME service\nservice TXT \"v=DMARC1; p=reject\"\n" +
+		providerMX("dangling") + "_dmarc.dangling CNAME nothing\n"
 	z := newZoneServer(t, providerMX("jansen")+providerMX(mueller)+others)
 	remote, customerSink := newSink(t), newSink(t)
 	s := startServer(t, harness.Settings{"api.mx_hosts": []string{"mx1.provider.example", "mx2.provider.example"}, "delivery.smarthost": remote.addr, "delivery.resolver": z.resolvers,
@@ -129,15 +131,17 @@ func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 	s.CLI("account", "add", "mueller", "--route", customerSink.addr, "--locale", "nl")
 	s.CLI("domain", "add", "müller.example", "--account", "mueller")
 	harness.Until(t, "a domain that is an alias is right", func() bool { return s.Try("dns", "check", "alias.example").Code == 0 })
-	for records, want := range map[string]string{
-		"":                              "suggested  v=DMARC1; p=none",
-		"*.jansen CNAME shop\n":         "suggested  v=DMARC1; p=none",
-		"_dmarc.jansen CNAME service\n": "CNAME whose target has no DMARC record",
-		"_dmarc.jansen CNAME service\nservice TXT \"v=DMARC1; p=reject\"\n": "correct  dmarc _dmarc.jansen.example",
+	for name, want := range map[string]string{
+		"jansen":   "suggested  v=DMARC1; p=none",
+		"shop":     "suggested  v=DMARC1; p=none",
+		"a.hosted": "correct  dmarc _dmarc.hosted.example",
+		"dangling": "CNAME whose target has no DMARC record",
 	} {
-		z.update(providerMX("jansen") + providerMX(mueller) + others + records)
-		if out := s.CLI("dns", "check", "jansen.example"); !strings.Contains(out, want) {
-			t.Errorf("with %q, the check lacks %q:\n%s", records, want, out)
+		if name != "jansen" {
+			s.CLI("domain", "add", name+".example", "--account", "jansen")
+		}
+		if out := s.CLI("dns", "check", name+".example"); !strings.Contains(out, want) {
+			t.Errorf("the DMARC advice lacks %q:\n%s", want, out)
 		}
 	}
 
