@@ -48,16 +48,6 @@ func ParseQuota(s string) (Size, error) {
 	return Size(n), nil
 }
 
-// cutUnit splits s into the number and the size of its unit in bytes, which is 0 if there is no unit.
-func cutUnit(s string) (string, int64) {
-	for _, u := range sizeUnits {
-		if n := len(s) - len(u.name); n > 0 && strings.EqualFold(s[n:], u.name) {
-			return s[:n], u.bytes
-		}
-	}
-	return s, 0
-}
-
 // normalizeNumber removes thousands separators and uses a point as the decimal separator. It returns false if the
 // separators are ambiguous, as in "1,500".
 func normalizeNumber(s string) (string, bool) {

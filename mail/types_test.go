@@ -52,12 +52,13 @@ func TestParseSize(t *testing.T) {
 	for in, want := range map[string]Size{
 		"0": 0, "4096": 4096, "20MiB": 20 << 20, "20 mib": 20 << 20, "1.5GiB": 3 << 29, "1kB": 1000, "1KiB": 1024, "1TB": 1e12,
 		" 7B ": 7, "0.5KiB": 512, "2TiB": 2 << 40,
+		"2G": 2 << 30, "500M": 500 << 20, "500 m": 500 << 20, "64k": 64 << 10, "1.5T": 3 << 39, "2GB": 2e9, "500 mb": 500e6, "1KB": 1000,
 	} {
 		if got, err := ParseSize(in); err != nil || got != want {
 			t.Errorf("%q: %d, %v; want %d", in, got, err, want)
 		}
 	}
-	for _, in := range []string{"", "B", "MiB", "-1", "-1MiB", "1 apple", "1MiBiB", "NaN", "Inf", "infMiB", "9e99TiB", "1,5GiB", "8388608TiB"} {
+	for _, in := range []string{"", "B", "MiB", "G", "2GG", "2BG", "-1", "-1MiB", "1 apple", "1MiBiB", "NaN", "Inf", "infMiB", "9e99TiB", "1,5GiB", "8388608TiB"} {
 		if got, err := ParseSize(in); err == nil {
 			t.Errorf("%q was taken as %d", in, got)
 		}

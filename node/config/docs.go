@@ -22,7 +22,7 @@ const docsHeader = "# Configuration reference\n\n<!-- Generated from the code: g
 	"file is invalid, the error is logged and the previous configuration stays in effect.\n\n" +
 	"| Type | Syntax |\n| --- | --- |\n" +
 	"| duration | `30s`, `20m`, `4h`, `5d`, `1h30m` |\n" +
-	"| size | `20MiB`, `1.5GiB` (powers of 1024), `50MB` (powers of 1000), `4096` |\n" +
+	"| size | `20MiB` or `20M`, `1.5GiB` or `1.5G` (powers of 1024), `50MB` (powers of 1000), `4096` |\n" +
 	"| list | `[one, another]` in the file, `one,another` in the environment |\n" +
 	"| list of sections | a YAML list of mappings; in the environment `[{key: value}, …]` |\n\n" +
 	"To keep a secret in a separate file, use the matching key that ends in `_file`. Secret\n" +
