@@ -105,10 +105,13 @@ type inboundExplainer struct {
 	untriedRoute   *routeChange      // a route change with neither a delivery nor a known failure since; nil if there is none
 	out            wire.Explain
 
-	domainCauses []domaindns.Causes // parallel to out.Domains
-	routeCause   fault.Cause        // why the route check has failed
+	domainCauses     []domaindns.Causes // parallel to out.Domains
+	routeCause       fault.Cause        // why the route check has failed
+	routeCauseDomain mail.Domain        // the domain for which it has failed
+	routeFailures    []failureKey       // parallel to out.Routes
 
 	routes     queues.Routes
+	routeID    uint64           // the ID of route
 	routeState spool.RouteState // the state of route
 	tallies    routeTallies
 	delayed    *routeTally // the worst route whose mail waits after a failure; nil if there is none
@@ -176,6 +179,7 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	if err := e.runChecks(); err != nil {
 		return nil, err
 	}
+	e.numberFailures()
 	e.localize(in.Locale)
 	return &endpoint.Response[wire.Explain]{Body: e.out}, nil
 }

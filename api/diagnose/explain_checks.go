@@ -101,6 +101,7 @@ func (e *inboundExplainer) checkRoute() wire.Check {
 		for j, c := range d.Checks {
 			if c.Name == "route" && c.Verdict != wire.OK {
 				e.routeCause = e.domainCauses[i][j]
+				e.routeCauseDomain = d.Domain
 				return endpoint.NewCheck("route", e.routeVerdict(&c, e.routeCause), c.Advice, "%s: %s", d.Domain, c.Found)
 			}
 		}

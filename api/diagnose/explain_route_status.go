@@ -27,6 +27,7 @@ type routeTally struct {
 	newestMail   mail.Time       // latest arrival of an untried message
 	deferred     spool.Recipient // the most recently deferred recipient
 	cause        fault.Cause     // of RouteStatus.LastReply
+	failure      failureKey      // of RouteStatus.LastReply
 }
 
 // routeTallies holds the routes of an account by ID.
@@ -103,6 +104,7 @@ func (e *inboundExplainer) listRoutes() {
 	})
 	for _, t := range listed[:min(len(listed), maxListedRoutes)] {
 		e.out.Routes = append(e.out.Routes, t.RouteStatus)
+		e.routeFailures = append(e.routeFailures, t.failure)
 		if e.delayed == nil && t.Verdict != wire.OK && t.State != wire.RouteHeld {
 			e.delayed = t
 		}
@@ -124,11 +126,13 @@ func (e *inboundExplainer) routeStatus(t *routeTally) wire.RouteStatus {
 	out.LastReply = state.LastReason
 	out.LastFailure = queues.FailureToWire(state.LastFault)
 	t.cause = state.Fault().Cause
+	t.failure = newFailureKey(t.id, state.LastRemote, state.Fault())
 	failedSinceDeferral := state.Failing && state.LastAttempt > t.deferred.Deferral.At
 	if t.Deferred > 0 && !failedSinceDeferral && !t.deferred.Deferral.History.AtFallback {
 		out.LastReply = t.deferred.LastReply.String()
 		out.LastFailure = queues.FailureToWire(t.deferred.StoredFault())
 		t.cause = t.deferred.Fault()
+		t.failure = newFailureKey(t.id, state.LastRemote, t.deferred.StoredFault())
 	}
 	hasUncountedMail := t.Partial && state.Cause != spool.CauseNone
 	if t.Messages == 0 && !hasUncountedMail {

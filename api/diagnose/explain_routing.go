@@ -26,6 +26,7 @@ func (e *inboundExplainer) chooseRoute(domains []directory.Domain) {
 		failing := state.Failing || state.HasProblem
 		isFirstFailing := failing && !foundFailing
 		if e.routeDomain == nil || isFirstFailing {
+			e.routeID = route.ID
 			e.routeState = state
 			if e.routeDomain, e.routeAddress, foundFailing = d.Via(r), "", failing; r != nil {
 				e.routeAddress = r.Addresses[0] + "@" + string(d.Name)

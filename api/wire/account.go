@@ -241,6 +241,8 @@ type Explain struct {
 
 	Refusal string `json:"refusal,omitempty" doc:"why the MX listener refuses the requested address for every sender, apart from the quota: forward-paused, being-moved, disabled, no-members, not-in-mailbox-domain, not-listed, list-outdated, unknown-user, harvest or rule"`
 
+	LastFailureID int `json:"last_failure_id,omitempty" doc:"identifies the failure of the queue's last attempt; see failure_id in Check"`
+
 	Routes   []RouteStatus     `json:"routes,omitempty" doc:"up to 50 routes, worst first"`
 	Progress *DeliveryProgress `json:"progress,omitempty" doc:"present while a delivery session is running"`
 }
@@ -271,6 +273,7 @@ type RouteStatus struct {
 	LastAttempt time.Time `json:"last_attempt,omitzero"`
 	LastReply   string    `json:"last_reply,omitempty" doc:"the last reply or error for the queued mail, or else for the route"`
 	LastFailure Failure   `json:"last_failure,omitempty" doc:"class of last_reply; see failure in Check"`
+	FailureID   int       `json:"failure_id,omitempty" doc:"identifies the failure in last_reply; see failure_id in Check"`
 	LastSuccess time.Time `json:"last_success,omitzero"`
 	NextAttempt time.Time `json:"next_attempt,omitzero" doc:"present if the state is waiting"`
 }

@@ -171,6 +171,8 @@ type Check struct {
 	Said string `json:"said,omitempty" doc:"verbatim response from the customer's server, or the operator's reason"`
 
 	Failure Failure `json:"failure,omitempty" doc:"class of the error in said, or in a route test's found: deferred (4xx), rejected (5xx), refused, no-name, dns, timeout, unreachable, tls, lost or other. Later releases may add more"`
+
+	FailureID int `json:"failure_id,omitempty" doc:"within one diagnosis, the checks and routes that report the same failure have the same number"`
 }
 
 // Worse returns the more severe of two verdicts.

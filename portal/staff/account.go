@@ -38,6 +38,7 @@ type accountPage struct {
 	Checking     bool         // the browser is about to reload the page with the live checks
 	Problems     []wire.Check // failed checks, most severe first
 	Passed       []wire.Check
+	quoted       map[int]bool // the failure IDs of Problems
 	Outbound     wire.RelayExplain
 	Servers      []wire.RelayServer
 	MoreServers  bool
@@ -60,7 +61,7 @@ func (p *accountPage) Used() int64 {
 // LastAttemptDelivered reports whether the customer's server accepted mail in the last attempt. A reachable server
 // may still have rejected every message.
 func (p *accountPage) LastAttemptDelivered() bool {
-	return !slices.ContainsFunc(p.Problems, func(c wire.Check) bool { return c.Name == "last-attempt" })
+	return !slices.ContainsFunc(p.Diagnosis.Checks, func(c wire.Check) bool { return c.Name == "last-attempt" && isProblem(c) })
 }
 
 // OutboundBlocker returns the first outbound check with the verdict Bad, or nil. It is shown because a customer who
@@ -103,18 +104,7 @@ func showAccount(req *web.Request) error {
 	if p.Diagnosis, err = req.API.ExplainTo(req.Ctx, a.Login, p.LanguageName, p.Live, p.Live); err != nil {
 		return err
 	}
-	for _, verdict := range []wire.Verdict{wire.Bad, wire.Warn} {
-		for _, c := range p.Diagnosis.Checks {
-			if c.Verdict == verdict {
-				p.Problems = append(p.Problems, c)
-			}
-		}
-	}
-	for _, c := range p.Diagnosis.Checks {
-		if c.Verdict == wire.OK || c.Verdict == wire.Skipped {
-			p.Passed = append(p.Passed, c)
-		}
-	}
+	p.sortChecks()
 	if err := p.loadPanels(req); err != nil {
 		return err
 	}
