@@ -80,7 +80,7 @@ code 3 means that nothing matched the flags.`,
 				}
 			}
 			switch {
-			case n == 0 && f != (queuecmd.FilterFlags{}):
+			case n == 0 && !f.IsEmpty():
 				return a.NoMatch("no matching messages in quarantine")
 			case n == 0 && !a.JSON() && !idsOnly:
 				a.Note("the quarantine is empty")
@@ -174,7 +174,7 @@ Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllKeywo
 		RunE: func(c *cobra.Command, args []string) error {
 			req := wire.Action{Action: action.Name, DryRun: dryRun, Reason: reason, Learn: learn, AllowSender: allowSender}
 			filter, err := f.Filter(a)
-			switch byFilter := f != (queuecmd.FilterFlags{}); {
+			switch byFilter := !f.IsEmpty(); {
 			case err != nil:
 				return err
 			case byFilter && len(args) > 0:

@@ -23,6 +23,12 @@ var States = []string{"queued", wire.StateActive, wire.StateDeferred, wire.State
 
 // FilterFlags holds the flags that select messages.
 type FilterFlags struct {
+	conditions
+	senderName, recipientName, newerName *cli.FlagAlias // nil if the flag has no alias
+}
+
+// conditions holds the values of FilterFlags.
+type conditions struct {
 	account, queue, domain string
 	sender, recipient      string
 	older, newer           string
@@ -33,6 +39,9 @@ type FilterFlags struct {
 	since, until, subject  string
 }
 
+// IsEmpty reports whether the flags give no condition.
+func (f *FilterFlags) IsEmpty() bool { return f.conditions == conditions{} }
+
 const folderHelp = "match mailbox mail in the folder with this name or special use, such as Junk; " +
 	"Trash includes subfolders and names such as Deleted Items; --older counts from arrival"
 
@@ -42,26 +51,30 @@ func (f *FilterFlags) addTo(c *cobra.Command) {
 	s.StringVar(&f.state, "state", "", "match this state: "+strings.Join(States, ", "))
 	s.StringVar(&f.rule, "rule", "", "match mail held or suspended by the rule with this number")
 	s.StringVar(&f.folder, "folder", "", folderHelp)
-	f.AddMessageFlags(c)
+	f.addMessageFlags(c)
+	f.newerName = cli.AliasFlag(c, "newer", "since")
 }
 
-// AddMessageFlags adds the flags that match a message's own properties, but not --queue, --state, --rule or --folder.
-func (f *FilterFlags) AddMessageFlags(c *cobra.Command) {
+// addMessageFlags adds the flags that match a message's own properties, but not --queue, --state, --rule or --folder.
+func (f *FilterFlags) addMessageFlags(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.account, "account", "", "match mail addressed to this account; use --sender for its outbound mail")
 	s.StringVar(&f.domain, "domain", "", "match this recipient domain")
-	s.StringVar(&f.sender, "sender", "", "match this sender: an address, @DOMAIN, *PART*, <> for the null sender, or unknown for imported mail")
+	s.StringVar(&f.sender, "sender", "",
+		"match this envelope sender: an address, @DOMAIN, *PART*, <> for the null sender, or unknown for imported mail")
 	s.StringVar(&f.recipient, "recipient", "", "match this recipient (same syntax as --sender)")
 	s.StringVar(&f.client, "client", "", "match this client IP address or network")
 	s.StringVar(&f.older, "older", "", "minimum message age, such as 90s, 20m, 4h or 3d")
 	s.StringVar(&f.newer, "newer", "", "maximum message age")
 	s.StringVar(&f.larger, "larger", "", "minimum message size, such as 4096, 200kB or 10MiB")
 	s.StringVar(&f.smaller, "smaller", "", "maximum message size")
+	f.senderName = cli.AliasFlag(c, "sender", "from")
+	f.recipientName = cli.AliasFlag(c, "recipient", "to")
 }
 
-// AddQuarantineFlags is like AddMessageFlags, with the flags that only the quarantine commands have.
+// AddQuarantineFlags adds the flags of the quarantine commands. Their --since is a flag of its own, not an alias of --newer.
 func (f *FilterFlags) AddQuarantineFlags(c *cobra.Command) {
-	f.AddMessageFlags(c)
+	f.addMessageFlags(c)
 	s := c.Flags()
 	s.StringVar(&f.subject, "subject", "", "match this part of the subject, ignoring case")
 	s.StringVar(&f.since, "since", "", "earliest arrival time, such as 2h, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"")
@@ -105,7 +118,7 @@ func (f *FilterFlags) Filter(a *cli.App) (wire.Filter, error) {
 	if out.MinAge, err = parseAge("--older", f.older); err != nil {
 		return out, err
 	}
-	if out.MaxAge, err = parseAge("--newer", f.newer); err != nil {
+	if out.MaxAge, err = f.maxAge(); err != nil {
 		return out, err
 	}
 	if out.MinSize, err = parseSize("--larger", f.larger); err != nil {
@@ -117,7 +130,40 @@ func (f *FilterFlags) Filter(a *cli.App) (wire.Filter, error) {
 	if f.state != "" && !slices.Contains(States, cmp.Or(cli.StateLabels[f.state], f.state)) {
 		return out, cli.Usagef("--state %s: use %s", f.state, strings.Join(States, ", "))
 	}
+	notePartialAddress(a, f.senderName, f.sender)
+	notePartialAddress(a, f.recipientName, f.recipient)
 	return out, nil
+}
+
+// maxAge converts --newer to the API's duration syntax. It explains a point in time, which the history accepts.
+func (f *FilterFlags) maxAge() (string, error) {
+	flag, remedy := "--newer", "use --since for a date or time"
+	if f.newerName != nil {
+		flag, remedy = f.newerName.Name(), "unlike \"history search\", it takes no date or time"
+	}
+	age, err := parseAge(flag, f.newer)
+	if flag == "--since" && age == "0s" { // it reads as "since now", but would select every message
+		return "", cli.Usagef("--since %s: the age must be more than 0", f.newer)
+	}
+	if err == nil {
+		return age, nil
+	}
+	if _, timeErr := cli.ParseTime(flag, f.newer, time.Now(), false); timeErr != nil {
+		return "", err
+	}
+	return "", cli.Usagef("%s %q: this command needs an age, such as 90s, 20m, 4h or 3d; %s", flag, f.newer, remedy)
+}
+
+// notePartialAddress explains why part of an address, which the history accepts, is unlikely to match.
+func notePartialAddress(a *cli.App, flag *cli.FlagAlias, value string) {
+	isKeyword := slices.ContainsFunc([]string{"", "<>", wire.UnknownSender, wire.NullSender}, func(keyword string) bool {
+		return strings.EqualFold(value, keyword)
+	})
+	_, domain, _ := strings.Cut(value, "@")
+	if isKeyword || domain != "" || strings.Contains(value, "*") {
+		return
+	}
+	a.Note("%s %q is compared with whole addresses; use @DOMAIN for a domain, or %q for part of an address", flag.Name(), value, "*"+value+"*")
 }
 
 // isQueueName reports whether s is a syntactically valid queue name.

@@ -62,7 +62,7 @@ queue, attempts, failures and next_attempt.`,
 			n, err := listMessages(c.Context(), a, &f, idsOnly, limit)
 			switch {
 			case err != nil || n > 0 || a.JSON() || idsOnly:
-			case f == FilterFlags{}:
+			case f.IsEmpty():
 				a.Note("no queued messages")
 			default:
 				a.Note("no matching messages")
@@ -98,11 +98,11 @@ Exit code 3 means that nothing matched.`,
   bsmtpd queue search --sender "*newsletter*" --state deferred -o json`,
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {
-			case len(args) > 0 && f != (FilterFlags{}):
+			case len(args) > 0 && !f.IsEmpty():
 				return cli.Usagef("select messages by ID or with flags, not both")
 			case len(args) > 0:
 				return listByID(c.Context(), a, args, idsOnly)
-			case f == (FilterFlags{}):
+			case f.IsEmpty():
 				return cli.Usagef("specify a condition, such as --account LOGIN; \"bsmtpd queue list\" shows all messages")
 			}
 			n, err := listMessages(c.Context(), a, &f, idsOnly, limit)

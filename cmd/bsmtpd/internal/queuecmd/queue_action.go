@@ -51,14 +51,14 @@ Exit code 3 means that nothing matched.`),
 			if err != nil {
 				return err
 			}
-			byFilter := f != (FilterFlags{})
+			byFilter := !f.IsEmpty()
 			if c.Flags().Changed("audit") {
 				if byFilter || deleted || len(args) > 0 || auditSeq == 0 {
 					return cli.Usagef("--audit needs an entry number from \"bsmtpd audit list\" and cannot be combined with another selection")
 				}
 				return undoAudit(a, c, action, req, auditSeq)
 			}
-			byState := byFilter && f == (FilterFlags{state: f.state})
+			byState := byFilter && f.conditions == conditions{state: f.state}
 			switch {
 			case byState && len(args) == 1 && args[0] == AllKeyword:
 				req.All, req.Filter = true, &filter
