@@ -49,6 +49,8 @@ func (v aliasValue) Set(s string) error {
 		return fmt.Errorf("--%s and --%s are the same flag, and it is already set to %q; give only one", a.given, v.name, v.String())
 	}
 	a.given = v.name
-	a.flag.Changed = true
+	if v.name != a.flag.Name { // pflag marks only the flag that was named
+		a.flag.Changed = true
+	}
 	return a.value.Set(s)
 }

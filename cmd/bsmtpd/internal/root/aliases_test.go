@@ -101,6 +101,9 @@ func TestFormerNamesResolveToCurrentNames(t *testing.T) {
 		}
 	}
 	walkCommands(commandTree(), func(c *cobra.Command) {
+		if subcommandPath(c) == "history search" { // its --newer is itself an alias, and had no former name
+			return
+		}
 		if c.Flags().Lookup("younger") != c.Flags().Lookup("newer") {
 			t.Errorf("%s: --younger is not an alias of --newer", c.CommandPath())
 		}
