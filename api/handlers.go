@@ -2,7 +2,6 @@ package api
 
 import (
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/pprof"
 	"runtime/debug"
@@ -132,14 +131,9 @@ func (s *Server) registerPublic(mux *http.ServeMux, doc func() openAPIDocument) 
 func (s *Server) wrapHandler(listenerName string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rw := &statusRecorder{ResponseWriter: w}
-		cfg := s.config()
-		rc := http.NewResponseController(w)
-		if r.Body != http.NoBody {
-			rc.SetReadDeadline(time.Now().Add(cfg.ReadTimeout))
-			r.Body = deadlineBody{r.Body, rc}
-		}
+		s.resources.streams.ApplyReadTimeout(w, r)
 		if !strings.HasPrefix(r.URL.Path, "/debug/pprof/") { // a profile runs for as long as the client requests
-			rc.SetWriteDeadline(time.Now().Add(cfg.WriteTimeout))
+			http.NewResponseController(w).SetWriteDeadline(time.Now().Add(s.config().WriteTimeout))
 		}
 		defer func() {
 			if p := recover(); p != nil {
@@ -158,22 +152,6 @@ func (s *Server) wrapHandler(listenerName string, next http.Handler) http.Handle
 		}()
 		next.ServeHTTP(rw, r)
 	})
-}
-
-// deadlineBody clears the read deadline at the end of the request body. net/http keeps reading to detect a
-// disconnect, and would treat an expired deadline as one and cancel the running request.
-type deadlineBody struct {
-	io.ReadCloser
-	rc *http.ResponseController
-}
-
-// Read implements io.Reader.
-func (b deadlineBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
-	if err == io.EOF {
-		b.rc.SetReadDeadline(time.Time{})
-	}
-	return n, err
 }
 
 // statusRecorder records the response's status code.

@@ -49,6 +49,7 @@ func addOperation(a huma.API, op huma.Operation, register func(huma.API, huma.Op
 		return
 	}
 	documentStaleParam(&op)
+	op.BodyReadTimeout = -1 // disables huma's timeout for the whole body; see Streamer.ApplyReadTimeout
 	op.Responses = map[string]*huma.Response{"default": {
 		Description: "Problem",
 		Content:     map[string]*huma.MediaType{"application/problem+json": {Schema: a.OpenAPI().Components.Schemas.Schema(problemType, true, "Problem")}},
@@ -137,6 +138,9 @@ func TransformError(_ huma.Context, _ string, v any) (any, error) {
 	}
 	if e.Status == http.StatusUnsupportedMediaType { // curl -d sends a form content type by default
 		p.Detail += "; send it with the header Content-Type: application/json"
+	}
+	if e.Status == http.StatusRequestTimeout {
+		p.Detail += ": " + readTimeoutAdvice
 	}
 	return p, nil
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
@@ -29,9 +28,6 @@ type ImportQuery struct {
 // ErrTooLarge means that an upload exceeds its size limit.
 var ErrTooLarge = errors.New("the file is too large")
 
-// lingerTime is how long the rest of an upload is discarded after the response has been sent.
-const lingerTime = 5 * time.Second
-
 // ImportFile returns a response that passes the request body to read and streams its progress.
 func (s *Streamer) ImportFile(in *ImportQuery, limit mail.Size, read func(p *Reporter, file io.Reader, name string) error) (*huma.StreamResponse, error) {
 	return s.Upload(limit, func(file io.Reader) *huma.StreamResponse {
@@ -43,8 +39,7 @@ func (s *Streamer) ImportFile(in *ImportQuery, limit mail.Size, read func(p *Rep
 }
 
 // Upload returns the response that respond creates, and lets it read the request body while it is being written. The
-// reader enforces the read timeout. It fails with ErrTooLarge after limit bytes, or at once if the request announces
-// more.
+// reader fails with ErrTooLarge after limit bytes, or at once if the request announces more.
 func (s *Streamer) Upload(limit mail.Size, respond func(file io.Reader) *huma.StreamResponse) *huma.StreamResponse {
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
 		r, w := humago.Unwrap(hctx)
@@ -55,7 +50,7 @@ func (s *Streamer) Upload(limit mail.Size, respond func(file io.Reader) *huma.St
 		if err := rc.EnableFullDuplex(); err != nil {
 			s.Log.Debug("cannot stream import progress", "error", err)
 		}
-		file := &uploadReader{r: &deadlineReader{r: r.Body, rc: rc, timeout: s.ReadTimeout()}, limit: limit}
+		file := &uploadReader{r: r.Body, limit: limit}
 		if r.ContentLength > int64(limit) {
 			file.err = file.tooLarge()
 		}
@@ -63,8 +58,9 @@ func (s *Streamer) Upload(limit mail.Size, respond func(file io.Reader) *huma.St
 		// Closing the connection while the client sends would reset it, and the client would report that instead of
 		// the response (RFC 9112 section 9.6). A client that still waits for "100 Continue" sends nothing.
 		isSending := file.size > 0 || r.Header.Get("Expect") == ""
-		if isSending && (file.err == nil || errors.Is(file.err, ErrTooLarge)) && rc.SetReadDeadline(time.Now().Add(lingerTime)) == nil {
-			io.Copy(io.Discard, r.Body)
+		hasUnreadData := file.err == nil || errors.Is(file.err, ErrTooLarge)
+		if body, ok := r.Body.(*timedBody); ok && isSending && hasUnreadData {
+			body.linger()
 		}
 	}}
 }
@@ -90,31 +86,8 @@ func (u *uploadReader) tooLarge() error {
 	return fmt.Errorf("%w; split it into parts of at most %s", ErrTooLarge, u.limit)
 }
 
-// deadlineReader renews the connection's read deadline before each read.
-type deadlineReader struct {
-	r       io.Reader
-	rc      *http.ResponseController
-	timeout time.Duration
-}
-
-func (d *deadlineReader) Read(b []byte) (int, error) {
-	d.rc.SetReadDeadline(time.Now().Add(d.timeout))
-	return d.r.Read(b)
-}
-
-// BodyReader returns a reader for a request body that is read before the response is written. Each read renews the
-// read and write deadlines, so that a large upload may take long. The caller must limit the size.
+// BodyReader returns the body of a request. The caller must limit the size.
 func (s *Streamer) BodyReader(hctx huma.Context) io.Reader {
-	r, w := humago.Unwrap(hctx)
-	return &bodyReader{deadlineReader{r: r.Body, rc: http.NewResponseController(w), timeout: s.ReadTimeout()}, s.WriteTimeout()}
-}
-
-type bodyReader struct {
-	deadlineReader
-	writeTimeout time.Duration
-}
-
-func (b *bodyReader) Read(p []byte) (int, error) {
-	defer func() { b.rc.SetWriteDeadline(time.Now().Add(b.writeTimeout)) }()
-	return b.deadlineReader.Read(p)
+	r, _ := humago.Unwrap(hctx)
+	return r.Body
 }

@@ -3,7 +3,6 @@ package customer
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"io"
 	"mime/multipart"
 	"net/http"
@@ -12,7 +11,6 @@ import (
 	"strings"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/mail"
 	"bsmtpd/portal/web"
 )
 
@@ -41,7 +39,7 @@ func readComposeForm(req *web.Request, maxBytes int64) (*composeForm, error) {
 	f := &composeForm{req: req, maxBytes: maxBytes, values: url.Values{}}
 	if !strings.HasPrefix(strings.ToLower(req.HTTP.Header.Get("Content-Type")), "multipart/") {
 		if err := req.HTTP.ParseForm(); err != nil {
-			return nil, errBadForm(err)
+			return nil, web.IncompleteForm(err)
 		}
 		for name, values := range req.HTTP.PostForm {
 			for _, value := range values {
@@ -56,14 +54,10 @@ func readComposeForm(req *web.Request, maxBytes int64) (*composeForm, error) {
 		err = f.readParts(parts)
 	}
 	if err != nil && len(f.refused) == 0 {
-		return nil, errBadForm(err)
+		return nil, web.IncompleteForm(err)
 	}
 	f.truncated = err != nil
 	return f, nil
-}
-
-func errBadForm(err error) error {
-	return mail.Fail(mail.Invalid, fmt.Sprintf("the form did not arrive completely (%v); go back and try again", err))
 }
 
 func (f *composeForm) readParts(parts *multipart.Reader) error {

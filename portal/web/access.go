@@ -39,6 +39,9 @@ func (s *Site) RequireLogin(h Handler) http.HandlerFunc {
 			if req.IsStaff() && !strings.HasPrefix(r.URL.Path, "/as/") {
 				req.Lang = English // staff pages are not translated
 			}
+			if err := req.readPostedForm(); err != nil {
+				return err
+			}
 			if req.InEmergencyInbox() {
 				return s.serveInbox(req, h)
 			}
