@@ -37,8 +37,9 @@ func (c *Client) RemoveForwardOfKind(ctx context.Context, from, kind string) err
 	return err
 }
 
-// ImportForwards adds or replaces forwards from a CSV file with the columns from, to, keep and kind. name identifies the
-// file in error messages. If dryRun is true, it reports the changes without applying them.
+// ImportForwards adds or replaces forwards from a CSV file with the columns from, to, keep and kind, or from
+// PostfixAdmin's alias table. name identifies the file in error messages. If dryRun is true, it reports the changes
+// without applying them.
 func (c *Client) ImportForwards(ctx context.Context, file io.Reader, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
 	return callWithProgress(ctx, c, "/import/forwards", url.Values{"name": {name}, "dry_run": {strconv.FormatBool(dryRun)}}, file, onProgress)
 }

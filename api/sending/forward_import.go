@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"iter"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -17,9 +14,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/command"
-	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/mail/idn"
 )
 
 // ForwardImportQuery holds the query parameters of a forward import.
@@ -28,50 +23,130 @@ type ForwardImportQuery struct {
 	Name   string `query:"name" maxLength:"255" doc:"file name to use in error messages"`
 }
 
+// forwardImport is one run of a forward import.
+type forwardImport struct {
+	*ForwardHandler
+	p    *endpoint.Reporter
+	file *endpoint.ImportedFile
+	rows *forwardFile
+
+	// unprotected holds, by @domain, a plain mailbox in the file whose mail a forward of that domain would take.
+	unprotected map[mail.Address]forwardRow
+}
+
 func (h *ForwardHandler) importForwards(ctx context.Context, in *ForwardImportQuery) (*huma.StreamResponse, error) {
-	return h.Streams.ImportBuffered(ctx, &endpoint.ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
-		if err := h.findConflicts(ctx, file); err != nil {
+	query := &endpoint.ImportQuery{DryRun: in.DryRun, Name: in.Name}
+	return h.Streams.ImportBuffered(ctx, query, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
+		rows, err := scanForwardFile(file.Open, file.Target.Directory)
+		if err != nil {
+			return endpoint.Invalid(err)
+		}
+		imp := &forwardImport{ForwardHandler: h, p: p, file: file, rows: rows, unprotected: map[mail.Address]forwardRow{}}
+		if err := imp.findConflicts(ctx); err != nil {
 			return err
 		}
-		for row, err := range readForwards(file.Open(), file.WarnTo(p)) {
-			p.Seen++
-			if lineErr := new(textfile.Error); errors.As(err, &lineErr) {
-				row.line, err = lineErr.Line, lineErr.Err
-			} else if err = h.importRow(ctx, p, file, row); isServerFailure(err) {
-				return err
-			}
-			if err != nil {
-				p.Fail(fmt.Sprintf("%s:%d: %v", file.Name, row.line, err))
-			}
-			if err := p.SendIfDue(); err != nil {
-				return err
-			}
+		if err := imp.importRows(ctx); err != nil {
+			return err
 		}
-		return h.warnOfSkippedMembers(ctx, p, file)
+		return imp.warnOfResults(ctx)
 	})
 }
 
-// warnOfSkippedMembers makes the last pass over the file, because a later row may add a group's member.
-func (h *ForwardHandler) warnOfSkippedMembers(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile) error {
-	for row, err := range readForwards(file.Open(), nil) {
-		if err != nil {
-			continue
-		}
-		c, err := h.putCommand(ctx, row.from, row.PutForward)
-		if err != nil {
-			continue // the import has reported it
-		}
-		for _, warning := range removedWarnings(endpoint.CallerOf(ctx), file.Target.Directory, c) {
-			file.WarnTo(p)(row.line, warning)
-		}
-		if warning := skippedMembersWarning(file.Target.Directory, c); warning != "" {
-			file.WarnTo(p)(row.line, warning)
+func (imp *forwardImport) importRows(ctx context.Context) error {
+	p := imp.p
+	for row, err := range imp.rows.forwards(imp.file.WarnTo(p)) {
+		switch {
+		case err != nil:
+			return err
+		case row.isInactive:
+			p.InactiveRows++
+		case row.isPlainMailbox():
+			p.PlainMailboxes++
+		case row.err != nil:
+			p.Seen++
+			p.Fail(fmt.Sprintf("%s:%d: %v", imp.file.Name, row.line, row.err))
+		default:
+			p.Seen++
+			err := imp.importRow(ctx, row)
+			if isServerFailure(err) {
+				return err
+			}
+			if err != nil {
+				p.Fail(fmt.Sprintf("%s:%d: %v", imp.file.Name, row.line, err))
+			}
 		}
 		if err := p.SendIfDue(); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// warnOfResults makes the last pass over the file, because a later row may add a group's member or a catch-all.
+func (imp *forwardImport) warnOfResults(ctx context.Context) error {
+	for row, err := range imp.rows.forwards(nil) {
+		if err != nil {
+			return err
+		}
+		for _, warning := range imp.warnings(ctx, row) {
+			imp.file.WarnTo(imp.p)(row.line, warning)
+		}
+		if err := imp.p.SendIfDue(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// warnings describes where the mail of a row's address does not go as the row says.
+func (imp *forwardImport) warnings(ctx context.Context, row forwardRow) (warnings []string) {
+	dir := imp.file.Target.Directory
+	if row.isInactive {
+		if imp.rows.lastLines[digestOf(row)] == 0 && hasStoredForward(dir, row.address()) {
+			warnings = append(warnings, fmt.Sprintf("the row is inactive, but the existing forward stays; to end it: bsmtpd forward remove %s", row.from))
+		}
+		return warnings
+	}
+	if row.err != nil {
+		return nil
+	}
+	if row.hasVacation {
+		warnings = append(warnings, fmt.Sprintf("the vacation reply of %s is not imported", row.from))
+	}
+	if row.isPlainMailbox() {
+		if login := forwardingAccount(dir, row.address()); login != "" {
+			warnings = append(warnings, fmt.Sprintf("the row has no forward, but mail for %s is forwarded; see: bsmtpd forward list %s", row.from, login))
+		}
+		return warnings
+	}
+	c, err := imp.putCommand(ctx, row.from, row.PutForward)
+	if err != nil {
+		return warnings // importRows has reported it
+	}
+	warnings = append(warnings, removedWarnings(endpoint.CallerOf(ctx), dir, c)...)
+	if warning := skippedMembersWarning(dir, c); warning != "" {
+		warnings = append(warnings, warning)
+	}
+	return warnings
+}
+
+// hasStoredForward reports whether exactly this address or @domain has a forward.
+func hasStoredForward(dir directory.Reader, a mail.Address) bool {
+	login, _ := relay.Owner(dir, a)
+	f, _ := relay.StoredForward(dir, login, a)
+	return f != nil
+}
+
+// forwardingAccount returns the account of an address to which any forward applies, and otherwise "".
+func forwardingAccount(dir directory.Reader, a mail.Address) mail.Login {
+	dest, err := dir.Lookup(a)
+	if err != nil || dest.Account == nil {
+		return ""
+	}
+	if expansion, _ := (relay.Reader{R: dir.R}).Expand(dir, a, dest); expansion == nil {
+		return ""
+	}
+	return dest.Account.Login
 }
 
 // isServerFailure reports whether an error would also affect the remaining rows.
@@ -83,24 +158,48 @@ func isServerFailure(err error) bool {
 	return err != nil
 }
 
-// findConflicts makes the first pass over the file, to find addresses that several rows forward differently.
-func (h *ForwardHandler) findConflicts(ctx context.Context, file *endpoint.ImportedFile) error {
-	for row, err := range readForwards(file.Open(), nil) {
-		if lineErr := new(textfile.Error); errors.As(err, &lineErr) {
-			if lineErr.Fatal {
-				return endpoint.Invalid(err)
-			}
-			continue
+// findConflicts makes a pass over the file before the import. It finds the addresses of one mailbox that are forwarded
+// differently, and the plain mailboxes that conflict with a catch-all.
+func (imp *forwardImport) findConflicts(ctx context.Context) error {
+	for row, err := range imp.rows.forwards(nil) {
+		switch {
+		case err != nil:
+			return endpoint.Invalid(err)
+		case row.isInactive, row.err != nil:
+		case row.isPlainMailbox():
+			err = imp.notePlainMailbox(row)
+		default:
+			err = imp.noteForward(ctx, row)
 		}
-		_, _, updated, err := h.planRow(ctx, file.Target, row)
-		if isServerFailure(err) {
+		if err != nil {
 			return err
 		}
-		if err == nil {
-			if err := file.Conflicts.Add(row.line, forwardAssignment(updated)); err != nil {
-				return err
-			}
-		}
+	}
+	return nil
+}
+
+func (imp *forwardImport) noteForward(ctx context.Context, row forwardRow) error {
+	_, _, updated, err := imp.planRow(ctx, imp.file.Target, row)
+	switch {
+	case isServerFailure(err):
+		return err
+	case err != nil:
+		return nil // importRows reports it
+	}
+	return imp.file.Conflicts.Add(row.line, forwardAssignment(updated))
+}
+
+// notePlainMailbox records that no forward in the file may take the mail of a row's address. In Postfix, such a row
+// exempts the address from its domain's catch-all. Here, only a mailbox or a route does.
+func (imp *forwardImport) notePlainMailbox(row forwardRow) error {
+	dest, err := imp.file.Target.Directory.Lookup(row.address())
+	switch {
+	case isServerFailure(err):
+		return err
+	case dest.Kind == directory.Mailbox:
+		return imp.file.Conflicts.Add(row.line, forwardAssignment(&relay.Forward{Login: dest.Holder().Login}))
+	case dest.Kind == directory.Customer && !dest.IsKnown():
+		imp.unprotected["@"+mail.Address(row.address().Domain())] = row
 	}
 	return nil
 }
@@ -147,10 +246,15 @@ func existingKind(dir directory.Reader, row forwardRow) string {
 	return wire.ForwardProvider
 }
 
-func (h *ForwardHandler) importRow(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile, row forwardRow) error {
-	c, old, updated, err := h.planRow(ctx, file.Target, row)
+func (imp *forwardImport) importRow(ctx context.Context, row forwardRow) error {
+	p, file := imp.p, imp.file
+	c, old, updated, err := imp.planRow(ctx, file.Target, row)
 	if err != nil {
 		return err
+	}
+	if mailbox, ok := imp.unprotected[updated.From]; ok {
+		return mail.Fail(mail.Conflict, fmt.Sprintf("the catch-all %s would take the mail of %s (line %d), which has no mailbox or route of its own; "+
+			"first add one for each of the domain's users with bsmtpd mailbox add or bsmtpd domain route", row.from, mailbox.from, mailbox.line))
 	}
 	if err := file.Conflicts.Check(row.line, forwardAssignment(updated)); err != nil {
 		return endpoint.Invalid(err)
@@ -163,7 +267,7 @@ func (h *ForwardHandler) importRow(ctx context.Context, p *endpoint.Reporter, fi
 	change := wire.Change{Object: "forward/" + string(c.From), New: old == nil, Fields: changedFields(old, updated)}
 	if len(change.Fields) == 0 {
 		p.Unchanged++
-	} else if err := h.store(ctx, file.Target, file.Target.Directory, c); err != nil {
+	} else if err := imp.store(ctx, file.Target, file.Target.Directory, c); err != nil {
 		return err
 	} else if p.DryRun {
 		p.Changes = append(p.Changes, change)
@@ -199,81 +303,4 @@ func changedFields(old, updated *relay.Forward) []wire.Field {
 		kind.New = wire.ForwardGroup
 	}
 	return slices.DeleteFunc([]wire.Field{to, keep, kind}, func(f wire.Field) bool { return f.Old == f.New })
-}
-
-// forwardRow is one row of a CSV file of forwards.
-type forwardRow struct {
-	wire.PutForward
-	line    int
-	from    string
-	hasKeep bool // the file has a keep column
-}
-
-const maxForwardRowBytes = 256 << 10
-
-var forwardSchema = textfile.Schema{Names: []string{"from", "to", "keep", "kind"},
-	Similar: map[string]string{"address": "from", "alias": "from", "source": "from", "goto": "to", "destination": "to", "kept": "keep", "keep copy": "keep"}}
-
-// destinationPattern matches one address in a list. A quoted local part may contain separators.
-var destinationPattern = regexp.MustCompile(`(?:"(?:[^"\\]|\\.)*"|[^\s\p{Z},;])+`)
-
-// readForwards iterates over a CSV file of forwards. Errors are of type *textfile.Error, and iteration continues unless
-// Fatal is set.
-func readForwards(in io.Reader, warn textfile.WarnFunc) iter.Seq2[forwardRow, error] {
-	return func(yield func(forwardRow, error) bool) {
-		t, err := textfile.NewReader(in, maxForwardRowBytes, textfile.MatchColumns([]string{"from"}, []string{"to"}))
-		var columns []int
-		if err == nil {
-			columns, err = matchForwardColumns(t, warn)
-		}
-		for err == nil {
-			line, cells, readErr := t.Read()
-			if lineErr := new(textfile.Error); readErr != nil && (!errors.As(readErr, &lineErr) || lineErr.Fatal) {
-				err = readErr
-				break
-			}
-			var row forwardRow
-			if readErr == nil {
-				row, readErr = parseForwardRow(line, columns, cells)
-			}
-			if !yield(row, readErr) {
-				return
-			}
-		}
-		if !errors.Is(err, io.EOF) {
-			yield(forwardRow{}, err)
-		}
-	}
-}
-
-// matchForwardColumns returns each column's index in forwardSchema.
-func matchForwardColumns(t *textfile.Reader, warn textfile.WarnFunc) ([]int, error) {
-	fail := func(format string, args ...any) ([]int, error) {
-		return nil, &textfile.Error{Line: t.HeaderLine(), Fatal: true, Err: fmt.Errorf(format, args...)}
-	}
-	if !slices.Contains(t.Names(), "from") || !slices.Contains(t.Names(), "to") {
-		return fail("expected a header row with the columns from and to")
-	}
-	for _, name := range []string{"active", "inactive", "enabled", "disabled", "status"} {
-		if slices.Contains(t.Names(), name) {
-			return fail("column %q may disable forwards, so nothing was imported; remove the disabled rows, and put # before the column's name", name)
-		}
-	}
-	return t.Match(forwardSchema, warn)
-}
-
-func parseForwardRow(line int, columns []int, cells []string) (forwardRow, error) {
-	row := forwardRow{line: line, from: idn.AddressToASCII(cells[slices.Index(columns, 0)])}
-	for _, to := range destinationPattern.FindAllString(cells[slices.Index(columns, 1)], -1) {
-		row.To = append(row.To, mail.Address(idn.AddressToASCII(to)))
-	}
-	if i := slices.Index(columns, 3); i >= 0 {
-		row.Kind = strings.ToLower(cells[i])
-	}
-	if i := slices.Index(columns, 2); i >= 0 {
-		if row.Keep, row.hasKeep = textfile.ParseBool(cells[i]); !row.hasKeep {
-			return row, &textfile.Error{Line: line, Err: errors.New("column keep must be yes or no")}
-		}
-	}
-	return row, nil
 }

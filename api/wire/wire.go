@@ -100,6 +100,10 @@ type Progress struct {
 	Domains   int64    `json:"domains,omitempty"`   // domains added or changed, including those in account records
 	Changes   []Change `json:"changes,omitempty"`   // changes since the previous line; dry runs only
 
+	// The rows that a forward import has skipped. They are not in Seen.
+	InactiveRows   int64 `json:"inactive_rows,omitempty" doc:"rows of a forward import that were skipped because they are inactive"`
+	PlainMailboxes int64 `json:"plain_mailboxes,omitempty" doc:"addresses of a forward import that were skipped because they are their only destination"`
+
 	NoEffect      string `json:"no_effect,omitempty"`       // explains the first record with a changed setting that has no effect
 	NoEffectCount int64  `json:"no_effect_count,omitempty"` // the number of such records
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -151,6 +152,9 @@ func (t *Reader) Read() (line int, cells []string, err error) {
 		line, _ := t.csv.FieldPos(0)
 		line += t.skippedLines
 		t.lastLine = line
+		if t.isSQLDecoration(fields) {
+			continue
+		}
 		if cells, err = t.parseCells(fields); err != nil {
 			return 0, nil, &Error{Line: line, Err: err}
 		}
@@ -165,6 +169,13 @@ func (t *Reader) Read() (line int, cells []string, err error) {
 			return line, cells, nil
 		}
 	}
+}
+
+// sqlDecoration matches the rules and row counts that mysql and psql print around a table.
+var sqlDecoration = regexp.MustCompile(`^([-+]{3,}|\(\d+ rows?\)|\d+ rows? in set\b.*)\s*$`)
+
+func (t *Reader) isSQLDecoration(fields []string) bool {
+	return t.csv.Comma == '|' && len(fields) == 1 && sqlDecoration.MatchString(fields[0])
 }
 
 // HideValues keeps cells out of errors, for a table that contains passwords.

@@ -219,16 +219,24 @@ func forwardImport(a *cli.App) *cobra.Command {
 		Long: `Add or replace forwards from a CSV file, or from standard input if FILE is "-". A header
 row names the columns:
 
-  from  a customer's address, or @DOMAIN
-  to    the destinations, separated by spaces or commas
-  keep  yes to also deliver a copy to the customer; without this column, an existing
-        forward keeps its setting
-  kind  optional: provider, group or user, as for "bsmtpd forward add"
+  from    a customer's address, or @DOMAIN
+  to      the destinations, separated by spaces or commas
+  keep    yes to also deliver a copy to the customer; without this column, an existing
+          forward keeps its setting
+  kind    optional: provider, group or user, as for "bsmtpd forward add"
+  active  optional: 0 or no to skip the row
+
+The rows of one address are merged, and replace its forward. A destination that equals the
+address keeps a copy. An address without another destination is a mailbox, and is skipped.
+
+PostfixAdmin's alias table has the columns address and goto instead of from and to. Its
+forwards keep a copy only if goto lists the address. Vacation replies are not imported.
 
 Forwards that are not in the file stay. An invalid row is reported with its line number,
 the other rows are imported, and the exit code is 1.`,
 		Example: `  bsmtpd forward import forwards.csv --dry-run
-  bsmtpd forward import forwards.csv`,
+  bsmtpd forward import forwards.csv
+  mysql --batch postfix -e 'SELECT * FROM alias' | bsmtpd forward import -`,
 		Args: cli.ExactArgs("FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return importFile(a, c, spec, "csv", args[0], dryRun)

@@ -17,7 +17,13 @@ func ImportSummary(noun string, p wire.Progress) string {
 	if noun == "account" && p.Domains > 0 {
 		text += fmt.Sprintf("; %s added or changed", output.Plural(p.Domains, "domain"))
 	}
-	if p.Seen == 0 && p.Failed == 0 {
+	if p.InactiveRows > 0 {
+		text += fmt.Sprintf("; %s skipped", output.Plural(p.InactiveRows, "inactive row"))
+	}
+	if p.PlainMailboxes > 0 {
+		text += fmt.Sprintf("; %s without a forward skipped", output.Plural(p.PlainMailboxes, "mailbox address"))
+	}
+	if p.Seen+p.Failed+p.InactiveRows+p.PlainMailboxes == 0 {
 		text += "; the file has no records"
 	}
 	if p.DryRun {
