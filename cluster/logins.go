@@ -11,8 +11,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Login applies a login event to the account that matches its user name, or else to its Login. It omits the fields
-// that a member's protocol version is too old for.
+// Login applies a login event to the account that matches its user name, or else to its Login or session. It omits the
+// fields that a member's protocol version is too old for.
 func (n *proposer) Login(ctx context.Context, e directory.Event) (res directory.EventResult, err error) {
 	if e.UserName.Full != "" {
 		if e.Login, err = n.Directory().MatchUser(e.UserName); err != nil {
@@ -21,9 +21,17 @@ func (n *proposer) Login(ctx context.Context, e directory.Event) (res directory.
 	}
 	timed := e.Timed()
 	if !n.allSupport(timed) {
-		timed.Details = nil
+		e = e.WithoutAccessLine()
+		if timed = e.Timed(); !n.allSupport(timed) {
+			timed.Details = nil
+		}
 	}
 	switch {
+	case e.Details.Unnamed:
+		res.IndexIncomplete = true
+		for res.IndexIncomplete && err == nil {
+			res, err = propose[directory.EventResult](ctx, n, timed, nil)
+		}
 	case e.Login == "" && e.Kind != directory.EventOn && e.Kind != directory.EventOff:
 		res.Unknown = true
 	case n.allSupport(timed):

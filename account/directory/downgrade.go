@@ -48,6 +48,8 @@ func (p *Presence) downgrade() (changed bool) {
 		s := &p.Sessions[i]
 		changed = changed || s.At != 0 || s.MultiSessionID != "" || s.Reconnected || s.Line != "" || s.Parent != "" || s.SelfReported
 		s.At, s.MultiSessionID, s.Reconnected, s.Line, s.Parent, s.SelfReported = 0, "", false, "", "", false
+		changed = changed || s.Tunnel != ""
+		s.Tunnel = ""
 	}
 	return changed
 }

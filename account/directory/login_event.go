@@ -62,15 +62,23 @@ func (r Reader) MatchUser(name UserName) (mail.Login, error) {
 	return login, nil
 }
 
-// EventDetails holds the fields of an Event that were added in protocol version 23.
+// EventDetails holds the fields of an Event that were added in protocol version 23 or later.
 type EventDetails struct {
 	Line         string `cbor:"1,keyasint,omitempty"` // identifies the customer's device and its port at the access server
 	Parent       string `cbor:"2,keyasint,omitempty"` // for a service session, the Acct-Session-Id of the subscriber's session
 	SelfReported bool   `cbor:"3,keyasint,omitempty"` // the customer or a partner sent the event, so Address is unverified
+
+	// These need accessLineVersion.
+	Tunnel   string         `cbor:"4,keyasint,omitempty"` // identifies a tunneled session at both ends of the tunnel
+	Networks []netip.Prefix `cbor:"5,keyasint,omitempty"` // the networks that are routed to the line; at most MaxNetworks
+	Unnamed  bool           `cbor:"6,keyasint,omitempty"` // the event has no User-Name, so NAS and Session select the account
 }
 
 // detailsVersion is the first protocol version with EventDetails.
 const detailsVersion = 23
+
+// accessLineVersion is the first protocol version with tunnels, routed networks and events without User-Name.
+const accessLineVersion = 25
 
 // TimedEvent is an Event that is applied with additional rules based on At and MultiSessionID. A cluster that has a
 // node at an older protocol version uses plain Event. The rules for Event must not change, because all replicas
@@ -86,10 +94,19 @@ type TimedEvent struct {
 
 // MinProtocol returns the protocol version that the command needs.
 func (e TimedEvent) MinProtocol() int {
-	if e.Details != nil {
-		return detailsVersion
+	switch d := e.Details; {
+	case d == nil:
+		return 1
+	case d.Tunnel != "" || len(d.Networks) > 0 || d.Unnamed:
+		return accessLineVersion
 	}
-	return 1
+	return detailsVersion
+}
+
+// WithoutAccessLine returns e without the details that need protocol version 25.
+func (e Event) WithoutAccessLine() Event {
+	e.Details.Tunnel, e.Details.Networks, e.Details.Unnamed = "", nil, false
+	return e
 }
 
 // Timed converts e to a TimedEvent, which encodes all its fields.
@@ -107,7 +124,7 @@ type DuplicateLogin uint8
 const (
 	DuplicateLoginNone    DuplicateLogin = iota
 	DuplicateLoginSession                // another session of the login is online
-	DuplicateLoginAddress                // the framed address is not one of the account's fixed addresses
+	DuplicateLoginAddress                // the line has none of the account's fixed addresses
 )
 
 // EventResult is the outcome of applying a login event.
@@ -120,6 +137,9 @@ type EventResult struct {
 	TriggersPush   bool           `cbor:"6,keyasint,omitempty"`  // the event starts a push, unless it is debounced
 	Repairs        string         `cbor:"10,keyasint,omitempty"` // description of corrupt records that were reset
 	LineStaysUp    bool           `cbor:"-"`                     // a session ended, and its line is still online
+
+	// IndexIncomplete means that an event without User-Name has only extended the session index, and must be proposed again.
+	IndexIncomplete bool `cbor:"-"`
 
 	// The state machine sets Debounced and Queued from the spool.
 	Debounced     bool  `cbor:"7,keyasint,omitempty"`

@@ -44,6 +44,7 @@ func (e Event) Apply(tx kv.Tx, now mail.Time, lifetime time.Duration) (EventResu
 //   - An Interim-Update triggers a push if it reports a new address or resumes a session that timed out.
 //   - The sessions of one line are no duplicate login, and a service session ends with its parent.
 //   - The session's address is recorded for Reader.IsReassigned.
+//   - An event without User-Name applies to the session with its access server and ID; see session_index.go.
 func (e TimedEvent) Apply(tx kv.Tx, now mail.Time, lifetime time.Duration) (EventResult, error) {
 	e.Event.At, e.Event.MultiSessionID, e.Event.Details = e.At, e.MultiSessionID, EventDetails{}
 	if e.Details != nil {
@@ -69,13 +70,16 @@ func (e Event) apply(tx kv.Tx, now mail.Time, lifetime time.Duration, rules even
 	r := &repairer{tx: tx, now: now}
 	var result EventResult
 	var err error
-	if e.Kind == EventOn || e.Kind == EventOff {
+	switch {
+	case e.Kind == EventOn || e.Kind == EventOff:
 		at := now
 		if rules.timed {
 			at = e.occurredAt(now)
 		}
 		result, err = e.applyRestart(r, at)
-	} else {
+	case e.Details.Unnamed:
+		result, err = e.applyUnnamed(r, lifetime, rules)
+	default:
 		result, err = e.applySession(r, lifetime, rules)
 	}
 	if err != nil {
@@ -170,7 +174,10 @@ type eventHandler struct {
 // applyWithID applies an event with an Acct-Session-Id.
 func (h *eventHandler) applyWithID() {
 	h.dropServiceSessions()
-	s := h.findSession(h.Session)
+	s := h.presence.findSession(h.NAS, h.Session, h.boot)
+	if s != nil {
+		s.Tunnel = cmp.Or(s.Tunnel, h.Details.Tunnel)
+	}
 	if s != nil && s.TimedOut && h.Kind != EventStart {
 		h.resume(s)
 		return
@@ -239,10 +246,10 @@ func (h *eventHandler) applyWithoutID() {
 	h.startSession()
 }
 
-// findSession returns the session with the given ID at the event's access server, or nil.
-func (h *eventHandler) findSession(id string) *Session {
-	for i := range h.presence.Sessions {
-		if s := &h.presence.Sessions[i]; s.NAS == h.NAS && s.ID == id && s.BootCount == h.boot {
+// findSession returns the session with the given ID at an access server with the given restart count, or nil.
+func (p *Presence) findSession(nas, id string, boot uint64) *Session {
+	for i := range p.Sessions {
+		if s := &p.Sessions[i]; s.NAS == nas && s.ID == id && s.BootCount == boot {
 			return s
 		}
 	}
@@ -251,7 +258,7 @@ func (h *eventHandler) findSession(id string) *Session {
 
 // resume applies a Stop or Interim-Update to a session that has timed out.
 func (h *eventHandler) resume(s *Session) {
-	other := slices.IndexFunc(h.presence.Sessions, func(o Session) bool { return o.IsOnline() && !(h.detailed && s.SharesLine(o)) })
+	other := slices.IndexFunc(h.presence.Sessions, func(o Session) bool { return o.IsOnline() && !h.onOneLine(*s, o) })
 	s.TimedOut, s.Stopped = false, 0
 	h.refresh(s)
 	h.result.TriggersPush = h.detailed && s.IsOnline()
@@ -267,7 +274,7 @@ func (h *eventHandler) adopt() *Session {
 		if s := &h.presence.Sessions[i]; s.IsOnline() && s.ID == "" && !h.contradicts(s) {
 			s.NAS, s.ID, s.BootCount, s.LastSeen = h.NAS, h.Session, h.boot, max(s.LastSeen, h.eventTime)
 			s.At, s.MultiSessionID = max(s.At, h.At), h.MultiSessionID
-			s.Line, s.Parent = h.Details.Line, h.Details.Parent
+			s.Line, s.Parent, s.Tunnel = h.Details.Line, h.Details.Parent, h.Details.Tunnel
 			return s
 		}
 	}
@@ -285,7 +292,7 @@ func (h *eventHandler) contradicts(s *Session) bool {
 func (h *eventHandler) newSession() Session {
 	return Session{NAS: h.NAS, ID: h.Session, Address: h.Address, Started: h.eventTime, LastSeen: h.eventTime,
 		StartReceived: h.Kind == EventStart, BootCount: h.boot, Source: h.Source, At: h.At, MultiSessionID: h.MultiSessionID,
-		Line: h.Details.Line, Parent: h.Details.Parent, SelfReported: h.Details.SelfReported}
+		Line: h.Details.Line, Parent: h.Details.Parent, SelfReported: h.Details.SelfReported, Tunnel: h.Details.Tunnel}
 }
 
 // addSession appends a new session for the event and returns it.
@@ -303,7 +310,7 @@ func (h *eventHandler) startSession() {
 		switch {
 		case !s.IsOnline() || sameNAS && h.MultiSessionID != "" && s.MultiSessionID == h.MultiSessionID:
 			return false
-		case h.detailed && added.SharesLine(s):
+		case h.onOneLine(added, s):
 			reconnected = reconnected || added.replaces(s)
 			return false
 		case sameNAS && h.Address.IsValid() && s.Address == h.Address:
@@ -329,7 +336,7 @@ func (h *eventHandler) checkReconnect(old *Session) {
 	for i := range h.presence.Sessions {
 		s := &h.presence.Sessions[i]
 		if s.Reconnected && s.IsOnline() && s != old && s.NAS == old.NAS && s.Started >= old.Started &&
-			(s.Address == old.Address && !(h.detailed && s.SharesLine(*old)) || s.replaces(*old)) && h.eventTime.Sub(s.Started) > ReconnectGrace {
+			(s.Address == old.Address && !(h.detailed && s.sharesLine(*old)) || s.replaces(*old)) && h.eventTime.Sub(s.Started) > ReconnectGrace {
 			s.Reconnected = false
 			h.reportConcurrentSession(*s)
 			return
@@ -357,7 +364,7 @@ func (h *eventHandler) refresh(s *Session) {
 	switch h.Kind {
 	case EventStop:
 		s.Stopped = max(s.Started, h.eventTime)
-		h.result.LineStaysUp = h.detailed && slices.ContainsFunc(h.presence.Sessions, func(o Session) bool { return o.IsOnline() && s.SharesLine(o) })
+		h.result.LineStaysUp = slices.ContainsFunc(h.presence.Sessions, func(o Session) bool { return o.IsOnline() && h.onOneLine(*s, o) })
 		return
 	case EventStart:
 		s.StartReceived = true
@@ -381,15 +388,18 @@ func (h *eventHandler) confirmAddress(s *Session) {
 	}
 }
 
-// checkAddress records a duplicate login if the framed address is not one of the account's fixed addresses. It does
-// nothing if the account has no fixed address of that family.
+// checkAddress records a duplicate login if none of the account's fixed addresses is the framed address or is routed
+// to the line. It compares only addresses of the framed address's family, and does nothing if the account has none.
 func (h *eventHandler) checkAddress() {
 	if !h.Address.IsValid() || slices.Contains(h.account.Addresses, h.Address) {
 		return
 	}
 	sameFamily := func(a netip.Addr) bool { return a.Is4() == h.Address.Is4() }
+	isRouted := func(a netip.Addr) bool {
+		return sameFamily(a) && slices.ContainsFunc(h.Details.Networks, func(n netip.Prefix) bool { return n.Contains(a) })
+	}
 	i := slices.IndexFunc(h.account.Addresses, sameFamily)
-	if i < 0 {
+	if i < 0 || slices.ContainsFunc(h.account.Addresses, isRouted) {
 		return
 	}
 	h.reportDuplicateLogin(DuplicateLoginAddress, fmt.Sprintf("logged in%s, not with its fixed address %s",

@@ -11,7 +11,8 @@ import (
 )
 
 // play applies a script of RADIUS events, one second apart, and returns the result of the last. Each step is
-// "KIND LOGIN SESSION [ADDRESS] [line=X] [parent=X] [multi=X] [delay=D] [self]" or "wait DURATION".
+// "KIND LOGIN SESSION [ADDRESS] [line=X] [parent=X] [multi=X] [delay=D] [self] [nas=X] [tunnel=X] [route=X]
+// [at=SECONDS]" or "wait DURATION". The LOGIN of an event without User-Name is "-".
 func (fx *presenceFixture) play(script string) (last EventResult) {
 	fx.t.Helper()
 	for step := range strings.SplitSeq(script, ";") {
@@ -21,7 +22,7 @@ func (fx *presenceFixture) play(script string) (last EventResult) {
 			fx.advance(d)
 			continue
 		}
-		e := Event{Kind: map[string]EventKind{"start": EventStart, "stop": EventStop, "interim": EventInterim}[words[0]],
+		e := Event{Kind: map[string]EventKind{"start": EventStart, "stop": EventStop, "interim": EventInterim, "on": EventOn}[words[0]],
 			Login: mail.Login(words[1]), Session: words[2], NAS: "nas1", Source: "radius"}
 		for _, w := range words[3:] {
 			switch key, value, _ := strings.Cut(w, "="); key {
@@ -33,11 +34,26 @@ func (fx *presenceFixture) play(script string) (last EventResult) {
 				e.MultiSessionID = value
 			case "delay":
 				e.Delay, _ = time.ParseDuration(value)
+			case "nas":
+				e.NAS = value
+			case "tunnel":
+				e.Details.Tunnel = value
+			case "route":
+				e.Details.Networks = append(e.Details.Networks, netip.MustParsePrefix(value))
+			case "at":
+				d, _ := time.ParseDuration(value + "s")
+				e.At = mail.Time(0).Add(d)
 			case "self":
 				e.Details.SelfReported = true
 			default:
 				e.Address = netip.MustParseAddr(w)
 			}
+		}
+		if e.Login == "-" {
+			e.Login, e.Details.Unnamed = "", true
+		}
+		if e.Details.SelfReported {
+			e.Source = "http"
 		}
 		fx.advance(time.Second)
 		last = fx.apply(e)

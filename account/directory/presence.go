@@ -18,6 +18,7 @@ const (
 	MaxSessions      = 16             // sessions kept per login, including ended ones; the oldest is dropped first
 	MaxNASName       = 253            // bytes of Event.NAS; the maximum size of a RADIUS attribute value
 	MaxSessionID     = 253            // bytes of Event.Session
+	MaxNetworks      = 256            // of EventDetails.Networks
 	SessionRetention = 24 * time.Hour // how long an ended session is kept, so that a late packet cannot revive it
 )
 
@@ -69,6 +70,7 @@ type Session struct {
 	Line         string `cbor:"14,keyasint,omitempty"`
 	Parent       string `cbor:"15,keyasint,omitempty"`
 	SelfReported bool   `cbor:"16,keyasint,omitempty"`
+	Tunnel       string `cbor:"17,keyasint,omitempty"`
 }
 
 // IsOnline reports whether the session is online.
@@ -246,6 +248,9 @@ func (p *Presence) write(r *repairer, before []Session, at mail.Time) error {
 	if err := updateOnlineCounts(r, before, p.Sessions); err != nil {
 		return err
 	}
+	if err := updateSessionIndex(r.tx, p.Login, before, p.Sessions); err != nil {
+		return err
+	}
 	return r.tx.Set(presenceKey(p.Login), kv.Encode(p))
 }
 
@@ -300,7 +305,7 @@ func deletePresence(tx kv.Tx, now mail.Time, login mail.Login) error {
 	if err := updateOnlineCounts(r, counted, nil); err != nil {
 		return err
 	}
-	return errors.Join(p.forgetAddresses(tx, 0), tx.Delete(presenceKey(login)))
+	return errors.Join(updateSessionIndex(tx, login, counted, nil), p.forgetAddresses(tx, 0), tx.Delete(presenceKey(login)))
 }
 
 // validate returns mail.Invalid for a malformed event.
@@ -317,6 +322,10 @@ func (e Event) validate() error {
 		err = fmt.Errorf("the multi-session ID is longer than %d bytes or not UTF-8", MaxSessionID)
 	case len(e.Details.Line) > MaxSessionID || len(e.Details.Parent) > MaxSessionID || !utf8.ValidString(e.Details.Line) || !utf8.ValidString(e.Details.Parent):
 		err = fmt.Errorf("the line or the parent session ID is longer than %d bytes or not UTF-8", MaxSessionID)
+	case len(e.Details.Tunnel) > MaxSessionID || !utf8.ValidString(e.Details.Tunnel):
+		err = fmt.Errorf("the tunnel ID is longer than %d bytes or not UTF-8", MaxSessionID)
+	case len(e.Details.Networks) > MaxNetworks:
+		err = fmt.Errorf("the line has more than %d networks", MaxNetworks)
 	case (e.Kind == EventOn || e.Kind == EventOff) && e.NAS == "":
 		err = errors.New("a restart event must name a NAS")
 	default:

@@ -17,20 +17,22 @@ const (
 	removalIndexPrefix  = "Aw/" // the login of a removed user mailbox
 	formerAddressPrefix = "Af/" // []FormerHolder
 	localPartPrefix     = "l/"
-	auditPrefix         = "z/"  // AuditRecord
-	copiedRangeKey      = "zr"  // copiedRange
-	movedAuditPrefix    = "zm/" // AuditRecord from another cluster
-	accountAuditPrefix  = "za/" // AuditRecord
-	auditCountPrefix    = "zc/" // the number of copies, 8 bytes
-	removedPrefix       = "Dr/" // RemovedDomain
-	retainedPrefix      = "Ds/" // see recordTag
-	expiryPrefix        = "Dx/" // empty
-	moveStatePrefix     = "Am/" // one byte: the MoveState; absent for NotMoving
-	reservedPrefix      = "Av/" // login for which the name is reserved
-	presencePrefix      = "P/"  // Presence
-	addressUsePrefix    = "Pa/" // addressUse
-	serverPrefix        = "p/"  // accessServer
-	announcementPrefix  = "An/" // Announcement
+	auditPrefix         = "z/"   // AuditRecord
+	copiedRangeKey      = "zr"   // copiedRange
+	movedAuditPrefix    = "zm/"  // AuditRecord from another cluster
+	accountAuditPrefix  = "za/"  // AuditRecord
+	auditCountPrefix    = "zc/"  // the number of copies, 8 bytes
+	removedPrefix       = "Dr/"  // RemovedDomain
+	retainedPrefix      = "Ds/"  // see recordTag
+	expiryPrefix        = "Dx/"  // empty
+	moveStatePrefix     = "Am/"  // one byte: the MoveState; absent for NotMoving
+	reservedPrefix      = "Av/"  // login for which the name is reserved
+	presencePrefix      = "P/"   // Presence
+	addressUsePrefix    = "Pa/"  // addressUse
+	indexProgressKey    = "Pai/" // indexProgress
+	sessionIndexPrefix  = "Pas/" // empty
+	serverPrefix        = "p/"   // accessServer
+	announcementPrefix  = "An/"  // Announcement
 )
 
 const userMailboxes = "user mailboxes (list them with bsmtpd mailbox users LOGIN, export their mail, and run bsmtpd mailbox remove ADDRESS --purge)"
@@ -84,6 +86,9 @@ var RecordKinds = record.Kinds{
 
 	record.OfAccount(presencePrefix, "<login>", "online status", 1, record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable("online status"), record.Converted),
 	record.OfAccount(addressUsePrefix, "<address>\x00<login>", "online status", detailsVersion, record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable("online status"), record.Dropped),
+	record.OfCluster(indexProgressKey, "", "online status", accessLineVersion, record.Expendable("online status"), record.Dropped),
+	record.OfAccount(sessionIndexPrefix, "<nas>\x00<session>\x00<login>", "online status", accessLineVersion,
+		record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable("online status"), record.Dropped),
 	record.OfCluster(serverPrefix, "<nas>", "access servers", 1, record.Harmless, record.Kept),
 	record.OfCluster(announcementPrefix, "<time>", "announcements", 8, record.Reported, record.Dropped),
 }

@@ -36,7 +36,7 @@ func (e *inboundExplainer) routeVerdict(c *wire.Check, cause fault.Cause) wire.V
 // sessionsOnOneLine returns the number of online sessions, or 0 if they are not all on one line.
 func (e *inboundExplainer) sessionsOnOneLine() int {
 	online := slices.DeleteFunc(slices.Clone(e.presence.Sessions), func(s directory.Session) bool { return !s.IsOnline() })
-	if len(online) > 1 && slices.ContainsFunc(online[1:], func(s directory.Session) bool { return !s.SharesLine(online[0]) }) {
+	if len(online) > 1 && slices.ContainsFunc(online[1:], func(s directory.Session) bool { return !e.presence.OnOneLine(s, online[0]) }) {
 		return 0
 	}
 	return len(online)

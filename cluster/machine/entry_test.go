@@ -119,6 +119,9 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "spool.Hold.Rule")                                                          // package spool tests its key
 		without = append(without, "events.Attempt.Cause")                                                     // package events tests its key
 
+		// The recorded logs have these keys.
+		without = append(without, "directory.EventDetails.Tunnel", "directory.EventDetails.Networks", "directory.EventDetails.Unnamed")
+
 		without = append(without, "directory.Account.OutageNotice", "directory.Limits.OutageDelay") // see TestOutageNoticesNeedAFinalizedUpgrade
 		without = append(without, "spool.RouteState.Downtime")                                      // no command carries it
 		if commands[kind].protocol < messageProtocol {

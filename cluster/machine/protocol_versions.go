@@ -74,6 +74,7 @@ import (
 //	25  release 1.2.0
 //	    failed forwards return their mail, and DSNs hide their destinations (spool.ForwardingVersion);
 //	    forwards record the intended mailbox of a destination (relay.BindingVersion, directory.ReassignmentVersion);
+//	    login events have tunnels and routed networks, and may lack a user name (directory.EventDetails);
 //	    the totals of an account's mailboxes are stored;
 //	    links to emergency inboxes (account/inbox); the support role (users.SupportVersion);
 //	    a full account can defer mail (directory.WhenFullVersion);

@@ -41,7 +41,7 @@ func (r *fakeRecorder) Login(ctx context.Context, e directory.Event) (directory.
 			return directory.EventResult{}, mail.Fail(mail.Unavailable, "not committed in time")
 		}
 	}
-	if e.Login == "" && e.Kind < directory.EventOn {
+	if e.Login == "" && e.Kind < directory.EventOn && !e.Details.Unnamed {
 		return directory.EventResult{Unknown: true}, nil
 	}
 	r.mu.Lock()

@@ -9,6 +9,8 @@ import (
 	"layeh.com/radius"
 	"layeh.com/radius/rfc2865"
 	"layeh.com/radius/rfc2866"
+	"layeh.com/radius/rfc2867"
+	"layeh.com/radius/rfc2868"
 	"layeh.com/radius/rfc2869"
 )
 
@@ -20,7 +22,25 @@ func lineID(p *radius.Packet) string {
 	if station == "" {
 		return ""
 	}
-	sum := sha256.Sum256([]byte(station + "\x00" + attributeText(rfc2869.NASPortID_Get(p))))
+	return shortHash(station + "\x00" + attributeText(rfc2869.NASPortID_Get(p)))
+}
+
+// tunnelID returns a short hash of what both ends of a tunnel report for a session: Acct-Tunnel-Connection (RFC 2867
+// section 4.1), or else the tunnel's endpoints (RFC 2868 sections 3.3 and 3.4). It returns "" for other sessions.
+func tunnelID(p *radius.Packet) string {
+	if connection := attributeText(rfc2867.AcctTunnelConnection_Get(p)); connection != "" {
+		return shortHash(connection)
+	}
+	_, client := rfc2868.TunnelClientEndpoint_GetString(p)
+	_, server := rfc2868.TunnelServerEndpoint_GetString(p)
+	if client == "" || server == "" {
+		return ""
+	}
+	return shortHash(client + "\x00" + server)
+}
+
+func shortHash(s string) string {
+	sum := sha256.Sum256([]byte(s))
 	return hex.EncodeToString(sum[:8])
 }
 

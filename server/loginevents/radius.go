@@ -189,6 +189,7 @@ func (s *Server) recordAccounting(ctx context.Context, p *radius.Packet, r reque
 	case directory.EventOn, directory.EventOff:
 	default:
 		setUser(&e, a.userName, s.settings.Load().stripRealm) // an invalid login is unknown, unless it is a RADIUS name
+		e.Details.Unnamed = e.UserName.Full == "" && e.Kind != directory.EventStart && e.Session != ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Radius.Timeout)
 	defer cancel()

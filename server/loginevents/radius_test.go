@@ -7,6 +7,7 @@ import (
 	"crypto/md5"
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -50,7 +51,7 @@ func TestEveryAccountingRecordBecomesItsEvent(t *testing.T) {
 			e.Kind = kind
 			want = append(want, e)
 		}
-		if got := f.recorder.recorded(); !slices.Equal(got, want) {
+		if got := f.recorder.recorded(); !reflect.DeepEqual(got, want) {
 			t.Fatalf("events = %+v\nwant %+v", got, want)
 		}
 		if !strings.Contains(f.log.String(), "event=start outcome=triggered login=jansen source=radius from=127.0.0.1:4000 address=192.0.2.10") {
@@ -415,6 +416,7 @@ func FuzzPacket(f *testing.F) {
 	}
 	f.Add(encode(f, fx.packet(start, withVendorAttribute(9, "\x01\x16parent-session-id=A1"))))
 	f.Add(encode(f, fx.packet(start, withVendorAttribute(4874, "\x53\x05web"))))
+	f.Add(encode(f, fx.packet(start, withAttributes(22, "192.0.2.8 255.255.255.248", 123, "\x00\x10\x20\x01", 66, "\x01a", 67, "b"))))
 	f.Add([]byte{4, 1, 0, 22, 22: 0})
 	cs, err := newClients(nil)
 	if err != nil {

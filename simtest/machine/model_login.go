@@ -9,6 +9,9 @@ import (
 // login checks the debouncing of logins (guarantee B6), and that a RADIUS session's Start counts only once.
 func (m *spoolModel) login(e directory.Event, r machine.Reply) {
 	result := mustResult[directory.EventResult](r)
+	if e.Details.Unnamed { // the session selects the account
+		e.Login = result.Login
+	}
 	_, known := m.accounts[e.Login]
 	key := string(e.Login) + " " + e.NAS + " " + e.Session
 	duplicate := e.Session != "" && m.nasSessions[key]

@@ -356,6 +356,12 @@ func (g *accountGenerator) login() proposal {
 		if g.seq%6 == 0 {
 			e.Details.Parent = fmt.Sprintf("s%d", g.seq-2)
 		}
+		if g.seq%8 == 0 {
+			e.Details.Tunnel, e.Details.Networks = "tunnel", []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
+		}
+		if g.seq%8 == 4 && g.seq%10 != 0 && e.Kind == directory.EventStop {
+			e.Login, e.Details.Unnamed = "", true
+		}
 		timed := e.Timed()
 		if g.seq%10 == 0 { // as proposed while a member is older
 			timed.Details = nil
