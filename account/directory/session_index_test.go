@@ -127,6 +127,10 @@ func TestAccessLineDetailsNeedAFinalizedUpgrade(t *testing.T) {
 			t.Errorf("%+v needs the wrong protocol version", d)
 		}
 	}
+	d := EventDetails{Tunnel: "t", Networks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, Unnamed: true}
+	if got := fmt.Sprintf("%x", kv.Encode(d)); got != "a3046174058145c00002001806f5" {
+		t.Errorf("the encoding has changed: %s", got)
+	}
 	p := Presence{Sessions: []Session{{Tunnel: "t"}}}
 	if !p.downgrade() || p.Sessions[0].Tunnel != "" {
 		t.Error("a downgrade keeps the tunnel")

@@ -119,7 +119,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "spool.Hold.Rule")                                                          // package spool tests its key
 		without = append(without, "events.Attempt.Cause")                                                     // package events tests its key
 
-		// The recorded logs have these keys.
+		// Package directory tests these keys.
 		without = append(without, "directory.EventDetails.Tunnel", "directory.EventDetails.Networks", "directory.EventDetails.Unnamed")
 
 		without = append(without, "directory.Account.OutageNotice", "directory.Limits.OutageDelay") // see TestOutageNoticesNeedAFinalizedUpgrade
