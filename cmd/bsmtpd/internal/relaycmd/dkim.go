@@ -30,7 +30,8 @@ To rotate a key, run this command again. The old key is used until the new one i
 Keep the old record in DNS until all mail signed with that key has been delivered.
 
 You can also add a key for a domain that belongs to no account, such as your own. If you
-name that domain in relay.dkim.domain, its key signs mail whose From domain has no key.`,
+name that domain in relay.dkim.domain, its key also signs customers' mail, as a second
+signature if they have a key.`,
 		Example: `  bsmtpd dkim add jansen.example
   bsmtpd dkim add jansen.example --ed25519`,
 		Args: cli.ExactArgs("DOMAIN"),
