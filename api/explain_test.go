@@ -125,7 +125,7 @@ func TestExplainReportsWhatBlocksDelivery(t *testing.T) {
 			"does not accept mail for jansen.example (queued for 60 min): 454 4.7.1 Relay access denied", "add the domain; the mail stays queued"},
 		{"a new server without users", []func(*fixture){enqueueAged(time.Hour), rejectAllUsers}, "server", wire.Bad, "has refused all mail: 550 5.1.1 User unknown", "must create the users"},
 		{"a route that was changed since", []func(*fixture){enqueueAged(time.Hour), denyRelay, patchAccount(wire.AccountPatch{Route: ptr("192.0.2.10")})}, "server", wire.Warn, "before the account was last changed", "queue retry --account jansen"},
-		{"mail went back", []func(*fixture){enqueueAged(time.Hour), rejectMessage}, "returned", wire.Warn, "1 message bounced", "queue requeue --account jansen --state returned"},
+		{"mail went back", []func(*fixture){enqueueAged(time.Hour), rejectMessage}, "returned", wire.Warn, "1 message bounced", "queue requeue --account jansen --state bounced"},
 		{"the server rejects our notices", []func(*fixture){enqueueAged(time.Hour), rejectNotice}, "returned", wire.Warn, "rejected 1 message with a null sender", "notifications in their spam filter"},
 		{"debounced", []func(*fixture){enqueueAged(0), startLoginSession("192.0.2.10", "s1"), startLoginSession("192.0.2.10", "s1b")}, "debounce", wire.Warn, "1 login debounced since a login triggered delivery", "queue retry --account jansen"},
 		{"nearly full", []func(*fixture){enqueueAged(0), patchAccount(wire.AccountPatch{Quota: ptr(int64(110))})}, "quota", wire.Warn, "91%", "--quota SIZE"},

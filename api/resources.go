@@ -179,7 +179,7 @@ func (s *Server) connectResources() {
 		MaxConnections: func() int { return s.config().MaxConnections },
 		WriteTimeout:   func() time.Duration { return s.config().WriteTimeout }, Streams: &r.streams,
 	}
-	r.lists = filtering.ListHandler{Node: d.Node, Log: s.log, Streams: &r.streams}
+	r.lists = filtering.ListHandler{Node: d.Node, Log: s.log, FilterOffReason: r.settings.FilterOffReason, Streams: &r.streams}
 	r.samples = filtering.SampleHandler{
 		Node: d.Node, Filter: d.Filter, MessageSlots: make(chan struct{}, filtering.MaxConcurrentSamples), Search: &r.search,
 		Streams: &r.streams,

@@ -56,6 +56,8 @@ func (h *Handler) RegisterAccounts(a huma.API) {
 	patchOp := endpoint.Operation("PATCH", "/accounts/{login}", tag, "set-account", "Update fields of an account", endpoint.ScopeAdmin)
 	endpoint.Register(a, forRaisingQuota(patchOp), h.PatchAccount)
 	endpoint.Register(a, endpoint.Operation("DELETE", "/accounts/{login}", tag, "remove-account", "Remove an account that has no domains or mail", endpoint.ScopeAdmin), h.removeAccount)
+	endpoint.Register(a, endpoint.Operation("GET", "/accounts/{login}/removal", tag, "preview-account-removal",
+		"List what prevents the removal of an account, with the commands that clear it", endpoint.ScopeRead), h.previewRemoval)
 	h.registerOutageNotice(a)
 }
 
@@ -359,23 +361,6 @@ func addAndRemove[T comparable](list, add, remove []T) []T {
 		}
 	}
 	return slices.DeleteFunc(list, func(v T) bool { return slices.Contains(remove, v) })
-}
-
-func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	removeErr := h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: login, By: endpoint.CallerOf(ctx).Name})
-	if removeErr != nil && mail.KindOf(removeErr) != mail.NotFound {
-		return nil, removeErr
-	}
-	// End any suspension of the account's queue. Otherwise it would block the mail of the next account with this
-	// login.
-	if _, err := h.Suspensions.Resume(ctx, &queues.ResumeQuery{Scope: string(spool.AccountQueue(login))}); err != nil && mail.KindOf(err) != mail.NotFound {
-		return nil, err
-	}
-	return nil, removeErr
 }
 
 // ProviderAddress returns an account's email address at the provider's first domain, or "" if the provider has no

@@ -54,6 +54,11 @@ func (h *SettingsHandler) filterOffReason(dir directory.Reader, scope policy.Sco
 	return fmt.Sprintf("filtering is off for %s (to turn it on: bsmtpd account set %s --filtering on)", scope, scope.Login)
 }
 
+// FilterOffReason returns why no mail in scope is filtered, with the remedy, or "" if some is.
+func (h *SettingsHandler) FilterOffReason(scope policy.Scope) string {
+	return h.filterOffReason(h.Node.Directory(), scope, nil)
+}
+
 // settingsNoEffect explains which of the given settings have no effect for scope. It returns "" if all of them take
 // effect.
 func (h *SettingsHandler) settingsNoEffect(dir directory.Reader, scope policy.Scope, settings policy.Settings) string {

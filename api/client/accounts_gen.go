@@ -47,6 +47,12 @@ func (c *Client) RemoveAccount(ctx context.Context, login mail.Login) error {
 	return err
 }
 
+// AccountRemoval calls GET /accounts/{login}/removal to list what prevents the removal of an account, with the commands
+// that clear it.
+func (c *Client) AccountRemoval(ctx context.Context, login mail.Login) (wire.AccountRemoval, error) {
+	return call[wire.AccountRemoval](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/removal", nil, nil)
+}
+
 // UserMailboxes calls GET /accounts/{login}/mailboxes to list an account's user mailboxes, with its allowance.
 func (c *Client) UserMailboxes(ctx context.Context, login mail.Login) (wire.UserMailboxes, error) {
 	return call[wire.UserMailboxes](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/mailboxes", nil, nil)

@@ -52,6 +52,8 @@ type Client struct {
 
 	stale  bool
 	onAsOf func(wire.AsOf)
+
+	warnings *[]string // see CollectWarnings
 }
 
 // ReadStale makes all later requests read the node's local state, even if it is out of date. Requests other than
@@ -114,6 +116,14 @@ func Local(h http.Handler, token, remoteAddr string) *Client {
 func (c *Client) For(login mail.Login) *Client {
 	out := *c
 	out.account = login
+	return &out
+}
+
+// CollectWarnings returns a copy of the client that appends the values of wire.WarningHeader in its responses to
+// warnings. The copy is not safe for concurrent use.
+func (c *Client) CollectWarnings(warnings *[]string) *Client {
+	out := *c
+	out.warnings = warnings
 	return &out
 }
 
@@ -200,6 +210,9 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 	}
 	if asOf, ok := wire.ParseAsOf(resp.Header.Get(wire.AsOfHeader)); ok && c.onAsOf != nil {
 		c.onAsOf(asOf)
+	}
+	if c.warnings != nil {
+		*c.warnings = append(*c.warnings, resp.Header.Values(wire.WarningHeader)...)
 	}
 	if resp.StatusCode >= 300 {
 		defer resp.Body.Close()

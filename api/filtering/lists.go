@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/lists"
+	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
@@ -24,6 +25,9 @@ import (
 type ListHandler struct {
 	Node Node
 	Log  *slog.Logger
+
+	// FilterOffReason returns why no mail in a scope is filtered, or "" if some is or the scope has no account.
+	FilterOffReason func(policy.Scope) string
 
 	Streams *endpoint.Streamer
 }
@@ -182,7 +186,8 @@ func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPu
 		if err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
 		}
-		return &endpoint.Response[wire.ListResult]{Body: wire.ListResult{Entry: *entryToWire(&e), Was: entryToWire(cmp.Or(old, &lists.Entry{}))}}, nil
+		out := wire.ListResult{Entry: *entryToWire(&e), Was: entryToWire(cmp.Or(old, &lists.Entry{})), Warnings: entryChecker{h, c, &e}.added(old)}
+		return &endpoint.Response[wire.ListResult]{Body: out}, nil
 	}
 	return h.proposeItem(ctx, lists.Item{Entry: e})
 }
@@ -198,7 +203,15 @@ func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoi
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.ListResult]{Body: wire.ListResult{Entry: *entryToWire(&results[0].Entry), Was: entryToWire(&results[0].Previous)}}, nil
+	result := &results[0]
+	out := wire.ListResult{Entry: *entryToWire(&result.Entry), Was: entryToWire(&result.Previous)}
+	checker := entryChecker{h, endpoint.CallerOf(ctx), &result.Entry}
+	if item.Remove {
+		out.Warnings = checker.removed()
+	} else {
+		out.Warnings = checker.added(&result.Previous)
+	}
+	return &endpoint.Response[wire.ListResult]{Body: out}, nil
 }
 
 // checkRiskyEntry returns mail.Conflict for an entry that is probably a mistake: its pattern is very broad, or it
@@ -263,7 +276,14 @@ func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 	if e != nil && in.List != "" && in.List != e.Action() {
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the entry for %s is not on the %slist; it is on the %slist", k, in.List, e.Action()))
 	}
-	return h.proposeItem(ctx, lists.Item{Remove: true, Entry: lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: pattern, Reason: in.Reason}})
+	entry := lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: pattern, Reason: in.Reason}
+	out, err := h.proposeItem(ctx, lists.Item{Remove: true, Entry: entry})
+	if mail.KindOf(err) == mail.NotFound {
+		for _, w := range (entryChecker{h, endpoint.CallerOf(ctx), &entry}).removed() {
+			err = fmt.Errorf("%w\n%s", err, w.Text)
+		}
+	}
+	return out, err
 }
 
 func (h *ListHandler) exportEntries(ctx context.Context, in *ListQuery) (*huma.StreamResponse, error) {

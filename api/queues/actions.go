@@ -373,6 +373,7 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 			return w.abortError(err)
 		}
 	}
+	w.warnStillPaused(items)
 	cmd := w.cmd
 	cmd.Items = items
 	act := w.h.Node.Act

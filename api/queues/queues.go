@@ -199,7 +199,7 @@ func (h *Handler) getQueue(_ context.Context, in *QueuePath) (*endpoint.Response
 func (h *Handler) holdQueue(ctx context.Context, in *struct {
 	QueuePath
 	Body wire.QueueHold
-}) (*struct{}, error) {
+}) (*WarningResponse, error) {
 	name, err := h.queueFromPath(in.QueuePath)
 	if err != nil {
 		return nil, err
@@ -210,15 +210,30 @@ func (h *Handler) holdQueue(ctx context.Context, in *struct {
 	if err := endpoint.CheckUntil(in.Body.Until); err != nil {
 		return nil, err
 	}
-	return nil, h.Node.HoldQueue(ctx, spool.HoldQueue{Queue: name, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason, Until: endpoint.StateTime(h.Node.Now(), in.Body.Until)})
+	p := pauseChecker{h.Node, endpoint.CallerOf(ctx)}
+	until := endpoint.StateTime(h.Node.Now(), in.Body.Until)
+	old, _, _ := h.Node.Spool().Queue(name) // the command reports a damaged record
+	if err := h.Node.HoldQueue(ctx, spool.HoldQueue{Queue: name, By: p.caller.Name, Reason: in.Body.Reason, Until: until}); err != nil {
+		return nil, err
+	}
+	return &WarningResponse{append(p.gaps(name, queuePause{holdCommand, in.Body.Until}), p.replacedPause(old.Hold, until)...)}, nil
 }
 
-func (h *Handler) releaseQueue(ctx context.Context, in *QueuePath) (*struct{}, error) {
+func (h *Handler) releaseQueue(ctx context.Context, in *QueuePath) (*WarningResponse, error) {
 	name, err := h.queueFromPath(*in)
 	if err != nil {
 		return nil, err
 	}
-	return nil, h.Node.HoldQueue(ctx, spool.HoldQueue{Queue: name, Release: true, By: endpoint.CallerOf(ctx).Name})
+	p := pauseChecker{h.Node, endpoint.CallerOf(ctx)}
+	old, _, _ := h.Node.Spool().Queue(name) // the command reports a damaged record
+	if err := h.Node.HoldQueue(ctx, spool.HoldQueue{Queue: name, Release: true, By: p.caller.Name}); err != nil {
+		return nil, err
+	}
+	var warnings []string
+	if !IsHoldActive(old.Hold, h.Node.Now()) {
+		warnings = append(warnings, fmt.Sprintf("the queue %s was not on hold", name))
+	}
+	return &WarningResponse{append(warnings, p.scopePauses(spool.SuspensionScope(name))...)}, nil
 }
 
 func (h *Handler) retryQueue(ctx context.Context, in *QueuePath) (*endpoint.Response[wire.Triggered], error) {

@@ -51,12 +51,13 @@ func (h *SuspensionHandler) parseScope(text string) (spool.SuspensionScope, erro
 		return "", mail.Fail(mail.Invalid, fmt.Sprintf("scope %q: use all, account/LOGIN or out/DOMAIN", text))
 	}
 	if err == nil && !q.IsPushed() {
-		err = mail.Fail(mail.Invalid, "cannot suspend a mailbox, because its mail is fetched rather than pushed")
+		err = mail.Fail(mail.Invalid, fmt.Sprintf("cannot suspend a mailbox, because its mail is fetched rather than pushed; "+
+			"to hold new mail: bsmtpd rule add hold --account %s --received --reason paused", q.Login()))
 	}
 	return spool.SuspensionScope(q), err
 }
 
-func (h *SuspensionHandler) suspend(ctx context.Context, in *struct{ Body wire.Suspension }) (*struct{}, error) {
+func (h *SuspensionHandler) suspend(ctx context.Context, in *struct{ Body wire.Suspension }) (*WarningResponse, error) {
 	scope, err := h.parseScope(in.Body.Scope)
 	if err != nil {
 		return nil, err
@@ -64,7 +65,28 @@ func (h *SuspensionHandler) suspend(ctx context.Context, in *struct{ Body wire.S
 	if err := endpoint.CheckUntil(in.Body.Until); err != nil {
 		return nil, err
 	}
-	return nil, h.Node.Suspend(ctx, spool.Suspend{Scope: scope, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason, Until: endpoint.StateTime(h.Node.Now(), in.Body.Until)})
+	old, err := h.find(scope)
+	if err != nil {
+		return nil, err
+	}
+	p := pauseChecker{h.Node, endpoint.CallerOf(ctx)}
+	until := endpoint.StateTime(h.Node.Now(), in.Body.Until)
+	if err := h.Node.Suspend(ctx, spool.Suspend{Scope: scope, By: p.caller.Name, Reason: in.Body.Reason, Until: until}); err != nil {
+		return nil, err
+	}
+	gaps := p.gaps(spool.QueueName(scope), queuePause{suspendCommand, in.Body.Until})
+	return &WarningResponse{append(gaps, p.replacedPause(old, until)...)}, nil
+}
+
+// find returns the stored suspension of exactly this scope, even if it has expired, or nil.
+func (h *SuspensionHandler) find(scope spool.SuspensionScope) (*spool.Hold, error) {
+	suspensions, err := h.Node.Spool().Suspensions()
+	for _, s := range suspensions {
+		if s.Scope == scope {
+			return &s.Hold, err
+		}
+	}
+	return nil, err
 }
 
 // ResumeQuery is the query parameter that identifies the suspension to end.
@@ -73,15 +95,21 @@ type ResumeQuery struct {
 }
 
 // Resume ends a suspension. It returns mail.NotFound if there is none for the scope.
-func (h *SuspensionHandler) Resume(ctx context.Context, in *ResumeQuery) (*struct{}, error) {
-	suspensions, err := h.Node.Spool().Suspensions()
+func (h *SuspensionHandler) Resume(ctx context.Context, in *ResumeQuery) (*WarningResponse, error) {
+	scope, err := h.parseScope(in.Scope)
+	if err != nil { // the account of a suspension may no longer exist
+		scope = spool.SuspensionScope(in.Scope)
+	}
+	old, err := h.find(scope)
 	if err != nil {
 		return nil, err
 	}
-	for _, r := range suspensions {
-		if string(r.Scope) == in.Scope {
-			return nil, h.Node.Suspend(ctx, spool.Suspend{Scope: r.Scope, Resume: true, By: endpoint.CallerOf(ctx).Name})
-		}
+	p := pauseChecker{h.Node, endpoint.CallerOf(ctx)}
+	if old == nil {
+		return nil, p.notSuspendedError(scope)
 	}
-	return nil, mail.Fail(mail.NotFound, fmt.Sprintf("delivery is not suspended for %s", in.Scope))
+	if err := h.Node.Suspend(ctx, spool.Suspend{Scope: scope, Resume: true, By: p.caller.Name}); err != nil {
+		return nil, err
+	}
+	return &WarningResponse{append(p.scopePauses(scope), p.ownerPauses(scope)...)}, nil
 }

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// WarningHeader is the response header that describes a possible mistake in a change that succeeded.
+// WarningHeader is the response header that describes a possible mistake in a change that succeeded. It may be
+// repeated.
 const WarningHeader = "Bsmtpd-Warning"
 
 // The header and the query parameter that concern stale reads.

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"slices"
 	"time"
 
 	"bsmtpd/mail"
@@ -36,4 +37,35 @@ type ListPut struct {
 type ListResult struct {
 	Entry ListEntry  `json:"entry" doc:"the entry as stored"`
 	Was   *ListEntry `json:"was,omitempty" doc:"the entry that was replaced"`
+
+	Warnings []ListWarning `json:"warnings,omitempty" doc:"why the change has no effect or only a partial one"`
 }
+
+// HasWarning reports whether the result has a warning with the given code.
+func (r *ListResult) HasWarning(code ListWarningCode) bool {
+	return slices.ContainsFunc(r.Warnings, func(w ListWarning) bool { return w.Code == code })
+}
+
+// ListWarning explains why adding or removing a list entry has no effect, or less than it seems to have.
+type ListWarning struct {
+	Code ListWarningCode `json:"code"`
+	Text string          `json:"text" doc:"the cause, and what to do instead"`
+}
+
+// ListWarningCode is the cause of a ListWarning.
+type ListWarningCode string
+
+// Values of ListWarningCode.
+const (
+	ListUnchanged           ListWarningCode = "unchanged"            // the same entry existed
+	ListOverridden          ListWarningCode = "overridden"           // an entry of the opposite list decides about all of its mail
+	ListException           ListWarningCode = "exception"            // an entry of the opposite list decides about some of its mail
+	ListRule                ListWarningCode = "rule"                 // an operator rule applies to the allowed mail
+	ListNeedsAuthentication ListWarningCode = "needs-authentication" // an allowed sender must pass SPF or DKIM
+	ListOwnDomain           ListWarningCode = "own-domain"           // likewise, and the sender is in the customer's own domain
+	ListFilterOff           ListWarningCode = "filter-off"           // there is no spam filter that an allowed sender could bypass
+	ListEnvelopeOnly        ListWarningCode = "envelope-only"        // without the spam filter, a block does not match the From header
+	ListInboundOnly         ListWarningCode = "inbound-only"         // a block does not stop the customer's outbound mail
+	ListStillBlocked        ListWarningCode = "still-blocked"        // after a removal, another entry blocks the mail
+	ListStillAllowed        ListWarningCode = "still-allowed"        // after a removal, another entry allows the mail
+)

@@ -91,6 +91,8 @@ type Progress struct {
 
 	Senders []SenderResult `json:"senders,omitempty" doc:"the results of allow_sender so far"`
 
+	Warnings []string `json:"warnings,omitempty" doc:"the holds and suspensions that still stop released or retried mail, so far"`
+
 	Waits string `json:"waits,omitempty" doc:"what the action is currently waiting for"` // an action waits at most 30 seconds
 
 	Undo *ActionRef `json:"undo,omitempty"` // set if the action can be undone; see Action.Undo

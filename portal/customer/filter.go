@@ -178,6 +178,20 @@ func renderSenders(req *web.Request, status int, p *sendersPage) error {
 	return req.RenderStatus("customer-senders", status, p)
 }
 
+// senderNote returns the confirmation with the given key, followed by a sentence for each kind of warning in result.
+func senderNote(req *web.Request, key string, result *wire.ListResult) web.Note {
+	note := web.Note{Kind: "ok"}
+	sentences := []string{req.Text(key, "sender", result.Entry.Whom)}
+	for _, w := range result.Warnings {
+		sentences = append(sentences, req.Text("senders.warning-"+string(w.Code)))
+		if w.Code != wire.ListNeedsAuthentication { // most senders pass
+			note.Kind = "look"
+		}
+	}
+	note.Text = strings.Join(slices.Compact(sentences), " ")
+	return note
+}
+
 // updateSenders adds or removes an allowlist or blocklist entry.
 func updateSenders(req *web.Request) error {
 	if pattern := req.Form("remove"); pattern != "" {
@@ -186,17 +200,20 @@ func updateSenders(req *web.Request) error {
 		if f.Domain != "" {
 			f.Account = ""
 		}
-		if _, err := req.API.RemoveEntry(req.Ctx, f, ""); err != nil {
+		result, err := req.API.RemoveEntry(req.Ctx, f, "")
+		if err != nil {
 			return err
 		}
-		return req.RedirectWithNote(req.Base+"/senders", web.Note{Kind: "ok", Text: req.Text("senders.removed", "sender", f.Whom)})
+		return req.RedirectWithNote(req.Base+"/senders", senderNote(req, "senders.removed", &result))
 	}
 	p := &sendersPage{Pattern: req.Form("whom"), List: req.Form("list"), Domain: req.Form("domain"), Reason: req.Form("reason")}
 	e := wire.ListEntry{Whom: p.Pattern, List: p.List, Account: req.Login(), Domain: mail.Domain(p.Domain), Reason: p.Reason}
 	result, err := req.API.PutEntry(req.Ctx, wire.ListPut{ListEntry: e, Sure: req.Form("sure") != ""})
 	switch kind := mail.KindOf(err); {
+	case result.HasWarning(wire.ListOverridden), result.HasWarning(wire.ListOwnDomain):
+		return req.RedirectWithNote(req.Base+"/senders", senderNote(req, "senders.listed", &result))
 	case err == nil:
-		return req.RedirectWithNote(req.Base+"/senders", web.Note{Kind: "ok", Text: req.Text("senders.added-"+result.Entry.List, "sender", result.Entry.Whom)})
+		return req.RedirectWithNote(req.Base+"/senders", senderNote(req, "senders.added-"+result.Entry.List, &result))
 	case kind == mail.Invalid, kind == mail.Conflict:
 		p.Error, p.NeedsConfirmation = req.Text("senders.invalid"), kind == mail.Conflict
 		if p.NeedsConfirmation {

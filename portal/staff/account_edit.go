@@ -21,28 +21,37 @@ func confirmHoldAccount(req *web.Request, formErr error) error {
 		return err
 	}
 	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Hold all mail for " + string(a.Login) + "?", Action: customerPath(a.Login) + "/hold", Back: customerPath(a.Login),
-		Effects: []string{"Mail is still accepted, but is not delivered until you release it.", "This applies to the " + plural(req, int(a.Messages), "message") + " already here and to all new mail."},
-		Undo:    "Choose “Release mail” on the customer’s page.", Reason: "Reason (visible to the customer)", ReasonRequired: true, Label: "Hold mail"}, formErr)
+		Effects: []string{
+			"Mail is still accepted, but is not delivered to the customer’s server until you release it. This applies to queued and new mail.",
+			"Mail for mailboxes still arrives, and the customer can still fetch queued mail by POP3, IMAP or webmail.",
+		}, Pauses: true,
+		Undo: "Choose “Release mail” on the customer’s page.", Reason: "Reason (visible to the customer)", ReasonRequired: true, Label: "Hold mail"}, formErr)
 }
 
 func holdAccount(req *web.Request) error {
 	reason, err := reasonField(req, true)
+	var warnings []string
 	if err == nil {
-		err = req.API.HoldQueue(req.Ctx, "account/"+req.HTTP.PathValue("login"), wire.QueueHold{Reason: reason})
+		err = req.API.CollectWarnings(&warnings).HoldQueue(req.Ctx, "account/"+req.HTTP.PathValue("login"), wire.QueueHold{Reason: reason})
 	}
 	if err != nil {
 		return confirmHoldAccount(req, err)
 	}
 	login := mail.Login(req.HTTP.PathValue("login"))
-	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Mail is on hold until you release it."})
+	return req.RedirectWithNote(customerPath(login), withWarnings(web.Note{Kind: "ok", Text: "Mail is on hold until you release it."}, warnings))
 }
 
 func releaseAccount(req *web.Request) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
-	if err := req.API.ReleaseQueue(req.Ctx, "account/"+string(login)); err != nil {
+	var warnings []string
+	if err := req.API.CollectWarnings(&warnings).ReleaseQueue(req.Ctx, "account/"+string(login)); err != nil {
 		return err
 	}
-	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Mail released for the next delivery attempt."})
+	note := web.Note{Kind: "ok", Text: "Mail released for the next delivery attempt."}
+	if len(warnings) > 0 {
+		note.Text = "The queue is not on hold now."
+	}
+	return req.RedirectWithNote(customerPath(login), withWarnings(note, warnings))
 }
 
 // accountForm is the template data of the form that edits an account.

@@ -1,6 +1,7 @@
 package staff
 
 import (
+	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/portal/web"
 )
@@ -18,8 +19,11 @@ type confirmationPage struct {
 	ReasonRequired bool
 	Label          string // label of the submit button
 	Danger         bool
+	Pauses         bool // the action pauses mail, so the page refers to the comparison of the ways to do that
 	Back           string
 	Fields         web.Fields
+
+	Obstacles []wire.RemovalObstacle // what prevents the action
 }
 
 // renderConfirmation renders a confirmation page. A non-nil err is shown as the error of the submitted form.

@@ -160,16 +160,20 @@ func customerRemovalPage(req *web.Request) (*confirmationPage, error) {
 		return nil, err
 	}
 	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Remove customer " + string(a.Login) + "?", Action: customerPath(a.Login) + "/remove", Label: "Remove " + string(a.Login), Danger: true, Back: customerPath(a.Login),
-		Effects: []string{"The account is deleted with its addresses, settings, passwords, sender lists and sessions. New mail for it is rejected.", "The message history and audit log are retained."}}
+		Effects: []string{
+			"The account is deleted with its addresses, settings, passwords, sender lists and sessions. New mail for it is rejected.",
+			"Its message history is destroyed, so its mail can no longer be traced.",
+			"The mail that the customer deleted, its users’ mailboxes and its removed domains are destroyed. Only a backup can restore them.",
+			"The audit log is retained, and mail that the customer has sent is still delivered.",
+		}}
 	for d, err := range req.API.RemovedDomains(req.Ctx, a.Login) {
 		if err == nil && d.Irreplaceable() {
 			p.Effects = append(p.Effects, "DKIM keys and mirror copies retained from removed domains are destroyed.")
 			break
 		}
 	}
-	if len(a.Domains) > 0 || a.Messages > 0 {
-		p.Effects = append([]string{"The customer still has " + plural(req, len(a.Domains), "domain") + " and " + plural(req, int(a.Messages), "message") + ". Remove those first."}, p.Effects...)
-	}
+	removal, _ := req.API.AccountRemoval(req.Ctx, a.Login) // the removal itself reports what is wrong
+	p.Obstacles = removal.Obstacles
 	return p, nil
 }
 
@@ -187,7 +191,11 @@ func removeCustomer(req *web.Request) error {
 		return err
 	}
 	login := mail.Login(req.HTTP.PathValue("login"))
-	if err := req.API.RemoveAccount(req.Ctx, login); err != nil {
+	err = req.API.RemoveAccount(req.Ctx, login)
+	if mail.KindOf(err) == mail.Conflict && len(p.Obstacles) > 0 { // the page lists them
+		err = mail.Fail(mail.Conflict, "The customer cannot be removed yet.")
+	}
+	if err != nil {
 		return renderConfirmation(req, p, err)
 	}
 	return req.RedirectWithNote("/customers", web.Note{Kind: "ok", Text: "Customer " + string(login) + " removed."})

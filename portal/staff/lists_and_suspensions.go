@@ -91,9 +91,10 @@ func formExpiry(req *web.Request) time.Time {
 
 func addListEntry(req *web.Request) error {
 	e := wire.ListPut{Sure: req.Form("sure") != "", ListEntry: wire.ListEntry{Whom: req.Form("whom"), List: req.Form("list"), Account: mail.Login(req.Form("account")), Final: req.Form("final") != "", Until: formExpiry(req)}}
+	var result wire.ListResult
 	var err error
 	if e.Reason, err = reasonField(req, true); err == nil {
-		_, err = req.API.PutEntry(req.Ctx, e)
+		result, err = req.API.PutEntry(req.Ctx, e)
 	}
 	if err != nil {
 		return renderRulesError(req, "add", err)
@@ -106,11 +107,14 @@ func addListEntry(req *web.Request) error {
 	if e.List == wire.ListAllow {
 		suffix = " is now allowed"
 	}
+	if result.HasWarning(wire.ListOverridden) || result.HasWarning(wire.ListOwnDomain) {
+		suffix = " is on the " + result.Entry.List + "list"
+	}
 	n := web.Note{Kind: "ok", Text: e.Whom + suffix + ".", Undo: "/rules/remove?" + url.Values{"whom": {e.Whom}, "account": {string(e.Account)}}.Encode(), UndoLabel: "Undo…"}
 	if e.List != wire.ListAllow {
 		warnAboutQueuedMail(req, &e.ListEntry, &n)
 	}
-	return req.RedirectWithNote(path, n)
+	return req.RedirectWithNote(path, withListWarnings(n, &result))
 }
 
 // warnAboutQueuedMail adds a warning to n if mail from a newly blocked sender is already queued, because that mail
@@ -154,16 +158,18 @@ func confirmRemoveListEntry(req *web.Request, formErr error) error {
 		scope = "to " + account
 	}
 	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Remove the entry for " + pattern + "?", Action: "/rules/remove", Back: "/rules", Hidden: [][2]string{{"whom", pattern}, {"account", account}, {"domain", domain}},
-		Effects: []string{"This entry applies " + scope + ". Without it, mail from this sender is filtered normally."}, Undo: "Add the entry again.", Reason: "Reason", Label: "Remove entry"}, formErr)
+		Effects: []string{"This entry applies " + scope + ". Without it, other entries or the spam filter decide."}, Undo: "Add the entry again.", Reason: "Reason", Label: "Remove entry"}, formErr)
 }
 
 func showRemoveListEntry(req *web.Request) error { return confirmRemoveListEntry(req, nil) }
 
 func removeListEntry(req *web.Request) error {
-	if _, err := req.API.RemoveEntry(req.Ctx, client.ListFilter{Whom: req.Form("whom"), Account: req.Form("account"), Domain: req.Form("domain")}, req.Form("reason")); err != nil {
+	entry := client.ListFilter{Whom: req.Form("whom"), Account: req.Form("account"), Domain: req.Form("domain")}
+	result, err := req.API.RemoveEntry(req.Ctx, entry, req.Form("reason"))
+	if err != nil {
 		return confirmRemoveListEntry(req, err)
 	}
-	return req.RedirectWithNote("/rules", web.Note{Kind: "ok", Text: "Entry for " + req.Form("whom") + " removed."})
+	return req.RedirectWithNote("/rules", withListWarnings(web.Note{Kind: "ok", Text: "Entry for " + entry.Whom + " removed."}, &result))
 }
 
 func suspendDelivery(req *web.Request) error {
@@ -177,28 +183,35 @@ func suspendDelivery(req *web.Request) error {
 	reason, err := reasonField(req, true)
 	if err == nil && scope == "all" && req.Form("sure") == "" {
 		return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Suspend all delivery?", Action: "/rules/suspend", Back: "/rules", Hidden: [][2]string{{"scope", scope}, {"hours", req.Form("hours")}, {"sure", "yes"}},
-			Effects: []string{"Inbound and outbound delivery stops on all nodes.", "Mail is still accepted and queued."}, Undo: "Resume delivery on the Rules page.", Reason: "Reason", ReasonRequired: true, Label: "Suspend delivery", Danger: true}, nil)
+			Effects: []string{
+				"Delivery to customers’ servers and remote domains stops on all nodes.", "Mail is still accepted and queued, and still arrives in mailboxes.",
+			},
+			Pauses: true, Undo: "Resume delivery on the Rules page.", Reason: "Reason", ReasonRequired: true, Label: "Suspend delivery", Danger: true}, nil)
 	}
+	var warnings []string
 	if err == nil {
-		err = req.API.Suspend(req.Ctx, wire.Suspension{Scope: scope, Reason: reason, Until: formExpiry(req)})
+		err = req.API.CollectWarnings(&warnings).Suspend(req.Ctx, wire.Suspension{Scope: scope, Reason: reason, Until: formExpiry(req)})
 	}
 	if err != nil {
 		return renderRulesError(req, "suspend", err)
 	}
-	return req.RedirectWithNote("/rules", web.Note{Kind: "ok", Text: "Delivery to " + scope + " suspended. Mail is still accepted.", Undo: "/rules/resume?" + url.Values{"scope": {scope}}.Encode(), UndoLabel: "Resume…"})
+	note := web.Note{Kind: "ok", Text: "Delivery to " + scope + " suspended. Mail is still accepted.",
+		Undo: "/rules/resume?" + url.Values{"scope": {scope}}.Encode(), UndoLabel: "Resume…"}
+	return req.RedirectWithNote("/rules", withWarnings(note, warnings))
 }
 
 func confirmResume(req *web.Request, formErr error) error {
 	scope := req.HTTP.FormValue("scope")
 	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Resume delivery to " + scope + "?", Action: "/rules/resume", Back: "/rules", Hidden: [][2]string{{"scope", scope}},
-		Effects: []string{"Queued mail is delivered."}, Undo: "Suspend delivery again.", Label: "Resume delivery"}, formErr)
+		Effects: []string{"Queued mail is delivered, unless a hold, a rule or another suspension stops it."}, Undo: "Suspend delivery again.", Label: "Resume delivery"}, formErr)
 }
 
 func showResume(req *web.Request) error { return confirmResume(req, nil) }
 
 func resumeDelivery(req *web.Request) error {
-	if err := req.API.Resume(req.Ctx, req.Form("scope")); err != nil {
+	var warnings []string
+	if err := req.API.CollectWarnings(&warnings).Resume(req.Ctx, req.Form("scope")); err != nil {
 		return confirmResume(req, err)
 	}
-	return req.RedirectWithNote("/rules", web.Note{Kind: "ok", Text: "Delivery to " + req.Form("scope") + " resumed."})
+	return req.RedirectWithNote("/rules", withWarnings(web.Note{Kind: "ok", Text: "Delivery to " + req.Form("scope") + " resumed."}, warnings))
 }

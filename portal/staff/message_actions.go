@@ -34,7 +34,7 @@ type messageAction struct {
 var messageActions = map[string]messageAction{
 	"hold": {Verb: "Hold", Done: "put on hold", undoAction: "release", Customer: "These messages are not delivered until released. Other mail is not affected.",
 		Sender: "Not notified now. Senders of outbound mail still get delay warnings.", Undo: "You can release the messages at any time."},
-	"release": {Verb: "Release", Done: "released", Customer: "Delivery is attempted immediately. A hold on a whole queue stays in place.",
+	"release": {Verb: "Release", Done: "released", Customer: "Delivery is attempted immediately, unless the queue is on hold or suspended.",
 		Sender: "Not notified.", Undo: "You can hold the messages again while they are still queued."},
 	"bounce": {Verb: "Bounce", Done: "bounced", Danger: true, undoAction: "requeue", Customer: "These messages will not be delivered.",
 		Sender: "Notified that delivery failed. Bounces cannot be recalled.", Undo: "You can restore the messages within {time}, but the bounces will already have been sent."},
@@ -373,7 +373,7 @@ func (s *selection) resultNote(result *wire.Progress) web.Note {
 		q := url.Values{"do": {action.undoAction}, fieldUndo: {formatUndo(result.Undo)}}
 		n.Undo, n.UndoLabel = "/confirm?"+q.Encode(), map[string]string{"requeue": "Restore…", "release": "Release…"}[action.undoAction]
 	}
-	return n
+	return withWarnings(n, result.Warnings)
 }
 
 func countMessages(n int64) string {

@@ -52,17 +52,19 @@ func holdQueue(req *web.Request) error {
 	if d := holdDurations[p.For]; d > 0 {
 		h.Until = time.Now().Add(d)
 	}
-	if err := req.API.HoldQueue(req.Ctx, p.Name, h); err != nil {
+	var warnings []string
+	if err := req.API.CollectWarnings(&warnings).HoldQueue(req.Ctx, p.Name, h); err != nil {
 		return err
 	}
-	return req.RedirectWithNote(queueLink(p.Name), web.Note{Kind: "ok", Text: "The queue is on hold, including new mail."})
+	return req.RedirectWithNote(queueLink(p.Name), withWarnings(web.Note{Kind: "ok", Text: "The queue is on hold, including new mail."}, warnings))
 }
 
 // releaseQueue ends the hold of a whole queue.
 func releaseQueue(req *web.Request) error {
 	name := req.Form("pick")
-	if err := req.API.ReleaseQueue(req.Ctx, name); err != nil {
+	var warnings []string
+	if err := req.API.CollectWarnings(&warnings).ReleaseQueue(req.Ctx, name); err != nil {
 		return err
 	}
-	return req.RedirectWithNote(queueLink(name), web.Note{Kind: "ok", Text: "Queue released. Individually held messages stay on hold."})
+	return req.RedirectWithNote(queueLink(name), withWarnings(web.Note{Kind: "ok", Text: "Queue released."}, warnings))
 }

@@ -452,11 +452,11 @@ func accountRemove(a *cli.App) *cobra.Command {
 		Use:   "remove LOGIN...",
 		Short: "Remove accounts that have no domains or mail",
 		Long: `Remove accounts. An account that still has domains or mail cannot be removed. That
-includes the mail in its users' mailboxes, which are removed with their domains: wait until
-spool.trash_retention has passed, or destroy that mail with "bsmtpd domain purge".
+includes its quarantine and the mail in its users' mailboxes. The refusal changes nothing,
+and lists everything that is in the way, with the commands.
 
 Removal deletes the account's settings and mail history, so its messages can no longer be
-traced. Afterward, the customer's deleted mail and removed domains (see
+traced. The audit log is kept. The customer's deleted mail and removed domains (see
 "bsmtpd domain removed") can be restored only from a backup, with
 "bsmtpd backup restore --account LOGIN".
 

@@ -174,6 +174,11 @@ func purgeDomain(ctx context.Context, a *cli.App, cl *client.Client, login mail.
 // previewAccountRemoval asks for confirmation before an account is removed. It returns a function that reports
 // afterwards whether keys or mirror copies of its removed domains were destroyed.
 func previewAccountRemoval(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, yes bool) (report func(), err error) {
+	if !yes && output.IsTerminal(a.In) { // do not ask for confirmation of a removal that will be refused
+		if removal, err := cl.AccountRemoval(ctx, login); err == nil && len(removal.Obstacles) > 0 {
+			return nil, mail.Fail(mail.Conflict, removal.Refusal())
+		}
+	}
 	n := int64(0)
 	for d, err := range cl.RemovedDomains(ctx, login) {
 		if err == nil && (d.DKIMKeys > 0 || d.Mirror) { // an older server keeps nothing

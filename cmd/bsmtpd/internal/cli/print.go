@@ -28,6 +28,13 @@ func (a *App) Note(format string, args ...any) {
 	fmt.Fprintln(a.Err, idn.Display(fmt.Sprintf(format, args...)))
 }
 
+// Warn prints warnings about a change that has succeeded to standard error.
+func (a *App) Warn(warnings ...string) {
+	for _, text := range warnings {
+		a.Note("warning: %s", output.Sanitize(text))
+	}
+}
+
 // JSON reports whether -o json is selected.
 func (a *App) JSON() bool { return a.Output == "json" }
 

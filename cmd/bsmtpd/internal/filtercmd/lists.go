@@ -32,7 +32,8 @@ with a different envelope sender.`, "spammer@example.net", "flood since 9:00"}
 		`Mail that matches the allowlist is accepted regardless of its spam score. Sender addresses
 can be forged, so a sender or domain entry applies only if SPF or DKIM authenticates the
 domain. For customers with the spam filter, entries match the From header as well as the
-envelope sender.
+envelope sender. For a web form that sends as the customer's own domain, allow the IP
+address of its server instead.
 
 The allowlist never overrides attachment, macro or virus blocking. To receive a blocked
 file type, turn off its setting (see "bsmtpd domain set --help").`, "friend@example.net", "false positive"}
@@ -133,6 +134,7 @@ func listAdd(a *cli.App, kind listKind) *cobra.Command {
 				if err := a.PrintResult(result, "%s", formatAdded(kind, &result, p.DryRun)); err != nil {
 					return err
 				}
+				printListWarnings(a, &result)
 				if action.Name == "" {
 					continue
 				}
@@ -215,6 +217,9 @@ func formatAdded(kind listKind, result *wire.ListResult, dryRun bool) string {
 		verb = "would be"
 	}
 	text := fmt.Sprintf("%s %s %s%s", result.Entry.Whom, verb, kind.pastTense, formatScope(&result.Entry))
+	if result.HasWarning(wire.ListOverridden) || result.HasWarning(wire.ListOwnDomain) {
+		text = fmt.Sprintf("%s %s on the %slist%s", result.Entry.Whom, verb, kind.name, formatScope(&result.Entry))
+	}
 	if !result.Entry.Until.IsZero() {
 		text += " until " + output.Timestamp(result.Entry.Until)
 	}
@@ -222,6 +227,19 @@ func formatAdded(kind listKind, result *wire.ListResult, dryRun bool) string {
 		text += fmt.Sprintf("; previously on the %slist", result.Was.List)
 	}
 	return text
+}
+
+func formatRemoved(kind listKind, result *wire.ListResult) string {
+	if len(result.Warnings) > 0 {
+		return fmt.Sprintf("%s is no longer on the %slist%s", result.Entry.Whom, kind.name, formatScope(&result.Entry))
+	}
+	return fmt.Sprintf("%s is no longer %s%s", result.Entry.Whom, kind.pastTense, formatScope(&result.Entry))
+}
+
+func printListWarnings(a *cli.App, result *wire.ListResult) {
+	for _, w := range result.Warnings {
+		a.Warn(w.Text)
+	}
 }
 
 func formatScope(e *wire.ListEntry) string {
@@ -255,14 +273,15 @@ func listRemove(a *cli.App, kind listKind) *cobra.Command {
 				filter.Whom = cli.BareAddress(sender)
 				result, err := cl.RemoveEntry(c.Context(), filter, reason)
 				if mail.KindOf(err) == mail.NotFound && filter.Account+filter.Domain == "" {
-					return fmt.Errorf("%w in the global list; to search customers' lists, run: bsmtpd %s list %s --all", err, kind.name, filter.Whom)
+					return fmt.Errorf("%w\nthis searched only the global list; to search customers' lists, run: bsmtpd %s list %s --all", err, kind.name, filter.Whom)
 				}
 				if err != nil {
 					return err
 				}
-				if err := a.PrintResult(result, "%s is no longer %s%s", result.Entry.Whom, kind.pastTense, formatScope(&result.Entry)); err != nil {
+				if err := a.PrintResult(result, "%s", formatRemoved(kind, &result)); err != nil {
 					return err
 				}
+				printListWarnings(a, &result)
 			}
 			return nil
 		},

@@ -18,7 +18,7 @@ type Action struct {
 }
 
 var (
-	HoldAction    = Action{"hold", "held", "Put messages on hold", "Messages on hold are not delivered until they are released.", false, ""}
+	HoldAction    = Action{"hold", "held", "Put messages on hold", "Messages on hold are not delivered until they are released.\n" + pauseTableHelp, false, ""}
 	releaseAction = Action{"release", "released", "Release messages from hold and retry them", "", false, ""}
 	RetryAction   = Action{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.\nThe reported count includes messages on hold, but they stay on hold until released.", false, ""}
 	RequeueAction = Action{"requeue", "restored", "Restore removed or bounced messages", "Messages can be restored within spool.trash_retention (72 hours by default). They keep their\n" +

@@ -41,11 +41,12 @@ func actOnQueues(a *cli.App, c *cobra.Command, action Action, req *wire.Action, 
 		return err
 	}
 	for _, q := range queues {
+		var warnings []string
 		switch action {
 		case HoldAction:
-			err = cl.HoldQueue(c.Context(), q, wire.QueueHold{Reason: req.Reason})
+			err = cl.CollectWarnings(&warnings).HoldQueue(c.Context(), q, wire.QueueHold{Reason: req.Reason})
 		case releaseAction:
-			err = cl.ReleaseQueue(c.Context(), q)
+			err = cl.CollectWarnings(&warnings).ReleaseQueue(c.Context(), q)
 		default:
 			var t wire.Triggered
 			if t, err = cl.RetryQueue(c.Context(), q); err == nil {
@@ -66,9 +67,10 @@ func actOnQueues(a *cli.App, c *cobra.Command, action Action, req *wire.Action, 
 		if err := a.PrintResult(map[string]string{action.PastTense: q}, "queue %s %s", q, action.PastTense); err != nil {
 			return err
 		}
-		if action == releaseAction {
-			warnMessagesHeld(a, c, cl, q)
-		}
+		a.Warn(warnings...)
+	}
+	if action == HoldAction {
+		notePauseTable(a)
 	}
 	return nil
 }
@@ -215,6 +217,11 @@ func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, tot
 			total.AddUnsafe(category, n)
 		}
 		total.Senders = slices.Concat(before.Senders, p.Senders)
+		for _, text := range p.Warnings {
+			if !slices.Contains(total.Warnings, text) {
+				total.Warnings = append(total.Warnings, text)
+			}
+		}
 		total.MailboxCounts = before.MailboxCounts
 		total.MailboxCounts.Add(p.MailboxCounts)
 		meter.Show(total.Done, expected)
@@ -293,6 +300,10 @@ func PrintActionResult(a *cli.App, action Action, total *wire.Progress, dryRun b
 		}
 	}
 	text += formatMailboxCounts(action, total.MailboxCounts)
+	if action == HoldAction && total.Done > 0 && !dryRun {
+		defer notePauseTable(a)
+	}
+	defer a.Warn(total.Warnings...)
 	defer warnSkippedMailboxes(a, action, total.SkippedMailboxes)
 	if total.Barred > 0 {
 		text += fmt.Sprintf("; %d can only be released by your provider", total.Barred)

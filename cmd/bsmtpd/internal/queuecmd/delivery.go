@@ -26,7 +26,7 @@ type scopeFlags struct{ account, domain string }
 
 func (f *scopeFlags) addTo(c *cobra.Command) {
 	c.Flags().StringVar(&f.account, "account", "", "apply to deliveries to this account")
-	c.Flags().StringVar(&f.domain, "domain", "", "apply to outbound mail to this domain")
+	c.Flags().StringVar(&f.domain, "domain", "", "apply to outbound mail to this remote domain")
 }
 
 // scope returns "all" or the queue name that the arguments or flags select. Exactly one scope must be given.
@@ -68,8 +68,13 @@ func deliverySuspend(a *cli.App) *cobra.Command {
 		Use:   "suspend {all | account/LOGIN | out/DOMAIN}",
 		Short: "Suspend delivery while still accepting mail",
 		Long: `Suspend delivery of all mail (all), mail for one customer (account/LOGIN), or outbound
-mail to one remote domain (out/DOMAIN). Mail is still accepted and queued. To end the
-suspension, run "bsmtpd delivery resume".`,
+mail to one remote domain (out/DOMAIN). Mail is still accepted and queued, and still arrives
+in mailboxes. To end the suspension, run "bsmtpd delivery resume".
+
+--domain does not stop mail for a customer's domain. Suspend the customer, or use
+"bsmtpd rule add suspend --domain DOMAIN".
+
+` + pauseTableHelp,
 		Example: `  bsmtpd delivery suspend all --reason "moving the racks" --for 2h
   bsmtpd delivery suspend --account jansen`,
 		Args: cli.OptionalArgs("SCOPE"),
@@ -90,9 +95,12 @@ suspension, run "bsmtpd delivery resume".`,
 			if err != nil {
 				return err
 			}
-			if err := cl.Suspend(c.Context(), s); err != nil {
+			var warnings []string
+			if err := cl.CollectWarnings(&warnings).Suspend(c.Context(), s); err != nil {
 				return err
 			}
+			defer notePauseTable(a)
+			defer a.Warn(warnings...)
 			return a.PrintResult(s, "delivery suspended for %s; to resume, run \"bsmtpd delivery resume %s\"", scope, scope)
 		},
 	}
@@ -118,9 +126,11 @@ func deliveryResume(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := cl.Resume(c.Context(), scope); err != nil {
+			var warnings []string
+			if err := cl.CollectWarnings(&warnings).Resume(c.Context(), scope); err != nil {
 				return err
 			}
+			defer a.Warn(warnings...)
 			return a.PrintResult(map[string]string{"resumed": scope}, "delivery resumed for %s", scope)
 		},
 	}

@@ -6,10 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
-	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
 func queueAction(a *cli.App, action Action) *cobra.Command {
@@ -94,12 +92,6 @@ Exit code 3 means that nothing matched.`),
 			if err := RunAction(a, c, action, req, &total, expected); err != nil {
 				return err
 			}
-			if action == releaseAction && !dryRun {
-				warnQueueHeld(a, c, req.Filter)
-			}
-			if (action == releaseAction || action == RetryAction) && !dryRun {
-				warnSuspended(a, c, req.Filter)
-			}
 			return PrintActionResult(a, action, &total, dryRun)
 		},
 	}
@@ -119,50 +111,4 @@ Exit code 3 means that nothing matched.`),
 		c.Flags().Uint64Var(&auditSeq, "audit", 0, "undo the action with this number in \"bsmtpd audit list\"")
 	}
 	return c
-}
-
-// warnQueueHeld warns, after an account's messages are released, if its whole queue is still on hold.
-func warnQueueHeld(a *cli.App, c *cobra.Command, f *wire.Filter) {
-	if f == nil || f.Account == "" {
-		return
-	}
-	cl, err := a.Client()
-	if err != nil {
-		return
-	}
-	name := "account/" + string(f.Account)
-	if q, err := cl.Queue(c.Context(), name); err == nil && q.Hold != nil {
-		a.Note("the queue itself is still on hold; to release it: bsmtpd queue release %s", name)
-	}
-}
-
-// warnSuspended warns, after a release or retry, if a suspend rule still prevents delivery.
-func warnSuspended(a *cli.App, c *cobra.Command, f *wire.Filter) {
-	cl, err := a.Client()
-	if err != nil || f == nil || f.Account == "" && f.Rule == 0 {
-		return
-	}
-	queue := ""
-	if f.Account != "" {
-		queue = "account/" + string(f.Account)
-	}
-	rules, _ := cl.Rules(c.Context(), queue)
-	for _, r := range rules {
-		if r.Action == "suspend" && !r.Ended && (f.Rule == 0 || f.Rule == r.ID) {
-			a.Note("rule %d still suspends %s; to remove it: bsmtpd rule remove %[1]d", r.ID, output.Sanitize(r.About))
-		}
-	}
-}
-
-// warnMessagesHeld warns, after a queue is released, if some of its messages are still held individually.
-func warnMessagesHeld(a *cli.App, c *cobra.Command, cl *client.Client, queue string) {
-	q, err := cl.Queue(c.Context(), queue)
-	if err != nil || q.HeldMessages == 0 {
-		return
-	}
-	selector := "--queue " + queue
-	if login, ok := strings.CutPrefix(queue, "account/"); ok {
-		selector = "--account " + login
-	}
-	a.Note("%s still on hold individually; to release: bsmtpd queue release %s", output.Plural(q.HeldMessages, "message")+isAre(q.HeldMessages), selector)
 }

@@ -35,7 +35,9 @@ const ruleAddHelp = `Add a rule that applies one of these actions to mail that m
   limit     reply 451 to mail that exceeds --rate, counted across all nodes
 
 The action "refuse" is an alias for defer, or for reject if you add --permanent.
-The hold and suspend actions also apply to mail that is already queued.
+The hold and suspend actions also apply to mail that is already queued. Only hold applies
+to new mail for mailboxes.
+` + pauseTableHelp + `
 
 Where a flag accepts a pattern, use the wildcards * and ?, or a /REGEXP/. Matching is
 case-insensitive. --dry-run shows which mail would have matched in the last 24 hours.`
@@ -86,6 +88,9 @@ func ruleAdd(a *cli.App) *cobra.Command {
 			rule, err := cl.AddRule(c.Context(), r)
 			if err != nil {
 				return toFlagError(c, err)
+			}
+			if rule.Action == "hold" || rule.Action == "suspend" {
+				defer notePauseTable(a)
 			}
 			return a.PrintResult(rule, "rule %d: %s, %s", rule.ID, output.Sanitize(ruleActionLabel(rule.Does)+" "+rule.About), formatRuleExpiry(&rule))
 		},

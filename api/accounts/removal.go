@@ -1,0 +1,172 @@
+package accounts
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/move"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// maxRemovalNames is the number of domains or mailboxes that one command of a wire.RemovalObstacle names.
+const maxRemovalNames = 500
+
+func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*struct{}, error) {
+	login, err := endpoint.ParseLogin(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	removeErr := h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: login, By: endpoint.CallerOf(ctx).Name})
+	if mail.KindOf(removeErr) == mail.Conflict {
+		return nil, h.explainRefusal(login, removeErr)
+	}
+	if removeErr != nil && mail.KindOf(removeErr) != mail.NotFound {
+		return nil, removeErr
+	}
+	// End any suspension of the account's queue. Otherwise it would block the mail of the next account with this
+	// login.
+	_, err = h.Suspensions.Resume(ctx, &queues.ResumeQuery{Scope: string(spool.AccountQueue(login))})
+	if err != nil && mail.KindOf(err) != mail.NotFound {
+		return nil, err
+	}
+	return nil, removeErr
+}
+
+// explainRefusal replaces the text of a refused removal, which names only the first obstacle, with a list of all.
+func (h *Handler) explainRefusal(login mail.Login, refusal error) error {
+	removal, err := h.removalObstacles(login)
+	if err != nil || len(removal.Obstacles) == 0 {
+		return refusal
+	}
+	return mail.Fail(mail.Conflict, removal.Refusal()).WithCode(mail.CodeOf(refusal))
+}
+
+func (h *Handler) previewRemoval(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.AccountRemoval], error) {
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
+	if err != nil {
+		return nil, err
+	}
+	removal, err := h.removalObstacles(acct.Login)
+	return &endpoint.Response[wire.AccountRemoval]{Body: removal}, err
+}
+
+// removalObstacles lists what prevents the removal of an account. It only explains: the replicated command decides.
+// Domains come before mail, so that no more arrives, and mailboxes come after the queue, whose bounces they may get.
+func (h *Handler) removalObstacles(login mail.Login) (wire.AccountRemoval, error) {
+	dir := h.Node.Directory()
+	settings, _ := h.Node.Settings()
+	list := obstacleList{node: h.Node, login: login, hasTrash: settings.TrashRetention > 0, found: []wire.RemovalObstacle{}}
+	outgoing, err := move.Reader{R: dir.R}.Outgoing(login)
+	switch {
+	case err != nil:
+	case outgoing.IsActive() && outgoing.Phase == move.Forwarding:
+		list.add("move", fmt.Sprintf("bsmtpd account move %s --end-forwarding", login),
+			"It has moved to another cluster. This stops forwarding its mail, REJECTS what still arrives here, and deletes the account here.")
+	default:
+		if outgoing.IsActive() && outgoing.Phase == move.Copying {
+			list.add("move", fmt.Sprintf("bsmtpd account move %s --cancel", login), "It is being moved to another cluster. This cancels the move.")
+		}
+		err = errors.Join(list.addDomains(dir), list.addMail(), list.addUserMailboxes(dir))
+	}
+	return wire.AccountRemoval{Login: login, Obstacles: list.found}, err
+}
+
+// obstacleList collects the obstacles to the removal of an account.
+type obstacleList struct {
+	node     Node
+	login    mail.Login
+	hasTrash bool
+	found    []wire.RemovalObstacle
+}
+
+// add appends an obstacle. Its text has no quotes or other shell syntax, because it may be pasted with the commands.
+func (l *obstacleList) add(kind, command, format string, args ...any) {
+	l.found = append(l.found, wire.RemovalObstacle{Kind: kind, Text: fmt.Sprintf(format, args...), Command: command})
+}
+
+// commandArgs returns up to maxRemovalNames names as arguments, and a sentence for the case that there are more.
+func commandArgs[T ~string](names []T) (args, more string) {
+	var words []string
+	for _, name := range names[:min(len(names), maxRemovalNames)] {
+		words = append(words, host.ShellQuote(string(name)))
+	}
+	if len(names) > maxRemovalNames {
+		more = fmt.Sprintf(" The command names the first %d, and the next refusal names more.", maxRemovalNames)
+	}
+	return strings.Join(words, " "), more
+}
+
+func (l *obstacleList) addDomains(dir directory.Reader) error {
+	names, err := dir.DomainNames(l.login, math.MaxInt)
+	if len(names) > 0 {
+		args, more := commandArgs(names)
+		l.add("domains", "bsmtpd domain remove "+args, "It has %s. After this, their new mail is REJECTED and their mailboxes are closed.%s",
+			endpoint.Plural(len(names), "domain"), more)
+	}
+	return err
+}
+
+// count returns the number of messages in the queues.
+func (l *obstacleList) count(names ...spool.QueueName) (n int, err error) {
+	for _, name := range names {
+		q, _, readErr := l.node.Spool().Queue(name)
+		err = cmp.Or(err, readErr)
+		n += int(q.Messages)
+	}
+	return n, err
+}
+
+func (l *obstacleList) addMail() error {
+	deletes := "DELETES that mail"
+	if !l.hasTrash {
+		deletes = "DESTROYS that mail for good"
+	}
+	queued, queueErr := l.count(spool.AccountQueue(l.login))
+	if queued > 0 {
+		l.add("queue", fmt.Sprintf("bsmtpd queue bounce --queue %s", spool.AccountQueue(l.login)),
+			"It has %s queued for its server. Wait for delivery, or run this, which BOUNCES that mail to the senders.", endpoint.Plural(queued, "message"))
+	}
+	quarantined, quarantineErr := l.count(spool.QuarantineQueue(l.login))
+	if quarantined > 0 {
+		l.add("quarantine", fmt.Sprintf("bsmtpd quarantine remove --account %s", l.login),
+			"It has %s in quarantine. This %s and notifies nobody.", endpoint.Plural(quarantined, "message"), deletes)
+	}
+	stored, mailboxErr := l.count(spool.MailboxQueue(l.login))
+	if stored > 0 {
+		l.add("mailbox", fmt.Sprintf("bsmtpd queue remove --queue %s", spool.MailboxQueue(l.login)),
+			"It has %s in its mailbox. This %s and notifies nobody. To keep a copy, use mailbox export first.", endpoint.Plural(stored, "message"), deletes)
+	}
+	return errors.Join(queueErr, quarantineErr, mailboxErr)
+}
+
+func (l *obstacleList) addUserMailboxes(dir directory.Reader) (err error) {
+	var addresses []mail.Address
+	total := 0
+	for m := range dir.MailboxesOf(l.login, &err) {
+		n, err := l.count(spool.AccountQueue(m.Login), spool.MailboxQueue(m.Login), spool.QuarantineQueue(m.Login))
+		if err != nil {
+			return err
+		}
+		if n > 0 {
+			addresses = append(addresses, m.PrimaryAddress())
+			total += n
+		}
+	}
+	if total > 0 {
+		args, more := commandArgs(addresses)
+		l.add("user-mailboxes", "bsmtpd mailbox remove --purge "+args,
+			"Its users have %s in their mailboxes. This DESTROYS that mail for good. To keep a copy, use mailbox export first.%s",
+			endpoint.Plural(total, "message"), more)
+	}
+	return err
+}

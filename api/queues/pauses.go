@@ -1,0 +1,201 @@
+package queues
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// This file explains what keeps mail waiting after a release or resumption. The explanations follow a successful
+// change, so a record that cannot be read yields no warning instead of an error.
+
+const (
+	maxPauseWarnings = 10     // per response
+	maxHeldScan      = 10_000 // messages that are examined for the holds of rules
+)
+
+// WarningResponse is a response without a body. Its warnings say where a change falls short of what its name suggests.
+type WarningResponse struct {
+	Warnings []string `header:"Bsmtpd-Warning" doc:"why the change has no effect or only a partial one, and what to do instead"`
+}
+
+// pauseChecker finds the holds and suspensions that stop mail, and words them for a caller.
+type pauseChecker struct {
+	node   Node
+	caller endpoint.Caller
+}
+
+// providerRemedy returns remedy, which only the provider can apply, or the advice that replaces it for a customer.
+func (p pauseChecker) providerRemedy(remedy string) string {
+	if p.caller.Account != "" {
+		return "contact your provider"
+	}
+	return remedy
+}
+
+// queuePauses describes the suspensions and the hold that stop a whole queue.
+func (p pauseChecker) queuePauses(name spool.QueueName) (warnings []string) {
+	suspensions, _ := p.node.Spool().Suspensions()
+	for _, s := range suspensions {
+		applies := s.Scope == spool.ScopeAll || s.Scope == spool.SuspensionScope(name)
+		if applies && IsHoldActive(&s.Hold, p.node.Now()) {
+			warnings = append(warnings, p.stillSuspended(s.Scope))
+		}
+	}
+	if q, _, _ := p.node.Spool().Queue(name); IsHoldActive(q.Hold, p.node.Now()) {
+		warnings = append(warnings, stillHeld(name))
+	}
+	return warnings
+}
+
+func (p pauseChecker) stillSuspended(scope spool.SuspensionScope) string {
+	remedy := p.providerRemedy("to resume it: bsmtpd delivery resume " + string(scope))
+	return fmt.Sprintf("delivery is still suspended for %s; %s", scope, remedy)
+}
+
+func stillHeld(name spool.QueueName) string {
+	return fmt.Sprintf("the queue %s itself is still on hold; to release it: bsmtpd queue release %[1]s", name)
+}
+
+// messagePauses describes the holds on single messages of a queue, including those of rules.
+func (p pauseChecker) messagePauses(name spool.QueueName) (warnings []string) {
+	q, _, err := p.node.Spool().Queue(name)
+	if err != nil || q.Held == 0 {
+		return nil
+	}
+	manual := q.Held
+	var rules []rulebook.ID
+	scan := rulebook.HeldScan{Queue: name, Limit: maxHeldScan}
+	for id := range p.rules().ScanHeld(&scan, &err) {
+		manual--
+		if !slices.Contains(rules, id) {
+			rules = append(rules, id)
+		}
+	}
+	for _, id := range rules[:min(len(rules), maxPauseWarnings)] {
+		if rule, err := p.rules().Rule(id); err == nil {
+			warnings = append(warnings, p.stillStoppedBy(&rule))
+		}
+	}
+	switch {
+	case manual <= 0:
+	case len(rules) > 0 || scan.Partial: // releasing all of them could also release what a rule holds
+		warnings = append(warnings, fmt.Sprintf("other messages may be on hold too; to list them: bsmtpd queue list --queue %s --state hold", name))
+	default:
+		warnings = append(warnings, fmt.Sprintf("%s still on hold individually; to release: bsmtpd queue release --queue %s",
+			endpoint.Plural(int(manual), "message"), name))
+	}
+	return warnings
+}
+
+func (p pauseChecker) rules() rulebook.Reader { return rulebook.Reader{R: p.node.Spool().R} }
+
+func (p pauseChecker) stillStoppedBy(r *rulebook.Rule) string {
+	if r.Spec.Action == rulebook.Suspend {
+		return fmt.Sprintf("%s still suspends mail; %s", r.ID, p.providerRemedy(fmt.Sprintf("to remove it: bsmtpd rule remove %d", r.ID)))
+	}
+	return fmt.Sprintf("%s still holds mail; %s", r.ID, p.providerRemedy(fmt.Sprintf("to release that mail: bsmtpd rule release %d", r.ID)))
+}
+
+// scopePauses describes everything that stops mail in the scope of a suspension.
+func (p pauseChecker) scopePauses(scope spool.SuspensionScope) (warnings []string) {
+	if scope != spool.ScopeAll {
+		return append(p.queuePauses(spool.QueueName(scope)), p.messagePauses(spool.QueueName(scope))...)
+	}
+	suspensions, _ := p.node.Spool().Suspensions()
+	for _, s := range suspensions {
+		if IsHoldActive(&s.Hold, p.node.Now()) {
+			warnings = append(warnings, p.stillSuspended(s.Scope))
+		}
+	}
+	rules, _, _ := p.rules().Rules()
+	for _, r := range rules {
+		if r.Spec.Action.HoldsMail() && r.IsActive(p.node.Now()) {
+			warnings = append(warnings, p.stillStoppedBy(&r))
+		}
+	}
+	var err error
+	for q := range AllQueues(p.node.Spool(), "", &err) {
+		if len(warnings) > maxPauseWarnings {
+			break
+		}
+		if IsHoldActive(q.Hold, p.node.Now()) {
+			warnings = append(warnings, stillHeld(q.Name))
+		}
+	}
+	return limitWarnings(warnings)
+}
+
+// moreWarnings replaces the warnings beyond maxPauseWarnings.
+const moreWarnings = "more mail is on hold or suspended; for an overview: bsmtpd queue summary"
+
+func limitWarnings(warnings []string) []string {
+	if len(warnings) <= maxPauseWarnings {
+		return warnings
+	}
+	return append(warnings[:maxPauseWarnings], moreWarnings)
+}
+
+// notSuspendedError returns the error for resuming a scope that has no suspension. It names what does stop the mail.
+func (p pauseChecker) notSuspendedError(scope spool.SuspensionScope) error {
+	lines := []string{fmt.Sprintf("delivery is not suspended for %s", scope)}
+	lines = append(lines, p.scopePauses(scope)...)
+	return mail.Fail(mail.NotFound, strings.Join(append(lines, p.ownerPauses(scope)...), "\n"))
+}
+
+// ownerPauses describes what stops the mail of the customer whose domain an outbound scope names.
+func (p pauseChecker) ownerPauses(scope spool.SuspensionScope) []string {
+	name := spool.QueueName(scope)
+	if !name.IsOutbound() {
+		return nil
+	}
+	d, _ := p.node.Directory().DomainFor(name.Domain())
+	if d == nil {
+		return nil
+	}
+	all := p.stillSuspended(spool.ScopeAll) // scopePauses reports it
+	return slices.DeleteFunc(p.scopePauses(spool.SuspensionScope(spool.AccountQueue(d.Login))), func(w string) bool { return w == all })
+}
+
+// warnStillPaused adds a warning for each hold, suspension and suspend rule that a release or retry of items does not
+// end. It must run before the action, which clears the holds of suspend rules until the next delivery attempt.
+func (w *actionWorker) warnStillPaused(items []spool.Item) {
+	startsDelivery := w.cmd.Action == spool.ActRelease || w.cmd.Action == spool.ActRetry
+	if w.quarantine || !startsDelivery {
+		return
+	}
+	p := pauseChecker{w.h.Node, endpoint.CallerOf(w.ctx)}
+	var last spool.QueueName
+	for _, item := range items {
+		if item.Queue != last && item.Queue.IsPushed() {
+			addWarnings(&w.Progress, p.queuePauses(item.Queue)...)
+		}
+		last = item.Queue
+	}
+	rules, _, _ := p.rules().Rules()
+	rules = slices.DeleteFunc(rules, func(r rulebook.Rule) bool { return r.Spec.Action != rulebook.Suspend || !r.IsActive(p.node.Now()) })
+	if len(rules) == 0 {
+		return
+	}
+	for _, item := range items {
+		msg, _, _ := p.node.Spool().Message(item.Queue, item.ID)
+		if i := slices.IndexFunc(rules, func(r rulebook.Rule) bool { return r.ID == rulebook.HoldingRule(msg.Hold) }); i >= 0 {
+			addWarnings(&w.Progress, p.stillStoppedBy(&rules[i]))
+		}
+	}
+}
+
+// addWarnings adds the warnings that p does not have yet.
+func addWarnings(p *wire.Progress, warnings ...string) {
+	for _, text := range warnings {
+		if !slices.Contains(p.Warnings, text) {
+			p.Warnings = limitWarnings(append(p.Warnings, text))
+		}
+	}
+}
