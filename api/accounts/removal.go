@@ -21,6 +21,8 @@ import (
 // maxRemovalNames is the number of domains or mailboxes that one command of a wire.RemovalObstacle names.
 const maxRemovalNames = 500
 
+const exportAdvice = "To keep a copy, use mailbox export before any of these commands."
+
 func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*struct{}, error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
@@ -110,8 +112,12 @@ func (l *obstacleList) addDomains(dir directory.Reader) error {
 	names, err := dir.DomainNames(l.login, math.MaxInt)
 	if len(names) > 0 {
 		args, more := commandArgs(names)
-		l.add("domains", "bsmtpd domain remove "+args, "It has %s. After this, their new mail is REJECTED and their mailboxes are closed.%s",
-			endpoint.Plural(len(names), "domain"), more)
+		mailboxes := "closes the mailboxes there"
+		if !l.hasTrash {
+			mailboxes = "DESTROYS the mailboxes there for good"
+		}
+		l.add("domains", "bsmtpd domain remove "+args, "It has %s. This REJECTS new mail for each, and %s.%s",
+			endpoint.Plural(len(names), "domain"), mailboxes, more)
 	}
 	return err
 }
@@ -134,7 +140,8 @@ func (l *obstacleList) addMail() error {
 	queued, queueErr := l.count(spool.AccountQueue(l.login))
 	if queued > 0 {
 		l.add("queue", fmt.Sprintf("bsmtpd queue bounce --queue %s", spool.AccountQueue(l.login)),
-			"It has %s queued for its server. Wait for delivery, or run this, which BOUNCES that mail to the senders.", endpoint.Plural(queued, "message"))
+			"It has %s queued for its server. Wait for delivery, or run this, which BOUNCES that mail to the senders, even if it is on hold.",
+			endpoint.Plural(queued, "message"))
 	}
 	quarantined, quarantineErr := l.count(spool.QuarantineQueue(l.login))
 	if quarantined > 0 {
@@ -144,13 +151,13 @@ func (l *obstacleList) addMail() error {
 	stored, mailboxErr := l.count(spool.MailboxQueue(l.login))
 	if stored > 0 {
 		l.add("mailbox", fmt.Sprintf("bsmtpd queue remove --queue %s", spool.MailboxQueue(l.login)),
-			"It has %s in its mailbox. This %s and notifies nobody. To keep a copy, use mailbox export first.", endpoint.Plural(stored, "message"), deletes)
+			"It has %s in its mailbox. This %s and notifies nobody. %s", endpoint.Plural(stored, "message"), deletes, exportAdvice)
 	}
 	return errors.Join(queueErr, quarantineErr, mailboxErr)
 }
 
 func (l *obstacleList) addUserMailboxes(dir directory.Reader) (err error) {
-	var addresses []mail.Address
+	var logins []mail.Login // their addresses are gone once the domains are removed
 	total := 0
 	for m := range dir.MailboxesOf(l.login, &err) {
 		n, err := l.count(spool.AccountQueue(m.Login), spool.MailboxQueue(m.Login), spool.QuarantineQueue(m.Login))
@@ -158,15 +165,15 @@ func (l *obstacleList) addUserMailboxes(dir directory.Reader) (err error) {
 			return err
 		}
 		if n > 0 {
-			addresses = append(addresses, m.PrimaryAddress())
+			logins = append(logins, m.Login)
 			total += n
 		}
 	}
 	if total > 0 {
-		args, more := commandArgs(addresses)
+		args, more := commandArgs(logins)
 		l.add("user-mailboxes", "bsmtpd mailbox remove --purge "+args,
-			"Its users have %s in their mailboxes. This DESTROYS that mail for good. To keep a copy, use mailbox export first.%s",
-			endpoint.Plural(total, "message"), more)
+			"Its users have %s in their mailboxes. This DESTROYS that mail for good. %s%s",
+			endpoint.Plural(total, "message"), exportAdvice, more)
 	}
 	return err
 }

@@ -106,7 +106,12 @@ func (p pauseChecker) stillStoppedBy(r *rulebook.Rule) string {
 // scopePauses describes everything that stops mail in the scope of a suspension.
 func (p pauseChecker) scopePauses(scope spool.SuspensionScope) (warnings []string) {
 	if scope != spool.ScopeAll {
-		return append(p.queuePauses(spool.QueueName(scope)), p.messagePauses(spool.QueueName(scope))...)
+		name := spool.QueueName(scope)
+		warnings = append(p.queuePauses(name), p.messagePauses(name)...)
+		if name.IsAccount() {
+			warnings = append(warnings, p.messagePauses(spool.MailboxQueue(name.Login()))...)
+		}
+		return slices.Compact(warnings)
 	}
 	suspensions, _ := p.node.Spool().Suspensions()
 	for _, s := range suspensions {

@@ -20,7 +20,7 @@ func confirmHoldAccount(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Hold all mail for " + string(a.Login) + "?", Action: customerPath(a.Login) + "/hold", Back: customerPath(a.Login),
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Hold the queue for " + string(a.Login) + "?", Action: customerPath(a.Login) + "/hold", Back: customerPath(a.Login),
 		Effects: []string{
 			"Mail is still accepted, but is not delivered to the customer’s server until you release it. This applies to queued and new mail.",
 			"Mail for mailboxes still arrives, and the customer can still fetch queued mail by POP3, IMAP or webmail.",

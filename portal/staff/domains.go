@@ -167,6 +167,12 @@ func confirmRemoveDomain(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
+	effects := []string{"New mail for this domain is rejected immediately.", "Mail already queued for " + string(d.Login) + " is still delivered."}
+	if retained.Mailboxes > 0 {
+		effects = append(effects, "Its mailboxes are removed with it, so their users can no longer log in.")
+	}
+	effects = append(effects, "Its route and queue lifetime are deleted. Adding the domain again does not restore them.",
+		"If DNS monitoring is enabled, the customer is notified a few minutes later.")
 	undo := "Add the domain again."
 	switch {
 	case retained.Contents() == "":
@@ -176,7 +182,7 @@ func confirmRemoveDomain(req *web.Request, formErr error) error {
 		undo = "Add the domain to the same customer again by " + req.Site.Formatter(req.Lang).Timestamp(retained.KeptUntil) + " to restore the following: " + retained.Contents() + "."
 	}
 	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Remove " + string(d.Name) + "?", Action: domainPath(d.Login, d.Name) + "/remove", Back: domainPath(d.Login, d.Name),
-		Effects: []string{"New mail for this domain is rejected immediately.", "Mail already queued for " + string(d.Login) + " is still delivered.", "If DNS monitoring is enabled, the customer is notified a few minutes later."}, Undo: undo, Label: "Remove domain", Danger: true}, formErr)
+		Effects: effects, Undo: undo, Label: "Remove domain", Danger: true}, formErr)
 }
 
 func showRemoveDomain(req *web.Request) error { return confirmRemoveDomain(req, nil) }

@@ -33,7 +33,7 @@ type messageAction struct {
 
 var messageActions = map[string]messageAction{
 	"hold": {Verb: "Hold", Done: "put on hold", undoAction: "release", Customer: "These messages are not delivered until released. Other mail is not affected.",
-		Sender: "Not notified now. Senders of outbound mail still get delay warnings.", Undo: "You can release the messages at any time."},
+		Sender: "Not notified, also not by a delay warning.", Undo: "You can release the messages at any time."},
 	"release": {Verb: "Release", Done: "released", Customer: "Delivery is attempted immediately, unless the queue is on hold or suspended.",
 		Sender: "Not notified.", Undo: "You can hold the messages again while they are still queued."},
 	"bounce": {Verb: "Bounce", Done: "bounced", Danger: true, undoAction: "requeue", Customer: "These messages will not be delivered.",
