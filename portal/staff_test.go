@@ -159,6 +159,7 @@ func defaultResponses() map[string]any {
 	return map[string]any{
 		"GET /history/stats": hostileValue[wire.FilterStats](), "GET /overview/traffic": wire.FlowSeries{}, "GET /overview/topics/*": hostileValue[wire.TopicReport](),
 
+		"GET /accounts/*/removal":   hostileValue[wire.AccountRemoval](),
 		"GET /accounts/*/mailboxes": hostileValue[wire.UserMailboxes](), "GET /accounts/*/mailboxes/anna": mailbox,
 
 		"GET /accounts/*/inbox-links": hostileValue[wire.InboxLinkList](),
@@ -291,7 +292,7 @@ func TestStaffForms(t *testing.T) {
 		{"/rules/suspend", "scope=all", 422, "enter a reason", ""},
 		{"/customers/jansen/domains/jansen.example/ages", "max_age=2d&returns=2", 200, `name="returns" value="3"`, `PATCH /domains/jansen.example/ages {"delay_after":"","max_age":"2d","returns":2,"dry_run":true}`},
 		{"/sessions/trace", "account=jansen&for=5s", 200, "Sessions: 1", ""},
-		{"/rules/suspend", "kind=all&reason=fire", 200, "Inbound and outbound delivery stops on all nodes", ""},
+		{"/rules/suspend", "kind=all&reason=fire", 200, "servers and remote domains stops on all nodes", ""},
 		{"/rules/suspend", "scope=all&reason=fire&sure=yes", 303, "", `POST /delivery/suspensions {"scope":"all","reason":"fire"}`},
 		{"/rules/suspend", "kind=account&scope=jansen&reason=fire", 303, "", `POST /delivery/suspensions {"scope":"account/jansen","reason":"fire"}`},
 		{"/cluster/nodes/n2/remove", "", 422, "enter a reason", ""},

@@ -1,0 +1,151 @@
+package api
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// wantWarnings fails the test unless there is one warning for each of want, which it contains.
+func wantWarnings(t *testing.T, name string, got []string, want ...string) {
+	t.Helper()
+	ok := len(got) == len(want)
+	for i := 0; ok && i < len(want); i++ {
+		ok = strings.Contains(got[i], want[i])
+	}
+	if !ok {
+		t.Errorf("%s: warnings %q, want %q", name, got, want)
+	}
+}
+
+func TestSuspensionNamesTheMailThatItDoesNotStop(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", "192.0.2.10")
+	fx.must(fx.admin.AddAccount(fx.ctx(), wire.Account{Login: "piet"}))
+	fx.must(fx.admin.AddDomain(fx.ctx(), wire.Domain{Name: "piet.example", Login: "piet", Kind: "catch-all"}))
+	fx.enqueue("out/remote.example", "a@jansen.example", "b@remote.example", 100, time.Minute)
+	for scope, want := range map[string][]string{
+		"out/JANSEN.example.":     {"bsmtpd delivery suspend account/jansen", "rule add suspend --domain jansen.example --for never"},
+		"out/mail.jansen.example": {"bsmtpd delivery suspend account/jansen"},
+		"out/192.0.2.10":          {"bsmtpd delivery suspend account/jansen"},
+		"out/piet.example":        {"rule add hold --domain piet.example"},
+		"account/piet":            {"rule add hold --account piet --received"},
+		"out/mx.remote.example":   {"none is queued"},
+		"out/remote.example":      nil,
+		"account/Jansen":          nil,
+		"all":                     nil,
+	} {
+		var got []string
+		noError(t, fx.admin.CollectWarnings(&got).Suspend(fx.ctx(), wire.Suspension{Scope: scope}))
+		wantWarnings(t, scope, got, want...)
+		noError(t, fx.admin.Resume(fx.ctx(), scope))
+	}
+}
+
+func TestReleaseNamesWhatStillStopsTheMail(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	id := fx.enqueue("account/jansen", "a@remote.example", "b@jansen.example", 100, time.Minute)
+	const resumeAll, releaseQueue = "bsmtpd delivery resume all", "bsmtpd queue release account/jansen"
+	noError(t, fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "all"}))
+	var got []string
+	collecting := fx.admin.CollectWarnings(&got)
+	noError(t, collecting.HoldQueue(fx.ctx(), "account/jansen", wire.QueueHold{}))
+	noError(t, collecting.HoldQueue(fx.ctx(), "account/jansen", wire.QueueHold{Until: time.Now().Add(time.Hour)}))
+	wantWarnings(t, "shorter hold", got, "had no end time")
+
+	release := wire.Action{Action: "release", IDs: []string{id}}
+	p, err := fx.admin.Act(fx.ctx(), release, nil)
+	noError(t, err)
+	wantWarnings(t, "release by ID", p.Warnings, resumeAll, releaseQueue)
+	p, err = fx.customerClient("jansen").Act(fx.ctx(), release, nil)
+	noError(t, err)
+	wantWarnings(t, "release by the customer", p.Warnings, "contact your provider", releaseQueue)
+	wantKind(t, fx.admin.Resume(fx.ctx(), "account/jansen"), mail.NotFound, resumeAll)
+	wantKind(t, fx.admin.Resume(fx.ctx(), "out/jansen.example"), mail.NotFound, releaseQueue)
+
+	got = nil
+	noError(t, collecting.Resume(fx.ctx(), "all"))
+	wantWarnings(t, "resume", got, releaseQueue)
+	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", IDs: []string{id}}, nil))
+	got = nil
+	noError(t, collecting.ReleaseQueue(fx.ctx(), "account/jansen"))
+	wantWarnings(t, "release of the queue", got, "bsmtpd queue release --queue account/jansen")
+	fx.must(fx.admin.Act(fx.ctx(), release, nil))
+	got = nil
+	noError(t, collecting.ReleaseQueue(fx.ctx(), "account/jansen"))
+	wantWarnings(t, "second release", got, "was not on hold")
+}
+
+func listWarnings(result wire.ListResult) (warnings []string) {
+	for _, w := range result.Warnings {
+		warnings = append(warnings, string(w.Code)+": "+w.Text)
+	}
+	return warnings
+}
+
+func TestListEntryNamesWhatLimitsItsEffect(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("piet")
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Filtered: new(true)}))
+	allow := func(whom string, login mail.Login) wire.ListEntry {
+		return wire.ListEntry{Whom: whom, List: wire.ListAllow, Account: login}
+	}
+	for _, step := range []struct {
+		entry wire.ListEntry
+		want  []string
+	}{
+		{allow("form@jansen.example", "jansen"), []string{"own-domain"}},
+		{allow("form@jansen.example", ""), []string{"allow add IP-ADDRESS --account jansen"}},
+		{allow("piet.example", "jansen"), []string{"needs-authentication"}},
+		{allow("192.0.2.1", "jansen"), nil},
+		{allow("192.0.2.1", "jansen"), []string{"unchanged"}},
+		{wire.ListEntry{Whom: "192.0.2.0/24", Account: "jansen"}, []string{"exception: some of this mail is still allowed"}},
+		{wire.ListEntry{Whom: "spam.example"}, nil},
+		{allow("a@spam.example", "jansen"), []string{"needs-authentication"}},
+		{wire.ListEntry{Whom: "spam.example", Final: true}, nil},
+		{allow("b@spam.example", "jansen"), []string{"overridden: the entry has no effect"}},
+		{wire.ListEntry{Whom: "shop.example", Domain: "jansen.example"}, nil},
+		{allow("a@shop.example", "jansen"), []string{"block remove shop.example --domain jansen.example", "needs-authentication"}},
+		{wire.ListEntry{Whom: "shop.example", Account: "piet"}, []string{"envelope-only"}},
+		{allow("news.example", "piet"), []string{"filter-off"}},
+		{wire.ListEntry{Whom: "a@piet.example"}, []string{"rule add hold --sent --sender a@piet.example"}},
+	} {
+		result, err := fx.admin.PutEntry(fx.ctx(), wire.ListPut{ListEntry: step.entry, Sure: true})
+		noError(t, err)
+		wantWarnings(t, step.entry.Whom, listWarnings(result), step.want...)
+	}
+
+	entry := client.ListFilter{Whom: "192.0.2.1", Account: "jansen"}
+	result, err := fx.admin.RemoveEntry(fx.ctx(), entry, "")
+	noError(t, err)
+	wantWarnings(t, "removal", listWarnings(result), "still-blocked")
+	_, err = fx.admin.RemoveEntry(fx.ctx(), entry, "")
+	wantKind(t, err, mail.NotFound, "bsmtpd block remove 192.0.2.0/24 --account jansen")
+
+	result, err = fx.customerClient("jansen").PutEntry(fx.ctx(), wire.ListPut{ListEntry: allow("c@spam.example", "")})
+	noError(t, err)
+	wantWarnings(t, "the provider's entry is hidden", listWarnings(result), "overridden by the blocklist of your provider; contact")
+}
+
+func TestRefusedRemovalListsEveryObstacle(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.enqueue("account/jansen", "a@remote.example", "b@jansen.example", 100, time.Minute)
+	fx.enqueue("mailbox/jansen", "a@remote.example", "jansen@provider.example", 100, time.Minute)
+	fx.quarantineSpam("jansen", "spam", "b@jansen.example")
+	removal, err := fx.admin.AccountRemoval(fx.ctx(), "jansen")
+	noError(t, err)
+	var commands []string
+	for _, o := range removal.Obstacles {
+		commands = append(commands, o.Command)
+	}
+	wantWarnings(t, "commands", commands, "domain remove jansen.example", "queue bounce --queue account/jansen",
+		"quarantine remove --account jansen", "queue remove --queue mailbox/jansen")
+	wantKind(t, fx.admin.RemoveAccount(fx.ctx(), "jansen"), mail.Conflict, removal.Refusal())
+}
