@@ -201,7 +201,8 @@ func (e *inboundExplainer) checkBounces() (wire.Check, error) {
 	if n == maxBounceCount {
 		count = fmt.Sprintf("at least %d messages", n)
 	}
-	return endpoint.NewCheck("returned", wire.Warn, fmt.Sprintf("if this was unintended, fix the route or the server, then requeue the mail before %s: bsmtpd queue requeue --account %s --state bounced", last.Until.Std().UTC().Format("2006-01-02 15:04 UTC"), e.acct.Login),
+	return endpoint.NewCheck("returned", wire.Warn, fmt.Sprintf("if this was unintended, fix the route or the server, then requeue the mail before %s: "+
+		"bsmtpd queue requeue --account %s --state bounced", last.Until.Std().UTC().Format("2006-01-02 15:04 UTC"), e.acct.Login),
 		"%s bounced in the last %s, most recently %s: %s", count, formatAge(e.settings.TrashRetention), e.formatAgo(last.At), last.Reason), nil
 }
 

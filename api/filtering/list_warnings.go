@@ -198,7 +198,8 @@ func (c entryChecker) senderLimits() []wire.ListWarning {
 	case isOwn:
 		return listWarning(wire.ListOwnDomain, "the entry has no effect on a web form or other service that sends as %s without passing SPF or DKIM, "+
 			"because anyone can forge that sender; add the service to the SPF record of the domain and use the domain as its envelope sender, "+
-			"or allow the IP address of its server: bsmtpd allow add IP-ADDRESS%s", e.Pattern, ownerFlag(&lists.Entry{Account: owner, Domain: e.Domain}))
+			"or allow the IP address of its server: bsmtpd allow add IP-ADDRESS%s",
+			e.Pattern, ownerFlag(&lists.Entry{Account: owner, Domain: e.Domain}))
 	}
 	return listWarning(wire.ListNeedsAuthentication, "the entry applies only to mail for which SPF or DKIM authenticates the sender's domain")
 }

@@ -72,7 +72,8 @@ func (p pauseChecker) accountGaps(login mail.Login, pause queuePause) []string {
 		}
 	}
 	hasServer := slices.ContainsFunc(domains, func(d directory.Domain) bool { return d.IsPushed() || len(d.AddressRoutes) > 0 })
-	remedy := p.providerRemedy("to hold that mail until you release it: " + pause.ruleCommand(rulebook.Hold, fmt.Sprintf("--account %s --received", login)))
+	rule := pause.ruleCommand(rulebook.Hold, fmt.Sprintf("--account %s --received", login))
+	remedy := p.providerRemedy("to hold that mail until you release it: " + rule)
 	switch {
 	case !hasServer:
 		return []string{fmt.Sprintf("this stops no new mail, because all mail for %s goes to mailboxes instead of a server; %s", login, remedy)}
@@ -98,7 +99,7 @@ func (p pauseChecker) outboundGaps(name mail.Domain, pause queuePause) []string 
 			"to stop only this domain: " + pause.ruleCommand(rulebook.Suspend, condition),
 		}
 	case d != nil, slices.Contains(dir.ProviderDomains, name):
-		return []string{fmt.Sprintf("%s but arrives in mailboxes; to hold it until you release it: %s", lead, pause.ruleCommand(rulebook.Hold, condition))}
+		return []string{lead + " but arrives in mailboxes; to hold it until you release it: " + pause.ruleCommand(rulebook.Hold, condition)}
 	}
 	if q, _, err := p.node.Spool().Queue(spool.OutboundQueue(name)); err != nil || q.Messages > 0 {
 		return nil

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"bsmtpd/api/endpoint"
-	"bsmtpd/api/wire"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -109,9 +108,9 @@ func (p pauseChecker) scopePauses(scope spool.SuspensionScope) (warnings []strin
 		name := spool.QueueName(scope)
 		warnings = append(p.queuePauses(name), p.messagePauses(name)...)
 		if name.IsAccount() {
-			warnings = append(warnings, p.messagePauses(spool.MailboxQueue(name.Login()))...)
+			warnings = addWarnings(warnings, p.messagePauses(spool.MailboxQueue(name.Login()))...)
 		}
-		return slices.Compact(warnings)
+		return warnings
 	}
 	suspensions, _ := p.node.Spool().Suspensions()
 	for _, s := range suspensions {
@@ -147,25 +146,24 @@ func limitWarnings(warnings []string) []string {
 	return append(warnings[:maxPauseWarnings], moreWarnings)
 }
 
-// notSuspendedError returns the error for resuming a scope that has no suspension. It names what does stop the mail.
-func (p pauseChecker) notSuspendedError(scope spool.SuspensionScope) error {
-	lines := []string{fmt.Sprintf("delivery is not suspended for %s", scope)}
-	lines = append(lines, p.scopePauses(scope)...)
-	return mail.Fail(mail.NotFound, strings.Join(append(lines, p.ownerPauses(scope)...), "\n"))
-}
-
-// ownerPauses describes what stops the mail of the customer whose domain an outbound scope names.
-func (p pauseChecker) ownerPauses(scope spool.SuspensionScope) []string {
+// afterResume is scopePauses for a scope that the caller has asked to resume. If that names the domain of a customer, it
+// adds what stops the customer's mail.
+func (p pauseChecker) afterResume(scope spool.SuspensionScope) []string {
+	warnings := p.scopePauses(scope)
 	name := spool.QueueName(scope)
 	if !name.IsOutbound() {
-		return nil
+		return warnings
 	}
-	d, _ := p.node.Directory().DomainFor(name.Domain())
-	if d == nil {
-		return nil
+	if d, _ := p.node.Directory().DomainFor(name.Domain()); d != nil {
+		return addWarnings(warnings, p.scopePauses(spool.SuspensionScope(spool.AccountQueue(d.Login)))...)
 	}
-	all := p.stillSuspended(spool.ScopeAll) // scopePauses reports it
-	return slices.DeleteFunc(p.scopePauses(spool.SuspensionScope(spool.AccountQueue(d.Login))), func(w string) bool { return w == all })
+	return warnings
+}
+
+// notSuspendedError returns the error for resuming a scope that has no suspension. It names what does stop the mail.
+func (p pauseChecker) notSuspendedError(scope spool.SuspensionScope) error {
+	lines := append([]string{fmt.Sprintf("delivery is not suspended for %s", scope)}, p.afterResume(scope)...)
+	return mail.Fail(mail.NotFound, strings.Join(lines, "\n"))
 }
 
 // warnStillPaused adds a warning for each hold, suspension and suspend rule that a release or retry of items does not
@@ -179,7 +177,7 @@ func (w *actionWorker) warnStillPaused(items []spool.Item) {
 	var last spool.QueueName
 	for _, item := range items {
 		if item.Queue != last && item.Queue.IsPushed() {
-			addWarnings(&w.Progress, p.queuePauses(item.Queue)...)
+			w.Warnings = addWarnings(w.Warnings, p.queuePauses(item.Queue)...)
 		}
 		last = item.Queue
 	}
@@ -191,16 +189,17 @@ func (w *actionWorker) warnStillPaused(items []spool.Item) {
 	for _, item := range items {
 		msg, _, _ := p.node.Spool().Message(item.Queue, item.ID)
 		if i := slices.IndexFunc(rules, func(r rulebook.Rule) bool { return r.ID == rulebook.HoldingRule(msg.Hold) }); i >= 0 {
-			addWarnings(&w.Progress, p.stillStoppedBy(&rules[i]))
+			w.Warnings = addWarnings(w.Warnings, p.stillStoppedBy(&rules[i]))
 		}
 	}
 }
 
-// addWarnings adds the warnings that p does not have yet.
-func addWarnings(p *wire.Progress, warnings ...string) {
+// addWarnings appends the warnings that list does not have yet, up to maxPauseWarnings.
+func addWarnings(list []string, warnings ...string) []string {
 	for _, text := range warnings {
-		if !slices.Contains(p.Warnings, text) {
-			p.Warnings = limitWarnings(append(p.Warnings, text))
+		if !slices.Contains(list, text) {
+			list = limitWarnings(append(list, text))
 		}
 	}
+	return list
 }

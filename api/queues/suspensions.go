@@ -111,5 +111,5 @@ func (h *SuspensionHandler) Resume(ctx context.Context, in *ResumeQuery) (*Warni
 	if err := h.Node.Suspend(ctx, spool.Suspend{Scope: scope, Resume: true, By: p.caller.Name}); err != nil {
 		return nil, err
 	}
-	return &WarningResponse{append(p.scopePauses(scope), p.ownerPauses(scope)...)}, nil
+	return &WarningResponse{p.afterResume(scope)}, nil
 }

@@ -22,7 +22,8 @@ type RemovalObstacle struct {
 
 // Refusal returns the text of the error for a refused removal. Each command has a line of its own.
 func (r *AccountRemoval) Refusal() string {
-	lines := []string{fmt.Sprintf("account %s cannot be removed yet, and nothing was changed. Read what each command does, then run them in this order.", r.Login)}
+	const advice = "Read what each command does, then run them in this order."
+	lines := []string{fmt.Sprintf("account %s cannot be removed yet, and nothing was changed. %s", r.Login, advice)}
 	for i, o := range r.Obstacles {
 		lines = append(lines, fmt.Sprintf("%d. %s", i+1, o.Text), o.Command)
 	}

@@ -20,12 +20,14 @@ func confirmHoldAccount(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Hold the queue for " + string(a.Login) + "?", Action: customerPath(a.Login) + "/hold", Back: customerPath(a.Login),
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Hold the queue for " + string(a.Login) + "?",
+		Action: customerPath(a.Login) + "/hold", Back: customerPath(a.Login),
 		Effects: []string{
 			"Mail is still accepted, but is not delivered to the customer’s server until you release it. This applies to queued and new mail.",
 			"Mail for mailboxes still arrives, and the customer can still fetch queued mail by POP3, IMAP or webmail.",
 		}, Pauses: true,
-		Undo: "Choose “Release mail” on the customer’s page.", Reason: "Reason (visible to the customer)", ReasonRequired: true, Label: "Hold mail"}, formErr)
+		Undo:   "Choose “Release mail” on the customer’s page.",
+		Reason: "Reason (visible to the customer)", ReasonRequired: true, Label: "Hold mail"}, formErr)
 }
 
 func holdAccount(req *web.Request) error {

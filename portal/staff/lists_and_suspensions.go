@@ -158,7 +158,8 @@ func confirmRemoveListEntry(req *web.Request, formErr error) error {
 		scope = "to " + account
 	}
 	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Remove the entry for " + pattern + "?", Action: "/rules/remove", Back: "/rules", Hidden: [][2]string{{"whom", pattern}, {"account", account}, {"domain", domain}},
-		Effects: []string{"This entry applies " + scope + ". Without it, other entries or the spam filter decide."}, Undo: "Add the entry again.", Reason: "Reason", Label: "Remove entry"}, formErr)
+		Effects: []string{"This entry applies " + scope + ". Without it, other entries or the spam filter decide."},
+		Undo:    "Add the entry again.", Reason: "Reason", Label: "Remove entry"}, formErr)
 }
 
 func showRemoveListEntry(req *web.Request) error { return confirmRemoveListEntry(req, nil) }
@@ -184,9 +185,11 @@ func suspendDelivery(req *web.Request) error {
 	if err == nil && scope == "all" && req.Form("sure") == "" {
 		return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Suspend all delivery?", Action: "/rules/suspend", Back: "/rules", Hidden: [][2]string{{"scope", scope}, {"hours", req.Form("hours")}, {"sure", "yes"}},
 			Effects: []string{
-				"Delivery to customers’ servers and remote domains stops on all nodes.", "Mail is still accepted and queued, and still arrives in mailboxes.",
+				"Delivery to customers’ servers and remote domains stops on all nodes.",
+				"Mail is still accepted and queued, and still arrives in mailboxes.",
 			},
-			Pauses: true, Undo: "Resume delivery on the Rules page.", Reason: "Reason", ReasonRequired: true, Label: "Suspend delivery", Danger: true}, nil)
+			Pauses: true, Undo: "Resume delivery on the Rules page.",
+			Reason: "Reason", ReasonRequired: true, Label: "Suspend delivery", Danger: true}, nil)
 	}
 	var warnings []string
 	if err == nil {
@@ -203,7 +206,8 @@ func suspendDelivery(req *web.Request) error {
 func confirmResume(req *web.Request, formErr error) error {
 	scope := req.HTTP.FormValue("scope")
 	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Resume delivery to " + scope + "?", Action: "/rules/resume", Back: "/rules", Hidden: [][2]string{{"scope", scope}},
-		Effects: []string{"Queued mail is delivered, unless a hold, a rule or another suspension stops it."}, Undo: "Suspend delivery again.", Label: "Resume delivery"}, formErr)
+		Effects: []string{"Queued mail is delivered, unless a hold, a rule or another suspension stops it."},
+		Undo:    "Suspend delivery again.", Label: "Resume delivery"}, formErr)
 }
 
 func showResume(req *web.Request) error { return confirmResume(req, nil) }

@@ -273,7 +273,8 @@ func listRemove(a *cli.App, kind listKind) *cobra.Command {
 				filter.Whom = cli.BareAddress(sender)
 				result, err := cl.RemoveEntry(c.Context(), filter, reason)
 				if mail.KindOf(err) == mail.NotFound && filter.Account+filter.Domain == "" {
-					return fmt.Errorf("%w\nthis searched only the global list; to search customers' lists, run: bsmtpd %s list %s --all", err, kind.name, filter.Whom)
+					return fmt.Errorf("%w\nthis searched only the global list; to search customers' lists, run: bsmtpd %s list %s --all",
+						err, kind.name, filter.Whom)
 				}
 				if err != nil {
 					return err
