@@ -197,6 +197,8 @@ mail, but then prints a warning. To test a route before saving it, use
 				if err := a.PrintResult(result, "account %s changed", login); err != nil {
 					return err
 				}
+				a.NoteSize("quota", patch.Quota)
+				a.NoteSize("mailbox space", patch.MailboxSpace)
 				if warning != "" && !a.JSON() {
 					a.Note("warning: %s", output.Sanitize(warning))
 				}

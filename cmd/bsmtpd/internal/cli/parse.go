@@ -72,3 +72,11 @@ func CheckInactive(reason string) error {
 	}
 	return nil
 }
+
+// NoteSize confirms how a size flag was read, because "2G" and "2GB" differ. It prints nothing for nil or 0.
+func (a *App) NoteSize(label string, bytes *int64) {
+	if bytes == nil || *bytes == 0 || a.JSON() {
+		return
+	}
+	a.Note("%s: %s", label, mail.Size(*bytes).Exact())
+}

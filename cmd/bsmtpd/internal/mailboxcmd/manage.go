@@ -186,6 +186,7 @@ list, and "" clears it. The plan, sending limits and filter settings are the acc
 			if err != nil {
 				return err
 			}
+			defer a.NoteSize("quota", patch.Quota)
 			return printResult(a, result, "changed")
 		}),
 	}
