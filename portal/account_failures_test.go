@@ -75,6 +75,21 @@ func TestCustomerPageShowsEachFailureOnce(t *testing.T) {
 	}
 }
 
+func TestCustomerPageShowsATimeoutOnce(t *testing.T) {
+	t.Parallel()
+	fx := startNode(t, map[string]string{"delivery.greeting_timeout": "1s", "api.probe_timeout": "1s"})
+	silent := serveRoute(t, func(c net.Conn) { io.Copy(io.Discard, c) })
+	fx.must(fx.admin.AddAccount(t.Context(), wire.Account{Login: "slow", Route: silent}))
+	fx.must(fx.admin.AddDomain(t.Context(), wire.Domain{Name: "slow.example", Login: "slow"}))
+	fx.sendMailTo("postmaster@slow.example")
+	b := fx.newBrowser().logIn("olga", fx.addUser("olga", "operator"))
+	harness.Retry(t, "the route has failed", func() error { return fx.checkRoutesFailed("slow") })
+	page := mxFinding.ReplaceAllString(b.get("/customers/slow?live=1").body, "")
+	if got := strings.Count(page, "timed out"); got != 1 {
+		t.Errorf("the timeout is shown %d times:\n%s", got, page)
+	}
+}
+
 // checkRoutesFailed returns an error unless each of an account's routes waits after a failure of its own.
 func (fx *nodeFixture) checkRoutesFailed(login mail.Login) error {
 	diagnosis, err := fx.admin.ExplainTo(fx.t.Context(), login, "en", false, false)

@@ -44,6 +44,9 @@ func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account
 	}
 	p := probeResult{remote: failure.Remote, banner: failure.Greeting, cert: leafOf(failure.Certificates), refused: failure.Reply.Code != 0, Err: failure}
 	p.fault = failure.Fault()
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) && !p.refused { // the deadline closes the connection, which hides the cause
+		p.fault.TimedOut = true
+	}
 	switch {
 	case failure.Unreachable:
 		p.Err = cmp.Or(errors.Unwrap(failure.Err), failure.Err) // without the address
