@@ -21,8 +21,8 @@ var sizeUnits = []struct {
 	{"TB", 1e12}, {"GB", 1e9}, {"MB", 1e6}, {"kB", 1e3}, {"B", 1},
 }
 
-// cutUnit splits s into the number and the size of its unit in bytes, which is 0 if there is no unit. The first letter
-// of a binary unit stands for that unit. It is accepted but never written, because earlier releases reject it.
+// cutUnit splits s into the number and the size of its unit in bytes, which is 0 if there is no unit. K, M, G and T
+// stand for the binary units. They are accepted but never written, because earlier releases reject them.
 func cutUnit(s string) (string, int64) {
 	for i, u := range sizeUnits {
 		names := []string{u.name}
