@@ -102,3 +102,45 @@ func TestSupportUsesThePortalForms(t *testing.T) {
 		}
 	}
 }
+
+func TestWarningsSayWhoCanRunTheirCommands(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addUser("sam", "support")
+	ctx := fx.ctx()
+	var got []string
+	support := fx.logIn("sam", longPassword).CollectWarnings(&got)
+	id := fx.enqueue("account/jansen", "a@remote.example", "b@jansen.example", 100, time.Minute)
+	fx.must(fx.admin.Act(ctx, wire.Action{Action: "hold", IDs: []string{id}}, nil))
+	noError(t, fx.admin.Suspend(ctx, wire.Suspension{Scope: "all"}))
+
+	noError(t, support.HoldQueue(ctx, "out/jansen.example", wire.QueueHold{}))
+	noError(t, support.ReleaseQueue(ctx, "account/jansen"))
+	wantWarnings(t, "hold and release", got, "; to stop all delivery", "ask an operator to stop only this domain: bsmtpd rule add",
+		"was not on hold", "ask an operator to resume it: bsmtpd delivery resume", "ask an operator to release: bsmtpd queue release --queue")
+
+	put := func(c *client.Client, whom, list string) []string {
+		entry := wire.ListEntry{Whom: whom, List: list, Account: "jansen"}
+		result, err := c.PutEntry(ctx, wire.ListPut{ListEntry: entry, Sure: true, DryRun: true})
+		noError(t, err)
+		return listWarnings(result)
+	}
+	wantWarnings(t, "own sender", put(support, "a@jansen.example", wire.ListBlock), "ask an operator to hold that mail: bsmtpd rule add")
+	wantWarnings(t, "no filter", put(support, "shop.example", wire.ListAllow), "(ask an operator to turn it on: bsmtpd account set")
+	wantWarnings(t, "no filter, as customer", put(fx.customerClient("jansen"), "shop.example", wire.ListAllow), "(contact your provider)")
+}
+
+func TestReleaseDoesNotWarnAPartnerAboutTheMailbox(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addUser("acme", "partner")
+	fx.must(nil, fx.admin.SetPartner(fx.ctx(), "jansen", "acme"))
+	id := fx.enqueue("mailbox/jansen", "a@remote.example", "jansen@provider.example", 100, time.Minute)
+	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", IDs: []string{id}}, nil))
+	release := func(c *client.Client) (warnings []string) {
+		noError(t, c.CollectWarnings(&warnings).ReleaseQueue(fx.ctx(), "account/jansen"))
+		return warnings
+	}
+	wantWarnings(t, "customer", release(fx.customerClient("jansen")), "was not on hold", "--queue mailbox/jansen")
+	wantWarnings(t, "partner", release(fx.logIn("acme", longPassword).For("jansen")), "was not on hold")
+}

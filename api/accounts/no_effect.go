@@ -25,12 +25,18 @@ func joinNotes(notes ...string) string {
 // filterOffReason returns why no mail in scope is filtered, with the remedy, or "" if some is. settings holds
 // changes that may not be stored yet.
 func (h *SettingsHandler) filterOffReason(dir directory.Reader, scope policy.Scope, settings policy.Settings) string {
+	return h.filterOffReasonFor(endpoint.Caller{}, dir, scope, settings)
+}
+
+// filterOffReasonFor is filterOffReason with the remedy worded for a caller.
+func (h *SettingsHandler) filterOffReasonFor(c endpoint.Caller, dir directory.Reader, scope policy.Scope, settings policy.Settings) string {
 	a, _ := dir.Account(scope.Login)
 	if a == nil {
 		return ""
 	}
 	if !a.Filtered {
-		return fmt.Sprintf("the spam filter is off for account %s (to turn it on: bsmtpd account set %[1]s --filtered)", scope.Login)
+		remedy := c.OperatorRemedy(fmt.Sprintf("to turn it on: bsmtpd account set %s --filtered", scope.Login))
+		return fmt.Sprintf("the spam filter is off for account %s (%s)", scope.Login, remedy)
 	}
 	own, layers, err := h.Layers(scope)
 	if err != nil {
@@ -43,7 +49,8 @@ func (h *SettingsHandler) filterOffReason(dir directory.Reader, scope policy.Sco
 		return ""
 	}
 	if scope.Domain != "" {
-		return fmt.Sprintf("filtering is off for %s (to turn it on: bsmtpd domain set %s --filtering on)", scope, scope.Domain)
+		remedy := c.Remedy(fmt.Sprintf("to turn it on: bsmtpd domain set %s --filtering on", scope.Domain))
+		return fmt.Sprintf("filtering is off for %s (%s)", scope, remedy)
 	}
 	domains, _ := dir.DomainsOf(scope.Login)
 	if slices.ContainsFunc(domains, func(d directory.Domain) bool {
@@ -51,12 +58,13 @@ func (h *SettingsHandler) filterOffReason(dir directory.Reader, scope policy.Sco
 	}) {
 		return ""
 	}
-	return fmt.Sprintf("filtering is off for %s (to turn it on: bsmtpd account set %s --filtering on)", scope, scope.Login)
+	remedy := c.Remedy(fmt.Sprintf("to turn it on: bsmtpd account set %s --filtering on", scope.Login))
+	return fmt.Sprintf("filtering is off for %s (%s)", scope, remedy)
 }
 
-// FilterOffReason returns why no mail in scope is filtered, with the remedy, or "" if some is.
-func (h *SettingsHandler) FilterOffReason(scope policy.Scope) string {
-	return h.filterOffReason(h.Node.Directory(), scope, nil)
+// FilterOffReason returns why no mail in scope is filtered, with the caller's remedy, or "" if some is.
+func (h *SettingsHandler) FilterOffReason(c endpoint.Caller, scope policy.Scope) string {
+	return h.filterOffReasonFor(c, h.Node.Directory(), scope, nil)
 }
 
 // settingsNoEffect explains which of the given settings have no effect for scope. It returns "" if all of them take

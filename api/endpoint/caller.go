@@ -89,6 +89,23 @@ func (c Caller) HasHelpdeskRole() bool {
 	return c.Role == string(users.Helpdesk) || c.Role == string(users.Support)
 }
 
+// Remedy words a remedy that operators and customers can apply, but no other staff. remedy has the form
+// "to release it: COMMAND".
+func (c Caller) Remedy(remedy string) string {
+	if c.HasHelpdeskRole() {
+		return "ask an operator " + remedy
+	}
+	return remedy
+}
+
+// OperatorRemedy is Remedy for a remedy that only operators can apply. Customers and partners do not see it.
+func (c Caller) OperatorRemedy(remedy string) string {
+	if c.Account != "" {
+		return "contact your provider"
+	}
+	return c.Remedy(remedy)
+}
+
 // CanSeeMailIn reports whether the caller may see the messages of a queue, including those in its trash.
 func (c Caller) CanSeeMailIn(q spool.QueueName) bool {
 	return c.CanSee(q.Login()) && (c.Partner == "" || !q.RestoreTarget().IsMailbox())

@@ -168,10 +168,7 @@ func (c entryChecker) rules() []wire.ListWarning {
 		if !r.IsActive(q.Now) || !r.Matches(&msg) {
 			continue
 		}
-		remedy := fmt.Sprintf("to remove it: bsmtpd rule remove %d", r.ID)
-		if c.caller.Account != "" {
-			remedy = "contact your provider"
-		}
+		remedy := c.caller.OperatorRemedy(fmt.Sprintf("to remove it: bsmtpd rule remove %d", r.ID))
 		return listWarning(wire.ListRule, "the allowlist does not override %s, which still applies to this mail; %s", r.ID, remedy)
 	}
 	return nil
@@ -183,7 +180,7 @@ func (c entryChecker) senderLimits() []wire.ListWarning {
 	if _, isNetwork := e.Pattern.Network(); isNetwork {
 		return nil
 	}
-	filterOff := c.h.FilterOffReason(policy.Scope{Login: e.Account, Domain: e.Domain})
+	filterOff := c.h.FilterOffReason(c.caller, policy.Scope{Login: e.Account, Domain: e.Domain})
 	owner := c.senderOwner()
 	isOwn := owner != "" && cmp.Or(e.Account, owner) == owner
 	switch {
@@ -218,6 +215,6 @@ func (c entryChecker) blocksCustomer() []wire.ListWarning {
 	if c.caller.Account != "" {
 		return listWarning(wire.ListInboundOnly, text)
 	}
-	return listWarning(wire.ListInboundOnly, text+"; to hold that mail: bsmtpd rule add hold --sent --sender %s --reason blocked",
-		host.ShellQuote(string(c.entry.Pattern)))
+	rule := "bsmtpd rule add hold --sent --sender " + host.ShellQuote(string(c.entry.Pattern)) + " --reason blocked"
+	return listWarning(wire.ListInboundOnly, text+"; %s", c.caller.OperatorRemedy("to hold that mail: "+rule))
 }

@@ -27,7 +27,7 @@ type ListHandler struct {
 	Log  *slog.Logger
 
 	// FilterOffReason returns why no mail in a scope is filtered, or "" if some is or the scope has no account.
-	FilterOffReason func(policy.Scope) string
+	FilterOffReason func(endpoint.Caller, policy.Scope) string
 
 	Streams *endpoint.Streamer
 }

@@ -73,7 +73,7 @@ func (p pauseChecker) accountGaps(login mail.Login, pause queuePause) []string {
 	}
 	hasServer := slices.ContainsFunc(domains, func(d directory.Domain) bool { return d.IsPushed() || len(d.AddressRoutes) > 0 })
 	rule := pause.ruleCommand(rulebook.Hold, fmt.Sprintf("--account %s --received", login))
-	remedy := p.providerRemedy("to hold that mail until you release it: " + rule)
+	remedy := p.caller.OperatorRemedy("to hold that mail until it is released: " + rule)
 	switch {
 	case !hasServer:
 		return []string{fmt.Sprintf("this stops no new mail, because all mail for %s goes to mailboxes instead of a server; %s", login, remedy)}
@@ -96,10 +96,11 @@ func (p pauseChecker) outboundGaps(name mail.Domain, pause queuePause) []string 
 	case isPushed:
 		return []string{
 			fmt.Sprintf("%s; to stop all delivery to the server of customer %s: %s", lead, d.Login, pause.accountCommand(d.Login)),
-			"to stop only this domain: " + pause.ruleCommand(rulebook.Suspend, condition),
+			p.caller.OperatorRemedy("to stop only this domain: " + pause.ruleCommand(rulebook.Suspend, condition)),
 		}
 	case d != nil, slices.Contains(dir.ProviderDomains, name):
-		return []string{lead + " but arrives in mailboxes; to hold it until you release it: " + pause.ruleCommand(rulebook.Hold, condition)}
+		remedy := p.caller.OperatorRemedy("to hold it until it is released: " + pause.ruleCommand(rulebook.Hold, condition))
+		return []string{lead + " but arrives in mailboxes; " + remedy}
 	}
 	if q, _, err := p.node.Spool().Queue(spool.OutboundQueue(name)); err != nil || q.Messages > 0 {
 		return nil

@@ -30,14 +30,6 @@ type pauseChecker struct {
 	caller endpoint.Caller
 }
 
-// providerRemedy returns remedy, which only the provider can apply, or the advice that replaces it for a customer.
-func (p pauseChecker) providerRemedy(remedy string) string {
-	if p.caller.Account != "" {
-		return "contact your provider"
-	}
-	return remedy
-}
-
 // queuePauses describes the suspensions and the hold that stop a whole queue.
 func (p pauseChecker) queuePauses(name spool.QueueName) (warnings []string) {
 	suspensions, _ := p.node.Spool().Suspensions()
@@ -54,7 +46,7 @@ func (p pauseChecker) queuePauses(name spool.QueueName) (warnings []string) {
 }
 
 func (p pauseChecker) stillSuspended(scope spool.SuspensionScope) string {
-	remedy := p.providerRemedy("to resume it: bsmtpd delivery resume " + string(scope))
+	remedy := p.caller.OperatorRemedy("to resume it: bsmtpd delivery resume " + string(scope))
 	return fmt.Sprintf("delivery is still suspended for %s; %s", scope, remedy)
 }
 
@@ -64,6 +56,9 @@ func stillHeld(name spool.QueueName) string {
 
 // messagePauses describes the holds on single messages of a queue, including those of rules.
 func (p pauseChecker) messagePauses(name spool.QueueName) (warnings []string) {
+	if !p.caller.CanSeeMailIn(name) {
+		return nil
+	}
 	q, _, err := p.node.Spool().Queue(name)
 	if err != nil || q.Held == 0 {
 		return nil
@@ -87,8 +82,8 @@ func (p pauseChecker) messagePauses(name spool.QueueName) (warnings []string) {
 	case len(rules) > 0 || scan.Partial: // releasing all of them could also release what a rule holds
 		warnings = append(warnings, fmt.Sprintf("other messages may be on hold too; to list them: bsmtpd queue list --queue %s --state hold", name))
 	default:
-		warnings = append(warnings, fmt.Sprintf("%s still on hold individually; to release: bsmtpd queue release --queue %s",
-			endpoint.Plural(int(manual), "message"), name))
+		remedy := p.caller.Remedy("to release: bsmtpd queue release --queue " + string(name))
+		warnings = append(warnings, fmt.Sprintf("%s still on hold individually; %s", endpoint.Plural(int(manual), "message"), remedy))
 	}
 	return warnings
 }
@@ -97,9 +92,11 @@ func (p pauseChecker) rules() rulebook.Reader { return rulebook.Reader{R: p.node
 
 func (p pauseChecker) stillStoppedBy(r *rulebook.Rule) string {
 	if r.Spec.Action == rulebook.Suspend {
-		return fmt.Sprintf("%s still suspends mail; %s", r.ID, p.providerRemedy(fmt.Sprintf("to remove it: bsmtpd rule remove %d", r.ID)))
+		remedy := p.caller.OperatorRemedy(fmt.Sprintf("to remove it: bsmtpd rule remove %d", r.ID))
+		return fmt.Sprintf("%s still suspends mail; %s", r.ID, remedy)
 	}
-	return fmt.Sprintf("%s still holds mail; %s", r.ID, p.providerRemedy(fmt.Sprintf("to release that mail: bsmtpd rule release %d", r.ID)))
+	remedy := p.caller.OperatorRemedy(fmt.Sprintf("to release that mail: bsmtpd rule release %d", r.ID))
+	return fmt.Sprintf("%s still holds mail; %s", r.ID, remedy)
 }
 
 // scopePauses describes everything that stops mail in the scope of a suspension.
