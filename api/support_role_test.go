@@ -144,3 +144,16 @@ func TestReleaseDoesNotWarnAPartnerAboutTheMailbox(t *testing.T) {
 	wantWarnings(t, "customer", release(fx.customerClient("jansen")), "was not on hold", "--queue mailbox/jansen")
 	wantWarnings(t, "partner", release(fx.logIn("acme", longPassword).For("jansen")), "was not on hold")
 }
+
+func TestPortalWarnsSupportAboutQueuedMailOfABlockedSender(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.enqueue("account/jansen", "a@x.example", "info@jansen.example", 10, time.Hour)
+	support := fx.newBrowser("sam", "support")
+	for sender, want := range map[string]bool{"a@x.example": true, "b@x.example": false} {
+		_, page := support.post("/rules/add", url.Values{"whom": {sender}, "list": {"block"}, "account": {"jansen"}, "reason": {"call"}})
+		if strings.Contains(page, "will still be delivered. Ask an operator") != want {
+			t.Errorf("%s: want a warning: %v\n%s", sender, want, page)
+		}
+	}
+}

@@ -121,6 +121,16 @@ func addListEntry(req *web.Request) error {
 // is still delivered. The warning links to the messages.
 func warnAboutQueuedMail(req *web.Request, e *wire.ListEntry, n *web.Note) {
 	f := wire.Filter{Whom: e.Whom, Account: e.Account}
+	if req.Me.Role == "support" { // that role cannot preview an action
+		f.State = wire.StateQueued
+		for _, err := range req.API.Messages(req.Ctx, f, client.Page{Limit: 1}) {
+			if err == nil {
+				n.Kind = "look"
+				n.Text += " Mail from this sender is already queued and will still be delivered. Ask an operator to hold or remove it."
+			}
+		}
+		return
+	}
 	preview, err := req.API.Act(req.Ctx, wire.Action{Action: "hold", Filter: &f, DryRun: true}, nil)
 	if err != nil || preview.Done == 0 {
 		return // the block succeeded, and the warning is optional
