@@ -192,7 +192,7 @@ func actOnQueuedMail(a *cli.App, c *cobra.Command, action queuecmd.Action, e *wi
 	if err := queuecmd.RunAction(a, c, action, req, &total, expected); err != nil {
 		return fmt.Errorf("%s is blocked, but the queued mail could not be %s: %w", e.Whom, action.PastTense, err)
 	}
-	err = queuecmd.PrintActionResult(a, action, &total, dryRun)
+	err = queuecmd.PrintActionResult(a, c, action, &total, dryRun)
 	if errors.Is(err, cli.ErrNoMatch) {
 		return nil
 	}

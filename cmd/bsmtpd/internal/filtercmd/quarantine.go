@@ -196,7 +196,7 @@ Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllKeywo
 			if err := queuecmd.RunAction(a, c, action, req, &total, expected); err != nil {
 				return err
 			}
-			return queuecmd.PrintActionResult(a, action, &total, dryRun)
+			return queuecmd.PrintActionResult(a, c, action, &total, dryRun)
 		},
 	}
 	f.AddQuarantineFlags(c)

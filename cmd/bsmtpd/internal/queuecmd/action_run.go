@@ -112,7 +112,7 @@ func actOnIDs(a *cli.App, c *cobra.Command, action Action, req wire.Action, in i
 	if action.movesToTrash() && total.InMailboxes > 0 && !req.DryRun && !a.JSON() {
 		defer a.Note("an ID also selects the copies in mailboxes, unless you add --state queued; to restore them: bsmtpd queue requeue ID")
 	}
-	return PrintActionResult(a, action, &total, req.DryRun)
+	return PrintActionResult(a, c, action, &total, req.DryRun)
 }
 
 // queuePrefix returns what precedes the ID in an argument of the form account/LOGIN:ID, or else "".
@@ -289,8 +289,18 @@ func countRemaining(ctx context.Context, cl *client.Client, action Action, req w
 	return remaining, true
 }
 
+// whoCanRelease names those who can release the messages that the user may not.
+func whoCanRelease(a *cli.App, c *cobra.Command) string {
+	if cl, err := a.Client(); err == nil {
+		if me, _ := cl.Me(c.Context()); me.ReleasesSpam {
+			return "an operator"
+		}
+	}
+	return "your provider"
+}
+
 // PrintActionResult prints the totals and returns the error that determines the exit code.
-func PrintActionResult(a *cli.App, action Action, total *wire.Progress, dryRun bool) error {
+func PrintActionResult(a *cli.App, c *cobra.Command, action Action, total *wire.Progress, dryRun bool) error {
 	total.DryRun, total.Final = dryRun, true
 	text := fmt.Sprintf("%s %s", output.Plural(total.Done, "message"), action.PastTense)
 	if dryRun {
@@ -306,7 +316,7 @@ func PrintActionResult(a *cli.App, action Action, total *wire.Progress, dryRun b
 	defer a.Warn(total.Warnings...)
 	defer warnSkippedMailboxes(a, action, total.SkippedMailboxes)
 	if total.Barred > 0 {
-		text += fmt.Sprintf("; %d can only be released by your provider", total.Barred)
+		text += fmt.Sprintf("; %d can only be released by %s", total.Barred, whoCanRelease(a, c))
 	}
 	if total.Missing > 0 {
 		text += fmt.Sprintf("; %d not found", total.Missing)

@@ -62,7 +62,7 @@ func undoAudit(a *cli.App, c *cobra.Command, action Action, req wire.Action, num
 	if err := RunAction(a, c, action, req, &total, 0); err != nil {
 		return err
 	}
-	err = PrintActionResult(a, action, &total, req.DryRun)
+	err = PrintActionResult(a, c, action, &total, req.DryRun)
 	if err == cli.ErrNoMatch {
 		a.Note("nothing to undo: the operation was already undone, or its messages no longer exist")
 	}

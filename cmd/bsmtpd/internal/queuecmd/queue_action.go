@@ -92,7 +92,7 @@ Exit code 3 means that nothing matched.`),
 			if err := RunAction(a, c, action, req, &total, expected); err != nil {
 				return err
 			}
-			return PrintActionResult(a, action, &total, dryRun)
+			return PrintActionResult(a, c, action, &total, dryRun)
 		},
 	}
 	f.addTo(c)

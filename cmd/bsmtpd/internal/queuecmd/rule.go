@@ -395,7 +395,7 @@ release, bounce or remove only some of the mail, use the "bsmtpd queue" commands
 		if !r.Ended {
 			defer a.Note("the rule continues to hold new mail; to end it: bsmtpd rule remove %d", id)
 		}
-		return PrintActionResult(a, releaseAction, &total, dryRun)
+		return PrintActionResult(a, c, releaseAction, &total, dryRun)
 	})
 }
 
