@@ -116,8 +116,10 @@ func (e Event) applyUnnamed(r *repairer, lifetime time.Duration, rules eventRule
 		return EventResult{Unknown: true}, err
 	}
 	e.Login = match.login
-	if !match.isConfirmed { // the ID may have passed to a subscriber without an account, who must not get the mail
-		e.Address = netip.Addr{}
+	if !match.isConfirmed {
+		// The ID may have passed to a subscriber without an account, who must not get the mail. The event's line is
+		// not stored either, because it would confirm that subscriber's next event.
+		e.Address, e.MultiSessionID, e.Details = netip.Addr{}, "", EventDetails{}
 	}
 	return e.applySession(r, lifetime, rules)
 }
@@ -164,10 +166,15 @@ func (e Event) findUnnamedSession(r *repairer, lifetime time.Duration) (best ses
 			continue
 		}
 		isCustomersClaim := s.SelfReported && s.Source != e.Source // a customer can report any session ID
-		isConfirmed := e.hasLineOrAddressOf(s) || addressOwner == login
-		isContradicted := !isConfirmed && e.hasOtherLineOrAddress(s)
+		isConfirmed, isContradicted := e.compareWith(s, login, addressOwner)
+		if isCustomersClaim || isContradicted {
+			continue
+		}
+		if s.TimedOut && e.Kind == EventInterim && !isConfirmed { // resuming it would push mail to its old address
+			continue
+		}
 		match := sessionMatch{login: login, started: s.Started, isConfirmed: isConfirmed}
-		if !isCustomersClaim && !isContradicted && match.isBetterThan(best) {
+		if match.isBetterThan(best) {
 			best = match
 		}
 	}
@@ -182,13 +189,17 @@ func (e Event) predates(s *Session, now mail.Time) bool {
 	return e.At != 0 && s.At.Sub(e.At) > e.Delay+clockTolerance // At may be too early by Delay
 }
 
-func (e Event) hasLineOrAddressOf(s *Session) bool {
-	sameLine := s.Line != "" && s.Line == e.Details.Line
-	sameAddress := s.Address.IsValid() && s.Address == e.Address
-	return sameLine || sameAddress
-}
-
-func (e Event) hasOtherLineOrAddress(s *Session) bool {
-	otherLine := s.Line != "" && e.Details.Line != "" && s.Line != e.Details.Line
-	return otherLine || addressesConflict(s.Address, e.Address)
+// compareWith reports whether the event's line and address confirm or contradict that it belongs to a login's session.
+// addressOwner is the account that has the event's address as a fixed address, if any. The line outweighs a dynamic
+// address, because an access server that restarts reuses addresses as well as IDs.
+func (e Event) compareWith(s *Session, login, addressOwner mail.Login) (isConfirmed, isContradicted bool) {
+	switch {
+	case addressOwner == login:
+		return true, false
+	case s.Line != "" && e.Details.Line != "":
+		return s.Line == e.Details.Line, s.Line != e.Details.Line
+	case s.Address.IsValid() && s.Address == e.Address:
+		return true, false
+	}
+	return false, addressOwner != "" || addressesConflict(s.Address, e.Address)
 }

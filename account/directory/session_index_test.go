@@ -71,6 +71,14 @@ func TestEventWithoutUserNameFindsItsSession(t *testing.T) {
 		"start c 1; interim - 1 203.0.113.58":            "c[203.0.113.58]",
 		"start a 1; interim - 1 192.0.2.1":               "a[]",
 		"start a 1 192.0.2.1; interim - 1 192.0.2.2":     "a[192.0.2.1]",
+
+		// The Stop was lost, and the ID has passed to another subscriber.
+		"start a 1; interim - 1 192.0.2.1 line=y; interim - 1 192.0.2.1 line=y":                  "a[]",
+		"start a 1 192.0.2.1 line=x; interim - 1 192.0.2.1 line=y; interim - 1 192.0.2.2 line=y": "a[192.0.2.1]",
+		"start a 1 192.0.2.1 line=x; start b 1 192.0.2.1 line=y; stop - 1 192.0.2.1 line=x":      "b[192.0.2.1]",
+		"start a 1 192.0.2.1; wait 50h; interim - 1":                                             "",
+		"start a 1 192.0.2.1; wait 50h; interim - 1 192.0.2.1":                                   "a[192.0.2.1]",
+		"start a 1; stop - 1 203.0.113.58":                                                       "a[]",
 	} {
 		fx := newLineFixture(t)
 		if err := fx.tx.Set(addressKey(netip.MustParseAddr("203.0.113.58")), []byte("c")); err != nil {
