@@ -31,6 +31,7 @@ type DMARC struct {
 	Name    string   // the DNS name that the verdict is about, which may be that of a parent domain's record
 	Found   []string // the records at Name, or the target of a dangling CNAME
 	Policy  string   // none, quarantine or reject; set only if the record is published or inherited
+	Err     error    // why the verdict is DMARCUnknown, if one lookup is the cause
 }
 
 // Suggested returns the record to publish. There is one only if the record is missing, because it would otherwise
@@ -42,9 +43,9 @@ func (d DMARC) Suggested() (r Record, ok bool) {
 	return Record{d.Name, "v=DMARC1; p=none"}, true
 }
 
-// UnknownDMARC returns the result for a domain whose record could not be looked up.
-func UnknownDMARC(domain mail.Domain) DMARC {
-	return DMARC{Verdict: DMARCUnknown, Name: dmarcPrefix + string(domain)}
+// UnknownDMARC returns the result for a domain whose record could not be looked up. cause may be nil.
+func UnknownDMARC(domain mail.Domain, cause error) DMARC {
+	return DMARC{Verdict: DMARCUnknown, Name: dmarcPrefix + string(domain), Err: cause}
 }
 
 // ReadDMARC finds the DMARC record of a domain as a receiver does. Receivers skip a faulty record and use the parent
@@ -67,12 +68,12 @@ func ReadDMARC(ctx context.Context, dns host.DNS, domain mail.Domain) DMARC {
 		return found
 	}
 	if err != nil {
-		return UnknownDMARC(domain)
+		return UnknownDMARC(domain, err)
 	}
 	for _, answer := range walk.answers {
 		target, err := aliasTarget(ctx, dns, answer.Name)
 		if err != nil {
-			return UnknownDMARC(domain)
+			return UnknownDMARC(domain, err)
 		}
 		if target != "" {
 			return DMARC{Verdict: DMARCDangling, Name: answer.Name, Found: []string{target}}

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"sync"
 
-	"golang.org/x/net/publicsuffix"
-
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -190,19 +188,23 @@ func (c ProviderCheck) checkSPF(ctx context.Context, r ProviderRecord) ProviderR
 	return r.result(Correct, "")
 }
 
-// checkDMARC verifies a domain's DMARC record. The organizational domain's record applies if the domain has none
-// (RFC 7489 section 6.6.3).
+// checkDMARC verifies that a valid DMARC record applies to a domain. It may be that of a parent domain.
 func (c ProviderCheck) checkDMARC(ctx context.Context, r ProviderRecord) ProviderResult {
-	result := c.checkPolicy(ctx, r, "p")
-	parent := r
-	org, err := publicsuffix.EffectiveTLDPlusOne(strings.TrimPrefix(r.Name, dmarcPrefix))
-	if parent.Name = dmarcPrefix + org; result.State != Absent || err != nil || parent.Name == r.Name {
-		return result
+	found := ReadDMARC(ctx, c.DNS, mail.Domain(strings.TrimPrefix(r.Name, dmarcPrefix)))
+	switch found.Verdict {
+	case DMARCUnknown:
+		return r.lookupFailed(found.Err)
+	case DMARCMissing, DMARCDangling:
+		return r.result(Absent, "there is no DMARC record at %s", r.Name)
 	}
-	if inherited := c.checkPolicy(ctx, parent, "p"); inherited.State != Absent {
-		return inherited
+	r.Name = found.Name
+	switch found.Verdict {
+	case DMARCMultiple:
+		return r.result(Incorrect, "there are %d DMARC records at %s, so receivers ignore them; keep only one", len(found.Found), r.Name)
+	case DMARCInvalid:
+		return r.result(Incorrect, "the DMARC record at %s needs v=DMARC1 and a policy of none, quarantine or reject", r.Name)
 	}
-	return result
+	return r.result(Correct, "")
 }
 
 // checkPolicy verifies that exactly one TXT record has the version tag of r, and that it has the required tag.

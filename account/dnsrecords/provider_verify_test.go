@@ -59,6 +59,7 @@ func TestProviderCheck(t *testing.T) {
 		"second MX host": {adjust: func(c *dnsrecords.ProviderCheck) { c.MXHosts = []string{"mx.isp.example", "mx2.isp.example"} }, want: "A absent, MX wrong"},
 		"other source":   {adjust: func(c *dnsrecords.ProviderCheck) { c.Sources = []netip.Addr{netip.MustParseAddr("192.0.2.7")} }, want: "SPF wrong"},
 		"two policies":   {changes: zone{dmarc: {"v=DMARC1; p=none", "v=DMARC1; p=reject"}}, want: "DMARC wrong"},
+		"invalid policy": {changes: zone{dmarc: {"v=DMARC1; p=rejected"}}, want: "DMARC wrong"},
 		"missing": {changes: zone{ptr: nil, dmarc: nil, "TXT mx.isp.example": nil, "TXT s._domainkey.isp.example": nil, "TXT _smtp._tls.mail.isp.example": nil},
 			want: "PTR absent, SPF absent, DKIM absent, DMARC absent, TLS-RPT absent"},
 		"server failure": {changes: zone{"!" + ptr: {}, "!" + dmarc: {}, "!TXT mail.isp.example": {}}, want: "PTR unknown, SPF unknown, DMARC unknown"},

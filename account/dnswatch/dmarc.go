@@ -34,7 +34,7 @@ func (w *Watcher) CheckDMARC(ctx context.Context, domain mail.Domain) (dnsrecord
 		}
 	}
 	if len(missing) < 2 {
-		return dnsrecords.UnknownDMARC(domain), nil
+		return dnsrecords.UnknownDMARC(domain, nil), nil
 	}
 	return missing[0], nil
 }
