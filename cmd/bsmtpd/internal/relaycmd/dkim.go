@@ -108,7 +108,8 @@ records. The exit code is 1 if the record of an active key is missing or incorre
 				showKeys(a, &d)
 			}
 			if len(d.Keys) == 0 && !a.JSON() {
-				a.Note("%s has no DKIM key, so its mail is not signed; create one with \"bsmtpd dkim add %s\"", d.Domain, d.Domain)
+				a.Note("%s has no DKIM key, so its mail is signed only by a parent domain's or the provider's key, if any; "+
+					"create one with \"bsmtpd dkim add %s\"", d.Domain, d.Domain)
 			}
 			for _, k := range d.Keys {
 				for _, r := range k.Records {
