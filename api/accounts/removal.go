@@ -74,11 +74,14 @@ func (h *Handler) removalObstacles(login mail.Login) (wire.AccountRemoval, error
 	case outgoing.IsActive() && outgoing.Phase == move.Forwarding:
 		list.add("move", fmt.Sprintf("bsmtpd account move %s --end-forwarding", login),
 			"It has moved to another cluster. This stops forwarding its mail, REJECTS what still arrives here, and deletes the account here.")
+	case outgoing.IsActive() && outgoing.Phase == move.Ending:
+		list.add("move", fmt.Sprintf("bsmtpd account move %s --status", login),
+			"It has moved to another cluster, and is deleted here once its last mail is forwarded. This shows the progress.")
 	default:
-		if outgoing.IsActive() && outgoing.Phase == move.Copying {
+		if outgoing.IsActive() {
 			list.add("move", fmt.Sprintf("bsmtpd account move %s --cancel", login), "It is being moved to another cluster. This cancels the move.")
 		}
-		err = errors.Join(list.addDomains(dir), list.addMail(), list.addUserMailboxes(dir))
+		err = errors.Join(list.addDomains(dir), list.addMail(), list.addUserMailboxes(dir), list.prependFormerCluster(dir))
 	}
 	return wire.AccountRemoval{Login: login, Obstacles: list.found}, err
 }
@@ -94,6 +97,20 @@ type obstacleList struct {
 // add appends an obstacle. Its text has no quotes or other shell syntax, because it may be pasted with the commands.
 func (l *obstacleList) add(kind, command, format string, args ...any) {
 	l.found = append(l.found, wire.RemovalObstacle{Kind: kind, Text: fmt.Sprintf(format, args...), Command: command})
+}
+
+// prependFormerCluster makes it the first step to end the forwarding from the account's former cluster, which would
+// otherwise accept mail that it cannot pass on. Forwarding alone does not prevent a removal, so an empty list stays empty.
+func (l *obstacleList) prependFormerCluster(dir directory.Reader) error {
+	arrival, err := move.Reader{R: dir.R}.Arrival(l.login)
+	if len(l.found) > 0 && arrival.AcceptsMail() {
+		later := l.found
+		l.found = nil
+		l.add("move", fmt.Sprintf("bsmtpd account move %s --end-forwarding", l.login),
+			"Its former cluster still accepts its mail and forwards it here. Run this AT THAT CLUSTER, which then REJECTS the mail.")
+		l.found = append(l.found, later...)
+	}
+	return err
 }
 
 // commandArgs returns up to maxRemovalNames names as arguments, and a sentence for the case that there are more.

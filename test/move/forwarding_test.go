@@ -69,6 +69,7 @@ func TestClosedAccountDefersMailAndLogins(t *testing.T) {
 		expectFailure(t, s.Try("account", "set", login, "--plan", "paid"), "is being moved")
 		expectText(t, s.Try("account", "explain", login).Output(), "its mail and logins are deferred")
 	}
+	expectFailure(t, fx.source.Try("account", "remove", login), "--cancel")
 	if err := send(fx.source, "other@provider.example", 0); err != nil {
 		t.Errorf("mail for another account: %v", err)
 	}
@@ -78,6 +79,7 @@ func TestClosedAccountDefersMailAndLogins(t *testing.T) {
 	expectLoginsFail(t, fx.source, "has moved")
 	expectFailure(t, fx.source.Try("account", "set", login, "--plan", "paid"), "has moved")
 	expectText(t, fx.source.CLI("account", "show", login), "its mail is forwarded there")
+	expectFailure(t, fx.destination.Try("account", "remove", login), "--end-forwarding")
 }
 
 func fetchAll(t *testing.T, s *harness.Server) (messages []string) {
@@ -152,5 +154,17 @@ func TestAFailedForwardReturnsToTheMovedAccount(t *testing.T) {
 	fx.source.CLI("account", "move", login, "--end-forwarding")
 	if got := fetchAll(t, fx.destination); len(got) != 2 || !strings.HasSuffix(got[0], original) {
 		t.Errorf("the destination has %q", got)
+	}
+}
+
+func TestRemovalDuringTheEndOfForwardingNamesOnlyTheMove(t *testing.T) {
+	fx := newFixture(t)
+	fx.source.CLI(fx.moveArgs()...)
+	fx.destination.Stop()
+	mustSend(t, fx.source, string(message(0)))
+	fx.source.CLI("account", "move", login, "--end-forwarding")
+	removal, err := fx.source.API.AccountRemoval(t.Context(), login)
+	if err != nil || len(removal.Obstacles) != 1 || removal.Obstacles[0].Kind != "move" {
+		t.Errorf("obstacles: %+v, %v", removal.Obstacles, err)
 	}
 }
