@@ -149,3 +149,26 @@ func TestRefusedRemovalListsEveryObstacle(t *testing.T) {
 		"quarantine remove --account jansen", "queue remove --queue mailbox/jansen")
 	wantKind(t, fx.admin.RemoveAccount(fx.ctx(), "jansen"), mail.Conflict, removal.Refusal())
 }
+
+func TestAccountChangeNamesWhatHasNoEffect(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen", "192.0.2.10")
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{AddAliases: []string{"jan"}}))
+	fx.must(fx.admin.AddDomain(fx.ctx(), wire.Domain{Name: "routed.example", Login: "jansen", Route: "192.0.2.11"}))
+	for _, step := range []struct {
+		patch wire.AccountPatch
+		want  string
+	}{
+		{wire.AccountPatch{RemoveAddresses: []string{"192.0.2.1"}}, "192.0.2.1 was not an IP address of account jansen"},
+		{wire.AccountPatch{RemoveAliases: []string{"jam"}}, "jam was not an alias of account jansen"},
+		{wire.AccountPatch{RemoveAliases: []string{"Jan"}}, ""},
+		{wire.AccountPatch{FallbackRoute: new("192.0.2.12")}, "does not apply to routed.example"},
+		{wire.AccountPatch{FallbackRoute: new(""), RemoveAddresses: []string{"192.0.2.10"}}, ""},
+	} {
+		put, err := fx.admin.SetAccount(fx.ctx(), "jansen", step.patch)
+		noError(t, err)
+		if !strings.Contains(put.Warning, step.want) || (put.Warning == "") != (step.want == "") {
+			t.Errorf("%+v: warning %q, want %q", step.patch, put.Warning, step.want)
+		}
+	}
+}

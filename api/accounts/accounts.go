@@ -234,6 +234,7 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 		return nil, err
 	}
 	var oldAddrs []netip.Addr
+	var notRemoved string
 	out, err := retryOnConflict(func() (*endpoint.Response[wire.Put], error) {
 		acct, err := h.Node.Directory().Account(login)
 		if acct, err = endpoint.RequireFound(acct, err, "account", login); err != nil {
@@ -241,6 +242,7 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 		}
 		old := *acct
 		oldAddrs = slices.Clone(acct.Addresses)
+		notRemoved = removalNoEffect(acct, &in.Body)
 		if err := cmp.Or(checkInherited(acct, &in.Body), applyAccountPatch(acct, &in.Body), h.Mailboxes.patchAccount(acct, &in.Body)); err != nil {
 			return nil, endpoint.Invalid(err)
 		}
@@ -264,6 +266,10 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 	}
 	if out.Body.OverQuota.PreventedSave() {
 		return out, nil
+	}
+	addWarning(out, notRemoved)
+	if in.Body.FallbackRoute != nil && *in.Body.FallbackRoute != "" {
+		addWarning(out, fallbackNoEffect(h.Node.Directory(), login))
 	}
 	if changesDelivery(&in.Body) {
 		h.retryAfterRouteChange(ctx, login)

@@ -1,6 +1,7 @@
 package accounts
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -35,8 +36,9 @@ func (h *SettingsHandler) filterOffReasonFor(c endpoint.Caller, dir directory.Re
 		return ""
 	}
 	if !a.Filtered {
-		remedy := c.OperatorRemedy(fmt.Sprintf("to turn it on: bsmtpd account set %s --filtered", scope.Login))
-		return fmt.Sprintf("the spam filter is off for account %s (%s)", scope.Login, remedy)
+		owner := cmp.Or(a.Owner, a.Login) // a user mailbox has the filter of its account
+		remedy := c.OperatorRemedy(fmt.Sprintf("to turn it on: bsmtpd account set %s --filtered", owner))
+		return fmt.Sprintf("the spam filter is off for account %s (%s)", owner, remedy)
 	}
 	own, layers, err := h.Layers(scope)
 	if err != nil {
@@ -198,6 +200,42 @@ func routeNoEffect(d *directory.Domain) string {
 		subject = "the route and backup MX have"
 	}
 	return fmt.Sprintf("%s no effect on new mail, because domain %s is of kind %s", subject, d.Name, displayKind(d))
+}
+
+// removalNoEffect returns a note if a patch removes IP addresses or aliases that the account did not have, and ""
+// otherwise. After a typing error, the intended one would stay in use unnoticed.
+func removalNoEffect(old *directory.Account, p *wire.AccountPatch) string {
+	const format = "%s was not %s of account %s; see: bsmtpd account show %[3]s"
+	var notes []string
+	addrs, _ := parseAddrs(p.RemoveAddresses) // checked before
+	for _, addr := range addrs {
+		if !slices.Contains(old.Addresses, addr) {
+			notes = append(notes, fmt.Sprintf(format, addr, "an IP address", old.Login))
+		}
+	}
+	for _, alias := range lowerAll(p.RemoveAliases) {
+		if !slices.Contains(old.Aliases, alias) {
+			notes = append(notes, fmt.Sprintf(format, alias, "an alias", old.Login))
+		}
+	}
+	return joinNotes(notes...)
+}
+
+// fallbackNoEffect returns a note that names the domains that do not use the account's fallback route and have none of
+// their own, or "" if there are none.
+func fallbackNoEffect(dir directory.Reader, login mail.Login) string {
+	var names []string
+	domains, _ := dir.DomainsOf(login)
+	for _, d := range domains {
+		if d.IsPushed() && d.Route.Host != "" && d.FallbackRoute.Host == "" {
+			names = append(names, string(d.Name))
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the fallback route does not apply to %s, because a domain with its own route needs its own fallback: "+
+		"bsmtpd domain set %s --fallback-route HOST", endpoint.JoinNames(names), names[0])
 }
 
 // lifetimesNoEffect returns a note if a domain has a delay warning or queue lifetime that has no effect, and ""

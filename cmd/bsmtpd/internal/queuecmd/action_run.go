@@ -59,6 +59,9 @@ func actOnQueues(a *cli.App, c *cobra.Command, action Action, req *wire.Action, 
 			if err != nil {
 				return err
 			}
+			if t.State == "held" {
+				warnNotRetried(a, q)
+			}
 			continue
 		}
 		if err != nil {
@@ -73,6 +76,15 @@ func actOnQueues(a *cli.App, c *cobra.Command, action Action, req *wire.Action, 
 		notePauseTable(a)
 	}
 	return nil
+}
+
+// warnNotRetried explains a retry of a queue that is on hold or suspended.
+func warnNotRetried(a *cli.App, queue string) {
+	command := "queue summary"
+	if login, ok := strings.CutPrefix(queue, "account/"); ok {
+		command = "account explain " + login
+	}
+	a.Warn("nothing is sent while the queue or its mail is on hold or suspended; to see why: bsmtpd " + command)
 }
 
 // actOnIDs applies action to the queue IDs that begin the lines of in. It works in batches, so memory use does not
