@@ -95,7 +95,7 @@ func TestHistorySubjectsAreOnlyForThoseWhoMayReadMail(t *testing.T) {
 	_, reply := fx.sendMail("info@jansen.example", tracedMessage)
 	id := reply[strings.LastIndexByte(reply, ' ')+1:]
 
-	const from = "From address: =sum&amp;co@shop.example"
+	const from = "From header: =sum&amp;co@shop.example"
 	jansen.get("/my/history?q=@shop.example").wantPage("/my/history", "anna@world.example", from)
 	jansen.get("/my/history/"+id).wantPage("/my/history/"+id, from)
 	operator.get("/find?q=info@jansen.example").wantPage("/find", from)

@@ -39,9 +39,10 @@ type rulesPage struct {
 	NeedsConfirmation bool   // the API requires the user to override a safety check
 }
 
-func loadRulesPage(req *web.Request) (*rulesPage, error) {
+func loadRulesPage(req *web.Request, account string) (*rulesPage, error) {
 	q := req.HTTP.URL.Query()
-	p := &rulesPage{Frame: web.Frame{Title: "Rules", Current: "rules"}, Account: mail.Login(q.Get("account")), Pattern: req.Query("whom"), List: req.Query("list"), Fields: web.NewFields("account", q.Get("account"))}
+	p := &rulesPage{Frame: web.Frame{Title: "Rules", Current: "rules"}, Account: mail.Login(account),
+		Pattern: req.Query("whom"), List: req.Query("list"), Fields: web.NewFields("account", account)}
 	var err error
 	p.Entries, p.Pager, err = web.Paginate(req, "/rules", req.API.Entries(req.Ctx, client.ListFilter{Account: string(p.Account), Whom: p.Pattern, List: p.List, All: q.Get("all") != ""}), maxListEntries)
 	if err != nil {
@@ -61,7 +62,7 @@ func (p *rulesPage) All() bool {
 }
 
 func showRules(req *web.Request) error {
-	p, err := loadRulesPage(req)
+	p, err := loadRulesPage(req, req.Query("account"))
 	if err != nil {
 		return err
 	}
@@ -69,7 +70,7 @@ func showRules(req *web.Request) error {
 }
 
 func renderRulesError(req *web.Request, form string, formErr error) error {
-	p, err := loadRulesPage(req)
+	p, err := loadRulesPage(req, req.Form("account"))
 	if err != nil {
 		return err
 	}

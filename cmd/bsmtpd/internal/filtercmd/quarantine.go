@@ -81,6 +81,7 @@ code 3 means that nothing matched the flags.`,
 			}
 			switch {
 			case n == 0 && !f.IsEmpty():
+				defer f.NoteEnvelopeOnly(a)
 				return a.NoMatch("no matching messages in quarantine")
 			case n == 0 && !a.JSON() && !idsOnly:
 				a.Note("the quarantine is empty")
@@ -195,6 +196,9 @@ Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllKeywo
 			var total wire.Progress
 			if err := queuecmd.RunAction(a, c, action, req, &total, expected); err != nil {
 				return err
+			}
+			if total.Seen == 0 {
+				defer f.NoteEnvelopeOnly(a)
 			}
 			return queuecmd.PrintActionResult(a, c, action, &total, dryRun)
 		},

@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 )
@@ -164,6 +165,16 @@ func notePartialAddress(a *cli.App, flag *cli.FlagAlias, value string) {
 		return
 	}
 	a.Note("%s %q is compared with whole addresses; use @DOMAIN for a domain, or %q for part of an address", flag.Name(), value, "*"+value+"*")
+}
+
+// NoteEnvelopeOnly explains an empty selection by sender, because the same address may match in the history.
+func (f *FilterFlags) NoteEnvelopeOnly(a *cli.App) {
+	_, domain, _ := strings.Cut(f.sender, "@")
+	if domain == "" || strings.Contains(f.sender, "*") || a.JSON() {
+		return
+	}
+	a.Note("%s matches only the envelope sender; to find the queue ID by the From header: bsmtpd history search --from %s",
+		f.senderName.Name(), host.ShellQuote(f.sender))
 }
 
 // isQueueName reports whether s is a syntactically valid queue name.

@@ -66,6 +66,7 @@ queue, attempts, failures and next_attempt.`,
 				a.Note("no queued messages")
 			default:
 				a.Note("no matching messages")
+				f.NoteEnvelopeOnly(a)
 			}
 			return err
 		},
@@ -107,6 +108,7 @@ Exit code 3 means that nothing matched.`,
 			}
 			n, err := listMessages(c.Context(), a, &f, idsOnly, limit)
 			if err == nil && n == 0 {
+				defer f.NoteEnvelopeOnly(a)
 				return a.NoMatch("no matching messages")
 			}
 			return err

@@ -92,6 +92,9 @@ Exit code 3 means that nothing matched.`),
 			if err := RunAction(a, c, action, req, &total, expected); err != nil {
 				return err
 			}
+			if total.Seen == 0 {
+				defer f.NoteEnvelopeOnly(a)
+			}
 			return PrintActionResult(a, c, action, &total, dryRun)
 		},
 	}
