@@ -27,6 +27,9 @@ Their role determines their permissions:
   partner    manages accounts assigned with "bsmtpd user assign", but cannot open their
              mailboxes or set their account passwords
 
+To run commands with a user's role, use --server with the token that POST /api/v1/sessions
+returns for {"name":"NAME","password":"PASSWORD"}. The admin socket always has full access.
+
 Customers log in with their account password and do not need a user.`,
 		userAdd(a), userSet(a), userList(a), userRemove(a), userSessions(a), userReset2FA(a), userPasskeys(a), userAssign(a))
 }
