@@ -374,6 +374,7 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 		}
 	}
 	w.warnStillPaused(items)
+	w.warnNotHeld(items)
 	cmd := w.cmd
 	cmd.Items = items
 	act := w.h.Node.Act

@@ -191,6 +191,21 @@ func (w *actionWorker) warnStillPaused(items []spool.Item) {
 	}
 }
 
+// warnNotHeld adds a warning if a release selects queued messages that have no hold, because they count as released.
+// It must run before the action, and after warnStillPaused: mail that is still paused is not retried.
+func (w *actionWorker) warnNotHeld(items []spool.Item) {
+	if w.quarantine || w.cmd.Action != spool.ActRelease || len(w.Warnings) > 0 {
+		return
+	}
+	hasNoHold := func(item spool.Item) bool {
+		msg, found, _ := w.h.Node.Spool().Message(item.Queue, item.ID)
+		return found && item.Queue.IsPushed() && msg.Hold == nil
+	}
+	if slices.ContainsFunc(items, hasNoHold) {
+		w.Warnings = []string{"the count includes messages that were not on hold; they are only retried"}
+	}
+}
+
 // addWarnings appends the warnings that list does not have yet, up to maxPauseWarnings.
 func addWarnings(list []string, warnings ...string) []string {
 	for _, text := range warnings {

@@ -91,7 +91,7 @@ type Progress struct {
 
 	Senders []SenderResult `json:"senders,omitempty" doc:"the results of allow_sender so far"`
 
-	Warnings []string `json:"warnings,omitempty" doc:"the holds and suspensions that still stop released or retried mail, so far"`
+	Warnings []string `json:"warnings,omitempty" doc:"why a release or retry has less effect than done suggests, such as a remaining hold"`
 
 	Waits string `json:"waits,omitempty" doc:"what the action is currently waiting for"` // an action waits at most 30 seconds
 
