@@ -55,7 +55,7 @@ func TestMailboxesReturnWithTheirDomainAndFromABackup(t *testing.T) {
 	expectMail(anna)
 
 	s.CLI("domain", "remove", "jansen.example")
-	expectFailure(t, s.Try("account", "remove", "jansen"), "bsmtpd domain purge jansen.example")
+	expectFailure(t, s.Try("account", "remove", "jansen"), "bsmtpd mailbox remove --purge anna_jansen.example bob_jansen.example")
 	s.CLI("domain", "purge", "jansen.example")
 	s.CLI("account", "remove", "jansen")
 	s.CLI("backup", "restore", "--account", "jansen")
