@@ -335,8 +335,11 @@ func (h *eventHandler) startSession() {
 func (h *eventHandler) checkReconnect(old *Session) {
 	for i := range h.presence.Sessions {
 		s := &h.presence.Sessions[i]
-		if s.Reconnected && s.IsOnline() && s != old && s.NAS == old.NAS && s.Started >= old.Started &&
-			(s.Address == old.Address && !(h.detailed && s.sharesLine(*old)) || s.replaces(*old)) && h.eventTime.Sub(s.Started) > ReconnectGrace {
+		isSuccessor := s.Reconnected && s.IsOnline() && s != old && s.NAS == old.NAS && s.Started >= old.Started
+		isOnSameLine := h.detailed && s.sharesLine(*old)
+		tookAddress := s.Address == old.Address && !isOnSameLine
+		isRival := tookAddress || s.replaces(*old)
+		if isSuccessor && isRival && h.eventTime.Sub(s.Started) > ReconnectGrace {
 			s.Reconnected = false
 			h.reportConcurrentSession(*s)
 			return

@@ -14,7 +14,9 @@ func (s *search) match(v, headerFrom []byte) bool {
 	if verdict := r.byte(); q.Verdicts != 0 && q.Verdicts>>verdict&1 == 0 {
 		return false
 	}
-	if at := r.time(); at < q.Since || q.Until != 0 && at > q.Until {
+	at := r.time()
+	isTooLate := q.Until != 0 && at > q.Until
+	if at < q.Since || isTooLate {
 		return false
 	}
 	client := r.take(uint64(r.byte()))
@@ -38,7 +40,7 @@ func (s *search) match(v, headerFrom []byte) bool {
 	for n := r.uvarint(); n > 0 && r.err == nil; n-- {
 		to := r.text()
 		eitherMatches = eitherMatches || s.matchAddress(&q.FromOrTo, to)
-		rcptMatches = rcptMatches || (s.domain == "" || hasDomain(to, s.domain)) && s.matchAddress(&q.To, to)
+		rcptMatches = rcptMatches || s.matchRecipient(to)
 		if eitherMatches && rcptMatches {
 			return true
 		}
@@ -60,6 +62,12 @@ func (s *search) matchClient(b []byte, flags byte, v []byte) bool {
 		}
 	}
 	return s.q.Client.Contains(ip)
+}
+
+// matchRecipient reports whether a recipient is in the searched domain, if there is one, and matches Query.To.
+func (s *search) matchRecipient(to []byte) bool {
+	inDomain := s.domain == "" || hasDomain(to, s.domain)
+	return inDomain && s.matchAddress(&s.q.To, to)
 }
 
 func (s *search) matchAddress(p *Pattern, address []byte) bool {
