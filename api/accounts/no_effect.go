@@ -23,14 +23,9 @@ func joinNotes(notes ...string) string {
 	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")
 }
 
-// filterOffReason returns why no mail in scope is filtered, with the remedy, or "" if some is. settings holds
-// changes that may not be stored yet.
-func (h *SettingsHandler) filterOffReason(dir directory.Reader, scope policy.Scope, settings policy.Settings) string {
-	return h.filterOffReasonFor(endpoint.Caller{}, dir, scope, settings)
-}
-
-// filterOffReasonFor is filterOffReason with the remedy worded for a caller.
-func (h *SettingsHandler) filterOffReasonFor(c endpoint.Caller, dir directory.Reader, scope policy.Scope, settings policy.Settings) string {
+// filterOffReason returns why no mail in scope is filtered, with the caller's remedy, or "" if some is. The zero Caller
+// gets an operator's remedy. settings holds changes that may not be stored yet.
+func (h *SettingsHandler) filterOffReason(c endpoint.Caller, dir directory.Reader, scope policy.Scope, settings policy.Settings) string {
 	a, _ := dir.Account(scope.Login)
 	if a == nil {
 		return ""
@@ -66,7 +61,7 @@ func (h *SettingsHandler) filterOffReasonFor(c endpoint.Caller, dir directory.Re
 
 // FilterOffReason returns why no mail in scope is filtered, with the caller's remedy, or "" if some is.
 func (h *SettingsHandler) FilterOffReason(c endpoint.Caller, scope policy.Scope) string {
-	return h.filterOffReasonFor(c, h.Node.Directory(), scope, nil)
+	return h.filterOffReason(c, h.Node.Directory(), scope, nil)
 }
 
 // settingsNoEffect explains which of the given settings have no effect for scope. It returns "" if all of them take
@@ -92,7 +87,7 @@ func (h *SettingsHandler) settingsNoEffect(dir directory.Reader, scope policy.Sc
 	if len(keys) == 0 {
 		return joinNotes(notes...)
 	}
-	if reason := h.filterOffReason(dir, scope, settings); reason != "" {
+	if reason := h.filterOffReason(endpoint.Caller{}, dir, scope, settings); reason != "" {
 		verb := "has"
 		if len(keys) > 1 {
 			verb = "have"
@@ -153,7 +148,7 @@ func (h *SettingsHandler) isDormant(scope policy.Scope) bool {
 		return false
 	}
 	enforced, err := h.Node.Policy().ListEnforced(scope)
-	return err == nil && !enforced && h.filterOffReason(dir, scope, nil) != ""
+	return err == nil && !enforced && h.filterOffReason(endpoint.Caller{}, dir, scope, nil) != ""
 }
 
 // keepDormant removes recipients=listed from settings if it repeats the scope's own setting or, if inherited is
@@ -278,7 +273,11 @@ func (h *SettingsHandler) listNoEffect(d *directory.Domain) string {
 		return fmt.Sprintf("the list has no effect, because %s is of kind %s, which determines the valid recipients", scope, displayKind(d))
 	}
 	_, layers, err := h.Layers(scope)
-	if err != nil || h.filterOffReason(h.Node.Directory(), scope, nil) == "" && policy.Resolve(layers...).Recipients != policy.Off {
+	if err != nil {
+		return ""
+	}
+	isFiltered := h.filterOffReason(endpoint.Caller{}, h.Node.Directory(), scope, nil) == ""
+	if isFiltered && policy.Resolve(layers...).Recipients != policy.Off {
 		return ""
 	}
 	if enforced, err := h.Node.Policy().ListEnforced(scope); err != nil || enforced {
