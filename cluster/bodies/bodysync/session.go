@@ -54,13 +54,21 @@ func (s *session) expire() {
 	case <-s.done:
 	default:
 		s.cancel()
-		s.setStuck(CauseSource, fmt.Sprintf("the leader %s has stopped the transfer; it resumes when a leader can reach this node", s.Leader))
+		text := fmt.Sprintf("the leader %s has stopped the transfer; it resumes when a leader can reach this node", s.Leader)
+		s.progress.update(func(m *meter) { m.Cause, m.Stuck = CauseSource, text })
 	}
 }
 
-// setStuck sets the cause in the status, and reports whether it is a new one.
+// setStuck sets the cause in the status, and reports whether it is a new one. A canceled session keeps the cause that
+// expire sets.
 func (s *session) setStuck(cause Cause, text string) (changed bool) {
-	s.progress.update(func(m *meter) { changed, m.Cause, m.Stuck = m.Cause != cause, cause, text })
+	s.progress.update(func(m *meter) {
+		if s.ctx.Err() != nil {
+			return
+		}
+		changed = m.Cause != cause
+		m.Cause, m.Stuck = cause, text
+	})
 	return changed
 }
 
