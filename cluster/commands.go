@@ -98,6 +98,17 @@ func (n *proposer) storesFrom() bool {
 	return err == nil && protocol >= history.FromVersion
 }
 
+// supportedArrival returns a without its fingerprint, unless commands may carry it.
+func (n *proposer) supportedArrival(a history.Arrival) history.Arrival {
+	if len(a.Fingerprint) == 0 {
+		return a
+	}
+	if protocol, err := n.CommonProtocol(); err != nil || protocol < history.FingerprintVersion {
+		return a.WithoutFingerprint()
+	}
+	return a
+}
+
 // storesCauses reports whether commands may carry a history.Cause or an events.Cause.
 func (n *proposer) storesCauses() bool {
 	protocol, err := n.CommonProtocol()

@@ -27,6 +27,7 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 		m.Pickup.Node = n.opts.Node
 	}
 	n.omitSkipped(m.History.Forwards)
+	m.History = n.supportedArrival(m.History)
 	if !n.storesCauses() {
 		m.History = m.History.WithoutCauses()
 	}
@@ -202,6 +203,7 @@ func (n *proposer) ScreenedRelease(ctx context.Context, c machine.MirroredReleas
 // copies.
 func (n *proposer) ScreenedForward(ctx context.Context, c machine.MirroredForward, screen ScreenFunc) (spool.EnqueueResult, error) {
 	n.omitSkipped(c.Forward.History.Forwards)
+	c.Forward.History = n.supportedArrival(c.Forward.History)
 	return proposeReentry[spool.EnqueueResult](ctx, n, c, screen)
 }
 

@@ -31,6 +31,8 @@ type Request struct {
 
 	WantForwards  bool              `cbor:"4,keyasint,omitempty"` // asks for Reply.Forwards
 	KnownForwards []relay.ForwardID `cbor:"5,keyasint,omitempty"` // the source's forwards, which may have been removed
+
+	AskFingerprints bool `cbor:"6,keyasint,omitempty"` // asks for Reply.TakesFingerprints
 }
 
 // Message is a forwarded message without its body. It carries the result of the source's filter, which saw the real
@@ -54,6 +56,8 @@ type Message struct {
 	Mailbox mail.Login `cbor:"11,keyasint,omitempty"` // the user mailbox that has Key.Queue; empty for the account's own
 	Resent  bool       `cbor:"12,keyasint,omitempty"` // the destination may have it already; see Resend
 	User    mail.Time  `cbor:"13,keyasint,omitempty"` // for a resent message, Reader.Customer of Mailbox
+
+	Fingerprint []byte `cbor:"14,keyasint,omitempty"` // for the destination's history; needs Reply.TakesFingerprints
 }
 
 // Reply confirms that the destination has the account, and has stored the message of the Request, if any.
@@ -65,6 +69,8 @@ type Reply struct {
 	Incomplete    bool         `cbor:"4,keyasint,omitempty"` // as in Incoming; only for a Request without a Message
 
 	Forwards []relay.ForwardReport `cbor:"5,keyasint,omitempty"`
+
+	TakesFingerprints bool `cbor:"6,keyasint,omitempty"` // all nodes of the destination accept Message.Fingerprint
 }
 
 // Encode returns the request as it is sent.
@@ -108,6 +114,8 @@ func (m *Message) check(login mail.Login) error {
 		return fmt.Errorf("%.80q is not a queue of account %s", m.Key.Queue, login)
 	case m.BodyBytes < 0 || m.BodyBytes > spool.MaxBodyBytes:
 		return fmt.Errorf("a body cannot have %d bytes", m.BodyBytes)
+	case len(m.Fingerprint) > history.MaxFingerprintBytes:
+		return fmt.Errorf("a fingerprint cannot have %d bytes", len(m.Fingerprint))
 	case strings.ContainsFunc(strings.Join(envelope, ""), func(r rune) bool { return r <= unicode.MaxASCII && r != '\t' && unicode.IsControl(r) }):
 		return fmt.Errorf("the envelope contains a control character")
 	}

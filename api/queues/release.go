@@ -215,6 +215,7 @@ func (r *releaser) forward(ctx context.Context, msg *spool.Message, fwd *forward
 	entries, err := r.h.Node.History().Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login())
 	if err == nil && len(entries) > 0 { // otherwise the original SMTP client is unknown
 		arrival.Client, arrival.Helo = entries[0].Client, entries[0].Helo
+		r.inheritFingerprint(&arrival, &entries[0], fwd.targets)
 	}
 	_, err = r.h.Node.ForwardQuarantined(ctx, spool.ForwardQuarantined{Item: spool.Item{Queue: msg.Queue, ID: msg.ID}, Recipient: fwd.recipients[0], OtherRecipients: fwd.recipients[1:], Targets: fwd.targets, Copies: fwd.copies,
 		By: r.by, Reason: r.reason}, arrival)
@@ -230,6 +231,24 @@ func (r *releaser) forward(ctx context.Context, msg *spool.Message, fwd *forward
 		return err
 	}
 	return nil
+}
+
+// inheritFingerprint passes the fingerprint of a released message on to the copies that stay with its customer.
+func (r *releaser) inheritFingerprint(arrival *history.Arrival, original *history.Entry, targets []spool.Target) {
+	// Otherwise the record describes another recipient's copy, and this one may be quarantined for a file.
+	isRecordOfCopy := original.Verdict == history.Quarantine
+	dir := r.h.Node.Directory()
+	customer, err := dir.Customer(original.Login)
+	if err != nil || !isRecordOfCopy || original.Fingerprint == "" {
+		return
+	}
+	arrival.Fingerprint = []byte(original.Fingerprint)
+	for i, t := range targets {
+		if !t.Queue.IsOutbound() {
+			owner, err := dir.Customer(t.Queue.Login())
+			arrival.Decisions[i].HasFingerprint = err == nil && owner == customer
+		}
+	}
 }
 
 // peekMessage returns the first maxPeekBytes of a message, which include its header, as a policy.Message that can be

@@ -112,6 +112,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "move.Report.ProblemCause", "move.Progress.ProblemCause")                   // keeps the released lines
 		without = append(without, "history.Attempt.Cause", "history.Decision.Cause")                          // package history tests their keys
 		without = append(without, "history.Headers.From")                                                     // package history tests its key
+		without = append(without, "history.Arrival.Fingerprint", "history.Decision.HasFingerprint")           // likewise
 		without = append(without, "directory.AuditRecord.Batch")                                              // no command carries it
 		without = append(without, "spool.Finish.Fault", "spool.Attempt.Fault", "spool.RecipientResult.Fault") // the recorded logs have their keys
 		without = append(without, "spool.Rejection.Info", "relay.RejectionCount.StoredCause")                 // likewise

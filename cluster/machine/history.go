@@ -139,6 +139,7 @@ func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.E
 	a.Score = decision.Score
 	a.Reason = decision.Reason
 	a.Cause = decision.Cause
+	a.Fingerprint = c.History.FingerprintOf(primary)
 	if quarantined {
 		a.Verdict = history.Quarantine
 	}
@@ -199,6 +200,7 @@ func refuse(a *history.Attempt, verdict history.Verdict, cause policy.Cause, rea
 	a.Verdict = verdict
 	a.Reason = reason
 	a.Cause = cause.Record()
+	a.Fingerprint = ""
 }
 
 // newAttempt returns a login's record of a message, without recipients or a verdict.

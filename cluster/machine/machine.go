@@ -317,6 +317,7 @@ func (m *Machine) reset(mtx *txn, hooks spool.Txn, hist history.Writer) {
 	mtx.Now, mtx.Settings = m.now, m.settings.Spool
 	mtx.history.OmitCauses = !mtx.Since(history.CauseVersion)
 	mtx.history.OmitFrom = !mtx.Since(history.FromVersion)
+	mtx.history.OmitFingerprints = !mtx.Since(history.FingerprintVersion)
 	if m.feeds != nil {
 		mtx.history.Observer = historyObserver{mtx}
 	}

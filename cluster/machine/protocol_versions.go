@@ -83,7 +83,7 @@ import (
 //	    routes count their refusals, deferred mail counts its transfers, and claims have recalls (spool.BoundsVersion);
 //	    routes measure their downtime (spool.DowntimeVersion), and customers get outage notices (directory.OutageVersion);
 //	    the history and the holds of rules store causes (history.CauseVersion, spool.RuleHoldVersion);
-//	    the history records From addresses (history.FromVersion);
+//	    the history records From addresses (history.FromVersion) and fingerprints (history.FingerprintVersion);
 //	    queues, routes, recipients and the trash store the cause of a failure (spool.FaultVersion);
 //	    so do the rejections of customers' servers (relay.RejectionCauseVersion) and webhook attempts (events.CauseVersion);
 //	    the route option connections=N

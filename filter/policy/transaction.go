@@ -70,6 +70,18 @@ type Outcome struct {
 	// For a quarantined message: when it expires, and the size limit of the recipient's quarantine in bytes.
 	QuarantineUntil mail.Time
 	QuarantineLimit int64
+
+	// Fingerprint identifies the message's near-duplicates, in at most history.MaxFingerprintBytes opaque bytes. It is the
+	// same for all recipients. It is empty for an unfiltered recipient, and for mail that must not be reported.
+	Fingerprint string
+}
+
+// IsReportable reports whether the history keeps the fingerprint, so that the recipient can report the message. Mail that
+// is quarantined for a virus, a file or as unscanned teaches nothing, even after its release.
+func (o *Outcome) IsReportable() bool {
+	isUnsafe := o.Category == CategoryVirus || o.Category == CategoryFile || o.Category == CategoryUnscanned
+	isWithheld := isUnsafe && o.Verdict >= Quarantine
+	return o.Fingerprint != "" && !isWithheld
 }
 
 // OutboundResult is the filter's result for an outbound message. Outbound mail has no quarantine, so Verdict is

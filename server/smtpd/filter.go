@@ -127,6 +127,9 @@ func (t *transaction) routeRecipients(outcomes []policy.Outcome) (routedMessage,
 	routed := routedMessage{oneCopyPerQueue: t.oneCopyPerQueue}
 	t.addSubmitted(&routed)
 	for i, o := range outcomes {
+		if routed.arrival.Fingerprint == nil && o.IsReportable() {
+			routed.arrival.Fingerprint = []byte(o.Fingerprint)
+		}
 		if fwd := t.forwards[t.to[i].Address]; fwd != nil {
 			routed.addForward(fwd, t.to[i], o)
 			continue
@@ -162,8 +165,9 @@ func (t *transaction) refuse(outcomes []policy.Outcome, deciding *policy.Outcome
 
 // copyFor returns the copy and the history record that result from an outcome.
 func copyFor(o policy.Outcome) (spool.Copy, history.Decision) {
-	return spool.Copy{PrependHeaders: o.PrependHeaders, SkipBytes: o.SkipBytes, Expires: o.QuarantineUntil, QuarantineLimit: o.QuarantineLimit},
-		history.Decision{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Reason, Cause: o.CauseRecord()}
+	c := spool.Copy{PrependHeaders: o.PrependHeaders, SkipBytes: o.SkipBytes, Expires: o.QuarantineUntil, QuarantineLimit: o.QuarantineLimit}
+	return c, history.Decision{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Reason,
+		Cause: o.CauseRecord(), HasFingerprint: o.IsReportable()}
 }
 
 // add adds a recipient to a queue's target. Each target gets one copy, which follows the strictest verdict among its

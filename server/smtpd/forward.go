@@ -333,12 +333,14 @@ func (m *routedMessage) addForward(fwd *forwardPlan, r mail.Recipient, outcome p
 		quarantined := verdict >= policy.Quarantine
 		if spoofed, ok := fwd.spoofed[d.To.Address]; ok {
 			c, decision = copyFor(spoofed)
+			decision.HasFingerprint = false
 			quarantined = spoofed.Verdict >= policy.Quarantine
 		} else if d.Queue.IsOutbound() {
 			c = fwd.remote[d.To.Address].Copy
 			d.To = fwd.remote[d.To.Address].Recipient(d.To)
 		} else if !res.IsOwn(d.Destination) {
 			c = spool.Copy{}
+			decision.HasFingerprint = false // the other customer's filter has not judged the message
 		}
 		if quarantined {
 			d.Queue = spool.QuarantineQueue(d.Queue.Login())

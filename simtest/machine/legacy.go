@@ -12,6 +12,7 @@ import (
 func legacyCommand(m intake.Message) any {
 	traced := machine.EnqueueTraced{Headers: m.History.Headers, Received: m.Mail.Received, AllOrNone: m.Mail.AllOrNone}
 	m.History.Headers, m.Mail.Received, m.Mail.AllOrNone = history.Headers{}, spool.Received{}, false
+	m.History = m.History.WithoutFingerprint()
 	relayed := machine.EnqueueRelayed{Message: m.Mail, History: m.History, Submission: m.Submission}
 	traced.Message = machine.EnqueueMirrored{Relayed: relayed, Pickup: m.Pickup, Copies: m.MirrorCopies}
 	switch {

@@ -54,6 +54,7 @@ func (g *ruleGenerator) screenedCommand() proposal {
 				machine.Screened[machine.EnqueueTraced]{Command: traced, Rules: g.screening()}), body}
 		}
 		m := intake.Message{Mail: a, History: history.Arrival{Headers: history.Headers{MessageID: tracedMessageID, Subject: "Offer"}}, Rules: g.screening(), MirrorCopies: copies}
+		m.History.Fingerprint, m.History.Decisions = []byte("\x00\xff"), []history.Decision{{HasFingerprint: true}}
 		if m.Mail.AllOrNone = g.rng.IntN(2) == 0; m.Mail.AllOrNone {
 			e := &m.Mail.Enqueue
 			e.Targets = append(e.Targets, spool.Target{Queue: spool.AccountQueue(pick(g.rng, logins[1:]...)), To: []mail.Recipient{{Address: "info@example.com"}}})

@@ -156,6 +156,10 @@ type Attempt struct {
 	// NoUserForward means that neither the attempt nor its events name a destination of a user's forward. It is never set
 	// before protocol version 25, which began to record those only in the user's own history.
 	NoUserForward bool `cbor:"-"`
+
+	// Fingerprint identifies the near-duplicates of the message, so that its recipient can report it. It is binary and
+	// contains no text. It is empty if the message cannot be reported, and before FingerprintVersion.
+	Fingerprint string `cbor:"-"`
 }
 
 // Arrival holds what the history records about a new message in addition to its envelope.
@@ -169,6 +173,8 @@ type Arrival struct {
 	Submitter mail.Login `cbor:"-"` // the sending customer, for the operator rules on the receiving node
 
 	Headers Headers `cbor:"5,keyasint,omitzero"`
+
+	Fingerprint []byte `cbor:"6,keyasint,omitempty"` // as in Attempt, for the targets with Decision.HasFingerprint
 }
 
 // Forward records that an account forwarded the mail for the recipient From.
@@ -207,6 +213,8 @@ type Decision struct {
 	Score   int64   `cbor:"2,keyasint,omitempty"` // in hundredths, as in Attempt
 	Reason  string  `cbor:"3,keyasint,omitempty"`
 	Cause   Cause   `cbor:"4,keyasint,omitzero"`
+
+	HasFingerprint bool `cbor:"5,keyasint,omitempty"` // the target's record gets Arrival.Fingerprint
 }
 
 // Decision returns the decision for target i. The default is Accept.

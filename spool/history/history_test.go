@@ -438,6 +438,7 @@ func FuzzRow(f *testing.F) {
 	a := typicalAttempt(3, "jansen")
 	f.Add(encodeAttempt(&a, startTime))
 	f.Add(encodeAttempt(&Attempt{Headers: Headers{From: "a@x.example"}}, startTime))
+	f.Add(encodeAttempt(&Attempt{Fingerprint: "\x00\xff", Headers: Headers{From: "a@x.example"}}, startTime))
 	a.Count, a.PrefixBits, a.Duration = 7, 24, 9
 	f.Add(encodeAttempt(&a, startTime))
 	f.Add(append(encodeAttempt(&a, startTime)[:len(encodeAttempt(&a, startTime))-3], 1, 18, 24)) // an aggregate with Count -1

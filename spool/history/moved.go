@@ -61,12 +61,7 @@ func (w *Writer) Import(login mail.Login, id AttemptID, assigned mail.Time, m Mo
 	if len(m.Events) > maxMovedEvents || id.Seq != 0 && len(m.Events) > 0 {
 		return mail.Fail(mail.Invalid, "a moved attempt has too many events")
 	}
-	if w.OmitCauses { // the source has been finalized during the move
-		e.Cause = Cause{}
-	}
-	if w.OmitFrom { // likewise
-		e.Headers.From = ""
-	}
+	w.omitUnsupported(&e.Attempt) // the source may have been finalized during the move
 	key, v := attemptKey(login, id), encodeAttempt(&e.Attempt, e.At)
 	v[1] |= flagMoved
 	err = errors.Join(w.Tx.Set(key, binary.BigEndian.AppendUint64(v, uint64(assigned))), w.Tx.Set(accountIndexKey(login, id), nil))

@@ -106,13 +106,15 @@ const (
 	flagNoUserForward = 16
 	flagCause         = 32 // Cause is appended; earlier builds ignore it
 	flagFrom          = 64 // Headers.From is the last field, see appendFrom; earlier builds ignore it
+
+	flagFingerprint = 128 // Fingerprint follows Cause; earlier builds ignore it
 )
 
 // encodeAttempt encodes an attempt, with the searchable fields first. It uses a custom format because CBOR is five
 // times slower.
 func encodeAttempt(a *Attempt, at mail.Time) []byte {
 	n := 48 + len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply) + a.Headers.Size()
-	n += len(a.Cause.Code) + len(a.Cause.Files) + len(a.Cause.Callout)
+	n += len(a.Cause.Code) + len(a.Cause.Files) + len(a.Cause.Callout) + len(a.Fingerprint)
 	for _, to := range a.To {
 		n += len(to) + 2
 	}
@@ -134,6 +136,9 @@ func encodeAttempt(a *Attempt, at mail.Time) []byte {
 	}
 	if a.Cause != (Cause{}) {
 		flags |= flagCause
+	}
+	if a.Fingerprint != "" {
+		flags |= flagFingerprint
 	}
 	b := append(make([]byte, 0, n), formatVersion, flags, byte(a.Verdict))
 	b = binary.BigEndian.AppendUint64(b, uint64(at))
@@ -160,6 +165,9 @@ func encodeAttempt(a *Attempt, at mail.Time) []byte {
 		b = appendText(b, a.Cause.Code)
 		b = appendText(b, a.Cause.Files)
 		b = appendText(b, a.Cause.Callout)
+	}
+	if flags&flagFingerprint != 0 {
+		b = appendText(b, a.Fingerprint)
 	}
 	if flags&flagFrom != 0 {
 		b = appendFrom(b, a.Headers.From)
@@ -284,6 +292,9 @@ func decodeAttempt(v []byte) (a Attempt, at mail.Time, err error) {
 	}
 	if flags&flagCause != 0 {
 		a.Cause = Cause{Code: string(r.text()), Files: string(r.text()), Callout: string(r.text())}
+	}
+	if flags&flagFingerprint != 0 {
+		a.Fingerprint = string(r.text())
 	}
 	if flags&flagFrom != 0 {
 		a.Headers.From = string(r.take(uint64(len(attemptFrom(v)))))

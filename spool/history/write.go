@@ -32,6 +32,9 @@ type Writer struct {
 	// OmitFrom stores records without Headers.From. It is set before FromVersion.
 	OmitFrom bool
 
+	// OmitFingerprints stores records without a Fingerprint. It is set before FingerprintVersion.
+	OmitFingerprints bool
+
 	Observer Observer // nil if there is none
 }
 
@@ -49,15 +52,10 @@ func (w *Writer) RecordArrival(id mail.ID, a *Attempt) error {
 }
 
 func (w *Writer) put(attemptID AttemptID, a *Attempt, at mail.Time) error {
-	if w.OmitCauses {
-		a.Cause = Cause{}
-	}
+	w.omitUnsupported(a)
 	a.truncateReason()
 	a.Helo, a.Reply = truncate(a.Helo), truncate(a.Reply)
 	a.Headers = a.Headers.withinLimits()
-	if w.OmitFrom {
-		a.Headers.From = ""
-	}
 	key := attemptKey(a.Login, attemptID)
 	if err := w.Tx.Set(key, encodeAttempt(a, at)); err != nil {
 		return err
@@ -85,6 +83,19 @@ func (w *Writer) put(attemptID AttemptID, a *Attempt, at mail.Time) error {
 		return err
 	}
 	return nil
+}
+
+// omitUnsupported clears the fields of an attempt that the cluster's protocol version lacks, and an oversized fingerprint.
+func (w *Writer) omitUnsupported(a *Attempt) {
+	if w.OmitCauses {
+		a.Cause = Cause{}
+	}
+	if w.OmitFrom {
+		a.Headers.From = ""
+	}
+	if w.OmitFingerprints || len(a.Fingerprint) > MaxFingerprintBytes {
+		a.Fingerprint = ""
+	}
 }
 
 // RecordEvent records an event for a message that RecordArrival has recorded, or for some of its recipients.

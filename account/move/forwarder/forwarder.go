@@ -361,6 +361,9 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 		a := &entries[0].Attempt
 		m.Client, m.Helo, m.Headers, m.Decision = a.Client, a.Helo, a.Headers, history.Decision{Verdict: a.Verdict, Score: a.Score, Reason: a.Reason}
 		m.Headers.From = "" // an older release would refuse the request, so the destination reads it from the message
+		if m.Fingerprint, err = s.fingerprintFor(ctx, o, msg, a); err != nil {
+			return fmt.Errorf("message %s: %w", msg.ID, err)
+		}
 	}
 	request := &move.Request{Message: m, Mailboxes: o.FullMailboxes}
 	if login := msg.Queue.Login(); login != o.Login {
@@ -390,6 +393,23 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 	s.forwarded.Inc()
 	s.deps.Log.Info("forwarded a message for a moved account", "id", msg.ID.String(), "account", o.Login, "to", o.To.String())
 	return nil
+}
+
+// fingerprintFor returns the fingerprint to send with a message, or nil if it has none or the destination would refuse it.
+// It asks in a separate request, because a refusal may go unnoticed while a large body is being sent.
+func (s *Service) fingerprintFor(ctx context.Context, o *move.Outgoing, msg *spool.Message, a *history.Attempt) ([]byte, error) {
+	isRecordOfOtherCopy := msg.Queue.IsQuarantine() && a.Verdict != history.Quarantine // this one may be quarantined for a file
+	if a.Fingerprint == "" || isRecordOfOtherCopy {
+		return nil, nil
+	}
+	reply, err := s.request(ctx, o, &move.Request{AskFingerprints: true}, nil)
+	if mail.KindOf(err) == mail.Invalid { // the destination runs an older release
+		return nil, nil
+	}
+	if err != nil || !reply.TakesFingerprints {
+		return nil, err
+	}
+	return []byte(a.Fingerprint), nil
 }
 
 // finish revokes the move's credential and removes the account.

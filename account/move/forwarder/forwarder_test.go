@@ -1,6 +1,7 @@
 package forwarder
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -46,6 +47,7 @@ type cluster struct {
 	onEffect func(spool.Effect)
 
 	unfinalized atomic.Bool
+	fingerprint []byte // of the messages that it receives
 
 	mu sync.Mutex // guards m
 	m  *machine.Machine
@@ -118,7 +120,8 @@ func (c *cluster) receive(q spool.QueueName, body string) spool.Item {
 	c.t.Helper()
 	m := spool.EnqueueFiltered{Copies: []spool.Copy{{PrependHeaders: "X-Verdict: 1\r\n", Expires: now().Add(30 * 24 * time.Hour), QuarantineLimit: 1 << 20}},
 		Enqueue: spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}}
-	arrival := history.Arrival{Headers: history.Headers{From: "recorded@source.example"}}
+	arrival := history.Arrival{Headers: history.Headers{From: "recorded@source.example"}, Fingerprint: c.fingerprint}
+	arrival.Decisions = []history.Decision{{HasFingerprint: c.fingerprint != nil}}
 	return spool.Item{Queue: q, ID: c.do(intake.Message{Mail: m, History: arrival}, []byte(body)...).(spool.EnqueueResult).ID}
 }
 
@@ -153,6 +156,7 @@ type fixture struct {
 	moves                 move.Reader // the source's
 	unreachable, noAnswer atomic.Bool
 	refusing              atomic.Bool // the destination's Store queues nothing, and returns no error
+	older                 atomic.Bool // the destination refuses the fields for fingerprints, like release 1.1.0
 	requests              atomic.Int64
 
 	failure atomic.Pointer[mail.Error] // if set, the destination's reply to every request
@@ -201,6 +205,15 @@ func (f *fixture) send(ctx context.Context, o *move.Outgoing, request io.Reader,
 	}
 	if failure := f.failure.Load(); failure != nil {
 		return nil, move.RequestFailed(failure)
+	}
+	if f.older.Load() {
+		var head bytes.Buffer
+		req, _ := move.ReadRequest(io.TeeReader(request, &head), o.Login)
+		hasFingerprint := req.Message != nil && req.Message.Fingerprint != nil
+		if req.AskFingerprints || hasFingerprint {
+			return nil, move.RequestFailed(mail.Fail(mail.Invalid, "unknown field"))
+		}
+		request = io.MultiReader(&head, request)
 	}
 	dst := f.destination
 	r := Receiver{Moves: move.Reader{R: dst.db}, Directory: directory.Reader{R: dst.db}, Spool: spool.Reader{R: dst.db}, Quota: quota.Reader{R: dst.db}, Proposer: dst,

@@ -74,6 +74,9 @@ func (r *Receiver) Receive(ctx context.Context, ref move.Ref, src io.Reader) ([]
 		err = r.store(ctx, in, req.Message, src)
 	case req.Last:
 		err = command.Do(ctx, r.Proposer, move.Revoke{Ref: ref})
+	case req.AskFingerprints:
+		protocol, err := r.Protocol()
+		return move.Reply{Account: ref.Login, TakesFingerprints: protocol >= history.FingerprintVersion}.Encode(), err
 	default:
 		err = r.checkOnwardMove(ref.Login)
 	}
@@ -177,6 +180,7 @@ func (r *Receiver) store(ctx context.Context, in *move.Incoming, m *move.Message
 	}
 	envelope, decision := m.Envelope, m.Decision
 	envelope.To, decision.Verdict = nil, min(decision.Verdict, history.Tag) // the queue says whether this copy is quarantined
+	decision.HasFingerprint = len(m.Fingerprint) > 0
 	msg := spool.EnqueueFiltered{
 		Enqueue: spool.Enqueue{Envelope: envelope, Targets: []spool.Target{{Queue: queue, To: m.Envelope.To}}, Size: m.BodyBytes},
 		Copies:  []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64}},
@@ -184,6 +188,7 @@ func (r *Receiver) store(ctx context.Context, in *move.Incoming, m *move.Message
 	_, _, from := mimeparse.ReadIdentityAndFrom(io.NewSectionReader(body, 0, m.BodyBytes), true)
 	headers := history.NewHeaders(m.Headers.MessageID, m.Headers.Subject, from)
 	arrival := history.Arrival{Client: m.Client, Helo: m.Helo, Decisions: []history.Decision{decision}, Headers: headers}
+	arrival.Fingerprint = m.Fingerprint
 	switch out, err := r.Store(ctx, &move.Receipt{Ref: in.Ref, Key: m.Key}, msg, arrival, body); {
 	case mail.KindOf(err) == mail.Exists:
 		return nil

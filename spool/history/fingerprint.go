@@ -1,0 +1,27 @@
+package history
+
+import "slices"
+
+// FingerprintVersion is the protocol version that introduced the fingerprints of messages.
+const FingerprintVersion = 25
+
+// MaxFingerprintBytes limits Attempt.Fingerprint. A longer one is not recorded, because a part of it would be useless.
+const MaxFingerprintBytes = 160
+
+// FingerprintOf returns the value of Attempt.Fingerprint for target i.
+func (a *Arrival) FingerprintOf(i int) string {
+	if !a.Decision(i).HasFingerprint {
+		return ""
+	}
+	return string(a.Fingerprint)
+}
+
+// WithoutFingerprint returns a copy of a that builds below FingerprintVersion can decode.
+func (a Arrival) WithoutFingerprint() Arrival {
+	a.Fingerprint = nil
+	a.Decisions = slices.Clone(a.Decisions)
+	for i := range a.Decisions {
+		a.Decisions[i].HasFingerprint = false
+	}
+	return a
+}
