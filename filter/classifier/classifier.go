@@ -221,7 +221,8 @@ func (e *extractor) addFeature(sec section, h uint64, text string, start, end in
 			e.tokens.words.add(h)
 		}
 		if e.wantTokens && e.prev2 != 0 {
-			e.tokens.phrases.add(mix(e.prev2*goldenRatio ^ e.prev*fnvPrime ^ h))
+			isCJK := !isClass && charKinds[text[start]] == charCJK
+			e.tokens.phrases.add(mix(e.prev2*goldenRatio^e.prev*fnvPrime^h), isCJK)
 		}
 	case sectionSubject:
 		e.tokens.subject = mix(e.tokens.subject*fnvPrime ^ h)
