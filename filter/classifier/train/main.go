@@ -1,8 +1,9 @@
 // Command train builds the base model of filter/classifier from labeled messages:
 //
-//	go run ./filter/classifier/train CORPUS.tar.gz CLONES
+//	go run ./filter/classifier/train
 //
-// filter/classifier/base.md describes both arguments. The model-written examples in the folder examples are added.
+// It downloads the public collections in sources.go with git and npm, and adds the model-written examples in the folder
+// examples. filter/classifier/base.md describes the data.
 // The same input yields an identical model on one CPU architecture.
 package main
 
@@ -28,17 +29,25 @@ func run() error {
 	dir := flag.String("o", "filter/classifier", "write base.model and base.sum to `DIR`")
 	folds := flag.Int("try", 0, "run `N`-fold cross-validation instead of writing a model")
 	show := flag.Int("show", 0, "print the `N` strongest features of each class instead of writing a model")
+	cache := flag.String("cache", ".cache/training", "keep the downloaded collections in `DIR`")
+	without := flag.String("without", "", "omit the sources with these comma-separated `NAMES`")
 	flag.Parse()
-	if flag.NArg() != 2 {
-		return errors.New("specify the corpus archive and the directory of clones; see filter/classifier/base.md")
+	if flag.NArg() != 0 {
+		return fmt.Errorf("unexpected argument %q; see filter/classifier/base.md", flag.Arg(0))
 	}
-	corpus, corpusErr := loadCorpus(flag.Arg(0))
-	collected, collectedErr := loadSources(flag.Arg(1))
-	examples, err := loadExamples()
-	if err := errors.Join(corpusErr, collectedErr, err); err != nil {
+	selected, err := sourcesWithout(*without)
+	if err != nil {
 		return err
 	}
-	msgs := slices.Concat(corpus, collected, examples)
+	collected, err := loadSources(selected, *cache)
+	if err != nil {
+		return err
+	}
+	examples, err := loadExamples()
+	if err != nil {
+		return err
+	}
+	msgs := slices.Concat(collected, examples)
 	switch {
 	case *folds > 1:
 		crossValidate(msgs, *folds)
