@@ -37,4 +37,4 @@ for names in "$texts"/*.of; do
 done
 printf '\n%s\n' "------------------------------------------------------------------------"
 printf '%s\n\n' "The model of the built-in spam classifier is derived from this data."
-grep '^|' filter/classifier/base.md
+sed -n '/^## Training data/,/^## /p' filter/classifier/base.md | grep '^|'

@@ -17,7 +17,7 @@ var knownPrograms = strings.Fields(`
 	api bench bsmtpd curl go journalctl make peers.sh systemctl
 	awk cat cd chgrp chmod chown cp cut echo getent grep install ln mkdir mv printf read rm sed sh sha256sum shift
 	tee tr umask
-	apt apt-get dpkg ip mysql nft nsupdate openssl psql rsync
+	apt apt-get dpkg git ip mysql nft nsupdate openssl psql rsync
 	freeradius postconf postfix postmap postqueue radclient smtp-sink swaks`)
 
 func checkPrograms(b Block) error {
