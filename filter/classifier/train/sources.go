@@ -73,7 +73,7 @@ func isIntact(data []byte) bool {
 	return bytes.HasPrefix(data, []byte("Delivered-To:")) && !japanesePattern.Match(data)
 }
 
-// loadSources returns the messages of the selected sources. It downloads those that are not in the directory cache.
+// loadSources returns the messages of the selected sources. It downloads missing collections to cache.
 func loadSources(selected []source, cache string) (msgs []*message, err error) {
 	for _, s := range selected {
 		dir, err := fetchOnce(s.from, cache)
