@@ -166,7 +166,7 @@ func (s *Server) connectResources() {
 	}
 	r.actions = queues.ActionHandler{
 		Node: d.Node, Filter: d.Filter, Forwarding: d.Forwarding, Log: s.log, MailLog: d.MailLog, NodeName: d.Name,
-		Replica: d.Replica, ReleaseGuard: &r.releaseGuard, Search: &r.search, Streams: &r.streams,
+		Replica: d.Replica, Rescanner: d.Rescanner, ReleaseGuard: &r.releaseGuard, Search: &r.search, Streams: &r.streams,
 	}
 	if d.Mailbox != nil {
 		r.actions.TrainReleased = d.Mailbox.TrainReleased

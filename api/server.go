@@ -134,6 +134,8 @@ type Deps struct {
 	RuleAgainst diagnose.RuleAgainstFunc
 	// WouldHold returns the rule that would hold a message if it were not quarantined. It may be nil.
 	WouldHold func(spool.Message) (rulebook.ID, error)
+	// Rescanner checks waiting mail again. It may be nil.
+	Rescanner queues.Rescanner
 	// MaxMessageSize returns the size limit for inbound mail, in bytes. It may be nil.
 	MaxMessageSize func() int64
 	// ServiceAddrs returns the addresses at which customers reach services such as the relay. It may be nil.

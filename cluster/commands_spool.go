@@ -114,6 +114,18 @@ func (n *proposer) NotifyProblems(ctx context.Context, c spool.NotifyProblems, b
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
+// RecordRescan changes the verdict on a waiting message, and queues the notice about it if that has targets. by is
+// empty for an automatic rescan.
+func (n *proposer) RecordRescan(ctx context.Context, c spool.ChangeVerdict, by string, notice spool.Enqueue, body []byte) error {
+	_, err := propose[spool.EnqueueResult](ctx, n, machine.RecordRescan{Change: c, By: by, Notice: notice}, body)
+	return err
+}
+
+// CheckRescan returns an error if RecordRescan cannot be used until an upgrade is finalized.
+func (n *proposer) CheckRescan() error {
+	return n.checkSupport(machine.RecordRescan{})
+}
+
 // ReportOutage records the start or end of a customer's outage, and queues its notice. It returns mail.NotFound if a
 // member's protocol version is too old.
 func (n *proposer) ReportOutage(ctx context.Context, r outage.Report, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {

@@ -20,6 +20,7 @@
 //	outbound/reputation  collects abuse signals and acts on reputation changes
 //	policy               customers' filter settings, and the verdict on a message
 //	probe                DNS blocklist queries and recipient callouts
+//	rescan               checks waiting mail again after training or new virus signatures
 //	rulebook             operator rules that hold, suspend, reject or limit mail
 //	rulebook/enforce     applies those rules
 //	scanner              clients for Rspamd, clamd and milters

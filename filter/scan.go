@@ -325,7 +325,7 @@ func (sc *messageScan) prependLimit() int {
 }
 
 // typicalSummaryBytes is the size of a summary header without a reason, rounded up.
-const typicalSummaryBytes = 192
+const typicalSummaryBytes = 224
 
 // buildHeaders sets the headers to prepend to a recipient's copy. Headers requested by scanners are included only
 // if they still fit within limit.
@@ -336,7 +336,7 @@ func (sc *messageScan) buildHeaders(o *policy.Outcome, rcpt *recipient, key *pol
 		summary := policy.Summary{
 			Verdict: min(o.Verdict, policy.Quarantine), Score: o.Score, Category: o.Category,
 			Reason: o.Reason, Cause: o.Cause, Files: o.Files,
-			Node: sc.filter.deps.Node, At: sc.filter.deps.Now(), Domain: rcpt.domain, Junk: marks.junk, Forged: marks.forged,
+			Node: sc.filter.deps.Node, At: sc.filter.deps.Now(), Domain: rcpt.domain, Junk: marks.junk, Forged: marks.forged, Base: marks.base,
 		}
 		b.WriteString(summary.Header(*key, policy.IdentityOf(sc.view.Header.Get)))
 	}

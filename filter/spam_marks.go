@@ -9,19 +9,26 @@ import (
 	"bsmtpd/mail/msgauth"
 )
 
-// spamMarks are the parameters of the summary header that change how the spool treats tagged spam.
-type spamMarks struct{ junk, forged bool }
+// spamMarks are the parameters of the summary header that change how spam is treated in the queue.
+type spamMarks struct {
+	junk, forged bool
+	base         policy.ScoreBase
+}
 
 // spamMarks returns the marks of each recipient's copy.
 func (sc *messageScan) spamMarks(outcomes []policy.Outcome) []spamMarks {
 	marks := make([]spamMarks, len(sc.rcpts))
 	for i := range sc.rcpts {
-		if rules := sc.rcpts[i].rules; rules != nil && outcomes[i].Verdict == policy.Tag {
+		switch rules := sc.rcpts[i].rules; {
+		case rules == nil:
+		case outcomes[i].Verdict == policy.Accept:
+			marks[i].base = sc.scoreBase(i)
+		case outcomes[i].Verdict == policy.Tag:
 			marks[i].junk = rules.Junk
 			marks[i].forged = sc.hasForgedSender() && rules.Decide(withoutDMARC(sc.findingsFor(i))).Verdict >= policy.Tag
 		}
 	}
-	if slices.ContainsFunc(marks, func(m spamMarks) bool { return m != spamMarks{} }) {
+	if len(marks) > 1 && slices.ContainsFunc(marks, func(m spamMarks) bool { return m != spamMarks{} }) {
 		sc.keepSharedMarks(marks)
 	}
 	return marks
@@ -32,16 +39,22 @@ func (sc *messageScan) spamMarks(outcomes []policy.Outcome) []spamMarks {
 func (sc *messageScan) keepSharedMarks(marks []spamMarks) {
 	inInbox := map[mail.Login]bool{}
 	bounces := map[mail.Login]bool{}
+	allowlists := map[mail.Login]bool{}
 	for i := range sc.rcpts {
+		isAllowlisted := slices.ContainsFunc(sc.rcptFindings[i], func(f policy.Finding) bool { return f.Class == policy.Allowed })
 		for _, login := range sc.rcpts[i].holders() {
 			inInbox[login] = inInbox[login] || !marks[i].junk
 			bounces[login] = bounces[login] || !marks[i].forged
+			allowlists[login] = allowlists[login] || isAllowlisted
 		}
 	}
 	for i := range sc.rcpts {
 		for _, login := range sc.rcpts[i].holders() {
 			marks[i].junk = marks[i].junk && !inInbox[login]
 			marks[i].forged = marks[i].forged && !bounces[login]
+			if allowlists[login] {
+				marks[i].base = policy.ScoreBase{}
+			}
 		}
 	}
 }

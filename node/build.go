@@ -85,6 +85,7 @@ func (n *Node) build() error {
 	n.buildBackups(b.cfg)
 	n.buildMover(b)
 	n.buildMoveForwarder()
+	n.buildRescanner(b.readBarrier != nil)
 	n.buildAPI(b)
 	n.leadership.subscribe(
 		n.delivery.SetLeader,
@@ -92,6 +93,7 @@ func (n *Node) build() error {
 		n.bounce.SetLeader,
 		n.problemNotifier.SetLeader,
 		n.outageNotifier.SetLeader,
+		n.rescanner.SetLeader,
 		n.quotaNotifier.SetLeader,
 		n.customerMonitor.SetLeader,
 		n.port25.SetLeader,
@@ -315,7 +317,7 @@ func (n *Node) buildAPI(b *buildState) {
 	n.api = api.New(c.API, api.Deps{
 		Objects: objectsAdapter{n.objects, n.owner}, Node: b.screened, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound,
 		Hasher: n.auth, Forwarding: n.forward, Users: userStore{cl, n}, Auth: n.auth, Port25: n.port25,
-		Resolver: n.forward, Verifier: n.filter, RuleAgainst: n.ruleEnforcer.RuleAgainst,
+		Resolver: n.forward, Verifier: n.filter, RuleAgainst: n.ruleEnforcer.RuleAgainst, Rescanner: n.rescanner,
 		LDAP: n.ldapSync, Events: n.webhooks, Moves: n.mover, ClusterID: cl.Identity().Cluster, KeepSubjects: n.historySubjects.Load,
 		Rules: cl, DryRunRule: n.ruleEnforcer.DryRun, WouldHold: n.ruleEnforcer.WouldHold, AuditPasswordExport: n.auditPasswordExport,
 		DMARCReports: dmarcreport.Cluster{Local: n.dmarcReports, Client: cl.Client(), Peers: cl.PeerNames},

@@ -52,6 +52,7 @@ import (
 	"bsmtpd/filter/ldapsync"
 	"bsmtpd/filter/outbound"
 	"bsmtpd/filter/outbound/reputation"
+	"bsmtpd/filter/rescan"
 	"bsmtpd/filter/rulebook/enforce"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
@@ -136,6 +137,7 @@ type Node struct {
 	abuseCollector   *reputation.Collector // collects abuse signals about customers' servers
 	reputation       *reputation.Enforcer
 	ruleEnforcer     *enforce.Enforcer
+	rescanner        *rescan.Rescanner
 	abuseNotifier    *notice.AbuseNotifier
 	port25           *enforcer.Enforcer
 	webhooks         *webhook.Sender
@@ -313,6 +315,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"abuse collector", n.whenReady(n.abuseCollector.Run)},
 			{"reputation", n.whenReady(n.reputation.Run)},
 			{"operator rules", n.whenReady(n.ruleEnforcer.Run)},
+			{"rescan", n.whenReady(n.rescanner.Run)},
 			{"bounce", n.whenReady(n.bounce.Run)},
 			{"mailbox indexer", n.whenReady(n.mailbox.Run)},
 			{"mirrors", func(ctx context.Context) error { return n.mirror.Load().Run(ctx, n.readyCh) }},
@@ -441,6 +444,8 @@ func (n *Node) dispatchEffects(effects []spool.Effect) {
 			n.mailbox.NotifyChanged(e.Login)
 		case spool.EffectMirror:
 			n.mirror.Load().Wake()
+		case spool.EffectTraining:
+			n.rescanner.Trained(e.Login)
 		case spool.EffectRules:
 			n.ruleEnforcer.RulesChanged()
 		case spool.EffectMailboxGrowth:

@@ -137,11 +137,11 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 		if msg.Hold == nil {
 			q.Held++
 		}
-		msg.Hold = &Hold{By: c.By, Reason: c.Reason, At: txn.Now}
+		msg.replaceHold(Hold{By: c.By, Reason: c.Reason, At: txn.Now})
 		return txn.putMessage(&msg)
 	case ActRelease, ActRetry:
 		if c.Action == ActRelease && msg.Hold != nil {
-			msg.Hold = nil
+			msg.liftHold()
 			q.Held = max(0, q.Held-1)
 		}
 		msg.RetryAt = 0

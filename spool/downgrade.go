@@ -100,7 +100,7 @@ func (m *Message) needsDowngrade() bool {
 		return r.UnknownSince != 0 || r.Deferral != Deferral{} || r.LastFault != fault.None
 	})
 	hasRuleHold := m.Hold != nil && m.Hold.Rule != 0
-	return hasRetries || hasRuleHold || m.HasForwarding() || m.OriginalTo != "" ||
+	return hasRetries || hasRuleHold || m.UsesRescan() || m.HasForwarding() || m.OriginalTo != "" ||
 		m.PrependHeaders != "" || m.Tracked || m.Sender != nil || m.Authenticated || m.TLS != 0 || m.DelayWarned || m.Queue.IsQuarantine()
 }
 
@@ -139,6 +139,7 @@ func (m *Message) downgrade() {
 	m.Size = m.BodySize()
 	m.Authenticated = false
 	m.OriginalTo = ""
+	m.Rescan = nil
 	m.ClearFaults()
 	if h := m.Hold; h != nil {
 		m.Hold = &Hold{By: h.By, Reason: h.Reason, At: h.At, Until: h.Until}

@@ -44,6 +44,8 @@ const (
 
 	EffectAbortStalled // Queue's running session must give up a connection that makes no progress
 	EffectRecall       // Queue's running session must confirm the recalls in its claim
+
+	EffectTraining // the classifier was trained for Login, or for all accounts if Login is empty; see package filter/rescan
 )
 
 // MailboxGrowthStep is the number of messages by which a mailbox grows between two EffectMailboxGrowth effects.

@@ -60,6 +60,8 @@ type Message struct {
 
 	// Authenticated means that a customer submitted it from their own address, so that a DSN is never backscatter.
 	Authenticated bool `cbor:"24,keyasint,omitempty"`
+
+	Rescan *Rescan `cbor:"29,keyasint,omitempty"` // nil for most mail; needs RescanVersion
 }
 
 // Origin preserves how the cluster that accepted a message presented it to mail clients.

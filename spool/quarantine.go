@@ -127,6 +127,9 @@ func (ri *ReleaseItem) releaseTo(txn *Txn, msg *Message, rest []Recipient, t *Ta
 	}
 	if ok { // the message is already queued there for other recipients
 		existing.To, existing.RetryAt = append(existing.To, to...), 0
+		if existing.Queue.IsAccount() && txn.Since(RescanVersion) {
+			existing.setRescan(Rescan{IsReleased: true, ReleasedVirus: existing.Rescanned().ReleasedVirus})
+		}
 		if err := txn.putMessage(&existing); err != nil {
 			return nil, "", err
 		}

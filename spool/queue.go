@@ -177,7 +177,8 @@ type Hold struct {
 	At     mail.Time `cbor:"3,keyasint"`
 	Until  mail.Time `cbor:"4,keyasint,omitempty"` // 0 means until it is released
 
-	Rule RuleHold `cbor:"5,keyasint,omitempty"`
+	Rule  RuleHold `cbor:"5,keyasint,omitempty"`
+	Virus string   `cbor:"6,keyasint,omitempty"` // the virus that a rescan has found in the message; needs RescanVersion
 }
 
 // RuleHold says what ends the hold of an operator rule. It is 0 for other holds, and before RuleHoldVersion. The values

@@ -124,7 +124,7 @@ func (m *RestoredMessage) newMessage(txn *Txn, hold Hold) Message {
 		if msg.Hold != nil { // a hold of its own could end, for example with a rule
 			hold.Reason = truncateText(hold.Reason + "; held by " + msg.Hold.By + " at that time")
 		}
-		msg.Hold = &hold
+		msg.replaceHold(hold)
 	}
 	switch {
 	case m.Queue.IsOutbound():

@@ -36,7 +36,7 @@ const (
 // Kinds returns the kinds that a KindFilter can select.
 func Kinds() []Kind {
 	return []Kind{Accepted, Refused, Deferred, Quarantined, "delivered", "collected", "forwarded", "returned",
-		"released", "expired", "removed", "restored", "purged", "deleted", "skipped", Login, Logout, Status, Outage, Resumed}
+		"released", "expired", "removed", "restored", "purged", "deleted", "skipped", "rescanned", Login, Logout, Status, Outage, Resumed}
 }
 
 // KindFilter selects event kinds. An empty filter selects all kinds, including any added in later releases.

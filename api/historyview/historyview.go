@@ -100,11 +100,26 @@ func Outcome(r *wire.HistoryRow, formatAddresses func([]string) string, formatDe
 			text = "deferred, sender will retry"
 		}
 	}
-	if r.Verdict == "tag" {
+	switch rescan := lastRescan(r); {
+	case rescan == "virus":
+		text += ", virus found by a rescan"
+	case rescan == "spam":
+		text += ", tagged as spam by a rescan"
+	case r.Verdict == "tag":
 		text += ", tagged as spam"
 	}
 	if reason != "" {
 		text += ": " + reason
 	}
 	return text
+}
+
+// lastRescan returns the meaning of the last event that has changed the verdict on an attempt, or "" if there is none.
+func lastRescan(r *wire.HistoryRow) string {
+	for _, e := range slices.Backward(r.Events) {
+		if e.What == "rescanned" {
+			return e.Meaning
+		}
+	}
+	return ""
 }

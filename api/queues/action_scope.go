@@ -16,6 +16,7 @@ type actionScope struct {
 	onlyDeleted bool // the request asks for mail that customers have deleted
 	onlyQueued  bool // the filter has no condition but wire.StateQueued, so it may be combined with IDs
 
+	isRescan      bool // action is 0
 	formerAccount bool // a requeue may restore the mail of a former account into the account that has its login now
 }
 
@@ -25,6 +26,7 @@ func newActionScope(c endpoint.Caller, req *wire.Action) (actionScope, error) {
 		state = req.Filter.State
 	}
 	scope := actionScope{action: actionsByName[req.Action], onlyDeleted: req.Deleted || state == wire.StateDeleted, formerAccount: req.FormerAccount}
+	scope.isRescan = req.Action == rescanAction
 	scope.onlyQueued = req.Filter != nil && *req.Filter == wire.Filter{State: wire.StateQueued}
 	switch {
 	case scope.formerAccount && !c.CanSeeDeleted():
@@ -105,7 +107,8 @@ func (a actionScope) skipsStored(m *Matcher, h *Hit, counts *wire.MailboxCounts)
 	if h.state != wire.StateMailbox || m.includeMailboxes {
 		return false
 	}
-	if a.action != spool.ActRetry && (a.action != spool.ActRelease || h.Hold != nil) {
+	releasesNothing := a.action == spool.ActRelease && h.Hold == nil
+	if a.action != spool.ActRetry && !a.isRescan && !releasesNothing {
 		counts.SkippedMailboxes++
 	}
 	return true

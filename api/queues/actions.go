@@ -28,6 +28,7 @@ type ActionHandler struct {
 	MailLog    *metric.MailLog  // may be nil
 	NodeName   string           // this node's name
 	Replica    endpoint.Replica // may be nil
+	Rescanner  Rescanner        // may be nil
 
 	// TrainReleased trains a mailbox on messages that were released to it. It may be nil.
 	TrainReleased func(context.Context, mail.Login, []mail.ID) error
@@ -41,7 +42,7 @@ type ActionHandler struct {
 func (h *ActionHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("POST", "/messages/selections", "messages", "select-messages", "Preview the messages that an action would affect: count, owners and subjects", endpoint.ScopeAdmin), h.selectMessages)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/messages/actions", "messages", "act-on-messages",
-		"Hold, release, retry, bounce, remove, requeue or purge messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin)), h.actOnMessages)
+		"Hold, release, retry, bounce, remove, requeue, purge or rescan messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin)), h.actOnMessages)
 }
 
 var actionsByName = map[string]spool.Action{"hold": spool.ActHold, "release": spool.ActRelease, "retry": spool.ActRetry,
@@ -63,6 +64,11 @@ func (h *ActionHandler) runAction(ctx context.Context, req *wire.Action, quarant
 		w.mailbox = c.Account
 	} else if (c.Address != "" || c.Mailbox != "") && req.Learn {
 		return nil, mail.Fail(mail.Denied, "only the account owner can train the classifier, because training affects the whole account")
+	}
+	if req.Action == rescanAction {
+		if err := h.checkRescan(c); err != nil {
+			return nil, err
+		}
 	}
 	var err error
 	if w.scope, err = newActionScope(c, req); err != nil {
@@ -247,6 +253,8 @@ type actionWorker struct {
 	quarantine  bool // the action applies to quarantined mail, so "release" means release from quarantine
 	training    bool // also train the classifier: released mail is ham, removed mail is spam
 	explicitIDs bool // the caller selected the messages by ID
+
+	queueInUse spool.QueueName // the last queue that could not be rescanned
 }
 
 // selectItems returns the copies of a message to act on when the caller gave its ID. A queue action skips
@@ -349,6 +357,9 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 		return w.SendIfDue()
 	}
 	w.Seen += int64(len(items))
+	if w.scope.isRescan {
+		return w.rescanBatch(items)
+	}
 	items, err := w.filterPermitted(items)
 	if err != nil {
 		return w.abortError(err)
@@ -363,6 +374,7 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 	if err != nil {
 		return w.abortError(err)
 	}
+	w.warnReleasedViruses(items)
 	if w.dryRun {
 		w.Done += int64(len(items))
 		w.scope.count(&w.MailboxCounts, items, len(items))

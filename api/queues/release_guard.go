@@ -22,6 +22,9 @@ func ruleHoldText(id rulebook.ID) string {
 	return "this message is held by your provider's " + id.String() + "; contact your provider"
 }
 
+// isOperator reports whether the caller may release any message.
+func isOperator(c endpoint.Caller) bool { return c.Account == "" && !c.ReleasesSpam() }
+
 // ReleaseGuard decides whether a caller may read or release a quarantined message.
 type ReleaseGuard struct {
 	Node      Node
@@ -70,8 +73,9 @@ func (g *ReleaseGuard) checkRead(c endpoint.Caller, hits []Hit) error {
 	isRuleHold := func(h *spool.Hold) bool {
 		return c.Account != "" && rulebook.HoldingRule(h) != 0 && !rulebook.IsUnheldOrSuspended(h)
 	}
+	isVirusHold := func(h *spool.Hold) bool { return !isOperator(c) && h.IsForVirus() }
 	for i := range hits {
-		if !hits[i].Queue.IsQuarantine() && !isRuleHold(hits[i].Hold) {
+		if !hits[i].Queue.IsQuarantine() && !isRuleHold(hits[i].Hold) && !isVirusHold(hits[i].Hold) {
 			return nil // the caller receives this copy anyway
 		}
 	}
@@ -82,6 +86,9 @@ func (g *ReleaseGuard) checkRead(c endpoint.Caller, hits []Hit) error {
 		}
 		if isRuleHold(hits[i].Hold) {
 			reason = ruleHoldText(rulebook.HoldingRule(hits[i].Hold))
+		}
+		if isVirusHold(hits[i].Hold) {
+			reason = denialTexts[policy.RestrictedVirus]
 		}
 		if reason != "" {
 			return mail.Fail(mail.Denied, fmt.Sprintf("message %s: %s", hits[i].ID, reason))
@@ -111,7 +118,9 @@ func (w *actionWorker) filterPermitted(items []spool.Item) ([]spool.Item, error)
 		return w.filterSoleRecipient(c.Address, items)
 	}
 	endsRuleHold := !w.quarantine && w.cmd.Action != spool.ActRetry // every queue action except retry would end a rule's hold
-	if c.Account == "" && !c.ReleasesSpam() || !endsRuleHold && (!w.quarantine || w.cmd.Action != spool.ActRelease) {
+	releasesQuarantine := w.quarantine && w.cmd.Action == spool.ActRelease
+	isRestricted := endsRuleHold || releasesQuarantine
+	if isOperator(c) || !isRestricted {
 		return items, nil
 	}
 	var out []spool.Item
@@ -126,8 +135,11 @@ func (w *actionWorker) filterPermitted(items []spool.Item) ([]spool.Item, error)
 			}
 		}
 		reason := ""
+		sendsMessage := w.cmd.Action == spool.ActRelease || w.cmd.Action == spool.ActBounce
 		if id := rulebook.HoldingRule(msg.Hold); endsRuleHold && id != 0 {
 			reason = ruleHoldText(id)
+		} else if sendsMessage && msg.Hold.IsForVirus() {
+			reason = denialTexts[policy.RestrictedVirus]
 		} else if !endsRuleHold && ok && err == nil { // the command reports a missing or corrupt message
 			if reason, err = w.h.ReleaseGuard.denialReason(c, &msg); err != nil {
 				return nil, err

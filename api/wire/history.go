@@ -103,15 +103,15 @@ func (r *HistoryRow) PartialDelivery() int {
 // HistoryEvent is an event, such as a delivery or bounce, for a message or some of its recipients.
 type HistoryEvent struct {
 	Time       time.Time `json:"time"`
-	What       string    `json:"what" doc:"event type: delivered, returned (bounced), removed, restored, released, expired, purged, quarantined, forwarded, copied or skipped; or collected (fetched) or deleted by the customer"`
+	What       string    `json:"what" doc:"event type: delivered, returned (bounced), removed, restored, released, expired, purged, quarantined, forwarded, copied, skipped or rescanned (a new verdict); or collected (fetched) or deleted by the customer"`
 	Recipients []string  `json:"recipients,omitempty"`
 	By         string    `json:"by,omitempty" doc:"the server that accepted or rejected the message, or the acting user"`
 	Words      string    `json:"words,omitempty" doc:"the server's response, or the reason"`
 	Times      int64     `json:"times,omitempty" doc:"number of attempts; words is the response to the last one"`
 	Failure    Failure   `json:"failure,omitempty" doc:"for a failed attempt or a bounce: class of words; see failure in Check"`
 
-	Meaning string `json:"meaning,omitempty" doc:"machine-readable meaning of words: to (forwarded to addresses), as or forwarded (as a new message), reassigned (moved with its domain, as a new message), from-folder, to-folder or withheld (no bounce was sent, because the sender is forged)"`
-	Value   string `json:"value,omitempty" doc:"with meaning: the addresses, the new queue ID or the folder"`
+	Meaning string `json:"meaning,omitempty" doc:"machine-readable meaning of words: to (forwarded to addresses), as or forwarded (as a new message), reassigned (moved with its domain, as a new message), from-folder, to-folder or withheld (no bounce was sent, because the sender is forged); for rescanned: spam, not-spam or virus"`
+	Value   string `json:"value,omitempty" doc:"with meaning: the addresses, the new queue ID, the folder, the new score or the virus"`
 	Quote   string `json:"quote,omitempty" doc:"with meaning: the part of words that a server or a user wrote"`
 }
 

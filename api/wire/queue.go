@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"time"
@@ -296,7 +297,7 @@ type HeaderCheck struct {
 
 // Action is a request to apply an action to messages, which are selected by ID or by a filter.
 type Action struct {
-	Action string   `json:"action" enum:"hold,release,retry,bounce,remove,requeue,purge"`
+	Action string   `json:"action" enum:"hold,release,retry,bounce,remove,requeue,purge,rescan"`
 	IDs    []string `json:"ids,omitempty" maxItems:"10000" doc:"queue IDs; the action applies in every queue that contains them. For quarantined mail, quarantine/LOGIN:QUEUE_ID selects one account's copy"`
 	Filter *Filter  `json:"filter,omitempty" doc:"an alternative to ids; with ids, only the state waiting is allowed, which skips the copies in mailboxes. Mail stored in a mailbox is included only if the filter names the mailbox, the state mailbox, or an account that is inactive or has no domains"`
 	All    bool     `json:"all,omitempty" doc:"must be true if the filter is empty"`
@@ -316,6 +317,22 @@ type Action struct {
 	Learn bool `json:"learn,omitempty" doc:"for quarantined mail: train the account's classifier on released messages as ham and removed messages as spam. A mailbox user can set it only for a release, which trains their own mailbox. A release never trains on mail of a category in apart"`
 
 	AllowSender bool `json:"allow_sender,omitempty" doc:"for a release from quarantine by at most 100 ids: also add each authenticated From address to the account's allowlist. Not for mailbox users, single recipients or the help desk"`
+}
+
+// RescanCounts holds the results of the action rescan. In a dry run, they say what would change.
+type RescanCounts struct {
+	Spam    int64 `json:"spam" doc:"messages that are now tagged as spam"`
+	NotSpam int64 `json:"not_spam" doc:"messages that have lost the tag of an earlier rescan"`
+	Viruses int64 `json:"viruses" doc:"messages that are now held because of a virus"`
+	Skipped int64 `json:"skipped" doc:"messages that are held, or are not in the push queue of a filtered account"`
+}
+
+// Plus returns the sum of c and other. Either may be nil, and so is the sum if both are.
+func (c *RescanCounts) Plus(other *RescanCounts) *RescanCounts {
+	if c == nil || other == nil {
+		return cmp.Or(c, other)
+	}
+	return &RescanCounts{c.Spam + other.Spam, c.NotSpam + other.NotSpam, c.Viruses + other.Viruses, c.Skipped + other.Skipped}
 }
 
 // ActionRef identifies an earlier hold, bounce or removal by user and time range, so that it can be undone.

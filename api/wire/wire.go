@@ -89,6 +89,8 @@ type Progress struct {
 
 	MailboxCounts // actions only
 
+	Rescanned *RescanCounts `json:"rescanned,omitempty"` // rescans only
+
 	Senders []SenderResult `json:"senders,omitempty" doc:"the results of allow_sender so far"`
 
 	Warnings []string `json:"warnings,omitempty" doc:"why a release or retry has less effect than done suggests, such as a remaining hold"`

@@ -118,6 +118,7 @@ func applyLearn(tx *txn, c learned.Learn) error {
 	}
 	for i := range c.Samples {
 		t := &c.Samples[i]
+		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectTraining, Login: t.Login})
 		if t.By == "" {
 			continue
 		}

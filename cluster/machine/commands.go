@@ -297,6 +297,8 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	461: {1, inbox.Version, 0, handleNoReply[inbox.Use](useInboxLink)},
 	462: {1, inbox.Version, 0, handle[inbox.Revoke](revokeInboxLinks)},
 
+	465: {1, spool.RescanVersion, 0, handleNotice[RecordRescan]()},
+
 	kindRecallChunks: {1, 21, 0, onBodies(body.RecallChunks.Apply)},
 })
 

@@ -84,6 +84,7 @@ import (
 //	    routes measure their downtime (spool.DowntimeVersion), and customers get outage notices (directory.OutageVersion);
 //	    the history and the holds of rules store causes (history.CauseVersion, spool.RuleHoldVersion);
 //	    the history records From addresses (history.FromVersion) and fingerprints (history.FingerprintVersion);
+//	    a rescan tags or holds waiting mail (spool.RescanVersion);
 //	    queues, routes, recipients and the trash store the cause of a failure (spool.FaultVersion);
 //	    so do the rejections of customers' servers (relay.RejectionCauseVersion) and webhook attempts (events.CauseVersion);
 //	    the route option connections=N

@@ -100,7 +100,7 @@ const servicePackages = `
 	mail/dmarcreport mail/tlspolicy/resolver spool/history/recorder spool/queuemetrics
 	account/auth account/auth/oidc account/dnswatch account/events/webhook account/mirror
 	account/move/forwarder account/port25/enforcer account/postmaster
-	filter filter/ldapsync filter/outbound filter/outbound/reputation filter/rulebook/enforce
+	filter filter/ldapsync filter/outbound filter/outbound/reputation filter/rescan filter/rulebook/enforce
 	delivery/bounce delivery/dispatch delivery/forward delivery/ippool/monitor delivery/notice
 	server/acme server/etrn server/imap server/loginevents server/pickup server/pop3 server/smtpd
 	api portal`

@@ -73,7 +73,7 @@ func (e *LifetimeEnforcer) add(c *spool.EnforceLifetimes, msg *spool.AgingMessag
 	it := spool.Item{Queue: msg.Queue, ID: msg.ID}
 	// Spam has a forged sender, so it must not cause a DSN. The classification may be wrong, so it cannot be
 	// dropped silently either. It stays queued.
-	spam := strings.Contains(msg.PrependHeaders, policy.SpamFlag)
+	spam := strings.Contains(msg.PrependHeaders, policy.SpamFlag) || msg.IsTaggedByRescan()
 	switch {
 	case msg.Expired && !spam: // an expired message gets no delay warning
 		if e.pacer.allow(&msg.Message) {

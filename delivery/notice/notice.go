@@ -2,8 +2,8 @@
 //
 // Most kinds of notice have their own type: QuotaNotifier, Digester (quarantine digests), ProblemNotifier (delivery
 // alerts), OutageNotifier, AbuseNotifier, DeliverabilityNotifier, Port25Notifier, WebhookNotifier, Announcer (new source IPs) and
-// PortalComposer (login links and orders). ComposeDNS composes DNS notices, and ServerNotice those about requests for
-// sending servers. Router chooses the Recipients and their queues.
+// PortalComposer (login links and orders). ComposeDNS composes DNS notices, VirusComposer those about held viruses, and
+// ServerNotice those about requests for sending servers. Router chooses the Recipients and their queues.
 package notice
 
 import (

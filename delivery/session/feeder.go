@@ -225,13 +225,13 @@ func (f *feeder) emitJobs(m *spool.Message, to []spool.Recipient, loaded bool) b
 	to, batches := f.a.policy.splitRecipients(m, to)
 	for len(to) > 0 {
 		n := min(len(to), maxJobRecipients)
-		if !f.emitJob(&job{msg: *m, to: to[:n:n], loadedBytes: loadedBytes}) {
+		if !f.emitJob(&job{msg: m.AsPushed(), to: to[:n:n], loadedBytes: loadedBytes}) {
 			return false
 		}
 		to = to[n:]
 	}
 	for _, batch := range batches {
-		if !f.emitJob(&job{msg: *m, to: batch, batches: len(batches), loadedBytes: loadedBytes}) {
+		if !f.emitJob(&job{msg: m.AsPushed(), to: batch, batches: len(batches), loadedBytes: loadedBytes}) {
 			return false
 		}
 	}

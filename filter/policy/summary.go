@@ -40,6 +40,8 @@ type Summary struct {
 	Junk     bool // with the verdict Tag: a mailbox files the message in Junk; see spool.Message.IsJunk
 	Forged   bool // with the verdict Tag: the envelope sender is forged; see spool.DSNPolicyVersion
 
+	Base ScoreBase // with the verdict Accept
+
 	Unfiltered bool // the header was made by a Signer, and sets no other field
 }
 
@@ -72,6 +74,9 @@ func (s Summary) Header(key Key, id MessageIdentity) string {
 	}
 	if s.Files != "" && s.Verdict != Accept {
 		pairs = append(pairs, "files="+sanitizeToken(s.Files))
+	}
+	if s.Verdict == Accept {
+		pairs = s.Base.appendParams(pairs)
 	}
 	if s.Forged && s.Verdict == Tag {
 		pairs = append(pairs, spool.ForgedParam)
@@ -274,7 +279,10 @@ func parseSummary(params string) Summary {
 		key, value, _ := strings.Cut(part, "=")
 		s.Junk = s.Junk || part == spool.JunkParam
 		s.Forged = s.Forged || part == spool.ForgedParam
+		s.Base.AuthorVerified = s.Base.AuthorVerified || part == verifiedAuthorParam
 		switch key {
+		case baseKey:
+			s.Base.parsePoints(value)
 		case "verdict":
 			s.Verdict, s.Unfiltered = parseVerdict(value), value == Unfiltered
 		case "score":

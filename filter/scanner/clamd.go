@@ -51,6 +51,22 @@ func (c *clamd) scan(ctx context.Context, _ *Envelope, m Message) (Result, error
 	return parseClamdResponse(response)
 }
 
+// version returns the response to VERSION, such as "ClamAV 1.0.1/27000/Mon Aug 14 07:34:19 2023". It names the version
+// of the official signatures.
+func (c *clamd) version(ctx context.Context) (string, error) {
+	conn, err := dial(ctx, c.net, c.address)
+	if err != nil {
+		return "", err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	if _, err := io.WriteString(conn, "zVERSION\x00"); err != nil {
+		return "", err
+	}
+	response, err := readClamdResponse(conn)
+	return sanitize(response), err
+}
+
 // sendInstream sends the INSTREAM command and the message as length-prefixed chunks, terminated by a chunk of
 // length 0.
 func sendInstream(conn net.Conn, m Message) error {

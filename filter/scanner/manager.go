@@ -1,6 +1,7 @@
 package scanner
 
 import (
+	"context"
 	"log/slog"
 	"slices"
 	"sync"
@@ -37,6 +38,27 @@ func (m *Manager) Scanners() []*Scanner {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.scanners
+}
+
+// Clamd returns the scanner for clamd, or nil if none is configured.
+func (m *Manager) Clamd() *Scanner {
+	for _, s := range m.Scanners() {
+		if _, ok := s.client.(*clamd); ok {
+			return s
+		}
+	}
+	return nil
+}
+
+// ClamdVersion returns the version of clamd and of its signatures, or "" if no clamd is configured.
+func (m *Manager) ClamdVersion(ctx context.Context) (string, error) {
+	s := m.Clamd()
+	if s == nil {
+		return "", nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.settings.Timeout)
+	defer cancel()
+	return s.client.(*clamd).version(ctx)
 }
 
 // SetConfig validates c and replaces the scanners whose settings have changed. Scans in progress finish with the

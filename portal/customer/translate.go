@@ -43,6 +43,7 @@ func reasonText(req *web.Request, actor, reason string) string {
 var eventNotes = map[string]string{
 	"to": "timeline.note-to", "as": "timeline.note-as", "forwarded": "timeline.note-forwarded", "reassigned": "timeline.note-reassigned",
 	"from-folder": "timeline.note-from-folder", "to-folder": "timeline.note-to-folder",
+	"spam": "timeline.note-spam", "not-spam": "timeline.note-not-spam", "virus": "timeline.note-virus",
 }
 
 // eventText returns the details of a history event in the page's language.

@@ -179,6 +179,7 @@ var eventLabels = map[string]struct {
 	"restored": {"Restored for", "waiting", false}, "released": {"Released from quarantine for", "waiting", false},
 	"expired": {"Expired in quarantine for", "expired", true}, "purged": {"Purged for", "removed", true},
 	"skipped":     {"No copy for", "", false},
+	"rescanned":   {"Rescanned for", "", false},
 	"quarantined": {"Quarantined for", "quarantined", true}, "forwarded": {"Forwarded for", "delivered", false}, "copied": {"Forwarded with a local copy for", "", false},
 	"collected": {"Fetched by the customer for", "delivered", false}, "deleted": {"Deleted by the customer for", "removed", false},
 }

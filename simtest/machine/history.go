@@ -173,7 +173,7 @@ func (m *historyModel) checkEntry(e *history.Entry) {
 	for _, to := range e.To {
 		var last history.EventKind
 		for _, event := range e.Events {
-			if slices.Contains(event.To, to) {
+			if slices.Contains(event.To, to) && event.Kind != history.Rescanned {
 				last = event.Kind
 			}
 		}

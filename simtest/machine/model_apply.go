@@ -157,6 +157,8 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.notices.sendQuotaWarning(index, c, p.body, r)
 	case machine.ReportOutage:
 		m.outages.report(index, c, p.body, r)
+	case machine.RecordRescan:
+		m.spool.recordRescan(index, c, p.body, r)
 	case spool.SetLifetimes:
 		m.spool.setLifetimes(c, r.Err)
 	case spool.EnforceLifetimes:

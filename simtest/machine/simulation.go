@@ -45,6 +45,7 @@ type simulation struct {
 	forwardWeight int // of stepForward; likewise
 	inboxWeight   int // of stepInbox; likewise
 	outageWeight  int // of stepOutage; likewise
+	rescanWeight  int // of stepRescan; likewise
 
 	objectWeight int // of objectGenerator.step; 0 in most runs, which leaves them free to downgrade
 
@@ -104,6 +105,9 @@ func newSimulation(seed uint64, bugs *plantedBugs) *simulation {
 	}
 	if seed%8 == 1 {
 		sim.outageWeight = 30
+	}
+	if seed%5 == 1 {
+		sim.rescanWeight = 20
 	}
 	if seed%5 == 2 {
 		sim.forwardWeight = 80

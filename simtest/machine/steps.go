@@ -83,6 +83,7 @@ func (sim *simulation) step() {
 		{sim.forwardWeight, sim.stepForward},
 		{sim.inboxWeight, sim.stepInbox},
 		{sim.outageWeight, sim.stepOutage},
+		{sim.rescanWeight, sim.stepRescan},
 		{6, func() { sim.advanceFollower(false) }}, {2, func() { sim.advanceFollower(true) }}, {3, sim.node.flush}, {1, sim.stepPowerFailure}, {1, sim.delivery.killRandomSession}, {1, sim.restoreFollower}, {1, sim.skewClock}, {1, sim.stepDowngrade},
 	}
 	total := 0

@@ -70,11 +70,15 @@ const (
 	NoteToFolder    NoteKind = 6 // moved to the folder Value
 	NoteReleasedAs  NoteKind = 7 // released for the reason in Quote, and forwarded as the message Value
 	NoteDSNWithheld NoteKind = 8 // failed with the reply in Quote, without a DSN because the sender is forged
+
+	NoteSpam    NoteKind = 9  // tagged with the score Value
+	NoteNotSpam NoteKind = 10 // no longer tagged, with the score Value
+	NoteVirus   NoteKind = 11 // held for the virus Value
 )
 
 var noteKindNames = [...]string{
 	NoteTo: "to", NoteAs: "as", NoteReassigned: "reassigned", NoteFromFolder: "from-folder", NoteToFolder: "to-folder",
-	NoteReleasedAs: "forwarded", NoteDSNWithheld: "withheld",
+	NoteReleasedAs: "forwarded", NoteDSNWithheld: "withheld", NoteSpam: "spam", NoteNotSpam: "not-spam", NoteVirus: "virus",
 }
 
 // String returns the name of the kind, as used in JSON. It is empty for NoteOther.

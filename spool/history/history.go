@@ -68,10 +68,11 @@ const (
 	Collected   EventKind = 11 // fetched by the customer
 	Deleted     EventKind = 12 // deleted from a folder by the customer
 	Skipped     EventKind = 13 // destinations of a forward got no copy, or a full mailbox kept none
+	Rescanned   EventKind = 14 // the filter changed its verdict while the message was waiting
 )
 
 var eventKindNames = [...]string{"", "delivered", "returned", "removed", "restored", "released", "expired", "purged", "quarantined", "forwarded", "copied",
-	"collected", "deleted", "skipped"}
+	"collected", "deleted", "skipped", "rescanned"}
 
 // String returns the event kind's name, as used in JSON.
 func (k EventKind) String() string { return nameOf(eventKindNames[:], int(k)) }

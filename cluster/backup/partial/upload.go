@@ -173,6 +173,12 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	}
 	if h := msg.Hold; h != nil { // the restore replaces the hold, and the cluster may not support Hold.Rule
 		m.Message.Hold = &spool.Hold{By: h.By, Reason: h.Reason, At: h.At, Until: h.Until}
+		if u.protocol >= spool.RescanVersion {
+			m.Message.Hold.Virus = h.Virus
+		}
+	}
+	if u.protocol < spool.RescanVersion {
+		m.Message.Rescan = nil
 	}
 	m.Message.Authenticated = false // the sender's address may have changed hands
 	noDSN := u.isSenderReassigned(msg)

@@ -172,6 +172,11 @@ func (im *importer) localize(m *spool.Message, q queue, rec *Record) error {
 			return err
 		}
 	}
+	if m.UsesRescan() {
+		if err := im.checkProtocol(spool.RescanVersion); err != nil {
+			return err
+		}
+	}
 	m.Queue, m.ID = q(im.login), nameID(rec)
 	if m.ID == 0 || m.Size < 0 || m.SkipBytes < 0 || m.SkipBytes > m.BodySize() {
 		return errorf(mail.Invalid, "a message in %s is invalid", m.Queue)

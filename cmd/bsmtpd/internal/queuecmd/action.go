@@ -32,6 +32,8 @@ var (
 	PurgeAction = Action{"purge", "purged", "Permanently delete messages from the trash to free disk space", "Removed messages are purged automatically after spool.trash_retention (72 hours by default). To\n" +
 		"list them, use \"bsmtpd queue list --state trash\". A purge cannot be undone.\n\nThis command also purges mail that customers have deleted by POP3, IMAP or webmail.\nIt never affects mail that is still in a queue, a mailbox or the quarantine, even with\nALL.", false, ""}
 
+	rescanAction = Action{"rescan", "rescanned", "Check waiting messages for spam and viruses again", rescanHelp, false, ""}
+
 	QuarantineReleaseAction = Action{"release", "released", "Release messages to their recipients", "Released messages are delivered as usual, to the customer's server or mailbox.", true,
 		"With a customer's API token, this command cannot release mail that contains a virus, or\n" +
 			"mail for a domain where the provider has run \"bsmtpd domain set DOMAIN --release off\".\n" +
@@ -40,6 +42,20 @@ var (
 			"scanner's rule needs confirmation on a terminal, and never trains the classifier. For other mail,\n"}
 	QuarantineRemoveAction = Action{"remove", "removed", "Remove messages from quarantine without notification", "\"bsmtpd queue requeue\" restores removed messages to the quarantine within spool.trash_retention\n(72 hours by default).", true, ""}
 )
+
+const rescanHelp = `Run the classifier and clamd on mail that waits for the server of a filtered account. Spam is
+tagged when it is delivered. A message with a virus is held, and its owner is notified. Nothing
+bounces or is deleted, and held mail is skipped.
+
+This also happens automatically, after training and for new ClamAV signatures.`
+
+// dryRunHelp returns the help text on --dry-run.
+func (a Action) dryRunHelp() string {
+	if a == rescanAction {
+		return "scans the selected messages, but only counts the results"
+	}
+	return "only counts the selected messages"
+}
 
 // endpoint returns the client method that performs the action.
 func (a Action) endpoint(cl *client.Client) func(context.Context, wire.Action, func(wire.Progress)) (wire.Progress, error) {

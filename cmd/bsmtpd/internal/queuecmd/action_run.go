@@ -146,10 +146,10 @@ func invalidIDHint(word string) string {
 	return ""
 }
 
-// CountSelected counts the messages that req matches, as the total for the progress bar. For a dry run, or if
-// standard error is not a terminal, it returns 0 without a request.
+// CountSelected counts the messages that req matches, as the total for the progress bar. It returns 0 without a request
+// for a dry run, for a rescan, whose dry run takes as long, and if standard error is not a terminal.
 func CountSelected(a *cli.App, c *cobra.Command, action Action, req wire.Action) (int64, error) {
-	if req.DryRun || !output.IsTerminal(a.Err) {
+	if req.DryRun || action == rescanAction || !output.IsTerminal(a.Err) {
 		return 0, nil
 	}
 	cl, err := a.Client()
@@ -234,6 +234,7 @@ func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, tot
 				total.Warnings = append(total.Warnings, text)
 			}
 		}
+		total.Rescanned = before.Rescanned.Plus(p.Rescanned)
 		total.MailboxCounts = before.MailboxCounts
 		total.MailboxCounts.Add(p.MailboxCounts)
 		meter.Show(total.Done, expected)
@@ -311,6 +312,23 @@ func whoCanRelease(a *cli.App, c *cobra.Command) string {
 	return "your provider"
 }
 
+// formatRescan describes the totals of a rescan.
+func formatRescan(total *wire.Progress) string {
+	counts, would := total.Rescanned, ""
+	if total.DryRun {
+		would = "would be "
+	}
+	text := fmt.Sprintf("%s rescanned: %d %stagged as spam, %d %sheld for a virus",
+		output.Plural(total.Done, "message"), counts.Spam, would, counts.Viruses, would)
+	if counts.NotSpam > 0 {
+		text += fmt.Sprintf(", %d %suntagged", counts.NotSpam, would)
+	}
+	if counts.Skipped > 0 {
+		text += fmt.Sprintf("; %d skipped (held, or not waiting for the server of a filtered account)", counts.Skipped)
+	}
+	return text
+}
+
 // PrintActionResult prints the totals and returns the error that determines the exit code.
 func PrintActionResult(a *cli.App, c *cobra.Command, action Action, total *wire.Progress, dryRun bool) error {
 	total.DryRun, total.Final = dryRun, true
@@ -320,6 +338,9 @@ func PrintActionResult(a *cli.App, c *cobra.Command, action Action, total *wire.
 		if action == PurgeAction && total.Done > 0 {
 			text += ", freeing " + output.Size(total.Bytes) + " of disk space"
 		}
+	}
+	if total.Rescanned != nil {
+		text = formatRescan(total)
 	}
 	text += formatMailboxCounts(action, total.MailboxCounts)
 	if action == HoldAction && total.Done > 0 && !dryRun {

@@ -30,7 +30,8 @@ func QueueCommand(a *cli.App) *cobra.Command {
 For quarantined mail, use --state quarantine or "bsmtpd quarantine".`,
 		queueSummary(a), queueList(a), queueSearch(a), queueShow(a),
 		queueAction(a, HoldAction), queueAction(a, releaseAction), queueAction(a, RetryAction),
-		queueAction(a, RequeueAction), queueAction(a, BounceAction), queueAction(a, RemoveAction), queueAction(a, PurgeAction))
+		queueAction(a, RequeueAction), queueAction(a, BounceAction), queueAction(a, RemoveAction), queueAction(a, PurgeAction),
+		queueAction(a, rescanAction))
 }
 
 func queueList(a *cli.App) *cobra.Command {

@@ -18,6 +18,8 @@ func queueAction(a *cli.App, action Action) *cobra.Command {
 	allHelp := "all queued messages, including those on hold"
 	if action.appliesToTrash() {
 		allHelp = "all messages in the trash"
+	} else if action == rescanAction {
+		allHelp = "all queued messages that are not on hold"
 	}
 	operands := "ID... | -"
 	if action.queueHelp() != "" {
@@ -36,7 +38,7 @@ Select messages in one of these ways:
   `+AllKeyword+`     `+allHelp+`
 
 With --state, `+AllKeyword+` selects all messages in that state instead.
---dry-run only counts the selected messages.`+action.queueHelp()+action.auditHelp()+action.mailboxHelp()+`
+--dry-run `+action.dryRunHelp()+"."+action.queueHelp()+action.auditHelp()+action.mailboxHelp()+`
 
 Exit code 3 means that nothing matched.`),
 		Example: fmt.Sprintf(`  bsmtpd queue %[1]s 000000000S002
@@ -100,7 +102,11 @@ Exit code 3 means that nothing matched.`),
 	}
 	f.addTo(c)
 	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log and show with held messages")
+	if action == rescanAction {
+		c.Flags().Lookup("dry-run").Usage = "scan the messages, but change nothing"
+	} else {
+		c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log and show with held messages")
+	}
 	if action.appliesToTrash() {
 		c.Flags().BoolVar(&deleted, "deleted", false, "only mail that customers have deleted by POP3, IMAP or webmail")
 	}

@@ -20,6 +20,8 @@ func (a Action) mailboxHelp() string {
 		return "\n--deleted restores mail that customers have deleted. That mail returns to their mailboxes\nand is not delivered to their servers. ALL alone does not restore it."
 	case PurgeAction:
 		return "\n--deleted limits the purge to mail that customers have deleted."
+	case rescanAction:
+		return ""
 	}
 	return `
 

@@ -1,0 +1,88 @@
+package queues
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// rescanAction is the name of the action that checks waiting mail again. Unlike the others, it is not a spool.Action.
+const rescanAction = "rescan"
+
+// Rescanner checks waiting mail again. rescan.Rescanner implements it.
+type Rescanner interface {
+	CheckAvailable() error
+	Rescan(ctx context.Context, it spool.Item, by string, dryRun bool) (spool.RescanVerdict, error)
+}
+
+// checkRescan returns an error if the caller cannot request a rescan. Customers cannot, because they could keep the
+// scanners busy.
+func (h *ActionHandler) checkRescan(c endpoint.Caller) error {
+	switch {
+	case c.Account != "":
+		return mail.Fail(mail.Denied, "only the provider can request a rescan")
+	case h.Rescanner == nil:
+		return mail.Fail(mail.Unavailable, "this node cannot rescan mail")
+	}
+	return h.Rescanner.CheckAvailable()
+}
+
+// rescanBatch rescans messages one at a time. A message that cannot be checked counts as failed, and stays as it is.
+func (w *actionWorker) rescanBatch(items []spool.Item) error {
+	if w.Rescanned == nil {
+		w.Rescanned = &wire.RescanCounts{}
+	}
+	for _, item := range items {
+		verdict, err := spool.Unchanged, spool.ErrInTransit
+		if item.Queue != w.queueInUse {
+			verdict, err = w.h.Rescanner.Rescan(w.ctx, item, w.cmd.By, w.dryRun)
+		}
+		switch {
+		case w.ctx.Err() != nil:
+			return w.abortError(w.ctx.Err())
+		case mail.KindOf(err) == mail.NotFound:
+			w.Rescanned.Skipped++
+		case err != nil:
+			w.Fail(fmt.Sprintf("%s: %v", item.ID, err))
+		default:
+			w.countRescan(verdict)
+		}
+		if errors.Is(err, spool.ErrInTransit) { // do not wait for it again
+			w.queueInUse = item.Queue
+		}
+		if err := w.SendIfDue(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *actionWorker) countRescan(v spool.RescanVerdict) {
+	w.Done++
+	switch v {
+	case spool.FoundSpam:
+		w.Rescanned.Spam++
+	case spool.FoundNotSpam:
+		w.Rescanned.NotSpam++
+	case spool.FoundVirus:
+		w.Rescanned.Viruses++
+	}
+}
+
+// warnReleasedViruses names the messages with a virus that a release is about to deliver, because a selection by account
+// or age includes them.
+func (w *actionWorker) warnReleasedViruses(items []spool.Item) {
+	if w.quarantine || w.cmd.Action != spool.ActRelease {
+		return
+	}
+	for _, item := range items {
+		if msg, _, _ := w.h.Node.Spool().Message(item.Queue, item.ID); msg.Hold.IsForVirus() { // the command reports an error
+			w.Warn(fmt.Sprintf("%s: this message contains the virus %s", item.ID, msg.Hold.Virus))
+		}
+	}
+}

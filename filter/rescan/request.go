@@ -1,0 +1,69 @@
+package rescan
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"bsmtpd/filter/policy"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// A request waits this long for a queue that is in use, because an attempt on a server that is down often ends at once.
+const (
+	maxRequestWait      = 2 * time.Second
+	requestPollInterval = 50 * time.Millisecond
+)
+
+// CheckAvailable returns an error if nothing can be rescanned until an upgrade is finalized.
+func (r *Rescanner) CheckAvailable() error { return r.deps.Cluster.CheckRescan() }
+
+// Rescan checks one message for viruses and spam, whether or not there is news, and returns how its verdict changes. A dry
+// run changes nothing. by is recorded in the audit log.
+//
+// It fails with mail.NotFound if the message is not waiting in the push queue of a filtered account, and with
+// spool.ErrInTransit if that queue is in use.
+func (r *Rescanner) Rescan(ctx context.Context, it spool.Item, by string, dryRun bool) (spool.RescanVerdict, error) {
+	if err := r.awaitWaiting(ctx, it.Queue); err != nil {
+		return spool.Unchanged, err
+	}
+	m, ok, err := r.deps.Cluster.Spool().Message(it.Queue, it.ID)
+	if err != nil {
+		return spool.Unchanged, err
+	}
+	if !ok || m.Hold != nil {
+		return spool.Unchanged, errNotWaiting
+	}
+	change, err := r.scan(ctx, r.deps.Filter.RescanVirus, &m)
+	if err == nil && change.Verdict == spool.Unchanged && policy.MayRescanSpam(&m) {
+		change, err = r.scan(ctx, r.deps.Filter.RescanSpam, &m)
+	}
+	if err != nil || dryRun || change.Verdict == spool.Unchanged {
+		return change.Verdict, err
+	}
+	err = r.commit(ctx, &m, change, by)
+	if errors.Is(err, spool.ErrInTransit) && r.awaitWaiting(ctx, it.Queue) == nil {
+		err = r.commit(ctx, &m, change, by)
+	}
+	return change.Verdict, err
+}
+
+var errNotWaiting = mail.Fail(mail.NotFound, "the message is not waiting in the push queue of a filtered account")
+
+// awaitWaiting returns nil once the mail in a queue can be rescanned.
+func (r *Rescanner) awaitWaiting(ctx context.Context, name spool.QueueName) error {
+	for waited := time.Duration(0); waited < maxRequestWait; waited += requestPollInterval {
+		switch state, err := r.stateOf(name); {
+		case err != nil, state == waiting:
+			return err
+		case state != inUse:
+			return errNotWaiting
+		}
+		if err := host.Sleep(ctx, requestPollInterval); err != nil {
+			return err
+		}
+	}
+	return spool.ErrInTransit
+}
