@@ -27,6 +27,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/command"
+	"bsmtpd/filter/votes"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -132,6 +133,9 @@ func (n *store) InboxLinks() inbox.Reader { return inbox.Reader{R: n.db} }
 func (n *store) Learned() learned.Reader {
 	return learned.Reader{R: n.db, Delimiters: n.opts.Delimiters}
 }
+
+// Votes returns a reader for customers' spam votes.
+func (n *store) Votes() votes.Reader { return votes.Reader{R: n.db} }
 
 // Membership returns a reader for the member records, join tokens and CA.
 func (n *store) Membership() membership.Reader { return membership.Reader{R: n.db} }

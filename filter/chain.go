@@ -55,6 +55,7 @@ var dataStages = []struct {
 	{"words", (*messageScan).classify},           // the built-in classifier
 	{"sender", (*messageScan).scoreSender},       // authentication, DNS names, look-alikes, reputation, correspondents
 	{movesStage, (*messageScan).scoreMoves},      // the recipient's moves into and out of Junk
+	{votesStage, (*messageScan).scoreVotes},      // customers' reports of near duplicates
 	{"lists", (*messageScan).checkLists},         // allowlists and blocklists
 }
 

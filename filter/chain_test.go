@@ -21,12 +21,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/emersion/go-msgauth/dkim"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
 	"bsmtpd/filter/scanner"
+	"bsmtpd/filter/votes"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
@@ -122,6 +124,7 @@ func newWarmFilter(tb testing.TB) (f *Filter, signed string) {
 	settings := Config{DNSBLThreshold: 2, QuarantineRetention: 1e15, QuarantineShare: 25, DigestAt: "07:00", Probe: probe.Config{Callouts: probe.CalloutConfig{Wait: time.Second, PerMinute: 1}}}
 	f, err = New(settings, Deps{
 		Host: h, Hostname: "mx.provider.example", Node: "a", Directory: directory.Reader{R: db}, Limits: func() directory.Limits { return directory.Limits{} },
+		Votes: votes.Reader{R: db}, Users: users.Reader{R: db},
 		Policy: policy.Reader{R: db}, Lists: lists.Reader{R: db}, Learned: learned.Reader{R: db}, History: history.Reader{R: db}, Proposer: c, Version: func() uint64 { return 1 }, Now: now,
 		Self: &smtpclient.Identity{}, Sources: func() *smtpclient.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
 	})

@@ -42,7 +42,12 @@ func (sc *messageScan) classifyWith(training classifier.TokenStore) policy.Findi
 		c = new(classifier.Classifier)
 	}
 	defer sc.filter.classifiers.Put(c)
-	v := c.Classify(&sc.view, sc.report, training)
+	var v classifier.Result
+	if sc.needsFingerprint() {
+		v, sc.fingerprint = c.ClassifyWithFingerprint(&sc.view, training)
+	} else {
+		v = c.Classify(&sc.view, sc.report, training)
+	}
 	score := neutralScore + spamScale*v.Score
 	if v.Score < 0 {
 		score = neutralScore + hamScale*v.Score

@@ -15,11 +15,13 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
+	"bsmtpd/filter/votes"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
@@ -81,6 +83,7 @@ func (c *fakeCluster) newFilter(proposer command.Proposer) *Filter {
 		Probe: probe.Config{Callouts: probe.CalloutConfig{Wait: time.Second, PerMinute: 1}}}, Deps{
 		Host:     host.Host{Net: empty, DNS: empty, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		Hostname: "mx1.provider.example", Node: "mx1", Directory: directory.Reader{R: c.db}, Limits: func() directory.Limits { return directory.Limits{Quota: 1e9, QuotaFiltered: 1e9} },
+		Votes: votes.Reader{R: c.db}, Users: users.Reader{R: c.db},
 		Policy: policy.Reader{R: c.db}, Lists: lists.Reader{R: c.db}, Learned: learned.Reader{R: c.db}, History: history.Reader{R: c.db}, Proposer: proposer, Version: func() uint64 { return 1 }, Now: now,
 		Self: &smtpclient.Identity{}, Sources: func() *smtpclient.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 	if err != nil {

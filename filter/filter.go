@@ -25,6 +25,7 @@
 //	rulebook/enforce     applies those rules
 //	scanner              clients for Rspamd, clamd and milters
 //	sender               scores the sender: authentication, DNS names, look-alike domains and reputation
+//	votes                customers' reports of spam and wanted mail, and their tally for a message
 package filter
 
 import (
@@ -42,6 +43,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/attachment/worker"
 	"bsmtpd/filter/learned"
@@ -50,6 +52,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
 	"bsmtpd/filter/scanner"
+	"bsmtpd/filter/votes"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/lru"
@@ -73,12 +76,14 @@ type Deps struct {
 	Policy    policy.Reader
 	Lists     lists.Reader
 	Learned   learned.Reader
+	Votes     votes.Reader
+	Users     users.Reader
 	History   history.Reader
 	Spool     spool.Reader
 	Folders   folders.Reader
 	Proposer  command.Proposer
 
-	// Version returns a number that increases with each change to Directory, Policy or Lists.
+	// Version returns a number that increases with each change to Directory, Policy, Lists or an account's partner.
 	Version func() uint64
 	Now     func() mail.Time // the spool's clock
 
@@ -107,6 +112,7 @@ type Filter struct {
 	metrics        *metrics
 	recorder       *Recorder
 	senders        *senderStore
+	votes          voteCache
 	lists          *cache.Cache
 	dnsbl          *probe.DNSBL
 	domainLists    *probe.DomainLists
@@ -151,6 +157,7 @@ func New(c Config, d Deps) (*Filter, error) {
 		recorder: NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewManager(d.Host.Net, d.Log, d.Metrics),
 		workers: worker.New(d.Host.StartWorker, maxWorkers).Instrument(d.Log, d.Metrics)}
 	f.junkMoves = make(chan junkMove, maxPendingMoves)
+	f.votes.voters = lru.New[mail.Login, votes.Voter](maxCachedVoters)
 	f.senders = newSenderStore(f.recorder)
 	f.summaryKey, f.summarySigner = lru.New[struct{}, *policy.Key](1), lru.New[struct{}, *policy.Signer](1)
 	f.listEnforced, f.ownDomains = lru.New[policy.Scope, bool](maxCachedRules), lru.New[mail.Login, []mail.Domain](maxCachedDomainLists)

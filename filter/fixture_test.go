@@ -24,11 +24,13 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/filter"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/votes"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
@@ -151,6 +153,7 @@ func (fx *fixture) serve() (stop func()) {
 	log := slog.New(slog.NewTextHandler(&fx.log, nil))
 	dir := directory.Reader{R: fx.db, ProviderDomains: fx.provider}
 	f, err := filter.New(fx.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,
+		Votes: votes.Reader{R: fx.db}, Users: users.Reader{R: fx.db},
 		Policy: policy.Reader{R: fx.db}, Lists: lists.Reader{R: fx.db}, Learned: learned.Reader{R: fx.db}, History: history.Reader{R: fx.db}, ListSync: fx.listSync, Proposer: fx, ReadBarrier: fx.readBarrier, Version: fx.version.Load, Now: fx.now,
 		ReportDMARC: fx.reportDMARC, Self: &smtpclient.Identity{Hostname: "mx.provider.example"}, Log: log, Metrics: fx.reg})
 	fx.must(err)

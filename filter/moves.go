@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"bsmtpd/filter/classifier"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/votes"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
@@ -35,9 +37,9 @@ type junkMove struct {
 	done    chan struct{}
 }
 
-// TrainMoved trains a mailbox on messages that its user has moved into Junk (spam) or out of it. uids are their new UIDs
-// in folder, in ascending order. If undoOnly is set, it only removes the opposite label. It does nothing for an
-// unfiltered account.
+// TrainMoved trains a mailbox on messages that its user has moved into Junk (spam) or out of it, and votes on them. uids
+// are their new UIDs in folder, in ascending order. If undoOnly is set, it only removes the opposite label. It does
+// nothing for an unfiltered account.
 //
 // Training is best effort. TrainMoved waits for it up to moveWait, so that it usually precedes the user's next action.
 func (f *Filter) TrainMoved(ctx context.Context, login mail.Login, folder folders.FolderID, uids []folders.UID, spam, undoOnly bool) {
@@ -46,7 +48,7 @@ func (f *Filter) TrainMoved(ctx context.Context, login mail.Login, folder folder
 	}
 	move := junkMove{login: login, folder: folder, spam: spam, labeled: maxTrainedPerMove, done: make(chan struct{})}
 	if undoOnly {
-		if move.labeled = 0; f.recorder.mailboxTraining(login) == nil {
+		if move.labeled = 0; !f.hasTrainingToUndo(login) {
 			return
 		}
 	}
@@ -85,15 +87,16 @@ func (f *Filter) processMoves(ctx context.Context) error {
 	}
 }
 
-// learnMove replicates the training for a move. It does not retry, because a command that timed out may still be
-// applied, and repeating an undo would train the message.
+// learnMove replicates the training and the votes for a move. It does not retry, because a command that timed out may
+// still be applied, and repeating an undo would train the message.
 func (f *Filter) learnMove(ctx context.Context, move junkMove) error {
 	defer func() {
 		if p := recover(); p != nil {
 			f.logPanic(movesStage, p)
 		}
 	}()
-	messages, readErr := f.readMoved(ctx, move)
+	moved, readErr := f.readMoved(ctx, move)
+	messages := f.movedSamples(move, moved)
 	if limit, _ := f.deps.Learned.MoveLimit(move.login, move.spam); limit != "" && move.labeled > 0 && len(messages) > 0 {
 		f.metrics.movesAtLimit.WithLabelValues(limit).Inc()
 		f.deps.Log.Warn("training by moves is full; new messages are not trained until older ones expire", "account", move.login, "limit", limit, "spam", move.spam)
@@ -105,45 +108,87 @@ func (f *Filter) learnMove(ctx context.Context, move junkMove) error {
 			return err
 		}
 	}
-	return readErr
+	return cmp.Or(readErr, f.voteOnMoved(ctx, move, moved))
 }
 
-// readMoved returns the messages of a move that can be used for training. After an error it returns those read so far.
-func (f *Filter) readMoved(ctx context.Context, move junkMove) (messages []learned.MovedMessage, err error) {
-	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
-	defer cancel()
+// movedMessage is what training and votes need of a moved message.
+type movedMessage struct {
+	entry       folders.Entry
+	undoOnly    bool     // the move does not label it
+	tokens      []uint64 // of its classifier.Fingerprint
+	fingerprint []byte   // see reportableFingerprint
+	calledSpam  bool     // the filter tagged or quarantined it as spam
+}
+
+// movedSamples returns the messages of a move that change the mailbox's training.
+func (f *Filter) movedSamples(move junkMove, moved []movedMessage) (messages []learned.MovedMessage) {
 	trained, seen := f.recorder.mailboxTraining(move.login), map[uint64]bool{}
-	for i, e := range move.entries {
-		undoOnly := i >= move.labeled
-		if undoOnly && trained == nil || ctx.Err() != nil {
-			break
-		}
-		tokens, err := f.storedTokens(spool.Item{Queue: spool.MailboxQueue(move.login), ID: e.ID})
-		if kind := mail.KindOf(err); err != nil && kind != mail.Invalid && kind != mail.NotFound && kind != mail.Broken {
-			return messages, err
-		}
-		_, marker := learned.MailboxTokens(tokens)
-		if tokens == nil || seen[marker] { // a second copy would turn an undo into training
+	for _, m := range moved {
+		_, marker := learned.MailboxTokens(m.tokens)
+		if seen[marker] { // a second copy would turn an undo into training
 			continue
 		}
 		seen[marker] = true
-		if !undoOnly {
-			messages = append(messages, learned.MovedMessage{UID: e.UID, Tokens: tokens})
-		} else if c := trained.count(marker); move.spam && c.Ham > 0 || !move.spam && c.Spam > 0 {
-			messages = append(messages, learned.MovedMessage{Tokens: tokens})
+		switch {
+		case !m.undoOnly:
+			messages = append(messages, learned.MovedMessage{UID: m.entry.UID, Tokens: m.tokens})
+		case trained != nil && hasOppositeLabel(trained.count(marker), move.spam):
+			messages = append(messages, learned.MovedMessage{Tokens: m.tokens})
+		}
+	}
+	return messages
+}
+
+func hasOppositeLabel(c classifier.Count, spam bool) bool {
+	if spam {
+		return c.Ham > 0
+	}
+	return c.Spam > 0
+}
+
+// readMoved returns the messages of a move that can be used for training. After an error it returns those read so far.
+func (f *Filter) readMoved(ctx context.Context, move junkMove) (messages []movedMessage, err error) {
+	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
+	defer cancel()
+	entries := move.entries
+	if !f.hasTrainingToUndo(move.login) {
+		entries = entries[:min(len(entries), move.labeled)]
+	}
+	for i, e := range entries {
+		if ctx.Err() != nil {
+			break
+		}
+		m, err := f.readStored(spool.Item{Queue: spool.MailboxQueue(move.login), ID: e.ID})
+		isUnusable := slices.Contains([]mail.Kind{mail.Invalid, mail.NotFound, mail.Broken}, mail.KindOf(err))
+		if err != nil && !isUnusable {
+			return messages, err
+		}
+		if m != nil {
+			m.entry = e
+			m.undoOnly = i >= move.labeled
+			messages = append(messages, *m)
 		}
 	}
 	return messages, ctx.Err()
 }
 
-// storedTokens returns the fingerprint of a message as it was received, without the subject prefix of tagged mail. It
-// returns nil if the message is gone, or was quarantined for a virus or an attachment, which says nothing about its text.
-func (f *Filter) storedTokens(item spool.Item) ([]uint64, error) {
+// hasTrainingToUndo reports whether a mailbox has training by moves, or votes, which last longer.
+func (f *Filter) hasTrainingToUndo(login mail.Login) bool {
+	if f.recorder.mailboxTraining(login) != nil {
+		return true
+	}
+	return slices.ContainsFunc(f.votesOfCustomer(login), func(v votes.Vote) bool { return v.Login == login })
+}
+
+// readStored reads a message as it was received, without the subject prefix of tagged mail. It returns nil if the
+// message is gone, or was quarantined for a virus or an attachment, which says nothing about its text.
+func (f *Filter) readStored(item spool.Item) (*movedMessage, error) {
 	m, ok, err := f.deps.Spool.Message(item.Queue, item.ID)
 	if err != nil || !ok {
 		return nil, err
 	}
-	if s, _, _, _ := policy.CutSummary(m.PrependHeaders); s.Category == policy.CategoryVirus || s.Category == policy.CategoryFile {
+	summary, _, _, _ := policy.CutSummary(m.PrependHeaders)
+	if summary.Category == policy.CategoryVirus || summary.Category == policy.CategoryFile {
 		return nil, nil
 	}
 	body, err := f.deps.Spool.OpenBody(m.Body)
@@ -158,5 +203,9 @@ func (f *Filter) storedTokens(item spool.Item) ([]uint64, error) {
 	if _, err := trainingTokens(&view); err != nil {
 		return nil, err
 	}
-	return classifier.NewFingerprint(&view).Tokens, nil
+	return &movedMessage{
+		tokens:      classifier.NewFingerprint(&view).Tokens,
+		fingerprint: reportableFingerprint(&view, m.From),
+		calledSpam:  summary.HasSpamVerdict(),
+	}, nil
 }

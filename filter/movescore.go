@@ -2,7 +2,6 @@ package filter
 
 import (
 	"context"
-	"slices"
 
 	"bsmtpd/filter/classifier"
 	"bsmtpd/filter/learned"
@@ -52,41 +51,18 @@ func (sc *messageScan) scoreMoves(context.Context) {
 		counts := make([]classifier.Count, len(features))
 		training.addCounts(features, counts)
 		score := fingerprint.Score(counts, sc.verifiedAuthor != "")
-		points, total := spamScale*max(score, 0)+hamScale*min(score, 0), 0.0
-		for _, f := range sc.findingsFor(i) {
+		points := spamScale*max(score, 0) + hamScale*min(score, 0)
+		findings := sc.findingsFor(i)
+		for _, f := range findings {
 			if f.Stage == "words" && exact.Ham > 0 {
 				points = min(points, -f.Score, 0)
 			}
-			if f.Class == policy.Scored && f.Score != scannerAllowScore {
-				total += f.Score
-			}
 		}
 		if exact.Spam > 0 { // even if the text is short or the author is a correspondent
-			points = max(points, rcpt.rules.SpamScore+1-total)
+			points = max(points, rcpt.rules.SpamScore+1-totalScore(findings))
 		}
 		if points != 0 {
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: movesStage, Score: points, Note: movesSignal})
 		}
 	}
-}
-
-// withoutMoves returns the findings that do not result from the recipient's moves, and whether there were others.
-func withoutMoves(findings []policy.Finding) (rest []policy.Finding, found bool) {
-	i := slices.IndexFunc(findings, func(f policy.Finding) bool { return f.Stage == movesStage })
-	if i < 0 {
-		return findings, false
-	}
-	return slices.Concat(findings[:i], findings[i+1:]), true
-}
-
-// limitForMoves returns rules under which the recipient's moves can make a message tagged, but not quarantined or
-// rejected. The user would not find it in Junk, and could not correct the training.
-func limitForMoves(rules *policy.Rules, findings []policy.Finding) *policy.Rules {
-	rest, found := withoutMoves(findings)
-	if !found {
-		return rules
-	}
-	limited, limit := *rules, max(rules.Decide(rest).Verdict, policy.Tag)
-	limited.Spam, limited.Certain = min(rules.Spam, limit), min(rules.Certain, limit)
-	return &limited
 }

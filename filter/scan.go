@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/filter/attachment"
+	"bsmtpd/filter/classifier"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -29,14 +30,15 @@ type messageScan struct {
 	findings       []policy.Finding    // apply to all recipients
 	rcptFindings   [][]policy.Finding  // indexed like Transaction.rcpts
 	auth           msgauth.Report
-	verifiedAuthor mail.Address        // the only author, if authenticated; set by scoreSender
-	reputation     *learned.Reputation // of verifiedAuthor's domain; nil until it is read
-	parsedAuthors  []mimeparse.Address // see authors
-	scannerHeaders []string            // headers that scanners asked to prepend
-	outbound       bool                // the message is a customer's outbound mail
-	scannerScore   scannerScore        // the contribution of Rspamd
-	domainListed   bool                // a domain blocklist has matched
-	err            error               // set if no verdict is possible now
+	verifiedAuthor mail.Address                  // the only author, if authenticated; set by scoreSender
+	reputation     *learned.Reputation           // of verifiedAuthor's domain; nil until it is read
+	parsedAuthors  []mimeparse.Address           // see authors
+	scannerHeaders []string                      // headers that scanners asked to prepend
+	outbound       bool                          // the message is a customer's outbound mail
+	scannerScore   scannerScore                  // the contribution of Rspamd
+	domainListed   bool                          // a domain blocklist has matched
+	fingerprint    classifier.CompactFingerprint // set by classify, unless the message is a report or no recipient takes votes
+	err            error                         // set if no verdict is possible now
 }
 
 // runStage runs a stage and records its duration. A panic marks the message as unscanned, so that a message that
@@ -220,7 +222,7 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 		if rcpt.ownPost && sc.isOnlyAuthorDomain(rcpt.domain) {
 			findings = withoutDMARC(findings)
 		}
-		if rules = limitForMoves(rules, findings); sc.client.Upstream {
+		if rules = limitToTag(rules, findings); sc.client.Upstream {
 			o.Decision = upstreamDecision(rules, findings)
 		} else {
 			o.Decision = rules.Decide(findings)
@@ -253,6 +255,7 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 	}
 	sc.noteRefusals(out)
 	sc.noteSignals(out)
+	sc.noteFingerprint(out)
 	return out, nil
 }
 

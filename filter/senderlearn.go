@@ -51,8 +51,8 @@ func (sc *messageScan) learnReputation(outcomes []policy.Outcome) {
 		voted[rcpt.account.Login] = true
 		score, abstained := 0.0, false // a low score in an unknown language does not show that a message is wanted
 		verdict := outcomes[i].Verdict
-		findings, moved := withoutMoves(sc.findingsFor(i))
-		if moved {
+		findings, hadTagOnly := withoutTagOnly(sc.findingsFor(i))
+		if hadTagOnly {
 			verdict = rcpt.rules.Decide(findings).Verdict
 		}
 		for _, f := range findings {

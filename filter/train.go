@@ -30,16 +30,21 @@ func (f *Filter) Train(ctx context.Context, sample policy.TrainRequest, msg poli
 	if err != nil {
 		return err
 	}
+	recipient := sample.Login
 	if sample.Login != "" {
 		if sample.Login, err = f.deps.Directory.Customer(sample.Login); err != nil {
 			return err
 		}
 	}
 	err = f.recorder.Train(ctx, learned.Sample{Login: sample.Login, Tokens: features, Spam: sample.Spam, Undo: sample.Undo, By: sample.By, Description: sample.String()})
-	if err == nil {
-		f.trainSender(sample, view.Header)
+	if err != nil {
+		return err
 	}
-	return err
+	f.trainSender(sample, view.Header)
+	if sample.Released != nil {
+		return f.voteForReleased(ctx, recipient, sample.Released, &view)
+	}
+	return nil
 }
 
 // trainingTokens returns the tokens of a message, or mail.Invalid if it has no content to learn from.

@@ -30,6 +30,7 @@ const (
 	CodeTooManyInboxLinks    Code = "too-many-inbox-links"
 	CodeTooManyWrongCodes    Code = "too-many-wrong-codes"
 	CodeTooManyWrongLogins   Code = "too-many-wrong-logins"
+	CodeVotesOff             Code = "votes-off"
 	CodeUnknownField         Code = "unknown-field"
 	CodeUpgradeIncomplete    Code = "upgrade-incomplete"
 	CodeWrongCurrentPassword Code = "wrong-current-password"

@@ -142,6 +142,7 @@ func (n *Node) buildServices(b *buildState) error {
 		RouteGuards: n.routeGuard, SourceIPs: n.scheduler.bindIPs, Now: cl.Now, Clustered: cl.Client() != nil, Log: n.log, Metrics: n.reg})
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: stateAdapter{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
+		Votes: cl.Votes(), Users: cl.Users(),
 		Learned: cl.Learned(), History: cl.History(), Spool: cl.Spool(), Folders: cl.Folders(), ListSync: n.ldapSync, Proposer: cl, ReadBarrier: b.readBarrier, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.scheduler.sources, RouteGuards: n.routeGuard, Lines: topology.Lines{Node: stateAdapter{cl}}, Log: n.log, Metrics: n.reg,
 		ReportDMARC:    func(h msgauth.Handling) { n.dmarcReports.Record(h) },
 		HasCalloutTurn: func() bool { return cl.Membership().HasTurn(c.Node.Name, cl.Now(), probe.RepeatInterval) },

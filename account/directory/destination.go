@@ -64,6 +64,7 @@ type AliasTarget struct {
 type ForwardScope struct {
 	Holders []mail.Login // the account and user mailboxes that may store a copy
 	Private bool         // the mail is only for the user of the one mailbox in Holders
+	Outside bool         // a destination is outside the account, and so gets no tagged mail
 }
 
 // PrivateMailbox returns the mailbox whose user alone gets the address's mail, or "" if there is none.

@@ -120,7 +120,8 @@ type RecordWriter struct {
 	extraColumns []string
 	header       []string // nil until it has been written
 
-	LastColumns []string // the keys of Record.Filter to write after the optional CSV columns
+	LastColumns     []string // the keys of Record.Filter to write after the optional CSV columns
+	AppendedColumns []string // those to write after all other CSV columns
 }
 
 // NewRecordWriter returns a writer whose output ReadRecords can read. extra names the keys of Record.Filter to
@@ -166,7 +167,7 @@ func (w *RecordWriter) writeHeader() error {
 	if w.Passwords {
 		w.header = append(w.header, cs.names(onRequest)...)
 	}
-	w.header = append(w.header, cs.names(appended)...)
+	w.header = slices.Concat(w.header, cs.names(appended), w.AppendedColumns)
 	return w.csv.Write(w.header)
 }
 

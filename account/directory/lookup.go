@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -104,6 +105,9 @@ func (r Reader) Postmaster() (*Account, error) {
 	d, err := r.lookupMailbox(mail.Address(Postmaster + "@"))
 	return d.Holder(), err
 }
+
+// HasAccounts reports whether any account exists.
+func (r Reader) HasAccounts() (bool, error) { return kv.Any(r.R, kv.Prefix(accountPrefix)) }
 
 // HasNoDomains reports whether the directory contains no customer domains.
 func (r Reader) HasNoDomains() (bool, error) {

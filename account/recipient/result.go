@@ -160,7 +160,8 @@ func (r *Result) forwardScope() *directory.ForwardScope {
 		}
 		return !r.IsOwn(t.Destination) || !t.Destination.InMailbox()
 	})
-	return &directory.ForwardScope{Holders: holders, Private: len(holders) == 1 && !shared}
+	outside := slices.ContainsFunc(r.Expansion.Targets, func(t relay.Target) bool { return !r.IsOwn(t.Destination) })
+	return &directory.ForwardScope{Holders: holders, Private: len(holders) == 1 && !shared, Outside: outside}
 }
 
 // WithoutLoops returns the result for a message with these Delivered-To addresses. A forward that the message has

@@ -138,14 +138,19 @@ func (h *SettingsHandler) Layers(scope policy.Scope) (own policy.Settings, layer
 	return layers[0], layers, nil
 }
 
-// checkFilter validates filter settings before anything is written. It rejects digest for a domain, because one
-// digest covers the quarantined mail of all the account's domains.
+// checkFilter validates filter settings before anything is written.
 func checkFilter(scope policy.Scope, settings wire.Filters) error {
 	if _, err := policy.Settings(settings).Canonical(); err != nil {
 		return endpoint.Invalid(err)
 	}
-	if scope.Domain != "" && settings["digest"] != "" {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("digest is an account setting and cannot be set for domain %s; use: bsmtpd account set %s --digest %s", scope.Domain, scope.Login, settings["digest"]))
+	if scope.Domain == "" {
+		return nil
+	}
+	for _, s := range policy.AllSettings() {
+		if value := settings[s.Key]; s.AccountOnly && value != "" {
+			return mail.Fail(mail.Invalid, fmt.Sprintf("%s is an account setting and cannot be set for domain %s; use: bsmtpd account set %s --%s %s",
+				s.Key, scope.Domain, scope.Login, s.Key, value))
+		}
 	}
 	return nil
 }

@@ -132,7 +132,7 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 
 // filterColumns returns the filter settings as extra columns for an import.
 func filterColumns() directory.ExtraColumns {
-	return directory.ExtraColumns{Names: slices.Concat(policy.Columns()), Check: func(settings map[string]string) error { return checkFilter(policy.Scope{}, settings) }}
+	return directory.ExtraColumns{Names: policy.Columns().All(), Check: func(settings map[string]string) error { return checkFilter(policy.Scope{}, settings) }}
 }
 
 func (h *ImportHandler) exportAccounts(ctx context.Context, in *ExportQuery) (*huma.StreamResponse, error) {
@@ -154,10 +154,12 @@ func (h *ImportHandler) exportAccounts(ctx context.Context, in *ExportQuery) (*h
 		}
 		hctx.SetHeader("Content-Type", contentType)
 		out := h.Streams.NewLineWriter(w)
-		first, later, last := policy.Columns()
-		records, err := directory.NewRecordWriter(out.Buf, directory.Format(in.Format), append(first, later...))
+		columns := policy.Columns()
+		records, err := directory.NewRecordWriter(out.Buf, directory.Format(in.Format), slices.Concat(columns.First, columns.Later))
 		if err == nil {
-			records.Passwords, records.LastColumns = in.Passwords, last
+			records.Passwords = in.Passwords
+			records.LastColumns = columns.Last
+			records.AppendedColumns = columns.Appended
 			err = h.export(endpoint.CallerOf(ctx), in, records)
 		}
 		if mail.KindOf(err) == mail.Broken {

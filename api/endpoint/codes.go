@@ -43,6 +43,7 @@ var codeMeanings = map[mail.Code]string{
 	mail.CodeLoginNotRecent:       "the request requires a recent login",
 	mail.CodeMailboxRemoved:       "the mailbox was removed, and can still be recovered",
 	mail.CodeObjectStoreFailure:   "the message cannot be read from the object store; retry later",
+	mail.CodeVotesOff:             "the account takes no part in shared spam votes",
 	mail.CodeProviderOnly:         "only the provider can change this route, forward or filter setting",
 	mail.CodeRateLimited:          "nothing was done, because of the API's rate limit; see `retry_after`",
 	mail.CodeSubmissionRejected:   "the message was not sent; `detail` contains the SMTP reply",

@@ -59,7 +59,11 @@ func (w *actionWorker) train(items []spool.Item) error {
 	for _, item := range items {
 		m, ok, err := w.h.Node.Spool().Message(item.Queue, item.ID)
 		if err == nil && ok {
-			err = TrainStored(w.ctx, w.h.Node.Spool(), w.h.Filter, policy.TrainRequest{Login: item.Queue.Login(), Spam: w.cmd.Action == spool.ActRemove, By: w.cmd.By}, &m)
+			training := policy.TrainRequest{Login: item.Queue.Login(), Spam: w.cmd.Action == spool.ActRemove, By: w.cmd.By}
+			if !training.Spam {
+				training.Released = &policy.Released{ID: m.ID, From: m.From}
+			}
+			err = TrainStored(w.ctx, w.h.Node.Spool(), w.h.Filter, training, &m)
 		}
 		switch mail.KindOf(err) {
 		case mail.Invalid, mail.Limit, mail.Broken:

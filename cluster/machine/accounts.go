@@ -110,6 +110,9 @@ func deleteAccount(tx *txn, c directory.RemoveAccount) error {
 	if err := checkNoMail(tx, c.Login); err != nil {
 		return err
 	}
+	if err := deleteVotes(tx, c.Login); err != nil {
+		return err
+	}
 	if tx.Since(directory.ReassignmentVersion) {
 		if err := directory.RecordAccountLoss(tx.Tx, tx.Now, c.Login); err != nil {
 			return err

@@ -22,6 +22,7 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/filter/votes"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -101,6 +102,8 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	60:  {1, 4, 0, handle[learned.ChangeRecipients](changeRecipients)},
 	350: {1, 20, 0, handleNoReply[learned.LearnSenders](learnSenders)},
 	351: {1, 23, 0, onStateNoReply(learned.LearnMoves.Apply)},
+	463: {1, 25, 0, handleNoReply[votes.Cast](castVotes)},
+	464: {1, 25, 0, handle[votes.Forget](forgetVotes)},
 	61:  {1, 4, 0, handleNotice[SendQuotaWarning]()},
 	62:  {1, 4, 0, handleWithBody[spool.Digest](applyDigest)},
 
@@ -134,7 +137,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	100: {1, 8, auditsFrozen | keepsFrozenMail, handleNoReply[users.ViewAccount](viewAccount)},
 	101: {1, 8, 0, onStateNoReply(users.CountTOTPAttempt.Apply)},
 	102: {1, 8, 0, handleNoReply[users.PutTOTP](putTOTP)},
-	103: {1, 8, accountsOnly, handleNoReply[users.AssignPartner](assignPartner)},
+	103: {1, 8, accountCache | accountsOnly, handleNoReply[users.AssignPartner](assignPartner)},
 	104: {1, 8, 0, handle[users.Expire](expireSessions)},
 	105: {2, 8, 0, handleNotice[SendLoginLink]()},
 	110: {1, 8, auditsFrozen | keepsFrozenMail, handleNoReply[users.ViewMessage](viewMessage)},

@@ -79,6 +79,11 @@ func (m *Machine) activateProtocol(tx kv.Tx, version int) error {
 	if common < version {
 		return nil
 	}
+	if m.protocol == 0 {
+		if err := initClusterDefaults(tx, version); err != nil {
+			return err
+		}
+	}
 	m.protocol = version
 	m.membersVersion++ // readers cache the version together with the member list
 	return setActiveProtocol(tx, version, m.now)

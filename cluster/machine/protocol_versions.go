@@ -87,6 +87,7 @@ import (
 //	    a rescan tags or holds waiting mail (spool.RescanVersion);
 //	    queues, routes, recipients and the trash store the cause of a failure (spool.FaultVersion);
 //	    so do the rejections of customers' servers (relay.RejectionCauseVersion) and webhook attempts (events.CauseVersion);
+//	    shared spam votes (votes.Version), which a new cluster turns on (policy.InitCluster);
 //	    the route option connections=N
 const ProtocolVersion = 25
 

@@ -24,6 +24,7 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/filter/votes"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/record"
 	"bsmtpd/mail"
@@ -45,6 +46,7 @@ var Kinds = slices.Concat(
 	inbox.RecordKinds,
 	policy.RecordKinds,
 	learned.RecordKinds,
+	votes.RecordKinds,
 	lists.RecordKinds,
 	rulebook.RecordKinds,
 	sources.RecordKinds,

@@ -52,7 +52,7 @@ const statePackages = `
 	account/directory account/dnswatch/findings account/events account/inbox account/mirror/catalog
 	account/move account/outage account/port25 account/relay account/relay/registration
 	filter/attachment filter/attachment/vba filter/classifier filter/ldapsync/sources filter/learned filter/lists
-	filter/outbound/arf filter/policy filter/rulebook
+	filter/outbound/arf filter/policy filter/rulebook filter/votes
 	delivery/ippool server/intake cluster/machine cluster/members/membership cluster/move/records
 	cluster/ownership/claims cluster/schema`
 

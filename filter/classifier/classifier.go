@@ -35,7 +35,8 @@ func Classify(msg *mimeparse.Summary, store TokenStore) Result { return Base().C
 
 // Classify is like the function Classify, but uses m instead of the base model.
 func (m Model) Classify(msg *mimeparse.Summary, store TokenStore) Result {
-	return new(extractor).classify(m, msg, msg.Report(false), store)
+	e := extractor{model: m}
+	return e.classify(msg, msg.Report(false), store)
 }
 
 // Classifier classifies one message at a time with the base model, and reuses its memory for the next. The zero value
@@ -44,11 +45,12 @@ type Classifier struct{ e extractor }
 
 // Classify is like the function Classify. report is the result of msg.Report.
 func (c *Classifier) Classify(msg *mimeparse.Summary, report mimeparse.Report, store TokenStore) Result {
-	return c.e.classify(Base(), msg, report, store)
+	c.e.reset(Base())
+	return c.e.classify(msg, report, store)
 }
 
-func (e *extractor) classify(m Model, msg *mimeparse.Summary, report mimeparse.Report, store TokenStore) Result {
-	e.reset(m)
+// classify scores a message with an extractor that has not been used since its reset.
+func (e *extractor) classify(msg *mimeparse.Summary, report mimeparse.Report, store TokenStore) Result {
 	e.wantTokens = store != nil
 	var remarks []string
 	if report == "" || store != nil {
@@ -59,7 +61,7 @@ func (e *extractor) classify(m Model, msg *mimeparse.Summary, report mimeparse.R
 		similarity, tokenScore = e.tokens.score(store)
 	}
 	if report != "" {
-		e.reset(m)
+		e.reset(e.model)
 		e.isReport = true
 		e.extract(msg.WithoutOriginal())
 		remarks = append(remarks, string(report))
@@ -129,6 +131,7 @@ type extractor struct {
 	links       linkFacts
 	tokens      tokenSet
 	wantTokens  bool // if not set, tokens lacks the words and phrases
+	wantPhrases bool // tokens gets the phrases even without wantTokens
 	batch       batch
 }
 
@@ -220,7 +223,8 @@ func (e *extractor) addFeature(sec section, h uint64, text string, start, end in
 		if e.wantTokens && !isClass && end-start > 3 {
 			e.tokens.words.add(h)
 		}
-		if e.wantTokens && e.prev2 != 0 {
+		collectsPhrases := e.wantTokens || e.wantPhrases
+		if collectsPhrases && e.prev2 != 0 {
 			isCJK := !isClass && charKinds[text[start]] == charCJK
 			e.tokens.phrases.add(mix(e.prev2*goldenRatio^e.prev*fnvPrime^h), isCJK)
 		}

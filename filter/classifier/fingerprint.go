@@ -49,17 +49,31 @@ func NewFingerprint(msg *mimeparse.Summary) Fingerprint {
 	e := extractor{model: Base(), wantTokens: true}
 	e.extract(msg)
 	ts := &e.tokens
-	links := hashLinkDomains(msg)
-	if links == 0 { // the absence of links says nothing about another sender
-		links = mix(ts.sender + 1)
-	}
-	tokens := append(make([]uint64, 0, MaxFingerprintTokens), TotalToken, ts.sender, ts.subject, links, hashPayload(msg, &e.author), digest(msg))
+	tokens := make([]uint64, 0, MaxFingerprintTokens)
+	tokens = append(tokens, TotalToken, ts.sender, ts.subject, e.hashLinks(msg), hashPayload(msg, &e.author), digest(msg))
+	tokens = append(tokens, ts.phrases.openingSample()...)
+	return Fingerprint{Tokens: slices.Concat(tokens, ts.phrases.textSample()), firstText: len(tokens)}
+}
+
+// openingSample returns the smallest hashes of the first phrases. They differ from those of the same phrases later in a text.
+func (p *phraseSet) openingSample() []uint64 {
 	var opening minHashes
-	for _, h := range ts.phrases.opening[:ts.phrases.nOpening] {
-		opening.add(mix(h)) // differs from the same phrase later in a text
+	for _, h := range p.opening[:p.nOpening] {
+		opening.add(mix(h))
 	}
-	tokens = append(tokens, opening.hashes[:min(opening.n, openingSamples)]...)
-	return Fingerprint{Tokens: slices.Concat(tokens, ts.phrases.hashes[:min(ts.phrases.n, textSamples)]), firstText: len(tokens)}
+	return opening.hashes[:min(opening.n, openingSamples)]
+}
+
+// textSample returns the smallest hashes of all phrases.
+func (p *phraseSet) textSample() []uint64 { return p.hashes[:min(p.n, textSamples)] }
+
+// hashLinks returns a hash of the domains that a message links to. Without links it depends on the author, because the
+// absence of links says nothing about another sender.
+func (e *extractor) hashLinks(msg *mimeparse.Summary) uint64 {
+	if links := hashLinkDomains(msg); links != 0 {
+		return links
+	}
+	return mix(e.tokens.sender + 1)
 }
 
 // hashLinkDomains returns a hash of the set of registrable domains that a message links to, or 0 if it is empty.
@@ -93,6 +107,9 @@ func hashPayload(msg *mimeparse.Summary, a *author) uint64 {
 	}
 	add(a.replyTo)
 	for i := range msg.Texts {
+		if !strings.Contains(msg.Texts[i].Text, "@") { // much faster than splitting the text
+			continue
+		}
 		for word := range strings.FieldsSeq(msg.Texts[i].Text) {
 			if strings.Contains(word, "@") && !strings.Contains(word, "://") {
 				add(strings.Trim(word, `.,;:!<>()[]"`))

@@ -3,6 +3,8 @@ package classifier
 import (
 	"math"
 	"slices"
+
+	"bsmtpd/mail/mimeparse"
 )
 
 // If only one class was trained in a language, all of its words and common phrases indicate that class. The token counts
@@ -43,6 +45,14 @@ type ramp struct{ none, full float64 }
 func (r ramp) weight(part, whole int) float64 {
 	share := float64(part) / float64(whole)
 	return max(0, min((share-r.none)/(r.full-r.none), 1))
+}
+
+// ResemblesHam reports whether a message is a near duplicate of mail that was trained as ham in store.
+func ResemblesHam(msg *mimeparse.Summary, store TokenStore) bool {
+	e := extractor{model: Base(), wantTokens: true}
+	e.extract(msg)
+	similarity, _ := e.tokens.score(store)
+	return similarity < 0
 }
 
 // score returns the contributions of training to the score. similarity measures the resemblance to a trained

@@ -75,7 +75,10 @@ func (r Reader) Layers(scope Scope, provider Settings) (layers []Settings, damag
 	if scope.Domain != "" {
 		scopes = append(scopes, Scope{Login: scope.Login})
 	}
-	defaults := Settings{}
+	defaults, damage := r.clusterDefaults()
+	if damage != nil && mail.KindOf(damage) != mail.Broken {
+		return nil, damage
+	}
 	for _, s := range scopes {
 		stored, err := r.StoredSettings(s)
 		if err != nil && mail.KindOf(err) != mail.Broken {
@@ -84,7 +87,7 @@ func (r Reader) Layers(scope Scope, provider Settings) (layers []Settings, damag
 		damage = cmp.Or(damage, err)
 		own, storedDefaults := stored.Split()
 		layers = append(layers, own)
-		maps.Copy(defaults, storedDefaults) // those of accounts and domains have different keys
+		maps.Copy(defaults, storedDefaults) // those of clusters, accounts and domains have different keys
 	}
 	for key, value := range provider { //deterministic: each by itself
 		if value != "" {

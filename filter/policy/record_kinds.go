@@ -3,10 +3,11 @@ package policy
 import "bsmtpd/internal/record"
 
 const (
-	settingsPrefix    = "f/"
-	enforcedPrefix    = "fl/"
-	signingKeyPrefix  = "fk/"                      // Key for the summary header (key.go)
-	mailboxSigningKey = signingKeyPrefix + "since" // when mailboxes began to sign all mail, as 8 bytes (signer.go)
+	settingsPrefix     = "f/"
+	enforcedPrefix     = "fl/"
+	clusterDefaultsKey = "fd/"                      // Settings (cluster_defaults.go)
+	signingKeyPrefix   = "fk/"                      // Key for the summary header (key.go)
+	mailboxSigningKey  = signingKeyPrefix + "since" // when mailboxes began to sign all mail, as 8 bytes (signer.go)
 
 	kindName = "filter settings"
 )
@@ -21,6 +22,7 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(enforcedPrefix, "<login>", kindName, 15, record.CleanedUp, record.Copied, record.Restored, record.Reported, record.Dropped),
 	record.OfAccount(enforcedPrefix, "<login>/<domain>", kindName, 15, record.CleanedUp, record.Copied, record.Restored, record.Reported, record.Dropped),
 
+	record.OfCluster(clusterDefaultsKey, "", kindName, SharedVotesVersion, record.Expendable("default of shared-votes"), record.Dropped),
 	record.OfCluster(signingKeyPrefix, "<number>", kindName, 4, record.Reported, record.Kept),
 	record.OfCluster(mailboxSigningKey, "", kindName, SigningProtocol, record.Reported, record.Kept),
 }

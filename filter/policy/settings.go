@@ -29,6 +29,8 @@ type Setting struct {
 
 	// ProviderOnly prevents customers from changing the setting.
 	ProviderOnly bool
+	// AccountOnly prevents a domain from having a value of its own.
+	AccountOnly bool
 
 	parse func(string) (canonical string, err error)
 }
@@ -50,6 +52,9 @@ const WhenReachableVersion = 24
 
 // KeyJunk is the key of the setting that files tagged spam in Junk.
 const KeyJunk = "junk"
+
+// KeySharedVotes is the key of the setting by which an account takes part in shared votes.
+const KeySharedVotes = "shared-votes"
 
 // Group is the heading under which a setting is displayed.
 type Group string
@@ -96,6 +101,8 @@ func mailSettings() []Setting {
 			Description: "subject prefix for tagged mail, such as [spam]; none: tag in the header only"},
 		{Key: KeyJunk, Group: GroupSpam, Values: []string{Off, On}, Default: Off, MinVersion: 23,
 			Description: "file tagged spam in the Junk folder of a mailbox; new accounts default to on"},
+		{Key: KeySharedVotes, Group: GroupSpam, Values: []string{Off, On}, Default: Off, MinVersion: SharedVotesVersion, AccountOnly: true,
+			Description: "share the account's spam reports as hashes, and tag mail that three customers have reported; new clusters default to on"},
 		{Key: "virus", Group: GroupSpam, Values: []string{Quarantine.String(), Reject.String()}, Default: "reject",
 			Description: "action for mail that contains a virus"},
 		{Key: "unscanned", Group: GroupSpam, Values: []string{Accept.String(), Tag.String(), Quarantine.String()}, Default: "tag",
@@ -117,7 +124,7 @@ func mailSettings() []Setting {
 
 func quarantineSettings() []Setting {
 	return []Setting{
-		{Key: "digest", Group: GroupQuarantine, Values: []string{Off, Daily}, Default: Daily,
+		{Key: "digest", Group: GroupQuarantine, Values: []string{Off, Daily}, Default: Daily, AccountOnly: true,
 			Description: "daily digest of newly quarantined mail; the account's setting applies to all its domains"},
 		{Key: "release", Group: GroupQuarantine, Values: []string{Off, On}, Default: On, MinVersion: 5, ProviderOnly: true,
 			Description: "allow the customer to release quarantined mail, except mail with a virus"},
@@ -238,6 +245,7 @@ type Rules struct {
 	SpamScore, CertainScore float64
 	SubjectPrefix           string
 	Junk                    bool // mailboxes file tagged spam in Junk
+	SharedVotes             bool
 	Virus, Unscanned        Verdict
 	Spoofing                string
 	DMARC, Greylist         bool
@@ -262,6 +270,7 @@ func Resolve(layers ...Settings) Rules {
 		SubjectPrefix: value("subject"), Virus: parseVerdict(value("virus")), Unscanned: parseVerdict(value("unscanned")), Spoofing: value("spoofing"),
 		Junk: value(KeyJunk) == On, DMARC: value("dmarc") == On, Greylist: value("greylist") == On, Recipients: value("recipients"), Files: map[string]Verdict{},
 	}
+	r.SharedVotes = value(KeySharedVotes) == On
 	for _, s := range fileSettings {
 		r.Files[s.Key] = map[string]Verdict{Off: Accept, On: Quarantine, Strict: Reject}[value(s.Key)]
 	}
@@ -285,32 +294,4 @@ func parseVerdict(s string) Verdict {
 type Scope struct {
 	Login  mail.Login  `cbor:"1,keyasint"`
 	Domain mail.Domain `cbor:"2,keyasint,omitempty"` // empty for the whole account
-}
-
-// fixedColumnsVersion is the last protocol version whose new settings were inserted among the existing export
-// columns.
-const fixedColumnsVersion = 11
-
-// middleColumnsVersion is the last protocol version whose new settings are followed by other export columns.
-const middleColumnsVersion = 22
-
-// Columns returns the setting keys in export order, which must be stable because programs read exports by position.
-// later holds the settings added after fixedColumnsVersion, and last those added after middleColumnsVersion, in version
-// order. Each group goes after the columns that existed before it.
-func Columns() (first, later, last []string) {
-	all := slices.Clone(AllSettings())
-	slices.SortStableFunc(all, func(a, b Setting) int {
-		return max(a.MinVersion, fixedColumnsVersion) - max(b.MinVersion, fixedColumnsVersion)
-	})
-	for _, s := range all {
-		switch {
-		case s.MinVersion <= fixedColumnsVersion:
-			first = append(first, s.Key)
-		case s.MinVersion <= middleColumnsVersion:
-			later = append(later, s.Key)
-		default:
-			last = append(last, s.Key)
-		}
-	}
-	return first, later, last
 }

@@ -75,8 +75,10 @@ func renderFilter(req *web.Request, status int, domain string, posted url.Values
 		if posted.Has(s.Key) {
 			c.Selected = posted.Get(s.Key)
 		}
+		isAccountSetting := s.Key == "digest" || s.Key == "shared-votes"
 		switch {
-		case s.Key == "release" || domain != "" && s.Key == "digest":
+		case s.Key == "release":
+		case domain != "" && isAccountSetting:
 		case s.Key == "spam":
 			p.Spam = append(p.Spam, c)
 		case s.Key == "spoofing":

@@ -350,12 +350,12 @@ func domainExport(a *cli.App) *cobra.Command {
 			if a.JSON() {
 				a.Note("warning: this export is CSV despite -o json; for JSON lines: bsmtpd domain list -o json")
 			}
-			leading, trailing, last := policy.Columns()
+			settings := policy.Columns() // a domain has none of settings.Appended
 			out := textfile.NewWriter(a.Out)
 			names, unset := directory.DomainColumns()
-			names = slices.Insert(names, slices.Index(names, "kind"), leading...) // released columns keep their positions
-			names = slices.Insert(names, slices.Index(names, "delay_after"), trailing...)
-			names = append(names, last...)
+			names = slices.Insert(names, slices.Index(names, "kind"), settings.First...) // released columns keep their positions
+			names = slices.Insert(names, slices.Index(names, "delay_after"), settings.Later...)
+			names = append(names, settings.Last...)
 			if err := out.Write(names); err != nil {
 				return err
 			}
