@@ -14,6 +14,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/votes"
 	"bsmtpd/mail"
 )
 
@@ -23,6 +24,8 @@ type fakeFilter struct {
 	samples      []string
 	failTraining bool // Train records the sample but returns an error
 }
+
+func (*fakeFilter) Campaigns(mail.Login, int) ([]votes.Campaign, error) { return nil, nil }
 
 func (*fakeFilter) DryRun(_ context.Context, q policy.DryRunRequest, text policy.Message) (policy.DryRunResult, error) {
 	b, err := io.ReadAll(text.Open())

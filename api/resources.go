@@ -64,6 +64,7 @@ type resources struct {
 	events       tracking.EventHandler
 	lists        filtering.ListHandler
 	samples      filtering.SampleHandler
+	votes        filtering.VoteHandler
 	dmarc        filtering.DMARCHandler
 	rules        filtering.RuleHandler
 	servers      sending.ServerHandler
@@ -184,6 +185,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Filter: d.Filter, MessageSlots: make(chan struct{}, filtering.MaxConcurrentSamples), Search: &r.search,
 		Streams: &r.streams,
 	}
+	r.votes = filtering.VoteHandler{Node: d.Node, Filter: d.Filter}
 	r.dmarc = filtering.DMARCHandler{Reporter: d.DMARCReports, Log: s.log}
 	r.rules = filtering.RuleHandler{Node: d.Node, Rules: d.Rules, DryRunRule: d.DryRunRule}
 	r.servers = sending.ServerHandler{
@@ -307,6 +309,7 @@ func (s *Server) registerAll(a huma.API) {
 	r.logins.Register(a)
 	r.lists.Register(a)
 	r.samples.Register(a)
+	r.votes.Register(a)
 	r.dmarc.Register(a)
 	r.audit.Register(a)
 	r.cluster.RegisterCluster(a)

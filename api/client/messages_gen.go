@@ -61,6 +61,21 @@ func (c *Client) SendDMARCReports(ctx context.Context) (wire.DMARCReports, error
 	return call[wire.DMARCReports](ctx, c, http.MethodPost, "/dmarc/reports/send", nil, nil)
 }
 
+// Campaigns calls GET /filter/campaigns to list the messages that customers have reported, with the votes on their near
+// duplicates.
+func (c *Client) Campaigns(ctx context.Context, account mail.Login, limit int) (wire.Campaigns, error) {
+	q := url.Values{}
+	add(q, "account", string(account))
+	q.Set("limit", fmt.Sprint(limit))
+	return call[wire.Campaigns](ctx, c, http.MethodGet, "/filter/campaigns", q, nil)
+}
+
+// ForgetVotes calls DELETE /accounts/{login}/votes to delete the spam votes of an account and its user mailboxes, or of
+// one user mailbox.
+func (c *Client) ForgetVotes(ctx context.Context, login mail.Login) (wire.ForgottenVotes, error) {
+	return call[wire.ForgottenVotes](ctx, c, http.MethodDelete, "/accounts/"+esc(string(login))+"/votes", nil, nil)
+}
+
 // FilterStats calls GET /history/stats to count inbound mail by filter verdict and day.
 func (c *Client) FilterStats(ctx context.Context, account mail.Login, days int) (wire.FilterStats, error) {
 	q := url.Values{}

@@ -1,5 +1,5 @@
-// Package filtering serves the API for allow and block lists (ListHandler), operator rules (RuleHandler), and filter
-// tests and training (SampleHandler).
+// Package filtering serves the API for allow and block lists (ListHandler), operator rules (RuleHandler), filter
+// tests and training (SampleHandler), and shared spam votes (VoteHandler).
 package filtering
 
 import (

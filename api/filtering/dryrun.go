@@ -16,17 +16,20 @@ import (
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/votes"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 )
 
-// Filter runs the spam filter on sample messages.
+// Filter is the part of the spam filter that the API uses.
 type Filter interface {
 	// DryRun returns how the filter would treat a message. It stores nothing.
 	DryRun(context.Context, policy.DryRunRequest, policy.Message) (policy.DryRunResult, error)
 	// Train trains the classifier of all nodes on a message that a user has labeled as spam or ham.
 	Train(context.Context, policy.TrainRequest, policy.Message) error
+	// Campaigns groups the spam votes of all customers; see votes.Index.Campaigns.
+	Campaigns(customer mail.Login, limit int) ([]votes.Campaign, error)
 }
 
 // Limits for sample messages.

@@ -20,6 +20,7 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/filter/votes"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/record"
 	"bsmtpd/mail"
@@ -147,6 +148,7 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	drop(c.Limit*deleteBatchFactor, spool.AcceptedRecords)
 	drop(c.Limit, quota.RecordKinds...)
 	drop(c.Limit*deleteBatchFactor, learned.RecordKinds...)
+	drop(c.Limit, votes.RecordKinds...)
 	drop(c.Limit, lists.RecordKinds...)
 	drop(c.Limit, policy.RecordKinds...)
 	drop(c.Limit, findings.RecordKinds...)

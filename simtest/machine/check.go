@@ -33,6 +33,7 @@ func (sim *simulation) check() {
 	sim.model.notices.checkDigests(sim.node)
 	sim.model.outages.checkOutages(sim.node)
 	sim.model.learned.checkLearned(sim.node)
+	sim.model.votes.checkVotes(sim.node)
 	sim.model.lists.checkLists(sim.node)
 	sim.model.history.checkHistory(sim.node)
 	sim.model.policies.checkPolicies(sim.node)

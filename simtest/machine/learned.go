@@ -103,6 +103,8 @@ func (g *filterGenerator) learnedCommand() proposal {
 	case n == 0: // move the domain to a random account
 		return proposal{payload: directory.PutDomains{By: "op", Items: []directory.PutDomain{{IfVersion: directory.AnyVersion,
 			Domain: directory.Domain{Name: domain, Login: pick(g.rng, logins...)}}}}}
+	case n == 14 && g.seq%2 == 0:
+		return g.voteCommand(login)
 	case n < 5:
 		expired, _, err := learned.Reader{R: g.node}.ExpiredKeys(nil, g.base.now, 1+g.rng.IntN(100))
 		must(err)

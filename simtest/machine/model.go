@@ -55,6 +55,7 @@ type model struct {
 	history       *historyModel
 	notices       *noticeModel
 	outages       *outageModel
+	votes         *voteModel
 	announcements *announcementModel
 	port25        *port25Model
 	dkim          *dkimModel
@@ -111,6 +112,7 @@ func newModel() *model {
 	m.users = newUserModel(base, m.spool)
 	m.limits = newLimitsModel(base, m.spool, m.history)
 	m.inbox = newInboxModel(base, m.spool, m.users, m.limits)
+	m.votes = &voteModel{baseModel: m.baseModel, byLogin: map[mail.Login]map[string]modelVote{}}
 	m.outages = &outageModel{spool: m.spool, open: map[mail.Login][]mail.Time{}}
 	m.pickup = newPickupModel(m.limits)
 	m.mirrors = newMirrorModel(base, m.spool, m.history, m.limits)
@@ -218,6 +220,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	maps.DeleteFunc(m.lists.entries, func(k lists.Key, _ lists.Entry) bool { return k.Account == c.Login })
 	delete(m.spool.debounceStart, c.Login)
 	delete(m.learned.tokens, c.Login)
+	delete(m.votes.byLogin, c.Login)
 	m.policies.removeIf(func(scope policy.Scope) bool { return scope.Login == c.Login })
 	m.history.attempts.removeAccount(c.Login)
 	for key := range maps.Clone(m.spool.nasSessions) {

@@ -20,6 +20,7 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/filter/votes"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
@@ -241,6 +242,11 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.announcements.active = nil
 		m.membership.downgrade()
 		m.learned.reset()
+		clear(m.votes.byLogin)
+	case votes.Cast:
+		m.votes.cast(c, r)
+	case votes.Forget:
+		m.votes.forget(c, r)
 	case learned.Learn:
 		m.learned.learn(c, r.Err)
 	case learned.Expire, learned.LearnSenders, learned.LearnMoves:

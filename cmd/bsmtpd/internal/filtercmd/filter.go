@@ -21,7 +21,7 @@ import (
 // FilterCommand returns "bsmtpd filter".
 func FilterCommand(a *cli.App) *cobra.Command {
 	return cli.Group("filter", "Test and train the spam filter", `The filter checks inbound mail before it is queued for a customer. For its settings, see
-doc/howto/filter.md.`, filterTest(a), filterTrain(a))
+doc/howto/filter.md.`, filterTest(a), filterTrain(a), filterVotes(a))
 }
 
 func filterTest(a *cli.App) *cobra.Command {

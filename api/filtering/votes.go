@@ -1,0 +1,101 @@
+package filtering
+
+import (
+	"context"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/votes"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+)
+
+// VoteHandler shows operators what shared votes have taught the filter, and undoes an account's votes.
+type VoteHandler struct {
+	Node   Node
+	Filter Filter
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *VoteHandler) Register(a huma.API) {
+	const tag = "filter"
+	endpoint.Register(a, endpoint.Operation("GET", "/filter/campaigns", tag, "list-campaigns",
+		"List the messages that customers have reported, with the votes on their near duplicates", endpoint.ScopeAdmin), h.list)
+	endpoint.Register(a, endpoint.Operation("DELETE", "/accounts/{login}/votes", tag, "forget-votes",
+		"Delete the spam votes of an account and its user mailboxes, or of one user mailbox", endpoint.ScopeAdmin), h.forget)
+}
+
+func (h *VoteHandler) list(_ context.Context, in *struct {
+	Account string `query:"account" doc:"list only the messages that this account or its user mailboxes have reported"`
+	Limit   int    `query:"limit" default:"100" minimum:"0" doc:"maximum number of campaigns; 0 for all"`
+}) (*endpoint.Response[wire.Campaigns], error) {
+	customer, err := h.customerOf(in.Account)
+	if err != nil {
+		return nil, err
+	}
+	limit := min(in.Limit, votes.MaxTotal)
+	if limit > 0 {
+		limit++ // to find out whether there are more
+	}
+	campaigns, err := h.Filter.Campaigns(customer, limit)
+	if err != nil {
+		return nil, err
+	}
+	out := wire.Campaigns{Campaigns: []wire.Campaign{}, More: limit > 0 && len(campaigns) == limit}
+	if out.More {
+		campaigns = campaigns[:limit-1]
+	}
+	for _, c := range campaigns {
+		out.Campaigns = append(out.Campaigns, campaignToWire(c))
+	}
+	return &endpoint.Response[wire.Campaigns]{Body: out}, nil
+}
+
+// customerOf returns the account that a login is or belongs to, or "" for an empty name.
+func (h *VoteHandler) customerOf(name string) (mail.Login, error) {
+	if name == "" {
+		return "", nil
+	}
+	login, err := endpoint.ParseLogin(name)
+	if err != nil {
+		return "", err
+	}
+	a, err := h.Node.Directory().Account(login)
+	if a, err = endpoint.RequireFound(a, err, "account", login); err != nil {
+		return "", err
+	}
+	return a.Customer(), nil
+}
+
+func campaignToWire(c votes.Campaign) wire.Campaign {
+	out := wire.Campaign{State: wire.CampaignPending, Spam: c.Spam, NotSpam: c.Wanted}
+	switch {
+	case c.IsSpam():
+		out.State = wire.CampaignAgreed
+	case c.Spam >= votes.Quorum:
+		out.State = wire.CampaignOverruled
+	}
+	for _, r := range c.Reports {
+		v := wire.Vote{Account: r.Customer, Partner: r.Voter.Partner, Ignored: r.Voter == votes.Voter{},
+			Message: r.Message.String(), Spam: r.Spam, Time: r.At.Std()}
+		if r.Login != r.Customer {
+			v.Mailbox = r.Login
+		}
+		out.Votes = append(out.Votes, v)
+	}
+	return out
+}
+
+func (h *VoteHandler) forget(ctx context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.ForgottenVotes], error) {
+	login, err := endpoint.ParseLogin(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	n, err := command.Propose(ctx, h.Node, votes.Forget{Login: login, By: endpoint.CallerOf(ctx).Name})
+	if err != nil {
+		return nil, err
+	}
+	return &endpoint.Response[wire.ForgottenVotes]{Body: wire.ForgottenVotes{Deleted: n}}, nil
+}
