@@ -45,6 +45,7 @@ var accountRequests = map[string][]string{
 	"get-body":           {"", "?headers=true"},
 	"search-history":     {"", "?account={login}", "?to=x@{domain}", "?domain={domain}", "?from=friend", "?whom=x", "?message_id=x@{domain}", "?after=000000000S000:{login}"},
 	"get-history":        {""},
+	"report-history":     {`{"as":"spam"}`, `{"as":"none","account":"{login}"}`},
 	"get-filter-stats":   {"", "?account={login}"},
 	"act-on-messages":    {`{"action":"hold","ids":["{id}"]}`, `{"action":"retry","filter":{"account":"{login}"}}`, `{"action":"release","filter":{"domain":"{domain}"}}`, `{"action":"requeue","all":true}`, `{"action":"remove","all":true}`, `{"action":"purge","all":true}`},
 	"list-suspensions":   {""},

@@ -335,6 +335,7 @@ func (fx *fixture) ReleaseQuarantine(_ context.Context, c spool.ReleaseQuarantin
 
 func (fx *fixture) ForwardQuarantined(_ context.Context, c spool.ForwardQuarantined, h history.Arrival) (out spool.EnqueueResult, err error) {
 	fx.forwarded = append(fx.forwarded, h.Forwards...)
+	fx.released = h
 	return out, fx.apply(func(txn *spool.Txn) error {
 		a, err := c.Prepare(txn)
 		if err == nil {

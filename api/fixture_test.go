@@ -63,11 +63,13 @@ type fixture struct {
 	noticeErr error    // returned by CheckLoginLinks
 
 	filter fakeFilter
+	votes  fakeVotes
 	remote body.Remote // may be nil
 
 	net *fakeNetwork
 
 	forwarded  []history.Forward // forwards of mail released from quarantine
+	released   history.Arrival   // of the last such release
 	auditErr   error             // the result of auditing a password export
 	hasOldNode bool              // simulates a node at an older protocol version
 }
@@ -122,6 +124,7 @@ func newFixtureOn(t testing.TB, network host.Net) *fixture {
 	sys := host.System()
 	fx.server = New(testConfig(), Deps{
 		Node: fx, Mirror: fakeMirror{fx}, LDAP: fakeLDAP{fx}, Orders: fakeOrders{fx}, Registrar: fakeRegistrar{fx}, Hasher: fastHasher{}, Users: fx, Auth: fakeAuthenticator{fx}, Port25: fakePort25{fx}, Events: fakeEvents{fx}, Filter: &fx.filter, Log: slog.New(slog.DiscardHandler), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New(),
+		Votes:    &fx.votes,
 		Resolver: rcptChecks{fx}, Verifier: rcptChecks{fx},
 		Host:    host.Host{Net: fx.net, DNS: fx.net, FS: sys.FS, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		DataDir: tempdir.Short(t), Name: "n1", Version: "test", Hostname: "mx1.provider.example",

@@ -48,7 +48,8 @@ func (fx *fixture) fillMailbox(login mail.Login, to mail.Address) string {
 	fx.must(nil, err)
 	fx.must(nil, fx.apply(func(txn *spool.Txn) error {
 		w := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: parsed, CountVerdicts: true}
-		return w.RecordArrival(parsed, &history.Attempt{Login: login, From: "flora@else.example", To: []mail.Address{to}, Verdict: history.Quarantine, Headers: history.NewHeaders("", "You have won", nil)})
+		return w.RecordArrival(parsed, &history.Attempt{Login: login, From: "flora@else.example", To: []mail.Address{to}, Verdict: history.Quarantine,
+			Headers: history.NewHeaders("", "You have won", nil), Fingerprint: testFingerprint})
 	}))
 	return id
 }

@@ -174,6 +174,7 @@ func (s *Server) connectResources() {
 	}
 	r.history = tracking.HistoryHandler{
 		Node: d.Node, KeepSubjects: d.KeepSubjects, Mirror: d.Mirror, ReleaseGuard: &r.releaseGuard, Search: &r.search, Streams: &r.streams,
+		Votes: d.Votes,
 	}
 	r.events = tracking.EventHandler{
 		Node: d.Node, Events: d.Events, Host: d.Host, ClusterID: d.ClusterID,

@@ -71,6 +71,7 @@ type Deps struct {
 
 	Node       Node
 	Filter     filtering.Filter
+	Votes      tracking.Votes
 	Relay      sending.Relay     // nil if there is no relay
 	Registrar  sending.Registrar // adds the servers of customers
 	Forwarding sending.Forwarder // nil if there is no forwarding

@@ -159,6 +159,7 @@ func (fx *fixture) enqueueInQueues(text string, queues ...string) string {
 		historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: out.ID}
 		for _, t := range c.Targets {
 			a := history.Attempt{Login: t.Queue.Login(), From: c.Envelope.From, To: []mail.Address{t.To[0].Address}, Size: c.Size}
+			a.Fingerprint = testFingerprint
 			if err := errors.Join(historyWriter.RecordArrival(out.ID, &a), historyWriter.RecordEvent(a.Login, out.ID, history.Event{Kind: history.Delivered, To: a.To, By: string(t.To[0].Address.Domain())})); err != nil {
 				return err
 			}

@@ -23,6 +23,8 @@ const (
 	CodeLinkExpired          Code = "link-expired"
 	CodeLoginNotRecent       Code = "login-not-recent"
 	CodeMailboxRemoved       Code = "mailbox-removed"
+	CodeNoSpamVerdict        Code = "no-spam-verdict"
+	CodeNotReportable        Code = "not-reportable"
 	CodeObjectStoreFailure   Code = "object-store-failure"
 	CodeProviderOnly         Code = "provider-only"
 	CodeRateLimited          Code = "rate-limited"

@@ -317,7 +317,7 @@ func (n *Node) buildAPI(b *buildState) {
 	n.appliedConfig.Store(c)
 	n.api = api.New(c.API, api.Deps{
 		Objects: objectsAdapter{n.objects, n.owner}, Node: b.screened, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound,
-		Hasher: n.auth, Forwarding: n.forward, Users: userStore{cl, n}, Auth: n.auth, Port25: n.port25,
+		Hasher: n.auth, Forwarding: n.forward, Users: userStore{cl, n}, Auth: n.auth, Port25: n.port25, Votes: n.filter,
 		Resolver: n.forward, Verifier: n.filter, RuleAgainst: n.ruleEnforcer.RuleAgainst, Rescanner: n.rescanner,
 		LDAP: n.ldapSync, Events: n.webhooks, Moves: n.mover, ClusterID: cl.Identity().Cluster, KeepSubjects: n.historySubjects.Load,
 		Rules: cl, DryRunRule: n.ruleEnforcer.DryRun, WouldHold: n.ruleEnforcer.WouldHold, AuditPasswordExport: n.auditPasswordExport,

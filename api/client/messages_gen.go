@@ -48,6 +48,12 @@ func (c *Client) MessageHistory(ctx context.Context, id string) (wire.History, e
 	return call[wire.History](ctx, c, http.MethodGet, "/history/"+esc(id), nil, nil)
 }
 
+// ReportHistory calls PUT /history/{id}/report to report a received message as spam or not spam, or withdraw the
+// report.
+func (c *Client) ReportHistory(ctx context.Context, id string, r wire.SpamReport) (wire.SpamReportResult, error) {
+	return call[wire.SpamReportResult](ctx, c, http.MethodPut, "/history/"+esc(id)+"/report", nil, r)
+}
+
 // DMARCReports calls GET /dmarc/reports to list the pending and recently sent DMARC aggregate reports of all nodes.
 func (c *Client) DMARCReports(ctx context.Context, domain string) (wire.DMARCReports, error) {
 	q := url.Values{}

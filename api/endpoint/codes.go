@@ -42,6 +42,8 @@ var codeMeanings = map[mail.Code]string{
 	mail.CodeLinkExpired:          "the login link or emergency inbox link is unknown, has expired, or was used up or revoked",
 	mail.CodeLoginNotRecent:       "the request requires a recent login",
 	mail.CodeMailboxRemoved:       "the mailbox was removed, and can still be recovered",
+	mail.CodeNoSpamVerdict:        "the message cannot be reported as not spam, because it was neither tagged nor quarantined as spam",
+	mail.CodeNotReportable:        "the history entry cannot be reported: it is outbound, refused or unsafe, or has no fingerprint",
 	mail.CodeObjectStoreFailure:   "the message cannot be read from the object store; retry later",
 	mail.CodeVotesOff:             "the account takes no part in shared spam votes",
 	mail.CodeProviderOnly:         "only the provider can change this route, forward or filter setting",

@@ -29,6 +29,7 @@ type HistoryHandler struct {
 	KeepSubjects func() bool // the setting history.subjects
 
 	Mirror Mirror // nil if mirrors are unavailable
+	Votes  Votes
 
 	ReleaseGuard *queues.ReleaseGuard
 	Search       *queues.Search
@@ -42,6 +43,9 @@ func (h *HistoryHandler) Register(a huma.API) {
 		"Search inbound and outbound mail history, including rejected attempts, newest first, as JSON lines of HistoryRow", endpoint.ScopeRead))), h.searchHistory)
 	endpoint.Register(a, endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history/{id}", tag, "get-history", "Get a history entry with all its events", endpoint.ScopeRead))), h.getHistory)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history/stats", tag, "get-filter-stats", "Count inbound mail by filter verdict and day", endpoint.ScopeRead)), h.getFilterStats)
+	report := endpoint.Operation("PUT", "/history/{id}/report", tag, "report-history",
+		"Report a received message as spam or not spam, or withdraw the report", endpoint.ScopeAdmin)
+	endpoint.Register(a, endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByCaller, report)), h.reportHistory)
 }
 
 func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
@@ -255,6 +259,7 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 				return nil, err
 			}
 		}
+		h.addReport(endpoint.CallerOf(ctx), &entries[i], &row)
 		out.Rows = append(out.Rows, row)
 	}
 	if len(out.Rows) == 0 {

@@ -18,6 +18,7 @@ func Register(s *web.Site) {
 	registerMirror(s)
 	s.HandleUser("GET /history", showHistory)
 	s.HandleUser("GET /history/{id}", showTimeline)
+	s.HandleUser("POST /history/{id}/report", reportMessage)
 	s.HandleCustomer("GET /quarantine", showQuarantine)
 	s.HandleCustomer("POST /quarantine", actOnQuarantine)
 	s.HandleCustomer("GET /quarantine/{id}", showQuarantinedMessage)

@@ -36,11 +36,14 @@ var CodeKeys = map[mail.Code]string{
 	mail.CodeInboxSendLimit:       "inbox.send-limit",
 	mail.CodeLoginNotRecent:       "login.recent",
 	mail.CodeMailboxRemoved:       "mailboxes.error-removed",
+	mail.CodeNoSpamVerdict:        "report.error-no-verdict",
+	mail.CodeNotReportable:        "report.error-not-reportable",
 	mail.CodeObjectStoreFailure:   "error.object-store",
 	mail.CodeProviderOnly:         "settings.route-provider",
 	mail.CodeTooManyInboxLinks:    "inbox-links.error-too-many",
 	mail.CodeTooManyWrongCodes:    "code.limit",
 	mail.CodeUpgradeIncomplete:    "groups.error-upgrade",
+	mail.CodeVotesOff:             "report.error-off",
 	mail.CodeWrongCurrentPassword: "profile.password-old-wrong",
 }
 

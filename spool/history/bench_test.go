@@ -3,6 +3,7 @@ package history
 import (
 	"crypto/md5"
 	"fmt"
+	"math/rand/v2"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -122,6 +123,22 @@ func BenchmarkHeaderFrom(b *testing.B) {
 			}
 			a.Login = sampleLogin(i)
 			a.Headers = NewHeaders(sampleMessageID(i, a), subject, from)
+		}
+		b.Run(name, func(b *testing.B) {
+			measureWrites(b, func(db *kv.Store) { fillWith(b, db, b.N, complete) })
+		})
+	}
+}
+
+// BenchmarkFingerprint measures what the longest fingerprint adds to recording a message. Fingerprints do not compress.
+func BenchmarkFingerprint(b *testing.B) {
+	for name, size := range map[string]int{"without": 0, "with": MaxFingerprintBytes} {
+		random, fingerprint := rand.NewChaCha8([32]byte{}), make([]byte, size)
+		complete := func(i int, a *Attempt) {
+			random.Read(fingerprint)
+			a.Login = sampleLogin(i)
+			a.Headers.MessageID = sampleMessageID(i, a)
+			a.Fingerprint = string(fingerprint)
 		}
 		b.Run(name, func(b *testing.B) {
 			measureWrites(b, func(db *kv.Store) { fillWith(b, db, b.N, complete) })

@@ -25,3 +25,8 @@ func (a Arrival) WithoutFingerprint() Arrival {
 	}
 	return a
 }
+
+// WasRescannedAs reports whether a rescan has given the message a verdict, such as NoteSpam or NoteVirus.
+func (e *Entry) WasRescannedAs(verdict NoteKind) bool {
+	return slices.ContainsFunc(e.Events, func(event Event) bool { return event.Kind == Rescanned && event.Note.Kind == verdict })
+}

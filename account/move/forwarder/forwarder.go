@@ -358,7 +358,7 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 	m.Envelope.To = mail.WithoutForwarding(m.Envelope.To) // the destination may run an older release
 
 	if entries, _ := s.deps.History.Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login()); len(entries) > 0 { // mail must not depend on the history
-		a := &entries[0].Attempt
+		a := &entries[0]
 		m.Client, m.Helo, m.Headers, m.Decision = a.Client, a.Helo, a.Headers, history.Decision{Verdict: a.Verdict, Score: a.Score, Reason: a.Reason}
 		m.Headers.From = "" // an older release would refuse the request, so the destination reads it from the message
 		if m.Fingerprint, err = s.fingerprintFor(ctx, o, msg, a); err != nil {
@@ -397,9 +397,9 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 
 // fingerprintFor returns the fingerprint to send with a message, or nil if it has none or the destination would refuse it.
 // It asks in a separate request, because a refusal may go unnoticed while a large body is being sent.
-func (s *Service) fingerprintFor(ctx context.Context, o *move.Outgoing, msg *spool.Message, a *history.Attempt) ([]byte, error) {
-	isRecordOfOtherCopy := msg.Queue.IsQuarantine() && a.Verdict != history.Quarantine // this one may be quarantined for a file
-	if a.Fingerprint == "" || isRecordOfOtherCopy {
+func (s *Service) fingerprintFor(ctx context.Context, o *move.Outgoing, msg *spool.Message, e *history.Entry) ([]byte, error) {
+	isRecordOfOtherCopy := msg.Queue.IsQuarantine() && e.Verdict != history.Quarantine // this one may be quarantined for a file
+	if e.Fingerprint == "" || isRecordOfOtherCopy || e.WasRescannedAs(history.NoteVirus) {
 		return nil, nil
 	}
 	reply, err := s.request(ctx, o, &move.Request{AskFingerprints: true}, nil)
@@ -409,7 +409,7 @@ func (s *Service) fingerprintFor(ctx context.Context, o *move.Outgoing, msg *spo
 	if err != nil || !reply.TakesFingerprints {
 		return nil, err
 	}
-	return []byte(a.Fingerprint), nil
+	return []byte(e.Fingerprint), nil
 }
 
 // finish revokes the move's credential and removes the account.

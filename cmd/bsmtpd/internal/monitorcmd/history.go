@@ -25,7 +25,7 @@ func HistoryCommand(a *cli.App) *cobra.Command {
 		`The history records every message to or from a customer, including rejected attempts. Each
 entry has the sender, the filter's verdict and reason, and the outcome, such as delivered
 or bounced. A message's ID in the history is its queue ID.`,
-		historySearch(a), historyShow(a), historyStats(a))
+		historySearch(a), historyShow(a), historyReport(a), historyStats(a))
 }
 
 // Valid values of --verdict and --state.
@@ -375,6 +375,7 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 	p.Line("verdict", verdict)
 	p.WrappedLine("  reason", r.Reason)
 	p.WrappedLine(p.Label("  SMTP reply", "  sender was told"), r.Reply)
+	p.Line("report", reportLabels[r.Report])
 	for _, domain := range r.Mirrored {
 		p.Line("deliver again", fmt.Sprintf("bsmtpd mirror send %s --id %s", domain, r.ID))
 	}
