@@ -92,7 +92,7 @@ func TestWhichEntriesCanBeReported(t *testing.T) {
 	fx := newSchoolFixture(t, "")
 	outbound := filteredAttempt("jansen", history.Tag, policy.CauseSpam)
 	outbound.Outbound = true
-	wordedAsSpam := filteredAttempt("jansen", history.Quarantine, policy.CauseForged)
+	wordedAsSpam := filteredAttempt("jansen", history.Quarantine, policy.CauseScanner)
 	wordedAsSpam.Reason = "spam score 12.0"
 	program := history.Attempt{Login: "jansen", Verdict: history.Quarantine, Cause: policy.CauseFile.Record()}
 	const never, noVerdict = mail.CodeNotReportable, mail.CodeNoSpamVerdict
@@ -104,7 +104,8 @@ func TestWhichEntriesCanBeReported(t *testing.T) {
 		"tagged":      {attempt: filteredAttempt("jansen", history.Tag, policy.CauseSpam)},
 		"quarantined": {attempt: filteredAttempt("jansen", history.Quarantine, policy.CauseSpam)},
 		"accepted":    {filteredAttempt("jansen", history.Accept, policy.CauseSpam), "", noVerdict, "tagged or quarantined"},
-		"forged":      {wordedAsSpam, "", noVerdict, "tagged or quarantined"},
+		"forged":      {attempt: filteredAttempt("jansen", history.Quarantine, policy.CauseForged)},
+		"by scanner":  {wordedAsSpam, "", noVerdict, "tagged or quarantined"},
 		"program":     {program, never, never, "attachment"},
 		"outbound":    {outbound, never, never, "outbound"},
 		"deferred":    {filteredAttempt("jansen", history.Defer, policy.CauseOverQuota), never, never, "deferred"},

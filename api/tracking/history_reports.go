@@ -107,11 +107,13 @@ func isQuarantinedAsUnsafe(e *history.Entry) bool {
 	return e.Verdict == history.Quarantine && slices.Contains(unsafe, policy.Cause(e.Cause.Code))
 }
 
-// hasSpamVerdict reports whether the filter tagged a message, on arrival or in a rescan, or quarantined it for its content.
+// spamCauses are the causes for which quarantined mail has policy.CategorySpam, which the history does not store.
+var spamCauses = []policy.Cause{policy.CauseSpam, policy.CauseSpoofed, policy.CauseForged, policy.CauseBlocked, policy.CauseDNSBL}
+
+// hasSpamVerdict is policy.Summary.HasSpamVerdict for an entry. The tag of a rescan counts too.
 func hasSpamVerdict(e *history.Entry) bool {
 	if e.Verdict == history.Quarantine {
-		cause := policy.Cause(e.Cause.Code)
-		return cause == policy.CauseSpam || cause == policy.CauseScanner
+		return slices.Contains(spamCauses, policy.Cause(e.Cause.Code))
 	}
 	return e.Verdict == history.Tag || e.WasRescannedAs(history.NoteSpam)
 }
