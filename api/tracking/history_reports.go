@@ -60,7 +60,8 @@ func (h *HistoryHandler) entryToReport(c endpoint.Caller, id string, account mai
 	view := NewView(h.Node.Directory(), h.Node.History(), c)
 	entries = slices.DeleteFunc(entries, func(e history.Entry) bool { return !view.FilterEntry(&e) })
 	if len(entries) == 0 {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("history entry %s not found: it has expired, or belongs to another account or mailbox", attemptID))
+		text := fmt.Sprintf("history entry %s not found: it has expired, or belongs to another account or mailbox", attemptID)
+		return nil, mail.Fail(mail.NotFound, text)
 	}
 	var logins []string
 	chosen := &entries[0] // if none can be reported, it explains the refusal
@@ -90,8 +91,8 @@ func checkReport(e *history.Entry, label string) error {
 	case e.Fingerprint == "" && isQuarantinedAsUnsafe(e):
 		return refuse(mail.CodeNotReportable, "it was quarantined for a virus, for an attachment or as unscanned")
 	case e.Fingerprint == "":
-		return refuse(mail.CodeNotReportable, "the history has no fingerprint of it, as for unfiltered mail, bounces, "+
-			"mail without text, and mail from before the upgrade to 1.2.0 was finalized")
+		return refuse(mail.CodeNotReportable, "the history has no fingerprint of it; it keeps none for bounces, for mail without text, "+
+			"or while filtering or shared votes are off")
 	case label != wire.NoReport && e.WasRescannedAs(history.NoteVirus):
 		return refuse(mail.CodeNotReportable, "a rescan found a virus in it")
 	case label == wire.Ham && !hasSpamVerdict(e):

@@ -70,8 +70,8 @@ type HistoryRow struct {
 	Mirrored   []mail.Domain  `json:"mirrored,omitempty" doc:"domains whose mirror has a copy from which send-mirror can deliver the message again. Only when a single entry is requested"`
 	Tries      []HistoryEvent `json:"tries,omitempty" doc:"causes of delay. put-off: number of times the sender was deferred, with the time of the first; tried: number of delivery attempts, with the time of the last, or without a count, the last failure before delivery. Only when a single entry is requested"`
 
-	Report    string   `json:"report,omitempty" doc:"the recipient's report, spam or ham, if the caller may report. Only when a single entry is requested"`
-	CanReport []string `json:"can_report,omitempty" doc:"the values of as that the caller can change the report to. Only when a single entry is requested"`
+	Report    string   `json:"report,omitempty" doc:"spam or ham, if the caller may report. Only when a single entry is requested"`
+	CanReport []string `json:"can_report,omitempty" doc:"values that the caller can set report to. Only when a single entry is requested"`
 }
 
 // IsDeferred reports whether the attempt was deferred (4xx). The sending server retries it, so the sender has received
