@@ -4,6 +4,7 @@ import (
 	"math"
 	"testing"
 
+	"bsmtpd/filter/policy"
 	"bsmtpd/filter/scanner"
 )
 
@@ -31,6 +32,20 @@ func TestRspamdIsCombinedWithClassifier(t *testing.T) {
 		sc.addScanResult(&scanner.Result{Scanner: "rspamd", Scored: true, Score: c.rspamd, Threshold: 15, Overlap: c.overlap})
 		if got := sc.findings[0].Score + sc.scannerScore.classifierShare(c.classifier); math.Abs(got-c.want) > 0.001 {
 			t.Errorf("%s: the score is %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
+// A rescan has no Rspamd result, so the stored base must account for how its points combine with the classifier's.
+func TestARescanScoresLikeNewMailWithRspamd(t *testing.T) {
+	const firstScore, trainedScore = -8, 11
+	for _, rspamd := range []float64{-3.6, 4.8, 7.2} {
+		sc := &messageScan{}
+		sc.addScanResult(&scanner.Result{Scanner: "rspamd", Scored: true, Score: rspamd, Threshold: 15})
+		sc.rcptFindings = [][]policy.Finding{{{Stage: "words", Score: sc.scannerScore.classifierShare(firstScore)}}}
+		want := sc.findings[0].Score + sc.scannerScore.classifierShare(trainedScore)
+		if got := sc.scoreBase(0).Points + trainedScore; math.Abs(got-want) > 0.001 {
+			t.Errorf("with %v Rspamd points, the score is %v, want %v", rspamd, got, want)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func TestRollingUpgradeFromPreviousRelease(t *testing.T) {
 			f.sendEveryKind(t, s)
 			s.runAllCommands(t)
 		}
-		for _, command := range newFeatureCommands {
+		for _, command := range append(newFeatureCommands, []string{"queue", "rescan", "ALL"}) { // afterward, it would find no mail
 			if result := tc[2].Try(command...); result.Err() == nil || !strings.Contains(result.Output(), "upgrade") {
 				t.Errorf("%q beside the previous release: %s", command, result.Output())
 			}

@@ -1,0 +1,140 @@
+package machine
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"bsmtpd/mail"
+	"bsmtpd/server/intake"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+)
+
+const rescanTag = "X-Spam-Flag: YES\r\n"
+
+func newRescanFixture(t *testing.T) *lifetimeFixture {
+	f := newLifetimeFixture(t)
+	f.index++
+	f.apply(f.index, Header{At: f.now, Protocol: ProtocolVersion}.AppendTo(nil))
+	return f
+}
+
+// rescan applies a verdict to the fixture's message.
+func (f *lifetimeFixture) rescan(v spool.RescanVerdict) error {
+	c := spool.ChangeVerdict{Item: f.item, Verdict: v}
+	switch v {
+	case spool.FoundSpam:
+		c.PrependHeaders = rescanTag
+	case spool.FoundVirus:
+		c.Virus = "Eicar"
+	}
+	f.index++
+	replies, _ := f.apply(f.index, entryOf(f.now, cmd(RecordRescan{Change: c})))
+	return replies[0][0].Err
+}
+
+func (f *lifetimeFixture) message() spool.Message {
+	f.t.Helper()
+	m, ok, err := spool.Reader{R: f.db}.Message(f.item.Queue, f.item.ID)
+	if !ok || err != nil {
+		f.t.Fatalf("the message is gone: %v", err)
+	}
+	return m
+}
+
+func TestARescanNeedsAFinalizedUpgrade(t *testing.T) {
+	if err := CheckProposal(RecordRescan{}, 24, "a"); mail.CodeOf(err) != mail.CodeUpgradeIncomplete {
+		t.Error(err)
+	}
+}
+
+func TestARescanTagsOnlyThePushedMessage(t *testing.T) {
+	f := newRescanFixture(t)
+	before := f.message()
+	if err := f.rescan(spool.FoundSpam); err != nil {
+		t.Fatal(err)
+	}
+	m := f.message()
+	if m.Size != before.Size || m.PrependHeaders != before.PrependHeaders {
+		t.Errorf("the stored message has changed: %+v", m)
+	}
+	if pushed := m.AsPushed(); pushed.PrependHeaders != rescanTag || pushed.BodySize() != before.BodySize() {
+		t.Errorf("it is pushed as %+v", pushed)
+	}
+	if err := f.rescan(spool.FoundSpam); mail.KindOf(err) != mail.NotFound {
+		t.Errorf("a repeated verdict: %v", err)
+	}
+	if err := f.rescan(spool.FoundNotSpam); err != nil || f.message().Rescan != nil {
+		t.Errorf("the tag was not removed: %v", err)
+	}
+}
+
+func TestARescanDoesNotChangeMailThatIsHeldOrInTransit(t *testing.T) {
+	const queue = "account/anna"
+	for name, c := range map[string]struct {
+		prepare   func(spool.Item) any
+		inTransit bool
+	}{
+		"claimed":    {func(spool.Item) any { return spool.Claim{Queue: queue, Node: "n1", Session: 7, TTL: time.Minute} }, true},
+		"leased":     {func(spool.Item) any { return folders.AcquireLease{Login: "anna", Node: "n1"} }, true},
+		"held":       {func(it spool.Item) any { return spool.Act{Action: spool.ActHold, Items: []spool.Item{it}, By: "op"} }, false},
+		"queue held": {func(spool.Item) any { return spool.HoldQueue{Queue: queue, By: "op"} }, false},
+	} {
+		f := newRescanFixture(t)
+		f.do(c.prepare(f.item))
+		for _, v := range []spool.RescanVerdict{spool.FoundSpam, spool.FoundVirus} {
+			err := f.rescan(v)
+			if m := f.message(); err == nil || m.UsesRescan() || errors.Is(err, spool.ErrInTransit) != c.inTransit {
+				t.Errorf("%s, verdict %d: %v, %+v", name, v, err, m)
+			}
+		}
+	}
+}
+
+func TestAVirusStaysHeldUntilItIsReleased(t *testing.T) {
+	f := newRescanFixture(t)
+	act := func(a spool.Action) { f.do(spool.Act{Action: a, Items: []spool.Item{f.item}, By: "op"}) }
+	if err := f.rescan(spool.FoundVirus); err != nil {
+		t.Fatal(err)
+	}
+	if f.attemptHourly(72, spool.OutcomeFailed) {
+		t.Fatal("the held message has expired")
+	}
+	for _, a := range []spool.Action{spool.ActHold, spool.ActRetry} {
+		act(a)
+	}
+	if hold := f.message().Hold; !hold.IsForVirus() {
+		t.Fatalf("the hold is %+v", hold)
+	}
+	act(spool.ActRelease)
+	if err := f.rescan(spool.FoundVirus); mail.KindOf(err) != mail.NotFound || f.message().Hold != nil {
+		t.Errorf("the released virus was held again: %v", err)
+	}
+}
+
+// A recipient that is released from quarantine joins the copy of the message's other recipients.
+func TestAReleaseFromQuarantineRemovesTheTagOfARescan(t *testing.T) {
+	f := newRescanFixture(t)
+	const quarantine = "quarantine/anna"
+	released := []mail.Recipient{{Address: "b@example.com"}}
+	c := intake.Message{Mail: spool.EnqueueFiltered{
+		Enqueue: spool.Enqueue{Size: 4, Targets: []spool.Target{
+			{Queue: f.item.Queue, To: []mail.Recipient{{Address: "a@example.com"}}}, {Queue: quarantine, To: released}}},
+		Copies: []spool.Copy{{}, {Expires: f.now.Add(time.Hour), QuarantineLimit: 100}},
+	}}
+	stored, err := NewCommand(c, []byte("text"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.item.ID = f.run(stored).(spool.EnqueueResult).ID
+	if err := f.rescan(spool.FoundSpam); err != nil {
+		t.Fatal(err)
+	}
+	item := spool.ReleaseItem{Item: spool.Item{Queue: quarantine, ID: f.item.ID}, Targets: []spool.Target{{Queue: f.item.Queue, To: released}}}
+	f.do(spool.ReleaseQuarantine{Items: []spool.ReleaseItem{item}, By: "op"})
+	err = f.rescan(spool.FoundSpam)
+	if m := f.message(); err == nil || m.IsTaggedByRescan() {
+		t.Errorf("the released message is tagged: %+v", m)
+	}
+}

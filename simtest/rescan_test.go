@@ -1,0 +1,62 @@
+package simtest
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/test/tier"
+)
+
+// A message is trained as spam while it waits. The leader crashes before it has rescanned the message, and so does its
+// successor afterward.
+func TestWaitingSpamIsTaggedAfterTrainingInSpiteOfCrashes(t *testing.T) {
+	tier.NoRace(t)
+	t.Parallel()
+	RunCluster(t, 3, 1, nil, func(w *World) {
+		server := w.AddAccountWith("jansen", enableFilter)
+		w.SetOffline("jansen")
+		spam, wanted := w.NewMessage(4000, "jansen"), w.NewMessage(200, "jansen")
+		wanted.Data = fmt.Appendf(nil, "From: <%s>\r\nSubject: our meeting\r\nX-Letter: %d\r\n\r\n"+
+			"Hello Jan,\r\n\r\nhere is what we spoke about on Tuesday. Let me know if anything is missing.\r\n", wanted.From, wanted.Number)
+		w.sendUntilAccepted(6*time.Minute, 4, spam, wanted)
+		w.Sleep(5 * time.Minute)
+		id := spam.Acceptances()[0].ID.String()
+		w.mustCallAPI("filter train", func(ctx context.Context, c *client.Client) error {
+			return c.TrainMessage(ctx, id, client.TrainOptions{As: wire.Spam})
+		})
+		for range 2 {
+			leader := w.cluster.leader()
+			leader.Crash()
+			w.Sleep(2 * time.Minute)
+			leader.Restart()
+		}
+		w.SetOnline("jansen")
+		w.Retry("account/jansen")
+		w.Sleep(time.Minute)
+		w.WantDelivered("jansen", spam, wanted)
+		for _, d := range server.Deliveries() {
+			if bytes.Contains(d.Data, []byte(policy.SpamFlag)) != (d.Number == spam.Number) {
+				w.Errorf("message %d was delivered as\n%.600s", d.Number, d.Data)
+			}
+		}
+		w.mustCallAPI("history show", func(ctx context.Context, c *client.Client) error {
+			h, err := c.MessageHistory(ctx, id)
+			if err != nil {
+				return err
+			}
+			row := h.Rows[0]
+			rescans := slices.DeleteFunc(row.Events, func(e wire.HistoryEvent) bool { return e.What != "rescanned" })
+			if row.Verdict != "accept" || len(rescans) != 1 || rescans[0].Meaning != "spam" {
+				w.Errorf("the history has the verdict %s and the rescans %+v", row.Verdict, rescans)
+			}
+			return nil
+		})
+	})
+}
