@@ -60,3 +60,33 @@ func TestWaitingSpamIsTaggedAfterTrainingInSpiteOfCrashes(t *testing.T) {
 		})
 	})
 }
+
+// Frequent training must not download all waiting mail again each time.
+func TestMailInTheObjectStoreIsRescannedAtMostDaily(t *testing.T) {
+	t.Parallel()
+	RunWith(t, 1, useObjectStore, func(w *World) {
+		w.AddAccountWith("jansen", enableFilter)
+		w.SetOffline("jansen")
+		w.Objects("enable")
+		msg := w.NewMessage(4000, "jansen")
+		w.sendUntilAccepted(6*time.Minute, 4, msg)
+		w.WaitUploaded(msg)
+		train := func(as string) {
+			w.mustCallAPI("filter train", func(ctx context.Context, c *client.Client) error {
+				return c.TrainMessage(ctx, msg.Acceptances()[0].ID.String(), client.TrainOptions{As: as})
+			})
+			w.Sleep(time.Minute)
+		}
+		want := func(tagged, untagged float64) {
+			if w.cluster.Metric("filter_rescans_total", "spam") != tagged || w.cluster.Metric("filter_rescans_total", "not_spam") != untagged {
+				w.Errorf("want %v tags and %v removed tags", tagged, untagged)
+			}
+		}
+		train(wire.Spam)
+		train(wire.Ham)
+		want(1, 0)
+		w.Sleep(24*time.Hour + time.Minute)
+		want(1, 1)
+		w.deliverAll()
+	})
+}

@@ -1,0 +1,30 @@
+package notice
+
+import (
+	"strings"
+	"testing"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+func TestAVirusNoticeReachesAnOwnerWithoutAContactInTheirLanguage(t *testing.T) {
+	f := newAnnounceFixture(t)
+	f.addCustomer("anna", "", "")
+	f.addCustomer("bert", "", directory.Locale("nl"))
+	c := VirusComposer{Hostname: "mx.provider.example", Router: Router{Directory: f.reader()}, Now: func() mail.Time { return f.now }}
+	for login, last := range map[mail.Login]string{"anna": "further viruses", "bert": "Verdere virussen"} {
+		m := &spool.Message{Queue: spool.AccountQueue(login), From: "eve@world.example", To: []spool.Recipient{{Address: "info@example.com"}}}
+		e, body, err := c.Compose(m, "Test.Evil", true)
+		if err != nil || len(e.Targets) != 1 || e.Targets[0].Queue != spool.MailboxQueue(login) {
+			t.Fatalf("the notice for %s goes to %+v: %v", login, e.Targets, err)
+		}
+		text := strings.Join(strings.Fields(string(body)), " ")
+		for _, want := range []string{"Test.Evil", "eve@world.example", "info@example.com", last} {
+			if !strings.Contains(text, want) {
+				t.Errorf("the notice lacks %q:\n%s", want, body)
+			}
+		}
+	}
+}
