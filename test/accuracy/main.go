@@ -8,6 +8,13 @@
 // bsmtpd has its default settings, and is asked through the dry run of "bsmtpd filter test". Rspamd is the installed
 // one, untrained and with its standard thresholds. Every DNS query fails, and the client is local, so only the content
 // counts.
+//
+// With -replay, it measures shared votes instead:
+//
+//	go run ./test/accuracy -replay SPAM_DIR [-seed N] ARCHIVE.tar.gz...
+//
+// It sends the .eml files in SPAM_DIR and the wanted mail of the archives to simulated customers, who report it. See
+// replay.go.
 package main
 
 import (
@@ -26,6 +33,8 @@ import (
 	"text/tabwriter"
 
 	"golang.org/x/sync/errgroup"
+
+	"bsmtpd/test/harness"
 )
 
 // message is one labeled message.
@@ -44,28 +53,56 @@ type spamFilter struct {
 // parallelChecks is the number of messages that are checked at a time.
 const parallelChecks = 4
 
+var (
+	binaryFlag = flag.String("bsmtpd", "", "bsmtpd binary to measure (default: build from source)")
+	verbose    = flag.Bool("v", false, "list each misjudged message")
+	replayDir  = flag.String("replay", "", "measure shared votes with the spam in `DIR`")
+	seed       = flag.Uint64("seed", 1, "seed for the recipients and mistakes of a replay")
+)
+
 func main() {
-	binary := flag.String("bsmtpd", "", "bsmtpd binary to measure (default: build from source)")
-	verbose := flag.Bool("v", false, "list each misjudged message")
 	flag.Parse()
-	if err := run(*binary, *verbose, flag.Args()); err != nil {
+	if err := run(flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "accuracy:", err)
 		os.Exit(1)
 	}
 }
 
-func run(binary string, verbose bool, files []string) (err error) {
+func run(files []string) error {
 	if len(files) == 0 {
 		return errors.New("specify at least one tar.gz archive with the folders ham and spam")
 	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	binary := *binaryFlag
+	if binary == "" {
+		dir, err := os.MkdirTemp("", "accuracy-")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(dir)
+		if binary, err = harness.Build("", dir+"/bsmtpd"); err != nil {
+			return err
+		}
+	}
+	if *replayDir == "" {
+		return compareFilters(ctx, binary, files)
+	}
+	messages, err := readReplayMail(*replayDir, files)
+	if err != nil {
+		return err
+	}
+	return runReplays(ctx, binary, messages, *seed)
+}
+
+// compareFilters prints a table for each archive.
+func compareFilters(ctx context.Context, binary string, files []string) (err error) {
 	archives := make([][]message, len(files))
 	for i, file := range files {
 		if archives[i], err = readArchive(file); err != nil {
 			return fmt.Errorf("%s: %w", file, err)
 		}
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
 	var s servers
 	defer s.stop()
 	filters, err := s.start(ctx, binary)
@@ -80,12 +117,12 @@ func run(binary string, verbose bool, files []string) (err error) {
 			}
 		}
 		fmt.Printf("\n%s\n", files[i])
-		report(os.Stdout, filters, messages, verdicts, verbose)
+		report(os.Stdout, filters, messages, verdicts, *verbose)
 	}
 	return nil
 }
 
-// readArchive returns the labeled messages of a tar.gz file, with CRLF line endings and without an mbox From line.
+// readArchive returns the labeled messages of a tar.gz file.
 func readArchive(file string) (messages []message, err error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -115,12 +152,17 @@ func readArchive(file string) (messages []message, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if bytes.HasPrefix(data, []byte("From ")) {
-			_, data, _ = bytes.Cut(data, []byte("\n"))
-		}
-		data = bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n"))
-		messages = append(messages, message{name, spam, bytes.ReplaceAll(data, []byte("\n"), []byte("\r\n"))})
+		messages = append(messages, newMessage(name, spam, data))
 	}
+}
+
+// newMessage returns a message with CRLF line endings and without an mbox From line.
+func newMessage(name string, spam bool, data []byte) message {
+	if bytes.HasPrefix(data, []byte("From ")) {
+		_, data, _ = bytes.Cut(data, []byte("\n"))
+	}
+	data = bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n"))
+	return message{name, spam, bytes.ReplaceAll(data, []byte("\n"), []byte("\r\n"))}
 }
 
 // checkAll returns a filter's verdict on each message.

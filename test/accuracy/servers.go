@@ -21,42 +21,49 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// clientIP is the address from which every message appears to come.
-const clientIP = "127.0.0.1"
+// The client and sender from which every message appears to come.
+const (
+	clientIP       = "127.0.0.1"
+	heloName       = "mx.sender.example"
+	envelopeSender = "sender@sender.example"
+)
 
-// servers runs a resolver, Rspamd and two instances of bsmtpd.
+// servers runs a resolver, Rspamd and instances of bsmtpd.
 type servers struct {
 	dir       string
 	resolver  net.PacketConn
 	processes []*harness.Process
 }
 
-// start starts all servers and returns the filters to compare. The caller must call stop, even after an error.
-func (s *servers) start(ctx context.Context, binary string) (filters []spamFilter, err error) {
+// prepare creates the directory, and starts a resolver that fails every query.
+func (s *servers) prepare() (err error) {
 	if s.dir, err = os.MkdirTemp("", "accuracy-"); err != nil {
-		return nil, err
+		return err
 	}
 	if s.resolver, err = net.ListenPacket("udp", "127.0.0.1:0"); err != nil {
-		return nil, err
+		return err
 	}
 	go dns.ActivateAndServe(nil, s.resolver, dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeServerFailure))
 	}))
+	return nil
+}
+
+// start starts all servers and returns the filters to compare. The caller must call stop, even after an error.
+func (s *servers) start(ctx context.Context, binary string) (filters []spamFilter, err error) {
+	if err := s.prepare(); err != nil {
+		return nil, err
+	}
 	socket := s.dir + "/rspamd.sock"
 	rspamd, err := s.startRspamd(socket)
 	if err != nil {
 		return nil, err
 	}
-	if binary == "" {
-		if binary, err = harness.Build("", s.dir+"/bsmtpd"); err != nil {
-			return nil, err
-		}
-	}
-	alone, err := s.startBsmtpd(ctx, binary, s.dir+"/alone", "")
+	alone, err := s.startBsmtpd(ctx, binary, "alone", "")
 	if err != nil {
 		return nil, err
 	}
-	combined, err := s.startBsmtpd(ctx, binary, s.dir+"/combined", socket)
+	combined, err := s.startBsmtpd(ctx, binary, "combined", socket)
 	return []spamFilter{{"bsmtpd", alone.check}, {"Rspamd", rspamd.check}, {"bsmtpd with Rspamd", combined.check}}, err
 }
 
@@ -134,35 +141,57 @@ func (c *rspamdClient) check(ctx context.Context, msg []byte) (string, error) {
 	return "", fmt.Errorf("unexpected result %+v", result)
 }
 
+// instance is a running bsmtpd.
+type instance struct {
+	binary, dataDir string
+	process         *harness.Process
+	api             *client.Client
+}
+
+// startInstance starts a server without greylisting and callouts, in the subdirectory name.
+func (s *servers) startInstance(binary, name string, settings harness.Settings) (*instance, error) {
+	dataDir := s.dir + "/" + name
+	resolvers := []string{s.resolver.LocalAddr().String()}
+	err := harness.Isolated().With(harness.Settings{"node.data_dir": dataDir, "filter.lookups.resolver": resolvers, "delivery.resolver": resolvers,
+		"filter.defaults": []string{"greylist=off", "recipients=off"}}).With(settings).Write(dataDir + ".yaml")
+	if err != nil {
+		return nil, err
+	}
+	p, err := s.startProcess(binary, "serve", "--config", dataDir+".yaml")
+	if err != nil {
+		return nil, err
+	}
+	api := client.Socket(host.System().Net, dataDir+"/admin.sock")
+	return &instance{binary, dataDir, p, api}, p.WaitForLog(harness.ReadyLine)
+}
+
+// run runs command lines against the server.
+func (in *instance) run(ctx context.Context, commands ...string) error {
+	for _, command := range commands {
+		args := append([]string{"--data", in.dataDir}, strings.Fields(command)...)
+		if out, err := exec.CommandContext(ctx, in.binary, args...).CombinedOutput(); err != nil {
+			return fmt.Errorf("bsmtpd %s: %w\n%s", command, err, out)
+		}
+	}
+	return nil
+}
+
 // bsmtpdClient asks bsmtpd for dry runs.
 type bsmtpdClient struct{ api *client.Client }
 
 // startBsmtpd starts a server with one filtered account. rspamd is the socket of Rspamd, or "" to run without it.
-func (s *servers) startBsmtpd(ctx context.Context, binary, dataDir, rspamd string) (c bsmtpdClient, err error) {
-	resolvers := []string{s.resolver.LocalAddr().String()}
-	err = harness.Isolated().With(harness.Settings{"node.data_dir": dataDir, "filter.lookups.resolver": resolvers, "delivery.resolver": resolvers,
-		"filter.defaults": []string{"greylist=off", "recipients=off"}, "filter.rspamd.address": rspamd, "filter.rspamd.unavailable_action": "defer"}).Write(dataDir + ".yaml")
+func (s *servers) startBsmtpd(ctx context.Context, binary, name, rspamd string) (c bsmtpdClient, err error) {
+	in, err := s.startInstance(binary, name, harness.Settings{"filter.rspamd.address": rspamd, "filter.rspamd.unavailable_action": "defer"})
 	if err != nil {
 		return c, err
 	}
-	p, err := s.startProcess(binary, "serve", "--config", dataDir+".yaml")
-	if err != nil {
-		return c, err
-	}
-	if err := p.WaitForLog(harness.ReadyLine); err != nil {
-		return c, err
-	}
-	for _, command := range []string{"account add customer --route 127.0.0.1:1 --filtered", "domain add customer.example --account customer"} {
-		if out, err := exec.CommandContext(ctx, binary, append([]string{"--data", dataDir}, strings.Fields(command)...)...).CombinedOutput(); err != nil {
-			return c, fmt.Errorf("bsmtpd %s: %w\n%s", command, err, out)
-		}
-	}
-	return bsmtpdClient{client.Socket(host.System().Net, dataDir+"/admin.sock")}, nil
+	err = in.run(ctx, "account add customer --route 127.0.0.1:1 --filtered", "domain add customer.example --account customer")
+	return bsmtpdClient{in.api}, err
 }
 
 func (c bsmtpdClient) check(ctx context.Context, msg []byte) (string, error) {
 	var results []wire.FilterTestResult
-	envelope := client.FilterTestOptions{To: "info@customer.example", From: "sender@sender.example", Client: clientIP, Helo: "mx.sender.example"}
+	envelope := client.FilterTestOptions{To: "info@customer.example", From: envelopeSender, Client: clientIP, Helo: heloName}
 	for r, err := range c.api.TestFilter(ctx, bytes.NewReader(msg), envelope) {
 		if err != nil {
 			return "", err
