@@ -86,7 +86,8 @@ type storedCopy struct {
 	decision history.Decision
 	copy     spool.Copy
 
-	allOrNone bool
+	allOrNone   bool
+	fingerprint []byte // of the message, if any recipient can report it
 }
 
 type syncBuffer struct {
@@ -210,6 +211,9 @@ func (fx *fixture) ProposeCommand(ctx context.Context, req command.Request) (any
 	switch cmd := req.Command().(type) {
 	case learned.Learn:
 		return nil, fx.Learn(ctx, cmd)
+	case votes.Cast:
+		fx.apply(func(tx kv.Tx) error { return cmd.Apply(tx, fx.now(), cmd.Login) })
+		return nil, nil
 	case learned.LearnSenders:
 		fx.apply(func(tx kv.Tx) error {
 			return cmd.Apply(tx, fx.now(), func(mail.Login, mail.Domain) (bool, error) { return true, nil })
@@ -243,7 +247,7 @@ func (fx *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.R
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
 	for i, target := range a.Enqueue.Targets {
-		c := storedCopy{queue: target.Queue, to: target.To, data: data.String(), allOrNone: a.AllOrNone}
+		c := storedCopy{queue: target.Queue, to: target.To, data: data.String(), allOrNone: a.AllOrNone, fingerprint: hist.Fingerprint}
 		if len(a.Copies) > 0 {
 			if fx.keepBodies {
 				c.data = a.Copies[i].PrependHeaders + data.String()[a.Copies[i].SkipBytes:]

@@ -205,7 +205,7 @@ func (f *Filter) readStored(item spool.Item) (*movedMessage, error) {
 	}
 	return &movedMessage{
 		tokens:      classifier.NewFingerprint(&view).Tokens,
-		fingerprint: reportableFingerprint(&view, m.From),
+		fingerprint: reportableFingerprint(&view),
 		calledSpam:  summary.HasSpamVerdict(),
 	}, nil
 }

@@ -23,6 +23,7 @@ var rescanStages = []struct {
 	run  func(*messageScan, context.Context)
 }{
 	{"words", (*messageScan).classify},
+	{votesStage, (*messageScan).scoreVotes},
 }
 
 // SpamNews returns a value that changes whenever a rescan of an account's mail may give another result. With an empty
@@ -31,6 +32,7 @@ var rescanStages = []struct {
 func (f *Filter) SpamNews(login mail.Login) (policy.SpamNews, error) {
 	provider, err := f.deps.Learned.Vocabulary("")
 	news := policy.SpamNews{ProviderTraining: provider.Seq}
+	news.Campaigns, news.AccountVotes = f.voteNews(login)
 	if err != nil || login == "" {
 		return news, err
 	}
@@ -48,7 +50,7 @@ func (sc *messageScan) scoreBase(i int) policy.ScoreBase {
 	for _, findings := range [][]policy.Finding{sc.findings, sc.rcptFindings[i]} {
 		for j := range findings {
 			switch f := &findings[j]; {
-			case f.Class == policy.Allowed:
+			case f.Class == policy.Allowed, f.Score == scannerAllowScore:
 				return policy.ScoreBase{}
 			case f.Class == policy.Scored && !isRescanStage(f.Stage):
 				base.Points += f.Score

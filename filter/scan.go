@@ -37,7 +37,7 @@ type messageScan struct {
 	outbound       bool                          // the message is a customer's outbound mail
 	scannerScore   scannerScore                  // the contribution of Rspamd
 	domainListed   bool                          // a domain blocklist has matched
-	fingerprint    classifier.CompactFingerprint // set by classify, unless the message is a report or no recipient takes votes
+	fingerprint    classifier.CompactFingerprint // set by classify if votes can apply
 	err            error                         // set if no verdict is possible now
 }
 

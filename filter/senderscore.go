@@ -51,7 +51,6 @@ func (sc *messageScan) scoreSender(ctx context.Context) {
 				return
 			}
 		}
-		rcpt.fromCorrespondent = facts.Correspondent && facts.Authenticated
 		sc.rcptFindings[i] = append(sc.rcptFindings[i], sender.Score(&facts)...)
 		if facts.Correspondent && !facts.Authenticated && sc.auth.DMARC.Authors[0].Inconclusive { // defer rather than reject
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: sender.Stage, Class: policy.Allowed, TempError: true,

@@ -41,7 +41,7 @@ func (f *Filter) Train(ctx context.Context, sample policy.TrainRequest, msg poli
 		return err
 	}
 	f.trainSender(sample, view.Header)
-	if sample.Released != nil {
+	if sample.Released != 0 {
 		return f.voteForReleased(ctx, recipient, sample.Released, &view)
 	}
 	return nil

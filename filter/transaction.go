@@ -54,8 +54,6 @@ type recipient struct {
 	allowlisted     bool // an allowlist entry matches the sender
 	allowIfVerified bool // an allow entry applies if the sender is authenticated; checkLists decides
 	ownPost         bool // the account sent this message, and a mailing list returns it
-
-	fromCorrespondent bool // the account has written to the authenticated author; set by scoreSender
 }
 
 // Begin starts a transaction for a client's MAIL command.

@@ -51,14 +51,9 @@ func (f *Filter) votesOfCustomer(login mail.Login) []votes.Vote {
 	return cast
 }
 
-// Campaigns returns what the votes have taught; see votes.Index.Campaigns. It uses an index of its own, so that it does
-// not delay mail.
+// Campaigns returns what the votes have taught; see votes.Reader.Campaigns.
 func (f *Filter) Campaigns(customer mail.Login, limit int) ([]votes.Campaign, error) {
-	var index votes.Index
-	if err := index.Sync(f.deps.Votes); err != nil {
-		return nil, err
-	}
-	return index.Campaigns(f.deps.Now(), f.voterOf, customer, limit), nil
+	return f.deps.Votes.Campaigns(f.deps.Now(), f.voterOf, customer, limit)
 }
 
 // votingCustomer returns the account that login is or belongs to, or nil if it takes no part in shared votes.
@@ -101,10 +96,13 @@ func (f *Filter) voterOf(login mail.Login) votes.Voter {
 	return voter
 }
 
-// reportableFingerprint returns the encoded fingerprint of a stored message, or nil if it cannot be reported; see
-// needsFingerprint. from is the envelope sender.
-func reportableFingerprint(view *mimeparse.Summary, from mail.Address) []byte {
-	if view.Report(isMailSystem(from)) != "" {
+// returnsMessage reports whether a message holds or quotes another, whatever its envelope. Such mail gets no votes,
+// because backscatter and real bounces have the same wording.
+func returnsMessage(view *mimeparse.Summary) bool { return view.Report(true) != "" }
+
+// reportableFingerprint returns the encoded fingerprint of a stored message, or nil if it cannot be reported.
+func reportableFingerprint(view *mimeparse.Summary) []byte {
+	if returnsMessage(view) {
 		return nil
 	}
 	fingerprint := classifier.NewCompactFingerprint(view)
@@ -143,12 +141,12 @@ func (f *Filter) voteOnMoved(ctx context.Context, move junkMove, messages []move
 }
 
 // voteForReleased votes for a message that its recipient has released as not spam, if they take part in shared votes.
-func (f *Filter) voteForReleased(ctx context.Context, login mail.Login, released *policy.Released, view *mimeparse.Summary) error {
+func (f *Filter) voteForReleased(ctx context.Context, login mail.Login, id mail.ID, view *mimeparse.Summary) error {
 	customer, err := f.votingCustomer(login)
 	if customer == nil {
 		return err
 	}
-	ballot := votes.Ballot{Fingerprint: reportableFingerprint(view, released.From), Message: released.ID}
+	ballot := votes.Ballot{Fingerprint: reportableFingerprint(view), Message: id}
 	if ballot.Fingerprint == nil {
 		return nil
 	}

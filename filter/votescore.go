@@ -35,7 +35,7 @@ type voteCache struct {
 // other checks still apply.
 func (f *Filter) syncVotes() bool {
 	totals, err := f.deps.Votes.Totals()
-	if err != nil || totals.Votes == 0 {
+	if err != nil || totals.Seq == 0 {
 		return false
 	}
 	c := &f.votes
@@ -47,19 +47,27 @@ func (f *Filter) syncVotes() bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.index.Sync(f.deps.Votes) == nil
+	return c.index.Sync(f.deps.Votes, f.deps.Now(), f.voterOf) == nil
+}
+
+// voteNews returns the values of policy.SpamNews that concern votes. An empty login is as in SpamNews.
+func (f *Filter) voteNews(login mail.Login) (campaigns, accountVotes uint64) {
+	isAffected := login == "" || f.CanVote(login)
+	if !isAffected || !f.syncVotes() {
+		return 0, 0
+	}
+	f.votes.mu.RLock()
+	defer f.votes.mu.RUnlock()
+	return f.votes.index.News(), f.votes.index.NewsOf(login)
 }
 
 // takesVotes reports whether votes apply to the recipient's copy, which the recipient can then report too.
 func (r *recipient) takesVotes() bool { return r.rules != nil && r.rules.SharedVotes }
 
-// needsFingerprint reports whether sc.fingerprint has yet to be set. Backscatter and real bounces have the same wording,
-// so a report gets none.
+// needsFingerprint reports whether sc.fingerprint has yet to be set.
 func (sc *messageScan) needsFingerprint() bool {
-	if sc.isReport() || !sc.fingerprint.IsEmpty() {
-		return false
-	}
-	return slices.ContainsFunc(sc.rcpts, func(r recipient) bool { return r.takesVotes() })
+	anyTakesVotes := slices.ContainsFunc(sc.rcpts, func(r recipient) bool { return r.takesVotes() })
+	return anyTakesVotes && sc.fingerprint.IsEmpty() && !returnsMessage(&sc.view)
 }
 
 // scoreVotes raises the score to the spam threshold for each recipient for whom the votes call the message spam. Like
@@ -112,13 +120,22 @@ func (sc *messageScan) spamVotes() []string {
 // they cancel the whole score.
 func (sc *messageScan) isKnownWanted(rcpt *recipient, findings []policy.Finding) bool {
 	movedOutOfJunk := slices.ContainsFunc(findings, func(f policy.Finding) bool { return f.Stage == movesStage && f.Score < 0 })
-	if rcpt.fromCorrespondent || movedOutOfJunk {
+	if movedOutOfJunk || sc.isFromCorrespondent(rcpt) {
 		return true
 	}
 	return slices.ContainsFunc([]mail.Login{rcpt.account.Login, ""}, func(login mail.Login) bool {
 		training := sc.filter.recorder.trainingOf(login)
 		return training != nil && classifier.ResemblesHam(&sc.view, training)
 	})
+}
+
+// isFromCorrespondent reports whether the recipient's account has written to the authenticated author, or may have.
+func (sc *messageScan) isFromCorrespondent(rcpt *recipient) bool {
+	if sc.verifiedAuthor == "" {
+		return false
+	}
+	isCorrespondent, err := sc.filter.senders.isCorrespondent(rcpt.account.Login, sc.verifiedAuthor)
+	return isCorrespondent || err != nil
 }
 
 // noteFingerprint gives the fingerprint to the outcomes of the recipients who can report the message.

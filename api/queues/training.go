@@ -61,7 +61,7 @@ func (w *actionWorker) train(items []spool.Item) error {
 		if err == nil && ok {
 			training := policy.TrainRequest{Login: item.Queue.Login(), Spam: w.cmd.Action == spool.ActRemove, By: w.cmd.By}
 			if !training.Spam {
-				training.Released = &policy.Released{ID: m.ID, From: m.From}
+				training.Released = m.ID
 			}
 			err = TrainStored(w.ctx, w.h.Node.Spool(), w.h.Filter, training, &m)
 		}

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/filter/votes"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // castVotes records the reports of an account or user mailbox. Those of a mailbox are not audited, because its owner
@@ -20,6 +21,9 @@ func castVotes(tx *txn, c votes.Cast) error {
 	}
 	if err := c.Apply(tx.Tx, tx.Now, a.Customer()); err != nil {
 		return err
+	}
+	if c.Personal {
+		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectTraining, Login: a.Customer()})
 	}
 	if c.By == "" || a.IsMailbox() {
 		return nil

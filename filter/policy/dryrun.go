@@ -59,14 +59,8 @@ type TrainRequest struct {
 	// FilterHeaders are the headers that the filter prepended, if they are stored apart from the message.
 	FilterHeaders string
 
-	// Released is set if Login has released the message from quarantine as not spam, which is also a vote.
-	Released *Released
-}
-
-// Released identifies a message that is released as not spam.
-type Released struct {
-	ID   mail.ID
-	From mail.Address // the envelope sender
+	// Released is the message's ID if Login releases it from quarantine as not spam, which is also a vote.
+	Released mail.ID
 }
 
 // String describes the request for the audit log.

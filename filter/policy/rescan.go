@@ -12,6 +12,8 @@ import (
 type SpamNews struct {
 	ProviderTraining uint64 // see learned.Vocabulary.Seq
 	AccountTraining  uint64
+	Campaigns        uint64 // see votes.Index.News
+	AccountVotes     uint64 // see votes.Index.NewsOf
 }
 
 // MayRescanSpam reports whether a queued message can be rescanned for spam.

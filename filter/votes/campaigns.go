@@ -25,7 +25,11 @@ type Report struct {
 // Campaigns groups the unexpired votes, and returns the group with the newest vote first. Every vote is in a group. One
 // that resembles two unlike messages is in both of their groups. If customer is not empty, only the messages that they
 // have voted on start a group. limit is the number of groups to return, or 0 for all.
-func (x *Index) Campaigns(now mail.Time, voterOf VoterFunc, customer mail.Login, limit int) (campaigns []Campaign) {
+func (r Reader) Campaigns(now mail.Time, voterOf VoterFunc, customer mail.Login, limit int) (campaigns []Campaign, err error) {
+	var x Index // not the one that filters mail, which this would block
+	if err := x.load(r, 0); err != nil {
+		return nil, err
+	}
 	starts := x.byCustomer[customer]
 	if customer == "" {
 		starts = x.entries()
@@ -45,7 +49,7 @@ func (x *Index) Campaigns(now mail.Time, voterOf VoterFunc, customer mail.Login,
 			break
 		}
 	}
-	return campaigns
+	return campaigns, nil
 }
 
 // group returns start, followed by the other votes on its near duplicates, newest first.

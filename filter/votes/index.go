@@ -18,6 +18,7 @@ const maxCompared = 1000
 // The zero value is an empty index.
 type Index struct {
 	seq        uint64
+	news       uint64
 	byCustomer map[mail.Login][]*entry // oldest first
 	byKey      map[uint32][]*entry     // by CompactFingerprint.IndexKeys, oldest first; may hold removed entries
 	live       int
@@ -41,14 +42,25 @@ func compareTime(a, b *entry) int { return cmp.Compare(a.at, b.at) }
 // Seq returns the Totals.Seq to which x is synchronized.
 func (x *Index) Seq() uint64 { return x.seq }
 
+// News returns a number that changes whenever the voters may have begun or ceased to agree on a message. It is 0 until then.
+func (x *Index) News() uint64 { return x.news }
+
+// NewsOf returns a number that changes with a customer's votes. It is 0 if they have none.
+func (x *Index) NewsOf(customer mail.Login) (sum uint64) {
+	for _, e := range x.byCustomer[customer] {
+		sum += uint64(e.at)
+	}
+	return sum
+}
+
 // Sync updates x from the state store. It reads only the votes of the customers whose votes have changed.
-func (x *Index) Sync(r Reader) error {
+func (x *Index) Sync(r Reader, now mail.Time, voterOf VoterFunc) error {
 	totals, err := r.Totals()
 	if err != nil || totals.Seq == x.seq {
 		return err
 	}
 	isInLog := x.seq < totals.Seq && totals.Seq-x.seq < changeLogSize/2 // the log may advance while it is read
-	if x.seq == 0 || !isInLog {
+	if !isInLog {
 		return x.load(r, totals.Seq)
 	}
 	for x.seq < totals.Seq {
@@ -60,8 +72,12 @@ func (x *Index) Sync(r Reader) error {
 		if err != nil {
 			return err
 		}
-		for _, e := range x.replace(mail.Login(customer), votes) {
+		added, removed := x.replace(mail.Login(customer), votes)
+		for _, e := range added {
 			x.addKeys(e)
+		}
+		if x.changesAgreement(added, removed, now, voterOf) {
+			x.news++
 		}
 		x.seq++
 	}
@@ -73,7 +89,7 @@ func (x *Index) Sync(r Reader) error {
 
 // load reads all votes, which are at least as new as seq.
 func (x *Index) load(r Reader, seq uint64) (err error) {
-	loaded := Index{seq: seq, byCustomer: map[mail.Login][]*entry{}}
+	loaded := Index{seq: seq, news: x.news + 1}
 	for c := range customerTable.ScanAfter(r.R, "", &err) {
 		loaded.replace(c.Customer, c.Votes)
 	}
@@ -85,8 +101,12 @@ func (x *Index) load(r Reader, seq uint64) (err error) {
 	return nil
 }
 
-// replace makes votes the entries of a customer, and returns the new entries, which are not in byKey yet.
-func (x *Index) replace(customer mail.Login, votes []Vote) (added []*entry) {
+// replace makes votes the entries of a customer, and returns the differences. The added entries are not in byKey yet.
+func (x *Index) replace(customer mail.Login, votes []Vote) (added, removed []*entry) {
+	if x.byCustomer == nil {
+		x.byCustomer = map[mail.Login][]*entry{}
+		x.byKey = map[uint32][]*entry{}
+	}
 	old := make(map[entry]*entry, len(x.byCustomer[customer]))
 	for _, e := range x.byCustomer[customer] {
 		old[*e] = e
@@ -107,13 +127,18 @@ func (x *Index) replace(customer mail.Login, votes []Vote) (added []*entry) {
 		}
 		entries = append(entries, e)
 	}
-	x.removed += len(old) + len(added) - len(entries)
-	x.live += len(entries) - len(old)
+	for _, e := range x.byCustomer[customer] {
+		if e.removed {
+			removed = append(removed, e)
+		}
+	}
+	x.removed += len(removed)
+	x.live += len(added) - len(removed)
 	x.byCustomer[customer] = entries
 	if len(entries) == 0 {
 		delete(x.byCustomer, customer)
 	}
-	return added
+	return added, removed
 }
 
 func (x *Index) addKeys(e *entry) {
