@@ -16,7 +16,7 @@ import (
 
 // A message is trained as spam while it waits. The leader crashes before it has rescanned the message, and so does its
 // successor afterward.
-func TestWaitingSpamIsTaggedAfterTrainingInSpiteOfCrashes(t *testing.T) {
+func TestWaitingSpamIsTaggedAfterTrainingDespiteCrashes(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()
 	RunCluster(t, 3, 1, nil, func(w *World) {

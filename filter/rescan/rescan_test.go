@@ -147,7 +147,8 @@ func (fx *fixture) mustApply(do func(*spool.Txn) error) {
 func (fx *fixture) enqueue(q spool.QueueName, n int, v spool.RescanVerdict) (items []spool.Item) {
 	fx.t.Helper()
 	fx.mustApply(func(txn *spool.Txn) error {
-		account := directory.PutAccount{Account: directory.Account{Login: q.Login(), Filtered: q.Login() != "unfiltered"}, IfVersion: directory.AnyVersion}
+		account := directory.PutAccount{IfVersion: directory.AnyVersion}
+		account.Account = directory.Account{Login: q.Login(), Filtered: q.Login() != "unfiltered"}
 		if _, err := (directory.PutAccounts{Items: []directory.PutAccount{account}}).Apply(txn.Tx, txn.Now); err != nil {
 			return err
 		}
