@@ -200,7 +200,7 @@ func (f *Filter) VirusSignatures(ctx context.Context) (string, error) {
 }
 
 // RescanVirus submits a message in a push queue to clamd, if there is one. A message that is too large for clamd is
-// unchanged, and so is one that an operator has released despite a virus.
+// unchanged. So is a message whose virus an operator has released.
 func (f *Filter) RescanVirus(ctx context.Context, m *spool.Message) (change spool.ChangeVerdict, err error) {
 	defer f.recoverRescan(&err)
 	change.Item = spool.Item{Queue: m.Queue, ID: m.ID}
