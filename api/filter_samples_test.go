@@ -25,7 +25,7 @@ type fakeFilter struct {
 	failTraining bool // Train records the sample but returns an error
 }
 
-func (*fakeFilter) Campaigns(mail.Login, int) ([]votes.Campaign, error) { return nil, nil }
+func (*fakeFilter) Campaigns(votes.Query) ([]votes.Campaign, error) { return nil, nil }
 
 func (*fakeFilter) DryRun(_ context.Context, q policy.DryRunRequest, text policy.Message) (policy.DryRunResult, error) {
 	b, err := io.ReadAll(text.Open())

@@ -106,6 +106,24 @@ func TestACustomerCannotEnableRelease(t *testing.T) {
 	}
 }
 
+func TestOnlyTheProviderCanSetOrRemoveALock(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	jansen := fx.customerClient("jansen")
+	set := func(c *client.Client, value string) error {
+		_, err := c.SetAccountFilter(fx.ctx(), "jansen", wire.Filters{"shared-votes": value})
+		return err
+	}
+	noError(t, set(jansen, "on"))
+	wantKind(t, set(jansen, "forbidden"), mail.Denied, "by your provider")
+	noError(t, set(fx.admin, "forbidden"))
+	for _, value := range []string{"on", "off", ""} {
+		wantKind(t, set(jansen, value), mail.Denied, "by your provider")
+	}
+	noError(t, set(fx.admin, ""))
+	noError(t, set(jansen, "on"))
+}
+
 // Downloading a message would be equivalent to releasing it.
 func TestACustomerCannotDownloadUnreleasableMail(t *testing.T) {
 	fx := newFixture(t)

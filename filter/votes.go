@@ -22,7 +22,7 @@ func (f *Filter) Vote(ctx context.Context, v policy.Vote) error {
 		return err
 	}
 	if customer == nil && !v.Undo {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("%s does not take part in shared votes; it needs the settings filtered and %s=on",
+		return mail.Fail(mail.Conflict, fmt.Sprintf("%s does not take part in shared votes; the account must be enabled and filtered, with %s=on",
 			v.Login, policy.KeySharedVotes)).WithCode(mail.CodeVotesOff)
 	}
 	ballot := votes.Ballot{Fingerprint: []byte(v.Fingerprint), Message: v.Message, Spam: v.Spam, Withdraw: v.Undo}
@@ -52,8 +52,8 @@ func (f *Filter) votesOfCustomer(login mail.Login) []votes.Vote {
 }
 
 // Campaigns returns what the votes have taught; see votes.Reader.Campaigns.
-func (f *Filter) Campaigns(customer mail.Login, limit int) ([]votes.Campaign, error) {
-	return f.deps.Votes.Campaigns(f.deps.Now(), f.voterOf, customer, limit)
+func (f *Filter) Campaigns(q votes.Query) ([]votes.Campaign, error) {
+	return f.deps.Votes.Campaigns(q, f.deps.Now(), f.voterOf)
 }
 
 // votingCustomer returns the account that login is or belongs to, or nil if it takes no part in shared votes.
@@ -66,7 +66,7 @@ func (f *Filter) votingCustomer(login mail.Login) (*directory.Account, error) {
 	if err != nil {
 		return nil, err
 	}
-	if customer == nil || !customer.Filtered {
+	if customer == nil || !customer.Filtered || customer.Inactive != "" {
 		return nil, nil
 	}
 	rules, err := f.rulesFor(directory.Destination{Account: customer})
@@ -76,8 +76,8 @@ func (f *Filter) votingCustomer(login mail.Login) (*directory.Account, error) {
 	return customer, nil
 }
 
-// voterOf implements votes.VoterFunc. A customer's votes stop counting when they opt out, or if their records are
-// unreadable.
+// voterOf implements votes.VoterFunc. A customer's votes stop counting when they opt out or are disabled, or if their
+// records are unreadable.
 func (f *Filter) voterOf(login mail.Login) votes.Voter {
 	voter, _ := f.votes.voters.Load(f.deps.Version(), login, func() (votes.Voter, bool, error) {
 		customer, err := f.votingCustomer(login)

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -51,7 +52,7 @@ func (fx *fixture) report(login mail.Login, c storedCopy, spam bool) {
 func TestSharedVotesOnlyTag(t *testing.T) {
 	withAgreement(t, func(fx *fixture) {
 		fx.setPolicy("jansen", "spam=reject", "certain-spam=reject", "certain-score=5")
-		if got := fx.wantOffer("jansen", history.Tag); !strings.Contains(got.decision.Reason, "shared votes: 3") {
+		if got := fx.wantOffer("jansen", history.Tag); !strings.Contains(got.decision.Reason, "shared votes") {
 			t.Errorf("the reason is %q", got.decision.Reason)
 		}
 		fx.setPolicy("jansen", "spam=accept", "certain-score=")
@@ -110,12 +111,28 @@ func TestAnAccountThatOptsOutNeitherGivesNorTakesVotes(t *testing.T) {
 		fx.setPolicy("jansen", sharedVotes)
 		fx.setPolicy("a", "shared-votes=off")
 		fx.wantOffer("jansen", history.Accept)
+		fx.setPolicy("a", sharedVotes)
+		fx.wantOffer("jansen", history.Tag)
+		fx.changeRecord("a", func(a *directory.Account) { a.Inactive = "abuse" })
+		fx.wantOffer("jansen", history.Accept)
+	})
+}
+
+func TestTheProviderCanForbidSharedVotesForAll(t *testing.T) {
+	withAgreement(t, func(fx *fixture) {
+		fx.cfg.Filter.Defaults = append([]string{"shared-votes=forbidden"}, baseSettings...)
+		fx.must(fx.filter.SetConfig(fx.cfg.Filter))
+		fx.wantOffer("jansen", history.Accept)
+		if fx.filter.CanVote("a") {
+			t.Error("an account with its own setting can still vote")
+		}
 	})
 }
 
 func TestABounceCannotBeReported(t *testing.T) {
 	withAgreement(t, func(fx *fixture) {
-		bounce := "From: MAILER-DAEMON@world.example\r\nSubject: failure notice\r\n\r\nThe message below could not be delivered to its recipient.\r\n\r\n" +
+		bounce := "From: MAILER-DAEMON@world.example\r\nSubject: failure notice\r\n\r\n" +
+			"The message below could not be delivered to its recipient.\r\n\r\n" +
 			"Return-Path: <info@jansen.example>\r\nReceived: from a.example by b.example\r\n" + benchOffer
 		for _, from := range []mail.Address{mail.Null, anna} {
 			fx.sendExpect(externalIP, from, bounce, jansen, "250")

@@ -2,7 +2,6 @@ package filter
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 
@@ -91,7 +90,7 @@ func (sc *messageScan) scoreVotes(context.Context) {
 	}
 }
 
-// spamVotes returns the note of the votes that call the message spam for each recipient, or "" if none do.
+// spamVotes returns for each recipient the signal of the votes that call the message spam, or "" if none do.
 func (sc *messageScan) spamVotes() []string {
 	c, now := &sc.filter.votes, sc.filter.deps.Now()
 	subject := votes.Subject{Fingerprint: sc.fingerprint, Authenticated: sc.verifiedAuthor != ""}
@@ -110,7 +109,7 @@ func (sc *messageScan) spamVotes() []string {
 		case spam:
 			notes[i] = ownVoteSignal
 		case !hasVoted && tally.IsSpam():
-			notes[i] = fmt.Sprintf("%s: %d", sharedVotesSignal, tally.Spam)
+			notes[i] = sharedVotesSignal
 		}
 	}
 	return notes

@@ -171,7 +171,7 @@ func (h *SettingsHandler) putFilter(ctx context.Context, scope policy.Scope, set
 	return err
 }
 
-// stripProviderOnly removes provider-only settings from a customer's request if they are unchanged, and returns
+// stripProviderOnly removes provider-only and locked settings from a customer's request if they are unchanged, and returns
 // mail.Denied otherwise. Clients often send back all the settings that they have read. Storing such a value would
 // pin it, overriding the provider's later changes for the whole account.
 func (h *SettingsHandler) stripProviderOnly(c endpoint.Caller, scope policy.Scope, settings wire.Filters) (wire.Filters, error) {
@@ -184,14 +184,19 @@ func (h *SettingsHandler) stripProviderOnly(c endpoint.Caller, scope policy.Scop
 	}
 	for _, setting := range policy.AllSettings() {
 		v, ok := requested[setting.Key]
-		if !ok || !setting.ProviderOnly {
+		mayBeRestricted := setting.ProviderOnly || setting.Lock != ""
+		if !ok || !mayBeRestricted {
 			continue
 		}
 		own, layers, err := h.Layers(scope)
 		if err != nil {
 			return nil, err
 		}
-		if current, _ := setting.Effective(layers...); v != own[setting.Key] && v != current {
+		current, _ := setting.Effective(layers...)
+		if isRestricted := setting.ProviderOnly || setting.IsLock(current) || setting.IsLock(v); !isRestricted {
+			continue
+		}
+		if v != own[setting.Key] && v != current {
 			return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s is %s for %s and can only be changed by your provider", setting.Key, current, scope)).
 				WithCode(mail.CodeProviderOnly)
 		}

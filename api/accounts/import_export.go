@@ -132,7 +132,8 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 
 // filterColumns returns the filter settings as extra columns for an import.
 func filterColumns() directory.ExtraColumns {
-	return directory.ExtraColumns{Names: policy.Columns().All(), Check: func(settings map[string]string) error { return checkFilter(policy.Scope{}, settings) }}
+	check := func(settings map[string]string) error { return checkFilter(policy.Scope{}, settings) }
+	return directory.ExtraColumns{Names: policy.Columns().All(), Check: check}
 }
 
 func (h *ImportHandler) exportAccounts(ctx context.Context, in *ExportQuery) (*huma.StreamResponse, error) {

@@ -69,9 +69,10 @@ func (c *Client) SendDMARCReports(ctx context.Context) (wire.DMARCReports, error
 
 // Campaigns calls GET /filter/campaigns to list the messages that customers have reported, with the votes on their near
 // duplicates.
-func (c *Client) Campaigns(ctx context.Context, account mail.Login, limit int) (wire.Campaigns, error) {
+func (c *Client) Campaigns(ctx context.Context, account mail.Login, message string, limit int) (wire.Campaigns, error) {
 	q := url.Values{}
 	add(q, "account", string(account))
+	add(q, "message", message)
 	q.Set("limit", fmt.Sprint(limit))
 	return call[wire.Campaigns](ctx, c, http.MethodGet, "/filter/campaigns", q, nil)
 }

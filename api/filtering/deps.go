@@ -8,6 +8,7 @@ import (
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
@@ -16,5 +17,6 @@ type Node interface {
 	Spool() spool.Reader
 	Lists() lists.Reader
 	Directory() directory.Reader
+	History() history.Reader
 	Now() mail.Time // cluster time, for comparison with stored timestamps
 }

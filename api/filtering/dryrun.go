@@ -29,7 +29,7 @@ type Filter interface {
 	// Train trains the classifier of all nodes on a message that a user has labeled as spam or ham.
 	Train(context.Context, policy.TrainRequest, policy.Message) error
 	// Campaigns groups the spam votes of all customers; see votes.Reader.Campaigns.
-	Campaigns(customer mail.Login, limit int) ([]votes.Campaign, error)
+	Campaigns(votes.Query) ([]votes.Campaign, error)
 }
 
 // Limits for sample messages.

@@ -2,6 +2,7 @@ package filtering
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -10,6 +11,7 @@ import (
 	"bsmtpd/filter/votes"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/spool/history"
 )
 
 // VoteHandler shows operators what shared votes have taught the filter, and undoes an account's votes.
@@ -29,9 +31,17 @@ func (h *VoteHandler) Register(a huma.API) {
 
 func (h *VoteHandler) list(_ context.Context, in *struct {
 	Account string `query:"account" doc:"list only the messages that this account or its user mailboxes have reported"`
+	Message string `query:"message" doc:"list only the votes on the near duplicates of the message with this ID in the history"`
 	Limit   int    `query:"limit" default:"100" minimum:"0" doc:"maximum number of campaigns; 0 for all"`
 }) (*endpoint.Response[wire.Campaigns], error) {
+	if in.Account != "" && in.Message != "" {
+		return nil, mail.InvalidField("message", "select either an account or a message, not both")
+	}
 	customer, err := h.customerOf(in.Account)
+	if err != nil {
+		return nil, err
+	}
+	fingerprint, err := h.fingerprintOf(in.Message)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +49,7 @@ func (h *VoteHandler) list(_ context.Context, in *struct {
 	if limit > 0 {
 		limit++ // to find out whether there are more
 	}
-	campaigns, err := h.Filter.Campaigns(customer, limit)
+	campaigns, err := h.Filter.Campaigns(votes.Query{Customer: customer, Fingerprint: fingerprint, Limit: limit})
 	if err != nil {
 		return nil, err
 	}
@@ -67,6 +77,27 @@ func (h *VoteHandler) customerOf(name string) (mail.Login, error) {
 		return "", err
 	}
 	return a.Customer(), nil
+}
+
+// fingerprintOf returns the fingerprint that the history has of a message, or nil for an empty ID.
+func (h *VoteHandler) fingerprintOf(id string) ([]byte, error) {
+	if id == "" {
+		return nil, nil
+	}
+	attemptID, err := history.ParseAttemptID(id)
+	if err != nil {
+		return nil, endpoint.Invalid(err)
+	}
+	entries, err := h.Node.History().Lookup(attemptID, "")
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range entries {
+		if e.Fingerprint != "" {
+			return []byte(e.Fingerprint), nil
+		}
+	}
+	return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the history has no fingerprint of message %s: it has expired, or votes do not apply to it", attemptID))
 }
 
 func campaignToWire(c votes.Campaign) wire.Campaign {

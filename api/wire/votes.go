@@ -18,7 +18,7 @@ type Campaign struct {
 	State   string `json:"state" enum:"agreed,pending,overruled" doc:"agreed: tagged for all; pending: too few spam votes; overruled: wanted by enough"`
 	Spam    int    `json:"spam" doc:"voters for spam; a customer's mailboxes count once, and so do a partner's customers"`
 	NotSpam int    `json:"not_spam" doc:"voters for wanted mail"`
-	Votes   []Vote `json:"votes" doc:"newest first, after the vote on the message itself"`
+	Votes   []Vote `json:"votes" doc:"newest first, but that on the listed message comes first"`
 }
 
 // Vote is one report of a Campaign.
@@ -26,7 +26,7 @@ type Vote struct {
 	Account mail.Login `json:"account"`
 	Mailbox mail.Login `json:"mailbox,omitempty" doc:"the account's user mailbox that voted, if any"`
 	Partner string     `json:"partner,omitempty" doc:"the account's partner, whose customers count once"`
-	Ignored bool       `json:"ignored,omitempty" doc:"the account has opted out since, or is no longer filtered"`
+	Ignored bool       `json:"ignored,omitempty" doc:"the account has opted out since, is disabled or is no longer filtered"`
 	Message string     `json:"message" doc:"the ID of the reported message"`
 	Spam    bool       `json:"spam"`
 	Time    time.Time  `json:"time"`

@@ -20,9 +20,12 @@ type CompactFingerprint struct {
 // CompactFingerprintBytes is the length of an encoded CompactFingerprint.
 const CompactFingerprintBytes = 4 * (3 + openingSamples + textSamples)
 
+// compactOpeningPhrases is the length of the opening. It is short, so that it ends before the footer of a brief message.
+const compactOpeningPhrases = 10
+
 // What near duplicates have in common.
 const (
-	minCommonOpening = 2 // samples, unless the subjects are equal
+	minCommonOpening = 2 // samples
 	commonTextShare  = 3 // one in this many samples
 )
 
@@ -49,7 +52,7 @@ func (e *extractor) compactFingerprint(msg *mimeparse.Summary) CompactFingerprin
 		Links:   uint32(e.hashLinks(msg)),
 		Payload: uint32(hashPayload(msg, &e.author)),
 	}
-	for i, h := range e.tokens.phrases.openingSample() {
+	for i, h := range e.tokens.phrases.openingSample(compactOpeningPhrases) {
 		f.Opening[i] = uint32(h)
 	}
 	for i, h := range e.tokens.phrases.textSample() {
@@ -69,20 +72,20 @@ func (f *CompactFingerprint) IndexKeys() []uint32 {
 	return slices.DeleteFunc(keys, func(h uint32) bool { return h == 0 })
 }
 
-// IsNearDuplicate reports whether two messages begin alike and share much of their text. The text alone is not enough,
+// IsNearDuplicate reports whether two messages open alike and share much of their text. The text alone is not enough,
 // because unrelated messages may share a long footer. Short texts are often alike by chance, so their links must be
-// equal too.
+// equal too, but their subject can stand for the opening.
 func (f *CompactFingerprint) IsNearDuplicate(other *CompactFingerprint) bool {
-	sameSubject := f.Subject != 0 && f.Subject == other.Subject
-	if !sameSubject && countCommon(f.Opening[:], other.Opening[:]) < minCommonOpening {
-		return false
-	}
+	opensAlike := countCommon(f.Opening[:], other.Opening[:]) >= minCommonOpening
 	samples, otherSamples := countSamples(f.Text[:]), countSamples(other.Text[:])
-	isShort := min(samples, otherSamples) < textSamples
-	if isShort && f.Links != other.Links {
-		return false
+	if isShort := min(samples, otherSamples) < textSamples; isShort {
+		if f.Links != other.Links {
+			return false
+		}
+		sameSubject := f.Subject != 0 && f.Subject == other.Subject
+		opensAlike = opensAlike || sameSubject
 	}
-	return commonTextShare*countCommon(f.Text[:], other.Text[:]) >= max(samples, otherSamples)
+	return opensAlike && commonTextShare*countCommon(f.Text[:], other.Text[:]) >= max(samples, otherSamples)
 }
 
 // countSamples returns the number of hashes before the first missing one.

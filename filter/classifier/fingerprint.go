@@ -51,14 +51,14 @@ func NewFingerprint(msg *mimeparse.Summary) Fingerprint {
 	ts := &e.tokens
 	tokens := make([]uint64, 0, MaxFingerprintTokens)
 	tokens = append(tokens, TotalToken, ts.sender, ts.subject, e.hashLinks(msg), hashPayload(msg, &e.author), digest(msg))
-	tokens = append(tokens, ts.phrases.openingSample()...)
+	tokens = append(tokens, ts.phrases.openingSample(openingPhrases)...)
 	return Fingerprint{Tokens: slices.Concat(tokens, ts.phrases.textSample()), firstText: len(tokens)}
 }
 
-// openingSample returns the smallest hashes of the first phrases. They differ from those of the same phrases later in a text.
-func (p *phraseSet) openingSample() []uint64 {
+// openingSample returns the smallest hashes of the first n phrases. They differ from those of the same phrases later in a text.
+func (p *phraseSet) openingSample(n int) []uint64 {
 	var opening minHashes
-	for _, h := range p.opening[:p.nOpening] {
+	for _, h := range p.opening[:min(p.nOpening, n)] {
 		opening.add(mix(h))
 	}
 	return opening.hashes[:min(opening.n, openingSamples)]

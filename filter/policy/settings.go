@@ -29,6 +29,8 @@ type Setting struct {
 
 	// ProviderOnly prevents customers from changing the setting.
 	ProviderOnly bool
+	// Lock, if set, is a value that only the provider can set or remove. It wins over any other value in any layer.
+	Lock string
 	// AccountOnly prevents a domain from having a value of its own.
 	AccountOnly bool
 
@@ -45,6 +47,7 @@ const (
 	Required      = "required"
 	Listed        = "listed"
 	Daily         = "daily"
+	Forbidden     = "forbidden"
 )
 
 // WhenReachableVersion is the first protocol version that supports recipients=when-reachable.
@@ -101,8 +104,10 @@ func mailSettings() []Setting {
 			Description: "subject prefix for tagged mail, such as [spam]; none: tag in the header only"},
 		{Key: KeyJunk, Group: GroupSpam, Values: []string{Off, On}, Default: Off, MinVersion: 23,
 			Description: "file tagged spam in the Junk folder of a mailbox; new accounts default to on"},
-		{Key: KeySharedVotes, Group: GroupSpam, Values: []string{Off, On}, Default: Off, MinVersion: SharedVotesVersion, AccountOnly: true,
-			Description: "share the account's spam reports as hashes, and tag mail that three customers have reported; new clusters default to on"},
+		{Key: KeySharedVotes, Group: GroupSpam, Values: []string{Off, On, Forbidden}, Default: Off, MinVersion: SharedVotesVersion,
+			Lock: Forbidden, AccountOnly: true,
+			Description: "share the account's spam reports as hashes, and tag mail that three customers have reported; new clusters default to on; " +
+				"forbidden is off, and only the provider can change it"},
 		{Key: "virus", Group: GroupSpam, Values: []string{Quarantine.String(), Reject.String()}, Default: "reject",
 			Description: "action for mail that contains a virus"},
 		{Key: "unscanned", Group: GroupSpam, Values: []string{Accept.String(), Tag.String(), Quarantine.String()}, Default: "tag",
@@ -227,9 +232,15 @@ func (s Settings) Canonical() (Settings, error) {
 	return out, nil
 }
 
+// IsLock reports whether a canonical value is s.Lock.
+func (s Setting) IsLock(value string) bool { return value != "" && value == s.Lock }
+
 // Effective returns the value from the first layer that validly sets s, and that layer's index. If none does, it
-// returns the built-in default and len(layers).
+// returns the built-in default and len(layers). A layer with s.Lock comes before all others.
 func (s Setting) Effective(layers ...Settings) (value string, layer int) {
+	if i := slices.IndexFunc(layers, func(l Settings) bool { return s.IsLock(l[s.Key]) }); i >= 0 {
+		return s.Lock, i
+	}
 	for i, l := range layers {
 		if v, err := s.ParseValue(l[s.Key]); l[s.Key] != "" && err == nil {
 			return v, i

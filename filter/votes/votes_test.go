@@ -63,6 +63,7 @@ func voterOf(customer mail.Login) Voter {
 func message(n int) (f classifier.CompactFingerprint) {
 	base := uint32(100 * (n + 1))
 	f.Subject, f.Links, f.Payload = base, base+1, base+2
+	f.Opening[0], f.Opening[1] = base+3, base+4
 	for i := range f.Text {
 		f.Text[i] = base + 10 + uint32(i)
 	}
@@ -287,8 +288,8 @@ func TestCampaignsGroupNearDuplicates(t *testing.T) {
 	fx.vote(0, true, "a", "b.anna")
 	fx.vote(1, true, "a")
 	fx.cast(Cast{Login: "c", Ballots: []Ballot{ballot(variant, true)}})
-	describe := func(customer mail.Login, limit int) (out string) {
-		campaigns, err := Reader{R: fx.db}.Campaigns(fx.now, voterOf, customer, limit)
+	describe := func(q Query) (out string) {
+		campaigns, err := Reader{R: fx.db}.Campaigns(q, fx.now, voterOf)
 		fx.must(err)
 		for _, c := range campaigns {
 			for _, r := range c.Reports {
@@ -298,9 +299,16 @@ func TestCampaignsGroupNearDuplicates(t *testing.T) {
 		}
 		return out
 	}
-	got := []string{describe("", 0), describe("", 1), describe("b", 0), describe("d", 0)}
-	if want := []string{"c b.anna a {3 0}a {1 0}", "c b.anna a {3 0}", "b.anna c a {3 0}", ""}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+	for want, q := range map[string]Query{
+		"c b.anna a {3 0}a {1 0}": {},
+		"c b.anna a {3 0}":        {Limit: 1},
+		"b.anna c a {3 0}":        {Customer: "b"},
+		"":                        {Customer: "d"},
+		"a {1 0}":                 {Fingerprint: ballot(message(1), true).Fingerprint},
+	} {
+		if got := describe(q); got != want {
+			t.Errorf("%+v: got %q, want %q", q, got, want)
+		}
 	}
 }
 

@@ -54,6 +54,9 @@ func loadFilter(req *web.Request, domain string) (wire.EffectiveFilter, error) {
 	return req.API.AccountFilter(req.Ctx, req.Login())
 }
 
+// lockedValue is the value by which the provider turns a setting off. Customers can neither choose nor change it.
+const lockedValue = "forbidden"
+
 // renderFilter renders the filter settings of the account or a domain. After a failed submission, posted holds the
 // submitted values and invalidKey the setting to mark.
 func renderFilter(req *web.Request, status int, domain string, posted url.Values, invalidKey string) error {
@@ -70,6 +73,10 @@ func renderFilter(req *web.Request, status int, domain string, posted url.Values
 		p.Offered = slices.ContainsFunc(offers, func(o wire.Offer) bool { return o.Filter && !o.Has })
 	}
 	for _, s := range current.Settings {
+		if s.Value == lockedValue {
+			continue
+		}
+		s.Values = slices.DeleteFunc(s.Values, func(v string) bool { return v == lockedValue })
 		c := filterChoice{FilterSetting: s, Invalid: s.Key == invalidKey, Selected: s.Value}
 		p.HasOverrides = p.HasOverrides || s.From == scopeOf(domain) && s.Key != "release"
 		if posted.Has(s.Key) {

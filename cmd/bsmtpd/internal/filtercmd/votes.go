@@ -19,13 +19,14 @@ import (
 const maxListedVoters = 10
 
 func filterVotes(a *cli.App) *cobra.Command {
-	return cli.Group("votes", "Show and undo customers' spam reports", `Customers vote by moving mail into or out of Junk, and by reporting it from the history.
+	return cli.Group("votes", "Show and undo customers' spam reports",
+		`Customers vote by moving mail into or out of Junk, and by reporting it from the history.
 Mail that three customers have reported is tagged for all accounts with the setting
 shared-votes. See doc/howto/filter.md.`, votesList(a), votesForget(a))
 }
 
 func votesList(a *cli.App) *cobra.Command {
-	var account string
+	var account, message string
 	var limit int
 	c := &cobra.Command{
 		Use:   "list",
@@ -36,23 +37,30 @@ duplicates. A vote holds no text, so use "bsmtpd history show" to identify a mes
 SPAM and NOT SPAM count voters. A customer's mailboxes count once, and so do the customers
 of one partner. The states are:
 
-  agreed     near duplicates are tagged for all accounts that take part
+  agreed     near duplicates are tagged, unless training or an allowlist says otherwise
   pending    fewer than three voters call it spam
-  overruled  at least three voters, and at least half as many as call it spam, want it`,
-		Example: "  bsmtpd filter votes list\n  bsmtpd filter votes list --account jansen",
+  overruled  three or more voters call it not spam, and at most twice as many call it spam`,
+		Example: "  bsmtpd filter votes list\n  bsmtpd filter votes list --account jansen\n  bsmtpd filter votes list --message 000000000S002",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			if limit < 0 {
 				return cli.Usagef("--limit must not be negative")
 			}
-			result, err := cl.Campaigns(c.Context(), mail.Login(account), limit)
+			var login mail.Login
+			if account != "" {
+				var err error
+				if login, err = a.ResolveLogin(account); err != nil {
+					return err
+				}
+			}
+			result, err := cl.Campaigns(c.Context(), login, message, limit)
 			if err != nil {
 				return err
 			}
 			list := cli.List[wire.Campaign]{
 				Columns: []string{"MESSAGE", "REPORTED", "STATE", "SPAM", "NOT SPAM", "VOTERS"},
 				Row:     campaignRow,
-				Empty:   "no votes",
+				Empty:   "no votes; only accounts with the filter setting shared-votes=on can vote",
 			}
 			err = list.Print(a, func(yield func(wire.Campaign, error) bool) {
 				for _, campaign := range result.Campaigns {
@@ -68,6 +76,7 @@ of one partner. The states are:
 		}),
 	}
 	c.Flags().StringVar(&account, "account", "", "show only the messages that the account `LOGIN` has reported")
+	c.Flags().StringVar(&message, "message", "", "show only the votes on near duplicates of the message `ID`")
 	c.Flags().IntVar(&limit, "limit", 100, "show at most `N` messages; 0 for all")
 	return c
 }
@@ -112,11 +121,11 @@ func votesForget(a *cli.App) *cobra.Command {
 		Use:   "forget LOGIN",
 		Short: "Undo an account's influence on the filter",
 		Long: `Delete the votes of an account and its user mailboxes, or those of one user mailbox. New
-mail is judged without them at once. Mail that has been tagged stays tagged, and the
-account's own training is not changed.
+mail is judged without them at once. Waiting mail loses a tag that a rescan has given it,
+but not one that it got on arrival. The account's own training is not changed.
 
-The account can vote again. To prevent that, set its shared-votes to off.`,
-		Example: "  bsmtpd filter votes forget jansen\n  bsmtpd account set jansen --shared-votes off",
+The account can vote again. To prevent that, set its shared-votes to forbidden.`,
+		Example: "  bsmtpd filter votes forget jansen\n  bsmtpd account set jansen --shared-votes forbidden",
 		Args:    cli.ExactArgs("LOGIN"),
 		RunE: a.WithAccount(func(c *cobra.Command, _ []string, cl *client.Client, login mail.Login) error {
 			result, err := cl.ForgetVotes(c.Context(), login)

@@ -43,7 +43,7 @@ func historyReport(a *cli.App) *cobra.Command {
 		Use:   "report --spam|--ham|--undo ID...",
 		Short: "Report received messages as spam or not spam",
 		Long: `Report filtered messages on behalf of the account or mailbox that received them, even after
-their delivery. A report of spam tags that recipient's near-duplicates at once, and
+their delivery. A report of spam tags that recipient's further copies at once, and
 everybody's when three customers agree. Only a fingerprint is shared, never text. A new
 report replaces the recipient's earlier one. The message is not moved or released.
 
