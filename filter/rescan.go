@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 
+	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/scanner"
 	"bsmtpd/mail"
@@ -24,6 +25,7 @@ var rescanStages = []struct {
 }{
 	{"words", (*messageScan).classify},
 	{votesStage, (*messageScan).scoreVotes},
+	{"lists", (*messageScan).checkAuthorAllowlist},
 }
 
 // SpamNews returns a value that changes whenever a rescan of an account's mail may give another result. With an empty
@@ -140,6 +142,25 @@ func (sc *messageScan) repeatStages(ctx context.Context, base policy.ScoreBase) 
 	for _, stage := range rescanStages {
 		if stage.run(sc, ctx); sc.err != nil {
 			return
+		}
+	}
+}
+
+// checkAuthorAllowlist applies the allowlist entries for the authenticated author, which may be newer than the message.
+func (sc *messageScan) checkAuthorAllowlist(ctx context.Context) {
+	if sc.verifiedAuthor == "" {
+		return
+	}
+	for i, rcpt := range sc.rcpts {
+		q := sc.listQuery(rcpt.domain, []mail.Domain{sc.verifiedAuthor.Domain()})
+		q.Authors = []lists.Author{{Address: sc.verifiedAuthor, Authenticated: true}}
+		result, err := sc.queryLists(ctx, rcpt.account.Login, q)
+		if err != nil {
+			sc.err = err
+			return
+		}
+		if result.Allowed() {
+			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Allowed})
 		}
 	}
 }

@@ -122,6 +122,18 @@ func TestARescanDoesNotTagExemptMail(t *testing.T) {
 	}
 }
 
+func TestARescanObeysALaterAllowlistEntry(t *testing.T) {
+	runFixture(t, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", true)
+		fx.dns.update(func() { fx.dns.txt["world.example"] = "v=spf1 +all" })
+		m := fx.queue(listingOffer)
+		fx.trainSpam(listingOffer, false)
+		fx.wantRescan("before the entry", m, spool.FoundSpam)
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "world.example", Allow: true})
+		fx.wantRescan("after it", m, spool.Unchanged)
+	})
+}
+
 func TestARescanForVirusesIgnoresReleasedOnesAndFailures(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Clamd.Address = "clamd:3310" }, func(fx *fixture) {
 		respond := func(text string) { fx.net.handle("clamd:3310", fakeClamd(func(string) string { return text })) }

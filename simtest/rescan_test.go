@@ -11,6 +11,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
+	"bsmtpd/spool"
 	"bsmtpd/test/tier"
 )
 
@@ -88,5 +89,28 @@ func TestMailInTheObjectStoreIsRescannedAtMostDaily(t *testing.T) {
 		w.Sleep(24*time.Hour + time.Minute)
 		want(1, 1)
 		w.deliverAll()
+	})
+}
+
+func TestAMirrorDoesNotResendAVirusWhoseOriginalIsGone(t *testing.T) {
+	t.Parallel()
+	RunWith(t, 1, cheapPasswords, func(w *World) {
+		w.AddAccount("jansen")
+		w.setMirror(wire.SetMirror{Keep: "1d", Password: mirrorPassword})
+		w.SetOffline("jansen")
+		msg := w.NewMessage(400, "jansen")
+		w.must("send", w.Send(msg))
+		w.Sleep(5 * time.Minute)
+		id := msg.Acceptances()[0].ID
+		found := spool.ChangeVerdict{Item: spool.Item{Queue: "account/jansen", ID: id}, Verdict: spool.FoundVirus, Virus: "Eicar"}
+		w.must("hold", w.cluster.Instance().Cluster().RecordRescan(w.t.Context(), found, "", spool.Enqueue{}, nil))
+		w.Remove(id)
+		w.actOnMail("purge", wire.Filter{Account: "jansen"})
+		_, err := w.tryResend(wire.SendMirror{Password: mirrorPassword, Again: true})
+		w.must("mirror send", err)
+		w.Sleep(time.Minute)
+		if job := w.getMirror().Sending; job.Unreadable != 1 {
+			w.Errorf("the job ended with %+v", job)
+		}
 	})
 }

@@ -11,6 +11,9 @@ import (
 func newDSN(msg *Message, to []DSNRecipient) PendingDSN {
 	dsn := PendingDSN{Key: DSNKey{ID: msg.ID, Queue: msg.Queue}, From: msg.From, Return: msg.Return, EnvID: msg.EnvID, Arrived: msg.Arrived,
 		Size: msg.BodySize(), Body: msg.Body, UTF8: msg.UTF8, EightBit: msg.EightBit, To: to, Authenticated: msg.Authenticated}
+	if msg.Hold.IsForVirus() {
+		dsn.Return = mail.ReturnHeaders
+	}
 	if dsn.HasForwarding() && !msg.Queue.IsOutbound() {
 		dsn.PrependHeaders = msg.PrependHeaders
 		dsn.SkipBytes = msg.SkipBytes

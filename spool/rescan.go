@@ -100,9 +100,12 @@ type ChangeVerdict struct {
 	SkipBytes      int64  `cbor:"7,keyasint,omitempty"`
 }
 
-// Apply changes the message and returns it. It never interrupts or postpones a delivery: it fails with mail.Conflict
-// while a delivery session, a POP3 client or an account move uses the queue. It fails with mail.NotFound if the message
-// has left the queue, is held, or needs no change, so the command can be repeated.
+// Apply changes the message and returns it. It fails with mail.Conflict while a POP3 client or an account move uses
+// the queue. It fails with mail.NotFound if the message has left the queue, is held, or needs no change, so the command
+// can be repeated.
+//
+// During a delivery session, a verdict about spam fails with mail.Conflict too. A virus is recalled from the session,
+// which continues with all other mail. The message is then returned unchanged, and the command must be repeated.
 func (c ChangeVerdict) Apply(txn *Txn) (Message, error) {
 	if !c.Item.Queue.IsAccount() {
 		return Message{}, invalidf("only mail for a customer's server is rescanned, not mail in %s", c.Item.Queue)
@@ -127,22 +130,33 @@ func (c ChangeVerdict) Apply(txn *Txn) (Message, error) {
 	if !c.changes(&msg) {
 		return msg, mail.Fail(mail.NotFound, "the verdict does not change the message")
 	}
-	if err := txn.checkIdle(q); err != nil {
+	if err := txn.checkNotLeased(q.Name); err != nil {
 		return msg, err
 	}
 	if c.Verdict == FoundVirus {
-		virus := truncateText(c.Virus)
-		msg.Hold = &Hold{By: RescanActor, Reason: "virus " + virus, At: txn.Now, Virus: virus}
-		q.Held++
-		if err := txn.putQueue(q); err != nil {
-			return msg, err
-		}
-	} else {
-		r := msg.Rescanned()
-		r.PrependHeaders = c.PrependHeaders
-		r.SkipBytes = c.SkipBytes
-		msg.setRescan(r)
+		return c.hold(txn, msg)
 	}
+	if q.isClaimed(txn.Now) {
+		return msg, errQueueInUse()
+	}
+	r := msg.Rescanned()
+	r.PrependHeaders = c.PrependHeaders
+	r.SkipBytes = c.SkipBytes
+	msg.setRescan(r)
+	return msg, txn.putMessage(&msg)
+}
+
+// hold holds a message for its virus, unless it may be in transit.
+func (c *ChangeVerdict) hold(txn *Txn, msg Message) (Message, error) {
+	virus := truncateText(c.Virus)
+	result, err := Act{Action: ActHold, Items: []Item{c.Item}, By: RescanActor, Reason: "virus " + virus}.Apply(txn)
+	if err != nil || result.Done == 0 {
+		return msg, err
+	}
+	if msg, _, err = (Reader{R: txn.Tx}).Message(msg.Queue, msg.ID); err != nil {
+		return msg, err
+	}
+	msg.Hold.Virus = virus
 	return msg, txn.putMessage(&msg)
 }
 
@@ -169,18 +183,18 @@ func (c *ChangeVerdict) changes(msg *Message) bool {
 // ErrInTransit is the cause of a ChangeVerdict that has failed because the queue is in use.
 var ErrInTransit = errors.New("the queue is being delivered, fetched or moved, so the message may be in transit; try again")
 
-// checkIdle returns mail.Conflict if mail may be leaving q.
-func (txn *Txn) checkIdle(q *Queue) (err error) {
-	var leasedUntil mail.Time
-	if txn.LeasedUntil != nil {
-		if leasedUntil, err = txn.LeasedUntil(q.Name); err != nil {
-			return err
-		}
+func errQueueInUse() error { return &mail.Error{Kind: mail.Conflict, Err: ErrInTransit} }
+
+// checkNotLeased returns mail.Conflict while a client or an account move has leased a queue.
+func (txn *Txn) checkNotLeased(name QueueName) error {
+	if txn.LeasedUntil == nil {
+		return nil
 	}
-	if q.isClaimed(txn.Now) || leasedUntil > txn.Now {
-		return &mail.Error{Kind: mail.Conflict, Err: ErrInTransit}
+	leasedUntil, err := txn.LeasedUntil(name)
+	if err == nil && leasedUntil > txn.Now {
+		return errQueueInUse()
 	}
-	return nil
+	return err
 }
 
 // Locks reports whether the whole queue is on hold, and whether a delivery session has claimed it.

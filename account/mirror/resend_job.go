@@ -15,6 +15,7 @@ import (
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // A day's mail may exceed the account's quota, and a full account rejects new mail. A job therefore uses only half
@@ -174,6 +175,9 @@ func (j *resendJob) tryResend(ctx context.Context, c *catalog.Copy, stored *stor
 	if secret.Hour > c.Hour {
 		return unreadableError{errors.New("the hourly key for this copy has been destroyed")}
 	}
+	if j.hasKnownVirus(c.MessageID) {
+		return unreadableError{errors.New("a rescan has found a virus in the original")}
+	}
 	secret = secret.advanceTo(c.Hour)
 	sealed, err := stored.open()
 	if err != nil {
@@ -212,6 +216,15 @@ func (j *resendJob) tryResend(ctx context.Context, c *catalog.Copy, stored *stor
 		}
 	}
 	return nil
+}
+
+// hasKnownVirus reports whether a message was held for a virus and never delivered. Its copy inherits the hold only while
+// the original exists, which the customer can delete.
+func (j *resendJob) hasKnownVirus(id mail.ID) bool {
+	entries, _ := j.Cluster.History().Lookup(history.AttemptID{ID: id}, j.mirror.Login) // a damaged history must not block mail
+	return slices.ContainsFunc(entries, func(e history.Entry) bool {
+		return e.WasRescannedAs(history.NoteVirus) && e.State != history.StateDelivered
+	})
 }
 
 // errorTaggingReader wraps read errors in unreadableError, to distinguish them from cluster errors.

@@ -22,6 +22,9 @@ func (c RecordRescan) record(tx *txn) (send bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	if isOnlyRecalled := c.Change.Verdict == spool.FoundVirus && msg.Hold == nil; isOnlyRecalled {
+		return false, nil
+	}
 	e := c.event(&msg)
 	if c.By != "" {
 		if err := tx.audit(c.By, "queue rescan", string(msg.Queue), msg.ID.String()+": "+e.Text, ""); err != nil {

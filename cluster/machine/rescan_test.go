@@ -84,11 +84,42 @@ func TestARescanDoesNotChangeMailThatIsHeldOrInTransit(t *testing.T) {
 		f := newRescanFixture(t)
 		f.do(c.prepare(f.item))
 		for _, v := range []spool.RescanVerdict{spool.FoundSpam, spool.FoundVirus} {
+			if name == "claimed" && v == spool.FoundVirus {
+				continue // see TestAVirusIsRecalledFromADeliverySession
+			}
 			err := f.rescan(v)
 			if m := f.message(); err == nil || m.UsesRescan() || errors.Is(err, spool.ErrInTransit) != c.inTransit {
 				t.Errorf("%s, verdict %d: %v, %+v", name, v, err, m)
 			}
 		}
+	}
+}
+
+func TestAVirusIsRecalledFromADeliverySession(t *testing.T) {
+	f := newRescanFixture(t)
+	f.do(spool.Claim{Queue: f.item.Queue, Node: "n1", Session: 7, TTL: time.Minute})
+	if err := f.rescan(spool.FoundVirus); err != nil || f.message().Hold != nil {
+		t.Fatalf("before the session has confirmed the recall: %v, %+v", err, f.message().Hold)
+	}
+	q, _, err := spool.Reader{R: f.db}.Queue(f.item.Queue)
+	if err != nil || len(q.Claim.Recalls) != 1 {
+		t.Fatalf("the claim is %+v: %v", q.Claim, err)
+	}
+	f.do(spool.SettleWithTrash{Queue: f.item.Queue, Session: 7, Recalls: q.Claim.Recalls})
+	if err := f.rescan(spool.FoundVirus); err != nil || !f.message().Hold.IsForVirus() {
+		t.Errorf("afterward: %v, %+v", err, f.message().Hold)
+	}
+}
+
+func TestTheBounceOfAVirusReturnsOnlyItsHeader(t *testing.T) {
+	f := newRescanFixture(t)
+	if err := f.rescan(spool.FoundVirus); err != nil {
+		t.Fatal(err)
+	}
+	f.do(spool.Act{Action: spool.ActBounce, Items: []spool.Item{f.item}, By: "op"})
+	dsns, err := spool.Reader{R: f.db}.PendingDSNs(spool.DSNKey{}, 2)
+	if err != nil || len(dsns) != 1 || dsns[0].Return != mail.ReturnHeaders {
+		t.Errorf("the DSNs are %+v: %v", dsns, err)
 	}
 }
 

@@ -3,6 +3,7 @@ package notice
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
@@ -21,6 +22,10 @@ type VirusComposer struct {
 func (c VirusComposer) Compose(m *spool.Message, virus string, isLast bool) (spool.Enqueue, []byte, error) {
 	login := m.Queue.Login()
 	rcpts := c.Router.Owners(login)
+	isOutsideMailbox := func(t spool.Target) bool { return t.Queue != spool.MailboxQueue(login) }
+	if !slices.ContainsFunc(rcpts.To, isOutsideMailbox) { // a customer with their own server may never read that mailbox
+		_ = c.Router.add(&rcpts, mail.Address("postmaster@"+m.To[0].Address.Domain()), func(q spool.QueueName) bool { return q != m.Queue })
+	}
 	if len(rcpts.To) == 0 {
 		rcpts.To = mailboxTarget(login, c.Hostname)
 	}

@@ -5,15 +5,26 @@ import (
 	"testing"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
+
+func (f *announceFixture) virusComposer() VirusComposer {
+	resolve := func(to mail.Address) (recipient.Result, error) {
+		d, err := f.reader().Lookup(to)
+		return recipient.Result{Address: to, Destination: d}, err
+	}
+	router := Router{Directory: f.reader(), Resolve: resolve}
+	return VirusComposer{Hostname: "mx.provider.example", Router: router, Now: func() mail.Time { return f.now }}
+}
 
 func TestAVirusNoticeReachesAnOwnerWithoutAContactInTheirLanguage(t *testing.T) {
 	f := newAnnounceFixture(t)
 	f.addCustomer("anna", "", "")
 	f.addCustomer("bert", "", directory.Locale("nl"))
-	c := VirusComposer{Hostname: "mx.provider.example", Router: Router{Directory: f.reader()}, Now: func() mail.Time { return f.now }}
+	c := f.virusComposer()
 	for login, last := range map[mail.Login]string{"anna": "further viruses", "bert": "Verdere virussen"} {
 		m := &spool.Message{Queue: spool.AccountQueue(login), From: "eve@world.example", To: []spool.Recipient{{Address: "info@example.com"}}}
 		e, body, err := c.Compose(m, "Test.Evil", true)
@@ -26,5 +37,23 @@ func TestAVirusNoticeReachesAnOwnerWithoutAContactInTheirLanguage(t *testing.T) 
 				t.Errorf("the notice lacks %q:\n%s", want, body)
 			}
 		}
+	}
+}
+
+func TestAVirusNoticeGoesToTheCustomersServerIfThereIsNoContact(t *testing.T) {
+	f := newAnnounceFixture(t)
+	f.addCustomer("anna", "", "")
+	if err := f.update(func(tx kv.Tx) error {
+		domain := directory.PutDomain{Domain: directory.Domain{Name: "anna.example", Login: "anna"}, IfVersion: directory.AnyVersion}
+		_, err := directory.PutDomains{Items: []directory.PutDomain{domain}}.Apply(tx, f.now)
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	c := f.virusComposer()
+	m := &spool.Message{Queue: "account/anna", To: []spool.Recipient{{Address: "info@anna.example"}}}
+	e, _, err := c.Compose(m, "Test.Evil", false)
+	if err != nil || len(e.Targets) != 1 || e.Targets[0].Queue != m.Queue || e.Targets[0].To[0].Address != "postmaster@anna.example" {
+		t.Errorf("the notice goes to %+v: %v", e.Targets, err)
 	}
 }

@@ -86,7 +86,8 @@ func (p *pass) update(current news, now mail.Time) bool {
 // turn rescans the next few messages of a queue that are due.
 func (w *walker) turn(ctx context.Context, p *pass) (turnOutcome, error) {
 	current, err := w.check.news(p.queue.Login())
-	if err != nil || current == (news{}) {
+	knowsNothing := current == news{} && p.news == news{}
+	if err != nil || knowsNothing {
 		return isDone, err
 	}
 	if !p.update(current, w.deps.Cluster.Now()) || w.CheckAvailable() != nil {

@@ -1,8 +1,8 @@
 // Package rescan checks the mail that waits in push queues again: for spam after training, and for viruses after clamd
 // has loaded new signatures. The leader does this in the background, and any node on request.
 //
-// A rescan only reads, and proposes one command for each verdict that changes. It never claims a queue, so it cannot
-// delay a delivery. Its progress is not stored. See doc/design/filter.md.
+// A rescan only reads, and proposes one command for each verdict that changes. It never claims a queue, so it does
+// not delay other mail. Its progress is not stored. See doc/design/filter.md.
 package rescan
 
 import (
@@ -32,6 +32,9 @@ const (
 	bytesPerScan   = 100_000 // a larger message counts as several scans
 
 	signaturePollInterval = 10 * time.Second
+
+	recallPollInterval = 100 * time.Millisecond // between two commands to hold a virus that a session has yet to give up
+	maxRecallWait      = 5 * time.Second
 
 	// dailyInterval is the minimum time between two automatic virus scans of a message. It also applies to spam if the
 	// body is in the object store.
@@ -223,7 +226,11 @@ func (r *Rescanner) commit(ctx context.Context, m *spool.Message, change spool.C
 			return err
 		}
 	}
-	if err := r.deps.Cluster.RecordRescan(ctx, change, by, notice, body); err != nil {
+	record := func() error { return r.deps.Cluster.RecordRescan(ctx, change, by, notice, body) }
+	if err = record(); change.Verdict == spool.FoundVirus {
+		err = r.awaitHold(ctx, change, err, record)
+	}
+	if err != nil {
 		return err
 	}
 	if body != nil {
@@ -232,6 +239,29 @@ func (r *Rescanner) commit(ctx context.Context, m *spool.Message, change spool.C
 	r.deps.Log.Info("waiting message rescanned", "id", m.ID, "queue", m.Queue, "result", resultLabels[change.Verdict],
 		"score", float64(change.Score)/100, "virus", change.Virus)
 	return nil
+}
+
+// awaitHold repeats the command that holds a virus until the delivery session has confirmed the recall. err is the
+// result of the first command.
+func (r *Rescanner) awaitHold(ctx context.Context, change spool.ChangeVerdict, err error, record func() error) error {
+	for waited := time.Duration(0); err == nil; waited += recallPollInterval {
+		m, ok, readErr := r.deps.Cluster.Spool().Message(change.Item.Queue, change.Item.ID)
+		switch {
+		case readErr != nil, m.Hold.IsForVirus():
+			return readErr
+		case !ok:
+			err = errGone
+		case waited >= maxRecallWait:
+			err = spool.ErrInTransit
+		default:
+			if err = host.Sleep(ctx, recallPollInterval); err == nil {
+				err = record()
+			}
+		}
+	}
+	r.deps.Log.Warn("a rescan has found a virus, but cannot hold the message now", "id", change.Item.ID, "queue", change.Item.Queue,
+		"virus", change.Virus, "error", err)
+	return err
 }
 
 // countNotices adds n to the number of virus notices that this node has sent to an account today, and returns the sum.

@@ -125,7 +125,7 @@ func (fx *fixture) apply(do func(*spool.Txn) error) error {
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
 	tx := fx.db.Begin()
-	err := do(&spool.Txn{Tx: tx, Now: fx.Now(), Settings: spool.DefaultSettings(),
+	err := do(&spool.Txn{Tx: tx, Now: fx.Now(), Settings: spool.DefaultSettings(), Protocol: spool.RescanVersion,
 		NewID:  func() mail.ID { fx.lastIndex++; return mail.NewID(fx.lastIndex, 0) },
 		Charge: func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil }})
 	if err != nil {
@@ -281,6 +281,29 @@ func TestMailThatIsInTransitOrHeldIsRescannedOnceItWaitsAgain(t *testing.T) {
 		act(spool.ActRelease)
 		time.Sleep(heldRetryDelay + listInterval)
 		fx.wantChanged("after the release", held, 1)
+	})
+}
+
+func TestAVirusIsHeldAlthoughASessionStartsDuringItsScan(t *testing.T) {
+	runFixture(t, func(fx *fixture) {
+		const queue = "account/anna"
+		item := fx.enqueue(queue, 1, spool.FoundVirus)[0]
+		m, _, _ := fx.Spool().Message(queue, item.ID)
+		fx.mustApply(func(txn *spool.Txn) error {
+			_, err := spool.Claim{Queue: queue, Node: "n1", Session: 7, TTL: time.Minute}.Apply(txn)
+			return err
+		})
+		time.AfterFunc(time.Second, func() {
+			q, _, _ := fx.Spool().Queue(queue)
+			fx.mustApply(func(txn *spool.Txn) error {
+				_, err := spool.SettleWithTrash{Queue: queue, Session: 7, Recalls: q.Claim.Recalls}.Apply(txn)
+				return err
+			})
+		})
+		if err := fx.r.commit(fx.t.Context(), &m, spool.ChangeVerdict{Item: item, Verdict: spool.FoundVirus, Virus: "Eicar"}, ""); err != nil {
+			t.Error(err)
+		}
+		fx.wantChanged("after the recall", []spool.Item{item}, 1)
 	})
 }
 

@@ -63,6 +63,7 @@ func (x *Index) Sync(r Reader, now mail.Time, voterOf VoterFunc) error {
 	if !isInLog {
 		return x.load(r, totals.Seq)
 	}
+	check := agreementCheck{index: x, now: now, voterOf: voterOf}
 	for x.seq < totals.Seq {
 		customer, err := r.R.Get(changeKey(x.seq + 1))
 		if err != nil {
@@ -76,7 +77,7 @@ func (x *Index) Sync(r Reader, now mail.Time, voterOf VoterFunc) error {
 		for _, e := range added {
 			x.addKeys(e)
 		}
-		if x.changesAgreement(added, removed, now, voterOf) {
+		if check.isFirstChange(added, removed) {
 			x.news++
 		}
 		x.seq++

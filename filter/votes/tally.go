@@ -67,27 +67,6 @@ func (x *Index) votesOn(s *Subject, now mail.Time) (found []*entry) {
 	return found
 }
 
-// changesAgreement reports whether the entries that have just been added and removed have changed the result of
-// Tally.IsSpam for one of their messages.
-func (x *Index) changesAgreement(added, removed []*entry, now mail.Time, voterOf VoterFunc) bool {
-	for _, changed := range slices.Concat(added, removed) {
-		for _, authenticated := range []bool{false, true} {
-			s := &Subject{Fingerprint: changed.fingerprint, Authenticated: authenticated}
-			after := x.votesOn(s, now)
-			before := slices.DeleteFunc(slices.Clone(after), func(e *entry) bool { return slices.Contains(added, e) })
-			for _, e := range removed {
-				if !e.isExpired(now) && s.isCoveredBy(e) {
-					before = append(before, e)
-				}
-			}
-			if tally(before, voterOf).IsSpam() != tally(after, voterOf).IsSpam() {
-				return true
-			}
-		}
-	}
-	return false
-}
-
 func tally(entries []*entry, voterOf VoterFunc) (t Tally) {
 	if len(entries) == 0 {
 		return t

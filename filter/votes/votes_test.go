@@ -202,6 +202,29 @@ func TestNewsChangesOnlyWithAnAgreement(t *testing.T) {
 	expect("it ends", 2)
 }
 
+func TestCatchingUpTalliesABoundedNumberOfVotes(t *testing.T) {
+	fx := newFixture(t)
+	for c := range 100 {
+		var ballots []Ballot
+		for i := range MaxBallots {
+			variant := message(0)
+			variant.Payload += uint32(i)
+			ballots = append(ballots, ballot(variant, false)) // these never agree, which would end the checks
+		}
+		fx.cast(Cast{Login: mail.Login(fmt.Sprint("c", c)), Ballots: ballots})
+	}
+	tallied := 0
+	fx.must(fx.index.Sync(Reader{R: fx.db}, fx.now, func(customer mail.Login) Voter {
+		if tallied++; tallied > 4*maxCheckedVotes {
+			t.Fatal("too many votes were tallied")
+		}
+		return voterOf(customer)
+	}))
+	if fx.index.News() == 0 {
+		t.Error("the unchecked votes are no news")
+	}
+}
+
 func TestStorageIsBounded(t *testing.T) {
 	fx := newFixture(t)
 	flood := func(login mail.Login, first, n int) {

@@ -52,10 +52,12 @@ func (m *spoolModel) recordRescan(index uint64, c machine.RecordRescan, body []b
 	}
 	must(r.Err)
 	msg := m.queues[it]
-	if msg == nil || msg.held || m.isClaimed(it.Queue) {
+	isVirus := c.Change.Verdict == spool.FoundVirus
+	isInTransit := m.isClaimed(it.Queue) && !isVirus
+	if msg == nil || msg.held || isInTransit {
 		fail(0, "the verdict %+v was applied to a message that is not waiting", c.Change)
 	}
-	if c.Change.Verdict == spool.FoundVirus {
+	if isVirus && m.recall(it) {
 		msg.held = true
 		msg.operatorChanged = true
 		msg.rule = 0
