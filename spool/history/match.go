@@ -11,8 +11,11 @@ func (s *search) match(v, headerFrom []byte) bool {
 	if q.Direction != AnyDirection && (q.Direction == Outbound) != (flags&flagOutbound != 0) {
 		return false
 	}
-	if verdict := r.byte(); q.Verdicts != 0 && q.Verdicts>>verdict&1 == 0 {
-		return false
+	if verdict := Verdict(r.byte()); !q.selectsVerdict(verdict) {
+		mayBeTagged := verdict == Accept && flags&flagOutbound == 0 && q.selectsVerdict(Tag) // addMatch reads the events
+		if !mayBeTagged {
+			return false
+		}
 	}
 	at := r.time()
 	isTooLate := q.Until != 0 && at > q.Until
@@ -82,4 +85,19 @@ func (s *search) matchAddress(p *Pattern, address []byte) bool {
 func hasDomain(address []byte, domain string) bool {
 	i := len(address) - len(domain)
 	return i > 0 && address[i-1] == '@' && string(address[i:]) == domain
+}
+
+func (q *Query) selectsVerdict(v Verdict) bool { return q.Verdicts == 0 || q.Verdicts>>v&1 != 0 }
+
+// isTaggedByRescan reports whether the encoded events leave a message with the tag of a rescan.
+func isTaggedByRescan(events [][]byte) (isTagged bool) {
+	for _, v := range events {
+		if len(v) < 2 || EventKind(v[1]) != Rescanned {
+			continue
+		}
+		if e, err := decodeEvent(v); err == nil && e.Note.Kind != NoteVirus {
+			isTagged = e.Note.Kind == NoteSpam
+		}
+	}
+	return isTagged
 }

@@ -23,7 +23,7 @@ type Query struct {
 	Domain    mail.Domain  // domain of a recipient, which must also match To
 	Since     mail.Time    // 0 means no lower bound
 	Until     mail.Time    // 0 means no upper bound
-	Verdicts  uint8        // bit mask of 1<<Verdict; 0 matches any verdict
+	Verdicts  uint8        // bit mask of 1<<Verdict; 0 matches any verdict, and Tag also the tag of a rescan
 	Client    netip.Prefix // an invalid prefix matches any client
 	State     State
 	Direction Direction
@@ -379,11 +379,14 @@ func (s *search) isAccountDeleted(k *parsedKey) bool {
 	return ok && string(k.base[len(attemptPrefix):idEnd]) >= deletedAt
 }
 
-// addMatch adds an otherwise matching attempt to the page if its state matches too.
+// addMatch adds an otherwise matching attempt to the page if its state and verdict match too.
 func (s *search) addMatch(k *parsedKey, v []byte) {
 	events, err := s.events.forAttempt(k)
 	if err != nil {
 		s.err, s.done = err, true
+		return
+	}
+	if verdict := Verdict(v[2]); !s.q.selectsVerdict(verdict) && !isTaggedByRescan(events) { // match has checked the length
 		return
 	}
 	if s.q.State != AnyState {

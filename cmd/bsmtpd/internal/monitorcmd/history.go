@@ -59,7 +59,8 @@ func (f *historyFlags) addTo(c *cobra.Command) {
 	s.StringVar(&f.account, "account", "", "match this account")
 	s.StringVar(&f.since, "since", "", "start time, such as 2h, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"")
 	s.StringVar(&f.until, "until", "", "end time (same syntax as --since); a date includes that whole day")
-	s.StringSliceVar(&f.verdict, "verdict", nil, "match any of these filter verdicts: "+strings.Join(Verdicts, ", "))
+	s.StringSliceVar(&f.verdict, "verdict", nil, "match any of these filter verdicts: "+strings.Join(Verdicts, ", ")+
+		"; tag includes mail that a rescan tagged")
 	s.StringVar(&f.client, "client", "", "match this client IP address or network")
 	s.BoolVar(&f.sent, "sent", false, "show only outbound mail")
 	s.BoolVar(&f.received, "received", false, "show only inbound mail")
