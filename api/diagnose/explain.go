@@ -120,6 +120,7 @@ type inboundExplainer struct {
 	failedNode           string // see ProbeOrigin.FailedNode; set only for staff
 	isFailedNodeDegraded bool
 
+	viruses      []queues.HeldVirus
 	heldByRule   bool // a rule holds some of the account's mail
 	caller       endpoint.Caller
 	forCustomer  bool // the caller is restricted to this account
@@ -210,6 +211,7 @@ func (e *inboundExplainer) loadState(login mail.Login) error {
 		return err
 	}
 	e.loadReplies()
+	e.viruses = queues.HeldViruses(node.Spool(), &e.queue)
 	now, lifetime := endpoint.SessionClock(e.h.Node)
 	e.presence, e.presenceErr = node.Directory().Presence(login, now, lifetime)
 	if e.presenceErr == nil {

@@ -310,16 +310,34 @@ func (e *inboundExplainer) checkHold() wire.Check {
 func (e *inboundExplainer) checkHeldMessages(n int64) wire.Check {
 	v, subject, verb := wire.Warn, fmt.Sprintf("%d of %s", n, endpoint.Plural(int(e.queue.Messages), "message")), "is on hold"
 	switch {
-	case n >= e.queue.Messages:
+	case n >= e.queue.Messages && !e.holdsOnlyViruses():
 		v, subject = wire.Bad, "every message"
 	case n > 1:
 		verb = "are on hold"
 	}
-	undo := fmt.Sprintf("to release it: bsmtpd queue release --account %s", e.acct.Login)
-	if e.heldByRule {
-		undo = "see also the rule check"
+	found := subject + " in the queue " + verb
+	advice := fmt.Sprintf("to list held mail: bsmtpd queue list --account %s --state hold", e.acct.Login)
+	others := "it"
+	if len(e.viruses) > 0 {
+		found += "; " + e.viruses[0].Finding()
+		advice = e.viruses[0].Advice(e.caller) + "; " + advice
+		others = "the mail without a virus"
 	}
-	return endpoint.NewCheck("hold", v, fmt.Sprintf("to list held mail: bsmtpd queue list --account %s --state hold; %s", e.acct.Login, undo), "%s in the queue %s", subject, verb)
+	if len(e.viruses) > 1 {
+		found += fmt.Sprintf(", and a virus was found in %d more", len(e.viruses)-1)
+	}
+	switch {
+	case e.heldByRule:
+		advice += "; see also the rule check"
+	case !e.holdsOnlyViruses():
+		advice += fmt.Sprintf("; to release %s: bsmtpd queue release --account %s", others, e.acct.Login)
+	}
+	return endpoint.NewCheck("hold", v, advice, "%s", found)
+}
+
+// holdsOnlyViruses reports whether there are individually held messages, and each contains a virus.
+func (e *inboundExplainer) holdsOnlyViruses() bool {
+	return len(e.viruses) > 0 && int64(len(e.viruses)) == e.queue.Held
 }
 
 func (e *inboundExplainer) checkQueue() wire.Check {

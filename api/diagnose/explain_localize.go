@@ -199,14 +199,15 @@ func (t *translator) domainFor(c *wire.Check, d *wire.DomainCheck) string {
 }
 
 func (t *translator) queuedText() string {
-	if t.queue.Messages == 0 {
+	queued := t.queue.Messages - int64(len(t.viruses)) // a virus will not be delivered
+	if queued <= 0 {
 		return t.catalog["waiting-none"]
 	}
 	name := "waiting"
 	if t.rejected.last != nil { // rejected mail is lost unless the sender resends it
 		name = "waiting-after-rejection"
 	}
-	s, _ := t.catalog.Translate(name, "count", strconv.FormatInt(t.queue.Messages, 10))
+	s, _ := t.catalog.Translate(name, "count", strconv.FormatInt(queued, 10))
 	return s
 }
 
@@ -372,6 +373,8 @@ func (t *translator) holdPhrase(c *wire.Check) phrase {
 		return phrase{}
 	case queues.IsHoldActive(h, mail.At(t.now)):
 		return phrase{key: key, age: t.elapsed(h.At), quote: holdReason(h, t.locale)}
+	case t.holdsOnlyViruses():
+		return phrase{key: "hold-virus", count: len(t.viruses)}
 	}
 	return phrase{key: "hold-some", count: int(t.out.Queue.HeldMessages)}
 }

@@ -195,7 +195,10 @@ func (t *translator) routeText(r *wire.RouteStatus) string {
 		key = "routes-partial"
 	}
 	queued, _ := t.catalog.Translate(key, "count", strconv.FormatInt(r.Messages, 10))
+	stopsNewMail := t.heldByRule || t.suspension != nil || queues.IsHoldActive(t.queue.Hold, mail.At(t.now))
 	switch {
+	case r.State == wire.RouteHeld && !stopsNewMail:
+		key = "next-attempt-held"
 	case r.State == wire.RouteHeld:
 		key = "next-attempt-warn"
 	case r.State == wire.RouteActive:

@@ -67,6 +67,9 @@ func Outcome(r *wire.HistoryRow, formatAddresses func([]string) string, formatDe
 	switch r.State {
 	case "waiting":
 		text, reason = "queued", ""
+		if r.Virus != "" {
+			text = "on hold"
+		}
 		if r.InMailbox {
 			text = "in the mailbox"
 		}

@@ -255,6 +255,8 @@ type actionWorker struct {
 	explicitIDs bool // the caller selected the messages by ID
 
 	queueInUse spool.QueueName // the last queue that could not be rescanned
+
+	skippedViruses []string // warnings, which are added last because warnNotHeld yields to earlier ones
 }
 
 // selectItems returns the copies of a message to act on when the caller gave its ID. A queue action skips
@@ -326,6 +328,7 @@ func (w *actionWorker) runByIDs(ids []mail.ID) error {
 }
 
 func (w *actionWorker) runByFilter(m *Matcher) error {
+	defer func() { w.Warnings = addWarnings(w.Warnings, w.skippedViruses...) }()
 	w.DryRun = w.dryRun
 	var err error
 	items := make([]spool.Item, 0, spool.MaxItems)
@@ -364,7 +367,7 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 	if err != nil {
 		return w.abortError(err)
 	}
-	if len(items) == 0 {
+	if items = w.skipUnnamedViruses(items); len(items) == 0 {
 		return w.SendIfDue()
 	}
 	samples, err := w.trainingSamples(items)
@@ -374,7 +377,6 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 	if err != nil {
 		return w.abortError(err)
 	}
-	w.warnReleasedViruses(items)
 	if w.dryRun {
 		w.Done += int64(len(items))
 		w.scope.count(&w.MailboxCounts, items, len(items))

@@ -63,7 +63,11 @@ func (p pauseChecker) messagePauses(name spool.QueueName) (warnings []string) {
 	if err != nil || q.Held == 0 {
 		return nil
 	}
-	manual := q.Held
+	viruses := HeldViruses(p.node.Spool(), &q)
+	for _, v := range viruses {
+		warnings = addWarnings(warnings, v.warning(p.caller))
+	}
+	manual := q.Held - int64(len(viruses))
 	var rules []rulebook.ID
 	scan := rulebook.HeldScan{Queue: name, Limit: maxHeldScan}
 	for id := range p.rules().ScanHeld(&scan, &err) {

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -47,6 +48,12 @@ func (w *actionWorker) rescanBatch(items []spool.Item) error {
 			return w.abortError(w.ctx.Err())
 		case mail.KindOf(err) == mail.NotFound:
 			w.Rescanned.Skipped++
+		case errors.Is(err, policy.ErrExempt):
+			w.Rescanned.Skipped++
+			w.Rescanned.Exempt++
+		case errors.Is(err, policy.ErrVirusOnly):
+			w.Done++
+			w.Rescanned.VirusOnly++
 		case err != nil:
 			w.Fail(fmt.Sprintf("%s: %v", item.ID, err))
 		default:
@@ -71,18 +78,5 @@ func (w *actionWorker) countRescan(v spool.RescanVerdict) {
 		w.Rescanned.NotSpam++
 	case spool.FoundVirus:
 		w.Rescanned.Viruses++
-	}
-}
-
-// warnReleasedViruses names the messages with a virus that a release is about to deliver, because a selection by account
-// or age includes them.
-func (w *actionWorker) warnReleasedViruses(items []spool.Item) {
-	if w.quarantine || w.cmd.Action != spool.ActRelease {
-		return
-	}
-	for _, item := range items {
-		if msg, _, _ := w.h.Node.Spool().Message(item.Queue, item.ID); msg.Hold.IsForVirus() { // the command reports an error
-			w.Warn(fmt.Sprintf("%s: this message contains the virus %s", item.ID, msg.Hold.Virus))
-		}
 	}
 }

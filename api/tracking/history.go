@@ -305,13 +305,18 @@ func (h *HistoryHandler) historyRow(c endpoint.Caller, q *history.Query, e *hist
 	return out
 }
 
-// Row converts a history entry, without the subject and From. It sets InMailbox and InJunk from the spool, because the
-// history does not distinguish a mailbox from a queue.
+// Row converts a history entry, without the subject and From. It sets InMailbox, InJunk and the hold from the spool,
+// because the history does not distinguish a mailbox from a queue, and records no holds.
 func (h *HistoryHandler) Row(e *history.Entry) wire.HistoryRow {
 	out := EntryToWire(e)
-	if e.State == history.StateWaiting && !e.Outbound {
+	if e.State == history.StateWaiting {
 		queues, err := h.Node.Spool().QueuesContaining(e.AttemptID.ID) // a spool error must not make the history unavailable
-		out.InMailbox = err == nil && slices.Contains(queues, spool.MailboxQueue(e.Login)) && !slices.Contains(queues, spool.AccountQueue(e.Login))
+		isStored := err == nil && !e.Outbound && slices.Contains(queues, spool.MailboxQueue(e.Login))
+		out.InMailbox = isStored && !slices.Contains(queues, spool.AccountQueue(e.Login))
+		if hold := h.ownHold(e, queues); hold != nil {
+			out.Held = true
+			out.Virus = hold.Virus
+		}
 	}
 	out.InJunk = out.InMailbox && e.Verdict == history.Tag && h.isInJunk(spool.Item{Queue: spool.MailboxQueue(e.Login), ID: e.AttemptID.ID})
 	return out

@@ -17,7 +17,7 @@ const maxHoldRecords = 20_000
 var holdKinds = map[string]string{"queue hold": "held", "queue release": "let-go"}
 
 // holdEvents returns the holds and releases of a message or its queue, oldest first. They come from the audit log,
-// because the history does not record them.
+// because the history does not record them. A release of the queue is omitted if the message had a hold of its own.
 func (h *HistoryHandler) holdEvents(e *history.Entry) (out []wire.HistoryEvent, err error) {
 	if e.State == history.StateRefused {
 		return nil, nil
@@ -27,6 +27,7 @@ func (h *HistoryHandler) holdEvents(e *history.Entry) (out []wire.HistoryEvent, 
 	if n := len(e.Events); n > 0 && e.State != history.StateWaiting {
 		end = e.Events[n-1].At
 	}
+	var records []holdRecord
 	scanned := 0
 	for r := range h.Node.Directory().AuditNewest(0, &err) {
 		if scanned++; scanned > maxHoldRecords || r.At < e.At {
@@ -43,11 +44,61 @@ func (h *HistoryHandler) holdEvents(e *history.Entry) (out []wire.HistoryEvent, 
 		if !namesMessage && (e.Outbound || r.Object != queue || r.At > end) {
 			continue
 		}
-		out = append(out, wire.HistoryEvent{Time: r.At.Std(), What: kind, By: r.By, Words: r.Reason})
+		event := wire.HistoryEvent{Time: r.At.Std(), What: kind, By: r.By, Words: r.Reason}
+		records = append(records, holdRecord{event, r.At, namesMessage})
 	}
-	slices.Reverse(out)
+	slices.Reverse(records)
+	out = effectiveHolds(records, e.Events)
 	if mail.KindOf(err) == mail.Broken {
 		err = nil // return the records that are not corrupt
 	}
 	return out, err
+}
+
+// holdRecord is a hold or release in the audit log.
+type holdRecord struct {
+	event        wire.HistoryEvent
+	at           mail.Time
+	namesMessage bool // otherwise it concerns the whole queue
+}
+
+// effectiveHolds returns the events of records, without the releases of the queue that left the message on hold. Both
+// arguments are oldest first.
+func effectiveHolds(records []holdRecord, events []history.Event) (out []wire.HistoryEvent) {
+	hasOwnHold := false
+	for _, r := range records {
+		for len(events) > 0 && events[0].At <= r.at {
+			if events[0].Kind == history.Rescanned && events[0].Note.Kind == history.NoteVirus {
+				hasOwnHold = true
+			}
+			events = events[1:]
+		}
+		isRelease := r.event.What == "let-go"
+		if r.namesMessage {
+			hasOwnHold = !isRelease
+		} else if isRelease && hasOwnHold {
+			continue
+		}
+		out = append(out, r.event)
+	}
+	return out
+}
+
+// ownHold returns the hold of a waiting message, or nil if a copy that awaits delivery has none. queues are the queues
+// that contain the message.
+func (h *HistoryHandler) ownHold(e *history.Entry, queues []spool.QueueName) (hold *spool.Hold) {
+	for _, q := range queues {
+		awaitsDelivery := q == spool.AccountQueue(e.Login)
+		if e.Outbound {
+			awaitsDelivery = q.IsOutbound()
+		}
+		if !awaitsDelivery {
+			continue
+		}
+		msg, _, _ := h.Node.Spool().Message(q, e.AttemptID.ID) // an unreadable message counts as not held
+		if hold = msg.Hold; hold == nil {
+			return nil
+		}
+	}
+	return hold
 }

@@ -16,7 +16,7 @@ type HistoryFilter struct {
 	Domain  string     `query:"domain" doc:"filter by recipient domain"`
 	Since   time.Time  `query:"since" doc:"earliest time, inclusive"`
 	Until   time.Time  `query:"until" doc:"latest time, inclusive"`
-	Verdict []string   `query:"verdict" doc:"filter by verdicts: accept, tag, quarantine, reject, defer"`
+	Verdict []string   `query:"verdict" doc:"filter by verdicts: accept, tag (on arrival or by a rescan), quarantine, reject, defer"`
 	Way     string     `query:"way" enum:"received,sent" doc:"filter by direction: mail received or sent by customers"`
 	Client  string     `query:"client" doc:"filter by client IP address or network"`
 	State   string     `query:"state" doc:"filter by current state: waiting (queued), delivered, returned (bounced), removed, quarantined, expired or refused (rejected or deferred)"`
@@ -69,6 +69,9 @@ type HistoryRow struct {
 	Holds      []HistoryEvent `json:"holds,omitempty" doc:"holds (held) and releases (let-go) of the message or its queue. Only when a single entry is requested"`
 	Mirrored   []mail.Domain  `json:"mirrored,omitempty" doc:"domains whose mirror has a copy from which send-mirror can deliver the message again. Only when a single entry is requested"`
 	Tries      []HistoryEvent `json:"tries,omitempty" doc:"causes of delay. put-off: number of times the sender was deferred, with the time of the first; tried: number of delivery attempts, with the time of the last, or without a count, the last failure before delivery. Only when a single entry is requested"`
+
+	Held  bool   `json:"held,omitempty" doc:"in state waiting: the message itself is on hold, so no delivery is attempted"`
+	Virus string `json:"virus,omitempty" doc:"with held: the virus for which it is held"`
 
 	Report    string   `json:"report,omitempty" doc:"spam or ham, if the caller may report. Only when a single entry is requested"`
 	CanReport []string `json:"can_report,omitempty" doc:"values that the caller can set report to. Only when a single entry is requested"`

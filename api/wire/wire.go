@@ -154,6 +154,7 @@ type Hold struct {
 	Reason string    `json:"reason,omitempty"`
 	At     time.Time `json:"at"`
 	Until  time.Time `json:"until,omitzero"` // zero if the hold lasts until it is released
+	Virus  string    `json:"virus,omitempty" doc:"the virus that a rescan has found; only an operator can release the message, by its ID"`
 }
 
 // Verdict is the outcome of a diagnostic check.

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"errors"
 	"math"
 	"strconv"
 
@@ -21,6 +22,12 @@ func MayRescanSpam(m *spool.Message) bool {
 	first, _, _, _ := CutSummary(m.PrependHeaders)
 	return first.Verdict == Accept && first.Base.IsSet && !m.Rescanned().IsReleased
 }
+
+// The errors of a requested rescan that has left a message unchanged because MayRescanSpam is false.
+var (
+	ErrExempt    = errors.New("the message is exempt from a rescan for spam, and there is no clamd")
+	ErrVirusOnly = errors.New("the message is exempt from a rescan for spam, and was only checked for viruses")
+)
 
 // ScoreBase is what a rescan needs to know about the first verdict on an accepted message. It is stored in the summary
 // header, so it follows the message through mirrors, moves and backups. Mail without one is not rescanned for spam, such

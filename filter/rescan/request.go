@@ -24,7 +24,8 @@ func (r *Rescanner) CheckAvailable() error { return r.deps.Cluster.CheckRescan()
 // run changes nothing. by is recorded in the audit log.
 //
 // It fails with mail.NotFound if the message is not waiting in the push queue of a filtered account, and with
-// spool.ErrInTransit if that queue is in use.
+// spool.ErrInTransit if that queue is in use. For an unchanged message that it has not checked for spam, it returns
+// policy.ErrExempt or policy.ErrVirusOnly.
 func (r *Rescanner) Rescan(ctx context.Context, it spool.Item, by string, dryRun bool) (spool.RescanVerdict, error) {
 	if err := r.awaitWaiting(ctx, it.Queue); err != nil {
 		return spool.Unchanged, err
@@ -37,7 +38,10 @@ func (r *Rescanner) Rescan(ctx context.Context, it spool.Item, by string, dryRun
 		return spool.Unchanged, errNotWaiting
 	}
 	change, err := r.scan(ctx, r.deps.Filter.RescanVirus, &m)
-	if err == nil && change.Verdict == spool.Unchanged && policy.MayRescanSpam(&m) {
+	if err == nil && change.Verdict == spool.Unchanged {
+		if !policy.MayRescanSpam(&m) {
+			return spool.Unchanged, r.exemptionError(ctx)
+		}
 		change, err = r.scan(ctx, r.deps.Filter.RescanSpam, &m)
 	}
 	if err != nil || dryRun || change.Verdict == spool.Unchanged {
@@ -48,6 +52,14 @@ func (r *Rescanner) Rescan(ctx context.Context, it spool.Item, by string, dryRun
 		err = r.commit(ctx, &m, change, by)
 	}
 	return change.Verdict, err
+}
+
+// exemptionError says whether clamd has checked a message that is exempt from a rescan for spam.
+func (r *Rescanner) exemptionError(ctx context.Context) error {
+	if signatures, err := r.deps.Filter.VirusSignatures(ctx); err == nil && signatures == "" {
+		return policy.ErrExempt
+	}
+	return policy.ErrVirusOnly
 }
 
 var errNotWaiting = mail.Fail(mail.NotFound, "the message is not waiting in the push queue of a filtered account")

@@ -374,3 +374,23 @@ func TestADryRunChangesNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestARequestSaysWhatItHasNotChecked(t *testing.T) {
+	runFixture(t, func(fx *fixture) {
+		fx.enqueue("account/anna", 1, spool.Unchanged)
+		item := spool.Item{Queue: "account/anna"}
+		fx.mustApply(func(txn *spool.Txn) error { // like mail from 1.1.0, it has no ScoreBase
+			e := spool.Enqueue{Size: 4, Targets: []spool.Target{{Queue: item.Queue, To: []mail.Recipient{{Address: "a@example.com"}}}}}
+			summary := policy.Summary{}.Header(policy.Key{}, policy.MessageIdentity{})
+			res, err := txn.EnqueueFiltered(spool.EnqueueFiltered{Enqueue: e, Copies: []spool.Copy{{PrependHeaders: summary}}}, []byte("text"))
+			item.ID = res.ID
+			return err
+		})
+		for signatures, want := range map[string]error{"1": policy.ErrVirusOnly, "": policy.ErrExempt} {
+			fx.locked(func() { fx.signatures = signatures })
+			if _, err := fx.r.Rescan(fx.t.Context(), item, "op", false); !errors.Is(err, want) {
+				t.Errorf("with the signatures %q: %v, want %v", signatures, err, want)
+			}
+		}
+	})
+}

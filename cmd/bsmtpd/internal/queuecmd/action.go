@@ -19,7 +19,7 @@ type Action struct {
 
 var (
 	HoldAction    = Action{"hold", "held", "Put messages on hold", "Messages on hold are not delivered until they are released.\n" + pauseTableHelp, false, ""}
-	releaseAction = Action{"release", "released", "Release messages from hold and retry them", "", false, ""}
+	releaseAction = Action{"release", "released", "Release messages from hold and retry them", releaseHelp, false, ""}
 	RetryAction   = Action{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.\nThe reported count includes messages on hold, but they stay on hold until released.", false, ""}
 	RequeueAction = Action{"requeue", "restored", "Restore removed or bounced messages", "Messages can be restored within spool.trash_retention (72 hours by default). They keep their\n" +
 		"mailbox folder, flags, date and hold status. To list the messages that can be restored,\n" +
@@ -43,9 +43,13 @@ var (
 	QuarantineRemoveAction = Action{"remove", "removed", "Remove messages from quarantine without notification", "\"bsmtpd queue requeue\" restores removed messages to the quarantine within spool.trash_retention\n(72 hours by default).", true, ""}
 )
 
+const releaseHelp = `A message that is held for a virus is released only if an operator gives its ID. Other
+selections skip it. To discard it, use "bsmtpd queue remove ID".`
+
 const rescanHelp = `Run the classifier and clamd on mail that waits for the server of a filtered account. Spam is
 tagged when it is delivered. A message with a virus is held, and its owner is notified. Nothing
-bounces or is deleted, and held mail is skipped.
+bounces or is deleted, and held mail is skipped. Only clamd checks mail that is allowlisted,
+released, tagged on arrival or accepted by version 1.1.0.
 
 This also happens automatically, after training and for new ClamAV signatures.`
 

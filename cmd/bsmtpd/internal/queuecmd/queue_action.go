@@ -104,6 +104,10 @@ Exit code 3 means that nothing matched.`),
 	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
 	if action == rescanAction {
 		c.Flags().Lookup("dry-run").Usage = "scan the messages, but change nothing"
+		c.Flags().Lookup("queue").Usage = "match this queue: account/LOGIN"
+		c.Flags().Lookup("state").Usage = "match this state: queued, " + wire.StateDeferred
+		c.Flags().Lookup("folder").Hidden = true // stored and held mail is never rescanned
+		c.Flags().Lookup("rule").Hidden = true
 	} else {
 		c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log and show with held messages")
 	}
