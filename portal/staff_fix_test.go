@@ -148,6 +148,11 @@ func TestQueueAndMessageWarningsOfferAFix(t *testing.T) {
 	checkFixes(t, fx, "/queues/"+queue, "/resume?scope=all", "bsmtpd delivery resume all")
 	checkFixes(t, fx, "/queues/"+queue, "rule=7", "bsmtpd rule release 7")
 	checkFixes(t, fx, "/queues/"+queue, "/route", "bsmtpd account explain jansen")
+	m.Rows[0].Hold.Virus = "Eicar"
+	if _, text, _ := fx.request("/messages/"+id, nil); !strings.Contains(text, "virus Eicar") || !strings.Contains(text, "queue remove "+id) {
+		t.Errorf("the advice does not name the virus and its removal\n%s", text)
+	}
+	m.Rows[0].Hold.Virus = ""
 	checkFixes(t, fx, "/messages/"+id, "do=release&id="+id, "bsmtpd queue release "+id)
 }
 

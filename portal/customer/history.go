@@ -143,6 +143,12 @@ type timelinePage struct {
 	InUsersMailbox bool // an owner is viewing a message in a user mailbox
 }
 
+// CanDelete reports whether the user may delete the message, which is held for a virus.
+func (p *timelinePage) CanDelete() bool {
+	isOwner := p.Me.Role == "customer" && !p.ViewingAsCustomer
+	return isOwner && p.Row.Virus != ""
+}
+
 // timelineStep is one event in a message's timeline.
 type timelineStep struct {
 	At      time.Time
@@ -241,7 +247,9 @@ func showTimeline(req *web.Request) error {
 				p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "tried", Reply: req.TranslateDiagnostic(t.Words, t.Failure), Count: t.Times, Failed: true})
 			}
 		}
-		p.Steps = append(p.Steps, next)
+		if !row.Held {
+			p.Steps = append(p.Steps, next)
+		}
 	}
 	return req.Render("customer-history-message", p)
 }

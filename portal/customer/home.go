@@ -98,8 +98,11 @@ func showHome(req *web.Request) error {
 		return err
 	}
 	for i := range p.Warnings {
-		if p.Warnings[i].Name == "returned" {
-			p.Warnings[i].Link = bouncedMailURL(req)
+		switch name := p.Warnings[i].Name; {
+		case name == "returned":
+			p.Warnings[i].Link = receivedMailURL(req, wire.StateBounced, "returned")
+		case name == "hold" && p.Queue.HeldMessages > 0:
+			p.Warnings[i].Link = receivedMailURL(req, wire.StateHold, "waiting")
 		}
 	}
 	slices.SortStableFunc(e.Domains, func(a, b wire.DomainCheck) int { return severity(b.Verdict) - severity(a.Verdict) })
@@ -112,14 +115,14 @@ func showHome(req *web.Request) error {
 	return req.Render("customer-home", p)
 }
 
-// bouncedMailURL returns the URL of the bounced message if there is exactly one, and otherwise of the list of
-// bounced mail.
-func bouncedMailURL(req *web.Request) string {
-	rows, more, err := web.Collect(req.API.Messages(req.Ctx, wire.Filter{Account: req.Login(), State: wire.StateBounced}, web.ClientPage("", 2)), 1)
+// receivedMailURL returns the URL of the message in a queue state if there is exactly one, and otherwise of the history's
+// list of mail in historyState.
+func receivedMailURL(req *web.Request, state, historyState string) string {
+	rows, more, err := web.Collect(req.API.Messages(req.Ctx, wire.Filter{Account: req.Login(), State: state}, web.ClientPage("", 2)), 1)
 	if err == nil && !more && len(rows) == 1 {
 		return req.Base + "/history/" + rows[0].QueueID
 	}
-	return req.Base + "/history?way=received&state=returned"
+	return req.Base + "/history?way=received&state=" + historyState
 }
 
 func severity(c wire.Verdict) int {

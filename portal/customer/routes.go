@@ -19,6 +19,7 @@ func Register(s *web.Site) {
 	s.HandleUser("GET /history", showHistory)
 	s.HandleUser("GET /history/{id}", showTimeline)
 	s.HandleUser("POST /history/{id}/report", reportMessage)
+	s.HandleOwner("POST /history/{id}/delete", deleteVirus)
 	s.HandleCustomer("GET /quarantine", showQuarantine)
 	s.HandleCustomer("POST /quarantine", actOnQuarantine)
 	s.HandleCustomer("GET /quarantine/{id}", showQuarantinedMessage)

@@ -2,6 +2,7 @@ package customer
 
 import (
 	"regexp"
+	"strconv"
 	"strings"
 
 	"bsmtpd/api/wire"
@@ -49,7 +50,12 @@ var eventNotes = map[string]string{
 // eventText returns the details of a history event in the page's language.
 func eventText(req *web.Request, e *wire.HistoryEvent) string {
 	if key, ok := eventNotes[e.Meaning]; ok {
-		text := req.Text(key, "value", e.Value)
+		value := e.Value
+		isScore := e.Meaning == "spam" || e.Meaning == "not-spam"
+		if score, err := strconv.ParseFloat(value, 64); isScore && err == nil {
+			value = req.Site.Formatter(req.Lang).Decimal(score)
+		}
+		text := req.Text(key, "value", value)
 		if e.Quote != "" {
 			text = e.Quote + "; " + text
 		}

@@ -289,6 +289,9 @@ func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason 
 			next.Fixes = slices.Insert(next.Fixes, 0, operatorLink("Release…", "/confirm?do=release&id="+r.QueueID))
 			next.Advice = "To release it: bsmtpd queue release " + r.QueueID
 		}
+		if p.Held && r.Hold.Virus != "" {
+			next.Advice = "It contains the virus " + r.Hold.Virus + ". To remove it: bsmtpd queue remove " + r.QueueID
+		}
 		p.setRecipientState(to, stateBadges[wire.StateHold])
 	case r.NextAttempt > 0:
 		next.At, next.Title = time.Unix(r.NextAttempt, 0), "Next attempt"

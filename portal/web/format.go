@@ -46,7 +46,7 @@ func (f Formatter) funcs() template.FuncMap {
 		"timestamp":   f.Timestamp,
 		"timeOfDay":   f.timeOfDay,
 		"rfc3339":     rfc3339,
-		"decimal":     f.decimal,
+		"decimal":     f.Decimal,
 		"day":         f.Day,
 		"display":     func(value any) string { return idn.Display(Sanitize(fmt.Sprint(value))) },
 		"sanitize":    func(value any) string { return Sanitize(fmt.Sprint(value)) },
@@ -136,8 +136,8 @@ func (f Formatter) Number(n any) string {
 	return sign + digits
 }
 
-// decimal formats x with one decimal place.
-func (f Formatter) decimal(x float64) string {
+// Decimal formats x with one decimal place.
+func (f Formatter) Decimal(x float64) string {
 	_, point := f.Separators()
 	return strings.Replace(strconv.FormatFloat(x, 'f', 1, 64), ".", point, 1)
 }
@@ -158,7 +158,7 @@ func (f Formatter) Size(bytes any) string {
 	if x >= 100 || x == math.Trunc(x) {
 		return f.Number(int64(math.Round(x))) + " " + unit
 	}
-	return f.decimal(x) + " " + unit
+	return f.Decimal(x) + " " + unit
 }
 
 // ToInt64 converts a number or a decimal string to an int64. It returns 0 if value is neither.
