@@ -92,7 +92,8 @@ func TestMailInTheObjectStoreIsRescannedAtMostDaily(t *testing.T) {
 	})
 }
 
-func TestAMirrorDoesNotResendAVirusWhoseOriginalIsGone(t *testing.T) {
+// The copy must not depend on the hold of the original, which the customer can purge.
+func TestAMirrorDoesNotResendARemovedVirus(t *testing.T) {
 	t.Parallel()
 	RunWith(t, 1, cheapPasswords, func(w *World) {
 		w.AddAccount("jansen")
@@ -105,7 +106,6 @@ func TestAMirrorDoesNotResendAVirusWhoseOriginalIsGone(t *testing.T) {
 		found := spool.ChangeVerdict{Item: spool.Item{Queue: "account/jansen", ID: id}, Verdict: spool.FoundVirus, Virus: "Eicar"}
 		w.must("hold", w.cluster.Instance().Cluster().RecordRescan(w.t.Context(), found, "", spool.Enqueue{}, nil))
 		w.Remove(id)
-		w.actOnMail("purge", wire.Filter{Account: "jansen"})
 		_, err := w.tryResend(wire.SendMirror{Password: mirrorPassword, Again: true})
 		w.must("mirror send", err)
 		w.Sleep(time.Minute)
