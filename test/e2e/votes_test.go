@@ -90,10 +90,11 @@ func TestThreeCustomersReportsTagNewAndWaitingMail(t *testing.T) {
 	if v := o.try(catalog, "info@jansen.example").Verdict; v != "tag" {
 		t.Errorf("three voters cause the verdict %s", v)
 	}
-	o.awaitOutput("shared votes", "history", "show", waiting)
+	o.awaitOutput("rescanned: tag", "history", "show", waiting)
 
 	o.imap("shop", "SELECT Junk", "MOVE 1 INBOX")
 	o.awaitTally("moving untagged mail back only withdraws the vote", "pending 2 0")
+	o.awaitOutput("rescanned: accept", "history", "show", waiting)
 	o.run("user assign south --none")
 	o.awaitTally("a customer leaves the partner", "agreed 3 0")
 	o.send(catalog, "info@shop.example")
@@ -102,7 +103,6 @@ func TestThreeCustomersReportsTagNewAndWaitingMail(t *testing.T) {
 
 	o.awaitOutput("deleted 2 votes of office", "filter", "votes", "forget", "office")
 	o.awaitTally("the operator undoes an account's votes", "pending 2 1")
-	o.awaitOutput("accept, score", "history", "show", waiting)
 	o.run("queue remove --account north --yes", "domain remove north.example --yes", "account remove north --yes")
 	o.awaitTally("an account is removed", "pending 1 1")
 }
