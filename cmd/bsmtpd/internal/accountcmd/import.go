@@ -170,27 +170,46 @@ func (c *countingReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// importSource is the input of an import.
+type importSource struct {
+	text         io.Reader
+	size         int64 // as returned by cli.App.FileSize
+	name, format string
+	skipped      int64 // records that were reported and removed before the upload
+}
+
+// importName returns the name of a file argument in messages.
+func importName(arg string) string {
+	if arg == "-" {
+		return "stdin"
+	}
+	return arg
+}
+
 func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name string, dryRun bool) error {
 	in, err := a.Open(name)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	total := a.FileSize(name)
-	if name == "-" {
-		name = "stdin"
-	}
+	file := importSource{text: in, size: a.FileSize(name), name: importName(name), format: format}
+	return uploadImport(c.Context(), a, spec, file, dryRun)
+}
+
+// uploadImport sends a file to the server, and prints its progress, errors and totals.
+func uploadImport(ctx context.Context, a *cli.App, spec importSpec, file importSource, dryRun bool) error {
+	name, total := file.name, file.size
 	cl, err := a.Client()
 	if err != nil {
 		return err
 	}
-	body := &countingReader{r: in}
+	body := &countingReader{r: file.text}
 	meter := a.Meter(spec.noun + "s")
 	defer meter.Stop()
 	var last wire.Progress
 	changes := changeList{app: a, buffer: a.NewBuffer()}
 	defer changes.buffer.Close()
-	_, err = spec.upload(cl, c.Context(), client.SizedReader{Reader: body, Size: total}, format, name, dryRun, func(p wire.Progress) {
+	_, err = spec.upload(cl, ctx, client.SizedReader{Reader: body, Size: total}, file.format, name, dryRun, func(p wire.Progress) {
 		if len(p.Errors)+len(p.Changes) > 0 {
 			meter.Stop()
 		}
@@ -207,7 +226,7 @@ func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name stri
 	switch {
 	case mail.KindOf(err) == mail.NotFound:
 		return fmt.Errorf("%s: the running server is an older version that does not support this import; restart it first (%w)", name, err)
-	case err != nil && c.Context().Err() != nil:
+	case err != nil && ctx.Err() != nil:
 		return fmt.Errorf("%s: interrupted after at least %s; run the import again to complete it", name, output.Plural(last.Done, spec.noun))
 	case err != nil && last.Done > 0 && dryRun:
 		return fmt.Errorf("%s: after %s: %w", name, output.Plural(last.Done, spec.noun), err)
@@ -217,6 +236,8 @@ func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name stri
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	last.Errors, last.Changes = nil, nil
+	last.Seen += file.skipped
+	last.Failed += file.skipped
 	if err := changes.printResult(spec.noun, last); err != nil {
 		return err
 	}

@@ -34,6 +34,7 @@ type migrateFlags struct {
 	printMailboxes         bool
 	printAccounts          bool
 	printTransport         string
+	importPasswords        string
 }
 
 func migratePostfix(a *cli.App) *cobra.Command {
@@ -68,11 +69,16 @@ differ and objects that you removed are listed and kept, unless you give --overw
 
 With --queue, the quotas also hold Postfix's queued mail, and whatever could reject or
 duplicate that mail is postponed. Run the command again without --queue after Postfix has
-handed the mail over.`,
+handed the mail over.
+
+After the plan is applied, --import-passwords gives each mailbox the password that its
+address has in Dovecot's passwd-file. Other lines are reported and skipped, and make the
+exit code 1. "bsmtpd account password --help" lists the supported hashes.`,
 		Example: `  bsmtpd migrate postfix --from old/postfix --dry-run
   bsmtpd migrate postfix --from old/postfix --accept always_bcc --accounts accounts.csv
   postqueue -j > queue.json
-  bsmtpd migrate postfix --from old/postfix --queue queue.json --maildirs /var/vmail/%d/%n`,
+  bsmtpd migrate postfix --from old/postfix --queue queue.json --maildirs /var/vmail/%d/%n
+  bsmtpd migrate postfix --from old/postfix --import-passwords old/dovecot/users`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error { return runMigration(c.Context(), a, &f) },
 	}
@@ -90,7 +96,22 @@ handed the mail over.`,
 	s.BoolVar(&f.overwrite, "overwrite", false, "replace values that differ from Postfix, and restore removed objects")
 	s.BoolVar(&f.printMailboxes, "print-mailboxes", false, "only print the login, address and path of each mailbox that was found")
 	s.StringVar(&f.printTransport, "print-transport", "", "only print a Postfix transport table that sends the migrated domains' mail to this `HOST[:PORT]`")
+	s.StringVar(&f.importPasswords, "import-passwords", "", "only import the mailbox users' passwords from this Dovecot passwd-`FILE`, or - for standard input")
 	return c
+}
+
+// checkModes rejects a combination of flags that each replace the command's usual work.
+func (f *migrateFlags) checkModes() error {
+	modes := 0
+	for _, isSet := range []bool{f.printAccounts, f.printMailboxes, f.printTransport != "", f.importPasswords != ""} {
+		if isSet {
+			modes++
+		}
+	}
+	if modes > 1 {
+		return cli.Usagef("specify only one of --print-accounts, --print-mailboxes, --print-transport and --import-passwords")
+	}
+	return nil
 }
 
 func runMigration(ctx context.Context, a *cli.App, f *migrateFlags) error {
@@ -98,8 +119,8 @@ func runMigration(ctx context.Context, a *cli.App, f *migrateFlags) error {
 	if err != nil || takeover.TLS != "" || takeover.IsExtended() {
 		return cli.Usagef("--print-transport %s: specify bsmtpd's HOST or HOST:PORT", nexthop.Redact(f.printTransport))
 	}
-	if f.printTransport != "" && (f.printMailboxes || f.printAccounts) || f.printMailboxes && f.printAccounts {
-		return cli.Usagef("specify only one of --print-accounts, --print-mailboxes and --print-transport")
+	if err := f.checkModes(); err != nil {
+		return err
 	}
 	opts, err := f.options(a)
 	if err != nil {
@@ -133,6 +154,8 @@ func runMigration(ctx context.Context, a *cli.App, f *migrateFlags) error {
 	case f.printTransport != "":
 		printTransport(a, plan, takeover)
 		return nil
+	case f.importPasswords != "":
+		return migratePasswords(ctx, a, plan, f.importPasswords, f.dryRun)
 	}
 	changes, err := migrate.Compare(ctx, plan, server, f.overwrite)
 	if err != nil {

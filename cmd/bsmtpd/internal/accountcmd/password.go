@@ -51,7 +51,7 @@ A table may also have a domain column. $apr1$, SCRAM-SHA-256 and Dovecot's .HEX,
 				return err
 			}
 			if f.file != "" {
-				return importPasswords(a, c, f.file, f.dryRun)
+				return importFile(a, c, passwordImport, "", f.file, f.dryRun)
 			}
 			login, cl, err := a.AccountClient(args[0])
 			if err != nil {
@@ -151,9 +151,10 @@ func showPasswords(ctx context.Context, a *cli.App, cl *client.Client, login mai
 	return list.Print(a, cl.Passwords(ctx, login))
 }
 
-func importPasswords(a *cli.App, c *cobra.Command, name string, dryRun bool) error {
-	spec := importSpec{noun: "password", upload: func(cl *client.Client, ctx context.Context, file io.Reader, _, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
-		return cl.ImportPasswords(ctx, file, name, dryRun, onProgress)
-	}}
-	return importFile(a, c, spec, "", name, dryRun)
+// passwordImport uploads a password file, whose format the server detects.
+var passwordImport = importSpec{noun: "password", upload: uploadPasswords}
+
+func uploadPasswords(cl *client.Client, ctx context.Context, file io.Reader, _, name string, dryRun bool,
+	onProgress func(wire.Progress)) (wire.Progress, error) {
+	return cl.ImportPasswords(ctx, file, name, dryRun, onProgress)
 }

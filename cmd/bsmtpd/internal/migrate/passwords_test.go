@@ -1,0 +1,66 @@
+package migrate
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail"
+)
+
+// passwordPlan has a user mailbox, a domain's only user, a Unix user and a catch-all mailbox.
+var passwordPlan = &Plan{Mailboxes: []*Mailbox{
+	{Login: "anna_school.example", Address: "anna@school.example"},
+	{Login: "cafe", Address: "bert@xn--caf-dma.example"},
+	{Login: "jan", Address: "jan"},
+	{Login: "all.example", Address: "@all.example"},
+}}
+
+func TestTranslatePasswords(t *testing.T) {
+	for _, c := range []struct{ name, file, want, skipped string }{
+		{"fields are kept", "anna@school.example:{PLAIN}a::::::nologin\n", "anna_school.example:{PLAIN}a::::::nologin", ""},
+		{"trailing space is kept", "anna@school.example:{PLAIN}a \n", "anna_school.example:{PLAIN}a ", ""},
+		{"line numbers are kept", "# users\n\nanna@school.example:a\n#\nbert@café.example:b", "\n\nanna_school.example:a\n\ncafe:b", ""},
+		{"saved on Windows", "\ufeff Anna@School.Example :a\r\n", "anna_school.example:a", ""},
+		{"alias", "info@school.example:secret\nanna@school.example:a", "\nanna_school.example:a", "1: info@school.example has no mailbox"},
+		{"name without a domain", "jan:secret", "", "1: the user name is not a full address"},
+		{"catch-all key", "@all.example:secret", "", "1: the user name is not a full address"},
+		{"swapped fields", "secret:anna@school.example", "", "1: the user name is not a full address"},
+		{"table", "anna@school.example,secret", "", "1: expected ADDRESS:HASH"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var skipped string
+			got, err := passwordPlan.TranslatePasswords(strings.NewReader(c.file), func(line int, reason string) {
+				skipped += fmt.Sprintf("%d: %s", line, reason)
+			})
+			if err != nil || string(got) != c.want {
+				t.Errorf("got %q, %v; want %q", got, err, c.want)
+			}
+			if !strings.HasPrefix(skipped, c.skipped) || (skipped == "") != (c.skipped == "") {
+				t.Errorf("skipped %q, want %q", skipped, c.skipped)
+			}
+			if strings.Contains(skipped, "secret") {
+				t.Errorf("the report quotes a password: %s", skipped)
+			}
+		})
+	}
+}
+
+// Whatever the file contains, the import sees only the logins of users with an address.
+func FuzzTranslatePasswords(f *testing.F) {
+	f.Add("anna@school.example:a\rjan:b\nbert@café.example:c\n")
+	f.Fuzz(func(t *testing.T, file string) {
+		got, err := passwordPlan.TranslatePasswords(strings.NewReader(file), func(int, string) {})
+		if err != nil {
+			return
+		}
+		for line := range textfile.Lines(textfile.NewDecoder(strings.NewReader(string(got))), maxPasswordLineBytes) {
+			name, _, _ := strings.Cut(line.Text, ":")
+			if !slices.Contains([]mail.Login{"", "anna_school.example", "cafe"}, mail.Login(name)) {
+				t.Errorf("line %d sets the password of %q", line.Number, name)
+			}
+		}
+	})
+}
