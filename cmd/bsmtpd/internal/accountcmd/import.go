@@ -53,7 +53,11 @@ are added or moved but never removed; use "bsmtpd domain remove" for that.
 
 An invalid record is reported with its line number, the other records are imported, and
 the exit code is 1. If lines conflict, such as two owners for one domain, all of those
-lines are rejected. Unknown columns are reported and ignored.
+lines are rejected.
+
+An unknown column is reported and ignored. But if it resembles a column that the file
+lacks, such as Domain for domains, nothing is imported, because its values would be lost.
+Correct the name, or write #Domain to ignore the column.
 
 "bsmtpd account export" writes both of the formats below. Importing an export restores
 each account in it to its exported state, but keeps any domains added since.
@@ -86,6 +90,14 @@ domain keeps its kind.
   a.example(push)                deliver mail to the customer's server
   a.example(catch-all)           store all mail in the account's mailbox
   a.example(mailbox:info:sales)  store mail for info@ and sales@ in the mailbox
+
+Other suffixes set its options and routes. Combine them in this order, before the kind:
+
+  a.example+subdomains           also accept mail for subdomains
+  a.example+backup-mx            this service is only the backup MX
+  a.example=mx1.a.example        the domain's own route
+  a.example=mx1.a.example|mx2.a.example
+                                 a route and a fallback route
 
 --dry-run shows the changes to each account and domain without applying them.`,
 		example: `  bsmtpd account import customers.csv --dry-run
