@@ -30,9 +30,11 @@ func (j *judge) checkConnections() {
 		}
 		isRepeated := c.Time < refused+refusalMemory
 		if isRepeated && log.deliversSmoothlyAfter(refused, j.ScanTime) {
-			j.report(FewConnections, Event{}, "a connection was refused at %s, and again at %s", refused, c.Time)
+			j.report(FewConnections, Event{}, "a connection was refused at %s, and repeated at %s", refused, c.Time)
 		}
-		refused = c.Time
+		if c.IsRefused { // a client learns nothing from a connection that it has left unused
+			refused = c.Time
+		}
 	}
 }
 

@@ -21,9 +21,10 @@ type Run struct {
 
 // Connection is a connection that the server has received.
 type Connection struct {
-	Time     time.Duration
-	Beside   int  // other connections that were open
-	IsExcess bool // it exceeded Scenario.Connections
+	Time      time.Duration
+	Beside    int  // other connections that were open
+	IsExcess  bool // it exceeded Scenario.Connections
+	IsRefused bool // it was excess, and reached the step at which the server refuses such a connection
 }
 
 // Bounce is a copy that was returned to its sender.

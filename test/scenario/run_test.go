@@ -48,8 +48,9 @@ func handmadeRun(t *testing.T, script string) *Run {
 		case "deliver", "vanish":
 			delete(r.Queued, c)
 		}
-		r.Conns = append(r.Conns, Connection{Time: at, IsExcess: action == "excess"})
-		if action == "further" || action == "excess" {
+		isExcess := action == "excess" || action == "unused-excess"
+		r.Conns = append(r.Conns, Connection{Time: at, IsExcess: isExcess, IsRefused: action == "excess"})
+		if action == "further" || isExcess {
 			r.Conns[i].Beside = 1
 		}
 		e, isEvent := results[action]
@@ -98,6 +99,7 @@ func TestEachRuleCanBeBroken(t *testing.T) {
 		{FailedGoesLast, "0s A spam, 0s b %s, 5s A spam", "deliver", "arrive"},
 		{ThrottleSlows, "0s e arrive, 0s a throttle, 0s b throttle, 0s c throttle, 0s d throttle, %s e throttle", "5s", "4s"},
 		{FewConnections, "0s a %s, 0s - further", "deliver", "defer"},
+		{FewConnections, "0s a deliver, 0s - %s, 1s b deliver, 2s c deliver, 2s - unused-excess", "unused-excess", "excess"},
 		{FewConnections, "0s a deliver, 0s - excess, 1s b deliver, %s c deliver, %[1]s - excess", "12h", "11h"},
 		{FewTransfers, "0s A defer, 5s A defer, 15s A defer, %s A defer", "5m", "299s"},
 		{FewTransfers, "0s A defer, 5s A defer, 15s A defer, 5m A defer, %s A defer", "20m", "19m"},

@@ -108,7 +108,7 @@ func (s *Server) Connections() (all []Connection) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.sessions {
-		all = append(all, Connection{c.opened, c.beside, c.isExcess})
+		all = append(all, Connection{c.opened, c.beside, c.isExcess, c.isRefused})
 	}
 	return all
 }
@@ -268,6 +268,9 @@ func (s *Server) refusal(c *session, step Step, users []string) (string, Cause) 
 		{c.message.Always, BadMessage, true},
 	} {
 		if rule.At == step && rule.applies {
+			if rule.cause == TooManyConns {
+				c.isRefused = true
+			}
 			return rule.Reply, rule.cause
 		}
 	}

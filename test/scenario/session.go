@@ -40,12 +40,13 @@ type session struct {
 	transaction
 
 	// These are guarded by Server.mu.
-	opened   time.Duration
-	beside   int // other open connections at that time
-	drops    int // Server.drops at the start of its call; a later drop ends the connection at its next step
-	isExcess bool
-	isOpen   bool // admitted, and not yet closed
-	isClosed bool
+	opened    time.Duration
+	beside    int // other open connections at that time
+	drops     int // Server.drops at the start of its call; a later drop ends the connection at its next step
+	isExcess  bool
+	isRefused bool // see Connection.IsRefused
+	isOpen    bool // admitted, and not yet closed
+	isClosed  bool
 }
 
 type transaction struct {
