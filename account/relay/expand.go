@@ -152,6 +152,7 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 		return false, err
 	}
 	keepCopy := f.KeepCopy
+	var served []mail.Address
 	for i, to := range f.Targets(a) {
 		ok, err := x.expandTarget(f, to, !isDomain(f.To[i]))
 		if err != nil {
@@ -159,6 +160,7 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 		}
 		if ok {
 			reached = true
+			served = append(served, to)
 		} else if x.replicated {
 			keepCopy = true
 		}
@@ -171,7 +173,7 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) (
 		}
 	}
 	if keepCopy {
-		x.branch.KeptFor = x.keptFor(a, d, f)
+		x.branch.KeptFor = x.keptFor(d, f, served)
 		kept, err := x.keepCopy(a, d, f)
 		if err != nil {
 			return false, err

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"slices"
 	"testing"
 
 	"bsmtpd/account/directory"
@@ -73,6 +74,41 @@ func TestDestinationsThatHaveLeft(t *testing.T) {
 		}
 		if got := f.expand(c.forward.From); got != c.want {
 			t.Errorf("%+v leads to %q, want %q", c.forward, got, c.want)
+		}
+	}
+}
+
+// The group's copy for a destination that a user's forward skips is no substitute for that user's own copy.
+func TestSkippedDestinationReplacesNoCopy(t *testing.T) {
+	const team, anna, bert, eva = "team@jansen.example", "anna@jansen.example", "bert@jansen.example", "eva@jansen.example"
+	f := newFixture(t)
+	f.putUser("anna", anna)
+	f.putUser("bert", bert)
+	f.putUser("eva", eva)
+	f.storeForward("jansen", team, anna+" "+bert+" "+eva)
+	formerAnna := &directory.FormerHolder{Login: "anna-old", Owner: "jansen", Address: anna, Until: f.now, VacantAt: f.now}
+	for _, c := range []struct {
+		forward Forward
+		want    []mail.Address
+	}{
+		{Forward{To: []mail.Address{anna}}, nil},
+		{Forward{To: []mail.Address{anna, bert}, KeepCopy: true}, []mail.Address{bert}},
+	} {
+		c.forward.Bindings = Bindings{anna: {Removed: formerAnna}}
+		if err := f.tx.Set(forwardKey("eva", ""), kv.Encode(c.forward)); err != nil {
+			t.Fatal(err)
+		}
+		d, err := f.dir().Lookup(team)
+		if err != nil {
+			t.Fatal(err)
+		}
+		x, err := Reader{f.tx}.Expand(f.dir(), team, d)
+		if err != nil {
+			t.Fatal(err)
+		}
+		i := slices.IndexFunc(x.Targets, func(t Target) bool { return t.To == eva })
+		if i < 0 || !slices.Equal(x.Targets[i].KeptFor, c.want) {
+			t.Errorf("%+v leads to %+v, want a copy for eva that only %v can replace", c.forward, x.Targets, c.want)
 		}
 	}
 }

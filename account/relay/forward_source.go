@@ -44,14 +44,13 @@ func (r Reader) SourceHolder(source mail.ForwardSource) (*directory.Account, err
 }
 
 // keptFor returns up to MaxForwardTargets final recipients that can replace the copy that the expanded forward f keeps
-// at the address a. Any recipient of a mailbox's own forward can. For the provider's forward of a user's address, only a
-// remote one can, because a colleague's copy is no substitute.
-func (x *expander) keptFor(a mail.Address, d directory.Destination, f *Forward) (to []mail.Address) {
+// for d. destinations are those of f that were not skipped. Any recipient of a mailbox's own forward can replace the copy.
+// For the provider's forward of a user's address, only a remote one can, because a colleague's copy is no substitute.
+func (x *expander) keptFor(d directory.Destination, f *Forward, destinations []mail.Address) (to []mail.Address) {
 	isOwnForward := f.From == ""
 	if !isOwnForward && d.User == nil {
 		return nil
 	}
-	destinations := f.Targets(a)
 	names := map[mail.Address]bool{}
 	for _, destination := range destinations {
 		names[NormalizeAddress(destination)] = true
