@@ -256,7 +256,11 @@ func (s *Server) overQuota(addr mail.Address, login mail.Login, size int64, full
 	if full.Defers {
 		r = reject(reasonQuota, 452, mail.Status{4, 2, 2}, withAddress(addr, breakdown.Annotate("mailbox full")+"; try again later"))
 	}
-	return r.withDetail("account %s has no space for %s: %s of %s used%s", login, mail.Size(size), mail.Size(full.Usage), mail.Size(full.Quota), breakdownText)
+	needed := "another message" // at RCPT, the size is known only from the SIZE parameter
+	if size > 0 {
+		needed = mail.Size(size).String()
+	}
+	return r.withDetail("account %s has no space for %s: %s of %s used%s", login, needed, mail.Size(full.Usage), mail.Size(full.Quota), breakdownText)
 }
 
 func noMailbox(addr mail.Address) *rejection {
