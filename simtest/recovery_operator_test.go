@@ -209,12 +209,12 @@ var operatorFacts = map[string]func(*recoveryRun, *side) bool{
 	"the destination is gone permanently":                              never,
 	"it is gone permanently":                                           never,
 
-	"it serves the account again, as after a restore": sourceServes,
-	"it is gone or has ended the forwarding":          sourceHasEnded,
-	"the source is gone or has deleted the account":   sourceHasEnded,
-	"the source still has the account's mail":         sourceHasMail,
-	"its source has given up":                         sourceServes,
-	"its source has given that move up":               sourceServes,
+	"it still serves or forwards the account, as after a restore": sourceIsActive,
+	"it is gone or has ended the forwarding":                      sourceHasEnded,
+	"the source is gone or has deleted the account":               sourceHasEnded,
+	"the source still has the account's mail":                     sourceHasMail,
+	"its source has given up":                                     sourceServes,
+	"its source has given that move up":                           sourceServes,
 }
 
 func destinationServes(r *recoveryRun, _ *side) bool { return r.destination.serves() }
@@ -226,6 +226,7 @@ func sourceHasMail(r *recoveryRun, _ *side) bool {
 	}
 	return !o.Deleting
 }
+func sourceIsActive(r *recoveryRun, s *side) bool { return !sourceHasEnded(r, s) }
 func sourceHasEnded(r *recoveryRun, _ *side) bool {
 	return !r.source.serves() && !r.source.outgoing().IsActive()
 }

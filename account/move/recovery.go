@@ -134,21 +134,34 @@ func (c Reconnect) Apply(tx *spool.Txn) error {
 		if in, err = c.newRecord(tx, ref); err != nil {
 			return err
 		}
+	} else if tx.Since(ReconnectVersion) { // the source was restored from before a later move
+		if _, err := expectNoContact(tx.Tx, ref.Login); err != nil {
+			return err
+		}
 	}
 	in.From, in.By, in.SecretHash, in.Heard = Peer{URL: truncate(c.From.URL), Cluster: truncate(c.From.Cluster)}, c.By, c.SecretHash, tx.Now
 	return cmp.Or(in.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "reconnect", ref, "from "+in.From.String()))
 }
 
-// newRecord returns the record of a move that has not brought the present account here. It replaces the earlier
-// moves, whose sources are no longer expected to be in contact.
-func (c *Reconnect) newRecord(tx *spool.Txn, ref Ref) (_ *Incoming, err error) {
-	var earlier []ID
-	for _, old := range slices.Collect(Reader{R: tx.Tx}.AllIncoming(ref.Login, &err)) {
+// ReconnectVersion is the protocol version from which every Reconnect replaces the account's other moves.
+const ReconnectVersion = 25
+
+// expectNoContact records that the sources of an account's incoming moves are no longer expected to be in contact. It
+// returns the Earlier lists of those moves.
+func expectNoContact(tx kv.Tx, login mail.Login) (earlier []ID, err error) {
+	for _, old := range slices.Collect(Reader{R: tx}.AllIncoming(login, &err)) {
 		if old.IsIntact() {
-			earlier, old.Heard = append(earlier, old.Earlier...), 0
-			err = cmp.Or(err, old.store(tx.Tx))
+			earlier = append(earlier, old.Earlier...)
+			old.Heard = 0
+			err = cmp.Or(err, old.store(tx))
 		}
 	}
+	return earlier, err
+}
+
+// newRecord returns the record of a move that has not brought the present account here. It replaces the earlier moves.
+func (c *Reconnect) newRecord(tx *spool.Txn, ref Ref) (*Incoming, error) {
+	earlier, err := expectNoContact(tx.Tx, ref.Login)
 	earlier = append(append(earlier, c.Account.Earlier...), c.ID)
 	// Began stays 0, because the move takes over no login; see MovedIn.
 	return &Incoming{Ref: ref, Phase: Opened, Changed: tx.Now, Earlier: earlier[max(0, len(earlier)-maxEarlier):], Incomplete: true}, err

@@ -79,6 +79,27 @@ func TestReconnectIsOnlyForTheSameCustomer(t *testing.T) {
 	f.wantError(reconnect("a", claim, "three", f.ref.ID), mail.Conflict, "moved from there to the source")
 }
 
+// A source that was restored from before its latest move reconnects an earlier one.
+func TestReconnectExpectsNoContactAboutOtherMoves(t *testing.T) {
+	f := newMoveFixture(t)
+	claim, err := f.Claim("a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, id := range []move.ID{"earlier", "later", "earlier"} {
+		account := move.Candidate{Names: directory.Names{Login: "a"}}
+		f.do(cmd(move.Reconnect{ID: id, Account: account, Claim: claim, SecretHash: moveSecret.Hash()}))
+		for in := range f.AllIncoming("a", &err) {
+			if expectsContact := in.Heard != 0; expectsContact != (in.ID == id) {
+				t.Errorf("after reconnecting %s, contact about %s is expected: %t", id, in.ID, expectsContact)
+			}
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // The source was put back to a state from during the copy, has accepted mail, and finds the account open.
 func TestResendForwardsAllMailOfAnOpenAccount(t *testing.T) {
 	f := newMoveFixture(t)
