@@ -32,7 +32,7 @@ type Request struct {
 	WantForwards  bool              `cbor:"4,keyasint,omitempty"` // asks for Reply.Forwards
 	KnownForwards []relay.ForwardID `cbor:"5,keyasint,omitempty"` // the source's forwards, which may have been removed
 
-	AskFingerprints bool `cbor:"6,keyasint,omitempty"` // asks for Reply.TakesFingerprints
+	AskProtocol bool `cbor:"6,keyasint,omitempty"` // asks for Reply.Protocol
 }
 
 // Message is a forwarded message without its body. It carries the result of the source's filter, which saw the real
@@ -57,7 +57,7 @@ type Message struct {
 	Resent  bool       `cbor:"12,keyasint,omitempty"` // the destination may have it already; see Resend
 	User    mail.Time  `cbor:"13,keyasint,omitempty"` // for a resent message, Reader.Customer of Mailbox
 
-	Fingerprint []byte `cbor:"14,keyasint,omitempty"` // for the destination's history; needs Reply.TakesFingerprints
+	Fingerprint []byte `cbor:"14,keyasint,omitempty"` // for the destination's history; see Reply.Protocol
 }
 
 // Reply confirms that the destination has the account, and has stored the message of the Request, if any.
@@ -70,7 +70,9 @@ type Reply struct {
 
 	Forwards []relay.ForwardReport `cbor:"5,keyasint,omitempty"`
 
-	TakesFingerprints bool `cbor:"6,keyasint,omitempty"` // all nodes of the destination accept Message.Fingerprint
+	// Protocol is the version that all nodes of the destination use. It decides whether they accept a Message with a
+	// fingerprint or a mail.Forwarding.
+	Protocol int `cbor:"6,keyasint,omitempty"`
 }
 
 // Encode returns the request as it is sent.

@@ -355,13 +355,14 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 	}
 	m := &move.Message{Key: move.MessageKey{Queue: msg.Queue, ID: msg.ID, Arrived: msg.Arrived}, Envelope: msg.Envelope(), BodyBytes: msg.BodySize(),
 		PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes, Expires: msg.Expires, Resent: msg.ID <= o.Resent}
-	m.Envelope.To = mail.WithoutForwarding(m.Envelope.To) // the destination may run an older release
-
 	if entries, _ := s.deps.History.Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login()); len(entries) > 0 { // mail must not depend on the history
 		a := &entries[0]
 		m.Client, m.Helo, m.Headers, m.Decision = a.Client, a.Helo, a.Headers, history.Decision{Verdict: a.Verdict, Score: a.Score, Reason: a.Reason}
 		m.Headers.From = "" // an older release would refuse the request, so the destination reads it from the message
-		if m.Fingerprint, err = s.fingerprintFor(ctx, o, msg, a); err != nil {
+		m.Fingerprint = fingerprintOf(msg, a)
+	}
+	if len(m.Fingerprint) > 0 || msg.HasForwarding() {
+		if err := s.omitUnsupported(ctx, o, m); err != nil {
 			return fmt.Errorf("message %s: %w", msg.ID, err)
 		}
 	}
@@ -395,21 +396,30 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 	return nil
 }
 
-// fingerprintFor returns the fingerprint to send with a message, or nil if it has none or the destination would refuse it.
-// It asks in a separate request, because a refusal may go unnoticed while a large body is being sent.
-func (s *Service) fingerprintFor(ctx context.Context, o *move.Outgoing, msg *spool.Message, e *history.Entry) ([]byte, error) {
+// fingerprintOf returns the fingerprint to send with a message whose history is e, or nil.
+func fingerprintOf(msg *spool.Message, e *history.Entry) []byte {
 	isRecordOfOtherCopy := msg.Queue.IsQuarantine() && e.Verdict != history.Quarantine // this one may be quarantined for a file
 	if e.Fingerprint == "" || isRecordOfOtherCopy || e.WasRescannedAs(history.NoteVirus) {
-		return nil, nil
+		return nil
 	}
-	reply, err := s.request(ctx, o, &move.Request{AskFingerprints: true}, nil)
-	if mail.KindOf(err) == mail.Invalid { // the destination runs an older release
-		return nil, nil
+	return []byte(e.Fingerprint)
+}
+
+// omitUnsupported clears the fields of m that the destination would refuse. It asks in a separate request, because a
+// refusal may go unnoticed while a large body is being sent.
+func (s *Service) omitUnsupported(ctx context.Context, o *move.Outgoing, m *move.Message) error {
+	reply, err := s.request(ctx, o, &move.Request{AskProtocol: true}, nil)
+	isOlderRelease := mail.KindOf(err) == mail.Invalid
+	if err != nil && !isOlderRelease {
+		return err
 	}
-	if err != nil || !reply.TakesFingerprints {
-		return nil, err
+	if reply.Protocol < history.FingerprintVersion {
+		m.Fingerprint = nil
 	}
-	return []byte(e.Fingerprint), nil
+	if reply.Protocol < spool.ForwardingVersion {
+		m.Envelope.To = mail.WithoutForwarding(m.Envelope.To)
+	}
+	return nil
 }
 
 // finish revokes the move's credential and removes the account.

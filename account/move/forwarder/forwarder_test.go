@@ -47,7 +47,9 @@ type cluster struct {
 	onEffect func(spool.Effect)
 
 	unfinalized atomic.Bool
-	fingerprint []byte // of the messages that it receives
+	// These are for the messages that it receives.
+	fingerprint []byte
+	forwarding  *mail.Forwarding
 
 	mu sync.Mutex // guards m
 	m  *machine.Machine
@@ -120,6 +122,7 @@ func (c *cluster) receive(q spool.QueueName, body string) spool.Item {
 	c.t.Helper()
 	m := spool.EnqueueFiltered{Copies: []spool.Copy{{PrependHeaders: "X-Verdict: 1\r\n", Expires: now().Add(30 * 24 * time.Hour), QuarantineLimit: 1 << 20}},
 		Enqueue: spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}}
+	m.Enqueue.Targets[0].To[0].Forwarding = c.forwarding
 	arrival := history.Arrival{Headers: history.Headers{From: "recorded@source.example"}, Fingerprint: c.fingerprint}
 	arrival.Decisions = []history.Decision{{HasFingerprint: c.fingerprint != nil}}
 	return spool.Item{Queue: q, ID: c.do(intake.Message{Mail: m, History: arrival}, []byte(body)...).(spool.EnqueueResult).ID}
@@ -156,7 +159,7 @@ type fixture struct {
 	moves                 move.Reader // the source's
 	unreachable, noAnswer atomic.Bool
 	refusing              atomic.Bool // the destination's Store queues nothing, and returns no error
-	older                 atomic.Bool // the destination refuses the fields for fingerprints, like release 1.1.0
+	older                 atomic.Bool // the destination refuses the fields of protocol version 25, like release 1.1.0
 	requests              atomic.Int64
 
 	failure atomic.Pointer[mail.Error] // if set, the destination's reply to every request
@@ -209,8 +212,7 @@ func (f *fixture) send(ctx context.Context, o *move.Outgoing, request io.Reader,
 	if f.older.Load() {
 		var head bytes.Buffer
 		req, _ := move.ReadRequest(io.TeeReader(request, &head), o.Login)
-		hasFingerprint := req.Message != nil && req.Message.Fingerprint != nil
-		if req.AskFingerprints || hasFingerprint {
+		if req.AskProtocol || hasNewFields(req.Message) {
 			return nil, move.RequestFailed(mail.Fail(mail.Invalid, "unknown field"))
 		}
 		request = io.MultiReader(&head, request)
@@ -240,6 +242,13 @@ func (f *fixture) send(ctx context.Context, o *move.Outgoing, request io.Reader,
 		return nil, move.RequestFailed(err)
 	}
 	return reply, nil
+}
+
+func hasNewFields(m *move.Message) bool {
+	if m == nil {
+		return false
+	}
+	return m.Fingerprint != nil || m.Envelope.To[0].Forwarding != nil
 }
 
 func (f *fixture) wantStatus(t *testing.T, text string) {

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"bsmtpd/mail"
+	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
@@ -26,6 +28,27 @@ func TestFingerprintIsForwardedIfTheDestinationTakesIt(t *testing.T) {
 			page, err := history.Reader{R: f.destination.db}.Search(&history.Query{Login: ref.Login}, history.Cursor{}, 1)
 			if err != nil || len(page.Entries) != 1 || page.Entries[0].Fingerprint != c.want {
 				t.Errorf("%s: %+v, %v", name, page.Entries, err)
+			}
+		})
+	}
+}
+
+// Without its Forwarding, a failed copy would not be returned, and its DSN would reveal the forward's destination.
+func TestForwardingIsKeptIfTheDestinationTakesIt(t *testing.T) {
+	for _, older := range []bool{false, true} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			f.older.Store(older)
+			f.source.forwarding = &mail.Forwarding{ForwardSource: mail.ForwardSource{Login: "bob"}}
+			f.source.receive(mailbox, "1")
+			f.destination.wantMail("1")
+			var err error
+			for msg := range (spool.Reader{R: f.destination.db}).Messages(mailbox, 0, &err) {
+				if msg.HasForwarding() == older {
+					t.Errorf("the destination is older: %t, and has %+v", older, msg.To)
+				}
+			}
+			if err != nil {
+				t.Fatal(err)
 			}
 		})
 	}

@@ -74,9 +74,9 @@ func (r *Receiver) Receive(ctx context.Context, ref move.Ref, src io.Reader) ([]
 		err = r.store(ctx, in, req.Message, src)
 	case req.Last:
 		err = command.Do(ctx, r.Proposer, move.Revoke{Ref: ref})
-	case req.AskFingerprints:
+	case req.AskProtocol:
 		protocol, err := r.Protocol()
-		return move.Reply{Account: ref.Login, TakesFingerprints: protocol >= history.FingerprintVersion}.Encode(), err
+		return move.Reply{Account: ref.Login, Protocol: protocol}.Encode(), err
 	default:
 		err = r.checkOnwardMove(ref.Login)
 	}
