@@ -255,6 +255,9 @@ func (m *moveCommand) cancelMove(ctx context.Context) error {
 	if len(move.NextSteps) > 0 {
 		return m.app.PrintResult(move, "the move is canceled; account %s is served here again\n%s", m.login, strings.Join(move.NextSteps, "\n"))
 	}
+	if move.Incoming {
+		return m.app.PrintResult(move, "the move is canceled, and this cluster deletes its copy of account %s", m.login)
+	}
 	return m.app.PrintResult(move, "the move is canceled; account %s stays where it was", m.login)
 }
 
