@@ -50,6 +50,13 @@ func (s ForwardSource) IsMailbox() bool { return s.Forward == "" }
 // IsDomain reports whether the source forwards a whole domain.
 func (s ForwardSource) IsDomain() bool { return strings.HasPrefix(string(s.Forward), "@") }
 
+// FailedCopy is a forwarded copy that a customer's server has not taken.
+type FailedCopy struct {
+	Account Login // whose queue had the copy
+	To      Address
+	At      Time
+}
+
 // ForwardedRcpt is a RCPT address that is forwarded.
 type ForwardedRcpt struct {
 	Address Address `cbor:"1,keyasint"`

@@ -235,7 +235,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Queue: cl, Sign: n.signNotice, Resolver: n.forward, Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
 		Advice: func(host string, reply mail.Reply) string { return n.delivery.Advice(host, reply) }, Usage: cl.Spool().UsageBreakdown,
 		LoginRetired: cl.Directory().LoginRetired, FormerMailbox: cl.Directory().FormerMailbox, Admit: cl.CheckIntake,
-		SourceHolder: cl.Relay().SourceHolder, ProviderDomains: cl.Directory().ProviderDomains,
+		ReportHolder: cl.Relay().ReportHolder, ProviderDomains: cl.Directory().ProviderDomains,
 	})
 	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
 		Recipients: n.noticeRouter().ForQueue})

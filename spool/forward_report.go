@@ -28,6 +28,14 @@ const (
 // IsReturn reports whether d returns its message to the holder of a forward.
 func (d *PendingDSN) IsReturn() bool { return d.Report != nil && d.Report.Kind == ReportReturned }
 
+// FailedCopy describes the message of a return from an account's queue. It is zero for any other DSN.
+func (d *PendingDSN) FailedCopy() mail.FailedCopy {
+	if !d.IsReturn() || !d.Key.Queue.IsAccount() {
+		return mail.FailedCopy{}
+	}
+	return mail.FailedCopy{Account: d.Key.Queue.Login(), To: d.To[0].Address, At: d.Created}
+}
+
 // HasForwarding reports whether a forward or a group has produced one of the recipients.
 func (d *PendingDSN) HasForwarding() bool {
 	return slices.ContainsFunc(d.To, func(r DSNRecipient) bool { return r.Forwarding != nil })
@@ -103,7 +111,8 @@ func (d *PendingDSN) Returned(to mail.Address) EnqueueFiltered {
 // FindForwarded returns the ID of a message that may yet be returned to one of the logins, or 0 if there is none. It
 // searches the outbound queues and the pending DSNs, and skips undecodable records.
 func (r Reader) FindForwarded(logins []mail.Login) (id mail.ID, err error) {
-	isTheirs := func(f *mail.Forwarding) bool { return f != nil && slices.Contains(logins, f.Login) }
+	isListed := func(s mail.ForwardSource) bool { return slices.Contains(logins, s.Login) }
+	isTheirs := func(f *mail.Forwarding) bool { return f != nil && slices.ContainsFunc(f.Sources(), isListed) }
 	for q := range r.Queues(outboundPrefix, &err) {
 		if !q.Name.IsOutbound() {
 			break

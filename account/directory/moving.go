@@ -101,6 +101,16 @@ func (r Reader) ReservedMailboxOwner(login mail.Login) (mail.Login, error) {
 	return readOwner(r.R, reservedKey(accountKey(login)))
 }
 
+// IsMovingHere reports whether a move to this cluster has reserved a login, for an account or a user mailbox.
+func (r Reader) IsMovingHere(login mail.Login) (bool, error) {
+	owner, err := r.ReservedMailboxOwner(login)
+	if err != nil || owner != "" {
+		return owner != "", err
+	}
+	owner, err = readOwner(r.R, reservedKey(localPartKey(string(login))))
+	return owner == login, err
+}
+
 // ownMoveState returns the state that is stored for a login. A damaged record counts as MoveClosed.
 func (r Reader) ownMoveState(login mail.Login) (MoveState, error) {
 	v, err := r.R.Get(joinKey(moveStatePrefix, string(login)))

@@ -29,18 +29,41 @@ func newSource(dir directory.Reader, holder *directory.Account, from mail.Addres
 	return mail.ForwardSource{Login: holder.Login, Created: state.Customer, Forward: from}, err
 }
 
-// SourceHolder returns the account or user mailbox of a source, or nil if it is gone, even if its login is in use again.
-func (r Reader) SourceHolder(source mail.ForwardSource) (*directory.Account, error) {
+// ReportHolder returns the account or user mailbox that gets a report about the forward source, and the source that it
+// stands for. That is the forwarder. If the forwarder is deleted or in another cluster, the account for which the
+// failed copy was queued takes its place. The holder is nil if there is neither, even if a login is in use again. The
+// error is temporary while the forwarder may be moving back here.
+func (r Reader) ReportHolder(source mail.ForwardSource, failed mail.FailedCopy) (*directory.Account, mail.ForwardSource, error) {
 	dir := directory.Reader{R: r.R}
-	holder, err := dir.Account(source.Login)
+	holder, present, err := presentSource(dir, source.Login, source.Forward)
+	if err != nil || present == source {
+		return holder, source, err
+	}
+	isMovingHere, err := dir.IsMovingHere(source.Login)
+	switch {
+	case err != nil:
+		return nil, source, err
+	case isMovingHere:
+		return nil, source, directory.MoveClosed.Err(source.Login)
+	case failed.Account == "":
+		return nil, source, nil
+	}
+	holder, present, err = presentSource(dir, failed.Account, failed.To)
+	if holder == nil || present.Created > failed.At {
+		return nil, source, err
+	}
+	return holder, present, err
+}
+
+// presentSource returns the present holder of a login, and the source for its forward of the address from. Both are zero
+// if there is no holder.
+func presentSource(dir directory.Reader, login mail.Login, from mail.Address) (*directory.Account, mail.ForwardSource, error) {
+	holder, err := dir.Account(login)
 	if err != nil || holder == nil {
-		return nil, err
+		return nil, mail.ForwardSource{}, err
 	}
-	state, err := dir.RestoreState(holder)
-	if err != nil || state.Customer != source.Created {
-		return nil, err
-	}
-	return holder, nil
+	source, err := newSource(dir, holder, from)
+	return holder, source, err
 }
 
 // keptFor returns up to MaxForwardTargets final recipients that can replace the copy that the expanded forward f keeps

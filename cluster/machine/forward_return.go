@@ -34,17 +34,17 @@ func (tx *txn) queueDSN(c *intake.Message, steps storeSteps, body []byte) (spool
 	return tx.queueMessage(c, steps, body)
 }
 
-// queueReturn stores the message of a pending return and its report, whose first target must be the forwarder's mailbox.
+// queueReturn stores the message of a pending return and its report, whose first target must be the holder's mailbox.
 func (tx *txn) queueReturn(dsn *spool.PendingDSN, report *intake.Message, steps storeSteps, body []byte) (out spool.EnqueueResult, err error) {
-	source := dsn.Report.Source
+	holder, source, err := relay.Reader{R: tx.Tx}.ReportHolder(dsn.Report.Source, dsn.FailedCopy())
+	if err != nil {
+		return out, err
+	}
+	dsn.Report.Source = source
 	mailbox := spool.MailboxQueue(source.Login)
 	targets := report.Mail.Enqueue.Targets
 	if len(targets) == 0 || targets[0].Queue != mailbox || len(targets[0].To) == 0 {
 		return out, mail.Fail(mail.Invalid, "the report about a returned message must go to "+string(mailbox))
-	}
-	holder, err := relay.Reader{R: tx.Tx}.SourceHolder(source)
-	if err != nil {
-		return out, err
 	}
 	if holder == nil {
 		return out, mail.Fail(mail.Conflict, "the mailbox that forwarded the message no longer exists")

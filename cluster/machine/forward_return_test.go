@@ -81,6 +81,33 @@ func TestAReturnDoesNotReachTheNextHolderOfALogin(t *testing.T) {
 	f.wantError(reportCmd(dsns[0].Key), mail.Conflict, "no longer exists")
 }
 
+// fromElsewhere makes the forwarder a user who is not in this cluster.
+func fromElsewhere(_ *spool.EnqueueFiltered, to *mail.Recipient) {
+	to.Notify = mail.NotifyNever
+	to.Forwarding.ForwardSource = mail.ForwardSource{Login: "bob", Created: 1}
+}
+
+func TestAReturnWithoutItsForwarderGoesToTheAddressee(t *testing.T) {
+	f := newMoveFixture(t)
+	f.do(reportCmd(f.failForward("account/a", fromElsewhere)[0].Key))
+	if n := f.count(returnQueue); n != 2 {
+		t.Errorf("the mailbox has %d messages, want the original and the report", n)
+	}
+	if dsns := f.pendingDSNs(); len(dsns) != 0 {
+		t.Errorf("the addressee's own forward is paused: %+v", dsns)
+	}
+	f.verify()
+}
+
+func TestAReturnWaitsForAForwarderWhoIsMovingBack(t *testing.T) {
+	for _, names := range []directory.Names{{Login: "bob"}, {Login: "firm", Mailboxes: []directory.MailboxNames{{Login: "bob"}}}} {
+		f := newMoveFixture(t)
+		report := reportCmd(f.failForward(homeQueue, fromElsewhere)[0].Key)
+		f.do(cmd(move.Reserve{ID: "back", Account: move.Candidate{Names: names}, SecretHash: moveSecret.Hash()}))
+		f.wantError(report, mail.Limit, "being moved")
+	}
+}
+
 func TestADiscardedDSNReturnsItsForwardedCopy(t *testing.T) {
 	for reported, want := range map[bool]int{false: 1, true: 0} {
 		f := newMoveFixture(t)

@@ -138,8 +138,8 @@ type Deps struct {
 	// FormerMailbox is directory.Reader.FormerMailbox.
 	FormerMailbox func(sender mail.Address, current directory.Destination, sent mail.Time) (m *directory.Account, found bool, err error)
 
-	// SourceHolder (see relay.Reader) and ProviderDomains locate the mailbox for a returned message.
-	SourceHolder    func(mail.ForwardSource) (*directory.Account, error)
+	// ReportHolder (see relay.Reader) and ProviderDomains locate the mailbox for a returned message.
+	ReportHolder    func(mail.ForwardSource, mail.FailedCopy) (*directory.Account, mail.ForwardSource, error)
 	ProviderDomains []mail.Domain
 
 	// Sign returns the DKIM-Signature headers for a DSN, or "" if there is no key. It may be nil.

@@ -33,13 +33,14 @@ func splitReports(page []spool.PendingDSN) (reports [][]spool.PendingDSN, others
 // sendReport queues a report about a forward. A return stays pending after any error, because it may hold the only copy
 // of its message.
 func (s *Service) sendReport(ctx context.Context, dsn spool.PendingDSN) error {
-	holder, err := s.deps.SourceHolder(dsn.Report.Source)
+	holder, source, err := s.deps.ReportHolder(dsn.Report.Source, dsn.FailedCopy())
 	if err != nil {
 		return err
 	}
 	if holder == nil {
 		return s.discard(ctx, dsn, discardSender, "the mailbox that forwarded the message no longer exists")
 	}
+	dsn.Report = &spool.ForwardReport{Kind: dsn.Report.Kind, Source: source}
 	dsn.From = s.mailboxAddress(holder)
 	dsn.Return = mail.ReturnHeaders
 	targets, err := s.reportTargets(&dsn, holder)

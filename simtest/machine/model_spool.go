@@ -87,6 +87,7 @@ type pendingDSN struct {
 	to      []mail.Address
 	settled bool
 	report  *spool.ForwardReport
+	created mail.Time
 }
 
 func (d pendingDSN) isReturn() bool { return d.report != nil && d.report.Kind == spool.ReportReturned }
@@ -362,7 +363,7 @@ func (m *spoolModel) trackDSN(dsn spool.PendingDSN) {
 	if _, ok := m.pendingDSNs[dsn.Key]; ok {
 		return
 	}
-	d := pendingDSN{report: dsn.Report}
+	d := pendingDSN{report: dsn.Report, created: dsn.Created}
 	for _, to := range dsn.To {
 		if to.Action != spool.NotifyDelayed && to.Action != 0 { // a delayed copy is still queued, and a notice has none
 			d.to = append(d.to, to.Address)

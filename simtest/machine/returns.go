@@ -77,6 +77,9 @@ func (g *spoolGenerator) report() proposal {
 	login := pick(g.rng, logins...)
 	if dsn.IsReturn() && g.rng.IntN(10) > 0 {
 		login = dsn.Report.Source.Login
+		if _, exists := g.base.accounts[login]; !exists && dsn.Key.Queue.IsAccount() {
+			login = dsn.Key.Queue.Login()
+		}
 	}
 	body := []byte(fmt.Sprintf("report %d %s", g.seq, strings.Repeat("x", g.rng.IntN(400))))
 	to := mail.Recipient{Address: mail.Address(login) + "@provider.example", Notify: mail.NotifyNever}
@@ -160,6 +163,18 @@ func (m *spoolModel) discardDSN(c spool.DiscardDSN, err error) {
 	}
 }
 
+// returnHolder returns who gets the pending return d from the queue q: the forwarder, or else the account of that queue.
+func (m *model) returnHolder(source mail.ForwardSource, q spool.QueueName, d pendingDSN) (_ mail.ForwardSource, exists bool) {
+	if _, exists = m.accounts[source.Login]; exists && m.createdAt[source.Login] == source.Created {
+		return source, true
+	}
+	login := q.Login()
+	if _, exists = m.accounts[login]; exists && q.IsAccount() && m.createdAt[login] <= d.created {
+		return mail.ForwardSource{Login: login, Created: m.createdAt[login], Forward: d.to[0]}, true
+	}
+	return source, false
+}
+
 // enqueueNotice models a generated message. The report about a return also stores the returned message.
 func (m *model) enqueueNotice(index uint64, c spool.Enqueue, body []byte, r machine.Reply) {
 	var d pendingDSN
@@ -171,13 +186,13 @@ func (m *model) enqueueNotice(index uint64, c spool.Enqueue, body []byte, r mach
 		return
 	}
 	failed := m.spool.failedCopyOf(*c.SettlesDSN, d.to[0])
-	source := failed.returnTo.ForwardSource
+	source, exists := m.returnHolder(failed.returnTo.ForwardSource, c.SettlesDSN.Queue, d)
 	mailbox := spool.MailboxQueue(source.Login)
 	if c.Targets[0].Queue != mailbox {
 		expectErr(r.Err, true, mail.Invalid)
 		return
 	}
-	if _, exists := m.accounts[source.Login]; !exists || m.createdAt[source.Login] != source.Created {
+	if !exists {
 		expectErr(r.Err, true, mail.Conflict)
 		return
 	}
