@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -68,16 +69,25 @@ func (w *World) retryBackedOffMail() {
 
 // WaitDrained waits until all queues that are delivered by SMTP are empty or held, and fails the test after
 // timeout. It allows time for one more attempt if all remaining mail got a permanent rejection but was kept because
-// the server's replies were in doubt (doc/design/delivery.md).
+// the server's replies were in doubt (doc/design/delivery.md). Such messages take turns, so each attempt that settles
+// one earns another.
 func (w *World) WaitDrained(timeout time.Duration) {
 	w.t.Helper()
-	for deadline := time.Now().Add(timeout); ; {
+	deadline := time.Now().Add(timeout)
+	lastTurn, fewest := deadline, int64(math.MaxInt64)
+	for {
 		w.Sleep(time.Minute)
-		undrained := w.checker.undrainedQueues()
+		undrained, messages := w.checker.undrainedQueues()
 		if len(undrained) == 0 {
 			return
 		}
-		if overdue := time.Since(deadline); overdue >= 0 && (overdue >= retryAllowance || !w.checker.hasOnlyPermanentFailures()) {
+		if time.Now().Before(deadline) {
+			continue
+		}
+		if messages < fewest {
+			lastTurn, fewest = time.Now(), messages
+		}
+		if time.Since(lastTurn) >= retryAllowance || !w.checker.hasOnlyPermanentFailures() {
 			w.reportViolation(8, "not drained within %s though all is well: %s", timeout, strings.Join(undrained, "; "))
 			return
 		}
@@ -102,16 +112,16 @@ func (ck *checker) hasOnlyPermanentFailures() bool {
 	return true
 }
 
-func (ck *checker) undrainedQueues() []string {
-	var out []string
+func (ck *checker) undrainedQueues() (out []string, messages int64) {
 	var err error
 	for q := range ck.cluster.spoolState().Queues("", &err) {
 		if q.Messages > 0 && q.Name.IsPushed() && q.Hold == nil {
 			out = append(out, fmt.Sprintf("%s: %d messages, last %s %q, next at %s", q.Name, q.Messages, q.LastOutcome, q.LastReason, formatSimTime(q.Next.Std())))
+			messages += q.Messages
 		}
 	}
 	ck.must("read the queues", err)
-	return out
+	return out, messages
 }
 
 // checkNoDSNIsStuck verifies that no DSN stays pending for longer than the hourly limit explains. Invariant 1 counts
