@@ -144,6 +144,8 @@ func (x *localExpander) addUser(name, domain string) {
 		return
 	}
 	switch to := name + "@" + d.Name; {
+	case domain != d.Name && d.AddressRoutes[to] != nil:
+		x.err = fmt.Errorf("the user %s has a mailbox on another server, but %s has its own transport", name, to)
 	case to == x.from:
 		x.keep = true
 	case !x.deliversToItself(d, name, cmp.Or(x.virtual.Lookup(to), x.virtual.Lookup("@"+d.Name))):

@@ -57,6 +57,17 @@ sales+eu: piet`, `
 login piet, quota 10MiB, aliases sales+eu@old.example$
 login root, quota 10MiB, aliases postmaster@old.example$`},
 
+		{"a Unix user's address has another transport", `mydestination = $myhostname old.example
+mailbox_transport = lmtp:inet:store.example:24
+transport_maps = inline:{bert@old.example=smtp:[fax.example]}
+-- passwd.byname.export
+bert
+-- aliases
+info: bert
+fax: bert@old.example`, `
+problem: info@old.example is not forwarded, because the user bert has a mailbox on another server, but bert@old.example has
+forward fax@old.example: to bert@old.example$`},
+
 		{"local aliases get myorigin", `myorigin = box.example
 virtual_mailbox_maps = inline:{box.example=x, admin@box.example=a, bert@box.example=b}
 virtual_alias_maps = inline:{abuse@box.example=root@localhost}
