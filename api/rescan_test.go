@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -72,7 +73,8 @@ func (fx *fixture) enqueueVirus() string {
 		fx.must(nil, w.RecordArrival(id, &history.Attempt{Login: "jansen", To: []mail.Address{"info@jansen.example"}}))
 		found := history.Event{Kind: history.Rescanned, Text: "held", Note: history.Note{Kind: history.NoteVirus, Value: "Eicar"}}
 		fx.must(nil, w.RecordEvent("jansen", id, found))
-		_, err := spool.ChangeVerdict{Item: spool.Item{Queue: "account/jansen", ID: id}, Verdict: spool.FoundVirus, Virus: "Eicar"}.Apply(txn)
+		change := spool.ChangeVerdict{Item: spool.Item{Queue: "account/jansen", ID: id}, Verdict: spool.FoundVirus, Virus: "Eicar"}
+		_, err := change.Apply(txn, rulebook.IsUnheldOrSuspended)
 		return err
 	})
 	return text

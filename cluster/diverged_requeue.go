@@ -300,7 +300,7 @@ func (n *recovery) ownerHold(old *Node, m *spool.Message) (*spool.Hold, error) {
 // suspended only in the old state, the message itself is held.
 func (n *recovery) holdFor(old *Node, m *spool.Message) (*spool.Hold, error) {
 	if rulebook.HoldingRule(m.Hold) != 0 { // the rule's ID may belong to another rule in the cluster, whose end would release it
-		return &spool.Hold{By: "bsmtpd", Reason: "held by " + m.Hold.By + " on a diverged node", At: m.Hold.At}, nil
+		return &spool.Hold{By: "bsmtpd", Reason: "held by " + m.Hold.By + " on a diverged node", At: m.Hold.At, Virus: m.Hold.Virus}, nil
 	}
 	if m.Hold != nil || !m.Queue.IsPushed() {
 		return m.Hold, nil

@@ -85,7 +85,7 @@ const (
 	FoundVirus   RescanVerdict = 3 // hold the message
 )
 
-// RescanActor is the Hold.By of a message in which a rescan has found a virus.
+// RescanActor is the Hold.By of a message that a rescan has put on hold for a virus.
 const RescanActor = "virus scanner"
 
 // ChangeVerdict applies the result of a rescan to a message in a push queue.
@@ -101,12 +101,15 @@ type ChangeVerdict struct {
 }
 
 // Apply changes the message and returns it. It fails with mail.Conflict while a POP3 client or an account move uses
-// the queue. It fails with mail.NotFound if the message has left the queue, is held, or needs no change, so the command
-// can be repeated.
+// the queue. It fails with mail.NotFound if the message has left the queue or needs no change, so the command can be
+// repeated. So does a verdict about spam if the message or its queue is on hold.
+//
+// A virus is added to the message's hold. It gets a hold of its own if mayReplace is true for the present one, which it
+// must be for nil and for any hold that ends without an operator.
 //
 // During a delivery session, a verdict about spam fails with mail.Conflict too. A virus is recalled from the session,
 // which continues with all other mail. The message is then returned unchanged, and the command must be repeated.
-func (c ChangeVerdict) Apply(txn *Txn) (Message, error) {
+func (c ChangeVerdict) Apply(txn *Txn, mayReplace func(*Hold) bool) (Message, error) {
 	if !c.Item.Queue.IsAccount() {
 		return Message{}, invalidf("only mail for a customer's server is rescanned, not mail in %s", c.Item.Queue)
 	}
@@ -124,7 +127,8 @@ func (c ChangeVerdict) Apply(txn *Txn) (Message, error) {
 	if err != nil {
 		return msg, err
 	}
-	if msg.Hold != nil || q.isHeld(txn.Now) {
+	isHeld := msg.Hold != nil || q.isHeld(txn.Now)
+	if isHeld && c.Verdict != FoundVirus {
 		return msg, mail.Fail(mail.NotFound, "the message is on hold")
 	}
 	if !c.changes(&msg) {
@@ -134,7 +138,7 @@ func (c ChangeVerdict) Apply(txn *Txn) (Message, error) {
 		return msg, err
 	}
 	if c.Verdict == FoundVirus {
-		return c.hold(txn, msg)
+		return c.hold(txn, msg, mayReplace)
 	}
 	if q.isClaimed(txn.Now) {
 		return msg, errQueueInUse()
@@ -147,16 +151,19 @@ func (c ChangeVerdict) Apply(txn *Txn) (Message, error) {
 }
 
 // hold holds a message for its virus, unless it may be in transit.
-func (c *ChangeVerdict) hold(txn *Txn, msg Message) (Message, error) {
+func (c *ChangeVerdict) hold(txn *Txn, msg Message, mayReplace func(*Hold) bool) (Message, error) {
 	virus := truncateText(c.Virus)
-	result, err := Act{Action: ActHold, Items: []Item{c.Item}, By: RescanActor, Reason: "virus " + virus}.Apply(txn)
-	if err != nil || result.Done == 0 {
-		return msg, err
-	}
-	if msg, _, err = (Reader{R: txn.Tx}).Message(msg.Queue, msg.ID); err != nil {
-		return msg, err
+	if mayReplace(msg.Hold) {
+		result, err := Act{Action: ActHold, Items: []Item{c.Item}, By: RescanActor, Reason: "virus " + virus}.Apply(txn)
+		if err != nil || result.Done == 0 {
+			return msg, err
+		}
+		if msg, _, err = (Reader{R: txn.Tx}).Message(msg.Queue, msg.ID); err != nil {
+			return msg, err
+		}
 	}
 	msg.Hold.Virus = virus
+	msg.Hold.Until = 0
 	return msg, txn.putMessage(&msg)
 }
 
@@ -177,7 +184,7 @@ func (c *ChangeVerdict) changes(msg *Message) bool {
 	case FoundNotSpam:
 		return msg.IsTaggedByRescan()
 	}
-	return msg.Rescanned().ReleasedVirus != truncateText(c.Virus)
+	return !msg.Hold.IsForVirus() && msg.Rescanned().ReleasedVirus != truncateText(c.Virus)
 }
 
 // ErrInTransit is the cause of a ChangeVerdict that has failed because the queue is in use.

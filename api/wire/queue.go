@@ -324,10 +324,10 @@ type RescanCounts struct {
 	Spam    int64 `json:"spam" doc:"messages that are now tagged as spam"`
 	NotSpam int64 `json:"not_spam" doc:"messages that have lost the tag of an earlier rescan"`
 	Viruses int64 `json:"viruses" doc:"messages that are now held because of a virus"`
-	Skipped int64 `json:"skipped" doc:"messages that were not checked: held, not in the push queue of a filtered account, or exempt"`
+	Skipped int64 `json:"skipped" doc:"unchecked messages: already held for a virus, not in the push queue of a filtered account, or exempt"`
 
-	Exempt    int64 `json:"exempt,omitempty" doc:"of skipped: messages that are never rescanned for spam, when there is no clamd"`
-	VirusOnly int64 `json:"virus_only,omitempty" doc:"of done: messages that are never rescanned for spam, and in which clamd found nothing"`
+	Exempt    int64 `json:"exempt,omitempty" doc:"of skipped: messages that are held or never rescanned for spam, when there is no clamd"`
+	VirusOnly int64 `json:"virus_only,omitempty" doc:"of done: messages that are held or never rescanned for spam, and in which clamd found nothing"`
 }
 
 // Plus returns the sum of c and other. Either may be nil, and so is the sum if both are.

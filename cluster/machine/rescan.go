@@ -3,6 +3,7 @@ package machine
 import (
 	"strconv"
 
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -18,11 +19,11 @@ type RecordRescan struct {
 func (c RecordRescan) notice() (notice, error) { return newNotice(c.Notice, "a virus notice") }
 
 func (c RecordRescan) record(tx *txn) (send bool, err error) {
-	msg, err := c.Change.Apply(&tx.Txn)
+	msg, err := c.Change.Apply(&tx.Txn, rulebook.IsUnheldOrSuspended)
 	if err != nil {
 		return false, err
 	}
-	if isOnlyRecalled := c.Change.Verdict == spool.FoundVirus && msg.Hold == nil; isOnlyRecalled {
+	if isOnlyRecalled := c.Change.Verdict == spool.FoundVirus && !msg.Hold.IsForVirus(); isOnlyRecalled {
 		return false, nil
 	}
 	e := c.event(&msg)

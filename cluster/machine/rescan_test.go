@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -70,7 +71,7 @@ func TestARescanTagsOnlyThePushedMessage(t *testing.T) {
 	}
 }
 
-func TestARescanDoesNotChangeMailThatIsHeldOrInTransit(t *testing.T) {
+func TestARescanChangesNoMailInTransitAndHeldMailOnlyForAVirus(t *testing.T) {
 	const queue = "account/anna"
 	for name, c := range map[string]struct {
 		prepare   func(spool.Item) any
@@ -88,6 +89,12 @@ func TestARescanDoesNotChangeMailThatIsHeldOrInTransit(t *testing.T) {
 				continue // see TestAVirusIsRecalledFromADeliverySession
 			}
 			err := f.rescan(v)
+			if v == spool.FoundVirus && !c.inTransit {
+				if err != nil || !f.message().Hold.IsForVirus() {
+					t.Errorf("%s: the virus is not held: %v", name, err)
+				}
+				continue
+			}
 			if m := f.message(); err == nil || m.UsesRescan() || errors.Is(err, spool.ErrInTransit) != c.inTransit {
 				t.Errorf("%s, verdict %d: %v, %+v", name, v, err, m)
 			}
@@ -141,6 +148,27 @@ func TestAVirusStaysHeldUntilItIsReleased(t *testing.T) {
 	act(spool.ActRelease)
 	if err := f.rescan(spool.FoundVirus); mail.KindOf(err) != mail.NotFound || f.message().Hold != nil {
 		t.Errorf("the released virus was held again: %v", err)
+	}
+}
+
+func TestAVirusKeepsAHoldUnlessThatEndsByItself(t *testing.T) {
+	for action, keepsHold := range map[rulebook.Action]bool{rulebook.Hold: true, rulebook.Suspend: false} {
+		f := newRescanFixture(t)
+		rule := rulebook.Rule{ID: 1, Spec: rulebook.Spec{Action: action}}
+		before := rule.NewHold(&spool.Txn{Protocol: ProtocolVersion})
+		f.do(spool.Act{Action: spool.ActHold, Items: []spool.Item{f.item}, By: before.By, Reason: before.Reason})
+		if err := f.rescan(spool.FoundVirus); err != nil {
+			t.Fatal(err)
+		}
+		if hold := f.message().Hold; !hold.IsForVirus() || (hold.By == before.By) != keepsHold {
+			t.Errorf("with a %v rule, the hold is %+v", action, hold)
+		}
+		if err := f.rescan(spool.FoundVirus); mail.KindOf(err) != mail.NotFound {
+			t.Errorf("the repeated command: %v", err)
+		}
+		if f.attemptHourly(72, spool.OutcomeFailed) {
+			t.Error("the held message has expired")
+		}
 	}
 }
 

@@ -94,7 +94,7 @@ func (w *walker) turn(ctx context.Context, p *pass) (turnOutcome, error) {
 		return isDone, nil
 	}
 	switch state, err := w.stateOf(p.queue); {
-	case err != nil, state == exempt, state == held:
+	case err != nil, state == exempt, state == held && !w.check.includesHeld:
 		return isDone, err
 	case state == inUse:
 		return mustWait, nil
@@ -148,7 +148,7 @@ func (w *walker) isDue(p *pass, m *spool.Message, now mail.Time) bool {
 	switch {
 	case isExempt, last.news == p.news, m.Arrived >= p.cutoff, m.Hold.IsForVirus():
 		return false
-	case m.Hold != nil, hasNoRoom:
+	case m.Hold != nil && !w.check.includesHeld, hasNoRoom:
 		p.repeatAt(now.Add(heldRetryDelay))
 		return false
 	case last.notBefore > now:

@@ -23,23 +23,24 @@ func (r *Rescanner) CheckAvailable() error { return r.deps.Cluster.CheckRescan()
 // Rescan checks one message for viruses and spam, whether or not there is news, and returns how its verdict changes. A dry
 // run changes nothing. by is recorded in the audit log.
 //
-// It fails with mail.NotFound if the message is not waiting in the push queue of a filtered account, and with
-// spool.ErrInTransit if that queue is in use. For an unchanged message that it has not checked for spam, it returns
-// policy.ErrExempt or policy.ErrVirusOnly.
+// It fails with mail.NotFound if the message is not waiting in the push queue of a filtered account or is already held
+// for a virus, and with spool.ErrInTransit if that queue is in use. For an unchanged message that it has not checked for
+// spam, such as a held one, it returns policy.ErrExempt or policy.ErrVirusOnly.
 func (r *Rescanner) Rescan(ctx context.Context, it spool.Item, by string, dryRun bool) (spool.RescanVerdict, error) {
-	if err := r.awaitWaiting(ctx, it.Queue); err != nil {
+	state, err := r.awaitIdle(ctx, it.Queue)
+	if err != nil {
 		return spool.Unchanged, err
 	}
 	m, ok, err := r.deps.Cluster.Spool().Message(it.Queue, it.ID)
 	if err != nil {
 		return spool.Unchanged, err
 	}
-	if !ok || m.Hold != nil {
+	if !ok || m.Hold.IsForVirus() {
 		return spool.Unchanged, errNotWaiting
 	}
 	change, err := r.scan(ctx, r.deps.Filter.RescanVirus, &m)
 	if err == nil && change.Verdict == spool.Unchanged {
-		if !policy.MayRescanSpam(&m) {
+		if state == held || m.Hold != nil || !policy.MayRescanSpam(&m) {
 			return spool.Unchanged, r.exemptionError(ctx)
 		}
 		change, err = r.scan(ctx, r.deps.Filter.RescanSpam, &m)
@@ -48,8 +49,10 @@ func (r *Rescanner) Rescan(ctx context.Context, it spool.Item, by string, dryRun
 		return change.Verdict, err
 	}
 	err = r.commit(ctx, &m, change, by)
-	if errors.Is(err, spool.ErrInTransit) && r.awaitWaiting(ctx, it.Queue) == nil {
-		err = r.commit(ctx, &m, change, by)
+	if errors.Is(err, spool.ErrInTransit) {
+		if _, waitErr := r.awaitIdle(ctx, it.Queue); waitErr == nil {
+			err = r.commit(ctx, &m, change, by)
+		}
 	}
 	return change.Verdict, err
 }
@@ -64,18 +67,18 @@ func (r *Rescanner) exemptionError(ctx context.Context) error {
 
 var errNotWaiting = mail.Fail(mail.NotFound, "the message is not waiting in the push queue of a filtered account")
 
-// awaitWaiting returns nil once the mail in a queue can be rescanned.
-func (r *Rescanner) awaitWaiting(ctx context.Context, name spool.QueueName) error {
+// awaitIdle returns the state of a queue once its mail can be rescanned, which is waiting or held.
+func (r *Rescanner) awaitIdle(ctx context.Context, name spool.QueueName) (queueState, error) {
 	for waited := time.Duration(0); waited < maxRequestWait; waited += requestPollInterval {
 		switch state, err := r.stateOf(name); {
-		case err != nil, state == waiting:
-			return err
-		case state != inUse:
-			return errNotWaiting
+		case err != nil, state == waiting, state == held:
+			return state, err
+		case state == exempt:
+			return state, errNotWaiting
 		}
 		if err := host.Sleep(ctx, requestPollInterval); err != nil {
-			return err
+			return inUse, err
 		}
 	}
-	return spool.ErrInTransit
+	return inUse, spool.ErrInTransit
 }

@@ -102,7 +102,7 @@ func New(d Deps) *Rescanner {
 		"result", append(resultLabels[:], failedLabel)...)
 	r.isLeader.Store(!d.Clustered)
 	r.spam = newWalker(r, check{news: r.spamNews, applies: policy.MayRescanSpam, scan: d.Filter.RescanSpam})
-	r.viruses = newWalker(r, check{news: r.virusNews, scan: d.Filter.RescanVirus, interval: dailyInterval})
+	r.viruses = newWalker(r, check{news: r.virusNews, scan: d.Filter.RescanVirus, interval: dailyInterval, includesHeld: true})
 	return r
 }
 
@@ -158,7 +158,7 @@ type queueState int
 
 const (
 	exempt  queueState = iota // it is not the push queue of a filtered account, is empty, or the account is being moved
-	held                      // the whole queue is on hold
+	held                      // the whole queue is on hold, so it is checked only for viruses
 	inUse                     // it is being delivered or fetched
 	waiting                   // it can be rescanned now
 )
@@ -183,10 +183,10 @@ func (r *Rescanner) stateOf(name spool.QueueName) (queueState, error) {
 	leasedUntil, err := folders.LeasedUntil(cl.Folders().R, name)
 	now := cl.Now()
 	switch isHeld, isClaimed := q.Locks(now); {
-	case isHeld:
-		return held, err
 	case isClaimed, leasedUntil > now:
 		return inUse, err
+	case isHeld:
+		return held, err
 	}
 	return waiting, err
 }

@@ -80,7 +80,7 @@ func (fx *fixture) CheckRescan() (err error) {
 func (fx *fixture) RecordRescan(_ context.Context, c spool.ChangeVerdict, _ string, _ spool.Enqueue, notice []byte) error {
 	return fx.apply(func(txn *spool.Txn) error {
 		fx.commands++
-		_, err := c.Apply(txn)
+		_, err := c.Apply(txn, func(h *spool.Hold) bool { return h == nil })
 		if err == nil && notice != nil {
 			fx.notices++
 		}
@@ -272,7 +272,7 @@ func TestMailThatIsInTransitOrHeldIsRescannedOnceItWaitsAgain(t *testing.T) {
 		if _, err := fx.r.Rescan(fx.t.Context(), claimed[0], "op", false); !errors.Is(err, spool.ErrInTransit) {
 			t.Errorf("a request during a delivery: %v", err)
 		}
-		if _, err := fx.r.Rescan(fx.t.Context(), held[0], "op", false); mail.KindOf(err) != mail.NotFound {
+		if _, err := fx.r.Rescan(fx.t.Context(), held[0], "op", false); !errors.Is(err, policy.ErrVirusOnly) {
 			t.Errorf("a request for held mail: %v", err)
 		}
 		fx.wantScans("not waiting", fx.spamScans, append(claimed, held...), 0)
@@ -282,6 +282,33 @@ func TestMailThatIsInTransitOrHeldIsRescannedOnceItWaitsAgain(t *testing.T) {
 		time.Sleep(heldRetryDelay + listInterval)
 		fx.wantChanged("after the release", held, 1)
 	})
+}
+
+func TestHeldMailIsCheckedOnlyForViruses(t *testing.T) {
+	for _, isRequested := range []bool{false, true} {
+		runFixture(t, func(fx *fixture) {
+			items := append(fx.enqueue("account/anna", 1, spool.FoundVirus), fx.enqueue("account/bert", 1, spool.FoundVirus)...)
+			spam := fx.enqueue("account/anna", 1, spool.FoundSpam)
+			fx.mustApply(spool.HoldQueue{Queue: "account/anna", By: "op"}.Apply)
+			fx.mustApply(func(txn *spool.Txn) error {
+				_, err := spool.Act{Action: spool.ActHold, Items: items[1:], By: "op"}.Apply(txn)
+				return err
+			})
+			if isRequested {
+				for _, it := range append(spam, items...) {
+					_, _ = fx.r.Rescan(fx.t.Context(), it, "op", false)
+				}
+			} else {
+				time.Sleep(time.Second)
+				fx.train("")
+				fx.loadSignatures()
+				time.Sleep(signaturePollInterval + listInterval)
+			}
+			fx.wantChanged("in a held queue", items[:1], 1)
+			fx.wantChanged("on hold", items[1:], 1)
+			fx.wantScans("for spam", fx.spamScans, spam, 0)
+		})
+	}
 }
 
 func TestAVirusIsHeldAlthoughASessionStartsDuringItsScan(t *testing.T) {

@@ -39,6 +39,8 @@ type check struct {
 	applies  func(*spool.Message) bool      // nil if it applies to every message
 	scan     scanFunc
 	interval time.Duration // the minimum time between two scans of a message
+
+	includesHeld bool // it also applies to messages and queues that are on hold
 }
 
 // walker runs a check on all waiting mail. The queues take turns, so that a large backlog does not starve the others.
@@ -127,8 +129,8 @@ func (w *walker) tick() {
 
 // listQueues gives a turn to every push queue that has mail, and forgets the others.
 func (w *walker) listQueues() {
-	var err error
-	for name := range w.deps.Cluster.Spool().ScheduledQueues(&err) {
+	names, err := w.queueNames()
+	for _, name := range names {
 		if !name.IsAccount() {
 			continue
 		}
@@ -149,6 +151,21 @@ func (w *walker) listQueues() {
 			delete(w.passes, name)
 		}
 	}
+}
+
+// queueNames returns the queues that may have mail for the check, some of them twice.
+func (w *walker) queueNames() (names []spool.QueueName, err error) {
+	reader := w.deps.Cluster.Spool()
+	names = slices.Collect(reader.ScheduledQueues(&err))
+	if err != nil || !w.check.includesHeld {
+		return names, err
+	}
+	for q := range reader.QueuesWithHolds("", &err) { // a queue that is held indefinitely is not scheduled
+		if q.Messages > 0 {
+			names = append(names, q.Name)
+		}
+	}
+	return names, mail.IgnoreUndecodable(err)
 }
 
 func (w *walker) passOf(name spool.QueueName) *pass {

@@ -40,7 +40,8 @@ func (sim *simulation) stepRescan() {
 	sim.submit(slices.Repeat([]proposal{{c, body}}, 1+sim.rng.IntN(2))...)
 }
 
-// recordRescan checks that a verdict is applied only to waiting mail. It changes neither the message's bytes nor its size.
+// recordRescan checks that a verdict is applied only to waiting mail, or a virus to held mail. It changes neither the
+// message's bytes nor its size.
 func (m *spoolModel) recordRescan(index uint64, c machine.RecordRescan, body []byte, r machine.Reply) {
 	it := c.Change.Item
 	if !it.Queue.IsAccount() {
@@ -54,14 +55,21 @@ func (m *spoolModel) recordRescan(index uint64, c machine.RecordRescan, body []b
 	msg := m.queues[it]
 	isVirus := c.Change.Verdict == spool.FoundVirus
 	isInTransit := m.isClaimed(it.Queue) && !isVirus
-	if msg == nil || msg.held || isInTransit {
+	isHeldSpam := msg != nil && msg.held && !isVirus
+	if msg == nil || isHeldSpam || isInTransit {
 		fail(0, "the verdict %+v was applied to a message that is not waiting", c.Change)
 	}
-	if isVirus && m.recall(it) {
+	if !isVirus {
+		return
+	}
+	if !msg.held || msg.suspended {
+		if !m.recall(it) {
+			return
+		}
 		msg.held = true
 		msg.operatorChanged = true
 		msg.rule = 0
 		msg.suspended = false
-		m.enqueue(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 	}
+	m.enqueue(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 }

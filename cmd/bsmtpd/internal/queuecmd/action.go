@@ -48,8 +48,9 @@ selections skip it. To discard it, use "bsmtpd queue remove ID".`
 
 const rescanHelp = `Run the classifier and clamd on mail that waits for the server of a filtered account. Spam is
 tagged when it is delivered. A message with a virus is held, and its owner is notified. Nothing
-bounces or is deleted, and held mail is skipped. Only clamd checks mail that is allowlisted,
-released, tagged on arrival or accepted by version 1.1.0.
+bounces or is deleted. Only clamd checks mail that is on hold, in a held queue, allowlisted,
+released, tagged on arrival or accepted by version 1.1.0. Outbound mail and mail in mailboxes
+are never rescanned.
 
 This also happens automatically, after training and for new ClamAV signatures.`
 

@@ -323,7 +323,7 @@ func formatRescan(total *wire.Progress) string {
 	if counts.NotSpam > 0 {
 		text += fmt.Sprintf(", %d %suntagged", counts.NotSpam, would)
 	}
-	const exemptions = "allowlisted, released, tagged on arrival or accepted by version 1.1.0"
+	const exemptions = "held, allowlisted, released, tagged on arrival or accepted by version 1.1.0"
 	if counts.VirusOnly > 0 {
 		text += fmt.Sprintf("; %d checked only for viruses (%s)", counts.VirusOnly, exemptions)
 	}
@@ -331,7 +331,7 @@ func formatRescan(total *wire.Progress) string {
 		text += fmt.Sprintf("; %d skipped (%s)", counts.Exempt, exemptions)
 	}
 	if others := counts.Skipped - counts.Exempt; others > 0 {
-		text += fmt.Sprintf("; %d skipped (held, or not waiting for the server of a filtered account)", others)
+		text += fmt.Sprintf("; %d skipped (already held for a virus, or not waiting for the server of a filtered account)", others)
 	}
 	return text
 }

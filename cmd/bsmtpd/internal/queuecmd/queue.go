@@ -328,6 +328,9 @@ func showMessage(a *cli.App, m wire.Message) error {
 		p.Line("not before", output.Until(now, r.RetryAt))
 		p.Line("expires", output.Until(now, r.Expires))
 		p.Line("held", formatHold(now, r.Hold))
+		if r.Hold != nil {
+			p.Line("virus", r.Hold.Virus)
+		}
 		showRemoved(p, now, r)
 		p.Line("ENVID", r.EnvID)
 		p.Line("RET", r.Return)

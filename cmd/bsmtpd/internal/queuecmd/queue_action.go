@@ -18,8 +18,6 @@ func queueAction(a *cli.App, action Action) *cobra.Command {
 	allHelp := "all queued messages, including those on hold"
 	if action.appliesToTrash() {
 		allHelp = "all messages in the trash"
-	} else if action == rescanAction {
-		allHelp = "all queued messages that are not on hold"
 	}
 	operands := "ID... | -"
 	if action.queueHelp() != "" {
@@ -105,9 +103,8 @@ Exit code 3 means that nothing matched.`),
 	if action == rescanAction {
 		c.Flags().Lookup("dry-run").Usage = "scan the messages, but change nothing"
 		c.Flags().Lookup("queue").Usage = "match this queue: account/LOGIN"
-		c.Flags().Lookup("state").Usage = "match this state: queued, " + wire.StateDeferred
-		c.Flags().Lookup("folder").Hidden = true // stored and held mail is never rescanned
-		c.Flags().Lookup("rule").Hidden = true
+		c.Flags().Lookup("state").Usage = "match this state: queued, hold, " + wire.StateDeferred
+		c.Flags().Lookup("folder").Hidden = true // stored mail is never rescanned
 	} else {
 		c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log and show with held messages")
 	}
