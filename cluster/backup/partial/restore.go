@@ -281,7 +281,9 @@ func (j *job) noteNextSteps() {
 		tense = "would be"
 	}
 	if r.Held.Messages > 0 {
-		r.notef("Restored queue mail %s on hold, because it may have been delivered since the backup. Review it with \"bsmtpd queue list --account %s --state hold\", and then release or remove it.", tense, j.Login)
+		r.notef(`Restored queue mail %[1]s on hold, because it may have been delivered since the backup. `+
+			`If you use a virus scanner, run "bsmtpd queue rescan --account %[2]s" first. `+
+			`Review the mail with "bsmtpd queue list --account %[2]s --state hold", and then release or remove it.`, tense, j.Login)
 	}
 	if j.outbound > 0 {
 		r.notef(`The held mail includes outbound mail (%s), which "bsmtpd queue list --state hold" shows.`, plural(j.outbound))

@@ -248,7 +248,8 @@ func printRestoreNotes(a *cli.App, suspended, testCopy bool) {
 		return
 	}
 	a.Note("backups do not include mirror keys; each domain in \"bsmtpd mirror list\" needs a new password")
+	a.Note("if you use a virus scanner, run \"bsmtpd queue rescan ALL\", because later virus findings are not in the backup")
 	if suspended {
-		a.Note("delivery is suspended; review the queues, then run \"bsmtpd delivery resume all\"")
+		a.Note("delivery is suspended; review and rescan the queues, then run \"bsmtpd delivery resume all\"")
 	}
 }
