@@ -143,6 +143,8 @@ type PendingDSN struct {
 	// These keep the filter's headers for a return. They are set only for forwarded mail in an inbound queue.
 	PrependHeaders string `cbor:"13,keyasint,omitempty"`
 	SkipBytes      int64  `cbor:"14,keyasint,omitempty"`
+
+	HasVirus bool `cbor:"15,keyasint,omitempty"` // the message was held for a virus, so it is never returned; needs RescanVersion
 }
 
 // NotifyAction is the Action field of a DSN (RFC 3464 section 2.3.3). The values are stored and must not change.

@@ -220,7 +220,7 @@ func DowngradeDSNs(txn *Txn, limit int) (changed int, err error) {
 			continue
 		}
 		hasFault := slices.ContainsFunc(dsn.To, func(r DSNRecipient) bool { return r.Fault != fault.None })
-		if dsn.isDelayWarning() || dsn.Authenticated || dsn.Report != nil || dsn.HasForwarding() || hasFault {
+		if dsn.isDelayWarning() || dsn.Authenticated || dsn.Report != nil || dsn.HasForwarding() || dsn.HasVirus || hasFault {
 			dsns = append(dsns, dsn)
 		}
 		if len(dsns) == limit {
@@ -252,6 +252,7 @@ func (d *PendingDSN) isBounceForCustomer() bool {
 func (d *PendingDSN) downgrade() {
 	d.Authenticated = false
 	d.Report = nil
+	d.HasVirus = false
 	d.PrependHeaders = ""
 	d.SkipBytes = 0
 	for i := range d.To {

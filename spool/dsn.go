@@ -13,6 +13,7 @@ func newDSN(msg *Message, to []DSNRecipient) PendingDSN {
 		Size: msg.BodySize(), Body: msg.Body, UTF8: msg.UTF8, EightBit: msg.EightBit, To: to, Authenticated: msg.Authenticated}
 	if msg.Hold.IsForVirus() {
 		dsn.Return = mail.ReturnHeaders
+		dsn.HasVirus = true
 	}
 	if dsn.HasForwarding() && !msg.Queue.IsOutbound() {
 		dsn.PrependHeaders = msg.PrependHeaders

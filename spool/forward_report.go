@@ -42,8 +42,9 @@ func (d *PendingDSN) HasForwarding() bool {
 }
 
 // addReturns takes a DSN that will not be sent, and records a pending return for each forward that has failed in it.
+// Viruses and forged spam are not returned, and stay in the trash.
 func (txn *Txn) addReturns(unsent PendingDSN) error {
-	if unsent.Report != nil || hasForgedMark(unsent.PrependHeaders) {
+	if unsent.Report != nil || unsent.HasVirus || hasForgedMark(unsent.PrependHeaders) {
 		return nil
 	}
 	var sources []mail.ForwardSource

@@ -202,3 +202,34 @@ func TestAnAliasDomainDoesNotReturnTheMailOfAFullMailbox(t *testing.T) {
 		}
 	}
 }
+
+func TestABouncedVirusIsKeptInTheTrashAndNotReturned(t *testing.T) {
+	for from, wantDSNs := range map[mail.Address]int{mail.Null: 0, "eva@world.example": 1} {
+		f := newMoveFixture(t)
+		f.do(accountCmd("bb", 1000))
+		m := spool.EnqueueFiltered{Enqueue: enqueueOf("text", "account/bb")}
+		m.Enqueue.Envelope.From = from
+		source := mail.ForwardSource{Login: "a", Created: f.record("a").Created, Forward: "info@a.example"}
+		m.Enqueue.Targets[0].To[0].Forwarding = &mail.Forwarding{ForwardSource: source}
+		c := cmd(intake.Message{Mail: m})
+		c.data = []byte("text")
+		it := spool.Item{Queue: "account/bb", ID: f.do(c).(spool.EnqueueResult).ID}
+		f.do(cmd(RecordRescan{Change: spool.ChangeVerdict{Item: it, Verdict: spool.FoundVirus, Virus: "Eicar"}}))
+		f.do(cmd(spool.ActWithTrash{Action: spool.ActBounce, Items: []spool.Item{it}, By: "op"}))
+		dsns := f.pendingDSNs()
+		if len(dsns) != wantDSNs {
+			t.Fatalf("from %q: pending: %+v", from, dsns)
+		}
+		for _, dsn := range dsns {
+			f.do(cmd(spool.DiscardDSN{Key: dsn.Key}))
+		}
+		if dsns := f.pendingDSNs(); len(dsns) != 0 {
+			t.Errorf("from %q: pending after the DSN was discarded: %+v", from, dsns)
+		}
+		f.do(cmd(spool.Act{Action: spool.ActRequeue, Items: []spool.Item{it}, By: "op"}))
+		if msg, _, err := (spool.Reader{R: f.db}).Message(it.Queue, it.ID); err != nil || !msg.Hold.IsForVirus() {
+			t.Errorf("from %q: requeued as %+v: %v", from, msg, err)
+		}
+		f.verify()
+	}
+}

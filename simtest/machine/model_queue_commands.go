@@ -249,6 +249,7 @@ func (m *spoolModel) act(c spool.Act, out spool.ActResult, toTrash bool) {
 			msg.held, msg.rule, msg.suspended = true, 0, false
 		case spool.ActRelease:
 			msg.held = false
+			msg.virus = false
 		case spool.ActBounce:
 			m.bounce(it, msg, failureMode{toTrash: toTrash, byOperator: true})
 		case spool.ActRemove:
@@ -331,6 +332,7 @@ func (m *spoolModel) trashBounced(it spool.Item, msg *message, to mail.Recipient
 	trashed.authenticated = msg.authenticated
 	if msg.held {
 		trashed.held, trashed.rule, trashed.suspended = true, msg.rule, msg.suspended
+		trashed.virus = msg.virus
 	}
 	m.folders.savePlacement(copyKey{it.ID, it.Queue, to.Address}, msg, it.Queue)
 	m.trash[it], m.trashExpiry[it] = trashed, m.now.Add(m.settings.Spool.TrashRetention)

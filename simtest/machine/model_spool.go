@@ -62,6 +62,7 @@ type message struct {
 	expires         mail.Time
 	operatorChanged bool      // an operator has acted on it
 	held            bool      // it is on hold
+	virus           bool      // that hold is for a virus
 	delayWarned     bool      // its delay warning was issued or suppressed
 	forwarded       bool      // it is forwarded from a customer's address
 	authenticated   bool      // a customer has submitted it from their own address

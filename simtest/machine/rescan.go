@@ -71,5 +71,6 @@ func (m *spoolModel) recordRescan(index uint64, c machine.RecordRescan, body []b
 		msg.rule = 0
 		msg.suspended = false
 	}
+	msg.virus = true
 	m.enqueue(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 }

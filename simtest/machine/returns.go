@@ -110,7 +110,7 @@ func (m *spoolModel) failRecipient(it spool.Item, msg *message, to mail.Recipien
 		failed.msg.skipBytes = 0
 	}
 	wasDelivered := mode.byOperator && it.Queue.IsMailbox()
-	if f != nil && f.Login != it.Queue.Login() && !wasDelivered && !failed.msg.isForged() {
+	if f != nil && f.Login != it.Queue.Login() && !wasDelivered && !failed.msg.isForged() && !msg.virus {
 		failed.returnTo = f
 	}
 	isUnverified := f != nil && f.Unverified

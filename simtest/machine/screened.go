@@ -220,6 +220,7 @@ func (m *screeningModel) inheritHold(msg *message, original mail.ID) {
 		}
 		if orig != nil && orig.held && (!msg.held || msg.rule != 0 && msg.suspended) {
 			msg.held, msg.rule, msg.suspended = true, orig.rule, orig.suspended
+			msg.virus = orig.virus
 		}
 	}
 	m.rules.reopenRule(msg)

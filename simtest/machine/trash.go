@@ -42,6 +42,7 @@ func (g *mailboxGenerator) keepLimit() int64 {
 func (m *message) inheritHold(other *message) {
 	if !m.held {
 		m.held, m.rule, m.suspended = other.held, other.rule, other.suspended
+		m.virus = other.virus
 	}
 }
 

@@ -26,7 +26,7 @@ var (
 		"use \"bsmtpd queue list --state trash\". If a restored message fails again, a sender who has\nalready received a bounce for it does not get another.", false, ""}
 	BounceAction = Action{"bounce", "bounced", "Cancel delivery and bounce messages to their senders", "\"bsmtpd queue requeue\" can restore the original messages within spool.trash_retention (72 hours\nby default), but it cannot recall the bounces that were sent.\n\n" +
 		"Forwarded mail whose sender gets no bounce is returned whole to the forwarder's mailbox, even if\n" +
-		"it is on hold. For unwanted mail, use \"bsmtpd queue remove\".", false, ""}
+		"it is on hold, unless it is held for a virus. For unwanted mail, use \"bsmtpd queue remove\".", false, ""}
 	RemoveAction = Action{"remove", "removed", "Remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores removed messages within spool.trash_retention (72 hours by\n" +
 		"default). They use disk space for that long, unless you run \"bsmtpd queue purge\".", false, ""}
 	PurgeAction = Action{"purge", "purged", "Permanently delete messages from the trash to free disk space", "Removed messages are purged automatically after spool.trash_retention (72 hours by default). To\n" +

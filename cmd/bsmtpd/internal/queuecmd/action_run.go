@@ -370,8 +370,8 @@ func PrintActionResult(a *cli.App, c *cobra.Command, action Action, total *wire.
 		defer a.Note("of these, %s", total.DescribeUnsafe())
 	}
 	if action.Name == BounceAction.Name && total.Done > 0 && !a.JSON() {
-		defer a.Note("forwarded mail whose sender gets no bounce is returned whole to the forwarder's mailbox, even if it was on hold; " +
-			"for unwanted mail, use \"queue remove\"")
+		defer a.Note("forwarded mail whose sender gets no bounce is returned whole to the forwarder's mailbox, even if it was on hold, " +
+			"unless for a virus; for unwanted mail, use \"queue remove\"")
 		if dryRun {
 			defer a.Note("the senders would get a bounce, which cannot be recalled; \"queue remove\" sends no bounces")
 		} else {
