@@ -192,6 +192,15 @@ func (c EndSessions) Apply(tx kv.Tx) (int, error) {
 	return 1, deleteSession(tx, s)
 }
 
+// DeleteAllSessions deletes all sessions and login links without decoding them. It is for a restored backup, whose
+// sessions may have been ended since.
+func DeleteAllSessions(tx kv.Tx) error {
+	if err := kv.DeletePrefix(tx, []byte(sessionPrefix)); err != nil {
+		return err
+	}
+	return kv.DeletePrefix(tx, []byte(sessionIndexPrefix))
+}
+
 func deleteSessions(tx kv.Tx, principal Principal, except Digest) (n int, err error) {
 	var sessions []Session
 	for s := range (Reader{tx}).Sessions(principal, &err) {

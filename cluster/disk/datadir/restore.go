@@ -9,6 +9,7 @@ import (
 	"path"
 	"slices"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/account/inbox"
 	accountmove "bsmtpd/account/move"
 	"bsmtpd/cluster/consensus/dump"
@@ -52,8 +53,8 @@ type RestoreOptions struct {
 type BodyImporter func(db *kv.Store, cluster string, now mail.Time, chunks ChunkSource) error
 
 // Restore creates a data directory from the output of cluster.Node.Backup. The result is the only node of a new
-// cluster, with all mail, accounts and settings, but no member records or emergency inbox links. An incomplete or
-// damaged backup is rejected and leaves no files behind.
+// cluster, with all mail, accounts and settings, but no member records, web sessions or emergency inbox links. An
+// incomplete or damaged backup is rejected and leaves no files behind.
 func Restore(h host.Host, o RestoreOptions, r io.Reader) (dump.Info, error) {
 	return RestoreParts(h, o, func() (*dump.Reader, error) {
 		plaintext, err := atrest.Unseal(r, o.Keyring)
@@ -163,6 +164,9 @@ func restoreState(h host.Host, o RestoreOptions, in *dump.Reader, chunks ChunkSo
 		}
 		if err == nil {
 			err = inbox.DeleteAll(kv.Direct{Store: db})
+		}
+		if err == nil {
+			err = users.DeleteAllSessions(kv.Direct{Store: db})
 		}
 		if err == nil && o.SuspendDelivery {
 			err = suspendDelivery(db, max(o.Now, in.Header.Now))
