@@ -80,6 +80,8 @@ func TestReportIsShownReplacedAndWithdrawn(t *testing.T) {
 		fx.must(owner.ReportHistory(fx.ctx(), id, wire.SpamReport{As: step[0]}))
 		fx.wantReports(owner, id, "jansen:"+step[1])
 	}
+	_, err := fx.admin.ReportHistory(fx.ctx(), id, wire.SpamReport{As: wire.NoReport})
+	wantKind(t, err, mail.NotFound, "filter votes list --account jansen")
 	if _, text := fx.rawAdmin("GET", wire.Prefix+"/history/"+id, ""); strings.Contains(text, "fingerprint") {
 		t.Errorf("the API shows the fingerprint: %s", text)
 	}

@@ -24,6 +24,7 @@ const (
 	CodeLoginNotRecent       Code = "login-not-recent"
 	CodeMailboxRemoved       Code = "mailbox-removed"
 	CodeNoSpamVerdict        Code = "no-spam-verdict"
+	CodeNoSuchReport         Code = "no-such-report"
 	CodeNotReportable        Code = "not-reportable"
 	CodeObjectStoreFailure   Code = "object-store-failure"
 	CodeProviderOnly         Code = "provider-only"

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 )
 
 func TestHistoryOffersOnlyThePossibleReports(t *testing.T) {
@@ -32,12 +33,15 @@ func TestHistoryOffersOnlyThePossibleReports(t *testing.T) {
 
 func TestReportReturnsToTheMessage(t *testing.T) {
 	const path = "/history/000000000S002"
-	responses := defaultResponses()
-	responses["PUT "+path+"/report"] = wire.SpamReportResult{As: wire.Spam}
-	fx := newFixture(t, responses)
-	fx.role, fx.account = "customer", "jansen"
-	code, text, header := fx.request("/my"+path+"/report", url.Values{"as": {wire.Spam}})
-	if header.Get("Location") != "/my"+path {
-		t.Errorf("%d %v: %s", code, header, text)
+	alreadyWithdrawn := wire.Problem{Status: 404, Kind: "not-found", Code: mail.CodeNoSuchReport, Detail: "no report"}
+	for label, response := range map[string]any{wire.Spam: wire.SpamReportResult{As: wire.Spam}, wire.NoReport: alreadyWithdrawn} {
+		responses := defaultResponses()
+		responses["PUT "+path+"/report"] = response
+		fx := newFixture(t, responses)
+		fx.role, fx.account = "customer", "jansen"
+		code, text, header := fx.request("/my"+path+"/report", url.Values{"as": {label}})
+		if header.Get("Location") != "/my"+path {
+			t.Errorf("%s: %d %v: %s", label, code, header, text)
+		}
 	}
 }

@@ -43,6 +43,7 @@ var codeMeanings = map[mail.Code]string{
 	mail.CodeLoginNotRecent:       "the request requires a recent login",
 	mail.CodeMailboxRemoved:       "the mailbox was removed, and can still be recovered",
 	mail.CodeNoSpamVerdict:        "the message cannot be reported as not spam, because it was neither tagged nor quarantined as spam",
+	mail.CodeNoSuchReport:         "the account has no report about the message to withdraw",
 	mail.CodeNotReportable:        "the history entry cannot be reported: it is outbound, refused or unsafe, or has no fingerprint",
 	mail.CodeObjectStoreFailure:   "the message cannot be read from the object store; retry later",
 	mail.CodeVotesOff:             "the account takes no part in shared spam votes",

@@ -34,6 +34,15 @@ func (h *HistoryHandler) reportHistory(ctx context.Context, in *struct {
 	if err := checkReport(e, label); err != nil {
 		return nil, err
 	}
+	if label == wire.NoReport {
+		if _, found := h.Votes.VoteOf(e.Login, e.Fingerprint); !found {
+			text := fmt.Sprintf("%s has no report about message %s", e.Login, e.AttemptID)
+			if c.Account == "" {
+				text += fmt.Sprintf(`; see "bsmtpd filter votes list --account %s"`, e.Login)
+			}
+			return nil, mail.Fail(mail.NotFound, text).WithCode(mail.CodeNoSuchReport)
+		}
+	}
 	vote := policy.Vote{Login: e.Login, Message: e.AttemptID.ID, Fingerprint: e.Fingerprint, By: c.Name,
 		Spam: label == wire.Spam, Undo: label == wire.NoReport}
 	if err := h.Votes.Vote(ctx, vote); err != nil {

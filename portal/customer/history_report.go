@@ -16,6 +16,8 @@ func reportMessage(req *web.Request) error {
 	switch code := mail.CodeOf(err); {
 	case code == mail.CodeNotReportable, code == mail.CodeNoSpamVerdict, code == mail.CodeVotesOff:
 		return req.RedirectWithNote(messageURL, web.Note{Kind: "wrong", Text: req.CodeText(code)})
+	case code == mail.CodeNoSuchReport: // the button was pressed twice
+		result.As = wire.NoReport
 	case err != nil:
 		return err
 	}
