@@ -89,7 +89,9 @@ func (j *job) restoreWithOwner(ctx context.Context) error {
 // addMailbox adds the result for a user mailbox to that for its account.
 func (r *Result) addMailbox(name string, m *Result) {
 	r.Folders, r.Moved, r.Mailboxes, r.FailedMailboxes = r.Folders+m.Folders, r.Moved+m.Moved, r.Mailboxes+m.Mailboxes, r.FailedMailboxes+m.FailedMailboxes
-	for total, part := range map[*Count]Count{&r.Mailbox: m.Mailbox, &r.Held: m.Held, &r.Quarantined: m.Quarantined, &r.Present: m.Present, &r.OverQuota: m.OverQuota, &r.Damaged: m.Damaged} {
+	parts := map[*Count]Count{&r.Mailbox: m.Mailbox, &r.Held: m.Held, &r.Quarantined: m.Quarantined, &r.Present: m.Present,
+		&r.OverQuota: m.OverQuota, &r.Damaged: m.Damaged, &r.Viruses: m.Viruses}
+	for total, part := range parts {
 		total.Messages, total.Bytes = total.Messages+part.Messages, total.Bytes+part.Bytes
 	}
 	r.Skipped = append(r.Skipped, m.Skipped[:min(len(m.Skipped), MaxReported-len(r.Skipped))]...)

@@ -296,6 +296,10 @@ func (j *job) noteNextSteps() {
 		r.notef(`%s of mail (%s) does not fit in the quota and stays in the backup. Raise the quota with "bsmtpd %s --quota SIZE", and repeat the restore.`,
 			mail.Size(r.OverQuota.Bytes), plural(r.OverQuota.Messages), set)
 	}
+	if r.Viruses.Messages > 0 {
+		r.notef(`Mail that is held for a virus (%s) stays in the backup. Repeat the restore after "bsmtpd cluster finalize".`,
+			plural(r.Viruses.Messages))
+	}
 	if r.Damaged.Messages > 0 {
 		r.notef(`The backup is damaged for %s. Run "bsmtpd backup verify", and repeat the restore with another backup.`, plural(r.Damaged.Messages))
 	}

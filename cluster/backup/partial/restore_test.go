@@ -362,6 +362,32 @@ func TestOlderMemberPreventsRestore(t *testing.T) {
 	f.wantError(err, mail.Conflict, "node old runs an older build")
 }
 
+func TestAVirusStaysInTheBackupUntilTheUpgradeIsFinalized(t *testing.T) {
+	f := newFixture(t)
+	virus := spool.Item{Queue: accountQueue, ID: f.receive(text("virus", 100), target(accountQueue, "a@jansen.example"))}
+	f.receive(text("wanted", 100), target(accountQueue, "a@jansen.example"))
+	change := spool.ChangeVerdict{Item: virus, Verdict: spool.FoundVirus, Virus: "Eicar"}
+	f.must(f.node.RecordRescan(t.Context(), change, "", spool.Enqueue{}, nil))
+	b := f.backup()
+	f.purge(accountQueue)
+
+	state := kv.NewOverlay(readOnly{f.node.Spool().R})
+	old := membership.Member{Node: "old", Address: "192.0.2.1:7000", Protocol: spool.RescanVersion - 1,
+		Key: make([]byte, 32), Serial: "1", NotAfter: 1}
+	f.must(membership.InitCluster{Cluster: f.node.Identity().Cluster, Authority: []byte("CA"), FirstMember: old}.Apply(state, f.node.Now()))
+	r, err := New(changedCluster{f.node, state}).Restore(t.Context(), b, Request{Login: login, DryRun: true})
+	f.must(err)
+	if r.Complete() || r.Held.Messages != 1 || len(r.Skipped) != 1 || r.Skipped[0].ID != virus.ID {
+		t.Errorf("before the finalization: %+v", r)
+	}
+	f.wantNotes(r, "bsmtpd queue rescan --account jansen", "bsmtpd cluster finalize")
+
+	f.restore(b, Request{}, 2, 0)
+	if restored := f.messages(accountQueue); !restored[0].Hold.IsForVirus() {
+		t.Errorf("afterward, the hold is %+v", restored[0].Hold)
+	}
+}
+
 func TestListPagesThroughAnAccount(t *testing.T) {
 	f := newFixture(t)
 	f.fill("Work", 2, 500)

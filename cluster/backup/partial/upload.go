@@ -37,7 +37,7 @@ type uploader struct {
 
 // run restores messages, each of which is given as its missing copies.
 func (u *uploader) run(ctx context.Context, messages [][]*mailCopy) error {
-	messages, err := u.withinQuota(messages)
+	messages, err := u.withinQuota(slices.DeleteFunc(messages, u.skipUnsupportedVirus))
 	if err != nil {
 		return err
 	}
@@ -60,6 +60,16 @@ func (u *uploader) run(ctx context.Context, messages [][]*mailCopy) error {
 		return err
 	}
 	return u.flush(ctx)
+}
+
+// skipUnsupportedVirus reports whether a message is held for a virus that the cluster cannot record yet, and adds it to the
+// result if so. Under an ordinary hold, a bulk release would deliver it.
+func (u *uploader) skipUnsupportedVirus(copies []*mailCopy) bool {
+	if u.protocol >= spool.RescanVersion || !copies[0].msg.Hold.IsForVirus() {
+		return false
+	}
+	u.result.skip(&u.result.Viruses, skipped(copies, "it is held for a virus, which needs a finalized upgrade"))
+	return true
 }
 
 // withinQuota returns the messages that fit in the quota, and reports the others. That saves reading them. The
@@ -172,10 +182,7 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 		m.Message.OriginalTo = ""
 	}
 	if h := msg.Hold; h != nil { // the restore replaces the hold, and the cluster may not support Hold.Rule
-		m.Message.Hold = &spool.Hold{By: h.By, Reason: h.Reason, At: h.At, Until: h.Until}
-		if u.protocol >= spool.RescanVersion {
-			m.Message.Hold.Virus = h.Virus
-		}
+		m.Message.Hold = &spool.Hold{By: h.By, Reason: h.Reason, At: h.At, Until: h.Until, Virus: h.Virus}
 	}
 	if u.protocol < spool.RescanVersion {
 		m.Message.Rescan = nil

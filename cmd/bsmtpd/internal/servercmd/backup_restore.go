@@ -122,6 +122,9 @@ func restoreAccount(ctx context.Context, a *cli.App, f *repoFlags, r wire.Restor
 	if n := last.Restored.FailedMailboxes; n > 0 {
 		return fmt.Errorf("the restore is incomplete: %d of the account's mailboxes could not be restored", n)
 	}
+	if last.Restored.OverQuota+last.Restored.Damaged == 0 {
+		return errors.New("the restore is incomplete; its notes say why")
+	}
 	return fmt.Errorf("the restore is incomplete: %d over the quota, %d damaged", last.Restored.OverQuota, last.Restored.Damaged)
 }
 
