@@ -80,7 +80,12 @@ exit code 1. "bsmtpd account password --help" lists the supported hashes.`,
   bsmtpd migrate postfix --from old/postfix --queue queue.json --maildirs /var/vmail/%d/%n
   bsmtpd migrate postfix --from old/postfix --import-passwords old/dovecot/users`,
 		Args: cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error { return runMigration(c.Context(), a, &f) },
+		RunE: func(c *cobra.Command, _ []string) error {
+			if c.Flags().Changed("import-passwords") && f.importPasswords == "" { // it must not apply the plan instead
+				return cli.Usagef("--import-passwords: specify Dovecot's passwd-file")
+			}
+			return runMigration(c.Context(), a, &f)
+		},
 	}
 	s := c.Flags()
 	s.StringVar(&f.from, "from", "/etc/postfix", "directory that contains main.cf")
@@ -155,7 +160,7 @@ func runMigration(ctx context.Context, a *cli.App, f *migrateFlags) error {
 		printTransport(a, plan, takeover)
 		return nil
 	case f.importPasswords != "":
-		return migratePasswords(ctx, a, plan, f.importPasswords, f.dryRun)
+		return migratePasswords(ctx, a, plan, server, f.importPasswords, f.dryRun)
 	}
 	changes, err := migrate.Compare(ctx, plan, server, f.overwrite)
 	if err != nil {
