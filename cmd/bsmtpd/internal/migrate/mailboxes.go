@@ -65,6 +65,10 @@ func (p *planner) planOwner(d *Domain, receiver mail.Login) {
 	case len(users) == 1 && len(d.AddressRoutes) == 0 && d.users[""] == nil && p.unknownRecipients(d) == "" &&
 		p.deliversToItself(d, mail.Address(users[0].Address).Local(), p.virtual.Lookup("@"+d.Name)):
 		d.Login = directory.DefaultLogin(users[0].Address)
+		if _, exists := p.server.accounts[d.Login]; exists {
+			p.cfg.Problemf(d.Source, "account:"+string(d.Login), "account %s already exists, and %s would share its mailbox; "+
+				"choose that account or another for %s with --accounts", d.Login, users[0].Address, d.Name)
+		}
 	default:
 		d.Login = directory.DefaultLogin(d.Name)
 	}

@@ -132,6 +132,12 @@ func TestUnixUserDoesNotTakeAnExistingAccountSilently(t *testing.T) {
 	checkPlan(t, "alias_maps =\nvirtual_alias_maps = inline:{a.example=x, info@a.example=jan}", "problem: account jan already exists", "jan")
 }
 
+func TestOnlyUserDoesNotTakeAnExistingAccountSilently(t *testing.T) {
+	const files = "virtual_mailbox_maps = inline:{a.example=x, jan@a.example=jan/}"
+	checkPlan(t, files, "problem: account jan_a.example already exists", "jan_a.example")
+	checkPlan(t, files+"\n-- accounts\ndomain,account\na.example,jan_a.example", "!already exists", "jan_a.example")
+}
+
 // repeat formats the numbers below n.
 func repeat(n int, format string) string {
 	var b strings.Builder
