@@ -333,6 +333,23 @@ func TestFullAccountGetsAcceptedMailAndDefersTheRest(t *testing.T) {
 	})
 }
 
+func TestReturnedMailFillsAnAccountOnlyAtTwiceItsQuota(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		dst := f.destination
+		dst.receive(mailbox, strings.Repeat("x", 600))
+		if err := quota.SetOverflow(kv.Direct{Store: dst.db}, ref.Login, quota.Overflow{Returned: 600}); err != nil {
+			t.Fatal(err)
+		}
+		for quotaBytes, wantRoom := range map[int64]bool{500: true, 250: false} {
+			dst.do(putAccount(quotaBytes))
+			dst.wantMail(strings.Repeat("x", 600))
+			if room, err := f.moves.HasRoom(ref.Login, 1000); err != nil || room != wantRoom {
+				t.Errorf("with a quota of %d, HasRoom returned %t, %v", quotaBytes, room, err)
+			}
+		}
+	})
+}
+
 func TestMoveEndsOnlyWhenAllMailHasLeft(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.source.do(spool.Suspend{Scope: spool.ScopeAll, By: "test"})

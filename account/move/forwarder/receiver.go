@@ -159,7 +159,12 @@ func (r *Receiver) isFull(login mail.Login) (bool, error) {
 		return !room, cmp.Or(err, roomErr)
 	}
 	usage, err := r.Quota.Usage(login)
-	return usage.Bytes >= limit, err
+	if err != nil || usage.Bytes < limit {
+		return false, err
+	}
+	// Returned mail must not crowd out other mail. It has a ceiling, because a forward at the source cannot be paused.
+	returned, err := r.Quota.ReturnedBytes(login)
+	return usage.Bytes-min(returned, limit) >= limit, err
 }
 
 func (r *Receiver) store(ctx context.Context, in *move.Incoming, m *move.Message, src io.Reader) error {
