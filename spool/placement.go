@@ -60,7 +60,7 @@ func (e *TrashEntry) merge(earlier *TrashEntry, keepHold bool) {
 	e.Message.To = append(earlier.Message.To, e.Message.To...)
 	e.Bounced = append(earlier.Bounced, e.Bounced...)
 	e.Placements = append(earlier.Placements, e.Placements...)
-	if keepHold && e.Message.Hold == nil {
+	if keepHold && earlier.Message.Hold.Outranks(e.Message.Hold) {
 		e.Message.Hold = earlier.Message.Hold
 	}
 }

@@ -56,6 +56,14 @@ func (m *Message) AsPushed() Message {
 // IsForVirus reports whether h, which may be nil, holds a message that contains a virus. Only an operator may release it.
 func (h *Hold) IsForVirus() bool { return h != nil && h.Virus != "" }
 
+// Outranks reports whether h replaces other when two copies of a message are joined. Either may be nil.
+func (h *Hold) Outranks(other *Hold) bool {
+	if other == nil {
+		return h != nil
+	}
+	return h.IsForVirus() && !other.IsForVirus()
+}
+
 // replaceHold sets the hold of a message. The new hold inherits the virus of the old one.
 func (m *Message) replaceHold(h Hold) {
 	if m.Hold.IsForVirus() {

@@ -241,9 +241,11 @@ func (c *Act) requeue(txn *Txn, q *Queue, key []byte, r *TrashEntry, out *ActRes
 		msg.To[i].resetRetries()
 	}
 	if exists {
-		if existing.Hold == nil && msg.Hold != nil { // a hold covers all recipients of a message
+		if msg.Hold.Outranks(existing.Hold) { // a hold covers all recipients of a message
+			if existing.Hold == nil {
+				q.Held++
+			}
 			existing.Hold = msg.Hold
-			q.Held++
 		}
 		if q.Name.IsMailbox() && txn.Since(14) { // the customer may have moved another copy into this message
 			present := addressSet(existing.To)

@@ -193,7 +193,7 @@ func (tx *txn) originalHold(c *catalog.MarkResent) (hold *spool.Hold, err error)
 			return nil, err
 		}
 		for i := range removed {
-			if removed[i].Message.Queue == q && msg.Hold == nil {
+			if removed[i].Message.Queue == q && removed[i].Message.Hold.Outranks(msg.Hold) {
 				msg.Hold = removed[i].Message.Hold
 			}
 		}

@@ -172,9 +172,9 @@ func TestAVirusKeepsAHoldUnlessThatEndsByItself(t *testing.T) {
 	}
 }
 
-// A recipient that is released from quarantine joins the copy of the message's other recipients.
-func TestAReleaseFromQuarantineRemovesTheTagOfARescan(t *testing.T) {
-	f := newRescanFixture(t)
+// storePartlyQuarantined makes f.item a new message with a second recipient in quarantine. It returns the command that
+// releases that recipient, who then joins the queued copy.
+func (f *lifetimeFixture) storePartlyQuarantined(t *testing.T) spool.ReleaseQuarantine {
 	const quarantine = "quarantine/anna"
 	released := []mail.Recipient{{Address: "b@example.com"}}
 	c := intake.Message{Mail: spool.EnqueueFiltered{
@@ -187,12 +187,38 @@ func TestAReleaseFromQuarantineRemovesTheTagOfARescan(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.item.ID = f.run(stored).(spool.EnqueueResult).ID
+	item := spool.ReleaseItem{Item: spool.Item{Queue: quarantine, ID: f.item.ID}, Targets: []spool.Target{{Queue: f.item.Queue, To: released}}}
+	return spool.ReleaseQuarantine{Items: []spool.ReleaseItem{item}, By: "op"}
+}
+
+func TestARequeuedVirusOutranksAnOrdinaryHold(t *testing.T) {
+	for _, actions := range [][]spool.Action{{spool.ActHold}, {spool.ActHold, spool.ActRemove}} {
+		f := newRescanFixture(t)
+		release := f.storePartlyQuarantined(t)
+		act := func(a spool.Action) { f.do(spool.ActWithTrash{Action: a, Items: []spool.Item{f.item}, By: "op"}) }
+		if err := f.rescan(spool.FoundVirus); err != nil {
+			t.Fatal(err)
+		}
+		act(spool.ActRemove)
+		f.do(release)
+		for _, a := range actions {
+			act(a)
+		}
+		act(spool.ActRequeue)
+		if m := f.message(); len(m.To) != 2 || !m.Hold.IsForVirus() {
+			t.Errorf("after %v, the message is requeued as %+v", actions, m)
+		}
+	}
+}
+
+func TestAReleaseFromQuarantineRemovesTheTagOfARescan(t *testing.T) {
+	f := newRescanFixture(t)
+	release := f.storePartlyQuarantined(t)
 	if err := f.rescan(spool.FoundSpam); err != nil {
 		t.Fatal(err)
 	}
-	item := spool.ReleaseItem{Item: spool.Item{Queue: quarantine, ID: f.item.ID}, Targets: []spool.Target{{Queue: f.item.Queue, To: released}}}
-	f.do(spool.ReleaseQuarantine{Items: []spool.ReleaseItem{item}, By: "op"})
-	err = f.rescan(spool.FoundSpam)
+	f.do(release)
+	err := f.rescan(spool.FoundSpam)
 	if m := f.message(); err == nil || m.IsTaggedByRescan() {
 		t.Errorf("the released message is tagged: %+v", m)
 	}

@@ -38,9 +38,11 @@ func (g *mailboxGenerator) keepLimit() int64 {
 	return pick[int64](g.rng, 0, deletedUnit-1, deletedUnit, 3*deletedUnit, 1<<30, 1<<30)
 }
 
-// inheritHold gives m the hold of other, with which it is being merged, unless m is already held.
+// inheritHold gives m the hold of other, with which it is being merged, unless m is already held. A virus's hold
+// outranks any other.
 func (m *message) inheritHold(other *message) {
-	if !m.held {
+	gainsVirus := other.virus && !m.virus
+	if !m.held || gainsVirus {
 		m.held, m.rule, m.suspended = other.held, other.rule, other.suspended
 		m.virus = other.virus
 	}
