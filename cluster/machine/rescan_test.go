@@ -192,21 +192,23 @@ func (f *lifetimeFixture) storePartlyQuarantined(t *testing.T) spool.ReleaseQuar
 }
 
 func TestARequeuedVirusOutranksAnOrdinaryHold(t *testing.T) {
-	for _, actions := range [][]spool.Action{{spool.ActHold}, {spool.ActHold, spool.ActRemove}} {
+	for _, removesBoth := range []bool{false, true} {
 		f := newRescanFixture(t)
 		release := f.storePartlyQuarantined(t)
-		act := func(a spool.Action) { f.do(spool.ActWithTrash{Action: a, Items: []spool.Item{f.item}, By: "op"}) }
+		items := []spool.Item{f.item}
+		remove := spool.ActWithTrash{Action: spool.ActRemove, Items: items, By: "op"}
 		if err := f.rescan(spool.FoundVirus); err != nil {
 			t.Fatal(err)
 		}
-		act(spool.ActRemove)
+		f.do(remove)
 		f.do(release)
-		for _, a := range actions {
-			act(a)
+		f.do(spool.Act{Action: spool.ActHold, Items: items, By: "op"})
+		if removesBoth {
+			f.do(remove)
 		}
-		act(spool.ActRequeue)
+		f.do(spool.Act{Action: spool.ActRequeue, Items: items, By: "op"})
 		if m := f.message(); len(m.To) != 2 || !m.Hold.IsForVirus() {
-			t.Errorf("after %v, the message is requeued as %+v", actions, m)
+			t.Errorf("both copies were removed: %t; requeued as %+v", removesBoth, m)
 		}
 	}
 }

@@ -182,7 +182,9 @@ func (s *Service) incomingWarning(in *move.Incoming, sources int) string {
 		return fmt.Sprintf("mail for account %s is deferred, because its move back here was canceled; if the other cluster serves the account, run %s there; otherwise run %s to reject the mail, or to restore the account from a backup",
 			in.Login, repeatCommand(in.Login, "URL"), commandLine(in.Login, "--end-forwarding"))
 	case in.AcceptsMail() && silent:
-		return fmt.Sprintf("%s has not been in contact about account %s since %s; if it still serves or forwards the account, as after a restore, run %s there; if it is gone or has ended the forwarding, run %s once",
+		return fmt.Sprintf("%s has not been in contact about account %s since %s; "+
+			"if it still serves or forwards the account, as after a restore, run %s there; "+
+			"if it is gone or has ended the forwarding, run %s once",
 			in.From, in.Login, move.FormatTime(in.Heard), repeatCommand(in.Login, "URL"), commandLine(in.Login, "--end-forwarding"))
 	case in.Phase != move.Staging || !silent && s.deps.Cluster.Now().Sub(in.Began) < stagingWarningAge:
 		return ""

@@ -101,7 +101,8 @@ exit code 1. "bsmtpd account password --help" lists the supported hashes.`,
 	s.BoolVar(&f.overwrite, "overwrite", false, "replace values that differ from Postfix, and restore removed objects")
 	s.BoolVar(&f.printMailboxes, "print-mailboxes", false, "only print the login, address and path of each mailbox that was found")
 	s.StringVar(&f.printTransport, "print-transport", "", "only print a Postfix transport table that sends the migrated domains' mail to this `HOST[:PORT]`")
-	s.StringVar(&f.importPasswords, "import-passwords", "", "only import the mailbox users' passwords from this Dovecot passwd-`FILE`, or - for standard input")
+	s.StringVar(&f.importPasswords, "import-passwords", "",
+		"only import the mailbox users' passwords from this Dovecot passwd-`FILE`, or - for standard input")
 	return c
 }
 
