@@ -52,6 +52,9 @@ func (m *spoolModel) recordRescan(index uint64, c machine.RecordRescan, body []b
 		return
 	}
 	must(r.Err)
+	// A command applies under at least the version that introduced it, even in an entry of an older one.
+	defer func(ofEntry int) { m.protocol = ofEntry }(m.protocol)
+	m.protocol = max(m.protocol, spool.RescanVersion)
 	msg := m.queues[it]
 	isVirus := c.Change.Verdict == spool.FoundVirus
 	isInTransit := m.isClaimed(it.Queue) && !isVirus
