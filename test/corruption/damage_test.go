@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -185,6 +186,11 @@ const (
 	refusesToStart = "refuses to start"
 )
 
+const damagedRows = "a flipped byte in a block of rows"
+
+// stoppedForDamage matches the exit message of a running node whose command has needed a damaged block.
+var stoppedForDamage = regexp.MustCompile(`the node had to stop: apply: .* is damaged: .*bsmtpd spool salvage`)
+
 type damageCase struct {
 	name, want string
 	damage     func(t testing.TB, f *fixture, dir string)
@@ -258,7 +264,7 @@ func damageCases() []damageCase {
 		{"the OPTIONS are lost", startsIntact, damageState("OPTIONS-", nil)},
 		{"a flipped byte in the block with the machine's row", refusesToStart, corruptBlock("0/applied")},
 		{"a flipped byte in the history", startsDamaged, corruptBlock("Hi/")},
-		{"a flipped byte in a block of rows", startsDamaged, corruptBlock("m/")},
+		{damagedRows, startsDamaged, corruptBlock("m/")},
 		{"a flipped byte in a large value", startsDamaged, damageState(".blob", flipBit(300))},
 		{"a message's row is garbage", startsDamaged, func(t testing.TB, _ *fixture, dir string) { corruptRecord(t, dir, "m/") }},
 		{"a queue's row is garbage", startsDamaged, func(t testing.TB, _ *fixture, dir string) { corruptRecord(t, dir, "q/") }},
@@ -315,6 +321,10 @@ func TestADamagedDirectoryNeverSilentlyLacksMail(t *testing.T) {
 			if verified.code != want && !(c.want == startsIntact && verified.code == 1) {
 				t.Errorf("verify: %s", verified)
 			}
+			// The first delivery attempt can reach the damaged rows, and stop the node, before it reports that it is ready.
+			if !ready && c.name == damagedRows && stoppedForDamage.MatchString(s.Log().String()) {
+				return
+			}
 			if ready != (c.want != refusesToStart) {
 				t.Errorf("ready: %v; it should: %s\n%s\nverify: %s", ready, c.want, s.Log(), verified)
 			}
@@ -331,7 +341,7 @@ func TestADamagedDirectoryNeverSilentlyLacksMail(t *testing.T) {
 			missing, changed := s.checkMessages(f.messages)
 			// The damage must be reported in the status or the log. If a command needs a record in the damaged
 			// block, the server exits with a clear error.
-			if warnings := s.warnings(); strings.Contains(c.name, "flipped byte in a block of rows") && len(warnings) == 0 && !strings.Contains(s.Log().String(), "is damaged") {
+			if warnings := s.warnings(); c.name == damagedRows && len(warnings) == 0 && !strings.Contains(s.Log().String(), "is damaged") {
 				t.Errorf("the damaged file is not reported:\n%s", s.Log())
 			}
 			if len(changed) > 0 {
