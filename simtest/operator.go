@@ -209,7 +209,7 @@ func (n *Node) metric(name string, labelValues []string) float64 {
 		return w.senders.Dial(ctx, network, netip.Addr{}, addr)
 	}}
 	defer tr.CloseIdleConnections()
-	resp, err := (&http.Client{Transport: tr}).Get("http://" + n.addr.String() + ":8025/metrics")
+	resp, err := (&http.Client{Transport: tr, Timeout: 5 * time.Minute}).Get("http://" + n.addr.String() + ":8025/metrics")
 	if err != nil {
 		w.Fatalf("metrics: %v", err)
 	}

@@ -128,7 +128,7 @@ func (sim *simulation) injectPartialFault(fault partialFault) (isChecked bool) {
 func (sim *simulation) isClusterHealthy() bool {
 	w := sim.w
 	isImpaired := func(n *Node) bool {
-		if n.isDown() || n.removed || n.learner {
+		if n.isDown() || n.removed || n.learner || n.endPause != nil {
 			return true
 		}
 		hasDiskFault := n.disk.syncDelay.Load() > 0 || n.disk.isNearlyFull() // the node may not have noticed it yet
