@@ -207,7 +207,11 @@ func (m *historyModel) checkEntry(e *history.Entry) {
 func (m *historyModel) statusOf(e *history.Entry, to mail.Address) (status copyStatus, quarantined bool) {
 	ownQueues := []spool.QueueName{spool.AccountQueue(e.Login), spool.MailboxQueue(e.Login), spool.QuarantineQueue(e.Login)}
 	for _, q := range slices.Concat(ownQueues, queues) { // mail sent by the account is in the outbound queues
-		if status, ok := m.spool.copies[copyKey{e.AttemptID.ID, q, to}]; ok && status.state != stateMoved {
+		key := copyKey{e.AttemptID.ID, q, to}
+		if m.spool.untracked[key] {
+			return copyStatus{state: stateRemoved}, false
+		}
+		if status, ok := m.spool.copies[key]; ok && status.state != stateMoved {
 			return status, q.IsQuarantine()
 		}
 	}

@@ -258,6 +258,9 @@ func (m *spoolModel) act(c spool.Act, out spool.ActResult, toTrash bool) {
 			msg.remainingTTL = max(msg.expires-m.now, 0)
 			if !toTrash && !it.Queue.IsQuarantine() { // the legacy trash must be readable by older builds
 				msg.downgrade()
+				for _, to := range msg.to {
+					m.untracked[copyKey{it.ID, it.Queue, to.Address}] = true
+				}
 			}
 			for i := 0; toTrash && i < len(msg.to); i++ {
 				m.folders.savePlacement(copyKey{it.ID, it.Queue, msg.to[i].Address}, msg, it.Queue)

@@ -107,6 +107,7 @@ type spoolModel struct {
 	trash         map[spool.Item]*message
 	trashExpiry   map[spool.Item]mail.Time
 	bounced       map[copyKey]bool // copies that are in the trash because they bounced
+	untracked     map[copyKey]bool // copies whose history ends with their removal to the legacy trash
 	claims        map[spool.QueueName]spool.ActiveClaim
 	recalls       map[spool.Item]spool.Recall
 	holds         map[spool.QueueName]mail.Time // expiry of each queue hold; 0 means indefinite
@@ -136,6 +137,7 @@ func newSpoolModel(base *baseModel, rules *ruleModel, folderState *folderModel) 
 		trash:         map[spool.Item]*message{},
 		trashExpiry:   map[spool.Item]mail.Time{},
 		bounced:       map[copyKey]bool{},
+		untracked:     map[copyKey]bool{},
 		claims:        map[spool.QueueName]spool.ActiveClaim{},
 		recalls:       map[spool.Item]spool.Recall{},
 		holds:         map[spool.QueueName]mail.Time{},
