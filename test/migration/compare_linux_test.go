@@ -58,6 +58,7 @@ func (d difference) isDeliberate(report string) bool {
 	case strings.Count(domainOf(d.recipient), ".") > 1 && strings.Contains(report, "use their parent domain's route") && // routes do not follow MX records
 		!strings.Contains(report, "add domain "+domainOf(d.recipient)) && slices.EqualFunc(d.missing, d.extra, func(a, b delivery) bool { return a.recipient == b.recipient }):
 	case strings.HasPrefix(d.recipient, "postmaster@") && len(d.postfix.deliveries) == 0: // every domain has a postmaster
+	case d.fallsBackToOwnServer(report):
 	case d.client == "127.0.0.1" && !d.bsmtpd.accepted(): // loopback is not a relay network
 	case domainOf(d.recipient) == oldHostname && !d.bsmtpd.accepted(): // the old server's hostname is left out
 	case slices.ContainsFunc(d.missing, isAtOldServer) && // nor do users keep addresses there
@@ -68,6 +69,19 @@ func (d difference) isDeliberate(report string) bool {
 		return false
 	}
 	return true
+}
+
+// fallsBackToOwnServer reports whether Postfix bounces the probe after the alias of its whole domain, and bsmtpd delivers
+// it to that domain's own route instead. bsmtpd does so if a forward to another account has no destination left.
+func (d difference) fallsBackToOwnServer(report string) bool {
+	if !d.postfix.accepted() || len(d.postfix.deliveries) > 0 || len(d.extra) != 1 {
+		return false
+	}
+	got := d.extra[0]
+	domain := regexp.QuoteMeta(domainOf(d.recipient))
+	ownRoute := regexp.MustCompile(`add domain ` + domain + `: .*kind push, route \S*` + regexp.QuoteMeta(got.hop))
+	return strings.EqualFold(got.recipient, d.recipient) && ownRoute.MatchString(report) &&
+		strings.Contains(report, "add forward @"+domainOf(d.recipient)+":")
 }
 
 var removeTag = strings.NewReplacer("+tag", "", "-tag", "").Replace
