@@ -1,4 +1,4 @@
-# docker build -f deploy/Dockerfile -t bsmtpd:1.2.0 .
+# docker build -f deploy/Dockerfile -t bsmtpd:2.0.0 .
 FROM golang:1.26-bookworm AS build
 WORKDIR /src
 COPY go.mod go.sum ./

@@ -14,7 +14,7 @@
 name: bsmtpd
 
 x-node: &node
-  image: bsmtpd:1.2.0
+  image: bsmtpd:2.0.0
   build:
     context: ..
     dockerfile: deploy/Dockerfile

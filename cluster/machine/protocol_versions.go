@@ -89,10 +89,11 @@ import (
 //	    so do the rejections of customers' servers (relay.RejectionCauseVersion) and webhook attempts (events.CauseVersion);
 //	    shared spam votes (votes.Version), which a new cluster turns on (policy.InitCluster);
 //	    the route option connections=N
-const ProtocolVersion = 25
+//	26  release 2.0.0
+const ProtocolVersion = 26
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.
-const PreviousProtocol = 24
+const PreviousProtocol = 25
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field
 // values into account.

@@ -60,7 +60,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: bsmtpd
-          image: bsmtpd:1.2.0
+          image: bsmtpd:2.0.0
           imagePullPolicy: IfNotPresent
           command: [/bin/sh, -c]
           args:

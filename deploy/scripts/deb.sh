@@ -28,7 +28,7 @@ if [ -z "${PROGRAM:-}" ]; then
 fi
 PROGRAM=$(realpath "$PROGRAM")
 version=${VERSION:-$("$PROGRAM" --version | sed 's/.* //')}
-# Commit hashes have no order, so put the commit time first: 1.2.0+20260131120000.3d279bb0c1d3.
+# Commit hashes have no order, so put the commit time first: 2.0.0+20260131120000.3d279bb0c1d3.
 [ -n "${VERSION:-}" ] || version=${version/+/+$(date -u ${SOURCE_DATE_EPOCH:+-d "@$SOURCE_DATE_EPOCH"} +%Y%m%d%H%M%S).}
 # Debian marks prereleases with ~ and reserves - for the package revision.
 version=$(sed 's/^v//; s/-/~/; s/-/./g' <<<"$version")

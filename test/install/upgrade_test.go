@@ -12,7 +12,7 @@ import (
 
 const (
 	conffileRelease = "d16fd1eb" // the last release whose configuration was a conffile
-	previousRelease = "565044b6"
+	previousRelease = "cef093c9"
 	configFile      = "/etc/bsmtpd/bsmtpd.yaml"
 
 	// quickstartOnLoopback sets up the first node of a cluster, for chroot.serve.

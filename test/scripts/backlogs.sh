@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-release=1.1.0 commit=565044b6
+release=1.2.0 commit=cef093c9
 seeds=${SEEDS:-200} postfix_seeds=${POSTFIX_SEEDS:-20} go=${GO:-go}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

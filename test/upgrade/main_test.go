@@ -20,7 +20,7 @@ type build string
 
 const (
 	buildCurrent    build = "current"
-	buildPrevious   build = "565044b6" // an upgrade from it defers no mail, and can be rolled back
+	buildPrevious   build = "cef093c9" // an upgrade from it defers no mail, and can be rolled back
 	buildProtocol23 build = "9f36cb4d" // the last in which an account's routes share one schedule
 	buildProtocol22 build = "d16fd1eb" // the first with backup repositories
 	buildProtocol13 build = "b6beae44" // formats 5 and 6; log entries carry no protocol version

@@ -4,13 +4,13 @@ import "runtime/debug"
 
 // Release is the version number of bsmtpd. The package, the SBOM and the API all take it from here, and a test
 // compares the manifests with it.
-const Release = "1.2.0"
+const Release = "2.0.0"
 
 // commitDigits is the length of an abbreviated commit hash.
 const commitDigits = 12
 
 // Version returns Release with the commit as build metadata (Semantic Versioning 2.0.0, item 10), such as
-// "1.2.0+3d279bb0c1d3". The suffix ".modified" marks uncommitted changes. A build outside a Git checkout has no
+// "2.0.0+3d279bb0c1d3". The suffix ".modified" marks uncommitted changes. A build outside a Git checkout has no
 // metadata.
 func Version() string {
 	commit := Commit()

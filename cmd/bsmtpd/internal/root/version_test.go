@@ -14,6 +14,7 @@ import (
 var protocolByRelease = map[string]int{
 	"1.1.0": 24,
 	"1.2.0": 25,
+	"2.0.0": 26,
 }
 
 func TestANewProtocolVersionNeedsANewRelease(t *testing.T) {
