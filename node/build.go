@@ -243,7 +243,7 @@ func (n *Node) buildDelivery(b *buildState) {
 	n.buildOutageNotifier(remote != nil)
 	n.quotaNotifier = notice.NewQuotaNotifier(notice.QuotaDeps{Clustered: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: stateAdapter{cl}.accountQuota,
 		Folders: cl.Folders(), Defers: stateAdapter{cl}.defersWhenFull,
-		IsFrozen: cl.Directory().IsFrozen, UserAddress: stateAdapter{cl}.userAddress, Owners: n.noticeRouter().Owners, Commit: stateAdapter{cl}.commitQuotaWarning, Now: cl.Now, Log: n.log})
+		IsFrozen: cl.Directory().IsFrozen, UserAddress: stateAdapter{cl}.userAddress, Owners: n.noticeRouter().ForQuota, Commit: stateAdapter{cl}.commitQuotaWarning, Now: cl.Now, Log: n.log})
 	n.digester = notice.NewDigester(notice.DigesterDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Enabled: n.digestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,
 		IsPrivate: n.noticeRouter().IsPrivate, UserAddress: stateAdapter{cl}.userAddress, Commit: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
 	n.abuseNotifier = notice.NewAbuseNotifier(notice.AbuseDeps{Hostname: n.hostname, Recipients: n.noticeRouter().Contacts, Commit: stateAdapter{cl}.commitAbuseNotice,

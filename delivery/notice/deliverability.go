@@ -25,7 +25,7 @@ type DeliverabilityDeps struct {
 	Hostname string
 	Queue    Queue
 	Operator func() Recipients
-	Owners   func(mail.Login) Recipients // see QuotaDeps.Owners
+	Owners   func(mail.Login) Recipients // see Router.Owners
 	// CommitListings records a server's DNSBL listings, and queues the notice if the server is newly listed.
 	CommitListings func(ctx context.Context, c relay.RecordListings, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	// CommitSPFStatus does the same for the status of a domain's SPF record.

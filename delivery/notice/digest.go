@@ -233,7 +233,7 @@ func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients)
 			d.deps.Log.Error("cannot compose quarantine digest; please report this bug", "account", login, "error", err)
 			return
 		}
-		c.Notice = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: rcpts.To, Size: int64(len(body))}
+		c.Notice = enqueueCommand(rcpts, body)
 	}
 	res, err := d.deps.Commit(ctx, c, body)
 	switch {

@@ -50,7 +50,7 @@ func (d *Digester) compose(login mail.Login, n *digestContent, rcpts Recipients)
 	releasable := slices.ContainsFunc(n.groups(), func(group *digestGroup) bool {
 		return slices.ContainsFunc(group.newest, func(item digestItem) bool { return !item.restricted })
 	})
-	if releasable {
+	if releasable && !rcpts.omitsPreviews { // that postmaster cannot log in
 		intro = append(intro, "", userVariant("digest-command", user))
 	}
 	if err := addLines(text, intro...); err != nil {
@@ -172,6 +172,9 @@ func (d *Digester) itemPlaceholders(item *digestItem, rcpts Recipients, catalog 
 	if d.deps.IsPrivate == nil || !d.deps.IsPrivate(&item.Message, rcpts) {
 		subject, from, excerpt = d.preview(&item.Message)
 		subject = cmp.Or(subject, catalog["digest-no-subject"])
+	}
+	if rcpts.omitsPreviews {
+		excerpt = ""
 	}
 	sender := safeAddress(string(item.From))
 	if sender == from || strings.HasSuffix(from, "<"+sender+">") {

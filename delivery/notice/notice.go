@@ -40,7 +40,8 @@ type Recipients struct {
 	To     []spool.Target // empty if there is no deliverable address
 	Locale mailgen.Locale
 
-	via []mail.Address // the forwarded addresses that lead to To
+	via           []mail.Address // the forwarded addresses that lead to To
+	omitsPreviews bool           // To includes a postmaster, whom the customer has not chosen as their contact
 }
 
 // locale returns the language of the notice, which is English unless Locale is valid.

@@ -47,7 +47,7 @@ type QuotaDeps struct {
 	IsFrozen func(mail.Login) bool
 	// UserAddress returns the address of a user mailbox, or "" for an account. It may be nil.
 	UserAddress func(mail.Login) mail.Address
-	// Owners returns the account's mailbox and contact as recipients.
+	// Owners returns the recipients of an account's warnings; see Router.ForQuota.
 	Owners func(mail.Login) Recipients
 	// Commit queues the notice and records the threshold. It returns mail.NotFound if the threshold no longer
 	// applies or is already recorded.
@@ -252,13 +252,18 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 	if mailbox.Queue.Messages > 0 {
 		paragraphs = append(paragraphs, []string{"full-mailbox"})
 	}
-	for _, p := range append(paragraphs, []string{"full-largest"}) {
+	var largest []spool.Message
+	if !rcpts.omitsPreviews {
+		largest = keepLargest(queue.largest, mailbox.largest...)
+		paragraphs = append(paragraphs, []string{"full-largest"})
+	}
+	for _, p := range paragraphs {
 		if err := text.Add(0, p...); err != nil {
 			return nil, err
 		}
 		text.BlankLine()
 	}
-	for _, m := range keepLargest(queue.largest, mailbox.largest...) {
+	for _, m := range largest {
 		line := fmt.Sprintf("%s, %s", mail.Size(m.Size), mailgen.DisplayTime(m.Arrived))
 		if !m.IsSenderUnknown() {
 			line += ", " + cmp.Or(string(m.From), "MAILER-DAEMON")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
@@ -123,7 +124,7 @@ func (rt Router) ownMailbox(a *directory.Account) []spool.Target {
 }
 
 // ForDigest returns the recipient of a quarantine digest: an account's contact if that is deliverable, and
-// otherwise its mailbox. A user mailbox gets its own digest.
+// otherwise its mailbox; see also withPostmaster. A user mailbox gets its own digest.
 func (rt Router) ForDigest(login mail.Login) Recipients {
 	acct, err := rt.Directory.Account(login)
 	if err != nil || acct == nil {
@@ -133,7 +134,46 @@ func (rt Router) ForDigest(login mail.Login) Recipients {
 	if acct.IsMailbox() || acct.Contact == "" || rt.add(&out, acct.Contact, nil) != nil {
 		out.To = rt.ownMailbox(acct)
 	}
+	return rt.withPostmaster(out, login)
+}
+
+// ForQuota returns the recipients of a quota warning: those of Owners; see also withPostmaster.
+func (rt Router) ForQuota(login mail.Login) Recipients {
+	return rt.withPostmaster(rt.Owners(login), login)
+}
+
+// withPostmaster adds postmaster at the account's first pushed domain, if the notice would otherwise go only to a
+// mailbox that nobody can open. A user mailbox has no domains, so its recipients stay the same.
+func (rt Router) withPostmaster(out Recipients, login mail.Login) Recipients {
+	isOwnMailbox := func(q spool.QueueName) bool { return q == spool.MailboxQueue(login) }
+	leavesMailbox := func(t spool.Target) bool { return !isOwnMailbox(t.Queue) }
+	if slices.ContainsFunc(out.To, leavesMailbox) || rt.canLogIn(login) {
+		return out
+	}
+	domains, _ := rt.Directory.DomainsOf(login) // a damaged domain must not block the notice
+	for _, d := range domains {
+		if d.IsPushed() && rt.add(&out, mail.Address("postmaster@"+string(d.Name)), isOwnMailbox) == nil {
+			out.omitsPreviews = true
+			break
+		}
+	}
 	return out
+}
+
+// canLogIn reports whether an account has a password or a passkey. RADIUS does not count, because only a login shows
+// whether it has the account.
+func (rt Router) canLogIn(login mail.Login) bool {
+	acct, err := rt.Directory.Account(login)
+	if err != nil || acct == nil {
+		return false
+	}
+	for key := range rt.Users.Passkeys(users.AccountPrincipal(login), &err) {
+		if key.OwnerCreated == acct.Created {
+			return true
+		}
+	}
+	passwordSetAt, _ := credentials.Reader{R: rt.Directory.R}.PasswordSetAt(login, acct.Created) // a damaged password is unusable
+	return passwordSetAt != 0
 }
 
 // ForAddress returns a single address as the recipient of a login link, which follows no forward.

@@ -5,19 +5,12 @@ import (
 	"testing"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/account/recipient"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 func (f *announceFixture) virusComposer() VirusComposer {
-	resolve := func(to mail.Address) (recipient.Result, error) {
-		d, err := f.reader().Lookup(to)
-		return recipient.Result{Address: to, Destination: d}, err
-	}
-	router := Router{Directory: f.reader(), Resolve: resolve}
-	return VirusComposer{Hostname: "mx.provider.example", Router: router, Now: func() mail.Time { return f.now }}
+	return VirusComposer{Hostname: "mx.provider.example", Router: f.router(), Now: func() mail.Time { return f.now }}
 }
 
 func TestAVirusNoticeReachesAnOwnerWithoutAContactInTheirLanguage(t *testing.T) {
@@ -43,13 +36,7 @@ func TestAVirusNoticeReachesAnOwnerWithoutAContactInTheirLanguage(t *testing.T) 
 func TestAVirusNoticeGoesToTheCustomersServerIfThereIsNoContact(t *testing.T) {
 	f := newAnnounceFixture(t)
 	f.addCustomer("anna", "", "")
-	if err := f.update(func(tx kv.Tx) error {
-		domain := directory.PutDomain{Domain: directory.Domain{Name: "anna.example", Login: "anna"}, IfVersion: directory.AnyVersion}
-		_, err := directory.PutDomains{Items: []directory.PutDomain{domain}}.Apply(tx, f.now)
-		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
+	f.addDomain(directory.Domain{Name: "anna.example", Login: "anna"})
 	c := f.virusComposer()
 	m := &spool.Message{Queue: "account/anna", To: []spool.Recipient{{Address: "info@anna.example"}}}
 	e, _, err := c.Compose(m, "Test.Evil", false)
