@@ -67,13 +67,17 @@ func (c *clamd) version(ctx context.Context) (string, error) {
 	return sanitize(response), err
 }
 
+// clamdMailMarker precedes each message. clamd decodes attachments only in a stream that it recognizes as mail, which
+// otherwise depends on the sender's first headers. The line is constant, so that clamd's cache serves a retry.
+const clamdMailMarker = "Received: by bsmtpd\r\n"
+
 // sendInstream sends the INSTREAM command and the message as length-prefixed chunks, terminated by a chunk of
 // length 0.
 func sendInstream(conn net.Conn, m Message) error {
 	const lengthBytes = 4
 	buf := make([]byte, min(m.Size+64, chunkBytes)) // a small message is sent in one write
 	n := copy(buf, "zINSTREAM\x00")
-	for r := m.newReader(); ; n = 0 {
+	for r := io.MultiReader(strings.NewReader(clamdMailMarker), m.newReader()); ; n = 0 {
 		k, err := io.ReadFull(r, buf[n+lengthBytes:len(buf)-lengthBytes])
 		last := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 		if err != nil && !last {

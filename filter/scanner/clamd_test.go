@@ -31,7 +31,12 @@ func fakeClamd(respond func(text string) string) func(net.Conn) {
 				return
 			}
 		}
-		if response := respond(text.String()); response != "" {
+		message, isMail := strings.CutPrefix(text.String(), "Received: by bsmtpd\r\n")
+		if !isMail {
+			fmt.Fprint(c, "the stream does not start with a Received header ERROR\x00")
+			return
+		}
+		if response := respond(message); response != "" {
 			fmt.Fprint(c, response+"\x00")
 		}
 	}

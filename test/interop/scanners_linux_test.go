@@ -269,6 +269,12 @@ func TestClamdScansMail(t *testing.T) {
 	if r := scan(t, sc, withAttachment("game.com", []byte(harness.EICAR))); r.Virus != "Test.Eicar.UNOFFICIAL" {
 		t.Errorf("a virus: %+v", r)
 	}
+	// clamd guesses the file type from the first headers, and would not decode this message by itself.
+	padding := strings.Repeat("\r\n "+strings.Repeat("A", 76), 20)
+	signed := "DKIM-Signature: v=1; b=" + padding + "\r\nX-Tracking:" + padding + "\r\n" + withAttachment("game.com", []byte(harness.EICAR))
+	if r := scan(t, sc, signed); r.Virus != "Test.Eicar.UNOFFICIAL" {
+		t.Errorf("a virus below long headers: %+v", r)
+	}
 	// ClamAV detects an animated cursor with an oversized header by algorithm. This one contains only zeros.
 	cursor := "RIFF\x00\x01\x00\x00ACONanih\x80\x00\x00\x00" + strings.Repeat("\x00", 244)
 	if r := scan(t, sc, withAttachment("arrow.ani", []byte(cursor))); r.Virus != "Heuristics.Exploit.W32.MS05-002" {
