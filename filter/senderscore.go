@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"bsmtpd/account/ownership"
-	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/sender"
 	"bsmtpd/mail"
@@ -131,16 +130,27 @@ func (sc *messageScan) addRecipientFacts(f *sender.Facts, rcpt *recipient) (err 
 			return err
 		}
 	}
-	if domain := sc.filter.reputationDomain(sc.verifiedAuthor); domain != "" {
-		var rep learned.Reputation
-		if rep, err = sc.filter.senders.reputation(domain); err != nil {
-			return err
-		}
-		sc.reputation = &rep
-		f.Reputation = rep.For(login, rcpt.account.Created, sc.filter.deps.Now())
+	if f.Reputation, err = sc.reputationFor(rcpt); err != nil {
+		return err
 	}
 	f.Lookalike, err = sc.findLookalike(rcpt)
 	return err
+}
+
+// reputationFor returns the reputation of the authenticated author's domain for a recipient, or 0 if it has none.
+func (sc *messageScan) reputationFor(rcpt *recipient) (float64, error) {
+	domain := sc.filter.reputationDomain(sc.verifiedAuthor)
+	if domain == "" {
+		return 0, nil
+	}
+	if sc.reputation == nil {
+		rep, err := sc.filter.senders.reputation(domain)
+		if err != nil {
+			return 0, err
+		}
+		sc.reputation = &rep
+	}
+	return sc.reputation.For(rcpt.account.Login, rcpt.account.Created, sc.filter.deps.Now()), nil
 }
 
 // findLookalike returns the author domain that most resembles a domain of the recipient's account.

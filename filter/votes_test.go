@@ -8,10 +8,14 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
-const benchOffer = "From: anna@world.example\r\nDate: Mon, 5 Jan 2026 08:00:00 +0000\r\nMessage-ID: <1@world.example>\r\n" +
+// freemailAuthor is at a domain that has no reputation, because unrelated people share it.
+const freemailAuthor = "anna@gmail.com"
+
+const benchOffer = "From: " + freemailAuthor + "\r\nDate: Mon, 5 Jan 2026 08:00:00 +0000\r\nMessage-ID: <1@world.example>\r\n" +
 	"Subject: Garden benches\r\n\r\nHello Jan,\r\n\r\nour spring catalog of garden benches is ready. The oak model now comes in three\r\n" +
 	"widths, and we deliver on Tuesdays and Fridays. Let me know which of them suits your terrace.\r\n\r\nKind regards,\r\nAnna\r\n"
 
@@ -20,7 +24,7 @@ const sharedVotes = "shared-votes=on"
 // withAgreement runs test after the customers a, b and c have reported benchOffer, whose author is authenticated.
 func withAgreement(t *testing.T, test func(*fixture)) {
 	runFixture(t, nil, func(fx *fixture) {
-		fx.dns.update(func() { fx.dns.txt["world.example"] = "v=spf1 ip4:" + externalIP + " -all" })
+		fx.dns.update(func() { fx.dns.txt["gmail.com"] = "v=spf1 ip4:" + externalIP + " -all" })
 		fx.addCustomer("jansen", true, sharedVotes)
 		for _, login := range []mail.Login{"a", "b", "c"} {
 			fx.wantOffer("jansen", history.Accept)
@@ -35,7 +39,7 @@ func withAgreement(t *testing.T, test func(*fixture)) {
 // wantOffer sends benchOffer to a customer, and checks the verdict.
 func (fx *fixture) wantOffer(login mail.Login, want history.Verdict) storedCopy {
 	fx.t.Helper()
-	fx.sendExpect(externalIP, anna, benchOffer, []string{"info@" + string(login) + ".example"}, "250")
+	fx.sendExpect(externalIP, freemailAuthor, benchOffer, []string{"info@" + string(login) + ".example"}, "250")
 	got := fx.takeOne()
 	if got.decision.Verdict != want {
 		fx.t.Errorf("%s: the decision is %+v, want %v", login, got.decision, want)
@@ -60,7 +64,7 @@ func TestSharedVotesOnlyTag(t *testing.T) {
 
 		fx.setPolicy("jansen", "spam=tag")
 		fx.addForwards("info@jansen.example > jan@else.example") // a tag would quarantine it
-		fx.sendExpect(externalIP, anna, benchOffer, jansen, "250")
+		fx.sendExpect(externalIP, freemailAuthor, benchOffer, jansen, "250")
 		if got := fx.takeOne(); got.queue != "out/else.example" {
 			t.Errorf("the forwarded copy is in %s", got.queue)
 		}
@@ -76,11 +80,11 @@ func TestTheRecipientsOwnEvidenceWinsOverSharedVotes(t *testing.T) {
 		"a report": func(fx *fixture, c storedCopy) { fx.report("jansen", c, false) },
 		"training": func(fx *fixture, _ storedCopy) { trainHam(fx, "jansen") },
 		"the allowlist": func(fx *fixture, _ storedCopy) {
-			fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "world.example", Allow: true})
+			fx.addListEntry(lists.Entry{Account: "jansen", Pattern: freemailAuthor, Allow: true})
 		},
 		"a correspondent": func(fx *fixture, _ storedCopy) {
 			const own = "info@jansen.example"
-			_, err := fx.filter.ScanOutbound(fx.t.Context(), policy.Client{From: own}, "jansen", []mail.Address{anna}, asMessage(messageFrom(own)))
+			_, err := fx.filter.ScanOutbound(fx.t.Context(), policy.Client{From: own}, "jansen", []mail.Address{freemailAuthor}, asMessage(messageFrom(own)))
 			fx.must(err)
 		},
 	} {
@@ -95,6 +99,33 @@ func TestTheRecipientsOwnEvidenceWinsOverSharedVotes(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Guarantee F23.
+func TestSharedVotesSpareAnAuthenticatedDomainWithAGoodReputation(t *testing.T) {
+	runFixture(t, nil, func(fx *fixture) {
+		fx.dns.update(func() { fx.dns.txt["world.example"] = "v=spf1 ip4:" + externalIP + " ?all" })
+		offer := strings.Replace(benchOffer, freemailAuthor, anna, 1)
+		send := func(ip string, login mail.Login, want history.Verdict) storedCopy {
+			t.Helper()
+			fx.sendExpect(ip, anna, offer, []string{"info@" + string(login) + ".example"}, "250")
+			got := fx.takeOne()
+			if got.decision.Verdict != want {
+				t.Errorf("from %s to %s: the decision is %+v, want %v", ip, login, got.decision, want)
+			}
+			return got
+		}
+		fx.addCustomer("jansen", true, sharedVotes)
+		waiting := fx.queue(offer)
+		for _, login := range []mail.Login{"a", "b", "c"} {
+			fx.addCustomer(login, true, sharedVotes)
+			fx.report(login, send(externalIP, login, history.Accept), true)
+		}
+		send(externalIP, "jansen", history.Accept)
+		fx.wantRescan("waiting mail", waiting, spool.Unchanged)
+		send(externalIP, "a", history.Tag)            // the recipient's own report still applies
+		send("198.51.100.200", "jansen", history.Tag) // a copy that is not authenticated
+	})
 }
 
 func TestAnAccountThatOptsOutNeitherGivesNorTakesVotes(t *testing.T) {

@@ -85,6 +85,9 @@ func (sc *messageScan) scoreVotes(context.Context) {
 		if total >= rcpt.rules.SpamScore || sc.isKnownWanted(rcpt, findings) {
 			continue
 		}
+		if note == sharedVotesSignal && sc.hasGoodReputation(rcpt) { // people also move genuine invoices to Junk
+			continue
+		}
 		finding := policy.Finding{Stage: votesStage, Score: rcpt.rules.SpamScore + 1 - total, Note: note}
 		sc.rcptFindings[i] = append(sc.rcptFindings[i], finding)
 	}
@@ -126,6 +129,12 @@ func (sc *messageScan) isKnownWanted(rcpt *recipient, findings []policy.Finding)
 		training := sc.filter.recorder.trainingOf(login)
 		return training != nil && classifier.ResemblesHam(&sc.view, training)
 	})
+}
+
+// hasGoodReputation reports whether the author's domain is authenticated and has a good reputation, or may have.
+func (sc *messageScan) hasGoodReputation(rcpt *recipient) bool {
+	reputation, err := sc.reputationFor(rcpt)
+	return reputation < 0 || err != nil
 }
 
 // isFromCorrespondent reports whether the recipient's account has written to the authenticated author, or may have.
