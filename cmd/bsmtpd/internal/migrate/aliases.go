@@ -48,12 +48,32 @@ func (p *planner) planAliases(d *Domain) {
 		}
 	}
 	for _, local := range slices.Sorted(maps.Keys(aliases)) {
-		if e := aliases[local]; local != "" && d.users[local] == nil {
-			p.addForward(d, local, e.Position, postfix.SplitAddresses(e.Value), catchAll != nil)
+		if local != "" && d.users[local] == nil {
+			p.planAlias(d, local, aliases[local], catchAll != nil)
 		}
 	}
 	if catchAll != nil { // last, because the server would take it for a loop without the other forwards
 		d.Forwards = append(d.Forwards, *catchAll)
+	}
+}
+
+// planAlias plans the alias of an address that has no mailbox. If it names itself, Postfix bounces that copy.
+// PostfixAdmin leaves such an alias behind when it disables a mailbox.
+func (p *planner) planAlias(d *Domain, local string, e *postfix.Entry, hasCatchAll bool) {
+	address, targets := local+"@"+d.Name, postfix.SplitAddresses(e.Value)
+	isDeliveredElsewhere := d.Kind == directory.KindPush || d.hasUnixUsers() || d.AddressRoutes[address] != nil
+	mayExist := isDeliveredElsewhere || d.users[""] != nil || p.unknownRecipients(d) != ""
+	others := slices.DeleteFunc(slices.Clone(targets), func(to string) bool { return p.qualify(to) == address })
+	switch {
+	case mayExist, len(others) == len(targets):
+		p.addForward(d, local, e.Position, targets, hasCatchAll)
+	case len(others) > 0:
+		p.addForward(d, local, e.Position, others, hasCatchAll)
+	case hasCatchAll, d.Kind == directory.KindCatchAll:
+		p.cfg.Problemf(e.Position, "alias:"+address, "%s has an alias to itself but no mailbox, so Postfix bounces its mail; "+
+			"the catch-all now gets it, unless you run: bsmtpd rule add reject --recipient %[1]s --for never --reason disabled", address)
+	default:
+		p.cfg.Notef(e.Position, "%s is not translated, because it has an alias to itself but no mailbox", address)
 	}
 }
 

@@ -36,6 +36,19 @@ forward boss@box.example: to box.example@provider.example$
 forward far@box.example: to x@slow.example
 virtual:6: problem: the alias @alias.example is not translated`},
 
+		{"a disabled user's alias to itself", `virtual_mailbox_domains = box.example all.example
+virtual_mailbox_maps = inline:{anna@box.example=a, bert@box.example=b, eve@all.example=e, fred@all.example=f}
+virtual_alias_maps = hash:virtual
+-- virtual
+carl@box.example carl@box.example
+dora@box.example dora@box.example, dora@remote.example
+gina@all.example gina@all.example
+@all.example eve@all.example`, `
+virtual:1: note: carl@box.example is not translated
+forward dora@box.example: to dora@remote.example$
+virtual:3: problem: gina@all.example has an alias to itself but no mailbox
+!addresses`},
+
 		{"the hostname is the mail domain", "myhostname = shop.example\n-- aliases\n-- passwd.byname.export\njan", "mailbox jan@shop.example"},
 		{"the hostname has MX records", "myhostname = shop.co.example\n-- aliases\n-- passwd.byname.export\njan", "mailbox jan@shop.co.example"},
 		{"the hostname is unknown", "myhostname = localhost.localdomain\nmydestination = $myhostname $mydomain", "problem: mydomain is not known"},
