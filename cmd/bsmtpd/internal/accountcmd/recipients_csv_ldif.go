@@ -159,7 +159,7 @@ func (p *recipientParser) addRow(names []string, kinds []columnKind, cells []str
 
 // mentionsDomain reports whether text contains an address at the domain.
 func (p *recipientParser) mentionsDomain(text string) bool {
-	return slices.ContainsFunc(splitAddressTokens(text), func(w string) bool {
+	return slices.ContainsFunc(smtpTokens(text), func(w string) bool {
 		return strings.HasSuffix(strings.ToLower(idn.AddressToASCII(w)), "@"+string(p.domain))
 	})
 }

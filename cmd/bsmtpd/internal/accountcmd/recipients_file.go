@@ -102,6 +102,8 @@ func (p *recipientParser) add(word string) error {
 	switch {
 	case err != nil, !strings.Contains(string(d), ".") && strings.HasPrefix(string(p.domain), string(d)+"."):
 		return errors.New("an address has an invalid or incomplete domain; correct it") // not quoted: it may be a password
+	case strings.Contains(local, "@") && local[0] != '"':
+		return errors.New("two addresses are joined; separate them with a semicolon")
 	case d != p.domain:
 		p.otherDomains++
 		p.found++
@@ -126,8 +128,27 @@ func (p *recipientParser) add(word string) error {
 // isFull reports whether the file has more addresses than a list can hold, so that reading should stop.
 func (p *recipientParser) isFull() bool { return len(p.addresses) > learned.MaxListSize }
 
-// otherProxyAddress matches the entries of Exchange's proxyAddresses that are not for SMTP.
-var otherProxyAddress = regexp.MustCompile(`(?i)(^|[\s,;|{"])(sip|x500|x400|spo|eum):[^\s,;|}"]*`)
+var (
+	// joiningPlus matches a + that cannot be in a local part, because it follows a domain or precedes an address type.
+	// Microsoft 365 joins the values of a cell with it.
+	joiningPlus = regexp.MustCompile(`(@[\pL\pN._-]+)\+|\+(\w+:)`)
+
+	// otherProxyAddress matches an entry of Exchange's proxyAddresses that is not for SMTP. It ends at the next type at
+	// the latest, so that an unknown separator hides no address.
+	otherProxyAddress = regexp.MustCompile(`(?i)(^|[\s,;|{"])(sip|x500|x400|spo|eum):[^\s,;|}":]*`)
+)
+
+// smtpTokens splits text into words, and omits the proxy addresses that are not for SMTP.
+func smtpTokens(text string) []string {
+	text = joiningPlus.ReplaceAllString(text, "$1 $2")
+	text = otherProxyAddress.ReplaceAllStringFunc(text, func(entry string) string {
+		if strings.Count(entry, "@") > 1 { // add reports it
+			return entry
+		}
+		return " "
+	})
+	return splitAddressTokens(text)
+}
 
 // addAll records every address in text.
 func (p *recipientParser) addAll(text string) error {
@@ -137,7 +158,7 @@ func (p *recipientParser) addAll(text string) error {
 	if _, err := mail.ParseAddress(text); err == nil && text[0] == '"' { // a quoted local part
 		return p.add(text)
 	}
-	for _, w := range splitAddressTokens(otherProxyAddress.ReplaceAllString(text, " ")) {
+	for _, w := range smtpTokens(text) {
 		if strings.Contains(w, "@") {
 			if err := p.add(w); err != nil {
 				return err
@@ -166,7 +187,7 @@ func hasIncompleteAddress(cell string) bool {
 		}
 		return " "
 	})
-	return slices.ContainsFunc(splitAddressTokens(otherProxyAddress.ReplaceAllString(cell, " ")), func(w string) bool { return !strings.Contains(w, "@") })
+	return slices.ContainsFunc(smtpTokens(cell), func(w string) bool { return !strings.Contains(w, "@") })
 }
 
 // addCell records the addresses in a value that must contain nothing else.

@@ -54,6 +54,7 @@ func FuzzRecipients(f *testing.F) {
 		"piet\nklaas@jansen.example\n", "Name;Email\r\nPiet;piet@jansen.example\r\n", "SMTP:a@jansen.example;smtp:b@JANSEN.example.",
 		"\xff\xfep\x00i\x00e\x00t\x00", "info@jansen.example  piet@jansen.example, x@y", "\"a b\"@jansen.example", "@jansen.example", "<a@jansen.example>", "email\na",
 		"dn: x\nmail:: YUBqYW5zZW4u\n ZXhhbXBsZQ==\n", "a@jansen.example\n  REJECT # b\n",
+		"Name,Proxy addresses\nA,SIP:a@jansen.example+smtp:a+b@jansen.example\n",
 	} {
 		f.Add(s)
 	}
@@ -148,6 +149,42 @@ func TestRecipientCellsMayHaveDisplayNamesAndProxyAddresses(t *testing.T) {
 		found, err := parseRecipients(strings.NewReader(file), new(spill.Buffer), "j.example")
 		if got := strings.Join(found.addresses, " "); err != nil || got != "a@j.example b@j.example" {
 			t.Errorf("%q: found %q, %v", file, got, err)
+		}
+	}
+}
+
+// The user export of Microsoft 365 joins values with +, which is also valid in a local part.
+func TestRecipientsJoinedWithPlusAreAllFound(t *testing.T) {
+	values := []string{
+		"SMTP:a@j.example", "smtp:b+tag@j.example", "smtp:a@tenant.example", "SIP:phone@j.example", "SPO:SPO_1f@SPO_2e",
+		"X500:/o=ExchangeLabs/ou=Exchange Administrative Group (FYDIBOHF23SPDLT)/cn=Recipients/cn=anna",
+	}
+	for range values {
+		values = append(values[1:], values[0])
+		for _, layout := range []string{"Display name,Licenses,Proxy addresses\nAnna,Basic+Extra,", "Display name,Email,Other\nAnna,,"} {
+			file := layout + strings.Join(values, "+") + "\n"
+			found, err := parseRecipients(strings.NewReader(file), new(spill.Buffer), "j.example")
+			if got := strings.Join(slices.Sorted(slices.Values(found.addresses)), " "); err != nil || got != "a@j.example b+tag@j.example" {
+				t.Errorf("%q: found %q, %v", file, got, err)
+			}
+		}
+	}
+}
+
+func TestAnUnknownSeparatorHidesNoRecipient(t *testing.T) {
+	for _, separator := range []string{"+", "/", "&", "#", "~", "=", "*"} {
+		for _, values := range [][]string{
+			{"SIP:a@j.example", "smtp:b@j.example"},
+			{"SIP:a@j.example", "b@j.example"},
+			{"X500:/o=J/cn=a", "smtp:b@j.example"},
+			{"b@j.example", "a@tenant.example"},
+			{"smtp:b@j.example", "SIP:a@j.example"},
+		} {
+			file := "Name,Email,Proxy addresses\nAnna,a@j.example," + strings.Join(values, separator) + "\n"
+			found, err := parseRecipients(strings.NewReader(file), new(spill.Buffer), "j.example")
+			if err == nil && !slices.Contains(found.addresses, "b@j.example") {
+				t.Errorf("%q: found only %q", file, found.addresses)
+			}
 		}
 	}
 }
