@@ -32,6 +32,9 @@ func (r *fakeRescanner) Rescan(_ context.Context, it spool.Item, _ string, dryRu
 	if dryRun {
 		r.dryRuns++
 	}
+	if it.Queue == "account/clean" {
+		return spool.FoundClean, nil
+	}
 	return spool.FoundSpam, r.results[it.Queue]
 }
 
@@ -46,13 +49,18 @@ func TestRescanReportsEachResult(t *testing.T) {
 		fx.enqueueBody("account/"+login, "Subject: one\r\n\r\n")
 		fx.enqueueBody("account/"+login, "Subject: two\r\n\r\n")
 	}
+	fx.addAccount("clean")
+	clean := fx.enqueueBody("account/clean", "Subject: three\r\n\r\n")
 	all := wire.Action{Action: "rescan", All: true, DryRun: true}
 	p, err := fx.admin.Act(fx.ctx(), all, nil)
 	noError(t, err)
-	if p.Done != 4 || p.Failed != 2 || *p.Rescanned != (wire.RescanCounts{Spam: 2, Skipped: 4, Exempt: 2, VirusOnly: 2}) {
+	if p.Done != 5 || p.Failed != 2 || *p.Rescanned != (wire.RescanCounts{Spam: 2, Skipped: 4, Exempt: 2, VirusOnly: 2, Clean: 1}) {
 		t.Errorf("the result is %+v, %+v", p, p.Rescanned)
 	}
-	if r.calls != 9 || r.dryRuns != r.calls { // a queue that is in use is tried once
+	if strings.Join(p.CleanIDs, " ") != clean {
+		t.Errorf("the clean messages are %q, want %s", p.CleanIDs, clean)
+	}
+	if r.calls != 10 || r.dryRuns != r.calls { // a queue that is in use is tried once
 		t.Errorf("%d rescans, of which %d dry runs", r.calls, r.dryRuns)
 	}
 

@@ -221,7 +221,7 @@ func (f *Filter) VirusSignatures(ctx context.Context) (string, error) {
 }
 
 // RescanVirus submits a message in a push queue to clamd, if there is one. A message that is too large for clamd is
-// unchanged. So is a message whose virus an operator has released.
+// unchanged. So is a message whose virus an operator has released. One that is held for a virus can be found clean.
 func (f *Filter) RescanVirus(ctx context.Context, m *spool.Message) (change spool.ChangeVerdict, err error) {
 	defer f.recoverRescan(&err)
 	change.Item = spool.Item{Queue: m.Queue, ID: m.ID}
@@ -243,6 +243,8 @@ func (f *Filter) RescanVirus(ctx context.Context, m *spool.Message) (change spoo
 	case r.Virus != "" && r.Virus != m.Rescanned().ReleasedVirus:
 		change.Verdict = spool.FoundVirus
 		change.Virus = r.Virus
+	case r.Virus == "" && m.Hold.IsForVirus():
+		change.Verdict = spool.FoundClean
 	}
 	return change, nil
 }

@@ -154,6 +154,18 @@ func TestARescanForVirusesIgnoresReleasedOnesAndFailures(t *testing.T) {
 		check("INSTREAM size limit exceeded. ERROR", "", false)
 		check("out of memory ERROR", "", true)
 		check("stream: Test.Evil FOUND", "Test.Evil", false)
+		m.Hold = &spool.Hold{Virus: "Test.Evil"}
+		for response, want := range map[string]spool.RescanVerdict{
+			"stream: OK":                          spool.FoundClean,
+			"stream: Test.Evil FOUND":             spool.FoundVirus,
+			"INSTREAM size limit exceeded. ERROR": spool.Unchanged,
+		} {
+			respond(response)
+			if change, err := fx.filter.RescanVirus(fx.t.Context(), m); change.Verdict != want || err != nil {
+				t.Errorf("%q for a held virus gives %+v, %v", response, change, err)
+			}
+		}
+		m.Hold = nil
 		m.Rescan = &spool.Rescan{ReleasedVirus: "Test.Evil"}
 		check("stream: Test.Evil FOUND", "", false)
 		check("stream: Test.Other FOUND", "Test.Other", false)

@@ -91,6 +91,7 @@ const (
 	FoundSpam    RescanVerdict = 1 // tag the message when it is pushed
 	FoundNotSpam RescanVerdict = 2 // remove the tag of an earlier rescan
 	FoundVirus   RescanVerdict = 3 // hold the message
+	FoundClean   RescanVerdict = 4 // a message that is held for a virus has none; only reported, never applied
 )
 
 // RescanActor is the Hold.By of a message that a rescan has put on hold for a virus.

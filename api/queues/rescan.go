@@ -15,6 +15,9 @@ import (
 // rescanAction is the name of the action that checks waiting mail again. Unlike the others, it is not a spool.Action.
 const rescanAction = "rescan"
 
+// maxCleanIDs limits wire.Progress.CleanIDs to what one release accepts.
+const maxCleanIDs = 10_000
+
 // Rescanner checks waiting mail again. rescan.Rescanner implements it.
 type Rescanner interface {
 	CheckAvailable() error
@@ -57,7 +60,7 @@ func (w *actionWorker) rescanBatch(items []spool.Item) error {
 		case err != nil:
 			w.Fail(fmt.Sprintf("%s: %v", item.ID, err))
 		default:
-			w.countRescan(verdict)
+			w.countRescan(item.ID, verdict)
 		}
 		if errors.Is(err, spool.ErrInTransit) { // do not wait for it again
 			w.queueInUse = item.Queue
@@ -69,7 +72,7 @@ func (w *actionWorker) rescanBatch(items []spool.Item) error {
 	return nil
 }
 
-func (w *actionWorker) countRescan(v spool.RescanVerdict) {
+func (w *actionWorker) countRescan(id mail.ID, v spool.RescanVerdict) {
 	w.Done++
 	switch v {
 	case spool.FoundSpam:
@@ -78,5 +81,10 @@ func (w *actionWorker) countRescan(v spool.RescanVerdict) {
 		w.Rescanned.NotSpam++
 	case spool.FoundVirus:
 		w.Rescanned.Viruses++
+	case spool.FoundClean:
+		w.Rescanned.Clean++
+		if len(w.CleanIDs) < maxCleanIDs {
+			w.CleanIDs = append(w.CleanIDs, id.String())
+		}
 	}
 }

@@ -19,7 +19,7 @@ func (v HeldVirus) Finding() string { return fmt.Sprintf("%s contains the virus 
 
 // Advice says how the caller gets the message out of the queue.
 func (v HeldVirus) Advice(c endpoint.Caller) string {
-	return c.Remedy("to remove it: bsmtpd queue remove " + v.ID.String())
+	return c.Remedy(fmt.Sprintf("to check it again: bsmtpd queue rescan %s; to remove it: bsmtpd queue remove %[1]s", v.ID))
 }
 
 func (v HeldVirus) warning(c endpoint.Caller) string {
@@ -58,7 +58,7 @@ func (w *actionWorker) skipUnnamedViruses(items []spool.Item) (out []spool.Item)
 			out = append(out, item)
 		case w.explicitIDs:
 			out = append(out, item)
-			w.Warn(fmt.Sprintf("%s: this message contains the virus %s", item.ID, msg.Hold.Virus))
+			w.Warn(fmt.Sprintf("%s: this message was held for the virus %s", item.ID, msg.Hold.Virus))
 		default:
 			virus := HeldVirus{item.ID, msg.Hold.Virus}
 			w.skippedViruses = addWarnings(w.skippedViruses, virus.warning(endpoint.CallerOf(w.ctx)))

@@ -324,10 +324,11 @@ type RescanCounts struct {
 	Spam    int64 `json:"spam" doc:"messages that are now tagged as spam"`
 	NotSpam int64 `json:"not_spam" doc:"messages that have lost the tag of an earlier rescan"`
 	Viruses int64 `json:"viruses" doc:"messages that are now held because of a virus"`
-	Skipped int64 `json:"skipped" doc:"unchecked messages: already held for a virus, not in the push queue of a filtered account, or exempt"`
+	Skipped int64 `json:"skipped" doc:"unchecked messages: not in the push queue of a filtered account, or exempt"`
 
 	Exempt    int64 `json:"exempt,omitempty" doc:"of skipped: messages that are held or never rescanned for spam, when there is no clamd"`
 	VirusOnly int64 `json:"virus_only,omitempty" doc:"of done: messages that are held or never rescanned for spam, and in which clamd found nothing"`
+	Clean     int64 `json:"clean,omitempty" doc:"messages that stay held for a virus that clamd no longer finds"`
 }
 
 // Plus returns the sum of c and other. Either may be nil, and so is the sum if both are.
@@ -336,7 +337,7 @@ func (c *RescanCounts) Plus(other *RescanCounts) *RescanCounts {
 		return cmp.Or(c, other)
 	}
 	return &RescanCounts{c.Spam + other.Spam, c.NotSpam + other.NotSpam, c.Viruses + other.Viruses, c.Skipped + other.Skipped,
-		c.Exempt + other.Exempt, c.VirusOnly + other.VirusOnly}
+		c.Exempt + other.Exempt, c.VirusOnly + other.VirusOnly, c.Clean + other.Clean}
 }
 
 // ActionRef identifies an earlier hold, bounce or removal by user and time range, so that it can be undone.

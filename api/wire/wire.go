@@ -90,6 +90,7 @@ type Progress struct {
 	MailboxCounts // actions only
 
 	Rescanned *RescanCounts `json:"rescanned,omitempty"` // rescans only
+	CleanIDs  []string      `json:"clean_ids,omitempty" doc:"the first 10,000 messages that rescanned.clean counts"`
 
 	Senders []SenderResult `json:"senders,omitempty" doc:"the results of allow_sender so far"`
 

@@ -21,6 +21,10 @@ const (
 	// arrivalMargin covers the mail that was filtered before a training, but stored after it.
 	arrivalMargin = 30 * time.Second
 
+	// dailyPassInterval is the time between two searches for mail whose daily scan is due. A pass for each message would
+	// read a large queue all day.
+	dailyPassInterval = time.Hour
+
 	retryDelay     = time.Hour        // after a scan has failed
 	heldRetryDelay = 10 * time.Minute // after a message was skipped because of its hold
 )
@@ -145,8 +149,10 @@ func (w *walker) isDue(p *pass, m *spool.Message, now mail.Time) bool {
 	}
 	isExempt := w.check.applies != nil && !w.check.applies(m)
 	hasNoRoom := !wasScanned && w.remembered >= maxRemembered
+	hasNews := last.news != p.news && m.Arrived < p.cutoff
+	isDailyScanDue := w.check.isDaily && max(last.notBefore, m.Arrived.Add(dailyInterval)) <= now
 	switch {
-	case isExempt, last.news == p.news, m.Arrived >= p.cutoff, m.Hold.IsForVirus():
+	case isExempt, m.Hold.IsForVirus(), !hasNews && !isDailyScanDue:
 		return false
 	case m.Hold != nil && !w.check.includesHeld, hasNoRoom:
 		p.repeatAt(now.Add(heldRetryDelay))
@@ -161,8 +167,8 @@ func (w *walker) isDue(p *pass, m *spool.Message, now mail.Time) bool {
 // rescanMessage checks one message and applies the result. It returns an error only if a new verdict could not be
 // applied, in which case the message stays due.
 func (w *walker) rescanMessage(ctx context.Context, p *pass, m *spool.Message) error {
-	interval := w.check.interval
-	if w.deps.Cluster.Spool().Bodies().IsRemote(m.Body) {
+	var interval time.Duration
+	if w.check.isDaily || w.deps.Cluster.Spool().Bodies().IsRemote(m.Body) {
 		interval = dailyInterval
 	}
 	change, scanErr := w.scan(ctx, w.check.scan, m)
@@ -202,6 +208,9 @@ func (w *walker) rescanMessage(ctx context.Context, p *pass, m *spool.Message) e
 // endPass forgets the messages that have left the queue.
 func (w *walker) endPass(p *pass) {
 	p.isRunning = false
+	if w.check.isDaily {
+		p.repeatAt(w.deps.Cluster.Now().Add(dailyPassInterval))
+	}
 	for id, last := range p.scans {
 		if last.seenIn != p.number {
 			delete(p.scans, id)

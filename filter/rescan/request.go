@@ -21,11 +21,12 @@ const (
 func (r *Rescanner) CheckAvailable() error { return r.deps.Cluster.CheckRescan() }
 
 // Rescan checks one message for viruses and spam, whether or not there is news, and returns how its verdict changes. A dry
-// run changes nothing. by is recorded in the audit log.
+// run changes nothing. by is recorded in the audit log. A message that is held for a virus stays held even if it is now
+// clean, because clamd may only have lost a database.
 //
-// It fails with mail.NotFound if the message is not waiting in the push queue of a filtered account or is already held
-// for a virus, and with spool.ErrInTransit if that queue is in use. For an unchanged message that it has not checked for
-// spam, such as a held one, it returns policy.ErrExempt or policy.ErrVirusOnly.
+// It fails with mail.NotFound if the message is not waiting in the push queue of a filtered account, and with
+// spool.ErrInTransit if that queue is in use. For an unchanged message that it has not checked for spam, such as a held
+// one, it returns policy.ErrExempt or policy.ErrVirusOnly.
 func (r *Rescanner) Rescan(ctx context.Context, it spool.Item, by string, dryRun bool) (spool.RescanVerdict, error) {
 	state, err := r.awaitIdle(ctx, it.Queue)
 	if err != nil {
@@ -35,7 +36,7 @@ func (r *Rescanner) Rescan(ctx context.Context, it spool.Item, by string, dryRun
 	if err != nil {
 		return spool.Unchanged, err
 	}
-	if !ok || m.Hold.IsForVirus() {
+	if !ok {
 		return spool.Unchanged, errNotWaiting
 	}
 	change, err := r.scan(ctx, r.deps.Filter.RescanVirus, &m)
@@ -45,7 +46,7 @@ func (r *Rescanner) Rescan(ctx context.Context, it spool.Item, by string, dryRun
 		}
 		change, err = r.scan(ctx, r.deps.Filter.RescanSpam, &m)
 	}
-	if err != nil || dryRun || change.Verdict == spool.Unchanged {
+	if err != nil || dryRun || change.Verdict == spool.Unchanged || m.Hold.IsForVirus() {
 		return change.Verdict, err
 	}
 	err = r.commit(ctx, &m, change, by)

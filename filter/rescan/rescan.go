@@ -1,5 +1,5 @@
-// Package rescan checks the mail that waits in push queues again: for spam after training, and for viruses after clamd
-// has loaded new signatures. The leader does this in the background, and any node on request.
+// Package rescan checks the mail that waits in push queues again: for spam after training, and for viruses daily and
+// after clamd has loaded new signatures. The leader does this in the background, and any node on request.
 //
 // A rescan only reads, and proposes one command for each verdict that changes. It never claims a queue, so it does
 // not delay other mail. Its progress is not stored. See doc/design/filter.md.
@@ -36,7 +36,7 @@ const (
 	recallPollInterval = 100 * time.Millisecond // between two commands to hold a virus that a session has yet to give up
 	maxRecallWait      = 5 * time.Second
 
-	// dailyInterval is the minimum time between two automatic virus scans of a message. It also applies to spam if the
+	// dailyInterval is the time between two automatic virus scans of a message. It is also the minimum for spam if the
 	// body is in the object store.
 	dailyInterval = 24 * time.Hour
 
@@ -83,7 +83,7 @@ type Rescanner struct {
 	spam     *walker
 	viruses  *walker
 
-	signaturesChanged atomic.Int64 // a mail.Time; 0 until this process has seen clamd's signatures change
+	signaturesChanged atomic.Int64 // a mail.Time; 0 without clamd, and beforeAllMail until this process has seen a change
 
 	mu           sync.Mutex // guards the following fields; never held while blocking
 	notices      map[mail.Login]int
@@ -91,7 +91,13 @@ type Rescanner struct {
 }
 
 // resultLabels holds the metric label of each spool.RescanVerdict.
-var resultLabels = [...]string{spool.Unchanged: "unchanged", spool.FoundSpam: "spam", spool.FoundNotSpam: "not_spam", spool.FoundVirus: "virus"}
+var resultLabels = [...]string{
+	spool.Unchanged:    "unchanged",
+	spool.FoundSpam:    "spam",
+	spool.FoundNotSpam: "not_spam",
+	spool.FoundVirus:   "virus",
+	spool.FoundClean:   "clean",
+}
 
 const failedLabel = "failed"
 
@@ -102,7 +108,7 @@ func New(d Deps) *Rescanner {
 		"result", append(resultLabels[:], failedLabel)...)
 	r.isLeader.Store(!d.Clustered)
 	r.spam = newWalker(r, check{news: r.spamNews, applies: policy.MayRescanSpam, scan: d.Filter.RescanSpam})
-	r.viruses = newWalker(r, check{news: r.virusNews, scan: d.Filter.RescanVirus, interval: dailyInterval, includesHeld: true})
+	r.viruses = newWalker(r, check{news: r.virusNews, scan: d.Filter.RescanVirus, isDaily: true, includesHeld: true})
 	return r
 }
 
@@ -126,14 +132,19 @@ func (r *Rescanner) Run(ctx context.Context) error {
 	return nil
 }
 
-// watchSignatures records when clamd's signatures change. The first version is no change, or every restart would scan all
-// waiting mail. Followers poll too, so that a new leader knows of a recent change.
+// beforeAllMail is the assumed time of clamd's first signatures, so that they cause only the daily scans.
+const beforeAllMail = 1
+
+// watchSignatures records when clamd's official signatures change. Followers poll too, so that a new leader knows of a
+// recent change.
 func (r *Rescanner) watchSignatures(ctx context.Context) {
 	known := ""
 	for {
 		version, err := r.deps.Filter.VirusSignatures(ctx)
 		if err == nil && version != "" { // the filter reports an unavailable scanner
-			if known != "" && version != known {
+			if known == "" {
+				r.signaturesChanged.Store(beforeAllMail)
+			} else if version != known {
 				r.signaturesChanged.Store(int64(r.deps.Cluster.Now()))
 			}
 			known = version

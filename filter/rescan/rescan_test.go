@@ -113,6 +113,8 @@ func (fx *fixture) RescanVirus(_ context.Context, m *spool.Message) (c spool.Cha
 		fx.virusScans[m.ID]++
 		if err = fx.scanErr; fx.verdicts[m.ID] == spool.FoundVirus {
 			c = spool.ChangeVerdict{Item: itemOf(m), Verdict: spool.FoundVirus, Virus: "Eicar"}
+		} else if m.Hold.IsForVirus() {
+			c.Verdict = spool.FoundClean
 		}
 	})
 	return c, err
@@ -334,7 +336,7 @@ func TestAVirusIsHeldAlthoughASessionStartsDuringItsScan(t *testing.T) {
 	})
 }
 
-func TestClamdScansAMessageAtMostDailyAndOnlyForNewSignatures(t *testing.T) {
+func TestNewSignaturesRescanAMessageAtMostDaily(t *testing.T) {
 	runFixture(t, func(fx *fixture) {
 		items := fx.enqueue("account/anna", 3, spool.Unchanged)
 		time.Sleep(time.Hour)
@@ -348,8 +350,42 @@ func TestClamdScansAMessageAtMostDailyAndOnlyForNewSignatures(t *testing.T) {
 		fx.loadSignatures()
 		time.Sleep(22 * time.Hour)
 		fx.wantScans("on the same day", fx.virusScans, append(items, later...), 1)
-		time.Sleep(26 * time.Hour)
-		fx.wantScans("two days later", fx.virusScans, items, 2)
+		time.Sleep(2 * time.Hour)
+		fx.wantScans("a day later", fx.virusScans, items, 2)
+	})
+}
+
+// Third-party signatures do not change clamd's version.
+func TestWaitingMailIsScannedDailyWithoutNewSignatures(t *testing.T) {
+	runFixture(t, func(fx *fixture) {
+		first := fx.enqueue("account/anna", 3, spool.Unchanged)
+		time.Sleep(12 * time.Hour)
+		virus := fx.enqueue("account/anna", 1, spool.FoundVirus)
+		time.Sleep(11 * time.Hour)
+		fx.wantScans("on the first day", fx.virusScans, append(first, virus...), 0)
+		time.Sleep(3 * time.Hour)
+		fx.wantScans("after a day", fx.virusScans, first, 1)
+		fx.wantChanged("after half a day", virus, 0)
+		time.Sleep(25 * time.Hour)
+		fx.wantScans("after two days", fx.virusScans, first, 2)
+		fx.wantChanged("after a day", virus, 1)
+		fx.wantScans("once it is held", fx.virusScans, virus, 1)
+	})
+}
+
+func TestARequestChecksAHeldVirusAndLeavesItHeld(t *testing.T) {
+	runFixture(t, func(fx *fixture) {
+		items := fx.enqueue("account/anna", 1, spool.FoundVirus)
+		for _, want := range []spool.RescanVerdict{spool.FoundVirus, spool.FoundVirus, spool.FoundClean} {
+			fx.locked(func() { fx.verdicts[items[0].ID] = want })
+			if got, err := fx.r.Rescan(fx.t.Context(), items[0], "op", false); got != want || err != nil {
+				t.Errorf("the verdict is %d, %v; want %d", got, err, want)
+			}
+			fx.wantChanged("on request", items, 1)
+		}
+		if fx.commands != 1 {
+			t.Errorf("%d commands for one new verdict", fx.commands)
+		}
 	})
 }
 

@@ -35,11 +35,11 @@ type news struct {
 
 // check is one kind of rescan.
 type check struct {
-	news     func(mail.Login) (news, error) // with an empty login, the part that concerns all accounts
-	applies  func(*spool.Message) bool      // nil if it applies to every message
-	scan     scanFunc
-	interval time.Duration // the minimum time between two scans of a message
+	news    func(mail.Login) (news, error) // with an empty login, the part that concerns all accounts
+	applies func(*spool.Message) bool      // nil if it applies to every message
+	scan    scanFunc
 
+	isDaily      bool // it scans each message once a day even without news, because clamd reports only official signatures
 	includesHeld bool // it also applies to messages and queues that are on hold
 }
 

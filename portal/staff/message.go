@@ -290,7 +290,8 @@ func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason 
 			next.Advice = "To release it: bsmtpd queue release " + r.QueueID
 		}
 		if p.Held && r.Hold.Virus != "" {
-			next.Advice = "It contains the virus " + r.Hold.Virus + ". To remove it: bsmtpd queue remove " + r.QueueID
+			next.Advice = "It contains the virus " + r.Hold.Virus + ". To check it again: bsmtpd queue rescan " + r.QueueID +
+				". To remove it: bsmtpd queue remove " + r.QueueID
 		}
 		p.setRecipientState(to, stateBadges[wire.StateHold])
 	case r.NextAttempt > 0:

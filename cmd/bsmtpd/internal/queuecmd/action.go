@@ -52,7 +52,10 @@ bounces or is deleted. Only clamd checks mail that is on hold, in a held queue, 
 released, tagged on arrival or accepted by version 1.1.0. Outbound mail and mail in mailboxes
 are never rescanned.
 
-This also happens automatically, after training and for new ClamAV signatures.`
+If a message that is held for a virus is now clean, the output names it. It stays held until
+you release it by its ID.
+
+Mail is also rescanned automatically: for spam after training, and for viruses once a day.`
 
 // dryRunHelp returns the help text on --dry-run.
 func (a Action) dryRunHelp() string {

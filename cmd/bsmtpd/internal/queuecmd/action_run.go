@@ -229,6 +229,7 @@ func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, tot
 			total.AddUnsafe(category, n)
 		}
 		total.Senders = slices.Concat(before.Senders, p.Senders)
+		total.CleanIDs = slices.Concat(before.CleanIDs, p.CleanIDs)
 		for _, text := range p.Warnings {
 			if !slices.Contains(total.Warnings, text) {
 				total.Warnings = append(total.Warnings, text)
@@ -331,7 +332,13 @@ func formatRescan(total *wire.Progress) string {
 		text += fmt.Sprintf("; %d skipped (%s)", counts.Exempt, exemptions)
 	}
 	if others := counts.Skipped - counts.Exempt; others > 0 {
-		text += fmt.Sprintf("; %d skipped (already held for a virus, or not waiting for the server of a filtered account)", others)
+		text += fmt.Sprintf("; %d skipped (not waiting for the server of a filtered account)", others)
+	}
+	if counts.Clean > 0 {
+		text += fmt.Sprintf("; %d now clean, but still held", counts.Clean)
+	}
+	for _, id := range total.CleanIDs {
+		text += fmt.Sprintf("\n%s is now clean; to deliver it: bsmtpd queue release %[1]s", output.Sanitize(id))
 	}
 	return text
 }
