@@ -41,7 +41,7 @@ func (s Settings) ForPreviousRelease() Settings {
 
 // DefaultSettings returns the defaults documented in doc/reference/guarantees.md.
 func DefaultSettings() Settings {
-	return Settings{Spool: spool.DefaultSettings(), Limits: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30, SessionLifetime: 48 * time.Hour}}
+	return Settings{Spool: spool.DefaultSettings(), Limits: directory.Limits{Quota: 1 << 30, QuotaFiltered: 1 << 30, SessionLifetime: 48 * time.Hour}}
 }
 
 // initialSettings returns the settings in effect until the log contains a Settings command. They must never change,

@@ -374,7 +374,7 @@ func (s Spool) Check() error {
 
 // Quota is the configuration file's form of the default quotas in directory.Limits.
 type Quota struct {
-	Default  mail.Size `key:"default" default:"20MiB" reload:"yes" doc:"Default account quota."`
+	Default  mail.Size `key:"default" default:"1GiB" reload:"yes" doc:"Default quota for accounts without the spam filter."`
 	Filtered mail.Size `key:"filtered" default:"1GiB" reload:"yes" doc:"Default quota for accounts with the spam filter enabled."`
 
 	WhenFull string `key:"when_full" default:"reject" reload:"yes" doc:"What a full account does with new mail: reject it with 552, or defer it with 452, so that senders retry for days. \"bsmtpd account set --when-full\" overrides it."`

@@ -85,7 +85,7 @@ func TestDefaultsAreAConfigurationThatWorks(t *testing.T) {
 	if got, want := c.Spool.Settings(), spool.DefaultSettings(); got != want {
 		t.Errorf("spool defaults: got %+v, want %+v", got, want)
 	}
-	if got, want := c.Quota.Limits(), (directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30}); got != want {
+	if got, want := c.Quota.Limits(), (directory.Limits{Quota: 1 << 30, QuotaFiltered: 1 << 30}); got != want {
 		t.Errorf("quota defaults: got %+v, want %+v", got, want)
 	}
 }

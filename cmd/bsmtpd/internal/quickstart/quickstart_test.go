@@ -112,10 +112,10 @@ func TestFirstNodeIsCompleteAndCanBeRepeated(t *testing.T) {
 	m := newMachine(t)
 	m.write("bsmtpd.yaml", config.Template())
 	m.services = map[string]string{"127.0.0.1:11333": "HTTP/1.1 200 OK\r\n\r\npong\r\n", "/run/clamav/clamd.ctl": "something else", "127.0.0.1:3310": "PONG\x00"}
-	args := []string{"MX1.Example.NET.", "--postmaster", "Ops <Ops@EXAMPLE.net>", "--radius-client", "192.0.2.0/24", "--set", "quota.default=1GiB", "--set", "delivery.public_addresses=192.0.2.25"}
+	args := []string{"MX1.Example.NET.", "--postmaster", "Ops <Ops@EXAMPLE.net>", "--radius-client", "192.0.2.0/24", "--set", "quota.default=2GiB", "--set", "delivery.public_addresses=192.0.2.25"}
 	first := m.mustRun(args...)
 	c := m.load()
-	if c.Node.Name != "mx1" || c.SMTPD.Postmaster != "ops@example.net" || c.SMTPD.Listen[0] != ":25" || c.Quota.Default != 1<<30 || c.Node.Cluster.Listen != "" ||
+	if c.Node.Name != "mx1" || c.SMTPD.Postmaster != "ops@example.net" || c.SMTPD.Listen[0] != ":25" || c.Quota.Default != 2<<30 || c.Node.Cluster.Listen != "" ||
 		c.Filter.Rspamd.Address != "127.0.0.1:11333" || c.Filter.Clamd.Address != "127.0.0.1:3310" || len(c.Warnings()) > 0 {
 		t.Errorf("warnings %q, configuration:\n%s", c.Warnings(), m.read("bsmtpd.yaml"))
 	}
@@ -127,7 +127,7 @@ func TestFirstNodeIsCompleteAndCanBeRepeated(t *testing.T) {
 		!slices.ContainsFunc(first.Records, func(r record) bool { return strings.HasPrefix(r.Value, "v=DKIM1") }) {
 		t.Errorf("result: %+v", first)
 	}
-	if first.Quota != 1<<30 {
+	if first.Quota != 2<<30 {
 		t.Errorf("the default quota is reported as %d", first.Quota)
 	}
 	text, secret := m.read("bsmtpd.yaml"), m.read("radius.secret")
@@ -295,7 +295,7 @@ func TestQuestions(t *testing.T) {
 
 func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 	member := config.Default()
-	member.Filter.Defaults, member.Quota.Default, member.ACME.Directory = []string{"spam=quarantine"}, 1<<30, "https://ca.example/dir"
+	member.Filter.Defaults, member.Quota.Default, member.ACME.Directory = []string{"spam=quarantine"}, 2<<30, "https://ca.example/dir"
 	member.Portal.Require2FA, member.Node.Encryption.KeyFile, member.Delivery.Smarthost, member.Node.Name = true, "/key", "out.example.net", "mx1"
 	member.ACME.ECDSA = true
 	in, err := member.Inheritance(nil)
@@ -313,7 +313,7 @@ func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := p.config
-	if radius := c.Login.Radius; c.Node.Name != "mx2" || c.Node.Encryption.KeyCommand != "" || c.Quota.Default != 1<<30 || !slices.Equal(c.Filter.Defaults, member.Filter.Defaults) ||
+	if radius := c.Login.Radius; c.Node.Name != "mx2" || c.Node.Encryption.KeyCommand != "" || c.Quota.Default != 2<<30 || !slices.Equal(c.Filter.Defaults, member.Filter.Defaults) ||
 		c.ACME.Directory != member.ACME.Directory || c.SMTPD.TLSCert != "" || radius.Listen != ":1813" ||
 		radius.Clients[0].SecretFile != "/conf/radius.secret" || radius.Clients[0].Secret != in.RADIUSClients[0].Secret || radius.Clients[1].Secret != in.RADIUSClients[1].Secret {
 		t.Errorf("configuration:\n%s", p.text)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"bsmtpd/account/dnsrecords"
-	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
@@ -122,7 +121,6 @@ func (r *run) print(c *config.Config) error {
 	}
 	r.printSummary(c)
 	r.printLogins()
-	r.printQuota(c)
 	r.printf("\nDNS records to publish:\n\n%s\n", res.zone)
 	r.printf("The owner of the IP address sets the PTR record.\n")
 	if r.invitation == nil {
@@ -185,14 +183,6 @@ func (r *run) printSummary(c *config.Config) {
 	if r.stoppedService {
 		r.printf("  %-14s %s\n", "Service", "stopped for the setup")
 	}
-}
-
-// printQuota prints the default quota and how to change it.
-func (r *run) printQuota(c *config.Config) {
-	r.printf("\nThe default quota is %s per account, or %s with the spam filter. Mail for a full account is %s.\n",
-		c.Quota.Default.AsSet(), c.Quota.Filtered.AsSet(), wire.QuotaOutcome(c.Quota.Limits().DeferWhenFull))
-	r.printf("To change that, set quota.default, quota.filtered or quota.when_full (reject or defer) on every node, and reload.\n")
-	r.printf("For example, in %s:\n\n  quota:\n    default: 1GiB\n", output.Sanitize(r.configFile))
 }
 
 // sendmailState says what the sendmail command needs to reach a server with the given pickup directory.
