@@ -61,7 +61,7 @@ func (r *Result) Deliveries(rcpt mail.Recipient) []Delivery {
 		return []Delivery{{r.Queue(), redirect(rcpt, r.Address), r.Destination}}
 	}
 	if rcpt.Original == "" { // DSNs must name the address that the sender used (RFC 3461 section 5.2.4)
-		rcpt.Original = "rfc822;" + string(r.Address)
+		rcpt.Original = r.Address.Typed()
 	}
 	out := make([]Delivery, len(r.Expansion.Targets))
 	for i, t := range r.Expansion.Targets {

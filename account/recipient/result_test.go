@@ -29,3 +29,12 @@ func TestUserWhoOnlyForwardsGetsMailThatStaysWithinTheAccount(t *testing.T) {
 		t.Errorf("the mail goes to %s", got)
 	}
 }
+
+func TestForwardRecordsItsAddressWithTheRightType(t *testing.T) {
+	for address, want := range map[mail.Address]string{"mueller@firm.example": "rfc822;", "müller@firm.example": "utf-8;"} {
+		res := Result{Address: address, Expansion: &relay.Expansion{Targets: []relay.Target{{To: "anna@world.example"}}}}
+		if got := res.Deliveries(mail.Recipient{})[0].To.Original; got != want+string(address) {
+			t.Errorf("ORCPT is %s", got)
+		}
+	}
+}

@@ -105,6 +105,23 @@ func TestEveryCauseInEveryLanguageReadsAsRecorded(t *testing.T) {
 	}
 }
 
+// A forward's destination can be ASCII while the original recipient is not. The DSN then has a 7-bit status part.
+func TestNonASCIIOriginalRecipientHasTheTypeUTF8(t *testing.T) {
+	for _, original := range []string{"utf-8;józef@klant.example", "rfc822;józef@klant.example"} {
+		for final, want := range map[mail.Address]string{
+			"jansen@klant.example": "Original-Recipient: utf-8;j\\x{F3}zef@klant.example\r\nFinal-Recipient: rfc822;jansen@klant.example\r\n",
+			"józef@klant.example":  "Original-Recipient: utf-8;józef@klant.example\r\nFinal-Recipient: utf-8;józef@klant.example\r\n",
+		} {
+			dsn := pendingDSN()
+			dsn.To[0].Address = final
+			dsn.To[0].Original = original
+			if got := string(statusPart(&dsn, "mx.example.net").Content); !strings.Contains(got, want) {
+				t.Errorf("ORCPT %s: got\n%s\nwant\n%s", original, got, want)
+			}
+		}
+	}
+}
+
 func checkGolden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	file := filepath.Join("testdata", name)

@@ -114,17 +114,17 @@ func (s *statusWriter) write(name, value string, width int) {
 }
 
 func (s *statusWriter) recipient(r spool.DSNRecipient) {
-	if kind, addr, ok := strings.Cut(r.Original, ";"); ok && kind != "" && addr != "" {
-		if !s.global {
+	if kind, addr, ok := mail.SplitORCPT(r.Original); ok && kind != "" && addr != "" {
+		switch {
+		case s.global:
+		case kind == mail.AddrTypeUTF8:
+			addr = mail.UTF8Xtext(addr, false) // RFC 6533 section 3
+		default:
 			addr = xtext(addr)
 		}
 		s.field("Original-Recipient", sanitizeAtom(kind)+";"+addr)
 	}
-	kind := "rfc822"
-	if r.Address.NeedsUTF8() {
-		kind = "utf-8" // RFC 6533 section 3
-	}
-	s.field("Final-Recipient", kind+";"+string(r.Address))
+	s.field("Final-Recipient", r.Address.Typed())
 	s.field("Action", actionName(actionOf(r)))
 	s.field("Status", statusOf(r).String())
 	if r.Remote != "" {

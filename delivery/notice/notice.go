@@ -12,7 +12,6 @@ import (
 	_ "embed"
 	"mime"
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/delivery/mailgen"
@@ -56,7 +55,8 @@ func (r Recipients) locale() mailgen.Locale {
 func targetAddresses(to []spool.Target) (addrs []mail.Address) {
 	for _, t := range to {
 		for _, r := range t.To {
-			a := cmp.Or(mail.Address(strings.TrimPrefix(r.Original, "rfc822;")), r.Address)
+			_, original, _ := mail.SplitORCPT(r.Original)
+			a := cmp.Or(mail.Address(original), r.Address)
 			if !slices.Contains(addrs, a) {
 				addrs = append(addrs, a)
 			}

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
-	"unicode/utf8"
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
@@ -188,9 +187,9 @@ func dsnParameters(r *spool.Recipient, utf8 bool) string {
 		}
 		s += " NOTIFY=" + strings.Join(keywords, ",")
 	}
-	if kind, addr, ok := strings.Cut(r.Original, ";"); ok {
-		if strings.EqualFold(kind, "utf-8") {
-			s += " ORCPT=utf-8;" + utf8Xtext(addr, utf8)
+	if kind, addr, ok := mail.SplitORCPT(r.Original); ok {
+		if kind == mail.AddrTypeUTF8 {
+			s += " ORCPT=utf-8;" + mail.UTF8Xtext(addr, utf8)
 		} else {
 			s += " ORCPT=" + kind + ";" + xtext(addr)
 		}
@@ -206,21 +205,6 @@ func xtext(s string) string {
 			b.WriteByte(c)
 		} else {
 			fmt.Fprintf(&b, "+%02X", c)
-		}
-	}
-	return b.String()
-}
-
-// utf8Xtext encodes s as utf-8-addr-xtext (RFC 6533 section 3). If unitext is set, which requires SMTPUTF8, it uses
-// utf-8-addr-unitext instead.
-func utf8Xtext(s string, unitext bool) string {
-	var b strings.Builder
-	for _, r := range s {
-		switch {
-		case r > ' ' && r < 0x7f && r != '+' && r != '=' && r != '\\', unitext && r >= utf8.RuneSelf:
-			b.WriteRune(r)
-		default:
-			fmt.Fprintf(&b, "\\x{%02X}", r)
 		}
 	}
 	return b.String()

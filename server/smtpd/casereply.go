@@ -44,7 +44,7 @@ func (s *session) matchCaseReply(to *mail.Recipient) *rejection {
 		s.tx.caseReplies = append(s.tx.caseReplies, to.Address)
 	}
 	if to.Original == "" { // DSNs must name the address that the sender used (RFC 3461 section 5.2.4)
-		to.Original = "rfc822;" + string(to.Address)
+		to.Original = to.Address.Typed()
 	}
 	to.Address, s.tx.casePostmaster = postmaster, postmaster
 	return nil

@@ -32,7 +32,7 @@ func (s *session) matchComplaintAddress(path string, to *mail.Recipient) *reject
 	d, err := s.resolver().Lookup(to.Address)
 	if err == nil && d.Account == nil {
 		if to.Original == "" { // DSNs must name the address that the sender used (RFC 3461 section 5.2.4)
-			to.Original = "rfc822;" + string(given)
+			to.Original = given.Typed()
 		}
 		to.Address, err = s.localPostmaster()
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"iter"
 	"slices"
-	"strings"
 
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
@@ -103,7 +102,7 @@ func (e *Enforcer) expandQueued(m *spool.Message, msg rulebook.Mail, withNextHop
 			msg.NextHop = e.nextHop(m.Queue, msg.To)
 		}
 		rcpts = append(rcpts, msg)
-		if original, ok := strings.CutPrefix(to.Original, "rfc822;"); ok && forwarded {
+		if _, original, ok := mail.SplitORCPT(to.Original); ok && forwarded {
 			msg.To = mail.Address(original)
 			rcpts = append(rcpts, msg)
 		}
