@@ -82,6 +82,7 @@ type Deps struct {
 	LeaderContact  func(since time.Time) session.LeaderContact
 	RecipientCache session.RecipientCache    // may be nil
 	Signer         func() *policy.Signer     // signs mail for customers that has no summary header; may be nil
+	DKIMDomain     func() mail.Domain        // the provider's signing domain; nil to send all signatures to a smarthost
 	RecordAbuse    func(relay.Evidence)      // receives spam rejections; must not block; may be nil
 	RecordFailure  func(relay.Failure)       // receives recipients rejected as unknown or for spam; must not block; may be nil
 	OnSourceBlock  func(session.SourceBlock) // receives blocked source IPs; must not block; may be nil

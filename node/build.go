@@ -263,6 +263,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		Cache:          session.NewCache(cl.DirectoryVersion),
 		RecipientCache: n.filter,
 		Signer:         n.filter.Signer,
+		DKIMDomain:     n.outbound.DKIMDomain,
 		IsSuspended:    n.ruleEnforcer.BlocksDelivery,
 		SourceIPs:      n.ipMonitor.SourceIPs,
 		RecordAbuse:    n.outbound.ReportAbuse,

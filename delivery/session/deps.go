@@ -69,6 +69,7 @@ type Deps struct {
 	Complaints     ComplaintLimiter // limits the spam complaints that reach RecordAbuse
 	RecipientCache RecipientCache
 	Signer         func() *policy.Signer
+	DKIMDomain     func() mail.Domain
 	Cache          *Cache
 	RecordAbuse    func(relay.Evidence)
 	RecordFailure  func(relay.Failure)

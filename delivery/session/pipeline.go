@@ -40,6 +40,8 @@ type pipeline struct {
 	admit       func(*job) bool            // see worker.admit
 	take        func() (j *job, more bool) // see workerPool.take
 	wake        <-chan struct{}            // signals that take may have a job
+	// providerDomain is Deps.DKIMDomain if the server is a smarthost, and otherwise nil.
+	providerDomain func() mail.Domain
 	// onAnswered records the results of an answered job and leaves the recipients to resend in job.to. It is called
 	// from both goroutines.
 	onAnswered  func(*job)

@@ -20,7 +20,7 @@ type bodyReader = io.ReadCloser
 // are rejected locally, with the replies specified by RFC 5321 and RFC 6531. It reports whether anything is left to
 // send.
 func (p *pipeline) prepare(j *job) bool {
-	if !p.checkTLS(j) || !p.checkFallbackLoop(j) || !p.sign(j) {
+	if !p.checkTLS(j) || !p.checkFallbackLoop(j) || !p.sign(j) || !p.omitProviderSignature(j) {
 		return false
 	}
 	e := &p.c.Ext

@@ -234,8 +234,11 @@ func (w *worker) push(c *conn) error {
 		onProbeReply: func(j *job) { a.handleProbeReply(c, j) },
 		openBody:     a.openBody,
 		onBytesSent:  func(n int64) { a.deps.Metrics.bytes.Add(float64(n)) }}
+	p.signer.cache = a.deps.Cache
 	if !a.queue.IsOutbound() || a.feedback.hosted {
-		p.signer = jobSigner{a.deps.Signer, a.deps.Cache}
+		p.signer.current = a.deps.Signer
+	} else if !a.plan.hop.IsDirect() {
+		p.providerDomain = a.deps.DKIMDomain
 	}
 	if c.isFallback {
 		p.recordLocal = func(j *job, results []spool.RecipientResult) { a.recordUnfitForFallback(c, j, results) }

@@ -20,7 +20,7 @@ import (
 
 // SignConfig holds the DKIM signing settings.
 type SignConfig struct {
-	Domain mail.Domain `key:"domain" default:"" reload:"yes" doc:"The provider's signing domain, by which receivers and feedback loops identify the provider. It signs outbound mail, bounces and notices, and adds a second signature to mail that a customer's key signs. It does not sign mail whose From address is in the same organizational domain, unless the customer owns that address and has no key for it. Create its key with \"bsmtpd dkim add DOMAIN\". Empty: no such signature."`
+	Domain mail.Domain `key:"domain" default:"" reload:"yes" doc:"The provider's signing domain, by which receivers and feedback loops identify the provider. It signs outbound mail, bounces and notices, and adds a second signature to mail that a customer's key signs. A smarthost gets it only if the message has no other signature. It does not sign mail whose From address is in the same organizational domain, unless the customer owns that address and has no key for it. Create its key with \"bsmtpd dkim add DOMAIN\". Empty: no such signature."`
 }
 
 func (c SignConfig) check() error {
@@ -29,6 +29,9 @@ func (c SignConfig) check() error {
 	}
 	return nil
 }
+
+// DKIMDomain returns the provider's signing domain, which may be empty.
+func (c *Checker) DKIMDomain() mail.Domain { return c.config.Load().DKIM.Domain }
 
 // oversignedHeaders are listed twice in the signature. That prevents an attacker from prepending another instance,
 // which some mail clients would display instead (RFC 6376 section 8.15). Received is never signed, because each

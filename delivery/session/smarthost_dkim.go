@@ -1,0 +1,61 @@
+package session
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"bsmtpd/mail"
+)
+
+// addedSignature matches a DKIM-Signature header that the relay has prepended.
+var addedSignature = regexp.MustCompile(`(?m)^DKIM-Signature:.*\n(?:[ \t].*\n)*`)
+
+// signingDomain returns the d= tag of such a header.
+func signingDomain(signature string) mail.Domain {
+	_, tags, _ := strings.Cut(signature, " d=")
+	domain, _, _ := strings.Cut(tags, ";")
+	return mail.Domain(domain)
+}
+
+// omitProviderSignature removes the provider's DKIM signatures from a job for a smarthost, unless no signature would
+// remain. Some smarthosts, such as Amazon SES, reject a message with two. The stored message keeps them all, because
+// its next attempt may be direct. It returns false if the body is unreadable.
+func (p *pipeline) omitProviderSignature(j *job) bool {
+	if p.providerDomain == nil {
+		return true
+	}
+	added := addedSignature.FindAllString(j.msg.PrependHeaders, -1)
+	if len(added) == 0 {
+		return true
+	}
+	count, err := p.countSignatures(j)
+	if err != nil {
+		p.onBodyError(j, err)
+		return false
+	}
+	for _, signature := range slices.Backward(added) { // an Ed25519 signature follows the RSA one, which more receivers support
+		// The author's domain signs first, so a second domain is the provider's even if the setting has changed since.
+		domain := signingDomain(signature)
+		isProviders := domain == p.providerDomain() || domain != signingDomain(added[0])
+		if isProviders && count > 1 {
+			j.msg.PrependHeaders = strings.Replace(j.msg.PrependHeaders, signature, "", 1)
+			j.msg.Size -= int64(len(signature))
+			j.smallBody = nil
+			count--
+		}
+	}
+	return true
+}
+
+// countSignatures returns the number of DKIM-Signature headers in j, including those of the customer's own server.
+func (p *pipeline) countSignatures(j *job) (int, error) {
+	r, err := p.openBody(j)
+	if err != nil {
+		return 0, err
+	}
+	defer r.Close()
+	parser := p.signer.cache.openHeader(r)
+	defer p.signer.cache.release(parser)
+	return len(parser.Header.All("DKIM-Signature")), parser.Err()
+}
