@@ -14,23 +14,24 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// A member of the previous release would stop at a command with a cause.
-func TestCommandsCarryCausesOnlyAfterFinalization(t *testing.T) {
+// An older member would stop at a command with a cause.
+func TestCommandsCarryCausesOnlyIfAllMembersSupportThem(t *testing.T) {
 	t.Parallel()
 	fx := &fixture{t: t, disk: diskOfPreviousRelease(t)}
 	fx.start(false)
 	fx.addAccount("jansen", 1<<20)
 	cause := history.Cause{Code: "a-cause-in-the-log"}
 
-	// record proposes a message and a refusal, and counts their causes in the log and in the history.
+	first := fx.node.progress().applied + 1
+	var m intake.Message
+	target := spool.Target{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}
+	m.Mail.Enqueue = spool.Enqueue{Size: 4, Targets: []spool.Target{target}}
+	m.History.Decisions = []history.Decision{{Verdict: history.Tag, Reason: "why", Cause: cause}}
+	_, err := fx.node.StoreMessage(t.Context(), m, strings.NewReader("body"), nil)
+	fx.must(err)
+
+	// record proposes a refusal, and counts all causes in the log and in the history.
 	record := func() (logged, stored int) {
-		first := fx.node.progress().applied + 1
-		var m intake.Message
-		target := spool.Target{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}
-		m.Mail.Enqueue = spool.Enqueue{Size: 4, Targets: []spool.Target{target}}
-		m.History.Decisions = []history.Decision{{Verdict: history.Tag, Reason: "why", Cause: cause}}
-		_, err := fx.node.StoreMessage(t.Context(), m, strings.NewReader("body"), nil)
-		fx.must(err)
 		refusal := history.Attempt{Login: "jansen", Verdict: history.Reject, Reason: "why", Cause: cause}
 		fx.must(fx.node.RecordRefusals(t.Context(), history.RecordRefusals{Attempts: []history.Attempt{refusal}}))
 
@@ -50,22 +51,11 @@ func TestCommandsCarryCausesOnlyAfterFinalization(t *testing.T) {
 		}
 		return logged, stored
 	}
-	if logged, stored := record(); logged != 0 || stored != 0 {
-		t.Errorf("before finalization: %d causes in the log, %d in the history", logged, stored)
-	}
-	_, err := fx.node.Finalize(t.Context(), "op")
-	fx.must(err)
 	if logged, stored := record(); logged != 2 || stored != 2 {
-		t.Errorf("after finalization: %d causes in the log, %d in the history", logged, stored)
+		t.Errorf("%d causes in the log, %d in the history", logged, stored)
 	}
-}
-
-func TestWebhookAttemptsAreRecordedBeforeFinalization(t *testing.T) {
-	t.Parallel()
-	fx := &fixture{t: t, disk: diskOfPreviousRelease(t)}
-	fx.start(false)
-	c := events.RecordManualAttempt{Hook: events.HookID{Login: "jansen", Number: 1}, Attempt: events.Attempt{Cause: events.CauseTimeout}}
-	if _, err := fx.node.ChangeEvents(t.Context(), c); mail.KindOf(err) != mail.NotFound { // it was applied, and found no webhook
-		t.Errorf("got %v", err)
+	addMemberRecord(t, fx.node, history.CauseVersion-1)
+	if logged, stored := record(); logged != 2 || stored != 2 {
+		t.Errorf("beside an older member: %d causes in the log, %d in the history", logged, stored)
 	}
 }

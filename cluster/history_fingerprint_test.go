@@ -13,8 +13,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// A member of the previous release would stop at a command with a fingerprint.
-func TestMessageCarriesItsFingerprintOnceAndOnlyAfterFinalization(t *testing.T) {
+func TestMessageCarriesItsFingerprintOnce(t *testing.T) {
 	t.Parallel()
 	fx := &fixture{t: t, disk: diskOfPreviousRelease(t)}
 	fx.start(false)
@@ -29,29 +28,21 @@ func TestMessageCarriesItsFingerprintOnceAndOnlyAfterFinalization(t *testing.T) 
 		m.History.Decisions = append(m.History.Decisions, history.Decision{HasFingerprint: login != "unfiltered"})
 	}
 
-	// store proposes the message, and counts its fingerprint in the log and in the history.
-	store := func() (logged, stored int) {
-		out, err := fx.node.StoreMessage(t.Context(), m, strings.NewReader("body"), nil)
-		fx.must(err)
-		last, err := fx.node.logs.LastIndex()
-		fx.must(err)
-		var entry raft.Log
-		fx.must(fx.node.logs.GetLog(last, &entry))
-		entries, err := fx.node.History().Lookup(history.AttemptID{ID: out.ID}, "")
-		fx.must(err)
-		for _, e := range entries {
-			if e.Fingerprint == string(fingerprint) {
-				stored++
-			}
-		}
-		return bytes.Count(entry.Data, fingerprint), stored
-	}
-	if logged, stored := store(); logged != 0 || stored != 0 {
-		t.Errorf("before finalization: %d fingerprints in the log, %d in the history", logged, stored)
-	}
-	_, err := fx.node.Finalize(t.Context(), "op")
+	out, err := fx.node.StoreMessage(t.Context(), m, strings.NewReader("body"), nil)
 	fx.must(err)
-	if logged, stored := store(); logged != 1 || stored != 2 {
-		t.Errorf("after finalization: %d fingerprints in the log, %d in the history", logged, stored)
+	last, err := fx.node.logs.LastIndex()
+	fx.must(err)
+	var entry raft.Log
+	fx.must(fx.node.logs.GetLog(last, &entry))
+	entries, err := fx.node.History().Lookup(history.AttemptID{ID: out.ID}, "")
+	fx.must(err)
+	stored := 0
+	for _, e := range entries {
+		if e.Fingerprint == string(fingerprint) {
+			stored++
+		}
+	}
+	if logged := bytes.Count(entry.Data, fingerprint); logged != 1 || stored != 2 {
+		t.Errorf("%d fingerprints in the log, %d in the history", logged, stored)
 	}
 }

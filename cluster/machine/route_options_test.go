@@ -28,7 +28,7 @@ func routesIn(v reflect.Value) (routes []*nexthop.Route) {
 	return routes
 }
 
-func TestConnectionLimitIsRefusedInTheRollbackWindow(t *testing.T) {
+func TestConnectionLimitIsRefusedBesideAnOlderMember(t *testing.T) {
 	const releasedProtocol = 24
 	checked := 0
 	for _, spec := range commands {
@@ -43,7 +43,7 @@ func TestConnectionLimitIsRefusedInTheRollbackWindow(t *testing.T) {
 			}
 			route.MaxConnections = 2
 			err := CheckProposal(sample.Elem().Interface(), releasedProtocol, "a")
-			if err == nil || !strings.Contains(err.Error(), "cluster finalize") {
+			if err == nil || !strings.Contains(err.Error(), "node a runs an older build") {
 				t.Errorf("%T with a limit in route %d: %v", payload, i, err)
 			}
 			route.MaxConnections = 0

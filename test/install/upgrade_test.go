@@ -122,7 +122,7 @@ func TestPackageUpgradeIsRolledBackAndFinalized(t *testing.T) {
 	installAndSend(current)
 	c.expectOutput("bsmtpd cluster finalize", "bsmtpd status")
 	installAndSend(previous)
-	c.expectOutput("1.1.0", "bsmtpd status")
+	c.expectOutput("1.2.0", "bsmtpd status")
 	installAndSend(current)
 	c.expectOutput("the upgrade is finalized", "bsmtpd cluster finalize")
 

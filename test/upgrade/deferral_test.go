@@ -76,23 +76,27 @@ func TestRollingUpgradeFromOlderReleaseDefersNewMail(t *testing.T) {
 	tc.stopAndCompare(t)
 }
 
-// A cluster at protocol version 23 is upgraded under load, and its upgraded nodes deliver what the old ones have
-// deferred. The old nodes run either that version's release, or the previous release without finalization.
-func TestClusterAtProtocol23DeliversWhileItIsUpgraded(t *testing.T) {
+// A cluster at an older protocol version is upgraded under load, and its upgraded nodes deliver what the old ones have
+// deferred. The old nodes run either an older release, or the previous release without finalization.
+func TestClusterAtAnOlderProtocolDeliversWhileItIsUpgraded(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	for _, old := range []build{buildProtocol23, buildPrevious} {
 		t.Run(string(old), func(t *testing.T) {
 			t.Parallel()
-			f := newFeatures(t, buildProtocol23)
+			first, protocol := old, 23
+			isUnfinalized := old == buildPrevious
+			if isUnfinalized {
+				first, protocol = buildProtocol24, 24
+			}
+			f := newFeatures(t, first)
 			tc, l := f.testCluster, f.ledger
 			split := newSplitCustomer(t, tc[0], l)
-			isUnfinalized := old == buildPrevious
 			if isUnfinalized {
 				tc.rollOut(t, buildPrevious, func(*server) {})
 			}
 			split.send(t)
-			tc.waitProtocol(t, 23)
+			tc.waitProtocol(t, protocol)
 			stop := l.startSenders(t, tc, 3, !isUnfinalized)
 
 			tc.upgrade(t, tc[2], buildCurrent)

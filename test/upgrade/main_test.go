@@ -21,6 +21,7 @@ type build string
 const (
 	buildCurrent    build = "current"
 	buildPrevious   build = "cef093c9" // an upgrade from it defers no mail, and can be rolled back
+	buildProtocol24 build = "565044b6" // release 1.1.0
 	buildProtocol23 build = "9f36cb4d" // the last in which an account's routes share one schedule
 	buildProtocol22 build = "d16fd1eb" // the first with backup repositories
 	buildProtocol13 build = "b6beae44" // formats 5 and 6; log entries carry no protocol version
@@ -30,6 +31,7 @@ const (
 // releases has a function for each release that compiles it on first use.
 var releases = map[build]func() (string, error){
 	buildPrevious:   sync.OnceValues(buildPrevious.compile),
+	buildProtocol24: sync.OnceValues(buildProtocol24.compile),
 	buildProtocol23: sync.OnceValues(buildProtocol23.compile),
 	buildProtocol22: sync.OnceValues(buildProtocol22.compile),
 	buildProtocol13: sync.OnceValues(buildProtocol13.compile),

@@ -100,7 +100,6 @@ func (r *rollbackTest) run(t *testing.T) {
 	r.work(t)
 
 	backup := install(buildCurrent)
-	s.expectFromInHistory(t, false)
 	firstEnd := s.rollbackWindowEnd(t)
 	for _, restore := range [][]string{{"cluster", "restore", backup}, {"backup", "restore", "--repo", r.repo}} {
 		harness.MustRun(t, append(append([]string{buildPrevious.binary(t)}, restore...), "--config", s.Config, "--data", t.TempDir())...)
@@ -118,7 +117,6 @@ func (r *rollbackTest) run(t *testing.T) {
 		t.Errorf("the status still has a rollback window:\n%s", status)
 	}
 	backup = r.work(t)
-	s.expectFromInHistory(t, true)
 	r.deliverQueued(t)
 	r.releaseAll(t, s)
 	r.ledger.audit(t, tc)
@@ -127,14 +125,6 @@ func (r *rollbackTest) run(t *testing.T) {
 	}
 	tc.stopAndCompare(t)
 	s.expectRefusal(t, buildPrevious, backup, r.repo)
-}
-
-// expectFromInHistory checks whether the history has recorded any From address.
-func (s *server) expectFromInHistory(t *testing.T, want bool) {
-	t.Helper()
-	if got := strings.Contains(s.CLI("history", "search", "-o", "json"), `"header_from"`); got != want {
-		t.Errorf("the history has a From address: %v, want %v", got, want)
-	}
 }
 
 // work accepts, queues and delivers mail, and makes a backup in the repository and in the file that it returns.
@@ -146,7 +136,7 @@ func (r *rollbackTest) work(t *testing.T) (backup string) {
 		s.mustAccept(offlineAddress, message)
 		r.queued = append(r.queued, number)
 	}
-	s.CLI("mailbox", "set", groupMember, "--add-alias", "gone") // must store no totals or reassignment before finalization
+	s.CLI("mailbox", "set", groupMember, "--add-alias", "gone")
 	s.CLI("mailbox", "set", groupMember, "--remove-alias", "gone")
 	s.CLI("forward", "add", groupAddress, "--to", "gone@choir.example,alto@choir.example")
 	s.CLI("forward", "add", groupAddress, "--to", "alto@choir.example,gone@choir.example")

@@ -1,21 +1,11 @@
 package upgrade
 
 import (
-	"strings"
 	"testing"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
-
-// newFeatureCommands store data that the previous release cannot use.
-var newFeatureCommands = [][]string{
-	{"account", "set", "jansen", "--outage-notice", "2h"},
-	{"account", "set", "jansen", "--when-full", "defer"},
-	{"account", "inbox", "add", "jansen", "info@jansen.example"},
-	{"user", "add", "sam", "--role", "support"},
-}
 
 // The nodes are upgraded from the previous release one at a time under load. No running node defers a message, and
 // every message arrives once, whichever builds accept it and lead the cluster. That includes a rollback and the
@@ -23,7 +13,7 @@ var newFeatureCommands = [][]string{
 func TestRollingUpgradeFromPreviousRelease(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	f := newFeaturesWith(t, 3, buildPrevious, harness.Settings{"portal.url": "https://portal.provider.example"})
+	f := newFeatures(t, buildPrevious)
 	tc := f.testCluster
 	tc[0].CLI("events", "--all", "--on")
 	tc[0].addPopulatedCustomer(t)
@@ -36,11 +26,6 @@ func TestRollingUpgradeFromPreviousRelease(t *testing.T) {
 		for _, s := range tc[1:] {
 			f.sendEveryKind(t, s)
 			s.runAllCommands(t)
-		}
-		for _, command := range append(newFeatureCommands, []string{"queue", "rescan", "ALL"}) { // afterward, it would find no mail
-			if result := tc[2].Try(command...); result.Err() == nil || !strings.Contains(result.Output(), "upgrade") {
-				t.Errorf("%q beside the previous release: %s", command, result.Output())
-			}
 		}
 	}
 
@@ -68,8 +53,5 @@ func TestRollingUpgradeFromPreviousRelease(t *testing.T) {
 	}
 	f.releaseAll(t, tc[2])
 	f.ledger.audit(t, tc)
-	for _, command := range newFeatureCommands { // after the audit, which expects no notice in a mailbox
-		tc[2].CLI(command...)
-	}
 	tc.stopAndCompare(t)
 }

@@ -21,6 +21,7 @@ func TestDataAndBackupsOfReleasesOpenWhole(t *testing.T) {
 		{buildProtocol13, false, false}, {buildProtocol13, true, true},
 		{buildProtocol22, false, true}, {buildProtocol22, true, false},
 		{buildProtocol23, true, true},
+		{buildProtocol24, false, false},
 		{buildPrevious, false, true},
 	} {
 		t.Run(fmt.Sprintf("%s,encrypted=%t,standalone=%t", c.old, c.encrypted, c.standalone), func(t *testing.T) {
