@@ -59,3 +59,14 @@ func TestCommandsCarryCausesOnlyIfAllMembersSupportThem(t *testing.T) {
 		t.Errorf("beside an older member: %d causes in the log, %d in the history", logged, stored)
 	}
 }
+
+func TestWebhookAttemptsAreRecordedBesideAnOlderMember(t *testing.T) {
+	t.Parallel()
+	fx := &fixture{t: t, disk: diskOfPreviousRelease(t)}
+	fx.start(false)
+	addMemberRecord(t, fx.node, events.CauseVersion-1)
+	c := events.RecordManualAttempt{Hook: events.HookID{Login: "jansen", Number: 1}, Attempt: events.Attempt{Cause: events.CauseTimeout}}
+	if _, err := fx.node.ChangeEvents(t.Context(), c); mail.KindOf(err) != mail.NotFound { // it was applied, and found no webhook
+		t.Errorf("got %v", err)
+	}
+}
