@@ -21,7 +21,8 @@ type PutAccounts struct {
 	// Allowance of their own. An operator is not limited.
 	Allowance *Allowance `cbor:"21,keyasint,omitempty"`
 
-	Protocol Protocol `cbor:"-"`
+	Protocol   Protocol  `cbor:"-"`
+	DeferUntil mail.Time `cbor:"-"` // the Destination.DeferUntil of the accounts that are disabled now; 0 records none
 }
 
 // Protocol is the protocol version under which a command is applied. Zero means the newest.

@@ -45,6 +45,9 @@ type Destination struct {
 	// then new or has lost its data, and must not reject mail permanently.
 	DirectoryEmpty bool
 
+	// DeferUntil is set if the holder was disabled or the domain was removed; see IsDeferred.
+	DeferUntil mail.Time
+
 	// Move is the state of the account. It is also MoveClosed, whatever the Kind, if the address is reserved for an
 	// account that is moving here. Such mail must be deferred.
 	Move MoveState
@@ -81,6 +84,10 @@ func (d Destination) PrivateMailbox() mail.Login {
 // Holder returns the record under whose login the address's mail, quarantine and history are stored: the user
 // mailbox, or else the account. It is inactive if either is, and nil unless the address belongs to an account.
 func (d Destination) Holder() *Account { return cmp.Or(d.User, d.Account) }
+
+// IsDeferred reports whether the address accepts no mail because of a recent change that may still be undone. Its mail
+// must then be deferred instead of rejected.
+func (d Destination) IsDeferred(now mail.Time) bool { return now < d.DeferUntil }
 
 // InMailbox reports whether the mail is stored in the holder's mailbox instead of being pushed.
 func (d Destination) InMailbox() bool {

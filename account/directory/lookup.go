@@ -12,7 +12,15 @@ import (
 // address with a tag resolves like the address without it unless the directory knows the longer one.
 func (r Reader) Lookup(addr mail.Address) (Destination, error) {
 	d, err := r.lookup(addr)
-	if d.delimiters = r.Delimiters; err == nil {
+	d.delimiters = r.Delimiters
+	switch {
+	case err != nil:
+	case d.Account != nil:
+		d.DeferUntil, err = r.DeferUntil(d.Holder())
+	case d.Kind == Unknown:
+		d.DeferUntil, err = r.domainDeferUntil(addr.Domain())
+	}
+	if err == nil {
 		d.Move, err = r.moveStateOf(addr, &d)
 	}
 	return d, err

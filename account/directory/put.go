@@ -87,6 +87,11 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 			return PutResult{Version: current}, nil
 		}
 	}
+	if c.DeferUntil != 0 {
+		if err := recordDeferral(tx, old, &a, c.DeferUntil); err != nil {
+			return PutResult{}, err
+		}
+	}
 	return PutResult{Version: a.Version, Created: old == nil}, storeAccount(log, old, &a, c.Protocol)
 }
 

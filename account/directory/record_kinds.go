@@ -8,6 +8,7 @@ const (
 	domainIndexPrefix   = "d/"
 	restorePrefix       = "Ao/" // RestoreState
 	retiredPrefix       = "Ar/" // empty; see RetireLogin
+	deferralPrefix      = "Ad/" // mail.Time; see Reader.DeferUntil
 	addressPrefix       = "a/"
 	relayNetworkPrefix  = "an/"
 	radiusNamePrefix    = "ar/"
@@ -51,6 +52,7 @@ var RecordKinds = record.Kinds{
 	// number of the account's domains; absent if 0
 	record.OfAccount(domainIndexPrefix, "<login>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless, record.Kept),
 	RestoreStateRecords,
+	DeferralRecords,
 	record.OfAccount(retiredPrefix, "<login>", "accounts", 15, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
 
 	// These hold the login that owns a name. The local parts are those at the provider's domains. They cover logins
@@ -97,6 +99,9 @@ var RecordKinds = record.Kinds{
 var (
 	RestoreStateRecords = record.OfAccount(restorePrefix, "<login>", "accounts", 18,
 		record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept)
+
+	DeferralRecords = record.OfAccount(deferralPrefix, "<login>", "deferrals for disabled accounts", DeferralVersion,
+		record.Deleted, record.Copied, record.NotRestored, record.Expendable("deferrals for disabled accounts"), record.Dropped)
 
 	MovedAuditRecords   = record.OfAccount(movedAuditPrefix, "<login>\x00<^n:8>", "audit log", 21, record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("audit log"), record.Kept)
 	DomainIndexRecords  = record.OfAccount(domainIndexPrefix, "<login>/<domain>", "domains", 1, record.CleanedUp, record.Frozen, record.Restored, record.Harmless, record.Kept)

@@ -31,7 +31,7 @@ type AccountDomain struct {
 }
 
 // RemovedDomain describes the data retained for a domain that was removed from an account, or moved
-// to another one.
+// to another one. For the record without a login, see RecordRemoval.
 type RemovedDomain struct {
 	AccountDomain `cbor:"-"`
 
@@ -46,6 +46,7 @@ type RemovedDomain struct {
 	Mirror     bool              `cbor:"8,keyasint,omitempty"` // the domain had a mirror, which account/mirror/catalog retains
 
 	AddressRoutes []AddressRoute `cbor:"20,keyasint,omitempty"`
+	Subdomains    bool           `cbor:"23,keyasint,omitempty"` // set only by RecordRemoval
 
 	// Kind and Addresses are those of a domain with user mailboxes.
 	Kind      DomainKind `cbor:"21,keyasint,omitempty"`
@@ -118,7 +119,7 @@ func (r Reader) RemovedDomain(d AccountDomain) (*RemovedDomain, error) {
 	return new(decodeRemoved(key, v)), nil
 }
 
-// RemovedDomains iterates over the removed domains of an account, or of all accounts if login is empty. If after is
+// RemovedDomains iterates over the removed domains of an account, or over all records if login is empty. If after is
 // not nil, it starts at the following domain.
 func (r Reader) RemovedDomains(login mail.Login, after *RemovedDomain, err *error) iter.Seq[RemovedDomain] {
 	return func(yield func(RemovedDomain) bool) {

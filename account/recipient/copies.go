@@ -47,6 +47,11 @@ func (r *Result) RemoteCopies(base spool.Copy, separate bool, senderOf SenderFun
 	return copies, nil
 }
 
+// StaysInAccount reports whether a final recipient is in the account of the address, as a forward's kept copy is.
+func (r *Result) StaysInAccount() bool {
+	return slices.ContainsFunc(r.Deliveries(mail.Recipient{}), func(d Delivery) bool { return r.IsOwn(d.Destination) })
+}
+
 // FindTarget returns the index of the target that the recipient can join if it needs the copy c, or -1. copies is
 // parallel to targets.
 //

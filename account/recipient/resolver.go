@@ -58,8 +58,12 @@ func (r Resolver) Resolve(to mail.Address) (Result, error) {
 		}
 	}
 	if res.Expansion != nil && len(res.Expansion.Targets) == 0 {
+		if res.NoMembers = !r.isPostmaster(res.Address); res.NoMembers {
+			if err := r.inheritDeferral(&res); err != nil {
+				return Result{}, err
+			}
+		}
 		res.Expansion = nil
-		res.NoMembers = !r.isPostmaster(res.Address)
 	}
 	res.Configured = res.Configured || res.Expansion != nil || r.isPostmaster(res.Address)
 	if res.Expansion != nil {
@@ -69,6 +73,18 @@ func (r Resolver) Resolve(to mail.Address) (Result, error) {
 		}
 	}
 	return res, nil
+}
+
+// inheritDeferral defers the mail for a forward without targets for as long as that of a skipped destination.
+func (r Resolver) inheritDeferral(res *Result) error {
+	for _, skipped := range res.Expansion.Skipped {
+		d, err := r.Directory.Lookup(skipped)
+		if err != nil {
+			return err
+		}
+		res.DeferUntil = max(res.DeferUntil, d.DeferUntil)
+	}
+	return nil
 }
 
 // Locate is Resolve without the expansion of forwards.

@@ -15,7 +15,7 @@ func undeliverableWarning(dir directory.Reader, d *directory.Domain) string {
 	case a == nil:
 		return ""
 	case a.Inactive != "":
-		return fmt.Sprintf("mail for %s is rejected, because account %s is disabled; to enable it: bsmtpd account set %[2]s --active", d.Name, d.Login)
+		return fmt.Sprintf("mail for %s is not accepted, because account %s is disabled; to enable it: bsmtpd account set %[2]s --active", d.Name, d.Login)
 	case !d.IsPushed() || directory.RouteOf(a, d) != nexthop.Route{}:
 		return ""
 	case len(d.AddressRoutes) > 0:

@@ -48,6 +48,7 @@ func (e *inboundExplainer) loadRecipient(ctx context.Context, text string) error
 		return nil
 	}
 	e.rcptMailbox = &recipientMailbox{Account: res.User, to: a, isPaused: e.pausedAddress != "", forwardsWhenFull: !res.NeedsHolderQuota()}
+	e.rcptMailbox.refusal = describeRefusal(res.DeferUntil, mail.At(e.now))
 	_, limits := e.h.Node.Settings()
 	e.rcptMailbox.defersWhenFull = limits.DefersWhenFull(res.User)
 	return e.rcptMailbox.loadUsage(e.h.Node.Quota())
@@ -64,8 +65,9 @@ func (e *inboundExplainer) covers(d directory.Destination) bool {
 // recipientMailbox is the user mailbox of the address in a request.
 type recipientMailbox struct {
 	*directory.Account
-	to    mail.Address
-	usage quota.Usage
+	to      mail.Address
+	usage   quota.Usage
+	refusal string // see describeRefusal
 
 	isPaused         bool // its forward is paused; see quota.Overflow
 	forwardsWhenFull bool
@@ -93,7 +95,8 @@ func (m *recipientMailbox) check() wire.Check {
 	freeSpace := fmt.Sprintf("the user must delete mail and empty Trash, or raise the quota: bsmtpd mailbox set %s --quota SIZE", address)
 	switch {
 	case m.Inactive != "":
-		return endpoint.NewCheck(name, wire.Bad, fmt.Sprintf("see: bsmtpd mailbox show %s", address), "mail for %s is rejected: mailbox %s is disabled: %s", m.to, address, m.Inactive)
+		return endpoint.NewCheck(name, wire.Bad, fmt.Sprintf("see: bsmtpd mailbox show %s", address),
+			"mail for %s is %s: mailbox %s is disabled: %s", m.to, m.refusal, address, m.Inactive)
 	case m.isPaused:
 		return endpoint.NewCheck(name, wire.Bad, freeSpace, pausedFinding, m.to)
 	case m.usage.Bytes >= m.Quota && m.forwardsWhenFull:

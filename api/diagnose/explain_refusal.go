@@ -31,6 +31,15 @@ type rcptDecision struct {
 	recipient.Verification
 	resolved recipient.Result
 	rule     *rulebook.Rule // set for recipient.ByRule
+	now      mail.Time
+}
+
+// describeRefusal says what happens to the mail for a disabled recipient; see directory.Destination.DeferUntil.
+func describeRefusal(deferUntil, now mail.Time) string {
+	if now < deferUntil {
+		return fmt.Sprintf("deferred until %s, and then rejected", formatUTC(deferUntil))
+	}
+	return "rejected"
 }
 
 // decideRcpt runs the MX listener's checks on a resolved address of a customer. It causes no callout, greylist entry
@@ -38,6 +47,7 @@ type rcptDecision struct {
 func (h *ExplainHandler) decideRcpt(ctx context.Context, to mail.Address, res recipient.Result) (d rcptDecision, err error) {
 	d.resolved, d.Refusal = res.Admit()
 	d.Address = to
+	d.now = h.Node.Now()
 	if d.Refusal != "" || res.Returned {
 		return d, nil
 	}
@@ -74,6 +84,7 @@ func (d *rcptDecision) check() (wire.Check, bool) {
 	var reason, advice string
 	switch d.Refusal {
 	case recipient.NoMembers:
+		result = describeRefusal(d.resolved.DeferUntil, d.now)
 		reason = "no destination of its forward can receive mail"
 		advice = fmt.Sprintf("check the destinations: bsmtpd forward list %s", d.resolved.Account.Login)
 	case recipient.NotInMailboxDomain:

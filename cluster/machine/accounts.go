@@ -194,6 +194,9 @@ func putAccounts(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error
 // with the same login.
 func putAccountsWithDefaults(tx *txn, c directory.PutAccounts, defaults policy.Settings) ([]directory.PutResult, error) {
 	c.Protocol = tx.directoryProtocol()
+	if tx.Since(directory.DeferralVersion) {
+		c.DeferUntil = tx.Now.Add(tx.Settings.TrashRetention)
+	}
 	results, err := putAccountsAndPublish(tx, c)
 	if err == nil {
 		err = endInactiveAccountSessions(tx, c, results)
@@ -300,6 +303,11 @@ func removeDomain(tx *txn, c directory.RemoveDomain) error {
 	}
 	if err := c.Apply(tx.Tx, tx.Now); err != nil || old == nil {
 		return err
+	}
+	if tx.Since(directory.DeferralVersion) {
+		if err := directory.RecordRemoval(tx.Tx, old, tx.Now, tx.Now.Add(tx.Settings.TrashRetention)); err != nil {
+			return err
+		}
 	}
 	return detachDomain(tx, old, c.By)
 }

@@ -112,9 +112,12 @@ func (f *Forwarder) Sender(o ownership.Origin) (out relay.ForwardSender, err err
 		out.From = sender
 		return out, err
 	}
-	domain, err := f.unalignedDomain(o)
+	domain, isProviders, err := f.unalignedDomain(o)
 	if err != nil {
 		return out, err
+	}
+	if !isProviders { // the SPF record of any other domain may not name this server
+		f.recordNoSender(o)
 	}
 	if domain == "" {
 		if o.SenderVerified { // a foreign sender can stay, although SPF may then fail
@@ -126,6 +129,12 @@ func (f *Forwarder) Sender(o ownership.Origin) (out relay.ForwardSender, err err
 	}
 	out.From, out.Original, err = f.rewriteSRS(sender, domain)
 	return out, err
+}
+
+// MayLackSender reports whether Sender has no domain for a login's forward if the author is from, and is unproven.
+func (f *Forwarder) MayLackSender(from mail.Address, login mail.Login) bool {
+	domain, _, err := f.unalignedDomain(ownership.Origin{Login: login, UnverifiedAuthors: ownership.Authors{Addresses: []mail.Address{from}}})
+	return err == nil && domain == ""
 }
 
 // customerAddress returns the address at which an account or user mailbox receives bounces; empty if there is none.
@@ -162,28 +171,27 @@ func (f *Forwarder) isUsableSender(a mail.Address, login mail.Login) (bool, erro
 }
 
 // unalignedDomain returns a domain whose mail arrives here and that is not aligned with an unproven
-// author; empty if there is none.
-func (f *Forwarder) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
+// author; empty if there is none. It prefers the provider's domains to the customer's.
+func (f *Forwarder) unalignedDomain(o ownership.Origin) (_ mail.Domain, isProviders bool, _ error) {
 	for _, domain := range slices.Concat([]mail.Domain{f.SRSDomain()}, f.deps.Directory.ProviderDomains, []mail.Domain{f.hostname()}) {
 		if !o.UnverifiedAuthors.Aligned(domain) {
-			return domain, nil
+			return domain, true, nil
 		}
 	}
-	f.recordNoSender(o) // the SPF record of any other domain may not name this server
 	if o.Login == "" {
-		return "", nil
+		return "", false, nil
 	}
 	customer, err := f.deps.Directory.Customer(o.Login)
 	if err != nil {
-		return "", err
+		return "", false, err
 	}
 	domains, err := f.deps.Directory.DomainsOf(customer)
 	for _, domain := range domains {
 		if !o.UnverifiedAuthors.Aligned(domain.Name) {
-			return domain.Name, nil
+			return domain.Name, false, nil
 		}
 	}
-	return "", err
+	return "", false, err
 }
 
 // rewriteSRS returns the SRS address for a sender. If the sender is too long to be embedded in that address, it is

@@ -165,3 +165,18 @@ func TestASenderThatMayFailSPFCausesAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheProvidersMailToACustomerWithoutADomainMayLackASender(t *testing.T) {
+	f := newForwarderWithAccounts(t)
+	const invoices = "invoices@billing.provider.example"
+	if !f.MayLackSender(invoices, "piet") || f.MayLackSender(invoices, "jansen") || f.MayLackSender("a@world.example", "piet") {
+		t.Error("the wrong forwards may lack a sender")
+	}
+	if warnings := f.Warnings(); len(warnings) > 0 {
+		t.Errorf("a prediction causes the warnings %q", warnings)
+	}
+	f.SetConfig(Config{SRSDomain: "provider-mail.example"})
+	if f.MayLackSender(invoices, "piet") {
+		t.Error("the forward may lack a sender despite an SRS domain")
+	}
+}

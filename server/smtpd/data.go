@@ -52,7 +52,7 @@ func (s *session) Data(io.Reader) (err error) {
 	s.trace.CountMessage("idle")
 	s.srv.deps.Traces.Inc(smtptrace.In)
 	s.rejectedRcpts, s.loggedRejections = 0, 0
-	s.fullRcpts = 0
+	s.deferredRcpts = 0
 	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: queuedPrefix + id.String()}
 }
 

@@ -173,6 +173,9 @@ func (s *session) addRecipient(to mail.Recipient) *rejection {
 		// If only one of two customers turned out to be over quota, that copy could not be bounced.
 		return reject(reasonRecipients, 452, mail.Status{4, 5, 3}, "a message without a sender is limited to one customer; send it separately to the others")
 	}
+	if len(s.tx.to) > 0 && s.tx.mayLackSender(to.Address) != s.tx.mayLackSender(s.tx.to[0].Address) {
+		return needsSeparateTransaction() // a deferral after DATA would delay the other recipients too
+	}
 	if !s.tx.takeBudget(to.Address) {
 		return needsSeparateTransaction()
 	}
@@ -282,14 +285,15 @@ func (s *session) resolver() recipient.Resolver {
 }
 
 // rejectRecipient counts a rejected recipient, and closes the connection once max_rejected_recipients is exceeded. "Too
-// many recipients" replies and deferrals by a rule do not count, nor do up to max_recipients deferrals by a quota. They
-// are not the client's fault, and disconnecting would keep the message from ever reaching the other recipients.
-// The same applies to an upstream MX host.
+// many recipients" replies and deferrals by a rule do not count, nor do up to max_recipients deferrals by a quota or
+// by deferUndoable. They are not the client's fault, and disconnecting would keep the message from ever reaching the
+// other recipients. The same applies to an upstream MX host.
 func (s *session) rejectRecipient(r *rejection) *rejection {
 	isDeferral := r.reason == rulebook.RejectReason && r.Temporary()
-	if r.reason == reasonQuota && r.Temporary() {
-		s.fullRcpts++
-		isDeferral = s.fullRcpts <= s.cfg.MaxRecipients
+	isFull := r.reason == reasonQuota && r.Temporary()
+	if isFull || r.isUndoable {
+		s.deferredRcpts++
+		isDeferral = s.deferredRcpts <= s.cfg.MaxRecipients
 	}
 	if s.isUpstream() || r.hangUp || r.reason == reasonSyntax || r.Status == (mail.Status{4, 5, 3}) || isDeferral {
 		return r

@@ -27,6 +27,8 @@ type Forwarder interface {
 	Sealer(ctx context.Context) (*policy.Sealer, error)
 	// Sender returns the envelope sender for a forwarded message.
 	Sender(ownership.Origin) (relay.ForwardSender, error)
+	// MayLackSender reports whether Sender has no domain for a login's forward if the author is from, and is unproven.
+	MayLackSender(from mail.Address, login mail.Login) bool
 	// SubmissionSender returns the envelope sender for a customer's outbound message; zero if it stays
 	// unchanged. unreachable is set if the sender's domain does not exist.
 	SubmissionSender(from mail.Address, login mail.Login, unreachable bool, msg policy.Message) (relay.ForwardSender, error)
@@ -41,6 +43,7 @@ func (noopForwarder) Expand(mail.Address, directory.Destination) (*relay.Expansi
 func (noopForwarder) ReverseSRS(mail.Address) (mail.Address, error)  { return "", nil }
 func (noopForwarder) DeliveredTo(policy.Message) []mail.Address      { return nil }
 func (noopForwarder) SeparatesCopies() bool                          { return true }
+func (noopForwarder) MayLackSender(mail.Address, mail.Login) bool    { return false }
 func (noopForwarder) Sealer(context.Context) (*policy.Sealer, error) { return nil, nil }
 func (noopForwarder) Sender(ownership.Origin) (relay.ForwardSender, error) {
 	return relay.ForwardSender{}, nil
@@ -56,6 +59,8 @@ type forwardPlan struct {
 	// isSubmitters is set if the forward belongs to transaction.senderAccount and has remote targets. These then get
 	// the same sender and signature as the submitter's direct recipients.
 	isSubmitters bool
+
+	mayLackSender bool // the envelope sender suggests that the message will get noSenderRejection
 
 	approved bool // the message passed the filter, and will be forwarded
 	remote   recipient.RemoteCopies
@@ -104,6 +109,11 @@ func (t *transaction) takeBudget(to mail.Address) bool {
 		return t.budget.Take(fwd.Address, fwd.Expansion)
 	}
 	return t.budget.Take(to, nil)
+}
+
+func (t *transaction) mayLackSender(to mail.Address) bool {
+	fwd := t.forwards[to]
+	return fwd != nil && fwd.mayLackSender
 }
 
 // hasGroup reports whether a recipient has several members, whose quotas RCPT has not checked.
@@ -186,14 +196,14 @@ func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.M
 			continue // break the forwarding loop by delivering to the customer
 		}
 		fwd.remote, err = h.remoteCopies(&s.tx, fwd, info)
-		mustDefer := fwd.Account == nil || info.auth.TempError // no customer can keep it, or a retry may prove the author
+		mustDefer := !fwd.StaysInAccount() || info.auth.TempError // nobody would read it, or a retry may prove the author
 		switch {
 		case err != nil:
 			return err
 		case fwd.remote == nil && mustDefer:
 			return noSenderRejection()
 		case fwd.remote == nil:
-			s.srv.log.Warn("message delivered to the customer instead of forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(fwd.Holder().Login))
+			s.srv.log.Warn("message delivered only within the account instead of forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(fwd.Holder().Login))
 			continue
 		case fwd.Expansion != nil:
 			if err := fwd.checkTargets(ctx, s.tx.filter, msg); err != nil {

@@ -105,6 +105,7 @@ type fixture struct {
 	srv           *Server
 	beforeListen  func(*Server) // called between New and Listen
 	deferWhenFull bool
+	deferUntil    mail.Time // of unpaid.example and removed.example
 	reg           *metric.Registry
 	log           bytes.Buffer
 	stop          func()
@@ -256,6 +257,13 @@ func (f *fixture) Lookup(a mail.Address) (directory.Destination, error) {
 		d, err := customer("gone")
 		d.Account.Inactive = "the contract has ended"
 		return d, err
+	case "unpaid.example":
+		d, err := customer("unpaid")
+		d.Account.Inactive = "the bill is not paid"
+		d.DeferUntil = f.deferUntil
+		return d, err
+	case "removed.example":
+		return directory.Destination{DeferUntil: f.deferUntil}, nil
 	case "broken.example":
 		return directory.Destination{}, &mail.Error{Kind: mail.Broken, Err: errors.New("row d/broken.example does not decode")}
 	case "panic.example":

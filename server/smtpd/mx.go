@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/recipient"
@@ -177,8 +178,14 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		return queue, directory.Destination{}, err
 	}
 	if res.Expansion != nil {
-		if err := s.tx.planForward(to, res); err != nil || !res.NeedsHolderQuota() {
+		if err := s.tx.planForward(to, res); err != nil {
 			return res.Queue(), d, err
+		}
+		if s.tx.submitter == nil && res.Expansion.HasRemoteTarget() && !res.StaysInAccount() {
+			s.tx.forwards[to].mayLackSender = h.forwarder.MayLackSender(s.tx.env.From, res.Holder().Login)
+		}
+		if !res.NeedsHolderQuota() {
+			return res.Queue(), d, nil
 		}
 	}
 	return res.Queue(), d, h.checkQuota(s, to, &res)
@@ -186,6 +193,10 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 
 // refusalReply returns the reply to RCPT for a refusal by recipient.Result.Admit.
 func (s *session) refusalReply(to mail.Address, d directory.Destination, refusal recipient.Refusal) *rejection {
+	isDeferred := d.IsDeferred(mail.At(time.Now()))
+	if isDeferred && d.Kind == directory.Unknown && refusal != recipient.BeingMoved {
+		return deferUndoable(to, reasonRelay).withCause(policy.CauseRelayDenied).withDetail("its domain was removed")
+	}
 	switch refusal {
 	case recipient.ForwardPaused:
 		return reject(reasonQuota, 452, mail.Status{4, 2, 2}, fmt.Sprintf("<%s>: the mailbox is full; try again later", to)).
@@ -206,9 +217,17 @@ func (s *session) refusalReply(to mail.Address, d directory.Destination, refusal
 	case recipient.NoMailbox:
 		return noMailbox(to)
 	case recipient.Disabled:
-		return mailboxUnavailable(to).withDetail("account %s is disabled: %s", d.Holder().Login, d.Holder().Inactive)
+		r := mailboxUnavailable(to)
+		if isDeferred {
+			r = deferUndoable(to, reasonInactive)
+		}
+		return r.withDetail("account %s is disabled: %s", d.Holder().Login, d.Holder().Inactive)
 	case recipient.NoMembers:
-		return noMailbox(to).withDetail("all destinations of its forward are disabled or do not exist")
+		r := noMailbox(to)
+		if isDeferred {
+			r = deferUndoable(to, reasonInactive)
+		}
+		return r.withDetail("all destinations of its forward are disabled or do not exist")
 	case recipient.NotInMailboxDomain:
 		return noMailbox(to).withDetail("the address is not on the list for mailbox domain %s", to.Domain())
 	}

@@ -62,7 +62,8 @@ type rejection struct {
 	cause  history.Cause // for the history
 	hangUp bool          // close the connection after the reply
 
-	inHistory bool // the enqueue command has already recorded it in the history
+	inHistory  bool // the enqueue command has already recorded it in the history
+	isUndoable bool // see deferUndoable
 }
 
 var _ error = (*rejection)(nil)
@@ -213,8 +214,8 @@ func (s *Server) rejectionForTargets(m *spool.Enqueue, result spool.EnqueueResul
 		}
 	}
 	for i, t := range result.Targets {
-		if t.Refusal == spool.NoAccount && i < len(m.Targets) {
-			return mailboxUnavailable("").withDetail("the account of %s no longer exists", m.Targets[i].Queue)
+		if t.Refusal == spool.NoAccount && i < len(m.Targets) { // removed since RCPT, which decides about the retry
+			return deferUndoable("", reasonInactive).withDetail("the account of %s no longer exists", m.Targets[i].Queue)
 		}
 	}
 	return reject(reasonInternal, 451, mail.Status{4, 3, 0}, "internal server error; try again later")
@@ -269,6 +270,13 @@ func noMailbox(addr mail.Address) *rejection {
 
 func mailboxUnavailable(addr mail.Address) *rejection {
 	return reject(reasonInactive, 550, mail.Status{5, 2, 1}, withAddress(addr, "mailbox unavailable"))
+}
+
+// deferUndoable returns the reply for a recipient whose account was disabled, or whose domain was removed, recently.
+func deferUndoable(addr mail.Address, reason string) *rejection {
+	r := reject(reason, 450, mail.Status{4, 2, 1}, withAddress(addr, "mailbox unavailable; try again later"))
+	r.isUndoable = true
+	return r
 }
 
 func withAddress(addr mail.Address, text string) string {

@@ -67,7 +67,7 @@ type session struct {
 
 	messages         int        // number of messages accepted
 	rejectedRcpts    int        // rejected recipients since the last accepted message
-	fullRcpts        int        // recipients deferred by a quota since the last accepted message
+	deferredRcpts    int        // recipients deferred by a quota or deferUndoable since the last accepted message
 	pendingRejection *rejection // the reply about to be sent; nil if it originates in go-smtp
 	rejectionLogged  bool       // the next negative reply has already been logged
 	loggedRejections int        // rejections logged since the last accepted message

@@ -85,6 +85,7 @@ func (m *model) applyDNSWatch(index uint64, p proposal, r machine.Reply) {
 	case machine.RemoveWatchedDomain:
 		k := findings.Key{Login: m.domains[c.Remove.Name], Domain: c.Remove.Name}
 		if expectErr(r.Err, k.Login == "", mail.NotFound); k.Login != "" {
+			m.ownership.recordRemoval(k.Domain)
 			m.detachDomain(k.Domain)
 			delete(m.domains, k.Domain)
 			w.versions[k] = m.now

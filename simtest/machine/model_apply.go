@@ -203,6 +203,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		mustResult[int](r)
 	case directory.RemoveDomain:
 		expectErr(r.Err, m.domains[c.Name] == "", mail.NotFound)
+		m.ownership.recordRemoval(c.Name)
 		m.detachDomain(c.Name)
 		delete(m.domains, c.Name)
 	case machine.Downgrade:

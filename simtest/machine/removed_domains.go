@@ -87,6 +87,13 @@ func newOwnershipModel(base *baseModel, rules *ruleModel, spoolState *spoolModel
 	}
 }
 
+// recordRemoval starts the period in which the mail for a domain that is about to be removed is deferred.
+func (m *ownershipModel) recordRemoval(name mail.Domain) {
+	if m.domains[name] != "" && m.spool.protocol >= directory.DeferralVersion {
+		m.retained[directory.AccountDomain{Name: name}] = retainedDomain{until: m.now.Add(m.settings.Spool.TrashRetention)}
+	}
+}
+
 // retain saves a domain's data before detachDomain deletes it.
 func (m *ownershipModel) retain(name mail.Domain) {
 	login := m.domains[name]

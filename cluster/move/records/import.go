@@ -116,6 +116,8 @@ func (c Store) MinProtocol() (protocol int) {
 		case directory.AccountRecords:
 			a, _ := decode[directory.Account](&rec) // Apply refuses a damaged record
 			protocol = max(protocol, a.RequiredProtocol())
+		case directory.DeferralRecords:
+			protocol = max(protocol, k.Since)
 		case directory.DomainIndexRecords: // see exportDomain
 			d, _ := decode[directory.Domain](&rec)
 			protocol = max(protocol, d.RequiredProtocol())

@@ -44,15 +44,17 @@ func domainRemove(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "remove DOMAIN...",
 		Short: "Remove domains, keeping their queued mail",
-		Long: `Remove domains and stop accepting mail for them. Queued mail stays in the queue.
+		Long: `Remove domains. Their new mail is deferred for spool.trash_retention (72 hours by default),
+and then rejected. Customers' mail to them follows the MX records. Queued mail stays in the
+queue.
 
 The mailboxes with an address in the domain are removed too. Like the following data, they
 and their mail can be restored for a limited time.
 
 The domain's DKIM keys, forwards, recipient list, filter settings and mirror (stored
-copies of its mail) are deactivated, and destroyed after spool.trash_retention (72 hours by
-default). To restore them before then, add the domain to the same account again with
-"bsmtpd domain add". To destroy them sooner, use "bsmtpd domain purge".
+copies of its mail) are deactivated, and destroyed after the same time. To restore them
+before then, add the domain to the same account again with "bsmtpd domain add". To destroy
+them sooner, use "bsmtpd domain purge".
 
 Adding the domain again does not restore its route or queue lifetime, and restores its kind
 and address list only if it had mailboxes. Look up the old values with
