@@ -438,6 +438,24 @@ func TestOfflineCustomersWithholdNoOutageNotice(t *testing.T) {
 	})
 }
 
+func TestByDefaultAnOutageIsReportedAfterThreeDays(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	RunWith(t, 1, nil, func(w *World) {
+		w.AddAccount("jansen")
+		w.AddAccountWith("quiet", func(a *wire.Account) { a.OutageNotice = new("off") })
+		for _, name := range []string{"jansen", "quiet"} {
+			w.SetOffline(name)
+			w.SendMail(1, "info@"+name+".example")
+		}
+		w.Sleep(71 * time.Hour)
+		w.wantNotices("jansen")
+		w.Sleep(6 * time.Hour)
+		w.wantNotices("jansen", noticeDown)
+		w.wantNotices("quiet")
+	})
+}
+
 // A customer without a route may collect their mail, and cannot run the operator's commands.
 func TestTheOutageNoticeOfAnAccountWithoutARoute(t *testing.T) {
 	runOutage(t, func(w *World) {

@@ -69,9 +69,13 @@ func formatOutageDelay(d time.Duration) string {
 }
 
 // checkOutageContact returns the wire.OutageNotice.Problem of an account and its description. Both are empty if the
-// notice is off or would arrive.
+// notice is off or would arrive, or if the account has neither chosen it nor a server.
 func (h *Handler) checkOutageContact(a *directory.Account) (problem, warning string) {
 	if _, limits := h.Node.Settings(); limits.OutageDelayOf(a) == 0 {
+		return "", ""
+	}
+	servers, _ := outage.Servers(h.Node.Directory(), a) // other checks report a damaged domain
+	if len(servers) == 0 && a.OutageNotice == directory.OutageDefault {
 		return "", ""
 	}
 	const format = "the outage notice of account %s would reach only its mailbox, because %s; " +

@@ -327,9 +327,9 @@ type Spool struct {
 	OutboundRetryMax time.Duration `key:"outbound_retry_max" default:"4h" reload:"yes" doc:"Maximum retry interval for outbound mail."`
 	OutboundLifetime time.Duration `key:"outbound_queue_lifetime" default:"5d" reload:"yes" doc:"Queue lifetime of outbound mail, after which it bounces. It does not apply to mail queued for customers."`
 	StageTTL         time.Duration `key:"incomplete_body_ttl" default:"1h" reload:"yes" doc:"How long to keep the body of a message left incomplete by a node failure."`
-	TrashRetention   time.Duration `key:"trash_retention" default:"72h" reload:"yes" doc:"How long deleted data can be restored: removed and bounced mail, mail deleted by customers, and a removed domain's DKIM keys, forwards and mirror. With 0, it is destroyed immediately."`
+	TrashRetention   time.Duration `key:"trash_retention" default:"72h" reload:"yes" doc:"How long deleted data can be restored: removed and bounced mail, mail deleted by customers, and a removed domain's DKIM keys, forwards and mirror. Mail for a disabled account or a removed domain is deferred for as long. With 0, the data is destroyed and the mail rejected immediately."`
 
-	OutageNotice time.Duration `key:"outage_notice" default:"0s" reload:"yes" doc:"Default time that a customer's server may take no mail before the customer is notified, from 1m to 30d. With 0, only accounts that have turned the notice on get it."`
+	OutageNotice time.Duration `key:"outage_notice" default:"72h" reload:"yes" doc:"Default time that a customer's server may take no mail before the customer is notified, from 1m to 30d. With 0, only accounts that have turned the notice on get it."`
 }
 
 // History holds the settings of the message history.

@@ -54,7 +54,7 @@ func (f *accountFlags) addTo(c *cobra.Command) {
 	s.StringVar(&f.contact, "contact", "", "email address of the technical contact")
 	s.StringVar(&f.outageNotice, "outage-notice", "", "notify the contact when the server has taken no mail for this time, such as 2h; or off, or default")
 	s.StringVar(&f.locale, "locale", "", "language of customer notifications: en or nl")
-	s.StringVar(&f.inactive, "inactive", "", "disable the account with this reason, and stop accepting its mail")
+	s.StringVar(&f.inactive, "inactive", "", "disable the account with this reason; its mail is deferred for spool.trash_retention, then rejected")
 	s.BoolVar(&f.filtered, "filtered", false, "enable the spam filter")
 	f.routing.addToAccount(c)
 }
