@@ -15,7 +15,7 @@ import (
 func (f *fixture) setDomain(kind directory.DomainKind, bobsHost string) {
 	f.dir.mu.Lock()
 	defer f.dir.mu.Unlock()
-	d := directory.Domain{Name: "jansen.example", Login: "jansen", Kind: kind, Changed: f.now()}
+	d := directory.Domain{Name: "jansen.example", Login: "jansen", Kind: kind, Created: f.now(), Changed: f.now()}
 	if bobsHost != "" {
 		d.FallbackRoute.Host = "192.0.2.10"
 		d.AddressRoutes = []directory.AddressRoute{{Addresses: []string{"bob"}, Route: nexthop.Route{Host: bobsHost}}}

@@ -50,7 +50,7 @@ func TestQueuedMailForNewMailboxDomainIsStoredLocally(t *testing.T) {
 		f.dns.mx = map[string][]*net.MX{"world.example": {{Host: "bsmtp.example.net.", Pref: 5}}}
 		f.addCustomer(&fakeMX{extensions: allExtensions})
 		f.dir.mu.Lock()
-		f.dir.domains["world.example"] = directory.Domain{Name: "world.example", Login: "jansen", Kind: directory.KindMailbox}
+		f.dir.domains["world.example"] = directory.Domain{Name: "world.example", Login: "jansen", Kind: directory.KindMailbox, Created: f.now()}
 		f.dir.mu.Unlock()
 		f.sendOutbound("world.example", "")
 		f.wantQueued("out/world.example", 1)
@@ -121,7 +121,7 @@ func TestReroutedMailBouncesOnlyForAGroupMember(t *testing.T) {
 			f.scheduler.Forwards = r
 			f.addCustomer(&fakeMX{extensions: allExtensions})
 			f.dir.mu.Lock()
-			f.dir.domains["world.example"] = directory.Domain{Name: "world.example", Login: "jansen", Kind: directory.KindMailbox}
+			f.dir.domains["world.example"] = directory.Domain{Name: "world.example", Login: "jansen", Kind: directory.KindMailbox, Created: f.now()}
 			f.dir.mu.Unlock()
 			f.enqueue(outboundQueue, mail.Envelope{From: c.from}, "x\r\n", c.to...)
 			f.advance(time.Second)

@@ -66,7 +66,7 @@ type Deps struct {
 	Self         Self
 	Spool        Spool
 	Mailboxes    session.Mailboxes
-	Forwards     session.Forwards // may be nil
+	Forwards     session.Forwards
 	State        State
 	RemoteBodies session.RemoteBodies // nil if all bodies are local
 	Directory    session.Directory

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
@@ -30,6 +31,7 @@ func (r openRelay) LookupExclusiveClient(a netip.Addr) (relay.Client, bool, erro
 }
 func (openRelay) CheckSender(context.Context, relay.Envelope, int64) error           { return nil }
 func (openRelay) CheckRecipient(context.Context, relay.Envelope, mail.Address) error { return nil }
+func (openRelay) FollowsMX(context.Context, mail.Login, *recipient.Result) bool      { return false }
 func (openRelay) CheckAuthors(relay.Envelope, func() io.Reader) error                { return nil }
 func (openRelay) CheckMessage(context.Context, relay.Envelope, policy.Message) (relay.OutboundResult, error) {
 	return relay.OutboundResult{}, nil

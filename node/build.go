@@ -159,6 +159,9 @@ func (n *Node) buildServices(b *buildState) error {
 	n.abuseCollector = reputation.NewCollector(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: n.opts.Host, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
 		ReportAbuse: n.abuseCollector.ReportAbuse, OutboundBlock: cl.Port25().OutboundBlock, Filter: n.filter, SourceIPs: n.outboundSourceIPs, Log: n.log, Metrics: n.reg,
+		Protocol:     cl.CommonProtocol,
+		MXHosts:      func() []string { return n.api.Topology().MXHosts() },
+		OwnAddresses: n.ownAddresses,
 		Confirmer:    b.confirmer,
 		ActivateDKIM: func(ctx context.Context, change relay.ChangeDKIM) error { return command.Do(ctx, cl, change) }})
 	n.buildMonitors(c)
@@ -235,7 +238,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Queue: cl, Sign: n.signNotice, Resolver: n.forward, Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
 		Advice: func(host string, reply mail.Reply) string { return n.delivery.Advice(host, reply) }, Usage: cl.Spool().UsageBreakdown,
 		LoginRetired: cl.Directory().LoginRetired, FormerMailbox: cl.Directory().FormerMailbox, Admit: cl.CheckIntake,
-		ReportHolder: cl.Relay().ReportHolder, ProviderDomains: cl.Directory().ProviderDomains,
+		ReportHolder: cl.Relay().ReportHolder, ProviderDomains: cl.Directory().ProviderDomains, FollowsMX: n.outbound.FollowsMX,
 	})
 	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
 		Recipients: n.noticeRouter().ForQueue})

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"net/netip"
+	"slices"
 
 	"bsmtpd/account/events"
 	"bsmtpd/account/events/webhook"
@@ -22,10 +23,12 @@ func (n *Node) buildWebhooks(b *buildState) (err error) {
 	return err
 }
 
+// ownAddresses returns the known IP addresses of all nodes, and those of this node's SMTP listeners.
 func (n *Node) ownAddresses(ctx context.Context) ([]netip.Addr, error) {
-	addrs, err := n.api.Topology().OwnAddresses(ctx)
+	addrs, err := n.api.Topology().CachedOwnAddresses(ctx)
+	addrs = slices.Clone(addrs)
 	for _, listenAddr := range n.smtpAddrs() {
-		addrs = append(addrs, listenAddr.Addr())
+		addrs = append(addrs, listenAddr.Addr().Unmap())
 	}
 	return addrs, err
 }

@@ -97,7 +97,7 @@ func RouteSetter(ctx context.Context, setsRoute, isCustomerRoute bool) directory
 }
 
 // OwnAddresses returns the known IP addresses of all nodes: their source IPs, IP pools, cluster addresses and MX
-// hosts.
+// hosts, and this node's hostname.
 func (t *Addresses) OwnAddresses(ctx context.Context) (own []netip.Addr, err error) {
 	c, err := t.Cluster.State(ctx)
 	if err != nil && !errors.Is(err, nodes.ErrStandalone) {
@@ -107,7 +107,7 @@ func (t *Addresses) OwnAddresses(ctx context.Context) (own []netip.Addr, err err
 	for _, a := range t.SourceIPPool() {
 		own = append(own, a.Address)
 	}
-	names := slices.Clone(t.MXHosts())
+	names := slices.Concat(t.MXHosts(), []string{t.Hostname})
 	for _, m := range c.Members {
 		own = append(own, m.Sources...)
 		for _, p := range m.Pool {

@@ -142,6 +142,9 @@ type Deps struct {
 	ReportHolder    func(mail.ForwardSource, mail.FailedCopy) (*directory.Account, mail.ForwardSource, error)
 	ProviderDomains []mail.Domain
 
+	// FollowsMX is outbound.Checker.FollowsMX. It may be nil.
+	FollowsMX func(ctx context.Context, sender mail.Login, res *recipient.Result) bool
+
 	// Sign returns the DKIM-Signature headers for a DSN, or "" if there is no key. It may be nil.
 	Sign func(ctx context.Context, msg []byte) string
 }

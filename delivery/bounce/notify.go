@@ -93,7 +93,7 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	if dsn.From.IsNull() {
 		return false, s.discard(ctx, dsn, discardPoison, "DSNs are never sent to the null sender")
 	}
-	res, reason, err := s.resolve(&dsn)
+	res, reason, err := s.resolve(ctx, &dsn)
 	if err != nil {
 		return false, fmt.Errorf("look up route for %s: %w", dsn.From, err)
 	}
@@ -166,7 +166,7 @@ func (s *Service) enqueue(ctx context.Context, dsn *spool.PendingDSN, n Notice, 
 
 // resolve returns where a DSN goes, and replaces an SRS address in dsn.From with the original sender. reason is set
 // if the DSN is undeliverable.
-func (s *Service) resolve(dsn *spool.PendingDSN) (res recipient.Result, reason string, err error) {
+func (s *Service) resolve(ctx context.Context, dsn *spool.PendingDSN) (res recipient.Result, reason string, err error) {
 	res, err = s.deps.Resolver.Resolve(dsn.From)
 	var rejection *policy.Rejection
 	switch {
@@ -184,6 +184,10 @@ func (s *Service) resolve(dsn *spool.PendingDSN) (res recipient.Result, reason s
 		return res, "the sender's mailbox has been purged since the message arrived", nil
 	case found: // even a removed mailbox, which may be recovered
 		return recipient.Result{Address: res.Address, Destination: directory.Destination{Kind: directory.Mailbox, Account: m}}, "", nil
+	}
+	isForCustomer := dsn.Authenticated || dsn.Report != nil // other senders may have left with their domain's MX records
+	if !isForCustomer && s.deps.FollowsMX != nil && s.deps.FollowsMX(ctx, "", &res) {
+		return recipient.Result{Address: res.Address}, "", nil
 	}
 	switch res.Kind {
 	case directory.NoSuchMailbox: // unless the account is about to arrive

@@ -78,8 +78,8 @@ func (f *Forwarder) ReleaseTargets(msg *spool.Message, r *spool.Recipient, local
 	return targets, copies, record, nil
 }
 
-// RerouteTargets returns the targets for one recipient of an outbound message whose domain has since become a
-// customer's. res is the resolved recipient; the targets that must not get the message are removed from it.
+// RerouteTargets returns the targets for one recipient of an outbound message that is queued locally
+// instead. res is the resolved recipient; the targets that must not get the message are removed from it.
 func (f *Forwarder) RerouteTargets(res *recipient.Result, msg *spool.Message, r *spool.Recipient,
 	data policy.Message) ([]spool.Target, []spool.Copy, error) {
 	remote, err := f.prepareStored(res, msg, data)

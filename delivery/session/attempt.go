@@ -79,7 +79,7 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	}
 	a.feedback = remoteFeedback{queue: s.queue, plan: &a.plan, settings: &d.Settings, dir: d.Directory, now: d.Now,
 		replyRules: d.ReplyRules, complaints: d.Complaints, recordAbuse: d.RecordAbuse, recordFailure: d.RecordFailure,
-		onSourceBlock: d.OnSourceBlock, status: &a.status, control: a.control, hosted: s.queue.IsOutbound() && s.routing.router != nil}
+		onSourceBlock: d.OnSourceBlock, status: &a.status, control: a.control}
 	a.feedback.peer.Store(&netip.Addr{})
 	a.results = resultRecorder{queue: s.queue, settings: &d.Settings, now: d.Now, log: d.Log, mailLog: d.MailLog, metrics: d.Metrics,
 		traces: d.Traces, feedback: &a.feedback, status: &a.status, control: a.control, reporter: s.reporter,
@@ -247,8 +247,15 @@ func (a *attempt) hopFailure() (reply mail.Reply, ok bool) {
 
 // deferUnsent defers a job with the reply of a hopFailure. Mail that a reachable server has never been offered counts
 // as untried on its last day, so that it goes first and does not expire. Until then its retry interval applies.
+// Mail for a customer's domain may be queued locally instead.
 func (a *attempt) deferUnsent(j *job, reply mail.Reply) {
 	n := a.status.snapshot()
+	if a.endsDetour(j) {
+		if a.feeder.beginTransit(j) {
+			a.queueLocally(j, reply, n.loops)
+		}
+		return
+	}
 	isReachable := n.connectError == "" || n.sent > 0
 	results := j.uniformResults(spool.Deferred, reply)
 	for i := range results {

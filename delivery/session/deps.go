@@ -102,13 +102,12 @@ type State interface {
 	ActiveSuspension(queue spool.QueueName, now mail.Time) (*spool.Suspension, error)
 }
 
-// Mailboxes stores queued mail whose recipient has since been given a mailbox or a forward here.
+// Mailboxes stores queued mail again, for the local queues, mailboxes or forwards of its recipients.
 type Mailboxes interface {
 	Enqueue(ctx context.Context, m spool.EnqueueFiltered, forwards []history.Forward, body io.Reader) (spool.EnqueueResult, error)
 }
 
-// Forwards expands the recipients of outbound mail whose domain has since become a customer's. forward.Forwarder
-// implements it.
+// Forwards expands the recipients of outbound mail for a customer's domain. forward.Forwarder implements it.
 type Forwards interface {
 	Resolve(to mail.Address) (recipient.Result, error)
 	// RerouteTargets returns the targets of r, which was resolved to res, and may reduce res. header is the start of the message.

@@ -37,7 +37,7 @@ const unreachableRetryDelay = time.Minute
 
 // recordConnectError updates the destination feedback after a failed outbound connection attempt.
 func (fb *remoteFeedback) recordConnectError(connErr *smtpclient.ConnectError) {
-	if connErr.AppliesToAll || !fb.queue.IsOutbound() || fb.hosted {
+	if connErr.AppliesToAll || !fb.queue.IsOutbound() {
 		return
 	}
 	if connErr.Reply.Code != 0 {
@@ -59,7 +59,7 @@ func (fb *remoteFeedback) recordConnectError(connErr *smtpclient.ConnectError) {
 func (fb *remoteFeedback) summary(n *progress) DestFeedback {
 	onlyLocal := fb.plan.isSplit && n.outcome().IsFailure() // see attempt.defersFailures
 	switch {
-	case !fb.queue.IsOutbound() || fb.hosted || n.feedback.Status != DestUnknown:
+	case !fb.queue.IsOutbound() || fb.plan.route.inMailbox || n.feedback.Status != DestUnknown:
 		return n.feedback
 	case n.answered > 0 && !onlyLocal:
 		return DestFeedback{Status: DestOK}

@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"io"
 	"slices"
 	"strings"
 
@@ -114,16 +115,17 @@ func (p *pipeline) checkFallbackLoop(j *job) bool {
 		return false
 	}
 	defer r.Close()
-	if !hasReturned(mimeparse.Open(r, mimeparse.Primary).Header.All("Received")) {
+	if len(earlierPasses(r)) == 0 {
 		return true
 	}
 	p.recordLocal(j, j.uniformResults(spool.Deferred, fallbackDeferral("the fallback route is not used because the message has already returned to this server once (mail loop)")))
 	return false
 }
 
-// hasReturned reports whether the node that wrote the first Received header also wrote a later one. The node's name
-// is taken from the header, because any node of a cluster may have received the message.
-func hasReturned(received []string) bool {
+// earlierPasses returns the further Received headers of the node that wrote a message's first one. The node's name is
+// taken from the header, because any node of a cluster may have received the message.
+func earlierPasses(message io.Reader) []string {
+	received := mimeparse.Open(message, mimeparse.Primary).Header.All("Received")
 	byHost := func(header string) string {
 		words := strings.Fields(header)
 		for i := 2; i+2 < len(words); i++ { // skip "from HELO"
@@ -134,8 +136,8 @@ func hasReturned(received []string) bool {
 		return ""
 	}
 	if len(received) == 0 {
-		return false
+		return nil
 	}
 	node := byHost(received[0])
-	return node != "" && slices.ContainsFunc(received[1:], func(h string) bool { return byHost(h) == node })
+	return slices.DeleteFunc(received[1:], func(h string) bool { return node == "" || byHost(h) != node })
 }

@@ -3,12 +3,14 @@ package session
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -18,63 +20,87 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Queued mail is stored again if its recipient has since been given a mailbox, has lost its route in a mailbox domain,
-// or is in a remote domain that is now hosted here and leads to a mailbox or a forward. That takes two commands: one
-// stores the copy and one settles the original. As with an SMTP push, a crash between the two steps or a lost response
-// to the first causes a duplicate.
+// Queued mail is stored again if its recipient has since been given a mailbox or has lost its route in a mailbox domain.
+// So is outbound mail for a customer's domain, unless it follows the MX records; see hosted.go. That takes two commands:
+// one stores the copy and one settles the original. As with an SMTP push, a crash between the two steps or a lost
+// response to the first causes a duplicate.
 
 var (
 	mailboxFull  = mail.Reply{Code: 452, Status: mail.Status{4, 2, 2}, Text: "the recipient's mailbox is full"}
 	sharesCopies = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: "the address now leads to other recipients of the message"}
+	noRequireTLS = mail.Reply{Code: 550, Status: mail.Status{5, 7, 30}, Text: "REQUIRETLS is not supported for mail to this provider's customers"}
 )
 
-// deliverToMailbox stores the feeder's jobs for their recipients' mailboxes and forwards, and records a synthetic SMTP
-// reply for each. Failures are always temporary, because a full mailbox may have space later. Only a full member of a
-// group bounces, so that the others need not wait. If a recipient no longer has a mailbox or a forward, the remaining
-// jobs are left to the next session.
-func (w *worker) deliverToMailbox() {
-	a, quotaLeft := w.a, map[mail.Login]int64{}
+// storeJobs passes the feeder's jobs to storeLocally. If that fails, the remaining jobs are left to the next session.
+func (w *worker) storeJobs() {
+	a, quotaLeft := w.a, map[spool.QueueName]int64{}
 	for a.startTimeLimit(); w.awaitJob(); a.watchdog.recordProgress() {
 		j := w.tracker.jobs[0]
-		if !w.feeder.beginTransit(j) {
-			w.finishJob(j)
-			continue
-		}
-		byHolder := map[mail.Login][]spool.Recipient{}
-		var forwarded []spool.Recipient
-		served := map[string]bool{} // by readerOf
-		for _, r := range j.to {
-			if a.plan.router.isForwarded(r.Address) {
-				forwarded = append(forwarded, r)
-				continue
-			}
-			dest, err := a.deps.Directory.Lookup(r.Address)
-			if err != nil || !dest.InMailbox() || dest.Account == nil {
-				return
-			}
-			if a.queue.IsAccount() && dest.Account.Login != a.queue.Login() {
-				return
-			}
-			served[readerOf(r.Address, dest)] = true
-			byHolder[dest.Holder().Login] = append(byHolder[dest.Holder().Login], r)
-		}
-		for _, login := range slices.Sorted(maps.Keys(byHolder)) {
-			a.moveToMailbox(&job{msg: j.msg, to: byHolder[login]}, login, quotaLeft)
-		}
-		for _, r := range forwarded {
-			one := &job{msg: j.msg, to: []spool.Recipient{r}}
-			if err := a.storeForwarded(one, served); err != nil {
-				a.recordStored(one, spool.EnqueueResult{}, err)
-			}
+		if w.feeder.beginTransit(j) && !a.storeLocally(j, quotaLeft) {
+			return
 		}
 		w.finishJob(j)
 	}
 }
 
-// moveToMailbox stores j in the mailbox of login and records the result. quotaLeft holds the free space of the
-// mailboxes that have refused a message, which avoids replicating a large body that the quota would then reject.
-func (a *attempt) moveToMailbox(j *job, login mail.Login, quotaLeft map[mail.Login]int64) {
-	if left, isKnown := quotaLeft[login]; isKnown && j.msg.Size > left {
+// storeLocally stores j for its recipients' queues and forwards, and records a synthetic SMTP reply for each. A full
+// mailbox defers the mail, because it may have space later. Only a full member of a group bounces, so that the others
+// need not wait. If a recipient's destination has changed again, storeLocally does nothing and returns false.
+func (a *attempt) storeLocally(j *job, quotaLeft map[spool.QueueName]int64) bool {
+	byQueue := map[spool.QueueName][]spool.Recipient{}
+	var forwarded []spool.Recipient
+	served := map[string]bool{} // by readerOf
+	for _, r := range j.to {
+		if a.isForwarded(r.Address) {
+			forwarded = append(forwarded, r)
+			continue
+		}
+		dest, err := a.deps.Directory.Lookup(r.Address)
+		if err != nil || dest.Account == nil {
+			return false
+		}
+		isOwnMailbox := dest.InMailbox() && dest.Account.Login == a.queue.Login()
+		if a.queue.IsAccount() && !isOwnMailbox {
+			return false
+		}
+		served[readerOf(r.Address, dest)] = true
+		queue := recipient.QueueOf(r.Address, dest)
+		byQueue[queue] = append(byQueue[queue], r)
+	}
+	for _, queue := range slices.Sorted(maps.Keys(byQueue)) {
+		a.moveToQueue(&job{msg: j.msg, to: byQueue[queue]}, queue, quotaLeft)
+	}
+	for _, r := range forwarded {
+		one := &job{msg: j.msg, to: []spool.Recipient{r}}
+		if err := a.storeForwarded(one, served); err != nil {
+			a.recordStored(one, spool.EnqueueResult{}, err)
+		}
+	}
+	return true
+}
+
+// isForwarded reports whether a recipient of outbound mail has a forward here. It also returns true if that cannot be
+// determined now, so that storeForwarded defers this recipient alone. The forwards of other mail were expanded when it
+// arrived.
+func (a *attempt) isForwarded(to mail.Address) bool {
+	if !a.queue.IsOutbound() {
+		return false
+	}
+	res, err := a.deps.Forwards.Resolve(to)
+	if errors.As(err, new(*policy.Rejection)) { // an invalid SRS address
+		return false
+	}
+	return err != nil || res.Expansion != nil || res.Move == directory.MoveClosed
+}
+
+// moveToQueue stores j in a customer's queue or mailbox and records the result. quotaLeft holds the free space of the
+// queues that have refused a message, which avoids replicating a large body that the quota would then reject.
+func (a *attempt) moveToQueue(j *job, queue spool.QueueName, quotaLeft map[spool.QueueName]int64) {
+	if j.msg.TLS == mail.TLSRequired && queue.IsAccount() {
+		a.results.recordAll(j, noRequireTLS)
+		return
+	}
+	if left, isKnown := quotaLeft[queue]; isKnown && j.msg.Size > left {
 		a.results.recordAll(j, mailboxFull)
 		return
 	}
@@ -84,10 +110,10 @@ func (a *attempt) moveToMailbox(j *job, login mail.Login, quotaLeft map[mail.Log
 	if m.IsJunk() { // the new body starts with these headers, but the mark counts only in PrependHeaders
 		copies = []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: int64(len(m.PrependHeaders))}}
 	}
-	targets := []spool.Target{{Queue: spool.MailboxQueue(login), To: m.Envelope().To}}
+	targets := []spool.Target{{Queue: queue, To: m.Envelope().To}}
 	res, err := a.store(&m, spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: targets}, Copies: copies}, nil)
 	if err == nil && res.ID == 0 {
-		quotaLeft[login] = res.Targets[0].Quota - res.Targets[0].Usage
+		quotaLeft[queue] = res.Targets[0].Quota - res.Targets[0].Usage
 	}
 	a.recordStored(j, res, err)
 }
@@ -158,6 +184,7 @@ func (a *attempt) storeForwarded(j *job, served map[string]bool) error {
 // store stores m as a new message for the targets of ef. Canceling the session does not interrupt it, because the
 // outcome would then be unknown.
 func (a *attempt) store(m *spool.Message, ef spool.EnqueueFiltered, forwards []history.Forward) (spool.EnqueueResult, error) {
+	ef.Authenticated = m.Authenticated
 	c := &ef.Enqueue
 	c.Size = m.Size
 	c.Envelope = m.Envelope()
@@ -189,7 +216,7 @@ func (a *attempt) recordStored(j *job, res spool.EnqueueResult, err error) {
 			a.control.halt()
 		}
 	case res.ID != 0 && a.queue.IsOutbound():
-		reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the domain is now hosted locally; stored as %s", res.ID)}
+		reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the domain is hosted locally; stored as %s", res.ID)}
 	case res.ID != 0:
 		reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the address now leads to a mailbox; stored as %s", res.ID)}
 	}

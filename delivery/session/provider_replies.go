@@ -41,8 +41,7 @@ type remoteFeedback struct {
 	status        *status
 	control       *control
 
-	hosted bool                       // the domain of an outbound queue now belongs to a customer
-	peer   atomic.Pointer[netip.Addr] // remote IP of the latest connection
+	peer atomic.Pointer[netip.Addr] // remote IP of the latest connection
 }
 
 // applyReplyRules applies the provider rule that matches a negative reply (see package providers). The rule may

@@ -2,7 +2,6 @@ package session
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -10,7 +9,6 @@ import (
 	"sync/atomic"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
@@ -38,7 +36,7 @@ type accountRoute struct {
 	fallback   nexthop.Route
 	byCustomer bool
 	ofAddress  bool // it is an address's own route
-	inMailbox  bool // the mail is stored in a mailbox or forwarded instead; the other fields are zero
+	inMailbox  bool // the mail is stored again; see storeLocally; the other fields are zero
 }
 
 // id returns the route's directory.RouteID, or 0 for mailboxes.
@@ -69,8 +67,6 @@ type addressRouting struct {
 type routeCache struct {
 	dir            Directory
 	account        *directory.Account
-	isOutbound     bool         // the mail was queued before its domain was hosted
-	forwards       Forwards     // nil unless isOutbound; the forwards of other mail were expanded when it arrived
 	accountChanged atomic.Int64 // mail.Time of the last change to the account's route
 	domainsChanged atomic.Int64 // mail.Time of the last change to any domain looked up so far
 	cache          *Cache       // may be nil
@@ -102,7 +98,7 @@ func newRouteCache(dir Directory, login mail.Login) (*routeCache, error) {
 
 // survey describes which routes the mail of a queue may have.
 type survey struct {
-	isSplit bool // the account has several routes, or the next hop of outbound mail depends on its sender
+	isSplit bool // the account has several routes, or outbound mail may not all take the same way
 	isMixed bool // the queue is split, or some of its mail may belong in a mailbox
 }
 
@@ -168,17 +164,12 @@ func (r *routeCache) lookup(to mail.Address, arrived mail.Time) (_ accountRoute,
 // account's route or the address's former route, because the mail was accepted for this account. The caller must hold
 // r.mu.
 func (r *routeCache) resolve(to mail.Address) (addressRouting, error) {
-	if r.isForwarded(to) {
-		return addressRouting{pushedUntil: math.MinInt64}, nil
-	}
 	dest, err := r.dir.Lookup(to)
 	d := dest.Domain
 	isForeign := d == nil || r.account != nil && d.Login != r.account.Login
 	switch {
 	case err != nil:
 		return addressRouting{}, err
-	case r.isOutbound && (isForeign || dest.InMailbox()): // deliverToMailbox leaves a foreign address to the next session
-		return addressRouting{pushedUntil: math.MinInt64}, nil
 	case isForeign && r.account == nil:
 		return addressRouting{routeOf(nil, nil, nil), math.MaxInt64}, nil
 	case isForeign:
@@ -201,19 +192,6 @@ func (r *routeCache) resolve(to mail.Address) (addressRouting, error) {
 	}
 	routing.pushedUntil = until
 	return routing, nil
-}
-
-// isForwarded reports whether a recipient of outbound mail now has a forward here. It also returns true if that cannot
-// be determined now, so that storeForwarded defers this recipient alone.
-func (r *routeCache) isForwarded(to mail.Address) bool {
-	if r.forwards == nil {
-		return false
-	}
-	res, err := r.forwards.Resolve(to)
-	if errors.As(err, new(*policy.Rejection)) { // an invalid SRS address
-		return false
-	}
-	return err != nil || res.Expansion != nil || res.Move == directory.MoveClosed
 }
 
 // changedAt returns the time of the last change to the account's route or to any domain looked up so far.

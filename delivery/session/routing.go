@@ -18,18 +18,18 @@ import (
 type routing struct {
 	atrn   *ATRN       // nil if the session opens its own connections
 	routes *routeCache // nil for an outbound queue
-	router *routeCache // routes, or else those of an outbound queue whose domain is now hosted; may be nil
 	survey
 
 	// For an outbound queue.
 	sourceIP func(*spool.Sender) smtpclient.SourceIP // see Request.SourceIP
 	hops     SmarthostRules                          // the rules for the queue's domain
 	dir      Directory                               // for the rules that name accounts
+	hosted   *directory.Domain                       // nil unless the queue's domain is a customer's
 }
 
 // routeKey identifies the mail that can share a connection.
 type routeKey struct {
-	route      accountRoute        // set if routing.router is not nil
+	route      accountRoute        // only inMailbox is set for an outbound queue
 	hop        NextHop             // set for an outbound queue
 	source     smtpclient.SourceIP // set for direct outbound mail if routing.sourceIP is not nil
 	requireTLS bool                // REQUIRETLS mail may need another MX host than the rest of the queue
@@ -41,13 +41,11 @@ type routePlan struct {
 	routeKey
 }
 
-// planRoutes prepares s.routing. An outbound queue whose domain has been added to an account uses that account's
-// routes. The domain's MX records point to this server, so following them would bounce the mail.
+// planRoutes prepares s.routing.
 func (s *Session) planRoutes() (err error) {
 	r := &s.routing
 	if !s.queue.IsOutbound() {
 		r.routes, err = s.deps.Cache.routeCache(s.deps.Directory, s.queue.Login())
-		r.router = r.routes
 		if err != nil {
 			return err
 		}
@@ -58,17 +56,10 @@ func (s *Session) planRoutes() (err error) {
 		return nil
 	}
 	r.hops = s.resolveNextHops()
-	r.isSplit = r.hops.IsSplit()
+	r.hosted, _ = s.deps.Directory.DomainFor(s.queue.Domain()) // target repeats the lookup and reports an error
+	r.isSplit = r.hops.IsSplit() || r.hosted != nil
 	r.isMixed = r.isSplit
-	d, err := s.deps.Directory.DomainFor(s.queue.Domain())
-	if err != nil || d == nil {
-		return nil // target repeats the lookup and reports the error
-	}
-	if r.router, err = newRouteCache(s.deps.Directory, d.Login); err == nil {
-		r.router.isOutbound = true
-		r.router.forwards = s.deps.Forwards
-	}
-	return err
+	return nil
 }
 
 func (s *Session) resolveNextHops() SmarthostRules {
@@ -82,16 +73,18 @@ func (s *Session) resolveNextHops() SmarthostRules {
 
 // keyFor returns the route of m for one of its recipients.
 func (r *routing) keyFor(m *spool.Message, to mail.Address) (key routeKey, err error) {
+	if r.hosted != nil && m.Arrived <= r.hosted.Created { // the domain's MX hosts are about to change, or have changed
+		return routeKey{route: accountRoute{inMailbox: true}}, nil
+	}
 	if r.routes == nil {
 		key = routeKey{hop: r.hops.nextHop(r.dir, m), requireTLS: m.TLS == mail.TLSRequired}
 		if r.sourceIP != nil && key.hop.IsDirect() {
 			key.source = r.sourceIP(m.Sender)
 		}
+		return key, nil
 	}
-	if r.router != nil {
-		key.route, err = r.router.lookup(to, m.Arrived)
-	}
-	if r.usesATRN() && r.atrn.includes(r.router.dir, to, key.route) {
+	key.route, err = r.routes.lookup(to, m.Arrived)
+	if r.usesATRN() && r.atrn.includes(r.routes.dir, to, key.route) {
 		key.route = atrnRoute
 	}
 	return key, err
@@ -116,14 +109,12 @@ func (p *routePlan) successCutoff() mail.Time {
 
 // target returns the servers of the attempt's route.
 func (a *attempt) target() (smtpclient.Target, *smtpclient.ConnectError) {
-	switch r := a.plan.router; {
-	case !a.queue.IsOutbound():
+	if !a.queue.IsOutbound() {
 		return routeTarget(a.queue.Login(), a.plan.route)
-	case r != nil && r.account != nil:
-		return routeTarget(r.account.Login, a.plan.route)
 	}
-	if d, err := a.deps.Directory.DomainFor(a.queue.Domain()); err != nil || d != nil {
-		a.feedback.hosted = true
+	d, err := a.deps.Directory.DomainFor(a.queue.Domain())
+	isNew := d != nil && a.plan.hosted == nil
+	if err != nil || isNew {
 		return smtpclient.Target{}, &smtpclient.ConnectError{Err: cmp.Or(err, errors.New("the domain was just added to an account"))}
 	}
 	return a.outboundTarget()
@@ -140,7 +131,11 @@ func (a *attempt) outboundTarget() (t smtpclient.Target, connErr *smtpclient.Con
 	}
 	a.trackDial(func() {
 		t, connErr = a.plan.hop.Target(a.control.dialCtx, &a.client.Client, a.cfg, a.queue.Domain())
-		if connErr == nil {
+		switch {
+		case connErr != nil:
+		case a.plan.hosted != nil && t.Outbound && !t.FromMX: // a server at the domain's own address is usually a website's
+			connErr = &smtpclient.ConnectError{Err: errors.New("the domain has no MX record")}
+		default:
 			connErr = a.checkImplicitMX(t)
 		}
 	})

@@ -181,7 +181,7 @@ func (s *Session) deliver() {
 		s.recordReadError(err)
 		return
 	}
-	if s.req.SkipReason != "" && !s.routing.isSplit && s.routing.router == nil {
+	if s.req.SkipReason != "" && !s.routing.isSplit {
 		s.faults.recordFailure(s.req.SkipReason, s.req.SkipFault)
 		return
 	}

@@ -43,6 +43,7 @@ type progress struct {
 	firstUnanswered mail.ID   // lowest message ID of an abandoned job; 0 if there is none
 
 	connectError string // why a connection could not be opened
+	loops        bool   // the reason is that the server is this one
 }
 
 func (st *status) update(f func(*progress)) {

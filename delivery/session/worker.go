@@ -47,7 +47,7 @@ func (a *attempt) runWorkers(f *feeder) {
 	}
 	if a.plan.route.inMailbox {
 		f.remote.settle(true)
-		w.deliverToMailbox()
+		w.storeJobs()
 		return
 	}
 	w.openTrace()
@@ -235,7 +235,7 @@ func (w *worker) push(c *conn) error {
 		openBody:     a.openBody,
 		onBytesSent:  func(n int64) { a.deps.Metrics.bytes.Add(float64(n)) }}
 	p.signer.cache = a.deps.Cache
-	if !a.queue.IsOutbound() || a.feedback.hosted {
+	if !a.queue.IsOutbound() {
 		p.signer.current = a.deps.Signer
 	} else if !a.plan.hop.IsDirect() {
 		p.providerDomain = a.deps.DKIMDomain
@@ -292,6 +292,10 @@ func (w *worker) admit(j *job, c *conn) bool {
 	if w.feeder.takeBack(j) || !w.feeder.beginTransit(j) {
 		return false
 	}
+	if a.plan.mayQueueLocally() && a.hasLooped(j) {
+		a.queueLocally(j, loopDeferral, true)
+		return false
+	}
 	if c.isFallback && !a.admitAtFallback(j, c) {
 		return false
 	}
@@ -329,7 +333,7 @@ func (a *attempt) recordConnection(c *conn) {
 // destination, its reply is recorded for every job. Otherwise the mail stays queued.
 func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 	a, f := w.a, w.feeder
-	final := connErr.AppliesToAll && !f.connected.Load()
+	final := connErr.AppliesToAll && !f.connected.Load() && !a.plan.mayQueueLocally()
 	var verdict domaincheck.Verdict
 	if final {
 		verdict = a.confirmDenial(connErr)
@@ -350,6 +354,7 @@ func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 		n.remote, n.banner = connErr.Remote, connErr.Banner
 		n.setError(connErr.Error(), connErr.Fault())
 		n.connectError = n.reason
+		n.loops = connErr.Loop
 		n.failed = n.failed || !final
 		n.denial.add(denialProgress{wasFound: verdict.IsDisputed(), wasUnanswered: verdict.IsUnanswered()})
 		if n.reach.Status == ReachNotTried {

@@ -37,6 +37,10 @@ type Deps struct {
 	// OutboundBlock returns the abuse case that bars a client from sending, if any. It may be nil.
 	OutboundBlock func(mail.Login, netip.Addr) (*port25.Case, error)
 
+	Protocol     func() (int, error)                         // returns the protocol version that the cluster may use
+	MXHosts      func() []string                             // returns the names of the cluster's MX hosts
+	OwnAddresses func(context.Context) ([]netip.Addr, error) // returns the known IP addresses of all nodes
+
 	Confirmer *domaincheck.Confirmer // confirms negative DNS answers; nil on a standalone server
 
 	Filter Filter // nil disables virus and spam scanning

@@ -73,7 +73,7 @@ const (
 	Client    Source = 0 // an SMTP client, a local program, or the account's former cluster
 	Notice    Source = 1 // a DSN or another notice from this server
 	Report    Source = 2 // a TLS or DMARC report from this server
-	Rerouted  Source = 3 // queued mail whose recipient now has a mailbox or a forward here
+	Rerouted  Source = 3 // queued mail that moves to a local queue, a mailbox or a forward
 	Mirror    Source = 4 // a mirror copy that is sent again
 	Recovered Source = 5 // mail recovered from a diverged node; the message has exactly one target and one copy
 )

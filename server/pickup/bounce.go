@@ -37,9 +37,9 @@ func (c *Collector) bounce(ctx context.Context, name string, owner *host.OwnedFi
 	if from == "" { // never bounce to the null sender
 		return nil
 	}
-	res, err := s.resolve(string(from))
+	res, err := s.resolve(ctx, string(from))
 	if err != nil && from != postmaster {
-		res, err = s.resolve(string(postmaster))
+		res, err = s.resolve(ctx, string(postmaster))
 	}
 	if mail.KindOf(err) == mail.Unavailable || ctx.Err() != nil { // the postmaster account cannot be created now
 		return &mail.Error{Kind: mail.Unavailable, Err: cmp.Or(err, ctx.Err())}

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/delivery/forward"
 	"bsmtpd/filter/policy"
@@ -103,7 +104,7 @@ func (f *fixture) start(c Config) {
 		Now: func() mail.Time { return 1 }, Postmaster: func() mail.Address { return f.postmaster }, Protocol: f.protocol,
 		PostmasterAccount: func() (*directory.Account, error) { return &directory.Account{Login: "postmaster"}, f.postmasterErr }})
 	f.Collector = New(c, Deps{Host: host.Host{FS: f.fs}, Hostname: "mx.provider.example", Node: "n1", Queue: f, Relay: relay.Reader{R: f.db},
-		Resolver: resolver, IsForgedHeader: func(field []byte) bool { return bytes.HasPrefix(field, []byte("X-Ours:")) },
+		Outbound: fakeChecker{}, Resolver: resolver, IsForgedHeader: func(field []byte) bool { return bytes.HasPrefix(field, []byte("X-Ours:")) },
 		Admit: func() error { return nil }, Log: slog.New(slog.NewTextHandler(f.t.Output(), nil)), Metrics: metric.New(),
 		ComposeBounce: func(o spool.PendingDSN, _ io.Reader) ([]byte, error) {
 			return fmt.Appendf(nil, "<%s>, your mail to %s is not taken: %s\r\n", o.From, o.To[0].Address, o.To[0].Reply.Text), nil
@@ -309,6 +310,12 @@ func (c fakeChecker) CheckRecipient(_ context.Context, _ relay.Envelope, to mail
 	return nil
 }
 
+// FollowsMX reports that the MX hosts of a listed recipient are elsewhere.
+func (c fakeChecker) FollowsMX(_ context.Context, _ mail.Login, res *recipient.Result) bool {
+	_, isListed := c[res.Address]
+	return isListed && res.Account != nil
+}
+
 func (fakeChecker) CheckMessage(context.Context, relay.Envelope, policy.Message) (relay.OutboundResult, error) {
 	return relay.OutboundResult{}, nil
 }
@@ -418,6 +425,24 @@ func FuzzNormalizeMessage(f *testing.F) {
 			t.Fatalf("%q became %q, and then %q", data, out, again)
 		}
 	})
+}
+
+func TestOnlyAnOutboundUsersMailFollowsAMovedMXRecord(t *testing.T) {
+	for user, want := range map[string]spool.QueueName{"root": "out/office.example", "www": "account/office"} {
+		f := newFixture(t, Config{OutboundUsers: []string{user}})
+		f.deps.Outbound = fakeChecker{"info@office.example": 0}
+		tx := f.db.Begin()
+		directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "office"}}}}.Apply(tx, 1)
+		directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: "office.example", Login: "office"}}}}.Apply(tx, 1)
+		if err := tx.Commit(); err != nil {
+			t.Fatal(err)
+		}
+		f.drop("a", "hi", "info@office.example")
+		f.scan(t.Context())
+		if len(f.stored) != 1 || f.stored[0].Enqueue.Targets[0].Queue != want {
+			t.Errorf("if %s may send outbound mail, root's is stored as %+v", user, f.stored)
+		}
+	}
 }
 
 func TestSubdomainsDoNotCaptureMailForLocalUsers(t *testing.T) {

@@ -41,7 +41,7 @@ func (s *submission) routeRecipients(ctx context.Context, env *maildrop.Envelope
 	}
 	var budget recipient.Budget
 	for _, addr := range env.To {
-		res, err := s.resolve(addr)
+		res, err := s.resolve(ctx, addr)
 		if err == nil {
 			err = s.checkRules(ctx, res.Address, res.Queue())
 		}
@@ -131,12 +131,15 @@ func (s *submission) parseAddress(addr string) (mail.Address, error) {
 }
 
 // resolve resolves a recipient, and decides whether the file's owner may send to it.
-func (s *submission) resolve(addr string) (recipient.Result, error) {
+func (s *submission) resolve(ctx context.Context, addr string) (recipient.Result, error) {
 	to, err := s.parseAddress(addr)
 	if err != nil {
 		return recipient.Result{}, rejectf("%v", err)
 	}
 	res, err := s.deps.Resolver.Resolve(to)
+	if err == nil && s.maySendOutbound() && s.deps.Outbound.FollowsMX(ctx, mail.Login(s.cfg.Account), &res) {
+		return recipient.Result{Address: res.Address}, nil
+	}
 	res, isActive := res.WithoutPaused()
 	switch to = res.Address; {
 	case err != nil:

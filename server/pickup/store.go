@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
@@ -26,6 +27,7 @@ import (
 // refusal is a *policy.Rejection; any other error is an internal failure.
 type OutboundChecker interface {
 	CheckSender(ctx context.Context, env relay.Envelope, size int64) error
+	FollowsMX(ctx context.Context, sender mail.Login, res *recipient.Result) bool
 	CheckRecipient(ctx context.Context, env relay.Envelope, to mail.Address) error
 	CheckMessage(ctx context.Context, env relay.Envelope, data policy.Message) (relay.OutboundResult, error)
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -24,6 +25,8 @@ type OutboundChecker interface {
 	LookupExclusiveClient(netip.Addr) (relay.Client, bool, error)
 	// CheckSender may reject a message at MAIL. size is the declared size, or 0 if unknown.
 	CheckSender(ctx context.Context, env relay.Envelope, size int64) error
+	// FollowsMX reports whether a recipient in a hosted domain is remote, because its MX hosts are elsewhere.
+	FollowsMX(ctx context.Context, sender mail.Login, res *recipient.Result) bool
 	// CheckRecipient may reject a remote recipient. env.To holds the remote recipients accepted so far.
 	CheckRecipient(ctx context.Context, env relay.Envelope, to mail.Address) error
 	// CheckAuthors may reject a message, whatever its recipients, for the addresses in its From and Sender headers.
@@ -150,7 +153,7 @@ func (h relayHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error)
 		return h.mx.rcpt(s, to)
 	case err != nil:
 		return "", asTemporary(err)
-	case res.Kind == directory.Unknown && !res.ForPostmaster:
+	case res.Kind == directory.Unknown && !res.ForPostmaster, h.followsMX(s, &res):
 	case s.tx.tls == mail.TLSRequired:
 		return "", requireTLSUnsupported(to)
 	default:
@@ -167,6 +170,19 @@ func (h relayHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error)
 		return "", asTemporary(err)
 	}
 	return spool.OutboundQueue(to.Domain()), nil
+}
+
+// followsMX reports whether a customer's mail for an address in a hosted domain is sent to that domain's MX hosts.
+func (h relayHandler) followsMX(s *session, res *recipient.Result) bool {
+	if !h.outbound.FollowsMX(s.srv.checkCtx, s.tx.submitter.Login, res) {
+		return false
+	}
+	if res.Kind == directory.Customer {
+		return true
+	}
+	_, _, err := h.mx.resolveRecipient(s, res.Address) // the provider address may just have been added through another node
+	var rej *rejection
+	return errors.As(err, &rej) && !rej.Temporary()
 }
 
 // rcptUnauthenticated applies the MX policy to a recipient from an unknown client, or denies it on a listener that

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -28,7 +29,8 @@ func (allowAllChecker) CheckSender(context.Context, relay.Envelope, int64) error
 func (allowAllChecker) CheckRecipient(context.Context, relay.Envelope, mail.Address) error {
 	return nil
 }
-func (allowAllChecker) CheckAuthors(relay.Envelope, func() io.Reader) error { return nil }
+func (allowAllChecker) FollowsMX(context.Context, mail.Login, *recipient.Result) bool { return false }
+func (allowAllChecker) CheckAuthors(relay.Envelope, func() io.Reader) error           { return nil }
 func (allowAllChecker) CheckMessage(_ context.Context, env relay.Envelope, _ policy.Message) (relay.OutboundResult, error) {
 	return relay.OutboundResult{Submission: relay.Submission{Client: env.Client, Recipients: len(env.To)}}, nil
 }

@@ -125,7 +125,7 @@ func (r *run) print(c *config.Config) error {
 	r.printf("The owner of the IP address sets the PTR record.\n")
 	if r.invitation == nil {
 		for _, domain := range c.Node.ProviderDomains {
-			r.printf("The MX records move all mail for %s to this server. Merge any existing SPF and DMARC records.\n", domain)
+			r.printf("If another server handles the mail for %s, keep its MX records. Merge any existing SPF and DMARC records.\n", domain)
 		}
 	}
 	if res.tlsaZone != "" {
