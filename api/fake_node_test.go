@@ -174,11 +174,10 @@ func (fx *fixture) apply(f func(txn *spool.Txn) error) error {
 		if q.IsQuarantine() {
 			return spool.TargetResult{}, nil
 		}
-		ok, err := quota.Charge(tx, login, size, fx.limits.QuotaOf(a))
-		if ok || err != nil {
-			return spool.TargetResult{}, err
+		if u, err := quota.Get(tx, login); err != nil || u.Bytes+size > fx.limits.QuotaOf(a) {
+			return spool.TargetResult{Refusal: spool.OverQuota}, err
 		}
-		return spool.TargetResult{Refusal: spool.OverQuota}, nil
+		return spool.TargetResult{}, quota.Charge(tx, login, size)
 	}
 	txn.Refund = func(q spool.QueueName, bytes, n int64) error {
 		if q.IsQuarantine() {

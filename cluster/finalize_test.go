@@ -99,16 +99,17 @@ func TestNewSettingsWaitForFinalize(t *testing.T) {
 	want := machine.DefaultSettings()
 	want.Limits.Quota++
 	want.Limits.DeferWhenFull = true
+	want.Limits.SetDeletedLimit(1)
 	if err := fx.node.PutSettings(t.Context(), want); err != nil {
 		t.Fatal(err)
 	}
-	if got := fx.node.Settings().Limits; got.DeferWhenFull || got.Quota != want.Limits.Quota {
+	if got := fx.node.Settings().Limits; got.DeletedLimit() == 1 || !got.DeferWhenFull || got.Quota != want.Limits.Quota {
 		t.Errorf("before finalizing: %+v", got)
 	}
 	if _, err := fx.node.Finalize(t.Context(), "op"); err != nil {
 		t.Fatal(err)
 	}
-	if !fx.node.Settings().Limits.DeferWhenFull {
+	if fx.node.Settings().Limits.DeletedLimit() != 1 {
 		t.Error("finalizing has not applied the setting")
 	}
 	if err := fx.node.proposeSettings(t.Context()); err != nil { // as a new leader does

@@ -89,9 +89,6 @@ type Options struct {
 	// requests all of them, because status polls are frequent and older builds would display the digests of secrets.
 	SharedSettings func(all bool) map[string]string
 
-	// OnSettings is called after this node has changed the replicated settings, possibly before Open returns. It may be nil.
-	OnSettings func(old, current machine.Settings, dir directory.Reader)
-
 	// JoinSettings returns the JSON for pki.JoinReply.Settings. It may be nil.
 	JoinSettings func() ([]byte, error)
 

@@ -43,19 +43,17 @@ func (n *proposer) replicateSettings(ctx context.Context, configured machine.Set
 	current := n.Settings()
 	next := configured
 	if !n.allSupport(next) && n.allSupport(current) {
-		next = next.ForPreviousRelease()
+		protocol, err := n.CommonProtocol()
+		if err != nil {
+			return err
+		}
+		next = next.ForProtocol(protocol)
 		n.ownSettings.hasWithheld.Store(true)
 	}
 	if next == current {
 		return nil
 	}
-	if err := command.Do(ctx, n, next); err != nil {
-		return err
-	}
-	if n.opts.OnSettings != nil {
-		n.opts.OnSettings(current, next, n.Directory())
-	}
-	return nil
+	return command.Do(ctx, n, next)
 }
 
 // proposeWithheldSettings replicates the settings that have waited for the upgrade to be finalized. It logs a failure,

@@ -25,6 +25,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/account/auth/users"
+	"bsmtpd/account/capacity"
 	"bsmtpd/account/directory"
 	"bsmtpd/filter"
 	"bsmtpd/filter/learned"
@@ -40,7 +41,6 @@ import (
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/node/config"
-	"bsmtpd/quota"
 	"bsmtpd/server/intake"
 	"bsmtpd/server/smtpd"
 	"bsmtpd/spool"
@@ -160,7 +160,7 @@ func (fx *fixture) serve() (stop func()) {
 		ReportDMARC: fx.reportDMARC, Self: &smtpclient.Identity{Hostname: "mx.provider.example"}, Log: log, Metrics: fx.reg})
 	fx.must(err)
 	fx.filter = f
-	s, err := smtpd.New(fx.cfg.SMTPD, smtpd.Deps{Host: h, Hostname: "mx.provider.example", TempDir: fx.tempDir, Queue: fx, Directory: dir, Usage: quota.Reader{R: fx.db},
+	s, err := smtpd.New(fx.cfg.SMTPD, smtpd.Deps{Host: h, Hostname: "mx.provider.example", TempDir: fx.tempDir, Queue: fx, Directory: dir, Quota: capacity.Reader{R: fx.db, Limits: limits()},
 		Limits: limits, Filter: filterAdapter{f}, Outbound: fx.relay, Forwarder: fx.newForwarder(dir), DirectoryVersion: fx.version.Load, Admit: func() error { return nil }, OnRejected: fx.recordRejection,
 		Log: log, MailLog: metric.NewMailLog(log), Metrics: fx.reg})
 	fx.must(err)

@@ -161,7 +161,7 @@ func (n *Node) buildServices(b *buildState) error {
 		ReportAbuse: n.abuseCollector.ReportAbuse, OutboundBlock: cl.Port25().OutboundBlock, Filter: n.filter, SourceIPs: n.outboundSourceIPs, Log: n.log, Metrics: n.reg,
 		Protocol:     cl.CommonProtocol,
 		MXHosts:      func() []string { return n.api.Topology().MXHosts() },
-		OwnAddresses: n.ownAddresses,
+		OwnAddresses: n.cachedOwnAddresses,
 		Confirmer:    b.confirmer,
 		ActivateDKIM: func(ctx context.Context, change relay.ChangeDKIM) error { return command.Do(ctx, cl, change) }})
 	n.buildMonitors(c)
@@ -187,7 +187,7 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 	n.mailbox = n.newMailboxService(c, b.readBarrier)
 	tmp := h.FS.PathJoin(c.Node.DataDir, "tmp")
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
-		Host: n.hostWithTempFS(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.screened, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), UsageBreakdown: cl.Spool().UsageBreakdown,
+		Host: n.hostWithTempFS(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.screened, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Quota: stateAdapter{cl}, UsageBreakdown: cl.Spool().UsageBreakdown,
 		Limits: stateAdapter{cl}.limits, OnRejected: n.refusalRecorder.RecordRefusal, Admit: n.admit, Barrier: b.readBarrier, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
 		Filter:    filterAdapter{n.filter},
 		Outbound:  n.outbound,
@@ -207,7 +207,6 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 		Verifier:      serverRegistrar{n},
 		CaseReplies:   n.port25,
 		FeedbackLoop:  n.outbound.NewFeedbackLoop(cl),
-		ReturnedBytes: cl.Quota().ReturnedBytes,
 		MovedHasRoom:  n.moves().HasRoom,
 		CheckRules:    n.ruleEnforcer.CheckRecipient,
 		Traces:        n.traces,
@@ -244,7 +243,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		Recipients: n.noticeRouter().ForQueue})
 	n.problemNotifier.SetOperator(c.SMTPD.Postmaster)
 	n.buildOutageNotifier(remote != nil)
-	n.quotaNotifier = notice.NewQuotaNotifier(notice.QuotaDeps{Clustered: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: stateAdapter{cl}.accountQuota,
+	n.quotaNotifier = notice.NewQuotaNotifier(notice.QuotaDeps{Clustered: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Level: stateAdapter{cl}.warningLevel,
 		Folders: cl.Folders(), Defers: stateAdapter{cl}.defersWhenFull,
 		IsFrozen: cl.Directory().IsFrozen, UserAddress: stateAdapter{cl}.userAddress, Owners: n.noticeRouter().ForQuota, Commit: stateAdapter{cl}.commitQuotaWarning, Now: cl.Now, Log: n.log})
 	n.digester = notice.NewDigester(notice.DigesterDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Enabled: n.digestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,

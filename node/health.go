@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"math"
 	"strings"
 	"time"
 
@@ -143,7 +142,6 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 	if n.configWatcher != nil {
 		out.Add(wire.TopicConfig, n.configWatcher.Warnings()...)
 	}
-	out = append(out, n.quotaWarnings()...)
 	out = append(out, n.outageWarnings()...)
 	out.Add(wire.TopicService, n.pickup.Warnings()...)
 	out.Add(wire.TopicService, n.loginEvents.Warnings()...)
@@ -221,10 +219,6 @@ func (n *Node) affected(topic wire.Topic) (out []wire.Affected) {
 		domains = n.ldapSync.AffectedDomains()
 	case wire.TopicMirror:
 		domains = n.mirror.Load().AffectedDomains()
-	case wire.TopicQuota:
-		for _, login := range n.filled.stillFull(n.cluster, math.MaxInt) {
-			out = append(out, wire.Affected{Account: login})
-		}
 	case wire.TopicMoves:
 		for _, problem := range n.mover.Problems() {
 			out = append(out, wire.Affected{Text: problem})

@@ -153,7 +153,6 @@ type Node struct {
 	outageNotifier   *notice.OutageNotifier
 	digester         *notice.Digester
 	quotaNotifier    *notice.QuotaNotifier
-	filled           filledAccounts
 	backups          *backup.Service
 	objects          *offload.Service
 	owner            *ownership.Service // nil on a test copy
@@ -245,7 +244,6 @@ func (n *Node) openCluster() error {
 		ObjectStore: n.objects.Store, CheckObjectStore: n.objects.Check, ObjectCacheBytes: n.objects.CacheBytes,
 		Log: n.log, Registry: n.reg, OnEffects: n.dispatchEffects, OnLeadership: n.leadership.set, Screen: n.screenRecovered, SignNotice: n.signNotice,
 		RollbackWindow: n.rollbackWindow,
-		OnSettings:     n.settingsChanged,
 		PauseReason:    n.pauseReason,
 		DeliveryFaults: n.scheduler.sickNodes,
 		OnFatal:        func(err error) { n.fatalErr <- err },
@@ -269,6 +267,7 @@ func clusterSettings(c *config.Config) machine.Settings {
 	limits := c.Quota.Limits()
 	limits.SessionLifetime = c.Login.SessionTTL
 	limits.OutageDelay = c.Spool.OutageNotice
+	limits.SetDeletedLimit(int64(c.Mailbox.MaxDeletedBytes))
 	return machine.Settings{Spool: c.Spool.Settings(), Limits: limits}
 }
 
@@ -330,6 +329,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"mail of moved accounts", n.whenReady(n.moveForwarder.Run)},
 			{"disk space", n.whenReady(n.diskSpace.Run)},
 			{"queue metrics", n.whenReady(n.queueMetrics.Run)},
+			{"quota metrics", n.whenReady(n.exportRefusing)},
 			{"config", n.whenReady(n.watchConfig)},
 			{"encryption key", n.keySource.Run},
 		},
@@ -446,6 +446,8 @@ func (n *Node) dispatchEffects(effects []spool.Effect) {
 			n.mirror.Load().Wake()
 		case spool.EffectTraining:
 			n.rescanner.Trained(e.Login)
+		case spool.EffectQuota:
+			n.quotaNotifier.Wake(e.Login)
 		case spool.EffectRules:
 			n.ruleEnforcer.RulesChanged()
 		case spool.EffectMailboxGrowth:

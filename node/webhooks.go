@@ -1,10 +1,6 @@
 package node
 
 import (
-	"context"
-	"net/netip"
-	"slices"
-
 	"bsmtpd/account/events"
 	"bsmtpd/account/events/webhook"
 	"bsmtpd/delivery/notice"
@@ -21,14 +17,4 @@ func (n *Node) buildWebhooks(b *buildState) (err error) {
 		EncodeEvent: func(login mail.Login, e *events.Event) []byte { return n.api.Events().EventJSON(login, e) }, ClusterAddrs: n.ownAddresses,
 		Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
 	return err
-}
-
-// ownAddresses returns the known IP addresses of all nodes, and those of this node's SMTP listeners.
-func (n *Node) ownAddresses(ctx context.Context) ([]netip.Addr, error) {
-	addrs, err := n.api.Topology().CachedOwnAddresses(ctx)
-	addrs = slices.Clone(addrs)
-	for _, listenAddr := range n.smtpAddrs() {
-		addrs = append(addrs, listenAddr.Addr().Unmap())
-	}
-	return addrs, err
 }

@@ -42,15 +42,6 @@ func (r Reader) ReturnedBytes(login mail.Login) (int64, error) {
 	return o.Returned, err
 }
 
-// ChargeBesideReturned repeats a Charge that did not fit, without counting the returned mail.
-func ChargeBesideReturned(tx kv.Tx, login mail.Login, size, limit int64) (bool, error) {
-	returned, err := Reader{R: tx}.ReturnedBytes(login)
-	if err != nil || returned == 0 {
-		return false, err
-	}
-	return Charge(tx, login, size, limit+returned)
-}
-
 func overflowKey(login mail.Login) []byte { return append([]byte(overflowPrefix), login...) }
 
 // GetOverflow returns an account's Overflow, or the zero value if the record is missing or undecodable.

@@ -1,5 +1,5 @@
 // Package quota limits how much mail an account may store, counting its queue and its mailbox together. Usage
-// accounting ([Usage]), the decision whether a message fits, and the state of quota warnings ([Warning]) belong
+// accounting ([Usage]), its comparison with a limit ([Level]), and the state of quota warnings ([Warning]) belong
 // here. It is a state package and has no sub-packages.
 package quota
 
@@ -38,20 +38,13 @@ func Get(r kv.Reader, login mail.Login) (Usage, error) {
 	return u, nil
 }
 
-// Fits reports whether a message of size bytes can be added to u without exceeding limit. The limit is inclusive:
-// an account may be filled to the last byte.
-func Fits(u Usage, size, limit int64) bool { return size <= limit-u.Bytes }
-
-// Charge adds a message to an account's usage if it fits, and reports whether it did. Otherwise it changes nothing.
-func Charge(tx kv.Tx, login mail.Login, size, limit int64) (bool, error) {
+// Charge adds a message to an account's usage. Package account/capacity decides whether it fits.
+func Charge(tx kv.Tx, login mail.Login, size int64) error {
 	u, err := Get(tx, login)
 	if err != nil {
-		return false, err
+		return err
 	}
-	if !Fits(u, size, limit) {
-		return false, nil
-	}
-	return true, put(tx, login, Usage{u.Bytes + size, u.Messages + 1})
+	return put(tx, login, Usage{u.Bytes + size, u.Messages + 1})
 }
 
 // Refund subtracts messages from an account's usage. Refunding more than was charged means that the records are

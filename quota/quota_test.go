@@ -10,8 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// After any sequence of operations, usage is the sum of the stored messages. No charge exceeds the current limit,
-// and a refused charge changes nothing.
+// After any sequence of operations, usage is the sum of the stored messages.
 func TestUsageIsSumOfStoredMessages(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
@@ -37,16 +36,12 @@ func TestUsageIsSumOfStoredMessages(t *testing.T) {
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"charge": func(t *rapid.T) {
-				l, limit := rapid.SampledFrom(logins).Draw(t, "login"), rapid.SampledFrom([]int64{0, 1, 100, 101, 1 << 62}).Draw(t, "limit")
+				l := rapid.SampledFrom(logins).Draw(t, "login")
 				size := rapid.SampledFrom([]int64{0, 1, 50, 100, 1 << 30}).Draw(t, "size")
-				var ok bool
-				err := change(func(tx kv.Tx) (err error) { ok, err = Charge(tx, l, size, limit); return err })
-				if want := sum(l)+size <= limit; err != nil || ok != want {
-					t.Fatalf("%d bytes for %s, who holds %d of %d: %v, %v", size, l, sum(l), limit, ok, err)
+				if err := change(func(tx kv.Tx) error { return Charge(tx, l, size) }); err != nil {
+					t.Fatal(err)
 				}
-				if ok {
-					stored[l] = append(stored[l], size)
-				}
+				stored[l] = append(stored[l], size)
 			},
 			"refund": func(t *rapid.T) {
 				l := rapid.SampledFrom(logins).Draw(t, "login")
@@ -84,7 +79,7 @@ func TestUsageIsSumOfStoredMessages(t *testing.T) {
 	})
 }
 
-func TestFitsUsesInclusiveLimit(t *testing.T) {
+func TestTheLimitIsInclusive(t *testing.T) {
 	for _, c := range []struct {
 		stored, size, limit int64
 		want                bool
@@ -92,7 +87,7 @@ func TestFitsUsesInclusiveLimit(t *testing.T) {
 		{0, 100, 100, true}, {0, 101, 100, false}, {99, 1, 100, true}, {100, 0, 100, true}, {100, 1, 100, false},
 		{200, 0, 100, false}, {200, 1, 100, false}, {0, 1 << 62, 1<<63 - 1, true}, {0, 1, 0, false}, {0, 0, 0, true},
 	} {
-		if got := Fits(Usage{Bytes: c.stored, Messages: 1}, c.size, c.limit); got != c.want {
+		if got := (Level{Used: c.stored, Limit: c.limit}).Excess(c.size) == 0; got != c.want {
 			t.Errorf("%d bytes for an account that holds %d of %d: %v", c.size, c.stored, c.limit, got)
 		}
 	}

@@ -36,11 +36,20 @@ func hasReached(used, limit, percent int64) bool {
 	return used >= limit/100*percent+limit%100*percent/100
 }
 
-// Warning records an account's current threshold, and when it last changed because of a warning or because space
-// was freed.
+// Warning records the threshold about which an account has been warned, and when it last changed because of a warning
+// or because space was freed.
 type Warning struct {
 	Threshold int       `cbor:"1,keyasint"`
 	At        mail.Time `cbor:"2,keyasint"`
+
+	// Due is a higher threshold that a message has crossed, and DueLevel the level at that time. The warning is sent even
+	// if the usage has dropped since.
+	Due      int   `cbor:"3,keyasint,omitempty"`
+	DueLevel Level `cbor:"4,keyasint,omitzero"`
+
+	// RefusedSize is the size of the last message for which the account had no room, and RefusedAt its time.
+	RefusedSize int64     `cbor:"5,keyasint,omitempty"`
+	RefusedAt   mail.Time `cbor:"6,keyasint,omitempty"`
 }
 
 func warningKey(login mail.Login) []byte { return append([]byte(warningPrefix), login...) }
@@ -55,9 +64,9 @@ func LastWarning(r kv.Reader, login mail.Login) (Warning, error) {
 	return w, nil
 }
 
-// SetWarning stores an account's Warning. A zero Threshold deletes the record.
+// SetWarning stores an account's Warning, or deletes it if it records nothing.
 func SetWarning(tx kv.Tx, login mail.Login, w Warning) error {
-	if w.Threshold == 0 {
+	if w.Threshold == 0 && w.Due == 0 && w.RefusedSize == 0 {
 		return tx.Delete(warningKey(login))
 	}
 	return tx.Set(warningKey(login), kv.Encode(w))

@@ -85,7 +85,7 @@ func TestAFullAccountIsRejectedDuringSMTP(t *testing.T) {
 	})
 }
 
-// A full account that defers replies 452, unless a retry is futile or another recipient needs another reply (guarantee B11).
+// A full account that defers replies 452, unless a retry is futile or another recipient accepts the message (guarantee B11).
 func TestAFullAccountCanDefer(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -105,12 +105,12 @@ func TestAFullAccountCanDefer(t *testing.T) {
 		}
 		send("250", 40_000, "jansen", "bakker", "visser")
 		send("452 4.2.2", 30_000, "jansen", "bakker")
-		send("552 5.2.2", 30_000, "jansen", "visser")
+		send("452 4.2.2", 30_000, "visser", "jansen")
 		send("552 5.2.3", 70_000, "jansen")
 		send("250", 30_000, "jansen", "pietersen")
 		w.Sleep(time.Minute)
-		if queued, bounces := w.QueueLen("account/jansen"), len(senderMX.Deliveries()); queued != 1 || bounces != 1 {
-			t.Errorf("%d messages are queued and %d have bounced, want 1 of each", queued, bounces)
+		if queued, bounces := w.QueueLen("account/jansen"), len(senderMX.Deliveries()); queued != 2 || bounces != 0 {
+			t.Errorf("%d messages are queued and %d have bounced, want 2 and 0", queued, bounces)
 		}
 		usage, err := w.cluster.Instance().Cluster().Quota().Usage("jansen")
 		w.must("read the usage", err)

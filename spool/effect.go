@@ -46,6 +46,8 @@ const (
 	EffectRecall       // Queue's running session must confirm the recalls in its claim
 
 	EffectTraining // the classifier was trained for Login, or for all accounts if Login is empty; see package filter/rescan
+
+	EffectQuota // a quota warning is due for Login, or the default quota has dropped if Login is empty
 )
 
 // MailboxGrowthStep is the number of messages by which a mailbox grows between two EffectMailboxGrowth effects.

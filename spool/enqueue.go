@@ -26,7 +26,7 @@ func (c *Enqueue) RepeatedTargets() (indexes []int) {
 // IDOf returns the ID of the copy for target i.
 func (r *EnqueueResult) IDOf(i int) mail.ID { return cmp.Or(r.Targets[i].ID, r.ID) }
 
-// AllDefer reports whether every target is full and defers the message. Nothing was stored then.
+// AllDefer reports whether full accounts defer the whole message. Nothing was stored then.
 func (r *EnqueueResult) AllDefer() bool {
 	return len(r.Targets) > 0 && !slices.ContainsFunc(r.Targets, func(t TargetResult) bool { return !t.Defers })
 }
@@ -69,7 +69,8 @@ func (txn *Txn) EnqueueNotice(c Enqueue, body []byte) (EnqueueResult, error) {
 
 // EnqueueFiltered stores a message as one record for each target and one shared body. A target that is over
 // quota is refused. If another target is accepted, the refused recipients fail. If no target is accepted,
-// nothing is stored. With AllOrNone, nothing is stored unless every target is accepted.
+// nothing is stored. With AllOrNone, nothing is stored unless every target is accepted. The recipients of an account
+// that defers when full never fail; see keepDeferred.
 //
 // The sender of quarantined mail may be forged. So if only quarantines would receive the message and another target
 // is refused, the whole message is refused. This avoids both a bounce and the silent loss of mail for which no
@@ -81,39 +82,11 @@ func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult,
 	if err := errors.Join(c.validate(txn, body), ef.validate()); err != nil {
 		return EnqueueResult{}, err
 	}
-	out := EnqueueResult{Targets: make([]TargetResult, len(c.Targets))}
-	accepted := 0
-	for i := range c.Targets {
-		t := &c.Targets[i]
-		if t.Queue.Login() != "" {
-			res, err := txn.Charge(t.Queue, ef.sizeFor(i))
-			if err != nil {
-				return EnqueueResult{}, err
-			}
-			out.Targets[i] = res
-		}
-		if out.Targets[i].Refusal == Accepted {
-			accepted++
-		}
+	out, accepted, err := ef.chargeTargets(txn)
+	if err != nil {
+		return EnqueueResult{}, err
 	}
-	refused := len(c.Targets) - accepted
-	if refused > 0 && txn.Since(ForwardingVersion) {
-		refused -= c.omitKeptCopies(out.Targets)
-	}
-	if refused > 0 && ef.AllOrNone {
-		if err := ef.refuseAccepted(txn, &out); err != nil {
-			return EnqueueResult{}, err
-		}
-		accepted = 0
-	}
-	if accepted > 0 {
-		if rejected, err := ef.rejectQuarantineOnly(txn, &out); err != nil {
-			return EnqueueResult{}, err
-		} else if rejected {
-			accepted = 0
-		}
-	}
-	if accepted == 0 {
+	if !accepted {
 		return out, c.dropStaged(txn) // the DSN in c.SettlesDSN stays pending
 	}
 	if c.SettlesDSN != nil {
@@ -155,6 +128,64 @@ func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult,
 		}
 	}
 	return out, nil
+}
+
+// chargeTargets charges the message to each target that is to store it, and reports whether there is any.
+func (ef *EnqueueFiltered) chargeTargets(txn *Txn) (out EnqueueResult, accepted bool, err error) {
+	c := &ef.Enqueue
+	out.Targets = make([]TargetResult, len(c.Targets))
+	for i, t := range c.Targets {
+		if t.Queue.Login() == "" {
+			continue
+		}
+		if out.Targets[i], err = txn.Charge(t.Queue, ef.sizeFor(i)); err != nil {
+			return out, false, err
+		}
+	}
+	if txn.Since(ForwardingVersion) && slices.ContainsFunc(out.Targets, TargetResult.HasFailed) {
+		c.omitKeptCopies(out.Targets)
+	}
+	if txn.ChargeOverQuota != nil && slices.ContainsFunc(out.Targets, TargetResult.isDeferred) {
+		if kept, err := ef.keepDeferred(txn, &out); err != nil || !kept {
+			return out, false, err
+		}
+		c.omitKeptCopies(out.Targets) // a forward may lead to one of these accounts
+	}
+	if ef.AllOrNone && slices.ContainsFunc(out.Targets, TargetResult.HasFailed) {
+		return out, false, ef.refuseAccepted(txn, &out)
+	}
+	if !slices.ContainsFunc(out.Targets, func(r TargetResult) bool { return r.Refusal == Accepted }) {
+		return out, false, nil
+	}
+	isRejected, err := ef.rejectQuarantineOnly(txn, &out)
+	return out, !isRejected, err
+}
+
+// isDeferred reports whether the target needs the message, but its account is full and defers mail.
+func (r TargetResult) isDeferred() bool { return r.Refusal == OverQuota && r.Defers }
+
+// keepDeferred accepts the copies for accounts that defer when full, because one reply covers all recipients. It defers
+// the whole message instead, and returns false, if no other queue would deliver it, or if such an account is already over
+// its quota. That limits the excess to one message.
+func (ef *EnqueueFiltered) keepDeferred(txn *Txn, out *EnqueueResult) (kept bool, err error) {
+	isDelivered := len(ef.Enqueue.acceptedAddresses(out.Targets)) > 0
+	isOver := slices.ContainsFunc(out.Targets, func(r TargetResult) bool { return r.isDeferred() && r.IsOver })
+	if !isDelivered || isOver || ef.AllOrNone {
+		for i := range out.Targets {
+			out.Targets[i].Defers = true
+		}
+		return false, ef.refuseAccepted(txn, out)
+	}
+	for i, t := range ef.Enqueue.Targets {
+		if !out.Targets[i].isDeferred() {
+			continue
+		}
+		if err := txn.ChargeOverQuota(t.Queue, ef.sizeFor(i)); err != nil {
+			return false, err
+		}
+		out.Targets[i] = TargetResult{}
+	}
+	return true, nil
 }
 
 // copyFor returns the Copy for target i, or the zero Copy if there is none.

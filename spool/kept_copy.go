@@ -6,9 +6,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// omitKeptCopies changes the refusal of a full mailbox to NotKept if its own forward has accepted the message. It
-// returns the number of such targets.
-func (c *Enqueue) omitKeptCopies(results []TargetResult) (omitted int) {
+// omitKeptCopies changes the refusal of a full mailbox to NotKept if its own forward has accepted the message.
+func (c *Enqueue) omitKeptCopies(results []TargetResult) {
 	accepted := c.acceptedAddresses(results)
 	needsCopy := func(r mail.Recipient) bool {
 		return r.Forwarding == nil || !slices.ContainsFunc(r.Forwarding.KeptFor, func(a mail.Address) bool { return accepted[a] })
@@ -19,17 +18,15 @@ func (c *Enqueue) omitKeptCopies(results []TargetResult) (omitted int) {
 			continue
 		}
 		results[i].Refusal = NotKept
-		omitted++
 		for _, r := range t.To {
 			for _, rcpt := range r.Forwarding.Rcpts {
 				byRcpt[rcpt.Address]++
 			}
 		}
 	}
-	if omitted > 0 {
+	if len(byRcpt) > 0 {
 		c.subtractCopies(byRcpt)
 	}
-	return omitted
 }
 
 // acceptedAddresses returns the recipients of the accepted targets, except for quarantines.

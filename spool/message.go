@@ -250,7 +250,10 @@ type TargetResult struct {
 	ID      mail.ID `cbor:"4,keyasint,omitempty"` // the copy's own ID if an earlier target has the same queue; otherwise 0
 
 	// Defers is set with OverQuota if the account defers mail when it is full, and the message would fit its whole quota.
+	// If such an account causes the whole message to be deferred, it is set for every target.
 	Defers bool `cbor:"5,keyasint,omitempty"`
+
+	IsOver bool `cbor:"-"` // the account exceeds its quota even without the message
 }
 
 // HasFailed reports whether the target's recipients get the message neither in its queue nor through their forward.

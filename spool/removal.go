@@ -104,13 +104,16 @@ func (m *Message) reportsFailure(r *Recipient) bool {
 	return !m.From.IsNull() && r.Notify.OnFailure() && !isUnverified
 }
 
+// ByQuota is the actor that bounces mail for a full account, and that evicts spam.
+const ByQuota = "the quota"
+
 // failRefused fails the recipients of a target that was refused while other targets were accepted, and releases its
 // reference to the body.
 func (txn *Txn) failRefused(msg *Message, refusal Refusal) error {
 	if msg.Queue.IsQuarantine() || refusal == NotKept { // a quarantine refuses only if its account is gone
 		return txn.releaseBody(msg.Body)
 	}
-	f := failure{cause: FailQuota, at: txn.Now, by: "the quota"}
+	f := failure{cause: FailQuota, at: txn.Now, by: ByQuota}
 	reply := mail.Reply{Code: 552, Status: mail.Status{5, 2, 2}, Text: "the mailbox is full"}
 	if refusal == NoAccount {
 		f.cause = FailAccount

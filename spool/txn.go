@@ -33,6 +33,10 @@ type Txn struct {
 	Charge func(q QueueName, size int64) (TargetResult, error)
 	Refund func(q QueueName, bytes, messages int64) error
 
+	// ChargeOverQuota, if not nil, charges a message that Charge has refused. It is set for mail whose sender retries
+	// after a deferral; see TargetResult.Defers.
+	ChargeOverQuota func(q QueueName, size int64) error
+
 	// LocateChunk returns the Raft log position of a chunk that came with this command. It is nil if there is no
 	// log, in which case all chunks are stored in their records.
 	LocateChunk func(chunk []byte) body.LogPos

@@ -123,7 +123,20 @@ type Limits struct {
 	SessionLifetime time.Duration `cbor:"3,keyasint,omitempty"`
 
 	OutageDelay time.Duration `cbor:"4,keyasint,omitempty"` // default time before an outage notice; 0 for none
+
+	// DeletedOffset is the difference between DeletedLimit and its default. The default settings therefore omit it, and
+	// need no finalized upgrade.
+	DeletedOffset int64 `cbor:"7,keyasint,omitempty"`
 }
+
+// defaultDeletedLimit is the limit that a zero Limits.DeletedOffset stands for. It must never change.
+const defaultDeletedLimit = 1 << 30
+
+// SetDeletedLimit sets how many bytes of deleted mail are kept for each account.
+func (l *Limits) SetDeletedLimit(bytes int64) { l.DeletedOffset = bytes - defaultDeletedLimit }
+
+// DeletedLimit returns how many bytes of deleted mail are kept for each account.
+func (l Limits) DeletedLimit() int64 { return l.DeletedOffset + defaultDeletedLimit }
 
 // QuotaOf returns the account's effective quota in bytes.
 func (l Limits) QuotaOf(a *Account) int64 {

@@ -91,6 +91,21 @@ func (r Reader) DomainsOf(login mail.Login) ([]Domain, error) {
 	return out, err
 }
 
+// HasPushedDomain reports whether an account has a domain whose mail is pushed. It skips undecodable domains.
+func (r Reader) HasPushedDomain(login mail.Login) (_ bool, err error) {
+	prefix := domainIndexOf(login)
+	for k := range r.R.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		d, err := r.Domain(mail.Domain(k[len(prefix):]))
+		if err := mail.IgnoreUndecodable(err); err != nil {
+			return false, err
+		}
+		if d != nil && d.IsPushed() {
+			return true, nil
+		}
+	}
+	return false, err
+}
+
 // DomainNames returns the names of an account's first limit domains, in order.
 func (r Reader) DomainNames(login mail.Login, limit int) (names []mail.Domain, err error) {
 	prefix := domainIndexOf(login)

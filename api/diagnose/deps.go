@@ -6,6 +6,7 @@ package diagnose
 import (
 	"context"
 
+	"bsmtpd/account/capacity"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/port25"
@@ -32,7 +33,15 @@ type Node interface {
 	History() history.Reader
 	Learned() learned.Reader
 	Settings() (spool.Settings, directory.Limits)
+	CommonProtocol() (int, error)
 	Now() mail.Time // cluster time, for comparison with stored timestamps
+}
+
+// capacityOf returns a reader with the node's current limits and protocol version.
+func capacityOf(n Node) capacity.Reader {
+	_, limits := n.Settings()
+	protocol, _ := n.CommonProtocol() // without it, the rules of the previous release apply
+	return capacity.Reader{R: n.Quota().R, Limits: limits, Protocol: protocol}
 }
 
 // Enforcer is the part of lineaccess.Enforcer that this package uses.

@@ -59,6 +59,7 @@ func (c *healthChecker) run() []wire.Finding {
 		return c.findings
 	}
 	c.checkQueues()
+	c.checkQuotas()
 	c.checkSuspensions()
 	c.checkRules()
 	c.checkSuspects()
@@ -288,6 +289,18 @@ func (c *healthChecker) checkQueues() {
 	} else {
 		c.reportOK("sweeps")
 	}
+}
+
+// checkQuotas reports the accounts that refuse mail because they are full.
+func (c *healthChecker) checkQuotas() {
+	var err error
+	full := slices.Collect(capacityOf(c.h.Node).Refusing(c.now, &err))
+	if len(full) == 0 {
+		c.reportOK("storage of accounts")
+		return
+	}
+	c.report(wire.TopicQuota, "storage of accounts", wire.Warn, "", "Full accounts are refusing mail: "+c.listLogins(wire.TopicQuota, full),
+		"New mail is rejected, or deferred if the account is set to defer.", "Raise the quota: bsmtpd account set "+string(full[0])+" --quota SIZE")
 }
 
 // listLogins records the logins as affected. It returns up to maxNamesShown of them, and the number of any others.

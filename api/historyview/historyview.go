@@ -90,7 +90,9 @@ func Outcome(r *wire.HistoryRow, formatAddresses func([]string) string, formatDe
 		}
 	case "removed":
 		text += " by " + last.By
-		if last.What == "deleted" {
+		if last.IsEviction() {
+			text = "deleted from Junk to make room"
+		} else if last.What == "deleted" {
 			text = "deleted by the customer"
 		}
 	case "quarantined":

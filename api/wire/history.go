@@ -121,6 +121,9 @@ type HistoryEvent struct {
 	Quote   string `json:"quote,omitempty" doc:"with meaning: the part of words that a server or a user wrote"`
 }
 
+// IsEviction reports whether the server, not the customer, has deleted a message: spam that gave way to wanted mail.
+func (e *HistoryEvent) IsEviction() bool { return e.What == "deleted" && e.By == "the quota" }
+
 // History holds the history entries of one attempt, one for each account involved.
 type History struct {
 	Rows []HistoryRow `json:"rows"`

@@ -48,6 +48,7 @@ func applyRelease(tx *txn, c spool.Release) (spool.ActResult, error) {
 }
 
 func releaseQuarantine(tx *txn, c spool.ReleaseQuarantine) (spool.ActResult, error) {
+	tx.quota.isWanted = func(spool.QueueName) bool { return true }
 	out, err := c.Apply(&tx.Txn)
 	if err != nil || out.Done == 0 {
 		return out, err

@@ -381,6 +381,7 @@ type txn struct {
 	replay     *replayRules        // nil except in a salvage
 	idBudget   int                 // see Machine.idBudget
 	changes    *keyRecorder        // nil unless an account is restricted by a move
+	quota      quotaState
 }
 
 // None is the reply of a command that only succeeds or fails.

@@ -99,6 +99,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "relay.Forward.Group")                                          // keeps the released lines of the restore commands
 		without = append(without, "mail.Recipient.Forwarding", "spool.Recipient.Forwarding")      // the recorded logs have their keys
 		without = append(without, "directory.Account.WhenFull", "directory.Limits.DeferWhenFull") // see TestDeferralNeedsAFinalizedUpgrade
+		without = append(without, "directory.Limits.DeletedOffset")                               // see TestOnlyAChangedLimitForDeletedMailNeedsAFinalizedUpgrade
 		without = append(without, "spool.DiscardDSN.Reported")                                    // keeps the released line
 
 		without = append(without, "relay.Forward.Bindings", "relay.PutForward.Bindings")                                                            // the recorded logs have their keys

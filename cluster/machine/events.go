@@ -222,8 +222,8 @@ func publishQueueHold(tx *txn, c spool.HoldQueue) error {
 }
 
 // publishQuotaThreshold publishes a status event with the quota threshold that an account has reached.
-func publishQuotaThreshold(tx *txn, c SendQuotaWarning) error {
-	return tx.publishStatus(c.Login, "quota", "", ifElse(c.Threshold == 0, "room", fmt.Sprintf("%d%%", c.Threshold)))
+func publishQuotaThreshold(tx *txn, login mail.Login, threshold int) error {
+	return tx.publishStatus(login, "quota", "", ifElse(threshold == 0, "room", fmt.Sprintf("%d%%", threshold)))
 }
 
 // SendWebhookNotice is the command that queues the notice that deliveries to a webhook have stopped and marks the

@@ -30,7 +30,7 @@ func (tx *txn) forwardQuarantined(c ForwardQuarantined) (spool.EnqueueResult, er
 	for i := range c.History.Decisions { // their reasons name who released the message
 		c.History.Decisions[i].Cause = policy.CauseOther.Record()
 	}
-	out, err := tx.storeMessage(&intake.Message{Mail: msg, History: c.History}, recordHistory|countUsage, nil)
+	out, err := tx.storeMessage(&intake.Message{Mail: msg, History: c.History}, recordHistory|countUsage|mayDefer, nil)
 	if err != nil {
 		return out, err
 	}
@@ -39,6 +39,7 @@ func (tx *txn) forwardQuarantined(c ForwardQuarantined) (spool.EnqueueResult, er
 		isKeptCopy := slices.ContainsFunc(msg.Enqueue.Targets[i].To, func(to mail.Recipient) bool { return c.Release.Releases(to.Address) })
 		switch {
 		case !r.HasFailed():
+		case r.Refusal == spool.OtherTargetRefused && r.Defers: // another target has the cause
 		case out.ID != 0 && !isKeptCopy && tx.Since(relay.LargeGroupVersion):
 		case r.Refusal == spool.NoAccount:
 			return out, mail.Fail(mail.Conflict, "the account of a forwarding destination no longer exists")

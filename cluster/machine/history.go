@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"bsmtpd/account/capacity"
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -310,6 +311,10 @@ func recordRefusals(tx *txn, c history.RecordRefusals) error {
 		}
 		if !exists {
 			c.Attempts[i].Login = ""
+		} else if c.Attempts[i].Cause == policy.CauseOverQuota.Record() && tx.Since(capacity.Version) {
+			if err := tx.recordQuotaRefusal(login, c.Attempts[i].Size); err != nil {
+				return err
+			}
 		}
 	}
 	return tx.history.RecordRefusals(tx.NewID(), c)

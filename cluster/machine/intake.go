@@ -3,6 +3,7 @@ package machine
 import (
 	"fmt"
 
+	"bsmtpd/account/capacity"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
@@ -24,15 +25,16 @@ const (
 	countUsage                           // count the message in the usage of its recipients' domains
 	countVerdicts                        // count the filter's verdicts in the statistics
 	countMissed                          // count each mirror that gets no copy
+	mayDefer                             // an account that defers when full may defer it for all; not for a DSN, which is never retried
 )
 
 // stepsBySource has the steps for each source of mail.
 var stepsBySource = [...]storeSteps{
-	intake.Client:    checkRules | recordHistory | countUsage | countVerdicts | countMissed,
+	intake.Client:    checkRules | recordHistory | countUsage | countVerdicts | countMissed | mayDefer,
 	intake.Notice:    0,
-	intake.Report:    recordHistory | countUsage,
-	intake.Rerouted:  checkRules | holdOnly,
-	intake.Mirror:    checkRules | holdOnly | recordHistory,
+	intake.Report:    recordHistory | countUsage | mayDefer,
+	intake.Rerouted:  checkRules | holdOnly | mayDefer,
+	intake.Mirror:    checkRules | holdOnly | recordHistory | mayDefer,
 	intake.Recovered: checkRules | holdOnly | recordHistory | ignoreQuota,
 }
 
@@ -65,6 +67,10 @@ func (tx *txn) storeMessage(c *intake.Message, steps storeSteps, data []byte) (o
 	}
 	if steps&ignoreQuota != 0 {
 		tx.allowOverQuota()
+	}
+	tx.quota.isWanted = func(q spool.QueueName) bool { return !c.Mail.IsJunkFor(q) }
+	if steps&mayDefer != 0 && tx.Since(capacity.Version) {
+		tx.ChargeOverQuota = tx.chargeOverQuota
 	}
 	if !tx.Since(spool.DSNPolicyVersion) { // a downgrade has overtaken the command
 		c.Mail.Authenticated = false

@@ -263,6 +263,9 @@ func (m *Machine) applyCommand(tx *kv.Overlay, mtx *txn, index uint64, c *Comman
 	if err == nil {
 		value, err = apply(mtx, c)
 	}
+	if err == nil {
+		err = mtx.finishCharges()
+	}
 	if err == nil && mtx.Since(15) {
 		err = directory.CopyAudit(tx)
 	}

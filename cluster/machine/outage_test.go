@@ -21,7 +21,7 @@ func TestOutageNoticesNeedAFinalizedUpgrade(t *testing.T) {
 			t.Errorf("%T: %v", payload, err)
 		}
 	}
-	if err := CheckProposal(settings.ForPreviousRelease(), releasedProtocol, "a"); err != nil {
+	if err := CheckProposal(settings.ForProtocol(releasedProtocol), releasedProtocol, "a"); err != nil {
 		t.Error(err)
 	}
 }

@@ -3,7 +3,7 @@ package machine
 import (
 	"cmp"
 	"fmt"
-	"math"
+	"slices"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -34,26 +34,33 @@ func (tx *txn) charge(q spool.QueueName, size int64) (spool.TargetResult, error)
 	if q.IsQuarantine() {
 		return spool.TargetResult{}, nil
 	}
-	limit := tx.settings.Limits.QuotaOf(a)
-	if state == directory.MovedAway { // the usage here says nothing about the account; see move.Reader.HasRoom
-		limit = math.MaxInt64
-	}
-	ok, err := quota.Charge(tx.Tx, login, size, limit)
+	level, err := tx.capacity().Level(a, q, size)
 	if mail.IsUndecodable(err) {
 		if err := tx.recountUsage(login, err); err != nil {
 			return spool.TargetResult{}, err
 		}
-		ok, err = quota.Charge(tx.Tx, login, size, limit)
+		level, err = tx.capacity().Level(a, q, size)
 	}
-	if err == nil && !ok && q.IsAccount() {
-		ok, err = quota.ChargeBesideReturned(tx.Tx, login, size, limit)
-	}
-	if err != nil || ok {
+	if err != nil {
 		return spool.TargetResult{}, err
 	}
-	u, err := quota.Get(tx.Tx, login)
-	defers := tx.settings.Limits.DefersWhenFull(a) && size <= limit
-	return spool.TargetResult{Refusal: spool.OverQuota, Usage: u.Bytes, Quota: limit, Defers: defers}, err
+	if state != directory.MovedAway { // otherwise the usage here says nothing about the account; see move.Reader.HasRoom
+		if fits, err := tx.admit(a, q, level, size); err != nil || !fits {
+			defers := tx.settings.Limits.DefersWhenFull(a) && size <= level.Limit
+			return spool.TargetResult{Refusal: spool.OverQuota, Usage: level.Used, Quota: level.Limit, Defers: defers, IsOver: level.Excess(0) > 0}, err
+		}
+	}
+	return spool.TargetResult{}, quota.Charge(tx.Tx, login, size)
+}
+
+// chargeOverQuota charges a message that charge has refused. It is the spool's ChargeOverQuota callback.
+func (tx *txn) chargeOverQuota(q spool.QueueName, size int64) error {
+	a, err := tx.directory().Account(q.Login())
+	if err != nil {
+		return err
+	}
+	tx.quota.pending = append(tx.quota.pending, pendingCharge{account: a, queue: q})
+	return quota.Charge(tx.Tx, q.Login(), size)
 }
 
 // notifyProblems queues a notice about stuck queues. The recipients' accounts may be full, so the notice is charged
@@ -65,14 +72,14 @@ func notifyProblems(tx *txn, c spool.NotifyProblems, body []byte) (spool.Enqueue
 
 // allowOverQuota makes the rest of the transaction accept mail for full accounts. The mail is still charged.
 func (tx *txn) allowOverQuota() {
+	tx.quota.isIgnored = true
 	charge := tx.Charge
 	tx.Charge = func(q spool.QueueName, size int64) (spool.TargetResult, error) {
 		res, err := charge(q, size)
 		if err != nil || res.Refusal != spool.OverQuota {
 			return res, err
 		}
-		_, err = quota.Charge(tx.Tx, q.Login(), size, math.MaxInt64)
-		return spool.TargetResult{}, err
+		return spool.TargetResult{}, quota.Charge(tx.Tx, q.Login(), size)
 	}
 }
 
@@ -95,21 +102,23 @@ func (c SendQuotaWarning) record(tx *txn) (send bool, err error) {
 	if a == nil {
 		return false, quota.NoWarningDueError(c.Login, c.Threshold)
 	}
-	usage, err := quota.Get(tx.Tx, c.Login)
+	level, err := tx.capacity().Fullest(a)
 	if err != nil {
 		return false, err
 	}
-	last, err := quota.LastWarning(tx.Tx, c.Login)
+	w, err := quota.LastWarning(tx.Tx, c.Login)
 	if err != nil {
 		return false, err
 	}
-	if threshold := quota.Threshold(usage.Bytes, tx.settings.Limits.QuotaOf(a), last.Threshold); threshold != c.Threshold || threshold == last.Threshold {
+	threshold := cmp.Or(w.Due, quota.Threshold(level.Used, level.Limit, w.Threshold))
+	if threshold != c.Threshold || threshold == w.Threshold {
 		return false, quota.NoWarningDueError(c.Login, c.Threshold)
 	}
-	if err := publishQuotaThreshold(tx, c); err != nil {
+	if err := publishQuotaThreshold(tx, c.Login, threshold); err != nil {
 		return false, err
 	}
-	return c.Threshold >= last.Threshold, quota.SetWarning(tx.Tx, c.Login, quota.Warning{Threshold: c.Threshold, At: tx.Now})
+	warned := quota.Warning{Threshold: threshold, At: tx.Now, RefusedSize: w.RefusedSize, RefusedAt: w.RefusedAt}
+	return threshold > w.Threshold, quota.SetWarning(tx.Tx, c.Login, warned)
 }
 
 // refund subtracts removed messages from the account's quota usage. The messages have already been deleted from the
@@ -119,8 +128,12 @@ func (tx *txn) refund(q spool.QueueName, bytes, messages int64) error {
 		return nil
 	}
 	login := q.Login()
+	tx.quota.pending = slices.DeleteFunc(tx.quota.pending, func(c pendingCharge) bool { return c.queue == q })
 	err := quota.Refund(tx.Tx, login, bytes, messages)
 	if err == nil && q.IsMailbox() && tx.Since(spool.ForwardingVersion) {
+		if tx.quota.evicting { // spam is not returned mail
+			bytes = 0
+		}
 		return tx.updateOverflow(login, bytes)
 	}
 	if !mail.IsUndecodable(err) {

@@ -3,6 +3,7 @@ package machine
 import (
 	"slices"
 
+	"bsmtpd/account/capacity"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
 	"bsmtpd/cluster/move/records"
@@ -20,9 +21,10 @@ const (
 // RecordKinds declares all records in the state store: those of this package, and of all others.
 var RecordKinds = slices.Concat(schema.Kinds, records.RecordKinds, record.Kinds{
 	AppliedRecord,
-	record.WithField(record.WithField(record.OfCluster(settingsKey, "", "replicated settings", 1, record.Reported, record.Kept),
+	record.WithField(record.WithField(record.WithField(record.OfCluster(settingsKey, "", "replicated settings", 1, record.Reported, record.Kept),
 		"deferrals for full accounts (set quota.when_full to reject)", directory.WhenFullVersion, func(s *Settings) bool { return s.Limits.DeferWhenFull }),
 		"default outage notices (set spool.outage_notice to 0)", directory.OutageVersion, func(s *Settings) bool { return s.Limits.OutageDelay != 0 }),
+		"limits for deleted mail (unset mailbox.max_deleted_bytes)", capacity.Version, func(s *Settings) bool { return s.Limits.DeletedOffset != 0 }),
 	record.OfCluster(protocolKey, "", "protocol versions", FirstStampedProtocol, record.Harmless, record.Converted),
 	record.OfCluster(termPrefix, "<term:8>", "Raft terms", TermRecordsProtocol, record.Harmless, record.Kept),
 })

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"bsmtpd/account/capacity"
 	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -23,6 +24,9 @@ func (Settings) NoResult() {}
 
 // MinProtocol returns the protocol version that the command needs.
 func (s Settings) MinProtocol() int {
+	if s.Limits.DeletedOffset != 0 {
+		return capacity.Version
+	}
 	if s.Limits.DeferWhenFull {
 		return directory.WhenFullVersion
 	}
@@ -32,10 +36,15 @@ func (s Settings) MinProtocol() int {
 	return 0
 }
 
-// ForPreviousRelease returns s without the settings that need a finalized upgrade.
-func (s Settings) ForPreviousRelease() Settings {
-	s.Limits.DeferWhenFull = false
-	s.Limits.OutageDelay = 0
+// ForProtocol returns s without the settings that need a later protocol version.
+func (s Settings) ForProtocol(protocol int) Settings {
+	if protocol < capacity.Version {
+		s.Limits.DeletedOffset = 0
+	}
+	if protocol < directory.WhenFullVersion {
+		s.Limits.DeferWhenFull = false
+		s.Limits.OutageDelay = 0
+	}
 	return s
 }
 
@@ -87,6 +96,9 @@ func (s Settings) Check() error {
 func putSettings(tx *txn, s Settings) error {
 	if err := s.Check(); err != nil {
 		return mail.Fail(mail.Invalid, err.Error())
+	}
+	if old := tx.settings.Limits; s.Limits.Quota < old.Quota || s.Limits.QuotaFiltered < old.QuotaFiltered {
+		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectQuota})
 	}
 	*tx.settings = s
 	return tx.Tx.Set([]byte(settingsKey), kv.Encode(s))

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"cmp"
-	"math"
 
 	"bsmtpd/account/events"
 	"bsmtpd/account/mirror/catalog"
@@ -29,7 +28,7 @@ func (tx *txn) moveTxn() *records.Txn {
 	tx.OnChange, tx.OnDisposition = nil, nil
 	tx.Charge = func(q spool.QueueName, size int64) (_ spool.TargetResult, err error) {
 		if !q.IsQuarantine() {
-			_, err = quota.Charge(tx.Tx, q.Login(), size, math.MaxInt64)
+			err = quota.Charge(tx.Tx, q.Login(), size)
 		}
 		return spool.TargetResult{}, err
 	}

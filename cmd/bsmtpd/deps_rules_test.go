@@ -49,7 +49,7 @@ const statePackages = `
 	internal/keyring internal/record quota spool spool/body spool/folders spool/history
 	mail/fault mail/mimeparse mail/nexthop mail/replyclass mail/replyclass/providers mail/srs mail/tlspolicy mail/tnef
 	account/auth/credentials account/auth/pwhash account/auth/users account/auth/webauthn
-	account/directory account/dnswatch/findings account/events account/inbox account/mirror/catalog
+	account/capacity account/directory account/dnswatch/findings account/events account/inbox account/mirror/catalog
 	account/move account/outage account/port25 account/relay account/relay/registration
 	filter/attachment filter/attachment/vba filter/classifier filter/ldapsync/sources filter/learned filter/lists
 	filter/outbound/arf filter/policy filter/rulebook filter/votes

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"bsmtpd/delivery/mailgen"
-	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -21,7 +20,7 @@ import (
 // Limits for quota warnings.
 const (
 	quotaPollInterval = 5 * time.Minute
-	maxWarnings       = 500    // per poll
+	maxWarnings       = 500    // per poll, besides those that are due
 	maxSummaryScan    = 20_000 // messages per queue that are examined for one warning
 	maxLargestListed  = 5
 	minFolderPercent  = 10 // share of the examined mail from which a warning names Junk or Trash
@@ -39,8 +38,8 @@ type QuotaDeps struct {
 		Messages(queue spool.QueueName, from mail.ID, err *error) iter.Seq[spool.Message]
 	}
 	Folders folders.Reader
-	// Limit returns an account's quota in bytes, or 0 if the account does not exist.
-	Limit func(mail.Login) int64
+	// Level returns the level that an account's warnings follow, or the zero Level if the account does not exist.
+	Level func(mail.Login) quota.Level
 	// Defers reports whether an account defers mail when it is full. It may be nil.
 	Defers func(mail.Login) bool
 	// IsFrozen reports whether an account is not open in this cluster, and gets no warnings. It may be nil.
@@ -62,6 +61,8 @@ type QuotaDeps struct {
 type QuotaNotifier struct {
 	deps   QuotaDeps
 	leader atomic.Bool
+
+	due, recheck chan struct{} // signal due warnings, and that all accounts need a check; capacity 1
 }
 
 // NewQuotaNotifier returns a QuotaNotifier.
@@ -69,56 +70,94 @@ func NewQuotaNotifier(d QuotaDeps) *QuotaNotifier {
 	if d.UserAddress == nil {
 		d.UserAddress = noUserAddress
 	}
-	n := &QuotaNotifier{deps: d}
+	n := &QuotaNotifier{deps: d, due: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
 	n.leader.Store(!d.Clustered)
 	return n
 }
 
 // SetLeader sets whether this node sends the warnings.
-func (n *QuotaNotifier) SetLeader(on bool) { n.leader.Store(on) }
+func (n *QuotaNotifier) SetLeader(on bool) {
+	n.leader.Store(on)
+	signal(n.recheck)
+}
 
-// Run checks the usage of all accounts periodically until ctx is done.
+// Wake reports a spool.EffectQuota. It never blocks.
+func (n *QuotaNotifier) Wake(login mail.Login) {
+	if login == "" {
+		signal(n.recheck)
+	} else {
+		signal(n.due)
+	}
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Run sends the warnings that messages have made due, until ctx is done. It also checks all accounts periodically, for
+// changed quotas and freed space.
 func (n *QuotaNotifier) Run(ctx context.Context) error {
-	for host.Sleep(ctx, quotaPollInterval) == nil {
+	ticker := time.NewTicker(quotaPollInterval)
+	defer ticker.Stop()
+	for all := true; ; {
 		if n.leader.Load() {
-			n.poll(ctx)
+			n.check(ctx, all)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-n.due:
+			all = false
+		case <-n.recheck:
+			all = true
+		case <-ticker.C:
+			all = true
 		}
 	}
-	return nil
 }
 
 // thresholdChange describes an account whose usage has moved to a higher or lower threshold.
 type thresholdChange struct {
 	login           mail.Login
-	used, limit     int64
+	level           quota.Level
 	prev, threshold int
 }
 
-func (n *QuotaNotifier) poll(ctx context.Context) {
-	var werr, err error
-	thresholds := map[mail.Login]int{}
-	for login, warning := range n.deps.Quota.Warnings(&werr) {
-		thresholds[login] = warning.Threshold
-	}
+// check sends the warnings that are due. If all is set, it also compares each account's usage with its last warning.
+func (n *QuotaNotifier) check(ctx context.Context, all bool) {
 	var changes []thresholdChange
-	add := func(login mail.Login, used int64) {
-		c := thresholdChange{login: login, used: used, limit: n.deps.Limit(login), prev: thresholds[login]}
-		if c.threshold = quota.Threshold(c.used, c.limit, c.prev); c.threshold != c.prev && len(changes) < maxWarnings && (n.deps.IsFrozen == nil || !n.deps.IsFrozen(login)) {
+	add := func(login mail.Login, w quota.Warning) {
+		c := thresholdChange{login: login, level: w.DueLevel, prev: w.Threshold, threshold: w.Due}
+		if w.Due == 0 {
+			if !all || len(changes) >= maxWarnings {
+				return
+			}
+			c.level = n.deps.Level(login)
+			c.threshold = quota.Threshold(c.level.Used, c.level.Limit, c.prev)
+		}
+		if c.threshold != c.prev && (n.deps.IsFrozen == nil || !n.deps.IsFrozen(login)) {
 			changes = append(changes, c)
 		}
-		delete(thresholds, login)
 	}
-	for login, usage := range n.deps.Quota.All(&err) {
-		add(login, usage.Bytes)
+	var err error
+	hasRecord := map[mail.Login]bool{}
+	for login, w := range n.deps.Quota.Warnings(&err) {
+		hasRecord[login] = true
+		add(login, w)
 	}
-	if werr != nil || err != nil && mail.KindOf(err) != mail.Broken {
-		n.deps.Log.Error("cannot read quota usage; will retry", "error", cmp.Or(werr, err))
-		return
-	}
-	if err == nil { // the remaining accounts were warned earlier but now have no mail
-		for login := range thresholds {
-			add(login, 0)
+	if err == nil && all {
+		for login := range n.deps.Quota.All(&err) {
+			if !hasRecord[login] {
+				add(login, quota.Warning{})
+			}
 		}
+	}
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		n.deps.Log.Error("cannot read quota usage; will retry", "error", err)
+		return
 	}
 	for i := range changes {
 		if ctx.Err() != nil {
@@ -227,7 +266,7 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 	user := n.deps.UserAddress(c.login)
 	formatTotals := func(s *queueSummary) string { return fmt.Sprintf("%d (%s)", s.Queue.Messages, mail.Size(s.Bytes)) }
 	text := &mailgen.Text{Catalog: catalogs[locale], Host: n.deps.Hostname, Account: displayName(c.login, user), Placeholders: []string{
-		"{percent}", fmt.Sprint(int(float64(c.used) / float64(c.limit) * 100)), "{used}", mail.Size(c.used).String(), "{quota}", mail.Size(c.limit).String(),
+		"{percent}", fmt.Sprint(int(c.level.Percent())), "{used}", mail.Size(c.level.Used).String(), "{quota}", mail.Size(c.level.Limit).String(),
 		"{junk}", mail.Size(mailbox.junk).String(), "{trash}", mail.Size(mailbox.trash).String(),
 		"{queue}", formatTotals(&queue), "{mailbox}", formatTotals(&mailbox), "{oldest}", mailgen.DisplayTime(oldest), "{since}", mailgen.DisplayTime(since)}}
 	subject, err := text.Sentence("subject-full")
@@ -239,6 +278,9 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 		outcome = "full-defers"
 	}
 	paragraphs := [][]string{{userVariant("full-intro", user), outcome}}
+	if c.level.IsMailbox {
+		paragraphs = append(paragraphs, []string{"full-reserved"})
+	}
 	minFolderBytes := (queue.examined + mailbox.examined) * minFolderPercent / 100
 	if mailbox.junk > minFolderBytes {
 		paragraphs = append(paragraphs, []string{"full-junk"})
@@ -253,7 +295,7 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 		paragraphs = append(paragraphs, []string{"full-mailbox"})
 	}
 	var largest []spool.Message
-	if !rcpts.omitsPreviews {
+	if !rcpts.omitsPreviews && oldest != 0 {
 		largest = keepLargest(queue.largest, mailbox.largest...)
 		paragraphs = append(paragraphs, []string{"full-largest"})
 	}
@@ -271,7 +313,11 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 		text.Paragraph(4, mailgen.Printable(line, true))
 	}
 	text.BlankLine()
-	if err := text.Add(0, "full-oldest", userVariant("full-once", user)); err != nil {
+	closing := []string{"full-oldest", userVariant("full-once", user)}
+	if oldest == 0 { // the mail has left since the warning became due
+		closing = closing[1:]
+	}
+	if err := text.Add(0, closing...); err != nil {
 		return nil, err
 	}
 	now := n.deps.Now()

@@ -27,6 +27,7 @@ type quotaFixture struct {
 	mu        sync.Mutex // synchronizes the test with the notifier
 	used      int64
 	threshold int
+	due       int
 	failing   bool
 	commitErr error
 	notices   []string
@@ -42,7 +43,13 @@ func (f *quotaFixture) All(*error) iter.Seq2[ours.Login, quota.Usage] {
 func (f *quotaFixture) Warnings(*error) iter.Seq2[ours.Login, quota.Warning] {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return maps.All(map[ours.Login]quota.Warning{"jansen": {Threshold: f.threshold}})
+	return maps.All(map[ours.Login]quota.Warning{"jansen": {Threshold: f.threshold, Due: f.due, DueLevel: quota.Level{Used: 17 << 20, Limit: 18 << 20, IsMailbox: true}}})
+}
+
+func (f *quotaFixture) level(ours.Login) quota.Level {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return quota.Level{Used: f.used, Limit: 20 << 20}
 }
 
 func (f *quotaFixture) Queue(name spool.QueueName) (spool.Queue, bool, error) {
@@ -67,6 +74,7 @@ func (f *quotaFixture) commit(_ context.Context, _ ours.Login, threshold int, no
 	if f.commitErr != nil {
 		return spool.EnqueueResult{}, f.commitErr
 	}
+	f.due = 0
 	if f.threshold = threshold; len(notice.Targets) > 0 {
 		f.notices = append(f.notices, string(body))
 	}
@@ -94,7 +102,7 @@ func withQuotaNotifier(t *testing.T, locale mailgen.Locale, fn func(f *quotaFixt
 	synctest.Test(t, func(t *testing.T) {
 		at := ours.At(time.Date(2026, 11, 1, 8, 0, 0, 0, time.UTC))
 		f := &quotaFixture{failing: true, messages: []spool.Message{{Size: 100, Arrived: at, From: "small@else.example"}, {Size: 12 << 20, Arrived: at, From: "large@else.example"}}}
-		n := NewQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Quota: f, Spool: f, Commit: f.commit, Limit: func(ours.Login) int64 { return 20 << 20 },
+		n := NewQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Quota: f, Spool: f, Commit: f.commit, Level: f.level,
 			Folders: noFolders,
 			Now:     func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&bytes.Buffer{}, nil)), Clustered: true,
 			Owners: func(ours.Login) Recipients {
@@ -103,6 +111,7 @@ func withQuotaNotifier(t *testing.T, locale mailgen.Locale, fn func(f *quotaFixt
 		n.SetLeader(true)
 		ctx, cancel := context.WithCancel(t.Context())
 		go n.Run(ctx)
+		synctest.Wait()
 		fn(f, n)
 		cancel()
 		synctest.Wait()
@@ -139,11 +148,33 @@ func TestCustomerIsWarnedOncePerThreshold(t *testing.T) {
 	})
 }
 
+// The mail has already left again. A new leader sends what the former one has left.
+func TestADueWarningIsSentAtOnce(t *testing.T) {
+	for name, wake := range map[string]func(*QuotaNotifier){
+		"effect":     func(n *QuotaNotifier) { n.Wake("jansen") },
+		"new leader": func(n *QuotaNotifier) { n.SetLeader(true) },
+	} {
+		withQuotaNotifier(t, mailgen.English, func(f *quotaFixture, n *QuotaNotifier) {
+			f.messages = nil
+			f.due = quota.WarnPercent
+			wake(n)
+			synctest.Wait()
+			if len(f.notices) != 1 {
+				t.Fatalf("%s: %d warnings", name, len(f.notices))
+			}
+			text := f.notices[0]
+			if !strings.Contains(text, "17MiB of its 18MiB") || !strings.Contains(text, "tenth") || strings.Contains(text, "oldest") {
+				t.Errorf("%s: %s", name, text)
+			}
+		})
+	}
+}
+
 func TestQuotaWarningWithoutRecipientIsLogged(t *testing.T) {
 	var log bytes.Buffer
 	f := &quotaFixture{used: 17 << 20}
-	n := NewQuotaNotifier(QuotaDeps{Quota: f, Commit: f.commit, Limit: func(ours.Login) int64 { return 20 << 20 }, Owners: func(ours.Login) Recipients { return Recipients{} }, Log: slog.New(slog.NewTextHandler(&log, nil))})
-	n.poll(t.Context())
+	n := NewQuotaNotifier(QuotaDeps{Quota: f, Commit: f.commit, Level: f.level, Owners: func(ours.Login) Recipients { return Recipients{} }, Log: slog.New(slog.NewTextHandler(&log, nil))})
+	n.check(t.Context(), true)
 	if got := log.String(); !strings.Contains(got, "no contact address or mailbox") || !strings.Contains(got, "account=jansen percent=80") || strings.Contains(got, "quota warning queued") || f.threshold != quota.WarnPercent {
 		t.Errorf("at %d the log says %s", f.threshold, got)
 	}

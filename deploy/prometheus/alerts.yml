@@ -42,6 +42,14 @@ groups:
           summary: "{{ $value }} queues are stuck because the destination server rejects all mail"
           action: "Find the queues marked BAD in 'bsmtpd queue summary', then run 'bsmtpd account explain LOGIN'. If there are many, check whether your source IP is on a DNSBL."
 
+      - alert: BsmtpdAccountRefusesMail
+        expr: max by (account) (bsmtpd_quota_refusing) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Account {{ $labels.account }} is full and rejects or defers new mail"
+          action: "Run 'bsmtpd account explain LOGIN', then raise the quota with 'bsmtpd account set LOGIN --quota SIZE'."
+
       - alert: BsmtpdPasswordsGuessed
         expr: increase(bsmtpd_auth_rate_limited_total[1h]) > 0
         labels: {severity: ticket}

@@ -106,6 +106,7 @@ func HasSettings(file []byte) bool {
 var inheritedKeys = []string{
 	"node.provider_domains", "node.cluster.election_timeout", "smtpd.postmaster", "smtpd.max_message",
 	"relay.dkim.domain", "relay.srs_domain", "relay.spf.include", "filter.defaults", "filter.upstream_mx", "api.mx_hosts",
+	"mailbox.max_deleted_bytes",
 	"portal.enabled", "portal.name", "portal.url", "portal.require_2fa",
 	"acme.directory", "acme.email", "acme.names", "acme.ecdsa", "acme.eab_key_id", "acme.eab_key",
 }

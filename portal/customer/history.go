@@ -95,7 +95,7 @@ func actorLabel(req *web.Request, e *wire.HistoryEvent) string {
 	}
 	kind, name, _ := strings.Cut(e.By, "/")
 	switch {
-	case e.By == "":
+	case e.By == "" || e.IsEviction():
 		return ""
 	case e.What == "collected" || e.What == "deleted": // the customer did this; show the protocol and IP address
 		if protocol, address, ok := splitClient(e.By); ok {
@@ -221,6 +221,9 @@ func showTimeline(req *web.Request) error {
 	slices.SortStableFunc(events, func(a, b wire.HistoryEvent) int { return a.Time.Compare(b.Time) })
 	for _, e := range events {
 		s := timelineStep{At: e.Time, Name: e.What, By: actorLabel(req, &e), To: strings.Join(e.Recipients, ", "), Reply: eventText(req, &e), Failed: e.What == "returned" || e.What == "expired" || e.What == "tried"}
+		if e.IsEviction() {
+			s.Name = "evicted"
+		}
 		if row.Sent && e.What == "delivered" {
 			s.Name = "delivered-outbound"
 		}

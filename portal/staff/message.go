@@ -186,6 +186,9 @@ var eventLabels = map[string]struct {
 
 func (p *messagePage) addEvent(r *wire.HistoryRow, e *wire.HistoryEvent) {
 	info := eventLabels[e.What]
+	if e.IsEviction() {
+		info.label = "Deleted from Junk for"
+	}
 	to := e.Recipients
 	if len(to) == 0 {
 		to = r.Recipients

@@ -263,10 +263,10 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		fixes:   []fixButton{rulesLink},
 	},
 	wire.TopicQuota: {
-		Title:   "Accounts over the default quota",
-		Meaning: "The default quota was lowered in the configuration, and some customers already store more than that.",
+		Title:   "Full accounts",
+		Meaning: "These customers have no room for new mail, usually because their server is down or their mailbox is not read.",
 		Effect:  "Their stored mail is safe. New mail for them is rejected, or deferred if the operator has chosen that.",
-		Action:  "Ask an operator to give these customers a quota of their own, or to raise the default again.",
+		Action:  "Raise the quota on the customer's page, or ask them to fetch or delete mail.",
 	},
 	wire.TopicNAS: {
 		Title:   "Access server reports no logins",

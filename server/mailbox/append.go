@@ -14,7 +14,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/mail"
-	"bsmtpd/quota"
 	"bsmtpd/spool/folders"
 )
 
@@ -30,7 +29,7 @@ func (m *Mailbox) CheckAppend(size int64) error {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("message exceeds the size limit of %s", mail.Size(limit)))
 	}
 	used, limit, err := m.Quota()
-	if err == nil && !quota.Fits(quota.Usage{Bytes: used}, size, limit) {
+	if err == nil && size > limit-used {
 		err = folders.QuotaError(used, limit)
 	}
 	if err == nil {

@@ -29,7 +29,7 @@ type Config struct {
 	MaxPerAccount  int       `key:"max_per_account" default:"200" reload:"yes" doc:"Maximum concurrent connections per account on this node. Mail clients keep one open for each folder they monitor."`
 	MaxMessage     mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Maximum size of a message that a customer uploads to a folder."`
 
-	MaxDeletedBytes mail.Size `key:"max_deleted_bytes" default:"1GiB" reload:"yes" doc:"For each account, up to this much mail that the customer has deleted by POP3, IMAP or webmail is kept for spool.trash_retention, so that an operator can restore it. It does not count against the quota; the oldest is evicted first. Use the same value on all nodes. 0: deleted mail is destroyed at once."`
+	MaxDeletedBytes mail.Size `key:"max_deleted_bytes" default:"1GiB" reload:"yes" doc:"For each account, up to this much mail that the customer has deleted by POP3, IMAP or webmail, or spam that gave way to wanted mail, is kept for spool.trash_retention, so that an operator can restore it. It does not count against the quota; the oldest is evicted first. Use the same value on all nodes. 0: deleted mail is destroyed at once."`
 }
 
 // POP3 holds the POP3 listen addresses.

@@ -15,7 +15,6 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/quota"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 )
@@ -43,13 +42,11 @@ func (q *nullQueue) Lookup(mail.Address) (directory.Destination, error) {
 	return directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "jansen"}}, nil
 }
 
-func (q *nullQueue) Usage(mail.Login) (quota.Usage, error) { return quota.Usage{}, nil }
-
 func benchServer(b *testing.B) string {
 	q := &nullQueue{}
 	cfg := defaultConfig(b)
 	log := slog.New(slog.NewTextHandler(io.Discard, nil))
-	s, err := New(cfg, Deps{Host: host.System(), TempDir: b.TempDir(), Queue: q, Directory: q, Usage: q,
+	s, err := New(cfg, Deps{Host: host.System(), TempDir: b.TempDir(), Queue: q, Directory: q, Quota: fakeQuota{},
 		DirectoryVersion: func() uint64 { return 1 },
 		Limits:           func() directory.Limits { return directory.Limits{Quota: 1 << 40} }, Admit: func() error { return nil },
 		Log: log, MailLog: metric.NewMailLog(log), Metrics: metric.New()})

@@ -139,7 +139,7 @@ func (f *fixture) serve() *fixture {
 	f.t.Helper()
 	f.reg = metric.New()
 	log := slog.New(slog.NewTextHandler(lockedWriter{f}, nil))
-	s, err := New(f.cfg, Deps{Host: host.Host{Net: f.net, FS: host.MemFS(f.disk)}, Hostname: "mx.example", TempDir: "data/tmp", Queue: f, Directory: f, Usage: fakeUsage{f},
+	s, err := New(f.cfg, Deps{Host: host.Host{Net: f.net, FS: host.MemFS(f.disk)}, Hostname: "mx.example", TempDir: "data/tmp", Queue: f, Directory: f, Quota: fakeQuota{},
 		DirectoryVersion: f.directoryVersion,
 		Limits: func() directory.Limits {
 			return directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30, DeferWhenFull: f.deferWhenFull}
@@ -289,13 +289,19 @@ func (f *fixture) directoryVersion() uint64 {
 	return 2
 }
 
-type fakeUsage struct{ f *fixture }
+// fakeQuota has no spam to evict. Only the account "full" stores mail.
+type fakeQuota struct{}
 
-func (u fakeUsage) Usage(l mail.Login) (quota.Usage, error) {
-	if l == "full" {
-		return quota.Usage{Bytes: 20 << 20, Messages: 9}, nil
+func (fakeQuota) Level(a *directory.Account, _ spool.QueueName, _ int64) (quota.Level, error) {
+	level := quota.Level{Limit: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30}.QuotaOf(a)}
+	if a.Login == "full" {
+		level.Used = 20 << 20
 	}
-	return quota.Usage{}, nil
+	return level, nil
+}
+
+func (fakeQuota) FitsWanted(_ mail.Login, level quota.Level, size int64) (bool, error) {
+	return level.Excess(size) == 0, nil
 }
 
 func (f *fixture) stored() []storedMessage {

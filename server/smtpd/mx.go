@@ -11,7 +11,6 @@ import (
 	"bsmtpd/account/recipient"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
 
@@ -22,18 +21,11 @@ type Directory interface {
 	Customer(mail.Login) (mail.Login, error)
 }
 
-// UsageReader returns an account's storage usage. quota.Reader implements it.
-type UsageReader interface {
-	Usage(mail.Login) (quota.Usage, error)
-}
-
-var _ UsageReader = quota.Reader{}
-
 // mxHandler is the policy of the MX listener. It accepts mail from any client, but only for domains in the
 // directory.
 type mxHandler struct {
 	dir     recipient.Directory
-	usage   UsageReader
+	quota   QuotaReader
 	limits  func() directory.Limits
 	barrier func(context.Context) error // see Deps
 	filter  Filter
@@ -234,56 +226,7 @@ func (s *session) refusalReply(to mail.Address, d directory.Destination, refusal
 	return reject(reasonUnavailable, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: temporary lookup failure; try again later", to))
 }
 
-// checkQuota rejects or defers a recipient whose account or mailbox would exceed its quota.
-func (h mxHandler) checkQuota(s *session, to mail.Address, res *recipient.Result) error {
-	a := res.Holder()
-	if res.Move == directory.MovedAway {
-		return h.checkMovedQuota(s, to, a)
-	}
-	u, err := h.usage.Usage(a.Login)
-	if err != nil {
-		s.srv.log.Error("cannot read account usage", "account", string(a.Login), "error", err)
-		return err
-	}
-	// A complaint counts even if it cannot be stored, so the quota is left to DATA. That is safe only for a sole
-	// recipient, whose rejection needs no bounce.
-	isComplaint := to == s.tx.complaintRcpt && len(s.tx.to) == 0 && res.Expansion == nil
-	// Check the declared SIZE against the quota at RCPT, where the client can still report which recipient failed.
-	limit := h.limits().QuotaOf(a)
-	defers := h.limits().DefersWhenFull(a)
-	size := s.expectedSize()
-	if defers && s.tx.size <= limit { // after DATA, a copy that does not fit may bounce; an empty account defers nothing
-		size = max(size, min(s.tx.size+quota.AddedHeaderBytes, limit))
-	}
-	isFull := func() bool { return u.Bytes >= limit || !quota.Fits(u, size, limit) }
-	if isFull() && res.Queue().IsAccount() && s.srv.deps.ReturnedBytes != nil {
-		returned, err := s.srv.deps.ReturnedBytes(a.Login)
-		if err != nil {
-			return err
-		}
-		u.Bytes -= returned
-	}
-	if isFull() {
-		if !isComplaint {
-			full := spool.TargetResult{Refusal: spool.OverQuota, Usage: u.Bytes, Quota: limit, Defers: defers}
-			return s.srv.overQuota(to, a.Login, s.tx.size, full)
-		}
-		s.tx.overQuotaRcpt = to
-	}
-	return nil
-}
-
 // beingMoved defers a recipient whose account is closed for a move between clusters.
 func beingMoved(to mail.Address) *rejection {
 	return reject(reasonUnavailable, 451, mail.Status{4, 2, 1}, fmt.Sprintf("<%s>: the mailbox is being moved to another server; try again later", to))
-}
-
-// checkMovedQuota defers a recipient whose account has moved and has no room. The reply is never permanent, because
-// this cluster's knowledge of the quota may be outdated.
-func (h mxHandler) checkMovedQuota(s *session, to mail.Address, a *directory.Account) error {
-	room, err := s.srv.deps.MovedHasRoom(a.Login, h.limits().QuotaOf(a))
-	if err != nil || room {
-		return asTemporary(err)
-	}
-	return reject(reasonQuota, 452, mail.Status{4, 2, 2}, fmt.Sprintf("<%s>: the mailbox is full; try again later", to))
 }

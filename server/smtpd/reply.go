@@ -240,7 +240,7 @@ func quarantineDeferral(m *spool.Enqueue, result spool.EnqueueResult) *rejection
 // DATA. Replies reveal only that a mailbox is full and what fills it, or that it is unavailable. The login, the
 // sizes and the reason appear only in the log and in "bsmtpd account explain".
 func (s *Server) overQuota(addr mail.Address, login mail.Login, size int64, full spool.TargetResult) *rejection {
-	if size > full.Quota { // freeing space would not help
+	if size > full.Quota && !full.Defers { // freeing space would not help, and no other recipient needs a retry
 		return reject(reasonQuota, 552, mail.Status{5, 2, 3}, withAddress(addr, "message is larger than the entire mailbox quota")).
 			withCause(policy.CauseTooLarge).
 			withDetail("account %s has a quota of %s, and the message size is %s", login, mail.Size(full.Quota), mail.Size(size))

@@ -49,7 +49,7 @@ type Deps struct {
 	TempDir       string // for large messages; created if missing, and files named smtpd-* in it are removed
 	Queue         Queue
 	Directory     Directory
-	Usage         UsageReader
+	Quota         QuotaReader
 	Limits        func() directory.Limits
 	Filter        Filter                // nil accepts everything
 	Outbound      OutboundChecker       // nil if there is no relay
@@ -64,9 +64,6 @@ type Deps struct {
 	OnDemand      OnDemand              // nil disables ETRN and ATRN
 	Grants        GrantValidator        // nil disables revalidation of logins
 	ODMRAuth      Authenticator         // verifies the separate ATRN secrets; if nil, Auth is used
-
-	// ReturnedBytes returns an account's quota.Overflow.Returned. It may be nil.
-	ReturnedBytes func(mail.Login) (int64, error)
 
 	// MovedHasRoom reports whether more mail can be accepted for an account that has moved to another cluster, given
 	// its quota in bytes.
@@ -150,7 +147,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		deps.Forwarder = noopForwarder{}
 	}
 	s := &Server{deps: deps, log: deps.Log, mailLog: deps.MailLog, sessions: map[*session]struct{}{}, fallbacks: lru.New[fallbackKey, struct{}](maxFallbacks)}
-	mx := mxHandler{newAddressCache(deps.Directory, deps.DirectoryVersion), deps.Usage, deps.Limits, deps.Barrier, deps.Filter,
+	mx := mxHandler{newAddressCache(deps.Directory, deps.DirectoryVersion), deps.Quota, deps.Limits, deps.Barrier, deps.Filter,
 		newNoForwardCache(deps.Forwarder, deps.DirectoryVersion), deps.Postmaster}
 	if err := s.addListener(&listener{name: "smtpd", handler: mx}, cfg); err != nil {
 		return nil, err

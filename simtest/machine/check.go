@@ -158,6 +158,7 @@ func (m *spoolModel) checkUsage(node *replica) {
 			fail(3, "account %s is charged %d bytes in %d messages, and holds %d in %d", login, u.Bytes, u.Messages, bytes, messages)
 		}
 	}
+	m.checkWarnings(node)
 	var err error
 	for q := range node.spool().Queues("", &err) {
 		bytes, messages := m.totals(func(name spool.QueueName) bool { return name == q.Name })

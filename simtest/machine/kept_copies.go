@@ -44,10 +44,11 @@ type forwardNotice struct {
 func (m *spoolModel) recordNotKept(t spool.Target, cause spool.Item) {
 	login := t.Queue.Login()
 	o := m.overflows[login]
-	if o.NotKeptQuota == m.quotaOf(login) {
+	_, limit := m.levelOf(t.Queue, 0)
+	if o.NotKeptQuota == limit {
 		return
 	}
-	o.NotKeptQuota = m.quotaOf(login)
+	o.NotKeptQuota = limit
 	m.overflows[login] = o
 	m.forwardNotices[forwardNotice{cause, spool.ForwardReport{Kind: spool.ReportNotKept, Source: t.To[0].Forwarding.ForwardSource}}] = true
 }

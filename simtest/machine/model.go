@@ -36,6 +36,7 @@ type baseModel struct {
 	settings  machine.Settings
 	accounts  map[mail.Login]int64 // each account's configured quota
 	domains   map[mail.Domain]mail.Login
+	isPushed  map[mail.Domain]bool
 	createdAt map[mail.Login]mail.Time // each account's creation time
 }
 
@@ -87,6 +88,7 @@ func newModel() *model {
 		settings:  machine.DefaultSettings(),
 		accounts:  map[mail.Login]int64{},
 		domains:   map[mail.Domain]mail.Login{},
+		isPushed:  map[mail.Domain]bool{},
 		createdAt: map[mail.Login]mail.Time{},
 	}
 	m := &model{baseModel: base, accountRouting: map[mail.Login]bool{}, domainRouting: map[mail.Domain]bool{}}
@@ -147,6 +149,7 @@ func (m *model) putDomains(c directory.PutDomains, results []directory.PutResult
 				m.detachDomain(it.Domain.Name)
 			}
 			m.domains[it.Domain.Name] = it.Domain.Login
+			m.isPushed[it.Domain.Name] = it.Domain.IsPushed()
 			m.domainRouting[it.Domain.Name] = it.Domain.Subdomains
 			m.ownership.restore(it.Domain.Name)
 		}
@@ -211,7 +214,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	if m.limits.removeAccount(c.Login); !c.KeepUsage {
 		m.limits.resetAccount(c.Login)
 	}
-	delete(m.notices.warnedThreshold, c.Login)
+	delete(m.spool.warnings, c.Login)
 	if m.membership.minProtocol() >= 12 {
 		m.dnsWatch.removeAccount(c.Login)
 	}

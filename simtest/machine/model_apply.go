@@ -32,12 +32,15 @@ import (
 func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 	m.spool.grace.update(m.spool)
 	defer m.mailbox.syncEntries()
+	defer m.spool.finishCharges(r.Err)
+	m.spool.isNotice = false
 	if handled := m.inbox.apply(index, p, r); handled {
 		return
 	}
 	p = p.modeled()
 	switch c := p.payload.(type) {
 	case spool.Enqueue:
+		m.spool.isNotice = true
 		m.enqueueNotice(index, c, p.body, r)
 	case machine.EnqueueFiltered:
 		m.spool.enqueue(index, c.Message, p.body, r)
@@ -211,7 +214,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 			expectErr(r.Err, true, mail.Conflict)
 			break
 		}
-		hasNewerData := m.inbox.hasRecords() || m.settings != m.settings.ForPreviousRelease()
+		hasNewerData := m.inbox.hasRecords() || m.settings != m.settings.ForProtocol(machine.DowngradeProtocol)
 		if c.AfterLogin == "" && hasNewerData {
 			expectErr(r.Err, true, mail.Conflict)
 			break
@@ -232,7 +235,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.folders.downgrade()
 		clear(m.lists.entries)
 		clear(m.history.attempts)
-		clear(m.notices.warnedThreshold)
+		clear(m.spool.warnings)
 		clear(m.outages.open)
 		m.dnsWatch.reset()
 		clear(m.rules.byID)

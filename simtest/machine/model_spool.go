@@ -125,6 +125,10 @@ type spoolModel struct {
 	failed         map[copyKey]failedCopy
 	overflows      map[mail.Login]quota.Overflow
 	forwardNotices map[forwardNotice]bool
+
+	isNotice     bool // the current command stores a DSN or a similar notice
+	warnings     map[mail.Login]warningState
+	beforeCharge map[mail.Login]int // the thresholds of the accounts that the current command charges; see finishCharges
 }
 
 func newSpoolModel(base *baseModel, rules *ruleModel, folderState *folderModel) *spoolModel {
@@ -155,6 +159,9 @@ func newSpoolModel(base *baseModel, rules *ruleModel, folderState *folderModel) 
 		failed:         map[copyKey]failedCopy{},
 		overflows:      map[mail.Login]quota.Overflow{},
 		forwardNotices: map[forwardNotice]bool{},
+
+		warnings:     map[mail.Login]warningState{},
+		beforeCharge: map[mail.Login]int{},
 	}
 }
 
@@ -198,28 +205,6 @@ func (m *spoolModel) quotaOf(login mail.Login) int64 {
 	return m.settings.Limits.QuotaOf(&directory.Account{Quota: m.accounts[login]})
 }
 
-// checkQuota predicts whether q's account accepts size more bytes.
-func (m *spoolModel) checkQuota(q spool.QueueName, size int64) spool.Refusal {
-	login := q.Login()
-	if login == "" {
-		return spool.Accepted
-	}
-	if _, ok := m.accounts[login]; !ok {
-		return spool.NoAccount
-	}
-	if q.IsQuarantine() {
-		return spool.Accepted
-	}
-	used, _ := m.usage(login)
-	if q.IsAccount() {
-		used -= m.overflows[login].Returned
-	}
-	if !m.ignoreQuota && used+size > m.quotaOf(login) {
-		return spool.OverQuota
-	}
-	return spool.Accepted
-}
-
 // enqueue checks the reply to an enqueue command, and adds the message to the model.
 func (m *spoolModel) enqueue(index uint64, a spool.EnqueueFiltered, body []byte, r machine.Reply) {
 	c := a.Enqueue
@@ -237,7 +222,7 @@ func (m *spoolModel) enqueue(index uint64, a spool.EnqueueFiltered, body []byte,
 		expectErr(r.Err, true, mail.Invalid)
 		return
 	}
-	refusals := m.refusals(a)
+	refusals, defersAll := m.predictTargets(a)
 	accepted := slices.Contains(refusals, spool.Accepted)
 	if c.SettlesDSN != nil && accepted {
 		if m.settleDSN(*c.SettlesDSN, stateDSNSent, r.Err); r.Err != nil {
@@ -254,8 +239,7 @@ func (m *spoolModel) enqueue(index uint64, a spool.EnqueueFiltered, body []byte,
 			fail(guarantee, "a message of %d bytes for %s was answered with refusal %d; expected %d", c.Size, c.Targets[i].Queue, res.Refusal, refusals[i])
 		}
 		q := c.Targets[i].Queue
-		defers := m.settings.Limits.DeferWhenFull && !q.IsQuarantine() && sizeOf(a, i) <= m.quotaOf(q.Login())
-		if res.Refusal == spool.OverQuota && res.Defers != defers {
+		if res.Refusal == spool.OverQuota && res.Defers != (defersAll || m.defersWhenFull(a, i)) {
 			fail(0, "a message of %d bytes for the full queue %s was answered with %+v", sizeOf(a, i), q, res)
 		}
 	}
@@ -309,14 +293,20 @@ func (m *spoolModel) storeCopies(a spool.EnqueueFiltered, id mail.ID, content st
 }
 
 // refusals predicts the Refusal for each target of a message.
-func (m *spoolModel) refusals(a spool.EnqueueFiltered) (out []spool.Refusal) {
+func (m *spoolModel) refusals(a spool.EnqueueFiltered) []spool.Refusal {
+	out, _ := m.predictTargets(a)
+	return out
+}
+
+// predictTargets is like refusals, and also reports whether a full account defers the whole message.
+func (m *spoolModel) predictTargets(a spool.EnqueueFiltered) (out []spool.Refusal, defersAll bool) {
 	reserved := map[mail.Login]int64{} // quota used by earlier targets
+	var isOver []bool
 	for i, t := range a.Enqueue.Targets {
 		login, size := t.Queue.Login(), sizeOf(a, i)
-		refusal := m.checkQuota(t.Queue, reserved[login]+size)
-		if refusal == spool.OverQuota && m.isQuotaExempt(a.Enqueue) {
-			refusal = spool.Accepted
-		}
+		refusal := m.checkQuotaBeside(t.Queue, size, reserved[login], m.ignoreQuota || m.isQuotaExempt(a.Enqueue))
+		used, limit := m.levelOf(t.Queue, reserved[login])
+		isOver = append(isOver, used > limit)
 		if refusal == spool.Accepted && !t.Queue.IsQuarantine() {
 			reserved[login] += size
 		}
@@ -326,15 +316,16 @@ func (m *spoolModel) refusals(a spool.EnqueueFiltered) (out []spool.Refusal) {
 		omitKeptCopies(a.Enqueue.Targets, out)
 	}
 	isRefused := func(r spool.Refusal) bool { return r != spool.Accepted && r != spool.NotKept }
-	if a.AllOrNone && slices.ContainsFunc(out, isRefused) {
+	defersAll = m.keepDeferred(a, out, isOver)
+	if defersAll || a.AllOrNone && slices.ContainsFunc(out, isRefused) {
 		for i := range out {
 			if out[i] == spool.Accepted {
 				out[i] = spool.OtherTargetRefused
 			}
 		}
-		return out
+		return out, defersAll
 	}
-	return m.applyQuarantineLimits(a, out)
+	return m.applyQuarantineLimits(a, out), false
 }
 
 // bounce fails the remaining recipients of a message and removes it from its queue.

@@ -1,12 +1,11 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
-	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
 
@@ -47,16 +46,14 @@ type noticeModel struct {
 	*baseModel
 	spool *spoolModel
 
-	warnedThreshold map[mail.Login]int     // each account's current quota warning threshold
-	digestCursor    map[mail.Login]mail.ID // the last quarantined message reported to each account
+	digestCursor map[mail.Login]mail.ID // the last quarantined message reported to each account
 }
 
 func newNoticeModel(base *baseModel, spoolState *spoolModel) *noticeModel {
 	return &noticeModel{
-		baseModel:       base,
-		spool:           spoolState,
-		warnedThreshold: map[mail.Login]int{},
-		digestCursor:    map[mail.Login]mail.ID{},
+		baseModel:    base,
+		spool:        spoolState,
+		digestCursor: map[mail.Login]mail.ID{},
 	}
 }
 
@@ -93,21 +90,20 @@ func (m *noticeModel) checkDigests(node *replica) {
 	}
 }
 
-// quotaThreshold returns the warning threshold that an account has currently reached.
+// quotaThreshold returns the threshold of an account's next warning: the one that is due, or else the current one.
 func (m *noticeModel) quotaThreshold(login mail.Login) int {
-	used, _ := m.spool.usage(login)
-	return quota.Threshold(used, m.settings.Limits.QuotaOf(&directory.Account{Quota: m.accounts[login]}), m.warnedThreshold[login])
+	return cmp.Or(m.spool.warnings[login].due, m.spool.thresholdOf(login))
 }
 
 // sendQuotaWarning checks that a customer is warned once for each threshold that they reach.
 func (m *noticeModel) sendQuotaWarning(index uint64, c machine.SendQuotaWarning, body []byte, r machine.Reply) {
 	_, exists := m.accounts[c.Login]
-	if !exists || m.quotaThreshold(c.Login) != c.Threshold || c.Threshold == m.warnedThreshold[c.Login] {
+	if !exists || m.quotaThreshold(c.Login) != c.Threshold || c.Threshold == m.spool.warnings[c.Login].warned {
 		expectErr(r.Err, true, mail.NotFound)
 		return
 	}
-	higher := c.Threshold > m.warnedThreshold[c.Login]
-	m.warnedThreshold[c.Login] = c.Threshold
+	higher := c.Threshold > m.spool.warnings[c.Login].warned
+	m.spool.warnings[c.Login] = warningState{warned: c.Threshold}
 	if !higher {
 		expectErr(r.Err, false, 0)
 		return

@@ -422,7 +422,7 @@ func (g *noticeGenerator) problemCommand() proposal {
 func (g *noticeGenerator) quotaWarning() proposal {
 	c := machine.SendQuotaWarning{Login: pick(g.rng, logins...), Threshold: pick(g.rng, 0, quota.WarnPercent, quota.CriticalPercent)}
 	for _, login := range logins {
-		if _, exists := g.base.accounts[login]; exists && g.notices.quotaThreshold(login) != g.notices.warnedThreshold[login] && g.rng.IntN(4) > 0 {
+		if _, exists := g.base.accounts[login]; exists && g.notices.quotaThreshold(login) != g.notices.spool.warnings[login].warned && g.rng.IntN(4) > 0 {
 			c.Login, c.Threshold = login, g.notices.quotaThreshold(login)
 		}
 	}

@@ -235,5 +235,9 @@ func withCRLF(size int64) int64 { return size + size/20 }
 func (p *Plan) quotaFor(a *Account, used int64) (quota int64, pending bool) {
 	const mib = 1 << 20
 	need := max(used, a.MailboxBytes) + a.QueuedBytes + p.headroom
+	isPushed := func(d *Domain) bool { return d.Kind == directory.KindPush && p.Accounts[d.Login] == a }
+	if a.MailboxBytes > 0 && a.Owner == "" && slices.ContainsFunc(p.Domains, isPushed) {
+		need += need / 9 // the mailbox leaves a tenth to pushed mail
+	}
 	return min((need+mib-1)/mib*mib, directory.MaxQuota), a.QueuedBytes > 0 || a.MailboxBytes > used
 }
