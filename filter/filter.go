@@ -93,6 +93,9 @@ type Deps struct {
 	// ReadBarrier waits until the state is up to date. It is nil if the state always is.
 	ReadBarrier func(context.Context) error
 
+	// IsRelayClient reports whether a customer's server may relay from the address.
+	IsRelayClient func(netip.Addr) bool
+
 	ListSync ListSync // nil if no recipient list is synced
 
 	HasCalloutTurn func() bool // see probe.VerifierDeps.HasTurn

@@ -156,8 +156,9 @@ func (fx *fixture) serve() (stop func()) {
 	f, err := filter.New(fx.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,
 		Votes: votes.Reader{R: fx.db}, Users: users.Reader{R: fx.db},
 		Policy: policy.Reader{R: fx.db}, Lists: lists.Reader{R: fx.db}, Learned: learned.Reader{R: fx.db}, History: history.Reader{R: fx.db}, ListSync: fx.listSync, Proposer: fx, ReadBarrier: fx.readBarrier, Version: fx.version.Load, Now: fx.now,
-		Spool:       spool.Reader{R: fx.db},
-		ReportDMARC: fx.reportDMARC, Self: &smtpclient.Identity{Hostname: "mx.provider.example"}, Log: log, Metrics: fx.reg})
+		Spool:         spool.Reader{R: fx.db},
+		IsRelayClient: func(a netip.Addr) bool { return a.String() == formerClientIP },
+		ReportDMARC:   fx.reportDMARC, Self: &smtpclient.Identity{Hostname: "mx.provider.example"}, Log: log, Metrics: fx.reg})
 	fx.must(err)
 	fx.filter = f
 	s, err := smtpd.New(fx.cfg.SMTPD, smtpd.Deps{Host: h, Hostname: "mx.provider.example", TempDir: fx.tempDir, Queue: fx, Directory: dir, Quota: capacity.Reader{R: fx.db, Limits: limits()},
@@ -446,6 +447,11 @@ func (fx *fixture) sendExpect(client string, from mail.Address, data string, to 
 
 // signDKIM signs a message for domain (RFC 6376, RFC 8463) and publishes the key in the fake DNS.
 func (fx *fixture) signDKIM(domain, data string) string {
+	return fx.signDKIMUntil(domain, data, time.Now().AddDate(10, 0, 0))
+}
+
+// signDKIMUntil is like signDKIM, with an expiration time.
+func (fx *fixture) signDKIMUntil(domain, data string, expires time.Time) string {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	base := base64.StdEncoding.EncodeToString
 	fx.dns.update(func() {
@@ -459,7 +465,8 @@ func (fx *fixture) signDKIM(domain, data string) string {
 		}
 	}
 	sum := sha256.Sum256([]byte(body))
-	field := "DKIM-Signature: v=1; a=ed25519-sha256; c=simple/simple; d=" + domain + "; s=s; h=from;\r\n bh=" + base(sum[:]) + "; b="
+	field := "DKIM-Signature: v=1; a=ed25519-sha256; c=simple/simple; d=" + domain + "; s=s; h=from;\r\n" +
+		fmt.Sprintf(" x=%d; bh=%s; b=", expires.Unix(), base(sum[:]))
 	sum = sha256.Sum256([]byte(from + field))
 	return field + base(ed25519.Sign(key, sum[:])) + "\r\n" + data
 }

@@ -23,22 +23,23 @@ import (
 // recipients or for individual ones.
 type messageScan struct {
 	*Transaction
-	msg            policy.Message
-	view           mimeparse.Summary   // the Primary interpretation, views[0]
-	views          []mimeparse.Summary // indexed by mimeparse.Mode; includes Alternate if the message is ambiguous
-	report         mimeparse.Report    // empty unless the message is a bounce or similar report
-	findings       []policy.Finding    // apply to all recipients
-	rcptFindings   [][]policy.Finding  // indexed like Transaction.rcpts
-	auth           msgauth.Report
-	verifiedAuthor mail.Address                  // the only author, if authenticated; set by scoreSender
-	reputation     *learned.Reputation           // of verifiedAuthor's domain; nil until it is read
-	parsedAuthors  []mimeparse.Address           // see authors
-	scannerHeaders []string                      // headers that scanners asked to prepend
-	outbound       bool                          // the message is a customer's outbound mail
-	scannerScore   scannerScore                  // the contribution of Rspamd
-	domainListed   bool                          // a domain blocklist has matched
-	fingerprint    classifier.CompactFingerprint // set by classify if votes can apply
-	err            error                         // set if no verdict is possible now
+	msg             policy.Message
+	view            mimeparse.Summary   // the Primary interpretation, views[0]
+	views           []mimeparse.Summary // indexed by mimeparse.Mode; includes Alternate if the message is ambiguous
+	report          mimeparse.Report    // empty unless the message is a bounce or similar report
+	findings        []policy.Finding    // apply to all recipients
+	rcptFindings    [][]policy.Finding  // indexed like Transaction.rcpts
+	auth            msgauth.Report
+	hasForgedSender bool
+	verifiedAuthor  mail.Address                  // the only author, if authenticated; set by scoreSender
+	reputation      *learned.Reputation           // of verifiedAuthor's domain; nil until it is read
+	parsedAuthors   []mimeparse.Address           // see authors
+	scannerHeaders  []string                      // headers that scanners asked to prepend
+	outbound        bool                          // the message is a customer's outbound mail
+	scannerScore    scannerScore                  // the contribution of Rspamd
+	domainListed    bool                          // a domain blocklist has matched
+	fingerprint     classifier.CompactFingerprint // set by classify if votes can apply
+	err             error                         // set if no verdict is possible now
 }
 
 // runStage runs a stage and records its duration. A panic marks the message as unscanned, so that a message that
@@ -105,6 +106,7 @@ func (sc *messageScan) checkAuth(ctx context.Context) {
 		return
 	}
 	sc.authResult = &sc.auth
+	sc.hasForgedSender = sc.isSenderForged(ctx, func() msgauth.Report { return sc.auth })
 	d := &sc.auth.DMARC
 	if d.Result != msgauth.Fail || d.Vouched {
 		return

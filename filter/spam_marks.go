@@ -3,10 +3,8 @@ package filter
 import (
 	"slices"
 
-	"bsmtpd/account/ownership"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/mail/msgauth"
 )
 
 // spamMarks are the parameters of the summary header that change how spam is treated in the queue.
@@ -25,7 +23,7 @@ func (sc *messageScan) spamMarks(outcomes []policy.Outcome) []spamMarks {
 			marks[i].base = sc.scoreBase(i)
 		case outcomes[i].Verdict == policy.Tag:
 			marks[i].junk = rules.Junk
-			marks[i].forged = sc.hasForgedSender() && rules.Decide(withoutDMARC(sc.findingsFor(i))).Verdict >= policy.Tag
+			marks[i].forged = sc.hasForgedSender && rules.Decide(withoutDMARC(sc.findingsFor(i))).Verdict >= policy.Tag
 		}
 	}
 	if len(marks) > 1 && slices.ContainsFunc(marks, func(m spamMarks) bool { return m != spamMarks{} }) {
@@ -57,18 +55,6 @@ func (sc *messageScan) keepSharedMarks(marks []spamMarks) {
 			}
 		}
 	}
-}
-
-// hasForgedSender reports whether the envelope sender fails SPF, and has no aligned DKIM signature that is or may be valid.
-// A trusted ARC sealer that vouches for the message has broken both by forwarding it.
-func (sc *messageScan) hasForgedSender() bool {
-	if sc.auth.SPF.Result != msgauth.Fail || sc.auth.SPF.FromHELO || sc.auth.DMARC.Vouched {
-		return false
-	}
-	return !slices.ContainsFunc(sc.auth.DKIM, func(s msgauth.Signature) bool {
-		mayPass := s.Result == msgauth.Pass || s.Result == msgauth.TempError
-		return mayPass && ownership.Aligned(s.Domain, sc.client.From.Domain())
-	})
 }
 
 // holders returns the account and user mailboxes that may store the recipient's copy. There is at least one.

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"net/netip"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/recipient"
@@ -34,6 +35,12 @@ func (n *Node) noticeRouter() notice.Router {
 
 func (a stateAdapter) commitAbuseNotice(ctx context.Context, c relay.Client, since mail.Time, msg spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	return a.Node.SendAbuseNotice(ctx, machine.SendAbuseNotice{Client: c, Since: since, Notice: msg}, body)
+}
+
+// isRelayClient reports whether an address is that of a customer's sending server, or in a relay network.
+func (a stateAdapter) isRelayClient(addr netip.Addr) bool {
+	_, found, _ := a.Node.Relay().ExclusiveClientAt(addr)
+	return found
 }
 
 // defersWhenFull reports whether an account defers mail when it is full. An unreadable account follows the default.

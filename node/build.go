@@ -144,6 +144,7 @@ func (n *Node) buildServices(b *buildState) error {
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: stateAdapter{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
 		Votes: cl.Votes(), Users: cl.Users(),
 		Learned: cl.Learned(), History: cl.History(), Spool: cl.Spool(), Folders: cl.Folders(), ListSync: n.ldapSync, Proposer: cl, ReadBarrier: b.readBarrier, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.scheduler.sources, RouteGuards: n.routeGuard, Lines: topology.Lines{Node: stateAdapter{cl}}, Log: n.log, Metrics: n.reg,
+		IsRelayClient:  stateAdapter{cl}.isRelayClient,
 		ReportDMARC:    func(h msgauth.Handling) { n.dmarcReports.Record(h) },
 		HasCalloutTurn: func() bool { return cl.Membership().HasTurn(c.Node.Name, cl.Now(), probe.RepeatInterval) },
 	})
@@ -189,13 +190,10 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
 		Host: n.hostWithTempFS(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.screened, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Quota: stateAdapter{cl}, UsageBreakdown: cl.Spool().UsageBreakdown,
 		Limits: stateAdapter{cl}.limits, OnRejected: n.refusalRecorder.RecordRefusal, Admit: n.admit, Barrier: b.readBarrier, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
-		Filter:    filterAdapter{n.filter},
-		Outbound:  n.outbound,
-		Smarthost: n.hasSmarthost,
-		IsRelayClient: func(a netip.Addr) bool {
-			_, found, _ := cl.Relay().ExclusiveClientAt(a)
-			return found
-		},
+		Filter:        filterAdapter{n.filter},
+		Outbound:      n.outbound,
+		Smarthost:     n.hasSmarthost,
+		IsRelayClient: stateAdapter{cl}.isRelayClient,
 		KeepSubjects:  n.historySubjects.Load,
 		Auth:          smtpAuth{n.auth, b.failedLogins.RecordRejection},
 		Grants:        n.auth,
@@ -238,6 +236,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		Advice: func(host string, reply mail.Reply) string { return n.delivery.Advice(host, reply) }, Usage: cl.Spool().UsageBreakdown,
 		LoginRetired: cl.Directory().LoginRetired, FormerMailbox: cl.Directory().FormerMailbox, Admit: cl.CheckIntake,
 		ReportHolder: cl.Relay().ReportHolder, ProviderDomains: cl.Directory().ProviderDomains, FollowsMX: n.outbound.FollowsMX,
+		IsSenderForged: n.filter.IsSenderForged, Protocol: cl.CommonProtocol,
 	})
 	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
 		Recipients: n.noticeRouter().ForQueue})

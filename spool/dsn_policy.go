@@ -12,6 +12,7 @@ import (
 const DSNPolicyVersion = 24
 
 // ForgedParam is the parameter of the filter's summary header that marks tagged spam with a forged envelope sender.
+// Its rejection causes no pending DSN. For other mail, the sender is checked later; see WithholdDSN.
 const ForgedParam = "sender=forged"
 
 // withholdsBounce reports whether a rejection of msg only puts it in the trash.

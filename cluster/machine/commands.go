@@ -302,6 +302,8 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 
 	465: {1, spool.RescanVersion, 0, handleNotice[RecordRescan]()},
 
+	470: {1, spool.WithholdVersion, 0, handleNoReply[spool.WithholdDSN](withholdDSN)},
+
 	kindRecallChunks: {1, 21, 0, onBodies(body.RecallChunks.Apply)},
 })
 

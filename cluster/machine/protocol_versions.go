@@ -90,6 +90,11 @@ import (
 //	    shared spam votes (votes.Version), which a new cluster turns on (policy.InitCluster);
 //	    the route option connections=N
 //	26  release 2.0.0
+//	    a mailbox leaves room for pushed mail, spam gives way to wanted mail, an account that defers never bounces,
+//	    and messages trigger quota warnings (capacity.Version);
+//	    mail for a disabled account or a removed domain is deferred (directory.DeferralVersion);
+//	    outbound queues hold mail for hosted domains (outbound.FollowMXVersion);
+//	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion)
 const ProtocolVersion = 26
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.

@@ -40,6 +40,7 @@ const (
 	discardSender  = "sender"
 	discardPoison  = "poison"
 	discardFlood   = "flood"
+	discardForged  = "forged"
 )
 
 // Config holds the settings for DSNs.
@@ -142,6 +143,10 @@ type Deps struct {
 	ReportHolder    func(mail.ForwardSource, mail.FailedCopy) (*directory.Account, mail.ForwardSource, error)
 	ProviderDomains []mail.Domain
 
+	// IsSenderForged is filter.Filter.IsSenderForged.
+	IsSenderForged func(ctx context.Context, from mail.Address, arrived mail.Time, body io.Reader) bool
+	Protocol       func() (int, error) // returns the protocol version that the cluster may use
+
 	// FollowsMX is outbound.Checker.FollowsMX. It may be nil.
 	FollowsMX func(ctx context.Context, sender mail.Login, res *recipient.Result) bool
 
@@ -161,6 +166,7 @@ type Service struct {
 	leader  atomic.Bool
 
 	limiter rateLimiter // used only by Run
+	checks  senderChecks
 
 	mu     sync.Mutex // guards the following fields; never held while blocking
 	cfg    Config
@@ -184,7 +190,7 @@ func New(cfg Config, d Deps) *Service {
 	s := &Service{deps: d, cfg: cfg, wake: make(chan struct{}, 1), merged: map[spool.DSNKey]bool{}, rand: d.Host.Rand("bounce"), metrics: metrics{
 		queued: d.Metrics.CounterVec("bounce_queued_total", "DSNs queued, by action: failed, delayed, relayed or delivered.", "action"),
 		discarded: d.Metrics.CounterVec("bounce_discarded_total", "DSNs discarded, by cause: refused (the sender's account is over quota or removed), sender (unknown local address), "+
-			"poison (could not be composed) or flood (too many pending for the sender).", "cause"),
+			"poison (could not be composed), flood (too many pending for the sender) or forged (the sender fails SPF).", "cause"),
 		limited: d.Metrics.Counter("bounce_limited_total", "Times that a sender reached the hourly bounce.per_sender limit, which delays further DSNs."),
 		retried: d.Metrics.Counter("bounce_retried_total", "Failed attempts to queue a DSN. Each is retried."),
 		panics:  d.Metrics.Counter("bounce_panics_total", "Panics while composing a DSN. Each indicates a bug and discards the DSN."),
@@ -227,6 +233,7 @@ func (s *Service) Wake() {
 
 // Run sends DSNs until ctx is done, and then returns nil.
 func (s *Service) Run(ctx context.Context) error {
+	defer s.checks.goroutines.Wait()
 	backoff := minRetryDelay
 	for ctx.Err() == nil {
 		if s.deps.Admit != nil && s.deps.Admit() != nil { // a scan would apply the rate limit without sending anything
@@ -269,6 +276,7 @@ func (s *Service) Run(ctx context.Context) error {
 func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 	now, limit := mail.At(time.Now()), s.config().PerSender
 	s.limiter.beginScan(now)
+	s.checks.beginScan()
 	originals := originalLoader{bodies: s.deps.RemoteBodies}
 	var after spool.DSNKey
 	var rest []spool.PendingDSN // the last message's records, which may continue on the next page
@@ -293,7 +301,10 @@ func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 			}
 		} else {
 			groups, rest = groupByMessage(append(rest, page...), lastPage)
-			var n int
+		}
+		groups, n := s.checkSenders(ctx, groups, &originals)
+		unsent += n
+		if limit > 0 {
 			groups, n = s.applyLimits(ctx, groups, now, limit)
 			coalescing += n
 		}

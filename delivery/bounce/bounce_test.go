@@ -36,6 +36,7 @@ type fixture struct {
 	pending   []spool.PendingDSN
 	sent      []sentDSN
 	discarded []spool.DiscardDSN
+	withheld  []spool.DSNKey
 	faults
 	destinations map[mail.Address]directory.Destination
 	forwards     map[mail.Address]*relay.Expansion
@@ -63,7 +64,8 @@ func newFixture(t *testing.T) *fixture {
 		refusals: map[mail.Address]spool.Refusal{}, resolveErr: map[mail.Address]error{}}}
 	log := slog.New(slog.NewTextHandler(&f.log, nil))
 	f.server = New(Config{Locale: "en", MaxOriginalSize: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
-		Host:  host.Host{Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
+		Host:     host.Host{Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
+		Protocol: func() (int, error) { return spool.WithholdVersion, nil }, IsSenderForged: isForgedByName,
 		Spool: f, Queue: f, Resolver: f, FormerMailbox: noFormerMailbox, Admit: f.admit, Metrics: metric.New(), Log: log, MailLog: metric.NewMailLog(log)})
 	return f
 }
@@ -165,6 +167,11 @@ func (f *fixture) ProposeCommand(ctx context.Context, req command.Request) (any,
 	switch cmd := req.Command().(type) {
 	case spool.DiscardDSN:
 		return nil, f.Discard(ctx, cmd)
+	case spool.WithholdDSN:
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.withheld = append(f.withheld, cmd.Key)
+		return nil, f.removePending(cmd.Key)
 	}
 	return nil, req.Unsupported()
 }

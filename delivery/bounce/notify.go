@@ -278,14 +278,19 @@ func refusalText(queue spool.QueueName, res spool.EnqueueResult) string {
 }
 
 func (s *Service) discard(ctx context.Context, dsn spool.PendingDSN, cause, reason string) error {
-	err := command.Do(ctx, s.deps.Queue, spool.DiscardDSN{Key: dsn.Key, Reason: strings.ToValidUTF8(reason[:min(len(reason), spool.MaxReplyTextBytes)], "")})
-	switch {
+	c := spool.DiscardDSN{Key: dsn.Key, Reason: strings.ToValidUTF8(reason[:min(len(reason), spool.MaxReplyTextBytes)], "")}
+	return s.drop(ctx, c, dsn.Key, cause, reason)
+}
+
+// drop proposes c, which deletes the pending DSN with the given key, and records that.
+func (s *Service) drop(ctx context.Context, c command.WithoutResult, key spool.DSNKey, cause, reason string) error {
+	switch err := command.Do(ctx, s.deps.Queue, c); {
 	case mail.KindOf(err) == mail.NotFound:
 		return nil // another node has already handled it
 	case err != nil:
-		return fmt.Errorf("discard DSN for %s: %w", dsn.Key.ID, err)
+		return fmt.Errorf("discard DSN for %s: %w", key.ID, err)
 	}
 	s.metrics.discarded.WithLabelValues(cause).Inc()
-	s.deps.MailLog.BounceDropped(dsn.Key.ID, reason)
+	s.deps.MailLog.BounceDropped(key.ID, reason)
 	return nil
 }

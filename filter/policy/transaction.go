@@ -20,6 +20,13 @@ type Client struct {
 	Upstream  bool       // the client is an upstream MX host, which has already accepted the message
 }
 
+// Comments that follow the protocol in this server's Received header. They record the client's role, which decides
+// whether a DSN may be withheld, because its address may have another role by the time the mail fails.
+const (
+	SubmittedComment = "(submitted)" // a customer's server that is identified by its address
+	UpstreamComment  = "(upstream)"  // see Client.Upstream
+)
+
 // Sealer holds the identity and key for ARC sealing (RFC 8617).
 type Sealer struct {
 	Domain   mail.Domain

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"bsmtpd/mail"
 )
@@ -87,7 +88,7 @@ func (h *Header) selectSignatures(dkim []field) []field {
 
 // parse orders the ARC sets and returns the newest ARC-Message-Signature for verification. Older ones may be
 // invalid, because later servers may have modified the message.
-func (s *arcHeaders) parse() (arcChain, *signature) {
+func (s *arcHeaders) parse(arrived time.Time) (arcChain, *signature) {
 	n := len(s.seals)
 	if !s.isPresent() {
 		return arcChain{}, nil
@@ -118,7 +119,7 @@ func (s *arcHeaders) parse() (arcChain, *signature) {
 			return arcChain{sets: list, failure: set.failure}, nil
 		}
 	}
-	newest := parseSignature(list[n-1].signature)
+	newest := parseSignature(list[n-1].signature, arrived)
 	if newest.failure == nil && slices.Contains(newest.headerNames, "arc-seal") { // RFC 8617 section 4.1.2
 		newest.failure = failf(Fail, "ARC-Message-Signature covers an ARC-Seal")
 	}

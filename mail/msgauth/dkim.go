@@ -51,7 +51,7 @@ type signature struct {
 
 // parseSignature parses the tags common to DKIM and ARC signatures. The result is either complete or has failure
 // set.
-func parseSignature(f field) *signature {
+func parseSignature(f field, arrived time.Time) *signature {
 	s := &signature{field: f, bodyLength: -1}
 	t, err := parseTags(string(f.value()))
 	if err != nil {
@@ -61,7 +61,7 @@ func parseSignature(f field) *signature {
 	s.tags = t
 	s.domain, s.selector, s.algorithm = parseSigner(t)
 	s.headerNames = strings.Split(strings.ToLower(stripSpace(t.get("h"))), ":")
-	s.failure = s.parse()
+	s.failure = s.parse(arrived)
 	return s
 }
 
@@ -74,7 +74,7 @@ func parseSigner(t tags) (signer, selector, algorithm string) {
 	return string(d), strings.ToLower(stripSpace(t.get("s"))), stripSpace(t.get("a"))
 }
 
-func (s *signature) parse() *failure {
+func (s *signature) parse(arrived time.Time) *failure {
 	for _, name := range []string{"a", "b", "bh", "d", "h", "s"} {
 		if s.get(name) == "" {
 			return failf(PermError, "signature has no %s= tag", name)
@@ -117,11 +117,11 @@ func (s *signature) parse() *failure {
 	if err != nil || err2 != nil {
 		return failf(PermError, "signature is not valid base64")
 	}
-	return s.checkTimes()
+	return s.checkTimes(arrived)
 }
 
-// checkTimes checks the syntax of the t= and x= tags, and that the signature has not expired.
-func (s *signature) checkTimes() *failure {
+// checkTimes checks the syntax of the t= and x= tags, and that the signature had not expired on arrival.
+func (s *signature) checkTimes(arrived time.Time) *failure {
 	var timestamps [2]int64
 	for i, name := range []string{"t", "x"} {
 		if v, ok := s.find(name); ok {
@@ -132,7 +132,7 @@ func (s *signature) checkTimes() *failure {
 			timestamps[i] = int64(n)
 		}
 	}
-	if timestamps[1] != 0 && time.Now().Unix() > timestamps[1] {
+	if timestamps[1] != 0 && arrived.Unix() > timestamps[1] {
 		return failf(Fail, "signature expired")
 	}
 	return nil
@@ -144,8 +144,8 @@ func isSelector(s string) bool {
 }
 
 // parseDKIM parses a DKIM-Signature header.
-func parseDKIM(f field) *signature {
-	s := parseSignature(f)
+func parseDKIM(f field, arrived time.Time) *signature {
+	s := parseSignature(f, arrived)
 	if s.failure != nil && s.failure.result != Policy {
 		return s
 	}
@@ -287,12 +287,12 @@ func (s *signature) headerSum(h *Header, idx headerIndex) []byte {
 }
 
 // verifySignatures verifies a message's DKIM signatures and ARC chain.
-func (v *Verifier) verifySignatures(ctx context.Context, h *Header, body io.Reader, dkim []field, arc arcHeaders) ([]Signature, ARC) {
+func (v *Verifier) verifySignatures(ctx context.Context, h *Header, body io.Reader, dkim []field, arc arcHeaders, arrived time.Time) ([]Signature, ARC) {
 	list := make([]*signature, 0, len(dkim)+1)
 	for _, f := range dkim {
-		list = append(list, parseDKIM(f))
+		list = append(list, parseDKIM(f, arrived))
 	}
-	chain, newest := arc.parse()
+	chain, newest := arc.parse(arrived)
 	if newest != nil {
 		list = append(list, newest)
 	}

@@ -32,7 +32,7 @@ var sealedFields = []string{"from", "to", "cc", "subject", "date", "message-id",
 func (s *Sealer) Seal(ctx context.Context, m Message, report *Report, now time.Time) (string, error) {
 	h, body := readHeader(m.Open(), m.PrependedHeaders, make([]byte, 0, headerBufferSize))
 	_, old := h.signatureFields()
-	chain, _ := old.parse()
+	chain, _ := old.parse(now)
 	n, cv := len(chain.sets)+1, "none"
 	if n > 1 {
 		cv = "pass"

@@ -80,6 +80,8 @@ type Message struct {
 	// OwnedDomains are the author domains that the submitter has proven by logging in. Each counts as an
 	// SPF pass for exactly that domain.
 	OwnedDomains []mail.Domain
+	// Arrived is the time at which a signature must not have expired (RFC 6376 section 3.5). Zero means now.
+	Arrived time.Time
 }
 
 // Report holds the authentication results of a message.
@@ -110,7 +112,10 @@ func (v *Verifier) Verify(ctx context.Context, m Message) Report {
 		if body == nil && !h.truncated {
 			body = h.bodyReader(m.Open())
 		}
-		report.DKIM, report.ARC = v.verifySignatures(ctx, h, body, dkim, arc)
+		if m.Arrived.IsZero() {
+			m.Arrived = time.Now()
+		}
+		report.DKIM, report.ARC = v.verifySignatures(ctx, h, body, dkim, arc, m.Arrived)
 	}
 	report.DMARC = v.checkDMARC(ctx, h, report.SPF, report.DKIM, report.ARC, m.OwnedDomains)
 	report.Header = v.resultsHeader(&report)

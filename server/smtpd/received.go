@@ -15,7 +15,8 @@ type receivedHeader struct {
 	client        netip.Addr
 	host          string // this server
 	esmtp         bool
-	authenticated bool // the client has logged in
+	authenticated bool   // the client has logged in
+	role          string // policy.SubmittedComment, policy.UpstreamComment or empty
 	utf8          bool
 	tlsVersion    uint16 // 0 without TLS
 	cipherSuite   uint16
@@ -40,6 +41,10 @@ func (h *receivedHeader) appendTo(b []byte) (header []byte, idOffset int) {
 	b = append(b, h.host...)
 	b = append(b, " with "...)
 	b = append(b, h.protocol()...)
+	if h.role != "" {
+		b = append(b, ' ')
+		b = append(b, h.role...)
+	}
 	if h.tlsVersion != 0 {
 		b = append(b, " (version="...)
 		b = append(b, strings.ReplaceAll(tls.VersionName(h.tlsVersion), " ", "")...)

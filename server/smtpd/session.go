@@ -285,6 +285,11 @@ func (s *session) newReceivedHeader() *receivedHeader {
 	if state, ok := s.conn.TLS(); ok {
 		h.tlsVersion, h.cipherSuite = state.Version, state.CipherSuite
 	}
+	if s.isUpstream() {
+		h.role = policy.UpstreamComment
+	} else if s.tx.submitter != nil && !h.authenticated {
+		h.role = policy.SubmittedComment
+	}
 	h.rcpt = s.onlyRecipient()
 	return h
 }

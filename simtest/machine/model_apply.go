@@ -177,6 +177,8 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.spool.suspend(c, r.Err)
 	case spool.DiscardDSN:
 		m.spool.discardDSN(c, r.Err)
+	case spool.WithholdDSN:
+		m.spool.discardDSN(spool.DiscardDSN{Key: c.Key}, r.Err)
 	case directory.Event:
 		m.spool.login(c, r)
 	case directory.TimedEvent:

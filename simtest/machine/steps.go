@@ -314,6 +314,9 @@ func (g *spoolGenerator) discardDSN() proposal {
 	if !ok {
 		dsn.Key = spool.DSNKey{ID: 1, Queue: "account/anna", Seq: 1}
 	}
+	if g.spool.protocol >= spool.WithholdVersion && dsn.Report == nil && g.rng.IntN(3) == 0 {
+		return proposal{payload: spool.WithholdDSN{Key: dsn.Key}}
+	}
 	reported := dsn.HasForwarding() && g.rng.IntN(3) == 0
 	return proposal{payload: spool.DiscardDSN{Key: dsn.Key, Reason: "nobody listens", Reported: reported}}
 }

@@ -3,6 +3,7 @@ package history
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"strings"
 
 	"bsmtpd/internal/kv"
@@ -11,7 +12,7 @@ import (
 )
 
 // Writer writes the history records of one command. Recording needs no reads, except to update the
-// statistics, to write a summary or to remove an account.
+// statistics, to write a summary, to amend an event or to remove an account.
 type Writer struct {
 	Tx  kv.Tx
 	Now mail.Time
@@ -114,6 +115,33 @@ func (w *Writer) RecordEvent(login mail.Login, id mail.ID, e Event) error {
 	w.eventSeq++
 	key := binary.BigEndian.AppendUint64(eventKey(login, id), uint64(w.CommandID))
 	return w.Tx.Set(binary.BigEndian.AppendUint16(key, w.eventSeq), encodeEvent(&e))
+}
+
+// MarkWithheld adds NoteDSNWithheld to the recorded bounces of some recipients of a message. The sender is checked only
+// after the bounce has been recorded, and a second event would report it twice.
+func (w *Writer) MarkWithheld(login mail.Login, id mail.ID, failed []mail.Address) (err error) {
+	hasFailed := func(a mail.Address) bool { return slices.Contains(failed, a) }
+	var keys, values [][]byte
+	prefix := eventKey(login, id)
+	for key, value := range w.Tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		e, decodeErr := decodeEvent(value)
+		isReported := decodeErr == nil && e.Kind == Bounced && e.Note.Kind != NoteDSNWithheld
+		if isReported && slices.ContainsFunc(e.To, hasFailed) {
+			e.Note = Note{Kind: NoteDSNWithheld, Quote: e.Text}
+			e.Text = truncate(mail.ForgedNote + e.Text)
+			keys = append(keys, slices.Clone(key))
+			values = append(values, encodeEvent(&e))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	for i, key := range keys {
+		if err := w.Tx.Set(key, values[i]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // DeleteAccount writes a tombstone for an account that is being removed. This hides its history immediately, and
