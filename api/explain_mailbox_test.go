@@ -48,6 +48,16 @@ func TestExplainAdvisesEmptyingAFullMailbox(t *testing.T) {
 	}
 }
 
+func TestExplainFollowsTheLimitOfAMailboxBesideAServer(t *testing.T) {
+	fx := newHealthyFixture(t)
+	fx.enqueue("mailbox/jansen", "anna@example.net", "jansen@provider.example", 7500, time.Minute)
+	fx.limits.Quota = 10_000
+	c := fx.explainCheck(t, "quota")
+	if c.Verdict != wire.Warn || !strings.Contains(c.Says, "leaves a tenth") || !strings.Contains(c.Do, "empty Trash") {
+		t.Errorf("%+v", c)
+	}
+}
+
 func TestExplainReportsAPushWaitingForPOP3(t *testing.T) {
 	fx := newHealthyFixture(t)
 	fx.enqueue("account/jansen", "anna@example.net", "info@jansen.example", 100, time.Minute)

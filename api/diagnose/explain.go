@@ -86,6 +86,7 @@ type inboundExplainer struct {
 	suspension     *spool.Suspension
 	usage          quota.Usage
 	quotaBytes     int64
+	fullest        quota.Level // see capacity.Reader.Fullest
 	defersWhenFull bool
 	settings       spool.Settings
 	presence       directory.Presence

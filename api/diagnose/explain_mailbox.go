@@ -10,6 +10,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
+	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
 
@@ -34,6 +35,9 @@ func (e *inboundExplainer) loadMailbox() error {
 		return err
 	}
 	e.mailboxBytes = mailboxQueue.Bytes
+	if e.fullest, err = capacityOf(e.h.Node).Fullest(e.acct); err != nil {
+		return err
+	}
 	if e.returnedBytes, err = e.h.Node.Quota().ReturnedBytes(e.acct.Login); err != nil {
 		return err
 	}
@@ -54,6 +58,11 @@ func (e *inboundExplainer) isMostlyMailbox() bool {
 func (e *inboundExplainer) hasRoomBesideReturned() bool {
 	hasServer := !e.mailboxOnly && !e.acct.IsMailbox()
 	return hasServer && e.returnedBytes > 0 && e.usage.Bytes-e.returnedBytes < e.quotaBytes
+}
+
+// isMailboxFilling reports whether the mailbox is near its own limit, while there is room for mail to the server.
+func (e *inboundExplainer) isMailboxFilling() bool {
+	return e.fullest.IsMailbox && e.fullest.Percent() >= quota.WarnPercent && e.usage.Bytes < e.quotaBytes
 }
 
 // isFullAndPaused reports whether the quota is full while a paused forward defers mail.
@@ -99,6 +108,8 @@ func (t *translator) quotaPhrase(verdict wire.Verdict) phrase {
 	switch {
 	case t.hasRoomBesideReturned():
 		return phrase{key: "quota-returned", adviceKey: "quota-mailbox"}
+	case t.isMailboxFilling():
+		return phrase{key: "quota-reserved", adviceKey: "quota-mailbox"}
 	case t.defersWhenFull:
 		p.key += "-defers"
 	case t.isFullAndPaused():

@@ -145,6 +145,8 @@ func (r *rollbackTest) work(t *testing.T) (backup string) {
 	r.forwardTwice(t)
 	r.bounceStoredDSN(t)
 	r.changeSettings()
+	r.fillQuota(t)
+	r.disableAndRemove(t)
 	r.split.send(t)
 	r.sendEveryKind(t, s)
 	if r.objects {
