@@ -32,7 +32,7 @@ func TestWithheldDSNLeavesTheMailInTheTrash(t *testing.T) {
 
 func TestWithheldDSNReturnsAForwardedCopy(t *testing.T) {
 	f := newMoveFixture(t)
-	key := f.failForward("account/b", fromVerified)[0].Key
+	key := f.failForward(homeQueue, fromVerified)[0].Key
 	f.do(cmd(spool.WithholdDSN{Key: key}))
 	if dsns := f.pendingDSNs(); len(dsns) != 1 || !dsns[0].IsReturn() {
 		t.Errorf("want a pending return, got %+v", dsns)

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/quota"
 )
 
 func (f *announceFixture) router() Router {
@@ -103,7 +104,7 @@ func TestThePostmastersNoticesHaveNoPreviews(t *testing.T) {
 		}
 	})
 	withQuotaNotifier(t, mailgen.English, func(_ *quotaFixture, n *QuotaNotifier) {
-		body, err := n.compose(&thresholdChange{login: "jansen", used: 80, limit: 100}, rcpts)
+		body, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 80, Limit: 100}}, rcpts)
 		if text := string(body); err != nil || !strings.Contains(text, "80% full") || strings.Contains(text, "large@else.example") {
 			t.Errorf("the warning is %s: %v", text, err)
 		}

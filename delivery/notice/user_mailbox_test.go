@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
+	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
 
@@ -14,7 +15,7 @@ func TestNoticesForAUserNameTheirAddress(t *testing.T) {
 	for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 		rcpts := Recipients{Locale: locale, To: []spool.Target{{Queue: "mailbox/pupil", To: []mail.Recipient{{Address: "to@school.example"}}}}}
 		notifier := NewQuotaNotifier(QuotaDeps{Spool: &quotaFixture{}, Folders: noFolders, UserAddress: address, Now: now})
-		warning, err := notifier.compose(&thresholdChange{login: "pupil", used: 9, limit: 10}, rcpts)
+		warning, err := notifier.compose(&thresholdChange{login: "pupil", level: quota.Level{Used: 9, Limit: 10}}, rcpts)
 		if err != nil {
 			t.Fatal(err)
 		}
