@@ -53,7 +53,7 @@ func TestExplainFollowsTheLimitOfAMailboxBesideAServer(t *testing.T) {
 	fx.enqueue("mailbox/jansen", "anna@example.net", "jansen@provider.example", 7500, time.Minute)
 	fx.limits.Quota = 10_000
 	c := fx.explainCheck(t, "quota")
-	if c.Verdict != wire.Warn || !strings.Contains(c.Says, "leaves a tenth") || !strings.Contains(c.Do, "empty Trash") {
+	if c.Verdict != wire.Warn || !strings.Contains(c.Found, "leaves a tenth") || !strings.Contains(c.Do, "empty Trash") {
 		t.Errorf("%+v", c)
 	}
 }

@@ -199,7 +199,7 @@ func (fx *fixture) CommonProtocol() (int, error) {
 	if fx.unfinalized {
 		return 23, nil
 	}
-	return 25, nil
+	return 26, nil
 }
 
 func (fx *fixture) PutAccounts(_ context.Context, c directory.PutAccounts) (out []directory.PutResult, err error) {

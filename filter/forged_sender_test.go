@@ -94,7 +94,7 @@ func TestForgedSenderIsJudgedByTheFactsOfItsArrival(t *testing.T) {
 
 		for _, length := range []int{len(forged) - len(sampleMessage), len(forged) - len(sampleMessage) + 20} {
 			damaged := io.MultiReader(strings.NewReader(forged[:length]), iotest.ErrReader(errors.New("damaged")))
-			if fx.filter.IsSenderForged(t.Context(), from, fx.now(), damaged) {
+			if fx.filter.IsSenderForged(fx.t.Context(), from, fx.now(), damaged) {
 				t.Errorf("a body that is unreadable after %d bytes counts as forged", length)
 			}
 		}
@@ -103,7 +103,7 @@ func TestForgedSenderIsJudgedByTheFactsOfItsArrival(t *testing.T) {
 		expiring := fx.stored(externalIP, from, fx.signDKIMUntil("hard.example", sampleMessage, time.Now().Add(time.Minute)), to)
 		time.Sleep(time.Hour)
 		fx.wantForged("expired on arrival", from, expiring, true)
-		if fx.filter.IsSenderForged(t.Context(), from, arrived, strings.NewReader(expiring)) {
+		if fx.filter.IsSenderForged(fx.t.Context(), from, arrived, strings.NewReader(expiring)) {
 			t.Error("a signature that has expired in the queue does not count")
 		}
 	})

@@ -141,7 +141,7 @@ func TestForwardsDoNotAuthenticateAForgedAuthor(t *testing.T) {
 	}
 	withRelay(t, func(fx *fixture) {
 		fx.sealer.Store(&policy.Sealer{Domain: "srs.provider.example", Selector: "s", Key: key})
-		fx.addForwards("info@jansen.example > jan@else.example")
+		fx.addForwards("info@jansen.example > jan@else.example", "kept@jansen.example > jan@else.example keep")
 		fx.dns.txt["world.example"] = "v=spf1 ip4:203.0.113.0/24 -all"
 		forged := messageFrom("billing@provider.example")
 		var returnAddress string
@@ -163,8 +163,10 @@ func TestForwardsDoNotAuthenticateAForgedAuthor(t *testing.T) {
 		}
 		// With a null sender, SPF would check the HELO name.
 		fx.sendExpect(externalIP, "", forged, []string{returnAddress}, "451 4.7.1")
-		fx.sendExpect(externalIP, "", messageFrom("billing@provider.example, a@jansen.example"), jansen, "250")
-		if got := destinations(fx.takeCopies()); got != "account/jansen info@jansen.example" {
+		// Without an unaligned domain, only a forward that keeps a copy accepts the message.
+		fx.sendExpect(externalIP, "", messageFrom("billing@provider.example, a@jansen.example"), jansen, "451 4.7.1")
+		fx.sendExpect(externalIP, "", messageFrom("billing@provider.example, a@jansen.example"), []string{"kept@jansen.example"}, "250")
+		if got := destinations(fx.takeCopies()); got != "account/jansen kept@jansen.example" {
 			t.Errorf("without an unaligned domain it goes to %s", got)
 		}
 		fx.dns.update(func() { fx.dns.hangOn = "uncached.provider.example" })

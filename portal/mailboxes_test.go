@@ -72,7 +72,7 @@ func confirmLowerQuotas(fx *nodeFixture, owner, operator *browser) {
 	}
 	owner.post(bob, "quota", "50B", "locale", "en").wantPage(bob, "Nothing was changed yet", "returned to the sender", "Save anyway")
 	operator.post(change, "quota", "50B", "when-full", "defer").wantPage(change, "Nothing was changed yet", "will be deferred", "Save anyway")
-	operator.get("/customers/jansen").wantPage("/customers/jansen", "of 20 MiB", "new mail is rejected")
+	operator.get("/customers/jansen").wantPage("/customers/jansen", "of 1 GiB", "new mail is rejected")
 	operator.post(change, "quota", "50B", "when-full", "defer", "do", "anyway").wantPage("/customers/jansen", "of 50 B", "over its new quota")
 	owner.post(bob, "quota", "50B", "locale", "en").wantPage(bob, "would be delayed")
 	owner.post(bob, "quota", "50B", "locale", "en", "do", "anyway").wantPage("/my/mailboxes", "is now full")

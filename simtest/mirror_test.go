@@ -447,7 +447,7 @@ func TestOnlyReleasedMailIsMirrored(t *testing.T) {
 // The customer's server has been offline, so queued mail uses most of the quota when the resend is requested.
 func TestResendWaitsForQuotaAndLeavesSomeForNewMail(t *testing.T) {
 	RunWith(t, 1, cheapPasswords, func(w *World) {
-		s, start := w.AddAccountWith("jansen", func(a *wire.Account) { a.Quota = 100_000 }), time.Now()
+		s, start := w.AddAccountWith("jansen", w.withContact(100_000)), time.Now()
 		w.setMirror(wire.SetMirror{Password: mirrorPassword})
 		w.must("post", w.Send(w.NewMessage(35_000, "jansen")))
 		w.Sleep(time.Second)

@@ -17,13 +17,22 @@ func withQuota(bytes int64) func(*wire.Account) {
 	return func(a *wire.Account) { a.Quota = bytes }
 }
 
+// withContact is like withQuota. Quota warnings then go to another provider and the account's mailbox, not to its queue.
+func (w *World) withContact(bytes int64) func(*wire.Account) {
+	w.AddRemoteMX("contact.example")
+	return func(a *wire.Account) {
+		a.Quota = bytes
+		a.Contact = "admin@contact.example"
+	}
+}
+
 // The quota is exact under concurrent senders (guarantee B11). The accepted messages fit, and no rejected message
 // would have fit in addition.
 func TestTheQuotaIsExactWhenManySendAtOnce(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
 		const quota = 100_000
-		w.AddAccountWith("jansen", withQuota(quota))
+		w.AddAccountWith("jansen", w.withContact(quota))
 		w.SetOffline("jansen")
 		var wg sync.WaitGroup
 		var messages []*Message
@@ -44,16 +53,19 @@ func TestTheQuotaIsExactWhenManySendAtOnce(t *testing.T) {
 				t.Errorf("message %d: %s", msg.Number, msg.LastReply())
 			}
 		}
+		w.Sleep(time.Second)
+		warnings, _, err := w.cluster.spoolState().Queue("mailbox/jansen") // they are stored even if they do not fit
+		w.must("read the mailbox", err)
 		u, err := w.cluster.Instance().Cluster().Quota().Usage("jansen")
 		w.must("read the usage", err)
-		if int(u.Messages) != accepted || u.Bytes > quota || quota-u.Bytes > int64(smallestRejected)+1000 {
+		if int(u.Messages-warnings.Messages) != accepted || u.Bytes-warnings.Bytes > quota || quota-u.Bytes > int64(smallestRejected)+1000 {
 			t.Errorf("%d messages accepted, usage %+v of %d, and a message of %d bytes was rejected", accepted, u, quota, smallestRejected)
 		}
 		w.SetOnline("jansen")
 		w.nas.Login("jansen")
 		w.Sleep(time.Minute)
-		if u, _ := w.cluster.Instance().Cluster().Quota().Usage("jansen"); u.Bytes != 0 || u.Messages != 0 {
-			t.Errorf("an empty account is charged %+v", u)
+		if u, _ := w.cluster.Instance().Cluster().Quota().Usage("jansen"); u.Bytes != warnings.Bytes || u.Messages != warnings.Messages {
+			t.Errorf("an account with an empty queue is charged %+v", u)
 		}
 		if n := len(w.Server("jansen").Deliveries()); n != accepted {
 			t.Errorf("%d of %d messages were delivered", n, accepted)
@@ -89,8 +101,12 @@ func TestAFullAccountIsRejectedDuringSMTP(t *testing.T) {
 func TestAFullAccountCanDefer(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
+		setQuotaAndContact := w.withContact(60_000)
 		for login, choice := range map[string]string{"jansen": "defer", "bakker": "defer", "visser": "reject"} {
-			w.AddAccountWith(login, func(a *wire.Account) { a.Quota, a.WhenFull = 60_000, choice })
+			w.AddAccountWith(login, func(a *wire.Account) {
+				setQuotaAndContact(a)
+				a.WhenFull = choice
+			})
 			w.SetOffline(login)
 		}
 		w.AddAccount("pietersen")

@@ -7,11 +7,13 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/account/capacity"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
 
@@ -91,6 +93,10 @@ type emptyNode struct {
 }
 
 func (n emptyNode) Relay() relay.Reader { return relay.Reader{R: n.store} }
+
+func (emptyNode) CommonProtocol() (int, error) { return capacity.Version, nil }
+
+func (n emptyNode) Quota() quota.Reader { return quota.Reader{R: n.store} }
 
 func (emptyNode) Settings() (spool.Settings, directory.Limits) {
 	return spool.DefaultSettings(), directory.Limits{}

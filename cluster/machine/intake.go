@@ -8,6 +8,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -121,10 +122,17 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 		}
 	}
 
-	// 3. Charge the sending limits, which may also hold or defer the message.
+	// 3. Charge the sending limits, which may also hold or defer the message. A full account may still defer it, and
+	// each retry must not be billed again.
 	var deferral *relay.Rejection
+	charges := tx.Tx
+	var pendingCharges *kv.Overlay
+	if c.Submission != nil && tx.Since(capacity.Version) {
+		pendingCharges = kv.NewOverlay(tx.Tx)
+		charges = pendingCharges
+	}
 	if c.Submission != nil {
-		if deferral, err = tx.chargeSender(c.Submission, &c.Mail); err != nil {
+		if deferral, err = tx.chargeSender(charges, c.Submission, &c.Mail); err != nil {
 			return out, err
 		}
 	}
@@ -150,6 +158,9 @@ func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (o
 	}
 	if err == nil && fromInbox {
 		err = tx.checkInboxCopy(c, &out)
+	}
+	if err == nil && pendingCharges != nil && out.ID != 0 {
+		err = pendingCharges.Apply()
 	}
 	if err != nil {
 		return out, err

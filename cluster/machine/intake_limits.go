@@ -6,6 +6,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -22,14 +23,14 @@ func (tx *txn) evaluateRules(matches []rulebook.Match, msg *spool.EnqueueFiltere
 	return decision, err
 }
 
-// chargeSender charges a message to its sender's limits, and holds its outbound copies if the sender is unsafe.
+// chargeSender charges a message to its sender's limits in charges, and holds its outbound copies if the sender is unsafe.
 // If a limit is exceeded, it returns the reply that defers the message.
-func (tx *txn) chargeSender(sub *relay.Submission, msg *spool.EnqueueFiltered) (deferral *relay.Rejection, err error) {
+func (tx *txn) chargeSender(charges kv.Tx, sub *relay.Submission, msg *spool.EnqueueFiltered) (deferral *relay.Rejection, err error) {
 	charge := sub.Charge
 	if !tx.Since(relay.ReputationVersion) {
 		charge = sub.ChargeLegacy
 	}
-	charged, err := charge(tx.Tx, tx.Now, msg.Enqueue.Size)
+	charged, err := charge(charges, tx.Now, msg.Enqueue.Size)
 	if err != nil {
 		return nil, err
 	}

@@ -54,7 +54,8 @@ func (c *senderChecks) split(groups [][]spool.PendingDSN) (passed, unchecked [][
 	return passed, unchecked
 }
 
-// begin records that a message's check is running. It returns false if it already is, or if a limit has been reached.
+// begin records that a message's check is running. It returns false if it already is or has just passed, or if a limit
+// has been reached.
 func (c *senderChecks) begin(key messageKey) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,7 +65,8 @@ func (c *senderChecks) begin(key messageKey) bool {
 			inDomain++
 		}
 	}
-	if len(c.running) >= maxChecks || inDomain >= maxChecksPerDomain || slices.Contains(c.running, key) {
+	isKnown := c.passed[key] || slices.Contains(c.running, key)
+	if isKnown || len(c.running) >= maxChecks || inDomain >= maxChecksPerDomain {
 		return false
 	}
 	c.running = append(c.running, key)

@@ -226,7 +226,7 @@ func TestQuotaWarningShowsNoSenderForUploadedMail(t *testing.T) {
 	withQuotaNotifier(t, mailgen.English, func(f *quotaFixture, _ *QuotaNotifier) {
 		f.advance(0)
 		to := []spool.Recipient{{Address: "jansen" + spool.PlaceholderDomain}}
-		f.messages = []spool.Message{{Queue: "mailbox/jansen", To: to, Size: 13 << 20}}
+		f.messages = []spool.Message{{Queue: "mailbox/jansen", To: to, Size: 13 << 20, Arrived: 1}}
 		f.setUsage(17 << 20)
 		f.advance(time.Hour)
 		if _, rest, ok := strings.Cut(f.notices[0], " 13MiB, "); !ok || strings.Contains(rest, "MAILER-DAEMON") {
