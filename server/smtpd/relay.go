@@ -127,9 +127,12 @@ func (h relayHandler) rejectUnauthenticated(s *session) error {
 
 // isOutboundOnly reports whether a customer's message has only remote recipients. Headers in this server's name are
 // then left unchanged: they cannot mislead remote recipients, and the customer may be resending mail that was
-// received here.
+// received here. A recipient in a hosted domain does not count as remote, because its mail may yet be queued locally.
 func (s *session) isOutboundOnly() bool {
-	return s.tx.submitter != nil && !slices.ContainsFunc(s.tx.queues, func(q spool.QueueName) bool { return !q.IsOutbound() })
+	if s.tx.submitter == nil || s.tx.mayReturn {
+		return false
+	}
+	return !slices.ContainsFunc(s.tx.queues, func(q spool.QueueName) bool { return !q.IsOutbound() })
 }
 
 // envelope returns the outbound envelope, with the remote recipients accepted so far.
@@ -153,7 +156,9 @@ func (h relayHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error)
 		return h.mx.rcpt(s, to)
 	case err != nil:
 		return "", asTemporary(err)
-	case res.Kind == directory.Unknown && !res.ForPostmaster, h.followsMX(s, &res):
+	case res.Kind == directory.Unknown && !res.ForPostmaster:
+	case h.followsMX(s, &res):
+		s.tx.mayReturn = true
 	case s.tx.tls == mail.TLSRequired:
 		return "", requireTLSUnsupported(to)
 	default:

@@ -29,8 +29,10 @@ func (allowAllChecker) CheckSender(context.Context, relay.Envelope, int64) error
 func (allowAllChecker) CheckRecipient(context.Context, relay.Envelope, mail.Address) error {
 	return nil
 }
-func (allowAllChecker) FollowsMX(context.Context, mail.Login, *recipient.Result) bool { return false }
-func (allowAllChecker) CheckAuthors(relay.Envelope, func() io.Reader) error           { return nil }
+func (allowAllChecker) FollowsMX(_ context.Context, _ mail.Login, res *recipient.Result) bool {
+	return res.Address == "moved@piet.example"
+}
+func (allowAllChecker) CheckAuthors(relay.Envelope, func() io.Reader) error { return nil }
 func (allowAllChecker) CheckMessage(_ context.Context, env relay.Envelope, _ policy.Message) (relay.OutboundResult, error) {
 	return relay.OutboundResult{Submission: relay.Submission{Client: env.Client, Recipients: len(env.To)}}, nil
 }
@@ -134,8 +136,10 @@ func TestOutboundMailKeepsAuthenticationResults(t *testing.T) {
 	if got := send("x@else.example", field+"\r\nhello"); !strings.Contains(got, "\r\n"+field) {
 		t.Errorf("outbound mail:\n%s", got)
 	}
-	if got := send("x@piet.example", field+"\r\nhello"); strings.Contains(got, "\r\n"+field) {
-		t.Errorf("to a customer went\n%s", got)
+	for _, to := range []string{"x@piet.example", "moved@piet.example"} { // mail that follows the MX records can come back
+		if got := send(to, field+"\r\nhello"); strings.Contains(got, "\r\n"+field) {
+			t.Errorf("to %s went\n%s", to, got)
+		}
 	}
 }
 

@@ -103,6 +103,7 @@ type transaction struct {
 	filterDecisions map[mail.Login]policy.Decision // why the filter refused the message, by account; nil unless it did
 	rcptLimitLogged bool                           // a "too many recipients" reply has been logged
 	submitter       *relay.Client                  // nil for an external sender
+	mayReturn       bool                           // a remote recipient is in a hosted domain; see isOutboundOnly
 	senderAccount   mail.Login                     // see senderAccount
 	tls             mail.TLS                       // set by the REQUIRETLS parameter
 	forwards        map[mail.Address]*forwardPlan  // forwarded recipients and SRS bounces
