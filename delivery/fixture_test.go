@@ -115,6 +115,7 @@ func (f *fixture) deps(node string, reg *metric.Registry) Deps {
 	return Deps{Host: f.host(), Self: Self{node, smtpclient.Identity{Hostname: "bsmtp.example.net",
 		ListenAddrs: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("198.51.100.1:25")} }}},
 		Mailboxes: f, Forwards: &rerouting{fixture: f}, State: state, Directory: f.dir, Settings: spool.DefaultSettings, Now: f.now, EnqueueStats: f.enqueueStats,
+		Protocol:   func() (int, error) { return spool.FollowMXVersion, nil },
 		DKIMDomain: func() mail.Domain { return "provider.example" },
 		Log:        slog.New(slog.NewTextHandler(f.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: reg}
 }

@@ -87,6 +87,39 @@ func TestHostedMailStaysWithAnMXHostThatAnswers(t *testing.T) {
 	}
 }
 
+func TestHostedMailWaitsAnHourAfterTheLastAnswer(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		office := f.moveMX()
+		f.serve(newMXAddr, &fakeMX{banner: "421 busy"})
+		f.sendToMoved("1\r\n", "anna@jansen.example")
+		f.advance(3 * time.Hour)
+		f.dns.addrs["mx.cloud.example"] = []netip.Addr{netip.MustParseAddr("192.0.2.81")}
+		f.advance(f.wantQueued(movedQueue, 1)[0].RetryAt.Sub(f.now()) + 59*time.Minute)
+		f.wantPushed(office, 0)
+		f.advance(2 * time.Minute)
+		f.wantPushed(office, 1)
+	})
+}
+
+func TestHostedMailWaitsForASmarthostThatIsDown(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		office := f.moveMX()
+		f.sendToMoved("1\r\n", "anna@jansen.example")
+		f.advance(3 * time.Hour)
+		f.wantPushed(office, 0)
+		f.wantQueued(movedQueue, 1)
+	}, func(cfg *Config) { cfg.Smarthost = "192.0.2.81:25" })
+}
+
+func TestHostedMailStaysLocalUntilTheUpgradeIsFinalized(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.scheduler.Protocol = func() (int, error) { return spool.FollowMXVersion - 1, nil }
+		office := f.moveMX()
+		f.sendToMoved("1\r\n", "anna@jansen.example")
+		f.wantPushed(office, 1)
+	})
+}
+
 func TestHostedMailThatWouldLoopIsQueuedLocallyAtOnce(t *testing.T) {
 	ownBanner := func(f *fixture) { f.serve(newMXAddr, &fakeMX{banner: "220 bsmtp.example.net ESMTP"}) }
 	for name, c := range map[string]struct {

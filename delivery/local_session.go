@@ -35,6 +35,7 @@ func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnReq
 	slots := &sessionSlots{connSlots: sch.connSlots, queue: it.Queue, network: it.Dest.Network}
 	deps := session.Deps{
 		Node: sch.Self.Node, Spool: sch.Spool, Mailboxes: sch.Mailboxes, Forwards: sch.Forwards, State: sch.State, RemoteBodies: sch.RemoteBodies, Directory: sch.Directory,
+		Protocol: sch.Protocol,
 		Settings: sch.Settings(), Now: sch.Now, AppliedTime: sch.AppliedTime, LeaderContact: sch.LeaderContact, IsSuspended: sch.IsSuspended,
 		Slots: sch.dialWaiters, ConnSlots: slots, ServerConns: &sch.serverConns, Confirmer: sch.Confirmer,
 		Backlog: &sch.backlog, Started: sch.started, Signer: sch.Signer, DKIMDomain: sch.DKIMDomain, Cache: sch.Cache,

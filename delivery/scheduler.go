@@ -74,6 +74,7 @@ type Deps struct {
 	Settings     func() spool.Settings
 	Now          func() mail.Time    // the clock that stored times are compared with; nil for the system clock
 	AppliedTime  func() mail.Time    // the time of the last log entry applied on this node; nil to use Now
+	Protocol     func() (int, error) // the cluster's protocol version
 	EnqueueStats func() EnqueueStats // input for the pacer; nil disables pacing
 	CheckLag     func() error        // fails while this node cannot commit commands promptly; may be nil
 	Remote       Remote              // the other nodes; nil on a single node

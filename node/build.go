@@ -278,6 +278,7 @@ func (n *Node) buildDelivery(b *buildState) {
 			return electionTimeout.LeaderContact(cl.LongestLeaderless(since))
 		},
 		AppliedTime: cl.AppliedTime,
+		Protocol:    cl.CommonProtocol,
 		Traces:      n.traces,
 	})
 	n.scheduler.Store(n.delivery)

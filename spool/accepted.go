@@ -114,12 +114,14 @@ func resultsVersion(results []Result, prevAttempt mail.Time) int {
 	for i := range results {
 		for _, r := range results[i].To {
 			switch {
+			case r.Deferral.SilentSince != 0:
+				return FollowMXVersion
 			case r.Deferral.History != RetryHistory{}:
-				return BoundsVersion
+				version = max(version, BoundsVersion)
 			case r.Fault != fault.None:
-				return FaultVersion
+				version = max(version, FaultVersion)
 			case results[i].IsExtra, r.Deferral != Deferral{}:
-				version = routeScheduleProtocol
+				version = max(version, routeScheduleProtocol)
 			case r.StartsGrace:
 				version = max(version, acceptedProtocol)
 			}

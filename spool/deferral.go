@@ -13,6 +13,10 @@ import (
 // BoundsVersion is the protocol version that introduced RetryHistory, Refusals, Concurrency, Recall and RouteState.FastRetryAt.
 const BoundsVersion = 25
 
+// FollowMXVersion is the protocol version from which outbound mail for a hosted domain can follow its MX records. Older
+// builds would push such mail to the customer's server, and bounce it if that is offline for days.
+const FollowMXVersion = 26
+
 // Deferral is what delivery knows about a recipient that stayed queued after an attempt.
 type Deferral struct {
 	At      mail.Time    `cbor:"1,keyasint,omitempty"`
@@ -26,6 +30,10 @@ type Deferral struct {
 	Skipped        bool `cbor:"8,keyasint,omitempty"` // it is untried, and its LastReply has the code of an earlier message
 
 	History RetryHistory `cbor:"9,keyasint,omitzero"`
+
+	// SilentSince is the first of the consecutive attempts in which no MX host of a hosted domain answered. It needs
+	// FollowMXVersion.
+	SilentSince mail.Time `cbor:"10,keyasint,omitempty"`
 }
 
 // RetryHistory is what a recipient's failed attempts at a customer's server have cost. It needs BoundsVersion.

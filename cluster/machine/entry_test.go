@@ -100,6 +100,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "mail.Recipient.Forwarding", "spool.Recipient.Forwarding")      // the recorded logs have their keys
 		without = append(without, "directory.Account.WhenFull", "directory.Limits.DeferWhenFull") // see TestDeferralNeedsAFinalizedUpgrade
 		without = append(without, "directory.Limits.DeletedOffset")                               // see TestOnlyAChangedLimitForDeletedMailNeedsAFinalizedUpgrade
+		without = append(without, "spool.Deferral.SilentSince")                                   // keeps the released lines
 		without = append(without, "spool.DiscardDSN.Reported")                                    // keeps the released line
 
 		without = append(without, "relay.Forward.Bindings", "relay.PutForward.Bindings")                                                            // the recorded logs have their keys

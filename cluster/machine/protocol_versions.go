@@ -93,7 +93,7 @@ import (
 //	    a mailbox leaves room for pushed mail, spam gives way to wanted mail, an account that defers never bounces,
 //	    and messages trigger quota warnings (capacity.Version);
 //	    mail for a disabled account or a removed domain is deferred (directory.DeferralVersion);
-//	    outbound queues hold mail for hosted domains (outbound.FollowMXVersion);
+//	    outbound queues hold mail for hosted domains (spool.FollowMXVersion);
 //	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion)
 const ProtocolVersion = 26
 

@@ -250,7 +250,8 @@ func (a *attempt) hopFailure() (reply mail.Reply, ok bool) {
 // Mail for a customer's domain may be queued locally instead.
 func (a *attempt) deferUnsent(j *job, reply mail.Reply) {
 	n := a.status.snapshot()
-	if a.endsDetour(j) {
+	silentSince := a.silentSince(j)
+	if a.endsDetour(j, silentSince) {
 		if a.feeder.beginTransit(j) {
 			a.queueLocally(j, reply, n.loops)
 		}
@@ -264,9 +265,10 @@ func (a *attempt) deferUnsent(j *job, reply mail.Reply) {
 		if isReachable && wasOffered { // its own reason is more useful
 			r.Reply, r.Deferral = prev.LastReply, prev.Deferral
 			r.Fault = prev.LastFault
-			continue
+		} else {
+			r.Deferral.Skipped = isReachable && j.msg.ExpiresSoon(a.now())
 		}
-		r.Deferral.Skipped = isReachable && j.msg.ExpiresSoon(a.now())
+		r.Deferral.SilentSince = silentSince
 	}
 	a.results.recordLocal(j, results)
 }

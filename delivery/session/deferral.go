@@ -134,7 +134,7 @@ func (a *attempt) scheduleRetry(m *spool.Message, r *spool.RecipientResult, isEx
 			delay = denialRetryDelay(storedRecipient(m, r.Address), &a.deps.Settings)
 		}
 		d.RetryAt = a.deps.Now().Add(delay)
-		if end := a.detourEnd(m); a.plan.mayQueueLocally() && end > d.At {
+		if end := a.detourEnd(m, d.SilentSince); d.SilentSince != 0 && end > d.At {
 			d.RetryAt = min(d.RetryAt, end)
 		}
 		a.recordWaiting(d.RetryAt, 0)

@@ -54,6 +54,7 @@ type Deps struct {
 	Settings      spool.Settings
 	Now           func() mail.Time
 	AppliedTime   func() mail.Time
+	Protocol      func() (int, error)
 	LeaderContact func(since time.Time) LeaderContact
 	IsSuspended   func(*spool.Message) bool
 	Confirmer     *domaincheck.Confirmer

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -22,19 +23,39 @@ func (p *routePlan) mayQueueLocally() bool {
 	return p.hosted != nil && !p.route.inMailbox && !p.requireTLS
 }
 
+// silentSince returns the spool.Deferral.SilentSince that follows for j from the attempt's failure.
+func (a *attempt) silentSince(j *job) mail.Time {
+	if !a.plan.mayQueueLocally() || a.feeder.connected.Load() {
+		return 0
+	}
+	if !a.plan.hop.IsDirect() { // the outage of a smarthost says nothing about the MX hosts
+		return 0
+	}
+	n := a.status.snapshot()
+	if n.connectError == "" || n.fault.IsDeferral() { // a server that defers the session is only busy
+		return 0
+	}
+	return cmp.Or(j.to[0].Deferral.SilentSince, a.now())
+}
+
 // detourEnd returns when m stops waiting for an MX host to answer. That is well before it expires.
-func (a *attempt) detourEnd(m *spool.Message) mail.Time {
-	return m.Arrived.Add(min(maxDetour, a.deps.Settings.OutboundLifetime/2))
+func (a *attempt) detourEnd(m *spool.Message, silentSince mail.Time) mail.Time {
+	wait := min(maxDetour, a.deps.Settings.OutboundLifetime/2)
+	if m.Expires == 0 {
+		return silentSince.Add(wait)
+	}
+	return min(silentSince.Add(wait), m.Expires.Add(-wait))
 }
 
 // endsDetour reports whether the attempt's failure to connect means that j is queued locally.
-func (a *attempt) endsDetour(j *job) bool {
+func (a *attempt) endsDetour(j *job, silentSince mail.Time) bool {
 	if !a.plan.mayQueueLocally() || a.isHalted() || a.feeder.connected.Load() {
 		return false
 	}
-	n := a.status.snapshot()
-	isUnanswered := n.connectError != "" && !n.fault.IsDeferral() // a server that defers the session is only busy
-	return n.loops || isUnanswered && a.now() >= a.detourEnd(&j.msg)
+	if a.status.snapshot().loops {
+		return true
+	}
+	return silentSince != 0 && a.now() >= a.detourEnd(&j.msg, silentSince)
 }
 
 // hasLooped reports whether j has been sent to the domain's MX hosts before, and was submitted again. A gateway does

@@ -25,6 +25,8 @@ type routing struct {
 	hops     SmarthostRules                          // the rules for the queue's domain
 	dir      Directory                               // for the rules that name accounts
 	hosted   *directory.Domain                       // nil unless the queue's domain is a customer's
+	// followsMX is set if the cluster lets mail for a hosted domain follow its MX records.
+	followsMX bool
 }
 
 // routeKey identifies the mail that can share a connection.
@@ -59,7 +61,12 @@ func (s *Session) planRoutes() (err error) {
 	r.hosted, _ = s.deps.Directory.DomainFor(s.queue.Domain()) // target repeats the lookup and reports an error
 	r.isSplit = r.hops.IsSplit() || r.hosted != nil
 	r.isMixed = r.isSplit
-	return nil
+	if r.hosted == nil {
+		return nil
+	}
+	protocol, err := s.deps.Protocol()
+	r.followsMX = protocol >= spool.FollowMXVersion
+	return err
 }
 
 func (s *Session) resolveNextHops() SmarthostRules {
@@ -73,8 +80,11 @@ func (s *Session) resolveNextHops() SmarthostRules {
 
 // keyFor returns the route of m for one of its recipients.
 func (r *routing) keyFor(m *spool.Message, to mail.Address) (key routeKey, err error) {
-	if r.hosted != nil && m.Arrived <= r.hosted.Created { // the domain's MX hosts are about to change, or have changed
-		return routeKey{route: accountRoute{inMailbox: true}}, nil
+	if r.hosted != nil {
+		predatesDomain := m.Arrived <= r.hosted.Created // its MX hosts are about to change, or have changed
+		if predatesDomain || !r.followsMX {
+			return routeKey{route: accountRoute{inMailbox: true}}, nil
+		}
 	}
 	if r.routes == nil {
 		key = routeKey{hop: r.hops.nextHop(r.dir, m), requireTLS: m.TLS == mail.TLSRequired}

@@ -11,11 +11,8 @@ import (
 	"bsmtpd/account/recipient"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
-
-// FollowMXVersion is the protocol version from which mail for a hosted domain can follow its MX records. Older builds
-// would push such mail to the customer's server, and bounce it if that is offline for days.
-const FollowMXVersion = 26
 
 // maxCheckedMX is the number of MX records above which a domain's mail stays local without further lookups.
 const maxCheckedMX = 20
@@ -41,7 +38,7 @@ func (c *Checker) FollowsMX(ctx context.Context, sender mail.Login, res *recipie
 		}
 	}
 	protocol, err := c.deps.Protocol()
-	if err != nil || protocol < FollowMXVersion {
+	if err != nil || protocol < spool.FollowMXVersion {
 		return false
 	}
 	domain := res.Address.Domain()

@@ -9,8 +9,8 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/recipient"
-	"bsmtpd/filter/outbound"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // newMovedFixture returns a fixture in which jansen.example and provider.example have their MX host elsewhere.
@@ -57,7 +57,7 @@ func TestHostedMailFollowsOnlyForeignMXHosts(t *testing.T) {
 		{[]string{"."}, false},
 		{nil, false},
 	} {
-		fx := newMovedFixture(t, outbound.FollowMXVersion)
+		fx := newMovedFixture(t, spool.FollowMXVersion)
 		fx.dns.mx["jansen.example"] = c.hosts
 		fx.dns.a["jansen.example"] = []string{"203.0.113.81"}
 		if got := fx.followsMX("bakker", "info@jansen.example"); got != c.follows {
@@ -67,7 +67,7 @@ func TestHostedMailFollowsOnlyForeignMXHosts(t *testing.T) {
 }
 
 func TestSomeHostedMailIgnoresTheMXRecords(t *testing.T) {
-	fx := newMovedFixture(t, outbound.FollowMXVersion)
+	fx := newMovedFixture(t, spool.FollowMXVersion)
 	for _, to := range []mail.Address{"info@jansen.example", "jansen+tag@provider.example", "abuse@provider.example"} {
 		if fx.followsMX("jansen", to) || fx.dns.queries > 0 {
 			t.Errorf("mail for %s depends on DNS", to)
@@ -76,14 +76,14 @@ func TestSomeHostedMailIgnoresTheMXRecords(t *testing.T) {
 	if !fx.followsMX("jansen", "support@provider.example") {
 		t.Error("mail for the provider's staff stays local")
 	}
-	if newMovedFixture(t, outbound.FollowMXVersion-1).followsMX("bakker", "info@jansen.example") {
+	if newMovedFixture(t, spool.FollowMXVersion-1).followsMX("bakker", "info@jansen.example") {
 		t.Error("mail follows the MX record before the upgrade is finalized")
 	}
 }
 
 func TestHostedMailStaysLocalWithoutDNS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fx := newMovedFixture(t, outbound.FollowMXVersion)
+		fx := newMovedFixture(t, spool.FollowMXVersion)
 		for _, step := range []struct{ down, hangs bool }{{down: true}, {}, {hangs: true}, {}} {
 			fx.dns.update(func() { fx.dns.down, fx.dns.hangs, fx.dns.queries = step.down, step.hangs, 0 })
 			start, works := time.Now(), !step.down && !step.hangs
