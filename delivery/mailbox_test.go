@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -131,4 +132,29 @@ func TestReroutedMailBouncesOnlyForAGroupMember(t *testing.T) {
 			}
 		})
 	}
+}
+
+// smallMailboxes refuses messages above 100 bytes. It reports no free space, like a mailbox that has to evict spam.
+type smallMailboxes struct{ *fixture }
+
+func (s smallMailboxes) Enqueue(ctx context.Context, c spool.EnqueueFiltered, _ []history.Forward,
+	body io.Reader) (spool.EnqueueResult, error) {
+	if c.Enqueue.Size > 100 {
+		return spool.EnqueueResult{Targets: []spool.TargetResult{{Refusal: spool.OverQuota, Usage: 1000, Quota: 1000}}}, nil
+	}
+	return s.fixture.Enqueue(ctx, c, nil, body)
+}
+
+func TestARefusedMessageDoesNotHoldUpSmallerOnes(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.scheduler.Mailboxes = smallMailboxes{f}
+		f.scheduler.Protocol = func() (int, error) { return spool.FollowMXVersion - 1, nil }
+		office := f.moveMX()
+		f.scheduler.Pause(true)
+		f.sendToMoved(strings.Repeat("large\r\n", 100), "anna@jansen.example")
+		f.sendToMoved("small\r\n", "anna@jansen.example")
+		f.scheduler.Pause(false)
+		f.advance(time.Second)
+		f.wantPushed(office, 1)
+	})
 }

@@ -33,10 +33,10 @@ var (
 
 // storeJobs passes the feeder's jobs to storeLocally. If that fails, the remaining jobs are left to the next session.
 func (w *worker) storeJobs() {
-	a, quotaLeft := w.a, map[spool.QueueName]int64{}
+	a, refused := w.a, map[spool.QueueName]int64{}
 	for a.startTimeLimit(); w.awaitJob(); a.watchdog.recordProgress() {
 		j := w.tracker.jobs[0]
-		if w.feeder.beginTransit(j) && !a.storeLocally(j, quotaLeft) {
+		if w.feeder.beginTransit(j) && !a.storeLocally(j, refused) {
 			return
 		}
 		w.finishJob(j)
@@ -46,7 +46,7 @@ func (w *worker) storeJobs() {
 // storeLocally stores j for its recipients' queues and forwards, and records a synthetic SMTP reply for each. A full
 // mailbox defers the mail, because it may have space later. Only a full member of a group bounces, so that the others
 // need not wait. If a recipient's destination has changed again, storeLocally does nothing and returns false.
-func (a *attempt) storeLocally(j *job, quotaLeft map[spool.QueueName]int64) bool {
+func (a *attempt) storeLocally(j *job, refused map[spool.QueueName]int64) bool {
 	byQueue := map[spool.QueueName][]spool.Recipient{}
 	var forwarded []spool.Recipient
 	served := map[string]bool{} // by readerOf
@@ -68,7 +68,7 @@ func (a *attempt) storeLocally(j *job, quotaLeft map[spool.QueueName]int64) bool
 		byQueue[queue] = append(byQueue[queue], r)
 	}
 	for _, queue := range slices.Sorted(maps.Keys(byQueue)) {
-		a.moveToQueue(&job{msg: j.msg, to: byQueue[queue]}, queue, quotaLeft)
+		a.moveToQueue(&job{msg: j.msg, to: byQueue[queue]}, queue, refused)
 	}
 	for _, r := range forwarded {
 		one := &job{msg: j.msg, to: []spool.Recipient{r}}
@@ -93,14 +93,14 @@ func (a *attempt) isForwarded(to mail.Address) bool {
 	return err != nil || res.Expansion != nil || res.Move == directory.MoveClosed
 }
 
-// moveToQueue stores j in a customer's queue or mailbox and records the result. quotaLeft holds the free space of the
-// queues that have refused a message, which avoids replicating a large body that the quota would then reject.
-func (a *attempt) moveToQueue(j *job, queue spool.QueueName, quotaLeft map[spool.QueueName]int64) {
+// moveToQueue stores j in a customer's queue or mailbox and records the result. refused holds the size of the smallest
+// message that each queue has refused, which avoids replicating a large body that the quota would then reject.
+func (a *attempt) moveToQueue(j *job, queue spool.QueueName, refused map[spool.QueueName]int64) {
 	if j.msg.TLS == mail.TLSRequired && queue.IsAccount() {
 		a.results.recordAll(j, noRequireTLS)
 		return
 	}
-	if left, isKnown := quotaLeft[queue]; isKnown && j.msg.Size > left {
+	if size, isKnown := refused[queue]; isKnown && j.msg.Size >= size {
 		a.results.recordAll(j, mailboxFull)
 		return
 	}
@@ -112,8 +112,8 @@ func (a *attempt) moveToQueue(j *job, queue spool.QueueName, quotaLeft map[spool
 	}
 	targets := []spool.Target{{Queue: queue, To: m.Envelope().To}}
 	res, err := a.store(&m, spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: targets}, Copies: copies}, nil)
-	if err == nil && res.ID == 0 {
-		quotaLeft[queue] = res.Targets[0].Quota - res.Targets[0].Usage
+	if err == nil && res.ID == 0 && !m.IsJunk() { // wanted mail may still fit, by evicting spam
+		refused[queue] = m.Size
 	}
 	a.recordStored(j, res, err)
 }
