@@ -37,8 +37,9 @@ type fixture struct {
 	fs            *faultyFS
 	storeErr      error // returned by StoreMessage
 	overQuota     bool
-	postmasterErr error        // returned by PostmasterAccount
-	postmaster    mail.Address // smtpd.postmaster
+	deferring     spool.QueueName // a queue that defers every message for all its recipients
+	postmasterErr error           // returned by PostmasterAccount
+	postmaster    mail.Address    // smtpd.postmaster
 	stored        []spool.EnqueueFiltered
 	bodies        []string
 	*Collector
@@ -82,6 +83,9 @@ func (f *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.Re
 	}
 	if f.overQuota {
 		return spool.EnqueueResult{Targets: []spool.TargetResult{{Refusal: spool.OverQuota}}}, nil
+	}
+	if out, isDeferred := f.deferAll(a.Enqueue.Targets); isDeferred {
+		return out, nil
 	}
 	b := f.db.Begin()
 	from.Node = "n1"

@@ -80,6 +80,9 @@ func (s *submission) route(res recipient.Result, rcpt mail.Recipient, data []byt
 		}
 	}
 	deliveries := res.Deliveries(rcpt)
+	if slices.ContainsFunc(deliveries, func(d recipient.Delivery) bool { return slices.Contains(s.full, d.Queue) }) {
+		return errOverQuota
+	}
 	separate := s.deps.Resolver.SeparatesCopies()
 	needsSecondCopy := func(d recipient.Delivery) bool {
 		hasCopy := slices.ContainsFunc(s.targets, func(t spool.Target) bool { return t.Queue == d.Queue })

@@ -51,6 +51,8 @@ func toRejection(err error) error {
 	return err
 }
 
+var errOverQuota = &rejection{"the recipient's account is over quota", false}
+
 // submission holds the state of one pickup file while it is being queued.
 type submission struct {
 	*Collector
@@ -68,12 +70,12 @@ type submission struct {
 	rejectErr error    // reason for the last entry in rejected
 	deferred  []string // recipients to retry later
 	deferErr  error    // reason for the last entry in deferred
+
+	full []spool.QueueName // queues without room, whose recipients are deferred
 }
 
-// store queues a message. Rejected and deferred recipients are saved in split files. These are written before the
-// message is queued, so that a crash cannot lose them.
+// store queues a message, unless it is already queued.
 func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFile, env maildrop.Envelope, data []byte) error {
-	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name}
 	if c.deps.Barrier != nil { // a lagging node may be missing recently added customers
 		if err := c.deps.Barrier(ctx); err != nil {
 			return err
@@ -82,14 +84,27 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 	if stored, err := c.deps.Relay.IsPickedUp(c.deps.Node, name); stored || err != nil { // if stored, its split files are already final
 		return cmp.Or(err, error(mail.Fail(mail.Exists, "the message is already queued")))
 	}
+	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name}
+	err := s.queue(ctx, env, data)
+	if len(s.full) == 0 {
+		return err
+	}
+	// A full account has deferred the whole message, but the other recipients need not wait for it.
+	rest := &submission{Collector: c, cfg: s.cfg, owner: owner, name: name, full: s.full}
+	return rest.queue(ctx, env, data)
+}
+
+// queue queues a message. Rejected and deferred recipients are saved in split files. These are written before the
+// message is queued, so that a crash cannot lose them.
+func (s *submission) queue(ctx context.Context, env maildrop.Envelope, data []byte) error {
 	if err := s.routeRecipients(ctx, &env, data); err != nil {
 		return err
 	}
 	body, eightBit := normalizeMessage(data, func(field []byte) bool {
 		name, _, _ := bytes.Cut(field, []byte(":"))
-		return relay.IsBccHeader(bytes.TrimRight(name, " \t")) || relay.IsEmptyRequiredHeader(field) || c.deps.IsForgedHeader(field)
+		return relay.IsBccHeader(bytes.TrimRight(name, " \t")) || relay.IsEmptyRequiredHeader(field) || s.deps.IsForgedHeader(field)
 	})
-	received := receivedHeader(c.deps.Hostname, owner, time.Now())
+	received := receivedHeader(s.deps.Hostname, s.owner, time.Now())
 	s.data = append([]byte(received.Header+s.missingHeaders(env.FullName, body)), body...)
 	s.env.EightBit = eightBit
 	m := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: s.env, Targets: s.targets, Size: int64(len(s.data))}, Received: received}
@@ -104,20 +119,25 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 	if err := s.writeSplitFiles(env, data); err != nil {
 		return err
 	}
-	result, err := c.enqueue(ctx, name, m, charge, s.forwards, s.data)
+	result, err := s.enqueue(ctx, s.name, m, charge, s.forwards, s.data)
 	switch {
 	case err != nil:
 		return toRejection(err)
 	case result.Deferral != nil:
 		return &rejection{result.Deferral.String(), false}
 	case result.ID == 0 && slices.ContainsFunc(result.Targets, func(t spool.TargetResult) bool { return t.Refusal == spool.OverQuota }):
-		return &rejection{"the recipient's account is over quota", false}
+		for i, t := range result.Targets {
+			if t.Refusal == spool.OverQuota && result.AllDefer() {
+				s.full = append(s.full, m.Enqueue.Targets[i].Queue)
+			}
+		}
+		return errOverQuota
 	case result.ID == 0:
 		return rejectf("the recipients' accounts no longer exist")
 	}
-	c.removed = nil
-	c.deps.Log.Info("local submission queued", "id", result.ID, "user", owner.User, "uid", owner.UID, "from", string(s.env.From), "to", env.To, "size", len(s.data), "file", name,
-		"message_id", c.readHeaders(s.data).MessageID)
+	s.removed = nil
+	s.deps.Log.Info("local submission queued", "id", result.ID, "user", s.owner.User, "uid", s.owner.UID, "from", string(s.env.From), "to", env.To, "size", len(s.data),
+		"file", s.name, "message_id", s.readHeaders(s.data).MessageID)
 	s.reportSplit(ctx, env, data)
 	return nil
 }
