@@ -41,7 +41,7 @@ func (a stateAdapter) warningLevel(login mail.Login) quota.Level {
 	if err != nil || acct == nil || acct.Removed != 0 {
 		return quota.Level{}
 	}
-	level, err := a.capacity().Fullest(acct)
+	level, err := a.capacity().WarningLevel(acct)
 	if err != nil {
 		return quota.Level{}
 	}

@@ -50,6 +50,18 @@ type Warning struct {
 	// RefusedSize is the size of the last message for which the account had no room, and RefusedAt its time.
 	RefusedSize int64     `cbor:"5,keyasint,omitempty"`
 	RefusedAt   mail.Time `cbor:"6,keyasint,omitempty"`
+
+	// OfMailbox means that Threshold concerns only the mailbox; see Level.IsMailbox.
+	OfMailbox bool `cbor:"7,keyasint,omitempty"`
+}
+
+// Warned returns the threshold about which the account has been warned at a level. A warning about a full mailbox does
+// not replace the last warning before pushed mail is refused too.
+func (w Warning) Warned(l Level) int {
+	if w.OfMailbox && !l.IsMailbox {
+		return min(w.Threshold, WarnPercent)
+	}
+	return w.Threshold
 }
 
 func warningKey(login mail.Login) []byte { return append([]byte(warningPrefix), login...) }

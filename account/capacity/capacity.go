@@ -35,23 +35,34 @@ type Reader struct {
 // Level returns the usage and the limit that apply to a message of size bytes for q, which is the queue or the mailbox
 // of a. If there is ample room for the message, it returns the plain usage and quota, which need only one read.
 func (r Reader) Level(a *directory.Account, q spool.QueueName, size int64) (quota.Level, error) {
-	usage, err := quota.Get(r.R, a.Login)
-	level := quota.Level{Used: usage.Bytes, Limit: r.Limits.QuotaOf(a)}
+	level, err := r.Whole(a)
 	if err != nil || level.HasAmpleRoom(size) {
 		return level, err
 	}
-	if q.IsAccount() {
-		level.Returned, err = quota.Reader{R: r.R}.ReturnedBytes(a.Login)
-		return level, err
+	if !q.IsAccount() {
+		return r.Mailbox(a)
 	}
-	if r.Protocol < Version {
-		return level, nil
+	level.Returned, err = quota.Reader{R: r.R}.ReturnedBytes(a.Login)
+	return level, err
+}
+
+// Whole returns an account's usage and quota.
+func (r Reader) Whole(a *directory.Account) (quota.Level, error) {
+	usage, err := quota.Get(r.R, a.Login)
+	return quota.Level{Used: usage.Bytes, Limit: r.Limits.QuotaOf(a)}, err
+}
+
+// Mailbox returns the usage and the limit that apply to an account's mailbox.
+func (r Reader) Mailbox(a *directory.Account) (quota.Level, error) {
+	level, err := r.Whole(a)
+	if err != nil || r.Protocol < Version {
+		return level, err
 	}
 	isPushed, err := directory.Reader{R: r.R}.HasPushedDomain(a.Login)
 	if err != nil || !isPushed {
 		return level, err
 	}
-	mailbox, _, err := spool.Reader{R: r.R}.Queue(q)
+	mailbox, _, err := spool.Reader{R: r.R}.Queue(spool.MailboxQueue(a.Login))
 	if err != nil {
 		return level, mail.IgnoreUndecodable(err)
 	}
@@ -60,14 +71,15 @@ func (r Reader) Level(a *directory.Account, q spool.QueueName, size int64) (quot
 	return quota.Level{Used: level.Used - min(queued, reserved), Limit: level.Limit - reserved, IsMailbox: true}, nil
 }
 
-// Fullest returns the level that warnings follow: that of the whole account, or that of its mailbox if it is fuller.
-func (r Reader) Fullest(a *directory.Account) (quota.Level, error) {
-	mailbox, err := r.Level(a, spool.MailboxQueue(a.Login), 0)
-	if err != nil || !mailbox.IsMailbox {
-		return mailbox, err
+// WarningLevel returns the level that warnings follow. That is the mailbox's if it is fuller than the whole account,
+// until the account is about to refuse pushed mail too.
+func (r Reader) WarningLevel(a *directory.Account) (quota.Level, error) {
+	whole, err := r.Whole(a)
+	isCritical := quota.Threshold(whole.Used, whole.Limit, 0) == quota.CriticalPercent
+	if err != nil || whole.HasAmpleRoom(0) || isCritical {
+		return whole, err
 	}
-	usage, err := quota.Get(r.R, a.Login)
-	whole := quota.Level{Used: usage.Bytes, Limit: r.Limits.QuotaOf(a)}
+	mailbox, err := r.Mailbox(a)
 	if mailbox.Percent() > whole.Percent() {
 		return mailbox, err
 	}

@@ -86,7 +86,7 @@ type inboundExplainer struct {
 	suspension     *spool.Suspension
 	usage          quota.Usage
 	quotaBytes     int64
-	fullest        quota.Level // see capacity.Reader.Fullest
+	mailboxLevel   quota.Level
 	defersWhenFull bool
 	settings       spool.Settings
 	presence       directory.Presence

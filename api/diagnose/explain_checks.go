@@ -270,7 +270,7 @@ func (e *inboundExplainer) checkQuota() wire.Check {
 			"%s; mail for the customer's server is still accepted, and %s of returned mail does not count against it", text, mail.Size(e.returnedBytes))
 	case e.isMailboxFilling():
 		return endpoint.NewCheck("quota", wire.Warn, cleanupAdvice,
-			"%s; mail that would take the mailbox over %s is %s, which leaves a tenth for the customer's server", text, mail.Size(e.fullest.Limit), outcome)
+			"%s; mail that would take the mailbox over %s is %s, which leaves a tenth for the customer's server", text, mail.Size(e.mailboxLevel.Limit), outcome)
 	case e.isFullAndPaused() && !e.defersWhenFull:
 		return endpoint.NewCheck("quota", wire.Bad, "mail for paused forwards is deferred, and other mail that needs storage is rejected; "+cleanupAdvice,
 			"the quota is full: %s", text)

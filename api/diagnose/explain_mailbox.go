@@ -35,7 +35,7 @@ func (e *inboundExplainer) loadMailbox() error {
 		return err
 	}
 	e.mailboxBytes = mailboxQueue.Bytes
-	if e.fullest, err = capacityOf(e.h.Node).Fullest(e.acct); err != nil {
+	if e.mailboxLevel, err = capacityOf(e.h.Node).Mailbox(e.acct); err != nil {
 		return err
 	}
 	if e.returnedBytes, err = e.h.Node.Quota().ReturnedBytes(e.acct.Login); err != nil {
@@ -62,7 +62,9 @@ func (e *inboundExplainer) hasRoomBesideReturned() bool {
 
 // isMailboxFilling reports whether the mailbox is near its own limit, while there is room for mail to the server.
 func (e *inboundExplainer) isMailboxFilling() bool {
-	return e.fullest.IsMailbox && e.fullest.Percent() >= quota.WarnPercent && e.usage.Bytes < e.quotaBytes
+	whole := quota.Level{Used: e.usage.Bytes, Limit: e.quotaBytes}
+	isFuller := e.mailboxLevel.Percent() > whole.Percent()
+	return isFuller && e.mailboxLevel.Percent() >= quota.WarnPercent && whole.Used < whole.Limit
 }
 
 // isFullAndPaused reports whether the quota is full while a paused forward defers mail.

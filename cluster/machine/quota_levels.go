@@ -2,6 +2,7 @@ package machine
 
 import (
 	"slices"
+	"time"
 
 	"bsmtpd/account/capacity"
 	"bsmtpd/account/directory"
@@ -13,6 +14,10 @@ import (
 
 // This file has what follows from a charge to an account that is nearly full: evicting spam, and recording that a
 // warning is due or that a message was refused.
+
+// rewarnInterval is the least time between two critical warnings about pushed mail beside a full mailbox. Such an account
+// never drops far enough for the usual hysteresis.
+const rewarnInterval = 24 * time.Hour
 
 // quotaState is what a command knows about its charges.
 type quotaState struct {
@@ -92,7 +97,7 @@ func (tx *txn) finishCharges() error {
 // updateWarning records that a warning is due if an account has reached a higher threshold, or else that it has dropped
 // to a lower one. refused is the size of a message that the account has just refused, or 0.
 func (tx *txn) updateWarning(a *directory.Account, refused int64) error {
-	level, err := tx.capacity().Fullest(a)
+	level, err := tx.capacity().WarningLevel(a)
 	if err != nil {
 		return mail.IgnoreUndecodable(err)
 	}
@@ -101,8 +106,12 @@ func (tx *txn) updateWarning(a *directory.Account, refused int64) error {
 		return err
 	}
 	w := old
-	switch threshold := quota.Threshold(level.Used, level.Limit, w.Threshold); {
-	case threshold > max(w.Threshold, w.Due):
+	if level.IsMailbox && tx.Now.Sub(w.At) >= rewarnInterval {
+		w.OfMailbox = w.Threshold == quota.CriticalPercent
+	}
+	warned := w.Warned(level)
+	switch threshold := quota.Threshold(level.Used, level.Limit, warned); {
+	case threshold > max(warned, w.Due):
 		w.Due = threshold
 		w.DueLevel = level
 		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectQuota, Login: a.Login})

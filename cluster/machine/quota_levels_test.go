@@ -218,6 +218,7 @@ func TestAnAccountThatDefersNeverBounces(t *testing.T) {
 		}
 	}
 	wantDeferred(400, queueOfA)
+	wantDeferred(1000, boxOfA)
 	wantDeferred(400, boxOfB, queueOfA)
 	wantDeferred(400, "quarantine/bb", queueOfA)
 	if out := f.store(messageOf(1001, "", queueOfA)); out.ID != 0 || out.AllDefer() {
@@ -272,6 +273,29 @@ func TestTheMessageThatCrossesAThresholdMakesItsWarningDue(t *testing.T) {
 	f.send(800, "", queueOfA, spool.OverQuota)
 	if w := f.warning("a"); w != (quota.Warning{}) {
 		t.Errorf("the previous release cannot read %+v", w)
+	}
+}
+
+func TestAFullMailboxDoesNotSuppressTheWarningForPushedMail(t *testing.T) {
+	f := newQuotaFixture(t, capacity.Version)
+	wantWarning := func(isMailbox bool) {
+		t.Helper()
+		if w := f.warning("a"); w.Due != quota.CriticalPercent || w.DueLevel.IsMailbox != isMailbox {
+			t.Fatalf("the warning is %+v", w)
+		}
+		f.do(cmd(SendQuotaWarning{Login: "a", Threshold: quota.CriticalPercent}))
+	}
+	f.send(900, "", boxOfA, spool.Accepted)
+	wantWarning(true)
+	for range 2 {
+		id := f.send(60, "", queueOfA, spool.Accepted)
+		wantWarning(false)
+		f.act(spool.ActRemove, queueOfA, id)
+		f.act(spool.ActRemove, queueOfA, f.send(60, "", queueOfA, spool.Accepted))
+		if w := f.warning("a"); w.Due != 0 {
+			t.Fatalf("a second warning is due on the same day: %+v", w)
+		}
+		f.at = f.at.Add(24 * time.Hour)
 	}
 }
 

@@ -46,7 +46,7 @@ func (tx *txn) charge(q spool.QueueName, size int64) (spool.TargetResult, error)
 	}
 	if state != directory.MovedAway { // otherwise the usage here says nothing about the account; see move.Reader.HasRoom
 		if fits, err := tx.admit(a, q, level, size); err != nil || !fits {
-			defers := tx.settings.Limits.DefersWhenFull(a) && size <= level.Limit
+			defers := tx.settings.Limits.DefersWhenFull(a) && size <= tx.settings.Limits.QuotaOf(a)
 			return spool.TargetResult{Refusal: spool.OverQuota, Usage: level.Used, Quota: level.Limit, Defers: defers, IsOver: level.Excess(0) > 0}, err
 		}
 	}
@@ -102,7 +102,7 @@ func (c SendQuotaWarning) record(tx *txn) (send bool, err error) {
 	if a == nil {
 		return false, quota.NoWarningDueError(c.Login, c.Threshold)
 	}
-	level, err := tx.capacity().Fullest(a)
+	level, err := tx.capacity().WarningLevel(a)
 	if err != nil {
 		return false, err
 	}
@@ -110,15 +110,19 @@ func (c SendQuotaWarning) record(tx *txn) (send bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	threshold := cmp.Or(w.Due, quota.Threshold(level.Used, level.Limit, w.Threshold))
-	if threshold != c.Threshold || threshold == w.Threshold {
+	if w.Due != 0 {
+		level = w.DueLevel
+	}
+	prev := w.Warned(level)
+	threshold := cmp.Or(w.Due, quota.Threshold(level.Used, level.Limit, prev))
+	if threshold != c.Threshold || threshold == prev {
 		return false, quota.NoWarningDueError(c.Login, c.Threshold)
 	}
 	if err := publishQuotaThreshold(tx, c.Login, threshold); err != nil {
 		return false, err
 	}
-	warned := quota.Warning{Threshold: threshold, At: tx.Now, RefusedSize: w.RefusedSize, RefusedAt: w.RefusedAt}
-	return threshold > w.Threshold, quota.SetWarning(tx.Tx, c.Login, warned)
+	warned := quota.Warning{Threshold: threshold, At: tx.Now, OfMailbox: level.IsMailbox, RefusedSize: w.RefusedSize, RefusedAt: w.RefusedAt}
+	return threshold > prev, quota.SetWarning(tx.Tx, c.Login, warned)
 }
 
 // refund subtracts removed messages from the account's quota usage. The messages have already been deleted from the

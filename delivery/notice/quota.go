@@ -130,12 +130,13 @@ type thresholdChange struct {
 func (n *QuotaNotifier) check(ctx context.Context, all bool) {
 	var changes []thresholdChange
 	add := func(login mail.Login, w quota.Warning) {
-		c := thresholdChange{login: login, level: w.DueLevel, prev: w.Threshold, threshold: w.Due}
+		c := thresholdChange{login: login, level: w.DueLevel, prev: w.Warned(w.DueLevel), threshold: w.Due}
 		if w.Due == 0 {
 			if !all || len(changes) >= maxWarnings {
 				return
 			}
 			c.level = n.deps.Level(login)
+			c.prev = w.Warned(c.level)
 			c.threshold = quota.Threshold(c.level.Used, c.level.Limit, c.prev)
 		}
 		if c.threshold != c.prev && (n.deps.IsFrozen == nil || !n.deps.IsFrozen(login)) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/internal/command"
 	"bsmtpd/server/imap"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/simtest/simnet"
@@ -121,6 +122,18 @@ func TestOverQuotaOrPartialAppendStoresNothing(t *testing.T) {
 	c.conn.(interface{ CloseWrite() error }).CloseWrite()
 	c.readUntil()
 	s.login("INBOX").want("STATUS INBOX (MESSAGES)", "MESSAGES 0")
+}
+
+func TestQuotaOmitsThePartForPushedMail(t *testing.T) {
+	s := newTestServer(t, mailboxtest.Options{})
+	s.PutAccount(directory.Account{Login: "jansen", Quota: 1000 << 10})
+	domain := directory.PutDomain{Domain: directory.Domain{Name: "jansen.example", Login: "jansen"}}
+	if _, err := command.Propose(t.Context(), s.Node, directory.PutDomains{Items: []directory.PutDomain{domain}, By: "test"}); err != nil {
+		t.Fatal(err)
+	}
+	c := s.login("INBOX")
+	c.want("GETQUOTAROOT INBOX", "(STORAGE 0 900)")
+	c.want("APPEND INBOX {950000}", "a NO [OVERQUOTA]")
 }
 
 func TestIdleSendsUpdatesUntilPasswordChanges(t *testing.T) {

@@ -51,10 +51,11 @@ const (
 // checkMessageLimit returns mail.OverQuota if n more messages would exceed the account's message limit. The limit
 // applies to uploads and copies, not to incoming mail.
 func (m *Mailbox) checkMessageLimit(n int) error {
-	_, quotaBytes, err := m.Quota()
+	a, err := m.account()
 	if err != nil {
 		return err
 	}
+	quotaBytes := m.service.deps.Limits().QuotaOf(a)
 	u, err := m.service.deps.Quota.Usage(m.Login)
 	if limit := max(quotaBytes/quotaPerMessage, minMessageLimit); err == nil && u.Messages+int64(n) > limit {
 		err = mail.Fail(mail.OverQuota, fmt.Sprintf("limit of %d messages reached; delete some messages", limit))

@@ -35,6 +35,7 @@ import (
 // it. After a mail.Unavailable error, the outcome is unknown.
 type Store interface {
 	command.Proposer
+	CommonProtocol() (int, error)
 	IndexFolders(context.Context, folders.Index) (done bool, err error)
 	DeleteMail(context.Context, folders.Delete) (folders.EditResult, error)
 	AppendMail(ctx context.Context, c folders.Append, body io.Reader) (folders.UID, error)

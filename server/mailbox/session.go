@@ -1,6 +1,7 @@
 package mailbox
 
 import (
+	"bsmtpd/account/capacity"
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 )
@@ -50,12 +51,23 @@ func (s *Session) account() (*directory.Account, error) {
 	return a, err
 }
 
-// Quota returns the bytes used by the account's mailbox and queue together, and the limit.
+// Quota returns the usage and the limit that apply to new mail in the mailbox. For a restricted session, whose mail is
+// in the queue, they are those of the whole account.
 func (s *Session) Quota() (used, limit int64, err error) {
 	a, err := s.account()
 	if err != nil {
 		return 0, 0, err
 	}
-	u, err := s.service.deps.Quota.Usage(s.Login)
-	return u.Bytes, s.service.deps.Limits().QuotaOf(a), err
+	deps := &s.service.deps
+	protocol, err := deps.Store.CommonProtocol()
+	if err != nil {
+		return 0, 0, err
+	}
+	r := capacity.Reader{R: deps.Quota.R, Limits: deps.Limits(), Protocol: protocol}
+	read := r.Mailbox
+	if s.recipient != "" {
+		read = r.Whole
+	}
+	level, err := read(a)
+	return level.Used, level.Limit, err
 }

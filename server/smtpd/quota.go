@@ -28,7 +28,7 @@ func (h mxHandler) checkQuota(s *session, to mail.Address, res *recipient.Result
 		s.srv.log.Error("cannot read account usage", "account", string(a.Login), "error", err)
 		return err
 	}
-	defers := h.limits().DefersWhenFull(a) && s.tx.size <= level.Limit
+	defers := h.limits().DefersWhenFull(a) && s.tx.size <= h.limits().QuotaOf(a)
 	size := max(s.expectedSize(), 1)
 	if defers { // a deferral after DATA could delay other recipients too; an empty account defers nothing
 		size = max(size, min(s.tx.size+quota.AddedHeaderBytes, level.Limit))

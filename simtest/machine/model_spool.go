@@ -128,7 +128,7 @@ type spoolModel struct {
 
 	isNotice     bool // the current command stores a DSN or a similar notice
 	warnings     map[mail.Login]warningState
-	beforeCharge map[mail.Login]int // the thresholds of the accounts that the current command charges; see finishCharges
+	beforeCharge map[mail.Login]quota.Level // the levels of the accounts that the current command charges; see finishCharges
 }
 
 func newSpoolModel(base *baseModel, rules *ruleModel, folderState *folderModel) *spoolModel {
@@ -161,7 +161,7 @@ func newSpoolModel(base *baseModel, rules *ruleModel, folderState *folderModel) 
 		forwardNotices: map[forwardNotice]bool{},
 
 		warnings:     map[mail.Login]warningState{},
-		beforeCharge: map[mail.Login]int{},
+		beforeCharge: map[mail.Login]quota.Level{},
 	}
 }
 

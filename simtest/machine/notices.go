@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"cmp"
 	"fmt"
 
 	"bsmtpd/cluster/machine"
@@ -90,21 +89,16 @@ func (m *noticeModel) checkDigests(node *replica) {
 	}
 }
 
-// quotaThreshold returns the threshold of an account's next warning: the one that is due, or else the current one.
-func (m *noticeModel) quotaThreshold(login mail.Login) int {
-	return cmp.Or(m.spool.warnings[login].due, m.spool.thresholdOf(login))
-}
-
 // sendQuotaWarning checks that a customer is warned once for each threshold that they reach.
 func (m *noticeModel) sendQuotaWarning(index uint64, c machine.SendQuotaWarning, body []byte, r machine.Reply) {
 	_, exists := m.accounts[c.Login]
-	if !exists || m.quotaThreshold(c.Login) != c.Threshold || c.Threshold == m.spool.warnings[c.Login].warned {
+	threshold, prev, ofMailbox := m.spool.nextWarning(c.Login)
+	if !exists || threshold != c.Threshold || threshold == prev {
 		expectErr(r.Err, true, mail.NotFound)
 		return
 	}
-	higher := c.Threshold > m.spool.warnings[c.Login].warned
-	m.spool.warnings[c.Login] = warningState{warned: c.Threshold}
-	if !higher {
+	m.spool.warnings[c.Login] = warningState{warned: threshold, ofMailbox: ofMailbox, at: m.now}
+	if threshold < prev {
 		expectErr(r.Err, false, 0)
 		return
 	}

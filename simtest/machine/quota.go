@@ -2,6 +2,7 @@ package machine
 
 import (
 	"slices"
+	"time"
 
 	"bsmtpd/account/capacity"
 	"bsmtpd/mail"
@@ -12,7 +13,19 @@ import (
 // This file models the limits of accounts, their warnings, and accounts that defer when full.
 
 // warningState is the model of a quota.Warning.
-type warningState struct{ warned, due int }
+type warningState struct {
+	warned, due             int
+	ofMailbox, dueOfMailbox bool
+	at                      mail.Time // of the last warning
+}
+
+// warnedAt returns the threshold about which the account has been warned at the level of its mailbox, or as a whole.
+func (w warningState) warnedAt(isMailbox bool) int {
+	if w.warned == quota.CriticalPercent && w.ofMailbox && !isMailbox {
+		return quota.WarnPercent
+	}
+	return w.warned
+}
 
 // levelOf returns the usage and limit for mail to q, after adding some bytes to the other queue of its account.
 func (m *spoolModel) levelOf(q spool.QueueName, otherBytes int64) (used, limit int64) {
@@ -56,7 +69,7 @@ func (m *spoolModel) checkQuotaBeside(q spool.QueueName, size, otherBytes int64,
 	}
 	total, _ := m.usage(login)
 	if _, isKnown := m.beforeCharge[login]; !isKnown && total+otherBytes+size >= m.quotaOf(login)/2 {
-		m.beforeCharge[login] = m.thresholdOf(login)
+		m.beforeCharge[login] = m.warningLevel(login)
 	}
 	if used, limit := m.levelOf(q, otherBytes); used+size > limit {
 		return spool.OverQuota
@@ -64,12 +77,29 @@ func (m *spoolModel) checkQuotaBeside(q spool.QueueName, size, otherBytes int64,
 	return spool.Accepted
 }
 
-// thresholdOf returns the warning threshold that an account or its mailbox has currently reached.
-func (m *spoolModel) thresholdOf(login mail.Login) int {
+// warningLevel returns the level of the mailbox if it is fuller than its account and that is not critical, or else the
+// level of the account.
+func (m *spoolModel) warningLevel(login mail.Login) quota.Level {
 	total, _ := m.usage(login)
+	whole := quota.Level{Used: total, Limit: m.quotaOf(login)}
 	used, limit := m.levelOf(spool.MailboxQueue(login), 0)
-	warned := m.warnings[login].warned
-	return max(quota.Threshold(total, m.quotaOf(login), warned), quota.Threshold(used, limit, warned))
+	mailbox := quota.Level{Used: used, Limit: limit, IsMailbox: true}
+	if mailbox.Percent() > whole.Percent() && quota.Threshold(total, whole.Limit, 0) < quota.CriticalPercent {
+		return mailbox
+	}
+	return whole
+}
+
+// nextWarning returns the threshold of an account's next warning, which is the due or else the current one, the
+// threshold that it replaces, and whether it concerns the mailbox.
+func (m *spoolModel) nextWarning(login mail.Login) (threshold, prev int, ofMailbox bool) {
+	w := m.warnings[login]
+	if w.due != 0 {
+		return w.due, w.warnedAt(w.dueOfMailbox), w.dueOfMailbox
+	}
+	level := m.warningLevel(login)
+	prev = w.warnedAt(level.IsMailbox)
+	return quota.Threshold(level.Used, level.Limit, prev), prev, level.IsMailbox
 }
 
 // finishCharges updates the warnings of the accounts that a command has charged or refused while they were half full.
@@ -79,15 +109,21 @@ func (m *spoolModel) finishCharges(err error) {
 		return
 	}
 	for login, before := range m.beforeCharge {
-		m.reachThreshold(login, before)
-		m.reachThreshold(login, m.thresholdOf(login))
+		m.reachLevel(login, before)
+		m.reachLevel(login, m.warningLevel(login))
 	}
 }
 
-func (m *spoolModel) reachThreshold(login mail.Login, threshold int) {
+func (m *spoolModel) reachLevel(login mail.Login, level quota.Level) {
 	w := m.warnings[login]
-	if threshold > w.warned {
-		w.due = max(w.due, threshold)
+	if level.IsMailbox && m.now.Sub(w.at) >= 24*time.Hour {
+		w.ofMailbox = true
+	}
+	warned := w.warnedAt(level.IsMailbox)
+	threshold := quota.Threshold(level.Used, level.Limit, warned)
+	if threshold > max(warned, w.due) {
+		w.due = threshold
+		w.dueOfMailbox = level.IsMailbox
 	}
 	w.warned = min(w.warned, threshold)
 	m.warnings[login] = w
@@ -96,8 +132,7 @@ func (m *spoolModel) reachThreshold(login mail.Login, threshold int) {
 // defersWhenFull reports whether the full queue of target i defers a message.
 func (m *spoolModel) defersWhenFull(a spool.EnqueueFiltered, i int) bool {
 	q := a.Enqueue.Targets[i].Queue
-	_, limit := m.levelOf(q, 0)
-	return m.settings.Limits.DeferWhenFull && !q.IsQuarantine() && sizeOf(a, i) <= limit
+	return m.settings.Limits.DeferWhenFull && !q.IsQuarantine() && sizeOf(a, i) <= m.quotaOf(q.Login())
 }
 
 // keepDeferred accepts the targets that defer a message, or reports that the whole message is deferred.
@@ -128,8 +163,8 @@ func (m *spoolModel) checkWarnings(node *replica) {
 	for _, login := range logins {
 		w, err := quota.LastWarning(node.store, login)
 		must(err)
-		if got := (warningState{w.Threshold, w.Due}); got != m.warnings[login] {
-			fail(0, "account %s has the quota warnings %+v, want %+v", login, got, m.warnings[login])
+		if want := m.warnings[login]; w.Threshold != want.warned || w.Due != want.due {
+			fail(0, "account %s has the quota warnings %+v, want %+v", login, w, want)
 		}
 	}
 }

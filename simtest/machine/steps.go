@@ -425,8 +425,10 @@ func (g *noticeGenerator) problemCommand() proposal {
 func (g *noticeGenerator) quotaWarning() proposal {
 	c := machine.SendQuotaWarning{Login: pick(g.rng, logins...), Threshold: pick(g.rng, 0, quota.WarnPercent, quota.CriticalPercent)}
 	for _, login := range logins {
-		if _, exists := g.base.accounts[login]; exists && g.notices.quotaThreshold(login) != g.notices.spool.warnings[login].warned && g.rng.IntN(4) > 0 {
-			c.Login, c.Threshold = login, g.notices.quotaThreshold(login)
+		_, exists := g.base.accounts[login]
+		threshold, prev, _ := g.notices.spool.nextWarning(login)
+		if exists && threshold != prev && g.rng.IntN(4) > 0 {
+			c.Login, c.Threshold = login, threshold
 		}
 	}
 	body := []byte(fmt.Sprintf("your mail fills up %d", g.seq))
