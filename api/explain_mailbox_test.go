@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/quota"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 )
@@ -55,6 +56,21 @@ func TestExplainFollowsTheLimitOfAMailboxBesideAServer(t *testing.T) {
 	c := fx.explainCheck(t, "quota")
 	if c.Verdict != wire.Warn || !strings.Contains(c.Found, "leaves a tenth") || !strings.Contains(c.Do, "empty Trash") {
 		t.Errorf("%+v", c)
+	}
+}
+
+func TestStatusNamesTheAccountsThatRefuseMail(t *testing.T) {
+	fx := newHealthyFixture(t)
+	fx.enqueue("account/jansen", "anna@example.net", "info@jansen.example", 7500, time.Minute)
+	noError(t, fx.apply(func(txn *spool.Txn) error {
+		return quota.SetWarning(txn.Tx, "jansen", quota.Warning{Threshold: quota.CriticalPercent})
+	}))
+	for limit, want := range map[int64]bool{7500: true, 10_000: false} {
+		fx.limits.Quota = limit
+		s, err := fx.admin.Status(fx.ctx())
+		if got := strings.Contains(strings.Join(s.Warnings, "\n"), "refusing mail: jansen;"); err != nil || got != want {
+			t.Errorf("with a quota of %d bytes: %q, %v", limit, s.Warnings, err)
+		}
 	}
 }
 

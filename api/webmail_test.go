@@ -34,6 +34,8 @@ type fakeWebmailBackend struct {
 	submitErr error
 }
 
+func (b *fakeWebmailBackend) CommonProtocol() (int, error) { return b.fx.CommonProtocol() }
+
 // enableWebmail adds webmail to the fixture. Mail queued after an account's first webmail request is not added to
 // its folders.
 func (fx *fixture) enableWebmail() *fakeWebmailBackend {

@@ -2,7 +2,9 @@ package diagnose
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -45,7 +47,7 @@ func (h *StatusHandler) Register(a huma.API) {
 }
 
 func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Status], error) {
-	own := h.Warnings()
+	own := slices.Concat(h.Warnings(), h.quotaWarnings())
 	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Leader: h.Leader()}
 	out.Warnings = own.Texts()
 	out.Ready = len(out.Reasons) == 0
@@ -100,6 +102,23 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	err = h.addRules(&out)
 	out.WarningDetails = detailsOf(out.Warnings, own)
 	return &endpoint.Response[wire.Status]{Body: out}, err
+}
+
+// quotaWarnings names the first accounts that refuse mail. The overview has them all, so this is no warning of the node.
+func (h *StatusHandler) quotaWarnings() (out wire.Warnings) {
+	var names []string
+	for login := range capacityOf(h.Node).Refusing(h.Node.Now(), new(error)) { // the status is useful without them
+		if len(names) == maxNamesShown {
+			names = append(names, "and others")
+			break
+		}
+		names = append(names, string(login))
+	}
+	if len(names) > 0 {
+		text := fmt.Sprintf("full accounts are refusing mail: %s; to raise a quota: bsmtpd account set LOGIN --quota SIZE", strings.Join(names, ", "))
+		out.AddDetailed(wire.TopicQuota, text, wire.WarningDetail{Cause: wire.WarningOverQuota})
+	}
+	return out
 }
 
 // detailsOf returns a detail for each text. A text that is not one of the node's own warnings gets wire.WarningOther.

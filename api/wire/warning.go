@@ -79,7 +79,7 @@ const (
 	WarningKeyMissing   WarningCause = "key-missing"   // a restart would fail without the active encryption key
 	WarningReencryption WarningCause = "re-encryption" // re-encryption has failed, and is retried
 
-	WarningOverQuota WarningCause = "over-quota" // only from nodes of release 1.2: a lowered default quota has filled accounts
+	WarningOverQuota WarningCause = "over-quota" // full accounts are refusing mail
 
 	WarningNoSTARTTLS   WarningCause = "no-starttls"          // the public MX listener has no certificate
 	WarningCertExpired  WarningCause = "certificate-expired"  // a listener's certificate has expired
