@@ -467,6 +467,7 @@ type memDirectory struct {
 	servers      []*fakeMX
 	routeChanged mail.Time                   // time of the last route change
 	pushedUntil  mail.Time                   // when the mailbox domains stopped being pushed
+	deferUntil   mail.Time                   // of the domains that are not hosted
 	users        map[mail.Address]mail.Login // the addresses of user mailboxes
 }
 
@@ -515,7 +516,9 @@ func (d *memDirectory) DomainFor(name mail.Domain) (*directory.Domain, error) {
 // Lookup knows address routes and the addresses in d.users, without tags.
 func (d *memDirectory) Lookup(addr mail.Address) (dest directory.Destination, err error) {
 	if dest.Domain, _ = d.DomainFor(addr.Domain()); dest.Domain == nil {
-		return dest, nil
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		return directory.Destination{DeferUntil: d.deferUntil}, nil
 	}
 	dest.Kind, dest.Route = directory.Customer, dest.Domain.AddressRoute(addr.Local())
 	dest.Account, _ = d.Account(dest.Domain.Login)

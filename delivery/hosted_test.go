@@ -96,6 +96,9 @@ func TestHostedMailWaitsAnHourAfterTheLastAnswer(t *testing.T) {
 		f.dns.addrs["mx.cloud.example"] = []netip.Addr{netip.MustParseAddr("192.0.2.81")}
 		f.advance(f.wantQueued(movedQueue, 1)[0].RetryAt.Sub(f.now()) + 59*time.Minute)
 		f.wantPushed(office, 0)
+		if reason := f.wantQueued(movedQueue, 1)[0].To[0].LastReply.Text; !strings.Contains(reason, "queued locally") {
+			t.Errorf("the reason is %q", reason)
+		}
 		f.advance(2 * time.Minute)
 		f.wantPushed(office, 1)
 	})
@@ -204,4 +207,29 @@ func TestRequireTLSMailIsNotQueuedForACustomersServer(t *testing.T) {
 			t.Error("the message was pushed")
 		}
 	})
+}
+
+func TestMailThatLoopsWaitsWhileTheRemovalOfItsDomainCanBeUndone(t *testing.T) {
+	for _, isUndone := range []bool{true, false} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			f.dns.mx = map[string][]*net.MX{"jansen.example": {{Host: "bsmtp.example.net."}}}
+			f.dir.mu.Lock()
+			f.dir.deferUntil = f.now().Add(3 * time.Hour)
+			f.dir.mu.Unlock()
+			f.sendToMoved("1\r\n", "anna@jansen.example")
+			f.advance(2 * time.Hour)
+			f.wantQueued(movedQueue, 1)
+			if !isUndone {
+				f.advance(6 * time.Hour)
+				if dsns := f.pendingDSNs(); len(dsns) != 1 {
+					t.Errorf("the DSNs are %+v", dsns)
+				}
+				return
+			}
+			f.dir.putDomain("jansen.example", "jansen", nexthop.Route{})
+			office := f.addCustomer(&fakeMX{extensions: allExtensions})
+			f.advance(6 * time.Hour)
+			f.wantPushed(office, 1)
+		})
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/internal/stack"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -256,6 +257,9 @@ func (a *attempt) deferUnsent(j *job, reply mail.Reply) {
 			a.queueLocally(j, reply, n.loops)
 		}
 		return
+	}
+	if silentSince != 0 {
+		reply.Text = smtpclient.Printable(reply.Text+detourNote, spool.MaxReplyTextBytes)
 	}
 	isReachable := n.connectError == "" || n.sent > 0
 	results := j.uniformResults(spool.Deferred, reply)

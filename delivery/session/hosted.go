@@ -17,6 +17,9 @@ import (
 // maxDetour is how long such mail waits for an MX host to answer.
 const maxDetour = time.Hour
 
+// detourNote ends the reason for a deferral during that wait.
+const detourNote = "; the domain is also hosted here, so the mail is queued locally if no MX host answers within an hour"
+
 // mayQueueLocally reports whether the attempt sends mail for a customer's domain to its MX hosts, and can queue it
 // locally instead. REQUIRETLS is not supported for mail to customers.
 func (p *routePlan) mayQueueLocally() bool {
@@ -102,4 +105,14 @@ func (a *attempt) queueLocally(j *job, deferral mail.Reply, loops bool) {
 		a.results.recordAll(local, deferral)
 	}
 	a.watchdog.recordProgress()
+}
+
+// mayBeHostedAgain reports whether the queue's domain was removed so recently that its inbound mail is deferred, or
+// whether that is unknown. Mail whose MX hosts lead back here must then wait too.
+func (a *attempt) mayBeHostedAgain() bool {
+	if !a.queue.IsOutbound() {
+		return false
+	}
+	dest, err := a.deps.Directory.Lookup(mail.Address("postmaster@" + a.queue.Domain()))
+	return err != nil || dest.IsDeferred(a.now())
 }

@@ -334,6 +334,9 @@ func (a *attempt) recordConnection(c *conn) {
 func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 	a, f := w.a, w.feeder
 	final := connErr.AppliesToAll && !f.connected.Load() && !a.plan.mayQueueLocally()
+	if connErr.Loop && a.mayBeHostedAgain() {
+		final = false
+	}
 	var verdict domaincheck.Verdict
 	if final {
 		verdict = a.confirmDenial(connErr)
