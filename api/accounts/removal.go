@@ -133,7 +133,7 @@ func (l *obstacleList) addDomains(dir directory.Reader) error {
 		if !l.hasTrash {
 			mailboxes = "DESTROYS the mailboxes there for good"
 		}
-		l.add("domains", "bsmtpd domain remove "+args, "It has %s. This REJECTS new mail for each, and %s.%s",
+		l.add("domains", "bsmtpd domain remove "+args, "It has %s. This STOPS new mail for each, and %s.%s",
 			endpoint.Plural(len(names), "domain"), mailboxes, more)
 	}
 	return err

@@ -45,6 +45,9 @@ func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPat
 	if settings, _ := node.Settings(); settings.TrashRetention > 0 && node.CheckDomainRetention() == nil {
 		out.KeptUntil = node.Now().Add(settings.TrashRetention).Std()
 	}
+	if protocol, _ := node.CommonProtocol(); protocol >= directory.DeferralVersion {
+		out.DeferredUntil = out.KeptUntil
+	}
 	return &endpoint.Response[wire.RemovedDomain]{Body: out}, nil
 }
 

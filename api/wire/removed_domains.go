@@ -16,6 +16,8 @@ type RemovedDomain struct {
 	Removed   time.Time   `json:"removed,omitzero" doc:"absent in a preview"`
 	KeptUntil time.Time   `json:"kept_until,omitzero" doc:"absent in a preview if the data would be destroyed immediately"`
 
+	DeferredUntil time.Time `json:"deferred_until,omitzero" doc:"only in a preview of a removal: until when mail from the internet would be deferred"`
+
 	DKIMKeys       int   `json:"dkim_keys"`
 	Forwards       int   `json:"forwards"`
 	Recipients     int   `json:"recipients" doc:"addresses on the recipient list"`

@@ -3,9 +3,11 @@ package accountcmd
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
@@ -39,6 +41,39 @@ func previewDomainRemoval(ctx context.Context, a *cli.App, cl *client.Client, na
 	}, err
 }
 
+// describeUndo says how long the mail for a domain is deferred after its removal, and which command brings the domain
+// back with its routes. It returns "" if the mail is rejected at once, or if that is unknown.
+func describeUndo(ctx context.Context, cl *client.Client, name mail.Domain) string {
+	preview, err := cl.DomainRemoval(ctx, name)
+	if err != nil || preview.DeferredUntil.IsZero() {
+		return ""
+	}
+	d, err := cl.Domain(ctx, name)
+	if err != nil {
+		return ""
+	}
+	words := []string{"bsmtpd domain add", string(name)}
+	addFlag := func(flag, value string) {
+		if value != "" {
+			words = append(words, flag, output.ShellQuote(value))
+		}
+	}
+	addFlag("--account", string(d.Login))
+	addFlag("--kind", strings.Replace(d.Kind, string(directory.KindMailbox), "mailbox", 1))
+	addFlag("--addresses", strings.Join(d.Addresses, ","))
+	addFlag("--route", d.Route)
+	if d.FallbackRoute != nil {
+		addFlag("--fallback-route", *d.FallbackRoute)
+	}
+	if d.Subdomains != nil && *d.Subdomains {
+		words = append(words, "--subdomains")
+	}
+	if d.BackupMX != nil && *d.BackupMX {
+		words = append(words, "--backup-mx")
+	}
+	return fmt.Sprintf("its mail is deferred until %s, and then rejected; to undo: %s", output.Timestamp(preview.DeferredUntil), strings.Join(words, " "))
+}
+
 func domainRemove(a *cli.App) *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
@@ -57,8 +92,8 @@ before then, add the domain to the same account again with "bsmtpd domain add". 
 them sooner, use "bsmtpd domain purge".
 
 Adding the domain again does not restore its route or queue lifetime, and restores its kind
-and address list only if it had mailboxes. Look up the old values with
-"bsmtpd audit list --object domain/DOMAIN --values".
+and address list only if it had mailboxes. Use the command that the removal prints, or look
+up the old values with "bsmtpd audit list --object domain/DOMAIN --values".
 
 If DNS monitoring is enabled, the customer is notified a few minutes after the removal.`,
 		Example: "  bsmtpd domain remove jansen.example",
@@ -73,6 +108,7 @@ If DNS monitoring is enabled, the customer is notified a few minutes after the r
 				if err != nil {
 					return err
 				}
+				undo := describeUndo(c.Context(), cl, name)
 				if err := cl.RemoveDomain(c.Context(), name); err != nil {
 					return err
 				}
@@ -80,6 +116,9 @@ If DNS monitoring is enabled, the customer is notified a few minutes after the r
 					return err
 				}
 				report()
+				if undo != "" {
+					a.Note("%s", undo)
+				}
 			}
 			return nil
 		}),
