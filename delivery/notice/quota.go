@@ -295,6 +295,9 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 	if mailbox.Queue.Messages > 0 {
 		paragraphs = append(paragraphs, []string{"full-mailbox"})
 	}
+	if rcpts.omitsPreviews {
+		paragraphs = append(paragraphs, []string{"full-no-login"})
+	}
 	var largest []spool.Message
 	if !rcpts.omitsPreviews && oldest != 0 {
 		largest = keepLargest(queue.largest, mailbox.largest...)

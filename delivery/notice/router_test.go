@@ -108,5 +108,8 @@ func TestThePostmastersNoticesHaveNoPreviews(t *testing.T) {
 		if text := string(body); err != nil || !strings.Contains(text, "80% full") || strings.Contains(text, "large@else.example") {
 			t.Errorf("the warning is %s: %v", text, err)
 		}
+		if !strings.Contains(string(body), "no password yet") {
+			t.Errorf("the warning does not say how to log in: %s", body)
+		}
 	})
 }
