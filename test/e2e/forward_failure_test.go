@@ -100,6 +100,7 @@ func TestReturnedMailOverTheQuotaPausesOnlyItsForward(t *testing.T) {
 	}
 
 	s.mustSendFromOutside(t, "", "class@school.example", 10)
+	want["cas_school.example"]++ // the quota warning
 	want["anna_school.example"] = 1
 	want["school"] = 2
 	want["office:postmaster@school.example"] = 1
@@ -117,7 +118,7 @@ func TestAFullMailboxForwardsWithoutCopies(t *testing.T) {
 	for round, kind := range []string{" --kind user", ""} {
 		s.run("forward add cas@school.example --to cas@home.example --keep" + kind)
 		for range 3 {
-			s.mustSendFromOutside(t, "eva@world.example", "cas@school.example", 8000)
+			s.mustSendFromOutside(t, "eva@world.example", "cas@school.example", 6000) // one fits, without a quota warning
 		}
 		s.await(t, "all messages and one notice arrive, and nothing bounces",
 			map[string]int{"cas_school.example": 1, "smarthost:cas@home.example": 4 * (round + 1)}, "cas_school.example")
@@ -165,7 +166,7 @@ func TestAPausedForwardStillDeliversTheCopyForTheCustomersServer(t *testing.T) {
 	s.await(t, "the message returns", map[string]int{"school": 2}, "school")
 	s.mustSendFromOutside(t, "", "shop@school.example", 10)
 	s.run("delivery resume account/school")
-	s.await(t, "both arrive", map[string]int{"school": 2, "office:shop@school.example": 2, "office:postmaster@school.example": 1}, "school")
+	s.await(t, "both arrive, and a quota warning", map[string]int{"school": 3, "office:shop@school.example": 2, "office:postmaster@school.example": 2}, "school")
 }
 
 func TestASharedCopyReturnsToEachUserWhoForwardsThere(t *testing.T) {

@@ -76,7 +76,7 @@ func TestSwaksGetsRejectionReasons(t *testing.T) {
 	for _, c := range []struct{ name, to, want string }{
 		{"not our domain", "someone@elsewhere.example", "<** 554 5.7.1 <someone@elsewhere.example>: relay access denied"},
 		{"percent hack", "someone%elsewhere.example@provider.example", "<** 550 5.1.1 "},
-		{"inactive", "info@devries.example", "<** 550 5.2.1 <info@devries.example>: mailbox unavailable"},
+		{"inactive", "info@devries.example", "<** 450 4.2.1 <info@devries.example>: mailbox unavailable"},
 		{"no such mailbox", "nobody@provider.example", "<** 550 5.1.1 <nobody@provider.example>: no such mailbox"},
 	} {
 		r := s.swaks("--to", c.to)

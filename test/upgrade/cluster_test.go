@@ -16,17 +16,19 @@ type server struct {
 	ip    string
 	smtp  string // the address of the MX listener
 	build build
+
+	willDowngrade bool // turns off the defaults that prevent a downgrade
 }
 
 func newServer(t testing.TB, number int) *server {
 	name, ip := fmt.Sprint("n", number), fmt.Sprint("127.0.1.", number)
 	smtp := harness.FreeAddr(t, ip)
-	s := &server{harness.NewServer(t, harness.Isolated().With(harness.Settings{
+	s := &server{Server: harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"node.name": name, "node.hostname": name + ".provider.example", "node.cluster.listen": harness.FreeAddr(t, ip),
 		"smtpd.listen": []string{smtp}, "smtpd.max_per_address": 1000, "api.address": harness.FreeAddr(t, ip), "login.radius.listen": "",
 		"delivery.connect_timeout": "2s", "spool.retry": "1s",
 		"node.raft.apply_timeout": nil, // the default, so that a stalled commit becomes a visible 451
-	})), ip, smtp, buildCurrent}
+	})), ip: ip, smtp: smtp}
 	s.Ready, s.ExpectFaults = s.Readyz, true
 	s.useBuild(buildCurrent)
 	return s
@@ -40,7 +42,11 @@ func (s *server) useBuild(build build) {
 	if build == buildProtocol1 {
 		resolver = nil // this build has no filter settings
 	}
-	s.Set(harness.Settings{"filter.ask.resolver": resolver})
+	var outageNotice any
+	if s.willDowngrade && build == buildCurrent {
+		outageNotice = "0s"
+	}
+	s.Set(harness.Settings{"filter.ask.resolver": resolver, "spool.outage_notice": outageNotice})
 }
 
 // expectStartFailure starts the server, checks that it exits with an error, and returns its last error message.

@@ -18,6 +18,7 @@ func TestServerDowngrade(t *testing.T) {
 	s, snd := tc[0], tc.newSuspendedCustomer(t)
 	snd.sendN(10)
 	s.Stop()
+	s.willDowngrade = true
 	s.useBuild(buildCurrent)
 	s.startAndSend(snd.ledger)
 	tc.useNewFeatures(t, snd)
@@ -51,6 +52,9 @@ func TestClusterDowngrade(t *testing.T) {
 	tc := newTestCluster(t, 3, buildProtocol1)
 	snd := tc.newSuspendedCustomer(t)
 	snd.sendN(10)
+	for _, s := range tc {
+		s.willDowngrade = true
+	}
 	tc.rollOut(t, buildCurrent, func(*server) {})
 	tc.useNewFeatures(t, snd)
 
