@@ -146,7 +146,7 @@ func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wi
 			action = "run \"bsmtpd domain remove " + string(d.Name) + "\""
 		}
 		if ownCount == 0 {
-			c.Advice += ". If the domain has moved to another provider, " + action + ". Until then, mail from other customers on this system is still delivered to the old server"
+			c.Advice += ". If the domain has moved to another provider, " + action
 		}
 	}
 	return c

@@ -93,7 +93,7 @@ func accountAdd(a *cli.App) *cobra.Command {
 		Use:   "add LOGIN",
 		Short: "Add an account",
 		Example: `  bsmtpd account add jansen --address 192.0.2.10
-  bsmtpd account add devries --route mail.devries.example:2525 --quota 1GiB --plan paid --locale nl`,
+  bsmtpd account add devries --route mail.devries.example:2525 --quota 5GiB --plan paid --locale nl`,
 		Args: cli.ExactArgs("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
 			login, err := cli.ParseLogin(args[0])
@@ -155,7 +155,7 @@ provider's default, for example --spam "".
 --route saves the route (the server to deliver to) even if that server does not accept
 mail, but then prints a warning. To test a route before saving it, use
 "bsmtpd account route".`,
-		Example: `  bsmtpd account set jansen --quota 1GiB
+		Example: `  bsmtpd account set jansen --quota 5GiB
   bsmtpd account set jansen --route mail.jansen.example --add-address 192.0.2.11
   bsmtpd account set jansen --spam quarantine --greylist off
   bsmtpd account set school --mailboxes 50 --mailbox-space 100GiB
