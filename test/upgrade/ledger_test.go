@@ -188,6 +188,9 @@ func (l *ledger) audit(t testing.TB, tc testCluster) {
 				if q.Queue == "mailbox/choir" || q.Queue == "mailbox/"+groupMember { // see groupAddress
 					continue
 				}
+				if strings.HasPrefix(q.Queue, "mailbox/full") { // see fillQuota
+					continue
+				}
 				if q.Messages > 0 && !strings.HasSuffix(q.Queue, "/devries") && q.Queue != "out/"+heldDomain { // see addPopulatedCustomer
 					return fmt.Errorf("%s has %+v", s.Name(), q)
 				}

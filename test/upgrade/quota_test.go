@@ -28,6 +28,6 @@ func (r *rollbackTest) fillQuota(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Speaks >= capacity.Version {
-		harness.Until(t, "the status names the full account", func() bool { return strings.Contains(s.CLI("status", "--all"), login) })
+		harness.Until(t, "the status names the full account", func() bool { return strings.Contains(s.CLI("status"), login) })
 	}
 }
