@@ -14,10 +14,9 @@ import (
 	"bsmtpd/spool"
 )
 
-const (
-	movedQueue spool.QueueName = "out/jansen.example"
-	newMXAddr                  = "192.0.2.80:25"
-)
+const movedQueue spool.QueueName = "out/jansen.example"
+
+const newMXAddr = "192.0.2.80:25"
 
 // moveMX hosts jansen.example, points its MX record to newMXAddr, and returns the customer's server.
 func (f *fixture) moveMX() *fakeMX {
