@@ -86,7 +86,7 @@ func TestExplainReportsWhatBlocksDelivery(t *testing.T) {
 		{"the server refuses everybody's mail", []func(*fixture){func(fx *fixture) { fx.admitErr = mail.Fail(mail.LowSpace, "short of space") }}, "intake", wire.Bad, "not accepting new mail: short of space", "all customers"},
 		{"no MX", []func(*fixture){func(fx *fixture) { delete(fx.net.mx, "jansen.example") }}, "domains", wire.Bad, "has no MX record", "must point to mx1.provider.example"},
 		{"MX elsewhere", []func(*fixture){setMX("mail.other.example")}, "domains", wire.Bad, "10 mail.other.example", "the primary MX is another server"},
-		{"the domain has moved away", []func(*fixture){setMX("mail.other.example")}, "domains", wire.Bad, "10 mail.other.example", `"bsmtpd domain remove jansen.example". Until then, mail from other customers`},
+		{"the domain has moved away", []func(*fixture){setMX("mail.other.example")}, "domains", wire.Bad, "10 mail.other.example", `moved to another provider, run "bsmtpd domain remove jansen.example"`},
 		{"MX partly elsewhere", []func(*fixture){setMX("MX1.provider.example", "backup.other.example")}, "domains", wire.Warn, "20 backup.other.example", "bypass this server"},
 		{"nothing to push to", []func(*fixture){patchAccount(wire.AccountPatch{Addresses: &[]string{}})}, "route", wire.Bad, "no route or fixed IP address", "--route HOST"},
 		{"a route that does not exist", []func(*fixture){patchAccount(wire.AccountPatch{Route: ptr("mail.nowhere.example")})}, "route", wire.Bad, "host not found", "correct the route"},
