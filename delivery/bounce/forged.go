@@ -2,6 +2,7 @@ package bounce
 
 import (
 	"context"
+	"runtime/debug"
 	"slices"
 	"sync"
 
@@ -114,12 +115,7 @@ func (s *Service) checkSenders(ctx context.Context, groups [][]spool.PendingDSN,
 
 // withholdIfForged checks the sender of a message, and withholds its pending DSNs if the sender is forged.
 func (s *Service) withholdIfForged(ctx context.Context, dsns []spool.PendingDSN) (passed bool, err error) {
-	original, err := s.deps.Spool.OpenBody(dsns[0].Body)
-	if err != nil {
-		return true, nil // compose reports the error
-	}
-	defer original.Close()
-	if !s.deps.IsSenderForged(ctx, dsns[0].From, dsns[0].Arrived, original) {
+	if !s.isForged(ctx, dsns[0]) {
 		return true, nil
 	}
 	for _, dsn := range dsns {
@@ -128,4 +124,20 @@ func (s *Service) withholdIfForged(ctx context.Context, dsns []spool.PendingDSN)
 		}
 	}
 	return false, nil
+}
+
+// isForged reports whether the sender of a message is known to be forged. A check that panics proves nothing.
+func (s *Service) isForged(ctx context.Context, dsn spool.PendingDSN) bool {
+	defer func() {
+		if r := recover(); r != nil {
+			s.metrics.panics.Inc()
+			s.deps.Log.Error("panic while checking a sender; please report this bug", "id", dsn.Key.ID.String(), "panic", r, "stack", string(debug.Stack()))
+		}
+	}()
+	original, err := s.deps.Spool.OpenBody(dsn.Body)
+	if err != nil {
+		return false // compose reports the error
+	}
+	defer original.Close()
+	return s.deps.IsSenderForged(ctx, dsn.From, dsn.Arrived, original)
 }
