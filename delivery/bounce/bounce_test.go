@@ -360,6 +360,7 @@ func TestFailingDSNsDoNotBlockOthers(t *testing.T) {
 		}
 		f.AddPending("kees@example.com")
 		time.Sleep(minRetryDelay) // the first scan may have run before the last record was added
+		time.Sleep(minRetryDelay) // the next one starts the check of the sender
 		synctest.Wait()
 		if len(f.sent) != 1 || f.NumPending() != 2*pageSize {
 			t.Errorf("sent %d, left %d", len(f.sent), f.NumPending())

@@ -69,10 +69,13 @@ func TestHungStoreDoesNotBlockOtherDSNs(t *testing.T) {
 			f.AddPending("anna@example.net")
 			f.pending[i].Body = spool.BodyID(1 + i/(3*pageSize))
 		}
-		start := time.Now()
-		unsent, _ := f.server.scan(t.Context())
-		if sent, _ := f.counts(); sent != 1 || unsent != 3*pageSize || time.Since(start) > pageLoadTimeout {
-			t.Errorf("%d sent and %d left after %s", sent, unsent, time.Since(start))
+		for _, want := range []int{0, 1} { // the first scan starts the check of the sender
+			start := time.Now()
+			unsent, _ := f.server.scan(t.Context())
+			if sent, _ := f.counts(); sent != want || unsent != 3*pageSize || time.Since(start) > pageLoadTimeout {
+				t.Errorf("%d sent and %d left after %s, want %d sent", sent, unsent, time.Since(start), want)
+			}
+			synctest.Wait()
 		}
 	})
 }
