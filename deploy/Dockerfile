@@ -1,5 +1,5 @@
 # docker build -f deploy/Dockerfile -t bsmtpd:2.0.0 .
-FROM golang:1.26-bookworm AS build
+FROM golang:1.27-bookworm AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

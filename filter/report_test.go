@@ -17,7 +17,8 @@ func TestTruncatedOriginalInAReportIsNotDamage(t *testing.T) {
 	cutArchive := strings.TrimSuffix(withAttachments("a.zip", nestedZIP(2)[:50]), "--next--\r\n")
 	header, _, _ := strings.Cut(cutArchive, "--next\r\n")
 	cutPreamble := header + "This is a multi-part mess"
-	cutProgram := strings.TrimSuffix(withAttachments("a.zip", nestedZIP(1)[:70]), "--next--\r\n")
+	member, _, _ := strings.Cut(nestedZIP(1), "PK\x07\x08") // the data descriptor follows the compressed data
+	cutProgram := strings.TrimSuffix(withAttachments("a.zip", member[:len(member)-4]), "--next--\r\n")
 	runFixture(t, nil, func(fx *fixture) {
 		fx.addCustomer("jansen", true, "spam-score=50", "certain-score=60", "unscanned=quarantine")
 		want := func(text, reason string) {

@@ -72,7 +72,8 @@ func (m *Manager) orderVia(ctx context.Context, key crypto.Signer, transport *ca
 			err = retryAfterError{err, transport.notBefore}
 		}
 	}()
-	client := &acmeapi.Client{Directory: m.cfg.Directory, HTTPClient: &http.Client{Transport: transport}, UserAgent: "bsmtpd", PollInterval: pollInterval}
+	client := &acmeapi.Client{Directory: m.cfg.Directory, HTTPClient: &http.Client{Transport: transport}, UserAgent: "bsmtpd",
+		PollInterval: pollInterval, PollTimeout: timeout}
 	account, err := m.account(ctx, client)
 	if err != nil {
 		return nil, fmt.Errorf("account at %s: %s%s", m.cfg.Directory, describe(err), m.cfg.accountAdvice(err))

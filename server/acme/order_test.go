@@ -84,6 +84,24 @@ func TestPollingFollowsRetryAfterWithinLimits(t *testing.T) {
 	}
 }
 
+func TestSlowValidationMayUseTheWholeOrderTimeout(t *testing.T) {
+	runWithCA(t, "two long intervals", func(f *fixture) {
+		f.ca.intercept = func(r caRequest) {
+			switch {
+			case r.path != "/authz":
+				failValidation(r)
+			case r.count <= 3:
+				r.reply("240", object{"status": "pending", "challenges": []object{{"type": http01, "url": caURL + "/http"}}})
+			default:
+				r.reply("", object{"status": "valid"})
+			}
+		}
+		f.restart()
+		f.sleep(time.Hour)
+		f.wantOrders(8*time.Minute + time.Second)
+	})
+}
+
 func FuzzParseRetryAfter(f *testing.F) {
 	f.Add("4294967296", "")
 	f.Add("Sat, 01 Jan 2000 10:00:00 GMT", "Sat, 01 Jan 2000 11:00:00 GMT")
