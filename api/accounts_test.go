@@ -13,8 +13,6 @@ import (
 	"bsmtpd/mail"
 )
 
-func ptr[T any](v T) *T { return &v }
-
 func TestAnAccountThroughItsLife(t *testing.T) {
 	fx := newFixture(t)
 	put, err := fx.admin.AddAccount(fx.ctx(), wire.Account{Login: "Jansen", Addresses: []string{"192.0.2.10"}, Route: "mail.jansen.example:2525/require", Aliases: []string{"info"}})
@@ -24,8 +22,8 @@ func TestAnAccountThroughItsLife(t *testing.T) {
 	_, err = fx.admin.AddAccount(fx.ctx(), wire.Account{Login: "jansen"})
 	wantKind(t, err, mail.Exists, "jansen already exists")
 
-	put, err = fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Plan: ptr("paid"), Quota: ptr(int64(1 << 30)), AddAddresses: []string{"192.0.2.11", "192.0.2.10"},
-		RemoveAliases: []string{"INFO"}, AddAliases: []string{"Sales"}, Route: ptr("")})
+	put, err = fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Plan: new("paid"), Quota: new(int64(1 << 30)), AddAddresses: []string{"192.0.2.11", "192.0.2.10"},
+		RemoveAliases: []string{"INFO"}, AddAliases: []string{"Sales"}, Route: new("")})
 	if err != nil || put.Version != 2 {
 		t.Fatal(put, err)
 	}
@@ -38,7 +36,7 @@ func TestAnAccountThroughItsLife(t *testing.T) {
 		"jansen [192.0.2.10 192.0.2.11] paid 1073741824  [sales] 2 1073741824 1000 1\n" {
 		t.Fatal(s)
 	}
-	if _, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Addresses: &[]string{}, Inactive: ptr("not paid")}); err != nil {
+	if _, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Addresses: &[]string{}, Inactive: new("not paid")}); err != nil {
 		t.Fatal(err)
 	}
 	if got, _ := fx.admin.Account(fx.ctx(), "jansen"); len(got.Addresses) != 0 || got.Inactive != "not paid" || got.Plan != "paid" {
@@ -71,11 +69,11 @@ func TestChangingARouteTriggersDelivery(t *testing.T) {
 	}
 	for name, fixRoute := range map[string]func() error{
 		"account": func() error {
-			_, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Route: ptr("192.0.2.11")})
+			_, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Route: new("192.0.2.11")})
 			return err
 		},
 		"domain": func() error {
-			_, err := fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Route: ptr("192.0.2.12")})
+			_, err := fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Route: new("192.0.2.12")})
 			return err
 		},
 	} {

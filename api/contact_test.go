@@ -24,10 +24,10 @@ func TestAnUndeliverableContactIsRejected(t *testing.T) {
 			t.Errorf("%s is added with %s: %+v, %v", login, to, put, err)
 		}
 	}
-	noError(t, fx.admin.SetContact(fx.ctx(), "jansen", wire.PutContact{Contact: ptr(mail.Address("jan@new.example"))})) // the domain has no mail server yet
+	noError(t, fx.admin.SetContact(fx.ctx(), "jansen", wire.PutContact{Contact: new(mail.Address("jan@new.example"))})) // the domain has no mail server yet
 	update := importFunc((*client.Client).UpdateAccounts)
 	fx.checkImport(update, "login,contact\njansen,jan@jansen\npiet,piet@jansne.nl\n", false, "2 1 0 0", "f:2: account jansen was imported but cannot receive notifications", "f:3: account piet")
-	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Plan: ptr("paid")}))
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Plan: new("paid")}))
 	if a, err := fx.admin.Account(fx.ctx(), "jansen"); err != nil || a.Contact != "jan@jansen" || a.Plan != "paid" {
 		t.Errorf("%+v, %v", a.Account, err)
 	}

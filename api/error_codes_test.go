@@ -120,7 +120,7 @@ func TestCodesAndFieldsReachTheClient(t *testing.T) {
 
 	wantCause(t, errOf(fx.admin.SetAccountFilter(ctx, "jansen", wire.Filters{"greylist": "maybe"})), "invalid", "greylist")
 	wantCause(t, fx.admin.SetContact(ctx, "jansen", wire.PutContact{Contact: new(mail.Address("jan@jansen"))}), mail.CodeDomainWithoutDot, "")
-	customer := wire.ListPut{ListEntry: wire.ListEntry{Whom: "jansen.example"}}
+	customer := wire.ListPut{Whom: "jansen.example"}
 	wantCause(t, errOf(fx.admin.PutEntry(ctx, customer)), mail.CodeConfirmationRequired, "")
 	wantCause(t, errOf(fx.clientWithToken("").LogIn(ctx, wire.LogIn{Link: "session_unknown"})), mail.CodeLinkExpired, "")
 

@@ -27,9 +27,9 @@ func TestAWrongNewRouteIsNotTheCustomersFault(t *testing.T) {
 		return err
 	}))
 	fx.commandOffset, fx.clockOffset = 0, time.Minute
-	patchAccount(wire.AccountPatch{Route: ptr("192.0.2.99")})(fx)
+	patchAccount(wire.AccountPatch{Route: new("192.0.2.99")})(fx)
 	fx.clockOffset += time.Minute
-	patchAccount(wire.AccountPatch{Route: ptr("192.0.2.98")})(fx) // a second wrong route
+	patchAccount(wire.AccountPatch{Route: new("192.0.2.98")})(fx) // a second wrong route
 	e := fx.explain()
 	c := findCheck(t, e, "route")
 	if c.Verdict != wire.Bad || !routeChanged.MatchString(e.Summary) || !strings.Contains(c.Found, " admin.sock changed the route from 192.0.2.10:25 to 192.0.2.98:25") ||
@@ -53,7 +53,7 @@ func TestAWrongNewRouteIsNotTheCustomersFault(t *testing.T) {
 	fx.wantCustomerText("route", wire.Warn)
 	delete(fx.net.banners, "192.0.2.98:25")
 	fx.clockOffset += time.Minute
-	patchAccount(wire.AccountPatch{Route: ptr("")})(fx)
+	patchAccount(wire.AccountPatch{Route: new("")})(fx)
 	delete(fx.net.banners, "192.0.2.10:25")
 	if c := findCheck(t, fx.explain(), "route"); c.Verdict != wire.OK {
 		t.Errorf("the old route is back, and the server really down: %+v", c)
@@ -65,7 +65,7 @@ func TestAWrongNewRouteIsNotTheCustomersFault(t *testing.T) {
 func TestAServerThatDoesNotHaveTheDomainIsNamed(t *testing.T) {
 	fx := newHealthyFixture(t)
 	fx.clockOffset = time.Minute
-	patchAccount(wire.AccountPatch{Route: ptr("192.0.2.99")})(fx)
+	patchAccount(wire.AccountPatch{Route: new("192.0.2.99")})(fx)
 	fx.net.banners["192.0.2.99:25"] = "220 mail.else.example ESMTP Postfix"
 	enqueueAged(0)(fx)
 	fx.clockOffset += 15 * time.Minute

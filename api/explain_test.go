@@ -82,14 +82,14 @@ func TestExplainReportsWhatBlocksDelivery(t *testing.T) {
 		found   string
 		advice  string
 	}{
-		{"the account is inactive", []func(*fixture){patchAccount(wire.AccountPatch{Inactive: ptr("not paid")})}, "account", wire.Bad, "not paid", "account set jansen"},
+		{"the account is inactive", []func(*fixture){patchAccount(wire.AccountPatch{Inactive: new("not paid")})}, "account", wire.Bad, "not paid", "account set jansen"},
 		{"the server refuses everybody's mail", []func(*fixture){func(fx *fixture) { fx.admitErr = mail.Fail(mail.LowSpace, "short of space") }}, "intake", wire.Bad, "not accepting new mail: short of space", "all customers"},
 		{"no MX", []func(*fixture){func(fx *fixture) { delete(fx.net.mx, "jansen.example") }}, "domains", wire.Bad, "has no MX record", "must point to mx1.provider.example"},
 		{"MX elsewhere", []func(*fixture){setMX("mail.other.example")}, "domains", wire.Bad, "10 mail.other.example", "the primary MX is another server"},
 		{"the domain has moved away", []func(*fixture){setMX("mail.other.example")}, "domains", wire.Bad, "10 mail.other.example", `moved to another provider, run "bsmtpd domain remove jansen.example"`},
 		{"MX partly elsewhere", []func(*fixture){setMX("MX1.provider.example", "backup.other.example")}, "domains", wire.Warn, "20 backup.other.example", "bypass this server"},
 		{"nothing to push to", []func(*fixture){patchAccount(wire.AccountPatch{Addresses: &[]string{}})}, "route", wire.Bad, "no route or fixed IP address", "--route HOST"},
-		{"a route that does not exist", []func(*fixture){patchAccount(wire.AccountPatch{Route: ptr("mail.nowhere.example")})}, "route", wire.Bad, "host not found", "correct the route"},
+		{"a route that does not exist", []func(*fixture){patchAccount(wire.AccountPatch{Route: new("mail.nowhere.example")})}, "route", wire.Bad, "host not found", "correct the route"},
 		{"port 25 refuses", []func(*fixture){func(fx *fixture) { delete(fx.net.banners, "192.0.2.10:25") }}, "port25", wire.Bad, "connection refused", "nothing is listening on port 25"},
 		{"port 25 hangs", []func(*fixture){hangServer}, "port25", wire.Bad, "received no banner", "a firewall drops traffic to port 25"},
 		{"the server refuses", []func(*fixture){setBanner("554 no service")}, "port25", wire.Bad, "554 no service", "the server's reply"},
@@ -124,12 +124,12 @@ func TestExplainReportsWhatBlocksDelivery(t *testing.T) {
 		{"a server that takes nothing for one domain", []func(*fixture){func(fx *fixture) { fx.clockOffset = time.Hour }, enqueueAged(time.Hour), attemptWithReply(mail.Reply{Code: 454, Status: mail.Status{4, 7, 1}, Text: "Relay access denied"})}, "server", wire.Bad,
 			"does not accept mail for jansen.example (queued for 60 min): 454 4.7.1 Relay access denied", "add the domain; the mail stays queued"},
 		{"a new server without users", []func(*fixture){enqueueAged(time.Hour), rejectAllUsers}, "server", wire.Bad, "has refused all mail: 550 5.1.1 User unknown", "must create the users"},
-		{"a route that was changed since", []func(*fixture){enqueueAged(time.Hour), denyRelay, patchAccount(wire.AccountPatch{Route: ptr("192.0.2.10")})}, "server", wire.Warn, "before the account was last changed", "queue retry --account jansen"},
+		{"a route that was changed since", []func(*fixture){enqueueAged(time.Hour), denyRelay, patchAccount(wire.AccountPatch{Route: new("192.0.2.10")})}, "server", wire.Warn, "before the account was last changed", "queue retry --account jansen"},
 		{"mail went back", []func(*fixture){enqueueAged(time.Hour), rejectMessage}, "returned", wire.Warn, "1 message bounced", "queue requeue --account jansen --state bounced"},
 		{"the server rejects our notices", []func(*fixture){enqueueAged(time.Hour), rejectNotice}, "returned", wire.Warn, "rejected 1 message with a null sender", "notifications in their spam filter"},
 		{"debounced", []func(*fixture){enqueueAged(0), startLoginSession("192.0.2.10", "s1"), startLoginSession("192.0.2.10", "s1b")}, "debounce", wire.Warn, "1 login debounced since a login triggered delivery", "queue retry --account jansen"},
-		{"nearly full", []func(*fixture){enqueueAged(0), patchAccount(wire.AccountPatch{Quota: ptr(int64(110))})}, "quota", wire.Warn, "91%", "--quota SIZE"},
-		{"full", []func(*fixture){enqueueAged(0), patchAccount(wire.AccountPatch{Quota: ptr(int64(100))})}, "quota", wire.Bad, "quota is full", "new mail is rejected"},
+		{"nearly full", []func(*fixture){enqueueAged(0), patchAccount(wire.AccountPatch{Quota: new(int64(110))})}, "quota", wire.Warn, "91%", "--quota SIZE"},
+		{"full", []func(*fixture){enqueueAged(0), patchAccount(wire.AccountPatch{Quota: new(int64(100))})}, "quota", wire.Bad, "quota is full", "new mail is rejected"},
 		{"held", []func(*fixture){func(fx *fixture) { fx.admin.HoldQueue(fx.ctx(), "account/jansen", wire.QueueHold{Reason: "moving"}) }}, "hold", wire.Bad, "moving", "queue release account/jansen"},
 		{"a message held individually", []func(*fixture){enqueueAged(0), enqueueAged(0), holdMessages(1)}, "hold", wire.Warn, "1 of 2 messages", "--state hold"},
 		{"all messages held individually", []func(*fixture){enqueueAged(0), enqueueAged(0), holdMessages(2)}, "hold", wire.Bad, "every message", "queue release --account jansen"},
@@ -217,7 +217,7 @@ func TestAProbeLeavesFromTheSourceOfPushes(t *testing.T) {
 func TestADomainIsChecked(t *testing.T) {
 	fx := newHealthyFixture(t)
 	fx.net.addrs["mail.jansen.example"] = []netip.Addr{netip.MustParseAddr("192.0.2.10")}
-	if _, err := fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Route: ptr("mail.jansen.example:2525")}); err != nil {
+	if _, err := fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Route: new("mail.jansen.example:2525")}); err != nil {
 		t.Fatal(err)
 	}
 	d, err := fx.admin.CheckDomain(fx.ctx(), "Jansen.Example")

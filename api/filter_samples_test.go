@@ -33,7 +33,7 @@ func (*fakeFilter) DryRun(_ context.Context, q policy.DryRunRequest, text policy
 		return policy.DryRunResult{}, err
 	}
 	t := policy.DryRunResult{Client: policy.Client{Addr: netip.AddrPortFrom(q.Client, 0), Helo: q.Helo, From: "anna@else.example"}, To: q.To, Login: "jansen", FromHeader: []string{"from"}, Filtered: true,
-		Steps: []policy.DryRunStep{{Name: "greylist", Rejection: &policy.Rejection{Reply: mail.Reply{Code: 452, Status: mail.Status{4, 7, 1}, Text: "later"}, Detail: "never seen"}},
+		Steps: []policy.DryRunStep{{Name: "greylist", Rejection: &policy.Rejection{Code: 452, Status: mail.Status{4, 7, 1}, Text: "later", Detail: "never seen"}},
 			{Name: "words", Duration: time.Millisecond, Findings: []policy.Finding{{Score: 6.04, Note: "its words"}}}}}
 	if q.From != nil {
 		t.Client.From, t.FromHeader = *q.From, nil

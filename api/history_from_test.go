@@ -121,8 +121,8 @@ func TestFindShowsTheHelpDeskOnlyTheNamedFrom(t *testing.T) {
 func TestExplainShowsFromOnlyToThoseWhoMayReadMail(t *testing.T) {
 	fx := newFromFixture(t)
 	fx.addUser("daan", "helpdesk")
-	fx.recordEntries(history.Entry{Attempt: history.Attempt{Login: "jansen", From: "bounces@service.example", Verdict: history.Reject,
-		Reason: "there is no room: 9MiB of 10MiB are used", Headers: history.Headers{From: "invoices@shop.example"}}})
+	fx.recordEntries(history.Entry{Login: "jansen", From: "bounces@service.example", Verdict: history.Reject,
+		Reason: "there is no room: 9MiB of 10MiB are used", Headers: history.Headers{From: "invoices@shop.example"}})
 	for c, want := range map[*client.Client]bool{fx.admin: true, fx.logIn("daan", longPassword): false} {
 		e, err := c.ExplainTo(fx.ctx(), "jansen", "en", false, false)
 		noError(t, err)

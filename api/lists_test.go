@@ -30,7 +30,7 @@ func TestASpammerIsBlockedAndQueuedMailHeld(t *testing.T) {
 		{"account/piet", "anna@example.net"}} {
 		fx.enqueue(m[0], m[1], "x@y.example", 100, time.Minute)
 	}
-	fx.must(fx.admin.PutEntry(fx.ctx(), wire.ListPut{ListEntry: wire.ListEntry{Whom: "<spammer@example.net>", Reason: "flood"}}))
+	fx.must(fx.admin.PutEntry(fx.ctx(), wire.ListPut{Whom: "<spammer@example.net>", Reason: "flood"}))
 	act := wire.Action{Action: "hold", Filter: &wire.Filter{Whom: "spammer@example.net"}, DryRun: true}
 	for range 2 {
 		if p, err := fx.admin.Act(fx.ctx(), act, nil); err != nil || p.Done != 3 {
@@ -86,14 +86,14 @@ func TestRiskyBlocklistEntriesNeedConfirmation(t *testing.T) {
 		"192.0.2.10": "192.0.2.10 is a fixed IP address of customer jansen", "192.0.2.0/24": "customer jansen", "2001:db8::/48": "2001:db8::10 is a fixed",
 		"10.0.0.0/8": "very large network", "example": "top-level domain",
 	} {
-		p := wire.ListPut{ListEntry: wire.ListEntry{Whom: pattern}}
+		p := wire.ListPut{Whom: pattern}
 		_, err := fx.admin.PutEntry(fx.ctx(), p)
 		wantKind(t, err, mail.Conflict, word)
 		p.Sure = true
 		fx.must(fx.admin.PutEntry(fx.ctx(), p))
 	}
 	for _, pattern := range []string{"192.0.3.0/24", "192.0.2.11", "2001:db8:1::/48", "someone@else.example", "anna@münchen.example"} {
-		fx.must(fx.admin.PutEntry(fx.ctx(), wire.ListPut{ListEntry: wire.ListEntry{Whom: pattern}}))
+		fx.must(fx.admin.PutEntry(fx.ctx(), wire.ListPut{Whom: pattern}))
 	}
 	if got := fx.listEntries(client.ListFilter{Whom: "anna@xn--mnchen-3ya.example"}); got != "block anna@xn--mnchen-3ya.example, block example" {
 		t.Error(got)
@@ -145,7 +145,7 @@ func TestAFileOfEntriesIsImportedTwice(t *testing.T) {
 	var errs []string
 	onProgress := func(p wire.Progress) { errs = append(errs, p.Errors...) }
 	imp := func(dry bool) wire.Progress {
-		p, err := fx.admin.ImportEntries(fx.ctx(), strings.NewReader(file), "access", client.ListFilter{}, wire.ListPut{DryRun: dry, ListEntry: wire.ListEntry{Reason: "moved"}}, onProgress)
+		p, err := fx.admin.ImportEntries(fx.ctx(), strings.NewReader(file), "access", client.ListFilter{}, wire.ListPut{DryRun: dry, Reason: "moved"}, onProgress)
 		if err != nil {
 			t.Fatal(err)
 		}

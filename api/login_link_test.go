@@ -77,13 +77,13 @@ func TestLoginLinkIsRevokedWhenItsDeliveryChanges(t *testing.T) {
 	for name, change := range map[string]func(fx *fixture) error{
 		"new partner": func(fx *fixture) error { return fx.admin.SetPartner(fx.ctx(), "jansen", "acme") },
 		"new contact": func(fx *fixture) error {
-			return fx.admin.SetContact(fx.ctx(), "jansen", wire.PutContact{Contact: ptr(mail.Address("kees@else.example"))})
+			return fx.admin.SetContact(fx.ctx(), "jansen", wire.PutContact{Contact: new(mail.Address("kees@else.example"))})
 		},
 		"new domain route": func(fx *fixture) error {
-			return errOf(fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Route: ptr("198.51.100.7")}))
+			return errOf(fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Route: new("198.51.100.7")}))
 		},
 		"domain moved": func(fx *fixture) error {
-			return errOf(fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Login: ptr(mail.Login("bakker"))}))
+			return errOf(fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Login: new(mail.Login("bakker"))}))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -112,7 +112,7 @@ func TestLoginLinkDoesNotFollowAFormerPartnersRoute(t *testing.T) {
 			noError(t, fx.admin.SetPartner(fx.ctx(), "jansen", "acme"))
 			fx.must(set(fx, fx.logIn("acme", longPassword).For("jansen")))
 			noError(t, fx.admin.RemoveUser(fx.ctx(), "acme", ""))
-			fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Locale: ptr("nl")})) // an unrelated change
+			fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Locale: new("nl")})) // an unrelated change
 			if token := fx.requestLink("jansen"); token != "" {
 				t.Error("a link was sent by the former partner's route")
 			}

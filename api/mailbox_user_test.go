@@ -175,7 +175,7 @@ func TestMailboxUserCannotTrainTheAccountOrSendAsOthers(t *testing.T) {
 	wantKind(t, errOf(her.SetPassword(fx.ctx(), "ursula", "", wire.SetPassword{ATRN: true})), mail.Invalid, "no queue")
 	fx.must(nil, fx.admin.PutForward(fx.ctx(), "ursula+club@jansen.example", wire.PutForward{To: []mail.Address{"okapi@jansen.example"}}))
 	for from, own := range map[string]bool{"Head@jansen.example": true, "ursula+x@jansen.example": true, "ursula+club@jansen.example": false, "okapi@jansen.example": false, "info@jansen.example": false} {
-		if _, err := her.SendDraft(fx.ctx(), "ursula", wire.DraftMessage{Draft: wire.Draft{From: from, To: "friend@else.example"}}); (err == nil) != own {
+		if _, err := her.SendDraft(fx.ctx(), "ursula", wire.DraftMessage{From: from, To: "friend@else.example"}); (err == nil) != own {
 			t.Errorf("sending as %s: %v", from, err)
 		}
 	}

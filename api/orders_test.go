@@ -36,7 +36,7 @@ func (s fakeOrders) Order(ctx context.Context, put directory.PutAccounts, offer,
 func TestACustomerOrdersAtTheDisplayedPrice(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
-	noError(t, fx.admin.SetContact(fx.ctx(), "jansen", wire.PutContact{Contact: ptr(mail.Address("kees@jansen.example")), Locale: ptr("nl")}))
+	noError(t, fx.admin.SetContact(fx.ctx(), "jansen", wire.PutContact{Contact: new(mail.Address("kees@jansen.example")), Locale: new("nl")}))
 	wantKind(t, fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "1.00"}), mail.Conflict, "2.50; the order was not placed")
 	wantKind(t, fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "Gold", Price: "1.00"}), mail.NotFound, "not offered")
 	noError(t, fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2,50"}))

@@ -35,7 +35,7 @@ func (fx *fixture) quarantineFrom(sender mail.Address, author, results string, c
 
 func TestReleaseAllowsOnlySendersThatWouldGetThrough(t *testing.T) {
 	fx := newSchoolFixture(t, "")
-	fx.must(fx.admin.PutEntry(fx.ctx(), wire.ListPut{ListEntry: wire.ListEntry{Whom: "blocked@shop.example", Account: "jansen"}}))
+	fx.must(fx.admin.PutEntry(fx.ctx(), wire.ListPut{Whom: "blocked@shop.example", Account: "jansen"}))
 	const signed = "dkim=pass header.d=shop.example"
 	for _, c := range []struct {
 		sender          mail.Address

@@ -41,7 +41,7 @@ func TestCreatingASecretNeedsARecentLogin(t *testing.T) {
 			errs["data key"] = errOf(c.RotateKey(ctx))
 			errs["backup"] = errOf(c.Backup(ctx, io.Discard, nil))
 			errs["repository backup"] = c.CreateBackup(ctx, wire.CreateBackup{}, nil)
-			errs["account restore"] = c.RestoreAccount(ctx, wire.RestoreAccount{BackupAccount: wire.BackupAccount{Login: "nobody"}}, nil)
+			errs["account restore"] = c.RestoreAccount(ctx, wire.RestoreAccount{Login: "nobody"}, nil)
 		}
 		return errs
 	}

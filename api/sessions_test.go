@@ -73,7 +73,7 @@ func TestSessionEndsWhenItsCredentialChanges(t *testing.T) {
 			fx.addAccount("jansen")
 		}},
 		"a closed account": {"jansen", "jansenjansen", func(fx *fixture) {
-			fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Inactive: ptr("has not paid")}))
+			fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Inactive: new("has not paid")}))
 		}},
 		"logged out": {"jansen", "jansenjansen", func(fx *fixture) { fx.must(nil, fx.admin.EndSessions(fx.ctx(), "", "account/jansen")) }},
 		"time":       {"jansen", "jansenjansen", func(fx *fixture) { fx.clockOffset += identity.CustomerSessionLifetime + time.Second }},
@@ -351,12 +351,12 @@ func TestOnlyTheCustomerChangesWhereLoginLinksGo(t *testing.T) {
 	fx.addAccount("jansen")
 	fx.addUser("acme", "partner")
 	noError(t, fx.admin.SetPartner(fx.ctx(), "jansen", "acme"))
-	own, evil := wire.PutContact{Contact: ptr(mail.Address("kees@else.example"))}, wire.PutContact{Contact: ptr(mail.Address("eve@else.example"))}
+	own, evil := wire.PutContact{Contact: new(mail.Address("kees@else.example"))}, wire.PutContact{Contact: new(mail.Address("eve@else.example"))}
 	wantKind(t, fx.logIn("acme", longPassword).For("jansen").SetContact(fx.ctx(), "jansen", evil), mail.Denied, "only the customer can")
 	s := fx.logIn("jansen", "jansenjansen")
 	noError(t, s.SetContact(fx.ctx(), "jansen", own))
 	fx.clockOffset += identity.RecentLoginWindow + time.Second
-	own.Locale = ptr("nl")
+	own.Locale = new("nl")
 	noError(t, s.SetContact(fx.ctx(), "jansen", own))
 	wantKind(t, s.SetContact(fx.ctx(), "jansen", evil), mail.Denied, wire.LogInAgain)
 	for _, err := range []error{
@@ -374,7 +374,7 @@ func TestOnlyTheCustomerChangesWhereLoginLinksGo(t *testing.T) {
 func TestAClosedAccountGetsNoLink(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
-	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Contact: ptr(mail.Address("kees@else.example")), Inactive: ptr("has not paid")}))
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Contact: new(mail.Address("kees@else.example")), Inactive: new("has not paid")}))
 	noError(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: "jansen"}))
 	noError(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: "info@jansen.example"}))
 	if len(fx.links) != 0 {

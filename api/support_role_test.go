@@ -70,7 +70,7 @@ func TestSupportRole(t *testing.T) {
 
 	t.Run("very broad entries", func(t *testing.T) {
 		put := func(account mail.Login) error {
-			return errOf(support.PutEntry(ctx, wire.ListPut{Sure: true, ListEntry: wire.ListEntry{Whom: "com", List: "block", Account: account}}))
+			return errOf(support.PutEntry(ctx, wire.ListPut{Sure: true, Whom: "com", List: "block", Account: account}))
 		}
 		noError(t, put("jansen"))
 		wantKind(t, put(""), mail.Denied, "only an operator")

@@ -95,14 +95,14 @@ func newTwoAccountFixture(t *testing.T) (fx *fixture, jansen, other resourceOwne
 			fx.must(fx.admin.SetPassword(fx.ctx(), login, p.server, p.SetPassword))
 		}
 		for _, domain := range []mail.Domain{"", mail.Domain(login) + ".example"} {
-			fx.must(fx.admin.PutEntry(fx.ctx(), wire.ListPut{ListEntry: wire.ListEntry{Whom: "spam@else.example", Account: login, Domain: domain, Reason: string(login) + " does not like it"}}))
+			fx.must(fx.admin.PutEntry(fx.ctx(), wire.ListPut{Whom: "spam@else.example", Account: login, Domain: domain, Reason: string(login) + " does not like it"}))
 		}
 	}
 	for _, login := range []string{"jansen", zebra} {
 		fx.must(fx.admin.SetAccountFilter(fx.ctx(), mail.Login(login), wire.Filters{"subject": "[" + login + "]"}))
 		fx.must(fx.admin.SetDomainFilter(fx.ctx(), mail.Domain(login+".example"), wire.Filters{"subject": "[mail to " + login + "]"}))
 		fx.must(fx.admin.SetMirror(fx.ctx(), mail.Domain(login+".example"), wire.SetMirror{Password: "a long password"}))
-		fx.must(fx.admin.PutLDAP(fx.ctx(), mail.Domain(login+".example"), wire.PutLDAP{LDAPSettings: wire.LDAPSettings{URL: "ldaps://dc." + login + ".example", BaseDN: "dc=" + login}}))
+		fx.must(fx.admin.PutLDAP(fx.ctx(), mail.Domain(login+".example"), wire.PutLDAP{URL: "ldaps://dc." + login + ".example", BaseDN: "dc=" + login}))
 		fx.addDNSFinding(mail.Login(login), mail.Domain(login+".example"), "mx-elsewhere")
 		fx.must(fx.admin.AddRelayServer(fx.ctx(), mail.Login(login), wire.AddRelayServer{Address: "198.51.100.7", Note: "server of " + login}))
 		fx.must(fx.admin.Complain(fx.ctx(), mail.Login(login), wire.PutPort25Complaint{Text: "spam of " + login}))

@@ -91,7 +91,7 @@ func TestAttachmentsAreLimitedAndPrivate(t *testing.T) {
 		wantKind(t, err, mail.Invalid, "must not exceed 40KiB")
 	}
 	send := func(files ...wire.DraftFile) error {
-		_, err := fx.admin.SendDraft(fx.ctx(), "jansen", wire.DraftMessage{Draft: wire.Draft{From: "kees@jansen.example", To: "anna@else.example"}, Attachments: files})
+		_, err := fx.admin.SendDraft(fx.ctx(), "jansen", wire.DraftMessage{From: "kees@jansen.example", To: "anna@else.example", Attachments: files})
 		return err
 	}
 	large := fx.uploadFile("jansen", "large", largest)
@@ -157,7 +157,7 @@ func TestConcurrentMessagesWithAttachmentsAreLimited(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	fx.enableWebmail()
-	d := wire.DraftMessage{Draft: wire.Draft{From: "kees@jansen.example", To: "anna@else.example"}}
+	d := wire.DraftMessage{From: "kees@jansen.example", To: "anna@else.example"}
 	// Each send starts the next one before it ends.
 	depth := 0
 	fx.server.deps.Submit = func(mail.Login, netip.Addr, mail.Address, []mail.Address, io.Reader, int64, *inbox.Submission) (mail.ID, error) {

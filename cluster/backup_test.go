@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -320,9 +321,7 @@ func TestRescuedNodeRunsStandalone(t *testing.T) {
 		if err := p.node.raft.AddVoter("n2", "n2", 0, 10*time.Second).Error(); err != nil {
 			t.Fatal(err)
 		}
-		for id, body := range p.addRandomMail(rand.New(rand.NewPCG(7, 8)), 30) {
-			bodies[id] = body
-		}
+		maps.Copy(bodies, p.addRandomMail(rand.New(rand.NewPCG(7, 8)), 30))
 		f.wantSameState(p, nil)
 		f.putMemberRecords()
 		f.node.Close()

@@ -264,7 +264,7 @@ func TestFollowerCommitsOnlyComparedEntries(t *testing.T) {
 			&raft.Log{Index: 2, Term: 1, Type: raft.LogNoop})
 		defer f.node.Close()
 		var resp raft.AppendEntriesResponse
-		req := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1")},
+		req := raft.AppendEntriesRequest{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1"),
 			Term: 2, PrevLogEntry: 1, PrevLogTerm: 1, LeaderCommitIndex: 2}
 		if err := c.leaderTrans.AppendEntries("n2", "n2", &req, &resp); err != nil || !resp.Success || f.node.raft.CommitIndex() != 1 {
 			t.Errorf("commit index %d, want 1 (response %+v, error %v)", f.node.raft.CommitIndex(), resp, err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -289,9 +290,7 @@ func TestLaggingNodeReceivesSnapshot(t *testing.T) {
 			f.crash(cut)
 			f.join(p)
 			more := p.addRandomMail(rng, 30)
-			for id, body := range more {
-				bodies[id] = body
-			}
+			maps.Copy(bodies, more)
 			f.wantSameState(p, more)
 			if cut == 1 {
 				f.truncateLog()

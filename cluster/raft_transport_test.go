@@ -89,7 +89,7 @@ func TestRejectedSnapshotBacksOff(t *testing.T) {
 		l, f := tc.leader(), tc.followers()[0]
 		_, term := l.leaderAndTerm()
 		snap := &fakeSnapshot{strings.NewReader("no rows"), make(chan struct{})}
-		req := raft.InstallSnapshotRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(l.name), Addr: []byte(l.name)}, SnapshotVersion: 1, Term: term,
+		req := raft.InstallSnapshotRequest{ProtocolVersion: 3, ID: []byte(l.name), Addr: []byte(l.name), SnapshotVersion: 1, Term: term,
 			LastLogIndex: 1 << 40, LastLogTerm: term, Size: 7, Configuration: raft.EncodeConfiguration(l.raft.GetConfiguration().Configuration())}
 		sent := make(chan error, 1)
 		go func() {

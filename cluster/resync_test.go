@@ -183,7 +183,7 @@ func TestAVoteRequestDuringTheStartOfAResyncIsChecked(t *testing.T) {
 		var wg sync.WaitGroup
 		var resp raft.RequestVoteResponse
 		wg.Go(func() {
-			req := raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n2"), Addr: []byte("n2")},
+			req := raft.RequestVoteRequest{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n2"), Addr: []byte("n2"),
 				Term: 1 << 40, LastLogIndex: 1, LastLogTerm: 1, LeadershipTransfer: true}
 			for candidate.trans.RequestVote("n1", "n1", &req, &resp) != nil && host.Sleep(t.Context(), 10*time.Millisecond) == nil {
 			}

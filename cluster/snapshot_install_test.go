@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"testing"
 
@@ -143,7 +144,7 @@ func TestRedundantSnapshotKeepsLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		var resp raft.InstallSnapshotResponse
-		req := raft.InstallSnapshotRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n1"), Addr: []byte("n1")}, SnapshotVersion: 1, Term: l.Term,
+		req := raft.InstallSnapshotRequest{ProtocolVersion: 3, ID: []byte("n1"), Addr: []byte("n1"), SnapshotVersion: 1, Term: l.Term,
 			LastLogIndex: index, LastLogTerm: l.Term, Size: stream.Size(), Configuration: raft.EncodeConfiguration(conf.Configuration()), ConfigurationIndex: conf.Index()}
 		if err := p.leaderTrans.InstallSnapshot("n2", "n2", &req, &resp, stream); err != nil || !resp.Success {
 			t.Fatal(resp, err)
@@ -154,9 +155,7 @@ func TestRedundantSnapshotKeepsLog(t *testing.T) {
 		if o, err := datadir.LoadOrigin(f.node.db); err != nil || o.ID != "" {
 			t.Errorf("the rows were exchanged: %+v, %v", o, err)
 		}
-		for id, body := range p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 20) {
-			bodies[id] = body
-		}
+		maps.Copy(bodies, p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 20))
 		f.wantSameState(p, bodies)
 		f.crash(3)
 		f.join(p)

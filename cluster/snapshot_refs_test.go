@@ -321,7 +321,7 @@ func testPrefetchedChunks(t *testing.T, fx *refsFixture) {
 		t.Run("salvage "+damage, func(t *testing.T) {
 			f := fx.newFollower(t, nil)
 			f.must(f.node.closeStores())
-			for _, prefix := range strings.Fields(damage) {
+			for prefix := range strings.FieldsSeq(damage) {
 				damageMiddleOf(t, f.disk, prefix)
 			}
 			h, _ := fx.hostAndOptions(f.disk)

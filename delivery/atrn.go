@@ -36,7 +36,7 @@ type atrnRequest struct {
 // Errors are of type *mail.Error. The kind is NotFound if no mail is queued, Conflict if the queue is in use or on
 // hold, or Unavailable.
 func (sch *Scheduler) ClaimATRN(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error) {
-	req := &atrnRequest{queue: spool.AccountQueue(login), ATRN: session.ATRN{Domains: domains, Conn: make(chan net.Conn, 1)},
+	req := &atrnRequest{queue: spool.AccountQueue(login), Domains: domains, Conn: make(chan net.Conn, 1),
 		accepted: make(chan bool, 1), done: make(chan struct{})}
 	if !sch.Capacity().Accepting {
 		return nil, mail.Fail(mail.Unavailable, "delivery is currently unavailable on this node")

@@ -111,7 +111,7 @@ func (f *fixture) config(opts ...func(*Config)) Config {
 
 // deps returns a node's dependencies, except for Spool.
 func (f *fixture) deps(node string, reg *metric.Registry) Deps {
-	state := &cachingState{Reader: spool.Reader{R: countingReader{f.db, &f.work}}, commits: &f.commits}
+	state := &cachingState{R: countingReader{f.db, &f.work}, commits: &f.commits}
 	return Deps{Host: f.host(), Self: Self{node, smtpclient.Identity{Hostname: "bsmtp.example.net",
 		ListenAddrs: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("198.51.100.1:25")} }}},
 		Mailboxes: f, Forwards: &rerouting{fixture: f}, State: state, Directory: f.dir, Settings: spool.DefaultSettings, Now: f.now, EnqueueStats: f.enqueueStats,

@@ -93,7 +93,7 @@ func newBacklogRoute(f *fixture, seed uint64, domain, ip string) *backlogRoute {
 	if *scenarioStopped {
 		s.QueueAll()
 	}
-	return &backlogRoute{Run: scenario.Run{Scenario: s}, f: f, domain: domain, ip: ip}
+	return &backlogRoute{Scenario: s, f: f, domain: domain, ip: ip}
 }
 
 func (r *backlogRoute) listen() net.Listener {

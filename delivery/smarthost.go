@@ -71,7 +71,7 @@ func (c *Config) smarthosts() (rules session.SmarthostRules, err error) {
 	}
 	route, err := c.DefaultSmarthost()
 	if c.Smarthost != "" {
-		rules = append(rules, session.SmarthostRule{Key: "smarthost", NextHop: session.NextHop{Route: route, Err: err}})
+		rules = append(rules, session.SmarthostRule{Key: "smarthost", Route: route, Err: err})
 	}
 	for _, r := range rules {
 		name := r.Route.ClientCert

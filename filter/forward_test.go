@@ -44,7 +44,7 @@ func (fx *fixture) addForwards(all ...string) {
 			c := relay.PutForward{From: mail.Address(from), MaxForwards: 10, By: "op"}
 			login, _, _ := strings.Cut(string(c.From.Domain()), ".")
 			c.Login = mail.Login(login)
-			for _, to := range strings.Fields(rest) {
+			for to := range strings.FieldsSeq(rest) {
 				if c.KeepCopy = to == "keep"; !c.KeepCopy {
 					c.To = append(c.To, mail.Address(to))
 				}

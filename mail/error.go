@@ -82,8 +82,7 @@ func KindOf(err error) Kind {
 	if err == nil { // avoids two allocations
 		return Other
 	}
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Kind
 	}
 	if isDamage(err) {

@@ -157,7 +157,7 @@ func TestStorageHeadingMatchesQuotaUsage(t *testing.T) {
 	fx := newFixture(t, responses)
 	fx.role, fx.account = "customer", "jansen"
 	for used, want := range map[int64]string{10: ">Storage<", 79: ">Storage<", 80: "Storage almost full", 100: "Storage full"} {
-		responses["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen"}, UsedBytes: used, QuotaBytes: 100}
+		responses["GET /accounts/*"] = wire.AccountInfo{Login: "jansen", UsedBytes: used, QuotaBytes: 100}
 		if _, text, _ := fx.request("/my/", nil); !strings.Contains(text, want) {
 			t.Errorf("%d %%: %q is not there", used, want)
 		}

@@ -79,7 +79,7 @@ func TestHistoryPagesAreFullDespiteRetries(t *testing.T) {
 func TestHistoryExplainsMailToOtherCustomers(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /history"] = []any{}
-	responses["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen"}, Domains: []wire.Domain{{Name: "jansen.example"}}}
+	responses["GET /accounts/*"] = wire.AccountInfo{Login: "jansen", Domains: []wire.Domain{{Name: "jansen.example"}}}
 	fx := newFixture(t, responses)
 	for _, c := range []struct {
 		role, path, want string

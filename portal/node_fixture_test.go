@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/cookiejar"
@@ -64,9 +65,7 @@ func startNode(t *testing.T, overrides map[string]string) *nodeFixture {
 	sys, data := host.System(), tempdir.Short(t)
 	flags := map[string]string{"smtpd.listen": "127.0.0.1:0", "api.address": "127.0.0.1:0", "login.radius.listen": "", "node.hostname": "mx1.provider.example",
 		"portal.url": portalURL, "portal.name": "Lijnwerk mail", "delivery.resolver": "127.0.0.1:9", "filter.lookups.resolver": "127.0.0.1:9", "delivery.smarthost": "127.0.0.1:9"}
-	for k, v := range overrides {
-		flags[k] = v
-	}
+	maps.Copy(flags, overrides)
 	conf, err := config.Load(config.Options{FS: sys.FS, DataDir: data, Flags: flags})
 	if err != nil {
 		t.Fatal(err)

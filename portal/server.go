@@ -102,10 +102,9 @@ func (s *Server) SetConfig(c Config) {
 		publicHost = strings.TrimSuffix(u.Host, map[string]string{"https": ":443", "http": ":80"}[u.Scheme])
 		_ = csrf.AddTrustedOrigin(u.Scheme + "://" + publicHost) // validated by Config.Check
 	}
-	s.settings.Store(&settings{csrf: csrf, Settings: web.Settings{
+	s.settings.Store(&settings{csrf: csrf,
 		Name: c.Name, URL: c.URL, PublicHost: publicHost, Help: c.Help, HelpNL: c.HelpNL, Proxies: proxies,
-		SSO: web.SSO{Name: c.OIDC.displayName(), Operators: c.OIDC.Operators, Support: c.OIDC.Support, Helpdesk: c.OIDC.Helpdesk},
-	}})
+		SSO: web.SSO{Name: c.OIDC.displayName(), Operators: c.OIDC.Operators, Support: c.OIDC.Support, Helpdesk: c.OIDC.Helpdesk}})
 }
 
 // ServeHTTP implements http.Handler.

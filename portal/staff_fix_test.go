@@ -142,7 +142,7 @@ func TestQueueAndMessageWarningsOfferAFix(t *testing.T) {
 	q.Queue, q.Account, q.Suspended = queue, "jansen", "all"
 	m.Rows[0].QueueID, m.Rows[0].Queue, m.Rows[0].QueueName = id, queue, wire.StateHold
 	responses["GET /queues/account/*"], responses["GET /messages/*"], responses["GET /history/"+id] = q, m, wire.History{}
-	responses["GET /rules"] = []wire.Rule{{ID: 7, Held: 1, RuleTerms: wire.RuleTerms{Action: "hold"}}}
+	responses["GET /rules"] = []wire.Rule{{ID: 7, Held: 1, Action: "hold"}}
 	fx := newFixture(t, responses)
 	checkFixes(t, fx, "/queues/"+queue, "/queues/release", "bsmtpd queue release "+queue)
 	checkFixes(t, fx, "/queues/"+queue, "/resume?scope=all", "bsmtpd delivery resume all")

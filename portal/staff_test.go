@@ -132,8 +132,8 @@ func fillHostile(v reflect.Value, depth int) {
 			v.Set(reflect.ValueOf(netip.MustParseAddr("192.0.2.1")))
 			return
 		}
-		for i := range v.NumField() {
-			fillHostile(v.Field(i), depth+1)
+		for _, field := range v.Fields() {
+			fillHostile(field, depth+1)
 		}
 	}
 }
@@ -269,7 +269,7 @@ func TestEmptyStaffPagesSayWhatToDo(t *testing.T) {
 // An invalid form is shown again with its input, and a change that requires a reason is not made without one.
 func TestStaffForms(t *testing.T) {
 	responses := defaultResponses()
-	responses["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen", Locale: "nl"}, Domains: []wire.Domain{{Name: "jansen.example", Login: "jansen"}}}
+	responses["GET /accounts/*"] = wire.AccountInfo{Login: "jansen", Locale: "nl", Domains: []wire.Domain{{Name: "jansen.example", Login: "jansen"}}}
 	responses["POST /accounts"] = wire.Problem{Status: 409, Kind: "exists", Code: "exists", Field: "addresses", Detail: "address 192.0.2.10 belongs to account bakker"}
 	responses["PUT /accounts/jansen/route"] = wire.RouteTestResult{Route: "192.0.2.7:25", Verdict: wire.Bad, Checks: []wire.Check{{Name: "server", Verdict: wire.Bad, Found: "nothing listens", Advice: "start it"}}}
 	responses["PATCH /domains/jansen.example/ages"] = wire.DomainLifetimes{MaxAge: "2d", Returns: 3}

@@ -24,7 +24,7 @@ func TestEveryWarningTopicHasAPageForTheHelpDesk(t *testing.T) {
 	fx, seen := newFixture(t, responses), map[string]bool{}
 	for _, match := range topics {
 		path := "/warnings/" + match[1]
-		responses["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: wire.Check{Name: "warning", Verdict: wire.Warn}, Topic: wire.Topic(match[1]), Why: hostile + "; run: " + fixCommand}}}
+		responses["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Name: "warning", Verdict: wire.Warn, Topic: wire.Topic(match[1]), Why: hostile + "; run: " + fixCommand}}}
 		checkFixes(t, fx, "/", path, fixCommand)
 		fx.role = "helpdesk"
 		if _, page, _ := fx.request("/", nil); !strings.Contains(page, `href="`+path+`"`) || strings.Contains(page, fixCommand) {

@@ -116,8 +116,8 @@ func (r *recoveryRun) loseCopyAndSource() {
 // restoreFromSource runs "backup restore --repo" for the moved account at the destination.
 func (r *recoveryRun) restoreFromSource(backupID string) {
 	_, repo := r.openRepo(r.source, newDisk())
-	request := wire.RestoreAccount{BackupAccount: wire.BackupAccount{Backup: backupID, Login: movedLogin}}
-	request.ClientRepo = repo.Store.String()
+	request := wire.RestoreAccount{Backup: backupID, Login: movedLogin,
+		ClientRepo: repo.Store.String()}
 	r.destination.mustCallAPI("backup restore", func(ctx context.Context, c *client.Client) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()

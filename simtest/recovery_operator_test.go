@@ -323,7 +323,7 @@ var storageCommands = []operatorCommand{
 		return "", c.VerifyBackups(ctx, wire.VerifyBackups{}, ignoreEvent)
 	}},
 	{`backup restore (\S+) --account jansen`, false, func(ctx context.Context, c *client.Client, args []string) (string, error) {
-		return "", c.RestoreAccount(ctx, wire.RestoreAccount{BackupAccount: wire.BackupAccount{Backup: args[1], Login: movedLogin}}, ignoreEvent)
+		return "", c.RestoreAccount(ctx, wire.RestoreAccount{Backup: args[1], Login: movedLogin}, ignoreEvent)
 	}},
 	{`cluster adopt`, false, func(ctx context.Context, c *client.Client, _ []string) (string, error) {
 		adoption, err := c.AdoptCluster(ctx)

@@ -13,6 +13,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"path"
 	"slices"
@@ -81,9 +82,7 @@ func (n *Node) readAllFiles(dir string) map[string][]byte {
 	for _, name := range names {
 		name = path.Join(dir, name)
 		if info, err := n.disk.Stat(name); err == nil && info.IsDir() || name == logDirName {
-			for child, data := range n.readAllFiles(name) {
-				files[child] = data
-			}
+			maps.Copy(files, n.readAllFiles(name))
 		} else if data, err := host.ReadFile(n.disk, name, 1<<30); err == nil {
 			files[name] = data
 		}

@@ -17,7 +17,7 @@ const (
 
 // decodeArrival extracts the arrival time and the hold from a message record, skipping the other fields.
 func decodeArrival(queue QueueName, id mail.ID, v []byte) (Arrival, error) {
-	a := Arrival{Item: Item{Queue: queue, ID: id}}
+	a := Arrival{Queue: queue, ID: id}
 	if a.decodeFast(v) {
 		return a, nil
 	}

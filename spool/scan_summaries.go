@@ -60,7 +60,7 @@ const (
 )
 
 func decodeSummary(queue QueueName, id mail.ID, v []byte) (MessageSummary, error) {
-	s := MessageSummary{Item: Item{Queue: queue, ID: id}}
+	s := MessageSummary{Queue: queue, ID: id}
 	if s.decodeFast(v) {
 		return s, nil
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 )
 
@@ -160,7 +159,7 @@ func (a *Authenticator) acquireClientHashSlot(ctx context.Context, id *identity,
 // CheckCode runs check, which verifies a second-factor code, under the wrong-password limit. An error of kind
 // mail.Denied counts as a wrong password. login is an account's login, or "person/NAME" for a portal user.
 func (a *Authenticator) CheckCode(ctx context.Context, login mail.Login, from netip.Addr, check func() error) error {
-	cfg, id := a.settings.Load(), &identity{Client: relay.Client{Login: login}, account: &directory.Account{Login: login}}
+	cfg, id := a.settings.Load(), &identity{Login: login, account: &directory.Account{Login: login}}
 	return a.withRateLimit(ctx, cfg, id, from, func() error {
 		err := check()
 		if mail.KindOf(err) == mail.Denied {

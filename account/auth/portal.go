@@ -13,7 +13,6 @@ import (
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/pwhash"
 	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -23,7 +22,7 @@ import (
 func (a *Authenticator) CheckUser(ctx context.Context, name string, hash pwhash.Hash, password string, from netip.Addr) error {
 	start := time.Now()
 	// Account logins contain no slash, so this name cannot collide with one.
-	id := identity{Client: relay.Client{Login: mail.Login("person/" + name)}, username: "person/" + name, hash: hash}
+	id := identity{Login: mail.Login("person/" + name), username: "person/" + name, hash: hash}
 	if hash != "" {
 		id.account = &directory.Account{Login: id.Login}
 	}
@@ -41,7 +40,7 @@ func (a *Authenticator) CheckUser(ctx context.Context, name string, hash pwhash.
 func (a *Authenticator) RemainingAttempts(name string, from netip.Addr) (remaining int, wait time.Duration) {
 	id, err := a.lookup(name)
 	if err != nil || id.account == nil {
-		id = identity{Client: relay.Client{Login: mail.Login("person/" + id.username)}, account: &directory.Account{}}
+		id = identity{Login: mail.Login("person/" + id.username), account: &directory.Account{}}
 	}
 	return a.limiter.remaining(a.settings.Load(), &id, from)
 }

@@ -270,7 +270,7 @@ func auditedChange(old, d *Domain) (before, after *auditedDomain) {
 				o := other.AddressRoute(local)
 				return o != nil && o.Route.WithoutPassword() == r.Route.WithoutPassword()
 			})
-			out.AddressRoutes = append(out.AddressRoutes, auditedAddressRoute{AddressRoute: AddressRoute{Addresses: changed, Route: r.Route},
+			out.AddressRoutes = append(out.AddressRoutes, auditedAddressRoute{Addresses: changed, Route: r.Route,
 				Unchanged: len(r.Addresses) - len(changed), CustomerRoute: d.Via(&r).CustomerRoute})
 		}
 		return out

@@ -63,7 +63,7 @@ func TestADamagedAccountIsWrittenAnewAsAWhole(t *testing.T) {
 	withAddresses("192.0.2.3")(&bert)
 	accounts["bert"] = bert
 	var rows []string
-	for _, r := range strings.Split(dumpRecords(t, fx.store), "\n") {
+	for r := range strings.SplitSeq(dumpRecords(t, fx.store), "\n") {
 		if !strings.HasPrefix(r, kv.CorruptPrefix) {
 			rows = append(rows, r)
 		}

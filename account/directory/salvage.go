@@ -40,7 +40,7 @@ func DropUndecodable(tx kv.Tx) (gaps kv.Gaps, err error) {
 		if decodeErr == nil {
 			return nil
 		}
-		gaps = append(gaps, kv.Gap{Range: kv.Range{From: key, To: append(slices.Clone(key), 0)}})
+		gaps = append(gaps, kv.Gap{From: key, To: append(slices.Clone(key), 0)})
 		return tx.Delete(key)
 	}
 	err = errors.Join(

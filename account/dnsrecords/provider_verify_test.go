@@ -2,6 +2,7 @@ package dnsrecords_test
 
 import (
 	"context"
+	"maps"
 	"net"
 	"net/netip"
 	"strings"
@@ -68,9 +69,7 @@ func TestProviderCheck(t *testing.T) {
 		for _, r := range p.Records() {
 			z[r.Type+" "+r.Name] = []string{r.Value}
 		}
-		for key, values := range tt.changes {
-			z[key] = values
-		}
+		maps.Copy(z, tt.changes)
 		check := dnsrecords.ProviderCheck{Provider: p, DNS: z}
 		if tt.adjust != nil {
 			tt.adjust(&check)

@@ -13,7 +13,7 @@ const maxLoopSearch = 5 * maxLookups
 
 // includedDomains returns the normalized targets of a record's include and redirect terms.
 func includedDomains(record string) (out []string) {
-	for _, term := range strings.Fields(record) {
+	for term := range strings.FieldsSeq(record) {
 		if name, value := splitTerm(term); name == "include" || name == "redirect" {
 			out = append(out, strings.ToLower(value))
 		}

@@ -62,7 +62,7 @@ func ReadSenders(message io.Reader) Authors { return readAddresses(message, "Sen
 
 func readAddresses(message io.Reader, field string) Authors {
 	header, complete := readHeaders(message, field)
-	c := collector{Authors: Authors{Incomplete: !complete}}
+	c := collector{Incomplete: !complete}
 	if len(header) == 1 && c.scanWellFormed(header[0].Value) {
 		return c.Authors
 	}

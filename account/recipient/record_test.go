@@ -40,7 +40,7 @@ func TestAnotherCustomersDestinationsAreSkippedInTheirOwnHop(t *testing.T) {
 		Steps:   map[mail.Address]relay.Step{via[0]: {Address: via[0], Account: "school"}, via[1]: {Address: via[1], Account: "club"}},
 	}
 	x.Skip("secret@shop", via)
-	info := Result{Address: via[0], Destination: directory.Destination{Account: &directory.Account{Login: "school"}}, Expansion: x}
+	info := Result{Address: via[0], Account: &directory.Account{Login: "school"}, Expansion: x}
 	want := "[{school info@school [head@home] false [info@club]}]"
 	if got := fmt.Sprint(info.Record().Hops); got != want {
 		t.Errorf("without a copy: got %s, want %s", got, want)

@@ -15,7 +15,7 @@ func TestUserWhoOnlyForwardsGetsMailThatStaysWithinTheAccount(t *testing.T) {
 		return relay.Target{To: mail.Address(name + "@school.example"),
 			Destination: directory.Destination{Kind: directory.Customer, Account: school, User: &directory.Account{Login: name}}}
 	}
-	team := Result{Address: "team@school.example", Destination: directory.Destination{Kind: directory.Customer, Account: school},
+	team := Result{Address: "team@school.example", Kind: directory.Customer, Account: school,
 		Expansion: &relay.Expansion{Targets: []relay.Target{{To: "anna@world.example"}, user("bob")}, Users: []relay.Target{user("anna")}}}
 	within := team.WithinAccount()
 	if got := fmt.Sprint(within.Record().Skipped); got != "[anna@world.example]" {

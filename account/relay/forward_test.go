@@ -68,7 +68,7 @@ func (f *fixture) dir() directory.Reader {
 func (f *fixture) addForward(spec string) error {
 	from, rest, _ := strings.Cut(spec, " > ")
 	c := PutForward{From: mail.Address(from), MaxForwards: f.maxForwards, Provider: f.dir().ProviderDomains, By: "op"}
-	for _, to := range strings.Fields(rest) {
+	for to := range strings.FieldsSeq(rest) {
 		if to == "keep" {
 			c.KeepCopy = true
 			continue

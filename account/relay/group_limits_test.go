@@ -22,7 +22,7 @@ func numbered(n int, format string) string {
 // storeForward stores a forward without any checks.
 func (f *fixture) storeForward(login mail.Login, from mail.Address, list string) {
 	var fwd Forward
-	for _, to := range strings.Fields(list) {
+	for to := range strings.FieldsSeq(list) {
 		fwd.To = append(fwd.To, mail.Address(to))
 	}
 	if err := f.tx.Set(forwardKey(login, from), kv.Encode(fwd)); err != nil {

@@ -262,7 +262,7 @@ func (s *Submission) describeSender() string {
 }
 
 func (s *Submission) deferReply(format string, args ...any) *Rejection {
-	return &Rejection{Reply: mail.Reply{Code: 450, Status: mail.Status{4, 7, 1}, Text: fmt.Sprintf(format, args...)}}
+	return &Rejection{Code: 450, Status: mail.Status{4, 7, 1}, Text: fmt.Sprintf(format, args...)}
 }
 
 // checkSuspectLimit returns a 4xx reply if a suspect server has reached its rate limit, and nil otherwise.
@@ -279,8 +279,8 @@ func (s *Submission) checkSuspectLimit(profile *sendProfile) *Rejection {
 }
 
 func blockedReply(c Client) *Rejection {
-	return &Rejection{ForReputation: true, Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 1},
-		Text: fmt.Sprintf("server %s is blocked for sending spam; fix the cause, then ask your provider to unblock it", c)}}
+	return &Rejection{ForReputation: true, Code: 554, Status: mail.Status{5, 7, 1},
+		Text: fmt.Sprintf("server %s is blocked for sending spam; fix the cause, then ask your provider to unblock it", c)}
 }
 
 // CheckMail runs at MAIL and rejects blocked servers. Sending limits are not checked until there is a remote
@@ -303,7 +303,7 @@ func (s *Submission) rateLimitReply(account mail.Login, c *rateCounters) *Reject
 func (s *Submission) CheckRcpt(r kv.Reader, now mail.Time) (*Rejection, error) {
 	// RFC 5321 section 4.5.3.1.10: earlier recipients still get the message
 	tooManyRecipients := func(format string, args ...any) (*Rejection, error) {
-		return &Rejection{Reply: mail.Reply{Code: 452, Status: mail.Status{4, 5, 3}, Text: fmt.Sprintf(format, args...)}}, nil
+		return &Rejection{Code: 452, Status: mail.Status{4, 5, 3}, Text: fmt.Sprintf(format, args...)}, nil
 	}
 	if limit := s.Plan.RecipientLimit(s.AccountDomain == ""); limit > 0 && s.Recipients > limit && !s.Bounce {
 		return tooManyRecipients("too many recipients: a message %s is limited to %d; send the rest separately", s.describeSender(), limit)

@@ -135,8 +135,8 @@ func (h *SettingsHandler) ldapToWire(source *sources.Source) *wire.LDAPSource {
 	}
 	settings, server, status := source.Settings, source.Settings.Server, source.Status
 	return &wire.LDAPSource{Domain: source.Key.Domain,
-		LDAPSettings: wire.LDAPSettings{URL: server.URL, LoginAddress: server.LoginAddress, CA: server.CA, Fingerprint: server.Fingerprint, NoTLS: server.NoTLS, BindDN: server.BindDN,
-			BaseDN: settings.BaseDN, Filter: settings.Filter, Attributes: settings.Attributes, IntervalMinutes: int(settings.Interval / time.Minute)},
+		URL: server.URL, LoginAddress: server.LoginAddress, CA: server.CA, Fingerprint: server.Fingerprint, NoTLS: server.NoTLS, BindDN: server.BindDN,
+		BaseDN: settings.BaseDN, Filter: settings.Filter, Attributes: settings.Attributes, IntervalMinutes: int(settings.Interval / time.Minute),
 		Running: status.Finished == 0, Attempted: status.Started.Std(), Synced: status.Succeeded.Std(), Addresses: status.Addresses,
 		Problem: string(status.Problem), Reason: status.Explanation(), Missing: status.Missing, NoEffect: h.ldapNoEffect(source.Key)}
 }

@@ -82,7 +82,7 @@ func (h *DomainHandler) listRemovedDomains(_ context.Context, in *struct {
 	seq := func(errp *error) iter.Seq[directory.RemovedDomain] {
 		return endpoint.Paginate(endpoint.PageSize, func(after *directory.RemovedDomain, err *error) iter.Seq[directory.RemovedDomain] {
 			if after == nil && login == "" { // skip the records without a login, which sort first and hold no data
-				after = &directory.RemovedDomain{AccountDomain: directory.AccountDomain{Name: "\xff"}}
+				after = &directory.RemovedDomain{Name: "\xff"}
 			}
 			return h.Node.Directory().RemovedDomains(login, after, err)
 		}, errp)

@@ -222,8 +222,7 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 }
 
 func (c *Client) unreachableError(err error) error {
-	var u *url.Error
-	if errors.As(err, &u) {
+	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
 	}
 	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("cannot reach a node at %s: %w", c.serverName, err)}

@@ -36,7 +36,7 @@ type routeTallies map[uint64]*routeTally
 // add returns the tally of a route, and creates it if necessary.
 func (ts routeTallies) add(r queues.Route) *routeTally {
 	if ts[r.ID] == nil {
-		ts[r.ID] = &routeTally{id: r.ID, RouteStatus: wire.RouteStatus{Route: r.Server.String(), Mailbox: r.ID == 0}}
+		ts[r.ID] = &routeTally{id: r.ID, Route: r.Server.String(), Mailbox: r.ID == 0}
 	}
 	return ts[r.ID]
 }

@@ -57,7 +57,7 @@ func (h *FindHandler) findAny(ctx context.Context, in *struct {
 	Query string `query:"q" required:"true" maxLength:"1000" doc:"an email address, domain, login, IP address, queue ID or Message-ID"`
 }) (*endpoint.Response[wire.SearchResults], error) {
 	text := strings.Trim(endpoint.ExtractAddress(in.Query), "<>\"', ")
-	f := &finder{ctx: ctx, h: h, dir: h.Node.Directory(), SearchResults: wire.SearchResults{Query: text, Hits: []wire.Hit{}, Looked: []string{}}}
+	f := &finder{ctx: ctx, h: h, dir: h.Node.Directory(), Query: text, Hits: []wire.Hit{}, Looked: []string{}}
 	if text == "" {
 		return nil, mail.InvalidField("q", "specify an email address, domain, login, IP address, queue ID or Message-ID")
 	}

@@ -75,7 +75,7 @@ func (c *healthChecker) run() []wire.Finding {
 }
 
 func (c *healthChecker) report(topic wire.Topic, name string, v wire.Verdict, subject, finding, reason, advice string) {
-	c.findings = append(c.findings, wire.Finding{Check: wire.Check{Name: name, Verdict: v, Found: finding, Advice: advice}, Topic: topic, Why: reason, About: subject})
+	c.findings = append(c.findings, wire.Finding{Name: name, Verdict: v, Found: finding, Advice: advice, Topic: topic, Why: reason, About: subject})
 }
 
 // addAffected adds an item to the complete list of a topic.
@@ -88,7 +88,7 @@ func (c *healthChecker) addAffected(topic wire.Topic, account mail.Login, text s
 
 // reportOK records a passed check, for which only the name is displayed.
 func (c *healthChecker) reportOK(name string) {
-	c.findings = append(c.findings, wire.Finding{Check: wire.Check{Name: name, Verdict: wire.OK}})
+	c.findings = append(c.findings, wire.Finding{Name: name, Verdict: wire.OK})
 }
 
 func (c *healthChecker) checkLeader() {

@@ -100,8 +100,8 @@ func (h *OverviewHandler) verifyProviderDNS(ctx context.Context) []wire.Finding 
 		return c.findings
 	}
 	setup := h.Setup()
-	check := dnsrecords.ProviderCheck{DNS: host.WithoutHostsFile(h.DNS), Smarthost: setup.Smarthost, Provider: dnsrecords.Provider{Hostname: hostname, Addrs: setup.Addrs,
-		Domains: h.Node.Directory().ProviderDomains, MXHosts: h.Addresses.MXHosts(), Postmaster: setup.Postmaster}}
+	check := dnsrecords.ProviderCheck{DNS: host.WithoutHostsFile(h.DNS), Smarthost: setup.Smarthost, Hostname: hostname, Addrs: setup.Addrs,
+		Domains: h.Node.Directory().ProviderDomains, MXHosts: h.Addresses.MXHosts(), Postmaster: setup.Postmaster}
 	sources, _, _, _ := h.Addresses.OutboundSources(ctx) // after an error, the addresses of the host name are checked
 	for _, a := range sources {
 		if dnsrecords.IsPublicAddress(a) {

@@ -104,8 +104,7 @@ func ProblemOf(err error) *wire.Problem {
 	if fieldErr, ok := errors.AsType[*mail.FieldError](err); ok {
 		p.Field, p.Value = fieldErr.Field, fieldErr.Value
 	}
-	var loginErr *wire.LoginError
-	if errors.As(err, &loginErr) {
+	if loginErr, ok := errors.AsType[*wire.LoginError](err); ok {
 		p.Tries = &loginErr.Tries
 	}
 	return p

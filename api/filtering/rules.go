@@ -78,8 +78,8 @@ func (h *RuleHandler) AllRules(queue spool.QueueName) (out []wire.Rule, corrupt,
 func (h *RuleHandler) ruleToWire(r *rulebook.Rule) wire.Rule {
 	t, c := &r.Spec, &r.Spec.When
 	return wire.Rule{ID: uint64(r.ID), Does: t.ActionText(), About: c.String(), By: r.By, Reason: r.Reason, At: r.At.Std(), Until: r.Until.Std(), Ended: !r.IsActive(h.Node.Now()),
-		RuleTerms: wire.RuleTerms{Action: string(t.Action), Account: c.Account, Way: string(c.Direction), Domain: c.Domain, Recipient: c.Recipient, Route: c.Route,
-			Sender: c.Sender, Client: c.Client, Helo: c.Helo, Subject: c.Subject, Reply: t.Reply, Permanent: t.Permanent, Rate: t.RateText()}}
+		Action: string(t.Action), Account: c.Account, Way: string(c.Direction), Domain: c.Domain, Recipient: c.Recipient, Route: c.Route,
+		Sender: c.Sender, Client: c.Client, Helo: c.Helo, Subject: c.Subject, Reply: t.Reply, Permanent: t.Permanent, Rate: t.RateText()}
 }
 
 func (h *RuleHandler) listRules(_ context.Context, in *struct {

@@ -36,8 +36,7 @@ func (h *PasswordHandler) importPasswords(ctx context.Context, in *PasswordImpor
 		}
 		for line, err := range pwhash.ReadFile(file.Open(), file.WarnTo(p)) {
 			imp.Seen++
-			var lineErr *textfile.Error
-			if errors.As(err, &lineErr) {
+			if lineErr, ok := errors.AsType[*textfile.Error](err); ok {
 				line.Number, err = lineErr.Line, lineErr.Err
 			} else if err = imp.add(line); stopsImport(err) {
 				return err

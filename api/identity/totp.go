@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"slices"
 	"strings"
 	"time"
 
@@ -51,11 +52,9 @@ func (h *SessionHandler) checkCode(ctx context.Context, start *users.StartSessio
 		return mail.Fail(mail.Denied, "this code was already used; wait for the next one")
 	}
 	digest := recoveryCodeDigest(code)
-	for _, d := range totp.RecoveryCodes {
-		if d == digest {
-			start.RecoveryCode = digest
-			return nil
-		}
+	if slices.Contains(totp.RecoveryCodes, digest) {
+		start.RecoveryCode = digest
+		return nil
 	}
 	return mail.Fail(mail.Denied, "incorrect code; your authenticator app shows a new one every 30 seconds")
 }

@@ -59,7 +59,7 @@ func TestComposePreventsHeaderInjection(t *testing.T) {
 		}
 	}
 	for _, to := range []string{"a@else.example" + injection, "\"a" + injection + "\"@else.example", "=?utf-8?q?a=0D=0ABcc=3A_x?= <a@else.example>", "", "anna"} {
-		d := &wire.DraftMessage{Draft: wire.Draft{From: good.From, To: to}}
+		d := &wire.DraftMessage{From: good.From, To: to}
 		if w, err := Compose(d, time.Now()); err == nil && strings.Contains(readComposed(t, w.Open), "\nBcc") || err != nil && !strings.HasPrefix(err.Error(), "to: ") {
 			t.Errorf("%q: %v", to, err)
 		}
@@ -89,7 +89,7 @@ func TestAttachmentsArriveUnchanged(t *testing.T) {
 		{strings.Repeat("漢", 200) + ".docx", strings.Repeat("漢", 83) + ".docx", "", "ab"},
 		{"", "attachment", "message/rfc822", "Subject: x\n\nbare line feeds\n"},
 	}
-	d := &wire.DraftMessage{Draft: wire.Draft{From: "kees@jansen.example", Bcc: "anna@else.example", Text: "See the files."}}
+	d := &wire.DraftMessage{From: "kees@jansen.example", Bcc: "anna@else.example", Text: "See the files."}
 	var contents []string
 	for _, c := range cases {
 		d.Attachments, contents = append(d.Attachments, wire.DraftFile{Name: c.name, Type: c.contentType}), append(contents, c.content)
@@ -189,7 +189,7 @@ func TestAnAttachedMessageIsSentWithoutBcc(t *testing.T) {
 		{"message/rfc822", "\x00\r\n", "application/octet-stream"},
 		{"message/rfc822", strings.Repeat("x", 999), "application/octet-stream"},
 	} {
-		d := &wire.DraftMessage{Draft: wire.Draft{From: "kees@jansen.example", To: "anna@else.example"}, Attachments: []wire.DraftFile{{Name: "sent.eml", Type: c.contentType}}}
+		d := &wire.DraftMessage{From: "kees@jansen.example", To: "anna@else.example", Attachments: []wire.DraftFile{{Name: "sent.eml", Type: c.contentType}}}
 		msg, err := Compose(d, time.Now())
 		if err != nil {
 			t.Fatal(err)
@@ -212,7 +212,7 @@ func TestAnAttachedMessageIsSentWithoutBcc(t *testing.T) {
 
 func TestADraftKeepsUuencodedText(t *testing.T) {
 	const text = "Before\nbegin 644 a.txt\n#86)C\n`\nend\nAfter\n"
-	msg, err := ComposeDraft(&wire.DraftMessage{Draft: wire.Draft{Key: "k", Text: text}, Attachments: []wire.DraftFile{{Name: "news.txt", Type: "text/plain"}}}, time.Now())
+	msg, err := ComposeDraft(&wire.DraftMessage{Key: "k", Text: text, Attachments: []wire.DraftFile{{Name: "news.txt", Type: "text/plain"}}}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -246,7 +246,7 @@ func TestADraftThatAnotherClientEditedKeepsAllItsText(t *testing.T) {
 
 func TestADraftWithTooLongAHeaderIsCut(t *testing.T) {
 	list := strings.Repeat("é <a@b.nl>,", maxListBytes/12)
-	msg, err := ComposeDraft(&wire.DraftMessage{Draft: wire.Draft{Key: "k", To: list, Cc: list, Subject: "x"}}, time.Now())
+	msg, err := ComposeDraft(&wire.DraftMessage{Key: "k", To: list, Cc: list, Subject: "x"}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

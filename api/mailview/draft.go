@@ -68,11 +68,10 @@ func Reopen(msg *wire.MailMessage, m *mimeparse.Message) wire.DraftMessage {
 	if parent := parseReferences(h.Get("In-Reply-To")); len(parent) > 0 && !strings.HasSuffix(references, parent[0]) {
 		references += parent[0]
 	}
-	d := wire.DraftMessage{Forward: state.Get("forward") == "true", WasHTML: msg.HTML, Cut: msg.Cut, Draft: wire.Draft{
+	d := wire.DraftMessage{Forward: state.Get("forward") == "true", WasHTML: msg.HTML, Cut: msg.Cut,
 		Key: state.Get("key"), From: typedList(h, "From"), To: typedList(h, "To"), Cc: typedList(h, "Cc"), Bcc: typedList(h, "Bcc"),
 		Subject: sanitizeLine(h.Decoded("Subject"), maxDraftSubject), Text: msg.Text, References: strings.Join(parseReferences(references), " "),
-		Folder: number("folder"), UID: number("uid"), UIDValidity: uint32(number("uid_validity")),
-	}}
+		Folder: number("folder"), UID: number("uid"), UIDValidity: uint32(number("uid_validity"))}
 	if d.OtherClient = !IsWebmailDraft(m.Header); d.OtherClient {
 		d.Cut = d.Cut || m.Anomalies().Has(mimeparse.LongHeader)
 		return d

@@ -78,7 +78,7 @@ func FuzzRecipients(f *testing.F) {
 		f.Add(input)
 	}
 	f.Fuzz(func(t *testing.T, input string) {
-		d := wire.DraftMessage{Draft: wire.Draft{From: "kees@jansen.example", To: input[:min(len(input), maxListBytes)]}}
+		d := wire.DraftMessage{From: "kees@jansen.example", To: input[:min(len(input), maxListBytes)]}
 		saved, err := ComposeDraft(&d, time.Now())
 		if err != nil {
 			t.Fatal(err)

@@ -143,8 +143,8 @@ func (l forwardLayout) parse(line int, cells []string) forwardRow {
 	}
 	from, _ := cell(fromColumn)
 	kind, _ := cell(kindColumn)
-	row := forwardRow{line: line, from: idn.AddressToASCII(from), isAlias: l.isAlias, hasKeep: l.isAlias}
-	row.Kind = strings.ToLower(kind)
+	row := forwardRow{line: line, from: idn.AddressToASCII(from), isAlias: l.isAlias, hasKeep: l.isAlias,
+		Kind: strings.ToLower(kind)}
 	if text, exists := cell(activeColumn); exists {
 		isActive, ok := textfile.ParseBool(text)
 		if !ok || text == "" {

@@ -133,7 +133,7 @@ func (h *Handler) saveDraft(ctx context.Context, in *draftRequest) (*endpoint.Re
 	}
 	files.markStored()
 	h.removeDrafts(ctx, mbox, d, msg, uid)
-	saved := wire.DraftSaved{DraftRef: wire.DraftRef{UID: int64(uid), UIDValidity: f.UIDValidity}, Folder: int64(f.ID), Key: d.Key}
+	saved := wire.DraftSaved{UID: int64(uid), UIDValidity: f.UIDValidity, Folder: int64(f.ID), Key: d.Key}
 	return &endpoint.Response[wire.DraftSaved]{Body: saved}, nil
 }
 

@@ -122,7 +122,7 @@ func (c *customer) allRecipients() (to []mail.Address) {
 func TestVerifyReportsOrphanedEntriesAndUnindexedMail(t *testing.T) {
 	for prefix, want := range map[string]string{"m/": "is orphaned", "Ce/": "is in no folder", "Cp/": "is in no folder"} {
 		f := newFixture(t)
-		c := &customer{fixture: f, Reader: folders.Reader{R: f.db}}
+		c := &customer{fixture: f, R: f.db}
 		c.indexFolders("first")
 		c.receive(testMailbox, 10, "x@a")
 		c.corrupt(prefix, nil)

@@ -26,8 +26,8 @@ func (f *moveFixture) failForward(q spool.QueueName, change func(*spool.EnqueueF
 	m.Enqueue.Envelope.From = "eva@world.example"
 	to := &m.Enqueue.Targets[0].To[0]
 	to.Forwarding = &mail.Forwarding{
-		ForwardSource: mail.ForwardSource{Login: "a", Created: f.record("a").Created, Forward: "info@a.example"},
-		Rcpts:         []mail.ForwardedRcpt{{Address: "info@a.example", Copies: 1}},
+		Login: "a", Created: f.record("a").Created, Forward: "info@a.example",
+		Rcpts: []mail.ForwardedRcpt{{Address: "info@a.example", Copies: 1}},
 	}
 	change(&m, to)
 	c := cmd(intake.Message{Mail: m})
@@ -192,7 +192,7 @@ func TestAnAliasDomainDoesNotReturnTheMailOfAFullMailbox(t *testing.T) {
 		f := newMoveFixture(t)
 		const text = "too large for account bb"
 		e := enqueueOf(text, homeQueue)
-		to := mail.Recipient{Address: "bb@a.example", Forwarding: &mail.Forwarding{ForwardSource: mail.ForwardSource{Login: "a", Forward: forward}}}
+		to := mail.Recipient{Address: "bb@a.example", Forwarding: &mail.Forwarding{Login: "a", Forward: forward}}
 		e.Targets = append(e.Targets, spool.Target{Queue: "mailbox/bb", To: []mail.Recipient{to}})
 		c := cmd(intake.Message{Mail: spool.EnqueueFiltered{Enqueue: e}})
 		c.data = []byte(text)

@@ -33,7 +33,7 @@ const (
 // when the test ends.
 func newCustomer(t *testing.T) *customer {
 	f := newFixture(t)
-	c := &customer{fixture: f, Reader: folders.Reader{R: f.db}}
+	c := &customer{fixture: f, R: f.db}
 	t.Cleanup(func() {
 		if _, err := (spool.Reader{R: c.db}).Verify(func(f spool.Inconsistency) { t.Error(f.Text) }, nil); err != nil {
 			t.Error(err)

@@ -312,7 +312,7 @@ func TestReservedNamesAreDeferredAndCannotBeTaken(t *testing.T) {
 		"alias bb belongs to account bb; domain a.example belongs to account a")
 	f.do(reserveCmd("x", names, false))
 	f.wantError(reserveCmd("y", names, false), mail.Exists, "already moving here")
-	f.wantError(cmd(move.Open{Ref: move.Ref{Login: "c", ID: "x"}}), mail.Conflict, "not arrived completely")
+	f.wantError(cmd(move.Open{Login: "c", ID: "x"}), mail.Conflict, "not arrived completely")
 
 	addresses := []mail.Address{"c@provider.example", "Cees+tag@provider.example", "x@c.example", "x@sub.c.example"}
 	takeovers := []Command{assignDomainCmd("c.example", "a")}
@@ -445,7 +445,7 @@ func TestAccountThatIsMovingBackCannotBeReopened(t *testing.T) {
 	f.moveAway()
 	f.do(reserveCmd("back", directory.Names{Login: "a"}, false, f.ref.ID))
 	f.wantError(cmd(move.Abort{Ref: f.ref, Force: true}), mail.Conflict, "moving back")
-	f.do(cmd(move.Cancel{Ref: move.Ref{Login: "a", ID: "back"}}))
+	f.do(cmd(move.Cancel{Login: "a", ID: "back"}))
 	f.do(cmd(move.Abort{Ref: f.ref, Force: true}))
 }
 

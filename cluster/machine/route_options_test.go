@@ -21,8 +21,8 @@ func routesIn(v reflect.Value) (routes []*nexthop.Route) {
 			routes = append(routes, routesIn(v.Index(i))...)
 		}
 	case v.Kind() == reflect.Struct:
-		for i := range v.NumField() {
-			routes = append(routes, routesIn(v.Field(i))...)
+		for _, field := range v.Fields() {
+			routes = append(routes, routesIn(field)...)
 		}
 	}
 	return routes

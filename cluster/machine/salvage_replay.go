@@ -257,8 +257,8 @@ func eachPart(v reflect.Value, visit func(part any)) {
 	case reflect.Pointer:
 		eachPart(v.Elem(), visit)
 	case reflect.Struct:
-		for i := range v.NumField() {
-			eachPart(v.Field(i), visit)
+		for _, field := range v.Fields() {
+			eachPart(field, visit)
 		}
 	}
 }

@@ -204,7 +204,7 @@ func TestMailboxHasNoSettingsOfAnAccount(t *testing.T) {
 		events.SetEnabled{Login: "anna", Enabled: true}, events.AddHook{Login: "anna"}, users.AssignPartner{Login: "anna", Partner: "reseller"}} {
 		f.wantError(cmd(c), mail.Invalid, "use its account a")
 	}
-	f.wantError(cmd(move.Begin{Ref: move.Ref{Login: "anna", ID: "alone"}, To: move.Peer{URL: "https://two.example"}, Secret: moveSecret}), mail.Conflict, "bsmtpd account move a")
+	f.wantError(cmd(move.Begin{Login: "anna", ID: "alone", To: move.Peer{URL: "https://two.example"}, Secret: moveSecret}), mail.Conflict, "bsmtpd account move a")
 
 	f.do(cmd(relay.PutServer{Login: "bb", Name: "printer", MaxServers: 1}))
 	if err := f.do(putCmd(mailboxOfA("bb", "bb@a.example"))).([]directory.PutResult)[0].Err(); mail.KindOf(err) != mail.Conflict {

@@ -18,7 +18,7 @@ func (p *checkedPackage) checkIO(file *ast.File) {
 
 func (p *checkedPackage) canUseIO(path, name string) bool {
 	for _, e := range ioExceptions {
-		for _, entry := range strings.Fields(e.names) {
+		for entry := range strings.FieldsSeq(e.names) {
 			if isListed(e.packages, p.name) && (entry == "*" || entry == path+".*" || entry == path+"."+name) {
 				p.module.used[ruleEntry{"ioExceptions " + e.packages, entry}] = true
 				return true

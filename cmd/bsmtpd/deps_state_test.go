@@ -69,8 +69,8 @@ func holdsState(t types.Type, depth int) bool {
 	case *types.Array:
 		return depth < 3 && holdsState(u.Elem(), depth+1)
 	case *types.Struct:
-		for i := range u.NumFields() {
-			if depth < 3 && holdsState(u.Field(i).Type(), depth+1) {
+		for field := range u.Fields() {
+			if depth < 3 && holdsState(field.Type(), depth+1) {
 				return true
 			}
 		}

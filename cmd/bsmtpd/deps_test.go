@@ -189,7 +189,7 @@ func (p *checkedPackage) reportPackage(format string, args ...any) {
 
 // allows reports whether an entry of the named list matches path, and marks that entry as used.
 func (m *checkedModule) allows(name, list, path string) bool {
-	for _, entry := range strings.Fields(list) {
+	for entry := range strings.FieldsSeq(list) {
 		if matchesEntry(entry, path) {
 			m.used[ruleEntry{name, entry}] = true
 			return true
@@ -203,14 +203,14 @@ func (m *checkedModule) allows(name, list, path string) bool {
 func (m *checkedModule) staleEntries() []string {
 	var stale []string
 	mustExist := func(name, list string) {
-		for _, entry := range strings.Fields(list) {
+		for entry := range strings.FieldsSeq(list) {
 			if !slices.ContainsFunc(m.packages, func(p *checkedPackage) bool { return matchesEntry(entry, p.name) }) {
 				stale = append(stale, fmt.Sprintf("%s: no package matches %s", name, entry))
 			}
 		}
 	}
 	mustBeUsed := func(name, list string) {
-		for _, entry := range strings.Fields(list) {
+		for entry := range strings.FieldsSeq(list) {
 			if !m.used[ruleEntry{name, entry}] {
 				stale = append(stale, fmt.Sprintf("%s: %s is unused", name, entry))
 			}

@@ -60,8 +60,8 @@ type sentDSN struct {
 }
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{t: t, destinations: map[mail.Address]directory.Destination{}, faults: faults{enqueueErr: map[mail.Address]error{},
-		refusals: map[mail.Address]spool.Refusal{}, resolveErr: map[mail.Address]error{}}}
+	f := &fixture{t: t, destinations: map[mail.Address]directory.Destination{}, enqueueErr: map[mail.Address]error{},
+		refusals: map[mail.Address]spool.Refusal{}, resolveErr: map[mail.Address]error{}}
 	log := slog.New(slog.NewTextHandler(&f.log, nil))
 	f.server = New(Config{Locale: "en", MaxOriginalSize: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
 		Host:     host.Host{Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},

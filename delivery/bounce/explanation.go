@@ -26,9 +26,8 @@ type explanation struct {
 }
 
 func newExplanation(locale mailgen.Locale, dsn *spool.PendingDSN, hostname string) *explanation {
-	return &explanation{Text: mailgen.Text{
-		Catalog: catalogs[locale], Host: hostname, ID: dsn.Key.ID.String(), Arrived: mailgen.DisplayTime(dsn.Arrived),
-	}}
+	return &explanation{
+		Catalog: catalogs[locale], Host: hostname, ID: dsn.Key.ID.String(), Arrived: mailgen.DisplayTime(dsn.Arrived)}
 }
 
 // render returns the complete text. attached indicates how much of the original is attached: "full", "headers" or

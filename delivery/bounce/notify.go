@@ -113,8 +113,7 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	if body.IsRemoteError(err) {
 		return false, fmt.Errorf("compose DSN for %s: %w", dsn.Key.ID, err)
 	}
-	var optErr *OptionsError
-	if errors.As(err, &optErr) {
+	if optErr, ok := errors.AsType[*OptionsError](err); ok {
 		return false, fmt.Errorf("cannot compose DSNs: %w", optErr)
 	}
 	if err != nil {
@@ -183,7 +182,7 @@ func (s *Service) resolve(ctx context.Context, dsn *spool.PendingDSN) (res recip
 	case found && m == nil:
 		return res, "the sender's mailbox has been purged since the message arrived", nil
 	case found: // even a removed mailbox, which may be recovered
-		return recipient.Result{Address: res.Address, Destination: directory.Destination{Kind: directory.Mailbox, Account: m}}, "", nil
+		return recipient.Result{Address: res.Address, Kind: directory.Mailbox, Account: m}, "", nil
 	}
 	isForCustomer := dsn.Authenticated || dsn.Report != nil // other senders may have left with their domain's MX records
 	if !isForCustomer && s.deps.FollowsMX != nil && s.deps.FollowsMX(ctx, "", &res) {

@@ -64,7 +64,7 @@ func TestADSNHidesTheDestinationOfMailFromBeforeTheUpgrade(t *testing.T) {
 
 func TestAnOlderDSNShowsAUserOnlyTheirOwnDestination(t *testing.T) {
 	firm := &directory.Account{Login: "firm"}
-	anna := recipient.Result{Destination: directory.Destination{Account: firm, User: &directory.Account{Login: "anna"}}}
+	anna := recipient.Result{Account: firm, User: &directory.Account{Login: "anna"}}
 	anna.Expansion = &relay.Expansion{
 		Steps: map[mail.Address]relay.Step{"anna@firm": {Account: "firm"}, "x@other": {Account: "other"}},
 		Targets: []relay.Target{

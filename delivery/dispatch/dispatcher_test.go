@@ -332,8 +332,7 @@ func BenchmarkSessionsOverOneStream(b *testing.B) {
 	srv.StartTLS()
 	defer srv.Close()
 	d := New(Deps{Client: clientFor(srv.Client().Transport, map[string]string{"n2": srv.URL}), Peers: func() []string { return []string{"n2"} }, Log: slog.New(slog.DiscardHandler)})
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+	ctx := b.Context()
 	go d.Run(ctx)
 	d.SetLeader(true)
 	for !d.isUsable() {

@@ -77,7 +77,7 @@ func (t *Text) BlankLine() { t.Body.WriteString(crlf) }
 func Wrap(text string, width, maxWord int) []string {
 	var lines []string
 	line := ""
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		for len(word) > maxWord {
 			cut := maxWord
 			for cut > 1 && word[cut]&0xc0 == 0x80 {

@@ -12,7 +12,6 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
-	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -56,7 +55,7 @@ func (a *ATRN) includes(dir Directory, to mail.Address, route accountRoute) bool
 }
 
 // atrnRoute is the placeholder route for the domains that were requested with ATRN.
-var atrnRoute = accountRoute{Route: nexthop.Route{Host: "the customer's ATRN connection"}}
+var atrnRoute = accountRoute{Host: "the customer's ATRN connection"}
 
 func (k *routeKey) isATRN() bool { return k.route == atrnRoute }
 

@@ -64,7 +64,7 @@ func (a *attempt) admitAtFallback(j *job, c *conn) bool {
 		}
 		isDue := a.rules.readinessAtLastServer(&j.msg, &r) <= optional
 		if isDue && isRejectedAddress(d) {
-			isDue = a.addresses.choose(&postponedMessage{condition: condition{readiness: due}}) >= 0
+			isDue = a.addresses.choose(&postponedMessage{readiness: due}) >= 0
 		}
 		if !isDue {
 			a.awaitMainRoute(c)

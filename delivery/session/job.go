@@ -221,8 +221,8 @@ func isUnsafeAddress(a mail.Address) bool {
 // the writer may still be using them if the server rejected the message early.
 func (j *job) splitDecided() (decided *job, rest []spool.Recipient) {
 	part := job{msg: j.msg, batches: j.batches, state: j.state, mail: j.mail, data: j.data, final: j.final,
-		wasResent: j.wasResent, failureMarks: j.failureMarks}
-	part.wasDoubted = j.wasDoubted
+		wasResent: j.wasResent, failureMarks: j.failureMarks,
+		wasDoubted: j.wasDoubted}
 	part.transfers.Store(j.transfers.Load())
 	for i, r := range j.to {
 		if j.isDecided(i) {

@@ -114,8 +114,7 @@ func (w *worker) deferUnreadable(cause error) (reconnect bool) {
 // recordPartialReplies records the replies that arrived before a connection was lost. A rejected recipient counts
 // as rejected even if the server then disconnected.
 func (w *worker) recordPartialReplies(c *conn, cause error) {
-	var protoErr *smtpclient.ProtocolError
-	if errors.As(cause, &protoErr) {
+	if _, ok := errors.AsType[*smtpclient.ProtocolError](cause); ok {
 		return // the replies cannot be matched to the commands reliably
 	}
 	for _, j := range slices.Clone(w.tracker.jobs) {

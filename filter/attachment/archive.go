@@ -91,8 +91,7 @@ const codePage437 = "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜ¢£�
 
 // asLimitError returns the limitError in err's chain, or nil if there is none.
 func asLimitError(err error) error {
-	var limitErr limitError
-	if errors.As(err, &limitErr) {
+	if limitErr, ok := errors.AsType[limitError](err); ok {
 		return limitErr
 	}
 	return nil

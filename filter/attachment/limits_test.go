@@ -21,7 +21,7 @@ func TestSourceThatExpandsWithoutEndIsNeverClean(t *testing.T) {
 		"a.doc cannot be inspected: its macro source code is larger than 16 MiB [unreadable-files]")
 
 	many := plain
-	for _, storage := range strings.Split("abcdefghijklmnopqrstuvwxyz", "") {
+	for storage := range strings.SplitSeq("abcdefghijklmnopqrstuvwxyz", "") {
 		many = withStreams(many, storage+"/", makeVBAProject(map[string]string{"M": vbaBomb(500)}))
 	}
 	ins := NewInspector(Limits{Depth: 10, Files: 100, Bytes: 20 << 20, Memory: 64 << 20})

@@ -106,7 +106,7 @@ type search struct {
 func fetch(ctx context.Context, conn net.Conn, settings sources.Settings, d *directory.Domain) (locals []string, err error) {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	limited := &limitedConn{Conn: conn}
-	s := search{collector: collector{domain: d, localParts: len(settings.Attributes) > 0, found: map[string]bool{}}, conn: ldap.NewConn(limited, !settings.Server.NoTLS)}
+	s := search{domain: d, localParts: len(settings.Attributes) > 0, found: map[string]bool{}, conn: ldap.NewConn(limited, !settings.Server.NoTLS)}
 	s.conn.Start()
 	defer func() {
 		if recover() != nil { // the library decodes the server's controls on this goroutine

@@ -88,5 +88,5 @@ func (c *Checker) CheckMessage(ctx context.Context, env relay.Envelope, msg poli
 
 // reject returns a policy.Rejection. reason is a metric label, and detail is only logged.
 func reject(reason string, cause policy.Cause, code int, status mail.Status, text, detail string) error {
-	return &policy.Rejection{Reply: mail.Reply{Code: code, Status: status, Text: text}, Reason: reason, Detail: detail, Cause: cause}
+	return &policy.Rejection{Code: code, Status: status, Text: text, Reason: reason, Detail: detail, Cause: cause}
 }

@@ -159,7 +159,7 @@ func formatComment(s string) string {
 		for i+1 < len(words) && !isPlain(words[i+1]) {
 			i++
 		}
-		for _, word := range strings.Fields(encodeWords(strings.Join(words[from:i+1], " "))) {
+		for word := range strings.FieldsSeq(encodeWords(strings.Join(words[from:i+1], " "))) {
 			write(word)
 		}
 	}
@@ -275,7 +275,7 @@ func CutSummary(headers string) (s Summary, before, after string, found bool) {
 
 func parseSummary(params string) Summary {
 	var s Summary
-	for _, part := range strings.Split(params, "; ") {
+	for part := range strings.SplitSeq(params, "; ") {
 		key, value, _ := strings.Cut(part, "=")
 		s.Junk = s.Junk || part == spool.JunkParam
 		s.Forged = s.Forged || part == spool.ForgedParam

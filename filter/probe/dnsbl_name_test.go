@@ -14,7 +14,7 @@ import (
 const listKey = "k3ysecretk3ysecretk3ysecre"
 
 func TestPublicNamesHaveNoKeys(t *testing.T) {
-	for _, zone := range strings.Fields(`zen.spamhaus.org bl.spamcop.net. b.barracudacentral.org dnsbl-1.uceprotect.net
+	for zone := range strings.FieldsSeq(`zen.spamhaus.org bl.spamcop.net. b.barracudacentral.org dnsbl-1.uceprotect.net
 		hostkarma.junkemailfilter.com truncate.gbudb.net ix.dnsbl.manitu.net bl.score.senderscore.com ips.backscatterer.org`) {
 		if got := PublicName(zone); got != zone {
 			t.Errorf("%s became %s", zone, got)

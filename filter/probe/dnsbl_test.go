@@ -51,7 +51,7 @@ func TestParseResponse(t *testing.T) {
 			t.Fatal(err)
 		}
 		var answers []netip.Addr
-		for _, a := range strings.Fields(c.answers) {
+		for a := range strings.FieldsSeq(c.answers) {
 			answers = append(answers, netip.MustParseAddr(a))
 		}
 		listed, err := parseResponse(answers, codes)
@@ -92,7 +92,7 @@ func (z *fakeZones) Addrs4(ctx context.Context, name string) ([]netip.Addr, erro
 		return nil, host.NotFoundError(name, host.ErrNoName)
 	}
 	var out []netip.Addr
-	for _, a := range strings.Fields(text) {
+	for a := range strings.FieldsSeq(text) {
 		out = append(out, netip.MustParseAddr(a))
 	}
 	return out, nil

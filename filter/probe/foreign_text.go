@@ -18,7 +18,7 @@ const maxPublicTextLen = 200
 // addresses, for showing to an external sender. names are the server's own host names.
 func RedactReply(r mail.Reply, to mail.Address, names ...string) string {
 	var out []string
-	for _, word := range strings.Fields(r.Text) {
+	for word := range strings.FieldsSeq(r.Text) {
 		core := strings.TrimFunc(word, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 		if isSensitive(core, to, names) {
 			if len(out) == 0 || out[len(out)-1] != "…" {

@@ -30,7 +30,7 @@ func TestRotationAndRetention(t *testing.T) {
 	}
 	short, long := Ring{Prefix: "s/", Retention: 100 * 24 * time.Hour}, Ring{Prefix: "l/"}
 	now := mail.At(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
-	for n := uint32(0); n < 40; n++ {
+	for n := range uint32(40) {
 		for _, ring := range []Ring{short, long} {
 			keys, err := ring.Keys(store)
 			if err != nil {

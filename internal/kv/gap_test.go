@@ -175,7 +175,7 @@ func TestNoFileSpansASplit(t *testing.T) {
 	s := openOn(t, vfs.NewMem(), Options{Splits: [][]byte{[]byte("b"), []byte("c")}})
 	defer s.Close()
 	fill := func(put func(key, value []byte) error) (err error) {
-		for _, key := range strings.Fields("a1 a2 b b2 c1 d1") {
+		for key := range strings.FieldsSeq("a1 a2 b b2 c1 d1") {
 			err = errors.Join(err, put([]byte(key), nil))
 		}
 		return err

@@ -201,8 +201,7 @@ func Wrap(c Cause, err error) error { return &Error{Info: Info{Cause: c}, Err: e
 
 // CauseOf returns the cause of the first Error in the chain of err, or None if there is none.
 func CauseOf(err error) Cause {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Info.Cause
 	}
 	return None

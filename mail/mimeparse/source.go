@@ -220,8 +220,8 @@ func (s *source) startsWithDelimiter(data []byte) (matched, decided bool) {
 // the line to end there. RFC 2046 section 5.1.1 allows trailing text, which is accepted if s.loose is set.
 func (s *source) match(data []byte) (d delimiter, matched, decided bool) {
 	longest := 0
-	for i := len(s.boundaries) - 1; i >= 0; i-- {
-		b := s.boundaries[i].line
+	for i, v := range slices.Backward(s.boundaries) {
+		b := v.line
 		if len(data) < len(b) {
 			if !s.eof && strings.HasPrefix(b, string(data)) {
 				return d, false, false

@@ -95,8 +95,8 @@ func TestAForgedFieldIsFound(t *testing.T) {
 		"Authentication-Results: MX2.example.net; spf=pass\r\n":              true, // another node's authserv-id
 		"Authentication-Results: mx.anexample.net; spf=pass\r\n":             false,
 		"ARC-Authentication-Results: i=1; mx.example.net; spf=pass\r\n":      false,
-		"X: mx.example.net\r\n":                                              false,
-		"mx.example.net":                                                     false,
+		"X: mx.example.net\r\n": false,
+		"mx.example.net":        false,
 	} {
 		if got := v.IsForged([]byte(raw)); got != want {
 			t.Errorf("%q: %t", raw, got)

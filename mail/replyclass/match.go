@@ -59,7 +59,7 @@ func normalize(r mail.Reply) string {
 	if r.Status != (mail.Status{}) {
 		b.WriteString(r.Status.String() + " ")
 	}
-	for _, word := range strings.Fields(strings.ToLower(r.Text)) {
+	for word := range strings.FieldsSeq(strings.ToLower(r.Text)) {
 		if path, _, hasQuery := strings.Cut(word, "?"); hasQuery && strings.Contains(path, "://") {
 			word = path
 		}

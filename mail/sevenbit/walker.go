@@ -7,6 +7,7 @@ import (
 	"io"
 	"mime"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -243,11 +244,11 @@ func (w *walker) matchBoundary(line []byte) (i int, last bool) {
 		return -1, false
 	}
 	text := strings.TrimRight(string(line[2:min(len(line), 1000)]), " \t\r\n")
-	for i := len(w.boundaries) - 1; i >= 0; i-- {
-		if text == w.boundaries[i] {
+	for i, v := range slices.Backward(w.boundaries) {
+		if text == v {
 			return i, false
 		}
-		if len(text) == len(w.boundaries[i])+2 && strings.HasPrefix(text, w.boundaries[i]) && strings.HasSuffix(text, "--") {
+		if len(text) == len(v)+2 && strings.HasPrefix(text, v) && strings.HasSuffix(text, "--") {
 			return i, true
 		}
 	}

@@ -18,8 +18,7 @@ import (
 // FaultOf describes an error of this package or of the network. Its Cause is never fault.None.
 func FaultOf(err error) fault.Info {
 	var info fault.Info
-	var given *fault.Error
-	if errors.As(err, &given) {
+	if given, ok := errors.AsType[*fault.Error](err); ok {
 		info = given.Info
 	}
 	info.Cause = cmp.Or(info.Cause, networkCause(err))

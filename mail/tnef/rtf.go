@@ -86,7 +86,7 @@ type rtfConverter struct {
 
 // convertRTF returns the text of an RTF document in UTF-8, or its encapsulated HTML.
 func convertRTF(rtf []byte) (body string, isHTML bool) {
-	c := rtfConverter{rtfGroup: rtfGroup{fallbackLen: 1}, fonts: map[int]uint32{}}
+	c := rtfConverter{fallbackLen: 1, fonts: map[int]uint32{}}
 	for len(rtf) > 0 && len(c.enclosing) < maxRTFDepth {
 		b := rtf[0]
 		switch rtf = rtf[1:]; b {

@@ -145,8 +145,7 @@ func (l *loader) addProblem(source, path, text string) {
 func (l *loader) loadFile() error {
 	data, err := host.ReadFile(l.opts.FS, l.opts.File, maxFileBytes)
 	if err != nil {
-		var tooLarge *host.LimitError
-		if errors.As(err, &tooLarge) {
+		if tooLarge, ok := errors.AsType[*host.LimitError](err); ok {
 			return fmt.Errorf("configuration file %s is larger than %d bytes; is it the right file?", l.opts.File, tooLarge.Limit)
 		}
 		return fmt.Errorf("read the configuration file %s: %w", l.opts.File, l.withAccessAdvice(l.opts.File, err))

@@ -74,7 +74,7 @@ func formatKey(k *key, v reflect.Value) string {
 // writeComment wraps text and writes each line with the given prefix.
 func writeComment(b *strings.Builder, prefix, text string) {
 	line := prefix
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		if line != prefix && len(line)+len(word) >= commentWidth {
 			b.WriteString(strings.TrimRight(line, " ") + "\n")
 			line = prefix

@@ -91,7 +91,7 @@ func decodeString(dst reflect.Value, text string, k *key, report reportFunc) {
 		}
 		n = doc.Content[0]
 	} else {
-		for _, item := range strings.Split(text, ",") {
+		for item := range strings.SplitSeq(text, ",") {
 			n.Content = append(n.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: strings.TrimSpace(item)})
 		}
 	}

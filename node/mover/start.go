@@ -128,7 +128,7 @@ func (s *Service) begin(ctx context.Context, plan wire.MovePlan, r wire.StartMov
 	if err != nil || running >= maxRunningMoves {
 		return cmp.Or[error](err, mail.Fail(mail.Limit, fmt.Sprintf("%d accounts are already moving; wait until some have finished", running)))
 	}
-	c := move.Begin{Ref: move.Ref{Login: plan.Login, ID: move.ID(s.randomText(idBytes))}, To: move.Peer{URL: r.URL, Cluster: plan.Cluster},
+	c := move.Begin{Login: plan.Login, ID: move.ID(s.randomText(idBytes)), To: move.Peer{URL: r.URL, Cluster: plan.Cluster},
 		Secret: move.Secret(s.randomText(secretBytes)), Grace: time.Duration(r.KeepSeconds) * time.Second, By: by}
 	if err := command.Do(ctx, s.deps.Cluster, c); err != nil {
 		return err

@@ -120,7 +120,7 @@ func describeChanges(req *web.Request, r *wire.AuditRecord) (out []string) {
 		out = describeInboxLinks(req, r)
 	case "filter set":
 		before, after := parseFilterSettings(r.Before), parseFilterSettings(r.After)
-		for _, key := range strings.Fields(r.Before + " " + r.After) {
+		for key := range strings.FieldsSeq(r.Before + " " + r.After) {
 			key, _, _ = strings.Cut(key, "=")
 			if name := "filter." + key; before[key] != after[key] && req.HasText(name) {
 				text := req.Text(name)
@@ -177,7 +177,7 @@ type auditPage struct {
 const maxAuditRequests = 5
 
 func showAudit(req *web.Request) error {
-	p := &auditPage{Frame: web.Frame{Title: req.Text("audit.title"), Current: "settings"}}
+	p := &auditPage{Title: req.Text("audit.title"), Current: "settings"}
 	after := uint64(web.ToInt64(req.Query("after")))
 	for range maxAuditRequests {
 		batch, err := req.API.AccountAudit(req.Ctx, req.Login(), after, 50)

@@ -38,7 +38,7 @@ func appendDNSWarning(req *web.Request, warnings []warning, domains []domainView
 	if i < 0 || slices.ContainsFunc(warnings, func(w warning) bool { return w.Domain }) {
 		return warnings
 	}
-	return append(warnings, warning{Check: wire.Check{Verdict: wire.Warn}, Domain: true, Title: req.Text("dns.attention", "domain", string(domains[i].Domain))})
+	return append(warnings, warning{Verdict: wire.Warn, Domain: true, Title: req.Text("dns.attention", "domain", string(domains[i].Domain))})
 }
 
 var recordTypes = map[string]string{"mx": "MX", "host": "A/AAAA", "spf": "TXT (SPF)", "dkim": "TXT (DKIM)"}

@@ -64,7 +64,7 @@ func renderFilter(req *web.Request, status int, domain string, posted url.Values
 	if err != nil {
 		return err
 	}
-	p := &filterPage{Frame: web.Frame{Title: req.Text("menu.filter"), Current: "filter"}, Filtered: current.Filtered, Unlisted: current.Unlisted, Domain: domain, InvalidKey: invalidKey}
+	p := &filterPage{Title: req.Text("menu.filter"), Current: "filter", Filtered: current.Filtered, Unlisted: current.Unlisted, Domain: domain, InvalidKey: invalidKey}
 	if p.Domains, err = web.All(req.API.Domains(req.Ctx, req.Login(), client.Page{})); err != nil {
 		return err
 	}

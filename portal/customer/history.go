@@ -27,7 +27,7 @@ type historyPage struct {
 }
 
 func showHistory(req *web.Request) error {
-	p := &historyPage{Frame: web.Frame{Title: req.Text("menu.history"), Current: "history"},
+	p := &historyPage{Title: req.Text("menu.history"), Current: "history",
 		Q: req.Query("q"), Direction: req.Query("way"), State: req.Query("state"), MessageID: req.Query("message_id"), Subject: req.Query("subject"),
 		Fields: web.NewFields("since", req.Query("since"), "until", req.Query("until"))}
 	if _, err := mail.ParseID(p.Q); err == nil { // a queue ID, as quoted in notifications
@@ -187,7 +187,7 @@ func showTimeline(req *web.Request) error {
 	login := mail.Login(cmp.Or(req.Query("mailbox"), string(req.Login()))) // an owner also gets the rows of its user mailboxes
 	row := history.Rows[max(0, slices.IndexFunc(history.Rows, func(r wire.HistoryRow) bool { return r.Account == login }))]
 	row.Reason = reasonWithoutCallout(&row)
-	p := &timelinePage{Frame: web.Frame{Title: req.Text("timeline.title"), Current: "history"}, Row: row, Quarantined: row.State == "quarantined" && row.Account == req.Login(), CanResend: req.Me.Role == "customer"}
+	p := &timelinePage{Title: req.Text("timeline.title"), Current: "history", Row: row, Quarantined: row.State == "quarantined" && row.Account == req.Login(), CanResend: req.Me.Role == "customer"}
 	p.InUsersMailbox = row.InMailbox && row.Account != req.Login()
 	arrival := timelineStep{At: row.Time, Name: "received", By: row.Client, To: strings.Join(row.Recipients, ", ")}
 	switch {

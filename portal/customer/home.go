@@ -63,7 +63,7 @@ func showHome(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p := &homePage{Frame: web.Frame{Title: req.Text("menu.home"), Current: "home", At: e.At}, Info: info}
+	p := &homePage{Title: req.Text("menu.home"), Current: "home", At: e.At, Info: info}
 	if e.Queue != nil {
 		p.Queue = *e.Queue
 	}
@@ -359,7 +359,7 @@ func showDomain(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.Render("customer-domain", &domainPage{Frame: web.Frame{Title: string(e.Domain), Current: "home"}, Domain: d, Domains: loadDomainViews(req, []wire.DomainCheck{e})})
+	return req.Render("customer-domain", &domainPage{Title: string(e.Domain), Current: "home", Domain: d, Domains: loadDomainViews(req, []wire.DomainCheck{e})})
 }
 
 const domainsPageSize = 100
@@ -372,7 +372,7 @@ type domainsPage struct {
 }
 
 func showDomains(req *web.Request) error {
-	p := &domainsPage{Frame: web.Frame{Title: req.Text("home.domains"), Current: "home"}}
+	p := &domainsPage{Title: req.Text("home.domains"), Current: "home"}
 	var more bool
 	var err error
 	if p.Domains, more, err = web.Collect(req.API.Domains(req.Ctx, req.Login(), web.ClientPage(req.Query("after"), domainsPageSize+1)), domainsPageSize); err != nil {

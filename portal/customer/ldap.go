@@ -82,9 +82,9 @@ func saveLDAP(req *web.Request, domain mail.Domain) error {
 	if req.Form("interval_minutes") != "" && (err != nil || minutes < 1 || minutes > maxMinutes) {
 		return mail.InvalidField("interval_minutes", "enter a number from 1 to 1440")
 	}
-	_, err = req.API.PutLDAP(req.Ctx, domain, wire.PutLDAP{Password: req.HTTP.PostFormValue("password"), LDAPSettings: wire.LDAPSettings{
+	_, err = req.API.PutLDAP(req.Ctx, domain, wire.PutLDAP{Password: req.HTTP.PostFormValue("password"),
 		URL: req.Form("url"), LoginAddress: req.Form("login_address") != "", CA: req.Form("ca"), Fingerprint: req.Form("fingerprint"), NoTLS: req.Form("no_tls") != "",
 		BindDN: req.Form("bind_dn"), BaseDN: req.Form("base_dn"), Filter: req.Form("filter"),
-		Attributes: strings.Fields(strings.ReplaceAll(req.Form("attributes"), ",", " ")), IntervalMinutes: minutes}})
+		Attributes: strings.Fields(strings.ReplaceAll(req.Form("attributes"), ",", " ")), IntervalMinutes: minutes})
 	return err
 }

@@ -154,7 +154,7 @@ func resendMirror(req *web.Request) error {
 	case count.Send == 0:
 		return redirectAfterResend(req, count)
 	}
-	p := &mirrorResendPage{Frame: web.Frame{Title: req.Text("mirror.send"), Current: "settings"}, Domain: mirrorDomain(req), MirrorURL: mirrorPath(req), Count: count, Skipped: skippedCount(count), Fields: req.PostedFields()}
+	p := &mirrorResendPage{Title: req.Text("mirror.send"), Current: "settings", Domain: mirrorDomain(req), MirrorURL: mirrorPath(req), Count: count, Skipped: skippedCount(count), Fields: req.PostedFields()}
 	if resend.Password, resend.DryRun = req.Form("password"), false; resend.Password == "" {
 		return req.Render("customer-mirror-send", p)
 	}
@@ -193,7 +193,7 @@ type deliverAgainPage struct {
 // deliverAgain resends one message of the history from its mirror copy, if the form includes the password.
 func deliverAgain(req *web.Request) error {
 	id := req.HTTP.PathValue("id")
-	p := &deliverAgainPage{Frame: web.Frame{Title: req.Text("timeline.resend"), Current: "history"}, Domain: mirrorDomain(req), MessageURL: req.Base + "/history/" + url.PathEscape(id)}
+	p := &deliverAgainPage{Title: req.Text("timeline.resend"), Current: "history", Domain: mirrorDomain(req), MessageURL: req.Base + "/history/" + url.PathEscape(id)}
 	resend := wire.SendMirror{ID: id, DryRun: req.HTTP.Method != http.MethodPost}
 	if !resend.DryRun {
 		resend.Password = req.Form("password")

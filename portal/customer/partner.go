@@ -29,7 +29,7 @@ func showPartner(req *web.Request) error {
 	if req.Me.Role != "partner" {
 		return web.NotFound()
 	}
-	p := &partnerPage{Frame: web.Frame{Title: req.Text("menu.partner"), Current: "partner"}}
+	p := &partnerPage{Title: req.Text("menu.partner"), Current: "partner"}
 	rows, more, err := web.Collect(req.API.Accounts(req.Ctx, web.ClientPage(req.Query("after"), partnerPageSize+1)), partnerPageSize)
 	if err != nil {
 		return err

@@ -34,7 +34,7 @@ func localizeError(req *web.Request, err error, limitKey string) error {
 }
 
 func renderPort25(req *web.Request, formErr error) (err error) {
-	p := &web.Port25Page{Frame: web.Frame{Title: req.Text("port25.title"), Current: "sending"}, PageURL: req.Base + "/port25", Fields: req.PostedFields()}
+	p := &web.Port25Page{Title: req.Text("port25.title"), Current: "sending", PageURL: req.Base + "/port25", Fields: req.PostedFields()}
 	if p.Port25Status, err = req.API.Port25Status(req.Ctx, req.Login()); err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func startRelayTest(req *web.Request) error {
 }
 
 func renderCase(req *web.Request, formErr error) (err error) {
-	p := &web.CasePage{Frame: web.Frame{Title: req.Text("case.title", "n", web.CaseNumber(req)), Current: "sending"}, Login: req.Login(), Back: req.Base + "/port25", Fields: req.PostedFields()}
+	p := &web.CasePage{Title: req.Text("case.title", "n", web.CaseNumber(req)), Current: "sending", Login: req.Login(), Back: req.Base + "/port25", Fields: req.PostedFields()}
 	if p.Port25Case, err = req.API.Case(req.Ctx, req.Login(), web.CaseNumber(req)); err != nil {
 		return err
 	}

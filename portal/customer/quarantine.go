@@ -42,7 +42,7 @@ func quarantineFilter(req *web.Request) (f wire.Filter, fields url.Values, err e
 }
 
 func showQuarantine(req *web.Request) error {
-	p := &quarantinePage{Frame: web.Frame{Title: req.Text("menu.quarantine"), Current: "quarantine"},
+	p := &quarantinePage{Title: req.Text("menu.quarantine"), Current: "quarantine",
 		To: req.Query("to"), From: req.Query("from"), HasPrevious: req.Query("after") != "", Query: req.HTTP.URL.RawQuery,
 		Subject: req.Query("subject"), Since: req.Query("since"), Until: req.Query("until")}
 	f, fields, err := quarantineFilter(req)
@@ -71,7 +71,7 @@ type quarantinedMessagePage struct {
 // showQuarantinedMessage shows one quarantined message, and is the target of links in notifications. It changes
 // nothing, because mail scanners that open links would otherwise release every message.
 func showQuarantinedMessage(req *web.Request) error {
-	p := &quarantinedMessagePage{Frame: web.Frame{Title: req.Text("menu.quarantine"), Current: "quarantine"}, ID: req.HTTP.PathValue("id")}
+	p := &quarantinedMessagePage{Title: req.Text("menu.quarantine"), Current: "quarantine", ID: req.HTTP.PathValue("id")}
 	copies, err := req.API.Quarantined(req.Ctx, p.ID)
 	switch kind := mail.KindOf(err); {
 	case err == nil:
@@ -202,7 +202,7 @@ type restorePage struct {
 }
 
 func showRestore(req *web.Request) error {
-	return req.Render("customer-quarantine-restore", &restorePage{Frame: web.Frame{Title: req.Text("quarantine.undo"), Current: "quarantine"}, IDs: req.HTTP.URL.Query()["id"]})
+	return req.Render("customer-quarantine-restore", &restorePage{Title: req.Text("quarantine.undo"), Current: "quarantine", IDs: req.HTTP.URL.Query()["id"]})
 }
 
 // restoreQuarantined moves removed messages back into the quarantine.

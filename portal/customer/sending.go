@@ -26,7 +26,7 @@ type sendingPage struct {
 
 // renderSending renders the outbound mail page. A non-nil formErr is shown as the error of the submitted form.
 func renderSending(req *web.Request, formErr error) error {
-	p := &sendingPage{Frame: web.Frame{Title: req.Text("menu.sending"), Current: "sending"}, Secrets: map[string]wire.PasswordInfo{}, Fields: req.PostedFields()}
+	p := &sendingPage{Title: req.Text("menu.sending"), Current: "sending", Secrets: map[string]wire.PasswordInfo{}, Fields: req.PostedFields()}
 	e, err := req.API.ExplainRelayTo(req.Ctx, string(req.Login()), req.Lang)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func generateSecret(req *web.Request) error {
 }
 
 func renderSecret(req *web.Request, generated wire.NewPassword) error {
-	return req.Render("customer-relay-password", &secretPage{Frame: web.Frame{Title: req.Text("sending.password-title"), Current: "sending"}, NewPassword: generated})
+	return req.Render("customer-relay-password", &secretPage{Title: req.Text("sending.password-title"), Current: "sending", NewPassword: generated})
 }
 
 // setupPage is the template data for the setup instructions.
@@ -111,7 +111,7 @@ type setupPage struct {
 }
 
 func showSetup(req *web.Request) error {
-	p := &setupPage{Frame: web.Frame{Title: req.Text("setup.title"), Current: "sending"}}
+	p := &setupPage{Title: req.Text("setup.title"), Current: "sending"}
 	var err error
 	if p.SetupGuide, err = req.API.SetupGuide(req.Ctx, req.Login(), req.Lang, true); mail.KindOf(err) == mail.Conflict {
 		p.UnavailableReason, err = err.Error(), nil
@@ -130,7 +130,7 @@ type usagePage struct {
 }
 
 func showUsage(req *web.Request) error {
-	p := &usagePage{Frame: web.Frame{Title: req.Text("usage.title"), Current: "sending"}}
+	p := &usagePage{Title: req.Text("usage.title"), Current: "sending"}
 	now := time.Now().UTC()
 	first := time.Date(now.Year(), now.Month()-5, 1, 0, 0, 0, 0, time.UTC)
 	f := wire.UsageFilter{From: first.Format("2006-01"), To: now.Format("2006-01"), Account: string(req.Login())}

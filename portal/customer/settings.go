@@ -146,7 +146,7 @@ func renderOrder(req *web.Request, status int, name string, priceChanged bool) e
 	if i < 0 {
 		return web.NotFound()
 	}
-	p := &orderPage{Frame: web.Frame{Title: req.Text("order.title"), Current: "settings"}, Offer: offers[i], Changed: priceChanged}
+	p := &orderPage{Title: req.Text("order.title"), Current: "settings", Offer: offers[i], Changed: priceChanged}
 	p.Offered, p.Cost = localizeOffer(req, &p.Offer)
 	return req.RenderStatus("customer-order", status, p)
 }

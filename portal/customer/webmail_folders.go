@@ -178,7 +178,7 @@ func addFolder(req *web.Request) error {
 	case errorKey == "":
 		return err
 	}
-	return renderFolder(req, http.StatusUnprocessableEntity, &folderPage{Frame: web.Frame{Note: &web.Note{Kind: "wrong", Text: req.Text(errorKey)}}, NewName: req.Form("name")})
+	return renderFolder(req, http.StatusUnprocessableEntity, &folderPage{Note: &web.Note{Kind: "wrong", Text: req.Text(errorKey)}, NewName: req.Form("name")})
 }
 
 // confirmDeletePage is the template data for confirming a deletion that is permanent or prevents delivery.

@@ -168,9 +168,9 @@ func (f *composeForm) value(name string) string { return strings.TrimSpace(f.val
 func (f *composeForm) draft() wire.DraftMessage {
 	number := func(name string) int64 { return parseNumber(f.value(name)) }
 	return wire.DraftMessage{
-		Draft: wire.Draft{Key: f.value("key"), From: f.value("from"), To: f.value("to"), Cc: f.value("cc"), Bcc: f.value("bcc"),
-			Subject: f.value("subject"), Text: f.values.Get("text"), References: f.value("references"),
-			Folder: number("folder"), UID: number("uid"), UIDValidity: uint32(number("uid_validity"))},
+		Key: f.value("key"), From: f.value("from"), To: f.value("to"), Cc: f.value("cc"), Bcc: f.value("bcc"),
+		Subject: f.value("subject"), Text: f.values.Get("text"), References: f.value("references"),
+		Folder: number("folder"), UID: number("uid"), UIDValidity: uint32(number("uid_validity")),
 		Attachments: f.files, Forward: f.value("forward") != "",
 		Replaces: wire.DraftRef{UID: number("draft"), UIDValidity: uint32(number("draft_validity"))},
 	}

@@ -41,7 +41,7 @@ type page struct {
 }
 
 func newPage(req *web.Request) page {
-	p := page{Frame: web.Frame{Title: req.Text("inbox.title"), Current: "settings"}, Login: req.Login(), PageURL: req.Base + pagePath}
+	p := page{Title: req.Text("inbox.title"), Current: "settings", Login: req.Login(), PageURL: req.Base + pagePath}
 	if req.Base == "" {
 		p.Login = mail.Login(req.HTTP.PathValue("login"))
 		p.Current = "customers"

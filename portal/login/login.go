@@ -118,8 +118,7 @@ func renderLoginError(req *web.Request, p *loginPage, err error) error {
 	default:
 		return err
 	}
-	var loginErr *wire.LoginError
-	if errors.As(err, &loginErr) {
+	if loginErr, ok := errors.AsType[*wire.LoginError](err); ok {
 		p.AttemptsLeft, p.Wait = loginErr.Tries.Left, time.Duration(loginErr.Tries.Wait)*time.Second
 	}
 	return renderLogin(req, wire.StatusOf(kind), p)
@@ -135,11 +134,11 @@ func showCodeForm(req *web.Request) error {
 	if req.Cookie(web.PendingLoginCookie) == "" {
 		return req.Redirect("/login")
 	}
-	return req.Render("login-code", &codePage{Frame: web.Frame{Title: req.Text("code.title")}, Next: web.LocalPath(req.Query("next"))})
+	return req.Render("login-code", &codePage{Title: req.Text("code.title"), Next: web.LocalPath(req.Query("next"))})
 }
 
 func submitCode(req *web.Request) error {
-	p := &codePage{Frame: web.Frame{Title: req.Text("code.title")}, Next: web.LocalPath(req.Form("next"))}
+	p := &codePage{Title: req.Text("code.title"), Next: web.LocalPath(req.Form("next"))}
 	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Link: req.Cookie(web.PendingLoginCookie), Code: req.Form("code")})
 	switch kind := mail.KindOf(err); {
 	case err == nil:
@@ -209,7 +208,7 @@ func showLinkForm(req *web.Request) error {
 		req.SetCookie(web.PendingLoginCookie, token, linkCookieTTL)
 		return req.Redirect("/link?" + url.Values{"next": {next}}.Encode())
 	}
-	return req.Render("login-link", &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Next: next, Invalid: req.Cookie(web.PendingLoginCookie) == ""})
+	return req.Render("login-link", &linkPage{Title: req.Text("login.title"), Next: next, Invalid: req.Cookie(web.PendingLoginCookie) == ""})
 }
 
 func redeemLink(req *web.Request) error {
@@ -222,7 +221,7 @@ func redeemLink(req *web.Request) error {
 		return req.Redirect("/login/code?" + url.Values{"next": {next}}.Encode())
 	case kind == mail.Denied, kind == mail.Invalid:
 		req.SetCookie(web.PendingLoginCookie, "", 0)
-		return req.RenderStatus("login-link", wire.StatusOf(kind), &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Invalid: true})
+		return req.RenderStatus("login-link", wire.StatusOf(kind), &linkPage{Title: req.Text("login.title"), Invalid: true})
 	}
 	return err
 }

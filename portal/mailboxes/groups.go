@@ -44,7 +44,7 @@ func renderGroups(req *web.Request, formError string) error {
 	if err != nil {
 		return err
 	}
-	p := &groupsPage{Frame: web.Frame{Title: req.Text("groups.title"), Current: "settings"},
+	p := &groupsPage{Title: req.Text("groups.title"), Current: "settings",
 		CanEdit: req.Me.Role == "customer", Fields: web.NewFields(), Domains: info.Domains}
 	if p.Forwards, err = accountForwards(req); err != nil {
 		return err

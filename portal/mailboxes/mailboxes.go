@@ -54,7 +54,7 @@ type page struct {
 }
 
 func newPage(req *web.Request) *page {
-	p := &page{Frame: web.Frame{Title: req.Text("mailboxes.title"), Current: "settings"}, Login: req.Login(), PageURL: req.Base + "/mailboxes",
+	p := &page{Title: req.Text("mailboxes.title"), Current: "settings", Login: req.Login(), PageURL: req.Base + "/mailboxes",
 		CanEdit: !req.IsStaff(), Partner: req.Me.Role == "partner"}
 	if req.Base == "" {
 		p.Login = mail.Login(req.HTTP.PathValue("login"))
@@ -212,7 +212,7 @@ func setPassword(req *web.Request) error {
 	if err != nil {
 		return renderMailbox(req, "mailbox", err)
 	}
-	result := wire.UserMailboxResult{UserMailbox: wire.UserMailbox{Address: mail.Address(password.Name)}, Secret: password.Secret}
+	result := wire.UserMailboxResult{Address: mail.Address(password.Name), Secret: password.Secret}
 	if password.Warning != "" {
 		result.Warnings = []string{password.Warning}
 	}

@@ -77,12 +77,7 @@ func (p *accountPage) OutboundBlocker() *wire.Check {
 
 // IsStaticAddress reports whether address is one of the account's static IP addresses.
 func (p *accountPage) IsStaticAddress(address string) bool {
-	for _, a := range p.Account.Addresses {
-		if a == address {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(p.Account.Addresses, address)
 }
 
 func showAccount(req *web.Request) error {

@@ -42,7 +42,7 @@ func loadAccessPage(req *web.Request) (*accessPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &accessPage{Frame: web.Frame{Title: "Login and security for " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields(), Partner: a.Partner, HasTOTP: a.Factor}
+	p := &accessPage{Title: "Login and security for " + string(a.Login), Current: "customers", Login: a.Login, Fields: web.NewFields(), Partner: a.Partner, HasTOTP: a.Factor}
 	if p.Passwords, err = web.All(req.API.Passwords(req.Ctx, a.Login)); err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func setPassword(req *web.Request) error {
 
 func confirmRemovePassword(req *web.Request, formErr error) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
-	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Remove the password for " + string(login) + "?", Action: customerPath(login) + "/password/remove", Back: customerPath(login) + "/access",
+	p := &confirmationPage{Current: "customers", Heading: "Remove the password for " + string(login) + "?", Action: customerPath(login) + "/password/remove", Back: customerPath(login) + "/access",
 		Effects: []string{"The customer can no longer use this password to log in to the portal or send mail.", "Inbound mail is not affected."}, Undo: "The password cannot be restored, but you can set a new one.", Label: "Remove", Danger: true}
 	if req.HTTP.FormValue("for") == "atrn" {
 		p.Heading, p.Effects = "Remove the ATRN secret?", []string{"The customer’s server can no longer fetch mail with ATRN. The mail stays queued."}
@@ -136,7 +136,7 @@ func endCustomerSessions(req *web.Request) error {
 
 func confirmReset2FA(req *web.Request, formErr error) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Reset two-factor authentication for " + string(login) + "?", Action: customerPath(login) + "/factor", Back: customerPath(login) + "/access",
+	return renderConfirmation(req, &confirmationPage{Current: "customers", Heading: "Reset two-factor authentication for " + string(login) + "?", Action: customerPath(login) + "/factor", Back: customerPath(login) + "/access",
 		Effects: []string{"Anyone with the password will be able to log in without a code.", "Verify the request first: call the customer back on a number you have on file."}, Undo: "The customer can set up 2FA again in the portal.", Label: "Reset 2FA", Danger: true}, formErr)
 }
 
@@ -180,7 +180,7 @@ func loadForwardsPage(req *web.Request) (*forwardsPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &forwardsPage{Frame: web.Frame{Title: "Forwarding for " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields()}
+	p := &forwardsPage{Title: "Forwarding for " + string(a.Login), Current: "customers", Login: a.Login, Fields: web.NewFields()}
 	p.Forwards, err = web.All(req.API.Forwards(req.Ctx, a.Login, client.Page{}))
 	return p, err
 }
@@ -212,7 +212,7 @@ func putForward(req *web.Request) error {
 
 func confirmRemoveForward(req *web.Request, formErr error) error {
 	login, from := mail.Login(req.HTTP.PathValue("login")), req.HTTP.FormValue("from")
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Stop forwarding mail for " + from + "?", Action: customerPath(login) + "/forwards/remove", Back: customerPath(login) + "/forwards",
+	return renderConfirmation(req, &confirmationPage{Current: "customers", Heading: "Stop forwarding mail for " + from + "?", Action: customerPath(login) + "/forwards/remove", Back: customerPath(login) + "/forwards",
 		Effects: []string{"Mail for this address will go to its mailbox or server. If it has neither, the mail will be rejected."},
 		Hidden:  [][2]string{{"from", from}, {"kind", req.HTTP.FormValue("kind")}},
 		Undo:    "Add the forward again.", Label: "Stop forwarding"}, formErr)

@@ -20,7 +20,7 @@ func confirmHoldAccount(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Hold the queue for " + string(a.Login) + "?",
+	return renderConfirmation(req, &confirmationPage{Current: "customers", Heading: "Hold the queue for " + string(a.Login) + "?",
 		Action: customerPath(a.Login) + "/hold", Back: customerPath(a.Login),
 		Effects: []string{
 			"Mail is still accepted, but is not delivered to the customer’s server until you release it. This applies to queued and new mail.",
@@ -74,7 +74,7 @@ func showAccountForm(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p := &accountForm{Frame: web.Frame{Title: "Edit " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields(
+	p := &accountForm{Title: "Edit " + string(a.Login), Current: "customers", Login: a.Login, Fields: web.NewFields(
 		"contact", string(a.Contact), "locale", cmp.Or(a.Locale, "en"), "plan", cmp.Or(a.Plan, "free"), "access", a.Access, "address", strings.Join(a.Addresses, " "),
 		"alias", strings.Join(a.Aliases, " "), "inactive", a.Inactive, "networks", strings.Join(a.RelayNetworks, " "),
 		"radius", strings.Join(a.RADIUSNames, "\n"), "send-as", strings.Join(a.SendAs, " "), "when-full", a.WhenFull)}
@@ -107,7 +107,7 @@ func splitLines(text string) []string {
 
 func updateAccount(req *web.Request) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
-	p := &accountForm{Frame: web.Frame{Title: "Edit " + string(login), Current: "customers"}, Login: login, Fields: req.PostedFields()}
+	p := &accountForm{Title: "Edit " + string(login), Current: "customers", Login: login, Fields: req.PostedFields()}
 	contact, locale, plan, access, inactive := mail.Address(req.Form("contact")), req.Form("locale"), req.Form("plan"), req.Form("access"), req.Form("inactive")
 	addresses, aliases, filtered := splitList(req.Form("address")), splitList(req.Form("alias")), req.Form("filtered") != ""
 	quota, err := parseQuota(req.Form("quota"))
@@ -199,7 +199,7 @@ func renderFilter(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
-	p := &filterPage{Frame: web.Frame{Title: "Filter settings for " + string(a.Login), Current: "customers"}, Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), Others: a.Domains, Fields: req.PostedFields()}
+	p := &filterPage{Title: "Filter settings for " + string(a.Login), Current: "customers", Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), Others: a.Domains, Fields: req.PostedFields()}
 	f, err := loadFilter(req, a.Login, p.Domain)
 	if err != nil {
 		return err
@@ -276,7 +276,7 @@ func loadRouteForm(req *web.Request) (*routeForm, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &routeForm{Frame: web.Frame{Title: "Route for " + string(a.Login), Current: "customers"}, Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), CurrentRoute: a.Route}
+	p := &routeForm{Title: "Route for " + string(a.Login), Current: "customers", Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), CurrentRoute: a.Route}
 	p.ForAddresses = p.Domain != "" && req.HTTP.Form.Has("addresses")
 	for _, d := range a.Domains {
 		if d.Name == p.Domain {

@@ -42,7 +42,7 @@ type auditPage struct {
 }
 
 func showAudit(req *web.Request) error {
-	p := &auditPage{Frame: web.Frame{Title: "Audit log", Current: "audit"}, Fields: web.Fields{Values: req.HTTP.URL.Query()}}
+	p := &auditPage{Title: "Audit log", Current: "audit", Fields: web.Fields{Values: req.HTTP.URL.Query()}}
 	f := client.AuditFilter{Object: req.Query("object"), By: req.Query("by"), Action: req.Query("action")}
 	p.HasFilter = f != client.AuditFilter{}
 	rows, more, partial, err := searchWithTimeout(req, func(req *web.Request) ([]wire.AuditRecord, bool, error) {
@@ -123,7 +123,7 @@ func showAccountAudit(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p := &accountAuditPage{Frame: web.Frame{Title: "Audit log for " + string(a.Login), Current: "customers"}, Login: a.Login, Since: audit.Since}
+	p := &accountAuditPage{Title: "Audit log for " + string(a.Login), Current: "customers", Login: a.Login, Since: audit.Since}
 	for _, r := range audit.Records {
 		p.Rows = append(p.Rows, newAuditRow(r))
 	}

@@ -173,7 +173,7 @@ func confirmTransfer(req *web.Request, formErr error) error {
 	if to == "" {
 		target = "the most up-to-date node"
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Heading: "Transfer leadership to " + target + "?", Action: "/cluster/transfer", Back: "/cluster", Hidden: [][2]string{{"to", to}},
+	return renderConfirmation(req, &confirmationPage{Current: "cluster", Heading: "Transfer leadership to " + target + "?", Action: "/cluster/transfer", Back: "/cluster", Hidden: [][2]string{{"to", to}},
 		Effects: []string{"New mail is deferred for about a second, and senders retry. No mail is lost, and deliveries in progress continue."}, Undo: "Transfer leadership back.", Label: "Transfer leadership"}, formErr)
 }
 
@@ -189,7 +189,7 @@ func transferLeadership(req *web.Request) error {
 
 func confirmRemoveNode(req *web.Request, formErr error) error {
 	node := req.HTTP.PathValue("node")
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Heading: "Remove node " + node + " from the cluster?", Action: "/cluster/nodes/" + node + "/remove", Back: "/cluster",
+	return renderConfirmation(req, &confirmationPage{Current: "cluster", Heading: "Remove node " + node + " from the cluster?", Action: "/cluster/nodes/" + node + "/remove", Back: "/cluster",
 		Effects: []string{"Replication to the node stops, and it cannot rejoin with its current data.", "All accepted mail is stored on the other nodes.", "Do not remove a node that is only temporarily down. It catches up automatically."},
 		Undo:    "Removal is permanent. To add the node again, move its data directory aside and join with a new token.", Reason: "Reason", ReasonRequired: true, Label: "Remove " + node, Danger: true}, formErr)
 }
@@ -208,7 +208,7 @@ func removeNode(req *web.Request) error {
 }
 
 func confirmRotateCA(req *web.Request, formErr error) error {
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Heading: "Rotate the cluster CA and all node keys?", Action: "/cluster/rotate", Back: "/cluster",
+	return renderConfirmation(req, &confirmationPage{Current: "cluster", Heading: "Rotate the cluster CA and all node keys?", Action: "/cluster/rotate", Back: "/cluster",
 		Effects: []string{"Stolen node keys and old backups of a data directory no longer give access to the cluster.", "Unused join tokens are revoked. Offline nodes get a new certificate when they reconnect."},
 		Undo:    "Not needed.", Reason: "Reason", ReasonRequired: true, Label: "Rotate keys"}, formErr)
 }

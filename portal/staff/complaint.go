@@ -20,7 +20,7 @@ type complaintPage struct {
 }
 
 func newComplaintPage(req *web.Request, text string) *complaintPage {
-	return &complaintPage{Frame: web.Frame{Title: "Trace an abuse complaint", Current: "history"}, Text: text}
+	return &complaintPage{Title: "Trace an abuse complaint", Current: "history", Text: text}
 }
 
 func showComplaintForm(req *web.Request) error {

@@ -2,6 +2,7 @@ package staff
 
 import (
 	"net/url"
+	"slices"
 	"strings"
 
 	"bsmtpd/api/client"
@@ -15,7 +16,7 @@ func registerCustomers(s *web.Site) {
 	s.HandleOperatorForm("/customers/new", showAddCustomer, addCustomer)
 	s.HandleStaff("POST /customers/{login}/visit", viewAsCustomer)
 	s.HandleStaff("GET /customers/{login}/visit", func(req *web.Request) error {
-		return req.Render("view-as-customer", &web.ViewAsCustomerPage{Frame: web.Frame{Title: req.HTTP.PathValue("login"), Current: "customers"}, Login: mail.Login(req.HTTP.PathValue("login"))})
+		return req.Render("view-as-customer", &web.ViewAsCustomerPage{Title: req.HTTP.PathValue("login"), Current: "customers", Login: mail.Login(req.HTTP.PathValue("login"))})
 	})
 	s.HandleOperatorForm("/customers/{login}/remove", showRemoveCustomer, removeCustomer)
 }
@@ -35,7 +36,7 @@ type customersPage struct {
 }
 
 func showCustomers(req *web.Request) error {
-	p := &customersPage{Frame: web.Frame{Title: "Customers", Current: "customers"}, Text: req.Query("q")}
+	p := &customersPage{Title: "Customers", Current: "customers", Text: req.Query("q")}
 	after := req.Query("after")
 	var err error
 	if p.Found, err = req.API.FindCustomers(req.Ctx, p.Text, client.Page{After: after, Limit: customersPageSize}); err != nil {
@@ -74,10 +75,8 @@ func isExactMatch(text string, c *wire.Customer) bool {
 	if _, domain, ok := strings.Cut(text, "@"); ok && domain != "" {
 		return true
 	}
-	for _, a := range c.Addresses {
-		if a == text {
-			return true
-		}
+	if slices.Contains(c.Addresses, text) {
+		return true
 	}
 	for _, d := range c.Domains {
 		if string(d) == text {
@@ -112,13 +111,13 @@ type addCustomerPage struct {
 }
 
 func showAddCustomer(req *web.Request) error {
-	return req.Render("account-new", &addCustomerPage{Frame: web.Frame{Title: "Add customer", Current: "customers"}, Fields: web.NewFields("login", req.Query("login"))})
+	return req.Render("account-new", &addCustomerPage{Title: "Add customer", Current: "customers", Fields: web.NewFields("login", req.Query("login"))})
 }
 
 // addCustomer adds an account and, optionally, its first domain. If adding the domain fails, the account remains
 // and the next page shows the error.
 func addCustomer(req *web.Request) error {
-	p := &addCustomerPage{Frame: web.Frame{Title: "Add customer", Current: "customers"}, Fields: req.PostedFields()}
+	p := &addCustomerPage{Title: "Add customer", Current: "customers", Fields: req.PostedFields()}
 	a := wire.Account{Login: mail.Login(req.Form("login")), Plan: req.Form("plan"), Contact: mail.Address(req.Form("contact")), Locale: req.Form("locale"),
 		Access: req.Form("access"), Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Filtered: req.Form("filtered") != "", Addresses: strings.Fields(strings.ReplaceAll(req.Form("address"), ",", " "))}
 	a.WhenFull = req.Form("when-full")
@@ -159,7 +158,7 @@ func customerRemovalPage(req *web.Request) (*confirmationPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Remove customer " + string(a.Login) + "?", Action: customerPath(a.Login) + "/remove", Label: "Remove " + string(a.Login), Danger: true, Back: customerPath(a.Login),
+	p := &confirmationPage{Current: "customers", Heading: "Remove customer " + string(a.Login) + "?", Action: customerPath(a.Login) + "/remove", Label: "Remove " + string(a.Login), Danger: true, Back: customerPath(a.Login),
 		Effects: []string{
 			"The account is deleted with its addresses, settings, passwords, sender lists and sessions. New mail for it is rejected.",
 			"Its message history is destroyed, so its mail can no longer be traced.",

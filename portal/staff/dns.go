@@ -26,7 +26,7 @@ type dnsPage struct {
 }
 
 func showDNS(req *web.Request) (err error) {
-	p := &dnsPage{Frame: web.Frame{Title: "DNS monitoring", Current: "customers"}, State: req.Query("state")}
+	p := &dnsPage{Title: "DNS monitoring", Current: "customers", State: req.Query("state")}
 	if p.Status, err = req.API.DNSStatus(req.Ctx); err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func confirmDNSAction(req *web.Request, action string, formErr error) error {
 	if s.Waiting == 1 {
 		notices = "1 notification"
 	}
-	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Send " + notices + "?", Action: "/dns/" + action, Back: "/dns", Reason: "Reason", Label: "Send " + notices,
+	p := &confirmationPage{Current: "customers", Heading: "Send " + notices + "?", Action: "/dns/" + action, Back: "/dns", Reason: "Reason", Label: "Send " + notices,
 		Effects: []string{"Each affected domain owner receives the current and the expected DNS records.", "Each domain is rechecked first. About one notification is sent per second."},
 		Undo:    "Discard the remaining notifications. Those already sent cannot be recalled."}
 	if action == "skip" {

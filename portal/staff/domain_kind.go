@@ -26,7 +26,7 @@ func mailboxAddresses(req *web.Request) []string {
 }
 
 func newDomainKindForm(d wire.Domain, f web.Fields) *domainForm {
-	return &domainForm{Frame: web.Frame{Title: "Domain type for " + string(d.Name), Current: "customers"}, Domain: d, Fields: f}
+	return &domainForm{Title: "Domain type for " + string(d.Name), Current: "customers", Domain: d, Fields: f}
 }
 
 func showDomainKindForm(req *web.Request) error {

@@ -13,7 +13,7 @@ import (
 // This file has the form for a domain's delay warning and queue lifetime.
 
 func newLifetimesForm(d wire.Domain, f web.Fields) *domainForm {
-	return &domainForm{Frame: web.Frame{Title: "Queue lifetime for " + string(d.Name), Current: "customers"}, Domain: d, Fields: f}
+	return &domainForm{Title: "Queue lifetime for " + string(d.Name), Current: "customers", Domain: d, Fields: f}
 }
 
 func showLifetimesForm(req *web.Request) error {
@@ -37,7 +37,7 @@ func setDomainLifetimes(req *web.Request) error {
 	patch := wire.LifetimesPatch{DelayAfter: &delayAfter, MaxAge: &maxAge, Returns: confirmedBounces, Counted: countedAt, DryRun: true}
 	preview, err := req.API.SetLifetimes(req.Ctx, d.Name, patch)
 	if err == nil && preview.Returns > confirmedBounces {
-		return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Bounce queued mail for " + string(d.Name) + "?", Action: path + "/ages", Back: path,
+		return renderConfirmation(req, &confirmationPage{Current: "customers", Heading: "Bounce queued mail for " + string(d.Name) + "?", Action: path + "/ages", Back: path,
 			Hidden: [][2]string{{"delay_after", delayAfter}, {"max_age", maxAge}, {"returns", strconv.FormatInt(preview.Returns, 10)},
 				{"counted", preview.Counted.Format(time.RFC3339Nano)}},
 			Effects: []string{fmt.Sprintf("Messages older than %s: %d (%s).", preview.MaxAge, preview.Returns, mail.Size(preview.ReturnsBytes)),

@@ -8,7 +8,7 @@ import (
 // This file has the form for a domain's subdomains, fallback route and backup MX setting.
 
 func newDomainRoutingForm(d wire.Domain, f web.Fields) *domainForm {
-	return &domainForm{Frame: web.Frame{Title: "Routing options for " + string(d.Name), Current: "customers"}, Domain: d, Fields: f}
+	return &domainForm{Title: "Routing options for " + string(d.Name), Current: "customers", Domain: d, Fields: f}
 }
 
 func showDomainRoutingForm(req *web.Request) error {

@@ -37,12 +37,12 @@ func showAddDomain(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.Render("domain-new", &addDomainForm{Frame: web.Frame{Title: "Add domain", Current: "customers"}, Login: a.Login, Fields: web.NewFields()})
+	return req.Render("domain-new", &addDomainForm{Title: "Add domain", Current: "customers", Login: a.Login, Fields: web.NewFields()})
 }
 
 func addDomain(req *web.Request) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
-	p := &addDomainForm{Frame: web.Frame{Title: "Add domain", Current: "customers"}, Login: login, Fields: req.PostedFields()}
+	p := &addDomainForm{Title: "Add domain", Current: "customers", Login: login, Fields: req.PostedFields()}
 	d := mail.Domain(req.Form("domain"))
 	put, err := req.API.AddDomain(req.Ctx, wire.Domain{Name: d, Login: login, Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Kind: req.Form("kind"), Addresses: mailboxAddresses(req)})
 	if err != nil {
@@ -182,7 +182,7 @@ func confirmRemoveDomain(req *web.Request, formErr error) error {
 	default:
 		undo = "Add the domain to the same customer again by " + req.Site.Formatter(req.Lang).Timestamp(retained.KeptUntil) + " to restore the following: " + retained.Contents() + "."
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Remove " + string(d.Name) + "?", Action: domainPath(d.Login, d.Name) + "/remove", Back: domainPath(d.Login, d.Name),
+	return renderConfirmation(req, &confirmationPage{Current: "customers", Heading: "Remove " + string(d.Name) + "?", Action: domainPath(d.Login, d.Name) + "/remove", Back: domainPath(d.Login, d.Name),
 		Effects: effects, Undo: undo, Label: "Remove domain", Danger: true}, formErr)
 }
 
@@ -252,7 +252,7 @@ func confirmDKIMChange(req *web.Request, formErr error, remove bool) error {
 		return err
 	}
 	selector := req.HTTP.FormValue("selector")
-	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Activate DKIM key " + selector + " now?", Action: domainPath(d.Login, d.Name) + "/dkim/sign", Back: domainPath(d.Login, d.Name), Label: "Activate key", Hidden: [][2]string{{"selector", selector}},
+	p := &confirmationPage{Current: "customers", Heading: "Activate DKIM key " + selector + " now?", Action: domainPath(d.Login, d.Name) + "/dkim/sign", Back: domainPath(d.Login, d.Name), Label: "Activate key", Hidden: [][2]string{{"selector", selector}},
 		Effects: []string{"The key is used even if its DNS records are not published. Without them, signatures fail verification."}, Undo: "Activate another key."}
 	if remove {
 		p.Heading, p.Action, p.Label, p.Danger, p.Undo = "Remove DKIM key "+selector+"?", domainPath(d.Login, d.Name)+"/dkim/remove", "Remove key", true, ""

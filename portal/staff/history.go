@@ -72,7 +72,7 @@ func readHistoryForm(req *web.Request) (_ wire.HistoryFilter, err error) {
 
 func showHistory(req *web.Request) error {
 	req.HTTP.ParseForm() // malformed parameters are ignored, as in Query
-	p := &historyPage{Frame: web.Frame{Title: "History", Current: "history"}, Fields: web.Fields{Values: req.HTTP.Form}}
+	p := &historyPage{Title: "History", Current: "history", Fields: web.Fields{Values: req.HTTP.Form}}
 	f, err := readHistoryForm(req)
 	switch {
 	case err != nil:
@@ -132,7 +132,7 @@ type deliverAgainPage struct {
 // deliverAgain resends one message from its mirror copy, after prompting for the mirror password.
 func deliverAgain(req *web.Request) error {
 	id, domain := req.HTTP.PathValue("id"), mail.Domain(req.HTTP.PathValue("domain"))
-	p := &deliverAgainPage{Frame: web.Frame{Title: "Deliver again", Current: "history"}, ID: id, Domain: domain, Back: "/messages/" + url.PathEscape(id)}
+	p := &deliverAgainPage{Title: "Deliver again", Current: "history", ID: id, Domain: domain, Back: "/messages/" + url.PathEscape(id)}
 	resend := wire.SendMirror{ID: id, DryRun: req.HTTP.Method != http.MethodPost}
 	if !resend.DryRun {
 		resend.Password = req.Form("password")

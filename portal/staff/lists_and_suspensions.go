@@ -41,7 +41,7 @@ type rulesPage struct {
 
 func loadRulesPage(req *web.Request, account string) (*rulesPage, error) {
 	q := req.HTTP.URL.Query()
-	p := &rulesPage{Frame: web.Frame{Title: "Rules", Current: "rules"}, Account: mail.Login(account),
+	p := &rulesPage{Title: "Rules", Current: "rules", Account: mail.Login(account),
 		Pattern: req.Query("whom"), List: req.Query("list"), Fields: web.NewFields("account", account)}
 	var err error
 	p.Entries, p.Pager, err = web.Paginate(req, "/rules", req.API.Entries(req.Ctx, client.ListFilter{Account: string(p.Account), Whom: p.Pattern, List: p.List, All: q.Get("all") != ""}), maxListEntries)
@@ -91,7 +91,7 @@ func formExpiry(req *web.Request) time.Time {
 }
 
 func addListEntry(req *web.Request) error {
-	e := wire.ListPut{Sure: req.Form("sure") != "", ListEntry: wire.ListEntry{Whom: req.Form("whom"), List: req.Form("list"), Account: mail.Login(req.Form("account")), Final: req.Form("final") != "", Until: formExpiry(req)}}
+	e := wire.ListPut{Sure: req.Form("sure") != "", Whom: req.Form("whom"), List: req.Form("list"), Account: mail.Login(req.Form("account")), Final: req.Form("final") != "", Until: formExpiry(req)}
 	var result wire.ListResult
 	var err error
 	if e.Reason, err = reasonField(req, true); err == nil {
@@ -168,7 +168,7 @@ func confirmRemoveListEntry(req *web.Request, formErr error) error {
 	if account != "" {
 		scope = "to " + account
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Remove the entry for " + pattern + "?", Action: "/rules/remove", Back: "/rules", Hidden: [][2]string{{"whom", pattern}, {"account", account}, {"domain", domain}},
+	return renderConfirmation(req, &confirmationPage{Current: "rules", Heading: "Remove the entry for " + pattern + "?", Action: "/rules/remove", Back: "/rules", Hidden: [][2]string{{"whom", pattern}, {"account", account}, {"domain", domain}},
 		Effects: []string{"This entry applies " + scope + ". Without it, other entries or the spam filter decide."},
 		Undo:    "Add the entry again.", Reason: "Reason", Label: "Remove entry"}, formErr)
 }
@@ -194,7 +194,7 @@ func suspendDelivery(req *web.Request) error {
 	}
 	reason, err := reasonField(req, true)
 	if err == nil && scope == "all" && req.Form("sure") == "" {
-		return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Suspend all delivery?", Action: "/rules/suspend", Back: "/rules", Hidden: [][2]string{{"scope", scope}, {"hours", req.Form("hours")}, {"sure", "yes"}},
+		return renderConfirmation(req, &confirmationPage{Current: "rules", Heading: "Suspend all delivery?", Action: "/rules/suspend", Back: "/rules", Hidden: [][2]string{{"scope", scope}, {"hours", req.Form("hours")}, {"sure", "yes"}},
 			Effects: []string{
 				"Delivery to customers’ servers and remote domains stops on all nodes.",
 				"Mail is still accepted and queued, and still arrives in mailboxes.",
@@ -216,7 +216,7 @@ func suspendDelivery(req *web.Request) error {
 
 func confirmResume(req *web.Request, formErr error) error {
 	scope := req.HTTP.FormValue("scope")
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Resume delivery to " + scope + "?", Action: "/rules/resume", Back: "/rules", Hidden: [][2]string{{"scope", scope}},
+	return renderConfirmation(req, &confirmationPage{Current: "rules", Heading: "Resume delivery to " + scope + "?", Action: "/rules/resume", Back: "/rules", Hidden: [][2]string{{"scope", scope}},
 		Effects: []string{"Queued mail is delivered, unless a hold, a rule or another suspension stops it."},
 		Undo:    "Suspend delivery again.", Label: "Resume delivery"}, formErr)
 }

@@ -58,7 +58,7 @@ type recipientStatus struct {
 }
 
 func showMessage(req *web.Request) error {
-	p := &messagePage{Frame: web.Frame{Current: "history"}, ID: strings.ToUpper(req.HTTP.PathValue("id")), CanEdit: req.Me.Role == "operator", format: req.Site.Formatter(req.Lang)}
+	p := &messagePage{Current: "history", ID: strings.ToUpper(req.HTTP.PathValue("id")), CanEdit: req.Me.Role == "operator", format: req.Site.Formatter(req.Lang)}
 	m, err := req.API.Message(req.Ctx, p.ID)
 	if err == nil {
 		p.Message = &m
@@ -357,13 +357,13 @@ type contentPage struct {
 const maxContentBytes = 128 << 10
 
 func confirmOpenContent(req *web.Request) error {
-	return req.Render("message-source", &contentPage{Frame: web.Frame{Title: "Open message?", Current: "history"}, ID: req.HTTP.PathValue("id"), CanRead: req.Me.Role == "operator"})
+	return req.Render("message-source", &contentPage{Title: "Open message?", Current: "history", ID: req.HTTP.PathValue("id"), CanRead: req.Me.Role == "operator"})
 }
 
 // showContent shows a message's header or text in the response to the POST request, so that no URL leads to the
 // content.
 func showContent(req *web.Request) error {
-	p := &contentPage{Frame: web.Frame{Title: "Message content", Current: "history"}, ID: req.HTTP.PathValue("id"), Part: req.Form("part"), CanRead: true}
+	p := &contentPage{Title: "Message content", Current: "history", ID: req.HTTP.PathValue("id"), Part: req.Form("part"), CanRead: true}
 	var b limitedBuffer
 	var err error
 	if p.Header = p.Part == "header"; p.Header {

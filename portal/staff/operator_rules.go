@@ -27,16 +27,16 @@ type addRulePage struct {
 }
 
 func showAddRule(req *web.Request) error {
-	return req.Render("rule-new", &addRulePage{Frame: web.Frame{Title: "Add rule", Current: "rules"}, Fields: web.NewFields("account", req.Query("account"), "for", "1d")})
+	return req.Render("rule-new", &addRulePage{Title: "Add rule", Current: "rules", Fields: web.NewFields("account", req.Query("account"), "for", "1d")})
 }
 
 // addRule adds a rule only after showing its dry run. If the rule's terms have changed since then, it shows a new
 // dry run instead.
 func addRule(req *web.Request) error {
-	p := &addRulePage{Frame: web.Frame{Title: "Add rule", Current: "rules"}, Fields: req.PostedFields()}
-	r := wire.NewRule{Reason: req.Form("reason"), For: req.Form("for"), All: req.Form("all") != "", RuleTerms: wire.RuleTerms{Action: req.Form("action"),
+	p := &addRulePage{Title: "Add rule", Current: "rules", Fields: req.PostedFields()}
+	r := wire.NewRule{Reason: req.Form("reason"), For: req.Form("for"), All: req.Form("all") != "", Action: req.Form("action"),
 		Account: mail.Login(req.Form("account")), Way: req.Form("way"), Domain: req.Form("domain"), Recipient: req.Form("recipient"), Route: req.Form("route"),
-		Sender: req.Form("sender"), Client: req.Form("client"), Helo: req.Form("helo"), Subject: req.Form("subject"), Reply: req.Form("reply"), Rate: req.Form("rate")}}
+		Sender: req.Form("sender"), Client: req.Form("client"), Helo: req.Form("helo"), Subject: req.Form("subject"), Reply: req.Form("reply"), Rate: req.Form("rate")}
 	if r.Action == "reject" {
 		r.Action, r.Permanent = "refuse", true
 	}
@@ -101,7 +101,7 @@ func confirmEndRule(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
-	p := &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: fmt.Sprintf("End rule %d?", r.ID), Action: ruleLink(r.ID) + "/end", Back: ruleLink(r.ID), Reason: "Reason", Label: "End rule",
+	p := &confirmationPage{Current: "rules", Heading: fmt.Sprintf("End rule %d?", r.ID), Action: ruleLink(r.ID) + "/end", Back: ruleLink(r.ID), Reason: "Reason", Label: "End rule",
 		Effects: []string{"Action: " + web.Label("rule", r.Does) + ". Applies to: " + r.About + "."}, Undo: "Create the rule again."}
 	switch {
 	case r.Held > 0 && r.Action == "hold":

@@ -41,7 +41,7 @@ type port25ListPage struct {
 }
 
 func showPort25List(req *web.Request) (err error) {
-	p := &port25ListPage{Frame: web.Frame{Title: "Port 25", Current: "port25"}, All: req.Query("all") != ""}
+	p := &port25ListPage{Title: "Port 25", Current: "port25", All: req.Query("all") != ""}
 	if p.Export, err = req.API.Port25Summary(req.Ctx); err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func showAcceptExport(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Heading: "Publish this list to the firewalls?", Action: "/port25/accept", Back: "/port25?all=1",
+	return renderConfirmation(req, &confirmationPage{Current: "port25", Heading: "Publish this list to the firewalls?", Action: "/port25/accept", Back: "/port25?all=1",
 		Effects: []string{fmt.Sprintf("Open addresses: %d.", s.Open), "Firewalls that fetch the list block port 25 for all other addresses."},
 		Undo:    "Grant the exceptions again. They are recorded in the audit log.", Label: "Publish list", Danger: true}, nil)
 }
@@ -83,7 +83,7 @@ func port25Target(req *web.Request) (login mail.Login, path string) {
 
 func loadPort25Page(req *web.Request) (p *web.Port25Page, err error) {
 	login, base := port25Target(req)
-	p = &web.Port25Page{Frame: web.Frame{Title: "Port 25 for " + string(login), Current: "port25"}, PageURL: base, Fields: web.NewFields()}
+	p = &web.Port25Page{Title: "Port 25 for " + string(login), Current: "port25", PageURL: base, Fields: web.NewFields()}
 	p.Port25Status, err = req.API.Port25Status(req.Ctx, login)
 	return p, err
 }
@@ -153,7 +153,7 @@ func confirmDecision(req *web.Request, formErr error) error {
 		label, undo = "Question", "You can still grant or deny the request without an answer."
 	}
 	_, base := port25Target(req)
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Heading: fmt.Sprintf(texts[0], address), Action: base + "/decide", Back: base, Hidden: [][2]string{{"address", address}, {"decision", decision}},
+	return renderConfirmation(req, &confirmationPage{Current: "port25", Heading: fmt.Sprintf(texts[0], address), Action: base + "/decide", Back: base, Hidden: [][2]string{{"address", address}, {"decision", decision}},
 		Effects: []string{texts[1], "The customer is notified by email."}, Undo: undo,
 		Reason: label + " (visible to the customer)", ReasonRequired: true, Label: texts[2], Danger: decision == "withdraw"}, formErr)
 }
@@ -184,7 +184,7 @@ func fileComplaint(req *web.Request) error {
 func confirmDisconnect(req *web.Request, formErr error) error {
 	nas, session := req.HTTP.FormValue("nas"), req.HTTP.FormValue("session")
 	_, base := port25Target(req)
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Heading: "Disconnect session " + session + "?", Action: base + "/disconnect", Back: base, Hidden: [][2]string{{"nas", nas}, {"session", session}},
+	return renderConfirmation(req, &confirmationPage{Current: "port25", Heading: "Disconnect session " + session + "?", Action: base + "/disconnect", Back: base, Hidden: [][2]string{{"nas", nas}, {"session", session}},
 		Effects: []string{"NAS " + nas + " disconnects the customer, interrupting all traffic on the line."}, Undo: "The customer can reconnect.", Reason: "Reason", ReasonRequired: true, Label: "Disconnect", Danger: true}, formErr)
 }
 
@@ -200,7 +200,7 @@ func disconnect(req *web.Request) error {
 
 func renderCase(req *web.Request, formErr error) (err error) {
 	login, base := port25Target(req)
-	p := &web.CasePage{Frame: web.Frame{Title: fmt.Sprintf("Abuse case %d for %s", web.CaseNumber(req), login), Current: "port25"}, Login: login, Back: base, Fields: req.PostedFields()}
+	p := &web.CasePage{Title: fmt.Sprintf("Abuse case %d for %s", web.CaseNumber(req), login), Current: "port25", Login: login, Back: base, Fields: req.PostedFields()}
 	if p.Port25Case, err = req.API.Case(req.Ctx, login, web.CaseNumber(req)); err != nil {
 		return err
 	}
@@ -231,7 +231,7 @@ func closeCase(req *web.Request) error {
 func confirmCloseLine(req *web.Request, formErr error) error {
 	login, base := port25Target(req)
 	casePath := fmt.Sprint(base, "/cases/", web.CaseNumber(req))
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Heading: fmt.Sprintf("Close the ADSL line of %s?", login), Action: casePath + "/close-line", Back: casePath,
+	return renderConfirmation(req, &confirmationPage{Current: "port25", Heading: fmt.Sprintf("Close the ADSL line of %s?", login), Action: casePath + "/close-line", Back: casePath,
 		Effects: []string{"The customer is disconnected from the internet and cannot reconnect.", "Their mail is still accepted and kept.", "The customer is notified by email."},
 		Undo:    "Reopen the line, or close the case.", Reason: "Reason (visible to the customer)", ReasonRequired: true, Label: "Close line", Danger: true}, formErr)
 }
@@ -248,7 +248,7 @@ func closeLine(req *web.Request) error {
 
 func confirmReopenLine(req *web.Request, formErr error) error {
 	login, base := port25Target(req)
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Heading: fmt.Sprintf("Reopen the ADSL line of %s?", login), Action: base + "/reopen-line", Back: base,
+	return renderConfirmation(req, &confirmationPage{Current: "port25", Heading: fmt.Sprintf("Reopen the ADSL line of %s?", login), Action: base + "/reopen-line", Back: base,
 		Effects: []string{"The customer can connect again, and gets five more business days to resolve the case.", "The case and its other blocks remain."},
 		Undo:    "The line can be closed again after the new deadline.", Reason: "Reason", ReasonRequired: true, Label: "Reopen line"}, formErr)
 }

@@ -62,7 +62,7 @@ func quarantineURL(req *web.Request) string {
 }
 
 func showQuarantine(req *web.Request) error {
-	p := &quarantinePage{Frame: web.Frame{Title: "Quarantine", Current: "quarantine"}, Fields: web.Fields{Values: req.HTTP.URL.Query()}, Query: quarantineQuery(req)}
+	p := &quarantinePage{Title: "Quarantine", Current: "quarantine", Fields: web.Fields{Values: req.HTTP.URL.Query()}, Query: quarantineQuery(req)}
 	p.HasFilter = len(p.Query) > 0
 	var rows []wire.Quarantined
 	var more bool
@@ -130,7 +130,7 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 		return err
 	}
 	count := plural(req, int(result.Done), "message")
-	p := &confirmationPage{Frame: web.Frame{Current: "quarantine"}, Heading: "Release " + count + "?", Action: "/quarantine/act", Back: quarantineURL(req), Label: "Release " + count, Reason: "Reason",
+	p := &confirmationPage{Current: "quarantine", Heading: "Release " + count + "?", Action: "/quarantine/act", Back: quarantineURL(req), Label: "Release " + count, Reason: "Reason",
 		Effects: []string{"The messages will be delivered to their original recipients.", "The spam classifier will not be trained."}, Undo: "Not possible. Delivered messages cannot be recalled."}
 	if a.Action == "remove" {
 		p.Heading, p.Label, p.Danger = "Remove "+count+"?", "Remove "+count, true

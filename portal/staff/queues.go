@@ -114,7 +114,7 @@ func queueLink(name string) string {
 }
 
 func showQueues(req *web.Request) error {
-	p := &queuesPage{Frame: web.Frame{Title: "Queues", Current: "queues"}, Filter: requestedQueueFilter(req), CanEdit: req.Me.Role == "operator"}
+	p := &queuesPage{Title: "Queues", Current: "queues", Filter: requestedQueueFilter(req), CanEdit: req.Me.Role == "operator"}
 	for _, reason := range reasonOrder {
 		p.Reasons = append(p.Reasons, selectOption{reason, reasonLabels[reason]})
 	}
@@ -252,7 +252,7 @@ func showQueue(req *web.Request) error {
 	if kind == "quarantine" {
 		return req.Redirect("/quarantine?" + url.Values{"account": {short}}.Encode())
 	}
-	p := &queuePage{Frame: web.Frame{Title: short, Current: "queues"}, Name: kind + "/" + short, Short: short, CanEdit: req.Me.Role == "operator", Pushed: kind != "mailbox"}
+	p := &queuePage{Title: short, Current: "queues", Name: kind + "/" + short, Short: short, CanEdit: req.Me.Role == "operator", Pushed: kind != "mailbox"}
 	var err error
 	p.Queue, err = req.API.Queue(req.Ctx, p.Name)
 	if mail.KindOf(err) == mail.NotFound && err != nil {

@@ -26,7 +26,7 @@ func loadQuotaForm(req *web.Request) (*quotaForm, error) {
 	if a.Owner != "" && len(a.MailAddresses) > 0 {
 		name = string(a.MailAddresses[0])
 	}
-	return &quotaForm{Frame: web.Frame{Title: "Raise the quota of " + name, Current: "customers"}, Account: a, Name: name}, nil
+	return &quotaForm{Title: "Raise the quota of " + name, Current: "customers", Account: a, Name: name}, nil
 }
 
 func showQuotaForm(req *web.Request) error {

@@ -102,7 +102,7 @@ func generateServerSecret(req *web.Request) error {
 
 func confirmRemoveServer(req *web.Request, formErr error) error {
 	login, server := mail.Login(req.HTTP.PathValue("login")), req.HTTP.FormValue("server")
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Remove " + server + "?", Action: customerPath(login) + "/relay/remove", Back: customerPath(login) + "/relay", Hidden: [][2]string{{"server", server}},
+	return renderConfirmation(req, &confirmationPage{Current: "customers", Heading: "Remove " + server + "?", Action: customerPath(login) + "/relay/remove", Back: customerPath(login) + "/relay", Hidden: [][2]string{{"server", server}},
 		Effects: []string{"This server can no longer relay outbound mail. Mail it has already submitted is still delivered."}, Undo: "Add it again. A sending account will need a new secret.", Label: "Remove server", Danger: true}, formErr)
 }
 
@@ -134,7 +134,7 @@ func confirmReputation(req *web.Request, formErr error) error {
 	if status != "safe" {
 		effects = append(effects, "Manual changes do not send a notification, so contact the customer yourself.")
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: strings.Replace(texts[0], "%s", server, 1), Action: customerPath(login) + "/relay/trust", Back: customerPath(login) + "/relay", Hidden: [][2]string{{"server", server}, {"status", status}},
+	return renderConfirmation(req, &confirmationPage{Current: "customers", Heading: strings.Replace(texts[0], "%s", server, 1), Action: customerPath(login) + "/relay/trust", Back: customerPath(login) + "/relay", Hidden: [][2]string{{"server", server}, {"status", status}},
 		Effects: effects, Undo: "Change the server’s status again.", Reason: "Reason (visible to the customer)", ReasonRequired: true, Label: map[string]string{"safe": "Trust server", "suspect": "Restrict server", "unsafe": "Block server"}[status], Danger: status == "unsafe"}, formErr)
 }
 

@@ -19,7 +19,7 @@ type requestsPage struct {
 }
 
 func showRelayRequests(req *web.Request) (err error) {
-	p := &requestsPage{Frame: web.Frame{Title: "Sending server requests", Current: "dashboard"}}
+	p := &requestsPage{Title: "Sending server requests", Current: "dashboard"}
 	if p.Requests, p.Pager, err = web.Paginate(req, requestsPath, req.API.PendingRelayRequests(req.Ctx), maxRequestsShown); err != nil {
 		return err
 	}
@@ -28,7 +28,7 @@ func showRelayRequests(req *web.Request) (err error) {
 
 func confirmRelayDecision(req *web.Request, formErr error) error {
 	login, address, decision := mail.Login(req.HTTP.PathValue("login")), req.HTTP.FormValue("address"), req.HTTP.FormValue("decision")
-	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Action: customerPath(login) + "/relay/decide", Back: requestsPath,
+	p := &confirmationPage{Current: "customers", Action: customerPath(login) + "/relay/decide", Back: requestsPath,
 		Hidden: [][2]string{{"address", address}, {"decision", decision}}, Reason: "Reason (sent to the customer)"}
 	switch decision {
 	case "approve":

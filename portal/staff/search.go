@@ -29,7 +29,7 @@ type searchRow struct {
 
 // showSearch lists the search results, or redirects to the result if there is only one.
 func showSearch(req *web.Request) error {
-	p := &searchPage{Frame: web.Frame{Title: "Find a message"}, Query: req.Query("q")}
+	p := &searchPage{Title: "Find a message", Query: req.Query("q")}
 	if p.Query == "" {
 		return req.Redirect("/")
 	}

@@ -33,7 +33,7 @@ func showSessions(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p := &sessionsPage{Frame: web.Frame{Title: "Sessions", Current: "cluster"}, Live: live}
+	p := &sessionsPage{Title: "Sessions", Current: "cluster", Live: live}
 	for _, n := range live.Nodes {
 		p.Sessions, p.Open = append(p.Sessions, n.Sessions...), p.Open+n.In+n.Out
 	}
@@ -53,7 +53,7 @@ type tracePage struct {
 }
 
 func newTracePage(f web.Fields) *tracePage {
-	return &tracePage{Frame: web.Frame{Title: "Trace sessions", Current: "cluster"}, Fields: f, Times: traceDurations}
+	return &tracePage{Title: "Trace sessions", Current: "cluster", Fields: f, Times: traceDurations}
 }
 
 func showTraceForm(req *web.Request) error {

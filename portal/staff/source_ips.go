@@ -27,7 +27,7 @@ type sourceIPsPage struct {
 }
 
 func loadSourceIPsPage(req *web.Request) (*sourceIPsPage, error) {
-	p := &sourceIPsPage{Frame: web.Frame{Title: "Delivery source IPs", Current: "cluster"}, Fields: web.NewFields()}
+	p := &sourceIPsPage{Title: "Delivery source IPs", Current: "cluster", Fields: web.NewFields()}
 	var err error
 	if p.Sources, err = req.API.Sources(req.Ctx); err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func confirmAnnouncement(req *web.Request) error {
 	f := web.Formatter{Lang: web.English}
 	recipients := countCustomers(a.Customers)
 	day, addrs := f.Day(a.From), strings.Join(a.Addresses, " and ")
-	p := &confirmationPage{Frame: web.Frame{Current: "cluster"}, Heading: "Notify " + recipients + "?", Action: "/cluster/sources/announce", Back: "/cluster/sources",
+	p := &confirmationPage{Current: "cluster", Heading: "Notify " + recipients + "?", Action: "/cluster/sources/announce", Back: "/cluster/sources",
 		Hidden: [][2]string{{"addresses", strings.Join(a.Addresses, " ")}, {"from", a.From}, {"soon", req.HTTP.FormValue("soon")}},
 		Effects: []string{"The notification says that starting " + day + ", mail is also delivered from " + addrs + ", and asks the customer to update their firewall.",
 			"Notifications are sent gradually, a few thousand per hour.", "The customer portal and its firewall snippets are updated immediately."},
@@ -97,7 +97,7 @@ func announce(req *web.Request) error {
 
 func confirmWithdrawal(req *web.Request, formErr error) error {
 	address := req.HTTP.FormValue("address")
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Heading: "Withdraw the announcement of " + address + "?", Action: "/cluster/sources/withdraw", Back: "/cluster/sources", Hidden: [][2]string{{"address", address}},
+	return renderConfirmation(req, &confirmationPage{Current: "cluster", Heading: "Withdraw the announcement of " + address + "?", Action: "/cluster/sources/withdraw", Back: "/cluster/sources", Hidden: [][2]string{{"address", address}},
 		Effects: []string{"No further notifications are sent, and the address is removed from the customer portal.", "Customers already notified get no follow-up. The extra firewall entry is harmless as long as you own the address."},
 		Undo:    "Announce the address again. This notifies all customers, including those already notified.", Reason: "Reason", Label: "Withdraw"}, formErr)
 }

@@ -30,7 +30,7 @@ const sendersPageSize = 50
 
 // showTopSenders lists the customers who have recently sent the most outbound mail.
 func showTopSenders(req *web.Request) error {
-	p := &sendersPage{Frame: web.Frame{Title: "Top senders", Current: "dashboard"}, Minutes: 60, Periods: rankingPeriods}
+	p := &sendersPage{Title: "Top senders", Current: "dashboard", Minutes: 60, Periods: rankingPeriods}
 	if n, err := strconv.Atoi(req.HTTP.FormValue("since")); err == nil && n > 0 && n <= 7*24*60 {
 		p.Minutes = n
 	}

@@ -54,7 +54,7 @@ type usersPage struct {
 }
 
 func showUsers(req *web.Request) error {
-	p := &usersPage{Frame: web.Frame{Title: "Users", Current: "users"}, After: req.Query("after")}
+	p := &usersPage{Title: "Users", Current: "users", After: req.Query("after")}
 	more := false
 	var err error
 	if p.Users, more, err = web.Collect(req.API.Users(req.Ctx, client.Page{After: p.After, Limit: usersPageSize + 1}), usersPageSize); err != nil {
@@ -99,7 +99,7 @@ type addUserPage struct {
 }
 
 func showAddUser(req *web.Request) error {
-	return req.Render("user-add", &addUserPage{Frame: web.Frame{Title: "Add user", Current: "users"}, Role: "helpdesk"})
+	return req.Render("user-add", &addUserPage{Title: "Add user", Current: "users", Role: "helpdesk"})
 }
 
 // newPasswordPage is the template data of the page that shows a generated password. The password is never shown
@@ -112,7 +112,7 @@ type newPasswordPage struct {
 }
 
 func addUser(req *web.Request) error {
-	p := &addUserPage{Frame: web.Frame{Title: "Add user", Current: "users"}, Name: strings.ToLower(req.Form("name")), Role: req.Form("role"), Mail: req.Form("mail")}
+	p := &addUserPage{Title: "Add user", Current: "users", Name: strings.ToLower(req.Form("name")), Role: req.Form("role"), Mail: req.Form("mail")}
 	_, err := req.API.User(req.Ctx, p.Name)
 	switch kind := mail.KindOf(err); {
 	case err == nil && p.Name != "":
@@ -145,7 +145,7 @@ func renderNewPassword(req *web.Request, generated wire.NewPassword) error {
 		return err
 	}
 	portalURL := req.Site.Settings().URL
-	return req.Render("user-password", &newPasswordPage{Frame: web.Frame{Title: user.Name, Current: "users"}, User: user, Password: generated.Secret, URL: portalURL})
+	return req.Render("user-password", &newPasswordPage{Title: user.Name, Current: "users", User: user, Password: generated.Secret, URL: portalURL})
 }
 
 // userPage is the template data of a user's detail page.
@@ -204,7 +204,7 @@ type userActionPage struct {
 }
 
 func confirmUserAction(req *web.Request) error {
-	p := &userActionPage{Frame: web.Frame{Title: req.HTTP.PathValue("name"), Current: "users"}, Action: req.HTTP.PathValue("do")}
+	p := &userActionPage{Title: req.HTTP.PathValue("name"), Current: "users", Action: req.HTTP.PathValue("do")}
 	var err error
 	if p.User, err = req.API.User(req.Ctx, p.Title); err != nil {
 		return err

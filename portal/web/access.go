@@ -159,7 +159,7 @@ func (s *Site) serveOnBehalf(req *Request, h Handler) error {
 		if req.HTTP.Method != http.MethodGet {
 			return err
 		}
-		return req.Render("view-as-customer", &ViewAsCustomerPage{Frame: Frame{Title: string(login), Current: "customers"}, Login: login})
+		return req.Render("view-as-customer", &ViewAsCustomerPage{Title: string(login), Current: "customers", Login: login})
 	}
 	if err != nil {
 		return err

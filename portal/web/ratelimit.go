@@ -17,7 +17,7 @@ type rateLimitPage struct {
 func (req *Request) showRateLimit(wait time.Duration) {
 	req.Writer.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)))
 	title := req.Text("rate-limit.title")
-	if err := req.RenderStatus("rate-limit", http.StatusTooManyRequests, &rateLimitPage{Frame: Frame{Title: title}, Wait: wait}); err != nil {
+	if err := req.RenderStatus("rate-limit", http.StatusTooManyRequests, &rateLimitPage{Title: title, Wait: wait}); err != nil {
 		http.Error(req.Writer, title, http.StatusTooManyRequests)
 	}
 }

@@ -48,7 +48,7 @@ type eventsFrame struct {
 }
 
 func newEventsFrame(req *web.Request) eventsFrame {
-	f := eventsFrame{Frame: web.Frame{Title: req.Text("events.title"), Current: "settings"}, Login: req.Login(), PageURL: req.Base + "/events", CanEdit: req.Me.Role == "customer"}
+	f := eventsFrame{Title: req.Text("events.title"), Current: "settings", Login: req.Login(), PageURL: req.Base + "/events", CanEdit: req.Me.Role == "customer"}
 	if req.Base == "" {
 		f.Login = mail.Login(req.HTTP.PathValue("login"))
 		f.Current, f.PageURL, f.CanEdit = "customers", "/customers/"+string(f.Login)+"/events", req.Me.Role == "operator"
@@ -194,7 +194,7 @@ type webhooksPage struct {
 }
 
 func showAllWebhooks(req *web.Request) (err error) {
-	p := &webhooksPage{Frame: web.Frame{Title: "Webhooks", Current: "customers"}}
+	p := &webhooksPage{Title: "Webhooks", Current: "customers"}
 	if p.Feeds, err = req.API.Feed(req.Ctx, ""); err != nil {
 		return err
 	}

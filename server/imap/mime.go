@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"io"
 	"mime"
+	"slices"
 	"strings"
 
 	"github.com/emersion/go-imap/v2"
@@ -97,8 +98,8 @@ func (s *scanner) delimiter() (level int, last bool) {
 	}
 	line := bytes.TrimRight(s.line[2:], " \t\r\n")
 	closed := -1 // text after a closing delimiter is ignored, unless the line is another multipart's delimiter
-	for level := len(s.boundaries) - 1; level >= 0; level-- {
-		if b := s.boundaries[level]; len(line) >= len(b) && string(line[:len(b)]) == b {
+	for level, b := range slices.Backward(s.boundaries) {
+		if len(line) >= len(b) && string(line[:len(b)]) == b {
 			rest := line[len(b):]
 			if last := string(rest) == "--"; last || len(rest) == 0 && s.parts < maxParts {
 				return level, last

@@ -174,8 +174,7 @@ func ClientText(err error) (msg string, internal bool) {
 	if body.IsRemoteError(err) {
 		return "cannot read the message from the object store; it is not lost, try again later", true
 	}
-	var e *mail.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*mail.Error](err); ok {
 		switch e.Kind {
 		case mail.Invalid, mail.NotFound, mail.Exists, mail.Conflict, mail.OverQuota, mail.Limit, mail.Denied:
 			return e.Err.Error(), false

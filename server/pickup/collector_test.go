@@ -309,7 +309,7 @@ func (fakeChecker) CheckSender(context.Context, relay.Envelope, int64) error { r
 
 func (c fakeChecker) CheckRecipient(_ context.Context, _ relay.Envelope, to mail.Address) error {
 	if code := c[to]; code != 0 {
-		return &policy.Rejection{Reply: mail.Reply{Code: code, Text: "no"}}
+		return &policy.Rejection{Code: code, Text: "no"}
 	}
 	return nil
 }

@@ -73,7 +73,7 @@ type rejectingFilter struct{ noopFilter }
 func (f rejectingFilter) Begin(policy.Client) FilterTransaction { return f }
 func (rejectingFilter) NeedsScan() bool                         { return true }
 func (rejectingFilter) CheckMessage(context.Context, []mail.Address, policy.Message) ([]policy.Outcome, error) {
-	return []policy.Outcome{{Decision: policy.Decision{Verdict: policy.Reject, Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "spam"}}}}, nil
+	return []policy.Outcome{{Verdict: policy.Reject, Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "spam"}}}, nil
 }
 
 func TestGenuineComplaintIsQuarantinedInsteadOfRejected(t *testing.T) {

@@ -80,9 +80,9 @@ func (s *session) etrn(arg []byte) (strict.Response, bool) {
 		return s.rejectCommand(etrnRejection(string(arg), err))
 	}
 	if waiting == 0 {
-		return strict.Response{Reply: mail.Reply{Code: 251, Text: "no messages waiting for " + string(login)}}, true
+		return strict.Response{Code: 251, Text: "no messages waiting for " + string(login)}, true
 	}
-	return strict.Response{Reply: mail.Reply{Code: 253, Text: fmt.Sprintf("%d pending messages for %s started", waiting, login)}}, true
+	return strict.Response{Code: 253, Text: fmt.Sprintf("%d pending messages for %s started", waiting, login)}, true
 }
 
 // etrnRejection converts an ETRN error to a reply (RFC 1985 section 5.2). The text names the domain, because a

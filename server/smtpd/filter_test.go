@@ -76,7 +76,7 @@ func TestInternalErrorsAreTemporary(t *testing.T) {
 func TestWhatAllRefuseIsRefusedAndNothingElse(t *testing.T) {
 	queues := map[mail.Address]string{"info@jansen.example": "account/jansen", "piet@jansen.example": "account/jansen", "info@piet.example": "account/piet"}
 	outcome := func(v policy.Verdict) policy.Outcome {
-		return policy.Outcome{Decision: policy.Decision{Verdict: v, Reply: mail.Reply{Code: 550 - 99*int(v/policy.Defer), Text: v.String()}}, PrependHeaders: "X-Said: " + v.String() + "\r\n", QuarantineUntil: 7, QuarantineLimit: 8}
+		return policy.Outcome{Verdict: v, Reply: mail.Reply{Code: 550 - 99*int(v/policy.Defer), Text: v.String()}, PrependHeaders: "X-Said: " + v.String() + "\r\n", QuarantineUntil: 7, QuarantineLimit: 8}
 	}
 	for _, tt := range []struct{ verdicts, want string }{
 		{"accept accept accept", "account/jansen:info,piet accept; account/piet:info accept"},
@@ -149,7 +149,7 @@ type quarantineFilter struct {
 
 func (q *quarantineFilter) Begin(policy.Client) FilterTransaction { return q }
 func (q *quarantineFilter) CheckMessage(_ context.Context, to []mail.Address, _ policy.Message) ([]policy.Outcome, error) {
-	return slices.Repeat([]policy.Outcome{{Decision: policy.Decision{Verdict: policy.Quarantine, Reason: q.reason}}}, len(to)), nil
+	return slices.Repeat([]policy.Outcome{{Verdict: policy.Quarantine, Reason: q.reason}}, len(to)), nil
 }
 
 // An operator who searches the log for a missing message finds the quarantine reason.

@@ -11,7 +11,7 @@ import (
 func TestOnlyReportableCopiesHaveTheFingerprint(t *testing.T) {
 	const fingerprint = "\x00\xff"
 	filtered := func(v policy.Verdict, c policy.Category) policy.Outcome {
-		return policy.Outcome{Decision: policy.Decision{Verdict: v, Category: c}, Fingerprint: fingerprint}
+		return policy.Outcome{Verdict: v, Category: c, Fingerprint: fingerprint}
 	}
 	cases := []struct {
 		login   mail.Login

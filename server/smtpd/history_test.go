@@ -90,7 +90,7 @@ func TestAMessageThatBreaksOffOrIsFaultyIsInTheHistory(t *testing.T) {
 
 // The status code of a reply does not determine its cause.
 func TestRejectionsNameTheirCause(t *testing.T) {
-	byRule := &policy.Rejection{Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "relay access denied"}, Cause: policy.CauseRule}
+	byRule := &policy.Rejection{Code: 550, Status: mail.Status{5, 1, 1}, Text: "relay access denied", Cause: policy.CauseRule}
 	for r, want := range map[*rejection]policy.Cause{
 		beingMoved("a@b.example"):         policy.CauseTempFailure,
 		mailboxUnavailable("a@b.example"): policy.CauseDisabled,

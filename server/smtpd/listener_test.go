@@ -46,7 +46,7 @@ func newSecondListener() *listener {
 		if string(arg) != "customer.example" {
 			return s.rejectCommand(reject(reasonRelay, 459, mail.Status{}, "not your domain"))
 		}
-		return strict.Response{Reply: mail.Reply{Code: 250, Text: "its mail is on the way"}}, true
+		return strict.Response{Code: 250, Text: "its mail is on the way"}, true
 	}
 	return &listener{name: "relay", handler: acceptAllHandler{}, extensions: []string{"ETRN"}, commands: map[string]commandFunc{"ETRN": etrn}, allowDSN: true}
 }

@@ -87,7 +87,7 @@ func (s *session) atrn(arg []byte) (strict.Response, bool) {
 		return s.rejectCommand(atrnRejection(err))
 	}
 	s.idleSince.Store(0) // prevent eviction during delivery
-	return strict.Response{Reply: mail.Reply{Code: 250, Text: "ok, now reversing the connection"}, ATRN: push}, true
+	return strict.Response{Code: 250, Text: "ok, now reversing the connection", ATRN: push}, true
 }
 
 func atrnRejection(err error) *rejection {

@@ -69,7 +69,7 @@ func (oneRecipientChecker) CheckRecipient(_ context.Context, env relay.Envelope,
 	if len(env.To) == 0 {
 		return nil
 	}
-	return &policy.Rejection{Reply: mail.Reply{Code: 452, Status: mail.Status{4, 5, 3}, Text: "too many recipients"}, Reason: "relay_limit"}
+	return &policy.Rejection{Code: 452, Status: mail.Status{4, 5, 3}, Text: "too many recipients", Reason: "relay_limit"}
 }
 
 // Exchange sends all RCPT commands however many are deferred, and then sends the message to the accepted

@@ -71,7 +71,7 @@ var _ error = (*rejection)(nil)
 func (r *rejection) Error() string { return r.String() }
 
 func reject(reason string, code int, status mail.Status, text string) *rejection {
-	r := &rejection{Reply: mail.Reply{Code: code, Status: status, Text: text}, reason: reason}
+	r := &rejection{Code: code, Status: status, Text: text, reason: reason}
 	return r.withCause(causeByReason[reason])
 }
 
@@ -121,8 +121,7 @@ func toRejection(err error) *rejection {
 	if errors.As(err, &r) {
 		return r
 	}
-	var policyErr *policy.Rejection
-	if errors.As(err, &policyErr) {
+	if policyErr, ok := errors.AsType[*policy.Rejection](err); ok {
 		r := reject(cmp.Or(policyErr.Reason, reasonFilter), policyErr.Code, policyErr.Status, policyErr.Text).withCause(policyErr.Cause)
 		r.cause.Callout = policyErr.Callout
 		r.detail, r.hangUp = policyErr.Detail, policyErr.Code == 421

@@ -24,7 +24,7 @@ func TestARuleRefusesItsRecipientsAndNoOthers(t *testing.T) {
 				t.Errorf("%+v", l)
 			}
 			if strings.HasPrefix(l.To.Local(), "list") {
-				return &policy.Rejection{Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "not now"}, Reason: rulebook.RejectReason,
+				return &policy.Rejection{Code: 451, Status: mail.Status{4, 7, 1}, Text: "not now", Reason: rulebook.RejectReason,
 					Detail: "refused by rule 7", Cause: policy.CauseRule}
 			}
 			return nil

@@ -253,8 +253,8 @@ func (s *session) Command(verb string, arg []byte) (strict.Response, bool) {
 			return s.rejectCommand(badSequence("need MAIL command"))
 		}
 	case "HELP":
-		return strict.Response{Reply: mail.Reply{Code: 214, Status: mail.Status{2, 0, 0},
-			Text: "commands: EHLO HELO MAIL RCPT DATA BDAT RSET NOOP VRFY STARTTLS HELP QUIT (RFC 5321)"}}, true
+		return strict.Response{Code: 214, Status: mail.Status{2, 0, 0},
+			Text: "commands: EHLO HELO MAIL RCPT DATA BDAT RSET NOOP VRFY STARTTLS HELP QUIT (RFC 5321)"}, true
 	case "AUTH":
 		return s.checkAuthCommand(arg)
 	case "EXPN", "ETRN", "ATRN", "TURN", "SEND", "SOML", "SAML":

@@ -106,7 +106,7 @@ type spoofedForwards struct{ noopFilter }
 func (f spoofedForwards) Begin(policy.Client) FilterTransaction { return f }
 
 func (spoofedForwards) CheckForward(context.Context, policy.Message, mail.Address, directory.Destination) (policy.Outcome, error) {
-	return policy.Outcome{Decision: policy.Decision{Verdict: policy.Quarantine}}, nil
+	return policy.Outcome{Verdict: policy.Quarantine}, nil
 }
 
 func TestAnSRSAddressIsNoWayPastAnotherCustomersSpoofingCheck(t *testing.T) {

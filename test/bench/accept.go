@@ -17,7 +17,7 @@ type acceptScenario struct {
 }
 
 func accept4k(ctx context.Context, b *bench) error {
-	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 64, size: 4096}, maxMessages: 100_000, target: target{TimesPostfix: 6}, timesFloor: 1.7}, "accept 4 KiB, 64 sessions", target{})
+	return b.measureAccept(ctx, acceptScenario{bench: b, sessions: 64, size: 4096, maxMessages: 100_000, target: target{TimesPostfix: 6}, timesFloor: 1.7}, "accept 4 KiB, 64 sessions", target{})
 }
 
 // accept4kFiltered measures the acceptance of mail for a customer with filtering enabled.
@@ -42,7 +42,7 @@ func (b *bench) filteredScenario() (a acceptScenario, cleanup func(), err error)
 		dns.close()
 		return a, nil, err
 	}
-	return acceptScenario{load: load{bench: b, sessions: 64, size: 4096, messages: messages}, maxMessages: 100_000, target: target{TimesPostfix: 4},
+	return acceptScenario{bench: b, sessions: 64, size: 4096, messages: messages, maxMessages: 100_000, target: target{TimesPostfix: 4},
 		setup: serverConfig{filtered: true, settings: map[string]any{
 			"filter.ask.resolver": []string{dns.addr()}, "filter.trusted": []string{}, "filter.defaults": []string{"greylist=off"},
 			"filter.connections": 0, "filter.messages": 0,
@@ -50,11 +50,11 @@ func (b *bench) filteredScenario() (a acceptScenario, cleanup func(), err error)
 }
 
 func accept64k(ctx context.Context, b *bench) error {
-	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 16, size: 64 << 10}, maxMessages: 20_000, target: target{TimesPostfix: 3}}, "accept 64 KiB, 16 sessions", target{FractionOfPostfix: 1. / 6})
+	return b.measureAccept(ctx, acceptScenario{bench: b, sessions: 16, size: 64 << 10, maxMessages: 20_000, target: target{TimesPostfix: 3}}, "accept 64 KiB, 16 sessions", target{FractionOfPostfix: 1. / 6})
 }
 
 func accept1m(ctx context.Context, b *bench) error {
-	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 16, size: 1 << 20}, maxMessages: 1500, target: target{TimesPostfix: 1.5}}, "accept 1 MiB, 16 sessions", target{FractionOfPostfix: 1. / 6})
+	return b.measureAccept(ctx, acceptScenario{bench: b, sessions: 16, size: 1 << 20, maxMessages: 1500, target: target{TimesPostfix: 1.5}}, "accept 1 MiB, 16 sessions", target{FractionOfPostfix: 1. / 6})
 }
 
 // roundDuration returns the intended length of a measured round. The results of rounds shorter than two seconds
@@ -139,7 +139,7 @@ func memory256(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource); err != nil {
 		return err
 	}
-	a := acceptScenario{load: load{bench: b, sessions: 256, size: 4096}, maxMessages: 100_000, target: target{}}
+	a := acceptScenario{bench: b, sessions: 256, size: 4096, maxMessages: 100_000, target: target{}}
 	f := measurement{Name: "peak memory with 256 sessions, PSS of all processes", Unit: "MiB", Target: target{AtMost: 70}}
 	anonymous := measurement{Name: "of which allocated, not mapped from files", Unit: "MiB"}
 	processes := measurement{Name: "peak number of processes", Note: "a peer needs one for each session that it serves"}

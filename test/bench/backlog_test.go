@@ -66,8 +66,8 @@ func TestWrongDeliveriesFailTheWaitScenarios(t *testing.T) {
 }
 
 func TestIdealWaitsFollowTheLinkAndTheScanners(t *testing.T) {
-	small := backlogMessage{testMessage: testMessage{data: strings.Repeat("x", 100)}}
-	large := backlogMessage{testMessage: testMessage{data: strings.Repeat("x", 5000)}, large: true}
+	small := backlogMessage{data: strings.Repeat("x", 100)}
+	large := backlogMessage{data: strings.Repeat("x", 5000), large: true}
 	mail, l := backlog{large, small, small, small}, link{rate: 100, delay: 500 * time.Millisecond}
 	if got, want := mail.idealWaits(l, 0, 1), []float64{56, 4, 5, 6}; !slices.Equal(got, want) {
 		t.Errorf("without scans: got %v, want %v", got, want)

@@ -56,7 +56,7 @@ func accept3(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource); err != nil {
 		return err
 	}
-	a := acceptScenario{load: load{bench: b, sessions: 64, size: 4096}, maxMessages: 100_000}
+	a := acceptScenario{bench: b, sessions: 64, size: 4096, maxMessages: 100_000}
 	messageFile := func() error { _, err := b.messageFile(a.size); return err }
 	rate := measurement{Name: "three nodes accept 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 2.8}}
 	cpu := measurement{Name: "CPU time per 1,000 messages, all nodes", Unit: "s", Target: target{FractionOfPostfix: 1 / 3.5}}

@@ -17,7 +17,7 @@ import (
 func diskThroughput(ctx context.Context, b *bench) error {
 	const length = 1 << 20
 	msg := testMessage{from: sender, data: randomMessage(rand.New(rand.NewPCG(1, length)), length)}
-	a := acceptScenario{load: load{bench: b, sessions: 16, size: length, messages: []testMessage{msg}}, maxMessages: 2000}
+	a := acceptScenario{bench: b, sessions: 16, size: length, messages: []testMessage{msg}, maxMessages: 2000}
 	rate := measurement{Name: "accept 1 MiB, 16 sessions, built-in SMTP client", Unit: "MiB/s"}
 	newFileRate := measurement{Name: "direct writes to a new file, same bytes and fsync count", Unit: "MiB/s"}
 	reusedFileRate := measurement{Name: "direct writes to a reused file", Unit: "MiB/s"}

@@ -25,7 +25,7 @@ func acceptEncrypted(ctx context.Context, b *bench) error {
 		}
 		return []server{newBsmtpd(b), enc}
 	}
-	a := acceptScenario{load: load{bench: b, sessions: 64, size: 4096}, maxMessages: 100_000}
+	a := acceptScenario{bench: b, sessions: 64, size: 4096, maxMessages: 100_000}
 	rates := [2]measurement{{Name: "accept 4 KiB, 64 sessions, unencrypted", Unit: "messages/s"}, {Name: "accept 4 KiB, 64 sessions, encrypted", Unit: "messages/s"}}
 	cpus := [2]measurement{{Name: "CPU time per 1,000 messages, unencrypted", Unit: "s"}, {Name: "CPU time per 1,000 messages, encrypted", Unit: "s"}}
 	cost := measurement{Name: "throughput lost to encryption", Unit: "%", Target: target{AtMost: 15}}

@@ -30,7 +30,7 @@ func (b *bench) measureMX(ctx context.Context, cpuTarget target, keyTypes ...key
 	traffic := &mxTraffic{mix: newMailMix(), accounts: setup.accounts, key: setup.certificates[0].key}
 	// A few large messages hold much of the data, so all servers must get exactly the same ones.
 	count := fullOrQuick(b, 2000, 128)
-	a := acceptScenario{load: load{bench: b, sessions: 64, mx: traffic}, minMessages: count, maxMessages: count, setup: setup}
+	a := acceptScenario{bench: b, sessions: 64, mx: traffic, minMessages: count, maxMessages: count, setup: setup}
 	if err := b.measureAccept(ctx, a, "accept mixed sizes, a connection for each, STARTTLS with "+string(keyTypes[0]), cpuTarget); err != nil {
 		return err
 	}

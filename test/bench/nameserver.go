@@ -68,7 +68,7 @@ func (s *nameServer) answer(query []byte) []byte {
 	if err != nil {
 		return nil
 	}
-	m := dnsmessage.Message{Header: dnsmessage.Header{ID: h.ID, Response: true, Authoritative: true, RecursionAvailable: true}, Questions: []dnsmessage.Question{q}}
+	m := dnsmessage.Message{ID: h.ID, Response: true, Authoritative: true, RecursionAvailable: true, Questions: []dnsmessage.Question{q}}
 	if text := s.txtRecords(strings.ToLower(q.Name.String())); q.Type == dnsmessage.TypeTXT && text != nil {
 		m.Answers = []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class, TTL: 300}, Body: &dnsmessage.TXTResource{TXT: text}}}
 	}

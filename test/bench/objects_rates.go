@@ -13,7 +13,7 @@ func acceptWithObjects(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource); err != nil {
 		return err
 	}
-	a := acceptScenario{load: load{bench: b, sessions: 64, size: 4096}, maxMessages: 100_000}
+	a := acceptScenario{bench: b, sessions: 64, size: 4096, maxMessages: 100_000}
 	if _, err := b.messageFile(a.size); err != nil { // before concurrent senders race to create it
 		return err
 	}
@@ -26,7 +26,7 @@ func acceptWithObjects(ctx context.Context, b *bench) error {
 		for i := range variants {
 			i = (i + round) % len(variants) // the order changes with each round
 			v := &variants[i]
-			err := b.withObjectCluster(ctx, objectOptions{serverConfig: serverConfig{hold: true}, nodes: 3, moveAfter: v.moveAfter}, func(c *objectCluster) error {
+			err := b.withObjectCluster(ctx, objectOptions{hold: true, nodes: 3, moveAfter: v.moveAfter}, func(c *objectCluster) error {
 				if i > 0 {
 					if err := c.enable(ctx); err != nil {
 						return err
@@ -59,7 +59,7 @@ func acceptWithObjects(ctx context.Context, b *bench) error {
 func countObjectRequests(ctx context.Context, b *bench) error {
 	const size = 50 << 10
 	n := fullOrQuick(b, 100_000, 1000)
-	o := objectOptions{serverConfig: serverConfig{hold: true}, nodes: 3, moveAfter: 10 * time.Second, proxied: true}
+	o := objectOptions{hold: true, nodes: 3, moveAfter: 10 * time.Second, proxied: true}
 	return b.withObjectCluster(ctx, o, func(c *objectCluster) error {
 		start := time.Now()
 		if err := c.enable(ctx); err != nil {
@@ -113,7 +113,7 @@ func (b *bench) drainAfterLogin(ctx context.Context, n, size int, remote bool) (
 	if err != nil {
 		return 0, 0, err
 	}
-	o := objectOptions{serverConfig: serverConfig{route: route}, nodes: 3, moveAfter: time.Second, proxied: true}
+	o := objectOptions{route: route, nodes: 3, moveAfter: time.Second, proxied: true}
 	err = b.withObjectCluster(ctx, o, func(c *objectCluster) error {
 		messages := make([]testMessage, 200)
 		for i := range messages {

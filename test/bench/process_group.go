@@ -30,7 +30,7 @@ func newProcessGroup(name string) *processGroup {
 		if len(parts) != 3 {
 			continue
 		}
-		for _, c := range strings.Split(parts[1], ",") {
+		for c := range strings.SplitSeq(parts[1], ",") {
 			if c == "cpuacct" {
 				if g := createCgroup("/sys/fs/cgroup/"+parts[1], parts[2], name, "cpuacct.usage"); g != nil {
 					return g
@@ -106,7 +106,7 @@ func (g *processGroup) pids() []int {
 	}
 	b, _ := os.ReadFile(filepath.Join(g.dir, "cgroup.procs"))
 	var out []int
-	for _, word := range strings.Fields(string(b)) {
+	for word := range strings.FieldsSeq(string(b)) {
 		if pid, err := strconv.Atoi(word); err == nil {
 			out = append(out, pid)
 		}

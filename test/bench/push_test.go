@@ -9,7 +9,7 @@ func TestWrongDeliveriesFailThePushScenario(t *testing.T) {
 		"truncated":    func(_ *pushRound, a *arrival) { a.size-- },
 		"without TLS":  func(_ *pushRound, a *arrival) { a.encrypted = false },
 	} {
-		r := &pushRound{pushScenario: pushScenario{startTLS: true}, expected: map[int]int{0: 2}}
+		r := &pushRound{startTLS: true, expected: map[int]int{0: 2}}
 		a := arrival{to: accountAddress(0), serverIP: "127.1.0.9", size: pushMessageSize, encrypted: true}
 		r.recordArrival(a)
 		if r.err != nil {

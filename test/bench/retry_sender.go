@@ -55,7 +55,7 @@ type acceptedMessage struct {
 const maxMessagesPerConn = 100
 
 func newSenderPool(addrs []string, sessions int, pause time.Duration) *senderPool {
-	return &senderPool{addrs: addrs, sessions: sessions, size: 4096, pause: pause, stopCh: make(chan struct{}), failureCounts: failureCounts{deferrals: map[string]int{}}}
+	return &senderPool{addrs: addrs, sessions: sessions, size: 4096, pause: pause, stopCh: make(chan struct{}), deferrals: map[string]int{}}
 }
 
 // start starts all sessions in the background.
@@ -206,8 +206,7 @@ func (s *retrySender) attempt(ctx context.Context, m *acceptedMessage, data stri
 	}
 	m.sentAt = time.Now()
 	if err := s.exchange(data, "250"); err != nil {
-		var tempErr tempError
-		if !errors.As(err, &tempErr) {
+		if _, ok := errors.AsType[tempError](err); !ok {
 			err = errors.Join(err, errOutcomeUnknown)
 		}
 		return err

@@ -35,7 +35,7 @@ func measureSizing(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
-	o := objectOptions{nodes: 1, moveAfter: time.Second, serverConfig: serverConfig{settings: map[string]any{"node.provider_domains": []string{providerDomain}}}}
+	o := objectOptions{nodes: 1, moveAfter: time.Second, settings: map[string]any{"node.provider_domains": []string{providerDomain}}}
 	return b.withObjectCluster(ctx, o, func(c *objectCluster) error {
 		node := &populatedServer{c.nodes[0], accounts}
 		send := func(n int, to func(int) string) func() error {

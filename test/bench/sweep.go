@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"time"
 )
@@ -47,9 +48,7 @@ func sweep(ctx context.Context, b *bench) error {
 func (b *bench) measureSweep(ctx context.Context, srv *populatedServer, name string, extra map[string]any, want target) error {
 	srv.stop()
 	settings := map[string]any{"spool.sweep": "1m"}
-	for k, v := range extra {
-		settings[k] = v
-	}
+	maps.Copy(settings, extra)
 	if err := srv.writeConfig(serverConfig{settings: settings}); err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ func TestVariedMessagesDifferAndHaveDNSRecords(t *testing.T) {
 		}
 		_, domain, _ := strings.Cut(m.from, "@")
 		for _, name := range []string{domain, "_dmarc." + domain, "bench._domainkey." + domain} {
-			q := dnsmessage.Message{Header: dnsmessage.Header{ID: 7}, Questions: []dnsmessage.Question{{Name: dnsmessage.MustNewName(name + "."), Type: dnsmessage.TypeTXT, Class: dnsmessage.ClassINET}}}
+			q := dnsmessage.Message{ID: 7, Questions: []dnsmessage.Question{{Name: dnsmessage.MustNewName(name + "."), Type: dnsmessage.TypeTXT, Class: dnsmessage.ClassINET}}}
 			question, err := q.Pack()
 			if err != nil {
 				t.Fatal(err)

@@ -212,7 +212,7 @@ func TestAnEmergencyInboxSendsWithACopyOrNotAtAll(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	withFile := wire.DraftMessage{Draft: wire.Draft{From: "head@school.example", To: "eva@world.example"}, Attachments: []wire.DraftFile{file}}
+	withFile := wire.DraftMessage{From: "head@school.example", To: "eva@world.example", Attachments: []wire.DraftFile{file}}
 	_, err = head.SendDraft(t.Context(), "school", withFile)
 	wantCode(t, "attaching the owner's upload", err, mail.CodeAttachmentMissing)
 

@@ -183,7 +183,7 @@ func (p *postfix) deliverBacklog(t *testing.T, sc *scenario.Scenario, domain, ro
 	r := newBacklogResult(sc, server)
 	bounced := regexp.MustCompile(`(\w+): to=<(\w+)@` + domain + ">, relay=.* status=bounced")
 	for _, match := range bounced.FindAllStringSubmatch(p.log(), -1) {
-		r.bounces = append(r.bounces, scenario.Bounce{Copy: scenario.Copy{ID: ids[match[1]], User: match[2]}})
+		r.bounces = append(r.bounces, scenario.Bounce{ID: ids[match[1]], User: match[2]})
 	}
 	return r
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -77,9 +78,7 @@ func withCommonChanges(extra expectedChanges) expectedChanges {
 	for _, name := range mboxSamples {
 		all[name] = func(b []byte) []byte { return append([]byte("X-Mailbox-Line: "), b...) }
 	}
-	for name, change := range extra {
-		all[name] = change
-	}
+	maps.Copy(all, extra)
 	return all
 }
 

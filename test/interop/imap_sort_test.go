@@ -30,11 +30,11 @@ func TestIMAPSortsAndThreadsAsDovecotDoes(t *testing.T) {
 		}
 		compare("SELECT " + folder)
 		for _, search := range []string{" UTF-8 ALL", " US-ASCII 5:25 NOT FROM anna"} {
-			for _, key := range strings.Fields("ARRIVAL CC DATE DISPLAYFROM DISPLAYTO FROM SIZE SUBJECT TO") {
+			for key := range strings.FieldsSeq("ARRIVAL CC DATE DISPLAYFROM DISPLAYTO FROM SIZE SUBJECT TO") {
 				compare("SORT (" + key + ")" + search)
 				compare("UID SORT RETURN (MIN MAX ALL COUNT) (REVERSE " + key + " SUBJECT)" + search)
 			}
-			for _, algorithm := range strings.Fields("ORDEREDSUBJECT REFERENCES REFS") {
+			for algorithm := range strings.FieldsSeq("ORDEREDSUBJECT REFERENCES REFS") {
 				compare("THREAD " + algorithm + search)
 			}
 		}

@@ -72,7 +72,7 @@ func TestMacrosThatLibreOfficeWrites(t *testing.T) {
 			t.Errorf("%s: found %v, and not %v", file.Name(), found, want)
 		}
 	}
-	for _, ext := range strings.Fields(".odt .ott .fodt .docm .ods .ots .fods .xlsm .xls .xlt .odp .otp .fodp .ppt .pot .pps") {
+	for ext := range strings.FieldsSeq(".odt .ott .fodt .docm .ods .ots .fods .xlsm .xls .xlt .odp .otp .fodp .ppt .pot .pps") {
 		if !macroFormats[ext] {
 			t.Errorf("LibreOffice has written no %s with a macro", ext)
 		}

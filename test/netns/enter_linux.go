@@ -65,8 +65,7 @@ func Enter(hostAddrs ...string) (code int, run bool, err error) {
 		}
 	}()
 	err = cmd.Wait()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return max(exit.ExitCode(), 1), false, nil
 	}
 	if err != nil {

@@ -59,7 +59,7 @@ func handmadeRun(t *testing.T, script string) *Run {
 		}
 		e.Time, e.Connection, e.Began, e.ID, e.Users = at, i+1, len(r.Log), c.ID, users
 		if e.At == EndOfData {
-			r.Log = append(r.Log, Event{Time: at, Connection: i + 1, Began: e.Began, ID: c.ID, Users: users, Bytes: 100, Refusal: Refusal{At: Body}})
+			r.Log = append(r.Log, Event{Time: at, Connection: i + 1, Began: e.Began, ID: c.ID, Users: users, Bytes: 100, At: Body})
 		}
 		r.Log = append(r.Log, e)
 	}

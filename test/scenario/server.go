@@ -195,7 +195,7 @@ func (s *Server) endTransfer(c *session) {
 	if c.received == 0 {
 		return
 	}
-	e := Event{Users: c.users, Bytes: c.received, Cause: c.cutBy, Refusal: Refusal{At: Body}}
+	e := Event{Users: c.users, Bytes: c.received, Cause: c.cutBy, At: Body}
 	if len(c.users) == 0 {
 		e.Users = c.named
 	}

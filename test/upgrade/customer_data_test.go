@@ -38,7 +38,7 @@ func (s *server) addPopulatedCustomer(t *testing.T) {
 	step("add an account", err)
 	_, err = s.API.AddDomain(ctx, wire.Domain{Name: "devries.example", Login: "devries"})
 	step("add a domain", err)
-	_, err = s.API.PutEntry(ctx, wire.ListPut{ListEntry: wire.ListEntry{Whom: "spammer@example.net", Account: "devries"}})
+	_, err = s.API.PutEntry(ctx, wire.ListPut{Whom: "spammer@example.net", Account: "devries"})
 	step("block a sender", err)
 	step("suspend", s.API.Suspend(ctx, wire.Suspension{Scope: "account/devries", Reason: "later"}))
 	for _, spam := range []string{"accept", "quarantine"} {

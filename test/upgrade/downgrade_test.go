@@ -119,7 +119,7 @@ func (tc testCluster) useNewFeatures(t *testing.T, snd *sender) {
 	if _, err := s.API.SendLogin(t.Context(), wire.LoginEvent{Login: "jansen", Address: "127.0.0.1", Session: "one"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.API.PutEntry(t.Context(), wire.ListPut{ListEntry: wire.ListEntry{Whom: "spammer@example.net", Account: "jansen"}}); err != nil {
+	if _, err := s.API.PutEntry(t.Context(), wire.ListPut{Whom: "spammer@example.net", Account: "jansen"}); err != nil {
 		t.Fatal(err)
 	}
 	snd.sendN(10)

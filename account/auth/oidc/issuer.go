@@ -222,8 +222,7 @@ func (i *Issuer) Redeem(ctx context.Context, seed, state, code string) (User, er
 	}
 	ctx = oidc.ClientContext(ctx, i.http)
 	token, err := i.oauthConfig(p, cfg).Exchange(ctx, code, oauth2.VerifierOption(derive(seed, "verifier")))
-	var retrieveErr *oauth2.RetrieveError
-	if errors.As(err, &retrieveErr) {
+	if retrieveErr, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 		return User{}, mail.Fail(mail.Denied, fmt.Sprintf("%s rejected the authorization code: %.100s", cfg.Issuer, cmp.Or(stripUnprintable(retrieveErr.ErrorCode), retrieveErr.Response.Status)))
 	}
 	if err != nil {

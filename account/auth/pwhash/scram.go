@@ -121,6 +121,6 @@ func FakeScramKeys(name string, secret []byte) scram.StoredCredentials {
 	}
 	counts := []int{generatedSecretRounds, userPasswordRounds, formerPasswordRounds} // all that real keys may have
 	rounds := counts[int(derive("rounds")[0])%len(counts)]
-	return scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(derive("salt")[:SaltBytes]), Iters: rounds},
+	return scram.StoredCredentials{Salt: string(derive("salt")[:SaltBytes]), Iters: rounds,
 		StoredKey: derive("stored"), ServerKey: derive("server")}
 }

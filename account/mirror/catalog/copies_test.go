@@ -21,11 +21,11 @@ func TestCopiesOfSelectsOneMessageOfOneAccount(t *testing.T) {
 	jansen, smit := KeyRef{Login: "jansen"}, KeyRef{Login: "smit"}
 	for ref, copies := range map[KeyRef][]Copy{
 		jansen: {
-			{CopyID: CopyID{At: 10, Body: 1}, MessageID: 7, Expires: 100},
-			{CopyID: CopyID{At: 10, Body: 2}, MessageID: 8, Expires: 100},
-			{CopyID: CopyID{At: 10, Body: 3}, MessageID: 7, Expires: 50},
+			{At: 10, Body: 1, MessageID: 7, Expires: 100},
+			{At: 10, Body: 2, MessageID: 8, Expires: 100},
+			{At: 10, Body: 3, MessageID: 7, Expires: 50},
 		},
-		smit: {{CopyID: CopyID{At: 10, Body: 4}, MessageID: 7, Expires: 100}},
+		smit: {{At: 10, Body: 4, MessageID: 7, Expires: 100}},
 	} {
 		for _, c := range copies {
 			if err := tx.Set(copyKey(ref, c.CopyID), kv.Encode(c)); err != nil {

@@ -38,7 +38,7 @@ func TestAPeriodIsThatInWhichTheServerGotTheMail(t *testing.T) {
 		"the history has forgotten it":          {arrived: 9, want: Resend, forced: Resend},
 		"and it came before all this, too":      {arrived: 1, want: SkipOutsidePeriod, forced: SkipOutsidePeriod},
 	} {
-		record := Copy{CopyID: CopyID{At: at(c.arrived)}, ResendCount: c.resendCount}
+		record := Copy{At: at(c.arrived), ResendCount: c.resendCount}
 		req := ResendRequest{Since: at(2), Until: at(16)}
 		past := MessageHistory{Queued: c.queued, Events: c.events, ResendEvents: c.resendEvents}
 		got := req.Decide(&record, past)

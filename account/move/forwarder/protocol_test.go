@@ -38,7 +38,7 @@ func TestForwardingIsKeptIfTheDestinationTakesIt(t *testing.T) {
 	for _, older := range []bool{false, true} {
 		withFixture(t, func(t *testing.T, f *fixture) {
 			f.older.Store(older)
-			f.source.forwarding = &mail.Forwarding{ForwardSource: mail.ForwardSource{Login: "bob"}}
+			f.source.forwarding = &mail.Forwarding{Login: "bob"}
 			f.source.receive(mailbox, "1")
 			f.destination.wantMail("1")
 			var err error

@@ -227,7 +227,7 @@ func TestEarlierMailOfAUserGoesToNoOtherUser(t *testing.T) {
 
 func TestClustersCannotReconnectToEachOther(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.destination.do(move.Begin{Ref: move.Ref{Login: ref.Login, ID: "back"}, To: move.Peer{URL: "https://one.example"}, Secret: "t"})
+		f.destination.do(move.Begin{Login: ref.Login, ID: "back", To: move.Peer{URL: "https://one.example"}, Secret: "t"})
 		claim, _ := f.moves.Claim(ref.Login)
 		if err := (move.Reader{R: f.destination.db}).CheckClaim(&move.Candidate{Names: directory.Names{Login: ref.Login}}, claim); mail.KindOf(err) != mail.Conflict {
 			t.Errorf("got %v, want a conflict", err)

@@ -15,7 +15,7 @@ func (f *fixture) makeRemote(q spool.QueueName) body.PackNumber {
 	var commit body.CommitPack
 	for _, m := range f.messages(q) {
 		begin.Chunks = append(begin.Chunks, body.ChunkID{Body: m.Body})
-		commit.Chunks = append(commit.Chunks, body.RemoteChunk{ChunkID: body.ChunkID{Body: m.Body}, Offset: uint32(commit.Size), Size: 1, Len: uint32(m.BodySize())})
+		commit.Chunks = append(commit.Chunks, body.RemoteChunk{Body: m.Body, Offset: uint32(commit.Size), Size: 1, Len: uint32(m.BodySize())})
 		commit.Size++
 	}
 	commit.Pack = propose(f, begin)

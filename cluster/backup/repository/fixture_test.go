@@ -298,7 +298,7 @@ func (s *server) purge(ids ...mail.ID) {
 }
 
 func createFrom(ctx context.Context, store objstore.Store, src repository.Source) (repository.CreateResult, error) {
-	return repository.Create(ctx, store, src, repository.CreateOptions{Options: repository.Options{Rand: newRand("")}}.WithPackBytes(testPackBytes))
+	return repository.Create(ctx, store, src, repository.CreateOptions{Rand: newRand("")}.WithPackBytes(testPackBytes))
 }
 
 // source returns the node's source without pacing.

@@ -214,7 +214,7 @@ func (r *Repository) readManifest(ctx context.Context, dir, id string) (*manifes
 		}
 	}
 	began, _ := time.Parse(idTimeLayout, id[:len(idTimeLayout)])
-	return &manifest{Backup: Backup{ID: id, Time: mail.At(began), Damage: "the manifest is unreadable: " + err.Error()}}, nil
+	return &manifest{ID: id, Time: mail.At(began), Damage: "the manifest is unreadable: " + err.Error()}, nil
 }
 
 // eachManifest calls visit for each manifest or checkpoint in dir, including unreadable ones. It holds only one in

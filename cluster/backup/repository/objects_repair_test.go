@@ -3,6 +3,7 @@ package repository_test
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"testing"
 
@@ -75,9 +76,7 @@ func TestRestoreObjectsSearchesAllBackups(t *testing.T) {
 	saved, other := s.add(1, 500_000), newStore()
 	must(t, other.Put(t.Context(), "config", store.objects["config"].data))
 	newer := s.backup(other) // lacks the corrupt chunk
-	for name, o := range other.objects {
-		store.objects[name] = o
-	}
+	maps.Copy(store.objects, other.objects)
 	unsaved := s.add(1, 1000)
 	missing := s.upload(s.chunksOf(saved[0], unsaved[0])...)
 	s.deleteObject(missing)
@@ -110,9 +109,9 @@ func TestRepairKeepsMailWhileABackupLacksItsKey(t *testing.T) {
 	s, store := newServerWithObjects(t), newStore()
 	_, missing := s.addRemote(1, 1000)
 	s.deleteObject(missing)
-	o := objrepair.RepairOptions{RemoveLost: true, By: "test", Reclaim: func(context.Context) error { return nil }}
-	o.Backups = []string{newServer(t, testKeyring(1)).backup(store).ID}
-	o.Repository = open(t, store, s.keyring)
+	o := objrepair.RepairOptions{RemoveLost: true, By: "test", Reclaim: func(context.Context) error { return nil },
+		Backups:    []string{newServer(t, testKeyring(1)).backup(store).ID},
+		Repository: open(t, store, s.keyring)}
 	result, err := objrepair.Job{Cluster: s.node}.Repair(t.Context(), o)
 	if wantError(t, err, mail.Conflict, "missing key"); result.Removed != 0 || result.Messages != 1 {
 		t.Errorf("result: %+v", result)

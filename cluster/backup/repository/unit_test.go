@@ -26,7 +26,7 @@ import (
 
 func TestPolicy(t *testing.T) {
 	var backups []Backup
-	for _, at := range strings.Fields("2025-11-30T12 2025-12-28T12 2025-12-29T12 2025-12-31T23 2026-01-01T00 2026-01-01T12 2026-01-05T06") {
+	for at := range strings.FieldsSeq("2025-11-30T12 2025-12-28T12 2025-12-29T12 2025-12-31T23 2026-01-01T00 2026-01-01T12 2026-01-05T06") {
 		when, _ := time.Parse("2006-01-02T15", at)
 		backups = append(backups, Backup{ID: fmt.Sprint(len(backups)), Time: mail.At(when)})
 	}
@@ -57,7 +57,7 @@ func TestRewriteStaysWithinItsBudget(t *testing.T) {
 	now := mail.Time(0).Add(2 * maxPackAge)
 	var packs []*packInfo
 	add := func(live int64, created mail.Time) entry {
-		packs = append(packs, &packInfo{part: part{Pack: packID{pack.ID{byte(len(packs))}}}, Created: created, Data: size, Live: live})
+		packs = append(packs, &packInfo{Pack: packID{pack.ID{byte(len(packs))}}, Created: created, Data: size, Live: live})
 		return entry{pack: packs[len(packs)-1], loc: pack.Location{Size: 1 << 10}}
 	}
 	allLive, recent, old := add(size, 0), add(size-1, now), add(size-1, 0)

@@ -38,7 +38,7 @@ func (u *uploader) put(ctx context.Context, name string, data []byte) error {
 func (u *uploader) add(ref dump.ChunkRef, data []byte) (entry, error) {
 	if u.info == nil {
 		id := u.newID()
-		u.info = &packInfo{part: part{Pack: packID{id}}, Created: mail.At(time.Now())}
+		u.info = &packInfo{Pack: packID{id}, Created: mail.At(time.Now())}
 		if u.filling == nil {
 			u.filling = pack.NewWriter(id, u.keys.pack)
 		} else {

@@ -158,7 +158,7 @@ func (p *pass) scan(keys kv.Range) (suspects []chunk, next []byte, err error) {
 				suspects = append(suspects, chunk{ChunkRef: ref, record: bytes.Clone(v.Bytes)})
 			}
 		case v.Len >= kv.MinBlobBytes && slices.ContainsFunc(p.blobKeys, func(r kv.Range) bool { return r.Contains(key) }):
-			suspects = append(suspects, chunk{ChunkRef: dump.ChunkRef{Body: id, N: n, Len: v.Len - 1}})
+			suspects = append(suspects, chunk{Body: id, N: n, Len: v.Len - 1})
 		}
 	}
 	return suspects, next, errors.Join(err, p.CheckEpoch(p.epoch), p.ctx.Err())

@@ -158,7 +158,7 @@ func TestAChunkWithoutAChecksumNeedsALogPosition(t *testing.T) {
 		p.Fetch = func(_ context.Context, _ string, _ bodysync.Position, _ []dump.ChunkRef, fn func(int, []byte, error) error) error {
 			return fn(0, fx.data, nil)
 		}
-		refusal, err := p.fetch("a", at, []chunk{{ChunkRef: dump.ChunkRef{Body: mail.NewID(entry, 0), Len: len(fx.data)}}})
+		refusal, err := p.fetch("a", at, []chunk{{Body: mail.NewID(entry, 0), Len: len(fx.data)}})
 		if err != nil || fx.isRepaired() != want || (refusal == nil) != want {
 			t.Errorf("at %v: written: %t, %v, %v", at, fx.isRepaired(), refusal, err)
 		}

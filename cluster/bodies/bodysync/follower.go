@@ -152,7 +152,7 @@ func (f *Follower) reset() {
 // restart is like reset, but begins a new status.
 func (f *Follower) restart(phase Phase, source string) tracker {
 	f.reset()
-	f.status = &meter{Progress: Progress{Phase: phase, Source: source}}
+	f.status = &meter{Phase: phase, Source: source}
 	return tracker{&f.mu, f.status}
 }
 

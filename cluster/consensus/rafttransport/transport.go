@@ -79,8 +79,8 @@ func (t *Transport) NotifyEarlierCommit(ctx context.Context, leader string, term
 	name := []byte(leader)
 	t.deliver(ctx, raft.RPC{
 		Command: &raft.AppendEntriesRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: name, Addr: name},
-			Term:      term, PrevLogEntry: index, PrevLogTerm: entryTerm, LeaderCommitIndex: index,
+			ProtocolVersion: raft.ProtocolVersionMax, ID: name, Addr: name,
+			Term: term, PrevLogEntry: index, PrevLogTerm: entryTerm, LeaderCommitIndex: index,
 		},
 		RespChan: make(chan raft.RPCResponse, 1), // the response is never read
 	})

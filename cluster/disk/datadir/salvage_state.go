@@ -158,7 +158,7 @@ func (s *salvage) addGap(key []byte) {
 		s.gaps[n].To = end
 		return
 	}
-	s.gaps = append(s.gaps, kv.Gap{Range: kv.Range{From: bytes.Clone(key), To: end}})
+	s.gaps = append(s.gaps, kv.Gap{From: bytes.Clone(key), To: end})
 }
 
 // replay applies the entries that the state lacks. Like a rescue it applies all of them, because

@@ -126,7 +126,7 @@ func (w *Watcher) updateWarning(keyring atrest.Keyring, err error) {
 		warning = keyMissing(fmt.Sprintf("the data directory is encrypted with key %s, which %s no longer provides; "+
 			`restore the key, or run "bsmtpd key rotate" now`, inUse, keyring.Source))
 	case keyring.ShouldEncrypt() && keyring.Keys[0].Name() != inUse:
-		warning = wire.Warning{Topic: wire.TopicEncryption, WarningDetail: wire.WarningDetail{Cause: wire.WarningOther}}
+		warning = wire.Warning{Topic: wire.TopicEncryption, Cause: wire.WarningOther}
 		warning.Text = fmt.Sprintf(`%s lists key %s first, but it is not active yet; run "bsmtpd key rotate"`,
 			keyring.Source, keyring.Keys[0].Name())
 	default:

@@ -115,8 +115,7 @@ func joinRejection(err error, node string) joinResponse {
 		resp.Rejection = fmt.Sprintf("the request failed on node %s; check its log", node)
 	}
 	resp.Rejection = resp.Rejection[:min(len(resp.Rejection), maxReasonBytes)]
-	var r *pki.AuthError
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*pki.AuthError](err); ok {
 		resp.Reason = r.Reason
 	}
 	return resp

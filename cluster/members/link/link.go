@@ -227,8 +227,7 @@ func (l *Link) baseTLSConfig() *tls.Config {
 
 // warn counts and logs a rejected connection. Logging is rate-limited, because any client can trigger it.
 func (l *Link) warn(msg string, peer net.Addr, err error) {
-	var r *pki.AuthError
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*pki.AuthError](err); ok {
 		l.metrics.refused.WithLabelValues(string(r.Reason)).Inc()
 	}
 	if l.logLimiter.Allow() {

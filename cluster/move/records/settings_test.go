@@ -14,7 +14,7 @@ import (
 )
 
 func TestNewerSettingsAreNotImportedInTheRollbackWindow(t *testing.T) {
-	im := &importer{writer: writer{Txn: &Txn{Txn: &spool.Txn{Protocol: 23}}}}
+	im := &importer{Txn: &Txn{Txn: &spool.Txn{Protocol: 23}}}
 	route := nexthop.Route{Host: "mail.example", MaxMessages: 10}
 	for kind, value := range map[string]any{
 		"Rf/*\x00": relay.Forward{Group: true},

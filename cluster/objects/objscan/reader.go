@@ -204,7 +204,7 @@ func fetchPack(ctx context.Context, store objstore.Store, state body.Reader, req
 	}
 	entries := make([]pack.Entry, len(requests))
 	for i, q := range requests {
-		entries[i] = pack.Entry{Name: q.Name(), Location: pack.Location{Offset: q.Offset, Size: q.Size}}
+		entries[i] = pack.Entry{Name: q.Name(), Offset: q.Offset, Size: q.Size}
 	}
 	err = pack.NewReader(store, ObjectName(*p), p.ID, (*pack.Key)(&p.Key)).ReadMany(ctx, entries, func(i int, data []byte, damage error) error {
 		if damage == nil && !requests[i].Matches(data) {

@@ -141,7 +141,7 @@ func TestSteadyMailFillsPacks(t *testing.T) {
 		var u uploader
 		packs := 0
 		for i := range 100_000 { // 100 messages a second
-			u.backlog.add(candidate{LocalChunkInfo: body.LocalChunkInfo{Len: 50 << 10}, item: spool.Item{Queue: spool.QueueName(fmt.Sprint(i % 7))}, found: time.Now()})
+			u.backlog.add(candidate{Len: 50 << 10, item: spool.Item{Queue: spool.QueueName(fmt.Sprint(i % 7))}, found: time.Now()})
 			if i%100 == 0 {
 				time.Sleep(time.Second)
 				packs += len(u.split(time.Second))

@@ -118,7 +118,7 @@ func (b *base) readPack(ctx context.Context, store objstore.Store, p body.Pack, 
 	for range 2 { // the damage may have happened on the way
 		var entries []pack.Entry
 		for _, c := range chunks {
-			entries = append(entries, pack.Entry{Name: c.Name(), Location: pack.Location{Offset: c.Offset, Size: c.Size}})
+			entries = append(entries, pack.Entry{Name: c.Name(), Offset: c.Offset, Size: c.Size})
 		}
 		var failed []body.RemoteChunk
 		err := withTimeout(ctx, store, packTimeout, func(ctx context.Context) error {

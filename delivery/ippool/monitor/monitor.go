@@ -158,7 +158,7 @@ func (m *Monitor) checkDefaultAddrs(ctx context.Context) {
 		if !a.IsGlobalUnicast() || a.IsPrivate() || len(m.defaults) == MaxPoolSize {
 			continue
 		}
-		ip := &sourceIP{Address: ippool.Address{Addr: a}}
+		ip := &sourceIP{Addr: a}
 		if i := slices.IndexFunc(prev, func(o *sourceIP) bool { return o.Addr == a }); i >= 0 {
 			ip = prev[i]
 		}

@@ -128,7 +128,7 @@ func damagedZip(name string) File {
 }
 
 func newFile(name, content string) File {
-	return File{Attachment: attachment.Attachment{Names: []string{name}, Type: "application/zip"}, Size: int64(len(content)), Content: strings.NewReader(content)}
+	return File{Names: []string{name}, Type: "application/zip", Size: int64(len(content)), Content: strings.NewReader(content)}
 }
 
 // inspectFiles inspects damaged ZIP files with the given names, and returns each finding as "name: description".

@@ -13,7 +13,7 @@ import (
 
 func environment(variables string) func(string) string {
 	return func(name string) string {
-		for _, variable := range strings.Fields(variables) {
+		for variable := range strings.FieldsSeq(variables) {
 			if value, ok := strings.CutPrefix(variable, name+"="); ok {
 				return value
 			}

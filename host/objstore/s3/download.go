@@ -23,7 +23,7 @@ func (s *Store) Get(ctx context.Context, name string, offset, length int64) (io.
 	if err := objstore.CheckGet(name, offset, length); err != nil {
 		return nil, err
 	}
-	d := &download{retrier: retrier{store: s, op: "read", name: name}, ctx: ctx, offset: offset, remaining: length}
+	d := &download{store: s, op: "read", name: name, ctx: ctx, offset: offset, remaining: length}
 	if err := d.do(ctx, d.open); err != nil {
 		return nil, err
 	}

@@ -210,8 +210,7 @@ func (c *Conn) Read(p []byte) (n int, err error) {
 
 // endWithError ends the session after a network error or a fatal Fault, such as a timeout.
 func (c *Conn) endWithError(err error) {
-	var f *Fault
-	if errors.As(err, &f) {
+	if f, ok := errors.AsType[*Fault](err); ok {
 		c.hangUp(f)
 		return
 	}

@@ -50,7 +50,7 @@ var ErrReset = errors.New("the client aborted the message")
 var ErrDisconnected = errors.New("the client closed the connection")
 
 func newFault(cause Cause, code int, status mail.Status, text string) *Fault {
-	return &Fault{Reply: mail.Reply{Code: code, Status: status, Text: text}, Cause: cause}
+	return &Fault{Code: code, Status: status, Text: text, Cause: cause}
 }
 
 func (f *Fault) withHangUp() *Fault {

@@ -78,7 +78,7 @@ type reader struct {
 // readEvents reads the output of "go test -json". It prints one line per package and the output of failed tests,
 // and saves the results in file.
 func readEvents(in io.Reader, out io.Writer, file string) error {
-	r := &reader{results: results{Why: map[string][]string{}}, out: out,
+	r := &reader{Why: map[string][]string{}, out: out,
 		output: map[string][]string{}, failing: map[string]bool{}, races: map[string][]string{}}
 	scanner := bufio.NewScanner(in)
 	scanner.Buffer(nil, 16<<20)

@@ -22,7 +22,7 @@ type domainAddresses struct {
 
 // groupByDomain parses address arguments, which may also be separated by commas.
 func groupByDomain(args []string) (groups []domainAddresses, err error) {
-	for _, s := range strings.Fields(strings.ReplaceAll(strings.Join(args, " "), ",", " ")) {
+	for s := range strings.FieldsSeq(strings.ReplaceAll(strings.Join(args, " "), ",", " ")) {
 		a, err := mail.ParseAddress(idn.AddressToASCII(s))
 		if err != nil || a.Domain() == "" {
 			return nil, cli.Usagef("%q is not an address such as bob@jansen.example; for a whole domain: bsmtpd domain route DOMAIN ROUTE", s)

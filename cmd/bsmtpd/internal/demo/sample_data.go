@@ -109,7 +109,7 @@ func (p *sampleProvider) createAccounts() error {
 	if err := p.client.PutRelayServer(p.ctx, "drukkerij-bos", "127.0.0.1", "office server"); err != nil {
 		return err
 	}
-	_, err = p.client.PutEntry(p.ctx, wire.ListPut{ListEntry: wire.ListEntry{Whom: "@casino.example", Reason: "last week's spam run, case 4711"}})
+	_, err = p.client.PutEntry(p.ctx, wire.ListPut{Whom: "@casino.example", Reason: "last week's spam run, case 4711"})
 	return err
 }
 

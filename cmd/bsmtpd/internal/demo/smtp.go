@@ -89,8 +89,7 @@ func (d *demo) send(from, subject string, size int, to ...string) (string, error
 	c := smtp.NewClient(conn)
 	defer c.Close()
 	reply, err := sendMessage(c, from, subject, size, to)
-	var smtpErr *smtp.SMTPError
-	if errors.As(err, &smtpErr) {
+	if smtpErr, ok := errors.AsType[*smtp.SMTPError](err); ok {
 		reply, err = fmt.Sprintf("%d %d.%d.%d %s", smtpErr.Code, smtpErr.EnhancedCode[0], smtpErr.EnhancedCode[1], smtpErr.EnhancedCode[2], smtpErr.Message), nil
 	}
 	if err != nil {

@@ -76,7 +76,7 @@ type splitter struct {
 // splitMbox returns the messages of an mbox file. It calls ambiguous for each line that may or may not start a message,
 // with the index of the message to which it has assigned the line.
 func splitMbox(file io.ReaderAt, size int64, ambiguous func(message int, line []byte, split bool)) ([]mboxSpan, error) {
-	s := &splitter{lineReader: lineReader{file: file, size: size}, ambiguous: ambiguous}
+	s := &splitter{file: file, size: size, ambiguous: ambiguous}
 	s.seek(0)
 	line, err := s.next()
 	for line = bytes.TrimPrefix(line, []byte("\ufeff")); err == nil && isBlank(line); {

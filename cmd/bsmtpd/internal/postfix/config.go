@@ -152,7 +152,7 @@ func (c *Config) assignment(name string) parameter {
 	if p, ok := c.params[name]; ok {
 		return p
 	}
-	return parameter{Position: Position{File: c.mainFile()}, value: c.defaults[name]}
+	return parameter{File: c.mainFile(), value: c.defaults[name]}
 }
 
 // IsSet reports whether the parameter is assigned.

@@ -38,7 +38,7 @@ func (c *Config) Transport(name string) Service {
 const maxServices = 10_000
 
 func (c *Config) loadServices() error {
-	for _, pair := range strings.Fields("smtp=smtp relay=smtp lmtp=lmtp local=local virtual=virtual error=error retry=error discard=discard") {
+	for pair := range strings.FieldsSeq("smtp=smtp relay=smtp lmtp=lmtp local=local virtual=virtual error=error retry=error discard=discard") {
 		name, command, _ := strings.Cut(pair, "=")
 		c.services = append(c.services, Service{Config: c.newConfig(map[string]parameter{}), Name: name, Type: "unix", Command: command})
 	}

@@ -21,7 +21,7 @@ func MailboxCommand(a *cli.App) *cobra.Command {
 
 func mailboxList(a *cli.App) *cobra.Command {
 	var idsOnly bool
-	f := FilterFlags{conditions: conditions{state: wire.StateMailbox}}
+	f := FilterFlags{state: wire.StateMailbox}
 	c := &cobra.Command{
 		Use:   "list [LOGIN]",
 		Short: "List the messages in one mailbox or in all mailboxes",

@@ -182,7 +182,7 @@ func (f *flags) parseFirstNode(a *cli.App, o *options) error {
 	if o.postmaster, err = parsePostmaster(f.postmaster, f.domain, o.hostname); err != nil {
 		return err
 	}
-	for _, text := range strings.Fields(strings.Join(f.cluster, " ")) {
+	for text := range strings.FieldsSeq(strings.Join(f.cluster, " ")) {
 		name, err := parseHostname(text)
 		if err != nil {
 			return cli.Usagef("--cluster: %v", err)
@@ -197,7 +197,7 @@ func (f *flags) parseFirstNode(a *cli.App, o *options) error {
 	if len(f.cluster) > 0 && len(o.otherNodes) == 0 {
 		return cli.Usagef("--cluster: name the other nodes, such as mx2.example.net,mx3.example.net")
 	}
-	for _, text := range strings.Fields(strings.Join(f.radiusClients, " ")) {
+	for text := range strings.FieldsSeq(strings.Join(f.radiusClients, " ")) {
 		if _, err := mail.ParseNetworks([]string{text}); err != nil {
 			return cli.Usagef("--radius-client %s: expected an IP address or network, such as 192.0.2.0/24", text)
 		}

@@ -88,8 +88,7 @@ func (r *run) render(p *plan) error {
 		}
 	}
 	p.config, err = config.Load(config.Options{FS: preview, File: r.configFile})
-	var problems config.Problems
-	if errors.As(err, &problems) {
+	if problems, ok := errors.AsType[config.Problems](err); ok {
 		for i := range problems {
 			problems[i].Source = "new configuration" // its line numbers mean nothing to the user
 		}

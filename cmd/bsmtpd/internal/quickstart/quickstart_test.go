@@ -307,7 +307,7 @@ func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 	in.RADIUSClients = []config.RADIUSClient{{Network: "192.0.2.2", Secret: "the first secret, long"}, {Network: "192.0.2.3", Secret: `another "secret": #2, long`}}
 	a := cli.NewApp(nil, io.Discard, io.Discard, nil)
 	a.Host.FS = host.MemFS(vfs.NewMem())
-	r := &run{app: a, detected: &addresses{}, options: options{hostname: "mx2.example.net", configFile: "/conf/bsmtpd.yaml", dataDir: "/data", invitation: &invitation{}}}
+	r := &run{app: a, detected: &addresses{}, hostname: "mx2.example.net", configFile: "/conf/bsmtpd.yaml", dataDir: "/data", invitation: &invitation{}}
 	p, err := r.newPlan(t.Context(), &in)
 	if err != nil {
 		t.Fatal(err)
@@ -333,9 +333,9 @@ func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 func TestAJoiningNodeCanHaveItsOwnAccountBinding(t *testing.T) {
 	m := newMachine(t)
 	m.write("eab", "b3du")
-	r := &run{app: cli.NewApp(nil, io.Discard, io.Discard, nil), detected: &addresses{}, options: options{
+	r := &run{app: cli.NewApp(nil, io.Discard, io.Discard, nil), detected: &addresses{},
 		hostname: "mx2.example.net", configFile: m.path("bsmtpd.yaml"), dataDir: m.path("data"), invitation: &invitation{},
-		overrides: map[string]string{"acme.eab_key_id": "own", "acme.eab_key_file": m.path("eab")}}}
+		overrides: map[string]string{"acme.eab_key_id": "own", "acme.eab_key_file": m.path("eab")}}
 	for _, settings := range []map[string]string{nil, {"acme.directory": "https://ca.example/dir", "acme.eab_key_id": "used", "acme.eab_key": "dXNlZA"}} {
 		if p, err := r.newPlan(t.Context(), &config.Inheritance{Settings: settings}); err != nil || p.config.ACME.EABKey != "b3du" {
 			t.Errorf("inheriting %v: the node does not use its own key; error: %v", settings, err)

@@ -26,8 +26,7 @@ func Run(ctx context.Context, a *cli.App, args []string) error {
 	if err == nil {
 		err = execute(ctx, a, o)
 	}
-	var usage *cli.UsageError
-	if errors.As(err, &usage) {
+	if _, ok := errors.AsType[*cli.UsageError](err); ok {
 		return &cli.ExitError{Code: exUsage, Err: err}
 	}
 	return err
