@@ -92,8 +92,10 @@ func TestHostedMailStaysLocalWithoutDNS(t *testing.T) {
 					t.Errorf("%+v: the result is %t", step, got)
 				}
 			}
-			if waited := time.Since(start); waited > 4*time.Second || fx.dns.queries > 2 {
-				t.Errorf("%+v: %d queries in %s", step, fx.dns.queries, waited)
+			var queries int
+			fx.dns.update(func() { queries = fx.dns.queries })
+			if waited := time.Since(start); waited > 4*time.Second || queries > 2 {
+				t.Errorf("%+v: %d queries in %s", step, queries, waited)
 			}
 			time.Sleep(2 * time.Minute)
 		}
