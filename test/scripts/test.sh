@@ -148,7 +148,7 @@ tests_without_race() {
 idle_work() {
 	local niceness=19
 	section simulations
-	go_test ./simtest/...
+	go_test -timeout=1h ./simtest/... # includes the wait for all other tests, which have priority
 	# race_test reports any error.
 	CGO_ENABLED=1 run_go list -export -test -race "$@" &>/dev/null
 	step lint nice -n $niceness test/scripts/lint.sh
