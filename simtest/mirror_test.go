@@ -114,8 +114,11 @@ func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
 		w.nas.Login("jansen")
 		w.Sleep(time.Minute)
 		after := s.Deliveries()
-		if len(before) != 19 || len(after) != 21 {
-			w.Fatalf("%d messages before and %d after the resend, want 19 and 21", len(before), len(after))
+		if len(before) != 19 || len(after) != 22 {
+			w.Fatalf("%d messages before and %d after the resend, want 19 and 22", len(before), len(after))
+		}
+		if !slices.ContainsFunc(after, func(d Delivery) bool { return d.From == "" && d.To == "postmaster@"+mirrorDomain }) {
+			w.Errorf("the new message brought no quota warning")
 		}
 		for _, original := range before {
 			if !slices.ContainsFunc(after, func(resent Delivery) bool {
