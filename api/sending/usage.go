@@ -212,7 +212,13 @@ func (b *biller) monthUsage(login mail.Login, acct *directory.Account, m relay.M
 	}
 	u := wire.Usage{Account: login, Month: string(m), Plan: string(cmp.Or(plan, directory.PlanFree)), Currency: b.prices.Currency}
 	for _, record := range records {
-		d := wire.DomainUsage{Domain: record.Domain, MessagesIn: record.In.Messages, BytesIn: record.In.Bytes, MessagesOut: record.Out.Messages, BytesOut: record.Out.Bytes}
+		d := wire.DomainUsage{
+			Domain:      record.Domain,
+			MessagesIn:  record.In.Messages,
+			BytesIn:     record.In.Bytes,
+			MessagesOut: record.Out.Messages,
+			BytesOut:    record.Out.Bytes,
+		}
 		u.Domains = append(u.Domains, d)
 		u.Add(d.Traffic)
 	}

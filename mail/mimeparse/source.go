@@ -220,8 +220,8 @@ func (s *source) startsWithDelimiter(data []byte) (matched, decided bool) {
 // the line to end there. RFC 2046 section 5.1.1 allows trailing text, which is accepted if s.loose is set.
 func (s *source) match(data []byte) (d delimiter, matched, decided bool) {
 	longest := 0
-	for i, v := range slices.Backward(s.boundaries) {
-		b := v.line
+	for i, boundary := range slices.Backward(s.boundaries) {
+		b := boundary.line
 		if len(data) < len(b) {
 			if !s.eof && strings.HasPrefix(b, string(data)) {
 				return d, false, false

@@ -244,11 +244,11 @@ func (w *walker) matchBoundary(line []byte) (i int, last bool) {
 		return -1, false
 	}
 	text := strings.TrimRight(string(line[2:min(len(line), 1000)]), " \t\r\n")
-	for i, v := range slices.Backward(w.boundaries) {
-		if text == v {
+	for i, boundary := range slices.Backward(w.boundaries) {
+		if text == boundary {
 			return i, false
 		}
-		if len(text) == len(v)+2 && strings.HasPrefix(text, v) && strings.HasSuffix(text, "--") {
+		if len(text) == len(boundary)+2 && strings.HasPrefix(text, boundary) && strings.HasSuffix(text, "--") {
 			return i, true
 		}
 	}
