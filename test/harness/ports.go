@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"strconv"
 	"sync"
 	"syscall"
@@ -83,16 +84,23 @@ func (p *portPool) reserveBlock() error {
 
 func hostPort(ip string, port int) string { return net.JoinHostPort(ip, strconv.Itoa(port)) }
 
-// CanListen reports whether it is possible to listen on the TCP address addr. It blocks forks during the check,
-// because a child would inherit the probe's listener until exec and keep the address in use.
+// CanListen reports whether it is possible to listen on addr, an IPv4 address with a TCP port.
+//
+// It binds a socket, but does not listen. Go's first use of os/exec forks without taking ForkLock, and that child
+// would keep a listener open after the check. With SO_REUSEADDR, a socket that is only bound blocks no listener.
 func CanListen(addr string) bool {
-	syscall.ForkLock.RLock()
+	local := netip.MustParseAddrPort(addr)
+	syscall.ForkLock.RLock() // the socket is not closed on exec
 	defer syscall.ForkLock.RUnlock()
-	l, err := net.Listen("tcp", addr)
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
 	if err != nil {
 		return false
 	}
-	return l.Close() == nil
+	defer syscall.Close(fd)
+	if err := syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1); err != nil {
+		return false
+	}
+	return syscall.Bind(fd, &syscall.SockaddrInet4{Addr: local.Addr().As4(), Port: int(local.Port())}) == nil
 }
 
 // CheckListening returns an error unless a TCP connection to addr succeeds.

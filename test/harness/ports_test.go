@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"net"
 	"os"
 	"os/exec"
 	"sync"
@@ -38,4 +39,28 @@ func TestCustomerRestartsDuringForks(t *testing.T) {
 	}
 	close(stop)
 	starters.Wait()
+}
+
+// A child process can inherit the socket of a check, which then outlives the check. That socket must not keep a
+// listener from starting.
+func TestCanListenDoesNotOccupyTheAddress(t *testing.T) {
+	addr := FreeAddr(t, "127.0.0.1")
+	var checker sync.WaitGroup
+	t.Cleanup(checker.Wait)
+	checker.Go(func() {
+		for t.Context().Err() == nil {
+			CanListen(addr)
+		}
+	})
+	for range 2000 {
+		l, err := net.Listen("tcp", addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		free := CanListen(addr)
+		l.Close()
+		if free {
+			t.Fatalf("%s has a listener, but is reported as free", addr)
+		}
+	}
 }
