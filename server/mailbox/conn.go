@@ -25,6 +25,9 @@ import (
 
 const proxyHeaderTimeout = 5 * time.Second
 
+// nginx puts an IPv4 address into a TCP6 header if the client and the server use different address families.
+func init() { proxyproto.V1AcceptIPv4InTCP6 = true }
+
 // Authenticator verifies login credentials. It is backed by auth.Authenticator. It returns mail.Denied for wrong
 // credentials, and mail.Limit or mail.Unavailable if the client should retry later.
 type Authenticator interface {

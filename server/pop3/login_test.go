@@ -150,8 +150,15 @@ func TestOnlyUnauthenticatedClientsAreEvicted(t *testing.T) {
 }
 
 func TestProxyHeaderSetsTheClientAddress(t *testing.T) {
+	const version2 = "\r\n\r\n\x00\r\nQUIT\n"
 	withServer(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.Proxies = []string{"127.0.0.1"} }}, func(s *testServer) {
-		for header, want := range map[string]string{"PROXY TCP4 192.0.2.9 127.0.0.1 4000 110\r\n": "-ERR login requires encryption", "PROXY TCP4 127.0.0.9 127.0.0.1 4000 110\r\n": "+OK send password", "": ""} {
+		for header, want := range map[string]string{
+			"PROXY TCP4 192.0.2.9 127.0.0.1 4000 110\r\n":   "-ERR login requires encryption",
+			"PROXY TCP6 2001:db8::9 127.0.0.1 4000 110\r\n": "-ERR login requires encryption", // from nginx
+			"PROXY TCP4 127.0.0.9 127.0.0.1 4000 110\r\n":   "+OK send password",
+			version2 + "\x20\x11\x00\x00":                   "+OK send password", // a health check without addresses
+			"":                                              "",
+		} {
 			c := s.Dial(s.Service.POP3(), false)
 			io.WriteString(c, header+"USER jansen\r\nQUIT\r\n")
 			if response, _ := io.ReadAll(c); !strings.Contains(string(response), want) || want == "" && len(response) > 0 {

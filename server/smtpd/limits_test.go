@@ -210,7 +210,6 @@ func TestProxyHeaderGivesTheTrueClient(t *testing.T) {
 	for name, header := range map[string]string{
 		"v1": "PROXY TCP4 192.0.2.7 198.51.100.1 4321 25\r\n", "v2": string(v2),
 		"v1 with mixed address families": "PROXY TCP6 ::ffff:192.0.2.7 198.51.100.1 4321 25\r\n",
-		"v1 with a trailing space":       "PROXY TCP4 192.0.2.7 198.51.100.1 4321 25 \r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -16,6 +16,9 @@ const (
 	proxyBuffer  = 4 << 10
 )
 
+// nginx puts an IPv4 address into a TCP6 header if the client and the server use different address families.
+func init() { proxyproto.V1AcceptIPv4InTCP6 = true }
+
 // readProxy reads the PROXY protocol header that a load balancer must send first. It returns the real client
 // address and any bytes read past the header. The address is invalid for the balancer's own connections, such as
 // health checks.
