@@ -174,7 +174,13 @@ func (tc testCluster) rollOut(t *testing.T, build build, whileStopped func(*serv
 	t.Helper()
 	last := tc.leader(t)
 	order := append(slices.DeleteFunc(slices.Clone(tc), func(s *server) bool { return s == last }), last)
-	for _, s := range order {
+	usesObjects := last.Settings["objects.bucket"] != nil
+	for i, s := range order {
+		if s == last && i > 0 && usesObjects {
+			// A compaction renews the ownership marker, as the leader does by itself during a slower upgrade. The next
+			// leader would otherwise wait 70 seconds to prove that it is not a clone.
+			s.CLI("objects", "compact")
+		}
 		s.Stop()
 		s.useBuild(build)
 		whileStopped(s)
