@@ -63,12 +63,3 @@ func TestFailedExportDoesNotLookComplete(t *testing.T) {
 	}()
 	fx.server.ServeHTTP(w, r)
 }
-
-func TestExportHasNoFormulaAfterASemicolon(t *testing.T) {
-	row := exportedRow
-	row.Subject = `a; b;=1+1; @x;"-2`
-	fx := newFixture(t, map[string]any{"GET /history": []any{row}})
-	if _, text, _ := fx.request("/history?format=csv", nil); !strings.Contains(text, `a; b;'=1+1;' @x;'""-2`) {
-		t.Error(text)
-	}
-}

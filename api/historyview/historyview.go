@@ -4,7 +4,6 @@ package historyview
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,10 +11,6 @@ import (
 
 	"bsmtpd/api/wire"
 )
-
-// embeddedFormula matches a formula after a semicolon. In many locales, including Dutch, a spreadsheet starts a new cell
-// there. textfile.Writer escapes only the start of a field.
-var embeddedFormula = regexp.MustCompile(`;([ "\pC]*[-=+@＝＋－＠])`)
 
 // CSVHeader returns the names of the columns of CSVRow. They are part of the stable interface. extra names the
 // caller's own columns, which keep their position when a column is added.
@@ -32,11 +27,7 @@ func CSVRow(r *wire.HistoryRow, zone *time.Location, formatDelay func(time.Durat
 	}
 	join := func(addresses []string) string { return strings.Join(addresses, " ") }
 	cells := []string{r.Time.In(zone).Format(time.DateTime), r.ID, Sender(r), join(r.Recipients), size, Outcome(r, join, formatDelay), r.Subject, r.MessageID}
-	cells = append(append(cells, extra...), join(r.HeaderFrom))
-	for i := range cells {
-		cells[i] = embeddedFormula.ReplaceAllString(cells[i], ";'$1")
-	}
-	return cells
+	return append(append(cells, extra...), join(r.HeaderFrom))
 }
 
 // Sender returns the sender of r. For an aggregate of many attempts, it returns their number and client address.

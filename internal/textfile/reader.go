@@ -194,9 +194,9 @@ func (t *Reader) quote(cell string) string {
 func (t *Reader) parseCells(fields []string) ([]string, error) {
 	var out []string
 	for i, f := range fields {
-		s := Trim(strings.Clone(f))
-		text := unescapeCell(s)
-		if err := checkCell(s); err != nil && text == s && (i >= len(t.ignored) || !t.ignored[i]) {
+		text, err := unescapeCell(Trim(strings.Clone(f)))
+		isIgnored := i < len(t.ignored) && t.ignored[i]
+		if err != nil && !isIgnored {
 			if t.hideValues {
 				err = errors.New("a spreadsheet has damaged the value; export it again")
 			}

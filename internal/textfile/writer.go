@@ -3,6 +3,7 @@ package textfile
 import (
 	"encoding/csv"
 	"io"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 )
@@ -12,7 +13,18 @@ import (
 // that operators export.
 const formulaPrefixes = "=+-@\t\r\n＝＋－＠"
 
-// Writer writes CSV that is safe to open in a spreadsheet. It prefixes an apostrophe to any cell that could be
+// otherSeparators start a new cell in a spreadsheet that does not split at commas, even within a quoted field. The
+// semicolon is the default in many locales, including Dutch.
+const otherSeparators = ";\t\r\n"
+
+// embeddedFormula matches a formula after one of otherSeparators. It includes any apostrophes before the formula, so
+// that escaping can be reversed.
+var embeddedFormula = regexp.MustCompile(`([` + otherSeparators + `][ "\pC]*)('*[-=+@＝＋－＠])`)
+
+// escapedFormula matches the result of escaping an embeddedFormula.
+var escapedFormula = regexp.MustCompile(`([` + otherSeparators + `][ "\pC]*)'('*[-=+@＝＋－＠])`)
+
+// Writer writes CSV that is safe to open in a spreadsheet. It puts an apostrophe before any text that could be
 // taken for a formula, and Reader removes it.
 type Writer struct{ csv *csv.Writer }
 
@@ -23,9 +35,7 @@ func NewWriter(w io.Writer) *Writer { return &Writer{csv.NewWriter(w)} }
 func (w *Writer) Write(cells []string) error {
 	out := make([]string, len(cells))
 	for i, s := range cells {
-		if out[i] = s; needsEscape(s) {
-			out[i] = "'" + s
-		}
+		out[i] = escapeCell(s)
 	}
 	return w.csv.Write(out)
 }
@@ -36,11 +46,27 @@ func (w *Writer) Flush() error {
 	return w.csv.Error()
 }
 
-func unescapeCell(s string) string {
-	if rest, quoted := strings.CutPrefix(s, "'"); quoted && needsEscape(rest) {
-		return rest
+func escapeCell(s string) string {
+	if strings.ContainsAny(s, otherSeparators) {
+		s = embeddedFormula.ReplaceAllString(s, "$1'$2")
+	}
+	if needsEscape(s) {
+		return "'" + s
 	}
 	return s
+}
+
+// unescapeCell reverses escapeCell. It returns the error of checkCell, unless the cell is marked as intentional.
+func unescapeCell(s string) (text string, err error) {
+	if rest, quoted := strings.CutPrefix(s, "'"); quoted && needsEscape(rest) {
+		s = rest
+	} else {
+		err = checkCell(s)
+	}
+	if strings.ContainsAny(s, otherSeparators) {
+		s = escapedFormula.ReplaceAllString(s, "$1$2")
+	}
+	return s, err
 }
 
 // needsEscape reports whether s, ignoring leading apostrophes, resembles a formula or would be rejected by

@@ -2,25 +2,28 @@ package textfile
 
 import (
 	"encoding/csv"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
 
 func TestWriterEscapesFormulas(t *testing.T) {
-	cells := []string{`=HYPERLINK("http://evil.example";"click")`, "'=1", "+1", "-2", "@SUM(A1)", "it's fine", "'", "a=b", "''x", "\t=1", "\n=1", "＝1", "#N/A", "KÃ¶ln"}
+	cells := []string{`=HYPERLINK("http://evil.example";"click")`, "'=1", "+1", "-2", "@SUM(A1)", "it's fine", "'", "a=b", "''x", "\t=1", "\n=1", "＝1", "#N/A", "KÃ¶ln",
+		`"x;=1+1;"@jansen.example`, `a; b;;+1; @x;"-2`, "a;'=1", "a;''=1", "a;'b", "=1;=2", "a\n=1", "a;\t\u200b＝1", "KÃ¶ln;=1"}
 	var b strings.Builder
 	w := NewWriter(&b)
-	w.Write([]string{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n"})
+	w.Write(strings.Split("abcdefghijklmnopqrstuvwxyz"[:len(cells)], ""))
 	w.Write(cells)
 	w.Flush()
 	rows, err := csv.NewReader(strings.NewReader(b.String())).ReadAll()
 	if err != nil {
 		t.Fatal(err)
 	}
+	formula := regexp.MustCompile(`(^|[;\t\n])[ "\pC]*[-=+@＝]`)
 	for _, s := range rows[1] {
-		if strings.ContainsAny(s[:1], formulaPrefixes) {
-			t.Errorf("%q is a formula", s)
+		if formula.MatchString(s) {
+			t.Errorf("%q has a formula", s)
 		}
 	}
 	r, err := NewReader(strings.NewReader(b.String()), 1000, nil)
