@@ -2,6 +2,7 @@ package mailbox
 
 import (
 	"iter"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -101,6 +102,9 @@ func (s *Session) checkVisible(m *Message) error {
 	return err
 }
 
+// noticeID matches the Message-ID of the mail that every release of this server writes. One of its parts is a mail.ID.
+var noticeID = regexp.MustCompile(`^<([^@]+\.)?[0-9A-V]{13}[.@]`)
+
 // isNotice reports whether a mail system has generated the message on its own accord (RFC 3834 section 5). That includes
 // all mail that this server writes except DSNs: login links, quarantine links, digests, notices about abuse cases, and
 // reports about forwards, which describe other people's mail.
@@ -108,22 +112,21 @@ func (s *Session) checkVisible(m *Message) error {
 // The header decides, because a mark in the queue would be missing from the links and digests of earlier releases, and
 // from any that return through a forward, a move or MailMirror. A forged header hides only the forger's message.
 func (m *Message) isNotice() (bool, error) {
-	header, err := m.parseHeader("From", "Content-Type", "Auto-Submitted")
-	if err != nil || !hasPrefixFold(header.Get("Auto-Submitted"), "auto-generated") {
+	header, err := m.parseHeader("From", "Content-Type", "Auto-Submitted", "Message-ID")
+	if err != nil {
 		return false, err
 	}
+	if !hasPrefixFold(header.Get("Auto-Submitted"), "auto-generated") {
+		return false, nil
+	}
+	if noticeID.MatchString(strings.TrimSpace(header.Get("Message-ID"))) {
+		return true, nil
+	}
+	// A server that forwards a notice may give it a new Message-ID.
 	authors := header.Addresses("From")
 	fromMailSystem := len(authors) == 1 && hasPrefixFold(authors[0].Addr, "MAILER-DAEMON@")
 	isReport := hasPrefixFold(header.Get("Content-Type"), "multipart/report") // Sendmail marks its DSNs as auto-generated
-	if fromMailSystem && !isReport {
-		return true, nil
-	}
-	if !m.From.IsNull() {
-		return false, nil
-	}
-	// Only this server's own mail lacks a Received header. Looking for one may read from the object store.
-	header, err = m.parseHeader("Received")
-	return err == nil && header.Get("Received") == "", err
+	return fromMailSystem && !isReport, nil
 }
 
 // parseHeader returns a header that has at least the named fields.

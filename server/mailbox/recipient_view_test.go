@@ -19,6 +19,7 @@ func TestAnEmergencyInboxHidesNoticesButNotDSNs(t *testing.T) {
 		daemon    = "From: Mail Delivery System <MAILER-DAEMON@mail.example.net>\r\n"
 		person    = "From: bob@world.example\r\n"
 		generated = "Auto-Submitted: auto-generated\r\n"
+		reportID  = "Message-ID: <0MJ5QG0VVT000.dsn1x@mail.example.net>\r\n"
 		report    = "Content-Type: multipart/report; report-type=delivery-status; boundary=b\r\n"
 	)
 	withFixture(t, func(t *testing.T, fx *mailboxtest.Fixture) {
@@ -32,9 +33,11 @@ func TestAnEmergencyInboxHidesNoticesButNotDSNs(t *testing.T) {
 		}{
 			{"a login link", mail.Null, daemon + generated, true},
 			{"a digest that another server has forwarded", "srs@world.example", received + daemon + generated, true},
-			{"a notice with the secret reply address of an abuse case", mail.Null, "From: case-1-secret@mail.example.net\r\n" + generated, true},
-			{"a report about a forward", mail.Null, daemon + generated + report, true},
-			{"our DSN", mail.Null, daemon + "Auto-Submitted: auto-replied\r\n" + report, false},
+			{"a notice with the secret reply address of an abuse case", mail.Null, "From: case-1-secret@mail.example.net\r\n" + generated +
+				"Message-ID: <access.1.0MJ5QG0VVT000@mail.example.net>\r\n", true},
+			{"a report about a forward", mail.Null, daemon + generated + reportID + report, true},
+			{"such a report that another server has forwarded", mail.Null, received + daemon + generated + reportID + report, true},
+			{"our DSN", mail.Null, daemon + "Auto-Submitted: auto-replied\r\n" + reportID + report, false},
 			{"Sendmail's DSN", mail.Null, received + daemon + "Auto-Submitted: auto-generated (failure)\r\n" + report, false},
 			{"an out-of-office reply", mail.Null, received + person + generated, false},
 			{"a shop's receipt", "bob@world.example", received + person + generated, false},
