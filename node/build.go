@@ -236,7 +236,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		Advice: func(host string, reply mail.Reply) string { return n.delivery.Advice(host, reply) }, Usage: cl.Spool().UsageBreakdown,
 		LoginRetired: cl.Directory().LoginRetired, FormerMailbox: cl.Directory().FormerMailbox, Admit: cl.CheckIntake,
 		ReportHolder: cl.Relay().ReportHolder, ProviderDomains: cl.Directory().ProviderDomains, FollowsMX: n.outbound.FollowsMX,
-		IsSenderForged: n.filter.IsSenderForged, Protocol: cl.CommonProtocol,
+		IsSenderForged: n.filter.IsSenderForged, Protocol: cl.CommonProtocol, PartnerCanRead: n.noticeRouter().PartnerCanRead,
 	})
 	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
 		Recipients: n.noticeRouter().ForQueue})

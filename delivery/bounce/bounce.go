@@ -143,6 +143,9 @@ type Deps struct {
 	ReportHolder    func(mail.ForwardSource, mail.FailedCopy) (*directory.Account, mail.ForwardSource, error)
 	ProviderDomains []mail.Domain
 
+	// PartnerCanRead is notice.Router.PartnerCanRead.
+	PartnerCanRead func(mail.Address) bool
+
 	// IsSenderForged is filter.Filter.IsSenderForged.
 	IsSenderForged func(ctx context.Context, from mail.Address, arrived mail.Time, body io.Reader) bool
 	Protocol       func() (int, error) // returns the protocol version that the cluster may use

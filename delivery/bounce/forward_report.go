@@ -50,7 +50,7 @@ func (s *Service) sendReport(ctx context.Context, dsn spool.PendingDSN) error {
 	if len(targets) == 0 {
 		return s.discard(ctx, dsn, discardSender, "the mailbox is no longer forwarded")
 	}
-	n, err := s.composeSigned(ctx, dsn, mailgen.Locale(holder.Locale), false)
+	n, err := s.composeSignedReport(ctx, dsn, holder, targets)
 	if err != nil {
 		return fmt.Errorf("compose the report about the forward of %s: %w", dsn.Key.ID, err)
 	}
@@ -59,6 +59,26 @@ func (s *Service) sendReport(ctx context.Context, dsn spool.PendingDSN) error {
 		return fmt.Errorf("queue the report about the forward of %s: %w", dsn.Key.ID, err)
 	}
 	return nil
+}
+
+// composeSignedReport composes a report for its targets. A returned message is in a mailbox, which partners must not
+// read. Its header is therefore omitted if a partner could read the copy of the report that leaves that mailbox.
+func (s *Service) composeSignedReport(ctx context.Context, dsn spool.PendingDSN, holder *directory.Account, targets []spool.Target) (Notice, error) {
+	locale := mailgen.Locale(holder.Locale)
+	leavesMailbox := dsn.IsReturn() && len(targets) > 1
+	if !leavesMailbox || !s.deps.PartnerCanRead(cmp.Or(holder.Contact, postmasterOf(dsn.Report.Source))) {
+		return s.composeSigned(ctx, dsn, locale, false)
+	}
+	n, err := Compose(dsn, nil, s.options(locale))
+	if err == nil && s.deps.Sign != nil {
+		n.Body = append([]byte(s.deps.Sign(ctx, n.Body)), n.Body...)
+	}
+	return n, err
+}
+
+// postmasterOf returns the postmaster address in the domain of a forward.
+func postmasterOf(source mail.ForwardSource) mail.Address {
+	return mail.Address("postmaster@" + source.Forward.Domain())
 }
 
 // mailboxAddress returns the address of a user mailbox, or of an account's own mailbox.
@@ -87,7 +107,7 @@ func (s *Service) reportTargets(dsn *spool.PendingDSN, holder *directory.Account
 	case holder.Contact != "" || source.IsMailbox():
 		return s.addContact(mailbox, holder.Contact, dsn), nil
 	}
-	postmaster := s.addContact(nil, mail.Address("postmaster@"+source.Forward.Domain()), dsn)
+	postmaster := s.addContact(nil, postmasterOf(source), dsn)
 	isElsewhere := func(t spool.Target) bool { return t.Queue != spool.AccountQueue(holder.Login) }
 	return append(mailbox, slices.DeleteFunc(postmaster, isElsewhere)...), nil
 }

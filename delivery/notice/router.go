@@ -188,10 +188,19 @@ func (rt Router) ForAddress(to mail.Address) (Recipients, error) {
 // IsPrivate reports whether a quarantined message is hidden from partners, and a partner could read a digest sent
 // to rcpts.
 func (rt Router) IsPrivate(m *spool.Message, rcpts Recipients) bool {
+	isPushed := slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return rt.Directory.IsPushed(r.Address) })
+	return !isPushed && rt.isOpenToPartner(rcpts)
+}
+
+// PartnerCanRead reports whether a partner could read a notice sent to an address, or whether that is unknown.
+func (rt Router) PartnerCanRead(to mail.Address) bool {
+	rcpts, err := rt.To(to)
+	return err != nil || rt.isOpenToPartner(rcpts)
+}
+
+// isOpenToPartner reports whether mail for rcpts passes through a queue, a route or a forward that a partner controls.
+func (rt Router) isOpenToPartner(rcpts Recipients) bool {
 	dir := rt.Directory
-	if slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return dir.IsPushed(r.Address) }) {
-		return false
-	}
 	exposed := func(to mail.Address, forwarded bool) bool {
 		d, err := dir.Lookup(to)
 		if err != nil || d.Account == nil || d.InMailbox() && !forwarded {
