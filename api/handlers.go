@@ -34,7 +34,7 @@ func (s *Server) newAPI(mux *http.ServeMux) huma.API {
 		Formats:                      map[string]huma.Format{"application/json": lenientJSONFormat(), "json": lenientJSONFormat()},
 		DefaultFormat:                "application/json",
 		RejectUnknownQueryParameters: true,
-		Transformers:                 []huma.Transformer{endpoint.TransformError, endpoint.HideWords},
+		Transformers:                 []huma.Transformer{endpoint.TransformError},
 	})
 	a.UseMiddleware(s.checkScope, s.catchUp, s.recheckSession, s.checkAccount)
 	return a

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/filter/links"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
+	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/msgauth"
 )
@@ -120,7 +121,8 @@ func listingFindings(hits []probe.DomainHit, roles map[string]string, rcpt *reci
 		if isLink {
 			role = "a link"
 		}
-		f := policy.Finding{Stage: "domains", Score: h.Score, Note: fmt.Sprintf("listed domain: %s in %s is on %s", cmp.Or(h.Host, h.Name), role, h.List)}
+		name := mail.MarkContent(cmp.Or(h.Host, h.Name))
+		f := policy.Finding{Stage: "domains", Score: h.Score, Note: fmt.Sprintf("listed domain: %s in %s is on %s", name, role, h.List)}
 		if h.Category != "" {
 			f.Note += " as " + h.Category
 		}

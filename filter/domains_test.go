@@ -82,8 +82,8 @@ func TestListedHostsAreScored(t *testing.T) {
 			`<img src="https://shop.bakery.example/">`:                                    false,
 		} {
 			fx.sendExpect(externalIP, anna, "From: anna@world.example\r\nSubject: Bread\r\nContent-Type: text/html\r\n\r\n"+body+"\r\n", jansen, "250")
-			reason := fx.takeOne().decision.Reason
-			if strings.Contains(reason, "listed domain") != listed || listed && !strings.Contains(reason, "shop.bakery.example in a link") {
+			reason := fx.takeOne().markedReason
+			if strings.Contains(reason, "listed domain") != listed || listed && !strings.Contains(reason, "<|shop.bakery.example|> in a link") {
 				t.Errorf("%s: %s", body, reason)
 			}
 		}

@@ -80,6 +80,8 @@ type fixture struct {
 
 // storedCopy is one queue's copy of a message, as it will be pushed.
 type storedCopy struct {
+	markedReason string // decision.Reason lacks the marks
+
 	queue    spool.QueueName
 	to       []mail.Recipient
 	data     string
@@ -254,6 +256,8 @@ func (fx *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.R
 				c.data = a.Copies[i].PrependHeaders + data.String()[a.Copies[i].SkipBytes:]
 			}
 			c.decision, c.copy = hist.Decisions[i], a.Copies[i]
+			c.markedReason = c.decision.Reason
+			c.decision.Reason = mail.RevealContent(c.markedReason)
 			fx.assertKnownCause(&history.Attempt{Verdict: c.decision.Verdict, Reason: c.decision.Reason, Cause: c.decision.Cause})
 		}
 		fx.copies = append(fx.copies, c)

@@ -190,8 +190,10 @@ func (sc *messageScan) checkLists(ctx context.Context) {
 		case a.Allowed():
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Allowed, Note: describeEntry(a.Entry)})
 		case a.Blocked():
+			entry := *a.Entry
+			entry.Pattern = lists.Pattern(mail.MarkContent(entry.Pattern)) // the envelope has passed, so this is the From address
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Forced, Action: sc.blockedVerdict(ctx, rcpt, verified),
-				Cause: policy.CauseBlocked, TempError: mayPass, Note: describeEntry(a.Entry), Reply: blockReply(a.Entry)})
+				Cause: policy.CauseBlocked, TempError: mayPass, Note: describeEntry(&entry), Reply: blockReply(&entry)})
 		case rcpt.allowIfVerified: // the allow entry did not apply, so run the DNSBL check skipped at RCPT
 			if reply, listed := sc.checkDNSBL(ctx); listed {
 				sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Forced, Action: policy.Reject,

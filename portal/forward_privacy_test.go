@@ -55,12 +55,17 @@ type forwardingFirm struct {
 	submission string            // the address of the relay listener
 }
 
-func startForwardingFirm(t *testing.T) *forwardingFirm {
+// startForwardingFirm starts the node. settings holds pairs of a key and a value.
+func startForwardingFirm(t *testing.T, settings ...string) *forwardingFirm {
 	remote := startQuotingServer(t)
 	fx := &forwardingFirm{passwords: map[string]string{}, submission: harness.FreeAddr(t, "127.0.0.1")}
-	fx.nodeFixture = startNode(t, map[string]string{"delivery.smarthost": remote, "relay.listen": fx.submission,
+	overrides := map[string]string{"delivery.smarthost": remote, "relay.listen": fx.submission,
 		"relay.srs_domain": "srs.example", "filter.defaults": "greylist=off,recipients=off,certain-spam=quarantine",
-		"api.rate_limit.customer": "0", "api.rate_limit.partner": "0"})
+		"api.rate_limit.customer": "0", "api.rate_limit.partner": "0"}
+	for pair := range slices.Chunk(settings, 2) {
+		overrides[pair[0]] = pair[1]
+	}
+	fx.nodeFixture = startNode(t, overrides)
 	ctx := t.Context()
 	fx.passwords["acme"] = fx.addUser("acme", "partner")
 	for _, login := range []mail.Login{"firm", "other"} {
@@ -86,14 +91,19 @@ func startForwardingFirm(t *testing.T) *forwardingFirm {
 	return fx
 }
 
-// session returns an API client that is logged in with the given name.
-func (fx *forwardingFirm) session(name string) *client.Client {
+// token logs in with the given name, and returns the session's token.
+func (fx *forwardingFirm) token(name string) string {
 	anonymous, err := client.URL(host.System().Net, "http://"+fx.addr, "")
 	fx.must(nil, err)
 	defer anonymous.Close()
 	in, err := anonymous.LogIn(fx.t.Context(), wire.LogIn{Name: name, Password: fx.passwords[name]})
 	fx.must(nil, err)
-	c, err := client.URL(host.System().Net, "http://"+fx.addr, in.Token)
+	return in.Token
+}
+
+// session returns an API client that is logged in with the given name.
+func (fx *forwardingFirm) session(name string) *client.Client {
+	c, err := client.URL(host.System().Net, "http://"+fx.addr, fx.token(name))
 	fx.must(nil, err)
 	fx.t.Cleanup(func() { c.Close() })
 	return c

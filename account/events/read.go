@@ -73,11 +73,14 @@ func (r Reader) skipLost(f *Feed, p *Page) (err error) {
 }
 
 // decodeEvent decodes an event record. It turns a corrupt record into a Gap, so that later events stay readable.
+// It hides quoted content, because read-only tokens, partners and webhooks get the events.
 func decodeEvent(value []byte, number uint64) (e Event) {
 	if kv.Decode(value, &e) != nil {
 		e = Event{Kind: Gap, State: GapDropped, Count: 1}
 	}
 	e.Position = Position{Number: number, At: e.At}
+	e.Reason = mail.HideContent(e.Reason)
+	e.Reply = mail.HideContent(e.Reply)
 	return e
 }
 

@@ -163,7 +163,7 @@ func (f *finder) addAccount(login mail.Login, reason string) {
 // findMessage searches for an ID in the history, and then in the queues, because locally generated notices have no
 // history entry.
 func (f *finder) findMessage(id history.AttemptID) error {
-	entries, err := f.h.Node.History().Lookup(id, "")
+	entries, err := f.h.History.ReaderFor(endpoint.CallerOf(f.ctx)).Lookup(id, "")
 	if err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func (f *finder) searchHistory(description string, q *history.Query, all params)
 	if err := f.h.History.SelectLogins(q); err != nil {
 		return err
 	}
-	page, err := f.h.Node.History().Search(q, history.Cursor{}, maxAttemptScan)
+	page, err := f.h.History.ReaderFor(endpoint.CallerOf(f.ctx)).Search(q, history.Cursor{}, maxAttemptScan)
 	rows := make([]wire.HistoryRow, 0, len(page.Entries))
 	for i := range page.Entries {
 		rows = append(rows, f.row(q, &page.Entries[i]))

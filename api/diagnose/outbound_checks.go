@@ -224,7 +224,7 @@ func (e *outboundExplainer) checkRejections() ([]wire.Check, error) {
 		if r.Reply.Permanent() && !loginFailure && !isFromUnknownIP(&r) && !e.isReputationRestored(&r) {
 			v = wire.Bad
 		}
-		replyText, advice := r.Reply.String(), rejectionAdvice(&r)
+		replyText, advice := mail.HideContent(r.Reply.String()), rejectionAdvice(&r)
 		if v == wire.Warn && r.Reply.Permanent() && !isRetryable(&r) {
 			advice = "sending is allowed again; the rejected mail bounced, so users must resend it"
 		}

@@ -134,12 +134,6 @@ func ClientAddr(ctx context.Context) netip.Addr {
 	return a
 }
 
-// CanSeeQuarantinedContent reports whether the caller may read the subjects and previews of the quarantined mail that
-// it can list.
-func (c Caller) CanSeeQuarantinedContent() bool {
-	return c.Scope == ScopeQuarantine || c.Scope.Allows(ScopeAdmin)
-}
-
 // IsSupport reports whether the caller has the rights of the support role: ScopeHelpdesk and the endpoints with
 // ForSupport. It is false while the user views the portal as a customer.
 func (c Caller) IsSupport() bool { return c.Scope == ScopeHelpdesk && c.Role == string(users.Support) }
@@ -150,31 +144,6 @@ func (c Caller) ReleasesSpam() bool {
 		return true
 	}
 	return c.Scope == ScopeHelpdesk && c.HelpdeskRelease
-}
-
-// CanSeeHistorySubjects reports whether the caller may see and search the subjects in the history. Subjects are message
-// content. Partners are excluded because the history also covers outbound mail and mail for the customer's mailbox.
-func (c Caller) CanSeeHistorySubjects() bool { return c.Scope.Allows(ScopeAdmin) && c.Partner == "" }
-
-// CanSeeSubjectsOf reports whether the caller may see the subjects in the history of a login. An owner sees the history
-// of its user mailboxes, but not their content.
-func (c Caller) CanSeeSubjectsOf(login mail.Login) bool {
-	return c.CanSeeHistorySubjects() && (c.Account == "" || c.Account == login)
-}
-
-// HistoryFromAccess returns what the caller may do with the From addresses in the history. recorded is the setting
-// history.subjects. From follows the rules for subjects, except that the help desk and support may match a complete
-// address. They cannot while they view the portal as a customer.
-func (c Caller) HistoryFromAccess(recorded bool) wire.FromAccess {
-	switch {
-	case !recorded:
-		return wire.FromOff
-	case c.CanSeeHistorySubjects():
-		return wire.FromFull
-	case c.HasHelpdeskRole() && c.Account == "":
-		return wire.FromAddress
-	}
-	return wire.FromHidden
 }
 
 // CanSeeDeleted reports whether the caller may see and restore mail that customers have deleted.

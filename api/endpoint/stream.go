@@ -56,10 +56,6 @@ func (s *Streamer) StreamFlush(f func(emit func(any) error, flush func()) error)
 			if err := checkRevoked(ctx.Context()); err != nil {
 				return err
 			}
-			v, err := HideWords(ctx, "", v)
-			if err != nil {
-				return err
-			}
 			return out.emit(v)
 		}
 		if err := cmp.Or(f(emit, out.Flush), checkRevoked(ctx.Context())); err != nil && out.err == nil {

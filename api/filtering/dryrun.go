@@ -157,6 +157,7 @@ func messageFromBytes(b []byte) policy.Message {
 	return policy.Message{Open: func() io.Reader { return bytes.NewReader(b) }, Size: int64(len(b))}
 }
 
+// dryRunToWire converts a result with the content that it quotes, because the caller has supplied the message.
 func dryRunToWire(result *policy.DryRunResult) wire.FilterTestResult {
 	out := wire.FilterTestResult{Helo: result.Client.Helo, From: cmp.Or(string(result.Client.From), wire.NullSender), To: string(result.To), Account: result.Login, Guessed: result.FromHeader,
 		Filtered: result.Filtered, Stages: make([]wire.FilterStage, 0, len(result.Steps))}
@@ -167,9 +168,9 @@ func dryRunToWire(result *policy.DryRunResult) wire.FilterTestResult {
 		out.Reply = r.String()
 	}
 	if result.Filtered {
-		out.Verdict, out.Score, out.Why = result.Verdict.String(), endpoint.RoundTenth(result.Score), result.Reason
+		out.Verdict, out.Score, out.Why = result.Verdict.String(), endpoint.RoundTenth(result.Score), mail.RevealContent(result.Reason)
 		if result.Reply.Code != 0 {
-			out.Answer = result.Reply.String()
+			out.Answer = mail.RevealContent(result.Reply.String())
 		} else {
 			out.Fields = result.PrependHeaders
 		}
@@ -183,6 +184,7 @@ func dryRunToWire(result *policy.DryRunResult) wire.FilterTestResult {
 		}
 		for _, f := range step.Findings {
 			stage.Score += f.Score
+			f.Note = mail.RevealContent(f.Note)
 			note := f.Note
 			if f.Class == policy.HasFile {
 				note += " [" + f.Setting + "]"

@@ -166,7 +166,7 @@ func (h *SessionHandler) getMe(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	c := endpoint.CallerOf(ctx)
 	out := wire.Me{Name: c.Name, Role: c.Role, Account: c.Account, Address: cmp.Or(c.Address, c.Mailbox), Scope: string(c.Scope)}
 	out.ReleasesSpam = c.ReleasesSpam()
-	out.HistorySubjects = h.KeepSubjects() && c.CanSeeHistorySubjects()
+	out.HistorySubjects = h.KeepSubjects() && c.CanReadHistoryOf(c.Account)
 	out.HistoryFrom = c.HistoryFromAccess(h.KeepSubjects())
 	if session := c.Session; session != nil {
 		out.Since, out.Until, out.From, out.Session = session.Since.Std(), session.Expires.Std(), session.ClientAddr, hex.EncodeToString(session.Digest[:])

@@ -45,7 +45,6 @@ func (h *QuarantineHandler) listQuarantine(ctx context.Context, in *struct {
 		return nil, err
 	}
 	c := endpoint.CallerOf(ctx)
-	preview := in.Preview && c.CanSeeQuarantinedContent()
 	m, err := h.Search.newMatcher(c, &in.Filter, h.Node.Now().Std())
 	if err != nil {
 		return nil, err
@@ -53,7 +52,7 @@ func (h *QuarantineHandler) listQuarantine(ctx context.Context, in *struct {
 	m.newestFirst = in.Order == "newest"
 	return h.Messages.listMatches(m, &in.Filter, in.After, in.Limit, func(match *Hit) any {
 		out := h.quarantinedToWire(c, match)
-		if preview {
+		if in.Preview && c.CanReadContent(match.Queue.Login(), endpoint.InQuarantine) {
 			_ = h.addPreview(&match.Message, out) // an unreadable message is listed without a preview
 		}
 		return out
@@ -80,6 +79,7 @@ func SignalsToWire(signals []policy.Signal) (out []wire.Signal) {
 
 func (h *QuarantineHandler) quarantinedToWire(c endpoint.Caller, match *Hit) *wire.Quarantined {
 	sum, _, _, _ := policy.CutSummary(match.PrependHeaders)
+	sum.Reason = mail.ShowContent(sum.MarkedReason, c.CanReadContent(match.Queue.Login(), endpoint.InQuarantine))
 	why := sum.Explain()
 	out := &wire.Quarantined{QueueID: match.ID.String(), Account: match.Queue.Login(), Sender: senderOf(&match.Message), Size: match.Size,
 		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score,

@@ -286,7 +286,7 @@ func (h *ActionHandler) releasedHeaders(msg *spool.Message, keys []policy.Key, b
 	sum.Verdict, sum.Node, sum.At = policy.Accept, h.NodeName, h.Node.Now()
 	reason := "released by " + by
 	if sum.Reason != "" {
-		reason += "; quarantined for: " + sum.Reason
+		reason += "; quarantined for: " + sum.MarkedReason
 	}
 	sum.Reason = reason
 	return before + sum.Header(keys[0], policy.IdentityOf(header.Get)) + after, nil

@@ -21,7 +21,7 @@ func (m *Matcher) setSubject(c endpoint.Caller, text string) error {
 		return nil
 	case m.State != wire.StateQuarantine:
 		return mail.Fail(mail.Invalid, "only quarantined mail can be searched by subject")
-	case !c.CanSeeQuarantinedContent():
+	case !c.CanReadContent(c.Account, endpoint.InQuarantine):
 		return mail.Fail(mail.Denied, "subjects are message content, which "+c.Name+" may not search")
 	case m.subject == "": // it would select every message
 		return mail.Fail(mail.Invalid, "the subject to search for is blank")

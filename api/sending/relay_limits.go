@@ -97,7 +97,7 @@ func reputationToWire(rep *relay.Reputation, now mail.Time) *wire.RelayStatus {
 		if evidence.Kind == relay.Complaint && out.Complaints > 0 {
 			out.LatestComplaint = evidence.Detail
 		}
-		out.Evidence = append(out.Evidence, wire.RelayEvidence{What: evidence.Kind.String(), Words: evidence.Detail, At: evidence.At.Std(), Times: evidence.Count})
+		out.Evidence = append(out.Evidence, wire.RelayEvidence{What: evidence.Kind.String(), Words: mail.HideContent(evidence.Detail), At: evidence.At.Std(), Times: evidence.Count})
 	}
 	return out
 }

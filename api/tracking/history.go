@@ -69,7 +69,7 @@ func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
 			if in.Limit > 0 {
 				pageSize = min(pageSize, remaining)
 			}
-			page, err := h.Node.History().Search(q, cursor, pageSize)
+			page, err := h.ReaderFor(endpoint.CallerOf(ctx)).Search(q, cursor, pageSize)
 			if err != nil {
 				return err
 			}
@@ -89,6 +89,11 @@ func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
 		}
 		return ctx.Err()
 	}), nil
+}
+
+// ReaderFor returns a reader of the history that shows the quoted content that a caller may read.
+func (h *HistoryHandler) ReaderFor(c endpoint.Caller) history.Reader {
+	return h.Node.History().ShowingContent(c.CanReadHistoryOf)
 }
 
 func parseHistoryCursor(text string) (c history.Cursor, err error) {
@@ -143,7 +148,7 @@ func (h *HistoryHandler) buildQuery(c endpoint.Caller, f *wire.HistoryFilter) (*
 		return nil, err
 	}
 	h.MatchHeaderFrom(c, q)
-	if c.Account != "" && q.Subject != "" { // see Caller.CanSeeSubjectsOf
+	if c.Account != "" && q.Subject != "" { // see Caller.CanReadContent
 		return q, nil
 	}
 	return q, h.SelectLogins(q)
@@ -159,7 +164,7 @@ func (h *HistoryHandler) addHeaderConditions(c endpoint.Caller, f *wire.HistoryF
 		return nil
 	case !h.KeepSubjects():
 		return mail.Fail(mail.Invalid, "subjects are not recorded in the history; an operator can enable that with the setting history.subjects")
-	case !c.CanSeeHistorySubjects():
+	case !c.CanReadHistoryOf(c.Account):
 		return mail.Fail(mail.Denied, "subjects are message content, which "+c.Name+" may not search")
 	case q.Subject == "":
 		return mail.Fail(mail.Invalid, "the subject to search for is blank")
@@ -234,7 +239,7 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	entries, err := h.Node.History().Lookup(attemptID, account, mailboxes...)
+	entries, err := h.ReaderFor(endpoint.CallerOf(ctx)).Lookup(attemptID, account, mailboxes...)
 	if err != nil {
 		return nil, err
 	}
@@ -299,7 +304,7 @@ func (h *HistoryHandler) mirroredDomains(e *history.Entry, row *wire.HistoryRow)
 func (h *HistoryHandler) historyRow(c endpoint.Caller, q *history.Query, e *history.Entry) wire.HistoryRow {
 	out := h.Row(e)
 	out.HeaderFrom = h.HeaderFrom(c, q, e)
-	if h.KeepSubjects() && c.CanSeeSubjectsOf(e.Login) {
+	if h.KeepSubjects() && c.CanReadHistoryOf(e.Login) {
 		out.Subject = e.Headers.Subject
 	}
 	return out

@@ -18,7 +18,7 @@ func (h *HistoryHandler) FromAccess(c endpoint.Caller) wire.FromAccess {
 func (h *HistoryHandler) MatchHeaderFrom(c endpoint.Caller, q *history.Query) {
 	switch h.FromAccess(c) {
 	case wire.FromFull:
-		q.HeaderFrom = history.FromMatching{Addresses: true, Patterns: true, Login: c.Account} // see Caller.CanSeeSubjectsOf
+		q.HeaderFrom = history.FromMatching{Addresses: true, Patterns: true, Login: c.Account} // see Caller.CanReadContent
 	case wire.FromAddress:
 		q.HeaderFrom = history.FromMatching{Addresses: true}
 	}
@@ -28,7 +28,7 @@ func (h *HistoryHandler) MatchHeaderFrom(c endpoint.Caller, q *history.Query) {
 // nil. A caller with wire.FromAddress gets only the addresses that they named in it.
 func (h *HistoryHandler) HeaderFrom(c endpoint.Caller, q *history.Query, e *history.Entry) (visible []string) {
 	access := h.FromAccess(c)
-	if access == wire.FromFull && c.CanSeeSubjectsOf(e.Login) {
+	if access == wire.FromFull && c.CanReadHistoryOf(e.Login) {
 		return e.Headers.FromAddresses()
 	}
 	if access != wire.FromAddress || q == nil {

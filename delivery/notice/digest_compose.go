@@ -169,7 +169,10 @@ func itemLines(placeholders []string) (names []string) {
 func (d *Digester) itemPlaceholders(item *digestItem, rcpts Recipients, catalog map[string]string, locale mailgen.Locale) []string {
 	formatTime := func(t mail.Time) string { return t.Std().In(d.deps.Zone).Format("2006-01-02 15:04 MST") }
 	var subject, from, excerpt string
-	if d.deps.IsPrivate == nil || !d.deps.IsPrivate(&item.Message, rcpts) {
+	mayRead := d.deps.IsPrivate == nil || !d.deps.IsPrivate(&item.Message, rcpts)
+	summary := item.summary
+	summary.Reason = mail.ShowContent(summary.MarkedReason, mayRead)
+	if mayRead {
 		subject, from, excerpt = d.preview(&item.Message)
 		subject = cmp.Or(subject, catalog["digest-no-subject"])
 	}
@@ -193,7 +196,7 @@ func (d *Digester) itemPlaceholders(item *digestItem, rcpts Recipients, catalog 
 	}
 	return []string{
 		"{subject}", subject, "{from}", from, "{sender}", sender, "{to}", strings.Join(to, ", "), "{when}", formatTime(item.Arrived),
-		"{why}", cmp.Or(quarantineReason(item.summary, locale), catalog["digest-no-reason"]), "{preview}", excerpt, "{until}", until,
+		"{why}", cmp.Or(quarantineReason(summary, locale), catalog["digest-no-reason"]), "{preview}", excerpt, "{until}", until,
 	}
 }
 

@@ -502,12 +502,12 @@ func TestMailingListDigestIsListed(t *testing.T) {
 
 func TestADigestDoesNotQuotePrivateMail(t *testing.T) {
 	withDigester(t, func(_ context.Context, f *digestFixture) {
-		id := f.quarantine("", "", "From: SECRET <a@b.example>\r\nSubject: SECRET\r\n\r\nSECRET\r\n")
+		id := f.quarantine("", ours.MarkContent("SECRET"), "From: SECRET <a@b.example>\r\nSubject: SECRET\r\n\r\nSECRET\r\n")
 		f.quarantined[0].To[0].Address = "private@provider.example"
-		f.quarantine("", "", "Subject: PUBLIC\r\n\r\ntext\r\n")
+		f.quarantine("", ours.MarkContent("PUBLIC"), "Subject: PUBLIC\r\n\r\ntext\r\n")
 		f.advanceTo("08:00")
 		f.wantDigests(1, "in the morning")
-		if _, text := f.readDigest(0); strings.Contains(text, "SECRET") || !strings.Contains(text, "PUBLIC") || !strings.Contains(text, id.String()) {
+		if _, text := f.readDigest(0); strings.Contains(text, "SECRET") || strings.Count(text, " PUBLIC") != 2 || !strings.Contains(text, id.String()) {
 			f.Error(text)
 		}
 	})

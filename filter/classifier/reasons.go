@@ -2,11 +2,9 @@ package classifier
 
 import (
 	"strings"
-)
 
-// QuotedWordsMarker precedes the words that a reason quotes from a message, each in single quotes. The API uses it to hide
-// them from the help desk, also in stored replies and bounces, so it must not change.
-const QuotedWordsMarker = "words: "
+	"bsmtpd/mail"
+)
 
 // Limits on the words and traits listed in Result.Reasons.
 const (
@@ -80,7 +78,7 @@ func (e *extractor) reasons(spam bool, similarity, tokenScore float64) []string 
 		b.WriteString("'" + strings.Join(strings.Fields(strings.ToLower(w.text)), " ") + "'")
 	}
 	if b.Len() > 0 {
-		reasons = append(reasons, QuotedWordsMarker+b.String())
+		reasons = append(reasons, mail.MarkContent("words: "+b.String()))
 	}
 	for _, s := range e.traitReasons[class][:maxTraitReasons] {
 		if s.weight > 0 {

@@ -55,7 +55,7 @@ func (tx *transaction) scan(ctx context.Context) error {
 		return reject("unscanned", policy.CauseUnscanned, 552, mail.Status{5, 3, 4},
 			"the message is too large or too complex for the virus scanner and was not sent; split the files up or share them another way", res.Reason)
 	case res.Verdict == policy.Reject:
-		tx.reportAbuse(relay.SentSpam, res.Reason)
+		tx.reportAbuse(relay.SentSpam, mail.HideContent(res.Reason)) // staff, partners and the account's contact see the evidence
 		return reject("spam", policy.CauseSentSpam, 550, mail.Status{5, 7, 1}, "the message looks like spam and was not sent; "+
 			"if you did not write it, your server or password is compromised, so change the password; "+
 			"otherwise reword the message or contact your provider", res.Reason)

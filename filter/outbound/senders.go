@@ -63,8 +63,8 @@ func (c *Checker) rejectColleagues(user *directory.Account, place string, addres
 			a = "@" + mail.Address(a.Domain())
 		}
 		return reject("relay", policy.CauseNotAllowed, 550, mail.Status{5, 7, 1},
-			fmt.Sprintf("<%s>: not allowed as your %s; send as %s, or ask the administrator of account %s to let you use this address",
-				a, place, user.PrimaryAddress(), user.Owner), "")
+			fmt.Sprintf("%s: not allowed as your %s; send as %s, or ask the administrator of account %s to let you use this address",
+				mail.MarkContent("<"+a+">"), place, user.PrimaryAddress(), user.Owner), "")
 	}
 	return nil
 }

@@ -66,7 +66,7 @@ func TestAMailboxUserCannotNameAColleagueInAHeader(t *testing.T) {
 	} {
 		open := func() io.Reader { return strings.NewReader(header + "\r\n\r\n") }
 		err := fx.checker.CheckAuthors(relay.Envelope{Client: relay.Client{Login: "anna"}}, open)
-		if r := (*policy.Rejection)(nil); want == "" && err != nil || want != "" && (!errors.As(err, &r) || !strings.Contains(r.Text, want) || strings.Contains(r.Text, "\n")) {
+		if r := (*policy.Rejection)(nil); want == "" && err != nil || want != "" && (!errors.As(err, &r) || !strings.Contains(mail.RevealContent(r.Text), want) || strings.Contains(r.Text, "\n")) {
 			t.Errorf("%.80q: %v, want %q", header, err, want)
 		}
 		if err := fx.checker.CheckAuthors(relay.Envelope{Client: relay.Client{Login: "jansen"}}, open); err != nil {

@@ -105,7 +105,8 @@ func formatFileGroups(groups []fileGroup, shown []int, total int) string {
 		if shown[i] > 1 {
 			text += ": each"
 		}
-		out = append(out, strings.TrimSpace(text+" "+g.desc)+" ["+g.setting+"]")
+		// A description can quote too, such as the name of a macro.
+		out = append(out, mail.MarkContent(strings.TrimSpace(text+" "+g.desc))+" ["+g.setting+"]")
 	}
 	if total > 0 {
 		out = append(out, fmt.Sprintf("and %d more", total))

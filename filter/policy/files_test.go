@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"bsmtpd/mail"
 )
 
 func fileFinding(file, desc, setting string) Finding {
@@ -29,13 +31,13 @@ func TestEachBadFileIsNamedWithItsSetting(t *testing.T) {
 		{[]Finding{{Class: HasFile, Setting: "windows-programs", Note: "b.exe is a Windows program"}}, Quarantine, "b.exe is a Windows program [windows-programs]"},
 	} {
 		r := rules.Decide(c.findings)
-		if r.Verdict != c.want || r.Reason != c.reason {
+		if r.Verdict != c.want || mail.RevealContent(r.Reason) != c.reason {
 			t.Errorf("%v: %s, %q; want %s, %q", c.findings, r.Verdict, r.Reason, c.want, c.reason)
 		}
 		if r.Verdict != Reject && r.Reply.Code != 0 {
 			t.Errorf("%v: not rejected, but the reply is %s", c.findings, r.Reply)
 		}
-		if r.Verdict == Reject && r.Reply.String() != "550 5.7.1 the recipient does not accept this file type: "+c.reason {
+		if r.Verdict == Reject && r.Reply.String() != "550 5.7.1 the recipient does not accept this file type: "+r.Reason {
 			t.Errorf("reply = %q", r.Reply)
 		}
 	}
@@ -51,7 +53,7 @@ func TestManyBadFilesFitIntoOneReplyAndOneRow(t *testing.T) {
 	}
 	findings = append(findings, fileFinding("last.hta", "is an HTML application", "html-applications"))
 	r := rules.Decide(findings)
-	if len(r.Reason) > maxFileReasonLen || r.Files != "windows-programs,html-applications" || !strings.Contains(r.Reason, "0.exe") || !strings.HasSuffix(r.Reason, "and 97 more") {
+	if len(r.Reason) > maxFileReasonLen || r.Files != "windows-programs,html-applications" || !strings.Contains(r.Reason, "0.exe") || !strings.HasSuffix(r.Reason, "and 98 more") {
 		t.Errorf("%d bytes: %s", len(r.Reason), r.Reason)
 	}
 	if s := r.Reply.String(); len(s) > 500 || strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' }) {
@@ -69,8 +71,8 @@ func TestNamesWithAccentsSurviveInTheSummary(t *testing.T) {
 	} {
 		line := Summary{Verdict: Quarantine, Category: CategoryFile, Reason: reason}.Header(key, MessageIdentity{})
 		s, _, _, _ := CutSummary(line)
-		if s.Reason != reason {
-			t.Errorf("%q came back as %q of\n%s", reason, s.Reason, line)
+		if s.MarkedReason != reason {
+			t.Errorf("%q came back as %q of\n%s", reason, s.MarkedReason, line)
 		}
 		for l := range strings.Lines(line) {
 			if len(l) > 100 || strings.ContainsFunc(l, func(r rune) bool { return r > '~' }) {

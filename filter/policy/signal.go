@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"bsmtpd/mail"
 )
 
 // Signal is one contribution to a spam score. The Note of a scored Finding has the form "NAME: DETAIL" or "NAME".
@@ -86,23 +88,27 @@ func FormatSignals(signals []Signal) string {
 }
 
 // signalsForSender lists the signals that an SMTP reply may reveal. It omits those in the message's favor and the
-// details of the sender stage, which would disclose the account's correspondents and other domains.
+// details of the sender stage, which would disclose the account's correspondents and other domains. It also omits the
+// classifier's words, because every server on the way back logs the reply.
 func signalsForSender(findings []Finding) string { //textmatch: splits the format NAME: DETAIL
 	findings = slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return f.Score < 0 })
 	for i := range findings {
-		if f := &findings[i]; f.Stage == SenderStage {
+		switch f := &findings[i]; f.Stage {
+		case SenderStage:
 			f.Note, _, _ = strings.Cut(f.Note, ": ")
+		case "words":
+			f.Note = ""
 		}
 	}
 	return FormatSignals(Signals(findings))
 }
 
-// shorten cuts s to at most limit bytes, and marks the cut.
+// shorten cuts s to about limit bytes, and marks the cut.
 func shorten(s string, limit int) string {
 	if len(s) <= limit {
 		return s
 	}
-	return strings.ToValidUTF8(s[:limit-len("...")], "") + "..."
+	return mail.CloseContent(strings.ToValidUTF8(s[:limit-len("...")], "") + "...")
 }
 
 // signalText matches the first signal in a list. The summary header has square brackets in place of parentheses. A

@@ -16,7 +16,7 @@ func TestSignalsSurviveTheHistoryAndTheHeader(t *testing.T) {
 	}))
 	header, _, _, _ := CutSummary(Summary{Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, MessageIdentity{}))
 	withCallout, _ := WithCalloutRefusal(reason, "a@b.example", "554 no")
-	for _, text := range []string{reason, header.Reason, withCallout} {
+	for _, text := range []string{reason, header.MarkedReason, withCallout} {
 		got := parseSignals(text)
 		if len(got) != 3 || got[0].Name != ContentSignal || got[0].Points != 7 || !strings.HasPrefix(got[0].Detail, "words: 'pills'") ||
 			!slices.Equal(got[1:], []Signal{{"invalid HELO", "x 9.9, SPF pass", 0.7}, {"DMARC pass", "shop.example", -0.5}}) {

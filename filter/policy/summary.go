@@ -32,13 +32,15 @@ type Summary struct {
 	Score    float64
 	Node     string
 	At       mail.Time
-	Reason   string
+	Reason   string      // Header stores it with its marks; CutSummary hides the marked content
 	Cause    Cause       // empty with the verdict Accept, and in headers of release 1.1 and earlier
 	Files    string      // as in Decision
 	Domain   mail.Domain // recipient domain of this copy; empty if there are several
 	Category Category
 	Junk     bool // with the verdict Tag: a mailbox files the message in Junk; see spool.Message.IsJunk
 	Forged   bool // with the verdict Tag: the envelope sender is forged; see spool.DSNPolicyVersion
+
+	MarkedReason string // set by CutSummary: the stored reason, for mail.ShowContent
 
 	Base ScoreBase // with the verdict Accept
 
@@ -267,9 +269,10 @@ func CutSummary(headers string) (s Summary, before, after string, found bool) {
 	value := headers[len(before)+len(SummaryHeader)+1 : len(headers)-len(after)]
 	params, reason, _, _ := splitSummary(value)
 	s = parseSummary(params)
-	if s.Reason = decodeWords(reason); s.Category == CategoryFile {
-		s.Reason = strings.ReplaceAll(s.Reason, " > ", PathSeparator)
+	if s.MarkedReason = decodeWords(reason); s.Category == CategoryFile {
+		s.MarkedReason = strings.ReplaceAll(s.MarkedReason, " > ", PathSeparator)
 	}
+	s.Reason = mail.HideContent(s.MarkedReason)
 	return s, before, after, true
 }
 

@@ -57,7 +57,7 @@ type Finding struct {
 	// verdict, if set
 	Action    Verdict
 	TempError bool   // a DNS failure left this uncertain, so a rejection that depends on it becomes a deferral
-	Note      string // short description for the history and the summary header; for Scored, see Signal
+	Note      string // for the history and the summary header; see mail.MarkContent and, for Scored, Signal
 
 	Abstained bool       // for Scored: the classifier lacks the language of the message
 	Cause     Cause      // for Forced; the other classes imply their cause
@@ -72,7 +72,7 @@ type Finding struct {
 type Decision struct {
 	Verdict  Verdict
 	Score    float64
-	Reason   string     // describes the deciding findings
+	Reason   string     // describes the deciding findings; like Reply, it may have marked content
 	Reply    mail.Reply // for Reject and Defer
 	Category Category   // for quarantined and rejected mail, and for accepted mail that is marked as unscanned
 

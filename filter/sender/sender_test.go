@@ -73,6 +73,9 @@ func TestScore(t *testing.T) {
 		}
 		got := policy.Signals(Score(&f))
 		for i := range got {
+			if detail := mail.HideContent(got[i].Detail); strings.Contains(detail, "shop.example") && detail != f.Helo {
+				t.Errorf("%s quotes the From header without a mark: %s", got[i].Name, detail)
+			}
 			got[i].Detail = ""
 		}
 		if text := policy.FormatSignals(got); text != c.want {

@@ -6,11 +6,12 @@ import (
 	"strconv"
 	"strings"
 
+	"bsmtpd/mail"
 	"bsmtpd/mail/msgauth"
 )
 
 // signalTest returns the share of a signal's points that a message gets, from 0 to 1, and the name or address that
-// the signal is about.
+// the signal is about. One that may come from the message's header is marked as content.
 type signalTest func(*Facts) (weight float64, detail string)
 
 // maxFaultPoints limits the sum of the faults. A message is tagged at 5 points, and the content of ordinary mail scores
@@ -76,11 +77,11 @@ func spfPass(f *Facts) (float64, string) {
 }
 
 func dkimPass(f *Facts) (float64, string) {
-	return when(f.author().DKIM && f.earnsCredit(), f.Author.Domain())
+	return when(f.author().DKIM && f.earnsCredit(), mail.MarkContent(f.Author.Domain()))
 }
 
 func dmarcPass(f *Facts) (float64, string) {
-	return when(f.author().Result == msgauth.Pass && f.earnsCredit(), f.Author.Domain())
+	return when(f.author().Result == msgauth.Pass && f.earnsCredit(), mail.MarkContent(f.Author.Domain()))
 }
 
 func spfResult(r msgauth.Result) signalTest {
@@ -92,11 +93,11 @@ func spfResult(r msgauth.Result) signalTest {
 // dkimFail applies to a broken signature, unless dmarcFail already counts it.
 func dkimFail(f *Facts) (float64, string) {
 	signer := f.signer(msgauth.Fail)
-	return when(signer != "" && f.signer(msgauth.Pass) == "" && f.author().Result != msgauth.Fail && f.failuresCount(), signer)
+	return when(signer != "" && f.signer(msgauth.Pass) == "" && f.author().Result != msgauth.Fail && f.failuresCount(), mail.MarkContent(signer))
 }
 
 func dmarcFail(f *Facts) (float64, string) {
-	return when(f.author().Result == msgauth.Fail && f.failuresCount(), f.Author.Domain())
+	return when(f.author().Result == msgauth.Fail && f.failuresCount(), mail.MarkContent(f.Author.Domain()))
 }
 
 // unauthenticated applies if the sender uses neither method, unless another signal already says more.
@@ -155,7 +156,7 @@ func forgedHelo(f *Facts) (float64, string) {
 func domainStatus(status DomainStatus) signalTest {
 	return func(f *Facts) (float64, string) {
 		if d, weight := f.worstDomain(); d.Status == status {
-			return weight, string(d.Name)
+			return weight, mail.MarkContent(d.Name)
 		}
 		return 0, ""
 	}
@@ -166,7 +167,7 @@ func likeness(l Likeness) signalTest {
 		if f.Lookalike.Likeness != l {
 			return 0, ""
 		}
-		return 1, string(f.Lookalike.Domain + " ~ " + f.Lookalike.Own)
+		return 1, mail.MarkContent(f.Lookalike.Domain + " ~ " + f.Lookalike.Own)
 	}
 }
 
@@ -175,10 +176,10 @@ func reputation(sign float64) signalTest {
 		if !f.Authenticated || sign*f.Reputation <= 0 {
 			return 0, ""
 		}
-		return min(sign*f.Reputation, 1), string(Organization(f.Author.Domain()))
+		return min(sign*f.Reputation, 1), mail.MarkContent(Organization(f.Author.Domain()))
 	}
 }
 
 func correspondent(f *Facts) (float64, string) {
-	return when(f.Authenticated && f.Correspondent, f.Author)
+	return when(f.Authenticated && f.Correspondent, mail.MarkContent(f.Author))
 }

@@ -45,7 +45,7 @@ func rejectf(format string, args ...any) error { return &rejection{fmt.Sprintf(f
 // toRejection converts a *policy.Rejection to a *rejection, and returns other errors unchanged.
 func toRejection(err error) error {
 	if r, ok := errors.AsType[*policy.Rejection](err); ok {
-		return &rejection{r.Reply.String(), r.Permanent()}
+		return &rejection{mail.HideContent(r.Reply.String()), r.Permanent()}
 	}
 	return err
 }

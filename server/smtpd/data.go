@@ -236,7 +236,8 @@ func (s *session) storeFailure(err error) *rejection {
 
 // logDataRefusal logs that a message was refused, for all recipients or for the recipient to.
 func (s *session) logDataRefusal(to mail.Address, r mail.Reply, detail string) {
-	s.srv.mailLog.RefusedMessage(s.clientName, s.tx.identity.MessageID, s.tx.env.From, to, r, detail)
+	r.Text = mail.HideContent(r.Text)
+	s.srv.mailLog.RefusedMessage(s.clientName, s.tx.identity.MessageID, s.tx.env.From, to, r, mail.HideContent(detail))
 }
 
 func (s *session) logQueued(m *spool.Enqueue, result spool.EnqueueResult, a *history.Arrival) {
@@ -247,7 +248,10 @@ func (s *session) logQueued(m *spool.Enqueue, result spool.EnqueueResult, a *his
 			continue
 		}
 		queues = append(queues, string(t.Queue))
-		if reason := a.Decision(i).Reason; t.Queue.IsQuarantine() && reason != "" && !slices.Contains(reasons, reason) {
+		if !t.Queue.IsQuarantine() {
+			continue
+		}
+		if reason := mail.HideContent(a.Decision(i).Reason); reason != "" && !slices.Contains(reasons, reason) {
 			reasons = append(reasons, reason)
 		}
 	}

@@ -31,5 +31,6 @@ func (s *session) reportDenied(from, to mail.Address, r mail.Reply, reason strin
 	if reason == relay.ReasonOpenCase {
 		cause = relay.RejectedOpenCase
 	}
+	r.Text = mail.HideContent(r.Text) // "account explain" shows the reply to every role
 	s.srv.deps.OnRelayDenied(*s.tx.submitter, r, cause, from, to)
 }

@@ -155,7 +155,7 @@ func (q *quarantineFilter) CheckMessage(_ context.Context, to []mail.Address, _ 
 // An operator who searches the log for a missing message finds the quarantine reason.
 func TestTheLogSaysWhyMailIsInQuarantine(t *testing.T) {
 	fx := newFixture(t)
-	fx.filter = &quarantineFilter{reason: "setup.exe is a Windows program [windows-programs]"}
+	fx.filter = &quarantineFilter{reason: "<|setup.exe is a Windows program|> [windows-programs]"}
 	fx.serve()
 	c := fx.dial()
 	c.want("220")
@@ -166,7 +166,7 @@ func TestTheLogSaysWhyMailIsInQuarantine(t *testing.T) {
 	c.want("250 2.0.0 queued")
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
-	if output := fx.log.String(); !strings.Contains(output, `queues=[quarantine/jansen] why="setup.exe is a Windows program [windows-programs]"`) {
+	if output := fx.log.String(); !strings.Contains(output, `queues=[quarantine/jansen] why="<hidden> [windows-programs]"`) {
 		t.Error(output)
 	}
 }

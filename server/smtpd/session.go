@@ -187,7 +187,8 @@ func (s *session) Panicked(p any, stack []byte) {
 func (s *session) replyError(r *rejection) error {
 	r = s.softBounce(r)
 	s.pendingRejection = r
-	text := r.Text[:min(len(r.Text), maxReplyText)]
+	text := mail.RevealContent(r.Text) // the client has the message
+	text = text[:min(len(text), maxReplyText)]
 	return &smtp.SMTPError{Code: r.Code, EnhancedCode: smtp.EnhancedCode{int(r.Status[0]), int(r.Status[1]), int(r.Status[2])}, Message: text}
 }
 

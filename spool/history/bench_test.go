@@ -191,7 +191,7 @@ func BenchmarkSearch(b *testing.B) {
 			for b.Loop() {
 				pages := 0
 				for cursor := (Cursor{}); ; pages++ {
-					p, err := Reader{db}.Search(&c.q, cursor, 100)
+					p, err := Reader{R: db}.Search(&c.q, cursor, 100)
 					if err != nil || len(p.Entries) > 0 {
 						b.Fatal(p, err)
 					}

@@ -61,7 +61,7 @@ func TestFromIsSearchedInTheSummaries(t *testing.T) {
 	}
 	search := func(q Query) (found, recordsRead int) {
 		r := &countingReader{Reader: f.db}
-		page, err := Reader{r}.Search(&q, Cursor{}, 10)
+		page, err := Reader{R: r}.Search(&q, Cursor{}, 10)
 		if err != nil {
 			t.Fatal(err)
 		}

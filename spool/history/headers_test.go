@@ -83,7 +83,7 @@ func TestMessageIDSearchDoesNotScanTheHistory(t *testing.T) {
 		f.recordArrival(tracedAttempt("anna", "a", fmt.Sprintf("<%d@x>", i), ""))
 	}
 	r := &countingReader{Reader: f.db}
-	page, err := Reader{r}.Search(&Query{AllAccounts: true, MessageID: "<0@x>"}, Cursor{}, 10)
+	page, err := Reader{R: r}.Search(&Query{AllAccounts: true, MessageID: "<0@x>"}, Cursor{}, 10)
 	if err != nil || len(page.Entries) != 1 || r.records > 5 {
 		t.Errorf("%d results from %d records, %v", len(page.Entries), r.records, err)
 	}
@@ -118,7 +118,7 @@ func TestVerdictsAreCountedPerAccountAndDay(t *testing.T) {
 	}
 	want := func(d Day, login mail.Login, want Counts) {
 		t.Helper()
-		if got, err := (Reader{f.db}).Counts(d, login); got != want || err != nil {
+		if got, err := (Reader{R: f.db}).Counts(d, login); got != want || err != nil {
 			t.Errorf("day %d of %q has %v, %v; want %v", d, login, got, err, want)
 		}
 	}
@@ -143,7 +143,7 @@ func TestVerdictsAreCountedPerAccountAndDay(t *testing.T) {
 	f.advance(25 * time.Hour)
 	f.expireAll(24 * time.Hour) // deletes the last attempts, but their day has not expired yet
 	f.advance(48 * time.Hour)
-	if due, err := (Reader{f.db}).HasExpired(f.now, 24*time.Hour); !due || err != nil {
+	if due, err := (Reader{R: f.db}).HasExpired(f.now, 24*time.Hour); !due || err != nil {
 		t.Errorf("expired statistics are not noticed: %v", err)
 	}
 	if f.expireAll(24 * time.Hour); f.countPrefix("H") != 0 {

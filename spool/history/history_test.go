@@ -78,7 +78,7 @@ func (f *fixture) advance(d time.Duration) { f.now = f.now.Add(d) }
 func (f *fixture) search(q Query) (out []Entry) {
 	f.t.Helper()
 	for cursor := (Cursor{}); ; {
-		p, err := Reader{f.db}.Search(&q, cursor, 3)
+		p, err := Reader{R: f.db}.Search(&q, cursor, 3)
 		if err != nil || p.Damaged > 0 || len(p.Entries) > 3 {
 			f.t.Fatalf("%+v, %v", p, err)
 		}
@@ -169,7 +169,7 @@ func TestSearchFiltersAndLookup(t *testing.T) {
 	f.wantResults(Query{AllAccounts: true, Client: netip.MustParsePrefix("192.0.3.0/24")}, "")
 	f.advance(time.Hour)
 	f.recordEvents("devries", heldID, Event{Kind: Released, By: "op"}, Event{Kind: Delivered, Text: "250 ok"})
-	entries, err := Reader{f.db}.Lookup(AttemptID{ID: heldID}, "")
+	entries, err := Reader{R: f.db}.Lookup(AttemptID{ID: heldID}, "")
 	if err != nil || len(entries) != 1 || entries[0].State != StateDelivered || len(entries[0].Events) != 2 ||
 		entries[0].Events[0].Kind != Released || entries[0].Events[0].By != "op" || entries[0].Events[1].At != f.now || entries[0].To[0] != "Piet@DeVries.example" {
 		t.Errorf("%+v, %v", entries, err)
@@ -191,7 +191,7 @@ func TestAMessageForTwoCustomers(t *testing.T) {
 	f.recordEvents("ab", id, Event{Kind: Bounced, Text: "550 no such user"})
 	f.wantResults(Query{AllAccounts: true}, "x>a waiting; x>ab returned")
 	f.wantResults(Query{Login: "a"}, "x>a waiting")
-	entries, err := Reader{f.db}.Lookup(AttemptID{ID: id}, "")
+	entries, err := Reader{R: f.db}.Lookup(AttemptID{ID: id}, "")
 	if got := formatEntries(entries); got != "x>a waiting; x>ab returned" || err != nil {
 		t.Error(got, err)
 	}
@@ -246,7 +246,7 @@ func TestExpireDeletesOnlyOldRecords(t *testing.T) {
 			f.advance(time.Hour)
 		}
 		all := f.countRecords()
-		if ok, err := (Reader{f.db}).HasExpired(f.now, 60*time.Hour+time.Second); ok || err != nil {
+		if ok, err := (Reader{R: f.db}).HasExpired(f.now, 60*time.Hour+time.Second); ok || err != nil {
 			t.Error("something is to expire:", err)
 		}
 		if n := f.expire(61*time.Hour, limit); n != 0 || f.countRecords() != all {
@@ -272,13 +272,13 @@ func TestHistoryIsDeletedWithAccount(t *testing.T) {
 	newID := f.recordArrival(newAttempt("new", "jansen")) // a new customer with the same login
 	f.wantResults(Query{Login: "jansen"}, "new>jansen waiting")
 	f.wantResults(Query{AllAccounts: true}, "new>jansen waiting; other>jansens waiting")
-	if entries, err := (Reader{f.db}).Lookup(AttemptID{ID: id}, ""); len(entries) != 0 || err != nil {
+	if entries, err := (Reader{R: f.db}).Lookup(AttemptID{ID: id}, ""); len(entries) != 0 || err != nil {
 		t.Error(formatEntries(entries), err)
 	}
-	if entries, err := (Reader{f.db}).Lookup(AttemptID{ID: newID}, ""); len(entries) != 1 || err != nil {
+	if entries, err := (Reader{R: f.db}).Lookup(AttemptID{ID: newID}, ""); len(entries) != 1 || err != nil {
 		t.Error(formatEntries(entries), err)
 	}
-	if ok, err := (Reader{f.db}).HasExpired(f.now, time.Hour); !ok || err != nil {
+	if ok, err := (Reader{R: f.db}).HasExpired(f.now, time.Hour); !ok || err != nil {
 		t.Error("HasExpired reports nothing to prune:", err)
 	}
 	if f.expire(time.Hour, 1); f.countRecords() != 4 {
@@ -303,7 +303,7 @@ func TestDamageHidesNothingElse(t *testing.T) {
 		}
 		return w.Tx.Set(attemptKey("jansen", AttemptID{ID: ids[2]}), []byte("rubbish"))
 	})
-	p, err := Reader{f.db}.Search(&Query{Login: "jansen"}, Cursor{}, 100)
+	p, err := Reader{R: f.db}.Search(&Query{Login: "jansen"}, Cursor{}, 100)
 	if got := formatEntries(p.Entries); err != nil || got != "m7>jansen waiting; m6>jansen waiting; m3>jansen waiting; m1>jansen waiting" || p.More {
 		t.Error(got, p.More, err)
 	}
@@ -475,7 +475,7 @@ func TestEachMessageHasItsOwnEvents(t *testing.T) {
 		f.recordEvents("jansen", id, make([]Event, i%4*i%9)...)
 	}
 	for _, q := range []Query{{AllAccounts: true}, {AllAccounts: true, State: StateWaiting}, {Login: "jansen", From: NewPattern("m*9@*")}} {
-		p, err := Reader{f.db}.Search(&q, Cursor{}, messages)
+		p, err := Reader{R: f.db}.Search(&q, Cursor{}, messages)
 		if err != nil || q.From.matchesAll() && len(p.Entries) != messages {
 			t.Fatalf("%+v finds %d, %v", q, len(p.Entries), err)
 		}

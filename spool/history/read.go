@@ -37,6 +37,7 @@ func (r Reader) Lookup(id AttemptID, login mail.Login, mailboxes ...mail.Login) 
 			decodeErr = err
 			continue
 		}
+		r.showContent(&e)
 		out = append(out, e)
 	}
 	if err == nil {

@@ -6,6 +6,22 @@ import (
 	"bsmtpd/mail"
 )
 
+// ShowingContent returns a Reader that reveals quoted content in the entries of the logins that mayRead accepts.
+func (r Reader) ShowingContent(mayRead func(mail.Login) bool) Reader {
+	r.mayRead = mayRead
+	return r
+}
+
+// showContent reveals or hides the quotes in the texts of an entry that has just been decoded.
+func (r Reader) showContent(e *Entry) {
+	mayRead := r.mayRead != nil && r.mayRead(e.Login)
+	e.Reason = mail.ShowContent(e.Reason, mayRead)
+	e.Reply = mail.ShowContent(e.Reply, mayRead)
+	for i := range e.Events {
+		e.Events[i].Text = mail.ShowContent(e.Events[i].Text, mayRead)
+	}
+}
+
 // Redact removes the recipients that isHidden selects, with their events and their effect on the state. It also removes
 // the texts that may name them.
 func (e *Entry) Redact(isHidden func(mail.Address) bool) {

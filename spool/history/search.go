@@ -67,8 +67,13 @@ type Entry struct {
 	Events    []Event // oldest first
 }
 
-// Reader reads the history.
-type Reader struct{ R kv.Reader }
+// Reader reads the history. It hides the message content that reasons and replies quote, unless ShowingContent says
+// otherwise.
+type Reader struct {
+	R kv.Reader
+
+	mayRead func(mail.Login) bool // nil if no content is shown
+}
 
 // maxScanPerPage limits the attempts scanned for one Page, so that an abandoned search does not go on through the
 // whole history.
@@ -399,6 +404,7 @@ func (s *search) addMatch(k *parsedKey, v []byte) {
 		s.page.Damaged++
 		return
 	}
+	s.r.showContent(&e)
 	if s.q.Filter != nil {
 		if !s.q.Filter(&e) {
 			return

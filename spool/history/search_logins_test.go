@@ -30,7 +30,7 @@ func TestSearchMergesAnAccountWithItsMailboxes(t *testing.T) {
 	if got := f.search(q); !reflect.DeepEqual(got, want) {
 		t.Errorf("small pages: got %d entries, want %d", len(got), len(want))
 	}
-	page, err := Reader{f.db}.Search(&q, Cursor{}, 1000)
+	page, err := Reader{R: f.db}.Search(&q, Cursor{}, 1000)
 	if err != nil || !reflect.DeepEqual(page.Entries, want) || len(want) <= 4*minIndexBatch {
 		t.Errorf("one page: got %d entries, want %d in several batches; %v", len(page.Entries), len(want), err)
 	}

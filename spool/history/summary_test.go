@@ -64,7 +64,7 @@ func (f *fixture) populate(rng *rand.Rand, attempts int) {
 func (f *fixture) searchPaged(q Query, limit int) (out []string) {
 	f.t.Helper()
 	for cursor := (Cursor{}); ; {
-		p, err := Reader{f.db}.Search(&q, cursor, limit)
+		p, err := Reader{R: f.db}.Search(&q, cursor, limit)
 		if err != nil || p.Damaged > 0 || len(p.Entries) > limit {
 			f.t.Fatalf("%d entries, %d damaged, %v", len(p.Entries), p.Damaged, err)
 		}
