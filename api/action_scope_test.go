@@ -31,8 +31,10 @@ func (fx *fixture) wantEffect(name string, a wire.Action, messages int64, counts
 	}
 }
 
-func TestBulkActionsSkipMailboxesThatAreNotNamed(t *testing.T) {
+func TestActionsSkipMailboxesThatAreNotNamed(t *testing.T) {
 	fx, stored := withStoredMail(t)
+	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Inactive: new("bill not paid")}))
+	noError(t, fx.admin.RemoveDomain(fx.ctx(), "jansen.example"))
 	skipped, included := wire.MailboxCounts{SkippedMailboxes: 1}, wire.MailboxCounts{InMailboxes: 1}
 	for _, action := range []string{"hold", "bounce", "remove"} {
 		fx.wantEffect("all", wire.Action{Action: action, All: true}, 1, skipped)
@@ -40,7 +42,9 @@ func TestBulkActionsSkipMailboxesThatAreNotNamed(t *testing.T) {
 			"domain": {Domain: "jansen.example"}, "account": {Account: "jansen"}} {
 			fx.wantEffect(name, wire.Action{Action: action, Filter: &f}, 1, skipped)
 		}
-		fx.wantEffect("ID", wire.Action{Action: action, IDs: []string{stored}}, 1, included)
+		fx.wantEffect("ID", wire.Action{Action: action, IDs: []string{stored}}, 0, skipped)
+		fx.wantEffect("ID and mailbox", wire.Action{Action: action, IDs: []string{"mailbox/jansen:" + stored}}, 1, included)
+		fx.wantEffect("ID and state", wire.Action{Action: action, IDs: []string{stored}, Filter: &wire.Filter{State: wire.StateMailbox}}, 1, included)
 		queued := wire.Action{Action: action, IDs: []string{stored}, Filter: &wire.Filter{State: wire.StateQueued}}
 		fx.wantEffect("ID of queued mail", queued, 0, wire.MailboxCounts{})
 		fx.wantEffect("state", wire.Action{Action: action, All: true, Filter: &wire.Filter{State: wire.StateMailbox}}, 1, included)
@@ -48,7 +52,7 @@ func TestBulkActionsSkipMailboxesThatAreNotNamed(t *testing.T) {
 		fx.wantEffect("queues", wire.Action{Action: action, Filter: &wire.Filter{}, Queues: []string{"mailbox/jansen"}}, 1, included)
 	}
 
-	held, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", IDs: []string{stored}}, nil)
+	held, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", IDs: []string{"mailbox/jansen:" + stored}}, nil)
 	noError(t, err)
 	fx.wantEffect("all", wire.Action{Action: "release", All: true}, 1, skipped)
 	held.Undo.Since, held.Undo.Until = held.Undo.Since.Add(-time.Minute), held.Undo.Until.Add(time.Minute)
@@ -59,7 +63,7 @@ func TestBounceSkipsStoredMailThatTheTrashCannotKeep(t *testing.T) {
 	fx, _ := withStoredMail(t)
 	id := fx.enqueue("mailbox/jansen", "", "info@jansen.example", 100, time.Hour)
 	fx.unfinalized = true
-	for _, a := range []wire.Action{{IDs: []string{id}}, {Filter: &wire.Filter{Queue: "mailbox/jansen", Sender: "<>"}}} {
+	for _, a := range []wire.Action{{IDs: []string{"mailbox/jansen:" + id}}, {Filter: &wire.Filter{Queue: "mailbox/jansen", Sender: "<>"}}} {
 		a.Action = "bounce"
 		if p, err := fx.admin.Act(fx.ctx(), a, nil); err != nil || p.Done != 0 || p.Failed != 1 {
 			t.Errorf("%+v: %+v, %v", a, p, err)
@@ -78,21 +82,6 @@ func TestRuleFilterNamesTheMailThatTheRuleHoldsInAMailbox(t *testing.T) {
 	for _, action := range []string{"remove", "release"} {
 		fx.wantEffect("rule", wire.Action{Action: action, Filter: &wire.Filter{Rule: 1}}, 1, wire.MailboxCounts{InMailboxes: 1})
 	}
-}
-
-func TestAccountFilterNamesTheMailboxOfALeavingCustomer(t *testing.T) {
-	fx, _ := withStoredMail(t)
-	offboard := wire.Action{Action: "bounce", Filter: &wire.Filter{Account: "jansen"}}
-	setInactive := func(reason string) {
-		_, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Inactive: &reason})
-		noError(t, err)
-	}
-	setInactive("has left")
-	fx.wantEffect("inactive", offboard, 2, wire.MailboxCounts{InMailboxes: 1})
-	setInactive("")
-	noError(t, fx.admin.RemoveDomain(fx.ctx(), "jansen.example"))
-	fx.wantEffect("no domains", offboard, 2, wire.MailboxCounts{InMailboxes: 1})
-	fx.wantEffect("all", wire.Action{Action: "bounce", All: true}, 1, wire.MailboxCounts{SkippedMailboxes: 1})
 }
 
 func TestStoredMailIsNotWaiting(t *testing.T) {

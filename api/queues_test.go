@@ -231,7 +231,7 @@ func TestActionsByIDAndTheirUndoing(t *testing.T) {
 	if p := act("release", "a"); p.Done != 1 || state("a") != "deferred" {
 		t.Fatal(p, state("a"))
 	}
-	if p := act("remove", "a", "e"); p.Done != 2 || state("a") != "trash" || state("e") != "trash" {
+	if p := act("remove", "a", "e"); p.Done != 1 || p.SkippedMailboxes != 1 || state("a") != "trash" || state("e") != "mailbox" {
 		t.Fatal(p, state("a"))
 	}
 	m, _ := fx.admin.Message(fx.ctx(), ids["a"])

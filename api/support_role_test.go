@@ -136,7 +136,7 @@ func TestReleaseDoesNotWarnAPartnerAboutTheMailbox(t *testing.T) {
 	fx.addUser("acme", "partner")
 	fx.must(nil, fx.admin.SetPartner(fx.ctx(), "jansen", "acme"))
 	id := fx.enqueue("mailbox/jansen", "a@remote.example", "jansen@provider.example", 100, time.Minute)
-	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", IDs: []string{id}}, nil))
+	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", IDs: []string{"mailbox/jansen:" + id}}, nil))
 	release := func(c *client.Client) (warnings []string) {
 		noError(t, c.CollectWarnings(&warnings).ReleaseQueue(fx.ctx(), "account/jansen"))
 		return warnings

@@ -93,7 +93,7 @@ func (w *World) AddRemoteMX(domain string) *Server {
 	return s
 }
 
-// Remove removes messages from their queues. An error fails the test.
+// Remove removes messages from their queues and mailboxes. An error fails the test.
 func (w *World) Remove(ids ...mail.ID) {
 	w.t.Helper()
 	if err := w.TryRemove(ids...); err != nil {
@@ -112,6 +112,9 @@ func (w *World) TryRemove(ids ...mail.ID) error {
 	var result wire.Progress
 	err := w.cluster.callAPI(func(ctx context.Context, c *client.Client) (err error) {
 		result, err = c.Act(ctx, a, nil)
+		if err == nil && result.Failed == 0 && result.SkippedMailboxes > 0 {
+			result, err = c.Act(ctx, wire.Action{Action: a.Action, IDs: a.IDs, Filter: &wire.Filter{State: wire.StateMailbox}}, nil)
+		}
 		return err
 	})
 	if err != nil {

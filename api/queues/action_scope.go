@@ -1,7 +1,9 @@
 package queues
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
@@ -14,7 +16,12 @@ import (
 type actionScope struct {
 	action      spool.Action
 	onlyDeleted bool // the request asks for mail that customers have deleted
-	onlyQueued  bool // the filter has no condition but wire.StateQueued, so it may be combined with IDs
+
+	includeMailboxes bool // see namesMailbox
+
+	// These narrow a selection by ID.
+	onlyState  string                        // wire.StateQueued or wire.StateMailbox, if the filter has no other condition
+	onlyQueues map[mail.ID][]spool.QueueName // see parseRefs
 
 	isRescan      bool // action is 0
 	formerAccount bool // a requeue may restore the mail of a former account into the account that has its login now
@@ -27,7 +34,11 @@ func newActionScope(c endpoint.Caller, req *wire.Action) (actionScope, error) {
 	}
 	scope := actionScope{action: actionsByName[req.Action], onlyDeleted: req.Deleted || state == wire.StateDeleted, formerAccount: req.FormerAccount}
 	scope.isRescan = req.Action == rescanAction
-	scope.onlyQueued = req.Filter != nil && *req.Filter == wire.Filter{State: wire.StateQueued}
+	scope.includeMailboxes = namesMailbox(req)
+	narrowsIDs := state == wire.StateQueued || state == wire.StateMailbox
+	if narrowsIDs && *req.Filter == (wire.Filter{State: state}) {
+		scope.onlyState = state
+	}
 	switch {
 	case scope.formerAccount && !c.CanSeeDeleted():
 		return scope, mail.Fail(mail.Denied, "only the provider can restore the mail of a former account")
@@ -44,67 +55,54 @@ func newActionScope(c endpoint.Caller, req *wire.Action) (actionScope, error) {
 	return scope, nil
 }
 
-// covers reports whether the action applies to a message that was named by its ID.
-func (a actionScope) covers(h *Hit) bool {
-	if a.onlyQueued && !isQueued(h.state) {
-		return false
+// parseRefs parses the IDs of an action on quarantined or other mail. For those in the form QUEUE:ID, which select one
+// copy, it records the queues in a.onlyQueues.
+func (a *actionScope) parseRefs(refs []string, quarantine bool) ([]mail.ID, error) {
+	a.onlyQueues = map[mail.ID][]spool.QueueName{}
+	ids := slices.Clone(refs)
+	for i, ref := range refs {
+		if item, err := parseCursor(ref); err == nil && ref != "" && item.Queue.IsQuarantine() == quarantine {
+			ids[i] = item.ID.String()
+			a.onlyQueues[item.ID] = append(a.onlyQueues[item.ID], item.Queue)
+		}
 	}
-	if h.state == wire.StateDeleted {
+	return parseIDs(ids)
+}
+
+// covers reports whether the action applies to a copy of a message that was named by its ID.
+func (a actionScope) covers(h *Hit) bool {
+	switch queues := a.onlyQueues[h.ID]; {
+	case queues != nil && !slices.Contains(queues, h.Queue):
+		return false
+	case a.onlyState == wire.StateQueued && !isQueued(h.state):
+		return false
+	case a.onlyState == wire.StateMailbox && !h.Queue.IsMailbox():
+		return false
+	case h.state == wire.StateDeleted:
 		return a.onlyDeleted || a.action == spool.ActPurge
 	}
 	return !a.onlyDeleted && (h.trash != nil) == a.action.AppliesToTrash()
 }
 
-// applyScope sets whether the matcher of a bulk action includes deleted mail and mail stored in mailboxes.
-func (h *ActionHandler) applyScope(m *Matcher, scope actionScope, c endpoint.Caller, req *wire.Action) (err error) {
-	m.IncludeDeleted = scope.action == spool.ActPurge && m.State == wire.StateTrash && c.CanSeeDeleted()
-	m.includeMailboxes, err = h.namesMailbox(scope.action, req)
-	return err
-}
-
-// namesMailbox reports whether a bulk action explicitly asks for the mail stored in the mailboxes that it searches.
-func (h *ActionHandler) namesMailbox(action spool.Action, req *wire.Action) (bool, error) {
-	var f wire.Filter
-	if req.Filter != nil {
-		f = *req.Filter
-	}
+// namesMailbox reports whether an action explicitly asks for the mail stored in the mailboxes that it searches.
+func namesMailbox(req *wire.Action) bool {
+	f := cmp.Or(req.Filter, &wire.Filter{})
 	switch {
 	case f.State == wire.StateMailbox, f.Folder != "":
-		return true, nil
+		return true
 	case f.Queue != "" || len(req.Queues) > 0: // only the named queues are searched
-		return true, nil
+		return true
 	case f.Rule != 0: // a rule holds only mail that the customer has not seen yet
-		return true, nil
-	case action == spool.ActRelease && req.Undo != nil: // undoing a hold releases it wherever it was set
-		return true, nil
-	case f.Account == "":
-		return false, nil
+		return true
 	}
-	login, err := endpoint.ParseLogin(string(f.Account))
-	if err != nil {
-		return false, err
-	}
-	return h.isInactiveOrDomainless(login)
+	return actionsByName[req.Action] == spool.ActRelease && req.Undo != nil // undoing a hold releases it wherever it was set
 }
 
-// isInactiveOrDomainless reports whether an account is inactive or has no domains. A damaged record counts as neither.
-func (h *ActionHandler) isInactiveOrDomainless(login mail.Login) (bool, error) {
-	dir := h.Node.Directory()
-	account, err := dir.Account(login)
-	if err != nil || account == nil {
-		return false, endpoint.IgnoreCorrupt(err)
-	}
-	if account.Inactive != "" {
-		return true, nil
-	}
-	domains, err := dir.DomainsOf(login)
-	return err == nil && len(domains) == 0, endpoint.IgnoreCorrupt(err)
-}
-
-// skipsStored reports whether a bulk action must skip a matching message because it is stored in a mailbox
+// skipsStored reports whether the action must skip a selected message because it is stored in a mailbox
 // that was not named. It counts the message if the action would have changed it.
-func (a actionScope) skipsStored(m *Matcher, h *Hit, counts *wire.MailboxCounts) bool {
-	if h.state != wire.StateMailbox || m.includeMailboxes {
+func (a actionScope) skipsStored(h *Hit, counts *wire.MailboxCounts) bool {
+	isNamed := a.includeMailboxes || slices.Contains(a.onlyQueues[h.ID], h.Queue)
+	if h.state != wire.StateMailbox || isNamed {
 		return false
 	}
 	releasesNothing := a.action == spool.ActRelease && h.Hold == nil

@@ -46,9 +46,8 @@ type Matcher struct {
 	undo        *wire.ActionRef
 	newestFirst bool // list quarantined mail in reverse order of arrival
 
-	includeMailboxes bool // an action includes the mail stored in mailboxes; see namesMailbox
-	IncludeDeleted   bool // a search of the trash also returns what customers have deleted
-	hideFormer       bool // a search of the trash omits the mail of former accounts; see isFormer
+	IncludeDeleted bool // a search of the trash also returns what customers have deleted
+	hideFormer     bool // a search of the trash omits the mail of former accounts; see isFormer
 
 	isHidden func(*spool.Message) bool // reports whether the caller may not see a message; may be nil
 }

@@ -146,17 +146,3 @@ func (h *QuarantineHandler) actOnQuarantine(ctx context.Context, in *struct{ Bod
 	}
 	return h.Actions.runAction(ctx, req, true)
 }
-
-// parseRefs parses the IDs of an action. For those in the form QUEUE:ID, which select one copy, it records
-// the queues in w.onlyQueues.
-func (w *actionWorker) parseRefs(refs []string) ([]mail.ID, error) {
-	w.onlyQueues = map[mail.ID][]spool.QueueName{}
-	ids := make([]string, len(refs))
-	for i, ref := range refs {
-		ids[i] = ref
-		if item, err := parseCursor(ref); err == nil && ref != "" && item.Queue.IsQuarantine() == w.quarantine {
-			ids[i], w.onlyQueues[item.ID] = item.ID.String(), append(w.onlyQueues[item.ID], item.Queue)
-		}
-	}
-	return parseIDs(ids)
-}

@@ -81,7 +81,7 @@ func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wir
 		return nil, err
 	}
 	if len(in.Body.IDs) > 0 {
-		ids, err := parseIDs(in.Body.IDs)
+		ids, err := sel.scope.parseRefs(in.Body.IDs, false)
 		if err != nil {
 			return nil, err
 		}
@@ -90,17 +90,14 @@ func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wir
 			if err != nil {
 				return nil, err
 			}
-			for i := range hits {
-				if sel.scope.covers(&hits[i]) && !hits[i].Queue.IsQuarantine() {
-					sel.add(&hits[i])
+			for _, hit := range hits {
+				if sel.scope.covers(&hit) && !hit.Queue.IsQuarantine() && !sel.scope.skipsStored(&hit, &sel.MailboxCounts) {
+					sel.add(&hit)
 				}
 			}
 		}
 	} else {
 		m, err := h.actionMatcher(c, &in.Body, now)
-		if err == nil {
-			err = h.applyScope(m, sel.scope, c, &in.Body)
-		}
 		if err != nil {
 			return nil, err
 		}
@@ -108,7 +105,7 @@ func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wir
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
-			if m.isSelected(&match) && !sel.scope.skipsStored(m, &match, &sel.MailboxCounts) {
+			if m.isSelected(&match) && !sel.scope.skipsStored(&match, &sel.MailboxCounts) {
 				sel.add(&match)
 			}
 		}

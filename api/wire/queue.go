@@ -298,8 +298,8 @@ type HeaderCheck struct {
 // Action is a request to apply an action to messages, which are selected by ID or by a filter.
 type Action struct {
 	Action string   `json:"action" enum:"hold,release,retry,bounce,remove,requeue,purge,rescan"`
-	IDs    []string `json:"ids,omitempty" maxItems:"10000" doc:"queue IDs; the action applies in every queue that contains them. For quarantined mail, quarantine/LOGIN:QUEUE_ID selects one account's copy"`
-	Filter *Filter  `json:"filter,omitempty" doc:"an alternative to ids; with ids, only the state waiting is allowed, which skips the copies in mailboxes. Mail stored in a mailbox is included only if the filter names the mailbox, the state mailbox, or an account that is inactive or has no domains"`
+	IDs    []string `json:"ids,omitempty" maxItems:"10000" doc:"queue IDs; the action applies in every queue that contains them, except mailboxes. QUEUE:QUEUE_ID selects one copy, also in a mailbox"`
+	Filter *Filter  `json:"filter,omitempty" doc:"an alternative to ids; with ids, only the state waiting or mailbox is allowed. Mail stored in a mailbox is included only if the filter names the mailbox, a folder, the state mailbox or the rule that holds it"`
 	All    bool     `json:"all,omitempty" doc:"must be true if the filter is empty"`
 	DryRun bool     `json:"dry_run,omitempty" doc:"count the matching messages without changing them"`
 	Reason string   `json:"reason,omitempty" maxLength:"500" doc:"reason to record in the audit log"`

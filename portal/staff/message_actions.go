@@ -58,7 +58,7 @@ func (a *messageAction) undoHint(retention time.Duration) string {
 // at the time At, so mail that arrives later is excluded.
 type selection struct {
 	Action   string
-	IDs      []string
+	IDs      []string // in the form QUEUE:ID for mail in a mailbox, which an ID alone does not select
 	Queues   []string
 	All      bool
 	Filter   queueFilter
@@ -66,6 +66,9 @@ type selection struct {
 	Excluded []string
 	Undo     *wire.ActionRef
 }
+
+// bareID returns an element of selection.IDs without its queue.
+func bareID(ref string) string { return ref[strings.LastIndex(ref, ":")+1:] }
 
 // Names of the form fields that carry a selection, in addition to those of queueFilter.
 const (
@@ -143,9 +146,6 @@ func (s *selection) action(reason string) wire.Action {
 	a := wire.Action{Action: s.Action, Reason: reason}
 	if len(s.IDs) > 0 {
 		a.IDs = s.IDs
-		if s.Filter.State == wire.StateQueued { // the list did not show the copies in mailboxes
-			a.Filter = &wire.Filter{State: wire.StateQueued}
-		}
 		return a
 	}
 	f := wire.Filter{}
@@ -169,9 +169,6 @@ func (s *selection) hiddenFields() url.Values {
 	q.Set("do", s.Action)
 	if len(s.IDs) > 0 {
 		q["id"] = s.IDs
-		if s.Filter.State == wire.StateQueued {
-			q.Set("state", wire.StateQueued)
-		}
 	}
 	if len(s.Queues) > 0 {
 		q.Set(fieldQueues, strings.Join(s.Queues, " "))
@@ -322,7 +319,7 @@ func applyAction(req *web.Request) error {
 	}
 	p := &actionPage{Reason: req.Form("reason"), Back: req.Form("back")}
 	if id := req.Form("leave"); id != "" {
-		if s.IDs = slices.DeleteFunc(s.IDs, func(other string) bool { return other == id }); len(s.IDs) == 0 && req.HTTP.PostForm["id"] != nil {
+		if s.IDs = slices.DeleteFunc(s.IDs, func(ref string) bool { return bareID(ref) == id }); len(s.IDs) == 0 && req.HTTP.PostForm["id"] != nil {
 			return req.Redirect(web.LocalPath(p.Back))
 		}
 		if len(s.IDs) == 0 {
@@ -401,8 +398,8 @@ func retrySelection(req *web.Request) error {
 	for _, q := range s.Queues {
 		names[q] = true
 	}
-	for _, id := range s.IDs {
-		m, err := req.API.Message(req.Ctx, id)
+	for _, ref := range s.IDs {
+		m, err := req.API.Message(req.Ctx, bareID(ref))
 		if err != nil && mail.KindOf(err) != mail.NotFound {
 			return err
 		}

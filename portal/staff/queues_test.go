@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/api/wire"
 	"bsmtpd/portal/web"
 )
 
@@ -73,16 +72,5 @@ func TestTheCommandHasTheWholeFilter(t *testing.T) {
 		if text, command := s.describe(); strings.HasSuffix(command, " ALL") || !strings.Contains(command, " --") || strings.Contains(text, "all mail") {
 			t.Errorf("%s: %q is %q", field, text, command)
 		}
-	}
-}
-
-func TestRowsOfQueuedMailDoNotSelectTheirStoredCopies(t *testing.T) {
-	rows := selection{Action: "remove", IDs: []string{"000000000S002"}, Filter: queueFilter{By: "message", State: wire.StateQueued}}
-	confirmed, err := parseSelection(nil, rows.hiddenFields())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if f := confirmed.action("").Filter; f == nil || f.State != wire.StateQueued {
-		t.Errorf("the action has the filter %+v", f)
 	}
 }

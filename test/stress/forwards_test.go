@@ -84,7 +84,7 @@ func (f *forwarder) drain() {
 // collect records the returned messages in the ledger, and empties the mailbox.
 func (f *forwarder) collect() {
 	t, api := f.server.T, f.server.API
-	remove := wire.Action{Action: "remove", Reason: "collected"}
+	remove := wire.Action{Action: "remove", Filter: &wire.Filter{State: wire.StateMailbox}, Reason: "collected"}
 	for row, err := range api.Messages(t.Context(), wire.Filter{Queue: "mailbox/" + f.login}, client.Page{}) {
 		if err != nil {
 			t.Fatal(err)

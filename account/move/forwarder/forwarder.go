@@ -379,7 +379,7 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 	}
 	body, err := s.deps.Spool.OpenBody(msg.Body)
 	if err != nil {
-		return fmt.Errorf(`message %s: %w; to forward the mail behind it, run "bsmtpd queue hold %[1]s"`, msg.ID, err)
+		return fmt.Errorf(`message %s: %w; to forward the mail behind it, run "bsmtpd queue hold %s:%[1]s"`, msg.ID, err, msg.Queue)
 	}
 	defer body.Close()
 	reply, err := s.request(ctx, o, request, body)

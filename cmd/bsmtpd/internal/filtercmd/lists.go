@@ -181,9 +181,6 @@ func parseQueuedAction(value string) (queuecmd.Action, error) {
 func actOnQueuedMail(a *cli.App, c *cobra.Command, action queuecmd.Action, e *wire.ListEntry, dryRun bool) error {
 	req := wire.Action{Action: action.Name, DryRun: dryRun, Reason: strings.TrimSuffix("sender is blocked: "+e.Reason, ": "),
 		Filter: &wire.Filter{Whom: e.Whom, Account: e.Account, Domain: string(e.Domain)}}
-	if e.Account != "" { // never act on the account's mailbox
-		req.Filter.Queue = "account/" + string(e.Account)
-	}
 	expected, err := queuecmd.CountSelected(a, c, action, req)
 	if err != nil {
 		return err

@@ -121,15 +121,12 @@ func actOnIDs(a *cli.App, c *cobra.Command, action Action, req wire.Action, in i
 			return err
 		}
 	}
-	if action.movesToTrash() && total.InMailboxes > 0 && !req.DryRun && !a.JSON() {
-		defer a.Note("an ID also selects the copies in mailboxes, unless you add --state queued; to restore them: bsmtpd queue requeue ID")
-	}
 	return PrintActionResult(a, c, action, &total, req.DryRun)
 }
 
-// queuePrefix returns what precedes the ID in an argument of the form account/LOGIN:ID, or else "".
+// queuePrefix returns what precedes the ID in an argument of the form account/LOGIN:ID or mailbox/LOGIN:ID, or else "".
 func queuePrefix(arg string) string {
-	if !strings.HasPrefix(arg, "account/") {
+	if !strings.HasPrefix(arg, "account/") && !isMailbox(arg) {
 		return ""
 	}
 	return arg[:strings.LastIndex(arg, ":")+1]

@@ -92,13 +92,16 @@ func mailboxRemove(a *cli.App) *cobra.Command {
 		Short: "Remove messages or users' mailboxes",
 		Long: `Remove messages, or the mailboxes with the given addresses. For 72 hours by default,
 "bsmtpd queue requeue" can restore a message and "bsmtpd mailbox recover" a mailbox.
+An ID selects the message in all mailboxes that have it, and mailbox/LOGIN:ID in only one.
 
 To clear old spam, use "bsmtpd queue remove --folder Junk --older 30d".`,
 		Example: "  bsmtpd mailbox remove 000000000S002\n  bsmtpd mailbox remove anna@school.example",
 		Args:    cli.OneOrMoreArgs("ID"),
 		RunE: func(c *cobra.Command, args []string) error {
-			if !purge && !slices.ContainsFunc(args, mailboxcmd.NamesMailbox) {
-				return ActOnArgs(a, c, RemoveAction, wire.Action{Action: RemoveAction.Name, Reason: reason}, args)
+			namesMailbox := func(arg string) bool { return mailboxcmd.NamesMailbox(arg) && queuePrefix(arg) == "" }
+			if !purge && !slices.ContainsFunc(args, namesMailbox) {
+				req := wire.Action{Action: RemoveAction.Name, Filter: &wire.Filter{State: wire.StateMailbox}, Reason: reason}
+				return ActOnArgs(a, c, RemoveAction, req, args)
 			}
 			if reason != "" {
 				return cli.Usagef("--reason applies only to messages")

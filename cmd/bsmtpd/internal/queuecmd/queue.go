@@ -50,14 +50,11 @@ awaits delivery (active, deferred or on hold), like postqueue. The sender of a b
 MAILER-DAEMON. Imported or uploaded mail has no envelope, so its sender is "unknown" and
 its recipient LOGIN@stored.invalid.
 
-A queued message may have a copy with the same ID in a mailbox. If you pipe IDs to an
-action, give --state queued to the action too.
-
 With -o json, each line is an object with the fields of "postqueue -j", plus account,
 queue, attempts, failures and next_attempt.`,
 		Example: `  bsmtpd queue list --state queued
   bsmtpd queue list --account jansen
-  bsmtpd queue list --state queued -o json | jq -r .queue_id | bsmtpd queue hold --state queued -`,
+  bsmtpd queue list --state queued -o json | jq -r .queue_id | bsmtpd queue hold -`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			n, err := listMessages(c.Context(), a, &f, idsOnly, limit)
@@ -89,9 +86,8 @@ func queueSearch(a *cli.App) *cobra.Command {
 quarantine and the trash (removed mail that can still be restored).
 
 -q prints one queue ID per line, for piping to commands that accept "-". A message in
-several queues is printed once per queue. An action on an ID changes every copy of the
-message, including those in mailboxes, even if the search did not list them. To leave
-mailboxes alone, give --state queued to the action.
+several queues is printed once per queue. An action on an ID changes all queued copies of
+the message, even if the search did not list them.
 
 Exit code 3 means that nothing matched.`,
 		Example: `  bsmtpd queue search --sender @spam.example --older 4h
@@ -177,17 +173,12 @@ func printMessages(a *cli.App, rows iter.Seq2[wire.QueueRow, error], idsOnly boo
 	}
 	t := a.Table(columns...)
 	var queue, groupReason string
-	var stored int64
-	defer func() { warnStoredIDs(a, stored) }()
 	for r, err := range rows {
 		if err != nil {
 			return n, err
 		}
 		n++
 		if idsOnly {
-			if r.QueueName == wire.StateMailbox {
-				stored++
-			}
 			if _, err := fmt.Fprintln(a.Out, r.QueueID); err != nil {
 				return n, err
 			}

@@ -57,16 +57,17 @@ Exit code 3 means that nothing matched.`),
 				return undoAudit(a, c, action, req, auditSeq)
 			}
 			byState := byFilter && f.conditions == conditions{state: f.state}
+			narrowsIDs := filter.State == wire.StateQueued || filter.State == wire.StateMailbox
 			switch {
 			case byState && len(args) == 1 && args[0] == AllKeyword:
 				req.All, req.Filter = true, &filter
 			case byState && len(args) == 0:
 				return cli.Usagef("--state alone selects every message in that state; add %s to confirm", AllKeyword)
-			case byState && filter.State == wire.StateQueued:
+			case byState && narrowsIDs:
 				req.Filter = &filter
 				return ActOnArgs(a, c, action, req, args)
 			case byFilter && len(args) > 0:
-				return cli.Usagef("select messages by ID or with flags, not both; only --state queued can be combined with IDs")
+				return cli.Usagef("select messages by ID or with flags, not both; only --state queued or mailbox can be combined with IDs")
 			case byFilter:
 				if action.appliesToTrash() && filter.State == "" {
 					filter.State = wire.StateTrash
@@ -104,7 +105,8 @@ Exit code 3 means that nothing matched.`),
 		c.Flags().Lookup("dry-run").Usage = "scan the messages, but change nothing"
 		c.Flags().Lookup("queue").Usage = "match this queue: account/LOGIN"
 		c.Flags().Lookup("state").Usage = "match this state: queued, hold, " + wire.StateDeferred
-		c.Flags().Lookup("folder").Hidden = true // stored mail is never rescanned
+		c.Flags().Lookup("folder").Hidden = true   // stored mail is never rescanned
+		c.Flags().Lookup("held-for").Hidden = true // nor is outbound mail
 	} else {
 		c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log and show with held messages")
 	}

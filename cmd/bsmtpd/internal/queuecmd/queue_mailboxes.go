@@ -25,13 +25,11 @@ func (a Action) mailboxHelp() string {
 	}
 	return `
 
-Mail stored in customers' POP3/IMAP mailboxes is skipped, even with ALL. --state queued,
-which can be combined with IDs, always skips it. Otherwise it is included if you:
+Mail stored in customers' POP3/IMAP mailboxes is skipped, even with ALL or its ID, unless you:
 
-  - give its queue ID
-  - use --queue mailbox/LOGIN, --state mailbox or --folder
-  - use --rule, and that rule put the mail on hold
-  - use --account, and that account is disabled or has no domains`
+  - use --queue mailbox/LOGIN, --folder or mailbox/LOGIN:ID
+  - use --state mailbox, which can be combined with IDs
+  - use --rule, and that rule put the mail on hold`
 }
 
 // formatMailboxCounts returns the part of an action's result that concerns mailboxes; empty if there is none.
@@ -47,17 +45,9 @@ func formatMailboxCounts(action Action, counts wire.MailboxCounts) string {
 	return fmt.Sprintf("; %d of them stored in mailboxes", counts.InMailboxes)
 }
 
-// warnSkippedMailboxes says how to include the stored messages that a bulk action has skipped.
+// warnSkippedMailboxes says how to include the stored messages that an action has skipped.
 func warnSkippedMailboxes(a *cli.App, action Action, skipped int64) {
 	if skipped > 0 && !a.JSON() {
 		a.Note("skipped %s stored in mailboxes; to %s stored mail: bsmtpd queue %[2]s --state mailbox ...", output.Plural(skipped, "matching message"), action.Name)
-	}
-}
-
-// warnStoredIDs warns that a list of IDs includes stored mail, because an action that reads the list does not skip it.
-func warnStoredIDs(a *cli.App, stored int64) {
-	if stored > 0 {
-		a.Note("the list includes %s stored in mailboxes; an action on these IDs changes the mailboxes, unless it has --state queued",
-			output.Plural(stored, "message"))
 	}
 }

@@ -8,11 +8,8 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
 )
 
-// The equivalents of postqueue and postsuper -d, which do not apply to the mail in mailboxes.
-const (
-	listQueued   = "queue list --state queued"
-	removeQueued = "queue remove --state queued"
-)
+// listQueued is the equivalent of postqueue, which does not list the mail in mailboxes.
+const listQueued = "queue list --state queued"
 
 // commandSuggestions maps Postfix and Exim commands and other likely words to their bsmtpd equivalents.
 // A word that follows a command is listed with that command. doc/howto/troubleshoot.md lists more.
@@ -62,9 +59,9 @@ var subcommandSynonyms = map[string][]string{
 var flagSuggestions = map[string]string{
 	"-bp": listQueued, "-p": listQueued, "-bpc": "status", "-bpr": listQueued,
 	"-q": "queue retry " + queuecmd.AllKeyword, "-qf": "queue retry " + queuecmd.AllKeyword, "-qff": "queue retry " + queuecmd.AllKeyword, "-f": "queue retry " + queuecmd.AllKeyword,
-	"-M": "queue retry", "-Mf": "queue hold", "-Mt": "queue release", "-Mrm": removeQueued,
+	"-M": "queue retry", "-Mf": "queue hold", "-Mt": "queue release", "-Mrm": "queue remove",
 	"-Mvh": "mailbox show --headers", "-Mvb": "mailbox show", "-Mvl": "history show",
-	"-d": removeQueued, "-bd": "serve", "-bt": "find",
+	"-d": "queue remove", "-bd": "serve", "-bt": "find",
 }
 
 // firstUnknownFlag returns the first flag in argv that c does not define, or "" if there is none.
