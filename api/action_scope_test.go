@@ -84,6 +84,16 @@ func TestRuleFilterNamesTheMailThatTheRuleHoldsInAMailbox(t *testing.T) {
 	}
 }
 
+func TestEmptyConditionsDoNotSelectEverything(t *testing.T) {
+	fx, _ := withStoredMail(t)
+	for _, filter := range []string{`"max_age":"0s"`, `"min_age":"0s"`, `"max_size":-1`, `"sender":" "`, `"recipient":" "`,
+		`"min_age":"1h","account":""`, `"min_age":"1h","rule":0`} {
+		if code, text := fx.rawAdmin("POST", wire.Prefix+"/messages/actions", `{"action":"remove","filter":{`+filter+`}}`); code/100 != 4 {
+			t.Errorf("%s: %d %s", filter, code, text)
+		}
+	}
+}
+
 func TestStoredMailIsNotWaiting(t *testing.T) {
 	fx, _ := withStoredMail(t)
 	o, err := fx.admin.Overview(fx.ctx())

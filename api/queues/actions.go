@@ -173,6 +173,9 @@ func (h *ActionHandler) actionMatcher(c endpoint.Caller, req *wire.Action, now t
 	}
 	empty := f
 	empty.State = ""
+	if age, err := ParseAge(f.MinAge); err == nil && age == 0 { // every message is that old
+		empty.MinAge = ""
+	}
 	if empty == (wire.Filter{}) && !req.All && len(req.Queues) == 0 && req.Undo == nil {
 		return nil, mail.Fail(mail.Invalid, "an empty filter matches every message of every account; set all to true to confirm")
 	}

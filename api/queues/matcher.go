@@ -115,6 +115,9 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 	if m.maxAge, err = ParseAge(f.MaxAge); err != nil {
 		return nil, mail.InvalidField("max_age", "%w", err)
 	}
+	if err := m.checkConditions(f); err != nil {
+		return nil, err
+	}
 	switch f.State {
 	case "", wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateQueued:
 	case wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, wire.StateBounced:
@@ -130,6 +133,21 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 		return nil, err
 	}
 	return m, cmp.Or(m.setFolder(f.Folder), m.hideMailbox(c, f))
+}
+
+// checkConditions rejects a condition of f that m would ignore. The filter would match more mail than intended.
+func (m *Matcher) checkConditions(f *wire.Filter) error {
+	switch {
+	case f.MaxAge != "" && m.maxAge <= 0:
+		return mail.InvalidField("max_age", "must be more than 0")
+	case f.MaxSize < 0:
+		return mail.InvalidField("max_size", "must not be negative")
+	case f.Sender != "" && m.sender.text == "":
+		return mail.InvalidField("sender", "must not be blank")
+	case f.Recipient != "" && m.recipient.text == "":
+		return mail.InvalidField("recipient", "must not be blank")
+	}
+	return nil
 }
 
 func (m *Matcher) matches(msg *spool.Message) bool {

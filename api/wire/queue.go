@@ -228,24 +228,24 @@ func (q *QueueSummary) visitFields(l *lineCodec) {
 // Filter selects messages. A message must match all the fields that are set, so the zero Filter matches every
 // message in a queue or mailbox.
 type Filter struct {
-	Account   mail.Login `json:"account,omitempty" query:"account" doc:"match the account's queue and mailbox"`
-	Queue     string     `json:"queue,omitempty" query:"queue" doc:"account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN"`
-	Domain    string     `json:"domain,omitempty" query:"domain" doc:"recipient domain"`
-	Sender    string     `json:"sender,omitempty" query:"sender" doc:"a full address, @domain or *substring*; <> for the null sender; unknown for none"`
-	Recipient string     `json:"recipient,omitempty" query:"recipient" doc:"same format as sender"`
-	Whom      string     `json:"whom,omitempty" query:"whom" doc:"match as a blocklist entry would: a sender address (ignoring address tags), a sender domain including subdomains, or a client IP address or network such as 192.0.2.1 or 192.0.2.0/24"`
-	MinAge    string     `json:"min_age,omitempty" query:"min_age" doc:"minimum age, such as 90s, 20m, 4h or 3d" example:"4h"`
-	MaxAge    string     `json:"max_age,omitempty" query:"max_age"`
+	Account   mail.Login `json:"account,omitempty" query:"account" minLength:"1" doc:"match the account's queue and mailbox"`
+	Queue     string     `json:"queue,omitempty" query:"queue" minLength:"1" doc:"account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN"`
+	Domain    string     `json:"domain,omitempty" query:"domain" minLength:"1" doc:"recipient domain"`
+	Sender    string     `json:"sender,omitempty" query:"sender" minLength:"1" doc:"a full address, @domain or *substring*; <> for the null sender; unknown for none"`
+	Recipient string     `json:"recipient,omitempty" query:"recipient" minLength:"1" doc:"same format as sender"`
+	Whom      string     `json:"whom,omitempty" query:"whom" minLength:"1" doc:"match as a blocklist entry would: a sender address (ignoring address tags), a sender domain including subdomains, or a client IP address or network such as 192.0.2.1 or 192.0.2.0/24"`
+	MinAge    string     `json:"min_age,omitempty" query:"min_age" minLength:"1" doc:"minimum age, such as 90s, 20m, 4h or 3d" example:"4h"`
+	MaxAge    string     `json:"max_age,omitempty" query:"max_age" minLength:"1" doc:"maximum age; more than 0"`
 	MinSize   int64      `json:"min_size,omitempty" query:"min_size" doc:"size in bytes"`
 	MaxSize   int64      `json:"max_size,omitempty" query:"max_size" doc:"size in bytes; 0 for no limit"`
-	State     string     `json:"state,omitempty" query:"state" doc:"active, deferred, hold, waiting (those three), mailbox, quarantine, trash, returned (bounced mail in the trash) or deleted (by the customer); defaults to all except quarantine, trash and deleted"`
-	Rule      uint64     `json:"rule,omitempty" query:"rule" doc:"match mail held or suspended by this rule number"`
+	State     string     `json:"state,omitempty" query:"state" minLength:"1" doc:"active, deferred, hold, waiting (those three), mailbox, quarantine, trash, returned (bounced mail in the trash) or deleted (by the customer); defaults to all except quarantine, trash and deleted"`
+	Rule      uint64     `json:"rule,omitempty" query:"rule" minimum:"1" doc:"match mail held or suspended by this rule number"`
 
 	Since   time.Time `json:"since,omitzero" query:"since" doc:"earliest arrival time, inclusive"`
 	Until   time.Time `json:"until,omitzero" query:"until" doc:"latest arrival time, inclusive"`
-	Subject string    `json:"subject,omitempty" query:"subject" doc:"part of the subject, ignoring case; only for quarantined mail, and if the caller may read mail"`
+	Subject string    `json:"subject,omitempty" query:"subject" minLength:"1" doc:"part of the subject, ignoring case; only for quarantined mail, and if the caller may read mail"`
 
-	Folder string `json:"folder,omitempty" query:"folder" doc:"match mailbox mail by its folder's name or special use, such as Junk"`
+	Folder string `json:"folder,omitempty" query:"folder" minLength:"1" doc:"match mailbox mail by its folder's name or special use, such as Junk"`
 }
 
 // Quarantined is a message in an account's quarantine.
@@ -310,7 +310,7 @@ type Action struct {
 
 	// At, Queues, Without and Undo narrow a filter, typically after a preview (see Selection).
 	At      time.Time  `json:"at,omitzero" doc:"evaluate the filter as of this time; ages are relative to it, and later arrivals are excluded"`
-	Queues  []string   `json:"queues,omitempty" maxItems:"10000" doc:"restrict the action to these queues"`
+	Queues  []string   `json:"queues,omitempty" minItems:"1" maxItems:"10000" doc:"restrict the action to these queues"`
 	Without []string   `json:"without,omitempty" maxItems:"1000" doc:"queue IDs to exclude"`
 	Undo    *ActionRef `json:"undo,omitempty" doc:"restrict the action to messages affected by this earlier action"`
 

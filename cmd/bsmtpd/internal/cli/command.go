@@ -1,6 +1,9 @@
 package cli
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
@@ -35,14 +38,31 @@ func OneOrMoreArgs(name string) cobra.PositionalArgs {
 	}
 }
 
-// OptionalArgs accepts at most the named arguments.
+// OptionalArgs accepts at most the named arguments. It rejects an empty one, for the same reason as RejectEmptyFlags.
 func OptionalArgs(names ...string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) > len(names) {
 			return Usagef("%s: unexpected argument %q; see \"%s --help\"", c.CommandPath(), args[len(names)], c.CommandPath())
 		}
+		if i := slices.Index(args, ""); i >= 0 {
+			return Usagef("the argument %s is empty; give it a value or omit it", names[i])
+		}
 		return nil
 	}
+}
+
+// RejectEmptyFlags returns a usage error if one of the named flags was given an empty value, as from an unset shell
+// variable. The command would otherwise act on its default, which is often everything. It ignores flags that c lacks.
+func RejectEmptyFlags(c *cobra.Command, names ...string) error {
+	for _, name := range names {
+		if !c.Flags().Changed(name) {
+			continue
+		}
+		if value := strings.TrimSpace(c.Flags().Lookup(name).Value.String()); value == "" || value == "[]" {
+			return Usagef("--%s is empty; give it a value or omit it", name)
+		}
+	}
+	return nil
 }
 
 // AddDataFlag adds --data to c and its subcommands.

@@ -77,6 +77,7 @@ func (f *FilterFlags) addMessageFlags(c *cobra.Command) {
 func (f *FilterFlags) AddQuarantineFlags(c *cobra.Command) {
 	f.addMessageFlags(c)
 	s := c.Flags()
+	c.PreRunE = func(c *cobra.Command, _ []string) error { return cli.RejectEmptyFlags(c, "subject") }
 	s.StringVar(&f.subject, "subject", "", "match this part of the subject, ignoring case")
 	s.StringVar(&f.since, "since", "", "earliest arrival time, such as 2h, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"")
 	s.StringVar(&f.until, "until", "", "latest arrival time (same syntax as --since)")
@@ -128,6 +129,9 @@ func (f *FilterFlags) Filter(a *cli.App) (wire.Filter, error) {
 	if out.MaxSize, err = parseSize("--smaller", f.smaller); err != nil {
 		return out, err
 	}
+	if f.smaller != "" && out.MaxSize == 0 { // the API takes 0 for no limit
+		return out, cli.Usagef("--smaller %s: the size must be more than 0", f.smaller)
+	}
 	if f.state != "" && !slices.Contains(States, cmp.Or(cli.StateLabels[f.state], f.state)) {
 		return out, cli.Usagef("--state %s: use %s", f.state, strings.Join(States, ", "))
 	}
@@ -143,8 +147,8 @@ func (f *FilterFlags) maxAge() (string, error) {
 		flag, remedy = f.newerName.Name(), "unlike \"history search\", it takes no date or time"
 	}
 	age, err := parseAge(flag, f.newer)
-	if flag == "--since" && age == "0s" { // it reads as "since now", but would select every message
-		return "", cli.Usagef("--since %s: the age must be more than 0", f.newer)
+	if err == nil && age == "" && f.newer != "" {
+		return "", cli.Usagef("%s %s: the age must be more than 0", flag, f.newer)
 	}
 	if err == nil {
 		return age, nil
@@ -203,7 +207,7 @@ func parseSize(flag, s string) (int64, error) {
 	return int64(n), nil
 }
 
-// parseAge converts the value of an age flag to the API's duration syntax.
+// parseAge converts the value of an age flag to the API's duration syntax. It returns "" for an age of 0.
 func parseAge(flag, s string) (string, error) {
 	if s == "" {
 		return "", nil
@@ -211,6 +215,9 @@ func parseAge(flag, s string) (string, error) {
 	d, err := mail.ParseDuration(s)
 	if err != nil {
 		return "", cli.Usagef("%s: %v", flag, err)
+	}
+	if d == 0 {
+		return "", nil
 	}
 	return d.String(), nil
 }

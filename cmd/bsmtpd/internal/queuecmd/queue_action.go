@@ -56,13 +56,13 @@ Exit code 3 means that nothing matched.`),
 				}
 				return undoAudit(a, c, action, req, auditSeq)
 			}
-			byState := byFilter && f.conditions == conditions{state: f.state}
+			byState := byFilter && filter == wire.Filter{State: filter.State} // also with --older 0
 			narrowsIDs := filter.State == wire.StateQueued || filter.State == wire.StateMailbox
 			switch {
 			case byState && len(args) == 1 && args[0] == AllKeyword:
 				req.All, req.Filter = true, &filter
 			case byState && len(args) == 0:
-				return cli.Usagef("--state alone selects every message in that state; add %s to confirm", AllKeyword)
+				return cli.Usagef("--state alone, or a minimum age or size of 0, selects every such message; add %s to confirm", AllKeyword)
 			case byState && narrowsIDs:
 				req.Filter = &filter
 				return ActOnArgs(a, c, action, req, args)

@@ -75,7 +75,7 @@ func ruleAdd(a *cli.App) *cobra.Command {
 			case received:
 				r.Way = "received"
 			}
-			if err := rejectEmptyFlags(c, conditionFlags()...); err != nil {
+			if err := cli.RejectEmptyFlags(c, conditionFlags()...); err != nil {
 				return err
 			}
 			cl, err := a.Client()
@@ -135,17 +135,6 @@ func (f *singleUseFlag) Set(text string) error {
 	}
 	f.isSet = true
 	return f.Value.Set(text)
-}
-
-// rejectEmptyFlags returns a usage error if one of the flags was given an empty value, as from an unset shell
-// variable. An empty condition would make the rule match more mail than intended.
-func rejectEmptyFlags(c *cobra.Command, flags ...string) error {
-	for _, name := range flags {
-		if f := c.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
-			return cli.Usagef("--%s is empty; give it a value or omit it", name)
-		}
-	}
-	return nil
 }
 
 // allAsFlag spells the field "all" as a flag in the server's request for a confirmation.

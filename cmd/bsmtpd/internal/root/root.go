@@ -18,6 +18,11 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/servercmd"
 )
 
+// selectorFlags lists the flags that narrow what a command applies to, in every command that has them. --subject and
+// --route are missing, because they are also settings, which an empty value clears.
+var selectorFlags = []string{"account", "domain", "queue", "folder", "state", "rule", "sender", "recipient", "client",
+	"older", "newer", "since", "until", "larger", "smaller"}
+
 // newRoot builds the command tree.
 func newRoot(a *cli.App) *cobra.Command {
 	root := &cobra.Command{
@@ -37,7 +42,10 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no match.`,
   bsmtpd account explain jansen`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		PersistentPreRunE: func(*cobra.Command, []string) error {
+		PersistentPreRunE: func(c *cobra.Command, _ []string) error {
+			if err := cli.RejectEmptyFlags(c, selectorFlags...); err != nil {
+				return err
+			}
 			if a.Output != "" && a.Output != "table" && a.Output != "json" && a.Output != "csv" {
 				return cli.Usagef("-o %s: use table, json or csv", a.Output)
 			}

@@ -48,10 +48,8 @@ func (f *repoFlags) addTo(c *cobra.Command, a *cli.App) {
 // rejectEmpty returns an error if an argument or one of the flags is empty, as with an unset shell variable. The
 // command would otherwise act on its default.
 func rejectEmpty(c *cobra.Command, args []string, flags ...string) error {
-	for _, name := range flags {
-		if f := c.Flags().Lookup(name); f.Changed && (strings.TrimSpace(f.Value.String()) == "" || f.Value.String() == "[]") {
-			return cli.Usagef("--%s is empty; specify a value, or omit the flag", name)
-		}
+	if err := cli.RejectEmptyFlags(c, flags...); err != nil {
+		return err
 	}
 	for _, arg := range args {
 		switch {

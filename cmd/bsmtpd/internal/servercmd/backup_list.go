@@ -65,7 +65,7 @@ func (f *accountFlags) addTo(c *cobra.Command, accountHelp, folderHelp string) {
 // parse returns the selection, whose Login is empty without --account. dependent names the command's other flags that
 // require --account.
 func (f *accountFlags) parse(c *cobra.Command, args []string, dependent ...string) (s wire.BackupAccount, err error) {
-	if err := rejectEmpty(c, nil, append(dependent, "account", "folder")...); err != nil {
+	if err := cli.RejectEmptyFlags(c, dependent...); err != nil {
 		return s, err
 	}
 	if len(args) > 0 {
