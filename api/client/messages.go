@@ -77,6 +77,7 @@ func filterQuery(f wire.Filter, p Page) url.Values {
 	add(q, "min_age", f.MinAge)
 	add(q, "max_age", f.MaxAge)
 	add(q, "folder", f.Folder)
+	add(q, "held_for", f.HeldFor)
 	add(q, "state", f.State)
 	add(q, "subject", f.Subject)
 	addPeriod(q, f.Since, f.Until)

@@ -152,8 +152,6 @@ func (e *outboundExplainer) checkReputation() ([]wire.Check, error) {
 		}
 		advice := fmt.Sprintf("find and stop the source of the spam, then run: bsmtpd relay server set %s %s safe", s.Client.Login, server)
 		if status == relay.Unsafe {
-			advice = fmt.Sprintf("find and stop the source of the spam, and remove any spam from the held mail; "+
-				"then unblock the server, which releases the rest: bsmtpd relay server set %s %s safe", s.Client.Login, server)
 			if a, err := netip.ParseAddr(server); err == nil {
 				advice = fmt.Sprintf("its mail to other customers on port 25 is filtered like any external mail (to reject it, run \"bsmtpd block add %s\"); %s", a, advice)
 			}
@@ -409,7 +407,7 @@ func (e *outboundExplainer) checkQueues() ([]wire.Check, error) {
 		case q.held > 0:
 			advice := "to release the mail: bsmtpd queue release --queue " + string(q.Name) + " --state hold"
 			if q.hold.By == relay.Actor {
-				advice = "the mail is released when the server is unblocked"
+				advice = "once the server is unblocked, release the mail that is not spam; to list it: bsmtpd queue list --held-for " + string(e.acct.Login)
 			}
 			out = append(out, withQuote(endpoint.NewCheck("queue", wire.Bad, advice, "%s; %d put on hold by %s: %s", finding, q.held, q.hold.By, cmp.Or(q.hold.Reason, "no reason given")), string(q.Name[len("out/"):])))
 		case q.paused != nil:

@@ -233,6 +233,7 @@ func formatFilter(c endpoint.Caller, f *wire.Filter) string {
 	add("max_size", strconv.FormatInt(f.MaxSize, 10))
 	add("state", f.State)
 	add("rule", strconv.FormatUint(f.Rule, 10))
+	add("held_for", f.HeldFor)
 	text := strings.Join(terms, " ")
 	return strings.ToValidUTF8(text[:min(len(text), maxFilterText)], "")
 }

@@ -49,7 +49,8 @@ type Matcher struct {
 	IncludeDeleted bool // a search of the trash also returns what customers have deleted
 	hideFormer     bool // a search of the trash omits the mail of former accounts; see isFormer
 
-	isHidden func(*spool.Message) bool // reports whether the caller may not see a message; may be nil
+	isHidden  func(*spool.Message) bool // reports whether the caller may not see a message; may be nil
+	isHeldFor func(*spool.Message) bool // see setHeldFor; may be nil
 }
 
 // newMatcher parses f into a Matcher that matches only messages that the caller may see. It normalizes f.Account
@@ -129,6 +130,9 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("unknown state %q; "+
 			"use active, deferred, hold, waiting, mailbox, quarantine, trash, returned or deleted", f.State))
 	}
+	if err := s.setHeldFor(m, f.HeldFor); err != nil {
+		return nil, err
+	}
 	if err := m.setSubject(c, f.Subject); err != nil {
 		return nil, err
 	}
@@ -158,6 +162,9 @@ func (m *Matcher) matches(msg *spool.Message) bool {
 		return false
 	}
 	if m.onlyRecipient != "" && !hasRecipient(msg, m.onlyRecipient) || m.rule != 0 && rulebook.HoldingRule(msg.Hold) != m.rule || m.isHidden != nil && m.isHidden(msg) {
+		return false
+	}
+	if m.isHeldFor != nil && !m.isHeldFor(msg) {
 		return false
 	}
 	if m.domain == "" && m.recipient.text == "" {

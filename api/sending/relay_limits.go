@@ -12,6 +12,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -44,7 +45,7 @@ func (h *ServerHandler) getRelayLimits(_ context.Context, in *endpoint.LoginPath
 func (h *ServerHandler) setRelayStatus(ctx context.Context, in *struct {
 	endpoint.ServerPath
 	Body wire.SetRelayStatus
-}) (*struct{}, error) {
+}) (*queues.WarningResponse, error) {
 	client, err := in.Client()
 	if err != nil {
 		return nil, err
@@ -56,7 +57,19 @@ func (h *ServerHandler) setRelayStatus(ctx context.Context, in *struct {
 	if err := h.checkServerExists(client); err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.Node, relay.SetStatus{Client: client, Status: status, Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
+	caller := endpoint.CallerOf(ctx)
+	err = command.Do(ctx, h.Node, relay.SetStatus{Client: client, Status: status, Reason: in.Body.Reason, By: caller.Name})
+	if err != nil || status == relay.Unsafe {
+		return nil, err
+	}
+	server := string(client.Login) + "/" + cmp.Or(client.Server, endpoint.PasswordServer)
+	held, _ := h.Search.CountHeldFor(caller, server) // the status is set, and the listing reports an error
+	if held == 0 {
+		return nil, nil
+	}
+	warning := fmt.Sprintf("the server's held mail (%s) stays on hold; to check it for spam: bsmtpd queue list --held-for %s; "+
+		"to send it: bsmtpd queue release --held-for %[2]s; to discard it: bsmtpd queue remove --held-for %[2]s", endpoint.Plural(held, "message"), server)
+	return &queues.WarningResponse{Warnings: []string{warning}}, nil
 }
 
 // checkServerExists returns mail.NotFound if the account has no such server, because a typo would otherwise

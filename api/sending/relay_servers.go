@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
 	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/command"
@@ -23,6 +24,7 @@ type ServerHandler struct {
 	Relay Relay
 
 	Addresses *topology.Addresses
+	Search    *queues.Search
 	Streams   *endpoint.Streamer
 }
 

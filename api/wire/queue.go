@@ -246,6 +246,8 @@ type Filter struct {
 	Subject string    `json:"subject,omitempty" query:"subject" minLength:"1" doc:"part of the subject, ignoring case; only for quarantined mail, and if the caller may read mail"`
 
 	Folder string `json:"folder,omitempty" query:"folder" minLength:"1" doc:"match mailbox mail by its folder's name or special use, such as Junk"`
+
+	HeldFor string `json:"held_for,omitempty" query:"held_for" minLength:"1" doc:"match outbound mail that was held because this sending server was unsafe: LOGIN/SERVER, or LOGIN for all of an account's servers"`
 }
 
 // Quarantined is a message in an account's quarantine.

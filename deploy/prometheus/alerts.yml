@@ -367,7 +367,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "A customer's server was blocked for sending spam"
-          action: "See the notification sent to smtpd.postmaster. Have the customer fix the cause, remove the held spam, then run 'bsmtpd relay server set LOGIN SERVER safe'."
+          action: "See the notification sent to smtpd.postmaster. Have the customer fix the cause, then run 'bsmtpd relay server set LOGIN SERVER safe'."
 
       - alert: BsmtpdCustomerSuspect
         expr: increase(bsmtpd_relay_reputation_changes_total{status="suspect"}[15m]) > 0

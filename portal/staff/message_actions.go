@@ -293,7 +293,8 @@ func (s *selection) describe() (text, command string) {
 	f := s.Filter.messageFilter()
 	var parts []string
 	for _, w := range [][3]string{{"in ", f.Queue, " --queue "}, {"from ", f.Sender, " --sender "}, {"from client ", f.Whom, " --client "}, {"to ", f.Recipient, " --recipient "}, {"older than ", f.MinAge, " --older "},
-		{"newer than ", f.MaxAge, " --newer "}, {"in state ", f.State, " --state "}, {"held by rule ", s.Filter.Rule, " --rule "}} {
+		{"newer than ", f.MaxAge, " --newer "}, {"in state ", f.State, " --state "}, {"held by rule ", s.Filter.Rule, " --rule "},
+		{"held for server ", f.HeldFor, " --held-for "}} {
 		if w[1] != "" {
 			parts = append(parts, w[0]+w[1])
 			command += w[2] + web.ShellQuote(w[1])

@@ -21,7 +21,7 @@ const queuePageSize = 50
 type queueFilter struct {
 	By, Name, Reason, Older, Search, Sort string // for the lists of queues, senders and clients
 
-	Queue, Sender, To, Client, Younger, State, Rule string // for the list of messages
+	Queue, Sender, To, Client, Younger, State, Rule, HeldFor string // for the list of messages
 }
 
 func requestedQueueFilter(req *web.Request) queueFilter {
@@ -35,14 +35,16 @@ func requestedQueueFilter(req *web.Request) queueFilter {
 // parseQueueFilter reads every field of the filter. Both the list and the actions on the listed mail use it.
 func parseQueueFilter(value func(name string) string) queueFilter {
 	return queueFilter{By: value("by"), Name: value("name"), Reason: value("why"), Older: value("older"), Search: value("words"), Sort: value("sort"),
-		Queue: value("queue"), Sender: value("sender"), To: value("to"), Client: value("client"), Younger: value("younger"), State: value("state"), Rule: value("rule")}
+		Queue: value("queue"), Sender: value("sender"), To: value("to"), Client: value("client"), Younger: value("younger"), State: value("state"), Rule: value("rule"),
+		HeldFor: value("held_for")}
 }
 
 // values returns the non-empty fields of the filter as query parameters.
 func (f *queueFilter) values() url.Values {
 	q := url.Values{}
 	for name, value := range map[string]string{"by": f.By, "name": f.Name, "why": f.Reason, "older": f.Older, "words": f.Search, "sort": f.Sort,
-		"queue": f.Queue, "sender": f.Sender, "to": f.To, "client": f.Client, "younger": f.Younger, "state": f.State, "rule": f.Rule} {
+		"queue": f.Queue, "sender": f.Sender, "to": f.To, "client": f.Client, "younger": f.Younger, "state": f.State, "rule": f.Rule,
+		"held_for": f.HeldFor} {
 		if value != "" {
 			q.Set(name, value)
 		}
@@ -61,7 +63,7 @@ func (f *queueFilter) messageFilter() wire.Filter {
 		sender = web.AddressPattern(sender)
 	}
 	return wire.Filter{Queue: f.Queue, Sender: sender, Recipient: web.AddressPattern(f.To), Whom: f.Client,
-		MinAge: f.Older, MaxAge: f.Younger, State: f.State, Rule: rule}
+		MinAge: f.Older, MaxAge: f.Younger, State: f.State, Rule: rule, HeldFor: f.HeldFor}
 }
 
 // queuesPage is the template data of the Queues page.

@@ -119,9 +119,9 @@ func removeServer(req *web.Request) error {
 // reputationTexts holds the heading and effect of the confirmation page for each status that an operator can give a
 // server.
 var reputationTexts = map[string][2]string{
-	"safe":    {"Trust %s again?", "The server can send normally again, and its held mail is released."},
+	"safe":    {"Trust %s again?", "The server can send normally again. Its held mail stays on hold until you release it."},
 	"suspect": {"Restrict %s?", "The server can still send to its recipients of the last two weeks. Mail to new recipients is tightly limited."},
-	"unsafe":  {"Block %s?", "The server can no longer submit mail. Its queued mail is held until you trust it again."},
+	"unsafe":  {"Block %s?", "The server can no longer submit mail. Its queued mail is held until you release it."},
 }
 
 func confirmReputation(req *web.Request, formErr error) error {
@@ -143,13 +143,19 @@ func showReputationForm(req *web.Request) error { return confirmReputation(req, 
 func setReputation(req *web.Request) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
 	reason, err := reasonField(req, true)
+	var warnings []string
 	if err == nil {
-		err = req.API.SetRelayStatus(req.Ctx, login, req.Form("server"), wire.SetRelayStatus{Status: req.Form("status"), Reason: reason})
+		err = req.API.CollectWarnings(&warnings).SetRelayStatus(req.Ctx, login, req.Form("server"), wire.SetRelayStatus{Status: req.Form("status"), Reason: reason})
 	}
 	if err != nil {
 		return confirmReputation(req, err)
 	}
-	return req.RedirectWithNote(customerPath(login)+"/relay", web.Note{Kind: "ok", Text: "Status updated for " + req.Form("server") + "."})
+	n := web.Note{Kind: "ok", Text: "Status updated for " + req.Form("server") + "."}
+	if len(warnings) > 0 {
+		held := queueFilter{By: "message", HeldFor: string(login) + "/" + req.Form("server")}
+		n.Undo, n.UndoLabel = "/queues?"+held.values().Encode(), "Review held mail"
+	}
+	return req.RedirectWithNote(customerPath(login)+"/relay", withWarnings(n, warnings))
 }
 
 // poolPage is the template data of the outbound IP pool page.

@@ -42,7 +42,7 @@ type EnforcerDeps struct {
 }
 
 // Enforcer acts on changes in a server's status. Each node closes the sessions of unsafe servers. The leader also
-// sends notices and burst alarms, and holds or releases the server's queued mail. That work is derived from
+// sends notices and burst alarms, and holds the server's queued mail. That work is derived from
 // replicated state, so a new leader finishes what its predecessor left undone.
 type Enforcer struct {
 	deps     EnforcerDeps
@@ -59,7 +59,7 @@ type Enforcer struct {
 // NewEnforcer returns an Enforcer.
 func NewEnforcer(d EnforcerDeps) *Enforcer {
 	e := &Enforcer{deps: d, wake: make(chan struct{}, 1), changed: map[relay.Client]struct{}{},
-		held:   d.Metrics.CounterVec("relay_held_total", "Queued messages that were held because the customer's server is unsafe, or later released.", "action"),
+		held:   d.Metrics.CounterVec("relay_held_total", "Queued messages that were held because the customer's server is unsafe, or released because they are only forwarded.", "action"),
 		bursts: d.Metrics.Counter("relay_burst_alarms_total", "Alarms about customer servers that sent far more than usual. Counted on the leader."),
 		changes: d.Metrics.CounterVecWithValues("relay_reputation_changes_total", "Reputation changes of customer servers, by new status. Counted on the leader.", "status",
 			relay.Safe.String(), relay.Suspect.String(), relay.Unsafe.String())}
@@ -159,11 +159,11 @@ func (e *Enforcer) reconcile(ctx context.Context) {
 	}
 }
 
-// updateHolds holds the queued outbound mail of unsafe servers, and releases its own holds on other servers' mail.
-// It leaves operators' holds unchanged. Mail stays held if its server has no reputation record, as after the
-// account was deleted.
+// updateHolds holds the queued outbound mail of unsafe servers. That mail may be spam even after the server is cleaned,
+// so only an operator releases it.
 func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]relay.Status, anyUnsafe bool) error {
-	hold, release := spool.Act{Action: spool.ActHold, By: relay.Actor, Reason: "the sending server is unsafe"}, spool.Act{Action: spool.ActRelease, By: relay.Actor, Reason: "the sending server is no longer blocked"}
+	hold := spool.Act{Action: spool.ActHold, By: relay.Actor, Reason: "the sending server is unsafe"}
+	release := spool.Act{Action: spool.ActRelease, By: relay.Actor, Reason: "the message is only forwarded"}
 	var err error
 	for q := range e.deps.Spool.Queues(spool.OutboundQueue(""), &err) {
 		if !q.Name.IsOutbound() {
@@ -176,18 +176,13 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 			if m.Sender == nil {
 				continue
 			}
-			status, known := e.senderStatus(statuses, m.Sender)
-			if known && e.sentByFormerAccount(&m) {
-				continue
-			}
-			if m.Sender.Forwarded { // written by third parties, not sent by the customer's server
-				status, known = relay.Safe, true
-			}
 			switch it := (spool.Item{Queue: q.Name, ID: m.ID}); {
-			case status == relay.Unsafe && rulebook.IsUnheldOrSuspended(m.Hold):
-				hold.Items = append(hold.Items, it)
-			case known && status != relay.Unsafe && m.Hold != nil && m.Hold.By == relay.Actor:
+			case m.Sender.Forwarded && m.Hold != nil && m.Hold.By == relay.Actor:
 				release.Items = append(release.Items, it)
+			case m.Sender.Forwarded: // written by third parties, not sent by the customer's server
+				continue
+			case rulebook.IsUnheldOrSuspended(m.Hold) && e.isUnsafe(statuses, m.Sender) && !e.sentByFormerAccount(&m):
+				hold.Items = append(hold.Items, it)
 			default:
 				continue
 			}
@@ -208,16 +203,15 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 	return err
 }
 
-// senderStatus returns the status of a message's sender, and whether one is recorded. The status of an account's
-// password also covers its user mailboxes.
-func (e *Enforcer) senderStatus(statuses map[relay.Client]relay.Status, s *spool.Sender) (relay.Status, bool) {
-	status, known := statuses[relay.Client{Login: s.Login, Server: s.Server}]
-	if s.Server != "" {
-		return status, known
+// isUnsafe reports whether a message's sender is unsafe. The status of an account's password also covers its user
+// mailboxes.
+func (e *Enforcer) isUnsafe(statuses map[relay.Client]relay.Status, s *spool.Sender) bool {
+	status := statuses[relay.Client{Login: s.Login, Server: s.Server}]
+	if s.Server == "" {
+		owner, _ := directory.Reader{R: e.deps.Relay.R}.Customer(s.Login) // a damaged record has no owner
+		status = max(status, statuses[relay.Client{Login: owner}])
 	}
-	owner, _ := directory.Reader{R: e.deps.Relay.R}.Customer(s.Login) // a damaged record has no owner
-	ownerStatus, ownerKnown := statuses[relay.Client{Login: owner}]
-	return max(status, ownerStatus), known || ownerKnown
+	return status == relay.Unsafe
 }
 
 func (e *Enforcer) applyBatch(ctx context.Context, c *spool.Act) error {
@@ -234,7 +228,7 @@ func (e *Enforcer) applyBatch(ctx context.Context, c *spool.Act) error {
 }
 
 // sentByFormerAccount reports whether the sender's login has been reused since m arrived. The status of the
-// new account's servers must neither hold nor release such mail.
+// new account's servers must not hold such mail.
 func (e *Enforcer) sentByFormerAccount(m *spool.Message) bool {
 	a, _ := directory.Reader{R: e.deps.Relay.R}.Account(m.Sender.Login) // a damaged account counts as the sender
 	return a.LocalAfter(m.Arrived)

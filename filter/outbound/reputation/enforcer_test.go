@@ -18,8 +18,8 @@ import (
 )
 
 // The password of jansen's account was stolen, which also blocks its mailboxes. Mail from others
-// that the account merely forwards is unaffected.
-func TestForwardedMailIsNotHeldForUnsafeAccount(t *testing.T) {
+// that the account merely forwards is unaffected. Lifting the block releases nothing.
+func TestOwnMailOfAnUnsafeAccountStaysHeld(t *testing.T) {
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)
@@ -53,6 +53,11 @@ func TestForwardedMailIsNotHeldForUnsafeAccount(t *testing.T) {
 			fx.update(func(tx kv.Tx) error { res, err = c.Apply(newTxn(tx)); return err })
 			return res, err
 		}})
+	e.reconcile(t.Context())
+	fx.update(func(tx kv.Tx) error {
+		_, err := relay.SetStatus{Client: jansen, Status: relay.Safe, By: "op"}.Apply(tx, fx.now())
+		return err
+	})
 	e.reconcile(t.Context())
 	var held []bool
 	for m := range (spool.Reader{R: db}).Messages("out/world.example", 0, &err) {

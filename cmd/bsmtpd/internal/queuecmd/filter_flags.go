@@ -36,7 +36,7 @@ type conditions struct {
 	larger, smaller        string
 	client                 string
 	state, folder          string
-	rule                   string
+	rule, heldFor          string
 	since, until, subject  string
 }
 
@@ -51,12 +51,13 @@ func (f *FilterFlags) addTo(c *cobra.Command) {
 	s.StringVar(&f.queue, "queue", "", "match this queue: account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN")
 	s.StringVar(&f.state, "state", "", "match this state: "+strings.Join(States, ", "))
 	s.StringVar(&f.rule, "rule", "", "match mail held or suspended by the rule with this number")
+	s.StringVar(&f.heldFor, "held-for", "", "match mail held because this sending server was unsafe: LOGIN/SERVER, or LOGIN for all its servers")
 	s.StringVar(&f.folder, "folder", "", folderHelp)
 	f.addMessageFlags(c)
 	f.newerName = cli.AliasFlag(c, "newer", "since")
 }
 
-// addMessageFlags adds the flags that match a message's own properties, but not --queue, --state, --rule or --folder.
+// addMessageFlags adds the flags that match a message's own properties, but not --queue, --state, --rule, --held-for or --folder.
 func (f *FilterFlags) addMessageFlags(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.account, "account", "", "match mail addressed to this account; use --sender for its outbound mail")
@@ -86,7 +87,7 @@ func (f *FilterFlags) AddQuarantineFlags(c *cobra.Command) {
 // Filter converts the flags to an API filter. Invalid values are usage errors.
 func (f *FilterFlags) Filter(a *cli.App) (wire.Filter, error) {
 	out := wire.Filter{Queue: f.queue, Sender: f.sender, Recipient: f.recipient, State: cli.APIState(f.state), Subject: f.subject,
-		Folder: f.folder}
+		Folder: f.folder, HeldFor: f.heldFor}
 	var err error
 	if out.Since, err = cli.ParseTime("--since", f.since, time.Now(), false); err != nil {
 		return out, err

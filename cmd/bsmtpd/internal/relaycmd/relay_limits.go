@@ -88,7 +88,8 @@ func relayServerSet(a *cli.App) *cobra.Command {
 		Short: "Set the trust status of a customer's server",
 		Long: `Set the trust status of a customer's server. A suspect server has a reduced sending limit,
 and becomes safe again after two days without signs of abuse. An unsafe server cannot
-send, and its queued mail stays on hold until you set it to safe or suspect.
+send, and its queued mail is put on hold. That mail stays on hold when you set the server to
+safe or suspect; release it with "bsmtpd queue release --held-for LOGIN/SERVER".
 
 SERVER is a name from "bsmtpd relay server list". All mail clients that authenticate with
 the account's own password count as one server, named "-".
@@ -109,9 +110,12 @@ This command does not notify the customer of the new status.`,
 			if err != nil {
 				return err
 			}
-			if err := cl.SetRelayStatus(c.Context(), login, args[1], wire.SetRelayStatus{Status: args[2], Reason: reason}); err != nil {
+			var warnings []string
+			err = cl.CollectWarnings(&warnings).SetRelayStatus(c.Context(), login, args[1], wire.SetRelayStatus{Status: args[2], Reason: reason})
+			if err != nil {
 				return err
 			}
+			defer a.Warn(warnings...)
 			err = a.PrintResult(map[string]string{"account": string(login), "server": args[1], "status": args[2]}, "server %s of account %s is %s", args[1], login, args[2])
 			if err == nil && args[2] != "safe" {
 				warnNotNotified(c.Context(), a, cl, login)

@@ -112,10 +112,9 @@ func printSenderCommands(a *cli.App, s *wire.RelaySender, since time.Time) {
 		a.Note("unblock the server:     %ssafe --reason TEXT", setCommand)
 	}
 	switch {
-	case s.Client == "":
 	case s.Status == "unsafe":
-		a.Note("remove its spam first:  bsmtpd queue remove --client %s --state hold --dry-run", s.Client)
-	default:
+		a.Note("list its held mail:     bsmtpd queue list --held-for %s", s.Account)
+	case s.Client != "":
 		a.Note("hold its queued mail:   bsmtpd queue hold --client %s", s.Client)
 	}
 }
