@@ -4,9 +4,36 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
+
+func TestMovingADomainWithMailboxesNeedsForce(t *testing.T) {
+	fx := newFixture(t)
+	ctx, name, buyer := fx.ctx(), mail.Domain("jansen.example"), mail.Login("buyer")
+	fx.addAccount("jansen")
+	fx.addAccount("buyer")
+	fx.addUserMailbox(fx.admin, wire.AddUserMailbox{Address: annaAddress})
+	for how, move := range map[string]func(*client.Client){
+		"patch": func(c *client.Client) { c.SetDomain(ctx, name, wire.DomainPatch{Login: &buyer, Force: c != fx.admin}) },
+		"put":   func(c *client.Client) { c.PutDomain(ctx, wire.Domain{Name: name, Login: buyer}) },
+		"domain import": func(c *client.Client) {
+			c.UpdateDomains(ctx, strings.NewReader("domain,account\njansen.example,buyer\n"), "csv", "f", false, nil)
+		},
+		"account import": func(c *client.Client) {
+			c.UpdateAccounts(ctx, strings.NewReader("login,domains\nbuyer,jansen.example\n"), "csv", "f", false, nil)
+		},
+	} {
+		for i, c := range []*client.Client{fx.admin, fx.admin.ForceDomainMoves()} {
+			move(c)
+			if d, err := fx.admin.Domain(ctx, name); err != nil || (d.Login == buyer) != (i == 1) {
+				t.Errorf("%s, forced %v: account %s (%v)", how, i == 1, d.Login, err)
+			}
+		}
+		fx.must(fx.admin.ForceDomainMoves().PutDomain(ctx, wire.Domain{Name: name, Login: "jansen"}))
+	}
+}
 
 func TestAMovedDomainLosesTheFormerOwnersRoute(t *testing.T) {
 	const name, former, other = "moved.example", "old.example:25", "new.example:25"

@@ -22,17 +22,28 @@ func dropFormerRoute(d, old *directory.Domain) string {
 		d.Name, old.Route, old.Login, d.Login)
 }
 
-// lostMailboxesWarning returns a warning if d moves to another account and leaves user mailboxes behind.
-func lostMailboxesWarning(dir directory.Reader, d, old *directory.Domain) string {
+// ForceQuery holds the query parameter of a request that can move domains to another account.
+type ForceQuery struct {
+	Force bool `query:"force" doc:"move a domain to another account even if that destroys its users' mailboxes"`
+}
+
+// checkLostMailboxes refuses to move d to another account if that leaves user mailboxes behind. With force, it returns
+// a warning instead. old may be nil.
+func checkLostMailboxes(dir directory.Reader, d, old *directory.Domain, force bool) (warning string, err error) {
 	if old == nil || old.Login == d.Login {
-		return ""
+		return "", nil
 	}
-	mailboxes, _ := dir.DomainMailboxes(directory.AccountDomain{Login: old.Login, Name: old.Name}, false) // the write reports an error
-	if len(mailboxes) == 0 {
-		return ""
+	mailboxes, err := dir.DomainMailboxes(directory.AccountDomain{Login: old.Login, Name: old.Name}, false)
+	if err != nil || len(mailboxes) == 0 {
+		return "", err
+	}
+	if !force {
+		text := fmt.Sprintf("domain %s was not moved to account %s, because that would destroy its users' mailboxes (%d) in account %s; "+
+			`save their mail with "bsmtpd mailbox export", then confirm the move (--force)`, d.Name, d.Login, len(mailboxes), old.Login)
+		return "", mail.Fail(mail.Conflict, text).WithCode(mail.CodeConfirmationRequired)
 	}
 	return fmt.Sprintf("the mailboxes of %s (%d) stay with account %s as removed mailboxes; their mail is destroyed after spool.trash_retention unless the domain returns to that account",
-		d.Name, len(mailboxes), old.Login)
+		d.Name, len(mailboxes), old.Login), nil
 }
 
 // addWarning appends a warning to the reply of a successful write. out may be nil.

@@ -103,6 +103,7 @@ func (h *DomainHandler) addDomain(ctx context.Context, in *struct{ Body wire.Dom
 
 func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 	endpoint.DomainPath
+	ForceQuery
 	Body wire.Domain
 }) (*endpoint.Response[wire.Put], error) {
 	if !strings.EqualFold(strings.TrimSuffix(string(in.Body.Name), "."), strings.TrimSuffix(in.Domain, ".")) {
@@ -122,7 +123,11 @@ func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 		if old != nil && w.AddressRoutes == nil && len(old.AddressRoutes) > 0 {
 			version = min(version, old.Version) // they were copied from this version
 		}
-		warning := joinNotes(dropFormerRoute(&d, old), dropFormerFallback(&d, old), dropFormerAddressRoutes(&d, old), lostMailboxesWarning(h.Node.Directory(), &d, old))
+		lost, err := checkLostMailboxes(h.Node.Directory(), &d, old, in.Force)
+		if err != nil {
+			return nil, err
+		}
+		warning := joinNotes(dropFormerRoute(&d, old), dropFormerFallback(&d, old), dropFormerAddressRoutes(&d, old), lost)
 		out, err := h.writeWithLifetimes(ctx, &w, d, cmp.Or(w.Version, version))
 		addWarning(out, warning)
 		return out, err
@@ -233,13 +238,18 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 		if err := patchKind(&d, &in.Body); err != nil {
 			return nil, err
 		}
-		warning := joinNotes(dropFormerAddressRoutes(&d, old), lostMailboxesWarning(h.Node.Directory(), &d, old))
+		warning := dropFormerAddressRoutes(&d, old)
 		if err := PatchAddressRoutes(ctx, &d, in.Body.SetAddressRoutes); err != nil {
 			return nil, err
 		}
 		if written, err = directory.CheckDomain(d); err != nil {
 			return nil, endpoint.Invalid(err)
 		}
+		lost, err := checkLostMailboxes(h.Node.Directory(), &written, old, in.Body.Force)
+		if err != nil {
+			return nil, err
+		}
+		warning = joinNotes(warning, lost)
 		if in.Body.Route == nil { // a route in the patch is deliberate, even if it is unchanged
 			warning = joinNotes(warning, dropFormerRoute(&written, old))
 		}

@@ -49,17 +49,24 @@ func (h *ImportHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/export/accounts", tag, "export-accounts", "Export all accounts and their domains as CSV or JSON lines", endpoint.ScopeRead)), h.exportAccounts)
 }
 
+// importQuery holds the query parameters of an import of accounts or domains.
+type importQuery struct {
+	endpoint.ImportQuery
+	ForceQuery
+}
+
 // importAccounts returns a handler that adds or updates accounts. If replace is true, fields without a column are
 // cleared, as older clients expect, unless part of the file is ignored.
-func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *endpoint.ImportQuery) (*huma.StreamResponse, error) {
-	return func(ctx context.Context, in *endpoint.ImportQuery) (*huma.StreamResponse, error) {
-		return h.Streams.ImportBuffered(ctx, in, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
-			return h.applyAccounts(ctx, p, file, directory.Format(in.Format), replace)
+func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *importQuery) (*huma.StreamResponse, error) {
+	return func(ctx context.Context, in *importQuery) (*huma.StreamResponse, error) {
+		return h.Streams.ImportBuffered(ctx, &in.ImportQuery, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
+			return h.applyAccounts(ctx, p, file, in, replace)
 		})
 	}
 }
 
-func (h *ImportHandler) applyAccounts(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile, format directory.Format, replace bool) error {
+func (h *ImportHandler) applyAccounts(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile, in *importQuery, replace bool) error {
+	format := directory.Format(in.Format)
 	columns := filterColumns()
 	for rec, err := range directory.ReadRecords(file.Open(), file.Name, format, columns) {
 		if err == nil {
@@ -90,7 +97,7 @@ func (h *ImportHandler) applyAccounts(ctx context.Context, p *endpoint.Reporter,
 			}
 		}
 	}
-	imp := accountImporter{importer: h.newImporter(ctx, p, file, !replace), handler: h.Accounts.Mailboxes, seen: map[mail.Login]bool{}}
+	imp := accountImporter{importer: h.newImporter(ctx, p, file, !replace, in.Force), handler: h.Accounts.Mailboxes, seen: map[mail.Login]bool{}}
 	for rec, err := range records {
 		if err := imp.add(rec, err); err != nil {
 			return err
@@ -103,8 +110,8 @@ func (h *ImportHandler) applyAccounts(ctx context.Context, p *endpoint.Reporter,
 	return imp.importMailboxes(records)
 }
 
-func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQuery) (*huma.StreamResponse, error) {
-	return h.Streams.ImportBuffered(ctx, in, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
+func (h *ImportHandler) updateDomains(ctx context.Context, in *importQuery) (*huma.StreamResponse, error) {
+	return h.Streams.ImportBuffered(ctx, &in.ImportQuery, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
 		columns := filterColumns()
 		for rec, err := range directory.ReadDomains(file.Open(), file.Name, directory.Format(in.Format), columns) {
 			if err == nil {
@@ -117,7 +124,7 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 			}
 		}
 		columns.Warn = file.WarnTo(p)
-		imp := domainImporter{importer: h.newImporter(ctx, p, file, true), seen: map[mail.Domain]bool{}}
+		imp := domainImporter{importer: h.newImporter(ctx, p, file, true, in.Force), seen: map[mail.Domain]bool{}}
 		for rec, err := range directory.ReadDomains(file.Open(), file.Name, directory.Format(in.Format), columns) {
 			if err == nil && file.Conflicts.Found {
 				err = file.CheckRecord(rec.Line, domainAssignment(&rec))

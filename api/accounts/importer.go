@@ -55,6 +55,7 @@ type importer struct {
 	node          Node // a targetNode
 	ctx           context.Context
 	reportChanges bool // report each change to the client
+	force         bool // see ForceQuery
 
 	checkReachable func(context.Context, mail.Address) error // see Handler.checkReachable
 	contactLookups int                                       // number of contact addresses checked in DNS
@@ -82,10 +83,11 @@ func (imp *importer) warn(text string) {
 }
 
 // newImporter returns an importer for one file. If reportChanges is true, a dry run reports each change.
-func (h *ImportHandler) newImporter(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile, reportChanges bool) importer {
+func (h *ImportHandler) newImporter(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile, reportChanges, force bool) importer {
 	settings := *h.Settings
 	settings.Node = targetNode{h.Node, file.Target}
-	return importer{Reporter: p, node: settings.Node, ctx: ctx, reportChanges: reportChanges && p.DryRun, file: file.Name, batchIsFull: file.BatchIsFull,
+	return importer{Reporter: p, node: settings.Node, ctx: ctx, reportChanges: reportChanges && p.DryRun, force: force,
+		file: file.Name, batchIsFull: file.BatchIsFull,
 		checkReachable: h.Accounts.checkReachable, checkOutageContact: h.Accounts.checkOutageContact, settingsNoEffect: settings.settingsNoEffect}
 }
 
@@ -297,6 +299,10 @@ func (imp *accountImporter) putDomains(recs []directory.Record) error {
 				return err
 			}
 			item := directory.PutDomain{Domain: rec.MergeDomain(i, old), IfVersion: directory.AnyVersion}
+			if _, err := checkLostMailboxes(imp.node.Directory(), &item.Domain, old, imp.force); err != nil {
+				imp.reject(err.Error())
+				continue
+			}
 			items = append(items, item)
 			source.Line = rec.Line
 			sources = append(sources, source)
@@ -316,9 +322,10 @@ func (imp *accountImporter) putDomains(recs []directory.Record) error {
 func (imp *importer) writeDomains(items []directory.PutDomain, recs []directory.DomainRecord) (accepted []directory.PutResult, err error) {
 	previous, warnings := make([]*directory.Domain, len(items)), make([]string, len(items))
 	for i, item := range items {
-		previous[i], _ = imp.node.Directory().Domain(item.Domain.Name) // PutDomains reports any error
+		previous[i], _ = imp.node.Directory().Domain(item.Domain.Name)                           // PutDomains reports any error
+		lost, _ := checkLostMailboxes(imp.node.Directory(), &items[i].Domain, previous[i], true) // the callers have rejected unforced moves
 		warnings[i] = joinNotes(dropFormerRoute(&items[i].Domain, previous[i]), dropFormerFallback(&items[i].Domain, previous[i]),
-			dropFormerAddressRoutes(&items[i].Domain, previous[i]), lostMailboxesWarning(imp.node.Directory(), &items[i].Domain, previous[i]))
+			dropFormerAddressRoutes(&items[i].Domain, previous[i]), lost)
 	}
 	var results []directory.PutResult
 	for batch := range directory.DomainBatches(items) {
@@ -419,6 +426,9 @@ func (imp *domainImporter) commit() error {
 		}
 		if err == nil && slices.Contains(dir.ProviderDomains, d.Name) {
 			err = fmt.Errorf("domain %s is a provider domain and cannot belong to account %s", d.Name, d.Login)
+		}
+		if err == nil {
+			_, err = checkLostMailboxes(dir, &d, old, imp.force)
 		}
 		if err != nil {
 			imp.reject(err.Error())

@@ -51,7 +51,8 @@ func (c *Client) ImportAccounts(ctx context.Context, file io.Reader, format, nam
 }
 
 func (c *Client) importFile(ctx context.Context, path string, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
-	q := url.Values{"format": {format}}
+	q := c.forceQuery()
+	q.Set("format", format)
 	add(q, "name", name)
 	if dryRun {
 		q.Set("dry_run", "true")
@@ -110,9 +111,24 @@ func (c *Client) copyTo(ctx context.Context, w io.Writer, path string, q url.Val
 	return nil
 }
 
+// ForceDomainMoves returns a copy of the client whose imports and PutDomain move a domain to another account even if
+// that destroys its users' mailboxes. SetDomain has wire.DomainPatch.Force instead.
+func (c *Client) ForceDomainMoves() *Client {
+	out := *c
+	out.force = true
+	return &out
+}
+
+func (c *Client) forceQuery() url.Values {
+	if c.force {
+		return url.Values{"force": {"true"}}
+	}
+	return url.Values{}
+}
+
 // PutDomain adds or replaces a domain.
 func (c *Client) PutDomain(ctx context.Context, d wire.Domain) (wire.Put, error) {
-	return call[wire.Put](ctx, c, http.MethodPut, "/domains/"+esc(string(d.Name)), nil, d)
+	return call[wire.Put](ctx, c, http.MethodPut, "/domains/"+esc(string(d.Name)), c.forceQuery(), d)
 }
 
 // Recipients lists a domain's known recipients and their verification status. If listed is true, it returns only

@@ -48,6 +48,7 @@ type Client struct {
 	http       *http.Client
 
 	account mail.Login // see For
+	force   bool       // see ForceDomainMoves
 	noRetry bool       // return a rate limit error without waiting
 
 	stale  bool

@@ -199,6 +199,7 @@ type DomainPatch struct {
 	SetAddressRoutes []AddressRoute `json:"set_address_routes,omitempty" doc:"gives these addresses a route of their own, or removes it if route is empty. Other addresses keep theirs, unless the domain moves to another account"`
 
 	MoveQueued bool `json:"move_queued,omitempty" doc:"also move the domain's queued mail from other accounts to its current account; idempotent, and allowed without account"`
+	Force      bool `json:"force,omitempty" doc:"move the domain to another account even if that destroys its users' mailboxes"`
 
 	Kind            *string   `json:"kind,omitempty" doc:"push, box (mailbox domain) or catch-all; changing from box clears the address list"`
 	Addresses       *[]string `json:"addresses,omitempty" doc:"replaces the address list of a mailbox domain"`

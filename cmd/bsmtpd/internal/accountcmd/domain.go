@@ -88,7 +88,8 @@ sources.
 --account moves the domain to another account. The domain's route is cleared, unless you
 also specify --route. Its DKIM keys, forwards, recipient list, filter settings and mirror
 (stored copies of its mail) do not move. They are deactivated and kept temporarily for the
-former owner, as with "bsmtpd domain remove".
+former owner, as with "bsmtpd domain remove". Its users' mailboxes do not move either, and
+are then destroyed, so such a move needs --force or confirmation on a terminal.
 
 Mail that is already queued stays with the former owner. To move it too, add
 --move-queued, or run "bsmtpd domain set DOMAIN --move-queued" later.
@@ -107,10 +108,13 @@ const domainSetExample = `  bsmtpd domain set jansen.example --route new.jansen.
   bsmtpd domain set jansen.example --account devries
   bsmtpd domain set jansen.example --account devries --move-queued`
 
+const forceMoveHelp = "move a domain to another account even if that destroys its users' mailboxes"
+
 // domainSetFlags holds the flags of "bsmtpd domain set".
 type domainSetFlags struct {
 	account, route string
 	moveQueued     bool
+	force          bool
 	kind           kindFlags
 	lifetimes      lifetimeFlags
 	routing        routingFlags
@@ -129,6 +133,7 @@ func domainSet(a *cli.App) *cobra.Command {
 	c.Flags().StringVar(&f.account, "account", "", "move the domain to this account")
 	c.Flags().StringVar(&f.route, "route", "", domainRouteHelp)
 	c.Flags().BoolVar(&f.moveQueued, "move-queued", false, "move the domain's queued mail from former owners to the account that now owns it")
+	c.Flags().BoolVar(&f.force, "force", false, forceMoveHelp)
 	f.kind.addTo(c)
 	c.Flags().StringSliceVar(&f.kind.add, "add-address", nil, "add an address to a mailbox domain")
 	c.Flags().StringSliceVar(&f.kind.remove, "remove-address", nil, "remove an address from a mailbox domain")
@@ -150,7 +155,7 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 	if err != nil {
 		return err
 	}
-	patch := wire.DomainPatch{Filter: filter, MoveQueued: f.moveQueued, BackupMX: cli.IfChanged(c, "backup-mx", f.routing.backupMX),
+	patch := wire.DomainPatch{Filter: filter, MoveQueued: f.moveQueued, Force: f.force, BackupMX: cli.IfChanged(c, "backup-mx", f.routing.backupMX),
 		Subdomains: cli.IfChanged(c, "subdomains", f.routing.subdomains), FallbackRoute: cli.IfChanged(c, "fallback-route", f.routing.fallback)}
 	f.kind.patch(c, &patch)
 	if c.Flags().Changed("route") {
@@ -198,8 +203,11 @@ func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 	if patch.Login != nil {
 		if d, err := cl.Domain(ctx, name); err == nil && d.Login != *patch.Login {
 			prevOwner = d.Login
-			if reportKept, err = previewDomainRemoval(ctx, a, cl, name, yes); err != nil {
+			if reportKept, err = previewDomainRemoval(ctx, a, cl, name, yes || patch.Force); err != nil {
 				return err
+			}
+			if !yes && output.IsTerminal(a.In) { // the user has confirmed the loss of any mailboxes
+				patch.Force = true
 			}
 		}
 	}

@@ -145,6 +145,7 @@ use "bsmtpd domain set".
 // importSpec describes one kind of import: the name of its records, its help text and its API call.
 type importSpec struct {
 	noun, long, example string
+	force               bool // the value of --force
 	upload              func(c *client.Client, ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error)
 }
 
@@ -167,6 +168,7 @@ func importCommand(a *cli.App, spec importSpec) *cobra.Command {
 	}
 	c.Flags().StringVar(&format, "format", "", "csv or jsonl (default: from the file extension)")
 	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "show the changes without applying them")
+	c.Flags().BoolVar(&spec.force, "force", false, forceMoveHelp)
 	return c
 }
 
@@ -214,6 +216,9 @@ func uploadImport(ctx context.Context, a *cli.App, spec importSpec, file importS
 	cl, err := a.Client()
 	if err != nil {
 		return err
+	}
+	if spec.force {
+		cl = cl.ForceDomainMoves()
 	}
 	body := &countingReader{r: file.text}
 	meter := a.Meter(spec.noun + "s")
