@@ -51,6 +51,7 @@ func (r *recoveryRun) kill(s *side, release func()) {
 
 func (r *recoveryRun) putBackImage(s *side, release func()) {
 	r.powerOff(s, release)
+	s.isPutBack = true
 	s.node().RestoreImage(s.images[r.rng.IntN(len(s.images))].afterCrash(100, r.dataRNG))
 	s.Start()
 }
@@ -66,6 +67,7 @@ func (r *recoveryRun) restoreOlderBackup(s *side, release func()) {
 		writeTokenFile(s.World, d)
 	}
 	s.restores++
+	s.isPutBack = true
 	s.node().disk, s.Config.Objects.Prefix = d, fmt.Sprintf("%s-%d/", s.name, s.restores)
 	s.images = []*disk{d.afterCrash(100, r.dataRNG)}
 	s.Start()

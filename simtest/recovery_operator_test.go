@@ -213,6 +213,8 @@ var operatorFacts = map[string]func(*recoveryRun, *side) bool{
 	"it is gone or has ended the forwarding":                      sourceHasEnded,
 	"the source is gone or has deleted the account":               sourceHasEnded,
 	"the source still has the account's mail":                     sourceHasMail,
+	"the source is gone or was restored":                          func(r *recoveryRun, s *side) bool { return r.source.isPutBack || sourceHasEnded(r, s) },
+	"the source has all that mail":                                sourceServes,
 	"its source has given up":                                     sourceServes,
 	"its source has given that move up":                           sourceServes,
 }

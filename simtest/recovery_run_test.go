@@ -30,11 +30,12 @@ const (
 // repository. A restore replaces its cluster ID and its object prefix.
 type side struct {
 	*World
-	name     string
-	resident string  // an account that does not move
-	images   []*disk // earlier copies of the disk
-	restores int
-	clone    *clone // nil if there is none
+	name      string
+	resident  string  // an account that does not move
+	images    []*disk // earlier copies of the disk
+	restores  int
+	isPutBack bool   // to a backup or an older disk image
+	clone     *clone // nil if there is none
 
 	hasLostMail    bool            // the last "objects repair" has listed lost messages
 	isRepaired     bool            // it has listed none, and no backup has been made on advice since

@@ -146,6 +146,9 @@ func (c RequestCancel) Apply(tx *spool.Txn) error {
 	return cmp.Or(err, job.instruct(tx, c.Login))
 }
 
+// CanceledByRestore is the Job.CancelBy of a move that was still copying when the restored backup was made.
+const CanceledByRestore = "restore"
+
 // cancelRestoredJob is RequestCancel for a state that no node has opened yet. It creates the job if there is none.
 func cancelRestoredJob(tx kv.Tx, ref Ref) error {
 	job, err := Reader{R: tx}.Job(ref)
@@ -155,7 +158,7 @@ func cancelRestoredJob(tx kv.Tx, ref Ref) error {
 	if job == nil {
 		job = &Job{ID: ref.ID}
 	}
-	job.CancelBy, job.CancelReason = "restore", "the cluster was restored from a backup"
+	job.CancelBy, job.CancelReason = CanceledByRestore, "the cluster was restored from a backup"
 	return jobTable.Put(tx, loginKey(jobPrefix, ref.Login), *job)
 }
 

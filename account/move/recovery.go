@@ -44,7 +44,12 @@ func (r Reader) Claim(login mail.Login) (c Claim, err error) {
 // hasOrGetsMail reports whether a user mailbox is in use, or has been removed but still has mail.
 func (r Reader) hasOrGetsMail(login mail.Login) bool {
 	a, _ := directory.Reader{R: r.R}.Account(login) // an unreadable one counts
-	return a == nil || a.Removed == 0 || slices.ContainsFunc(Queues(login), func(name spool.QueueName) bool {
+	return a == nil || a.Removed == 0 || r.HasMail(login)
+}
+
+// HasMail reports whether one of the accounts or user mailboxes has mail. An unreadable queue counts.
+func (r Reader) HasMail(logins ...mail.Login) bool {
+	return slices.ContainsFunc(Queues(logins...), func(name spool.QueueName) bool {
 		q, _, err := spool.Reader{R: r.R}.Queue(name)
 		return err != nil || q.Messages > 0
 	})

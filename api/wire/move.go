@@ -81,5 +81,5 @@ func (m *Move) IsRunning() bool {
 
 // CancelMove is the request to cancel a move.
 type CancelMove struct {
-	Force bool `json:"force,omitempty" doc:"reopen the account even if the destination does not answer. If the destination has opened it, both clusters then serve it"`
+	Force bool `json:"force,omitempty" doc:"reopen the account even if the destination does not answer. If the destination has opened it, both clusters then serve it. Also delete the destination's complete copy of the mail, although the source may lack some of it"`
 }

@@ -21,7 +21,7 @@ func (s *Service) Cancel(ctx context.Context, login mail.Login, force bool, by s
 		return err
 	}
 	if in != nil {
-		if err := s.cancelIncoming(ctx, in, by); err != nil || !force {
+		if err := s.cancelIncoming(ctx, in, force, by); err != nil || !force {
 			return err
 		}
 		// If the account was moving back from a cluster that has failed, it reopens here.
@@ -37,7 +37,7 @@ func (s *Service) Cancel(ctx context.Context, login mail.Login, force bool, by s
 	case err != nil || o.Phase == move.Canceled:
 		return err
 	case record == nil: // without a job, the account was never closed
-		s.cancelAtDestination(ctx, o, "")
+		s.cancelAtDestination(ctx, o, "", force)
 		return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, By: by})
 	case o.Phase == move.Ended:
 		return mail.Fail(mail.Conflict, fmt.Sprintf("it is too late to cancel: account %s has been deleted here; move it back from the destination, or, if that has lost it, %s", login, restoreAdvice(o)))
@@ -51,7 +51,7 @@ func (s *Service) Cancel(ctx context.Context, login mail.Login, force bool, by s
 	if err := command.Do(ctx, s.deps.Cluster, move.RequestCancel{Ref: o.Ref, Reason: "requested by " + by, By: by}); err != nil || !force {
 		return err
 	}
-	switch s.cancelAtDestination(ctx, o, record.CA) {
+	switch s.cancelAtDestination(ctx, o, record.CA, true) {
 	case move.Opened:
 		return tooLate(login)
 	case move.Canceled:
@@ -69,7 +69,7 @@ func (s *Service) reopen(ctx context.Context, o *move.Outgoing, ca, by string) e
 		return err
 	}
 	if move.CauseOf(probeErr) == move.CauseLost {
-		s.cancelAtDestination(ctx, o, ca) // a destination that was restored in phase staging has reserved the names
+		s.cancelAtDestination(ctx, o, ca, true) // a destination that was restored in phase staging has reserved the names
 	}
 	return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Force: true, By: by})
 }
@@ -90,21 +90,44 @@ func checkReopening(o *move.Outgoing, probeErr error) error {
 }
 
 // cancelAtDestination asks the destination once to cancel a move. It returns the outcome, or 0 if there is no answer.
-func (s *Service) cancelAtDestination(ctx context.Context, o *move.Outgoing, ca string) move.Phase {
+// Without force, the destination keeps a verified copy of the account's mail.
+func (s *Service) cancelAtDestination(ctx context.Context, o *move.Outgoing, ca string, force bool) move.Phase {
 	ctx, cancel := context.WithTimeout(ctx, forceTimeout)
 	defer cancel()
-	out, err := s.callWithCredential(ctx, o, move.Peer{URL: o.To.URL}, ca, stepCancel)
+	out, err := s.callWithCredential(ctx, o, move.Peer{URL: o.To.URL}, ca, stepCancel, request{MayLackMail: !force})
 	if err != nil || out.Phase != move.Opened && out.Cluster != o.To.Cluster {
 		return 0
 	}
 	return out.Phase
 }
 
+// hasVerifiedMail reports whether canceling an incoming move would delete a complete copy of an account that has mail.
+// A source that was restored may lack that mail. An incomplete copy does not count, because it cannot be opened.
+func (s *Service) hasVerifiedMail(in *move.Incoming) bool {
+	if in.Phase != move.Staging || !in.Imported {
+		return false
+	}
+	logins, err := s.deps.Cluster.Directory().LoginsOf(in.Login)
+	return err != nil || s.moves().HasMail(logins...)
+}
+
+// verifiedCopyAdvice says how to keep or delete the complete copy of an account whose source does not continue the
+// move. where is "here" or "there", and refers to the destination.
+func verifiedCopyAdvice(login mail.Login, where string) string {
+	return fmt.Sprintf("if the source is gone or was restored, run %[1]s %[3]s to keep that mail and serve the account, then repeat the move at a restored source; "+
+		"if the source has all that mail, run %[2]s %[3]s to delete the copy", commandLine(login, "--end-forwarding --force"), commandLine(login, "--cancel --force"), where)
+}
+
 func tooLate(login mail.Login) error {
 	return mail.Fail(mail.Conflict, fmt.Sprintf("it is too late to cancel: the destination has opened account %s; move it back from there", login))
 }
 
-func (s *Service) cancelIncoming(ctx context.Context, in *move.Incoming, by string) error {
+func (s *Service) cancelIncoming(ctx context.Context, in *move.Incoming, force bool, by string) error {
+	if !force && s.hasVerifiedMail(in) {
+		text := fmt.Sprintf("canceling here would delete mail of account %s that the source may lack, so cancel the move at the source if it still knows it; %s",
+			in.Login, verifiedCopyAdvice(in.Login, "here"))
+		return mail.Fail(mail.Conflict, text).WithCode(mail.CodeConfirmationRequired)
+	}
 	outcome, err := command.Propose(ctx, s.deps.Cluster, move.Cancel{Ref: in.Ref, By: by})
 	notify(s.cleanupDue)
 	if outcome == move.Opened {

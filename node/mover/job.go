@@ -89,7 +89,9 @@ func (j *job) attempt(ctx context.Context) (err error) {
 	}
 	defer j.peer.close()
 	if j.record.CancelBy != "" {
-		return cmp.Or(j.ask(ctx, stepCancel), invalidStep(stepCancel))
+		// The destination verifies a copy only after the close, so it has one that this state lacks only after a restore.
+		mayLackMail := j.outgoing.Phase == move.Copying || j.record.CancelBy == move.CanceledByRestore
+		return cmp.Or(j.ask(ctx, stepCancel, request{MayLackMail: mayLackMail}), invalidStep(stepCancel))
 	}
 	if j.outgoing.Phase == move.Copying {
 		if err := j.copyAndClose(ctx); err != nil {
@@ -98,7 +100,7 @@ func (j *job) attempt(ctx context.Context) (err error) {
 		if err := j.confirmOwner(ctx); err != nil { // a copy from before the close lacks mail
 			return err
 		}
-	} else if err := j.ask(ctx, stepOutcome); err != nil {
+	} else if err := j.ask(ctx, stepOutcome, request{}); err != nil {
 		return err
 	}
 	j.answered = true
@@ -122,8 +124,8 @@ func (j *job) refresh(ctx context.Context) error {
 }
 
 // ask performs a step that returns the destination's phase. If that is an outcome, ask records it.
-func (j *job) ask(ctx context.Context, step string) error {
-	r, err := j.peer.call(ctx, step, request{})
+func (j *job) ask(ctx context.Context, step string, req request) error {
+	r, err := j.peer.call(ctx, step, req)
 	if err != nil {
 		return err
 	}
@@ -210,7 +212,7 @@ func (j *job) copyAndClose(ctx context.Context) error {
 		if err != nil || result.Closed {
 			return cmp.Or(err, j.refresh(ctx))
 		}
-		if err := cmp.Or(host.Sleep(ctx, pollInterval), j.ask(ctx, stepOutcome)); err != nil {
+		if err := cmp.Or(host.Sleep(ctx, pollInterval), j.ask(ctx, stepOutcome, request{})); err != nil {
 			return err
 		}
 	}
@@ -237,7 +239,7 @@ func (j *job) handOver(ctx context.Context) error {
 	if err := j.refresh(ctx); err != nil { // an operator may have reopened the account by force
 		return err
 	}
-	return cmp.Or(j.ask(ctx, stepOpen), invalidStep(stepOpen))
+	return cmp.Or(j.ask(ctx, stepOpen, request{}), invalidStep(stepOpen))
 }
 
 // copyBodies sends the bodies that the destination lacks, and returns their number.

@@ -60,6 +60,9 @@ type request struct {
 
 	Claim  *move.Claim `json:"claim,omitempty"`
 	Probes bool        `json:"probes,omitempty"` // the source stays in contact for as long as the move is active
+
+	// MayLackMail withholds the source's assurance that it has all mail of a copy that the destination has verified.
+	MayLackMail bool `json:"may_lack_mail,omitempty"`
 }
 
 // reply is the response to a request.

@@ -146,6 +146,8 @@ func (s *Service) receiveFromSource(ctx context.Context, step string, in *move.I
 	case step == stepOpen:
 		out.Phase, err = command.Propose(ctx, s.deps.Cluster, move.Open{Ref: in.Ref, By: in.By})
 		notify(s.cleanupDue)
+	case step == stepCancel && r.MayLackMail && s.hasVerifiedMail(in):
+		err = mail.Fail(mail.Conflict, "it keeps its complete copy of the account's mail, which may be newer than the source's; "+verifiedCopyAdvice(in.Login, "there"))
 	case step == stepCancel:
 		out.Phase, err = command.Propose(ctx, s.deps.Cluster, move.Cancel{Ref: in.Ref, By: in.By})
 		notify(s.cleanupDue)
@@ -172,7 +174,9 @@ func (s *Service) check(ctx context.Context, plan *transfer.Plan, claim *move.Cl
 		return reply{}, err
 	}
 	findings, err := s.destination.Check(*plan)
-	if staged != nil && staged.Phase == move.Staging {
+	if staged != nil && s.hasVerifiedMail(staged) {
+		findings.Problems = append(findings.Problems, "the destination has a complete copy of the account's mail from that move; "+verifiedCopyAdvice(staged.Login, "there"))
+	} else if staged != nil && staged.Phase == move.Staging {
 		findings.Problems = append(findings.Problems, fmt.Sprintf("if its source has given that move up, run at the destination: bsmtpd account move %s --cancel", staged.Login))
 	} else if len(findings.Problems) > 0 && mail.KindOf(claimErr) == mail.Conflict {
 		findings.Problems = append(findings.Problems, claimErr.Error())

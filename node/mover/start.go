@@ -167,7 +167,7 @@ func (s *Service) resume(ctx context.Context, o *move.Outgoing, r wire.StartMove
 	if o.IsRunning() {
 		out, err = s.callAsAdmin(ctx, r, o.To.Cluster, stepBegin, o.Login, request{ID: o.ID, SecretHash: o.Secret.Hash()})
 	} else if err = s.probe(ctx, o, route{r.URL, r.CA}); err == nil {
-		out, err = s.callWithCredential(ctx, o, move.Peer{URL: r.URL}, r.CA, stepOutcome)
+		out, err = s.callWithCredential(ctx, o, move.Peer{URL: r.URL}, r.CA, stepOutcome, request{})
 	}
 	c := move.StartJob{Ref: o.Ref, URL: r.URL, CA: r.CA, By: by}
 	if err != nil || out.Phase == move.Opened {
@@ -218,11 +218,11 @@ func ignoreDecided(err error) error {
 	return err
 }
 
-func (s *Service) callWithCredential(ctx context.Context, o *move.Outgoing, to move.Peer, ca, step string) (reply, error) {
+func (s *Service) callWithCredential(ctx context.Context, o *move.Outgoing, to move.Peer, ca, step string, r request) (reply, error) {
 	p, err := s.connect(to, ca, credential(o))
 	if err != nil {
 		return reply{}, err
 	}
 	defer p.close()
-	return p.call(ctx, step, request{})
+	return p.call(ctx, step, r)
 }

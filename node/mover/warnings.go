@@ -188,6 +188,8 @@ func (s *Service) incomingWarning(in *move.Incoming, sources int) string {
 			in.From, in.Login, move.FormatTime(in.Heard), repeatCommand(in.Login, "URL"), commandLine(in.Login, "--end-forwarding"))
 	case in.Phase != move.Staging || !silent && s.deps.Cluster.Now().Sub(in.Began) < stagingWarningAge:
 		return ""
+	case s.hasVerifiedMail(in):
+		return fmt.Sprintf("account %s has been moving here since %s, and its mail has arrived; %s", in.Login, move.FormatTime(in.Began), verifiedCopyAdvice(in.Login, "here"))
 	}
 	text := fmt.Sprintf("account %s has been moving here since %s; if its source has given up, run %s", in.Login, move.FormatTime(in.Began), commandLine(in.Login, "--cancel"))
 	if in.Imported {

@@ -146,7 +146,8 @@ func TestForceReopensOnlyIfTheDestinationIsSilent(t *testing.T) {
 	// The destination has heard nothing, so its operator releases the names.
 	fx.proxy.breakAt()
 	expectFailure(t, fx.source.Try(fx.moveArgs()...), "jansen")
-	fx.destination.CLI("account", "move", login, "--cancel")
+	expectFailure(t, fx.destination.Try("account", "move", login, "--cancel"), "--cancel --force")
+	fx.destination.CLI("account", "move", login, "--cancel", "--force")
 
 	resume = fx.moveUntil(point{"open", true})
 	expectFailure(t, fx.source.Try("account", "move", login, "--cancel", "--force"), "too late")

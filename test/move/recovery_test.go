@@ -108,6 +108,26 @@ func TestSourceFromBeforeTheMoveSendsOnlyWhatTheDestinationLacks(t *testing.T) {
 	fx.expectMailbox(fx.destination, 0, 1, 2)
 }
 
+func TestRestoredSourceCannotCancelACopyWithNewerMail(t *testing.T) {
+	fx := newFixture(t)
+	mustSend(t, fx.source, string(message(0)))
+	resume := fx.moveUntil(point{"missing", false})
+	restore := backUp(t, fx.source)
+	mustSend(t, fx.source, string(message(1)))
+	fx.proxy.change(func() { fx.proxy.pause = point{"open", false} })
+	resume(false)
+	harness.Until(t, "the move reaches the step open", func() bool { return len(fx.proxy.paused) > 0 })
+	restore()
+	resume = <-fx.proxy.paused
+	resume(true)
+	harness.Until(t, "the destination refuses the cancel", func() bool {
+		return strings.Contains(fx.source.Try("account", "move", login, "--cancel").Output(), "--end-forwarding --force")
+	})
+	fx.destination.CLI("account", "move", login, "--end-forwarding", "--force")
+	fx.source.CLI(fx.moveArgs()...)
+	fx.expectMailbox(fx.destination, 0, 1)
+}
+
 func TestForwardingIsNotReconnectedToAnotherCustomer(t *testing.T) {
 	fx := newFixture(t)
 	restore := backUp(t, fx.destination)

@@ -103,12 +103,14 @@ func closedAdvice(account mail.Login, in *move.Incoming) string {
 	if in == nil || in.Phase != move.Staging {
 		return "see " + command("--status") + ", and repeat the repair when the move has ended"
 	}
-	ifGone := command("--cancel") + " here"
+	cancel := command("--cancel")
+	ifGone := cancel + " here"
 	if in.Imported {
+		cancel = command("--cancel --force")
 		ifGone = command("--end-forwarding --force") + " here, repeat the repair"
 	}
 	return fmt.Sprintf("if the source still has the account's mail, run %s here, which deletes this copy, and move the account again; "+
-		"if the source is gone or has deleted the account, run %s, and restore the account from a backup of the source", command("--cancel"), ifGone)
+		"if the source is gone or has deleted the account, run %s, and restore the account from a backup of the source", cancel, ifGone)
 }
 
 // remove moves messages to the trash, and records the outcome in r.

@@ -68,7 +68,7 @@ The destination's token needs the scope admin, and is not stored. It is read fro
 	f.BoolVar(&m.detach, "detach", false, "do not wait for the move or cancellation to finish")
 	f.BoolVar(&m.status, "status", false, "show the account's latest move")
 	f.BoolVar(&m.cancel, "cancel", false, "cancel the move, unless the destination has opened the account")
-	f.BoolVar(&m.force, "force", false, "with --cancel, reopen the account although the destination does not answer or has lost it; with --end-forwarding, do not wait for the destination or for an earlier cluster that forwards through this one")
+	f.BoolVar(&m.force, "force", false, "with --cancel, reopen the account although the destination does not answer or has lost it, and delete its copy although the source may lack that mail; with --end-forwarding, do not wait for the destination or for an earlier cluster that forwards through this one")
 	f.BoolVar(&m.endForwarding, "end-forwarding", false, "stop accepting and forwarding the mail of a moved account")
 	return c
 }
@@ -234,8 +234,11 @@ func (m *moveCommand) finish(ctx context.Context, move wire.Move) error {
 
 func (m *moveCommand) cancelMove(ctx context.Context) error {
 	if m.force {
-		err := m.confirm("if the destination has opened account %s and is still running, both clusters will serve it, and their mail will differ", m.login)
-		if err != nil {
+		question := "if the destination has opened account %s and is still running, both clusters will serve it, and their mail will differ"
+		if move, _ := m.client.Move(ctx, m.login); move.Incoming { // the next request reports an error
+			question = "this cluster will delete its copy of account %s, including any mail that the source lacks"
+		}
+		if err := m.confirm(question, m.login); err != nil {
 			return err
 		}
 	}
