@@ -111,36 +111,6 @@ func TestANewRouteIsTriedBeforeItIsTaken(t *testing.T) {
 	}
 }
 
-// A customer's IP address changes while an explicit route still points to the old one.
-func TestAnAddressThatGoesLeavesNoRouteBehind(t *testing.T) {
-	for route, warned := range map[string]bool{"": false, "192.0.2.10:2525": true, "198.51.100.7": false} {
-		fx := newRouteFixture(t)
-		fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Route: &route}))
-		put, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Addresses: &[]string{"192.0.2.11"}})
-		noError(t, err)
-		if got := strings.Contains(put.Warning, "mail for jansen is still explicitly routed to 192.0.2.10:2525") && strings.HasSuffix(put.Warning, `bsmtpd account route jansen ""`); got != warned {
-			t.Errorf("with route %q: %q", route, put.Warning)
-		}
-	}
-}
-
-// After an IP address change, the relay still has the old address registered. The customer cannot send, and the
-// address will soon be reassigned.
-func TestAnAddressThatGoesLeavesNoServerBehind(t *testing.T) {
-	fx := newRouteFixture(t)
-	noError(t, fx.admin.PutRelayServer(fx.ctx(), "jansen", "192.0.2.10", ""))
-	for _, c := range []struct {
-		to     string
-		warned bool
-	}{{"192.0.2.11", true}, {"192.0.2.12", false}} { // the address that the second change removes was never registered
-		put, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Addresses: &[]string{c.to}})
-		noError(t, err)
-		if got := strings.HasSuffix(put.Warning, "bsmtpd relay server remove jansen 192.0.2.10"); got != c.warned {
-			t.Errorf("to %s: %q", c.to, put.Warning)
-		}
-	}
-}
-
 // A customer who controls a route or DNS record must not be able to probe hosts that only this server can reach.
 func TestACustomerCannotProbeInternalAddresses(t *testing.T) {
 	fx := newRouteFixture(t)

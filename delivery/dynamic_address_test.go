@@ -14,8 +14,8 @@ import (
 
 // fakeLines implements smtpclient.Lines for the account jansen.
 type fakeLines struct {
-	session, reassigned []netip.Addr
-	selfReported        bool
+	session, reassigned, occupied []netip.Addr
+	selfReported                  bool
 }
 
 func (l fakeLines) SessionAddrs(login mail.Login) ([]netip.Addr, bool, error) {
@@ -27,6 +27,10 @@ func (l fakeLines) SessionAddrs(login mail.Login) ([]netip.Addr, bool, error) {
 
 func (l fakeLines) IsReassigned(login mail.Login, a netip.Addr) (bool, error) {
 	return login == "jansen" && slices.Contains(l.reassigned, a), nil
+}
+
+func (l fakeLines) IsOccupied(_ mail.Login, a netip.Addr) (bool, error) {
+	return slices.Contains(l.occupied, a), nil
 }
 
 func (l fakeLines) HasLeft(_ mail.Login, a netip.Addr) bool { return !slices.Contains(l.session, a) }
@@ -52,6 +56,7 @@ func TestRoutesToDynamicAddresses(t *testing.T) {
 		"stale fallback":        {route: "192.0.2.99", fallback: name, lines: stale, reason: "former address"},
 		"stale, with fallback":  {route: name, fallback: private, lines: stale, server: private},
 		"stale, but verified":   {route: name + "/verify", lines: stale, server: inDNS},
+		"occupied address":      {route: inDNS, lines: fakeLines{occupied: addrs(inDNS)}, reason: "another customer is online"},
 		"an address, not stale": {route: inDNS, lines: stale, server: inDNS},
 	} {
 		t.Run(title, func(t *testing.T) {

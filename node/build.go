@@ -194,6 +194,7 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 		Outbound:      n.outbound,
 		Smarthost:     n.hasSmarthost,
 		IsRelayClient: stateAdapter{cl}.isRelayClient,
+		IsOccupied:    topology.Lines{Node: stateAdapter{cl}}.IsOccupied,
 		KeepSubjects:  n.historySubjects.Load,
 		Auth:          smtpAuth{n.auth, b.failedLogins.RecordRejection},
 		Grants:        n.auth,

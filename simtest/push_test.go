@@ -305,6 +305,35 @@ func TestADoubleLoginIsNoticed(t *testing.T) {
 	})
 }
 
+// Guarantee B33.
+func TestAnOccupiedAddressIsNotUsed(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		office := w.AddAccount("jansen")
+		w.AddAccount("bakker")
+		w.AddRemoteMX(senderDomain)
+		w.AllowRelay("jansen")
+		w.nas.LoginFrom("bakker", office.addr)
+		waiting := w.SendMail(1, "info@jansen.example")
+		w.Sleep(3*time.Hour + 10*time.Minute)
+		if n := len(office.Deliveries()); n != 0 {
+			t.Errorf("%d messages were delivered to bakker's line", n)
+		}
+		outbound := w.NewMessage(smallMessageSize, "anna@"+senderDomain)
+		w.must("submit", w.Submit("jansen", outbound))
+		if !strings.Contains(outbound.lastReply, "registered to another customer") {
+			t.Errorf("relaying from bakker's line: %s", outbound.lastReply)
+		}
+		w.nas.Logout("bakker")
+		w.Sleep(5 * time.Second)
+		w.WantDelivered("jansen", waiting...)
+		w.must("submit", w.Submit("jansen", outbound))
+		if len(outbound.acceptances) != 1 {
+			t.Errorf("relaying after the logout: %s", outbound.lastReply)
+		}
+	})
+}
+
 // RADIUS Stop and Accounting-On mark customers offline (guarantee B17).
 func TestStopAndAccountingOnMarkCustomersOffline(t *testing.T) {
 	t.Parallel()

@@ -160,7 +160,7 @@ func (d *Domain) DropFormerAddressRoutes(old *Domain) bool {
 	}
 	var kept []AddressRoute
 	for _, r := range d.AddressRoutes {
-		if i := indexOfRoute(old.AddressRoutes, r.Route); i < 0 || r.Route.KeepPassword(old.AddressRoutes[i].Route) != old.AddressRoutes[i].Route {
+		if !repeatsRoute(r.Route, r.formerRoute(old).Route) {
 			kept = append(kept, r)
 		}
 	}

@@ -140,6 +140,7 @@ const (
 	connectionLimitVersion = 25
 )
 
+func hasFormerHosts(r nexthop.Route) bool     { return r.FormerHosts != "" }
 func hasMessageLimit(r nexthop.Route) bool    { return r.MaxMessages != 0 }
 func hasConnectionLimit(r nexthop.Route) bool { return r.MaxConnections != 0 }
 
@@ -157,6 +158,8 @@ func (d *Domain) anyRoute(matches func(nexthop.Route) bool) bool {
 // RequiredProtocol returns the protocol version that can decode the account.
 func (a *Account) RequiredProtocol() int {
 	switch {
+	case a.anyRoute(hasFormerHosts):
+		return RenumberVersion
 	case a.WhenFull != "":
 		return WhenFullVersion
 	case a.OutageNotice != OutageDefault:
@@ -180,6 +183,8 @@ func (a *Account) RequiredProtocol() int {
 // RequiredProtocol returns the protocol version that can decode the domain.
 func (d *Domain) RequiredProtocol() int {
 	switch {
+	case d.anyRoute(hasFormerHosts):
+		return RenumberVersion
 	case d.anyRoute(hasConnectionLimit):
 		return connectionLimitVersion
 	case d.anyRoute(hasMessageLimit):

@@ -18,7 +18,7 @@ func FallbackOf(a *Account, d *Domain) nexthop.Route {
 		fallback = cmp.Or(fallback, a.FallbackRoute)
 	}
 	route := RouteOf(a, d)
-	fallback = fallback.WithPort()
+	fallback = effectiveRoute(fallback)
 	if fallback.Host == "" || route.Host == "" || fallback.Host == route.Host && fallback.Port == route.Port && fallback.Session == route.Session {
 		return nexthop.Route{}
 	}
@@ -33,7 +33,7 @@ func FallbackOf(a *Account, d *Domain) nexthop.Route {
 
 // DropFormerFallback is like DropFormerRoute, for the fallback route.
 func (d *Domain) DropFormerFallback(old *Domain) bool {
-	if old == nil || old.Login == d.Login || d.FallbackRoute == (nexthop.Route{}) || d.FallbackRoute.KeepPassword(old.FallbackRoute) != old.FallbackRoute {
+	if old == nil || old.Login == d.Login || !repeatsRoute(d.FallbackRoute, old.FallbackRoute) {
 		return false
 	}
 	d.FallbackRoute = nexthop.Route{}

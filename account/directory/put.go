@@ -64,7 +64,13 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 	if p, err := mailboxes.dir.checkAssigned(old, &a); err != nil || p.Reason != "" {
 		return p, err
 	}
-	if err := a.CompleteRoutes(old, c.RouteBy); err != nil {
+	previous := *cmp.Or(old, &Account{})
+	change := renumbering{previous.Addresses, a.Addresses}
+	isRenumbered := c.Protocol.since(RenumberVersion) && old != nil && !slices.Equal(change.before, change.after)
+	if isRenumbered {
+		change.apply(&previous.Route, &previous.FallbackRoute)
+	}
+	if err := a.CompleteRoutes(&previous, c.RouteBy); err != nil {
 		return putFailure(mail.Denied, "account %s: %v", a.Login, err).causedBy(err), nil
 	}
 	if p, err := mailboxes.prepare(old, &a, now); err != nil || p.Reason != "" {
@@ -92,7 +98,11 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 			return PutResult{}, err
 		}
 	}
-	return PutResult{Version: a.Version, Created: old == nil}, storeAccount(log, old, &a, c.Protocol)
+	err = storeAccount(log, old, &a, c.Protocol)
+	if err == nil && isRenumbered {
+		err = change.applyToDomains(log, a.Login)
+	}
+	return PutResult{Version: a.Version, Created: old == nil}, err
 }
 
 // storeAccount replaces old, which may be nil, with a, updates the indexes and audits the change.
@@ -245,11 +255,16 @@ func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, item PutDo
 	if p, err := indexDomain(tx, old, &d); err != nil || p.Reason != "" {
 		return p, err
 	}
-	if err := tx.Set(domainKey(d.Name), kv.Encode(d)); err != nil {
-		return PutResult{}, err
+	return PutResult{Version: d.Version, Created: old == nil}, storeDomain(log, old, &d)
+}
+
+// storeDomain replaces old, which may be nil, with d and audits the change.
+func storeDomain(log *auditLog, old, d *Domain) error {
+	if err := log.tx.Set(domainKey(d.Name), kv.Encode(*d)); err != nil {
+		return err
 	}
-	before, after := auditedChange(old, &d)
-	return PutResult{Version: d.Version, Created: old == nil}, log.recordChange("domain", string(d.Name), before, after)
+	before, after := auditedChange(old, d)
+	return log.recordChange("domain", string(d.Name), before, after)
 }
 
 // indexDomain updates the domain index and counts for a change from old to d. Either may be nil.

@@ -38,7 +38,7 @@ const (
 
 const userMailboxes = "user mailboxes (list them with bsmtpd mailbox users LOGIN, export their mail, and run bsmtpd mailbox remove ADDRESS --purge)"
 
-const extendedRoutes = "routes with a scheme, a login, a pin, a client certificate, /messages, /connections or /session"
+const extendedRoutes = "routes with a scheme, a login, a pin, a client certificate, /messages, /connections, /session or a changed fixed address"
 
 // RecordKinds declares the records of this package.
 var RecordKinds = record.Kinds{

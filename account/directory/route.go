@@ -23,13 +23,13 @@ func RouteOf(a *Account, d *Domain) nexthop.Route {
 	default:
 		return nexthop.Route{}
 	}
-	return r.WithPort()
+	return effectiveRoute(r)
 }
 
 // DropFormerRoute clears d's route if d moves to another account and still has the route it had in old,
 // because that route leads to the former owner's server. It reports whether it did. old may be nil.
 func (d *Domain) DropFormerRoute(old *Domain) bool {
-	if old == nil || old.Login == d.Login || d.Route == (nexthop.Route{}) || d.Route.KeepPassword(old.Route) != old.Route {
+	if old == nil || old.Login == d.Login || !repeatsRoute(d.Route, old.Route) {
 		return false
 	}
 	d.Route = nexthop.Route{}
@@ -46,6 +46,9 @@ func RouteID(a *Account, d *Domain, r *AddressRoute) uint64 {
 func HashRoute(route, fallback nexthop.Route, byCustomer, ofAddress bool) uint64 {
 	h := fnv.New64a()
 	fmt.Fprint(h, route, fallback, byCustomer, ofAddress)
+	if route.IsStale() {
+		fmt.Fprint(h, "stale")
+	}
 	return h.Sum64()
 }
 

@@ -29,6 +29,16 @@ func TestMessageLimitNeedsProtocol24(t *testing.T) {
 	}
 }
 
+func TestFormerHostsNeedProtocol26(t *testing.T) {
+	r := nexthop.Route{FormerHosts: "a"}
+	if (&Account{FallbackRoute: r}).RequiredProtocol() != 26 || (&Domain{AddressRoutes: []AddressRoute{{Route: r}}}).RequiredProtocol() != 26 {
+		t.Error("an older build may get the route")
+	}
+	if got := string(kv.Encode(r)); got != "\xa1\x0d\x61a" {
+		t.Errorf("the route is stored as %x", got)
+	}
+}
+
 func TestConnectionLimitNeedsProtocol25(t *testing.T) {
 	r := nexthop.Route{Host: "a", MaxConnections: 2}
 	older := nexthop.Route{Host: "b", MaxMessages: 10}

@@ -61,7 +61,7 @@ func (d *Domain) routing() routing {
 }
 
 // CompleteRoutes prepares a to replace old, which may be nil. It records who set the route, and keeps the passwords
-// that a omits. It returns mail.Denied if the setter may not use the route.
+// that a omits and the effect of a renumbering. It returns mail.Denied if the setter may not use the route.
 func (a *Account) CompleteRoutes(old *Account, by RouteSetter) error {
 	return a.routing().complete(cmp.Or(old, &Account{}).routing(), by, true)
 }
@@ -73,6 +73,14 @@ func (d *Domain) CompleteRoutes(old *Domain, by RouteSetter) error {
 }
 
 func (r routing) complete(old routing, by RouteSetter, sameOwner bool) error {
+	if sameOwner {
+		// Whoever states the route may mean a former address, unlike an import that only repeats it.
+		keepsServer := r.route.Host == old.route.Host && !old.route.IsStale()
+		if by == RouteUnstated || keepsServer {
+			*r.route = keepRenumbered(*r.route, *old.route)
+		}
+		*r.fallback = keepRenumbered(*r.fallback, *old.fallback)
+	}
 	unchanged := r.route.WithoutPassword() == old.route.WithoutPassword()
 	*r.customer, *r.partner = by.customerFlag(*r.route, unchanged && *old.customer), by.partnerFlag(*r.route, unchanged && *old.partner)
 	if *r.customer && (r.route.LMTP || r.route.ClientCert != "") {

@@ -10,13 +10,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// This file tracks which accounts have had a dynamic address, so that a stale dynamic DNS name does not deliver mail
-// to the address's next user.
+// This file tracks which accounts have been online at an address, so that neither a stale dynamic DNS name nor an
+// outdated fixed address gives an account's mail to the address's next user.
 
 // Limits of the address history. It has no time limit, because a DNS name stays stale while its customer is offline.
 const (
 	MaxPastAddresses = 32   // addresses remembered per account; the least recently used is dropped first
-	maxAddressUsers  = 1000 // accounts that IsReassigned compares
+	maxAddressUsers  = 1000 // accounts that IsReassigned and Occupant compare
 )
 
 // addressUse is an account's latest period at a session address.
@@ -133,6 +133,44 @@ func (r Reader) IsReassigned(login mail.Login, a netip.Addr, now mail.Time, life
 		busyUntil = max(busyUntil, u.Seen)
 	}
 	return true, nil
+}
+
+// Occupant returns the account with the newest live session at a fixed address, if the address's owner has none
+// there. The address must then not be used for login. The result is "" for any other address, and if the occupant is
+// login itself. now and lifetime are as for Presence.
+func (r Reader) Occupant(login mail.Login, a netip.Addr, now mail.Time, lifetime time.Duration) (mail.Login, error) {
+	a = a.WithZone("").Unmap()
+	owner, err := r.ByAddress(a)
+	if err != nil || owner == "" {
+		return "", err
+	}
+	if isThere, err := r.isReportedAt(owner, a, now, lifetime); err != nil || isThere {
+		return "", err
+	}
+	others, err := r.otherUses(owner, a)
+	if err != nil {
+		return "", err
+	}
+	for _, u := range slices.Backward(others) {
+		if lifetime > 0 && u.Seen.Add(lifetime) <= now { // its sessions there have timed out
+			continue
+		}
+		switch isThere, err := r.isReportedAt(u.login, a, now, lifetime); {
+		case err != nil, isThere && u.login == login:
+			return "", err
+		case isThere:
+			return u.login, nil
+		}
+	}
+	return "", nil
+}
+
+// isReportedAt reports whether an account is online at an address according to the access network. Customers can report
+// any address for themselves, so their own events are ignored.
+func (r Reader) isReportedAt(login mail.Login, a netip.Addr, now mail.Time, lifetime time.Duration) (bool, error) {
+	p, err := r.Presence(login, now, lifetime)
+	p.Sessions = slices.DeleteFunc(p.Sessions, func(s Session) bool { return s.SelfReported })
+	return p.isOnlineAt(a), mail.IgnoreUndecodable(err)
 }
 
 // otherUses returns the periods of the accounts other than login at an address, in order of their start.

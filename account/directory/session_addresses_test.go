@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
 )
 
 func TestOnlyAFormerAddressOfAnotherAccountIsReassigned(t *testing.T) {
@@ -43,6 +44,42 @@ func TestOnlyAFormerAddressOfAnotherAccountIsReassigned(t *testing.T) {
 		fx.tx.Set(addressKey(foreignAddr), []byte("c"))
 		if got, _ := (Reader{R: fx.tx}).IsReassigned("a", foreignAddr, fx.now, fx.lifetime); got {
 			t.Errorf("%s: a fixed address is reassigned", script)
+		}
+	}
+}
+
+func TestOccupantOfAFixedAddress(t *testing.T) {
+	for script, want := range map[string]mail.Login{
+		"start b 1 X":                             "b",
+		"start b 1 X; start c 1 X":                "c",
+		"start b 1 X; start c 1 X; stop c 1":      "b",
+		"start a 1 X; start a 2 Y; start b 1 X":   "b", // a's Stop was lost
+		"start b 1 X; start a 1 X self":           "b",
+		"start b 1 X; start b 2 Y self":           "b",
+		"start a 1 X; start b 1 X":                "",
+		"start b 1 X; stop b 1":                   "",
+		"start b 1 X; start b 2 Y":                "", // b's Stop was lost
+		"start b 1 X; wait 900h":                  "",
+		"start b 1 X; stop b 1; start b 2 X self": "",
+	} {
+		fx := newLineFixture(t)
+		fx.play(strings.NewReplacer("X", foreignAddr.String(), "Y", "192.0.2.2").Replace(script))
+		occupant := func(login mail.Login) mail.Login {
+			got, err := Reader{R: fx.tx}.Occupant(login, foreignAddr, fx.now, fx.lifetime)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return got
+		}
+		if occupant("a") != "" {
+			t.Errorf("%s: an address that is not fixed is occupied", script)
+		}
+		fx.tx.Set(addressKey(foreignAddr), []byte("a"))
+		if got := occupant("a"); got != want {
+			t.Errorf("%s: the occupant is %q", script, got)
+		}
+		if want != "" && occupant(want) != "" {
+			t.Errorf("%s: the occupant cannot use the address", script)
 		}
 	}
 }

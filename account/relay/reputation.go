@@ -255,3 +255,30 @@ func loadReputation(tx kv.Tx, c Client) (*Reputation, sendProfile, error) {
 	}
 	return rep, profile, err
 }
+
+// MoveReputation gives a server that has changed its IP address the rating that it had, and the counters on which the
+// rating depends. A worse rating at the new address stays. DNSBL listings belong to the address, and do not move.
+func MoveReputation(tx kv.Tx, now mail.Time, from, to Client) error {
+	moved, _, err := loadReputation(tx, from)
+	if err != nil {
+		return err
+	}
+	existing, _, err := loadReputation(tx, to)
+	if err != nil {
+		return err
+	}
+	replaces := moved.StatusAt(now) >= existing.StatusAt(now)
+	for _, prefix := range []string{reputationPrefix, profilePrefix, complaintPrefix, dailyRecipientsPrefix, unknownRecipientsPrefix, burstAlarmPrefix} {
+		value, err := tx.Get(clientKey(prefix, from))
+		if err == nil && value != nil && replaces {
+			err = tx.Set(clientKey(prefix, to), value)
+		}
+		if err != nil {
+			return err
+		}
+		if err := tx.Delete(clientKey(prefix, from)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -233,7 +233,6 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 	if err := checkOnlyQuota(c, in.Body, wire.AccountPatch{Quota: in.Body.Quota, UnlessOverQuota: in.Body.UnlessOverQuota}); err != nil {
 		return nil, err
 	}
-	var oldAddrs []netip.Addr
 	var notRemoved string
 	out, err := retryOnConflict(func() (*endpoint.Response[wire.Put], error) {
 		acct, err := h.Node.Directory().Account(login)
@@ -241,7 +240,6 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 			return nil, err
 		}
 		old := *acct
-		oldAddrs = slices.Clone(acct.Addresses)
 		notRemoved = removalNoEffect(acct, &in.Body)
 		if err := cmp.Or(checkInherited(acct, &in.Body), applyAccountPatch(acct, &in.Body), h.Mailboxes.patchAccount(acct, &in.Body)); err != nil {
 			return nil, endpoint.Invalid(err)
@@ -259,7 +257,7 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 				return unsaved, nil
 			}
 		}
-		return h.writeAccount(ctx, checked, acct.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil, acct.CustomerRoute))
+		return h.writeAccount(ctx, checked, acct.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil))
 	})
 	if err != nil {
 		return out, err
@@ -273,7 +271,6 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 	}
 	if changesDelivery(&in.Body) {
 		h.retryAfterRouteChange(ctx, login)
-		addWarning(out, h.staleAddressWarning(login, oldAddrs))
 	}
 	return out, nil
 }
@@ -333,7 +330,14 @@ func applyAccountPatch(a *directory.Account, p *wire.AccountPatch) error {
 	if err != nil {
 		return err
 	}
-	a.Addresses = addAndRemove(a.Addresses, add, remove)
+	// An address takes the place of the one that it replaces, because the first is the default route.
+	before := a.Addresses
+	a.Addresses = addAndRemove(before, add, remove)
+	for _, r := range directory.Replacements(before, a.Addresses) {
+		if r.Old == before[0] && r.New.IsValid() {
+			a.Addresses = addAndRemove([]netip.Addr{r.New}, a.Addresses, nil)
+		}
+	}
 	if p.Aliases != nil {
 		a.Aliases = nil
 		p.AddAliases = append(slices.Clone(*p.Aliases), p.AddAliases...)
@@ -376,38 +380,4 @@ func ProviderAddress(dir directory.Reader, login mail.Login) string {
 		return string(login) + "@" + string(domains[0])
 	}
 	return ""
-}
-
-// staleAddressWarning returns a warning if a sending server, the account's route or a domain's route still uses an
-// IP address that was removed from the account. Unreadable records are ignored.
-func (h *Handler) staleAddressWarning(login mail.Login, oldAddrs []netip.Addr) string {
-	dir := h.Node.Directory()
-	acct, err := dir.Account(login)
-	if err != nil || acct == nil {
-		return ""
-	}
-	isRemoved := func(host string) bool {
-		a, err := netip.ParseAddr(host)
-		return err == nil && slices.Contains(oldAddrs, a) && !slices.Contains(acct.Addresses, a)
-	}
-	const routeFormat = "mail for %s is still explicitly routed to %s, which is no longer one of the account's addresses; " +
-		"to deliver to the current address: bsmtpd %s route %[1]s \"\""
-	var warnings []string
-	// The old address may soon be reassigned, and its new user could then send as this account. The customer's own
-	// server is meanwhile rejected at its new address.
-	for c := range h.Node.Relay().Servers(login, &err) {
-		if isRemoved(c.Name) {
-			warnings = append(warnings, fmt.Sprintf("server %s can still relay for %s, although the account no longer has that address, and the new address cannot "+
-				"relay until it is registered: bsmtpd relay server add %[2]s ADDRESS, then bsmtpd relay server remove %[2]s %[1]s", c.Name, login))
-		}
-	}
-	domains, _ := dir.DomainsOf(login)
-	i := slices.IndexFunc(domains, func(d directory.Domain) bool { return d.IsPushed() && isRemoved(d.Route.Host) })
-	switch {
-	case isRemoved(acct.Route.Host):
-		warnings = append(warnings, fmt.Sprintf(routeFormat, login, acct.Route, "account"))
-	case i >= 0:
-		warnings = append(warnings, fmt.Sprintf(routeFormat, domains[i].Name, domains[i].Route, "domain"))
-	}
-	return strings.Join(warnings, ". Also, ")
 }

@@ -36,7 +36,7 @@ func addressRoutesFromWire(in []wire.AddressRoute) (out []directory.AddressRoute
 func PatchAddressRoutes(ctx context.Context, d *directory.Domain, changes []wire.AddressRoute) error {
 	routes, err := addressRoutesFromWire(changes)
 	for i := 0; i < len(routes) && err == nil; i++ {
-		routes[i].SetBy = topology.RouteSetter(ctx, true, true)
+		routes[i].SetBy = topology.RouteSetter(ctx, true)
 		err = d.SetAddressRoute(routes[i])
 	}
 	if err != nil {

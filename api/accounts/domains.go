@@ -256,7 +256,7 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 		if in.Body.FallbackRoute == nil {
 			warning = joinNotes(warning, dropFormerFallback(&written, old))
 		}
-		out, err := h.writeDomain(ctx, written, d.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil, old.CustomerRoute))
+		out, err := h.writeDomain(ctx, written, d.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil))
 		addWarning(out, warning)
 		return out, err
 	})

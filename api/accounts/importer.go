@@ -11,12 +11,14 @@ import (
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -267,7 +269,10 @@ func (imp *importer) recordAccount(p directory.PutResult, old, current *director
 	imp.warn(reusedAddressWarning(endpoint.CallerOf(imp.ctx), imp.node.Directory(), old, current))
 	imp.warn(mailboxAliasWarning(old, current))
 	imp.warn(overQuota(imp.node, old, current).Text())
-	_ = current.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
+	if stored, _ := imp.node.Directory().StoredAccount(current.Login); stored != nil { // the command has completed the routes
+		current.Route = stored.Route
+		current.FallbackRoute = stored.FallbackRoute
+	}
 	imp.warn(joinNotes(passwordWarning("account", string(current.Login), current.Route, current.FallbackRoute), fallbackWarning(current, nil)))
 	switch {
 	case p.Created:
@@ -277,8 +282,36 @@ func (imp *importer) recordAccount(p directory.PutResult, old, current *director
 		return
 	}
 	if imp.reportChanges {
-		imp.addChange("account/"+string(current.Login), p.Created, directory.Differences(old, current), filter)
+		imp.addChange("account/"+string(current.Login), p.Created, directory.Differences(old, current), append(filter, imp.renumbered(old, current)...))
 	}
+}
+
+// renumbered lists for a dry run the sending servers and domain routes that follow a fixed address, or end with it.
+// old may be nil. Unreadable records are omitted.
+func (imp *importer) renumbered(old, current *directory.Account) (fields []wire.Field) {
+	if old == nil {
+		return nil
+	}
+	before, after := imp.node.Relay(), relay.Reader{R: imp.node.Directory().R} // only the latter sees the dry run
+	for _, r := range directory.Replacements(old.Addresses, current.Addresses) {
+		field := wire.Field{Name: "sending server", Old: r.Old.String()}
+		if r.New.IsValid() {
+			field.New = r.New.String()
+		}
+		was, _, _ := before.ByAddress(r.Old)
+		is, _, _ := after.ByAddress(r.Old)
+		if was.Login == old.Login && is != was {
+			fields = append(fields, field)
+		}
+		domains, _ := imp.node.Directory().DomainsOf(old.Login)
+		for _, d := range domains {
+			if slices.ContainsFunc(d.Routes(), func(route *nexthop.Route) bool { return route.HadHost(field.Old) }) {
+				field.Name = "route of " + string(d.Name)
+				fields = append(fields, field)
+			}
+		}
+	}
+	return fields
 }
 
 // putDomains writes the domains of the records.

@@ -95,7 +95,7 @@ func (h *LDAPHandler) put(ctx context.Context, in *struct {
 	err = h.Syncer.Configure(ctx, sources.Configure{Key: k, By: by, Settings: sources.Settings{
 		Server:   sources.Server{URL: b.URL, NoTLS: b.NoTLS, LoginAddress: b.LoginAddress, CA: b.CA, Fingerprint: b.Fingerprint, BindDN: b.BindDN},
 		Password: credentials.Cleartext(b.Password), BaseDN: b.BaseDN, Filter: b.Filter, Attributes: b.Attributes,
-		Interval: time.Duration(b.IntervalMinutes) * time.Minute, SetBy: topology.RouteSetter(ctx, true, true)}})
+		Interval: time.Duration(b.IntervalMinutes) * time.Minute, SetBy: topology.RouteSetter(ctx, true)}})
 	if err != nil {
 		return nil, err
 	}

@@ -136,6 +136,8 @@ type inboundExplainer struct {
 	presenceErr error                 // error from reading the online status
 	unmatched   []wire.UnmatchedLogin // recent logins without an account; set for staff if the account has had none
 
+	addressChecks []wire.Check // see checkFixedAddresses
+
 	bounced, quarantined int       // message counts
 	requeueDeadline      mail.Time // until when the most recently bounced message can be requeued
 }
@@ -209,6 +211,9 @@ func (e *inboundExplainer) loadState(login mail.Login) error {
 		return err
 	}
 	if err := e.loadMailbox(); err != nil {
+		return err
+	}
+	if e.addressChecks, err = e.h.checkFixedAddresses(e.acct, e.caller); err != nil {
 		return err
 	}
 	e.loadReplies()
@@ -316,7 +321,7 @@ func (e *inboundExplainer) runChecks() error {
 	} else {
 		checks = slices.Insert(checks, 1, intakeChecks...)
 	}
-	checks = slices.Insert(checks, 1, ruleChecks...)
+	checks = slices.Insert(checks, 1, append(ruleChecks, e.addressChecks...)...)
 	if e.deliveryStop != nil {
 		checks = slices.Insert(checks, 1, e.deliveryStop.check(e.caller))
 	}

@@ -76,7 +76,7 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 	case failed && e.isOffline():
 		return endpoint.NewCheck("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
 	case failed && last.Cause.IsDynamicAddress():
-		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's address was not known; see the route check for the current state", "%s", text)
+		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's current address was not known; see the route check for the current state", "%s", text)
 	case failed && e.isFailedNodeDegraded:
 		advice = e.failedNode + " is degraded and probably caused this error; " + retryAdvice
 		return endpoint.NewCheck("last-attempt", wire.Bad, advice, "%s", text)

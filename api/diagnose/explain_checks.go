@@ -11,6 +11,7 @@ import (
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
@@ -109,6 +110,10 @@ func (e *inboundExplainer) checkRoute() wire.Check {
 	}
 	if e.route == (nexthop.Route{}) {
 		return endpoint.NewCheck("route", wire.Bad, fmt.Sprintf("bsmtpd account set %s --address IP, or --route HOST", e.acct.Login), "no route or fixed IP address is configured")
+	}
+	if e.route.IsStale() { // that of single addresses, which no domain check covers
+		e.routeCause = fault.Reassigned
+		return endpoint.NewCheck("route", wire.Bad, "", "%s is %v", e.route.Host, smtpclient.ErrStaleRoute)
 	}
 	if e.failedRoute != nil {
 		return e.checkFailedRoute()

@@ -56,6 +56,9 @@ func (e *inboundExplainer) findRouteChange() error {
 			}
 			before, after = directory.RouteOf(e.acct, &a).WithoutPassword(), directory.RouteOf(e.acct, &b).WithoutPassword()
 			revert = fmt.Sprintf("bsmtpd domain route %s %s", e.routeDomain.Name, revertArgs(a.Route))
+			if e.routeDomain.Route.HadHost(a.Route.Host) { // the route has followed the fixed address
+				revert = fmt.Sprintf("bsmtpd account set %s --remove-address %s --add-address %s", e.acct.Login, b.Route.Host, a.Route.Host)
+			}
 		}
 		if before == after || before == (nexthop.Route{}) || after != current {
 			continue
@@ -84,11 +87,11 @@ func (e *inboundExplainer) checkUntriedRoute() wire.Check {
 }
 
 // accountRevertCommand returns the command line that restores the effective route of old. If mail went to the
-// account's fixed IP address, the command restores that address instead of setting a route to it, because an
-// explicit route would not follow later address changes.
+// account's former fixed address, the command restores that address instead of setting a route to it.
 func (e *inboundExplainer) accountRevertCommand(old *directory.Account) string {
 	current := *e.acct
-	if current.Route = old.Route; directory.RouteOf(&current, nil) == directory.RouteOf(old, nil) {
+	current.Route = old.Route
+	if directory.RouteOf(&current, nil) == directory.RouteOf(old, nil) && !e.acct.Route.HadHost(old.Route.Host) {
 		return fmt.Sprintf("bsmtpd account route %s %s", e.acct.Login, revertArgs(old.Route))
 	}
 	text := "bsmtpd account set " + string(e.acct.Login)

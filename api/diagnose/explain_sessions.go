@@ -25,7 +25,7 @@ func (f UnmatchedLoginsFunc) get(ctx context.Context) []wire.UnmatchedLogin {
 // normal while the customer is offline, and otherwise the reason why mail waits.
 func (e *inboundExplainer) routeVerdict(c *wire.Check, cause fault.Cause) wire.Verdict {
 	switch {
-	case !cause.IsDynamicAddress():
+	case !cause.IsDynamicAddress(), e.route.IsStale():
 		return c.Verdict
 	case e.isOffline():
 		return wire.Warn

@@ -37,6 +37,7 @@ var outboundChecks = []func(*outboundExplainer) ([]wire.Check, error){
 	(*outboundExplainer).checkReputation, // server reputation
 	(*outboundExplainer).checkRules,      // operator rules
 	(*outboundExplainer).checkCases,      // open relay and abuse cases
+	(*outboundExplainer).checkFixedAddresses,
 	(*outboundExplainer).checkLimits,     // sending limits
 	(*outboundExplainer).checkRejections, // recent rejections of the account's servers
 	(*outboundExplainer).checkUnregistered,

@@ -58,7 +58,7 @@ func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 	if acct.Route, err = requestedRoute(&in.Body); err != nil {
 		return nil, err
 	}
-	if err := acct.CompleteRoutes(&old, topology.RouteSetter(ctx, true, old.CustomerRoute)); err != nil {
+	if err := acct.CompleteRoutes(&old, topology.RouteSetter(ctx, true)); err != nil {
 		return nil, err
 	}
 	domains, err := h.Node.Directory().DomainsOf(acct.Login)
@@ -103,7 +103,7 @@ func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
 	if d.Route, err = requestedRoute(&in.Body); err != nil {
 		return nil, err
 	}
-	if err := d.CompleteRoutes(&old, topology.RouteSetter(ctx, true, old.CustomerRoute)); err != nil {
+	if err := d.CompleteRoutes(&old, topology.RouteSetter(ctx, true)); err != nil {
 		return nil, err
 	}
 	return h.testAndSave(ctx, &in.Body, acct, d, []string{string(d.Name)}, func() error {

@@ -185,7 +185,7 @@ func (h *CheckHandler) checkRoute(ctx context.Context, login mail.Login, route n
 		return wire.Check{Name: "route", Verdict: wire.Bad, Found: fmt.Sprintf("route %s has a user name but no password, so mail waits", route),
 			Advice: "set the password (bsmtpd account set or domain set --route-password-file FILE)"}, fault.NoPassword
 	}
-	if !useDNS && !route.Session {
+	if !useDNS && !route.Session && !route.IsStale() {
 		return c, fault.None
 	}
 	addrs, err := h.Addresses.ResolveRoute(ctx, login, route)
@@ -195,6 +195,9 @@ func (h *CheckHandler) checkRoute(ctx context.Context, login mail.Login, route n
 	case errors.Is(err, smtpclient.ErrReassigned):
 		c.Verdict, c.Found = wire.Bad, fmt.Sprintf("route %s: %v", route, err)
 		c.Advice = "mail waits until the customer's router updates the record; a route with /session needs no dynamic DNS; if the address is the customer's own, make it a fixed address"
+	case errors.Is(err, smtpclient.ErrOccupied), errors.Is(err, smtpclient.ErrStaleRoute):
+		c.Verdict, c.Found = wire.Bad, fmt.Sprintf("route %s: %v", route, err)
+		c.Advice = "correct the route (bsmtpd account route or domain route) or the fixed address (bsmtpd account set --address IP)"
 	case route.Session && err != nil:
 		c.Verdict, c.Found = wire.Warn, fmt.Sprintf("route %s: %v", route, err)
 	case host.IsNotFound(err):

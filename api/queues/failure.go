@@ -22,11 +22,11 @@ func FailureToWire(info fault.Info) wire.Failure {
 		return wire.FailureRefused
 	case fault.NoName:
 		return wire.FailureNoName
-	case fault.DNS, fault.Reassigned:
+	case fault.DNS:
 		return wire.FailureDNS
 	case fault.Silent, fault.Unanswered:
 		return wire.FailureTimeout
-	case fault.Unreachable:
+	case fault.Unreachable, fault.Reassigned:
 		return wire.FailureUnreachable
 	case fault.Lost, fault.Unconfirmed:
 		return wire.FailureLost

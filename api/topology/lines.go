@@ -27,6 +27,13 @@ func (l Lines) IsReassigned(login mail.Login, a netip.Addr) (bool, error) {
 	return l.Node.Directory().IsReassigned(login, a, now, lifetime)
 }
 
+// IsOccupied implements smtpclient.Lines.
+func (l Lines) IsOccupied(login mail.Login, a netip.Addr) (bool, error) {
+	now, lifetime := endpoint.SessionClock(l.Node)
+	occupant, err := l.Node.Directory().Occupant(login, a, now, lifetime)
+	return occupant != "", err
+}
+
 // HasLeft implements smtpclient.Lines.
 func (l Lines) HasLeft(login mail.Login, a netip.Addr) bool {
 	now, lifetime := endpoint.SessionClock(l.Node)
@@ -38,7 +45,7 @@ func (l Lines) HasLeft(login mail.Login, a netip.Addr) bool {
 func (t *Addresses) Lines() Lines { return Lines{t.Node} }
 
 // ResolveRoute returns the addresses to which a push over an account's route would connect. Besides the errors of
-// Resolve, it returns smtpclient.ErrNoSession and smtpclient.ErrReassigned.
+// Resolve, it returns smtpclient.ErrNoSession and those of smtpclient.Target.DropReassigned.
 func (t *Addresses) ResolveRoute(ctx context.Context, login mail.Login, route nexthop.Route) ([]netip.Addr, error) {
 	target := smtpclient.RouteTarget(route)
 	if target.Account = login; route.Session {

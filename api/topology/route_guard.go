@@ -82,15 +82,14 @@ func (t *Addresses) NewRouteGuard(ctx context.Context, acct *directory.Account, 
 }
 
 // RouteSetter returns the kind of caller to record as having set a route. setsRoute is whether the request contains
-// a route, and isCustomerRoute whether the current route was set by a customer. An operator is recorded only when
-// replacing such a route, because older builds do not support the field.
-func RouteSetter(ctx context.Context, setsRoute, isCustomerRoute bool) directory.RouteSetter {
+// a route.
+func RouteSetter(ctx context.Context, setsRoute bool) directory.RouteSetter {
 	switch c := endpoint.CallerOf(ctx); {
 	case setsRoute && c.Partner != "":
 		return directory.RouteByPartner
 	case setsRoute && c.Account != "":
 		return directory.RouteByCustomer
-	case setsRoute && isCustomerRoute:
+	case setsRoute:
 		return directory.RouteByOperator
 	}
 	return directory.RouteUnstated

@@ -23,6 +23,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/record"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -197,7 +198,7 @@ func putAccountsWithDefaults(tx *txn, c directory.PutAccounts, defaults policy.S
 	if tx.Since(directory.DeferralVersion) {
 		c.DeferUntil = tx.Now.Add(tx.Settings.TrashRetention)
 	}
-	results, err := putAccountsAndPublish(tx, c)
+	results, err := putAccountsAndRenumber(tx, c)
 	if err == nil {
 		err = endInactiveAccountSessions(tx, c, results)
 	}
@@ -231,6 +232,7 @@ func putAccountsWithDefaults(tx *txn, c directory.PutAccounts, defaults policy.S
 func putDomains(tx *txn, c directory.PutDomains) ([]directory.PutResult, error) {
 	var moved []*directory.Domain
 	var names []mail.Domain
+	var stale []*directory.Domain
 	wasBackup := map[policy.Scope]bool{}
 	for _, it := range c.Items[:min(len(c.Items), directory.MaxBatch)] {
 		d, err := directory.CheckDomain(it.Domain)
@@ -242,6 +244,9 @@ func putDomains(tx *txn, c directory.PutDomains) ([]directory.PutResult, error) 
 			return nil, err
 		}
 		names = append(names, d.Name)
+		if old != nil && slices.ContainsFunc(old.Routes(), (*nexthop.Route).IsStale) {
+			stale = append(stale, old)
+		}
 		if old != nil && old.BackupMX {
 			wasBackup[policy.Scope{Login: old.Login, Domain: old.Name}] = true
 		}
@@ -260,6 +265,11 @@ func putDomains(tx *txn, c directory.PutDomains) ([]directory.PutResult, error) 
 			err = detachDomain(tx, old, c.By)
 		}
 		if err != nil {
+			return nil, err
+		}
+	}
+	for _, old := range stale { // the route may have been corrected
+		if err := tx.retryQueue(old.Login); err != nil {
 			return nil, err
 		}
 	}

@@ -95,3 +95,29 @@ func TestOlderAddressConflictStaysEditable(t *testing.T) {
 	f.do(cmd(relay.RemoveServer{Login: "bb", Name: "192.0.2.1"}))
 	upgraded.wantError(server, mail.Exists, "of account a")
 }
+
+// The same command gives the old address to another account.
+func TestAServerFollowsItsFixedAddress(t *testing.T) {
+	const old = "198.51.100.9"
+	account := func(login mail.Login, address string) directory.PutAccount {
+		return directory.PutAccount{Account: directory.Account{Login: login, Addresses: []netip.Addr{netip.MustParseAddr(address)}}, IfVersion: directory.AnyVersion}
+	}
+	for address, want := range map[string]string{"198.51.100.20": "198.51.100.20 office unsafe", "2001:db8::20": ""} {
+		f := newMoveFixture(t)
+		f.do(cmd(directory.PutAccounts{Items: []directory.PutAccount{account("jansen", old)}}))
+		f.do(cmd(relay.PutServer{Login: "jansen", Name: old, Note: "office", MaxServers: 1}))
+		f.do(cmd(relay.SetStatus{Client: relay.Client{Login: "jansen", Server: old}, Status: relay.Unsafe}))
+		results := f.do(cmd(directory.PutAccounts{Items: []directory.PutAccount{account("jansen", address), account("bakker", old)}})).([]directory.PutResult)
+		err := results[1].Err()
+		servers, got := relay.Reader{R: f.R}, ""
+		for s := range servers.Servers("jansen", &err) {
+			got += s.Name + " " + s.Note
+			if rep, _ := servers.Reputation(s.Client()); rep != nil {
+				got += " " + rep.Status.String()
+			}
+		}
+		if got != want || err != nil {
+			t.Errorf("with %s, the servers are %q (%v)", address, got, err)
+		}
+	}
+}

@@ -123,6 +123,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "events.Attempt.Cause")                                                     // package events tests its key
 
 		// Package directory tests these keys.
+		without = append(without, "nexthop.Route.FormerHosts")
 		without = append(without, "directory.EventDetails.Tunnel", "directory.EventDetails.Networks", "directory.EventDetails.Unnamed")
 
 		without = append(without, "directory.Account.OutageNotice", "directory.Limits.OutageDelay") // see TestOutageNoticesNeedAFinalizedUpgrade

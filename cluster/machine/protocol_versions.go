@@ -93,6 +93,7 @@ import (
 //	    a mailbox leaves room for pushed mail, spam gives way to wanted mail, an account that defers never bounces,
 //	    and messages trigger quota warnings (capacity.Version);
 //	    mail for a disabled account or a removed domain is deferred (directory.DeferralVersion);
+//	    routes and sending servers follow a fixed address, or end with it (directory.RenumberVersion);
 //	    outbound queues hold mail for hosted domains (spool.FollowMXVersion);
 //	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion)
 const ProtocolVersion = 26

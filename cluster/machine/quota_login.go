@@ -170,7 +170,14 @@ func applyTimedLogin(tx *txn, c directory.TimedEvent) (directory.EventResult, er
 func recordLogin(tx *txn, c interface {
 	Apply(kv.Tx, mail.Time, time.Duration) (directory.EventResult, error)
 }, event directory.Event) (directory.EventResult, error) {
+	displaced, err := tx.displacedBy(event.Login)
+	if err != nil {
+		return directory.EventResult{}, err
+	}
 	res, err := c.Apply(tx.Tx, tx.Now, tx.settings.Limits.SessionLifetime)
+	if err == nil && len(displaced) > 0 {
+		err = tx.retryDisplaced(event.Login, displaced)
+	}
 	if err == nil {
 		err = publishPresence(tx, event, res)
 	}

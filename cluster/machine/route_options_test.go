@@ -34,7 +34,7 @@ func TestConnectionLimitIsRefusedBesideAnOlderMember(t *testing.T) {
 	for _, spec := range commands {
 		sample, n := reflect.New(spec.payloadType), 0
 		fillDistinct(sample.Elem(), &n, "nexthop.Route.MaxConnections", "relay.Forward.Bindings", "mail.Recipient.Forwarding",
-			"directory.Account.WhenFull", "directory.Account.OutageNotice")
+			"directory.Account.WhenFull", "directory.Account.OutageNotice", "nexthop.Route.FormerHosts")
 		for i, route := range routesIn(sample) {
 			checked++
 			payload := sample.Elem().Interface()

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
@@ -190,7 +191,7 @@ func outageAdvice(text *mailgen.Text, route *spool.RouteState) string {
 	switch name := "outage-" + last.Cause.String(); {
 	case last.IsRefusal():
 		return "outage-refuses"
-	case last.Cause.IsDynamicAddress():
+	case last.Cause == fault.NoSession:
 		return "outage-offline"
 	case text.Catalog[name] != "":
 		return name

@@ -16,6 +16,8 @@ type reassignedLines struct{}
 
 func (reassignedLines) SessionAddrs(mail.Login) ([]netip.Addr, bool, error) { return nil, false, nil }
 
+func (reassignedLines) IsOccupied(mail.Login, netip.Addr) (bool, error) { return false, nil }
+
 func (reassignedLines) HasLeft(mail.Login, netip.Addr) bool { return true }
 
 func (reassignedLines) IsReassigned(login mail.Login, _ netip.Addr) (bool, error) {

@@ -29,7 +29,7 @@ const (
 	Closed      Cause = 8  // the connection was refused
 	DNS         Cause = 9  // a lookup got no answer
 	NoSession   Cause = 10 // the route needs the address of the customer's session, and there is none
-	Reassigned  Cause = 11 // another customer has received the route's address
+	Reassigned  Cause = 11 // the route's address is no longer the customer's
 	Banner      Cause = 12 // the server refused the session in its banner
 	Unreachable Cause = 13 // no TCP connection was made, for another reason than Closed
 

@@ -4,6 +4,7 @@ package nexthop
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 )
 
@@ -46,7 +47,17 @@ type Route struct {
 
 	MaxMessages    uint16 `cbor:"11,keyasint,omitempty"` // messages per connection; 0 means no limit
 	MaxConnections uint8  `cbor:"12,keyasint,omitempty"` // simultaneous connections; 0 means that only the configured limit applies
+
+	// FormerHosts lists, separated by spaces, the fixed addresses that were Host when the route's account gave them up.
+	// Like Password, it is not part of the syntax.
+	FormerHosts string `cbor:"13,keyasint,omitempty"`
 }
+
+// HadHost reports whether host is one of FormerHosts.
+func (r Route) HadHost(host string) bool { return slices.Contains(strings.Fields(r.FormerHosts), host) }
+
+// IsStale reports whether the route still leads to a fixed address that its account has given up. It must not be used.
+func (r Route) IsStale() bool { return r.HadHost(r.Host) }
 
 // DefaultPort returns the port that applies if r.Port is 0.
 func (r Route) DefaultPort() uint16 {
@@ -96,6 +107,7 @@ func (r Route) IsExtended() bool {
 // WithoutPassword returns r as it is after formatting and parsing.
 func (r Route) WithoutPassword() Route {
 	r.Password = ""
+	r.FormerHosts = ""
 	return r
 }
 

@@ -32,7 +32,7 @@ func networkCause(err error) fault.Cause {
 	switch {
 	case errors.Is(err, ErrNoSession):
 		return fault.NoSession
-	case errors.Is(err, ErrReassigned):
+	case errors.Is(err, ErrReassigned), errors.Is(err, ErrOccupied), errors.Is(err, ErrStaleRoute):
 		return fault.Reassigned
 	case host.IsNotFound(err):
 		return fault.NoName

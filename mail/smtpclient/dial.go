@@ -89,6 +89,7 @@ type Target struct {
 	Account   mail.Login // the customer whose server this is; empty for other targets
 	Session   bool       // connect to the addresses of Account's sessions; the host is only the name for TLS
 	TrustsDNS bool       // the host is a name, and no certificate shows that DNS leads to the right server
+	Stale     bool       // see nexthop.Route.IsStale
 
 	Fallback *Target // for the caller to try if Connect fails; may be nil
 
@@ -101,6 +102,7 @@ func RouteTarget(r nexthop.Route) Target {
 	r = r.WithPort()
 	t := Target{Name: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: r.Policy(), ImplicitTLS: r.ImplicitTLS, LMTP: r.LMTP, Pins: r.PinList(), ClientCert: r.ClientCert}
 	t.MaxMessages = int(r.MaxMessages)
+	t.Stale = r.IsStale()
 	_, notIP := netip.ParseAddr(r.Host)
 	t.Session, t.TrustsDNS = r.Session, notIP != nil && !r.AuthenticatesServer()
 	if r.User != "" {

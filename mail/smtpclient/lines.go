@@ -8,10 +8,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// The errors for a route that depends on a dynamic address.
+// The errors for a route whose address is unknown, or is not the customer's now.
 var (
 	ErrNoSession  = errors.New("the route uses the address of the customer's current session, and no session with an IP address is online")
 	ErrReassigned = errors.New("the customer's former address, which another customer has since received; the dynamic DNS record is stale")
+	ErrOccupied   = errors.New("a fixed address at which another customer is online")
+	ErrStaleRoute = errors.New("the account's former fixed address; mail waits until the route is changed")
 )
 
 // Lines reports the addresses that the access network has assigned to customers.
@@ -21,6 +23,8 @@ type Lines interface {
 	SessionAddrs(mail.Login) (addrs []netip.Addr, selfReported bool, err error)
 	// IsReassigned reports whether an account's former session address has since been given to another account.
 	IsReassigned(mail.Login, netip.Addr) (bool, error)
+	// IsOccupied reports whether another account is online at a fixed address in place of its owner.
+	IsOccupied(mail.Login, netip.Addr) (bool, error)
 	// HasLeft reports whether a customer is known to be offline, or had the address only in a former session.
 	HasLeft(mail.Login, netip.Addr) bool
 }
@@ -37,23 +41,34 @@ func (t Target) SessionAddrs(lines Lines) (addrs []netip.Addr, selfReported bool
 	return addrs, selfReported, err
 }
 
-// DropReassigned returns the addresses of the target's host name without those at which mail would reach another
-// customer. It returns ErrReassigned if none is left. lines may be nil.
+// DropReassigned returns the addresses of the target's host without those at which mail could reach another customer.
+// If none is left, it returns ErrReassigned, ErrOccupied or ErrStaleRoute. lines may be nil.
 func (t Target) DropReassigned(lines Lines, addrs []netip.Addr) (kept []netip.Addr, err error) {
-	if lines == nil || t.Account == "" || !t.TrustsDNS {
+	if t.Stale {
+		return nil, fmt.Errorf("%s is %w", t.Hosts[0], ErrStaleRoute)
+	}
+	if lines == nil || t.Account == "" || t.Session {
 		return addrs, nil
 	}
+	var refusal error
 	for _, a := range addrs {
-		reassigned, err := lines.IsReassigned(t.Account, a)
-		if err != nil {
-			return nil, fmt.Errorf("cannot currently check who has address %s: %w", a, err)
+		cause := ErrOccupied
+		isOthers, err := lines.IsOccupied(t.Account, a)
+		if err == nil && !isOthers && t.TrustsDNS {
+			cause = ErrReassigned
+			isOthers, err = lines.IsReassigned(t.Account, a)
 		}
-		if !reassigned {
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("cannot currently check who has address %s: %w", a, err)
+		case !isOthers:
 			kept = append(kept, a)
+		case refusal == nil:
+			refusal = fmt.Errorf("%s is %w", a.Unmap(), cause)
 		}
 	}
-	if len(kept) == 0 && len(addrs) > 0 {
-		return nil, fmt.Errorf("%s is %w", addrs[0].Unmap(), ErrReassigned)
+	if len(kept) == 0 {
+		return nil, refusal
 	}
 	return kept, nil
 }

@@ -86,6 +86,11 @@ func (h relayHandler) mail(s *session, env *mail.Envelope) error {
 
 func (h relayHandler) beginMail(s *session, env *mail.Envelope) error {
 	submitter, err := h.identify(s)
+	if submitter != nil {
+		if err := checkNotOccupied(s, submitter.Login); err != nil {
+			return err
+		}
+	}
 	s.tx.submitter = submitter
 	switch {
 	case err != nil:
@@ -109,6 +114,20 @@ func (h relayHandler) beginMail(s *session, env *mail.Envelope) error {
 		return toRejection(asTemporary(err))
 	}
 	return nil
+}
+
+// checkNotOccupied defers a client that is identified only by a fixed address at which another customer is online. The
+// reply is temporary, because the access network's events may be late or lost.
+func checkNotOccupied(s *session, login mail.Login) error {
+	if s.authClient != nil || s.srv.deps.IsOccupied == nil {
+		return nil
+	}
+	isOccupied, err := s.srv.deps.IsOccupied(login, s.client)
+	if err != nil || !isOccupied {
+		return asTemporary(err)
+	}
+	text := fmt.Sprintf("%s is registered to another customer than the one who is online there; log in, or contact your provider", s.clientName)
+	return reject(reasonRelay, 450, mail.Status{4, 7, 1}, text).withCause(policy.CauseNotAllowed)
 }
 
 // probeAddress can never belong to a customer. Its lookup reveals whether the directory is empty.

@@ -51,19 +51,20 @@ type Deps struct {
 	Directory     Directory
 	Quota         QuotaReader
 	Limits        func() directory.Limits
-	Filter        Filter                // nil accepts everything
-	Outbound      OutboundChecker       // nil if there is no relay
-	IsRelayClient func(netip.Addr) bool // reports whether a client is a sending server or in a relay network; nil means no
-	Smarthost     func() bool           // reports whether outbound mail uses a smarthost; nil means no
-	Forwarder     Forwarder             // nil disables forwarding
-	RelayTester   RelayTester           // nil disables open relay tests
-	Verifier      AddressVerifier       // nil disables one-time codes for sending servers
-	CaseReplies   CaseReplies           // nil disables replies to abuse cases
-	FeedbackLoop  FeedbackLoop          // nil disables reading complaints
-	Auth          Authenticator         // nil disables AUTH
-	OnDemand      OnDemand              // nil disables ETRN and ATRN
-	Grants        GrantValidator        // nil disables revalidation of logins
-	ODMRAuth      Authenticator         // verifies the separate ATRN secrets; if nil, Auth is used
+	Filter        Filter                                     // nil accepts everything
+	Outbound      OutboundChecker                            // nil if there is no relay
+	IsRelayClient func(netip.Addr) bool                      // reports whether a client is a sending server or in a relay network; nil means no
+	IsOccupied    func(mail.Login, netip.Addr) (bool, error) // see smtpclient.Lines; nil means no
+	Smarthost     func() bool                                // reports whether outbound mail uses a smarthost; nil means no
+	Forwarder     Forwarder                                  // nil disables forwarding
+	RelayTester   RelayTester                                // nil disables open relay tests
+	Verifier      AddressVerifier                            // nil disables one-time codes for sending servers
+	CaseReplies   CaseReplies                                // nil disables replies to abuse cases
+	FeedbackLoop  FeedbackLoop                               // nil disables reading complaints
+	Auth          Authenticator                              // nil disables AUTH
+	OnDemand      OnDemand                                   // nil disables ETRN and ATRN
+	Grants        GrantValidator                             // nil disables revalidation of logins
+	ODMRAuth      Authenticator                              // verifies the separate ATRN secrets; if nil, Auth is used
 
 	// MovedHasRoom reports whether more mail can be accepted for an account that has moved to another cluster, given
 	// its quota in bytes.

@@ -149,7 +149,10 @@ func (s *settingsReader) withholdFromAccount(a *directory.Account) {
 // withholdRoutes clears the routes to hosts that the customer has stopped using, which may now be someone else's.
 func (s *settingsReader) withholdRoutes(of string, wasDropped func(host string) bool, routes ...*nexthop.Route) {
 	for _, route := range routes {
-		if route.Host != "" && s.withholdIf(wasDropped(route.Host), "route "+route.String()+" of "+of) {
+		ip, _ := netip.ParseAddr(route.Host)
+		hadAddress := func(a directory.Account) bool { return slices.Contains(a.Addresses, ip) }
+		lostAddress := hadAddress(*s.backup.account) && s.changes.wasDropped(hadAddress)
+		if route.Host != "" && s.withholdIf(lostAddress || wasDropped(route.Host), "route "+route.String()+" of "+of) {
 			*route = nexthop.Route{}
 		}
 	}

@@ -212,6 +212,17 @@ func TestRADIUSNamesReturnUnlessDroppedOrTaken(t *testing.T) {
 	}
 }
 
+func TestARouteToADroppedAddressDoesNotReturn(t *testing.T) {
+	f := newFixture(t)
+	a := directory.Account{Login: login, Addresses: []netip.Addr{fixedAddress}, Route: nexthop.Route{Host: fixedAddress.String()}}
+	f.putAccount(a)
+	b := f.backup()
+	a.Addresses = nil
+	f.putAccount(a)
+	f.removeAccount()
+	f.wantNotes(f.restore(b, Request{}, 0, 0), "fixed address 192.0.2.7", "route 192.0.2.7")
+}
+
 func TestRevokedCredentialsDoNotReturn(t *testing.T) {
 	f := newFixture(t)
 	f.configure()

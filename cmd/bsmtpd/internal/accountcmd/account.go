@@ -152,6 +152,10 @@ func accountSet(a *cli.App) *cobra.Command {
 similar flags change one entry. An empty value resets a spam filter setting to the
 provider's default, for example --spam "".
 
+Routes and sending servers follow a fixed address that is replaced in one command. If it
+is only removed, its sending server ends, and its routes defer mail until they are set.
+An import that repeats the old route changes neither; --route does.
+
 --route saves the route (the server to deliver to) even if that server does not accept
 mail, but then prints a warning. To test a route before saving it, use
 "bsmtpd account route".`,
