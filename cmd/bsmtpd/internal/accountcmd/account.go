@@ -142,12 +142,7 @@ func accountAdd(a *cli.App) *cobra.Command {
 	return c
 }
 
-func accountSet(a *cli.App) *cobra.Command {
-	var f accountFlags
-	c := &cobra.Command{
-		Use:   "set LOGIN...",
-		Short: "Change account settings",
-		Long: `Change the specified settings of one or more accounts. --address, --alias, --radius-name,
+const accountSetHelp = `Change the specified settings of one or more accounts. --address, --alias, --radius-name,
 --relay-network and --send-as replace the whole list; --add-address, --remove-address and
 similar flags change one entry. An empty value resets a spam filter setting to the
 provider's default, for example --spam "".
@@ -158,7 +153,14 @@ An import that repeats the old route changes neither; --route does.
 
 --route saves the route (the server to deliver to) even if that server does not accept
 mail, but then prints a warning. To test a route before saving it, use
-"bsmtpd account route".`,
+"bsmtpd account route".`
+
+func accountSet(a *cli.App) *cobra.Command {
+	var f accountFlags
+	c := &cobra.Command{
+		Use:   "set LOGIN...",
+		Short: "Change account settings",
+		Long:  accountSetHelp,
 		Example: `  bsmtpd account set jansen --quota 5GiB
   bsmtpd account set jansen --route mail.jansen.example --add-address 192.0.2.11
   bsmtpd account set jansen --spam quarantine --greylist off
