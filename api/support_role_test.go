@@ -67,14 +67,32 @@ func TestSupportRole(t *testing.T) {
 			t.Errorf("got %+v; want the spam released and the virus barred", p)
 		}
 	})
+}
 
-	t.Run("very broad entries", func(t *testing.T) {
-		put := func(account mail.Login) error {
-			return errOf(support.PutEntry(ctx, wire.ListPut{Sure: true, Whom: "com", List: "block", Account: account}))
-		}
-		noError(t, put("jansen"))
-		wantKind(t, put(""), mail.Denied, "only an operator")
-	})
+func TestSupportEditsOnlyNarrowEntriesOfACustomer(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addUser("sam", "support")
+	ctx, support := fx.ctx(), fx.logIn("sam", longPassword)
+	put := func(account mail.Login, whom string) error {
+		return errOf(support.PutEntry(ctx, wire.ListPut{Sure: true, Whom: whom, List: "allow", Account: account}))
+	}
+	for _, whom := range []string{"a@shop.example", "shop.co.uk", "news.shop.example", "192.0.2.1/32", "2001:db8::1"} {
+		noError(t, put("jansen", whom))
+	}
+	for _, whom := range []string{"com", "co.uk", "192.0.2.0/31", "2001:db8::/64"} {
+		wantKind(t, put("jansen", whom), mail.Denied, "ask an operator")
+	}
+	fx.must(fx.admin.PutEntry(ctx, wire.ListPut{Whom: "spam.example", List: "block", Final: true}))
+	wantKind(t, put("", "spam.example"), mail.Denied, "ask an operator")
+	wantKind(t, errOf(support.RemoveEntry(ctx, client.ListFilter{Whom: "spam.example"}, "")), mail.Denied, "ask an operator")
+	file := strings.NewReader("whom,account\nspam.example,\nnl,jansen\nx.example,jansen\n")
+	if p, err := support.ImportEntries(ctx, file, "f", client.ListFilter{}, wire.ListPut{Sure: true}, nil); err != nil || p.Done != 1 || p.Failed != 2 {
+		t.Errorf("import: got %+v, %v; want only the last line imported", p, err)
+	}
+	if _, page := fx.newBrowser("eva", "support").get("/rules"); strings.Contains(page, "/rules/add") || strings.Contains(page, "/rules/remove") {
+		t.Errorf("the page offers support to edit the global lists:\n%s", page)
+	}
 }
 
 func TestSupportUsesThePortalForms(t *testing.T) {

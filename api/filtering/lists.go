@@ -11,6 +11,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
+	"golang.org/x/net/publicsuffix"
 
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
@@ -178,7 +179,7 @@ func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPu
 		return nil, err
 	}
 	e := lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: pattern, Allow: b.List == wire.ListAllow, Final: b.Final, Reason: b.Reason, Until: endpoint.StateTime(h.Node.Now(), b.Until)}
-	if err := h.checkRiskyEntry(c, &e, b.Sure); err != nil {
+	if err := h.checkEntry(c, &e, b.Sure); err != nil {
 		return nil, err
 	}
 	if b.DryRun {
@@ -214,18 +215,27 @@ func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoi
 	return &endpoint.Response[wire.ListResult]{Body: out}, nil
 }
 
-// checkRiskyEntry returns mail.Conflict for an entry that is probably a mistake: its pattern is very broad, or it
-// blocks a customer or the provider's own domain. force skips the check, except that support cannot add such an entry
-// for all customers.
-func (h *ListHandler) checkRiskyEntry(c endpoint.Caller, e *lists.Entry, force bool) error {
-	needsOperator := c.IsSupport() && e.Account == ""
-	if force && !needsOperator {
+// checkEditor returns mail.Denied if the caller may not change the list of owner, which is empty for the provider.
+func checkEditor(c endpoint.Caller, owner mail.Login) error {
+	if c.IsSupport() && owner == "" {
+		return mail.Fail(mail.Denied, "support can edit only a customer's lists; specify the account, or ask an operator")
+	}
+	return nil
+}
+
+// checkEntry returns mail.Denied for an entry that the caller may not add. Unless force is set, it returns mail.Conflict
+// for one that is probably a mistake: its pattern is very broad, or it blocks a customer or the provider's own domain.
+func (h *ListHandler) checkEntry(c endpoint.Caller, e *lists.Entry, force bool) error {
+	if err := checkEditor(c, e.Account); err != nil {
+		return err
+	}
+	if c.IsSupport() && isBroad(e.Pattern) {
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s is broader than a registered domain or one host; ask an operator", e.Pattern))
+	}
+	if force {
 		return nil
 	}
 	needsForce := func(reason string) error {
-		if needsOperator {
-			return mail.Fail(mail.Denied, reason+"; only an operator can add this entry for all customers")
-		}
 		return mail.Fail(mail.Conflict, reason+"; confirm that this is intended (--force)").WithCode(mail.CodeConfirmationRequired)
 	}
 	if reason := e.Pattern.BreadthWarning(); reason != "" {
@@ -255,6 +265,15 @@ func (h *ListHandler) checkRiskyEntry(c endpoint.Caller, e *lists.Entry, force b
 	return needsForce(fmt.Sprintf("%s is a domain of customer %s", name, d.Login))
 }
 
+// isBroad reports whether a pattern is a network of several hosts, or a public suffix such as co.uk.
+func isBroad(p lists.Pattern) bool {
+	if network, ok := p.Network(); ok {
+		return !network.IsSingleIP()
+	}
+	suffix, _ := publicsuffix.PublicSuffix(string(p))
+	return suffix == string(p) && !strings.Contains(suffix, "@")
+}
+
 func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 	ListOwner
 	Pattern string `query:"whom" required:"true"`
@@ -267,6 +286,9 @@ func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 	}
 	k, err := h.listKey(endpoint.CallerOf(ctx), in.Account, in.Domain, pattern)
 	if err != nil {
+		return nil, err
+	}
+	if err := checkEditor(endpoint.CallerOf(ctx), k.Account); err != nil {
 		return nil, err
 	}
 	e, err := h.Node.Lists().Entry(k)

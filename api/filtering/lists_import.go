@@ -18,7 +18,7 @@ import (
 type ListImportQuery struct {
 	ListOwner
 	List   string `query:"list" enum:"block,allow" doc:"list for lines that do not specify one; defaults to block"`
-	Reason string `query:"reason" maxLength:"500" doc:"reason for lines that do not specify one"`
+	Reason string `query:"reason" maxLength:"500" doc:"reason for lines that do not specify one; customers see those on their lists"`
 	DryRun bool   `query:"dry_run" doc:"report the changes without applying them"`
 	Force  bool   `query:"sure" doc:"force: also import entries that block a customer or are very broad"`
 	Name   string `query:"name" maxLength:"255" doc:"file name to use in error messages"`
@@ -102,7 +102,7 @@ func (imp *entryImporter) add(line lists.Line) error {
 		err = fmt.Errorf("the reason is longer than %d bytes", lists.MaxReasonBytes)
 	}
 	if err == nil {
-		err = imp.h.checkRiskyEntry(endpoint.CallerOf(imp.ctx), &line.Entry, imp.force)
+		err = imp.h.checkEntry(endpoint.CallerOf(imp.ctx), &line.Entry, imp.force)
 	}
 	if err != nil {
 		return imp.reject(line.Number, fmt.Errorf("%s: %w", line.Pattern, err))

@@ -61,6 +61,11 @@ func (p *rulesPage) All() bool {
 	return err == nil && u.Query().Get("all") != ""
 }
 
+// CanEdit reports whether the user may change the lists of an account, or the global lists if it is empty.
+func (p *rulesPage) CanEdit(account mail.Login) bool {
+	return p.IsOperator() || p.IsSupport() && account != ""
+}
+
 func showRules(req *web.Request) error {
 	p, err := loadRulesPage(req, req.Query("account"))
 	if err != nil {
