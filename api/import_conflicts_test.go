@@ -53,9 +53,9 @@ func TestTwoPasswordsForOneAccountAreBothRefused(t *testing.T) {
 	call := func(c *client.Client, ctx context.Context, file io.Reader, _, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
 		return c.ImportPasswords(ctx, file, name, dryRun, onProgress)
 	}
-	const file = "anna@jansen.example:{PLAIN}one\nbob@jansen.example:{PLAIN}two\npiet:{PLAIN}three\na@smit.example:!\nb@smit.example:{PLAIN}four\nvisser:{PLAIN}five:1:0:9:7::1:\n"
-	fx.checkDryRunAndImport(call, file, "6 1 0 5", "f:1: anna@jansen.example: line 1 and line 2 conflict: both are for account jansen", "f:2: bob@jansen.example: line 1 and line 2",
-		"f:4: a@smit.example: line 4 and line 5", "f:5: b@smit.example: line 4 and line 5", "f:6: visser: the login expired on 1970-01-02")
+	const file = "jansen:{PLAIN}one\nJANSEN:{PLAIN}two\npiet:{PLAIN}three\nsmit:!\nsmit:{PLAIN}four\nvisser:{PLAIN}five:1:0:9:7::1:\n"
+	fx.checkDryRunAndImport(call, file, "6 1 0 5", "f:1: jansen: line 1 and line 2 conflict: both are for account jansen", "f:2: JANSEN: line 1 and line 2",
+		"f:4: smit: line 4 and line 5", "f:5: smit: line 4 and line 5", "f:6: visser: the login expired on 1970-01-02")
 	if fx.hashOf("jansen") != "" || fx.hashOf("smit") != "" || fx.hashOf("piet") == "" {
 		t.Error("only piet should have a password")
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -95,5 +96,23 @@ func TestPasswordFilesOfOtherSystems(t *testing.T) {
 	fx := newFixture(t)
 	if _, err := fx.admin.ImportPasswords(fx.ctx(), strings.NewReader("jansen\ndevries\n"), "f", false, func(wire.Progress) {}); err == nil || !strings.Contains(err.Error(), "LOGIN:HASH") {
 		t.Errorf("a list of names: %v", err)
+	}
+}
+
+func TestAnImportedPasswordOpensOnlyItsOwnMail(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addUserMailbox(fx.admin, wire.AddUserMailbox{Address: annaAddress, Aliases: []mail.Address{"trainee@jansen.example"}})
+	fx.checkImport((*client.Client).ImportAccounts, "login,aliases,domains\npushed,helper,pushed.example\nall,,all.example(catch-all)\n"+
+		"one,,one.example(mailbox:jan)\ntwo,,two.example(mailbox:jan:eva)\nc123,kees,\nc456,els ria,\n", false, "6 6 0 0")
+	for name, isImported := range map[string]bool{
+		annaAddress: true, "pushed@provider.example": true, "Jan@one.example": true, "kees@provider.example": true,
+		"trainee@jansen.example": false, "bob@jansen.example": false, "jan@pushed.example": false, "helper@provider.example": false,
+		"jan@all.example": false, "eva@one.example": false, "jan@two.example": false, "els@provider.example": false,
+	} {
+		p, err := fx.admin.ImportPasswords(fx.ctx(), strings.NewReader(name+":{PLAIN}secret\n"), "f", true, nil)
+		if err != nil || (p.Done == 1) != isImported {
+			t.Errorf("%s: got %+v, %v; want imported: %v", name, p, err, isImported)
+		}
 	}
 }

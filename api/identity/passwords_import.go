@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -80,8 +81,8 @@ func passwordAssignment(login mail.Login, line int) endpoint.Assignment {
 	return endpoint.Assignment{Key: "account " + string(login), Value: strconv.Itoa(line)}
 }
 
-// findConflicts makes the first pass over the file, to find accounts that appear on several lines. Locked and
-// invalid lines count too, because the password on the remaining line would give access to their users' mail.
+// findConflicts makes the first pass over the file, to find accounts that appear on several lines, including
+// locked and invalid ones.
 func (imp *passwordImporter) findConflicts() error {
 	for line, err := range pwhash.ReadFile(imp.file.Open(), nil) {
 		if lineErr := new(textfile.Error); errors.As(err, &lineErr) && lineErr.Fatal {
@@ -132,7 +133,7 @@ func (imp *passwordImporter) add(line pwhash.Line) error {
 		return nil
 	case !imp.warned:
 		imp.warned = true
-		imp.file.WarnTo(imp.Reporter)(line.Number, line.Name+" already has a password; the import replaces existing passwords, even newer ones, and ends their sessions")
+		imp.file.WarnTo(imp.Reporter)(line.Number, line.Name+" already has a password; the import replaces existing passwords, even newer ones, and ends their sessions and passkeys")
 	}
 	h, err := imp.h.ImportHash(imp.ctx, line.Hash, imp.DryRun)
 	if err != nil {
@@ -151,12 +152,19 @@ func (imp *passwordImporter) lookupAccount(name string) (*directory.Account, err
 			return nil, endpoint.Invalid(err)
 		}
 		d, err := dir.Lookup(a)
-		if err == nil && d.Kind == directory.Customer && d.User == nil { // a user's password must not become the owner's
-			if mailboxes, err := dir.MailboxLogins(d.Account.Login); err != nil || len(mailboxes) > 0 {
-				return nil, cmp.Or[error](err, mail.Fail(mail.NotFound, fmt.Sprintf("there is no such mailbox; for the password of account %s, write its login", d.Account.Login)))
-			}
+		holder, err := endpoint.RequireFound(d.Holder(), err, "account", name)
+		if err != nil {
+			return nil, err
 		}
-		return endpoint.RequireFound(d.Holder(), err, "account", name)
+		isOwn, err := standsForHolder(dir, d, mail.Address(strings.ToLower(string(a))))
+		if err != nil {
+			return nil, err
+		}
+		if !isOwn {
+			return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the address has no mailbox of its own, so the password would open other mail of %s; "+
+				"add a mailbox, or write that login", holder.Login))
+		}
+		return holder, nil
 	}
 	login, err := endpoint.ParseLogin(name)
 	if err != nil {
@@ -164,6 +172,38 @@ func (imp *passwordImporter) lookupAccount(name string) (*directory.Account, err
 	}
 	acct, err := dir.Account(login)
 	return endpoint.RequireFound(acct, err, "account", login)
+}
+
+// standsForHolder reports whether the password of a lowercase address may become that of the holder of its destination d.
+// The address must be the holder's login at a provider domain, a user mailbox's primary address, or the account's only
+// other address.
+func standsForHolder(dir directory.Reader, d directory.Destination, a mail.Address) (bool, error) {
+	switch {
+	case d.Kind == directory.Mailbox && a.Local() == string(d.Holder().Login):
+		return true, nil
+	case d.User != nil:
+		return a == d.User.PrimaryAddress(), nil
+	}
+	mailboxes, err := dir.MailboxLogins(d.Account.Login)
+	if err != nil || len(mailboxes) > 0 {
+		return false, err
+	}
+	domains, err := dir.DomainsOf(d.Account.Login)
+	if err != nil {
+		return false, err
+	}
+	locals := slices.Clone(d.Account.Aliases)
+	for _, domain := range domains {
+		hasOtherMail := domain.Kind != directory.KindMailbox || domain.Subdomains || len(domain.AddressRoutes) > 0
+		if hasOtherMail {
+			return false, nil
+		}
+		locals = append(locals, domain.Addresses...)
+	}
+	if len(locals) == 0 { // a mailbox domain always accepts the login
+		return a.Local() == string(d.Account.Login), nil
+	}
+	return d.IsAssigned() && slices.Equal(locals, []string{a.Local()}), nil
 }
 
 func (imp *passwordImporter) commit() error {

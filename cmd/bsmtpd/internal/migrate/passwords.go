@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
@@ -41,6 +42,9 @@ func (p *Plan) TranslatePasswords(file io.Reader, server *Server, skip func(line
 			skip(line.Number, fmt.Sprintf("%s has no mailbox of its own in Postfix's configuration", address))
 		case !server.hasAddress(login, address):
 			skip(line.Number, fmt.Sprintf("%s is not an address of %s yet; apply the plan first", address, login))
+		case server.opensOtherMail(login, address):
+			skip(line.Number, fmt.Sprintf("%s uses the mailbox of account %s, whose password also opens other people's mail; "+
+				"if that is intended, run: bsmtpd account password %[2]s", address, login))
 		default:
 			fmt.Fprintf(&out, "%s%s:%s", strings.Repeat("\n", line.Number-number), login, fields)
 			number = line.Number
@@ -68,6 +72,25 @@ func (p *Plan) loginsByAddress() map[string]mail.Login {
 // hasAddress reports whether login is the user mailbox with the address a, or else the account that a belongs to.
 func (s *Server) hasAddress(login mail.Login, a mail.Address) bool {
 	return login == cmp.Or(s.holders[string(a)], s.domains[string(a.Domain())].Login, s.loginAt(string(a)))
+}
+
+// opensOtherMail reports whether login is the account that has the domain of a, and also has user mailboxes or pushed mail.
+func (s *Server) opensOtherMail(login mail.Login, a mail.Address) bool {
+	if s.domains[string(a.Domain())].Login != login {
+		return false
+	}
+	for _, m := range s.mailboxes {
+		if m.Account == login {
+			return true
+		}
+	}
+	for _, d := range s.domains {
+		kind, _ := directory.ParseKind(d.Kind) // the server has formatted it
+		if d.Login == login && (kind == directory.KindPush || len(d.AddressRoutes) > 0) {
+			return true
+		}
+	}
+	return false
 }
 
 // foldAddress returns the form in which user names are compared.

@@ -19,6 +19,7 @@ var passwordPlan = &Plan{
 		{Login: "cafe", Address: "bert@xn--caf-dma.example"},
 		{Login: "carl_new.example", Address: "carl@new.example"},
 		{Login: "jan", Address: "jan"},
+		{Login: "firm", Address: "trainee@firm.example"},
 		{Login: "all.example", Address: "@all.example"},
 	},
 }
@@ -26,7 +27,11 @@ var passwordPlan = &Plan{
 // passwordServer has all of passwordPlan except new.example.
 var passwordServer = &Server{
 	holders: map[string]mail.Login{"anna@school.example": "anna_school.example", "jan@unix.example": "jan"},
-	domains: map[string]wire.Domain{"xn--caf-dma.example": {Login: "cafe"}},
+	domains: map[string]wire.Domain{
+		"xn--caf-dma.example": {Login: "cafe", Kind: "box"},
+		"firm.example":        {Login: "firm", Kind: "box"},
+		"pushed.example":      {Login: "firm"},
+	},
 }
 
 func TestTranslatePasswords(t *testing.T) {
@@ -38,6 +43,7 @@ func TestTranslatePasswords(t *testing.T) {
 		{"alias", "info@school.example:secret\nanna@school.example:a", "\nanna_school.example:a", "1: info@school.example has no mailbox"},
 		{"Unix user", "jan@unix.example:a\njan@school.example:secret", "jan:a", "2: jan@school.example has no mailbox"},
 		{"plan not applied", "carl@new.example:secret", "", "1: carl@new.example is not an address of carl_new.example yet"},
+		{"account with other mail", "trainee@firm.example:secret", "", "1: trainee@firm.example uses the mailbox of account firm"},
 		{"name without a domain", "jan:secret", "", "1: the user name is not a full address"},
 		{"catch-all key", "@all.example:secret", "", "1: the user name is not a full address"},
 		{"swapped fields", "secret:anna@school.example", "", "1: the user name is not a full address"},
