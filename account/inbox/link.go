@@ -22,6 +22,9 @@ import (
 // Version is the protocol version that introduced emergency inboxes.
 const Version = 25
 
+// EligibilityVersion is the protocol version from which a link ends when its address stops being eligible.
+const EligibilityVersion = 26
+
 // Limits on links.
 const (
 	MaxLifetime        = 14 * day

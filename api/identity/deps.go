@@ -18,5 +18,6 @@ type Node interface {
 	Directory() directory.Reader
 	Settings() (spool.Settings, directory.Limits)
 	Credentials() credentials.Reader
+	CommonProtocol() (int, error)
 	Now() mail.Time // cluster time, for comparison with stored timestamps
 }

@@ -220,7 +220,11 @@ func (h *SessionHandler) registerPasskey(ctx context.Context, in *struct{ Body w
 	if err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.Store, users.PutPasskey{Principal: session.Principal, OwnerCreated: session.OwnerCreated, ID: id, PublicKey: b.Key, Name: name, By: string(session.Principal)})
+	c := users.PutPasskey{Principal: session.Principal, OwnerCreated: session.OwnerCreated, ID: id, PublicKey: b.Key, Name: name, By: string(session.Principal)}
+	if protocol, _ := h.Node.CommonProtocol(); protocol >= users.ResetVersion {
+		c.PasswordSetAt = &session.PasswordSetAt
+	}
+	return nil, command.Do(ctx, h.Store, c)
 }
 
 func (h *SessionHandler) removeOwnPasskey(ctx context.Context, in *struct {

@@ -202,6 +202,9 @@ func putAccountsWithDefaults(tx *txn, c directory.PutAccounts, defaults policy.S
 	if err == nil {
 		err = endInactiveAccountSessions(tx, c, results)
 	}
+	if err == nil {
+		err = endLinksOfMailboxes(tx, c, results)
+	}
 	var created []mail.Login
 	for i, p := range results {
 		if err != nil || !p.Created {
@@ -278,6 +281,9 @@ func putDomains(tx *txn, c directory.PutDomains) ([]directory.PutResult, error) 
 	}
 	if err == nil && tx.Since(policy.WhenReachableVersion) {
 		err = updateDomainDefaults(tx, names, wasBackup)
+	}
+	if err == nil {
+		err = endLinksOfDomains(tx, c, results)
 	}
 	return results, err
 }

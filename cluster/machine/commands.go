@@ -144,7 +144,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 
 	115: {1, 8, 0, handleNoReply[membership.RecordBackup](recordBackup)},
 	118: {2, 8, accountCache, handleNotice[PlaceOrder]()},
-	119: {1, 8, 0, handleNoReply[users.PutPasskey](putPasskey)},
+	119: {2, 8, 0, handleNoReply[users.PutPasskey](putPasskey)},
 	120: {1, 8, 0, handleNoReply[users.RemovePasskey](removePasskey)},
 
 	122: {1, 8, 0, onStateNoReply(directory.Announce.Apply)},

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -101,6 +102,48 @@ func (tx *txn) endInboxLinks(login mail.Login, match func(*inbox.Link) bool) err
 	}
 	_, err := inbox.Delete(tx.Tx, tx.Now, login, match)
 	return err
+}
+
+// endLinksOfMailboxes calls endIneligibleLinks for the owners of the user mailboxes that c has stored.
+func endLinksOfMailboxes(tx *txn, c directory.PutAccounts, results []directory.PutResult) error {
+	var owners []mail.Login
+	for i, result := range results {
+		if result.Err() == nil && c.Items[i].Account.IsMailbox() {
+			owners = append(owners, c.Items[i].Account.Owner)
+		}
+	}
+	return tx.endIneligibleLinks(owners)
+}
+
+// endLinksOfDomains calls endIneligibleLinks for the accounts of the domains that c has stored, unless these are pushed.
+func endLinksOfDomains(tx *txn, c directory.PutDomains, results []directory.PutResult) error {
+	var owners []mail.Login
+	for i, result := range results {
+		if result.Err() == nil && !c.Items[i].Domain.IsPushed() {
+			owners = append(owners, c.Items[i].Domain.Login)
+		}
+	}
+	return tx.endIneligibleLinks(owners)
+}
+
+// endIneligibleLinks deletes the accounts' emergency inbox links whose addresses are no longer pushed, so that undoing
+// that change does not revive them.
+func (tx *txn) endIneligibleLinks(logins []mail.Login) error {
+	if !tx.Since(inbox.EligibilityVersion) {
+		return nil
+	}
+	for _, login := range slices.Compact(logins) {
+		var lookupErr error
+		err := tx.endInboxLinks(login, func(link *inbox.Link) bool {
+			dest, err := tx.directory().Lookup(link.Address)
+			lookupErr = cmp.Or(lookupErr, mail.IgnoreUndecodable(err))
+			return err == nil && !inbox.IsEligible(login, dest)
+		})
+		if err := cmp.Or(lookupErr, err); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // startForwarding records that an account has moved away. That ends its emergency inbox links, even if the account is

@@ -242,3 +242,23 @@ func TestSalvageKeepsMailWhoseInboxLinkIsLost(t *testing.T) {
 	checkQueue(t, r, outQueue, "xxxx held")
 	checkQueue(t, r, "account/small", "xxxx held")
 }
+
+func TestAnInboxLinkEndsWhenItsAddressGetsAMailbox(t *testing.T) {
+	f := newInboxFixture(t)
+	addMailbox := func(login mail.Login, address mail.Address) {
+		mailbox := directory.Account{Login: login, Owner: "a", MailAddresses: []mail.Address{address}, Quota: 1 << 20}
+		f.do(cmd(directory.PutAccounts{Items: []directory.PutAccount{{Account: mailbox}}}))
+	}
+	f.do(cmd(createLinks(0, 1, oneDay)))
+	f.do(useLink(0, 0))
+	addMailbox("other", "other@a.example")
+	f.wantRecords("with a mailbox for another address", 1, 1, 0, 1)
+	addMailbox("own", inboxAddress)
+	f.wantRecords("with a mailbox", 0, 0, 0, 0)
+
+	f = newInboxFixture(t)
+	f.do(cmd(createLinks(0, 1, oneDay)))
+	catchAll := directory.Domain{Name: "a.example", Login: "a", Kind: directory.KindCatchAll}
+	f.do(cmd(directory.PutDomains{Items: []directory.PutDomain{{Domain: catchAll, IfVersion: directory.AnyVersion}}}))
+	f.wantRecords("with a catch-all", 0, 0, 0, 0)
+}

@@ -94,6 +94,8 @@ import (
 //	    and messages trigger quota warnings (capacity.Version);
 //	    mail for a disabled account or a removed domain is deferred (directory.DeferralVersion);
 //	    routes and sending servers follow a fixed address, or end with it (directory.RenumberVersion);
+//	    a password reset removes passkeys (users.ResetVersion), and a mailbox ends inbox links (inbox.EligibilityVersion);
+//	    the reply for canceled mail omits the operator's reason (spool.InternalReasonVersion);
 //	    outbound queues hold mail for hosted domains (spool.FollowMXVersion);
 //	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion)
 const ProtocolVersion = 26

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
@@ -28,6 +29,9 @@ func putSecrets(tx *txn, c credentials.Put) ([]credentials.PutResult, error) {
 		it := &c.Items[i]
 		if it.Server == "" && it.ATRNSecret == "" {
 			if err := tx.endInboxLinks(it.Login, nil); err != nil {
+				return nil, err
+			}
+			if err := tx.resetPasskeys(users.AccountPrincipal(it.Login), c.By); err != nil {
 				return nil, err
 			}
 		}
@@ -74,6 +78,9 @@ func removeSecret(tx *txn, c credentials.Remove) error {
 	if c.Server == "" && !c.ATRN && tx.Since(15) {
 		// Sessions from before the password was set would become valid again.
 		if err := endAccountAccess(tx, []mail.Login{c.Login}); err != nil {
+			return err
+		}
+		if err := tx.resetPasskeys(users.AccountPrincipal(c.Login), c.By); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/inbox"
@@ -16,6 +17,11 @@ func putUser(tx *txn, c users.Put) error {
 	old, updated, err := c.Apply(tx.Tx, tx.Now)
 	if err != nil {
 		return err
+	}
+	if c.Hash != "" {
+		if err := tx.resetPasskeys(users.UserPrincipal(c.Name), c.By); err != nil {
+			return err
+		}
 	}
 	if old != nil && old.Role == users.Partner && updated.Role != users.Partner {
 		if err := revokePartner(tx, c.Name, c.By); err != nil {
@@ -207,10 +213,44 @@ func putPasskey(tx *txn, c users.PutPasskey) error {
 			return cmp.Or(err, error(mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", login))))
 		}
 	}
+	if c.PasswordSetAt != nil {
+		setAt, err := tx.passwordSetAt(c.Principal, c.OwnerCreated)
+		if err != nil {
+			return err
+		}
+		if setAt != *c.PasswordSetAt {
+			return mail.Fail(mail.Denied, "the password has just been changed; log in again")
+		}
+	}
 	if err := c.Apply(tx.Tx, tx.Now); err != nil {
 		return err
 	}
 	return tx.audit(c.By, "passkey add", string(c.Principal), c.Name, "")
+}
+
+// passwordSetAt returns when the password of a user or account was set, or 0 if there is none.
+func (tx *txn) passwordSetAt(principal users.Principal, ownerCreated mail.Time) (mail.Time, error) {
+	if login := principal.Account(); login != "" {
+		return credentials.Reader{R: tx.Tx}.PasswordSetAt(login, ownerCreated)
+	}
+	user, err := users.Reader{R: tx.Tx}.User(principal.User())
+	if user == nil {
+		return 0, err
+	}
+	return user.PasswordSetAt, err
+}
+
+// resetPasskeys removes a principal's passkeys if someone else has set or removed their password. An intruder who knew
+// the old password may have added one.
+func (tx *txn) resetPasskeys(principal users.Principal, by string) error {
+	if !tx.Since(users.ResetVersion) || by == string(principal) {
+		return nil
+	}
+	err := removePasskey(tx, users.RemovePasskey{Principal: principal, By: by})
+	if mail.KindOf(err) == mail.NotFound {
+		return nil
+	}
+	return err
 }
 
 func removePasskey(tx *txn, c users.RemovePasskey) error {

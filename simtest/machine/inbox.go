@@ -215,6 +215,7 @@ func (m *inboxModel) charge(c *intake.Message, err error) {
 
 func (m *inboxModel) changePassword(login mail.Login, setAt mail.Time) {
 	m.passwordSetAt[login] = setAt
+	m.users.removePasskeys(users.AccountPrincipal(login), users.Digest{})
 	m.endLinks(func(link inbox.Link) bool { return link.Login == login })
 }
 

@@ -152,6 +152,9 @@ func (m *model) putDomains(c directory.PutDomains, results []directory.PutResult
 			m.isPushed[it.Domain.Name] = it.Domain.IsPushed()
 			m.domainRouting[it.Domain.Name] = it.Domain.Subdomains
 			m.ownership.restore(it.Domain.Name)
+			if !it.Domain.IsPushed() {
+				m.inbox.endLinks(func(link inbox.Link) bool { return link.Login == it.Domain.Login && !m.isPushed[link.Domain] })
+			}
 		}
 	}
 }

@@ -224,6 +224,7 @@ func (m *userModel) putUser(c users.Put, endSessions func(users.Principal, users
 	}
 	if c.Hash != "" {
 		u.PasswordSetAt = m.now
+		m.removePasskeys(users.UserPrincipal(c.Name), users.Digest{})
 	}
 	if c.Disabled != nil {
 		u.Disabled = *c.Disabled

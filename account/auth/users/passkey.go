@@ -76,6 +76,21 @@ type PutPasskey struct {
 	PublicKey    []byte    `cbor:"4,keyasint"`
 	Name         string    `cbor:"5,keyasint"`
 	By           string    `cbor:"6,keyasint"`
+
+	// PasswordSetAt is that of the session that made the request, or nil before ResetVersion. Without it, a request could
+	// outrun the password reset that is meant to lock its sender out.
+	PasswordSetAt *mail.Time `cbor:"7,keyasint,omitzero"`
+}
+
+// ResetVersion is the protocol version from which a password reset removes the user's passkeys.
+const ResetVersion = 26
+
+// MinProtocol returns the protocol version that the command's fields need, or 0 if any will do.
+func (c PutPasskey) MinProtocol() int {
+	if c.PasswordSetAt != nil {
+		return ResetVersion
+	}
+	return 0
 }
 
 // NoResult implements command.WithoutResult.

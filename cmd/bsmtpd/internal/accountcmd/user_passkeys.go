@@ -17,8 +17,7 @@ func userPasskeys(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use: "passkeys USER", Short: "List or remove a user's passkeys",
 		Long: `List a user's passkeys, which allow login without a password or 2FA code. Remove them if a
-device is stolen or an unauthorized passkey may have been added. Changing the password
-does not remove passkeys.
+device is stolen. A password reset by anyone but the user also removes them.
 
 ` + principalHelp,
 		Example: `  bsmtpd user passkeys person/anna
