@@ -73,7 +73,7 @@ func TestFirewallsGetTheListInThreeFormsAndNoneThatIsInDoubt(t *testing.T) {
 	}
 }
 
-func TestAComplaintIsInBothExplanationsAndItsTextIsNotForReaders(t *testing.T) {
+func TestAComplaintIsInBothExplanationsAndOnlyOperatorsReadIt(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
 	c, err := fx.admin.Complain(fx.ctx(), "jansen", wire.PutPort25Complaint{Address: "192.0.2.10", Text: "Subject: pills\n" + strings.Repeat("é", port25.MaxComplaintBytes)})
@@ -94,8 +94,10 @@ func TestAComplaintIsInBothExplanationsAndItsTextIsNotForReaders(t *testing.T) {
 	if _, err := fx.admin.Complain(fx.ctx(), "jansen", wire.PutPort25Complaint{Text: strings.Repeat("\x00\x01\xff picture", 99)}); err == nil {
 		t.Error("what is no text is taken for a complaint")
 	}
-	noError(t, fx.setTokens("looks read "+digest("looks")))
-	if code, text := fx.rawRequest(fx.tcp.URL, "GET", wire.Prefix+"/accounts/jansen/access/cases/1", "", "Authorization", "Bearer looks"); code != 200 || strings.Contains(text, "pills") {
-		t.Errorf("a token that may not read mail gets %d %.200s", code, text)
+	for _, token := range []string{"looks read " + digest("looks"), "own admin " + digest("looks") + " jansen"} {
+		noError(t, fx.setTokens(token))
+		if code, text := fx.rawRequest(fx.tcp.URL, "GET", wire.Prefix+"/accounts/jansen/access/cases/1", "", "Authorization", "Bearer looks"); code != 200 || strings.Contains(text, "pills") {
+			t.Errorf("%.10s gets %d %.200s", token, code, text)
+		}
 	}
 }

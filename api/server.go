@@ -195,7 +195,7 @@ type Deps struct {
 
 // File names in the data directory.
 const (
-	SocketName = "admin.sock"
+	SocketName = endpoint.SocketName
 	TokenName  = "api-token"
 )
 

@@ -65,7 +65,7 @@ func TestBlocklistEntries(t *testing.T) {
 		smit := []string{"x@smit.example"}
 		fx.addListEntry(lists.Entry{Pattern: "spammer.example", Reason: "ticket 12", Until: fx.now().Add(time.Hour)})
 		fx.sendExpect(externalIP, "a@mail.spammer.example", sampleMessage, smit, "550 5.7.1 mail is not accepted from spammer.example")
-		if reason := fx.rejected[len(fx.rejected)-1].Reason; reason != "block entry for spammer.example, added by an operator: ticket 12" {
+		if reason := fx.rejected[len(fx.rejected)-1].Reason; reason != "block entry for spammer.example, added by an operator" {
 			t.Errorf("the history says %q", reason)
 		}
 		time.Sleep(time.Hour)

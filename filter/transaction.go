@@ -203,10 +203,7 @@ func blockReply(e *lists.Entry) mail.Reply {
 	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: fmt.Sprintf("mail is not accepted from %s", e.Pattern)}
 }
 
+// describeEntry names an entry in the history. It omits the entry's reason, because customers and their users read that.
 func describeEntry(e *lists.Entry) string {
-	text := fmt.Sprintf("%s entry for %s, added by %s", e.Action(), e.Pattern, e.By)
-	if e.Reason != "" {
-		text += ": " + e.Reason
-	}
-	return text
+	return fmt.Sprintf("%s entry for %s, added by %s", e.Action(), e.Pattern, e.By)
 }

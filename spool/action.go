@@ -152,6 +152,9 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 		}
 		f := failure{cause: FailOperator, at: txn.Now, toTrash: txn.TrashBounced, by: ByOperator}
 		text := strings.TrimSuffix(txn.Wording("delivery canceled by the administrator: ", "returned by the operator: ")+c.Reason, ": ")
+		if txn.Since(InternalReasonVersion) { // the customer can read the reply
+			text = "delivery canceled by the administrator"
+		}
 		return txn.bounce(q, &msg, f, mail.Reply{Code: 554, Status: mail.Status{5, 4, 0}, Text: text}, fault.Canceled)
 	case ActRemove:
 		if err := txn.reportDisposition(&msg, DispositionRemoved, msg.To, c.By, c.Reason); err != nil {
@@ -161,6 +164,9 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 	}
 	return invalidf("action %d is not known", c.Action)
 }
+
+// InternalReasonVersion is the protocol version from which the reply for canceled mail omits the operator's reason.
+const InternalReasonVersion = 26
 
 // ByOperator is the TrashEntry.By of mail that an operator has bounced.
 const ByOperator = "an operator"

@@ -113,7 +113,7 @@ func TestDisabledAccountCannotLogIn(t *testing.T) {
 		f.setPassword("jansen", "goed zo")
 		f.wantLogin("jansen", "goed zo", customerAddr, "jansen")
 		f.putAccount("jansen", func(a *directory.Account) { a.Inactive = "bill not paid" })
-		f.wantLogin("jansen", "goed zo", customerAddr, "denied: account jansen is disabled: bill not paid")
+		f.wantLogin("jansen", "goed zo", customerAddr, "denied: account jansen is disabled")
 		f.wantLogin("jansen", "fout", customerAddr, "denied: wrong password")
 	})
 }

@@ -156,7 +156,7 @@ func (id *identity) checkEnabled() error {
 	if id.account.Inactive == "" {
 		return nil
 	}
-	err := mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", id.Login, id.account.Inactive)).
+	err := mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled", id.Login)).
 		WithCode(mail.CodeAccountDisabled)
 	err.Status = statusDisabled
 	return err

@@ -104,6 +104,16 @@ type EvidenceRecord struct {
 	Count  int       `cbor:"4,keyasint"`
 }
 
+// CustomerDetail returns the detail that the customer may see. That of a complaint lacks the Message-ID, which would
+// identify the recipient who complained.
+func (e *EvidenceRecord) CustomerDetail() string {
+	if e.Kind != Complaint {
+		return e.Detail
+	}
+	reporter, _, _ := strings.Cut(e.Detail, " ")
+	return reporter
+}
+
 // Limits on stored evidence.
 const (
 	maxEvidenceRecords = 8

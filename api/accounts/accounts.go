@@ -70,6 +70,17 @@ func (h *Handler) listAccounts(ctx context.Context, in *endpoint.Page) (*huma.St
 
 // VisibleAccounts yields the accounts that the caller may see, starting after the given login.
 func (h *Handler) VisibleAccounts(c endpoint.Caller, after mail.Login, errp *error) iter.Seq[directory.Account] {
+	return func(yield func(directory.Account) bool) {
+		for a := range h.accountsOf(c, after, errp) {
+			a.Inactive = c.VisibleInactive(a.Inactive)
+			if !yield(a) {
+				return
+			}
+		}
+	}
+}
+
+func (h *Handler) accountsOf(c endpoint.Caller, after mail.Login, errp *error) iter.Seq[directory.Account] {
 	dir := h.Node.Directory()
 	if c.Partner != "" && c.Account == "" {
 		return endpoint.PartnerAccounts(h.UserStore.Users(), h.Node.Directory(), c.Partner, after, errp)
@@ -93,6 +104,7 @@ func (h *Handler) getAccount(ctx context.Context, in *endpoint.LoginPath) (*endp
 	dir := h.Node.Directory()
 	login := acct.Login
 	out := wire.AccountInfo{Account: h.Settings.accountToWire(acct), Domains: []wire.Domain{}, Owner: acct.Owner, MailAddresses: acct.MailAddresses}
+	out.Inactive = endpoint.CallerOf(ctx).VisibleInactive(acct.Inactive)
 	mailboxes, err := dir.MailboxLogins(login)
 	if err != nil {
 		return nil, err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"regexp"
 	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -96,13 +97,28 @@ func (h *AuditHandler) getAccountAudit(ctx context.Context, in *struct {
 		return nil, err
 	}
 	out := wire.AuditPage{Records: []wire.AuditRecord{}, Next: page.Next, Since: page.Since.Std()}
+	caller := endpoint.CallerOf(ctx)
 	for _, r := range page.Records {
+		if r.Action != "account view" { // its form says that the customer sees the reason
+			r.Reason = caller.VisibleReason(r.By, r.Reason)
+		}
+		if !caller.IsProvider() {
+			r.Before = withholdInactive(r.Before)
+			r.After = withholdInactive(r.After)
+		}
 		isUsersForward := strings.HasPrefix(r.Action, "forward ") && r.Object != "account/"+string(acct.Customer())
-		if isUsersForward && endpoint.CallerOf(ctx).Partner != "" {
+		if isUsersForward && caller.Partner != "" {
 			r.Before = ""
 			r.After = ""
 		}
 		out.Records = append(out.Records, auditToWire(&r))
 	}
 	return &endpoint.Response[wire.AuditPage]{Body: out}, nil
+}
+
+// inactiveField matches Account.Inactive in the JSON of an audit record.
+var inactiveField = regexp.MustCompile(`"inactive":"(?:[^"\\]|\\.)+"`)
+
+func withholdInactive(object string) string {
+	return inactiveField.ReplaceAllLiteralString(object, `"inactive":"`+endpoint.WithheldReason+`"`)
 }

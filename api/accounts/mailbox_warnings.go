@@ -62,7 +62,7 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 		out = append(out, sendAsNoEffect(dir, owner, m.SendAs))
 	}
 	if owner.Inactive != "" && m.Inactive == "" && m.Removed == 0 {
-		out = append(out, fmt.Sprintf("the mailbox is disabled while account %s is: %s", owner.Login, owner.Inactive))
+		out = append(out, fmt.Sprintf("the mailbox is disabled while account %s is", owner.Login))
 	}
 	return slices.DeleteFunc(out, func(s string) bool { return s == "" })
 }

@@ -201,11 +201,15 @@ func (e *inboundExplainer) loadState(login mail.Login) error {
 	if e.queue, e.queueExists, err = node.Spool().Queue(name); err != nil {
 		return err
 	}
+	e.queue.Hold = e.caller.VisibleHold(e.queue.Hold)
 	if t, ok, err := node.Spool().Problem(name); err == nil && ok {
 		e.problem = &t
 	}
 	if e.suspension, err = node.Spool().ActiveSuspension(name, mail.At(e.now)); err != nil {
 		return err
+	}
+	if e.suspension != nil {
+		e.suspension.Hold = *e.caller.VisibleHold(&e.suspension.Hold)
 	}
 	if e.usage, err = node.Quota().Usage(login); err != nil {
 		return err
@@ -229,7 +233,7 @@ func (e *inboundExplainer) loadState(login mail.Login) error {
 	e.quotaBytes = limits.QuotaOf(e.acct)
 	e.defersWhenFull = limits.DefersWhenFull(e.acct)
 	if e.queueExists {
-		sum, err := e.h.Summarizer.Summarize(e.queue, true, e.now)
+		sum, err := e.h.Summarizer.Summarize(e.caller, e.queue, true, e.now)
 		if err != nil {
 			return err
 		}

@@ -27,7 +27,7 @@ func (e *inboundExplainer) checkActive() wire.Check {
 	if e.acct.Inactive != "" {
 		until, _ := e.h.Node.Directory().DeferUntil(e.acct) // an unreadable time must not hide the finding
 		return endpoint.NewCheck("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login),
-			"the account is inactive and its mail is %s: %s", describeRefusal(until, mail.At(e.now)), e.acct.Inactive)
+			"the account is inactive and its mail is %s: %s", describeRefusal(until, mail.At(e.now)), e.caller.VisibleInactive(e.acct.Inactive))
 	}
 	return endpoint.NewCheck("account", wire.OK, "", "the account is active")
 }

@@ -132,7 +132,8 @@ func (e *inboundExplainer) findFailedForward(holder *directory.Account, forwards
 						failures[to] = failure
 					}
 					if failure.bounces++; event.At > failure.lastBounce {
-						failure.lastBounce, failure.replyText = event.At, event.Text
+						failure.lastBounce = event.At
+						failure.replyText = endpoint.ReasonForCustomer(event.By, event.Text)
 						failure.replyClass = queues.FailureToWire(event.Fault)
 					}
 				}

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
@@ -239,8 +240,6 @@ func (t *translator) elapsed(at mail.Time) time.Duration { return max(0, mail.At
 func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck, cause fault.Cause) phrase {
 	isProblem := c.Verdict == wire.Warn || c.Verdict == wire.Bad
 	switch c.Name {
-	case "account":
-		return phrase{quote: t.acct.Inactive}
 	case "domains", "mx":
 		return t.mxPhrase(c, d)
 	case "hold":
@@ -385,7 +384,7 @@ func holdReason(h *spool.Hold, locale string) string {
 	if locale == string(directory.LocaleNL) && (h.By == "" || h.By == "salvage") {
 		return ""
 	}
-	return h.Reason
+	return endpoint.ReasonForCustomer(h.By, h.Reason)
 }
 
 func (t *translator) probePhrase(c *wire.Check) phrase {

@@ -96,7 +96,7 @@ func (m *recipientMailbox) check() wire.Check {
 	switch {
 	case m.Inactive != "":
 		return endpoint.NewCheck(name, wire.Bad, fmt.Sprintf("see: bsmtpd mailbox show %s", address),
-			"mail for %s is %s: mailbox %s is disabled: %s", m.to, m.refusal, address, m.Inactive)
+			"mail for %s is %s: mailbox %s is disabled", m.to, m.refusal, address)
 	case m.isPaused:
 		return endpoint.NewCheck(name, wire.Bad, freeSpace, pausedFinding, m.to)
 	case m.usage.Bytes >= m.Quota && m.forwardsWhenFull:

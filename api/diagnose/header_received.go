@@ -187,6 +187,9 @@ func (h *SenderHandler) traceOrigin(c endpoint.Caller, received []string, out *w
 	if err != nil {
 		return err
 	}
+	if row != nil {
+		tracking.HideStaffReasons(c, row)
+	}
 	out.Message = row
 	if row != nil && !row.Sent && c.Account == "" {
 		if handled, err := h.traceLocalSender(hops, row, out); handled || err != nil {

@@ -15,12 +15,18 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
 // formatAgo formats the time since t, as in "5 min ago".
 func (e *outboundExplainer) formatAgo(t mail.Time) string     { return e.formatElapsed(t) + " ago" }
 func (e *outboundExplainer) formatElapsed(t mail.Time) string { return formatAge(max(0, e.now.Sub(t))) }
+
+// describeReason returns the reason of a hold, if the caller may see it.
+func (e *outboundExplainer) describeReason(h *spool.Hold) string {
+	return cmp.Or(e.caller.VisibleReason(h.By, h.Reason), "no reason given")
+}
 
 // withQuote sets the part of a check that is shown to the customer verbatim, such as a server's reply, a name or an
 // address. The rest of the finding is English text for operators.
@@ -48,10 +54,10 @@ func (e *outboundExplainer) checkMessage() ([]wire.Check, error) {
 		case m == nil:
 		case m.Hold != nil:
 			out = append(out, withQuote(endpoint.NewCheck("message", wire.Bad, fmt.Sprintf("to release it: bsmtpd queue release %s", m.ID), "the message to %s was put on hold by %s %s ago: %s",
-				m.To[0].Address, m.Hold.By, e.formatElapsed(m.Hold.At), m.Hold.Reason), m.Hold.Reason))
+				m.To[0].Address, m.Hold.By, e.formatElapsed(m.Hold.At), e.describeReason(m.Hold)), endpoint.ReasonForCustomer(m.Hold.By, m.Hold.Reason)))
 		case q.paused != nil:
-			out = append(out, withQuote(endpoint.NewCheck("message", wire.Bad, "to resume delivery: "+q.resumeCommand, "the message to %s is queued because %s paused delivery to this destination %s ago: %s",
-				m.To[0].Address, q.paused.By, e.formatElapsed(q.paused.At), q.paused.Reason), q.paused.Reason))
+			out = append(out, endpoint.NewCheck("message", wire.Bad, "to resume delivery: "+q.resumeCommand, "the message to %s is queued because %s paused delivery to this destination %s ago: %s",
+				m.To[0].Address, q.paused.By, e.formatElapsed(q.paused.At), e.describeReason(q.paused)))
 		default:
 			advice := "delivery is retried automatically; see the remote server's reply for the reason"
 			if q.cause.IsObjectFault() {
@@ -73,7 +79,8 @@ func (e *outboundExplainer) checkActive() ([]wire.Check, error) {
 		return e.checkMailboxActive(), nil
 	}
 	if e.acct.Inactive != "" {
-		return []wire.Check{withQuote(endpoint.NewCheck("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login), "account %s is inactive and cannot send mail: %s", e.acct.Login, e.acct.Inactive), e.acct.Inactive)}, nil
+		return []wire.Check{endpoint.NewCheck("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login),
+			"account %s is inactive and cannot send mail: %s", e.acct.Login, e.caller.VisibleInactive(e.acct.Inactive))}, nil
 	}
 	if strings.EqualFold(e.subject, string(e.acct.Login)) {
 		return []wire.Check{endpoint.NewCheck("account", wire.OK, "", "account %s is active", e.acct.Login)}, nil
@@ -84,8 +91,8 @@ func (e *outboundExplainer) checkActive() ([]wire.Check, error) {
 func (e *outboundExplainer) checkMailboxActive() []wire.Check {
 	a := e.acct
 	if a.Inactive != "" {
-		return []wire.Check{withQuote(endpoint.NewCheck("account", wire.Bad, "reactivate the mailbox or its account",
-			"mailbox %s of account %s is inactive and cannot send mail: %s", a.PrimaryAddress(), a.Owner, a.Inactive), a.Inactive)}
+		return []wire.Check{endpoint.NewCheck("account", wire.Bad, "reactivate the mailbox or its account",
+			"mailbox %s of account %s is inactive and cannot send mail: %s", a.PrimaryAddress(), a.Owner, e.caller.VisibleInactive(a.Inactive))}
 	}
 	return []wire.Check{endpoint.NewCheck("account", wire.OK, "", "mailbox %s (user name %s) of account %s is active", a.PrimaryAddress(), a.Login, a.Owner)}
 }
@@ -144,7 +151,11 @@ func (e *outboundExplainer) checkReputation() ([]wire.Check, error) {
 			finding += " (set by " + s.By + ")"
 		}
 		if n := len(s.Evidence); n > 0 && s.Evidence[n-1].Detail != "" {
-			finding += fmt.Sprintf("; latest evidence: %s (%s)", s.Evidence[n-1].Detail, e.formatAgo(s.Evidence[n-1].At))
+			latest := s.Evidence[n-1]
+			if !e.caller.IsProvider() {
+				latest.Detail = latest.CustomerDetail()
+			}
+			finding += fmt.Sprintf("; latest evidence: %s (%s)", latest.Detail, e.formatAgo(latest.At))
 		}
 		server := s.Client.Server
 		if server == "" {
@@ -409,10 +420,10 @@ func (e *outboundExplainer) checkQueues() ([]wire.Check, error) {
 			if q.hold.By == relay.Actor {
 				advice = "once the server is unblocked, release the mail that is not spam; to list it: bsmtpd queue list --held-for " + string(e.acct.Login)
 			}
-			out = append(out, withQuote(endpoint.NewCheck("queue", wire.Bad, advice, "%s; %d put on hold by %s: %s", finding, q.held, q.hold.By, cmp.Or(q.hold.Reason, "no reason given")), string(q.Name[len("out/"):])))
+			out = append(out, withQuote(endpoint.NewCheck("queue", wire.Bad, advice, "%s; %d put on hold by %s: %s", finding, q.held, q.hold.By, e.describeReason(q.hold)), string(q.Name[len("out/"):])))
 		case q.paused != nil:
 			out = append(out, withQuote(endpoint.NewCheck("queue", wire.Bad, "to resume delivery: "+q.resumeCommand, "%s; %s paused delivery to this destination %s ago: %s",
-				finding, q.paused.By, e.formatElapsed(q.paused.At), cmp.Or(q.paused.Reason, "no reason given")), string(q.Name[len("out/"):])))
+				finding, q.paused.By, e.formatElapsed(q.paused.At), e.describeReason(q.paused)), string(q.Name[len("out/"):])))
 		case q.Failing || q.lastReply.Code != 0:
 			advice := "delivery is retried automatically; to retry now: bsmtpd queue retry " + string(q.Name)
 			c := endpoint.NewCheck("queue", wire.Warn, advice, "%s; last result: %s", finding, q.lastResult())

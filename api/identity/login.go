@@ -257,6 +257,6 @@ func CheckEnabled(a *directory.Account) error {
 	if a.Inactive == "" {
 		return nil
 	}
-	return mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive)).
+	return mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled", a.Login)).
 		WithCode(mail.CodeAccountDisabled)
 }

@@ -251,8 +251,10 @@ func (h *Handler) getCase(ctx context.Context, in *CasePath) (*endpoint.Response
 	}
 	out := CaseToWire(rec, c, h.Node.Now())
 	notes, err := h.Enforcer.Reader().Notes(rec.Login, c.Number)
+	caller := endpoint.CallerOf(ctx)
+	isOperator := caller.IsProvider() && caller.Scope == endpoint.ScopeAdmin
 	for _, n := range notes {
-		if n.Kind == port25.NoteComplaint && endpoint.CallerOf(ctx).Scope != endpoint.ScopeAdmin {
+		if n.Kind == port25.NoteComplaint && !isOperator { // it quotes mail, and identifies the complainant
 			n.Text = ""
 		}
 		out.Notes = append(out.Notes, wire.Port25Note{Kind: string(n.Kind), At: n.At.Std(), By: n.By, Text: n.Text, Dialogue: transcriptToWire(n.Transcript), Lists: n.Blocklists})

@@ -202,9 +202,9 @@ func (h *Hit) delayReason(r *spool.Recipient, state *spool.RouteState) (string, 
 	return "", fault.Info{}
 }
 
-func toMessageInfo(h *Hit) wire.MessageInfo {
+func toMessageInfo(c endpoint.Caller, h *Hit) wire.MessageInfo {
 	out := wire.MessageInfo{QueueRow: ToQueueRow(h), Arrived: h.Arrived.Std(), EnvID: h.EnvID, UTF8: h.UTF8, EightBit: h.EightBit,
-		Hold: holdToWire(h.Hold), RetryAt: h.RetryAt.Std(), Expires: h.Expires.Std()}
+		Hold: holdToWire(c.VisibleHold(h.Hold)), RetryAt: h.RetryAt.Std(), Expires: h.Expires.Std()}
 	if out.NextAttempt != 0 && out.NextAttempt < out.RetryAt.Unix() {
 		out.RetryAt = time.Unix(out.NextAttempt, 0).UTC()
 	}
@@ -215,7 +215,7 @@ func toMessageInfo(h *Hit) wire.MessageInfo {
 		out.Return = "HDRS"
 	}
 	if r := h.trash; r != nil {
-		out.Removed = &wire.Hold{By: r.By, Reason: r.Reason, At: r.At.Std(), Until: r.Until.Std()}
+		out.Removed = &wire.Hold{By: r.By, Reason: c.VisibleReason(r.By, r.Reason), At: r.At.Std(), Until: r.Until.Std()}
 		for _, to := range r.Bounced {
 			out.Returned = append(out.Returned, string(to))
 		}
@@ -233,11 +233,11 @@ func (h *MessageHandler) getMessage(ctx context.Context, in *endpoint.IDPath) (*
 		h.addHeaderFields(&hits[0].Message, &out)
 	}
 	for _, match := range hits {
-		out.Rows = append(out.Rows, toMessageInfo(&match))
+		out.Rows = append(out.Rows, toMessageInfo(endpoint.CallerOf(ctx), &match))
 		if match.QueueRecord == nil {
 			continue
 		}
-		sum, err := h.Summarizer.Summarize(*match.QueueRecord, false, h.Node.Now().Std())
+		sum, err := h.Summarizer.Summarize(endpoint.CallerOf(ctx), *match.QueueRecord, false, h.Node.Now().Std())
 		if err != nil {
 			return nil, err
 		}

@@ -36,7 +36,7 @@ func (in *previewQuery) compare(a, b spool.QueueSize) int {
 }
 
 // previewQueues reads every queue record, but only the messages of the queues that it returns.
-func (h *Handler) previewQueues(_ context.Context, in *previewQuery) (_ *endpoint.Response[wire.QueuesPreview], err error) {
+func (h *Handler) previewQueues(ctx context.Context, in *previewQuery) (_ *endpoint.Response[wire.QueuesPreview], err error) {
 	out := wire.QueuesPreview{Rows: []wire.QueueSummary{}}
 	top := endpoint.Top[spool.QueueSize]{N: in.Limit, Compare: in.compare}
 	rd, unread := h.Node.Spool(), int64(0)
@@ -67,7 +67,7 @@ func (h *Handler) previewQueues(_ context.Context, in *previewQuery) (_ *endpoin
 		if q.Messages == 0 { // delivered since the scan
 			continue
 		}
-		sum, err := h.Summarizer.Summarize(q, true, now)
+		sum, err := h.Summarizer.Summarize(endpoint.CallerOf(ctx), q, true, now)
 		if err != nil {
 			return nil, err
 		}

@@ -110,8 +110,8 @@ func (h *Handler) listQueues(ctx context.Context, in *queuesQuery) (*huma.Stream
 	if wire.InTrash(in.State) {
 		return h.Search.listTrash(endpoint.CallerOf(ctx), in), nil
 	}
-	if login := endpoint.CallerOf(ctx).Account; login != "" {
-		return h.listAccountQueues(login, in), nil
+	if c := endpoint.CallerOf(ctx); c.Account != "" {
+		return h.listAccountQueues(c, in), nil
 	}
 	return h.Streams.Stream(func(emit func(any) error) error {
 		scanner, err := h.Summarizer.NewScanner(h.Node.Now())
@@ -147,12 +147,12 @@ func (h *Handler) listQueues(ctx context.Context, in *queuesQuery) (*huma.Stream
 }
 
 // listAccountQueues lists the queues of one account without scanning any others.
-func (h *Handler) listAccountQueues(login mail.Login, in *queuesQuery) *huma.StreamResponse {
+func (h *Handler) listAccountQueues(c endpoint.Caller, in *queuesQuery) *huma.StreamResponse {
 	return h.Streams.Stream(func(emit func(any) error) error {
 		remaining := in.Limit
-		names := AccountQueues(login)
+		names := AccountQueues(c.Account)
 		if in.State != "" {
-			names = []spool.QueueName{spool.QuarantineQueue(login)}
+			names = []spool.QueueName{spool.QuarantineQueue(c.Account)}
 		}
 		for _, name := range names {
 			q, ok, err := h.Node.Spool().Queue(name)
@@ -162,7 +162,7 @@ func (h *Handler) listAccountQueues(login mail.Login, in *queuesQuery) *huma.Str
 			if !ok || string(name) <= in.After || q.Messages == 0 && !in.Empty {
 				continue
 			}
-			sum, err := h.Summarizer.Summarize(q, in.Ages, h.Node.Now().Std())
+			sum, err := h.Summarizer.Summarize(c, q, in.Ages, h.Node.Now().Std())
 			if err == nil {
 				err = emit(sum)
 			}
@@ -177,7 +177,7 @@ func (h *Handler) listAccountQueues(login mail.Login, in *queuesQuery) *huma.Str
 	})
 }
 
-func (h *Handler) getQueue(_ context.Context, in *QueuePath) (*endpoint.Response[wire.QueueSummary], error) {
+func (h *Handler) getQueue(ctx context.Context, in *QueuePath) (*endpoint.Response[wire.QueueSummary], error) {
 	name, err := h.queueFromPath(*in)
 	if err != nil {
 		return nil, err
@@ -189,7 +189,7 @@ func (h *Handler) getQueue(_ context.Context, in *QueuePath) (*endpoint.Response
 	if err != nil {
 		return nil, err
 	}
-	sum, err := h.Summarizer.Summarize(q, true, h.Node.Now().Std())
+	sum, err := h.Summarizer.Summarize(endpoint.CallerOf(ctx), q, true, h.Node.Now().Std())
 	if err != nil {
 		return nil, err
 	}

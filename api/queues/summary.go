@@ -19,7 +19,8 @@ type Summarizer struct {
 }
 
 // Summarize returns the summary of one queue. If withAges is true, it scans all the messages to count them by age.
-func (s *Summarizer) Summarize(q spool.Queue, withAges bool, now time.Time) (*wire.QueueSummary, error) {
+func (s *Summarizer) Summarize(c endpoint.Caller, q spool.Queue, withAges bool, now time.Time) (*wire.QueueSummary, error) {
+	q.Hold = c.VisibleHold(q.Hold)
 	at := mail.At(now)
 	suspension, err := s.Node.Spool().ActiveSuspension(q.Name, at)
 	if err != nil {

@@ -33,10 +33,12 @@ func (h *SuspensionHandler) listSuspensions(ctx context.Context, _ *struct{}) (*
 		return nil, err
 	}
 	now := h.Node.Now()
+	caller := endpoint.CallerOf(ctx)
 	out := []wire.Suspension{}
 	for _, r := range suspensions {
-		if IsHoldActive(&r.Hold, now) && (r.Scope == spool.ScopeAll || endpoint.CallerOf(ctx).CanSee(spool.QueueName(r.Scope).Login())) {
-			out = append(out, wire.Suspension{Scope: string(r.Scope), Reason: r.Hold.Reason, Until: r.Hold.Until.Std(), By: r.Hold.By, At: r.Hold.At.Std()})
+		if IsHoldActive(&r.Hold, now) && (r.Scope == spool.ScopeAll || caller.CanSee(spool.QueueName(r.Scope).Login())) {
+			hold := caller.VisibleHold(&r.Hold)
+			out = append(out, wire.Suspension{Scope: string(r.Scope), Reason: hold.Reason, Until: hold.Until.Std(), By: hold.By, At: hold.At.Std()})
 		}
 	}
 	return &endpoint.Response[[]wire.Suspension]{Body: out}, nil

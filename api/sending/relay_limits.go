@@ -97,7 +97,7 @@ func (h *ServerHandler) checkServerExists(client relay.Client) error {
 
 // reputationToWire converts a sending server's reputation to its API form. rep is nil if no abuse was ever
 // recorded.
-func reputationToWire(rep *relay.Reputation, now mail.Time) *wire.RelayStatus {
+func reputationToWire(c endpoint.Caller, rep *relay.Reputation, now mail.Time) *wire.RelayStatus {
 	if rep == nil {
 		return &wire.RelayStatus{Status: relay.Safe.String()}
 	}
@@ -107,6 +107,9 @@ func reputationToWire(rep *relay.Reputation, now mail.Time) *wire.RelayStatus {
 	}
 	out.Complaints = rep.Complaints(now)
 	for _, evidence := range slices.Backward(rep.Evidence) {
+		if !c.IsProvider() {
+			evidence.Detail = evidence.CustomerDetail()
+		}
 		if evidence.Kind == relay.Complaint && out.Complaints > 0 {
 			out.LatestComplaint = evidence.Detail
 		}

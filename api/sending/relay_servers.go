@@ -37,15 +37,15 @@ func (h *ServerHandler) RegisterRelay(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("GET", "/relay/pool", tag, "relay-pool", "List the outbound source IPs and their status", endpoint.ScopeRead), h.Addresses.RelayPool)
 }
 
-func (h *ServerHandler) serverToWire(r relay.Server) any {
+func (h *ServerHandler) serverToWire(c endpoint.Caller, r relay.Server) any {
 	out := wire.RelayServer{Account: r.Login, Server: cmp.Or(r.Name, endpoint.PasswordServer), Note: r.Note, Added: r.Added.Std(), By: r.By, ByCode: r.ByCode}
 	if reputation, err := h.Node.Relay().Reputation(r.Client()); err == nil {
-		out.Trust = reputationToWire(reputation, h.Node.Now())
+		out.Trust = reputationToWire(c, reputation, h.Node.Now())
 	}
 	return out
 }
 
-func (h *ServerHandler) listRelayServers(_ context.Context, in *struct {
+func (h *ServerHandler) listRelayServers(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	endpoint.Page
 }) (*huma.StreamResponse, error) {
@@ -55,7 +55,7 @@ func (h *ServerHandler) listRelayServers(_ context.Context, in *struct {
 	}
 	login := acct.Login
 	seq := func(errp *error) iter.Seq[relay.Server] { return h.senders(login, errp) }
-	return endpoint.List(h.Streams, seq, in.Limit, h.serverToWire), nil
+	return endpoint.List(h.Streams, seq, in.Limit, func(s relay.Server) any { return h.serverToWire(endpoint.CallerOf(ctx), s) }), nil
 }
 
 // senders yields an account's registered servers, followed by its other senders that are not safe or have recent

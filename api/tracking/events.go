@@ -163,7 +163,7 @@ func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoin
 	view := NewView(h.Node.Directory(), h.Node.History(), endpoint.CallerOf(ctx))
 	for i := range page.Events {
 		if view.FilterEvent(&page.Events[i]) {
-			out.Events = append(out.Events, h.eventToWire(f.Login, &page.Events[i]))
+			out.Events = append(out.Events, h.eventToWire(endpoint.CallerOf(ctx), f.Login, &page.Events[i]))
 		}
 	}
 	return &endpoint.Response[wire.Events]{Body: out}, nil
@@ -235,17 +235,18 @@ func (w *waitLimiter) acquire(login mail.Login, limit int) (release func(), err 
 
 // EventJSON returns the webhook payload for an event, which has the same format as in the feed.
 func (h *EventHandler) EventJSON(login mail.Login, e *events.Event) []byte {
-	b, _ := json.Marshal(h.eventToWire(login, e)) // cannot fail: eventToWire produces only strings, numbers and encodable times
+	b, _ := json.Marshal(h.eventToWire(endpoint.Caller{Account: login}, login, e)) // cannot fail: eventToWire produces only strings, numbers and encodable times
 	return b
 }
 
-func (h *EventHandler) eventToWire(login mail.Login, e *events.Event) wire.Event {
+func (h *EventHandler) eventToWire(c endpoint.Caller, login mail.Login, e *events.Event) wire.Event {
 	at := e.At - mail.Time(e.DelayMicros)
 	if e.Position.Gap || at <= 0 { // a gap is dated when it is detected
 		at = h.Node.Now()
 	}
 	d := wire.EventData{Message: e.MessageID, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Size: e.Size, Client: e.Client, Verdict: e.Verdict,
-		Score: float64(e.Score) / 100, Reason: e.Reason, Reply: e.Reply, By: e.By, Times: e.Count, Of: e.Object, Name: e.Name, State: e.State}
+		Score: float64(e.Score) / 100, Reply: e.Reply, By: e.By, Times: e.Count, Of: e.Object, Name: e.Name, State: e.State}
+	d.Reason = visibleText(c, string(e.Kind), e.By, e.Reason)
 	d.Since = e.Since.Std()
 	d.Waiting = e.Waiting
 	if e.MessageID != "" {

@@ -250,7 +250,7 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 			continue
 		}
 		row := h.historyRow(endpoint.CallerOf(ctx), nil, &entries[i])
-		if row.Holds, err = h.holdEvents(&entries[i]); err != nil {
+		if row.Holds, err = h.holdEvents(endpoint.CallerOf(ctx), &entries[i]); err != nil {
 			return nil, err
 		}
 		if row.Tries, err = h.attemptEvents(ctx, &entries[i], row); err != nil {
@@ -303,6 +303,7 @@ func (h *HistoryHandler) mirroredDomains(e *history.Entry, row *wire.HistoryRow)
 // historyRow converts a history entry for a caller. q is the search that found it, or nil.
 func (h *HistoryHandler) historyRow(c endpoint.Caller, q *history.Query, e *history.Entry) wire.HistoryRow {
 	out := h.Row(e)
+	HideStaffReasons(c, &out)
 	out.HeaderFrom = h.HeaderFrom(c, q, e)
 	if h.KeepSubjects() && c.CanReadHistoryOf(e.Login) {
 		out.Subject = e.Headers.Subject

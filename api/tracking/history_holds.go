@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -18,7 +19,7 @@ var holdKinds = map[string]string{"queue hold": "held", "queue release": "let-go
 
 // holdEvents returns the holds and releases of a message or its queue, oldest first. They come from the audit log,
 // because the history does not record them. A release of the queue is omitted if the message had a hold of its own.
-func (h *HistoryHandler) holdEvents(e *history.Entry) (out []wire.HistoryEvent, err error) {
+func (h *HistoryHandler) holdEvents(c endpoint.Caller, e *history.Entry) (out []wire.HistoryEvent, err error) {
 	if e.State == history.StateRefused {
 		return nil, nil
 	}
@@ -44,7 +45,7 @@ func (h *HistoryHandler) holdEvents(e *history.Entry) (out []wire.HistoryEvent, 
 		if !namesMessage && (e.Outbound || r.Object != queue || r.At > end) {
 			continue
 		}
-		event := wire.HistoryEvent{Time: r.At.Std(), What: kind, By: r.By, Words: r.Reason}
+		event := wire.HistoryEvent{Time: r.At.Std(), What: kind, By: r.By, Words: c.VisibleReason(r.By, r.Reason)}
 		records = append(records, holdRecord{event, r.At, namesMessage})
 	}
 	slices.Reverse(records)

@@ -7,6 +7,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/events"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -163,4 +164,21 @@ func (v *View) ShowsOutbound(m *spool.Message) bool {
 	// Notices and messages from before spool.ForwardingVersion do not identify their forward.
 	isForwarded := m.Sender.Forwarded || strings.HasPrefix(m.PrependHeaders, "Delivered-To:")
 	return !isForwarded || !slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return v.isUnknownToPartner(r.Address) })
+}
+
+// HideStaffReasons removes the reasons that the caller may not see from the events of a row.
+func HideStaffReasons(c endpoint.Caller, row *wire.HistoryRow) {
+	for i := range row.Events {
+		e := &row.Events[i]
+		e.Words = visibleText(c, e.What, e.By, e.Words)
+		e.Quote = visibleText(c, e.What, e.By, e.Quote)
+	}
+}
+
+// visibleText returns the text of an event, unless that is a reason that the caller may not see.
+func visibleText(c endpoint.Caller, kind, by, text string) string {
+	if kind == history.Rescanned.String() { // the filter writes it, whoever has requested the rescan
+		return text
+	}
+	return c.VisibleReason(by, text)
 }

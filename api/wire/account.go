@@ -15,7 +15,7 @@ type Account struct {
 	Contact   mail.Address `json:"contact,omitempty" doc:"email address of the technical contact"`
 	Locale    string       `json:"locale,omitempty" doc:"en (default) or nl"`
 	Access    string       `json:"access,omitempty" doc:"connection type: dialup, isdn or adsl"`
-	Inactive  string       `json:"inactive,omitempty" doc:"reason why the account is inactive and accepts no mail; empty if it is active"`
+	Inactive  string       `json:"inactive,omitempty" doc:"reason why the account is inactive and accepts no mail, which only staff see; empty if it is active"`
 	Route     string       `json:"route,omitempty" doc:"[smtps://|lmtp://|lmtps://][USER@]HOST[:PORT][/OPTION]..., with the options none, opportunistic, require, verify, pin=SHA256, cert=NAME, messages=N, connections=N and session; defaults to the first fixed IP address, port 25" example:"mail.example.nl:2525"`
 	Aliases   []string     `json:"aliases,omitempty" doc:"additional local parts at the provider's domains"`
 	Filtered  bool         `json:"filtered,omitempty" doc:"the spam filter is enabled"`

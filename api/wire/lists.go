@@ -20,7 +20,7 @@ type ListEntry struct {
 	Account mail.Login  `json:"account,omitempty" doc:"account that the entry applies to; if empty, all accounts, or the caller's own account if it has one"`
 	Domain  mail.Domain `json:"domain,omitempty" doc:"restrict the entry to this customer domain"`
 	Final   bool        `json:"final,omitempty" doc:"customers cannot override the entry; only for provider-wide entries"`
-	Reason  string      `json:"reason,omitempty" maxLength:"500"`
+	Reason  string      `json:"reason,omitempty" maxLength:"500" doc:"visible to the customer if the entry is on their list"`
 	Until   time.Time   `json:"until,omitzero"`
 	By      string      `json:"by,omitempty" doc:"set by the server"`
 	At      time.Time   `json:"at,omitzero" doc:"set by the server"`

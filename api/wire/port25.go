@@ -135,7 +135,7 @@ type Port25Session struct {
 type PutPort25Request struct {
 	Address string `json:"address"`
 	Ground  string `json:"ground" doc:"request category: partner, colocation or third-party"`
-	Why     string `json:"why" doc:"justification for the request"`
+	Why     string `json:"why" doc:"justification for the request, visible to the customer"`
 }
 
 // PutPort25Decision is a request to grant, deny or revoke a port 25 exception, or to ask for more information.
@@ -165,7 +165,7 @@ type PutRelayTest struct {
 // PutPort25Complaint is a request to file an abuse complaint, which blocks the IP address or the whole account.
 type PutPort25Complaint struct {
 	Address string `json:"address,omitempty" doc:"IP address; empty for the whole account"`
-	Text    string `json:"text" doc:"the complaint with full headers, visible to the customer"`
+	Text    string `json:"text" doc:"the complaint with full headers, visible only to operators"`
 }
 
 // ComplaintTruncated is appended to the text of a complaint that was truncated.
@@ -178,7 +178,7 @@ func (c *Port25Case) IsTruncated() bool {
 
 // PutPort25Note is a request to add a comment to an abuse case.
 type PutPort25Note struct {
-	Text     string `json:"text"`
+	Text     string `json:"text" doc:"visible to the customer"`
 	Customer bool   `json:"customer,omitempty" doc:"record the comment as the customer's reply, received by email or phone; implied for callers restricted to an account"`
 }
 

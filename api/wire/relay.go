@@ -21,7 +21,7 @@ type RelayServer struct {
 
 // PutRelayServer is a request to register a sending server or change its note.
 type PutRelayServer struct {
-	Note string `json:"note,omitempty" maxLength:"200"`
+	Note string `json:"note,omitempty" maxLength:"200" doc:"visible to the customer"`
 }
 
 // RelayPool lists the source IPs of all nodes for outbound mail.
@@ -58,7 +58,7 @@ type RelayStatus struct {
 	Evidence []RelayEvidence `json:"evidence,omitempty" doc:"abuse signals, newest first"`
 
 	Complaints      int    `json:"complaints,omitempty" doc:"feedback loop complaints about the mail of the week before the latest one; 0 once that is a week old"`
-	LatestComplaint string `json:"latest_complaint,omitempty" doc:"the reporter's domain and the Message-ID"`
+	LatestComplaint string `json:"latest_complaint,omitempty" doc:"the reporter's domain and, except for customers, the Message-ID"`
 }
 
 // RelayEvidence is an abuse signal recorded for a sending server.
@@ -72,7 +72,7 @@ type RelayEvidence struct {
 // SetRelayStatus is an operator's request to set a sending server's reputation.
 type SetRelayStatus struct {
 	Status string `json:"status" enum:"safe,suspect,unsafe"`
-	Reason string `json:"reason,omitempty" maxLength:"200"`
+	Reason string `json:"reason,omitempty" maxLength:"200" doc:"visible to the customer"`
 }
 
 // RelayLimits lists an account's sending limits and current usage.

@@ -10,7 +10,7 @@ import (
 type AddRelayServer struct {
 	Address string `json:"address,omitempty" maxLength:"100" doc:"the server's fixed IP address"`
 	Name    string `json:"name,omitempty" maxLength:"100" doc:"the name of a new sending account, which logs in as LOGIN/NAME"`
-	Note    string `json:"note,omitempty" maxLength:"200"`
+	Note    string `json:"note,omitempty" maxLength:"200" doc:"visible to the customer"`
 	Scram   bool   `json:"scram,omitempty" doc:"also enable SCRAM-SHA-256 for the sending account"`
 }
 

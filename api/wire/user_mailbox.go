@@ -51,7 +51,7 @@ type AddUserMailbox struct {
 	Address  mail.Address   `json:"address" doc:"an address in one of the account's domains" example:"anna@school.example"`
 	Aliases  []mail.Address `json:"aliases,omitempty" doc:"further addresses in the account's domains; the default domain is that of address"`
 	Quota    int64          `json:"quota,omitempty" doc:"bytes; 0 for the default, or for the current quota of a converted account"`
-	Disabled string         `json:"disabled,omitempty"`
+	Disabled string         `json:"disabled,omitempty" doc:"the reason, visible to the customer"`
 	SendAs   []string       `json:"send_as,omitempty"`
 	Locale   string         `json:"locale,omitempty" doc:"defaults to the account's"`
 	Contact  mail.Address   `json:"contact,omitempty" doc:"not for partners"`
@@ -70,7 +70,7 @@ type UserMailboxPatch struct {
 	AddAliases    []mail.Address  `json:"add_aliases,omitempty"`
 	RemoveAliases []mail.Address  `json:"remove_aliases,omitempty"`
 	Quota         *int64          `json:"quota,omitempty" doc:"bytes; 0 for the default"`
-	Disabled      *string         `json:"disabled,omitempty" doc:"the reason; empty enables the mailbox"`
+	Disabled      *string         `json:"disabled,omitempty" doc:"the reason, visible to the customer; empty enables the mailbox"`
 	SendAs        *[]string       `json:"send_as,omitempty"`
 	Locale        *string         `json:"locale,omitempty"`
 	Contact       *mail.Address   `json:"contact,omitempty" doc:"not for partners"`

@@ -171,7 +171,7 @@ type RecoveryCodes struct {
 // Impersonation is a staff user's request to view the portal as a customer. The reason is recorded in the account's
 // audit log.
 type Impersonation struct {
-	Reason string `json:"reason,omitempty" maxLength:"200"`
+	Reason string `json:"reason,omitempty" maxLength:"200" doc:"visible to the customer"`
 }
 
 // WrongCurrentPassword is the error text for a password change with an incorrect current password.

@@ -21,8 +21,8 @@ func TestBounceHidesOperatorReason(t *testing.T) {
 		t.Run(fmt.Sprint("protocol ", protocol), func(t *testing.T) {
 			pending := bounceByOperator(t, protocol, reason)
 			for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
-				if stored := pending.To[0].Reply.Text; !strings.Contains(stored, reason) {
-					t.Fatalf("stored reply %q lacks the reason", stored)
+				if stored := pending.To[0].Reply.Text; strings.Contains(stored, reason) != (protocol != 0) {
+					t.Fatalf("stored reply %q: only older protocol versions store the reason", stored)
 				}
 				opt := testOptions()
 				opt.Locale = locale

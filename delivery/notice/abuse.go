@@ -88,7 +88,7 @@ func composeAbuse(rep *relay.Reputation, rcpts Recipients, hostname string, now 
 		}
 		text.BlankLine()
 		text.Paragraph(4, fmt.Sprintf("%s (%d, %s)", desc, ev.Count, mailgen.DisplayTime(ev.At)))
-		if detail := mailgen.Printable(ev.Detail, true); detail != "" {
+		if detail := mailgen.Printable(ev.CustomerDetail(), true); detail != "" {
 			text.Paragraph(8, detail)
 		}
 	}

@@ -79,7 +79,7 @@ func (e *Entry) validate() error {
 		return fmt.Errorf("%s: only the provider's own entries can be final", pattern)
 	case len(e.Reason) > MaxReasonBytes:
 		return fmt.Errorf("%s: the reason is too long: %d bytes (limit %d)", pattern, len(e.Reason), MaxReasonBytes)
-	case !utf8.ValidString(e.Reason) || strings.ContainsFunc(e.Reason, unicode.IsControl): // it may appear in an SMTP reply
+	case !utf8.ValidString(e.Reason) || strings.ContainsFunc(e.Reason, unicode.IsControl):
 		return fmt.Errorf("%s: the reason must be one line of UTF-8 text", pattern)
 	}
 	return nil

@@ -28,7 +28,7 @@ func (tx *transaction) checkAccount(context.Context) error {
 			"relay access denied", "the account no longer exists")
 	case a.Inactive != "":
 		return reject("inactive", policy.CauseDisabled, 554, mail.Status{5, 7, 1},
-			fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive), "")
+			fmt.Sprintf("account %s is disabled", a.Login), "")
 	}
 	return nil
 }

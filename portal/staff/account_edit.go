@@ -27,7 +27,7 @@ func confirmHoldAccount(req *web.Request, formErr error) error {
 			"Mail for mailboxes still arrives, and the customer can still fetch queued mail by POP3, IMAP or webmail.",
 		}, Pauses: true,
 		Undo:   "Choose “Release mail” on the customer’s page.",
-		Reason: "Reason (visible to the customer)", ReasonRequired: true, Label: "Hold mail"}, formErr)
+		Reason: "Reason", ReasonRequired: true, Label: "Hold mail"}, formErr)
 }
 
 func holdAccount(req *web.Request) error {

@@ -152,7 +152,7 @@ func (s *submission) resolve(ctx context.Context, addr string) (recipient.Result
 	case !isActive:
 		return res, &rejection{string(to) + ": " + recipient.PausedReason, false}
 	case res.IsDisabled():
-		return res, rejectf("%s: account %s is disabled: %s", to, res.Holder().Login, res.Holder().Inactive)
+		return res, rejectf("%s: account %s is disabled", to, res.Holder().Login)
 	case res.Exists():
 	case res.Kind != directory.Unknown:
 		return res, rejectf("%s: no such mailbox", to)

@@ -213,7 +213,7 @@ func (s *session) refusalReply(to mail.Address, d directory.Destination, refusal
 		if isDeferred {
 			r = deferUndoable(to, reasonInactive)
 		}
-		return r.withDetail("account %s is disabled: %s", d.Holder().Login, d.Holder().Inactive)
+		return r.withDetail("account %s is disabled", d.Holder().Login)
 	case recipient.NoMembers:
 		r := noMailbox(to)
 		if isDeferred {

@@ -72,7 +72,7 @@ func TestSwaksLogsIn(t *testing.T) {
 	s.CLI("account", "password", "jansen", "--remove")
 	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 535 ")
 	s.CLI("account", "set", "jansen", "--inactive", "bill not paid")
-	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen/exchange", newSecret), "<~* 525 5.7.13 account jansen is disabled: bill not paid")
+	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen/exchange", newSecret), "<~* 525 5.7.13 account jansen is disabled")
 	for _, secret := range []string{"een goed wachtwoord", serverSecret, newSecret} {
 		if log := s.Log().String() + s.CLI("audit", "list", "-o", "json") + s.CLI("account", "export"); strings.Contains(log, secret) {
 			t.Errorf("a secret appears in the log, the audit log or an export")

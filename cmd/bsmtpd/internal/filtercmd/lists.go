@@ -148,7 +148,7 @@ func listAdd(a *cli.App, kind listKind) *cobra.Command {
 	}
 	f.addTo(c)
 	s := c.Flags()
-	s.StringVar(&p.Reason, "reason", "", "reason, visible to anyone who can view the entry")
+	s.StringVar(&p.Reason, "reason", "", "reason; visible to the customer if the entry is on their list")
 	s.StringVar(&duration, "for", "", "expire after this duration, such as 30m, 24h or 7d (default: never)")
 	s.BoolVar(&p.Final, "final", false, "prevent customers' entries from overriding this entry")
 	s.BoolVar(&p.Sure, "force", false, "add the entry even if it covers a top-level domain or very large network, or blocks a customer or your own domain")
@@ -405,7 +405,7 @@ In a CSV file without a header, a row holds a sender, an optional action and the
 	}
 	f.addTo(c)
 	s := c.Flags()
-	s.StringVar(&p.Reason, "reason", "", "default reason for entries that have none")
+	s.StringVar(&p.Reason, "reason", "", "reason for entries that have none; customers see those on their lists")
 	s.BoolVar(&p.Sure, "force", false, "import entries even if they cover a top-level domain or very large network, or block a customer or your own domain")
 	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "show the result without making changes")
 	return c

@@ -33,7 +33,7 @@ func (f *settingFlags) addTo(c *cobra.Command) {
 	s.StringVar(&f.quota, "quota", "", "storage quota, such as 2GiB (0 for the default)")
 	s.StringVar(&f.contact, "contact", "", "the user's other email address, for notifications and login links")
 	s.StringVar(&f.locale, "locale", "", "language of notifications: en or nl")
-	s.StringVar(&f.inactive, "inactive", "", "disable the mailbox with this reason; its mail is deferred for spool.trash_retention, then rejected")
+	s.StringVar(&f.inactive, "inactive", "", "disable the mailbox with this reason, visible to the customer; its mail is deferred for spool.trash_retention, then rejected")
 }
 
 // parse validates the flags and returns the quota.

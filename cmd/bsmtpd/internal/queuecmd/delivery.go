@@ -105,7 +105,7 @@ in mailboxes. To end the suspension, run "bsmtpd delivery resume".
 		},
 	}
 	f.addTo(c)
-	c.Flags().StringVar(&reason, "reason", "", "reason, visible to anyone who can view the suspension")
+	c.Flags().StringVar(&reason, "reason", "", "reason, visible to staff only")
 	c.Flags().StringVar(&duration, "for", "", "resume automatically after this duration, such as 30m, 2h or 1d (default: never)")
 	return c
 }

@@ -133,7 +133,7 @@ for any exception.`,
 		},
 	}
 	c.Flags().StringVar(&req.Ground, "category", "", "exception category: partner, colocation or third-party")
-	c.Flags().StringVar(&req.Why, "reason", "", "purpose of the server and who maintains it")
+	c.Flags().StringVar(&req.Why, "reason", "", "purpose of the server and who maintains it, visible to the customer")
 	return c
 }
 

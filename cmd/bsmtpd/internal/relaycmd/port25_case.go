@@ -279,7 +279,7 @@ mail is deferred, until you run "bsmtpd port25 close". Without --address, the ca
 blocks cover the whole account.
 
 FILE contains the complaint, including the full headers of the reported message ("-" reads
-standard input). The customer can read the complaint. If the headers show that another
+standard input). Only operators can read the complaint. If the headers show that another
 customer sent the message, this command fails unless you use --force. To find out who sent
 it, run "bsmtpd header check FILE".`,
 		Example: "  bsmtpd port25 complaint jansen complaint.eml --address 192.0.2.10",

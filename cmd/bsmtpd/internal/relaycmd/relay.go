@@ -76,7 +76,7 @@ command prints. Run it again for a new code. See "bsmtpd relay request".`,
 			return a.PrintResult(map[string]string{"account": string(login), "server": args[1]}, "server %s of account %s can now relay", args[1], login)
 		},
 	}
-	c.Flags().StringVar(&note, "note", "", "description of the server")
+	c.Flags().StringVar(&note, "note", "", "description of the server, visible to the customer")
 	c.Flags().StringVar(&name, "name", "", "create a sending account with this name")
 	c.Flags().BoolVar(&scram, "scram", false, "also enable SCRAM-SHA-256 for the sending account")
 	return c
