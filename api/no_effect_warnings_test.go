@@ -150,6 +150,17 @@ func TestRefusedRemovalListsEveryObstacle(t *testing.T) {
 	wantKind(t, fx.admin.RemoveAccount(fx.ctx(), "jansen"), mail.Conflict, removal.Refusal())
 }
 
+func TestOnlyOurNoticesAreRemovedWithAnAccount(t *testing.T) {
+	const notice = "Message-ID: <inbox.0035QG0VVT000@mx.example>\r\nAuto-Submitted: auto-generated\r\n\r\n"
+	fx := newFixture(t)
+	fx.must(fx.admin.AddAccount(fx.ctx(), wire.Account{Login: "jansen"}))
+	fx.enqueueMessage("mailbox/jansen", "", "jansen@provider.example", notice)
+	draft := fx.enqueueMessage("mailbox/jansen", "", "jansen@provider.example", "Subject: a draft\r\n\r\n")
+	wantKind(t, fx.admin.RemoveAccount(fx.ctx(), "jansen"), mail.Conflict, "2 messages in its mailbox")
+	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", IDs: []string{"mailbox/jansen:" + draft}}, nil))
+	noError(t, fx.admin.RemoveAccount(fx.ctx(), "jansen"))
+}
+
 func TestAccountChangeNamesWhatHasNoEffect(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")

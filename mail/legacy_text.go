@@ -6,7 +6,9 @@ import (
 	"strings"
 )
 
-// legacyQuote locates a kind of quote in text that release 1.2 or earlier stored without marks.
+// This file finds the quoted content in the reasons and replies that release 1.2 or earlier stored without marks.
+
+// legacyQuote locates one kind of quote.
 type legacyQuote struct {
 	keywords []string       // the pattern is tried only on text that contains one of these, which is much faster
 	pattern  *regexp.Regexp // its two groups are the text that stays before and after the quote

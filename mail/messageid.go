@@ -1,6 +1,7 @@
 package mail
 
 import (
+	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -52,3 +53,12 @@ func NormalizeSubject(s string) string {
 
 // FoldSubject returns a decoded subject, or a search term for one, in the form in which they are compared.
 func FoldSubject(s string) string { return strings.ToLower(NormalizeSubject(s)) }
+
+// noticeID matches the Message-ID of a DSN or a report, and of any other notice, in every release. Each contains an ID.
+var noticeID = regexp.MustCompile(`^\s*<([0-9A-V]{13}\.dsn[0-9a-z]+@|[a-z-]+\.([0-9A-V]+\.)?00[0-9A-V]{11}[.@])`)
+
+// IsOwnNotice reports whether the values of a message's Auto-Submitted and Message-ID headers are those of a notice that
+// this program has written. A DSN is a reply, and not a notice. Anyone can forge these headers.
+func IsOwnNotice(autoSubmitted, messageID string) bool {
+	return strings.TrimSpace(autoSubmitted) == "auto-generated" && noticeID.MatchString(messageID)
+}

@@ -23,6 +23,7 @@ import (
 type Node interface {
 	command.Proposer
 	RemoveAccount(context.Context, directory.RemoveAccount) error
+	Act(context.Context, spool.Act) (spool.ActResult, error)
 	Reassign(context.Context, spool.Reassign) (spool.ReassignResult, error)
 	CheckDomainRetention() error // fails if a node's protocol version lacks Reassign and directory.PurgeDomain
 	CommonProtocol() (int, error)

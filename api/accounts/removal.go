@@ -16,6 +16,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/listing"
 )
 
 // maxRemovalNames is the number of domains or mailboxes that one command of a wire.RemovalObstacle names.
@@ -26,6 +27,9 @@ const exportAdvice = "To keep a copy, use mailbox export before any of these com
 func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*struct{}, error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
+		return nil, err
+	}
+	if err := h.removeLastNotices(ctx, login); err != nil {
 		return nil, err
 	}
 	removeErr := h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: login, By: endpoint.CallerOf(ctx).Name})
@@ -42,6 +46,40 @@ func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*s
 		return nil, err
 	}
 	return nil, removeErr
+}
+
+// removeLastNotices empties an account's mailbox if this server's notices there are all that prevents the account's
+// removal. A customer with their own server may never have opened that mailbox.
+func (h *Handler) removeLastNotices(ctx context.Context, login mail.Login) error {
+	notices := onlyNotices(h.Node.Spool(), login)
+	if len(notices) == 0 {
+		return nil
+	}
+	removal, err := h.removalObstacles(login)
+	if err != nil || len(removal.Obstacles) > 0 {
+		return nil // the removal reports it
+	}
+	_, err = h.Node.Act(ctx, spool.Act{Action: spool.ActRemove, Items: notices, By: endpoint.CallerOf(ctx).Name, Reason: "account removal"})
+	return err
+}
+
+// onlyNotices returns the messages in an account's mailbox if all are this server's notices, and otherwise nil.
+func onlyNotices(rd spool.Reader, login mail.Login) (notices []spool.Item) {
+	var scanErr error
+	for m := range rd.Messages(spool.MailboxQueue(login), 0, &scanErr) {
+		if !m.From.IsNull() || len(notices) == spool.MaxItems {
+			return nil
+		}
+		header, err := listing.Header(rd, &m, "Auto-Submitted", "Message-ID")
+		if err != nil || !mail.IsOwnNotice(header.Get("Auto-Submitted"), header.Get("Message-ID")) {
+			return nil
+		}
+		notices = append(notices, spool.Item{Queue: m.Queue, ID: m.ID})
+	}
+	if scanErr != nil {
+		return nil
+	}
+	return notices
 }
 
 // explainRefusal replaces the text of a refused removal, which names only the first obstacle, with a list of all.
@@ -166,7 +204,7 @@ func (l *obstacleList) addMail() error {
 			"It has %s in quarantine. This %s and notifies nobody.", endpoint.Plural(quarantined, "message"), deletes)
 	}
 	stored, mailboxErr := l.count(spool.MailboxQueue(l.login))
-	if stored > 0 {
+	if stored > len(onlyNotices(l.node.Spool(), l.login)) {
 		l.add("mailbox", fmt.Sprintf("bsmtpd queue remove --queue %s", spool.MailboxQueue(l.login)),
 			"It has %s in its mailbox. This %s and notifies nobody. %s", endpoint.Plural(stored, "message"), deletes, exportAdvice)
 	}

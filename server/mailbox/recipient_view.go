@@ -2,7 +2,6 @@ package mailbox
 
 import (
 	"iter"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -102,9 +101,6 @@ func (s *Session) checkVisible(m *Message) error {
 	return err
 }
 
-// noticeID matches the Message-ID of the mail that every release of this server writes. One of its parts is a mail.ID.
-var noticeID = regexp.MustCompile(`^<([^@]+\.)?[0-9A-V]{13}[.@]`)
-
 // isNotice reports whether a mail system has generated the message on its own accord (RFC 3834 section 5). That includes
 // all mail that this server writes except DSNs: login links, quarantine links, digests, notices about abuse cases, and
 // reports about forwards, which describe other people's mail.
@@ -119,7 +115,7 @@ func (m *Message) isNotice() (bool, error) {
 	if !hasPrefixFold(header.Get("Auto-Submitted"), "auto-generated") {
 		return false, nil
 	}
-	if noticeID.MatchString(strings.TrimSpace(header.Get("Message-ID"))) {
+	if mail.IsOwnNotice(header.Get("Auto-Submitted"), header.Get("Message-ID")) {
 		return true, nil
 	}
 	// A server that forwards a notice may give it a new Message-ID.

@@ -34,13 +34,13 @@ func TestAnEmergencyInboxHidesNoticesButNotDSNs(t *testing.T) {
 			{"a login link", mail.Null, daemon + generated, true},
 			{"a digest that another server has forwarded", "srs@world.example", received + daemon + generated, true},
 			{"a notice with the secret reply address of an abuse case", mail.Null, "From: case-1-secret@mail.example.net\r\n" + generated +
-				"Message-ID: <access.1.0MJ5QG0VVT000@mail.example.net>\r\n", true},
+				"Message-ID: <access.1.0035QG0VVT000@mail.example.net>\r\n", true},
 			{"a report about a forward", mail.Null, daemon + generated + reportID + report, true},
 			{"such a report that another server has forwarded", mail.Null, received + daemon + generated + reportID + report, true},
 			{"our DSN", mail.Null, daemon + "Auto-Submitted: auto-replied\r\n" + reportID + report, false},
 			{"Sendmail's DSN", mail.Null, received + daemon + "Auto-Submitted: auto-generated (failure)\r\n" + report, false},
 			{"an out-of-office reply", mail.Null, received + person + generated, false},
-			{"a shop's receipt", "bob@world.example", received + person + generated, false},
+			{"a shop's receipt", "bob@world.example", received + person + generated + "Message-ID: <order.1799420000000@world.example>\r\n", false},
 		} {
 			data := c.header + "\r\nHello.\r\n"
 			target := spool.Target{Queue: spool.AccountQueue("jansen"), To: []mail.Recipient{{Address: address}}}
