@@ -86,12 +86,18 @@ func TestSupportEditsOnlyNarrowEntriesOfACustomer(t *testing.T) {
 	fx.must(fx.admin.PutEntry(ctx, wire.ListPut{Whom: "spam.example", List: "block", Final: true}))
 	wantKind(t, put("", "spam.example"), mail.Denied, "ask an operator")
 	wantKind(t, errOf(support.RemoveEntry(ctx, client.ListFilter{Whom: "spam.example"}, "")), mail.Denied, "ask an operator")
+	wantKind(t, put("", "a@spam.example"), mail.Denied, "only block one address")
+	fx.must(support.PutEntry(ctx, wire.ListPut{Whom: "a@spam.example", List: "block"}))
+	fx.must(support.RemoveEntry(ctx, client.ListFilter{Whom: "a@spam.example"}, ""))
+	fx.must(fx.admin.PutEntry(ctx, wire.ListPut{Whom: "a@spam.example", List: "block", Final: true}))
+	wantKind(t, errOf(support.RemoveEntry(ctx, client.ListFilter{Whom: "a@spam.example"}, "")), mail.Denied, "was added by")
+	wantKind(t, errOf(support.PutEntry(ctx, wire.ListPut{Whom: "a@jansen.example", List: "block", Sure: true})), mail.Denied, "only an operator")
 	file := strings.NewReader("whom,account\nspam.example,\nnl,jansen\nx.example,jansen\n")
 	if p, err := support.ImportEntries(ctx, file, "f", client.ListFilter{}, wire.ListPut{Sure: true}, nil); err != nil || p.Done != 1 || p.Failed != 2 {
 		t.Errorf("import: got %+v, %v; want only the last line imported", p, err)
 	}
-	if _, page := fx.newBrowser("eva", "support").get("/rules"); strings.Contains(page, "/rules/add") || strings.Contains(page, "/rules/remove") {
-		t.Errorf("the page offers support to edit the global lists:\n%s", page)
+	if _, page := fx.newBrowser("eva", "support").get("/rules"); strings.Contains(page, "/rules/remove") {
+		t.Errorf("the page offers support to remove an operator's entry:\n%s", page)
 	}
 }
 

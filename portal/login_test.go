@@ -278,7 +278,7 @@ func TestOIDCLogin(t *testing.T) {
 	b.get("/login/staff").wantPage("/")
 	b.get("/people/add").wantPage("/people/add", "Access denied")
 	issuer.SetClaims(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"support", "second-line"}}, nil)
-	b.get("/login/staff?next=/rules").wantPage("/rules", "To block or allow a sender for one customer")
+	b.get("/login/staff?next=/rules").wantPage("/rules", "you can only block one email address")
 	issuer.SetClaims(map[string]any{"sub": "18", "preferred_username": "marloes", "groups": []string{"sales"}}, nil)
 	other := fx.newBrowser()
 	other.get("/login/staff").wantPage("/login/issuer", "Login with Lijnwerk failed", "not in a group that is allowed to log in")

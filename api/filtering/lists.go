@@ -215,10 +215,22 @@ func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoi
 	return &endpoint.Response[wire.ListResult]{Body: out}, nil
 }
 
-// checkEditor returns mail.Denied if the caller may not change the list of owner, which is empty for the provider.
-func checkEditor(c endpoint.Caller, owner mail.Login) error {
-	if c.IsSupport() && owner == "" {
-		return mail.Fail(mail.Denied, "support can edit only a customer's lists; specify the account, or ask an operator")
+// checkEditor returns mail.Denied if the caller may not add or remove an entry. For all customers, support can only block
+// one sender address, and undo that.
+func (h *ListHandler) checkEditor(c endpoint.Caller, e *lists.Entry) error {
+	if !c.IsSupport() || e.Account != "" {
+		return nil
+	}
+	blocksOneAddress := strings.Contains(string(e.Pattern), "@") && !e.Allow && !e.Final
+	if !blocksOneAddress {
+		return mail.Fail(mail.Denied, "for all customers, support can only block one address; specify the account, or ask an operator")
+	}
+	old, err := h.Node.Lists().Entry(e.Key())
+	if err != nil {
+		return err
+	}
+	if old != nil && old.By != c.Name {
+		return mail.Fail(mail.Denied, fmt.Sprintf("the entry for %s was added by %s; ask an operator", e.Pattern, old.By))
 	}
 	return nil
 }
@@ -226,16 +238,20 @@ func checkEditor(c endpoint.Caller, owner mail.Login) error {
 // checkEntry returns mail.Denied for an entry that the caller may not add. Unless force is set, it returns mail.Conflict
 // for one that is probably a mistake: its pattern is very broad, or it blocks a customer or the provider's own domain.
 func (h *ListHandler) checkEntry(c endpoint.Caller, e *lists.Entry, force bool) error {
-	if err := checkEditor(c, e.Account); err != nil {
+	if err := h.checkEditor(c, e); err != nil {
 		return err
 	}
 	if c.IsSupport() && isBroad(e.Pattern) {
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is broader than a registered domain or one host; ask an operator", e.Pattern))
 	}
-	if force {
+	needsOperator := c.IsSupport() && e.Account == ""
+	if force && !needsOperator {
 		return nil
 	}
 	needsForce := func(reason string) error {
+		if needsOperator {
+			return mail.Fail(mail.Denied, reason+"; only an operator can add this entry for all customers")
+		}
 		return mail.Fail(mail.Conflict, reason+"; confirm that this is intended (--force)").WithCode(mail.CodeConfirmationRequired)
 	}
 	if reason := e.Pattern.BreadthWarning(); reason != "" {
@@ -288,7 +304,8 @@ func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkEditor(endpoint.CallerOf(ctx), k.Account); err != nil {
+	entry := lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: pattern, Reason: in.Reason}
+	if err := h.checkEditor(endpoint.CallerOf(ctx), &entry); err != nil {
 		return nil, err
 	}
 	e, err := h.Node.Lists().Entry(k)
@@ -298,7 +315,6 @@ func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 	if e != nil && in.List != "" && in.List != e.Action() {
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the entry for %s is not on the %slist; it is on the %slist", k, in.List, e.Action()))
 	}
-	entry := lists.Entry{Account: k.Account, Domain: k.Domain, Pattern: pattern, Reason: in.Reason}
 	out, err := h.proposeItem(ctx, lists.Item{Remove: true, Entry: entry})
 	if mail.KindOf(err) == mail.NotFound {
 		for _, w := range (entryChecker{h, endpoint.CallerOf(ctx), &entry}).removed() {

@@ -61,9 +61,12 @@ func (p *rulesPage) All() bool {
 	return err == nil && u.Query().Get("all") != ""
 }
 
-// CanEdit reports whether the user may change the lists of an account, or the global lists if it is empty.
-func (p *rulesPage) CanEdit(account mail.Login) bool {
-	return p.IsOperator() || p.IsSupport() && account != ""
+// CanRemove reports whether the user may remove an entry. Of the global entries, support can remove only their own.
+func (p *rulesPage) CanRemove(e wire.ListEntry) bool {
+	if !p.IsSupport() {
+		return p.IsOperator()
+	}
+	return e.Account != "" || e.By == p.Me.Name
 }
 
 func showRules(req *web.Request) error {
