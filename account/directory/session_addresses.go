@@ -144,25 +144,52 @@ func (r Reader) Occupant(login mail.Login, a netip.Addr, now mail.Time, lifetime
 	if err != nil || owner == "" {
 		return "", err
 	}
-	if isThere, err := r.isReportedAt(owner, a, now, lifetime); err != nil || isThere {
-		return "", err
-	}
-	others, err := r.otherUses(owner, a)
+	newest, err := r.newestOtherSession(owner, a, now, lifetime)
 	if err != nil {
 		return "", err
+	}
+	if newest == nil || newest.login == login {
+		return "", nil
+	}
+	own, err := addressUseTable.Get(r.R, addressUseKey(a, owner))
+	if mail.IgnoreUndecodable(err) != nil {
+		return "", err
+	}
+	switch {
+	case own == nil:
+		return newest.login, nil
+	case own.From > newest.Seen: // the owner has logged in there since, so the other session's Stop was lost
+		return "", nil
+	case own.Seen < newest.From && newest.Seen.Sub(newest.From) > ReconnectGrace:
+		// Only the other session gets Interim-Updates, so the owner's has ended even if its Stop was lost.
+		return newest.login, nil
+	}
+	isThere, err := r.isReportedAt(owner, a, now, lifetime)
+	if err != nil || isThere {
+		return "", err
+	}
+	return newest.login, nil
+}
+
+// newestOtherSession returns the period of the newest live session at an address that is not the owner's, or nil.
+func (r Reader) newestOtherSession(owner mail.Login, a netip.Addr, now mail.Time, lifetime time.Duration) (*addressUse, error) {
+	others, err := r.otherUses(owner, a)
+	if err != nil {
+		return nil, err
 	}
 	for _, u := range slices.Backward(others) {
 		if lifetime > 0 && u.Seen.Add(lifetime) <= now { // its sessions there have timed out
 			continue
 		}
-		switch isThere, err := r.isReportedAt(u.login, a, now, lifetime); {
-		case err != nil, isThere && u.login == login:
-			return "", err
-		case isThere:
-			return u.login, nil
+		isThere, err := r.isReportedAt(u.login, a, now, lifetime)
+		if err != nil {
+			return nil, err
+		}
+		if isThere {
+			return &u, nil
 		}
 	}
-	return "", nil
+	return nil, nil
 }
 
 // isReportedAt reports whether an account is online at an address according to the access network. Customers can report

@@ -50,17 +50,20 @@ func TestOnlyAFormerAddressOfAnotherAccountIsReassigned(t *testing.T) {
 
 func TestOccupantOfAFixedAddress(t *testing.T) {
 	for script, want := range map[string]mail.Login{
-		"start b 1 X":                             "b",
-		"start b 1 X; start c 1 X":                "c",
-		"start b 1 X; start c 1 X; stop c 1":      "b",
-		"start a 1 X; start a 2 Y; start b 1 X":   "b", // a's Stop was lost
-		"start b 1 X; start a 1 X self":           "b",
-		"start b 1 X; start b 2 Y self":           "b",
-		"start a 1 X; start b 1 X":                "",
-		"start b 1 X; stop b 1":                   "",
-		"start b 1 X; start b 2 Y":                "", // b's Stop was lost
-		"start b 1 X; wait 900h":                  "",
-		"start b 1 X; stop b 1; start b 2 X self": "",
+		"start b 1 X":                                                          "b",
+		"start b 1 X; start c 1 X":                                             "c",
+		"start b 1 X; start c 1 X; stop c 1":                                   "b",
+		"start a 1 X; start a 2 Y; start b 1 X":                                "b", // a's Stop was lost
+		"start b 1 X; start a 1 X self":                                        "b",
+		"start b 1 X; start b 2 Y self":                                        "b",
+		"start a 1 X; start b 1 X":                                             "",
+		"start a 1 X; wait 1h; start b 1 X; wait 1h; interim b 1":              "b", // a's Stop was lost
+		"start a 1 X; wait 1h; start b 1 X; wait 1h; interim a 1; interim b 1": "",
+		"start b 1 X; wait 1h; start a 1 X; stop a 1":                          "", // b's Stop was lost
+		"start b 1 X; stop b 1":                                                "",
+		"start b 1 X; start b 2 Y":                                             "", // b's Stop was lost
+		"start b 1 X; wait 900h":                                               "",
+		"start b 1 X; stop b 1; start b 2 X self":                              "",
 	} {
 		fx := newLineFixture(t)
 		fx.play(strings.NewReplacer("X", foreignAddr.String(), "Y", "192.0.2.2").Replace(script))

@@ -121,3 +121,17 @@ func TestAServerFollowsItsFixedAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestAnOccupantCannotEndTheirSessionByReportingALogout(t *testing.T) {
+	address := netip.MustParseAddr("198.51.100.9")
+	f := newMoveFixture(t)
+	f.do(cmd(directory.PutAccounts{Items: []directory.PutAccount{
+		{Account: directory.Account{Login: "jansen", Addresses: []netip.Addr{address}}}, {Account: directory.Account{Login: "bakker"}}}}))
+	start := directory.Event{Kind: directory.EventStart, Login: "bakker", NAS: "nas1", Session: "1", Address: address}
+	f.do(cmd(directory.TimedEvent{Event: start, Details: &directory.EventDetails{}}))
+	stop := directory.Event{Kind: directory.EventStop, Login: "bakker"}
+	f.do(cmd(directory.TimedEvent{Event: stop, Details: &directory.EventDetails{SelfReported: true}}))
+	if occupant, err := (directory.Reader{R: f.R}).Occupant("jansen", address, f.at, 0); occupant != "bakker" || err != nil {
+		t.Errorf("the occupant is %q (%v)", occupant, err)
+	}
+}

@@ -162,7 +162,9 @@ func applyLogin(tx *txn, c directory.Event) (directory.EventResult, error) {
 }
 
 func applyTimedLogin(tx *txn, c directory.TimedEvent) (directory.EventResult, error) {
-	return recordLogin(tx, c, c.Event)
+	event := c.Event
+	event.Details.SelfReported = c.Details != nil && c.Details.SelfReported
+	return recordLogin(tx, c, event)
 }
 
 // recordLogin applies a login event first to the directory, which updates the account's presence, and then to the
@@ -173,6 +175,9 @@ func recordLogin(tx *txn, c interface {
 	displaced, err := tx.displacedBy(event.Login)
 	if err != nil {
 		return directory.EventResult{}, err
+	}
+	if len(displaced) > 0 && event.Details.SelfReported { // it could end the session that protects another account's mail
+		return directory.EventResult{Login: event.Login, Online: true, Duplicate: true}, nil
 	}
 	res, err := c.Apply(tx.Tx, tx.Now, tx.settings.Limits.SessionLifetime)
 	if err == nil && len(displaced) > 0 {

@@ -61,8 +61,11 @@ func renumberServer(tx *txn, login mail.Login, r directory.Replacement, by strin
 	if server == nil && err == nil { // only the index record is left
 		return nil
 	}
-	if err := removeServer(tx, relay.RemoveServer{Login: login, Name: old.Server, By: by}); err != nil || !r.New.IsValid() {
+	if err := removeServer(tx, relay.RemoveServer{Login: login, Name: old.Server, By: by}); err != nil {
 		return err
+	}
+	if !r.New.IsValid() {
+		return nil
 	}
 	holder, isRegistered, err := servers.ByAddress(r.New)
 	if err != nil {
