@@ -48,14 +48,32 @@ func TestRoutesFollowAFixedAddress(t *testing.T) {
 		"replaced": {wire.AccountPatch{Addresses: &[]string{"2001:db8::20", "192.0.2.20"}}, renumbered},
 		"other family": {wire.AccountPatch{RemoveAddresses: []string{"192.0.2.10"}, AddAddresses: []string{"2001:db8::20"}},
 			"!192.0.2.10 198.51.100.7 !192.0.2.10:27 !me@192.0.2.10:2525 [2001:db8::10]:26"},
-		"stated route": {wire.AccountPatch{Addresses: &[]string{"192.0.2.20"}, Route: new("192.0.2.10")},
-			"192.0.2.20 198.51.100.7 192.0.2.20:27 192.0.2.10 ![2001:db8::10]:26"},
+		"repeated route": {wire.AccountPatch{Addresses: &[]string{"192.0.2.20"}, Route: new("192.0.2.10")},
+			"192.0.2.20 198.51.100.7 192.0.2.20:27 192.0.2.20 ![2001:db8::10]:26"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fx := newRenumberFixture(t)
 			fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", c.patch))
 			fx.wantRoutes(t, c.want)
 		})
+	}
+}
+
+func TestAWarningNamesWhatKeepsAFormerAddress(t *testing.T) {
+	fx := newRenumberFixture(t)
+	for _, step := range []struct {
+		patch wire.AccountPatch
+		want  string
+	}{
+		{wire.AccountPatch{Addresses: &[]string{"192.0.2.20", "2001:db8::20"}}, ""},
+		{wire.AccountPatch{FallbackRoute: new("[2001:db8::10]")}, "the fallback route names the former address 2001:db8::10"},
+		{wire.AccountPatch{RemoveAddresses: []string{"192.0.2.20"}}, "a route of domain jansen.example still leads to 192.0.2.20"},
+	} {
+		put, err := fx.admin.SetAccount(fx.ctx(), "jansen", step.patch)
+		noError(t, err)
+		if !strings.Contains(put.Warning, step.want) || strings.Contains(put.Warning, "192.0.2.10") {
+			t.Errorf("%+v: warning %q, want %q", step.patch, put.Warning, step.want)
+		}
 	}
 }
 

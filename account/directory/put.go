@@ -69,6 +69,7 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 	isRenumbered := c.Protocol.since(RenumberVersion) && old != nil && !slices.Equal(change.before, change.after)
 	if isRenumbered {
 		change.apply(&previous.Route, &previous.FallbackRoute)
+		change.apply(&a.Route, &a.FallbackRoute) // a billing system may repeat the old route with the new address
 	}
 	if err := a.CompleteRoutes(&previous, c.RouteBy); err != nil {
 		return putFailure(mail.Denied, "account %s: %v", a.Login, err).causedBy(err), nil

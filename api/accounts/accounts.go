@@ -195,6 +195,7 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 		out.Body.OverQuota = overQuota(h.Node, old, &acct)
 		addWarning(out, out.Body.OverQuota.Text())
 		addWarning(out, reusedAddressWarning(endpoint.CallerOf(ctx), h.Node.Directory(), old, &acct))
+		addWarning(out, formerAddressWarning(h.Node.Directory(), old, &acct))
 		addWarning(out, accountRouteWarning(h.Node.Directory(), acct.Login))
 		addWarning(out, h.outageWarning(old, &acct))
 		scope := policy.Scope{Login: acct.Login}

@@ -11,14 +11,12 @@ import (
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
-	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -268,6 +266,7 @@ func (imp *importer) recordAccount(p directory.PutResult, old, current *director
 	imp.checkContact(old, current)
 	imp.warn(reusedAddressWarning(endpoint.CallerOf(imp.ctx), imp.node.Directory(), old, current))
 	imp.warn(mailboxAliasWarning(old, current))
+	imp.warn(formerAddressWarning(imp.node.Directory(), old, current))
 	imp.warn(overQuota(imp.node, old, current).Text())
 	if stored, _ := imp.node.Directory().StoredAccount(current.Login); stored != nil { // the command has completed the routes
 		current.Route = stored.Route
@@ -284,34 +283,6 @@ func (imp *importer) recordAccount(p directory.PutResult, old, current *director
 	if imp.reportChanges {
 		imp.addChange("account/"+string(current.Login), p.Created, directory.Differences(old, current), append(filter, imp.renumbered(old, current)...))
 	}
-}
-
-// renumbered lists for a dry run the sending servers and domain routes that follow a fixed address, or end with it.
-// old may be nil. Unreadable records are omitted.
-func (imp *importer) renumbered(old, current *directory.Account) (fields []wire.Field) {
-	if old == nil {
-		return nil
-	}
-	before, after := imp.node.Relay(), relay.Reader{R: imp.node.Directory().R} // only the latter sees the dry run
-	for _, r := range directory.Replacements(old.Addresses, current.Addresses) {
-		field := wire.Field{Name: "sending server", Old: r.Old.String()}
-		if r.New.IsValid() {
-			field.New = r.New.String()
-		}
-		was, _, _ := before.ByAddress(r.Old)
-		is, _, _ := after.ByAddress(r.Old)
-		if was.Login == old.Login && is != was {
-			fields = append(fields, field)
-		}
-		domains, _ := imp.node.Directory().DomainsOf(old.Login)
-		for _, d := range domains {
-			if slices.ContainsFunc(d.Routes(), func(route *nexthop.Route) bool { return route.HadHost(field.Old) }) {
-				field.Name = "route of " + string(d.Name)
-				fields = append(fields, field)
-			}
-		}
-	}
-	return fields
 }
 
 // putDomains writes the domains of the records.

@@ -149,7 +149,7 @@ provider's default, for example --spam "".
 
 Routes and sending servers follow a fixed address that is replaced in one command. If it
 is only removed, its sending server ends, and its routes defer mail until they are set.
-An import that repeats the old route changes neither; --route does.
+An import cannot set a route back to a former address; use --route afterward.
 
 --route saves the route (the server to deliver to) even if that server does not accept
 mail, but then prints a warning. To test a route before saving it, use
