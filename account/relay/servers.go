@@ -65,6 +65,16 @@ func (r Reader) Server(c Client) (*Server, error) {
 	return decodeServer(c, v)
 }
 
+// IsFormerServer reports whether c names an IP address that is no longer registered. Queued mail keeps that name when its
+// server follows the account to a new address, so it counts as the mail of any of the account's servers.
+func (r Reader) IsFormerServer(c Client) bool {
+	if _, err := netip.ParseAddr(c.Server); err != nil {
+		return false
+	}
+	server, err := r.Server(c)
+	return err == nil && server == nil
+}
+
 // Servers iterates over an account's servers, ordered by name.
 func (r Reader) Servers(login mail.Login, err *error) iter.Seq[Server] {
 	prefix := accountKey(serverPrefix, login)

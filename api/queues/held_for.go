@@ -26,12 +26,17 @@ func (s *Search) setHeldFor(m *Matcher, text string) error {
 	}
 	anyServer := client.Server == "" && !isPassword
 	dir := s.Node.Directory()
+	servers := relay.Reader{R: dir.R}
 	m.isHeldFor = func(msg *spool.Message) bool {
 		if msg.Hold == nil || msg.Hold.By != relay.Actor {
 			return false
 		}
 		sender := SenderAccount(dir, msg)
-		if sender == "" || !anyServer && msg.Sender.Server != client.Server {
+		if sender == "" {
+			return false
+		}
+		isNamed := anyServer || msg.Sender.Server == client.Server
+		if !isNamed && !servers.IsFormerServer(relay.Client{Login: sender, Server: msg.Sender.Server}) {
 			return false
 		}
 		owner, _ := dir.Customer(sender) // a blocked password blocks the account's user mailboxes too

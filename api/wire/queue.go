@@ -247,7 +247,7 @@ type Filter struct {
 
 	Folder string `json:"folder,omitempty" query:"folder" minLength:"1" doc:"match mailbox mail by its folder's name or special use, such as Junk"`
 
-	HeldFor string `json:"held_for,omitempty" query:"held_for" minLength:"1" doc:"match outbound mail that was held because this sending server was unsafe: LOGIN/SERVER, or LOGIN for all of an account's servers"`
+	HeldFor string `json:"held_for,omitempty" query:"held_for" minLength:"1" doc:"match outbound mail that was held because this sending server was unsafe: LOGIN/SERVER, or LOGIN for all of an account's servers; both include mail from its former addresses"`
 }
 
 // Quarantined is a message in an account's quarantine.

@@ -211,7 +211,16 @@ func (e *Enforcer) isUnsafe(statuses map[relay.Client]relay.Status, s *spool.Sen
 		owner, _ := directory.Reader{R: e.deps.Relay.R}.Customer(s.Login) // a damaged record has no owner
 		status = max(status, statuses[relay.Client{Login: owner}])
 	}
-	return status == relay.Unsafe
+	if status == relay.Unsafe || !e.deps.Relay.IsFormerServer(relay.Client{Login: s.Login, Server: s.Server}) {
+		return status == relay.Unsafe
+	}
+	var err error // a damaged server has no status
+	for server := range e.deps.Relay.Servers(s.Login, &err) {
+		if statuses[relay.Client{Login: s.Login, Server: server.Name}] == relay.Unsafe {
+			return true
+		}
+	}
+	return false
 }
 
 func (e *Enforcer) applyBatch(ctx context.Context, c *spool.Act) error {

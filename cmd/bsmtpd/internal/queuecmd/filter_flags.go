@@ -51,7 +51,7 @@ func (f *FilterFlags) addTo(c *cobra.Command) {
 	s.StringVar(&f.queue, "queue", "", "match this queue: account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN")
 	s.StringVar(&f.state, "state", "", "match this state: "+strings.Join(States, ", "))
 	s.StringVar(&f.rule, "rule", "", "match mail held or suspended by the rule with this number")
-	s.StringVar(&f.heldFor, "held-for", "", "match mail held because this sending server was unsafe: LOGIN/SERVER, or LOGIN for all its servers")
+	s.StringVar(&f.heldFor, "held-for", "", "match mail held because this sending server was unsafe: LOGIN/SERVER, or LOGIN for all its servers; both include mail from its former addresses")
 	s.StringVar(&f.folder, "folder", "", folderHelp)
 	f.addMessageFlags(c)
 	f.newerName = cli.AliasFlag(c, "newer", "since")
