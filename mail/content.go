@@ -12,6 +12,9 @@ const (
 	contentEnd   = "|>"
 )
 
+// endMarkEscaper keeps a quote from ending itself. Headers and replies write the separator in file paths as ">".
+var endMarkEscaper = strings.NewReplacer(contentEnd, "| >", "|›", "| ›")
+
 // HiddenContent is the text that HideContent leaves in place of a quote.
 const HiddenContent = "<hidden>"
 
@@ -20,7 +23,7 @@ func MarkContent[S ~string](text S) string {
 	if text == "" {
 		return ""
 	}
-	return contentStart + strings.ReplaceAll(string(text), contentEnd, "| >") + contentEnd
+	return contentStart + endMarkEscaper.Replace(string(text)) + contentEnd
 }
 
 // CloseContent ends the last quote of text if truncation has removed its end mark.
