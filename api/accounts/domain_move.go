@@ -39,7 +39,8 @@ func checkLostMailboxes(dir directory.Reader, d, old *directory.Domain, force bo
 	}
 	if !force {
 		text := fmt.Sprintf("domain %s was not moved to account %s, because that would destroy its users' mailboxes (%d) in account %s; "+
-			`save their mail with "bsmtpd mailbox export", then confirm the move (--force)`, d.Name, d.Login, len(mailboxes), old.Login)
+			`list them with "bsmtpd mailbox users %[4]s", save each with "bsmtpd mailbox export ADDRESS --maildir DIR", `+
+			"then confirm the move (--force)", d.Name, d.Login, len(mailboxes), old.Login)
 		return "", mail.Fail(mail.Conflict, text).WithCode(mail.CodeConfirmationRequired)
 	}
 	return fmt.Sprintf("the mailboxes of %s (%d) stay with account %s as removed mailboxes; their mail is destroyed after spool.trash_retention unless the domain returns to that account",

@@ -247,6 +247,9 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck, cause fault.C
 	case "server":
 		return t.serverPhrase(c)
 	case "route":
+		if cause == fault.Reassigned && len(t.addressChecks) > 0 { // the route may well be correct
+			return phrase{key: "address-bad"}
+		}
 		if cause.IsDynamicAddress() {
 			return phrase{key: "route-" + cause.String()}
 		}

@@ -418,7 +418,8 @@ func (e *outboundExplainer) checkQueues() ([]wire.Check, error) {
 		case q.held > 0:
 			advice := "to release the mail: bsmtpd queue release --queue " + string(q.Name) + " --state hold"
 			if q.hold.By == relay.Actor {
-				advice = "once the server is unblocked, release the mail that is not spam; to list it: bsmtpd queue list --held-for " + string(e.acct.Login)
+				advice = fmt.Sprintf("to check it for spam: bsmtpd queue list --held-for %s; "+
+					"to send it once the server is unblocked: bsmtpd queue release --held-for %[1]s", e.acct.Login)
 			}
 			out = append(out, withQuote(endpoint.NewCheck("queue", wire.Bad, advice, "%s; %d put on hold by %s: %s", finding, q.held, q.hold.By, e.describeReason(q.hold)), string(q.Name[len("out/"):])))
 		case q.paused != nil:

@@ -197,7 +197,7 @@ func (h *CheckHandler) checkRoute(ctx context.Context, login mail.Login, route n
 		c.Advice = "mail waits until the customer's router updates the record; a route with /session needs no dynamic DNS; if the address is the customer's own, make it a fixed address"
 	case errors.Is(err, smtpclient.ErrOccupied), errors.Is(err, smtpclient.ErrStaleRoute):
 		c.Verdict, c.Found = wire.Bad, fmt.Sprintf("route %s: %v", route, err)
-		c.Advice = "correct the route (bsmtpd account route or domain route) or the fixed address (bsmtpd account set --address IP)"
+		c.Advice = "set the route to the customer's current address: bsmtpd account route, or bsmtpd domain route"
 	case route.Session && err != nil:
 		c.Verdict, c.Found = wire.Warn, fmt.Sprintf("route %s: %v", route, err)
 	case host.IsNotFound(err):

@@ -244,7 +244,7 @@ func (h *ListHandler) checkEntry(c endpoint.Caller, e *lists.Entry, force bool) 
 	if c.IsSupport() && isBroad(e.Pattern) {
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is broader than a registered domain or one host; ask an operator", e.Pattern))
 	}
-	needsOperator := c.IsSupport() && e.Account == ""
+	needsOperator := c.IsSupport() && e.Account == "" // even one address may be a customer's or the provider's
 	if force && !needsOperator {
 		return nil
 	}

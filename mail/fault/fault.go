@@ -141,7 +141,7 @@ func (c Cause) IsLogin() bool {
 	return c == NoPassword || c == NoAuth || c == LoginRefused || c == LoginDeferred
 }
 
-// IsDynamicAddress reports whether the address of a route that follows the customer's line is missing or stale.
+// IsDynamicAddress reports whether the customer's line has no address, or no longer the one that the route names.
 func (c Cause) IsDynamicAddress() bool { return c == NoSession || c == Reassigned }
 
 // IsDialFailure reports whether a TCP connection could not be made. The text then names the address.

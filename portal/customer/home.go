@@ -148,6 +148,8 @@ func inboundWarnings(e *wire.Explain) (out []warning) {
 			continue
 		case c.Name == "queue", c.Name == "next-attempt", c.Name == "debounce":
 			continue
+		case isListed(out, c):
+			continue
 		case c.Name == "presence" && !hasQueued, c.Name == "last-attempt" && offline:
 			continue
 		case slices.Contains(deliveryChecks, c.Name):
@@ -166,6 +168,11 @@ func inboundWarnings(e *wire.Explain) (out []warning) {
 	return out
 }
 
+// isListed reports whether a warning already has the text of a check, because one fault can fail several checks.
+func isListed(warnings []warning, c wire.Check) bool {
+	return slices.ContainsFunc(warnings, func(w warning) bool { return w.Says == c.Says && w.Said == c.Said })
+}
+
 // appendOutboundWarnings appends the problems that block the customer's outbound mail. Rejections are shown only on
 // the Sending page, because the sender has already seen them.
 func appendOutboundWarnings(req *web.Request, warnings []warning) ([]warning, error) {
@@ -174,7 +181,7 @@ func appendOutboundWarnings(req *web.Request, warnings []warning) ([]warning, er
 		return nil, err
 	}
 	for _, c := range e.Checks {
-		if c.Verdict == wire.Bad && c.Name != "refused" && c.Name != "account" {
+		if c.Verdict == wire.Bad && c.Name != "refused" && c.Name != "account" && !isListed(warnings, c) {
 			w := warning{Check: translateOutbound(req, c), Outbound: true, Fix: outboundFix(req.Base, c.Name)}
 			w.Title, w.Detail, _ = strings.Cut(strings.TrimSuffix(c.Says, "."), ". ")
 			warnings = append(warnings, w)

@@ -234,7 +234,8 @@ func (m *moveCommand) finish(ctx context.Context, move wire.Move) error {
 
 func (m *moveCommand) cancelMove(ctx context.Context) error {
 	if m.force {
-		question := "if the destination has opened account %s and is still running, both clusters will serve it, and their mail will differ"
+		question := "the destination will delete its copy of account %s, including any mail that this cluster lacks; " +
+			"if it has opened the account and is still running, both clusters will serve it, and their mail will differ"
 		if move, _ := m.client.Move(ctx, m.login); move.Incoming { // the next request reports an error
 			question = "this cluster will delete its copy of account %s, including any mail that the source lacks"
 		}
