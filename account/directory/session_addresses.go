@@ -164,9 +164,12 @@ func (r Reader) Occupant(login mail.Login, a netip.Addr, now mail.Time, lifetime
 		// Only the other session gets Interim-Updates, so the owner's has ended even if its Stop was lost.
 		return newest.login, nil
 	}
-	isThere, err := r.isReportedAt(owner, a, now, lifetime)
-	if err != nil || isThere {
+	p, err := r.reportedPresence(owner, now, lifetime)
+	if err != nil {
 		return "", err
+	}
+	if p.isOnlineAt(a) {
+		return "", nil
 	}
 	return newest.login, nil
 }
@@ -181,23 +184,24 @@ func (r Reader) newestOtherSession(owner mail.Login, a netip.Addr, now mail.Time
 		if lifetime > 0 && u.Seen.Add(lifetime) <= now { // its sessions there have timed out
 			continue
 		}
-		isThere, err := r.isReportedAt(u.login, a, now, lifetime)
+		// A later login elsewhere may be a second line. If it means that a Stop was lost, mail is only delayed.
+		p, err := r.reportedPresence(u.login, now, lifetime)
 		if err != nil {
 			return nil, err
 		}
-		if isThere {
+		if slices.ContainsFunc(p.Sessions, func(s Session) bool { return s.IsOnline() && s.Address == a }) {
 			return &u, nil
 		}
 	}
 	return nil, nil
 }
 
-// isReportedAt reports whether an account is online at an address according to the access network. Customers can report
-// any address for themselves, so their own events are ignored.
-func (r Reader) isReportedAt(login mail.Login, a netip.Addr, now mail.Time, lifetime time.Duration) (bool, error) {
+// reportedPresence returns an account's sessions according to the access network. Customers can report any address for
+// themselves, so their own sessions are omitted.
+func (r Reader) reportedPresence(login mail.Login, now mail.Time, lifetime time.Duration) (Presence, error) {
 	p, err := r.Presence(login, now, lifetime)
 	p.Sessions = slices.DeleteFunc(p.Sessions, func(s Session) bool { return s.SelfReported })
-	return p.isOnlineAt(a), mail.IgnoreUndecodable(err)
+	return p, mail.IgnoreUndecodable(err)
 }
 
 // otherUses returns the periods of the accounts other than login at an address, in order of their start.

@@ -61,7 +61,7 @@ func TestOccupantOfAFixedAddress(t *testing.T) {
 		"start a 1 X; wait 1h; start b 1 X; wait 1h; interim a 1; interim b 1": "",
 		"start b 1 X; wait 1h; start a 1 X; stop a 1":                          "", // b's Stop was lost
 		"start b 1 X; stop b 1":                                                "",
-		"start b 1 X; start b 2 Y":                                             "", // b's Stop was lost
+		"start b 1 X; start b 2 Y":                                             "b",
 		"start b 1 X; wait 900h":                                               "",
 		"start b 1 X; stop b 1; start b 2 X self":                              "",
 	} {
