@@ -250,7 +250,7 @@ func TestQueuedMailKeepsItsAddressRouteWhenTheDomainLeaves(t *testing.T) {
 	if err := s.sendByWebmail(t, "jansen", "jansen@provider.example", "bob+tag@school.example, other@school.example"); err != nil {
 		t.Fatal(err)
 	}
-	s.run("domain set school.example --account jansen", "delivery resume account/school")
+	s.run("domain set school.example --account jansen --force", "delivery resume account/school")
 	s.await(t, "the queued mail arrives", map[string]int{"cloud:bob+tag@school.example": 1, "office:other@school.example": 1})
 }
 

@@ -28,7 +28,7 @@ func TestDryRunReportsWhatTheImportDoes(t *testing.T) {
 		{"the domains of an account", domains, input("domain,account\n", numbered("d%d.example,jansen\n", 10_000)), "10000"},
 		{"repeated settings", accounts, input("login,domains,spam,password_hash\n", numbered("anna,anna%d.example,reject,{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n", 2)), ""},
 		{"a domain with a mailbox", accounts, input("login,domains\ninfo@club.example,\nclub,club.example(mailbox)\n"), ""},
-		{"a domain that loses its mailbox", accounts, input("login,domains\nanna,club.example\ninfo@club.example,\n"), ""},
+		{"a domain that loses its mailbox", accounts + " --force", input("login,domains\nanna,club.example\ninfo@club.example,\n"), ""},
 		{"lifetimes", domains, input("domain,max_age,greylist\nanna0.example,3d,off\nanna0.example,3d,off\n"), ""},
 		{"passwords", "account password --import -", input("jansen:{PLAIN}a-long-password\nanna:{PLAIN}another-password\nnobody:{PLAIN}a-long-password\n"), "nobody"},
 		{"recipients", "recipients import jansen.example -", input("anna\npiet\nAnna\n"), ""},

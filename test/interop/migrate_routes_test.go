@@ -153,8 +153,8 @@ func TestMigrationRefusesOversizedInputWithinTheMemoryCap(t *testing.T) {
 	for _, c := range []struct {
 		main, flag, want string
 	}{
-		{doubling, "--queue=", "exceed 4 MiB"},
-		{"relay_domains = hash:large", "--queue=", "larger than 256 MiB"},
+		{doubling, "--dry-run", "exceed 4 MiB"},
+		{"relay_domains = hash:large", "--dry-run", "larger than 256 MiB"},
 		{"", "--queue=-", "longer than"},
 		{"", "--accounts=-", "-:1: "},
 	} {

@@ -84,7 +84,7 @@ func (f *forwarder) drain() {
 // collect records the returned messages in the ledger, and empties the mailbox.
 func (f *forwarder) collect() {
 	t, api := f.server.T, f.server.API
-	remove := wire.Action{Action: "remove", Filter: &wire.Filter{State: wire.StateMailbox}, Reason: "collected"}
+	remove := wire.Action{Action: "remove", Reason: "collected"}
 	for row, err := range api.Messages(t.Context(), wire.Filter{Queue: "mailbox/" + f.login}, client.Page{}) {
 		if err != nil {
 			t.Fatal(err)
@@ -102,7 +102,10 @@ func (f *forwarder) collect() {
 	if len(remove.IDs) == 0 {
 		return
 	}
-	if _, err := api.Act(t.Context(), remove, nil); err != nil {
-		t.Fatal(err)
+	for _, state := range []string{wire.StateQueued, wire.StateMailbox} { // the postmaster's copy of a report is queued
+		remove.Filter = &wire.Filter{State: state}
+		if _, err := api.Act(t.Context(), remove, nil); err != nil {
+			t.Fatal(err)
+		}
 	}
 }

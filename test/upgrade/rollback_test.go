@@ -161,10 +161,12 @@ func (r *rollbackTest) work(t *testing.T) (backup string) {
 	return backup
 }
 
-// changeSettings stores groups, a recipient policy, and the forward of a removed mailbox.
+// changeSettings stores groups, a recipient policy, the forward of a removed mailbox, and a route to a former address.
 func (r *rollbackTest) changeSettings() {
 	s := r.testCluster[0]
 	s.CLI("account", "set", "choir", "--recipients", "when-reachable")
+	s.CLI("account", "set", "choir", "--address", "127.0.0.91", "--fallback-route", "127.0.0.91:1")
+	s.CLI("account", "set", "choir", "--address", "127.0.0.92")
 	s.CLI("forward", "add", "big@choir.example", "--to", strings.Repeat("alto@choir.example,", 10)+groupAddress)
 	s.CLI("forward", "add", "solo@choir.example", "--to", "alto@choir.example", "--kind", "group")
 	s.CLI("forward", "add", "tenor@choir.example", "--to", "alto@choir.example")
