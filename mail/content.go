@@ -4,7 +4,7 @@ import "strings"
 
 // Reasons and replies may quote the content of a message: words of its subject or body, file names, links or the From
 // address. The code that adds such a quote marks it with MarkContent. The marks are stored with the text. Readers of
-// stored text apply HideContent, unless they are told that the viewer may read the message.
+// stored text apply HideContent, unless the viewer may read the message.
 
 // The marks are ASCII, because the filter's header stores them too.
 const (

@@ -74,7 +74,7 @@ func (d *Domain) CompleteRoutes(old *Domain, by RouteSetter) error {
 
 func (r routing) complete(old routing, by RouteSetter, sameOwner bool) error {
 	if sameOwner {
-		// Whoever states the route may mean a former address, unlike an import that only repeats it.
+		// An explicit route may name a former address on purpose. An import only repeats it.
 		keepsServer := r.route.Host == old.route.Host && !old.route.IsStale()
 		if by == RouteUnstated || keepsServer {
 			*r.route = keepRenumbered(*r.route, *old.route)

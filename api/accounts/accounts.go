@@ -343,7 +343,7 @@ func applyAccountPatch(a *directory.Account, p *wire.AccountPatch) error {
 	if err != nil {
 		return err
 	}
-	// An address takes the place of the one that it replaces, because the first is the default route.
+	// The first address is the default route, so its successor must come first too.
 	before := a.Addresses
 	a.Addresses = addAndRemove(before, add, remove)
 	for _, r := range directory.Replacements(before, a.Addresses) {

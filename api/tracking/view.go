@@ -177,7 +177,7 @@ func HideStaffReasons(c endpoint.Caller, row *wire.HistoryRow) {
 
 // visibleText returns the text of an event, unless that is a reason that the caller may not see.
 func visibleText(c endpoint.Caller, kind, by, text string) string {
-	if kind == history.Rescanned.String() { // the filter writes it, whoever has requested the rescan
+	if kind == history.Rescanned.String() { // the filter writes this text, even if staff requested the rescan
 		return text
 	}
 	return c.VisibleReason(by, text)

@@ -11,7 +11,7 @@ import (
 )
 
 // signalTest returns the share of a signal's points that a message gets, from 0 to 1, and the name or address that
-// the signal is about. One that may come from the message's header is marked as content.
+// the signal is about. A name from the message's header is marked as content.
 type signalTest func(*Facts) (weight float64, detail string)
 
 // maxFaultPoints limits the sum of the faults. A message is tagged at 5 points, and the content of ordinary mail scores

@@ -141,7 +141,7 @@ func (c Cause) IsLogin() bool {
 	return c == NoPassword || c == NoAuth || c == LoginRefused || c == LoginDeferred
 }
 
-// IsDynamicAddress reports whether the customer's line has no address, or no longer the one that the route names.
+// IsDynamicAddress reports whether the customer's line has no address, or has lost the address in the route.
 func (c Cause) IsDynamicAddress() bool { return c == NoSession || c == Reassigned }
 
 // IsDialFailure reports whether a TCP connection could not be made. The text then names the address.

@@ -89,7 +89,7 @@ func (j *job) attempt(ctx context.Context) (err error) {
 	}
 	defer j.peer.close()
 	if j.record.CancelBy != "" {
-		// The destination verifies a copy only after the close, so it has one that this state lacks only after a restore.
+		// The destination verifies its copy after the close. If this state is older, it was restored and may lack mail.
 		mayLackMail := j.outgoing.Phase == move.Copying || j.record.CancelBy == move.CanceledByRestore
 		return cmp.Or(j.ask(ctx, stepCancel, request{MayLackMail: mayLackMail}), invalidStep(stepCancel))
 	}
