@@ -8,7 +8,7 @@ import (
 )
 
 // schemaNames maps the renamed types of package wire to their names in the OpenAPI document. Those must not change,
-// because clients are generated from them. TestSchemaNamesMatchAliases compares the table with wire/deprecated.go.
+// because clients are generated from them.
 var schemaNames = map[string]string{
 	"ActionRef":              "Deed",
 	"ActivateDKIM":           "SignDKIM",

@@ -123,7 +123,7 @@ func (h *RouteHandler) setAddressRoute(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	d, req, c := *old, &in.Body.RouteOrder, endpoint.CallerOf(ctx)
+	d, req, c := *old, &in.Body.RouteRequest, endpoint.CallerOf(ctx)
 	if c.Partner != "" && !d.IsPushed() {
 		return nil, mail.Fail(mail.Denied, "a partner cannot reroute mail that is stored in the customer's mailbox; ask the customer or the provider")
 	}

@@ -178,7 +178,7 @@ func (h *SessionHandler) beginPasskeyRegistration(ctx context.Context, _ *struct
 	}
 	out := wire.PasskeyCreationOptions{User: userHandle(session.Principal, session.OwnerCreated), Algorithms: webauthn.Algorithms[:], Have: [][]byte{}}
 	out.Name = userName(ctx, session)
-	if out.PasskeyQuestion, err = h.newChallenge(string(session.Digest[:])); err != nil {
+	if out.PasskeyChallenge, err = h.newChallenge(string(session.Digest[:])); err != nil {
 		return nil, err
 	}
 	for p := range h.passkeysOf(session.Principal, session.OwnerCreated, &err) {

@@ -88,7 +88,7 @@ type reader struct {
 // Read fills out with the header fields, text and attachment list of m. The caller must not have called m.Next.
 func Read(m *mimeparse.Message, out *wire.MailMessage) error {
 	h := decodeRawFields(m.Header)
-	ReadHeader(h, &out.LetterHead)
+	ReadHeader(h, &out.MailSummary)
 	out.Cc, out.Bcc, out.ReplyTo = correspondents(h, "Cc"), correspondents(h, "Bcc"), correspondents(h, "Reply-To")
 	r := reader{out: out, plainBudget: maxTextBytes, htmlBudget: maxTextBytes, sourceBudget: maxHTMLSourceBytes}
 	for p := range walk(m) {

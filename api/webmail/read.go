@@ -191,7 +191,7 @@ func (h *Handler) readMessage(ctx context.Context, in MessagePath) (*wire.MailMe
 		return nil, nil, err
 	}
 	defer release()
-	m, out := mimeparse.Open(o.data, mimeparse.Primary), &wire.MailMessage{LetterHead: o.summary}
+	m, out := mimeparse.Open(o.data, mimeparse.Primary), &wire.MailMessage{MailSummary: o.summary}
 	var ignored error // a damaged neighbor must not hide this message
 	folder, uid := folders.FolderID(in.Folder), folders.UID(in.UID)
 	out.Older = firstListed(mbox, folder, mbox.NewestFirst(folder, uid, &ignored))

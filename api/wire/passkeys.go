@@ -45,11 +45,11 @@ type PasskeyChallenge struct {
 // PasskeyCreationOptions holds the WebAuthn options for registering a passkey (navigator.credentials.create). The
 // authenticator must create a discoverable credential and perform user verification.
 type PasskeyCreationOptions struct {
-	PasskeyQuestion          // a PasskeyChallenge; the alias keeps the released field name
-	User            []byte   `json:"user" doc:"opaque WebAuthn user handle"`
-	Name            string   `json:"name"`
-	Algorithms      []int    `json:"algorithms" doc:"COSE algorithm identifiers"`
-	Have            [][]byte `json:"have" doc:"credential IDs of the user's existing passkeys"`
+	PasskeyChallenge
+	User       []byte   `json:"user" doc:"opaque WebAuthn user handle"`
+	Name       string   `json:"name"`
+	Algorithms []int    `json:"algorithms" doc:"COSE algorithm identifiers"`
+	Have       [][]byte `json:"have" doc:"credential IDs of the user's existing passkeys"`
 }
 
 // PutPasskey is a request to register a passkey, with the browser's response to a PasskeyCreationOptions.

@@ -20,8 +20,8 @@ type AddressRoute struct {
 // AddressRouteRequest requests a test of a route for some addresses in a domain. An empty route removes their route
 // without a test.
 type AddressRouteRequest struct {
-	Addresses  []string `json:"addresses" doc:"as in AddressRoute"`
-	RouteOrder          // a RouteRequest; the alias keeps the released field name
+	Addresses []string `json:"addresses" doc:"as in AddressRoute"`
+	RouteRequest
 }
 
 // RouteTestResult is the result of a route test.

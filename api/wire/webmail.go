@@ -90,15 +90,15 @@ type MailList struct {
 
 // MailMessage is a mailbox message, decoded for display.
 type MailMessage struct {
-	LetterHead                 // a MailSummary; the alias keeps the released field name
-	Cc         []Correspondent `json:"cc,omitempty"`
-	Bcc        []Correspondent `json:"bcc,omitempty"`
-	ReplyTo    []Correspondent `json:"reply_to,omitempty"`
-	Text       string          `json:"text" doc:"the body as plain text"`
-	Cut        bool            `json:"cut,omitempty" doc:"the text, an address list or the attachment list is truncated"`
-	HTML       bool            `json:"html,omitempty" doc:"an HTML version is available"`
-	Pictures   bool            `json:"remote_pictures,omitempty" doc:"the HTML version contains remote images"`
-	Files      []Attachment    `json:"files,omitempty"`
+	MailSummary
+	Cc       []Correspondent `json:"cc,omitempty"`
+	Bcc      []Correspondent `json:"bcc,omitempty"`
+	ReplyTo  []Correspondent `json:"reply_to,omitempty"`
+	Text     string          `json:"text" doc:"the body as plain text"`
+	Cut      bool            `json:"cut,omitempty" doc:"the text, an address list or the attachment list is truncated"`
+	HTML     bool            `json:"html,omitempty" doc:"an HTML version is available"`
+	Pictures bool            `json:"remote_pictures,omitempty" doc:"the HTML version contains remote images"`
+	Files    []Attachment    `json:"files,omitempty"`
 
 	Event     *CalendarEvent `json:"event,omitempty" doc:"the first event of a calendar invitation"`
 	Signed    bool           `json:"signed,omitempty" doc:"the message has an S/MIME or OpenPGP signature. The signature is not verified"`

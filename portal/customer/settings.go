@@ -94,7 +94,7 @@ func updateRoute(req *web.Request) error {
 			err = mail.Fail(mail.Invalid, "the address has no domain")
 			break
 		}
-		result, err = req.API.SetAddressRoute(req.Ctx, mail.Domain(name), wire.AddressRouteRequest{Addresses: addresses, RouteOrder: change})
+		result, err = req.API.SetAddressRoute(req.Ctx, mail.Domain(name), wire.AddressRouteRequest{Addresses: addresses, RouteRequest: change})
 	case p.RouteDomain != "":
 		result, err = req.API.SetDomainRoute(req.Ctx, mail.Domain(p.RouteDomain), change)
 	default:

@@ -102,7 +102,7 @@ func replyDraft(req *web.Request, ref client.MailRef) (wire.Draft, error) {
 		return d, err
 	}
 	msg, err := req.API.MailMessage(req.Ctx, ref)
-	d.Text = "\n\n" + attributionLine(req, &msg.LetterHead) + "\n" + stripControls(d.Text)
+	d.Text = "\n\n" + attributionLine(req, &msg.MailSummary) + "\n" + stripControls(d.Text)
 	return d, err
 }
 

@@ -310,7 +310,7 @@ func updateRoute(req *web.Request) error {
 	var result wire.RouteTestResult
 	switch {
 	case p.ForAddresses:
-		result, err = req.API.SetAddressRoute(req.Ctx, p.Domain, wire.AddressRouteRequest{Addresses: append([]string{}, splitList(req.Form("addresses"))...), RouteOrder: change})
+		result, err = req.API.SetAddressRoute(req.Ctx, p.Domain, wire.AddressRouteRequest{Addresses: append([]string{}, splitList(req.Form("addresses"))...), RouteRequest: change})
 	case p.Domain != "":
 		result, err = req.API.SetDomainRoute(req.Ctx, p.Domain, change)
 	default:

@@ -62,7 +62,7 @@ the syntax of ROUTE and for the test.`,
 			req, cl, err := flags.request(a, route)
 			for i := 0; i < len(groups) && err == nil; i++ {
 				var result wire.RouteTestResult
-				if result, err = cl.SetAddressRoute(c.Context(), groups[i].domain, wire.AddressRouteRequest{Addresses: groups[i].addresses, RouteOrder: req}); err == nil {
+				if result, err = cl.SetAddressRoute(c.Context(), groups[i].domain, wire.AddressRouteRequest{Addresses: groups[i].addresses, RouteRequest: req}); err == nil {
 					err = printRouteTrial(a, formatAddresses(groups[i].addresses), &result)
 				}
 			}

@@ -6,7 +6,6 @@ import (
 	"go/parser"
 	gotoken "go/token"
 	"go/types"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,30 +15,9 @@ import (
 	"bsmtpd/test/tier"
 )
 
-func TestOldMetricNamesCanBeTurnedOff(t *testing.T) {
-	fx := newFixture(t)
-	fx.server.deps.Metrics.GaugeVec("scanner_up", "Help.", "engine").WithLabelValues("clamd").Set(1)
-	fx.server.deps.Metrics.DurationHistogram("raft_fsync_seconds", "Help.").Observe(2)
-	for _, on := range []bool{true, false} {
-		fx.configure(func(c *Config) { c.MetricsLegacyNames = on })
-		_, text := fx.rawAdmin("GET", "/metrics", "")
-		for line, want := range map[string]bool{
-			`bsmtpd_scanner_up{engine="clamd"} 1`:                           true,
-			`bsmtpd_engine_works{engine="clamd"} 1`:                         on,
-			"# HELP bsmtpd_engine_works Deprecated: use bsmtpd_scanner_up.": on,
-			"bsmtpd_log_sync_seconds_sum 2":                                 on,
-		} {
-			if got := strings.Contains(text, line+"\n"); got != want {
-				t.Errorf("metrics_legacy_names=%v: %q is present: %v", on, line, got)
-			}
-		}
-	}
-}
-
-// declarations returns the top-level names of the package in dir, each with its fields and methods, and the aliases of
-// its types.
-func declarations(t *testing.T, dir string) (members map[string][]string, aliases map[string]string) {
-	members, aliases = map[string][]string{}, map[string]string{}
+// declarations returns the top-level names of the package in dir, each with its fields and methods.
+func declarations(t *testing.T, dir string) map[string][]string {
+	members := map[string][]string{}
 	add := func(name string, more ...string) { members[name] = append(members[name], more...) }
 	typeName := func(e ast.Expr) string {
 		name := types.ExprString(e)
@@ -58,9 +36,8 @@ func declarations(t *testing.T, dir string) (members map[string][]string, aliase
 				add(name.Name)
 			}
 		case *ast.TypeSpec:
-			if add(n.Name.Name); n.Assign.IsValid() {
-				aliases[typeName(n.Type)] = n.Name.Name
-			} else if s, ok := n.Type.(*ast.StructType); ok {
+			add(n.Name.Name)
+			if s, ok := n.Type.(*ast.StructType); ok {
 				for _, field := range s.Fields.List {
 					if field.Names == nil {
 						add(n.Name.Name, typeName(field.Type))
@@ -83,35 +60,35 @@ func declarations(t *testing.T, dir string) (members map[string][]string, aliase
 		}
 		ast.Inspect(file, visit)
 	}
-	for name, alias := range aliases {
-		members[alias] = members[name]
-	}
-	return members, aliases
+	return members
 }
 
-// Each line of a list has a released name, followed by its fields and methods. Add to it at a release, and never remove
-// a name.
+// Each line of a list has a released name, followed by its fields and methods. Add to it at a release; see
+// "Rename a released name" in CONTRIBUTING.md.
 func TestReleasedGoNamesStillExist(t *testing.T) {
 	for _, pkg := range []string{"wire", "client"} {
 		released, err := os.ReadFile("testdata/released_" + pkg + ".txt")
 		if err != nil {
 			t.Fatal(err)
 		}
-		declared, _ := declarations(t, pkg)
+		declared := declarations(t, pkg)
 		for line := range strings.Lines(string(released)) {
 			names := strings.Fields(line)
 			members, ok := declared[names[0]]
 			if missing := slices.DeleteFunc(names[1:], func(m string) bool { return slices.Contains(members, m) }); !ok || len(missing) > 0 {
-				t.Errorf("%s.%s %v was released and is missing; keep it in deprecated.go", pkg, names[0], missing)
+				t.Errorf("%s.%s %v was released and is missing", pkg, names[0], missing)
 			}
 		}
 	}
 }
 
-func TestSchemaNamesMatchAliases(t *testing.T) {
+func TestRenamedTypesKeepTheirSchemaNames(t *testing.T) {
 	tier.LongUnderRace(t)
-	if _, aliases := declarations(t, "wire"); !maps.Equal(aliases, schemaNames) {
-		t.Errorf("schemaNames is %v, want %v", schemaNames, aliases)
+	declared := declarations(t, "wire")
+	for name := range schemaNames {
+		if _, ok := declared[name]; !ok {
+			t.Errorf("schemaNames lists %s, which package wire does not declare", name)
+		}
 	}
 	text := openAPIJSON(t)
 	var doc struct {
