@@ -4,7 +4,7 @@
 // package node builds. Administrative subcommands call a running server through api/client. The packages whose names
 // end in "cmd" match the groups in "bsmtpd --help".
 //
-//	internal/root        the command tree, help, aliases, shell completion and manual pages
+//	internal/root        the command tree, help, shell completion and manual pages
 //	internal/cli         what commands share: streams, global flags, the API client, prompts and exit codes
 //	internal/output      tables, CSV, progress meters and value formatting
 //	internal/servercmd   backup, check-config, cluster, key, serve, spool

@@ -81,7 +81,7 @@ func TestPackageLifecycle(t *testing.T) {
 		t.Errorf("before the service runs: %v, %s", err, out)
 	}
 
-	c.expectOutput("data_dir: /var/lib/bsmtpd/data", "bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml --dump")
+	c.expectOutput("data_dir: /var/lib/bsmtpd/data", "bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml --print")
 
 	// The server delivers mail when started as in its unit. Commands find the server from any working directory.
 	server, mx := c.serve()

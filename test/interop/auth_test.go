@@ -92,7 +92,7 @@ func TestCustomerAuthFailuresAreExplained(t *testing.T) {
 	waitForExplanation := func(want ...string) {
 		t.Helper()
 		harness.Until(t, fmt.Sprintf("%q is reported", want), func() bool {
-			out := strings.Join(strings.Fields(s.CLI("relay", "explain", "jansen", "--say", "en")), " ")
+			out := strings.Join(strings.Fields(s.CLI("relay", "explain", "jansen", "--customer-text", "en")), " ")
 			return !slices.ContainsFunc(want, func(w string) bool { return !strings.Contains(out, w) })
 		})
 	}

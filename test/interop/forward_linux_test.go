@@ -31,7 +31,7 @@ func (s *server) addDKIMKey(domain string) (record string) {
 		s.t.Fatal(err)
 	}
 	key := keys.Keys[0]
-	s.CLI("dkim", "sign", domain, key.Selector, "--force")
+	s.CLI("dkim", "activate", domain, key.Selector, "--force")
 	return key.Records[0].Name + " TXT " + key.Records[0].Text + "\n"
 }
 

@@ -54,7 +54,7 @@ func migrateSchool(t *testing.T) *school {
 	s.CLI("migrate", "postfix", "--from", dir)
 	s.CLI("account", "password", "--import", writeFile(t, dir+"/users", schoolPasswords))
 	s.CLI("dkim", "add", "school.example")
-	s.CLI("dkim", "sign", "school.example", "bsmtp1", "--force")
+	s.CLI("dkim", "activate", "school.example", "bsmtp1", "--force")
 	return &school{s, world}
 }
 

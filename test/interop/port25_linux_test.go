@@ -77,8 +77,8 @@ func TestTheFirewallFollowsTheExport(t *testing.T) {
 	s := startServer(t, noDNS())
 	s.CLI("account", "add", "jansen", "--address", "127.0.25.1", "--address", "2001:db8:100::1")
 	for _, a := range []string{"127.0.25.1", "2001:db8:100::1"} {
-		s.CLI("access", "request", "jansen", a, "--ground", "colocation", "--reason", "rack 12")
-		s.CLI("access", "decide", "jansen", a, "grant", "--reason", "well kept")
+		s.CLI("port25", "request", "jansen", a, "--category", "colocation", "--reason", "rack 12")
+		s.CLI("port25", "decide", "jansen", a, "grant", "--reason", "well kept")
 	}
 	isolateNetwork(t) // commands still reach the server through its Unix socket
 	if r := harness.Run(t, "add table inet tried", nft, "-f", "-"); r.Code != 0 {
@@ -109,14 +109,14 @@ func TestTheFirewallFollowsTheExport(t *testing.T) {
 	if canConnect(external, "127.0.25.1") || !canConnect(provider, "127.0.25.1") {
 		t.Fatal("port 25 is not closed by default, or for the provider, too")
 	}
-	load(s.CLI("access", "export", "--format", "nft"))
+	load(s.CLI("port25", "export", "--format", "nft"))
 	load(localRules)
 	checkContains(t, harness.Run(t, "", nft, "list", "set", "inet", "bsmtpd", "port25_v6").Stdout, "2001:db8:100::1")
 	if !canConnect(external, "127.0.25.1") || canConnect(external, "127.0.25.2") {
 		t.Fatal("the exception is not open, or its neighbour is")
 	}
-	s.TryInput("Subject: pills\n", "access", "complaint", "jansen", "-", "--address", "127.0.25.1")
-	load(s.CLI("access", "export", "--format", "nft"))
+	s.TryInput("Subject: pills\n", "port25", "complaint", "jansen", "-", "--address", "127.0.25.1")
+	load(s.CLI("port25", "export", "--format", "nft"))
 	if canConnect(external, "127.0.25.1") || !canConnect(provider, "127.0.25.1") {
 		t.Fatal("after abuse the port is open, or stored mail cannot be pushed")
 	}

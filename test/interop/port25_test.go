@@ -78,10 +78,10 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	p.start()
 	s.addCustomer("jansen", p.route("data"), "--access", "adsl")
 	s.CLI("relay", "server", "add", "jansen", "127.0.0.1")
-	if r := s.Try("access", "test", "jansen", "127.0.0.2"); r.Code != 1 || !strings.Contains(r.Stderr, "outside the provider's networks") {
+	if r := s.Try("port25", "test", "jansen", "127.0.0.2"); r.Code != 1 || !strings.Contains(r.Stderr, "outside the provider's networks") {
 		t.Errorf("a server elsewhere: %+v", r)
 	}
-	s.CLI("access", "test", "jansen", "127.0.0.1", "--no-wait")
+	s.CLI("port25", "test", "jansen", "127.0.0.1", "--no-wait")
 	warning := s.waitForNotice("jansen", "is an open relay")
 	checkContains(t, warning, "-> RCPT TO:<relaytest-", "!!! <- 250 2.1.5 Ok", "We do not accept outbound mail from your server", "from your server's queue")
 	checkContains(t, s.Try("account", "explain", "jansen").Stdout, "case 1 is open: 127.0.0.1 is an open relay")
@@ -95,20 +95,20 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	harness.Until(t, "inbound mail is still pushed", func() bool { return len(p.delivered("info")) == 1 })
 
 	// Relay test messages bypass the block, so that a server that is still open is not mistaken for fixed.
-	s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied", "--no-wait")
-	harness.Until(t, "it is found open again", func() bool { return strings.Count(s.CLI("access", "show", "jansen", "1"), "\ntest result, ") == 2 })
+	s.CLI("port25", "test", "jansen", "127.0.0.1", "--queue-emptied", "--no-wait")
+	harness.Until(t, "it is found open again", func() bool { return strings.Count(s.CLI("port25", "show", "jansen", "1"), "\ntest result, ") == 2 })
 
 	p.stop()
 	configure("mynetworks = 192.0.2.0/24")
 	p.start()
-	checkContains(t, s.CLI("access", "test", "jansen", "127.0.0.1"), "<- 454 4.7.1", ": not an open relay", "case 1 is open")
+	checkContains(t, s.CLI("port25", "test", "jansen", "127.0.0.1"), "<- 454 4.7.1", ": not an open relay", "case 1 is open")
 	// The customer replies to the warning through the relay, from which the case still blocks them.
 	replyTo := regexp.MustCompile(`(?m)^From: .*<(.*)>`).FindStringSubmatch(warning)[1]
 	if err := smtp.SendMail(s.relayAddr(), nil, "jan@jansen.example", []string{replyTo}, []byte("Subject: Re: case 1\r\n\r\nIt is fixed.\r\n")); err != nil {
 		t.Fatalf("reply to %s: %v", replyTo, err)
 	}
 	s.waitForNotice("jansen", "has been lifted (case 1)")
-	checkContains(t, s.CLI("access", "show", "jansen", "1"), "It is fixed.")
+	checkContains(t, s.CLI("port25", "show", "jansen", "1"), "It is fixed.")
 	s.waitForNotice("postmaster", "Subject: Re: case 1")
 	if err := send(); err != nil {
 		t.Errorf("outbound mail after the block was lifted: %v", err)
@@ -223,16 +223,16 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 	if hasFilter("jansen") {
 		t.Error("the filter is applied without cause")
 	}
-	checkContains(t, s.TryInput("Received: from jansen\nSubject: pills\n", "access", "complaint", "jansen", "-").Stdout, "port 25 closed, line filtered, outbound mail deferred")
+	checkContains(t, s.TryInput("Received: from jansen\nSubject: pills\n", "port25", "complaint", "jansen", "-").Stdout, "port 25 closed, line filtered, outbound mail deferred")
 	nas.waitForRequest(t, "CoA-Request nas1 s1 mail-closed")
 	if !hasFilter("Jansen@provider.example") || hasFilter("bakker") || hasFilter(`"no&login=jansen"`) {
 		t.Error("want the filter in this customer's Access-Accept only")
 	}
-	checkContains(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 disconnected session s1")
+	checkContains(t, s.CLI("port25", "disconnect", "jansen", "--reason", "stuck"), "nas1 disconnected session s1")
 	s.sendRADIUSStart("jansen", "gone")
-	checkContains(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 did not find session gone")
+	checkContains(t, s.CLI("port25", "disconnect", "jansen", "--reason", "stuck"), "nas1 did not find session gone")
 	s.sendRADIUSStart("jansen", "s2")
-	s.CLI("access", "close", "jansen", "1", "--reason", "the virus is gone")
+	s.CLI("port25", "close", "jansen", "1", "--reason", "the virus is gone")
 	nas.waitForRequest(t, "CoA-Request nas1 s2 all-open")
 	if hasFilter("jansen") {
 		t.Error("the filter is still applied after the case was closed")

@@ -29,7 +29,7 @@ func TestMailReleasedAsHamIsNotQuarantinedAgain(t *testing.T) {
 	if got := string(dest.next().Body); !strings.Contains(got, "WON number 1") {
 		t.Errorf("released: %s", got)
 	}
-	s.expectCLI(3, "was not trained as spam for account jansen", "filter", "teach", "--spam", "--back", "--account", "jansen", "--id", ids[1])
+	s.expectCLI(3, "was not trained as spam for account jansen", "filter", "train", "--spam", "--undo", "--account", "jansen", "--id", ids[1])
 	sendNewsletter("3")
 	if got := string(dest.next().Body); !strings.Contains(got, "WON number 3") {
 		t.Errorf("the next: %s", got)

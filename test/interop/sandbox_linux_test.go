@@ -178,7 +178,7 @@ func TestFileOutsideSandboxNeedsRestart(t *testing.T) {
 	harness.Run(t, "", harness.Program(t), "key", "new", key)
 	s.WriteConfig(harness.Settings{"node.encryption.key_file": key})
 	s.waitForWarning("node.encryption.key_file", "the previous one stays in effect", "restart the server")
-	expectContains(t, s.Try("key", "exchange").Stderr, "restart the server")
+	expectContains(t, s.Try("key", "rotate").Stderr, "restart the server")
 	s.Reload(harness.Settings{"api.token_file": writeSecret(allowed, "# none\n")})
 
 	requireNoError(t, os.Rename(allowed, allowed+".old"), os.Mkdir(allowed, 0o700))

@@ -34,7 +34,6 @@ const ruleAddHelp = `Add a rule that applies one of these actions to mail that m
   reject    reply 550, so that the mail bounces
   limit     reply 451 to mail that exceeds --rate, counted across all nodes
 
-The action "refuse" is an alias for defer, or for reject if you add --permanent.
 The hold and suspend actions also apply to mail that is already queued. Only hold applies
 to new mail for mailboxes.
 ` + pauseTableHelp + `
@@ -56,14 +55,14 @@ func ruleAdd(a *cli.App) *cobra.Command {
 		ValidArgs: []string{"hold", "suspend", "defer", "reject", "limit"},
 		Args:      cli.ExactArgs("ACTION"),
 		RunE: func(c *cobra.Command, args []string) error {
-			switch r.Action = args[0]; strings.ToLower(r.Action) {
+			switch r.Action = strings.ToLower(args[0]); r.Action {
+			case "hold", "suspend", "limit":
 			case "defer":
-				if r.Permanent {
-					return cli.Usagef("defer cannot be combined with --permanent; use reject")
-				}
 				r.Action = "refuse"
 			case "reject":
 				r.Action, r.Permanent = "refuse", true
+			default:
+				return cli.Usagef("unknown action %q; use hold, suspend, defer, reject or limit", args[0])
 			}
 			switch {
 			case sent && received:
@@ -109,7 +108,6 @@ func ruleAdd(a *cli.App) *cobra.Command {
 	f.BoolVar(&r.All, "all", false, "confirm that the rule should match all mail")
 	f.StringVar(&r.Rate, "rate", "", "messages per period for a limit rule, such as 100/1h")
 	f.StringVar(&r.Reply, "reply", "", "SMTP reply text for a defer, reject or limit rule")
-	f.BoolVar(&r.Permanent, "permanent", false, "with \"refuse\", reply 550 instead of 451")
 	f.StringVar(&r.Reason, "reason", "", "reason for the rule (required; visible to staff only)")
 	f.StringVar(&r.For, "for", "1d", "time until the rule expires, such as 30m, 4h, 7d or never")
 	f.BoolVarP(&dryRun, "dry-run", "n", false, "show which mail would have matched, without adding the rule")

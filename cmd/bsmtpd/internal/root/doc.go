@@ -1,3 +1,3 @@
 // Package root assembles the command tree and runs a command line. It also provides what applies to the whole tree:
-// help, former names, suggestions, shell completion and manual pages.
+// help, suggestions, shell completion and manual pages.
 package root

@@ -51,8 +51,7 @@ func TestMistakesInExamplesAreFound(t *testing.T) {
 	for line, want := range map[string]string{
 		"queue lst":                       "unknown subcommand",
 		"queue":                           "subcommand is missing",
-		"person list":                     "former name",
-		"queue list --younger 1h":         "former name",
+		"queue list --since 1h":           "hidden",
 		"queue list --colour":             "unknown flag",
 		"queue list --limit many":         "many",
 		"queue list --account":            "needs an argument",
@@ -81,7 +80,7 @@ func checkExample(ctx context.Context, args []string, complete bool) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(parseExampleFlags(c, rest, complete), checkCurrentNames(c, args)); err != nil {
+	if err := cmp.Or(parseExampleFlags(c, rest, complete), checkListedNames(c, args)); err != nil {
 		return err
 	}
 	operands := c.Flags().Args()
@@ -127,17 +126,17 @@ func parseExampleFlags(c *cobra.Command, args []string, complete bool) error {
 
 func splitList(s string) []string { return strings.Fields(strings.ReplaceAll(s, ",", " ")) }
 
-// checkCurrentNames returns an error if args select c or one of its flags by a name that the help does not list.
-func checkCurrentNames(c *cobra.Command, args []string) error {
+// checkListedNames returns an error if args select c or one of its flags by a name that the help does not list.
+func checkListedNames(c *cobra.Command, args []string) error {
 	for p := c; p.HasParent(); p = p.Parent() {
-		if p.Hidden || !slices.Contains(args, p.Name()) {
-			return fmt.Errorf("%q is hidden, or called by a former name", p.CommandPath())
+		if p.Hidden {
+			return fmt.Errorf("%q is hidden", p.CommandPath())
 		}
 	}
 	for _, arg := range args {
 		name, isFlag := strings.CutPrefix(strings.Split(arg, "=")[0], "--")
-		if f := c.Flags().Lookup(name); isFlag && f != nil && (f.Hidden || f.Name != name) {
-			return fmt.Errorf("--%s is hidden, or called by a former name", f.Name)
+		if f := c.Flags().Lookup(name); isFlag && f != nil && f.Hidden {
+			return fmt.Errorf("--%s is hidden", f.Name)
 		}
 	}
 	return nil

@@ -67,9 +67,6 @@ func writeFile(a *cli.App, name string, data []byte) error {
 // "man bsmtpd queue hold" finds bsmtpd-queue-hold.1.
 func addManPages(c *cobra.Command, files map[string][]byte) {
 	files[manPageName(c)+".1"] = renderManPage(c)
-	for _, alias := range manPageNames(c)[1:] {
-		files[alias+".1"] = []byte(".so man1/" + manPageName(c) + ".1\n")
-	}
 	for _, sub := range c.Commands() {
 		if sub.IsAvailableCommand() {
 			addManPages(sub, files)

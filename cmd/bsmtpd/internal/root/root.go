@@ -62,7 +62,6 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no match.`,
 	})
 	root.AddCommand(topLevelCommands(a)...)
 	groupCommands(root)
-	addFormerNames(root)
 	rejectUnknownCommands(root, a.Args)
 	formatHelp(a, root)
 	if slices.Contains(a.Args, cobra.ShellCompRequestCmd) || slices.Contains(a.Args, cobra.ShellCompNoDescRequestCmd) {

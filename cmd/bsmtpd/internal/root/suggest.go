@@ -64,6 +64,12 @@ var flagSuggestions = map[string]string{
 	"-d": "queue remove", "-bd": "serve", "-bt": "find",
 }
 
+// subcommandPath returns the path of c without the program name.
+func subcommandPath(c *cobra.Command) string {
+	_, path, _ := strings.Cut(c.CommandPath(), " ")
+	return path
+}
+
 // firstUnknownFlag returns the first flag in argv that c does not define, or "" if there is none.
 func firstUnknownFlag(c *cobra.Command, argv []string) string {
 	for _, arg := range argv {
@@ -94,7 +100,7 @@ func suggestCommand(c *cobra.Command, word string) string {
 	}
 	for _, name := range append([]string{word}, subcommandSynonyms[word]...) {
 		for _, sub := range c.Commands() {
-			if sub.Name() == name || sub.HasAlias(name) {
+			if sub.Name() == name {
 				return sub.CommandPath()
 			}
 		}

@@ -26,7 +26,7 @@ import (
 func CheckConfigCommand(a *cli.App) *cobra.Command {
 	var file string
 	var overrides []string
-	var show, dump, tlsa bool
+	var show, tlsa bool
 	var check startCheck
 	c := &cobra.Command{
 		Use:   "check-config",
@@ -72,8 +72,6 @@ check the data directory, and get a warning.`,
 			case show: // also after a problem, because the effective settings may explain it
 				a.Note("configuration file: %s", cmp.Or(file, "none (defaults and environment); to read one, use --config"))
 				fmt.Fprint(a.Out, config.Dump(cfg))
-			case dump:
-				fmt.Fprint(a.Out, config.DumpOldNames(cfg))
 			case err == nil && tlsa:
 				err = printTLSA(a, cfg)
 			case err == nil && file == "":
@@ -87,7 +85,6 @@ check the data directory, and get a warning.`,
 	c.Flags().StringVar(&file, "config", "", "YAML configuration file (default $BSMTPD_CONFIG; if unset, only defaults and the environment apply)")
 	c.Flags().StringArrayVar(&overrides, "set", nil, "override a setting as key=value; takes precedence over the file and environment")
 	c.Flags().BoolVar(&show, "print", false, "print the effective configuration with secrets redacted")
-	c.Flags().BoolVar(&dump, "dump", false, "like --print, but with the old names of renamed settings")
 	c.Flags().BoolVar(&tlsa, "tlsa", false, "print the TLSA records (DANE) for the RSA and ECDSA keys of the MX listener")
 	c.Flags().StringVar(&check.user, "user", "", "system user as which the server runs (needs root)")
 	c.Flags().BoolVar(&check.configOnly, "config-only", false, "skip the data directory, the user and the ports, as for another machine's configuration")
