@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/link"
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
@@ -36,7 +37,8 @@ func (n *Node) openLink() error {
 	}
 	n.certs.identity.Store(id)
 	n.link, err = link.Open(n.host, link.Options{
-		Listen: n.opts.Listen, Version: n.opts.Version, Identity: n.certs.identity.Load, Authorize: n.authorizePeer, IsMember: n.isMember,
+		Listen: n.opts.Listen, Version: n.opts.Version, Protocol: machine.ProtocolVersion,
+		Identity: n.certs.identity.Load, Authorize: n.authorizePeer, IsMember: n.isMember,
 		Address: n.address, RPCHandler: n.handler(), Join: n.handleJoin, IsKnownToken: n.isKnownToken, Wall: n.opts.Wall, Log: n.log, Registry: n.opts.Registry,
 	})
 	return err

@@ -3,9 +3,11 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"time"
 
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
@@ -86,6 +88,10 @@ func (n *membershipReconciler) handleJoin(ctx context.Context, r pki.JoinRequest
 	peer, err := pki.VerifyChain(cert, ca.Cert)
 	if err != nil {
 		return reply, err
+	}
+	if r.Settings && r.Protocol != machine.ProtocolVersion {
+		return reply, mail.Fail(mail.Conflict, fmt.Sprintf("member %s runs another release (%s) than the new node, so its settings cannot be copied; "+
+			"install the same release on both, and run this command again", n.opts.Node, n.opts.Version))
 	}
 	var settings []byte
 	if r.Settings && n.opts.JoinSettings != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/netip"
+	"strconv"
 	"time"
 
 	"bsmtpd/api/wire"
@@ -22,8 +23,9 @@ import (
 // statusTimeout limits a status request to one peer.
 const statusTimeout = 2 * time.Second
 
-// queryAllSettings is the query parameter of a status request for all of Options.SharedSettings.
-const queryAllSettings = "settings"
+// queryAllSettings is the query of a status request for all of Options.SharedSettings. It names the protocol version,
+// so that only nodes of the same release get them: names and defaults may differ between releases.
+var queryAllSettings = "settings-" + strconv.Itoa(machine.ProtocolVersion)
 
 // Roles of a member.
 const (

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 
 	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/members/link"
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -21,6 +22,23 @@ import (
 // ParseJoinToken parses the output of "bsmtpd cluster token".
 func ParseJoinToken(text string) (pki.Token, error) { return pki.ParseToken(text) }
 
+// CheckSameRelease returns an error unless the member at address is reachable and runs the same release as this node.
+// Otherwise its settings may have other names and defaults. The token only identifies the cluster, and is not used up.
+func CheckSameRelease(ctx context.Context, h host.Host, address string, token pki.Token, version string) error {
+	protocol, err := link.QueryProtocol(ctx, h, address, token)
+	if _, ok := errors.AsType[*pki.AuthError](err); ok {
+		return err
+	}
+	if err != nil {
+		return fmt.Errorf("cannot reach the cluster: %v\ncheck that bsmtpd has been started on that node, that its name resolves, and that the firewall allows the port", err)
+	}
+	if protocol != ProtocolVersion {
+		return fmt.Errorf("the member at %s runs another release than this node (%s), so its settings cannot be copied; "+
+			"install the same release on both, and run this command again", address, version)
+	}
+	return nil
+}
+
 // FetchInheritance begins a join and returns the member's settings. The node cannot start until Join has completed
 // the join with the same token, so the caller can save the settings first. The result is nil if the node is already a
 // member.
@@ -28,9 +46,6 @@ func FetchInheritance(ctx context.Context, h host.Host, c config.Node, address, 
 	var in config.Inheritance
 	errFetched := errors.New("the settings have been fetched")
 	_, err := join(ctx, h, c, address, token, version, func(settings []byte) error {
-		if len(settings) == 0 {
-			return fmt.Errorf("the member at %s runs an older build that does not send its settings; upgrade it and run this command again", address)
-		}
 		if err := json.Unmarshal(settings, &in); err != nil {
 			return fmt.Errorf("cannot parse the settings of the member at %s: %w", address, err)
 		}

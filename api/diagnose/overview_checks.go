@@ -222,16 +222,14 @@ func (c *healthChecker) checkVersions() {
 }
 
 // checkSettings reports settings that differ between nodes, usually because a change was not applied to all of
-// them.
+// them. It does nothing while the nodes run different releases, whose settings may have other names and defaults.
 func (c *healthChecker) checkSettings() {
 	settings := map[string]map[string][]string{} // node names, by setting and value
 	for _, m := range c.system.cluster.Members {
-		rules := m.Rules
-		if len(rules) > 0 && m.Speaks < 23 {
-			rules = map[string]string{"node.recipient_delimiter": "+"} // fixed before protocol version 23
-			maps.Copy(rules, m.Rules)
+		if m.Speaks != c.system.cluster.Members[0].Speaks {
+			return
 		}
-		for name, value := range rules {
+		for name, value := range m.Rules {
 			if settings[name] == nil {
 				settings[name] = map[string][]string{}
 			}

@@ -32,10 +32,10 @@ func TestDifferingSettingIsReported(t *testing.T) {
 	if checker.checkSettings(); len(checker.findings) != 1 || checker.findings[0].Verdict != wire.OK {
 		t.Errorf("nodes that are alike: %+v", checker.findings)
 	}
-	checker.findings, checker.system.cluster.Members = nil, []wire.ClusterMember{member("old", ""), member("new", "")}
-	checker.system.cluster.Members[1].Rules["node.recipient_delimiter"] = "+ -"
-	if checker.checkSettings(); len(checker.findings) != 1 || checker.findings[0].Why != "new: + -; old: +" {
-		t.Errorf("a node without the setting: %+v", checker.findings)
+	checker.findings, checker.system.cluster.Members = nil, []wire.ClusterMember{member("old", ""), member("new", "spam=reject")}
+	checker.system.cluster.Members[1].Speaks++
+	if checker.checkSettings(); len(checker.findings) != 0 {
+		t.Errorf("nodes of different releases: %+v", checker.findings)
 	}
 }
 

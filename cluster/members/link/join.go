@@ -22,12 +22,16 @@ import (
 // handler must record the use of the token before it returns. A node may repeat its request if the reply was lost.
 type JoinHandler func(ctx context.Context, r pki.JoinRequest, from netip.Addr) (pki.JoinReply, error)
 
-// joinResponse is the response to a join request: either Reply or a rejection.
+// protocolQuery is sent as a JSON string in place of a join request, to ask for the member's protocol version.
+const protocolQuery = "protocol"
+
+// joinResponse is the response to a join request, either Reply or a rejection, or the response to a protocolQuery.
 type joinResponse struct {
 	Reply     *pki.JoinReply `json:"reply,omitempty"`
 	Rejection string         `json:"refused,omitempty"`
 	Kind      string         `json:"kind,omitempty"` // mail.Kind of the error
 	Reason    pki.Reason     `json:"reason,omitempty"`
+	Protocol  int            `json:"speaks,omitempty"` // Options.Protocol
 }
 
 // joinLimiter limits the concurrency and rate of join requests without a known token.
@@ -45,6 +49,10 @@ func (j *joinLimiter) open() {
 func (l *Link) serveJoin(tc *tls.Conn, c *conn) {
 	defer l.lingerClose(tc, c)
 	defer context.AfterFunc(l.ctx, func() { c.Close() })()
+	if string(c.joinRequest) == `"`+protocolQuery+`"` {
+		writeFrame(tc, joinResponse{Protocol: l.opts.Protocol}, pki.MaxJoinReplyBytes)
+		return
+	}
 	r, token, err := pki.ParseJoinRequest(c.joinRequest)
 	if c.joinReadErr != nil {
 		err = mail.Fail(mail.Invalid, c.joinReadErr.Error())
@@ -169,7 +177,14 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (*pki.Identity, pki.J
 	return id, *resp.Reply, err
 }
 
-func requestJoin(ctx context.Context, h host.Host, o JoinOptions, r pki.JoinRequest) (resp joinResponse, err error) {
+// QueryProtocol returns the newest protocol version that the member at address supports, or 0 if it rejects the query,
+// as releases before 2.0.0 do. It trusts only the CA that the token names, and does not send the token.
+func QueryProtocol(ctx context.Context, h host.Host, address string, t pki.Token) (int, error) {
+	resp, err := requestJoin(ctx, h, JoinOptions{Address: address, Token: t, Wall: time.Now}, protocolQuery)
+	return resp.Protocol, err
+}
+
+func requestJoin(ctx context.Context, h host.Host, o JoinOptions, r any) (resp joinResponse, err error) {
 	raw, err := h.Net.Dial(ctx, "tcp", netip.Addr{}, o.Address)
 	if err != nil {
 		return resp, err

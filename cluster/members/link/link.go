@@ -53,8 +53,9 @@ const (
 
 // Options configures a Link. Zero values select the defaults.
 type Options struct {
-	Listen  string // listen address; if empty, the Link only dials
-	Version string // build version, sent to peers
+	Listen   string // listen address; if empty, the Link only dials
+	Version  string // build version, sent to peers
+	Protocol int    // newest protocol version of this build; see QueryProtocol
 
 	// Identity returns this node's key and certificate, and must never return nil. Authorize can reject a peer that
 	// has a valid certificate; if it is nil, all such peers are accepted. Both are called for every connection, so

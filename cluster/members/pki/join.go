@@ -53,8 +53,7 @@ type JoinReply struct {
 	Members     []Member `json:"members"`
 	Applied     uint64   `json:"applied,omitempty"` // log index as of which Members is current; 0 if unknown
 
-	// Settings is the configuration that the new node inherits, if it asked for it. It contains secrets. Builds
-	// before protocol version 17 omit it.
+	// Settings is the configuration that the new node inherits, if it asked for it. It contains secrets.
 	Settings json.RawMessage `json:"settings,omitempty"`
 }
 

@@ -254,11 +254,7 @@ func (r *run) checkInvitation(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	conn, err := r.app.Host.Net.Dial(ctx, "tcp", netip.Addr{}, r.invitation.member)
-	if err != nil {
-		return fmt.Errorf("cannot reach the cluster: %v\ncheck that bsmtpd has been started on that node, that its name resolves, and that the firewall allows the port", err)
-	}
-	return conn.Close()
+	return node.CheckSameRelease(ctx, r.app.Host, r.invitation.member, token, cli.Version())
 }
 
 // resumeJoin completes a join whose configuration has been written. It changes nothing if the join is complete. in is
