@@ -27,7 +27,6 @@ type Config struct {
 	ProbeTimeout   time.Duration `key:"probe_timeout" default:"5s" doc:"Timeout in 'account explain' and 'domain check' for DNS lookups and for the test connection to a customer's server." reload:"yes"`
 
 	MetricsRequireToken bool `key:"metrics_require_token" default:"false" reload:"yes" doc:"Require a token for /metrics on api.address. The token needs scope metrics, read or admin, and must not be restricted to an account. The admin socket, /healthz and /readyz never require a token."`
-	MetricsLegacyNames  bool `key:"metrics_legacy_names" default:"true" reload:"yes" doc:"Also export each renamed metric under its name in earlier releases. Turn it off once your dashboards and alerts use the current names."`
 
 	HelpdeskRelease bool `key:"helpdesk_release" default:"false" reload:"yes" doc:"Let the help desk release quarantined spam to its recipients, without reading it. Mail that is quarantined for any other reason needs an operator."`
 

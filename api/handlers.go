@@ -11,7 +11,6 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"bsmtpd/api/endpoint"
@@ -50,7 +49,7 @@ func (s *Server) buildHandlers() (admin, tcp http.Handler) {
 	doc := sync.OnceValue(s.newOpenAPIDocument)
 	s.local = s.withClientAddr(s.requireToken(apiHandler))
 	metrics := func() http.Handler { // one for each listener, so that TCP clients cannot block the admin socket
-		return promhttp.HandlerFor(prometheus.GathererFunc(s.gatherMetrics), promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 30 * time.Second})
+		return promhttp.HandlerFor(s.deps.Metrics.Gatherer(), promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 30 * time.Second})
 	}
 	tcpMux := http.NewServeMux()
 	s.registerPublic(tcpMux, doc)

@@ -3,21 +3,9 @@ package api
 import (
 	"net/http"
 
-	dto "github.com/prometheus/client_model/go"
-
 	"bsmtpd/api/endpoint"
-	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
-
-// gatherMetrics returns the metrics that /metrics serves.
-func (s *Server) gatherMetrics() ([]*dto.MetricFamily, error) {
-	families, err := s.deps.Metrics.Gatherer().Gather()
-	if s.config().MetricsLegacyNames {
-		families = metric.AddOldNames(families)
-	}
-	return families, err
-}
 
 // guardMetrics requires a token for the metrics while api.metrics_require_token is set.
 func (s *Server) guardMetrics(metrics http.Handler) http.Handler {

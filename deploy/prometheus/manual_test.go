@@ -16,9 +16,6 @@ func TestDocumentsNameMetricsThatExist(t *testing.T) {
 	known := slices.AppendSeq(otherNames, maps.Keys(declaredMetrics(t)))
 	metric := regexp.MustCompile(`\bbsmtpd_([a-z0-9_*]+)|^([a-z0-9_]+_total)\b`)
 	for _, b := range manual.Code(t, "../..") {
-		if b.Page == "doc/reference/config.md" { // generated, and lists the former names
-			continue
-		}
 		for _, m := range metric.FindAllStringSubmatch(b.Text, -1) {
 			if strings.HasSuffix(m[1], "_") { // the prefix of a group of metrics
 				m[1] += "*"

@@ -11,8 +11,6 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
-
-	"bsmtpd/internal/metric"
 )
 
 var (
@@ -58,22 +56,16 @@ func declaredMetrics(t *testing.T) map[string]string {
 	return names
 }
 
-// The list has the metrics of all releases. Add to it at a release, and never remove a line.
+// The list has the released metrics. Add to it at a release; see "Rename a released name" in CONTRIBUTING.md.
 func TestReleasedMetricsStillExist(t *testing.T) {
 	released, err := os.ReadFile("testdata/released_metrics.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
 	names := declaredMetrics(t)
-	for name, old := range metric.OldNames {
-		if names["bsmtpd_"+old] != "" {
-			t.Errorf("%s is the old name of %s, and cannot be used again", old, name)
-		}
-		names["bsmtpd_"+old] = names["bsmtpd_"+name]
-	}
 	for name := range strings.FieldsSeq(string(released)) {
 		if names[name] == "" {
-			t.Errorf("%s is no longer exported; if it was renamed, add it to metric.OldNames", name)
+			t.Errorf("%s was released and is no longer exported", name)
 		}
 	}
 }

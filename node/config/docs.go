@@ -2,12 +2,8 @@ package config
 
 import (
 	"fmt"
-	"maps"
 	"regexp"
-	"slices"
 	"strings"
-
-	"bsmtpd/internal/metric"
 )
 
 const docsHeader = "# Configuration reference\n\n<!-- Generated from the code: go test ./node/config -run Docs -update -->\n\n" +
@@ -34,39 +30,7 @@ func Docs() string {
 	var b strings.Builder
 	b.WriteString(docsHeader)
 	configSchema().writeDocs(&b)
-	b.WriteString(renamedSettingsHeader)
-	configSchema().writeOldNames(&b)
-	b.WriteString(renamedMetricsHeader)
-	for _, name := range slices.Sorted(maps.Keys(metric.OldNames)) {
-		fmt.Fprintf(&b, "| `%[1]s_%[2]s` | `%[1]s_%[3]s` |\n", metric.Namespace, metric.OldNames[name], name)
-	}
 	return b.String()
-}
-
-const (
-	renamedSettingsHeader = "\n## Renamed settings\n\n" +
-		"The names of earlier releases keep working, and can be mixed with the current ones. It is an\n" +
-		"error only if one source gives both names different values. Messages use the current name.\n\n" +
-		"| Old name | Old environment variable | Current name |\n| --- | --- | --- |\n"
-	renamedMetricsHeader = "\n## Renamed metrics\n\n" +
-		"These metrics are exported under both names, with the same labels, unless\n`api.metrics_legacy_names` is false.\n\n" +
-		"| Old name | Current name |\n| --- | --- |\n"
-)
-
-// writeOldNames writes a table row for each key whose path has changed.
-func (s *schema) writeOldNames(b *strings.Builder) {
-	for _, k := range s.keysInOrder() {
-		path, env := joinPath(s.list, k.path), ""
-		if old := oldPath(path); old != path {
-			if s.list == "" {
-				env = "`" + envName(old) + "`"
-			}
-			fmt.Fprintf(b, "| `%s` | %s | `%s` |\n", old, env, path)
-		}
-		if k.element != nil {
-			k.element.writeOldNames(b)
-		}
-	}
 }
 
 func (s *schema) writeDocs(b *strings.Builder) {

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"reflect"
 
 	"go.yaml.in/yaml/v3"
@@ -11,13 +10,8 @@ import (
 const redacted = "(hidden)"
 
 // Dump returns c as YAML that Load can read, with secrets redacted.
-func Dump(c *Config) string { return dump(c, nil) }
-
-// DumpOldNames is like Dump, but renamed settings have the names that scripts for earlier releases expect.
-func DumpOldNames(c *Config) string { return dump(c, oldNames) }
-
-func dump(c *Config, names map[string]string) string {
-	n := configSchema().toYAML(reflect.ValueOf(c).Elem(), names)
+func Dump(c *Config) string {
+	n := configSchema().toYAML(reflect.ValueOf(c).Elem())
 	out, err := yaml.Marshal(n)
 	if err != nil {
 		panic("config: cannot encode the loaded settings: " + err.Error())
@@ -25,29 +19,25 @@ func dump(c *Config, names map[string]string) string {
 	return string(out)
 }
 
-// toYAML converts the struct v to a YAML mapping. names overrides the names of keys and sections, by path.
-func (s *schema) toYAML(v reflect.Value, names map[string]string) *yaml.Node {
-	nameNode := func(path string) *yaml.Node {
-		_, name := splitPath(path)
-		return scalarNode(cmp.Or(names[joinPath(s.list, path)], name))
-	}
+// toYAML converts the struct v to a YAML mapping.
+func (s *schema) toYAML(v reflect.Value) *yaml.Node {
 	mappings := map[string]*yaml.Node{}
 	for _, sec := range s.sections {
 		m := &yaml.Node{Kind: yaml.MappingNode}
 		mappings[sec.path] = m
 		if sec.path != "" {
-			parent, _ := splitPath(sec.path)
+			parent, name := splitPath(sec.path)
 			parentNode := mappings[parent]
-			parentNode.Content = append(parentNode.Content, nameNode(sec.path), m)
+			parentNode.Content = append(parentNode.Content, scalarNode(name), m)
 		}
 		for _, k := range sec.keys {
-			m.Content = append(m.Content, nameNode(k.path), valueNode(k, v.FieldByIndex(k.index), names))
+			m.Content = append(m.Content, scalarNode(k.name()), valueNode(k, v.FieldByIndex(k.index)))
 		}
 	}
 	return mappings[""]
 }
 
-func valueNode(k *key, v reflect.Value, names map[string]string) *yaml.Node {
+func valueNode(k *key, v reflect.Value) *yaml.Node {
 	if k.secret && !v.IsZero() || v.Kind() == reflect.String && isURLWithPassword(v.String()) {
 		return scalarNode(redacted)
 	}
@@ -61,7 +51,7 @@ func valueNode(k *key, v reflect.Value, names map[string]string) *yaml.Node {
 	list := &yaml.Node{Kind: yaml.SequenceNode}
 	for i := range v.Len() {
 		if k.element != nil {
-			list.Content = append(list.Content, k.element.toYAML(v.Index(i), names))
+			list.Content = append(list.Content, k.element.toYAML(v.Index(i)))
 		} else {
 			list.Content = append(list.Content, scalarNode(formatValue(v.Index(i))))
 		}

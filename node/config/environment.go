@@ -13,7 +13,7 @@ var nonSettingEnv = regexp.MustCompile(`^BSMTPD_(CONFIG|DATA|SERVER|TOKEN|TO_TOK
 
 // loadEnv applies the environment variables, which override the file.
 func (l *loader) loadEnv() {
-	tree, assigned := map[string]any{}, assignments{}
+	tree := map[string]any{}
 	var names []string
 	for name := range l.schema.byEnv {
 		names = append(names, strings.ToLower(name))
@@ -31,12 +31,12 @@ func (l *loader) loadEnv() {
 		if k == nil {
 			hint := "see doc/reference/config.md for valid names"
 			if best := closestName(name, names); best != "" {
-				hint = "did you mean " + l.schema.byEnv[strings.ToUpper(best)].env + "?"
+				hint = "did you mean " + strings.ToUpper(best) + "?"
 			}
-			l.addProblem("environment "+name, "", "unknown variable; "+hint)
+			l.addProblem("environment "+name, "", "unknown variable; "+hint+removedNamesHint)
 			continue
 		}
-		setPath(tree, k.path, l.assignString(assigned, k, name, "environment "+name, value))
+		setPath(tree, k.path, l.parseString(k, "environment "+name, value))
 	}
 	if err := l.layers.MergeConfigMap(tree); err != nil {
 		l.addProblem("environment", "", err.Error())

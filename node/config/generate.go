@@ -63,7 +63,7 @@ func compactNode(k *key, v reflect.Value) *yaml.Node {
 	if k.element == nil {
 		public := *k
 		public.secret = false
-		return valueNode(&public, v, nil)
+		return valueNode(&public, v)
 	}
 	list := &yaml.Node{Kind: yaml.SequenceNode}
 	defaults := reflect.New(k.typ.Elem()).Elem()
@@ -125,7 +125,7 @@ func isCopiedIndirectly(path string) bool {
 }
 
 // Inheritance is the part of a member's configuration that "bsmtpd quickstart --join" copies to a new node. It
-// contains secrets. Keys have their old names, because the new node may run an older release.
+// contains secrets. Both nodes must run the same release, because names and defaults may differ between releases.
 type Inheritance struct {
 	Settings      map[string]string `json:"settings"` // values that differ from the default, as in Options.Flags
 	RADIUSListen  string            `json:"radius_listen"`
@@ -152,18 +152,18 @@ func (c *Config) Inheritance(fs host.FS) (in Inheritance, err error) {
 		if !isInherited(k.path) {
 			// A secret that was read from a file is listed only under the file's key.
 			if file := configSchema().keys[k.path+"_file"]; !k.secret || file == nil || current.FieldByIndex(file.index).IsZero() {
-				in.Omitted = append(in.Omitted, oldPath(k.path))
+				in.Omitted = append(in.Omitted, k.path)
 			}
 			continue
 		}
 		n := compactNode(k, v)
-		in.Settings[oldPath(k.path)] = n.Value
+		in.Settings[k.path] = n.Value
 		if n.Kind == yaml.SequenceNode {
 			text, err := yaml.Marshal(n)
 			if err != nil {
 				return in, err
 			}
-			in.Settings[oldPath(k.path)] = strings.TrimSpace(string(text))
+			in.Settings[k.path] = strings.TrimSpace(string(text))
 		}
 	}
 	for _, client := range c.Login.Radius.Clients {
@@ -176,21 +176,28 @@ func (c *Config) Inheritance(fs host.FS) (in Inheritance, err error) {
 }
 
 // KnownSettings returns the inherited settings, without any that this build does not have or does not inherit.
+// MissingFrom reports those.
 func (in Inheritance) KnownSettings() map[string]string {
 	known := map[string]string{}
 	for path, value := range in.Settings {
-		known[CurrentPath(path)] = value
+		if configSchema().keys[path] != nil && isInherited(path) {
+			known[path] = value
+		}
 	}
-	maps.DeleteFunc(known, func(path, _ string) bool { return configSchema().keys[path] == nil || !isInherited(path) })
 	return known
 }
 
-// MissingFrom returns the keys in Omitted that have their default value in c.
+// MissingFrom returns the keys of the member's settings that are not copied, unless c has its own value for them.
 func (in Inheritance) MissingFrom(c *Config) (missing []string) {
 	current, defaults := reflect.ValueOf(c).Elem(), reflect.ValueOf(Default()).Elem()
-	for _, k := range configSchema().keysInOrder() {
-		if slices.Contains(in.Omitted, oldPath(k.path)) && reflect.DeepEqual(current.FieldByIndex(k.index).Interface(), defaults.FieldByIndex(k.index).Interface()) {
-			missing = append(missing, k.path)
+	known := in.KnownSettings()
+	for _, path := range slices.Concat(in.Omitted, slices.Sorted(maps.Keys(in.Settings))) {
+		if _, copied := known[path]; copied {
+			continue
+		}
+		k := configSchema().keys[path]
+		if k == nil || reflect.DeepEqual(current.FieldByIndex(k.index).Interface(), defaults.FieldByIndex(k.index).Interface()) {
+			missing = append(missing, path)
 		}
 	}
 	return missing

@@ -232,62 +232,48 @@ func setPath(tree map[string]any, path string, s *setting) {
 	tree[parts[len(parts)-1]] = s
 }
 
-// walk traverses a YAML mapping according to the schema, and reports unknown, duplicate and conflicting keys. It
-// calls visit with the name node and value node of each known key.
+// walk traverses a YAML mapping according to the schema, and reports unknown and duplicate keys. It calls visit with
+// the name node and value node of each known key.
 func (s *schema) walk(n *yaml.Node, visit func(k *key, keyNode, value *yaml.Node), report reportFunc) {
-	w := walker{s, visit, report, assignments{}}
-	w.walkSection(s.sections[0], "", n)
+	s.walkSection(s.sections[0], n, visit, report)
 }
 
-// walker holds the state of one call to walk.
-type walker struct {
-	*schema
-	visit    func(k *key, keyNode, value *yaml.Node)
-	report   reportFunc
-	assigned assignments
-}
-
-// walkSection traverses sec, whose path the document spells as written.
-func (w walker) walkSection(sec *section, written string, n *yaml.Node) {
+func (s *schema) walkSection(sec *section, n *yaml.Node, visit func(k *key, keyNode, value *yaml.Node), report reportFunc) {
 	n = resolveAlias(n)
 	if n.Kind == yaml.ScalarNode && n.Tag == "!!null" {
 		return // a section whose keys are all commented out
 	}
 	if n.Kind != yaml.MappingNode {
-		w.report(n, sec.path, fmt.Sprintf("expected a section, found %s; valid keys: %s", describeNode(n), strings.Join(sec.names, ", ")))
+		report(n, sec.path, fmt.Sprintf("expected a section, found %s; valid keys: %s", describeNode(n), strings.Join(sec.names, ", ")))
 		return
 	}
 	seen := map[string]bool{}
 	for i := 0; i < len(n.Content); i += 2 {
 		keyNode, value := n.Content[i], n.Content[i+1]
-		name, spelling := sec.currentName(keyNode.Value), joinPath(written, keyNode.Value)
+		name := keyNode.Value
 		path := joinPath(sec.path, name)
-		switch k := w.keys[path]; {
-		case seen[keyNode.Value]:
-			w.report(keyNode, path, "duplicate key; remove one")
+		switch k := s.keys[path]; {
+		case seen[name]:
+			report(keyNode, path, "duplicate key; remove one")
 		case !slices.Contains(sec.names, name):
-			w.report(keyNode, path, w.unknownKeyMessage(sec, name))
+			report(keyNode, path, s.unknownKeyMessage(sec, name)+removedNamesHint)
 		case k == nil:
-			w.walkSection(w.sectionByPath[path], spelling, value)
+			s.walkSection(s.sectionByPath[path], value, visit, report)
 		default:
-			if err := w.assigned.add(k, spelling, func(v reflect.Value, report reportFunc) { decodeNode(v, value, k, report) }); err != nil {
-				w.report(keyNode, path, err.Error())
-			}
-			w.visit(k, keyNode, value)
+			visit(k, keyNode, value)
 		}
-		seen[keyNode.Value] = true
+		seen[name] = true
 	}
 }
 
 // unknownKeyMessage returns the error message for an unknown key in sec. It may suggest a key of another section.
-// For a misspelled or misplaced old name, it suggests the current one.
 func (s *schema) unknownKeyMessage(sec *section, name string) string {
-	if best := closestName(name, slices.Concat(sec.names, slices.Sorted(maps.Keys(sec.aliases)))); best != "" {
-		return suggestKey(sec.currentName(best), sec.names)
+	if closestName(name, sec.names) != "" {
+		return suggestKey(name, sec.names)
 	}
 	for _, other := range s.sections {
-		if current := other.currentName(name); other != sec && slices.Contains(other.names, current) {
-			return fmt.Sprintf("unknown key; did you mean %q?", joinPath(other.path, current))
+		if other != sec && slices.Contains(other.names, name) {
+			return fmt.Sprintf("unknown key; did you mean %q?", joinPath(other.path, name))
 		}
 	}
 	return suggestKey(name, sec.names)
@@ -302,9 +288,7 @@ func (l *loader) position(n *yaml.Node) string {
 
 // loadFlags applies the flags, which override all other sources.
 func (l *loader) loadFlags() {
-	assigned := assignments{}
-	for _, written := range slices.Sorted(maps.Keys(l.opts.Flags)) {
-		path := CurrentPath(written)
+	for _, path := range slices.Sorted(maps.Keys(l.opts.Flags)) {
 		k := l.schema.keys[path]
 		if k == nil {
 			parent, name := splitPath(path)
@@ -312,21 +296,13 @@ func (l *loader) loadFlags() {
 			if sec := l.schema.sectionByPath[parent]; sec != nil {
 				text = l.schema.unknownKeyMessage(sec, name)
 			}
-			l.addProblem("flag", path, text)
+			l.addProblem("flag", path, text+removedNamesHint)
 			continue
 		}
-		if s := l.assignString(assigned, k, written, "flag", l.opts.Flags[written]); s != nil {
+		if s := l.parseString(k, "flag", l.opts.Flags[path]); s != nil {
 			l.layers.Set(path, s)
 		}
 	}
-}
-
-// assignString is parseString for a source that may set k under several names. name is the one that has this text.
-func (l *loader) assignString(assigned assignments, k *key, name, source, text string) *setting {
-	if err := assigned.add(k, name, func(v reflect.Value, report reportFunc) { decodeString(v, text, k, report) }); err != nil {
-		l.addProblem(source, k.path, err.Error())
-	}
-	return l.parseString(k, source, text)
 }
 
 func (l *loader) parseString(k *key, source, text string) *setting {

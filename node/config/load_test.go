@@ -113,13 +113,13 @@ func TestLaterSourceWins(t *testing.T) {
 
 func TestEnvAndFlagErrorsNameTheirSource(t *testing.T) {
 	_, err := Load(Options{
-		Environ: []string{"BSMTPD_SPOOL_RETRY_INTERVAL=soon", "BSMTPD_SPOOL_RETYR=1m", "BSMTPD_QUOTA_DEFAULT=0"},
+		Environ: []string{"BSMTPD_SPOOL_RETRY_INTERVAL=soon", "BSMTPD_SPOOL_RETYR_INTERVAL=1m", "BSMTPD_QUOTA_DEFAULT=0"},
 		Flags:   map[string]string{"node.nmae": "a", "spol.retry": "1m", "spool.sweep_interval": "1s"},
 	})
 	want := []string{
 		`environment BSMTPD_SPOOL_RETRY_INTERVAL: spool.retry_interval: "soon" is not a duration; use a value such as 30s, 20m, 4h or 5d`,
-		`environment BSMTPD_SPOOL_RETYR: unknown variable; did you mean BSMTPD_SPOOL_RETRY_INTERVAL?`,
-		`flag: node.nmae: unknown key; did you mean "name"?`,
+		`environment BSMTPD_SPOOL_RETYR_INTERVAL: unknown variable; did you mean BSMTPD_SPOOL_RETRY_INTERVAL? (CHANGELOG.md lists removed names)`,
+		`flag: node.nmae: unknown key; did you mean "name"? (CHANGELOG.md lists removed names)`,
 		`flag: spol.retry: unknown key; valid keys: `,
 		`flag: spool.sweep_interval: 1s is out of range; use 1m to 7d`,
 		`environment BSMTPD_QUOTA_DEFAULT: quota.default: 0B is out of range; use 1B to 1024TiB`,

@@ -71,6 +71,9 @@ func splitCheckError(section string, err error) (path, text string) { //textmatc
 	return section, msg
 }
 
+// removedNamesHint ends the error message for an unknown setting, which an earlier release may have accepted.
+const removedNamesHint = " (CHANGELOG.md lists removed names)"
+
 // suggestKey returns the error message for an unknown key. It suggests the closest of names, or else lists them.
 func suggestKey(name string, names []string) string {
 	if best := closestName(name, names); best != "" {

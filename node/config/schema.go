@@ -16,22 +16,20 @@ const EnvPrefix = "BSMTPD_"
 
 // schema describes the sections and keys that a configuration struct's tags declare, in field order.
 type schema struct {
-	list          string // path of the list whose items this schema describes; otherwise empty
 	sections      []*section
 	keys          map[string]*key     // every key by its path
-	byEnv         map[string]*key     // every key by each of its environment variables
+	byEnv         map[string]*key     // every key by its environment variable
 	sectionByPath map[string]*section // every section by its path; "" is the root
 }
 
 // section describes a struct of keys, which is a mapping in the YAML file.
 type section struct {
-	path    string // "smtpd.tls"
-	doc     string
-	names   []string          // names of its keys and subsections, in order
-	aliases map[string]string // current names by old name
-	keys    []*key
-	typ     reflect.Type
-	index   []int // field index path from the root struct
+	path  string // "smtpd.tls"
+	doc   string
+	names []string // names of its keys and subsections, in order
+	keys  []*key
+	typ   reflect.Type
+	index []int // field index path from the root struct
 }
 
 // key describes one setting.
@@ -69,10 +67,8 @@ func isSectionList(t reflect.Type) bool { return t.Kind() == reflect.Slice && is
 
 // schemaOf builds the schema of a struct type from its tags. It panics on a type or tag that the package
 // documentation does not allow, because that is a programming error.
-func schemaOf(t reflect.Type) *schema { return newSchema(t, "") }
-
-func newSchema(t reflect.Type, list string) *schema {
-	s := &schema{list: list, keys: map[string]*key{}, byEnv: map[string]*key{}, sectionByPath: map[string]*section{}}
+func schemaOf(t reflect.Type) *schema {
+	s := &schema{keys: map[string]*key{}, byEnv: map[string]*key{}, sectionByPath: map[string]*section{}}
 	s.addSection(&section{typ: t})
 	return s
 }
@@ -80,7 +76,6 @@ func newSchema(t reflect.Type, list string) *schema {
 func (s *schema) addSection(sec *section) {
 	s.sections = append(s.sections, sec)
 	s.sectionByPath[sec.path] = sec
-	sec.aliases = aliasesIn(strings.Trim(s.list+"."+sec.path, "."))
 	s.addFields(sec, sec.typ, sec.index)
 }
 
@@ -114,20 +109,24 @@ func (s *schema) addFields(sec *section, t reflect.Type, index []int) {
 
 func (s *schema) addKey(sec *section, k *key) {
 	if isSectionList(k.typ) {
-		k.element = newSchema(k.typ.Elem(), joinPath(s.list, k.path))
+		k.element = schemaOf(k.typ.Elem())
 	}
 	if typeName(k.typ) == "" {
 		panic(fmt.Sprintf("config: key %s has unsupported type %s", k.path, k.typ))
 	}
-	for _, path := range spellings(k.path) {
-		env := envName(path)
-		if other := s.byEnv[env]; other != nil {
-			panic(fmt.Sprintf("config: keys %s and %s have the same environment variable %s", other.path, k.path, env))
-		}
-		s.byEnv[env] = k
+	if other := s.byEnv[k.env]; other != nil {
+		panic(fmt.Sprintf("config: keys %s and %s have the same environment variable %s", other.path, k.path, k.env))
 	}
+	s.byEnv[k.env] = k
 	sec.keys = append(sec.keys, k)
 	s.keys[k.path] = k
+}
+
+func joinPath(parent, name string) string { return strings.TrimPrefix(parent+"."+name, ".") }
+
+func splitPath(path string) (parent, name string) {
+	dot := strings.LastIndexByte(path, '.')
+	return path[:max(0, dot)], path[dot+1:]
 }
 
 func envName(path string) string {

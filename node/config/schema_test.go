@@ -113,7 +113,7 @@ func TestMistakesInsideListsHaveTheirLine(t *testing.T) {
 `)
 	want := `shop.yaml:3: till.prefix: netip.ParsePrefix("10.0.0.0/99"): prefix length out of range
 shop.yaml:4: till.port: invalid value "70000"; use an integer from 0 to 65535
-shop.yaml:7: till.clerks[0].bagde: unknown key; did you mean "badge"?
+shop.yaml:7: till.clerks[0].bagde: unknown key; did you mean "badge"? (CHANGELOG.md lists removed names)
 shop.yaml:9: till.clerks[1].weekly: invalid value "all"; use an integer
 shop.yaml:10: till.clerks[2]: expected a section, found "7"; valid keys: name, badge, badge_file, weekly
 shop.yaml:2: till.drawers: 0 is not allowed; use 1 or more`
@@ -148,7 +148,7 @@ func TestSecretsComeFromFilesThatOthersCannotRead(t *testing.T) {
 	if err != nil || got.Section.PIN != "s3cret" || got.Section.Items[0].Badge != "s3cret" {
 		t.Errorf("%+v, %v", got.Section, err)
 	}
-	dump, _ := yaml.Marshal(testSchema.toYAML(reflect.ValueOf(got), nil))
+	dump, _ := yaml.Marshal(testSchema.toYAML(reflect.ValueOf(got)))
 	if strings.Contains(string(dump), "s3cret") || strings.Count(string(dump), redacted) != 2 {
 		t.Errorf("dump shows or does not mention the secrets:\n%s", dump)
 	}

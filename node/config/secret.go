@@ -155,14 +155,14 @@ func (l *loader) recordInlineSecret(k *key, path string, value *yaml.Node) {
 
 // HasSecret reports whether text, the value that a flag gives to the setting at path, may contain a secret.
 func HasSecret(path, text string) bool {
-	k := configSchema().keys[CurrentPath(path)]
+	k := configSchema().keys[path]
 	if k == nil {
 		return true
 	}
 	v := reflect.New(k.typ).Elem()
 	isInvalid := false
 	decodeString(v, text, k, func(*yaml.Node, string, string) { isInvalid = true })
-	return isInvalid || isRedacted(valueNode(k, v, nil))
+	return isInvalid || isRedacted(valueNode(k, v))
 }
 
 // isRedacted reports whether n is or contains a redacted value, or a password before a host name.

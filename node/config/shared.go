@@ -72,13 +72,9 @@ func (c *Config) Shared(apiTokens []string) Shared {
 		}
 	}
 	out["api.token_file"] = digest(joinSorted(apiTokens))
-	var local []string
-	for _, path := range c.Node.LocalSettings {
-		local = append(local, CurrentPath(path))
-	}
 	maps.DeleteFunc(out, func(path, _ string) bool {
 		unused := c.Backup.Repo == "" && strings.HasPrefix(path, "backup.") // not every node needs a repository
-		return unused || matchesAny(local, path)
+		return unused || matchesAny(c.Node.LocalSettings, path)
 	})
 	return out
 }
@@ -164,8 +160,8 @@ func (s Shared) Published() map[string]string {
 }
 
 // Compare returns, for each node, its published settings and its values of the settings that differ. Digests are
-// replaced by numbered placeholders, which show only which nodes agree. A node that does not report a setting, such as
-// an older build, is not compared.
+// replaced by numbered placeholders, which show only which nodes agree. A node that does not report a setting is not
+// compared.
 func Compare(nodes []Shared) []map[string]string {
 	distinct := map[string][]string{}
 	for _, settings := range nodes {
@@ -194,8 +190,7 @@ func Compare(nodes []Shared) []map[string]string {
 // checkLocalSettings validates node.local_settings.
 func (c Config) checkLocalSettings(errs *validator) {
 	for _, path := range c.Node.LocalSettings {
-		current := CurrentPath(path)
-		known := configSchema().keys[current] != nil || path != "" && configSchema().sectionByPath[current] != nil
-		errs.failIf(!known, "node.local_settings", "%q is neither a setting nor a section; use a name such as smtpd.greet_wait or portal", path)
+		known := configSchema().keys[path] != nil || path != "" && configSchema().sectionByPath[path] != nil
+		errs.failIf(!known, "node.local_settings", "%q is neither a setting nor a section; use a name such as smtpd.greet_wait or portal%s", path, removedNamesHint)
 	}
 }

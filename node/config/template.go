@@ -64,7 +64,7 @@ func (s *schema) keysInOrder() (keys []*key) {
 
 // formatKey formats a key and its value as YAML.
 func formatKey(k *key, v reflect.Value) string {
-	out, err := yaml.Marshal(&yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{scalarNode(k.name()), valueNode(k, v, nil)}})
+	out, err := yaml.Marshal(&yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{scalarNode(k.name()), valueNode(k, v)}})
 	if err != nil {
 		panic("config: cannot encode a default: " + err.Error())
 	}

@@ -44,8 +44,8 @@ func (b *bench) filteredScenario() (a acceptScenario, cleanup func(), err error)
 	}
 	return acceptScenario{bench: b, sessions: 64, size: 4096, messages: messages, maxMessages: 100_000, target: target{TimesPostfix: 4},
 		setup: serverConfig{filtered: true, settings: map[string]any{
-			"filter.ask.resolver": []string{dns.addr()}, "filter.trusted": []string{}, "filter.defaults": []string{"greylist=off"},
-			"filter.connections": 0, "filter.messages": 0,
+			"filter.lookups.resolver": []string{dns.addr()}, "filter.trusted_networks": []string{}, "filter.defaults": []string{"greylist=off"},
+			"filter.connection_rate_limit": 0, "filter.message_rate_limit": 0,
 		}}}, dns.close, nil
 }
 

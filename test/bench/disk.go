@@ -34,7 +34,7 @@ func diskThroughput(ctx context.Context, b *bench) error {
 		before, berr := srv.(*bsmtpd).metrics(ctx)
 		elapsed, err := a.send(ctx, srv.addr(), n)
 		after, aerr := srv.(*bsmtpd).metrics(ctx)
-		syncs := int(after["log_sync_seconds_count"] - before["log_sync_seconds_count"])
+		syncs := int(after["raft_fsync_seconds_count"] - before["raft_fsync_seconds_count"])
 		if err := errors.Join(berr, err, aerr); err != nil {
 			return err
 		}
@@ -46,7 +46,7 @@ func diskThroughput(ctx context.Context, b *bench) error {
 		newFileRate.add("bsmtpd", float64(n)/newFile.Seconds())
 		reusedFileRate.add("bsmtpd", float64(n)/reusedFile.Seconds())
 		relative.add("bsmtpd", 100*newFile.Seconds()/elapsed.Seconds())
-		busy.add("bsmtpd", 100*(after["log_sync_seconds_sum"]-before["log_sync_seconds_sum"])/elapsed.Seconds())
+		busy.add("bsmtpd", 100*(after["raft_fsync_seconds_sum"]-before["raft_fsync_seconds_sum"])/elapsed.Seconds())
 		perSync.add("bsmtpd", float64(n*length/syncs)/1024)
 		return err
 	})

@@ -15,6 +15,4 @@
 //
 // Everything runs on loopback, under one working directory, in processes that exit with this one. Queues are not
 // removed until the end of the run, because ext4 creates files slowly for minutes after many have been deleted.
-//
-// Settings and metrics have their old names here, so that -bsmtpd can measure earlier releases.
 package main

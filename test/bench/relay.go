@@ -99,8 +99,8 @@ func (r *remoteDomains) setup(limit int) serverConfig {
 		fmt.Fprintf(&table, "d%d.world.example smtp:[%s]:%s\n", i, remoteServerIP(i), r.port)
 	}
 	return serverConfig{outbound: true, transports: table.String(),
-		settings: map[string]any{"delivery.own_networks": []string{"127.0.0.0/8"}, "delivery.out_port": r.port, "delivery.resolver": []string{r.dns.addr()}, "filter.ask.resolver": []string{r.dns.addr()},
-			"relay.plans.free.messages": limit, "relay.plans.free.messages_unknown": limit, "relay.trust.burst_least": 1_000_000}}
+		settings: map[string]any{"delivery.own_networks": []string{"127.0.0.0/8"}, "delivery.outbound_port": r.port, "delivery.resolver": []string{r.dns.addr()}, "filter.lookups.resolver": []string{r.dns.addr()},
+			"relay.plans.free.messages": limit, "relay.plans.free.messages_unknown": limit, "relay.reputation.burst_min_recipients": 1_000_000}}
 }
 
 // send relays n messages through srv and returns the time until all messages for live domains have arrived.

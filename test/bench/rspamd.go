@@ -178,7 +178,7 @@ func compareWithRspamd(ctx context.Context, b *bench) error {
 	defer cleanup()
 	a.setup.hold = true
 	servers := func() []server {
-		nameServer := a.setup.settings["filter.ask.resolver"].([]string)[0]
+		nameServer := a.setup.settings["filter.lookups.resolver"].([]string)[0]
 		return []server{&postfixWithRspamd{postfix: newPostfix(b), nameServer: nameServer, needsCgroup: true}, newBsmtpd(b)}
 	}
 	rate := measurement{Name: "accept and filter 4 KiB, 64 sessions; Postfix with Rspamd", Unit: "messages/s"}

@@ -80,7 +80,7 @@ func (s *mailStore) fill(ctx context.Context) error {
 	}
 	s.config = serverConfig{route: route, connections: 4, settings: map[string]any{"node.provider_domains": []string{providerDomain}}}
 	if s.b.quick { // a short log, so that little mail is enough to truncate it
-		s.config.settings["node.raft.keep_bytes"], s.config.settings["node.raft.snapshot_bytes"] = "8MiB", "4MiB"
+		s.config.settings["node.raft.retention_bytes"], s.config.settings["node.raft.snapshot_bytes"] = "8MiB", "4MiB"
 	}
 	s.cluster.initialNodes = 1
 	if err := s.cluster.start(ctx, s.config); err != nil {

@@ -47,7 +47,7 @@ func sweep(ctx context.Context, b *bench) error {
 // measureSweep restarts the server with a short sweep interval and measures the sweep that follows.
 func (b *bench) measureSweep(ctx context.Context, srv *populatedServer, name string, extra map[string]any, want target) error {
 	srv.stop()
-	settings := map[string]any{"spool.sweep": "1m"}
+	settings := map[string]any{"spool.sweep_interval": "1m"}
 	maps.Copy(settings, extra)
 	if err := srv.writeConfig(serverConfig{settings: settings}); err != nil {
 		return err
@@ -62,7 +62,7 @@ func (b *bench) measureSweep(ctx context.Context, srv *populatedServer, name str
 		return err
 	}
 	// Restore the default interval, so that no second sweep starts during the measurement.
-	settings["spool.sweep"] = "4h"
+	settings["spool.sweep_interval"] = "4h"
 	if err := srv.writeConfig(serverConfig{settings: settings}); err != nil {
 		return err
 	}

@@ -221,7 +221,7 @@ func (c *chroot) serve(settings ...string) (p *harness.Process, smtp string) {
 	}
 	line := unit["ExecStart"]
 	for _, s := range append([]string{"smtpd.listen=127.0.0.1:0", "relay.listen=127.0.0.1:0", "api.address=", "login.radius.listen=",
-		"delivery.resolver=127.0.0.1:1", "filter.ask.resolver=127.0.0.1:1"}, settings...) { // earlier releases need the old name
+		"delivery.resolver=127.0.0.1:1", "filter.lookups.resolver=127.0.0.1:1"}, settings...) {
 		line += " --set " + s
 	}
 	userSpec := fmt.Sprintf("--userspec=%s:%s", unit["User"], unit["Group"])

@@ -60,6 +60,9 @@ var (
 	link        = regexp.MustCompile(`\]\(([^:)#\s]*)(?:#([^)]*))?\)`)
 	heading     = regexp.MustCompile(`(?m)^#+ (.*)`)
 	punctuation = regexp.MustCompile(`[^\w -]`)
+
+	removedNames = regexp.MustCompile(`(?m)^\| Removed .*\| Replacement \|\n(?:\|.*\n)+`)
+	leadingCells = regexp.MustCompile(`(?m)^\|.*\| `)
 )
 
 // Blocks returns the fenced code blocks of a page in order.
@@ -94,12 +97,14 @@ func spans(page string) (blocks []Block) {
 	return blocks
 }
 
-// Code returns the code blocks and inline code of all pages below root.
+// Code returns the code blocks and inline code of all pages below root. Of a table of removed names, it returns only
+// the last column, which has their replacements.
 func Code(t testing.TB, root string) (blocks []Block) {
 	t.Helper()
 	pages := Pages(t, root)
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
-		for _, b := range append(Blocks(pages[name]), spans(pages[name])...) {
+		page := removedNames.ReplaceAllStringFunc(pages[name], func(table string) string { return blank(leadingCells, table) })
+		for _, b := range append(Blocks(page), spans(page)...) {
 			b.Page = name
 			blocks = append(blocks, b)
 		}

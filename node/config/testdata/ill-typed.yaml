@@ -8,7 +8,7 @@ node:
   log: debug
   store:
 spool:
-  retry: soon
+  retry_interval: soon
   sweep_interval: -4h
   outbound_queue_lifetime: 1e9d
 quota:

@@ -68,9 +68,6 @@ func (r *run) newPlan(ctx context.Context, in *config.Inheritance) (*plan, error
 
 // render applies --set to the plan's values, and derives its text and configuration from them.
 func (r *run) render(p *plan) error {
-	for key := range r.overrides { // --set also takes precedence if it uses an old name
-		delete(p.values, config.CurrentPath(key))
-	}
 	maps.Copy(p.values, r.overrides)
 	settings, err := config.Generate(p.values)
 	if err != nil {

@@ -325,7 +325,8 @@ func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 		t.Error("staff could log in to the new node without a second factor")
 	}
 	r.warnOfDifferences(c, &in)
-	if w := r.result.Warnings; len(w) != 2 || !strings.HasSuffix(w[0], ": node.encryption.key_file, delivery.smarthost") || !strings.Contains(w[1], "unencrypted") {
+	const notCopied = ": node.encryption.key_file, delivery.smarthost, node.encryption.key_command, spool.of_a_later_version"
+	if w := r.result.Warnings; len(w) != 2 || !strings.HasSuffix(w[0], notCopied) || !strings.Contains(w[1], "unencrypted") {
 		t.Errorf("warnings: %q", w)
 	}
 }
