@@ -23,21 +23,21 @@ const (
 
 func (c *chroot) buildConffileDeb() string { return c.buildReleaseDeb(conffileRelease, "v0.9.0") }
 
-// buildReleaseDeb builds the package of an earlier release. Below the long tier it has the current program and no
-// manual, to save time.
+// buildReleaseDeb builds the package of an earlier release. To save time, it has the current program and no manual,
+// except for the previous release in the long tier.
 func (c *chroot) buildReleaseDeb(commit, version string) string {
 	c.t.Helper()
 	sources, program := c.t.TempDir(), harness.Program(c.t)
 	args := []string{"-C", "../..", "archive", "--output", sources + "/sources.tar", commit}
-	long := tier.Pick(false, false, true)
-	if !long {
+	isComplete := commit == previousRelease && tier.Pick(false, false, true)
+	if !isComplete {
 		args = append(args, "Makefile", "deploy")
 	}
 	if out, err := exec.Command("git", args...).CombinedOutput(); err != nil {
 		c.t.Skipf("the sources of older releases are not here: %s", out)
 	}
 	mustRun(c.t, sources, "tar", "-xf", "sources.tar")
-	if long {
+	if isComplete {
 		var err error
 		if program, err = harness.Build(sources, filepath.Join(sources, "bsmtpd"), "-ldflags=-w"); err != nil {
 			c.t.Fatal(err)

@@ -16,8 +16,6 @@ type server struct {
 	ip    string
 	smtp  string // the address of the MX listener
 	build build
-
-	willDowngrade bool // turns off the defaults that prevent a downgrade
 }
 
 func newServer(t testing.TB, number int) *server {
@@ -26,8 +24,9 @@ func newServer(t testing.TB, number int) *server {
 	s := &server{Server: harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"node.name": name, "node.hostname": name + ".provider.example", "node.cluster.listen": harness.FreeAddr(t, ip),
 		"smtpd.listen": []string{smtp}, "smtpd.max_per_address": 1000, "api.address": harness.FreeAddr(t, ip), "login.radius.listen": "",
-		"delivery.connect_timeout": "2s", "spool.retry": "1s",
-		"node.raft.apply_timeout": nil, // the default, so that a stalled commit becomes a visible 451
+		"delivery.connect_timeout": "2s", "spool.retry_interval": "1s",
+		"filter.lookups.resolver": []string{"127.0.0.1:1"}, // no DNS queries about senders
+		"node.raft.apply_timeout": nil,                     // the default, so that a stalled commit becomes a visible 451
 	})), ip: ip, smtp: smtp}
 	s.Ready, s.ExpectFaults = s.Readyz, true
 	s.useBuild(buildCurrent)
@@ -38,15 +37,6 @@ func newServer(t testing.TB, number int) *server {
 func (s *server) useBuild(build build) {
 	s.T.Helper()
 	s.build, s.Program = build, build.binary(s.T)
-	var resolver any = []string{"127.0.0.1:1"} // no DNS queries about senders
-	if build == buildProtocol1 {
-		resolver = nil // this build has no filter settings
-	}
-	var outageNotice any
-	if s.willDowngrade && build == buildCurrent {
-		outageNotice = "0s"
-	}
-	s.Set(harness.Settings{"filter.ask.resolver": resolver, "spool.outage_notice": outageNotice})
 }
 
 // expectStartFailure starts the server, checks that it exits with an error, and returns its last error message.
@@ -86,18 +76,36 @@ func newTestClusterWith(t testing.TB, count int, build build, configure func(*se
 		if configure != nil {
 			configure(s)
 		}
-		if i == 0 {
-			if s.Settings["node.cluster.listen"] != nil {
-				s.InitCluster()
-			}
-			s.Start()
-		} else {
-			s.Start("--join", tc[0].PeerAddr(), "--token", tc[0].JoinToken())
-		}
 		tc = append(tc, s)
-		tc.waitHealthy(t)
 	}
+	tc.create(t)
 	return tc
+}
+
+// create starts the nodes with empty data directories, and joins them to one cluster.
+func (tc testCluster) create(t testing.TB) {
+	t.Helper()
+	if tc[0].Settings["node.cluster.listen"] != nil {
+		tc[0].InitCluster()
+	}
+	tc[0].Start()
+	tc[:1].waitHealthy(t)
+	for i, s := range tc[1:] {
+		s.Start("--join", tc[0].PeerAddr(), "--token", tc[0].JoinToken())
+		tc[:i+2].waitHealthy(t)
+	}
+}
+
+// startAll starts the stopped nodes together, because none becomes ready without a quorum.
+func (tc testCluster) startAll(t testing.TB) {
+	t.Helper()
+	for _, s := range tc {
+		s.Launch()
+	}
+	for _, s := range tc {
+		s.Start()
+	}
+	tc.waitHealthy(t)
 }
 
 // waitHealthy waits until every node reports that all members are voters, caught up and ready.
@@ -212,6 +220,12 @@ func (tc testCluster) addCustomer(t testing.TB, route string) {
 			t.Fatal(err)
 		}
 	}
+}
+
+// suspend suspends delivery to jansen.
+func (tc testCluster) suspend(t *testing.T) {
+	t.Helper()
+	must(t, tc[0].API.Suspend(t.Context(), wire.Suspension{Scope: "account/jansen", Reason: "later"}))
 }
 
 // waitApplied waits until every node has applied the log entries that the first node has applied.

@@ -45,7 +45,7 @@ func (s *server) addPopulatedCustomer(t *testing.T) {
 		_, err = s.API.SetDomainFilter(ctx, "devries.example", wire.Filters{"spam": spam, "certain-spam": spam, "greylist": "off", "recipients": "off"})
 		step("set the filter", err)
 		for i := range 3 {
-			s.mustAccept("info@devries.example", spamMessage+strings.Repeat("All work and no play.\r\n", 1+i*3000))
+			s.mustAccept("info@devries.example", spamMessage+strings.Repeat("All work and no play.\r\n", 1+i*100))
 		}
 	}
 	s.CLI("relay", "server", "add", "devries", "127.0.1.78")
@@ -67,6 +67,9 @@ func (s *server) addPopulatedCustomer(t *testing.T) {
 	if after := s.classify(t); after == before {
 		t.Fatalf("it has learned nothing: %s", after)
 	}
+	if data := s.dumpCustomerData(t); len(data) != 27 {
+		t.Fatalf("want 3 messages in each of 3 queues, 9 history records and 9 other lines, got\n%s", strings.Join(data, "\n"))
+	}
 }
 
 // trainingMessage is a message that the classifier does not consider spam until it is trained on it.
@@ -84,7 +87,7 @@ func (s *server) classify(t *testing.T) string {
 		for _, stage := range result.Stages {
 			if stage.Name == "words" {
 				findings, _, _ := strings.Cut(fmt.Sprint(stage.Found), ", words: '")
-				// The older build words the same two findings differently.
+				// Protocol version 13 words the same two findings differently.
 				return strings.NewReplacer("similar to a message trained", "like a message that was taught", "match mail trained", "of what was taught").Replace(findings)
 			}
 		}
@@ -93,32 +96,47 @@ func (s *server) classify(t *testing.T) string {
 	return ""
 }
 
-// dumpCustomerData describes the data of devries: queued and quarantined messages with their bodies, history, list
-// entries, classifier training, sending servers, forwards and the DKIM key.
-func (s *server) dumpCustomerData(t *testing.T) string {
+// dumpAccount describes what every release stores about devries: the account, its domain and its messages.
+func (s *server) dumpAccount(t *testing.T) []string {
 	t.Helper()
-	var out []string
+	a, err := s.API.Account(t.Context(), "devries")
+	must(t, err)
+	out := []string{fmt.Sprintf("account: %s %s %s", a.Login, a.Route, a.Created.UTC())}
+	for _, d := range a.Domains {
+		out = append(out, fmt.Sprintf("domain: %s %s", d.Name, d.Created.UTC()))
+	}
+	return slices.Concat(out, s.dumpQueue(t, "account/devries"), s.dumpQueue(t, "mailbox/devries"))
+}
+
+func (s *server) dumpQueue(t *testing.T, queue string) (out []string) {
+	t.Helper()
+	for m, err := range s.API.Messages(t.Context(), wire.Filter{Queue: queue}, client.Page{}) {
+		must(t, err)
+		out = append(out, fmt.Sprintf("%s: %s %d %s %s %s", queue, m.QueueID, m.ArrivalTime, m.Sender, m.Recipients[0].Address, s.bodySummary(t, m.QueueID)))
+	}
+	return out
+}
+
+func (s *server) bodySummary(t *testing.T, id string) string {
+	t.Helper()
+	var b bytes.Buffer
+	must(t, s.API.Body(t.Context(), &b, id, false))
+	return fmt.Sprintf("%d bytes, %x", b.Len(), sha256.Sum256(b.Bytes()))
+}
+
+// dumpCustomerData is like dumpAccount, and adds outbound and quarantined messages, history, list entries, classifier
+// training, sending servers, forwards and the DKIM key. The fixtures in testdata contain its lines.
+func (s *server) dumpCustomerData(t *testing.T) []string {
+	t.Helper()
+	out := append(s.dumpAccount(t), s.dumpQueue(t, "out/"+heldDomain)...)
 	add := func(err error, format string, args ...any) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		out = append(out, fmt.Sprintf(format, args...))
 	}
-	bodySummary := func(id string) string {
-		var b bytes.Buffer
-		if err := s.API.Body(t.Context(), &b, id, false); err != nil {
-			t.Fatal(err)
-		}
-		return fmt.Sprintf("%d bytes, %x", b.Len(), sha256.Sum256(b.Bytes()))
-	}
-	for _, queue := range []string{"account/devries", "out/" + heldDomain} {
-		for m, err := range s.API.Messages(t.Context(), wire.Filter{Queue: queue}, client.Page{}) {
-			add(err, "queued: %s %s %s", m.QueueID, m.Sender, bodySummary(m.QueueID))
-		}
-	}
 	for m, err := range s.API.Quarantine(t.Context(), wire.Filter{Account: "devries"}, client.Page{}) {
-		add(err, "quarantined: %s %s %.1f %s %s %s", m.QueueID, m.Verdict, m.Score, m.Reason, m.Expires, bodySummary(m.QueueID))
+		must(t, err)
+		add(nil, "quarantined: %s %s %.1f %s %s %s", m.QueueID, m.Verdict, m.Score, m.Reason, m.Expires.UTC(), s.bodySummary(t, m.QueueID))
 	}
 	for h, err := range s.API.History(t.Context(), wire.HistoryFilter{Account: "devries"}, client.Page{}) {
 		add(err, "history: %s %s %s %s", h.ID, h.Verdict, h.State, h.Reason)
@@ -126,18 +144,20 @@ func (s *server) dumpCustomerData(t *testing.T) string {
 	for e, err := range s.API.Entries(t.Context(), client.ListFilter{Account: "devries"}) {
 		add(err, "list: %s %s", e.List, e.Whom)
 	}
-	if len(out) != 19 {
-		t.Errorf("want 3 messages in each of 3 queues, 9 history records and a list entry, got\n%s", strings.Join(out, "\n"))
+	for r, err := range s.API.RelayServers(t.Context(), "devries", client.Page{}) {
+		add(err, "sending server: %s %s %s", r.Server, r.Added.UTC(), r.By)
+		if r.Trust != nil && r.Trust.By != "" {
+			add(nil, "reputation: %s %s %s %s", r.Server, r.Trust.Status, r.Trust.By, r.Trust.Why)
+		}
 	}
-	out = append(out, s.CLI("relay", "server", "list", "devries", "-o", "json"))
 	for f, err := range s.API.Forwards(t.Context(), "devries", client.Page{}) {
-		add(err, "forward: %s %s %t %s %s", f.From, f.To, f.Keep, f.Added, f.By)
+		add(err, "forward: %s %s %t %s %s", f.From, f.To, f.Keep, f.Added.UTC(), f.By)
 	}
 	key := dkimKey.FindString(s.Try("dkim", "show", "devries.example").Output())
 	if key == "" {
 		t.Error("devries has no DKIM key")
 	}
-	out = append(out, key, "taught: "+s.classify(t))
+	out = append(out, "DKIM key: "+key, "taught: "+s.classify(t))
 	slices.Sort(out)
-	return strings.Join(out, "\n")
+	return out
 }

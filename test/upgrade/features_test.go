@@ -42,18 +42,21 @@ type features struct {
 	mirrored []int // numbers of the messages with a MailMirror copy
 }
 
-// newFeatures starts three nodes with the customers jansen (relay, forward), bakker (MailMirror) and visser (filter),
-// and a rule that holds invoices.
-func newFeatures(t *testing.T, build build) *features { return newFeaturesWith(t, 3, build, nil) }
-
-// newFeaturesWith is like newFeatures, for any number of nodes and with additional settings.
-func newFeaturesWith(t *testing.T, nodes int, build build, settings harness.Settings) *features {
+// newFeatures starts nodes of the previous release with additional settings, and calls addFeatures.
+func newFeatures(t *testing.T, nodes int, settings harness.Settings) *features {
 	l := newLedger()
 	sink := l.startSink(t)
-	tc := newTestClusterWith(t, nodes, build, func(s *server) {
+	tc := newTestClusterWith(t, nodes, buildPrevious, func(s *server) {
 		s.enableFeatures(sink)
 		s.Set(settings)
 	})
+	tc.addCustomer(t, sink)
+	return addFeatures(t, tc, l, sink)
+}
+
+// addFeatures gives jansen a sending server and a forward. It adds the customers bakker (MailMirror) and visser
+// (filter), and a rule that holds invoices.
+func addFeatures(t *testing.T, tc testCluster, l *ledger, sink string) *features {
 	s := tc[0]
 	s.AddAccount(wire.Account{Login: "bakker", Route: sink})
 	if _, err := s.API.SetMirror(t.Context(), "bakker.example", wire.SetMirror{Password: password}); err != nil {
@@ -61,7 +64,6 @@ func newFeaturesWith(t *testing.T, nodes int, build build, settings harness.Sett
 	}
 	s.AddAccount(wire.Account{Login: "visser", Route: sink})
 	s.enableFilter(t, "visser")
-	s.AddAccount(wire.Account{Login: "jansen", Route: sink, Quota: 1 << 40})
 	s.CLI("relay", "server", "add", "jansen", relayClient)
 	s.CLI("forward", "add", forwardAddress, "--to", remoteAddress, "--keep")
 	s.CLI("rule", "add", "hold", "--subject", "your invoice", "--reason", "phishing")

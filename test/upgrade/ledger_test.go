@@ -20,11 +20,10 @@ type ledger struct {
 	texts      []string   // the body of each message, by number
 	expected   map[delivery]int
 	arrived    map[delivery]int
-	uncertain  map[delivery]int // number of attempts that timed out, and may have been stored nevertheless
-	rejected   map[int]int      // number of times that the sink has rejected a message, by number
-	untestedOn map[int]int      // by number, the connection of the last rejection if that had accepted nothing
-	violations []string         // errors that audit reports
-	failovers  int              // number of times a sender switched to another node
+	rejected   map[int]int // number of times that the sink has rejected a message, by number
+	untestedOn map[int]int // by number, the connection of the last rejection if that had accepted nothing
+	violations []string    // errors that audit reports
+	failovers  int         // number of times a sender switched to another node
 	maxLatency time.Duration
 }
 
@@ -41,8 +40,7 @@ const (
 )
 
 func newLedger() *ledger {
-	return &ledger{expected: map[delivery]int{}, arrived: map[delivery]int{}, uncertain: map[delivery]int{}, rejected: map[int]int{},
-		untestedOn: map[int]int{}}
+	return &ledger{expected: map[delivery]int{}, arrived: map[delivery]int{}, rejected: map[int]int{}, untestedOn: map[int]int{}}
 }
 
 func (l *ledger) recordViolation(format string, args ...any) {
@@ -204,7 +202,7 @@ func (l *ledger) audit(t testing.TB, tc testCluster) {
 		t.Error(v)
 	}
 	for d, count := range l.arrived {
-		if count < l.expected[d] || count > l.expected[d]+l.uncertain[d] {
+		if count != l.expected[d] {
 			t.Errorf("message %d arrived %d times for %s, want %d", d.number, count, d.to, l.expected[d])
 		}
 	}

@@ -29,9 +29,6 @@ func newMailStore(t *testing.T) *mailStore {
 	return &mailStore{t, rand.NewChaCha8([32]byte{}), map[[sha256.Size]byte]bool{}}
 }
 
-// clone returns a copy that shares the random number generator, for a server that gets other mail from now on.
-func (m *mailStore) clone() *mailStore { return &mailStore{m.t, m.rng, maps.Clone(m.sent)} }
-
 // add sends messages from a few bytes to several chunks.
 func (m *mailStore) add(s *server) {
 	m.t.Helper()
@@ -54,19 +51,19 @@ func (m *mailStore) send(s *server, lineCounts ...int) {
 	}
 }
 
-// truncateLogs sends mail to entry until the nodes have dropped all log entries that they have now. The last 64
-// entries are never dropped.
-func (m *mailStore) truncateLogs(entry *server, nodes ...*server) {
-	m.t.Helper()
+// truncateLogs calls send until the nodes have dropped all log entries that they have now. The last 64 entries are
+// never dropped.
+func truncateLogs(t *testing.T, send func(), nodes ...*server) {
+	t.Helper()
 	newest := map[*server]uint64{}
 	for _, s := range nodes {
 		_, newest[s] = s.logSegments()
 	}
-	harness.Retry(m.t, "the logs are truncated", func() error {
-		m.send(entry, 4000, 1000, 1000, 1000, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1)
+	harness.Retry(t, "the logs are truncated", func() error {
+		send()
 		var errs []error
 		for _, s := range nodes {
-			errs = append(errs, s.API.Snapshot(m.t.Context()))
+			errs = append(errs, s.API.Snapshot(t.Context()))
 			if oldest, _ := s.logSegments(); oldest <= newest[s] {
 				errs = append(errs, fmt.Errorf("the log of %s begins at entry %d", s.Name(), oldest))
 			}

@@ -12,8 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/cluster/machine"
+	"bsmtpd/mail"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
@@ -24,8 +25,7 @@ type mailboxNode struct {
 	pop3, imap string
 }
 
-// enableMailbox enables the POP3 and IMAP listeners, effective at the next start. That start must use the current
-// build.
+// enableMailbox enables the POP3 and IMAP listeners, effective at the next start.
 func (s *server) enableMailbox() mailboxNode {
 	node := mailboxNode{s, harness.FreeAddr(s.T, s.ip), harness.FreeAddr(s.T, s.ip)}
 	s.Args = []string{"--set", "mailbox.pop3.listen=" + node.pop3, "--set", "mailbox.imap.listen=" + node.imap}
@@ -76,25 +76,34 @@ func (node mailboxNode) imapUIDs() (numbers []int) {
 	return numbers
 }
 
+// checkPOP3 checks that POP3 lists every message of an account.
+func (node mailboxNode) checkPOP3(t *testing.T, login mail.Login) {
+	t.Helper()
+	count := 0
+	for _, err := range node.API.Messages(t.Context(), wire.Filter{Account: login}, client.Page{}) {
+		must(t, err)
+		count++
+	}
+	pop := harness.DialPOP3(node.pop3, string(login), password, harness.Timeout)
+	defer pop.Close()
+	if uids := pop.UIDs(); len(uids) != count {
+		t.Errorf("of %d messages, POP3 lists %q: %v", count, uids, pop.Err)
+	}
+}
+
 func (s *server) sendMail(count int) { newLedger().newSender(testCluster{s}).sendN(count) }
 
-// Mail accepted by a release without mailboxes can be fetched once all nodes are upgraded. Its UIDs are the same
-// on every node, after a node dies during QUIT, and in a cluster restored from a backup.
+// UIDs are the same on every node, after a node dies during QUIT, and in a cluster restored from a backup.
 func TestUIDsSurviveNodeLossAndRestore(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	tc := newTestCluster(t, 3, buildProtocol1)
+	var nodes []mailboxNode
+	tc := newTestClusterWith(t, 3, buildCurrent, func(s *server) { nodes = append(nodes, s.enableMailbox()) })
 	tc.addCustomer(t, "127.0.0.1:1")
 	if err := tc[0].API.HoldQueue(t.Context(), "account/jansen", wire.QueueHold{Reason: "fetched with POP3"}); err != nil {
 		t.Fatal(err)
 	}
 	tc[0].sendMail(6)
-	var nodes []mailboxNode
-	for _, s := range tc {
-		nodes = append(nodes, s.enableMailbox())
-		tc.upgrade(t, s, buildCurrent)
-	}
-	tc.waitProtocol(t, machine.ProtocolVersion)
 	tc[0].setPassword(t, "jansen")
 	uids, numbers := nodes[0].pop3UIDs(), nodes[0].imapUIDs()
 	if got := nodes[1].imapUIDs(); !slices.Equal(got, numbers) || len(got) != 7 {

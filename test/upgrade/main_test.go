@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -19,24 +20,28 @@ func TestMain(m *testing.M) { harness.Main(m.Run) }
 type build string
 
 const (
-	buildCurrent    build = "current"
-	buildPrevious   build = "cef093c9" // an upgrade from it defers no mail, and can be rolled back
+	buildCurrent  build = "current"
+	buildPrevious build = "cef093c9" // an upgrade from it defers no mail, and can be rolled back
+
+	// The older releases are compiled only to write their fixtures.
 	buildProtocol24 build = "565044b6" // release 1.1.0
 	buildProtocol23 build = "9f36cb4d" // the last in which an account's routes share one schedule
-	buildProtocol22 build = "d16fd1eb" // the first with backup repositories
+	buildProtocol22 build = "d16fd1eb" // the first with backup repositories and object stores
 	buildProtocol13 build = "b6beae44" // formats 5 and 6; log entries carry no protocol version
-	buildProtocol1  build = "6bf927dd" // the target of "downgrade"
+	buildFormat4    build = "6f0c8b08" // format 4; it has no filter yet
+	buildProtocol1  build = "6bf927dd" // format 3; the first with clusters and backups
+	buildFormat2    build = "fe78a023"
 )
 
-// releases has a function for each release that compiles it on first use.
-var releases = map[build]func() (string, error){
-	buildPrevious:   sync.OnceValues(buildPrevious.compile),
-	buildProtocol24: sync.OnceValues(buildProtocol24.compile),
-	buildProtocol23: sync.OnceValues(buildProtocol23.compile),
-	buildProtocol22: sync.OnceValues(buildProtocol22.compile),
-	buildProtocol13: sync.OnceValues(buildProtocol13.compile),
-	buildProtocol1:  sync.OnceValues(buildProtocol1.compile),
+// releases lists the releases, oldest first.
+var releases = []build{buildFormat2, buildProtocol1, buildFormat4, buildProtocol13, buildProtocol22, buildProtocol23, buildProtocol24, buildPrevious}
+
+func (b build) isAtLeast(release build) bool {
+	return slices.Index(releases, b) >= slices.Index(releases, release)
 }
+
+// compiled has a function for each release in use, which compiles it once.
+var compiled sync.Map
 
 // errNoHistory means that this checkout lacks the Git history needed to build earlier releases.
 var errNoHistory = errors.New("the sources of older releases are not here")
@@ -47,7 +52,8 @@ func (b build) binary(t testing.TB) string {
 	if b == buildCurrent {
 		return harness.Program(t)
 	}
-	bin, err := releases[b]()
+	compile, _ := compiled.LoadOrStore(b, sync.OnceValues(b.compile))
+	bin, err := compile.(func() (string, error))()
 	if errors.Is(err, errNoHistory) {
 		t.Skip(err)
 	}

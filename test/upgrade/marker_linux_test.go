@@ -13,14 +13,14 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// startWithStores starts a release with an object store and a backup in a bucket.
-func startWithStores(t *testing.T, store *s3server.Server, bucket string, release build) (*harness.Server, harness.Settings) {
+// startWithStores starts the previous release with an object store and a backup in a bucket.
+func startWithStores(t *testing.T, store *s3server.Server, bucket string) (*harness.Server, harness.Settings) {
 	settings := harness.Isolated().With(store.ObjectSettings("mail")).With(harness.Settings{
 		"objects.bucket": bucket, "backup.repo": "s3://" + bucket + "/repo", "backup.interval": "0s",
 		"backup.s3.endpoint": store.Endpoint, "backup.s3.access_key": s3server.AccessKey, "backup.s3.secret_key": s3server.SecretKey,
 	})
 	s := harness.NewServer(t, settings)
-	s.Program = release.binary(t)
+	s.Program = buildPrevious.binary(t)
 	s.Start()
 	s.CLI("objects", "enable")
 	s.CLI("backup", "create")
@@ -45,19 +45,18 @@ func TestCloneOfAnIdleServerDeletesNothing(t *testing.T) {
 	t.Parallel()
 	store := s3server.Start(t)
 	for i, c := range []struct {
-		first, production, clone build
-		finalize                 bool // after the copy
+		production, clone build
+		finalize          bool // after the copy
 	}{
-		{buildProtocol23, buildProtocol23, buildCurrent, false}, // this owner answers no challenge
-		{buildPrevious, buildPrevious, buildCurrent, false},
-		{buildPrevious, buildCurrent, buildPrevious, false},
-		{buildPrevious, buildCurrent, buildPrevious, true},
+		{buildPrevious, buildCurrent, false},
+		{buildCurrent, buildPrevious, false},
+		{buildCurrent, buildPrevious, true},
 	} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			t.Parallel()
 			bucket := fmt.Sprint("bucket", i)
 			store.AddVersionedBucket(bucket, true)
-			production, settings := startWithStores(t, store, bucket, c.first)
+			production, settings := startWithStores(t, store, bucket)
 			restartWith(t, production, c.production)
 			useStores(t, production)
 			time.Sleep(time.Duration(tier.Pick(0, 0, 6)) * ownership.Interval)
@@ -80,42 +79,6 @@ func TestCloneOfAnIdleServerDeletesNothing(t *testing.T) {
 			}
 			useStores(t, production)
 			expectContains(t, production.CLI("backup", "prune", "--keep-last", "1"), "deleted 2 backups")
-		})
-	}
-}
-
-func waitForWarning(t *testing.T, s *harness.Server, text string) {
-	t.Helper()
-	harness.Until(t, "the status says: "+text, func() bool {
-		return strings.Contains(strings.Join(strings.Fields(s.Try("status").Output()), " "), text)
-	})
-}
-
-func TestUpgradeRecoversFromTheVersionLimit(t *testing.T) {
-	tier.Long(t) // the old release cannot record its shutdown, so the next start waits
-	t.Parallel()
-	store := s3server.Start(t, "MINIO_API_OBJECT_MAX_VERSIONS=5")
-	for bucket, locked := range map[string]bool{"versioned": false, "locked": true} {
-		t.Run(bucket, func(t *testing.T) {
-			t.Parallel()
-			store.AddVersionedBucket(bucket, locked)
-			s, _ := startWithStores(t, store, bucket, buildProtocol23)
-			s.ExpectFaults = true
-			harness.Until(t, "the repository is at the limit", func() bool { return s.Try("backup", "create").Err() != nil })
-			harness.Until(t, "the object store is at the limit", func() bool { return s.Try("objects", "compact").Err() != nil })
-			restartWith(t, s, buildCurrent)
-			s.CLI("backup", "create")
-			if locked {
-				expectContains(t, s.Try("backup", "prune", "--keep-last", "1").Stderr, "bsmtpd cluster adopt")
-				waitForWarning(t, s, "nothing is deleted")
-				s.CLI("cluster", "adopt")
-			}
-			for range 6 {
-				useStores(t, s)
-			}
-			s.CLI("backup", "prune", "--keep-last", "1")
-			s.CLI("backup", "verify")
-			s.CLI("objects", "disable")
 		})
 	}
 }

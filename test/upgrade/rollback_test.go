@@ -3,6 +3,7 @@ package upgrade
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -68,7 +69,7 @@ func (c rollbackCase) start(t *testing.T) *rollbackTest {
 	if c.objects {
 		settings = settings.With(s3server.Start(t).ObjectSettings("mail"))
 	}
-	f := newFeaturesWith(t, c.nodes, buildPrevious, settings)
+	f := newFeatures(t, c.nodes, settings)
 	s := f.testCluster[0]
 	if c.objects {
 		s.CLI("objects", "enable")
@@ -92,8 +93,8 @@ func (r *rollbackTest) run(t *testing.T) {
 		tc.rollOut(t, b, func(s *server) { s.verifyDataDir(t, buildPrevious) })
 		backup = r.work(t)
 		tc.waitProtocol(t, machine.PreviousProtocol)
-		if got := s.dumpCustomerData(t); got != customerData {
-			t.Errorf("at first there was\n%s\nand with build %s there is\n%s", customerData, b, got)
+		if got := s.dumpCustomerData(t); !slices.Equal(got, customerData) {
+			t.Errorf("at first there was\n%q\nand with build %s there is\n%q", customerData, b, got)
 		}
 		return backup
 	}
@@ -124,7 +125,7 @@ func (r *rollbackTest) run(t *testing.T) {
 		t.Errorf("the group's member has %d of 5 messages", n)
 	}
 	tc.stopAndCompare(t)
-	s.expectRefusal(t, buildPrevious, backup, r.repo)
+	s.expectRefusal(t, backup, r.repo)
 }
 
 // work accepts, queues and delivers mail, and makes a backup in the repository and in the file that it returns.
@@ -237,15 +238,17 @@ func (s *server) rollbackWindowEnd(t *testing.T) time.Time {
 	return status.Rollback.Until
 }
 
+// moveTo returns the command that moves an account to the cluster of a node.
+func moveTo(to *server, login string) []string {
+	tokenFile := filepath.Join(to.Data, "api-token")
+	return []string{"account", "move", login, "--to", "http://" + to.Addr("api.address"), "--to-token-file", tokenFile}
+}
+
 // In the rollback window, accounts move to and from the previous release, but not to or from a finalized cluster.
 func TestMovesInTheRollbackWindow(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	start := func(b build) *server { return newTestCluster(t, 1, b)[0] }
-	moveTo := func(to *server, login string) []string {
-		tokenFile := filepath.Join(to.Data, "api-token")
-		return []string{"account", "move", login, "--to", "http://" + to.Addr("api.address"), "--to-token-file", tokenFile}
-	}
 	old, upgraded, fresh := start(buildPrevious), start(buildPrevious), start(buildCurrent)
 	testCluster{upgraded}.upgrade(t, upgraded, buildCurrent)
 	old.CLI("account", "add", "jansen")

@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"slices"
 	"testing"
 
 	"bsmtpd/cluster/machine"
@@ -13,7 +14,7 @@ import (
 func TestRollingUpgradeFromPreviousRelease(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	f := newFeatures(t, buildPrevious)
+	f := newFeatures(t, 3, nil)
 	tc := f.testCluster
 	tc[0].CLI("events", "--all", "--on")
 	tc[0].addPopulatedCustomer(t)
@@ -47,8 +48,8 @@ func TestRollingUpgradeFromPreviousRelease(t *testing.T) {
 	f.ledger.waitArrived(t)
 
 	for _, s := range tc {
-		if after := s.dumpCustomerData(t); after != before {
-			t.Errorf("before the upgrade there was\n%s\nand on %s there is\n%s", before, s.Name(), after)
+		if after := s.dumpCustomerData(t); !slices.Equal(after, before) {
+			t.Errorf("before the upgrade there was\n%q\nand on %s there is\n%q", before, s.Name(), after)
 		}
 	}
 	f.releaseAll(t, tc[2])

@@ -17,10 +17,6 @@ import (
 
 const fromHeader = "From: " + senderAddress + "\r\n"
 
-// commitTimeout is part of the deferral after which a message may have been stored. Releases before d16fd1eb give it
-// now and then after a change of leader, when they lose track of a forwarded batch.
-const commitTimeout = "could not be stored in time"
-
 // startSenders starts count senders that send mail to the cluster until stop is called. Like a real mail server, a
 // sender tries the next node after a refused connection or a 421 reply. Any other deferral is a violation, unless
 // allowDeferral is set.
@@ -95,9 +91,6 @@ func (s *sender) send() {
 		s.nodeIndex++
 		s.ledger.mu.Lock()
 		s.ledger.failovers++
-		if strings.Contains(reply, commitTimeout) {
-			s.ledger.uncertain[delivery{number, customerAddress}]++
-		}
 		s.ledger.mu.Unlock()
 	}
 	if !s.allowDeferral {

@@ -46,11 +46,16 @@ func newSplitCustomer(t *testing.T, s *server, l *ledger) *splitCustomer {
 		sink.ShuttingDown = func() bool { return !c.isRepaired.Load() }
 	})
 	s.AddAccount(wire.Account{Login: "mulder", Route: office})
-	patch := wire.DomainPatch{SetAddressRoutes: []wire.AddressRoute{{Addresses: []string{"bob"}, Route: cloud}}}
-	if _, err := s.API.SetDomain(t.Context(), "mulder.example", patch); err != nil {
-		t.Fatal(err)
-	}
+	s.setSplitRoute(t, cloud)
 	return c
+}
+
+// setSplitRoute sets the route of failingAddress.
+func (s *server) setSplitRoute(t *testing.T, route string) {
+	t.Helper()
+	patch := wire.DomainPatch{SetAddressRoutes: []wire.AddressRoute{{Addresses: []string{"bob"}, Route: route}}}
+	_, err := s.API.SetDomain(t.Context(), "mulder.example", patch)
+	must(t, err)
 }
 
 // send queues a backlog, and waits until the mail for workingAddress is delivered and the rest is deferred.

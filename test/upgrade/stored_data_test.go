@@ -1,122 +1,160 @@
 package upgrade
 
 import (
-	"fmt"
-	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
-// The current build reads every byte of a release's data directory, backup file and backup repository, and accepts
-// mail as soon as it is ready. The release then refuses the upgraded directory and its backups.
+// The current build opens the data directories, object store, backup file and backup repository of each release. It has
+// the same customer data as the release, delivers every message once and unchanged, and accepts new mail.
 func TestDataAndBackupsOfReleasesOpenWhole(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	// A standalone server has no member record. In a cluster of one node, that record still has the old protocol
-	// version when the current build starts.
-	for _, c := range []storedDataCase{
-		{buildProtocol13, false, false}, {buildProtocol13, true, true},
-		{buildProtocol22, false, true}, {buildProtocol22, true, false},
-		{buildProtocol23, true, true},
-		{buildProtocol24, false, false},
-		{buildPrevious, false, true},
-	} {
-		t.Run(fmt.Sprintf("%s,encrypted=%t,standalone=%t", c.old, c.encrypted, c.standalone), func(t *testing.T) {
+	for _, f := range fixtures {
+		t.Run(f.name(), func(t *testing.T) {
 			t.Parallel()
-			c.run(t)
+			d := f.load(t)
+			if f.backups {
+				d.checkRestore(t, "cluster", "restore", d.path(backupFile))
+			}
+			if f.hasRepository() {
+				d.checkRestore(t, "backup", "restore", "--repo", d.path(repositoryDir))
+			}
+			d.checkUpgrade(t)
 		})
 	}
 }
 
-type storedDataCase struct {
-	old                   build
-	encrypted, standalone bool
+// checkRestore restores a backup of the release, and checks its contents.
+func (d *storedData) checkRestore(t *testing.T, command ...string) {
+	t.Helper()
+	r := d.newReceiver(t, d.Messages[:d.BackedUp])
+	s := newServer(t, 1)
+	d.configure(s, r.sink)
+	s.Set(harness.Settings{"node.cluster.listen": nil})
+	s.CLI(append(command, "--config", s.Config)...)
+	s.startAndSend(r.ledger)
+	d.checkCustomerData(t, s)
+	r.resumeDelivery(t, s)
+	r.audit(t, testCluster{s})
+	s.Stop()
+	s.verifyDataDir(t, buildCurrent)
 }
 
-func (c storedDataCase) run(t *testing.T) {
-	dir := t.TempDir()
-	key, file, repo := filepath.Join(dir, "key"), filepath.Join(dir, "old.backup"), filepath.Join(dir, "repo")
-	create := func(build build) *server {
-		s := newServer(t, 1)
-		s.useBuild(build)
-		s.enableFeatures("127.0.0.1:1")
-		s.Set(shortLog)
-		if c.encrypted {
-			s.Set(harness.Settings{"node.encryption.key_file": key})
-		}
-		if c.standalone {
-			s.Set(harness.Settings{"node.cluster.listen": nil})
-		}
-		return s
+// checkUpgrade starts the current build on the data directories, and checks their contents.
+func (d *storedData) checkUpgrade(t *testing.T) {
+	t.Helper()
+	r := d.newReceiver(t, d.Messages)
+	tc := d.newCluster(t, buildCurrent, r.sink)
+	s := tc[0]
+	mailboxes := s.enableMailbox()
+	s.verifyDataDir(t, buildCurrent)
+	if len(tc) == 1 {
+		s.startAndSend(r.ledger)
+	} else {
+		tc.startAll(t)
 	}
-	if c.encrypted {
-		harness.MustRun(t, c.old.binary(t), "key", "new", key)
+	if d.release == buildPrevious {
+		d.crashAndRollBack(t, tc, r.ledger)
 	}
-	s := create(c.old)
-	if !c.standalone {
-		s.InitCluster()
+	tc.waitProtocol(t, machine.ProtocolVersion)
+	for _, s := range tc {
+		r.newSender(testCluster{s}).sendN(1)
 	}
-	s.Start()
-	testCluster{s}.newSuspendedCustomer(t)
-	s.setPassword(t, "jansen")
-	s.addPopulatedCustomer(t)
-	store := newMailStore(t)
-	store.add(s)
-	store.truncateLogs(s, s)
-	store.add(s) // these bodies stay in the log
-	before := s.dumpCustomerData(t)
+	d.checkCustomerData(t, s) // stopAndCompare shows that the other nodes have the same
+	if !d.hasFeatures() {
+		s.setPassword(t, "devries")
+		mailboxes.checkPOP3(t, "devries")
+	}
+	if d.hasRepository() {
+		d.checkRepository(t, s)
+	}
+	r.resumeDelivery(t, s)
+	r.audit(t, tc)
+	tc.stopAndCompare(t)
+}
 
-	// check starts a server with the current build, and returns its mail, which includes one new message.
-	check := func(s *server, store *mailStore) *mailStore {
-		t.Helper()
-		store = store.clone()
-		s.startReady()
-		store.send(s, 10)
-		store.check(s)
-		if after := s.dumpCustomerData(t); after != before {
-			t.Errorf("release %s had\n%s\nand now there is\n%s", c.old, before, after)
-		}
-		if _, err := s.apiClient("").LogIn(t.Context(), wire.LogIn{Name: "jansen", Password: password}); err != nil {
-			t.Error(err)
-		}
-		return store
-	}
-	checkRestored := func(store *mailStore, command ...string) {
-		t.Helper()
-		restored := create(buildCurrent)
-		restored.CLI(append(command, "--config", restored.Config)...)
-		check(restored, store)
-		restored.Stop()
-		restored.verifyDataDir(t, buildCurrent)
-	}
-	s.CLI("cluster", "backup", file)
-	checkRestored(store, "cluster", "restore", file)
-	if c.old != buildProtocol13 {
-		s.CLI("backup", "create", "--repo", repo)
-		checkRestored(store, "backup", "restore", "--repo", repo)
-	}
-
-	store.send(s, 1, 40, 40) // the state store has not flushed these, so they exist only in the log
-	s.Kill()
-	s.useBuild(buildCurrent)
-	store = check(s, store)
-	if c.old == buildPrevious { // neither build's crash prevents a rollback
-		for _, b := range []build{buildPrevious, buildCurrent} {
+// crashAndRollBack checks that neither build's crash prevents a rollback, and then finalizes the upgrade.
+func (d *storedData) crashAndRollBack(t *testing.T, tc testCluster, l *ledger) {
+	t.Helper()
+	for _, b := range []build{buildPrevious, buildCurrent} {
+		l.newSender(tc).sendN(1)
+		for _, s := range tc {
 			s.Kill()
 			s.useBuild(b)
-			store = check(s, store)
 		}
-		s.CLI("cluster", "finalize")
+		tc.startAll(t)
+		d.checkCustomerData(t, tc[0])
 	}
-	file = filepath.Join(dir, "new.backup")
-	s.CLI("cluster", "backup", file)
-	s.CLI("backup", "create", "--repo", repo) // builds on the release's backup, if there is one
-	s.Kill()
-	s.expectRefusal(t, c.old, file, repo)
-	s.verifyDataDir(t, buildCurrent)
+	harness.Retry(t, "the upgrade is finalized", func() error { return tc[0].Try("cluster", "finalize").Err() })
+}
+
+// checkRepository adds a backup that builds on the release's, and restores it.
+func (d *storedData) checkRepository(t *testing.T, s *server) {
+	t.Helper()
+	repo := d.path(repositoryDir)
+	s.CLI("backup", "create", "--repo", repo)
+	if !d.killed && len(d.Peers) == 0 { // otherwise the server first has to prove that it is not a clone
+		expectContains(t, s.CLI("backup", "prune", "--repo", repo, "--keep-last", "1"), "deleted 1 backup")
+	}
 	s.CLI("backup", "verify", "--repo", repo, "--config", s.Config)
-	checkRestored(store, "backup", "restore", "--repo", repo)
+	restored := newServer(t, 1)
+	d.configure(restored, "127.0.0.1:1")
+	restored.CLI("backup", "restore", "--repo", repo, "--config", restored.Config)
+	restored.Start()
+	d.checkCustomerData(t, restored)
+	restored.Stop()
+}
+
+// checkCustomerData checks that s has the data of devries that the release had.
+func (d *storedData) checkCustomerData(t *testing.T, s *server) {
+	t.Helper()
+	want := slices.DeleteFunc(slices.Clone(d.CustomerData), d.mayHaveExpired)
+	got := slices.DeleteFunc(d.dump(t, s), d.mayHaveExpired)
+	if !slices.Equal(got, want) {
+		t.Errorf("release %s had\n%s\nand %s has\n%s", d.release, strings.Join(want, "\n"), s.Name(), strings.Join(got, "\n"))
+	}
+	if !d.hasFeatures() {
+		return
+	}
+	if _, err := s.apiClient("").LogIn(t.Context(), wire.LogIn{Name: "devries", Password: password}); err != nil {
+		t.Error(err)
+	}
+}
+
+// receiver is the server of the customers jansen and mulder, with a ledger that expects the stored messages.
+type receiver struct {
+	*ledger
+	sink     string
+	hasSplit bool // mulder exists
+}
+
+func (d *storedData) newReceiver(t *testing.T, messages []storedMessage) *receiver {
+	l := newLedger()
+	for _, m := range messages {
+		number, _ := l.newMessage(fromHeader, m.Lines)
+		if m.To != "" {
+			l.expect(number, m.To)
+		}
+	}
+	return &receiver{ledger: l, sink: l.startSink(t), hasSplit: d.hasSplitCustomer()}
+}
+
+// resumeDelivery routes the stored mail to the sink.
+func (r *receiver) resumeDelivery(t *testing.T, s *server) {
+	t.Helper()
+	if r.hasSplit {
+		s.setSplitRoute(t, r.sink)
+		s.CLI("account", "set", "mulder", "--route", r.sink)
+		s.CLI("delivery", "resume", "account/mulder")
+		s.Try("queue", "retry", "--account", "mulder") // fails if the mail has left already
+	}
+	s.CLI("account", "set", "jansen", "--route", r.sink)
+	s.CLI("delivery", "resume", "account/jansen")
 }

@@ -6,7 +6,6 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/test/harness"
@@ -34,31 +33,13 @@ func (s *server) apiClient(token string) *client.Client {
 	return c
 }
 
-// Users can log in only once all nodes support it. Sessions are then cluster-wide: a session survives the node that
-// created it, and a logout applies on all nodes.
-func TestUserLoginRequiresAllNodesUpgraded(t *testing.T) {
+// Sessions are cluster-wide: a session survives the node that created it, and a logout applies on all nodes.
+func TestSessionsAreClusterWide(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	tc := newTestCluster(t, 3, buildProtocol1)
-	if _, err := tc[0].API.AddAccount(t.Context(), wire.Account{Login: "jansen", Route: "127.0.0.1:1"}); err != nil {
-		t.Fatal(err)
-	}
+	tc := newTestCluster(t, 3, buildCurrent)
+	tc.addCustomer(t, "127.0.0.1:1")
 	jansen := wire.LogIn{Name: "jansen", Password: password}
-
-	tc.upgrade(t, tc[0], buildCurrent)
-	_, err := tc[0].API.PutUser(t.Context(), "marloes", wire.PutUser{Role: "operator", Generate: true})
-	if err == nil {
-		t.Fatal("a user was added before all nodes were upgraded")
-	}
-	expectContains(t, err.Error(), "runs an older build that does not support this change")
-	if _, err = tc[0].apiClient("").LogIn(t.Context(), jansen); mail.KindOf(err) != mail.Unavailable {
-		t.Fatal("it is no matter of waiting:", err)
-	}
-	expectContains(t, err.Error(), "login is unavailable while a cluster node runs an older version; upgrade that node first")
-
-	tc.upgrade(t, tc[1], buildCurrent)
-	tc.upgrade(t, tc[2], buildCurrent)
-	tc.waitProtocol(t, machine.ProtocolVersion)
 	tc[1].setPassword(t, "jansen")
 	marloes, err := tc[2].API.PutUser(t.Context(), "marloes", wire.PutUser{Role: "operator", Generate: true})
 	if err != nil {

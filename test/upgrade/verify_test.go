@@ -21,18 +21,14 @@ type replica struct {
 	Hash    string
 }
 
-// verifyDataDir runs "spool verify" on the data directory with each of the builds, and returns the last one's result.
-func (s *server) verifyDataDir(t *testing.T, builds ...build) (state replica) {
+// verifyDataDir runs "spool verify" of a build on the data directory.
+func (s *server) verifyDataDir(t *testing.T, build build) (state replica) {
 	t.Helper()
-	for _, build := range builds {
-		r := harness.Run(t, "", build.binary(t), "spool", "verify", "--config", s.Config, "-o", "json")
-		if r.Code != 0 {
-			t.Fatalf("%s fails the checks of build %s: %v", s.Name(), build, r.Err())
-		}
-		if err := json.Unmarshal([]byte(r.Stdout), &state); err != nil {
-			t.Fatal(err)
-		}
+	r := harness.Run(t, "", build.binary(t), "spool", "verify", "--config", s.Config, "-o", "json")
+	if r.Code != 0 {
+		t.Fatalf("%s fails the checks of build %s: %v", s.Name(), build, r.Err())
 	}
+	must(t, json.Unmarshal([]byte(r.Stdout), &state))
 	return state
 }
 
@@ -42,10 +38,7 @@ func (s *server) verifyDataDir(t *testing.T, builds ...build) (state replica) {
 func (tc testCluster) stopAndCompare(t *testing.T) {
 	t.Helper()
 	harness.Until(t, "all nodes stop at the same log entry", func() bool {
-		for _, s := range tc {
-			s.Launch()
-		}
-		tc.waitHealthy(t)
+		tc.startAll(t)
 		leader := tc.leader(t)
 		tc.waitApplied(t)
 		for _, s := range tc {
@@ -72,38 +65,32 @@ func (tc testCluster) stopAndCompare(t *testing.T) {
 	})
 }
 
-// expectRefusal checks that an older release refuses the data directory of the stopped node, a backup file and, if
-// it has such backups, a repository. It must change none of them.
-func (s *server) expectRefusal(t *testing.T, old build, file, repo string) {
+// expectRefusal checks that the previous release refuses the data directory of the stopped node, a backup file and a
+// repository. It must change none of them.
+func (s *server) expectRefusal(t *testing.T, file, repo string) {
 	t.Helper()
 	before := hashFiles(t, s.Data, file, repo)
-	dirError := fmt.Sprintf("protocol version %d is in use, and this build supports version", machine.ProtocolVersion)
-	backupError := dirError
-	restores := [][]string{{"cluster", "restore", file}, {"backup", "restore", "--repo", repo}}
-	if old == buildProtocol13 {
-		dirError, backupError = "and this build reads format 5", fmt.Sprintf("have format %d and this build reads format 2", machine.ProtocolVersion)
-		restores = restores[:1]
-	}
-	s.useBuild(old)
-	expectContains(t, s.expectStartFailure(), dirError)
-	for _, restore := range restores {
+	refusal := fmt.Sprintf("protocol version %d is in use, and this build supports version", machine.ProtocolVersion)
+	s.useBuild(buildPrevious)
+	expectContains(t, s.expectStartFailure(), refusal)
+	for _, restore := range [][]string{{"cluster", "restore", file}, {"backup", "restore", "--repo", repo}} {
 		target := t.TempDir()
 		r := harness.Run(t, "", slices.Concat([]string{s.Program}, restore, []string{"--config", s.Config, "--data", target})...)
 		if r.Code == 0 {
-			t.Errorf("%s ran %q without an error", old, restore)
+			t.Errorf("the previous release ran %q without an error", restore)
 		}
-		expectContains(t, r.Output(), backupError)
+		expectContains(t, r.Output(), refusal)
 	}
 	s.useBuild(buildCurrent)
 	after := hashFiles(t, s.Data, file, repo)
 	for name, hash := range before {
 		if after[name] != hash {
-			t.Errorf("%s has changed or deleted %s", old, name)
+			t.Errorf("the previous release has changed or deleted %s", name)
 		}
 		delete(after, name)
 	}
 	for name := range after {
-		t.Errorf("%s has created %s", old, name)
+		t.Errorf("the previous release has created %s", name)
 	}
 }
 
