@@ -21,16 +21,16 @@ type Marker struct {
 	Adopted  time.Time `json:"adopted,omitzero"`
 	Released bool      `json:"released,omitempty"` // the owner is not renewing the marker
 
-	// The marker of an object store has neither of these, because builds of protocol version 22 must accept its checksum.
+	// The marker of an object store has neither of these, and its stored checksum omits them.
 	Host    string   `json:"host,omitempty"` // for messages
 	History *History `json:"history,omitempty"`
 
-	// OnDemand means that the owner replaces the token when it is challenged, instead of at every check. Checksum omits
-	// it, because older releases would otherwise take the marker for a corrupt one, and claim the place.
+	// OnDemand means that the owner replaces the token when it is challenged. It is false at a move's destination, and
+	// in a marker that release 1.0.0 has left. Checksum omits it.
 	OnDemand bool `json:"on_demand,omitempty"`
 
-	// NeedsAdoption means that the marker has left its first name at the version limit. An original that runs an older
-	// release could not object to that, so nothing is deleted. MarkerStore.Write sets it, and Checksum omits it.
+	// NeedsAdoption means that a marker of release 1.0.0 has left its first name at the version limit. Its owner could not
+	// object to that, so nothing is deleted. MarkerStore.Write sets it, and Checksum omits it.
 	NeedsAdoption bool `json:"needs_adoption,omitempty"`
 
 	// Challenged means that a server in Probation is waiting for the owner to replace the token.
@@ -79,26 +79,13 @@ func TokenAfter(token, random string) string {
 func LeaseTime(interval time.Duration) time.Duration { return 2*interval + interval/3 }
 
 // IsDue reports whether a running owner must replace m, even if nothing has changed in its place. The token has been
-// the same for the time age, and onDemand is the result of RenewsOnDemand.
-func (m Marker) IsDue(onDemand bool, age time.Duration) bool {
-	switch {
-	case m.Released || m.Challenged || m.OnDemand != onDemand:
-		return true
-	case onDemand:
-		return age >= MaxTokenAge
-	}
-	return age >= Interval/2 // no other node has replaced it since the last check
+// the same for the time age.
+func (m Marker) IsDue(age time.Duration) bool {
+	return m.Released || m.Challenged || !m.OnDemand || age >= MaxTokenAge
 }
 
 // mayHaveOlderOwner reports whether m may belong to a running server that knows neither challenges nor successors.
 func (m Marker) mayHaveOlderOwner() bool { return !m.OnDemand && !m.Released }
-
-// RenewsOnDemand reports whether a cluster may set Marker.OnDemand. Before that, a copy of it can run an older release,
-// which takes over any marker that stays the same for LeaseTime.
-func RenewsOnDemand(c Cluster) bool {
-	protocol, err := c.CommonProtocol()
-	return err == nil && protocol >= onDemandVersion
-}
 
 // leaseLeft returns how long a server that became ready at start must still wait for an owner that replaces m at every
 // check.
@@ -123,7 +110,7 @@ func (p *Probation) Left(ctx context.Context, s MarkerStore, m Marker, interval 
 		return 0, nil
 	}
 	if p.token != m.Token {
-		if !m.OnDemand { // the version limit may be blocking an owner that runs an older release
+		if !m.OnDemand { // the version limit may be blocking the owner, who would lose the place to a copy
 			objstore.DeleteOldVersions(ctx, s.Store, s.Name)
 		}
 		if err := s.challenge(ctx, m); err != nil {

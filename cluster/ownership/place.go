@@ -171,8 +171,8 @@ func historyOf(l claims.Ledger) *History {
 	return h
 }
 
-// checkEntries returns an error with ErrCopy if another copy has added an entry since the last adoption. That finds an
-// original that runs an older release, which writes no marker.
+// checkEntries returns an error with ErrCopy if another copy has added an entry since the last adoption. That finds the
+// original if the marker is missing.
 func (s *Service) checkEntries(ctx context.Context, p *place, at Place) error {
 	archive, ok := at.(Archive)
 	if !ok {
@@ -201,6 +201,9 @@ func (s *Service) verify(ctx context.Context, p *place, at Place) (r reading, er
 	case <-s.started:
 	case <-ctx.Done():
 		return r, ctx.Err()
+	}
+	if err := CheckUpgraded(s.deps.Cluster); err != nil {
+		return r, err
 	}
 	for {
 		isUndecided, err := s.checkOthers(ctx, p)
@@ -263,8 +266,8 @@ func (s *Service) Verify(ctx context.Context, at Place) error {
 }
 
 func (s *Service) lockAndVerify(ctx context.Context, at Place) (reading, error) {
-	if s == nil || !s.isSupported() {
-		return reading{}, cmp.Or(s.Lost(), ErrNoMarkers)
+	if s == nil {
+		return reading{}, ErrNoMarkers
 	}
 	p := s.placeOf(at)
 	release, err := p.acquire(ctx)
@@ -303,8 +306,8 @@ func ignoreNoMarkers(err error) error {
 // Confirm is like Verify, but also replaces the token, so that all earlier copies of the state lose the place. The
 // Stamp is zero if the place cannot tell copies apart.
 func (s *Service) Confirm(ctx context.Context, at Place) (Stamp, error) {
-	if s == nil || !s.isSupported() {
-		return Stamp{}, s.Lost()
+	if s == nil {
+		return Stamp{}, nil
 	}
 	p := s.placeOf(at)
 	release, err := p.acquire(ctx)
@@ -318,7 +321,7 @@ func (s *Service) Confirm(ctx context.Context, at Place) (Stamp, error) {
 // Keep checks a place's marker, renews it if that is due, and returns the time until the next call. The caller repeats
 // it for as long as it uses the place. The error has already been reported.
 func (s *Service) Keep(ctx context.Context, at Place) (next time.Duration, err error) {
-	if s == nil || !s.isSupported() {
+	if s == nil || CheckUpgraded(s.deps.Cluster) != nil {
 		return at.Interval(), nil
 	}
 	p := s.placeOf(at)
@@ -369,7 +372,7 @@ func (s *Service) renew(ctx context.Context, p *place, at Place, force bool) (st
 func (s *Service) isDue(p *place, r reading) bool {
 	m := r.marker
 	isCurrent := r.claim.ID != "" && m.Token == r.claim.NextToken && mail.At(m.Adopted) == r.ledger.Adopted
-	return !isCurrent || s.isUnproven(r) || m.IsDue(RenewsOnDemand(s.deps.Cluster), p.observe(m.Token))
+	return !isCurrent || s.isUnproven(r) || m.IsDue(p.observe(m.Token))
 }
 
 // report logs and records the result of a renewal in a place that this node keeps. The caller holds p.lock.
@@ -414,8 +417,7 @@ func (s *Service) publish(ctx context.Context, p *place, at Place, r reading) (S
 	if s.deps.Host.Name != nil {
 		m.Host = s.deps.Host.Name()
 	}
-	_, isArchive := at.(Archive)
-	m.OnDemand = isArchive && RenewsOnDemand(s.deps.Cluster)
+	_, m.OnDemand = at.(Archive)
 	m.Released = p.released
 	if p.kept.Load() == nil { // it may be kept under another name or by another node, which would answer a challenge
 		m.Released = p.released || r.claim.ID == "" || r.marker.Released || p.probation.token == r.marker.Token
@@ -446,7 +448,7 @@ func (s *Service) release(ctx context.Context, p *place) {
 	if p.released = true; at == nil || time.Since(p.renewed) > LeaseTime((*at).Interval()) {
 		return
 	}
-	if _, isArchive := (*at).(Archive); isArchive && RenewsOnDemand(s.deps.Cluster) && s.Lost() == nil {
+	if _, isArchive := (*at).(Archive); isArchive && s.Lost() == nil {
 		// A new token keeps the copies that were made before the shutdown from taking over.
 		limited, cancel := context.WithTimeout(ctx, releaseTimeout/2)
 		defer cancel()

@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/ownership/claims"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
@@ -33,8 +34,7 @@ const (
 	// while the owner is down.
 	MaxTokenAge = 15 * time.Minute
 
-	onDemandVersion = 24               // the protocol version that introduced Marker.OnDemand
-	warnInterval    = 10 * time.Minute // between the log lines about one failing marker
+	warnInterval = 10 * time.Minute // between the log lines about one failing marker
 
 	maxProbation   = 70 * time.Second // the longest LeaseTime, which is that of the object store
 	checkTimeout   = 5 * time.Second  // for a check of another place than the one in use
@@ -174,9 +174,6 @@ func (s *Service) BackupWarnings() (out []string) {
 	return out
 }
 
-// MayRollBack reports whether an older release may still run on this cluster's state.
-func (s *Service) MayRollBack() bool { return s != nil && !RenewsOnDemand(s.deps.Cluster) }
-
 func copyError(evidence string) error {
 	return &mail.Error{Kind: mail.Conflict, Err: fmt.Errorf("%w (%s), so this one makes no backups, prunes nothing, moves no account and writes no objects; %s", ErrCopy, evidence, Advice)}
 }
@@ -292,16 +289,20 @@ func (s *Service) recheckLostStore(ctx context.Context) {
 	}
 }
 
-// isSupported reports whether all members can apply the commands of package claims.
-func (s *Service) isSupported() bool {
-	protocol, err := s.deps.Cluster.CommonProtocol()
-	return err == nil && protocol >= claims.Version
+// CheckUpgraded returns an error of kind mail.Unavailable while a cluster is below the previous release's protocol
+// version. It cannot commit a token then, so it must write and delete nothing outside.
+func CheckUpgraded(c Cluster) error {
+	protocol, err := c.CommonProtocol()
+	if err != nil || protocol >= machine.PreviousProtocol {
+		return err
+	}
+	return mail.Fail(mail.Unavailable, "backup repositories, objects and moves are not changed until all nodes are upgraded")
 }
 
 // Adopt declares this cluster the owner. Each node takes over a marker when it next reads it, and the previous owner
-// then stops. Adopt does nothing while a member is below claims.Version.
+// then stops.
 func (s *Service) Adopt(ctx context.Context, by string) error {
-	if s == nil || !s.isSupported() {
+	if s == nil {
 		return nil
 	}
 	c := claims.Adopt{By: by}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/ownership/claims"
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
@@ -80,11 +81,6 @@ func (a *archive) DeleteOldVersions(_ context.Context, name string) {
 	})
 }
 
-func (a *archive) HasUndeletableVersions() (isLocked bool) {
-	a.with(func() { isLocked = a.isLocked })
-	return isLocked
-}
-
 func (a *archive) Markers() MarkerStore { return MarkerStore{a, "marker"} }
 
 func (a *archive) ReadMarker(ctx context.Context) ([]byte, bool, error) { return a.Markers().Read(ctx) }
@@ -106,8 +102,8 @@ type server struct {
 	fs   host.FS
 	stop func()
 
-	mayRollBack atomic.Bool
-	log         strings.Builder // read it after stop
+	hasOldMember atomic.Bool
+	log          strings.Builder // read it after stop
 
 	mu           sync.Mutex // orders the commands
 	storeLost    bool
@@ -138,10 +134,10 @@ func newServer(t *testing.T, original *server) *server {
 func (s *server) CatchUp(context.Context) error { return nil }
 
 func (s *server) CommonProtocol() (int, error) {
-	if s.mayRollBack.Load() {
-		return claims.Version, nil
+	if s.hasOldMember.Load() {
+		return machine.PreviousProtocol - 1, nil
 	}
-	return onDemandVersion, nil
+	return machine.PreviousProtocol, nil
 }
 
 func (s *server) ProposeCommand(_ context.Context, req command.Request) (any, error) {
@@ -268,8 +264,8 @@ func TestProbationAlsoProtectsPlacesThatNobodyKeeps(t *testing.T) {
 func TestEachTokenRestartsTheProbation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		repo, production := newArchive("repo"), newServer(t, nil)
-		production.mayRollBack.Store(true)
 		production.start(repo)
+		repo.ageMarker(t) // so that a renewal is due
 		repo.with(func() { repo.isFull = true })
 		time.Sleep(2*Interval + time.Second/2)
 		clone := newServer(t, production).start()
@@ -405,8 +401,7 @@ func FuzzDecodeMarker(f *testing.F) {
 	})
 }
 
-// The previous release reads and writes the marker of an object store.
-func TestMarkerOfThePreviousRelease(t *testing.T) {
+func TestStoredMarkerOfAnObjectStore(t *testing.T) {
 	const stored = `{"store":"s","cluster":"c","token":"17-abc","renewed":"2001-09-09T01:46:40Z","released":true,"checksum":4062496717}` + "\n"
 	if m, ok := DecodeMarker([]byte(stored)); !ok || string(m.Encode()) != stored {
 		t.Errorf("decoded: %v; encoded as %s", ok, m.Encode())

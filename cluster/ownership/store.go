@@ -27,7 +27,7 @@ var errUnstableMarker = errors.New("repeated reads returned different corrupt da
 
 // MarkerStore holds a marker in a store that may keep, and limit, the versions of each object. Its objects are:
 //
-//	<Name>                                  the marker, until it has a successor; older releases know no other
+//	<Name>                                  the marker, until it has a successor
 //	<Name>.d/<number>                       the successors, of which the highest is the marker
 //	<Name>.d/<generation>-<time>.challenge  asks the owner to replace the token of that generation
 type MarkerStore struct {
@@ -90,7 +90,7 @@ func (s MarkerStore) load(ctx context.Context) ([]byte, Marker, listing, error) 
 		return data, first, l, nil
 	}
 	lastData, last, err := s.fetch(ctx, s.object(l.last))
-	isRolledBack := !first.OnDemand && first.Renewed.After(last.Renewed) // an older release has written since
+	isRolledBack := !first.OnDemand && first.Renewed.After(last.Renewed) // release 1.0.0 has left it after a rollback
 	if err == nil && isRolledBack {
 		return data, first, l, nil
 	}
@@ -106,17 +106,12 @@ func (s MarkerStore) CheckMayDelete(m Marker) error {
 		"so this server cannot prove that it is not a copy; %s", s.Store, Advice))
 }
 
-// Warning describes what an operator should do about the marker m, although it can be renewed. It sends no request.
+// Warning returns the text of CheckMayDelete's error, or "".
 func (s MarkerStore) Warning(m Marker) string {
 	if err := s.CheckMayDelete(m); err != nil {
 		return err.Error()
 	}
-	bucket, ok := s.Store.(interface{ HasUndeletableVersions() bool })
-	if m.OnDemand || !ok || !bucket.HasUndeletableVersions() {
-		return ""
-	}
-	return fmt.Sprintf("old versions of %s in %s cannot be deleted, and accumulate until all nodes are upgraded; "+
-		"if the bucket limits versions, delete them before a rollback", s.Name, s.Store)
+	return ""
 }
 
 // fetch returns the marker in an object, or nil if it is missing or corrupt in the store. It reads until a reply is
@@ -158,7 +153,7 @@ func (s MarkerStore) Write(ctx context.Context, m Marker) error {
 	isRenewal := m.Claim == old.Claim && m.Adopted.Equal(old.Adopted)
 	m.NeedsAdoption = isRenewal && old.NeedsAdoption
 	number := l.last
-	if m.OnDemand && Generation(m.Token)%objstore.MaxOverwrites == 0 {
+	if old.OnDemand && Generation(m.Token)%objstore.MaxOverwrites == 0 {
 		number++
 	}
 	err = s.put(ctx, s.object(number), m)
@@ -173,12 +168,6 @@ func (s MarkerStore) Write(ctx context.Context, m Marker) error {
 		return err
 	}
 	// The marker is written, and a later call repeats whatever fails below.
-	if number > 0 {
-		// No state that an older release can run has the token of an OnDemand marker, so one of them stops it permanently.
-		if _, first, err := s.fetch(ctx, s.Name); err == nil && !first.OnDemand {
-			_ = s.put(ctx, s.Name, m)
-		}
-	}
 	for _, name := range l.names {
 		isAnswered := strings.HasSuffix(name, challengeSuffix) && Generation(path.Base(name)) < Generation(m.Token)
 		if isAnswered || name == s.object(number-2) { // a concurrent Read may still need the previous successor
@@ -188,18 +177,14 @@ func (s MarkerStore) Write(ctx context.Context, m Marker) error {
 	return nil
 }
 
-// put writes m to an object. It deletes old versions if they may be in the way, or if the object cannot have a successor
-// yet.
+// put writes m to an object. It deletes old versions if they may be in the way.
 func (s MarkerStore) put(ctx context.Context, name string, m Marker) error {
 	err := s.Store.Put(ctx, name, m.Encode())
-	switch {
-	case objstore.IsRejected(err):
-		objstore.DeleteOldVersions(ctx, s.Store, name)
-		return s.Store.Put(ctx, name, m.Encode())
-	case err == nil && !m.OnDemand:
-		objstore.DeleteOldVersions(ctx, s.Store, name)
+	if !objstore.IsRejected(err) {
+		return err
 	}
-	return err
+	objstore.DeleteOldVersions(ctx, s.Store, name)
+	return s.Store.Put(ctx, name, m.Encode())
 }
 
 // challenge asks the owner of m to replace its token. The object is as large as the marker, so its success also shows

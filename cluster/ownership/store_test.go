@@ -7,36 +7,56 @@ import (
 	"time"
 
 	"bsmtpd/host/objstore"
+	"bsmtpd/mail"
 )
 
-// first returns the marker that older releases read.
-func (a *archive) first(t *testing.T) Marker {
+// ageMarker rewrites the marker as release 1.0.0 has left it.
+func (a *archive) ageMarker(t *testing.T) {
 	_, m, err := a.Markers().fetch(t.Context(), "marker")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return m
+	m.OnDemand = false
+	a.Store.Put(t.Context(), "marker", m.Encode())
 }
 
 func TestIdleClusterRarelyWrites(t *testing.T) {
-	for mayRollBack, every := range map[bool]time.Duration{true: Interval, false: MaxTokenAge} {
-		synctest.Test(t, func(t *testing.T) {
-			repo, first := newArchive("repo"), newServer(t, nil)
-			for range 3 {
-				node := &server{t: t, db: first.db, fs: first.fs}
-				node.mayRollBack.Store(mayRollBack)
-				node.start(repo)
-				time.Sleep(time.Minute + time.Second/7) // no two nodes check at the same instant
+	synctest.Test(t, func(t *testing.T) {
+		repo, first := newArchive("repo"), newServer(t, nil)
+		for range 3 {
+			node := &server{t: t, db: first.db, fs: first.fs}
+			node.start(repo)
+			time.Sleep(time.Minute + time.Second/7) // no two nodes check at the same instant
+		}
+		repo.with(func() { repo.writes = 0 })
+		time.Sleep(4 * MaxTokenAge)
+		repo.with(func() {
+			if repo.writes != 4 {
+				t.Errorf("%d writes in %s, want 4", repo.writes, 4*MaxTokenAge)
 			}
-			repo.with(func() { repo.writes = 0 })
-			time.Sleep(4 * every)
-			repo.with(func() {
-				if repo.writes != 4 {
-					t.Errorf("%d writes in %s, want 4", repo.writes, 4*every)
-				}
-			})
 		})
-	}
+	})
+}
+
+func TestNothingIsWrittenOrDeletedBesideAnOldMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		repo := newArchive("repo")
+		s := newServer(t, nil).start(repo)
+		entry := s.add(repo)
+		s.stop()
+		repo.ageMarker(t)
+		repo.writes = 0
+		s.hasOldMember.Store(true)
+		s.start(repo)
+		time.Sleep(2 * MaxTokenAge)
+		_, confirmErr := s.Confirm(t.Context(), repo)
+		_, deleteErr := s.VerifyToDelete(t.Context(), repo)
+		if mail.KindOf(confirmErr) != mail.Unavailable || mail.KindOf(deleteErr) != mail.Unavailable || repo.writes != 0 {
+			t.Errorf("Confirm returned %v and VerifyToDelete %v, after %d writes", confirmErr, deleteErr, repo.writes)
+		}
+		s.hasOldMember.Store(false)
+		s.wantKnown(repo, map[Entry]bool{entry: true, s.add(repo): true})
+	})
 }
 
 func TestNoObjectCollectsVersionsWithoutBound(t *testing.T) {
@@ -63,24 +83,17 @@ func TestNoObjectCollectsVersionsWithoutBound(t *testing.T) {
 func TestMarkerAtTheVersionLimit(t *testing.T) {
 	for _, isLocked := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			repo, s := newArchive("repo"), newServer(t, nil)
-			s.mayRollBack.Store(true)
-			s.start(repo)
+			repo := newArchive("repo")
+			s := newServer(t, nil).start(repo)
+			repo.ageMarker(t)
 			repo.with(func() {
 				repo.isLocked = isLocked
 				repo.versions["marker"] = repo.limit
 			})
 			s.add(repo)
 			newServer(t, s).start(repo).wantCopy(repo)
-			if stamp := s.add(repo).Stamp; (Generation(repo.first(t).Token) == stamp.Generation) == isLocked {
-				t.Errorf("locked: %v; after %+v, older releases read %+v", isLocked, stamp, repo.first(t))
-			}
-
-			repo.with(func() { repo.isLocked = false })
-			s.mayRollBack.Store(false)
-			time.Sleep(2 * Interval)
-			if !repo.first(t).OnDemand {
-				t.Errorf("locked: %v; older releases still find a token from before the finalization", isLocked)
+			if _, err := s.VerifyToDelete(t.Context(), repo); (err != nil) != isLocked {
+				t.Errorf("locked: %v; VerifyToDelete returned %v", isLocked, err)
 			}
 		})
 	}
@@ -89,10 +102,10 @@ func TestMarkerAtTheVersionLimit(t *testing.T) {
 func TestNothingIsDeletedAtTheVersionLimitUntilAnAdoption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		repo, older := newArchive("repo"), newServer(t, nil)
-		older.mayRollBack.Store(true)
 		entry := older.start(repo).add(repo)
 		repo.with(func() { repo.isFull = true }) // the marker is not released
 		older.stop()
+		repo.ageMarker(t)
 		repo.isFull = false
 		repo.isLocked = true
 		repo.versions["marker"] = repo.limit
@@ -160,20 +173,4 @@ func TestStoppedBackupsAreAWarning(t *testing.T) {
 		s.start(repo)
 		wantWarning("the marker in the object store")
 	})
-}
-
-// Versions accumulate only while the marker is rewritten at intervals, for a member with release 1.0.0.
-func TestUndeletableMarkerVersionsCauseAWarning(t *testing.T) {
-	for _, c := range []struct{ isLocked, onDemand, wantWarning bool }{
-		{isLocked: true, wantWarning: true},
-		{isLocked: true, onDemand: true},
-		{isLocked: false},
-	} {
-		a := newArchive("bucket")
-		a.isLocked = c.isLocked
-		warning := a.Markers().Warning(Marker{OnDemand: c.onDemand})
-		if hasWarning := warning != ""; hasWarning != c.wantWarning {
-			t.Errorf("%+v: the warning is %q", c, warning)
-		}
-	}
 }

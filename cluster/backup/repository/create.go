@@ -80,7 +80,7 @@ func Create(ctx context.Context, store objstore.Store, src Source, o CreateOptio
 	if err != nil {
 		return CreateResult{}, err
 	}
-	if c.lock, err = c.repo.acquireLock(ctx, c.manifest.ID, lockOwner{src.Cluster, src.Node}, c.owner.MayRollBack()); err != nil {
+	if c.lock, err = c.repo.acquireLock(ctx, c.manifest.ID, lockOwner{src.Cluster, src.Node}); err != nil {
 		return CreateResult{}, err
 	}
 	defer c.lock.release(ctx)

@@ -44,7 +44,7 @@ type lock struct {
 
 // acquireLock writes the lock of a backup and keeps it alive. It deletes the owner's earlier locks, because a node
 // runs only one backup at a time.
-func (r *Repository) acquireLock(ctx context.Context, id string, owner lockOwner, mayRollBack bool) (*lock, error) {
+func (r *Repository) acquireLock(ctx context.Context, id string, owner lockOwner) (*lock, error) {
 	locks, err := r.listLocks(ctx)
 	if err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func (r *Repository) acquireLock(ctx context.Context, id string, owner lockOwner
 	}
 	heartbeat, stop := context.WithCancel(ctx)
 	l := &lock{repo: r, id: id, stop: stop, done: make(chan struct{})}
-	go l.keepAlive(heartbeat, token, mayRollBack)
+	go l.keepAlive(heartbeat, token)
 	if err := r.store.Put(ctx, backupObject(lockDir, id), token); err != nil {
 		l.release(ctx)
 		return nil, err
@@ -68,14 +68,13 @@ func (r *Repository) acquireLock(ctx context.Context, id string, owner lockOwner
 }
 
 // keepAlive writes heartbeats until ctx is canceled. It changes their name before the object has too many versions.
-// Older releases know only the first name, so with mayRollBack it waits until the store rejects that.
-func (l *lock) keepAlive(ctx context.Context, token []byte, mayRollBack bool) {
+func (l *lock) keepAlive(ctx context.Context, token []byte) {
 	defer close(l.done)
 	first := backupObject(lockDir, l.id) + heartbeatSuffix
 	name := first
 	for count := 1; host.Sleep(ctx, heartbeatInterval) == nil; count++ {
 		err := l.repo.store.Put(ctx, name, token) // check detects the consequences of an error
-		isUsedUp := !mayRollBack && count%objstore.MaxOverwrites == 0
+		isUsedUp := count%objstore.MaxOverwrites == 0
 		if isUsedUp || objstore.IsRejected(err) {
 			name = first + strconv.Itoa(count)
 		}

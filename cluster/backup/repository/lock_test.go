@@ -46,7 +46,7 @@ func TestLongBackupKeepsItsLockInAVersionedBucket(t *testing.T) {
 			store := &versionedStore{Store: objstore.NewDir(host.MemFS(vfs.NewMem()), "/repo"), limit: limit, versions: map[string]int{}}
 			r := newRepository(store, Options{})
 			id := time.Now().UTC().Format(idTimeLayout) + "-00000001"
-			l, err := r.acquireLock(t.Context(), id, lockOwner{}, false)
+			l, err := r.acquireLock(t.Context(), id, lockOwner{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -100,7 +100,7 @@ func TestLockLivesAsLongAsItsHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const id = "20260101T000000Z-00000000"
 		r := memRepository()
-		l, err := r.acquireLock(t.Context(), id, lockOwner{}, false)
+		l, err := r.acquireLock(t.Context(), id, lockOwner{})
 		if err != nil {
 			t.Fatal(err)
 		}

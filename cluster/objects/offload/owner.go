@@ -134,7 +134,7 @@ func (o *owner) isDue(record body.ObjectStore, m marker) bool {
 	}
 	isCurrent := o.current() != nil && m.Token == record.NextToken
 	isBusy := time.Since(o.packsChanged) < 2*renewInterval
-	return !isCurrent || isBusy || m.IsDue(ownership.RenewsOnDemand(o.cluster), time.Since(m.Renewed).Abs())
+	return !isCurrent || isBusy || m.IsDue(time.Since(m.Renewed).Abs())
 }
 
 // prove replaces the token of a server that may be a copy, once the original has had time to do that first.
@@ -224,6 +224,9 @@ func (o *owner) verifyToDelete(ctx context.Context) (objstore.Store, marker, err
 // verify reads the marker, and returns an error unless the cluster owns the store.
 func (o *owner) verify(ctx context.Context) (body.ObjectStore, objstore.Store, marker, error) {
 	record, err := o.record()
+	if err == nil {
+		err = ownership.CheckUpgraded(o.cluster)
+	}
 	if err != nil {
 		return record, nil, marker{}, err
 	}
@@ -294,7 +297,7 @@ func (o *owner) newToken(after string) string {
 func (o *owner) publish(ctx context.Context, store objstore.Store, old, next body.ObjectStore, adopted time.Time) (*lease, error) {
 	l := &lease{store: store, renewed: time.Now(),
 		marker: marker{Claim: next.ID, Cluster: next.Cluster, Token: next.NextToken, Renewed: time.Now().UTC(), Adopted: adopted}}
-	l.marker.OnDemand = ownership.RenewsOnDemand(o.cluster)
+	l.marker.OnDemand = true
 	// The command is proposed even if it changes nothing: it fails if a new leader has changed the record.
 	if err := command.Do(ctx, o.cluster, body.SetObjectStore{Old: old, New: next}); err != nil {
 		return nil, err
@@ -342,10 +345,9 @@ func (o *owner) release(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	if m.OnDemand { // a new token keeps the copies that were made before the shutdown from taking over
-		if l, err := o.replaceToken(ctx, store, record, m); err == nil {
-			m = l.marker
-		}
+	// A new token keeps the copies that were made before the shutdown from taking over.
+	if l, err := o.replaceToken(ctx, store, record, m); err == nil {
+		m = l.marker
 	}
 	m.Released = true
 	if err := writeMarker(ctx, store, m); err != nil {

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -28,8 +27,6 @@ type Store struct {
 	transport  *transport
 	client     minio.Core
 	retryDelay time.Duration
-
-	versionsRefused atomic.Bool // see HasUndeletableVersions
 }
 
 var _ objstore.Store = (*Store)(nil)

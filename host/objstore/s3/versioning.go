@@ -80,21 +80,13 @@ func (s *Store) DeleteOldVersions(ctx context.Context, name string) {
 	key := s.location.prefix + name
 	options := minio.ListObjectsOptions{Prefix: key, WithVersions: true, Recursive: true, MaxKeys: maxListedVersions}
 	listed := 0
-	isRefused := false
-	defer func() { s.versionsRefused.Store(isRefused) }()
 	for o := range s.client.ListObjectsIter(ctx, s.location.bucket, options) {
-		if o.Err != nil {
-			isVersioned := Versioning(s.transport.lastDelete.Load()) == VersionsKept
-			isRefused = isVersioned && isClientError(o.Err)
-			return
-		}
-		if o.Key != key {
+		if o.Err != nil || o.Key != key {
 			return
 		}
 		isOld := listed > 0 && !o.IsLatest && o.VersionID != "" // the newest is listed first
 		if isOld {
 			if err := s.client.RemoveObject(ctx, s.location.bucket, key, minio.RemoveObjectOptions{VersionID: o.VersionID}); err != nil {
-				isRefused = isClientError(err)
 				return
 			}
 		}
@@ -103,12 +95,6 @@ func (s *Store) DeleteOldVersions(ctx context.Context, name string) {
 		}
 	}
 }
-
-func isClientError(err error) bool { return minio.ToErrorResponse(err).StatusCode/100 == 4 }
-
-// HasUndeletableVersions reports whether the bucket is known to keep versions, and has refused the last call of
-// DeleteOldVersions.
-func (s *Store) HasUndeletableVersions() bool { return s.versionsRefused.Load() }
 
 // expiresVersions reports whether a rule removes all noncurrent versions below a prefix.
 func expiresVersions(rule lifecycle.Rule, prefix string) bool {
