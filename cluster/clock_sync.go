@@ -74,39 +74,32 @@ func (n *clockSync) syncClock(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, clockQueryTimeout)
 	defer cancel()
 	offsets := make([]time.Duration, len(peers))
-	known := make([]bool, len(peers))
 	errs := inParallel(len(peers), func(i int) (err error) {
-		offsets[i], known[i], err = n.fetchClockOffset(ctx, peers[i])
+		offsets[i], err = n.fetchClockOffset(ctx, peers[i])
 		return err
 	})
-	samples, responses := []time.Duration{0}, 1
+	samples := []time.Duration{0}
 	for i, err := range errs {
 		if err == nil {
-			responses++
-		}
-		if known[i] {
 			samples = append(samples, offsets[i])
 		}
 	}
-	quorum := (len(peers)+1)/2 + 1
-	if responses < quorum {
+	if quorum := (len(peers)+1)/2 + 1; len(samples) < quorum {
 		return false
 	}
-	if len(samples) >= quorum { // older builds do not report their time
-		n.clock.SetQuorumOffset(median(samples), n.progress().now)
-	}
+	n.clock.SetQuorumOffset(median(samples), n.progress().now)
 	n.clockSynced.Store(true)
 	return true
 }
 
 // fetchClockOffset returns how far a peer's wall clock is ahead of the local one.
-func (n *clockSync) fetchClockOffset(ctx context.Context, node string) (offset time.Duration, known bool, err error) {
+func (n *clockSync) fetchClockOffset(ctx context.Context, node string) (time.Duration, error) {
 	start := time.Now()
 	s, err := n.fetchStatus(ctx, node)
-	if err != nil || s.Clock.IsZero() {
-		return 0, false, err
+	if err != nil {
+		return 0, err
 	}
-	return s.Clock.Sub(n.opts.Wall().Round(0)) + time.Since(start)/2, true, nil
+	return s.Clock.Sub(n.opts.Wall().Round(0)) + time.Since(start)/2, nil
 }
 
 // median returns the median of samples. For an even count it returns the lower middle value, because a cluster time

@@ -16,7 +16,6 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/rpc"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 )
@@ -180,7 +179,7 @@ func (n *comparer) fetchDigests(local digest, peerSums map[string]string) (compl
 		switch {
 		case err == nil && d.Entry == local.Entry && d.Sum != "" && d.Build == local.Build:
 			peerSums[m.Node] = d.Sum
-		case mail.KindOf(err) == mail.NotFound, err == nil && (d.Entry > local.Entry || d.Entry > 0 && d.Build != local.Build):
+		case err == nil && (d.Entry > local.Entry || d.Entry > 0 && d.Build != local.Build):
 		default:
 			complete = false
 		}

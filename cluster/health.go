@@ -83,7 +83,8 @@ func (n *Node) pollHealth(timeout time.Duration, probeDisk bool) health.Poll {
 			if err == nil {
 				n.health.RecordReport(time.Now(), peer, report)
 			}
-			if err == nil || mail.KindOf(err) == mail.NotFound { // an older build lacks the RPC
+			// A leader of release 1.0.0 lacks the RPC, and its followers must stay ready during a rolling upgrade.
+			if err == nil || mail.KindOf(err) == mail.NotFound {
 				n.health.RecordPoll(peer, time.Since(start))
 			}
 		})
@@ -127,11 +128,9 @@ func (n *Node) probeLinks(peers []string, timeout time.Duration) {
 	})
 	times := map[string]time.Duration{}
 	for i, peer := range peers {
-		switch {
-		case errs[i] == nil:
+		times[peer] = timeout
+		if errs[i] == nil {
 			times[peer] = durations[i]
-		case mail.KindOf(errs[i]) != mail.NotFound: // an older build lacks the RPC
-			times[peer] = timeout
 		}
 	}
 	n.log.Debug("probed the links to the other nodes", "times", times)

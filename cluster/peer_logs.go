@@ -81,7 +81,7 @@ type peerLogReport struct {
 	Term  uint64             `json:"term"` // the responder's current term
 	Nodes map[string]peerLog `json:"nodes"`
 
-	End     logPosition `json:"end,omitzero"`      // end of its own log, including entries yet to be recovered; zero from older builds
+	End     logPosition `json:"end,omitzero"`      // end of its own log, including entries yet to be recovered
 	Unknown bool        `json:"unknown,omitempty"` // it has lost its log, so Term and End are only lower bounds
 }
 

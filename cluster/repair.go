@@ -131,7 +131,8 @@ func (n *Node) transferToHealthyPeer() {
 // isHealthy reports whether a member is in service and reports no damage.
 func (m *MemberStatus) isHealthy() bool {
 	_, damaged := wire.JoinWarnings(m.Self.Warnings, m.Self.WarningTopics, m.Self.WarningDetails).Find(wire.WarningSelfRepair)
-	return m.Reachable && !m.Self.Leaving && len(m.Self.NotReady) == 0 && !damaged
+	hasUnknownWarning := len(m.Self.WarningDetails) < len(m.Self.Warnings) // from an old member, and possibly about damage
+	return m.Reachable && !m.Self.Leaving && len(m.Self.NotReady) == 0 && !damaged && !hasUnknownWarning
 }
 
 // bodyRepairLoop fetches damaged and lost message bodies from the peers.

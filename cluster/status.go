@@ -53,24 +53,24 @@ type SelfStatus struct {
 	Applied       uint64          `json:"applied"`
 	LastContact   time.Duration   `json:"last_contact"` // nanoseconds since contact with the leader; 0 on the leader
 	Version       string          `json:"version"`
-	Protocol      int             `json:"speaks,omitempty"`    // of its build, regardless of its member record; 0 from older builds
+	Protocol      int             `json:"speaks,omitempty"`    // of its build, regardless of its member record
 	DiskFree      int64           `json:"disk_free"`           // bytes, or -1 if unknown
 	NotReady      []string        `json:"not_ready"`           // why it should receive no traffic
 	Leaving       bool            `json:"leaving"`             // it is shutting down; see Resign
 	Drained       bool            `json:"settled"`             // it is shutting down and has finished its work
-	Clock         time.Time       `json:"clock"`               // its wall clock; zero from older builds
+	Clock         time.Time       `json:"clock"`               // its wall clock
 	CAFingerprint string          `json:"authority,omitempty"` // of the CA that issued its certificate
 	Warnings      []string        `json:"warnings,omitempty"`  // see Options.Warnings
-	SourceIPs     []netip.Addr    `json:"sources,omitzero"`    // see Options.SourceIPs; nil from older builds
-	IPPool        []ippool.Status `json:"pool,omitzero"`       // see Options.IPPool; nil from older builds
+	SourceIPs     []netip.Addr    `json:"sources,omitzero"`    // see Options.SourceIPs
+	IPPool        []ippool.Status `json:"pool,omitzero"`       // see Options.IPPool
 
-	WarningTopics  []wire.Topic         `json:"warning_topics,omitempty"`  // of each of Warnings; nil from older builds
+	WarningTopics  []wire.Topic         `json:"warning_topics,omitempty"`  // of each of Warnings
 	WarningDetails []wire.WarningDetail `json:"warning_details,omitempty"` // likewise
-	DiskFull       *bool                `json:"disk_full,omitempty"`       // see Options.IsDiskFull; nil from older builds
+	DiskFull       *bool                `json:"disk_full,omitempty"`       // see Options.IsDiskFull
 
-	SharedSettings map[string]string `json:"rules,omitempty"` // see Options.SharedSettings; nil from older builds
+	SharedSettings map[string]string `json:"rules,omitempty"` // see Options.SharedSettings
 
-	Leading bool `json:"leading,omitempty"` // it is the leader; false from older builds
+	Leading bool `json:"leading,omitempty"` // it is the leader
 
 	DroppingVoter bool `json:"dropping_voter,omitempty"` // it is removing or demoting a member; see dropVoter
 
@@ -80,7 +80,7 @@ type SelfStatus struct {
 
 	CatchUp *bodysync.Progress `json:"catch_up,omitempty"` // see Node.CatchUpProgress
 
-	Sandbox *host.SandboxStatus `json:"confinement,omitempty"` // nil from older builds
+	Sandbox *host.SandboxStatus `json:"confinement,omitempty"`
 
 	UnmatchedLogins []UnmatchedLogin `json:"unmatched_logins,omitempty"` // newest first
 }
@@ -116,7 +116,7 @@ func (n *Node) Status(ctx context.Context) ([]MemberStatus, error) {
 		}
 		if err != nil {
 			out[i].Reason = rpc.Cause(err).Error()
-		} else if !s.Clock.IsZero() {
+		} else {
 			out[i].ClockOffset = s.Clock.Sub(n.opts.Wall().Round(0)) + time.Since(start)/2
 		}
 		return err
@@ -129,7 +129,7 @@ func (n *Node) Status(ctx context.Context) ([]MemberStatus, error) {
 func centerClockOffsets(statuses []MemberStatus) {
 	var offsets []time.Duration
 	for _, m := range statuses {
-		if !m.Self.Clock.IsZero() {
+		if m.Reachable {
 			offsets = append(offsets, m.ClockOffset)
 		}
 	}
@@ -138,7 +138,7 @@ func centerClockOffsets(statuses []MemberStatus) {
 	}
 	mid := median(offsets)
 	for i := range statuses {
-		if !statuses[i].Self.Clock.IsZero() {
+		if statuses[i].Reachable {
 			statuses[i].ClockOffset -= mid
 		}
 	}

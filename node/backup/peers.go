@@ -80,7 +80,7 @@ func (s *Service) ServeStatus(w http.ResponseWriter, r *http.Request) {
 	rpc.Respond(w, status)
 }
 
-// queryPeers returns the status of the nodes that answer. An older build does not, and makes no scheduled backups.
+// queryPeers returns the status of the nodes that answer.
 func (s *Service) queryPeers(ctx context.Context, at time.Time) []peerStatus {
 	return s.queryPeersWith(ctx, at, "")
 }

@@ -128,8 +128,8 @@ func (l *link) addPoints(points, poll int) {
 
 // links holds the evidence about all peers.
 type links struct {
-	byPeer  map[string]*link
-	probing []string // the peers of the probe in progress
+	byPeer    map[string]*link
+	isProbing bool // a probe is in progress
 }
 
 func (ls *links) to(peer string) *link {
@@ -166,10 +166,10 @@ func (ls *links) beginProbe(peers []string, poll int) []string {
 		isInDoubt := l.isSuspect || l.score > 0
 		return isInDoubt && poll >= l.restUntil
 	}
-	if ls.probing != nil || len(running) < 2 || !slices.ContainsFunc(running, isDue) {
+	if ls.isProbing || len(running) < 2 || !slices.ContainsFunc(running, isDue) {
 		return nil
 	}
-	ls.probing = running
+	ls.isProbing = true
 	for _, peer := range running {
 		ls.to(peer).hasResponded = false
 		ls.to(peer).isSuspect = false
@@ -198,16 +198,11 @@ func (m *Monitor) RecordForward(leader string, took time.Duration, isCommitted b
 }
 
 // RecordProbe ends the probe that Verdict.ProbeLinks has requested. times holds how long each peer took, which is the
-// timeout after a failure. It omits the peers whose build has no probes.
+// timeout after a failure.
 func (m *Monitor) RecordProbe(times map[string]time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, peer := range m.links.probing {
-		if _, hasTime := times[peer]; !hasTime {
-			m.links.to(peer).addPoints(-maxScore, m.polls)
-		}
-	}
-	m.links.probing = nil
+	m.links.isProbing = false
 	results := map[string]probeResult{}
 	prompt := map[string]time.Duration{}
 	for peer, took := range times { //deterministic: fills maps

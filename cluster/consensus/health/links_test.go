@@ -150,24 +150,15 @@ func TestAPeerThatIsDownFailsOnlyOneProbe(t *testing.T) {
 
 // A mark that no probe can clear would keep a paused leader from handing over to the only other node.
 func TestALinkThatCannotBeComparedIsNotSlow(t *testing.T) {
-	for name, next := range map[string]func(*fixture){
-		"the other peer is down": func(f *fixture) { f.poll(Report{}, "b") },
-		"it runs an older build": func(f *fixture) {
-			if f.poll(Report{}, "b", "c").ProbeLinks != nil {
-				f.RecordProbe(map[string]time.Duration{"c": time.Millisecond})
-			}
-		},
-	} {
-		f := newFixture("a")
-		for f.poll(Report{}, "b", "c").ProbeLinks != nil {
-			f.RecordProbe(map[string]time.Duration{"b": probeTimeout, "c": time.Millisecond})
-		}
-		before := f.Complete(f.now, Report{}).SlowLinks
-		for range restPolls {
-			next(f)
-		}
-		if after := f.Complete(f.now, Report{}).SlowLinks; len(before) != 1 || len(after) != 0 {
-			t.Errorf("%s: the slow links were %v, and are %v", name, before, after)
-		}
+	f := newFixture("a")
+	for f.poll(Report{}, "b", "c").ProbeLinks != nil {
+		f.RecordProbe(map[string]time.Duration{"b": probeTimeout, "c": time.Millisecond})
+	}
+	before := f.Complete(f.now, Report{}).SlowLinks
+	for range restPolls {
+		f.poll(Report{}, "b") // the other peer is down
+	}
+	if after := f.Complete(f.now, Report{}).SlowLinks; len(before) != 1 || len(after) != 0 {
+		t.Errorf("the slow links were %v, and are %v", before, after)
 	}
 }
