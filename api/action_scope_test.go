@@ -59,18 +59,6 @@ func TestActionsSkipMailboxesThatAreNotNamed(t *testing.T) {
 	fx.wantEffect("undo", wire.Action{Action: "release", Filter: &wire.Filter{}, Undo: held.Undo}, 1, included)
 }
 
-func TestBounceSkipsStoredMailThatTheTrashCannotKeep(t *testing.T) {
-	fx, _ := withStoredMail(t)
-	id := fx.enqueue("mailbox/jansen", "", "info@jansen.example", 100, time.Hour)
-	fx.unfinalized = true
-	for _, a := range []wire.Action{{IDs: []string{"mailbox/jansen:" + id}}, {Filter: &wire.Filter{Queue: "mailbox/jansen", Sender: "<>"}}} {
-		a.Action = "bounce"
-		if p, err := fx.admin.Act(fx.ctx(), a, nil); err != nil || p.Done != 0 || p.Failed != 1 {
-			t.Errorf("%+v: %+v, %v", a, p, err)
-		}
-	}
-}
-
 // Otherwise removing a rule's mail and then ending the rule would show that mail to the customer.
 func TestRuleFilterNamesTheMailThatTheRuleHoldsInAMailbox(t *testing.T) {
 	fx, stored := withStoredMail(t)

@@ -195,12 +195,7 @@ func (fx *fixture) apply(f func(txn *spool.Txn) error) error {
 	return batch.Commit()
 }
 
-func (fx *fixture) CommonProtocol() (int, error) {
-	if fx.unfinalized {
-		return 23, nil
-	}
-	return 26, nil
-}
+func (fx *fixture) CommonProtocol() (int, error) { return 26, nil }
 
 func (fx *fixture) PutAccounts(_ context.Context, c directory.PutAccounts) (out []directory.PutResult, err error) {
 	protocol, _ := fx.CommonProtocol()
@@ -220,8 +215,7 @@ func (fx *fixture) RemoveDomain(_ context.Context, c directory.RemoveDomain) err
 	return fx.apply(func(txn *spool.Txn) error { return c.Apply(txn.Tx, txn.Now) })
 }
 
-// CheckDomainRetention and the next two methods are stubs. The tests in cluster/machine and cmd/bsmtpd cover them.
-func (fx *fixture) CheckDomainRetention() error                              { return nil }
+// The next two methods are stubs. The tests in cluster/machine and cmd/bsmtpd cover them.
 func (fx *fixture) PurgeDomain(context.Context, directory.PurgeDomain) error { return nil }
 func (fx *fixture) Reassign(context.Context, spool.Reassign) (spool.ReassignResult, error) {
 	return spool.ReassignResult{}, nil
@@ -295,8 +289,6 @@ func (fx *fixture) Trigger(_ context.Context, c spool.Trigger) (out spool.Trigge
 func (fx *fixture) Suspend(_ context.Context, c spool.Suspend) error {
 	return fx.apply(func(txn *spool.Txn) error { return c.Apply(txn) })
 }
-
-func (fx *fixture) CheckAnnounceSupport() error { return nil }
 
 func (fx *fixture) Announce(_ context.Context, c directory.Announce) error {
 	return fx.apply(func(txn *spool.Txn) error { return c.Apply(txn.Tx, txn.Now) })

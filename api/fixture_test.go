@@ -50,7 +50,6 @@ type fixture struct {
 	commandOffset time.Duration // added to the time of commands only
 	clockOffset   time.Duration // added to both Now and the time of commands
 	commandErr    error         // if set, every command fails with it
-	unfinalized   bool          // the cluster is at protocol version 23
 	busy          map[mail.ID]bool
 	limits        directory.Limits
 	notReady      []string

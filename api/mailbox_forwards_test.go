@@ -86,45 +86,6 @@ func TestPartnersNeitherSeeUsersForwardsNorStopTheProviders(t *testing.T) {
 	wantKind(t, err, mail.Denied, "forwards copies")
 }
 
-func TestOutsideCopiesAreDeletedWithTheirAddressBeforeFinalization(t *testing.T) {
-	fx := newSchoolFixture(t, "")
-	fx.unfinalized = true
-	ctx := fx.ctx()
-	fx.addUser("acme", "partner")
-	noError(t, fx.admin.SetPartner(ctx, "jansen", "acme"))
-	owner := fx.sessionOf("account/jansen")
-	noError(t, fx.admin.PutForward(ctx, "head+x@jansen.example", copyTo("deputy@else.example", "okapi@jansen.example")))
-	noError(t, fx.admin.PutForward(ctx, "head@jansen.example", wire.PutForward{To: []mail.Address{"board@else.example"}}))
-	noError(t, fx.admin.PutForward(ctx, ursulaAddress, copyTo("home@else.example")))
-	wantDestinations := func(want ...string) {
-		t.Helper()
-		var got []string
-		for _, f := range collect(t, fx.admin.AllForwards(ctx)) {
-			for _, to := range f.To {
-				got = append(got, to.Local())
-			}
-		}
-		if !slices.Equal(got, want) {
-			t.Errorf("the forwards lead to %q, want %q", got, want)
-		}
-	}
-
-	partner := fx.logIn("acme", longPassword).For("jansen")
-	wantKind(t, errOf(partner.RemoveUserMailbox(ctx, "jansen", ursulaAddress, false)), mail.Denied, "forwards copies")
-	takenAlias := wire.UserMailboxPatch{Aliases: &[]mail.Address{"okapi@jansen.example"}}
-	wantKind(t, errOf(owner.SetUserMailbox(ctx, "jansen", ursulaAddress, takenAlias)), mail.Exists, "okapi")
-	fx.must(owner.SetUserMailbox(ctx, "jansen", ursulaAddress, wire.UserMailboxPatch{Disabled: new("has left")}))
-	wantDestinations("deputy", "okapi", "board", "home")
-
-	fx.must(owner.SetUserMailbox(ctx, "jansen", ursulaAddress, wire.UserMailboxPatch{RemoveAliases: []mail.Address{"head@jansen.example"}}))
-	wantDestinations("okapi", "board", "home")
-	removed, err := owner.RemoveUserMailbox(ctx, "jansen", ursulaAddress, false)
-	if err != nil || !strings.Contains(strings.Join(removed.Warnings, "\n"), "home@else.example is deleted") {
-		t.Errorf("removing the mailbox returned %q, %v", removed.Warnings, err)
-	}
-	wantDestinations("okapi", "board")
-}
-
 func TestOwnersChangeOnlyGroupsAndNeedARecentLogin(t *testing.T) {
 	fx := newSchoolFixture(t, "")
 	ctx := fx.ctx()

@@ -36,7 +36,7 @@ type OIDC struct {
 	Name       string   `key:"name" default:"" reload:"yes" doc:"Name of the identity provider on the login button. Empty: the issuer's host name."`
 	Claim      string   `key:"claim" default:"groups" reload:"yes" doc:"Claim that lists the user's groups. It is read at each login."`
 	Operators  []string `key:"operators" default:"" reload:"yes" doc:"Groups whose members get the operator role (full access)."`
-	Support    []string `key:"support" default:"" reload:"yes" doc:"Groups whose members get the support role. Until an upgrade from 1.1.0 is finalized, they get the help desk role."`
+	Support    []string `key:"support" default:"" reload:"yes" doc:"Groups whose members get the support role."`
 	Helpdesk   []string `key:"helpdesk" default:"" reload:"yes" doc:"Groups whose members get the help desk role (view everything except message content, and retry queues)."`
 }
 

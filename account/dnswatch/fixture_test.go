@@ -104,13 +104,12 @@ type fixture struct {
 	config        Config
 	watcher       *Watcher
 
-	hasOlderMember atomic.Bool  // a node does not support the DNS commands
-	nodesDown      atomic.Int64 // how many of the two nodes do not report their source IP
-	include        atomic.Value // string: relay.spf.include
-	repliesToDrop  atomic.Int64 // number of commands with notices whose replies are lost
-	commands       atomic.Int64
-	logBytes       atomic.Int64
-	notices        []string // "DOMAIN KIND"; guarded by writeLock
+	nodesDown     atomic.Int64 // how many of the two nodes do not report their source IP
+	include       atomic.Value // string: relay.spf.include
+	repliesToDrop atomic.Int64 // number of commands with notices whose replies are lost
+	commands      atomic.Int64
+	logBytes      atomic.Int64
+	notices       []string // "DOMAIN KIND"; guarded by writeLock
 }
 
 var providerMXHosts = []string{"MX1.provider.example.", "mx2.provider.example"}
@@ -188,13 +187,6 @@ func (fx *fixture) mustApply(do func(tx kv.Tx) error) {
 	if err := fx.apply(do); err != nil {
 		fx.t.Fatal(err)
 	}
-}
-
-func (fx *fixture) CheckDNSWatchSupport() error {
-	if fx.hasOlderMember.Load() {
-		return errors.New("node old runs an older build")
-	}
-	return nil
 }
 
 func (fx *fixture) RecordDNSCheck(_ context.Context, c findings.Update, envelope spool.Enqueue, body []byte) (spool.EnqueueResult, error) {

@@ -47,8 +47,6 @@ func newMetrics(r *metric.Registry) metrics {
 // Store commits the Watcher's commands. It returns mail.Conflict if another writer changed the record first.
 type Store interface {
 	command.Proposer
-	// CheckDNSWatchSupport returns an error if the cluster does not support these commands yet.
-	CheckDNSWatchSupport() error
 	// RecordDNSCheck atomically stores the status and queues the notice.
 	RecordDNSCheck(ctx context.Context, c findings.Update, envelope spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 }
@@ -128,9 +126,6 @@ func (w *Watcher) DisabledReason() string {
 		return "the expected MX hosts are not configured; set api.mx_hosts"
 	case len(w.resolvers(cfg)) < 2:
 		return "two resolvers are needed to confirm a problem; list them in dnswatch.resolvers"
-	}
-	if err := w.deps.Store.CheckDNSWatchSupport(); err != nil {
-		return err.Error()
 	}
 	return ""
 }

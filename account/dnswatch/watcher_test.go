@@ -165,17 +165,6 @@ func TestNewLeaderResumesScan(t *testing.T) {
 	})
 }
 
-func TestNothingIsProposedBesideAnOlderMember(t *testing.T) {
-	runScenario(t, func(fx *fixture) {
-		fx.hasOlderMember.Store(true)
-		fx.addCustomers("jansen")
-		fx.publish("jansen.example MX", foreignMX)
-		if fx.wantNotices(scanInterval); fx.commands.Load()+fx.queries.Load() != 0 || !strings.Contains(fx.watcher.DisabledReason(), "older build") {
-			t.Errorf("%d commands, %d questions, off: %q", fx.commands.Load(), fx.queries.Load(), fx.watcher.DisabledReason())
-		}
-	})
-}
-
 func TestNoNoticeDuringGraceOrForInactiveAccount(t *testing.T) {
 	runScenario(t, func(fx *fixture) {
 		fx.config.Grace = 3 * scanInterval

@@ -75,7 +75,6 @@ func (c *mirroredCluster) Get(key []byte) ([]byte, error) {
 }
 
 func (c *mirroredCluster) HasMirrors() bool            { return true }
-func (c *mirroredCluster) CheckMirrorSupport() error   { return nil }
 func (c *mirroredCluster) Now() mail.Time              { return catalog.Hour(100).Start() }
 func (c *mirroredCluster) Mirrors() catalog.Reader     { return catalog.Reader{R: c} }
 func (c *mirroredCluster) Directory() directory.Reader { return directory.Reader{R: c} }

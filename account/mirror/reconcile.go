@@ -124,9 +124,6 @@ func (s *Service) Warnings() (warnings []string) {
 	if w := s.warnings.Load(); w != nil {
 		warnings = slices.Clone(*w)
 	}
-	if err := s.Cluster.CheckMirrorSupport(); err != nil && s.Cluster.HasMirrors() {
-		warnings = append(warnings, "mirrors are configured, but copies are not being created or deleted: "+err.Error())
-	}
 	return warnings
 }
 
@@ -284,7 +281,7 @@ func describeMirrors(domains []mail.Domain) string {
 
 // Expire deletes the copies that have expired or whose key is revoked. It is called during housekeeping.
 func (s *Service) Expire(ctx context.Context) error {
-	for s.Cluster.CheckMirrorSupport() == nil {
+	for {
 		c, err := s.Catalog().NextExpire(s.Cluster.Now(), s.Nodes())
 		if err != nil || c == nil {
 			return err
@@ -293,5 +290,4 @@ func (s *Service) Expire(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
 }

@@ -37,7 +37,6 @@ import (
 type Cluster interface {
 	command.Proposer
 	Barrier(context.Context) error
-	CheckMirrorSupport() error // fails unless all nodes support mirrors
 	StageMirrorCopy(ctx context.Context, data io.Reader, sizeHint int64) (spool.BodyID, error)
 	Resend(context.Context, catalog.MarkResent, spool.EnqueueFiltered, io.Reader) (spool.EnqueueResult, error)
 
@@ -161,9 +160,6 @@ func (s *Service) GeneratePassword() string {
 // Configure proposes c, with a new key if password is not empty. If that revokes a key, this node destroys its
 // secret before Configure returns, or Warnings reports why it could not.
 func (s *Service) Configure(ctx context.Context, c catalog.Configure, password string) error {
-	if err := s.Cluster.CheckMirrorSupport(); err != nil {
-		return err
-	}
 	if password != "" {
 		c.Key = &catalog.Key{}
 	}

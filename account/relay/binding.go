@@ -23,12 +23,9 @@ type Bindings map[mail.Address]Binding
 
 // Bind sets c.Bindings, so that the destinations that the forward already has keep their intended mailbox. New destinations
 // and those in resume are for their present recipient. The proposer calls it, because only a node knows the tag delimiters.
-func (c *PutForward) Bind(dir directory.Reader, now mail.Time, protocol int, resume ...mail.Address) error {
+func (c *PutForward) Bind(dir directory.Reader, now mail.Time, resume ...mail.Address) error {
 	c.Bindings = nil
 	c.Resumed = resume
-	if protocol < BindingVersion {
-		return nil
-	}
 	old, updated, err := c.Plan(dir.R, now)
 	if err != nil {
 		return err

@@ -25,7 +25,6 @@ type Node interface {
 	RemoveAccount(context.Context, directory.RemoveAccount) error
 	Act(context.Context, spool.Act) (spool.ActResult, error)
 	Reassign(context.Context, spool.Reassign) (spool.ReassignResult, error)
-	CheckDomainRetention() error // fails if a node's protocol version lacks Reassign and directory.PurgeDomain
 	CommonProtocol() (int, error)
 	NewDryRun() (command.Proposer, directory.Reader, error)
 	Spool() spool.Reader

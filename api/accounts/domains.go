@@ -217,11 +217,6 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.DomainPatch
 }) (*endpoint.Response[wire.Put], error) {
-	if in.Body.MoveQueued {
-		if err := h.Node.CheckDomainRetention(); err != nil {
-			return nil, err
-		}
-	}
 	var written directory.Domain
 	out, err := retryOnConflict(func() (*endpoint.Response[wire.Put], error) {
 		old, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)

@@ -257,21 +257,14 @@ func (h *MailboxHandler) write(ctx context.Context, owner, old, m *directory.Acc
 		cmd.Allowance = new(h.DefaultAllowance())
 	}
 	replaced, _ := h.Node.Directory().StoredAccount(m.Login) // unlike old, also a converted account; the write reports an error
-	deleted, err := h.deleteOutsideCopies(ctx, old, cmd)
-	if err == nil {
-		_, err = putResponse(command.Propose(ctx, h.Node, cmd))
-	}
-	if err != nil {
-		for _, warning := range deleted {
-			err = fmt.Errorf("%w; %s", err, warning)
-		}
+	if _, err := putResponse(command.Propose(ctx, h.Node, cmd)); err != nil {
 		return nil, err
 	}
 	stored, err := h.Node.Directory().StoredAccount(m.Login)
 	if err != nil {
 		return nil, err
 	}
-	out := wire.UserMailboxResult{Warnings: append(deleted, h.warnings(c, owner, old, m)...)}
+	out := wire.UserMailboxResult{Warnings: h.warnings(c, owner, old, m)}
 	if out.OverQuota = overQuota(h.Node, replaced, m); out.OverQuota != nil {
 		out.Warnings = append(out.Warnings, out.OverQuota.Warning)
 	}

@@ -130,7 +130,7 @@ func activationAdvice(scope policy.Scope) string {
 	if scope.Domain != "" {
 		target = "domain set " + string(scope.Domain)
 	}
-	return fmt.Sprintf("run \"bsmtpd %s --recipients listed\" with no other flag, once all nodes are upgraded", target)
+	return fmt.Sprintf("run \"bsmtpd %s --recipients listed\" with no other flag", target)
 }
 
 // isDormant reports whether recipients=listed is the effective setting for scope but is not enforced, because the

@@ -42,7 +42,7 @@ func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPat
 	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Catalog().Mirror(d.Login, d.Name))
 	mailboxes, _ := node.Directory().DomainMailboxes(directory.AccountDomain{Login: d.Login, Name: d.Name}, false)
 	out.Mailboxes = len(mailboxes)
-	if settings, _ := node.Settings(); settings.TrashRetention > 0 && node.CheckDomainRetention() == nil {
+	if settings, _ := node.Settings(); settings.TrashRetention > 0 {
 		out.KeptUntil = node.Now().Add(settings.TrashRetention).Std()
 	}
 	if protocol, _ := node.CommonProtocol(); protocol >= directory.DeferralVersion {

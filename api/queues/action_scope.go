@@ -127,21 +127,6 @@ func (a actionScope) count(counts *wire.MailboxCounts, items []spool.Item, done 
 	counts.Add(wire.MailboxCounts{InMailboxes: int64(min(stored, done)), Deleted: int64(min(deleted, done))})
 }
 
-// rejectUnrecoverable reports whether a bounce must skip stored mail because it would neither send a DSN nor keep the
-// message in the trash. It counts the message as failed.
-func (w *actionWorker) rejectUnrecoverable(h *Hit) bool {
-	if w.cmd.Action != spool.ActBounce || h.state != wire.StateMailbox || !h.From.IsNull() {
-		return false
-	}
-	if protocol, err := w.h.Node.CommonProtocol(); err == nil && protocol >= spool.TrashStoredVersion {
-		return false
-	}
-	w.Seen++
-	w.Fail(h.ID.String() + ": until all nodes are upgraded, a bounce would permanently delete stored mail without a sender; " +
-		`use "bsmtpd queue remove"`)
-	return true
-}
-
 // warnIfDeleted adds a warning if a requeue by ID has found nothing but deleted mail.
 func (w *actionWorker) warnIfDeleted(hits []Hit) {
 	for i := range hits {

@@ -272,7 +272,7 @@ func (w *actionWorker) selectItems(hits []Hit) (out []spool.Item, skipped bool) 
 		case !w.scope.covers(h):
 		case !w.quarantine && !w.scope.isRescan && w.scope.skipsStored(h, &w.MailboxCounts): // a rescan explains its own skips
 			skipped = true
-		case w.rejectFormer(h), w.rejectUnrecoverable(h):
+		case w.rejectFormer(h):
 		case h.trash == nil && h.Queue.IsQuarantine() != w.quarantine:
 			fallback = append(fallback, h.item())
 		default:
@@ -338,7 +338,7 @@ func (w *actionWorker) runByFilter(m *Matcher) error {
 	var err error
 	items := make([]spool.Item, 0, spool.MaxItems)
 	for h := range w.h.Search.find(m, Cursor{}, &err) {
-		if !m.isSelected(&h) || w.scope.skipsStored(&h, &w.MailboxCounts) || w.rejectFormer(&h) || w.rejectUnrecoverable(&h) {
+		if !m.isSelected(&h) || w.scope.skipsStored(&h, &w.MailboxCounts) || w.rejectFormer(&h) {
 			continue
 		}
 		w.countMessage(&h)

@@ -34,7 +34,6 @@ type Node interface {
 	Quota() quota.Reader
 	History() history.Reader
 	Settings() (spool.Settings, directory.Limits)
-	CommonProtocol() (int, error)
 	Now() mail.Time // cluster time, for comparison with stored timestamps
 }
 

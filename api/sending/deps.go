@@ -18,7 +18,6 @@ type Node interface {
 	command.Proposer
 	Directory() directory.Reader
 	Settings() (spool.Settings, directory.Limits)
-	CommonProtocol() (int, error)
 	Relay() relay.Reader
 	Now() mail.Time // cluster time, for comparison with stored timestamps
 }

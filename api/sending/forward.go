@@ -236,11 +236,7 @@ func (h *ForwardHandler) requestedCommand(ctx context.Context, source string, f 
 // store checks c against dir and proposes it to target. The forward's removed destinations stay removed, except those in resume.
 func (h *ForwardHandler) store(ctx context.Context, target command.Proposer, dir directory.Reader,
 	c relay.PutForward, resume ...mail.Address) error {
-	protocol, err := h.Node.CommonProtocol()
-	if err != nil {
-		return err
-	}
-	if err := c.Bind(dir, h.Node.Now(), protocol, resume...); err != nil {
+	if err := c.Bind(dir, h.Node.Now(), resume...); err != nil {
 		return err
 	}
 	if err := c.Check(dir); err != nil {

@@ -111,9 +111,6 @@ func (h *SourceHandler) announce(ctx context.Context, in *struct{ Body wire.PutA
 		c.Addresses = append(c.Addresses, addr)
 	}
 	dir := h.Node.Directory()
-	if err := h.Node.CheckAnnounceSupport(); err != nil {
-		return nil, err
-	}
 	if err := c.Check(dir, h.Node.Now()); err != nil {
 		return nil, err
 	}

@@ -15,8 +15,6 @@ import (
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
 	command.Proposer
-	// CheckAnnounceSupport returns an error if the cluster does not support source IP announcements yet.
-	CheckAnnounceSupport() error
 	Directory() directory.Reader
 	Settings() (spool.Settings, directory.Limits)
 	Now() mail.Time // cluster time, for comparison with stored timestamps

@@ -37,8 +37,11 @@ func (f *moveFixture) editPayroll(to []mail.Address, resume ...mail.Address) {
 	f.t.Helper()
 	f.at = f.at.Add(time.Minute)
 	c := relay.PutForward{Login: "a", From: payroll, To: to, MaxForwards: 10}
-	if err := c.Bind(f.dir(), f.at, f.m.Protocol(), resume...); err != nil {
+	if err := c.Bind(f.dir(), f.at, resume...); err != nil {
 		f.t.Fatal(err)
+	}
+	if f.m.Protocol() < relay.BindingVersion { // as older releases have logged it
+		c.Bindings = nil
 	}
 	f.do(cmd(c))
 	f.at = f.at.Add(time.Minute)

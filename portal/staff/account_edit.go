@@ -116,12 +116,8 @@ func updateAccount(req *web.Request) error {
 		FallbackRoute: new(req.Form("fallback")), RelayNetworks: new(splitList(req.Form("networks"))),
 		FallbackRoutePassword: req.HTTP.PostFormValue("fallback-password"), RADIUSNames: new(splitLines(req.Form("radius")))}
 	patch.UnlessOverQuota = req.Form("do") != "anyway"
-	if req.HTTP.PostForm.Has("when-full") { // a form from an older node lacks it
-		patch.WhenFull = new(req.Form("when-full"))
-	}
-	if req.HTTP.PostForm.Has("outage") { // likewise
-		patch.OutageNotice = new(req.Form("outage"))
-	}
+	patch.WhenFull = new(req.Form("when-full"))
+	patch.OutageNotice = new(req.Form("outage"))
 	var put wire.Put
 	if err = cmp.Or(err, patchMailboxFields(req, &patch)); err == nil {
 		put, err = req.API.SetAccount(req.Ctx, login, patch)
@@ -142,12 +138,8 @@ func updateAccount(req *web.Request) error {
 	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Customer updated."})
 }
 
-// patchMailboxFields adds the posted allowance and sender addresses to patch. A form that was served by an older
-// node lacks them, and leaves them unchanged.
+// patchMailboxFields adds the posted allowance and sender addresses to patch.
 func patchMailboxFields(req *web.Request, patch *wire.AccountPatch) error {
-	if !req.HTTP.PostForm.Has("mailboxes") {
-		return nil
-	}
 	patch.SendAs, patch.DefaultAllowance = new(splitList(req.Form("send-as"))), true
 	if text := req.Form("mailboxes"); text != "" {
 		n, err := strconv.Atoi(text)

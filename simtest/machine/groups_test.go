@@ -205,7 +205,7 @@ func (sim *groupSimulation) changeForward(c relay.PutForward) {
 	var resume []mail.Address
 	if sim.isFinalized() {
 		resume = c.To[:sim.rng.IntN(2)]
-		if err := c.Bind(sim.directory(), sim.now(), machine.ProtocolVersion, resume...); !sim.model.includes(c.To, c.From) {
+		if err := c.Bind(sim.directory(), sim.now(), resume...); !sim.model.includes(c.To, c.From) {
 			must(err)
 		}
 	}

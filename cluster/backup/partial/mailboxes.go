@@ -25,7 +25,7 @@ func (j *job) restoreMailboxes(ctx context.Context, budget memoryBudget) error {
 		return err
 	}
 	for _, login := range logins {
-		m := &job{Request: j.Request, cluster: j.cluster, source: j.source, budget: budget, protocol: j.protocol, checkSpace: j.checkSpace, ownerCustomer: state.Customer}
+		m := &job{Request: j.Request, cluster: j.cluster, source: j.source, budget: budget, checkSpace: j.checkSpace, ownerCustomer: state.Customer}
 		m.Login = login
 		err := m.restoreWithOwner(ctx)
 		if kind := mail.KindOf(err); err != nil && m.token.Seq == 0 && (kind == mail.Conflict || kind == mail.Exists || kind == mail.NotFound || kind == mail.Limit) {
@@ -90,7 +90,7 @@ func (j *job) restoreWithOwner(ctx context.Context) error {
 func (r *Result) addMailbox(name string, m *Result) {
 	r.Folders, r.Moved, r.Mailboxes, r.FailedMailboxes = r.Folders+m.Folders, r.Moved+m.Moved, r.Mailboxes+m.Mailboxes, r.FailedMailboxes+m.FailedMailboxes
 	parts := map[*Count]Count{&r.Mailbox: m.Mailbox, &r.Held: m.Held, &r.Quarantined: m.Quarantined, &r.Present: m.Present,
-		&r.OverQuota: m.OverQuota, &r.Damaged: m.Damaged, &r.Viruses: m.Viruses}
+		&r.OverQuota: m.OverQuota, &r.Damaged: m.Damaged}
 	for total, part := range parts {
 		total.Messages, total.Bytes = total.Messages+part.Messages, total.Bytes+part.Bytes
 	}

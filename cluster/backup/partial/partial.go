@@ -116,7 +116,6 @@ type Result struct {
 	Moved   int   // those of Present that are now in another folder or queue
 
 	OverQuota, Damaged Count     // not restored
-	Viruses            Count     // not restored, because the cluster cannot hold a virus until its upgrade is finalized
 	Skipped            []Skipped // the first MaxReported of those
 
 	Notes []string // sentences for the operator: omitted settings and next steps
@@ -124,7 +123,7 @@ type Result struct {
 
 // Complete reports whether the account now has all of the selected mail.
 func (r *Result) Complete() bool {
-	return r.OverQuota.Messages+r.Damaged.Messages+r.Viruses.Messages+r.FailedMailboxes == 0
+	return r.OverQuota.Messages+r.Damaged.Messages+r.FailedMailboxes == 0
 }
 
 func (r *Result) notef(format string, args ...any) {

@@ -18,10 +18,9 @@ import (
 // job is one run of a restore.
 type job struct {
 	Request
-	cluster  Cluster
-	source   *repository.Reader
-	budget   memoryBudget
-	protocol int // see machine.CommonProtocol
+	cluster Cluster
+	source  *repository.Reader
+	budget  memoryBudget
 
 	checkSpace func() error // see Restorer.CheckSpace
 
@@ -38,8 +37,8 @@ type job struct {
 // Restore adds the selected mail that an account lacks, and recreates the account if it was removed. With an error,
 // the result reports what has been done, and the same request continues the restore.
 //
-// The error has kind mail.Conflict if the login belongs to another customer, a member runs an older build, or another
-// node has started a restore of the account.
+// The error has kind mail.Conflict if the login belongs to another customer, or another node has started a
+// restore of the account.
 func (r *Restorer) Restore(ctx context.Context, b *repository.Reader, req Request) (Result, error) {
 	switch {
 	case req.Folder != "" && len(req.Messages) > 0:
@@ -68,9 +67,9 @@ func (r *Restorer) Restore(ctx context.Context, b *repository.Reader, req Reques
 	return j.result, err
 }
 
-// prepare checks the cluster, and reads the account from the backup.
+// prepare waits until the state is current, and reads the account from the backup.
 func (j *job) prepare(ctx context.Context) (err error) {
-	if err := j.checkProtocol(ctx); err != nil {
+	if err := j.cluster.Barrier(ctx); err != nil {
 		return err
 	}
 	if j.Login, err = resolveLogin(ctx, j.source, j.Login); err != nil {
@@ -117,19 +116,6 @@ func (j *job) run(ctx context.Context) error {
 	}
 	defer j.noteNextSteps()
 	return (&uploader{job: j, bodies: c.bodies, folders: placements}).run(ctx, missing)
-}
-
-// checkProtocol waits until the state is current, and returns an error if a member does not support restores.
-func (j *job) checkProtocol(ctx context.Context) error {
-	if err := j.cluster.Barrier(ctx); err != nil {
-		return err
-	}
-	protocol, node, err := machine.CommonProtocol(j.cluster.Spool().R)
-	if err != nil {
-		return err
-	}
-	j.protocol = protocol
-	return machine.CheckProposal(machine.StartRestore{}, protocol, node)
 }
 
 // start obtains the token, and restores the settings of a removed account.
@@ -295,10 +281,6 @@ func (j *job) noteNextSteps() {
 		}
 		r.notef(`%s of mail (%s) does not fit in the quota and stays in the backup. Raise the quota with "bsmtpd %s --quota SIZE", and repeat the restore.`,
 			mail.Size(r.OverQuota.Bytes), plural(r.OverQuota.Messages), set)
-	}
-	if r.Viruses.Messages > 0 {
-		r.notef(`Mail that is held for a virus (%s) stays in the backup. Repeat the restore after "bsmtpd cluster finalize".`,
-			plural(r.Viruses.Messages))
 	}
 	if r.Damaged.Messages > 0 {
 		r.notef(`The backup is damaged for %s. Run "bsmtpd backup verify", and repeat the restore with another backup.`, plural(r.Damaged.Messages))

@@ -12,7 +12,6 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/members/membership"
 	"bsmtpd/host/objstore"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -353,16 +352,7 @@ func TestMessageWithLostBodyIsRestored(t *testing.T) {
 	}
 }
 
-func TestOlderMemberPreventsRestore(t *testing.T) {
-	f := newFixture(t)
-	b, state := f.backup(), kv.NewOverlay(readOnly{f.node.Spool().R})
-	old := membership.Member{Node: "old", Address: "192.0.2.1:7000", Protocol: 17, Key: make([]byte, 32), Serial: "1", NotAfter: 1}
-	f.must(membership.InitCluster{Cluster: f.node.Identity().Cluster, Authority: []byte("CA"), FirstMember: old}.Apply(state, f.node.Now()))
-	_, err := New(changedCluster{f.node, state}).Restore(t.Context(), b, Request{Login: login, DryRun: true})
-	f.wantError(err, mail.Conflict, "node old runs an older build")
-}
-
-func TestAVirusStaysInTheBackupUntilTheUpgradeIsFinalized(t *testing.T) {
+func TestARestoredVirusStaysOnHold(t *testing.T) {
 	f := newFixture(t)
 	virus := spool.Item{Queue: accountQueue, ID: f.receive(text("virus", 100), target(accountQueue, "a@jansen.example"))}
 	f.receive(text("wanted", 100), target(accountQueue, "a@jansen.example"))
@@ -371,20 +361,9 @@ func TestAVirusStaysInTheBackupUntilTheUpgradeIsFinalized(t *testing.T) {
 	b := f.backup()
 	f.purge(accountQueue)
 
-	state := kv.NewOverlay(readOnly{f.node.Spool().R})
-	old := membership.Member{Node: "old", Address: "192.0.2.1:7000", Protocol: spool.RescanVersion - 1,
-		Key: make([]byte, 32), Serial: "1", NotAfter: 1}
-	f.must(membership.InitCluster{Cluster: f.node.Identity().Cluster, Authority: []byte("CA"), FirstMember: old}.Apply(state, f.node.Now()))
-	r, err := New(changedCluster{f.node, state}).Restore(t.Context(), b, Request{Login: login, DryRun: true})
-	f.must(err)
-	if r.Complete() || r.Held.Messages != 1 || len(r.Skipped) != 1 || r.Skipped[0].ID != virus.ID {
-		t.Errorf("before the finalization: %+v", r)
-	}
-	f.wantNotes(r, "bsmtpd queue rescan --account jansen", "bsmtpd cluster finalize")
-
-	f.restore(b, Request{}, 2, 0)
+	f.wantNotes(f.restore(b, Request{}, 2, 0), "bsmtpd queue rescan --account jansen")
 	if restored := f.messages(accountQueue); !restored[0].Hold.IsForVirus() {
-		t.Errorf("afterward, the hold is %+v", restored[0].Hold)
+		t.Errorf("the hold is %+v", restored[0].Hold)
 	}
 }
 

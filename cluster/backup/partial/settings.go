@@ -94,7 +94,6 @@ func (s *settingsReader) account() (*machine.AccountBackup, error) {
 		return nil, err
 	}
 	b := &machine.AccountBackup{Account: *s.backup.account, Forwards: s.forwardsOf("")}
-	b.Account.MovedIn = 0 // the restore ignores it, and an older member could not decode it
 	s.withholdFromAccount(&b.Account)
 	var err error
 	for server := range (relay.Reader{R: s.dir.R}).Servers(s.Login, &err) {
@@ -247,7 +246,7 @@ func (s *settingsReader) withoutStoppedCopies(f *relay.Forward) *relay.Forward {
 	if live, _ := f.WithoutOrphans(s.cluster.Directory()); !f.SameSettings(live) {
 		return f // this cluster has its own record of the former mailbox
 	}
-	rest, _ := f.ForExport(s.dir, s.protocol >= relay.BindingVersion)
+	rest, _ := f.ForExport(s.dir, true)
 	if d, _ := s.dir.Lookup(f.From); d.User != nil && rest != nil {
 		if m, _ := s.dir.StoredAccount(d.User.Login); m != nil && m.Inactive != "" {
 			rest, _ = rest.WithoutCopies(s.dir)

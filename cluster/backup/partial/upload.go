@@ -37,7 +37,7 @@ type uploader struct {
 
 // run restores messages, each of which is given as its missing copies.
 func (u *uploader) run(ctx context.Context, messages [][]*mailCopy) error {
-	messages, err := u.withinQuota(slices.DeleteFunc(messages, u.skipUnsupportedVirus))
+	messages, err := u.withinQuota(messages)
 	if err != nil {
 		return err
 	}
@@ -60,16 +60,6 @@ func (u *uploader) run(ctx context.Context, messages [][]*mailCopy) error {
 		return err
 	}
 	return u.flush(ctx)
-}
-
-// skipUnsupportedVirus reports whether a message is held for a virus that the cluster cannot record yet, and adds it to the
-// result if so. Under an ordinary hold, a bulk release would deliver it.
-func (u *uploader) skipUnsupportedVirus(copies []*mailCopy) bool {
-	if u.protocol >= spool.RescanVersion || !copies[0].msg.Hold.IsForVirus() {
-		return false
-	}
-	u.result.skip(&u.result.Viruses, skipped(copies, "it is held for a virus, which needs a finalized upgrade"))
-	return true
 }
 
 // withinQuota returns the messages that fit in the quota, and reports the others. That saves reading them. The
@@ -178,31 +168,22 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	if m.Message.To = nil; msg.Queue.IsQuarantine() {
 		m.Retention = msg.Expires.Sub(u.backupTime)
 	}
-	if u.protocol < spool.OriginalToVersion {
-		m.Message.OriginalTo = ""
-	}
-	if h := msg.Hold; h != nil { // the restore replaces the hold, and the cluster may not support Hold.Rule
+	if h := msg.Hold; h != nil { // the restore replaces the hold, so no rule releases it
 		m.Message.Hold = &spool.Hold{By: h.By, Reason: h.Reason, At: h.At, Until: h.Until, Virus: h.Virus}
-	}
-	if u.protocol < spool.RescanVersion {
-		m.Message.Rescan = nil
 	}
 	m.Message.Authenticated = false // the sender's address may have changed hands
 	noDSN := u.isSenderReassigned(msg)
 	for _, c := range copies {
 		to := msg.To[slices.IndexFunc(msg.To, func(r spool.Recipient) bool { return r.Address == c.to })]
-		to.Deferral = spool.Deferral{} // the cluster may use an older protocol version than the backup
+		to.Deferral = spool.Deferral{}
 		to.LastFault = fault.None
-		if u.protocol < spool.ForwardingVersion {
-			to.Forwarding = nil
-		}
 		if to.LastReply = (mail.Reply{}); noDSN {
 			to.Notify = mail.NotifyNever
 		}
 		m.Message.To = append(m.Message.To, to)
 		if f := u.folders[c.folder]; msg.Queue.IsMailbox() || c.entry.Date != 0 {
 			m.Placements = append(m.Placements, spool.Placement{To: c.to, Date: c.date(), Flags: uint8(c.entry.FlagSet.Flags), Keywords: c.entry.FlagSet.Keywords,
-				Folder: f.Name, FolderID: uint32(f.ID), UIDValidity: f.UIDValidity, AutoFiled: c.entry.AutoFiled && u.protocol >= folders.JunkVersion})
+				Folder: f.Name, FolderID: uint32(f.ID), UIDValidity: f.UIDValidity, AutoFiled: c.entry.AutoFiled})
 		}
 	}
 	return m
