@@ -17,7 +17,7 @@ import (
 func (n *Node) buildMoveForwarder() {
 	cl := n.cluster
 	n.moveForwarder = forwarder.New(forwarder.Deps{Moves: n.moves(), Spool: cl.Spool(), History: cl.History(), Proposer: cl, Send: n.mover.Forward, MayRevoke: n.mover.MayRevoke,
-		Directory: cl.Directory(), Protocol: cl.CommonProtocol, Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
+		Directory: cl.Directory(), Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
 }
 
 // newMoveReceiver returns the receiver of the mail that the former clusters of accounts pass on.

@@ -63,7 +63,7 @@ func (e *PeerError) Unwrap() error { return e.Err }
 func RequestFailed(err error) *PeerError {
 	code := mail.CodeOf(err)
 	if code == "" {
-		return &PeerError{Cause: legacyReplyCause(err.Error()), Err: err}
+		return &PeerError{Cause: CauseNoReply, Err: err}
 	}
 	cause, known := causesByCode[code]
 	if !known {
@@ -85,14 +85,6 @@ func CauseOf(err error) Cause {
 		return CauseNoReply
 	}
 	return CauseLocal
-}
-
-// StoredCause returns the Cause of err as a command may carry it in a cluster with the given protocol version.
-func StoredCause(err error, protocol int) Cause {
-	if protocol < CauseVersion {
-		return 0
-	}
-	return CauseOf(err)
 }
 
 // Cause returns the cause of o.Problem, or 0 if there is no problem.

@@ -66,7 +66,7 @@ func FuzzTextNeverOverridesACode(f *testing.F) {
 		if !cause.IsRemote() {
 			t.Errorf("cause %d", cause)
 		}
-		if code != "" && cause != withoutText {
+		if cause != withoutText {
 			t.Errorf("the text changes the cause from %d to %d", withoutText, cause)
 		}
 	})

@@ -35,13 +35,7 @@ func (c *Client) ExplainAddress(ctx context.Context, login mail.Login, address, 
 	add(q, "address", address)
 	add(q, "locale", locale)
 	path := "/accounts/" + esc(string(login)) + "/explain"
-	e, err := call[wire.Explain](ctx, c, http.MethodGet, path, q, nil)
-	// an older server, during a rolling upgrade
-	if address != "" && mail.CodeOf(err) == mail.CodeUnknownField {
-		q.Del("address")
-		return call[wire.Explain](ctx, c, http.MethodGet, path, q, nil)
-	}
-	return e, err
+	return call[wire.Explain](ctx, c, http.MethodGet, path, q, nil)
 }
 
 // ImportAccounts adds or replaces accounts and their domains from a file. format is "csv" or "jsonl", and name
@@ -91,12 +85,7 @@ func (c *Client) ExportAccountsWith(ctx context.Context, w io.Writer, format str
 	if o.Passwords {
 		q.Set("passwords", "true")
 	}
-	err := c.copyTo(ctx, w, "/export/accounts", q)
-	if o.Mailboxes && mail.CodeOf(err) == mail.CodeUnknownField { // an older server has no mailboxes
-		q.Del("mailboxes")
-		return c.copyTo(ctx, w, "/export/accounts", q)
-	}
-	return err
+	return c.copyTo(ctx, w, "/export/accounts", q)
 }
 
 func (c *Client) copyTo(ctx context.Context, w io.Writer, path string, q url.Values) error {

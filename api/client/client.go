@@ -236,6 +236,9 @@ func responseError(resp *http.Response) error {
 	if json.Unmarshal(b, &p) != nil || p.Detail == "" {
 		return mail.Fail(wire.KindOf(resp.StatusCode), fmt.Sprintf("the server returned %s: %.200s", resp.Status, strings.TrimSpace(string(b))))
 	}
+	if p.Code == "" { // the source of a move must not take a running destination of any release for a proxy
+		p.Code = mail.Code(p.Kind)
+	}
 	if p.Kind == "" {
 		p.Kind = wire.KindOf(resp.StatusCode).String()
 	}
@@ -244,9 +247,6 @@ func responseError(resp *http.Response) error {
 
 // problemError converts a problem to a *mail.Error with its kind, code and field.
 func problemError(p *wire.Problem) error {
-	if p.Code == "" {
-		p.Code, p.Field = legacyCause(p)
-	}
 	err := mail.Fail(mail.ParseKind(p.Kind), p.Detail).WithCode(p.Code)
 	switch {
 	case p.RetryAfter > 0:

@@ -93,22 +93,3 @@ func TestForwardReturnsWarningHeader(t *testing.T) {
 		t.Errorf("Forward = %q, %v; want the warning", got, err)
 	}
 }
-
-// During a rolling upgrade, an older node rejects the address parameter.
-func TestExplainRetriesWithoutAddressOnOlderServer(t *testing.T) {
-	const with, without = "GET /accounts/alice/explain?address=info&dns=true&probe=false", "GET /accounts/alice/explain?dns=true&probe=false"
-	rejectAddress := func(detail string) http.HandlerFunc {
-		return func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Query().Has("address") {
-				respond(http.StatusUnprocessableEntity, `{"kind":"invalid","detail":"`+detail+`"}`)(w, r)
-			}
-		}
-	}
-	c, s := serve(t, rejectAddress("unknown query parameter"))
-	check(t, errorOf(c.ExplainAddress(t.Context(), "alice", "info", "", true, false)))
-	s.wantRequests(t, with, without)
-
-	c, s = serve(t, rejectAddress("malformed address"))
-	wantError(t, errorOf(c.ExplainAddress(t.Context(), "alice", "info", "", true, false)), mail.Invalid, "malformed address")
-	s.wantRequests(t, with)
-}

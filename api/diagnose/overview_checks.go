@@ -169,18 +169,14 @@ func describeIPFault(fault string) (problem, advice string) {
 	return "is " + fault, ""
 }
 
-// collectWarnings adds a member's warnings to c.warnings. If an older node has the same warning as an upgraded one,
-// the topic comes from the latter.
+// collectWarnings adds a member's warnings to c.warnings.
 func (c *healthChecker) collectWarnings(m *wire.ClusterMember) {
 	for _, w := range m.WarningsWithTopics() {
 		if w.Cause == wire.WarningLowSpace || w.Cause == wire.WarningClockSkew {
 			continue // checkMember reports these itself
 		}
-		i := slices.IndexFunc(c.warnings, func(known wire.Warning) bool { return known.Text == w.Text })
-		if i < 0 {
+		if c.nodesByWarning[w.Text] == nil {
 			c.warnings = append(c.warnings, w)
-		} else if c.warnings[i].Topic == wire.TopicOther {
-			c.warnings[i] = w
 		}
 		c.nodesByWarning[w.Text] = append(c.nodesByWarning[w.Text], m.Node)
 	}

@@ -41,13 +41,9 @@ func TestBackupCheck(t *testing.T) {
 }
 
 func TestExpiredCertificateIsAnError(t *testing.T) {
-	const acmeFailure = "acme: cannot obtain a certificate for mx2.example.net (the order expired on Monday); the current certificate "
-	for warning, expired := range map[string]bool{
-		"smtpd.tls_cert: the certificate in cert.pem expired on 2001-01-01 00:00 UTC: renew it": true,
-		acmeFailure + "expired on 2001-01-01 00:00 UTC":                                         true,
-		acmeFailure + "expires on 2101-01-01 00:00 UTC":                                         false,
-	} {
-		c := healthChecker{warnings: wire.JoinWarnings([]string{warning}, nil, nil), nodesByWarning: map[string][]string{warning: {"mx2"}}}
+	for cause, expired := range map[wire.WarningCause]bool{wire.WarningCertExpired: true, wire.WarningCertExpiring: false} {
+		warning := wire.Warning{Text: "renew it", WarningDetail: wire.WarningDetail{Cause: cause}}
+		c := healthChecker{warnings: wire.Warnings{warning}, nodesByWarning: map[string][]string{warning.Text: {"mx2"}}}
 		c.reportWarnings()
 		c.reportTLSPassed(Setup{Public: true})
 		if len(c.findings) != 1 || (c.findings[0].Verdict == wire.Bad) != expired || strings.Contains(c.findings[0].Found, "expired on mx2") != expired {

@@ -62,13 +62,16 @@ func TestOtherNodesWarningsAreReported(t *testing.T) {
 	}
 	defer store.Close()
 	h := &OverviewHandler{Node: emptyNode{store: store}, NodeName: "n1"}
-	member := func(node string, warnings ...string) wire.ClusterMember {
-		return wire.ClusterMember{Node: node, Reachable: true, Ready: true, DiskFree: 900 << 20, Warnings: warnings}
+	member := func(node string, detail wire.WarningDetail, warnings ...string) wire.ClusterMember {
+		return wire.ClusterMember{Node: node, Reachable: true, Ready: true, DiskFree: 900 << 20,
+			Warnings: warnings, WarningDetails: []wire.WarningDetail{detail}}
 	}
 	checker := healthChecker{h: h, queues: &queueStats{}, system: &systemStats{}, nodesByWarning: map[string][]string{}}
 	const typo, expired = "the configuration has mistakes, and a restart would fail", "the certificate has ended"
 	checker.system.cluster = wire.Cluster{Leader: "n2", Members: []wire.ClusterMember{
-		member("n2", typo, expired), member("n3", expired, wire.ClockSkewWarning+"1h ahead"), member("n4", wire.LowSpaceWarning+"900MiB free, the mark is 1GiB"),
+		member("n2", wire.WarningDetail{Cause: wire.WarningOther}, typo, expired),
+		member("n3", wire.WarningDetail{Cause: wire.WarningClockSkew}, "1h ahead", expired),
+		member("n4", wire.WarningDetail{Cause: wire.WarningLowSpace, Reason: "900MiB free"}, "low space"),
 		{Node: "n5", Reachable: true, DiskFree: -1, CatchUp: &wire.CatchUp{Phase: "bodies"}},
 		{Node: "n6", Reachable: true, DiskFree: -1, CatchUp: &wire.CatchUp{Phase: "bodies", Cause: "disk_space"}}}}
 	checker.run()
@@ -103,8 +106,8 @@ func (emptyNode) Settings() (spool.Settings, directory.Limits) {
 }
 
 func TestAnOldMemberIsAProblemWithAdvice(t *testing.T) {
-	const warning = wire.OldMembers + "22: n3 (version 13); upgrade each of them"
-	checker := healthChecker{warnings: wire.JoinWarnings([]string{warning}, nil, nil), nodesByWarning: map[string][]string{warning: {"n1", "n2"}}}
+	detail := wire.WarningDetail{Cause: wire.WarningOldMembers, Reason: "n3 (version 13)", Advice: "upgrade each of them"}
+	checker := healthChecker{warnings: wire.Warnings{{Text: "old", WarningDetail: detail}}, nodesByWarning: map[string][]string{"old": {"n1", "n2"}}}
 	checker.reportWarnings()
 	if f := checker.findings[0]; f.Verdict != wire.Bad || !strings.Contains(f.Found, "n1, n2") || !strings.HasSuffix(f.Why, "n3 (version 13)") || !strings.Contains(f.Advice, "upgrade each") {
 		t.Errorf("%+v", f)
@@ -126,15 +129,5 @@ func TestFindingsFollowTheCauseOfAWarning(t *testing.T) {
 	}
 	if got := strings.Join(found, "; "); got != "Warning on n2; A TLS certificate has expired on n2; n3 is degraded" {
 		t.Error(got)
-	}
-}
-
-func TestWarningsOfOlderNodesGetATopic(t *testing.T) {
-	c := healthChecker{nodesByWarning: map[string][]string{}}
-	c.collectWarnings(&wire.ClusterMember{Node: "old", Warnings: []string{"shared", "own"}})
-	c.collectWarnings(&wire.ClusterMember{Node: "new", Warnings: []string{"shared"}, WarningTopics: []wire.Topic{wire.TopicLDAP}})
-	c.reportWarnings()
-	if f := c.findings; len(f) != 2 || f[0].Topic != wire.TopicLDAP || f[0].Found != "Warning on old, new" || f[1].Topic != wire.TopicOther {
-		t.Errorf("%+v", f)
 	}
 }

@@ -40,15 +40,7 @@ type DamagedObject struct {
 	Reason   string               `json:"reason"`
 	Chunks   int                  `json:"chunks" doc:"unreadable chunks of message data"`
 	Messages []UnavailableMessage `json:"messages,omitempty" doc:"the affected messages; MailMirror copies are not listed"`
-	Cause    string               `json:"cause,omitempty" doc:"missing or corrupt; absent if not reported"`
-}
-
-// Damage returns o.Cause, also for an object that an older node has reported.
-func (o *DamagedObject) Damage() string {
-	if o.Cause != "" {
-		return o.Cause
-	}
-	return legacyObjectDamage(o.Reason)
+	Cause    string               `json:"cause,omitempty" doc:"missing or corrupt"`
 }
 
 // ObjectsRestored is the result of restoring the mail in damaged objects.

@@ -154,19 +154,18 @@ func (w Warnings) Details() (details []WarningDetail) {
 	return details
 }
 
-// JoinWarnings is the inverse of Texts, Topics and Details. The warnings of an older node may lack a topic, and then get
-// TopicOther, or a detail, which is then derived from the text.
+// JoinWarnings is the inverse of Texts, Topics and Details. A missing topic is TopicOther, and a missing cause
+// WarningOther.
 func JoinWarnings(texts []string, topics []Topic, details []WarningDetail) (out Warnings) {
 	for i, text := range texts {
-		topic := TopicOther
+		topic, detail := TopicOther, WarningDetail{Cause: WarningOther}
 		if i < len(topics) {
 			topic = topics[i]
 		}
 		if i < len(details) {
-			out.AddDetailed(topic, text, details[i])
-		} else {
-			out.AddDetailed(topic, text, legacyWarningDetail(text))
+			detail = details[i]
 		}
+		out.AddDetailed(topic, text, detail)
 	}
 	return out
 }
@@ -180,12 +179,7 @@ func (m *ClusterMember) WarningsWithTopics() Warnings {
 func (s *Status) DetailedWarnings() Warnings { return JoinWarnings(s.Warnings, nil, s.WarningDetails) }
 
 // IsDiskFull reports whether the member is not ready because its disk is full.
-func (m *ClusterMember) IsDiskFull() bool {
-	if m.DiskFull != nil {
-		return *m.DiskFull
-	}
-	return legacyIsDiskFull(m.Reasons)
-}
+func (m *ClusterMember) IsDiskFull() bool { return m.DiskFull != nil && *m.DiskFull }
 
 // TopicReport holds the current problems of one Topic.
 type TopicReport struct {

@@ -35,7 +35,7 @@ type Problem struct {
 	Status int           `json:"status"`           // HTTP status code
 	Kind   string        `json:"kind"`             // name of a mail.Kind, such as "not-found"
 	Detail string        `json:"detail,omitempty"` // the error and how to fix it
-	Code   mail.Code     `json:"code,omitempty"`   // the cause, or else Kind; absent before release 1.2.0
+	Code   mail.Code     `json:"code,omitempty"`   // the cause, or else Kind
 	Field  string        `json:"field,omitempty" doc:"the field or parameter of the request that caused the error, if it is known"`
 	Value  string        `json:"value,omitempty" doc:"the rejected part of the field; set for the codes address-syntax and attachment-missing"`
 	Errors []string      `json:"errors,omitempty"` // one error for each invalid field

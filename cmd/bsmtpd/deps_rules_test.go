@@ -197,7 +197,7 @@ const packageStateExceptions = "test/harness"
 
 // Only these files of a package may match on text for people.
 const (
-	legacyTextFile  = "legacy_text.go"  // parses our own text, for records and peers that have no code
+	legacyTextFile  = "legacy_text.go"  // parses our own text, for stored records that have no code
 	foreignTextFile = "foreign_text.go" // parses the text of other programs
 )
 

@@ -22,10 +22,8 @@ func TestOnlyListedFailuresAllowReopening(t *testing.T) {
 		move.RequestFailed(errors.New("connection refused")): true,
 		failedWith(mail.CodeMoveUnknown, revokedText):        true,
 		failedWith(mail.CodeMoveOnward, revokedText):         true,
-		failedWith("", "no leader"):                          true, // release 1.1.0
 
-		nil:                         false,
-		failedWith("", revokedText): false,
+		nil: false,
 		failedWith(mail.CodeMoveRevoked, "this cluster does not know the move"): false,
 		failedWith("unavailable", "this cluster does not know the move"):        false,
 		failedWith("from-the-future", "reworded"):                               false,

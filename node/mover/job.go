@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/account/move"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/move/transfer"
 	"bsmtpd/cluster/ownership"
 	"bsmtpd/host"
@@ -43,6 +44,9 @@ const (
 
 // errDecided ends an attempt when the outcome of the move has been recorded.
 var errDecided = errors.New("the move has an outcome")
+
+// errOlderDestination cancels a move whose records the destination might not understand.
+var errOlderDestination = errors.New("the destination has an older protocol version; upgrade and finalize it, and start the move again")
 
 // job performs one move on the source's leader. It keeps nothing that the next leader would need.
 type job struct {
@@ -161,9 +165,16 @@ func (j *job) reserve(ctx context.Context, final bool) error {
 		if err != nil {
 			return err
 		}
+		protocol, err := j.deps.Cluster.CommonProtocol()
+		if err != nil {
+			return err
+		}
 		r, err := j.peer.call(ctx, stepReserve, request{Account: &account, Final: final, Probes: true})
 		if err == nil {
 			err = j.settle(ctx, &j.outgoing, r.Phase, j.outgoing.By)
+		}
+		if err == nil && isAhead(protocol, r.Protocol) {
+			err = errOlderDestination
 		}
 		if err == nil && r.Sealed && j.outgoing.Phase == move.Copying {
 			err = mail.Fail(mail.Broken, "this cluster was put back to an earlier state, so the destination's copy of the account is outdated")
@@ -178,6 +189,12 @@ func (j *job) reserve(ctx context.Context, final bool) error {
 			return err
 		}
 	}
+}
+
+// isAhead reports whether the source has been upgraded past the destination since the move began. A destination before
+// release 2.0.0 reports the protocol version 0.
+func isAhead(source, destination int) bool {
+	return source > cmp.Or(destination, machine.PreviousProtocol)
 }
 
 // copyAndClose copies the bodies while the account is open, and then closes it.
@@ -348,17 +365,17 @@ func (j *job) fail(ctx context.Context, err error) {
 	damagedHere := unreadable && !remote
 	// A copy reuses the IDs of bodies that the original has sent, so it must start again even if it is adopted.
 	mustRestart := errors.Is(err, ownership.ErrCopy) && j.outgoing.Phase == move.Copying
-	hopeless := kind == mail.Exists || damagedHere || mustRestart || j.closedFailures >= maxClosedFailures
+	isRefused := kind == mail.Exists || errors.Is(err, errOlderDestination)
+	hopeless := isRefused || damagedHere || mustRestart || j.closedFailures >= maxClosedFailures
 	if hopeless && j.record.CancelBy == "" {
 		j.deps.Log.Warn("canceling the account move", "account", j.outgoing.Login, "error", err)
 		if command.Do(ctx, j.deps.Cluster, move.RequestCancel{Ref: j.outgoing.Ref, Reason: err.Error(), By: jobActor}) == nil {
 			return
 		}
 	}
-	protocol, _ := j.deps.Cluster.CommonProtocol() // after an error, only the text is recorded
 	p := j.progress
 	p.Problem = err.Error()
-	p.ProblemCause = move.StoredCause(err, protocol)
+	p.ProblemCause = move.CauseOf(err)
 	p.Stalled = remote && kind == mail.Denied
 	// The text of a network error can differ each time.
 	isDue := j.progress.Problem == "" || p.Stalled != j.progress.Stalled || time.Since(j.lastReport) > 12*maxRetry

@@ -62,8 +62,8 @@ func (p markerPlace) call(ctx context.Context, r request) (reply, error) {
 	return peer.call(ctx, stepMarker, r)
 }
 
-// ReadMarker implements ownership.Place. There is no marker at a destination that is below claims.Version, or for a
-// source that has a new cluster ID.
+// ReadMarker implements ownership.Place. There is no marker for a source that has a new cluster ID, or at a
+// destination of release 1.0.0 to which mail is still forwarded.
 func (p markerPlace) ReadMarker(ctx context.Context) (data []byte, challenged bool, err error) {
 	out, err := p.call(ctx, request{})
 	if mail.KindOf(err) == mail.Invalid || err == nil && !out.HoldsMarker {
@@ -80,9 +80,6 @@ func (p markerPlace) WriteMarker(ctx context.Context, old []byte, next ownership
 
 // receiveMarker is the destination's side of stepMarker.
 func (s *Service) receiveMarker(ctx context.Context, in *move.Incoming, r request) (out reply, err error) {
-	if protocol, err := s.deps.Cluster.CommonProtocol(); err != nil || protocol < claims.Version {
-		return out, err
-	}
 	stored, err := claims.Reader{R: s.deps.Cluster.Directory().R}.Marker(in.From.Cluster)
 	switch m, _ := ownership.DecodeMarker(stored); {
 	case err != nil:

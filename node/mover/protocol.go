@@ -71,7 +71,8 @@ type reply struct {
 
 	Phase    move.Phase        `json:"phase,omitempty"`
 	Ready    bool              `json:"ready,omitempty"`
-	Sealed   bool              `json:"sealed,omitempty"` // the destination has verified an export of the closed account
+	Sealed   bool              `json:"sealed,omitempty"`   // the destination has verified an export of the closed account
+	Protocol int               `json:"protocol,omitempty"` // the destination's version, in the reply to stepReserve
 	Findings transfer.Findings `json:"findings,omitzero"`
 	Hosts    move.Hosts        `json:"hosts,omitzero"`
 	Bodies   []transfer.Body   `json:"bodies,omitempty"`

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"bsmtpd/account/move"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/move/transfer"
 )
 
@@ -39,6 +40,21 @@ func TestDestinationGetsOnlyOfferedBodies(t *testing.T) {
 	}
 	if checkOffered([]transfer.Body{offer[0], {ID: 2, Size: 30}}, offer) == nil {
 		t.Error("the body of another account would be sent")
+	}
+}
+
+func TestMoveStopsIfTheSourceIsAheadOfTheDestination(t *testing.T) {
+	const previous, current, unreported = machine.PreviousProtocol, machine.ProtocolVersion, 0
+	for versions, want := range map[[2]int]bool{
+		{previous, unreported}: false,
+		{previous, current}:    false,
+		{current, current}:     false,
+		{current, previous}:    true,
+		{current, unreported}:  true,
+	} {
+		if got := isAhead(versions[0], versions[1]); got != want {
+			t.Errorf("from %d to %d: %v", versions[0], versions[1], got)
+		}
 	}
 }
 

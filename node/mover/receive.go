@@ -158,7 +158,7 @@ func (s *Service) receiveFromSource(ctx context.Context, step string, in *move.I
 }
 
 // check returns what prevents an account from moving here, and what the operator should know. The phase is
-// Opened if this cluster already serves the customer. claim is nil if the source cannot reconnect.
+// Opened if this cluster already serves the customer. claim may be nil.
 func (s *Service) check(ctx context.Context, plan *transfer.Plan, claim *move.Claim) (reply, error) {
 	var claimErr error
 	if claim != nil {
@@ -191,7 +191,11 @@ func (s *Service) check(ctx context.Context, plan *transfer.Plan, claim *move.Cl
 
 func (s *Service) reserve(ctx context.Context, c move.Reserve) (reply, error) {
 	result, err := command.Propose(ctx, s.deps.Cluster, c)
-	return reply{Phase: result.Phase, Ready: result.Ready}, err
+	if err != nil {
+		return reply{}, err
+	}
+	protocol, err := s.deps.Cluster.CommonProtocol()
+	return reply{Phase: result.Phase, Ready: result.Ready, Protocol: protocol}, err
 }
 
 // CleanUp deletes the staged data that the opened and canceled incoming moves have left.

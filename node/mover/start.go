@@ -26,9 +26,12 @@ func (s *Service) Start(ctx context.Context, login mail.Login, r wire.StartMove,
 		return plan, mail.Fail(mail.Invalid, "the token must be one word: the destination's API token itself, not a line of its api.token_file")
 	}
 	protocol, err := s.deps.Cluster.CommonProtocol()
-	// A plan states at least PreviousProtocol as the source's version, so every member must support it.
-	if err != nil || protocol < machine.PreviousProtocol {
-		return plan, cmp.Or[error](err, mail.Fail(mail.Conflict, "accounts can move once all nodes of this cluster have been upgraded"))
+	if err != nil {
+		return plan, err
+	}
+	if protocol < machine.PreviousProtocol {
+		return plan, mail.Fail(mail.Conflict, fmt.Sprintf("this cluster has protocol version %d, and a move needs %d; "+
+			"accounts can move once all nodes of this cluster have been upgraded", protocol, machine.PreviousProtocol))
 	}
 	o, err := s.moves().Outgoing(login)
 	if err == nil && !r.DryRun {
@@ -83,7 +86,7 @@ func explainPeerError(err error) error {
 	case kind == mail.Exists:
 		return err
 	case kind == mail.NotFound && !cause.IsDisconnected():
-		text += "; check that the URL leads to api.address, and that the destination runs a release that can move accounts"
+		text += "; check that the URL leads to api.address, and that the destination runs release 1.2.0 or later"
 	case kind == mail.Denied && !isCertificateError(err) && cause != move.CauseOtherCluster:
 		text += "; use a token of the destination with scope admin and without an account"
 	}
@@ -96,8 +99,11 @@ func (s *Service) plan(ctx context.Context, login mail.Login, r wire.StartMove) 
 	if err != nil {
 		return wire.MovePlan{}, err
 	}
-	claim, _ := s.claim(login) // without one, the destination reports an account that it has as a conflict
-	checked, err := s.callAsAdmin(ctx, r, "", stepCheck, login, request{Plan: &p, Claim: claim})
+	req := request{Plan: &p}
+	if claim, err := s.moves().Claim(login); err == nil { // without one, the destination reports an account that it has as a conflict
+		req.Claim = &claim
+	}
+	checked, err := s.callAsAdmin(ctx, r, "", stepCheck, login, req)
 	if err != nil {
 		return wire.MovePlan{}, err
 	}
@@ -192,23 +198,11 @@ func (s *Service) resume(ctx context.Context, o *move.Outgoing, r wire.StartMove
 
 // reconnect registers a move's credential at a cluster that already serves the same customer.
 func (s *Service) reconnect(ctx context.Context, o *move.Outgoing, r wire.StartMove) (reply, error) {
-	claim, err := s.claim(o.Login)
-	if claim == nil {
-		return reply{}, cmp.Or[error](err, mail.Fail(mail.Conflict, "a move can be reconnected once all nodes of this cluster have been upgraded"))
-	}
-	return s.callAsAdmin(ctx, r, "", stepReconnect, o.Login, request{ID: o.ID, SecretHash: o.Secret.Hash(), Claim: claim})
-}
-
-// claim identifies an account's customer. It returns nil while a member cannot reconnect a move.
-func (s *Service) claim(login mail.Login) (*move.Claim, error) {
-	if protocol, err := s.deps.Cluster.CommonProtocol(); err != nil || protocol < move.RecoveryVersion {
-		return nil, err
-	}
-	claim, err := s.moves().Claim(login)
+	claim, err := s.moves().Claim(o.Login)
 	if err != nil {
-		return nil, err
+		return reply{}, err
 	}
-	return &claim, nil
+	return s.callAsAdmin(ctx, r, "", stepReconnect, o.Login, request{ID: o.ID, SecretHash: o.Secret.Hash(), Claim: &claim})
 }
 
 func ignoreDecided(err error) error {

@@ -44,9 +44,6 @@ type Deps struct {
 	History   history.Reader
 	Proposer  command.Proposer
 
-	// Protocol returns the protocol version that the cluster may use.
-	Protocol func() (int, error)
-
 	// Send passes size bytes to the Receiver at the destination of a move, and returns its reply. A failure of the
 	// destination or of the connection is a *move.PeerError.
 	Send func(ctx context.Context, o *move.Outgoing, request io.Reader, size int64) ([]byte, error)
@@ -276,10 +273,9 @@ func (s *Service) step(ctx context.Context, login mail.Login, probe bool) (more 
 
 // reportProblem logs and records a failure, unless the move already has that problem.
 func (s *Service) reportProblem(ctx context.Context, o *move.Outgoing, failure error) {
-	protocol, _ := s.deps.Protocol() // after an error, only the text is recorded
 	c := move.Report{Ref: o.Ref, Full: o.Full, FullMailboxes: o.FullMailboxes}
 	c.Problem = move.ProblemText(failure)
-	c.ProblemCause = move.StoredCause(failure, protocol)
+	c.ProblemCause = move.CauseOf(failure)
 	if c.Problem == o.Problem && c.ProblemCause == o.ProblemCause {
 		return
 	}
@@ -383,9 +379,7 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 	}
 	defer body.Close()
 	reply, err := s.request(ctx, o, request, body)
-	if m.Resent && mail.KindOf(err) == mail.Invalid {
-		return fmt.Errorf("message %s: %w; if the destination runs an older release, upgrade it", msg.ID, err)
-	} else if err != nil {
+	if err != nil {
 		return fmt.Errorf("message %s: %w", msg.ID, err)
 	}
 	if err := s.commit(ctx, move.Report{Ref: o.Ref, Forwarded: &spool.Item{Queue: msg.Queue, ID: msg.ID}, Full: reply.Full, FullMailboxes: reply.FullMailboxes}); err != nil {
@@ -405,8 +399,8 @@ func fingerprintOf(msg *spool.Message, e *history.Entry) []byte {
 	return []byte(e.Fingerprint)
 }
 
-// omitUnsupported clears the fields of m that the destination would refuse. It asks in a separate request, because a
-// refusal may go unnoticed while a large body is being sent.
+// omitUnsupported clears the fields of m that the destination would refuse, because forwarding continues to every
+// release. It asks in a separate request, because a refusal may go unnoticed while a large body is being sent.
 func (s *Service) omitUnsupported(ctx context.Context, o *move.Outgoing, m *move.Message) error {
 	reply, err := s.request(ctx, o, &move.Request{AskProtocol: true}, nil)
 	isOlderRelease := mail.KindOf(err) == mail.Invalid

@@ -184,7 +184,7 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture), setup ...any) {
 		src.do(move.StartForwarding{Ref: ref})
 
 		s := New(Deps{Moves: f.moves, Spool: spool.Reader{R: src.db}, History: history.Reader{R: src.db}, Proposer: src, Send: f.send,
-			Directory: directory.Reader{R: src.db}, Protocol: src.protocol,
+			Directory: directory.Reader{R: src.db},
 			MayRevoke: func(context.Context, *move.Outgoing) (bool, error) { return true, nil },
 			Now:       now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 		src.onEffect = func(e spool.Effect) {

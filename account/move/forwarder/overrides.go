@@ -14,9 +14,6 @@ const overrideBatchBytes = 256 << 10
 
 // updateForwards asks the destination for an account's forwards, and stores the differences; see relay.Override.
 func (s *Service) updateForwards(ctx context.Context, login mail.Login) error {
-	if protocol, err := s.deps.Protocol(); err != nil || protocol < relay.OverrideVersion {
-		return err
-	}
 	o, err := s.deps.Moves.Outgoing(login)
 	if err != nil || !o.IsForwarding() || o.Phase == move.Ending {
 		return err
@@ -56,13 +53,4 @@ func (s *Service) updateForwards(ctx context.Context, login mail.Login) error {
 		overrides = overrides[n:]
 	}
 	return unreadable
-}
-
-// reportForwards returns Reply.Forwards. It is empty before relay.OverrideVersion, because an older member could not
-// update the answer.
-func (r *Receiver) reportForwards(account mail.Login, known []relay.ForwardID) ([]relay.ForwardReport, error) {
-	if protocol, err := r.Protocol(); err != nil || protocol < relay.OverrideVersion {
-		return nil, err
-	}
-	return relay.ReportForwards(r.Directory, account, known)
 }

@@ -76,11 +76,6 @@ func TestSourceAppliesTheForwardsOfTheDestination(t *testing.T) {
 		dst.do(putSchoolUser("anna", "left"))
 		dst.do(putForward(ref.Login, "staff", "anna bob"))
 		dst.do(putForward(ref.Login, "team", "carl"))
-		for _, c := range []*cluster{src, dst} {
-			c.unfinalized.Store(true)
-			src.wantTargets("staff", "anna@home bob carl")
-			c.unfinalized.Store(false)
-		}
 		src.wantTargets("staff", "bob")
 		src.wantTargets("anna", "anna")
 		src.wantTargets("team", "carl")

@@ -17,6 +17,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
+	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -85,7 +86,7 @@ func (r *Receiver) Receive(ctx context.Context, ref move.Ref, src io.Reader) ([]
 	}
 	reply := move.Reply{Account: ref.Login, Incomplete: in.Incomplete && req.Message == nil}
 	if req.WantForwards { // before isFull, which notices if the account is removed meanwhile
-		if reply.Forwards, err = r.reportForwards(ref.Login, req.KnownForwards); err != nil {
+		if reply.Forwards, err = relay.ReportForwards(r.Directory, ref.Login, req.KnownForwards); err != nil {
 			return nil, err
 		}
 	}

@@ -120,7 +120,6 @@ func reply(code mail.Code, text string) *mail.Error {
 func TestOnlyARevokedCredentialEndsAMoveWithoutConfirmation(t *testing.T) {
 	for failure, want := range map[*mail.Error]move.Phase{
 		reply(mail.CodeMoveRevoked, unknownText): move.Ended,
-		reply("", revokedText):                   move.Ended, // release 1.1.0
 		reply(mail.CodeMoveUnknown, revokedText): move.Ending,
 		reply("denied", revokedText):             move.Ending,
 		reply("from-the-future", revokedText):    move.Ending,
@@ -141,8 +140,7 @@ func TestOnlyARevokedCredentialEndsAMoveWithoutConfirmation(t *testing.T) {
 func TestOnlyListedFailuresLetAReturningAccountDeleteItsCopy(t *testing.T) {
 	for failure, isDeleted := range map[*mail.Error]bool{
 		reply(mail.CodeMoveOnward, unknownText):   true,
-		reply("", "no leader"):                    true, // release 1.1.0
-		reply("", unknownText):                    false,
+		reply("", unknownText):                    true, // something else has replied
 		reply(mail.CodeMoveUnknown, "no leader"):  false,
 		reply(mail.CodeMoveRevoked, "no leader"):  false,
 		reply(mail.CodeMoveNoAccount, "reworded"): false,
@@ -161,22 +159,6 @@ func TestOnlyListedFailuresLetAReturningAccountDeleteItsCopy(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestCauseIsStoredOnlyAfterFinalization(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
-		f.source.unfinalized.Store(true)
-		f.failure.Store(reply(mail.CodeMoveUnknown, revokedText))
-		f.source.wantMail("old")
-		if o, _ := f.moves.Outgoing(ref.Login); o.ProblemCause != 0 || o.Cause() != move.CauseRevoked {
-			t.Errorf("before the finalization, the move is %+v", o)
-		}
-		f.source.unfinalized.Store(false)
-		f.source.wantMail("old")
-		if o, _ := f.moves.Outgoing(ref.Login); o.Cause() != move.CauseLost {
-			t.Errorf("after the finalization, the move is %+v", o)
-		}
-	})
 }
 
 // The account moves on, and the third cluster loses it after the second has deleted its copy.

@@ -30,7 +30,6 @@ type Exporter struct {
 	account             // the element of all that is being read
 	all       []account // the account, followed by its mailboxes
 	dir       directory.Reader
-	protocol  int // of both clusters
 	signer    *policy.Signer
 	ids       []mail.ID // sorted; an ID's number in the export is its index plus 1
 	auditBase uint64    // see exportAudit
@@ -39,13 +38,13 @@ type Exporter struct {
 
 // NewExporter numbers the message IDs of an account. It returns mail.NotFound if there is no such account, and
 // mail.Broken if one of its records is damaged.
-func NewExporter(dir directory.Reader, login mail.Login, now mail.Time, protocol int) (*Exporter, error) {
+func NewExporter(dir directory.Reader, login mail.Login, now mail.Time) (*Exporter, error) {
 	r := dir.R
 	logins, err := dir.LoginsOf(login)
 	if err != nil {
 		return nil, err
 	}
-	x := &Exporter{dir: dir, protocol: protocol, RuleHolds: map[rulebook.ID]int{}}
+	x := &Exporter{dir: dir, RuleHolds: map[rulebook.ID]int{}}
 	for i, member := range logins {
 		switch a, err := dir.Account(member); {
 		case err != nil:

@@ -38,8 +38,8 @@ func (q queue) hooks(d *record.Kind) kind {
 	return kind{}
 }
 
-// exportQueue omits the retry state of protocol version 24 and later, because the source may have been finalized since the move
-// was planned. The routes of a split queue do not move, so the failure of one would delay the mail of all.
+// exportQueue omits the retry state, which describes this cluster's attempts.
+// The routes of a split queue do not move, so the failure of one would delay the mail of all.
 func (q queue) exportQueue(x *Exporter, rec *Record) error {
 	split, err := spool.Reader{R: x.r}.Split(q(x.login))
 	if err != nil {

@@ -131,7 +131,7 @@ func exportForward(x *Exporter, rec *Record) error {
 	if err != nil {
 		return nil // a damaged forward moves as it is
 	}
-	rest, err := f.ForExport(x.dir, x.protocol >= relay.BindingVersion)
+	rest, err := f.ForExport(x.dir, true)
 	if rest == nil {
 		return cmp.Or(err, errSkip)
 	}

@@ -88,7 +88,7 @@ func (s Source) Plan(ctx context.Context, login mail.Login) (p Plan, err error) 
 // count counts the records, and adds the notes that depend on them.
 func (s Source) count(ctx context.Context, p *Plan) error {
 	state, now := s.Cluster.Spool().R, s.Cluster.Now()
-	x, err := records.NewExporter(s.Cluster.Directory(), p.Login, now, p.Protocol)
+	x, err := records.NewExporter(s.Cluster.Directory(), p.Login, now)
 	if err != nil {
 		return err
 	}
@@ -171,17 +171,18 @@ func (d Destination) Check(p Plan) (f Findings, err error) {
 	if err != nil {
 		return f, err
 	}
-	if protocol := machine.MaxProtocol(active); p.Protocol != protocol {
-		f.problemf("the source has protocol version %d and the destination %d; "+
-			`upgrade the older cluster first, and run "bsmtpd cluster finalize" there`, p.Protocol, protocol)
-		return f, nil
-	}
-	common, node, err := membership.Reader{R: d.Cluster.Spool().R}.CommonProtocol(p.Protocol)
+	protocol := machine.MaxProtocol(active)
+	common, node, err := membership.Reader{R: d.Cluster.Spool().R}.CommonProtocol(protocol)
 	if err != nil {
 		return f, err
 	}
-	if common < p.Protocol { // that node could not decode the records
-		f.problemf("node %s of the destination has protocol version %d and the source %d; upgrade it first", node, common, p.Protocol)
+	if common < protocol { // that node could not decode the records
+		f.problemf("node %s of the destination has protocol version %d; upgrade it first", node, common)
+		return f, nil
+	}
+	if p.Protocol != protocol {
+		f.problemf("the source has protocol version %d and the destination %d; "+
+			`upgrade the older cluster first, and run "bsmtpd cluster finalize" there`, p.Protocol, protocol)
 		return f, nil
 	}
 	if f.Problems, err = (move.Reader{R: d.Cluster.Spool().R}).Conflicts(p.Move, &p.Account, p.Protocol); err != nil {

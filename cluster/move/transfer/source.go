@@ -10,7 +10,6 @@ import (
 	"io"
 
 	"bsmtpd/account/move"
-	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/move/records"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -158,11 +157,7 @@ func (s Source) Export(ctx context.Context, login mail.Login, exportID string, s
 	if err := s.checkClosed(login); err != nil {
 		return Manifest{}, err
 	}
-	active, err := machine.ActiveProtocol(s.Cluster.Spool().R)
-	if err != nil {
-		return Manifest{}, err
-	}
-	x, err := records.NewExporter(s.Cluster.Directory(), login, s.Cluster.Now(), machine.MaxProtocol(active))
+	x, err := records.NewExporter(s.Cluster.Directory(), login, s.Cluster.Now())
 	if err != nil {
 		return Manifest{}, err
 	}

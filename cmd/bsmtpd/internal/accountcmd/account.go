@@ -373,10 +373,12 @@ func accountShow(a *cli.App) *cobra.Command {
 						fmt.Fprintln(a.Out)
 					}
 					err = showAccount(c.Context(), a, cl, &info)
-					if f, ferr := cl.AccountFilter(c.Context(), login); err == nil && mail.KindOf(ferr) != mail.NotFound { // older servers lack this endpoint
-						if err = ferr; err == nil {
-							err = showFilterSettings(a, omitInactiveDefaults(&f))
-						}
+					var f wire.EffectiveFilter
+					if err == nil {
+						f, err = cl.AccountFilter(c.Context(), login)
+					}
+					if err == nil {
+						err = showFilterSettings(a, omitInactiveDefaults(&f))
 					}
 				}
 				if err != nil {

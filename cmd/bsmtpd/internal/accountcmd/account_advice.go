@@ -2,7 +2,6 @@ package accountcmd
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -51,9 +50,6 @@ incomplete, and the exit code is 1.`,
 			adv, err := cl.SetupGuideFor(c.Context(), login, software, locale, !quick)
 			if err != nil {
 				return err
-			}
-			if adv.Software != software {
-				return errors.New("the server's release does not support --software; upgrade it, or omit the flag")
 			}
 			if !a.JSON() {
 				showAdvice(a, &adv)

@@ -333,9 +333,6 @@ func domainShow(a *cli.App) *cobra.Command {
 				return err
 			}
 			f, err := cl.DomainFilter(c.Context(), name)
-			if mail.KindOf(err) == mail.NotFound { // older servers lack this endpoint
-				return nil
-			}
 			if err != nil {
 				return err
 			}

@@ -20,7 +20,7 @@ import (
 func previewDomainRemoval(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, yes bool) (report func(), err error) {
 	d, err := cl.DomainRemoval(ctx, name)
 	switch {
-	case err != nil: // an older server, or a failure that the change itself will report
+	case err != nil: // a damaged record, or a failure that the change itself will report
 		const domainData = "the filter settings, recipient list, forwards, DKIM keys and mirror of %s"
 		if _, err := cl.Domain(ctx, name); err != nil {
 			return func() {}, nil
@@ -31,7 +31,7 @@ func previewDomainRemoval(ctx context.Context, a *cli.App, cl *client.Client, na
 	case d.KeptUntil.IsZero():
 		err = a.ConfirmDestruction(yes || !d.Irreplaceable(), "data of %s: %s", name, d.Contents())
 		return func() {
-			a.Note("destroyed: %s; nothing is kept while spool.trash_retention is 0 or a node runs an older release", d.Contents())
+			a.Note("destroyed: %s; nothing is kept while spool.trash_retention is 0", d.Contents())
 		}, err
 	}
 	err = a.ConfirmDestruction(yes || d.Mailboxes == 0, "the mailboxes of %s (%d) and their mail on %s, unless the domain returns to account %s by then",
@@ -222,7 +222,7 @@ func previewAccountRemoval(ctx context.Context, a *cli.App, cl *client.Client, l
 	}
 	n := int64(0)
 	for d, err := range cl.RemovedDomains(ctx, login) {
-		if err == nil && (d.DKIMKeys > 0 || d.Mirror) { // an older server keeps nothing
+		if err == nil && (d.DKIMKeys > 0 || d.Mirror) {
 			n++
 		}
 	}

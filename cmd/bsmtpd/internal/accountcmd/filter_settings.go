@@ -130,7 +130,7 @@ func showFilterSettings(a *cli.App, f *wire.EffectiveFilter) error {
 	t.Width = a.TextWidth()
 	group := ""
 	for _, s := range f.Settings {
-		if s.Group != group { // older servers report no groups
+		if s.Group != group {
 			group = s.Group
 			t.Title("")
 			t.Title(group)

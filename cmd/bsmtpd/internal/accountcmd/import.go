@@ -22,7 +22,6 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/spill"
 	"bsmtpd/internal/textfile"
-	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 )
 
@@ -241,8 +240,6 @@ func uploadImport(ctx context.Context, a *cli.App, spec importSpec, file importS
 	})
 	meter.Stop()
 	switch {
-	case mail.KindOf(err) == mail.NotFound:
-		return fmt.Errorf("%s: the running server is an older version that does not support this import; restart it first (%w)", name, err)
 	case err != nil && ctx.Err() != nil:
 		return fmt.Errorf("%s: interrupted after at least %s; run the import again to complete it", name, output.Plural(last.Done, spec.noun))
 	case err != nil && last.Done > 0 && dryRun:

@@ -13,7 +13,6 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/mailboxcmd"
 	"bsmtpd/cmd/bsmtpd/internal/output"
-	"bsmtpd/mail"
 )
 
 // mailboxFlags holds the flags for an account's allowance, its sender addresses and its login's address.
@@ -64,9 +63,6 @@ func showMailboxes(ctx context.Context, cl *client.Client, sheet *output.Sheet, 
 // showDomainMailboxes adds the user mailboxes in a domain to its description.
 func showDomainMailboxes(ctx context.Context, cl *client.Client, sheet *output.Sheet, d *wire.Domain) error {
 	list, err := cl.UserMailboxes(ctx, d.Login)
-	if mail.KindOf(err) == mail.NotFound { // older servers lack this endpoint
-		return nil
-	}
 	mailboxcmd.AddToSheet(sheet, mailboxcmd.InDomain(list.Mailboxes, d.Name), string(d.Name))
 	return err
 }

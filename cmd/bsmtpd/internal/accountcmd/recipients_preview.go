@@ -12,15 +12,14 @@ import (
 )
 
 // previewRecipients reports what replacing a domain's recipient list would do. The server checks it, unless the
-// caller may only read or the server is too old to know the field dry_run. The result is then an estimate.
+// caller may only read. The result is then an estimate.
 func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, parsed *recipientParser) error {
 	cl, err := a.Client()
 	if err != nil {
 		return err
 	}
 	result, err := cl.PutRecipients(ctx, domain, wire.RecipientsList{Addresses: parsed.addresses, DryRun: true})
-	isOldServer := mail.CodeOf(err) == mail.CodeUnknownField && mail.FieldOf(err) == "dry_run"
-	isEstimate := isOldServer || mail.KindOf(err) == mail.Denied
+	isEstimate := mail.KindOf(err) == mail.Denied
 	if err != nil && !isEstimate {
 		return err
 	}
@@ -40,7 +39,7 @@ func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, pars
 		}
 	}
 	if isEstimate {
-		a.Note("the server has not checked the list against its limits; that needs the admin scope and a current server")
+		a.Note("the server has not checked the list against its limits; that needs the admin scope")
 		result = estimate
 	}
 	return a.PrintResult(result, "%s: the list would have %s (currently %d); dry run, nothing was changed", domain, output.Plural(int64(result.Listed), "address"), result.Removed)

@@ -153,18 +153,12 @@ func stageRows(s *wire.FilterStage) (rows [][2]string) {
 	for _, signal := range s.Signals {
 		rows = append(rows, [2]string{strconv.FormatFloat(signal.Points, 'f', 1, 64), signal.Text()})
 	}
-	score, notes := "", s.Notes
-	if len(rows) == 0 {
-		notes = s.Found
-		if s.Score != 0 { // an older server does not list signals
-			score = strconv.FormatFloat(s.Score, 'f', 1, 64)
-		}
-	}
+	notes := s.Notes
 	if s.Reply != "" {
 		notes = append([]string{s.Reply}, notes...)
 	}
 	if len(notes) > 0 || len(rows) == 0 {
-		rows = append(rows, [2]string{score, strings.Join(notes, "; ")})
+		rows = append(rows, [2]string{"", strings.Join(notes, "; ")})
 	}
 	return rows
 }

@@ -31,9 +31,6 @@ func (c *Changes) comparePlans() {
 	addShared(networksLogin, len(c.plan.Networks))
 
 	recipients, at := highestLimit(c.plan.config, "smtpd_recipient_limit")
-	if c.server.omitsLimits() {
-		c.plan.config.Notef(at, "the server runs an older release that does not report its limits, so this plan assumes the defaults")
-	}
 	for _, plan := range slices.Sorted(maps.Keys(members)) {
 		limits := c.server.limits().Paid
 		advice := ""
@@ -105,7 +102,7 @@ func (c *Changes) compareAllowances() {
 			Mailboxes: min(max(used[login].Mailboxes+spare, has.Mailboxes), directory.MaxMailboxes),
 			Space:     min(max(used[login].Space+int64(spare)*c.plan.headroom, has.Space), directory.MaxQuota),
 		}
-		if own == nil && standard.Mailboxes > 0 && getsMailboxes[login] && !c.server.omitsLimits() {
+		if own == nil && standard.Mailboxes > 0 && getsMailboxes[login] {
 			c.records.of(login).Allowance = &wants
 			c.note(Add, "allowance "+string(login), a.Source, "%d mailboxes with %s", wants.Mailboxes, mail.Size(wants.Space))
 			continue

@@ -129,9 +129,6 @@ func (s *Server) addRemoved(kind string, rec wire.AuditRecord) {
 // limits returns the server's limits, or the defaults if they are unknown.
 func (s *Server) limits() wire.ServerLimits { return cmp.Or(s.configured, defaultLimits) }
 
-// omitsLimits reports whether the server is running, but too old to report its limits.
-func (s *Server) omitsLimits() bool { return s.client != nil && s.configured == wire.ServerLimits{} }
-
 // has reports whether a login is that of an account or of a loaded user mailbox.
 func (s *Server) has(login mail.Login) bool {
 	return s.accounts[login].Login != "" || s.mailboxes[login].Login != ""

@@ -171,9 +171,6 @@ func webhookTest(a *cli.App) *cobra.Command {
 			err = a.PrintJSON(attempt)
 		}
 		reason := output.Sanitize(formatWebhookResponse(attempt))
-		if attempt.Cause == "" {
-			attempt.Cause = legacyWebhookCause(attempt)
-		}
 		switch attempt.Cause {
 		case wire.WebhookAddressBlocked:
 			reason += "; the operator can allow it in events.networks"

@@ -38,7 +38,7 @@ func (p *summaryPrinter) preview(ctx context.Context, cl *client.Client, sortBy 
 	if p.a.JSON() || p.a.CSV() || !p.separateMailboxes || sortBy == "oldest" || sortBy == "quota" {
 		return nil
 	}
-	// An older server and a customer's token get no preview. The complete list reports any other error.
+	// A customer's token gets no preview. The complete list reports any other error.
 	first, _ := cl.PreviewQueues(ctx, sortBy, p.keepOrder, min(previewRows, cmp.Or(p.limit, previewRows)))
 	if len(first.Rows) == 0 {
 		return nil

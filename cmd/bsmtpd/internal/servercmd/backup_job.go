@@ -14,7 +14,6 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/host/objstore"
 	"bsmtpd/host/objstore/remote"
-	"bsmtpd/mail"
 )
 
 // jobCancelTimeout is how long an interrupted command waits for the server to end its job.
@@ -55,11 +54,10 @@ func (j *serverJob) run(ctx context.Context, call func(context.Context, eventFun
 	defer end()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(jobCancelTimeout, end) })()
 
-	progress, started := backupProgress(j.app), false
+	progress := backupProgress(j.app)
 	err = call(session, func(e wire.BackupEvent) error {
 		switch {
 		case e.Job != "":
-			started = true
 			wg.Go(func() { j.cancelWith(ctx, session, e.Job) })
 			wg.Go(func() { j.serveStore(session, e.Job) })
 		case e.Progress != nil:
@@ -73,9 +71,6 @@ func (j *serverJob) run(ctx context.Context, call func(context.Context, eventFun
 		return nil
 	})
 	clearProgress(j.app)
-	if !started {
-		err = explainOlderServer(err)
-	}
 	return last, err
 }
 
@@ -94,14 +89,6 @@ func (j *serverJob) serveStore(ctx context.Context, id string) {
 			return j.client.ExchangeBackupStore(ctx, id, request)
 		})
 	}
-}
-
-// explainOlderServer replaces the error for an endpoint that does not exist.
-func explainOlderServer(err error) error {
-	if mail.KindOf(err) == mail.NotFound {
-		return errors.New("the server runs an older version without backup repositories; restart it with this version, or use \"bsmtpd cluster backup\"")
-	}
-	return err
 }
 
 // suggestOffline adds advice to a connection error, for a command that also works without a server.

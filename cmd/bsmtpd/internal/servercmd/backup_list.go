@@ -121,7 +121,7 @@ func listServerBackups(ctx context.Context, a *cli.App) (wire.BackupList, error)
 		return wire.BackupList{}, err
 	}
 	list, err := cl.Backups(ctx)
-	return list, suggestOffline(explainOlderServer(err))
+	return list, suggestOffline(err)
 }
 
 func listBackupContents(ctx context.Context, a *cli.App, f *repoFlags, r wire.ListBackupContents) error {

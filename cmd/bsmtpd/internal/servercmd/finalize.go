@@ -5,7 +5,6 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
-	"bsmtpd/mail"
 )
 
 func clusterFinalize(a *cli.App) *cobra.Command {
@@ -35,9 +34,6 @@ node.rollback_window (seven days). "bsmtpd status" shows that time.`,
 				}
 			}
 			f, err := cl.Finalize(c.Context())
-			if mail.KindOf(err) == mail.NotFound {
-				return mail.Fail(mail.Conflict, "the server still runs an older release; upgrade and restart it first")
-			}
 			if err != nil {
 				return err
 			}

@@ -80,7 +80,7 @@ func describeObjectDamage(r *wire.ObjectsVerified) string {
 func printDamagedObjects(a *cli.App, r *wire.ObjectsVerified) error {
 	t := a.Table("MESSAGE", "QUEUE", "FOLDER", "OBJECT", "PROBLEM")
 	for _, o := range r.Damaged {
-		problem := o.Damage()
+		problem := o.Cause
 		if len(o.Messages) == 0 {
 			t.Row("", "", "", o.Object, problem)
 		}
