@@ -88,11 +88,6 @@ func (fc *fakeCluster) Finalize(_ context.Context, by string) (wire.ClusterFinal
 	return wire.ClusterFinalized{Changed: true}, nil
 }
 
-func (fc *fakeCluster) LowerProtocol(_ context.Context, by string) (int, error) {
-	fc.record("downgrade by %s", by)
-	return 7, fc.err
-}
-
 func (fc *fakeCluster) RecordBackup(_ context.Context, by string, bytes int64) error {
 	fc.lastBackup = fmt.Sprintf("%d bytes by %s", bytes, by)
 	return fc.err
@@ -160,9 +155,6 @@ func TestAnOperatorSeesAndChangesTheMembers(t *testing.T) {
 	if f, err := fx.admin.Finalize(fx.ctx()); err != nil || !f.Changed {
 		t.Errorf("%+v, %v", f, err)
 	}
-	if d, err := fx.admin.Downgrade(fx.ctx()); err != nil || d.Changed != 7 {
-		t.Fatal(d, err)
-	}
 	if r, err := fx.admin.RemoveMember(fx.ctx(), "n2", "it burned"); err != nil || r.Tokens[0] != "ab" {
 		t.Fatal(r, err)
 	}
@@ -177,13 +169,13 @@ func TestAnOperatorSeesAndChangesTheMembers(t *testing.T) {
 	if c, _ := fx.admin.Cluster(fx.ctx()); len(c.Members) != 1 {
 		t.Error(c.Members)
 	}
-	want := []string{"token for 1, 1h0m0s, by ", "token for 4, 10m0s, by ", "drop ab by ", `transfer to "n2"`, "snapshot", "rotate by ", "finalize by ", "downgrade by ", "remove n2 by "}
+	want := []string{"token for 1, 1h0m0s, by ", "token for 4, 10m0s, by ", "drop ab by ", `transfer to "n2"`, "snapshot", "rotate by ", "finalize by ", "remove n2 by "}
 	for i, s := range fc.calls {
 		if i >= len(want) || !strings.HasPrefix(s, want[i]) || strings.Contains(want[i], " by ") && !strings.Contains(s, "admin.sock") {
 			t.Errorf("%d: %s", i, s)
 		}
 	}
-	if len(fc.calls) != len(want) || !strings.HasSuffix(fc.calls[8], ": it burned") {
+	if len(fc.calls) != len(want) || !strings.HasSuffix(fc.calls[7], ": it burned") {
 		t.Error(fc.calls)
 	}
 	fc.err = mail.Fail(mail.Unavailable, "no leader")

@@ -184,7 +184,7 @@ func (f *fsm) applyDroppingDamage(logs []*raft.Log) ([]machine.ApplyResult, []sp
 
 // replicatedLog is the log as Raft reads it. It hides entries so that a follower receives a snapshot instead:
 // the first one if the node has dropped records that commands read, because a replay would lead to another
-// state, and damaged ones if no other node can take over as leader.
+// state, damaged ones if no other node can take over as leader, and a downgrade, which the follower could not apply.
 type replicatedLog struct {
 	*raftlog.Log
 	node *Node
@@ -193,10 +193,9 @@ type replicatedLog struct {
 // GetLog implements raft.LogStore.
 func (l replicatedLog) GetLog(index uint64, into *raft.Log) error {
 	n := l.node
-	if index == 1 && n.droppedRecords().ReplayDiffers || index <= n.dropper.badEntry.Load() && n.dropper.noSuccessor.Load() && n.IsLeader() {
-		if metas, err := n.snaps.List(); err == nil && index <= snapshots.LastIndex(metas) {
-			return raft.ErrLogNotFound
-		}
+	isUnusable := index == 1 && n.droppedRecords().ReplayDiffers || index <= n.dropper.badEntry.Load() && n.dropper.noSuccessor.Load() && n.IsLeader()
+	if isUnusable && l.isInSnapshot(index) {
+		return raft.ErrLogNotFound
 	}
 	err := l.Log.GetLog(index, into)
 	if err == nil && into.Index != index {
@@ -205,7 +204,17 @@ func (l replicatedLog) GetLog(index uint64, into *raft.Log) error {
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 		n.verifyEntries(index, index) // reports an entry that does not decode
 	}
+	isDowngrade := err == nil && into.Type == raft.LogCommand && machine.FindDowngrade(index, into.Data) != nil
+	if isDowngrade && l.isInSnapshot(index) && n.IsLeader() {
+		return raft.ErrLogNotFound
+	}
 	return err
+}
+
+// isInSnapshot reports whether the newest snapshot covers an entry.
+func (l replicatedLog) isInSnapshot(index uint64) bool {
+	metas, err := l.node.snaps.List()
+	return err == nil && index <= snapshots.LastIndex(metas)
 }
 
 // AppendEntries implements raft.Transport.

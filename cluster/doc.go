@@ -39,7 +39,7 @@
 //	disk/datadir             layout and consistency checks of the data directory
 //	disk/fulldisk            monitors free disk space, and waits for space or file descriptors
 //	disk/keysource           loads and monitors the key file or key command for encryption at rest
-//	disk/migrate             data directory upgrades and downgrades, and the index of all such code
+//	disk/migrate             data directory upgrades
 //
 // Folder bodies manages message bodies on the members' disks:
 //
@@ -100,5 +100,5 @@
 //	replica comparison           compare
 //	snapshots and backups        snapshot backup backup_source snapshot_install catchup
 //	rollback window              finalize
-//	rescue and downgrade         rescue downgrade
+//	rescue                       rescue
 package cluster

@@ -232,9 +232,6 @@ func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
 				}
 			}
 		}
-		if _, err := DowngradeDir(t.Context(), h, "/data", "n1"); err == nil || !strings.Contains(err.Error(), "node.encryption.off") {
-			t.Errorf("downgrade: %v", err)
-		}
 		if !maps.Equal(before, allFiles(fx.disk, "/data")) {
 			t.Error("the directory was changed")
 		}

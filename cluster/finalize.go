@@ -112,8 +112,6 @@ func (n *Node) RollbackWindow(members []MemberStatus) *wire.RollbackWindow {
 			w.Obstacles = append(w.Obstacles, fmt.Sprintf("node %s does not respond (start or remove it)", m.Node))
 		case m.Self.Protocol < machine.ProtocolVersion:
 			w.Obstacles = append(w.Obstacles, fmt.Sprintf("node %s runs an older release (upgrade it)", m.Node))
-		case m.Protocol == machine.DowngradeProtocol:
-			w.Obstacles = append(w.Obstacles, fmt.Sprintf("node %s is being downgraded", m.Node))
 		case m.Protocol < machine.ProtocolVersion:
 			w.Obstacles = append(w.Obstacles, fmt.Sprintf("node %s has not announced its version yet (wait, or restart it)", m.Node))
 		}
@@ -178,7 +176,7 @@ func (n *Node) Finalize(ctx context.Context, by string) (changed bool, err error
 func (n *Node) proposeFinalize(ctx context.Context, by string) error {
 	_, err := propose[machine.None](ctx, &n.proposer, machine.Finalize{Protocol: machine.ProtocolVersion, By: by}, nil)
 	if err == nil && n.InRollbackWindow() {
-		err = mail.Fail(mail.Conflict, "the upgrade was not finalized, because a downgrade has begun")
+		err = mail.Fail(mail.Conflict, "the upgrade was not finalized, because the protocol version has changed meanwhile; try again")
 	}
 	if err == nil {
 		n.proposeWithheldSettings(ctx) // finalizeLoop retries

@@ -106,6 +106,9 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 			}
 			continue
 		}
+		if l.Index <= f.machine.Applied() && machine.FindDowngrade(l.Index, l.Data) != nil {
+			f.bytesSinceSnapshot += f.node.opts.SnapshotBytes // followers need a snapshot instead; see replicatedLog
+		}
 		var err error
 		if results[i], err = f.machine.Apply(observed, machine.Position{Index: l.Index, Term: l.Term}, l.Data); err != nil {
 			return nil, nil, err

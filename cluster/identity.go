@@ -26,7 +26,7 @@ func (n *Node) openLink() error {
 	n.loadPeerLogs()
 	n.loadMembers(n.fsm.machine.Applied())
 	if n.opts.Listen == "" {
-		if n.identity.Joined && !n.opts.standalone {
+		if n.identity.Joined {
 			return datadir.NoClusterPortError()
 		}
 		return nil

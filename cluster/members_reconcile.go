@@ -34,7 +34,6 @@ const (
 type membershipReconciler struct {
 	*proposer
 	caughtUp           atomic.Bool   // set by WaitReady
-	protocolPublished  atomic.Bool   // the member record has shown this build's protocol version since startup
 	reportedOldMembers string        // see reportOldMembers
 	nextCert           *pki.Identity // latest result of signNextCert, or nil
 	recordedCert       *pki.Identity // latest certificate that recordReplacedCert has recorded
@@ -142,19 +141,12 @@ func (n *members) selfMember() membership.Member {
 // publishSelf updates this node's member record. It does nothing while the view comes from a peer list, which lacks
 // some of the fields; the records catch up shortly.
 func (n *membershipReconciler) publishSelf(ctx context.Context) error {
-	caughtUp := n.caughtUp.Load() // before that, the record may precede a downgrade that this start cancels
+	caughtUp := n.caughtUp.Load()
 	view := n.view.Load()
 	m, ok := view.byName[n.opts.Node]
 	self := n.selfMember()
 	if n.link == nil { // the record is from a time when the node had a cluster port
 		self.Address, self.Site, self.Learner = m.Address, m.Site, m.Learner
-	}
-	switch {
-	case !ok || view.fromPeerList:
-	case m.Protocol == self.Protocol:
-		n.protocolPublished.CompareAndSwap(false, caughtUp)
-	case n.protocolPublished.Load(): // the cluster has since been downgraded (downgrade.go)
-		self.Protocol = m.Protocol
 	}
 	if !ok || view.fromPeerList {
 		return nil

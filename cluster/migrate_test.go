@@ -12,16 +12,16 @@ import (
 	"testing"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/bodies/prefetch"
 	"bsmtpd/cluster/disk/datadir"
-	"bsmtpd/cluster/disk/migrate"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-	"bsmtpd/spool/body"
 	"bsmtpd/test/crashfs"
 	"bsmtpd/test/tier"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // readGzip returns the uncompressed contents of a file in testdata/legacy.
@@ -199,56 +199,6 @@ func TestLegacyBackupIsRestoredWithMailboxes(t *testing.T) {
 	fx.node.Close()
 }
 
-// DowngradeDir moves the node-local records back to their legacy keys. After an interrupted downgrade, this build
-// still starts with all mail.
-func TestDowngradeDir(t *testing.T) {
-	t.Parallel()
-	for _, interrupted := range []bool{false, true} {
-		fx := &fixture{t: t, disk: legacyDisk(t)}
-		fx.start(false)
-		if err := fx.node.Close(); err != nil {
-			t.Fatal(err)
-		}
-		h, o := offlineOptions(fx.disk, "/data", "n1")
-		if interrupted {
-			db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _, err := migrate.DowngradeLocalRecords(db); err != nil {
-				t.Fatal(err)
-			}
-			if err := errors.Join(db.Flush(), db.Close()); err != nil {
-				t.Fatal(err)
-			}
-			fx.start(false)
-			fx.wantLegacyContents()
-			fx.wantNoLegacyKeys()
-			fx.node.Close()
-		}
-		done, err := DowngradeDir(t.Context(), h, o.Dir, "")
-		if err != nil || done.Format != migrate.DowngradeFormat || done.Moved == 0 {
-			t.Fatal(done, err)
-		}
-		if again, err := DowngradeDir(t.Context(), h, o.Dir, ""); err != nil || again.Moved != 0 {
-			t.Error(again, err)
-		}
-		db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true, ReadOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		for k := range db.Scan([]byte(spool.LocalPrefix), kv.PrefixEnd([]byte(spool.LocalPrefix)), &err) {
-			t.Errorf("record %q is under a prefix that the older build does not read", k)
-		}
-		if err := errors.Join(err, db.Close()); err != nil {
-			t.Fatal(err)
-		}
-		fx.start(false)
-		fx.wantLegacyContents()
-		fx.node.Close()
-	}
-}
-
 // data4.tar.gz is from a build without the filter. It has five messages for two customers. One message was removed,
 // and one was bounced and still has a pending DSN.
 func TestPreFilterDirectoryOpensIntact(t *testing.T) {
@@ -293,24 +243,47 @@ func TestPreFilterDirectoryOpensIntact(t *testing.T) {
 	}
 }
 
-func TestDowngradeDiscardsPrefetchedChunks(t *testing.T) {
-	t.Parallel()
-	fx := &fixture{t: t, disk: legacyDisk(t)}
-	fx.start(false)
-	_, err := fx.node.Downgrade(t.Context(), "test")
-	fx.must(err)
-	key := body.ChunkKey(mail.NewID(1<<20, 0), 0)
-	fx.must(fx.node.writeLocal(func(tx kv.Tx) error {
-		return errors.Join(tx.Set(key, body.EncodeInline([]byte("mail"))), prefetch.Marker{Index: 1 << 20, Term: 1}.Write(tx))
-	}))
-	fx.must(errors.Join(fx.node.db.Flush(), fx.node.Close()))
-	h, o := offlineOptions(fx.disk, "/data", "n1")
-	_, err = migrate.Downgrade(h, o.Dir, fx.node.Identity())
-	fx.must(err)
-	db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true, ReadOnly: true})
-	fx.must(err)
-	defer db.Close()
-	if value, err := db.Get(key); value != nil || err != nil {
-		t.Errorf("the chunk is left: %q, %v", value, err)
-	}
+// Releases up to 1.2.0 have a command that this build cannot apply.
+func TestADowngradeInTheLogMattersOnlyUntilItIsApplied(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 1, func(o *Options) { o.OnFatal = func(error) {} })
+		l := tc.leader()
+		tc.waitInitialized(l)
+		tc.addAccount(l, "jansen")
+		wantRefusal := func(step string, err error) {
+			t.Helper()
+			if !errors.Is(err, machine.ErrDowngrade) || !strings.Contains(err.Error(), "start release 1.2.0 once") {
+				t.Errorf("%s returns %v", step, err)
+			}
+		}
+		downgrade := l.raft.Apply(append(machine.Header{}.AppendTo(nil), 26, 1, 1, 0xa0, 0), 0)
+		if err := downgrade.Error(); err != nil {
+			t.Fatal(err)
+		}
+		wantRefusal("the running node", l.Failed())
+
+		stopped := &testNode{name: l.name, address: tc.freeAddress(), disk: l.disk.CrashClone(vfs.CrashCloneCfg{})}
+		h, o := tc.options(stopped)
+		_, err := tc.open(h, o)
+		wantRefusal("the next start", err)
+		salvage := datadir.SalvageOptions{From: o.Dir, To: "/new", Now: 1}
+		_, err = datadir.Salvage(h, salvage)
+		wantRefusal("a salvage", err)
+		salvage.SkipFailing = []string{"downgrade"}
+		if _, err := datadir.Salvage(h, salvage); err != nil {
+			t.Error(err)
+		}
+
+		// Pretend that 1.2.0 has applied it, and has stopped without a snapshot.
+		err = l.fsm.machine.Skip(kv.Direct{Store: l.db}, downgrade.Index())
+		if err := errors.Join(err, l.db.Flush()); err != nil {
+			t.Fatal(err)
+		}
+		tc.kill(l)
+		if err := tc.boot(l).WaitReady(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		tc.join("n2")
+		tc.waitConverged()
+	})
 }

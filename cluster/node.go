@@ -141,7 +141,6 @@ type Options struct {
 	manualCleanup   bool           // for tests that inspect segments: no periodic expiry, pruning or reclaiming
 	rollbackTimeout time.Duration  // for tests on slow machines; default rollbackCheckTimeout
 	restartOf       *Node          // the failed start that found damage; its metrics are reused
-	standalone      bool           // open the last member without its cluster port; see downgradeStandalone
 }
 
 // Node is the local member of a cluster. It consists of components, each of which can access only the components
@@ -398,6 +397,9 @@ func (n *Node) openStores() error {
 	if err := n.checkContinuity(m.Applied()); err != nil {
 		return err
 	}
+	if err := n.checkNoDowngrade(m.Applied()); err != nil {
+		return err
+	}
 	if err := n.trafficCounter.Load(n.db, m.Now()); err != nil {
 		return err
 	}
@@ -439,6 +441,22 @@ func (n *Node) checkContinuity(applied uint64) error {
 		return err
 	}
 	return datadir.CheckContinuity(n.opts.Dir, n.identity.Ready, ends, applied, origin, metas)
+}
+
+// checkNoDowngrade returns an error if the log has an unapplied downgrade. Applying the log would find it too, but by
+// then the node may have appended entries that release 1.2.0 cannot apply.
+func (n *Node) checkNoDowngrade(applied uint64) error {
+	last, err := n.logs.LastIndex()
+	for i := applied + 1; i <= last; i++ {
+		var l raft.Log
+		if n.logs.GetLog(i, &l) != nil || l.Type != raft.LogCommand { // other checks report damage
+			continue
+		}
+		if bug := machine.FindDowngrade(i, l.Data); bug != nil {
+			return fmt.Errorf("%w; %s", bug, datadir.BugAdvice(bug, datadir.SalvageOptions{From: n.opts.Dir}))
+		}
+	}
+	return err
 }
 
 // IsLeader reports whether this node is the Raft leader.

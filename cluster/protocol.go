@@ -17,7 +17,7 @@ import (
 )
 
 // A command is proposed only if all members support it; see machine.ProtocolVersion. New mail is accepted only if
-// every member runs at least the previous release; see CheckIntake. Commands for membership, downgrade and delivery always
+// every member runs at least the previous release; see CheckIntake. Commands for membership and delivery always
 // work: they fall back to a simpler command, so that an upgrade from any release finishes and no delivery repeats.
 
 // CommonProtocol returns the highest protocol version that all members support and the rollback window allows.
@@ -62,7 +62,7 @@ func (n *store) recordedProtocol() (protocol int, node string, err error) {
 // entryProtocol returns the protocol version for a new log entry.
 func (n *store) entryProtocol() int {
 	protocol, _, err := n.lowestProtocol()
-	if err != nil || n.opts.standalone { // the active version applies in any case
+	if err != nil { // the active version applies in any case
 		return 0
 	}
 	if protocol < machine.ProtocolVersion { // a member that reports less than the active version must stop at the entry
@@ -108,8 +108,7 @@ func (n *store) allSupport(payload any) bool {
 // checkSupport returns an error if a member does not support a command. Commands of protocol version 1 need no
 // lookup.
 func (n *store) checkSupport(payload any) error {
-	switch payload.(type) {
-	case machine.Downgrade, machine.Finalize: // Node.Downgrade and Node.Finalize ask the members themselves
+	if _, ok := payload.(machine.Finalize); ok { // Node.Finalize asks the members itself
 		return nil
 	}
 	if machine.RequiredProtocol(payload) <= 1 {
@@ -139,15 +138,12 @@ func (n *store) describeOldMembers() (suffix, advice string) {
 		return " or unknown", "wait until this node has caught up, or replace it if its member records are damaged"
 	}
 	var names []string
-	advice = "upgrade and restart each named node, or remove it if it is permanently down (to continue a downgrade instead, see doc/howto/upgrade-older.md)"
+	advice = "upgrade and restart each named node, or remove it if it is permanently down"
 	for _, m := range members {
 		if m.Protocol >= machine.PreviousProtocol {
 			continue
 		}
 		names = append(names, fmt.Sprintf("%s (version %d)", m.Node, max(m.Protocol, 1)))
-		if m.Node == n.opts.Node { // its build is newer than its record
-			advice = `to finish the downgrade, stop each node in turn, run "bsmtpd spool downgrade" and start the older build; to cancel it, restart every node with the current build`
-		}
 	}
 	return ": " + strings.Join(names, ", "), advice
 }

@@ -131,11 +131,14 @@ func TestAnUpgradedSoleMemberAcceptsMailWhenReady(t *testing.T) {
 				tc := newTestCluster(t, 1, nil)
 				l := tc.leader()
 				tc.waitInitialized(l)
-				if _, err := l.Downgrade(t.Context(), "op"); err != nil {
+				m := l.view.Load().byName[l.name]
+				m.Protocol = machine.PreviousProtocol - 1
+				if err := l.writeLocal(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/"+l.name), kv.Encode(m)) }); err != nil {
 					t.Fatal(err)
 				}
-				if err := l.CheckIntake(); err == nil || !strings.Contains(strings.Join(l.Warnings().Texts(), "\n"), "spool downgrade") {
-					t.Fatalf("after the downgrade: %v, %q", err, l.Warnings())
+				l.published.protocol.Store(nil)
+				if err := l.db.Flush(); err != nil || l.CheckIntake() == nil {
+					t.Fatalf("the node accepts mail with an old record (%v)", err)
 				}
 				tc.eventually("the metric shows the deferral", func() error {
 					families, err := l.opts.Registry.Gatherer().Gather()
@@ -160,36 +163,4 @@ func TestAnUpgradedSoleMemberAcceptsMailWhenReady(t *testing.T) {
 			})
 		})
 	}
-}
-
-// A node that missed a downgrade sees its own version in its outdated record. Its start must still cancel the downgrade.
-func TestAStartCancelsADowngradeThatTheNodeHasNotAppliedYet(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		tc := newTestCluster(t, 3, nil)
-		tc.waitConverged()
-		l, late := tc.leader(), tc.followers()[0]
-		tc.eventually("the records are flushed", func() error {
-			if m, ok := late.view.Load().byName[late.name]; !ok || m.Protocol != machine.ProtocolVersion {
-				return errors.New("no record yet")
-			}
-			return late.db.Flush()
-		})
-		tc.kill(late)
-		n := tc.boot(late)
-		if err := n.publishSelf(t.Context()); err != nil { // as reconcileLoop does before the node is ready
-			t.Fatal(err)
-		}
-		if _, err := propose[machine.DowngradeResult](t.Context(), &l.proposer, machine.Downgrade{Limit: 1}); err != nil {
-			t.Fatal(err)
-		}
-		if err := n.WaitReady(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		tc.eventually("the node has published its version", func() error {
-			if m := n.view.Load().byName[n.name]; m.Protocol != machine.ProtocolVersion {
-				return fmt.Errorf("its record has version %d", m.Protocol)
-			}
-			return nil
-		})
-	})
 }

@@ -149,10 +149,9 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 	n.ensureUpgradeRecorded()
 	n.caughtUp.Store(true)
-	if !n.opts.standalone { // the version in its record decides whether the node accepts mail
-		if err := n.publishSelf(ctx); err != nil && n.link == nil && n.CheckIntake() != nil { // with a link, reconcileLoop retries
-			return fmt.Errorf("record this node's protocol version: %w", err)
-		}
+	// The version in its record decides whether the node accepts mail.
+	if err := n.publishSelf(ctx); err != nil && n.link == nil && n.CheckIntake() != nil { // with a link, reconcileLoop retries
+		return fmt.Errorf("record this node's protocol version: %w", err)
 	}
 	if !n.IsLeader() {
 		return nil

@@ -31,7 +31,7 @@ const selfRepairText = "this node repairs itself from its peers"
 
 // canRepair reports whether a resync can replace this node's state.
 func (n *base) canRepair() bool {
-	return !n.opts.offline && !n.opts.standalone && n.opts.Listen != "" && canResync(n.host, n.opts.Dir, n.opts.Node)
+	return !n.opts.offline && n.opts.Listen != "" && canResync(n.host, n.opts.Dir, n.opts.Node)
 }
 
 // damageAdvice returns the operator's next step for damage that has not stopped the node. fetching means that

@@ -273,37 +273,6 @@ func TestNoTokenNamesAnOldCA(t *testing.T) {
 	})
 }
 
-// Older builds authenticate peers only by the CA, so a node that was down during a rotation could not rejoin after
-// a downgrade.
-func TestDowngradeRequiresCurrentCAOnAllNodes(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		tc := newTestCluster(t, 3, nil)
-		l := tc.leader()
-		off := tc.others(l)[0]
-		tc.crash(off, 1)
-		m, _, err := l.Membership().Member(off.name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		// Pretend that its certificate was issued an hour ago.
-		m.NotAfter = m.NotAfter.Add(-time.Hour)
-		if _, err := command.Propose(t.Context(), l, membership.PutMember{Node: m.Node, Key: m.Key, Serial: "an hour ago", NotAfter: m.NotAfter}); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := l.RotateCA(t.Context(), "op", ""); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := l.Downgrade(t.Context(), "op"); mail.KindOf(err) != mail.Unavailable || !strings.Contains(err.Error(), off.name) {
-			t.Error("the cluster steps back without a node that is off:", err)
-		}
-		tc.start(off)
-		tc.eventually("the cluster steps back", func() error {
-			_, err := l.Downgrade(t.Context(), "op")
-			return err
-		})
-	})
-}
-
 // The procedure after a theft is to remove the node and then rotate the CA.
 func TestNodeRemovedBeforeRotationGetsRevokedError(t *testing.T) {
 	simulate(t, func(t *testing.T) {

@@ -77,9 +77,6 @@ func TestSalvageKeepsRemoteBodies(t *testing.T) {
 	if err := command.Do(t.Context(), fx.node, body.SetObjectStore{New: body.ObjectStore{Mode: body.StoreOn, ID: "test"}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := fx.node.Downgrade(t.Context(), "test"); err == nil || !strings.Contains(err.Error(), "objects drain") {
-		t.Errorf("a downgrade with an object store returns %v", err)
-	}
 	bodies, ids := map[mail.ID]string{}, []mail.ID{}
 	for i := range uint64(400) {
 		sent, err := fx.sendMail(randomText(i, 1000), "jansen")

@@ -161,9 +161,8 @@ func (n *store) DNSFindings() findings.Reader { return findings.Reader{R: n.db} 
 // Rulebook returns a reader for the operators' rules.
 func (n *store) Rulebook() rulebook.Reader { return rulebook.Reader{R: n.db} }
 
-// RulesVersion returns a number that changes whenever the rules may have changed. It includes MembersVersion
-// because a downgrade, which deletes the rules, counts as a membership change.
-func (n *store) RulesVersion() uint64 { return n.DirectoryVersion() + n.MembersVersion() }
+// RulesVersion returns a number that changes whenever the rules may have changed.
+func (n *store) RulesVersion() uint64 { return n.DirectoryVersion() }
 
 // Folders returns a reader for customers' mailbox folders.
 func (n *store) Folders() folders.Reader { return folders.Reader{R: n.db} }

@@ -177,11 +177,6 @@ func Resync(h host.Host, c config.Node) error {
 	return cluster.RequestResync(withDataDirOwner(h, c), c.DataDir, c.Name)
 }
 
-// Downgrade converts a data directory to the format of an older protocol version; see cluster.DowngradeDir.
-func Downgrade(ctx context.Context, h host.Host, c config.Node) (cluster.DowngradeResult, error) {
-	return cluster.DowngradeDir(ctx, withDataDirOwner(h, c), c.DataDir, c.Name)
-}
-
 // CheckBackup reads and verifies a whole backup, and returns a description of its contents.
 func CheckBackup(backup io.Reader) (BackupInfo, error) {
 	return dump.Check(backup)

@@ -338,10 +338,6 @@ func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
 			w.Errorf("when it is back: %+v", m)
 		}
 
-		if _, err := w.cluster.leader().proc.node.Cluster().Downgrade(context.Background(), "op"); mail.KindOf(err) != mail.Conflict {
-			w.Errorf("a downgrade: %v", err)
-		}
-
 		// Neither the key nor the copies depend on the node that created them.
 		w.cluster.nodes[0].Crash()
 		w.Sleep(time.Minute)

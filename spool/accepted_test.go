@@ -78,10 +78,6 @@ func TestTheStartOfAGracePeriodIsStored(t *testing.T) {
 	if s.requeue(removed); s.unknownSince(removed) != 0 {
 		t.Error("a removed and requeued message keeps its grace period")
 	}
-	s.mustApply(func(txn *Txn) error { _, _, err := DowngradeMessages(txn, Item{}, 10); return err })
-	if s.unknownSince(queued) != 0 {
-		t.Error("a downgrade leaves a field that older builds cannot decode")
-	}
 }
 
 func TestResultsForOlderMembersStartNoGracePeriod(t *testing.T) {

@@ -110,22 +110,6 @@ func TestNoDelayWarningAfterDelivery(t *testing.T) {
 	}
 }
 
-// A build at an older protocol version would send a pending delay warning as a bounce.
-func TestDowngradeDeletesDelayWarnings(t *testing.T) {
-	s := newScenario(t)
-	s.EnqueueTo(outboundQueue)
-	s.Advance(5 * time.Hour)
-	s.warnDelayed()
-	s.Advance(s.settings.OutboundLifetime)
-	mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 10}.Apply(txn) })
-	if n := mustResult(s.fixture, func(txn *Txn) (int, error) { return DowngradeDSNs(txn, 100) }); n != 1 {
-		t.Errorf("%d are forgotten", n)
-	}
-	if dsns := s.pendingDSNs(); len(dsns) != 1 || dsns[0].To[0].Action != NotifyFailed {
-		t.Errorf("pending DSNs are %+v", dsns)
-	}
-}
-
 // A damaged record blocks no delay warnings, in its own queue or in later ones.
 func TestADamagedMessageHidesNoOtherThatIsLate(t *testing.T) {
 	fx := newFixture(t)

@@ -68,8 +68,4 @@ func TestOnlyStoredMailIsConfirmed(t *testing.T) {
 	if len(dsns) != 2 || !dsns[0].Authenticated || len(dsns[1].To) != 1 || dsns[1].To[0].Address != "team@x.example" {
 		t.Fatalf("want a bounce and a confirmation for the team, got %+v", dsns)
 	}
-	mustResult(s.fixture, func(txn *Txn) (int, error) { return DowngradeDSNs(txn, 10) })
-	if dsns = s.pendingDSNs(); len(dsns) != 1 || dsns[0].Authenticated || dsns[0].To[0].Action != NotifyFailed {
-		t.Errorf("want only a plain bounce after a downgrade, got %+v", dsns)
-	}
 }

@@ -352,7 +352,7 @@ func (ef *EnqueueFiltered) messageFor(txn *Txn, i int, id mail.ID, body BodyID) 
 		EightBit: e.EightBit, Size: ef.sizeFor(i), Arrived: txn.Now, Body: body, PrependHeaders: c.PrependHeaders, SkipBytes: c.SkipBytes, Tracked: ef.Tracked, To: make([]Recipient, len(t.To))}
 	for i, r := range t.To {
 		msg.To[i] = Recipient{Address: r.Address, Original: r.Original, Notify: r.Notify}
-		if r.Forwarding != nil && txn.Since(ForwardingVersion) { // a downgrade may have overtaken the command
+		if r.Forwarding != nil && txn.Since(ForwardingVersion) {
 			f := *r.Forwarding
 			f.KeptFor = nil
 			f.From = cmp.Or(f.From, e.From)

@@ -11,8 +11,7 @@ import (
 // its Raft log. All other records are the same on every replica.
 const LocalPrefix = "own/"
 
-// TrafficPrefix is the key prefix of the records of package cluster/traffic. The older build after a downgrade does
-// not use them.
+// TrafficPrefix is the key prefix of the records of package cluster/traffic.
 const TrafficPrefix = LocalPrefix + "flow"
 
 // IsLocalKey reports whether key belongs to a replica-local record, which is of no use to other replicas.
@@ -42,8 +41,8 @@ func FromLegacyLocalKey(key, value []byte) (newKey []byte, local bool) {
 	return nil, false
 }
 
-// LegacyLocalKey converts a key under LocalPrefix to its legacy form.
-func LegacyLocalKey(key []byte) []byte {
+// legacyLocalKey converts a key under LocalPrefix to its legacy form.
+func legacyLocalKey(key []byte) []byte {
 	return append([]byte(LegacyLocalPrefix), key[len(LocalPrefix):]...)
 }
 
@@ -53,7 +52,7 @@ func GetLocal(r kv.Reader, key []byte) ([]byte, error) {
 	if err != nil || v != nil {
 		return v, err
 	}
-	legacy := LegacyLocalKey(key)
+	legacy := legacyLocalKey(key)
 	if v, err = r.Get(legacy); err != nil {
 		return nil, err
 	}
@@ -72,7 +71,7 @@ func ScanLocal(r kv.Reader, prefix []byte, errp *error) iter.Seq2[[]byte, []byte
 				return
 			}
 		}
-		legacy := LegacyLocalKey(prefix)
+		legacy := legacyLocalKey(prefix)
 		for k, v := range r.Scan(legacy, kv.PrefixEnd(legacy), errp) {
 			if newKey, local := FromLegacyLocalKey(k, v); local && !yield(newKey, v) {
 				return

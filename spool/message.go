@@ -269,3 +269,28 @@ type Stage struct {
 type StageResult struct {
 	Body BodyID `cbor:"1,keyasint"`
 }
+
+// suppressFailureDSN disables failure and delay DSNs for a recipient whose failure has already been reported to the
+// sender.
+func (r *Recipient) suppressFailureDSN() {
+	if r.Notify &= mail.NotifySuccess; r.Notify == 0 {
+		r.Notify = mail.NotifyNever
+	}
+}
+
+// stripForLegacyTrash clears the fields of m that the legacy layout of the trash lacks.
+func (m *Message) stripForLegacyTrash() {
+	m.Size = m.BodySize()
+	m.Authenticated = false
+	m.OriginalTo = ""
+	m.Rescan = nil
+	m.ClearFaults()
+	if h := m.Hold; h != nil {
+		m.Hold = &Hold{By: h.By, Reason: h.Reason, At: h.At, Until: h.Until}
+	}
+	m.PrependHeaders, m.SkipBytes, m.Tracked, m.Sender, m.TLS, m.DelayWarned = "", 0, false, nil, 0, false
+	for i := range m.To {
+		m.To[i].resetRetries()
+		m.To[i].Forwarding = nil
+	}
+}

@@ -3,12 +3,10 @@ package spool
 import (
 	"bytes"
 	"io"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -263,72 +261,6 @@ func TestRequeuedQuarantinedMailStaysForADay(t *testing.T) {
 	}
 	if _, ok, err := s.reader().Message(it.Queue, it.ID); !ok || err != nil {
 		t.Errorf("the requeued message expired too early: %v", err)
-	}
-}
-
-// Builds at an older protocol version support neither PrependHeaders nor the quarantine.
-func TestDowngradeRemovesHeadersAndQuarantine(t *testing.T) {
-	s := newScenario(t)
-	both := s.enqueueFiltered(map[QueueName]Copy{jansen: {PrependHeaders: "X-For: jansen\r\n"}, quarantineQueue: {PrependHeaders: "X-Bad: yes\r\n", Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}})
-	plain := s.Enqueue("jansen")
-	for last := (Item{}); ; {
-		cursor := mustResult(s.fixture, func(m *Txn) (Item, error) { _, next, err := DowngradeMessages(m, last, 1); return next, err })
-		if last = cursor; cursor == (Item{}) {
-			break
-		}
-	}
-	if m, _, err := s.reader().Message(jansen, both.ID); err != nil || m.PrependHeaders != "" || m.Size != 100 {
-		t.Errorf("%+v, %v", m, err)
-	}
-	var names []QueueName
-	for _, r := range s.trash() {
-		names = append(names, r.Message.Queue)
-		if r.Message.PrependHeaders != "" || r.Message.Size != 100 {
-			t.Errorf("%+v", r)
-		}
-	}
-	if !slices.Equal(names, []QueueName{jansen}) {
-		t.Errorf("in the trash is mail of %v", names)
-	}
-	for k := range s.db.Scan([]byte("m/"+string(quarantineQueue)), kv.PrefixEnd([]byte("m/"+string(quarantineQueue))), new(error)) {
-		t.Errorf("row %q is left", k)
-	}
-	if _, err := s.reader().Verify(func(f Inconsistency) { t.Errorf("%+v", f) }, nil); err != nil {
-		t.Error(err)
-	}
-	if m, ok, _ := s.reader().Message(jansen, plain); !ok || m.Size == 0 {
-		t.Error("other mail was touched")
-	}
-}
-
-// A message has two recipients in one account, and is still queued for one of them. If the other's trash entry kept
-// the same ID, an older build's requeue would overwrite the queued message.
-func TestDowngradeKeepsMessagePartsSeparate(t *testing.T) {
-	s := newScenario(t)
-	both := s.enqueueFiltered(map[QueueName]Copy{jansen: {}, quarantineQueue: {Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}})
-	bounced := s.enqueueFor("a@x.example", "b@x.example")
-	s.rejectRecipients(bounced, "a@x.example")
-	s.mustApply(func(txn *Txn) error {
-		_, err := DowngradeTrash(txn, 100)
-		return err
-	})
-	s.mustApply(func(txn *Txn) error {
-		_, _, err := DowngradeMessages(txn, Item{}, 100)
-		return err
-	})
-	if all := s.trash(); len(all) != 2 {
-		t.Errorf("in the trash is %+v", all)
-	}
-	for _, r := range s.trash() {
-		if id := r.Message.ID; id == both.ID || id == bounced || r.Message.Queue != jansen {
-			t.Errorf("%s is both in the trash of %s and in the queue", id, r.Message.Queue)
-		}
-		if a := s.requeue(r.Message.ID); a.Done != 1 {
-			t.Errorf("%+v", a)
-		}
-	}
-	if q := s.queue(jansen); q.Messages != 4 {
-		t.Errorf("of 4 parts there are %+v", q)
 	}
 }
 

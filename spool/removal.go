@@ -28,7 +28,6 @@ import (
 //	RemoveCopies     "Deleted by the customer"
 //	moveToTrash      "Removed by an operator"
 //	expireMessage    "Expired in quarantine"
-//	downgradeMessage "Removed by an operator": a downgrade empties the quarantine into the trash
 //	discardMessages  "Mailbox purged", or the destination of a move has confirmed the message
 //	DropMessage      an unfinished move replaces or drops what it has copied; the source still has the message
 //	HideMessage      "Damaged": a salvage lists the message
@@ -38,7 +37,6 @@ import (
 //	EnqueueFiltered  the DSN is queued, or the message is returned (see ForwardReport)
 //	discardDSN       "DSN impossible" or "Mailbox purged"; a forwarded copy is returned instead
 //	removeFromDSNs   the copy is requeued
-//	DowngradeDSNs    "No DSN requested": older builds cannot return mail
 
 // failure describes why some recipients of a message have failed permanently. Each has its reply in LastReply.
 type failure struct {

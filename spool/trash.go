@@ -98,7 +98,7 @@ func (c *Act) moveToTrash(txn *Txn, q *Queue, msg *Message) error {
 		return txn.putTrash(r)
 	}
 	r.Placements = nil
-	r.Message.downgrade() // older builds read this record, and machine.Downgrade does not rewrite it
+	r.Message.stripForLegacyTrash()
 	if err := txn.Tx.Set(timedKey(trashExpiryPrefix, r.Until, msg.ID, msg.Queue), nil); err != nil {
 		return err
 	}

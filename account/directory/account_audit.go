@@ -18,7 +18,7 @@ import (
 const MaxAccountAudit = 100_000
 
 // copiedRange is the latest unbroken run of audit records that were copied to their accounts.
-// Records written before protocol version 15, or after a downgrade, lie outside it.
+// Records written at a protocol version below 15 lie outside it.
 type copiedRange struct {
 	First uint64    `cbor:"1,keyasint"`
 	Last  uint64    `cbor:"2,keyasint"`
@@ -52,13 +52,6 @@ func copyAudit(tx *kv.Overlay, limit uint64) error {
 		return err
 	}
 	for _, key := range keys {
-		isNew, err := tx.IsNew([]byte(key))
-		if err != nil {
-			return err
-		}
-		if !isNew { // DowngradeAudit has rewritten it
-			continue
-		}
 		v, err := tx.Get([]byte(key))
 		if err != nil {
 			return err
@@ -211,7 +204,7 @@ func (r Reader) accountAudit(a *Account, before uint64, limit int) (out []AuditR
 			decodeErr = derr
 			continue
 		}
-		if a.LocalAfter(rec.At) { // left by an account that was removed after a downgrade
+		if a.LocalAfter(rec.At) { // left by an account that was removed at a protocol version below 15
 			break
 		}
 		rec.Seq = ^binary.BigEndian.Uint64(k[len(prefix):])

@@ -211,7 +211,6 @@ const (
 	auditByField     = 2
 	auditActionField = 3
 	auditObjectField = 4
-	auditBatchField  = 8
 )
 
 // auditMayMatch reports whether the By, Action or Object of an encoded record satisfies match. It also returns true

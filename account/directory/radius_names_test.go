@@ -66,7 +66,6 @@ func TestRADIUSNamesDoNotTakeOverLogins(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantLogins(map[string]mail.Login{"kees": "devries", "stale": ""})
-	wantKind(t, RecordKinds.CheckDowngrade(fx.store), mail.Conflict, "--radius-name")
 	if err := fx.removeAccount("jansen"); err != nil {
 		t.Fatal(err)
 	}

@@ -76,20 +76,15 @@ func TestADomainLeavesItsRoutesAndPasswordsWithItsFormerOwner(t *testing.T) {
 func TestNewRouteSettingsNeedProtocol23(t *testing.T) {
 	extended := routeWith(t, "smtps://a.example", "")
 	for i, c := range []struct {
-		a    Account
-		d    Domain
-		flag string
-	}{{a: Account{Route: extended}, flag: "account set --route"}, {a: Account{FallbackRoute: extended}, flag: "account set --route"}, {a: Account{RADIUSNames: []string{"a"}}, flag: "--radius-name"},
-		{d: Domain{Route: extended}, flag: "domain set --route"}, {d: Domain{FallbackRoute: extended}, flag: "domain set --route"}, {d: Domain{BackupMX: true}, flag: "--backup-mx"}} {
+		a Account
+		d Domain
+	}{{a: Account{Route: extended}}, {a: Account{FallbackRoute: extended}}, {a: Account{RADIUSNames: []string{"a"}}},
+		{d: Domain{Route: extended}}, {d: Domain{FallbackRoute: extended}}, {d: Domain{BackupMX: true}}} {
 		c.a.Login, c.d.Login, c.d.Name = "jansen", "jansen", "jansen.example"
 		accounts, domains := PutAccounts{Items: []PutAccount{{Account: c.a}}}, PutDomains{Items: []PutDomain{{Domain: c.d}}}
 		if got := max(accounts.MinProtocol(), domains.MinProtocol()); got != 23 {
 			t.Errorf("case %d needs protocol version %d", i, got)
 		}
-		fx := newFixture(t)
-		fx.putAccounts(accounts.Items...)
-		fx.putDomains(domains.Items...)
-		wantKind(t, RecordKinds.CheckDowngrade(fx.store), mail.Conflict, c.flag)
 	}
 }
 

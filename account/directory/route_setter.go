@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 )
@@ -195,26 +194,6 @@ func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutA
 		}
 	}
 	return accounts, domains, nil
-}
-
-func clearRouteFlags[T any](tx kv.Tx, table kv.Table[T], limit int, flags func(*T) (customer, partner *bool)) (changed int, err error) {
-	var keys, values [][]byte
-	for k, v := range tx.Scan([]byte(table.Prefix), kv.PrefixEnd([]byte(table.Prefix)), &err) {
-		rec, derr := table.Decode(k, v)
-		if derr != nil {
-			continue
-		}
-		if customer, partner := flags(rec); *customer {
-			*customer, *partner = false, false
-			if keys, values = append(keys, slices.Clone(k)), append(values, kv.Encode(rec)); len(keys) == limit {
-				break
-			}
-		}
-	}
-	for i := 0; i < len(keys) && err == nil; i++ {
-		err = tx.Set(keys[i], values[i])
-	}
-	return len(keys), err
 }
 
 // RoutePasswords holds new passwords for the route and the fallback route of an account or domain. An empty field

@@ -56,27 +56,13 @@ func TestARouteKeepsItsSetterUntilItIsSetAgain(t *testing.T) {
 	}
 }
 
-func TestRouteSettersNeedVersion15AndGoWithADowngrade(t *testing.T) {
+func TestRouteSettersNeedVersion15(t *testing.T) {
 	if (PutAccounts{}).MinProtocol() != 1 || (PutAccounts{RouteBy: RouteByCustomer}).MinProtocol() != 15 || (PutDomains{RouteBy: RouteByOperator}).MinProtocol() != 15 {
 		t.Error("the commands have the wrong protocol versions")
 	}
 	fx := newFixture(t)
 	fx.setRoutes("test", RouteByPartner, "b.example", 0)
 	fx.wantCustomerRoute("a partner's route", true)
-	for _, want := range []int{1, 1, 0} {
-		_ = fx.update(func(tx kv.Tx) error {
-			if n, err := ClearRouteSetters(tx, 1); n != want || err != nil {
-				t.Errorf("%d records changed (%v), want %d", n, err, want)
-			}
-			return nil
-		})
-	}
-	fx.wantCustomerRoute("after the downgrade", false)
-	a, _ := fx.reader().Account("jansen")
-	d, _ := fx.reader().Domain("jansen.example")
-	if a.PartnerRoute || d.PartnerRoute {
-		t.Error("the downgrade has left a partner's mark")
-	}
 }
 
 func TestTheAuditLogShowsWhoSetAnOlderRoute(t *testing.T) {

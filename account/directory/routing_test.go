@@ -43,7 +43,6 @@ func TestTheMostSpecificDomainReceivesASubdomainsMail(t *testing.T) {
 			t.Errorf("%s: got %q, %v; want %q", name, got, err, want)
 		}
 	}
-	wantKind(t, fx.reader().CheckDowngrade(), mail.Conflict, "--subdomains=false")
 }
 
 func TestFallbackOf(t *testing.T) {
@@ -122,8 +121,7 @@ func TestRelayNetworksBelongToOneAccount(t *testing.T) {
 	for _, overlapping := range []string{"10.2.3.0/24", "10.2.0.0/16", "10.0.0.0/8", "10.2.0.0/15"} {
 		wantKind(t, put("a", overlapping), mail.Exists, "overlaps 10.2.0.0/16 of account b")
 	}
-	wantKind(t, fx.reader().CheckDowngrade(), mail.Conflict, "account a")
-	if put("a") != nil || fx.removeAccount("b") != nil || fx.reader().CheckDowngrade() != nil {
+	if put("a") != nil || fx.removeAccount("b") != nil {
 		t.Fatal("the networks cannot be removed")
 	}
 	wantOwners(map[string]mail.Login{"10.1.0.1": "", "10.2.0.1": ""})

@@ -126,12 +126,4 @@ func TestAddressHistoryIsBoundedAndRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantRecords(1)
-
-	DowngradePresence(fx.tx, "", 10)
-	RecordKinds.Drop(fx.tx, 10)
-	wantRecords(0)
-	p, err := Reader{R: fx.tx}.Presence("b", fx.now, 0)
-	if s := p.Sessions[0]; err != nil || p.PastAddresses != nil || s.Line != "" || s.Parent != "" || s.SelfReported {
-		t.Errorf("after a downgrade: %+v (%v)", p, err)
-	}
 }

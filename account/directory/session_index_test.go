@@ -139,8 +139,4 @@ func TestAccessLineDetailsNeedAFinalizedUpgrade(t *testing.T) {
 	if got := fmt.Sprintf("%x", kv.Encode(d)); got != "a3046174058145c00002001806f5" {
 		t.Errorf("the encoding has changed: %s", got)
 	}
-	p := Presence{Sessions: []Session{{Tunnel: "t"}}}
-	if !p.downgrade() || p.Sessions[0].Tunnel != "" {
-		t.Error("a downgrade keeps the tunnel")
-	}
 }

@@ -36,9 +36,7 @@ func RecordInterruption(tx kv.Tx, now mail.Time) error {
 	return tx.Set([]byte(globalKey), kv.Encode(global))
 }
 
-// Pause is the command that stops or resumes the recording of events and their delivery to webhooks. It must
-// precede a downgrade to a build without events, because a downgraded node applies some commands before the other
-// nodes learn its protocol version.
+// Pause is the command that stops or resumes the recording of events and their delivery to webhooks.
 type Pause struct {
 	On bool   `cbor:"1,keyasint,omitempty"`
 	By string `cbor:"2,keyasint"`

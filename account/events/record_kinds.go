@@ -16,16 +16,16 @@ const (
 //
 // Outbound mail can add events while an account is exported, so a position is listed before what it points to.
 var RecordKinds = record.Kinds{
-	record.OfCluster(globalKey, "", kindName, 13, record.Reported, record.Kept),
-	record.OfAccount(hookPrefix, "<login>\x00<hook:8>", kindName, 13, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Kept),
+	record.OfCluster(globalKey, "", kindName, 13, record.Reported),
+	record.OfAccount(hookPrefix, "<login>\x00<hook:8>", kindName, 13, record.CleanedUp, record.Copied, record.NotRestored, record.Reported),
 	AttemptRecords,
 	FeedRecords,
-	record.OfAccount(eventPrefix, "<login>\x00<number:8>", kindName, 13, record.Expires, record.Copied, record.NotRestored, record.Expendable("events"), record.Kept),
+	record.OfAccount(eventPrefix, "<login>\x00<number:8>", kindName, 13, record.Expires, record.Copied, record.NotRestored, record.Expendable("events")),
 }
 
 // FeedRecords is the kind of the feeds.
-var FeedRecords = record.OfAccount(feedPrefix, "<login>", kindName, 13, record.Expires, record.Copied, record.NotRestored, record.Reported, record.Kept)
+var FeedRecords = record.OfAccount(feedPrefix, "<login>", kindName, 13, record.Expires, record.Copied, record.NotRestored, record.Reported)
 
 // AttemptRecords is the kind of the delivery attempts of webhooks.
 var AttemptRecords = record.OfAccount(attemptPrefix, "<login>\x00<hook:8><slot:8>", kindName, 13,
-	record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("events"), record.Kept)
+	record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("events"))

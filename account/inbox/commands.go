@@ -171,7 +171,6 @@ func Expire(tx kv.Tx, now mail.Time, limit int) (int, error) {
 }
 
 // deleteOrphanedCodes deletes up to limit index records whose links were damaged or discarded, and returns their number.
-// They would prevent a downgrade.
 func deleteOrphanedCodes(tx kv.Tx, limit int) (n int, err error) {
 	var stale [][]byte
 	for key, login := range tx.Scan([]byte(codePrefix), kv.PrefixEnd([]byte(codePrefix)), &err) {

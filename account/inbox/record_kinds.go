@@ -7,16 +7,16 @@ const (
 	codePrefix = "Pj/" // the login of a link, by the digest of its code
 	sentPrefix = "Pl/" // sentLog
 
-	kindName = "emergency inbox links (bsmtpd account inbox revoke LOGIN --all)"
+	kindName = "emergency inbox links"
 )
 
 // RecordKinds declares the records of this package. A move or a restore of an account copies none of them. A full restore
 // and a salvage discard the links, because an older state could revive a revoked link.
 var RecordKinds = record.Kinds{
 	record.OfAccount(linkPrefix, "<login>\x00<link>", kindName, Version,
-		record.CleanedUp, record.NotMoved, record.NotRestored, record.Discarded, record.Refused),
+		record.CleanedUp, record.NotMoved, record.NotRestored, record.Discarded),
 	record.OfAccount(codePrefix, "<digest>", kindName, Version,
-		record.CleanedUp, record.NotMoved, record.NotRestored, record.Discarded, record.Refused),
-	record.OfAccount(sentPrefix, "<login>\x00<address>", "sending counters of emergency inboxes (they expire after a day)", Version,
-		record.Deleted, record.NotMoved, record.NotRestored, record.Harmless, record.Refused),
+		record.CleanedUp, record.NotMoved, record.NotRestored, record.Discarded),
+	record.OfAccount(sentPrefix, "<login>\x00<address>", "sending counters of emergency inboxes", Version,
+		record.Deleted, record.NotMoved, record.NotRestored, record.Harmless),
 }

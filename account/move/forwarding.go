@@ -294,14 +294,3 @@ func CloseRestored(tx kv.Tx, now mail.Time, lastID mail.ID) (err error) {
 	}
 	return err
 }
-
-// CheckDowngrade returns mail.Conflict once an account has begun to move. An older build would open a closed account,
-// and cannot read the mail that a move has brought here.
-func (r Reader) CheckDowngrade() error {
-	for _, prefix := range []string{outgoingPrefix, incomingPrefix} {
-		if found, err := kv.Any(r.R, kv.Prefix(prefix)); found || err != nil {
-			return cmp.Or(err, conflictf("cannot downgrade, because accounts have been moved between clusters"))
-		}
-	}
-	return nil
-}

@@ -14,9 +14,9 @@ const (
 
 // RecordKinds declares the records of this package.
 var RecordKinds = record.Kinds{
-	record.OfAccount(outgoingPrefix, "<login>", kindName, Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
-	record.OfAccount(jobPrefix, "<login>", kindName, Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(activePrefix, "<login>", kindName, Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
-	record.OfAccount(incomingPrefix, "<login>/<id>", kindName, Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
-	record.OfAccount(stagingPrefix, "<login>", kindName, Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
+	record.OfAccount(outgoingPrefix, "<login>", kindName, Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported),
+	record.OfAccount(jobPrefix, "<login>", kindName, Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported),
+	record.OfAccount(activePrefix, "<login>", kindName, Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported),
+	record.OfAccount(incomingPrefix, "<login>/<id>", kindName, Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported),
+	record.OfAccount(stagingPrefix, "<login>", kindName, Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported),
 }

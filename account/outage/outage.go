@@ -35,7 +35,7 @@ var RecordKinds = record.Kinds{declare(openPrefix), declare(budgetPrefix)}
 
 func declare(prefix string) *record.Kind {
 	return record.OfAccount(prefix, "<login>", kindName, directory.OutageVersion,
-		record.Deleted, record.Copied, record.NotRestored, record.Expendable(kindName), record.Dropped)
+		record.Deleted, record.Copied, record.NotRestored, record.Expendable(kindName))
 }
 
 var (

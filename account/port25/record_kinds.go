@@ -18,18 +18,18 @@ const (
 // RecordKinds declares the records of this package.
 var RecordKinds = record.Kinds{
 	AccountRecords,
-	record.OfAccount(notePrefix, "<login>\x00<case:4><number:4>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(transcriptPrefix, "<login>\x00<address>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(activePrefix, "<login>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(closedPrefix, "<login>", kindName, 19, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Converted),
+	record.OfAccount(notePrefix, "<login>\x00<case:4><number:4>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(transcriptPrefix, "<login>\x00<address>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(activePrefix, "<login>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(closedPrefix, "<login>", kindName, 19, record.CleanedUp, record.Copied, record.NotRestored, record.Reported),
 	TokenIndexRecords,
 	ReplyIndexRecords,
-	record.OfCluster(baselineKey, "", kindName, 12, record.Reported, record.Kept),
+	record.OfCluster(baselineKey, "", kindName, 12, record.Reported),
 }
 
 // The kinds that other code refers to.
 var (
-	ReplyIndexRecords = record.OfAccount(replyPrefix, "<address>", kindName, 19, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept)
-	TokenIndexRecords = record.OfAccount(tokenPrefix, "<token>", kindName, 12, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept)
-	AccountRecords    = record.OfAccount(recordPrefix, "<login>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Converted)
+	ReplyIndexRecords = record.OfAccount(replyPrefix, "<address>", kindName, 19, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported)
+	TokenIndexRecords = record.OfAccount(tokenPrefix, "<token>", kindName, 12, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported)
+	AccountRecords    = record.OfAccount(recordPrefix, "<login>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported)
 )

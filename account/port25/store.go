@@ -169,17 +169,3 @@ func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	return errors.Join(err, kv.DeletePrefix(tx, accountPrefix(notePrefix, login)), kv.DeletePrefix(tx, accountPrefix(transcriptPrefix, login)),
 		tx.Delete(key(activePrefix, login)), tx.Delete(key(closedPrefix, login)), tx.Delete(key(recordPrefix, login)))
 }
-
-// CheckDowngrade returns an error if a record has fields that builds before protocol version 19 cannot decode.
-func (r Reader) CheckDowngrade() (err error) {
-	for rec := range r.Records("", &err) {
-		newerCase := func(c *Case) bool { return c.ReplyAddress != "" || c.Listed || c.Closure.At != 0 }
-		if len(rec.Listings) > 0 || find(rec.Cases, newerCase) != nil || find(rec.Exceptions, func(x *Exception) bool { return len(x.Questions) > 0 }) != nil {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("older builds cannot read the port 25 cases and requests of account %s; to go back, restore a backup made before the upgrade", rec.Login))
-		}
-	}
-	if errors.Is(err, errDamaged) {
-		return nil
-	}
-	return err
-}

@@ -69,9 +69,6 @@ func TestDecisionDeadlineDoesNotRunWhileAQuestionIsOpen(t *testing.T) {
 	f.wantError(ask, mail.Limit)
 	f.apply(decision(1, Granted))
 	f.wantError(ask, mail.Conflict)
-	if f.CheckDowngrade() == nil {
-		t.Error("an older build would get a record with questions")
-	}
 }
 
 func TestReplyByMailStartsARetestThatClosesTheCase(t *testing.T) {

@@ -34,45 +34,40 @@ var RecordKinds = record.Kinds{
 
 	ForwardRecords,
 	record.OfAccount(overridePrefix, "<login>\x00<holder>\x00<address>", "current forwards of moved accounts", OverrideVersion,
-		record.Deleted, record.NotMoved, record.NotRestored, record.Expendable("current forwards of moved accounts"), record.Dropped),
-	record.OfAccount(dkimPrefix, "<login>\x00<domain>", kindName, 6, record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
-	record.OfAccount(burstAlarmPrefix, "<login>\x00<server>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(rateCounterPrefix, "<login>\x00", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Expendable("sending counters"), record.Kept),
-	record.OfAccount(dailyRecipientsPrefix, "<login>\x00<server>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(complaintPrefix, "<login>\x00<server>", kindName, 20, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(profilePrefix, "<login>\x00<server>", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(legacyCorrespondentPrefix, "<login>\x00<server>\x00<bucket>", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(unknownRecipientsPrefix, "<login>\x00<server>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
+		record.Deleted, record.NotMoved, record.NotRestored, record.Expendable("current forwards of moved accounts")),
+	record.OfAccount(dkimPrefix, "<login>\x00<domain>", kindName, 6, record.Deleted, record.Frozen, record.Restored, record.Reported),
+	record.OfAccount(burstAlarmPrefix, "<login>\x00<server>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(rateCounterPrefix, "<login>\x00", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Expendable("sending counters")),
+	record.OfAccount(dailyRecipientsPrefix, "<login>\x00<server>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(complaintPrefix, "<login>\x00<server>", kindName, 20, record.Deleted, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(profilePrefix, "<login>\x00<server>", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(legacyCorrespondentPrefix, "<login>\x00<server>\x00<bucket>", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(unknownRecipientsPrefix, "<login>\x00<server>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported),
 	RejectionRecords,
-	record.OfAccount(reputationPrefix, "<login>\x00<server>", kindName, 6, record.Deleted, record.Copied, record.Restored, record.Reported, record.Kept),
-	record.OfAccount(correspondentPrefix, "<login>\x00<server>\x00<bucket>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(listingPrefix, "<login>\x00<server>", kindName, 6, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(spfProblemPrefix, "<login>\x00<domain>", kindName, 7, record.Deleted, record.Frozen, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(usagePrefix, "<login>\x00<month><domain>", kindName, 6, record.Expires, record.Copied, record.NotRestored, record.Expendable("usage statistics"), record.Kept),
+	record.OfAccount(reputationPrefix, "<login>\x00<server>", kindName, 6, record.Deleted, record.Copied, record.Restored, record.Reported),
+	record.OfAccount(correspondentPrefix, "<login>\x00<server>\x00<bucket>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(listingPrefix, "<login>\x00<server>", kindName, 6, record.CleanedUp, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(spfProblemPrefix, "<login>\x00<domain>", kindName, 7, record.Deleted, record.Frozen, record.NotRestored, record.Reported),
+	record.OfAccount(usagePrefix, "<login>\x00<month><domain>", kindName, 6, record.Expires, record.Copied, record.NotRestored, record.Expendable("usage statistics")),
 
 	// A pickup marker says that the message in a file that a local program submitted is stored. It is deleted only after
 	// its file. Otherwise a crash between storing the message and removing the file would enqueue the message twice.
-	record.OfCluster(pickupPrefix, "<node>\x00<name>", kindName, 6, record.Reported, record.Kept),
+	record.OfCluster(pickupPrefix, "<node>\x00<name>", kindName, 6, record.Reported),
 
 	// Some senders, such as newsletters, already use addresses of the maximum length. Their SRS addresses contain only a token.
-	record.OfCluster(srsSenderPrefix, "<day><token>", kindName, 6, record.Reported, record.Kept),
+	record.OfCluster(srsSenderPrefix, "<day><token>", kindName, 6, record.Reported),
 	// keyring.Key
-	record.OfCluster(srsKeyring.Prefix, "<number>", kindName, 6, record.Reported, record.Kept),
+	record.OfCluster(srsKeyring.Prefix, "<number>", kindName, 6, record.Reported),
 }
 
 // The kinds that other code refers to.
 var (
-	AddressIndexRecords = record.OfAccount(addressPrefix, "<address>", kindName, 6, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept)
-	ServerRecords       = record.OfAccount(serverPrefix, "<login>\x00<server>", kindName, 6, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted)
+	AddressIndexRecords = record.OfAccount(addressPrefix, "<address>", kindName, 6, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported)
+	ServerRecords       = record.OfAccount(serverPrefix, "<login>\x00<server>", kindName, 6, record.CleanedUp, record.Frozen, record.Restored, record.Reported)
 
 	RejectionRecords = record.OfAccount(rejectionPrefix, "<login>\x00", kindName, 6,
-		record.Deleted, record.Copied, record.NotRestored, record.Expendable("sending counters"), record.Kept)
+		record.Deleted, record.Copied, record.NotRestored, record.Expendable("sending counters"))
 
-	ForwardRecords = record.WithField(record.WithField(record.WithField(
-		record.OfAccount(forwardPrefix, "<login>\x00<address>", kindName, 6,
-			record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
-		"groups that owners manage", OwnerGroupVersion, func(f *Forward) bool { return f.Group }),
-		"forwards with more than 10 destinations", LargeGroupVersion, func(f *Forward) bool { return len(f.To) > MaxForwardTargets }),
-		"forwards to an address that a mailbox has lost (bsmtpd forward remove)", BindingVersion,
-		func(f *Forward) bool { return len(f.Bindings) > 0 })
+	ForwardRecords = record.OfAccount(forwardPrefix, "<login>\x00<address>", kindName, 6,
+		record.Deleted, record.Frozen, record.Restored, record.Reported)
 )

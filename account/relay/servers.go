@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"net/netip"
-	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
@@ -185,18 +184,6 @@ func (r Reader) IsByCode(c Client) (bool, error) {
 func MarkByCode(tx kv.Tx, s *Server) error {
 	s.ByCode = true
 	return tx.Set(serverKey(s.Client()), kv.Encode(s))
-}
-
-// CheckDowngrade returns an error if a server was registered by code. Builds before protocol version 19 would treat
-// its address as the customer's alone.
-func (r Reader) CheckDowngrade() (err error) {
-	for k, v := range r.R.Scan([]byte(serverPrefix), kv.PrefixEnd([]byte(serverPrefix)), &err) {
-		if s := (Server{}); kv.Decode(v, &s) == nil && s.ByCode {
-			login, name, _ := strings.Cut(string(k[len(serverPrefix):]), "\x00")
-			return mail.Fail(mail.Conflict, fmt.Sprintf("older builds do not support servers that were registered by a one-time code; remove this one, or confirm it: bsmtpd relay server add %s %s", login, name))
-		}
-	}
-	return err
 }
 
 // networkClientAt returns the client at an address in a relay network, and whether there is one.

@@ -102,12 +102,6 @@ func (c *Client) RotateCA(ctx context.Context, reason string) (wire.ClusterRotat
 	return call[wire.ClusterRotated](ctx, c, http.MethodPost, "/cluster/rotate", nil, wire.ClusterRotate{Reason: reason})
 }
 
-// Downgrade calls POST /cluster/downgrade to lower the protocol version to 1, so that nodes can be downgraded to the
-// first release.
-func (c *Client) Downgrade(ctx context.Context) (wire.ClusterDowngrade, error) {
-	return call[wire.ClusterDowngrade](ctx, c, http.MethodPost, "/cluster/downgrade", nil, nil)
-}
-
 // Finalize calls POST /cluster/finalize to finalize an upgrade, after which it cannot be rolled back.
 func (c *Client) Finalize(ctx context.Context) (wire.ClusterFinalized, error) {
 	return call[wire.ClusterFinalized](ctx, c, http.MethodPost, "/cluster/finalize", nil, nil)

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// PauseFeeds calls PUT /feeds/pause to pause all events and webhooks before a downgrade, or resume them.
+// PauseFeeds calls PUT /feeds/pause to pause all events and webhooks, or resume them.
 func (c *Client) PauseFeeds(ctx context.Context, paused bool) (wire.Feed, error) {
 	return call[wire.Feed](ctx, c, http.MethodPut, "/feeds/pause", nil, wire.PauseFeeds{Paused: paused})
 }

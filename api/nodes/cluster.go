@@ -51,10 +51,6 @@ type Cluster interface {
 	// running.
 	Snapshot(ctx context.Context) error
 
-	// LowerProtocol lowers the cluster's protocol version, so that the nodes can be rolled back to an older build
-	// one at a time. It returns mail.Conflict if a node was already rolled back or the cluster has only one node.
-	LowerProtocol(ctx context.Context, by string) (changed int, err error)
-
 	// Finalize ends the rollback window, if there is one. It returns mail.Conflict if that is not possible yet.
 	Finalize(ctx context.Context, by string) (wire.ClusterFinalized, error)
 
@@ -98,7 +94,6 @@ func (h *ClusterHandler) RegisterCluster(a huma.API) {
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("DELETE", "/cluster/members/{node}", tag, "remove-member", "Remove a node and revoke its certificates; rejoining requires an empty data directory and a new token", endpoint.ScopeAdmin)), h.removeMember)
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/transfer", tag, "transfer", "Transfer leadership to another node", endpoint.ScopeAdmin)), h.transferLeadership)
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/rotate", tag, "rotate", "Rotate the cluster CA", endpoint.ScopeAdmin))), h.rotateCA)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/downgrade", tag, "downgrade", "Lower the protocol version to 1, so that nodes can be downgraded to the first release", endpoint.ScopeAdmin)), h.downgrade)
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/snapshot", tag, "snapshot", "Take a snapshot and compact this node's Raft log", endpoint.ScopeAdmin)), h.snapshot)
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("POST", "/cluster/adopt", tag, "adopt-cluster", "Make this cluster the owner of its backups, account moves and object store", endpoint.ScopeAdmin)), h.adopt)
 	finalize := endpoint.Operation("POST", "/cluster/finalize", tag, "finalize", "Finalize an upgrade, after which it cannot be rolled back", endpoint.ScopeAdmin)
@@ -171,11 +166,6 @@ func (h *ClusterHandler) rotateCA(ctx context.Context, in *struct{ Body wire.Clu
 
 func (h *ClusterHandler) snapshot(ctx context.Context, _ *struct{}) (*struct{}, error) {
 	return nil, h.Cluster.Snapshot(ctx)
-}
-
-func (h *ClusterHandler) downgrade(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.ClusterDowngrade], error) {
-	changed, err := h.Cluster.LowerProtocol(ctx, endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.ClusterDowngrade]{Body: wire.ClusterDowngrade{Changed: changed}}, err
 }
 
 func (h *ClusterHandler) finalize(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.ClusterFinalized], error) {
@@ -261,5 +251,4 @@ func (Standalone) Finalize(context.Context, string) (wire.ClusterFinalized, erro
 func (Standalone) Transfer(context.Context, string) (string, error)     { return "", ErrStandalone }
 func (Standalone) Snapshot(context.Context) error                       { return ErrStandalone }
 func (Standalone) RecordBackup(context.Context, string, int64) error    { return ErrStandalone }
-func (Standalone) LowerProtocol(context.Context, string) (int, error)   { return 0, ErrStandalone }
 func (Standalone) Backup(context.Context) (io.ReadCloser, int64, error) { return nil, 0, ErrStandalone }

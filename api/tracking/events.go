@@ -56,7 +56,7 @@ func (h *EventHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("GET", "/feeds", tag, "get-feeds", "Get the global event feed setting", endpoint.ScopeRead),
 		func(context.Context, *struct{}) (*endpoint.Response[wire.Feed], error) { return h.getGlobalFeed() })
 	endpoint.Register(a, endpoint.Operation("PUT", "/feeds", tag, "set-feeds", "Enable events for all accounts, or use the per-account settings", endpoint.ScopeAdmin), h.setGlobalFeed)
-	endpoint.Register(a, endpoint.Operation("PUT", "/feeds/pause", tag, "pause-feeds", "Pause all events and webhooks before a downgrade, or resume them", endpoint.ScopeAdmin), h.pauseFeeds)
+	endpoint.Register(a, endpoint.Operation("PUT", "/feeds/pause", tag, "pause-feeds", "Pause all events and webhooks, or resume them", endpoint.ScopeAdmin), h.pauseFeeds)
 	h.registerWebhooks(a, tag)
 }
 

@@ -173,12 +173,6 @@ type ClusterLeader struct {
 	Leader string `json:"leader"`
 }
 
-// ClusterDowngrade is the result of lowering the protocol version, after which the nodes can be rolled back to an
-// older build.
-type ClusterDowngrade struct {
-	Changed int `json:"changed" doc:"number of records converted to the format of protocol version 1"`
-}
-
 // RollbackWindow describes an upgrade that is not finalized, so that the previous release can be installed again.
 type RollbackWindow struct {
 	Until     time.Time `json:"until,omitzero" doc:"earliest time of the automatic finalization; absent if node.rollback_window is never, or while a node is down or not upgraded"`

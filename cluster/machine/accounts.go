@@ -3,7 +3,6 @@ package machine
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -133,7 +132,7 @@ func deleteAccount(tx *txn, c directory.RemoveAccount) error {
 		return err
 	}
 	if tx.Since(14) {
-		if _, err := purgeRemovedDomains(&tx.Txn, c.Login, math.MaxInt); err != nil {
+		if err := purgeRemovedDomains(&tx.Txn, c.Login); err != nil {
 			return err
 		}
 	}

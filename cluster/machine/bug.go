@@ -52,6 +52,9 @@ func applyError(index uint64, place int, running *Command, panicked any, err err
 
 // name returns the name of a known command's payload type, such as "spool.Suspend". It needs no quoting in a shell.
 func (c *Command) name() string {
+	if c.kind == kindDowngrade {
+		return "downgrade"
+	}
 	name, typeArgument, _ := strings.Cut(commands[c.kind].payloadType.String(), "[")
 	return name + strings.TrimRight(path.Ext(typeArgument), "]")
 }

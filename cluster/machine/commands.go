@@ -37,14 +37,14 @@ type Kind uint64
 
 // Kinds that the code refers to by name.
 const (
-	kindDowngrade    Kind = 26
+	kindDowngrade    Kind = 26 // reserved; see ErrDowngrade
 	kindCompare      Kind = 27
 	kindFinalize     Kind = 28
 	kindRecallChunks Kind = 377
 )
 
-// commands is the table of all commands, by kind. See CONTRIBUTING.md for how to add one. No command has ever been
-// removed, so any number missing here and in legacy.go is free.
+// commands is the table of all commands, by kind. See CONTRIBUTING.md for how to add one. Any number
+// missing here and in legacy.go is free, except kindDowngrade.
 //
 // The columns are:
 //   - the newest version of the payload that this build supports;
@@ -78,10 +78,9 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	24: {1, 1, accountCache, handleNoReply[directory.RemoveDomain](removeDomain)},
 	25: {2, 2, 0, handle[directory.TimedEvent](applyTimedLogin)},
 
-	kindDowngrade: {2, 4, memberCache, handle[Downgrade](applyDowngrade)},
-	kindCompare:   {1, 2, 0, handleNoReply(func(*txn, Compare) error { return nil })}, // sets ApplyResult.Compare
-	kindFinalize:  {1, 24, memberCache, handleNoReply[Finalize](applyFinalize)},
-	30:            {3, 1, 0, handleNoReply[Settings](putSettings)},
+	kindCompare:  {1, 2, 0, handleNoReply(func(*txn, Compare) error { return nil })}, // sets ApplyResult.Compare
+	kindFinalize: {1, 24, memberCache, handleNoReply[Finalize](applyFinalize)},
+	30:           {3, 1, 0, handleNoReply[Settings](putSettings)},
 
 	40: {1, 1, memberCache, handleNoReply[membership.InitCluster](initCluster)},
 	41: {1, 1, memberCache, handleNoReply[membership.PutToken](putToken)},

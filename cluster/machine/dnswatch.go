@@ -32,7 +32,7 @@ func (c RecordDNSCheck) record(tx *txn) (send bool, err error) {
 		return false, err
 	}
 	// Without DNS monitoring, RecordSPFStatus sends a notice about SPF only. Keep its record up to date, so that
-	// the customer does not get the same notice again after monitoring is turned off or after a downgrade.
+	// the customer does not get the same notice again after monitoring is turned off.
 	if notified := status.Notified.Has(findings.SPF); owned && (notified || !status.Unknown.Has(findings.SPF)) {
 		_, err := relay.RecordSPFStatus{Login: status.Login, Domain: status.Domain, Failing: notified}.Apply(tx.Tx, tx.Now)
 		if err != nil && mail.KindOf(err) != mail.NotFound {

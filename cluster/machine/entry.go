@@ -179,6 +179,9 @@ func ValidateEntry(entry []byte, leader string) (h Header, messages int64, err e
 		return h, 0, errors.New("the batch has no origin or term")
 	}
 	for _, c := range cmds {
+		if c.kind == kindDowngrade {
+			return h, 0, fmt.Errorf("the leader, %s: %w", leader, ErrDowngrade)
+		}
 		if spec, ok := commands[c.kind]; !ok || c.version > spec.version {
 			return h, 0, fmt.Errorf("the leader, %s, runs an older build that does not support command kind %d version %d: upgrade it, or transfer leadership to a newer node", leader, c.kind, c.version)
 		}

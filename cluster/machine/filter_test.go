@@ -102,26 +102,3 @@ func TestLearnedStateSurvivesCrash(t *testing.T) {
 		t.Errorf("%+v", k)
 	}
 }
-
-func TestDowngradeDeletesLearnedState(t *testing.T) {
-	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
-	r := newReplica(t, vfs.NewMem())
-	defer r.close()
-	r.apply(1, entryOf(at, append([]Command{accountCmd("a", 0), domainCmd("a", "a.example")}, trainingCmds(at)...)...))
-	hasNewer := func() bool {
-		tx := r.db.Begin()
-		defer tx.Discard()
-		needed, err := r.m.NeedsDowngrade(tx)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return needed
-	}
-	if !hasNewer() {
-		t.Error("an older build could start on records that it does not support")
-	}
-	r.apply(2, entryOf(at, cmd(Downgrade{Limit: DowngradeBatch})))
-	if hasNewer() {
-		t.Error("there still are such rows")
-	}
-}

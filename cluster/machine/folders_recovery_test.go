@@ -93,7 +93,7 @@ func TestDamagedFolderRecordsNeitherBlockNorHideMail(t *testing.T) {
 				t.Errorf("after the push it waits for %+v", m.To)
 			}
 			if prefix == "Ce/" || prefix == "Cp/" { // records of untouched messages are repaired only by reindexing
-				c.mustApply(Downgrade{Limit: DowngradeBatch})
+				c.stopTracking()
 			}
 			c.indexFolders("first")
 			c.acquireLease()

@@ -146,21 +146,6 @@ func TestOnlyTheBounceOfACustomersOwnMailExceedsTheirQuota(t *testing.T) {
 	}
 }
 
-func TestADowngradeLeavesNoForwardingInPendingDSNs(t *testing.T) {
-	f := newMoveFixture(t)
-	f.failForward(homeQueue, fromVerified)
-	f.failForward(homeQueue, fromUnverified)
-	f.failForward(homeQueue, fromNull)
-	for range 20 {
-		f.do(cmd(Downgrade{By: "op", Limit: DowngradeBatch}))
-	}
-	dsns := f.pendingDSNs()
-	isNewer := func(dsn spool.PendingDSN) bool { return dsn.Report != nil || dsn.HasForwarding() }
-	if len(dsns) != 2 || slices.ContainsFunc(dsns, isNewer) {
-		t.Errorf("pending: %+v", dsns)
-	}
-}
-
 func TestExpiredMailDoesNotQuoteTheReplyToAnotherMessage(t *testing.T) {
 	f := newMoveFixture(t)
 	f.enqueueTo(homeQueue)

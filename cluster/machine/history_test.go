@@ -202,23 +202,6 @@ func TestOlderCommandsLeaveNoHistory(t *testing.T) {
 	}
 }
 
-func TestDowngradeDeletesHistory(t *testing.T) {
-	f := newFixture(t)
-	for range 5 {
-		f.enqueueTo("account/a")
-	}
-	if hasNewer, err := f.m.NeedsDowngrade(f.db.Begin()); !hasNewer || err != nil {
-		t.Error("there is nothing to take back:", err)
-	}
-	for res := (DowngradeResult{More: true}); res.More; {
-		res = f.do(cmd(Downgrade{Limit: 3, AfterLogin: res.LastLogin, AfterMessage: res.LastMessage})).(DowngradeResult)
-	}
-	f.wantHistory(0, "")
-	if hasNewer, err := f.m.NeedsDowngrade(f.db.Begin()); hasNewer || err != nil {
-		t.Error("something is left:", err)
-	}
-}
-
 func TestAccountRemovalDeletesHistory(t *testing.T) {
 	f := newFixture(t)
 	f.do(accountCmd("ccc", 1000))

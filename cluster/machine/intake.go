@@ -73,7 +73,7 @@ func (tx *txn) storeMessage(c *intake.Message, steps storeSteps, data []byte) (o
 	if steps&mayDefer != 0 && tx.Since(capacity.Version) {
 		tx.ChargeOverQuota = tx.chargeOverQuota
 	}
-	if !tx.Since(spool.DSNPolicyVersion) { // a downgrade has overtaken the command
+	if !tx.Since(spool.DSNPolicyVersion) {
 		c.Mail.Authenticated = false
 	}
 	tx.history.CountVerdicts = steps&countVerdicts != 0

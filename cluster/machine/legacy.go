@@ -1,7 +1,9 @@
 package machine
 
 import (
+	"errors"
 	"maps"
+	"slices"
 
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/move"
@@ -14,6 +16,24 @@ import (
 
 // This file holds the commands that stored mail before protocol version 23. They are kept for the replay of logs, and
 // for older members, which still propose them. Do not extend them: add a field to intake.Message.
+
+// ErrDowngrade is the cause of the BugError for the command with which releases up to 1.2.0 returned to protocol
+// version 1. It rewrote most records, and this build cannot apply it.
+var ErrDowngrade = errors.New("this release cannot apply a downgrade to protocol version 1")
+
+// FindDowngrade returns the error for a log entry that has the command of ErrDowngrade, or else nil.
+func FindDowngrade(index uint64, entry []byte) *BugError {
+	const lastProtocol = 25 // of release 1.2.0
+	if len(entry) > 0 && entry[0] > lastProtocol {
+		return nil
+	}
+	_, cmds, _ := decodeEntry(entry)
+	place := slices.IndexFunc(cmds, func(c Command) bool { return c.kind == kindDowngrade })
+	if place < 0 {
+		return nil
+	}
+	return &BugError{Entry: index, Command: cmds[place].name(), Place: place, Err: ErrDowngrade}
+}
 
 // withLegacyCommands adds the old commands to the table.
 func withLegacyCommands(table map[Kind]commandSpec) map[Kind]commandSpec {

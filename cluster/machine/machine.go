@@ -238,6 +238,9 @@ var ErrBuildTooOld = errors.New("this build is older than the build that wrote t
 // applyCommand applies one command in mtx, which writes to tx, and returns its reply. If the command fails, its changes
 // are discarded. A non-nil error stops the node.
 func (m *Machine) applyCommand(tx *kv.Overlay, mtx *txn, index uint64, c *Command) (Reply, error) {
+	if c.kind == kindDowngrade {
+		return Reply{}, ErrDowngrade
+	}
 	spec, ok := commands[c.kind]
 	if !ok || c.version > spec.version {
 		return Reply{}, fmt.Errorf("command kind %d version %d is not known: %w", c.kind, c.version, ErrBuildTooOld)
@@ -291,11 +294,11 @@ func (m *Machine) applyCommand(tx *kv.Overlay, mtx *txn, index uint64, c *Comman
 	if spec.props&memberCache != 0 {
 		m.membersVersion++
 	}
-	if c.kind == kindDowngrade || c.kind == kindFinalize {
+	if c.kind == kindFinalize {
 		if m.protocol, err = ActiveProtocol(tx); err != nil {
 			return Reply{}, err
 		}
-		m.directoryVersion++ // a downgrade deletes settings that are cached with accounts
+		m.directoryVersion++ // see setActiveProtocol
 	}
 	if changed := spec.props & (memberCache | feedCache); changed != 0 {
 		err = m.reloadFeedState(tx, changed)

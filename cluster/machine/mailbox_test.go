@@ -421,13 +421,19 @@ func TestHistoryRecordsFetchAndDeleteByCustomer(t *testing.T) {
 	}
 }
 
-func TestFoldersCatchUpAfterDowngrade(t *testing.T) {
+// stopTracking leaves the folders as in data that protocol version 1 has written: without an index and a lease.
+func (c *customer) stopTracking() {
+	c.corrupt("Cs/", nil)
+	c.corrupt("Cl/", nil)
+}
+
+func TestUntrackedFoldersCatchUp(t *testing.T) {
 	c := newIndexedCustomer(t)
 	c.receive(testMailbox, 10, "kept@a")
 	gone, half := c.receive(testMailbox, 10, "gone@a"), c.receive(testQueue, 10, "x@a", "y@a")
 	c.mustApply(folders.Transfer{Selection: selection(folders.Inbox, 1, 2), To: archive, Move: true})
 	c.acquireLease()
-	c.mustApply(Downgrade{Limit: DowngradeBatch})
+	c.stopTracking()
 	before := c.records("C")
 	c.finish(c.claim(), half, "x@a")
 	c.mustApply(actCmd(spool.ActRemove, testMailbox, gone))
@@ -443,13 +449,13 @@ func TestFoldersCatchUpAfterDowngrade(t *testing.T) {
 }
 
 func TestReusedLoginInheritsNoFolders(t *testing.T) {
-	for _, downgrade := range []bool{false, true} {
+	for _, untracked := range []bool{false, true} {
 		c := newIndexedCustomer(t)
 		c.mustApply(manageCmd(folders.Create, "Secret", ""))
-		if c.acquireLease(); downgrade {
-			c.mustApply(Downgrade{Limit: DowngradeBatch})
+		if c.acquireLease(); untracked {
+			c.stopTracking()
 		}
-		if c.mustApply(directory.RemoveAccount{Login: "a", By: "op"}); !downgrade && len(c.records("C")) != 1 {
+		if c.mustApply(directory.RemoveAccount{Login: "a", By: "op"}); !untracked && len(c.records("C")) != 1 {
 			t.Errorf("records left after removing the account: %q", c.records("C"))
 		}
 		c.do(accountCmd("a", 1000))

@@ -494,5 +494,4 @@ func TestBackupFromDuringTheCopyIsRestoredClosed(t *testing.T) {
 	if job, err := f.Job(f.ref); job == nil || job.CancelBy == "" {
 		t.Errorf("the job is %+v (%v), so it may send the outdated account to the destination", job, err)
 	}
-	f.wantError(cmd(Downgrade{Limit: 1}), mail.Conflict, "between clusters")
 }

@@ -128,15 +128,6 @@ func TestOlderBuildsNeverSeeTheNewCredentialFields(t *testing.T) {
 	if CheckProposal(start, 14, "old") == nil || CheckProposal(start.WithoutCredential(), 14, "old") != nil {
 		t.Error("a member at version 14 would get the new fields, or no login at all")
 	}
-	r := newPartnerReplica(t)
-	for _, c := range []any{start, users.Remove{Name: "acme"}, Downgrade{Limit: DowngradeBatch}} {
-		if err := r.do(15, c); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if s, err := (users.Reader{R: r.db}).Session(start.Digest); s != nil || err != nil || r.secret("office") != nil || r.secret("own") == nil {
-		t.Errorf("a downgrade left the session %+v (%v) and the secret %+v", s, err, r.secret("office"))
-	}
 }
 
 func TestOlderBuildsNeverSeeAnInheritedLoginTime(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 // as they were first applied, and an older build stops at a newer entry instead of applying it differently.
 //
 // The state records the highest version that has been in use: the active version. It is a lower bound for
-// later entries, and only Downgrade resets it. While it is that of the previous release, nodes propose nothing newer
+// later entries. While it is that of the previous release, nodes propose nothing newer
 // except Finalize, so that the upgrade can be rolled back. A lower active version rises as soon as all members support
 // a higher one, even if the upgrade to the previous release was never finalized.
 
@@ -66,8 +66,7 @@ func CheckProtocol(version int) error {
 	return nil
 }
 
-// activateProtocol makes an entry's version the active one if it is higher and all members support it. The second
-// condition keeps an entry that was proposed before a Downgrade from undoing that Downgrade.
+// activateProtocol makes an entry's version the active one if it is higher and all members support it.
 func (m *Machine) activateProtocol(tx kv.Tx, version int) error {
 	if version <= m.protocol {
 		return nil
@@ -116,7 +115,7 @@ func (c Finalize) MinProtocol() int { return c.Protocol }
 
 func applyFinalize(tx *txn, c Finalize) error {
 	active, err := ActiveProtocol(tx.Tx)
-	if err != nil || active == 0 || c.Protocol != active+1 { // a Downgrade or another Finalize came first
+	if err != nil || active == 0 || c.Protocol != active+1 { // for example, another Finalize came first
 		return err
 	}
 	if err := CheckProtocol(c.Protocol); err != nil {

@@ -34,7 +34,7 @@ func applyStamped(t *testing.T, r *replica, protocol int, cs ...Command) int {
 	return r.m.Protocol()
 }
 
-func TestTheActiveProtocolVersionRisesAndOnlyADowngradeLowersIt(t *testing.T) {
+func TestTheActiveProtocolVersionOnlyRises(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	tx := r.db.Begin()
 	member := membership.Member{Node: "n1", Protocol: FirstStampedProtocol}
@@ -51,9 +51,6 @@ func TestTheActiveProtocolVersionRisesAndOnlyADowngradeLowersIt(t *testing.T) {
 		{"an entry of a node that lags", 0, FirstStampedProtocol, cmd(Compare{})},
 		{"a finalization", 0, FirstStampedProtocol + 1, cmd(Finalize{Protocol: FirstStampedProtocol + 1, By: "op"})},
 		{"an outdated finalization", 0, FirstStampedProtocol + 1, cmd(Finalize{Protocol: FirstStampedProtocol, By: "op"})},
-		{"a downgrade", FirstStampedProtocol, 0, cmd(Downgrade{Limit: DowngradeBatch})},
-		{"an entry proposed before the downgrade", FirstStampedProtocol, 0, cmd(Compare{})},
-		{"a finalization proposed before the downgrade", 0, 0, cmd(Finalize{Protocol: ProtocolVersion, By: "op"})},
 	} {
 		if got := applyStamped(t, r, step.protocol, step.command); got != step.want {
 			t.Errorf("after %s the active version is %d, want %d", step.name, got, step.want)
@@ -83,8 +80,5 @@ func TestAnEntryOfANewerProtocolVersionStopsTheNode(t *testing.T) {
 	}
 	if _, _, err := ValidateEntry(entry, "n1"); err == nil || !strings.Contains(err.Error(), "the leader, n1, runs an older build") {
 		t.Errorf("Vet returned %v", err)
-	}
-	if !ExceedsProtocol(DowngradeProtocol, stampedEntry(FirstStampedProtocol)) {
-		t.Error("a stamped entry counts as readable after a downgrade")
 	}
 }

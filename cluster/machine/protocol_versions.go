@@ -138,7 +138,7 @@ func CheckProposal(payload any, protocol int, node string) error {
 			`run "bsmtpd cluster finalize", after which you cannot roll back`).WithCode(mail.CodeUpgradeIncomplete)
 	}
 	return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build that does not support this change (command %d needs protocol version %d, and the node "+
-		"has %d): upgrade it first, or remove it if it is permanently down; after \"bsmtpd cluster downgrade\", finish or cancel the downgrade instead",
+		"has %d): upgrade it first, or remove it if it is permanently down",
 		node, KindOf(payload), required, protocol)).WithCode(mail.CodeUpgradeIncomplete)
 }
 

@@ -73,22 +73,6 @@ func TestWhatAnOlderNodeDoesNotKnowIsNotProposed(t *testing.T) {
 	}
 }
 
-// After a downgrade, the older build reads the entries that remain in the log.
-func TestAnOlderBuildStopsAtValuesThatItDoesNotKnow(t *testing.T) {
-	for _, c := range []struct {
-		payload any
-		exceeds bool
-	}{{spool.Claim{}, false}, {spool.Claim{RecordEnd: true}, true}, {spool.Expire{Limit: 1}, false}, {spool.Expire{Limit: 1, ReportBounces: true}, true}, {spool.ExpireWithGrace{Limit: 1}, true}, {spool.Trigger{}, false}} {
-		cmd, err := NewCommand(c.payload, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := ExceedsProtocol(DowngradeProtocol, cmd.appendTo(Header{}.AppendTo(nil))); got != c.exceeds {
-			t.Errorf("%T%+v exceeds protocol version %d: %v", c.payload, c.payload, DowngradeProtocol, got)
-		}
-	}
-}
-
 func TestRouteSchedulesWaitForFinalization(t *testing.T) {
 	extra := []spool.Result{{IsExtra: true, To: []spool.RecipientResult{{}}}}
 	deferred := []spool.Result{{To: []spool.RecipientResult{{StartsGrace: true}, {Deferral: spool.Deferral{Kept: true}}}}}

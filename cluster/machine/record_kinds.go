@@ -3,8 +3,6 @@ package machine
 import (
 	"slices"
 
-	"bsmtpd/account/capacity"
-	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
 	"bsmtpd/cluster/move/records"
 	"bsmtpd/cluster/schema"
@@ -21,15 +19,12 @@ const (
 // RecordKinds declares all records in the state store: those of this package, and of all others.
 var RecordKinds = slices.Concat(schema.Kinds, records.RecordKinds, record.Kinds{
 	AppliedRecord,
-	record.WithField(record.WithField(record.WithField(record.OfCluster(settingsKey, "", "replicated settings", 1, record.Reported, record.Kept),
-		"deferrals for full accounts (set quota.when_full to reject)", directory.WhenFullVersion, func(s *Settings) bool { return s.Limits.DeferWhenFull }),
-		"default outage notices (set spool.outage_notice to 0)", directory.OutageVersion, func(s *Settings) bool { return s.Limits.OutageDelay != 0 }),
-		"limits for deleted mail (unset mailbox.max_deleted_bytes)", capacity.Version, func(s *Settings) bool { return s.Limits.DeletedOffset != 0 }),
-	record.OfCluster(protocolKey, "", "protocol versions", FirstStampedProtocol, record.Harmless, record.Converted),
-	record.OfCluster(termPrefix, "<term:8>", "Raft terms", TermRecordsProtocol, record.Harmless, record.Kept),
+	record.OfCluster(settingsKey, "", "replicated settings", 1, record.Reported),
+	record.OfCluster(protocolKey, "", "protocol versions", FirstStampedProtocol, record.Harmless),
+	record.OfCluster(termPrefix, "<term:8>", "Raft terms", TermRecordsProtocol, record.Harmless),
 })
 
 // AppliedRecord is the kind of the one record that Load needs to tell the time of a state.
-var AppliedRecord = record.OfCluster(appliedKey, "", "log positions", 1, record.Harmless, record.Kept)
+var AppliedRecord = record.OfCluster(appliedKey, "", "log positions", 1, record.Harmless)
 
 var moveGuard = move.NewGuard(schema.Kinds)

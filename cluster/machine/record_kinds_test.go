@@ -14,12 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/cluster/schema"
-	"bsmtpd/internal/kv"
 	"bsmtpd/internal/record"
-	"bsmtpd/mail"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // sampleKey returns a key of a kind that belongs to account anna, if it has an owner field.
@@ -52,9 +47,6 @@ func TestReplicatedDecisionsAreStable(t *testing.T) {
 			line += fmt.Sprintf(" deleted-since-%d", k.Since)
 		}
 		line += map[record.Move]string{record.Frozen: " frozen", record.FrozenExceptMail: " frozen-except-mail", record.FrozenExceptAudit: " frozen-except-audit"}[k.Move]
-		if k.Downgrade == record.Dropped {
-			line += " dropped"
-		}
 		declared = append(declared, line+"\n")
 	}
 	text, err := os.ReadFile(file)
@@ -77,55 +69,6 @@ func TestReplicatedDecisionsAreStable(t *testing.T) {
 		if !slices.Contains(recorded, line) {
 			t.Errorf("%s lacks this declaration; run the test with -update: %s", file, line)
 		}
-	}
-}
-
-func (r *replica) setKeys(t *testing.T, keys ...[]byte) {
-	t.Helper()
-	tx := r.db.Begin()
-	for _, key := range keys {
-		if err := tx.Set(key, nil); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := tx.Commit(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestDowngradeDropsTheKindsThatSaySo(t *testing.T) {
-	r := newReplica(t, vfs.NewMem())
-	defer r.close()
-	kinds := slices.DeleteFunc(slices.Clone(schema.Kinds), func(k *record.Kind) bool { return k.Downgrade != record.Dropped })
-	for _, k := range kinds {
-		r.setKeys(t, sampleKey(k))
-	}
-	replies, _ := r.apply(1, entryOf(1000, cmd(Downgrade{Limit: DowngradeBatch})))
-	if res, _ := replies[0][0].Value.(DowngradeResult); res.Changed != len(kinds) {
-		t.Errorf("%+v, want %d changes", replies[0][0], len(kinds))
-	}
-	for _, k := range kinds {
-		if found, err := kv.Any(r.db, kv.Prefix(k.Prefix)); found || err != nil {
-			t.Errorf("a record under %q is left (%v)", k.Prefix, err)
-		}
-	}
-}
-
-func TestDowngradeRefusesNewerKinds(t *testing.T) {
-	notes := record.OfCluster("test/", "<id>", "test notes", record.LastDowngradable+1, record.Reported, record.Refused)
-	defer func(old record.Kinds) { RecordKinds = old }(RecordKinds)
-	RecordKinds = slices.Concat(RecordKinds, record.Kinds{notes})
-	r := newReplica(t, vfs.NewMem())
-	defer r.close()
-	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), filteredCmd("anna")))
-	r.setKeys(t, sampleKey(notes))
-
-	replies, _ := r.apply(2, entryOf(2000, cmd(Downgrade{By: "op", Limit: DowngradeBatch})))
-	if err := replies[0][0].Err; mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "test notes") {
-		t.Errorf("the downgrade returned %v", err)
-	}
-	if found, err := kv.Any(r.db, kv.Prefix("m/quarantine/anna")); !found || err != nil {
-		t.Errorf("the refused downgrade has emptied the quarantine (%v)", err)
 	}
 }
 

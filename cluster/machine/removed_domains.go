@@ -2,6 +2,7 @@ package machine
 
 import (
 	"fmt"
+	"slices"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
@@ -185,19 +186,13 @@ func expireDomains(tx *txn, _ directory.ExpireDomains) (int, error) {
 	return len(expired), purgeRetained(&tx.Txn, expired...)
 }
 
-// purgeRemovedDomains destroys the retained data of up to limit domains of an account, or of all accounts
-// if login is empty. It returns their number.
-func purgeRemovedDomains(tx *spool.Txn, login mail.Login, limit int) (n int, err error) {
-	var domains []directory.RemovedDomain
-	for d := range (directory.Reader{R: tx.Tx}).RemovedDomains(login, nil, &err) {
-		if domains = append(domains, d); len(domains) == limit {
-			break
-		}
-	}
+// purgeRemovedDomains destroys the retained data of an account's removed domains.
+func purgeRemovedDomains(tx *spool.Txn, login mail.Login) (err error) {
+	domains := slices.Collect(directory.Reader{R: tx.Tx}.RemovedDomains(login, nil, &err))
 	if err != nil {
-		return 0, err
+		return err
 	}
-	return len(domains), purgeRetained(tx, domains...)
+	return purgeRetained(tx, domains...)
 }
 
 // purgeRetained destroys the retained data of removed domains.

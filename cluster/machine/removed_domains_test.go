@@ -125,7 +125,6 @@ func TestRetainedDomainDataIsDestroyed(t *testing.T) {
 		"on expiry":              func(f *domainFixture) { f.run(remove); later(f); f.run(directory.ExpireDomains{}) },
 		"when added too late":    func(f *domainFixture) { f.run(remove); later(f); f.run(assignDomain("a")) },
 		"with the account":       func(f *domainFixture) { f.run(remove, directory.RemoveAccount{Login: "a"}, accountCmd("a", 1000)) },
-		"by a downgrade":         func(f *domainFixture) { f.run(remove, Downgrade{Limit: DowngradeBatch}) },
 		"under protocol 13":      func(f *domainFixture) { f.run(remove) },
 		"with a trash life of 0": func(f *domainFixture) { s := DefaultSettings(); s.Spool.TrashRetention = 0; f.run(s, remove) },
 		"by an operator's choice": func(f *domainFixture) {

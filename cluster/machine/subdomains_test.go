@@ -8,7 +8,7 @@ import (
 	"bsmtpd/spool"
 )
 
-func TestSubdomainsShareTheQueueLifetimeAndPreventADowngrade(t *testing.T) {
+func TestSubdomainsShareTheQueueLifetime(t *testing.T) {
 	f := newLifetimeFixture(t)
 	put := directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "example.com", Login: "anna", Subdomains: true}, IfVersion: directory.AnyVersion}}}
 	if CheckProposal(put, 16, "old") == nil {
@@ -19,9 +19,4 @@ func TestSubdomainsShareTheQueueLifetimeAndPreventADowngrade(t *testing.T) {
 	enqueue.data = []byte("x")
 	f.item.ID = f.run(enqueue).(spool.EnqueueResult).ID
 	f.wantBounceAfterOneDay()
-
-	replies, _ := f.apply(f.index+1, entryOf(f.now, cmd(Downgrade{By: "op", Limit: DowngradeBatch})))
-	if err := replies[0][0].Err; mail.KindOf(err) != mail.Conflict {
-		t.Errorf("the downgrade returned %v", err)
-	}
 }

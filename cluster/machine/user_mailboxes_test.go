@@ -298,13 +298,3 @@ func TestSalvageRebuildsMailboxes(t *testing.T) {
 		f.verifyMailboxes()
 	}
 }
-
-func TestDowngradeIsRefusedUntilMailboxesArePurged(t *testing.T) {
-	f := newMailboxFixture(t)
-	downgrade := cmd(Downgrade{Limit: DowngradeBatch})
-	f.wantError(downgrade, mail.Conflict, "bsmtpd mailbox remove ADDRESS --purge")
-	f.do(cmd(directory.RemoveDomain{Name: "a.example"}))
-	f.wantError(downgrade, mail.Conflict, "bsmtpd mailbox remove ADDRESS --purge")
-	f.do(cmd(directory.RemoveAccount{Login: "anna", Purge: true}))
-	f.do(downgrade)
-}

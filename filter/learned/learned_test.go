@@ -1,8 +1,6 @@
 package learned
 
 import (
-	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -76,23 +74,5 @@ func TestUpdatesForUnknownAccountsAreIgnored(t *testing.T) {
 	}))
 	if fx.countRecords() != 0 {
 		t.Errorf("%d rows", fx.countRecords())
-	}
-}
-
-func TestDowngradeDeletesEverything(t *testing.T) {
-	fx := newFixture(t)
-	for i := range 30 {
-		fx.greylist("jansen", SenderKey(fmt.Sprintf("192.0.%d.0/24", i)))
-	}
-	var steps []int
-	for fx.countRecords() > 0 {
-		fx.must(fx.update(func(tx kv.Tx) error {
-			n, err := RecordKinds.Drop(tx, 20)
-			steps = append(steps, n)
-			return err
-		}))
-	}
-	if !slices.Equal(steps, []int{20, 11}) {
-		t.Error(steps)
 	}
 }

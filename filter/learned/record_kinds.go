@@ -35,19 +35,19 @@ const kindName = "recipient lists and filter caches"
 // Shared records have an empty login.
 var RecordKinds = record.Kinds{
 	RecipientListRecords,
-	record.OfAccount(Prefix, kindDomain.layout("<domain>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Reported, record.Dropped),
-	record.OfAccount(Prefix, kindVerification.layout("<domain>\x00<local>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Expendable("recipient cache"), record.Dropped),
-	record.OfAccount(Prefix, kindGreylist.layout("<sender>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Expendable("greylist"), record.Dropped),
-	record.OfAccount(Prefix, kindHarvest.layout("<domain>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Expendable("greylist"), record.Dropped),
-	record.OfAccount(Prefix, kindToken.layout("<feature:8>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Expendable("classifier tokens"), record.Dropped),
-	record.OfAccount(Prefix, kindVocabulary.layout(""), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Reported, record.Dropped),
-	record.OfAccount(Prefix, kindTokenChange.layout("<seq % changeLogSize>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Reported, record.Dropped),
-	record.OfAccount(Prefix, kindCorrespondents.layout("<bucket:2>"), kindName, 20, record.Expires, record.Copied, record.NotRestored, record.Expendable("correspondents"), record.Dropped),
+	record.OfAccount(Prefix, kindDomain.layout("<domain>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(Prefix, kindVerification.layout("<domain>\x00<local>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Expendable("recipient cache")),
+	record.OfAccount(Prefix, kindGreylist.layout("<sender>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Expendable("greylist")),
+	record.OfAccount(Prefix, kindHarvest.layout("<domain>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Expendable("greylist")),
+	record.OfAccount(Prefix, kindToken.layout("<feature:8>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Expendable("classifier tokens")),
+	record.OfAccount(Prefix, kindVocabulary.layout(""), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(Prefix, kindTokenChange.layout("<seq % changeLogSize>"), kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(Prefix, kindCorrespondents.layout("<bucket:2>"), kindName, 20, record.Expires, record.Copied, record.NotRestored, record.Expendable("correspondents")),
 
-	record.OfCluster(kindReputation.sharedPrefix(), "<domain>", kindName, 20, record.Expendable("sender reputation"), record.Dropped),
-	record.OfCluster(kindSizes.sharedPrefix(), "", kindName, 4, record.Reported, record.Dropped),
-	record.OfAccount(kindTombstone.sharedPrefix(), "<login>", kindName, 4, record.Expires, record.NotMoved, record.NotRestored, record.Reported, record.Dropped),
+	record.OfCluster(kindReputation.sharedPrefix(), "<domain>", kindName, 20, record.Expendable("sender reputation")),
+	record.OfCluster(kindSizes.sharedPrefix(), "", kindName, 4, record.Reported),
+	record.OfAccount(kindTombstone.sharedPrefix(), "<login>", kindName, 4, record.Expires, record.NotMoved, record.NotRestored, record.Reported),
 }
 
 // RecipientListRecords is the kind of the blocks of recipient lists. A block is named by its first local part.
-var RecipientListRecords = record.OfAccount(Prefix, kindList.layout("<domain>\x00<local>"), kindName, 4, record.Expires, record.Copied, record.Restored, record.Reported, record.Dropped)
+var RecipientListRecords = record.OfAccount(Prefix, kindList.layout("<domain>\x00<local>"), kindName, 4, record.Expires, record.Copied, record.Restored, record.Reported)

@@ -31,8 +31,8 @@ func (c Put) MarkEnforced(tx kv.Tx, res PutResult) (activated bool, err error) {
 }
 
 // ListEnforced reports whether recipients=listed applies to scope without the filter. A domain that has no
-// recipients setting of its own follows its account. The activation record alone is not enough, because an
-// interrupted downgrade or a salvage can leave it without its setting.
+// recipients setting of its own follows its account. The activation record alone is not enough, because a
+// salvage can leave it without its setting.
 func (r Reader) ListEnforced(scope Scope) (bool, error) {
 	mark, err := r.R.Get(scope.EnforcedKey())
 	if err != nil || mark == nil && scope.Domain == "" {

@@ -19,18 +19,18 @@ var RecordKinds = record.Kinds{
 
 	// An empty record says that recipients=listed applies without the spam filter, because it was set at protocol
 	// version 15 or later. An older setting is dormant: its list had no effect and may be stale. See doc/howto/upgrade-older.md.
-	record.OfAccount(enforcedPrefix, "<login>", kindName, 15, record.CleanedUp, record.Copied, record.Restored, record.Reported, record.Dropped),
-	record.OfAccount(enforcedPrefix, "<login>/<domain>", kindName, 15, record.CleanedUp, record.Copied, record.Restored, record.Reported, record.Dropped),
+	record.OfAccount(enforcedPrefix, "<login>", kindName, 15, record.CleanedUp, record.Copied, record.Restored, record.Reported),
+	record.OfAccount(enforcedPrefix, "<login>/<domain>", kindName, 15, record.CleanedUp, record.Copied, record.Restored, record.Reported),
 
-	record.OfCluster(clusterDefaultsKey, "", kindName, SharedVotesVersion, record.Expendable("default of shared-votes"), record.Dropped),
-	record.OfCluster(signingKeyPrefix, "<number>", kindName, 4, record.Reported, record.Kept),
-	record.OfCluster(mailboxSigningKey, "", kindName, SigningProtocol, record.Reported, record.Kept),
+	record.OfCluster(clusterDefaultsKey, "", kindName, SharedVotesVersion, record.Expendable("default of shared-votes")),
+	record.OfCluster(signingKeyPrefix, "<number>", kindName, 4, record.Reported),
+	record.OfCluster(mailboxSigningKey, "", kindName, SigningProtocol, record.Reported),
 }
 
 // The Settings of an account, and of one of its domains.
 var (
 	AccountSettingsRecords = record.OfAccount(settingsPrefix, "<login>", kindName, 4,
-		record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Kept)
+		record.CleanedUp, record.Frozen, record.Restored, record.Reported)
 	DomainSettingsRecords = record.OfAccount(settingsPrefix, "<login>/<domain>", kindName, 4,
-		record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Kept)
+		record.CleanedUp, record.Frozen, record.Restored, record.Reported)
 )

@@ -12,12 +12,12 @@ const (
 
 // RecordKinds declares the records of this package.
 //
-// Only the rules that name an account belong to it. A downgrade leaves held mail on hold, and rule IDs are not reused.
+// Only the rules that name an account belong to it.
 var RecordKinds = record.Kinds{
 	RuleRecords,
-	record.OfCluster(statsPrefix, "<id:8>", kindName, MinProtocolVersion, record.Expendable("rule counters"), record.Dropped),
-	record.OfCluster(lastIDKey, "", kindName, MinProtocolVersion, record.Reported, record.Kept),
+	record.OfCluster(statsPrefix, "<id:8>", kindName, MinProtocolVersion, record.Expendable("rule counters")),
+	record.OfCluster(lastIDKey, "", kindName, MinProtocolVersion, record.Reported),
 }
 
 // RuleRecords is the kind that other packages refer to.
-var RuleRecords = record.OfAccount(rulePrefix, "<id:8>", kindName, MinProtocolVersion, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Dropped)
+var RuleRecords = record.OfAccount(rulePrefix, "<id:8>", kindName, MinProtocolVersion, record.CleanedUp, record.Copied, record.NotRestored, record.Reported)

@@ -157,7 +157,7 @@ func TestThereAreOnlySoManyRulesAndNoNumberComesTwice(t *testing.T) {
 	if _, err := add(-1); mail.KindOf(err) != mail.Limit {
 		t.Error(err)
 	}
-	RecordKinds.Drop(tx, 1000)
+	kv.DeletePrefix(tx, []byte(rulePrefix))
 	if r, err := add(0); err != nil || r.ID != MaxRules+1 {
 		t.Error(r.ID, err)
 	}

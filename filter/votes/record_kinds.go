@@ -17,7 +17,7 @@ const (
 // and the restore of an account copy none.
 var RecordKinds = record.Kinds{
 	record.OfAccount(customerPrefix, "<login>", kindName, Version,
-		record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable(kindName), record.Dropped),
-	record.OfCluster(changePrefix, "<slot:2>", kindName, Version, record.Expendable(kindName), record.Dropped),
-	record.OfCluster(totalsKey, "", kindName, Version, record.Expendable(kindName), record.Dropped),
+		record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable(kindName)),
+	record.OfCluster(changePrefix, "<slot:2>", kindName, Version, record.Expendable(kindName)),
+	record.OfCluster(totalsKey, "", kindName, Version, record.Expendable(kindName)),
 }

@@ -7,8 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// releasedFormat is the pebble format version that released builds write. Raising it makes a downgrade impossible:
-// "bsmtpd spool downgrade" must then refuse, and doc/howto/upgrade-older.md must say so.
+// releasedFormat is the pebble format version that released builds write. Raising it makes a rollback impossible.
 const releasedFormat = "024"
 
 func TestPebbleFormatVersionIsPinned(t *testing.T) {

@@ -99,12 +99,6 @@ func (o *Overlay) WrittenKeys(prefix string) (keys []string) {
 	return keys
 }
 
-// IsNew reports whether the base Tx lacks a key.
-func (o *Overlay) IsNew(key []byte) (bool, error) {
-	v, err := o.base.Get(key)
-	return v == nil, err
-}
-
 // useIndex reports whether the overlay is large enough for an index, and builds it if necessary.
 func (o *Overlay) useIndex() bool {
 	if o.index == nil && len(o.writes) > maxUnindexedWrites {

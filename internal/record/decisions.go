@@ -87,18 +87,3 @@ func Expendable(name string) Damage { return Damage{DropIfStandalone, name} }
 
 // Isolated is like Expendable, for records that never influence another replicated record. Any node drops them.
 func Isolated(name string) Damage { return Damage{DropOnAnyNode, name} }
-
-// Downgrade says what happens to the records in a downgrade to protocol version 1.
-type Downgrade uint8
-
-// The decisions for a downgrade.
-const (
-	Kept      Downgrade = iota + 1 // the older build reads or ignores them
-	Dropped                        // deleted by Kinds.Drop
-	Converted                      // the package's code rewrites or deletes them, or refuses the downgrade
-	Refused                        // the downgrade is refused while one exists
-)
-
-// LastDowngradable is the last protocol version whose data a downgrade converts. All later kinds are Refused,
-// except that an Expendable one may be Dropped.
-const LastDowngradable = 22

@@ -1,5 +1,5 @@
 // Package record declares the kinds of records in the state store. Each state package lists its kinds in
-// record_kinds.go. Account removal, moves, restores, damage handling and downgrades are derived from these lists.
+// record_kinds.go. Account removal, moves, restores and damage handling are derived from these lists.
 //
 // The constructors [OfAccount], [OfCluster] and [OfNode] have a parameter for each decision that applies to their
 // owner, so a declaration cannot omit one.
@@ -9,7 +9,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -30,56 +29,26 @@ type Kind struct {
 	Owner Owner
 	Since int // the protocol version that introduced the kind
 
-	Removal   Removal // zero unless the owner is an account, as are Move and Restore
-	Move      Move
-	Restore   Restore
-	Damage    Damage
-	Downgrade Downgrade
-
-	newFields []newField
+	Removal Removal // zero unless the owner is an account, as are Move and Restore
+	Move    Move
+	Restore Restore
+	Damage  Damage
 }
 
 // OfAccount declares a kind whose records belong to accounts, or are an index of such records.
-func OfAccount(prefix, layout, name string, since int, removal Removal, move Move, restore Restore, damage Damage, downgrade Downgrade) *Kind {
+func OfAccount(prefix, layout, name string, since int, removal Removal, move Move, restore Restore, damage Damage) *Kind {
 	return &Kind{Prefix: prefix, Layout: layout, Name: name, Owner: Account, Since: since,
-		Removal: removal, Move: move, Restore: restore, Damage: damage, Downgrade: downgrade}
+		Removal: removal, Move: move, Restore: restore, Damage: damage}
 }
 
 // OfCluster declares a replicated kind whose records belong to no account.
-func OfCluster(prefix, layout, name string, since int, damage Damage, downgrade Downgrade) *Kind {
-	return &Kind{Prefix: prefix, Layout: layout, Name: name, Owner: Cluster, Since: since, Damage: damage, Downgrade: downgrade}
+func OfCluster(prefix, layout, name string, since int, damage Damage) *Kind {
+	return &Kind{Prefix: prefix, Layout: layout, Name: name, Owner: Cluster, Since: since, Damage: damage}
 }
 
 // OfNode declares a kind that is not replicated.
-func OfNode(prefix, layout, name string, since int, damage Damage, downgrade Downgrade) *Kind {
-	return &Kind{Prefix: prefix, Layout: layout, Name: name, Owner: Node, Since: since, Damage: damage, Downgrade: downgrade}
-}
-
-// newField is a field that was added to a kind after LastDowngradable.
-type newField struct {
-	name  string
-	since int
-	isSet func(value []byte) bool
-}
-
-// WithField adds a field of a later protocol version to the declaration of a kind whose values are of type T, and
-// returns that kind. A downgrade is refused while isSet is true for any record. name is a plural noun for operators.
-func WithField[T any](k *Kind, name string, since int, isSet func(*T) bool) *Kind {
-	k.newFields = append(k.newFields, newField{name, since, func(value []byte) bool {
-		var record T
-		return kv.Decode(value, &record) == nil && isSet(&record)
-	}})
-	return k
-}
-
-// RequiredProtocol returns the protocol version of the newest field declared by WithField that a value uses, or 0.
-func (k *Kind) RequiredProtocol(value []byte) (version int) {
-	for _, f := range k.newFields {
-		if f.isSet(value) {
-			version = max(version, f.since)
-		}
-	}
-	return version
+func OfNode(prefix, layout, name string, since int, damage Damage) *Kind {
+	return &Kind{Prefix: prefix, Layout: layout, Name: name, Owner: Node, Since: since, Damage: damage}
 }
 
 // OwnerField is a field at the start of a layout that identifies an account.
@@ -162,8 +131,8 @@ func (k *Kind) Check() error {
 	switch {
 	case k.Prefix == "" || k.Name == "" || k.Owner == 0 || k.Since < 1:
 		problem = "needs a prefix, a name, an owner and a protocol version"
-	case k.Damage == Damage{} || k.Downgrade == 0:
-		problem = "needs decisions for damage and for a downgrade"
+	case k.Damage.Action == 0:
+		problem = "needs a decision for damage"
 	case ofAccount != (k.Removal != 0) || ofAccount != (k.Move != 0) || ofAccount != (k.Restore != 0):
 		problem = "needs decisions for removal, move and restore if, and only if, it belongs to an account"
 	case field != "" && (!ofAccount || rest != "" && rest[0] != 0 && (rest[0] != '/' || field != Login)):
@@ -172,10 +141,6 @@ func (k *Kind) Check() error {
 		problem = "is Deleted by key, so its layout must start with an owner field"
 	case k.Move.IsFrozen() && (field != Login && field != Queue || len(infix) > 1 || strings.IndexByte(k.Prefix, '/') != len(k.Prefix)-1):
 		problem = "is frozen, so its prefix must end at its first slash, and be followed by a login or queue without a tag"
-	case k.Downgrade == Dropped && k.Damage.Action == DropIfStandalone: // Expendable
-		return nil
-	case (k.Since > LastDowngradable) != (k.Downgrade == Refused):
-		problem = fmt.Sprintf("must be Refused in a downgrade if, and only if, it is newer than protocol version %d", LastDowngradable)
 	default:
 		return nil
 	}
@@ -217,52 +182,4 @@ func (ks Kinds) DeleteAccount(tx kv.Tx, login mail.Login) (err error) {
 		}
 	}
 	return err
-}
-
-// Drop deletes up to limit records of those kinds that are Dropped in a downgrade, and returns their number. It
-// takes the prefixes in the order of the list, and the records under each in key order. limit must be positive.
-func (ks Kinds) Drop(tx kv.Tx, limit int) (deleted int, err error) {
-	var done []string
-	for _, k := range ks {
-		if k.Downgrade != Dropped || slices.ContainsFunc(done, func(p string) bool { return strings.HasPrefix(k.Prefix, p) }) {
-			continue
-		}
-		n, err := kv.DeleteFirst(tx, kv.Prefix(k.Prefix), limit-deleted)
-		if deleted += n; err != nil || deleted == limit {
-			return deleted, err
-		}
-		done = append(done, k.Prefix)
-	}
-	return deleted, nil
-}
-
-// CheckDowngrade returns a mail.Conflict error that names the data if there is a record of a Refused kind, or one
-// that uses a field declared by WithField.
-func (ks Kinds) CheckDowngrade(r kv.Reader) (err error) {
-	refuse := func(name string, since int) error {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("cannot downgrade, because the older build does not support %s (protocol version %d); remove them first", name, since))
-	}
-	for _, k := range ks {
-		if k.Downgrade != Refused && len(k.newFields) == 0 {
-			continue
-		}
-		keys := kv.Prefix(k.Prefix)
-		for key, value := range r.Scan(keys.From, keys.To, &err) {
-			if !k.Matches(key) {
-				continue
-			}
-			if k.Downgrade == Refused {
-				return refuse(k.Name, k.Since)
-			}
-			for _, f := range k.newFields {
-				if f.isSet(value) {
-					return refuse(f.name, f.since)
-				}
-			}
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

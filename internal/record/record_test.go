@@ -5,13 +5,12 @@ import (
 	"testing"
 
 	"bsmtpd/internal/kv"
-	"bsmtpd/mail"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 func declare(prefix, layout string) *Kind {
-	return OfAccount(prefix, layout, "notes", 1, Deleted, Frozen, Restored, Reported, Dropped)
+	return OfAccount(prefix, layout, "notes", 1, Deleted, Frozen, Restored, Reported)
 }
 
 func newTx(t *testing.T, keys ...string) kv.Tx {
@@ -50,11 +49,9 @@ func TestCheckRejectsIncompleteAndImpossibleDeclarations(t *testing.T) {
 		"no move":                 func(k *Kind) { k.Move = 0 },
 		"no restore":              func(k *Kind) { k.Restore = 0 },
 		"no damage":               func(k *Kind) { k.Damage = Damage{} },
-		"no downgrade":            func(k *Kind) { k.Downgrade = 0 },
 		"no separator":            func(k *Kind) { k.Layout = "<login><id>" },
 		"deleted without a login": func(k *Kind) { k.Layout, k.Move = "<id>", Copied },
 		"frozen with two slashes": func(k *Kind) { k.Prefix = "N/a/" },
-		"new and not refused":     func(k *Kind) { k.Since = LastDowngradable + 1 },
 	} {
 		k := declare("N/", "<login>\x00<id>")
 		if change(k); k.Check() == nil {
@@ -85,41 +82,4 @@ func TestDeleteAccountKeepsOtherLoginsAndKinds(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantKeys(t, tx, "a/anna b/anna/x c/ann")
-}
-
-func TestDropSharesItsLimitInTheOrderOfTheList(t *testing.T) {
-	kept := declare("c/", "<login>")
-	kept.Downgrade = Kept
-	tx := newTx(t, "a/1", "a/2", "b/1", "b/2", "c/1")
-	if n, err := (Kinds{kept, declare("b/", "<login>"), declare("a/", "<login>")}).Drop(tx, 3); n != 3 || err != nil {
-		t.Errorf("dropped %d, %v", n, err)
-	}
-	wantKeys(t, tx, "a/2 c/1")
-}
-
-func TestDowngradeIsRefusedOnlyWhileNewerDataExists(t *testing.T) {
-	type account struct {
-		Vacation string `cbor:"1,keyasint,omitempty"`
-	}
-	kinds := Kinds{
-		WithField(declare("A/", "<login>"), "vacation replies", 23, func(a *account) bool { return a.Vacation != "" }),
-		OfAccount("F/", "<login>\x00n<id>", "notes", 23, Deleted, Copied, NotRestored, Reported, Refused),
-	}
-	for _, c := range []struct {
-		key   string
-		value []byte
-		want  string
-	}{
-		{"A/bert", kv.Encode(account{}), ""},
-		{"F/bert\x00g1", nil, ""},
-		{"A/bert", kv.Encode(account{Vacation: "away"}), "vacation replies (protocol version 23)"},
-		{"F/bert\x00n1", nil, "notes (protocol version 23)"},
-	} {
-		tx := newTx(t, "A/anna", "F/anna\x00g1")
-		tx.Set([]byte(c.key), c.value)
-		err := kinds.CheckDowngrade(tx)
-		if (err == nil) != (c.want == "") || err != nil && (mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), c.want)) {
-			t.Errorf("%q: %v, want %q", c.key, err, c.want)
-		}
-	}
 }

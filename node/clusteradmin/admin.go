@@ -96,18 +96,6 @@ func (a Admin) Rotate(ctx context.Context, by, reason string) (wire.ClusterRotat
 	return wire.ClusterRotated{Tokens: r.RevokedTokens, Pending: r.Pending}, err
 }
 
-// LowerProtocol implements nodes.Cluster. It lowers the protocol version in preparation for a downgrade.
-func (a Admin) LowerProtocol(ctx context.Context, by string) (int, error) {
-	members, err := a.Membership().Members()
-	if err == nil && len(members) <= 1 {
-		return 0, mail.Fail(mail.Conflict, "a single node needs no preparation: stop it, run \"bsmtpd spool downgrade\", and start the older version")
-	}
-	if err == nil || mail.KindOf(err) == mail.Broken {
-		return a.Node.Downgrade(ctx, by)
-	}
-	return 0, err
-}
-
 // Finalize implements nodes.Cluster.
 func (a Admin) Finalize(ctx context.Context, by string) (wire.ClusterFinalized, error) {
 	changed, err := a.Node.Finalize(ctx, by)

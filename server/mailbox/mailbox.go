@@ -55,8 +55,7 @@ func (s *Session) ensureIndexed(ctx context.Context) error {
 	return conflictAsUnavailable(err)
 }
 
-// Validate is like Session.Validate, but also requires the folder index to be current. The index is not maintained
-// while the cluster is downgraded to an older protocol version.
+// Validate is like Session.Validate, but also requires the folder index to be current.
 func (m *Mailbox) Validate() error {
 	if err := m.Session.Validate(); err != nil {
 		return err

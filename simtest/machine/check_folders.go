@@ -44,13 +44,6 @@ func (m *mailboxModel) syncFolders(node *replica) {
 		if mb == nil {
 			continue
 		}
-		if !mb.tracking {
-			if records := node.dumpFolderRecords(login); mb.frozenRecords == "" {
-				mb.frozenRecords = records
-			} else if records != mb.frozenRecords {
-				fail(7, "the folders of %s have changed, and would not on a member of an older build", login)
-			}
-		}
 		r := folders.Reader{R: node.store}
 		all, err := r.Folders(login)
 		if must(err); len(all) != len(mb.folders) {
@@ -129,21 +122,6 @@ func (f *folder) checkChanges(rec *folders.Folder, snapshot folderSnapshot) {
 	f.snapshots = append(f.snapshots[max(0, len(f.snapshots)-maxFolderSnapshots):], snapshot)
 }
 
-// dumpFolderRecords returns the raw keys and values of an account's folder records, concatenated.
-func (r *replica) dumpFolderRecords(login mail.Login) string {
-	var all strings.Builder
-	var err error
-	for _, kind := range "bfepsmri" {
-		prefix := fmt.Appendf(nil, "C%c/%s\x00", kind, login)
-		for k, v := range r.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-			all.Write(k)
-			all.Write(v)
-		}
-	}
-	must(err)
-	return all.String()
-}
-
 // checkFolders checks each account's indexing state and subscriptions. An account that has never opened its
 // folders, or whose folders were removed with it, must have no folder records.
 func (m *folderModel) checkFolders(node *replica) {
@@ -171,4 +149,19 @@ func (sim *simulation) verify() {
 	must(err)
 	_, err = sim.node.spool().Verify(func(f spool.Inconsistency) { fail(0, "%s", f.Text) }, nil, machine.BodyRefs(sim.node.store))
 	must(err)
+}
+
+// dumpFolderRecords returns the raw keys and values of an account's folder records, concatenated.
+func (r *replica) dumpFolderRecords(login mail.Login) string {
+	var all strings.Builder
+	var err error
+	for _, kind := range "bfepsmri" {
+		prefix := fmt.Appendf(nil, "C%c/%s\x00", kind, login)
+		for k, v := range r.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+			all.Write(k)
+			all.Write(v)
+		}
+	}
+	must(err)
+	return all.String()
 }

@@ -33,12 +33,6 @@ func newDNSWatchModel(base *baseModel, spoolState *spoolModel) *dnsWatchModel {
 	}
 }
 
-// reset drops the records that a downgrade deletes.
-func (m *dnsWatchModel) reset() {
-	clear(m.versions)
-	m.scan = findings.ScanProgress{}
-}
-
 // removeDomain deletes a domain's status record.
 func (m *dnsWatchModel) removeDomain(login mail.Login, d mail.Domain) {
 	delete(m.versions, findings.Key{Login: login, Domain: d})

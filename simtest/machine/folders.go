@@ -15,7 +15,6 @@ import (
 // mailboxState is the model of one account's folders.
 type mailboxState struct {
 	accountCreated mail.Time
-	tracking       bool // the folders track the spool
 	indexed        bool
 
 	folders    map[folders.FolderID]*folder
@@ -25,7 +24,6 @@ type mailboxState struct {
 	imports    importState
 
 	maxUIDValidity uint32 // the highest value observed
-	frozenRecords  string // its stored records while tracking is off; they must not change
 }
 
 // folder is the model of one folder.
@@ -131,7 +129,7 @@ func (m *mailboxModel) syncEntries() {
 			e.inQueue = m.spool.copies[k].state == stateQueued
 			held := e.inQueue && m.spool.queues[k.item()].held
 			switch {
-			case !e.inQueue && (mb.indexed || mb.tracking && wasQueued):
+			case !e.inQueue && (mb.indexed || wasQueued):
 				delete(mb.entries, k)
 			case !mb.indexed:
 				e.wasAbsent = e.wasAbsent || !e.inQueue || held
@@ -192,7 +190,6 @@ func (m *folderModel) openMailbox(login mail.Login) *mailboxState {
 		}
 		m.mailboxes[login] = mb
 	}
-	mb.tracking, mb.frozenRecords = true, ""
 	return mb
 }
 
@@ -449,21 +446,8 @@ func (m *mailboxModel) apply(index uint64, p proposal, r machine.Reply) {
 	}
 }
 
-// downgrade models a downgrade, which ends all leases and stops the folders from tracking the spool.
-func (m *folderModel) downgrade() {
-	for _, mb := range m.mailboxes {
-		mb.tracking, mb.indexed = false, false
-		mb.forgetImports()
-	}
-	clear(m.leases)
-	clear(m.deniedByLease)
-}
-
-// removeAccount deletes an account's lease, and its folders if they track the spool. Older builds keep the folders,
-// so all nodes do while such a build may be a member.
+// removeAccount deletes an account's lease, and its folders.
 func (m *folderModel) removeAccount(login mail.Login) {
-	if mb := m.mailboxes[login]; mb != nil && mb.tracking {
-		delete(m.mailboxes, login)
-	}
+	delete(m.mailboxes, login)
 	delete(m.leases, login)
 }

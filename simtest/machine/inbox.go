@@ -240,9 +240,6 @@ func (m *inboxModel) endLinks(match func(inbox.Link) bool) (unexpired int) {
 	return unexpired
 }
 
-// hasRecords reports whether the state has records that prevent a downgrade.
-func (m *inboxModel) hasRecords() bool { return len(m.links)+len(m.sent) > 0 }
-
 // checkLinks compares the stored links, including the expired ones, with the model.
 func (m *inboxModel) checkLinks(node *replica) {
 	var err error

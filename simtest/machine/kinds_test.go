@@ -2,6 +2,7 @@ package machine
 
 import (
 	"encoding/binary"
+	"errors"
 	"strings"
 	"testing"
 
@@ -27,7 +28,7 @@ func kindsBetween(t *testing.T, first, last uint64) map[uint64]bool {
 		if err == nil {
 			t.Fatalf("a command of kind %d with nonsense for fields was taken", kind)
 		}
-		if !strings.Contains(err.Error(), "is not known") {
+		if !strings.Contains(err.Error(), "is not known") && !errors.Is(err, machine.ErrDowngrade) {
 			known[kind] = true
 		}
 	}

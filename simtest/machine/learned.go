@@ -36,9 +36,6 @@ func newLearnedModel(base *baseModel) *learnedModel {
 	}
 }
 
-// reset drops all learned data, as a downgrade does.
-func (m *learnedModel) reset() { *m = *newLearnedModel(m.baseModel) }
-
 // tokenCount holds a token's training counts and the day on which it was last trained. Each message also counts as
 // a token.
 type tokenCount struct {

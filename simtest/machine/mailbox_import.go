@@ -203,11 +203,3 @@ func (mb *mailboxState) updateImported(cmd folders.UpdateImported, r machine.Rep
 	}
 	record.folder, record.flags = cmd.FolderName, cmd.FlagSet
 }
-
-// forgetImports models the deletion of the import records by a downgrade.
-func (mb *mailboxState) forgetImports() {
-	mb.imports = importState{}
-	for _, f := range mb.folders {
-		f.firstOwnUID = 0
-	}
-}

@@ -284,14 +284,6 @@ func (mm *membershipModel) putMember(p membership.PutMember, now mail.Time, r ma
 	mm.members[p.Node] = m
 }
 
-// downgrade lowers every member's protocol version to at most 1.
-func (mm *membershipModel) downgrade() {
-	for node, m := range mm.members {
-		m.Protocol = min(m.Protocol, 1)
-		mm.members[node] = m
-	}
-}
-
 func (mm *membershipModel) removeMember(d membership.RemoveMember, r machine.Reply) {
 	m, known := mm.members[d.Node]
 	switch {

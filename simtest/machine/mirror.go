@@ -74,14 +74,6 @@ func (m *mirrorModel) removeDomain(domain mail.Domain) {
 	}
 }
 
-// downgrade deletes all mirrors and copies, which builds at an older protocol version do not support.
-func (m *mirrorModel) downgrade() {
-	for _, domain := range slices.Sorted(maps.Keys(m.byDomain)) {
-		m.removeDomain(domain)
-	}
-	clear(m.copies)
-}
-
 func (sim *simulation) stepMirror() {
 	if sim.isUpgraded() {
 		sim.submit(sim.ruleGen.mirrorCommand())

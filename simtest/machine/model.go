@@ -77,10 +77,6 @@ type model struct {
 	objects       *objectModel
 
 	restores map[mail.Login]directory.RestoreState // of the accounts that have been restored
-
-	// Whether the last write of an account or domain had a routing setting that prevents a downgrade.
-	accountRouting map[mail.Login]bool
-	domainRouting  map[mail.Domain]bool
 }
 
 func newModel() *model {
@@ -91,7 +87,7 @@ func newModel() *model {
 		isPushed:  map[mail.Domain]bool{},
 		createdAt: map[mail.Login]mail.Time{},
 	}
-	m := &model{baseModel: base, accountRouting: map[mail.Login]bool{}, domainRouting: map[mail.Domain]bool{}}
+	m := &model{baseModel: base}
 	m.restores = map[mail.Login]directory.RestoreState{}
 	m.membership = newMembershipModel()
 	m.objects = &objectModel{baseModel: base, packs: map[body.PackNumber]*packModel{}}
@@ -131,7 +127,6 @@ func (m *model) putAccounts(c directory.PutAccounts, results []directory.PutResu
 		expectErr(results[i].Err(), it.IfVersion == 0 && exists, mail.Exists)
 		if results[i].Err() == nil {
 			m.accounts[it.Account.Login] = it.Account.Quota
-			m.accountRouting[it.Account.Login] = len(it.Account.RelayNetworks) > 0
 			if !exists {
 				m.limits.resetAccount(it.Account.Login)
 				m.createdAt[it.Account.Login] = m.now
@@ -150,24 +145,12 @@ func (m *model) putDomains(c directory.PutDomains, results []directory.PutResult
 			}
 			m.domains[it.Domain.Name] = it.Domain.Login
 			m.isPushed[it.Domain.Name] = it.Domain.IsPushed()
-			m.domainRouting[it.Domain.Name] = it.Domain.Subdomains
 			m.ownership.restore(it.Domain.Name)
 			if !it.Domain.IsPushed() {
 				m.inbox.endLinks(func(link inbox.Link) bool { return link.Login == it.Domain.Login && !m.isPushed[link.Domain] })
 			}
 		}
 	}
-}
-
-// usesRouting reports whether an existing account or domain has a routing setting that prevents a downgrade.
-func (m *model) usesRouting() (used bool) {
-	for login := range m.accounts {
-		used = used || m.accountRouting[login]
-	}
-	for name := range m.domains {
-		used = used || m.domainRouting[name]
-	}
-	return used
 }
 
 // detachDomain updates all feature models for a domain that leaves its account.
@@ -203,7 +186,6 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	delete(m.spool.overflows, c.Login)
 	m.ownership.purgeRetained(func(d directory.AccountDomain) bool { return d.Login == c.Login })
 	m.clients.servers.removeAccount(c.Login)
-	m.clients.byCode.removeAccount(c.Login)
 	m.clients.removeRequests(c.Login)
 	m.port25.removeAccount(c.Login)
 	m.inbox.removeAccount(c.Login)

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"fmt"
-	"maps"
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
@@ -211,44 +210,6 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.ownership.recordRemoval(c.Name)
 		m.detachDomain(c.Name)
 		delete(m.domains, c.Name)
-	case machine.Downgrade:
-		if m.objects.store.Mode != body.StoreOff {
-			expectErr(r.Err, true, mail.Conflict)
-			break
-		}
-		hasNewerData := m.inbox.hasRecords() || m.settings != m.settings.ForProtocol(machine.DowngradeProtocol)
-		if c.AfterLogin == "" && hasNewerData {
-			expectErr(r.Err, true, mail.Conflict)
-			break
-		}
-		if len(m.port25.newerRecords)+len(m.learned.ldap)+len(m.clients.byCode) > 0 && mail.KindOf(r.Err) == mail.Conflict {
-			break
-		}
-		if expectErr(r.Err, c.AfterLogin == "" && m.usesRouting(), mail.Conflict); r.Err != nil {
-			break
-		}
-		m.ownership.purgeRetained(func(directory.AccountDomain) bool { return true })
-		m.mirrors.downgrade()
-		if mustResult[machine.DowngradeResult](r).More {
-			fail(0, "a step back left some rows as they were")
-		}
-		m.mailbox.downgradeTrash()
-		m.spool.downgrade(index)
-		m.folders.downgrade()
-		clear(m.lists.entries)
-		clear(m.history.attempts)
-		clear(m.spool.warnings)
-		clear(m.outages.open)
-		m.dnsWatch.reset()
-		clear(m.rules.byID)
-		clear(m.notices.digestCursor)
-		clear(m.users.passkeys)
-		maps.DeleteFunc(m.users.sessions, func(_ users.Digest, s users.Session) bool { return s.Passkey != users.Digest{} })
-		clear(m.spool.grace.stoppedUntil)
-		m.announcements.active = nil
-		m.membership.downgrade()
-		m.learned.reset()
-		clear(m.votes.byLogin)
 	case votes.Cast:
 		m.votes.cast(c, r)
 	case votes.Forget:

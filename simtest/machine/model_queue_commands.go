@@ -256,8 +256,8 @@ func (m *spoolModel) act(c spool.Act, out spool.ActResult, toTrash bool) {
 			m.dequeue(it)
 			m.setState(it, msg, stateRemoved)
 			msg.remainingTTL = max(msg.expires-m.now, 0)
-			if !toTrash && !it.Queue.IsQuarantine() { // the legacy trash must be readable by older builds
-				msg.downgrade()
+			if !toTrash && !it.Queue.IsQuarantine() {
+				msg.stripForLegacyTrash()
 				for _, to := range msg.to {
 					m.untracked[copyKey{it.ID, it.Queue, to.Address}] = true
 				}

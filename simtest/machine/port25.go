@@ -58,7 +58,6 @@ type port25Model struct {
 	queueEmptied map[accountAddr]bool  // for requested tests that have not started
 	tests        map[string]*relayTest // by token; only the latest test of each address
 	notified     map[caseKey]bool      // notices sent, by notice number
-	newerRecords map[mail.Login]bool   // accounts whose record may prevent a downgrade
 }
 
 func newPort25Model(base *baseModel, spoolState *spoolModel) *port25Model {
@@ -70,12 +69,10 @@ func newPort25Model(base *baseModel, spoolState *spoolModel) *port25Model {
 		queueEmptied: map[accountAddr]bool{},
 		tests:        map[string]*relayTest{},
 		notified:     map[caseKey]bool{},
-		newerRecords: map[mail.Login]bool{},
 	}
 }
 
 func (m *port25Model) removeAccount(login mail.Login) {
-	delete(m.newerRecords, login)
 	maps.DeleteFunc(m.causes, func(k caseKey, _ *blockCause) bool { return k.login == login })
 	maps.DeleteFunc(m.granted, func(k accountAddr, _ bool) bool { return k.login == login })
 	maps.DeleteFunc(m.queueEmptied, func(k accountAddr, _ bool) bool { return k.login == login })
@@ -96,8 +93,7 @@ type port25Generator struct {
 	*environment
 	node *replica
 
-	// usesNewer selects the commands of protocol version 19. Their records prevent a downgrade, so only some
-	// simulations use them.
+	// usesNewer selects the commands of protocol version 19. Only some simulations use them.
 	usesNewer bool
 }
 
@@ -209,10 +205,8 @@ func (m *port25Model) apply(command port25.Command, r machine.Reply) {
 		b.granted[accountAddr{c.Login, c.Address}] = c.To == port25.Granted
 	case port25.AddComplaint:
 		openCase(c.Address).hasComplaint = true
-	case port25.AskQuestion, port25.SetReplyAddress, port25.CloseLine, port25.CloseOverdueLine:
-		b.newerRecords[result.Login] = true
 	case port25.RecordListings:
-		if b.newerRecords[result.Login] = true; result.Case != 0 {
+		if result.Case != 0 {
 			openCase(c.Address)
 		}
 	case port25.AddMailReply:

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -79,15 +78,6 @@ func (g *spoolGenerator) releaseQuarantine() proposal {
 		c.Items = append(c.Items, it)
 	}
 	return proposal{payload: c}
-}
-
-// stepDowngrade downgrades the cluster, after which the nodes count as upgraded again. It does nothing while
-// bounced mail is in the trash, because a downgrade turns that into removed mail, which the tests of package spool
-// cover.
-func (sim *simulation) stepDowngrade() {
-	if len(sim.model.spool.bounced) == 0 {
-		sim.submit(proposal{payload: machine.Downgrade{By: "op", AfterLogin: pick(sim.rng, "", logins[0]), Limit: 100 * machine.DowngradeBatch}}) // in a single batch
-	}
 }
 
 // copyOf returns the Copy for target i, or the zero Copy if there is none.
@@ -190,54 +180,9 @@ func (m *spoolModel) releaseTo(release spool.ReleaseItem, msg *message, t spool.
 	return true
 }
 
-// downgrade clears the fields that builds at an older protocol version do not support.
-func (m *message) downgrade() {
+// stripForLegacyTrash clears the fields that the legacy layout of the trash lacks.
+func (m *message) stripForLegacyTrash() {
 	m.headers, m.skipBytes, m.delayWarned, m.forwarded = "", 0, false, false
 	m.authenticated = false
 	m.to = mail.WithoutForwarding(m.to)
-}
-
-// downgrade models a downgrade. Messages lose their prepended headers. Mail in a quarantine or its trash moves to
-// the trash of the account's queue. A trash entry gets a new ID if the message is still queued there for other
-// recipients.
-func (m *spoolModel) downgrade(index uint64) {
-	m.downgradeReturns()
-	created := 0
-	moveToTrash := func(it spool.Item, msg *message, until mail.Time) {
-		to := it
-		if it.Queue.IsQuarantine() {
-			to.Queue, msg.expires = spool.AccountQueue(it.Queue.Login()), 0
-		}
-		if m.queues[to] != nil {
-			to.ID = mail.NewID(index, created)
-			created++
-		}
-		msg.downgrade()
-		if to != it {
-			m.setState(it, msg, stateMoved)
-			m.setState(to, msg, stateRemoved)
-			delete(m.trash, it)
-			delete(m.trashExpiry, it)
-			if before := m.trash[to]; before != nil {
-				msg.to = append(before.to, msg.to...)
-			}
-		}
-		m.trash[to], m.trashExpiry[to] = msg, until
-	}
-	for _, it := range sortByQueue(sortedItems(m.trash)) {
-		moveToTrash(it, m.trash[it], m.trashExpiry[it])
-	}
-	for _, it := range sortByQueue(sortedItems(m.queues)) {
-		msg := m.queues[it]
-		if msg.downgrade(); it.Queue.IsQuarantine() {
-			delete(m.queues, it)
-			moveToTrash(it, msg, m.now.Add(m.settings.Spool.TrashRetention))
-		}
-	}
-}
-
-// sortByQueue stably sorts items by queue. For items sorted by ID, this gives the key order of their records.
-func sortByQueue(items []spool.Item) []spool.Item {
-	slices.SortStableFunc(items, func(a, b spool.Item) int { return slices.Compare([]byte(a.Queue), []byte(b.Queue)) })
-	return items
 }

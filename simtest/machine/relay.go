@@ -98,7 +98,6 @@ type relayClientModel struct {
 	spool *spoolModel
 
 	servers  serverSet
-	byCode   serverSet // the servers that only a one-time code has verified
 	requests map[relay.Client]serverRequest
 	secrets  secretMap
 	listings map[relay.Client]listing // DNSBL status of each server
@@ -109,7 +108,6 @@ func newRelayClientModel(base *baseModel, spoolState *spoolModel) *relayClientMo
 		baseModel: base,
 		spool:     spoolState,
 		servers:   serverSet{},
-		byCode:    serverSet{},
 		requests:  map[relay.Client]serverRequest{},
 		secrets:   secretMap{},
 		listings:  map[relay.Client]listing{},
@@ -137,7 +135,6 @@ func (m *relayClientModel) putServer(c relay.PutServer, err error) {
 	default:
 		expectErr(err, false, 0)
 		m.servers[client] = true
-		delete(m.byCode, client)
 		delete(m.requests, client)
 	}
 }
@@ -152,7 +149,6 @@ func (m *relayClientModel) removeServer(c relay.RemoveServer, err error) {
 	default:
 		expectErr(err, false, 0)
 		delete(m.servers, client)
-		delete(m.byCode, client)
 		m.secrets.removeIf(func(s relay.Client) bool { return s == client })
 		delete(m.listings, client)
 	}
@@ -227,7 +223,6 @@ func (m *relayClientModel) applyRegistration(index uint64, p proposal, r machine
 			fail(0, "%s was registered with a wrong or expired code", client)
 		}
 		m.putServer(relay.PutServer{Login: client.Login, Name: client.Server, MaxServers: c.Verify.MaxServers}, nil)
-		m.byCode[client] = true
 		notice = &c.Notice
 	case machine.DecideServer:
 		client := m.mustHaveRequest(c.Decide.Login, c.Decide.Address)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"testing"
 
 	"bsmtpd/cluster/machine"
@@ -17,11 +18,14 @@ import (
 var recordLogs = flag.Bool("record", false, "write the recording of this build's protocol version")
 
 const (
-	oldestRecording   = 13 // protocol version
 	recordedRuns      = 40
 	recordedGroupRuns = 4
 	hashInterval      = 20 // log entries between state hashes
 )
+
+// releasedVersions are the earlier protocol versions that have a recording. Each was written by the code of its release,
+// with the simulation's downgrade step turned off.
+var releasedVersions = []int{13, 22, 23, 24, 25}
 
 // oldRunStride is the distance between the replayed runs of an earlier protocol version.
 var oldRunStride = tier.Pick(4, 1, 1)
@@ -41,7 +45,10 @@ func TestRecordedLogsReplayToTheSameState(t *testing.T) {
 	if *recordLogs {
 		writeRecording(t)
 	}
-	for version := oldestRecording; version <= machine.ProtocolVersion; version++ {
+	if !slices.Contains(releasedVersions, machine.PreviousProtocol) {
+		t.Errorf("add protocol version %d to releasedVersions", machine.PreviousProtocol)
+	}
+	for _, version := range append(slices.Clone(releasedVersions), machine.ProtocolVersion) {
 		for i, run := range readRecording(t, version) {
 			if version < machine.ProtocolVersion && (i+version)%oldRunStride != 0 {
 				continue

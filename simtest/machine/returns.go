@@ -216,26 +216,3 @@ func (m *model) enqueueNotice(index uint64, c spool.Enqueue, body []byte, r mach
 	m.spool.enqueue(index, spool.EnqueueFiltered{Enqueue: c}, body, r)
 	m.spool.pauseIfOverQuota(source, spool.Item{Queue: mailbox, ID: reportID})
 }
-
-// downgradeReturns drops the reports about forwards. The return of mail from an unverified sender becomes a DSN.
-func (m *spoolModel) downgradeReturns() {
-	for k, failed := range m.failed {
-		switch {
-		case m.copies[k].state != stateReturnPending:
-		case failed.returnTo.Unverified && !failed.msg.nullSender:
-			m.changeState(k, stateDSNPending)
-		default:
-			m.changeState(k, stateFailedNoDSN)
-		}
-	}
-	for k, d := range m.pendingDSNs {
-		if d.report != nil && !d.settled {
-			d.settled = !d.isReturn() || m.copies[copyKey{k.ID, k.Queue, d.to[0]}].state != stateDSNPending
-			d.report = nil
-			m.pendingDSNs[k] = d
-		}
-	}
-	clear(m.failed)
-	clear(m.overflows)
-	clear(m.forwardNotices)
-}

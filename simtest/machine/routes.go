@@ -132,7 +132,7 @@ func (sim *simulation) checkRoutes() {
 // sharedScheduleProtocol is the last protocol version in which an account's routes share one schedule.
 const sharedScheduleProtocol = 23
 
-// checkNoRouteSchedules checks that no field of protocol version 24 is stored before that version or after a downgrade.
+// checkNoRouteSchedules checks that no field of protocol version 24 is stored before that version.
 func (r *replica) checkNoRouteSchedules() {
 	var messages []spool.Message
 	var err error

@@ -47,7 +47,7 @@ type simulation struct {
 	outageWeight  int // of stepOutage; likewise
 	rescanWeight  int // of stepRescan; likewise
 
-	objectWeight int // of objectGenerator.step; 0 in most runs, which leaves them free to downgrade
+	objectWeight int // of objectGenerator.step; 0 in most runs
 
 	unfinalizedEntries int                      // how many entries at the start of the log have oldProtocol
 	oldProtocol        int                      // the previous release's protocol version, or sharedScheduleProtocol
@@ -269,9 +269,6 @@ func (sim *simulation) applyToModel(index uint64, replies []machine.Reply) {
 		}
 		sim.model.apply(index, c, replies[i])
 		sim.recordDenial(c, replies[i])
-		if _, ok := c.payload.(machine.Downgrade); ok && replies[i].Err == nil {
-			sim.node.checkNoRouteSchedules()
-		}
 		if i == len(commands)-1 {
 			sim.node.checkRemoval(c, replies[i])
 		}

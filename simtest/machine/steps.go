@@ -84,7 +84,7 @@ func (sim *simulation) step() {
 		{sim.inboxWeight, sim.stepInbox},
 		{sim.outageWeight, sim.stepOutage},
 		{sim.rescanWeight, sim.stepRescan},
-		{6, func() { sim.advanceFollower(false) }}, {2, func() { sim.advanceFollower(true) }}, {3, sim.node.flush}, {1, sim.stepPowerFailure}, {1, sim.delivery.killRandomSession}, {1, sim.restoreFollower}, {1, sim.skewClock}, {1, sim.stepDowngrade},
+		{6, func() { sim.advanceFollower(false) }}, {2, func() { sim.advanceFollower(true) }}, {3, sim.node.flush}, {1, sim.stepPowerFailure}, {1, sim.delivery.killRandomSession}, {1, sim.restoreFollower}, {1, sim.skewClock},
 	}
 	total := 0
 	for _, k := range actions {
@@ -134,7 +134,7 @@ func (sim *simulation) repeatCommand() {
 	}
 	p := pick(sim.rng, sim.recent...)
 	switch c := p.payload.(type) {
-	case spool.Expire, spool.ExpireWithGrace, history.Expire, machine.Downgrade:
+	case spool.Expire, spool.ExpireWithGrace, history.Expire:
 		return // the model can check a partial expiry only if a full one follows
 	case spool.Claim, spool.TakeOver:
 		return // a repeat would create another session

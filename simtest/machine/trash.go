@@ -160,14 +160,6 @@ func (m *spoolModel) restoreFromTrash(it spool.Item, msg *message) {
 	m.removeTrashRecord(it)
 }
 
-// downgradeTrash drops what older builds cannot read.
-func (m *mailboxModel) downgradeTrash() {
-	for _, login := range logins {
-		m.evictDeleted(login, 0)
-	}
-	clear(m.folders.trash.placements)
-}
-
 // checkDeleted compares the restorable deleted mail with the model.
 func (m *folderModel) checkDeleted(node *replica) {
 	have := map[copyKey]bool{}

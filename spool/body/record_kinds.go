@@ -21,18 +21,18 @@ const (
 
 // RecordKinds declares the records of this package.
 var RecordKinds = record.Kinds{
-	record.OfCluster(refCountPrefix, "<body>", kindName, 1, record.Harmless, record.Kept),
-	record.OfCluster(chunkPrefix, "<body><n>", kindName, 1, record.Reported, record.Kept),
-	record.OfCluster(stagedPrefix, "<time><body>", kindName, 1, record.Harmless, record.Kept),
-	record.OfNode(logIndexPrefix, "<entry><body><n>", kindName, 1, record.Harmless, record.Converted),
+	record.OfCluster(refCountPrefix, "<body>", kindName, 1, record.Harmless),
+	record.OfCluster(chunkPrefix, "<body><n>", kindName, 1, record.Reported),
+	record.OfCluster(stagedPrefix, "<time><body>", kindName, 1, record.Harmless),
+	record.OfNode(logIndexPrefix, "<entry><body><n>", kindName, 1, record.Harmless),
 
 	// The object store (remote.go). A salvage restores these records from each other, and reports what it cannot restore.
-	record.OfCluster(objectStoreKey, "", kindName, 21, record.Harmless, record.Converted),
-	record.OfCluster(remoteTotalsKey, "", kindName, 21, record.Harmless, record.Converted),
-	record.OfCluster(packPrefix, "<pack>", kindName, 21, record.Harmless, record.Converted),
-	record.OfCluster(reservedPrefix, "<pack>", kindName, 21, record.Harmless, record.Converted),
-	record.OfCluster(remoteChunkPrefix, "<body><n>", kindName, 21, record.Harmless, record.Converted),
-	record.OfCluster(packIndexPrefix, "<pack><offset>", kindName, 21, record.Harmless, record.Converted),
-	record.OfCluster(summaryPrefix, "<body>", kindName, 21, record.Harmless, record.Converted),
-	record.OfCluster(copyPrefix, "<key>", kindName, 21, record.Harmless, record.Converted),
+	record.OfCluster(objectStoreKey, "", kindName, 21, record.Harmless),
+	record.OfCluster(remoteTotalsKey, "", kindName, 21, record.Harmless),
+	record.OfCluster(packPrefix, "<pack>", kindName, 21, record.Harmless),
+	record.OfCluster(reservedPrefix, "<pack>", kindName, 21, record.Harmless),
+	record.OfCluster(remoteChunkPrefix, "<body><n>", kindName, 21, record.Harmless),
+	record.OfCluster(packIndexPrefix, "<pack><offset>", kindName, 21, record.Harmless),
+	record.OfCluster(summaryPrefix, "<body>", kindName, 21, record.Harmless),
+	record.OfCluster(copyPrefix, "<key>", kindName, 21, record.Harmless),
 }

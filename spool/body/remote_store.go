@@ -61,15 +61,6 @@ func (w Writer) putObjectStore(store ObjectStore) error {
 	return errors.Join(objectStores.Put(w.Tx, key, store), objectStores.Put(w.Tx, copyKey(key), store))
 }
 
-// CheckDowngrade returns an error if the cluster has an object store, which an older build cannot read.
-func (r Reader) CheckDowngrade() error {
-	store, err := r.ObjectStore()
-	if err == nil && store.Mode != StoreOff {
-		err = mail.Fail(mail.Conflict, `the older build cannot read mail in the object store; run "bsmtpd objects drain" and then "bsmtpd objects disable" first`)
-	}
-	return err
-}
-
 // RecallChunks is the command that makes remote chunks local again, to drain the store or to repair a damaged
 // object. It skips chunks that are not remote, and fails if any data differs from what was uploaded.
 type RecallChunks struct {

@@ -43,7 +43,7 @@ func readProgress(r kv.Reader, login mail.Login) (p indexProgress, err error) {
 }
 
 // indexPhase is a stage of indexing. The prune phases delete orphaned entries, which arise only while the folders
-// do not track the spool (see DowngradeKinds). The index phases add missing entries.
+// do not track the spool (see RecordKinds). The index phases add missing entries.
 type indexPhase uint8
 
 const (

@@ -4,16 +4,11 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 )
-
-// downgrade stops the indexing of all accounts, as a downgrade does.
-func (f *fixture) downgrade() {
-	f.t.Helper()
-	mustApply(f, func(tx *spool.Txn) (int, error) { return folders.DowngradeKinds.Drop(tx.Tx, 100) })
-}
 
 func TestUnopenedAccountHasNoFolders(t *testing.T) {
 	f := newUnopened(t)
@@ -89,16 +84,24 @@ func TestReleasedMessageOfRemovedFolderGoesToInbox(t *testing.T) {
 	f.wantUIDs("INBOX", 2)
 }
 
-func TestFoldersCatchUpAfterDowngrade(t *testing.T) {
+// stopTracking leaves the folders as in data that protocol version 1 has written: without an index and a lease.
+func (f *fixture) stopTracking() {
+	f.t.Helper()
+	f.check(f.run(func(tx *spool.Txn) error {
+		return kv.DeleteKeys(tx.Tx, [][]byte{accountKey("Cs/"), accountKey("Cl/")})
+	}))
+}
+
+func TestUntrackedFoldersCatchUp(t *testing.T) {
 	f := newFixture(t)
 	removed := f.enqueue(mailbox, alice)
 	f.fillInbox(1)
 	f.move("INBOX", "Archive", 2)
 	f.acquire("node1")
 
-	f.downgrade()
-	if f.isOpen() || f.lease() != (folders.Lease{}) {
-		t.Errorf("after Suspend: Sorted = %v, lease %+v; want neither", f.isOpen(), f.lease())
+	f.stopTracking()
+	if f.isOpen() {
+		t.Error("the folders count as indexed")
 	}
 	f.act(spool.ActRemove, mailbox, removed)
 	f.fillInbox(1)

@@ -3,7 +3,6 @@ package folders_test
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
 	"bsmtpd/internal/kv"
@@ -161,21 +160,4 @@ func TestHeldSpamIsFiledAgainIfItsFolderIsRemoved(t *testing.T) {
 	f.check(f.manage(folders.Remove, "Junk", ""))
 	f.act(spool.ActRelease, mailbox, id)
 	f.wantPlace(id, "Junk", true)
-}
-
-func TestDowngradeRefusalSaysHowToClearFiledSpam(t *testing.T) {
-	f := newFixture(t)
-	wantAdvice := func(advice string) {
-		t.Helper()
-		if err := folders.RecordKinds.CheckDowngrade(f.reader.R); err == nil || !strings.Contains(err.Error(), advice) {
-			t.Errorf("got %v, want %q", err, advice)
-		}
-	}
-	id := f.enqueueWith(junkHeader, mailbox)
-	f.act(spool.ActHold, mailbox, id)
-	wantAdvice("bsmtpd queue release")
-	f.act(spool.ActRelease, mailbox, id)
-	wantAdvice("move them to another folder")
-	f.move("Junk", "Trash", 2)
-	f.check(folders.RecordKinds.CheckDowngrade(f.reader.R))
 }

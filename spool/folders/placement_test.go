@@ -201,7 +201,6 @@ func TestDestroyedDeletedMailLeavesNoRecords(t *testing.T) {
 			return err
 		},
 		"account removal": func(tx *spool.Txn, _ mail.ID) error { return tx.PurgeDeleted(login) },
-		"downgrade":       func(tx *spool.Txn, _ mail.ID) error { _, err := spool.DowngradeTrash(tx, 10); return err },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)

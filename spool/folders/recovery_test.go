@@ -93,8 +93,8 @@ func TestCorruptRecordsAreRepairedWithoutLosingMail(t *testing.T) {
 				t.Error("Verify did not report the corrupt record")
 			}
 
-			f.fillInbox(1) // delivery must not wait for the repair
-			f.downgrade()  // makes the next Index check every message
+			f.fillInbox(1)   // delivery must not wait for the repair
+			f.stopTracking() // makes the next Index check every message
 			f.open()
 
 			wantSlice(t, "folders", f.names(), defaultNames...)

@@ -26,17 +26,17 @@ const (
 // 2-byte AttemptID.Seq of a refused attempt, and is absent for an accepted message.
 var RecordKinds = record.Kinds{
 	AccountIndexRecords, CountsRecords,
-	record.OfAccount(eventPrefix, "<^id><login>\x00<step:10>", kindName, 4, record.Expires, record.Reindexed, record.NotRestored, record.Isolated(kindName), record.Dropped),
+	record.OfAccount(eventPrefix, "<^id><login>\x00<step:10>", kindName, 4, record.Expires, record.Reindexed, record.NotRestored, record.Isolated(kindName)),
 	TombstoneRecords,
-	record.OfAccount(attemptPrefix, "<^id><login>\x00<n>", kindName, 4, record.Expires, record.Reindexed, record.NotRestored, record.Isolated(kindName), record.Dropped),
-	record.OfAccount(messageIDPrefix, "<hash:8><^id><login>\x00<n>", kindName, 17, record.Expires, record.Reindexed, record.NotRestored, record.Isolated(kindName), record.Dropped),
-	record.OfCluster(summaryPrefix, "<^id>", kindName, 4, record.Isolated(kindName), record.Dropped),
-	record.OfCluster(newestMovedKey, "", kindName, 21, record.Isolated(kindName), record.Kept),
+	record.OfAccount(attemptPrefix, "<^id><login>\x00<n>", kindName, 4, record.Expires, record.Reindexed, record.NotRestored, record.Isolated(kindName)),
+	record.OfAccount(messageIDPrefix, "<hash:8><^id><login>\x00<n>", kindName, 17, record.Expires, record.Reindexed, record.NotRestored, record.Isolated(kindName)),
+	record.OfCluster(summaryPrefix, "<^id>", kindName, 4, record.Isolated(kindName)),
+	record.OfCluster(newestMovedKey, "", kindName, 21, record.Isolated(kindName)),
 }
 
 // The kinds that other code refers to.
 var (
-	AccountIndexRecords = record.OfAccount(accountPrefix, "<login>\x00<^id><n>", kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Isolated(kindName), record.Dropped)
-	CountsRecords       = record.OfAccount(countsPrefix, "<day:4><login>", kindName, 17, record.CleanedUp, record.Copied, record.NotRestored, record.Isolated(kindName), record.Dropped)
-	TombstoneRecords    = record.OfAccount(tombstonePrefix, "<login>", kindName, 4, record.Expires, record.NotMoved, record.NotRestored, record.Isolated(kindName), record.Dropped)
+	AccountIndexRecords = record.OfAccount(accountPrefix, "<login>\x00<^id><n>", kindName, 4, record.Expires, record.Copied, record.NotRestored, record.Isolated(kindName))
+	CountsRecords       = record.OfAccount(countsPrefix, "<day:4><login>", kindName, 17, record.CleanedUp, record.Copied, record.NotRestored, record.Isolated(kindName))
+	TombstoneRecords    = record.OfAccount(tombstonePrefix, "<login>", kindName, 4, record.Expires, record.NotMoved, record.NotRestored, record.Isolated(kindName))
 )

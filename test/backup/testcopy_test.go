@@ -254,7 +254,6 @@ func TestATestCopyStaysOne(t *testing.T) {
 	origin.AddAccount(wire.Account{Login: "devries"})
 	expectFailure(t, origin.Try("account", "move", "devries", "--yes", "--to", "http://"+s.Addr("api.address"), "--to-token-file", filepath.Join(s.Data, "api-token")), "test copy")
 	s.Stop()
-	expectFailure(t, s.Try("spool", "downgrade", "--config", s.Config), "test copy")
 	must(t, os.Remove(filepath.Join(s.Data, "test-copy")))
 	s.CLI("cluster", "rescue", "--config", s.Config, "--the-others-are-gone")
 	expectTestCopy()

@@ -81,7 +81,4 @@ func TestPasskeysAreRemovedWithTheirOwner(t *testing.T) {
 	if remaining := fx.passkeyNames(jansen); n != 1 || err != nil || len(remaining) != 1 || remaining[0] != "new" {
 		t.Errorf("%d have gone, %v; %q are left", n, err, remaining)
 	}
-	if n, err := RecordKinds.Drop(fx.tx, 10); n != 2 || err != nil || len(fx.passkeyNames("")) > 0 {
-		t.Errorf("%d rows were forgotten, %v", n, err)
-	}
 }

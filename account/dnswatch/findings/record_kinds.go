@@ -12,7 +12,7 @@ const (
 
 // RecordKinds declares the records of this package.
 var RecordKinds = record.Kinds{
-	record.OfAccount(statusPrefix, "<login>\x00<domain>", kindName, 12, record.Deleted, record.FrozenExceptMail, record.NotRestored, record.Harmless, record.Dropped),
-	record.OfCluster(throttleKey, "", kindName, 12, record.Harmless, record.Dropped),
-	record.OfCluster(scanKey, "", kindName, 12, record.Harmless, record.Dropped),
+	record.OfAccount(statusPrefix, "<login>\x00<domain>", kindName, 12, record.Deleted, record.FrozenExceptMail, record.NotRestored, record.Harmless),
+	record.OfCluster(throttleKey, "", kindName, 12, record.Harmless),
+	record.OfCluster(scanKey, "", kindName, 12, record.Harmless),
 }

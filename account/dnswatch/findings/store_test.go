@@ -109,21 +109,6 @@ func TestDeleteAccountKeepsOtherAccounts(t *testing.T) {
 	}
 }
 
-func TestDowngradeWorksInBatches(t *testing.T) {
-	f := newFixture(t)
-	f.addRecords()
-	f.must(f.decide(findings.ActionSend))
-	f.must(f.update(findings.AdvanceScan{To: findings.ScanProgress{Started: f.now}}.Apply))
-	for _, want := range []int{4, 2, 0} { // four domains, the throttle and the scan position
-		var got int
-		f.must(f.update(func(tx kv.Tx) (err error) { got, err = findings.RecordKinds.Drop(tx, 4); return err }))
-		if got != want {
-			t.Errorf("Wipe deleted %d records, want %d", got, want)
-		}
-	}
-	f.wantNoRecords()
-}
-
 func TestScanPositionAdvancesAndRestarts(t *testing.T) {
 	f := newFixture(t)
 	position := findings.ScanProgress{Started: f.now, Domains: 10, Checked: 4, Cursor: "d.example", LastCompleted: f.now.Add(-day)}

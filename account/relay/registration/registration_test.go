@@ -182,12 +182,10 @@ func TestCodeDoesNotMakeAnAddressExclusive(t *testing.T) {
 	}
 	wantBlocked("jansen", true)
 	wantBlocked("zebra", false)
-	f.want(relay.Reader{R: f.tx}.CheckDowngrade(), mail.Conflict)
 	_, _, err = relay.PutServer{Login: "jansen", Name: rented, By: "op"}.Apply(f.tx, f.now) // an operator confirms it
 	f.want(err, 0)
 	wantExclusive(f, "jansen")
 	wantBlocked("zebra", true)
-	f.want(relay.Reader{R: f.tx}.CheckDowngrade(), 0)
 
 	for _, tt := range []struct {
 		assigned  directory.Account

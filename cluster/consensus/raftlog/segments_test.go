@@ -69,7 +69,7 @@ func wantEntries(t *testing.T, reader string, get func(uint64, *raft.Log) error,
 	}
 }
 
-// Older builds use raft-wal's own reader and writer, so an unencrypted log must survive upgrades and downgrades.
+// Older builds use raft-wal's own reader and writer, so an unencrypted log must survive upgrades.
 func TestALogInClearIsWrittenAndReadInTurnWithRaftWal(t *testing.T) {
 	tier.LongUnderRace(t)
 	rng := rand.New(rand.NewPCG(1, 1))

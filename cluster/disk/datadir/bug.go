@@ -47,6 +47,9 @@ func BugAdvice(bug *machine.BugError, o SalvageOptions) string {
 		line += " --skip-failing " + name
 	}
 	line += " --skip-failing " + bug.Command
+	if errors.Is(bug, machine.ErrDowngrade) {
+		return `start release 1.2.0 once on this data directory, and stop it cleanly. If the data is damaged, salvage it with 1.2.0 or, failing that, run "` + line + `"`
+	}
 	return advice + `you can instead stop all nodes, and on one run "` + line + `" with the server's --config; read its --help first`
 }
 

@@ -179,7 +179,7 @@ func (s *salvage) identify() (Identity, error) {
 	return id, nil
 }
 
-// isLogComplete reports whether every entry from the very first one is readable.
+// isLogComplete reports whether every entry from the very first one is readable and can be replayed.
 func (s *salvage) isLogComplete() bool {
 	if s.log.First != 1 || s.log.Last < s.snapshotIndex {
 		return false
@@ -190,7 +190,11 @@ func (s *salvage) isLogComplete() bool {
 		}
 	}
 	for i := s.log.First; i <= s.log.Last; i++ {
-		if s.log.Entry(i, new(raft.Log)) != nil {
+		var entry raft.Log
+		if s.log.Entry(i, &entry) != nil {
+			return false
+		}
+		if s.state != nil && entry.Type == raft.LogCommand && machine.FindDowngrade(i, entry.Data) != nil { // the replay would stop there, but the state may be past it
 			return false
 		}
 	}

@@ -1,3 +1,5 @@
+// Package migrate converts a node's data directory from an older format. [Upgrade] runs at every start. Changes to the
+// replicated state are tied to a protocol version instead; see cluster/machine/protocol.go.
 package migrate
 
 import (

@@ -20,9 +20,9 @@ const (
 //
 // A salvage starts a new cluster without them.
 var RecordKinds = record.Kinds{
-	record.OfCluster(authorityKey, "", kindName, 1, record.Harmless, record.Kept),
-	record.OfCluster(backupKey, "", kindName, 8, record.Harmless, record.Kept),
-	record.OfCluster(memberPrefix, "<node>", kindName, 1, record.Harmless, record.Converted),
-	record.OfCluster(revokedPrefix, "<serial>", kindName, 1, record.Harmless, record.Kept),
-	record.OfCluster(tokenPrefix, "<id>", kindName, 1, record.Harmless, record.Kept),
+	record.OfCluster(authorityKey, "", kindName, 1, record.Harmless),
+	record.OfCluster(backupKey, "", kindName, 8, record.Harmless),
+	record.OfCluster(memberPrefix, "<node>", kindName, 1, record.Harmless),
+	record.OfCluster(revokedPrefix, "<serial>", kindName, 1, record.Harmless),
+	record.OfCluster(tokenPrefix, "<id>", kindName, 1, record.Harmless),
 }

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
@@ -109,7 +110,6 @@ func (c Store) MinProtocol() (protocol int) {
 	}
 	for _, rec := range c.Records {
 		switch k := declared[rec.Kind]; k {
-		case nil:
 		case policy.AccountSettingsRecords, policy.DomainSettingsRecords:
 			settings, _ := decode[policy.Settings](&rec) // a damaged record moves as it is
 			protocol = max(protocol, settings.MinProtocol())
@@ -121,8 +121,9 @@ func (c Store) MinProtocol() (protocol int) {
 		case directory.DomainIndexRecords: // see exportDomain
 			d, _ := decode[directory.Domain](&rec)
 			protocol = max(protocol, d.RequiredProtocol())
-		default:
-			protocol = max(protocol, k.RequiredProtocol(rec.Value))
+		case relay.ForwardRecords:
+			f, _ := decode[relay.Forward](&rec)
+			protocol = max(protocol, f.RequiredProtocol())
 		}
 	}
 	return protocol

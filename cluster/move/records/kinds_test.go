@@ -46,7 +46,7 @@ func TestReleasedKindsKeepTheirPatternsAndPositions(t *testing.T) {
 
 func TestNewKindsMoveAfterTheOlderOnes(t *testing.T) {
 	declare := func(prefix, layout string) *record.Kind {
-		return record.OfAccount(prefix, layout, "notes", 1000, record.Deleted, record.Copied, record.NotRestored, record.Reported, record.Refused)
+		return record.OfAccount(prefix, layout, "notes", 1000, record.Deleted, record.Copied, record.NotRestored, record.Reported)
 	}
 	all := slices.Concat(record.Kinds{declare("N/", "<login>\x00<id:8>"), declare("Nq/", "<queue>")}, schema.Kinds)
 	want := append(describeAll(kinds()), "N/*0:8", "Nq/account/*", "Nq/mailbox/*", "Nq/quarantine/*")

@@ -16,6 +16,6 @@ const (
 //
 // They exist only at the destination, until Finish.
 var RecordKinds = record.Kinds{
-	record.OfAccount(progressPrefix, "<login>\x00<move>\x00", kindName, move.Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(pinPrefix, "<login>\x00<move>\x00<body>", kindName, move.Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
+	record.OfAccount(progressPrefix, "<login>\x00<move>\x00", kindName, move.Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported),
+	record.OfAccount(pinPrefix, "<login>\x00<move>\x00<body>", kindName, move.Version, record.Survives, record.NotMoved, record.NotRestored, record.Reported),
 }

@@ -35,8 +35,8 @@ const (
 
 // RecordKinds declares the records of this package. A cluster that has lost them needs "bsmtpd cluster adopt".
 var RecordKinds = record.Kinds{
-	record.OfCluster(ledgerKey, "", kindName, Version, record.Expendable(kindName), record.Dropped),
-	record.OfCluster(markerPrefix, "<cluster>", kindName, Version, record.Expendable(kindName), record.Dropped),
+	record.OfCluster(ledgerKey, "", kindName, Version, record.Expendable(kindName)),
+	record.OfCluster(markerPrefix, "<cluster>", kindName, Version, record.Expendable(kindName)),
 }
 
 // Claim holds the tokens for one marker.

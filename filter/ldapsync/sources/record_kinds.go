@@ -12,7 +12,7 @@ const (
 
 // RecordKinds declares the records of this package.
 var RecordKinds = record.Kinds{
-	record.OfAccount(sourcePrefix, "<login>\x00<domain>", kindName, Version, record.CleanedUp, record.Copied, record.Restored, record.Reported, record.Converted),
-	record.OfAccount(syncedPrefix, "<login>\x00<domain>", kindName, Version, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Converted),
-	record.OfAccount(manualPrefix, "<login>\x00<domain>", kindName, Version, record.CleanedUp, record.Copied, record.Restored, record.Reported, record.Converted),
+	record.OfAccount(sourcePrefix, "<login>\x00<domain>", kindName, Version, record.CleanedUp, record.Copied, record.Restored, record.Reported),
+	record.OfAccount(syncedPrefix, "<login>\x00<domain>", kindName, Version, record.CleanedUp, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(manualPrefix, "<login>\x00<domain>", kindName, Version, record.CleanedUp, record.Copied, record.Restored, record.Reported),
 }

@@ -168,14 +168,6 @@ func (r Reader) Records(k Key) (records []directory.RetainedRecord, err error) {
 	return records, nil
 }
 
-// CheckDowngrade returns mail.Conflict if any domain has a source.
-func (r Reader) CheckDowngrade() (err error) {
-	for s := range r.Sources("", &err) {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("older builds do not support recipient lists from LDAP; first run: bsmtpd recipients ldap remove %s", s.Key.Domain))
-	}
-	return err
-}
-
 // Delete deletes a domain's records. It leaves the recipient list as it is.
 func Delete(tx kv.Tx, k Key) error {
 	return errors.Join(tx.Delete(k.at(sourcePrefix)), tx.Delete(k.at(syncedPrefix)), tx.Delete(k.at(manualPrefix)))

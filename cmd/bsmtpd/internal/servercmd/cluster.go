@@ -32,7 +32,7 @@ A server with node.cluster.listen set is a single-node cluster that other nodes 
 init, join, restore, rescue and resync operate on the data directory of a stopped server.
 The other commands connect to any running node.`)
 	online := []*cobra.Command{clusterStatus(a), clusterToken(a), clusterRemove(a), clusterLeave(a), clusterTransfer(a), clusterRotateCA(a),
-		clusterSnapshot(a), clusterFinalize(a), clusterDowngrade(a), clusterBackup(a), clusterAdopt(a)}
+		clusterSnapshot(a), clusterFinalize(a), clusterBackup(a), clusterAdopt(a)}
 	for _, sub := range online {
 		a.AddDataFlag(sub)
 		a.AddServerFlags(sub)

@@ -15,8 +15,8 @@ import (
 
 // SpoolCommand returns the "bsmtpd spool" command.
 func SpoolCommand(a *cli.App) *cobra.Command {
-	return cli.Group("spool", "Verify, salvage or downgrade a stopped server's data directory",
-		`Verify, salvage or downgrade the data directory of a stopped server.`, spoolVerifyCommand(a), spoolSalvageCommand(a), spoolDowngradeCommand(a))
+	return cli.Group("spool", "Verify or salvage a stopped server's data directory",
+		`Verify or salvage the data directory of a stopped server.`, spoolVerifyCommand(a), spoolSalvageCommand(a))
 }
 
 // clearDefaultNodeName clears the default node name if there is no configuration file, so that the name is read

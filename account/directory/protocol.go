@@ -1,0 +1,93 @@
+package directory
+
+import (
+	"slices"
+
+	"bsmtpd/mail/nexthop"
+)
+
+// routingVersion is the first protocol version with subdomains, fallback routes and relay networks.
+const routingVersion = 17
+
+func (a *Account) usesRouting() bool {
+	return a.FallbackRoute != nexthop.Route{} || len(a.RelayNetworks) > 0
+}
+func (d *Domain) usesRouting() bool { return d.FallbackRoute != nexthop.Route{} || d.Subdomains }
+
+// NextHopVersion is the first protocol version with extended routes, RADIUS names and backup MX domains.
+const NextHopVersion = 23
+
+func (a *Account) hasExtendedRoute() bool {
+	return a.Route.IsExtended() || a.FallbackRoute.IsExtended()
+}
+func (d *Domain) hasExtendedRoute() bool { return d.Route.IsExtended() || d.FallbackRoute.IsExtended() }
+
+// The first protocol versions with the route options messages=N and connections=N.
+const (
+	messageLimitVersion    = 24
+	connectionLimitVersion = 25
+)
+
+func hasFormerHosts(r nexthop.Route) bool     { return r.FormerHosts != "" }
+func hasMessageLimit(r nexthop.Route) bool    { return r.MaxMessages != 0 }
+func hasConnectionLimit(r nexthop.Route) bool { return r.MaxConnections != 0 }
+
+// anyRoute reports whether one of the account's own routes matches.
+func (a *Account) anyRoute(matches func(nexthop.Route) bool) bool {
+	return matches(a.Route) || matches(a.FallbackRoute)
+}
+
+// anyRoute reports whether one of the domain's own routes matches, including those of single addresses.
+func (d *Domain) anyRoute(matches func(nexthop.Route) bool) bool {
+	addressMatches := func(r AddressRoute) bool { return matches(r.Route) }
+	return matches(d.Route) || matches(d.FallbackRoute) || slices.ContainsFunc(d.AddressRoutes, addressMatches)
+}
+
+// RequiredProtocol returns the protocol version that can decode the account.
+func (a *Account) RequiredProtocol() int {
+	switch {
+	case a.anyRoute(hasFormerHosts):
+		return RenumberVersion
+	case a.WhenFull != "":
+		return WhenFullVersion
+	case a.OutageNotice != OutageDefault:
+		return OutageVersion
+	case a.anyRoute(hasConnectionLimit):
+		return connectionLimitVersion
+	case a.anyRoute(hasMessageLimit):
+		return messageLimitVersion
+	case a.IsMailbox() || a.Allowance != nil || a.NoLoginAddress || len(a.SendAs) > 0:
+		return UserMailboxVersion
+	case a.hasExtendedRoute() || len(a.RADIUSNames) > 0:
+		return NextHopVersion
+	case a.usesRouting():
+		return routingVersion
+	case a.CustomerRoute:
+		return RouteSettersVersion
+	}
+	return 1
+}
+
+// RequiredProtocol returns the protocol version that can decode the domain.
+func (d *Domain) RequiredProtocol() int {
+	switch {
+	case d.anyRoute(hasFormerHosts):
+		return RenumberVersion
+	case d.anyRoute(hasConnectionLimit):
+		return connectionLimitVersion
+	case d.anyRoute(hasMessageLimit):
+		return messageLimitVersion
+	case len(d.AddressRoutes) > 0:
+		return UserMailboxVersion
+	case d.hasExtendedRoute() || d.BackupMX:
+		return NextHopVersion
+	case d.usesRouting():
+		return routingVersion
+	case d.CustomerRoute:
+		return RouteSettersVersion
+	case !d.IsPushed() || len(d.Addresses) > 0:
+		return domainKindsVersion
+	}
+	return 1
+}
+
