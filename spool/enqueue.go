@@ -262,6 +262,8 @@ func (ef *EnqueueFiltered) rejectQuarantineOnly(txn *Txn, out *EnqueueResult) (b
 
 // refuseAccepted refunds the accepted targets, and marks them as refused because of another target.
 func (ef *EnqueueFiltered) refuseAccepted(txn *Txn, out *EnqueueResult) error {
+	txn.RefundsUnstored = true
+	defer func() { txn.RefundsUnstored = false }()
 	for i, t := range ef.Enqueue.Targets {
 		if out.Targets[i].Refusal != Accepted {
 			continue

@@ -33,6 +33,9 @@ type Txn struct {
 	Charge func(q QueueName, size int64) (TargetResult, error)
 	Refund func(q QueueName, bytes, messages int64) error
 
+	// RefundsUnstored is set while Refund reverses the charge for a message that the command has refused after all.
+	RefundsUnstored bool
+
 	// ChargeOverQuota, if not nil, charges a message that Charge has refused. It is set for mail whose sender retries
 	// after a deferral; see TargetResult.Defers.
 	ChargeOverQuota func(q QueueName, size int64) error

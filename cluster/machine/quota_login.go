@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/account/capacity"
 	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -135,7 +136,8 @@ func (tx *txn) refund(q spool.QueueName, bytes, messages int64) error {
 	tx.quota.pending = slices.DeleteFunc(tx.quota.pending, func(c pendingCharge) bool { return c.queue == q })
 	err := quota.Refund(tx.Tx, login, bytes, messages)
 	if err == nil && q.IsMailbox() && tx.Since(spool.ForwardingVersion) {
-		if tx.quota.evicting { // spam is not returned mail
+		wasRefused := tx.RefundsUnstored && tx.Since(capacity.Version)
+		if tx.quota.evicting || wasRefused { // neither spam nor a refused message is returned mail
 			bytes = 0
 		}
 		return tx.updateOverflow(login, bytes)
