@@ -159,6 +159,9 @@ func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.E
 		for _, r := range t.To {
 			a.To = append(a.To, r.Address)
 		}
+		if res.Refusal == spool.NotKept && out.ID == 0 && tx.Since(capacity.Version) { // nothing was forwarded either
+			res.Refusal = spool.OtherTargetRefused
+		}
 		switch to := a.To[from:len(a.To):len(a.To)]; {
 		case res.Refusal == spool.OverQuota && isDeferred:
 			refuse(&a, history.Defer, policy.CauseOverQuota, tx.overQuotaText(res))
