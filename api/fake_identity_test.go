@@ -92,7 +92,6 @@ func (fx *fixture) AssignPartner(_ context.Context, c users.AssignPartner) error
 	})
 }
 
-func (fx *fixture) Ready() error           { return fx.loginErr }
 func (fx *fixture) CheckLoginLinks() error { return fx.noticeErr }
 
 // MailLoginLink records the link instead of mailing it.

@@ -58,7 +58,6 @@ type fixture struct {
 	sources       []netip.Addr
 
 	links     []string // login links that would have been mailed
-	loginErr  error    // returned by Ready; blocks all logins
 	noticeErr error    // returned by CheckLoginLinks
 
 	filter fakeFilter

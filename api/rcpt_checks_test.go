@@ -10,7 +10,6 @@ import (
 	"bsmtpd/filter"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/spool"
 )
 
 // DefaultFilterConfig is set by the external test package, because node/config imports this package.
@@ -22,7 +21,6 @@ type rcptChecks struct{ fx *fixture }
 func (c rcptChecks) ResolveInbound(to mail.Address) (recipient.Result, error) {
 	return forward.New(forward.Config{}, forward.Deps{
 		Hostname: "mx1.provider.example", Relay: c.fx.Relay(), Directory: c.fx.Directory(), Now: c.fx.Now,
-		Protocol: func() (int, error) { return spool.BoundsVersion, nil },
 	}).ResolveInbound(to)
 }
 

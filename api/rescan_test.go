@@ -19,13 +19,10 @@ import (
 
 // fakeRescanner gives each queue's messages the same result.
 type fakeRescanner struct {
-	unavailable error
-	results     map[spool.QueueName]error // nil for spam
-	calls       int
-	dryRuns     int
+	results map[spool.QueueName]error // nil for spam
+	calls   int
+	dryRuns int
 }
-
-func (r *fakeRescanner) CheckAvailable() error { return r.unavailable }
 
 func (r *fakeRescanner) Rescan(_ context.Context, it spool.Item, _ string, dryRun bool) (spool.RescanVerdict, error) {
 	r.calls++
@@ -66,9 +63,6 @@ func TestRescanReportsEachResult(t *testing.T) {
 
 	_, err = fx.customerClient("jansen").Act(fx.ctx(), all, nil)
 	wantKind(t, err, mail.Denied, "only the provider")
-	r.unavailable = mail.Fail(mail.Conflict, "the upgrade is not finalized")
-	_, err = fx.admin.Act(fx.ctx(), all, nil)
-	wantKind(t, err, mail.Conflict, "upgrade")
 }
 
 // enqueueVirus adds a message to the queue and the history of jansen, and holds it for the virus Eicar.

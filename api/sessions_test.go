@@ -139,9 +139,6 @@ func TestLoginDoesNotRevealWhichNamesExist(t *testing.T) {
 	for _, to := range []string{"info@jansen.example", "nobody"} {
 		wantKind(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: to}), mail.Conflict, "no links")
 	}
-	fx.loginErr = mail.Fail(mail.Unavailable, "an older build")
-	_, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Name: "nobody", Password: "wrong"})
-	wantKind(t, err, mail.Unavailable, "an older build")
 }
 
 func TestAPartnerSeesOnlyAssignedCustomers(t *testing.T) {

@@ -13,41 +13,21 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/command"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
 // Most commands are proposed through package command. A command has a method of its own only if it needs more, such
-// as a body, a retry or a fallback for members at an older protocol version. Each method returns after the command
-// was committed and applied on this node.
+// as a body or a retry. Each method returns after the command was committed and applied on this node.
 
 // ProposeCommand implements command.Proposer.
 func (n *proposer) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	return propose[any](ctx, n, req.Command(), nil)
 }
 
-// proposeOptional is like propose, but does nothing if a member's protocol version is too old.
-func proposeOptional[R any](ctx context.Context, n *proposer, payload any) (zero R, err error) {
-	if !n.allSupport(payload) {
-		return zero, nil
-	}
-	return propose[R](ctx, n, payload)
-}
-
-// proposeOptionalNotice proposes a command with a notice. It returns mail.NotFound, as for a notice that is no longer
-// due, if a member's protocol version is too old.
-func (n *proposer) proposeOptionalNotice(ctx context.Context, payload any, body []byte) (spool.EnqueueResult, error) {
-	if !n.allSupport(payload) {
-		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support this notice")
-	}
-	return propose[spool.EnqueueResult](ctx, n, payload, body)
-}
-
-// RemoveAccount repeats c until the account or user mailbox is gone. Its usage records are kept, unless a member's
-// protocol version is too old.
+// RemoveAccount repeats c until the account or user mailbox is gone. Its usage records are kept.
 func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount) error {
-	c.KeepUsage = n.allSupport(directory.RemoveAccount{KeepUsage: true})
+	c.KeepUsage = true
 	dir := directory.Reader{R: n.db}
 	for {
 		before, _ := dir.StoredAccount(c.Login) // the command reports an error
@@ -73,52 +53,18 @@ func (n *proposer) ExpireMailboxes(ctx context.Context, retention time.Duration)
 	return err
 }
 
-// RecordRefusals records rejected SMTP transactions in the history. It does nothing if a member's protocol version is
-// too old.
+// RecordRefusals records rejected SMTP transactions in the history.
 func (n *proposer) RecordRefusals(ctx context.Context, c history.RecordRefusals) error {
-	if len(c.Attempts) == 0 || !n.allSupport(history.RecordTracedRefusals{}) {
+	if len(c.Attempts) == 0 {
 		return nil
 	}
-	if !n.storesCauses() {
-		c = c.WithoutCauses()
-	}
-	traced := c.Traced()
-	if !n.storesFrom() {
-		for i := range traced.Headers {
-			traced.Headers[i].From = ""
-		}
-	}
-	_, err := propose[machine.None](ctx, n, traced, nil)
+	_, err := propose[machine.None](ctx, n, c.Traced(), nil)
 	return err
 }
 
-// storesFrom reports whether commands may carry history.Headers.From.
-func (n *proposer) storesFrom() bool {
-	protocol, err := n.CommonProtocol()
-	return err == nil && protocol >= history.FromVersion
-}
-
-// supportedArrival returns a without its fingerprint, unless commands may carry it.
-func (n *proposer) supportedArrival(a history.Arrival) history.Arrival {
-	if len(a.Fingerprint) == 0 {
-		return a
-	}
-	if protocol, err := n.CommonProtocol(); err != nil || protocol < history.FingerprintVersion {
-		return a.WithoutFingerprint()
-	}
-	return a
-}
-
-// storesCauses reports whether commands may carry a history.Cause or an events.Cause.
-func (n *proposer) storesCauses() bool {
-	protocol, err := n.CommonProtocol()
-	return err == nil && protocol >= history.CauseVersion
-}
-
-// ExpireRelay deletes expired records about customers' outbound mail. It does nothing if a member's protocol
-// version is too old.
+// ExpireRelay deletes expired records about customers' outbound mail.
 func (n *proposer) ExpireRelay(ctx context.Context, c relay.Expire) (int, error) {
-	return proposeOptional[int](ctx, n, c)
+	return propose[int](ctx, n, c)
 }
 
 // SendAbuseNotice queues a notice about a customer's server whose reputation has dropped.
@@ -134,7 +80,7 @@ func (n *proposer) SendBurstAlarm(ctx context.Context, alarm *relay.BurstAlarm, 
 // ExpireDomains destroys the retained data of all domains whose retention has ended.
 // It proposes nothing if there are none.
 func (n *proposer) ExpireDomains(ctx context.Context) error {
-	for n.CheckDomainRetention() == nil {
+	for {
 		due, err := directory.Reader{R: n.db}.ExpiredDomains(n.Now(), 1)
 		if err != nil || len(due) == 0 {
 			return err
@@ -143,20 +89,18 @@ func (n *proposer) ExpireDomains(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
 }
 
 // RecordListings records which DNSBLs list a customer's server, and notifies the customer the first time. It
-// returns mail.NotFound if the listings are already recorded or a member's protocol version is too old.
+// returns mail.NotFound if the listings are already recorded.
 func (n *proposer) RecordListings(ctx context.Context, c relay.RecordListings, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return n.proposeOptionalNotice(ctx, machine.RecordListings{Update: c, Notice: notice}, body)
+	return propose[spool.EnqueueResult](ctx, n, machine.RecordListings{Update: c, Notice: notice}, body)
 }
 
 // RecordSPFStatus records whether a domain's SPF record authorizes this server, and notifies the customer the first
-// time that it does not. It returns mail.NotFound if the status is already recorded or a member's protocol version
-// is too old.
+// time that it does not. It returns mail.NotFound if the status is already recorded.
 func (n *proposer) RecordSPFStatus(ctx context.Context, c relay.RecordSPFStatus, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return n.proposeOptionalNotice(ctx, machine.RecordSPFStatus{Update: c, Notice: notice}, body)
+	return propose[spool.EnqueueResult](ctx, n, machine.RecordSPFStatus{Update: c, Notice: notice}, body)
 }
 
 // ChangePort25 proposes a port 25 command.
@@ -173,9 +117,6 @@ func (n *proposer) SendPort25Notice(ctx context.Context, c port25.MarkNotified, 
 
 // ChangeEvents proposes a command for event feeds and webhooks.
 func (n *proposer) ChangeEvents(ctx context.Context, c events.Command) (events.Result, error) {
-	if !n.storesCauses() {
-		c = events.WithoutCauses(c)
-	}
 	return propose[events.Result](ctx, n, c, nil)
 }
 
@@ -190,21 +131,12 @@ func (n *proposer) SendWebhookNotice(ctx context.Context, c events.MarkNotified,
 
 // StartSession starts a portal session.
 func (n *proposer) StartSession(ctx context.Context, c users.StartSession) error {
-	if !n.allSupport(c) {
-		c = c.WithoutSupportRole()
-	}
-	if !n.allSupport(c) {
-		c = c.WithoutCredential()
-	}
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
 // SendLoginLink queues a message with a portal login link.
 func (n *proposer) SendLoginLink(ctx context.Context, c machine.SendLoginLink, body []byte) (spool.EnqueueResult, error) {
-	if !n.allSupport(c) {
-		c.Start = c.Start.WithoutCredential()
-	}
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
@@ -237,24 +169,22 @@ func (n *proposer) PlaceOrder(ctx context.Context, c machine.PlaceOrder, body []
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
-// ExpireSessions deletes expired portal sessions. It does nothing if a member's protocol version is too old for
-// sessions.
+// ExpireSessions deletes expired portal sessions.
 func (n *proposer) ExpireSessions(ctx context.Context, c users.Expire) (int, error) {
-	return proposeOptional[int](ctx, n, c)
+	return propose[int](ctx, n, c)
 }
 
 // Commands that announce new source IP addresses to customers.
 
 // SendAnnouncement queues an announcement for the next customer. It returns mail.NotFound if that customer was
-// already notified or no longer needs to be, or if a member's protocol version is too old.
+// already notified or no longer needs to be.
 func (n *proposer) SendAnnouncement(ctx context.Context, c directory.AdvanceAnnouncement, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return n.proposeOptionalNotice(ctx, machine.SendAnnouncement{Advance: c, Notice: notice}, body)
+	return propose[spool.EnqueueResult](ctx, n, machine.SendAnnouncement{Advance: c, Notice: notice}, body)
 }
 
-// ExpireAnnouncements deletes announcements whose date is long past. It does nothing if a member's protocol version
-// is too old.
+// ExpireAnnouncements deletes announcements whose date is long past.
 func (n *proposer) ExpireAnnouncements(ctx context.Context) (int, error) {
-	return proposeOptional[int](ctx, n, directory.ExpireAnnouncements{})
+	return propose[int](ctx, n, directory.ExpireAnnouncements{})
 }
 
 // Commands for the DNS checks of customers' domains.
@@ -265,13 +195,8 @@ func (n *proposer) RecordDNSCheck(ctx context.Context, c findings.Update, notice
 	return propose[spool.EnqueueResult](ctx, n, machine.RecordDNSCheck{Update: c, Notice: notice}, body)
 }
 
-// RemoveWatchedDomain removes a domain and schedules a notice to its owner. There is no notice if a member's
-// protocol version is too old.
+// RemoveWatchedDomain removes a domain and schedules a notice to its owner.
 func (n *proposer) RemoveWatchedDomain(ctx context.Context, c directory.RemoveDomain) error {
-	cmd := machine.RemoveWatchedDomain{Remove: c}
-	if !n.allSupport(cmd) {
-		return command.Do(ctx, n, c)
-	}
-	_, err := propose[machine.None](ctx, n, cmd, nil)
+	_, err := propose[machine.None](ctx, n, machine.RemoveWatchedDomain{Remove: c}, nil)
 	return err
 }

@@ -10,10 +10,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/move/records"
 	"bsmtpd/host"
-	"bsmtpd/internal/command"
 	"bsmtpd/mail"
-	"bsmtpd/mail/fault"
-	"bsmtpd/quota"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 )
@@ -22,26 +19,13 @@ import (
 
 // Claim requests the claim on a queue for a delivery session.
 func (n *proposer) Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult, error) {
-	c.RecordEnd = c.Queue.IsOutbound() && n.allSupport(spool.Claim{RecordEnd: true})
+	c.RecordEnd = c.Queue.IsOutbound()
 	return propose[spool.ClaimResult](ctx, n, c, nil)
 }
 
 // Settle records delivery results of a session.
 func (n *proposer) Settle(ctx context.Context, c spool.Settle) (spool.SettleResult, error) {
-	if !n.allSupport(c) {
-		c.Results = spool.WithoutHistory(c.Results)
-		c.Attempts = spool.WithoutRefusals(c.Attempts)
-	}
-	if !n.allSupport(c) {
-		c.Results = spool.WithoutDeferrals(c.Results)
-	}
-	if !n.allSupport(c) {
-		c.Results = spool.WithoutGrace(c.Results)
-	}
-	if !n.allSupport(c) {
-		c.PrevAttempt = 0
-	}
-	if hasBounces(c.Results) && n.allSupport(spool.SettleWithTrash{}) {
+	if hasBounces(c.Results) {
 		return propose[spool.SettleResult](ctx, n, spool.SettleWithTrash(c), nil)
 	}
 	return propose[spool.SettleResult](ctx, n, c, nil)
@@ -61,51 +45,24 @@ func hasBounces(results []spool.Result) bool {
 
 // Finish records the last results of a delivery session and ends the session.
 func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
-	if !hasBounces(c.Results) && n.allSupport(c) {
+	if !hasBounces(c.Results) {
 		return propose[spool.FinishResult](ctx, n, c, nil)
 	}
-	if !n.allSupport(c) {
-		c.Results = spool.WithoutHistory(c.Results)
-		c.Attempts = spool.WithoutRefusals(c.Attempts)
-		c.Progress = c.Progress.WithoutRefusals()
-		c.Fault = fault.Info{}
+	// Finish cannot keep bounced mail in the trash.
+	settled, err := n.Settle(ctx, spool.Settle{Queue: c.Queue, Session: c.Session, Results: c.Results, PrevAttempt: c.PrevAttempt})
+	if err != nil {
+		return spool.FinishResult{}, err
 	}
-	if !n.allSupport(c) {
-		c.Results = spool.WithoutDeferrals(c.Results)
-		c.Attempts = nil
-		c.IsSplit = false
-		c.Progress = spool.Progress{}
-	}
-	if !n.allSupport(c) {
-		c.Routes = nil
-	}
-	if !n.allSupport(c) {
-		c.Results = spool.WithoutGrace(c.Results)
-	}
-	if len(c.Results) == 0 || !n.allSupport(c) {
-		c.PrevAttempt = 0
-	}
-	if hasBounces(c.Results) && n.allSupport(spool.SettleWithTrash{}) {
-		settled, err := n.Settle(ctx, spool.Settle{Queue: c.Queue, Session: c.Session, Results: c.Results, PrevAttempt: c.PrevAttempt})
-		if err != nil {
-			return spool.FinishResult{}, err
-		}
-		c.Results, c.PrevAttempt = nil, 0
-		res, err := propose[spool.FinishResult](ctx, n, c, nil)
-		res.Settled = settled
-		return res, err
-	}
-	return propose[spool.FinishResult](ctx, n, c, nil)
+	c.Results = nil
+	c.PrevAttempt = 0
+	res, err := propose[spool.FinishResult](ctx, n, c, nil)
+	res.Settled = settled
+	return res, err
 }
 
-// SetProblem records the problem that a delivery session found with a queue's server. It does nothing if a member's
-// protocol version is too old.
+// SetProblem records the problem that a delivery session found with a queue's server.
 func (n *proposer) SetProblem(ctx context.Context, c spool.SetProblem) error {
-	if c.Rejection != nil && !n.allSupport(c) {
-		c.Rejection = new(*c.Rejection)
-		c.Rejection.Info = fault.Info{}
-	}
-	_, err := proposeOptional[machine.None](ctx, n, c)
+	_, err := propose[machine.None](ctx, n, c)
 	return err
 }
 
@@ -121,58 +78,34 @@ func (n *proposer) RecordRescan(ctx context.Context, c spool.ChangeVerdict, by s
 	return err
 }
 
-// CheckRescan returns an error if RecordRescan cannot be used until an upgrade is finalized.
-func (n *proposer) CheckRescan() error {
-	return n.checkSupport(machine.RecordRescan{})
-}
-
-// ReportOutage records the start or end of a customer's outage, and queues its notice. It returns mail.NotFound if a
-// member's protocol version is too old.
+// ReportOutage records the start or end of a customer's outage, and queues its notice.
 func (n *proposer) ReportOutage(ctx context.Context, r outage.Report, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return n.proposeOptionalNotice(ctx, machine.ReportOutage{Report: r, Notice: notice}, body)
+	return propose[spool.EnqueueResult](ctx, n, machine.ReportOutage{Report: r, Notice: notice}, body)
 }
 
-// WarnDelayed schedules delay warnings for senders. It does nothing if a member's protocol version is too old;
-// senders are then notified only of failures.
+// WarnDelayed schedules delay warnings for senders.
 func (n *proposer) WarnDelayed(ctx context.Context, c spool.WarnDelayed) (warned int, err error) {
-	return proposeOptional[int](ctx, n, c)
+	return propose[int](ctx, n, c)
 }
 
-// Digest queues a quarantine digest for an account. It returns mail.NotFound if a member's protocol version is too
-// old.
+// Digest queues a quarantine digest for an account.
 func (n *proposer) Digest(ctx context.Context, c spool.Digest, body []byte) (spool.EnqueueResult, error) {
-	return n.proposeOptionalNotice(ctx, c, body)
-}
-
-// SendQuotaWarning warns a customer that their quota is filling up. If a member's protocol version is too old, it
-// reports that no warning is due.
-func (n *proposer) SendQuotaWarning(ctx context.Context, c machine.SendQuotaWarning, body []byte) (spool.EnqueueResult, error) {
-	if !n.allSupport(c) {
-		return spool.EnqueueResult{}, quota.NoWarningDueError(c.Login, c.Threshold)
-	}
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
-// RequestDelivery makes a queue due at the customer's request. If a member's protocol version is too old, it falls
-// back to a trigger, which is not rate-limited.
+// SendQuotaWarning warns a customer that their quota is filling up.
+func (n *proposer) SendQuotaWarning(ctx context.Context, c machine.SendQuotaWarning, body []byte) (spool.EnqueueResult, error) {
+	return propose[spool.EnqueueResult](ctx, n, c, body)
+}
+
+// RequestDelivery makes a queue due at the customer's request.
 func (n *proposer) RequestDelivery(ctx context.Context, c spool.RequestDelivery) (spool.RequestResult, error) {
-	if !n.allSupport(c) {
-		t, err := command.Propose(ctx, n, spool.Trigger{Queue: c.Queue, Cause: c.Cause})
-		return spool.RequestResult{Messages: t.Messages, Denial: t.Denial}, err
-	}
 	return propose[spool.RequestResult](ctx, n, c, nil)
 }
 
-// Expire processes the spool's expired deadlines. If a member's protocol version is too old, mail in a held queue
-// bounces like any other.
+// Expire processes the spool's expired deadlines. Mail in a held queue does not expire.
 func (n *proposer) Expire(ctx context.Context, c spool.Expire) (spool.ExpireResult, error) {
-	if e := (spool.ExpireWithGrace{Limit: c.Limit}); n.allSupport(e) {
-		return propose[spool.ExpireResult](ctx, n, e, nil)
-	}
-	if !n.allSupport(c) {
-		c = spool.Expire{Limit: c.Limit}
-	}
-	return propose[spool.ExpireResult](ctx, n, c, nil)
+	return propose[spool.ExpireResult](ctx, n, spool.ExpireWithGrace{Limit: c.Limit}, nil)
 }
 
 // Retry interval and timeout for an operator's change that must wait for a delivery session to end.
@@ -210,10 +143,10 @@ func (n *proposer) Act(ctx context.Context, c spool.Act) (spool.ActResult, error
 }
 
 func (n *proposer) actOnce(ctx context.Context, c spool.Act) (spool.ActResult, error) {
-	if (c.Action == spool.ActRemove || c.Action == spool.ActBounce) && n.allSupport(spool.ActWithTrash{}) {
+	switch c.Action {
+	case spool.ActRemove, spool.ActBounce:
 		return propose[spool.ActResult](ctx, n, spool.ActWithTrash(c), nil)
-	}
-	if c.Action == spool.ActRelease && n.allSupport(spool.Release{}) {
+	case spool.ActRelease:
 		return propose[spool.ActResult](ctx, n, spool.Release(c), nil)
 	}
 	return propose[spool.ActResult](ctx, n, c, nil)
@@ -221,25 +154,25 @@ func (n *proposer) actOnce(ctx context.Context, c spool.Act) (spool.ActResult, e
 
 // HoldQueue holds or releases a whole queue.
 func (n *proposer) HoldQueue(ctx context.Context, c spool.HoldQueue) error {
-	c.RecordEnd = n.allSupport(spool.HoldQueue{RecordEnd: true})
+	c.RecordEnd = true
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
 // Suspend suspends or resumes delivery.
 func (n *proposer) Suspend(ctx context.Context, c spool.Suspend) error {
-	c.RecordEnd = n.allSupport(spool.Suspend{RecordEnd: true})
+	c.RecordEnd = true
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
 // EnforceLifetimes schedules delay warnings for customers' queued mail and bounces mail that has exceeded its queue
-// lifetime. It does nothing if a member's protocol version is too old.
+// lifetime.
 func (n *proposer) EnforceLifetimes(ctx context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error) {
-	return proposeOptional[spool.EnforceResult](ctx, n, c)
+	return propose[spool.EnforceResult](ctx, n, c)
 }
 
-// Mailbox commands for POP3 and IMAP. They are rejected if a member's protocol version is too old.
+// Mailbox commands for POP3 and IMAP.
 
 // IndexFolders performs the next step of indexing an account's mail into its folders.
 func (n *Node) IndexFolders(ctx context.Context, c folders.Index) (done bool, err error) {
@@ -248,12 +181,11 @@ func (n *Node) IndexFolders(ctx context.Context, c folders.Index) (done bool, er
 }
 
 // SetFoldersCluster advances the UIDs of all folders if the state comes from a restore or a rescue. Call it at
-// startup, before accepting mail. It does nothing if a member's protocol version is too old: no folder receives
-// mail then, and IndexFolders advances the UIDs later.
+// startup, before accepting mail.
 func (n *Node) SetFoldersCluster(ctx context.Context) error {
 	c := folders.SetCluster{Cluster: n.Identity().Cluster}
 	foreign, err := n.Folders().IsFromOtherCluster(c.Cluster)
-	if err == nil && foreign && n.allSupport(c) {
+	if err == nil && foreign {
 		_, err = propose[machine.None](ctx, &n.proposer, c, nil)
 	}
 	return err
@@ -261,9 +193,6 @@ func (n *Node) SetFoldersCluster(ctx context.Context) error {
 
 // DeleteMail deletes messages from a folder.
 func (n *proposer) DeleteMail(ctx context.Context, c folders.Delete) (folders.EditResult, error) {
-	if !n.allSupport(c) { // older protocol versions cannot keep deleted mail
-		c.KeepLimit = 0
-	}
 	return propose[folders.EditResult](ctx, n, c, nil)
 }
 
@@ -316,8 +245,5 @@ func (n *proposer) readUpload(ctx context.Context, c *folders.Append, body io.Re
 
 // ReleaseLease ends a POP3 lease. It removes the messages that the client has deleted and unlocks the rest.
 func (n *proposer) ReleaseLease(ctx context.Context, c folders.ReleaseLease) (removed int, err error) {
-	if !n.allSupport(c) { // older protocol versions cannot keep deleted mail
-		c.KeepLimit = 0
-	}
 	return propose[int](ctx, n, c, nil)
 }

@@ -96,7 +96,7 @@ func (n *comparer) compareLoop() {
 				n.log.Warn("replica comparison failed; retrying in a few hours", "error", err)
 			}
 		case <-ticker.C:
-			if time.Since(last) < compareInterval || !n.leaderReady.Load() || len(n.view.Load().members) < 2 || !n.allSupport(machine.Compare{}) {
+			if time.Since(last) < compareInterval || !n.leaderReady.Load() || len(n.view.Load().members) < 2 || n.CheckMembers() != nil {
 				continue
 			}
 			if err := n.Compare(n.ctx); err != nil && n.ctx.Err() == nil {

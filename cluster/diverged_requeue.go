@@ -348,7 +348,7 @@ func (n *recovery) countPendingDSNs(old *Node, after mail.ID, s *divergedState) 
 // client would mistake a new message for a known one. folders.SetCluster advances the UIDs whenever the cluster ID
 // changes.
 func (n *recovery) advanceUIDs(old *Node) error {
-	if marker, err := old.db.Get([]byte(uidsAdvancedKey)); err != nil || marker != nil || !n.allSupport(folders.SetCluster{}) {
+	if marker, err := old.db.Get([]byte(uidsAdvancedKey)); err != nil || marker != nil {
 		return err
 	}
 	for _, id := range []string{n.identity.Cluster, n.identity.Cluster + " diverged", n.identity.Cluster} {

@@ -161,11 +161,7 @@ func (n *Node) Finalize(ctx context.Context, by string) (changed bool, err error
 	}
 	w := n.RollbackWindow(members)
 	if w == nil { // an upgrade from an older release may be in progress
-		protocol, node, err := n.lowestProtocol()
-		if err != nil {
-			return false, err
-		}
-		return false, machine.CheckProposal(machine.Finalize{Protocol: machine.ProtocolVersion}, protocol, node)
+		return false, n.CheckMembers()
 	}
 	if len(w.Obstacles) > 0 {
 		return false, mail.Fail(mail.Conflict, "the upgrade cannot be finalized yet: "+strings.Join(w.Obstacles, "; "))

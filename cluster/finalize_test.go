@@ -76,8 +76,8 @@ func TestOnlyFinalizeEndsTheRollbackWindowOfAServer(t *testing.T) {
 		t.Fatalf("after a crash, the window starts at %d instead of %d: %v", fx.node.rollbackTimer.upgradedAt.Load(), since, err)
 	}
 
-	protocol, node, _ := machine.CommonProtocol(fx.node.db)
-	if err := machine.CheckProposal(machine.Finalize{Protocol: machine.ProtocolVersion}, protocol, node); err == nil || !strings.Contains(err.Error(), "bsmtpd cluster finalize") {
+	protocol, _, _ := machine.CommonProtocol(fx.node.db)
+	if err := machine.CheckProposal(machine.Finalize{Protocol: machine.ProtocolVersion}, protocol); err == nil || !strings.Contains(err.Error(), "bsmtpd cluster finalize") {
 		t.Errorf("a command of the new version: %v", err)
 	}
 	for _, want := range []bool{true, false} {

@@ -14,7 +14,6 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
-	"bsmtpd/spool/history"
 )
 
 // StoreMessage stores a new message. It reads exactly m.Mail.Enqueue.Size bytes of body, and returns when the outcome is
@@ -25,18 +24,6 @@ import (
 func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.Reader, rescreen ScreenFunc) (out spool.EnqueueResult, err error) {
 	if m.Pickup != nil {
 		m.Pickup.Node = n.opts.Node
-	}
-	n.omitSkipped(m.History.Forwards)
-	m.History = n.supportedArrival(m.History)
-	if !n.storesCauses() {
-		m.History = m.History.WithoutCauses()
-	}
-	if m.History.Headers.From != "" && !n.storesFrom() {
-		m.History.Headers.From = ""
-	}
-	if protocol, err := n.CommonProtocol(); err != nil || protocol < spool.DSNPolicyVersion {
-		m.Mail.Authenticated = false
-		m.Confirmations = nil
 	}
 	var data [][]byte
 	release := func() {}
@@ -61,36 +48,19 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 	return out, err
 }
 
-// omitSkipped logs and clears the skipped destinations of forwards if the history cannot store them yet.
-func (n *proposer) omitSkipped(forwards []history.Forward) {
-	for i, fwd := range forwards {
-		if len(fwd.Skipped) == 0 {
-			continue
-		}
-		if protocol, _ := n.CommonProtocol(); protocol < history.SkippedVersion {
-			n.log.Info("destinations of a forward skipped", "address", string(fwd.From), "skipped", fwd.Skipped)
-			forwards[i].Skipped = nil
-		}
-	}
-}
-
 // Enqueue is StoreMessage for a DSN or another notice from this server.
 func (n *proposer) Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
 	return n.StoreMessage(ctx, intake.Message{Source: intake.Notice, Mail: spool.EnqueueFiltered{Enqueue: m}}, body, nil)
 }
 
-// CheckIntake returns a temporary error if this node is behind the others, or a member is older than the previous
-// release. The node then proposes no new mail. The error's text is meant for SMTP clients.
+// CheckIntake returns a temporary error if this node is behind the others, or CheckMembers fails.
+// The node then proposes no new mail. The error's text is meant for SMTP clients.
 func (n *proposer) CheckIntake() error {
 	if err := n.CheckLag(); err != nil {
 		return err
 	}
-	protocol, err := n.CommonProtocol()
-	if err == nil && protocol < machine.PreviousProtocol {
-		err = errors.New("system maintenance in progress; try again later")
-	}
-	if err != nil {
-		return &mail.Error{Kind: mail.Unavailable, Err: err}
+	if n.CheckMembers() != nil {
+		return mail.Fail(mail.Unavailable, "system maintenance in progress; try again later")
 	}
 	return nil
 }
@@ -202,8 +172,6 @@ func (n *proposer) ScreenedRelease(ctx context.Context, c machine.MirroredReleas
 // ScreenedForward releases a quarantined message to its recipient's forwarding addresses, with rule holds and mirror
 // copies.
 func (n *proposer) ScreenedForward(ctx context.Context, c machine.MirroredForward, screen ScreenFunc) (spool.EnqueueResult, error) {
-	n.omitSkipped(c.Forward.History.Forwards)
-	c.Forward.History = n.supportedArrival(c.Forward.History)
 	return proposeReentry[spool.EnqueueResult](ctx, n, c, screen)
 }
 

@@ -11,8 +11,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Login applies a login event to the account that matches its user name, or else to its Login or session. It omits the
-// fields that a member's protocol version is too old for.
+// Login applies a login event to the account that matches its user name, or else to its Login or session.
 func (n *proposer) Login(ctx context.Context, e directory.Event) (res directory.EventResult, err error) {
 	if e.UserName.Full != "" {
 		if e.Login, err = n.Directory().MatchUser(e.UserName); err != nil {
@@ -20,12 +19,6 @@ func (n *proposer) Login(ctx context.Context, e directory.Event) (res directory.
 		}
 	}
 	timed := e.Timed()
-	if !n.allSupport(timed) {
-		e = e.WithoutAccessLine()
-		if timed = e.Timed(); !n.allSupport(timed) {
-			timed.Details = nil
-		}
-	}
 	switch {
 	case e.Details.Unnamed:
 		res.IndexIncomplete = true
@@ -34,10 +27,8 @@ func (n *proposer) Login(ctx context.Context, e directory.Event) (res directory.
 		}
 	case e.Login == "" && e.Kind != directory.EventOn && e.Kind != directory.EventOff:
 		res.Unknown = true
-	case n.allSupport(timed):
-		res, err = propose[directory.EventResult](ctx, n, timed, nil)
 	default:
-		res, err = propose[directory.EventResult](ctx, n, e, nil)
+		res, err = propose[directory.EventResult](ctx, n, timed, nil)
 	}
 	if res.Unknown && e.Kind != directory.EventStop && e.UserName.Full != "" {
 		n.unmatched.add(UnmatchedLogin{Name: e.UserName, Address: e.Address, NAS: e.NAS, At: n.Now()})

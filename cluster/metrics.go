@@ -66,7 +66,7 @@ func newMetrics(r *metric.Registry) metrics {
 		mismatchNodes:     r.Gauge("cluster_differing_nodes", "Nodes whose state differed from the majority, or from this node, at the last replica comparison."),
 		diverged:          r.Gauge("cluster_diverged", "Times that this node has diverged from the cluster. Each counts until an operator removes its diverged-N directory."),
 		divergedPeers:     r.Gauge("cluster_diverged_peers", "Followers that have reported divergence to this leader and have not been restarted."),
-		membersTooOld:     r.Gauge("cluster_members_too_old", "1 while this node defers new mail because a member is older than the previous release."),
+		membersTooOld:     r.Gauge("cluster_members_too_old", "1 while this node defers all mail because an upgrade from a release before 1.2.0 is incomplete."),
 		unrecovered:       r.Gauge("cluster_unrecovered_messages", "Messages that exist only in this node's diverged state and could not be queued again."),
 		encrypted:         r.Gauge("encryption_enabled", "1 if this node encrypts the mail and state that it writes."),
 		rekeyRemaining:    r.Gauge("encryption_remaining_bytes", "Bytes still to be rewritten after a key rotation, or after encryption was enabled or disabled."),

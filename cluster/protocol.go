@@ -1,40 +1,64 @@
 package cluster
 
 import (
-	"cmp"
+	"context"
 	"fmt"
 	"strings"
+	"time"
 
-	"bsmtpd/account/auth/users"
-	"bsmtpd/account/directory"
-	"bsmtpd/account/events"
-	"bsmtpd/account/mirror/catalog"
-	"bsmtpd/account/port25"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/host"
 	"bsmtpd/mail"
 )
 
-// A command is proposed only if all members support it; see machine.ProtocolVersion. New mail is accepted only if
-// every member runs at least the previous release; see CheckIntake. Commands for membership and delivery always
-// work: they fall back to a simpler command, so that an upgrade from any release finishes and no delivery repeats.
+// A command is proposed only if all members support it; see machine.ProtocolVersion. Below the previous release's
+// protocol version, a node only replays and replicates the log, and proposes membership commands.
+
+// upgradePollInterval is the time between the checks of AwaitUpgrade.
+const upgradePollInterval = 100 * time.Millisecond
 
 // CommonProtocol returns the highest protocol version that all members support and the rollback window allows.
+//
+// The member records are missing until a joining node has its snapshot, and may be missing after a crash until the log
+// is replayed. The other members then count as version 1, because a newer entry could stop them.
 func (n *store) CommonProtocol() (int, error) {
-	protocol, _, err := n.lowestProtocol()
-	return protocol, err
+	protocol, node, err := n.recordedProtocol()
+	if node == "" && (n.identity.Joined || n.published.hadPeers.Load()) {
+		return 1, err
+	}
+	return min(protocol, machine.MaxProtocol(n.directoryProtocol())), err
 }
 
-// lowestProtocol is like CommonProtocol, but also returns the member with the oldest build. The member records are
-// missing until a joining node has its snapshot, and may be missing after a crash until the log is replayed. The
-// other members then count as version 1, because a newer entry could stop them.
-func (n *store) lowestProtocol() (protocol int, node string, err error) {
-	protocol, node, err = n.recordedProtocol()
-	if node == "" && (n.identity.Joined || n.published.hadPeers.Load()) {
-		return 1, "(not yet known)", err
+// CheckMembers returns machine.ErrOldMembers while this node may only replay and replicate the log.
+func (n *store) CheckMembers() error {
+	protocol, err := n.CommonProtocol()
+	if err == nil && protocol < machine.PreviousProtocol {
+		return machine.ErrOldMembers
 	}
-	return min(protocol, machine.MaxProtocol(n.directoryProtocol())), node, err
+	return err
+}
+
+// AwaitUpgrade waits until CheckMembers succeeds. It raises the protocol version of an older release's data, and
+// replicates the settings that have waited for that. Call it after WaitReady.
+func (n *Node) AwaitUpgrade(ctx context.Context) error {
+	for !n.tryUpgrade(ctx) {
+		if err := host.Sleep(ctx, upgradePollInterval); err != nil {
+			return err
+		}
+	}
+	n.proposeWithheldSettings(ctx) // finalizeLoop retries
+	return nil
+}
+
+// tryUpgrade reports whether the node can handle mail.
+func (n *Node) tryUpgrade(ctx context.Context) bool {
+	if n.CheckMembers() != nil {
+		return false
+	}
+	// The barrier's entry carries the new protocol version.
+	return n.directoryProtocol() >= machine.PreviousProtocol || n.Barrier(ctx) == nil
 }
 
 // directoryProtocol returns the protocol version that the data directory requires. Unlike the active version in the
@@ -61,15 +85,18 @@ func (n *store) recordedProtocol() (protocol int, node string, err error) {
 
 // entryProtocol returns the protocol version for a new log entry.
 func (n *store) entryProtocol() int {
-	protocol, _, err := n.lowestProtocol()
+	protocol, err := n.CommonProtocol()
 	if err != nil { // the active version applies in any case
 		return 0
 	}
-	if protocol < machine.ProtocolVersion { // a member that reports less than the active version must stop at the entry
-		active, _ := machine.ActiveProtocol(n.db)
-		protocol = max(protocol, active)
+	if protocol >= machine.ProtocolVersion {
+		return machine.ProtocolVersion
 	}
-	return min(protocol, machine.ProtocolVersion)
+	active, _ := machine.ActiveProtocol(n.db)
+	if protocol < machine.PreviousProtocol { // a higher version could end the older release's rollback window
+		return active
+	}
+	return max(protocol, active) // a member that reports less than the active version must stop at the entry
 }
 
 // requireProtocol records in the data directory that only builds that support the given protocol version may open
@@ -105,47 +132,37 @@ func (n *store) allSupport(payload any) bool {
 	return err == nil && common >= machine.RequiredProtocol(payload)
 }
 
-// checkSupport returns an error if a member does not support a command. Commands of protocol version 1 need no
-// lookup.
+// checkSupport returns an error if a member does not support a command.
 func (n *store) checkSupport(payload any) error {
 	if _, ok := payload.(machine.Finalize); ok { // Node.Finalize asks the members itself
 		return nil
 	}
-	if machine.RequiredProtocol(payload) <= 1 {
-		return nil
-	}
-	protocol, node, err := n.lowestProtocol()
+	protocol, err := n.CommonProtocol()
 	if err != nil {
 		return err
 	}
-	return machine.CheckProposal(payload, protocol, node)
+	return machine.CheckProposal(payload, protocol)
 }
 
-// oldMembersWarning returns a warning that names the members older than the previous release, or "" if there are none.
+// oldMembersWarning returns a warning that names the members to upgrade, or "" if the node handles mail.
 func (n *store) oldMembersWarning() (text string, detail wire.WarningDetail) {
-	if protocol, _ := n.CommonProtocol(); protocol >= machine.PreviousProtocol {
+	if n.CheckMembers() == nil {
 		return "", detail
 	}
-	names, advice := n.describeOldMembers()
-	reason := fmt.Sprintf("%s%d%s", wire.OldMembers, machine.PreviousProtocol, names)
-	return reason + "; " + advice, wire.WarningDetail{Cause: wire.WarningOldMembers, Reason: reason, Advice: advice}
-}
-
-// describeOldMembers returns the end of the reason in oldMembersWarning, and its advice.
-func (n *store) describeOldMembers() (suffix, advice string) {
 	members, _ := n.Membership().Members()
-	if len(members) == 0 {
-		return " or unknown", "wait until this node has caught up, or replace it if its member records are damaged"
-	}
 	var names []string
-	advice = "upgrade and restart each named node, or remove it if it is permanently down"
 	for _, m := range members {
-		if m.Protocol >= machine.PreviousProtocol {
-			continue
+		if m.Protocol < machine.ProtocolVersion {
+			names = append(names, fmt.Sprintf("%s (version %d)", m.Node, max(m.Protocol, 1)))
 		}
-		names = append(names, fmt.Sprintf("%s (version %d)", m.Node, max(m.Protocol, 1)))
 	}
-	return ": " + strings.Join(names, ", "), advice
+	advice := "upgrade and restart each named node, or remove it if it is permanently down"
+	if len(names) == 0 {
+		names = []string{"the members are not known"}
+		advice = "wait until this node has caught up, or replace it if its member records are damaged"
+	}
+	reason := fmt.Sprintf("%s%d: %s", wire.OldMembers, machine.ProtocolVersion, strings.Join(names, ", "))
+	return reason + "; " + advice, wire.WarningDetail{Cause: wire.WarningOldMembers, Reason: reason, Advice: advice}
 }
 
 // reportOldMembers updates the metric for oldMembersWarning, and logs each change of it.
@@ -158,46 +175,16 @@ func (n *membershipReconciler) reportOldMembers() {
 		n.log.Warn(warning)
 	default:
 		n.metrics.membersTooOld.Set(0)
-		n.log.Info("no member is older than the previous release; accepting new mail")
+		n.log.Info("the members have been upgraded; accepting and delivering mail")
 	}
 	n.reportedOldMembers = warning
 }
 
-// leaderlessStopProtocol is the first protocol version whose builds stop delivering when they lose contact with the
-// leader.
-const leaderlessStopProtocol = 2
-
-// StopsWhenLeaderless reports whether a node's build stops delivering when it loses contact with the leader. It
-// returns true for a removed node, which has no leader either.
-func (n *members) StopsWhenLeaderless(node string) bool {
-	m, known := n.view.Load().byName[node]
-	return !known || m.Protocol >= leaderlessStopProtocol
-}
-
-// SupportsPort25 reports whether all members support the port 25 commands.
-func (n *store) SupportsPort25() bool { return n.allSupport(port25.ProcessDeadlines{}) }
-
-// CheckDNSWatchSupport returns an error if a member does not support the DNS watch commands.
-func (n *store) CheckDNSWatchSupport() error { return n.checkSupport(machine.RecordDNSCheck{}) }
-
-// CheckAnnounceSupport returns an error if a member does not support announcements.
-func (n *store) CheckAnnounceSupport() error { return n.checkSupport(directory.Announce{}) }
-
-// CheckSessionSupport returns an error if a member does not support portal sessions.
-func (n *store) CheckSessionSupport() error { return n.checkSupport(users.StartSession{}) }
-
-// CheckEventsAvailable returns an error if events and webhooks are paused, or a member does not support them.
+// CheckEventsAvailable returns an error if events and webhooks are paused.
 func (n *store) CheckEventsAvailable() error {
 	global, _, err := n.Events().GlobalState()
 	if err == nil && global.Paused {
-		err = mail.Fail(mail.Conflict, "the provider has paused all events and webhooks; an operator can resume them with: bsmtpd events --all --resume")
+		return mail.Fail(mail.Conflict, "the provider has paused all events and webhooks; an operator can resume them with: bsmtpd events --all --resume")
 	}
-	return cmp.Or(err, n.checkSupport(events.RecordProgress{}))
+	return err
 }
-
-// CheckMirrorSupport returns an error if a member does not support mirrors.
-func (n *store) CheckMirrorSupport() error { return n.checkSupport(catalog.Configure{}) }
-
-// CheckDomainRetention returns an error if a member is too old to retain the data of removed domains
-// and to move their queued mail.
-func (n *store) CheckDomainRetention() error { return n.checkSupport(directory.PurgeDomain{}) }

@@ -12,7 +12,7 @@ import (
 // ownSettings holds this node's configured values of the replicated settings.
 type ownSettings struct {
 	reloaded    atomic.Pointer[machine.Settings] // replaces Options.Settings; nil before the first reload
-	hasWithheld atomic.Bool                      // a proposal has omitted settings that need a finalized upgrade
+	hasWithheld atomic.Bool                      // a proposal has omitted settings that wait for an upgrade
 }
 
 // PutSettings replaces this node's configured settings, and replicates them. The node proposes them again whenever it
@@ -40,13 +40,17 @@ func (n *proposer) replicateSettings(ctx context.Context, configured machine.Set
 	if configured == (machine.Settings{}) {
 		return nil
 	}
+	protocol, err := n.CommonProtocol()
+	if err != nil {
+		return err
+	}
+	if protocol < machine.PreviousProtocol { // AwaitUpgrade proposes them
+		n.ownSettings.hasWithheld.Store(true)
+		return nil
+	}
 	current := n.Settings()
 	next := configured
 	if !n.allSupport(next) && n.allSupport(current) {
-		protocol, err := n.CommonProtocol()
-		if err != nil {
-			return err
-		}
 		next = next.ForProtocol(protocol)
 		n.ownSettings.hasWithheld.Store(true)
 	}

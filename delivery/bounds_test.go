@@ -275,29 +275,12 @@ func (f *fixture) enqueueFromStrangers(n int, body string) {
 }
 
 func TestGoodMailSoonPassesManyMessagesThatAreCutOff(t *testing.T) {
-	for _, protocol := range []int{spool.BoundsVersion - 1, spool.BoundsVersion} {
-		withFixture(t, func(t *testing.T, f *fixture) {
-			f.protocol = protocol
-			f.addWorkingCustomer(refuseBad("421 4.3.0 no"))
-			f.enqueueFromStrangers(90, "bad")
-			f.enqueueFromStrangers(1, "good")
-			f.advance(2 * time.Minute)
-			f.wantQueued(customerQueue, 90)
-		})
-	}
-}
-
-func TestDeferredMailSettlesToRegularRetriesBeforeFinalization(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.protocol = spool.BoundsVersion - 1
-		m := f.addWorkingCustomer(refuseBad("451 4.3.0 no"))
-		f.enqueueFromStrangers(1, "bad")
-		f.advance(2*time.Hour + 5*time.Minute)
-		before := m.count("DATA")
-		f.advance(time.Hour)
-		if n := m.count("DATA") - before; n != 3 {
-			t.Errorf("%d transfers in an hour", n)
-		}
+		f.addWorkingCustomer(refuseBad("421 4.3.0 no"))
+		f.enqueueFromStrangers(90, "bad")
+		f.enqueueFromStrangers(1, "good")
+		f.advance(2 * time.Minute)
+		f.wantQueued(customerQueue, 90)
 	})
 }
 

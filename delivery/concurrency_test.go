@@ -167,17 +167,6 @@ func TestFurtherConnectionsGiveWayToLogins(t *testing.T) {
 	}
 }
 
-func TestConcurrencyIsNotStoredBeforeFinalization(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
-		f.protocol = spool.BoundsVersion - 1
-		s := f.addSite(scannerSite(), "")
-		wantWaits(t, s.drain(equalSizes(120, 2000)...), 4.8, 8)
-		if stored := f.accountQueue("jansen").Concurrency; stored != (spool.Concurrency{}) {
-			t.Errorf("stored %+v", stored)
-		}
-	})
-}
-
 func TestBusyRoutesLeaveOtherCustomersTheirSlots(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.addCustomer(&fakeMX{})

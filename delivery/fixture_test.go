@@ -47,7 +47,6 @@ type fixture struct {
 	mu          sync.Mutex    // guards the following fields and serializes commands
 	index       uint64
 	clockSkew   atomic.Int64 // how far the state machine's time is ahead of the system clock
-	protocol    int          // at which commands are applied; 0 means the current version
 	spoolErr    error        // if not nil, every command fails with it
 	onCommand   func(command any)
 	statsFunc   func() EnqueueStats // nil if there is no incoming mail
@@ -180,7 +179,7 @@ func (f *fixture) apply(command any, fn func(*spool.Txn) error) error {
 	f.index++
 	seq := 0
 	b := f.db.Begin()
-	tx := &spool.Txn{Tx: countingTx{countingReader{b, &f.work}, b}, Protocol: f.protocol, Now: f.now(), Settings: spool.DefaultSettings(),
+	tx := &spool.Txn{Tx: countingTx{countingReader{b, &f.work}, b}, Now: f.now(), Settings: spool.DefaultSettings(),
 		NewID:  func() mail.ID { seq++; return mail.NewID(f.index, seq) },
 		Charge: func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil },
 		Refund: func(spool.QueueName, int64, int64) error { return nil }}

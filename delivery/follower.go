@@ -22,7 +22,7 @@ type assignmentRequest struct {
 // free slot.
 func (sch *Scheduler) Serve(ctx context.Context, a Assignment, onClaim func()) (Report, error) {
 	if a.Probe.Addr.IsValid() {
-		return Report{Reach: new(sch.probe(ctx, a.Queue, a.Probe))}, nil
+		return Report{Reach: sch.probe(ctx, a.Queue, a.Probe)}, nil
 	}
 	stopped := sch.stopped.Load()
 	if stopped == nil {

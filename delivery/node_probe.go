@@ -181,10 +181,7 @@ func (sch *Scheduler) probeFrom(ctx context.Context, node string, c connection) 
 	if err != nil {
 		return session.Reachability{}
 	}
-	if report.Reach == nil { // the node was rolled back to a release without probes, and must not stay sick
-		return session.Reachability{Status: session.ReachReplied, Server: c.server}
-	}
-	return *report.Reach
+	return report.Reach
 }
 
 // probe connects from this node to a queue's server. The DNS lookup only tests the resolver. Its result is not used,

@@ -38,26 +38,20 @@ type Report struct {
 	// not be recorded.
 	StillClaimed bool `json:"claimed,omitempty"`
 
-	Idle     bool                  `json:"idle,omitempty"` // the session had no results; see idleBackoff
-	Feedback session.DestFeedback  `json:"met,omitzero"`
-	Reach    *session.Reachability `json:"reach,omitempty"` // nil from builds before protocol version 24
+	Idle     bool                 `json:"idle,omitempty"` // the session had no results; see idleBackoff
+	Feedback session.DestFeedback `json:"met,omitzero"`
+	Reach    session.Reachability `json:"reach"`
 }
 
 func reportOf(res session.Result) Report {
 	return Report{Retry: res.Retry, Next: res.Next, Cause: res.Cause, StillClaimed: res.StillClaimed, Idle: res.Idle,
-		Feedback: res.Feedback, Reach: &res.Reach}
+		Feedback: res.Feedback, Reach: res.Reach}
 }
 
-// result is the inverse of reportOf. Without Reach, a session has failed unless it has emptied the queue.
+// result is the inverse of reportOf.
 func (r *Report) result(q spool.QueueName) session.Result {
-	res := session.Result{Queue: q, Retry: r.Retry, Next: r.Next, Cause: r.Cause, StillClaimed: r.StillClaimed, Idle: r.Idle,
-		Feedback: r.Feedback, Reach: session.Reachability{Status: session.ReachFailed}}
-	if r.Reach != nil {
-		res.Reach = *r.Reach
-	} else if r.Next == 0 && !r.StillClaimed {
-		res.Reach.Status = session.ReachDelivered
-	}
-	return res
+	return session.Result{Queue: q, Retry: r.Retry, Next: r.Next, Cause: r.Cause, StillClaimed: r.StillClaimed, Idle: r.Idle,
+		Feedback: r.Feedback, Reach: r.Reach}
 }
 
 // RemoteNode is the scheduler's view of another node in the cluster.

@@ -75,7 +75,6 @@ type fixture struct {
 	readBarrier func(context.Context) error
 	listSync    filter.ListSync
 	sealer      atomic.Pointer[policy.Sealer]
-	unfinalized atomic.Bool // see protocol
 }
 
 // storedCopy is one queue's copy of a message, as it will be pushed.

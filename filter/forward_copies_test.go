@@ -60,12 +60,6 @@ func TestForwardsToOneProviderKeepTheirOwnCopies(t *testing.T) {
 		fx.expectCopies("out/home.example piet@home.example <piet@jansen.example> jansen piet@jansen.example",
 			"out/home.example bram@home.example <bram@jansen.example> jansen staff@jansen.example bram@jansen.example",
 			"out/home.example b@home.example <bakker@provider.example> bakker info@bakker.example")
-
-		fx.unfinalized.Store(true)
-		fx.sendExpect(externalIP, anna, sampleMessage, []string{"staff@jansen.example", "info@bakker.example"}, "452 4.5.3", "250")
-		if c := fx.takeOne(); len(c.to) != 2 || c.copy.From != "jansen@provider.example" {
-			t.Errorf("before the upgrade is finalized, the copy is %+v", c)
-		}
 	})
 }
 
@@ -77,10 +71,6 @@ func TestSubmittedMailSharesAProviderWithForwards(t *testing.T) {
 		fx.expectCopies("out/home.example x@home.example,y@home.example <> bakker",
 			"out/home.example b@home.example <> bakker info@bakker.example",
 			"out/home.example piet@home.example <jan@bakker.example> jansen piet@jansen.example")
-
-		fx.unfinalized.Store(true)
-		fx.sendExpect(jansensServer, from, message, to, "452 4.5.3", "250")
-		fx.expectCopies("out/home.example x@home.example,y@home.example,b@home.example <> bakker")
 	})
 }
 

@@ -16,22 +16,13 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/mail/srs"
-	"bsmtpd/spool"
 )
 
 // newForwarder returns a Forwarder with the SRS domain srs.provider.example.
 func (fx *fixture) newForwarder(dir directory.Reader) *forward.Forwarder {
 	return forward.New(forward.Config{SRSDomain: "srs.provider.example", MaxForwards: 10},
-		forward.Deps{Hostname: "mx.provider.example", Relay: relay.Reader{R: fx.db}, Directory: dir, Now: fx.now, Protocol: fx.protocol,
+		forward.Deps{Hostname: "mx.provider.example", Relay: relay.Reader{R: fx.db}, Directory: dir, Now: fx.now,
 			Sealer: func(context.Context, mail.Domain) (*policy.Sealer, error) { return fx.sealer.Load(), nil }})
-}
-
-// protocol returns the cluster's protocol version.
-func (fx *fixture) protocol() (int, error) {
-	if fx.unfinalized.Load() {
-		return spool.SeparateCopiesVersion - 1, nil
-	}
-	return spool.ForwardingVersion, nil
 }
 
 // addForwards creates an SRS key and the given forwards, each written as "from > to to keep".

@@ -78,8 +78,7 @@ func (f *Filter) processMoves(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case move := <-f.junkMoves:
-			// Conflict means that a node is at an older protocol version.
-			if err := f.learnMove(ctx, move); err != nil && ctx.Err() == nil && mail.KindOf(err) != mail.Conflict {
+			if err := f.learnMove(ctx, move); err != nil && ctx.Err() == nil {
 				f.deps.Log.Warn("cannot train the filter on moved messages", "account", move.login, "error", err)
 			}
 			close(move.done)

@@ -150,9 +150,5 @@ func (f *Filter) voteForReleased(ctx context.Context, login mail.Login, id mail.
 	if ballot.Fingerprint == nil {
 		return nil
 	}
-	err = command.Do(ctx, f.deps.Proposer, votes.Cast{Login: login, Ballots: []votes.Ballot{ballot}})
-	if mail.KindOf(err) == mail.Conflict { // the upgrade has not been finalized
-		return nil
-	}
-	return err
+	return command.Do(ctx, f.deps.Proposer, votes.Cast{Login: login, Ballots: []votes.Ballot{ballot}})
 }

@@ -179,7 +179,7 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl, Secrets: cl.Credentials()}
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer,
 		Postmaster: func() mail.Address { return n.problemNotifier.Operator() }, PostmasterAccount: n.postmasterAccount,
-		Protocol: cl.CommonProtocol, Quota: stateAdapter{cl}.accountQuota})
+		Quota: stateAdapter{cl}.accountQuota})
 	n.forward.SetNames(providerNames(c))
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.screened, Relay: cl.Relay(), Resolver: n.forward, Outbound: n.outbound,
 		IsForgedHeader: n.filter.IsForgedHeader, Barrier: b.readBarrier, Admit: n.admit, Log: n.log, Metrics: n.reg, ComposeBounce: n.composeBounce,
@@ -228,7 +228,7 @@ func (n *Node) buildDelivery(b *buildState) {
 	electionTimeout := dispatch.ElectionTimeout(c.Node.Cluster.ElectionTimeout)
 	var remote delivery.Remote
 	if client := cl.Client(); client != nil {
-		n.dispatcher = dispatch.New(dispatch.Deps{Client: client, Peers: cl.PeerNames, SinceContact: cl.SinceContact, SelfFences: cl.StopsWhenLeaderless, ElectionTimeout: electionTimeout, Log: n.log})
+		n.dispatcher = dispatch.New(dispatch.Deps{Client: client, Peers: cl.PeerNames, SinceContact: cl.SinceContact, ElectionTimeout: electionTimeout, Log: n.log})
 		n.leadership.subscribe(n.dispatcher.SetLeader)
 		remote = n.dispatcher
 	}

@@ -142,7 +142,6 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 	if n.configWatcher != nil {
 		out.Add(wire.TopicConfig, n.configWatcher.Warnings()...)
 	}
-	out = append(out, n.outageWarnings()...)
 	out.Add(wire.TopicService, n.pickup.Warnings()...)
 	out.Add(wire.TopicService, n.loginEvents.Warnings()...)
 	out.Add(wire.TopicService, n.opts.Config.UnboundWarnings(n.ListenAddrs())...)

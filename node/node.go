@@ -179,6 +179,7 @@ type Node struct {
 
 	ready    atomic.Bool
 	readyCh  chan struct{} // closed when ready is set
+	activeCh chan struct{} // closed when the node handles mail; see start
 	stopping atomic.Bool
 	fatalErr chan error // capacity 1; receives an unrecoverable storage error
 }
@@ -187,7 +188,7 @@ type Node struct {
 // called.
 func New(o Options) (*Node, error) {
 	o.Host = o.Config.Delivery.WithResolver(withDataDirOwner(o.Host, o.Config.Node))
-	n := &Node{opts: o, log: o.Log, reg: metric.New(), traces: smtptrace.New(o.Config.Node.Name), hostname: o.Config.Node.Hostname, fatalErr: make(chan error, 1), readyCh: make(chan struct{})}
+	n := &Node{opts: o, log: o.Log, reg: metric.New(), traces: smtptrace.New(o.Config.Node.Name), hostname: o.Config.Node.Hostname, fatalErr: make(chan error, 1), readyCh: make(chan struct{}), activeCh: make(chan struct{})}
 	if n.backupHost, n.testCopy = o.Host, IsTestCopy(o.Host, o.Config.Node.DataDir); n.testCopy {
 		n.opts.Host = silence(o.Host)
 		n.log.Warn(wire.TestCopyNotice)
@@ -294,39 +295,39 @@ func (n *Node) Run(ctx context.Context) error {
 		tier{
 			{"startup", n.start},
 			{"catch-up monitor", n.catchUp.Run},
-			{"delivery", n.whenReady(n.delivery.Run)},
+			{"delivery", n.whenActive(n.delivery.Run)},
 			{"ACME challenges", n.acme.Serve},
 			{"ACME orders", n.whenReady(n.acme.Run)},
 			{"TLS policies", n.tlsPolicies.Run},
-			{"DMARC reports", n.whenReady(n.dmarcReports.Run)},
-			{"session dispatch", n.whenReady(n.dispatcher.Run)},
-			{"housekeeping", n.whenReady(n.housekeeper.Run)},
-			{"filter", n.whenReady(n.filter.Run)},
-			{"outbound checks", n.whenReady(n.outbound.Run)},
-			{"source IP monitor", n.whenReady(n.ipMonitor.Run)},
-			{"customer DNSBL monitor", n.whenReady(n.customerMonitor.Run)},
-			{"SPF monitor", n.whenReady(n.spfMonitor.Run)},
-			{"DNS monitor", n.whenReady(n.dnsWatcher.Run)},
-			{"LDAP sync", n.whenReady(n.ldapSync.Run)},
-			{"port 25 access", n.whenReady(n.port25.Run)},
-			{"webhooks", n.whenReady(n.webhooks.Run)},
-			{"rejection history", n.whenReady(n.refusalRecorder.Run)},
-			{"abuse collector", n.whenReady(n.abuseCollector.Run)},
-			{"reputation", n.whenReady(n.reputation.Run)},
-			{"operator rules", n.whenReady(n.ruleEnforcer.Run)},
-			{"rescan", n.whenReady(n.rescanner.Run)},
-			{"bounce", n.whenReady(n.bounce.Run)},
-			{"mailbox indexer", n.whenReady(n.mailbox.Run)},
-			{"mirrors", func(ctx context.Context) error { return n.mirror.Load().Run(ctx, n.readyCh) }},
-			{"problem notices", n.whenReady(n.problemNotifier.Run)},
-			{"outage notices", n.whenReady(n.outageNotifier.Run)},
-			{"quota warnings", n.whenReady(n.quotaNotifier.Run)},
-			{"digests", n.whenReady(n.digester.Run)},
-			{"backups", func(ctx context.Context) error { return n.backups.Run(ctx, n.readyCh) }},
-			{"ownership", n.whenReady(n.owner.Run)},
-			{"object store", n.whenReady(n.objects.Run)},
-			{"account moves", n.whenReady(n.mover.Run)},
-			{"mail of moved accounts", n.whenReady(n.moveForwarder.Run)},
+			{"DMARC reports", n.whenActive(n.dmarcReports.Run)},
+			{"session dispatch", n.whenActive(n.dispatcher.Run)},
+			{"housekeeping", n.whenActive(n.housekeeper.Run)},
+			{"filter", n.whenActive(n.filter.Run)},
+			{"outbound checks", n.whenActive(n.outbound.Run)},
+			{"source IP monitor", n.whenActive(n.ipMonitor.Run)},
+			{"customer DNSBL monitor", n.whenActive(n.customerMonitor.Run)},
+			{"SPF monitor", n.whenActive(n.spfMonitor.Run)},
+			{"DNS monitor", n.whenActive(n.dnsWatcher.Run)},
+			{"LDAP sync", n.whenActive(n.ldapSync.Run)},
+			{"port 25 access", n.whenActive(n.port25.Run)},
+			{"webhooks", n.whenActive(n.webhooks.Run)},
+			{"rejection history", n.whenActive(n.refusalRecorder.Run)},
+			{"abuse collector", n.whenActive(n.abuseCollector.Run)},
+			{"reputation", n.whenActive(n.reputation.Run)},
+			{"operator rules", n.whenActive(n.ruleEnforcer.Run)},
+			{"rescan", n.whenActive(n.rescanner.Run)},
+			{"bounce", n.whenActive(n.bounce.Run)},
+			{"mailbox indexer", n.whenActive(n.mailbox.Run)},
+			{"mirrors", func(ctx context.Context) error { return n.mirror.Load().Run(ctx, n.activeCh) }},
+			{"problem notices", n.whenActive(n.problemNotifier.Run)},
+			{"outage notices", n.whenActive(n.outageNotifier.Run)},
+			{"quota warnings", n.whenActive(n.quotaNotifier.Run)},
+			{"digests", n.whenActive(n.digester.Run)},
+			{"backups", func(ctx context.Context) error { return n.backups.Run(ctx, n.activeCh) }},
+			{"ownership", n.whenActive(n.owner.Run)},
+			{"object store", n.whenActive(n.objects.Run)},
+			{"account moves", n.whenActive(n.mover.Run)},
+			{"mail of moved accounts", n.whenActive(n.moveForwarder.Run)},
 			{"disk space", n.whenReady(n.diskSpace.Run)},
 			{"queue metrics", n.whenReady(n.queueMetrics.Run)},
 			{"quota metrics", n.whenReady(n.exportRefusing)},
@@ -358,35 +359,6 @@ func (n *Node) run(ctx context.Context, tiers ...tier) error {
 	return errors.Join(err, n.cluster.Close())
 }
 
-// start waits until this node has caught up with the cluster, and then marks it ready. The API already serves
-// meanwhile, so that an operator can inspect a node that has no quorum.
-func (n *Node) start(ctx context.Context) error {
-	if err := n.cluster.WaitReady(ctx); err != nil {
-		return err
-	}
-	if err := n.advanceUIDs(ctx); err != nil {
-		return err
-	}
-	n.mirror.Load().ReconcileAtStartup(ctx)
-	n.ready.Store(true)
-	n.mirror.Load().Wake() // effects since the reconciliation were dropped
-	close(n.readyCh)
-	n.log.Info("ready", "node", n.opts.Config.Node.Name, "version", n.opts.Version, "listens", n.ListenAddrs())
-	return nil
-}
-
-// whenReady wraps a component's run function so that it starts once the node is ready.
-func (n *Node) whenReady(run func(context.Context) error) func(context.Context) error {
-	return func(ctx context.Context) error {
-		select {
-		case <-n.readyCh:
-			return run(ctx)
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
 // objectReadGrace is how long a slow object store may delay a shutdown.
 const objectReadGrace = time.Second
 
@@ -412,7 +384,7 @@ func (n *Node) cancelOnFatal(ctx context.Context, cancel context.CancelCauseFunc
 // dispatchEffects passes the effects of applied commands to the components. It must not block, because applying the
 // Raft log waits for it.
 func (n *Node) dispatchEffects(effects []spool.Effect) {
-	if !n.ready.Load() {
+	if !n.isActive() {
 		return // the components scan the state when they start
 	}
 	pendingDSN := false

@@ -16,7 +16,7 @@ func (n *Node) buildPort25(c *config.Config, self *smtpclient.Identity) {
 		Operator: func() mail.Address { return n.problemNotifier.Operator() }, Commit: cl.SendPort25Notice,
 		PortalURL: func() string { return *n.portalURL.Load() }, Now: cl.Now, Log: n.log}
 	n.port25 = enforcer.New(c.Port25, enforcer.Deps{Host: n.opts.Host, Self: self, Reader: cl.Port25(), Directory: cl.Directory(), Relay: cl.Relay(),
-		Ready: cl.SupportsPort25, Propose: cl.ChangePort25, SendNotice: notifier.Send, Sessions: stateAdapter{cl}.onlineSessions, RecordLoginEvent: cl.Login, Blocklists: n.filter.LookupDNSBL,
+		Propose: cl.ChangePort25, SendNotice: notifier.Send, Sessions: stateAdapter{cl}.onlineSessions, RecordLoginEvent: cl.Login, Blocklists: n.filter.LookupDNSBL,
 		Lists: n.filter.DNSBL(), Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
 }
 

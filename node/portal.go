@@ -77,15 +77,6 @@ type userStore struct {
 
 var _ identity.UserStore = userStore{}
 
-// Ready implements identity.UserStore. The error names no node, because unauthenticated clients see it.
-func (s userStore) Ready() error {
-	if err := s.CheckSessionSupport(); err != nil {
-		s.owner.log.Warn("portal login is unavailable", "error", err)
-		return mail.Fail(mail.Unavailable, "login is unavailable while a cluster node runs an older version; upgrade that node first (bsmtpd cluster status)")
-	}
-	return nil
-}
-
 // CheckLoginLinks implements identity.UserStore.
 func (s userStore) CheckLoginLinks() error {
 	if *s.owner.portalURL.Load() == "" {

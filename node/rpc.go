@@ -15,7 +15,7 @@ import (
 
 // rpcHandlers returns the handlers for RPCs from other nodes, in addition to the RPCs that package cluster serves.
 func (n *Node) rpcHandlers() map[string]http.Handler {
-	handlers := dispatch.Server{Node: n.opts.Config.Node.Name, Scheduler: n.scheduler.Load, Ready: n.ready.Load, Dispatcher: func() *dispatch.Dispatcher { return n.dispatcher }}.Handlers()
+	handlers := dispatch.Server{Node: n.opts.Config.Node.Name, Scheduler: n.scheduler.Load, Ready: n.isActive, Dispatcher: func() *dispatch.Dispatcher { return n.dispatcher }}.Handlers()
 	handlers[leadership.Route] = n.serveIfReady(func(w http.ResponseWriter, r *http.Request) { leadership.Serve(n.cluster, w, r) })
 	handlers[mirror.RPCPattern] = http.HandlerFunc(n.serveMirror)
 	handlers[backup.Route] = n.serveIfReady(func(w http.ResponseWriter, r *http.Request) { n.backups.ServeStatus(w, r) })

@@ -22,18 +22,14 @@ type RemoteCopies map[mail.Address]RemoteCopy
 type SenderFunc func(forwarder mail.Login) (relay.ForwardSender, error)
 
 // RemoteCopies returns the copies for the remote targets of a forwarded address, or nil if one has no usable envelope
-// sender. Each is base with its own Delivered-To headers, envelope sender and account. separate is as in FindTarget.
-func (r *Result) RemoteCopies(base spool.Copy, separate bool, senderOf SenderFunc) (RemoteCopies, error) {
+// sender. Each is base with its own Delivered-To headers, envelope sender and account.
+func (r *Result) RemoteCopies(base spool.Copy, senderOf SenderFunc) (RemoteCopies, error) {
 	copies := RemoteCopies{}
 	for _, t := range r.Expansion.Targets {
 		if t.Destination.Account != nil {
 			continue
 		}
-		forwarder := r.Holder().Login
-		if separate {
-			forwarder = cmp.Or(t.Forwarder, forwarder)
-		}
-		sender, err := senderOf(forwarder)
+		sender, err := senderOf(cmp.Or(t.Forwarder, r.Holder().Login))
 		if err != nil || sender.NoSender {
 			return nil, err
 		}
@@ -56,9 +52,8 @@ func (r *Result) StaysInAccount() bool {
 // parallel to targets.
 //
 // An inbound queue has one target. Outbound recipients share one only if their copies have the same sender and
-// headers, but no address gets two copies from one sender. separate is false before spool.SeparateCopiesVersion, and the
-// headers are then ignored.
-func (d Delivery) FindTarget(targets []spool.Target, copies []spool.Copy, c spool.Copy, separate bool) int {
+// headers, but no address gets two copies from one sender.
+func (d Delivery) FindTarget(targets []spool.Target, copies []spool.Copy, c spool.Copy) int {
 	found := -1
 	for i, t := range targets {
 		switch {
@@ -66,7 +61,7 @@ func (d Delivery) FindTarget(targets []spool.Target, copies []spool.Copy, c spoo
 		case !t.Queue.IsOutbound():
 			return i
 		case !haveSameSender(&copies[i], &c):
-		case !separate, d.isIn(t):
+		case d.isIn(t):
 			return i
 		case copies[i].PrependHeaders == c.PrependHeaders:
 			found = i
@@ -76,8 +71,8 @@ func (d Delivery) FindTarget(targets []spool.Target, copies []spool.Copy, c spoo
 }
 
 // AddWithCopy adds the recipient to the target that FindTarget selects, or else appends a target with the copy c.
-func (d Delivery) AddWithCopy(targets []spool.Target, copies []spool.Copy, c spool.Copy, separate bool) ([]spool.Target, []spool.Copy) {
-	i := d.FindTarget(targets, copies, c, separate)
+func (d Delivery) AddWithCopy(targets []spool.Target, copies []spool.Copy, c spool.Copy) ([]spool.Target, []spool.Copy) {
+	i := d.FindTarget(targets, copies, c)
 	if i < 0 {
 		return append(targets, spool.Target{Queue: d.Queue, To: []mail.Recipient{d.To}}), append(copies, c)
 	}

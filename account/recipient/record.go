@@ -18,7 +18,7 @@ func (r *Result) Record() history.Forward {
 			record.To = append(record.To, t.To)
 		}
 	}
-	hasSource := func(t relay.Target) bool { return t.Source.Login != "" } // none has before spool.ForwardingVersion
+	hasSource := func(t relay.Target) bool { return t.Source.Login != "" }
 	if slices.ContainsFunc(r.Expansion.Targets, hasSource) {
 		record.Hops = r.hops()
 	}

@@ -42,9 +42,6 @@ const BadCredentialsText = "incorrect username or password"
 
 func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn }) (*endpoint.Response[wire.LoggedIn], error) {
 	req := &in.Body
-	if err := h.Store.Ready(); err != nil {
-		return nil, err
-	}
 	if req.InboxCode != "" {
 		return h.logInToInbox(ctx, req.InboxCode)
 	}

@@ -23,7 +23,7 @@ const minLinkResponseTime = time.Second
 
 func (h *SessionHandler) requestLink(ctx context.Context, in *struct{ Body wire.Link }) (*struct{}, error) {
 	start, clientAddr := time.Now(), endpoint.ClientAddr(ctx)
-	if err := cmp.Or(h.Store.Ready(), h.Store.CheckLoginLinks()); err != nil {
+	if err := h.Store.CheckLoginLinks(); err != nil {
 		return nil, err
 	}
 	if err := h.Auth.LimitMailRequest(clientAddr); err != nil {

@@ -34,9 +34,7 @@ type UserStore interface {
 	// owner, and returns its recipients.
 	CreateInboxLinks(ctx context.Context, c inbox.Create, notifyOwner bool) ([]mail.Address, error)
 
-	// Ready returns an error if logins are currently impossible. CheckLoginLinks returns an error if login links
-	// cannot be mailed.
-	Ready() error
+	// CheckLoginLinks returns an error if login links cannot be mailed.
 	CheckLoginLinks() error
 	// MailLoginLink emails a login link to the address to, on behalf of the account login. If link is empty, the
 	// notice explains why no link can be sent to that address.

@@ -40,7 +40,6 @@ type Node interface {
 // Forwarder is the part of sending.Forwarder that this package uses.
 type Forwarder interface {
 	ReleaseTargets(m *spool.Message, r *spool.Recipient, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
-	SeparatesCopies() bool
 }
 
 // Filter is the part of filtering.Filter that this package uses.

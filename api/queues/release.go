@@ -108,7 +108,7 @@ func (r *releaser) prepare(ctx context.Context, item spool.Item) (*spool.Release
 		if fwd, err := r.planForward(&msg, to, d, out); err != nil {
 			return nil, err
 		} else if fwd != nil {
-			forwards = mergePlans(forwards, fwd, r.h.Forwarding.SeparatesCopies())
+			forwards = mergePlans(forwards, fwd)
 		} else {
 			out.Targets, _ = recipient.Delivery{Queue: ownQueue(item.Queue.Login(), holder, d), To: mail.Recipient{Address: to.Address}}.AddTo(out.Targets)
 		}
@@ -166,11 +166,11 @@ func (r *releaser) planForward(msg *spool.Message, to *spool.Recipient, d direct
 }
 
 // mergePlans adds plan to plans. Plans that share a destination are merged, so that the destination receives the
-// message only once. separate is as in recipient.Delivery.FindTarget.
-func mergePlans(plans []*forwardPlan, plan *forwardPlan, separate bool) (out []*forwardPlan) {
+// message only once.
+func mergePlans(plans []*forwardPlan, plan *forwardPlan) (out []*forwardPlan) {
 	for _, p := range plans {
 		if p.overlaps(plan) {
-			p.merge(plan, separate)
+			p.merge(plan)
 			plan = p
 		} else {
 			out = append(out, p)
@@ -191,16 +191,12 @@ func (p *forwardPlan) hasTarget(q spool.QueueName, a mail.Address) bool {
 	})
 }
 
-func (p *forwardPlan) merge(other *forwardPlan, separate bool) {
+func (p *forwardPlan) merge(other *forwardPlan) {
 	p.recipients, p.records = append(p.recipients, other.recipients...), append(p.records, other.records...)
 	for n, t := range other.targets {
-		c := other.copies[n]
-		if i := slices.IndexFunc(p.targets, func(own spool.Target) bool { return own.Queue == t.Queue }); i >= 0 && !separate {
-			c = p.copies[i] // the queue can hold only one copy
-		}
 		for _, to := range t.To {
 			if !p.hasTarget(t.Queue, to.Address) {
-				p.targets, p.copies = recipient.Delivery{Queue: t.Queue, To: to}.AddWithCopy(p.targets, p.copies, c, separate)
+				p.targets, p.copies = recipient.Delivery{Queue: t.Queue, To: to}.AddWithCopy(p.targets, p.copies, other.copies[n])
 			}
 		}
 	}

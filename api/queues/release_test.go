@@ -17,16 +17,14 @@ func TestReleaseToMailboxDomain(t *testing.T) {
 	}
 }
 
-func TestMergedPlansRepeatAQueueOnlyOnceFinalized(t *testing.T) {
+func TestMergedPlansKeepTheirOwnCopies(t *testing.T) {
 	plan := func(from, to mail.Address) *forwardPlan {
 		target := spool.Target{Queue: "out/home.example", To: []mail.Recipient{{Address: "both@home.example"}, {Address: to}}}
 		return &forwardPlan{targets: []spool.Target{target}, copies: []spool.Copy{{From: from}}}
 	}
-	for separate, want := range map[bool]int{false: 1, true: 2} {
-		p := plan("a@school.example", "a@home.example")
-		p.merge(plan("b@school.example", "b@home.example"), separate)
-		if len(p.targets) != want || !p.hasTarget("out/home.example", "b@home.example") {
-			t.Errorf("separate %v: %+v", separate, p.targets)
-		}
+	p := plan("a@school.example", "a@home.example")
+	p.merge(plan("b@school.example", "b@home.example"))
+	if len(p.targets) != 2 || !p.hasTarget("out/home.example", "b@home.example") {
+		t.Errorf("the targets are %+v", p.targets)
 	}
 }

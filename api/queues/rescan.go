@@ -20,7 +20,6 @@ const maxCleanIDs = 10_000
 
 // Rescanner checks waiting mail again. rescan.Rescanner implements it.
 type Rescanner interface {
-	CheckAvailable() error
 	Rescan(ctx context.Context, it spool.Item, by string, dryRun bool) (spool.RescanVerdict, error)
 }
 
@@ -33,7 +32,7 @@ func (h *ActionHandler) checkRescan(c endpoint.Caller) error {
 	case h.Rescanner == nil:
 		return mail.Fail(mail.Unavailable, "this node cannot rescan mail")
 	}
-	return h.Rescanner.CheckAvailable()
+	return nil
 }
 
 // rescanBatch rescans messages one at a time. A message that cannot be checked counts as failed, and stays as it is.

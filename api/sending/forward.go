@@ -56,17 +56,12 @@ type Forwarder interface {
 	// ReleaseTargets returns the forwarding targets for a recipient of a message released from quarantine. If there
 	// are none, the message is delivered to the customer.
 	ReleaseTargets(m *spool.Message, r *spool.Recipient, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
-
-	// SeparatesCopies reports whether a message may have several copies in one outbound queue.
-	SeparatesCopies() bool
 }
 
 // NopForwarder is the Forwarder of a server that does not forward mail.
 type NopForwarder struct{}
 
 func (NopForwarder) MaxForwards() int { return relay.MaxForwards }
-
-func (NopForwarder) SeparatesCopies() bool { return true }
 
 func (NopForwarder) ReleaseTargets(*spool.Message, *spool.Recipient, spool.Copy, policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
 	return nil, nil, history.Forward{}, nil

@@ -55,11 +55,11 @@ const NoSpace = "the mail store is out of space"
 // ObjectStoreFailure is part of the error for a message that cannot be read from the object store right now.
 const ObjectStoreFailure = "cannot read the message from the object store"
 
-// LowSpaceWarning is the prefix of the warning from a node that defers new mail because its disk is nearly full.
+// LowSpaceWarning is the prefix of the warning from a node that defers all mail because its disk is nearly full.
 const LowSpaceWarning = "new mail is refused: "
 
 // OldMembers is the prefix of the warning from a node that defers new mail because other members are too old.
-const OldMembers = "new mail is deferred while a member is below protocol version "
+const OldMembers = "all mail is deferred while a member is below protocol version "
 
 // NoSTARTTLS is the prefix of the warning from a node whose public MX listener has no certificate.
 const NoSTARTTLS = "STARTTLS is not offered"

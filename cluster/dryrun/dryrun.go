@@ -29,15 +29,14 @@ type Run struct {
 	now      func() mail.Time
 	maxBytes int
 
-	protocol   int    // see machine.CommonProtocol
-	oldestNode string // the member with the oldest build
+	protocol int // see machine.CommonProtocol
 }
 
 // New returns a Run on top of base, the real state. now returns the cluster time.
 func New(base kv.Reader, now func() mail.Time) (*Run, error) {
 	r := &Run{state: &state{Overlay: kv.NewOverlay(readOnly{base})}, now: now, maxBytes: MaxBytes}
 	var err error
-	r.protocol, r.oldestNode, err = machine.CommonProtocol(base)
+	r.protocol, _, err = machine.CommonProtocol(base)
 	if err == nil || mail.KindOf(err) == mail.Broken { // a real proposal also skips damaged member records
 		r.machine, err = machine.Load(r.state)
 	}
@@ -54,7 +53,7 @@ func (r *Run) ProposeCommand(ctx context.Context, req command.Request) (any, err
 		return nil, &mail.Error{Kind: mail.Limit, Err: fmt.Errorf("%w (%s); split the input", command.ErrDryRunTooLarge, mail.Size(r.maxBytes))}
 	}
 	c, err := machine.NewCommand(req.Command())
-	if err = cmp.Or(ctx.Err(), machine.CheckProposal(req.Command(), r.protocol, r.oldestNode), err); err != nil {
+	if err = cmp.Or(ctx.Err(), machine.CheckProposal(req.Command(), r.protocol), err); err != nil {
 		return nil, err
 	}
 	entry, _ := machine.EncodeEntry([]*machine.Command{&c})

@@ -82,12 +82,12 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	kindFinalize: {1, 24, memberCache, handleNoReply[Finalize](applyFinalize)},
 	30:           {3, 1, 0, handleNoReply[Settings](putSettings)},
 
-	40: {1, 1, memberCache, handleNoReply[membership.InitCluster](initCluster)},
-	41: {1, 1, memberCache, handleNoReply[membership.PutToken](putToken)},
-	42: {1, 1, memberCache, handleNoReply[membership.RevokeToken](revokeToken)},
-	43: {1, 1, memberCache, handle[membership.Admit](applyAdmit)},
-	44: {1, 1, memberCache, handle[membership.PutMember](putMember)},
-	45: {1, 1, memberCache, handle[membership.RemoveMember](removeMemberWithGrace)},
+	40: {1, 1, memberCache | anyRelease, handleNoReply[membership.InitCluster](initCluster)},
+	41: {1, 1, memberCache | anyRelease, handleNoReply[membership.PutToken](putToken)},
+	42: {1, 1, memberCache | anyRelease, handleNoReply[membership.RevokeToken](revokeToken)},
+	43: {1, 1, memberCache | anyRelease, handle[membership.Admit](applyAdmit)},
+	44: {1, 1, memberCache | anyRelease, handle[membership.PutMember](putMember)},
+	45: {1, 1, memberCache | anyRelease, handle[membership.RemoveMember](removeMemberWithGrace)},
 	46: {1, 3, memberCache, handle[membership.RotateCA](rotateCA)},
 
 	51:  {2, 4, 0, handleNoReply[history.RecordRefusals](recordRefusals)},
@@ -331,6 +331,10 @@ const (
 	copiesMail // may allocate IDs for copies of stored messages
 
 	accountsOnly // changes a setting that user mailboxes lack; see refuseMailbox
+
+	// Members of every release apply the command, so its encoding must not grow. It can be proposed at any protocol
+	// version, so that an upgrade can finish and an outdated node can be removed.
+	anyRelease
 
 	// What the command may do to an account that a move has frozen. By default it may only add or change the mail that
 	// is to be forwarded.

@@ -17,8 +17,8 @@ import (
 //
 // The state records the highest version that has been in use: the active version. It is a lower bound for
 // later entries. While it is that of the previous release, nodes propose nothing newer
-// except Finalize, so that the upgrade can be rolled back. A lower active version rises as soon as all members support
-// a higher one, even if the upgrade to the previous release was never finalized.
+// except Finalize, so that the upgrade can be rolled back. While it is lower, nodes of this release propose only
+// membership commands until every member runs this release. Their next entry then raises it to ProtocolVersion.
 
 // FirstStampedProtocol is the first protocol version that entries carry. Entries without a version follow the
 // rules of the version before it.
@@ -45,13 +45,17 @@ func MaxProtocol(active int) int {
 }
 
 // CommonProtocol returns the highest protocol version that all members support and MaxProtocol allows, and the member
-// with the oldest build, if there are members. Errors are those of membership.Reader.Members.
+// with the oldest build, if there are members. It is below PreviousProtocol until an upgrade from an older version is
+// complete. Errors are those of membership.Reader.Members.
 func CommonProtocol(r kv.Reader) (protocol int, node string, err error) {
 	active, err := ActiveProtocol(r)
 	if err != nil {
 		return 0, "", err
 	}
 	protocol, node, err = membership.Reader{R: r}.CommonProtocol(ProtocolVersion)
+	if active < PreviousProtocol && protocol == PreviousProtocol { // the previous release has not finalized its own upgrade
+		protocol--
+	}
 	return min(protocol, MaxProtocol(active)), node, err
 }
 

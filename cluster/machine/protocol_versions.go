@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"fmt"
-
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/mail"
 )
@@ -13,9 +11,6 @@ import (
 // It rises by one per release: all changes since the last release share the new version, and data written by a commit
 // between two releases needs no migration. doc/reference/compatibility.md lists the releases.
 // Describe each version in the list below.
-//
-// The commands that add and remove nodes stay at version 1, so that every member supports them and an outdated node
-// can always be removed.
 //
 //	1   initial cluster support
 //	2   state streams include the local part index; bounced mail is kept in the trash;
@@ -100,7 +95,7 @@ import (
 //	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion)
 const ProtocolVersion = 26
 
-// PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.
+// PreviousProtocol is the protocol version of the previous release. Nodes handle no mail below it.
 const PreviousProtocol = 25
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field
@@ -126,20 +121,22 @@ func payloadVersion(kind Kind, payload any) uint64 {
 	return spec.version
 }
 
-// CheckProposal returns an error if the command cannot be used yet. protocol and node are the results of
-// CommonProtocol.
-func CheckProposal(payload any, protocol int, node string) error {
-	required := RequiredProtocol(payload)
+// ErrOldMembers is the error for any change while CommonProtocol is below PreviousProtocol. It names no node, because
+// unauthenticated clients can see it.
+var ErrOldMembers = mail.Fail(mail.Unavailable, `this node makes no changes until all nodes are upgraded; see "bsmtpd cluster status"`).
+	WithCode(mail.CodeUpgradeIncomplete)
+
+// CheckProposal returns an error if the command cannot be used yet. protocol is the result of CommonProtocol.
+func CheckProposal(payload any, protocol int) error {
 	switch {
-	case required <= protocol:
-		return nil
-	case protocol == PreviousProtocol:
+	case commands[KindOf(payload)].props&anyRelease != 0:
+	case protocol < PreviousProtocol:
+		return ErrOldMembers
+	case protocol < RequiredProtocol(payload):
 		return mail.Fail(mail.Conflict, "this change is not possible until the upgrade is finalized: once all nodes are upgraded, "+
 			`run "bsmtpd cluster finalize", after which you cannot roll back`).WithCode(mail.CodeUpgradeIncomplete)
 	}
-	return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build that does not support this change (command %d needs protocol version %d, and the node "+
-		"has %d): upgrade it first, or remove it if it is permanently down",
-		node, KindOf(payload), required, protocol)).WithCode(mail.CodeUpgradeIncomplete)
+	return nil
 }
 
 // ifAllSupport calls fn only if all members support the protocol version. It guards the changes that an older

@@ -41,10 +41,6 @@ func (s Settings) ForProtocol(protocol int) Settings {
 	if protocol < capacity.Version {
 		s.Limits.DeletedOffset = 0
 	}
-	if protocol < directory.WhenFullVersion {
-		s.Limits.DeferWhenFull = false
-		s.Limits.OutageDelay = 0
-	}
 	return s
 }
 

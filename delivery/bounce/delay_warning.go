@@ -55,12 +55,8 @@ func (s *scanState) allowWarning(from mail.Address) bool {
 	return s.warned[from] <= maxWarningsPerHour
 }
 
-// endScan finishes a scan that started at now. warned is the number of warnings that it produced. After an error,
-// the scan stays due.
-func (s *scanState) endScan(now mail.Time, warned int, err error) {
-	if warned == 0 { // nodes at an older protocol version prevent warnings; do not count those
-		clear(s.warned)
-	}
+// endScan finishes a scan that started at now. After an error, the scan stays due.
+func (s *scanState) endScan(now mail.Time, err error) {
 	if err == nil {
 		s.nextScan = now.Add(scanInterval)
 	}
@@ -77,10 +73,9 @@ func (w *DelayWarner) RunOnce(ctx context.Context) error {
 	}
 	var c spool.WarnDelayed
 	var err error
-	warned := 0
 	flush := func() error {
-		n, err := w.Proposer.WarnDelayed(ctx, c)
-		warned, c = warned+n, spool.WarnDelayed{}
+		_, err := w.Proposer.WarnDelayed(ctx, c)
+		c = spool.WarnDelayed{}
 		return err
 	}
 	for msg := range w.State.DelayedMessages(now, age, &err) {
@@ -99,6 +94,6 @@ func (w *DelayWarner) RunOnce(ctx context.Context) error {
 	if err == nil && len(c.Warn)+len(c.Suppress) > 0 {
 		err = flush()
 	}
-	w.endScan(now, warned, err)
+	w.endScan(now, err)
 	return err
 }

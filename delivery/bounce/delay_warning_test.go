@@ -14,13 +14,12 @@ import (
 
 // delayedSpool is a fake spool of outbound mail that counts delay warnings.
 type delayedSpool struct {
-	now         mail.Time
-	messages    []spool.Message
-	scans       int
-	warned      map[mail.Address]int
-	suppressed  int
-	err         error
-	oldProtocol bool // a node's protocol version does not support delay warnings
+	now        mail.Time
+	messages   []spool.Message
+	scans      int
+	warned     map[mail.Address]int
+	suppressed int
+	err        error
 }
 
 func (s *delayedSpool) DelayedMessages(now mail.Time, age time.Duration, _ *error) iter.Seq[spool.Message] {
@@ -40,9 +39,6 @@ type fakeProposer struct{ *delayedSpool }
 func (s fakeProposer) WarnDelayed(_ context.Context, c spool.WarnDelayed) (int, error) {
 	if s.err != nil {
 		return 0, s.err
-	}
-	if s.oldProtocol {
-		return 0, nil
 	}
 	mark := func(it spool.Item) mail.Address {
 		for i := range s.messages {
@@ -113,25 +109,6 @@ func TestDelayWarningIsRetriedSoon(t *testing.T) {
 	s.now = s.now.Add(30 * time.Second)
 	if err := warner.RunOnce(t.Context()); err != nil || s.warned["els@klant.example"] != 1 {
 		t.Errorf("warnings sent: %v, %v", s.warned, err)
-	}
-}
-
-// No warnings are sent until all nodes support them. All are sent then, however long the upgrade took.
-func TestDelayWarningWaitsForUpgrade(t *testing.T) {
-	age := time.Hour
-	s, warner := newDelayedSpool(&age)
-	s.add(5, "els@klant.example")
-	s.oldProtocol = true
-	s.now = s.now.Add(time.Hour)
-	for range 50 {
-		if err := warner.RunOnce(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		s.now = s.now.Add(time.Minute)
-	}
-	s.oldProtocol = false
-	if err := warner.RunOnce(t.Context()); err != nil || s.warned["els@klant.example"] != 5 || s.suppressed != 0 {
-		t.Errorf("warnings sent: %v, suppressed: %d, %v", s.warned, s.suppressed, err)
 	}
 }
 

@@ -43,13 +43,12 @@ func (e *LifetimeEnforcer) RunOnce(ctx context.Context) error {
 	}
 	var c spool.EnforceLifetimes
 	var err error
-	warned := 0
 	flush := func() error {
 		res, err := e.Proposer.EnforceLifetimes(ctx, c)
 		for _, it := range res.Bounced {
 			e.Log.Info("message bounced: domain queue lifetime exceeded", "id", it.ID.String(), "queue", string(it.Queue))
 		}
-		warned, c = warned+len(res.Delayed), spool.EnforceLifetimes{}
+		c = spool.EnforceLifetimes{}
 		return err
 	}
 	for msg := range e.State.AgingMessages(now, &err) {
@@ -62,7 +61,7 @@ func (e *LifetimeEnforcer) RunOnce(ctx context.Context) error {
 	if err == nil && c.Len() > 0 {
 		err = flush()
 	}
-	e.endScan(now, warned, err)
+	e.endScan(now, err)
 	return err
 }
 

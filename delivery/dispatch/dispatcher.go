@@ -23,7 +23,6 @@ type Deps struct {
 	Client          *http.Client                    // accepts node names as hostnames
 	Peers           func() []string                 // names of the other nodes
 	SinceContact    func(node string) time.Duration // see cluster.Node.SinceContact
-	SelfFences      func(node string) bool          // reports whether a node stops delivering when it has no leader
 	ElectionTimeout ElectionTimeout
 	Log             *slog.Logger
 }

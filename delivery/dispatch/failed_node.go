@@ -23,7 +23,7 @@ func (s Server) serveFailedNode(w http.ResponseWriter, r *http.Request) {
 	rpc.Respond(w, node)
 }
 
-// FailedNode calls delivery.Scheduler.FailedNode on the leader. It returns "" after an error, as from an older build.
+// FailedNode calls delivery.Scheduler.FailedNode on the leader. It returns "" after an error.
 func (d *Dispatcher) FailedNode(ctx context.Context, leader string, q spool.QueueName) (node string) {
 	ctx, cancel := context.WithTimeout(ctx, d.queryTimeout)
 	defer cancel()

@@ -87,7 +87,7 @@ func (d *Dispatcher) FindOrphans(ctx context.Context, node string, queues []spoo
 		return res.Idle, "the node is no longer delivering this queue", nil
 	case res.ConnRefused && sinceContact >= d.ElectionTimeout.scale(deadAfter):
 		return queues, "the node is down", nil
-	case sinceContact >= d.ElectionTimeout.scale(orphanedAfter) && d.SelfFences(node):
+	case sinceContact >= d.ElectionTimeout.scale(orphanedAfter):
 		return queues, fmt.Sprintf("no contact with the node for %s", sinceContact.Round(time.Second)), nil
 	}
 	return nil, "", mail.Fail(mail.Unavailable, "node "+node+" is not responding")

@@ -31,7 +31,6 @@ func TestFindOrphans(t *testing.T) {
 	for name, c := range map[string]struct {
 		from, fromPeer string // the URL of n2 as seen by the leader and by n3
 		sinceContact   time.Duration
-		selfFences     bool
 		election       ElectionTimeout
 		want           string // expected reason; empty if FindOrphans must fail
 	}{
@@ -39,15 +38,14 @@ func TestFindOrphans(t *testing.T) {
 		"it says so to another":           {from: unreachable.URL, fromPeer: n2.URL, want: "no longer delivering"},
 		"it has died":                     {from: dead, fromPeer: unreachable.URL, sinceContact: deadAfter, want: "the node is down"},
 		"its port refuses, and it lives":  {from: dead, fromPeer: unreachable.URL, sinceContact: deadAfter - 1},
-		"it is cut off":                   {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: orphanedAfter, selfFences: true, want: "no contact with the node"},
-		"it is cut off, not for long":     {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: orphanedAfter - 1, selfFences: true},
-		"it is cut off and holds on":      {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: time.Hour},
-		"it is cut off in a slow cluster": {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: orphanedAfter, selfFences: true, election: ElectionTimeout(2 * defaultElectionTimeout)},
+		"it is cut off":                   {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: orphanedAfter, want: "no contact with the node"},
+		"it is cut off, not for long":     {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: orphanedAfter - 1},
+		"it is cut off in a slow cluster": {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: orphanedAfter, election: ElectionTimeout(2 * defaultElectionTimeout)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			from := func(urls map[string]string) *Dispatcher {
 				d := New(Deps{Client: clientFor(http.DefaultTransport, urls), Peers: func() []string { return []string{"n2", "n3"} }, ElectionTimeout: c.election, Log: slog.New(slog.DiscardHandler),
-					SinceContact: func(string) time.Duration { return c.sinceContact }, SelfFences: func(string) bool { return c.selfFences }})
+					SinceContact: func(string) time.Duration { return c.sinceContact }})
 				d.queryTimeout = time.Minute
 				return d
 			}

@@ -21,7 +21,6 @@ import (
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/srs"
 	"bsmtpd/quota"
-	"bsmtpd/spool"
 )
 
 // Config holds the forwarding settings, in the relay section of the configuration.
@@ -48,7 +47,6 @@ type Deps struct {
 	Relay     relay.Reader
 	Directory directory.Reader
 	Now       func() mail.Time       // the spool's clock
-	Protocol  func() (int, error)    // returns the protocol version that the cluster may use
 	Quota     func(mail.Login) int64 // returns the quota of an account or user mailbox in bytes
 
 	Postmaster        func() mail.Address                // returns smtpd.postmaster; may be nil
@@ -121,36 +119,23 @@ func (f *Forwarder) Expand(to mail.Address, dest directory.Destination) (*relay.
 	return x, nil
 }
 
-// checkSources marks the targets of paused forwards. Before spool.ForwardingVersion, it clears their sources instead.
+// checkSources marks the targets of paused forwards.
 func (f *Forwarder) checkSources(x *relay.Expansion) error {
-	protocol, err := f.deps.Protocol()
-	if err != nil {
-		return err
-	}
 	usage := quota.Reader{R: f.deps.Directory.R}
 	for _, targets := range [][]relay.Target{x.Targets, x.Users} {
 		for i := range targets {
-			switch t := &targets[i]; {
-			case protocol < spool.ForwardingVersion:
-				t.Source = mail.ForwardSource{}
-				t.KeptFor = nil
-			case i > 0 && t.Source == targets[i-1].Source:
+			t := &targets[i]
+			if i > 0 && t.Source == targets[i-1].Source {
 				t.IsPaused = targets[i-1].IsPaused
-			default:
-				if t.IsPaused, err = usage.IsPaused(t.Source, f.deps.Quota); err != nil {
-					return err
-				}
+				continue
+			}
+			var err error
+			if t.IsPaused, err = usage.IsPaused(t.Source, f.deps.Quota); err != nil {
+				return err
 			}
 		}
 	}
 	return nil
-}
-
-// SeparatesCopies reports whether a message may have several copies in one outbound queue; see
-// spool.SeparateCopiesVersion.
-func (f *Forwarder) SeparatesCopies() bool {
-	protocol, err := f.deps.Protocol()
-	return err == nil && protocol >= spool.SeparateCopiesVersion
 }
 
 // ReverseSRS returns the original sender for one of this cluster's SRS addresses. It returns a *policy.Rejection

@@ -14,7 +14,6 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/spool"
 )
 
 const now = mail.Time(1_798_000_000_000_000)
@@ -38,7 +37,6 @@ func newForwarder(t *testing.T, a directory.Account) *Forwarder {
 		t.Fatal(err)
 	}
 	return New(Config{}, Deps{Hostname: "mx1.provider.example", Relay: relay.Reader{R: db}, Now: func() mail.Time { return now },
-		Protocol:  func() (int, error) { return spool.SeparateCopiesVersion, nil },
 		Directory: directory.Reader{R: db, ProviderDomains: []mail.Domain{"provider.example"}}})
 }
 

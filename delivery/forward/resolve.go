@@ -45,7 +45,7 @@ func (f *Forwarder) PrepareUnverified(res *recipient.Result, from mail.Address, 
 	}
 	authors := ownership.ReadAuthors(data.Open())
 	base := spool.Copy{PrependHeaders: relay.CancelFeedbackIDs(data.Open())}
-	copies, err := res.RemoteCopies(base, f.SeparatesCopies(), func(login mail.Login) (relay.ForwardSender, error) {
+	copies, err := res.RemoteCopies(base, func(login mail.Login) (relay.ForwardSender, error) {
 		return f.Sender(ownership.Origin{From: from, Login: login, SenderVerified: bounceToSender, UnverifiedAuthors: authors})
 	})
 	if copies == nil {
@@ -108,7 +108,6 @@ func (f *Forwarder) prepareStored(res *recipient.Result, msg *spool.Message, dat
 // customer's own queues or for other customers.
 func (f *Forwarder) storedTargets(res *recipient.Result, r *spool.Recipient, remote recipient.RemoteCopies,
 	own, other spool.Copy) (targets []spool.Target, copies []spool.Copy) {
-	separate := f.SeparatesCopies()
 	for _, d := range res.Deliveries(r.Envelope()) {
 		c := other
 		switch {
@@ -118,7 +117,7 @@ func (f *Forwarder) storedTargets(res *recipient.Result, r *spool.Recipient, rem
 		case res.IsOwn(d.Destination):
 			c = own
 		}
-		targets, copies = d.AddWithCopy(targets, copies, c, separate)
+		targets, copies = d.AddWithCopy(targets, copies, c)
 	}
 	return targets, copies
 }

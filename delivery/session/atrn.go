@@ -78,7 +78,7 @@ func (r *routing) awaitsATRN(route accountRoute) bool {
 // schedules.
 func (s *Session) servesOtherRoutes() bool {
 	split, _ := s.deps.State.Split(s.queue) // after an error, they wait for the next session
-	return split.IsSplit() && s.claimResult.SchedulesRoutes
+	return split.IsSplit()
 }
 
 // connectATRN starts an SMTP session on the customer's ATRN connection. There is only one connection, so it halts

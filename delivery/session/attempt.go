@@ -60,7 +60,7 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	d := &s.deps
 	a := &attempt{Session: s, plan: routePlan{&s.routing, key}, state: state, cause: cause, began: s.now(), wake: make(chan struct{}, 1)}
 	a.control = s.control
-	if s.routeSet.retriesRoutes() {
+	if s.routeSet.isSplit {
 		a.control = s.control.forAttempt()
 	}
 	a.client = client{Client: s.smtp, cfg: s.cfg, limiter: d.Limiter}

@@ -164,11 +164,9 @@ func (rs *routeSet) addAttempts(f *spool.Finish) {
 		f.Progress.Refusals = rs.total.denial.refusals(rs.queue.Refusals, rs.s.deps.AppliedTime())
 	}
 	switch {
-	case rs.retriesRoutes():
+	case rs.isSplit:
 		f.Attempts = rs.ended
 		f.IsSplit = true
-	case rs.isSplit:
-		f.Routes = rs.stored.LegacyRoutes(rs.ended)
 	case rs.s.schedulesRoutes():
 		for _, a := range rs.ended {
 			if a.Cause.IsUrgent() { // see causeFor

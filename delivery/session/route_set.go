@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -103,7 +104,7 @@ func (rs *routeSet) handleDone(r *route) {
 		rs.isStopping = true // the customer's next request needs the claim
 	}
 	switch {
-	case !rs.retriesRoutes() || len(rs.running) == 0:
+	case !rs.isSplit || len(rs.running) == 0:
 	case len(rs.finished()) >= maxUnreported:
 		rs.checkpoint()
 	case rs.nextCheckpoint == nil:
@@ -124,10 +125,6 @@ func (rs *routeSet) init() {
 		return
 	}
 	rs.stored, _ = s.deps.State.Split(s.queue)
-	if !rs.retriesRoutes() {
-		rs.initLegacy()
-		return
-	}
 	rs.canStopRoutes.Store(true)
 	hasSchedule := func(r spool.RouteState) bool { return r.LastAttempt != 0 }
 	if s.claimResult.Cause == spool.CauseNew && slices.ContainsFunc(rs.stored.Routes, hasSchedule) {
@@ -136,12 +133,9 @@ func (rs *routeSet) init() {
 	}
 }
 
-// retriesRoutes reports whether a route can have several attempts in the session.
-func (rs *routeSet) retriesRoutes() bool { return rs.isSplit && rs.s.schedulesRoutes() }
-
 // reload reads the schedules of the routes again.
 func (rs *routeSet) reload() {
-	if !rs.retriesRoutes() {
+	if !rs.isSplit {
 		return
 	}
 	stored, err := rs.s.deps.State.Split(rs.s.queue)
@@ -288,7 +282,7 @@ func (rs *routeSet) causeFor(r *route, state *spool.RouteState) spool.Cause {
 	awaitsRetry := state.Failing && state.Next != 0
 	switch {
 	case !rs.s.schedulesRoutes():
-		return rs.legacyCause(state)
+		return cmp.Or(rs.s.claimResult.Cause, spool.CauseNew)
 	case followsSession && !r.wasTried:
 	case r.key.isATRN():
 		return spool.CauseNone
@@ -353,7 +347,7 @@ func (rs *routeSet) prepare(r *route) bool {
 	hasOlderWork := state.IsDue(rs.checkedAt) || state.HasSkipped || state.Failures > 0 || state.LastAttempt == 0
 	hasOlderWork = hasOlderWork || state.Refusals.Rounds > 0 // new mail may show that a rejected address works
 	switch {
-	case !rs.retriesRoutes(), rs.scannedAt != 0 && !isLate: // no older mail has been skipped or requeued
+	case !rs.isSplit, rs.scannedAt != 0 && !isLate: // no older mail has been skipped or requeued
 		r.attempt.after = r.first - 1
 	case cause == spool.CauseNew && !hasOlderWork:
 		r.attempt.after = max(r.seen, r.first-1)

@@ -173,7 +173,7 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn) (f
 			r.Status, r.Reply = spool.Deferred, temporary(volumePrefix, r.Reply)
 			r.Deferral.History.NeedsEvidence = true
 		}
-		if !r.Reply.Temporary() || !sj.a.claimResult.SchedulesRoutes {
+		if !r.Reply.Temporary() {
 			continue
 		}
 		concernsMessage := topic == replyclass.OneMessage || topic == replyclass.Greylisting || topic == replyclass.SenderRateLimit

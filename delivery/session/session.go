@@ -195,7 +195,7 @@ func (s *Session) now() mail.Time { return max(s.deps.Now(), s.deps.AppliedTime(
 // scope of a failure. Otherwise each deferred message only has its retry time.
 func (s *Session) schedulesRoutes() bool {
 	isOnlyATRN := s.req.ATRN != nil && !s.routing.isSplit
-	return s.claimResult.SchedulesRoutes && s.queue.IsAccount() && !isOnlyATRN
+	return s.queue.IsAccount() && !isOnlyATRN
 }
 
 // readPage reads one page of messages whose IDs are greater than after.

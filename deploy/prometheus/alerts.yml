@@ -120,7 +120,7 @@ groups:
         for: 30m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} defers new mail because an upgrade is unfinished"
+          summary: "{{ $labels.instance }} defers all mail because an upgrade is unfinished"
           action: "Run 'bsmtpd status', which names the old members."
 
       - alert: BsmtpdAcceptSlow

@@ -57,7 +57,6 @@ const (
 	resultUnknownReporter = "unknown-reporter"
 	resultUnauthenticated = "unauthenticated"
 	resultNotComplaint    = "not-a-complaint"
-	resultUnsupported     = "unsupported"
 )
 
 // FeedbackLoop reads the complaints that mailbox providers send about customers' mail, and records them as evidence
@@ -72,7 +71,7 @@ type FeedbackLoop struct {
 func (c *Checker) NewFeedbackLoop(proposer command.Proposer) *FeedbackLoop {
 	return &FeedbackLoop{checker: c, proposer: proposer, results: c.deps.Metrics.CounterVecWithValues("relay_complaints_total",
 		"Messages to relay.complaints.address, by result. Only the result counted is evidence against a customer's server.", "result",
-		resultCounted, resultDuplicate, resultExpired, resultUntraced, resultUnknownReporter, resultUnauthenticated, resultNotComplaint, resultUnsupported)}
+		resultCounted, resultDuplicate, resultExpired, resultUntraced, resultUnknownReporter, resultUnauthenticated, resultNotComplaint)}
 }
 
 // IsComplaintAddress reports whether to is the address that is enrolled in feedback loops.
@@ -180,8 +179,6 @@ func (f *FeedbackLoop) record(ctx context.Context, id relay.FeedbackID, detail s
 		return resultDuplicate, nil
 	case mail.NotFound:
 		return resultExpired, nil
-	case mail.Conflict: // a member runs an older build
-		return resultUnsupported, nil
 	}
 	return resultCounted, err
 }

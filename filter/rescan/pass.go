@@ -94,7 +94,7 @@ func (w *walker) turn(ctx context.Context, p *pass) (turnOutcome, error) {
 	if err != nil || knowsNothing {
 		return isDone, err
 	}
-	if !p.update(current, w.deps.Cluster.Now()) || w.CheckAvailable() != nil {
+	if !p.update(current, w.deps.Cluster.Now()) {
 		return isDone, nil
 	}
 	switch state, err := w.stateOf(p.queue); {

@@ -17,9 +17,6 @@ const (
 	requestPollInterval = 50 * time.Millisecond
 )
 
-// CheckAvailable returns an error if nothing can be rescanned until an upgrade is finalized.
-func (r *Rescanner) CheckAvailable() error { return r.deps.Cluster.CheckRescan() }
-
 // Rescan checks one message for viruses and spam, whether or not there is news, and returns how its verdict changes. A dry
 // run changes nothing. by is recorded in the audit log. A message that is held for a virus stays held even if it is now
 // clean, because clamd may only have lost a database.

@@ -49,7 +49,6 @@ type Cluster interface {
 	Folders() folders.Reader
 	Directory() directory.Reader
 	Now() mail.Time
-	CheckRescan() error
 	RecordRescan(ctx context.Context, c spool.ChangeVerdict, by string, notice spool.Enqueue, body []byte) error
 }
 

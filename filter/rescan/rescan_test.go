@@ -32,7 +32,6 @@ type fixture struct {
 	signatures string
 	verdicts   map[mail.ID]spool.RescanVerdict
 	scanErr    error
-	upgradeErr error
 	spamScans  map[mail.ID]int
 	virusScans map[mail.ID]int
 	commands   int
@@ -70,11 +69,6 @@ func (fx *fixture) locked(f func()) {
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
 	f()
-}
-
-func (fx *fixture) CheckRescan() (err error) {
-	fx.locked(func() { err = fx.upgradeErr })
-	return err
 }
 
 func (fx *fixture) RecordRescan(_ context.Context, c spool.ChangeVerdict, _ string, _ spool.Enqueue, notice []byte) error {
@@ -407,18 +401,14 @@ func TestAFailedScanChangesNothingAndIsRepeated(t *testing.T) {
 	})
 }
 
-func TestOnlyTheLeaderOfAFinalizedClusterRescans(t *testing.T) {
+func TestOnlyTheLeaderRescans(t *testing.T) {
 	runFixture(t, func(fx *fixture) {
 		items := fx.enqueue("account/anna", 1, spool.FoundSpam)
 		fx.r.SetLeader(false)
 		fx.train("anna")
 		time.Sleep(2 * listInterval)
 		fx.wantScans("on a follower", fx.spamScans, items, 0)
-		fx.locked(func() { fx.upgradeErr = errors.New("the upgrade is not finalized") })
 		fx.r.SetLeader(true)
-		time.Sleep(2 * listInterval)
-		fx.wantScans("before the finalization", fx.spamScans, items, 0)
-		fx.locked(func() { fx.upgradeErr = nil })
 		time.Sleep(2 * listInterval)
 		fx.wantChanged("afterward", items, 1)
 	})

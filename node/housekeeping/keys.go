@@ -41,7 +41,7 @@ func (r KeyRotator) rotateIfDue(keys []keyring.Key, err error, purpose string, p
 	for i := range c.Secret {
 		c.Secret[i] = byte(rng.Uint32())
 	}
-	if err = put(c); mail.KindOf(err) == mail.Conflict { // another leader rotated first, or a member does not support this key yet
+	if err = put(c); mail.KindOf(err) == mail.Conflict { // another leader rotated first
 		return nil
 	}
 	return err

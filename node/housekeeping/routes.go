@@ -22,9 +22,8 @@ type RouteMarker struct {
 
 // Mark is a housekeeping task. A write that conflicts with another change is repeated in the next pass.
 func (m *RouteMarker) Mark(ctx context.Context) error {
-	cl := m.Cluster
-	if version, err := cl.CommonProtocol(); m.done || err != nil || version < directory.RouteSettersVersion {
-		return err
+	if m.done {
+		return nil
 	}
 	m.done = true
 	return errors.Join(m.markAs(ctx, directory.RouteByPartner), m.markAs(ctx, directory.RouteByCustomer))

@@ -133,7 +133,7 @@ func (l *Lease) acquire(ctx context.Context) (folders.LeaseResult, error) {
 			return result, nil
 		}
 		if svc.addCount(svc.leases, l.Login, -1); err != nil {
-			return result, conflictAsUnavailable(err)
+			return result, err
 		}
 		if remaining := acquireTimeout - time.Since(start); remaining <= 0 || host.Sleep(ctx, min(delay, remaining)) != nil {
 			svc.metrics.refused.WithLabelValues("in_use").Inc()
@@ -221,7 +221,7 @@ func (l *Lease) renew(ctx context.Context, releaseQueue bool) (folders.LeaseResu
 	c := folders.RenewLease{Login: l.Login, Session: l.sessionID, Idle: requestedAt.Sub(time.Unix(0, l.lastActive.Load())), ReleaseQueue: releaseQueue}
 	result, err := command.Propose(ctx, l.service.deps.Store, c)
 	if err != nil {
-		return result, conflictAsUnavailable(err)
+		return result, err
 	}
 	if !result.Granted {
 		return result, errLeaseLost()
@@ -275,7 +275,7 @@ func (l *Lease) Release(ctx context.Context, collected []folders.Copy) error {
 			removed, err = svc.deps.Store.ReleaseLease(ctx, c)
 		}
 		if svc.metrics.collected.Add(float64(removed)); err != nil || len(collected) == 0 {
-			return conflictAsUnavailable(err)
+			return err
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (s *Session) ensureIndexed(ctx context.Context) error {
 	for err == nil && !indexed {
 		indexed, err = deps.Store.IndexFolders(ctx, folders.Index{Login: s.Login, Limit: folders.MaxIndexBatch})
 	}
-	return conflictAsUnavailable(err)
+	return err
 }
 
 // Validate is like Session.Validate, but also requires the folder index to be current.

@@ -184,12 +184,3 @@ func ClientText(err error) (msg string, internal bool) {
 	}
 	return "temporary server error; try again in a minute", true
 }
-
-// conflictAsUnavailable converts mail.Conflict to mail.Unavailable. From an index or lease command, Conflict means
-// that a node is at an older protocol version.
-func conflictAsUnavailable(err error) error {
-	if mail.KindOf(err) == mail.Conflict {
-		return &mail.Error{Op: "open the mailbox", Kind: mail.Unavailable, Err: err}
-	}
-	return err
-}

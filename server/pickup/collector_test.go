@@ -31,7 +31,6 @@ import (
 
 // fixture is a Collector with an in-memory pickup directory and a fake queue that can fail.
 type fixture struct {
-	unfinalized   bool
 	t             *testing.T
 	db            *kv.Store
 	fs            *faultyFS
@@ -105,7 +104,7 @@ func (f *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.Re
 func (f *fixture) start(c Config) {
 	c.Dir = "/drop"
 	resolver := forward.New(forward.Config{}, forward.Deps{Hostname: "mx.provider.example", Relay: relay.Reader{R: f.db}, Directory: directory.Reader{R: f.db},
-		Now: func() mail.Time { return 1 }, Postmaster: func() mail.Address { return f.postmaster }, Protocol: f.protocol,
+		Now: func() mail.Time { return 1 }, Postmaster: func() mail.Address { return f.postmaster },
 		PostmasterAccount: func() (*directory.Account, error) { return &directory.Account{Login: "postmaster"}, f.postmasterErr }})
 	f.Collector = New(c, Deps{Host: host.Host{FS: f.fs}, Hostname: "mx.provider.example", Node: "n1", Queue: f, Relay: relay.Reader{R: f.db},
 		Outbound: fakeChecker{}, Resolver: resolver, IsForgedHeader: func(field []byte) bool { return bytes.HasPrefix(field, []byte("X-Ours:")) },
@@ -464,14 +463,6 @@ func TestSubdomainsDoNotCaptureMailForLocalUsers(t *testing.T) {
 	}
 }
 
-// protocol returns the cluster's protocol version.
-func (f *fixture) protocol() (int, error) {
-	if f.unfinalized {
-		return spool.SeparateCopiesVersion - 1, nil
-	}
-	return spool.SeparateCopiesVersion, nil
-}
-
 func TestTwoCustomersForwardsDoNotShareACopy(t *testing.T) {
 	c := Config{OutboundUsers: []string{"root"}}
 	f := newFixture(t, c)
@@ -487,29 +478,19 @@ func TestTwoCustomersForwardsDoNotShareACopy(t *testing.T) {
 	if err := errors.Join(err, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
-	f.unfinalized = true
 	f.drop("www", "From: eva@world.example\n\nhi", "info@jansen.example", "info@bakker.example")
 	f.scan(t.Context())
-	f.start(c) // root, who owns the file for the second recipient, would send to the target directly
-	f.scan(t.Context())
-	if len(f.stored) != 2 || f.remainingFiles() != "" {
+	if len(f.stored) != 1 || len(f.stored[0].Copies) != 2 || f.remainingFiles() != "" {
 		t.Fatalf("stored %+v, and %q are left", f.stored, f.remainingFiles())
 	}
 	for i, login := range []string{"jansen", "bakker"} {
-		m := f.stored[i]
-		if to := m.Enqueue.Targets[0].To; len(to) != 1 || string(to[0].Address) != login+"@else.example" || len(m.Copies) != 1 ||
-			string(m.Copies[0].Sender.Login) != login || m.Copies[0].PrependHeaders != "Delivered-To: info@"+login+".example\r\n" {
-			t.Errorf("for %s: %+v", login, m)
+		to, stored := f.stored[0].Enqueue.Targets[i].To, f.stored[0].Copies[i]
+		if len(to) != 1 || string(to[0].Address) != login+"@else.example" {
+			t.Errorf("the copy of %s goes to %+v", login, to)
 		}
-	}
-
-	f.unfinalized = false
-	f.drop("www", "From: eva@world.example\n\nhi", "info@jansen.example", "info@bakker.example")
-	f.scan(t.Context())
-	want := []spool.Copy{f.stored[0].Copies[0], f.stored[1].Copies[0]}
-	isSame := func(a, b spool.Copy) bool { return *a.Sender == *b.Sender && a.PrependHeaders == b.PrependHeaders }
-	if len(f.stored) != 3 || !slices.EqualFunc(f.stored[2].Copies, want, isSame) || f.remainingFiles() != "" {
-		t.Errorf("after the upgrade is finalized, stored %+v, and %q are left", f.stored[2:], f.remainingFiles())
+		if string(stored.Sender.Login) != login || stored.PrependHeaders != "Delivered-To: info@"+login+".example\r\n" {
+			t.Errorf("the copy of %s is %+v", login, stored)
+		}
 	}
 }
 

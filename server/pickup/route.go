@@ -25,8 +25,6 @@ type Resolver interface {
 	Resolve(to mail.Address) (recipient.Result, error)
 	// PrepareUnverified returns the copies for the remote targets of a forward, or removes them from res.
 	PrepareUnverified(res *recipient.Result, from mail.Address, bounceToSender bool, data policy.Message) (recipient.RemoteCopies, error)
-	// SeparatesCopies reports whether a message may have several copies in one outbound queue.
-	SeparatesCopies() bool
 }
 
 // routeRecipients sets the envelope sender and assigns each recipient to its queues, or to the rejected or deferred
@@ -83,14 +81,6 @@ func (s *submission) route(res recipient.Result, rcpt mail.Recipient, data []byt
 	if slices.ContainsFunc(deliveries, func(d recipient.Delivery) bool { return slices.Contains(s.full, d.Queue) }) {
 		return errOverQuota
 	}
-	separate := s.deps.Resolver.SeparatesCopies()
-	needsSecondCopy := func(d recipient.Delivery) bool {
-		hasCopy := slices.ContainsFunc(s.targets, func(t spool.Target) bool { return t.Queue == d.Queue })
-		return hasCopy && d.FindTarget(s.targets, s.copies, remote[d.To.Address].Copy, separate) < 0
-	}
-	if !separate && slices.ContainsFunc(deliveries, needsSecondCopy) {
-		return &rejection{"another customer's forward leads to the same domain; this recipient is sent separately", false}
-	}
 	for _, d := range deliveries {
 		c, isForwarded := remote[d.To.Address]
 		switch {
@@ -100,7 +90,7 @@ func (s *submission) route(res recipient.Result, rcpt mail.Recipient, data []byt
 		case !slices.Contains(s.outbound, d.To.Address):
 			s.outbound = append(s.outbound, d.To.Address)
 		}
-		s.targets, s.copies = d.AddWithCopy(s.targets, s.copies, c.Copy, separate)
+		s.targets, s.copies = d.AddWithCopy(s.targets, s.copies, c.Copy)
 	}
 	if res.Expansion != nil {
 		s.forwards = append(s.forwards, res.Record())

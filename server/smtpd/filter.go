@@ -89,8 +89,6 @@ type routedMessage struct {
 	copies     []spool.Copy // parallel to targets; empty if all copies are identical
 	arrival    history.Arrival
 	submission *relay.Submission // charge against the customer's sending limits; nil if there is no outbound mail
-
-	oneCopyPerQueue bool // as in transaction
 }
 
 // clientInfo describes the client and the envelope sender for the filter.
@@ -124,7 +122,7 @@ func (t *transaction) routeRecipients(outcomes []policy.Outcome) (routedMessage,
 	if rejected == len(outcomes) {
 		return routedMessage{}, t.refuse(outcomes, &outcomes[0])
 	}
-	routed := routedMessage{oneCopyPerQueue: t.oneCopyPerQueue}
+	var routed routedMessage
 	t.addSubmitted(&routed)
 	for i, o := range outcomes {
 		if routed.arrival.Fingerprint == nil && o.IsReportable() {
@@ -175,7 +173,7 @@ func copyFor(o policy.Outcome) (spool.Copy, history.Decision) {
 func (m *routedMessage) add(queue spool.QueueName, to mail.Recipient, c spool.Copy, decision history.Decision) {
 	verdict := decision.Verdict
 	decision.Verdict = min(verdict, history.Quarantine)
-	idx := recipient.Delivery{Queue: queue, To: to}.FindTarget(m.targets, m.copies, c, !m.oneCopyPerQueue)
+	idx := recipient.Delivery{Queue: queue, To: to}.FindTarget(m.targets, m.copies, c)
 	if idx < 0 {
 		m.targets = append(m.targets, spool.Target{Queue: queue, To: []mail.Recipient{to}})
 		m.copies = append(m.copies, c)

@@ -21,8 +21,6 @@ type Forwarder interface {
 
 	// DeliveredTo returns the addresses through which the message has already been forwarded.
 	DeliveredTo(msg policy.Message) []mail.Address
-	// SeparatesCopies reports whether a message may have several copies in one outbound queue.
-	SeparatesCopies() bool
 	// Sealer returns the ARC sealer for forwarded mail, or nil if there is no key.
 	Sealer(ctx context.Context) (*policy.Sealer, error)
 	// Sender returns the envelope sender for a forwarded message.
@@ -42,7 +40,6 @@ func (noopForwarder) Expand(mail.Address, directory.Destination) (*relay.Expansi
 }
 func (noopForwarder) ReverseSRS(mail.Address) (mail.Address, error)  { return "", nil }
 func (noopForwarder) DeliveredTo(policy.Message) []mail.Address      { return nil }
-func (noopForwarder) SeparatesCopies() bool                          { return true }
 func (noopForwarder) MayLackSender(mail.Address, mail.Login) bool    { return false }
 func (noopForwarder) Sealer(context.Context) (*policy.Sealer, error) { return nil, nil }
 func (noopForwarder) Sender(ownership.Origin) (relay.ForwardSender, error) {
@@ -68,39 +65,21 @@ type forwardPlan struct {
 	spoofed map[mail.Address]policy.Outcome // targets whose own spoofing check failed
 }
 
-// party returns the login that determines the envelope sender of the remote copies, or "" for the client's own.
-func (fwd *forwardPlan) party() mail.Login {
-	if fwd.isSubmitters || fwd.Returned {
-		return ""
-	}
-	return fwd.Holder().Login
+// isOutbound reports whether the recipient's mail goes to an outbound queue.
+func (fwd *forwardPlan) isOutbound() bool {
+	return slices.ContainsFunc(fwd.Deliveries(mail.Recipient{}), func(d recipient.Delivery) bool { return d.Queue.IsOutbound() })
 }
 
-// remoteQueues returns the outbound queues that the recipient's mail goes to.
-func (fwd *forwardPlan) remoteQueues() (queues []spool.QueueName) {
-	for _, d := range fwd.Deliveries(mail.Recipient{}) {
-		if d.Queue.IsOutbound() {
-			queues = append(queues, d.Queue)
-		}
-	}
-	return queues
-}
-
-// planForward records the targets of a recipient. It defers the recipient to a separate transaction if they need
-// conflicting envelope senders.
-func (t *transaction) planForward(to mail.Address, res recipient.Result) error {
+// planForward records the targets of a recipient.
+func (t *transaction) planForward(to mail.Address, res recipient.Result) {
 	fwd := &forwardPlan{Result: res}
 	if res.Expansion != nil {
 		fwd.isSubmitters = !res.Returned && res.Account.Login == t.senderAccount && res.Expansion.HasRemoteTarget()
-		if slices.ContainsFunc(fwd.remoteQueues(), func(q spool.QueueName) bool { return t.hasSenderConflict(q, fwd.party()) }) {
-			return needsSeparateTransaction()
-		}
 	}
 	if t.forwards == nil {
 		t.forwards = map[mail.Address]*forwardPlan{}
 	}
 	t.forwards[to] = fwd
-	return nil
 }
 
 // takeBudget counts the final recipients of a new recipient, and reports whether they fit.
@@ -130,21 +109,6 @@ func needsSeparateTransaction() *rejection {
 	return reject(reasonRecipients, 452, mail.Status{4, 5, 3}, "send to this recipient in a separate transaction")
 }
 
-// hasSenderConflict reports whether the outbound queue q can hold only one copy, and the transaction already uses it on
-// behalf of a party other than login. See forwardPlan.party.
-func (t *transaction) hasSenderConflict(q spool.QueueName, login mail.Login) bool {
-	if !t.oneCopyPerQueue {
-		return false
-	}
-	for i, to := range t.to {
-		fwd := t.forwards[to.Address]
-		if fwd == nil && login != "" && t.queues[i] == q || fwd != nil && fwd.party() != login && slices.Contains(fwd.remoteQueues(), q) {
-			return true
-		}
-	}
-	return false
-}
-
 // planSRSBounce routes a DSN for an SRS address back to the original sender, which res describes. For a non-null
 // sender it returns errSRSProbe.
 func (t *transaction) planSRSBounce(to mail.Address, res recipient.Result) (spool.QueueName, error) {
@@ -156,7 +120,8 @@ func (t *transaction) planSRSBounce(to mail.Address, res recipient.Result) (spoo
 	case res.Kind == directory.NoSuchMailbox:
 		return "", reject(reasonMailbox, 550, mail.Status{5, 1, 1}, fmt.Sprintf("<%s>: the originating mailbox no longer exists", to))
 	}
-	return res.Queue(), t.planForward(to, res)
+	t.planForward(to, res)
+	return res.Queue(), nil
 }
 
 // isFiltered reports whether recipient i is a customer's address, to which the inbound filter applies.
@@ -182,7 +147,7 @@ func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.M
 	var info *forwardInfo
 	for i := range s.tx.to {
 		fwd := s.tx.forwards[s.tx.to[i].Address]
-		if fwd == nil || fwd.Expansion == nil && len(fwd.remoteQueues()) == 0 || outcomes[i].Verdict != policy.Accept {
+		if fwd == nil || fwd.Expansion == nil && !fwd.isOutbound() || outcomes[i].Verdict != policy.Accept {
 			continue
 		}
 		var err error
@@ -225,7 +190,7 @@ func (h mxHandler) remoteCopies(t *transaction, fwd *forwardPlan, info *forwardI
 			SenderVerified: info.auth.SenderVerified, UnverifiedAuthors: info.unverified})
 	}
 	if fwd.Expansion != nil {
-		return fwd.RemoteCopies(spool.Copy{PrependHeaders: info.cancelIDs + info.auth.Seal, TLS: t.tls}, !t.oneCopyPerQueue, senderOf)
+		return fwd.RemoteCopies(spool.Copy{PrependHeaders: info.cancelIDs + info.auth.Seal, TLS: t.tls}, senderOf)
 	}
 	from, err := senderOf("")
 	if err != nil || from.NoSender {

@@ -150,10 +150,6 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 	delete(s.tx.forwards, to)
 	res, err := h.resolver(s).Resolve(to)
 	res, refusal := res.Admit()
-	isPlanned := res.Expansion != nil || res.Returned
-	if isPlanned && len(s.tx.forwards) == 0 {
-		s.tx.oneCopyPerQueue = !h.forwarder.SeparatesCopies()
-	}
 	d := res.Destination
 	switch {
 	case errors.As(err, new(*policy.Rejection)):
@@ -170,9 +166,7 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		return queue, directory.Destination{}, err
 	}
 	if res.Expansion != nil {
-		if err := s.tx.planForward(to, res); err != nil {
-			return res.Queue(), d, err
-		}
+		s.tx.planForward(to, res)
 		if s.tx.submitter == nil && res.Expansion.HasRemoteTarget() && !res.StaysInAccount() {
 			s.tx.forwards[to].mayLackSender = h.forwarder.MayLackSender(s.tx.env.From, res.Holder().Login)
 		}

@@ -187,9 +187,6 @@ func (h relayHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error)
 		}
 		return queue, err
 	}
-	if s.tx.hasSenderConflict(spool.OutboundQueue(to.Domain()), "") {
-		return "", needsSeparateTransaction()
-	}
 	if err := h.outbound.CheckRecipient(s.srv.checkCtx, h.envelope(s, s.tx.env.From), to); err != nil {
 		return "", asTemporary(err)
 	}

@@ -107,7 +107,6 @@ type transaction struct {
 	senderAccount   mail.Login                     // see senderAccount
 	tls             mail.TLS                       // set by the REQUIRETLS parameter
 	forwards        map[mail.Address]*forwardPlan  // forwarded recipients and SRS bounces
-	oneCopyPerQueue bool                           // Forwarder.SeparatesCopies was false at the first of forwards
 	submitted       *recipient.RemoteCopy          // the submitter's outbound copy; nil if there is none
 	budget          recipient.Budget               // counts the final recipients
 	srsProbe        mail.Address                   // the sole recipient of a message that will be rejected; see acceptSRSProbe

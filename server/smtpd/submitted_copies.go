@@ -31,9 +31,9 @@ func senderAccount(dir Directory, submitter mail.Login, from mail.Address) (mail
 // setSubmitted sets the submitter's outbound copy, which also replaces those of their own forwards.
 func (t *transaction) setSubmitted(submitted spool.Copy, suppressDSN bool) {
 	t.submitted = &recipient.RemoteCopy{Copy: submitted, Recipient: notifyUnless(suppressDSN)}
-	mayBeShared := t.oneCopyPerQueue && len(t.to) > 1 // Delivered-To could then reveal a Bcc recipient
 	for _, fwd := range t.forwards {
-		if !fwd.approved || fwd.party() != "" {
+		hasSubmittersSender := fwd.isSubmitters || fwd.Returned
+		if !fwd.approved || !hasSubmittersSender {
 			continue
 		}
 		if fwd.Expansion == nil { // an SRS bounce
@@ -45,9 +45,7 @@ func (t *transaction) setSubmitted(submitted spool.Copy, suppressDSN bool) {
 				continue
 			}
 			c := *t.submitted
-			if !mayBeShared {
-				c.Copy.PrependHeaders = target.DeliveredToHeaders() + submitted.PrependHeaders
-			}
+			c.Copy.PrependHeaders = target.DeliveredToHeaders() + submitted.PrependHeaders
 			fwd.remote[target.To] = c
 		}
 	}

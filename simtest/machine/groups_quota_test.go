@@ -46,7 +46,7 @@ func (sim *groupSimulation) checkBounces(m *groupMessage, refused []mail.Address
 func (m *groupMessage) omittedCopies() []mail.Recipient {
 	targets := m.Mail.Enqueue.Targets
 	i := slices.IndexFunc(targets, func(t spool.Target) bool { return t.Queue == spool.MailboxQueue(fullUser) })
-	if i < 0 || !m.finalized {
+	if i < 0 {
 		return nil
 	}
 	refusals := make([]spool.Refusal, len(targets))

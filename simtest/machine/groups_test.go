@@ -224,7 +224,6 @@ func (sim *groupSimulation) changeForward(c relay.PutForward) {
 // groupMessage is a message with the model's predictions.
 type groupMessage struct {
 	intake.Message
-	finalized   bool
 	quarantined bool                               // most RCPT addresses are, for the users, who then release it
 	to          map[spool.QueueName][]mail.Address // the final recipients
 	rcpts       map[spool.QueueName][]mail.Address // the RCPT addresses that lead to them
@@ -233,8 +232,11 @@ type groupMessage struct {
 
 // send sends one message to some groups and users, and checks the outcome.
 func (sim *groupSimulation) send() {
-	m := &groupMessage{finalized: sim.isFinalized(), to: map[spool.QueueName][]mail.Address{}, rcpts: map[spool.QueueName][]mail.Address{}}
-	m.quarantined = sim.model.users[fullUser] != userActive && m.finalized && sim.rng.IntN(3) == 0
+	if !sim.isFinalized() { // this build sends no mail at the older protocol version
+		return
+	}
+	m := &groupMessage{to: map[spool.QueueName][]mail.Address{}, rcpts: map[spool.QueueName][]mail.Address{}}
+	m.quarantined = sim.model.users[fullUser] != userActive && sim.rng.IntN(3) == 0
 	for range 1 + sim.rng.IntN(4) {
 		rcpt := pick(sim.rng, sim.userAddress(), atSchool(pick(sim.rng, groupNames...)))
 		if sim.model.users[strings.TrimPrefix(rcpt.Local(), aliasPrefix)] != userRemoved { // a catch-all takes such direct mail
@@ -246,7 +248,7 @@ func (sim *groupSimulation) send() {
 	}
 	body := []byte("Subject: meeting\r\n\r\n")
 	m.Mail.Enqueue.Envelope.From = "sender@world.example"
-	m.Mail.Authenticated = m.finalized && sim.rng.IntN(4) == 0
+	m.Mail.Authenticated = sim.rng.IntN(4) == 0
 	m.Mail.Enqueue.Size = int64(len(body))
 	id := mustResult[spool.EnqueueResult](sim.submit(m.Message, body)).ID
 	bounced := m.to[spool.MailboxQueue(fullUser)]
@@ -287,17 +289,13 @@ func (sim *groupSimulation) addRecipient(m *groupMessage, rcpt mail.Address) {
 			d.Queue = spool.QuarantineQueue(d.Queue.Login())
 			c.QuarantineLimit = 1 << 20
 		}
-		m.Mail.Enqueue.Targets, m.Mail.Copies = d.AddWithCopy(m.Mail.Enqueue.Targets, m.Mail.Copies, c, m.finalized)
+		m.Mail.Enqueue.Targets, m.Mail.Copies = d.AddWithCopy(m.Mail.Enqueue.Targets, m.Mail.Copies, c)
 	}
 	if res.Expansion == nil {
 		return
 	}
 	record := res.Record()
-	if m.finalized {
-		m.skipped = append(m.skipped, skipped...)
-	} else {
-		record.Skipped = nil
-	}
+	m.skipped = append(m.skipped, skipped...)
 	m.History.Forwards = append(m.History.Forwards, record)
 }
 
@@ -329,7 +327,7 @@ func (sim *groupSimulation) checkCopies(m *groupMessage, id mail.ID) {
 		delete(m.to, q.Name)
 		isUser := slices.Contains(userNames, string(q.Name.Login()))
 		switch {
-		case !isUser || !m.finalized || len(want) == 0:
+		case !isUser || len(want) == 0:
 			expectAddresses(string(q.Name), got, want)
 			if stored.OriginalTo != "" {
 				fail(0, "the message in %s has the original recipient %s", q.Name, stored.OriginalTo)

@@ -40,8 +40,7 @@ type Deps struct {
 	Directory directory.Reader
 	Relay     relay.Reader
 
-	// Ready reports whether all nodes support the port 25 commands. Propose proposes one.
-	Ready   func() bool
+	// Propose proposes a port 25 command.
 	Propose func(context.Context, port25.Command) (port25.Result, error)
 	// SendNotice queues a pending notice and marks it as sent. It returns mail.NotFound if the notice was already
 	// sent.
@@ -145,7 +144,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	e.jobs.wg.Go(func() { e.watchListings(ctx) })
 	for {
 		interval := idleScanInterval
-		if !e.isLeader.Load() || !e.deps.Ready() {
+		if !e.isLeader.Load() {
 			e.stats.Store(&scanStats{})
 		} else if e.scan(ctx) {
 			interval = activeScanInterval

@@ -39,7 +39,6 @@ type fixture struct {
 
 	mu             sync.Mutex // guards the fields below and writes to store
 	dialed         []string
-	hasOldNode     bool // a node does not support the port 25 commands
 	replyNoSession bool // the access server replies that the session does not exist
 	isListed       bool // the open relay list has 192.0.2.10
 }
@@ -141,7 +140,6 @@ func withFixture(t *testing.T, c Config, test func(*fixture)) {
 		}))
 		f.enforcer = New(c, Deps{Host: host.Host{Net: f, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}, Self: &smtpclient.Identity{Hostname: "mx.provider.example"},
 			Reader: port25.Reader{R: store}, Directory: directory.Reader{R: store}, Relay: relay.Reader{R: store}, Propose: f.propose,
-			Ready: func() bool { f.mu.Lock(); defer f.mu.Unlock(); return !f.hasOldNode },
 			SendNotice: func(ctx context.Context, rec *port25.Record, notice port25.Notice) error {
 				_, err := f.propose(ctx, port25.MarkNotified{Login: rec.Login, Number: notice.Number})
 				return err
@@ -171,14 +169,7 @@ func TestOnlyRegisteredServersInOurNetworksAreTestedAndThenRest(t *testing.T) {
 		f.must(f.propose(t.Context(), port25.RequestTest{Login: "jansen", Address: netip.MustParseAddr("198.51.100.10")}))
 		f.wantDialsAfter(time.Hour) // no test domain is configured
 		c.Test.Domain = "test.example"
-		f.mu.Lock()
-		f.hasOldNode = true
-		f.mu.Unlock()
 		f.enforcer.SetConfig(c)
-		f.wantDialsAfter(time.Hour)
-		f.mu.Lock()
-		f.hasOldNode = false
-		f.mu.Unlock()
 		f.wantDialsAfter(2*day-time.Hour, "tcp 192.0.2.10:25")
 		f.wantDialsAfter(2*time.Hour, "tcp 192.0.2.10:25")
 		f.enforcer.SetLeader(false)

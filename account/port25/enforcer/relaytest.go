@@ -184,7 +184,7 @@ func (e *Enforcer) MatchTestAddress(to mail.Address) (recipient, sender bool) {
 // must defer the message, so that it is retried.
 func (e *Enforcer) HandleTestMessage(ctx context.Context, to mail.Address) error {
 	cmd, ok := relaytest.ParseRecipient(to.Local())
-	if !ok || !e.deps.Ready() {
+	if !ok {
 		return nil
 	}
 	result, err := e.deps.Propose(ctx, cmd)

@@ -47,6 +47,9 @@ func (t Target) Importer(ctx context.Context) datadir.BodyImporter {
 	}
 }
 
+// objectStoreProtocol is the protocol version that introduced object storage.
+const objectStoreProtocol = 21
+
 // importAll stores the chunks in t, and enables the store in db. The state must have all other records. Chunks that are
 // lost or belong to staged bodies stay local. After an error, it tries to leave the location empty.
 func (t Target) importAll(ctx context.Context, db *kv.Store, cluster string, now mail.Time, chunks datadir.ChunkSource) error {
@@ -54,7 +57,7 @@ func (t Target) importAll(ctx context.Context, db *kv.Store, cluster string, now
 	if err != nil {
 		return err
 	}
-	if machine.CheckProposal(body.BeginPack{}, protocol, "") != nil { // an older build must refuse the new state
+	if protocol < objectStoreProtocol { // an older build must refuse the new state
 		return mail.Fail(mail.Conflict, "this backup is from a release without object storage; restore it to the disk, and then enable the store")
 	}
 	quarantined, err := findQuarantined(db)

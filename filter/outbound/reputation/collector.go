@@ -26,16 +26,10 @@ const (
 	proposeTimeout = 20 * time.Second // per command
 )
 
-// Proposer commits the Collector's commands. It is implemented by cluster.Node.
-type Proposer interface {
-	command.Proposer
-	CommonProtocol() (int, error)
-}
-
 // Collector batches this node's abuse evidence and rejections into RecordAbuse commands, and its delivery failures
 // into RecordFailures commands.
 type Collector struct {
-	proposer Proposer
+	proposer command.Proposer
 	log      *slog.Logger
 	wake     chan struct{} // capacity 1; signaled when there is something to flush
 
@@ -55,7 +49,7 @@ type rejectionKey struct {
 }
 
 // NewCollector returns a Collector. It accepts reports even before Run is called.
-func NewCollector(proposer Proposer, log *slog.Logger, r *metric.Registry) *Collector {
+func NewCollector(proposer command.Proposer, log *slog.Logger, r *metric.Registry) *Collector {
 	return &Collector{proposer: proposer, log: log, wake: make(chan struct{}, 1), observations: map[relay.Evidence]int{}, rejections: map[rejectionKey]*relay.RejectionCount{},
 		evidence: r.CounterVec("relay_abuse_signals_total", "Abuse signals for customer servers, by type: virus, spam, called-spam (rejected as spam by a remote server), "+
 			"strangers (unknown recipients) or block-list.", "offence"),
@@ -157,9 +151,6 @@ func (c *Collector) flush(ctx context.Context) {
 	for more := true; more; {
 		var cmd relay.RecordAbuse
 		cmd, more = c.nextBatch()
-		if common, err := c.proposer.CommonProtocol(); err != nil || common < relay.RejectionCauseVersion {
-			relay.ClearCauses(cmd.Rejections)
-		}
 		if n := len(cmd.Observations) + len(cmd.Rejections); n == 0 || !c.propose(ctx, cmd, n) {
 			return
 		}
@@ -184,8 +175,7 @@ func (c *Collector) propose(ctx context.Context, cmd command.WithResult[[]relay.
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 	changes, err := command.Propose(ctx, c.proposer, cmd)
-	unsupported := mail.KindOf(err) == mail.Conflict // a member runs an older build
-	if err != nil && !unsupported && !errors.Is(err, mail.ErrEnding) {
+	if err != nil && !errors.Is(err, mail.ErrEnding) {
 		c.log.Warn("abuse signals for customer servers may not have been recorded", "observations", n, "error", err)
 	}
 	for _, ch := range changes {

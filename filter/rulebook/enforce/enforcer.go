@@ -28,7 +28,6 @@ type Cluster interface {
 	History() history.Reader
 	Spool() spool.Reader
 	Now() mail.Time
-	CommonProtocol() (int, error)
 }
 
 // Deps are the dependencies of an Enforcer.

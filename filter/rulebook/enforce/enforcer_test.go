@@ -26,20 +26,15 @@ const noon = mail.Time(1_800_000_000_000_000)
 // fakeNode is a Cluster that provides only rules and accounts.
 type fakeNode struct {
 	Cluster
-	tx         kv.Tx
-	version    uint64
-	reads      int
-	versionLag int // how far the common protocol version is below rulebook.MinProtocolVersion
+	tx      kv.Tx
+	version uint64
+	reads   int
 }
 
 func (n *fakeNode) Rulebook() rulebook.Reader   { n.reads++; return rulebook.Reader{R: n.tx} }
 func (n *fakeNode) Directory() directory.Reader { return directory.Reader{R: n.tx} }
 func (n *fakeNode) RulesVersion() uint64        { return n.version }
 func (n *fakeNode) Now() mail.Time              { return noon }
-
-func (n *fakeNode) CommonProtocol() (int, error) {
-	return rulebook.MinProtocolVersion - n.versionLag, nil
-}
 
 func newEnforcer(t *testing.T, specs ...rulebook.Spec) (*Enforcer, *fakeNode) {
 	store, err := kv.Open("rows", kv.Options{FS: vfs.NewMem()})
@@ -78,9 +73,8 @@ func TestStaleNodeNeverRejectsPermanently(t *testing.T) {
 	}{
 		{func(context.Context) error { return nil }, 550},
 		{func(context.Context) error { return errors.New("no leader") }, 451},
-		{func(context.Context) error { n.versionLag = 1; return nil }, 451},
 		{func(context.Context) error { // another node has removed the rule
-			n.version, n.versionLag = n.version+1, 0
+			n.version++
 			_, err := rulebook.Remove{ID: 1}.Apply(n.tx, noon)
 			return err
 		}, 0},

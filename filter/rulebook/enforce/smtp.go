@@ -91,7 +91,7 @@ func (e *Enforcer) checkRejectRules(ctx context.Context, rs *rulebook.RuleSet, m
 	if r != nil && r.Spec.Permanent && e.ReadBarrier != nil {
 		ctx, cancel := context.WithTimeout(ctx, barrierTimeout)
 		defer cancel()
-		if e.ReadBarrier(ctx) != nil || !e.canChangeRules() {
+		if e.ReadBarrier(ctx) != nil {
 			temporary := r.Rule
 			temporary.Spec.Permanent, temporary.Spec.Reply = false, ""
 			return e.reject(&temporary, replyPrefix)
@@ -105,13 +105,6 @@ func (e *Enforcer) checkRejectRules(ctx context.Context, rs *rulebook.RuleSet, m
 		return nil
 	}
 	return e.reject(&r.Rule, replyPrefix)
-}
-
-// canChangeRules reports whether the cluster's protocol version allows removing rules. A rule that cannot be
-// removed must not bounce mail.
-func (e *Enforcer) canChangeRules() bool {
-	version, err := e.Cluster.CommonProtocol()
-	return err == nil && version >= rulebook.MinProtocolVersion
 }
 
 // reject counts and returns a rejection by r. Customers can read the history, so the rejection names the rule but
