@@ -3,7 +3,8 @@
 # describes the tiers. Call it through make, which sets the build configuration.
 #
 # The last lines list what was skipped and what failed, then "N passed, N failed, N skipped".
-# TEST_FLAGS adds flags for go test. If CI is set, no result comes from the test cache.
+# TEST_FLAGS adds flags for go test. If CI is set, no result comes from the test cache. If BEFORE_INTEGRATION is set,
+# the unit tier omits the tests that the integration tier repeats.
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 tier=${1:-} stage=${2:-}
@@ -83,28 +84,31 @@ race_test() {
 	fi
 }
 
-# matching REGEXP PACKAGE... prints the packages whose code or tests contain a match.
-matching() {
-	local regexp=$1 package
-	shift
-	for package; do
-		if grep -qE "$regexp" "$package"/*.go; then echo "$package"; fi
-	done
-}
+# contains REGEXP PACKAGE reports whether the code or the tests of a package contain a match.
+contains() { grep -qE "$1" "$2"/*.go; }
 
 # except REGEXP PACKAGE... prints the packages whose names do not match.
 except() { printf '%s\n' "${@:2}" | grep -vE "$1"; }
 
 # list_tests PACKAGE... prints a line for each test: its package, its name, and the functions of package tier that
-# it calls unconditionally, as in "./cluster TestSalvage Integration NoRace".
+# it calls unconditionally, as in "./cluster TestSalvage Integration NoRace". The word Reduced marks a test that checks
+# less under the race detector, because it or one of its helpers uses tier.Race or package test/measure.
 list_tests() {
 	local package
 	for package; do
-		awk -F '[ .(]' -v package="$package" '
-			test && /^\t[a-z]*tier[.]/ { test = test " " $2 }
-			test && /^func / { print test; test = "" }
-			/^func (Test|Fuzz|Example)/ && $2 != "TestMain" { test = package " " $2 }
-			END { if (test) print test }' "$package"/*_test.go
+		awk -F '[][ .(]' -v package="$package" '
+			/^func / { name = $2; calls[name] = "" }
+			/^func (Test|Fuzz|Example)/ && name != "TestMain" { tests[++count] = name }
+			/^\t[a-z]*tier[.]/ { calls[name] = calls[name] " " $2 }
+			/tier[.]Race|[^[:alnum:]]measure[.][A-Z]/ { reduced[name] }
+			{ body[name] = body[name] " " $0 }
+			END {
+				for (i = 1; i <= count; i++) {
+					mark = tests[i] in reduced ? " Reduced" : ""
+					for (helper in reduced) if (helper != "" && index(body[tests[i]], helper "(")) mark = " Reduced"
+					print package, tests[i] calls[tests[i]] mark
+				}
+			}' "$package"/*_test.go
 	done
 }
 
@@ -134,13 +138,46 @@ prepare() (
 	return 1
 )
 
-# tests_without_race PACKAGE... runs the integration tests that race_test skips, and no others.
+# tests_without_race runs the tests on its input that the race detector skips or reduces, and no others.
 tests_without_race() {
 	local tests names
-	tests=$(list_tests "$@" | grep -w Integration | grep -wE "$skips_race") || return 0
+	tests=$(grep -wE "$skips_race|Reduced") || return 0
 	names=$(cut -d ' ' -f 2 <<<"$tests" | paste -sd '|' -)
 	# shellcheck disable=SC2046 # package names have no spaces
 	GOGC=$gc TEST_FLAGS="-run ^($names)\$ ${TEST_FLAGS:-}" go_test $(packages_of <<<"$tests")
+}
+
+# divide_packages sets three lists that do not overlap. The integration tier runs the packages in concurrent with the race
+# detector, and those in tiered without it. It omits those in unit_only, whose tests do not depend on the tier.
+divide_packages() {
+	# The race detector can find nothing in a package without a sign of concurrency or unsafe memory access.
+	local signs='^\s*go \S|\bchan\b|AfterFunc|"(sync.*|.*/x/sync/.*|testing/synctest|net/http/httptest|unsafe)"$'
+	local package
+	concurrent=() tiered=() unit_only=()
+	for package in "${all[@]}"; do
+		if [[ " ${raced[*]} " == *" $package "* ]] && contains "$signs" "$package"; then
+			concurrent+=("$package")
+		elif [[ $package == ./test/* ]] || contains 'tier\.(Integration|Pick|Seeds)' "$package"; then
+			tiered+=("$package")
+		else
+			unit_only+=("$package")
+		fi
+	done
+}
+
+# unit_tests runs the unit tier, or only those of its tests that the integration tier does not run.
+unit_tests() {
+	prepare || return
+	section "package tests"
+	if [ -z "${BEFORE_INTEGRATION:-}" ]; then
+		GOGC=$gc go_test "${all[@]}"
+		return
+	fi
+	divide_packages
+	GOGC=$gc go_test "${unit_only[@]}"
+	section "package tests without the race detector"
+	# shellcheck disable=SC2046 # package names have no spaces
+	list_tests $(except '^./simtest$' "${concurrent[@]}") | grep -vwE 'Integration|Long' | tests_without_race
 }
 
 # idle_work PACKAGE... does the work that needs only CPU time, at the lowest priority: the simulations,
@@ -148,29 +185,26 @@ tests_without_race() {
 idle_work() {
 	local niceness=19
 	section simulations
-	go_test -timeout=1h ./simtest/... # includes the wait for all other tests, which have priority
+	# The timeout includes the wait for all other tests, which have priority.
+	list_tests ./simtest | TEST_FLAGS="-timeout=1h ${TEST_FLAGS:-}" gc=100 tests_without_race
+	go_test -timeout=1h ./simtest/machine
 	# race_test reports any error.
 	CGO_ENABLED=1 run_go list -export -test -race "$@" &>/dev/null
 	step lint nice -n $niceness test/scripts/lint.sh
 }
 
 integration_tests() {
-	# The race detector can find nothing in a package without a sign of concurrency or unsafe memory
-	# access. The unit tier has run its tests, except for those that depend on the tier.
-	local signs='^\s*go \S|\bchan\b|AfterFunc|"(sync.*|.*/x/sync/.*|testing/synctest|net/http/httptest|unsafe)"$'
-	local concurrent with_race tiered
-	read -rd '' -a concurrent < <(matching "$signs" "${raced[@]}")
+	local with_race
+	divide_packages
 	read -rd '' -a with_race < <(list_tests "${concurrent[@]}" | grep -vwE "Long|$skips_race" | packages_of)
-	read -rd '' -a tiered < <(matching 'tier\.(Integration|Pick|Seeds)' "${packages[@]}" |
-		grep -vxF -f <(printf '%s\n' "${concurrent[@]}") | grep -v '^./simtest')
 	# Many tests mostly wait. A pipeline runs both sides at once, and Ctrl-C reaches both.
+	# shellcheck disable=SC2046 # package names have no spaces
 	idle_work "${with_race[@]}" &>"$work/idle" | {
 		prepare || exit
 		section "system tests"
-		go_test "${system[@]}" "${tiered[@]}"
+		go_test $(except '^./simtest/machine$' "${tiered[@]}")
 		section "package tests without the race detector"
-		# shellcheck disable=SC2046 # package names have no spaces
-		tests_without_race $(except '^./(simtest|test/)' "${concurrent[@]}")
+		list_tests $(except '^./simtest$' "${concurrent[@]}") | grep -w Integration | tests_without_race
 		section "package tests with the race detector"
 		race_test "${with_race[@]}"
 	}
@@ -222,7 +256,7 @@ read -rd '' -a system < <(printf '%s\n' "${all[@]}" | grep '^./test/')
 raced=("${packages[@]}" ./test/harness ./test/radius)
 
 case $tier in
-unit) prepare && section "package tests" && GOGC=$gc go_test "${all[@]}" ;;
+unit) unit_tests ;;
 integration) integration_tests ;;
 long) long_stage ;;
 esac | "$work/summary" read "$work/tests"
