@@ -7,7 +7,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"bsmtpd/account/events"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -15,7 +14,7 @@ import (
 )
 
 // An older member would stop at a command with a cause.
-func TestCommandsCarryCausesOnlyIfAllMembersSupportThem(t *testing.T) {
+func TestCommandsCarryCausesInTheRollbackWindow(t *testing.T) {
 	t.Parallel()
 	fx := &fixture{t: t, disk: diskOfPreviousRelease(t)}
 	fx.start(false)
@@ -53,20 +52,5 @@ func TestCommandsCarryCausesOnlyIfAllMembersSupportThem(t *testing.T) {
 	}
 	if logged, stored := record(); logged != 2 || stored != 2 {
 		t.Errorf("%d causes in the log, %d in the history", logged, stored)
-	}
-	addMemberRecord(t, fx.node, history.CauseVersion-1)
-	if logged, stored := record(); logged != 2 || stored != 2 {
-		t.Errorf("beside an older member: %d causes in the log, %d in the history", logged, stored)
-	}
-}
-
-func TestWebhookAttemptsAreRecordedBesideAnOlderMember(t *testing.T) {
-	t.Parallel()
-	fx := &fixture{t: t, disk: diskOfPreviousRelease(t)}
-	fx.start(false)
-	addMemberRecord(t, fx.node, events.CauseVersion-1)
-	c := events.RecordManualAttempt{Hook: events.HookID{Login: "jansen", Number: 1}, Attempt: events.Attempt{Cause: events.CauseTimeout}}
-	if _, err := fx.node.ChangeEvents(t.Context(), c); mail.KindOf(err) != mail.NotFound { // it was applied, and found no webhook
-		t.Errorf("got %v", err)
 	}
 }

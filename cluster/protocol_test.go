@@ -1,16 +1,18 @@
 package cluster
 
 import (
+	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/members/pki"
-	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -77,48 +79,67 @@ func TestMailFlowsWhileAMemberRunsThePreviousRelease(t *testing.T) {
 	})
 }
 
-func TestAnOlderMemberDefersNewMailButNotDelivery(t *testing.T) {
+// The member n9 runs the previous release, which has not finalized its own upgrade.
+func TestANodeChangesNothingBelowThePreviousProtocol(t *testing.T) {
+	const old = machine.PreviousProtocol - 1
 	simulate(t, func(t *testing.T) {
 		tc := newTestCluster(t, 1, nil)
 		l, ctx := tc.leader(), t.Context()
 		tc.waitInitialized(l)
-		for _, protocol := range []int{1, 13, machine.PreviousProtocol - 1} {
-			addMemberRecord(t, l.Node, machine.ProtocolVersion)
-			queued, err := storeOutbound(t, l.Node, intake.Client, 100)
-			if err != nil {
-				t.Fatal(err)
-			}
-			addMemberRecord(t, l.Node, protocol)
+		if _, err := storeOutbound(t, l.Node, intake.Client, 100); err != nil {
+			t.Fatal(err)
+		}
+		addMemberRecord(t, l.Node, machine.PreviousProtocol)
+		lowerProtocol(t, l.Node, old)
+		tc.kill(l)
+		n := tc.boot(l).Node
+		if err := n.WaitReady(ctx); err != nil {
+			t.Fatal(err)
+		}
 
-			for _, source := range []intake.Source{intake.Client, intake.Notice, intake.Report, intake.Rerouted, intake.Recovered} {
-				for _, size := range []int{100, spool.ChunkBytes + 1} {
-					if _, err := storeOutbound(t, l.Node, source, size); mail.KindOf(err) != mail.Unavailable {
-						t.Errorf("version %d, source %d, %d bytes: %v", protocol, source, size, err)
-					}
-				}
-			}
-			if got, want := strings.Join(l.Warnings().Texts(), "\n"), fmt.Sprintf("n9 (version %d); upgrade and restart", protocol); !strings.Contains(got, want) {
-				t.Errorf("the warnings lack %q: %s", want, got)
-			}
-
-			claim, err := l.Claim(ctx, spool.Claim{Queue: "out/x.example", Node: l.name, TTL: time.Minute, Cause: spool.CauseOperator})
-			if err != nil || claim.Denial != spool.Granted {
-				t.Fatalf("version %d: %+v, %v", protocol, claim, err)
-			}
-			sent := []spool.Result{{ID: queued.ID, To: []spool.RecipientResult{{Address: "a@x.example", Status: spool.Sent}}}}
-			if _, err := l.Finish(ctx, spool.Finish{Queue: "out/x.example", Session: claim.Session, Results: sent, PrevAttempt: 1}); err != nil {
-				t.Fatalf("version %d: %v", protocol, err)
-			}
-			if q, _, err := l.Spool().Queue("out/x.example"); err != nil || q.Messages != 0 {
-				t.Errorf("version %d: %d messages are queued: %v", protocol, q.Messages, err)
+		settings := machine.DefaultSettings()
+		settings.Limits.Quota++
+		if err := n.PutSettings(ctx, settings); err != nil || n.Settings() == settings {
+			t.Errorf("the settings have not been withheld: %v", err)
+		}
+		_, storeErr := storeOutbound(t, n, intake.Client, 100)
+		_, claimErr := n.Claim(ctx, spool.Claim{Queue: "out/x.example", Node: l.name, TTL: time.Minute, Cause: spool.CauseOperator})
+		_, finalizeErr := n.Finalize(ctx, "op")
+		for i, err := range []error{storeErr, claimErr, finalizeErr} {
+			if mail.KindOf(err) != mail.Unavailable {
+				t.Errorf("change %d: %v", i, err)
 			}
 		}
-		addMemberRecord(t, l.Node, 12)
-		_, err := command.Propose(ctx, l, rulebook.Add{Spec: rulebook.Spec{Action: rulebook.Hold}, By: "op", Reason: "spam"})
-		if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
+		if got := strings.Join(n.Warnings().Texts(), "\n"); !strings.Contains(got, "n9 (version 25); upgrade and restart") {
+			t.Errorf("the warnings do not name the member: %s", got)
+		}
+		waitCtx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		if n.AwaitUpgrade(waitCtx) == nil {
+			t.Error("AwaitUpgrade has not waited")
+		}
+		if err := errors.Join(n.Barrier(ctx), checkProtocol(n, old)); err != nil {
 			t.Error(err)
 		}
+
+		if _, err := command.Propose(ctx, n, membership.RemoveMember{Node: "n9", By: "op"}); err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(n.AwaitUpgrade(ctx), checkProtocol(n, machine.ProtocolVersion)); err != nil || n.Settings() != settings {
+			t.Errorf("after the removal, the settings are %+v: %v", n.Settings(), err)
+		}
 	})
+}
+
+// lowerProtocol makes the data directory of n that of an older release, from its next start.
+func lowerProtocol(t *testing.T, n *Node, protocol int) {
+	t.Helper()
+	err := n.writeLocal(func(tx kv.Tx) error {
+		return tx.Set([]byte("0/protocol"), binary.BigEndian.AppendUint64(nil, uint64(protocol)))
+	})
+	if err = errors.Join(err, n.db.Flush(), n.updateIdentity(func(id *datadir.Identity) { id.Protocol = protocol })); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // The record of a sole member has the version of the build that ran before. The node must update it before it is ready,

@@ -3,13 +3,11 @@ package spool
 import (
 	"errors"
 	"hash/fnv"
-	"slices"
 	"strings"
 	"time"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/mail/fault"
 )
 
 // The spool records which recipients a customer's server has accepted, so that delivery can tell a
@@ -106,39 +104,4 @@ func (txn *Txn) deleteAccepted(q QueueName) error {
 		return nil
 	}
 	return kv.DeletePrefix(txn.Tx, acceptedKeyPrefix(q))
-}
-
-// resultsVersion returns the protocol version that a command with these values requires.
-func resultsVersion(results []Result, prevAttempt mail.Time) int {
-	version := prevAttemptVersion(prevAttempt)
-	for i := range results {
-		for _, r := range results[i].To {
-			switch {
-			case r.Deferral.SilentSince != 0:
-				return FollowMXVersion
-			case r.Deferral.History != RetryHistory{}:
-				version = max(version, BoundsVersion)
-			case r.Fault != fault.None:
-				version = max(version, FaultVersion)
-			case results[i].IsExtra, r.Deferral != Deferral{}:
-				version = max(version, routeScheduleProtocol)
-			case r.StartsGrace:
-				version = max(version, acceptedProtocol)
-			}
-		}
-	}
-	return version
-}
-
-// WithoutGrace returns a copy of results without StartsGrace, for a cluster that has a node at an older protocol
-// version.
-func WithoutGrace(results []Result) []Result {
-	results = slices.Clone(results)
-	for i := range results {
-		results[i].To = slices.Clone(results[i].To)
-		for j := range results[i].To {
-			results[i].To[j].StartsGrace = false
-		}
-	}
-	return results
 }

@@ -79,11 +79,3 @@ func TestTheStartOfAGracePeriodIsStored(t *testing.T) {
 		t.Error("a removed and requeued message keeps its grace period")
 	}
 }
-
-func TestResultsForOlderMembersStartNoGracePeriod(t *testing.T) {
-	results := []Result{{To: []RecipientResult{{Status: Deferred, StartsGrace: true}}}}
-	older := Finish{Results: WithoutGrace(results), PrevAttempt: 1}
-	if got := (Settle{Results: results}).MinProtocol(); got != 14 || older.MinProtocol() != 10 {
-		t.Errorf("protocol versions %d and %d, want 14 and 10", got, older.MinProtocol())
-	}
-}

@@ -77,9 +77,6 @@ type HoldQueue struct {
 	RecordEnd bool `cbor:"6,keyasint,omitempty"`
 }
 
-// MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c HoldQueue) MinProtocol() int { return recordEndVersion(c.RecordEnd) }
-
 // Suspend is the command that stops delivery for all queues or for one queue. Mail is still accepted and stored. If
 // Resume is set, it lifts the suspension instead.
 type Suspend struct {
@@ -90,16 +87,6 @@ type Suspend struct {
 	Until  mail.Time       `cbor:"5,keyasint,omitempty"`
 
 	RecordEnd bool `cbor:"6,keyasint,omitempty"` // record when the previous suspension ended, for ExpireWithGrace
-}
-
-// MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c Suspend) MinProtocol() int { return recordEndVersion(c.RecordEnd) }
-
-func recordEndVersion(recordEnd bool) int {
-	if recordEnd {
-		return 8
-	}
-	return 1
 }
 
 // SuspensionScope is what a suspension covers: "all", or a queue's name.
@@ -196,14 +183,6 @@ type DiscardDSN struct {
 
 	// Reported means that another DSN has included the recipients, so that forwarded copies are not returned.
 	Reported bool `cbor:"3,keyasint,omitempty"`
-}
-
-// MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c DiscardDSN) MinProtocol() int {
-	if c.Reported {
-		return ForwardingVersion
-	}
-	return 1
 }
 
 // NoResult implements command.WithoutResult.

@@ -31,9 +31,6 @@ type Claim struct {
 	RecordEnd bool `cbor:"7,keyasint,omitempty"` // record when the queue's hold ended, for ExpireWithGrace
 }
 
-// MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c Claim) MinProtocol() int { return recordEndVersion(c.RecordEnd) }
-
 // Denial is the reason why a claim was denied, or Granted.
 type Denial uint8
 
@@ -78,11 +75,18 @@ type Settle struct {
 }
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c Settle) MinProtocol() int {
-	if len(c.Recalls) > 0 {
-		return BoundsVersion
+func (c Settle) MinProtocol() int { return resultsVersion(c.Results) }
+
+// resultsVersion returns the protocol version that the results need, or 0 if that of the previous release will do.
+func resultsVersion(results []Result) int {
+	for i := range results {
+		for _, r := range results[i].To {
+			if r.Deferral.SilentSince != 0 {
+				return FollowMXVersion
+			}
+		}
 	}
-	return max(attemptsVersion(c.Attempts), resultsVersion(c.Results, c.PrevAttempt))
+	return 0
 }
 
 // Attempt reports a delivery attempt on one route. The fields without a comment are as in Finish and RouteState.
@@ -117,13 +121,6 @@ type Progress struct {
 	WasCutOff   bool         `cbor:"5,keyasint,omitempty"`
 	Concurrency *Concurrency `cbor:"6,keyasint,omitempty"` // replaces RouteState.Concurrency, unless it is nil
 	IsPaused    bool         `cbor:"7,keyasint,omitempty"` // it ended early because of too many deferrals in a row
-}
-
-func prevAttemptVersion(at mail.Time) int {
-	if at != 0 {
-		return 10
-	}
-	return 1
 }
 
 // Result is a session's delivery result for one message.
@@ -207,18 +204,7 @@ type Finish struct {
 }
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c Finish) MinProtocol() int {
-	version := max(resultsVersion(c.Results, c.PrevAttempt), attemptsVersion(c.Attempts), c.Progress.version())
-	switch {
-	case c.Fault != fault.Info{}:
-		return max(version, FaultVersion)
-	case c.IsSplit:
-		return max(version, routeScheduleProtocol)
-	case len(c.Routes) > 0:
-		return max(version, routesProtocol)
-	}
-	return version
-}
+func (c Finish) MinProtocol() int { return resultsVersion(c.Results) }
 
 // FinishResult is the result of a Finish. Next is the time of the queue's next attempt.
 type FinishResult struct {
@@ -281,14 +267,6 @@ type Expire struct {
 	ReportBounces bool `cbor:"3,keyasint,omitempty"` // report expired outbound mail to Txn.OnDisposition
 
 	SkipStoppedQueues bool `cbor:"-"` // set by ExpireWithGrace, to spare held and suspended queues
-}
-
-// MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c Expire) MinProtocol() int {
-	if c.SkipHeld || c.ReportBounces {
-		return 7
-	}
-	return 1
 }
 
 // ExpireResult counts the records that an Expire has processed.

@@ -1,11 +1,9 @@
 package spool
 
 import (
-	"slices"
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/mail/fault"
 )
 
 // This file holds what delivery records about refusals. Package delivery/session interprets it.
@@ -99,58 +97,4 @@ type AddressRefusals struct {
 	ExtraAt    mail.Time `cbor:"3,keyasint,omitempty"` // the last of them
 	ProbedAt   mail.Time `cbor:"4,keyasint,omitempty"` // the last probe that was rejected
 	ProbesFail bool      `cbor:"5,keyasint,omitempty"` // no recipient has been accepted since the attempt of that probe began
-}
-
-// WithoutHistory returns a copy of results without the fields of BoundsVersion and FaultVersion.
-func WithoutHistory(results []Result) []Result {
-	results = slices.Clone(results)
-	for i := range results {
-		results[i].To = slices.Clone(results[i].To)
-		for j := range results[i].To {
-			results[i].To[j].Deferral.History = RetryHistory{}
-			results[i].To[j].Fault = fault.None
-		}
-	}
-	return results
-}
-
-// WithoutRefusals returns a copy of attempts without the fields of BoundsVersion and FaultVersion.
-func WithoutRefusals(attempts []Attempt) []Attempt {
-	attempts = slices.Clone(attempts)
-	for i := range attempts {
-		attempts[i].Progress = attempts[i].Progress.WithoutRefusals()
-		attempts[i].Fault = fault.Info{}
-	}
-	return attempts
-}
-
-// WithoutRefusals returns p without the fields of BoundsVersion.
-func (p Progress) WithoutRefusals() Progress {
-	p.Refusals = nil
-	p.WasCutOff = false
-	p.Concurrency = nil
-	p.IsPaused = false
-	return p
-}
-
-// attemptsVersion returns the protocol version that a command with these attempts requires.
-func attemptsVersion(attempts []Attempt) int {
-	version := 1
-	for i := range attempts {
-		version = max(version, routeScheduleProtocol, attempts[i].Progress.version())
-		if attempts[i].Fault != (fault.Info{}) {
-			version = max(version, FaultVersion)
-		}
-	}
-	return version
-}
-
-func (p Progress) version() int {
-	switch {
-	case p != p.WithoutRefusals():
-		return BoundsVersion
-	case p != Progress{}:
-		return routeScheduleProtocol
-	}
-	return 1
 }

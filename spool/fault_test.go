@@ -79,19 +79,3 @@ func TestConnectErrorOmitsRepliesToMessages(t *testing.T) {
 		}
 	}
 }
-
-func TestCommandsWithACauseNeedFaultVersion(t *testing.T) {
-	info := fault.Info{Cause: fault.Other}
-	results := []Result{{To: []RecipientResult{{Fault: fault.Other}}}}
-	attempts := []Attempt{{Fault: info}}
-	for _, c := range []interface{ MinProtocol() int }{
-		Finish{Fault: info}, Finish{Results: results}, Settle{Attempts: attempts}, SetProblem{Rejection: &Rejection{Info: info}},
-	} {
-		if c.MinProtocol() != FaultVersion {
-			t.Errorf("%+v needs version %d", c, c.MinProtocol())
-		}
-	}
-	if older := (Settle{Results: WithoutHistory(results), Attempts: WithoutRefusals(attempts)}); older.MinProtocol() >= FaultVersion {
-		t.Errorf("a cause is left in %+v", older)
-	}
-}

@@ -1,7 +1,6 @@
 package spool
 
 import (
-	"slices"
 	"time"
 
 	"bsmtpd/mail"
@@ -294,32 +293,4 @@ func (txn legacyScheduler) scheduleOtherRoutes(q *Queue) (scheduled bool, err er
 	}
 	q.schedule(at, CauseOtherRoutes)
 	return true, nil
-}
-
-// LegacyRoutes returns Finish.Routes for a session that began with s and made the given attempts.
-func (s Split) LegacyRoutes(attempts []Attempt) []RouteState {
-	s.Routes = slices.Clone(s.Routes)
-	for _, a := range attempts {
-		isUntried := a.Outcome.IsInconclusive() && a.Unfinished
-		stillFailing := s.Route(a.Route).Failing && isUntried
-		s.put(RouteState{ID: a.Route, Failing: a.Outcome.IsFailure() || stillFailing, HasProblem: a.HasProblem, LastSuccess: a.LastSuccess})
-	}
-	for i, r := range s.Routes {
-		s.Routes[i] = RouteState{ID: r.ID, Failing: r.Failing, HasProblem: r.HasProblem, LastSuccess: r.LastSuccess}
-	}
-	s.prune()
-	return s.Routes
-}
-
-// WithoutDeferrals returns a copy of results without the fields of protocol version 24.
-func WithoutDeferrals(results []Result) []Result {
-	results = slices.Clone(results)
-	for i := range results {
-		results[i].IsExtra = false
-		results[i].To = slices.Clone(results[i].To)
-		for j := range results[i].To {
-			results[i].To[j].Deferral = Deferral{}
-		}
-	}
-	return results
 }

@@ -40,14 +40,6 @@ type SetProblem struct {
 	Reset     bool       `cbor:"3,keyasint,omitempty"` // start a new problem, because the route has changed since the first report
 }
 
-// MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c SetProblem) MinProtocol() int {
-	if c.Rejection != nil && c.Rejection.Info != (fault.Info{}) {
-		return FaultVersion
-	}
-	return 1
-}
-
 // Apply records or clears the problem. No problem is recorded for a queue that no longer exists.
 func (c SetProblem) Apply(txn *Txn) error {
 	if err := c.Queue.checkDeliverable(); err != nil {

@@ -35,10 +35,7 @@ func (PutAccounts) Result() (_ []PutResult) { return }
 
 // MinProtocol returns the protocol version that the command needs; see cluster/machine/protocol_versions.go.
 func (c PutAccounts) MinProtocol() int {
-	protocol := c.RouteBy.requiredProtocol()
-	if c.Allowance != nil {
-		protocol = UserMailboxVersion
-	}
+	protocol := 0
 	for i := range c.Items {
 		protocol = max(protocol, c.Items[i].Account.RequiredProtocol())
 	}
@@ -68,7 +65,7 @@ func (PutDomains) Result() (_ []PutResult) { return }
 
 // MinProtocol returns the protocol version that the command needs.
 func (c PutDomains) MinProtocol() int {
-	protocol := c.RouteBy.requiredProtocol()
+	protocol := 0
 	for i := range c.Items {
 		protocol = max(protocol, c.Items[i].Domain.RequiredProtocol())
 	}
@@ -95,17 +92,6 @@ type RemoveAccount struct {
 	// Purge destroys the mail too. Login must be a removed mailbox, whose Removed is at most Cutoff unless that is 0.
 	Purge  bool      `cbor:"4,keyasint,omitempty"`
 	Cutoff mail.Time `cbor:"5,keyasint,omitempty"`
-}
-
-// MinProtocol returns the protocol version that the command needs; see cluster/machine/protocol_versions.go.
-func (c RemoveAccount) MinProtocol() int {
-	switch {
-	case c.Purge || c.Cutoff != 0:
-		return UserMailboxVersion
-	case c.KeepUsage:
-		return 7
-	}
-	return 1
 }
 
 // RemoveDomain is the command that removes a domain. Mail already queued for the domain stays in the account's

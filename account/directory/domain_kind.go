@@ -22,9 +22,6 @@ const (
 // MaxMailboxAddresses limits the address list of a mailbox domain.
 const MaxMailboxAddresses = 100
 
-// domainKindsVersion is the first protocol version with domain kinds; see cluster/machine/protocol_versions.go.
-const domainKindsVersion = 11
-
 // String returns "push", "box" or "catch-all".
 func (k DomainKind) String() string {
 	if k == KindPush {

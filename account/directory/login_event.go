@@ -68,7 +68,6 @@ type EventDetails struct {
 	Parent       string `cbor:"2,keyasint,omitempty"` // for a service session, the Acct-Session-Id of the subscriber's session
 	SelfReported bool   `cbor:"3,keyasint,omitempty"` // the customer or a partner sent the event, so Address is unverified
 
-	// These need accessLineVersion.
 	Tunnel   string         `cbor:"4,keyasint,omitempty"` // identifies a tunneled session at both ends of the tunnel
 	Networks []netip.Prefix `cbor:"5,keyasint,omitempty"` // the networks that are routed to the line; at most MaxNetworks
 	Unnamed  bool           `cbor:"6,keyasint,omitempty"` // the event has no User-Name, so NAS and Session select the account
@@ -80,33 +79,15 @@ const detailsVersion = 23
 // accessLineVersion is the first protocol version with tunnels, routed networks and events without User-Name.
 const accessLineVersion = 25
 
-// TimedEvent is an Event that is applied with additional rules based on At and MultiSessionID. A cluster that has a
-// node at an older protocol version uses plain Event. The rules for Event must not change, because all replicas
-// must reach the same state.
+// TimedEvent is an Event that is applied with additional rules based on At and MultiSessionID. Logs of protocol version 1
+// contain plain Event, so its rules must not change.
 type TimedEvent struct {
 	Event          Event     `cbor:"1,keyasint"`
 	At             mail.Time `cbor:"2,keyasint,omitempty"`
 	MultiSessionID string    `cbor:"3,keyasint,omitempty"`
 
-	// Details is nil if a member is older than detailsVersion. The rules of that version then do not apply.
+	// Details is nil in logs from before detailsVersion. The rules of that version then do not apply.
 	Details *EventDetails `cbor:"4,keyasint,omitempty"`
-}
-
-// MinProtocol returns the protocol version that the command needs.
-func (e TimedEvent) MinProtocol() int {
-	switch d := e.Details; {
-	case d == nil:
-		return 1
-	case d.Tunnel != "" || len(d.Networks) > 0 || d.Unnamed:
-		return accessLineVersion
-	}
-	return detailsVersion
-}
-
-// WithoutAccessLine returns e without the details that need protocol version 25.
-func (e Event) WithoutAccessLine() Event {
-	e.Details.Tunnel, e.Details.Networks, e.Details.Unnamed = "", nil, false
-	return e
 }
 
 // Timed converts e to a TimedEvent, which encodes all its fields.

@@ -9,18 +9,8 @@ import (
 // routingVersion is the first protocol version with subdomains, fallback routes and relay networks.
 const routingVersion = 17
 
-func (a *Account) usesRouting() bool {
-	return a.FallbackRoute != nexthop.Route{} || len(a.RelayNetworks) > 0
-}
-func (d *Domain) usesRouting() bool { return d.FallbackRoute != nexthop.Route{} || d.Subdomains }
-
 // NextHopVersion is the first protocol version with extended routes, RADIUS names and backup MX domains.
 const NextHopVersion = 23
-
-func (a *Account) hasExtendedRoute() bool {
-	return a.Route.IsExtended() || a.FallbackRoute.IsExtended()
-}
-func (d *Domain) hasExtendedRoute() bool { return d.Route.IsExtended() || d.FallbackRoute.IsExtended() }
 
 // The first protocol versions with the route options messages=N and connections=N.
 const (
@@ -43,7 +33,7 @@ func (d *Domain) anyRoute(matches func(nexthop.Route) bool) bool {
 	return matches(d.Route) || matches(d.FallbackRoute) || slices.ContainsFunc(d.AddressRoutes, addressMatches)
 }
 
-// RequiredProtocol returns the protocol version that can decode the account.
+// RequiredProtocol returns the protocol version that can decode the account, or 0 if version 23 can.
 func (a *Account) RequiredProtocol() int {
 	switch {
 	case a.anyRoute(hasFormerHosts):
@@ -56,19 +46,11 @@ func (a *Account) RequiredProtocol() int {
 		return connectionLimitVersion
 	case a.anyRoute(hasMessageLimit):
 		return messageLimitVersion
-	case a.IsMailbox() || a.Allowance != nil || a.NoLoginAddress || len(a.SendAs) > 0:
-		return UserMailboxVersion
-	case a.hasExtendedRoute() || len(a.RADIUSNames) > 0:
-		return NextHopVersion
-	case a.usesRouting():
-		return routingVersion
-	case a.CustomerRoute:
-		return RouteSettersVersion
 	}
-	return 1
+	return 0
 }
 
-// RequiredProtocol returns the protocol version that can decode the domain.
+// RequiredProtocol returns the protocol version that can decode the domain, or 0 if version 23 can.
 func (d *Domain) RequiredProtocol() int {
 	switch {
 	case d.anyRoute(hasFormerHosts):
@@ -77,17 +59,6 @@ func (d *Domain) RequiredProtocol() int {
 		return connectionLimitVersion
 	case d.anyRoute(hasMessageLimit):
 		return messageLimitVersion
-	case len(d.AddressRoutes) > 0:
-		return UserMailboxVersion
-	case d.hasExtendedRoute() || d.BackupMX:
-		return NextHopVersion
-	case d.usesRouting():
-		return routingVersion
-	case d.CustomerRoute:
-		return RouteSettersVersion
-	case !d.IsPushed() || len(d.Addresses) > 0:
-		return domainKindsVersion
 	}
-	return 1
+	return 0
 }
-

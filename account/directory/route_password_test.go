@@ -73,21 +73,6 @@ func TestADomainLeavesItsRoutesAndPasswordsWithItsFormerOwner(t *testing.T) {
 	}
 }
 
-func TestNewRouteSettingsNeedProtocol23(t *testing.T) {
-	extended := routeWith(t, "smtps://a.example", "")
-	for i, c := range []struct {
-		a Account
-		d Domain
-	}{{a: Account{Route: extended}}, {a: Account{FallbackRoute: extended}}, {a: Account{RADIUSNames: []string{"a"}}},
-		{d: Domain{Route: extended}}, {d: Domain{FallbackRoute: extended}}, {d: Domain{BackupMX: true}}} {
-		c.a.Login, c.d.Login, c.d.Name = "jansen", "jansen", "jansen.example"
-		accounts, domains := PutAccounts{Items: []PutAccount{{Account: c.a}}}, PutDomains{Items: []PutDomain{{Domain: c.d}}}
-		if got := max(accounts.MinProtocol(), domains.MinProtocol()); got != 23 {
-			t.Errorf("case %d needs protocol version %d", i, got)
-		}
-	}
-}
-
 func TestAnExportKeepsRoutesAndOmitsPasswords(t *testing.T) {
 	route := routeWith(t, `lmtps://CORP\a b,c;d|e(f)=@g@[2001:db8::1]:2424/cert=gateway/pin=`+strings.Repeat("ab", 32), "secret")
 	a := Account{Login: "jansen", Plan: PlanFree, Locale: LocaleEN, Route: route, FallbackRoute: route, RADIUSNames: []string{`corp\jan jansen`, "+3120,1@dsl.example"}}

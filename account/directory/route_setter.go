@@ -38,13 +38,6 @@ func (by RouteSetter) partnerFlag(r nexthop.Route, wasSet bool) bool {
 	return by != RouteByCustomer && by.customerFlag(r, wasSet)
 }
 
-func (by RouteSetter) requiredProtocol() int {
-	if by == RouteUnstated {
-		return 1
-	}
-	return RouteSettersVersion
-}
-
 // routing points to the fields that accounts and domains have in common.
 type routing struct {
 	route, fallback   *nexthop.Route

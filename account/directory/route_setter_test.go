@@ -56,10 +56,7 @@ func TestARouteKeepsItsSetterUntilItIsSetAgain(t *testing.T) {
 	}
 }
 
-func TestRouteSettersNeedVersion15(t *testing.T) {
-	if (PutAccounts{}).MinProtocol() != 1 || (PutAccounts{RouteBy: RouteByCustomer}).MinProtocol() != 15 || (PutDomains{RouteBy: RouteByOperator}).MinProtocol() != 15 {
-		t.Error("the commands have the wrong protocol versions")
-	}
+func TestAPartnersRouteCountsAsTheCustomers(t *testing.T) {
 	fx := newFixture(t)
 	fx.setRoutes("test", RouteByPartner, "b.example", 0)
 	fx.wantCustomerRoute("a partner's route", true)

@@ -128,13 +128,7 @@ func TestSessionIndexIsBuiltInBatchesAndFollowsTheSessions(t *testing.T) {
 	wantKeys(indexBatch + 1)
 }
 
-func TestAccessLineDetailsNeedAFinalizedUpgrade(t *testing.T) {
-	for _, d := range []EventDetails{{Tunnel: "t"}, {Networks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}, {Unnamed: true}} {
-		e := Event{Details: d}
-		if e.Timed().MinProtocol() != 25 || e.WithoutAccessLine().Timed().MinProtocol() != detailsVersion {
-			t.Errorf("%+v needs the wrong protocol version", d)
-		}
-	}
+func TestAccessLineDetailsKeepTheirEncoding(t *testing.T) {
 	d := EventDetails{Tunnel: "t", Networks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, Unnamed: true}
 	if got := fmt.Sprintf("%x", kv.Encode(d)); got != "a3046174058145c00002001806f5" {
 		t.Errorf("the encoding has changed: %s", got)

@@ -26,7 +26,7 @@ type Attempt struct {
 	Response string        `cbor:"5,keyasint,omitempty"` // start of an error response, or why there was no response
 	Duration time.Duration `cbor:"6,keyasint,omitempty"`
 	By       string        `cbor:"7,keyasint,omitempty"` // who requested a manual attempt; empty otherwise
-	Cause    Cause         `cbor:"8,keyasint,omitempty"` // why it failed; needs CauseVersion
+	Cause    Cause         `cbor:"8,keyasint,omitempty"` // why it failed
 }
 
 // Succeeded reports whether the endpoint returned a 2xx status.

@@ -50,13 +50,6 @@ func TestProblemsWithoutACause(t *testing.T) {
 	}
 }
 
-func TestCommandsWithACauseNeedItsProtocol(t *testing.T) {
-	report, progress := Report{ProblemCause: CauseLocal}, ReportProgress{Progress: Progress{ProblemCause: CauseLocal}}
-	if report.MinProtocol() != CauseVersion || progress.MinProtocol() != CauseVersion {
-		t.Errorf("they need %d and %d", report.MinProtocol(), progress.MinProtocol())
-	}
-}
-
 func FuzzTextNeverOverridesACode(f *testing.F) {
 	f.Add("denied", "the destination no longer accepts mail for move m")
 	f.Add("", "this cluster does not know the move")

@@ -48,14 +48,6 @@ type Reserve struct {
 	By    string `cbor:"6,keyasint"`
 }
 
-// MinProtocol returns the protocol version that the command needs.
-func (c Reserve) MinProtocol() int {
-	if n := &c.Account.Names; len(n.RADIUSNames)+len(n.Servers)+len(n.Mailboxes) > 0 {
-		return directory.NextHopVersion
-	}
-	return 0
-}
-
 // ReserveResult is the result of Reserve.
 type ReserveResult struct {
 	Phase Phase `cbor:"1,keyasint"`           // Staging, or the outcome of the move

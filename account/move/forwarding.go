@@ -82,17 +82,6 @@ type Report struct {
 	ProblemCause  Cause        `cbor:"6,keyasint,omitempty"` // as in Outgoing
 }
 
-// MinProtocol returns the protocol version that the command needs.
-func (c Report) MinProtocol() int {
-	switch {
-	case c.ProblemCause != 0:
-		return CauseVersion
-	case len(c.FullMailboxes) > 0:
-		return directory.UserMailboxVersion
-	}
-	return 0
-}
-
 // NoResult implements command.WithoutResult.
 func (Report) NoResult() {}
 

@@ -86,14 +86,6 @@ type StartJob struct {
 	Cluster string `cbor:"6,keyasint,omitempty"`
 }
 
-// MinProtocol returns the protocol version that the command needs.
-func (c StartJob) MinProtocol() int {
-	if c.Cluster != "" {
-		return RecoveryVersion
-	}
-	return 0
-}
-
 // NoResult implements command.WithoutResult.
 func (StartJob) NoResult() {}
 
@@ -167,14 +159,6 @@ type ReportProgress struct {
 	Ref      `cbor:"1,keyasint"`
 	Revision int64    `cbor:"2,keyasint"` // of the job that the leader worked on
 	Progress Progress `cbor:"3,keyasint"`
-}
-
-// MinProtocol returns the protocol version that the command needs.
-func (c ReportProgress) MinProtocol() int {
-	if c.Progress.ProblemCause != 0 {
-		return CauseVersion
-	}
-	return 0
 }
 
 // NoResult implements command.WithoutResult.

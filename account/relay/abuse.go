@@ -23,14 +23,6 @@ type RecordAbuse struct {
 // Result implements command.WithResult.
 func (RecordAbuse) Result() (_ []StatusChange) { return }
 
-// MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c RecordAbuse) MinProtocol() int {
-	if slices.ContainsFunc(c.Rejections, func(r RejectionCount) bool { return r.StoredCause != RejectedUnrecorded }) {
-		return RejectionCauseVersion
-	}
-	return 1
-}
-
 // Observation is a piece of evidence and the number of times a node observed it.
 type Observation struct {
 	Evidence Evidence `cbor:"1,keyasint"`
@@ -47,9 +39,6 @@ const (
 	RejectedOpenCase       RejectionCause = 2 // an abuse case is open for the client's IP address
 	RejectedUnknownAddress RejectionCause = 3 // a wrong password came from an IP address that is not known as the customer's
 )
-
-// RejectionCauseVersion is the protocol version that introduced RejectionCount.StoredCause.
-const RejectionCauseVersion = 25
 
 // ReasonOpenCase is the policy.Rejection.Reason for RejectedOpenCase.
 const ReasonOpenCase = "relay_case"
@@ -74,7 +63,7 @@ func (r *RejectionCount) Cause() RejectionCause {
 	return r.StoredCause
 }
 
-// ClearCauses removes the field of RejectionCauseVersion from each rejection.
+// ClearCauses removes the stored cause from each rejection.
 func ClearCauses(rejections []RejectionCount) {
 	for i := range rejections {
 		rejections[i].StoredCause = RejectedUnrecorded

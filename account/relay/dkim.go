@@ -121,17 +121,6 @@ type PutDKIM struct {
 	Selector string `cbor:"6,keyasint,omitempty"`
 }
 
-// dkimImportVersion is the protocol version that introduces PutDKIM.Selector.
-const dkimImportVersion = 17
-
-// MinProtocol returns the protocol version that the command's fields need, or 0 if any will do.
-func (c PutDKIM) MinProtocol() int {
-	if c.Selector != "" {
-		return dkimImportVersion
-	}
-	return 0
-}
-
 // Result implements command.WithResult.
 func (PutDKIM) Result() (_ string) { return }
 

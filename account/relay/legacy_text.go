@@ -1,6 +1,6 @@
 package relay
 
-// This file serves the rejections that have no cause: those recorded before RejectionCauseVersion was finalized, and
+// This file serves the rejections that have no cause: those recorded before protocol version 25 was finalized, and
 // records moved from another cluster. It holds copies of their texts, which must not change.
 
 import "strings"

@@ -8,36 +8,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// OwnerGroupVersion is the first protocol version with groups that the owner of an account manages.
-const OwnerGroupVersion = 24
-
 // GroupOptions makes a PutForward store a group that the account's owner manages. Such a group has only members in the
 // account, and takes no mail away from a mailbox, a route or the provider's forward of an address.
 type GroupOptions struct {
 	Delimiters directory.Delimiters `cbor:"1,keyasint,omitempty"` // those of the proposing node
 	ByProvider bool                 `cbor:"2,keyasint,omitempty"` // the group may replace the provider's forward
-}
-
-// MinProtocol returns the protocol version that the command's fields require.
-func (c PutForward) MinProtocol() int {
-	if len(c.Bindings) > 0 || len(c.Resumed) > 0 {
-		return BindingVersion
-	}
-	if c.Group != nil {
-		return OwnerGroupVersion
-	}
-	if len(c.To) > MaxForwardTargets {
-		return LargeGroupVersion
-	}
-	return 0
-}
-
-// MinProtocol returns the protocol version that the command's fields require.
-func (c RemoveForward) MinProtocol() int {
-	if c.Group {
-		return OwnerGroupVersion
-	}
-	return 0
 }
 
 // HasGroup implements directory.ServerIndex. An undecodable record is no group.

@@ -11,27 +11,6 @@ type RestoredForward struct {
 	Forward Forward      `cbor:"2,keyasint"`
 }
 
-// RequiredProtocol returns the protocol version that can decode the forward, or 0 if any will do.
-func (f *Forward) RequiredProtocol() int {
-	switch {
-	case len(f.Bindings) > 0:
-		return BindingVersion
-	case len(f.To) > MaxForwardTargets:
-		return LargeGroupVersion
-	case f.Group:
-		return OwnerGroupVersion
-	}
-	return 0
-}
-
-// RestoreProtocol returns the protocol version that the forwards require, or 0 if any will do.
-func RestoreProtocol(forwards []RestoredForward) (protocol int) {
-	for _, f := range forwards {
-		protocol = max(protocol, f.Forward.RequiredProtocol())
-	}
-	return protocol
-}
-
 // RestoreForwards stores the forwards of a domain that has just been added to an account. If domain is empty, it
 // stores the forward of a new account's mailbox.
 func RestoreForwards(tx kv.Tx, login mail.Login, domain mail.Domain, forwards []RestoredForward) error {

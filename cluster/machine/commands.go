@@ -47,7 +47,7 @@ const (
 // missing here and in legacy.go is free, except kindDowngrade.
 //
 // The columns are:
-//   - the newest version of the payload that this build supports;
+//   - the version of the payload, which releases before 2.0.0 check;
 //   - the protocol version that the command requires (see ProtocolVersion), which a versionedPayload may raise;
 //   - its properties;
 //   - the handler, built with an adapter (see adapters.go).
@@ -143,7 +143,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 
 	115: {1, 8, 0, handleNoReply[membership.RecordBackup](recordBackup)},
 	118: {2, 8, accountCache, handleNotice[PlaceOrder]()},
-	119: {2, 8, 0, handleNoReply[users.PutPasskey](putPasskey)},
+	119: {1, 8, 0, handleNoReply[users.PutPasskey](putPasskey)},
 	120: {1, 8, 0, handleNoReply[users.RemovePasskey](removePasskey)},
 
 	122: {1, 8, 0, onStateNoReply(directory.Announce.Apply)},

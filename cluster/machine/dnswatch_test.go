@@ -22,10 +22,3 @@ func TestSPFNoticeIsNotRepeatedWithoutMonitoring(t *testing.T) {
 		t.Errorf("%+v, %v", problem, err)
 	}
 }
-
-func TestOnlyWatchedDomainRemovalNeedsNewerProtocol(t *testing.T) {
-	plain := directory.RemoveDomain{Name: "a.example"}
-	if CheckProposal(plain, 1, "old") != nil || CheckProposal(RemoveWatchedDomain{plain}, 11, "old") == nil || CheckProposal(RecordDNSCheck{}, 11, "old") == nil {
-		t.Error("an older build would write other rows, or be asked in vain")
-	}
-}

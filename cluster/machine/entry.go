@@ -75,7 +75,7 @@ func KindOf(payload any) Kind {
 // copied. It returns an error if the command is too large or exceeds the limits of kv.Decode.
 func NewCommand(payload any, data ...[]byte) (Command, error) {
 	kind := KindOf(payload)
-	c := Command{kind: kind, version: payloadVersion(kind, payload), payload: kv.Encode(payload)}
+	c := Command{kind: kind, version: commands[kind].version, payload: kv.Encode(payload)}
 	if len(data) > 0 {
 		c.data, c.moreData = data[0], data[1:]
 	}

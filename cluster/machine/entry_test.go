@@ -98,7 +98,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "spool.Message.OriginalTo", "history.Forward.Skipped")          // the recorded logs have their keys
 		without = append(without, "relay.Forward.Group")                                          // keeps the released lines of the restore commands
 		without = append(without, "mail.Recipient.Forwarding", "spool.Recipient.Forwarding")      // the recorded logs have their keys
-		without = append(without, "directory.Account.WhenFull", "directory.Limits.DeferWhenFull") // see TestDeferralNeedsAFinalizedUpgrade
+		without = append(without, "directory.Account.WhenFull", "directory.Limits.DeferWhenFull") // keeps the released lines
 		without = append(without, "directory.Limits.DeletedOffset")                               // see TestOnlyAChangedLimitForDeletedMailNeedsAFinalizedUpgrade
 		without = append(without, "spool.Deferral.SilentSince")                                   // keeps the released lines
 		without = append(without, "spool.DiscardDSN.Reported")                                    // keeps the released line
@@ -126,13 +126,13 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "nexthop.Route.FormerHosts")
 		without = append(without, "directory.EventDetails.Tunnel", "directory.EventDetails.Networks", "directory.EventDetails.Unnamed")
 
-		without = append(without, "directory.Account.OutageNotice", "directory.Limits.OutageDelay") // see TestOutageNoticesNeedAFinalizedUpgrade
+		without = append(without, "directory.Account.OutageNotice", "directory.Limits.OutageDelay") // keeps the released lines
 		without = append(without, "spool.RouteState.Downtime")                                      // no command carries it
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)
 		}
 		fillDistinct(reflect.ValueOf(sample).Elem(), &n, without...)
-		c := Command{kind: kind, version: payloadVersion(kind, sample), payload: kv.Encode(sample), data: []byte("beside")}
+		c := Command{kind: kind, version: commands[kind].version, payload: kv.Encode(sample), data: []byte("beside")}
 		fmt.Fprintf(&got, "%d %T %x\n", kind, sample, c.appendTo(Header{0x0102030405060708, 2, 3, 4, 0}.AppendTo(nil)))
 	}
 	if *update {
@@ -169,8 +169,8 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 	}
 }
 
-// A command that has gained a field keeps its previous encoding while that field is unused, so that older members can
-// apply it. The file holds the lines that -update has replaced in goldenFile.
+// A command that has gained a field keeps its previous encoding while that field is unused, and old logs still
+// decode. The file holds the lines that -update has replaced in goldenFile.
 func TestExtendedCommandsKeepTheirPreviousEncoding(t *testing.T) {
 	previous, err := os.ReadFile("testdata/commands_previous.golden")
 	if err != nil {
@@ -192,13 +192,9 @@ func TestExtendedCommandsKeepTheirPreviousEncoding(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		value := payload.Elem().Interface()
-		c := Command{kind: kind, version: payloadVersion(kind, value), payload: kv.Encode(value), data: cs[0].data}
-		released := max(22, commands[kind].protocol)
-		if _, hasRoutes := value.(spool.Finish); hasRoutes {
-			released = 23
-		}
-		if got := c.appendTo(h.AppendTo(nil)); !bytes.Equal(got, data) || RequiredProtocol(value) > released {
-			t.Errorf("%s needs protocol version %d, and is encoded as %x", name, RequiredProtocol(value), got)
+		c := Command{kind: kind, version: cs[0].version, payload: kv.Encode(value), data: cs[0].data}
+		if got := c.appendTo(h.AppendTo(nil)); !bytes.Equal(got, data) {
+			t.Errorf("%s is encoded as %x", name, got)
 		}
 	}
 }

@@ -17,12 +17,7 @@ type PlaceOrder struct {
 
 // MinProtocol returns the protocol version that the command needs. Orders with the account fields of earlier versions
 // keep their released payload version.
-func (c PlaceOrder) MinProtocol() int {
-	if protocol := c.Put.MinProtocol(); protocol >= directory.NextHopVersion {
-		return protocol
-	}
-	return 0
-}
+func (c PlaceOrder) MinProtocol() int { return c.Put.MinProtocol() }
 
 func (c PlaceOrder) notice() (notice, error) {
 	if len(c.Put.Items) != 1 || c.Offer == "" || c.Notice.SettlesDSN != nil {

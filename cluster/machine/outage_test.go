@@ -4,27 +4,10 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/account/outage"
-	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
-
-func TestOutageNoticesNeedAFinalizedUpgrade(t *testing.T) {
-	const releasedProtocol = 24
-	settings := DefaultSettings()
-	settings.Limits.OutageDelay = time.Hour
-	put := directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "anna", OutageNotice: directory.OutageOff}}}}
-	for _, payload := range []any{settings, put, ReportOutage{}} {
-		if err := CheckProposal(payload, releasedProtocol, "a"); mail.CodeOf(err) != mail.CodeUpgradeIncomplete {
-			t.Errorf("%T: %v", payload, err)
-		}
-	}
-	if err := CheckProposal(settings.ForProtocol(releasedProtocol), releasedProtocol, "a"); err != nil {
-		t.Error(err)
-	}
-}
 
 // Only the customer's faults count, and two leaders that both find the outage report it once.
 func TestAnOutageReportIsAppliedOnlyWhileItIsDue(t *testing.T) {

@@ -123,23 +123,6 @@ func TestAFormerPartnersLateCommandSetsNoSecret(t *testing.T) {
 	}
 }
 
-func TestOlderBuildsNeverSeeTheNewCredentialFields(t *testing.T) {
-	start := users.StartSession{Digest: users.Digest{1}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: "reader/a@b.example", SealedPassword: []byte("sealed")}}
-	if CheckProposal(start, 14, "old") == nil || CheckProposal(start.WithoutCredential(), 14, "old") != nil {
-		t.Error("a member at version 14 would get the new fields, or no login at all")
-	}
-}
-
-func TestOlderBuildsNeverSeeAnInheritedLoginTime(t *testing.T) {
-	c := SendLoginLink{Start: users.StartSession{Session: users.Session{Link: true, InheritedSince: 1000}}}
-	if CheckProposal(c, 14, "old") == nil {
-		t.Error("a member at version 14 would get the new field")
-	}
-	if c.Start = c.Start.WithoutCredential(); CheckProposal(c, 14, "old") != nil || payloadVersion(KindOf(c), c) != 1 {
-		t.Error("no link can be sent while a member is at version 14")
-	}
-}
-
 func TestClosingAnAccountDeletesItsSessions(t *testing.T) {
 	for _, c := range []struct {
 		protocol int

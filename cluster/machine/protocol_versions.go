@@ -71,7 +71,7 @@ import (
 //	    forwards record the intended mailbox of a destination (relay.BindingVersion, directory.ReassignmentVersion);
 //	    login events have tunnels and routed networks, and may lack a user name (directory.EventDetails);
 //	    the totals of an account's mailboxes are stored;
-//	    links to emergency inboxes (account/inbox); the support role (users.SupportVersion);
+//	    links to emergency inboxes (account/inbox); the support role;
 //	    a full account can defer mail (directory.WhenFullVersion);
 //	    the problem of an account move has a cause (move.CauseVersion);
 //	    audit records of batches store their selection and owners (directory.AuditBatchVersion);
@@ -81,7 +81,7 @@ import (
 //	    the history records From addresses (history.FromVersion) and fingerprints (history.FingerprintVersion);
 //	    a rescan tags or holds waiting mail (spool.RescanVersion);
 //	    queues, routes, recipients and the trash store the cause of a failure (spool.FaultVersion);
-//	    so do the rejections of customers' servers (relay.RejectionCauseVersion) and webhook attempts (events.CauseVersion);
+//	    so do the rejections of customers' servers and webhook attempts;
 //	    shared spam votes (votes.Version), which a new cluster turns on (policy.InitCluster);
 //	    the route option connections=N
 //	26  release 2.0.0
@@ -108,18 +108,8 @@ func RequiredProtocol(payload any) int {
 	return protocol
 }
 
-// versionedPayload is implemented by payloads that older builds support only with certain field values. A payload
-// that uses a newer value is encoded with its kind's newest payload version, at which an older build stops.
-// Otherwise it is encoded with the preceding version, if there is one.
+// versionedPayload is implemented by payloads that the previous release supports only with certain field values.
 type versionedPayload interface{ MinProtocol() int }
-
-func payloadVersion(kind Kind, payload any) uint64 {
-	spec := commands[kind]
-	if f, ok := payload.(versionedPayload); ok && f.MinProtocol() <= spec.protocol {
-		return max(spec.version-1, 1)
-	}
-	return spec.version
-}
 
 // ErrOldMembers is the error for any change while CommonProtocol is below PreviousProtocol. It names no node, because
 // unauthenticated clients can see it.

@@ -44,12 +44,6 @@ func (f *lifetimeFixture) message() spool.Message {
 	return m
 }
 
-func TestARescanNeedsAFinalizedUpgrade(t *testing.T) {
-	if err := CheckProposal(RecordRescan{}, 24, "a"); mail.CodeOf(err) != mail.CodeUpgradeIncomplete {
-		t.Error(err)
-	}
-}
-
 func TestARescanTagsOnlyThePushedMessage(t *testing.T) {
 	f := newRescanFixture(t)
 	before := f.message()

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -42,7 +41,7 @@ func (c StartRestore) MinProtocol() int {
 	if c.Account == nil {
 		return 0
 	}
-	return max(c.Account.Account.RequiredProtocol(), c.Account.Filter.Settings.MinProtocol(), relay.RestoreProtocol(c.Account.Forwards))
+	return max(c.Account.Account.RequiredProtocol(), c.Account.Filter.Settings.MinProtocol())
 }
 
 // StartRestoreResult is the result of StartRestore.
@@ -139,18 +138,6 @@ type RestoreMail struct {
 	Token    RestoreToken            `cbor:"1,keyasint"`
 	Messages []spool.RestoredMessage `cbor:"2,keyasint"`
 	Backup   string                  `cbor:"3,keyasint"` // its ID
-}
-
-// MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c RestoreMail) MinProtocol() int {
-	for i := range c.Messages {
-		for _, p := range c.Messages[i].Placements {
-			if p.AutoFiled {
-				return folders.JunkVersion
-			}
-		}
-	}
-	return 0
 }
 
 func restoreMail(tx *txn, c RestoreMail, data []byte) ([]mail.ID, error) {

@@ -75,11 +75,7 @@ func (c RestoreSettings) MinProtocol() int {
 	if c.Domain == nil {
 		return 0
 	}
-	protocol := max(c.Domain.Domain.RequiredProtocol(), c.Domain.Filter.Settings.MinProtocol())
-	if c.Domain.LDAP != nil {
-		protocol = max(protocol, sources.Version)
-	}
-	return max(protocol, relay.RestoreProtocol(c.Domain.Forwards))
+	return max(c.Domain.Domain.RequiredProtocol(), c.Domain.Filter.Settings.MinProtocol())
 }
 
 // RestoreSettingsResult is the result of RestoreSettings.

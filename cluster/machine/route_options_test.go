@@ -2,9 +2,9 @@ package machine
 
 import (
 	"reflect"
-	"strings"
 	"testing"
 
+	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 )
 
@@ -28,25 +28,23 @@ func routesIn(v reflect.Value) (routes []*nexthop.Route) {
 	return routes
 }
 
-func TestConnectionLimitIsRefusedBesideAnOlderMember(t *testing.T) {
-	const releasedProtocol = 24
+func TestFormerHostsAreRefusedUntilTheUpgradeIsFinalized(t *testing.T) {
 	checked := 0
 	for _, spec := range commands {
 		sample, n := reflect.New(spec.payloadType), 0
-		fillDistinct(sample.Elem(), &n, "nexthop.Route.MaxConnections", "relay.Forward.Bindings", "mail.Recipient.Forwarding",
-			"directory.Account.WhenFull", "directory.Account.OutageNotice", "nexthop.Route.FormerHosts")
+		fillDistinct(sample.Elem(), &n, "nexthop.Route.FormerHosts")
 		for i, route := range routesIn(sample) {
 			checked++
 			payload := sample.Elem().Interface()
-			if err := CheckProposal(payload, releasedProtocol, "a"); err != nil {
-				t.Errorf("%T is refused without a connection limit: %v", payload, err)
+			if err := CheckProposal(payload, PreviousProtocol); err != nil {
+				t.Errorf("%T is refused without former hosts: %v", payload, err)
 			}
-			route.MaxConnections = 2
-			err := CheckProposal(sample.Elem().Interface(), releasedProtocol, "a")
-			if err == nil || !strings.Contains(err.Error(), "node a runs an older build") {
-				t.Errorf("%T with a limit in route %d: %v", payload, i, err)
+			route.FormerHosts = "192.0.2.1"
+			err := CheckProposal(sample.Elem().Interface(), PreviousProtocol)
+			if mail.CodeOf(err) != mail.CodeUpgradeIncomplete {
+				t.Errorf("%T with former hosts in route %d: %v", payload, i, err)
 			}
-			route.MaxConnections = 0
+			route.FormerHosts = ""
 		}
 	}
 	if checked == 0 {

@@ -27,12 +27,6 @@ func (s Settings) MinProtocol() int {
 	if s.Limits.DeletedOffset != 0 {
 		return capacity.Version
 	}
-	if s.Limits.DeferWhenFull {
-		return directory.WhenFullVersion
-	}
-	if s.Limits.OutageDelay != 0 {
-		return directory.OutageVersion
-	}
 	return 0
 }
 

@@ -11,9 +11,6 @@ import (
 func TestSubdomainsShareTheQueueLifetime(t *testing.T) {
 	f := newLifetimeFixture(t)
 	put := directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "example.com", Login: "anna", Subdomains: true}, IfVersion: directory.AnyVersion}}}
-	if CheckProposal(put, 16, "old") == nil {
-		t.Error("the command may be proposed while a member is older")
-	}
 	f.do(put)
 	enqueue := cmd(spool.Enqueue{Size: 1, Targets: []spool.Target{{Queue: f.item.Queue, To: []mail.Recipient{{Address: "info@shop.example.com"}}}}})
 	enqueue.data = []byte("x")

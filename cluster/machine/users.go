@@ -98,9 +98,6 @@ type SendLoginLink struct {
 	Notice spool.Enqueue      `cbor:"2,keyasint"`
 }
 
-// MinProtocol returns the protocol version that the command's fields need, or 0 if any will do.
-func (c SendLoginLink) MinProtocol() int { return c.Start.MinProtocol() }
-
 func (c SendLoginLink) notice() (notice, error) {
 	if !c.Start.Session.Link || c.Notice.SettlesDSN != nil {
 		return notice{}, mail.Fail(mail.Invalid, "an invitation needs a link, and cannot settle a pending DSN")

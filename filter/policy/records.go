@@ -33,12 +33,9 @@ func (c Put) MinProtocol() int { return c.Set.MinProtocol() }
 
 // MinProtocol returns the lowest protocol version that supports all settings and account defaults in s.
 func (s Settings) MinProtocol() (version int) {
-	for key, value := range s { //deterministic: the greatest of them
+	for key := range s { //deterministic: the greatest of them
 		setting, _ := LookupSetting(strings.TrimPrefix(key, accountDefaultPrefix))
 		version = max(version, setting.MinVersion)
-		if value, _ = setting.ParseValue(value); setting.Key == KeyRecipients && value == WhenReachable {
-			version = max(version, WhenReachableVersion)
-		}
 	}
 	return version
 }

@@ -99,7 +99,7 @@ func (r Route) needsTLS() bool { return r.ImplicitTLS || r.Pins != "" || r.Clien
 // AuthenticatesServer reports whether the server must present a pinned or verified certificate.
 func (r Route) AuthenticatesServer() bool { return r.Pins != "" || r.Policy() == TLSVerify }
 
-// IsExtended reports whether r uses more than HOST[:PORT][/none|require|verify], which needs protocol version 23.
+// IsExtended reports whether r uses more than HOST[:PORT][/none|require|verify].
 func (r Route) IsExtended() bool {
 	return r != Route{Host: r.Host, Port: r.Port, TLS: r.TLS} || r.TLS == TLSOpportunistic
 }

@@ -56,14 +56,6 @@ type Message struct {
 	Inbox *inbox.Submission `cbor:"13,keyasint,omitempty"`
 }
 
-// MinProtocol returns the protocol version that the command's fields need, or 0 if any will do.
-func (m Message) MinProtocol() int {
-	if m.Inbox != nil {
-		return inbox.Version
-	}
-	return 0
-}
-
 // Source says where a message comes from, which selects the steps that store it. The values are stored and must not
 // change.
 type Source uint8

@@ -337,7 +337,7 @@ func (d *deliverySimulator) finish(s *session) {
 		c.IsSplit = slices.Contains(splitQueues, s.queue)
 		c.Progress = s.progress
 	} else {
-		c.Routes = s.split.LegacyRoutes(attempts)
+		c.Routes = legacyRoutes(s.split, attempts)
 	}
 	if len(s.results) > 0 {
 		last := spool.Settle{Queue: s.queue, Session: s.id, Results: s.results}

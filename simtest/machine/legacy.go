@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"slices"
+
 	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/server/intake"
@@ -12,7 +14,11 @@ import (
 func legacyCommand(m intake.Message) any {
 	traced := machine.EnqueueTraced{Headers: m.History.Headers, Received: m.Mail.Received, AllOrNone: m.Mail.AllOrNone}
 	m.History.Headers, m.Mail.Received, m.Mail.AllOrNone = history.Headers{}, spool.Received{}, false
-	m.History = m.History.WithoutFingerprint()
+	m.History.Fingerprint = nil
+	m.History.Decisions = slices.Clone(m.History.Decisions)
+	for i := range m.History.Decisions {
+		m.History.Decisions[i].HasFingerprint = false
+	}
 	relayed := machine.EnqueueRelayed{Message: m.Mail, History: m.History, Submission: m.Submission}
 	traced.Message = machine.EnqueueMirrored{Relayed: relayed, Pickup: m.Pickup, Copies: m.MirrorCopies}
 	switch {
@@ -36,4 +42,18 @@ func legacyCommand(m intake.Message) any {
 
 func withRules[C any](c C, rules rulebook.Screening) machine.Screened[C] {
 	return machine.Screened[C]{Command: c, Rules: rules}
+}
+
+// legacyRoutes returns the Finish.Routes of protocol version 23, for a session that began with s and made the attempts.
+func legacyRoutes(s spool.Split, attempts []spool.Attempt) (routes []spool.RouteState) {
+	for _, r := range s.Routes {
+		routes = append(routes, spool.RouteState{ID: r.ID, Failing: r.Failing, HasProblem: r.HasProblem, LastSuccess: r.LastSuccess})
+	}
+	for _, a := range attempts {
+		isUntried := a.Outcome.IsInconclusive() && a.Unfinished
+		stillFailing := s.Route(a.Route).Failing && isUntried
+		routes = slices.DeleteFunc(routes, func(r spool.RouteState) bool { return r.ID == a.Route })
+		routes = append(routes, spool.RouteState{ID: a.Route, Failing: a.Outcome.IsFailure() || stillFailing, HasProblem: a.HasProblem, LastSuccess: a.LastSuccess})
+	}
+	return routes
 }

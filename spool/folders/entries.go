@@ -80,9 +80,6 @@ type StoreFlags struct {
 // NoResult implements command.WithoutResult.
 func (StoreFlags) NoResult() {}
 
-// MinProtocol returns the protocol version that the command needs.
-func (cmd StoreFlags) MinProtocol() int { return cmd.Selection.minProtocol() }
-
 // Apply updates the flags and keywords of the selected entries.
 func (cmd StoreFlags) Apply(tx *spool.Txn) error {
 	if cmd.Op < FlagsSet || cmd.Op > FlagsClear {
@@ -147,18 +144,6 @@ type Delete struct {
 	By          string    `cbor:"3,keyasint"`           // who deleted them, for the history
 
 	KeepLimit int64 `cbor:"4,keyasint,omitempty"` // see spool.RemoveOptions
-}
-
-// MinProtocol returns the protocol version that the command needs.
-func (d Delete) MinProtocol() int {
-	return max(keepLimitVersion(d.KeepLimit), d.Selection.minProtocol())
-}
-
-func keepLimitVersion(limit int64) int {
-	if limit != 0 {
-		return 14
-	}
-	return 11
 }
 
 // Apply removes the selected copies from the folder and the spool.
@@ -242,9 +227,6 @@ type Transfer struct {
 
 // Result implements command.WithResult.
 func (Transfer) Result() (_ EditResult) { return }
-
-// MinProtocol returns the protocol version that the command needs.
-func (t Transfer) MinProtocol() int { return t.Selection.minProtocol() }
 
 // MaxMessages returns the maximum number of UIDs that t may select.
 func (t *Transfer) MaxMessages() int {

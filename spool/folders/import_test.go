@@ -112,9 +112,6 @@ func TestCommandFromBeforeARenumberingChangesNothing(t *testing.T) {
 	f := newFixture(t)
 	f.fillInbox(1)
 	before, onLaggingNode := f.folder("INBOX"), f.selection("INBOX", 1)
-	if got := (folders.Delete{Selection: onLaggingNode}).MinProtocol(); got != 11 {
-		t.Errorf("a deletion without an import needs protocol version %d; want 11", got)
-	}
 	f.importFolder(folders.ImportFolder{Name: "INBOX", UIDValidity: sourceValidity, UIDNext: 2})
 	f.importMessages(1)
 	fromOldSession, err := f.reader.Select(login, before.Ref(), []folders.UID{1})

@@ -143,9 +143,6 @@ type ReleaseLease struct {
 	KeepLimit int64 `cbor:"5,keyasint,omitempty"` // see spool.RemoveOptions
 }
 
-// MinProtocol returns the protocol version that the command needs.
-func (r ReleaseLease) MinProtocol() int { return keepLimitVersion(r.KeepLimit) }
-
 // Apply removes the collected copies, releases the lease, and returns the number of copies removed.
 func (r ReleaseLease) Apply(tx *spool.Txn) (removed int, err error) {
 	if len(r.Collected) > MaxEntries {

@@ -43,10 +43,3 @@ func (s *Selection) checkUIDValidity(u *update) error {
 	}
 	return err
 }
-
-func (s *Selection) minProtocol() int {
-	if s.UIDValidity != 0 {
-		return 17
-	}
-	return 11
-}

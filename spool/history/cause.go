@@ -1,9 +1,6 @@
 package history
 
-import (
-	"slices"
-	"strings"
-)
+import "strings"
 
 // CauseVersion is the protocol version that introduced Cause and Note.
 const CauseVersion = 25
@@ -22,24 +19,6 @@ const OtherCode = "other"
 // ArrivalFor returns the Arrival of a message that this system queues again, for one target and the given reason.
 func ArrivalFor(reason string) Arrival {
 	return Arrival{Decisions: []Decision{{Reason: reason, Cause: Cause{Code: OtherCode}}}}
-}
-
-// WithoutCauses returns a copy of a that builds below CauseVersion can decode.
-func (a Arrival) WithoutCauses() Arrival {
-	a.Decisions = slices.Clone(a.Decisions)
-	for i := range a.Decisions {
-		a.Decisions[i].Cause = Cause{}
-	}
-	return a
-}
-
-// WithoutCauses returns a copy of c that builds below CauseVersion can decode.
-func (c RecordRefusals) WithoutCauses() RecordRefusals {
-	c.Attempts = slices.Clone(c.Attempts)
-	for i := range c.Attempts {
-		c.Attempts[i].Cause = Cause{}
-	}
-	return c
 }
 
 // truncateReason limits the reason of an attempt, and shortens the callout refusal at its end by as much.

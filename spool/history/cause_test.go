@@ -99,12 +99,6 @@ func TestCommandsEncodeCausesUnderNewKeys(t *testing.T) {
 	const encoded = "a3016161026162036163"
 	arrival := Arrival{Decisions: []Decision{{Cause: cause}}}
 	refusals := RecordRefusals{Attempts: []Attempt{{Cause: cause}}}
-	if got := kv.Encode(arrival.WithoutCauses().Decisions[0]); hex.EncodeToString(got) != "a0" {
-		t.Errorf("decision without a cause: %x", got)
-	}
-	if got := hex.EncodeToString(kv.Encode(refusals.WithoutCauses())); strings.Contains(got, "10a") {
-		t.Errorf("attempt without a cause: %s", got)
-	}
 	if got := hex.EncodeToString(kv.Encode(arrival)); !strings.Contains(got, "04"+encoded) {
 		t.Errorf("decision: %s", got)
 	}

@@ -16,16 +16,6 @@ func (a *Arrival) FingerprintOf(i int) string {
 	return string(a.Fingerprint)
 }
 
-// WithoutFingerprint returns a copy of a that builds below FingerprintVersion can decode.
-func (a Arrival) WithoutFingerprint() Arrival {
-	a.Fingerprint = nil
-	a.Decisions = slices.Clone(a.Decisions)
-	for i := range a.Decisions {
-		a.Decisions[i].HasFingerprint = false
-	}
-	return a
-}
-
 // WasRescannedAs reports whether a rescan has given the message a verdict, such as NoteSpam or NoteVirus.
 func (e *Entry) WasRescannedAs(verdict NoteKind) bool {
 	return slices.ContainsFunc(e.Events, func(event Event) bool { return event.Kind == Rescanned && event.Note.Kind == verdict })

@@ -205,9 +205,6 @@ func (h Hop) Equal(o Hop) bool {
 	return h.From == o.From && h.Login == o.Login && slices.Equal(h.To, o.To)
 }
 
-// SkippedVersion is the protocol version that introduced Forward.Skipped.
-const SkippedVersion = 24
-
 // Decision is the filter's decision for one target of a message.
 type Decision struct {
 	Verdict Verdict `cbor:"1,keyasint,omitempty"`

@@ -167,17 +167,6 @@ type RecordRefusals struct {
 	Attempts []Attempt `cbor:"1,keyasint"`
 }
 
-// MinProtocol returns the lowest protocol version that supports all fields set in c; see
-// cluster/machine/protocol_versions.go.
-func (c RecordRefusals) MinProtocol() int {
-	for i := range c.Attempts {
-		if c.Attempts[i].Outbound {
-			return 6
-		}
-	}
-	return 4
-}
-
 // Check returns an error if c exceeds a limit or contains an invalid attempt.
 func (c *RecordRefusals) Check() error {
 	if len(c.Attempts) > MaxAttempts {

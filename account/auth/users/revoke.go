@@ -7,31 +7,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// credentialsVersion is the protocol version from which a session records the credential that opened it.
-const credentialsVersion = 15
-
-func (s *Session) recordsCredential() bool {
-	return len(s.SealedPassword) > 0 || s.Passkey != Digest{} || s.InheritedSince != 0
-}
-
-// MinProtocol returns the protocol version that the command's fields need, or 0 if any will do.
-func (c StartSession) MinProtocol() int {
-	if c.Session.Role == Support {
-		return SupportVersion
-	}
-	if c.Session.recordsCredential() {
-		return credentialsVersion
-	}
-	return 0
-}
-
-// WithoutCredential returns the command without the fields that record the session's credential, for nodes at an
-// older protocol version.
-func (c StartSession) WithoutCredential() StartSession {
-	c.Session.SealedPassword, c.Session.Passkey, c.Session.InheritedSince = nil, Digest{}, 0
-	return c
-}
-
 // PasskeyRemoved reports whether a session was opened with a passkey that has since been removed. A session that
 // does not record its passkey lasts while the user has any passkey that could have opened it.
 func (r Reader) PasskeyRemoved(s *Session) (removed bool, err error) {

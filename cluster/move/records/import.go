@@ -7,7 +7,6 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
-	"bsmtpd/account/relay"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
@@ -121,9 +120,6 @@ func (c Store) MinProtocol() (protocol int) {
 		case directory.DomainIndexRecords: // see exportDomain
 			d, _ := decode[directory.Domain](&rec)
 			protocol = max(protocol, d.RequiredProtocol())
-		case relay.ForwardRecords:
-			f, _ := decode[relay.Forward](&rec)
-			protocol = max(protocol, f.RequiredProtocol())
 		}
 	}
 	return protocol

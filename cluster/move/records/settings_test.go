@@ -5,8 +5,6 @@ import (
 	"testing"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
-	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/record"
 	"bsmtpd/mail/nexthop"
@@ -16,14 +14,6 @@ import (
 func TestNewerSettingsAreNotImportedInTheRollbackWindow(t *testing.T) {
 	im := &importer{Txn: &Txn{Txn: &spool.Txn{Protocol: 23}}}
 	route := nexthop.Route{Host: "mail.example", MaxMessages: 10}
-	for kind, value := range map[string]any{
-		"Rf/*\x00": relay.Forward{Group: true},
-		"f/*/":     policy.Settings{policy.KeyRecipients: policy.WhenReachable},
-	} {
-		if got := (Store{Records: []Record{{Kind: kind, Value: kv.Encode(value)}}}).MinProtocol(); got != 24 {
-			t.Errorf("%+v needs protocol version %d", value, got)
-		}
-	}
 	for _, err := range []error{
 		putAccount(im, nil, &Record{Value: kv.Encode(directory.Account{Route: route})}),
 		putDomain(im, nil, &Record{Value: kv.Encode(directory.Domain{Route: route})}),
@@ -42,8 +32,8 @@ func TestBatchNeedsTheProtocolOfItsRouteOptions(t *testing.T) {
 	}
 	account, domain := patterns[directory.AccountRecords], patterns[directory.DomainIndexRecords]
 	for want, route := range map[int]nexthop.Route{
-		24: {Host: "mail.example", MaxMessages: 10},
 		25: {Host: "mail.example", MaxConnections: 2},
+		26: {Host: "mail.example", FormerHosts: "192.0.2.1"},
 	} {
 		for i, rec := range []Record{
 			{Kind: account, Value: kv.Encode(directory.Account{Route: route})},
