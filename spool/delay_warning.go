@@ -121,12 +121,3 @@ func (r Reader) DelayedMessages(now mail.Time, age time.Duration, err *error) it
 		}
 	}
 }
-
-func (d *PendingDSN) isDelayWarning() bool {
-	for i := range d.To {
-		if d.To[i].Action == NotifyDelayed {
-			return true
-		}
-	}
-	return false
-}

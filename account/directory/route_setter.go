@@ -12,9 +12,6 @@ import (
 	"bsmtpd/mail/nexthop"
 )
 
-// RouteSettersVersion is the first protocol version that records who set a route.
-const RouteSettersVersion = 15
-
 // RouteSetter identifies who chose the route in a PutAccounts or PutDomains. Only an operator's route may point to
 // an internal address. The numbers are stored and must not change.
 type RouteSetter uint8
