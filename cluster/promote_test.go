@@ -38,7 +38,7 @@ func TestJoiningNodeWithoutStateGetsNoVote(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer isolated.Close()
-		if got := isolated.entryProtocol(); got != 1 {
+		if got := isolated.entryProtocol(); got != 0 {
 			t.Errorf("without member records it proposes entries of version %d, at which an older member would stop", got)
 		}
 		hasRole := func(want string) error {

@@ -98,7 +98,7 @@ func TestOldProtocolVersionBlocksCARotation(t *testing.T) {
 			t.Fatal(err)
 		}
 		l.published.protocol.Store(nil) // writeLocal does not invalidate the cached protocol version
-		if _, err := l.RotateCA(t.Context(), "op", ""); mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
+		if _, err := l.RotateCA(t.Context(), "op", ""); mail.CodeOf(err) != mail.CodeUpgradeIncomplete {
 			t.Error(err)
 		}
 		if now, err := l.loadCA(); err != nil || !now.Cert.Equal(before.Cert) {

@@ -138,7 +138,7 @@ type auditedRoute struct {
 }
 
 // UnmarkedRoutes returns the accounts and domains that lack CustomerRoute although the audit log shows that a
-// customer set their route, before RouteSettersVersion. isCustomer reports whether the By of an audit record is a
+// customer set their route, before protocol version 15. isCustomer reports whether the By of an audit record is a
 // customer or a partner.
 func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutAccount, domains []PutDomain, err error) {
 	routes := map[string]nexthop.Route{} // by AuditRecord.Object

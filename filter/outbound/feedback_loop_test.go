@@ -94,7 +94,7 @@ func TestComplaintIsDeferredOnlyIfARetryMayCountIt(t *testing.T) {
 	if r := (*policy.Rejection)(nil); !errors.As(err, &r) || r.Permanent() {
 		t.Errorf("after a DNS failure: %v", err)
 	}
-	for kind, deferred := range map[mail.Kind]bool{mail.Unavailable: true, mail.Conflict: false} {
+	for kind, deferred := range map[mail.Kind]bool{mail.Unavailable: true, mail.NotFound: false} {
 		store.err = mail.Fail(kind, "not now")
 		if _, err := loop.ReadComplaint(t.Context(), report, authenticated("webmail.example")); (err != nil) != deferred {
 			t.Errorf("after an error of kind %s: %v", kind, err)
