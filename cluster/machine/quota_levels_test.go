@@ -246,6 +246,30 @@ func TestAnAccountThatDefersNeverBounces(t *testing.T) {
 	f.wantQueued("quarantine/bb", id)
 }
 
+func TestADeferredMessageLeavesNoTraceInAnotherMailbox(t *testing.T) {
+	const outbound spool.QueueName = "out/world.example"
+	f := newQuotaFixture(t, capacity.Version)
+	f.put(directory.Account{Login: "a", Quota: 1000, WhenFull: directory.FullDefers})
+	f.store(messageOf(800, "", queueOfA))
+	f.store(messageOf(400, "", outbound, queueOfA)) // a is now over its quota
+	f.store(messageOf(700, "", boxOfB))
+	if err := quota.SetOverflow(kv.Direct{Store: f.db}, "bb", quota.Overflow{Returned: 700}); err != nil {
+		t.Fatal(err)
+	}
+
+	out := f.store(messageOf(100, "", boxOfB, queueOfA))
+	if returned, _ := (quota.Reader{R: f.db}).ReturnedBytes("bb"); out.ID != 0 || returned != 700 {
+		t.Errorf("%d bytes count as returned mail after %+v", returned, out)
+	}
+
+	m, body := messageOf(400, "", boxOfB, outbound, queueOfA)
+	m.Mail.Enqueue.Targets[0].To[0].Forwarding = &mail.Forwarding{Login: "bb", KeptFor: []mail.Address{recipientFor(outbound)}}
+	out = f.store(m, body)
+	if e := f.newestEntry("bb"); out.ID != 0 || e.Verdict != history.Defer {
+		t.Errorf("the full mailbox's history has %+v after %+v", e, out)
+	}
+}
+
 func TestTheMessageThatCrossesAThresholdMakesItsWarningDue(t *testing.T) {
 	f := newQuotaFixture(t, capacity.Version)
 	for range 2 { // the second burst comes before any poll has seen the empty queue
