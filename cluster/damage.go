@@ -205,7 +205,8 @@ func (l replicatedLog) GetLog(index uint64, into *raft.Log) error {
 		n.verifyEntries(index, index) // reports an entry that does not decode
 	}
 	isDowngrade := err == nil && into.Type == raft.LogCommand && machine.FindDowngrade(index, into.Data) != nil
-	if isDowngrade && l.isInSnapshot(index) && n.IsLeader() {
+	// Raft reads the last entry while it is being created, when IsLeader cannot be called yet.
+	if isDowngrade && l.isInSnapshot(index) && n.hasRaft.Load() && n.IsLeader() {
 		return raft.ErrLogNotFound
 	}
 	return err

@@ -21,6 +21,7 @@ import (
 type leaderState struct {
 	*members
 	raft             *raft.Raft
+	hasRaft          atomic.Bool              // raft has been set
 	trans            *rafttransport.Transport // nil if there is no cluster port
 	leaderReady      atomic.Bool              // this node is the leader and has applied all earlier commits
 	applying         fulldisk.Stopwatch       // runs while entries are being applied

@@ -86,7 +86,7 @@ type Options struct {
 	IPPool func() []ippool.Status
 
 	// SharedSettings returns the settings that must be equal on all nodes, by name, for SelfStatus. Only Status
-	// requests all of them, because status polls are frequent and older builds would display the digests of secrets.
+	// requests all of them, because status polls are frequent.
 	SharedSettings func(all bool) map[string]string
 
 	// JoinSettings returns the JSON for pki.JoinReply.Settings. It may be nil.

@@ -151,15 +151,20 @@ func (n *store) oldMembersWarning() (text string, detail wire.WarningDetail) {
 	}
 	members, _ := n.Membership().Members()
 	var names []string
+	runPrevious := true // all named members run the previous release
 	for _, m := range members {
 		if m.Protocol < machine.ProtocolVersion {
 			names = append(names, fmt.Sprintf("%s (version %d)", m.Node, max(m.Protocol, 1)))
+			runPrevious = runPrevious && m.Protocol == machine.PreviousProtocol
 		}
 	}
 	advice := "upgrade and restart each named node, or remove it if it is permanently down"
-	if len(names) == 0 {
+	switch {
+	case len(names) == 0:
 		names = []string{"the members are not known"}
 		advice = "wait until this node has caught up, or replace it if its member records are damaged"
+	case runPrevious: // this also makes a rollback possible
+		advice = `run "bsmtpd cluster finalize" on a named node; otherwise ` + advice
 	}
 	reason := fmt.Sprintf("%s%d: %s", wire.OldMembers, machine.ProtocolVersion, strings.Join(names, ", "))
 	return reason + "; " + advice, wire.WarningDetail{Cause: wire.WarningOldMembers, Reason: reason, Advice: advice}

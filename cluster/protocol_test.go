@@ -110,7 +110,7 @@ func TestANodeChangesNothingBelowThePreviousProtocol(t *testing.T) {
 				t.Errorf("change %d: %v", i, err)
 			}
 		}
-		if got := strings.Join(n.Warnings().Texts(), "\n"); !strings.Contains(got, "n9 (version 25); upgrade and restart") {
+		if got := strings.Join(n.Warnings().Texts(), "\n"); !strings.Contains(got, `n9 (version 25); run "bsmtpd cluster finalize" on a named node`) {
 			t.Errorf("the warnings do not name the member: %s", got)
 		}
 		waitCtx, cancel := context.WithTimeout(ctx, time.Minute)

@@ -54,6 +54,7 @@ func (n *Node) startRaft() error {
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
+	n.hasRaft.Store(true)
 	n.published.hadPeers.Store(len(n.raft.GetConfiguration().Configuration().Servers) > 1)
 	trans.start()
 	if n.trans != nil {

@@ -26,7 +26,7 @@ import (
 // repairInterval is how often a node that still serves checks whether it can stop for a repair.
 const repairInterval = 5 * time.Second
 
-// selfRepairText is part of the advice of a damaged node. Peers that run release 1.1.0 recognize the node by it.
+// selfRepairText is part of the advice of a damaged node.
 const selfRepairText = "this node repairs itself from its peers"
 
 // canRepair reports whether a resync can replace this node's state.
@@ -131,7 +131,7 @@ func (n *Node) transferToHealthyPeer() {
 // isHealthy reports whether a member is in service and reports no damage.
 func (m *MemberStatus) isHealthy() bool {
 	_, damaged := wire.JoinWarnings(m.Self.Warnings, m.Self.WarningTopics, m.Self.WarningDetails).Find(wire.WarningSelfRepair)
-	hasUnknownWarning := len(m.Self.WarningDetails) < len(m.Self.Warnings) // from an old member, and possibly about damage
+	hasUnknownWarning := len(m.Self.WarningDetails) < len(m.Self.Warnings) // from a member before 1.2.0, and possibly about damage
 	return m.Reachable && !m.Self.Leaving && len(m.Self.NotReady) == 0 && !damaged && !hasUnknownWarning
 }
 

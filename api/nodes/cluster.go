@@ -40,7 +40,7 @@ type Cluster interface {
 	Remove(ctx context.Context, node, by, reason string, force bool) (wire.ClusterRemoved, error)
 
 	// Rotate replaces the cluster CA. It returns when all reachable nodes have certificates from the new CA, or
-	// after a timeout. It returns mail.Conflict if a node runs an older build.
+	// after a timeout.
 	Rotate(ctx context.Context, by, reason string) (wire.ClusterRotated, error)
 
 	// Transfer transfers leadership to the node to, or to the best candidate if to is empty. It returns the new

@@ -56,7 +56,7 @@ type Feed struct {
 	On      bool       `json:"on"`
 	All     bool       `json:"all" doc:"events are enabled for all accounts"`
 	Kept    int64      `json:"kept" doc:"number of retained events"`
-	Paused  bool       `json:"paused,omitempty" doc:"events are paused, either by an operator or because a node runs an older version"`
+	Paused  bool       `json:"paused,omitempty" doc:"an operator has paused events"`
 	Used    bool       `json:"used,omitempty" doc:"global setting only: at least one feed is or was enabled, or events are paused"`
 	Types   []string   `json:"types" doc:"available event types"`
 }

@@ -71,7 +71,7 @@ type WarningCause string
 const (
 	WarningOther WarningCause = "other"
 
-	WarningLowSpace     WarningCause = "low-space"     // new mail is deferred, because the disk is nearly full
+	WarningLowSpace     WarningCause = "low-space"     // a node defers all mail, because the disk is nearly full
 	WarningClockSkew    WarningCause = "clock-skew"    // the clock differs from that of most other nodes
 	WarningOldMembers   WarningCause = "old-members"   // new mail is deferred, because a member is too old
 	WarningDegraded     WarningCause = "degraded"      // a member, not necessarily this one, is degraded

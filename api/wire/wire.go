@@ -58,8 +58,8 @@ const ObjectStoreFailure = "cannot read the message from the object store"
 // LowSpaceWarning is the prefix of the warning from a node that defers all mail because its disk is nearly full.
 const LowSpaceWarning = "new mail is refused: "
 
-// OldMembers is the prefix of the warning from a node that defers new mail because other members are too old.
-const OldMembers = "all mail is deferred while a member is below protocol version "
+// OldMembers is the prefix of the warning from a node that defers all mail because other members are too old.
+const OldMembers = "this node defers all mail until every member has protocol version "
 
 // NoSTARTTLS is the prefix of the warning from a node whose public MX listener has no certificate.
 const NoSTARTTLS = "STARTTLS is not offered"

@@ -14,8 +14,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// This file holds the commands that stored mail before protocol version 23. They are kept for the replay of logs, and
-// for older members, which still propose them. Do not extend them: add a field to intake.Message.
+// This file holds the commands that stored mail before protocol version 23. They are kept for the replay of logs. Do not
+// extend them: add a field to intake.Message. It also recognizes the one old command that cannot be replayed.
 
 // ErrDowngrade is the cause of the BugError for the command with which releases up to 1.2.0 returned to protocol
 // version 1. It rewrote most records, and this build cannot apply it.

@@ -197,12 +197,7 @@ func (s *Service) checkEntries(ctx context.Context, p *place, at Place) error {
 
 // verify returns the marker once this server may act as its owner. The caller holds p.lock.
 func (s *Service) verify(ctx context.Context, p *place, at Place) (r reading, err error) {
-	select {
-	case <-s.started:
-	case <-ctx.Done():
-		return r, ctx.Err()
-	}
-	if err := CheckUpgraded(s.deps.Cluster); err != nil {
+	if err := s.awaitStart(ctx); err != nil {
 		return r, err
 	}
 	for {

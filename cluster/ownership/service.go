@@ -221,13 +221,24 @@ func (s *Service) Check(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
-	select {
-	case <-s.started:
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := s.awaitStart(ctx); err != nil {
+		return err
 	}
 	_, err := s.checkOthers(ctx, nil)
 	return err
+}
+
+// awaitStart waits until Run has started. It fails at once if CheckUpgraded does, because Run waits for the upgrade.
+func (s *Service) awaitStart(ctx context.Context) error {
+	if err := CheckUpgraded(s.deps.Cluster); err != nil {
+		return err
+	}
+	select {
+	case <-s.started:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // checkOthers returns an error if any place shows that this server is a copy. It reads the markers that this process

@@ -114,7 +114,10 @@ func renderLoginError(req *web.Request, p *loginPage, err error) error {
 	case mail.Limit:
 		p.Error, p.Wait = "limit", time.Minute
 	case mail.Unavailable:
-		p.Error, p.ErrorDetail = "later", err.Error()
+		p.Error = "later"
+		if mail.CodeOf(err) != mail.CodeUpgradeIncomplete { // its text is for operators
+			p.ErrorDetail = err.Error()
+		}
 	default:
 		return err
 	}

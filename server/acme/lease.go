@@ -160,7 +160,7 @@ func (l *lease) send(ctx context.Context, node string, r leaseRequest) (response
 		return response, err
 	}
 	defer body.Close()
-	if rpc.Decode(body, &response, maxLeaseBytes) != nil { // an older build sends no body, and may have any listener
+	if rpc.Decode(body, &response, maxLeaseBytes) != nil { // during an upgrade from 1.0.0, a member sends no body, and may have any listener
 		response.Listening = []string{http01, tlsALPN01}
 	}
 	return response, nil

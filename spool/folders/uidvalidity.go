@@ -4,8 +4,7 @@ import "bsmtpd/mail"
 
 // An import gives a folder's UIDs to other messages, possibly between the proposal and the commit of a command that
 // names them. In such a folder, a Selection must therefore carry the current UIDVALIDITY. A node that has not applied
-// the import yet sends none, so its command fails too. Selections in all other folders carry none, and work with
-// members that are older than protocol version 17.
+// the import yet sends none, so its command fails too. Selections in all other folders carry none.
 
 // Ref identifies a folder and the UIDVALIDITY under which a client knows its UIDs.
 type Ref struct {
