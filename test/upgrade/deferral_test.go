@@ -93,6 +93,7 @@ func TestRemovingTheLastOldNodeEndsTheDeferral(t *testing.T) {
 	tc = tc[1:]
 	for _, s := range tc {
 		s.expectDeferral(t, r.ledger, old)
+		expectContains(t, s.Try("backup", "create", "--repo", t.TempDir()).Stderr, "until all nodes are upgraded")
 	}
 
 	tc[0].CLI("cluster", "remove", old.Name())

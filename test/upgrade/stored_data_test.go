@@ -158,3 +158,25 @@ func (r *receiver) resumeDelivery(t *testing.T, s *server) {
 	s.CLI("account", "set", "jansen", "--route", r.sink)
 	s.CLI("delivery", "resume", "account/jansen")
 }
+
+// The previous release can downgrade a directory to protocol version 1. Its log then ends with a command that the
+// current build cannot apply, and need not.
+func TestADowngradedDirectoryOpensWhole(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	tc := newTestCluster(t, 1, buildPrevious)
+	s := tc[0]
+	tc.addCustomer(t, "127.0.0.1:1") // unreachable, so the mail stays queued
+	l := newLedger()
+	l.newSender(tc).sendN(5)
+	s.Stop()
+	harness.MustRun(t, s.Program, "spool", "downgrade", "--config", s.Config)
+
+	s.useBuild(buildCurrent)
+	s.startAndSend(l)
+	if got := tc.agreedStatus(t); got.Messages != 6 {
+		t.Errorf("%d of 6 messages are there", got.Messages)
+	}
+	s.Stop()
+	s.verifyDataDir(t, buildCurrent)
+}
