@@ -12,8 +12,8 @@ import (
 // and Release grants that day. The end time of a queue hold or suspension is stored once, not in each message,
 // because a queue may hold a million messages.
 
-// ExpireWithGrace is an Expire that also grants the grace period to mail in held or suspended queues. Builds at an
-// older protocol version consider only holds on single messages.
+// ExpireWithGrace is an Expire that also grants the grace period to mail in held or suspended queues. Plain Expire,
+// which only old logs contain, considers only holds on single messages.
 type ExpireWithGrace struct {
 	Limit int `cbor:"1,keyasint"`
 }

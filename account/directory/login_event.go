@@ -34,7 +34,7 @@ type Event struct {
 	// from 0 to MaxDelay.
 	Delay time.Duration `cbor:"7,keyasint,omitempty"`
 
-	// Nodes at an older protocol version cannot decode these fields, so only TimedEvent encodes them.
+	// Only TimedEvent encodes these fields.
 	At             mail.Time `cbor:"-"` // event time by the access server's clock; 0 if not reported
 	MultiSessionID string    `cbor:"-"` // Acct-Multi-Session-Id, shared by the channels of a multilink connection
 

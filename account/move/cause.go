@@ -7,9 +7,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// CauseVersion is the protocol version from which the problems of moves are stored with their Cause.
-const CauseVersion = 25
-
 // Cause is the reason why the source cannot continue a move or forward its mail.
 type Cause uint8
 

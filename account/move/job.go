@@ -40,7 +40,7 @@ type Progress struct {
 	Problem string `cbor:"3,keyasint,omitempty"` // why the last attempt failed
 	Stalled bool   `cbor:"4,keyasint,omitempty"` // the problem needs an operator
 
-	ProblemCause Cause `cbor:"5,keyasint,omitempty"` // 0 before CauseVersion; read it through Cause
+	ProblemCause Cause `cbor:"5,keyasint,omitempty"` // 0 before protocol 25; read it through Cause
 }
 
 // Job returns the job of a move, or nil if StartJob has not been applied for it.

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// This file serves the problems that were stored before CauseVersion. The sentences are those of release 1.1.0, and
+// This file serves the problems that were stored before protocol 25. The sentences are those of release 1.1.0, and
 // must not change.
 
 var legacyLostTexts = []string{

@@ -155,7 +155,7 @@ type Outgoing struct {
 
 	FailingSince mail.Time `cbor:"24,keyasint,omitempty"` // since when there has been a Problem
 	Resent       mail.ID   `cbor:"25,keyasint,omitempty"` // the Boundary before Resend cleared it
-	ProblemCause Cause     `cbor:"26,keyasint,omitempty"` // 0 before CauseVersion; read it through Cause
+	ProblemCause Cause     `cbor:"26,keyasint,omitempty"` // 0 before protocol 25; read it through Cause
 }
 
 // DeletionTime returns when the deletion of the source's copy was due, or is.

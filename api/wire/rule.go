@@ -59,7 +59,7 @@ type Rule struct {
 }
 
 // HasLeftoverHolds reports whether the rule has ended but still holds mail. For a suspend rule this is true only
-// briefly, unless a node is at an older protocol version.
+// briefly.
 func (r Rule) HasLeftoverHolds() bool { return r.Ended && r.Held > 0 }
 
 // RuleTestResult is the result of a dry run of a rule against the history and the queues.

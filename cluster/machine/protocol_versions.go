@@ -73,7 +73,7 @@ import (
 //	    the totals of an account's mailboxes are stored;
 //	    links to emergency inboxes (account/inbox); the support role;
 //	    a full account can defer mail (directory.WhenFullVersion);
-//	    the problem of an account move has a cause (move.CauseVersion);
+//	    the problem of an account move has a cause;
 //	    audit records of batches store their selection and owners (directory.AuditBatchVersion);
 //	    routes count their refusals, deferred mail counts its transfers, and claims have recalls (spool.BoundsVersion);
 //	    routes measure their downtime (spool.DowntimeVersion), and customers get outage notices (directory.OutageVersion);

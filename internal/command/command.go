@@ -1,8 +1,8 @@
 // Package command proposes replicated commands through a [Proposer] and returns their typed results.
 //
 // A command type opts in with a marker method: Result for [Propose], or NoResult for [Do]. A command that needs
-// more than a plain proposal, such as a message body, a retry or a fallback for nodes at an older protocol version,
-// has no marker. It can be proposed only through its own method of cluster.Node.
+// more than a plain proposal, such as a message body or a retry, has no marker. It can be proposed only through
+// its own method of cluster.Node.
 package command
 
 import (

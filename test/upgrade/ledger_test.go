@@ -163,16 +163,6 @@ func (l *ledger) waitArrived(t testing.TB) {
 	})
 }
 
-// waitRejected waits until the sink has rejected a message.
-func (l *ledger) waitRejected(t testing.TB, number int) {
-	t.Helper()
-	harness.Until(t, "the customer's server rejects the message", func() bool {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return l.rejected[number] > 0
-	})
-}
-
 // audit waits until all accepted mail has arrived, and reports violations and duplicates.
 func (l *ledger) audit(t testing.TB, tc testCluster) {
 	t.Helper()
