@@ -163,14 +163,14 @@ func TestALargeMessageTakesLittleMemory(t *testing.T) {
 		maxBytes int64
 		handler  func(net.Conn)
 	}{
-		"clamd": {clamdConfig, 108 << 10, func(c net.Conn) { drain(c, size); io.WriteString(c, "stream: OK\x00"); io.Copy(io.Discard, c) }},
+		"clamd": {clamdConfig, 96 << 10, func(c net.Conn) { drain(c, size); io.WriteString(c, "stream: OK\x00"); io.Copy(io.Discard, c) }},
 		"rspamd": {rspamdConfig, 140 << 10, func(c net.Conn) {
 			drain(c, size)
 			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(cleanResponse), cleanResponse)
 			io.Copy(io.Discard, c)
 		}},
 		// This milter negotiates a single final response, so it can discard the 800 chunks without parsing them.
-		"milter": {milterConfig, 132 << 10, func(c net.Conn) {
+		"milter": {milterConfig, 124 << 10, func(c net.Conn) {
 			io.WriteString(c, "\x00\x00\x00\x0dO\x00\x00\x00\x06\x00\x00\x01\xff\x00\x0f\xf0\x80")
 			drain(c, size)
 			io.WriteString(c, "\x00\x00\x00\x01c")
@@ -182,9 +182,12 @@ func TestALargeMessageTakesLittleMemory(t *testing.T) {
 		if len(c.Milters) > 0 {
 			c.Milters[0].MaxMessage = size
 		}
-		fx := newFixture(t, c)
 		var r Result
-		cost := measure.Cold(t, 1, func() { r = fx.Scanners()[0].Scan(t.Context(), testEnvelope(), m) })
+		scan := func() measure.Cost {
+			fx := newFixture(t, c)
+			return measure.Cold(t, 1, func() { r = fx.Scanners()[0].Scan(t.Context(), testEnvelope(), m) })
+		}
+		cost := measure.Least(scan(), scan()) // the first scan may initialize the libraries
 		if r.Failure != "" {
 			t.Errorf("%s: %+v", kind, r)
 		}
