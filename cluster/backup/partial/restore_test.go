@@ -407,9 +407,3 @@ func TestRestoreStopsWhenTheDiskIsNearlyFull(t *testing.T) {
 	f.wantError(err, mail.LowSpace, "repeat the restore")
 	f.restore(b, Request{}, 1, spool.MaxRestoreBatch)
 }
-
-// readOnly is the base of an overlay that is never applied.
-type readOnly struct{ kv.Reader }
-
-func (readOnly) Set(_, _ []byte) error { panic("write to a read-only state") }
-func (readOnly) Delete(_ []byte) error { panic("write to a read-only state") }

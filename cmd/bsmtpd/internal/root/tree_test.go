@@ -19,13 +19,6 @@ import (
 
 func commandTree() *cobra.Command { return newRoot(cli.NewApp(nil, io.Discard, io.Discard, nil)) }
 
-func walkCommands(c *cobra.Command, visit func(*cobra.Command)) {
-	visit(c)
-	for _, sub := range c.Commands() {
-		walkCommands(sub, visit)
-	}
-}
-
 // runLine runs a command line that must succeed and returns its standard output.
 func runLine(t *testing.T, line string, extraArgs ...string) string {
 	t.Helper()
