@@ -1,14 +1,18 @@
 package upgrade
 
 import (
+	"context"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
@@ -53,7 +57,9 @@ func TestRollingUpgradeOfOlderDataDefersMail(t *testing.T) {
 		}
 		l.newSender(tc[:1]).sendN(5)
 	}
+	stopLeading := tc[0].keepLeading(t)
 	f.sendEveryKind(t, tc[0])
+	stopLeading()
 	for _, s := range tc[1:] {
 		s.expectNoDelivery(t)
 	}
@@ -117,6 +123,24 @@ func TestMoveWithOlderDataIsRefused(t *testing.T) {
 	const advice = `upgrade the older cluster first, and run "bsmtpd cluster finalize" there`
 	expectContains(t, current.Try(moveTo(old, "visser")...).Stderr, "nothing was changed", "and the destination 24", advice)
 	expectContains(t, old.Try(moveTo(current, "jansen")...).Stderr, "nothing was changed", "the source has protocol version 24", advice)
+}
+
+// keepLeading returns the leadership to the node whenever it has lost it, as can happen on a busy machine, until stop is
+// called.
+func (s *server) keepLeading(t *testing.T) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for host.Sleep(ctx, 5*time.Second) == nil {
+			s.Try("cluster", "transfer", s.Name()) // it has no effect on the leader
+		}
+	})
+	stop = func() {
+		cancel()
+		wg.Wait()
+	}
+	t.Cleanup(stop)
+	return stop
 }
 
 // expectDeferral checks that the node defers small and large messages, refuses changes with a temporary error, and
