@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/rejection"
 )
 
 // This file holds what delivery records about refusals. Package delivery/session interprets it.
@@ -14,6 +15,9 @@ const BoundsVersion = 25
 // FollowMXVersion is the protocol version from which outbound mail for a hosted domain can follow its MX records. Older
 // builds would push such mail to the customer's server, and bounce it if that is offline for days.
 const FollowMXVersion = 26
+
+// RejectionVersion is the protocol version that introduced Deferral.Rejection, Refusals.Times and partial delivery problems.
+const RejectionVersion = 26
 
 // Deferral is what delivery knows about a recipient that stayed queued after an attempt.
 type Deferral struct {
@@ -32,6 +36,9 @@ type Deferral struct {
 	// SilentSince is the first of the consecutive attempts in which no MX host of a hosted domain answered. It needs
 	// FollowMXVersion.
 	SilentSince mail.Time `cbor:"10,keyasint,omitempty"`
+
+	// Rejection holds the rejections by the route's server or a smarthost. Other failures leave it unchanged.
+	Rejection rejection.Record `cbor:"11,keyasint,omitzero"`
 }
 
 // RetryHistory is what a recipient's failed attempts at a customer's server have cost. It needs BoundsVersion.
@@ -77,6 +84,17 @@ type Refusals struct {
 	// DeniedSince is the only field that an outbound queue uses. It is when a node's resolver first denied the domain
 	// while no other node answered, or 0 if a node has found the domain since.
 	DeniedSince mail.Time `cbor:"7,keyasint,omitempty"`
+
+	Times RejectionTimes `cbor:"8,keyasint,omitzero"`
+}
+
+// RejectionTimes is the route's part of a rejection.Case. It is stored from a rejection until the route has no mail.
+type RejectionTimes struct {
+	RejectedAt  mail.Time `cbor:"1,keyasint,omitempty"` // the last rejection that has left a copy queued
+	AcceptedAt  mail.Time `cbor:"2,keyasint,omitempty"` // the last delivery, except to postmaster and abuse
+	AcceptedBy  string    `cbor:"3,keyasint,omitempty"` // the IP address of its server
+	RecoveredAt mail.Time `cbor:"4,keyasint,omitempty"` // the last delivery of a copy that had been rejected
+	AskedAt     mail.Time `cbor:"5,keyasint,omitempty"` // when ETRN last offered every rejected address again
 }
 
 // RefusalStreak counts the refusals since a server last accepted mail.

@@ -1,6 +1,7 @@
 package spool
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 
@@ -25,6 +26,10 @@ type Rejection struct {
 	Reply    mail.Reply `cbor:"2,keyasint"`
 	Remote   string     `cbor:"3,keyasint,omitempty"` // the server, as named in the route
 	Info     fault.Info `cbor:"4,keyasint,omitzero"`  // needs FaultVersion; read it with Fault
+
+	// IsPartial means that the server rejects only some mail, for a reason that concerns bsmtpd (rejection.Client). Other
+	// mail is delivered as usual, and the rejected mail bounces after five days. It needs RejectionVersion.
+	IsPartial bool `cbor:"5,keyasint,omitempty"`
 }
 
 // HasSameCause reports whether two rejections have the same category and reply code, and so need the same fix.
@@ -38,6 +43,16 @@ type SetProblem struct {
 	Queue     QueueName  `cbor:"1,keyasint"`
 	Rejection *Rejection `cbor:"2,keyasint,omitempty"`
 	Reset     bool       `cbor:"3,keyasint,omitempty"` // start a new problem, because the route has changed since the first report
+	Since     mail.Time  `cbor:"4,keyasint,omitempty"` // when a new partial problem began
+}
+
+// MinProtocol returns the protocol version that the command needs, or 0 if that of the previous release will do.
+func (c SetProblem) MinProtocol() int {
+	isPartial := c.Rejection != nil && c.Rejection.IsPartial
+	if isPartial || c.Since != 0 {
+		return RejectionVersion
+	}
+	return 0
 }
 
 // Apply records or clears the problem. No problem is recorded for a queue that no longer exists.
@@ -57,7 +72,7 @@ func (c SetProblem) Apply(txn *Txn) error {
 		return err
 	}
 	if !ok || c.Reset {
-		p = DeliveryProblem{Since: txn.Now}
+		p = DeliveryProblem{Since: min(cmp.Or(c.Since, txn.Now), txn.Now)}
 	}
 	p.Rejection = *c.Rejection
 	p.Rejection.Info = txn.storedInfo(p.Rejection.Info)

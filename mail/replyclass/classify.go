@@ -106,6 +106,7 @@ const (
 	Limit    Terms = 1 << iota // any limit, or the connection
 	Size                       // an amount of data, as opposed to a number of messages
 	EightBit                   // 8-bit content
+	tooLarge
 	noSuchUser
 	noRelaying // more than the word "relay", which may refer to the next hop ("relay host is down")
 	oneSender
@@ -121,6 +122,15 @@ type Cause struct {
 
 // Mentions reports whether the reply mentions any of the terms.
 func (c Cause) Mentions(t Terms) bool { return c.terms&t != 0 }
+
+// IsTooLarge reports whether the reply says that the message exceeds a limit on size. A limit for one connection counts,
+// because no connection can carry a message that exceeds it alone.
+func (c Cause) IsTooLarge() bool {
+	if c.Topic == ConnectionLimit {
+		return c.Mentions(Size)
+	}
+	return c.Mentions(tooLarge) && c.Topic != FullMailbox && !c.Topic.IsVolume()
+}
 
 // Classify returns the cause of a temporary or permanent negative reply.
 func Classify(stage Stage, r mail.Reply) Cause {

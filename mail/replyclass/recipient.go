@@ -13,6 +13,20 @@ func IsUnknownUser(r mail.Reply) bool {
 	return c.Class == Recipient && c.Mentions(noSuchUser)
 }
 
+// IsAboutUser reports whether a rejection may mean that the recipient does not exist. A full or disabled mailbox does not
+// count, because the server evidently has that user. Nor does a failed verification of the sender.
+func IsAboutUser(stage Stage, r mail.Reply) bool {
+	if !r.Permanent() || IsMailboxError(r) {
+		return false
+	}
+	if stage >= Data {
+		return IsPerRecipient(r)
+	}
+	c := Classify(stage, r)
+	blamesSender := c.Mentions(oneSender) && c.Mentions(wholeMessage)
+	return c.Class == Recipient && !blamesSender
+}
+
 // IsMailboxError reports whether a reply means that an existing mailbox is full or disabled.
 func IsMailboxError(r mail.Reply) bool { return r.Code == 552 || r.Status[1] == 2 }
 

@@ -105,7 +105,7 @@ var rules = []rule{
 	{class: SenderAuth, match: allOf{{
 		"spf", "sender policy framework", "www.openspf", "dmarc", "does not designate", "not designated",
 		"not authorized to send", "not permitted to send", "not allowed to send mail for", "unauthenticated sender",
-		"unauthenticated email", "5.7.23", "5.7.24", "5.7.26", "5.7.509",
+		"unauthenticated email", "sender id pra", "5.7.23", "5.7.24", "5.7.26", "5.7.509",
 	}}},
 	{class: SourceIP, match: allOf{{
 		"client host", "client address", "your host", "your ip", "your server", "your mail server", "your network",
@@ -163,5 +163,7 @@ var rules = []rule{
 	{terms: oneSender, match: allOf{{"sender "}}},
 	{terms: EightBit, match: allOf{{"8bit", "8 bit", "eight bit", "7bit", "7 bit"}}},
 	{terms: Size, match: allOf{{"size", "byte", "data ", "5.3.4"}}},
+	{terms: tooLarge, match: allOf{{"too large", "too big", "too much mail data $", "5.2.3", "5.3.4"}}},
+	{terms: tooLarge, match: allOf{{"size "}, {"limit", "exceed", "max ", "maximum"}}},
 	{terms: Limit, match: allOf{{"#552", "limit", "exceed", "too much", "reconnect", "session", "connection", "5.3.4"}}},
 }
