@@ -42,19 +42,17 @@ func (f *fixture) wantAlert(want bool) {
 	}
 }
 
-func TestOnlineCustomerWithABrokenFilterLosesTwoMessages(t *testing.T) {
+func TestBrokenFilterRaisesTheAlertAndBouncesNothing(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addWorkingCustomer(refuseBad("554 5.7.1 spam"))
-		for i := range 10 {
+		for range 10 {
 			f.wantAlert(false)
 			f.enqueueFor("jansen", "bad\r\n")
 			f.advance(time.Second)
-			f.wantBounces(min(i+1, 2))
 		}
 		f.wantAlert(true)
-		f.enqueueFor("jansen", "good\r\n")
-		f.advance(time.Second)
-		f.wantQueued(customerQueue, 8)
+		f.deliverOther("info")
+		f.wantQueued(customerQueue, 10)
 		f.wantAlert(false)
 		if n := m.count("DATA"); n != 12 {
 			t.Errorf("%d transfers, want one for each message", n)
@@ -65,36 +63,16 @@ func TestOnlineCustomerWithABrokenFilterLosesTwoMessages(t *testing.T) {
 func TestKeptMailBouncesAfterFiveDays(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addWorkingCustomer(refuseBad("554 5.7.1 spam"))
-		for _, body := range []string{"bad", "bad", "bad", "good"} {
-			f.enqueueFor("jansen", body+"\r\n")
-			f.advance(time.Second)
-		}
+		f.enqueueFor("jansen", "bad\r\n")
 		f.advance(64 * time.Hour)
-		if n := m.count("DATA") - 5; n != 18 {
+		if n := m.count("DATA") - 2; n != 18 {
 			t.Errorf("%d retries, want four in the first five hours and then one every four hours", n)
 		}
 		f.fastForward(55 * time.Hour)
-		f.wantBounces(2)
+		f.wantBounces(0)
 		f.advance(5 * time.Hour)
-		f.wantBounces(3)
+		f.wantBounces(1)
 	})
-}
-
-func TestLateAcceptanceIsNoEvidenceForUnexplainedRejections(t *testing.T) {
-	for delay, bounces := range map[time.Duration]int{0: 4, 10 * time.Second: 0} {
-		withFixture(t, func(t *testing.T, f *fixture) {
-			f.addCustomer(&fakeMX{onData: func(_ *mxConn, msg *receivedMessage) string {
-				if msg.body == "0\r\n" || msg.body == "5\r\n" {
-					return "250 ok"
-				}
-				time.Sleep(delay)
-				return "554 nope"
-			}})
-			f.backlog(6, "anna")
-			f.advance(time.Minute)
-			f.wantBounces(bounces)
-		})
-	}
 }
 
 func TestServerThatDefersEverySenderRaisesTheAlert(t *testing.T) {
@@ -155,23 +133,6 @@ func TestRejectedAddressesAreRationedUntilOneIsAccepted(t *testing.T) {
 			f.wantBounces(0)
 		})
 	}
-}
-
-func TestBacklogOfADeletedUserBouncesTogether(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
-		m := &fakeMX{}
-		u := f.withUsers(m, "bob@jansen.example", "anna@jansen.example")
-		u.set("anna@jansen.example")
-		f.backlog(40, "bob")
-		f.advance(time.Minute)
-		f.fastForward(session.MissingUserGrace - time.Hour)
-		f.wantBounces(0)
-		f.advance(time.Hour + session.AddressRetryInterval)
-		f.wantQueued(customerQueue, 0)
-		if n := m.count("<bob@") - 41; n > 3 {
-			t.Errorf("%d repeated rejections", n)
-		}
-	})
 }
 
 func TestFallbackRefusalKeepsTheFastRetries(t *testing.T) {
@@ -310,31 +271,9 @@ func TestRateLimitAtRcptIsRetriedForMinutes(t *testing.T) {
 	})
 }
 
-// Other mail must wait for its own retry, because its sender may have been repaired.
-func TestOnlyForgedSpamFailsByTheRejectionOfAnotherAddress(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
-		m := f.addWorkingCustomer(&fakeMX{script: replyTo("RCPT TO:<x", "550 5.7.23 SPF fail")})
-		f.copies = []spool.Copy{{PrependHeaders: "X-Bsmtpd-Filter: spam; " + spool.ForgedParam + ";\r\n"}}
-		f.enqueueBatch("forged", junkRecipients(80)...)
-		f.copies = nil
-		f.enqueueFor("jansen", "genuine\r\n", "xenia@jansen.example")
-		for range 10 {
-			f.advance(12 * time.Hour)
-			f.enqueueFor("jansen", "good\r\n")
-		}
-		f.advance(time.Second)
-		f.wantQueued(customerQueue, 81)
-		f.advance(6 * time.Hour)
-		f.wantQueued(customerQueue, 0)
-		if n := m.count("<xenia@"); n != 2 {
-			t.Errorf("the genuine message has bounced after %d rejections", n)
-		}
-	})
-}
-
 // A probe has the null sender, which passes the check.
-func TestBrokenSenderCheckBouncesAtMostTwoMessages(t *testing.T) {
-	for reply, bounces := range map[string]int{"553 5.1.8 Domain of sender address does not exist": 0, "550 Sender verify failed": 2} {
+func TestBrokenSenderCheckBouncesNothing(t *testing.T) {
+	for _, reply := range []string{"553 5.1.8 Domain of sender address does not exist", "550 Sender verify failed"} {
 		withFixture(t, func(t *testing.T, f *fixture) {
 			var isBroken, isProbe atomic.Bool
 			f.addWorkingCustomer(&fakeMX{script: func(_ *mxConn, line string) (string, bool) {
@@ -348,11 +287,11 @@ func TestBrokenSenderCheckBouncesAtMostTwoMessages(t *testing.T) {
 				f.enqueueFromStrangers(1, "x")
 				f.advance(time.Minute)
 			}
-			f.wantAlert(bounces > 0)
+			f.wantAlert(true)
 			isBroken.Store(false)
 			f.advance(5 * time.Hour)
 			f.wantQueued(customerQueue, 0)
-			f.wantBounces(bounces)
+			f.wantBounces(0)
 		})
 	}
 }

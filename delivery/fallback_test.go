@@ -50,8 +50,8 @@ func TestFallbackBouncesNothing(t *testing.T) {
 			f.addFallback(m, "")
 			f.enqueueFor("jansen", "mail\r\n")
 			f.advance(6 * 24 * time.Hour)
-			if reply := f.wantQueued(customerQueue, 1)[0].To[0].LastReply; reply.Permanent() || !strings.Contains(reply.Text, "the fallback route refused") {
-				t.Errorf("%s: %v", name, reply)
+			if to := f.wantQueued(customerQueue, 1)[0].To[0]; to.LastReply.Temporary() || !to.Deferral.History.AtFallback {
+				t.Errorf("%s: %+v", name, to)
 			}
 			main := f.serve(customerAddr, &fakeMX{extensions: allExtensions})
 			f.advance(time.Hour)

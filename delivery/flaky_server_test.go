@@ -99,12 +99,11 @@ func TestRecipientsThatWereTooManyGetATransactionOfTheirOwn(t *testing.T) {
 			f.addCustomer(m)
 			f.enqueueFor("jansen", "x\r\n", "a@jansen.example", "b@jansen.example", "c@jansen.example", "full@jansen.example", "d@jansen.example")
 			f.advance(time.Minute)
-			f.wantQueued(customerQueue, 0)
 			if got := m.received(); len(got) != 2 || len(got[1].to) != 2 {
 				t.Fatalf("%+v", got)
 			}
-			if o := f.pendingDSNs(); len(o) != 1 || o[0].To[0].Address != "full@jansen.example" {
-				t.Fatalf("pending DSNs: %+v", o)
+			if to := f.wantQueued(customerQueue, 1)[0].To; len(to) != 1 || to[0].Address != "full@jansen.example" {
+				t.Fatalf("still queued: %+v", to)
 			}
 		})
 	}

@@ -128,7 +128,7 @@ func pushToGoSMTP(t *testing.T, chunking, withTLS bool) {
 	defer f.close()
 	f.stop()
 	f.scheduler = New(f.config(oneConnection), Deps{Host: host.System(), Self: Self{Node: "n1", Identity: smtpclient.Identity{Hostname: "bsmtp.example.net"}}, Spool: f, State: spool.Reader{R: f.db},
-		Directory: f.dir, Settings: spool.DefaultSettings, Log: slog.New(slog.DiscardHandler),
+		Protocol: f.scheduler.Protocol, Directory: f.dir, Settings: spool.DefaultSettings, Log: slog.New(slog.DiscardHandler),
 		MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New()})
 	f.done = make(chan struct{})
 	f.start()
@@ -153,10 +153,11 @@ func pushToGoSMTP(t *testing.T, chunking, withTLS bool) {
 	}
 	f.scheduler.Pause(false)
 	deadline := time.Now().Add(time.Minute)
-	for len(f.messages(customerQueue)) > 0 && time.Now().Before(deadline) {
+	const refused = 12 // they bounce only at their retry
+	for len(f.messages(customerQueue)) > refused && time.Now().Before(deadline) {
 		time.Sleep(5 * time.Millisecond)
 	}
-	f.wantQueued(customerQueue, 0)
+	f.wantQueued(customerQueue, refused)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.mail) != len(want) {
@@ -167,7 +168,7 @@ func pushToGoSMTP(t *testing.T, chunking, withTLS bool) {
 			t.Fatalf("message %d became %.50q from %s", i, p.mail[i].body, p.mail[i].from)
 		}
 	}
-	if n := len(f.pendingDSNs()); n != 36 {
+	if n := len(f.pendingDSNs()); n != 24 {
 		t.Fatal(n, "bounces pending")
 	}
 }

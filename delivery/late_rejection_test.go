@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail/nexthop"
+	"bsmtpd/mail/rejection"
 	"bsmtpd/test/tier"
 )
 
@@ -61,7 +62,7 @@ func TestUnknownUserRejectedAfterData(t *testing.T) {
 		f.advance(time.Minute)
 		f.enqueueFor("jansen", "to four\r\n", "anna@jansen.example", "nobody@jansen.example", "piet@jansen.example", "els@jansen.example")
 		f.advance(time.Minute)
-		if left := f.wantQueued(customerQueue, 1); !strings.HasPrefix(left[0].To[0].LastReply.Text, session.LatePrefix) || len(f.pendingDSNs()) != 0 {
+		if left := f.wantQueued(customerQueue, 1); left[0].To[0].Deferral.LateRejections != 1 || len(f.pendingDSNs()) != 0 {
 			t.Fatalf("%+v", left)
 		}
 		f.advance(25 * time.Minute)
@@ -90,10 +91,12 @@ func TestAMessageThatIsRefusedForItselfStaysWhole(t *testing.T) {
 			f.enqueueFor("jansen", "hello\r\n")
 			f.advance(time.Minute)
 			f.enqueueFor("jansen", "to three\r\n", "anna@jansen.example", "nobody@jansen.example", "piet@jansen.example")
-			f.advance(10 * time.Hour) // some of these rejections bounce only at the sixth attempt
+			f.advance(time.Minute)
+			f.deliverOther("info")
+			f.advance(time.Hour)
 			f.wantQueued(customerQueue, 0)
 			_, bounced := f.outcomes(m, "to three")
-			if transcript := m.transcript(); len(bounced) != 3 || strings.Count(transcript, "RCPT") != 1+3*(strings.Count(transcript, "MAIL")-1) {
+			if transcript := m.transcript(); len(bounced) != 3 || strings.Count(transcript, "RCPT") != 2+3*(strings.Count(transcript, "MAIL")-2) {
 				t.Errorf("%s: returned to %v after\n%s", reply, bounced, transcript)
 			}
 		})
@@ -157,7 +160,7 @@ func TestRandomRejectionsAfterData(t *testing.T) {
 					break
 				}
 				if len(good) == 0 && hour == 2 { // the server may not have its users yet; see TestManyRecipientsWaitForTheirDomainAfterData
-					f.fastForward(session.EmptyDomainGrace)
+					f.fastForward(rejection.MaxWait)
 				}
 			}
 			got, bounced := f.outcomes(m, "x")

@@ -65,7 +65,7 @@ func TestLMTPRepliesApplyToOneRecipientEach(t *testing.T) {
 		f.enqueueFor("jansen", "1\r\n", "a@jansen.example", "nobody@jansen.example", "later@jansen.example", "gone@jansen.example", "b@jansen.example", "full@jansen.example")
 		f.enqueueFor("jansen", "2\r\n", "nobody@jansen.example")
 		f.enqueueFor("jansen", "3\r\n")
-		f.advance(time.Minute)
+		f.advance(21 * time.Minute)
 		if to := f.wantQueued(customerQueue, 1)[0].To; len(to) != 1 || to[0].Address != "later@jansen.example" || to[0].LastReply.Code != 451 {
 			t.Errorf("still queued: %+v", to)
 		}

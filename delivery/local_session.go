@@ -37,7 +37,7 @@ func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnReq
 		Node: sch.Self.Node, Spool: sch.Spool, Mailboxes: sch.Mailboxes, Forwards: sch.Forwards, State: sch.State, RemoteBodies: sch.RemoteBodies, Directory: sch.Directory,
 		Protocol: sch.Protocol,
 		Settings: sch.Settings(), Now: sch.Now, AppliedTime: sch.AppliedTime, LeaderContact: sch.LeaderContact, IsSuspended: sch.IsSuspended,
-		Slots: sch.dialWaiters, ConnSlots: slots, ServerConns: &sch.serverConns, Confirmer: sch.Confirmer,
+		Slots: sch.dialWaiters, ConnSlots: slots, ServerConns: &sch.serverConns, Smarthosts: &sch.smarthostTimes, Confirmer: sch.Confirmer,
 		Backlog: &sch.backlog, Started: sch.started, Signer: sch.Signer, DKIMDomain: sch.DKIMDomain, Cache: sch.Cache,
 		ReplyRules: cfg.replyRules, Complaints: sch.complaints, RecipientCache: sch.RecipientCache, RecordAbuse: sch.RecordAbuse, RecordFailure: sch.RecordFailure,
 		OnSourceBlock: sch.OnSourceBlock, Traces: sch.Traces, Log: sch.Log, MailLog: sch.MailLog, Metrics: sch.metrics.session,

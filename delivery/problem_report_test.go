@@ -15,17 +15,13 @@ import (
 // be reported as rejecting all mail.
 func TestOneDeferredMessageReportsNoProblem(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
-		m.script = func(c *mxConn, line string) (string, bool) {
-			return "550 5.7.23 SPF check failed", strings.HasPrefix(line, "MAIL") && strings.Contains(line, "sender")
-		}
+		m.script = replyTo("MAIL FROM:<sender", "550 5.7.23 SPF check failed")
 		f.addCustomer(m)
 		f.markRouteChanged()
 		f.enqueueFor("jansen", "1\r\n")
 		f.advance(3 * time.Hour)
 		f.wantQueued(customerQueue, 1)
-		if f.problem(customerQueue) != nil {
-			t.Fatalf("%+v", f.problem(customerQueue))
-		}
+		f.wantAlert(false)
 	})
 }
 

@@ -71,31 +71,6 @@ func TestRebuiltServerBouncesNothing(t *testing.T) {
 	checkServerReplacement(t, 5, func(f *fixture) { f.enqueueNumbered(5); f.advance(30 * time.Hour) })
 }
 
-// Each message has its own grace period.
-func TestMailForANewServerAtTheOldAddressBouncesAfterItsGracePeriod(t *testing.T) {
-	tier.NoRace(t)
-	forMainModes(t, func(t *testing.T, f *fixture, m *fakeMX) {
-		var down, rebuilt atomic.Bool
-		m.script = rebuiltServerScript(&down, &rebuilt)
-		f.addCustomer(m)
-		f.enqueueFor("jansen", "yesterday\r\n")
-		f.advance(time.Minute)
-		down.Store(true)
-		f.enqueueNumbered(3)
-		f.advance(3 * time.Hour)
-		down.Store(false)
-		rebuilt.Store(true)
-		f.advance(3 * time.Hour)
-		f.enqueueNumbered(2)
-		f.advance(time.Hour)
-		f.fastForward(session.EmptyDomainGrace - 2*time.Hour)
-		f.wantQueued(customerQueue, 2)
-		if len(f.pendingDSNs()) != 3 {
-			t.Fatalf("%d returned, want those of the first day", len(f.pendingDSNs()))
-		}
-	})
-}
-
 // The first message that the new server accepts is for postmaster.
 func TestPostmasterMailDoesNotProveRebuiltServer(t *testing.T) {
 	tier.NoRace(t)
@@ -223,12 +198,12 @@ func TestMailBetweenTwoAttemptsWaitsWithTheRestForANewServer(t *testing.T) {
 	})
 }
 
-// The first message alone reaches MaxPendingRefusals, so the probe is sent before the remaining mail.
+// The first message alone reaches ProbeAfterUnknown, so the probe is sent before the remaining mail.
 func TestMessageWithManyRecipientsWaitsForNewServer(t *testing.T) {
 	tier.NoRace(t)
-	checkServerReplacement(t, session.MaxPendingRefusals+5, func(f *fixture) {
+	checkServerReplacement(t, session.ProbeAfterUnknown+5, func(f *fixture) {
 		var staff []string
-		for i := range session.MaxPendingRefusals {
+		for i := range session.ProbeAfterUnknown {
 			staff = append(staff, fmt.Sprintf("u%d@jansen.example", i))
 		}
 		f.enqueueFor("jansen", "all\r\n", staff...)

@@ -115,6 +115,7 @@ type Scheduler struct {
 	wakeups        *wakeupQueue
 	dialWaiters    *dialWaiters
 	serverConns    session.ServerConns
+	smarthostTimes session.Smarthosts
 	connSlots      *connSlots
 	complaints     *complaintLimiter
 	storeWaiters   storeWaiters

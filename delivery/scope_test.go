@@ -146,20 +146,6 @@ func TestGreylistedMailIsRetriedAfterFiveMinutes(t *testing.T) {
 	})
 }
 
-func TestEarlyRetryBouncesNothing(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) {
-		f.addCustomer(&fakeMX{script: replyWhile(time.Minute, "RCPT", "450 4.2.0 Greylisted"),
-			onData: func(*mxConn, *receivedMessage) string { return "554 5.7.1 spam" }})
-		f.backlog(1, "anna")
-		f.advance(19 * time.Minute)
-		if msg := f.wantQueued(customerQueue, 1)[0]; msg.Attempts != 1 || !msg.To[0].Deferral.Kept {
-			t.Errorf("queued: %+v", msg)
-		}
-		f.advance(2 * time.Minute)
-		f.wantQueued(customerQueue, 0)
-	})
-}
-
 func TestDebouncedLoginEndsAStalledConnection(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.addCustomer(&fakeMX{script: replyWhile(time.Second, "RCPT", "")})

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
+	"bsmtpd/mail/rejection"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
@@ -59,7 +60,15 @@ func acceptOnly(names ...string) func(*mxConn, string) (string, bool) {
 	}
 }
 
+// problem returns the problem of a queue whose server rejects all mail, or nil.
 func (f *fixture) problem(q spool.QueueName) *spool.DeliveryProblem {
+	if p := f.anyProblem(q); p != nil && !p.Rejection.IsPartial {
+		return p
+	}
+	return nil
+}
+
+func (f *fixture) anyProblem(q spool.QueueName) *spool.DeliveryProblem {
 	f.t.Helper()
 	t, ok, err := spool.Reader{R: f.db}.Problem(q)
 	if err != nil {
@@ -145,7 +154,7 @@ func TestTypoBouncesOnceServerHasAcceptedMail(t *testing.T) {
 		f.markRouteChanged()
 		f.enqueueFor("jansen", "typo\r\n", "imfo@jansen.example")
 		f.advance(3 * time.Hour)
-		f.fastForward(session.EmptyDomainGrace - 4*time.Hour)
+		f.fastForward(rejection.MaxWait - 4*time.Hour)
 		f.wantQueued(customerQueue, 1)
 		f.advance(2 * time.Hour)
 		f.wantQueued(customerQueue, 0)
@@ -242,7 +251,7 @@ func TestTypoBouncesAlthoughServerDisconnects(t *testing.T) {
 		f.advance(3 * time.Hour)
 		f.enqueueFor("jansen", "typo\r\n", "imfo@jansen.example")
 		f.advance(3 * time.Hour)
-		f.fastForward(session.EmptyDomainGrace - 4*time.Hour)
+		f.fastForward(rejection.MaxWait - 4*time.Hour)
 		f.wantQueued(customerQueue, 1)
 		f.advance(3 * time.Hour)
 		f.wantQueued(customerQueue, 0)
@@ -261,6 +270,8 @@ func TestFullMailboxIsNotUnknownUser(t *testing.T) {
 		for range 3 {
 			f.enqueueFor("jansen", "2\r\n", "piet@jansen.example")
 		}
+		f.advance(time.Minute)
+		f.deliverOther("info")
 		f.advance(time.Hour)
 		f.wantQueued(customerQueue, 0)
 	})
@@ -318,7 +329,7 @@ func TestBriefLossOfUsersBouncesNothing(t *testing.T) {
 		broken.Store(true)
 		f.enqueueFor("jansen", "typo\r\n", "imfo@jansen.example")
 		f.advance(time.Hour)
-		f.fastForward(session.EmptyDomainGrace + time.Hour)
+		f.fastForward(rejection.MaxWait + time.Hour)
 		f.wantQueued(customerQueue, 0)
 		if len(f.pendingDSNs()) != 1 || f.problem(customerQueue) != nil {
 			t.Fatalf("%d returned, trouble %+v", len(f.pendingDSNs()), f.problem(customerQueue))
@@ -338,9 +349,8 @@ func TestUnexplainedSenderRejectionIsProbed(t *testing.T) {
 			f.markRouteChanged()
 			f.enqueueFor("jansen", "1\r\n")
 			f.advance(time.Hour)
-			if n := len(f.pendingDSNs()); all == (n == 1) || all == (f.problem(customerQueue) == nil) {
-				t.Fatalf("all are refused: %v; %d returned, trouble %+v", all, n, f.problem(customerQueue))
-			}
+			f.wantQueued(customerQueue, 1)
+			f.wantAlert(all)
 		})
 	}
 }
@@ -373,7 +383,7 @@ func TestDeferredPostmasterProbeIsInconclusive(t *testing.T) {
 			t.Fatalf("%+v", f.problem(customerQueue))
 		}
 		f.advance(time.Hour)
-		f.fastForward(session.EmptyDomainGrace)
+		f.fastForward(rejection.MaxWait)
 		f.wantQueued(customerQueue, 0)
 		if len(f.pendingDSNs()) != 1 {
 			t.Fatal(len(f.pendingDSNs()), "returned")
@@ -409,22 +419,20 @@ func TestFurtherConnectionsWaitUntilAServerIsKnown(t *testing.T) {
 }
 
 // A customer returns after a week offline with a broken content filter that rejects every message without a reason.
-// Time offline does not count as retrying, so the mail bounces only after days of actual attempts.
+// The five days run from the first rejection, not from the arrival.
 func TestMailThatWaitedForItsCustomerIsNotGivenUpAtOnce(t *testing.T) {
 	tier.LongUnderRace(t)
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.dir.putAccount("jansen", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.10")}})
 		f.markRouteChanged()
-		for i := range 10 {
-			f.enqueueFor("jansen", fmt.Sprintf("%d\r\n", i))
-		}
+		f.enqueueNumbered(9) // a tenth would raise the alert
 		f.advance(7 * 24 * time.Hour)
 		f.serve(customerAddr, &fakeMX{extensions: allExtensions, onData: func(*mxConn, *receivedMessage) string { return "554 Transaction failed" }})
 		f.login("jansen")
 		f.advance(24 * time.Hour)
-		f.wantQueued(customerQueue, 10)
+		f.wantQueued(customerQueue, 9)
 		f.advance(5 * 24 * time.Hour)
-		if f.wantQueued(customerQueue, 0); len(f.pendingDSNs()) != 10 {
+		if f.wantQueued(customerQueue, 0); len(f.pendingDSNs()) != 9 {
 			t.Fatal(len(f.pendingDSNs()), "returned")
 		}
 	})

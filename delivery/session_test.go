@@ -128,7 +128,7 @@ func TestRefusedRecipientsTakeNothingElseWithThem(t *testing.T) {
 			}
 			return "250 2.0.0 ok"
 		}
-		f.scheduler.SetConfig(f.config(oneConnection)) // so that message 8 is the evidence for all rejections
+		f.scheduler.SetConfig(f.config(oneConnection))
 		f.addCustomer(m)
 		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n")
@@ -141,7 +141,9 @@ func TestRefusedRecipientsTakeNothingElseWithThem(t *testing.T) {
 		f.enqueueFor("jansen", "8\r\n")
 		f.scheduler.Pause(false)
 		f.advance(time.Minute)
-		if got := m.bodies(); got != "1 3 4 8" {
+		f.deliverOther("info")
+		f.advance(20 * time.Minute)
+		if got := m.bodies(); got != "1 3 4 8 good" {
 			t.Fatal(got, "\n", m.transcript())
 		}
 		for _, a := range m.received() {

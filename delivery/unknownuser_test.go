@@ -12,6 +12,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
+	"bsmtpd/mail/rejection"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
 )
@@ -136,27 +137,20 @@ func TestManyRecipientsWaitForTheirDomainAfterData(t *testing.T) {
 	})
 }
 
-// The server is replaced within minutes and a single message waits. Restarts neither shorten nor extend the grace period.
-func TestAnEmptyServerGetsFiveDays(t *testing.T) {
+// The server is replaced within minutes, and a single message waits.
+func TestServerThatHasLostItsUsersKeepsTheMail(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.withUsers(&fakeMX{extensions: allExtensions}, "anna@jansen.example", "bob@jansen.example").set()
 		f.restart()
 		f.enqueueFor("jansen", "new\r\n", "anna@jansen.example")
-		until := f.now().Add(session.EmptyDomainGrace).Std().UTC().Format("2006-01-02 15:04")
-		f.advance(time.Minute)
+		f.advance(time.Hour)
 		f.restart()
-		f.fastForward(session.EmptyDomainGrace - time.Hour)
-		want := "no such user (deferred until " + until + " UTC: the server has not accepted any other user in this domain since the first rejection)"
-		if got := f.wantQueued(customerQueue, 1)[0].To[0].LastReply.Text; got != want {
-			t.Errorf("stored reply %q, want %q", got, want)
+		f.fastForward(rejection.MaxWait + time.Hour)
+		if got := f.wantQueued(customerQueue, 1)[0].To[0].LastReply.Text; got != "no such user" {
+			t.Errorf("stored reply %q", got)
 		}
 		if f.problem(customerQueue) == nil || f.accountQueue("jansen").Failing {
 			t.Errorf("want a report and no failing queue: %+v", f.accountQueue("jansen"))
-		}
-		f.restart()
-		f.advance(2 * time.Hour)
-		if f.wantBounces(1); f.pendingDSNs()[0].To[0].Reply.Text != "no such user" {
-			t.Errorf("the bounce quotes %q", f.pendingDSNs()[0].To[0].Reply.Text)
 		}
 	})
 }
@@ -186,7 +180,8 @@ func TestAFormerlyAcceptedUserGetsADay(t *testing.T) {
 		f.enqueueBatch("new", "Bob+news@jansen.example", "anna@jansen.example", "typo@jansen.example")
 		f.advance(time.Minute)
 		f.wantBounces(1)
-		f.fastForward(session.MissingUserGrace - time.Hour)
+		f.fastForward(rejection.FormerUser.Wait() - time.Hour)
+		f.deliverOther("anna")
 		f.wantQueued(customerQueue, 1)
 		f.advance(2 * time.Hour)
 		f.wantBounces(2)
@@ -217,13 +212,13 @@ func TestTheGracePeriodStartsWithTheFirstRefusalOnTheRoute(t *testing.T) {
 		}})
 		f.enqueueFor("jansen", "new\r\n")
 		f.advance(time.Minute)
-		f.fastForward(session.EmptyDomainGrace)
+		f.fastForward(rejection.MaxWait)
 		relays.Store(true)
 		f.advance(time.Hour)
-		f.fastForward(session.EmptyDomainGrace - 2*time.Hour)
+		f.fastForward(rejection.MaxWait - 2*time.Hour)
 		f.markRouteChanged()
 		f.advance(time.Hour)
-		f.fastForward(session.EmptyDomainGrace - 2*time.Hour)
+		f.fastForward(rejection.MaxWait - 2*time.Hour)
 		f.wantQueued(customerQueue, 1)
 		f.advance(4 * time.Hour) // the longest delay
 		f.wantBounces(1)
@@ -238,7 +233,7 @@ func TestJunkNeitherDelaysMailNorRaisesAnAlarm(t *testing.T) {
 				m := f.addCustomer(&fakeMX{extensions: allExtensions, script: errorLimitScript(afterThree)})
 				f.dir.putDomain("jansen.example", "jansen", nexthop.Route{})
 				f.markRouteChanged()
-				f.enqueueBatch("junk", junkRecipients(session.MaxPendingRefusals+20)...)
+				f.enqueueBatch("junk", junkRecipients(session.ProbeAfterUnknown+20)...)
 				f.advance(25 * time.Minute)
 				if q := f.accountQueue("jansen"); q.Failing || f.problem(customerQueue) != nil {
 					t.Fatalf("queue %+v, trouble %+v", q, f.problem(customerQueue))
@@ -248,8 +243,8 @@ func TestJunkNeitherDelaysMailNorRaisesAnAlarm(t *testing.T) {
 				if m.bodies() != "real" {
 					t.Fatalf("delivered %q", m.bodies())
 				}
-				f.advance(2 * session.AddressRetryInterval)
-				f.wantBounces(2)
+				f.advance(time.Hour)
+				f.wantQueued(customerQueue, 0)
 			})
 		})
 	}

@@ -17,8 +17,7 @@ const (
 	CauseTimer    Cause = 30
 	CauseSweep    Cause = 40
 
-	// CauseFastRetry is an extra attempt between the regular retries. It bounces no mail early, and is not counted in
-	// Message.Attempts.
+	// CauseFastRetry is an extra attempt between the regular retries. It is not counted in Message.Attempts.
 	CauseFastRetry   Cause = 45
 	CauseBackoff     Cause = 50 // new mail for a failing route; see NewMailBackoff
 	CauseOtherRoutes Cause = 60 // only in protocol version 23; see legacy_schedule.go

@@ -43,6 +43,9 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 		q.LastOutcome = OutcomeExpired
 		q.LastReason = "the push session on node " + q.Claim.Node + txn.Wording(" did not report a result", " was never heard of again")
 		q.LastFault = txn.storedInfo(fault.Info{Cause: fault.Other})
+		if err := txn.clearRejections(q); err != nil {
+			return ClaimResult{}, err
+		}
 	}
 	if c.RecordEnd {
 		if err := txn.holdEnds().startGrace(q, renewal); err != nil {
@@ -154,6 +157,11 @@ func (c Finish) Apply(txn *Txn) (FinishResult, error) {
 	c.Began = min(c.Began, txn.Now) // the node's clock may also be ahead
 	c.Fault = txn.storedInfo(c.Fault)
 	q.reserveForRecalls()
+	if c.Outcome == OutcomeExpired {
+		if err := txn.clearRejections(q); err != nil {
+			return FinishResult{}, err
+		}
+	}
 	if err := txn.scheduler().endSession(q, &c); err != nil {
 		return FinishResult{}, err
 	}

@@ -75,7 +75,7 @@ type Settle struct {
 }
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c Settle) MinProtocol() int { return resultsVersion(c.Results) }
+func (c Settle) MinProtocol() int { return max(resultsVersion(c.Results), attemptsVersion(c.Attempts)) }
 
 // resultsVersion returns the protocol version that the results need, or 0 if that of the previous release will do.
 func resultsVersion(results []Result) int {
@@ -84,7 +84,25 @@ func resultsVersion(results []Result) int {
 			if r.Deferral.SilentSince != 0 {
 				return FollowMXVersion
 			}
+			if r.Deferral.Rejection.First != 0 {
+				return RejectionVersion
+			}
 		}
+	}
+	return 0
+}
+
+// attemptsVersion is like resultsVersion for attempts.
+func attemptsVersion(attempts []Attempt) (version int) {
+	for i := range attempts {
+		version = max(version, attempts[i].Progress.version())
+	}
+	return version
+}
+
+func (p *Progress) version() int {
+	if p.Refusals != nil && p.Refusals.Times != (RejectionTimes{}) {
+		return RejectionVersion
 	}
 	return 0
 }
@@ -152,7 +170,7 @@ type RecipientResult struct {
 	// notification gets it now (RFC 3461 section 5.2.2, action "relayed").
 	Relayed bool `cbor:"4,keyasint,omitempty"`
 
-	// StartsGrace sets Recipient.UnknownSince of a deferred recipient to the current time.
+	// StartsGrace sets Recipient.UnknownSince. It occurs only in the logs of 1.2.0 and earlier.
 	StartsGrace bool     `cbor:"5,keyasint,omitempty"`
 	Deferral    Deferral `cbor:"6,keyasint,omitzero"` // for a deferred recipient
 
@@ -204,7 +222,9 @@ type Finish struct {
 }
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c Finish) MinProtocol() int { return resultsVersion(c.Results) }
+func (c Finish) MinProtocol() int {
+	return max(resultsVersion(c.Results), attemptsVersion(c.Attempts), c.Progress.version())
+}
 
 // FinishResult is the result of a Finish. Next is the time of the queue's next attempt.
 type FinishResult struct {

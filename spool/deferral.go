@@ -28,7 +28,7 @@ type Deferral struct {
 
 	Interruptions  int  `cbor:"5,keyasint,omitempty"` // consecutive attempts in which the connection was lost
 	LateRejections int  `cbor:"6,keyasint,omitempty"` // consecutive rejections after DATA that may concern another recipient
-	Kept           bool `cbor:"7,keyasint,omitempty"` // it was rejected in an extra attempt, and kept for a regular one
+	Kept           bool `cbor:"7,keyasint,omitempty"` // only in the logs and records of 1.2.0 and earlier
 	Skipped        bool `cbor:"8,keyasint,omitempty"` // it is untried, and its LastReply has the code of an earlier message
 
 	History RetryHistory `cbor:"9,keyasint,omitzero"`
@@ -44,15 +44,16 @@ type Deferral struct {
 // RetryHistory is what a recipient's failed attempts at a customer's server have cost. It needs BoundsVersion.
 type RetryHistory struct {
 	Stage      uint8 `cbor:"1,keyasint,omitempty"` // the replyclass.Stage of the last failure
-	IsRejected bool  `cbor:"2,keyasint,omitempty"` // its reply was 5xx, even if Recipient.LastReply is temporary
+	IsRejected bool  `cbor:"2,keyasint,omitempty"` // its reply was 5xx
 	AtFallback bool  `cbor:"3,keyasint,omitempty"` // it occurred at the fallback route
 
 	Transfers      int       `cbor:"4,keyasint,omitempty"` // how often the data was sent since TransfersSince
 	TransfersSince mail.Time `cbor:"5,keyasint,omitempty"` // the first transfer, or a later login
 	Backoffs       int       `cbor:"6,keyasint,omitempty"` // rejections and lost final replies, each of which doubles the delay
 
-	NeedsEvidence bool `cbor:"7,keyasint,omitempty"` // it was kept because its rejection may have been the server's fault
-	FirstRound    int  `cbor:"8,keyasint,omitempty"` // Refusals.Rounds at the first of the Backoffs
+	// These occur only in the logs and records of 1.2.0.
+	NeedsEvidence bool `cbor:"7,keyasint,omitempty"`
+	FirstRound    int  `cbor:"8,keyasint,omitempty"`
 }
 
 // FailureScope is what a temporary failure probably applies to.
@@ -72,14 +73,11 @@ type Refusals struct {
 	Streak    RefusalStreak   `cbor:"1,keyasint,omitzero"`
 	Addresses AddressRefusals `cbor:"2,keyasint,omitzero"`
 
-	// Rejected counts the different messages that were rejected in a row, from RejectedSince, without evidence that the
-	// server works. RejectedAtRcpt is how many of them need only an accepted probe as evidence.
+	// These occur only in the logs and records of 1.2.0.
 	Rejected       int       `cbor:"3,keyasint,omitempty"`
 	RejectedAtRcpt int       `cbor:"4,keyasint,omitempty"`
 	RejectedSince  mail.Time `cbor:"5,keyasint,omitempty"`
-
-	// Rounds counts the regular retries at which rejected mail waited while the server was reachable.
-	Rounds int `cbor:"6,keyasint,omitempty"`
+	Rounds         int       `cbor:"6,keyasint,omitempty"`
 
 	// DeniedSince is the only field that an outbound queue uses. It is when a node's resolver first denied the domain
 	// while no other node answered, or 0 if a node has found the domain since.
@@ -95,6 +93,25 @@ type RejectionTimes struct {
 	AcceptedBy  string    `cbor:"3,keyasint,omitempty"` // the IP address of its server
 	RecoveredAt mail.Time `cbor:"4,keyasint,omitempty"` // the last delivery of a copy that had been rejected
 	AskedAt     mail.Time `cbor:"5,keyasint,omitempty"` // when ETRN last offered every rejected address again
+}
+
+// clearRejections keeps the rejections so far from bouncing q's mail, after a session that has not reported its attempts.
+// Its server may have recovered, which only that report would have recorded.
+func (txn *Txn) clearRejections(q *Queue) error {
+	if q.Refusals.Times.RejectedAt != 0 {
+		q.Refusals.Times.RecoveredAt = txn.Now
+	}
+	if !txn.Since(RejectionVersion) {
+		return nil
+	}
+	s, err := txn.split(q)
+	for i := range s.Routes {
+		if times := &s.Routes[i].Refusals.Times; times.RejectedAt != 0 {
+			times.RecoveredAt = txn.Now
+			q.setSplit(s)
+		}
+	}
+	return err
 }
 
 // RefusalStreak counts the refusals since a server last accepted mail.

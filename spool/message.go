@@ -128,7 +128,7 @@ type Recipient struct {
 	Notify    mail.Notify  `cbor:"3,keyasint,omitempty"`
 	LastReply mail.Reply   `cbor:"4,keyasint,omitempty"` // the most recent reply for this recipient
 
-	UnknownSince mail.Time `cbor:"5,keyasint,omitempty"` // when its grace period as an unknown user began; 0 if it has none
+	UnknownSince mail.Time `cbor:"5,keyasint,omitempty"` // only in records of 1.2.0 and earlier
 	Deferral     Deferral  `cbor:"6,keyasint,omitzero"`  // zero if it is untried, or was last tried before protocol version 24
 
 	Forwarding *mail.Forwarding `cbor:"7,keyasint,omitempty"` // as in mail.Recipient

@@ -81,6 +81,15 @@ func (c SetProblem) Apply(txn *Txn) error {
 	return txn.Tx.Set(problemKey(c.Queue), kv.Encode(p))
 }
 
+// rejectsAllMail reports whether a queue has a problem that is not partial. A damaged record counts as one.
+func (txn *Txn) rejectsAllMail(q QueueName) (bool, error) {
+	p, ok, err := Reader{R: txn.Tx}.Problem(q)
+	if mail.IsUndecodable(err) {
+		return true, nil
+	}
+	return ok && !p.Rejection.IsPartial, err
+}
+
 // NotifyProblems is the command that queues a notice about delivery problems and marks them as notified, so that
 // each is reported only once. Notice.SettlesDSN must be nil. The notice is exempt from its recipients' quotas.
 type NotifyProblems struct {

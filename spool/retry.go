@@ -161,7 +161,7 @@ func (r *RouteState) recordFindings(a *Attempt, c *routeContext) {
 	r.HasProblem = a.HasProblem
 	r.HasSkipped = a.HasSkipped
 	r.LastSuccess = min(a.LastSuccess, c.now)
-	wouldHaveFailed := a.Outcome.IsInconclusive() && r.lacksLine(c) // so it is none of the Refusals.Rounds
+	wouldHaveFailed := a.Outcome.IsInconclusive() && r.lacksLine(c)
 	if a.Progress.Refusals != nil && c.hasBounds && !wouldHaveFailed {
 		r.Refusals = *a.Progress.Refusals
 	}

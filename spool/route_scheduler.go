@@ -169,9 +169,7 @@ func (txn routeScheduler) endOnlyRoute(q *Queue, c *Finish) (at mail.Time, cause
 		LastSuccess: q.LastSuccess, EarliestRetry: c.EarliestRetry, Progress: c.Progress, Fault: c.Fault}
 	a.Progress.Delivered = a.Progress.Delivered || c.Sent > 0
 	if c.Outcome.IsFailure() {
-		var problem []byte
-		problem, err = txn.Tx.Get(problemKey(q.Name))
-		a.HasProblem = problem != nil
+		a.HasProblem, err = txn.rejectsAllMail(q.Name)
 	} else if q.Messages > 0 {
 		a.Unfinished, err = hasMessageAfter(txn.Tx, q.Name, c.LastSeenID)
 	}

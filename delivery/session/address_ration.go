@@ -2,15 +2,18 @@ package session
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/msgauth"
 	"bsmtpd/spool"
 )
 
 // Servers ban a client that keeps naming addresses that they reject. A route therefore gets at most 20 repeated
-// rejections a day: 12 retries, 5 extra ones and a probe from delivery, and 2 from callouts.
+// rejections a day: 12 retries, 5 extra ones and a probe from delivery, and 2 from callouts. A retry that bounces its
+// copy does not count, and neither does the daily ETRN.
 const (
 	AddressRetryInterval = spool.AddressRetryInterval
 	maxExtraRejections   = 5
@@ -23,14 +26,35 @@ const (
 
 // addressRation limits how often a customer's server is offered addresses that it has rejected.
 type addressRation struct {
-	a *attempt
+	a       *attempt
+	asksAll bool // see mayAskAll
 
 	mu          sync.Mutex // guards what follows
 	stored      spool.AddressRefusals
 	accepted    map[mail.Address]bool // in this attempt, if rejected mail waits
+	rejected    map[mail.Address]bool // in this attempt
 	hasAccepted bool                  // any recipient, in this attempt
 	isClosed    bool                  // a retry was rejected in this attempt
 	isLimited   bool                  // the server has named a limit on volume, so a retry would be wasted
+}
+
+// mayAskAll reports whether the attempt offers every rejected address again. A customer asks for that with ETRN after a
+// repair, but some servers send ETRN every few minutes.
+func (a *attempt) mayAskAll() bool {
+	times := &a.state.Refusals.Times
+	return a.cause == spool.CauseETRN && times.RejectedAt != 0 && a.began.Sub(times.AskedAt) >= rationPeriod
+}
+
+// mayExist reports whether an address was once valid, or m is authenticated mail. Spammers guess most other addresses.
+func (a *attempt) mayExist(m *spool.Message, to mail.Address) bool {
+	if m.Authenticated || a.acceptance(to).Known {
+		return true
+	}
+	// Only the prepended headers are trusted, because the sender can forge those in the message.
+	prepended := a.deps.Cache.openHeader(strings.NewReader(m.PrependHeaders + "\r\n"))
+	defer a.deps.Cache.release(prepended)
+	passed, _ := msgauth.PassedDomains(prepended.Header.Get("Authentication-Results"))
+	return len(passed) > 0
 }
 
 // expire forgets the extra rejections once all are a day old. The caller must hold ar.mu.
@@ -65,23 +89,30 @@ func (ar *addressRation) nextExtraRetry() mail.Time {
 // choose returns the index of the recipient of p that may be retried now, or -1.
 func (ar *addressRation) choose(p *postponedMessage) int {
 	hasExtra := ar.hasExtra(0)
+	isLogin := ar.a.cause.Properties().Online && ar.hasExtra(reservedRejections)
 	ar.mu.Lock()
 	defer ar.mu.Unlock()
 	accepted := slices.IndexFunc(p.to, func(to mail.Address) bool { return ar.accepted[to] })
-	isAllowed := hasExtra || ar.isRetryDue()
+	unasked := slices.IndexFunc(p.to, func(to mail.Address) bool { return !ar.rejected[to] })
+	isAllowed := hasExtra || ar.isRetryDue() || ar.asksAll
 	isWanted := p.isExpected || p.readiness == due
 	switch {
 	case ar.isLimited:
 	case accepted >= 0 && isAllowed:
 		delete(ar.accepted, p.to[accepted]) // the rejection may be about the sender
 		return accepted
-	case ar.isClosed:
+	case unasked >= 0 && ar.asksAll:
+		ar.a.rejections.times.update(func(t *spool.RejectionTimes) { t.AskedAt = ar.a.began })
+		return unasked
+	case unasked >= 0 && isLogin && !p.isExpected:
+		return unasked
+	case ar.isClosed, unasked < 0:
 	case isWanted && ar.isRetryDue():
-		return 0
+		return unasked
 	case p.isExpected && hasExtra:
 		next := ar.nextExtraRetry()
 		if next <= ar.a.now() || ar.a.cause.Properties().Request {
-			return 0
+			return unasked
 		}
 		ar.a.recordWaiting(0, next)
 	}
@@ -96,6 +127,9 @@ func (ar *addressRation) recordResults(j *job, results []spool.RecipientResult) 
 		prev := &j.to[i].Deferral
 		isSameServer := prev.History.AtFallback == results[i].Deferral.History.AtFallback
 		isRetry := isRejectedAddress(prev) && isSameServer
+		if isRejectedAddress(&results[i].Deferral) {
+			ar.rejected = putBounded(ar.rejected, j.to[i].Address, true)
+		}
 		switch {
 		case j.rcpt[i].Positive():
 			ar.recordAccepted(j.to[i].Address)
@@ -105,6 +139,7 @@ func (ar *addressRation) recordResults(j *job, results []spool.RecipientResult) 
 		case !isRejectedAddress(&results[i].Deferral):
 		case j.wasResent, j.wasDoubted:
 			ar.countExtra()
+		case results[i].Status == spool.Failed, ar.asksAll && results[i].Deferral.Scope == spool.ScopeNone:
 		case isRetry && !ar.a.rules.isExempt(&j.msg, prev):
 			ar.countRetry()
 		case results[i].Deferral.Scope > spool.ScopeMessage:
@@ -126,7 +161,7 @@ func (ar *addressRation) recordUnsettled(j *job) {
 
 func (ar *addressRation) recordAccepted(to mail.Address) {
 	ar.hasAccepted = true
-	if ar.a.state.Refusals.Rounds == 0 || len(ar.accepted) >= maxEvidence {
+	if !ar.a.rejections.times.hasRejectedMail() || len(ar.accepted) >= maxRemembered {
 		return
 	}
 	if ar.accepted == nil {

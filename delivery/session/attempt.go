@@ -34,18 +34,19 @@ type attempt struct {
 	failures    atomic.Int64  // transactions with a refusal so far, which orders those of different connections
 	cutOffs     atomic.Int64  // those that were cut off
 
-	client    client
-	feeder    *feeder
-	status    status
-	transit   transit
-	rules     retryRules
-	scopes    scopeJudge
-	budget    errorBudget
-	refusals  refusalCount
-	addresses addressRation
-	policy    refusalPolicy
-	feedback  remoteFeedback
-	results   resultRecorder
+	client     client
+	feeder     *feeder
+	status     status
+	transit    transit
+	rules      retryRules
+	scopes     scopeJudge
+	budget     errorBudget
+	refusals   refusalCount
+	addresses  addressRation
+	rejections rejectionJudge
+	server     serverState
+	feedback   remoteFeedback
+	results    resultRecorder
 
 	concurrency concurrency // guarded by workerPool.mu
 }
@@ -71,12 +72,12 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	a.rules = newRetryRules(a, s.routeSet.lastLogin(cause))
 	a.scopes.a = a
 	a.budget = errorBudget{a: a, earlier: earlierDeferrals(&state)}
-	a.refusals = refusalCount{a: a, stored: state.Refusals}
-	a.addresses = addressRation{a: a, stored: state.Refusals.Addresses}
-	a.policy = refusalPolicy{queue: s.queue, settings: &d.Settings, state: d.State, now: d.Now, recipientCache: d.RecipientCache, plan: &a.plan}
-	a.policy.serverState.init(&a.state, s.routeSet.problem.stored)
+	a.refusals = refusalCount{a: a, stored: state.Refusals.Streak}
+	a.addresses = addressRation{a: a, stored: state.Refusals.Addresses, asksAll: a.mayAskAll()}
+	a.rejections.init(a)
+	a.server.init(a, s.routeSet.problem.stored)
 	if s.routing.routes != nil && !key.isATRN() && !key.route.ofAddress {
-		a.policy.serverState.siblingDomains = s.routing.routes.siblingDomains
+		a.server.siblingDomains = s.routing.routes.siblingDomains
 	}
 	a.feedback = remoteFeedback{queue: s.queue, plan: &a.plan, settings: &d.Settings, dir: d.Directory, now: d.Now,
 		replyRules: d.ReplyRules, complaints: d.Complaints, recordAbuse: d.RecordAbuse, recordFailure: d.RecordFailure,
@@ -107,14 +108,11 @@ func (a *attempt) initConcurrency() {
 	if a.plan.isATRN() || a.plan.route.inMailbox {
 		ceiling = 1
 	}
-	if stored != (spool.Concurrency{}) && a.plan.routes != nil {
-		a.plan.routes.refineChangedAt(a.state.LastSuccess)
-		if a.state.LastSuccess <= a.plan.routeChangedAt() {
-			stored = spool.Concurrency{}
-		}
+	if stored != (spool.Concurrency{}) && a.plan.routes != nil && a.state.LastSuccess <= a.routeChangedAt() {
+		stored = spool.Concurrency{}
 	}
 	headroom := 0
-	if a.policy.cachesRecipients() {
+	if a.cachesRecipients() {
 		headroom = 1
 	}
 	a.concurrency = newConcurrency(ceiling, headroom, stored, a.now())
@@ -158,7 +156,7 @@ func (a *attempt) run(newest mail.ID) {
 	}
 	f.abandonPostponed()
 	a.interrupted = !f.finished
-	a.resolvePending(true)
+	a.rejections.flush(true)
 	if f.finished {
 		a.after = max(a.after, newest)
 	}
@@ -168,7 +166,7 @@ func (a *attempt) run(newest mail.ID) {
 // it has disconnected, after which the next attempt reorders the mail.
 func (a *attempt) progress() progress {
 	n := a.status.snapshot()
-	if !n.connLost && a.policy.serverState.refusesEnvelopes() {
+	if !n.connLost && a.server.refusesEnvelopes() {
 		n.failed = true
 	}
 	return n
@@ -197,12 +195,12 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 	out.Reason, out.Fault = n.report()
 	out.Empty = !out.Unfinished && !out.Outcome.IsFailure() && !n.hasWaiting
 	out.Progress = spool.Progress{Delivered: n.sent > 0 && !a.plan.route.inMailbox, Deferred: a.scopes.wantsRetry.Load() && n.hasWaiting,
-		EarlyRetry: a.nextExtraAttempt(&out, &n), Refusals: a.refusals.report(&out), WasCutOff: n.wasCutOff && !n.failed}
+		EarlyRetry: a.nextExtraAttempt(&out, &n), Refusals: a.refusalsToStore(out.Empty), WasCutOff: n.wasCutOff && !n.failed}
 	out.Progress.IsPaused = a.schedulesRoutes() && a.budget.hasPaused()
 	if learned := a.concurrency.stored(); a.schedulesRoutes() && learned != a.state.Concurrency {
 		out.Progress.Concurrency = &learned
 	}
-	if st := &a.policy.serverState; n.answered == 0 && st.faultClass == replyclass.TLSRequired { // it may still be starting
+	if st := &a.server; n.answered == 0 && st.faultClass == replyclass.TLSRequired { // it may still be starting
 		out.Progress.Deferred = true
 	}
 
@@ -228,7 +226,7 @@ func (a *attempt) nextExtraAttempt(out *spool.Attempt, n *progress) mail.Time {
 	case a.interrupted && !a.rules.isOnlyNewMail() && !out.Outcome.IsFailure(): // the next attempt continues the round
 		return a.began
 	}
-	return earliest(n.earlyRetry, a.budget.resumeAt(a.refusals.snapshot().Streak.Deferrals))
+	return earliest(n.earlyRetry, a.budget.resumeAt(a.refusals.deferrals()))
 }
 
 // defersFailures reports whether an unusable route defers its messages one by one instead of failing the queue. That

@@ -19,23 +19,6 @@ func TestAServerCannotStandInForAnotherNode(t *testing.T) {
 	}
 }
 
-func TestMissingDeferralFollowsTheStoredCause(t *testing.T) {
-	for _, c := range []struct {
-		text  string
-		cause fault.Cause
-		kept  bool
-	}{
-		{keptPrefix, fault.None, true},
-		{keptPrefix, fault.Other, false},
-		{"reworded", fault.Kept, true},
-	} {
-		m := spool.Message{Queue: "account/a", To: []spool.Recipient{{LastReply: mail.Reply{Code: 451, Text: c.text}, LastFault: c.cause}}}
-		if fillDeferrals(&m); m.To[0].Deferral.Kept != c.kept {
-			t.Errorf("%+v: got %+v", c, m.To[0].Deferral)
-		}
-	}
-}
-
 func TestACutOffMessageKeepsWhyItsSessionEnded(t *testing.T) {
 	for err, want := range map[error][2]fault.Cause{
 		io.EOF:                 {fault.Lost, fault.Unconfirmed},

@@ -17,11 +17,10 @@ const (
 
 // recordConnectError records a permanent rejection of the connection, or a lasting TLS or login failure, as a
 // confirmed server fault.
-func (rp *refusalPolicy) recordConnectError(connErr *smtpclient.ConnectError) {
-	st := &rp.serverState
+func (st *serverState) recordConnectError(connErr *smtpclient.ConnectError) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if !rp.isEnabled() || connErr.AppliesToAll || !rp.needsRepair(connErr) {
+	if !st.a.doubtsRejections() || connErr.AppliesToAll || !st.needsRepair(connErr) {
 		return
 	}
 	reply := connErr.AsReply()
@@ -42,19 +41,19 @@ func (rp *refusalPolicy) recordConnectError(connErr *smtpclient.ConnectError) {
 }
 
 // needsRepair reports whether a connection failure will probably last until the route or its server is corrected.
-// The caller must hold serverState.mu.
-func (rp *refusalPolicy) needsRepair(connErr *smtpclient.ConnectError) bool {
-	route := rp.serverState.route
+// The caller must hold st.mu.
+func (st *serverState) needsRepair(connErr *smtpclient.ConnectError) bool {
+	route := &st.a.state
 	hasLasted := route.Failures >= lastingFailures && route.Fault().RepairCause() == connErr.RepairCause()
-	if rp.queue.IsOutbound() {
-		hasLasted = route.Failures >= lastingOutboundFailures || rp.plan.isSplit // which counts no failures
+	if st.a.queue.IsOutbound() {
+		hasLasted = route.Failures >= lastingOutboundFailures || st.a.plan.isSplit // which counts no failures
 	}
 	switch cause := connErr.RepairCause(); {
 	case cause == fault.None, cause == fault.NotLMTP:
 		return connErr.Reply.Permanent()
 	case cause.IsLogin() && !connErr.Reply.Temporary(): // by default, a login follows the check of the server's certificate
 		return true
-	case rp.mayBeOtherHost(connErr):
+	case st.mayBeOtherHost(connErr):
 		return false
 	case connErr.Reply.Permanent():
 		return true
@@ -67,6 +66,6 @@ func (rp *refusalPolicy) needsRepair(connErr *smtpclient.ConnectError) bool {
 }
 
 // mayBeOtherHost reports whether the customer is offline, and another host may have their IP address.
-func (rp *refusalPolicy) mayBeOtherHost(connErr *smtpclient.ConnectError) bool {
-	return connErr.MaybeOtherHost && !rp.serverState.route.WorksOffline
+func (st *serverState) mayBeOtherHost(connErr *smtpclient.ConnectError) bool {
+	return connErr.MaybeOtherHost && !st.a.state.WorksOffline
 }

@@ -7,8 +7,8 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
+	"bsmtpd/mail/rejection"
 	"bsmtpd/mail/replyclass"
-	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -20,8 +20,6 @@ const (
 	EarlyRetryDelay = 5 * time.Minute
 	earlyRetrySlack = 10 * time.Second // lets one attempt serve the mail that was deferred together
 
-	// keptPrefix begins the stored reply of a recipient with spool.Deferral.Kept.
-	keptPrefix = "refused during a fast retry, and kept for one more attempt: "
 	// possibleDuplicate ends the stored reason if a connection was lost after the whole message had been sent.
 	possibleDuplicate = "; the server may have received the message"
 )
@@ -41,9 +39,6 @@ func lastCause(r *spool.Recipient) fault.Cause {
 func fillDeferrals(m *spool.Message) {
 	for i := range m.To {
 		r := &m.To[i]
-		if h := &r.Deferral.History; h.Stage == 0 && r.LastReply.Permanent() { // before spool.BoundsVersion, a move or a restore
-			h.NeedsEvidence = m.Queue.IsAccount() && m.RetryAt != 0
-		}
 		if r.Deferral.At == 0 && wasTried(*r) {
 			r.Deferral = deriveDeferral(m, r)
 		}
@@ -52,7 +47,7 @@ func fillDeferrals(m *spool.Message) {
 
 func deriveDeferral(m *spool.Message, r *spool.Recipient) spool.Deferral {
 	cause := lastCause(r)
-	d := spool.Deferral{RetryAt: m.RetryAt, Kept: cause == fault.Kept, History: r.Deferral.History}
+	d := spool.Deferral{RetryAt: m.RetryAt, History: r.Deferral.History}
 	switch r.LastFault {
 	case fault.None:
 		d.LateRejections = parseLatePrefix(r.LastReply)
@@ -65,7 +60,7 @@ func deriveDeferral(m *spool.Message, r *spool.Recipient) spool.Deferral {
 			d.Scope = spool.ScopeConnection
 		}
 	}
-	if r.LastReply.Temporary() && !d.Kept && m.Queue.IsAccount() && !cause.IsUnreadable() {
+	if r.LastReply.Temporary() && m.Queue.IsAccount() && !cause.IsUnreadable() {
 		d.Scope = spool.ScopeRoute // it is unknown, and this guess delays nothing
 	}
 	return d
@@ -100,38 +95,28 @@ func (rec *resultRecorder) isExtra(m *spool.Message, results []spool.RecipientRe
 	})
 }
 
-// keepRejected turns a rejection in an extra attempt into a deferral, so that no mail bounces sooner than at the
-// regular retry. The stored reply is temporary too, so that it counts toward no limit. A recipient that was kept for
-// that retry is not kept again, because a route may have only fast retries for hours.
-func keepRejected(m *spool.Message, r *spool.RecipientResult) {
-	if r.Status == spool.Sent {
-		return
+// keepEarlier copies what a deferred recipient's new result leaves unchanged from its stored state.
+func keepEarlier(d, prev *spool.Deferral, isExtra bool) {
+	d.Rejection = cmp.Or(d.Rejection, prev.Rejection)
+	if isExtra {
+		d.LateRejections = cmp.Or(d.LateRejections, prev.LateRejections)
 	}
-	prev := storedRecipient(m, r.Address).Deferral
-	if r.Status == spool.Failed || r.Reply.Permanent() {
-		if prev.Kept {
-			return
-		}
-		kept := spool.Deferral{Kept: true, History: r.Deferral.History}
-		*r = spool.RecipientResult{Address: r.Address, Status: spool.Deferred, Reply: temporary(keptPrefix, r.Reply), Deferral: kept}
-		r.Fault = fault.Kept
-	}
-	r.Deferral.LateRejections = prev.LateRejections
-}
-
-// temporary returns a temporary reply that quotes r after a prefix.
-func temporary(prefix string, r mail.Reply) mail.Reply {
-	return mail.Reply{Code: 451, Status: mail.Status{4, 0, 0}, Text: smtpclient.Printable(prefix+r.String(), spool.MaxReplyTextBytes)}
 }
 
 // scheduleRetry sets the times in the Deferral of a deferred recipient of m, and returns that of its next attempt.
 func (a *attempt) scheduleRetry(m *spool.Message, r *spool.RecipientResult, isExtra bool, minDelay time.Duration) mail.Time {
 	d := &r.Deferral
 	d.At = a.now()
+	stored := storedRecipient(m, r.Address)
+	prev := stored.Deferral
+	keepEarlier(d, &prev, isExtra)
 	if a.queue.IsOutbound() {
 		delay := max(minDelay, spool.OutboundBackoff(a.deps.Settings, m.Attempts+1))
+		if isRejected(*r) && d.Rejection.Reason == rejection.Other { // an earlier retry could not bounce it
+			delay = max(delay, d.Rejection.First.Add(rejection.Other.Wait()).Sub(d.At))
+		}
 		if a.status.snapshot().denial.hasDeferred {
-			delay = denialRetryDelay(storedRecipient(m, r.Address), &a.deps.Settings)
+			delay = denialRetryDelay(stored, &a.deps.Settings)
 		}
 		d.RetryAt = a.deps.Now().Add(delay)
 		if end := a.detourEnd(m, d.SilentSince); d.SilentSince != 0 && end > d.At {
@@ -140,7 +125,6 @@ func (a *attempt) scheduleRetry(m *spool.Message, r *spool.RecipientResult, isEx
 		a.recordWaiting(d.RetryAt, 0)
 		return d.RetryAt
 	}
-	prev := storedRecipient(m, r.Address).Deferral
 	a.countBackoff(d, &prev, isExtra)
 	hasExtraRetries := a.schedulesRoutes() && d.Scope != spool.ScopeNone && d.History.Backoffs <= 1
 	switch delay := a.rules.delay(&d.History); {
@@ -148,10 +132,10 @@ func (a *attempt) scheduleRetry(m *spool.Message, r *spool.RecipientResult, isEx
 		d.RetryAt = prev.RetryAt
 	case !a.schedulesRoutes():
 		d.RetryAt = a.deps.Now().Add(delay)
-	case prev.At == 0: // a rejection is recorded some time after its transfer
-		d.RetryAt = cmp.Or(d.History.TransfersSince, a.deps.Now()).Add(delay)
 	case d.History.Backoffs > 1:
 		d.RetryAt = a.began.Add(delay)
+	case prev.At == 0, awaitsWaitingTime(d):
+		d.RetryAt = a.deps.Now().Add(delay)
 	default:
 		d.RetryAt = a.rules.roundStart.Add(delay)
 	}
@@ -175,7 +159,7 @@ func (a *attempt) countBackoff(d, prev *spool.Deferral, isExtra bool) {
 		*h = prev.History
 		return
 	case !h.IsRejected && !mayHaveArrived:
-		h.Backoffs, h.FirstRound = 0, 0
+		h.Backoffs = 0
 	case a.cause == spool.CauseOperator: // retrying too early must not prolong the wait
 		h.Backoffs = max(h.Backoffs, 1)
 	case isVolume && !sentData && prev.Scope == spool.ScopeNone: // an earlier rejection had another reason
@@ -183,10 +167,12 @@ func (a *attempt) countBackoff(d, prev *spool.Deferral, isExtra bool) {
 	case h.Backoffs == 0, !isVolume, !isExtra, isLateTransfer:
 		h.Backoffs++
 	}
-	if h.IsRejected {
-		round := a.refusals.noteKeptMail()
-		h.FirstRound = min(cmp.Or(h.FirstRound, round), round)
-	}
+}
+
+// awaitsWaitingTime reports whether a recipient was rejected for another reason than volume. A retry within one interval
+// could not bounce it, so it would cost a third transfer.
+func awaitsWaitingTime(d *spool.Deferral) bool {
+	return d.History.IsRejected && d.History.Backoffs > 0 && d.Scope == spool.ScopeNone
 }
 
 // earlyRetry returns the next early retry of a deferred recipient, or 0. Early retries follow its first deferral and

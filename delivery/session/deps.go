@@ -62,6 +62,7 @@ type Deps struct {
 	Limiter     *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
 	Slots       Slots         // is notified of outbound connection attempts
 	ServerConns *ServerConns
+	Smarthosts  *Smarthosts
 	ConnSlots   ConnSlots
 	Backlog     *atomic.Bool           // true while other queues wait for a slot; may be nil
 	Started     chan<- spool.QueueName // receives the queue's name when the claim is granted or denied; may be nil

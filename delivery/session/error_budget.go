@@ -99,14 +99,14 @@ func (b *errorBudget) recordResults(j *job, results []spool.RecipientResult, isI
 			b.cutOffs.recordDelivery(&j.msg)
 			delete(b.envelopes, key)
 		case isInconclusive:
-		case r.Deferral.Scope != spool.ScopeNone && j.stage(i) <= replyclass.Rcpt && len(b.envelopes) < maxEvidence:
+		case r.Deferral.Scope != spool.ScopeNone && j.stage(i) <= replyclass.Rcpt && len(b.envelopes) < maxRemembered:
 			if b.envelopes == nil {
 				b.envelopes = map[envelope]deferredEnvelope{}
 			}
 			b.envelopes[key] = deferredEnvelope{b.envelopes[key].count + 1, j.msg.Size, r.Reply}
 		}
 	}
-	if slices.ContainsFunc(results, isRejection) {
+	if slices.ContainsFunc(results, isRejected) {
 		b.releases = false
 	}
 }

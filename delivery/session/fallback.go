@@ -64,7 +64,7 @@ func (a *attempt) admitAtFallback(j *job, c *conn) bool {
 		}
 		isDue := a.rules.readinessAtLastServer(&j.msg, &r) <= optional
 		if isDue && isRejectedAddress(d) {
-			isDue = a.addresses.choose(&postponedMessage{readiness: due}) >= 0
+			isDue = a.addresses.choose(&postponedMessage{readiness: due, to: []mail.Address{r.Address}}) >= 0
 		}
 		if !isDue {
 			a.awaitMainRoute(c)
@@ -80,26 +80,27 @@ func (a *attempt) recordUnfitForFallback(c *conn, j *job, results []spool.Recipi
 	a.awaitMainRoute(c)
 	for i := range results {
 		h := &results[i].Deferral.History
-		h.NeedsEvidence = storedRecipient(&j.msg, results[i].Address).Deferral.History.NeedsEvidence
 		h.Stage = uint8(replyclass.Hello)
 		h.AtFallback = true
+		if results[i].Status == spool.Failed {
+			results[i].Reply = fallbackDeferral("the fallback route cannot take the message: " + results[i].Reply.Text)
+		}
 	}
 	a.results.recordLocal(j, deferFailures(results))
 }
 
-// deferFailures turns the permanent failures at a fallback route into deferrals. The stored reply is temporary too,
-// so that it does not count as an earlier refusal when the route is back.
+// deferFailures turns the permanent failures at a fallback route into deferrals.
 func deferFailures(results []spool.RecipientResult) []spool.RecipientResult {
 	for i := range results {
-		if r := &results[i]; r.Status == spool.Failed {
-			r.Status, r.Reply = spool.Deferred, fallbackDeferral("the fallback route refused the message: "+r.Reply.String())
+		if results[i].Status == spool.Failed {
+			results[i].Status = spool.Deferred
 		}
 	}
 	return results
 }
 
 func fallbackDeferral(reason string) mail.Reply {
-	return mail.Reply{Code: 451, Status: mail.Status{4, 4, 1}, Text: smtpclient.Printable("the route is unreachable, and "+reason, spool.MaxReplyTextBytes)}
+	return mail.Reply{Status: mail.Status{4, 4, 1}, Text: smtpclient.Printable("the route is unreachable, and "+reason, spool.MaxReplyTextBytes)}
 }
 
 // checkFallbackLoop reports whether a job may be sent over the connection. A fallback server that follows the

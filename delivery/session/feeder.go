@@ -222,7 +222,7 @@ func (f *feeder) emitJobs(m *spool.Message, to []spool.Recipient, loaded bool) b
 	if loaded {
 		loadedBytes = m.Size
 	}
-	to, batches := f.a.policy.splitRecipients(m, to)
+	to, batches := f.a.splitRecipients(m, to)
 	for len(to) > 0 {
 		n := min(len(to), maxJobRecipients)
 		if !f.emitJob(&job{msg: m.AsPushed(), to: to[:n:n], loadedBytes: loadedBytes}) {
@@ -242,6 +242,7 @@ func (f *feeder) emitJobs(m *spool.Message, to []spool.Recipient, loaded bool) b
 func (f *feeder) emitJob(j *job) bool {
 	f.outstanding.Add(1)
 	j.turn = f.sizes.current
+	j.mayBounce = slices.ContainsFunc(j.to, f.a.rejections.stillCounts)
 	f.order.openJob(j)
 	f.remote.loadedBytes.Add(j.loadedBytes)
 	f.readAhead(j)

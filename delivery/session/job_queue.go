@@ -34,6 +34,7 @@ type queueEntry struct {
 	takenAt     time.Time // set if the message is large
 	wasDoubted  bool      // see workerPool.doubt
 	doubtedAt   time.Time // set if another connection was open then
+	mayBounce   bool      // it retries rejected mail, which needs a connection that the server has admitted
 	holdsGrowth bool      // it is counted in growth.doubts
 }
 

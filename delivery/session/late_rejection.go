@@ -2,12 +2,12 @@ package session
 
 import (
 	"cmp"
-	"fmt"
 	"hash/fnv"
 	"math/bits"
 	"slices"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/rejection"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
@@ -16,70 +16,56 @@ import (
 // is unknown. After such a late rejection, the message stays queued for all recipients. Later attempts send it to
 // batches of recipients until every valid recipient has received it. See doc/design/delivery.md.
 
-// These prefixes are prepended to the stored reply text of each recipient of a late rejection. They show users why
-// the recipient is waiting. See also fillDeferrals.
-const (
-	LatePrefix       = "after the text: "
-	latePrefixFormat = "after the text, %d times: "
-)
+// MaxTries is the number of late rejections after which a message is no longer split for a server that accepts nothing.
+const MaxTries = 6
 
 // MaxSplitTransmissions is the number of copies of a message after which a late rejection applies to all recipients
 // in the batch. By then few of them are likely to exist, and each further batch costs a full transmission.
 const MaxSplitTransmissions = 300
 
-// formatLatePrefix returns the reply text prefix for a recipient's nth late rejection.
-func formatLatePrefix(n int) string {
-	if n < 2 {
-		return LatePrefix
-	}
-	return fmt.Sprintf(latePrefixFormat, n)
-}
-
-// lateCount returns the recipient's number of late rejections before this attempt.
-func (r *refusal) lateCount() int { return r.storedRecipient().Deferral.LateRejections }
-
 // nextLateCount returns the recipient's number of late rejections after this attempt. Beyond MaxTries, only
 // attempts with several batches count, because only they use up the MaxSplitTransmissions allowed for finding the
 // unknown user.
 func (r *refusal) nextLateCount() int {
-	if r.job.batches <= 1 && r.lateCount() >= MaxTries {
-		return r.lateCount()
+	n := r.earlier.LateRejections
+	if r.job.batches <= 1 && n >= MaxTries {
+		return n
 	}
-	return r.lateCount() + 1
+	return n + 1
 }
 
 // isAmbiguous reports whether a late rejection may have been caused by another recipient of the same transaction.
 // It returns false once the limits on splitting and retrying are reached.
-func (rp *refusalPolicy) isAmbiguous(r *refusal) bool {
-	if !r.multiRecipient || !r.isLate {
+func (a *attempt) isAmbiguous(r *refusal) bool {
+	if !r.isGroup || !a.isLateRejection(r) {
 		return false
 	}
-	n := r.lateCount()
+	n := r.earlier.LateRejections
 	if r.job.batches == 0 && n >= MaxTries { // splitting was inconclusive and has stopped
-		return !rp.isRetryExpired(&r.job.msg)
+		return r.at.Sub(r.record.First) < rejection.MaxWait
 	}
 	return n*max(1, r.job.batches) < MaxSplitTransmissions
 }
 
 // isLateRejection reports whether a customer's server rejected the message after DATA because of one of its
 // recipients.
-func (rp *refusalPolicy) isLateRejection(r *refusal) bool {
-	return r.stage == replyclass.EndOfData && rp.queue.IsAccount() && replyclass.IsPerRecipient(r.result.Reply)
+func (a *attempt) isLateRejection(r *refusal) bool {
+	return r.stage == replyclass.EndOfData && a.queue.IsAccount() && replyclass.IsPerRecipient(r.result.Reply)
 }
 
 // splitRecipients divides recipients with a late rejection into small batches, because another recipient may have
 // caused the rejection. Each batch gets its own transaction. The other recipients are returned in rest and are sent
 // together as usual.
-func (rp *refusalPolicy) splitRecipients(m *spool.Message, to []spool.Recipient) (rest []spool.Recipient, batches [][]spool.Recipient) {
+func (a *attempt) splitRecipients(m *spool.Message, to []spool.Recipient) (rest []spool.Recipient, batches [][]spool.Recipient) {
 	refused := func(r spool.Recipient) bool { return r.Deferral.LateRejections > 0 }
-	if !rp.queue.IsAccount() || len(to) < 2 || !slices.ContainsFunc(to, refused) {
+	if !a.queue.IsAccount() || len(to) < 2 || !slices.ContainsFunc(to, refused) {
 		return to, nil
 	}
 	var suspects, waiting []spool.Recipient
 	rejections := 0
 	for _, r := range to {
 		switch n := r.Deferral.LateRejections; {
-		case n >= MaxTries && rp.awaitsUsers(&r):
+		case n >= MaxTries && a.awaitsUsers(&r):
 			waiting = append(waiting, r)
 		case n > 0:
 			suspects, rejections = append(suspects, r), max(rejections, n)
@@ -88,7 +74,7 @@ func (rp *refusalPolicy) splitRecipients(m *spool.Message, to []spool.Recipient)
 		}
 	}
 	batches = makeBatches(suspects, m.Attempts)
-	accepts, proven := rp.acceptsMail()
+	accepts, proven := a.acceptsMail()
 	if rejections >= MaxTries && !accepts || rejections*len(batches) >= MaxSplitTransmissions && !proven {
 		return to, nil // extra copies are wasted on a server that accepts nothing
 	}
@@ -101,12 +87,20 @@ func (rp *refusalPolicy) splitRecipients(m *spool.Message, to []spool.Recipient)
 // acceptsMail reports whether the server is known to accept mail. accepts may rely on the queue's last success on
 // another route, which is enough to continue splitting. proven is true if the evidence is strong enough to trust
 // the server's rejections too.
-func (rp *refusalPolicy) acceptsMail() (accepts, proven bool) {
-	st := &rp.serverState
+func (a *attempt) acceptsMail() (accepts, proven bool) {
+	st, changedAt := &a.server, a.routeChangedAt()
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	proven = st.acceptingServer != "" || st.isProven(rp.plan.successCutoff())
-	return proven || st.isProven(rp.plan.routeChangedAt()), proven
+	proven = st.acceptingServer != "" || st.isProven(a.plan.successCutoff())
+	return proven || st.isProven(changedAt), proven
+}
+
+// awaitsUsers reports whether the server has accepted no user of a recipient's domain since its first rejection, and
+// the recipient can still wait for that.
+func (a *attempt) awaitsUsers(r *spool.Recipient) bool {
+	first := r.Deferral.Rejection.First
+	isWaiting := a.rejections.stillCounts(*r) && a.now().Sub(first) < rejection.MaxWait
+	return isWaiting && a.acceptance(r.Address).LastAt < first
 }
 
 // makeBatches divides recipients into a logarithmic number of batches, shuffled differently for each attempt. About

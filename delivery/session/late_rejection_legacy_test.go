@@ -6,14 +6,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// The count of rejections after DATA is stored as a prefix of the reply text. Older builds write
-// and parse the same prefix, so it must not change in either direction.
-func TestStoredRejectionPrefixMatchesOlderBuilds(t *testing.T) {
-	for n, want := range map[int]string{1: "after the text: ", 7: "after the text, 7 times: "} {
-		if got := formatLatePrefix(n); got != want {
-			t.Errorf("formatLatePrefix(%d) = %q, want %q", n, got, want)
-		}
-	}
+// Records from before spool.FaultVersion have the count of rejections after DATA as a prefix of the reply text.
+func TestStoredRejectionPrefixIsRead(t *testing.T) {
 	for _, c := range []struct {
 		code int
 		text string

@@ -15,8 +15,6 @@ import (
 // legacyCauseOf returns the cause of a stored reply, except for fault.LateRejection; see parseLatePrefix.
 func legacyCauseOf(r mail.Reply) fault.Cause {
 	switch {
-	case strings.HasPrefix(r.Text, "refused during a fast retry, and kept for one more attempt: "):
-		return fault.Kept
 	case r.Code == 0 && strings.HasSuffix(r.Text, "; the server may have received the message"):
 		return fault.Unconfirmed
 	case r.Status == mail.Status{4, 4, 3}, r.Status == mail.Status{4, 4, 4}:

@@ -157,7 +157,7 @@ func (o *mailOrder) blame(m *spool.Message, to []mail.Address, afterData bool) (
 		o.failures = map[party]int{}
 	}
 	count := func(p party) {
-		if len(o.failures) < maxEvidence || o.failures[p] > 0 {
+		if len(o.failures) < maxRemembered || o.failures[p] > 0 {
 			o.failures[p]++
 		}
 	}
@@ -182,7 +182,7 @@ func (o *mailOrder) recordRetry(to mail.Address, at mail.Time) {
 	if o.retriedAt == nil {
 		o.retriedAt = map[mail.Address]mail.Time{}
 	}
-	if len(o.retriedAt) < maxEvidence {
+	if len(o.retriedAt) < maxRemembered {
 		o.retriedAt[to] = max(o.retriedAt[to], at)
 	}
 }

@@ -61,7 +61,7 @@ type growth struct {
 	hasAccepted bool // the server has accepted mail, and no connection has been lost since
 	isFrozen    bool // no more workers are started
 	failures    int  // since the last delivery
-	doubts      int  // unfinished jobs with wasDoubted
+	doubts      int  // unfinished jobs with holdsGrowth
 	wasRefused  bool // a further connection was refused; see confirmRefusal
 	isClear     bool // the server has said so, as opposed to looking like an outage
 	allowed     int  // the workers at the last dial, less those that were refused since
@@ -103,6 +103,9 @@ func (p *workerPool) tryPut(j *job) bool {
 		return false
 	}
 	p.queue.add(j)
+	if j.mayBounce { // a new connection could not take it
+		p.holdGrowth(j)
+	}
 	p.wakeWorkers()
 	p.grow()
 	return true
@@ -176,7 +179,7 @@ func (p *workerPool) suits(j *job, w *worker) bool {
 	switch {
 	case w.jobs > 0 && (isLastMail || p.hasSlowServer(w.conn)):
 		return false
-	case j.wasDoubted && w.conn.isUntested():
+	case (j.wasDoubted || j.mayBounce) && w.conn.isUntested():
 		return false
 	case j.isLarge() && len(w.large) == 0: // a connection beyond the limit is for small mail
 		return p.count(func(o *worker) bool { return len(o.large) > 0 }) < p.f.a.concurrency.limit

@@ -159,12 +159,20 @@ func (p *workerPool) doubt(j *job, c *conn) {
 	defer p.mu.Unlock()
 	c.isDoubted.Store(true)
 	if !j.wasDoubted {
-		j.wasDoubted, j.holdsGrowth = true, true
-		p.growth.doubts++
+		j.wasDoubted = true
+		p.holdGrowth(j)
 		p.growth.allowed--
 		if p.count(isConnected) > 1 {
 			j.doubtedAt = time.Now()
 		}
+	}
+}
+
+// holdGrowth keeps the pool from starting workers until j is finished. The caller must hold p.mu.
+func (p *workerPool) holdGrowth(j *job) {
+	if !j.holdsGrowth {
+		j.holdsGrowth = true
+		p.growth.doubts++
 	}
 }
 

@@ -50,7 +50,7 @@ func isInLongTransfer(w *worker) bool {
 func (p *workerPool) grow() {
 	a, g := p.f.a, &p.growth
 	isPossible := len(p.workers) < a.concurrency.most() && p.queue.free > 0 && p.count(isConnected) > 0
-	isInDoubt := g.isFrozen || g.wasRefused || g.doubts > 0 || g.failures >= faultThreshold
+	isInDoubt := g.isFrozen || g.wasRefused || g.doubts > 0 || g.failures >= ErrorBudget
 	if !isPossible || isInDoubt || a.isHalted() {
 		return
 	}

@@ -37,9 +37,7 @@ func (f *feeder) learnFailures(m *spool.Message, to []spool.Recipient) {
 	afterData := false
 	for _, r := range to {
 		d := &r.Deferral
-		if d.History.IsRejected {
-			f.a.refusals.noteKeptMail()
-		}
+		f.a.rejections.learn(m, d)
 		switch {
 		case isRejectedAddress(d) && d.History.Backoffs > 1:
 			f.order.recordRetry(r.Address, d.At)
@@ -65,7 +63,10 @@ func (a *attempt) conditionFor(m *spool.Message, r *spool.Recipient) condition {
 	c.isCostly = isCostly(m, d)
 	c.isRationed = isRejectedAddress(d) && !d.History.AtFallback && !a.rules.isExempt(m, d)
 	if c.isRationed && c.readiness <= optional {
-		c.isExpected = d.Scope != spool.ScopeNone || d.Kept || a.rules.mayBeRepaired(r)
+		c.isExpected = d.Scope != spool.ScopeNone || a.rules.mayBeRepaired(r)
+	}
+	if c.isRationed && c.readiness == ifReleased && a.cause.Properties().Online { // the customer may have added the user
+		c.readiness = due
 	}
 	return c
 }
@@ -91,8 +92,11 @@ func (f *feeder) postpone(m *spool.Message, to []spool.Recipient, at placement) 
 		if c.isRejected && isRepaired { // it then goes in order of arrival
 			p.triedAt = 0
 		}
-		if c.isRationed && c.readiness == due && !a.policy.acceptance(p.to[0]).Known {
-			p.rank = 1 // after the addresses that the server once accepted
+		if c.isRationed && c.readiness == due && !a.mayExist(m, p.to[0]) {
+			p.rank = 1 // it only breaks ties, so that all addresses get their turn
+			if a.cause.Properties().Online {
+				p.rank = int64(a.began)
+			}
 		}
 		if !f.order.push(p) {
 			a.budget.leave(&p)
@@ -202,24 +206,49 @@ func (f *feeder) offer(p postponedMessage) bool {
 	return ok && f.emitMessage(&m, to)
 }
 
-// offerAddresses is like offer for recipients that were rejected at RCPT. Unless they are released, it emits only one.
+// offerAddresses is like offer for recipients that were rejected at RCPT. Unless they are released or can bounce, it
+// emits only one.
 func (f *feeder) offerAddresses(p postponedMessage) bool {
 	a := f.a
-	if !a.budget.releasesRejected() {
+	if a.budget.releasesRejected() {
+		return f.emitAddresses(p, p.to)
+	}
+	var chosen []mail.Address
+	if p.readiness <= optional {
+		m, to, ok := f.reread(p.messageRef)
+		if !ok {
+			return false
+		}
+		p.to = nil
+		for _, r := range a.rejections.share(&m, to, nil) {
+			if a.rejections.wouldBounce(&m, &r) { // the server will not be asked about this copy again
+				chosen = append(chosen, r.Address)
+			} else {
+				p.to = append(p.to, r.Address)
+			}
+		}
+	}
+	if len(chosen) == 0 && len(p.to) > 0 {
 		i := a.addresses.choose(&p)
 		if i < 0 {
 			a.status.recordRetryAt(0)
-			return f.withhold(&p)
+			f.withheld = append(f.withheld, p)
+			return true
 		}
-		rest := p
-		rest.to = slices.Delete(slices.Clone(p.to), i, i+1)
-		if len(rest.to) > 0 && !f.order.push(rest) {
-			a.budget.leave(&rest)
-		}
-		p.to = p.to[i : i+1]
+		chosen = []mail.Address{p.to[i]}
+		p.to = slices.Delete(slices.Clone(p.to), i, i+1)
 	}
+	if len(p.to) > 0 && !f.order.push(p) {
+		a.budget.leave(&p)
+	}
+	return len(chosen) == 0 || f.emitAddresses(p, chosen)
+}
+
+// emitAddresses emits p for some of its recipients, unless the attempt has paused.
+func (f *feeder) emitAddresses(p postponedMessage, chosen []mail.Address) bool {
+	p.to = chosen
 	p.readiness = due
-	if !a.budget.admits(&p) {
+	if !f.a.budget.admits(&p) {
 		return true
 	}
 	m, to, ok := f.reread(p.messageRef)
@@ -236,22 +265,6 @@ func (f *feeder) releaseWithheld() bool {
 	}
 	f.withheld = nil
 	return true
-}
-
-// withhold sets aside mail that the addressRation does not allow. Once the server has rejected an address again, it
-// passes that mail to refusalPolicy.inferRejection instead. It returns false after a read error.
-func (f *feeder) withhold(p *postponedMessage) bool {
-	a := f.a
-	if a.cause == spool.CauseFastRetry || !a.policy.hasRejectedAddress() {
-		f.withheld = append(f.withheld, *p)
-		return true
-	}
-	m, to, ok := f.reread(p.messageRef)
-	for i := range to {
-		a.policy.inferRejection(&m, &to[i])
-	}
-	a.resolvePending(false)
-	return ok
 }
 
 // noteSkipped removes the recipients from p whose envelope the server defers. Their untried mail gets the code of that

@@ -28,14 +28,14 @@ func (p *pipeline) probe(to mail.Address) error {
 	return err
 }
 
-// reservedRejections is how many extra rejections of the addressRation the recipient cache leaves for retries.
+// reservedRejections is how many extra rejections of the addressRation the recipient cache and logins leave for rate limits.
 const reservedRejections = 2
 
 // sentProbe describes a probe that awaits its reply.
 type sentProbe struct {
-	began     int64 // see attempt.failures
+	elsewhere int64 // attempt.failuresElsewhere when it began
 	isExtra   bool  // its rejection would be an extra one in the addressRation
-	isSuspect bool  // see serverState.suspects
+	isSuspect bool  // see unknownUsers.suspects
 }
 
 func canProbe(to mail.Address) bool { return to != "" && !to.NeedsUTF8() && !isUnsafeAddress(to) }
@@ -44,15 +44,18 @@ func canProbe(to mail.Address) bool { return to != "" && !to.NeedsUTF8() && !isU
 // for the connection. A probe that the addressRation withholds counts as failed if the last ones have.
 func (a *attempt) nextProbe(c *conn, last bool) mail.Address {
 	for {
-		c.probe = sentProbe{began: a.failures.Load()}
-		to := a.policy.serverState.nextProbe(c, last)
+		c.probe = sentProbe{elsewhere: a.failuresElsewhere(c)}
+		to := a.rejections.nextWitness(c, last)
+		if to == "" && last {
+			to = a.server.nextProbe(c.server())
+		}
 		if to == "" && last {
 			to, c.probe.isSuspect = a.nextOptionalProbe(c)
 		}
 		if to == "" || !a.queue.IsAccount() {
 			return to
 		}
-		c.probe.isExtra = c.probe.isSuspect || !a.addresses.isFirstProbe(a.policy.acceptedAt(c.server(), to))
+		c.probe.isExtra = c.probe.isSuspect || !a.addresses.isFirstProbe(a.server.acceptedAt(c.server(), to))
 		switch {
 		case !c.probe.isExtra:
 			return to
@@ -66,69 +69,35 @@ func (a *attempt) nextProbe(c *conn, last bool) mail.Address {
 	}
 }
 
-// nextOwnProbe returns the probe that shows whether an untested connection works, if a rejection on it needs that.
-func (a *attempt) nextOwnProbe(c *conn) mail.Address {
-	hasRation := a.addresses.hasExtra(0)
-	st := &a.policy.serverState
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	for _, r := range st.pending {
-		if hasRation && r.conn == c && r.needsWitnessOn(c) {
-			c.probe = sentProbe{began: a.failures.Load(), isExtra: true}
-			return r.witness
-		}
-	}
-	return ""
-}
-
 // nextOptionalProbe returns a probe that decides no bounce. A working recipient prevents a false alert. It also shows
 // that the server accepts the null sender, so that the rejection of a suspect is about that address.
 func (a *attempt) nextOptionalProbe(c *conn) (to mail.Address, isSuspect bool) {
+	server := c.server()
 	alert := a.refusals.alert()
-	st := &a.policy.serverState
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	if alert != nil && alert.server == c.server() && alert.result.Address != "" && alert.stage <= replyclass.Rcpt {
-		witness := a.policy.witness(c.server(), alert.result.Address)
-		if _, wasProbed := st.probes[probe{c.server(), witness}]; !wasProbed {
+	if alert != nil && alert.server == server && alert.result.Address != "" && alert.stage <= replyclass.Rcpt {
+		witness := a.server.witness(server, alert.result.Address)
+		if _, wasProbed := a.server.probeReply(probe{server, witness}); !wasProbed {
 			return witness, false
 		}
 	}
-	for len(st.suspects) > 0 && st.suspects[0].server == c.server() && a.addresses.hasExtra(reservedRejections) {
-		suspect := st.suspects[0].to
-		witness := a.policy.witness(c.server(), suspect)
-		reply, wasProbed := st.probes[probe{c.server(), witness}]
+	a.rejections.mu.Lock()
+	defer a.rejections.mu.Unlock()
+	u := &a.rejections.unknown
+	for len(u.suspects) > 0 && u.suspects[0].server == server && a.addresses.hasExtra(reservedRejections) {
+		suspect := u.suspects[0].to
+		witness := a.server.witness(server, suspect)
+		reply, wasProbed := a.server.probeReply(probe{server, witness})
 		if !wasProbed {
 			return witness, false
 		}
-		st.suspects = st.suspects[1:]
-		if reply.Positive() {
+		u.suspects = u.suspects[1:]
+		last := u.answers[suspect]
+		if reply.Positive() && last != nil && !last.isRepeated { // a callout can ask a third time later
+			last.isRepeated = true
 			return suspect, true
 		}
 	}
 	return "", false
-}
-
-// suspect queues the probe that can mark an address as unknown in the recipient cache. The rejection of a message
-// cannot, because it may be about the sender. The caller must hold st.mu.
-func (st *serverState) suspect(p probe) {
-	if canProbe(p.to) && len(st.suspects) < maxExtraRejections && !slices.Contains(st.suspects, p) {
-		st.suspects = append(st.suspects, p)
-	}
-}
-
-// acceptedAt returns when a server accepted an address, if that was the last one in its domain, or else 0.
-func (rp *refusalPolicy) acceptedAt(server string, to mail.Address) mail.Time {
-	st := &rp.serverState
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	if st.accepted[serverDomain{server, to.Domain()}] == to {
-		return rp.now()
-	}
-	if history := rp.acceptance(to); history.Last == to {
-		return history.LastAt
-	}
-	return 0
 }
 
 // handleProbeReply records the replies to a probe.
@@ -138,7 +107,7 @@ func (a *attempt) handleProbeReply(c *conn, j *job) {
 	switch {
 	case c.probe.isSuspect:
 		if replyclass.IsUnknownUser(reply) {
-			a.policy.cacheRecipient(to, reply)
+			a.cacheRecipient(to, reply)
 		}
 	case c.isUntested() && !reply.Positive(): // it may concern only the connection
 		a.recordProbe(c, to, mail.Reply{})
@@ -149,24 +118,33 @@ func (a *attempt) handleProbeReply(c *conn, j *job) {
 	}
 }
 
-// recordProbe records the outcome of a probe and reports the refusals that waited for it.
+// recordProbe records the outcome of a probe, and reports the rejections that waited for it.
 func (a *attempt) recordProbe(c *conn, to mail.Address, reply mail.Reply) {
 	if c.LMTP && to.IsOffice() && replyclass.IsUnknownUser(reply) {
 		reply = mail.Reply{} // a mailbox server need not have a postmaster, so this proves nothing
 	}
-	st := &a.policy.serverState
-	st.mu.Lock()
-	st.recordProbe(probe{c.server(), to}, reply)
-	for _, r := range st.pending {
-		if r.witness == to && r.server == c.server() && r.needsWitnessOn(c) {
-			r.witness = ""
-		}
+	a.server.recordProbe(probe{c.server(), to}, reply)
+	isExempt := to.IsOffice() && a.server.witness(c.server(), to) != to // it may work although the users do not
+	if !reply.Positive() || isExempt {
+		return
 	}
-	isExempt := to.IsOffice() && a.policy.witness(c.server(), to) != to // it may work although the users do not
-	if reply.Positive() && !isExempt {
-		a.policy.confirm(acceptedProbe, c, c.probe.began)
-		a.refusals.recordAcceptedProbe()
+	a.refusals.recordAcceptedProbe()
+	if a.failuresElsewhere(c) == c.probe.elsewhere { // otherwise a rejection may have followed it
+		a.rejections.mu.Lock()
+		a.rejections.recordUser(c, to, replyclass.Rcpt)
+		a.rejections.mu.Unlock()
+		a.rejections.flush(false)
 	}
-	st.mu.Unlock()
-	a.resolvePending(false)
+}
+
+// cachesRecipients reports whether the account has filtering enabled, which uses the recipient cache.
+func (a *attempt) cachesRecipients() bool {
+	routes := a.plan.routes
+	return a.deps.RecipientCache != nil && routes != nil && routes.account != nil && routes.account.Filtered
+}
+
+func (a *attempt) cacheRecipient(to mail.Address, reply mail.Reply) {
+	if a.cachesRecipients() {
+		a.deps.RecipientCache.RecordPush(a.queue.Login(), to, reply)
+	}
 }

@@ -18,16 +18,25 @@ const (
 	alertIntervals = 5
 )
 
-// refusalCount continues the spool.Refusals of a customer's route during an attempt, except for its Addresses.
+// refusalCount continues the spool.RefusalStreak of a customer's route during an attempt.
 type refusalCount struct {
 	a *attempt
 
-	mu           sync.Mutex // guards what follows
-	stored       spool.Refusals
-	lastID       mail.ID  // the last message that was counted in the streak
-	lastRejected mail.ID  // the last one that was counted as rejected
-	last         *refusal // the attempt's last refusal since a delivery
-	hasKeptMail  bool     // rejected mail waits
+	mu         sync.Mutex // guards what follows
+	stored     spool.RefusalStreak
+	lastID     mail.ID  // the last message that was counted
+	last       *refusal // the attempt's last refusal since a delivery
+	disputable int      // the attempt's messages in the count for which isDisputable is true
+}
+
+// isDisputable reports whether an accepted probe shows that a refusal was only about its own mail. A probe has the null
+// sender and no data, so it passes a broken check of either.
+func (r *refusal) isDisputable() bool {
+	if !r.result.Reply.Permanent() {
+		return r.stage <= replyclass.Rcpt
+	}
+	cause := replyclass.Classify(r.stage, r.result.Reply)
+	return r.stage == replyclass.Rcpt && cause.Class != replyclass.Message && !cause.Mentions(replyclass.Sender)
 }
 
 // recordResults counts a transaction. Mail for postmaster and abuse proves nothing, because servers exempt it from
@@ -38,22 +47,20 @@ func (rc *refusalCount) recordResults(j *job, results []spool.RecipientResult, c
 	s := &rc.stored
 	isDelivered := slices.ContainsFunc(results, isSent)
 	if isDelivered {
-		s.Streak.Deferrals = 0
+		s.Deferrals = 0
 	} else if f.isDeferral {
-		s.Streak.Deferrals++
+		s.Deferrals++
 	}
 	if c.isFallback {
 		return
 	}
-	switch acceptanceIn(j, results) {
-	case acceptedMessage:
-		s.Streak = spool.RefusalStreak{}
+	if slices.ContainsFunc(results, func(r spool.RecipientResult) bool { return isSent(r) && !r.Address.IsOffice() }) {
+		*s = spool.RefusalStreak{}
 		rc.last = nil
-		rc.confirmAllBut(j.overlap)
-	case acceptedRecipient:
-		if j.overlap == 0 {
-			rc.confirmAddresses()
-		}
+		rc.disputable = 0
+	}
+	if isDelivered {
+		return
 	}
 	latest := 0 // the recipient that got furthest
 	for i := range results {
@@ -61,67 +68,18 @@ func (rc *refusalCount) recordResults(j *job, results []spool.RecipientResult, c
 			latest = i
 		}
 	}
-	if slices.ContainsFunc(results, isRejection) {
-		rc.countRejection(j, &results[latest])
-	}
-	if isDelivered {
-		return
-	}
 	rc.countRefusal(&refusal{stage: stageOf(&results[latest].Deferral), result: results[latest], server: c.server()})
 	if !wasTried(j.to[latest]) && j.msg.ID != rc.lastID { // junk that a working server has refused before does not count
 		rc.lastID = j.msg.ID
-		s.Streak.Messages++
-	}
-}
-
-// recordHeldRefusal counts the heldRefusal of j if it is a rejection.
-func (rc *refusalCount) recordHeldRefusal(j *job) {
-	rc.mu.Lock()
-	defer rc.mu.Unlock()
-	if i := slices.IndexFunc(j.refusal.results, isRejection); i >= 0 {
-		rc.countRejection(j, &j.refusal.results[i])
-	}
-}
-
-// confirmAllBut ends the count of rejections, except for the last n. The caller must hold rc.mu.
-func (rc *refusalCount) confirmAllBut(n int) {
-	s := &rc.stored
-	confirmed := max(s.Rejected-n, 0)
-	s.Rejected -= confirmed
-	s.RejectedAtRcpt = max(s.RejectedAtRcpt-confirmed, 0)
-	if s.Rejected == 0 {
-		s.RejectedSince = 0
-		rc.lastRejected = 0
-	}
-}
-
-// confirmAddresses ends the count of rejections at RCPT. The caller must hold rc.mu.
-func (rc *refusalCount) confirmAddresses() {
-	s := &rc.stored
-	s.Rejected -= s.RejectedAtRcpt
-	s.RejectedAtRcpt = 0
-	if s.Rejected == 0 {
-		s.RejectedSince = 0
-		rc.lastRejected = 0
-	}
-}
-
-func (rc *refusalCount) countRejection(j *job, r *spool.RecipientResult) {
-	s, prev := &rc.stored, storedRecipient(&j.msg, r.Address).Deferral
-	isCounted := s.Rejected > 0 && prev.History.IsRejected && prev.At > s.RejectedSince
-	if isCounted || j.msg.ID == rc.lastRejected {
-		return
-	}
-	rc.lastRejected = j.msg.ID
-	s.RejectedSince = cmp.Or(s.RejectedSince, rc.a.now())
-	s.Rejected++
-	if neededEvidence(stageOf(&r.Deferral), r.Reply) == acceptedProbe {
-		s.RejectedAtRcpt++
+		s.Messages++
+		if rc.last.isDisputable() {
+			rc.disputable++
+		}
 	}
 }
 
 func (rc *refusalCount) countRefusal(r *refusal) {
-	s, now := &rc.stored.Streak, rc.a.now()
+	s, now := &rc.stored, rc.a.now()
 	rc.last = r
 	s.Since = cmp.Or(s.Since, now)
 	s.BeforeRcptSince = cmp.Or(s.BeforeRcptSince, now)
@@ -141,11 +99,13 @@ func (rc *refusalCount) recordRefusedSession(connErr *smtpclient.ConnectError) {
 func (rc *refusalCount) recordAcceptedProbe() {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	rc.confirmAddresses()
 	s := &rc.stored
-	s.Streak.BeforeRcptSince = 0
-	if s.Rejected < faultThreshold {
-		s.Streak = spool.RefusalStreak{Deferrals: s.Streak.Deferrals}
+	s.BeforeRcptSince = 0
+	s.Messages -= rc.disputable
+	rc.disputable = 0
+	isFalseAlert := s.Messages >= alertMessages && rc.last != nil && rc.last.isDisputable()
+	if isFalseAlert || s.Messages == 0 {
+		*s = spool.RefusalStreak{Deferrals: s.Deferrals}
 	}
 }
 
@@ -157,7 +117,7 @@ func (rc *refusalCount) alert() *refusal {
 	if rc.last == nil {
 		return nil
 	}
-	s, now, interval := &rc.stored.Streak, rc.a.now(), rc.a.deps.Settings.Retry
+	s, now, interval := &rc.stored, rc.a.now(), rc.a.deps.Settings.Retry
 	isLasting := rc.last.result.Reply.Permanent() || rc.a.rules.hasPassed(s.Since.Add(interval), now)
 	refusesMessages := s.Messages >= alertMessages && isLasting
 	refusesSessions := s.BeforeRcptSince != 0 && rc.a.rules.hasPassed(s.BeforeRcptSince.Add(alertIntervals*interval), now)
@@ -167,34 +127,20 @@ func (rc *refusalCount) alert() *refusal {
 	return nil
 }
 
-// noteKeptMail records that rejected mail waits for the route, and returns the number of the current round.
-func (rc *refusalCount) noteKeptMail() int {
+// deferrals returns the number of deferrals since the last delivery.
+func (rc *refusalCount) deferrals() int {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	if !rc.hasKeptMail && (rc.stored.Rounds == 0 || rc.a.state.RetryAt <= rc.a.began) {
-		rc.stored.Rounds++
-	}
-	rc.hasKeptMail = true
-	return rc.stored.Rounds
+	return rc.stored.Deferrals
 }
 
-func (rc *refusalCount) snapshot() spool.Refusals {
-	rc.mu.Lock()
-	defer rc.mu.Unlock()
-	return rc.stored
-}
-
-// report returns the state for the next attempt, or nil if there is nothing to store.
-func (rc *refusalCount) report(out *spool.Attempt) *spool.Refusals {
-	a := rc.a
-	s := rc.snapshot()
-	s.Addresses = a.addresses.snapshot()
-	stillFails := a.state.Failing && out.Outcome.IsInconclusive()
-	switch {
-	case out.Empty:
-		s.Rounds = 0
-	case out.Outcome.IsFailure(), stillFails:
-		s.Rounds = min(s.Rounds, max(a.state.Refusals.Rounds, 1))
+// refusalsToStore returns the state for the next attempt, or nil if there is nothing to store.
+func (a *attempt) refusalsToStore(isEmpty bool) *spool.Refusals {
+	s := spool.Refusals{Streak: a.refusals.stored, Addresses: a.addresses.snapshot()}
+	leavesDomains := a.plan.isATRN() && a.req.ATRN.Domains != nil
+	hasMail := !isEmpty || leavesDomains
+	if times := a.rejections.times.snapshot(); hasMail && times.RejectedAt != 0 && a.storesRejections() {
+		s.Times = times
 	}
 	isBlank := s == spool.Refusals{} && s == a.state.Refusals
 	if isBlank || !a.queue.IsAccount() {

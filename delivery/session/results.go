@@ -53,9 +53,6 @@ func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remot
 	var info fault.Info
 	for i := range results {
 		rr := &results[i]
-		if r.IsExtra {
-			keepRejected(&j.msg, rr)
-		}
 		minDelay := rec.feedback.applyReplyRules(j, rr, remote)
 		retryAsSevenBit(&j.msg, rr, remote)
 		rec.feedback.reportUnknownRecipient(&j.msg, rr, remote)
@@ -81,7 +78,6 @@ func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remot
 		case spool.Failed:
 			isError = true
 			rr.Deferral = spool.Deferral{}
-			rr.StartsGrace = false
 			rec.mailLog.Failed(&entry)
 		}
 	}
@@ -147,6 +143,7 @@ func (rec *resultRecorder) deferRemote(j *job, err error) {
 	results := j.localDeferrals(cause, reply)
 	for i, r := range j.to {
 		results[i].Deferral.History = r.Deferral.History
+		results[i].Deferral.Rejection = r.Deferral.Rejection
 		rec.count(spool.Deferred)
 		rec.mailLog.Deferred(&metric.Delivery{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: r.Address, Reply: reply, Delay: now.Sub(j.msg.Arrived)}, retryAt.Std())
 	}

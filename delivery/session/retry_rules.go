@@ -56,12 +56,8 @@ func (rr *retryRules) isOnlyNewMail() bool { return !rr.startsRound && !rr.isFas
 
 // overrides reports whether an operator's request or a change of route cancels what the server refused at a time.
 func (rr *retryRules) overrides(refusedAt mail.Time) bool {
-	a := rr.a
-	if a.plan.routes != nil {
-		a.plan.routes.refineChangedAt(a.state.LastSuccess)
-	}
-	isOtherRoute := refusedAt != 0 && refusedAt < a.plan.routeChangedAt()
-	return a.cause == spool.CauseOperator || isOtherRoute
+	isOtherRoute := refusedAt != 0 && refusedAt < rr.a.routeChangedAt()
+	return rr.a.cause == spool.CauseOperator || isOtherRoute
 }
 
 // isExempt reports whether no limit or delay applies to a recipient of m.
@@ -106,10 +102,8 @@ func (rr *retryRules) isDue(m *spool.Message, r *spool.Recipient) bool {
 	now := a.now()
 	isEarlyRetry := d.EarlyAt != 0 && d.EarlyAt <= now
 	switch {
-	case d.History.Backoffs > 1:
+	case d.History.Backoffs > 1, awaitsWaitingTime(d) && !a.cause.Properties().Online:
 		return rr.hasPassed(d.RetryAt, rr.roundStart) && !rr.isOnlyNewMail()
-	case a.cause == spool.CauseWakeup && r.LastReply.Permanent(): // any customer could otherwise use up its MaxTries
-		return regularRetry(m, d) <= now
 	case rr.startsRound:
 		return true
 	case !a.schedulesRoutes():

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
@@ -16,6 +17,15 @@ type problemState struct {
 	stored    *spool.DeliveryProblem // nil if there is none
 	isChanged bool
 	rejection *spool.Rejection // the new problem; nil to clear it
+	since     mail.Time        // see spool.SetProblem
+
+	isPartial bool // the queue's problem is a partial one, and stored is nil
+}
+
+// partialFindings is what a session's attempts have found out about a partial problem.
+type partialFindings struct {
+	problem   *spool.DeliveryProblem // one that has lasted, or nil
+	mayRemain bool                   // such mail stays queued, or an attempt has not read all mail
 }
 
 // concerns reports whether the stored problem of an outbound queue is about a next hop.
@@ -27,6 +37,10 @@ func (rs *routeSet) loadProblem() {
 	rs.problem = problemState{}
 	p, ok, err := rs.s.deps.State.Problem(rs.s.queue)
 	if err != nil || !ok {
+		return
+	}
+	if p.Rejection.IsPartial {
+		rs.problem.isPartial = true
 		return
 	}
 	rs.problem.stored = new(p)
@@ -91,6 +105,26 @@ func (rs *routeSet) collect() {
 		}
 	}
 	rs.endAttempts(rs.routes)
+	rs.updatePartialProblem()
+}
+
+// updatePartialProblem raises or clears a partial problem, unless a server rejects all mail.
+func (rs *routeSet) updatePartialProblem() {
+	p, found := &rs.problem, &rs.partial
+	keepsStored := p.stored != nil && !p.isChanged
+	hasSkippedRoutes := slices.ContainsFunc(rs.routes, func(r *route) bool { return !r.wasTried })
+	hasSkippedMail := rs.isSplit && (!rs.complete || rs.scannedAt == 0)
+	hasSkippedDomains := rs.s.req.ATRN != nil && rs.s.req.ATRN.Domains != nil
+	switch {
+	case p.rejection != nil, keepsStored:
+	case found.problem != nil && !p.isPartial:
+		p.isChanged = true
+		p.rejection = &found.problem.Rejection
+		p.since = found.problem.Since
+	case found.mayRemain, hasSkippedRoutes, hasSkippedMail, hasSkippedDomains, rs.s.isHalted():
+	case p.isPartial:
+		p.isChanged = true
+	}
 }
 
 // endAttempts moves the attempts of the routes to rs.ended.
@@ -113,22 +147,24 @@ func (rs *routeSet) endAttempts(routes []*route) {
 		if a.plan.isATRN() == (rs.s.req.ATRN != nil) { // an ATRN session reports its other routes only as attempts
 			rs.total.add(&n)
 		}
+		partial, remains := a.rejections.partialProblem()
+		rs.partial.problem = cmp.Or(rs.partial.problem, partial)
+		if remains || a.interrupted || !a.hasRun {
+			rs.partial.mayRemain = true
+		}
 		if a.plan.isATRN() { // it proves nothing about a route's server
 			rs.atrnRefusals = report.Progress.Refusals
 			continue
 		}
-		if n.sent > 0 && !a.policy.isSuccessInconclusive() {
+		if n.sent > 0 && !a.server.isSuccessInconclusive() {
 			report.LastSuccess = rs.s.deps.Now()
 			rs.isProven = true
 		}
-		st := &a.policy.serverState
-		rejection, isChanged := st.problemUpdate(a.plan.routeChangedAt(), a.refusals.alert())
+		st := &a.server
+		rejection, isChanged := st.problemUpdate()
 		switch {
 		case rejection != nil:
 			report.HasProblem = true
-			if a.queue.IsOutbound() {
-				rejection.Remote = a.plan.hop.Route.String()
-			}
 			if isChanged && rs.problem.rejection == nil {
 				rs.problem.isChanged, rs.problem.rejection = true, rejection
 			}
@@ -183,11 +219,16 @@ func (rs *routeSet) reportProblem() {
 	ctx, cancel := context.WithTimeout(s.reporter.ctx, CallTimeout)
 	defer cancel()
 	if r := p.rejection; r != nil {
-		s.deps.Log.Warn("server rejects all mail regardless of content; keeping it queued", "queue", s.queue,
-			"about", replyclass.Class(r.Category), "remote", r.Remote, "words", r.Reply.String())
+		text := "server rejects all mail regardless of content; keeping it queued"
+		if r.IsPartial {
+			text = "server rejects some mail regardless of content; keeping it queued for five days"
+		}
+		s.deps.Log.Warn(text, "queue", s.queue, "about", replyclass.Class(r.Category), "remote", r.Remote, "words", r.Reply.String())
 	}
 	isStale := p.stored != nil && p.stored.Since < s.routing.routeChangedAt()
-	if err := s.deps.Spool.SetProblem(ctx, spool.SetProblem{Queue: s.queue, Rejection: p.rejection, Reset: isStale}); err != nil {
+	changesKind := p.isPartial || p.since != 0 // each kind gets its own notice
+	c := spool.SetProblem{Queue: s.queue, Rejection: p.rejection, Reset: isStale || changesKind, Since: p.since}
+	if err := s.deps.Spool.SetProblem(ctx, c); err != nil {
 		s.deps.Log.Warn("cannot record server status; will retry at the next delivery attempt", "queue", s.queue, "error", err)
 	}
 }

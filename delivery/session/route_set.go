@@ -29,6 +29,7 @@ type routeSet struct {
 	queue   spool.Queue // when the session began
 	stored  spool.Split
 	problem problemState
+	partial partialFindings
 
 	routes    []*route            // in the order of their first message
 	byKey     map[routeKey]*route // all but the first
@@ -345,7 +346,7 @@ func (rs *routeSet) prepare(r *route) bool {
 	r.attempt = rs.s.newAttempt(r.key, state, cause)
 	rs.applyRecalls(r.attempt)
 	hasOlderWork := state.IsDue(rs.checkedAt) || state.HasSkipped || state.Failures > 0 || state.LastAttempt == 0
-	hasOlderWork = hasOlderWork || state.Refusals.Rounds > 0 // new mail may show that a rejected address works
+	hasOlderWork = hasOlderWork || state.Refusals.Times.RejectedAt != 0 // new mail may show that a rejected address works
 	switch {
 	case !rs.isSplit, rs.scannedAt != 0 && !isLate: // no older mail has been skipped or requeued
 		r.attempt.after = r.first - 1

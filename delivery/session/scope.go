@@ -14,9 +14,8 @@ import (
 )
 
 const (
-	lastingAttempts = 2 // after which an unchanged deferral gets no fast retries
-
-	volumePrefix = "the server limits the amount of mail, so the message is kept: "
+	lastingAttempts     = 2   // after which an unchanged deferral gets no fast retries
+	maxOrdinaryRefusals = 100 // see scopeJudge.ordinary
 )
 
 // scopeJudge guesses whether a new connection or a fast retry would overcome a failure. The retryRules and the
@@ -40,8 +39,6 @@ type replyKind struct {
 func kindOf(j *job, i int, r mail.Reply) replyKind { return replyKind{j.stage(i), r.Code, r.Status} }
 
 func isSent(r spool.RecipientResult) bool { return r.Status == spool.Sent }
-
-func isRejection(r spool.RecipientResult) bool { return r.Deferral.History.IsRejected }
 
 // refusalKey is equal for refusals that have the same cause, as far as a client can tell.
 type refusalKey struct {
@@ -68,7 +65,7 @@ func (sj *scopeJudge) recordOrdinary(j *job, results []spool.RecipientResult) {
 			continue
 		}
 		sj.mu.Lock()
-		if sj.ordinary == nil || len(sj.ordinary) >= MaxPendingRefusals {
+		if sj.ordinary == nil || len(sj.ordinary) >= maxOrdinaryRefusals {
 			sj.ordinary = map[refusalKey]bool{}
 		}
 		sj.ordinary[keyOf(j, i, &r)] = true
@@ -77,7 +74,7 @@ func (sj *scopeJudge) recordOrdinary(j *job, results []spool.RecipientResult) {
 }
 
 // isOrdinary reports whether such a connection has had the very same refusals, which then probably do not refuse a
-// further one. That saves a test, but is no evidence for a bounce.
+// further one.
 func (sj *scopeJudge) isOrdinary(j *job, results []spool.RecipientResult) bool {
 	sj.mu.Lock()
 	defer sj.mu.Unlock()
@@ -97,7 +94,7 @@ func (sj *scopeJudge) isConnectionScope(j *job, results []spool.RecipientResult,
 	}
 	sj.mu.Lock()
 	defer sj.mu.Unlock()
-	if sj.onNewConn == nil || len(sj.onNewConn) >= maxEvidence {
+	if sj.onNewConn == nil || len(sj.onNewConn) >= maxRemembered {
 		sj.onNewConn = map[replyKind]bool{}
 	}
 	for i, r := range results {
@@ -141,21 +138,21 @@ func (sj *scopeJudge) mayBeConnectionLimit(kind replyKind, r mail.Reply, c *conn
 // mayResend reports whether the bounds allow sending a refused job again at once. Other mail does not wait for a large
 // message that was only deferred, or for one from a connection that has delivered nothing.
 func (sj *scopeJudge) mayResend(j *job, results []spool.RecipientResult, c *conn) bool {
-	isRejected := results[0].Status == spool.Failed
+	isPermanent := results[0].Status == spool.Failed
 	switch stage := j.stage(0); {
 	case sj.a.queue.IsOutbound():
 		return true
 	case stage == replyclass.EndOfData:
 		isPromising := !j.isLarge() && c.delivered.Load() > 0
-		isWorthIt := isRejected || isPromising || isTestOf(c, j) || !sj.a.schedulesRoutes()
+		isWorthIt := isPermanent || isPromising || isTestOf(c, j) || !sj.a.schedulesRoutes()
 		return isWorthIt && sj.a.rules.mayResend(j)
-	case stage == replyclass.Rcpt && isRejected:
+	case stage == replyclass.Rcpt && isPermanent:
 		return !isRejectedAddress(&j.to[0].Deferral) && sj.a.addresses.hasExtra(0)
 	}
 	return true
 }
 
-// judge describes the refusals of a customer's server in the results, and defers the rejections that are about volume.
+// judge describes the refusals of a customer's server in the results, and schedules a rejection for volume like a deferral.
 func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn) (f failure) {
 	for i := range results {
 		r := &results[i]
@@ -167,13 +164,10 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn) (f
 		}
 		r.Deferral.History = sj.history(j, i, j.stage(i), c)
 		r.Deferral.History.IsRejected = r.Reply.Permanent()
-		cause := replyclass.Classify(j.stage(i), r.Reply)
-		topic := cause.Topic
-		if r.Status == spool.Failed && sj.isAboutVolume(j, cause, c) {
-			r.Status, r.Reply = spool.Deferred, temporary(volumePrefix, r.Reply)
-			r.Deferral.History.NeedsEvidence = true
-		}
-		if !r.Reply.Temporary() {
+		topic := replyclass.Classify(j.stage(i), r.Reply).Topic
+		if r.Status == spool.Failed && topic.IsVolume() {
+			r.Status = spool.Deferred
+		} else if !r.Reply.Temporary() {
 			continue
 		}
 		concernsMessage := topic == replyclass.OneMessage || topic == replyclass.Greylisting || topic == replyclass.SenderRateLimit
@@ -196,7 +190,7 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn) (f
 func (sj *scopeJudge) history(j *job, i int, stage replyclass.Stage, c *conn) spool.RetryHistory {
 	h := j.to[i].Deferral.History
 	if h.AtFallback && !c.isFallback {
-		h = spool.RetryHistory{NeedsEvidence: h.NeedsEvidence}
+		h = spool.RetryHistory{}
 	}
 	if c.isFallback {
 		sj.a.awaitMainRoute(c)
@@ -206,15 +200,6 @@ func (sj *scopeJudge) history(j *job, i int, stage replyclass.Stage, c *conn) sp
 	h.IsRejected = false
 	h.AtFallback = c.isFallback
 	return h
-}
-
-// isAboutVolume reports whether a customer's server has rejected a message only because of the mail before it.
-func (sj *scopeJudge) isAboutVolume(j *job, cause replyclass.Cause, c *conn) bool {
-	if !cause.Topic.IsVolume() || !sj.a.queue.IsAccount() || sj.a.policy.isRetryExpired(&j.msg) {
-		return false
-	}
-	isTooLarge := cause.Topic == replyclass.ConnectionLimit && c.answered.Load() == 0 && cause.Mentions(replyclass.Size)
-	return !isTooLarge
 }
 
 // isLasting reports whether recipient i has had the same failure so often that fast retries would be wasted. Once is

@@ -2,7 +2,7 @@ package session
 
 import (
 	"cmp"
-	"slices"
+	"strings"
 	"sync"
 
 	"bsmtpd/mail"
@@ -12,59 +12,34 @@ import (
 )
 
 const (
-	// MaxPendingRefusals is how many refusals may wait for a probe before it is sent ahead of the remaining mail.
-	MaxPendingRefusals = 100
-	// maxUnconfirmed is how many may wait for evidence. The mail of earlier ones stays queued.
-	maxUnconfirmed = 1000
-	// maxEvidence limits the accepted recipients and the probe replies that a session remembers.
-	maxEvidence = 10_000
-	// maxRecentUsers covers the deliveries that the spool may not have recorded yet.
-	maxRecentUsers = 1000
-	// MaxTries is the number of attempts after which an unexplained refusal from a working server is final.
-	MaxTries = 6
-	// maxConsecutiveBounces is how many messages in a row bounce at once for their sender or content while the server
-	// accepts none. Beyond that, its filter or its DNS may be broken.
-	maxConsecutiveBounces = 3
+	// maxRemembered limits each map of recipients or replies that an attempt keeps.
+	maxRemembered = 10_000
 	// maxSiblingProbes is how many further domains are probed at a server that does not know the first one.
 	maxSiblingProbes = 3
 	// dataRefusalThreshold is how many messages a smarthost must refuse after DATA to raise the alert.
 	dataRefusalThreshold = 3
 )
 
-// serverState holds a session's evidence about the servers of its queue. It decides which permanent refusals bounce
-// mail (doc/design/delivery.md). The rule for unknown users is in unknownuser.go.
+// serverState finds out during an attempt whether the route's server rejects all mail, which raises the alert.
 type serverState struct {
-	mu sync.Mutex // guards what follows
-
-	// From earlier sessions.
-	lastSuccess mail.Time // when mail was last delivered
-	problem     *spool.DeliveryProblem
-	route       *spool.RouteState
-
-	// From this session.
-	acceptingServer    string                        // the last server that accepted mail; see conn.server
-	accepted           map[serverDomain]mail.Address // the last ordinary recipient accepted for each server and domain
-	recentUsers        []mail.Address                // the latest accepted recipients, at most maxRecentUsers
-	probes             map[probe]mail.Reply          // the reply is zero if it never arrived or proves nothing
-	probeAccepted      bool                          // a probe, or mail for postmaster or abuse, was accepted
-	pending            []*refusal                    // refusals that are waiting for a probe or for evidence
-	rejected           map[mail.Address]*refusal     // the latest rejections at RCPT
-	lastRejected       *refusal                      // the last of them
-	suspects           []probe                       // addresses whose mail has bounced as for an unknown user
-	version            int                           // increases with each change of accepted or probes
-	consecutiveRefused int                           // messages refused for their sender or content, with none accepted
-	lastRefusedID      mail.ID                       // the last message counted in consecutiveRefused
+	a       *attempt
+	problem *spool.DeliveryProblem // the route's alert before the attempt, or nil
 
 	// siblingDomains returns further domains of the customer that share a domain's route; nil for a smarthost.
-	siblingDomains  func(mail.Domain) []mail.Domain
-	unprobedDomains []mail.Domain // sibling domains that are still to be probed
+	siblingDomains func(mail.Domain) []mail.Domain
+
+	mu              sync.Mutex                    // guards what follows
+	acceptingServer string                        // the last server that accepted mail; see conn.server
+	accepted        map[serverDomain]mail.Address // the last ordinary recipient accepted for each server and domain
+	probes          map[probe]mail.Reply          // the reply is zero if it never arrived or proves nothing
+	probeAccepted   bool                          // a probe, or mail for postmaster or abuse, was accepted
+	unprobedDomains []mail.Domain                 // sibling domains that are still to be probed
 
 	fault          *refusal // the last refusal that was not about the message or its recipient
 	faultClass     replyclass.Class
-	dataRefusals   int  // number of faults that occurred at or after DATA
-	faultConfirmed bool // the server refuses mail for every recipient
-
-	noUsers *spool.Rejection // see refusalPolicy.checkUsers
+	dataRefusals   int      // number of faults that occurred at or after DATA
+	faultConfirmed bool     // the server refuses mail for every recipient
+	missingUser    *refusal // see lostUsers
 }
 
 // serverDomain identifies a recipient domain at one server.
@@ -81,47 +56,8 @@ type probe struct {
 
 func postmasterOf(d mail.Domain) mail.Address { return mail.Address("postmaster@" + string(d)) }
 
-// refusal is a server's negative reply for one recipient.
-type refusal struct {
-	job            *job
-	stage          replyclass.Stage
-	multiRecipient bool // a reply to the message data covers other recipients too
-	lmtp           bool // the server speaks LMTP
-	result         spool.RecipientResult
-	server         string
-	host           string
-	connectFault   fault.Info // zero unless it stands for a failed connection
-
-	unknownUser bool             // see refusalPolicy.isUnknownUser
-	history     spool.Acceptance // set only if unknownUser is true
-
-	namesUnknownUser bool // the reply to RCPT says so unambiguously
-	isLate           bool // see refusalPolicy.isLateRejection
-	isInferred       bool // see refusalPolicy.inferRejection
-
-	isDecided bool // result has the status that the reply and the history allow
-	decidedAt int  // serverState.version at the last call of refusalPolicy.decide
-	evidence
-}
-
-func (r *refusal) class() replyclass.Class {
-	return replyclass.Classify(r.stage, r.result.Reply).Class
-}
-
-// rejection returns the refusal as the reason for a delivery problem.
-func (r *refusal) rejection(class replyclass.Class) *spool.Rejection {
-	info := cmp.Or(r.connectFault, fault.OfReply(fault.Other, r.result.Reply))
-	return &spool.Rejection{Category: uint8(class), Reply: r.result.Reply, Remote: r.server, Info: info}
-}
-
-func (r *refusal) domain() mail.Domain { return r.result.Address.Domain() }
-
-func (r *refusal) storedRecipient() spool.Recipient {
-	return storedRecipient(&r.job.msg, r.result.Address)
-}
-
-// probe returns the probe that decides the refusal: for an unknown user the domain's last accepted
-// recipient, otherwise the postmaster, whom every server must accept (RFC 5321 section 4.5.1).
+// probe returns the probe that shows whether the refusal applies to all mail. For a missing user that is the domain's last
+// accepted recipient, and otherwise the postmaster, whom every server must accept (RFC 5321 section 4.5.1).
 func (r *refusal) probe() probe {
 	if last := r.history.Last; canProbe(last) {
 		return probe{r.server, last}
@@ -129,129 +65,184 @@ func (r *refusal) probe() probe {
 	return probe{r.server, postmasterOf(r.domain())}
 }
 
-// refusedBefore reports whether the previous attempt for the recipient was refused permanently too.
-func (r *refusal) refusedBefore() bool { return r.storedRecipient().LastReply.Permanent() }
-
-// reachedMaxTries reports whether the message has had MaxTries attempts and the recipient was also refused in the
-// previous one. Each batch increments the attempt count, so the limit is multiplied by the number of batches.
-func (r *refusal) reachedMaxTries() bool {
-	return r.job.msg.Attempts+1 >= MaxTries*max(1, r.job.batches) && r.refusedBefore()
+// problemReason returns a refusal as the reason for a delivery problem.
+func (a *attempt) problemReason(r *refusal, class replyclass.Class) *spool.Rejection {
+	info := cmp.Or(r.connectFault, fault.OfReply(fault.Other, r.result.Reply))
+	reason := &spool.Rejection{Category: uint8(class), Reply: r.result.Reply, Remote: r.server, Info: info}
+	if a.queue.IsOutbound() {
+		reason.Remote = a.plan.hop.Route.String()
+	}
+	return reason
 }
 
 // init sets what earlier attempts have stored. problem is that of the queue, or nil.
-func (st *serverState) init(route *spool.RouteState, problem *spool.DeliveryProblem) {
-	st.accepted, st.probes = map[serverDomain]mail.Address{}, map[probe]mail.Reply{}
-	st.lastSuccess = route.LastSuccess
-	st.route = route
-	if route.HasProblem && problem != nil {
+func (st *serverState) init(a *attempt, problem *spool.DeliveryProblem) {
+	st.a = a
+	if a.state.HasProblem && problem != nil {
 		st.problem = new(*problem)
 	}
 }
 
 // isProven reports whether the server has accepted mail after since and has no recorded delivery problem.
 func (st *serverState) isProven(since mail.Time) bool {
-	return st.lastSuccess > since && st.problem == nil
+	return st.a.state.LastSuccess > since && st.problem == nil
 }
 
-// recordAccepted records that a server accepted mail for an ordinary recipient.
-func (st *serverState) recordAccepted(server string, to mail.Address) {
-	if len(st.accepted) >= maxEvidence {
-		clear(st.accepted)
+// isUnproven reports whether the server has yet to accept mail from this queue since the route was set. Such a
+// server is sent one message at a time, and gets the data only after accepting the envelope.
+func (st *serverState) isUnproven(c *conn) bool {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.a.doubtsRejections() && st.acceptingServer != c.server() && !st.isProven(st.a.plan.successCutoff())
+}
+
+// isSuccessInconclusive reports whether this session's deliveries fail to prove that the next session's server
+// works. That is the case if the mail went over ATRN or the route has since changed. It is also the case if only
+// postmaster or abuse was accepted, since they exist even on a server without users.
+func (st *serverState) isSuccessInconclusive() bool {
+	plan := &st.a.plan
+	return plan.routes != nil && (plan.isATRN() || plan.routes.isStale() || st.acceptingServer == "")
+}
+
+// recordDelivery records that a server has accepted mail for a recipient.
+func (st *serverState) recordDelivery(server string, to mail.Address) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if st.a.queue.IsAccount() && to.IsOffice() {
+		st.probeAccepted = true
+		return
 	}
-	if len(st.recentUsers) == maxRecentUsers {
-		st.recentUsers = slices.Delete(st.recentUsers, 0, maxRecentUsers/2)
-	}
-	st.recentUsers = append(st.recentUsers, to)
-	st.version++
-	st.acceptingServer, st.accepted[serverDomain{server, to.Domain()}] = server, to
+	st.acceptingServer = server
+	st.accepted = putBounded(st.accepted, serverDomain{server, to.Domain()}, to)
 }
 
 // recordProbe records the reply to a probe.
 func (st *serverState) recordProbe(p probe, reply mail.Reply) {
-	if len(st.probes) >= maxEvidence {
-		clear(st.probes)
-	}
-	st.version++
-	st.probes[p] = reply
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.probes = putBounded(st.probes, p, reply)
 	st.probeAccepted = st.probeAccepted || reply.Positive()
-	st.faultConfirmed = st.faultConfirmed || st.fault != nil && p.to.IsOffice() && rejectsDomain(reply)
+	if st.fault != nil && p.to.IsOffice() && rejectsDomain(reply) {
+		st.faultConfirmed = true
+	}
 }
 
 // rejectsDomain reports whether a reply to a postmaster probe rejects the whole domain. Postfix denies
 // relaying with a 4xx code.
 func rejectsDomain(r mail.Reply) bool { return r.Permanent() || replyclass.IsRelayDenied(r) }
 
-func (st *serverState) wasProbed(r *refusal) bool {
-	_, ok := st.probes[r.probe()]
-	return ok
+// probeReply returns the reply to a probe, and reports whether it was sent.
+func (st *serverState) probeReply(p probe) (mail.Reply, bool) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	reply, ok := st.probes[p]
+	return reply, ok
 }
 
-// decide judges a permanent refusal other than an unknown user. since is when the current route was set, and
-// changed is when any route of the queue last changed. expired means that the message has been retried for
-// unexplainedRetryPeriod.
-func (st *serverState) decide(r *refusal, since, changed mail.Time, expired bool) replyclass.Decision {
-	class := replyclass.Classify(r.stage, r.result.Reply).Class
-	decision := class.Decide(st.acceptingServer == r.server)
+// witness returns the recipient whose acceptance shows that a server works for the domain of an address. That is the
+// last accepted one, or else the postmaster.
+func (st *serverState) witness(server string, to mail.Address) mail.Address {
+	st.mu.Lock()
+	last := st.accepted[serverDomain{server, to.Domain()}]
+	st.mu.Unlock()
+	if last == "" && st.a.queue.IsAccount() {
+		last = st.a.acceptance(to).Last
+	}
+	if canProbe(last) {
+		return last
+	}
+	return postmasterOf(to.Domain())
+}
+
+// usableWitness returns the witness for an unknown user if a probe for it could bounce the mail, and otherwise "".
+func (st *serverState) usableWitness(r *refusal) mail.Address {
+	witness := st.witness(r.server, r.result.Address)
+	reply, _ := st.probeReply(probe{r.server, witness})
+	if witness.IsOffice() || strings.EqualFold(string(witness), string(r.result.Address)) || reply.Permanent() {
+		return ""
+	}
+	return witness
+}
+
+// acceptedAt returns when a server accepted an address, if that was the last one in its domain, or else 0.
+func (st *serverState) acceptedAt(server string, to mail.Address) mail.Time {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if st.accepted[serverDomain{server, to.Domain()}] == to {
+		return st.a.now()
+	}
+	if history := st.a.acceptance(to); history.Last == to {
+		return history.LastAt
+	}
+	return 0
+}
+
+// recordRejection records a judged rejection if it may be a fault of the server.
+func (st *serverState) recordRejection(r *refusal) {
+	cause := replyclass.Classify(r.stage, r.result.Reply)
+	// An LMTP server's quota or a user's filter is no fault of the server, whatever text the filter gives.
+	isAboutMailbox := r.lmtp && cause.Class != replyclass.System && replyclass.IsMailboxError(r.result.Reply)
 	switch {
-	case class == replyclass.Message && st.acceptingServer != r.server && st.countMessageRefusal(r):
-		if len(st.pending) >= MaxPendingRefusals {
-			return replyclass.Defer
-		}
-		return replyclass.Undecided
-	case decision == replyclass.Undecided:
-		class, decision = st.decideUnexplained(r, class, st.isProven(since), expired)
+	case r.isInconclusive, isAboutMailbox, cause.Topic.IsVolume(), cause.Class == replyclass.Message:
+	case r.isAboutUser:
+		st.recordMissingUser(r)
+	case cause.Class >= replyclass.AuthRequired:
+		st.recordFault(r, cause.Class)
+	case st.isProven(st.a.plan.successCutoff()): // an unexplained rejection is then probably about the message
+	case cause.Class == replyclass.Recipient:
+		st.recordFault(r, replyclass.RelayDenied)
+	default:
+		st.recordFault(r, replyclass.AllMail)
 	}
-	if decision == replyclass.Defer && class != replyclass.Unknown && !r.isAboutMailbox(class) {
-		st.recordFault(r, class, changed)
-	}
-	return decision
 }
 
-// isAboutMailbox reports whether an LMTP server refused the message for one mailbox, because of its quota or its
-// owner's filter. That is no fault of the server, whatever text the filter gives.
-func (r *refusal) isAboutMailbox(class replyclass.Class) bool {
-	return r.lmtp && class != replyclass.System && replyclass.IsMailboxError(r.result.Reply)
-}
-
-// countMessageRefusal counts a message that was refused for its sender or content, and reports whether
-// there were so many in a row that this one is deferred.
-func (st *serverState) countMessageRefusal(r *refusal) bool {
-	if m := &r.job.msg; m.ID != st.lastRefusedID {
-		st.lastRefusedID = m.ID
-		st.consecutiveRefused++
+// recordMissingUser keeps the rejection that lostUsers examines. A former user shows more than an unknown one.
+func (st *serverState) recordMissingUser(r *refusal) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	hasUsers := r.facts.AcceptedAt > r.record.First
+	showsLess := st.missingUser != nil && st.missingUser.history.Known && !r.history.Known
+	if r.stage == replyclass.Rcpt && !hasUsers && !showsLess {
+		st.missingUser = r
 	}
-	return st.consecutiveRefused > maxConsecutiveBounces && !r.reachedMaxTries()
 }
 
-// decideUnexplained judges a refusal whose reply does not show whether the server works. Before DATA
-// the postmaster probe decides. After DATA no probe is possible, so only repetition does.
-func (st *serverState) decideUnexplained(r *refusal, class replyclass.Class, proven, expired bool) (replyclass.Class, replyclass.Decision) {
-	reply, probed := st.probes[r.probe()]
-	beforeData := r.stage < replyclass.Data
+// lostUsers returns the problem if the server has refused a user and the probe too, and junk mail cannot explain that.
+// This problem does not delay the queue.
+func (st *serverState) lostUsers() *spool.Rejection {
+	a, r := st.a, st.missingUser
+	if r == nil {
+		return nil
+	}
+	p := r.probe()
+	isNewRoute := a.state.LastSuccess <= a.routeChangedAt()
+	isIdle := r.record.First < r.at && a.state.LastSuccess < r.record.First // nothing was delivered between two rejections
 	switch {
-	case beforeData && reply.Positive(), proven && r.reachedMaxTries(), !beforeData && expired:
-		return class, replyclass.Bounce
-	case beforeData && !probed:
-		return class, replyclass.Undecided
-	case proven, beforeData && !reply.Permanent() && !expired:
-		return replyclass.Unknown, replyclass.Defer
-	case class == replyclass.Recipient:
-		return replyclass.RelayDenied, replyclass.Defer
+	case r.lmtp && p.to.IsOffice() && isIdle && isNewRoute: // a mailbox server need not have a postmaster
+		return a.problemReason(r, replyclass.AllMail)
+	case !st.probes[p].Permanent():
+	case p.to.IsOffice() && isNewRoute: // the route probably leads to the wrong host
+		return a.problemReason(r, replyclass.RelayDenied)
+	case !p.to.IsOffice() && r.history.Known && isIdle:
+		return a.problemReason(r, replyclass.AllMail)
 	}
-	return replyclass.AllMail, replyclass.Defer
+	return nil
 }
 
 // recordFault records a refusal as a possible fault of the server. A working server is not suspected if it has
 // accepted other mail while this message waited, or if the sender may be forged.
-func (st *serverState) recordFault(r *refusal, class replyclass.Class, changed mail.Time) {
-	m := &r.job.msg
-	forged := class == replyclass.SenderAuth || class == replyclass.AuthRequired && m.From.Domain() == r.domain()
-	if st.lastSuccess > changed && (m.Arrived < st.lastSuccess || forged) {
+func (st *serverState) recordFault(r *refusal, class replyclass.Class) {
+	m, lastSuccess := &r.job.msg, st.a.state.LastSuccess
+	claimsOwnDomain := class == replyclass.AuthRequired && m.From.Domain() == r.domain()
+	isExplained := m.Arrived < lastSuccess || class == replyclass.SenderAuth || claimsOwnDomain
+	if isExplained && lastSuccess > st.a.routeChangedAt() {
 		return
 	}
 	if r.stage >= replyclass.Data && m.Queue.IsAccount() { // see refusalCount.alert
 		return
 	}
+	st.mu.Lock()
+	defer st.mu.Unlock()
 	st.fault, st.faultClass = r, class
 	if r.stage >= replyclass.Data {
 		st.dataRefusals++
@@ -261,35 +252,27 @@ func (st *serverState) recordFault(r *refusal, class replyclass.Class, changed m
 	st.faultConfirmed = st.faultConfirmed || rejectsDomain(st.probes[r.probe()])
 }
 
-// nextProbe returns the address to probe over c now, or "" if there is none. last means that no
-// more mail is waiting for this connection.
-func (st *serverState) nextProbe(c *conn, last bool) mail.Address {
-	server := c.server()
+// nextProbe returns the address whose probe shows whether a server that has accepted nothing rejects all mail, or "".
+func (st *serverState) nextProbe(server string) mail.Address {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if !last && len(st.pending) < MaxPendingRefusals {
+	if st.acceptingServer != "" {
 		return ""
 	}
-	for i := range st.pending {
-		if r := st.pending[i]; r.server == server && !r.isDecided && !st.wasProbed(r) {
+	if r := st.missingUser; r != nil && r.server == server {
+		if _, wasProbed := st.probes[r.probe()]; !wasProbed {
 			return r.probe().to
 		}
 	}
-	for _, r := range st.pending {
-		needsWitness := r.server == server && r.needsWitnessOn(c)
-		if needsWitness && !st.probes[probe{server, r.witness}].Permanent() {
-			return r.witness
-		}
-	}
-	suspect := st.fault
-	if !last || suspect == nil || suspect.stage >= replyclass.Data || suspect.server != server || st.acceptingServer != "" || st.probeAccepted {
+	r := st.fault
+	if r == nil || r.stage >= replyclass.Data || r.server != server || st.probeAccepted {
 		return ""
 	}
-	switch probed := st.wasProbed(suspect); {
-	case st.faultConfirmed && probed:
+	switch _, wasProbed := st.probes[r.probe()]; {
+	case st.faultConfirmed && wasProbed:
 		return st.nextPostmaster()
-	case !st.faultConfirmed && !probed:
-		return suspect.probe().to
+	case !st.faultConfirmed && !wasProbed:
+		return r.probe().to
 	}
 	return ""
 }
@@ -311,11 +294,6 @@ func (st *serverState) nextPostmaster() mail.Address {
 	return postmasterOf(d)
 }
 
-// isProblemStale reports whether the stored delivery problem predates the last route change.
-func (st *serverState) isProblemStale(changed mail.Time) bool {
-	return st.problem != nil && st.problem.Since < changed
-}
-
 // refusesEnvelopes reports whether the server refuses all mail before DATA. Its queue then waits like that of a server
 // that is down.
 func (st *serverState) refusesEnvelopes() bool {
@@ -329,22 +307,25 @@ func (st *serverState) refusesAll() bool {
 	return st.faultConfirmed && st.acceptingServer == "" && !st.probeAccepted
 }
 
-// problemUpdate returns the delivery problem to store, or nil if the server works again. ok is false if the stored
-// record needs no update. alert is the result of refusalCount.alert.
-func (st *serverState) problemUpdate(changed mail.Time, alert *refusal) (rejection *spool.Rejection, ok bool) {
+// problemUpdate returns the delivery problem to store, or nil if there is none to report. ok is false if the stored
+// record needs no update.
+func (st *serverState) problemUpdate() (reason *spool.Rejection, ok bool) {
+	a := st.a
+	lostUsers, alert := st.lostUsers(), a.refusals.alert()
 	switch {
+	case st.acceptingServer != "":
+		return nil, st.problem != nil
 	case st.refusesAll():
-		rejection = st.fault.rejection(st.faultClass)
-	case st.noUsers != nil && st.acceptingServer == "":
-		rejection = st.noUsers
-	case alert != nil && st.acceptingServer == "":
-		class := alert.class()
-		if class < replyclass.AuthRequired {
-			class = replyclass.AllMail
-		}
-		rejection = alert.rejection(class)
+		reason = a.problemReason(st.fault, st.faultClass)
+	case lostUsers != nil:
+		reason = lostUsers
+	case alert != nil && alert.class() >= replyclass.AuthRequired:
+		reason = a.problemReason(alert, alert.class())
+	case alert != nil:
+		reason = a.problemReason(alert, replyclass.AllMail)
 	default:
-		return nil, st.problem != nil && (st.acceptingServer != "" || st.probeAccepted)
+		return nil, st.problem != nil && st.probeAccepted
 	}
-	return rejection, st.problem == nil || st.isProblemStale(changed) || !st.problem.Rejection.HasSameCause(*rejection)
+	isCurrent := st.problem != nil && st.problem.Since >= a.plan.routeChangedAt()
+	return reason, !isCurrent || !st.problem.Rejection.HasSameCause(*reason)
 }

@@ -6,12 +6,12 @@
 // passes them to as many workers as the route's concurrency allows, each with one connection. On each connection, a pipeline sends commands as far ahead as the server allows,
 // and the jobTracker matches the replies to them. The resultRecorder logs the results, and the resultReporter commits them.
 //
-// The four bounds of doc/design/delivery.md limit what the scopeJudge and the refusalPolicy conclude from a reply's text:
+// Four bounds limit what the scopeJudge concludes from a reply's text (doc/design/delivery.md):
 //
 //  1. The mailOrder lets failed mail go last, and the errorBudget pauses an attempt.
 //  2. The retryRules limit transfers, and the addressRation repeated rejections.
-//  3. evidence.go and the refusalCount decide whether a rejection may bounce.
-//  4. probe.go marks unknown addresses.
+//  3. The rejectionJudge bounces mail only by the rule of package rejection.
+//  4. Only probe.go marks unknown addresses.
 package session
 
 import (

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/domaincheck"
+	"bsmtpd/mail/rejection"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
@@ -229,7 +230,7 @@ func (w *worker) push(c *conn) error {
 		onProgress:   a.watchdog.recordProgress,
 		onAnswered:   func(j *job) { w.recordReplies(j, c) },
 		onRemoved:    w.feeder.jobDone,
-		isUnproven:   func() bool { return a.policy.isUnproven(c) || c.isUntested() },
+		isUnproven:   func() bool { return a.server.isUnproven(c) || c.isUntested() },
 		nextProbe:    func(last bool) mail.Address { return w.nextProbe(c, last) },
 		onProbeReply: func(j *job) { a.handleProbeReply(c, j) },
 		openBody:     a.openBody,
@@ -254,13 +255,7 @@ func (w *worker) awaitsQuit() bool {
 
 // nextProbe is like attempt.nextProbe, but leaves the probes to one connection.
 func (w *worker) nextProbe(c *conn, last bool) mail.Address {
-	switch {
-	case w.a.failures.Load() == 0:
-		return ""
-	case w.pool.sendsProbes(w):
-	case last && c.isUntested():
-		return w.a.nextOwnProbe(c)
-	default:
+	if w.a.failures.Load() == 0 || !w.pool.sendsProbes(w) {
 		return ""
 	}
 	isLast := last && (w.a.isHalted() || !w.pool.hasWaiting())
@@ -280,9 +275,13 @@ func (w *worker) returnStaleJobs() (found bool) {
 }
 
 // needsNewConn reports whether j is the costly retry of a large message that must not use c. Refused data may count
-// toward a limit per connection, which the message would otherwise meet at every retry.
+// toward a limit per connection, which the message would otherwise meet at every retry. A message that was too
+// large gets its second try on a new connection for the same reason.
 func (w *worker) needsNewConn(j *job, c *conn) bool {
-	return c.refusedData.Load() && isCostly(&j.msg, &j.to[0].Deferral) && !w.a.plan.isATRN()
+	d := &j.to[0].Deferral
+	wasTooLarge := d.Rejection.Reason == rejection.Size && c.answered.Load() > 0
+	mayMeetLimit := c.refusedData.Load() && isCostly(&j.msg, d)
+	return (wasTooLarge || mayMeetLimit) && !w.a.plan.isATRN()
 }
 
 // admit reports whether the transaction of j begins now. Otherwise the job is finished.
@@ -299,7 +298,12 @@ func (w *worker) admit(j *job, c *conn) bool {
 	if c.isFallback && !a.admitAtFallback(j, c) {
 		return false
 	}
-	if j.wasResent || a.budget.expectsRefusal(&j.to[0]) {
+	if !c.isFallback && len(j.deferrals) == 0 {
+		if j.to = a.rejections.share(&j.msg, j.to, c); len(j.to) == 0 {
+			return false
+		}
+	}
+	if j.wasResent || a.budget.expectsRefusal(&j.to[0]) || a.rejections.hasAnswer(j.to) {
 		c.credit.Store(0)
 	}
 	j.refusal = heldRefusal{}
@@ -348,8 +352,8 @@ func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 	}
 	w.trace.Note(connErr.Error())
 	a.deps.Metrics.refused.Inc()
-	a.policy.recordConnectError(connErr)
-	if connErr.Reply.Temporary() && connErr.Host != "" && a.queue.IsAccount() && !a.policy.mayBeOtherHost(connErr) {
+	a.server.recordConnectError(connErr)
+	if connErr.Reply.Temporary() && connErr.Host != "" && a.queue.IsAccount() && !a.server.mayBeOtherHost(connErr) {
 		a.refusals.recordRefusedSession(connErr)
 	}
 	a.feedback.recordConnectError(connErr)

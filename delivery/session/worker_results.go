@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/rejection"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
@@ -38,8 +39,10 @@ func (w *worker) recordReplies(j *job, c *conn) {
 	if isTest {
 		c.testsFailed.Add(1)
 	}
-	needs := evidence{conn: c, number: w.a.failures.Load(), isDoubted: isAtLimit, needsSameConn: c.isUntested()}
-	results, recipients := w.a.policy.apply(decided, rawResults, needs, w.canFailOver(c))
+	results := w.a.rejections.apply(decided, rawResults, c, isAtLimit)
+	if w.a.queue.IsAccount() {
+		w.a.addresses.recordResults(decided, results)
+	}
 	j.to, j.source = rest, c.Local
 	j.clearDeferrals(results)
 	c.answered.Add(1)
@@ -48,12 +51,13 @@ func (w *worker) recordReplies(j *job, c *conn) {
 		c.completed.Add(1)
 	}
 	if w.canFailOver(c) {
-		results = w.holdDeferrals(j, recipients, results, c.Host)
+		results = w.holdDeferrals(j, decided.to, results, c.Host)
 	}
+	results = slices.DeleteFunc(results, func(r spool.RecipientResult) bool { return r.Status == 0 })
 	if len(results) > 0 {
 		w.a.results.record(j, results, c.Host)
 	}
-	w.a.resolvePending(false)
+	w.a.rejections.flush(false)
 	wasScanned := decided.stage(0) == replyclass.EndOfData && rawResults[0].Reply.Permanent() && !c.isUntested()
 	if isDelivered || wasScanned {
 		w.pool.recordTransfer(w, j, c, isDelivered)
@@ -62,10 +66,31 @@ func (w *worker) recordReplies(j *job, c *conn) {
 
 // mayBeConnFault reports whether another connection might deliver a job that c has not.
 func (w *worker) mayBeConnFault(j *job, results []spool.RecipientResult, c *conn, isTest bool) bool {
-	if isTestOf(c, j) {
+	switch {
+	case w.needsSecondTry(j, results, c):
+		return true
+	case isTestOf(c, j):
 		return isTest && mayBeRefusedConn(j, results)
 	}
 	return w.a.scopes.isConnectionScope(j, results, c)
+}
+
+// needsSecondTry reports whether a job was rejected for its size, which only a second try on a new connection confirms. The
+// limit may be one for all data on a connection.
+func (w *worker) needsSecondTry(j *job, results []spool.RecipientResult, c *conn) bool {
+	if !w.a.doubtsRejections() || c.isFallback || w.a.plan.isATRN() || slices.ContainsFunc(results, isSent) {
+		return false
+	}
+	for i, r := range results {
+		if isTooLarge(j, i, r) {
+			return !w.a.rejections.stillCounts(j.to[i]) || !isOnNewConn(j, c)
+		}
+	}
+	return false
+}
+
+func isTooLarge(j *job, i int, r spool.RecipientResult) bool {
+	return isRejected(r) && rejection.ReasonFor(j.stage(i), r.Reply, j.msg.Size, false) == rejection.Size
 }
 
 // keepForOtherConn ends c after mayBeConnFault, and reports whether the refused job j is sent again.
@@ -74,6 +99,7 @@ func (w *worker) keepForOtherConn(j, decided *job, results []spool.RecipientResu
 	if !w.a.scopes.mayResend(decided, results, c) {
 		return false
 	}
+	j.to = w.a.rejections.noteResent(decided, results, c)
 	if isTestOf(c, j) {
 		w.pool.doubt(j, c)
 		if decided.stage(0) == replyclass.EndOfData { // the transfer counts if a working connection fails too
@@ -81,7 +107,7 @@ func (w *worker) keepForOtherConn(j, decided *job, results []spool.RecipientResu
 		}
 		return true
 	}
-	j.wasResent = isFirst
+	j.wasResent = isFirst || j.to[0].Deferral.Rejection.Reason == rejection.Size
 	w.holdRefusal(j, decided, results, c)
 	return true
 }
@@ -102,7 +128,6 @@ func (a *attempt) recordHeldRefusal(j *job) bool {
 	if j.refusal.results == nil {
 		return false
 	}
-	a.refusals.recordHeldRefusal(j)
 	a.results.record(j, j.refusal.results, j.refusal.remote)
 	return true
 }
@@ -114,14 +139,13 @@ func (w *worker) countResults(j *job, results []spool.RecipientResult, c *conn, 
 	a.budget.recordResults(j, results, canFailOver || f.isCutOff)
 	if a.queue.IsAccount() {
 		a.refusals.recordResults(j, results, c, f)
-		a.addresses.recordResults(j, results)
 	}
 	var failed []mail.Address
-	isRejected, afterData := true, false
+	allRejected, afterData := true, false
 	for _, r := range results {
 		if r.Status != spool.Sent {
 			failed = append(failed, r.Address)
-			isRejected = isRejected && r.Status == spool.Failed
+			allRejected = allRejected && r.Status == spool.Failed
 			afterData = afterData || stageOf(&r.Deferral) == replyclass.EndOfData
 		}
 	}
@@ -132,16 +156,16 @@ func (w *worker) countResults(j *job, results []spool.RecipientResult, c *conn, 
 	hadItsTurn := a.failures.Add(1)-1 == j.began // otherwise it was sent before the order could react to the last failure
 	f.isDeferral = f.isDeferral && hadItsTurn
 	isRetry := wasTried(j.to[0])
-	f.isDeferredAgain = isRetry && !isRejected
+	f.isDeferredAgain = isRetry && !allRejected
 	inARow := 0
 	if len(failed) == len(results) {
 		concernsRoute := f.isDeferral && results[0].Deferral.Scope == spool.ScopeRoute
 		w.pool.recordFailure(concernsRoute || f.isCutOff && hadItsTurn)
 		inARow = a.budget.recordFailure(&j.msg, f, c, canFailOver)
 	}
-	// A few rejections leave the order alone. They cost little, and need mail behind them as evidence.
+	// A few rejections leave the order alone. They cost little.
 	isCostly := inARow > 1 && j.msg.Size >= largeMessage
-	isHarmless := isRejected && inARow < faultThreshold && !isCostly && !isRetry
+	isHarmless := allRejected && inARow < ErrorBudget && !isCostly && !isRetry
 	if isHarmless {
 		return
 	}

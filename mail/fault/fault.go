@@ -35,7 +35,7 @@ const (
 
 	// Results for one recipient.
 	AwaitsNode    Cause = 14 // another node must confirm a DNS answer
-	Kept          Cause = 15 // it was rejected in an extra attempt, and is kept for a regular one
+	Kept          Cause = 15 // only in records of 1.2.0: it was rejected in an extra attempt
 	LateRejection Cause = 16 // it was rejected after DATA, which may concern another recipient
 	Unconfirmed   Cause = 17 // the connection was lost after the whole message had been sent
 	Canceled      Cause = 18 // an operator bounced the message, and the text has the operator's reason

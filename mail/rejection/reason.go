@@ -9,9 +9,9 @@ import (
 // message too large may be broken, so the rule for Size, which needs no other mail, does not apply.
 const minSizeLimit = 64 << 10
 
-// ReasonFor returns the Reason for a 5xx reply to a message of the given size. wasAccepted reports whether the server has
+// ReasonFor returns the Reason for a 5xx reply to a message of the given size. wasAccepted means that the server has
 // accepted the recipient in the last 90 days.
-func ReasonFor(stage replyclass.Stage, reply mail.Reply, size int64, wasAccepted func() bool) Reason {
+func ReasonFor(stage replyclass.Stage, reply mail.Reply, size int64, wasAccepted bool) Reason {
 	cause := replyclass.Classify(stage, reply)
 	switch {
 	case cause.IsTooLarge() && size >= minSizeLimit:
@@ -20,7 +20,7 @@ func ReasonFor(stage replyclass.Stage, reply mail.Reply, size int64, wasAccepted
 		return Client
 	case !replyclass.IsAboutUser(stage, reply):
 		return Other
-	case wasAccepted():
+	case wasAccepted:
 		return FormerUser
 	case replyclass.IsUnknownUser(reply):
 		return UnknownUser

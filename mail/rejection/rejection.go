@@ -72,7 +72,6 @@ func (c Case) Decide() (bounces bool, r Record) {
 	if isRepeat {
 		r.First = c.Earlier.First
 	}
-	waited := c.At.Sub(r.First) + slack
 	switch {
 	case c.At <= c.ClearedAt:
 		return false, r
@@ -83,11 +82,10 @@ func (c Case) Decide() (bounces bool, r Record) {
 	case c.Reason == Size && c.IsConfirmed:
 		return true, r
 	case c.AcceptedAt > c.Earlier.Last:
-		return waited >= c.Reason.Wait(), r
-	case c.AcceptedAt > r.First:
-		return false, r // the server may have failed since
+		return c.At.Sub(r.First)+slack >= c.Reason.Wait(), r
 	}
 	// A customer who gets nothing but junk has no other mail to accept, and the junk must not fill their quota.
 	needsRepair := c.Reason == Client || c.HasAlert
-	return waited >= MaxWait && !needsRepair, r
+	idle := c.At.Sub(max(r.First, c.AcceptedAt)) + slack
+	return idle >= MaxWait && !needsRepair, r
 }

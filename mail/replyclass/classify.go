@@ -55,32 +55,6 @@ func (c Class) String() string { return classNames[c] }
 // accepted.
 func (c Class) IsPerMessage() bool { return c == Message || c == Recipient }
 
-// Decision is the action to take for rejected mail.
-type Decision uint8
-
-// The decisions.
-const (
-	Defer     Decision = iota // retry later, as if the server were down
-	Bounce                    // fail the mail and send a DSN
-	Undecided                 // the server has accepted nothing, so it may be misconfigured; the caller decides
-)
-
-// String returns the name used for the decision in test tables.
-func (d Decision) String() string { return [...]string{"keep", "return", "ask"}[d] }
-
-// Decide returns the action for a permanent reply of class c. acceptedOthers means that the server has accepted other
-// mail from the same queue. Without that, even "no such user" is Undecided, because the route may point to the wrong
-// host.
-func (c Class) Decide(acceptedOthers bool) Decision {
-	switch {
-	case c >= AuthRequired:
-		return Defer
-	case c == Message, acceptedOthers:
-		return Bounce
-	}
-	return Undecided
-}
-
 // Topic is what a reply says about other mail and later attempts. It does not depend on the stage.
 type Topic uint8
 
@@ -106,10 +80,10 @@ const (
 	Limit    Terms = 1 << iota // any limit, or the connection
 	Size                       // an amount of data, as opposed to a number of messages
 	EightBit                   // 8-bit content
+	Sender
 	tooLarge
 	noSuchUser
-	noRelaying // more than the word "relay", which may refer to the next hop ("relay host is down")
-	oneSender
+	noRelaying   // more than the word "relay", which may refer to the next hop ("relay host is down")
 	wholeMessage // the sender or the content
 )
 
@@ -143,7 +117,7 @@ func Classify(stage Stage, r mail.Reply) Cause {
 			c.terms |= rule.terms
 		}
 	}
-	if c.Topic == RateLimit && c.Mentions(oneSender) {
+	if c.Topic == RateLimit && c.Mentions(Sender) {
 		c.Topic = SenderRateLimit
 	}
 	hasAddressCode := r.Code == 550 || r.Code == 551 || r.Code == 553

@@ -17,12 +17,11 @@ var stageNames = []string{"connect", "hello", "starttls", "mail", "rcpt", "data"
 
 // replyCase is one line of testdata/replies.txt.
 type replyCase struct {
-	stage    Stage
-	reply    mail.Reply
-	class    string
-	decision string
-	text     string
-	section  string
+	stage   Stage
+	reply   mail.Reply
+	class   string
+	text    string
+	section string
 }
 
 func loadCases(t testing.TB) (out []replyCase) {
@@ -36,10 +35,10 @@ func loadCases(t testing.TB) (out []replyCase) {
 			continue
 		}
 		f := strings.Split(text, " | ")
-		if len(f) != 4 {
-			t.Fatalf("%q has %d columns, not 4", text, len(f))
+		if len(f) != 3 {
+			t.Fatalf("%q has %d columns, not 3", text, len(f))
 		}
-		tc := replyCase{stage: Stage(slices.Index(stageNames, f[0])), reply: parseReply(t, f[1]), class: f[2], decision: f[3], text: text, section: section}
+		tc := replyCase{stage: Stage(slices.Index(stageNames, f[0])), reply: parseReply(t, f[1]), class: f[2], text: text, section: section}
 		out = append(out, tc)
 	}
 	return out
@@ -57,25 +56,8 @@ func parseReply(t testing.TB, text string) mail.Reply {
 
 func TestClassifyRealReplies(t *testing.T) {
 	for _, tc := range loadCases(t) {
-		class := Classify(tc.stage, tc.reply).Class
-		if d := class.Decide(false); class.String() != tc.class || d.String() != tc.decision {
-			t.Errorf("%s: %s\n\tis taken for %s: %s\n\tnot for      %s: %s", tc.section, tc.text, class, d, tc.class, tc.decision)
-		}
-	}
-}
-
-// A server-wide rejection is deferred even after the server has accepted other mail. Any other rejection is then
-// trusted and bounces.
-func TestClassifyAfterAcceptedMail(t *testing.T) {
-	for _, tc := range loadCases(t) {
-		class := Classify(tc.stage, tc.reply).Class
-		d := class.Decide(true)
-		want := Defer
-		if tc.stage >= Mail && class < AuthRequired {
-			want = Bounce
-		}
-		if d != want {
-			t.Errorf("%s\n\t%s of a server that just took mail: %s, not %s", tc.text, class, d, want)
+		if class := Classify(tc.stage, tc.reply).Class; class.String() != tc.class {
+			t.Errorf("%s: %s has the class %s", tc.section, tc.text, class)
 		}
 	}
 }
@@ -92,8 +74,8 @@ func FuzzReply(f *testing.F) {
 		if c.Class.String() == "" {
 			t.Fatalf("%q has the undefined class %d", r, c.Class)
 		}
-		if stage < Mail && c.Class.Decide(true) != Defer {
-			t.Fatalf("%q at %s is not deferred", r, stageNames[stage])
+		if stage < Mail && c.Class < AuthRequired {
+			t.Fatalf("%q at %s is taken to concern one message", r, stageNames[stage])
 		}
 		if Classify(Connect, r).Topic != c.Topic {
 			t.Fatalf("the topic of %q depends on the stage", r)

@@ -23,8 +23,7 @@ func IsAboutUser(stage Stage, r mail.Reply) bool {
 		return IsPerRecipient(r)
 	}
 	c := Classify(stage, r)
-	blamesSender := c.Mentions(oneSender) && c.Mentions(wholeMessage)
-	return c.Class == Recipient && !blamesSender
+	return c.Class == Recipient && !c.Mentions(Sender)
 }
 
 // IsMailboxError reports whether a reply means that an existing mailbox is full or disabled.

@@ -65,7 +65,7 @@ var rules = []rule{
 		"#530", "#534", "#535", "not authenticated", "authentication required", "requires authentication",
 		"must authenticate", "please authenticate", "authenticate first", "must be authenticated", "smtp auth",
 		"auth required", "not logged in", "login required", "log in first", "must log in", "not owned by user",
-		"permissions to send as", "check your mail before", "pop before smtp", "5.7.57", "5.7.60",
+		"permissions to send as", "check your mail before", "pop before smtp", "5.7.8", "5.7.57", "5.7.60",
 	}}},
 	{class: HeloName, match: allOf{{"#504", "helo", "ehlo", "fully qualified hostname"}}},
 	{class: RelayDenied, terms: noRelaying, match: allOf{{
@@ -160,7 +160,7 @@ var rules = []rule{
 
 	// Terms that decide neither the class nor the topic.
 	{terms: wholeMessage, match: allOf{{"verif", "callout", "callback", "from address", "envelope from", "reply to"}}},
-	{terms: oneSender, match: allOf{{"sender "}}},
+	{terms: Sender, match: allOf{{"sender "}}},
 	{terms: EightBit, match: allOf{{"8bit", "8 bit", "eight bit", "7bit", "7 bit"}}},
 	{terms: Size, match: allOf{{"size", "byte", "data ", "5.3.4"}}},
 	{terms: tooLarge, match: allOf{{"too large", "too big", "too much mail data $", "5.2.3", "5.3.4"}}},

@@ -1,0 +1,62 @@
+package session
+
+import (
+	"time"
+
+	"bsmtpd/mail"
+	"bsmtpd/mail/rejection"
+	"bsmtpd/spool"
+)
+
+// partialProblemDelay is how long rejections that concern bsmtpd must last to be a problem. It ends with the first regular
+// retry, so that the notice can follow after half an hour.
+const partialProblemDelay = 19 * time.Minute
+
+// partialProblem tracks the mail that stays queued for rejection.Client, such as mail that fails a server's SPF check.
+// Nobody would notice it before it bounces, because other mail is delivered.
+type partialProblem struct {
+	copies int       // that stay queued, as far as the attempt knows
+	since  mail.Time // the first of their rejections that still counts
+	last   *refusal  // the attempt's last such rejection
+}
+
+// add counts a copy of m. fresh is its rejection in this attempt, or nil.
+func (p *partialProblem) add(m *spool.Message, record rejection.Record, clearedAt mail.Time, fresh *refusal) {
+	if record.Reason != rejection.Client {
+		return
+	}
+	p.copies++
+	if m.IsForged() || record.First <= clearedAt { // a server is right to reject a forged sender
+		return
+	}
+	p.since = earliest(p.since, record.First)
+	if fresh != nil {
+		p.last = fresh
+	}
+}
+
+// forget undoes the count of a copy that has a new result.
+func (p *partialProblem) forget(record rejection.Record) {
+	if record.Reason == rejection.Client {
+		p.copies = max(p.copies-1, 0)
+	}
+}
+
+// partialProblem returns the problem to report, or nil. remains is false if no such mail stays queued.
+func (rj *rejectionJudge) partialProblem() (_ *spool.DeliveryProblem, remains bool) {
+	rj.mu.Lock()
+	defer rj.mu.Unlock()
+	a, p := rj.a, &rj.blamesUs
+	if p.last == nil || p.copies == 0 || p.since <= rj.clearedAt() {
+		return nil, p.copies > 0
+	}
+	// An operator who retries the mail is looking for the cause.
+	isConfirmed := a.cause == spool.CauseOperator && p.since < a.began
+	hasLasted := p.last.at.Sub(p.since) >= partialProblemDelay
+	if !isConfirmed && !hasLasted || !a.storesRejections() {
+		return nil, true
+	}
+	reason := a.problemReason(p.last, p.last.class())
+	reason.IsPartial = true
+	return &spool.DeliveryProblem{Since: p.since, Rejection: *reason}, true
+}
