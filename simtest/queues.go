@@ -103,7 +103,7 @@ func (ck *checker) hasOnlyPermanentFailures() bool {
 			continue
 		}
 		for m := range ck.cluster.spoolState().Messages(q.Name, 0, &err) {
-			if slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return !r.LastReply.Permanent() && !r.Deferral.Kept }) {
+			if slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return !r.LastReply.Permanent() }) {
 				return false
 			}
 		}

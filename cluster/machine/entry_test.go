@@ -101,6 +101,8 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "directory.Account.WhenFull", "directory.Limits.DeferWhenFull") // keeps the released lines
 		without = append(without, "directory.Limits.DeletedOffset")                               // see TestOnlyAChangedLimitForDeletedMailNeedsAFinalizedUpgrade
 		without = append(without, "spool.Deferral.SilentSince")                                   // keeps the released lines
+		without = append(without, "spool.Deferral.Rejection", "spool.Rejection.IsPartial")        // likewise
+		without = append(without, "spool.SetProblem.Since")                                       // likewise
 		without = append(without, "spool.DiscardDSN.Reported")                                    // keeps the released line
 
 		without = append(without, "relay.Forward.Bindings", "relay.PutForward.Bindings")                                                            // the recorded logs have their keys

@@ -13,6 +13,7 @@ import (
 const (
 	workingAddress  = "info@mulder.example"
 	deferredAddress = "full@mulder.example" // its mailbox is full
+	blockedAddress  = "spf@mulder.example"  // its mail is rejected for a reason that concerns bsmtpd
 	failingAddress  = "bob@mulder.example"  // it has a route to a server that is unavailable
 
 	messagesPerConnection = 2
@@ -35,6 +36,8 @@ func newSplitCustomer(t *testing.T, s *server, l *ledger) *splitCustomer {
 			switch {
 			case strings.Contains(to, deferredAddress) && !c.isRepaired.Load():
 				return "452 4.2.2 mailbox full"
+			case strings.Contains(to, blockedAddress) && !c.isRepaired.Load():
+				return "550 5.7.23 SPF check failed"
 			case accepted == messagesPerConnection:
 				return "452 4.4.5 too many messages in this session"
 			}
@@ -62,7 +65,7 @@ func (s *server) setSplitRoute(t *testing.T, route string) {
 func (c *splitCustomer) send(t *testing.T) {
 	t.Helper()
 	c.s.CLI("delivery", "suspend", "account/mulder")
-	for _, to := range []string{deferredAddress, failingAddress, workingAddress, workingAddress, workingAddress} {
+	for _, to := range []string{deferredAddress, blockedAddress, failingAddress, workingAddress, workingAddress, workingAddress} {
 		number, message := c.ledger.newMessage(fromHeader, 10)
 		c.s.mustAccept(to, message)
 		if to == workingAddress {
