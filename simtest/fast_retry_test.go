@@ -110,7 +110,9 @@ func TestFastRetriesLeaveAnsweredMailToTheRegularSchedule(t *testing.T) {
 					t.Fatalf("%d messages are queued after %d connections; want 1 after %d", queued, conns, want)
 				}
 				w.Sleep(2 * time.Minute)
-				if q := w.Queue("jansen"); len(s.Connections()) <= want || (q.Messages == 0) != (name == "rejected") || q.LastSuccess != 0 || name != "unconfirmed" && q.LastCause != spool.CauseTimer {
+				q := w.Queue("jansen")
+				isRegular := name != "deferred" || q.LastCause == spool.CauseTimer
+				if len(s.Connections()) <= want || q.Messages != 1 || q.LastSuccess != 0 || !isRegular {
 					t.Errorf("after the retry interval, there were %d connections and the queue is %+v", len(s.Connections()), q)
 				}
 			})
@@ -124,7 +126,8 @@ func TestRejectedMailBouncesDuringALongSeries(t *testing.T) {
 	Run(t, func(w *World) {
 		w.AddRemoteMX(senderDomain)
 		office, cloud := w.addSplitAccount()
-		office.SetBehavior(Behavior{Replies: map[string]string{stageEndOfData: "554 5.7.1 message content rejected as spam"}})
+		rejects := Behavior{Replies: map[string]string{stageEndOfData: "554 5.7.1 message content rejected as spam"}}
+		office.SetBehavior(rejects)
 		w.SetRefusing("jansen", true)
 		w.Net.SetRefusing(cloud.addr, true)
 		w.SendMail(1, "anna@jansen.example", "bob@jansen.example")
@@ -132,7 +135,12 @@ func TestRejectedMailBouncesDuringALongSeries(t *testing.T) {
 		w.nas.Login("jansen")
 		w.Sleep(10 * time.Second)
 		w.SetRefusing("jansen", false)
-		w.Sleep(19 * time.Minute)
+		w.Sleep(time.Minute)
+		office.SetBehavior(Behavior{})
+		w.SendMail(1, "anna@jansen.example")
+		w.Sleep(time.Minute)
+		office.SetBehavior(rejects)
+		w.Sleep(17 * time.Minute)
 		if n := w.QueueLen("account/jansen"); n != 2 {
 			t.Fatalf("%d messages are queued before the interval has passed, want 2", n)
 		}

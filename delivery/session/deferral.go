@@ -142,6 +142,9 @@ func (a *attempt) scheduleRetry(m *spool.Message, r *spool.RecipientResult, isEx
 	if hasExtraRetries {
 		d.EarlyAt = earlyRetry(d, &prev)
 	}
+	if awaitsWaitingTime(d) && a.schedulesRoutes() { // the next regular retry may come too early
+		d.EarlyAt = d.RetryAt
+	}
 	a.recordWaiting(d.RetryAt, d.EarlyAt)
 	return cmp.Or(d.EarlyAt, d.RetryAt)
 }
@@ -169,10 +172,10 @@ func (a *attempt) countBackoff(d, prev *spool.Deferral, isExtra bool) {
 	}
 }
 
-// awaitsWaitingTime reports whether a recipient was rejected for another reason than volume. A retry within one interval
-// could not bounce it, so it would cost a third transfer.
+// awaitsWaitingTime reports whether a recipient was rejected once, for another reason than volume. A retry within one
+// interval could not bounce it, so it would cost a third transfer.
 func awaitsWaitingTime(d *spool.Deferral) bool {
-	return d.History.IsRejected && d.History.Backoffs > 0 && d.Scope == spool.ScopeNone
+	return d.History.IsRejected && d.History.Backoffs == 1 && d.Scope == spool.ScopeNone
 }
 
 // earlyRetry returns the next early retry of a deferred recipient, or 0. Early retries follow its first deferral and

@@ -113,8 +113,6 @@ func mayBeRefusedConn(j *job, results []spool.RecipientResult) bool {
 			return false
 		case topic == replyclass.FullMailbox, topic == replyclass.Greylisting, topic == replyclass.OneMessage:
 			return false
-		case replyclass.IsUnknownUser(r.Reply):
-			return false
 		}
 	}
 	return true

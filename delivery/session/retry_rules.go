@@ -102,8 +102,10 @@ func (rr *retryRules) isDue(m *spool.Message, r *spool.Recipient) bool {
 	now := a.now()
 	isEarlyRetry := d.EarlyAt != 0 && d.EarlyAt <= now
 	switch {
-	case d.History.Backoffs > 1, awaitsWaitingTime(d) && !a.cause.Properties().Online:
+	case d.History.Backoffs > 1:
 		return rr.hasPassed(d.RetryAt, rr.roundStart) && !rr.isOnlyNewMail()
+	case awaitsWaitingTime(d) && !a.cause.Properties().Online:
+		return rr.hasPassed(d.RetryAt, now) && !rr.isOnlyNewMail()
 	case rr.startsRound:
 		return true
 	case !a.schedulesRoutes():

@@ -49,10 +49,10 @@ type refusalKey struct {
 
 func keyOf(j *job, i int, r *spool.RecipientResult) refusalKey {
 	key := refusalKey{stage: j.stage(i), reply: r.Reply}
-	switch {
-	case key.stage == replyclass.Mail:
+	switch key.stage {
+	case replyclass.Mail:
 		key.about = j.msg.From
-	case key.stage == replyclass.Rcpt && !replyclass.IsUnknownUser(r.Reply):
+	case replyclass.Rcpt:
 		key.about = r.Address
 	}
 	return key

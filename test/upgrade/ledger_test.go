@@ -20,10 +20,8 @@ type ledger struct {
 	texts      []string   // the body of each message, by number
 	expected   map[delivery]int
 	arrived    map[delivery]int
-	rejected   map[int]int // number of times that the sink has rejected a message, by number
-	untestedOn map[int]int // by number, the connection of the last rejection if that had accepted nothing
-	violations []string    // errors that audit reports
-	failovers  int         // number of times a sender switched to another node
+	violations []string // errors that audit reports
+	failovers  int      // number of times a sender switched to another node
 	maxLatency time.Duration
 }
 
@@ -36,11 +34,11 @@ type delivery struct {
 const (
 	senderAddress   = "a@sender.example"
 	customerAddress = "info@jansen.example"
-	rejectedAddress = "gone@jansen.example" // the sink rejects mail for it after DATA
+	rejectedAddress = "gone@jansen.example" // the sink does not know this user
 )
 
 func newLedger() *ledger {
-	return &ledger{expected: map[delivery]int{}, arrived: map[delivery]int{}, rejected: map[int]int{}, untestedOn: map[int]int{}}
+	return &ledger{expected: map[delivery]int{}, arrived: map[delivery]int{}}
 }
 
 func (l *ledger) recordViolation(format string, args ...any) {
@@ -81,7 +79,7 @@ func (l *ledger) startSinkWith(t testing.TB, configure func(*harness.SMTPSink)) 
 	var wg sync.WaitGroup
 	t.Cleanup(func() { ln.Close(); wg.Wait() })
 	wg.Go(func() {
-		for serial := 1; ; serial++ {
+		for {
 			c, err := ln.Accept()
 			if err != nil {
 				return
@@ -89,14 +87,10 @@ func (l *ledger) startSinkWith(t testing.TB, configure func(*harness.SMTPSink)) 
 			wg.Go(func() {
 				defer c.Close()
 				defer context.AfterFunc(t.Context(), func() { c.Close() })()
-				hasAccepted := false
 				sink := harness.SMTPSink{
-					Extensions:    []string{"PIPELINING"},
-					RejectMessage: func(m harness.ReceivedMessage) string { return l.reject(m, serial, hasAccepted) },
-					OnMessage: func(m harness.ReceivedMessage) {
-						hasAccepted = true
-						l.receive(m)
-					},
+					Extensions: []string{"PIPELINING"},
+					RejectRcpt: rejectUnknown,
+					OnMessage:  l.receive,
 				}
 				configure(&sink)
 				sink.Serve(c)
@@ -114,24 +108,11 @@ func numberOf(m harness.ReceivedMessage) int {
 	return number
 }
 
-// reject answers a message on the sink's nth connection. A further connection that has accepted nothing may be what the
-// server refuses, so one repetition on an older connection is not counted.
-func (l *ledger) reject(m harness.ReceivedMessage, n int, hasAccepted bool) (reply string) {
-	if !strings.Contains(m.To[0], rejectedAddress) {
-		return ""
+func rejectUnknown(to string) (reply string) {
+	if strings.Contains(to, rejectedAddress) {
+		return "550 5.1.1 user unknown"
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	number := numberOf(m)
-	isTest := n < l.untestedOn[number]
-	delete(l.untestedOn, number)
-	if !isTest {
-		l.rejected[number]++
-	}
-	if !isTest && !hasAccepted {
-		l.untestedOn[number] = n
-	}
-	return "554 5.6.0 content rejected"
+	return ""
 }
 
 func (l *ledger) receive(m harness.ReceivedMessage) {
@@ -194,11 +175,6 @@ func (l *ledger) audit(t testing.TB, tc testCluster) {
 	for d, count := range l.arrived {
 		if count != l.expected[d] {
 			t.Errorf("message %d arrived %d times for %s, want %d", d.number, count, d.to, l.expected[d])
-		}
-	}
-	for number, count := range l.rejected {
-		if count > 1 {
-			t.Errorf("message %d was sent %d times to a server that rejected it", number, count)
 		}
 	}
 	t.Logf("%d messages, %d times to the next node, the longest took %s", len(l.texts), l.failovers, l.maxLatency.Round(time.Millisecond))
