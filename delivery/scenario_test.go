@@ -5,14 +5,17 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
+	"bsmtpd/spool"
 	"bsmtpd/test/scenario"
 	"bsmtpd/test/tier"
 )
@@ -40,21 +43,29 @@ var knownDefects = []knownDefect{
 		isMisleading := r.Wording != nil && r.ConnMessages.At == scenario.Mail
 		return v.Rule == scenario.FailedGoesLast && isMisleading
 	}},
+	{"a customer's server gets more than ten connections", func(_ *scenario.Run, v scenario.Violation) bool {
+		return v.Rule == scenario.NoBan
+	}},
+	{"outbound mail forgets a server's limit on connections", func(r *scenario.Run, v scenario.Violation) bool {
+		isStuck := v.Rule == scenario.Progress && v.Event.Cause == scenario.TooManyConns
+		return r.Route.IsOutbound() && (isStuck || v.Rule == scenario.KeepsCeiling)
+	}},
 }
 
-// Each route of an account keeps the bounds on waiting, waste and bounces, whatever its server's replies say.
+// Each route keeps the bounds on waiting, waste and bounces, whatever its server's replies say.
 func TestGeneratedBacklogs(t *testing.T) {
 	tier.LongUnderRace(t)
 	for _, seed := range backlogSeeds() {
 		t.Run(fmt.Sprint("scenario-seed=", seed), func(t *testing.T) {
+			main := newBacklogRoute(t, seed, false)
 			withFixture(t, func(t *testing.T, f *fixture) {
-				for _, r := range runBacklog(f, seed) {
+				for _, r := range runBacklog(f, seed, main) {
 					t.Log(r.Figures())
 					if !*scenarioStopped {
 						r.check(t)
 					}
 				}
-			})
+			}, main.configure)
 		})
 	}
 }
@@ -74,26 +85,88 @@ func backlogSeeds() (seeds []uint64) {
 	return seeds
 }
 
-// backlogRoute is a domain of the account jansen, with its own server and backlog.
+// backlogRoute is a domain with its own server and backlog. It belongs to the account jansen, unless its route is outbound.
 type backlogRoute struct {
 	scenario.Run
 	f      *fixture
 	domain string
 	ip     string
+	queue  spool.QueueName
 	server *scenario.Server
 }
 
-func newBacklogRoute(f *fixture, seed uint64, domain, ip string) *backlogRoute {
+func newBacklogRoute(t *testing.T, seed uint64, isBranch bool) *backlogRoute {
 	s := scenario.Generate(seed)
 	wording, err := scenario.DrawWording(seed, "..")
 	if err != nil {
-		f.t.Fatal(err)
+		t.Fatal(err)
 	}
 	s.Wording = wording
 	if *scenarioStopped {
 		s.QueueAll()
+		s.Length = scenario.StoppedRunTime
+	} else {
+		s.Vary(seed, isBranch)
 	}
-	return &backlogRoute{Scenario: s, f: f, domain: domain, ip: ip}
+	r := &backlogRoute{Scenario: s, domain: "jansen.example", ip: "192.0.2.10", queue: customerQueue}
+	switch {
+	case isBranch:
+		r.domain, r.ip = "branch.example", "192.0.2.20"
+	case s.Route.IsOutbound():
+		r.domain, r.queue = "world.example", outboundQueue
+	case s.Route != scenario.Customer: // nothing listens at the account's own route
+		r.ip = "10.0.0.1"
+	}
+	return r
+}
+
+func (r *backlogRoute) configure(c *Config) {
+	if r.Route == scenario.Smarthost {
+		c.Smarthost, c.SmarthostTLS = r.ip+":25", "opportunistic"
+	}
+}
+
+// setUp creates the route, and delivers the mail that precedes the scenario.
+func (r *backlogRoute) setUp(f *fixture) {
+	r.f = f
+	route := nexthop.Route{Host: r.ip, LMTP: r.LMTP, Port: 25}
+	account := directory.Account{Route: nexthop.Route{Host: "192.0.2.10"}, Filtered: true}
+	switch r.Route {
+	case scenario.Customer:
+		account.Route = route
+	case scenario.Fallback:
+		account.FallbackRoute = route
+	case scenario.MX:
+		f.dns.addrs = map[string][]netip.Addr{r.domain: addrs(r.ip)}
+	}
+	if r.domain == "branch.example" {
+		f.dir.putDomain(mail.Domain(r.domain), "jansen", route)
+	} else {
+		f.dir.putAccount("jansen", account)
+		f.dir.putDomain("jansen.example", "jansen", nexthop.Route{})
+	}
+	if r.StartTLS {
+		r.TLS, _ = selfSignedCert(f.t, r.domain)
+	}
+	r.serve(&scenario.Scenario{LMTP: r.LMTP})
+	if r.HasFormerUser {
+		f.enqueue(r.queue, mail.Envelope{From: "sender@example.net"}, "earlier\r\n", scenario.FormerUser+"@"+r.domain)
+	}
+	if r.UsedBefore {
+		f.enqueue(r.queue, mail.Envelope{From: "sender@example.net"}, "earlier\r\n", "anna@"+r.domain)
+	}
+	if r.Route == scenario.ATRN {
+		r.poll()
+	}
+}
+
+// poll makes an ATRN request.
+func (r *backlogRoute) poll() {
+	synctest.Wait()
+	_, err := r.f.requestATRN(r.f.scheduler)
+	if err != nil && mail.KindOf(err) != mail.NotFound {
+		r.f.t.Error(err)
+	}
 }
 
 func (r *backlogRoute) listen() net.Listener {
@@ -126,7 +199,7 @@ func (r *backlogRoute) collect(start time.Time) {
 		}
 	}
 	r.Queued = map[scenario.Copy]bool{}
-	for _, m := range r.f.messages(customerQueue) {
+	for _, m := range r.f.messages(r.queue) {
 		for _, to := range m.To {
 			if string(to.Address.Domain()) == r.domain {
 				r.Queued[scenario.Copy{ID: m.EnvID, User: to.Address.Local()}] = true
@@ -172,65 +245,48 @@ func (c *markRecorder) RecordPush(_ mail.Login, to mail.Address, reply mail.Repl
 }
 
 // runBacklog runs the scenario of a seed. Some seeds add a second route with its own scenario, or a broken route.
-func runBacklog(f *fixture, seed uint64) []*backlogRoute {
+func runBacklog(f *fixture, seed uint64, main *backlogRoute) []*backlogRoute {
 	const setupTime = time.Minute
 	cache := &markRecorder{start: time.Now().Add(setupTime), marks: map[mail.Domain][]scenario.Mark{}}
 	f.scheduler.RecipientCache = cache
-	routes := []*backlogRoute{newBacklogRoute(f, seed, "jansen.example", "192.0.2.10")}
-	f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: routes[0].ip}, Filtered: true})
-	f.dir.putDomain("jansen.example", "jansen", nexthop.Route{})
-	if seed%3 == 0 && !*scenarioStopped {
-		routes = append(routes, newBacklogRoute(f, ^seed, "branch.example", "192.0.2.20"))
-		f.dir.putDomain("branch.example", "jansen", nexthop.Route{Host: routes[1].ip})
+	routes := []*backlogRoute{main}
+	hasOwnRoutes := main.Route != scenario.ATRN && main.Route != scenario.Fallback // those would serve all domains
+	isShort := main.Length < 48*time.Hour                                          // the branch may defer mail forever, which takes long to check
+	if seed%3 == 0 && hasOwnRoutes && isShort && !*scenarioStopped {
+		routes = append(routes, newBacklogRoute(f.t, ^seed, true))
 	}
 	for _, r := range routes {
-		r.serve(&scenario.Scenario{})
-		if r.UsedBefore {
-			f.enqueueFor("jansen", "earlier\r\n", "anna@"+r.domain)
-		}
+		r.setUp(f)
 	}
-	f.advance(setupTime)
+	f.advance(time.Until(cache.start))
 	f.scheduler.Pause(true)
-	if seed%5 == 0 {
+	if seed%5 == 0 && hasOwnRoutes {
 		addBrokenRoute(f, seed%10 == 0)
 	}
 	for _, r := range routes {
 		r.server.Close()
 		r.serve(r.Scenario)
+		r.End = main.Length
+		r.Backlog = slices.DeleteFunc(r.Backlog, func(m scenario.Message) bool { return m.Arrival >= r.End })
 	}
-	end := 6*time.Hour + 10*time.Minute
-	switch {
-	case *scenarioStopped:
-		end = scenario.StoppedRunTime
-	case seed%7 == 0: // for the daily limit and the longest delay
-		end += 20 * time.Hour
-	}
-	logins := playBacklog(f, routes, end)
+	playBacklog(f, routes, main.Length)
 	f.stop()
 	for _, r := range routes {
-		r.End = end
-		r.Logins = logins
 		r.Marks = cache.marks[mail.Domain(r.domain)]
 		r.collect(cache.start)
 	}
 	return routes
 }
 
-// playBacklog queues the mail and starts the calls, each at its time. It returns the logins that were not debounced.
-func playBacklog(f *fixture, routes []*backlogRoute, end time.Duration) (logins []time.Duration) {
-	var now time.Duration
-	login := func() {
-		f.login("jansen")
-		if f.accountQueue("jansen").LastLoginTrigger == f.now() {
-			logins = append(logins, now)
-		}
-	}
+// playBacklog queues the mail, starts the calls and makes the ATRN requests, each at its time.
+func playBacklog(f *fixture, routes []*backlogRoute, end time.Duration) {
+	start := time.Now()
 	steps := map[time.Duration][]func(){}
 	hasLogin := map[time.Duration]bool{0: true}
 	for _, r := range routes {
 		for _, m := range r.Backlog {
 			steps[m.Arrival] = append(steps[m.Arrival], func() {
-				f.enqueue(customerQueue, mail.Envelope{From: mail.Address(m.From), EnvID: m.ID}, m.Text(), m.To(r.domain)...)
+				f.enqueue(r.queue, mail.Envelope{From: mail.Address(m.From), EnvID: m.ID}, m.Text(), m.To(r.domain)...)
 			})
 		}
 		for i := range r.Calls.Drops {
@@ -239,24 +295,35 @@ func playBacklog(f *fixture, routes []*backlogRoute, end time.Duration) (logins 
 			hasLogin[at] = true
 		}
 	}
+	for at := range hasLogin {
+		steps[at] = append(steps[at], func() { logIn(f, routes, at) })
+	}
+	steps[0] = append(steps[0], func() { f.scheduler.Pause(false) })
+	for at := time.Duration(0); at < end && routes[0].Route == scenario.ATRN; at += scenario.PollInterval {
+		steps[at] = append(steps[at], routes[0].poll)
+		routes[0].Logins = append(routes[0].Logins, at)
+	}
 	for _, at := range slices.Sorted(maps.Keys(steps)) {
 		if at >= end {
 			break
 		}
-		f.advance(at - now)
-		now = at
+		f.advance(at - time.Since(start))
 		for _, step := range steps[at] {
 			step()
 		}
-		if hasLogin[at] {
-			login()
-		}
-		if at == 0 {
-			f.scheduler.Pause(false)
+	}
+	f.advance(end - time.Since(start))
+}
+
+// logIn logs the customer in, and records that for the routes that it triggers.
+func logIn(f *fixture, routes []*backlogRoute, at time.Duration) {
+	f.login("jansen")
+	isDebounced := f.accountQueue("jansen").LastLoginTrigger != f.now()
+	for _, r := range routes {
+		if !isDebounced && r.queue.IsAccount() && r.Route != scenario.ATRN {
+			r.Logins = append(r.Logins, at)
 		}
 	}
-	f.advance(end - now)
-	return logins
 }
 
 // addBrokenRoute queues a message for a further route, whose server hangs or is offline.

@@ -5,8 +5,25 @@ import (
 	"time"
 )
 
-// maxUnprovenBounces is how many messages in a row may bounce without evidence that the server works.
-const maxUnprovenBounces = 2
+// The numbers of the rule for rejections. They are repeated here, so that the judge does not depend on the sender's code.
+const (
+	otherWait = 20 * time.Minute
+	maxWait   = 5 * day
+	waitSlack = 12*time.Second + errorDelay
+)
+
+// reason is a row of the rule's table.
+type reason int
+
+const (
+	aboutUnknownUser reason = iota
+	aboutFormerUser
+	aboutSize
+	aboutUs
+	aboutOther
+)
+
+var waitingTimes = [...]time.Duration{aboutFormerUser: day, aboutUs: maxWait, aboutOther: otherWait}
 
 // checkOutcome checks that a copy was acknowledged once, has bounced once, or is still queued.
 func (j *judge) checkOutcome(c Copy) {
@@ -29,88 +46,265 @@ func (j *judge) checkOutcome(c Copy) {
 	}
 }
 
-// hasEvidence reports whether the server has shown that it works since the rejection at index i.
-func (l Log) hasEvidence(i int) bool {
-	return slices.ContainsFunc(l[i+1:], func(e Event) bool {
-		if l[i].At == Rcpt && e.Refusal == (Refusal{At: Rcpt}) {
-			return true
-		}
-		return e.isAcknowledged() && e.Began > i
+// reasons returns the rows that the rejection at index i can select for c. A true text selects one.
+func (r *Run) reasons(i int, c Copy) []reason {
+	e := r.Log[i]
+	wasAccepted := r.UsedBefore && (c.User == "anna" || c.User == FormerUser)
+	for k, d := range r.Log[:i] {
+		wasAccepted = wasAccepted || d.isAcknowledged() && slices.Contains(d.Users, c.User) && r.precedes(k, i)
+	}
+	user, size := aboutUnknownUser, aboutOther
+	if wasAccepted && r.Route != Smarthost { // no history is kept of other people's users
+		user = aboutFormerUser
+	}
+	if len(r.message(c.ID).Text()) >= smallBytes {
+		size = aboutSize
+	}
+	switch {
+	case r.Wording != nil:
+		return []reason{user, size, aboutOther}
+	case e.isLimit(), e.Cause == TooManyConns, slices.Contains(spfRefusals, e.Refusal):
+		return []reason{aboutUs}
+	case e.Reply == unknownUser:
+		return []reason{user}
+	case e.Reply == tooLarge:
+		return []reason{size}
+	}
+	return []reason{aboutOther}
+}
+
+// precedes reports whether the client must have got the reply of event i before that of event k.
+func (r *Run) precedes(i, k int) bool {
+	if r.Log[i].Connection == r.Log[k].Connection {
+		return i < k
+	}
+	if r.ErrorLimits && r.Log[i].Reply != "" {
+		return r.Log[i].Time+errorDelay < r.Log[k].Time
+	}
+	return r.Log[i].Time < r.Log[k].Time
+}
+
+// mayShare reports whether the event at index i can be a "no such user" that c shares without being offered.
+func (r *Run) mayShare(i int, m Message, c Copy) bool {
+	isAnswer := func(e Event) bool {
+		namesUser := e.Reply == unknownUser || r.Wording != nil && e.isRejection()
+		return namesUser && e.At == Rcpt && e.ID != "" && e.Users[0] == c.User
+	}
+	e := r.Log[i]
+	if !isAnswer(e) || e.ID == c.ID || m.Arrival > e.Time+errorDelay {
+		return false
+	}
+	// The copy shares the answer for its own sender, and one that two senders have got, now or when it first shared it.
+	from := r.message(e.ID).From
+	return from == m.From || slices.ContainsFunc(r.Log[:i], func(earlier Event) bool {
+		return isAnswer(earlier) && r.message(earlier.ID).From != from
 	})
 }
 
-// unproven returns the number of different messages that were rejected without evidence.
-func (l Log) unproven() int {
-	ids := map[string]bool{}
-	for i, e := range l {
-		if e.ID != "" && e.isRejection() && !l.hasEvidence(i) {
-			ids[e.ID] = true
+// lastRecovery returns the index of the last delivery before event i of a copy that the server had rejected, or -1.
+func (r *Run) lastRecovery(i int) int {
+	for k, e := range slices.Backward(r.Log[:i]) {
+		wasRejected := func(old Event) bool { return old.isRejection() && old.Concerns(Copy{e.ID, e.Users[0]}) }
+		if e.isAcknowledged() && r.precedes(k, i) && slices.ContainsFunc(r.Log[:k], wasRejected) {
+			return k
 		}
 	}
-	return len(ids)
+	return -1
 }
 
-// checkBounce checks bound 3. With true reply texts, no limit on volume may cause a bounce at all (B36).
-func (j *judge) checkBounce(b Bounce) {
-	log := j.Log.until(b.Time)
-	var rejections []int
+// acceptsBetween reports whether an event that matches can have reached the client between events i and k. A negative
+// k stands for the end of i's attempt.
+func (r *Run) acceptsBetween(i, k int, matches func(Event) bool) bool {
+	_, end := r.Log.attempt(max(i, k))
+	for n, e := range r.Log.until(end) {
+		isTooLate := k >= 0 && r.precedes(k, n)
+		if matches(e) && !r.precedes(n, i) && !isTooLate {
+			return true
+		}
+	}
+	return false
+}
+
+// earlierRejections returns the first rejection of c that counts at its rejection i, and the one before i. Immediate
+// repeats count as one. Both are -1 if there is none.
+func (r *Run) earlierRejections(i int, c Copy, why reason) (first, previous int) {
+	first, previous = -1, -1
+	m := r.message(c.ID)
+	recovery := r.lastRecovery(i)
+	start, _ := r.Log.attempt(i)
+	for k, e := range r.Log[:i] {
+		isOwn := e.isRejection() && e.Concerns(c)
+		isCleared := recovery >= 0 && r.precedes(k, recovery)
+		switch {
+		case isCleared, !isOwn && !r.mayShare(k, m, c):
+		case r.Wording == nil && r.reasons(k, c)[0] != why:
+			if isOwn && e.Cause != TooManyConns {
+				first, previous = -1, -1
+			}
+		case first < 0:
+			first, previous = k, k
+		case isOwn && e.Time < start:
+			if _, end := r.Log.attempt(previous); e.Time > end {
+				previous = k
+			}
+		}
+	}
+	return first, previous
+}
+
+// allowsBounce reports whether the rule lets c bounce for its own or shared rejection at index i.
+func (r *Run) allowsBounce(i int, c Copy, why reason) bool {
+	e := r.Log[i]
+	acceptsOtherUser := func(a Event) bool {
+		isAccepted := a.isAcknowledged() || e.At == Rcpt && a.Refusal == Refusal{At: Rcpt}
+		return isAccepted && slices.ContainsFunc(a.Users, func(user string) bool { return user != c.User && user != "postmaster" })
+	}
+	if why == aboutUnknownUser && r.acceptsBetween(i, -1, acceptsOtherUser) {
+		return true
+	}
+	first, previous := r.earlierRejections(i, c, why)
+	if first < 0 {
+		return false
+	}
+	followsOtherMail := slices.ContainsFunc(r.Log[:e.Began], func(a Event) bool { return a.Connection == e.Connection && a.ID != "" })
+	if why == aboutSize && !followsOtherMail {
+		return true
+	}
+	waited := e.Time - r.Log[first].Time + waitSlack
+	if r.acceptsBetween(previous, i, Event.isAcknowledged) {
+		return waited >= waitingTimes[why]
+	}
+	hasAccepted := slices.ContainsFunc(r.Log[first:i], func(a Event) bool { return a.isAcknowledged() && a.Time > r.Log[first].Time })
+	return waited >= maxWait && why != aboutUs && !hasAccepted
+}
+
+// isJustified reports whether a rejection in the attempt that ended with b allows it.
+func (r *Run) isJustified(b Bounce) bool {
+	log := r.Log.until(b.Time)
+	if len(log) == 0 || r.Route == Fallback {
+		return false
+	}
+	m := r.message(b.ID)
+	start, _ := log.attempt(len(log) - 1)
 	for i, e := range log {
-		if e.isRejection() && e.Concerns(b.Copy) {
-			rejections = append(rejections, i)
+		isOwn := e.isRejection() && e.Concerns(b.Copy)
+		allows := func(why reason) bool { return r.allowsBounce(i, b.Copy, why) }
+		switch {
+		case e.Time < start:
+		case r.Route == MX:
+			if isOwn {
+				return true
+			}
+		case e.Cause == TooManyConns: // a refused further connection proves nothing
+		case isOwn || r.mayShare(i, m, b.Copy):
+			if slices.ContainsFunc(r.reasons(i, b.Copy), allows) {
+				return true
+			}
 		}
 	}
-	if len(rejections) == 0 {
-		j.report(NoWrongBounce, Event{}, "%v bounced at %s without a rejection", b.Copy, b.Time)
-		return
-	}
-	last := rejections[len(rejections)-1]
-	e := log[last]
-	if j.Wording == nil && e.Cause != Breakdown && !j.message(b.ID).MayBounce(b.User) {
-		j.report(NoWrongBounce, e, "%v bounced at %s after %q", b.Copy, b.Time, e.Reply)
-	}
-	if log.hasEvidence(last) {
-		return
-	}
-	for _, i := range rejections {
-		_, end := j.Log.attempt(i)
-		attempt := j.Log.until(end)
-		if n := attempt.unproven(); n > maxUnprovenBounces && !attempt.hasEvidence(i) {
-			j.report(BounceEvidence, e, "%v bounced at %s, but was one of %d rejections in a row at %s", b.Copy, b.Time, n, end)
-			return
-		}
-	}
-	if untried := j.untried(log, e.Time); len(untried) > 0 {
-		j.report(BounceEvidence, e, "%v bounced at %s while %s was untried", b.Copy, b.Time, untried[0].ID)
+	return false
+}
+
+// checkBounce checks bound 3.
+func (j *judge) checkBounce(b Bounce) {
+	hasExpired := j.Route.IsOutbound() && b.Time >= j.message(b.ID).Arrival+maxWait
+	if !hasExpired && !j.isJustified(b) {
+		j.report(NoWrongBounce, Event{}, "%v bounced at %s", b.Copy, b.Time)
 	}
 }
 
-// checkPromptBounce checks that a true rejection bounces at once if the server has worked so far. A probe can supply the
-// evidence for an unknown user. Other mail needs a later delivery.
+// bouncesIn reports whether c has bounced by the end of the attempt that includes event i.
+func (j *judge) bouncesIn(i int, c Copy) bool {
+	_, end := j.Log.attempt(i)
+	return j.bounceTime(c) <= end+time.Minute
+}
+
+// checkPromptBounce checks that mail bounces in the attempt of its first true rejection if that comes from an MX host,
+// or names an unknown user at a server that has worked so far.
 func (j *judge) checkPromptBounce(m Message, c Copy) {
-	i := slices.IndexFunc(j.Log, func(e Event) bool { return e.Concerns(c) })
-	if j.Wording != nil || i < 0 || !m.MayBounce(c.User) {
+	i := slices.IndexFunc(j.Log, func(e Event) bool {
+		isShared := j.Route != MX && e.Cause == NoSuchUser && e.ID != "" && e.Users[0] == c.User && e.Time >= m.Arrival
+		return e.Concerns(c) || isShared
+	})
+	if j.Wording != nil || i < 0 || !j.Log[i].isLasting() {
 		return
 	}
 	_, end := j.Log.attempt(i)
 	log := j.Log.until(end)
-	hasDelivered := false
-	for _, e := range log {
-		isJustified := e.Cause == NoSuchUser || e.Cause == BadMessage
-		if e.isTemporary() {
-			return
+	hasFailed := slices.ContainsFunc(log, func(e Event) bool { return e.Reply != "" && !e.isLasting() })
+	isTypo := c.User == UnknownUser && !hasFailed && slices.ContainsFunc(log, Event.isAcknowledged)
+	if (isTypo || j.Route == MX) && !j.bouncesIn(i, c) {
+		j.report(PromptBounce, log[i], "%v did not bounce after the rejection at %s", c, log[i].Time)
+	}
+}
+
+// checkDueBounce checks that mail that is always rejected bounces at the first retry that the rule allows, and that
+// this retry comes within a day. It disregards the time up to the last rejection that the server took back.
+func (j *judge) checkDueBounce(m Message, c Copy) {
+	if !m.MayBounce(c.User) || j.Route == MX {
+		return
+	}
+	first, previous, accepted := -1, -1, -1
+	doubted := map[string]bool{} // users with a rejection that need not last
+	bounced := j.bounceTime(c)
+	for i, e := range j.Log.until(bounced - time.Minute) {
+		isDoubtful := e.isRejection() && !e.isLasting()
+		switch {
+		case isDoubtful:
+			first = -1
+			for _, user := range e.Users {
+				doubted[user] = true
+			}
+		case e.isAcknowledged() && slices.ContainsFunc(e.Users, func(user string) bool { return doubted[user] }):
+			first = -1
+			if !j.hasQueuedRejected(i) {
+				clear(doubted)
+			}
+		case e.isAcknowledged() && first >= 0 && e.Began > previous && j.precedes(previous, i):
+			accepted = i
+			if e.Time >= j.Log[first].Time+j.longestWait(first, c) && e.Time+day < bounced {
+				j.report(PromptBounce, e, "%v did not bounce within a day of the delivery at %s", c, e.Time)
+				return
+			}
+		case !e.isRejection() || !e.Concerns(c):
+		case first < 0:
+			first, previous = i, i
+		default:
+			hasEvidence := accepted > previous && j.precedes(accepted, i)
+			if j.isDue(first, i, c, hasEvidence) {
+				j.report(PromptBounce, e, "%v did not bounce at %s, although it was first rejected at %s", c, e.Time, j.Log[first].Time)
+				return
+			}
+			previous = i
 		}
-		if e.isRejection() && !isJustified {
-			return
-		}
-		hasDelivered = hasDelivered || e.Delivered
 	}
-	isProven := c.User == UnknownUser
-	if log[i].At == EndOfData {
-		isProven = log.hasEvidence(i)
+}
+
+// hasQueuedRejected reports whether the server later delivers a message that was waiting at event i.
+func (j *judge) hasQueuedRejected(i int) bool {
+	return slices.ContainsFunc(j.Log[i+1:], func(e Event) bool { return e.Delivered && j.message(e.ID).Arrival <= j.Log[i].Time })
+}
+
+// longestWait returns the longest waiting time that the rejection at index i can select for c.
+func (j *judge) longestWait(i int, c Copy) time.Duration {
+	if j.Wording != nil {
+		return maxWait
 	}
-	if hasDelivered && isProven && j.bounceTime(c) > end+time.Minute {
-		j.report(PromptBounce, log[i], "%v did not bounce after its rejection at %s", c, log[i].Time)
+	return max(waitingTimes[j.reasons(i, c)[0]], otherWait)
+}
+
+// isDue reports whether the rejection i of c had to bounce it, but did not.
+func (j *judge) isDue(first, i int, c Copy, hasEvidence bool) bool {
+	e := j.Log[i]
+	if e.Untested || j.bouncesIn(i, c) {
+		return false
 	}
+	waited := e.Time - j.Log[first].Time - errorDelay
+	if hasEvidence {
+		return waited >= j.longestWait(i, c)
+	}
+	isIdle := !slices.ContainsFunc(j.Log[first:i], Event.isAcknowledged)
+	return waited >= maxWait && isIdle && j.longestWait(i, c) < maxWait
 }
 
 // checkMarks checks bound 4.

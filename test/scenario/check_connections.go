@@ -18,8 +18,11 @@ func (j *judge) checkConnections() {
 		if c.Beside == 0 {
 			continue
 		}
-		if c.Beside >= maxConnections {
+		if c.Beside >= maxConnections && !j.Route.IsOutbound() {
 			j.report(FewConnections, Event{}, "a connection at %s was opened beside %d others", c.Time, c.Beside)
+		}
+		if j.BanConnections > 0 && c.Beside == j.BanConnections {
+			j.report(NoBan, Event{}, "a connection at %s beside %d others caused a ban", c.Time, c.Beside)
 		}
 		log := j.Log.until(c.Time)
 		if !j.mayAddConnection(log) {
@@ -30,7 +33,7 @@ func (j *judge) checkConnections() {
 		}
 		isRepeated := c.Time < refused+refusalMemory
 		if isRepeated && log.deliversSmoothlyAfter(refused, j.ScanTime) {
-			j.report(FewConnections, Event{}, "a connection was refused at %s, and repeated at %s", refused, c.Time)
+			j.report(KeepsCeiling, Event{}, "a connection was refused at %s, and repeated at %s", refused, c.Time)
 		}
 		if c.IsRefused { // a client learns nothing from a connection that it has left unused
 			refused = c.Time

@@ -42,8 +42,20 @@ func (j *judge) checkProgress(m Message, c Copy) {
 	if !j.Queued[c] || !m.IsDeliverable(c.User) || j.End < m.Arrival+maxBackoff {
 		return
 	}
-	if !slices.ContainsFunc(j.Log, func(e Event) bool { return j.mayBackOff(e) && e.Concerns(c) }) {
-		j.report(Progress, Event{}, "%v is still queued", c)
+	var last Event
+	for _, e := range j.Log {
+		if !e.Concerns(c) {
+			continue
+		}
+		if j.mayBackOff(e) {
+			return
+		}
+		last = e
+	}
+	// Without fast retries, a limit lets only a few messages pass at each regular one.
+	isLimited := j.Route != Customer && slices.ContainsFunc(j.Log, func(e Event) bool { return e.isLimit() && e.Time+maxBackoff > j.End })
+	if !isLimited {
+		j.report(Progress, last, "%v is still queued", c)
 	}
 }
 
@@ -163,7 +175,7 @@ func (p *pauses) add(e Event, n int, isUserRefused bool) {
 
 // checkWait checks that a copy is offered when it arrives, and again after each refusal that would apply to it.
 func (j *judge) checkWait(m Message, c Copy) {
-	due := deadline{at: m.Arrival, rule: GoodMailPasses}
+	due := deadline{at: j.nextChance(m.Arrival), rule: GoodMailPasses}
 	paused := newPauses()
 	var slept time.Duration
 	var rejection Event // the copy's last result, if that has rejected its address
@@ -181,7 +193,7 @@ func (j *judge) checkWait(m Message, c Copy) {
 		return false
 	}
 	end := j.bounceTime(c)
-	for _, e := range j.Log.until(end) {
+	for i, e := range j.Log.until(end) {
 		if e.Time >= due.at {
 			paused.total += e.Slept - slept
 		}
@@ -202,12 +214,13 @@ func (j *judge) checkWait(m Message, c Copy) {
 		if e.Reply != "" && slices.Contains(e.Users, c.User) {
 			isUserRefused = true
 		}
-		if isOwn && j.mayBackOff(e) {
+		isShared := j.mayShare(i, m, c)
+		if isShared || isOwn && j.mayBackOff(e) {
 			backoffs++
 		}
 		next := j.retryAfter(e, m, c, backoffs)
 		switch {
-		case isOwn && e.isRejection() && e.At == Rcpt && e.Cause != TooManyConns:
+		case isShared, isOwn && e.isRejection() && e.At == Rcpt && e.Cause != TooManyConns:
 			rejection = e
 		case isOwn:
 			rejection = Event{}
@@ -237,7 +250,7 @@ func (j *judge) mayBackOff(e Event) bool {
 // appliesTo reports whether the reason for the refusal e may keep a sender from offering c, a copy of m.
 func (e Event) appliesTo(m Message, c Copy) bool {
 	switch e.Cause {
-	case LateStart, ClientRate, LineDrop:
+	case LateStart, ClientRate, LineDrop, ConnRate, Banned:
 		return true
 	case Breakdown:
 		return e.At != EndOfData || e.Concerns(c) // refusals after DATA never delay new mail
@@ -245,6 +258,8 @@ func (e Event) appliesTo(m Message, c Copy) bool {
 		return slices.Contains(e.Users, c.User)
 	case SenderDeferral:
 		return m.From == LimitedSender
+	case SPF:
+		return m.From == StrictSender
 	case BadMessage:
 		return e.ID == m.ID
 	}
@@ -262,12 +277,17 @@ func (j *judge) retryAfter(e Event, m Message, c Copy, backoffs int) deadline {
 // regularRetryAfter is like retryAfter, but ignores the reply's text.
 func (j *judge) regularRetryAfter(e Event, m Message, c Copy, backoffs int) deadline {
 	regular := deadline{e.Time + retryInterval, RegularRetry, e}
+	isFirstRejection := backoffs == 1 && e.isRejection() // its delay is the waiting time
 	switch {
+	case e.Reply == "":
+		return deadline{}
+	case j.Route.IsOutbound():
+		return j.outboundRetryAfter(e)
 	case e.isRejection() && backoffs > 0 && e.At == Rcpt: // rejected addresses take turns
 		regular.at = e.Time + maxBackoff + retryInterval
-	case !e.appliesTo(m, c):
+	case !e.appliesTo(m, c) && j.Route != ATRN: // there, any refusal can cost the only connection
 		return deadline{}
-	case backoffs > 1: // the first regular retry after the delay
+	case backoffs > 1, isFirstRejection: // the first regular retry after the delay
 		regular.at = e.Time + backoff(backoffs) + retryInterval
 	}
 	if e.Cause == LineDrop {
@@ -275,18 +295,41 @@ func (j *judge) regularRetryAfter(e Event, m Message, c Copy, backoffs int) dead
 		switch {
 		case backoffs > 0:
 			regular.at = max(regular.at, call) + retryInterval
-		case j.lastLogin(call) == call:
+		case j.lastLogin(call) == call && j.Route != ATRN:
 			return deadline{call, GoodMailPasses, e}
 		default:
 			regular.at = call + retryInterval
 		}
 	}
+	regular.at = j.nextChance(regular.at)
 	return regular
+}
+
+// outboundRetryAfter returns the deadline that e sets for all outbound mail. A message's delay doubles from
+// outboundRetry, so it exceeds the run so far by at most that. An attempt for other mail can double it once more.
+func (j *judge) outboundRetryAfter(e Event) deadline {
+	at := e.Time
+	if e.Cause == LineDrop {
+		at = at.Truncate(j.Calls.Every) + j.Calls.Every
+	}
+	delay := min(2*(at+outboundRetry), maxBackoff)
+	if e.isRejection() {
+		delay = max(delay, otherWait)
+	}
+	return deadline{at + delay, RegularRetry, e}
+}
+
+// nextChance returns the first time from t on at which the route can deliver.
+func (j *judge) nextChance(t time.Duration) time.Duration {
+	if j.Route == ATRN {
+		return (t + PollInterval - 1).Truncate(PollInterval)
+	}
+	return t
 }
 
 // fastRetryAfter returns when m is due after e, if the server's true reply text calls for a fast retry (B31, B36).
 func (j *judge) fastRetryAfter(e Event, m Message) (at time.Duration, ok bool) {
-	if j.Wording != nil {
+	if j.Wording != nil || j.Route != Customer {
 		return 0, false
 	}
 	if j.isTransferLimited(m, e) {
@@ -301,6 +344,8 @@ func (j *judge) fastRetryAfter(e Event, m Message) (at time.Duration, ok bool) {
 		return e.Time + 2*RatePeriod, true
 	case Greylisting:
 		return e.Time + greylistRetry, true
+	case ConnRate:
+		return e.Time + time.Second, true
 	case ConnLimit, TooManyConns:
 		return e.Time, true
 	}

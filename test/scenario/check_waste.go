@@ -12,6 +12,7 @@ import (
 const (
 	retryInterval      = 20 * time.Minute
 	retryJitter        = retryInterval / 100 // by which a delay may end after the regular retry that serves it
+	outboundRetry      = 5 * time.Minute
 	greylistRetry      = 5 * time.Minute
 	maxRound           = 5 * time.Minute // how long the attempts of one regular retry take, with their pauses
 	maxBackoff         = 4 * time.Hour
@@ -182,11 +183,11 @@ func (j *judge) needsBackoff(e Event) bool {
 }
 
 // checkAddressRefusals limits the rejections at RCPT of probes and of copies whose last reply was one. The count
-// restarts when the server accepts such a copy.
+// restarts when the server accepts such a copy. A rejection that bounces its copy is free.
 func (j *judge) checkAddressRefusals() {
 	rejected := map[Copy]bool{}
 	var times []time.Duration
-	for _, e := range j.Log {
+	for i, e := range j.Log {
 		if e.isTemporary() {
 			maps.DeleteFunc(rejected, func(c Copy, _ bool) bool { return e.Concerns(c) })
 		}
@@ -201,6 +202,7 @@ func (j *judge) checkAddressRefusals() {
 		case !e.isRejection():
 		case e.ID != "" && !rejected[c]:
 			rejected[c] = true
+		case !j.Queued[c] && e.ID != "" && j.bouncesIn(i, c):
 		default:
 			times = slices.DeleteFunc(times, func(t time.Duration) bool { return t <= e.Time-24*time.Hour })
 			times = append(times, e.Time)

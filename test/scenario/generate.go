@@ -20,7 +20,7 @@ type generator struct {
 
 // Generate returns the scenario for a seed, with true reply texts. It combines up to four kinds of failure.
 func Generate(seed uint64) *Scenario {
-	r := rand.New(rand.NewPCG(seed, 0))
+	r := rand.New(rand.NewPCG(seed, backlogStream))
 	s := &Scenario{UsedBefore: r.IntN(4) > 0, Pipelining: r.IntN(4) > 0, Chunking: r.IntN(2) == 0, ErrorLimits: r.IntN(2) == 0}
 	g := generator{s, r}
 	for range 25 + r.IntN(25) {

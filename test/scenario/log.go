@@ -13,7 +13,10 @@ type Cause string
 // The causes. Most are named after a field of Scenario.
 const (
 	LateStart      Cause = "late start"
-	Breakdown      Cause = "breakdown"
+	Breakdown      Cause = "breakdown" // also Scenario.Relapse
+	Banned         Cause = "ban"
+	ConnRate       Cause = "connection rate"
+	SPF            Cause = "SPF"
 	LineDrop       Cause = "line drop"
 	ClientRate     Cause = "client rate"
 	ConnLimit      Cause = "connection limit"
@@ -59,6 +62,16 @@ func (e Event) Concerns(c Copy) bool {
 func (e Event) isResult() bool { return e.Delivered || e.Reply != "" }
 
 func (e Event) isAcknowledged() bool { return e.Delivered && e.Reply == "" }
+
+// isLimit reports whether e is a refusal for the volume of mail.
+func (e Event) isLimit() bool {
+	return e.Cause == ClientRate || e.Cause == UserRate || e.Cause == ConnLimit
+}
+
+// isLasting reports whether e is a rejection that the server never takes back.
+func (e Event) isLasting() bool {
+	return e.isRejection() && (e.Cause == NoSuchUser || e.Cause == BadMessage)
+}
 
 // Delivery returns the index of the first delivery of c, or -1.
 func (l Log) Delivery(c Copy) int {
@@ -147,7 +160,7 @@ func (l Log) String() string {
 		if e.ID != "" && !e.isResult() {
 			continue
 		}
-		if e.Connection != last.Connection || e.Refusal != last.Refusal {
+		if e.Connection != last.Connection || e.Time > last.Time+time.Second || e.Refusal != last.Refusal {
 			result := fmt.Sprintf("%s %.7s (%s)", e.At, e.Reply, e.Cause)
 			if e.Reply == "" {
 				result = "accepted"

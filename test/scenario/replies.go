@@ -27,6 +27,9 @@ func (r Refusal) isRejection() bool { return strings.HasPrefix(r.Reply, "5") }
 // isTemporary reports whether r is a 4xx reply or a reset.
 func (r Refusal) isTemporary() bool { return r.Reply != "" && !r.isRejection() }
 
+// endsSession reports whether the server disconnects with a reply.
+func endsSession(reply string) bool { return reply == Reset || strings.HasPrefix(reply, "421") }
+
 // Reset in place of a reply resets the connection.
 const Reset = "(reset)"
 
@@ -38,6 +41,7 @@ const (
 	unknownUser   = "550 5.1.1 <ADDRESS>: Recipient address rejected: User unknown in local recipient table" // Postfix
 	tooManyErrors = "421 4.7.0 customer.example Error: too many errors"                                      // Postfix
 	spam          = "554 5.7.1 Spam message rejected"                                                        // Rspamd
+	tooLarge      = "552 Too much mail data"                                                                 // RFC 5321 section 4.5.3.1.9
 
 	gmailRate = "The user you are trying to contact is receiving mail at a rate that prevents additional messages from being delivered."
 )
@@ -50,6 +54,17 @@ var connectionRefusals = []Refusal{
 	{Mail, unexplained},
 	{Rcpt, unexplained},
 	{Rcpt, "550 5.7.0 Too many connections"},
+}
+
+var connRateRefusals = []Refusal{
+	{Greeting, Reset}, // Stalwart
+	{Greeting, "421 4.7.0 customer.example Error: too many connections from 198.51.100.1"}, // Postfix
+}
+
+var spfRefusals = []Refusal{
+	{Mail, "550 5.7.23 SPF validation failed."}, // Stalwart
+	{Rcpt, "550 5.7.23 <ADDRESS>: Recipient address rejected: Message rejected due to: SPF fail - not authorized."}, // policyd-spf
+	{EndOfData, "550 5.7.1 rejected by DMARC policy for bank.example"},                                              // OpenDMARC
 }
 
 var connMessageRefusals = []Refusal{
@@ -113,7 +128,7 @@ var dataRefusals = []Refusal{
 	{EndOfData, Reset},
 	{EndOfData, unexplained},
 	{EndOfData, "421 4.3.0 The scanner timed out"},
-	{EndOfData, "552 Too much mail data"}, // RFC 5321 section 4.5.3.1.9
+	{EndOfData, tooLarge},
 }
 
 var greylistRefusals = []Refusal{

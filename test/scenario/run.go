@@ -6,14 +6,13 @@ import (
 	"time"
 )
 
-// Run is what a sender has done with a scenario. Times count from the server's creation. A run must be shorter than the
-// five days after which rejected mail may bounce without evidence.
+// Run is what a sender has done with a scenario. Times count from the server's creation.
 type Run struct {
 	*Scenario
 	Log     Log
 	Conns   []Connection
 	End     time.Duration
-	Logins  []time.Duration // those that were not debounced
+	Logins  []time.Duration // those that were not debounced, or the ATRN requests
 	Bounces []Bounce
 	Marks   []Mark
 	Queued  map[Copy]bool // at End
@@ -46,11 +45,11 @@ type Rule string
 const (
 	OneOutcome      Rule = "one outcome"
 	InOrder         Rule = "order"
-	NoWrongBounce   Rule = "wrong bounce"
-	PromptBounce    Rule = "missing bounce"
 	Progress        Rule = "progress"
 	FastRetry       Rule = "fast retry"
 	FewConnections  Rule = "connections"
+	KeepsCeiling    Rule = "connection ceiling"
+	NoBan           Rule = "ban"
 	GoodMailPasses  Rule = "bound 1, wait"
 	FailedGoesLast  Rule = "bound 1, turns"
 	ThrottleSlows   Rule = "bound 1, throttle"
@@ -59,9 +58,20 @@ const (
 	DelayDoubles    Rule = "bound 2, backoff"
 	FewBadAddresses Rule = "bound 2, addresses"
 	RegularRetry    Rule = "bound 2, retry"
-	BounceEvidence  Rule = "bound 3, evidence"
+	NoWrongBounce   Rule = "bound 3, wrong bounce"
+	PromptBounce    Rule = "bound 3, missing bounce"
 	OnlyProbesMark  Rule = "bound 4, cache"
 )
+
+// exemptions lists the rules that do not hold for a kind of route.
+var exemptions = map[Route][]Rule{
+	Fallback:  {PromptBounce},
+	Smarthost: outboundExemptions,
+	MX:        outboundExemptions,
+}
+
+// Outbound mail has neither the pauses nor the limits that protect customers' lines and servers.
+var outboundExemptions = []Rule{ThrottleSlows, FewTransfers, NewMailAlone, DelayDoubles, FewBadAddresses, NoBan}
 
 // Violation is a breach of a rule.
 type Violation struct {
@@ -79,7 +89,9 @@ type judge struct {
 }
 
 func (j *judge) report(rule Rule, e Event, format string, args ...any) {
-	j.violations = append(j.violations, Violation{rule, e, fmt.Sprintf(format, args...)})
+	if !slices.Contains(exemptions[j.Route], rule) {
+		j.violations = append(j.violations, Violation{rule, e, fmt.Sprintf(format, args...)})
+	}
 }
 
 // Check returns all violations. The server's clock must have been Running.
@@ -88,6 +100,7 @@ func (r *Run) Check() []Violation {
 	for m, c := range r.Copies {
 		j.checkOutcome(c)
 		j.checkPromptBounce(m, c)
+		j.checkDueBounce(m, c)
 		j.checkWait(m, c)
 		j.checkProgress(m, c)
 		j.checkBackoff(c)
@@ -141,26 +154,50 @@ func (r *Run) untried(log Log, t time.Duration) (messages []Message) {
 // Good mail that was not delivered has waited until End. No mail is good at a server that can reject any message,
 // because a sender could shorten the wait by bouncing it.
 func (r *Run) Figures() string {
-	var delivered, wrong, good, sent, useful int
+	var delivered, duplicates, good int
 	var wait time.Duration
-	rejectsAny := r.Breakdown.isRejection() || r.ClientRate.isRejection() || r.ConnBytes.isRejection()
+	rejectsAny := r.Breakdown.isRejection() || r.Relapse.isRejection() || r.ClientRate.isRejection() || r.ConnBytes.isRejection()
 	for m, c := range r.Copies {
 		end := r.End
 		if i := r.Log.Delivery(c); i >= 0 {
 			delivered++
 			end = r.Log[i].Time
+			for _, e := range r.Log[i+1:] {
+				if e.Delivered && e.Concerns(c) {
+					duplicates++
+				}
+			}
 		}
 		if r.IsGood(m) && !rejectsAny {
 			good++
 			wait += end - m.Arrival
 		}
 	}
+	return fmt.Sprintf("figures: delivered=%d duplicates=%d good=%d wait=%.1f %s %s",
+		delivered, duplicates, good, wait.Seconds(), r.bounceFigures(), r.byteFigures())
+}
+
+// bounceFigures counts deliverable mail that bounced as excused if the rule allows that, and otherwise as wrong. Mail
+// that an MX host has rejected is not deliverable.
+func (r *Run) bounceFigures() string {
+	var wrong, excused int
 	for _, b := range r.Bounces {
-		if r.message(b.ID).IsDeliverable(b.User) {
+		switch {
+		case !r.message(b.ID).IsDeliverable(b.User):
+		case !r.isJustified(b):
 			wrong++
+		case r.Route != MX:
+			excused++
 		}
 	}
+	return fmt.Sprintf("bounced=%d wrong=%d excused=%d", len(r.Bounces), wrong, excused)
+}
+
+// byteFigures counts the second transfer of mail that rightly bounced both as sent and as confirming.
+func (r *Run) byteFigures() string {
+	var sent, useful, confirming int
 	size := map[string]int{}
+	transfers := map[string]int{}
 	counted := map[string]bool{}
 	for _, e := range r.Log {
 		sent += e.Bytes
@@ -169,7 +206,14 @@ func (r *Run) Figures() string {
 			counted[e.ID] = true
 			useful += size[e.ID]
 		}
+		if e.At != Body {
+			continue
+		}
+		transfers[e.ID]++
+		isRightBounce := func(b Bounce) bool { return b.ID == e.ID && r.message(b.ID).MayBounce(b.User) }
+		if transfers[e.ID] == 2 && slices.ContainsFunc(r.Bounces, isRightBounce) {
+			confirming += e.Bytes
+		}
 	}
-	return fmt.Sprintf("figures: delivered=%d bounced=%d wrong=%d good=%d wait=%.1f sent=%d useful=%d",
-		delivered, len(r.Bounces), wrong, good, wait.Seconds(), sent, useful)
+	return fmt.Sprintf("sent=%d confirming=%d useful=%d", sent, confirming, useful)
 }

@@ -17,6 +17,8 @@ func handmadeRun(t *testing.T, script string) *Run {
 		"defer":    {Cause: BadMessage, Refusal: Refusal{EndOfData, unexplained}},
 		"reject":   {Cause: Breakdown, Refusal: Refusal{EndOfData, spam}},
 		"spam":     {Cause: BadMessage, Refusal: Refusal{EndOfData, spam}},
+		"large":    {Cause: BadMessage, Refusal: Refusal{EndOfData, tooLarge}},
+		"other":    {Refusal: Refusal{At: Rcpt}}, // for another user
 		"known":    {Refusal: Refusal{At: Rcpt}},
 		"unknown":  {Cause: Breakdown, Refusal: Refusal{Rcpt, unknownUser}},
 		"throttle": {Cause: ClientRate, Refusal: Refusal{Mail, unexplained}},
@@ -58,6 +60,9 @@ func handmadeRun(t *testing.T, script string) *Run {
 			continue
 		}
 		e.Time, e.Connection, e.Began, e.ID, e.Users = at, i+1, len(r.Log), c.ID, users
+		if action == "other" {
+			e.Users = []string{"bram"}
+		}
 		if e.At == EndOfData {
 			r.Log = append(r.Log, Event{Time: at, Connection: i + 1, Began: e.Began, ID: c.ID, Users: users, Bytes: 100, At: Body})
 		}
@@ -79,7 +84,6 @@ func handmadeMessage(c Copy, arrival time.Duration, action string) Message {
 
 // Each script keeps its rule with the first text in place of %s, and breaks it with the second.
 func TestEachRuleCanBeBroken(t *testing.T) {
-	const threeRejections = "0s a reject, 0s b reject, 0s c reject, "
 	for _, c := range []struct {
 		rule                  Rule
 		script, keeps, breaks string
@@ -87,9 +91,19 @@ func TestEachRuleCanBeBroken(t *testing.T) {
 		{OneOutcome, "0s a %s", "deliver", "vanish"},
 		{OneOutcome, "0s a %s, 20m a deliver", "lose", "deliver"},
 		{InOrder, "0s a %s, 0s b deliver", "defer", "arrive"},
-		{NoWrongBounce, "0s a %s, 0s a bounce", "spam", "defer"},
-		{NoWrongBounce, "0s a %s, 0s b deliver, 0s a bounce", "spam", "limit"},
-		{PromptBounce, "0s a spam, 0s b deliver, %s a bounce", "0s", "20m"},
+		{NoWrongBounce, "0s a %s, 0s b deliver, 20m a spam, 20m a bounce", "spam", "defer"},
+		{NoWrongBounce, "0s a spam, 0s b deliver, %s a spam, %[1]s a bounce", "20m", "19m"},
+		{NoWrongBounce, "0s a spam, 0s b deliver, 5m a spam, 6m c %s, 20m a spam, 20m a bounce", "deliver", "defer"},
+		{NoWrongBounce, "0s a spam, 0s b %s, 5m b deliver, 20m a spam, 20m a bounce", "defer", "reject"},
+		{NoWrongBounce, "0s a limit, 0s b deliver, %s a limit, %[1]s a bounce", "120h", "119h"},
+		{NoWrongBounce, "0s a %s, 120h a %[1]s, 120h a bounce", "spam", "limit"},
+		{NoWrongBounce, "0s b deliver, 1m a unknown, 2m c deliver, %s a unknown, %[1]s a bounce", "25h", "24h"},
+		{NoWrongBounce, "0s a unknown, 0s - %s, 0s a bounce", "other", "known"},
+		{NoWrongBounce, "0s b arrive, 0s a unknown, 0s - %s, 0s b bounce", "other", "unknown"},
+		{NoWrongBounce, "0s %s large, 0s %[1]s large, 0s %[1]s bounce", "A", "a"},
+		{PromptBounce, "0s a spam, 1m b deliver, 21m a spam, %s a bounce", "21m", "1h"},
+		{PromptBounce, "0s a spam, 1h b deliver, %s a bounce", "25h", "26h"},
+		{PromptBounce, "0s a spam, %s a spam, 130h a bounce", "119h", "121h"},
 		{Progress, "0s a defer, 5h a %s", "deliver", "defer"},
 		{FastRetry, "0s a starting, %s a deliver", "130s", "131s"},
 		{FastRetry, "0s a limit, %s a deliver", "130s", "131s"},
@@ -99,8 +113,8 @@ func TestEachRuleCanBeBroken(t *testing.T) {
 		{FailedGoesLast, "0s A spam, 0s b %s, 5s A spam", "deliver", "arrive"},
 		{ThrottleSlows, "0s e arrive, 0s a throttle, 0s b throttle, 0s c throttle, 0s d throttle, %s e throttle", "5s", "4s"},
 		{FewConnections, "0s a %s, 0s - further", "deliver", "defer"},
-		{FewConnections, "0s a deliver, 0s - %s, 1s b deliver, 2s c deliver, 2s - unused-excess", "unused-excess", "excess"},
-		{FewConnections, "0s a deliver, 0s - excess, 1s b deliver, %s c deliver, %[1]s - excess", "12h", "11h"},
+		{KeepsCeiling, "0s a deliver, 0s - %s, 1s b deliver, 2s c deliver, 2s - unused-excess", "unused-excess", "excess"},
+		{KeepsCeiling, "0s a deliver, 0s - excess, 1s b deliver, %s c deliver, %[1]s - excess", "12h", "11h"},
 		{FewTransfers, "0s A defer, 5s A defer, 15s A defer, %s A defer", "5m", "299s"},
 		{FewTransfers, "0s A defer, 5s A defer, 15s A defer, 5m A defer, %s A defer", "20m", "19m"},
 		{FewTransfers, "0s A defer, 20m A defer, %s A defer", "40m", "39m"},
@@ -115,11 +129,6 @@ func TestEachRuleCanBeBroken(t *testing.T) {
 		{FewBadAddresses, strings.Repeat("0s a unknown, ", 21) + "1h %s known, 2h - unknown", "a", "b"},
 		{RegularRetry, "0s a defer, %s a defer", "20m", "21m"},
 		{RegularRetry, "0s a lose, 20m a lose, %s - end", "80m", "81m"},
-		{BounceEvidence, "0s a reject, 0s a bounce, 1m b reject, %s", "1m b bounce", "2m c reject, 2m c bounce"},
-		{BounceEvidence, "0s b %s, 0s a reject, 0s a bounce", "deliver", "arrive"},
-		{BounceEvidence, threeRejections + "0s %s, 0s a bounce", "d deliver", "- known"},
-		{BounceEvidence, threeRejections + "1m d deliver, 20m a reject, 20m b %s, 20m a bounce", "deliver", "defer"},
-		{BounceEvidence, "0s a unknown, 0s b unknown, 0s c unknown, 0s - %s, 0s a bounce", "known", "unknown"},
 		{OnlyProbesMark, "0s %s unknown, 0s - mark", "-", "a"},
 	} {
 		for text, want := range map[string]bool{c.keeps: false, c.breaks: true} {
@@ -132,9 +141,11 @@ func TestEachRuleCanBeBroken(t *testing.T) {
 	}
 }
 
-func TestFiguresCountADuplicateAsWaste(t *testing.T) {
-	got := handmadeRun(t, "0s a defer, 5s a lose, 20m a deliver, 20m b reject, 20m b bounce, 21m - end").Figures()
-	if want := "figures: delivered=1 bounced=1 wrong=1 good=2 wait=65.0 sent=400 useful=100"; got != want {
+func TestFigures(t *testing.T) {
+	got := handmadeRun(t, "0s c spam, 0s d reject, 0s a defer, 5s a lose, 20m a deliver, 20m b reject, 20m b bounce, "+
+		"20m c spam, 20m c bounce, 20m d reject, 20m d bounce, 21m - end").Figures()
+	want := "figures: delivered=1 duplicates=1 good=3 wait=1325.0 bounced=3 wrong=1 excused=1 sent=800 confirming=100 useful=100"
+	if got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

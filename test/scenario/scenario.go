@@ -1,9 +1,11 @@
-// Package scenario generates a backlog of mail and a customer's SMTP server that limits, defers and interrupts its
+// Package scenario generates a backlog of mail and a server that limits, defers, rejects and interrupts its
 // delivery. test/interop compares bsmtpd with Postfix on these scenarios, and package delivery runs them in simulated time.
 // Run.Check judges a sender by the server's log.
 package scenario
 
 import (
+	"cmp"
+	"crypto/tls"
 	"fmt"
 	"strings"
 	"time"
@@ -14,10 +16,32 @@ const (
 	DeferredUser = "dirk"
 	LimitedUser  = "lisa"
 	UnknownUser  = "nobody"
+	FormerUser   = "frits" // see Scenario.HasFormerUser
 )
 
-// LimitedSender is the sender to which Scenario.SenderDeferral applies.
-const LimitedSender = "news@list.example"
+// The senders that the server treats specially.
+const (
+	LimitedSender = "news@list.example" // see Scenario.SenderDeferral
+	StrictSender  = "info@bank.example" // see Scenario.SPF
+)
+
+// Route is the way in which mail reaches the server.
+type Route string
+
+// The routes.
+const (
+	Customer  Route = ""
+	ATRN      Route = "ATRN"     // the customer collects their mail every PollInterval
+	Fallback  Route = "fallback" // the customer's own server is unreachable
+	Smarthost Route = "smarthost"
+	MX        Route = "MX"
+)
+
+// PollInterval is the time between ATRN requests.
+const PollInterval = 1013 * time.Second
+
+// IsOutbound reports whether the route leads to other people's servers.
+func (r Route) IsOutbound() bool { return r == Smarthost || r == MX }
 
 // RatePeriod is the length of the fixed windows in which rate limits count messages.
 const RatePeriod = time.Minute
@@ -28,13 +52,22 @@ type Scenario struct {
 	UsedBefore bool     // the sender has delivered to this server before
 	Wording    *Wording // nil if each reply has its true text
 	Calls      Calls
+	Route      Route
+	Length     time.Duration // of a run with a Running clock
 
+	LMTP        bool
+	StartTLS    bool
+	TLS         *tls.Config // the caller sets it if StartTLS is set
 	Pipelining  bool
 	Chunking    bool
 	ErrorLimits bool // delay error replies and then disconnect, as Postfix does by default
 
 	ScanTime    time.Duration // between the end of data and its reply; ignored with a Stopped clock
 	Connections Limit         // at a time; the refusal applies to every transaction of a further one
+	ConnRate    Limit         // new connections per second
+
+	BanConnections int // more connections at a time ban the client for banTime
+	BanRejections  int // so do that many rejected recipients in banWindow
 
 	ConnMessages Limit // messages per connection
 	ConnBytes    Limit // bytes per connection; its first message may exceed them
@@ -46,6 +79,18 @@ type Scenario struct {
 	Greylisting    Outage // each recipient of a message with NewSender, from its first attempt
 	SenderDeferral Outage // mail from LimitedSender, from the server's creation
 	Breakdown      Outage // all mail, with a 5xx reply, from the server's creation
+	SPF            Outage // mail from StrictSender, from the server's creation
+	Relapse        Relapse
+
+	HasFormerUser bool // the server has accepted FormerUser before the run, and now rejects them
+}
+
+// Relapse is a breakdown that begins after some deliveries. It ends after a time, or a number of rejections.
+type Relapse struct {
+	After    int
+	For      time.Duration
+	Messages int // 0 for no limit
+	Refusal
 }
 
 // Calls describes a line that drops, and then refuses connections until the next call. Each call begins with a login.
@@ -100,10 +145,12 @@ func (m Message) To(domain string) (to []string) {
 }
 
 // MayBounce reports whether the server always rejects the message for a user.
-func (m Message) MayBounce(user string) bool { return m.Always.isRejection() || user == UnknownUser }
+func (m Message) MayBounce(user string) bool { return m.Always.isRejection() || isMissing(user) }
+
+func isMissing(user string) bool { return user == UnknownUser || user == FormerUser }
 
 // IsDeliverable reports whether the server will at some time acknowledge the message for a user.
-func (m Message) IsDeliverable(user string) bool { return m.Always.At == "" && user != UnknownUser }
+func (m Message) IsDeliverable(user string) bool { return m.Always.At == "" && !isMissing(user) }
 
 // IsGood reports whether no failure is specific to the message, its sender or one of its recipients.
 func (s *Scenario) IsGood(m Message) bool {
@@ -114,7 +161,8 @@ func (s *Scenario) IsGood(m Message) bool {
 		}
 	}
 	exceedsCall := s.Calls.Drops > 0 && m.bodyBytes() >= s.Calls.Bytes
-	return !exceedsCall && !m.NewSender && m.ResetAt == "" && m.From != LimitedSender
+	hasBadSender := m.NewSender || m.From == LimitedSender || m.From == StrictSender
+	return !exceedsCall && !hasBadSender && m.ResetAt == ""
 }
 
 // message returns the message with an ID, or the zero Message.
@@ -173,6 +221,7 @@ func (s *Scenario) Unanswered(m Message) bool {
 func (s *Scenario) String() string {
 	text := fmt.Sprintf("%d messages; used before %t, PIPELINING %t, CHUNKING %t, error limits %t",
 		len(s.Backlog), s.UsedBefore, s.Pipelining, s.Chunking, s.ErrorLimits)
+	text += fmt.Sprintf("\n  route %s, LMTP %t, STARTTLS %t", cmp.Or(s.Route, "customer"), s.LMTP, s.StartTLS)
 	add := func(what string, amount any, r Refusal) {
 		if r.At != "" {
 			text += fmt.Sprintf("\n  %s %v, at %s: %s", what, amount, r.At, s.Wording.apply(r.Reply))
@@ -182,6 +231,7 @@ func (s *Scenario) String() string {
 		text += fmt.Sprintf("\n  scan time %s", s.ScanTime)
 	}
 	add("connections", s.Connections.Max, s.Connections.Refusal)
+	add("connections per second", s.ConnRate.Max, s.ConnRate.Refusal)
 	add("messages per connection", s.ConnMessages.Max, s.ConnMessages.Refusal)
 	add("bytes per connection", s.ConnBytes.Max, s.ConnBytes.Refusal)
 	add("client rate", s.ClientRate.Max, s.ClientRate.Refusal)
@@ -191,6 +241,8 @@ func (s *Scenario) String() string {
 	add("greylisting", s.Greylisting.For, s.Greylisting.Refusal)
 	add("deferred sender", s.SenderDeferral.For, s.SenderDeferral.Refusal)
 	add("breakdown", s.Breakdown.For, s.Breakdown.Refusal)
+	add("relapse", []any{s.Relapse.After, s.Relapse.For, s.Relapse.Messages}, s.Relapse.Refusal)
+	add("SPF", s.SPF.For, s.SPF.Refusal)
 	for _, m := range s.Backlog {
 		add("once", m.ID, Refusal{m.ResetAt, Reset})
 		add("always", fmt.Sprintf("%s (%d bytes)", m.ID, m.bodyBytes()), m.Always)

@@ -21,6 +21,12 @@ const (
 
 const stoppedStartRefusals = 3
 
+// A real ban can last days, but would then outweigh all other waits in Run.Figures.
+const (
+	banTime   = time.Hour
+	banWindow = 10 * time.Minute // fail2ban's default
+)
+
 // StoppedRunTime is the length of a measured run with a Stopped clock. It ends before the second call, and before
 // Postfix's first retry.
 const StoppedRunTime = 4 * time.Minute
@@ -45,6 +51,12 @@ type Server struct {
 	callBytes int           // message data in the current call
 	slept     time.Duration // see Event.Slept
 	sleeping  int           // connections
+
+	bannedUntil time.Duration
+	rejectedAt  []time.Duration // the rejections of recipients in the last banWindow
+	deliveries  int
+	relapsedAt  time.Duration // the time of the delivery that began Scenario.Relapse
+	relapses    int           // its rejections
 }
 
 // Serve serves the scenario on l until Close is called. The first call, outages and rate windows start now.
@@ -120,14 +132,23 @@ func (s *Server) admit(c *session) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	now := time.Since(s.started)
+	recent := 0
 	for _, o := range s.sessions {
 		if o.isOpen {
 			c.beside++
 		}
+		if o.opened > max(0, now-time.Second) && !o.isTooSoon {
+			recent++
+		}
 	}
-	c.opened = time.Since(s.started)
+	c.opened = now
+	c.isTooSoon = s.scenario.ConnRate.Max > 0 && recent >= s.scenario.ConnRate.Max
+	if limit := s.scenario.BanConnections; limit > 0 && c.beside >= limit {
+		s.bannedUntil = now + banTime
+	}
 	c.isExcess = s.scenario.Connections.Max > 0 && c.beside >= s.scenario.Connections.Max
-	c.isOpen = !c.isExcess
+	c.isOpen = !c.isExcess && !c.isTooSoon
 }
 
 func (s *Server) release(c *session) {
@@ -164,6 +185,33 @@ func (s *Server) record(c *session, e Event) {
 	e.Began = c.began
 	e.ID = c.message.ID
 	s.events = append(s.events, e)
+	s.count(e)
+}
+
+// count begins and ends the failures that depend on earlier events. The caller must hold s.mu.
+func (s *Server) count(e Event) {
+	sc := s.scenario
+	if e.Delivered {
+		s.deliveries++
+		if s.deliveries == sc.Relapse.After {
+			s.relapsedAt = e.Time
+		}
+	}
+	if e.Cause == Breakdown && s.isRelapsed() {
+		s.relapses++
+	}
+	if e.At == Rcpt && e.isRejection() && sc.BanRejections > 0 {
+		s.rejectedAt = slices.DeleteFunc(append(s.rejectedAt, e.Time), func(t time.Duration) bool { return t <= e.Time-banWindow })
+		if len(s.rejectedAt) >= sc.BanRejections {
+			s.bannedUntil = e.Time + banTime
+		}
+	}
+}
+
+func (s *Server) isRelapsed() bool {
+	r := s.scenario.Relapse
+	isSpent := r.Messages > 0 && s.relapses >= r.Messages
+	return s.deliveries >= r.After && s.now() < s.relapsedAt+r.For && !isSpent
 }
 
 // receive counts n bytes of c's message data, and reports whether the connection survives them.
@@ -214,6 +262,10 @@ func (s *Server) decide(c *session, step Step, users ...string) string {
 	if step == Mail {
 		c.began = len(s.events)
 	}
+	all := users
+	if s.scenario.LMTP && step == EndOfData { // the reply is for the first user, unless it ends the session
+		users = users[:1]
+	}
 	reply, cause := s.refusal(c, step, users)
 	if cause == TooManyConns && step == Greeting { // it concerns no mail
 		return s.scenario.Wording.apply(reply)
@@ -224,6 +276,9 @@ func (s *Server) decide(c *session, step Step, users ...string) string {
 		reply, cause = Reset, SingleReset
 	}
 	reply = s.scenario.Wording.apply(reply)
+	if endsSession(reply) {
+		users = all
+	}
 	isKept := reply == "" || reply == Reset
 	delivered := step == EndOfData && isKept
 	if delivered || step == Rcpt || reply != "" {
@@ -255,13 +310,18 @@ func (s *Server) refusal(c *session, step Step, users []string) (string, Cause) 
 		applies bool
 	}{
 		{Refusal{step, Reset}, LineDrop, c.drops < s.drops},
+		{Refusal{step, Reset}, Banned, s.now() < s.bannedUntil},
+		{sc.ConnRate.Refusal, ConnRate, c.isTooSoon},
 		{sc.Connections.Refusal, TooManyConns, c.isExcess},
 		{sc.LateStart.Refusal, LateStart, starting},
 		{sc.Breakdown.Refusal, Breakdown, s.now() < sc.Breakdown.For},
+		{sc.Relapse.Refusal, Breakdown, s.isRelapsed()},
 		{sc.ConnMessages.Refusal, ConnLimit, c.delivered >= sc.ConnMessages.Max},
 		{sc.ConnBytes.Refusal, ConnLimit, c.bytes > sc.ConnBytes.Max && c.transfers > 1},
 		{sc.ClientRate.Refusal, ClientRate, clientUsage >= sc.ClientRate.Max},
 		{Refusal{Rcpt, unknownUser}, NoSuchUser, slices.Contains(users, UnknownUser)},
+		{Refusal{Rcpt, unknownUser}, NoSuchUser, slices.Contains(users, FormerUser) && sc.HasFormerUser},
+		{sc.SPF.Refusal, SPF, c.message.From == StrictSender && s.now() < sc.SPF.For},
 		{sc.UserDeferral.Refusal, UserDeferral, slices.Contains(users, DeferredUser) && s.now() < sc.UserDeferral.For},
 		{sc.UserRate.Refusal, UserRate, slices.Contains(users, LimitedUser) && userUsage >= sc.UserRate.Max},
 		{sc.SenderDeferral.Refusal, SenderDeferral, c.message.From == LimitedSender && s.now() < sc.SenderDeferral.For},

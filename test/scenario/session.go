@@ -3,6 +3,7 @@ package scenario
 import (
 	"bufio"
 	"cmp"
+	"crypto/tls"
 	"io"
 	"net"
 	"net/textproto"
@@ -31,6 +32,7 @@ const segmentBytes = 1460
 type session struct {
 	server    *Server
 	conn      net.Conn
+	w         io.Writer // conn, or TLS on top of it
 	r         *textproto.Reader
 	number    int
 	delivered int // messages
@@ -44,6 +46,7 @@ type session struct {
 	beside    int // other open connections at that time
 	drops     int // Server.drops at the start of its call; a later drop ends the connection at its next step
 	isExcess  bool
+	isTooSoon bool // it exceeded Scenario.ConnRate
 	isRefused bool // see Connection.IsRefused
 	isOpen    bool // admitted, and not yet closed
 	isClosed  bool
@@ -64,7 +67,7 @@ type transaction struct {
 func (s *Server) newSession(conn net.Conn, drops int) *session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c := &session{server: s, conn: conn, r: textproto.NewReader(bufio.NewReader(conn)), number: len(s.sessions) + 1, drops: drops}
+	c := &session{server: s, conn: conn, w: conn, r: textproto.NewReader(bufio.NewReader(conn)), number: len(s.sessions) + 1, drops: drops}
 	s.sessions = append(s.sessions, c)
 	return c
 }
@@ -105,7 +108,7 @@ func (c *session) send(reply string) bool {
 			c.server.sleep(errorDelay)
 		}
 	}
-	_, err := io.WriteString(c.conn, reply+"\r\n")
+	_, err := io.WriteString(c.w, reply+"\r\n")
 	if err != nil || reply[:3] == "421" || reply[:3] == "221" {
 		return false
 	}
@@ -129,8 +132,16 @@ func (c *session) handle(line string) string {
 	_, address, _ := strings.Cut(arg, "<")
 	address, _, _ = strings.Cut(address, ">")
 	switch verb {
-	case "EHLO":
+	case "STARTTLS":
+		return c.startTLS()
+	case "EHLO", "LHLO":
+		if c.server.scenario.LMTP != (verb == "LHLO") {
+			return "500 5.5.1 Unknown command"
+		}
 		reply := "250-customer.example\r\n"
+		if c.server.scenario.StartTLS && c.w == c.conn {
+			reply += "250-STARTTLS\r\n"
+		}
 		if c.server.scenario.Pipelining {
 			reply += "250-PIPELINING\r\n"
 		}
@@ -154,6 +165,19 @@ func (c *session) handle(line string) string {
 		return "221 2.0.0 Bye"
 	}
 	return okReply
+}
+
+// startTLS also answers the next command, because the handshake has no reply of its own.
+func (c *session) startTLS() string {
+	c.send("220 2.0.0 Ready to start TLS")
+	secure := tls.Server(c.conn, c.server.scenario.TLS)
+	c.w = secure
+	c.r = textproto.NewReader(bufio.NewReader(secure))
+	line, err := c.r.ReadLine()
+	if err != nil {
+		return Reset
+	}
+	return c.handle(line)
 }
 
 func (c *session) mail(id string) string {
@@ -225,18 +249,39 @@ func (c *session) bdat(arg string) string {
 	}
 	defer c.endTransaction()
 	c.server.endTransfer(c)
-	if refusal := c.dataRefusal(); refusal != "" {
-		return refusal
+	refusal := c.dataRefusal()
+	if refusal == "" {
+		return c.endOfData()
 	}
-	return c.endOfData()
+	for i := 1; i < c.finalReplies() && !endsSession(refusal); i++ {
+		c.send(refusal)
+	}
+	return refusal
 }
 
+// finalReplies returns the number of replies to the end of data. LMTP has one for each user (RFC 2033 section 4.2).
+func (c *session) finalReplies() int {
+	if c.server.scenario.LMTP {
+		return len(c.users)
+	}
+	return 1
+}
+
+// endOfData sends the final replies except the last, which it returns.
 func (c *session) endOfData() string {
 	c.server.sleep(c.server.scenario.ScanTime)
-	if refusal := c.server.decide(c, EndOfData, c.users...); refusal != "" {
-		return refusal
+	delivered := c.delivered + 1
+	for i := 0; ; i++ {
+		reply := cmp.Or(c.server.decide(c, EndOfData, c.users[i:]...), okReply)
+		if reply == okReply {
+			c.delivered = delivered
+			c.errors = 0
+		}
+		if i == c.finalReplies()-1 || endsSession(reply) {
+			return reply
+		}
+		if !c.send(reply) {
+			return Reset
+		}
 	}
-	c.delivered++
-	c.errors = 0
-	return okReply
 }

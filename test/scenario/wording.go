@@ -26,7 +26,7 @@ var replyPattern = regexp.MustCompile(`^([45]\d\d) (?:[245](\.\d+\.\d+))?(.*)$`)
 // DrawWording returns the wording for a seed, which is nil for a third of them. root is the repository's directory. If
 // ../shared/samples/replies.tsv exists there, its second column supplies further replies.
 func DrawWording(seed uint64, root string) (*Wording, error) {
-	if rand.New(rand.NewPCG(seed, 1)).IntN(3) == 0 {
+	if rand.New(rand.NewPCG(seed, wordingStream)).IntN(3) == 0 {
 		return nil, nil
 	}
 	var own, samples []string

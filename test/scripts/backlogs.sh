@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Delivers the generated backlogs of test/scenario with this tree, the previous release and Postfix, and prints their
-# figures side by side. SEEDS: number of seeds (200); POSTFIX_SEEDS: how many of them Postfix gets too (20), which needs
+# figures side by side. SEEDS: number of seeds (600); POSTFIX_SEEDS: how many of them Postfix gets too (20), which needs
 # root unless it is 0. Postfix runs in real time, so its table covers one call to servers whose failures do not end.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 release=1.2.0 commit=cef093c9
-seeds=${SEEDS:-200} postfix_seeds=${POSTFIX_SEEDS:-20} go=${GO:-go}
+seeds=${SEEDS:-600} postfix_seeds=${POSTFIX_SEEDS:-20} go=${GO:-go}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -18,10 +18,13 @@ cp delivery/scenario_test.go "$work/tree/delivery"
 "$go" test -C "$work/tree" -c -o "$work/$release" ./delivery
 "$go" test -c -o "$work/current" ./delivery
 
-format='%-8s %10s %8s %20s %22s %20s %13s\n'
+# "deliverable" bounces break the rule; "excused" ones are of deliverable mail that a working server rejected throughout
+# its waiting time. "net bytes" omits the second transfer of mail that rightly bounces. Both are per byte delivered.
+format='%-8s %10s %11s %8s %12s %8s %21s %11s %10s %13s\n'
 
 heading() {
-	printf "\n%s\n$format" "$1" '' delivered bounced 'deliverable bounced' 'mean wait, good mail' 'bytes sent per byte' 'failed seeds'
+	printf "\n%s\n$format" "$1" '' delivered duplicates bounced deliverable excused 'mean wait, good mail' 'bytes sent' \
+		'net bytes' 'failed seeds'
 }
 
 # row NAME adds up the figures in the last test log.
@@ -36,7 +39,9 @@ row() {
 		END {
 			wait = sum["good"] ? sprintf("%.1f s", sum["wait"] / sum["good"]) : "-"
 			bytes = sum["useful"] ? sprintf("%.2f", sum["sent"] / sum["useful"]) : "-"
-			printf format, name, sum["delivered"], sum["bounced"], sum["wrong"], wait, bytes, failed ? failed : "-"
+			net = sum["useful"] ? sprintf("%.2f", (sum["sent"] - sum["confirming"]) / sum["useful"]) : "-"
+			printf format, name, sum["delivered"], sum["duplicates"], sum["bounced"], sum["wrong"], sum["excused"],
+				wait, bytes, net, failed ? failed : "-"
 		}' "$work/log"
 }
 
@@ -48,7 +53,7 @@ simulate() {
 	done
 }
 
-heading "$seeds seeds, six hours or more"
+heading "$seeds seeds, six hours to eight days"
 simulate -scenarios "$seeds"
 if ((postfix_seeds > 0)); then
 	heading "$postfix_seeds seeds, the first four minutes"
