@@ -39,9 +39,9 @@ var knownDefects = []knownDefect{
 		hasOtherCause := func(e scenario.Event) bool { return e.Cause != "" && e.Cause != v.Event.Cause }
 		return v.Rule == scenario.FastRetry && slices.ContainsFunc(r.Log, hasOtherCause)
 	}},
-	{"untried mail skips an attempt because a limit per connection seems to concern its sender", func(r *scenario.Run, v scenario.Violation) bool {
-		isMisleading := r.Wording != nil && r.ConnMessages.At == scenario.Mail
-		return v.Rule == scenario.FailedGoesLast && isMisleading
+	{"an ATRN session ends at a deferral that sounds like a limit per connection, so deferred mail gets no turn", func(r *scenario.Run, v scenario.Violation) bool {
+		isMisleading := r.Wording != nil && r.Greylisting.At != ""
+		return v.Rule == scenario.Progress && r.Route == scenario.ATRN && isMisleading
 	}},
 	{"a customer's server gets more than ten connections", func(_ *scenario.Run, v scenario.Violation) bool {
 		return v.Rule == scenario.NoBan
@@ -250,9 +250,9 @@ func runBacklog(f *fixture, seed uint64, main *backlogRoute) []*backlogRoute {
 	cache := &markRecorder{start: time.Now().Add(setupTime), marks: map[mail.Domain][]scenario.Mark{}}
 	f.scheduler.RecipientCache = cache
 	routes := []*backlogRoute{main}
-	hasOwnRoutes := main.Route != scenario.ATRN && main.Route != scenario.Fallback // those would serve all domains
-	isShort := main.Length < 48*time.Hour                                          // the branch may defer mail forever, which takes long to check
-	if seed%3 == 0 && hasOwnRoutes && isShort && !*scenarioStopped {
+	// ATRN and a fallback would serve all domains. A further route can defer mail forever, which is costly for eight days.
+	isAlone := main.Route == scenario.ATRN || main.Route == scenario.Fallback || main.Length > 48*time.Hour
+	if seed%3 == 0 && !isAlone && !*scenarioStopped {
 		routes = append(routes, newBacklogRoute(f.t, ^seed, true))
 	}
 	for _, r := range routes {
@@ -260,7 +260,7 @@ func runBacklog(f *fixture, seed uint64, main *backlogRoute) []*backlogRoute {
 	}
 	f.advance(time.Until(cache.start))
 	f.scheduler.Pause(true)
-	if seed%5 == 0 && hasOwnRoutes {
+	if seed%5 == 0 && !isAlone {
 		addBrokenRoute(f, seed%10 == 0)
 	}
 	for _, r := range routes {

@@ -166,16 +166,24 @@ func (r *Run) allowsBounce(i int, c Copy, why reason) bool {
 	if first < 0 {
 		return false
 	}
-	followsOtherMail := slices.ContainsFunc(r.Log[:e.Began], func(a Event) bool { return a.Connection == e.Connection && a.ID != "" })
-	if why == aboutSize && !followsOtherMail {
+	if why == aboutSize && !r.Log.followsOtherMail(i) {
 		return true
 	}
-	waited := e.Time - r.Log[first].Time + waitSlack
 	if r.acceptsBetween(previous, i, Event.isAcknowledged) {
-		return waited >= waitingTimes[why]
+		return e.Time-r.Log[first].Time+waitSlack >= waitingTimes[why]
 	}
-	hasAccepted := slices.ContainsFunc(r.Log[first:i], func(a Event) bool { return a.isAcknowledged() && a.Time > r.Log[first].Time })
-	return waited >= maxWait && why != aboutUs && !hasAccepted
+	return r.idleTime(first, i)+waitSlack >= maxWait && why != aboutUs
+}
+
+// idleTime returns for how long the server has accepted no mail at event i, counted from event first at the earliest.
+func (r *Run) idleTime(first, i int) time.Duration {
+	since := r.Log[first].Time
+	for _, e := range r.Log[first:i] {
+		if e.isAcknowledged() {
+			since = e.Time
+		}
+	}
+	return r.Log[i].Time - since
 }
 
 // isJustified reports whether a rejection in the attempt that ended with b allows it.
@@ -296,15 +304,15 @@ func (j *judge) longestWait(i int, c Copy) time.Duration {
 // isDue reports whether the rejection i of c had to bounce it, but did not.
 func (j *judge) isDue(first, i int, c Copy, hasEvidence bool) bool {
 	e := j.Log[i]
-	if e.Untested || j.bouncesIn(i, c) {
+	mayNameConnLimit := j.Wording != nil && j.Log.followsOtherMail(i)
+	if e.Untested || mayNameConnLimit || j.bouncesIn(i, c) {
 		return false
 	}
-	waited := e.Time - j.Log[first].Time - errorDelay
 	if hasEvidence {
-		return waited >= j.longestWait(i, c)
+		return e.Time-j.Log[first].Time-errorDelay >= j.longestWait(i, c)
 	}
-	isIdle := !slices.ContainsFunc(j.Log[first:i], Event.isAcknowledged)
-	return waited >= maxWait && isIdle && j.longestWait(i, c) < maxWait
+	mayConcernUs := j.longestWait(i, c) == maxWait
+	return j.idleTime(first, i)-errorDelay >= maxWait && !mayConcernUs
 }
 
 // checkMarks checks bound 4.

@@ -66,7 +66,9 @@ func (j *judge) checkTurn(previous, i int) {
 	m := j.message(e.ID)
 	isDrop := func(d Event) bool { return d.ID == e.ID && d.Cause == LineDrop }
 	wasDropped := slices.ContainsFunc(j.Log[previous:i], isDrop) && m.bodyBytes() < smallBytes
-	if j.IsGood(m) || wasDropped {
+	metLimit := func(d Event) bool { return d.ID == e.ID && d.Cause == ConnLimit }
+	keepsTurn := j.Route == ATRN && slices.ContainsFunc(j.Log[previous:i], metLimit) // it could not be repeated at once
+	if j.IsGood(m) || wasDropped || keepsTurn {
 		return
 	}
 	start, _ := j.Log.attempt(i)
@@ -175,7 +177,8 @@ func (p *pauses) add(e Event, n int, isUserRefused bool) {
 
 // checkWait checks that a copy is offered when it arrives, and again after each refusal that would apply to it.
 func (j *judge) checkWait(m Message, c Copy) {
-	due := deadline{at: j.nextChance(m.Arrival), rule: GoodMailPasses}
+	atArrival := deadline{at: j.nextChance(m.Arrival), rule: GoodMailPasses}
+	due := atArrival
 	paused := newPauses()
 	var slept time.Duration
 	var rejection Event // the copy's last result, if that has rejected its address
@@ -207,6 +210,9 @@ func (j *judge) checkWait(m Message, c Copy) {
 				return
 			}
 			deferrals = 0
+			if due.after.Cause == Breakdown && e.Time+retryInterval < m.Arrival { // the route has stopped failing
+				due = atArrival
+			}
 		}
 		if e.isTemporary() {
 			deferrals++
@@ -215,7 +221,8 @@ func (j *judge) checkWait(m Message, c Copy) {
 			isUserRefused = true
 		}
 		isShared := j.mayShare(i, m, c)
-		if isShared || isOwn && j.mayBackOff(e) {
+		doublesDelay := j.mayBackOff(e) || j.Route.IsOutbound()
+		if isShared || isOwn && doublesDelay {
 			backoffs++
 		}
 		next := j.retryAfter(e, m, c, backoffs)
@@ -282,11 +289,13 @@ func (j *judge) regularRetryAfter(e Event, m Message, c Copy, backoffs int) dead
 	case e.Reply == "":
 		return deadline{}
 	case j.Route.IsOutbound():
-		return j.outboundRetryAfter(e)
+		return j.outboundRetryAfter(e, backoffs)
 	case e.isRejection() && backoffs > 0 && e.At == Rcpt: // rejected addresses take turns
 		regular.at = e.Time + maxBackoff + retryInterval
 	case !e.appliesTo(m, c) && j.Route != ATRN: // there, any refusal can cost the only connection
 		return deadline{}
+	case e.Cause == Breakdown && m.Arrival > e.Time: // the route keeps failing while no rejected address is due (B30)
+		regular.at = m.Arrival + retryInterval
 	case backoffs > 1, isFirstRejection: // the first regular retry after the delay
 		regular.at = e.Time + backoff(backoffs) + retryInterval
 	}
@@ -305,14 +314,14 @@ func (j *judge) regularRetryAfter(e Event, m Message, c Copy, backoffs int) dead
 	return regular
 }
 
-// outboundRetryAfter returns the deadline that e sets for all outbound mail. A message's delay doubles from
-// outboundRetry, so it exceeds the run so far by at most that. An attempt for other mail can double it once more.
-func (j *judge) outboundRetryAfter(e Event) deadline {
+// outboundRetryAfter returns the deadline that e sets for all outbound mail. The delay doubles with each of the
+// copy's failures. The queue's own delay doubles too, so it exceeds the run so far by at most its first value.
+func (j *judge) outboundRetryAfter(e Event, backoffs int) deadline {
 	at := e.Time
 	if e.Cause == LineDrop {
 		at = at.Truncate(j.Calls.Every) + j.Calls.Every
 	}
-	delay := min(2*(at+outboundRetry), maxBackoff)
+	delay := min(max(outboundRetry<<min(backoffs, 6), at+outboundRetry), maxBackoff)
 	if e.isRejection() {
 		delay = max(delay, otherWait)
 	}

@@ -120,6 +120,11 @@ func (l Log) isRepeat(i, j int) bool {
 	})
 }
 
+// followsOtherMail reports whether the transaction of event i is not the first on its connection.
+func (l Log) followsOtherMail(i int) bool {
+	return slices.ContainsFunc(l[:l[i].Began], func(e Event) bool { return e.Connection == l[i].Connection && e.ID != "" })
+}
+
 // isReleased reports whether the server accepted a message or a recipient between events i and j that it had refused or
 // rejected before.
 func (l Log) isReleased(i, j int) bool {

@@ -65,6 +65,7 @@ const (
 
 // exemptions lists the rules that do not hold for a kind of route.
 var exemptions = map[Route][]Rule{
+	ATRN:      {ThrottleSlows}, // a pause would cost the only connection
 	Fallback:  {PromptBounce},
 	Smarthost: outboundExemptions,
 	MX:        outboundExemptions,

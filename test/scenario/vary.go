@@ -43,11 +43,16 @@ func (g generator) add(m Message, users ...string) {
 	g.Backlog = append(g.Backlog, m)
 }
 
+// defersForever reports whether some mail is retried until the run ends, which makes it costly.
+func (g generator) defersForever() bool {
+	return slices.ContainsFunc(g.Backlog, func(m Message) bool { return m.Always.isTemporary() })
+}
+
 func (g generator) drawRoute(isBranch bool) {
 	if !isBranch && g.r.IntN(5) < 2 {
 		g.Route = pick(g.r, ATRN, Fallback, Smarthost, MX)
 	}
-	g.StartTLS = g.r.IntN(6) == 0
+	g.StartTLS = g.r.IntN(6) == 0 && !g.defersForever()
 	g.LMTP = g.r.IntN(6) == 0 && g.Route == Customer
 	if g.LMTP && g.UserDeferral.For == 0 { // the recipients of one message get different replies
 		g.UserDeferral = Outage{30 * time.Minute, Refusal{EndOfData, MailboxFull}}
@@ -60,10 +65,10 @@ func (g generator) drawRoute(isBranch bool) {
 func (g generator) drawLength() {
 	const hour = time.Hour
 	g.Length = 6*hour + 10*time.Minute
-	isDeferredForever := func(m Message) bool { return m.Always.isTemporary() }
 	switch n := g.r.IntN(14); {
-	case n == 0 && !slices.ContainsFunc(g.Backlog, isDeferredForever): // its retries would take too long to check
+	case n == 0 && !g.defersForever():
 		g.Length = 8 * day
+		g.StartTLS = false // its handshakes would take most of the time
 		g.add(Message{Always: pick(g.r, spfRefusals...)}, "bram")
 		g.add(Message{Always: Refusal{EndOfData, spam}, Arrival: 5*hour + time.Minute}, "anna")
 	case n <= 1: // for the daily limit and the longest delay
