@@ -113,6 +113,19 @@ func TestSmarthostNeedsOtherMailToBounce(t *testing.T) {
 	}, func(c *Config) { c.Smarthost = "192.0.2.20" })
 }
 
+func TestSmarthostBouncesABadMailboxIfItAcceptsThePostmaster(t *testing.T) {
+	for _, reply := range []string{"550 5.1.1 no such user", "552 5.2.2 over quota"} {
+		for command, bounces := range map[string]int{"RCPT TO:<a@": 1, "RCPT": 0} {
+			withFixture(t, func(t *testing.T, f *fixture) {
+				f.serve("192.0.2.20:25", &fakeMX{script: replyTo(command, reply)})
+				f.submit("jansen", "anna@jansen.example", "world.example", "x")
+				f.advance(time.Second)
+				f.wantBounces(bounces)
+			}, func(c *Config) { c.Smarthost = "192.0.2.20" })
+		}
+	}
+}
+
 func TestMessagesForAnUnknownUserShareTheAnswer(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := &fakeMX{}

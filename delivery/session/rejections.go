@@ -37,6 +37,10 @@ func (rj *rejectionJudge) init(a *attempt) {
 // host is final (RFC 5321 section 4.2.1).
 func (a *attempt) doubtsRejections() bool { return a.queue.IsAccount() || !a.plan.hop.IsDirect() }
 
+// provesNothing reports whether an address is a customer's postmaster or abuse. Those exist even on a server without
+// users, and are exempt from its checks. A smarthost treats them like any other recipient.
+func (a *attempt) provesNothing(to mail.Address) bool { return a.queue.IsAccount() && to.IsOffice() }
+
 // storesRejections reports whether the cluster can store the times. Until then, only mail without a waiting time bounces.
 func (s *Session) storesRejections() bool {
 	protocol, err := s.deps.Protocol()
@@ -98,7 +102,7 @@ func (rj *rejectionJudge) recordDeliveries(j *job, results []spool.RecipientResu
 		if earlier.Rejection.First != 0 && earlier.LateRejections == 0 {
 			rj.times.update(func(t *spool.RejectionTimes) { t.RecoveredAt = at })
 		}
-		if a.queue.IsAccount() && result.Address.IsOffice() { // servers exempt postmaster and abuse from their checks
+		if a.provesNothing(result.Address) {
 			continue
 		}
 		rj.users = putBounded(rj.users, result.Address, true)
@@ -150,6 +154,11 @@ func (rj *rejectionJudge) caseOf(r *refusal) rejection.Case {
 		c.AcceptedAt = min(c.AcceptedAt, max(r.history.LastAt, rj.domains[to.Domain()]))
 	}
 	c.Reason = rejection.ReasonFor(r.stage, r.result.Reply, r.job.msg.Size, r.history.Known)
+	// A smarthost has no mailboxes. It passes on the reply of the destination, whose own 5xx would bounce at once.
+	mayPassOnReply := a.queue.IsOutbound() && r.stage == replyclass.Rcpt && c.Reason == rejection.Other
+	if mayPassOnReply && replyclass.Classify(r.stage, r.result.Reply).Topic == replyclass.FullMailbox {
+		c.Reason = rejection.UnknownUser
+	}
 	c.IsConfirmed = c.Reason == rejection.Size && r.isOnNewConn
 	return c
 }

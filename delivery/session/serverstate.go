@@ -108,7 +108,7 @@ func (st *serverState) isSuccessInconclusive() bool {
 func (st *serverState) recordDelivery(server string, to mail.Address) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if st.a.queue.IsAccount() && to.IsOffice() {
+	if st.a.provesNothing(to) {
 		st.probeAccepted = true
 		return
 	}
@@ -158,7 +158,7 @@ func (st *serverState) witness(server string, to mail.Address) mail.Address {
 func (st *serverState) usableWitness(r *refusal) mail.Address {
 	witness := st.witness(r.server, r.result.Address)
 	reply, _ := st.probeReply(probe{r.server, witness})
-	if witness.IsOffice() || strings.EqualFold(string(witness), string(r.result.Address)) || reply.Permanent() {
+	if st.a.provesNothing(witness) || strings.EqualFold(string(witness), string(r.result.Address)) || reply.Permanent() {
 		return ""
 	}
 	return witness

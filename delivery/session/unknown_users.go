@@ -76,7 +76,7 @@ func (rj *rejectionJudge) recordUser(c *conn, to mail.Address, stage replyclass.
 		at := rj.times.tick(rj.a.now())
 		rj.times.update(func(t *spool.RejectionTimes) { t.RecoveredAt = at })
 	}
-	if to.IsOffice() { // they exist even on a server without users
+	if rj.a.provesNothing(to) {
 		return
 	}
 	u.waiting = slices.DeleteFunc(u.waiting, func(r *refusal) bool {
