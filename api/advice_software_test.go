@@ -28,12 +28,12 @@ func newAdviceFixture(t *testing.T) *fixture {
 func TestAdviceForOneSoftwareOmitsTheOthers(t *testing.T) {
 	fx := newAdviceFixture(t)
 	for software, want := range map[string]string{
-		"Postfix":       "dns fetchmail postfix sieve spf",
-		"exim4":         "dns exim fetchmail sieve spf",
+		"Postfix":       "dns fail2ban fetchmail postfix sieve spf",
+		"exim4":         "dns exim fail2ban fetchmail sieve spf",
 		"Exchange 2019": "dns exchange",
 		"Office 365":    "dns microsoft365",
-		"zarafa":        "dns fetchmail kopano postfix spf",
-		"plesk":         "dns fetchmail plesk postfix sieve spf",
+		"zarafa":        "dns fail2ban fetchmail kopano postfix spf",
+		"plesk":         "dns fail2ban fetchmail plesk postfix sieve spf",
 		"stalwart":      "dns fetchmail",
 	} {
 		guide, err := fx.admin.SetupGuideFor(fx.ctx(), "jansen", software, "en", false)
@@ -51,6 +51,7 @@ func TestAdviceForOneSoftwareOmitsTheOthers(t *testing.T) {
 		text := fmt.Sprint(guide)
 		for part, want := range map[string]bool{
 			"203.0.113.1": true, "relay.provider.example:587": true, "relay.provider.example:366": true, "IN MX 10": true,
+			"ignoreip = 127.0.0.1/8 ::1 203.0.113.1\n": slices.Contains(programs, "fail2ban"), "five new connections": guide.Software == "stalwart",
 			"Stalwart": guide.Software == "stalwart", "In Exchange": guide.Software == "exchange", "fetchmail": slices.Contains(programs, "fetchmail"),
 		} {
 			if strings.Contains(text, part) != want {

@@ -176,7 +176,7 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 	if a.serverType == "stalwart" || a.serverType == "" {
 		allowlist = append(allowlist, "allowlist-stalwart", "allowlist-stalwart-rate")
 	}
-	a.addSection("allowlist", allowlist, a.selectSnippets(a.sources, "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk", "kopano", "spf"))
+	a.addSection("allowlist", allowlist, a.selectSnippets(a.sources, "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk", "kopano", "spf", "fail2ban"))
 	if a.maxSize > 0 {
 		a.addSection("size", a.sizeParagraphs("size"), a.selectSnippets(sizeSnippets(a.maxSize), "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk"))
 	}

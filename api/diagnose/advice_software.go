@@ -8,7 +8,7 @@ import (
 )
 
 // unixCompanions are the snippets for programs that run beside a Unix mail server.
-var unixCompanions = []string{"spf", "sieve", "fetchmail"}
+var unixCompanions = []string{"spf", "fail2ban", "sieve", "fetchmail"}
 
 // needs reports whether the instructions for the selected server software include a program's snippet in a section.
 func (a *adviceBuilder) needs(section, program string) bool {

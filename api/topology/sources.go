@@ -121,6 +121,10 @@ func Snippets(addrs []netip.Addr) []wire.Snippet {
 			"Set-InboundConnector -Identity \"From provider\" -RestrictDomainsToIPAddresses $true\n"},
 		{For: "nftables", Text: nft.String()},
 		{For: "cisco", Text: cisco.String()},
+		{For: "fail2ban", Text: "# fail2ban can ban these addresses after five rejected recipients in ten minutes, which stops all your mail.\n" +
+			"# /etc/fail2ban/jail.local: add them to every ignoreip that you have, or else use these two lines\n" +
+			"[DEFAULT]\nignoreip = 127.0.0.1/8 ::1 " + strings.Join(all, " ") + "\n" +
+			"# afterward, run: fail2ban-client reload; fail2ban-client unban " + strings.Join(all, " ") + "\n"},
 		{For: "spf", Text: "# All mail reaches your server from these addresses, so an SPF check on your server\n" +
 			"# would reject legitimate mail. Exempt these addresses; SPF is checked at the MX.\n" +
 			"# policyd-spf: skip_addresses = " + strings.Join(prefixes, ",") + "\n" +

@@ -26,7 +26,7 @@ type Sources struct {
 
 // Snippet is sample configuration for a customer's mail server, firewall or DNS.
 type Snippet struct {
-	For  string `json:"for" doc:"postfix, exim, exchange, microsoft365, qmail, plesk, kopano, nftables, cisco, spf, sieve, dns or dmarc"`
+	For  string `json:"for" doc:"postfix, exim, exchange, microsoft365, qmail, plesk, kopano, nftables, cisco, spf, fail2ban, sieve, dns or dmarc"`
 	Text string `json:"text"`
 }
 
