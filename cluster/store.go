@@ -131,7 +131,7 @@ func (n *store) InboxLinks() inbox.Reader { return inbox.Reader{R: n.db} }
 
 // Learned returns a reader for the filter's learned data.
 func (n *store) Learned() learned.Reader {
-	return learned.Reader{R: n.db, Delimiters: n.opts.Delimiters}
+	return learned.Reader{R: n.db, Delimiters: n.opts.Delimiters, LastStopped: spool.Reader{R: n.db}.LastStopped}
 }
 
 // Votes returns a reader for customers' spam votes.

@@ -135,9 +135,9 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 		return err
 	}
 	byNetwork = byNetwork && !tx.trusted // a trusted server may relay for any number of senders
-	// An attack on the domain does not keep an offline customer's mail from being stored.
-	if atDomain {
-		atDomain = status == learned.Unknown || mode == policy.Required || tx.isOnline(rcpt)
+	// An attack on the domain does not keep the mail of an offline customer or a held queue from being stored.
+	if atDomain && status != learned.Unknown {
+		atDomain = !r.Domain.IsStopped && (mode == policy.Required || tx.isOnline(rcpt))
 	}
 	if server := r.Domain.Server; !callout && server.Behavior == learned.Unavailable {
 		rcpt.refusal = server.Refusal()
@@ -166,7 +166,7 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 // shouldCallOut reports whether to verify a recipient with the customer's server now. Most customers are offline
 // most of the day, and that must not delay accepting their mail.
 func (tx *Transaction) shouldCallOut(r learned.Recipient, rcpt *recipient) bool {
-	if r.Domain.Server.Behavior == learned.CatchAll {
+	if r.Domain.IsStopped || r.Domain.Server.Behavior == learned.CatchAll {
 		return false
 	}
 	available := r.Domain.Server.Behavior != learned.Unavailable
@@ -350,9 +350,16 @@ func (c calloutRecorder) routeChangedAt(login mail.Login, domain mail.Domain) (a
 	return at
 }
 
-// isNewServer reports whether a route changed within newServerGrace and its server has confirmed no recipient since
-// then, according to the cache.
+// lastStopped returns when the account's queue was last held or suspended, or 0 if that is unknown.
+func (f *Filter) lastStopped(login mail.Login, domain mail.Domain) mail.Time {
+	d, _ := f.deps.Learned.Domain(login, domain, f.deps.Now())
+	return d.StoppedAt
+}
+
+// isNewServer reports whether a route changed or a hold ended within newServerGrace, and the server has confirmed no
+// recipient since then, according to the cache.
 func (f *Filter) isNewServer(login mail.Login, domain mail.Domain, changedAt mail.Time) bool {
+	changedAt = max(changedAt, f.lastStopped(login, domain))
 	if f.deps.Now() >= changedAt.Add(newServerGrace) {
 		return false
 	}

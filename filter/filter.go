@@ -170,7 +170,7 @@ func New(c Config, d Deps) (*Filter, error) {
 	}
 	f.domainLists = probe.NewDomainLists(d.Host.DNS, d.Log, d.Metrics)
 	f.verifier = probe.NewVerifier(c.Probe.Callouts, probe.VerifierDeps{Host: d.Host, Self: d.Self, Sources: d.Sources, RouteGuards: d.RouteGuards, Lines: d.Lines, Directory: d.Directory,
-		Recorder: calloutRecorder{f}, HasTurn: d.HasCalloutTurn, Log: d.Log, Metrics: d.Metrics})
+		Recorder: calloutRecorder{f}, LastStopped: f.lastStopped, HasTurn: d.HasCalloutTurn, Log: d.Log, Metrics: d.Metrics})
 	return f, f.SetConfig(c)
 }
 

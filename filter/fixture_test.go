@@ -156,8 +156,9 @@ func (fx *fixture) serve() (stop func()) {
 	dir := directory.Reader{R: fx.db, ProviderDomains: fx.provider}
 	f, err := filter.New(fx.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,
 		Votes: votes.Reader{R: fx.db}, Users: users.Reader{R: fx.db},
-		Policy: policy.Reader{R: fx.db}, Lists: lists.Reader{R: fx.db}, Learned: learned.Reader{R: fx.db}, History: history.Reader{R: fx.db}, ListSync: fx.listSync, Proposer: fx, ReadBarrier: fx.readBarrier, Version: fx.version.Load, Now: fx.now,
+		Policy: policy.Reader{R: fx.db}, Lists: lists.Reader{R: fx.db}, History: history.Reader{R: fx.db}, ListSync: fx.listSync, Proposer: fx, ReadBarrier: fx.readBarrier, Version: fx.version.Load, Now: fx.now,
 		Spool:         spool.Reader{R: fx.db},
+		Learned:       learned.Reader{R: fx.db, LastStopped: spool.Reader{R: fx.db}.LastStopped},
 		IsRelayClient: func(a netip.Addr) bool { return a.String() == formerClientIP },
 		ReportDMARC:   fx.reportDMARC, Self: &smtpclient.Identity{Hostname: "mx.provider.example"}, Log: log, Metrics: fx.reg})
 	fx.must(err)

@@ -9,8 +9,10 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/recipient"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
+	"bsmtpd/spool"
 )
 
 // dryRunRcpt returns the result of the checks that "account explain" runs on an address.
@@ -101,5 +103,41 @@ func TestDryRunVerificationHasNoSideEffects(t *testing.T) {
 		if after := effects(); after != before {
 			t.Errorf("before: %s\nafter:  %s", before, after)
 		}
+	})
+}
+
+func TestHoldStopsCalloutsAndItsEndClearsTheirCache(t *testing.T) {
+	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"} }, func(fx *fixture) {
+		fx.addCustomer("jansen", true, "recipients=required")
+		srv := &customerServer{users: map[string]bool{"info": true, "kees": true, "postmaster": true}, rejectReply: "550 5.1.1 User unknown"}
+		fx.net.handle("192.0.2.10:25", srv.serve)
+		send := func(local, want string) {
+			t.Helper()
+			time.Sleep(time.Minute)
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{local + "@jansen.example"}, want)
+		}
+		rebuild := func(users map[string]bool) {
+			time.Sleep(time.Minute)
+			hold := spool.HoldQueue{Queue: spool.AccountQueue("jansen"), Until: fx.now().Add(10 * time.Minute)}
+			fx.apply(func(tx kv.Tx) error { return hold.Apply(&spool.Txn{Tx: tx, Now: fx.now()}) })
+			srv.update(func() { srv.users, srv.rcptCount = users, 0 })
+			send("piet", "250")
+			send("stranger", "250")
+			srv.update(func() {
+				if srv.rcptCount > 0 {
+					t.Errorf("%d callouts during the hold", srv.rcptCount)
+				}
+			})
+			time.Sleep(10 * time.Minute)
+		}
+		send("kees", "250")
+		send("piet", "550 5.1.1")
+
+		rebuild(map[string]bool{"info": true, "piet": true, "postmaster": true})
+		send("piet", "250")
+		send("kees", "550 5.1.1")
+
+		rebuild(map[string]bool{"postmaster": true}) // the hold ends before the users exist
+		send("piet", "250")
 	})
 }

@@ -51,6 +51,10 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 		if err := txn.holdEnds().startGrace(q, renewal); err != nil {
 			return ClaimResult{}, err
 		}
+	} else if q.Name.IsAccount() && !q.isHeld(txn.Now) { // an expired hold is dropped below
+		if err := txn.holdEnds().recordEnd(SuspensionScope(q.Name), q.Hold); err != nil {
+			return ClaimResult{}, err
+		}
 	}
 	prevAttempt := q.LastAttempt
 	if !renewal && cause != CauseOtherRoutes {

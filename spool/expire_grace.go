@@ -69,17 +69,28 @@ type holdEnds struct {
 	tx       kv.Tx
 	now      mail.Time
 	maxRetry time.Duration // the longest retry interval of an outbound queue
+
+	hasAccounts bool // ends are also recorded for account queues; see Reader.LastStopped
 }
 
-func (txn *Txn) holdEnds() holdEnds { return holdEnds{txn.Tx, txn.Now, txn.Settings.OutboundRetryMax} }
+// AccountHoldEndVersion is the protocol version from which the end of an account queue's hold or suspension is stored.
+const AccountHoldEndVersion = 26
+
+func (txn *Txn) holdEnds() holdEnds {
+	return holdEnds{txn.Tx, txn.Now, txn.Settings.OutboundRetryMax, txn.Since(AccountHoldEndVersion)}
+}
 
 // recordEnd records when h, a hold or suspension of scope that is being removed or replaced, was last in force.
 // Builds without ExpireWithGrace do not record this.
 func (e holdEnds) recordEnd(scope SuspensionScope, h *Hold) error {
-	if h == nil || scope != ScopeAll && !QueueName(scope).IsOutbound() { // only outbound mail is bounced by Expire
+	isNeeded := scope == ScopeAll || QueueName(scope).IsOutbound()
+	if QueueName(scope).IsAccount() {
+		isNeeded = e.hasAccounts
+	}
+	if h == nil || !isNeeded {
 		return nil
 	}
-	last, err := e.lastEnd(scope)
+	last, err := Reader{R: e.tx}.lastEnd(scope)
 	if err != nil {
 		return err
 	}
@@ -91,8 +102,8 @@ func (e holdEnds) setEnd(scope SuspensionScope, at mail.Time) error {
 }
 
 // lastEnd returns the last recorded end of a hold on scope, or 0 if there is no recent one.
-func (e holdEnds) lastEnd(scope SuspensionScope) (mail.Time, error) {
-	v, err := e.tx.Get(holdEndKey(scope))
+func (r Reader) lastEnd(scope SuspensionScope) (mail.Time, error) {
+	v, err := r.R.Get(holdEndKey(scope))
 	return decodeHoldEnd(v), err
 }
 
@@ -102,20 +113,30 @@ func decodeHoldEnd(v []byte) mail.Time {
 	return mail.Time(at)
 }
 
+// LastStopped returns the latest time up to now at which an account's queue was held or suspended. That is now itself
+// while it is stopped, and 0 if it was not stopped recently.
+func (r Reader) LastStopped(login mail.Login, now mail.Time) (mail.Time, error) {
+	q, _, err := r.readQueue(AccountQueue(login))
+	if err != nil && !mail.IsUndecodable(err) { // a damaged record must not keep mail from being accepted
+		return 0, err
+	}
+	return r.lastStopped(q, now)
+}
+
 // lastStopped returns the latest time up to now at which q was held or suspended, or 0 if it was not stopped
 // recently.
-func (e holdEnds) lastStopped(q *Queue) (mail.Time, error) {
-	last := q.Hold.lastActive(e.now)
+func (r Reader) lastStopped(q *Queue, now mail.Time) (mail.Time, error) {
+	last := q.Hold.lastActive(now)
 	for _, scope := range []SuspensionScope{ScopeAll, SuspensionScope(q.Name)} {
-		h, err := Reader{R: e.tx}.suspension(scope)
+		h, err := r.suspension(scope)
 		if err != nil {
 			return 0, err
 		}
-		end, err := e.lastEnd(scope)
+		end, err := r.lastEnd(scope)
 		if err != nil {
 			return 0, err
 		}
-		last = max(last, h.lastActive(e.now), end)
+		last = max(last, h.lastActive(now), end)
 	}
 	return last, nil
 }
@@ -123,7 +144,7 @@ func (e holdEnds) lastStopped(q *Queue) (mail.Time, error) {
 // graceUntil returns the time until which msg stays in q regardless of its age. It returns 0 if q has not been
 // stopped since msg arrived.
 func (e holdEnds) graceUntil(q *Queue, msg *Message) (mail.Time, error) {
-	last, err := e.lastStopped(q)
+	last, err := Reader{R: e.tx}.lastStopped(q, e.now)
 	if err != nil || msg.Arrived > last {
 		return 0, err
 	}
@@ -140,7 +161,7 @@ func (e holdEnds) startGrace(q *Queue, renewal bool) error {
 	if err := e.recordEnd(SuspensionScope(q.Name), q.Hold); err != nil || renewal {
 		return err
 	}
-	last, err := e.lastStopped(q)
+	last, err := Reader{R: e.tx}.lastStopped(q, e.now)
 	if err != nil || q.LastAttempt >= last || e.now <= last.Add(e.maxRetry) {
 		return err
 	}

@@ -3,6 +3,8 @@ package spool
 import (
 	"testing"
 	"time"
+
+	"bsmtpd/mail"
 )
 
 // expireWithGrace applies ExpireWithGrace until nothing is left, as the leader does periodically.
@@ -195,5 +197,38 @@ func TestAShorterHoldTakesThePlaceOfALongerOne(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestEndOfAnAccountsHoldIsRemembered(t *testing.T) {
+	queue := AccountQueue("jansen")
+	for name, stop := range map[string]func(txn *Txn, until mail.Time) error{
+		"hold": func(txn *Txn, until mail.Time) error {
+			return HoldQueue{Queue: queue, Until: until, RecordEnd: true}.Apply(txn)
+		},
+		"suspension": func(txn *Txn, until mail.Time) error {
+			return Suspend{Scope: SuspensionScope(queue), Until: until, RecordEnd: true}.Apply(txn)
+		},
+	} {
+		s := newScenario(t)
+		want := func(at mail.Time) {
+			t.Helper()
+			s.mustApply(func(txn *Txn) error {
+				got, err := Reader{R: txn.Tx}.LastStopped("jansen", s.now)
+				if got != at {
+					t.Errorf("%s: last stopped at %d, want %d", name, got, at)
+				}
+				return err
+			})
+		}
+		s.Enqueue("jansen")
+		want(0)
+		end := s.now.Add(time.Hour)
+		s.mustApply(func(txn *Txn) error { return stop(txn, end) })
+		want(s.now)
+		s.Advance(2 * time.Hour)
+		s.expireWithGrace()       // deletes an expired suspension
+		s.AttemptOnline("jansen") // deletes an expired hold
+		want(end)
 	}
 }

@@ -25,7 +25,7 @@ const (
 	trashExpiryPrefix  = "te/"            // empty: the trash by expiry
 	deletedIndexPrefix = "to/"            // size: deleted mail by expiry
 	deletedBytesPrefix = "tu/"            // the sum of these sizes
-	holdEndPrefix      = "xe/"            // when the last suspension or queue hold of outbound mail ended
+	holdEndPrefix      = "xe/"            // when the last suspension or queue hold ended
 	damagedPrefix      = kv.CorruptPrefix // DamagedRecord: an undecodable record of any package
 	sweepKey           = "w/sweep"        // when the last sweep began
 	dsnSeqKey          = "w/owed"         // the last DSNKey.Seq assigned

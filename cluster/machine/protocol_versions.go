@@ -92,6 +92,7 @@ import (
 //	    a password reset removes passkeys (users.ResetVersion), and a mailbox ends inbox links (inbox.EligibilityVersion);
 //	    the reply for canceled mail omits the operator's reason (spool.InternalReasonVersion);
 //	    outbound queues hold mail for hosted domains (spool.FollowMXVersion);
+//	    the end of an account queue's hold is stored (spool.AccountHoldEndVersion);
 //	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion)
 const ProtocolVersion = 26
 

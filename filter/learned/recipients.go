@@ -134,6 +134,11 @@ type Domain struct {
 	Server  ServerBehavior `cbor:"1,keyasint"`
 	List    ListInfo       `cbor:"2,keyasint"`
 	ResetAt mail.Time      `cbor:"3,keyasint,omitempty"` // verification results up to this time are ignored
+
+	// StoppedAt is when the account's queue was last held or suspended, and IsStopped whether it still is. The server
+	// may be rebuilt during that time, so its end acts like a reset. Both fields are set by Reader.Domain.
+	StoppedAt mail.Time `cbor:"-"`
+	IsStopped bool      `cbor:"-"`
 }
 
 // ListInfo summarizes the recipient list that a customer maintains for a domain.
@@ -156,9 +161,12 @@ func (d Domain) withoutExpired(now mail.Time) Domain {
 	return d
 }
 
-// Effective returns v, or the zero Verification if v has expired or predates d.ResetAt.
+// Effective returns v, or the zero Verification if v has expired or predates d.ResetAt or d.StoppedAt.
 func (d Domain) Effective(now mail.Time, v Verification) Verification {
-	if v.Last <= d.ResetAt || now >= v.Expiry() {
+	if d.IsStopped && v.Status == Known { // it cannot be verified again yet, and exempts its mail from harvest protection
+		d.StoppedAt = 0
+	}
+	if v.Last <= max(d.ResetAt, d.StoppedAt) || now >= v.Expiry() {
 		return Verification{}
 	}
 	return v
@@ -210,7 +218,11 @@ func (d Domain) DiscardBefore(changed mail.Time) Domain {
 // Domain returns the verification state of an account's domain.
 func (r Reader) Domain(login mail.Login, domain mail.Domain, now mail.Time) (Domain, error) {
 	d, _, err := getLenient[Domain](r.R, recordKey(login, kindDomain, string(domain)))
-	return d.withoutExpired(now), err
+	if err == nil && r.LastStopped != nil {
+		d.StoppedAt, err = r.LastStopped(login, now)
+		d.IsStopped = d.StoppedAt >= now
+	}
+	return d.withoutExpired(now).DiscardBefore(d.StoppedAt), err
 }
 
 func verificationKey(login mail.Login, domain mail.Domain, local string) []byte {

@@ -154,6 +154,9 @@ func (w *writer) delete(key []byte, kind recordKind) error {
 type Reader struct {
 	R          kv.Reader
 	Delimiters directory.Delimiters // for Recipient
+
+	// LastStopped is spool.Reader.LastStopped, or nil if holds and suspensions do not matter to the caller.
+	LastStopped func(login mail.Login, now mail.Time) (mail.Time, error)
 }
 
 // Sizes returns the record counts.

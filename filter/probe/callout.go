@@ -89,6 +89,9 @@ type VerifierDeps struct {
 	HasTurn     func() bool // reports whether this node may repeat rejected callouts now; nil means always
 	Log         *slog.Logger
 	Metrics     *metric.Registry
+
+	// LastStopped returns when the queue for a domain was last held or suspended. It may be nil.
+	LastStopped func(mail.Login, mail.Domain) mail.Time
 }
 
 // Verifier verifies recipients with SMTP callouts. It contacts only the server in the customer's route, never a
@@ -117,6 +120,7 @@ type serverKey struct {
 	nexthop.Route
 	chosenBy mail.Login // as in smtpclient.Target
 	line     mail.Login // the account, if the route leads to its session
+	since    mail.Time  // the end of the account's last hold or suspension, during which the server may have been rebuilt
 }
 
 // server is the callout state of one customer server. At most one goroutine serves it at a time.
@@ -154,6 +158,7 @@ type domainState struct {
 type callout struct {
 	login     mail.Login
 	to        mail.Address
+	server    *server
 	tally     *tally // guarded by Verifier.mu
 	start     time.Time
 	keepUntil time.Time     // expiry of a result that came after its caller timed out, else zero; guarded by Verifier.mu
@@ -237,10 +242,12 @@ func (v *Verifier) startCallout(login mail.Login, to mail.Address, attempt Attem
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	now := time.Now()
-	if c := v.callouts[to]; c != nil && (c.keepUntil.IsZero() || now.Before(c.keepUntil)) {
-		return c
-	}
 	s := v.serverFor(route)
+	if c := v.callouts[to]; c != nil && c.server == s {
+		if c.keepUntil.IsZero() || now.Before(c.keepUntil) {
+			return c
+		}
+	}
 	if ds := s.domains[to.Domain()]; ds != nil && ds.randomReply.Positive() && now.Before(ds.randomExpiry) {
 		return completedCallout(Result{Outcome: CatchAll, Reply: ds.randomReply})
 	}
@@ -251,7 +258,7 @@ func (v *Verifier) startCallout(login mail.Login, to mail.Address, attempt Attem
 	if len(s.queue) >= maxQueued || !s.active && v.active >= maxActiveServers || v.ctx.Err() != nil || !s.budget.take(t, attempt, perMinute) {
 		return completedCallout(t.skip(perMinute))
 	}
-	c := &callout{login: login, to: to, tally: t, start: now, done: make(chan struct{})}
+	c := &callout{login: login, to: to, server: s, tally: t, start: now, done: make(chan struct{})}
 	v.callouts[to] = c
 	s.queue = append(s.queue, c)
 	select {
@@ -282,6 +289,9 @@ func (v *Verifier) route(login mail.Login, domain mail.Domain) (serverKey, mail.
 	}
 	if key.Session {
 		key.line = login
+	}
+	if v.deps.LastStopped != nil {
+		key.since = v.deps.LastStopped(login, d.Name)
 	}
 	return key, d.Name, nil
 }

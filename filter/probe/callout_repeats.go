@@ -26,7 +26,7 @@ const (
 
 // rejection is a server's latest 5xx reply for an address.
 type rejection struct {
-	server *server // a changed route has another one
+	server *server // a changed route or the end of a hold leads to another one
 	reply  mail.Reply
 }
 
