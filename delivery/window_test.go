@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/spool"
 )
 
 // The server takes one second for each message.
@@ -15,6 +17,13 @@ func TestALostConnectionPutsFewMessagesInDoubt(t *testing.T) {
 			}
 			return "250 ok"
 		}})
+		unconfirmed := 0
+		f.onCommand = func(command any) {
+			settle, _ := command.(spool.Settle)
+			for _, r := range settle.Results {
+				unconfirmed += len(r.Unconfirmed)
+			}
+		}
 		f.scheduler.Pause(true)
 		for range 90 {
 			f.enqueueFor("jansen", strings.Repeat("x", 4094)+"\r\n")
@@ -23,6 +32,11 @@ func TestALostConnectionPutsFewMessagesInDoubt(t *testing.T) {
 		f.advance(5 * time.Second)
 		if n := f.metric("delivery_duplicates_possible_total"); n < 10 || n > 17 {
 			t.Fatal(n, "messages may arrive twice")
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if unconfirmed < 10 || unconfirmed > 17 {
+			t.Error("unconfirmed messages in the history:", unconfirmed)
 		}
 	}, oneConnection)
 }

@@ -80,6 +80,9 @@ func (c Settle) MinProtocol() int { return max(resultsVersion(c.Results), attemp
 // resultsVersion returns the protocol version that the results need, or 0 if that of the previous release will do.
 func resultsVersion(results []Result) int {
 	for i := range results {
+		if len(results[i].Unconfirmed) > 0 {
+			return UnconfirmedVersion
+		}
 		for _, r := range results[i].To {
 			if r.Deferral.SilentSince != 0 {
 				return FollowMXVersion
@@ -148,6 +151,10 @@ type Result struct {
 	RetryAt mail.Time         `cbor:"3,keyasint,omitempty"` // next attempt for the deferred recipients
 	Remote  string            `cbor:"4,keyasint,omitempty"` // host name of the remote server, for DSNs
 	IsExtra bool              `cbor:"5,keyasint,omitempty"` // the attempt came before the regular retry, so Message.Attempts omits it
+
+	// Unconfirmed lists the recipients for which Remote may have received the message, because its final reply was
+	// lost. It only adds to the history, and needs UnconfirmedVersion.
+	Unconfirmed []mail.Address `cbor:"6,keyasint,omitempty"`
 }
 
 // DeliveryStatus is the outcome of a delivery attempt for one recipient.

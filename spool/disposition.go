@@ -1,6 +1,8 @@
 package spool
 
 import (
+	"slices"
+
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
 )
@@ -10,16 +12,20 @@ type DispositionKind uint8
 
 // The kinds of disposition.
 const (
-	DispositionDelivered DispositionKind = iota // delivered by SMTP
-	DispositionBounced                          // failed permanently, with or without a DSN
-	DispositionRemoved                          // moved to the trash
-	DispositionRequeued                         // restored from the trash
-	DispositionReleased                         // released from the quarantine
-	DispositionExpired                          // expired from the quarantine
-	DispositionPurged                           // permanently deleted from the trash
-	DispositionFetched                          // fetched by the customer
-	DispositionDeleted                          // deleted by the customer
+	DispositionDelivered   DispositionKind = iota // delivered by SMTP
+	DispositionBounced                            // failed permanently, with or without a DSN
+	DispositionRemoved                            // moved to the trash
+	DispositionRequeued                           // restored from the trash
+	DispositionReleased                           // released from the quarantine
+	DispositionExpired                            // expired from the quarantine
+	DispositionPurged                             // permanently deleted from the trash
+	DispositionFetched                            // fetched by the customer
+	DispositionDeleted                            // deleted by the customer
+	DispositionUnconfirmed                        // sent in full, but the final reply was lost; the recipients stay queued
 )
+
+// UnconfirmedVersion is the protocol version that introduced Result.Unconfirmed.
+const UnconfirmedVersion = 26
 
 // Disposition describes what happened to some recipients of a message in one queue.
 type Disposition struct {
@@ -98,6 +104,18 @@ func (txn *Txn) report(msg *Message, to []Recipient, d Disposition) error {
 		d.To[i] = to[i].Address
 	}
 	return txn.OnDisposition(d)
+}
+
+// reportUnconfirmed calls Txn.OnDisposition for res.Unconfirmed. It gives no reason, because the error of a connection
+// can quote the reply to another sender's message.
+func (txn *Txn) reportUnconfirmed(msg *Message, res *Result) error {
+	var to []Recipient
+	for _, r := range msg.To {
+		if slices.Contains(res.Unconfirmed, r.Address) {
+			to = append(to, r)
+		}
+	}
+	return txn.reportDisposition(msg, DispositionUnconfirmed, to, res.Remote, "")
 }
 
 // reportSettled calls Txn.OnDisposition for delivered and failed recipients. Consecutive recipients with the same

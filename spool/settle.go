@@ -69,6 +69,9 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 	if err != nil || !ok {
 		return false, 0, err
 	}
+	if err := txn.reportUnconfirmed(&msg, res); err != nil {
+		return false, 0, err
+	}
 	if msg.IsHeld(txn.Now) && txn.canRecall(q) { // it was held while its rejection awaited evidence
 		stale = true
 	}

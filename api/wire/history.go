@@ -109,7 +109,7 @@ func (r *HistoryRow) PartialDelivery() int {
 // HistoryEvent is an event, such as a delivery or bounce, for a message or some of its recipients.
 type HistoryEvent struct {
 	Time       time.Time `json:"time"`
-	What       string    `json:"what" doc:"event type: delivered, returned (bounced), removed, restored, released, expired, purged, quarantined, forwarded, copied, skipped or rescanned (a new verdict); or collected (fetched) or deleted by the customer"`
+	What       string    `json:"what" doc:"event type: delivered, returned (bounced), removed, restored, released, expired, purged, quarantined, forwarded, copied, skipped, rescanned (a new verdict) or unconfirmed (the final reply was lost, so the server may have received the message); or collected (fetched) or deleted by the customer"`
 	Recipients []string  `json:"recipients,omitempty"`
 	By         string    `json:"by,omitempty" doc:"the server that accepted or rejected the message, or the acting user"`
 	Words      string    `json:"words,omitempty" doc:"the server's response, or the reason"`

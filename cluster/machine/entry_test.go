@@ -130,6 +130,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 
 		without = append(without, "directory.Account.OutageNotice", "directory.Limits.OutageDelay") // keeps the released lines
 		without = append(without, "spool.RouteState.Downtime")                                      // no command carries it
+		without = append(without, "spool.Result.Unconfirmed")                                       // keeps the released lines
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)
 		}

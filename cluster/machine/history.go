@@ -248,7 +248,7 @@ func quotaCause(size int64, r spool.TargetResult) policy.Cause {
 var dispositionEvents = [...]history.EventKind{
 	spool.DispositionDelivered: history.Delivered, spool.DispositionBounced: history.Bounced, spool.DispositionRemoved: history.Removed, spool.DispositionRequeued: history.Restored,
 	spool.DispositionReleased: history.Released, spool.DispositionExpired: history.Expired, spool.DispositionPurged: history.Purged,
-	spool.DispositionFetched: history.Collected, spool.DispositionDeleted: history.Deleted,
+	spool.DispositionFetched: history.Collected, spool.DispositionDeleted: history.Deleted, spool.DispositionUnconfirmed: history.Unconfirmed,
 }
 
 // recordDisposition records the disposition of a message in its owner's history. It is the spool's OnDisposition

@@ -93,6 +93,7 @@ import (
 //	    the reply for canceled mail omits the operator's reason (spool.InternalReasonVersion);
 //	    outbound queues hold mail for hosted domains (spool.FollowMXVersion);
 //	    the end of an account queue's hold is stored (spool.AccountHoldEndVersion);
+//	    the history records transfers whose final reply was lost (spool.UnconfirmedVersion);
 //	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion)
 const ProtocolVersion = 26
 

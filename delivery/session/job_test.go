@@ -1,8 +1,10 @@
 package session
 
 import (
+	"slices"
 	"testing"
 
+	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -20,6 +22,27 @@ func TestOriginalRecipientIsEncoded(t *testing.T) {
 	} {
 		if got := dsnParameters(&spool.Recipient{Original: tc.original}, tc.utf8); got != tc.want {
 			t.Errorf("%s: %s", tc.original, got)
+		}
+	}
+}
+
+func TestUnconfirmedRecipients(t *testing.T) {
+	var none mail.Reply
+	ok, refused := mail.Reply{Code: 250}, mail.Reply{Code: 550}
+	for name, c := range map[string]struct {
+		job  *job
+		want []mail.Address
+	}{
+		"no replies yet":    {&job{sent: true, rcpt: []mail.Reply{none, none}}, []mail.Address{"a", "b"}},
+		"partly sent":       {&job{mail: ok, rcpt: []mail.Reply{ok, ok}}, nil},
+		"sender refused":    {&job{sent: true, mail: refused, rcpt: []mail.Reply{none, none}}, nil},
+		"recipient refused": {&job{sent: true, mail: ok, rcpt: []mail.Reply{ok, refused}}, []mail.Address{"a"}},
+		"one LMTP reply":    {&job{sent: true, mail: ok, rcpt: []mail.Reply{ok, ok}, finals: []mail.Reply{ok, none}}, []mail.Address{"b"}},
+	} {
+		c.job.state = jobInFlight
+		c.job.to = []spool.Recipient{{Address: "a"}, {Address: "b"}}
+		if got := c.job.unconfirmedRecipients(); !slices.Equal(got, c.want) {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}
 }

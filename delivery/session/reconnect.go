@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
@@ -45,6 +46,39 @@ func (p *reconnectPolicy) shouldReconnect(answered, completed int64, timedOut bo
 		}
 	}
 	return p.unanswered < MaxUnansweredConns && p.deferred < maxDeferredConns
+}
+
+// reportUnconfirmed adds to the history each message that was sent in full on c, which err has ended, and lacks a final
+// reply. It changes neither the jobs nor their retries.
+func (w *worker) reportUnconfirmed(c *conn, err error) {
+	var closeErr *serverClosingError
+	var bdatErr *bdatRejectedError
+	if errors.As(err, &closeErr) || errors.As(err, &bdatErr) { // the server has replied, and accepts nothing further
+		return
+	}
+	for _, j := range w.tracker.jobs {
+		to := j.unconfirmedRecipients()
+		if len(to) == 0 {
+			continue
+		}
+		if protocol, _ := w.a.deps.Protocol(); protocol >= spool.UnconfirmedVersion {
+			w.a.results.reporter.report(spool.Result{ID: j.msg.ID, Remote: c.Host, Unconfirmed: to})
+		}
+	}
+}
+
+// unconfirmedRecipients returns the recipients for which the server may have received a job that is still in flight.
+// With pipelining, the replies to the envelope may be missing too.
+func (j *job) unconfirmedRecipients() (to []mail.Address) {
+	if j.state != jobInFlight || !j.sent || j.mail.Code >= 400 {
+		return nil
+	}
+	for i := range j.to {
+		if j.rcpt[i].Code < 400 && j.finalReply(i).Code == 0 {
+			to = append(to, j.to[i].Address)
+		}
+	}
+	return to
 }
 
 // handleConnEnd handles the jobs left in the tracker when a connection ends, and reports whether to reconnect.

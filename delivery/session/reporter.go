@@ -160,6 +160,9 @@ func (rep *resultReporter) stop() {
 // resultBytes estimates the encoded size of r in a command.
 func resultBytes(r *spool.Result) int {
 	n := 64 + len(r.Remote)
+	for _, to := range r.Unconfirmed {
+		n += len(to)
+	}
 	for i := range r.To {
 		n += 64 + len(r.To[i].Address) + len(r.To[i].Reply.Text)
 	}

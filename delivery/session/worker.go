@@ -171,6 +171,7 @@ func (w *worker) useConnection() bool {
 		defer a.deps.ConnSlots.CountRoute(-1)
 	}
 	err := w.push(c)
+	w.reportUnconfirmed(c, err)
 	if w.endsUntested(c, err) {
 		return !w.leave()
 	}

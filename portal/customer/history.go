@@ -130,7 +130,7 @@ func isUser(actor string) bool {
 }
 
 // serverEvents lists the history events whose actor, unless it is a user, is a mail server.
-var serverEvents = []string{"delivered", "returned", "forwarded", "copied"}
+var serverEvents = []string{"delivered", "returned", "forwarded", "copied", "unconfirmed"}
 
 // timelinePage is the template data for the history of one message.
 type timelinePage struct {

@@ -179,6 +179,7 @@ var eventLabels = map[string]struct {
 	"restored": {"Restored for", "waiting", false}, "released": {"Released from quarantine for", "waiting", false},
 	"expired": {"Expired in quarantine for", "expired", true}, "purged": {"Purged for", "removed", true},
 	"skipped":     {"No copy for", "", false},
+	"unconfirmed": {"Reply lost; the server may have received the message for", "", true},
 	"rescanned":   {"Rescanned for", "", false},
 	"quarantined": {"Quarantined for", "quarantined", true}, "forwarded": {"Forwarded for", "delivered", false}, "copied": {"Forwarded with a local copy for", "", false},
 	"collected": {"Fetched by the customer for", "delivered", false}, "deleted": {"Deleted by the customer for", "removed", false},
@@ -200,7 +201,7 @@ func (p *messagePage) addEvent(r *wire.HistoryRow, e *wire.HistoryEvent) {
 	s := timelineStep{At: e.Time, Title: cmp.Or(info.label, e.What) + " " + recipients, Reply: e.Words}
 	if e.By != "" {
 		s.Text = "by " + web.DisplayName(e.By)
-		if e.What == "delivered" {
+		if e.What == "delivered" || e.What == "unconfirmed" {
 			s.Text = "Server: " + e.By
 		}
 	}

@@ -69,10 +69,11 @@ const (
 	Deleted     EventKind = 12 // deleted from a folder by the customer
 	Skipped     EventKind = 13 // destinations of a forward got no copy, or a full mailbox kept none
 	Rescanned   EventKind = 14 // the filter changed its verdict while the message was waiting
+	Unconfirmed EventKind = 15 // sent in full, but the final reply was lost, so the server may have received it
 )
 
 var eventKindNames = [...]string{"", "delivered", "returned", "removed", "restored", "released", "expired", "purged", "quarantined", "forwarded", "copied",
-	"collected", "deleted", "skipped", "rescanned"}
+	"collected", "deleted", "skipped", "rescanned", "unconfirmed"}
 
 // String returns the event kind's name, as used in JSON.
 func (k EventKind) String() string { return nameOf(eventKindNames[:], int(k)) }

@@ -107,7 +107,12 @@ func (w *Writer) RecordEvent(login mail.Login, id mail.ID, e Event) error {
 		e.Note = Note{}
 		e.Fault = fault.Info{}
 	}
-	if w.Observer != nil {
+	if e.Kind == Unconfirmed { // a failed attempt, and so not for the observer
+		n, err := w.countEvents(login, id, Unconfirmed)
+		if err != nil || n >= MaxUnconfirmed {
+			return err
+		}
+	} else if w.Observer != nil {
 		if err := w.Observer.OnEvent(login, id, e); err != nil {
 			return err
 		}
@@ -115,6 +120,19 @@ func (w *Writer) RecordEvent(login mail.Login, id mail.ID, e Event) error {
 	w.eventSeq++
 	key := binary.BigEndian.AppendUint64(eventKey(login, id), uint64(w.CommandID))
 	return w.Tx.Set(binary.BigEndian.AppendUint16(key, w.eventSeq), encodeEvent(&e))
+}
+
+// MaxUnconfirmed limits the Unconfirmed events of a message, because a server may disconnect at every retry.
+const MaxUnconfirmed = 20
+
+func (w *Writer) countEvents(login mail.Login, id mail.ID, kind EventKind) (n int, err error) {
+	prefix := eventKey(login, id)
+	for _, value := range w.Tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		if e, _ := decodeEvent(value); e.Kind == kind {
+			n++
+		}
+	}
+	return n, err
 }
 
 // MarkWithheld adds NoteDSNWithheld to the recorded bounces of some recipients of a message. The sender is checked only

@@ -36,6 +36,8 @@ func formatHistoryEvent(e *wire.HistoryEvent) string {
 		if e.Times > 1 {
 			text = fmt.Sprintf("deferred %s since then, sender will retry", output.Plural(e.Times, "time"))
 		}
+	case "unconfirmed":
+		return "sent to " + cmp.Or(e.By, "the server") + ", but its reply was lost; the server may have received the message"
 	case "tried":
 		text = "delivery deferred"
 		if e.Times > 1 {
