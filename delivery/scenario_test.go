@@ -39,6 +39,10 @@ var knownDefects = []knownDefect{
 		hasOtherCause := func(e scenario.Event) bool { return e.Cause != "" && e.Cause != v.Event.Cause }
 		return v.Rule == scenario.FastRetry && slices.ContainsFunc(r.Log, hasOtherCause)
 	}},
+	{"untried mail skips an attempt because a limit per connection seems to concern its sender", func(r *scenario.Run, v scenario.Violation) bool {
+		isMisleading := r.Wording != nil && r.ConnMessages.At == scenario.Mail
+		return v.Rule == scenario.FailedGoesLast && isMisleading
+	}},
 	{"an ATRN session ends at a deferral that sounds like a limit per connection, so deferred mail gets no turn", func(r *scenario.Run, v scenario.Violation) bool {
 		isMisleading := r.Wording != nil && r.Greylisting.At != ""
 		return v.Rule == scenario.Progress && r.Route == scenario.ATRN && isMisleading

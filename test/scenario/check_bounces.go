@@ -63,12 +63,12 @@ func (r *Run) reasons(i int, c Copy) []reason {
 	switch {
 	case r.Wording != nil:
 		return []reason{user, size, aboutOther}
+	case e.Reply == tooLarge, e.Cause == ConnLimit && size == aboutSize: // "session size exceeds"
+		return []reason{size}
 	case e.isLimit(), e.Cause == TooManyConns, slices.Contains(spfRefusals, e.Refusal):
 		return []reason{aboutUs}
 	case e.Reply == unknownUser:
 		return []reason{user}
-	case e.Reply == tooLarge:
-		return []reason{size}
 	}
 	return []reason{aboutOther}
 }
@@ -99,6 +99,16 @@ func (r *Run) mayShare(i int, m Message, c Copy) bool {
 	return from == m.From || slices.ContainsFunc(r.Log[:i], func(earlier Event) bool {
 		return isAnswer(earlier) && r.message(earlier.ID).From != from
 	})
+}
+
+// hasShared reports whether c can have shared an answer in log, which is a prefix of r.Log.
+func (r *Run) hasShared(log Log, m Message, c Copy) bool {
+	for i := range log {
+		if r.mayShare(i, m, c) {
+			return true
+		}
+	}
+	return false
 }
 
 // lastRecovery returns the index of the last delivery before event i of a copy that the server had rejected, or -1.
@@ -155,9 +165,13 @@ func (r *Run) earlierRejections(i int, c Copy, why reason) (first, previous int)
 // allowsBounce reports whether the rule lets c bounce for its own or shared rejection at index i.
 func (r *Run) allowsBounce(i int, c Copy, why reason) bool {
 	e := r.Log[i]
+	isOtherUser := func(user string) bool {
+		isWitness := user != "postmaster" || r.Route == Smarthost // no other user is known there
+		return user != c.User && isWitness
+	}
 	acceptsOtherUser := func(a Event) bool {
 		isAccepted := a.isAcknowledged() || e.At == Rcpt && a.Refusal == Refusal{At: Rcpt}
-		return isAccepted && slices.ContainsFunc(a.Users, func(user string) bool { return user != c.User && user != "postmaster" })
+		return isAccepted && slices.ContainsFunc(a.Users, isOtherUser)
 	}
 	if why == aboutUnknownUser && r.acceptsBetween(i, -1, acceptsOtherUser) {
 		return true
@@ -242,7 +256,7 @@ func (j *judge) checkPromptBounce(m Message, c Copy) {
 	hasFailed := slices.ContainsFunc(log, func(e Event) bool { return e.Reply != "" && !e.isLasting() })
 	isTypo := c.User == UnknownUser && !hasFailed && slices.ContainsFunc(log, Event.isAcknowledged)
 	if (isTypo || j.Route == MX) && !j.bouncesIn(i, c) {
-		j.report(PromptBounce, log[i], "%v did not bounce after the rejection at %s", c, log[i].Time)
+		j.report(PromptBounce, j.Log[i], "%v did not bounce after the rejection at %s", c, j.Log[i].Time)
 	}
 }
 
@@ -305,7 +319,9 @@ func (j *judge) longestWait(i int, c Copy) time.Duration {
 func (j *judge) isDue(first, i int, c Copy, hasEvidence bool) bool {
 	e := j.Log[i]
 	mayNameConnLimit := j.Wording != nil && j.Log.followsOtherMail(i)
-	if e.Untested || mayNameConnLimit || j.bouncesIn(i, c) {
+	_, end := j.Log.attempt(i)
+	isRepeated := slices.ContainsFunc(j.Log.until(end)[i+1:], func(later Event) bool { return later.Concerns(c) })
+	if e.Untested || mayNameConnLimit || isRepeated || j.bouncesIn(i, c) {
 		return false
 	}
 	if hasEvidence {

@@ -10,6 +10,7 @@ const (
 	pauseAfter    = 3  // deferrals or cut-offs in a row
 	maxExcused    = 20 // further ones, pipelined or not, if the text may blame each message
 	minPause      = 5 * time.Second
+	outboundPause = time.Minute // of a destination that throttles
 	promptly      = 10 * time.Second
 	maxFastOutage = 10 * time.Minute
 )
@@ -44,6 +45,9 @@ func (j *judge) checkProgress(m Message, c Copy) {
 	}
 	var last Event
 	for _, e := range j.Log {
+		if e.Cause == Banned { // it can recur until the run ends
+			return
+		}
 		if !e.Concerns(c) {
 			continue
 		}
@@ -54,7 +58,7 @@ func (j *judge) checkProgress(m Message, c Copy) {
 	}
 	// Without fast retries, a limit lets only a few messages pass at each regular one.
 	isLimited := j.Route != Customer && slices.ContainsFunc(j.Log, func(e Event) bool { return e.isLimit() && e.Time+maxBackoff > j.End })
-	if !isLimited {
+	if !isLimited && !j.hasShared(j.Log, m, c) {
 		j.report(Progress, last, "%v is still queued", c)
 	}
 }
@@ -229,9 +233,9 @@ func (j *judge) checkWait(m Message, c Copy) {
 		switch {
 		case isShared, isOwn && e.isRejection() && e.At == Rcpt && e.Cause != TooManyConns:
 			rejection = e
-		case isOwn:
+		case isOwn && !e.endsAtMail():
 			rejection = Event{}
-		case e.Cause == LineDrop && rejection.isRejection(): // the address still has to wait for its turn
+		case (isOwn || e.Cause == LineDrop) && rejection.isRejection(): // the address still has to wait for its turn
 			next.at = max(next.at, j.regularRetryAfter(rejection, m, c, backoffs).at)
 		}
 		wasTried := isOwn && e.Cause != TooManyConns
@@ -315,13 +319,14 @@ func (j *judge) regularRetryAfter(e Event, m Message, c Copy, backoffs int) dead
 }
 
 // outboundRetryAfter returns the deadline that e sets for all outbound mail. The delay doubles with each of the
-// copy's failures. The queue's own delay doubles too, so it exceeds the run so far by at most its first value.
+// copy's failures. The queue's own delay doubles too, so it exceeds the run so far by at most its first value
+// and a pause.
 func (j *judge) outboundRetryAfter(e Event, backoffs int) deadline {
 	at := e.Time
 	if e.Cause == LineDrop {
 		at = at.Truncate(j.Calls.Every) + j.Calls.Every
 	}
-	delay := min(max(outboundRetry<<min(backoffs, 6), at+outboundRetry), maxBackoff)
+	delay := min(max(outboundRetry<<min(backoffs, 6), at+outboundRetry+outboundPause), maxBackoff)
 	if e.isRejection() {
 		delay = max(delay, otherWait)
 	}

@@ -60,7 +60,7 @@ func (j *judge) checkGroup(group string, transfers []int) {
 		if j.Log.isReleased(previous, i) {
 			continue
 		}
-		isRepeat := j.Log.isRepeat(previous, i)
+		isRepeat := j.isRepeat(previous, i)
 		hasJustArrived := func(m Message) bool { return m.Arrival == e.Time && m.Arrival > j.Log[previous].Time }
 		if slices.ContainsFunc(j.Backlog, hasJustArrived) {
 			j.report(NewMailAlone, e, "new mail caused a transfer of %s at %s", group, e.Time)
@@ -150,7 +150,7 @@ func (j *judge) checkBackoff(c Copy) {
 				failures = 0
 			case !slices.Equal(p.Users, e.Users): // another group of recipients
 				failures = 0
-			case p.isRejection() && j.Log.isRepeat(previous, i):
+			case p.isRejection() && j.isRepeat(previous, i):
 				failures--
 			case p.At != EndOfData && j.lastLogin(e.Time) > start: // the server may have been repaired
 			case failures == 1 && e.Time < max(first, j.lastLogin(e.Time))+retryInterval:
@@ -188,7 +188,7 @@ func (j *judge) checkAddressRefusals() {
 	rejected := map[Copy]bool{}
 	var times []time.Duration
 	for i, e := range j.Log {
-		if e.isTemporary() {
+		if e.isTemporary() || e.isRejection() && e.At != Rcpt {
 			maps.DeleteFunc(rejected, func(c Copy, _ bool) bool { return e.Concerns(c) })
 		}
 		if e.At != Rcpt {

@@ -63,6 +63,9 @@ func (e Event) isResult() bool { return e.Delivered || e.Reply != "" }
 
 func (e Event) isAcknowledged() bool { return e.Delivered && e.Reply == "" }
 
+// endsAtMail reports whether the server disconnected before it saw a recipient.
+func (e Event) endsAtMail() bool { return e.At == Mail && endsSession(e.Reply) }
+
 // isLimit reports whether e is a refusal for the volume of mail.
 func (e Event) isLimit() bool {
 	return e.Cause == ClientRate || e.Cause == UserRate || e.Cause == ConnLimit
@@ -105,15 +108,20 @@ func (l Log) attempt(i int) (start, end time.Duration) {
 
 // isRepeat reports whether event j immediately repeats the transaction of event i, which may have met a limit per
 // connection or on their number. For the former, it must have followed a delivery there, or any transfer if the limit would
-// otherwise bounce it.
-func (l Log) isRepeat(i, j int) bool {
+// otherwise bounce it. A rejection for the size is always repeated.
+func (r *Run) isRepeat(i, j int) bool {
+	l := r.Log
 	if _, end := l.attempt(i); l[j].Time > end {
 		return false
 	}
 	if l[i].Untested {
 		return true
 	}
-	wasRejected := slices.ContainsFunc(l[i:j], func(e Event) bool { return e.ID == l[i].ID && e.isRejection() })
+	rejection := slices.IndexFunc(l[i:j], func(e Event) bool { return e.ID == l[i].ID && e.isRejection() })
+	wasRejected := rejection >= 0
+	if wasRejected && slices.Contains(r.reasons(i+rejection, Copy{ID: l[i].ID}), aboutSize) {
+		return true
+	}
 	return slices.ContainsFunc(l[:l[i].Began], func(e Event) bool {
 		isTransfer := wasRejected && e.At == Body
 		return e.Connection == l[i].Connection && (e.isAcknowledged() || isTransfer)

@@ -136,7 +136,7 @@ func (r *Run) lastLogin(t time.Duration) (last time.Duration) {
 	return last
 }
 
-// untried returns the messages that arrived before time t and do not appear in log.
+// untried returns the messages that arrived before time t, and have neither an event nor a shared answer in log.
 func (r *Run) untried(log Log, t time.Duration) (messages []Message) {
 	tried := map[string]bool{}
 	for _, e := range log {
@@ -144,7 +144,7 @@ func (r *Run) untried(log Log, t time.Duration) (messages []Message) {
 	}
 	for _, m := range r.Backlog {
 		hasArrived := m.Arrival == 0 || m.Arrival < t
-		if hasArrived && !tried[m.ID] {
+		if hasArrived && !tried[m.ID] && !r.hasShared(log, m, Copy{m.ID, m.Users[0]}) {
 			messages = append(messages, m)
 		}
 	}
@@ -153,7 +153,7 @@ func (r *Run) untried(log Log, t time.Duration) (messages []Message) {
 
 // Figures returns the line that test/scripts/backlogs.sh adds up. Mail is counted per recipient, and waits in seconds.
 // Good mail that was not delivered has waited until End. No mail is good at a server that can reject any message,
-// because a sender could shorten the wait by bouncing it.
+// because a sender could shorten the wait by bouncing it. Nor is it at one that bans for connections, which is chance.
 func (r *Run) Figures() string {
 	var delivered, duplicates, good int
 	var wait time.Duration
@@ -169,7 +169,7 @@ func (r *Run) Figures() string {
 				}
 			}
 		}
-		if r.IsGood(m) && !rejectsAny {
+		if r.IsGood(m) && !rejectsAny && r.BanConnections == 0 {
 			good++
 			wait += end - m.Arrival
 		}

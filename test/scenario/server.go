@@ -21,7 +21,7 @@ const (
 
 const stoppedStartRefusals = 3
 
-// A real ban can last days, but would then outweigh all other waits in Run.Figures.
+// A real ban can last days, but most runs would then end before it.
 const (
 	banTime   = time.Hour
 	banWindow = 10 * time.Minute // fail2ban's default

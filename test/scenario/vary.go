@@ -52,7 +52,7 @@ func (g generator) drawRoute(isBranch bool) {
 	if !isBranch && g.r.IntN(5) < 2 {
 		g.Route = pick(g.r, ATRN, Fallback, Smarthost, MX)
 	}
-	g.StartTLS = g.r.IntN(6) == 0 && !g.defersForever()
+	g.StartTLS = g.r.IntN(12) == 0 && !g.defersForever()
 	g.LMTP = g.r.IntN(6) == 0 && g.Route == Customer
 	if g.LMTP && g.UserDeferral.For == 0 { // the recipients of one message get different replies
 		g.UserDeferral = Outage{30 * time.Minute, Refusal{EndOfData, MailboxFull}}
@@ -78,8 +78,8 @@ func (g generator) drawLength() {
 		g.HasFormerUser = true
 		g.add(Message{}, FormerUser)
 	}
-	for i := range pick(g.r, 0, 7, 7) {
-		g.add(Message{Arrival: time.Duration(i+1) * (g.Length/9 + 1003*time.Millisecond)}, "bram")
+	for i := range pick(g.r, 0, 4, 4) {
+		g.add(Message{Arrival: time.Duration(i+1) * (g.Length/5 + 1003*time.Millisecond)}, "bram")
 	}
 }
 
