@@ -15,6 +15,7 @@ git archive "$commit" | tar -x -C "$work/tree"
 rm -r "$work/tree/test/scenario"
 cp -r test/scenario "$work/tree/test"
 cp delivery/scenario_test.go "$work/tree/delivery"
+"$go" -C "$work/tree" mod edit -go "$("$go" list -m -f '{{.GoVersion}}')" # the copied files may use newer syntax
 "$go" test -C "$work/tree" -c -o "$work/$release" ./delivery
 "$go" test -c -o "$work/current" ./delivery
 
