@@ -240,7 +240,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		IsSenderForged: n.filter.IsSenderForged, Protocol: cl.CommonProtocol, PartnerCanRead: n.noticeRouter().PartnerCanRead,
 	})
 	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
-		Recipients: n.noticeRouter().ForQueue})
+		Recipients: n.noticeRouter().ForProblem})
 	n.problemNotifier.SetOperator(c.SMTPD.Postmaster)
 	n.buildOutageNotifier(remote != nil)
 	n.quotaNotifier = notice.NewQuotaNotifier(notice.QuotaDeps{Clustered: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Level: stateAdapter{cl}.warningLevel,

@@ -87,7 +87,7 @@ func resultsVersion(results []Result) int {
 			if r.Deferral.SilentSince != 0 {
 				return FollowMXVersion
 			}
-			if r.Deferral.Rejection.First != 0 {
+			if r.Deferral.Rejection.First != 0 || r.Fault == fault.Generated {
 				return RejectionVersion
 			}
 		}

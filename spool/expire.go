@@ -147,7 +147,7 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 	age := txn.Now.Sub(msg.Arrived)
 	f := failure{cause: FailExpired, at: txn.Now, toTrash: txn.Since(ForwardingVersion), by: "queue expiry"}
 	text := fmt.Sprintf("could not be delivered in %.1f days: %s", age.Hours()/24, txn.delay(q, msg, q.LastAttempt).Reason)
-	err = txn.bounce(q, msg, f, mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: text}, fault.Other)
+	err = txn.bounce(q, msg, f, mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: text}, fault.Generated)
 	if err != nil {
 		return err
 	}

@@ -40,6 +40,26 @@ func (r *Recipient) StoredFault() fault.Info {
 	return fault.OfReply(r.LastFault, r.LastReply)
 }
 
+// Reason returns LastReply as listings show it.
+func (r *Recipient) Reason() string { return r.StoredFault().Display(r.LastReply.String()) }
+
+// EarliestBounce returns when the waiting time of a rejected recipient ends, or 0 if no rejection is recorded.
+func (r *Recipient) EarliestBounce() mail.Time {
+	record := r.Deferral.Rejection
+	if record.First == 0 {
+		return 0
+	}
+	return record.First.Add(record.Reason.Wait())
+}
+
+// DisplayReason returns Reason as listings show it.
+func (e *TrashEntry) DisplayReason() string {
+	if len(e.Bounced) == 0 || len(e.Message.To) == 0 {
+		return e.Reason
+	}
+	return e.Message.To[0].StoredFault().Display(e.Reason)
+}
+
 // Fault describes the rejection.
 func (r *Rejection) Fault() fault.Info {
 	if r.Info.Cause == fault.None {
@@ -54,10 +74,13 @@ func (r *Rejection) IsLocal() bool {
 	return info.Cause.NeedsRepair() && info.ReplyClass == 0
 }
 
-// storedCause returns c, or fault.None before FaultVersion.
+// storedCause returns c, or what takes its place in an earlier protocol version.
 func (txn *Txn) storedCause(c fault.Cause) fault.Cause {
 	if !txn.Since(FaultVersion) {
 		return fault.None
+	}
+	if c == fault.Generated && !txn.Since(RejectionVersion) {
+		return fault.Other
 	}
 	return c
 }

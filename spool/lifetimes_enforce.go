@@ -356,7 +356,7 @@ func (lc *lifetimeChecker) bounceExpired(txn *Txn, msg *Message) (bool, error) {
 		domain := lc.lifetimes[lc.hosted.of(r.Address)]
 		format := txn.Wording("mail for %s expires after %s in the queue; %s", "mail for %s waits no longer than %s; %s")
 		text := truncateText(fmt.Sprintf(format, domain.Domain, mail.FormatDuration(domain.Lifetimes.MaxAge), reason))
-		txn.setReply(&r, mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: text}, fault.Other)
+		txn.setReply(&r, mail.Reply{Code: 451, Status: mail.Status{4, 4, 7}, Text: text}, fault.Generated)
 		if wasRejected && txn.isForged(msg) {
 			withheld = append(withheld, r)
 		} else {

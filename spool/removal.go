@@ -122,7 +122,7 @@ func (txn *Txn) failRefused(msg *Message, refusal Refusal) error {
 		f.withheld = hasForgedMark(msg.PrependHeaders)
 	}
 	for i := range msg.To {
-		txn.setReply(&msg.To[i], reply, fault.Other)
+		txn.setReply(&msg.To[i], reply, fault.Generated)
 	}
 	if err := txn.fail(msg, msg.To, f); err != nil {
 		return err

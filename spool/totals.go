@@ -13,7 +13,7 @@ type Totals struct {
 	Failing     int // queues whose last attempt failed
 	Held        int // queues held as a whole
 	Active      int // queues with a running delivery session
-	Rejecting   int // queues with a DeliveryProblem
+	Rejecting   int // queues whose server rejects all mail
 	Unscheduled int // queues with mail but no scheduled attempt; should be 0 (guarantee B24)
 
 	Oldest mail.Time // arrival time of the oldest message awaiting SMTP delivery; 0 if there is none
@@ -39,8 +39,10 @@ func (r Reader) Totals(now mail.Time) (Totals, error) {
 		return t, err
 	}
 	err = nil
-	for range r.Problems(&err) {
-		t.Rejecting++
+	for p := range r.Problems(&err) {
+		if !p.Rejection.IsPartial {
+			t.Rejecting++
+		}
 	}
 	if err != nil {
 		return t, err

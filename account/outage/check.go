@@ -136,7 +136,7 @@ func (r Reader) checkBegin(f *Finding, routes []spool.RouteState, delay time.Dur
 		return err
 	}
 	isOtherRoute := func(route spool.RouteState) bool { return route.ID != 0 && !route.HasProblem }
-	isProblem := hasProblem && !slices.ContainsFunc(f.Routes, isOtherRoute)
+	isProblem := hasProblem && !problem.Rejection.IsPartial && !slices.ContainsFunc(f.Routes, isOtherRoute)
 	if isProblem && problem.NotifiedAt == 0 { // its notice follows shortly
 		return nil
 	}

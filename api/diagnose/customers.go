@@ -124,7 +124,7 @@ func (h *FindHandler) customerToWire(a *directory.Account, now time.Time) (wire.
 		out.DownSince = since.Std()
 		out.Words = cmp.Or(out.Words, reason)
 	}
-	if t, ok, err := node.Spool().Problem(name); err == nil && ok {
+	if t, ok, err := node.Spool().Problem(name); err == nil && ok && !t.Rejection.IsPartial {
 		out.Refuses, out.Words = true, t.Rejection.Reply.String()
 	}
 	return out, nil

@@ -202,7 +202,7 @@ func (e *inboundExplainer) loadState(login mail.Login) error {
 		return err
 	}
 	e.queue.Hold = e.caller.VisibleHold(e.queue.Hold)
-	if t, ok, err := node.Spool().Problem(name); err == nil && ok {
+	if t, ok, err := node.Spool().Problem(name); err == nil && ok && !t.Rejection.IsPartial { // see checkDelayGroups
 		e.problem = &t
 	}
 	if e.suspension, err = node.Spool().ActiveSuspension(name, mail.At(e.now)); err != nil {

@@ -97,10 +97,10 @@ func (e *inboundExplainer) lastFailure() failureKey {
 	return newFailureKey(route, e.queue.LastRemote, e.queue.Fault())
 }
 
-// serverFailure returns the failure that checkServer quotes, unless it reports on a single domain or recipient.
+// serverFailure returns the failure that checkServer quotes, unless it reports on a single domain.
 func (e *inboundExplainer) serverFailure() failureKey {
 	switch route := e.replies.refusingRoute; {
-	case e.rejectsOneDomain(), e.replies.unknownUser.Address != "":
+	case e.rejectsOneDomain():
 	case e.problem != nil:
 		return newFailureKey(0, e.problem.Rejection.Remote, e.problem.Rejection.Fault())
 	case route != nil:

@@ -133,7 +133,7 @@ func (e *inboundExplainer) findFailedForward(holder *directory.Account, forwards
 					}
 					if failure.bounces++; event.At > failure.lastBounce {
 						failure.lastBounce = event.At
-						failure.replyText = endpoint.ReasonForCustomer(event.By, event.Text)
+						failure.replyText = endpoint.ReasonForCustomer(event.By, event.Fault.Display(event.Text))
 						failure.replyClass = queues.FailureToWire(event.Fault)
 					}
 				}

@@ -157,6 +157,7 @@ func (t *translator) translate(c *wire.Check, d *wire.DomainCheck, cause fault.C
 	key := cmp.Or(p.key, c.Name+"-"+string(c.Verdict))
 	args := []string{"count", strconv.Itoa(p.count), "age", t.formatAge(p.age), "waiting", t.queuedText(), "percent", strconv.Itoa(t.quotaPercent()),
 		"route", t.route.Host, "former", t.formerRoute(), "now", displayRoute(t.route), "port", strconv.Itoa(int(cmp.Or(t.route.Port, 25))), "domain", cmp.Or(p.domain, t.domainFor(c, d)), "from", p.from, "to", p.to}
+	args = append(args, "bounce", t.bounceText(p.age))
 	var ok bool
 	if c.Says, ok = t.catalog.Translate(key, args...); !ok {
 		c.Says = t.catalog["skip"]
@@ -286,7 +287,9 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck, cause fault.C
 	case "interrupted":
 		return t.groups.interrupted.phrase()
 	case "kept":
-		return t.groups.kept.phrase()
+		return t.rejectedPhrase(&t.groups.kept)
+	case "policy":
+		return t.rejectedPhrase(&t.groups.policy)
 	case "stuck":
 		return t.groups.stuck.phrase()
 	case "returned":
@@ -474,7 +477,7 @@ func (t *translator) queuePhrase(c *wire.Check) phrase {
 	return phrase{key: "next-attempt-later", age: q.Next.Sub(now)}
 }
 
-// rejectionKey returns the catalog key suffix for the reason why a server refuses all mail.
+// rejectionKey returns the catalog key suffix for the reason why a server refuses mail.
 func rejectionKey(r spool.Rejection) string {
 	if class := replyclass.RefineClass(replyclass.Class(r.Category), r.Reply); remedies[class] != "" {
 		return class.String()

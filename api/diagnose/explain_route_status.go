@@ -129,7 +129,7 @@ func (e *inboundExplainer) routeStatus(t *routeTally) wire.RouteStatus {
 	t.failure = newFailureKey(t.id, state.LastRemote, state.Fault())
 	failedSinceDeferral := state.Failing && state.LastAttempt > t.deferred.Deferral.At
 	if t.Deferred > 0 && !failedSinceDeferral && !t.deferred.Deferral.History.AtFallback {
-		out.LastReply = t.deferred.LastReply.String()
+		out.LastReply = t.deferred.Reason()
 		out.LastFailure = queues.FailureToWire(t.deferred.StoredFault())
 		t.cause = t.deferred.Fault()
 		t.failure = newFailureKey(t.id, state.LastRemote, t.deferred.StoredFault())

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// remedies maps the reason why a server refuses all mail to the advice for fixing it.
+// remedies maps the reason why a server refuses mail to the advice for fixing it.
 var remedies = map[replyclass.Class]string{
 	replyclass.AuthRequired: "the customer's server must accept mail for its own domains without authentication (Exchange: \"Anonymous users\" on the receive connector)",
 	replyclass.TLSRequired:  "the customer's server requires TLS, but its STARTTLS is missing or broken; the customer must fix TLS or stop requiring it",
@@ -24,19 +24,20 @@ var remedies = map[replyclass.Class]string{
 	replyclass.Recipient:  "the server reports every queued recipient as unknown; either the customer must create the users, or the route points to the wrong server",
 	replyclass.SenderAuth: "the customer must exempt this server from SPF and DMARC checks, because it relays mail from other senders",
 	replyclass.System:     "the customer must fix the problem reported in the server's reply",
-	replyclass.AllMail:    "check that the route points to the right server; if it does, the customer must find out why the server refuses all mail",
+	replyclass.AllMail:    "check that the route points to the right server; if it does, the customer must find out why the server refuses the mail",
 }
 
-// checkServer checks whether the customer's server refuses all mail, a domain or a recipient. It uses stored
+// checkServer checks whether the customer's server refuses all mail, or that of a domain. It uses stored
 // replies, so it also works while the customer is offline.
 func (e *inboundExplainer) checkServer() wire.Check {
 	problem := e.problem
 	if problem == nil && e.rejectsOneDomain() {
-		return endpoint.NewCheck("server", wire.Bad, e.remedy(replyclass.RelayDenied, e.replies.deniedReply)+"; the mail stays queued in the meantime", "the customer's server does not accept mail for %s (queued for %s): %s",
+		advice := e.remedy(replyclass.RelayDenied, e.replies.deniedReply) + "; the mail stays queued in the meantime"
+		if e.replies.deniedReply.Permanent() {
+			advice += ", but can bounce after five days"
+		}
+		return endpoint.NewCheck("server", wire.Bad, advice, "the customer's server does not accept mail for %s (queued for %s): %s",
 			e.replies.deniedDomain, e.formatElapsed(e.replies.deniedSince), e.replies.deniedReply)
-	}
-	if problem == nil && e.replies.unknownUser.Address != "" {
-		return endpoint.NewCheck("server", wire.Warn, "if the address should exist, the customer must add it to the server before that time; otherwise the mail bounces", "%s", e.describeUnknownUser())
 	}
 	if route := e.replies.refusingRoute; problem == nil && route != nil {
 		return endpoint.NewCheck("server", wire.Warn, remedies[replyclass.AllMail]+"; the mail stays queued in the meantime",
@@ -71,9 +72,6 @@ func (e *inboundExplainer) checkServer() wire.Check {
 	if d := e.relayDeniedDomain(); d != "" {
 		finding += fmt.Sprintf("; it does not accept mail for %s", d)
 	}
-	if e.replies.unknownUser.Address != "" {
-		finding += "; " + e.describeUnknownUser()
-	}
 	return endpoint.NewCheck("server", wire.Bad, advice, "%s", finding)
 }
 
@@ -89,12 +87,6 @@ func (e *inboundExplainer) findRefusingRoute() *spool.RouteState {
 		}
 	}
 	return nil
-}
-
-// describeUnknownUser describes the oldest recipient that is deferred as an unknown user. The stored reply
-// includes the reason and the deadline.
-func (e *inboundExplainer) describeUnknownUser() string {
-	return fmt.Sprintf("the server reports %s as an unknown user: %s", e.replies.unknownUser.Address, e.replies.unknownUser.LastReply)
 }
 
 // remedy returns the advice for a rejection by the customer's server.
@@ -120,8 +112,6 @@ type queuedReplies struct {
 	deniedSince  mail.Time   // arrival time of the oldest message denied for that domain
 	deniedReply  mail.Reply
 
-	unknownUser spool.Recipient // the first recipient that is deferred as an unknown user
-
 	refusingRoute *spool.RouteState // see findRefusingRoute
 }
 
@@ -131,13 +121,10 @@ func (e *inboundExplainer) loadReplies() {
 	n := 0
 	for m := range e.h.Node.Spool().Messages(spool.AccountQueue(e.acct.Login), 0, &err) {
 		for _, to := range m.To {
-			if to.LastReply.Code == 0 || to.Fault().IsObjectFault() || to.Deferral.History.AtFallback {
+			if to.LastReply.Code == 0 || to.Fault().IsObjectFault() || to.StoredFault().IsGenerated() || to.Deferral.History.AtFallback {
 				continue
 			}
 			e.replies.refused, e.replies.permanent = true, e.replies.permanent || to.LastReply.Permanent()
-			if e.replies.unknownUser.Address == "" && to.UnknownSince != 0 && to.LastReply.Permanent() {
-				e.replies.unknownUser = to
-			}
 			if e.replies.deniedDomain == "" && replyclass.IsRelayDenied(to.LastReply) {
 				e.replies.deniedDomain, e.replies.deniedSince, e.replies.deniedReply = to.Address.Domain(), m.Arrived, to.LastReply
 			}
@@ -192,7 +179,7 @@ func (e *inboundExplainer) checkBounces() (wire.Check, error) {
 		return wire.Check{}, err
 	case n == 0 && notices > 0:
 		return endpoint.NewCheck("returned", wire.Warn, "these may include quarantine digests; ask the customer to allow this server's notifications in their spam filter",
-			"the customer's server rejected %s with a null sender in the last %s, most recently %s: %s", endpoint.Plural(notices, "message"), formatAge(e.settings.TrashRetention), e.formatAgo(lastNotice.At), lastNotice.Reason), nil
+			"the customer's server rejected %s with a null sender in the last %s, most recently %s: %s", endpoint.Plural(notices, "message"), formatAge(e.settings.TrashRetention), e.formatAgo(lastNotice.At), lastNotice.DisplayReason()), nil
 	case n == 0:
 		return endpoint.NewCheck("returned", wire.OK, "", "no mail for the customer's server has bounced recently"), nil
 	}
@@ -203,7 +190,7 @@ func (e *inboundExplainer) checkBounces() (wire.Check, error) {
 	}
 	return endpoint.NewCheck("returned", wire.Warn, fmt.Sprintf("if this was unintended, fix the route or the server, then requeue the mail before %s: "+
 		"bsmtpd queue requeue --account %s --state bounced", last.Until.Std().UTC().Format("2006-01-02 15:04 UTC"), e.acct.Login),
-		"%s bounced in the last %s, most recently %s: %s", count, formatAge(e.settings.TrashRetention), e.formatAgo(last.At), last.Reason), nil
+		"%s bounced in the last %s, most recently %s: %s", count, formatAge(e.settings.TrashRetention), e.formatAgo(last.At), last.DisplayReason()), nil
 }
 
 // serverPhrase returns the phrase for the result of checkServer.
@@ -211,12 +198,8 @@ func (t *translator) serverPhrase(c *wire.Check) phrase {
 	if t.rejectsOneDomain() && c.Verdict == wire.Bad {
 		return phrase{key: "server-relay-denied", age: t.elapsed(t.replies.deniedSince), quote: t.replies.deniedReply.String(), adviceKey: "server-relay", domain: string(t.replies.deniedDomain)}
 	}
-	hasNoProblem := t.problem == nil && c.Verdict == wire.Warn
-	if route := t.replies.refusingRoute; hasNoProblem && route != nil && t.replies.unknownUser.Address == "" {
+	if route := t.replies.refusingRoute; t.problem == nil && route != nil {
 		return phrase{key: "server-bad", age: t.elapsed(route.Downtime.Since), quote: route.LastReason, adviceKey: "server-everybody"}
-	}
-	if hasNoProblem {
-		return phrase{key: "server-unknown", to: string(t.replies.unknownUser.Address), quote: t.replies.unknownUser.LastReply.String()}
 	}
 	if t.problem != nil && c.Verdict == wire.Bad {
 		p := phrase{age: t.elapsed(t.problem.Since), quote: t.problem.Rejection.Reply.String(), adviceKey: "server-" + rejectionKey(t.problem.Rejection)}

@@ -65,7 +65,7 @@ func (e *outboundExplainer) checkMessage() ([]wire.Check, error) {
 			}
 			c := endpoint.NewCheck("message", wire.Warn, advice, "the message to %s has been queued for %s (%s): %s",
 				m.To[0].Address, e.formatElapsed(m.Arrived), endpoint.Plural(q.attempts(m), "attempt"), q.lastResult())
-			out = append(out, e.withResult(c, q, cmp.Or(q.lastReply.String(), q.LastReason)))
+			out = append(out, e.withResult(c, q, cmp.Or(q.lastReply, q.LastReason)))
 		}
 	}
 	return out, nil
@@ -425,10 +425,10 @@ func (e *outboundExplainer) checkQueues() ([]wire.Check, error) {
 		case q.paused != nil:
 			out = append(out, withQuote(endpoint.NewCheck("queue", wire.Bad, "to resume delivery: "+q.resumeCommand, "%s; %s paused delivery to this destination %s ago: %s",
 				finding, q.paused.By, e.formatElapsed(q.paused.At), e.describeReason(q.paused)), string(q.Name[len("out/"):])))
-		case q.Failing || q.lastReply.Code != 0:
+		case q.Failing || q.lastReply != "":
 			advice := "delivery is retried automatically; to retry now: bsmtpd queue retry " + string(q.Name)
 			c := endpoint.NewCheck("queue", wire.Warn, advice, "%s; last result: %s", finding, q.lastResult())
-			quote := strings.TrimSuffix(string(q.Name.Domain())+": "+cmp.Or(q.lastReply.String(), q.LastReason), ": ")
+			quote := strings.TrimSuffix(string(q.Name.Domain())+": "+cmp.Or(q.lastReply, q.LastReason), ": ")
 			out = append(out, e.withResult(c, q, quote))
 		default:
 			out = append(out, endpoint.NewCheck("queue", wire.OK, "", "%s; awaiting delivery", finding))

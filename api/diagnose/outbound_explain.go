@@ -83,7 +83,7 @@ type outboundQueue struct {
 	paused         *spool.Hold // the queue's hold or suspension; nil if there is none
 	resumeCommand  string      // command line that ends paused
 	oldest         mail.Time
-	lastReply      mail.Reply   // the remote server's reply for one of the recipients
+	lastReply      string       // the last result for one of the recipients
 	cause          fault.Cause  // of lastResult
 	failure        wire.Failure // likewise
 	requested      *spool.Message
@@ -324,7 +324,7 @@ func (e *outboundExplainer) scanQueues() error {
 			}
 			for _, to := range m.To {
 				if to.LastReply.Code != 0 || to.Deferral.Interruptions > 0 {
-					stats.lastReply = to.LastReply
+					stats.lastReply = to.Reason()
 					stats.cause = to.Fault()
 					stats.failure = queues.FailureToWire(to.StoredFault())
 				}
@@ -360,5 +360,5 @@ func (q *outboundQueue) attempts(m *spool.Message) int {
 
 // lastResult returns the remote server's last reply, or else the queue's last error.
 func (q *outboundQueue) lastResult() string {
-	return cmp.Or(q.lastReply.String(), q.LastReason, "not attempted yet")
+	return cmp.Or(q.lastReply, q.LastReason, "not attempted yet")
 }

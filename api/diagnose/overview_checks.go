@@ -269,6 +269,7 @@ func (c *healthChecker) checkQueues() {
 	if stats.smarthostRefused != "" {
 		c.report(wire.TopicSmarthost, "smarthost", wire.Bad, "reason/"+wire.WaitsRefused, "A smarthost is refusing all mail", "Its mail stays queued until the problem is fixed.", "To see its reply: bsmtpd queue show "+string(stats.smarthostRefused))
 	}
+	c.checkPartialProblems()
 	if deferringAll := c.queues.deferringAll; len(deferringAll) > 0 {
 		c.report(wire.TopicDeferringServers, "servers that say later", wire.Warn, "reason/"+wire.WaitsDeferred, fmt.Sprintf("%s deferred all mail for over 12 hours: %s", serversHave(int64(len(deferringAll))), c.listLogins(wire.TopicDeferringServers, deferringAll)),
 			"The mail stays queued and will be retried.", "To see the reply: bsmtpd account explain "+string(deferringAll[0]))

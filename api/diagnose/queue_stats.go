@@ -26,10 +26,11 @@ type queueStats struct {
 	mailboxes        wire.Waiting // mail in mailboxes; not included in Total
 	quarantined      int64
 	unscheduled      int64
-	refusing         []mail.Login     // accounts whose server refuses all mail
-	smarthostRefused spool.QueueName  // first outbound queue that a smarthost refuses; empty if there is none
-	deferringAll     []mail.Login     // accounts whose server has deferred all mail for over longDeferral
-	deferringSome    []mail.Login     // accounts whose server has deferred some mail for over longDeferral
+	refusing         []mail.Login    // accounts whose server refuses all mail
+	smarthostRefused spool.QueueName // first outbound queue that a smarthost refuses; empty if there is none
+	deferringAll     []mail.Login    // accounts whose server has deferred all mail for over longDeferral
+	deferringSome    []mail.Login    // accounts whose server has deferred some mail for over longDeferral
+	partial          partialProblems
 	rows             []*wire.QueueAge // nonempty queues, except quarantines
 	reasons          []wire.Reason
 	presence         presenceStats
@@ -69,6 +70,7 @@ func (h *OverviewHandler) scanQueues(stop <-chan struct{}, out *queueStats, summ
 		return err
 	}
 	defer scanner.Close()
+	out.partial = findPartialProblems(h.Node)
 	var q spool.Queue // declared here, so that it is allocated only once
 	for q = range h.Node.Spool().Queues("", &err) {
 		if isClosed(stop) {

@@ -47,7 +47,7 @@ func (h *StatusHandler) Register(a huma.API) {
 }
 
 func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Status], error) {
-	own := slices.Concat(h.Warnings(), h.quotaWarnings())
+	own := slices.Concat(h.Warnings(), h.quotaWarnings(), h.rejectionWarnings())
 	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Leader: h.Leader()}
 	out.Warnings = own.Texts()
 	out.Ready = len(out.Reasons) == 0
@@ -83,8 +83,10 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	if err != nil {
 		return nil, err
 	}
-	for range h.Node.Spool().Problems(&err) {
-		out.Refused++
+	for p := range h.Node.Spool().Problems(&err) {
+		if !p.Rejection.IsPartial {
+			out.Refused++
+		}
 	}
 	if err != nil {
 		return nil, err

@@ -10,6 +10,8 @@ func FailureToWire(info fault.Info) wire.Failure {
 	switch {
 	case info.Cause == fault.None:
 		return ""
+	case info.IsGenerated():
+		return wire.FailureOther
 	case info.IsDeferral():
 		return wire.FailureDeferred
 	case info.IsRejection():

@@ -122,7 +122,11 @@ func ToQueueRow(h *Hit) wire.QueueRow {
 			out.Failures = max(out.Failures, FailedAttempts(state))
 		}
 		reason, _ := h.delayReason(r, &state)
-		out.Recipients = append(out.Recipients, wire.Recipient{Address: string(r.Address), DelayReason: reason})
+		recipient := wire.Recipient{Address: string(r.Address), DelayReason: reason}
+		if at := r.EarliestBounce(); at != 0 && h.state == wire.StateDeferred {
+			recipient.EarliestBounce = at.Std().Unix()
+		}
+		out.Recipients = append(out.Recipients, recipient)
 	}
 	return out
 }
@@ -144,7 +148,7 @@ func (h *Hit) nextAttempt(r *spool.Recipient, state *spool.RouteState) mail.Time
 		return state.Next
 	case history.Backoffs > 0 && !hasExtraRetries && h.RetryAt != 0:
 		settings, _ := h.routes.Node.Settings()
-		return retryAfterBackoff(&r.Deferral, state, settings.Retry)
+		return retryAfterBackoff(r, state, settings.Retry)
 	}
 	joinsFastRetries := r.Deferral.Scope > spool.ScopeMessage && state.Failures > 0
 	if joinsFastRetries && h.Queue.IsAccount() {
@@ -153,18 +157,27 @@ func (h *Hit) nextAttempt(r *spool.Recipient, state *spool.RouteState) mail.Time
 	return max(state.Next, h.RetryAt)
 }
 
-// retryAfterBackoff returns the first regular retry of a route at which a recipient's delay has passed. For a rejected
+// retryAfterBackoff returns the first retry of a route at which a recipient's delay has passed. For a rejected
 // address that is the earliest possible time, because a route's addresses take turns.
-func retryAfterBackoff(d *spool.Deferral, state *spool.RouteState, interval time.Duration) mail.Time {
+func retryAfterBackoff(r *spool.Recipient, state *spool.RouteState, interval time.Duration) mail.Time {
 	if state.Cause == spool.CauseOperator {
 		return state.Next
 	}
+	d := &r.Deferral
 	var due mail.Time
-	if d.History.Backoffs > 1 {
+	if d.History.Backoffs > 1 || d.History.IsRejected {
 		due = d.RetryAt
 	}
-	if d.History.IsRejected && replyclass.Stage(d.History.Stage) == replyclass.Rcpt && !d.Kept {
-		due = max(due, state.Refusals.Addresses.RetriedAt.Add(spool.AddressRetryInterval))
+	if d.History.IsRejected && replyclass.Stage(d.History.Stage) == replyclass.Rcpt {
+		turn := state.Refusals.Addresses.RetriedAt.Add(spool.AddressRetryInterval)
+		times := &state.Refusals.Times
+		if d.Rejection.First > times.RecoveredAt && times.AcceptedAt > d.Rejection.Last { // a retry that can bounce needs no turn
+			turn = min(turn, r.EarliestBounce())
+		}
+		due = max(due, turn)
+	}
+	if d.EarlyAt != 0 && due <= d.EarlyAt { // the first rejection has its own retry
+		return max(state.Next, d.EarlyAt)
 	}
 	due = due.Add(-interval / 100) // the tolerance of a delivery session
 	first := max(state.Next, state.RetryAt)
@@ -188,7 +201,7 @@ func (h *Hit) Delay() (string, wire.Failure) {
 
 // delayReason returns why a recipient is still queued: its own last reply, or else that of its route.
 func (h *Hit) delayReason(r *spool.Recipient, state *spool.RouteState) (string, fault.Info) {
-	reason := r.LastReply.String()
+	reason := r.Reason()
 	lacksReply := reason == "" || r.Fault() == fault.ObjectStore
 	awaitsRetry := h.state == wire.StateDeferred && state.Cause != spool.CauseNew
 	switch {
@@ -215,7 +228,7 @@ func toMessageInfo(c endpoint.Caller, h *Hit) wire.MessageInfo {
 		out.Return = "HDRS"
 	}
 	if r := h.trash; r != nil {
-		out.Removed = &wire.Hold{By: r.By, Reason: c.VisibleReason(r.By, r.Reason), At: r.At.Std(), Until: r.Until.Std()}
+		out.Removed = &wire.Hold{By: r.By, Reason: c.VisibleReason(r.By, r.DisplayReason()), At: r.At.Std(), Until: r.Until.Std()}
 		for _, to := range r.Bounced {
 			out.Returned = append(out.Returned, string(to))
 		}

@@ -340,5 +340,8 @@ func holdToWire(h *spool.Hold) *wire.Hold {
 }
 
 func addProblem(out *wire.QueueSummary, problem *spool.DeliveryProblem) {
+	if problem.Rejection.IsPartial { // the queue works, and its messages show their own rejections
+		return
+	}
 	out.Refuses, out.RefusesWords, out.RefusesSince = replyclass.Class(problem.Rejection.Category).String(), problem.Rejection.Reply.String(), problem.Since.Std()
 }

@@ -376,6 +376,8 @@ func eventToWire(e *history.Event) wire.HistoryEvent {
 		Meaning: note.Kind.String(), Value: note.Value, Quote: note.Quote}
 	if e.Kind == history.Bounced {
 		out.Failure = queues.FailureToWire(e.Fault)
+		out.Words = e.Fault.Display(out.Words)
+		out.Quote = e.Fault.Display(out.Quote)
 	}
 	return out
 }

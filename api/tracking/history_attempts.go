@@ -69,7 +69,7 @@ func (h *HistoryHandler) deferredForwards(e *history.Entry) (out []wire.HistoryE
 		for _, to := range m.To {
 			if to.LastReply.Code != 0 {
 				out = append(out, wire.HistoryEvent{Time: m.QueueRecord.LastAttempt.Std(), What: "tried",
-					Recipients: []string{string(to.Address)}, Times: int64(max(m.Attempts, 1)), Words: to.LastReply.String(),
+					Recipients: []string{string(to.Address)}, Times: int64(max(m.Attempts, 1)), Words: to.Reason(),
 					Failure: queues.FailureToWire(to.StoredFault())})
 			}
 		}
@@ -84,9 +84,10 @@ func lastFailureEvents(events []history.Event) (out []wire.HistoryEvent) {
 		if e.LastFailureAt == 0 {
 			continue
 		}
-		i := slices.IndexFunc(out, func(o wire.HistoryEvent) bool { return o.Time.Equal(e.LastFailureAt.Std()) && o.Words == e.LastFailure })
+		reason := e.Fault.Display(e.LastFailure)
+		i := slices.IndexFunc(out, func(o wire.HistoryEvent) bool { return o.Time.Equal(e.LastFailureAt.Std()) && o.Words == reason })
 		if i < 0 {
-			i, out = len(out), append(out, wire.HistoryEvent{Time: e.LastFailureAt.Std(), What: "tried", Words: e.LastFailure})
+			i, out = len(out), append(out, wire.HistoryEvent{Time: e.LastFailureAt.Std(), What: "tried", Words: reason})
 			out[i].Failure = queues.FailureToWire(e.Fault)
 		}
 		out[i].Recipients = append(out[i].Recipients, addressStrings(e.To)...)

@@ -86,11 +86,14 @@ const UnknownSender = "unknown"
 type Recipient struct {
 	Address     string `json:"address"`
 	DelayReason string `json:"delay_reason,omitempty" doc:"the last response or error for this recipient"`
+
+	EarliestBounce int64 `json:"earliest_bounce,omitempty" doc:"Unix time from which a repeated rejection can bounce the message for this recipient"`
 }
 
 func (r *Recipient) visitFields(l *lineCodec) {
 	l.stringField("address", &r.Address, always)
 	l.stringField("delay_reason", &r.DelayReason, false)
+	l.int64Field("earliest_bounce", &r.EarliestBounce, false)
 }
 
 // Message holds the details of a message, with one row for each queue that contains it.

@@ -42,6 +42,7 @@ const (
 	TopicRefusingServers  Topic = "refusing-servers"
 	TopicDeferringServers Topic = "deferring-servers"
 	TopicDeferredMessages Topic = "deferred-messages"
+	TopicRejectedMessages Topic = "rejected-messages"
 	TopicSmarthost        Topic = "smarthost"
 	TopicSuspension       Topic = "suspension"
 	TopicRules            Topic = "rules"

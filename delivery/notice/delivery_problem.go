@@ -30,14 +30,14 @@ type ProblemDeps struct {
 	// Commit queues the notice and records it as sent. It returns mail.NotFound if it was already sent or no longer
 	// applies.
 	Commit func(ctx context.Context, p spool.NotifyProblems, body []byte) (spool.EnqueueResult, error)
-	// Recipients returns the operator and the contact responsible for the queue's server.
-	Recipients func(operator mail.Address, q spool.QueueName) Recipients
+	// Recipients returns the operator and the contact responsible for the server.
+	Recipients func(operator mail.Address, p *spool.DeliveryProblem) Recipients
 	Now        func() mail.Time
 	Log        *slog.Logger
 	Clustered  bool // if set, no notice is sent before SetLeader(true)
 }
 
-// ProblemNotifier notifies the operator and the customer when mail is queued because a server rejects all of it. It
+// ProblemNotifier notifies the operator and the customer when mail is queued because a server is misconfigured. It
 // sends one notice per problem, and only on the leader.
 type ProblemNotifier struct {
 	deps     ProblemDeps
@@ -78,15 +78,15 @@ func (n *ProblemNotifier) poll(ctx context.Context) {
 	var first spool.DeliveryProblem
 	cutoff := n.deps.Now().Add(-problemNoticeDelay)
 	for p := range n.deps.Spool.Problems(&err) {
+		isLikeFirst := p.Rejection.Remote == first.Rejection.Remote && p.Rejection.IsPartial == first.Rejection.IsPartial
 		switch {
 		case ctx.Err() != nil:
 			return
 		case p.NotifiedAt != 0 || p.Since > cutoff:
+		case n.awaitsMail(&p):
 		case !p.Queue.IsOutbound():
-			if q, _, err := n.deps.Spool.Queue(p.Queue); err != nil || q.Messages > 0 { // no notice until mail is waiting
-				n.send(ctx, p, p.Queue)
-			}
-		case len(outbound) == 0, len(outbound) < spool.MaxNotifyQueues && p.Rejection.Remote == first.Rejection.Remote:
+			n.send(ctx, p, p.Queue)
+		case len(outbound) == 0, len(outbound) < spool.MaxNotifyQueues && isLikeFirst:
 			if len(outbound) == 0 {
 				first = p
 			}
@@ -97,14 +97,24 @@ func (n *ProblemNotifier) poll(ctx context.Context) {
 		n.send(ctx, first, outbound...)
 	}
 	if err != nil {
-		n.deps.Log.Error("cannot list servers that reject all mail; will retry", "error", err)
+		n.deps.Log.Error("cannot list servers that reject mail; will retry", "error", err)
 	}
+}
+
+// awaitsMail reports whether the notice is postponed because the queue is empty. A smarthost that rejects all mail is
+// always reported, because other queues use it too.
+func (n *ProblemNotifier) awaitsMail(p *spool.DeliveryProblem) bool {
+	if p.Queue.IsOutbound() && !p.Rejection.IsPartial {
+		return false
+	}
+	q, _, err := n.deps.Spool.Queue(p.Queue)
+	return err == nil && q.Messages == 0
 }
 
 // send queues one notice about a problem that affects the given queues.
 func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, queues ...spool.QueueName) {
 	operator := n.Operator()
-	rcpts := n.deps.Recipients(operator, p.Queue)
+	rcpts := n.deps.Recipients(operator, &p)
 	c := spool.NotifyProblems{Queues: queues}
 	var body []byte
 	if len(rcpts.To) > 0 {
@@ -121,7 +131,11 @@ func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, que
 	case err != nil:
 		n.deps.Log.Warn("cannot queue server failure notification; will retry", "queue", p.Queue, "error", err)
 	default:
-		n.deps.Log.Info("server rejects all mail; notification queued", "queue", p.Queue, "queues", len(queues), "letter", res.ID, "recipients", targetAddresses(rcpts.To))
+		event := "server rejects all mail; notification queued"
+		if p.Rejection.IsPartial {
+			event = "server rejects some mail; notification queued"
+		}
+		n.deps.Log.Info(event, "queue", p.Queue, "queues", len(queues), "letter", res.ID, "recipients", targetAddresses(rcpts.To))
 		if operator != "" && !slices.Contains(targetAddresses(rcpts.To), operator) {
 			n.deps.Log.Warn("smtpd.postmaster not notified: the mailbox does not exist or is on the failing server", "postmaster", operator)
 		}
@@ -139,12 +153,16 @@ func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string,
 		}
 	}
 	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Arrived: mailgen.DisplayTime(p.Since), Remote: mailgen.Printable(p.Rejection.Remote, true), Account: mailgen.Printable(account, true)}
-	subject, err := text.Sentence("subject-rejecting")
+	kind := "rejecting"
+	if p.Rejection.IsPartial {
+		kind = "rejecting-some"
+	}
+	subject, err := text.Sentence("subject-" + kind)
 	if err != nil {
 		return nil, err
 	}
 	reply := p.Rejection.Reply
-	intro := "rejecting-intro"
+	intro := kind + "-intro"
 	label := "rejecting-reply"
 	quote := reply.String()
 	if p.Rejection.IsLocal() {
@@ -153,13 +171,16 @@ func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string,
 		quote = reply.Text
 	}
 	advice := "rejecting-" + p.Rejection.Fault().RepairCause().String()
+	if p.Rejection.IsPartial && replyclass.Classify(replyclass.Mail, reply).Topic.IsVolume() {
+		advice = "rejecting-volume"
+	}
 	if text.Catalog[advice] == "" {
 		advice = "rejecting-" + replyclass.RefineClass(replyclass.Class(p.Rejection.Category), reply).String()
 	}
 	if text.Catalog[advice] == "" {
 		advice = "rejecting-" + replyclass.AllMail.String()
 	}
-	for i, paragraph := range []string{intro, label, advice, "rejecting-queued"} {
+	for i, paragraph := range []string{intro, label, advice, kind + "-queued"} {
 		if i > 0 {
 			text.BlankLine()
 		}

@@ -80,12 +80,12 @@ func withProblemNotifier(t *testing.T, locale mailgen.Locale, fn func(f *problem
 	synctest.Test(t, func(t *testing.T) {
 		f := &problemFixture{problems: map[spool.QueueName]*spool.DeliveryProblem{}}
 		a := NewProblemNotifier(ProblemDeps{Hostname: "mx.example.net", Spool: f, Commit: f.commit, Now: func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&f.log, nil)),
-			Recipients: func(operator ours.Address, q spool.QueueName) Recipients {
+			Recipients: func(operator ours.Address, problem *spool.DeliveryProblem) Recipients {
 				p := Recipients{Locale: locale, To: []spool.Target{{Queue: "out/provider.example", To: []ours.Recipient{{Address: operator}}}}}
 				if f.noOperator {
 					p.To = nil
 				}
-				if q == "account/jansen" {
+				if problem.Queue == "account/jansen" {
 					p.To = append(p.To, spool.Target{Queue: "out/elsewhere.example", To: []ours.Recipient{{Address: "jansen@elsewhere.example"}}})
 				}
 				return p
@@ -104,6 +104,26 @@ func withProblemNotifier(t *testing.T, locale mailgen.Locale, fn func(f *problem
 func (f *problemFixture) addProblem(q spool.QueueName, class replyclass.Class) {
 	f.problems[q] = &spool.DeliveryProblem{Queue: q, Since: ours.At(time.Now()), Rejection: spool.Rejection{Category: uint8(class), Remote: "mail.jansen.example:25",
 		Reply: ours.Reply{Code: 554, Status: ours.Status{5, 7, 1}, Text: "Relay access denied\r\nBcc: everybody@example.org"}}}
+}
+
+func TestPartialProblemHasItsOwnNotice(t *testing.T) {
+	for l, want := range map[mailgen.Locale]string{mailgen.English: "some mail", mailgen.Dutch: "een deel"} {
+		withProblemNotifier(t, l, func(f *problemFixture) {
+			f.addProblem("out/a.example", replyclass.SenderAuth)
+			f.addProblem("out/b.example", replyclass.SenderAuth)
+			f.problems["out/b.example"].Rejection.IsPartial = true
+			f.empty = true
+			f.advance(time.Hour)
+			if len(f.notices) != 1 || strings.Contains(f.notices[0], want) {
+				t.Fatalf("notices for empty queues: %q", f.notices)
+			}
+			f.empty = false
+			f.advance(time.Hour)
+			if len(f.notices) != 2 || !strings.Contains(f.notices[1], want) || !strings.Contains(f.notices[1], "SPF") {
+				t.Fatalf("notices: %q", f.notices)
+			}
+		})
+	}
 }
 
 // A route that points to the wrong host for hours causes one notice, to the operator and the customer.

@@ -92,6 +92,15 @@ func (rt Router) ForQueue(operator mail.Address, q spool.QueueName) Recipients {
 	return out
 }
 
+// ForProblem returns the recipients of the notice about a delivery problem. A server that rejects only some mail is
+// likely to accept the notice.
+func (rt Router) ForProblem(operator mail.Address, p *spool.DeliveryProblem) Recipients {
+	if p.Rejection.IsPartial {
+		return rt.Contacts(operator, p.Queue.Login())
+	}
+	return rt.ForQueue(operator, p.Queue)
+}
+
 // Contacts returns the operator and an account's contact, regardless of the queues that their mail goes to.
 func (rt Router) Contacts(operator mail.Address, login mail.Login) Recipients {
 	login, _ = rt.Directory.Customer(login)                    // the owner answers for a user mailbox

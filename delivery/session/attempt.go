@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/internal/stack"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
@@ -85,7 +86,7 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	a.feedback.peer.Store(&netip.Addr{})
 	a.results = resultRecorder{queue: s.queue, settings: &d.Settings, now: d.Now, log: d.Log, mailLog: d.MailLog, metrics: d.Metrics,
 		traces: d.Traces, feedback: &a.feedback, status: &a.status, control: a.control, reporter: s.reporter,
-		cause: cause, scheduleRetry: a.scheduleRetry}
+		cause: cause, generated: s.generatedCause, scheduleRetry: a.scheduleRetry}
 	a.initConcurrency()
 	return a
 }
@@ -266,7 +267,7 @@ func (a *attempt) deferUnsent(j *job, reply mail.Reply) {
 		wasOffered := prev.Deferral.Scope != spool.ScopeNone || prev.Deferral.Interruptions > 0
 		if isReachable && wasOffered { // its own reason is more useful
 			r.Reply, r.Deferral = prev.LastReply, prev.Deferral
-			r.Fault = prev.LastFault
+			r.Fault = cmp.Or(prev.LastFault, fault.Other)
 		} else {
 			r.Deferral.Skipped = isReachable && j.msg.ExpiresSoon(a.now())
 		}

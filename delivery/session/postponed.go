@@ -272,6 +272,9 @@ func (f *feeder) releaseWithheld() bool {
 func (f *feeder) noteSkipped(p *postponedMessage) {
 	skipped := f.a.budget.skipEnvelopes(p)
 	if len(skipped) > 0 && p.isBlank && p.readiness == untried {
+		for i := range skipped {
+			skipped[i].Fault = f.a.results.generated()
+		}
 		f.a.reporter.report(spool.Result{ID: p.id, To: skipped, IsExtra: true})
 	}
 }

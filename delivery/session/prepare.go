@@ -2,12 +2,14 @@ package session
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
 
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/sevenbit"
 	"bsmtpd/spool"
@@ -204,6 +206,7 @@ func (p *pipeline) rejectLocally(j *job, results []spool.RecipientResult) {
 		at := slices.IndexFunc(j.deferrals, func(r spool.RecipientResult) bool { return r.Address == results[i].Address })
 		if at >= 0 {
 			results[i] = j.deferrals[at]
+			results[i].Fault = cmp.Or(results[i].Fault, fault.Other) // the reply is a server's
 		}
 	}
 	j.clearDeferrals(results)

@@ -32,7 +32,16 @@ type resultRecorder struct {
 	reporter *resultReporter
 
 	cause         spool.Cause
+	generated     func() fault.Cause // the cause of a local result that has none
 	scheduleRetry func(m *spool.Message, r *spool.RecipientResult, isExtra bool, minDelay time.Duration) mail.Time
+}
+
+// generatedCause returns fault.Generated, unless some node does not know it yet.
+func (s *Session) generatedCause() fault.Cause {
+	if s.storesRejections() {
+		return fault.Generated
+	}
+	return fault.Other
 }
 
 func (rec *resultRecorder) recordAll(j *job, reply mail.Reply) {
@@ -41,6 +50,11 @@ func (rec *resultRecorder) recordAll(j *job, reply mail.Reply) {
 
 // recordLocal records results that were decided locally instead of by a server's reply.
 func (rec *resultRecorder) recordLocal(j *job, results []spool.RecipientResult) {
+	for i := range results {
+		if r := &results[i]; r.Fault == fault.None && r.Status != spool.Sent {
+			r.Fault = rec.generated()
+		}
+	}
 	rec.record(j, results, "")
 }
 
@@ -65,6 +79,7 @@ func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remot
 		}
 		if !isError && rr.Status != spool.Sent { // a delivery has no fault, which keeps the usual records small
 			info = fault.OfReply(rr.Fault, rr.Reply)
+			reason = info.Display(reason)
 		}
 		entry := metric.Delivery{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: rr.Address, Remote: remote, Reply: rr.Reply, Delay: now.Sub(j.msg.Arrived)}
 		switch rr.Status {

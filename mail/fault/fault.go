@@ -47,6 +47,9 @@ const (
 	Unanswered Cause = 22 // as Unconfirmed, but the server stopped responding
 	TLS        Cause = 23 // the server sent a TLS alert, or does not meet the domain's TLS policy
 
+	// Generated is a result that bsmtpd has decided itself, and that has no cause of its own. It needs protocol version 26.
+	Generated Cause = 24
+
 	// These last until the route or its server is corrected.
 	PinMismatch   Cause = 32
 	Unverified    Cause = 33 // the certificate fails nexthop.TLSVerify
@@ -100,6 +103,7 @@ var causes = [256]struct {
 	Silent:        {"silent", remote},
 	Unanswered:    {"unanswered", remote},
 	TLS:           {"tls", remote},
+	Generated:     {"generated", remote},
 	PinMismatch:   {"pin-mismatch", repair},
 	Unverified:    {"unverified", repair},
 	NoStartTLS:    {"no-starttls", repair},
@@ -175,6 +179,15 @@ func (i Info) IsRejection() bool { return i.ReplyClass == 5 }
 
 // IsRefusal reports whether the attempt ended with a 4xx or 5xx reply.
 func (i Info) IsRefusal() bool { return i.IsDeferral() || i.IsRejection() }
+
+// IsGenerated reports whether the reply is not a server's, but one whose code bsmtpd has chosen for DSNs.
+func (i Info) IsGenerated() bool {
+	switch i.Cause {
+	case Generated, AwaitsNode, Kept, Canceled:
+		return i.IsRefusal()
+	}
+	return causes[i.Cause].group == local && i.IsRefusal()
+}
 
 // RepairCause returns the cause if it needs a repair, and otherwise None.
 func (i Info) RepairCause() Cause {

@@ -17,7 +17,7 @@ func inboundFix(req *web.Request, check string) *fixLink {
 	switch check {
 	case "route", "port25", "last-attempt":
 		return &fixLink{req.Base + "/settings#route", "fix.route"}
-	case "server", "banner":
+	case "server", "policy", "banner":
 		return &fixLink{req.Base + "/setup", "setup.title"}
 	case "open-relay", "complaint":
 		return &fixLink{req.Base + "/port25", "port25.link"}

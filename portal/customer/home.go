@@ -90,7 +90,7 @@ func showHome(req *web.Request) error {
 	for i := range p.Warnings {
 		p.Warnings[i].Fix = inboundFix(req, p.Warnings[i].Name)
 		switch p.Warnings[i].Name {
-		case "forwards", "last-attempt", "deferred", "kept", "interrupted", "stuck":
+		case "forwards", "last-attempt", "deferred", "policy", "kept", "interrupted", "stuck":
 			p.Warnings[i].Said = req.TranslateDiagnostic(p.Warnings[i].Said, p.Warnings[i].Failure)
 		}
 	}
@@ -131,7 +131,7 @@ func severity(c wire.Verdict) int {
 
 // deliveryChecks lists the checks that all concern delivery to the customer's server. Only the first one with the
 // worst verdict is shown.
-var deliveryChecks = []string{"server", "route", "port25", "kept", "interrupted", "stuck", "last-attempt", "deferred", "banner"}
+var deliveryChecks = []string{"server", "route", "port25", "policy", "kept", "interrupted", "stuck", "last-attempt", "deferred", "banner"}
 
 // inboundWarnings returns the inbound checks to show to a customer, most severe first. It omits a failed attempt if
 // the customer is offline, which explains the failure. It also omits the queue checks, because the page shows the

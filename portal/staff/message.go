@@ -272,6 +272,10 @@ func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason 
 			s.Fixes = []fixButton{staffLink("View customer", customerPath(q.Account))}
 			s.Advice = "To diagnose the problem: bsmtpd account explain " + string(q.Account)
 		}
+		if i := slices.IndexFunc(r.Recipients, func(to wire.Recipient) bool { return to.EarliestBounce != 0 }); i >= 0 {
+			at := time.Unix(r.Recipients[i].EarliestBounce, 0).UTC().Format("2006-01-02 15:04 UTC")
+			s.Text = strings.TrimSpace("Another rejection after " + at + " can bounce it. " + s.Text)
+		}
 		p.Timeline = append(p.Timeline, s)
 		p.Explanation = reason
 	}

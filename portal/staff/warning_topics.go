@@ -241,6 +241,13 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		Action:  "Open each customer's queue to see the recipients and the server's replies, and tell the customer.",
 		fixes:   []fixButton{staffLink("View queues", "/queues?older=12h")},
 	},
+	wire.TopicRejectedMessages: {
+		Title:   "Servers reject some mail",
+		Meaning: "These servers reject certain messages because of their own settings or a fault. Often they check SPF or DMARC against the provider's IP addresses.",
+		Effect:  "Those messages bounce after five days. The customer may not have noticed, because other mail arrives.",
+		Action:  "Open each customer below for the server's reply and an explanation to pass on. Choose Retry now once it is fixed. For a smarthost, alert an operator.",
+		fixes:   []fixButton{staffLink("View queues", "/queues?older=20m")},
+	},
 	wire.TopicSmarthost: {
 		Title:   "Smarthost refuses mail",
 		Meaning: "Outgoing mail is handed to another server, the smarthost. It refuses everything, for example because a password has changed.",

@@ -63,10 +63,14 @@ func (q queue) exportQueue(x *Exporter, rec *Record) error {
 // exportProblem omits the cause; see exportQueue. An undecodable record is harmless, and is copied as it is.
 func exportProblem(_ *Exporter, rec *Record) error {
 	var p spool.DeliveryProblem
-	if kv.Decode(rec.Value, &p) == nil {
-		p.Rejection.Info = fault.Info{}
-		rec.Value = kv.Encode(p)
+	if kv.Decode(rec.Value, &p) != nil {
+		return nil
 	}
+	if p.Rejection.IsPartial { // its rejections do not move, and an older cluster would apply it to all mail
+		return errSkip
+	}
+	p.Rejection.Info = fault.Info{}
+	rec.Value = kv.Encode(p)
 	return nil
 }
 

@@ -190,10 +190,15 @@ func printMessages(a *cli.App, rows iter.Seq2[wire.QueueRow, error], idsOnly boo
 			}
 			continue
 		}
-		reason := firstDelayReason(r.Recipients)
+		delayed := firstDelayed(r.Recipients)
+		reason := delayed.DelayReason
 		if !a.CSV() && (n == 1 || r.Queue != queue || reason != groupReason) {
 			queue, groupReason = r.Queue, reason
-			t.Title(strings.TrimSuffix(queue+": "+groupReason, ": "))
+			title := queue
+			if when := formatEarliestBounce(now, delayed); when != "" {
+				title += " (can bounce " + when + ")"
+			}
+			t.Title(strings.TrimSuffix(title+": "+groupReason, ": "))
 		}
 		cells := []string{r.QueueID, r.QueueName, a.Size(r.MessageSize), a.Age(now, output.UnixTime(r.ArrivalTime)), r.Sender, a.Recipients(RecipientAddresses(r.Recipients)),
 			strconv.Itoa(max(r.Attempts, r.Failures)), formatNextAttempt(now, &r)}
@@ -240,12 +245,23 @@ func RecipientAddresses(to []wire.Recipient) (addrs []string) {
 	return addrs
 }
 
-// firstDelayReason returns the first non-empty delay reason among the recipients.
-func firstDelayReason(to []wire.Recipient) string {
+// firstDelayed returns the first recipient that has a delay reason, or the zero Recipient.
+func firstDelayed(to []wire.Recipient) wire.Recipient {
 	for _, r := range to {
 		if r.DelayReason != "" {
-			return r.DelayReason
+			return r
 		}
+	}
+	return wire.Recipient{}
+}
+
+// formatEarliestBounce says when a rejected recipient can bounce. It returns "" for any other.
+func formatEarliestBounce(now time.Time, r wire.Recipient) string {
+	if at := output.UnixTime(r.EarliestBounce); at.After(now) {
+		return output.TimeLeft(now, at)
+	}
+	if r.EarliestBounce != 0 {
+		return "at the next rejection"
 	}
 	return ""
 }
@@ -311,6 +327,7 @@ func showMessage(a *cli.App, m wire.Message) error {
 		for _, to := range r.Recipients {
 			p.Line("recipient", to.Address)
 			p.Line(p.Label("  delay reason", "  last said"), to.DelayReason)
+			p.Line("  can bounce", formatEarliestBounce(now, to))
 		}
 		p.Line("size", output.Size(r.MessageSize))
 		p.Line("arrived", output.Since(now, r.Arrived))
