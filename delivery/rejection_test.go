@@ -49,6 +49,23 @@ func TestRateLimitWithUnknownWordingBouncesNothing(t *testing.T) {
 	})
 }
 
+// New mail goes first, and would use up the limit before each retry.
+func TestLimitPerConnectionWithUnknownWordingBouncesNothing(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addCustomer(&fakeMX{script: func(c *mxConn, line string) (string, bool) {
+			return "550 5.7.1 no", strings.HasPrefix(line, "RCPT") && c.count >= 2
+		}})
+		f.backlog(4, "anna")
+		f.advance(time.Minute)
+		f.scheduler.Pause(true)
+		f.advance(20 * time.Minute)
+		f.backlog(2, "anna")
+		f.advance(time.Second)
+		f.wantQueued(customerQueue, 0)
+		f.wantBounces(0)
+	})
+}
+
 // A session that dies cannot report that the server has recovered.
 func TestRejectionsBeforeALostSessionDoNotCount(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {

@@ -40,12 +40,13 @@ type conn struct {
 	cfg     *Config
 	limiter *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
 
-	hostPort    string                   // see server
-	isFallback  bool                     // the server is a customer's fallback route
-	mainError   *smtpclient.ConnectError // why that is used
-	isFurther   bool                     // see further_conn.go
-	testTimeout time.Duration            // for the replies to an envelope while isUntested; 0 if the connection needs no test
-	probe       sentProbe                // the last one; only the writer uses it
+	hostPort     string                   // see server
+	isFallback   bool                     // the server is a customer's fallback route
+	mainError    *smtpclient.ConnectError // why that is used
+	isFurther    bool                     // see further_conn.go
+	testTimeout  time.Duration            // for the replies to an envelope while isUntested; 0 if the connection needs no test
+	hasOtherMail bool                     // it has carried a job without mayBounce; only the writer uses it
+	probe        sentProbe                // the last one; only the writer uses it
 
 	answered     atomic.Int64 // messages that got a reply
 	delivered    atomic.Int64 // those with a delivered recipient

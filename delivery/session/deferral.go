@@ -96,8 +96,11 @@ func (rec *resultRecorder) isExtra(m *spool.Message, results []spool.RecipientRe
 }
 
 // keepEarlier copies what a deferred recipient's new result leaves unchanged from its stored state.
-func keepEarlier(d, prev *spool.Deferral, isExtra bool) {
+func (a *attempt) keepEarlier(d, prev *spool.Deferral, isExtra bool) {
 	d.Rejection = cmp.Or(d.Rejection, prev.Rejection)
+	if d.Rejection.First != 0 && !a.storesRejections() {
+		d.Rejection = rejection.Record{}
+	}
 	if isExtra {
 		d.LateRejections = cmp.Or(d.LateRejections, prev.LateRejections)
 	}
@@ -109,7 +112,7 @@ func (a *attempt) scheduleRetry(m *spool.Message, r *spool.RecipientResult, isEx
 	d.At = a.now()
 	stored := storedRecipient(m, r.Address)
 	prev := stored.Deferral
-	keepEarlier(d, &prev, isExtra)
+	a.keepEarlier(d, &prev, isExtra)
 	if a.queue.IsOutbound() {
 		delay := max(minDelay, spool.OutboundBackoff(a.deps.Settings, m.Attempts+1))
 		if isRejected(*r) && d.Rejection.Reason == rejection.Other { // an earlier retry could not bounce it

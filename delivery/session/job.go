@@ -279,7 +279,7 @@ func (j *job) results(dsn bool) []spool.RecipientResult {
 		default:
 			reply = j.data
 		}
-		out[i] = spool.RecipientResult{Address: r.Address, Status: replyStatus(reply), Reply: reply}
+		out[i] = resultFor(&r, replyStatus(reply), reply)
 		// If the server does not support DSN, a sender who requested a success notification gets a "relayed" DSN
 		// (RFC 3461 section 5.2.2).
 		out[i].Relayed = out[i].Status == spool.Sent && !dsn && r.Notify.OnSuccess()
@@ -303,9 +303,19 @@ func replyStatus(r mail.Reply) spool.DeliveryStatus {
 func (j *job) uniformResults(status spool.DeliveryStatus, reply mail.Reply) []spool.RecipientResult {
 	out := make([]spool.RecipientResult, len(j.to))
 	for i, r := range j.to {
-		out[i] = spool.RecipientResult{Address: r.Address, Status: status, Reply: reply}
+		out[i] = resultFor(&r, status, reply)
 	}
 	return out
+}
+
+// resultFor returns a result that keeps the recipient's rejections. They may include one that is not stored yet; see
+// rejectionJudge.noteResent.
+func resultFor(r *spool.Recipient, status spool.DeliveryStatus, reply mail.Reply) spool.RecipientResult {
+	result := spool.RecipientResult{Address: r.Address, Status: status, Reply: reply}
+	if status != spool.Sent {
+		result.Deferral.Rejection = r.Deferral.Rejection
+	}
+	return result
 }
 
 // localDeferrals returns a deferral with a locally generated reply for each recipient.

@@ -131,7 +131,7 @@ func (a *attempt) recordProbe(c *conn, to mail.Address, reply mail.Reply) {
 	a.refusals.recordAcceptedProbe()
 	if a.failuresElsewhere(c) == c.probe.elsewhere { // otherwise a rejection may have followed it
 		a.rejections.mu.Lock()
-		a.rejections.recordUser(c, to, replyclass.Rcpt)
+		a.rejections.recordUser(c, to)
 		a.rejections.mu.Unlock()
 		a.rejections.flush(false)
 	}

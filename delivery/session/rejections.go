@@ -63,7 +63,7 @@ func (rj *rejectionJudge) apply(j *job, results []spool.RecipientResult, c *conn
 	}
 	rj.mu.Lock()
 	defer rj.mu.Unlock()
-	// A delivery follows the rejections in its own transaction, and counts for their decisions.
+	// A delivery follows the rejections of RCPT in its own transaction, and counts for their decisions.
 	at := rj.times.tick(a.now())
 	rj.recordDeliveries(j, results, c)
 	for i := range results {
@@ -71,17 +71,20 @@ func (rj *rejectionJudge) apply(j *job, results []spool.RecipientResult, c *conn
 		case isRejected(*result):
 			r := rj.newRefusal(j, i, *result, c)
 			r.at = at
+			if r.stage == replyclass.EndOfData && !slices.ContainsFunc(results[i:], isSent) { // LMTP replies in order
+				r.at = rj.times.tick(a.now())
+			}
 			r.isInconclusive = r.isInconclusive || mayBeConnFault
 			*result = rj.judge(r)
 		case replyclass.IsRelayDenied(result.Reply): // Postfix says so with a 4xx code
 			a.server.recordFault(rj.newRefusal(j, i, *result, c), replyclass.RelayDenied)
 		case j.mail.Positive() && j.rcpt[i].Positive() && j.overlap == 0:
-			rj.recordUser(c, result.Address, replyclass.Rcpt)
+			rj.recordUser(c, result.Address)
 		}
 	}
-	for _, result := range results {
+	for _, result := range results { // an unknown user may have followed its RCPT
 		if result.Status == spool.Sent && j.overlap == 0 {
-			rj.recordUser(c, result.Address, replyclass.EndOfData)
+			rj.recordUser(c, result.Address)
 		}
 	}
 	return results
@@ -201,9 +204,7 @@ func (rj *rejectionJudge) conclude(r *refusal, bounces bool) spool.RecipientResu
 		return result
 	}
 	result.Status = spool.Deferred
-	if a.storesRejections() {
-		result.Deferral.Rejection = r.record
-	}
+	result.Deferral.Rejection = r.record
 	rj.times.update(func(t *spool.RejectionTimes) { t.RejectedAt = max(t.RejectedAt, r.at) })
 	rj.blamesUs.add(&r.job.msg, r.record, r.facts.ClearedAt, r)
 	if a.isLateRejection(r) && (r.isGroup || r.job.batches > 0) {
@@ -263,6 +264,7 @@ func (rj *rejectionJudge) noteResent(j *job, results []spool.RecipientResult, c 
 		r.at = rj.times.tick(rj.a.now())
 		if _, record := rj.caseOf(r).Decide(); record.First == r.at {
 			to[i].Deferral.Rejection = record
+			rj.times.update(func(t *spool.RejectionTimes) { t.RejectedAt = r.at })
 		}
 	}
 	return to

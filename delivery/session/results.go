@@ -158,7 +158,7 @@ func (rec *resultRecorder) deferRemote(j *job, err error) {
 	results := j.localDeferrals(cause, reply)
 	for i, r := range j.to {
 		results[i].Deferral.History = r.Deferral.History
-		results[i].Deferral.Rejection = r.Deferral.Rejection
+		results[i].Deferral.Rejection = storedRecipient(&j.msg, r.Address).Deferral.Rejection
 		rec.count(spool.Deferred)
 		rec.mailLog.Deferred(&metric.Delivery{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: r.Address, Reply: reply, Delay: now.Sub(j.msg.Arrived)}, retryAt.Std())
 	}

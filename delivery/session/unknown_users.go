@@ -49,9 +49,10 @@ func (u *unknownUsers) recordAnswer(r *refusal) {
 	u.answers = putBounded(u.answers, r.result.Address, next)
 }
 
-// await reports whether a rejection waits for the acceptance of another user.
+// await reports whether a rejection waits for the acceptance of another user. One after DATA does not, because such a
+// server accepts every RCPT.
 func (u *unknownUsers) await(r *refusal) bool {
-	if r.facts.Reason != rejection.UnknownUser || len(u.waiting) >= maxUnknown {
+	if r.facts.Reason != rejection.UnknownUser || r.stage != replyclass.Rcpt || len(u.waiting) >= maxUnknown {
 		return false
 	}
 	u.waiting = append(u.waiting, r)
@@ -67,9 +68,9 @@ func (u *unknownUsers) suspect(r *refusal) {
 	}
 }
 
-// recordUser records that the server of c has accepted a recipient at a stage. That confirms the waiting rejections up to
-// that stage, because a server that checks its users after DATA accepts every RCPT. The caller must hold rj.mu.
-func (rj *rejectionJudge) recordUser(c *conn, to mail.Address, stage replyclass.Stage) {
+// recordUser records that the server of c has accepted a recipient, which confirms the waiting rejections in its domain.
+// The caller must hold rj.mu.
+func (rj *rejectionJudge) recordUser(c *conn, to mail.Address) {
 	u := &rj.unknown
 	if u.answers[to] != nil { // the server may have been without its users until now
 		delete(u.answers, to)
@@ -81,7 +82,7 @@ func (rj *rejectionJudge) recordUser(c *conn, to mail.Address, stage replyclass.
 	}
 	u.waiting = slices.DeleteFunc(u.waiting, func(r *refusal) bool {
 		isOtherUser := r.domain() == to.Domain() && !strings.EqualFold(string(r.result.Address), string(to))
-		if !isOtherUser || r.ip != c.Remote.Addr() || r.stage > stage {
+		if !isOtherUser || r.ip != c.Remote.Addr() {
 			return false
 		}
 		r.facts.IsConfirmed = true
@@ -198,7 +199,7 @@ func (rj *rejectionJudge) nextWitness(c *conn, last bool) (witness mail.Address)
 		return ""
 	}
 	for _, r := range u.waiting {
-		if r.wasProbed || r.stage != replyclass.Rcpt || r.ip != c.Remote.Addr() {
+		if r.wasProbed || r.ip != c.Remote.Addr() {
 			continue
 		}
 		if witness == "" {

@@ -275,14 +275,19 @@ func (w *worker) returnStaleJobs() (found bool) {
 	return found
 }
 
-// needsNewConn reports whether j is the costly retry of a large message that must not use c. Refused data may count
-// toward a limit per connection, which the message would otherwise meet at every retry. A message that was too
-// large gets its second try on a new connection for the same reason.
+// needsNewConn reports whether j is a retry that must not use c, because the earlier mail on c may count toward a limit
+// per connection. The message would otherwise meet that limit at every retry.
 func (w *worker) needsNewConn(j *job, c *conn) bool {
 	d := &j.to[0].Deferral
-	wasTooLarge := d.Rejection.Reason == rejection.Size && c.answered.Load() > 0
-	mayMeetLimit := c.refusedData.Load() && isCostly(&j.msg, d)
-	return (wasTooLarge || mayMeetLimit) && !w.a.plan.isATRN()
+	switch {
+	case w.a.plan.isATRN():
+		return false
+	case d.Rejection.Reason == rejection.Size && c.answered.Load() > 0:
+		return true
+	case j.mayBounce && c.hasOtherMail && !w.pool.hasOthers(): // otherwise the new one would be untested
+		return true
+	}
+	return c.refusedData.Load() && isCostly(&j.msg, d)
 }
 
 // admit reports whether the transaction of j begins now. Otherwise the job is finished.
@@ -307,6 +312,7 @@ func (w *worker) admit(j *job, c *conn) bool {
 	if j.wasResent || a.budget.expectsRefusal(&j.to[0]) || a.rejections.hasAnswer(j.to) {
 		c.credit.Store(0)
 	}
+	c.hasOtherMail = c.hasOtherMail || !j.mayBounce
 	j.refusal = heldRefusal{}
 	j.began = a.failures.Load()
 	j.beganElsewhere = a.failuresElsewhere(c)

@@ -114,7 +114,10 @@ func (r *Run) hasShared(log Log, m Message, c Copy) bool {
 // lastRecovery returns the index of the last delivery before event i of a copy that the server had rejected, or -1.
 func (r *Run) lastRecovery(i int) int {
 	for k, e := range slices.Backward(r.Log[:i]) {
-		wasRejected := func(old Event) bool { return old.isRejection() && old.Concerns(Copy{e.ID, e.Users[0]}) }
+		wasRejected := func(old Event) bool {
+			// A refused further connection proves nothing, so the client need not remember it.
+			return old.isRejection() && !old.Untested && old.Concerns(Copy{e.ID, e.Users[0]})
+		}
 		if e.isAcknowledged() && r.precedes(k, i) && slices.ContainsFunc(r.Log[:k], wasRejected) {
 			return k
 		}
@@ -284,7 +287,8 @@ func (j *judge) checkDueBounce(m Message, c Copy) {
 			}
 		case e.isAcknowledged() && first >= 0 && e.Began > previous && j.precedes(previous, i):
 			accepted = i
-			if e.Time >= j.Log[first].Time+j.longestWait(first, c) && e.Time+day < bounced {
+			hasWaited := e.Time >= j.Log[first].Time+j.longestWait(first, c)
+			if hasWaited && e.Time+day < bounced && !j.nextMayNameConnLimit(i, c) {
 				j.report(PromptBounce, e, "%v did not bounce within a day of the delivery at %s", c, e.Time)
 				return
 			}
@@ -300,6 +304,13 @@ func (j *judge) checkDueBounce(m Message, c Copy) {
 			previous = i
 		}
 	}
+}
+
+// nextMayNameConnLimit reports whether the first result for c from event i on can read like a limit per connection. Such a
+// rejection cannot bounce it.
+func (j *judge) nextMayNameConnLimit(i int, c Copy) bool {
+	next := slices.IndexFunc(j.Log[i:], func(e Event) bool { return e.Concerns(c) })
+	return j.Wording != nil && next >= 0 && j.Log.followsOtherMail(i+next)
 }
 
 // hasQueuedRejected reports whether the server later delivers a message that was waiting at event i.
@@ -318,10 +329,9 @@ func (j *judge) longestWait(i int, c Copy) time.Duration {
 // isDue reports whether the rejection i of c had to bounce it, but did not.
 func (j *judge) isDue(first, i int, c Copy, hasEvidence bool) bool {
 	e := j.Log[i]
-	mayNameConnLimit := j.Wording != nil && j.Log.followsOtherMail(i)
 	_, end := j.Log.attempt(i)
 	isRepeated := slices.ContainsFunc(j.Log.until(end)[i+1:], func(later Event) bool { return later.Concerns(c) })
-	if e.Untested || mayNameConnLimit || isRepeated || j.bouncesIn(i, c) {
+	if e.Untested || j.nextMayNameConnLimit(i, c) || isRepeated || j.bouncesIn(i, c) {
 		return false
 	}
 	if hasEvidence {
