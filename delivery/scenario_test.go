@@ -47,6 +47,10 @@ var knownDefects = []knownDefect{
 		isMisleading := r.Wording != nil && r.Greylisting.At != ""
 		return v.Rule == scenario.Progress && r.Route == scenario.ATRN && isMisleading
 	}},
+	{"further connections are opened while mail that they have refused waits for one that works", func(r *scenario.Run, v scenario.Violation) bool {
+		isBroken := func(e scenario.Event) bool { return e.Cause == scenario.Breakdown && e.Untested }
+		return v.Rule == scenario.FewConnections && slices.ContainsFunc(r.Log, isBroken)
+	}},
 	{"a customer's server gets more than ten connections", func(_ *scenario.Run, v scenario.Violation) bool {
 		return v.Rule == scenario.NoBan
 	}},

@@ -100,6 +100,9 @@ func (w *worker) keepForOtherConn(j, decided *job, results []spool.RecipientResu
 		return false
 	}
 	j.to = w.a.rejections.noteResent(decided, results, c)
+	for i := range results { // for holdRefusal
+		results[i].Deferral.Rejection = j.to[i].Deferral.Rejection
+	}
 	if isTestOf(c, j) {
 		w.pool.doubt(j, c)
 		if decided.stage(0) == replyclass.EndOfData { // the transfer counts if a working connection fails too

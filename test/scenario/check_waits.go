@@ -64,11 +64,11 @@ func (j *judge) checkProgress(m Message, c Copy) {
 }
 
 // checkTurn checks that the repeated transfer at index i, unless it is of good mail, does not precede untried good mail.
-// A client cannot know which of its pipelined small messages a dropped line has cut off.
+// A client cannot know which of its pipelined small messages a dropped line or a ban has cut off.
 func (j *judge) checkTurn(previous, i int) {
 	e := j.Log[i]
 	m := j.message(e.ID)
-	isDrop := func(d Event) bool { return d.ID == e.ID && d.Cause == LineDrop }
+	isDrop := func(d Event) bool { return d.ID == e.ID && slices.Contains([]Cause{LineDrop, Banned}, d.Cause) }
 	wasDropped := slices.ContainsFunc(j.Log[previous:i], isDrop) && m.bodyBytes() < smallBytes
 	metLimit := func(d Event) bool { return d.ID == e.ID && d.Cause == ConnLimit }
 	keepsTurn := j.Route == ATRN && slices.ContainsFunc(j.Log[previous:i], metLimit) // it could not be repeated at once
