@@ -275,9 +275,9 @@ func TestRetryThatCanBounceIsNotRationed(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.addWorkingCustomer(&fakeMX{script: replyTo("RCPT TO:<x", "550 5.7.1 not wanted")})
 		f.enqueueBatch("junk", junkRecipients(80)...)
-		f.advance(time.Second)
+		f.advance(21 * time.Minute) // one address has its turn
 		f.deliverOther("info")
-		f.advance(21 * time.Minute)
+		f.advance(time.Hour)
 		f.wantQueued(customerQueue, 0)
 	})
 }

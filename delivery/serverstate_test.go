@@ -145,7 +145,7 @@ func TestWrongHostThatDefersIsReported(t *testing.T) {
 }
 
 // Once a server has accepted mail for the domain, a mistyped address bounces immediately. Before that it waits for
-// the grace period, because the server may have no users yet.
+// five days, because the server may have no users yet.
 func TestTypoBouncesOnceServerHasAcceptedMail(t *testing.T) {
 	tier.LongUnderRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {

@@ -201,7 +201,7 @@ func TestATypoBouncesAtOnceIfTheProbeIsAccepted(t *testing.T) {
 }
 
 // Time spent on another problem, or on another route, does not count.
-func TestTheGracePeriodStartsWithTheFirstRefusalOnTheRoute(t *testing.T) {
+func TestWaitingTimeStartsWithTheFirstRefusalOnTheRoute(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var relays atomic.Bool
 		f.addCustomer(&fakeMX{extensions: allExtensions, script: func(c *mxConn, line string) (string, bool) {

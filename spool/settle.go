@@ -72,7 +72,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 	if err := txn.reportUnconfirmed(&msg, res); err != nil {
 		return false, 0, err
 	}
-	if msg.IsHeld(txn.Now) && txn.canRecall(q) { // it was held while its rejection awaited evidence
+	if msg.IsHeld(txn.Now) && txn.canRecall(q) { // it was held while its rejection awaited a probe
 		stale = true
 	}
 	var dsnTo []DSNRecipient
@@ -97,7 +97,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 			if rr.Status == Failed {
 				r := msg.To[i]
 				txn.setReply(&r, rr.Reply, rr.Fault)
-				r.resetRetries() // a requeued message gets a new grace period
+				r.resetRetries() // a requeued message gets a new waiting time
 				bounced = append(bounced, r)
 			} else if err := txn.recordAccepted(q.Name, rr.Address); err != nil {
 				return false, 0, err
