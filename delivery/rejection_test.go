@@ -84,6 +84,20 @@ func TestRejectionsBeforeALostSessionDoNotCount(t *testing.T) {
 	})
 }
 
+func TestDaysWithoutAttemptsAreNoTimeForARepair(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addWorkingCustomer(refuseBad("554 no"))
+		f.enqueueFromStrangers(1, "bad")
+		f.advance(time.Second)
+		f.scheduler.Pause(true)
+		f.advance(rejection.MaxWait)
+		f.fastForward(rejection.MaxWait - 24*time.Hour)
+		f.wantBounces(0)
+		f.fastForward(48 * time.Hour)
+		f.wantBounces(1)
+	})
+}
+
 func TestOnlyTheHostThatAcceptsMailBouncesIt(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var isBusy atomic.Bool
@@ -131,8 +145,8 @@ func TestSmarthostNeedsOtherMailToBounce(t *testing.T) {
 }
 
 func TestSmarthostBouncesABadMailboxIfItAcceptsThePostmaster(t *testing.T) {
-	for _, reply := range []string{"550 5.1.1 no such user", "552 5.2.2 over quota"} {
-		for command, bounces := range map[string]int{"RCPT TO:<a@": 1, "RCPT": 0} {
+	for reply, ifAccepted := range map[string]int{"550 5.1.1 no such user": 1, "552 5.2.2 over quota": 1, "554 5.7.1 quota exceeded": 0} {
+		for command, bounces := range map[string]int{"RCPT TO:<a@": ifAccepted, "RCPT": 0} {
 			withFixture(t, func(t *testing.T, f *fixture) {
 				f.serve("192.0.2.20:25", &fakeMX{script: replyTo(command, reply)})
 				f.submit("jansen", "anna@jansen.example", "world.example", "x")

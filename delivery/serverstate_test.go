@@ -156,7 +156,7 @@ func TestTypoBouncesOnceServerHasAcceptedMail(t *testing.T) {
 		f.advance(3 * time.Hour)
 		f.fastForward(rejection.MaxWait - 4*time.Hour)
 		f.wantQueued(customerQueue, 1)
-		f.advance(2 * time.Hour)
+		f.advance(5 * time.Hour) // the last hour, and the longest delay
 		f.wantQueued(customerQueue, 0)
 		f.enqueueFor("jansen", "1\r\n")
 		f.advance(time.Minute)
@@ -253,7 +253,7 @@ func TestTypoBouncesAlthoughServerDisconnects(t *testing.T) {
 		f.advance(3 * time.Hour)
 		f.fastForward(rejection.MaxWait - 4*time.Hour)
 		f.wantQueued(customerQueue, 1)
-		f.advance(3 * time.Hour)
+		f.advance(5 * time.Hour) // the last hour, and the longest delay
 		f.wantQueued(customerQueue, 0)
 	})
 }

@@ -42,8 +42,13 @@ func (f *fixture) withUsers(m *fakeMX, users ...string) *userTable {
 	return u
 }
 
-// fastForward lets a long time pass cheaply: only its last hour has delivery attempts.
+// fastForward lets a long time pass cheaply: only the last hour of each day has delivery attempts.
 func (f *fixture) fastForward(d time.Duration) {
+	const day = 24 * time.Hour
+	if d > day+time.Hour {
+		f.fastForward(d - day)
+		d = day
+	}
 	f.scheduler.Pause(true)
 	f.advance(d - time.Hour)
 	f.scheduler.Pause(false)

@@ -93,6 +93,7 @@ type RejectionTimes struct {
 	AcceptedBy  string    `cbor:"3,keyasint,omitempty"` // the IP address of its server
 	RecoveredAt mail.Time `cbor:"4,keyasint,omitempty"` // the last delivery of a copy that had been rejected
 	AskedAt     mail.Time `cbor:"5,keyasint,omitempty"` // when ETRN last offered every rejected address again
+	ResumedAt   mail.Time `cbor:"6,keyasint,omitempty"` // the last rejection that followed days without one
 }
 
 // clearRejections keeps the rejections so far from bouncing q's mail, after a session that has not reported its attempts.

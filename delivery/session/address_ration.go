@@ -86,6 +86,26 @@ func (ar *addressRation) nextExtraRetry() mail.Time {
 	return ar.stored.ExtraAt.Add(delay)
 }
 
+// takeUnasked removes and returns the recipients of p that the daily ETRN has yet to offer.
+func (ar *addressRation) takeUnasked(p *postponedMessage) (unasked []mail.Address) {
+	ar.mu.Lock()
+	defer ar.mu.Unlock()
+	if !ar.asksAll || ar.isLimited {
+		return nil
+	}
+	ar.a.rejections.times.update(func(t *spool.RejectionTimes) { t.AskedAt = ar.a.began })
+	var rest []mail.Address
+	for _, to := range p.to {
+		if ar.rejected[to] {
+			rest = append(rest, to)
+		} else {
+			unasked = append(unasked, to)
+		}
+	}
+	p.to = rest
+	return unasked
+}
+
 // choose returns the index of the recipient of p that may be retried now, or -1.
 func (ar *addressRation) choose(p *postponedMessage) int {
 	hasExtra := ar.hasExtra(0)
@@ -101,9 +121,6 @@ func (ar *addressRation) choose(p *postponedMessage) int {
 	case accepted >= 0 && isAllowed:
 		delete(ar.accepted, p.to[accepted]) // the rejection may be about the sender
 		return accepted
-	case unasked >= 0 && ar.asksAll:
-		ar.a.rejections.times.update(func(t *spool.RejectionTimes) { t.AskedAt = ar.a.began })
-		return unasked
 	case unasked >= 0 && isLogin && !p.isExpected:
 		return unasked
 	case ar.isClosed, unasked < 0:

@@ -206,8 +206,8 @@ func (f *feeder) offer(p postponedMessage) bool {
 	return ok && f.emitMessage(&m, to)
 }
 
-// offerAddresses is like offer for recipients that were rejected at RCPT. Unless they are released or can bounce, it
-// emits only one.
+// offerAddresses is like offer for recipients that were rejected at RCPT. It emits only one, unless they are released,
+// can bounce, or have their daily ETRN.
 func (f *feeder) offerAddresses(p postponedMessage) bool {
 	a := f.a
 	if a.budget.releasesRejected() {
@@ -228,6 +228,7 @@ func (f *feeder) offerAddresses(p postponedMessage) bool {
 			}
 		}
 	}
+	chosen = append(chosen, a.addresses.takeUnasked(&p)...)
 	if len(chosen) == 0 && len(p.to) > 0 {
 		i := a.addresses.choose(&p)
 		if i < 0 {

@@ -148,6 +148,7 @@ func isOnNewConn(j *job, c *conn) bool {
 func (rj *rejectionJudge) caseOf(r *refusal) rejection.Case {
 	a, to := rj.a, r.result.Address
 	c := rejection.Case{At: r.at, Earlier: r.earlier.Rejection, ClearedAt: rj.clearedAt(), HasAlert: a.server.problem != nil}
+	c.ResumedAt = rj.times.resumedAt(r.at)
 	c.AcceptedAt = rj.times.lastDelivery(r.ip) // another host's deliveries do not show that this one works
 	r.isAboutUser = a.queue.IsAccount() && replyclass.IsAboutUser(r.stage, r.result.Reply)
 	if r.isAboutUser {
@@ -158,8 +159,9 @@ func (rj *rejectionJudge) caseOf(r *refusal) rejection.Case {
 	}
 	c.Reason = rejection.ReasonFor(r.stage, r.result.Reply, r.job.msg.Size, r.history.Known)
 	// A smarthost has no mailboxes. It passes on the reply of the destination, whose own 5xx would bounce at once.
+	// Only the status tells a full mailbox from the sender's quota at the smarthost, which a probe would pass.
 	mayPassOnReply := a.queue.IsOutbound() && r.stage == replyclass.Rcpt && c.Reason == rejection.Other
-	if mayPassOnReply && replyclass.Classify(r.stage, r.result.Reply).Topic == replyclass.FullMailbox {
+	if mayPassOnReply && r.result.Reply.Status == (mail.Status{5, 2, 2}) {
 		c.Reason = rejection.UnknownUser
 	}
 	c.IsConfirmed = c.Reason == rejection.Size && r.isOnNewConn
@@ -205,7 +207,7 @@ func (rj *rejectionJudge) conclude(r *refusal, bounces bool) spool.RecipientResu
 	}
 	result.Status = spool.Deferred
 	result.Deferral.Rejection = r.record
-	rj.times.update(func(t *spool.RejectionTimes) { t.RejectedAt = max(t.RejectedAt, r.at) })
+	rj.times.recordRejection(r.at)
 	rj.blamesUs.add(&r.job.msg, r.record, r.facts.ClearedAt, r)
 	if a.isLateRejection(r) && (r.isGroup || r.job.batches > 0) {
 		if r.job.batches > 1 && a.isAmbiguous(r) { // the next copy is for another group
@@ -264,7 +266,7 @@ func (rj *rejectionJudge) noteResent(j *job, results []spool.RecipientResult, c 
 		r.at = rj.times.tick(rj.a.now())
 		if _, record := rj.caseOf(r).Decide(); record.First == r.at {
 			to[i].Deferral.Rejection = record
-			rj.times.update(func(t *spool.RejectionTimes) { t.RejectedAt = r.at })
+			rj.times.recordRejection(r.at)
 		}
 	}
 	return to

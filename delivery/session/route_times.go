@@ -3,13 +3,19 @@ package session
 import (
 	"net/netip"
 	"sync"
+	"time"
 
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
-// maxRouteHosts limits the hosts of one route whose last delivery is remembered.
-const maxRouteHosts = 64
+const (
+	// maxRouteHosts limits the hosts of one route whose last delivery is remembered.
+	maxRouteHosts = 64
+	// maxRejectionGap is the longest time between two rejections on a route that counts as time for a repair. A longer one
+	// means that the server was off, or that its queue was held.
+	maxRejectionGap = 48 * time.Hour
+)
 
 // routeTimes records when the server of a route has accepted mail, and when it has recovered.
 type routeTimes struct {
@@ -55,6 +61,25 @@ func (t *routeTimes) recordDelivery(host netip.Addr, at mail.Time) {
 	t.acceptedAt[host] = at
 	t.acceptedBy = host
 	t.stored.AcceptedAt = at
+}
+
+// recordRejection records a rejection that leaves a copy queued.
+func (t *routeTimes) recordRejection(at mail.Time) {
+	resumedAt := t.resumedAt(at)
+	t.update(func(s *spool.RejectionTimes) {
+		s.RejectedAt = max(s.RejectedAt, at)
+		s.ResumedAt = max(s.ResumedAt, resumedAt)
+	})
+}
+
+// resumedAt returns rejection.Case.ResumedAt for a rejection at the given time.
+func (t *routeTimes) resumedAt(at mail.Time) mail.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.stored.RejectedAt != 0 && at.Sub(t.stored.RejectedAt) > maxRejectionGap {
+		return at
+	}
+	return t.stored.ResumedAt
 }
 
 // lastDelivery returns when a host last accepted mail, or 0. The zero host stands for the last one that did.

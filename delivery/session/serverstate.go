@@ -203,7 +203,7 @@ func (st *serverState) recordMissingUser(r *refusal) {
 	hasUsers := r.facts.AcceptedAt > r.record.First
 	showsLess := st.missingUser != nil && st.missingUser.history.Known && !r.history.Known
 	if r.stage == replyclass.Rcpt && !hasUsers && !showsLess {
-		st.missingUser = r
+		st.missingUser = new(*r) // the rejectionJudge may still change r
 	}
 }
 
@@ -243,7 +243,7 @@ func (st *serverState) recordFault(r *refusal, class replyclass.Class) {
 	}
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	st.fault, st.faultClass = r, class
+	st.fault, st.faultClass = new(*r), class
 	if r.stage >= replyclass.Data {
 		st.dataRefusals++
 		st.faultConfirmed = st.faultConfirmed || st.dataRefusals >= dataRefusalThreshold

@@ -14,7 +14,7 @@ const minSizeLimit = 64 << 10
 func ReasonFor(stage replyclass.Stage, reply mail.Reply, size int64, wasAccepted bool) Reason {
 	cause := replyclass.Classify(stage, reply)
 	switch {
-	case cause.IsTooLarge() && size >= minSizeLimit:
+	case cause.IsTooLarge() && size >= minSizeLimit && cause.Class < replyclass.AuthRequired: // a full disk has a size too
 		return Size
 	case cause.Class >= replyclass.AuthRequired, cause.Topic.IsVolume():
 		return Client

@@ -61,6 +61,7 @@ type Case struct {
 
 	AcceptedAt mail.Time // when the server last accepted other mail
 	ClearedAt  mail.Time // when it last accepted a copy that it had rejected, or the route changed
+	ResumedAt  mail.Time // when it last came back after days without an attempt
 	HasAlert   bool      // the server is known to reject all mail
 }
 
@@ -86,6 +87,6 @@ func (c Case) Decide() (bounces bool, r Record) {
 	}
 	// A customer who gets nothing but junk has no other mail to accept, and the junk must not fill their quota.
 	needsRepair := c.Reason == Client || c.HasAlert
-	idle := c.At.Sub(max(r.First, c.AcceptedAt)) + slack
+	idle := c.At.Sub(max(r.First, c.AcceptedAt, c.ResumedAt)) + slack
 	return idle >= MaxWait && !needsRepair, r
 }

@@ -77,6 +77,8 @@ func TestReasonFor(t *testing.T) {
 		{replyclass.Rcpt, "550 Mailbox unavailable", small, false, Other},
 		{replyclass.Rcpt, "550 No Such User Here; Sender verify failed", small, false, Other},
 		{replyclass.Rcpt, "552 5.2.2 Mailbox full, message too large", large, true, Other},
+		{replyclass.EndOfData, "552 5.2.3 Mailbox size exceeded", large, true, Other},
+		{replyclass.EndOfData, "552 5.3.4 Insufficient system storage", large, true, Client},
 		{replyclass.EndOfData, "552 Too much mail data", large, true, Size},
 		{replyclass.EndOfData, "552 4.3.1 Session size exceeds fixed maximum session size", large, true, Size},
 		{replyclass.Mail, "552 5.3.4 Message size exceeds fixed limit", small, true, Other},

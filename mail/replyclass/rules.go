@@ -20,6 +20,7 @@ var rules = []rule{
 	// Limits. These rules have no class, because a limit may apply to a source IP as well as to a mailbox.
 	{topic: Greylisting, match: allOf{{"greylist", "grey list", "postgrey"}}},
 	{topic: FullMailbox, match: allOf{{"mailbox", "inbox", "mailfolder"}, {"full ", "storage"}}},
+	{topic: FullMailbox, match: allOf{{"mailbox size"}, {"exceed", "limit"}}},
 	// Stalwart, whose default limit is per sender domain and recipient, and Gmail.
 	{topic: SenderRateLimit, match: allOf{{"#452 4.4.5 rate limit exceeded", "#421 4.7.27", "#421 4.7.30", "#421 4.7.32"}}},
 	{topic: SenderRateLimit, match: allOf{{"#421 4.7.28"}, {"dkim", "spf", "url domain", "your domain", "message id"}}},
