@@ -123,7 +123,9 @@ func TestRandomRejectionsAfterData(t *testing.T) {
 			m := &fakeMX{extensions: allExtensions}
 			refuse := rejectAfterData(lateRejection)
 			m.onData = func(c *mxConn, a *receivedMessage) string {
-				transmissions++
+				if a.body != "good\r\n" {
+					transmissions++
+				}
 				r := refuse(c, a)
 				if disconnects && r[0] == '5' {
 					c.reply(r)
@@ -159,8 +161,12 @@ func TestRandomRejectionsAfterData(t *testing.T) {
 				if len(f.messages(customerQueue)) == 0 {
 					break
 				}
+				if len(good) > 0 { // the last unknown users need other mail to bounce
+					f.deliverOther("info")
+				}
 				if len(good) == 0 && hour == 2 { // the server may not have its users yet; see TestManyRecipientsWaitForTheirDomainAfterData
 					f.fastForward(rejection.MaxWait)
+					transmissions -= 4 * (n / 100) // the regular retries of its first four days are no part of the search
 				}
 			}
 			got, bounced := f.outcomes(m, "x")

@@ -9,6 +9,7 @@
 //	msgauth               SPF, DKIM, DMARC and ARC verification
 //	fault                 the causes of failed deliveries
 //	nexthop               routes to configured servers, and their syntax
+//	rejection             the rule for bouncing rejected mail
 //	replyclass            classification of permanent SMTP replies
 //	replyclass/providers  the replies of large mailbox providers
 //	reportmail            the message format of TLS and DMARC reports

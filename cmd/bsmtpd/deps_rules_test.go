@@ -47,7 +47,7 @@ const (
 // be identical to the byte. They may import only each other, stateLeaves and their importLimits.
 const statePackages = `
 	internal/keyring internal/record quota spool spool/body spool/folders spool/history
-	mail/fault mail/mimeparse mail/nexthop mail/replyclass mail/replyclass/providers mail/srs mail/tlspolicy mail/tnef
+	mail/fault mail/mimeparse mail/nexthop mail/rejection mail/replyclass mail/replyclass/providers mail/srs mail/tlspolicy mail/tnef
 	account/auth/credentials account/auth/pwhash account/auth/users account/auth/webauthn
 	account/capacity account/directory account/dnswatch/findings account/events account/inbox account/mirror/catalog
 	account/move account/outage account/port25 account/relay account/relay/registration

@@ -3,6 +3,7 @@ package session
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
@@ -155,7 +156,8 @@ func (rj *rejectionJudge) caseOf(r *refusal) rejection.Case {
 		r.history = a.acceptance(to)
 		r.history.Known = r.history.Known || rj.users[to]
 		// Nor do those for another domain, because the server may lack all users of this one.
-		c.AcceptedAt = min(c.AcceptedAt, max(r.history.LastAt, rj.domains[to.Domain()]))
+		inDomain := r.history.LastAt.Add(time.Second) // it is by the leader's clock; the route's time gives the exact order
+		c.AcceptedAt = min(c.AcceptedAt, max(inDomain, rj.domains[to.Domain()]))
 	}
 	c.Reason = rejection.ReasonFor(r.stage, r.result.Reply, r.job.msg.Size, r.history.Known)
 	// A smarthost has no mailboxes. It passes on the reply of the destination, whose own 5xx would bounce at once.
