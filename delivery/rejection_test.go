@@ -249,6 +249,19 @@ func TestRejectionThatConcernsUsIsReportedUntilItEnds(t *testing.T) {
 	})
 }
 
+func TestRejectionThatConcernsUsIsReportedBeforeItsAddressHasATurn(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addWorkingCustomer(&fakeMX{script: replyTo("RCPT TO:<x", "550 5.7.23 SPF fail")})
+		f.enqueueBatch("mail", "x@jansen.example")
+		f.advance(time.Minute)
+		f.login("jansen") // it uses the turn
+		f.advance(21 * time.Minute)
+		if p := f.anyProblem(customerQueue); p == nil || p.Rejection.Reply.Code != 550 {
+			t.Errorf("problem %+v", p)
+		}
+	})
+}
+
 func TestNoTimesAreStoredUntilTheUpgradeIsFinalized(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()

@@ -129,7 +129,7 @@ func (e *inboundExplainer) checkDelayGroups() (checks []wire.Check) {
 
 // checkRejected returns the warning for a group of rejected mail.
 func (e *inboundExplainer) checkRejected(name string, g *delayGroup, why, advice string) wire.Check {
-	when := "if it is rejected again"
+	when := "if it is rejected again after other mail is accepted"
 	if at := g.recipient.EarliestBounce(); at > mail.At(e.now) {
 		when = "from " + formatUTC(at)
 	}

@@ -17,11 +17,11 @@ const partialProblemDelay = 19 * time.Minute
 type partialProblem struct {
 	copies int       // that stay queued, as far as the attempt knows
 	since  mail.Time // the first of their rejections that still counts
-	last   *refusal  // the attempt's last such rejection
+	last   *refusal  // the last such rejection that is known to stand
 }
 
-// add counts a copy of m. fresh is its rejection in this attempt, or nil.
-func (p *partialProblem) add(m *spool.Message, record rejection.Record, clearedAt mail.Time, fresh *refusal) {
+// add counts a copy of m. last is its latest rejection, or nil if that may no longer stand.
+func (p *partialProblem) add(m *spool.Message, record rejection.Record, clearedAt mail.Time, last *refusal) {
 	if record.Reason != rejection.Client {
 		return
 	}
@@ -30,8 +30,8 @@ func (p *partialProblem) add(m *spool.Message, record rejection.Record, clearedA
 		return
 	}
 	p.since = earliest(p.since, record.First)
-	if fresh != nil {
-		p.last = fresh
+	if last != nil {
+		p.last = last
 	}
 }
 
@@ -52,8 +52,9 @@ func (rj *rejectionJudge) partialProblem() (_ *spool.DeliveryProblem, remains bo
 	}
 	// An operator who retries the mail is looking for the cause.
 	isConfirmed := a.cause == spool.CauseOperator && p.since < a.began
-	hasLasted := p.last.at.Sub(p.since) >= partialProblemDelay
-	if !isConfirmed && !hasLasted || !a.storesRejections() {
+	hasLasted := a.now().Sub(p.since) >= partialProblemDelay
+	isDue := isConfirmed || hasLasted
+	if !isDue || !a.storesRejections() {
 		return nil, true
 	}
 	reason := a.problemReason(p.last, p.last.class())

@@ -37,7 +37,7 @@ func (f *feeder) learnFailures(m *spool.Message, to []spool.Recipient) {
 	afterData := false
 	for _, r := range to {
 		d := &r.Deferral
-		f.a.rejections.learn(m, d)
+		f.a.rejections.learn(m, &r)
 		switch {
 		case isRejectedAddress(d) && d.History.Backoffs > 1:
 			f.order.recordRetry(r.Address, d.At)

@@ -222,14 +222,20 @@ func (rj *rejectionJudge) conclude(r *refusal, bounces bool) spool.RecipientResu
 }
 
 // learn takes note of a recipient of m that an earlier attempt has left queued.
-func (rj *rejectionJudge) learn(m *spool.Message, d *spool.Deferral) {
+func (rj *rejectionJudge) learn(m *spool.Message, to *spool.Recipient) {
+	d := &to.Deferral
 	if !d.History.IsRejected && d.Rejection.First == 0 {
 		return
 	}
 	rj.mu.Lock()
 	defer rj.mu.Unlock()
 	rj.times.update(func(t *spool.RejectionTimes) { t.RejectedAt = max(t.RejectedAt, d.At) })
-	rj.blamesUs.add(m, d.Rejection, rj.clearedAt(), nil)
+	// A rejected address may wait hours for its turn. A limit on volume ends by itself, so only a repetition counts.
+	var last *refusal
+	if d.Rejection.Reason == rejection.Client && isRejectedAddress(d) && d.Scope == spool.ScopeNone && !d.History.AtFallback {
+		last = &refusal{stage: replyclass.Rcpt, result: spool.RecipientResult{Reply: to.LastReply}, server: rj.a.state.LastRemote}
+	}
+	rj.blamesUs.add(m, d.Rejection, rj.clearedAt(), last)
 }
 
 // wouldBounce reports whether a recipient of m bounces if the server repeats its last reply to RCPT now.

@@ -20,7 +20,7 @@ var rules = []rule{
 	// Limits. These rules have no class, because a limit may apply to a source IP as well as to a mailbox.
 	{topic: Greylisting, match: allOf{{"greylist", "grey list", "postgrey"}}},
 	{topic: FullMailbox, match: allOf{{"mailbox", "inbox", "mailfolder"}, {"full ", "storage"}}},
-	{topic: FullMailbox, match: allOf{{"mailbox size"}, {"exceed", "limit"}}},
+	{topic: FullMailbox, match: allOf{{"mailbox size", "mailbox quota"}, {"exceed", "limit"}}},
 	// Stalwart, whose default limit is per sender domain and recipient, and Gmail.
 	{topic: SenderRateLimit, match: allOf{{"#452 4.4.5 rate limit exceeded", "#421 4.7.27", "#421 4.7.30", "#421 4.7.32"}}},
 	{topic: SenderRateLimit, match: allOf{{"#421 4.7.28"}, {"dkim", "spf", "url domain", "your domain", "message id"}}},
@@ -105,7 +105,7 @@ var rules = []rule{
 	// Rejections of this client, and faults of the server.
 	{class: SenderAuth, match: allOf{{
 		"spf", "sender policy framework", "www.openspf", "dmarc", "does not designate", "not designated",
-		"not authorized to send", "not permitted to send", "not allowed to send mail for", "unauthenticated sender",
+		"not authorized to send", "not permitted to send", "not allowed to send mail", "unauthenticated sender",
 		"unauthenticated email", "sender id pra", "5.7.23", "5.7.24", "5.7.26", "5.7.509",
 	}}},
 	{class: SourceIP, match: allOf{{

@@ -196,7 +196,7 @@ func printMessages(a *cli.App, rows iter.Seq2[wire.QueueRow, error], idsOnly boo
 			queue, groupReason = r.Queue, reason
 			title := queue
 			if when := formatEarliestBounce(now, delayed); when != "" {
-				title += " (can bounce " + when + ")"
+				title += " (the first can bounce " + when + ")"
 			}
 			t.Title(strings.TrimSuffix(title+": "+groupReason, ": "))
 		}
@@ -261,7 +261,7 @@ func formatEarliestBounce(now time.Time, r wire.Recipient) string {
 		return output.TimeLeft(now, at)
 	}
 	if r.EarliestBounce != 0 {
-		return "at the next rejection"
+		return "at a retry after other mail is accepted"
 	}
 	return ""
 }
