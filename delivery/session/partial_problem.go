@@ -13,7 +13,7 @@ import (
 const partialProblemDelay = 19 * time.Minute
 
 // partialProblem tracks the mail that stays queued for rejection.Client, such as mail that fails a server's SPF check.
-// Nobody would notice it before it bounces, because other mail is delivered.
+// It raises no other alert, because other mail is delivered.
 type partialProblem struct {
 	copies int       // that stay queued, as far as the attempt knows
 	since  mail.Time // the first of their rejections that still counts

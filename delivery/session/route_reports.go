@@ -24,7 +24,7 @@ type problemState struct {
 
 // partialFindings is what a session's attempts have found out about a partial problem.
 type partialFindings struct {
-	problem   *spool.DeliveryProblem // one that has lasted, or nil
+	problem   *spool.DeliveryProblem // nil until it has lasted for partialProblemDelay
 	mayRemain bool                   // such mail stays queued, or an attempt has not read all mail
 }
 

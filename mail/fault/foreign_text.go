@@ -7,7 +7,7 @@ import "regexp"
 // firstCodes matches a text up to the end of its first reply code and enhanced status code.
 var firstCodes = regexp.MustCompile(`^(.*?: )??[45]\d\d (?:[45]\.\d+\.\d+ )?`)
 
-// Display returns the text of a failure as listings show it. A generated reply loses its codes, so that nobody takes it
+// Display returns the text of a failure as listings show it. A generated reply loses its codes, so that it is not taken
 // for a server's.
 func (i Info) Display(text string) string {
 	if !i.IsGenerated() {
