@@ -40,6 +40,7 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 		since, cause = q.Claim.Since, q.Claim.Cause
 		recalls = q.Claim.Recalls
 	case q.Claim != nil:
+		q.forgetPosition()
 		q.LastOutcome = OutcomeExpired
 		q.LastReason = "the push session on node " + q.Claim.Node + txn.Wording(" did not report a result", " was never heard of again")
 		q.LastFault = txn.storedInfo(fault.Info{Cause: fault.Other})
@@ -167,6 +168,9 @@ func (c Finish) Apply(txn *Txn) (FinishResult, error) {
 		}
 	}
 	if err := txn.scheduler().endSession(q, &c); err != nil {
+		return FinishResult{}, err
+	}
+	if err := txn.recordPosition(q, &c); err != nil {
 		return FinishResult{}, err
 	}
 	q.PendingCause = CauseNone

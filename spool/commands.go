@@ -107,6 +107,9 @@ func (p *Progress) version() int {
 	if p.Refusals != nil && p.Refusals.Times != (RejectionTimes{}) {
 		return RejectionVersion
 	}
+	if p.Concurrency != nil && p.Concurrency.WentSilent {
+		return SilenceVersion
+	}
 	return 0
 }
 

@@ -167,6 +167,12 @@ type Queue struct {
 
 	LastFault fault.Info `cbor:"27,keyasint,omitzero"` // describes LastReason, unless that is a 2xx reply; read it with Fault
 
+	// Every message up to LastSeenID was tried, is held or has a schedule, so an attempt for new mail may begin after it.
+	// EarliestRetry is when the first of them is due, as in Finish. Both are 0 if the attempt must read the whole
+	// queue, and in a split queue. They need PositionVersion.
+	LastSeenID    mail.ID   `cbor:"28,keyasint,omitempty"`
+	EarliestRetry mail.Time `cbor:"29,keyasint,omitempty"`
+
 	unsaved queueChanges `cbor:"-"`
 }
 

@@ -154,6 +154,7 @@ func (txn *Txn) recount(q *Queue) error {
 	var damaged []badRecord
 	var err error
 	q.Messages, q.Bytes, q.Held = 0, 0, 0
+	q.forgetPosition() // a salvage may have recovered older mail
 	prefix := messageKeyPrefix(q.Name)
 	lower, upper := prefixRange(prefix)
 	for k, v := range txn.Tx.Scan(lower, upper, &err) {

@@ -56,7 +56,14 @@ type Concurrency struct {
 	Connections  int       `cbor:"1,keyasint,omitempty"` // the number that worked best; 0 means one
 	RefusedAbove int       `cbor:"2,keyasint,omitempty"` // how many the server allowed when it refused another
 	RefusedUntil mail.Time `cbor:"3,keyasint,omitempty"` // when more are tried again
+
+	// WentSilent means that RefusedAbove is not the server's limit, but half of the connections at which the route
+	// stopped answering. It needs SilenceVersion.
+	WentSilent bool `cbor:"4,keyasint,omitempty"`
 }
+
+// SilenceVersion is the protocol version that introduced Concurrency.WentSilent.
+const SilenceVersion = 26
 
 // IsDue reports whether the time of the route's next attempt has come.
 func (r *RouteState) IsDue(now mail.Time) bool { return r.Next != 0 && r.Next <= now }

@@ -139,3 +139,15 @@ func TestASplitQueueKeepsItsScheduleAtFinalization(t *testing.T) {
 		})
 	}
 }
+
+func TestSilenceNeedsItsProtocolVersion(t *testing.T) {
+	for wentSilent, want := range map[bool]int{false: 0, true: SilenceVersion} {
+		p := Progress{Concurrency: &Concurrency{RefusedAbove: 4, WentSilent: wentSilent}}
+		if got := (Finish{Progress: p}).MinProtocol(); got != want {
+			t.Errorf("Finish with %+v needs version %d, want %d", p.Concurrency, got, want)
+		}
+		if got := (Settle{Attempts: []Attempt{{Progress: p}}}).MinProtocol(); got != want {
+			t.Errorf("Settle with %+v needs version %d, want %d", p.Concurrency, got, want)
+		}
+	}
+}

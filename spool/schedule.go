@@ -101,6 +101,7 @@ func (txn *Txn) reschedule(q *Queue) {
 
 // makeDue is like scheduleNow, and also makes every route of q due.
 func (txn *Txn) makeDue(q *Queue, cause Cause) (Denial, error) {
+	q.forgetPosition() // new mail can replace the cause, for example while the queue is suspended
 	denial := txn.scheduleNow(q, cause)
 	if denial != Granted && denial != AlreadyClaimed {
 		return denial, nil

@@ -110,6 +110,7 @@ func (txn *Txn) putQueue(q *Queue) error {
 	}
 	if q.Messages == 0 {
 		q.RetryAt = 0
+		q.forgetPosition()
 	}
 	disposable := q.Name.IsOutbound() || *q == Queue{Name: q.Name}
 	if q.Messages == 0 && !q.isClaimed(txn.Now) && q.Hold == nil && disposable {
@@ -135,6 +136,9 @@ func (txn *Txn) insert(msg *Message) error {
 		if err := txn.Tx.Set(timedKey(expiryPrefix, msg.Expires, msg.ID, msg.Queue), nil); err != nil {
 			return err
 		}
+	}
+	if msg.ID <= q.LastSeenID {
+		q.forgetPosition()
 	}
 	q.Messages++
 	q.Bytes += msg.Size

@@ -94,7 +94,9 @@ import (
 //	    outbound queues hold mail for hosted domains (spool.FollowMXVersion);
 //	    the end of an account queue's hold is stored (spool.AccountHoldEndVersion);
 //	    the history records transfers whose final reply was lost (spool.UnconfirmedVersion);
-//	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion)
+//	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion);
+//	    a queue stores how far its last session has read (spool.PositionVersion);
+//	    a route remembers that it went silent at a number of connections (spool.SilenceVersion)
 const ProtocolVersion = 26
 
 // PreviousProtocol is the protocol version of the previous release. Nodes handle no mail below it.

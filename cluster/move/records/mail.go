@@ -52,6 +52,8 @@ func (q queue) exportQueue(x *Exporter, rec *Record) error {
 		stored.Refusals = spool.Refusals{}
 		stored.Concurrency = spool.Concurrency{}
 		stored.LastFault = fault.Info{}
+		stored.LastSeenID = 0
+		stored.EarliestRetry = 0
 		if split.IsSplit() {
 			stored.Failing = false
 			stored.Failures = 0

@@ -98,3 +98,29 @@ func TestCausesDoNotMove(t *testing.T) {
 	begin(a, b, "move").complete()
 	check(b, 0)
 }
+
+// Message IDs change with a move, and the destination may run a release that cannot decode the position.
+func TestTheQueuePositionDoesNotMove(t *testing.T) {
+	t.Parallel()
+	a, b := newFixture(t), newFixture(t)
+	a.putAccount(directory.Account{Login: login})
+	a.receive("queued", target(accountQueue, "info@jansen.example"))
+	claim, err := a.node.Claim(t.Context(), spool.Claim{Queue: accountQueue, Node: "n1", TTL: time.Hour})
+	a.must(err)
+	now := a.node.Now()
+	// The destination gives the message a higher ID than 1, so storing it does not clear the position.
+	a.ok(a.node.Finish(t.Context(), spool.Finish{Queue: accountQueue, Session: claim.Session, Outcome: spool.OutcomeDone, Began: now,
+		LastSeenID: 1, EarliestRetry: now.Add(time.Hour)}))
+
+	check := func(f *fixture, hasPosition bool) {
+		t.Helper()
+		q, _, err := f.node.Spool().Queue(accountQueue)
+		f.must(err)
+		if (q.LastSeenID != 0) != hasPosition || (q.EarliestRetry != 0) != hasPosition {
+			t.Errorf("the queue is %+v", q)
+		}
+	}
+	check(a, true)
+	begin(a, b, "move").complete()
+	check(b, false)
+}
