@@ -66,23 +66,27 @@ func Compose(dsn spool.PendingDSN, original io.Reader, opt Options) (Notice, err
 	if err != nil {
 		return Notice{}, err
 	}
+	e := newExplanation(&dsn, &opt)
+	var kind string
 	if dsn.Report != nil {
-		return composeReport(&dsn, orig, opt)
+		kind = reportNames[dsn.Report.Kind]
+		e.addReport(&dsn, kind)
+	} else {
+		dsn.To = hideDestinations(dsn.To)
+		kind = actionName(worstAction(&dsn))
+		e.addDSN(&dsn, orig.kind)
 	}
-	dsn.To = hideDestinations(dsn.To)
-	expl := newExplanation(opt.Locale, &dsn, opt.Hostname)
-	expl.advice = opt.Advice
-	text, err := expl.render(&dsn, orig.kind)
-	if err != nil {
-		return Notice{}, err
+	subject := e.Sentence("subject-" + kind)
+	if e.Err != nil {
+		return Notice{}, e.Err
 	}
-	parts := []mailgen.Part{mailgen.TextPart(text, opt.Locale), statusPart(&dsn, opt.Hostname)}
+	parts := []mailgen.Part{mailgen.TextPart(e.Body.String(), opt.Locale)}
+	if dsn.Report != nil && !dsn.IsReturn() {
+		return assemble(&dsn, opt, subject, "", parts), nil
+	}
+	parts = append(parts, statusPart(&dsn, opt.Hostname))
 	if orig.kind != "" {
 		parts = append(parts, orig.part)
-	}
-	subject, err := expl.Sentence("subject-" + actionName(worstAction(&dsn)))
-	if err != nil {
-		return Notice{}, err
 	}
 	return assemble(&dsn, opt, subject, orig.messageID, parts), nil
 }
@@ -142,17 +146,16 @@ func validateOptions(opt *Options) error {
 	if opt.Boundary == "" || len(opt.Boundary) > maxBoundaryBytes {
 		return fmt.Errorf("boundary %q: use 1 to %d letters and digits", opt.Boundary, maxBoundaryBytes)
 	}
-	for _, c := range opt.Boundary {
-		if !('0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z') {
-			return fmt.Errorf("boundary %q: use letters and digits", opt.Boundary)
-		}
+	if strings.ContainsFunc(opt.Boundary, func(r rune) bool { return !isAlphanumeric(r) }) {
+		return fmt.Errorf("boundary %q: use letters and digits", opt.Boundary)
 	}
 	return nil
 }
 
 func assemble(dsn *spool.PendingDSN, opt Options, subject, inReplyTo string, parts []mailgen.Part) Notice {
 	boundary := opt.Boundary
-	for containsBoundary(parts, boundary) {
+	hasBoundary := func(p mailgen.Part) bool { return bytes.Contains(p.Content, []byte("--"+boundary)) }
+	for slices.ContainsFunc(parts, hasBoundary) {
 		boundary += "x"
 	}
 	var b bytes.Buffer
@@ -194,13 +197,4 @@ func assemble(dsn *spool.PendingDSN, opt Options, subject, inReplyTo string, par
 	b.Write(body.Bytes())
 	n.Body = b.Bytes()
 	return n
-}
-
-func containsBoundary(parts []mailgen.Part, boundary string) bool {
-	for _, p := range parts {
-		if bytes.Contains(p.Content, []byte("--"+boundary)) {
-			return true
-		}
-	}
-	return false
 }

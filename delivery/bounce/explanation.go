@@ -2,6 +2,7 @@ package bounce
 
 import (
 	_ "embed"
+	"slices"
 
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/internal/i18n"
@@ -21,28 +22,23 @@ var catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(engli
 
 // explanation builds the human-readable part of a DSN.
 type explanation struct {
-	mailgen.Text
+	*mailgen.Text
 	advice func(host string, reply mail.Reply) string // nil if there is no advice
 }
 
-func newExplanation(locale mailgen.Locale, dsn *spool.PendingDSN, hostname string) *explanation {
-	return &explanation{
-		Catalog: catalogs[locale], Host: hostname, ID: dsn.Key.ID.String(), Arrived: mailgen.DisplayTime(dsn.Arrived)}
+func newExplanation(dsn *spool.PendingDSN, opt *Options) *explanation {
+	e := &explanation{mailgen.NewText(catalogs[opt.Locale], opt.Hostname), opt.Advice}
+	e.Set("id", dsn.Key.ID.String())
+	e.Set("arrived", mailgen.DisplayTime(dsn.Arrived))
+	return e
 }
 
-// render returns the complete text. attached indicates how much of the original is attached: "full", "headers" or
-// "".
-func (e *explanation) render(dsn *spool.PendingDSN, attached string) (string, error) {
-	if err := e.Add(0, "greeting"); err != nil {
-		return "", err
-	}
+// addDSN adds the complete text of a DSN. attached indicates how much of the original is attached: "full", "headers"
+// or "".
+func (e *explanation) addDSN(dsn *spool.PendingDSN, attached string) {
+	e.Section("greeting")
 	for _, action := range actionsBySeverity {
-		var to []spool.DSNRecipient
-		for _, r := range dsn.To {
-			if actionOf(r) == action {
-				to = append(to, r)
-			}
-		}
+		to := slices.DeleteFunc(slices.Clone(dsn.To), func(r spool.DSNRecipient) bool { return actionOf(r) != action })
 		if len(to) == 0 {
 			continue
 		}
@@ -50,78 +46,60 @@ func (e *explanation) render(dsn *spool.PendingDSN, attached string) (string, er
 		if len(to) > 1 {
 			plural = "-many"
 		}
-		e.BlankLine()
-		if err := e.Add(0, "intro-"+actionName(action)+plural); err != nil {
-			return "", err
-		}
+		e.Section("intro-" + actionName(action) + plural)
 		for _, r := range to {
-			e.BlankLine()
-			if err := e.addRecipient(r); err != nil {
-				return "", err
-			}
+			e.addResult(r)
+			e.addAdvice(r)
 		}
 	}
-	e.BlankLine()
-	closing := []string{"closing"}
-	if attached != "" {
-		closing = []string{"returned-" + attached, "closing"}
+	if attached == "" {
+		e.Section("closing")
+	} else {
+		e.Section("returned-"+attached, "closing")
 	}
-	err := e.Add(0, closing...)
-	return e.Body.String(), err
 }
 
 // addResult adds the address of a recipient, and what has happened.
-func (e *explanation) addResult(r spool.DSNRecipient) error {
+func (e *explanation) addResult(r spool.DSNRecipient) {
+	e.BlankLine()
 	e.Paragraph(2, "<"+mailgen.Printable(string(r.Address), true)+">")
-	cause := causeName(r)
-	if err := e.Add(4, "cause-"+cause); err != nil {
-		return err
+	e.Add(4, "cause-"+causeName(r))
+	if r.Reply.Code == 0 && r.Reply.Text == "" {
+		return
 	}
-	if r.Reply.Code != 0 || r.Reply.Text != "" {
-		e.Remote = mailgen.Printable(r.Remote, true)
-		key := "diagnostic-remote"
-		if e.Remote == "" {
-			key = "diagnostic-local"
-		}
-		if err := e.Add(4, key); err != nil {
-			return err
-		}
-		e.Paragraph(8, mailgen.Printable(r.Reply.String(), true))
+	e.Set("remote", r.Remote)
+	if e.Values["remote"] == "" {
+		e.Add(4, "diagnostic-local")
+	} else {
+		e.Add(4, "diagnostic-remote")
 	}
-	return nil
+	e.Paragraph(8, mailgen.Printable(r.Reply.String(), true))
 }
 
-// addRecipient adds the result of a recipient, and the advice for the sender.
-func (e *explanation) addRecipient(r spool.DSNRecipient) error {
-	if err := e.addResult(r); err != nil {
-		return err
-	}
+// addAdvice tells the sender what the result of a recipient means for them.
+func (e *explanation) addAdvice(r spool.DSNRecipient) {
 	if r.Forwarding != nil {
-		e.Placeholders = []string{"{status}", statusOf(r).String()}
-		if err := e.Add(4, "status"); err != nil {
-			return err
-		}
+		e.Set("status", statusOf(r).String())
+		e.Add(4, "status")
 	}
 	if isPartial(r) {
-		if err := e.Add(4, "partial-"+actionName(actionOf(r))); err != nil {
-			return err
-		}
+		e.Add(4, "partial-"+actionName(actionOf(r)))
 	}
 	if e.advice != nil && r.Remote != "" {
 		if text := e.advice(r.Remote, r.Reply); text != "" {
 			e.Paragraph(4, text)
-			return nil
+			return
 		}
 	}
-	if causeName(r) == "delayed" && r.RetryUntil != 0 {
-		e.Placeholders = []string{"{until}", mailgen.DisplayTime(r.RetryUntil)}
-		return e.Add(4, "do-delayed-until")
-	}
 	advice := adviceName(r)
-	if r.Forwarding != nil && actionOf(r) == spool.NotifyFailed && advice != "size" { // the sender's address was correct
+	switch {
+	case advice == "delayed" && r.RetryUntil != 0:
+		e.Set("until", mailgen.DisplayTime(r.RetryUntil))
+		advice = "delayed-until"
+	case r.Forwarding != nil && actionOf(r) == spool.NotifyFailed && advice != "size": // the sender's address was correct
 		advice = "forwarded"
 	}
-	return e.Add(4, "do-"+advice)
+	e.Add(4, "do-"+advice)
 }
 
 // causeName returns the suffix of the catalog key that describes the recipient's result.

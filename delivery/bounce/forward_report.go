@@ -95,7 +95,7 @@ func (s *Service) mailboxAddress(a *directory.Account) mail.Address {
 // reportTargets returns the targets of a report. For a return, the first is the holder's mailbox. An account may never
 // read that, so its contact or else its server also gets a report, at most once in limitWindow.
 func (s *Service) reportTargets(dsn *spool.PendingDSN, holder *directory.Account) ([]spool.Target, error) {
-	mailbox := []spool.Target{{Queue: spool.MailboxQueue(holder.Login), To: []mail.Recipient{{Address: dsn.From, Notify: mail.NotifyNever}}}}
+	mailbox := mailgen.Target(spool.MailboxQueue(holder.Login), dsn.From)
 	source := dsn.Report.Source
 	switch {
 	case dsn.Report.Kind == spool.ReportNotKept:
@@ -153,70 +153,28 @@ func (s *Service) addDestinations(targets []spool.Target, dsn *spool.PendingDSN)
 }
 
 // addReaders adds the final recipients of res to the targets of a report, except for the forwarder's mailbox and the
-// destinations that have just failed. The report is not returned if it fails, which would cause a loop.
+// destinations that have just failed.
 func addReaders(targets []spool.Target, res *recipient.Result, dsn *spool.PendingDSN) []spool.Target {
 	mailbox := spool.MailboxQueue(dsn.Report.Source.Login)
-	for _, d := range res.Deliveries(mail.Recipient{Notify: mail.NotifyNever}) {
-		if d.Queue != mailbox && !hasFailed(dsn, d.To.Address) {
-			d.To.Forwarding = nil
-			targets, _ = d.AddTo(targets)
-		}
-	}
-	return targets
+	return mailgen.AddRecipients(targets, res, func(d recipient.Delivery) bool { return d.Queue == mailbox || hasFailed(dsn, d.To.Address) })
 }
 
 // reportNames has the suffix of the catalog keys for each kind of report.
 var reportNames = map[spool.ReportKind]string{spool.ReportReturned: "returned", spool.ReportNotKept: "not-kept", spool.ReportPaused: "paused"}
 
-// composeReport builds a report about a forward, for the mailbox with the address dsn.From.
-func composeReport(dsn *spool.PendingDSN, orig attachedOriginal, opt Options) (Notice, error) {
-	name := reportNames[dsn.Report.Kind]
-	e := newExplanation(opt.Locale, dsn, opt.Hostname)
-	e.Account = mailgen.Printable(string(dsn.From), true)
+// addReport adds the complete text of a report about a forward, for the mailbox with the address dsn.From.
+func (e *explanation) addReport(dsn *spool.PendingDSN, name string) {
+	e.Set("account", string(dsn.From))
 	if f := dsn.To[0].Forwarding; f != nil && len(f.Rcpts) > 0 {
-		e.Placeholders = []string{
-			"{sender}", mailgen.Printable(cmp.Or(string(f.From), "MAILER-DAEMON"), true),
-			"{rcpt}", mailgen.Printable(string(f.Rcpts[0].Address), true),
-		}
+		e.Set("sender", cmp.Or(string(f.From), "MAILER-DAEMON"))
+		e.Set("rcpt", string(f.Rcpts[0].Address))
 	}
-	subject, err := e.Sentence("subject-" + name)
-	if err != nil {
-		return Notice{}, err
-	}
-	text, err := e.renderReport(dsn, name)
-	if err != nil {
-		return Notice{}, err
-	}
-	parts := []mailgen.Part{mailgen.TextPart(text, opt.Locale)}
-	if !dsn.IsReturn() {
-		return assemble(dsn, opt, subject, "", parts), nil
-	}
-	parts = append(parts, statusPart(dsn, opt.Hostname))
-	if orig.kind != "" {
-		parts = append(parts, orig.part)
-	}
-	return assemble(dsn, opt, subject, orig.messageID, parts), nil
-}
-
-// renderReport returns the complete text of the report with the given name.
-func (e *explanation) renderReport(dsn *spool.PendingDSN, name string) (string, error) {
-	if err := e.Add(0, "intro-"+name); err != nil {
-		return "", err
-	}
+	e.Section("intro-" + name)
 	for _, r := range dsn.To {
-		if r.Action != spool.NotifyFailed {
-			continue
-		}
-		e.BlankLine()
-		if err := e.addResult(r); err != nil {
-			return "", err
+		if r.Action == spool.NotifyFailed {
+			e.addResult(r)
 		}
 	}
-	for _, key := range []string{"do-" + name, "closing"} {
-		e.BlankLine()
-		if err := e.Add(0, key); err != nil {
-			return "", err
-		}
-	}
-	return e.Body.String(), nil
+	e.Section("do-" + name)
+	e.Section("closing")
 }

@@ -139,11 +139,8 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 
 // enqueue queues a composed DSN and clears dsn.Key. Its results are those of Queue.Enqueue.
 func (s *Service) enqueue(ctx context.Context, dsn *spool.PendingDSN, n Notice, targets []spool.Target) (spool.EnqueueResult, error) {
-	for _, t := range targets {
-		n.UTF8 = n.UTF8 || slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address.NeedsUTF8() })
-	}
 	out, err := s.deps.Queue.Enqueue(ctx, spool.Enqueue{
-		Envelope:   mail.Envelope{From: mail.Null, UTF8: n.UTF8, EightBit: n.EightBit},
+		Envelope:   mail.Envelope{From: mail.Null, UTF8: n.UTF8 || mailgen.NeedsUTF8(targets), EightBit: n.EightBit},
 		Targets:    targets,
 		Size:       int64(len(n.Body)),
 		SettlesDSN: &dsn.Key,

@@ -32,13 +32,13 @@ type attachedOriginal struct {
 // messageIDRE extracts a well-formed Message-ID from a message header.
 var messageIDRE = regexp.MustCompile(`(?im)^message-id[ \t]*:[ \t]*(?:\r?\n[ \t]+)?(<[!-;=?-~]{1,250}>)`)
 
-// withID returns a with the Message-ID from the header at the start of data.
-func (a attachedOriginal) withID(data []byte) attachedOriginal {
+// messageID returns the Message-ID from the header at the start of data, or "".
+func messageID(data []byte) string {
 	head, _, _ := bytes.Cut(data, []byte(crlf+crlf))
 	if m := messageIDRE.FindSubmatch(head); m != nil {
-		a.messageID = string(m[1])
+		return string(m[1])
 	}
-	return a
+	return ""
 }
 
 // attachOriginal builds the third part of a DSN according to RET (RFC 3461 section 6.2). The full message is
@@ -53,8 +53,7 @@ func attachOriginal(dsn *spool.PendingDSN, original io.Reader, maxReturn int64) 
 		full = full && r.Cause != spool.FailQuota
 	}
 	if !full {
-		head, err := readHeaders(original)
-		return headersPart(head, dsn.UTF8).withID(head), err
+		return attachHeaders(original, dsn.UTF8)
 	}
 	data, err := io.ReadAll(io.LimitReader(original, maxReturn+1))
 	if err != nil {
@@ -63,8 +62,7 @@ func attachOriginal(dsn *spool.PendingDSN, original io.Reader, maxReturn int64) 
 	// A message with invalid lines would need a transfer encoding, which message/rfc822 does not allow (RFC 2046
 	// section 5.2.1).
 	if int64(len(data)) > maxReturn || !mailgen.HasValidLines(data) {
-		head, err := readHeaders(bytes.NewReader(data))
-		return headersPart(head, dsn.UTF8).withID(head), err
+		return attachHeaders(bytes.NewReader(data), dsn.UTF8)
 	}
 	mediaType, encoding := "message/rfc822", "7bit"
 	if !mailgen.IsASCII(data) {
@@ -73,26 +71,25 @@ func attachOriginal(dsn *spool.PendingDSN, original io.Reader, maxReturn int64) 
 			mediaType = "message/global" // RFC 6532 section 3.7
 		}
 	}
-	return attachedOriginal{part: mailgen.Part{Header: contentHeaders(mediaType, encoding), Content: data}, kind: "full"}.withID(data), nil
-}
-
-func contentHeaders(mediaType, encoding string) string {
-	return "Content-Type: " + mediaType + crlf + "Content-Transfer-Encoding: " + encoding + crlf
+	return attachedOriginal{mailgen.NewPart(mediaType, data, encoding), "full", messageID(data)}, nil
 }
 
 func hasUTF8Headers(head []byte, utf8Mail bool) bool {
 	return utf8Mail && !mailgen.IsASCII(head) && utf8.Valid(head)
 }
 
-func headersPart(head []byte, utf8Mail bool) attachedOriginal {
+// attachHeaders builds the part that returns only the headers of the original.
+func attachHeaders(original io.Reader, utf8Mail bool) (attachedOriginal, error) {
+	head, err := readHeaders(original)
 	if len(head) == 0 {
-		return attachedOriginal{}
+		return attachedOriginal{}, err
 	}
-	if hasUTF8Headers(head, utf8Mail) && mailgen.HasValidLines(head) {
-		return attachedOriginal{part: mailgen.Part{Header: contentHeaders("message/global-headers", "8bit"), Content: head}, kind: "headers"} // RFC 6533 section 5
+	part := mailgen.NewPart("message/global-headers", head, "8bit") // RFC 6533 section 5
+	if !hasUTF8Headers(head, utf8Mail) || !mailgen.HasValidLines(head) {
+		content, encoding := mailgen.EncodeText(head)
+		part = mailgen.NewPart("text/rfc822-headers", content, encoding)
 	}
-	content, encoding := mailgen.EncodeText(head)
-	return attachedOriginal{part: mailgen.Part{Header: contentHeaders("text/rfc822-headers", encoding), Content: content}, kind: "headers"}
+	return attachedOriginal{part, "headers", messageID(head)}, nil
 }
 
 // readHeaders reads at most maxHeaderBytes of a message's header, excluding the empty line that ends it.

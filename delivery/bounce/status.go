@@ -80,7 +80,7 @@ func statusPart(dsn *spool.PendingDSN, hostname string) mailgen.Part {
 			encoding = "8bit"
 		}
 	}
-	return mailgen.Part{Header: "Content-Type: " + kind + crlf + "Content-Transfer-Encoding: " + encoding + crlf, Content: s.b.Bytes()}
+	return mailgen.NewPart(kind, s.b.Bytes(), encoding)
 }
 
 // statusWriter collects the fields of a delivery-status part.
@@ -160,8 +160,8 @@ func statusOf(r spool.DSNRecipient) mail.Status {
 		}
 		return mail.Status{4, 4, 7}
 	}
-	switch {
-	case status[0] == 5, status[0] == 4 && r.Cause == spool.FailExpired:
+	isLastDeferral := status[0] == 4 && r.Cause == spool.FailExpired
+	if status[0] == 5 || isLastDeferral {
 		return status
 	}
 	switch r.Cause {
@@ -193,9 +193,13 @@ func xtext(s string) string {
 // sanitizeAtom removes the characters that are not allowed in an address type.
 func sanitizeAtom(s string) string {
 	return strings.Map(func(r rune) rune {
-		if r == '-' || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' {
+		if r == '-' || isAlphanumeric(r) {
 			return r
 		}
 		return -1
 	}, s)
+}
+
+func isAlphanumeric(r rune) bool {
+	return '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z'
 }

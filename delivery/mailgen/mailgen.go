@@ -1,5 +1,5 @@
 // Package mailgen provides what DSNs and notices have in common. Text builds wrapped paragraphs from a message
-// catalog, and Part is an encoded MIME part.
+// catalog, Part is an encoded MIME part, and Target and AddRecipients address the message.
 package mailgen
 
 // Locale is the language of generated mail.

@@ -19,11 +19,15 @@ type Part struct {
 	Content []byte // ends with CRLF
 }
 
+// NewPart returns a part whose content is already in the given transfer encoding.
+func NewPart(mediaType string, content []byte, encoding string) Part {
+	return Part{"Content-Type: " + mediaType + crlf + "Content-Transfer-Encoding: " + encoding + crlf, content}
+}
+
 // TextPart returns text as a UTF-8 text/plain part in language l.
 func TextPart(text string, l Locale) Part {
-	h := "Content-Type: text/plain; charset=utf-8" + crlf + "Content-Language: " + string(l) + crlf
 	content, encoding := EncodeText([]byte(text))
-	return Part{h + "Content-Transfer-Encoding: " + encoding + crlf, content}
+	return NewPart("text/plain; charset=utf-8"+crlf+"Content-Language: "+string(l), content, encoding)
 }
 
 // EncodeText returns b unchanged if it is valid 7bit content, and as quoted-printable otherwise. It also returns
@@ -32,11 +36,6 @@ func EncodeText(b []byte) (content []byte, encoding string) {
 	if HasValidLines(b) && IsASCII(b) {
 		return b, "7bit"
 	}
-	return QuotedPrintable(b), "quoted-printable"
-}
-
-// QuotedPrintable encodes b as quoted-printable. The result ends with CRLF.
-func QuotedPrintable(b []byte) []byte {
 	var out bytes.Buffer
 	w := quotedprintable.NewWriter(&out)
 	w.Write(b) // a bytes.Buffer never fails
@@ -44,7 +43,7 @@ func QuotedPrintable(b []byte) []byte {
 	if !bytes.HasSuffix(out.Bytes(), []byte(crlf)) {
 		out.WriteString(crlf)
 	}
-	return out.Bytes()
+	return out.Bytes(), "quoted-printable"
 }
 
 // HasValidLines reports whether b consists of CRLF-terminated lines of at most MaxLineBytes without NUL, as the

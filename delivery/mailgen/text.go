@@ -12,16 +12,21 @@ import (
 
 const wrapWidth = 72
 
-// Text builds the human-readable body of a message from catalog entries.
+// Text builds the human-readable body of a message from catalog entries. Check Err once it is complete.
 type Text struct {
 	Catalog i18n.Catalog
+	Values  map[string]string // of the placeholders, by their names without braces; must not be nil
 	Body    strings.Builder
-
-	// Values of the placeholders {host}, {arrived}, {id}, {remote} and {account}.
-	Host, Arrived, ID, Remote, Account string
-
-	Placeholders []string // further pairs of a placeholder, with its braces, and its value
+	Err     error // reports the first entry that was missing from Catalog
 }
+
+// NewText returns an empty Text in which the placeholder {host} is hostname.
+func NewText(catalog i18n.Catalog, hostname string) *Text {
+	return &Text{Catalog: catalog, Values: map[string]string{"host": hostname}}
+}
+
+// Set sets the placeholder {name} to a value, which may be untrusted; see Printable.
+func (t *Text) Set(name, value string) { t.Values[name] = Printable(value, true) }
 
 // DisplayTime formats a time for the text of a message.
 func DisplayTime(t mail.Time) string {
@@ -30,28 +35,48 @@ func DisplayTime(t mail.Time) string {
 
 // Sentence returns the named catalog entry with its placeholders replaced. Placeholders within the substituted
 // values are not expanded.
-func (t *Text) Sentence(name string) (string, error) {
+func (t *Text) Sentence(name string) string {
 	text, ok := t.Catalog[name]
-	if !ok {
-		return "", fmt.Errorf("missing notification text %q", name)
+	if !ok && t.Err == nil {
+		t.Err = fmt.Errorf("missing notification text %q", name)
 	}
-	names := append([]string{"{host}", t.Host, "{arrived}", t.Arrived, "{id}", t.ID, "{remote}", t.Remote, "{account}", t.Account}, t.Placeholders...)
-	return strings.NewReplacer(names...).Replace(text), nil
+	var pairs []string
+	for placeholder, value := range t.Values {
+		pairs = append(pairs, "{"+placeholder+"}", value)
+	}
+	return strings.NewReplacer(pairs...).Replace(text)
 }
 
-// Add appends the named catalog entries as one paragraph.
-func (t *Text) Add(indent int, names ...string) error {
+// Add appends the named catalog entries as one paragraph, without a blank line before it.
+func (t *Text) Add(indent int, names ...string) {
 	var sentences []string
-	for _, n := range names {
-		s, err := t.Sentence(n)
-		if err != nil {
-			return err
-		}
-		sentences = append(sentences, s)
+	for _, name := range names {
+		sentences = append(sentences, t.Sentence(name))
 	}
 	t.Paragraph(indent, strings.Join(sentences, " "))
-	return nil
 }
+
+// Section appends the named catalog entries as one paragraph, after a blank line unless it is the first.
+func (t *Text) Section(names ...string) {
+	if t.Body.Len() > 0 {
+		t.BlankLine()
+	}
+	t.Add(0, names...)
+}
+
+// Quote appends a blank line, and then each line of untrusted text as an indented paragraph.
+func (t *Text) Quote(lines ...string) {
+	t.BlankLine()
+	for _, line := range lines {
+		t.Paragraph(4, Printable(line, true))
+	}
+}
+
+// Line appends a line without wrapping it. It is for URLs, commands and other text that readers copy.
+func (t *Text) Line(text string) { t.Body.WriteString(text + crlf) }
+
+// Link appends a URL after a blank line.
+func (t *Text) Link(url string) { t.Line(crlf + url) }
 
 // maxUnwrappedBytes bounds a line that is not wrapped: RFC 5322 section 2.1.1 allows 998 characters.
 const maxUnwrappedBytes = 900
@@ -61,16 +86,16 @@ func (t *Text) Paragraph(indent int, text string) { //textmatch: layout
 	margin := strings.Repeat(" ", indent)
 	if before, record, found := strings.Cut(text, "v=spf1 "); found && before != "" && len(text) > wrapWidth-indent && len(record) < maxUnwrappedBytes {
 		t.Paragraph(indent, before) // readers copy the record, and a partial one would be harmful
-		t.Body.WriteString(margin + "v=spf1 " + record + crlf)
+		t.Line(margin + "v=spf1 " + record)
 		return
 	}
 	for _, line := range Wrap(text, wrapWidth-indent, wrapWidth-indent) {
-		t.Body.WriteString(margin + line + crlf)
+		t.Line(margin + line)
 	}
 }
 
 // BlankLine adds an empty line.
-func (t *Text) BlankLine() { t.Body.WriteString(crlf) }
+func (t *Text) BlankLine() { t.Line("") }
 
 // Wrap breaks text at spaces into lines of at most width bytes. A longer word gets its own line, and is split at a
 // character boundary if it exceeds maxWord bytes.

@@ -2,13 +2,9 @@ package notice
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
-	"strings"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/delivery/mailgen"
-	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -70,10 +66,7 @@ func (a *Announcer) notifyNext(ctx context.Context, ann *directory.Announcement)
 	var notice spool.Enqueue
 	var body []byte
 	if acct != nil {
-		to := a.Contact(acct.Login)
-		if len(to.To) > 0 {
-			notice, body, err = a.compose(to, ann)
-		}
+		notice, body, err = a.compose(a.Contact(acct.Login), ann)
 		if err != nil {
 			a.Log.Error("cannot compose source IP announcement; please report this bug", "account", acct.Login, "error", err)
 		}
@@ -96,33 +89,17 @@ func (a *Announcer) notifyNext(ctx context.Context, ann *directory.Announcement)
 }
 
 func (a *Announcer) compose(rcpts Recipients, ann *directory.Announcement) (spool.Enqueue, []byte, error) {
-	locale := rcpts.locale()
-	var addrs []string
+	d := newDraft(rcpts, a.Hostname, a.Now())
+	d.setDay(ann.From)
+	d.Section("sources-intro")
+	d.BlankLine()
 	for _, addr := range ann.Addresses {
-		addrs = append(addrs, addr.String())
+		d.Line("    " + addr.String())
 	}
-	now := a.Now()
-	text := &mailgen.Text{Catalog: catalogs[locale], Host: a.Hostname, Placeholders: []string{"{day}", i18n.FormatDate(string(locale), ann.From.Std())}}
-	subject, err := text.Sentence("subject-sources")
-	if err == nil {
-		err = text.Add(0, "sources-intro")
-	}
-	if err != nil {
-		return spool.Enqueue{}, nil, err
-	}
-	text.BlankLine()
-	text.Body.WriteString("    " + strings.Join(addrs, crlf+"    ") + crlf) // one per line, for copying
-	text.BlankLine()
-	if err := text.Add(0, "sources-do"); err != nil {
-		return spool.Enqueue{}, nil, err
-	}
+	d.Section("sources-do")
 	if portalURL := a.PortalURL(); portalURL != "" {
-		text.BlankLine()
-		if err := text.Add(0, "sources-more"); err != nil {
-			return spool.Enqueue{}, nil, err
-		}
-		text.Body.WriteString(crlf + portalURL + crlf) // URLs are never wrapped
+		d.Section("sources-more")
+		d.Link(portalURL)
 	}
-	body := buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<sources.%s@%s>", mail.ID(now), a.Hostname), now)
-	return enqueueCommand(rcpts, body), body, nil
+	return d.finish("sources", "sources")
 }

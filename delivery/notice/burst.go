@@ -2,11 +2,9 @@ package notice
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 
 	"bsmtpd/account/relay"
-	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -15,16 +13,11 @@ import (
 // the alarm's pending state.
 func (a *AbuseNotifier) SendBurstAlarm(ctx context.Context, alarm *relay.BurstAlarm) bool {
 	log := a.deps.Log.With("server", alarm.Client.String(), "count", alarm.Recipients)
-	rcpts := a.deps.Recipients(a.operator.Load().(mail.Address), alarm.Client.Login)
-	var notice spool.Enqueue
-	var body []byte
-	if len(rcpts.To) > 0 {
-		var err error
-		if body, err = composeBurst(alarm, rcpts, a.deps.Hostname, a.deps.Now()); err != nil {
-			log.Error("cannot compose burst alarm; please report this bug", "error", err)
-			return false
-		}
-		notice = enqueueCommand(rcpts, body)
+	rcpts := a.deps.Recipients(a.Operator(), alarm.Client.Login)
+	notice, body, err := composeBurst(alarm, rcpts, a.deps.Hostname, a.deps.Now())
+	if err != nil {
+		log.Error("cannot compose burst alarm; please report this bug", "error", err)
+		return false
 	}
 	res, err := a.deps.CommitBurst(ctx, alarm, notice, body)
 	switch {
@@ -41,21 +34,14 @@ func (a *AbuseNotifier) SendBurstAlarm(ctx context.Context, alarm *relay.BurstAl
 }
 
 // composeBurst returns the burst alarm as a complete plain-text message.
-func composeBurst(alarm *relay.BurstAlarm, rcpts Recipients, hostname string, now mail.Time) ([]byte, error) {
-	locale := rcpts.locale()
-	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Arrived: mailgen.DisplayTime(alarm.At), Account: mailgen.Printable(alarm.Client.String(), true),
-		Placeholders: []string{"{count}", strconv.Itoa(alarm.Recipients), "{threshold}", strconv.Itoa(alarm.Threshold)}}
-	subject, err := text.Sentence("subject-burst")
-	if err != nil {
-		return nil, err
-	}
-	for i, paragraph := range []string{"burst-intro", "burst-expected", "burst-do"} {
-		if i > 0 {
-			text.BlankLine()
-		}
-		if err := text.Add(0, paragraph); err != nil {
-			return nil, err
-		}
-	}
-	return buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<burst.%d.%s@%s>", alarm.At, mail.ID(now), hostname), now), nil
+func composeBurst(alarm *relay.BurstAlarm, rcpts Recipients, hostname string, now mail.Time) (spool.Enqueue, []byte, error) {
+	d := newDraft(rcpts, hostname, now)
+	d.Set("account", alarm.Client.String())
+	d.Set("count", strconv.Itoa(alarm.Recipients))
+	d.Set("threshold", strconv.Itoa(alarm.Threshold))
+	d.setTime("arrived", alarm.At)
+	d.Section("burst-intro")
+	d.Section("burst-expected")
+	d.Section("burst-do")
+	return d.finish("burst", "burst.%d", alarm.At)
 }

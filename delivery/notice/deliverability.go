@@ -4,13 +4,11 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"strings"
 
 	"bsmtpd/account/relay"
 	"bsmtpd/delivery/ippool"
-	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -52,69 +50,53 @@ func (n *DeliverabilityNotifier) NotifySourceBlock(ctx context.Context, s ippool
 	if s.OwnShare+s.ForwardShare > 0 {
 		statusKey = "source-ip-in-use"
 	}
-	body, err := n.compose(rcpts, "exit", s.Address.String(), strings.Join(s.Reasons, "; "), "source-ip-intro", "source-ip-why", statusKey, "source-ip-do")
+	notice, body, err := n.compose(rcpts, "exit", s.Address.String(), strings.Join(s.Reasons, "; "), "source-ip-intro", "source-ip-why", statusKey, "source-ip-do")
 	if err != nil {
 		return err
 	}
-	_, err = n.deps.Queue.Enqueue(ctx, enqueueCommand(rcpts, body), bytes.NewReader(body))
+	_, err = n.deps.Queue.Enqueue(ctx, notice, bytes.NewReader(body))
 	return err
 }
 
 // NotifyListings records the DNSBL listings of a customer's server, and notifies the customer if it is newly
 // listed. It returns mail.NotFound if they are already recorded.
 func (n *DeliverabilityNotifier) NotifyListings(ctx context.Context, c relay.Client, lists []string) error {
-	cmd := relay.RecordListings{Login: c.Login, Name: c.Server, Lists: lists}
-	rcpts := n.deps.Owners(c.Login)
-	if len(lists) == 0 || len(rcpts.To) == 0 {
-		_, err := n.deps.CommitListings(ctx, cmd, spool.Enqueue{}, nil)
-		return err
+	var rcpts Recipients
+	if len(lists) > 0 {
+		rcpts = n.deps.Owners(c.Login)
 	}
-	body, err := n.compose(rcpts, "listed", c.Server, strings.Join(lists, ", "), "listed-intro", "listed-why", "listed-do")
+	notice, body, err := n.compose(rcpts, "listed", c.Server, strings.Join(lists, ", "), "listed-intro", "listed-why", "listed-do")
 	if err != nil {
 		return err
 	}
-	_, err = n.deps.CommitListings(ctx, cmd, enqueueCommand(rcpts, body), body)
+	_, err = n.deps.CommitListings(ctx, relay.RecordListings{Login: c.Login, Name: c.Server, Lists: lists}, notice, body)
 	return err
 }
 
 // NotifySPFStatus records whether a domain's SPF record authorizes this server, and notifies the customer if it
 // does not. problem is "" if the record is correct. It returns mail.NotFound if the status is already recorded.
 func (n *DeliverabilityNotifier) NotifySPFStatus(ctx context.Context, login mail.Login, domain mail.Domain, problem string) error {
-	cmd := relay.RecordSPFStatus{Login: login, Domain: domain, Failing: problem != ""}
-	rcpts := n.deps.Owners(login)
-	if problem == "" || len(rcpts.To) == 0 {
-		_, err := n.deps.CommitSPFStatus(ctx, cmd, spool.Enqueue{}, nil)
-		return err
+	var rcpts Recipients
+	if problem != "" {
+		rcpts = n.deps.Owners(login)
 	}
-	body, err := n.compose(rcpts, "unpublished", string(domain), problem, "unpublished-intro", "unpublished-why", "unpublished-do")
+	notice, body, err := n.compose(rcpts, "unpublished", string(domain), problem, "unpublished-intro", "unpublished-why", "unpublished-do")
 	if err != nil {
 		return err
 	}
-	_, err = n.deps.CommitSPFStatus(ctx, cmd, enqueueCommand(rcpts, body), body)
+	_, err = n.deps.CommitSPFStatus(ctx, relay.RecordSPFStatus{Login: login, Domain: domain, Failing: problem != ""}, notice, body)
 	return err
 }
 
-// compose returns a complete plain-text message about an address or domain. paragraphs holds catalog keys; the
-// second paragraph is indented.
-func (n *DeliverabilityNotifier) compose(rcpts Recipients, kind, address, reason string, paragraphs ...string) ([]byte, error) {
-	locale := rcpts.locale()
-	now := n.deps.Now()
-	text := &mailgen.Text{Catalog: catalogs[locale], Host: n.deps.Hostname, Placeholders: []string{"{address}", address, "{why}", mailgen.Printable(reason, true)}}
-	subject, err := text.Sentence("subject-" + kind)
-	if err != nil {
-		return nil, err
+// compose returns a notice about an address or domain. intro, why and advice are the catalog keys of its paragraphs.
+func (n *DeliverabilityNotifier) compose(rcpts Recipients, kind, address, reason, intro, why string, advice ...string) (spool.Enqueue, []byte, error) {
+	d := newDraft(rcpts, n.deps.Hostname, n.deps.Now())
+	d.Set("address", address)
+	d.Set("why", reason)
+	d.Section(intro)
+	d.Quote(d.Sentence(why))
+	for _, name := range advice {
+		d.Section(name)
 	}
-	for i, p := range paragraphs {
-		indent := 0
-		if i > 0 {
-			text.BlankLine()
-		}
-		if i == 1 {
-			indent = 4
-		}
-		if err := text.Add(indent, p); err != nil {
-			return nil, err
-		}
-	}
-	return buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<%s.%s@%s>", kind, mail.ID(now), n.deps.Hostname), now), nil
+	return d.finish(kind, "%s", kind)
 }

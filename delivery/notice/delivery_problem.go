@@ -2,15 +2,12 @@ package notice
 
 import (
 	"context"
-	"fmt"
 	"iter"
 	"log/slog"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"bsmtpd/delivery/mailgen"
-	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
@@ -40,37 +37,20 @@ type ProblemDeps struct {
 // ProblemNotifier notifies the operator and the customer when mail is queued because a server is misconfigured. It
 // sends one notice per problem, and only on the leader.
 type ProblemNotifier struct {
-	deps     ProblemDeps
-	leader   atomic.Bool
-	operator atomic.Value // mail.Address
+	deps ProblemDeps
+	leaderFlag
+	operatorAddress
 }
 
 // NewProblemNotifier returns a ProblemNotifier without an operator address.
 func NewProblemNotifier(d ProblemDeps) *ProblemNotifier {
 	n := &ProblemNotifier{deps: d}
-	n.leader.Store(!d.Clustered)
-	n.SetOperator("")
+	n.SetLeader(!d.Clustered)
 	return n
 }
 
-// SetOperator sets the operator's address, or "" if there is none.
-func (n *ProblemNotifier) SetOperator(to string) { n.operator.Store(mail.Address(to)) }
-
-// Operator returns the operator's address, or "" if there is none.
-func (n *ProblemNotifier) Operator() mail.Address { return n.operator.Load().(mail.Address) }
-
-// SetLeader sets whether this node sends the notices.
-func (n *ProblemNotifier) SetLeader(on bool) { n.leader.Store(on) }
-
 // Run polls for delivery problems until ctx is done.
-func (n *ProblemNotifier) Run(ctx context.Context) error {
-	for host.Sleep(ctx, pollInterval) == nil {
-		if n.leader.Load() {
-			n.poll(ctx)
-		}
-	}
-	return nil
-}
+func (n *ProblemNotifier) Run(ctx context.Context) error { return n.pollAsLeader(ctx, n.poll) }
 
 func (n *ProblemNotifier) poll(ctx context.Context) {
 	var err error
@@ -115,19 +95,14 @@ func (n *ProblemNotifier) awaitsMail(p *spool.DeliveryProblem) bool {
 func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, queues ...spool.QueueName) {
 	operator := n.Operator()
 	rcpts := n.deps.Recipients(operator, &p)
-	c := spool.NotifyProblems{Queues: queues}
-	var body []byte
-	if len(rcpts.To) > 0 {
-		var err error
-		if body, err = composeProblem(&p, rcpts, n.deps.Hostname, n.deps.Now()); err != nil {
-			n.deps.Log.Error("cannot compose server failure notification; please report this bug", "queue", p.Queue, "error", err)
-			return
-		}
-		c.Notice = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: rcpts.To, Size: int64(len(body))}
+	notice, body, err := composeProblem(&p, rcpts, n.deps.Hostname, n.deps.Now())
+	if err != nil {
+		n.deps.Log.Error("cannot compose server failure notification; please report this bug", "queue", p.Queue, "error", err)
+		return
 	}
-	res, err := n.deps.Commit(ctx, c, body)
+	res, err := n.deps.Commit(ctx, spool.NotifyProblems{Queues: queues, Notice: notice}, body)
 	switch {
-	case mail.KindOf(err) == mail.NotFound && err != nil: // already sent by another node, or no longer applies
+	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer applies
 	case err != nil:
 		n.deps.Log.Warn("cannot queue server failure notification; will retry", "queue", p.Queue, "error", err)
 	default:
@@ -143,23 +118,21 @@ func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, que
 }
 
 // composeProblem returns the notice about a delivery problem as a complete plain-text message.
-func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string, now mail.Time) ([]byte, error) {
-	locale := rcpts.locale()
+func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string, now mail.Time) (spool.Enqueue, []byte, error) {
+	d := newDraft(rcpts, hostname, now)
 	account := string(p.Queue.Login())
 	if account == "" {
 		account = "other domains"
-		if locale == mailgen.Dutch {
+		if d.Locale == mailgen.Dutch {
 			account = "andere domeinen"
 		}
 	}
-	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Arrived: mailgen.DisplayTime(p.Since), Remote: mailgen.Printable(p.Rejection.Remote, true), Account: mailgen.Printable(account, true)}
+	d.Set("account", account)
+	d.Set("remote", p.Rejection.Remote)
+	d.setTime("arrived", p.Since)
 	kind := "rejecting"
 	if p.Rejection.IsPartial {
 		kind = "rejecting-some"
-	}
-	subject, err := text.Sentence("subject-" + kind)
-	if err != nil {
-		return nil, err
 	}
 	reply := p.Rejection.Reply
 	intro := kind + "-intro"
@@ -174,22 +147,16 @@ func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string,
 	if p.Rejection.IsPartial && replyclass.Classify(replyclass.Mail, reply).Topic.IsVolume() {
 		advice = "rejecting-volume"
 	}
-	if text.Catalog[advice] == "" {
+	if d.Catalog[advice] == "" {
 		advice = "rejecting-" + replyclass.RefineClass(replyclass.Class(p.Rejection.Category), reply).String()
 	}
-	if text.Catalog[advice] == "" {
+	if d.Catalog[advice] == "" {
 		advice = "rejecting-" + replyclass.AllMail.String()
 	}
-	for i, paragraph := range []string{intro, label, advice, kind + "-queued"} {
-		if i > 0 {
-			text.BlankLine()
-		}
-		if err := text.Add(0, paragraph); err != nil {
-			return nil, err
-		}
-		if paragraph == label {
-			text.Paragraph(4, mailgen.Printable(quote, true))
-		}
-	}
-	return buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<trouble.%d.%s@%s>", p.Since, mail.ID(now), hostname), now), nil
+	d.Section(intro)
+	d.Section(label)
+	d.Paragraph(4, mailgen.Printable(quote, true))
+	d.Section(advice)
+	d.Section(kind + "-queued")
+	return d.finish(kind, "trouble.%d", p.Since)
 }

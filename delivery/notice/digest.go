@@ -10,13 +10,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 // Limits for quarantine digests.
@@ -67,11 +67,11 @@ type DigesterDeps struct {
 // node exports the age of the oldest unreported message, so that monitoring can detect when no node is sending
 // them.
 type Digester struct {
-	deps       DigesterDeps
-	leader     atomic.Bool
-	timeOfDay  atomic.Int64 // time.Duration after midnight
-	operator   atomic.Value // mail.Address
-	pendingAge prometheus.Gauge
+	deps DigesterDeps
+	leaderFlag
+	operatorAddress              // at which customers can request a release
+	timeOfDay       atomic.Int64 // time.Duration after midnight
+	pendingAge      prometheus.Gauge
 
 	noRecipient map[mail.Login]bool // accounts already logged as having no recipient; used only by Run
 	storeFailed bool                // the object store has failed during the current poll; used only by Run
@@ -86,20 +86,12 @@ func NewDigester(deps DigesterDeps) *Digester {
 	if deps.UserAddress == nil {
 		d.deps.UserAddress = noUserAddress
 	}
-	d.leader.Store(!deps.Clustered)
-	d.SetTime(0)
-	d.SetOperator("")
+	d.SetLeader(!deps.Clustered)
 	return d
 }
 
 // SetTime sets the time of day at which digests are sent, as an offset from midnight.
 func (d *Digester) SetTime(timeOfDay time.Duration) { d.timeOfDay.Store(int64(timeOfDay)) }
-
-// SetOperator sets the address at which customers can request a release. If it is "", digests name no address.
-func (d *Digester) SetOperator(to string) { d.operator.Store(mail.Address(to)) }
-
-// SetLeader sets whether this node sends the digests.
-func (d *Digester) SetLeader(on bool) { d.leader.Store(on) }
 
 // Run polls the quarantines and sends due digests until ctx is done.
 func (d *Digester) Run(ctx context.Context) error {
@@ -208,10 +200,11 @@ func (d *Digester) listPending() (pending []pendingDigest, err error) {
 func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients) {
 	login := p.queue.Login()
 	content, err := d.collect(p)
-	if err != nil || content.lastID == 0 {
-		if err != nil {
-			d.deps.Log.Error("cannot read quarantine; will retry", "account", login, "error", err)
-		}
+	if err != nil {
+		d.deps.Log.Error("cannot read quarantine; will retry", "account", login, "error", err)
+		return
+	}
+	if content.lastID == 0 {
 		return
 	}
 	if err := d.loadBodies(ctx, content); err != nil {
@@ -229,15 +222,14 @@ func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients)
 			d.deps.Log.Warn("customer server rejects quarantine digests; omitting message details from this one", "account", login, "words", reason)
 			compose = d.composeWithoutDetails
 		}
-		if body, err = compose(login, content, rcpts); err != nil {
+		if c.Notice, body, err = compose(login, content, rcpts); err != nil {
 			d.deps.Log.Error("cannot compose quarantine digest; please report this bug", "account", login, "error", err)
 			return
 		}
-		c.Notice = enqueueCommand(rcpts, body)
 	}
 	res, err := d.deps.Commit(ctx, c, body)
 	switch {
-	case err != nil && mail.KindOf(err) == mail.NotFound: // already sent by another node, or account deleted
+	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or account deleted
 	case err != nil:
 		d.deps.Log.Warn("cannot queue quarantine digest; will retry", "account", login, "error", err)
 	case looped:

@@ -2,7 +2,6 @@ package notice
 
 import (
 	"cmp"
-	"fmt"
 	"io"
 	"regexp"
 	"runtime/debug"
@@ -33,93 +32,64 @@ const (
 
 // compose returns the digest as a complete plain-text message. Its lines are not wrapped, because phones would wrap
 // them again at the screen width.
-func (d *Digester) compose(login mail.Login, n *digestContent, rcpts Recipients) ([]byte, error) {
-	text, locale, operator := d.newText(login, &rcpts)
-	placeholders, user := text.Placeholders, d.deps.UserAddress(login)
-	setCount := func(n int) { text.Placeholders = append(slices.Clip(placeholders), "{count}", strconv.Itoa(n)) }
-	setCount(n.count())
-	subject, err := text.Sentence("subject-digest")
-	if err != nil {
-		return nil, err
-	}
-	contactKey := "digest-ask"
-	if operator == "" {
-		contactKey = "digest-ask-provider"
-	}
-	intro := []string{"digest-intro", "", contactKey}
-	releasable := slices.ContainsFunc(n.groups(), func(group *digestGroup) bool {
+func (d *Digester) compose(login mail.Login, content *digestContent, rcpts Recipients) (spool.Enqueue, []byte, error) {
+	text := d.newDraft(login, rcpts)
+	user := d.deps.UserAddress(login)
+	text.addCounted("digest-intro", content.count())
+	text.addSpaced(askKey("digest-ask", text.replyTo))
+	releasable := slices.ContainsFunc(content.groups(), func(group *digestGroup) bool {
 		return slices.ContainsFunc(group.newest, func(item digestItem) bool { return !item.restricted })
 	})
 	if releasable && !rcpts.omitsPreviews { // that postmaster cannot log in
-		intro = append(intro, "", userVariant("digest-command", user))
+		text.addSpaced(userVariant("digest-command", user))
 	}
-	if err := addLines(text, intro...); err != nil {
-		return nil, err
-	}
-	for _, part := range []struct {
-		group *digestGroup
-		title string
-	}{{&n.attachments, "digest-files"}, {&n.caution, "digest-caution"}, {&n.spam, "digest-spam"}} {
-		if part.group.count == 0 {
+	titles := []string{"digest-files", "digest-caution", "digest-spam"}
+	for i, group := range content.groups() {
+		if group.count == 0 {
 			continue
 		}
-		setCount(part.group.count)
-		if err := addLines(text, "", "", part.title); err != nil {
-			return nil, err
+		text.Line(crlf)
+		text.addCounted(titles[i], group.count)
+		for _, item := range group.newest {
+			d.addItem(text, &item, releasable)
 		}
-		for i := range part.group.newest {
-			item := &part.group.newest[i]
-			text.Placeholders, text.ID = d.itemPlaceholders(item, rcpts, text.Catalog, locale), item.ID.String()
-			if item.restricted && releasable {
-				text.Placeholders = append(text.Placeholders, "{restricted}", item.ID.String())
-			}
-			if err := addLines(text, append([]string{""}, itemLines(text.Placeholders)...)...); err != nil {
-				return nil, err
-			}
-		}
-		if rest := part.group.count - len(part.group.newest); rest > 0 {
-			setCount(rest)
-			if err := addLines(text, "", userVariant("digest-more", user)); err != nil {
-				return nil, err
-			}
+		if rest := group.count - len(group.newest); rest > 0 {
+			text.BlankLine()
+			text.addCounted(userVariant("digest-more", user), rest)
 		}
 	}
-	return d.assemble(text, n, locale, rcpts, subject, operator), nil
+	return finishDigest(text, content)
 }
 
-func (d *Digester) newText(login mail.Login, rcpts *Recipients) (*mailgen.Text, mailgen.Locale, mail.Address) {
-	locale := rcpts.locale()
-	operator := d.operator.Load().(mail.Address)
-	return &mailgen.Text{Catalog: catalogs[locale], Host: d.deps.Hostname, Account: displayName(login, d.deps.UserAddress(login)),
-		Placeholders: []string{"{operator}", mailgen.Printable(string(operator), true)}}, locale, operator
+func (d *Digester) newDraft(login mail.Login, rcpts Recipients) *draft {
+	text := newDraft(rcpts, d.deps.Hostname, d.deps.Now())
+	text.replyTo = d.Operator()
+	text.Set("operator", string(text.replyTo))
+	text.Set("account", displayName(login, d.deps.UserAddress(login)))
+	return text
 }
 
-func (d *Digester) assemble(text *mailgen.Text, content *digestContent, locale mailgen.Locale, rcpts Recipients, subject string, operator mail.Address) []byte {
-	now := d.deps.Now()
-	b := buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<digest.%s.%s@%s>", content.lastID, mail.ID(now), d.deps.Hostname), now)
-	if operator != "" {
-		b = append([]byte("Reply-To: "+mailgen.HeaderAddress(operator)+crlf), b...)
+func finishDigest(text *draft, content *digestContent) (spool.Enqueue, []byte, error) {
+	text.Set("count", strconv.Itoa(content.count()))
+	return text.finish("digest", "digest.%s", content.lastID)
+}
+
+// askKey returns the catalog key of a sentence that says whom to ask, which differs if operator is empty.
+func askKey(key string, operator mail.Address) string {
+	if operator == "" {
+		return key + "-provider"
 	}
-	return b
+	return key
 }
 
 // composeWithoutDetails returns a digest that quotes nothing from the quarantined messages. It is for a server that
 // has rejected an earlier digest, presumably for the quoted spam.
-func (d *Digester) composeWithoutDetails(login mail.Login, content *digestContent, rcpts Recipients) ([]byte, error) {
-	text, locale, operator := d.newText(login, &rcpts)
-	text.Placeholders = append(text.Placeholders, "{count}", strconv.Itoa(content.count()))
-	subject, err := text.Sentence("subject-digest")
-	if err != nil {
-		return nil, err
-	}
-	contactKey := "digest-bare-ask"
-	if operator == "" {
-		contactKey = "digest-bare-ask-provider"
-	}
-	if err := addLines(text, "digest-bare", "", contactKey, "", "digest-bare-allow"); err != nil {
-		return nil, err
-	}
-	return d.assemble(text, content, locale, rcpts, subject, operator), nil
+func (d *Digester) composeWithoutDetails(login mail.Login, content *digestContent, rcpts Recipients) (spool.Enqueue, []byte, error) {
+	text := d.newDraft(login, rcpts)
+	text.addCounted("digest-bare", content.count())
+	text.addSpaced(askKey("digest-bare-ask", text.replyTo))
+	text.addSpaced("digest-bare-allow")
+	return finishDigest(text, content)
 }
 
 // recentRejection returns the reply with which a recipient's server rejected a digest that is still in the trash,
@@ -139,44 +109,28 @@ func (d *Digester) recentRejection(to []spool.Target) string {
 	return ""
 }
 
-// addLines appends the named catalog entries, each on its own unwrapped line. An empty name adds a blank line.
-func addLines(text *mailgen.Text, names ...string) error {
-	for _, name := range names {
-		if name != "" {
-			s, err := text.Sentence(name)
-			if err != nil {
-				return err
-			}
-			text.Body.WriteString(s)
-		}
-		text.BlankLine()
-	}
-	return nil
+// addCounted appends a catalog entry with the placeholder {count}, as an unwrapped line.
+func (d *draft) addCounted(name string, count int) {
+	d.Set("count", strconv.Itoa(count))
+	d.Line(d.Sentence(name))
 }
 
-// itemLines returns the catalog keys of the lines that describe a message, omitting those whose placeholder is
-// empty.
-func itemLines(placeholders []string) (names []string) {
-	for i := 0; i < len(placeholders); i += 2 {
-		if placeholders[i+1] != "" {
-			names = append(names, "digest-item-"+strings.Trim(placeholders[i], "{}"))
-		}
-	}
-	return append(names, "digest-item-id")
-}
+// addSpaced appends a blank line, and a catalog entry as an unwrapped line.
+func (d *draft) addSpaced(name string) { d.Line(crlf + d.Sentence(name)) }
 
-// itemPlaceholders returns the placeholder and value pairs that describe a message, in display order.
-func (d *Digester) itemPlaceholders(item *digestItem, rcpts Recipients, catalog map[string]string, locale mailgen.Locale) []string {
+// addItem describes a message, omitting the lines that have no value. releasable means that the digest has told the
+// customer how to release mail.
+func (d *Digester) addItem(text *draft, item *digestItem, releasable bool) {
 	formatTime := func(t mail.Time) string { return t.Std().In(d.deps.Zone).Format("2006-01-02 15:04 MST") }
 	var subject, from, excerpt string
-	mayRead := d.deps.IsPrivate == nil || !d.deps.IsPrivate(&item.Message, rcpts)
+	mayRead := d.deps.IsPrivate == nil || !d.deps.IsPrivate(&item.Message, text.Recipients)
 	summary := item.summary
 	summary.Reason = mail.ShowContent(summary.MarkedReason, mayRead)
 	if mayRead {
 		subject, from, excerpt = d.preview(&item.Message)
-		subject = cmp.Or(subject, catalog["digest-no-subject"])
+		subject = cmp.Or(subject, text.Catalog["digest-no-subject"])
 	}
-	if rcpts.omitsPreviews {
+	if text.omitsPreviews {
 		excerpt = ""
 	}
 	sender := safeAddress(string(item.From))
@@ -190,14 +144,27 @@ func (d *Digester) itemPlaceholders(item *digestItem, rcpts Recipients, catalog 
 	if rest := len(item.To) - len(to); rest > 0 {
 		to = append(to, "+"+strconv.Itoa(rest))
 	}
-	until := ""
+	add := func(name, value string) {
+		if value != "" {
+			text.Values[name] = value // already defanged
+			text.Line(text.Sentence("digest-item-" + name))
+		}
+	}
+	text.BlankLine()
+	add("subject", subject)
+	add("from", from)
+	add("sender", sender)
+	add("to", strings.Join(to, ", "))
+	add("when", formatTime(item.Arrived))
+	add("why", cmp.Or(quarantineReason(summary, text.Locale), text.Catalog["digest-no-reason"]))
+	add("preview", excerpt)
 	if item.Expires != 0 {
-		until = formatTime(item.Expires)
+		add("until", formatTime(item.Expires))
 	}
-	return []string{
-		"{subject}", subject, "{from}", from, "{sender}", sender, "{to}", strings.Join(to, ", "), "{when}", formatTime(item.Arrived),
-		"{why}", cmp.Or(quarantineReason(summary, locale), catalog["digest-no-reason"]), "{preview}", excerpt, "{until}", until,
+	if item.restricted && releasable {
+		add("restricted", item.ID.String())
 	}
+	add("id", item.ID.String())
 }
 
 // quarantineReason returns the reason for quarantining in the recipient's language, or "" if the generic text for
@@ -302,11 +269,7 @@ func defang(s string, limit int) string {
 	if len(s) <= limit {
 		return s
 	}
-	end := limit
-	for !utf8.RuneStart(s[end]) {
-		end--
-	}
-	return s[:end] + "…"
+	return strings.ToValidUTF8(s[:limit], "") + "…"
 }
 
 // visibleRune is a strings.Map function that turns white space into spaces and drops control, bidirectional and

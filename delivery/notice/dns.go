@@ -1,14 +1,10 @@
 package notice
 
 import (
-	"errors"
-	"fmt"
-	"slices"
 	"strings"
 
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/delivery/mailgen"
-	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
@@ -17,86 +13,78 @@ import (
 // ComposeDNS composes a notice about the DNS records or the removal of a customer's domain. portalURL is "" if
 // there is no portal.
 func ComposeDNS(n findings.Notice, rcpts Recipients, hostname, portalURL string, now mail.Time) (spool.Enqueue, []byte, error) {
-	if len(rcpts.To) == 0 {
-		return spool.Enqueue{}, nil, nil
-	}
-	locale := rcpts.locale()
 	status := &n.Status
-	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Account: string(status.Login),
-		Placeholders: []string{"{domain}", idn.Display(string(status.Domain)), "{day}", i18n.FormatDate(string(locale), max(status.Removed, status.NotifiedAt).Std())}}
-	kind := string(n.Kind)
+	d := newDraft(rcpts, hostname, now)
+	d.idSuffix = "." + string(status.Domain)
+	d.Set("account", string(status.Login))
+	d.Values["domain"] = idn.Display(string(status.Domain)) // it may need a zero-width joiner
+	d.setDay(max(status.Removed, status.NotifiedAt))
+	kind := "dns-" + string(n.Kind)
 	if n.Kind == findings.NoticeChange && status.Faults.IsNXDomain() {
-		kind = "gone"
+		kind = "dns-gone"
 	}
-	subject, err := text.Sentence("subject-dns-" + kind)
-	err = errors.Join(err, text.Add(0, "dns-"+kind))
+	d.Section(kind)
 	if n.Kind == findings.NoticeRemoval {
-		err = errors.Join(err, addRemoval(text, n.MX))
-	} else {
-		err = errors.Join(err, addFindings(text, status, n.Kind))
+		addRemoval(d, n.MX)
+		return d.finish(kind, "dns")
 	}
-	if portalURL != "" && n.Kind != findings.NoticeRemoval {
-		text.BlankLine()
-		err = errors.Join(err, text.Add(0, "dns-portal-link"))
-		text.Body.WriteString(crlf + strings.TrimRight(portalURL, "/") + "/my/domains/" + string(status.Domain) + crlf)
+	addFindings(d, status, n.Kind)
+	if portalURL != "" {
+		d.Section("dns-portal-link")
+		d.Link(strings.TrimRight(portalURL, "/") + "/my/domains/" + string(status.Domain))
 	}
-	if err != nil {
-		return spool.Enqueue{}, nil, err
-	}
-	body := buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<dns.%s.%s@%s>", mail.ID(now), status.Domain, hostname), now)
-	return enqueueCommand(rcpts, body), body, nil
+	return d.finish(kind, "dns")
 }
 
 // addFindings describes the faulty records, the repaired records and the required action.
-func addFindings(text *mailgen.Text, status *findings.DomainStatus, kind findings.NoticeKind) (err error) {
+func addFindings(d *draft, status *findings.DomainStatus, kind findings.NoticeKind) {
 	for _, f := range status.Faults {
-		text.BlankLine()
-		text.Body.WriteString(recordName(f) + crlf)
-		err = errors.Join(err, text.Add(2, "dns-why-"+string(f.Verdict)), addValues(text, "dns-found", f.Found), addValues(text, "dns-required", f.Expected))
+		d.BlankLine()
+		d.Line(recordName(f))
+		d.Add(2, "dns-why-"+string(f.Verdict))
+		addValues(d, "dns-found", f.Found)
+		addValues(d, "dns-required", f.Expected)
 		if f.Kind == findings.MX {
-			err = errors.Join(err, text.Add(2, "dns-final-dot"))
+			d.Add(2, "dns-final-dot")
 		}
 	}
 	if repaired := status.Repaired(); len(repaired) > 0 {
-		text.BlankLine()
-		err = errors.Join(err, text.Add(0, "dns-repaired"))
+		d.Section("dns-repaired")
 		for _, f := range repaired {
-			text.Body.WriteString("  " + recordName(f) + crlf)
+			d.Line("  " + recordName(f))
 		}
 	}
 	if kind == findings.NoticeFixed {
-		return err
+		return
 	}
-	text.BlankLine()
-	keys := []string{"dns-do"}
-	if mx, _ := status.Faults.Find(findings.MX); slices.Contains([]findings.Verdict{findings.MXElsewhere, findings.NoMX, findings.MXMissingDot, findings.MXIsAddress}, mx.Verdict) {
-		keys = append(keys, "dns-do-first")
+	switch mx, _ := status.Faults.Find(findings.MX); mx.Verdict {
+	case findings.MXElsewhere, findings.NoMX, findings.MXMissingDot, findings.MXIsAddress:
+		d.Section("dns-do", "dns-do-first")
+	default:
+		d.Section("dns-do")
 	}
-	return errors.Join(err, text.Add(0, keys...))
 }
 
 // addRemoval explains what happens to mail for a removed domain.
-func addRemoval(text *mailgen.Text, mx findings.Finding) (err error) {
+func addRemoval(d *draft, mx findings.Finding) {
 	switch mx.Verdict {
 	case findings.OK, findings.MXIncomplete, findings.MXAlias, findings.MXCompeting:
-		text.BlankLine()
-		err = errors.Join(text.Add(0, "dns-removal-mx"), addValues(text, "dns-found", mx.Found))
+		d.Section("dns-removal-mx")
+		addValues(d, "dns-found", mx.Found)
 	}
-	text.BlankLine()
-	return errors.Join(err, text.Add(0, "dns-removal-do"))
+	d.Section("dns-removal-do")
 }
 
 // addValues lists DNS record values under a title. They are never wrapped, because readers copy them and a partial
 // record would be harmful.
-func addValues(text *mailgen.Text, title string, values []string) error {
-	err := text.Add(2, title)
+func addValues(d *draft, title string, values []string) {
+	d.Add(2, title)
 	for _, v := range values {
-		text.Body.WriteString("      " + mailgen.Printable(v, true) + crlf)
+		d.Line("      " + mailgen.Printable(v, true))
 	}
 	if len(values) == 0 {
-		err = errors.Join(err, text.Add(6, "dns-nothing"))
+		d.Add(6, "dns-nothing")
 	}
-	return err
 }
 
 // recordName returns a record's type and name, which DNS providers' forms ask for.

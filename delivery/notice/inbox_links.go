@@ -1,12 +1,9 @@
 package notice
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/inbox"
-	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -18,24 +15,16 @@ func (c *PortalComposer) InboxLinks(router Router, links *inbox.Create) (spool.E
 	rcpts := router.Owners(links.Login)
 	waitsForServer := func(t spool.Target) bool { return t.Queue == spool.AccountQueue(links.Login) }
 	notified := targetAddresses(slices.DeleteFunc(slices.Clone(rcpts.To), waitsForServer))
-	if len(rcpts.To) == 0 { // the account has a mailbox even if no address routes to it
-		rcpts.To = mailboxTarget(links.Login, c.Hostname)
-	}
-	locale, now := rcpts.locale(), c.Now()
-	text := &mailgen.Text{
-		Catalog: catalogs[locale], Host: c.Hostname, Account: string(links.Login),
-		Placeholders: []string{"{until}", mailgen.DisplayTime(now.Add(links.Lifetime))},
-	}
-	subject, err := text.Sentence("subject-inbox-links")
-	err = cmp.Or(err, text.Add(0, "inbox-links-intro"))
-	text.BlankLine()
+	d := newDraft(rcpts.orMailbox(links.Login, c.Hostname), c.Hostname, c.Now())
+	d.Set("account", string(links.Login))
+	d.setTime("until", d.now.Add(links.Lifetime))
+	d.Section("inbox-links-intro")
+	var addresses []string
 	for _, item := range links.Items {
-		text.Paragraph(4, mailgen.Printable(string(item.Address), true))
+		addresses = append(addresses, string(item.Address))
 	}
-	text.BlankLine()
-	if err = cmp.Or(err, text.Add(0, "inbox-links-revoke")); err != nil {
-		return spool.Enqueue{}, nil, nil, err
-	}
-	body := buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<inbox.%s@%s>", mail.ID(now), c.Hostname), now)
-	return enqueueCommand(rcpts, body), body, notified, nil
+	d.Quote(addresses...)
+	d.Section("inbox-links-revoke")
+	notice, body, err := d.finish("inbox-links", "inbox")
+	return notice, body, notified, err
 }

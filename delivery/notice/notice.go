@@ -7,14 +7,15 @@
 package notice
 
 import (
-	"bytes"
 	"cmp"
+	"context"
 	_ "embed"
-	"mime"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"bsmtpd/delivery/mailgen"
+	"bsmtpd/host"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -43,14 +44,6 @@ type Recipients struct {
 	omitsPreviews bool           // To includes a postmaster, whom the customer has not chosen as their contact
 }
 
-// locale returns the language of the notice, which is English unless Locale is valid.
-func (r Recipients) locale() mailgen.Locale {
-	if !r.Locale.Valid() {
-		return mailgen.English
-	}
-	return r.Locale
-}
-
 // targetAddresses returns the addresses that a notice is sent to. It does not reveal the targets of forwards.
 func targetAddresses(to []spool.Target) (addrs []mail.Address) {
 	for _, t := range to {
@@ -65,33 +58,30 @@ func targetAddresses(to []spool.Target) (addrs []mail.Address) {
 	return addrs
 }
 
-// buildMessage returns a complete message with the given text, marked as auto-generated.
-func buildMessage(text *mailgen.Text, locale mailgen.Locale, rcpts Recipients, subject, id string, now mail.Time) []byte {
-	return buildMessageFrom("Mail Delivery System <MAILER-DAEMON@"+text.Host+">", text, locale, rcpts, subject, id, now)
-}
+// leaderFlag records whether this node sends the notices that only the leader sends.
+type leaderFlag struct{ leader atomic.Bool }
 
-// buildMessageFrom is like buildMessage, with the value of the From header given.
-func buildMessageFrom(author string, text *mailgen.Text, locale mailgen.Locale, rcpts Recipients, subject, id string, now mail.Time) []byte {
-	part := mailgen.TextPart(text.Body.String(), locale)
-	var b bytes.Buffer
-	header := func(name, value string) { b.WriteString(name + ": " + value + crlf) }
-	header("From", author)
-	for i, to := range targetAddresses(rcpts.To) {
-		header([]string{"To", "Cc"}[min(i, 1)], mailgen.HeaderAddress(to))
+// SetLeader sets whether this node sends the notices.
+func (f *leaderFlag) SetLeader(on bool) { f.leader.Store(on) }
+
+// pollAsLeader calls poll every pollInterval while this node is the leader, until ctx is done.
+func (f *leaderFlag) pollAsLeader(ctx context.Context, poll func(context.Context)) error {
+	for host.Sleep(ctx, pollInterval) == nil {
+		if f.leader.Load() {
+			poll(ctx)
+		}
 	}
-	header("Subject", mime.QEncoding.Encode("utf-8", subject))
-	header("Date", mailgen.HeaderDate(now))
-	header("Message-ID", id)
-	header("Auto-Submitted", "auto-generated") // RFC 3834 section 5
-	header("MIME-Version", "1.0")
-	b.WriteString(part.Header + crlf)
-	b.Write(part.Content)
-	return b.Bytes()
+	return nil
 }
 
-func enqueueCommand(rcpts Recipients, body []byte) spool.Enqueue {
-	utf8 := slices.ContainsFunc(rcpts.To, func(t spool.Target) bool {
-		return slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address.NeedsUTF8() })
-	})
-	return spool.Enqueue{Envelope: mail.Envelope{From: mail.Null, UTF8: utf8}, Targets: rcpts.To, Size: int64(len(body))}
+// operatorAddress holds the setting smtpd.postmaster, which a reload can change.
+type operatorAddress struct{ address atomic.Value }
+
+// SetOperator sets the operator's address, or "" if there is none.
+func (o *operatorAddress) SetOperator(to string) { o.address.Store(mail.Address(to)) }
+
+// Operator returns the operator's address, or "" if there is none.
+func (o *operatorAddress) Operator() mail.Address {
+	to, _ := o.address.Load().(mail.Address)
+	return to
 }

@@ -3,16 +3,14 @@ package notice
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"strings"
-	"sync/atomic"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/outage"
 	"bsmtpd/account/recipient"
 	"bsmtpd/delivery/mailgen"
-	"bsmtpd/host"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
@@ -41,30 +39,20 @@ type OutageDeps struct {
 // OutageNotifier notifies customers that their server is down, and that delivery has resumed. Package outage decides
 // when. Only the leader sends the notices.
 type OutageNotifier struct {
-	deps          OutageDeps
-	leader        atomic.Bool
+	deps OutageDeps
+	leaderFlag
 	isWithholding bool // the last poll suspected the provider's network
 }
 
 // NewOutageNotifier returns an OutageNotifier.
 func NewOutageNotifier(d OutageDeps) *OutageNotifier {
 	n := &OutageNotifier{deps: d}
-	n.leader.Store(!d.Clustered)
+	n.SetLeader(!d.Clustered)
 	return n
 }
 
-// SetLeader sets whether this node sends the notices.
-func (n *OutageNotifier) SetLeader(on bool) { n.leader.Store(on) }
-
 // Run polls for outages until ctx is done.
-func (n *OutageNotifier) Run(ctx context.Context) error {
-	for host.Sleep(ctx, pollInterval) == nil {
-		if n.leader.Load() {
-			n.poll(ctx)
-		}
-	}
-	return nil
-}
+func (n *OutageNotifier) Run(ctx context.Context) error { return n.pollAsLeader(ctx, n.poll) }
 
 func (n *OutageNotifier) poll(ctx context.Context) {
 	due, err := n.deps.Outages.Due(n.deps.Env(), maxOutageReports)
@@ -86,22 +74,14 @@ func (n *OutageNotifier) poll(ctx context.Context) {
 
 // send records a report, with its notice if it needs one.
 func (n *OutageNotifier) send(ctx context.Context, f *outage.Finding) {
-	var notice spool.Enqueue
-	var body []byte
-	if f.Change != outage.Abandoned && !f.IsCovered {
-		rcpts, err := n.deps.Router.ForOutage(f.Account, n.deps.Hostname)
-		if err == nil {
-			body, err = n.compose(f, rcpts)
-		}
-		if err != nil {
-			n.deps.Log.Warn("cannot prepare outage notice; will retry", "account", f.Login, "error", err)
-			return
-		}
-		notice = enqueueCommand(rcpts, body)
+	notice, body, err := n.compose(f)
+	if err != nil {
+		n.deps.Log.Warn("cannot prepare outage notice; will retry", "account", f.Login, "error", err)
+		return
 	}
 	res, err := n.deps.Commit(ctx, f.Report, notice, body)
 	switch {
-	case err != nil && mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer due
+	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer due
 	case err != nil:
 		n.deps.Log.Warn("cannot queue outage notice; will retry", "account", f.Login, "error", err)
 	case body != nil:
@@ -110,56 +90,49 @@ func (n *OutageNotifier) send(ctx context.Context, f *outage.Finding) {
 	}
 }
 
-// compose returns the notice for a finding as a complete plain-text message.
-func (n *OutageNotifier) compose(f *outage.Finding, rcpts Recipients) ([]byte, error) {
-	locale := rcpts.locale()
-	text := &mailgen.Text{Catalog: catalogs[locale], Host: n.deps.Hostname, Account: mailgen.Printable(string(f.Login), true), Placeholders: []string{
-		"{since}", mailgen.DisplayTime(f.Since), "{queue}", fmt.Sprintf("%d (%s)", f.Queue.Messages, mail.Size(f.Queue.Bytes))}}
-	name, addBody := "outage", n.addOutage
-	if f.Change == outage.Resumed {
-		name, addBody = "resumed", addResumed
+// compose returns the notice for a finding, which is empty if none is needed.
+func (n *OutageNotifier) compose(f *outage.Finding) (spool.Enqueue, []byte, error) {
+	if f.Change == outage.Abandoned || f.IsCovered {
+		return spool.Enqueue{}, nil, nil
 	}
-	subject, err := text.Sentence("subject-" + name)
+	rcpts, err := n.deps.Router.ForOutage(f.Account, n.deps.Hostname)
 	if err != nil {
-		return nil, err
+		return spool.Enqueue{}, nil, err
 	}
-	if err := addBody(text, f); err != nil {
-		return nil, err
+	d := newDraft(rcpts, n.deps.Hostname, n.deps.Env().Now)
+	d.Set("account", string(f.Login))
+	d.Set("queue", formatTotals(&f.Queue))
+	d.setTime("since", f.Since)
+	kind := "resumed"
+	switch {
+	case f.Change != outage.Resumed:
+		kind = "outage"
+		n.addOutage(d, f)
+	case f.Queue.Messages > 0:
+		d.Section("resumed-intro", "resumed-remaining")
+	default:
+		d.Section("resumed-intro", "resumed-empty")
 	}
-	now := n.deps.Env().Now
-	return buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<%s.%d.%s@%s>", name, f.Since, mail.ID(now), n.deps.Hostname), now), nil
+	return d.finish(kind, "%s.%d", kind, f.Since)
 }
 
-func addResumed(text *mailgen.Text, f *outage.Finding) error {
-	if f.Queue.Messages > 0 {
-		return text.Add(0, "resumed-intro", "resumed-remaining")
-	}
-	return text.Add(0, "resumed-intro", "resumed-empty")
-}
-
-func (n *OutageNotifier) addOutage(text *mailgen.Text, f *outage.Finding) error {
-	if err := text.Add(0, "outage-intro", "full-queue", "outage-kept"); err != nil {
-		return err
-	}
+func (n *OutageNotifier) addOutage(d *draft, f *outage.Finding) {
+	d.Section("outage-intro", "full-queue", "outage-kept")
 	servers, _ := outage.Servers(n.deps.Router.Directory, f.Account) // the notice matters more than its details
-	for i := range f.Routes[:min(len(f.Routes), maxListedRoutes)] {
-		route := &f.Routes[i]
-		text.Remote = mailgen.Printable(cmp.Or(serverName(servers, route.ID), route.LastRemote), true)
-		text.BlankLine()
-		if err := addRouteProblem(text, route); err != nil {
-			return err
+	for _, route := range f.Routes[:min(len(f.Routes), maxListedRoutes)] {
+		d.Set("remote", cmp.Or(serverName(servers, route.ID), route.LastRemote))
+		if d.Values["remote"] == "" { // its last error is an instruction for the operator
+			d.Section("outage-no-route")
+			continue
 		}
+		d.Section(outageAdvice(d.Catalog, route.Fault()), "outage-error")
+		d.Quote(route.LastReason)
 	}
-	text.BlankLine()
-	portalURL := strings.TrimRight(n.deps.PortalURL(), "/")
-	if err := text.Add(0, "outage-read"); err != nil {
-		return err
+	d.Section("outage-read")
+	if portalURL := strings.TrimRight(n.deps.PortalURL(), "/"); portalURL != "" {
+		d.Link(portalURL + "/my/")
 	}
-	if portalURL != "" {
-		text.Body.WriteString(crlf + portalURL + "/my/" + crlf) // URLs are never wrapped
-	}
-	text.BlankLine()
-	return text.Add(0, "outage-once")
+	d.Section("outage-once")
 }
 
 // serverName returns the host of the route with a spool.RouteState.ID, or "" if it is unknown.
@@ -172,28 +145,14 @@ func serverName(servers []outage.Server, id uint64) string {
 	return ""
 }
 
-// addRouteProblem says what is wrong with the route to text.Remote.
-func addRouteProblem(text *mailgen.Text, route *spool.RouteState) error {
-	if text.Remote == "" { // its last error is an instruction for the operator
-		return text.Add(0, "outage-no-route")
-	}
-	if err := text.Add(0, outageAdvice(text, route), "outage-error"); err != nil {
-		return err
-	}
-	text.BlankLine()
-	text.Paragraph(4, mailgen.Printable(route.LastReason, true))
-	return nil
-}
-
 // outageAdvice returns the name of the text that says what is wrong with a route.
-func outageAdvice(text *mailgen.Text, route *spool.RouteState) string {
-	last := route.Fault()
+func outageAdvice(catalog i18n.Catalog, last fault.Info) string {
 	switch name := "outage-" + last.Cause.String(); {
 	case last.IsRefusal():
 		return "outage-refuses"
 	case last.Cause == fault.NoSession:
 		return "outage-offline"
-	case text.Catalog[name] != "":
+	case catalog[name] != "":
 		return name
 	}
 	return "outage-other"
@@ -212,8 +171,5 @@ func (rt Router) ForOutage(a *directory.Account, hostname string) (Recipients, e
 	if len(out.To) == 0 {
 		out.To = rt.ownMailbox(a)
 	}
-	if len(out.To) == 0 {
-		out.To = mailboxTarget(a.Login, hostname)
-	}
-	return out, nil
+	return out.orMailbox(a.Login, hostname), nil
 }

@@ -1,7 +1,6 @@
 package notice
 
 import (
-	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -33,27 +32,26 @@ type Port25Composer struct {
 	Notice    port25.Notice
 	Notes     []port25.Note // the notes of the notice's case
 
-	text *mailgen.Text
-	err  error // the first error while composing
+	*draft // set by Compose
 }
 
 // Compose returns the enqueue command and the message. The command has no targets if there are no recipients, or if
 // the exception or case has since been removed or changed state.
 func (p *Port25Composer) Compose(rcpts Recipients, now mail.Time) (spool.Enqueue, []byte, error) {
-	locale := rcpts.Locale
-	if !locale.Valid() || p.Notice.Kind.IsForProvider() {
-		locale = mailgen.English
+	kind := p.Notice.Kind
+	if kind.IsForProvider() {
+		rcpts.Locale = mailgen.English
 	}
-	p.text = &mailgen.Text{Catalog: port25Catalogs[locale], Host: p.Hostname, Account: string(p.Record.Login)}
-	address := p.text.Catalog["whole-line"]
+	p.draft = newDraft(rcpts, p.Hostname, now)
+	p.Catalog = port25Catalogs[p.Locale]
+	p.Set("account", string(p.Record.Login))
+	p.Set("case", strconv.Itoa(p.Notice.Case))
+	p.Set("address", p.Catalog["whole-line"])
 	if p.Notice.Address.IsValid() {
-		address = p.Notice.Address.String()
+		p.Set("address", p.Notice.Address.String())
 	}
-	p.addPlaceholders("address", address, "case", strconv.Itoa(p.Notice.Case))
 	x, c := p.Record.Exception(p.Notice.Address), p.Record.Case(p.Notice.Case)
 	switch {
-	case len(rcpts.To) == 0:
-		return spool.Enqueue{}, nil, nil
 	case p.Notice.Case == 0 && x != nil && !p.isOutdated(x):
 		p.addException(x)
 	case c != nil && !p.isOutdatedByCase(c):
@@ -61,18 +59,10 @@ func (p *Port25Composer) Compose(rcpts Recipients, now mail.Time) (spool.Enqueue
 	default:
 		return spool.Enqueue{}, nil, nil
 	}
-	subject, err := p.text.Sentence("subject-" + string(p.Notice.Kind))
-	if err = cmp.Or(p.err, err); err != nil {
-		return spool.Enqueue{}, nil, err
+	if c != nil && c.ReplyAddress != "" && !kind.IsForProvider() {
+		p.author = p.Catalog["author"] + " " + mailgen.HeaderAddress(c.ReplyAddress)
 	}
-	id := fmt.Sprintf("<access.%d.%s@%s>", p.Notice.Number, mail.ID(now), p.Hostname)
-	if c == nil || c.ReplyAddress == "" || p.Notice.Kind.IsForProvider() {
-		body := buildMessage(p.text, locale, rcpts, subject, id, now)
-		return enqueueCommand(rcpts, body), body, nil
-	}
-	author := p.text.Catalog["author"] + " " + mailgen.HeaderAddress(c.ReplyAddress)
-	body := buildMessageFrom(author, p.text, locale, rcpts, subject, id, now)
-	return enqueueCommand(rcpts, body), body, nil
+	return p.finish(string(kind), "access.%d", p.Notice.Number)
 }
 
 // isOutdated reports whether the notice no longer matches the exception. A request that has been decided needs no
@@ -101,69 +91,56 @@ func (p *Port25Composer) isOutdatedByCase(c *port25.Case) bool {
 	return !c.IsOpen()
 }
 
-func (p *Port25Composer) addPlaceholders(pairs ...string) {
-	for i := 0; i+1 < len(pairs); i += 2 {
-		p.text.Placeholders = append(p.text.Placeholders, "{"+pairs[i]+"}", mailgen.Printable(pairs[i+1], true))
-	}
-}
-
-// addParagraph adds the named catalog entries as a new paragraph.
-func (p *Port25Composer) addParagraph(indent int, names ...string) {
-	if p.text.Body.Len() > 0 {
-		p.text.BlankLine()
-	}
-	p.err = cmp.Or(p.err, p.text.Add(indent, names...))
-}
+// addItem adds a catalog entry as an indented paragraph.
+func (p *Port25Composer) addItem(name string) { p.Quote(p.Sentence(name)) }
 
 // addQuote adds user-supplied text, sanitized and indented.
 func (p *Port25Composer) addQuote(text string) {
-	p.text.BlankLine()
+	p.BlankLine()
 	for line := range strings.Lines(text) {
-		p.text.Paragraph(4, mailgen.Printable(strings.TrimSpace(line), true))
+		p.Paragraph(4, mailgen.Printable(strings.TrimSpace(line), true))
 	}
 }
 
 // addCommand adds a command line. It is not wrapped, so that it can be copied.
-func (p *Port25Composer) addCommand(name string) {
-	text, err := p.text.Sentence(name)
-	p.err = cmp.Or(p.err, err)
-	p.text.Body.WriteString(crlf + "    " + text + crlf)
-}
+func (p *Port25Composer) addCommand(name string) { p.Line(crlf + "    " + p.Sentence(name)) }
 
 func (p *Port25Composer) addException(x *port25.Exception) {
-	p.addPlaceholders("ground", string(x.Category), "due", mailgen.DisplayTime(x.Due()))
-	p.addParagraph(0, string(p.Notice.Kind))
+	p.Set("ground", string(x.Category))
+	p.setTime("due", x.Due())
+	p.Section(string(p.Notice.Kind))
 	if p.Notice.Kind.IsForProvider() {
 		p.addQuote(x.Justification)
 		for _, q := range x.Questions {
-			p.addParagraph(0, "our-question")
+			p.Section("our-question")
 			p.addQuote(q.Text)
-			p.addParagraph(0, "their-answer")
+			p.Section("their-answer")
 			p.addQuote(q.Answer)
 		}
-		p.addParagraph(0, "decide")
+		p.Section("decide")
 		p.addCommand("decide-command")
 		return
 	}
 	if x.AwaitsCustomer() {
 		p.addQuote(x.LastQuestion().Text)
-		p.addParagraph(0, "question-do")
+		p.Section("question-do")
 		if p.PortalURL != "" {
-			p.text.Body.WriteString(crlf + p.PortalURL + crlf) // URLs are never wrapped
+			p.Link(p.PortalURL)
 		}
 		return
 	}
 	p.addQuote(x.Reason)
 	if x.State == port25.Granted && p.Record.BlockingCase(x.Address) != nil {
-		p.addParagraph(0, "granted-blocked")
+		p.Section("granted-blocked")
 	}
-	p.addParagraph(0, "inbound-continues")
+	p.Section("inbound-continues")
 }
 
 func (p *Port25Composer) addCase(c *port25.Case) {
 	kind := p.Notice.Kind
-	p.addPlaceholders("due", mailgen.DisplayTime(c.Due), "listing", strings.Join(p.lastNote(port25.NoteListing).Blocklists, ", "))
-	p.addParagraph(0, string(kind))
+	p.setTime("due", c.Due)
+	p.Set("listing", strings.Join(p.lastNote(port25.NoteListing).Blocklists, ", "))
+	p.Section(string(kind))
 	if kind.IsForProvider() {
 		p.addCaseForProvider(c)
 		return
@@ -173,31 +150,31 @@ func (p *Port25Composer) addCase(c *port25.Case) {
 		if c.Closure.By != port25.SystemActor {
 			p.addQuote(c.Closure.Reason)
 		}
-		p.addParagraph(0, "line-mail-kept")
-		p.addParagraph(0, "line-do")
+		p.Section("line-mail-kept")
+		p.Section("line-do")
 	case port25.NoticeUnblocked:
 		if c.ClosedBy != port25.SystemActor {
 			p.addQuote(c.Reason)
 		}
 		if c.Closure.At != 0 && !p.Record.IsLineClosed() {
-			p.addParagraph(0, "lifted-line")
+			p.Section("lifted-line")
 		}
 		if slices.ContainsFunc(p.Record.Cases, func(o port25.Case) bool { return o.IsOpen() }) {
-			p.addParagraph(0, "lifted-other")
+			p.Section("lifted-other")
 		}
 	case port25.NoticeProviderComment:
 		p.addQuote(p.lastNote(port25.NoteProviderComment).Text)
 	case port25.NoticeTestResult:
-		p.addParagraph(0, p.stillBlockedKey(c))
+		p.Section(p.stillBlockedKey(c))
 	default:
 		p.addInstructions(c)
 	}
 	if c.IsOpen() && c.ReplyAddress != "" {
-		p.addParagraph(0, p.replyKey(c))
+		p.Section(p.replyKey(c))
 	}
 	if p.PortalURL != "" {
-		p.addParagraph(0, "portal-link")
-		p.text.Body.WriteString(fmt.Sprintf("%s%s/cases/%d%[1]s", crlf, p.PortalURL, c.Number)) // URLs are never wrapped
+		p.Section("portal-link")
+		p.Link(fmt.Sprintf("%s/cases/%d", p.PortalURL, c.Number))
 	}
 	if kind == port25.NoticeOpenRelay {
 		p.addTranscript(p.lastNote(port25.NoteFinding))
@@ -208,14 +185,14 @@ func (p *Port25Composer) addCaseForProvider(c *port25.Case) {
 	if p.Notice.Kind == port25.NoticeCustomerReply {
 		p.addQuote(p.lastNote(port25.NoteCustomerReply).Text)
 	}
-	p.addParagraph(0, map[bool]string{true: "awaits-provider", false: "awaits-customer"}[c.AwaitsProvider])
+	p.Section(map[bool]string{true: "awaits-provider", false: "awaits-customer"}[c.AwaitsProvider])
 	p.addCommand("case-command")
 	switch {
 	case c.ClosesLine():
-		p.addParagraph(0, "reopen")
+		p.Section("reopen")
 		p.addCommand("reopen-command")
 	case p.Notice.Kind == port25.NoticeOverdue && !c.AwaitsProvider && p.Record.CanCloseLine():
-		p.addParagraph(0, "close-line")
+		p.Section("close-line")
 		p.addCommand("close-line-command")
 	}
 }
@@ -251,42 +228,42 @@ func (p *Port25Composer) stillBlockedKey(c *port25.Case) string {
 // addInstructions describes what is blocked and how to get it unblocked.
 func (p *Port25Composer) addInstructions(c *port25.Case) {
 	b := p.Record.Blocks(c)
-	p.addParagraph(0, "closed")
+	p.Section("closed")
 	if b.Filter {
-		p.addParagraph(4, "closed-filter")
+		p.addItem("closed-filter")
 	} else {
-		p.addParagraph(4, "closed-port")
+		p.addItem("closed-port")
 	}
 	if b.Relay {
-		p.addParagraph(4, "closed-relay")
+		p.addItem("closed-relay")
 	}
-	p.addParagraph(0, map[bool]string{true: "line-mail-kept", false: "inbound-continues"}[p.Record.IsLineClosed()])
-	p.addParagraph(0, "do")
-	p.addParagraph(4, "do-fix")
-	p.addParagraph(4, "do-queue")
+	p.Section(map[bool]string{true: "line-mail-kept", false: "inbound-continues"}[p.Record.IsLineClosed()])
+	p.Section("do")
+	p.addItem("do-fix")
+	p.addItem("do-queue")
 	if c.HasComplaint {
-		p.addParagraph(4, "do-answer")
+		p.addItem("do-answer")
 	} else {
-		p.addParagraph(4, "do-test")
+		p.addItem("do-test")
 	}
 	if p.Notice.Kind != port25.NoticeNoResponse && !c.AwaitsProvider {
-		p.addParagraph(0, "do-until")
+		p.Section("do-until")
 	}
 	if p.Record.CanCloseLine() {
-		p.addParagraph(0, "do-or-closed")
+		p.Section("do-or-closed")
 	}
 }
 
 func (p *Port25Composer) addTranscript(n port25.Note) {
 	if len(n.Blocklists) > 0 {
-		p.addPlaceholders("lists", strings.Join(n.Blocklists, ", "))
-		p.addParagraph(0, "lists")
+		p.Set("lists", strings.Join(n.Blocklists, ", "))
+		p.Section("lists")
 	}
 	if len(n.Transcript) == 0 {
 		return
 	}
-	p.addParagraph(0, "transcript")
-	p.text.BlankLine()
+	p.Section("transcript")
+	p.BlankLine()
 	for _, line := range n.Transcript {
 		prefix := "    <- "
 		if line.FromClient {
@@ -294,7 +271,7 @@ func (p *Port25Composer) addTranscript(n port25.Note) {
 		} else if line.ShouldReject {
 			prefix = "!!! <- "
 		}
-		p.text.Body.WriteString(prefix + mailgen.Printable(line.Text, true) + crlf)
+		p.Line(prefix + mailgen.Printable(line.Text, true))
 	}
 }
 
@@ -323,13 +300,11 @@ func (n *Port25Notifier) Send(ctx context.Context, rec *port25.Record, pending p
 	if url := n.PortalURL(); url != "" {
 		composer.PortalURL = strings.TrimRight(url, "/") + "/my/port25"
 	}
-	rcpts := n.Router.Owners(rec.Login)
+	rcpts := n.Router.Owners(rec.Login).orMailbox(rec.Login, n.Hostname)
 	if pending.Kind.IsForProvider() {
 		if rcpts = n.Router.ForQueue(n.Operator(), spool.QuarantineQueue("")); len(rcpts.To) == 0 {
 			n.Log.Warn("cannot send port 25 notification to the provider: set smtpd.postmaster to a deliverable address", "account", rec.Login, "about", string(pending.Kind))
 		}
-	} else if len(rcpts.To) == 0 { // the account has a mailbox even if no address routes to it
-		rcpts.To = mailboxTarget(rec.Login, n.Hostname)
 	}
 	notice, body, err := composer.Compose(rcpts, n.Now())
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 	"iter"
 	"log/slog"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"bsmtpd/delivery/mailgen"
@@ -59,8 +58,8 @@ type QuotaDeps struct {
 // QuotaNotifier warns customers who approach their quota, once at each threshold (see quota.Threshold). Only the
 // leader sends warnings.
 type QuotaNotifier struct {
-	deps   QuotaDeps
-	leader atomic.Bool
+	deps QuotaDeps
+	leaderFlag
 
 	due, recheck chan struct{} // signal due warnings, and that all accounts need a check; capacity 1
 }
@@ -172,25 +171,26 @@ func (n *QuotaNotifier) check(ctx context.Context, all bool) {
 func (n *QuotaNotifier) send(ctx context.Context, c *thresholdChange) {
 	var notice spool.Enqueue
 	var body []byte
-	rcpts := Recipients{}
+	var rcpts Recipients
 	if c.threshold > c.prev {
-		if rcpts = n.deps.Owners(c.login); len(rcpts.To) > 0 {
-			var err error
-			if body, err = n.compose(c, rcpts); err != nil {
-				n.deps.Log.Error("cannot compose quota warning; please report this bug", "account", c.login, "error", err)
-				return
-			}
-			notice = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: rcpts.To, Size: int64(len(body))}
+		rcpts = n.deps.Owners(c.login)
+	}
+	if len(rcpts.To) > 0 {
+		var err error
+		if notice, body, err = n.compose(c, rcpts); err != nil {
+			n.deps.Log.Error("cannot compose quota warning; please report this bug", "account", c.login, "error", err)
+			return
 		}
 	}
 	res, err := n.deps.Commit(ctx, c.login, c.threshold, notice, body)
 	switch {
-	case err != nil && mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer applies
+	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer applies
 	case err != nil:
 		n.deps.Log.Warn("cannot queue quota warning; will retry", "account", c.login, "error", err)
-	case c.threshold > c.prev && len(rcpts.To) == 0:
+	case c.threshold < c.prev: // needs no notice
+	case len(rcpts.To) == 0:
 		n.deps.Log.Warn("no recipient for quota warning: the account has no contact address or mailbox", "account", c.login, "percent", c.threshold)
-	case c.threshold > c.prev:
+	default:
 		n.deps.Log.Info("quota warning queued", "account", c.login, "percent", c.threshold, "letter", res.ID, "recipients", targetAddresses(rcpts.To))
 	}
 }
@@ -250,80 +250,90 @@ func keepLargest(list []spool.Message, more ...spool.Message) []spool.Message {
 }
 
 // compose returns the quota warning as a complete plain-text message.
-func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, error) {
-	queue, err := n.summarize(spool.AccountQueue(c.login))
-	if err != nil {
-		return nil, err
+func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) (spool.Enqueue, []byte, error) {
+	queue, queueErr := n.summarize(spool.AccountQueue(c.login))
+	mailbox, mailboxErr := n.summarize(spool.MailboxQueue(c.login))
+	if err := cmp.Or(queueErr, mailboxErr); err != nil {
+		return spool.Enqueue{}, nil, err
 	}
-	mailbox, err := n.summarize(spool.MailboxQueue(c.login))
-	if err != nil {
-		return nil, err
-	}
-	locale := rcpts.locale()
-	oldest, since := queue.oldest, cmp.Or(queue.LastSuccess, queue.oldest)
+	oldest := queue.oldest
 	if oldest == 0 || mailbox.oldest != 0 && mailbox.oldest < oldest {
 		oldest = mailbox.oldest
 	}
 	user := n.deps.UserAddress(c.login)
-	formatTotals := func(s *queueSummary) string { return fmt.Sprintf("%d (%s)", s.Queue.Messages, mail.Size(s.Bytes)) }
-	text := &mailgen.Text{Catalog: catalogs[locale], Host: n.deps.Hostname, Account: displayName(c.login, user), Placeholders: []string{
-		"{percent}", fmt.Sprint(int(c.level.Percent())), "{used}", mail.Size(c.level.Used).String(), "{quota}", mail.Size(c.level.Limit).String(),
-		"{junk}", mail.Size(mailbox.junk).String(), "{trash}", mail.Size(mailbox.trash).String(),
-		"{queue}", formatTotals(&queue), "{mailbox}", formatTotals(&mailbox), "{oldest}", mailgen.DisplayTime(oldest), "{since}", mailgen.DisplayTime(since)}}
-	subject, err := text.Sentence("subject-full")
-	if err != nil {
-		return nil, err
+	d := newDraft(rcpts, n.deps.Hostname, n.deps.Now())
+	d.Set("account", displayName(c.login, user))
+	d.Set("percent", fmt.Sprint(int(c.level.Percent())))
+	for name, size := range map[string]int64{"used": c.level.Used, "quota": c.level.Limit, "junk": mailbox.junk, "trash": mailbox.trash} {
+		d.Set(name, mail.Size(size).String())
 	}
+	d.Set("queue", formatTotals(&queue.Queue))
+	d.Set("mailbox", formatTotals(&mailbox.Queue))
+	d.setTime("oldest", oldest)
+	d.setTime("since", cmp.Or(queue.LastSuccess, queue.oldest))
+
 	outcome := "full-rejects"
 	if n.deps.Defers != nil && n.deps.Defers(c.login) {
 		outcome = "full-defers"
 	}
-	paragraphs := [][]string{{userVariant("full-intro", user), outcome}}
+	d.Section(userVariant("full-intro", user), outcome)
 	if c.level.IsMailbox {
-		paragraphs = append(paragraphs, []string{"full-reserved"})
+		d.Section("full-reserved")
 	}
+	addUsage(d, &queue, &mailbox)
+	switch {
+	case rcpts.omitsPreviews:
+		d.Section("full-no-login")
+		d.BlankLine()
+	case oldest != 0:
+		d.Section("full-largest")
+		addLargest(d, keepLargest(queue.largest, mailbox.largest...))
+	default:
+		d.BlankLine()
+	}
+	closing := []string{"full-oldest", userVariant("full-once", user)}
+	if oldest == 0 { // the mail has left since the warning became due
+		closing = closing[1:]
+	}
+	d.Section(closing...)
+	return d.finish("full", "full.%d", c.threshold)
+}
+
+// formatTotals returns the number and size of a queue's messages.
+func formatTotals(q *spool.Queue) string {
+	return fmt.Sprintf("%d (%s)", q.Messages, mail.Size(q.Bytes))
+}
+
+// addUsage says where the mail is, and how to free the space.
+func addUsage(d *draft, queue, mailbox *queueSummary) {
 	minFolderBytes := (queue.examined + mailbox.examined) * minFolderPercent / 100
 	if mailbox.junk > minFolderBytes {
-		paragraphs = append(paragraphs, []string{"full-junk"})
+		d.Section("full-junk")
 	}
 	if mailbox.trash > minFolderBytes {
-		paragraphs = append(paragraphs, []string{"full-trash"})
+		d.Section("full-trash")
 	}
-	if queue.Queue.Messages > 0 {
-		paragraphs = append(paragraphs, []string{"full-queue", map[bool]string{true: "full-unreached", false: "full-check-server"}[queue.Failing], "full-collect"})
-	}
-	if mailbox.Queue.Messages > 0 {
-		paragraphs = append(paragraphs, []string{"full-mailbox"})
-	}
-	if rcpts.omitsPreviews {
-		paragraphs = append(paragraphs, []string{"full-no-login"})
-	}
-	var largest []spool.Message
-	if !rcpts.omitsPreviews && oldest != 0 {
-		largest = keepLargest(queue.largest, mailbox.largest...)
-		paragraphs = append(paragraphs, []string{"full-largest"})
-	}
-	for _, p := range paragraphs {
-		if err := text.Add(0, p...); err != nil {
-			return nil, err
+	if queue.Messages > 0 {
+		advice := "full-check-server"
+		if queue.Failing {
+			advice = "full-unreached"
 		}
-		text.BlankLine()
+		d.Section("full-queue", advice, "full-collect")
 	}
+	if mailbox.Messages > 0 {
+		d.Section("full-mailbox")
+	}
+}
+
+// addLargest lists messages by size, time of arrival and sender.
+func addLargest(d *draft, largest []spool.Message) {
+	var lines []string
 	for _, m := range largest {
 		line := fmt.Sprintf("%s, %s", mail.Size(m.Size), mailgen.DisplayTime(m.Arrived))
 		if !m.IsSenderUnknown() {
 			line += ", " + cmp.Or(string(m.From), "MAILER-DAEMON")
 		}
-		text.Paragraph(4, mailgen.Printable(line, true))
+		lines = append(lines, line)
 	}
-	text.BlankLine()
-	closing := []string{"full-oldest", userVariant("full-once", user)}
-	if oldest == 0 { // the mail has left since the warning became due
-		closing = closing[1:]
-	}
-	if err := text.Add(0, closing...); err != nil {
-		return nil, err
-	}
-	now := n.deps.Now()
-	return buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<full.%d.%s@%s>", c.threshold, mail.ID(now), n.deps.Hostname), now), nil
+	d.Quote(lines...)
 }

@@ -212,7 +212,7 @@ func TestQuotaWarningSaysWhatHappensToNewMail(t *testing.T) {
 		f := &quotaFixture{}
 		n := NewQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Spool: f, Folders: noFolders, Now: func() ours.Time { return 1 },
 			Defers: func(ours.Login) bool { return defers }})
-		body, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 90, Limit: 100}}, Recipients{Locale: mailgen.English})
+		_, body, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 90, Limit: 100}}, Recipients{To: someone, Locale: mailgen.English})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -252,7 +252,7 @@ func TestQuotaWarningNamesJunkIfItIsLarge(t *testing.T) {
 			{Queue: "mailbox/jansen", Size: size, PrependHeaders: "X-Bsmtpd-Filter: verdict=tag; junk=on;\r\n"}}}
 		n := NewQuotaNotifier(QuotaDeps{Spool: f, Folders: noFolders, Now: func() ours.Time { return 1 }})
 		rcpts := Recipients{To: []spool.Target{{To: []ours.Recipient{{Address: "jansen@provider.example"}}}}}
-		text, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 9, Limit: 10}}, rcpts)
+		_, text, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 9, Limit: 10}}, rcpts)
 		if err != nil || bytes.Contains(text, []byte("Junk folder uses")) != want || bytes.Contains(text, []byte("Trash")) {
 			t.Errorf("%d bytes of spam: %v\n%s", size, err, text)
 		}

@@ -25,19 +25,6 @@ type Router struct {
 	Resolve func(mail.Address) (recipient.Result, error)
 }
 
-// resolve is like Resolve, but returns mail.NotFound for an address that cannot receive mail.
-func (rt Router) resolve(to mail.Address) (recipient.Result, error) {
-	res, err := rt.Resolve(to)
-	var rejection *policy.Rejection
-	switch {
-	case errors.As(err, &rejection):
-		return res, mail.Fail(mail.NotFound, rejection.Text)
-	case err != nil:
-		return res, err
-	}
-	return res, checkExists(to, res.Destination)
-}
-
 func checkExists(to mail.Address, d directory.Destination) error {
 	switch {
 	case d.Kind != directory.NoSuchMailbox:
@@ -49,21 +36,21 @@ func checkExists(to mail.Address, d directory.Destination) error {
 }
 
 // add adds the final recipients of an address to out, except for those in the queues that skip accepts. skip may be
-// nil.
+// nil. It returns mail.NotFound for an address that cannot receive mail.
 func (rt Router) add(out *Recipients, to mail.Address, skip func(spool.QueueName) bool) error {
 	return rt.addExcept(out, to, func(d recipient.Delivery) bool { return skip != nil && skip(d.Queue) })
 }
 
 // addExcept is like add, but skip is required and gets the whole delivery.
 func (rt Router) addExcept(out *Recipients, to mail.Address, skip func(recipient.Delivery) bool) error {
-	res, err := rt.resolve(to)
-	if err != nil {
+	res, err := rt.Resolve(to)
+	if rejection, ok := errors.AsType[*policy.Rejection](err); ok {
+		return mail.Fail(mail.NotFound, rejection.Text)
+	}
+	if err = cmp.Or(err, checkExists(to, res.Destination)); err != nil {
 		return err
 	}
-	for _, d := range slices.DeleteFunc(res.Deliveries(mail.Recipient{Notify: mail.NotifyNever}), skip) {
-		d.To.Forwarding = nil // an undeliverable notice is not returned
-		out.To, _ = d.AddTo(out.To)
-	}
+	out.To = mailgen.AddRecipients(out.To, &res, skip)
 	if res.Expansion != nil {
 		out.via = append(out.via, res.Expansion.Via...)
 	}
@@ -129,7 +116,7 @@ func (rt Router) ownMailbox(a *directory.Account) []spool.Target {
 	} else if to == "" {
 		to = mail.Address(string(a.Login) + "@" + string(rt.Directory.ProviderDomains[0]))
 	}
-	return []spool.Target{{Queue: spool.MailboxQueue(a.Login), To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}
+	return mailgen.Target(spool.MailboxQueue(a.Login), to)
 }
 
 // ForDigest returns the recipient of a quarantine digest: an account's contact if that is deliverable, and
@@ -254,7 +241,7 @@ func (rt Router) ForDNS(n *findings.Notice) (Recipients, error) {
 		to = acct.Contact
 	case acct.Contact != "" && status.Pushed: // the MX records point here or nowhere, so use the account's route
 		if q := spool.AccountQueue(status.Login); !skip(q) {
-			out.To = []spool.Target{{Queue: q, To: []mail.Recipient{{Address: acct.Contact, Notify: mail.NotifyNever}}}}
+			out.To = mailgen.Target(q, acct.Contact)
 		}
 	case !removal:
 		to = mail.Address("postmaster@" + string(status.Domain))
@@ -272,8 +259,10 @@ func (rt Router) ForDNS(n *findings.Notice) (Recipients, error) {
 	return out, nil
 }
 
-// mailboxTarget addresses an account's mailbox directly, for an account that has no deliverable address.
-func mailboxTarget(login mail.Login, hostname string) []spool.Target {
-	to := mail.Recipient{Address: mail.Address(string(login) + "@" + hostname), Notify: mail.NotifyNever}
-	return []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{to}}}
+// orMailbox returns r, or the account's mailbox if r is empty. An account has a mailbox even if no address routes to it.
+func (r Recipients) orMailbox(login mail.Login, hostname string) Recipients {
+	if len(r.To) == 0 {
+		r.To = mailgen.Target(spool.MailboxQueue(login), mail.Address(string(login)+"@"+hostname))
+	}
+	return r
 }

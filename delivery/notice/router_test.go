@@ -91,20 +91,20 @@ func TestPostmasterGetsTheDigestsAndQuotaWarningsThatNobodyCouldRead(t *testing.
 }
 
 func TestThePostmastersNoticesHaveNoPreviews(t *testing.T) {
-	rcpts := Recipients{omitsPreviews: true}
+	rcpts := Recipients{To: someone, omitsPreviews: true}
 	withDigester(t, func(_ context.Context, f *digestFixture) {
 		id := f.quarantine(policy.CategoryFile, "encrypted", "Subject: Your payslip\r\n\r\nYour salary is 3000.\r\n")
 		f.mu.Unlock()
 		defer f.mu.Lock()
 		content, _ := f.nodes[0].collect(&pendingDigest{queue: "quarantine/jansen"})
-		body, err := f.nodes[0].compose("jansen", content, rcpts)
+		_, body, err := f.nodes[0].compose("jansen", content, rcpts)
 		text := string(body)
 		if err != nil || !strings.Contains(text, "Your payslip") || !strings.Contains(text, id.String()) || strings.Contains(text, "salary") {
 			t.Errorf("the digest is %s: %v", text, err)
 		}
 	})
 	withQuotaNotifier(t, mailgen.English, func(_ *quotaFixture, n *QuotaNotifier) {
-		body, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 80, Limit: 100}}, rcpts)
+		_, body, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 80, Limit: 100}}, rcpts)
 		if text := string(body); err != nil || !strings.Contains(text, "80% full") || strings.Contains(text, "large@else.example") {
 			t.Errorf("the warning is %s: %v", text, err)
 		}
@@ -113,3 +113,6 @@ func TestThePostmastersNoticesHaveNoPreviews(t *testing.T) {
 		}
 	})
 }
+
+// someone is the target of notices whose recipient does not matter.
+var someone = mailgen.Target("mailbox/someone", "someone@example.net")

@@ -1,11 +1,9 @@
 package notice
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 
-	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -32,33 +30,23 @@ type ServerNotice struct {
 // Compose returns the enqueue command and the message. The command has no targets if the notice is for the provider
 // and operator is not a deliverable address.
 func (n ServerNotice) Compose(router Router, operator mail.Address, hostname string, now mail.Time) (spool.Enqueue, []byte, error) {
-	rcpts := router.Owners(n.Login)
+	rcpts := router.Owners(n.Login).orMailbox(n.Login, hostname)
 	if n.Event == ServerRequested {
-		if rcpts = router.ForQueue(operator, spool.QuarantineQueue("")); len(rcpts.To) == 0 {
-			return spool.Enqueue{}, nil, nil
-		}
-	} else if len(rcpts.To) == 0 { // the account has a mailbox even if no address routes to it
-		rcpts.To = mailboxTarget(n.Login, hostname)
+		rcpts = router.ForQueue(operator, spool.QuarantineQueue(""))
 	}
-	locale := rcpts.Locale
-	if !locale.Valid() || n.Event == ServerRequested {
-		locale = mailgen.English
-	}
-	key := "server-" + string(n.Event)
-	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Account: string(n.Login), Placeholders: []string{"{address}", n.Address.String()}}
-	subject, err := text.Sentence("subject-" + key)
-	err = cmp.Or(err, text.Add(0, key))
+	kind := "server-" + string(n.Event)
+	d := newDraft(rcpts, hostname, now)
+	d.Set("account", string(n.Login))
+	d.Set("address", n.Address.String())
+	d.Section(kind)
 	if n.Quote != "" {
-		text.BlankLine()
-		text.Paragraph(4, mailgen.Printable(n.Quote, true))
+		d.Quote(n.Quote)
 	}
-	text.BlankLine()
-	if err = cmp.Or(err, text.Add(0, key+"-next")); err != nil {
-		return spool.Enqueue{}, nil, err
+	d.Section(kind + "-next")
+	if n.Event == ServerRequested {
+		d.BlankLine()
+		d.Line(fmt.Sprintf("    bsmtpd relay request approve %s %s", n.Login, n.Address))
+		d.Line(fmt.Sprintf("    bsmtpd relay request refuse %s %s --reason TEXT", n.Login, n.Address))
 	}
-	if n.Event == ServerRequested { // commands are never wrapped
-		fmt.Fprintf(&text.Body, "%s    bsmtpd relay request approve %s %s%[1]s    bsmtpd relay request refuse %[2]s %[3]s --reason TEXT%[1]s", crlf, n.Login, n.Address)
-	}
-	body := buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<%s.%s@%s>", key, mail.ID(now), hostname), now)
-	return enqueueCommand(rcpts, body), body, nil
+	return d.finish(kind, "%s", kind)
 }

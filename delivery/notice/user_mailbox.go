@@ -3,7 +3,6 @@ package notice
 import (
 	"cmp"
 
-	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 )
 
@@ -14,7 +13,7 @@ func noUserAddress(mail.Login) mail.Address { return "" }
 
 // displayName returns the name by which a notice refers to an account or user mailbox.
 func displayName(login mail.Login, user mail.Address) string {
-	return mailgen.Printable(cmp.Or(string(user), string(login)), true)
+	return cmp.Or(string(user), string(login))
 }
 
 // userVariant returns the catalog key of a sentence that differs for users.

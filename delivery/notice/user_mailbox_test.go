@@ -15,13 +15,13 @@ func TestNoticesForAUserNameTheirAddress(t *testing.T) {
 	for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 		rcpts := Recipients{Locale: locale, To: []spool.Target{{Queue: "mailbox/pupil", To: []mail.Recipient{{Address: "to@school.example"}}}}}
 		notifier := NewQuotaNotifier(QuotaDeps{Spool: &quotaFixture{}, Folders: noFolders, UserAddress: address, Now: now})
-		warning, err := notifier.compose(&thresholdChange{login: "pupil", level: quota.Level{Used: 9, Limit: 10}}, rcpts)
+		_, warning, err := notifier.compose(&thresholdChange{login: "pupil", level: quota.Level{Used: 9, Limit: 10}}, rcpts)
 		if err != nil {
 			t.Fatal(err)
 		}
 		d := &Digester{deps: DigesterDeps{UserAddress: address, Now: now}}
 		d.SetOperator("")
-		digest, err := d.compose("pupil", &digestContent{spam: digestGroup{count: 1}}, rcpts)
+		_, digest, err := d.compose("pupil", &digestContent{spam: digestGroup{count: 1}}, rcpts)
 		if err != nil {
 			t.Fatal(err)
 		}

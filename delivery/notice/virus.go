@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -26,37 +25,20 @@ func (c VirusComposer) Compose(m *spool.Message, virus string, isLast bool) (spo
 	if !slices.ContainsFunc(rcpts.To, isOutsideMailbox) { // a customer with their own server may never read that mailbox
 		_ = c.Router.add(&rcpts, mail.Address("postmaster@"+m.To[0].Address.Domain()), func(q spool.QueueName) bool { return q != m.Queue })
 	}
-	if len(rcpts.To) == 0 {
-		rcpts.To = mailboxTarget(login, c.Hostname)
-	}
 	recipients := string(m.To[0].Address)
 	if len(m.To) > 1 {
 		recipients += fmt.Sprintf(" (+%d)", len(m.To)-1)
 	}
-	locale := rcpts.locale()
-	text := &mailgen.Text{Catalog: catalogs[locale], Host: c.Hostname, ID: m.ID.String(), Arrived: mailgen.DisplayTime(m.Arrived)}
-	text.Placeholders = []string{
-		"{virus}", mailgen.Printable(virus, true),
-		"{sender}", mailgen.Printable(cmp.Or(string(m.From), "<>"), true),
-		"{recipients}", mailgen.Printable(recipients, true),
-	}
-	subject, err := text.Sentence("subject-virus")
-	if err != nil {
-		return spool.Enqueue{}, nil, err
-	}
-	paragraphs := []string{"virus-held", "virus-do"}
+	d := newDraft(rcpts.orMailbox(login, c.Hostname), c.Hostname, c.Now())
+	d.Set("id", m.ID.String())
+	d.Set("virus", virus)
+	d.Set("sender", cmp.Or(string(m.From), "<>"))
+	d.Set("recipients", recipients)
+	d.setTime("arrived", m.Arrived)
+	d.Section("virus-held")
+	d.Section("virus-do")
 	if isLast {
-		paragraphs = append(paragraphs, "virus-last")
+		d.Section("virus-last")
 	}
-	for i, name := range paragraphs {
-		if i > 0 {
-			text.BlankLine()
-		}
-		if err := text.Add(0, name); err != nil {
-			return spool.Enqueue{}, nil, err
-		}
-	}
-	now := c.Now()
-	body := buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<virus.%s.%s@%s>", m.ID, mail.ID(now), c.Hostname), now)
-	return enqueueCommand(rcpts, body), body, nil
+	return d.finish("virus", "virus.%s", m.ID)
 }
