@@ -77,8 +77,7 @@ func (c Config) Check() error {
 		errs = append(errs, fmt.Errorf("parallel: %d is not allowed; use 1 to 64", c.Parallel))
 	}
 	if c.From != "" {
-		opt := Options{Hostname: "localhost", From: c.From, Boundary: "x"}
-		if err := validate(&spool.PendingDSN{From: "a@b", To: make([]spool.DSNRecipient, 1)}, &opt); err != nil {
+		if validateOptions(&Options{Hostname: "localhost", From: c.From, Boundary: "x"}) != nil {
 			errs = append(errs, fmt.Errorf("from: %q is not a valid From header; use a value such as Mail Delivery System <postmaster@example.net>", c.From))
 		}
 	}
@@ -170,11 +169,11 @@ type Service struct {
 
 	limiter rateLimiter // used only by Run
 	checks  senderChecks
+	cfg     atomic.Pointer[Config]
+	merged  sync.Map // its keys are the spool.DSNKey that were sent as part of another DSN but are not yet cleared
 
-	mu     sync.Mutex // guards the following fields; never held while blocking
-	cfg    Config
-	rand   *rand.Rand
-	merged map[spool.DSNKey]bool // records that were sent as part of another DSN but are not yet cleared
+	mu   sync.Mutex // guards the following fields; never held while blocking
+	rand *rand.Rand
 
 	contactedAt map[mail.Login]mail.Time // when an account's contact last got a report about returned mail
 }
@@ -190,7 +189,7 @@ type metrics struct {
 
 // New returns a Server. cfg must have passed Check.
 func New(cfg Config, d Deps) *Service {
-	s := &Service{deps: d, cfg: cfg, wake: make(chan struct{}, 1), merged: map[spool.DSNKey]bool{}, rand: d.Host.Rand("bounce"), metrics: metrics{
+	s := &Service{deps: d, wake: make(chan struct{}, 1), rand: d.Host.Rand("bounce"), metrics: metrics{
 		queued: d.Metrics.CounterVec("bounce_queued_total", "DSNs queued, by action: failed, delayed, relayed or delivered.", "action"),
 		discarded: d.Metrics.CounterVec("bounce_discarded_total", "DSNs discarded, by cause: refused (the sender's account is over quota or removed), sender (unknown local address), "+
 			"poison (could not be composed), flood (too many pending for the sender) or forged (the sender fails SPF).", "cause"),
@@ -200,6 +199,7 @@ func New(cfg Config, d Deps) *Service {
 		delay:   d.Metrics.DurationHistogram("bounce_delay_seconds", "Time from a DSN becoming pending until it is queued."),
 	}}
 	s.contactedAt = map[mail.Login]mail.Time{}
+	s.SetConfig(cfg)
 	s.leader.Store(!d.Clustered)
 	return s
 }
@@ -214,17 +214,9 @@ func (s *Service) SetLeader(on bool) {
 
 // SetConfig changes the settings, starting with the next DSN. Parallel takes effect with the next page. cfg must
 // have passed Check.
-func (s *Service) SetConfig(cfg Config) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.cfg = cfg
-}
+func (s *Service) SetConfig(cfg Config) { s.cfg.Store(&cfg) }
 
-func (s *Service) config() Config {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.cfg
-}
+func (s *Service) config() Config { return *s.cfg.Load() }
 
 // Wake signals that a DSN is pending. It never blocks.
 func (s *Service) Wake() {
@@ -238,11 +230,9 @@ func (s *Service) Wake() {
 func (s *Service) Run(ctx context.Context) error {
 	defer s.checks.goroutines.Wait()
 	backoff := minRetryDelay
-	for ctx.Err() == nil {
+	for ctx.Err() == nil { // also ends the loop after an interrupted Sleep
 		if s.deps.Admit != nil && s.deps.Admit() != nil { // a scan would apply the rate limit without sending anything
-			if host.Sleep(ctx, minRetryDelay) != nil {
-				return nil
-			}
+			host.Sleep(ctx, minRetryDelay)
 			continue
 		}
 		wait := pollInterval
@@ -251,25 +241,19 @@ func (s *Service) Run(ctx context.Context) error {
 		case unsent > 0:
 			// Wait at least this long even if Wake is called, because new pending DSNs do not fix the earlier
 			// failure.
-			if host.Sleep(ctx, minRetryDelay) != nil {
-				return nil
-			}
+			host.Sleep(ctx, minRetryDelay)
 			wait, backoff = backoff, min(2*backoff, maxRetryDelay)
 		case coalescing > 0:
-			if host.Sleep(ctx, coalesceDelay) != nil {
-				return nil
-			}
+			host.Sleep(ctx, coalesceDelay)
 			continue
 		default:
 			backoff = minRetryDelay
 		}
-		timer := time.NewTimer(wait)
 		select {
 		case <-s.wake:
-		case <-timer.C:
+		case <-time.After(wait):
 		case <-ctx.Done():
 		}
-		timer.Stop()
 	}
 	return nil
 }
@@ -354,7 +338,7 @@ func (s *Service) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, 
 			coalescing++
 		case decisionDiscard:
 			for _, dsn := range dsns {
-				if err := s.discard(ctx, dsn, discardFlood, "hourly DSN limit reached for the sender"); err != nil {
+				if err := s.discard(ctx, dsn.Key, discardFlood, "hourly DSN limit reached for the sender"); err != nil {
 					s.deps.Log.Warn("cannot discard delay warning; will retry", "error", err)
 				}
 			}
@@ -365,7 +349,7 @@ func (s *Service) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, 
 		}
 		from := dsns[0].From
 		for _, k := range s.limiter.evictExcess(keyOf(&dsns[0]).sender) {
-			if err := s.discard(ctx, spool.PendingDSN{Key: k}, discardFlood, "too many DSNs pending for "+string(from)); err != nil {
+			if err := s.discard(ctx, k, discardFlood, "too many DSNs pending for "+string(from)); err != nil {
 				s.deps.Log.Warn("cannot discard pending DSN; will retry", "error", err)
 			}
 		}
@@ -419,18 +403,15 @@ func (s *Service) compose(dsn spool.PendingDSN, locale mailgen.Locale) (n Notice
 	}()
 	opt := s.options(locale)
 	original, err := s.deps.Spool.OpenBody(dsn.Body)
-	if err != nil {
-		s.deps.Log.Error("cannot read original message; sending DSN without it", "id", dsn.Key.ID.String(), "error", err)
-		return Compose(dsn, nil, opt)
+	if err == nil {
+		defer original.Close()
+		n, err = Compose(dsn, original, opt)
+		if _, isUnreadable := errors.AsType[*OriginalError](err); !isUnreadable || mustWait(&dsn, err) {
+			return n, err
+		}
 	}
-	defer original.Close()
-	n, err = Compose(dsn, original, opt)
-	var readErr *OriginalError
-	if errors.As(err, &readErr) && !mustWait(&dsn, err) {
-		s.deps.Log.Error("cannot read original message; sending DSN without it", "id", dsn.Key.ID.String(), "error", err)
-		return Compose(dsn, nil, opt)
-	}
-	return n, err
+	s.deps.Log.Error("cannot read original message; sending DSN without it", "id", dsn.Key.ID.String(), "error", err)
+	return Compose(dsn, nil, opt)
 }
 
 func (s *Service) options(locale mailgen.Locale) Options {

@@ -38,7 +38,7 @@ func (s *Service) sendReport(ctx context.Context, dsn spool.PendingDSN) error {
 		return err
 	}
 	if holder == nil {
-		return s.discard(ctx, dsn, discardSender, "the mailbox that forwarded the message no longer exists")
+		return s.discard(ctx, dsn.Key, discardSender, "the mailbox that forwarded the message no longer exists")
 	}
 	dsn.Report = &spool.ForwardReport{Kind: dsn.Report.Kind, Source: source}
 	dsn.From = s.mailboxAddress(holder)
@@ -48,7 +48,7 @@ func (s *Service) sendReport(ctx context.Context, dsn spool.PendingDSN) error {
 		return err
 	}
 	if len(targets) == 0 {
-		return s.discard(ctx, dsn, discardSender, "the mailbox is no longer forwarded")
+		return s.discard(ctx, dsn.Key, discardSender, "the mailbox is no longer forwarded")
 	}
 	n, err := s.composeSignedReport(ctx, dsn, holder, targets)
 	if err != nil {

@@ -36,7 +36,9 @@ func (s *Service) notify(ctx context.Context, dsns []spool.PendingDSN) error {
 		return err
 	}
 	if sent {
-		s.markMerged(dsns[1:])
+		for _, dsn := range dsns[1:] {
+			s.merged.Store(dsn.Key, nil)
+		}
 		_, err = s.discardMerged(ctx, dsns[1:])
 		if err != nil && ctx.Err() == nil {
 			s.deps.Log.Warn("DSN queued but still marked as pending; will retry", "error", err)
@@ -53,26 +55,15 @@ func (s *Service) notify(ctx context.Context, dsns []spool.PendingDSN) error {
 func mergeDSNs(dsns []spool.PendingDSN) spool.PendingDSN {
 	dsn := dsns[0]
 	for _, r := range dsns[1:] {
-		dsn.To = append(dsn.To[:len(dsn.To):len(dsn.To)], r.To...)
+		dsn.To = append(slices.Clip(dsn.To), r.To...)
 	}
 	return dsn
-}
-
-func (s *Service) markMerged(dsns []spool.PendingDSN) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, dsn := range dsns {
-		s.merged[dsn.Key] = true
-	}
 }
 
 // discardMerged clears the records that were already sent as part of another DSN, and returns the others.
 func (s *Service) discardMerged(ctx context.Context, dsns []spool.PendingDSN) (remaining []spool.PendingDSN, err error) {
 	for _, dsn := range dsns {
-		s.mu.Lock()
-		merged := s.merged[dsn.Key]
-		s.mu.Unlock()
-		if !merged {
+		if _, isMerged := s.merged.Load(dsn.Key); !isMerged {
 			remaining = append(remaining, dsn)
 			continue
 		}
@@ -80,9 +71,7 @@ func (s *Service) discardMerged(ctx context.Context, dsns []spool.PendingDSN) (r
 		if err := command.Do(ctx, s.deps.Queue, c); err != nil && mail.KindOf(err) != mail.NotFound {
 			return nil, fmt.Errorf("clear pending DSN for %s: %w", dsn.Key.ID, err)
 		}
-		s.mu.Lock()
-		delete(s.merged, dsn.Key)
-		s.mu.Unlock()
+		s.merged.Delete(dsn.Key)
 	}
 	return remaining, nil
 }
@@ -91,14 +80,14 @@ func (s *Service) discardMerged(ctx context.Context, dsns []spool.PendingDSN) (r
 // cleared dsn.Key.
 func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, err error) {
 	if dsn.From.IsNull() {
-		return false, s.discard(ctx, dsn, discardPoison, "DSNs are never sent to the null sender")
+		return false, s.discard(ctx, dsn.Key, discardPoison, "DSNs are never sent to the null sender")
 	}
 	res, reason, err := s.resolve(ctx, &dsn)
 	if err != nil {
 		return false, fmt.Errorf("look up route for %s: %w", dsn.From, err)
 	}
 	if reason != "" {
-		return false, s.discard(ctx, dsn, discardSender, reason)
+		return false, s.discard(ctx, dsn.Key, discardSender, reason)
 	}
 	if dsn.To, err = s.inferForwarding(dsn.To, &res); err != nil {
 		return false, fmt.Errorf("look up the recipients of %s: %w", dsn.Key.ID, err)
@@ -119,7 +108,7 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	if err != nil {
 		s.deps.Log.Error("cannot compose DSN, discarding it; please report this bug",
 			"id", dsn.Key.ID.String(), "queue", string(dsn.Key.Queue), "error", err)
-		return false, s.discard(ctx, dsn, discardPoison, err.Error())
+		return false, s.discard(ctx, dsn.Key, discardPoison, err.Error())
 	}
 	out, err := s.enqueue(ctx, &dsn, n, targets)
 	switch kind := mail.KindOf(err); {
@@ -128,11 +117,11 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	case kind == mail.Invalid:
 		s.deps.Log.Error("DSN rejected as invalid, discarding it; please report this bug",
 			"id", dsn.Key.ID.String(), "error", err)
-		return false, s.discard(ctx, dsn, discardPoison, err.Error())
+		return false, s.discard(ctx, dsn.Key, discardPoison, err.Error())
 	case err != nil:
 		return false, fmt.Errorf("queue DSN for %s: %w", dsn.Key.ID, err)
 	case out.ID == 0:
-		return false, s.discard(ctx, dsn, discardRefused, refusalText(targets[0].Queue, out))
+		return false, s.discard(ctx, dsn.Key, discardRefused, refusalText(targets[0].Queue, out))
 	}
 	return true, nil
 }
@@ -273,9 +262,9 @@ func refusalText(queue spool.QueueName, res spool.EnqueueResult) string {
 	return fmt.Sprintf("queue %s rejected the DSN", queue)
 }
 
-func (s *Service) discard(ctx context.Context, dsn spool.PendingDSN, cause, reason string) error {
-	c := spool.DiscardDSN{Key: dsn.Key, Reason: strings.ToValidUTF8(reason[:min(len(reason), spool.MaxReplyTextBytes)], "")}
-	return s.drop(ctx, c, dsn.Key, cause, reason)
+func (s *Service) discard(ctx context.Context, key spool.DSNKey, cause, reason string) error {
+	c := spool.DiscardDSN{Key: key, Reason: strings.ToValidUTF8(reason[:min(len(reason), spool.MaxReplyTextBytes)], "")}
+	return s.drop(ctx, c, key, cause, reason)
 }
 
 // drop proposes c, which deletes the pending DSN with the given key, and records that.

@@ -120,7 +120,6 @@ func (m *Monitor) RecordBlock(a netip.Addr, reason string) {
 	first := b.BlockedAt.IsZero()
 	b.BlockedAt, b.Reason = time.Now(), reason[:min(len(reason), maxReasonBytes)]
 	b.NoticePending, m.dirty = b.NoticePending || first, true
-	m.updateFaults()
 	m.mu.Unlock()
 	if first {
 		m.deps.Log.Error("source IP blocked by a receiving server; excluded for one day while other addresses can handle the traffic", "address", a, "words", reason)
@@ -166,15 +165,15 @@ func (m *Monitor) notifyOperator(ctx context.Context) {
 			continue
 		}
 		err := m.deps.Notify(ctx, s)
-		m.mu.Lock()
-		first := err != nil && !m.notifyFailing
-		if m.notifyFailing = err != nil; !m.notifyFailing {
+		switch {
+		case err == nil:
+			m.mu.Lock()
 			b.NoticePending, m.dirty = false, true
-		}
-		m.mu.Unlock()
-		if first {
+			m.mu.Unlock()
+		case !m.notifyFailing:
 			m.deps.Log.Warn("cannot notify operator of blocked source IP; will retry", "address", s.Address, "error", err)
 		}
+		m.notifyFailing = err != nil
 	}
 }
 

@@ -54,16 +54,17 @@ type Monitor struct {
 	wake     chan struct{} // capacity 1; signals new addresses or a new block
 	defaults []*sourceIP   // from Deps.DefaultAddrs; used only by Run
 
-	mu            sync.Mutex // guards the following fields; never held during I/O
-	pool          []*sourceIP
-	blocks        map[netip.Addr]*blockState // includes addresses that are not in the pool
-	dirty         bool                       // blocks has changed since it was saved
-	notifyFailing bool                       // a failure to notify the operator has been logged
+	notifyFailing bool // a failure to notify the operator has been logged; used only by Run
+
+	mu     sync.Mutex // guards the following fields; never held during I/O
+	pool   []*sourceIP
+	blocks map[netip.Addr]*blockState // includes addresses that are not in the pool
+	dirty  bool                       // blocks has changed since it was saved
 }
 
 // sourceIP is an address with the results of its checks.
 type sourceIP struct {
-	ippool.Address
+	ippool.Address // without its Fault; see Monitor.faultOf
 	rdns           rdnsState
 	listsCheckedAt time.Time // time of the last DNSBL check; updated only by Run
 }
@@ -83,16 +84,14 @@ func (m *Monitor) SetConfig(c PoolConfig) {
 	m.mu.Lock()
 	var pool []*sourceIP
 	for _, a := range list {
-		ip := &sourceIP{Address: a}
-		ip.Fault = ippool.Unchecked
+		var ip sourceIP
 		if i := slices.IndexFunc(m.pool, func(o *sourceIP) bool { return o.Addr == a.Addr && o.Name == a.Name }); i >= 0 {
-			*ip = *m.pool[i]
-			ip.Address, ip.Fault = a, m.pool[i].Fault
+			ip = *m.pool[i]
 		}
-		pool = append(pool, ip)
+		ip.Address = a
+		pool = append(pool, &ip)
 	}
 	m.pool = pool
-	m.updateFaults()
 	m.mu.Unlock()
 	m.inUse.Reset()
 	m.updateMetrics()
@@ -137,9 +136,6 @@ func (m *Monitor) poll(ctx context.Context) {
 		m.checkDefaultAddrs(ctx)
 	}
 	m.prune()
-	m.mu.Lock()
-	m.updateFaults()
-	m.mu.Unlock()
 	m.updateMetrics()
 	m.notifyOperator(ctx)
 	m.save()
@@ -169,14 +165,12 @@ func (m *Monitor) checkDefaultAddrs(ctx context.Context) {
 	}
 }
 
-// updateFaults sets each pool address's Fault to the most severe one found. The caller must hold m.mu.
-func (m *Monitor) updateFaults() {
-	for _, ip := range m.pool {
-		ip.Fault = ip.rdns.fault()
-		if block := m.blocks[ip.Addr]; block != nil {
-			ip.Fault = max(ip.Fault, block.fault())
-		}
+// faultOf returns the most severe fault of an address. The caller must hold m.mu.
+func (m *Monitor) faultOf(ip *sourceIP) ippool.Fault {
+	if block := m.blocks[ip.Addr]; block != nil {
+		return max(ip.rdns.fault(), block.fault())
 	}
+	return ip.rdns.fault()
 }
 
 // selector returns a Selector for the current state of the pool. The caller must hold m.mu.
@@ -184,6 +178,7 @@ func (m *Monitor) selector() *ippool.Selector {
 	pool := make([]ippool.Address, len(m.pool))
 	for i, ip := range m.pool {
 		pool[i] = ip.Address
+		pool[i].Fault = m.faultOf(ip)
 	}
 	return ippool.NewSelector(time.Now(), pool)
 }
@@ -222,7 +217,7 @@ func (m *Monitor) Addresses() []ippool.Status {
 	out := []ippool.Status{}
 	for _, ip := range m.pool {
 		s := ippool.Status{Address: ip.Addr, Name: ip.Name, Purpose: ip.Purpose, Weight: ip.Weight, WarmUpStart: ip.WarmUpStart,
-			OwnShare: selector.Share(ip.Addr, false), ForwardShare: selector.Share(ip.Addr, true), Fault: ip.Fault.String()}
+			OwnShare: selector.Share(ip.Addr, false), ForwardShare: selector.Share(ip.Addr, true), Fault: m.faultOf(ip).String()}
 		if ip.rdns.problem != "" {
 			s.Reasons = append(s.Reasons, ip.rdns.problem)
 		}

@@ -70,7 +70,6 @@ func (m *Monitor) checkRDNS(ctx context.Context, ip *sourceIP) {
 	}
 	m.mu.Lock()
 	ip.rdns = cur
-	m.updateFaults()
 	m.mu.Unlock()
 	switch {
 	case cur.problem == prev.problem:
