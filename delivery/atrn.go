@@ -21,13 +21,11 @@ const (
 	maxATRNScan          = 10_000                // messages searched for a requested domain
 )
 
-// atrnRequest asks the scheduler loop to run a session over an ATRN connection.
+// atrnRequest is a request for a session over an ATRN connection.
 type atrnRequest struct {
 	session.ATRN
-	queue    spool.QueueName
-	stop     <-chan struct{}
-	accepted chan bool     // capacity 1; receives whether a session was started
-	done     chan struct{} // closed when the session ends
+	queue spool.QueueName
+	done  chan struct{} // closed when the session ends
 }
 
 // ClaimATRN claims an account's queue for an ATRN request. domains lists the requested domains; nil means all. The
@@ -36,8 +34,7 @@ type atrnRequest struct {
 // Errors are of type *mail.Error. The kind is NotFound if no mail is queued, Conflict if the queue is in use or on
 // hold, or Unavailable.
 func (sch *Scheduler) ClaimATRN(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error) {
-	req := &atrnRequest{queue: spool.AccountQueue(login), Domains: domains, Conn: make(chan net.Conn, 1),
-		accepted: make(chan bool, 1), done: make(chan struct{})}
+	req := &atrnRequest{queue: spool.AccountQueue(login), Domains: domains, Conn: make(chan net.Conn, 1), done: make(chan struct{})}
 	if !sch.Capacity().Accepting {
 		return nil, mail.Fail(mail.Unavailable, "delivery is currently unavailable on this node")
 	}
@@ -99,7 +96,7 @@ func (sch *Scheduler) takeOver(ctx context.Context, req *atrnRequest) error {
 		default:
 			return mail.Fail(mail.NotFound, "no mail queued")
 		}
-		for busy := true; busy; busy = sch.isClaimed(req.queue) {
+		for busy := true; busy; busy = sch.activeClaim(req.queue) != nil {
 			if host.Sleep(waitCtx, takeOverPollInterval) != nil {
 				return mail.Fail(mail.Conflict, "your mail is being delivered on another connection; try again in a minute")
 			}
@@ -107,25 +104,17 @@ func (sch *Scheduler) takeOver(ctx context.Context, req *atrnRequest) error {
 	}
 }
 
-func (sch *Scheduler) isClaimed(q spool.QueueName) bool {
-	row, _, err := sch.State.Queue(q)
-	return err == nil && row.Claim != nil && row.Claim.Until > sch.Now()
-}
-
 // serveATRN runs a session over c and waits for it to end. If no session can be started, it releases the claim.
 func (sch *Scheduler) serveATRN(req *atrnRequest, c net.Conn, stop <-chan struct{}) {
 	defer c.Close()
 	defer sch.atrnClaims.Delete(req)
 	req.Conn <- c
-	req.stop = stop
 	for deadline := time.Now().Add(takeOverTimeout); time.Now().Before(deadline); time.Sleep(takeOverPollInterval) {
-		select {
-		case sch.atrnRequests <- req:
-		case <-*sch.stopped.Load():
-			deadline = time.Time{}
-			continue
+		accepted := false
+		if sch.call(context.Background(), func(ctx context.Context) { accepted = sch.handleATRN(ctx, req, stop) }) != nil {
+			break
 		}
-		if <-req.accepted {
+		if accepted {
 			<-req.done
 			return
 		}
@@ -138,19 +127,18 @@ func (sch *Scheduler) serveATRN(req *atrnRequest, c net.Conn, stop <-chan struct
 
 // handleATRN starts the session for an ATRN request. It declines the request while the queue's previous session on
 // this node is still ending.
-func (sch *Scheduler) handleATRN(ctx context.Context, req *atrnRequest) {
+func (sch *Scheduler) handleATRN(ctx context.Context, req *atrnRequest, stop <-chan struct{}) (accepted bool) {
 	if sch.sessions[req.queue] != nil {
-		req.accepted <- false
-		return
+		return false
 	}
-	req.accepted <- true
 	s := sch.newSession(ctx, planItem{Queue: req.queue, Cause: spool.CauseATRN, Dest: Destination{Network: routeNetwork(sch.Directory, req.queue)}}, req)
 	sch.wg.Go(func() {
 		select {
-		case <-req.stop:
+		case <-stop:
 			s.Halt()
 		case <-req.done:
 		}
 	})
 	sch.runSession(s)
+	return true
 }

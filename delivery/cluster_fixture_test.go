@@ -208,7 +208,7 @@ func (n *testNode) Nodes() (out []RemoteNode) {
 	for _, peer := range n.cluster.nodes {
 		if peer != n {
 			c := peer.Capacity()
-			out = append(out, RemoteNode{Name: peer.name, Sessions: c.Sessions, Dialing: c.Dialing, BackgroundDialing: c.BackgroundDialing, Usable: c.Accepting || peer.fakeAccepting.Load(), StoreFailing: c.StoreFailing})
+			out = append(out, RemoteNode{Name: peer.name, Sessions: c.Sessions, Dialing: c.Dialing, BackgroundDialing: c.BackgroundDialing, Accepting: c.Accepting || peer.fakeAccepting.Load(), StoreFailing: c.StoreFailing})
 		}
 	}
 	slices.SortFunc(out, func(a, b RemoteNode) int { return strings.Compare(a.Name, b.Name) })

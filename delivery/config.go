@@ -56,45 +56,28 @@ type Config struct {
 
 // Check validates the settings and returns all errors found.
 func (c Config) Check() error {
-	var errs []error
+	errs := []error{
+		checkRange("sessions", c.Sessions, 1, 20_000),
+		checkRange("sessions_per_network", c.SessionsPerNetwork, 0, 20_000),
+		checkRange("max_waiting", c.MaxWaiting, 100, 10_000_000),
+		checkRange("max_connecting", c.MaxConnecting, 0, 20_000),
+		checkRange("connections_per_destination", c.ConnectionsPerDestination, 1, 1000),
+		checkRange("connections_per_account", c.ConnectionsPerAccount, 1, 50),
+		checkRange("outbound_port", c.OutboundPort, 1, 65535),
+		checkRange("window_messages", c.WindowMessages, 1, 10_000),
+		checkRange("connect_timeout", c.ConnectTimeout, time.Millisecond, 5*time.Minute),
+		checkRange("greeting_timeout", c.GreetingTimeout, time.Millisecond, time.Hour),
+		checkRange("command_timeout", c.CommandTimeout, time.Millisecond, time.Hour),
+		checkRange("data_timeout", c.DataTimeout, time.Millisecond, 2*time.Hour),
+		checkRange("session_time_limit", c.SessionLimit, time.Second, 7*24*time.Hour),
+		checkRange("message_time_limit", c.MessageLimit, time.Second, 7*24*time.Hour),
+		checkRange("linger", c.Linger, 0, 5*time.Minute),
+		checkRange("claim_ttl", c.ClaimTTL, 10*time.Second, 24*time.Hour),
+		checkRange("report_interval", c.ReportInterval, time.Millisecond, 10*time.Second),
+		checkRange("stop_timeout", c.StopTimeout, 0, 10*time.Minute),
+		checkRange("pix_pause", c.PixPause, 0, time.Minute),
+	}
 	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	for _, n := range []struct {
-		key           string
-		value, lo, hi int
-	}{
-		{"sessions", c.Sessions, 1, 20_000},
-		{"sessions_per_network", c.SessionsPerNetwork, 0, 20_000},
-		{"max_waiting", c.MaxWaiting, 100, 10_000_000},
-		{"max_connecting", c.MaxConnecting, 0, 20_000},
-		{"connections_per_destination", c.ConnectionsPerDestination, 1, 1000},
-		{"connections_per_account", c.ConnectionsPerAccount, 1, 50},
-		{"outbound_port", c.OutboundPort, 1, 65535},
-		{"window_messages", c.WindowMessages, 1, 10_000},
-	} {
-		if n.value < n.lo || n.value > n.hi {
-			addErr("%s: %d is not allowed; use %d to %d", n.key, n.value, n.lo, n.hi)
-		}
-	}
-	for _, d := range []struct {
-		key           string
-		value, lo, hi time.Duration
-	}{
-		{"connect_timeout", c.ConnectTimeout, time.Millisecond, 5 * time.Minute},
-		{"greeting_timeout", c.GreetingTimeout, time.Millisecond, time.Hour},
-		{"command_timeout", c.CommandTimeout, time.Millisecond, time.Hour},
-		{"data_timeout", c.DataTimeout, time.Millisecond, 2 * time.Hour},
-		{"session_time_limit", c.SessionLimit, time.Second, 7 * 24 * time.Hour},
-		{"message_time_limit", c.MessageLimit, time.Second, 7 * 24 * time.Hour},
-		{"linger", c.Linger, 0, 5 * time.Minute},
-		{"claim_ttl", c.ClaimTTL, 10 * time.Second, 24 * time.Hour},
-		{"report_interval", c.ReportInterval, time.Millisecond, 10 * time.Second},
-		{"stop_timeout", c.StopTimeout, 0, 10 * time.Minute},
-		{"pix_pause", c.PixPause, 0, time.Minute},
-	} {
-		if d.value < d.lo || d.value > d.hi {
-			addErr("%s: %s is not allowed; use %s to %s", d.key, d.value, d.lo, d.hi)
-		}
-	}
 	if c.Bandwidth < 0 || c.Bandwidth > 0 && c.Bandwidth < 1024 {
 		addErr("bandwidth: %s per second is not allowed; use 0 for no limit, or 1KiB or more", c.Bandwidth)
 	}
@@ -133,6 +116,14 @@ func (c Config) Check() error {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+// checkRange returns an error unless the value of the setting key is between lo and hi.
+func checkRange[T int | time.Duration](key string, value, lo, hi T) error {
+	if value < lo || value > hi {
+		return fmt.Errorf("%s: %v is not allowed; use %v to %v", key, value, lo, hi)
+	}
+	return nil
 }
 
 // WithResolver returns a Host that uses Resolver for its lookups, or h if Resolver is empty.

@@ -16,7 +16,6 @@ type Spool interface {
 // State is the queue state that the scheduler and its sessions read.
 type State interface {
 	session.State
-	Due(now mail.Time, limit int) ([]spool.Due, error)
 	DueAfter(after spool.Due, now mail.Time, limit int) ([]spool.Due, error)
 }
 

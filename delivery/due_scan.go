@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"iter"
 	"time"
 
 	"bsmtpd/mail"
@@ -58,23 +59,39 @@ func (sch *Scheduler) scanDue(sysNow time.Time) {
 // Queues that are already waiting or running do not count toward maxAddedPerScan, so the scan reaches the queues
 // after them.
 func (sch *Scheduler) scheduleDue(now mail.Time) (complete bool, err error) {
-	for added := 0; added < maxAddedPerScan; {
-		page, err := sch.State.DueAfter(sch.scan.after, now, scanPageSize)
-		if err != nil {
-			return false, err
+	added := 0
+	for d := range dueQueues(sch.State.DueAfter, sch.scan.after, now, &err) {
+		if added == maxAddedPerScan {
+			sch.scan.moreDue = true
+			return false, nil
 		}
-		for _, d := range page {
-			if _, resolving := sch.mxCache.pending[d.Queue]; !resolving && !sch.plan.Contains(d.Queue) {
-				if added++; !sch.schedule(now, planItem{Queue: d.Queue, Cause: d.Cause, At: d.At}) {
-					return false, nil // the waiting list is full; a later scan adds the rest
+		if _, resolving := sch.mxCache.pending[d.Queue]; !resolving && !sch.plan.Contains(d.Queue) {
+			if added++; !sch.schedule(now, planItem{Queue: d.Queue, Cause: d.Cause, At: d.At}) {
+				return false, nil // the waiting list is full; a later scan adds the rest
+			}
+		}
+		sch.scan.after = d
+	}
+	return err == nil, err
+}
+
+// dueQueues iterates over the schedule from the position after to the time end. read is spool.Reader.DueAfter. A read
+// error ends the iteration and is stored in *err.
+func dueQueues(read func(spool.Due, mail.Time, int) ([]spool.Due, error), after spool.Due, end mail.Time, err *error) iter.Seq[spool.Due] {
+	return func(yield func(spool.Due) bool) {
+		for {
+			var page []spool.Due
+			if page, *err = read(after, end, scanPageSize); *err != nil {
+				return
+			}
+			for _, after = range page {
+				if !yield(after) {
+					return
 				}
 			}
-			sch.scan.after = d
-		}
-		if len(page) < scanPageSize {
-			return true, nil
+			if len(page) < scanPageSize {
+				return
+			}
 		}
 	}
-	sch.scan.moreDue = true
-	return false, nil
 }

@@ -6,10 +6,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// assignmentRequest passes an Assignment from the leader to this node's scheduler loop.
+// assignmentRequest receives the progress of a session that the leader has assigned to this node.
 type assignmentRequest struct {
-	Assignment
-	reply   chan error    // capacity 1; receives nil if the session is running
 	started chan struct{} // closed when the claim is granted or denied
 	report  chan Report   // capacity 1
 }
@@ -24,20 +22,13 @@ func (sch *Scheduler) Serve(ctx context.Context, a Assignment, onClaim func()) (
 	if a.Probe.Addr.IsValid() {
 		return Report{Reach: sch.probe(ctx, a.Queue, a.Probe)}, nil
 	}
-	stopped := sch.stopped.Load()
-	if stopped == nil {
-		return Report{}, NotStarted(mail.Unavailable, "the node is starting")
+	req := &assignmentRequest{make(chan struct{}), make(chan Report, 1)}
+	var refusal error
+	if err := sch.call(ctx, func(ctx context.Context) { refusal = sch.handleAssignment(ctx, a, req) }); err != nil {
+		return Report{}, NotStarted(mail.Unavailable, err.Error())
 	}
-	req := &assignmentRequest{a, make(chan error, 1), make(chan struct{}), make(chan Report, 1)}
-	select {
-	case sch.assignments <- req:
-	case <-*stopped:
-		return Report{}, NotStarted(mail.Unavailable, "the node is stopping")
-	case <-ctx.Done():
-		return Report{}, NotStarted(mail.Unavailable, "the request was canceled")
-	}
-	if err := <-req.reply; err != nil {
-		return Report{}, err
+	if refusal != nil {
+		return Report{}, refusal
 	}
 	started := req.started
 	for {
@@ -77,29 +68,26 @@ func (sch *Scheduler) slots() int {
 
 // handleAssignment starts the session that the leader has requested. If this node already has a session for the
 // queue, assigned by a previous leader, the request waits for that session instead.
-func (sch *Scheduler) handleAssignment(ctx context.Context, req *assignmentRequest) {
-	s := sch.sessions[req.Queue]
+func (sch *Scheduler) handleAssignment(ctx context.Context, a Assignment, req *assignmentRequest) error {
+	s := sch.sessions[a.Queue]
 	switch {
 	case isLeaderTerm(sch.requestedTerm.Load()):
-		req.reply <- NotStarted(mail.Conflict, "this node is the leader and schedules its own deliveries")
-		return
+		return NotStarted(mail.Conflict, "this node is the leader and schedules its own deliveries")
 	case s != nil:
 	case sch.paused.Load():
-		req.reply <- NotStarted(mail.LowSpace, "the node's deliveries are paused")
-		return
+		return NotStarted(mail.LowSpace, "the node's deliveries are paused")
 	case len(sch.sessions) >= sch.slots():
 		sch.connSlots.recordRefusal()
-		req.reply <- NotStarted(mail.Limit, "the node has no free delivery slots")
-		return
+		return NotStarted(mail.Limit, "the node has no free delivery slots")
 	default:
-		dest, _ := sch.destination(req.Queue)
-		s = sch.startSession(ctx, planItem{Queue: req.Queue, Cause: req.Cause, Dest: dest, MaxConns: req.MaxConns,
-			SkipReason: req.SkipReason, SkipFault: req.SkipFault})
+		dest, _ := sch.destination(a.Queue)
+		s = sch.startSession(ctx, planItem{Queue: a.Queue, Cause: a.Cause, Dest: dest, MaxConns: a.MaxConns,
+			SkipReason: a.SkipReason, SkipFault: a.SkipFault})
 	}
-	sch.backlog.Store(req.Backlog)
-	req.reply <- nil
+	sch.backlog.Store(a.Backlog)
 	if s.started {
 		close(req.started)
 	}
 	s.assignments = append(s.assignments, req)
+	return nil
 }

@@ -12,7 +12,7 @@ func TestOnlyTheLeaderDeliversIfAllNodesLag(t *testing.T) {
 		f.advance(retryInterval)
 		f.wantDelivered(servers, "1")
 		for _, n := range f.nodes["n1"].Nodes() {
-			if n.Usable {
+			if n.Accepting {
 				t.Errorf("%s accepts sessions", n.Name)
 			}
 		}

@@ -79,39 +79,23 @@ func (h *Housekeeper) AddTask(name string, run func(context.Context) error) {
 // SetActive sets whether this node does the housekeeping, which is the leader's job. Initially only a single node
 // without a cluster is active. A node that becomes active runs all checks immediately. SetActive never blocks.
 func (h *Housekeeper) SetActive(on bool) {
-	if h.active.Swap(on) || !on {
-		return
-	}
-	for _, c := range []chan struct{}{h.activated, h.tasksActivated} {
-		select {
-		case c <- struct{}{}:
-		default:
-		}
+	if !h.active.Swap(on) && on {
+		signal(h.activated)
+		signal(h.tasksActivated)
 	}
 }
+
+// mayWork reports whether this node is active and is not stopping.
+func (h *Housekeeper) mayWork(ctx context.Context) bool { return ctx.Err() == nil && h.active.Load() }
 
 // Run does the housekeeping until ctx is done. A failed command is retried at its next interval.
 func (h *Housekeeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { h.runTasks(ctx) })
-	now := time.Now()
-	// Check for unscheduled queues immediately at startup.
-	sweepAt, repairAt, expireAt := now, now, now
-	t := time.NewTimer(0)
-	defer t.Stop()
+	var sweepAt, repairAt, expireAt time.Time // all are due at startup
 	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-h.activated:
-			now = time.Now()
-			sweepAt, repairAt, expireAt = now, now, now
-		case <-h.resumed:
-			h.resume(ctx)
-		case <-t.C:
-		}
-		now = time.Now()
+		now := time.Now()
 		if !now.Before(expireAt) {
 			h.expire(ctx)
 			expireAt = now.Add(expireInterval)
@@ -124,13 +108,16 @@ func (h *Housekeeper) Run(ctx context.Context) error {
 			h.sweep(ctx, true)
 			repairAt = now.Add(repairInterval)
 		}
-		next := expireAt
-		for _, at := range []time.Time{sweepAt, repairAt} {
-			if at.Before(next) {
-				next = at
-			}
+		next := earlier(expireAt, earlier(sweepAt, repairAt))
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-h.activated:
+			sweepAt, repairAt, expireAt = now, now, now
+		case <-h.resumed:
+			h.resume(ctx)
+		case <-time.After(time.Until(next)):
 		}
-		t.Reset(time.Until(next))
 	}
 }
 
@@ -153,7 +140,7 @@ func (h *Housekeeper) sweepIfDue(ctx context.Context) {
 // sweep sweeps all queues, in batches of sweepLimit.
 func (h *Housekeeper) sweep(ctx context.Context, repairOnly bool) {
 	after, due, repaired := spool.QueueName(""), 0, 0
-	for ctx.Err() == nil && h.active.Load() {
+	for h.mayWork(ctx) {
 		cctx, cancel := context.WithTimeout(ctx, housekeepingTimeout)
 		res, err := command.Propose(cctx, h.spool, spool.Sweep{After: after, Limit: sweepLimit, RepairOnly: repairOnly})
 		cancel()
@@ -193,7 +180,7 @@ func (h *Housekeeper) expire(ctx context.Context) {
 	if due, err := h.state.HasExpired(h.now()); err == nil && !due {
 		return
 	}
-	for ctx.Err() == nil && h.active.Load() {
+	for h.mayWork(ctx) {
 		cctx, cancel := context.WithTimeout(ctx, housekeepingTimeout)
 		res, err := h.spool.Expire(cctx, spool.Expire{Limit: expireLimit, SkipHeld: true, ReportBounces: true})
 		cancel()
@@ -213,14 +200,11 @@ func (h *Housekeeper) expire(ctx context.Context) {
 }
 
 func (h *Housekeeper) runTasks(ctx context.Context) {
-	if len(h.tasks) == 0 {
-		return
-	}
 	t := time.NewTicker(expireInterval)
 	defer t.Stop()
 	for {
 		for _, tk := range h.tasks {
-			if ctx.Err() == nil && h.active.Load() {
+			if h.mayWork(ctx) {
 				h.runTask(ctx, tk)
 			}
 		}

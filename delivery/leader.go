@@ -12,12 +12,11 @@ import (
 )
 
 const (
-	lostPollInterval  = time.Second     // how often the queue records of lost sessions are read
-	lostClaimGrace    = 5 * time.Second // how long a lost session has to claim its queue
-	fullNodeBackoff   = time.Second     // how long a node with no free slot gets no sessions
-	lostNodeBackoff   = 5 * time.Second // the same for a node that is unreachable or unavailable
-	noSlotRetryDelay  = time.Second     // retry delay if no node has a free slot
-	remoteEventBuffer = 64
+	lostPollInterval = time.Second     // how often the queue records of lost sessions are read
+	lostClaimGrace   = 5 * time.Second // how long a lost session has to claim its queue
+	fullNodeBackoff  = time.Second     // how long a node with no free slot gets no sessions
+	lostNodeBackoff  = 5 * time.Second // the same for a node that is unreachable or unavailable
+	noSlotRetryDelay = time.Second     // retry delay if no node has a free slot
 )
 
 // remoteSession is a session on another node that occupies a slot in the plan. It is "lost" if no RPC is waiting
@@ -26,17 +25,6 @@ type remoteSession struct {
 	node    string
 	started bool      // the claim has been granted or denied
 	lostAt  time.Time // when the session was lost; zero while an RPC tracks it
-}
-
-// remoteEvent reports the progress of an RPC to another node to the scheduler loop.
-type remoteEvent struct {
-	term        uint64 // the term in which the RPC was started
-	queue       spool.QueueName
-	started     bool // the claim was granted or denied; there is no report yet
-	report      Report
-	err         error
-	queriedNode string     // if set, the event only reports that the orphan check of that node has ended
-	probe       *nodeProbe // if set, the event only reports its result
 }
 
 // remoteSessions is the leader's view of the sessions on other nodes. Only the scheduler loop uses it.
@@ -62,16 +50,11 @@ func newRemoteSessions() remoteSessions {
 func (rs *remoteSessions) add(q spool.QueueName, s *remoteSession) {
 	rs.byQueue[q] = s
 	rs.countByNode[s.node]++
-	if !s.lostAt.IsZero() {
-		rs.lost[q] = s
-	}
 }
 
 func (rs *remoteSessions) remove(q spool.QueueName) {
 	if s := rs.byQueue[q]; s != nil {
-		if rs.countByNode[s.node]--; rs.countByNode[s.node] == 0 {
-			delete(rs.countByNode, s.node)
-		}
+		rs.countByNode[s.node]--
 	}
 	delete(rs.byQueue, q)
 	delete(rs.lost, q)
@@ -109,9 +92,7 @@ func (sch *Scheduler) updateTerm(ctx context.Context, now time.Time) {
 	}
 	sch.health.beginTerm(sch.Log, isLeaderTerm(sch.term), now)
 	sch.term = term
-	if sch.cancelTerm != nil {
-		sch.cancelTerm() // cancels RPCs and lookups, but not sessions
-	}
+	sch.cancelTerm() // cancels RPCs and lookups, but not sessions
 	sch.termCtx, sch.cancelTerm = context.WithCancel(ctx)
 	sch.plan = newPlan(sch.conf.Load().limits(), sch.plan.destLimiter)
 	sch.mxCache = newMXCache()
@@ -125,86 +106,76 @@ func (sch *Scheduler) updateTerm(ctx context.Context, now time.Time) {
 	for _, s := range sch.sessions {
 		sch.plan.Adopt(s.item)
 	}
-	sch.adoptClaims(now)
+	sch.adoptClaims()
 	sch.scan.requestFull(now)
 	sch.Log.Info("delivery scheduler running as leader", "sessions", len(sch.sessions), "elsewhere", len(sch.remotes.byQueue))
 }
 
 // adoptClaims adds the sessions that a previous leader assigned to other nodes to the plan. They occupy their slots
 // until their claims are released or expire.
-func (sch *Scheduler) adoptClaims(sysNow time.Time) {
+func (sch *Scheduler) adoptClaims() {
 	// A claimed queue is scheduled at its claim's expiry time. Claims of a node with a longer claim_ttl may lie
 	// beyond the scanned range. Their slots are then not counted, but the claims remain valid.
 	now := sch.Now()
 	end := now.Add(sch.conf.Load().ClaimTTL)
-	page, err := sch.State.DueAfter(spool.Due{At: now, Queue: maxQueueName}, end, scanPageSize)
-	for err == nil && len(page) > 0 {
-		for _, d := range page {
-			if sch.plan.Contains(d.Queue) {
-				continue
-			}
-			row, ok, err := sch.State.Queue(d.Queue)
-			if err != nil || !ok || row.Claim == nil || row.Claim.Until <= now {
-				continue // an unreadable record is reported by the queue's next session
-			}
-			sch.adoptClaim(d.Queue, row.Claim, sysNow)
+	var err error
+	for d := range dueQueues(sch.State.DueAfter, spool.Due{At: now, Queue: maxQueueName}, end, &err) {
+		if !sch.plan.Contains(d.Queue) {
+			sch.watchClaim(d.Queue)
 		}
-		if len(page) < scanPageSize {
-			break
-		}
-		page, err = sch.State.DueAfter(page[len(page)-1], end, scanPageSize)
 	}
 	if err != nil {
 		sch.Log.Error("cannot read delivery schedule; sessions on other nodes are not counted", "error", err)
 	}
 }
 
-func (sch *Scheduler) adoptClaim(q spool.QueueName, c *spool.ActiveClaim, sysNow time.Time) {
-	dest, _ := sch.destination(q)
-	sch.plan.Adopt(planItem{Queue: q, Cause: c.Cause, Dest: dest})
-	sch.remotes.add(q, &remoteSession{node: c.Node, started: true, lostAt: sysNow})
+// activeClaim returns the unexpired claim on q, or nil. An unreadable record is reported by the queue's next session.
+func (sch *Scheduler) activeClaim(q spool.QueueName) *spool.ActiveClaim {
+	row, _, err := sch.State.Queue(q)
+	if err != nil || row.Claim == nil || row.Claim.Until <= sch.Now() {
+		return nil
+	}
+	return row.Claim
 }
 
 // watchClaim tracks the current claim on q as a lost session. It returns false if q has no unexpired claim.
-func (sch *Scheduler) watchClaim(q spool.QueueName, now mail.Time) bool {
-	row, ok, err := sch.State.Queue(q)
-	if err != nil || !ok || row.Claim == nil || row.Claim.Until <= now {
+func (sch *Scheduler) watchClaim(q spool.QueueName) bool {
+	claim := sch.activeClaim(q)
+	if claim == nil {
 		return false
 	}
-	sch.adoptClaim(q, row.Claim, time.Now())
+	dest, _ := sch.destination(q)
+	sch.plan.Adopt(planItem{Queue: q, Cause: claim.Cause, Dest: dest})
+	s := &remoteSession{node: claim.Node, started: true, lostAt: time.Now()}
+	sch.remotes.add(q, s)
+	sch.remotes.lost[q] = s
 	return true
 }
 
 // currentLimits returns the limits for the plan, based on the slots of all usable nodes. It also refreshes
 // p.remotes.nodes.
 func (sch *Scheduler) currentLimits(now time.Time) planLimits {
-	cfg := &sch.conf.Load().Config
-	l := cfg.limits()
+	l := sch.conf.Load().limits()
 	dialing, backgroundDialing := sch.dialWaiters.releasedSlots()
-	further := sch.connSlots.furtherConns()
 	if sch.Remote == nil {
-		l.Sessions += dialing - further
+		l.Sessions = sch.slots()
 		l.Background += backgroundDialing
 		return l
 	}
 	rs := &sch.remotes
-	rs.nodes = append(rs.nodes[:0], nodeLoad{name: sch.Self.Node, limit: max(1, cfg.Sessions+dialing-further),
+	rs.nodes = append(rs.nodes[:0], nodeLoad{name: sch.Self.Node, limit: max(1, sch.slots()),
 		running: len(sch.sessions) + rs.countByNode[sch.Self.Node], usable: true, storeFailing: sch.isStoreFailing()})
 	available := append(make([]string, 0, 8), sch.Self.Node) // including the nodes in a backoff
 	for _, n := range sch.Remote.Nodes() {
 		if n.Name == sch.Self.Node {
 			continue
 		}
-		if n.Usable {
+		if n.Accepting {
 			available = append(available, n.Name)
 		}
-		until, inBackoff := rs.backoffUntil[n.Name]
-		if inBackoff && !now.Before(until) {
-			delete(rs.backoffUntil, n.Name)
-			inBackoff = false
-		}
+		inBackoff := now.Before(rs.backoffUntil[n.Name])
 		rs.nodes = append(rs.nodes, nodeLoad{name: n.Name, limit: n.Sessions + n.Dialing, running: rs.countByNode[n.Name],
-			usable: n.Usable && !inBackoff, storeFailing: n.StoreFailing})
+			usable: n.Accepting && !inBackoff, storeFailing: n.StoreFailing})
 		dialing += n.Dialing
 		backgroundDialing += n.BackgroundDialing
 	}
@@ -245,63 +216,50 @@ func (sch *Scheduler) reschedule(it planItem, delay time.Duration) {
 	sch.plan.Add(now, planItem{Queue: it.Queue, Cause: spool.MoreUrgent(pendingCause, it.Cause), At: now.Add(delay), Dest: it.Dest})
 }
 
-// dispatchRemote assigns a queue to another node. The outcome is sent to p.remoteEvents.
+// dispatchRemote assigns a queue to another node.
 func (sch *Scheduler) dispatchRemote(it planItem, node string) {
-	sch.remotes.add(it.Queue, &remoteSession{node: node})
-	ctx, term := sch.termCtx, sch.term
-	notify := func(ev remoteEvent) {
-		ev.term, ev.queue = term, it.Queue
-		select {
-		case sch.remoteEvents <- ev:
-		case <-ctx.Done():
-		}
-	}
+	s := &remoteSession{node: node}
+	sch.remotes.add(it.Queue, s)
 	a := Assignment{Queue: it.Queue, Cause: it.Cause, Backlog: sch.backlog.Load(), MaxConns: it.MaxConns,
 		SkipReason: it.SkipReason, SkipFault: it.SkipFault}
-	sch.wg.Go(func() {
-		report, err := sch.Remote.Push(ctx, node, a, func() { notify(remoteEvent{started: true}) })
+	markStarted := func() {
+		s.started = true
+		sch.plan.MarkStarted(it.Queue)
+	}
+	sch.goInTerm(func(ctx context.Context, inLoop func(func())) {
+		report, err := sch.Remote.Push(ctx, node, a, func() { inLoop(markStarted) })
 		if report.Cause == spool.CauseNone {
 			report.Cause = it.Cause
 		}
-		notify(remoteEvent{report: report, err: err})
+		inLoop(func() { sch.handleReport(it.Queue, report, err) })
 	})
 }
 
-// handleRemoteEvent updates the plan after an event from an RPC to another node. It ignores events from earlier
-// terms.
-func (sch *Scheduler) handleRemoteEvent(ev remoteEvent) {
+// handleReport updates the plan when the RPC for a session on another node has ended.
+func (sch *Scheduler) handleReport(q spool.QueueName, report Report, err error) {
 	rs := &sch.remotes
-	if ev.term == sch.term && ev.queriedNode != "" {
-		delete(rs.querying, ev.queriedNode)
-	}
-	if ev.term == sch.term && ev.probe != nil {
-		sch.handleProbe(ev.probe)
-	}
-	s := rs.byQueue[ev.queue]
-	if ev.term != sch.term || s == nil {
+	s := rs.byQueue[q]
+	if s == nil {
 		return
 	}
 	now := time.Now()
 	switch {
-	case ev.started:
-		s.started = true
-		sch.plan.MarkStarted(ev.queue)
-	case ev.err == nil:
+	case err == nil:
 		sch.metrics.assigned.WithLabelValues("ended").Inc()
-		sch.finishRemote(ev.queue, ev.report.result(ev.queue))
-	case errors.Is(ev.err, ErrNotStarted):
+		sch.finishRemote(q, report.result(q))
+	case errors.Is(err, ErrNotStarted):
 		sch.metrics.assigned.WithLabelValues("refused").Inc()
-		rs.backoffUntil[s.node] = now.Add(nodeBackoff(ev.err))
-		rs.remove(ev.queue)
-		dest, _ := sch.destination(ev.queue)
-		sch.reschedule(planItem{Queue: ev.queue, Cause: ev.report.Cause, Dest: dest}, 0)
+		rs.backoffUntil[s.node] = now.Add(nodeBackoff(err))
+		rs.remove(q)
+		dest, _ := sch.destination(q)
+		sch.reschedule(planItem{Queue: q, Cause: report.Cause, Dest: dest}, 0)
 	default:
 		sch.metrics.assigned.WithLabelValues("lost").Inc()
 		sch.Log.Warn("lost contact with delivery session on another node; reserving its slot until its claim ends",
-			"queue", ev.queue, "at", s.node, "error", ev.err)
+			"queue", q, "at", s.node, "error", err)
 		rs.backoffUntil[s.node] = now.Add(lostNodeBackoff)
 		s.lostAt = now
-		rs.lost[ev.queue] = s
+		rs.lost[q] = s
 		rs.nextPoll = earlier(rs.nextPoll, now.Add(lostPollInterval))
 	}
 }
@@ -329,7 +287,7 @@ func (sch *Scheduler) pollLost(sysNow time.Time) {
 	}
 	rs.nextPoll = sysNow.Add(lostPollInterval)
 	now := sch.Now()
-	claimsByNode := map[string][]queueClaim{}
+	claimsByNode := map[string]queueClaims{}
 	for q, s := range rs.lost {
 		row, ok, err := sch.State.Queue(q)
 		if err != nil {
@@ -339,8 +297,12 @@ func (sch *Scheduler) pollLost(sysNow time.Time) {
 		case ok && row.Claim != nil && row.Claim.Until > now:
 			s.started = true
 			sch.plan.MarkStarted(q)
-			if node := row.Claim.Node; len(claimsByNode[node]) < maxQueuesPerQuery {
-				claimsByNode[node] = append(claimsByNode[node], queueClaim{q, *row.Claim})
+			node := row.Claim.Node
+			if claimsByNode[node] == nil {
+				claimsByNode[node] = queueClaims{}
+			}
+			if len(claimsByNode[node]) < maxQueuesPerQuery {
+				claimsByNode[node][q] = *row.Claim
 			}
 		case s.started || sysNow.Sub(s.lostAt) >= lostClaimGrace:
 			res := session.Result{Queue: q, Next: row.Next, Cause: row.Cause}

@@ -19,10 +19,8 @@ func (sch *Scheduler) step(ctx context.Context) {
 			sch.finishLocal(e)
 		case q := <-sch.started:
 			sch.handleStarted(q)
-		case n := <-sch.remoteEvents:
-			sch.handleRemoteEvent(n)
-		case s := <-sch.mxResults:
-			sch.handleMXResult(s)
+		case handle := <-sch.termEvents:
+			handle()
 		default:
 			more = false
 		}
@@ -44,6 +42,47 @@ func (sch *Scheduler) step(ctx context.Context) {
 	sch.metrics.waiting.Set(float64(len(sch.plan.waiting)))
 	sch.metrics.running.Set(float64(len(sch.sessions)))
 	sch.metrics.runningRemote.Set(float64(len(sch.remotes.byQueue)))
+}
+
+// call runs f in the scheduler loop and waits for it. f gets the context for new sessions. After an error, f has not
+// run and never will.
+func (sch *Scheduler) call(ctx context.Context, f func(context.Context)) error {
+	stopped := sch.stopped.Load()
+	if stopped == nil {
+		return mail.Fail(mail.Unavailable, "the node is starting")
+	}
+	done := make(chan struct{})
+	handle := func(connCtx context.Context) {
+		f(connCtx)
+		close(done)
+	}
+	select {
+	case sch.calls <- handle:
+		<-done
+		return nil
+	case <-*stopped: // sessions may still be finishing gracefully
+		return mail.Fail(mail.Unavailable, "the node is stopping")
+	case <-ctx.Done():
+		return mail.Fail(mail.Unavailable, "the request was canceled")
+	}
+}
+
+// goInTerm runs a lookup or RPC in a goroutine, whose context ends with the current term. work passes its results to
+// the scheduler loop with inLoop. Those that arrive after the term are dropped, because its plan has been discarded.
+func (sch *Scheduler) goInTerm(work func(ctx context.Context, inLoop func(func()))) {
+	ctx, term := sch.termCtx, sch.term
+	inLoop := func(f func()) {
+		handle := func() {
+			if sch.term == term {
+				f()
+			}
+		}
+		select {
+		case sch.termEvents <- handle:
+		case <-ctx.Done():
+		}
+	}
+	sch.wg.Go(func() { work(ctx, inLoop) })
 }
 
 // leaderStep polls lost sessions, scans for due queues if needed, and dispatches the queues that the plan admits.

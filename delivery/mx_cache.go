@@ -40,11 +40,9 @@ type mxCache struct {
 
 // mxResult is the result of one MX lookup.
 type mxResult struct {
-	queue   spool.QueueName
 	mxSet   string   // empty if the lookup failed or timed out
 	primary []string // see session.PrimaryMX
 	at      time.Time
-	term    uint64
 }
 
 func newMXCache() mxCache {
@@ -107,15 +105,11 @@ func (sch *Scheduler) queueMXLookup(it planItem) bool {
 func (sch *Scheduler) startMXLookups() {
 	c := &sch.mxCache
 	for ; c.inFlight < maxMXLookups && len(c.queued) > 0; c.queued = c.queued[1:] {
-		q, term, ctx := c.queued[0], sch.term, sch.termCtx
+		q := c.queued[0]
 		c.inFlight++
-		sch.wg.Go(func() {
+		sch.goInTerm(func(ctx context.Context, inLoop func(func())) {
 			mxSet, primary := sch.lookupMXSet(ctx, q.Domain())
-			res := mxResult{queue: q, mxSet: mxSet, primary: primary, at: time.Now(), term: term}
-			select {
-			case sch.mxResults <- res:
-			case <-ctx.Done():
-			}
+			inLoop(func() { sch.handleMXResult(q, mxResult{mxSet, primary, time.Now()}) })
 		})
 	}
 }
@@ -156,20 +150,17 @@ func mxSetName(mxs []*net.MX) string {
 }
 
 // handleMXResult caches the result of a lookup and adds its queue to the plan.
-func (sch *Scheduler) handleMXResult(res mxResult) {
+func (sch *Scheduler) handleMXResult(q spool.QueueName, res mxResult) {
 	c := &sch.mxCache
-	if res.term != sch.term {
-		return
-	}
 	c.inFlight--
-	it, ok := c.pending[res.queue]
-	delete(c.pending, res.queue)
+	it, ok := c.pending[q]
+	delete(c.pending, q)
 	if res.mxSet != "" {
-		c.entries.Put(res.queue.Domain(), res)
+		c.entries.Put(q.Domain(), res)
 	}
 	if ok {
-		res.mxSet = cmp.Or(res.mxSet, string(res.queue.Domain()))
-		it.Dest, _ = sch.outboundDestination(res.queue.Domain(), res)
+		res.mxSet = cmp.Or(res.mxSet, string(q.Domain()))
+		it.Dest, _ = sch.outboundDestination(q.Domain(), res)
 		sch.addToPlan(sch.Now(), it)
 	}
 	sch.startMXLookups()
@@ -182,10 +173,7 @@ func networkPrefix(a netip.Addr) netip.Prefix {
 	if a.Is6() {
 		bits = 64
 	}
-	p, err := a.Prefix(bits)
-	if err != nil {
-		return netip.Prefix{}
-	}
+	p, _ := a.Prefix(bits) // zero if a is invalid
 	return p
 }
 
@@ -198,9 +186,6 @@ func routeNetwork(dir session.Directory, q spool.QueueName) netip.Prefix {
 	if err != nil || a == nil {
 		return netip.Prefix{} // the session will report the error
 	}
-	addr, err := netip.ParseAddr(directory.RouteOf(a, nil).Host)
-	if err != nil {
-		return netip.Prefix{}
-	}
+	addr, _ := netip.ParseAddr(directory.RouteOf(a, nil).Host) // invalid for a hostname
 	return networkPrefix(addr)
 }

@@ -123,17 +123,11 @@ func (s *healthState) isSuspect() bool {
 // SickNodes returns the fault of each node that cannot connect to the servers that other nodes reach. Only the leader
 // has any. The caller must not modify the result.
 func (sch *Scheduler) SickNodes() map[string]string {
-	if !isLeaderTerm(sch.requestedTerm.Load()) {
+	faults := sch.health.faults.Load()
+	if faults == nil || !isLeaderTerm(sch.requestedTerm.Load()) {
 		return nil
 	}
-	return sch.health.sickNodes()
-}
-
-func (nh *nodeHealth) sickNodes() map[string]string {
-	if faults := nh.faults.Load(); faults != nil {
-		return *faults
-	}
-	return nil
+	return *faults
 }
 
 // isSickFor reports whether a node has a fault with a service.

@@ -54,24 +54,20 @@ func (p *nodeProbe) withControls(servers, missed []connection) []connection {
 	return servers
 }
 
-// startProbes starts the probes that are due. Their results are sent to sch.remoteEvents.
+// startProbes starts the probes that are due.
 func (sch *Scheduler) startProbes(now time.Time) {
 	for _, s := range sch.health.suspects {
 		p := sch.health.beginProbe(s, sch.remotes.nodes, now)
 		if p == nil {
 			continue
 		}
-		ctx, term := sch.termCtx, sch.term
-		sch.wg.Go(func() {
+		sch.goInTerm(func(ctx context.Context, inLoop func(func())) {
 			if !p.wasSick {
 				sch.findFault(ctx, p)
 			} else if sch.hasRecovered(ctx, p) {
 				p.fault = ""
 			}
-			select {
-			case sch.remoteEvents <- remoteEvent{term: term, probe: p}:
-			case <-ctx.Done():
-			}
+			inLoop(func() { sch.handleProbe(p) })
 		})
 	}
 }

@@ -2,8 +2,11 @@ package delivery
 
 import (
 	"context"
-	"sync"
+	"maps"
+	"slices"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
@@ -21,93 +24,62 @@ const (
 	maxConcurrentReleases = 32
 )
 
-// queueClaim is a queue and its claim as stored in the replicated state.
-type queueClaim struct {
-	queue spool.QueueName
-	spool.ActiveClaim
-}
-
-// idleQuery asks the scheduler loop which of the given queues have no session on this node.
-type idleQuery struct {
-	queues []spool.QueueName
-	reply  chan []spool.QueueName // capacity 1
-}
+// queueClaims holds the claims on queues, as stored in the replicated state.
+type queueClaims map[spool.QueueName]spool.ActiveClaim
 
 // IdleQueues returns the subset of queues that have no session on this node. An earlier claim by this node on such
 // a queue is orphaned: its session has ended or the node has restarted.
-func (sch *Scheduler) IdleQueues(ctx context.Context, queues []spool.QueueName) ([]spool.QueueName, error) {
-	stopped := sch.stopped.Load()
-	if stopped == nil {
+func (sch *Scheduler) IdleQueues(ctx context.Context, queues []spool.QueueName) (idle []spool.QueueName, err error) {
+	if sch.stopped.Load() == nil {
 		return queues, nil // Run has not started, so there are no sessions
 	}
-	q := &idleQuery{queues, make(chan []spool.QueueName, 1)}
-	select {
-	case sch.idleQueries <- q:
-		return <-q.reply, nil
-	case <-*stopped: // sessions may still be finishing gracefully
-		return nil, mail.Fail(mail.Unavailable, "the node is stopping")
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
-
-func (sch *Scheduler) handleIdleQuery(q *idleQuery) {
-	awaitsSession := map[spool.QueueName]bool{}
-	for req := range sch.atrnClaims.Range {
-		awaitsSession[req.(*atrnRequest).queue] = true
-	}
-	var out []spool.QueueName
-	for _, name := range q.queues {
-		if sch.sessions[name] == nil && !awaitsSession[name] {
-			out = append(out, name)
+	err = sch.call(ctx, func(context.Context) {
+		awaitsSession := map[spool.QueueName]bool{}
+		for req := range sch.atrnClaims.Range {
+			awaitsSession[req.(*atrnRequest).queue] = true
 		}
-	}
-	q.reply <- out
+		for _, q := range queues {
+			if sch.sessions[q] == nil && !awaitsSession[q] {
+				idle = append(idle, q)
+			}
+		}
+	})
+	return idle, err
 }
 
 // startOrphanCheck asks a node, in the background, which of its claims still have a session, and releases the
 // others. At most one check per node runs at a time.
-func (sch *Scheduler) startOrphanCheck(node string, claims []queueClaim) {
+func (sch *Scheduler) startOrphanCheck(node string, claims queueClaims) {
 	if sch.remotes.querying[node] {
 		return
 	}
 	sch.remotes.querying[node] = true
-	ctx, term := sch.termCtx, sch.term
-	sch.wg.Go(func() {
+	sch.goInTerm(func(ctx context.Context, inLoop func(func())) {
 		sch.releaseOrphans(ctx, node, claims)
-		select {
-		case sch.remoteEvents <- remoteEvent{term: term, queriedNode: node}:
-		case <-ctx.Done():
-		}
+		inLoop(func() { delete(sch.remotes.querying, node) })
 	})
 }
 
-func (sch *Scheduler) releaseOrphans(ctx context.Context, node string, claims []queueClaim) {
-	queues := make([]spool.QueueName, len(claims))
-	byQueue := make(map[spool.QueueName]spool.ActiveClaim, len(claims))
-	for i, c := range claims {
-		queues[i], byQueue[c.queue] = c.queue, c.ActiveClaim
-	}
-	orphans, reason, err := sch.findOrphans(ctx, node, queues)
+func (sch *Scheduler) releaseOrphans(ctx context.Context, node string, claims queueClaims) {
+	orphans, reason, err := sch.findOrphans(ctx, node, slices.Sorted(maps.Keys(claims)))
 	if err != nil {
 		sch.Log.Debug("cannot query active deliveries of node", "node", node, "error", err)
 		return
 	}
-	sem := make(chan struct{}, maxConcurrentReleases)
-	var wg sync.WaitGroup
+	var g errgroup.Group
+	g.SetLimit(maxConcurrentReleases)
 	for _, q := range orphans {
-		sem <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-sem }()
-			if err := sch.releaseClaim(ctx, q, byQueue[q], "the delivery session on node "+node+" ended: "+reason); err != nil {
+		g.Go(func() error {
+			if err := sch.releaseClaim(ctx, q, claims[q], "the delivery session on node "+node+" ended: "+reason); err != nil {
 				sch.Log.Warn("cannot release orphaned queue claim; will retry", "queue", q, "node", node, "error", err)
-				return
+				return nil
 			}
 			sch.metrics.orphans.Inc()
 			sch.Log.Info("released orphaned queue claim; retrying delivery", "queue", q, "node", node, "because", reason)
+			return nil
 		})
 	}
-	wg.Wait()
+	g.Wait()
 }
 
 func (sch *Scheduler) findOrphans(ctx context.Context, node string, queues []spool.QueueName) (orphans []spool.QueueName, reason string, err error) {

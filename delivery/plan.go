@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"container/heap"
 	"net/netip"
 
 	"bsmtpd/delivery/session"
@@ -104,10 +105,7 @@ func byRank(a, b *waiter) bool {
 	if a.rank != b.rank {
 		return a.rank < b.rank
 	}
-	if a.At != b.At {
-		return a.At < b.At
-	}
-	return a.seq < b.seq
+	return byTime(a, b)
 }
 
 func byTime(a, b *waiter) bool {
@@ -179,7 +177,7 @@ func (p *plan) Add(now mail.Time, it planItem) bool {
 // insert adds w to its bucket if it is due, and to the future heap otherwise.
 func (p *plan) insert(now mail.Time, w *waiter) {
 	if w.At > now {
-		p.future.push(w)
+		heap.Push(&p.future, w)
 		return
 	}
 	w.class = classOf(w.Cause)
@@ -190,7 +188,7 @@ func (p *plan) insert(now mail.Time, w *waiter) {
 		c.buckets[w.Dest] = b
 	}
 	w.bucket = b
-	b.waiters.push(w)
+	heap.Push(&b.waiters, w)
 	p.fixBucket(c, b)
 }
 
@@ -202,30 +200,18 @@ func (p *plan) remove(w *waiter) {
 	}
 	c, b := &p.classes[w.class], w.bucket
 	w.bucket = nil
-	// Remove the bucket from its heap first, because comparing buckets requires their top waiter.
-	if b.index >= 0 {
-		c.ready.remove(b)
-	}
 	b.waiters.remove(w)
 	p.fixBucket(c, b)
 }
 
 // fixBucket updates the presence and position of b in c.ready, and deletes b if it is empty.
 func (p *plan) fixBucket(c *priorityClass, b *bucket) {
+	c.ready.remove(b) // never compares b, which may have no top waiter
 	switch {
-	case b.waiters.len() == 0:
-		if b.index >= 0 {
-			c.ready.remove(b)
-		}
+	case b.waiters.Len() == 0:
 		delete(c.buckets, b.dest)
-	case p.isFull(b.dest):
-		if b.index >= 0 {
-			c.ready.remove(b)
-		}
-	case b.index >= 0:
-		c.ready.fix(b)
-	default:
-		c.ready.push(b)
+	case !p.isFull(b.dest):
+		heap.Push(&c.ready, b)
 	}
 }
 
@@ -240,15 +226,15 @@ func (p *plan) isFull(dest Destination) bool {
 // maxConns returns how many connections the session of w may open. That is half of a remote destination's free
 // capacity if no other queue is waiting for it, and otherwise one.
 func (p *plan) maxConns(w *waiter) int {
-	if w.Dest.MXSet == "" {
+	if w.Dest.MXSet == "" || p.isWanted(w.Dest) {
 		return 1
 	}
-	for i := range p.classes {
-		if b := p.classes[i].buckets[w.Dest]; b != nil && b.waiters.len() > 0 {
-			return 1
-		}
-	}
 	return p.destLimiter.sessionConns(w.Dest, p.conns[w.Dest])
+}
+
+// isWanted reports whether a due queue is waiting for dest.
+func (p *plan) isWanted(dest Destination) bool {
+	return p.classes[foreground].buckets[dest] != nil || p.classes[background].buckets[dest] != nil
 }
 
 // nextWaiter returns the waiter that may start now, or nil if there is none.
@@ -301,12 +287,8 @@ func (p *plan) Next(now mail.Time) []planItem {
 		if w.SkipReason == "" {
 			w.MaxConns = p.maxConns(w)
 		}
-		p.running[w.Queue] = &activeQueue{dest: w.Dest, conns: w.MaxConns, class: w.class, starting: true}
+		p.addRunning(w.Queue, &activeQueue{dest: w.Dest, conns: w.MaxConns, class: w.class, starting: true})
 		p.starting++
-		if w.class == background {
-			p.background++
-		}
-		p.addConns(w.Dest, w.MaxConns)
 		out = append(out, w.planItem)
 	}
 	return out
@@ -314,11 +296,13 @@ func (p *plan) Next(now mail.Time) []planItem {
 
 // Adopt counts a queue as running, regardless of the limits. It is for sessions that this plan did not admit.
 func (p *plan) Adopt(it planItem) {
-	if p.Contains(it.Queue) {
-		return
+	if !p.Contains(it.Queue) {
+		p.addRunning(it.Queue, &activeQueue{dest: it.Dest, conns: max(it.MaxConns, 1), class: classOf(it.Cause)})
 	}
-	r := &activeQueue{dest: it.Dest, conns: max(it.MaxConns, 1), class: classOf(it.Cause)}
-	p.running[it.Queue] = r
+}
+
+func (p *plan) addRunning(q spool.QueueName, r *activeQueue) {
+	p.running[q] = r
 	if r.class == background {
 		p.background++
 	}
@@ -339,11 +323,10 @@ func (p *plan) SetFurtherConns(q spool.QueueName, n int) {
 func (p *plan) Demand() slotDemand {
 	d := slotDemand{isPaced: p.IsThrottled(), isFull: len(p.running) >= p.limits.Sessions && p.best() != nil}
 	for dest := range p.hasFurther {
-		isWanted := p.classes[foreground].buckets[dest] != nil || p.classes[background].buckets[dest] != nil
 		switch {
 		case p.conns[dest] == 0:
 			delete(p.hasFurther, dest)
-		case isWanted && p.isFull(dest):
+		case p.isWanted(dest) && p.isFull(dest):
 			if d.networks == nil {
 				d.networks = map[netip.Prefix]bool{}
 			}
@@ -427,7 +410,7 @@ func (p *plan) ConfirmUnreachable(q spool.QueueName, node string) bool {
 }
 
 // HasBacklog reports whether any due queue is waiting for a slot.
-func (p *plan) HasBacklog() bool { return len(p.waiting) > p.future.len() }
+func (p *plan) HasBacklog() bool { return len(p.waiting) > p.future.Len() }
 
 // NextTime returns the earliest time at which Next may return a queue without a prior call to Add or Done. It
 // returns now if a queue can start immediately, and 0 if there is no such time.

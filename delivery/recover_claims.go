@@ -13,12 +13,12 @@ import (
 func (sch *Scheduler) recoverClaims(ctx context.Context) {
 	// A claimed queue is scheduled at its claim's expiry time.
 	end := sch.Now().Add(sch.conf.Load().ClaimTTL)
-	page, err := sch.State.Due(end, scanPageSize)
-	for err == nil && len(page) > 0 && ctx.Err() == nil {
-		for _, d := range page {
-			sch.recoverClaim(ctx, d.Queue)
+	var err error
+	for d := range dueQueues(sch.State.DueAfter, spool.Due{}, end, &err) {
+		if ctx.Err() != nil {
+			return
 		}
-		page, err = sch.State.DueAfter(page[len(page)-1], end, scanPageSize)
+		sch.recoverClaim(ctx, d.Queue)
 	}
 	if err != nil {
 		sch.Log.Error("cannot read delivery schedule; deliveries interrupted by the unclean shutdown resume when their claims expire", "error", err)

@@ -56,12 +56,8 @@ func (r *Report) result(q spool.QueueName) session.Result {
 
 // RemoteNode is the scheduler's view of another node in the cluster.
 type RemoteNode struct {
-	Name              string
-	Sessions          int  // limit on concurrent sessions, not counting Dialing
-	Dialing           int  // sessions that have released their slots while connecting
-	BackgroundDialing int  // how many of those were started by a timer or sweep
-	Usable            bool // the node is reachable and accepts sessions
-	StoreFailing      bool // the node cannot read from the object store
+	Name     string
+	Capacity // zero while the node is unreachable
 }
 
 // ErrNotStarted is wrapped by an error from Remote.Push if the node has definitely not started the session and will
@@ -91,9 +87,9 @@ type Remote interface {
 
 // Capacity describes a node's capacity for assigned sessions.
 type Capacity struct {
-	Sessions          int  `json:"sessions"`
-	Dialing           int  `json:"waiting,omitempty"` // see RemoteNode
-	BackgroundDialing int  `json:"timers,omitempty"`
+	Sessions          int  `json:"sessions"`                // limit on concurrent sessions, not counting Dialing
+	Dialing           int  `json:"waiting,omitempty"`       // sessions that have released their slots while connecting
+	BackgroundDialing int  `json:"timers,omitempty"`        // how many of those were started by a timer or sweep
 	Accepting         bool `json:"open"`                    // the node currently accepts sessions
-	StoreFailing      bool `json:"store_failing,omitempty"` // see RemoteNode
+	StoreFailing      bool `json:"store_failing,omitempty"` // the node cannot read from the object store
 }

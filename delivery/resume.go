@@ -2,7 +2,8 @@ package delivery
 
 import (
 	"context"
-	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -14,12 +15,7 @@ import (
 const resumeWorkers = 32
 
 // NotifyResumed signals that suspended delivery has been resumed. It never blocks.
-func (h *Housekeeper) NotifyResumed() {
-	select {
-	case h.resumed <- struct{}{}:
-	default:
-	}
-}
+func (h *Housekeeper) NotifyResumed() { signal(h.resumed) }
 
 // resume triggers the queues that were postponed while delivery was suspended. If it is interrupted or the leader
 // changes, the remaining queues are retried on schedule, within Settings.Retry.
@@ -28,35 +24,29 @@ func (h *Housekeeper) resume(ctx context.Context) {
 		return
 	}
 	now, settings := h.now(), h.settings()
-	work := make(chan spool.Due)
-	var wg sync.WaitGroup
-	for range resumeWorkers {
-		wg.Go(func() {
-			for d := range work {
-				h.trigger(ctx, d)
+	var g errgroup.Group
+	g.SetLimit(resumeWorkers)
+	var err error
+	queues := 0
+	for d := range dueQueues(h.state.DueAfter, spool.Due{At: now, Queue: maxQueueName}, now.Add(settings.Retry), &err) {
+		if !h.mayWork(ctx) {
+			break
+		}
+		if !h.isDelayedBySuspension(d, settings) {
+			continue
+		}
+		queues++
+		g.Go(func() error {
+			if err := trigger(ctx, h.spool, d.Queue, d.Cause); err != nil && mail.KindOf(err) != mail.Unavailable {
+				h.log.Warn("cannot trigger delivery; the queue is retried at its scheduled time", "queue", d.Queue, "error", err)
 			}
+			return nil
 		})
 	}
-	after, queues := spool.Due{At: now, Queue: maxQueueName}, 0
-	for ctx.Err() == nil && h.active.Load() {
-		due, err := h.state.DueAfter(after, now.Add(settings.Retry), scanPageSize)
-		if err != nil {
-			h.log.Error("cannot read delivery schedule; previously suspended queues are retried at their scheduled time", "error", err)
-			break
-		}
-		for _, d := range due {
-			if h.isDelayedBySuspension(d, settings) {
-				queues++
-				work <- d
-			}
-		}
-		if len(due) < scanPageSize {
-			break
-		}
-		after = due[len(due)-1]
+	if err != nil {
+		h.log.Error("cannot read delivery schedule; previously suspended queues are retried at their scheduled time", "error", err)
 	}
-	close(work)
-	wg.Wait()
+	g.Wait()
 	h.log.Info("delivery resumed", "due", queues)
 }
 
@@ -72,10 +62,10 @@ func (h *Housekeeper) isDelayedBySuspension(d spool.Due, settings spool.Settings
 	return !d.Cause.Properties().Background || q.LastAttempt == 0 || isOverdue
 }
 
-func (h *Housekeeper) trigger(ctx context.Context, d spool.Due) {
+// trigger makes a queue due.
+func trigger(ctx context.Context, p command.Proposer, q spool.QueueName, cause spool.Cause) error {
 	ctx, cancel := context.WithTimeout(ctx, housekeepingTimeout)
 	defer cancel()
-	if _, err := command.Propose(ctx, h.spool, spool.Trigger{Queue: d.Queue, Cause: d.Cause}); err != nil && mail.KindOf(err) != mail.Unavailable {
-		h.log.Warn("cannot trigger delivery; the queue is retried at its scheduled time", "queue", d.Queue, "error", err)
-	}
+	_, err := command.Propose(ctx, p, spool.Trigger{Queue: q, Cause: cause})
+	return err
 }

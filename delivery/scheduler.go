@@ -52,6 +52,7 @@ const (
 	claimRetryDelay    = 5 * time.Second // retry delay after a claim could not be committed
 	lowWater           = 500             // an incomplete scan resumes when fewer queues are waiting
 	maxWakeups         = 200_000         // wakeups buffered between iterations of the loop
+	maxTermEvents      = 256             // results of lookups and RPCs buffered between iterations
 )
 
 // Self identifies this node in the cluster and in SMTP.
@@ -124,30 +125,27 @@ type Scheduler struct {
 	conf           atomic.Pointer[parsedConfig]
 	requestedTerm  atomic.Uint64                 // the term set by SetLeader; see isLeaderTerm
 	stopped        atomic.Pointer[chan struct{}] // closed when the loop ends; nil before it starts
-	assignments    chan *assignmentRequest
-	idleQueries    chan *idleQuery
-	atrnRequests   chan *atrnRequest
-	atrnClaims     sync.Map // its keys are the *atrnRequest that may hold a claim, even before they have a session
+	calls          chan func(context.Context)    // see call
+	atrnClaims     sync.Map                      // its keys are the *atrnRequest that may hold a claim, even before they have a session
 
 	// Only the scheduler loop uses the following fields. Delays are measured on the monotonic clock. Deps.Now can
 	// jump, so it is used only for comparisons with stored times.
-	plan         *plan
-	pacer        pacer
-	sessions     map[spool.QueueName]*localSession
-	term         uint64
-	remotes      remoteSessions
-	health       nodeHealth
-	idleBackoff  idleBackoff
-	mxCache      mxCache
-	mxResults    chan mxResult
-	termCtx      context.Context // canceled when the term ends
-	cancelTerm   context.CancelFunc
-	remoteEvents chan remoteEvent
-	results      chan session.Result
-	started      chan spool.QueueName // receives queues whose claim was granted or denied
-	scan         scanState
-	wg           sync.WaitGroup
-	reportCtx    context.Context // for the sessions' spool commands; outlives their connections
+	plan        *plan
+	pacer       pacer
+	sessions    map[spool.QueueName]*localSession
+	term        uint64
+	remotes     remoteSessions
+	health      nodeHealth
+	idleBackoff idleBackoff
+	mxCache     mxCache
+	termCtx     context.Context // canceled when the term ends
+	cancelTerm  context.CancelFunc
+	termEvents  chan func() // see goInTerm
+	results     chan session.Result
+	started     chan spool.QueueName // receives queues whose claim was granted or denied
+	scan        scanState
+	wg          sync.WaitGroup
+	reportCtx   context.Context // for the sessions' spool commands; outlives their connections
 }
 
 // parsedConfig is a Config together with the values derived from it.
@@ -170,8 +168,8 @@ func New(cfg Config, d Deps) *Scheduler {
 	p := &Scheduler{Deps: d, metrics: newMetrics(d.Metrics), rng: smtpclient.NewLockedRand(d.Host.Rand("delivery")),
 		limiter: rate.NewLimiter(rate.Inf, session.BandwidthBurst), wakeups: newWakeupQueue(maxWakeups),
 		sessions: map[spool.QueueName]*localSession{}, results: make(chan session.Result, 64),
-		started: make(chan spool.QueueName, 64), assignments: make(chan *assignmentRequest), idleQueries: make(chan *idleQuery), atrnRequests: make(chan *atrnRequest),
-		remoteEvents: make(chan remoteEvent, remoteEventBuffer), remotes: newRemoteSessions(), idleBackoff: idleBackoff{}, mxCache: newMXCache(), mxResults: make(chan mxResult, maxMXLookups)}
+		started: make(chan spool.QueueName, 64), calls: make(chan func(context.Context)),
+		termEvents: make(chan func(), maxTermEvents), remotes: newRemoteSessions(), idleBackoff: idleBackoff{}, mxCache: newMXCache()}
 	p.dialWaiters, p.complaints = &dialWaiters{onChange: p.wakeups.signal}, newComplaintLimiter()
 	p.connSlots = &connSlots{dialing: p.dialWaiters, bandwidth: p.limiter, onChange: p.wakeups.signal}
 	if d.Remote == nil {
@@ -186,16 +184,13 @@ func New(cfg Config, d Deps) *Scheduler {
 
 // SetConfig changes the settings. Running sessions keep their old settings.
 func (sch *Scheduler) SetConfig(cfg Config) {
-	src, err := smtpclient.ParseSources(cfg.SourceAddresses)
-	if err != nil {
-		src = nil // unreachable if cfg has passed Check
-	}
 	limit := rate.Inf
 	if cfg.Bandwidth > 0 {
 		limit = rate.Limit(cfg.Bandwidth)
 	}
 	sch.limiter.SetLimit(limit)
-	ownNetworks, _ := smtpclient.ParseOwnNetworks(cfg.OwnNetworks) // validated by Check
+	src, _ := smtpclient.ParseSources(cfg.SourceAddresses) // these are validated by Check
+	ownNetworks, _ := smtpclient.ParseOwnNetworks(cfg.OwnNetworks)
 	replyRules, _ := providers.New(cfg.ReplyRules)
 	sch.conf.Store(&parsedConfig{cfg, cfg.sessionConfig(), src, ownNetworks, replyRules})
 	sch.dialWaiters.setLimit(cfg.MaxConnecting)
@@ -283,16 +278,10 @@ func (sch *Scheduler) Run(ctx context.Context) error {
 			sch.finishLocal(res)
 		case q := <-sch.started:
 			sch.handleStarted(q)
-		case ev := <-sch.remoteEvents:
-			sch.handleRemoteEvent(ev)
-		case s := <-sch.mxResults:
-			sch.handleMXResult(s)
-		case req := <-sch.assignments:
-			sch.handleAssignment(connCtx, req)
-		case q := <-sch.idleQueries:
-			sch.handleIdleQuery(q)
-		case req := <-sch.atrnRequests:
-			sch.handleATRN(connCtx, req)
+		case handle := <-sch.termEvents:
+			handle()
+		case handle := <-sch.calls:
+			handle(connCtx)
 		}
 	}
 	close(stopped)
@@ -348,7 +337,7 @@ func (sch *Scheduler) finishSession(node string, res session.Result) {
 	if res.Next != 0 {
 		sch.expectDue(res.Next)
 	}
-	if res.StillClaimed && sch.watchClaim(res.Queue, now) {
+	if res.StillClaimed && sch.watchClaim(res.Queue) {
 		return
 	}
 	if sch.failedOnSickNode(node, &res) {
@@ -381,10 +370,7 @@ func (sch *Scheduler) shutdown(cancel, cancelReports context.CancelFunc) {
 		case <-sch.started:
 		}
 	}
-	if sch.cancelTerm != nil {
-		sch.cancelTerm()
-		sch.cancelTerm = nil
-	}
+	sch.cancelTerm()
 	sch.wg.Wait()
 }
 

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"bsmtpd/host"
-	"bsmtpd/internal/command"
 	"bsmtpd/spool"
 )
 
@@ -60,9 +59,7 @@ func (sch *Scheduler) retryStoreWaiters(ctx context.Context) {
 		g.SetLimit(resumeWorkers)
 		for _, q := range sch.storeWaiters.take() {
 			g.Go(func() error {
-				ctx, cancel := context.WithTimeout(ctx, housekeepingTimeout)
-				defer cancel()
-				if _, err := command.Propose(ctx, sch.Spool, spool.Trigger{Queue: q, Cause: spool.CauseNew}); err != nil {
+				if trigger(ctx, sch.Spool, q, spool.CauseNew) != nil {
 					sch.storeWaiters.add(q)
 				}
 				return nil

@@ -61,9 +61,12 @@ func (w *wakeupQueue) addStop(q spool.QueueName) {
 	w.signal()
 }
 
-func (w *wakeupQueue) signal() {
+func (w *wakeupQueue) signal() { signal(w.ready) }
+
+// signal wakes the receiver of c, which has capacity 1. It never blocks.
+func signal(c chan<- struct{}) {
 	select {
-	case w.ready <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"bsmtpd/delivery"
@@ -36,8 +37,9 @@ type Dispatcher struct {
 
 	leaderChanged chan struct{} // capacity 1; signaled by SetLeader
 
-	mu      sync.Mutex // guards what follows
-	leader  bool
+	leader atomic.Bool
+
+	mu      sync.Mutex         // guards streams
 	streams map[string]*stream // one per peer while this node is the leader
 }
 
@@ -51,9 +53,7 @@ func New(d Deps) *Dispatcher {
 
 // SetLeader sets whether this node is the leader. Only the leader keeps streams open. SetLeader never blocks.
 func (d *Dispatcher) SetLeader(on bool) {
-	d.mu.Lock()
-	d.leader = on
-	d.mu.Unlock()
+	d.leader.Store(on)
 	select {
 	case d.leaderChanged <- struct{}{}:
 	default:
@@ -68,8 +68,6 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	ticker := time.NewTicker(memberPollInterval)
 	defer ticker.Stop()
 	for {
@@ -88,7 +86,7 @@ func (d *Dispatcher) reconcile(ctx context.Context, wg *sync.WaitGroup) {
 	peers := d.Peers()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.leader {
+	if !d.leader.Load() {
 		peers = nil
 	}
 	for node, s := range d.streams {
@@ -100,7 +98,7 @@ func (d *Dispatcher) reconcile(ctx context.Context, wg *sync.WaitGroup) {
 	for _, node := range peers {
 		if d.streams[node] == nil {
 			streamCtx, cancel := context.WithCancel(ctx)
-			s := &stream{node: node, client: d.Client, log: d.Log, idleTimeout: d.idleTimeout, reconnectDelay: d.reconnectDelay, cancel: cancel}
+			s := &stream{owner: d, node: node, cancel: cancel}
 			d.streams[node] = s
 			wg.Go(func() { s.run(streamCtx) })
 		}
@@ -113,8 +111,7 @@ func (d *Dispatcher) Nodes() []delivery.RemoteNode {
 	defer d.mu.Unlock()
 	out := make([]delivery.RemoteNode, 0, len(d.streams))
 	for node, s := range d.streams {
-		c := s.currentCapacity()
-		out = append(out, delivery.RemoteNode{Name: node, Sessions: c.Sessions, Dialing: c.Dialing, BackgroundDialing: c.BackgroundDialing, Usable: c.Accepting, StoreFailing: c.StoreFailing})
+		out = append(out, delivery.RemoteNode{Name: node, Capacity: s.currentCapacity()})
 	}
 	slices.SortFunc(out, func(a, b delivery.RemoteNode) int { return strings.Compare(a.Name, b.Name) })
 	return out

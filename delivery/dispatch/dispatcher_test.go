@@ -130,7 +130,7 @@ func waitFor(t *testing.T, desc string, done func() bool) {
 
 func (d *Dispatcher) isUsable() bool {
 	n := d.Nodes()
-	return len(n) == 1 && n[0].Name == "n2" && n[0].Usable
+	return len(n) == 1 && n[0].Name == "n2" && n[0].Accepting
 }
 
 func testQueue(i int) spool.QueueName {

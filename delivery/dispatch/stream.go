@@ -2,12 +2,12 @@ package dispatch
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"sync"
 	"time"
@@ -20,16 +20,13 @@ import (
 
 // stream is the leader's dispatch stream to one node. It reconnects after every failure.
 type stream struct {
+	owner  *Dispatcher
 	node   string
-	client *http.Client
-	log    *slog.Logger
 	cancel context.CancelFunc
 
-	idleTimeout, reconnectDelay time.Duration
-
-	mu       sync.Mutex  // guards what follows
-	conn     *streamConn // nil while disconnected
-	capacity delivery.Capacity
+	mu       sync.Mutex        // guards what follows
+	conn     *streamConn       // nil while disconnected
+	capacity delivery.Capacity // zero while disconnected
 	lastID   uint64
 }
 
@@ -44,9 +41,6 @@ type streamConn struct {
 func (s *stream) currentCapacity() delivery.Capacity {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn == nil {
-		return delivery.Capacity{}
-	}
 	return s.capacity
 }
 
@@ -113,11 +107,9 @@ func (s *stream) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		err := s.runOnce(ctx)
 		if ctx.Err() == nil {
-			s.log.Debug("dispatch stream lost; reconnecting", "to", s.node, "error", err)
+			s.owner.Log.Debug("dispatch stream lost; reconnecting", "to", s.node, "error", err)
 		}
-		if host.Sleep(ctx, s.reconnectDelay) != nil {
-			return
-		}
+		host.Sleep(ctx, s.owner.reconnectDelay) // the loop ends with ctx
 	}
 }
 
@@ -125,14 +117,14 @@ func (s *stream) run(ctx context.Context) {
 func (s *stream) runOnce(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	idleTimer := time.AfterFunc(s.idleTimeout, func() { cancel(errors.New("the node is not responding")) })
+	idleTimer := time.AfterFunc(s.owner.idleTimeout, func() { cancel(errors.New("the node is not responding")) })
 	defer idleTimer.Stop()
 	r, w := io.Pipe()
 	defer w.Close()
 	// net/http does not check ctx while it is blocked reading the request body.
 	defer context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })()
 	c := &streamConn{out: make(chan []byte, sendBuffer), done: make(chan struct{}), pending: map[uint64]chan event{}}
-	events, err := rpc.Open(ctx, s.client, http.MethodPost, s.node, pushPath, r)
+	events, err := rpc.Open(ctx, s.owner.Client, http.MethodPost, s.node, pushPath, r)
 	if err != nil {
 		return rpc.Cause(err)
 	}
@@ -144,7 +136,7 @@ func (s *stream) runOnce(ctx context.Context) error {
 	wg.Go(func() { c.writeLoop(w) })
 	s.setConn(c)
 	defer s.setConn(nil)
-	err = s.readLoop(events, c, func() { idleTimer.Reset(s.idleTimeout) })
+	err = s.readLoop(events, c, func() { idleTimer.Reset(s.owner.idleTimeout) })
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}
@@ -198,8 +190,5 @@ func (s *stream) readLoop(body io.Reader, c *streamConn, onEvent func()) error {
 			}
 		}
 	}
-	if err := scanner.Err(); err != nil {
-		return err
-	}
-	return io.ErrUnexpectedEOF
+	return cmp.Or(scanner.Err(), io.ErrUnexpectedEOF)
 }

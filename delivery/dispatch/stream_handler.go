@@ -51,12 +51,8 @@ type sessionRunner interface {
 	Capacity() delivery.Capacity
 }
 
-var _ sessionRunner = (*delivery.Scheduler)(nil)
-
 // streamHandler serves a leader's dispatch stream. runner returns nil while the node is starting.
 type streamHandler struct{ runner func() sessionRunner }
-
-var _ http.Handler = streamHandler{}
 
 // ServeHTTP implements http.Handler.
 func (h streamHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -128,10 +124,7 @@ func writeEvents(ctx context.Context, w http.ResponseWriter, runner sessionRunne
 		return enc.Encode(event{Capacity: &c})
 	}
 	err := sendCapacity()
-	for err == nil {
-		if err = rc.Flush(); err != nil {
-			return
-		}
+	for err == nil && rc.Flush() == nil {
 		select {
 		case <-ctx.Done():
 			return
