@@ -248,8 +248,8 @@ func (n *Node) buildDelivery(b *buildState) {
 		IsFrozen: cl.Directory().IsFrozen, UserAddress: stateAdapter{cl}.userAddress, Owners: n.noticeRouter().ForQuota, Commit: stateAdapter{cl}.commitQuotaWarning, Now: cl.Now, Log: n.log})
 	n.digester = notice.NewDigester(notice.DigesterDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Enabled: n.digestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,
 		IsPrivate: n.noticeRouter().IsPrivate, UserAddress: stateAdapter{cl}.userAddress, Commit: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
-	n.abuseNotifier = notice.NewAbuseNotifier(notice.AbuseDeps{Hostname: n.hostname, Recipients: n.noticeRouter().Contacts, Commit: stateAdapter{cl}.commitAbuseNotice,
-		CommitBurst: cl.SendBurstAlarm, Now: cl.Now, Log: n.log})
+	n.abuseNotifier = &notice.AbuseNotifier{Hostname: n.hostname, Recipients: n.noticeRouter().Contacts, Commit: stateAdapter{cl}.commitAbuseNotice,
+		CommitBurst: cl.SendBurstAlarm, Now: cl.Now, Log: n.log}
 	n.abuseNotifier.SetOperator(c.SMTPD.Postmaster)
 	n.reputation = reputation.NewEnforcer(reputation.EnforcerDeps{Clustered: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, CloseSessions: n.smtpd.Disconnect, SendNotice: n.abuseNotifier.Send,
 		SendBurstAlarm: n.abuseNotifier.SendBurstAlarm, Now: cl.Now, Log: n.log, Metrics: n.reg})

@@ -3,7 +3,6 @@ package notice
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"slices"
 
 	"bsmtpd/account/relay"
@@ -12,40 +11,31 @@ import (
 	"bsmtpd/spool"
 )
 
-// AbuseDeps are the dependencies of an AbuseNotifier.
-type AbuseDeps struct {
-	Hostname string
+// AbuseNotifier notifies the operator and the customer when a customer's server is suspected of sending spam, or
+// sends a burst.
+type AbuseNotifier struct {
+	Base
 	// Recipients returns the operator and the account's contact.
 	Recipients func(operator mail.Address, login mail.Login) Recipients
 	// Commit queues the notice and records it as sent. It returns mail.NotFound if it was already sent or no longer
 	// applies.
 	Commit func(ctx context.Context, c relay.Client, since mail.Time, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	// CommitBurst is like Commit, for a burst alarm.
-	CommitBurst func(ctx context.Context, alarm *relay.BurstAlarm, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
-	Now         func() mail.Time
-	Log         *slog.Logger
-}
+	CommitBurst CommitFunc[*relay.BurstAlarm]
 
-// AbuseNotifier notifies the operator and the customer when a customer's server is suspected of sending spam, or
-// sends a burst.
-type AbuseNotifier struct {
-	deps AbuseDeps
 	operatorAddress
 }
 
-// NewAbuseNotifier returns an AbuseNotifier without an operator address.
-func NewAbuseNotifier(d AbuseDeps) *AbuseNotifier { return &AbuseNotifier{deps: d} }
-
 // Send queues one notice about the server's current reputation.
 func (a *AbuseNotifier) Send(ctx context.Context, rep *relay.Reputation) {
-	log := a.deps.Log.With("server", rep.Client.String())
-	rcpts := a.deps.Recipients(a.Operator(), rep.Client.Login)
-	notice, body, err := composeAbuse(rep, rcpts, a.deps.Hostname, a.deps.Now())
+	log := a.Log.With("server", rep.Client.String())
+	rcpts := a.Recipients(a.Operator(), rep.Client.Login)
+	notice, body, err := composeAbuse(a.newDraft(rcpts), rep)
 	if err != nil {
 		log.Error("cannot compose spam notification; please report this bug", "error", err)
 		return
 	}
-	res, err := a.deps.Commit(ctx, rep.Client, rep.Since, notice, body)
+	res, err := a.Commit(ctx, rep.Client, rep.Since, notice, body)
 	switch {
 	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer applies
 	case err != nil:
@@ -59,8 +49,7 @@ func (a *AbuseNotifier) Send(ctx context.Context, rep *relay.Reputation) {
 }
 
 // composeAbuse returns the abuse notice as a complete plain-text message.
-func composeAbuse(rep *relay.Reputation, rcpts Recipients, hostname string, now mail.Time) (spool.Enqueue, []byte, error) {
-	d := newDraft(rcpts, hostname, now)
+func composeAbuse(d *draft, rep *relay.Reputation) (spool.Enqueue, []byte, error) {
 	d.Set("account", rep.Client.String())
 	d.setTime("arrived", rep.Since)
 	d.Section("abuse-intro")

@@ -2,7 +2,6 @@ package notice
 
 import (
 	"context"
-	"log/slog"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
@@ -16,17 +15,15 @@ const announceBatchSize = 50
 // Announcer notifies customers of new source IPs for their deliveries. One goroutine must call RunOnce
 // periodically; most calls do nothing.
 type Announcer struct {
-	Hostname  string
+	Base
 	Directory func() directory.Reader
 	// Commit atomically queues the notice and records the customer as notified. It returns mail.NotFound if the
 	// customer was already notified or no longer needs to be.
-	Commit func(ctx context.Context, c directory.AdvanceAnnouncement, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
+	Commit CommitFunc[directory.AdvanceAnnouncement]
 	Expire func(context.Context) (int, error)
 	// Contact returns an account's contact as the recipient.
 	Contact   func(mail.Login) Recipients
 	PortalURL func() string // the portal page that lists all source IPs; "" if there is none
-	Now       func() mail.Time
-	Log       *slog.Logger
 }
 
 // RunOnce sends the next batch of notices and deletes expired announcements.
@@ -89,7 +86,7 @@ func (a *Announcer) notifyNext(ctx context.Context, ann *directory.Announcement)
 }
 
 func (a *Announcer) compose(rcpts Recipients, ann *directory.Announcement) (spool.Enqueue, []byte, error) {
-	d := newDraft(rcpts, a.Hostname, a.Now())
+	d := a.newDraft(rcpts)
 	d.setDay(ann.From)
 	d.Section("sources-intro")
 	d.BlankLine()

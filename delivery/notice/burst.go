@@ -12,14 +12,14 @@ import (
 // SendBurstAlarm queues the notice that a server is sending far more than usual. It reports whether this call ended
 // the alarm's pending state.
 func (a *AbuseNotifier) SendBurstAlarm(ctx context.Context, alarm *relay.BurstAlarm) bool {
-	log := a.deps.Log.With("server", alarm.Client.String(), "count", alarm.Recipients)
-	rcpts := a.deps.Recipients(a.Operator(), alarm.Client.Login)
-	notice, body, err := composeBurst(alarm, rcpts, a.deps.Hostname, a.deps.Now())
+	log := a.Log.With("server", alarm.Client.String(), "count", alarm.Recipients)
+	rcpts := a.Recipients(a.Operator(), alarm.Client.Login)
+	notice, body, err := composeBurst(a.newDraft(rcpts), alarm)
 	if err != nil {
 		log.Error("cannot compose burst alarm; please report this bug", "error", err)
 		return false
 	}
-	res, err := a.deps.CommitBurst(ctx, alarm, notice, body)
+	res, err := a.CommitBurst(ctx, alarm, notice, body)
 	switch {
 	case mail.KindOf(err) == mail.NotFound: // already sent by another node
 	case err != nil:
@@ -34,8 +34,7 @@ func (a *AbuseNotifier) SendBurstAlarm(ctx context.Context, alarm *relay.BurstAl
 }
 
 // composeBurst returns the burst alarm as a complete plain-text message.
-func composeBurst(alarm *relay.BurstAlarm, rcpts Recipients, hostname string, now mail.Time) (spool.Enqueue, []byte, error) {
-	d := newDraft(rcpts, hostname, now)
+func composeBurst(d *draft, alarm *relay.BurstAlarm) (spool.Enqueue, []byte, error) {
 	d.Set("account", alarm.Client.String())
 	d.Set("count", strconv.Itoa(alarm.Recipients))
 	d.Set("threshold", strconv.Itoa(alarm.Threshold))

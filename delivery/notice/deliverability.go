@@ -18,31 +18,22 @@ type Queue interface {
 	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error)
 }
 
-// DeliverabilityDeps are the dependencies of a DeliverabilityNotifier.
-type DeliverabilityDeps struct {
-	Hostname string
+// DeliverabilityNotifier sends notices about blocked source IPs, blocklisted customer servers and failing SPF
+// records.
+type DeliverabilityNotifier struct {
+	Base
 	Queue    Queue
 	Operator func() Recipients
 	Owners   func(mail.Login) Recipients // see Router.Owners
 	// CommitListings records a server's DNSBL listings, and queues the notice if the server is newly listed.
-	CommitListings func(ctx context.Context, c relay.RecordListings, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
+	CommitListings CommitFunc[relay.RecordListings]
 	// CommitSPFStatus does the same for the status of a domain's SPF record.
-	CommitSPFStatus func(ctx context.Context, c relay.RecordSPFStatus, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
-	Now             func() mail.Time
-}
-
-// DeliverabilityNotifier sends notices about blocked source IPs, blocklisted customer servers and failing SPF
-// records.
-type DeliverabilityNotifier struct{ deps DeliverabilityDeps }
-
-// NewDeliverabilityNotifier returns a DeliverabilityNotifier.
-func NewDeliverabilityNotifier(d DeliverabilityDeps) *DeliverabilityNotifier {
-	return &DeliverabilityNotifier{d}
+	CommitSPFStatus CommitFunc[relay.RecordSPFStatus]
 }
 
 // NotifySourceBlock notifies the operator that a source IP is listed or blocked.
 func (n *DeliverabilityNotifier) NotifySourceBlock(ctx context.Context, s ippool.Status) error {
-	rcpts := n.deps.Operator()
+	rcpts := n.Operator()
 	if len(rcpts.To) == 0 {
 		return errors.New("smtpd.postmaster is not set or has no mailbox")
 	}
@@ -54,7 +45,7 @@ func (n *DeliverabilityNotifier) NotifySourceBlock(ctx context.Context, s ippool
 	if err != nil {
 		return err
 	}
-	_, err = n.deps.Queue.Enqueue(ctx, notice, bytes.NewReader(body))
+	_, err = n.Queue.Enqueue(ctx, notice, bytes.NewReader(body))
 	return err
 }
 
@@ -63,13 +54,13 @@ func (n *DeliverabilityNotifier) NotifySourceBlock(ctx context.Context, s ippool
 func (n *DeliverabilityNotifier) NotifyListings(ctx context.Context, c relay.Client, lists []string) error {
 	var rcpts Recipients
 	if len(lists) > 0 {
-		rcpts = n.deps.Owners(c.Login)
+		rcpts = n.Owners(c.Login)
 	}
 	notice, body, err := n.compose(rcpts, "listed", c.Server, strings.Join(lists, ", "), "listed-intro", "listed-why", "listed-do")
 	if err != nil {
 		return err
 	}
-	_, err = n.deps.CommitListings(ctx, relay.RecordListings{Login: c.Login, Name: c.Server, Lists: lists}, notice, body)
+	_, err = n.CommitListings(ctx, relay.RecordListings{Login: c.Login, Name: c.Server, Lists: lists}, notice, body)
 	return err
 }
 
@@ -78,19 +69,19 @@ func (n *DeliverabilityNotifier) NotifyListings(ctx context.Context, c relay.Cli
 func (n *DeliverabilityNotifier) NotifySPFStatus(ctx context.Context, login mail.Login, domain mail.Domain, problem string) error {
 	var rcpts Recipients
 	if problem != "" {
-		rcpts = n.deps.Owners(login)
+		rcpts = n.Owners(login)
 	}
 	notice, body, err := n.compose(rcpts, "unpublished", string(domain), problem, "unpublished-intro", "unpublished-why", "unpublished-do")
 	if err != nil {
 		return err
 	}
-	_, err = n.deps.CommitSPFStatus(ctx, relay.RecordSPFStatus{Login: login, Domain: domain, Failing: problem != ""}, notice, body)
+	_, err = n.CommitSPFStatus(ctx, relay.RecordSPFStatus{Login: login, Domain: domain, Failing: problem != ""}, notice, body)
 	return err
 }
 
 // compose returns a notice about an address or domain. intro, why and advice are the catalog keys of its paragraphs.
 func (n *DeliverabilityNotifier) compose(rcpts Recipients, kind, address, reason, intro, why string, advice ...string) (spool.Enqueue, []byte, error) {
-	d := newDraft(rcpts, n.deps.Hostname, n.deps.Now())
+	d := n.newDraft(rcpts)
 	d.Set("address", address)
 	d.Set("why", reason)
 	d.Section(intro)

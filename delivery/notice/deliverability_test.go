@@ -43,7 +43,7 @@ func (o *outbox) commitSPFStatus(_ context.Context, c relay.RecordSPFStatus, not
 func TestSPFNoticeIncludesRecordToPublish(t *testing.T) {
 	o := &outbox{}
 	rcpts := Recipients{To: []spool.Target{{Queue: "mailbox/jansen", To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}
-	n := NewDeliverabilityNotifier(DeliverabilityDeps{Hostname: "mx.provider.example", Owners: func(mail.Login) Recipients { return rcpts }, CommitSPFStatus: o.commitSPFStatus, Now: func() mail.Time { return 1_000_000 }})
+	n := &DeliverabilityNotifier{Hostname: "mx.provider.example", Owners: func(mail.Login) Recipients { return rcpts }, CommitSPFStatus: o.commitSPFStatus, Now: func() mail.Time { return 1_000_000 }}
 	for _, problem := range []string{"publish this TXT record: v=spf1 ip4:192.0.2.25 -all", ""} {
 		if err := n.NotifySPFStatus(t.Context(), "jansen", "jansen.example", problem); err != nil {
 			t.Fatal(err)
@@ -68,8 +68,8 @@ func TestBlocklistNotices(t *testing.T) {
 	for locale, want := range map[mailgen.Locale][2]string{mailgen.English: {"on the following blocklists:", "returns to service automatically"}, mailgen.Dutch: {"op de volgende blokkeerlijsten:", "automatisch weer gebruikt"}} {
 		o := &outbox{}
 		rcpts := Recipients{Locale: locale, To: []spool.Target{{Queue: "mailbox/jansen", To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}
-		n := NewDeliverabilityNotifier(DeliverabilityDeps{Hostname: "mx.provider.example", Queue: o, Operator: func() Recipients { return rcpts },
-			Owners: func(mail.Login) Recipients { return rcpts }, CommitListings: o.commitListings, Now: func() mail.Time { return 1_000_000 }})
+		n := &DeliverabilityNotifier{Hostname: "mx.provider.example", Queue: o, Operator: func() Recipients { return rcpts },
+			Owners: func(mail.Login) Recipients { return rcpts }, CommitListings: o.commitListings, Now: func() mail.Time { return 1_000_000 }}
 		if err := n.NotifyListings(t.Context(), relay.Client{Login: "jansen", Server: "192.0.2.10"}, []string{"zen.example", "bl.example"}); err != nil {
 			t.Fatal(err)
 		}

@@ -3,7 +3,6 @@ package notice
 import (
 	"context"
 	"iter"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -19,8 +18,8 @@ const problemNoticeDelay = 30 * time.Minute
 
 // ProblemDeps are the dependencies of a ProblemNotifier.
 type ProblemDeps struct {
-	Hostname string
-	Spool    interface {
+	Base
+	Spool interface {
 		Problems(err *error) iter.Seq[spool.DeliveryProblem]
 		Queue(name spool.QueueName) (spool.Queue, bool, error)
 	}
@@ -29,22 +28,20 @@ type ProblemDeps struct {
 	Commit func(ctx context.Context, p spool.NotifyProblems, body []byte) (spool.EnqueueResult, error)
 	// Recipients returns the operator and the contact responsible for the server.
 	Recipients func(operator mail.Address, p *spool.DeliveryProblem) Recipients
-	Now        func() mail.Time
-	Log        *slog.Logger
 	Clustered  bool // if set, no notice is sent before SetLeader(true)
 }
 
 // ProblemNotifier notifies the operator and the customer when mail is queued because a server is misconfigured. It
 // sends one notice per problem, and only on the leader.
 type ProblemNotifier struct {
-	deps ProblemDeps
+	ProblemDeps
 	leaderFlag
 	operatorAddress
 }
 
 // NewProblemNotifier returns a ProblemNotifier without an operator address.
 func NewProblemNotifier(d ProblemDeps) *ProblemNotifier {
-	n := &ProblemNotifier{deps: d}
+	n := &ProblemNotifier{ProblemDeps: d}
 	n.SetLeader(!d.Clustered)
 	return n
 }
@@ -56,8 +53,8 @@ func (n *ProblemNotifier) poll(ctx context.Context) {
 	var err error
 	var outbound []spool.QueueName // queues that share a smarthost get one notice; other smarthosts wait for the next poll
 	var first spool.DeliveryProblem
-	cutoff := n.deps.Now().Add(-problemNoticeDelay)
-	for p := range n.deps.Spool.Problems(&err) {
+	cutoff := n.Now().Add(-problemNoticeDelay)
+	for p := range n.Spool.Problems(&err) {
 		isLikeFirst := p.Rejection.Remote == first.Rejection.Remote && p.Rejection.IsPartial == first.Rejection.IsPartial
 		switch {
 		case ctx.Err() != nil:
@@ -77,7 +74,7 @@ func (n *ProblemNotifier) poll(ctx context.Context) {
 		n.send(ctx, first, outbound...)
 	}
 	if err != nil {
-		n.deps.Log.Error("cannot list servers that reject mail; will retry", "error", err)
+		n.Log.Error("cannot list servers that reject mail; will retry", "error", err)
 	}
 }
 
@@ -87,39 +84,39 @@ func (n *ProblemNotifier) awaitsMail(p *spool.DeliveryProblem) bool {
 	if p.Queue.IsOutbound() && !p.Rejection.IsPartial {
 		return false
 	}
-	q, _, err := n.deps.Spool.Queue(p.Queue)
+	q, _, err := n.Spool.Queue(p.Queue)
 	return err == nil && q.Messages == 0
 }
 
 // send queues one notice about a problem that affects the given queues.
 func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, queues ...spool.QueueName) {
 	operator := n.Operator()
-	rcpts := n.deps.Recipients(operator, &p)
-	notice, body, err := composeProblem(&p, rcpts, n.deps.Hostname, n.deps.Now())
+	log := n.Log.With("queue", p.Queue)
+	rcpts := n.Recipients(operator, &p)
+	notice, body, err := composeProblem(n.newDraft(rcpts), &p)
 	if err != nil {
-		n.deps.Log.Error("cannot compose server failure notification; please report this bug", "queue", p.Queue, "error", err)
+		log.Error("cannot compose server failure notification; please report this bug", "error", err)
 		return
 	}
-	res, err := n.deps.Commit(ctx, spool.NotifyProblems{Queues: queues, Notice: notice}, body)
+	res, err := n.Commit(ctx, spool.NotifyProblems{Queues: queues, Notice: notice}, body)
 	switch {
 	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer applies
 	case err != nil:
-		n.deps.Log.Warn("cannot queue server failure notification; will retry", "queue", p.Queue, "error", err)
+		log.Warn("cannot queue server failure notification; will retry", "error", err)
 	default:
 		event := "server rejects all mail; notification queued"
 		if p.Rejection.IsPartial {
 			event = "server rejects some mail; notification queued"
 		}
-		n.deps.Log.Info(event, "queue", p.Queue, "queues", len(queues), "letter", res.ID, "recipients", targetAddresses(rcpts.To))
+		log.Info(event, "queues", len(queues), "letter", res.ID, "recipients", targetAddresses(rcpts.To))
 		if operator != "" && !slices.Contains(targetAddresses(rcpts.To), operator) {
-			n.deps.Log.Warn("smtpd.postmaster not notified: the mailbox does not exist or is on the failing server", "postmaster", operator)
+			n.Log.Warn("smtpd.postmaster not notified: the mailbox does not exist or is on the failing server", "postmaster", operator)
 		}
 	}
 }
 
 // composeProblem returns the notice about a delivery problem as a complete plain-text message.
-func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string, now mail.Time) (spool.Enqueue, []byte, error) {
-	d := newDraft(rcpts, hostname, now)
+func composeProblem(d *draft, p *spool.DeliveryProblem) (spool.Enqueue, []byte, error) {
 	account := string(p.Queue.Login())
 	if account == "" {
 		account = "other domains"

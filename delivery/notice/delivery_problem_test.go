@@ -229,7 +229,7 @@ func TestTLSProblemNoticeNamesTheRemedy(t *testing.T) {
 	reply := ours.Reply{Code: 530, Status: ours.Status{5, 7, 0}, Text: "TLS: the server's certificate does not match the route's pin"}
 	p := spool.DeliveryProblem{Queue: "account/jansen", Rejection: spool.Rejection{Category: uint8(replyclass.TLSRequired), Reply: reply}}
 	for locale, want := range map[mailgen.Locale]string{mailgen.English: "was replaced", mailgen.Dutch: "vervangen"} {
-		_, body, err := composeProblem(&p, Recipients{To: someone, Locale: locale}, "mx.example", 0)
+		_, body, err := composeProblem(newDraft(Recipients{To: someone, Locale: locale}, "mx.example", 0), &p)
 		if err != nil || !strings.Contains(string(body), want) || strings.Contains(string(body), "530 5.7.0") {
 			t.Errorf("%v\n%s", err, body)
 		}
@@ -257,7 +257,7 @@ func TestProblemNoticeFollowsTheStoredCause(t *testing.T) {
 		{"reworded", fault.Info{Cause: fault.PinMismatch}},
 	} {
 		p := spool.DeliveryProblem{Queue: "account/jansen", Rejection: spool.Rejection{Reply: ours.Reply{Code: 530, Text: c.text}, Info: c.info}}
-		_, body, err := composeProblem(&p, Recipients{To: someone, Locale: mailgen.English}, "mx.example", 0)
+		_, body, err := composeProblem(newDraft(Recipients{To: someone, Locale: mailgen.English}, "mx.example", 0), &p)
 		if err != nil || strings.Contains(string(body), "was replaced") != (c.info.Cause == fault.PinMismatch) {
 			t.Errorf("%v\n%s", err, body)
 		}

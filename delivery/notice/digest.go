@@ -5,7 +5,6 @@ import (
 	"context"
 	"io"
 	"iter"
-	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -29,8 +28,8 @@ const (
 
 // DigesterDeps are the dependencies of a Digester.
 type DigesterDeps struct {
-	Hostname string
-	Spool    interface {
+	Base
+	Spool interface {
 		Queues(after spool.QueueName, err *error) iter.Seq[spool.Queue]
 		Messages(queue spool.QueueName, after mail.ID, err *error) iter.Seq[spool.Message]
 		DigestPosition(queue spool.QueueName) (spool.DigestPosition, error)
@@ -44,21 +43,18 @@ type DigesterDeps struct {
 	}
 	// Enabled reports whether an account receives digests.
 	Enabled func(mail.Login) (bool, error)
-	// ReleaseRestriction returns what prevents the customer from releasing a message. If it is nil, there are no
-	// restrictions.
+	// ReleaseRestriction returns what prevents the customer from releasing a message.
 	ReleaseRestriction func(*spool.Message) (policy.Restriction, error)
-	// IsPrivate reports whether a digest to these recipients must not quote a message. It may be nil.
+	// IsPrivate reports whether a digest to these recipients must not quote a message.
 	IsPrivate func(*spool.Message, Recipients) bool
-	// UserAddress returns the address of a user mailbox, or "" for an account. It may be nil.
+	// UserAddress returns the address of a user mailbox, or "" for an account.
 	UserAddress func(mail.Login) mail.Address
 	// Recipients returns the recipients of an account's digest.
 	Recipients func(mail.Login) Recipients
 	// Commit queues the digest and records the last message that it covers. It returns mail.NotFound if those
 	// messages were already reported.
 	Commit    func(ctx context.Context, c spool.Digest, body []byte) (spool.EnqueueResult, error)
-	Now       func() mail.Time
 	Zone      *time.Location // time zone of the sending time and of the times in digests
-	Log       *slog.Logger
 	Metrics   *metric.Registry
 	Clustered bool // if set, no digest is sent before SetLeader(true)
 }
@@ -67,7 +63,7 @@ type DigesterDeps struct {
 // node exports the age of the oldest unreported message, so that monitoring can detect when no node is sending
 // them.
 type Digester struct {
-	deps DigesterDeps
+	DigesterDeps
 	leaderFlag
 	operatorAddress              // at which customers can request a release
 	timeOfDay       atomic.Int64 // time.Duration after midnight
@@ -80,12 +76,9 @@ type Digester struct {
 
 // NewDigester returns a Digester and registers its metric.
 func NewDigester(deps DigesterDeps) *Digester {
-	d := &Digester{deps: deps, pendingAge: deps.Metrics.Gauge("quarantine_digest_lag_seconds",
+	d := &Digester{DigesterDeps: deps, pendingAge: deps.Metrics.Gauge("quarantine_digest_lag_seconds",
 		"Age of the oldest quarantined message not yet reported in a digest, among accounts with digests enabled; 0 if there is none. "+
 			"A value well over one day means that digests are not being sent.")}
-	if deps.UserAddress == nil {
-		d.deps.UserAddress = noUserAddress
-	}
 	d.SetLeader(!deps.Clustered)
 	return d
 }
@@ -109,7 +102,7 @@ type pendingDigest struct {
 }
 
 func (d *Digester) poll(ctx context.Context) {
-	due, n := mail.At(lastOccurrence(d.deps.Now().Std().In(d.deps.Zone), time.Duration(d.timeOfDay.Load()))), 0
+	due, n := mail.At(lastOccurrence(d.Now().Std().In(d.Zone), time.Duration(d.timeOfDay.Load()))), 0
 	if d.noRecipient == nil || d.day != due {
 		d.noRecipient, d.day = map[mail.Login]bool{}, due
 	}
@@ -122,10 +115,10 @@ func (d *Digester) poll(ctx context.Context) {
 			break
 		}
 		login := p.queue.Login()
-		rcpts := d.deps.Recipients(login)
+		rcpts := d.Recipients(login)
 		if len(rcpts.To) == 0 {
 			if !d.noRecipient[login] {
-				d.deps.Log.Warn("no recipient for quarantine digest; set a contact address for the account", "account", login)
+				d.Log.Warn("no recipient for quarantine digest; set a contact address for the account", "account", login)
 			}
 			d.noRecipient[login] = true
 			continue
@@ -142,9 +135,9 @@ func (d *Digester) poll(ctx context.Context) {
 func (d *Digester) refreshPending() []pendingDigest {
 	pending, err := d.listPending()
 	if err != nil {
-		d.deps.Log.Error("cannot read all pending quarantine digests; will retry", "error", err)
+		d.Log.Error("cannot read all pending quarantine digests; will retry", "error", err)
 	}
-	now, age := d.deps.Now(), 0.0
+	now, age := d.Now(), 0.0
 	for _, p := range pending {
 		age = max(age, now.Sub(p.oldest).Seconds())
 	}
@@ -169,22 +162,22 @@ func lastOccurrence(now time.Time, timeOfDay time.Duration) time.Time {
 // not nil, the list may be incomplete but is still usable.
 func (d *Digester) listPending() (pending []pendingDigest, err error) {
 	var scanErr error
-	for q := range d.deps.Spool.Queues(spool.QuarantineQueue(""), &scanErr) {
+	for q := range d.Spool.Queues(spool.QuarantineQueue(""), &scanErr) {
 		if !q.Name.IsQuarantine() {
 			break
 		}
 		if q.Messages == 0 {
 			continue
 		}
-		enabled, enabledErr := d.deps.Enabled(q.Name.Login())
+		enabled, enabledErr := d.Enabled(q.Name.Login())
 		if enabledErr != nil || !enabled {
 			err = cmp.Or(err, enabledErr)
 			continue
 		}
 		p := pendingDigest{queue: q.Name}
 		var rerr error
-		if p.position, rerr = d.deps.Spool.DigestPosition(q.Name); rerr == nil {
-			for m := range d.deps.Spool.Messages(q.Name, p.position.UpTo, &rerr) {
+		if p.position, rerr = d.Spool.DigestPosition(q.Name); rerr == nil {
+			for m := range d.Spool.Messages(q.Name, p.position.UpTo, &rerr) {
 				p.oldest = m.Arrived
 				break
 			}
@@ -199,9 +192,10 @@ func (d *Digester) listPending() (pending []pendingDigest, err error) {
 // send queues a digest of all unreported messages in a quarantine.
 func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients) {
 	login := p.queue.Login()
+	log := d.Log.With("account", login)
 	content, err := d.collect(p)
 	if err != nil {
-		d.deps.Log.Error("cannot read quarantine; will retry", "account", login, "error", err)
+		log.Error("cannot read quarantine; will retry", "error", err)
 		return
 	}
 	if content.lastID == 0 {
@@ -209,7 +203,7 @@ func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients)
 	}
 	if err := d.loadBodies(ctx, content); err != nil {
 		if !d.storeFailed {
-			d.deps.Log.Warn("cannot read quarantined mail from the object store; digests that list such mail will be retried", "account", login, "error", err)
+			log.Warn("cannot read quarantined mail from the object store; digests that list such mail will be retried", "error", err)
 		}
 		d.storeFailed = true
 		return
@@ -219,48 +213,46 @@ func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients)
 	if !looped {
 		compose := d.compose
 		if reason := d.recentRejection(rcpts.To); reason != "" {
-			d.deps.Log.Warn("customer server rejects quarantine digests; omitting message details from this one", "account", login, "words", reason)
+			log.Warn("customer server rejects quarantine digests; omitting message details from this one", "words", reason)
 			compose = d.composeWithoutDetails
 		}
 		if c.Notice, body, err = compose(login, content, rcpts); err != nil {
-			d.deps.Log.Error("cannot compose quarantine digest; please report this bug", "account", login, "error", err)
+			log.Error("cannot compose quarantine digest; please report this bug", "error", err)
 			return
 		}
 	}
-	res, err := d.deps.Commit(ctx, c, body)
+	res, err := d.Commit(ctx, c, body)
 	switch {
 	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or account deleted
 	case err != nil:
-		d.deps.Log.Warn("cannot queue quarantine digest; will retry", "account", login, "error", err)
+		log.Warn("cannot queue quarantine digest; will retry", "error", err)
 	case looped:
-		d.deps.Log.Warn("quarantine digests are forwarded back by the contact address and quarantined; change the contact address or allowlist this server", "account", login, "recipients", targetAddresses(rcpts.To))
+		log.Warn("quarantine digests are forwarded back by the contact address and quarantined; change the contact address or allowlist this server", "recipients", targetAddresses(rcpts.To))
 	case res.ID == 0:
-		d.deps.Log.Warn("quarantine digest not accepted for any recipient; will retry", "account", login, "recipients", targetAddresses(rcpts.To))
+		log.Warn("quarantine digest not accepted for any recipient; will retry", "recipients", targetAddresses(rcpts.To))
 	default:
-		d.deps.Log.Info("quarantine digest queued", "account", login, "messages", content.count(), "letter", res.ID, "recipients", targetAddresses(rcpts.To))
+		log.Info("quarantine digest queued", "messages", content.count(), "letter", res.ID, "recipients", targetAddresses(rcpts.To))
 	}
 }
 
 // loadBodies loads the listed messages that are in the object store, because a digest without their subjects would be
 // useless. After a failure it no longer waits, so that the other digests are not delayed.
 func (d *Digester) loadBodies(ctx context.Context, content *digestContent) error {
-	if d.deps.RemoteBodies == nil {
+	if d.RemoteBodies == nil {
 		return nil
 	}
 	var ids []spool.BodyID
-	for _, group := range content.groups() {
-		for i := range group.newest {
-			ids = append(ids, group.newest[i].Body)
-		}
+	for _, item := range content.items() {
+		ids = append(ids, item.Body)
 	}
 	timeout := digestLoadTimeout
 	if d.storeFailed {
 		timeout = 0
 	}
-	d.deps.RemoteBodies.Prefetch(ids)
+	d.RemoteBodies.Prefetch(ids)
 	for _, id := range ids { // a common deadline could never be met for messages that together exceed the cache
 		loadCtx, cancel := context.WithTimeout(ctx, timeout)
-		err := d.deps.RemoteBodies.Load(loadCtx, id)
+		err := d.RemoteBodies.Load(loadCtx, id)
 		if cancel(); err != nil {
 			return err
 		}
@@ -279,12 +271,12 @@ func (c *digestContent) groups() []*digestGroup {
 	return []*digestGroup{&c.attachments, &c.caution, &c.spam}
 }
 
-func (c *digestContent) count() (total int) {
-	for _, group := range c.groups() {
-		total += group.count
-	}
-	return total
+// items returns the messages that a digest lists.
+func (c *digestContent) items() []digestItem {
+	return slices.Concat(c.attachments.newest, c.caution.newest, c.spam.newest)
 }
+
+func (c *digestContent) count() int { return c.attachments.count + c.caution.count + c.spam.count }
 
 // digestGroup holds the number of messages in one category and the newest of them.
 type digestGroup struct {
@@ -303,7 +295,7 @@ type digestItem struct {
 func (d *Digester) collect(p *pendingDigest) (*digestContent, error) {
 	out := &digestContent{}
 	var err error
-	for m := range d.deps.Spool.Messages(p.queue, p.position.UpTo, &err) {
+	for m := range d.Spool.Messages(p.queue, p.position.UpTo, &err) {
 		item := digestItem{Message: m}
 		item.summary, _, _, _ = policy.CutSummary(m.PrependHeaders)
 		group := &out.spam
@@ -336,9 +328,6 @@ func (d *Digester) collect(p *pendingDigest) (*digestContent, error) {
 
 // isRestricted reports whether the customer cannot release m, in which case the digest must not suggest it.
 func (d *Digester) isRestricted(m *spool.Message) bool {
-	if d.deps.ReleaseRestriction == nil {
-		return false
-	}
-	b, err := d.deps.ReleaseRestriction(m)
+	b, err := d.ReleaseRestriction(m)
 	return b != policy.Unrestricted || err != nil
 }

@@ -33,13 +33,11 @@ const (
 // compose returns the digest as a complete plain-text message. Its lines are not wrapped, because phones would wrap
 // them again at the screen width.
 func (d *Digester) compose(login mail.Login, content *digestContent, rcpts Recipients) (spool.Enqueue, []byte, error) {
-	text := d.newDraft(login, rcpts)
-	user := d.deps.UserAddress(login)
+	text := d.newDigest(login, rcpts)
+	user := d.UserAddress(login)
 	text.addCounted("digest-intro", content.count())
 	text.addSpaced(askKey("digest-ask", text.replyTo))
-	releasable := slices.ContainsFunc(content.groups(), func(group *digestGroup) bool {
-		return slices.ContainsFunc(group.newest, func(item digestItem) bool { return !item.restricted })
-	})
+	releasable := slices.ContainsFunc(content.items(), func(item digestItem) bool { return !item.restricted })
 	if releasable && !rcpts.omitsPreviews { // that postmaster cannot log in
 		text.addSpaced(userVariant("digest-command", user))
 	}
@@ -61,11 +59,11 @@ func (d *Digester) compose(login mail.Login, content *digestContent, rcpts Recip
 	return finishDigest(text, content)
 }
 
-func (d *Digester) newDraft(login mail.Login, rcpts Recipients) *draft {
-	text := newDraft(rcpts, d.deps.Hostname, d.deps.Now())
+func (d *Digester) newDigest(login mail.Login, rcpts Recipients) *draft {
+	text := d.newDraft(rcpts)
 	text.replyTo = d.Operator()
 	text.Set("operator", string(text.replyTo))
-	text.Set("account", displayName(login, d.deps.UserAddress(login)))
+	text.Set("account", displayName(login, d.UserAddress(login)))
 	return text
 }
 
@@ -85,7 +83,7 @@ func askKey(key string, operator mail.Address) string {
 // composeWithoutDetails returns a digest that quotes nothing from the quarantined messages. It is for a server that
 // has rejected an earlier digest, presumably for the quoted spam.
 func (d *Digester) composeWithoutDetails(login mail.Login, content *digestContent, rcpts Recipients) (spool.Enqueue, []byte, error) {
-	text := d.newDraft(login, rcpts)
+	text := d.newDigest(login, rcpts)
 	text.addCounted("digest-bare", content.count())
 	text.addSpaced(askKey("digest-bare-ask", text.replyTo))
 	text.addSpaced("digest-bare-allow")
@@ -97,7 +95,7 @@ func (d *Digester) composeWithoutDetails(login mail.Login, content *digestConten
 func (d *Digester) recentRejection(to []spool.Target) string {
 	for _, t := range to {
 		var err error // ignored; an unreadable record results in a normal digest
-		for r := range d.deps.Spool.QueueTrash(t.Queue, 0, &err) {
+		for r := range d.Spool.QueueTrash(t.Queue, 0, &err) {
 			if len(r.Bounced) == 0 || !r.Message.From.IsNull() {
 				continue
 			}
@@ -121,9 +119,9 @@ func (d *draft) addSpaced(name string) { d.Line(crlf + d.Sentence(name)) }
 // addItem describes a message, omitting the lines that have no value. releasable means that the digest has told the
 // customer how to release mail.
 func (d *Digester) addItem(text *draft, item *digestItem, releasable bool) {
-	formatTime := func(t mail.Time) string { return t.Std().In(d.deps.Zone).Format("2006-01-02 15:04 MST") }
+	formatTime := func(t mail.Time) string { return t.Std().In(d.Zone).Format("2006-01-02 15:04 MST") }
 	var subject, from, excerpt string
-	mayRead := d.deps.IsPrivate == nil || !d.deps.IsPrivate(&item.Message, text.Recipients)
+	mayRead := !d.IsPrivate(&item.Message, text.Recipients)
 	summary := item.summary
 	summary.Reason = mail.ShowContent(summary.MarkedReason, mayRead)
 	if mayRead {
@@ -184,7 +182,7 @@ func quarantineReason(summary policy.Summary, locale mailgen.Locale) string {
 // the message is still listed.
 func (d *Digester) preview(msg *spool.Message) (subject, from, excerpt string) {
 	defer d.recoverPanic(msg)
-	body, err := d.deps.Spool.Open(msg)
+	body, err := d.Spool.Open(msg)
 	if err != nil {
 		return "", "", ""
 	}
@@ -210,24 +208,20 @@ var digestIDRE = regexp.MustCompile(`^<digest\.[0-9A-V]{13}\.[0-9A-V]{13}@`)
 // isLoop reports whether all unreported messages are digests that were forwarded back to the account. A digest
 // about them would come back too, every day.
 func (d *Digester) isLoop(content *digestContent) bool {
-	for _, group := range content.groups() {
-		if group.count > len(group.newest) {
+	items := content.items()
+	for _, item := range items {
+		if digest, _ := d.isDigest(&item.Message); !digest {
 			return false
 		}
-		for i := range group.newest {
-			if digest, _ := d.isDigest(&group.newest[i].Message); !digest {
-				return false
-			}
-		}
 	}
-	return true
+	return len(items) == content.count()
 }
 
 // isDigest reports whether a message has the Message-ID of a digest, which any sender can forge. received means
 // that the message came from outside: it has a Received header, which locally generated digests lack.
 func (d *Digester) isDigest(msg *spool.Message) (ok, received bool) {
 	defer d.recoverPanic(msg)
-	body, err := d.deps.Spool.Open(msg)
+	body, err := d.Spool.Open(msg)
 	if err != nil {
 		return false, false
 	}
@@ -240,7 +234,7 @@ func (d *Digester) isDigest(msg *spool.Message) (ok, received bool) {
 // panic would otherwise crash each successive leader.
 func (d *Digester) recoverPanic(msg *spool.Message) {
 	if p := recover(); p != nil {
-		d.deps.Log.Error("panic while parsing quarantined message; please report this bug", "id", msg.ID, "panic", p, "stack", string(debug.Stack()))
+		d.Log.Error("panic while parsing quarantined message; please report this bug", "id", msg.ID, "panic", p, "stack", string(debug.Stack()))
 	}
 }
 

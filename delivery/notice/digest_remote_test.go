@@ -27,7 +27,7 @@ func (s *switchedStore) Load(context.Context, spool.BodyID) error {
 func TestDigestWaitsForTheObjectStore(t *testing.T) {
 	withDigester(t, func(_ context.Context, f *digestFixture) {
 		store := &switchedStore{}
-		f.nodes[0].deps.RemoteBodies = store
+		f.nodes[0].RemoteBodies = store
 		f.advanceTo("09:15")
 		f.quarantine(policy.CategorySpam, "", invoice)
 		f.advanceTo("08:00")
@@ -49,7 +49,7 @@ func (slowStore) Load(ctx context.Context, _ spool.BodyID) error {
 
 func TestDigestOfManyLargeRemoteMessagesIsSent(t *testing.T) {
 	withDigester(t, func(_ context.Context, f *digestFixture) {
-		f.nodes[0].deps.RemoteBodies = slowStore{}
+		f.nodes[0].RemoteBodies = slowStore{}
 		f.advanceTo("09:15")
 		for range 3 {
 			f.quarantine(policy.CategorySpam, "", invoice)

@@ -111,6 +111,7 @@ func (f *digestFixture) commit(_ context.Context, d spool.Digest, body []byte) (
 func (f *digestFixture) startNode(ctx context.Context, i int) {
 	f.nodes[i] = NewDigester(DigesterDeps{Hostname: "mx.example.net", Spool: f, Commit: f.commit, Now: func() ours.Time { return ours.At(time.Now()) },
 		Zone: time.UTC, Log: slog.New(slog.NewTextHandler(&f.log, nil)), Metrics: metric.New(), Clustered: true,
+		UserAddress: noUserAddress,
 		ReleaseRestriction: func(m *spool.Message) (policy.Restriction, error) {
 			if f.providerOnly || strings.Contains(m.PrependHeaders, "apart=virus") {
 				return policy.RestrictedToProvider, nil
@@ -176,7 +177,7 @@ func (f *digestFixture) wantDigests(n int, when string) {
 // pendingAge returns node i's metric for the age of the oldest unreported message, in seconds.
 func (f *digestFixture) pendingAge(i int) float64 {
 	f.Helper()
-	all, err := f.nodes[i].deps.Metrics.Gatherer().Gather()
+	all, err := f.nodes[i].Metrics.Gatherer().Gather()
 	if err != nil || len(all) != 1 || all[0].GetName() != "bsmtpd_quarantine_digest_lag_seconds" {
 		f.Fatal(all, err)
 	}

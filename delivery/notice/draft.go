@@ -3,6 +3,7 @@ package notice
 import (
 	"bytes"
 	"fmt"
+	"log/slog"
 	"mime"
 
 	"bsmtpd/delivery/mailgen"
@@ -10,6 +11,16 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
+
+// Base holds the dependencies that notifiers and composers have in common.
+type Base struct {
+	Hostname string
+	Now      func() mail.Time
+	Log      *slog.Logger // not used by composers
+}
+
+// newDraft starts a notice from this node, dated now.
+func (b Base) newDraft(rcpts Recipients) *draft { return newDraft(rcpts, b.Hostname, b.Now()) }
 
 // draft is a notice that is being composed.
 type draft struct {

@@ -15,7 +15,7 @@ func (c *PortalComposer) InboxLinks(router Router, links *inbox.Create) (spool.E
 	rcpts := router.Owners(links.Login)
 	waitsForServer := func(t spool.Target) bool { return t.Queue == spool.AccountQueue(links.Login) }
 	notified := targetAddresses(slices.DeleteFunc(slices.Clone(rcpts.To), waitsForServer))
-	d := newDraft(rcpts.orMailbox(links.Login, c.Hostname), c.Hostname, c.Now())
+	d := c.newDraft(rcpts.orMailbox(links.Login, c.Hostname))
 	d.Set("account", string(links.Login))
 	d.setTime("until", d.now.Add(links.Lifetime))
 	d.Section("inbox-links-intro")

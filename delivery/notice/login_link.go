@@ -9,14 +9,13 @@ import (
 
 // PortalComposer composes the portal's mail: login links and order notices.
 type PortalComposer struct {
-	Hostname string
-	Now      func() mail.Time
+	Base
 }
 
 // LoginLink composes the message for a user who requested a login link. The link opens a page with a login button,
 // so scanners that fetch every link in a message do not use it up.
 func (c *PortalComposer) LoginLink(rcpts Recipients, link, minutes string) (spool.Enqueue, []byte, error) {
-	d := newDraft(rcpts, c.Hostname, c.Now())
+	d := c.newDraft(rcpts)
 	d.Set("minutes", minutes)
 	d.Set("site", c.Hostname)
 	if u, err := url.Parse(link); err == nil && u.Host != "" { // users recognize the portal's hostname, not the node's
@@ -30,7 +29,7 @@ func (c *PortalComposer) LoginLink(rcpts Recipients, link, minutes string) (spoo
 
 // LinkWithheld returns the notice that is sent instead of a login link if others could read mail to the contact address.
 func (c *PortalComposer) LinkWithheld(rcpts Recipients, login mail.Login) (spool.Enqueue, []byte, error) {
-	d := newDraft(rcpts, c.Hostname, c.Now())
+	d := c.newDraft(rcpts)
 	d.Set("account", string(login))
 	d.Section("link-withheld-why")
 	d.Section("link-withheld-remedy")

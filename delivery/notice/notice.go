@@ -16,7 +16,6 @@ import (
 
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/host"
-	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -33,7 +32,7 @@ var english string
 var dutch string
 
 // catalogs holds the notice texts for each language.
-var catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
+var catalogs = mailgen.Catalogs(english, dutch)
 
 // Recipients holds the addresses and queues that a notice is sent to, and its language.
 type Recipients struct {
@@ -57,6 +56,9 @@ func targetAddresses(to []spool.Target) (addrs []mail.Address) {
 	}
 	return addrs
 }
+
+// CommitFunc commits a command, and atomically queues the notice that reports it, unless that has no targets.
+type CommitFunc[C any] func(ctx context.Context, c C, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 
 // leaderFlag records whether this node sends the notices that only the leader sends.
 type leaderFlag struct{ leader atomic.Bool }

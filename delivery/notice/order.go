@@ -8,7 +8,7 @@ import (
 // OrderNotice composes a notice to the provider about a customer's order.
 func (c *PortalComposer) OrderNotice(rcpts Recipients, account, offer, price, orderedBy string) (spool.Enqueue, []byte, error) {
 	rcpts.Locale = mailgen.English
-	d := newDraft(rcpts, c.Hostname, c.Now())
+	d := c.newDraft(rcpts)
 	d.Set("account", account)
 	d.Set("offer", offer)
 	d.Set("price", price)

@@ -31,7 +31,7 @@ type OutageDeps struct {
 	PortalURL func() string // returns "" if there is no portal
 	// Commit records the report and queues its notice. It returns mail.NotFound if the report is already recorded or no
 	// longer due.
-	Commit    func(ctx context.Context, r outage.Report, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
+	Commit    CommitFunc[outage.Report]
 	Log       *slog.Logger
 	Clustered bool // if set, no notice is sent before SetLeader(true)
 }
@@ -39,14 +39,14 @@ type OutageDeps struct {
 // OutageNotifier notifies customers that their server is down, and that delivery has resumed. Package outage decides
 // when. Only the leader sends the notices.
 type OutageNotifier struct {
-	deps OutageDeps
+	OutageDeps
 	leaderFlag
 	isWithholding bool // the last poll suspected the provider's network
 }
 
 // NewOutageNotifier returns an OutageNotifier.
 func NewOutageNotifier(d OutageDeps) *OutageNotifier {
-	n := &OutageNotifier{deps: d}
+	n := &OutageNotifier{OutageDeps: d}
 	n.SetLeader(!d.Clustered)
 	return n
 }
@@ -55,12 +55,12 @@ func NewOutageNotifier(d OutageDeps) *OutageNotifier {
 func (n *OutageNotifier) Run(ctx context.Context) error { return n.pollAsLeader(ctx, n.poll) }
 
 func (n *OutageNotifier) poll(ctx context.Context) {
-	due, err := n.deps.Outages.Due(n.deps.Env(), maxOutageReports)
+	due, err := n.Outages.Due(n.Env(), maxOutageReports)
 	if err != nil {
-		n.deps.Log.Error("cannot list the outages of customers; will retry", "error", err)
+		n.Log.Error("cannot list the outages of customers; will retry", "error", err)
 	}
 	if due.Withheld > 0 && !n.isWithholding {
-		n.deps.Log.Warn("outage notices are withheld, because many customers are unreachable and none has received mail; "+
+		n.Log.Warn("outage notices are withheld, because many customers are unreachable and none has received mail; "+
 			"check the network and the DNS resolver", "accounts", due.Withheld)
 	}
 	n.isWithholding = due.Withheld > 0
@@ -74,18 +74,19 @@ func (n *OutageNotifier) poll(ctx context.Context) {
 
 // send records a report, with its notice if it needs one.
 func (n *OutageNotifier) send(ctx context.Context, f *outage.Finding) {
+	log := n.Log.With("account", f.Login)
 	notice, body, err := n.compose(f)
 	if err != nil {
-		n.deps.Log.Warn("cannot prepare outage notice; will retry", "account", f.Login, "error", err)
+		log.Warn("cannot prepare outage notice; will retry", "error", err)
 		return
 	}
-	res, err := n.deps.Commit(ctx, f.Report, notice, body)
+	res, err := n.Commit(ctx, f.Report, notice, body)
 	switch {
 	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer due
 	case err != nil:
-		n.deps.Log.Warn("cannot queue outage notice; will retry", "account", f.Login, "error", err)
+		log.Warn("cannot queue outage notice; will retry", "error", err)
 	case body != nil:
-		n.deps.Log.Info("outage notice queued", "account", f.Login, "resumed", f.Change == outage.Resumed, "letter", res.ID,
+		log.Info("outage notice queued", "resumed", f.Change == outage.Resumed, "letter", res.ID,
 			"recipients", targetAddresses(notice.Targets))
 	}
 }
@@ -95,11 +96,11 @@ func (n *OutageNotifier) compose(f *outage.Finding) (spool.Enqueue, []byte, erro
 	if f.Change == outage.Abandoned || f.IsCovered {
 		return spool.Enqueue{}, nil, nil
 	}
-	rcpts, err := n.deps.Router.ForOutage(f.Account, n.deps.Hostname)
+	rcpts, err := n.Router.ForOutage(f.Account, n.Hostname)
 	if err != nil {
 		return spool.Enqueue{}, nil, err
 	}
-	d := newDraft(rcpts, n.deps.Hostname, n.deps.Env().Now)
+	d := newDraft(rcpts, n.Hostname, n.Env().Now)
 	d.Set("account", string(f.Login))
 	d.Set("queue", formatTotals(&f.Queue))
 	d.setTime("since", f.Since)
@@ -118,7 +119,7 @@ func (n *OutageNotifier) compose(f *outage.Finding) (spool.Enqueue, []byte, erro
 
 func (n *OutageNotifier) addOutage(d *draft, f *outage.Finding) {
 	d.Section("outage-intro", "full-queue", "outage-kept")
-	servers, _ := outage.Servers(n.deps.Router.Directory, f.Account) // the notice matters more than its details
+	servers, _ := outage.Servers(n.Router.Directory, f.Account) // the notice matters more than its details
 	for _, route := range f.Routes[:min(len(f.Routes), maxListedRoutes)] {
 		d.Set("remote", cmp.Or(serverName(servers, route.ID), route.LastRemote))
 		if d.Values["remote"] == "" { // its last error is an instruction for the operator
@@ -129,7 +130,7 @@ func (n *OutageNotifier) addOutage(d *draft, f *outage.Finding) {
 		d.Quote(route.LastReason)
 	}
 	d.Section("outage-read")
-	if portalURL := strings.TrimRight(n.deps.PortalURL(), "/"); portalURL != "" {
+	if portalURL := strings.TrimRight(n.PortalURL(), "/"); portalURL != "" {
 		d.Link(portalURL + "/my/")
 	}
 	d.Section("outage-once")

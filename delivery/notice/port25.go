@@ -4,14 +4,12 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
 
 	"bsmtpd/account/port25"
 	"bsmtpd/delivery/mailgen"
-	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -22,7 +20,7 @@ var port25EN string
 //go:embed port25_nl.txt
 var port25NL string
 
-var port25Catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(port25EN), mailgen.Dutch: i18n.Parse(port25NL)}
+var port25Catalogs = mailgen.Catalogs(port25EN, port25NL)
 
 // Port25Composer composes one notice about a port 25 exception or an abuse case (guarantee A9).
 type Port25Composer struct {
@@ -277,13 +275,11 @@ func (p *Port25Composer) addTranscript(n port25.Note) {
 
 // Port25Notifier sends the notices about port 25 exceptions and open-relay cases.
 type Port25Notifier struct {
-	Hostname  string
+	Base
 	Router    Router
 	Cases     port25.Reader
 	Operator  func() mail.Address
 	PortalURL func() string
-	Now       func() mail.Time
-	Log       *slog.Logger
 
 	// Commit queues the notice and records it as sent, in one command.
 	Commit func(ctx context.Context, sent port25.MarkNotified, notice spool.Enqueue, body []byte) error
@@ -292,6 +288,7 @@ type Port25Notifier struct {
 // Send sends a pending notice of a port 25 record. A notice without a deliverable recipient is still marked as
 // sent, because the portal and the command line show the same information.
 func (n *Port25Notifier) Send(ctx context.Context, rec *port25.Record, pending port25.Notice) error {
+	log := n.Log.With("account", rec.Login, "about", string(pending.Kind))
 	notes, err := n.Cases.Notes(rec.Login, pending.Case)
 	if err != nil {
 		return err
@@ -303,12 +300,12 @@ func (n *Port25Notifier) Send(ctx context.Context, rec *port25.Record, pending p
 	rcpts := n.Router.Owners(rec.Login).orMailbox(rec.Login, n.Hostname)
 	if pending.Kind.IsForProvider() {
 		if rcpts = n.Router.ForQueue(n.Operator(), spool.QuarantineQueue("")); len(rcpts.To) == 0 {
-			n.Log.Warn("cannot send port 25 notification to the provider: set smtpd.postmaster to a deliverable address", "account", rec.Login, "about", string(pending.Kind))
+			log.Warn("cannot send port 25 notification to the provider: set smtpd.postmaster to a deliverable address")
 		}
 	}
 	notice, body, err := composer.Compose(rcpts, n.Now())
 	if err != nil {
-		n.Log.Error("cannot compose port 25 notification; please report this bug", "account", rec.Login, "about", string(pending.Kind), "error", err)
+		log.Error("cannot compose port 25 notification; please report this bug", "error", err)
 	}
 	return n.Commit(ctx, port25.MarkNotified{Login: rec.Login, Number: pending.Number}, notice, body)
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -27,8 +26,8 @@ const (
 
 // QuotaDeps are the dependencies of a QuotaNotifier.
 type QuotaDeps struct {
-	Hostname string
-	Quota    interface {
+	Base
+	Quota interface {
 		All(err *error) iter.Seq2[mail.Login, quota.Usage]
 		Warnings(err *error) iter.Seq2[mail.Login, quota.Warning]
 	}
@@ -39,26 +38,24 @@ type QuotaDeps struct {
 	Folders folders.Reader
 	// Level returns the level that an account's warnings follow, or the zero Level if the account does not exist.
 	Level func(mail.Login) quota.Level
-	// Defers reports whether an account defers mail when it is full. It may be nil.
+	// Defers reports whether an account defers mail when it is full.
 	Defers func(mail.Login) bool
-	// IsFrozen reports whether an account is not open in this cluster, and gets no warnings. It may be nil.
+	// IsFrozen reports whether an account is not open in this cluster, and gets no warnings.
 	IsFrozen func(mail.Login) bool
-	// UserAddress returns the address of a user mailbox, or "" for an account. It may be nil.
+	// UserAddress returns the address of a user mailbox, or "" for an account.
 	UserAddress func(mail.Login) mail.Address
 	// Owners returns the recipients of an account's warnings; see Router.ForQuota.
 	Owners func(mail.Login) Recipients
 	// Commit queues the notice and records the threshold. It returns mail.NotFound if the threshold no longer
 	// applies or is already recorded.
 	Commit    func(ctx context.Context, login mail.Login, threshold int, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
-	Now       func() mail.Time
-	Log       *slog.Logger
 	Clustered bool // if set, no warning is sent before SetLeader(true)
 }
 
 // QuotaNotifier warns customers who approach their quota, once at each threshold (see quota.Threshold). Only the
 // leader sends warnings.
 type QuotaNotifier struct {
-	deps QuotaDeps
+	QuotaDeps
 	leaderFlag
 
 	due, recheck chan struct{} // signal due warnings, and that all accounts need a check; capacity 1
@@ -66,10 +63,7 @@ type QuotaNotifier struct {
 
 // NewQuotaNotifier returns a QuotaNotifier.
 func NewQuotaNotifier(d QuotaDeps) *QuotaNotifier {
-	if d.UserAddress == nil {
-		d.UserAddress = noUserAddress
-	}
-	n := &QuotaNotifier{deps: d, due: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
+	n := &QuotaNotifier{QuotaDeps: d, due: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
 	n.leader.Store(!d.Clustered)
 	return n
 }
@@ -134,29 +128,29 @@ func (n *QuotaNotifier) check(ctx context.Context, all bool) {
 			if !all || len(changes) >= maxWarnings {
 				return
 			}
-			c.level = n.deps.Level(login)
+			c.level = n.Level(login)
 			c.prev = w.Warned(c.level)
 			c.threshold = quota.Threshold(c.level.Used, c.level.Limit, c.prev)
 		}
-		if c.threshold != c.prev && (n.deps.IsFrozen == nil || !n.deps.IsFrozen(login)) {
+		if c.threshold != c.prev && !n.IsFrozen(login) {
 			changes = append(changes, c)
 		}
 	}
 	var err error
 	hasRecord := map[mail.Login]bool{}
-	for login, w := range n.deps.Quota.Warnings(&err) {
+	for login, w := range n.Quota.Warnings(&err) {
 		hasRecord[login] = true
 		add(login, w)
 	}
 	if err == nil && all {
-		for login := range n.deps.Quota.All(&err) {
+		for login := range n.Quota.All(&err) {
 			if !hasRecord[login] {
 				add(login, quota.Warning{})
 			}
 		}
 	}
 	if err != nil && mail.KindOf(err) != mail.Broken {
-		n.deps.Log.Error("cannot read quota usage; will retry", "error", err)
+		n.Log.Error("cannot read quota usage; will retry", "error", err)
 		return
 	}
 	for i := range changes {
@@ -169,29 +163,30 @@ func (n *QuotaNotifier) check(ctx context.Context, all bool) {
 
 // send records an account's new threshold, and queues a warning if it has risen.
 func (n *QuotaNotifier) send(ctx context.Context, c *thresholdChange) {
+	log := n.Log.With("account", c.login)
 	var notice spool.Enqueue
 	var body []byte
 	var rcpts Recipients
 	if c.threshold > c.prev {
-		rcpts = n.deps.Owners(c.login)
+		rcpts = n.Owners(c.login)
 	}
 	if len(rcpts.To) > 0 {
 		var err error
 		if notice, body, err = n.compose(c, rcpts); err != nil {
-			n.deps.Log.Error("cannot compose quota warning; please report this bug", "account", c.login, "error", err)
+			log.Error("cannot compose quota warning; please report this bug", "error", err)
 			return
 		}
 	}
-	res, err := n.deps.Commit(ctx, c.login, c.threshold, notice, body)
+	res, err := n.Commit(ctx, c.login, c.threshold, notice, body)
 	switch {
 	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer applies
 	case err != nil:
-		n.deps.Log.Warn("cannot queue quota warning; will retry", "account", c.login, "error", err)
+		log.Warn("cannot queue quota warning; will retry", "error", err)
 	case c.threshold < c.prev: // needs no notice
 	case len(rcpts.To) == 0:
-		n.deps.Log.Warn("no recipient for quota warning: the account has no contact address or mailbox", "account", c.login, "percent", c.threshold)
+		log.Warn("no recipient for quota warning: the account has no contact address or mailbox", "percent", c.threshold)
 	default:
-		n.deps.Log.Info("quota warning queued", "account", c.login, "percent", c.threshold, "letter", res.ID, "recipients", targetAddresses(rcpts.To))
+		log.Info("quota warning queued", "percent", c.threshold, "letter", res.ID, "recipients", targetAddresses(rcpts.To))
 	}
 }
 
@@ -216,14 +211,14 @@ func (s *queueSummary) countFolder(l *folders.Locator, m *spool.Message) {
 }
 
 func (n *QuotaNotifier) summarize(name spool.QueueName) (queueSummary, error) {
-	q, _, err := n.deps.Spool.Queue(name)
+	q, _, err := n.Spool.Queue(name)
 	s := queueSummary{Queue: q}
 	if err != nil {
 		return s, err
 	}
-	locator, locatorErr := n.deps.Folders.Locator(name.Login())
+	locator, locatorErr := n.Folders.Locator(name.Login())
 	scanned := 0
-	for m := range n.deps.Spool.Messages(name, 0, &err) {
+	for m := range n.Spool.Messages(name, 0, &err) {
 		if scanned++; scanned == 1 {
 			s.oldest = m.Arrived
 		}
@@ -260,8 +255,8 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) (spool.Enq
 	if oldest == 0 || mailbox.oldest != 0 && mailbox.oldest < oldest {
 		oldest = mailbox.oldest
 	}
-	user := n.deps.UserAddress(c.login)
-	d := newDraft(rcpts, n.deps.Hostname, n.deps.Now())
+	user := n.UserAddress(c.login)
+	d := n.newDraft(rcpts)
 	d.Set("account", displayName(c.login, user))
 	d.Set("percent", fmt.Sprint(int(c.level.Percent())))
 	for name, size := range map[string]int64{"used": c.level.Used, "quota": c.level.Limit, "junk": mailbox.junk, "trash": mailbox.trash} {
@@ -273,7 +268,7 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) (spool.Enq
 	d.setTime("since", cmp.Or(queue.LastSuccess, queue.oldest))
 
 	outcome := "full-rejects"
-	if n.deps.Defers != nil && n.deps.Defers(c.login) {
+	if n.Defers(c.login) {
 		outcome = "full-defers"
 	}
 	d.Section(userVariant("full-intro", user), outcome)

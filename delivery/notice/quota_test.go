@@ -102,7 +102,7 @@ func withQuotaNotifier(t *testing.T, locale mailgen.Locale, fn func(f *quotaFixt
 	synctest.Test(t, func(t *testing.T) {
 		at := ours.At(time.Date(2026, 11, 1, 8, 0, 0, 0, time.UTC))
 		f := &quotaFixture{failing: true, messages: []spool.Message{{Size: 100, Arrived: at, From: "small@else.example"}, {Size: 12 << 20, Arrived: at, From: "large@else.example"}}}
-		n := NewQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Quota: f, Spool: f, Commit: f.commit, Level: f.level,
+		n := newTestQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Quota: f, Spool: f, Commit: f.commit, Level: f.level,
 			Folders: noFolders,
 			Now:     func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&bytes.Buffer{}, nil)), Clustered: true,
 			Owners: func(ours.Login) Recipients {
@@ -173,7 +173,7 @@ func TestADueWarningIsSentAtOnce(t *testing.T) {
 func TestQuotaWarningWithoutRecipientIsLogged(t *testing.T) {
 	var log bytes.Buffer
 	f := &quotaFixture{used: 17 << 20}
-	n := NewQuotaNotifier(QuotaDeps{Quota: f, Commit: f.commit, Level: f.level, Owners: func(ours.Login) Recipients { return Recipients{} }, Log: slog.New(slog.NewTextHandler(&log, nil))})
+	n := newTestQuotaNotifier(QuotaDeps{Quota: f, Commit: f.commit, Level: f.level, Owners: func(ours.Login) Recipients { return Recipients{} }, Log: slog.New(slog.NewTextHandler(&log, nil))})
 	n.check(t.Context(), true)
 	if got := log.String(); !strings.Contains(got, "no contact address or mailbox") || !strings.Contains(got, "account=jansen percent=80") || strings.Contains(got, "quota warning queued") || f.threshold != quota.WarnPercent {
 		t.Errorf("at %d the log says %s", f.threshold, got)
@@ -210,7 +210,7 @@ func TestAWarningSaysWhatFillsTheQuota(t *testing.T) {
 func TestQuotaWarningSaysWhatHappensToNewMail(t *testing.T) {
 	for defers, want := range map[bool]string{false: "new mail is rejected", true: "new mail is delayed"} {
 		f := &quotaFixture{}
-		n := NewQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Spool: f, Folders: noFolders, Now: func() ours.Time { return 1 },
+		n := newTestQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Spool: f, Folders: noFolders, Now: func() ours.Time { return 1 },
 			Defers: func(ours.Login) bool { return defers }})
 		_, body, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 90, Limit: 100}}, Recipients{To: someone, Locale: mailgen.English})
 		if err != nil {
@@ -250,11 +250,26 @@ func TestQuotaWarningNamesJunkIfItIsLarge(t *testing.T) {
 	for size, want := range map[int64]bool{1 << 10: false, 8 << 20: true} {
 		f := &quotaFixture{messages: []spool.Message{{Queue: "mailbox/jansen", Size: 9 << 20},
 			{Queue: "mailbox/jansen", Size: size, PrependHeaders: "X-Bsmtpd-Filter: verdict=tag; junk=on;\r\n"}}}
-		n := NewQuotaNotifier(QuotaDeps{Spool: f, Folders: noFolders, Now: func() ours.Time { return 1 }})
+		n := newTestQuotaNotifier(QuotaDeps{Spool: f, Folders: noFolders, Now: func() ours.Time { return 1 }})
 		rcpts := Recipients{To: []spool.Target{{To: []ours.Recipient{{Address: "jansen@provider.example"}}}}}
 		_, text, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 9, Limit: 10}}, rcpts)
 		if err != nil || bytes.Contains(text, []byte("Junk folder uses")) != want || bytes.Contains(text, []byte("Trash")) {
 			t.Errorf("%d bytes of spam: %v\n%s", size, err, text)
 		}
 	}
+}
+
+func noUserAddress(ours.Login) ours.Address { return "" }
+
+// newTestQuotaNotifier returns a QuotaNotifier for open accounts that reject mail when full, unless d says otherwise.
+func newTestQuotaNotifier(d QuotaDeps) *QuotaNotifier {
+	never := func(ours.Login) bool { return false }
+	d.IsFrozen = never
+	if d.Defers == nil {
+		d.Defers = never
+	}
+	if d.UserAddress == nil {
+		d.UserAddress = noUserAddress
+	}
+	return NewQuotaNotifier(d)
 }

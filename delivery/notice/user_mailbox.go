@@ -9,8 +9,6 @@ import (
 // This file words notices for the user of a mailbox, who knows it by its address and is not the provider's customer.
 // user is that address, or "" for an account.
 
-func noUserAddress(mail.Login) mail.Address { return "" }
-
 // displayName returns the name by which a notice refers to an account or user mailbox.
 func displayName(login mail.Login, user mail.Address) string {
 	return cmp.Or(string(user), string(login))

@@ -14,12 +14,12 @@ func TestNoticesForAUserNameTheirAddress(t *testing.T) {
 	address, now := func(mail.Login) mail.Address { return "anna@school.example" }, func() mail.Time { return 1 }
 	for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 		rcpts := Recipients{Locale: locale, To: []spool.Target{{Queue: "mailbox/pupil", To: []mail.Recipient{{Address: "to@school.example"}}}}}
-		notifier := NewQuotaNotifier(QuotaDeps{Spool: &quotaFixture{}, Folders: noFolders, UserAddress: address, Now: now})
+		notifier := newTestQuotaNotifier(QuotaDeps{Spool: &quotaFixture{}, Folders: noFolders, UserAddress: address, Now: now})
 		_, warning, err := notifier.compose(&thresholdChange{login: "pupil", level: quota.Level{Used: 9, Limit: 10}}, rcpts)
 		if err != nil {
 			t.Fatal(err)
 		}
-		d := &Digester{deps: DigesterDeps{UserAddress: address, Now: now}}
+		d := &Digester{DigesterDeps: DigesterDeps{UserAddress: address, Now: now}}
 		d.SetOperator("")
 		_, digest, err := d.compose("pupil", &digestContent{spam: digestGroup{count: 1}}, rcpts)
 		if err != nil {

@@ -11,9 +11,8 @@ import (
 
 // VirusComposer composes the notice that a waiting message is held, because a rescan has found a virus in it.
 type VirusComposer struct {
-	Hostname string
-	Router   Router
-	Now      func() mail.Time
+	Base
+	Router Router
 }
 
 // Compose returns the notice for the owner of m. It quotes nothing from the message but its envelope. isLast adds that
@@ -29,7 +28,7 @@ func (c VirusComposer) Compose(m *spool.Message, virus string, isLast bool) (spo
 	if len(m.To) > 1 {
 		recipients += fmt.Sprintf(" (+%d)", len(m.To)-1)
 	}
-	d := newDraft(rcpts.orMailbox(login, c.Hostname), c.Hostname, c.Now())
+	d := c.newDraft(rcpts.orMailbox(login, c.Hostname))
 	d.Set("id", m.ID.String())
 	d.Set("virus", virus)
 	d.Set("sender", cmp.Or(string(m.From), "<>"))

@@ -3,21 +3,17 @@ package notice
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"strings"
 
 	"bsmtpd/account/events"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // WebhookNotifier notifies an account that one of its webhooks was disabled.
 type WebhookNotifier struct {
-	Hostname  string
+	Base
 	Router    Router
 	PortalURL func() string
-	Now       func() mail.Time
-	Log       *slog.Logger
 
 	// Commit queues the notice and records it as sent, in one command.
 	Commit func(ctx context.Context, sent events.MarkNotified, notice spool.Enqueue, body []byte) error
@@ -41,7 +37,7 @@ func (n *WebhookNotifier) compose(h *events.Hook) (spool.Enqueue, []byte, error)
 	if h.LastAttempt.Status != 0 {
 		reason = strings.TrimSpace(fmt.Sprintf("HTTP %d %s", h.LastAttempt.Status, reason))
 	}
-	d := newDraft(n.Router.Owners(h.Login).orMailbox(h.Login, n.Hostname), n.Hostname, n.Now())
+	d := n.newDraft(n.Router.Owners(h.Login).orMailbox(h.Login, n.Hostname))
 	d.Set("account", string(h.Login))
 	d.Set("number", fmt.Sprint(h.Number))
 	d.Set("site", h.Host())
