@@ -123,12 +123,12 @@ type Deps struct {
 	Advice    func(host string, reply mail.Reply) string
 	Clustered bool // if set, no DSN is sent before SetLeader(true)
 
-	// Admit returns an error while Queue defers all mail. Pending DSNs are then left alone. It may be nil.
+	// Admit returns an error while Queue defers all mail. Pending DSNs are then left alone.
 	Admit func() error
 
 	RemoteBodies RemoteBodies // nil if all bodies are local
 
-	// Usage returns what occupies an account's quota, for inclusion in over-quota bounces. It may be nil.
+	// Usage returns what occupies an account's quota, for inclusion in over-quota bounces.
 	Usage func(mail.Login) (spool.UsageBreakdown, error)
 
 	// LoginRetired reports whether an account with this login was ever removed. It is needed only for accounts
@@ -149,10 +149,10 @@ type Deps struct {
 	IsSenderForged func(ctx context.Context, from mail.Address, arrived mail.Time, body io.Reader) bool
 	Protocol       func() (int, error) // returns the protocol version that the cluster may use
 
-	// FollowsMX is outbound.Checker.FollowsMX. It may be nil.
+	// FollowsMX is outbound.Checker.FollowsMX.
 	FollowsMX func(ctx context.Context, sender mail.Login, res *recipient.Result) bool
 
-	// Sign returns the DKIM-Signature headers for a DSN, or "" if there is no key. It may be nil.
+	// Sign returns the DKIM-Signature headers for a DSN, or "" if there is no key.
 	Sign func(ctx context.Context, msg []byte) string
 }
 
@@ -231,7 +231,7 @@ func (s *Service) Run(ctx context.Context) error {
 	defer s.checks.goroutines.Wait()
 	backoff := minRetryDelay
 	for ctx.Err() == nil { // also ends the loop after an interrupted Sleep
-		if s.deps.Admit != nil && s.deps.Admit() != nil { // a scan would apply the rate limit without sending anything
+		if s.deps.Admit() != nil { // a scan would apply the rate limit without sending anything
 			host.Sleep(ctx, minRetryDelay)
 			continue
 		}
@@ -281,7 +281,7 @@ func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 			after = page[len(page)-1].Key
 		}
 		reports, page := splitReports(page)
-		var groups [][]spool.PendingDSN
+		var groups []group
 		if limit == 0 {
 			for i := range page {
 				groups = append(groups, page[i:i+1])
@@ -307,7 +307,7 @@ func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 
 // groupByMessage groups pending DSNs by messageKey; the records of a message and its copies are adjacent. Unless
 // lastPage is set, those of the final message may be incomplete and are returned in rest.
-func groupByMessage(dsns []spool.PendingDSN, lastPage bool) (groups [][]spool.PendingDSN, rest []spool.PendingDSN) {
+func groupByMessage(dsns []spool.PendingDSN, lastPage bool) (groups []group, rest []spool.PendingDSN) {
 	end := len(dsns)
 	for !lastPage && end > 0 && dsns[end-1].Body == dsns[len(dsns)-1].Body {
 		end--
@@ -329,7 +329,7 @@ func groupByMessage(dsns []spool.PendingDSN, lastPage bool) (groups [][]spool.Pe
 
 // applyLimits applies the rate limit and returns the groups to send now. coalescing is the number of groups that
 // must be checked again after coalesceDelay.
-func (s *Service) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, now mail.Time, limit int) (ready [][]spool.PendingDSN, coalescing int) {
+func (s *Service) applyLimits(ctx context.Context, groups []group, now mail.Time, limit int) (ready []group, coalescing int) {
 	for _, dsns := range groups {
 		switch s.limiter.decide(dsns, now, limit) {
 		case decisionSend:
@@ -348,7 +348,7 @@ func (s *Service) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, 
 				"sender", string(dsns[0].From), "limit", limit, "setting", "bounce.per_sender")
 		}
 		from := dsns[0].From
-		for _, k := range s.limiter.evictExcess(keyOf(&dsns[0]).sender) {
+		for _, k := range s.limiter.evictExcess(dsns.key().sender) {
 			if err := s.discard(ctx, k, discardFlood, "too many DSNs pending for "+string(from)); err != nil {
 				s.deps.Log.Warn("cannot discard pending DSN; will retry", "error", err)
 			}
@@ -360,7 +360,7 @@ func (s *Service) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, 
 // notifyAll concurrently sends one DSN for each group of records and returns the number of failures. It skips the
 // groups that already have an error in errs. nodeDown means that all of them failed because the node is unavailable or
 // low on disk space.
-func (s *Service) notifyAll(ctx context.Context, groups [][]spool.PendingDSN, errs []error) (failed int, nodeDown bool) {
+func (s *Service) notifyAll(ctx context.Context, groups []group, errs []error) (failed int, nodeDown bool) {
 	var g errgroup.Group
 	g.SetLimit(max(1, s.config().Parallel))
 	for i := range groups {
@@ -406,7 +406,7 @@ func (s *Service) compose(dsn spool.PendingDSN, locale mailgen.Locale) (n Notice
 	if err == nil {
 		defer original.Close()
 		n, err = Compose(dsn, original, opt)
-		if _, isUnreadable := errors.AsType[*OriginalError](err); !isUnreadable || mustWait(&dsn, err) {
+		if !errors.Is(err, errOriginal) || mustWait(&dsn, err) {
 			return n, err
 		}
 	}

@@ -66,7 +66,10 @@ func newFixture(t *testing.T) *fixture {
 	f.server = New(Config{Locale: "en", MaxOriginalSize: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
 		Host:     host.Host{Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		Protocol: func() (int, error) { return spool.WithholdVersion, nil }, IsSenderForged: isForgedByName,
-		Spool: f, Queue: f, Resolver: f, FormerMailbox: noFormerMailbox, Admit: f.admit, Metrics: metric.New(), Log: log, MailLog: metric.NewMailLog(log)})
+		Sign:      func(context.Context, []byte) string { return "" },
+		Usage:     func(mail.Login) (spool.UsageBreakdown, error) { return spool.UsageBreakdown{}, errors.ErrUnsupported },
+		FollowsMX: func(context.Context, mail.Login, *recipient.Result) bool { return false },
+		Spool:     f, Queue: f, Resolver: f, FormerMailbox: noFormerMailbox, Admit: f.admit, Metrics: metric.New(), Log: log, MailLog: metric.NewMailLog(log)})
 	return f
 }
 

@@ -53,7 +53,7 @@ type Notice struct {
 // result is a well-formed multipart/report regardless of untrusted input in addresses, reply texts, ENVID or the
 // original.
 //
-// An error other than *OriginalError or *OptionsError means that the DSN can never be sent.
+// An error that wraps neither errOriginal nor errOptions means that the DSN can never be sent.
 func Compose(dsn spool.PendingDSN, original io.Reader, opt Options) (Notice, error) {
 	if !opt.Locale.Valid() {
 		opt.Locale = mailgen.English
@@ -120,19 +120,14 @@ func validate(dsn *spool.PendingDSN, opt *Options) error {
 		return errors.New("no recipients to report")
 	}
 	if err := validateOptions(opt); err != nil {
-		return &OptionsError{err}
+		return fmt.Errorf("%w: %w", errOptions, err)
 	}
 	return nil
 }
 
-// OptionsError reports invalid Options. The DSN itself is valid, and must stay pending until the options are
+// errOptions means that the Options are invalid. The DSN itself is valid, and must stay pending until the options are
 // corrected.
-type OptionsError struct{ Err error }
-
-func (e *OptionsError) Error() string { return e.Err.Error() }
-
-// Unwrap returns the underlying error.
-func (e *OptionsError) Unwrap() error { return e.Err }
+var errOptions = errors.New("cannot compose DSNs")
 
 func validateOptions(opt *Options) error {
 	if _, err := mail.ParseDomain(opt.Hostname); err != nil {

@@ -284,8 +284,7 @@ func TestWhatCannotBeReportedIsAnError(t *testing.T) {
 		}
 	}
 	_, err := Compose(pendingDSN(), io.MultiReader(strings.NewReader("A: b\r\n"), errReader{broken}), testOptions())
-	var readErr *OriginalError
-	if !errors.As(err, &readErr) || !errors.Is(err, broken) {
+	if !errors.Is(err, errOriginal) || !errors.Is(err, broken) {
 		t.Errorf("a failing disk gives %v", err)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"bsmtpd/delivery/mailgen"
-	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
@@ -18,7 +17,7 @@ var english string
 var dutch string
 
 // catalogs holds the DSN texts for each language.
-var catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
+var catalogs = mailgen.Catalogs(english, dutch)
 
 // explanation builds the human-readable part of a DSN.
 type explanation struct {

@@ -36,13 +36,13 @@ func (c *senderChecks) beginScan() {
 }
 
 // split separates the groups that may be sent from those that have not passed a check.
-func (c *senderChecks) split(groups [][]spool.PendingDSN) (passed, unchecked [][]spool.PendingDSN) {
+func (c *senderChecks) split(groups []group) (passed, unchecked []group) {
 	// Outbound mail is either submitted, or forwarded with a DSN only for an authenticated sender; see mail.Forwarding.
 	isExempt := func(dsn spool.PendingDSN) bool { return dsn.Authenticated || dsn.Key.Queue.IsOutbound() }
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, dsns := range groups {
-		switch key := keyOf(&dsns[0]); {
+		switch key := dsns.key(); {
 		case slices.ContainsFunc(dsns, isExempt):
 			passed = append(passed, dsns)
 		case c.passed[key] || c.older[key]:
@@ -86,7 +86,7 @@ func (c *senderChecks) end(key messageKey, passed bool) {
 
 // checkSenders returns the groups that may be sent now, and starts the checks of the others. unsent is the number whose
 // original is not available yet.
-func (s *Service) checkSenders(ctx context.Context, groups [][]spool.PendingDSN, originals *originalLoader) (passed [][]spool.PendingDSN, unsent int) {
+func (s *Service) checkSenders(ctx context.Context, groups []group, originals *originalLoader) (passed []group, unsent int) {
 	if protocol, err := s.deps.Protocol(); err != nil || protocol < spool.WithholdVersion {
 		return groups, 0
 	}
@@ -96,7 +96,7 @@ func (s *Service) checkSenders(ctx context.Context, groups [][]spool.PendingDSN,
 			unsent++
 			continue
 		}
-		key := keyOf(&unchecked[i][0])
+		key := unchecked[i].key()
 		if !s.checks.begin(key) {
 			continue // the end of a running check causes another scan
 		}
@@ -114,7 +114,7 @@ func (s *Service) checkSenders(ctx context.Context, groups [][]spool.PendingDSN,
 }
 
 // withholdIfForged checks the sender of a message, and withholds its pending DSNs if the sender is forged.
-func (s *Service) withholdIfForged(ctx context.Context, dsns []spool.PendingDSN) (passed bool, err error) {
+func (s *Service) withholdIfForged(ctx context.Context, dsns group) (passed bool, err error) {
 	if !s.isForged(ctx, dsns[0]) {
 		return true, nil
 	}

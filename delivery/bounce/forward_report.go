@@ -19,7 +19,7 @@ import (
 // apply.
 
 // splitReports separates the reports about forwards, each as a group of its own, from the DSNs for senders.
-func splitReports(page []spool.PendingDSN) (reports [][]spool.PendingDSN, others []spool.PendingDSN) {
+func splitReports(page []spool.PendingDSN) (reports []group, others []spool.PendingDSN) {
 	for i, dsn := range page {
 		if dsn.Report != nil {
 			reports = append(reports, page[i:i+1])
@@ -70,7 +70,7 @@ func (s *Service) composeSignedReport(ctx context.Context, dsn spool.PendingDSN,
 		return s.composeSigned(ctx, dsn, locale, false)
 	}
 	n, err := Compose(dsn, nil, s.options(locale))
-	if err == nil && s.deps.Sign != nil {
+	if err == nil {
 		n.Body = append([]byte(s.deps.Sign(ctx, n.Body)), n.Body...)
 	}
 	return n, err

@@ -23,7 +23,7 @@ import (
 // notify sends one DSN for all pending records of a message. After an error they are still pending and must be
 // retried. One command queues the DSN and clears the first record. If the process dies before the others are
 // cleared, their recipients are reported again.
-func (s *Service) notify(ctx context.Context, dsns []spool.PendingDSN) error {
+func (s *Service) notify(ctx context.Context, dsns group) error {
 	if dsns[0].Report != nil {
 		return s.sendReport(ctx, dsns[0])
 	}
@@ -31,7 +31,7 @@ func (s *Service) notify(ctx context.Context, dsns []spool.PendingDSN) error {
 	if err != nil || len(dsns) == 0 {
 		return err
 	}
-	sent, err := s.send(ctx, mergeDSNs(dsns))
+	sent, err := s.send(ctx, dsns.merge())
 	if err != nil {
 		return err
 	}
@@ -51,8 +51,8 @@ func (s *Service) notify(ctx context.Context, dsns []spool.PendingDSN) error {
 	return nil
 }
 
-// mergeDSNs returns a copy of the first DSN with the recipients of all of them.
-func mergeDSNs(dsns []spool.PendingDSN) spool.PendingDSN {
+// merge returns a copy of the first DSN with the recipients of all of them.
+func (dsns group) merge() spool.PendingDSN {
 	dsn := dsns[0]
 	for _, r := range dsns[1:] {
 		dsn.To = append(slices.Clip(dsn.To), r.To...)
@@ -61,7 +61,7 @@ func mergeDSNs(dsns []spool.PendingDSN) spool.PendingDSN {
 }
 
 // discardMerged clears the records that were already sent as part of another DSN, and returns the others.
-func (s *Service) discardMerged(ctx context.Context, dsns []spool.PendingDSN) (remaining []spool.PendingDSN, err error) {
+func (s *Service) discardMerged(ctx context.Context, dsns group) (remaining group, err error) {
 	for _, dsn := range dsns {
 		if _, isMerged := s.merged.Load(dsn.Key); !isMerged {
 			remaining = append(remaining, dsn)
@@ -102,8 +102,8 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	if body.IsRemoteError(err) {
 		return false, fmt.Errorf("compose DSN for %s: %w", dsn.Key.ID, err)
 	}
-	if optErr, ok := errors.AsType[*OptionsError](err); ok {
-		return false, fmt.Errorf("cannot compose DSNs: %w", optErr)
+	if errors.Is(err, errOptions) {
+		return false, err
 	}
 	if err != nil {
 		s.deps.Log.Error("cannot compose DSN, discarding it; please report this bug",
@@ -171,7 +171,7 @@ func (s *Service) resolve(ctx context.Context, dsn *spool.PendingDSN) (res recip
 		return recipient.Result{Address: res.Address, Kind: directory.Mailbox, Account: m}, "", nil
 	}
 	isForCustomer := dsn.Authenticated || dsn.Report != nil // other senders may have left with their domain's MX records
-	if !isForCustomer && s.deps.FollowsMX != nil && s.deps.FollowsMX(ctx, "", &res) {
+	if !isForCustomer && s.deps.FollowsMX(ctx, "", &res) {
 		return recipient.Result{Address: res.Address}, "", nil
 	}
 	switch res.Kind {
@@ -213,7 +213,7 @@ func (s *Service) isFromFormerAccount(res *recipient.Result, arrived mail.Time) 
 // section 6.2), unless there is no key.
 func (s *Service) composeSigned(ctx context.Context, dsn spool.PendingDSN, locale mailgen.Locale, local bool) (Notice, error) {
 	full := dsn.Return == mail.ReturnFull
-	if s.deps.Sign == nil || full && local {
+	if full && local {
 		return s.compose(dsn, locale)
 	}
 	headersOnly := dsn
@@ -234,7 +234,7 @@ func (s *Service) composeSigned(ctx context.Context, dsn spool.PendingDSN, local
 // nodes running older builds must write an identical record.
 func (s *Service) withUsage(dsn spool.PendingDSN) spool.PendingDSN {
 	isFull := func(r spool.DSNRecipient) bool { return r.Cause == spool.FailQuota }
-	if s.deps.Usage == nil || !slices.ContainsFunc(dsn.To, isFull) {
+	if !slices.ContainsFunc(dsn.To, isFull) {
 		return dsn
 	}
 	usage, err := s.deps.Usage(dsn.Key.Queue.Login())

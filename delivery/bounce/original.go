@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"regexp"
 	"unicode/utf8"
@@ -13,14 +14,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// OriginalError reports that the original message could not be read. The DSN itself is valid, and should be
-// composed again without the original.
-type OriginalError struct{ Err error }
-
-func (e *OriginalError) Error() string { return "read original message: " + e.Err.Error() }
-
-// Unwrap returns the underlying error.
-func (e *OriginalError) Unwrap() error { return e.Err }
+// errOriginal means that the original message could not be read. The DSN itself is valid, and should be composed
+// again without the original.
+var errOriginal = errors.New("read original message")
 
 // attachedOriginal is the part of a DSN that returns the original message or its headers.
 type attachedOriginal struct {
@@ -57,7 +53,7 @@ func attachOriginal(dsn *spool.PendingDSN, original io.Reader, maxReturn int64) 
 	}
 	data, err := io.ReadAll(io.LimitReader(original, maxReturn+1))
 	if err != nil {
-		return attachedOriginal{}, &OriginalError{err}
+		return attachedOriginal{}, fmt.Errorf("%w: %w", errOriginal, err)
 	}
 	// A message with invalid lines would need a transfer encoding, which message/rfc822 does not allow (RFC 2046
 	// section 5.2.1).
@@ -109,7 +105,7 @@ func readHeaders(r io.Reader) ([]byte, error) {
 			}
 			return head, nil
 		case err != nil:
-			return nil, &OriginalError{err}
+			return nil, fmt.Errorf("%w: %w", errOriginal, err)
 		}
 		head = append(head, line...)
 	}

@@ -42,6 +42,11 @@ type messageKey struct {
 	body   spool.BodyID
 }
 
+// group holds the pending records that are sent as one DSN. It is never empty.
+type group []spool.PendingDSN
+
+func (dsns group) key() messageKey { return keyOf(&dsns[0]) }
+
 func keyOf(dsn *spool.PendingDSN) messageKey {
 	hasProblem := slices.ContainsFunc(dsn.To, func(r spool.DSNRecipient) bool {
 		return r.Action != spool.NotifyDelivered && r.Action != spool.NotifyRelayed
@@ -98,7 +103,7 @@ const (
 )
 
 // decide returns the decision for the pending records of one message, and counts a DSN that may be sent.
-func (r *rateLimiter) decide(dsns []spool.PendingDSN, now mail.Time, limit int) decision {
+func (r *rateLimiter) decide(dsns group, now mail.Time, limit int) decision {
 	dsn := &dsns[0]
 	if age := now.Sub(dsn.Created); 0 <= age && age < coalesceDelay {
 		return decisionCoalesce
@@ -112,12 +117,12 @@ func (r *rateLimiter) decide(dsns []spool.PendingDSN, now mail.Time, limit int) 
 	_, notified := r.notifiedAt[key]
 	if !notified && win.sent < limit {
 		win.sent++
-		if !dsn.Authenticated && !onlyDelays(dsns) { // a delay warning must not delay a later bounce
+		if !dsn.Authenticated && !dsns.onlyDelays() { // a delay warning must not delay a later bounce
 			r.notifiedAt[key] = now
 		}
 		return decisionSend
 	}
-	if onlyDelays(dsns) {
+	if dsns.onlyDelays() {
 		return decisionDiscard
 	}
 	w := waitingDSN{created: dsn.Created, size: dsn.Size}
@@ -133,7 +138,7 @@ func (r *rateLimiter) decide(dsns []spool.PendingDSN, now mail.Time, limit int) 
 	return decisionLimitReached
 }
 
-func onlyDelays(dsns []spool.PendingDSN) bool {
+func (dsns group) onlyDelays() bool {
 	return !slices.ContainsFunc(dsns, func(dsn spool.PendingDSN) bool {
 		return slices.ContainsFunc(dsn.To, func(r spool.DSNRecipient) bool { return actionOf(r) != spool.NotifyDelayed })
 	})

@@ -36,7 +36,7 @@ type originalLoader struct {
 }
 
 // load returns an error for each group whose original is not available now.
-func (l *originalLoader) load(ctx context.Context, groups [][]spool.PendingDSN) []error {
+func (l *originalLoader) load(ctx context.Context, groups []group) []error {
 	errs := make([]error, len(groups))
 	if l.bodies == nil {
 		return errs
