@@ -83,22 +83,29 @@ func (b *blockState) updateListings(lists []string, now time.Time) bool {
 	return !slices.Equal(prev.Blocklists, b.Blocklists) || prev.ListedAt != b.ListedAt || prev.DelistedAt != b.DelistedAt
 }
 
+// BlocklistFunc returns the DNSBLs that list an address. complete means that all DNSBLs responded.
+type BlocklistFunc func(ctx context.Context, a netip.Addr) (lists []string, complete bool)
+
+// lookup calls f with a timeout. A failed lookup does not prove delisting, so it is inconclusive.
+func (f BlocklistFunc) lookup(ctx context.Context, a netip.Addr) (lists []string, isConclusive bool) {
+	lookupCtx, cancel := context.WithTimeout(ctx, dnsblTimeout)
+	defer cancel()
+	lists, complete := f(lookupCtx, a)
+	return lists, ctx.Err() == nil && (complete || len(lists) > 0)
+}
+
 // checkBlocklists queries the DNSBLs for an address, at most once per dnsblInterval.
-func (m *Monitor) checkBlocklists(ctx context.Context, ip *sourceIP) {
-	if time.Now().Before(ip.listsCheckedAt.Add(dnsblInterval)) {
+func (m *Monitor) checkBlocklists(ctx context.Context, a netip.Addr) {
+	if _, isRecent := m.listsCheckedAt[a]; isRecent {
 		return
 	}
-	m.mu.Lock() // SetConfig copies *ip
-	ip.listsCheckedAt = time.Now()
-	m.mu.Unlock()
-	lookupCtx, cancel := context.WithTimeout(ctx, dnsblTimeout)
-	lists, complete := m.deps.Blocklists(lookupCtx, ip.Addr)
-	cancel()
-	if ctx.Err() != nil || !complete && len(lists) == 0 { // a failed lookup does not prove delisting
+	m.listsCheckedAt[a] = time.Now()
+	lists, isConclusive := m.deps.Blocklists.lookup(ctx, a)
+	if !isConclusive {
 		return
 	}
 	m.mu.Lock()
-	b := m.blockStateOf(ip.Addr)
+	b := m.blockStateOf(a)
 	prev := b.ListedAt
 	changed := b.updateListings(lists, time.Now())
 	m.dirty = m.dirty || changed
@@ -106,9 +113,9 @@ func (m *Monitor) checkBlocklists(ctx context.Context, ip *sourceIP) {
 	switch {
 	case prev.IsZero() && len(lists) > 0:
 		m.deps.Log.Error("source IP is listed on a DNSBL and excluded while other addresses can handle the traffic; "+
-			"identify the responsible sender, then request delisting", "address", ip.Addr, "lists", lists)
+			"identify the responsible sender, then request delisting", "address", a, "lists", lists)
 	case !prev.IsZero() && changed && b.ListedAt.IsZero():
-		m.deps.Log.Info("source IP delisted and back in use", "address", ip.Addr)
+		m.deps.Log.Info("source IP delisted and back in use", "address", a)
 	}
 }
 

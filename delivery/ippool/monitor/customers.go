@@ -23,7 +23,7 @@ const (
 // CustomerDeps are the dependencies of a CustomerMonitor.
 type CustomerDeps struct {
 	Relay       relay.Reader
-	Blocklists  func(ctx context.Context, a netip.Addr) (lists []string, complete bool) // like Deps.Blocklists, without policy listings
+	Blocklists  BlocklistFunc // like Deps.Blocklists, without policy listings
 	RecordAbuse func(relay.Evidence)
 	// RecordListings stores a server's listings. It returns mail.NotFound if they are already recorded.
 	RecordListings func(ctx context.Context, c relay.Client, lists []string) error
@@ -86,10 +86,8 @@ func (c *CustomerMonitor) scan(ctx context.Context) {
 
 // checkServer queries the DNSBLs for one server. It records a listing as abuse evidence and stores any change.
 func (c *CustomerMonitor) checkServer(ctx context.Context, client relay.Client, a netip.Addr) {
-	lookupCtx, cancel := context.WithTimeout(ctx, dnsblTimeout)
-	lists, complete := c.deps.Blocklists(lookupCtx, a)
-	cancel()
-	if ctx.Err() != nil || !complete && len(lists) == 0 {
+	lists, isConclusive := c.deps.Blocklists.lookup(ctx, a)
+	if !isConclusive {
 		return
 	}
 	if len(lists) > 0 {

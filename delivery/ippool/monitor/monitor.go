@@ -35,9 +35,8 @@ type Deps struct {
 	Dir  string          // the node's data directory
 	DNS  func() host.DNS // returns the resolver for reverse DNS checks
 
-	// Blocklists returns the DNSBLs that list an address. complete means that all DNSBLs responded.
-	Blocklists func(ctx context.Context, a netip.Addr) (lists []string, complete bool)
-	// DefaultAddrs returns the source IPs that are used if there is no pool. It may be nil.
+	Blocklists BlocklistFunc
+	// DefaultAddrs returns the source IPs that are used if there is no pool.
 	DefaultAddrs func() []netip.Addr
 	// Notify sends the operator a notice about a listed or blocked address.
 	Notify func(context.Context, ippool.Status) error
@@ -49,15 +48,16 @@ type Deps struct {
 // Monitor tracks the health of one node's source IPs and provides the usable ones for delivery. Create it with New
 // and then call Run.
 type Monitor struct {
-	deps     Deps
-	inUse    *prometheus.GaugeVec
-	wake     chan struct{} // capacity 1; signals new addresses or a new block
-	defaults []*sourceIP   // from Deps.DefaultAddrs; used only by Run
+	deps  Deps
+	inUse *prometheus.GaugeVec
+	wake  chan struct{} // capacity 1; signals new addresses or a new block
 
-	notifyFailing bool // a failure to notify the operator has been logged; used only by Run
+	// Only Run uses these.
+	listsCheckedAt map[netip.Addr]time.Time // the DNSBL checks of the last dnsblInterval
+	notifyFailing  bool                     // a failure to notify the operator has been logged
 
-	mu     sync.Mutex // guards the following fields; never held during I/O
-	pool   []*sourceIP
+	mu     sync.Mutex                 // guards the following fields; never held during I/O
+	pool   []*sourceIP                // SetConfig replaces the slice and its elements
 	blocks map[netip.Addr]*blockState // includes addresses that are not in the pool
 	dirty  bool                       // blocks has changed since it was saved
 }
@@ -66,12 +66,11 @@ type Monitor struct {
 type sourceIP struct {
 	ippool.Address // without its Fault; see Monitor.faultOf
 	rdns           rdnsState
-	listsCheckedAt time.Time // time of the last DNSBL check; updated only by Run
 }
 
 // New returns a Monitor with the saved block state. c must have passed Check.
 func New(c PoolConfig, d Deps) *Monitor {
-	m := &Monitor{deps: d, wake: make(chan struct{}, 1),
+	m := &Monitor{deps: d, wake: make(chan struct{}, 1), listsCheckedAt: map[netip.Addr]time.Time{},
 		inUse: d.Metrics.GaugeVec("relay_source_ip_available", "1 if this relay.pool address is available for outbound mail, 0 if it is excluded. \"bsmtpd relay pool\" shows the reason.", "address")}
 	m.load()
 	m.SetConfig(c)
@@ -84,12 +83,11 @@ func (m *Monitor) SetConfig(c PoolConfig) {
 	m.mu.Lock()
 	var pool []*sourceIP
 	for _, a := range list {
-		var ip sourceIP
+		ip := &sourceIP{Address: a}
 		if i := slices.IndexFunc(m.pool, func(o *sourceIP) bool { return o.Addr == a.Addr && o.Name == a.Name }); i >= 0 {
-			ip = *m.pool[i]
+			ip.rdns = m.pool[i].rdns
 		}
-		ip.Address = a
-		pool = append(pool, &ip)
+		pool = append(pool, ip)
 	}
 	m.pool = pool
 	m.mu.Unlock()
@@ -124,12 +122,13 @@ func (m *Monitor) Run(ctx context.Context) error {
 // poll runs the checks that are due, sends pending notices and saves the state.
 func (m *Monitor) poll(ctx context.Context) {
 	m.mu.Lock()
-	pool := slices.Clone(m.pool)
+	pool := m.pool
 	m.mu.Unlock()
+	maps.DeleteFunc(m.listsCheckedAt, func(_ netip.Addr, at time.Time) bool { return time.Since(at) >= dnsblInterval })
 	for _, ip := range pool {
 		if ctx.Err() == nil {
 			m.checkRDNS(ctx, ip)
-			m.checkBlocklists(ctx, ip)
+			m.checkBlocklists(ctx, ip.Addr)
 		}
 	}
 	if len(pool) == 0 {
@@ -144,23 +143,13 @@ func (m *Monitor) poll(ctx context.Context) {
 // checkDefaultAddrs queries the DNSBLs for the source IPs of a node without a pool. Such an address cannot be
 // excluded, but the operator is notified. Private addresses are skipped, because they are never listed.
 func (m *Monitor) checkDefaultAddrs(ctx context.Context) {
-	if m.deps.DefaultAddrs == nil {
-		return
-	}
-	prev := m.defaults
-	m.defaults = nil
+	checked := 0
 	for _, a := range m.deps.DefaultAddrs() {
 		a = a.Unmap().WithZone("")
-		if !a.IsGlobalUnicast() || a.IsPrivate() || len(m.defaults) == MaxPoolSize {
-			continue
-		}
-		ip := &sourceIP{Addr: a}
-		if i := slices.IndexFunc(prev, func(o *sourceIP) bool { return o.Addr == a }); i >= 0 {
-			ip = prev[i]
-		}
-		m.defaults = append(m.defaults, ip)
-		if ctx.Err() == nil {
-			m.checkBlocklists(ctx, ip)
+		isPublic := a.IsGlobalUnicast() && !a.IsPrivate()
+		if isPublic && checked < MaxPoolSize && ctx.Err() == nil {
+			checked++
+			m.checkBlocklists(ctx, a)
 		}
 	}
 }

@@ -43,9 +43,7 @@ func (s *rdnsState) fault() ippool.Fault {
 // checkRDNS verifies, if a check is due, that the address is configured on this host and has forward-confirmed
 // reverse DNS for its name.
 func (m *Monitor) checkRDNS(ctx context.Context, ip *sourceIP) {
-	m.mu.Lock()
-	prev, a := ip.rdns, ip.Address
-	m.mu.Unlock()
+	prev, a := ip.rdns, ip.Address // only Run changes ip, so it needs no lock to read it
 	if time.Now().Before(prev.nextCheck) {
 		return
 	}
