@@ -3,6 +3,7 @@ package delivery
 import (
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -17,18 +18,18 @@ const reservedShare = 16
 // connection has the slot that the plan has given it. Further ones get only slots that no session needs. They close when
 // sessions start in the reserve, or wait for a slot.
 type connSlots struct {
+	conf      *atomic.Pointer[parsedConfig]
 	dialing   *dialWaiters
 	bandwidth *rate.Limiter
 	onChange  func() // notifies the scheduler of takeChanges
 
-	mu                sync.Mutex // guards what follows, and the counters of sessionSlots
-	limit, perNetwork int
-	used              int // excluding those that are being yielded
-	allFurther        int
-	byNetwork         map[netip.Prefix]int
-	demand            slotDemand
-	refusedAt         time.Time // when this node last had no slot for the leader's assignment
-	changes           map[spool.QueueName]int
+	mu         sync.Mutex // guards what follows, and the counters of sessionSlots
+	used       int        // excluding those that are being yielded
+	allFurther int
+	byNetwork  map[netip.Prefix]int
+	demand     slotDemand
+	refusedAt  time.Time // when this node last had no slot for the leader's assignment
+	changes    map[spool.QueueName]int
 }
 
 // slotDemand is why due queues wait in the leader's plan.
@@ -45,12 +46,6 @@ type sessionSlots struct {
 	network netip.Prefix // invalid if it is unknown
 	further int
 	counted int // its share of used
-}
-
-func (c *connSlots) setLimits(cfg *Config) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.limit, c.perNetwork = cfg.Sessions, cfg.SessionsPerNetwork
 }
 
 func (c *connSlots) setDemand(d slotDemand) {
@@ -104,9 +99,6 @@ func (s *sessionSlots) use(delta int) {
 	if !s.network.IsValid() {
 		return
 	}
-	if s.byNetwork == nil {
-		s.byNetwork = map[netip.Prefix]int{}
-	}
 	s.byNetwork[s.network] += delta
 	if s.byNetwork[s.network] == 0 {
 		delete(s.byNetwork, s.network)
@@ -132,9 +124,10 @@ func (s *sessionSlots) spare() int {
 	}
 	withoutReserve := func(limit int) int { return limit - max(1, limit/reservedShare) }
 	released, _ := s.dialing.releasedSlots()
-	spare := withoutReserve(s.limit) + released - s.used
-	if s.perNetwork > 0 && s.network.IsValid() {
-		spare = min(spare, withoutReserve(s.perNetwork)-s.byNetwork[s.network])
+	cfg := s.conf.Load()
+	spare := withoutReserve(cfg.Sessions) + released - s.used
+	if cfg.SessionsPerNetwork > 0 && s.network.IsValid() {
+		spare = min(spare, withoutReserve(cfg.SessionsPerNetwork)-s.byNetwork[s.network])
 	}
 	return spare
 }

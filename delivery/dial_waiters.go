@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"bsmtpd/delivery/session"
@@ -23,10 +24,10 @@ const (
 // are cheap but not free, so the number of released slots is limited. Beyond the limit, the connect timeouts of the
 // oldest waiters are shortened.
 type dialWaiters struct {
+	conf     *atomic.Pointer[parsedConfig]
 	onChange func() // notifies the scheduler that the number of free slots has changed
 
-	mu                 sync.Mutex // guards the following fields
-	limit              int
+	mu                 sync.Mutex    // guards the following fields
 	waiters            []*dialWaiter // in order of arrival
 	released           int           // number of waiters that have released their slots
 	releasedBackground int           // how many of those were started by a timer or sweep
@@ -52,7 +53,7 @@ func (d *dialWaiters) add(w *dialWaiter) {
 		return // the attempt has just finished
 	}
 	d.waiters = append(d.waiters, w)
-	if d.released < d.limit {
+	if d.released < d.conf.Load().MaxConnecting {
 		d.adjustReleased(w, 1)
 	} else {
 		d.shortenOldest()
@@ -88,7 +89,7 @@ func (d *dialWaiters) remove(w *dialWaiter) {
 	}
 	if w.released {
 		d.adjustReleased(w, -1)
-		if i := slices.IndexFunc(d.waiters, func(o *dialWaiter) bool { return !o.released }); i >= 0 && d.released < d.limit {
+		if i := slices.IndexFunc(d.waiters, func(o *dialWaiter) bool { return !o.released }); i >= 0 && d.released < d.conf.Load().MaxConnecting {
 			d.adjustReleased(d.waiters[i], 1)
 		}
 	}
@@ -101,12 +102,6 @@ func (d *dialWaiters) releasedSlots() (total, background int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.released, d.releasedBackground
-}
-
-func (d *dialWaiters) setLimit(limit int) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.limit = limit
 }
 
 // BeginDial implements session.Slots.

@@ -246,10 +246,15 @@ func (sch *Scheduler) handleReport(q spool.QueueName, report Report, err error) 
 	switch {
 	case err == nil:
 		sch.metrics.assigned.WithLabelValues("ended").Inc()
-		sch.finishRemote(q, report.result(q))
+		report.Queue = q
+		sch.finishRemote(session.Result(report))
 	case errors.Is(err, ErrNotStarted):
 		sch.metrics.assigned.WithLabelValues("refused").Inc()
-		rs.backoffUntil[s.node] = now.Add(nodeBackoff(err))
+		backoff := lostNodeBackoff
+		if mail.KindOf(err) == mail.Limit {
+			backoff = fullNodeBackoff
+		}
+		rs.backoffUntil[s.node] = now.Add(backoff)
 		rs.remove(q)
 		dest, _ := sch.destination(q)
 		sch.reschedule(planItem{Queue: q, Cause: report.Cause, Dest: dest}, 0)
@@ -264,17 +269,10 @@ func (sch *Scheduler) handleReport(q spool.QueueName, report Report, err error) 
 	}
 }
 
-func nodeBackoff(err error) time.Duration {
-	if mail.KindOf(err) == mail.Limit {
-		return fullNodeBackoff
-	}
-	return lostNodeBackoff
-}
-
 // finishRemote handles the end of a session on another node.
-func (sch *Scheduler) finishRemote(q spool.QueueName, res session.Result) {
-	node := sch.remotes.byQueue[q].node
-	sch.remotes.remove(q)
+func (sch *Scheduler) finishRemote(res session.Result) {
+	node := sch.remotes.byQueue[res.Queue].node
+	sch.remotes.remove(res.Queue)
 	sch.finishSession(node, res)
 }
 
@@ -309,7 +307,7 @@ func (sch *Scheduler) pollLost(sysNow time.Time) {
 			if row.LastOutcome != spool.OutcomeDone {
 				res.Reach.Status = session.ReachFailed
 			}
-			sch.finishRemote(q, res)
+			sch.finishRemote(res)
 		}
 	}
 	for node, claims := range claimsByNode {

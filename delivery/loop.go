@@ -119,12 +119,9 @@ func (sch *Scheduler) updateLimits(now time.Time) {
 }
 
 func (sch *Scheduler) nextStepAt() time.Time {
+	at := time.Now().Add(scanInterval)
 	if !isLeaderTerm(sch.term) {
-		return time.Now().Add(scanInterval)
-	}
-	at := sch.scan.at
-	if sch.paused.Load() {
-		at = time.Now().Add(scanInterval)
+		return at
 	}
 	if len(sch.remotes.lost) > 0 {
 		at = earlier(at, sch.remotes.nextPoll)
@@ -132,6 +129,7 @@ func (sch *Scheduler) nextStepAt() time.Time {
 	if sch.paused.Load() {
 		return at
 	}
+	at = earlier(at, sch.scan.at)
 	at = sch.health.nextProbeAt(at)
 	if sch.plan.IsThrottled() {
 		at = earlier(at, sch.pacer.nextUpdate())

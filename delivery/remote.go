@@ -28,30 +28,17 @@ type Assignment struct {
 	Probe session.Server `json:"probe,omitzero"`
 }
 
-// Report is the result of an assigned session, as returned to the leader.
+// Report is the session.Result of an assigned session, as returned to the leader. The two types are convertible.
 type Report struct {
-	Retry bool        `json:"retry,omitempty"` // the claim request failed or the session panicked
-	Next  mail.Time   `json:"next,omitempty"`  // when the queue is next due; 0 if unknown
-	Cause spool.Cause `json:"cause,omitempty"`
-
-	// StillClaimed means that the queue is still claimed, by another session or because this session's end could
-	// not be recorded.
-	StillClaimed bool `json:"claimed,omitempty"`
-
-	Idle     bool                 `json:"idle,omitempty"` // the session had no results; see idleBackoff
-	Feedback session.DestFeedback `json:"met,omitzero"`
-	Reach    session.Reachability `json:"reach"`
-}
-
-func reportOf(res session.Result) Report {
-	return Report{Retry: res.Retry, Next: res.Next, Cause: res.Cause, StillClaimed: res.StillClaimed, Idle: res.Idle,
-		Feedback: res.Feedback, Reach: res.Reach}
-}
-
-// result is the inverse of reportOf.
-func (r *Report) result(q spool.QueueName) session.Result {
-	return session.Result{Queue: q, Retry: r.Retry, Next: r.Next, Cause: r.Cause, StillClaimed: r.StillClaimed, Idle: r.Idle,
-		Feedback: r.Feedback, Reach: r.Reach}
+	Queue        spool.QueueName      `json:"-"`
+	Retry        bool                 `json:"retry,omitempty"`
+	Next         mail.Time            `json:"next,omitempty"`
+	Cause        spool.Cause          `json:"cause,omitempty"`
+	Idle         bool                 `json:"idle,omitempty"`
+	Feedback     session.DestFeedback `json:"met,omitzero"`
+	Reach        session.Reachability `json:"reach"`
+	AwaitsStore  bool                 `json:"-"`
+	StillClaimed bool                 `json:"claimed,omitempty"`
 }
 
 // RemoteNode is the scheduler's view of another node in the cluster.

@@ -170,8 +170,8 @@ func New(cfg Config, d Deps) *Scheduler {
 		sessions: map[spool.QueueName]*localSession{}, results: make(chan session.Result, 64),
 		started: make(chan spool.QueueName, 64), calls: make(chan func(context.Context)),
 		termEvents: make(chan func(), maxTermEvents), remotes: newRemoteSessions(), idleBackoff: idleBackoff{}, mxCache: newMXCache()}
-	p.dialWaiters, p.complaints = &dialWaiters{onChange: p.wakeups.signal}, newComplaintLimiter()
-	p.connSlots = &connSlots{dialing: p.dialWaiters, bandwidth: p.limiter, onChange: p.wakeups.signal}
+	p.dialWaiters, p.complaints = &dialWaiters{conf: &p.conf, onChange: p.wakeups.signal}, newComplaintLimiter()
+	p.connSlots = &connSlots{conf: &p.conf, byNetwork: map[netip.Prefix]int{}, dialing: p.dialWaiters, bandwidth: p.limiter, onChange: p.wakeups.signal}
 	if d.Remote == nil {
 		p.SetLeader(true)
 		p.term = p.requestedTerm.Load()
@@ -193,8 +193,6 @@ func (sch *Scheduler) SetConfig(cfg Config) {
 	ownNetworks, _ := smtpclient.ParseOwnNetworks(cfg.OwnNetworks)
 	replyRules, _ := providers.New(cfg.ReplyRules)
 	sch.conf.Store(&parsedConfig{cfg, cfg.sessionConfig(), src, ownNetworks, replyRules})
-	sch.dialWaiters.setLimit(cfg.MaxConnecting)
-	sch.connSlots.setLimits(&cfg)
 	sch.wakeups.signal()
 }
 
@@ -305,7 +303,7 @@ func (sch *Scheduler) handleStarted(q spool.QueueName) {
 func (sch *Scheduler) finishLocal(res session.Result) {
 	if s := sch.sessions[res.Queue]; s != nil {
 		for _, req := range s.assignments {
-			req.report <- reportOf(res)
+			req.report <- Report(res)
 		}
 	}
 	delete(sch.sessions, res.Queue)
