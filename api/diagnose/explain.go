@@ -366,6 +366,7 @@ func (e *inboundExplainer) deliveryChecks(bounces wire.Check) []wire.Check {
 		checks = slices.Insert(checks, slices.Index(checks, lastAttempt)+1, c)
 	}
 	checks = slices.Insert(checks, slices.Index(checks, lastAttempt), e.checkDelayGroups()...)
+	checks = slices.Insert(checks, slices.Index(checks, lastAttempt)+1, e.checkSilentRoutes()...)
 	if e.failedRoute != nil { // the other checks describe the new route
 		checks = prioritizeCheck(checks, "route")
 	}

@@ -65,7 +65,7 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 	if q.LastSuccess != 0 && q.LastSuccess < q.LastAttempt {
 		text += "; last successful delivery " + e.formatAgo(q.LastSuccess)
 	}
-	if c := e.routeState.Concurrency; c.RefusedUntil > mail.At(e.now) {
+	if c := e.routeState.Concurrency; c.RefusedUntil > mail.At(e.now) && !c.WentSilent {
 		text += fmt.Sprintf("; the server allowed only %s, which is the limit until %s or a change of route",
 			endpoint.Plural(c.RefusedAbove, "connection"), formatUTC(c.RefusedUntil))
 	}

@@ -284,6 +284,8 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck, cause fault.C
 			return phrase{key: "storage"}
 		}
 		return phrase{quote: t.delayed.LastReply, failure: t.delayed.LastFailure}
+	case "connections":
+		return phrase{adviceKey: "connections"}
 	case "interrupted":
 		return t.groups.interrupted.phrase()
 	case "kept":

@@ -108,7 +108,7 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 		return p.permitted(route)
 	case "server", "port25":
 		return p.permitted(route, retry, staffLink("View source IPs", "/cluster/sources"))
-	case "last-attempt", "deferred", "kept", "interrupted", "debounce":
+	case "last-attempt", "deferred", "kept", "interrupted", "connections", "debounce":
 		return p.permitted(retry)
 	case "next-attempt":
 		if c.Verdict == wire.Bad { // a warning means a hold or a POP3 lock, which a retry does not override
