@@ -336,6 +336,25 @@ func TestPerMinuteLimitsAllCallouts(t *testing.T) {
 	}
 }
 
+// Delivery leaves only one connection to callouts.
+func TestConcurrentCalloutsShareOneConnection(t *testing.T) {
+	withFixture(t, &fakeServer{rcpt: acceptOnly(unknownUser, "anna"), delay: 100 * time.Millisecond}, func(fx *fixture) {
+		var wg sync.WaitGroup
+		for i := range 5 {
+			wg.Go(func() {
+				to := mail.Address(fmt.Sprintf("anna@domain%d.example", i))
+				if res := fx.Verify(fx.t.Context(), "jansen", to); res.Outcome != Exists {
+					t.Errorf("%s: %s", to, res.Outcome)
+				}
+			})
+		}
+		wg.Wait()
+		if n := fx.srv.connCount(); n != 1 {
+			t.Errorf("%d connections, want 1", n)
+		}
+	})
+}
+
 func TestCalloutQueueIsBounded(t *testing.T) {
 	withFixture(t, &fakeServer{rcpt: acceptOnly(unknownUser, "postmaster"), delay: time.Second}, func(fx *fixture) {
 		fx.SetConfig(CalloutConfig{Wait: 5 * time.Second, PerMinute: 6000})
