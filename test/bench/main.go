@@ -57,6 +57,7 @@ func scenarios() []scenario {
 		{"halfdead", "10 messages for each of 5,000 destinations, with and without 5,000 unresponsive destinations", 15 * time.Minute, relayHalfDead},
 		{"drain", "flush 20,000 queued messages of 4 KiB to one customer's server", 8 * time.Minute, drain},
 		{"line", "flush a queue over a 1 Mbit/s link with a 200 ms round trip", 8 * time.Minute, drainSlowLink},
+		{"drops", "duplicates per drop of a slow and of a fast line with a 200 ms round trip, on one connection", 10 * time.Minute, countDuplicates},
 		{"deep", "1,000,000 messages of 4 KiB queued for 100,000 accounts (Postfix: 100,000 for one destination)", 45 * time.Minute, deepQueue},
 		{"pages", "portal response times with 100,000 accounts and 1,000,000 messages", 25 * time.Minute, portalLatency},
 		{"login", "login to first byte at the customer's server, 100,000 accounts with mail, idle node", 6 * time.Minute, loginLatency},

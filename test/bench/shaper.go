@@ -27,6 +27,7 @@ type shaper struct {
 	server   string
 	out, in  direction // to and from the customer's server
 	wg       sync.WaitGroup
+	isDown   atomic.Bool // the link loses all data
 
 	mu     sync.Mutex // guards the fields below
 	conns  map[net.Conn]bool
@@ -66,6 +67,22 @@ func (s *shaper) stop() {
 	s.closed = true
 	for c := range s.conns {
 		c.Close()
+	}
+	s.mu.Unlock()
+	s.wg.Wait()
+}
+
+// drop is like stop, but simulates a line that fails. The data in transit is lost, and the server is not interrupted
+// until it has processed what it has received.
+func (s *shaper) drop() {
+	s.isDown.Store(true)
+	s.listener.Close()
+	s.mu.Lock()
+	s.closed = true
+	for c := range s.conns {
+		if c.RemoteAddr().String() != s.server {
+			c.Close()
+		}
 	}
 	s.mu.Unlock()
 	s.wg.Wait()
@@ -125,6 +142,9 @@ func (s *shaper) forward(dst, src net.Conn, d *direction) {
 		defer close(done)
 		for p := range inFlight {
 			time.Sleep(time.Until(p.arrivesAt))
+			if s.isDown.Load() {
+				continue
+			}
 			if _, err := dst.Write(p.data); err != nil {
 				src.Close()
 			}
