@@ -13,7 +13,7 @@ import (
 )
 
 // With ATRN (RFC 2645), a customer whose server is unreachable opens the connection. The node that receives it
-// claims the queue directly, bypassing the plan, and runs an ordinary session over that connection.
+// claims the queue directly, bypassing the agenda, and runs an ordinary session over that connection.
 
 const (
 	takeOverTimeout      = 15 * time.Second      // how long to wait for the queue's current session to end
@@ -131,7 +131,7 @@ func (sch *Scheduler) handleATRN(ctx context.Context, req *atrnRequest, stop <-c
 	if sch.sessions[req.queue] != nil {
 		return false
 	}
-	s := sch.newSession(ctx, planItem{Queue: req.queue, Cause: spool.CauseATRN, Dest: Destination{Network: routeNetwork(sch.Directory, req.queue)}}, req)
+	s := sch.newSession(ctx, agendaItem{Queue: req.queue, Cause: spool.CauseATRN, Dest: Destination{Network: routeNetwork(sch.Directory, req.queue)}}, req)
 	sch.wg.Go(func() {
 		select {
 		case <-stop:

@@ -149,9 +149,9 @@ func (c *Config) resolverAddrs() (out []netip.AddrPort, err error) {
 	return out, nil
 }
 
-// limits returns the configured limits for the plan.
-func (c *Config) limits() planLimits {
-	return planLimits{Sessions: c.Sessions, Background: backgroundShare(c.Sessions), PerNetwork: c.SessionsPerNetwork, PerDestination: c.ConnectionsPerDestination, MaxWaiting: c.MaxWaiting}
+// limits returns the configured limits for the agenda.
+func (c *Config) limits() agendaLimits {
+	return agendaLimits{Sessions: c.Sessions, Background: backgroundShare(c.Sessions), PerNetwork: c.SessionsPerNetwork, PerDestination: c.ConnectionsPerDestination, MaxWaiting: c.MaxWaiting}
 }
 
 // backgroundShare returns how many of the given session slots scheduled retries and sweeps may use.

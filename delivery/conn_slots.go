@@ -15,7 +15,7 @@ import (
 const reservedShare = 16
 
 // connSlots counts this node's connections toward Config.Sessions and Config.SessionsPerNetwork. A session's first
-// connection has the slot that the plan has given it. Further ones get only slots that no session needs. They close when
+// connection has the slot that the agenda has given it. Further ones get only slots that no session needs. They close when
 // sessions start in the reserve, or wait for a slot.
 type connSlots struct {
 	conf      *atomic.Pointer[parsedConfig]
@@ -32,7 +32,7 @@ type connSlots struct {
 	changes    map[spool.QueueName]int
 }
 
-// slotDemand is why due queues wait in the leader's plan.
+// slotDemand is why due queues wait in the leader's agenda.
 type slotDemand struct {
 	isPaced  bool                  // the pacer delays them
 	isFull   bool                  // all slots are taken
@@ -105,7 +105,7 @@ func (s *sessionSlots) use(delta int) {
 	}
 }
 
-// addFurther changes the number of further connections that the plan counts. The caller must hold s.mu.
+// addFurther changes the number of further connections that the agenda counts. The caller must hold s.mu.
 func (s *sessionSlots) addFurther(delta int) {
 	s.further += delta
 	s.allFurther += delta

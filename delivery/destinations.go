@@ -44,7 +44,7 @@ const (
 // not tie up slots. Periodically one session probes the destination. If it succeeds, the skipped queues are
 // retried.
 //
-// A destLimiter does no I/O. Like the plan, it is advisory and not replicated, so a node that first becomes leader
+// A destLimiter does no I/O. Like the agenda, it is advisory and not replicated, so a node that first becomes leader
 // starts at initialWindow.
 type destLimiter struct {
 	maxConns int // maximum connections per destination
@@ -92,7 +92,7 @@ func (l *destLimiter) connLimit(dest Destination) int {
 
 // skipReason returns why a queue must not connect now, or "" if it may. It lets one queue probe a destination that
 // is down once probeAt is reached, or earlier for an urgent cause such as an operator's request.
-func (l *destLimiter) skipReason(it planItem, now mail.Time) (reason string, info fault.Info) {
+func (l *destLimiter) skipReason(it agendaItem, now mail.Time) (reason string, info fault.Info) {
 	if it.Dest.MXSet == "" {
 		return "", info
 	}

@@ -20,7 +20,7 @@ type scanState struct {
 	at      time.Time // of the next scan; never after fullAt
 	fullAt  time.Time
 	after   spool.Due // the next scan continues after this position
-	moreDue bool      // the spool has due queues that were not added to the plan
+	moreDue bool      // the spool has due queues that were not added to the agenda
 }
 
 // requestFull makes the next scan a full one, at the given time.
@@ -55,7 +55,7 @@ func (sch *Scheduler) scanDue(sysNow time.Time) {
 	}
 }
 
-// scheduleDue adds the due queues after sch.scan.after to the plan, and reports whether it has reached the last one.
+// scheduleDue adds the due queues after sch.scan.after to the agenda, and reports whether it has reached the last one.
 // Queues that are already waiting or running do not count toward maxAddedPerScan, so the scan reaches the queues
 // after them.
 func (sch *Scheduler) scheduleDue(now mail.Time) (complete bool, err error) {
@@ -65,8 +65,8 @@ func (sch *Scheduler) scheduleDue(now mail.Time) (complete bool, err error) {
 			sch.scan.moreDue = true
 			return false, nil
 		}
-		if _, resolving := sch.mxCache.pending[d.Queue]; !resolving && !sch.plan.Contains(d.Queue) {
-			if added++; !sch.schedule(now, planItem{Queue: d.Queue, Cause: d.Cause, At: d.At}) {
+		if _, resolving := sch.mxCache.pending[d.Queue]; !resolving && !sch.agenda.Contains(d.Queue) {
+			if added++; !sch.schedule(now, agendaItem{Queue: d.Queue, Cause: d.Cause, At: d.At}) {
 				return false, nil // the waiting list is full; a later scan adds the rest
 			}
 		}

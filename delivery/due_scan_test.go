@@ -57,17 +57,17 @@ func TestScansDoNotRereadWaitingQueues(t *testing.T) {
 			schedule.add(start.Add(time.Duration(i) * time.Millisecond))
 		}
 		scanFor(time.Second)
-		if n := len(sch.plan.waiting); n != queues || schedule.reads > 2*queues {
+		if n := len(sch.agenda.waiting); n != queues || schedule.reads > 2*queues {
 			t.Fatalf("%d of %d queues are waiting after %d reads", n, queues, schedule.reads)
 		}
 
 		late := schedule.add(start)
 		sch.expectDue(start)
-		if scanFor(0); !sch.plan.Contains(late) {
+		if scanFor(0); !sch.agenda.Contains(late) {
 			t.Error("a queue that was scheduled in the past is not waiting")
 		}
 		lost := schedule.add(start)
-		if scanFor(scanInterval); !sch.plan.Contains(lost) {
+		if scanFor(scanInterval); !sch.agenda.Contains(lost) {
 			t.Error("a queue whose wakeup was lost is not waiting")
 		}
 	})

@@ -81,7 +81,7 @@ func (sch *Scheduler) handleAssignment(ctx context.Context, a Assignment, req *a
 		return NotStarted(mail.Limit, "the node has no free delivery slots")
 	default:
 		dest, _ := sch.destination(a.Queue)
-		s = sch.startSession(ctx, planItem{Queue: a.Queue, Cause: a.Cause, Dest: dest, MaxConns: a.MaxConns,
+		s = sch.startSession(ctx, agendaItem{Queue: a.Queue, Cause: a.Cause, Dest: dest, MaxConns: a.MaxConns,
 			SkipReason: a.SkipReason, SkipFault: a.SkipFault})
 	}
 	sch.backlog.Store(a.Backlog)

@@ -19,7 +19,7 @@ const (
 	noSlotRetryDelay = time.Second     // retry delay if no node has a free slot
 )
 
-// remoteSession is a session on another node that occupies a slot in the plan. It is "lost" if no RPC is waiting
+// remoteSession is a session on another node that occupies a slot in the agenda. It is "lost" if no RPC is waiting
 // for its result.
 type remoteSession struct {
 	node    string
@@ -83,7 +83,7 @@ const noTerm = ^uint64(1)
 // even for follower. Unlike a flag, the counter shows when leadership was lost and regained between two checks.
 func isLeaderTerm(term uint64) bool { return term%2 == 1 }
 
-// updateTerm starts a new term if SetLeader has changed the role. It discards the plan, which is based on wakeups
+// updateTerm starts a new term if SetLeader has changed the role. It discards the agenda, which is based on wakeups
 // and state from the previous term. Running sessions continue on all nodes, because they still hold their claims.
 func (sch *Scheduler) updateTerm(ctx context.Context, now time.Time) {
 	term := sch.requestedTerm.Load()
@@ -94,7 +94,7 @@ func (sch *Scheduler) updateTerm(ctx context.Context, now time.Time) {
 	sch.term = term
 	sch.cancelTerm() // cancels RPCs and lookups, but not sessions
 	sch.termCtx, sch.cancelTerm = context.WithCancel(ctx)
-	sch.plan = newPlan(sch.conf.Load().limits(), sch.plan.destLimiter)
+	sch.agenda = newAgenda(sch.conf.Load().limits(), sch.agenda.destLimiter)
 	sch.mxCache = newMXCache()
 	sch.remotes = newRemoteSessions()
 	sch.health.history.Store(sch.remotes.history)
@@ -104,14 +104,14 @@ func (sch *Scheduler) updateTerm(ctx context.Context, now time.Time) {
 		return
 	}
 	for _, s := range sch.sessions {
-		sch.plan.Adopt(s.item)
+		sch.agenda.Adopt(s.item)
 	}
 	sch.adoptClaims()
 	sch.scan.requestFull(now)
 	sch.Log.Info("delivery scheduler running as leader", "sessions", len(sch.sessions), "elsewhere", len(sch.remotes.byQueue))
 }
 
-// adoptClaims adds the sessions that a previous leader assigned to other nodes to the plan. They occupy their slots
+// adoptClaims adds the sessions that a previous leader assigned to other nodes to the agenda. They occupy their slots
 // until their claims are released or expire.
 func (sch *Scheduler) adoptClaims() {
 	// A claimed queue is scheduled at its claim's expiry time. Claims of a node with a longer claim_ttl may lie
@@ -120,7 +120,7 @@ func (sch *Scheduler) adoptClaims() {
 	end := now.Add(sch.conf.Load().ClaimTTL)
 	var err error
 	for d := range dueQueues(sch.State.DueAfter, spool.Due{At: now, Queue: maxQueueName}, end, &err) {
-		if !sch.plan.Contains(d.Queue) {
+		if !sch.agenda.Contains(d.Queue) {
 			sch.watchClaim(d.Queue)
 		}
 	}
@@ -145,16 +145,16 @@ func (sch *Scheduler) watchClaim(q spool.QueueName) bool {
 		return false
 	}
 	dest, _ := sch.destination(q)
-	sch.plan.Adopt(planItem{Queue: q, Cause: claim.Cause, Dest: dest})
+	sch.agenda.Adopt(agendaItem{Queue: q, Cause: claim.Cause, Dest: dest})
 	s := &remoteSession{node: claim.Node, started: true, lostAt: time.Now()}
 	sch.remotes.add(q, s)
 	sch.remotes.lost[q] = s
 	return true
 }
 
-// currentLimits returns the limits for the plan, based on the slots of all usable nodes. It also refreshes
+// currentLimits returns the limits for the agenda, based on the slots of all usable nodes. It also refreshes
 // p.remotes.nodes.
-func (sch *Scheduler) currentLimits(now time.Time) planLimits {
+func (sch *Scheduler) currentLimits(now time.Time) agendaLimits {
 	l := sch.conf.Load().limits()
 	dialing, backgroundDialing := sch.dialWaiters.releasedSlots()
 	if sch.Remote == nil {
@@ -185,10 +185,10 @@ func (sch *Scheduler) currentLimits(now time.Time) planLimits {
 	return l
 }
 
-// dispatch starts a session for a queue that the plan has admitted.
-func (sch *Scheduler) dispatch(ctx context.Context, it planItem) {
+// dispatch starts a session for a queue that the agenda has admitted.
+func (sch *Scheduler) dispatch(ctx context.Context, it agendaItem) {
 	if s := sch.sessions[it.Queue]; s != nil { // an ATRN session is already running
-		sch.plan.MarkStarted(it.Queue)
+		sch.agenda.MarkStarted(it.Queue)
 		s.Wake()
 		return
 	}
@@ -210,21 +210,21 @@ func (sch *Scheduler) dispatch(ctx context.Context, it planItem) {
 }
 
 // reschedule returns an admitted queue to the waiting list because no session was started for it.
-func (sch *Scheduler) reschedule(it planItem, delay time.Duration) {
+func (sch *Scheduler) reschedule(it agendaItem, delay time.Duration) {
 	now := sch.Now()
-	pendingCause := sch.plan.Done(it.Queue)
-	sch.plan.Add(now, planItem{Queue: it.Queue, Cause: spool.MoreUrgent(pendingCause, it.Cause), At: now.Add(delay), Dest: it.Dest})
+	pendingCause := sch.agenda.Done(it.Queue)
+	sch.agenda.Add(now, agendaItem{Queue: it.Queue, Cause: spool.MoreUrgent(pendingCause, it.Cause), At: now.Add(delay), Dest: it.Dest})
 }
 
 // dispatchRemote assigns a queue to another node.
-func (sch *Scheduler) dispatchRemote(it planItem, node string) {
+func (sch *Scheduler) dispatchRemote(it agendaItem, node string) {
 	s := &remoteSession{node: node}
 	sch.remotes.add(it.Queue, s)
 	a := Assignment{Queue: it.Queue, Cause: it.Cause, Backlog: sch.backlog.Load(), MaxConns: it.MaxConns,
 		SkipReason: it.SkipReason, SkipFault: it.SkipFault}
 	markStarted := func() {
 		s.started = true
-		sch.plan.MarkStarted(it.Queue)
+		sch.agenda.MarkStarted(it.Queue)
 	}
 	sch.goInTerm(func(ctx context.Context, inLoop func(func())) {
 		report, err := sch.Remote.Push(ctx, node, a, func() { inLoop(markStarted) })
@@ -235,7 +235,7 @@ func (sch *Scheduler) dispatchRemote(it planItem, node string) {
 	})
 }
 
-// handleReport updates the plan when the RPC for a session on another node has ended.
+// handleReport updates the agenda when the RPC for a session on another node has ended.
 func (sch *Scheduler) handleReport(q spool.QueueName, report Report, err error) {
 	rs := &sch.remotes
 	s := rs.byQueue[q]
@@ -257,7 +257,7 @@ func (sch *Scheduler) handleReport(q spool.QueueName, report Report, err error) 
 		rs.backoffUntil[s.node] = now.Add(backoff)
 		rs.remove(q)
 		dest, _ := sch.destination(q)
-		sch.reschedule(planItem{Queue: q, Cause: report.Cause, Dest: dest}, 0)
+		sch.reschedule(agendaItem{Queue: q, Cause: report.Cause, Dest: dest}, 0)
 	default:
 		sch.metrics.assigned.WithLabelValues("lost").Inc()
 		sch.Log.Warn("lost contact with delivery session on another node; reserving its slot until its claim ends",
@@ -294,7 +294,7 @@ func (sch *Scheduler) pollLost(sysNow time.Time) {
 		switch {
 		case ok && row.Claim != nil && row.Claim.Until > now:
 			s.started = true
-			sch.plan.MarkStarted(q)
+			sch.agenda.MarkStarted(q)
 			node := row.Claim.Node
 			if claimsByNode[node] == nil {
 				claimsByNode[node] = queueClaims{}

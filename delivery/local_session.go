@@ -13,7 +13,7 @@ import (
 // localSession is a session that runs on this node, with the scheduler's state for it.
 type localSession struct {
 	*session.Session
-	item  planItem
+	item  agendaItem
 	slots *sessionSlots
 	atrn  *atrnRequest // nil unless the session uses an ATRN connection
 
@@ -23,14 +23,14 @@ type localSession struct {
 }
 
 // startSession creates and starts a session on this node.
-func (sch *Scheduler) startSession(ctx context.Context, it planItem) *localSession {
+func (sch *Scheduler) startSession(ctx context.Context, it agendaItem) *localSession {
 	s := sch.newSession(ctx, it, nil)
 	sch.runSession(s)
 	return s
 }
 
 // newSession creates a session without starting it. atrn is nil unless the session uses an ATRN connection.
-func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnRequest) *localSession {
+func (sch *Scheduler) newSession(ctx context.Context, it agendaItem, atrn *atrnRequest) *localSession {
 	cfg := sch.conf.Load()
 	slots := &sessionSlots{connSlots: sch.connSlots, queue: it.Queue, network: it.Dest.Network}
 	deps := session.Deps{

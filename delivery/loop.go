@@ -33,13 +33,13 @@ func (sch *Scheduler) step(ctx context.Context) {
 		}
 	}
 	for q, n := range sch.connSlots.takeChanges() {
-		sch.plan.SetFurtherConns(q, n)
+		sch.agenda.SetFurtherConns(q, n)
 	}
 	if isLeaderTerm(sch.term) {
 		sch.leaderStep(ctx, now)
 	}
-	sch.connSlots.setDemand(sch.plan.Demand())
-	sch.metrics.waiting.Set(float64(len(sch.plan.waiting)))
+	sch.connSlots.setDemand(sch.agenda.Demand())
+	sch.metrics.waiting.Set(float64(len(sch.agenda.waiting)))
 	sch.metrics.running.Set(float64(len(sch.sessions)))
 	sch.metrics.runningRemote.Set(float64(len(sch.remotes.byQueue)))
 }
@@ -68,7 +68,7 @@ func (sch *Scheduler) call(ctx context.Context, f func(context.Context)) error {
 }
 
 // goInTerm runs a lookup or RPC in a goroutine, whose context ends with the current term. work passes its results to
-// the scheduler loop with inLoop. Those that arrive after the term are dropped, because its plan has been discarded.
+// the scheduler loop with inLoop. Those that arrive after the term are dropped, because its agenda has been discarded.
 func (sch *Scheduler) goInTerm(work func(ctx context.Context, inLoop func(func()))) {
 	ctx, term := sch.termCtx, sch.term
 	inLoop := func(f func()) {
@@ -85,26 +85,26 @@ func (sch *Scheduler) goInTerm(work func(ctx context.Context, inLoop func(func()
 	sch.wg.Go(func() { work(ctx, inLoop) })
 }
 
-// leaderStep polls lost sessions, scans for due queues if needed, and dispatches the queues that the plan admits.
+// leaderStep polls lost sessions, scans for due queues if needed, and dispatches the queues that the agenda admits.
 func (sch *Scheduler) leaderStep(ctx context.Context, now time.Time) {
 	sch.pollLost(now)
 	sch.updateLimits(now)
 	sch.startProbes(now)
 	if !sch.paused.Load() {
-		if sch.scan.moreDue && len(sch.plan.waiting) < lowWater {
+		if sch.scan.moreDue && len(sch.agenda.waiting) < lowWater {
 			sch.scan.requestFull(now)
 		}
 		if !now.Before(sch.scan.at) {
 			sch.scanDue(now)
 		}
-		for _, it := range sch.plan.Next(sch.Now()) {
+		for _, it := range sch.agenda.Next(sch.Now()) {
 			sch.dispatch(ctx, it)
 		}
 	}
-	sch.backlog.Store(sch.plan.HasBacklog())
+	sch.backlog.Store(sch.agenda.HasBacklog())
 }
 
-// updateLimits sets the plan's limits from the settings, the usable nodes and the pacer.
+// updateLimits sets the agenda's limits from the settings, the usable nodes and the pacer.
 func (sch *Scheduler) updateLimits(now time.Time) {
 	l := sch.currentLimits(now)
 	if sch.EnqueueStats != nil {
@@ -115,7 +115,7 @@ func (sch *Scheduler) updateLimits(now time.Time) {
 		l.Starting = sch.pacer.maxStarting()
 		sch.metrics.startingLimit.Set(float64(l.Starting))
 	}
-	sch.plan.SetLimits(l)
+	sch.agenda.SetLimits(l)
 }
 
 func (sch *Scheduler) nextStepAt() time.Time {
@@ -131,10 +131,10 @@ func (sch *Scheduler) nextStepAt() time.Time {
 	}
 	at = earlier(at, sch.scan.at)
 	at = sch.health.nextProbeAt(at)
-	if sch.plan.IsThrottled() {
+	if sch.agenda.IsThrottled() {
 		at = earlier(at, sch.pacer.nextUpdate())
 	}
-	if w := sch.plan.NextTime(sch.Now()); w != 0 {
+	if w := sch.agenda.NextTime(sch.Now()); w != 0 {
 		at = earlier(at, sch.systemTime(w))
 	}
 	return at
@@ -168,7 +168,7 @@ func (sch *Scheduler) handleWakeups(sysNow time.Time) {
 		case w.cause == spool.CauseFastRetry, w.cause == spool.CauseBackoff:
 			sch.scheduleBackoff(now, w.queue)
 		default:
-			sch.schedule(now, planItem{Queue: w.queue, Cause: w.cause, At: now})
+			sch.schedule(now, agendaItem{Queue: w.queue, Cause: w.cause, At: now})
 		}
 	}
 	for _, q := range stops {
@@ -192,28 +192,28 @@ func (sch *Scheduler) scheduleBackoff(now mail.Time, name spool.QueueName) {
 	switch {
 	case err != nil || q.Next == 0: // the next scan reports a read error
 	case q.Next <= now:
-		sch.schedule(now, planItem{Queue: name, Cause: q.Cause, At: q.Next})
+		sch.schedule(now, agendaItem{Queue: name, Cause: q.Cause, At: q.Next})
 	default:
 		sch.expectDue(q.Next)
 	}
 }
 
-// schedule adds a queue to the plan, after an MX lookup if one is needed. It returns false if the waiting list is
+// schedule adds a queue to the agenda, after an MX lookup if one is needed. It returns false if the waiting list is
 // full.
-func (sch *Scheduler) schedule(now mail.Time, it planItem) bool {
-	if !sch.plan.Contains(it.Queue) {
+func (sch *Scheduler) schedule(now mail.Time, it agendaItem) bool {
+	if !sch.agenda.Contains(it.Queue) {
 		var known bool
 		if it.Dest, known = sch.destination(it.Queue); !known {
 			return sch.queueMXLookup(it)
 		}
 	}
-	return sch.addToPlan(now, it)
+	return sch.addToAgenda(now, it)
 }
 
-// addToPlan adds a queue to the plan, subject to its idle backoff. It returns false if the waiting list is full.
-func (sch *Scheduler) addToPlan(now mail.Time, it planItem) bool {
+// addToAgenda adds a queue to the agenda, subject to its idle backoff. It returns false if the waiting list is full.
+func (sch *Scheduler) addToAgenda(now mail.Time, it agendaItem) bool {
 	it.At = sch.idleBackoff.notBefore(it)
-	if sch.plan.Add(now, it) {
+	if sch.agenda.Add(now, it) {
 		return true
 	}
 	sch.metrics.overflow.Inc()

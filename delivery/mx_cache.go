@@ -18,7 +18,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// A remote domain's MX hosts are looked up before its queue enters the plan, because connections are limited per
+// A remote domain's MX hosts are looked up before its queue enters the agenda, because connections are limited per
 // set of MX hosts and not per domain. The session repeats the lookup, which the resolver then answers from its
 // cache.
 
@@ -33,9 +33,9 @@ const (
 // mxCache maps remote domains to their MX sets. Only the scheduler loop uses it.
 type mxCache struct {
 	entries  *lru.Cache[mail.Domain, mxResult]
-	pending  map[spool.QueueName]planItem // queues that are waiting for a lookup result
-	queued   []spool.QueueName            // pending queues whose lookup has not started
-	inFlight int                          // number of lookups in progress
+	pending  map[spool.QueueName]agendaItem // queues that are waiting for a lookup result
+	queued   []spool.QueueName              // pending queues whose lookup has not started
+	inFlight int                            // number of lookups in progress
 }
 
 // mxResult is the result of one MX lookup.
@@ -46,7 +46,7 @@ type mxResult struct {
 }
 
 func newMXCache() mxCache {
-	return mxCache{entries: lru.New[mail.Domain, mxResult](destCacheSize), pending: map[spool.QueueName]planItem{}}
+	return mxCache{entries: lru.New[mail.Domain, mxResult](destCacheSize), pending: map[spool.QueueName]agendaItem{}}
 }
 
 // destination returns the destination of q. known is false if an MX lookup is needed.
@@ -83,16 +83,16 @@ func (sch *Scheduler) outboundDestination(d mail.Domain, mx mxResult) (dest Dest
 
 var errMXUnknown = errors.New("the MX hosts are unknown")
 
-// queueMXLookup requests an MX lookup, after which the queue is added to the plan. It returns false if too many
+// queueMXLookup requests an MX lookup, after which the queue is added to the agenda. It returns false if too many
 // queues are waiting.
-func (sch *Scheduler) queueMXLookup(it planItem) bool {
+func (sch *Scheduler) queueMXLookup(it agendaItem) bool {
 	c := &sch.mxCache
 	if prev, ok := c.pending[it.Queue]; ok {
 		prev.Cause, prev.At = spool.MoreUrgent(prev.Cause, it.Cause), min(prev.At, it.At)
 		c.pending[it.Queue] = prev
 		return true
 	}
-	if len(c.pending)+len(sch.plan.waiting) >= sch.plan.limits.MaxWaiting {
+	if len(c.pending)+len(sch.agenda.waiting) >= sch.agenda.limits.MaxWaiting {
 		return false
 	}
 	c.pending[it.Queue] = it
@@ -149,7 +149,7 @@ func mxSetName(mxs []*net.MX) string {
 	return strings.Join(names, " ")
 }
 
-// handleMXResult caches the result of a lookup and adds its queue to the plan.
+// handleMXResult caches the result of a lookup and adds its queue to the agenda.
 func (sch *Scheduler) handleMXResult(q spool.QueueName, res mxResult) {
 	c := &sch.mxCache
 	c.inFlight--
@@ -161,7 +161,7 @@ func (sch *Scheduler) handleMXResult(q spool.QueueName, res mxResult) {
 	if ok {
 		res.mxSet = cmp.Or(res.mxSet, string(q.Domain()))
 		it.Dest, _ = sch.outboundDestination(q.Domain(), res)
-		sch.addToPlan(sch.Now(), it)
+		sch.addToAgenda(sch.Now(), it)
 	}
 	sch.startMXLookups()
 }

@@ -30,7 +30,7 @@ type historyKey struct {
 	route uint64 // 0 for the whole queue
 }
 
-// queueHistory holds the results of the nodes with one queue. Like the plan, it is advisory and not replicated.
+// queueHistory holds the results of the nodes with one queue. Like the agenda, it is advisory and not replicated.
 type queueHistory struct {
 	failures []nodeFailure // the nodes whose last session failed, oldest first
 	last     nodeFailure   // the last session, if it was unable to connect
@@ -171,7 +171,7 @@ func (sch *Scheduler) retryEarly(q spool.QueueName, now mail.Time) {
 	if split, _ := sch.State.Split(q); split.IsSplit() {
 		cause = spool.CauseSweep // a timer tries only the routes that are due
 	}
-	sch.schedule(now, planItem{Queue: q, Cause: cause, At: now})
+	sch.schedule(now, agendaItem{Queue: q, Cause: cause, At: now})
 }
 
 // failedOnSickNode reports whether a session was unable to connect from a node that was found to be sick while it ran.
@@ -193,7 +193,7 @@ func (rs *remoteSessions) historyOf(key historyKey) queueHistory {
 }
 
 // nodeFor returns the index of the node for a session in sch.remotes.nodes, or -1 if it must wait for a slot.
-func (sch *Scheduler) nodeFor(it planItem) int {
+func (sch *Scheduler) nodeFor(it agendaItem) int {
 	rs := &sch.remotes
 	key := historyKey{queue: it.Queue}
 	split, _ := sch.State.Split(it.Queue) // the session reports a read error

@@ -11,7 +11,7 @@ import (
 )
 
 // resumeWorkers is the number of queues that are triggered concurrently. The Raft log batches the commands, and the
-// plan limits how many sessions start.
+// agenda limits how many sessions start.
 const resumeWorkers = 32
 
 // NotifyResumed signals that suspended delivery has been resumed. It never blocks.

@@ -12,7 +12,7 @@
 //	notice          all other generated mail, and the choice of its recipients
 //	session         delivers the messages of one queue by SMTP
 //
-// Scheduler is the scheduler (scheduler.go, loop.go). Its loop takes due queues from a Plan (plan.go) and starts a
+// Scheduler is the scheduler (scheduler.go, loop.go). Its loop takes due queues from an Agenda (agenda.go) and starts a
 // session.Session for each (local_session.go). Housekeeper runs the periodic sweeps and expiry (housekeeping.go).
 //
 // In a cluster, the leader schedules for all nodes (leader.go) and assigns sessions to followers through a Remote
@@ -130,7 +130,7 @@ type Scheduler struct {
 
 	// Only the scheduler loop uses the following fields. Delays are measured on the monotonic clock. Deps.Now can
 	// jump, so it is used only for comparisons with stored times.
-	plan        *plan
+	agenda      *agenda
 	pacer       pacer
 	sessions    map[spool.QueueName]*localSession
 	term        uint64
@@ -177,7 +177,7 @@ func New(cfg Config, d Deps) *Scheduler {
 		p.term = p.requestedTerm.Load()
 	}
 	p.SetConfig(cfg)
-	p.plan = newPlan(cfg.limits(), nil)
+	p.agenda = newAgenda(cfg.limits(), nil)
 	p.pacer = newPacer(time.Now(), cfg.Sessions)
 	return p
 }
@@ -290,7 +290,7 @@ func (sch *Scheduler) Run(ctx context.Context) error {
 // handleStarted records that the claim of a local session was granted or denied, and notifies the waiting
 // assignments.
 func (sch *Scheduler) handleStarted(q spool.QueueName) {
-	sch.plan.MarkStarted(q)
+	sch.agenda.MarkStarted(q)
 	if s := sch.sessions[q]; s != nil && !s.started {
 		s.started = true
 		for _, req := range s.assignments {
@@ -312,24 +312,24 @@ func (sch *Scheduler) finishLocal(res session.Result) {
 	}
 }
 
-// finishSession updates the plan after a session has ended on any node. If the queue was triggered during the
+// finishSession updates the agenda after a session has ended on any node. If the queue was triggered during the
 // session, it checks the queue record before rescheduling, because the session may have handled that mail.
 func (sch *Scheduler) finishSession(node string, res session.Result) {
 	now := sch.Now()
 	sch.recordReach(node, &res, now)
 	isAlternative := func(n nodeLoad) bool { return n.name != node && n.takes(serviceOf(res.Reach.Missed)) }
 	hasAlternative := slices.ContainsFunc(sch.remotes.nodes, isAlternative)
-	if res.Feedback.Status == session.DestUnreachable && hasAlternative && !sch.plan.ConfirmUnreachable(res.Queue, node) {
+	if res.Feedback.Status == session.DestUnreachable && hasAlternative && !sch.agenda.ConfirmUnreachable(res.Queue, node) {
 		res.Feedback = session.DestFeedback{}
 	}
-	for _, q := range sch.plan.ApplyFeedback(res.Queue, now, res.Feedback) {
-		sch.schedule(now, planItem{Queue: q, Cause: spool.CauseTimer, At: now})
+	for _, q := range sch.agenda.ApplyFeedback(res.Queue, now, res.Feedback) {
+		sch.schedule(now, agendaItem{Queue: q, Cause: spool.CauseTimer, At: now})
 	}
-	pendingCause := sch.plan.Done(res.Queue)
+	pendingCause := sch.agenda.Done(res.Queue)
 	sch.idleBackoff.record(res.Queue, res.Idle, now)
 	if res.Retry {
 		dest, _ := sch.destination(res.Queue)
-		sch.plan.Add(now, planItem{Queue: res.Queue, Cause: spool.MoreUrgent(pendingCause, res.Cause), At: now.Add(claimRetryDelay), Dest: dest})
+		sch.agenda.Add(now, agendaItem{Queue: res.Queue, Cause: spool.MoreUrgent(pendingCause, res.Cause), At: now.Add(claimRetryDelay), Dest: dest})
 		return
 	}
 	if res.Next != 0 {
@@ -346,7 +346,7 @@ func (sch *Scheduler) finishSession(node string, res session.Result) {
 	}
 	row, ok, err := sch.State.Queue(res.Queue)
 	if err == nil && ok && row.Next != 0 && row.Next <= now {
-		sch.schedule(now, planItem{Queue: res.Queue, Cause: spool.MoreUrgent(row.Cause, pendingCause), At: row.Next})
+		sch.schedule(now, agendaItem{Queue: res.Queue, Cause: spool.MoreUrgent(row.Cause, pendingCause), At: row.Next})
 	}
 }
 

@@ -48,7 +48,7 @@ type deliverySimulator struct {
 	bugs   *plantedBugs
 	submit func(...proposal) ([]machine.Reply, bool)
 
-	plan              *delivery.Plan
+	agenda            *delivery.Agenda
 	effects           []spool.Effect
 	sessions          map[spool.QueueName]*session
 	delivered         map[copyKey]int // how often a server has received each copy
@@ -73,14 +73,14 @@ func newDeliverySimulator(env *environment, spoolState *spoolModel, node *replic
 	}
 }
 
-// schedule runs one iteration of the scheduler. It passes effects and due queues to the plan, and starts sessions.
+// schedule runs one iteration of the scheduler. It passes effects and due queues to the agenda, and starts sessions.
 func (d *deliverySimulator) schedule() {
 	effects := d.effects
 	d.effects = nil
 	for _, e := range effects {
 		switch e.Kind {
 		case spool.EffectDue:
-			d.addToPlan(delivery.PlanItem{Queue: e.Queue, Cause: e.Cause, At: d.clock})
+			d.addToAgenda(delivery.AgendaItem{Queue: e.Queue, Cause: e.Cause, At: d.clock})
 		case spool.EffectRecall:
 			if s := d.sessions[e.Queue]; s != nil {
 				s.hasRecalls = true
@@ -96,27 +96,27 @@ func (d *deliverySimulator) schedule() {
 	due, err := d.node.spool().Due(d.clock, 1000)
 	must(err)
 	for _, q := range due {
-		if !d.plan.Contains(q.Queue) {
-			d.addToPlan(delivery.PlanItem{Queue: q.Queue, Cause: q.Cause, At: q.At})
+		if !d.agenda.Contains(q.Queue) {
+			d.addToAgenda(delivery.AgendaItem{Queue: q.Queue, Cause: q.Cause, At: q.At})
 		}
 	}
-	plan := d.plan
-	for _, it := range plan.Next(d.clock) {
+	agenda := d.agenda
+	for _, it := range agenda.Next(d.clock) {
 		d.startSession(it)
-		if d.plan != plan { // a simulated power failure has reset the plan
+		if d.agenda != agenda { // a simulated power failure has reset the agenda
 			return
 		}
 	}
 }
 
-func (d *deliverySimulator) addToPlan(it delivery.PlanItem) {
+func (d *deliverySimulator) addToAgenda(it delivery.AgendaItem) {
 	if it.Queue.IsAccount() {
 		it.Dest.Network = netip.MustParsePrefix("203.0.113.0/24")
 	}
-	d.plan.Add(d.clock, it)
+	d.agenda.Add(d.clock, it)
 }
 
-func (d *deliverySimulator) startSession(it delivery.PlanItem) {
+func (d *deliverySimulator) startSession(it delivery.AgendaItem) {
 	s := &session{queue: it.Queue, startedAt: d.clock}
 	replies, ok := d.submit(d.claimCommand(s.queue, it.Cause))
 	if !ok {
@@ -140,13 +140,13 @@ func (d *deliverySimulator) startSession(it delivery.PlanItem) {
 // its record says that it is due.
 func (d *deliverySimulator) releaseSlot(q spool.QueueName) {
 	delete(d.sessions, q)
-	if d.plan.Done(q) == spool.CauseNone {
+	if d.agenda.Done(q) == spool.CauseNone {
 		return
 	}
 	rec, ok, err := d.node.spool().Queue(q)
 	must(err)
 	if ok && rec.Next != 0 && rec.Next <= d.clock {
-		d.addToPlan(delivery.PlanItem{Queue: q, Cause: rec.Cause, At: rec.Next})
+		d.addToAgenda(delivery.AgendaItem{Queue: q, Cause: rec.Cause, At: rec.Next})
 	}
 }
 
@@ -371,7 +371,7 @@ func (d *deliverySimulator) killSession(s *session) {
 }
 
 func (d *deliverySimulator) resetPlan() {
-	d.plan = delivery.NewPlan(delivery.PlanLimits{Sessions: 1 + d.rng.IntN(4), Background: 1, PerNetwork: d.rng.IntN(3), MaxWaiting: 1 + d.rng.IntN(6)})
+	d.agenda = delivery.NewAgenda(delivery.AgendaLimits{Sessions: 1 + d.rng.IntN(4), Background: 1, PerNetwork: d.rng.IntN(3), MaxWaiting: 1 + d.rng.IntN(6)})
 	d.effects = nil
 }
 

@@ -1,4 +1,4 @@
-// Package machine is the lower level of the simulation tests. It runs cluster/machine and delivery.Plan against a
+// Package machine is the lower level of the simulation tests. It runs cluster/machine and delivery.Agenda against a
 // simulated Raft log in a single goroutine, so that a seed reproduces a run exactly.
 //
 // A simulation proposes commands of every kind and plays everything around the state machine: the proposer, the

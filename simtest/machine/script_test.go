@@ -25,18 +25,18 @@ import (
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := &script{replica: newReplica("node", newMemStore(), nil), clock: epoch,
-			plan: delivery.NewPlan(delivery.PlanLimits{Sessions: 2, Background: 1, MaxWaiting: 10})}
+			agenda: delivery.NewAgenda(delivery.AgendaLimits{Sessions: 2, Background: 1, MaxWaiting: 10})}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string { return s.run(t, d) })
 	})
 }
 
-// script runs a transcript against a state machine and a delivery plan.
+// script runs a transcript against a state machine and a delivery agenda.
 type script struct {
 	*replica
-	clock mail.Time
-	log   [][]byte
-	ids   []mail.ID // message IDs in order of creation, shown as m1, m2, ...
-	plan  *delivery.Plan
+	clock  mail.Time
+	log    [][]byte
+	ids    []mail.ID // message IDs in order of creation, shown as m1, m2, ...
+	agenda *delivery.Agenda
 }
 
 func (s *script) run(t *testing.T, d *datadriven.TestData) string {
@@ -97,7 +97,7 @@ func (s *script) submit(p proposal) string {
 			spool.EffectResumed: "resumed", spool.EffectRecall: "recall"}[e.Kind]
 		text += fmt.Sprintf("\n%s %s %s", kind, e.Queue, e.Cause)
 		if e.Kind == spool.EffectDue {
-			s.plan.Add(s.clock, delivery.PlanItem{Queue: e.Queue, Cause: e.Cause, At: s.clock})
+			s.agenda.Add(s.clock, delivery.AgendaItem{Queue: e.Queue, Cause: e.Cause, At: s.clock})
 		}
 	}
 	return s.shortenIDs(strings.TrimRight(text, " "))
@@ -244,12 +244,12 @@ func (s *script) replay() string {
 	return fmt.Sprintf("%d entries skipped, %d applied", skipped, applied)
 }
 
-// next lists the sessions that the plan would start now.
+// next lists the sessions that the agenda would start now.
 func (s *script) next() string {
 	var out []string
-	for _, it := range s.plan.Next(s.clock) {
+	for _, it := range s.agenda.Next(s.clock) {
 		out = append(out, fmt.Sprintf("%s for %s", it.Queue, it.Cause))
-		s.plan.Done(it.Queue)
+		s.agenda.Done(it.Queue)
 	}
 	slices.Sort(out)
 	return strings.Join(out, "\n")

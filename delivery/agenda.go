@@ -10,21 +10,21 @@ import (
 	"bsmtpd/spool"
 )
 
-// planItem is a request for a delivery attempt for one queue.
-type planItem struct {
+// agendaItem is a request for a delivery attempt for one queue.
+type agendaItem struct {
 	Queue spool.QueueName
 	Cause spool.Cause
 	At    mail.Time   // when the queue became or becomes due
 	Dest  Destination // the zero value if it is unknown
 
-	// The following fields are set by plan.Next and apply to outbound queues.
+	// The following fields are set by agenda.Next and apply to outbound queues.
 	MaxConns   int        // connections that the session may open
 	SkipReason string     // if not empty, the attempt fails for this reason without connecting
 	SkipFault  fault.Info // describes SkipReason
 }
 
-// planLimits holds the concurrency limits of a plan.
-type planLimits struct {
+// agendaLimits holds the concurrency limits of an agenda.
+type agendaLimits struct {
 	Sessions       int
 	Background     int // how many of the sessions a timer or sweep may start
 	PerNetwork     int // connections per network of customers' servers; 0 for no limit
@@ -33,7 +33,7 @@ type planLimits struct {
 	Starting       int // sessions waiting for the result of their claim; 0 for no limit
 }
 
-// plan decides which due queues are tried next. The spool decides when a queue is due (spool/retry.go). A plan
+// agenda decides which due queues are tried next. The spool decides when a queue is due (spool/retry.go). An agenda
 // reads no clock and starts no goroutine.
 //
 // Each waiting queue has a rank: the time it was added plus a delay that depends on its cause. The lowest rank goes
@@ -42,12 +42,12 @@ type planLimits struct {
 // thousands of retries that became due while the node was down would then precede the first login.
 //
 // Retries mostly find servers offline and hold their slot for the whole connect timeout, so they may not use all
-// slots (planLimits.Background).
+// slots (agendaLimits.Background).
 //
 // Each operation takes O(log n). Within a priority class, the waiting queues of each destination form a heap, and
 // the destinations with free capacity form a heap of those heaps.
-type plan struct {
-	limits      planLimits
+type agenda struct {
+	limits      agendaLimits
 	destLimiter *destLimiter
 	seq         uint64
 	waiting     map[spool.QueueName]*waiter
@@ -66,9 +66,9 @@ const (
 	background = 1
 )
 
-// waiter is a queue on the plan's waiting list.
+// waiter is a queue on the agenda's waiting list.
 type waiter struct {
-	planItem
+	agendaItem
 	rank   mail.Time
 	seq    uint64
 	class  int
@@ -76,7 +76,7 @@ type waiter struct {
 	index  int
 }
 
-// activeQueue is the plan's state for a queue with a running session.
+// activeQueue is the agenda's state for a queue with a running session.
 type activeQueue struct {
 	dest         Destination
 	conns        int
@@ -117,13 +117,13 @@ func byTime(a, b *waiter) bool {
 
 func byTop(a, b *bucket) bool { return byRank(a.waiters.top(), b.waiters.top()) }
 
-// newPlan returns an empty plan. limiter carries over the destination state of an earlier plan, and may be nil.
-func newPlan(l planLimits, limiter *destLimiter) *plan {
+// newAgenda returns an empty agenda. limiter carries over the destination state of an earlier agenda, and may be nil.
+func newAgenda(l agendaLimits, limiter *destLimiter) *agenda {
 	if limiter == nil {
 		limiter = newDestLimiter()
 	}
 	limiter.maxConns = l.PerDestination
-	p := &plan{
+	a := &agenda{
 		limits:      l,
 		destLimiter: limiter,
 		waiting:     map[spool.QueueName]*waiter{},
@@ -132,10 +132,10 @@ func newPlan(l planLimits, limiter *destLimiter) *plan {
 		conns:       map[Destination]int{},
 		hasFurther:  map[Destination]bool{},
 	}
-	for i := range p.classes {
-		p.classes[i] = priorityClass{buckets: map[Destination]*bucket{}, ready: indexedHeap[bucket]{less: byTop, index: bucketIndex}}
+	for i := range a.classes {
+		a.classes[i] = priorityClass{buckets: map[Destination]*bucket{}, ready: indexedHeap[bucket]{less: byTop, index: bucketIndex}}
 	}
-	return p
+	return a
 }
 
 // classOf returns the priority class of a cause. All retries are in the background.
@@ -149,39 +149,39 @@ func classOf(c spool.Cause) int {
 // Add puts a queue on the waiting list. If the queue is already waiting, it takes the more urgent cause and the
 // earlier time. If it is running, the cause is saved for Done to return. Add returns false if the list is full. The
 // queue then stays due in the spool, which the caller must rescan later.
-func (p *plan) Add(now mail.Time, it planItem) bool {
-	if r := p.running[it.Queue]; r != nil {
+func (a *agenda) Add(now mail.Time, it agendaItem) bool {
+	if r := a.running[it.Queue]; r != nil {
 		r.pendingCause = spool.MoreUrgent(r.pendingCause, it.Cause)
 		return true
 	}
-	if w := p.waiting[it.Queue]; w != nil {
+	if w := a.waiting[it.Queue]; w != nil {
 		if it.Cause >= w.Cause && it.At >= w.At {
 			return true
 		}
-		p.remove(w)
+		a.remove(w)
 		w.Cause, w.At = spool.MoreUrgent(w.Cause, it.Cause), min(w.At, it.At)
 		w.rank = min(w.rank, now.Add(w.Cause.Properties().Yield))
-		p.insert(now, w)
+		a.insert(now, w)
 		return true
 	}
-	if len(p.waiting) >= p.limits.MaxWaiting {
+	if len(a.waiting) >= a.limits.MaxWaiting {
 		return false
 	}
-	p.seq++
-	w := &waiter{planItem: it, rank: now.Add(it.Cause.Properties().Yield), seq: p.seq, index: -1}
-	p.waiting[it.Queue] = w
-	p.insert(now, w)
+	a.seq++
+	w := &waiter{agendaItem: it, rank: now.Add(it.Cause.Properties().Yield), seq: a.seq, index: -1}
+	a.waiting[it.Queue] = w
+	a.insert(now, w)
 	return true
 }
 
 // insert adds w to its bucket if it is due, and to the future heap otherwise.
-func (p *plan) insert(now mail.Time, w *waiter) {
+func (a *agenda) insert(now mail.Time, w *waiter) {
 	if w.At > now {
-		heap.Push(&p.future, w)
+		heap.Push(&a.future, w)
 		return
 	}
 	w.class = classOf(w.Cause)
-	c := &p.classes[w.class]
+	c := &a.classes[w.class]
 	b := c.buckets[w.Dest]
 	if b == nil {
 		b = &bucket{dest: w.Dest, waiters: indexedHeap[waiter]{less: byRank, index: waiterIndex}, index: -1}
@@ -189,81 +189,81 @@ func (p *plan) insert(now mail.Time, w *waiter) {
 	}
 	w.bucket = b
 	heap.Push(&b.waiters, w)
-	p.fixBucket(c, b)
+	a.fixBucket(c, b)
 }
 
 // remove undoes insert.
-func (p *plan) remove(w *waiter) {
+func (a *agenda) remove(w *waiter) {
 	if w.bucket == nil {
-		p.future.remove(w)
+		a.future.remove(w)
 		return
 	}
-	c, b := &p.classes[w.class], w.bucket
+	c, b := &a.classes[w.class], w.bucket
 	w.bucket = nil
 	b.waiters.remove(w)
-	p.fixBucket(c, b)
+	a.fixBucket(c, b)
 }
 
 // fixBucket updates the presence and position of b in c.ready, and deletes b if it is empty.
-func (p *plan) fixBucket(c *priorityClass, b *bucket) {
+func (a *agenda) fixBucket(c *priorityClass, b *bucket) {
 	c.ready.remove(b) // never compares b, which may have no top waiter
 	switch {
 	case b.waiters.Len() == 0:
 		delete(c.buckets, b.dest)
-	case !p.isFull(b.dest):
+	case !a.isFull(b.dest):
 		heap.Push(&c.ready, b)
 	}
 }
 
 // isFull reports whether dest has reached its connection limit.
-func (p *plan) isFull(dest Destination) bool {
+func (a *agenda) isFull(dest Destination) bool {
 	if dest.MXSet != "" {
-		return p.conns[dest] >= p.destLimiter.connLimit(dest)
+		return a.conns[dest] >= a.destLimiter.connLimit(dest)
 	}
-	return dest.Network.IsValid() && p.limits.PerNetwork > 0 && p.conns[dest] >= p.limits.PerNetwork
+	return dest.Network.IsValid() && a.limits.PerNetwork > 0 && a.conns[dest] >= a.limits.PerNetwork
 }
 
 // maxConns returns how many connections the session of w may open. That is half of a remote destination's free
 // capacity if no other queue is waiting for it, and otherwise one.
-func (p *plan) maxConns(w *waiter) int {
-	if w.Dest.MXSet == "" || p.isWanted(w.Dest) {
+func (a *agenda) maxConns(w *waiter) int {
+	if w.Dest.MXSet == "" || a.isWanted(w.Dest) {
 		return 1
 	}
-	return p.destLimiter.sessionConns(w.Dest, p.conns[w.Dest])
+	return a.destLimiter.sessionConns(w.Dest, a.conns[w.Dest])
 }
 
 // isWanted reports whether a due queue is waiting for dest.
-func (p *plan) isWanted(dest Destination) bool {
-	return p.classes[foreground].buckets[dest] != nil || p.classes[background].buckets[dest] != nil
+func (a *agenda) isWanted(dest Destination) bool {
+	return a.classes[foreground].buckets[dest] != nil || a.classes[background].buckets[dest] != nil
 }
 
 // nextWaiter returns the waiter that may start now, or nil if there is none.
-func (p *plan) nextWaiter() *waiter {
-	if p.atPaceLimit() {
+func (a *agenda) nextWaiter() *waiter {
+	if a.atPaceLimit() {
 		return nil
 	}
-	return p.candidate()
+	return a.candidate()
 }
 
 // atPaceLimit reports whether the Starting limit prevents new sessions, even if slots are free.
-func (p *plan) atPaceLimit() bool {
-	return p.limits.Starting > 0 && p.starting >= p.limits.Starting
+func (a *agenda) atPaceLimit() bool {
+	return a.limits.Starting > 0 && a.starting >= a.limits.Starting
 }
 
 // candidate returns the best-ranked waiter for which a slot is free, or nil if there is none.
-func (p *plan) candidate() *waiter {
-	if len(p.running) >= p.limits.Sessions {
+func (a *agenda) candidate() *waiter {
+	if len(a.running) >= a.limits.Sessions {
 		return nil
 	}
-	return p.best()
+	return a.best()
 }
 
 // best is like candidate, but ignores the limit on all sessions.
-func (p *plan) best() *waiter {
+func (a *agenda) best() *waiter {
 	var best *waiter
-	for i := range p.classes {
-		b := p.classes[i].ready.top()
-		if b == nil || i == background && p.background >= p.limits.Background {
+	for i := range a.classes {
+		b := a.classes[i].ready.top()
+		if b == nil || i == background && a.background >= a.limits.Background {
 			continue
 		}
 		if w := b.waiters.top(); best == nil || byRank(w, best) {
@@ -274,59 +274,59 @@ func (p *plan) best() *waiter {
 }
 
 // Next returns the queues to start now, and counts them as running until Done is called.
-func (p *plan) Next(now mail.Time) []planItem {
-	for w := p.future.top(); w != nil && w.At <= now; w = p.future.top() {
-		p.future.remove(w)
-		p.insert(now, w)
+func (a *agenda) Next(now mail.Time) []agendaItem {
+	for w := a.future.top(); w != nil && w.At <= now; w = a.future.top() {
+		a.future.remove(w)
+		a.insert(now, w)
 	}
-	var out []planItem
-	for w := p.nextWaiter(); w != nil; w = p.nextWaiter() {
-		p.remove(w)
-		delete(p.waiting, w.Queue)
-		w.SkipReason, w.SkipFault = p.destLimiter.skipReason(w.planItem, now)
+	var out []agendaItem
+	for w := a.nextWaiter(); w != nil; w = a.nextWaiter() {
+		a.remove(w)
+		delete(a.waiting, w.Queue)
+		w.SkipReason, w.SkipFault = a.destLimiter.skipReason(w.agendaItem, now)
 		if w.SkipReason == "" {
-			w.MaxConns = p.maxConns(w)
+			w.MaxConns = a.maxConns(w)
 		}
-		p.addRunning(w.Queue, &activeQueue{dest: w.Dest, conns: w.MaxConns, class: w.class, starting: true})
-		p.starting++
-		out = append(out, w.planItem)
+		a.addRunning(w.Queue, &activeQueue{dest: w.Dest, conns: w.MaxConns, class: w.class, starting: true})
+		a.starting++
+		out = append(out, w.agendaItem)
 	}
 	return out
 }
 
-// Adopt counts a queue as running, regardless of the limits. It is for sessions that this plan did not admit.
-func (p *plan) Adopt(it planItem) {
-	if !p.Contains(it.Queue) {
-		p.addRunning(it.Queue, &activeQueue{dest: it.Dest, conns: max(it.MaxConns, 1), class: classOf(it.Cause)})
+// Adopt counts a queue as running, regardless of the limits. It is for sessions that this agenda did not admit.
+func (a *agenda) Adopt(it agendaItem) {
+	if !a.Contains(it.Queue) {
+		a.addRunning(it.Queue, &activeQueue{dest: it.Dest, conns: max(it.MaxConns, 1), class: classOf(it.Cause)})
 	}
 }
 
-func (p *plan) addRunning(q spool.QueueName, r *activeQueue) {
-	p.running[q] = r
+func (a *agenda) addRunning(q spool.QueueName, r *activeQueue) {
+	a.running[q] = r
 	if r.class == background {
-		p.background++
+		a.background++
 	}
-	p.addConns(r.dest, r.conns)
+	a.addConns(r.dest, r.conns)
 }
 
 // SetFurtherConns records how many connections the session of a customer's queue has beyond its first.
-func (p *plan) SetFurtherConns(q spool.QueueName, n int) {
-	if r := p.running[q]; r != nil && r.dest.Network.IsValid() {
+func (a *agenda) SetFurtherConns(q spool.QueueName, n int) {
+	if r := a.running[q]; r != nil && r.dest.Network.IsValid() {
 		delta := 1 + n - r.conns
 		r.conns += delta
-		p.addConns(r.dest, delta)
-		p.hasFurther[r.dest] = true
+		a.addConns(r.dest, delta)
+		a.hasFurther[r.dest] = true
 	}
 }
 
 // Demand returns the slots that further connections must leave to the waiting queues.
-func (p *plan) Demand() slotDemand {
-	d := slotDemand{isPaced: p.IsThrottled(), isFull: len(p.running) >= p.limits.Sessions && p.best() != nil}
-	for dest := range p.hasFurther {
+func (a *agenda) Demand() slotDemand {
+	d := slotDemand{isPaced: a.IsThrottled(), isFull: len(a.running) >= a.limits.Sessions && a.best() != nil}
+	for dest := range a.hasFurther {
 		switch {
-		case p.conns[dest] == 0:
-			delete(p.hasFurther, dest)
-		case p.isWanted(dest) && p.isFull(dest):
+		case a.conns[dest] == 0:
+			delete(a.hasFurther, dest)
+		case a.isWanted(dest) && a.isFull(dest):
 			if d.networks == nil {
 				d.networks = map[netip.Prefix]bool{}
 			}
@@ -337,72 +337,72 @@ func (p *plan) Demand() slotDemand {
 }
 
 // MarkStarted records that the claim of a queue's session has been granted or denied.
-func (p *plan) MarkStarted(q spool.QueueName) {
-	if r := p.running[q]; r != nil && r.starting {
+func (a *agenda) MarkStarted(q spool.QueueName) {
+	if r := a.running[q]; r != nil && r.starting {
 		r.starting = false
-		p.starting--
+		a.starting--
 	}
 }
 
 // IsThrottled reports whether a queue is delayed only by the Starting limit.
-func (p *plan) IsThrottled() bool { return p.atPaceLimit() && p.candidate() != nil }
+func (a *agenda) IsThrottled() bool { return a.atPaceLimit() && a.candidate() != nil }
 
 // Done records that a queue's session has ended. It returns the most urgent cause added during the session, or
 // CauseNone.
-func (p *plan) Done(q spool.QueueName) (pendingCause spool.Cause) {
-	r := p.running[q]
+func (a *agenda) Done(q spool.QueueName) (pendingCause spool.Cause) {
+	r := a.running[q]
 	if r == nil {
 		return spool.CauseNone
 	}
-	p.MarkStarted(q)
-	delete(p.running, q)
+	a.MarkStarted(q)
+	delete(a.running, q)
 	if r.class == background {
-		p.background--
+		a.background--
 	}
-	p.destLimiter.endProbe(r.dest, q)
-	p.addConns(r.dest, -r.conns)
+	a.destLimiter.endProbe(r.dest, q)
+	a.addConns(r.dest, -r.conns)
 	return r.pendingCause
 }
 
-func (p *plan) addConns(dest Destination, delta int) {
+func (a *agenda) addConns(dest Destination, delta int) {
 	if dest == (Destination{}) {
 		return
 	}
-	if p.conns[dest] += delta; p.conns[dest] == 0 {
-		delete(p.conns, dest)
+	if a.conns[dest] += delta; a.conns[dest] == 0 {
+		delete(a.conns, dest)
 	}
-	p.fixBuckets(dest)
+	a.fixBuckets(dest)
 }
 
 // fixBuckets updates the buckets of dest after its free capacity has changed.
-func (p *plan) fixBuckets(dest Destination) {
-	for i := range p.classes {
-		if b := p.classes[i].buckets[dest]; b != nil {
-			p.fixBucket(&p.classes[i], b)
+func (a *agenda) fixBuckets(dest Destination) {
+	for i := range a.classes {
+		if b := a.classes[i].buckets[dest]; b != nil {
+			a.fixBucket(&a.classes[i], b)
 		}
 	}
 }
 
 // ApplyFeedback updates the destination of q with the feedback from its finished session. It must be called before
 // Done. If the destination has recovered, it returns the queues that were skipped while it was down.
-func (p *plan) ApplyFeedback(q spool.QueueName, now mail.Time, fb session.DestFeedback) (retry []spool.QueueName) {
-	r := p.running[q]
+func (a *agenda) ApplyFeedback(q spool.QueueName, now mail.Time, fb session.DestFeedback) (retry []spool.QueueName) {
+	r := a.running[q]
 	if r == nil || r.dest.MXSet == "" {
 		return nil
 	}
-	retry = p.destLimiter.applyFeedback(r.dest, now, fb)
-	p.fixBuckets(r.dest)
+	retry = a.destLimiter.applyFeedback(r.dest, now, fb)
+	a.fixBuckets(r.dest)
 	return retry
 }
 
 // ConfirmUnreachable records that node could not reach the destination of q, and reports whether another node has
 // failed too. It must be called before Done.
-func (p *plan) ConfirmUnreachable(q spool.QueueName, node string) bool {
-	r := p.running[q]
+func (a *agenda) ConfirmUnreachable(q spool.QueueName, node string) bool {
+	r := a.running[q]
 	if r == nil || r.dest.MXSet == "" {
 		return false
 	}
-	d := p.destLimiter.get(r.dest)
+	d := a.destLimiter.get(r.dest)
 	if d.failedNode == "" {
 		d.failedNode = node
 	}
@@ -410,34 +410,34 @@ func (p *plan) ConfirmUnreachable(q spool.QueueName, node string) bool {
 }
 
 // HasBacklog reports whether any due queue is waiting for a slot.
-func (p *plan) HasBacklog() bool { return len(p.waiting) > p.future.Len() }
+func (a *agenda) HasBacklog() bool { return len(a.waiting) > a.future.Len() }
 
 // NextTime returns the earliest time at which Next may return a queue without a prior call to Add or Done. It
 // returns now if a queue can start immediately, and 0 if there is no such time.
-func (p *plan) NextTime(now mail.Time) mail.Time {
-	if p.nextWaiter() != nil {
+func (a *agenda) NextTime(now mail.Time) mail.Time {
+	if a.nextWaiter() != nil {
 		return now
 	}
-	if w := p.future.top(); w != nil {
+	if w := a.future.top(); w != nil {
 		return max(now, w.At)
 	}
 	return 0
 }
 
 // SetLimits changes the limits. Running sessions are not affected.
-func (p *plan) SetLimits(l planLimits) {
-	same := p.limits.PerNetwork == l.PerNetwork && p.limits.PerDestination == l.PerDestination
-	p.limits, p.destLimiter.maxConns = l, l.PerDestination
+func (a *agenda) SetLimits(l agendaLimits) {
+	same := a.limits.PerNetwork == l.PerNetwork && a.limits.PerDestination == l.PerDestination
+	a.limits, a.destLimiter.maxConns = l, l.PerDestination
 	if same { // the other limits change often and do not affect the buckets
 		return
 	}
-	for i := range p.classes {
-		c := &p.classes[i]
+	for i := range a.classes {
+		c := &a.classes[i]
 		for _, b := range c.buckets { // map order does not matter, because the heap orders the buckets
-			p.fixBucket(c, b)
+			a.fixBucket(c, b)
 		}
 	}
 }
 
 // Contains reports whether a queue is waiting or running.
-func (p *plan) Contains(q spool.QueueName) bool { return p.waiting[q] != nil || p.running[q] != nil }
+func (a *agenda) Contains(q spool.QueueName) bool { return a.waiting[q] != nil || a.running[q] != nil }

@@ -13,15 +13,15 @@ import (
 	"bsmtpd/spool"
 )
 
-var testLimits = planLimits{Sessions: 4, Background: 3, PerNetwork: 2, PerDestination: 2, MaxWaiting: 1000}
+var testLimits = agendaLimits{Sessions: 4, Background: 3, PerNetwork: 2, PerDestination: 2, MaxWaiting: 1000}
 
-const planStart = mail.Time(1_000_000_000)
+const agendaStart = mail.Time(1_000_000_000)
 
-func dueItem(q string, c spool.Cause) planItem {
-	return planItem{Queue: spool.QueueName("account/" + q), Cause: c, At: planStart}
+func dueItem(q string, c spool.Cause) agendaItem {
+	return agendaItem{Queue: spool.QueueName("account/" + q), Cause: c, At: agendaStart}
 }
 
-func itemLogins(items []planItem) string {
+func itemLogins(items []agendaItem) string {
 	s := ""
 	for _, it := range items {
 		s += string(it.Queue.Login()) + " "
@@ -30,26 +30,26 @@ func itemLogins(items []planItem) string {
 }
 
 func TestLoginGoesBeforeNewMailBeforeTimersBeforeSweep(t *testing.T) {
-	p := newPlan(planLimits{Sessions: 9, Background: 9, MaxWaiting: 9}, nil)
-	for _, it := range []planItem{dueItem("sweep", spool.CauseSweep), dueItem("timer", spool.CauseTimer), dueItem("new", spool.CauseNew),
+	p := newAgenda(agendaLimits{Sessions: 9, Background: 9, MaxWaiting: 9}, nil)
+	for _, it := range []agendaItem{dueItem("sweep", spool.CauseSweep), dueItem("timer", spool.CauseTimer), dueItem("new", spool.CauseNew),
 		dueItem("operator", spool.CauseOperator), dueItem("login", spool.CauseLogin)} {
-		p.Add(planStart, it)
+		p.Add(agendaStart, it)
 	}
-	if got := itemLogins(p.Next(planStart)); got != "operator login new timer sweep " {
+	if got := itemLogins(p.Next(agendaStart)); got != "operator login new timer sweep " {
 		t.Fatal(got)
 	}
 }
 
 func TestAgedTimerPassesFreshLogins(t *testing.T) {
-	p := newPlan(planLimits{Sessions: 1, Background: 1, MaxWaiting: 1000}, nil)
-	p.Add(planStart, dueItem("timer", spool.CauseTimer))
-	now := planStart
+	p := newAgenda(agendaLimits{Sessions: 1, Background: 1, MaxWaiting: 1000}, nil)
+	p.Add(agendaStart, dueItem("timer", spool.CauseTimer))
+	now := agendaStart
 	for i := range 1000 {
 		p.Add(now, dueItem(fmt.Sprintf("login%d", i), spool.CauseLogin))
 		got := p.Next(now)
 		p.Done(got[0].Queue)
 		if got[0].Queue == spool.AccountQueue("timer") {
-			if waited := now.Sub(planStart); waited < 4*time.Minute || waited > 6*time.Minute {
+			if waited := now.Sub(agendaStart); waited < 4*time.Minute || waited > 6*time.Minute {
 				t.Fatal("the timer waited for", waited)
 			}
 			return
@@ -60,50 +60,50 @@ func TestAgedTimerPassesFreshLogins(t *testing.T) {
 }
 
 func TestOldDueTimesDoNotPassALogin(t *testing.T) {
-	p := newPlan(planLimits{Sessions: 1, Background: 1, MaxWaiting: 1000}, nil)
+	p := newAgenda(agendaLimits{Sessions: 1, Background: 1, MaxWaiting: 1000}, nil)
 	for i := range 100 {
 		it := dueItem(fmt.Sprintf("timer%d", i), spool.CauseTimer)
 		it.At = 1 // long overdue, because the node was down
-		p.Add(planStart, it)
+		p.Add(agendaStart, it)
 	}
-	p.Add(planStart, dueItem("jansen", spool.CauseLogin))
-	if got := itemLogins(p.Next(planStart)); got != "jansen " {
+	p.Add(agendaStart, dueItem("jansen", spool.CauseLogin))
+	if got := itemLogins(p.Next(agendaStart)); got != "jansen " {
 		t.Fatal(got)
 	}
 }
 
 func TestTimersNeverTakeAllSlots(t *testing.T) {
-	p := newPlan(testLimits, nil)
+	p := newAgenda(testLimits, nil)
 	for i := range 10 {
-		p.Add(planStart, dueItem(fmt.Sprintf("timer%d", i), spool.CauseTimer))
+		p.Add(agendaStart, dueItem(fmt.Sprintf("timer%d", i), spool.CauseTimer))
 	}
-	if got := p.Next(planStart); len(got) != 3 {
+	if got := p.Next(agendaStart); len(got) != 3 {
 		t.Fatal("started", itemLogins(got))
 	}
-	p.Add(planStart, dueItem("jansen", spool.CauseLogin))
-	if got := itemLogins(p.Next(planStart)); got != "jansen " {
+	p.Add(agendaStart, dueItem("jansen", spool.CauseLogin))
+	if got := itemLogins(p.Next(agendaStart)); got != "jansen " {
 		t.Fatal(got)
 	}
 }
 
 func TestMoreUrgentCauseMovesAWaitingQueueForward(t *testing.T) {
-	p := newPlan(planLimits{Sessions: 1, Background: 1, MaxWaiting: 10}, nil)
-	p.Add(planStart, dueItem("a", spool.CauseTimer))
-	p.Add(planStart, dueItem("b", spool.CauseTimer))
-	p.Add(planStart, dueItem("b", spool.CauseLogin))
-	p.Add(planStart, dueItem("b", spool.CauseSweep)) // changes nothing
-	got := p.Next(planStart)
+	p := newAgenda(agendaLimits{Sessions: 1, Background: 1, MaxWaiting: 10}, nil)
+	p.Add(agendaStart, dueItem("a", spool.CauseTimer))
+	p.Add(agendaStart, dueItem("b", spool.CauseTimer))
+	p.Add(agendaStart, dueItem("b", spool.CauseLogin))
+	p.Add(agendaStart, dueItem("b", spool.CauseSweep)) // changes nothing
+	got := p.Next(agendaStart)
 	if itemLogins(got) != "b " || got[0].Cause != spool.CauseLogin {
 		t.Fatal(got)
 	}
 }
 
 func TestDoneReturnsCauseAddedWhileRunning(t *testing.T) {
-	p := newPlan(testLimits, nil)
-	p.Add(planStart, dueItem("a", spool.CauseNew))
-	p.Next(planStart)
-	p.Add(planStart, dueItem("a", spool.CauseNew))
-	p.Add(planStart, dueItem("a", spool.CauseLogin))
+	p := newAgenda(testLimits, nil)
+	p.Add(agendaStart, dueItem("a", spool.CauseNew))
+	p.Next(agendaStart)
+	p.Add(agendaStart, dueItem("a", spool.CauseNew))
+	p.Add(agendaStart, dueItem("a", spool.CauseLogin))
 	if pendingCause := p.Done(spool.AccountQueue("a")); pendingCause != spool.CauseLogin {
 		t.Fatal(pendingCause)
 	}
@@ -113,59 +113,59 @@ func TestDoneReturnsCauseAddedWhileRunning(t *testing.T) {
 }
 
 func TestFullListRefuses(t *testing.T) {
-	p := newPlan(planLimits{Sessions: 1, Background: 1, MaxWaiting: 2}, nil)
-	if !p.Add(planStart, dueItem("a", 20)) || !p.Add(planStart, dueItem("b", 20)) || p.Add(planStart, dueItem("c", 10)) {
+	p := newAgenda(agendaLimits{Sessions: 1, Background: 1, MaxWaiting: 2}, nil)
+	if !p.Add(agendaStart, dueItem("a", 20)) || !p.Add(agendaStart, dueItem("b", 20)) || p.Add(agendaStart, dueItem("c", 10)) {
 		t.Fatal("want two to fit")
 	}
-	if !p.Add(planStart, dueItem("a", 10)) {
+	if !p.Add(agendaStart, dueItem("a", 10)) {
 		t.Fatal("Add rejected a queue that is already waiting")
 	}
 }
 
 func TestFullNetworkWaitsOthersPass(t *testing.T) {
-	p := newPlan(testLimits, nil)
+	p := newAgenda(testLimits, nil)
 	for i := range 3 {
 		it := dueItem(fmt.Sprintf("a%d", i), spool.CauseLogin)
 		it.Dest.Network = netip.MustParsePrefix("192.0.2.0/24")
-		p.Add(planStart, it)
+		p.Add(agendaStart, it)
 	}
-	p.Add(planStart, dueItem("b", spool.CauseTimer))
-	if got := itemLogins(p.Next(planStart)); got != "a0 a1 b " {
+	p.Add(agendaStart, dueItem("b", spool.CauseTimer))
+	if got := itemLogins(p.Next(agendaStart)); got != "a0 a1 b " {
 		t.Fatal(got)
 	}
 	p.Done(spool.AccountQueue("a0"))
-	if got := itemLogins(p.Next(planStart)); got != "a2 " {
+	if got := itemLogins(p.Next(agendaStart)); got != "a2 " {
 		t.Fatal(got)
 	}
 }
 
 func TestFutureQueueWaitsForItsTime(t *testing.T) {
-	p := newPlan(testLimits, nil)
+	p := newAgenda(testLimits, nil)
 	it := dueItem("a", spool.CauseNew)
-	it.At = planStart.Add(time.Minute)
-	p.Add(planStart, it)
-	if got := p.Next(planStart); len(got) != 0 || p.NextTime(planStart) != it.At {
-		t.Fatal(got, p.NextTime(planStart))
+	it.At = agendaStart.Add(time.Minute)
+	p.Add(agendaStart, it)
+	if got := p.Next(agendaStart); len(got) != 0 || p.NextTime(agendaStart) != it.At {
+		t.Fatal(got, p.NextTime(agendaStart))
 	}
 	if got := p.Next(it.At); len(got) != 1 {
 		t.Fatal(got)
 	}
 }
 
-// TestPlanMatchesModel applies random operations to a plan and compares it with a brute-force model.
-func TestPlanMatchesModel(t *testing.T) {
+// TestAgendaMatchesModel applies random operations to an agenda and compares it with a brute-force model.
+func TestAgendaMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		p := newPlan(testLimits, nil)
-		now := planStart
-		added := map[spool.QueueName]planItem{} // the model's waiting queues
-		active := map[spool.QueueName]planItem{}
+		p := newAgenda(testLimits, nil)
+		now := agendaStart
+		added := map[spool.QueueName]agendaItem{} // the model's waiting queues
+		active := map[spool.QueueName]agendaItem{}
 		dests := []Destination{{}, {Network: netip.MustParsePrefix("192.0.2.0/24")}, {MXSet: "mx1.example mx2.example"}}
 		for range rapid.IntRange(1, 200).Draw(t, "steps") {
 			now += mail.Time(rapid.IntRange(0, 100_000_000).Draw(t, "pass"))
 			switch rapid.IntRange(0, 3).Draw(t, "do") {
 			case 0, 1:
 				n := rapid.IntRange(0, 15).Draw(t, "queue")
-				it := planItem{Queue: spool.QueueName(fmt.Sprintf("account/q%d", n)), Dest: dests[n%3],
+				it := agendaItem{Queue: spool.QueueName(fmt.Sprintf("account/q%d", n)), Dest: dests[n%3],
 					Cause: rapid.SampledFrom([]spool.Cause{10, 11, 20, 30, 40}).Draw(t, "cause"),
 					At:    now + mail.Time(rapid.IntRange(-50_000_000, 50_000_000).Draw(t, "at"))}
 				p.Add(now, it)
@@ -185,7 +185,7 @@ func TestPlanMatchesModel(t *testing.T) {
 					delete(added, it.Queue)
 					active[it.Queue] = it
 				}
-				checkPlanInvariants(t, p, now, added, active)
+				checkAgendaInvariants(t, p, now, added, active)
 			case 3:
 				for _, it := range sortedItems(active) {
 					p.ApplyFeedback(it.Queue, now, session.DestFeedback{Status: session.DestStatus(rapid.IntRange(0, 4).Draw(t, "met")), Reason: "no answer", RetryAfter: time.Minute})
@@ -216,8 +216,8 @@ func TestPlanMatchesModel(t *testing.T) {
 	})
 }
 
-// checkPlanInvariants fails if a limit is exceeded, or if a queue is waiting although no limit blocks it.
-func checkPlanInvariants(t *rapid.T, p *plan, now mail.Time, added, active map[spool.QueueName]planItem) {
+// checkAgendaInvariants fails if a limit is exceeded, or if a queue is waiting although no limit blocks it.
+func checkAgendaInvariants(t *rapid.T, p *agenda, now mail.Time, added, active map[spool.QueueName]agendaItem) {
 	conns, numBackground := map[Destination]int{}, 0
 	for _, it := range active {
 		conns[it.Dest] += it.MaxConns
@@ -246,8 +246,8 @@ func checkPlanInvariants(t *rapid.T, p *plan, now mail.Time, added, active map[s
 	}
 }
 
-func sortedItems(m map[spool.QueueName]planItem) []planItem {
-	var out []planItem
+func sortedItems(m map[spool.QueueName]agendaItem) []agendaItem {
+	var out []agendaItem
 	for i := range 16 {
 		if it, ok := m[spool.QueueName(fmt.Sprintf("account/q%d", i))]; ok {
 			out = append(out, it)
@@ -258,14 +258,14 @@ func sortedItems(m map[spool.QueueName]planItem) []planItem {
 
 func BenchmarkLoginStorm(b *testing.B) {
 	for b.Loop() {
-		p := newPlan(planLimits{Sessions: 200, Background: 150, PerNetwork: 20, MaxWaiting: 200_000}, nil)
+		p := newAgenda(agendaLimits{Sessions: 200, Background: 150, PerNetwork: 20, MaxWaiting: 200_000}, nil)
 		for i := range 100_000 {
 			a := netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
 			n, _ := a.Prefix(24)
-			p.Add(planStart, planItem{Queue: spool.QueueName(fmt.Sprintf("account/q%d", i)), Cause: spool.CauseLogin, At: planStart, Dest: Destination{Network: n}})
+			p.Add(agendaStart, agendaItem{Queue: spool.QueueName(fmt.Sprintf("account/q%d", i)), Cause: spool.CauseLogin, At: agendaStart, Dest: Destination{Network: n}})
 		}
 		for started := 0; started < 100_000; {
-			for _, it := range p.Next(planStart) {
+			for _, it := range p.Next(agendaStart) {
 				started++
 				p.Done(it.Queue)
 			}
@@ -273,42 +273,42 @@ func BenchmarkLoginStorm(b *testing.B) {
 	}
 }
 
-func TestPlanHasBacklogWhileADueQueueWaits(t *testing.T) {
+func TestAgendaHasBacklogWhileADueQueueWaits(t *testing.T) {
 	limits := testLimits
 	limits.Sessions = 1
-	p := newPlan(limits, nil)
+	p := newAgenda(limits, nil)
 	later := dueItem("later", spool.CauseTimer)
-	later.At = planStart.Add(time.Hour)
-	p.Add(planStart, later)
-	p.Add(planStart, dueItem("a", spool.CauseLogin))
-	if p.Next(planStart); p.HasBacklog() {
+	later.At = agendaStart.Add(time.Hour)
+	p.Add(agendaStart, later)
+	p.Add(agendaStart, dueItem("a", spool.CauseLogin))
+	if p.Next(agendaStart); p.HasBacklog() {
 		t.Fatal("crowded by a queue that is not due")
 	}
-	p.Add(planStart, dueItem("b", spool.CauseLogin))
-	if p.Next(planStart); !p.HasBacklog() {
+	p.Add(agendaStart, dueItem("b", spool.CauseLogin))
+	if p.Next(agendaStart); !p.HasBacklog() {
 		t.Fatal("b waits, and it is not crowded")
 	}
 	p.Done(spool.AccountQueue("a"))
-	if p.Next(planStart); p.HasBacklog() {
+	if p.Next(agendaStart); p.HasBacklog() {
 		t.Fatal("HasBacklog is true although no queue is waiting")
 	}
 }
 
-func TestPlanStartsOnlySoManyAtATime(t *testing.T) {
-	p := newPlan(planLimits{Sessions: 9, Background: 9, MaxWaiting: 9, Starting: 2}, nil)
+func TestAgendaStartsOnlySoManyAtATime(t *testing.T) {
+	p := newAgenda(agendaLimits{Sessions: 9, Background: 9, MaxWaiting: 9, Starting: 2}, nil)
 	for _, q := range []string{"a", "b", "c", "d"} {
-		p.Add(planStart, dueItem(q, spool.CauseLogin))
+		p.Add(agendaStart, dueItem(q, spool.CauseLogin))
 	}
-	if got := itemLogins(p.Next(planStart)); got != "a b " || !p.IsThrottled() || p.NextTime(planStart) != 0 {
-		t.Fatal(got, p.IsThrottled(), p.NextTime(planStart))
+	if got := itemLogins(p.Next(agendaStart)); got != "a b " || !p.IsThrottled() || p.NextTime(agendaStart) != 0 {
+		t.Fatal(got, p.IsThrottled(), p.NextTime(agendaStart))
 	}
 	p.MarkStarted(spool.AccountQueue("a"))
 	p.MarkStarted(spool.AccountQueue("a"))
-	if got := itemLogins(p.Next(planStart)); got != "c " {
+	if got := itemLogins(p.Next(agendaStart)); got != "c " {
 		t.Fatal(got)
 	}
 	p.Done(spool.AccountQueue("b")) // its claim was denied
-	if got := itemLogins(p.Next(planStart)); got != "d " || p.IsThrottled() {
+	if got := itemLogins(p.Next(agendaStart)); got != "d " || p.IsThrottled() {
 		t.Fatal(got, p.IsThrottled())
 	}
 	for _, q := range []string{"a", "c", "d"} {
