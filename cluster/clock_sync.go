@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/cluster/consensus/clock"
 	"bsmtpd/host"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 )
 
@@ -74,7 +75,7 @@ func (n *clockSync) syncClock(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, clockQueryTimeout)
 	defer cancel()
 	offsets := make([]time.Duration, len(peers))
-	errs := inParallel(len(peers), func(i int) (err error) {
+	errs := concurrent.Map(len(peers), func(i int) (err error) {
 		offsets[i], err = n.fetchClockOffset(ctx, peers[i])
 		return err
 	})

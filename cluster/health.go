@@ -18,6 +18,7 @@ import (
 	"bsmtpd/cluster/consensus/health"
 	"bsmtpd/cluster/members/link"
 	"bsmtpd/host"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 )
@@ -115,7 +116,7 @@ func (n *Node) probeLinks(peers []string, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(n.ctx, timeout)
 	defer cancel()
 	durations := make([]time.Duration, len(peers))
-	errs := inParallel(len(peers), func(i int) error {
+	errs := concurrent.Map(len(peers), func(i int) error {
 		start := time.Now()
 		body, err := rpc.Open(ctx, n.Client(), http.MethodPost, peers[i], pathLinkProbe, bytes.NewReader(make([]byte, health.ProbeBytes)))
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/cluster/members/link"
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 )
@@ -121,7 +122,7 @@ func (n *membershipReconciler) advertiseAddress(ctx context.Context) error {
 	// must then not receive the address.
 	statusCtx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	for _, err := range inParallel(len(peers), func(i int) error { _, err := n.fetchStatus(statusCtx, peers[i]); return err }) {
+	for _, err := range concurrent.Map(len(peers), func(i int) error { _, err := n.fetchStatus(statusCtx, peers[i]); return err }) {
 		if r := (*pki.AuthError)(nil); errors.As(err, &r) && r.Reason == pki.DuplicateNode {
 			return err
 		}
@@ -129,7 +130,7 @@ func (n *membershipReconciler) advertiseAddress(ctx context.Context) error {
 	ctx, cancel = context.WithTimeout(ctx, advertiseTimeout)
 	defer cancel()
 	var rejection error
-	for _, err := range inParallel(len(peers), func(i int) error {
+	for _, err := range concurrent.Map(len(peers), func(i int) error {
 		pending, err := n.sendAddressUpdate(ctx, peers[i], addressUpdate{Address: n.opts.Advertise})
 		for node, address := range pending { //deterministic: each is another node
 			if current, ok := n.address(node); ok && current != address && node != n.opts.Node && !n.hasPendingAddress(node) {

@@ -17,6 +17,7 @@ import (
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 )
@@ -134,7 +135,7 @@ func (n *members) refreshMembers() {
 	ctx, cancel := context.WithTimeout(n.ctx, statusTimeout)
 	defer cancel()
 	peers := n.PeerNames()
-	inParallel(len(peers), func(i int) error {
+	concurrent.Map(len(peers), func(i int) error {
 		reply, err := n.fetchMembers(ctx, peers[i])
 		switch {
 		case err == nil:
@@ -198,7 +199,7 @@ func (n *members) isKnownToQuorum(m membership.Member, conf raft.Configuration) 
 	ctx, cancel := context.WithTimeout(n.ctx, statusTimeout)
 	defer cancel()
 	confirmed := 0
-	for _, err := range inParallel(len(voters), func(i int) error {
+	for _, err := range concurrent.Map(len(voters), func(i int) error {
 		reply, err := n.localMembers(), error(nil)
 		if voters[i] != n.opts.Node {
 			reply, err = n.fetchMembers(ctx, voters[i])
@@ -250,7 +251,7 @@ func (n *members) askPeersAboutRemoval(ctx context.Context) error {
 	}
 	peers := n.PeerNames()
 	answers := make([]link.ProbeResult, len(peers))
-	inParallel(len(peers), func(i int) (err error) {
+	concurrent.Map(len(peers), func(i int) (err error) {
 		answers[i], err = n.link.Probe(ctx, peers[i])
 		return err
 	})

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 )
@@ -158,7 +159,7 @@ func (n *membershipReconciler) checkQuorumWithout(ctx context.Context, node stri
 	}
 	peers := slices.Concat(n.PeerNames(), n.view.Load().damaged)
 	statuses := make([]SelfStatus, len(peers))
-	errs := inParallel(len(peers), func(i int) (err error) {
+	errs := concurrent.Map(len(peers), func(i int) (err error) {
 		statuses[i], err = n.awaitUpToDate(ctx, peers[i])
 		return err
 	})

@@ -21,6 +21,8 @@ import (
 	"bsmtpd/mail"
 
 	"github.com/hashicorp/raft"
+
+	"bsmtpd/internal/concurrent"
 )
 
 // RescueResult is the result of Rescue.
@@ -99,7 +101,7 @@ func runningMembers(ctx context.Context, h host.Host, dir string, id datadir.Ide
 		return nil, err
 	}
 	defer l.Close()
-	errs := inParallel(len(names), func(i int) error {
+	errs := concurrent.Map(len(names), func(i int) error {
 		_, err := l.Probe(ctx, names[i])
 		return err
 	})

@@ -18,6 +18,7 @@ import (
 	"bsmtpd/cluster/consensus/raftlog"
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
+	"bsmtpd/internal/concurrent"
 )
 
 // A node that has lost part of its log could vote for a candidate that lacks the same entries, and acknowledged
@@ -388,7 +389,7 @@ func (n *logGuard) reachablePeers(ctx context.Context, members []string) []strin
 	ctx, cancel := context.WithTimeout(ctx, rollbackCheckTimeout)
 	defer cancel()
 	peers := slices.Clone(members)
-	inParallel(len(peers), func(i int) error {
+	concurrent.Map(len(peers), func(i int) error {
 		address, _ := n.address(peers[i])
 		conn, err := n.host.Net.Dial(ctx, "tcp", netip.Addr{}, address)
 		if err != nil {

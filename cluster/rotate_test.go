@@ -16,6 +16,7 @@ import (
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -214,7 +215,7 @@ func TestConcurrentCARotations(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		tc := newTestCluster(t, 3, nil)
 		all := []string{"n1", "n2", "n3"}
-		for i, err := range inParallel(len(all), func(i int) error {
+		for i, err := range concurrent.Map(len(all), func(i int) error {
 			done, err := tc.nodes[all[i]].RotateCA(t.Context(), "op", "")
 			if err == nil && len(done.Pending) > 0 {
 				err = fmt.Errorf("no certificate yet: %s", done.Pending)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"net/http"
-	"sync"
 
 	"bsmtpd/cluster/bodies/bodysync"
 	"bsmtpd/cluster/members/link"
@@ -91,15 +90,4 @@ func (n *rpcClient) Addr() net.Addr {
 func (n *rpcClient) fetchStatus(ctx context.Context, node string) (s SelfStatus, err error) {
 	err = rpc.Call(ctx, n.Client(), http.MethodGet, node, pathStatus, nil, &s, maxResponseBytes)
 	return s, err
-}
-
-// inParallel calls do concurrently for each index below count, and returns the errors by index.
-func inParallel(count int, do func(i int) error) []error {
-	errs := make([]error, count)
-	var wg sync.WaitGroup
-	for i := range count {
-		wg.Go(func() { errs[i] = do(i) })
-	}
-	wg.Wait()
-	return errs
 }

@@ -18,6 +18,8 @@ import (
 	"bsmtpd/mail"
 
 	"github.com/hashicorp/raft"
+
+	"bsmtpd/internal/concurrent"
 )
 
 // statusTimeout limits a status request to one peer.
@@ -99,7 +101,7 @@ func (n *Node) Status(ctx context.Context) ([]MemberStatus, error) {
 	out := make([]MemberStatus, len(members))
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	inParallel(len(members), func(i int) error {
+	concurrent.Map(len(members), func(i int) error {
 		m := members[i]
 		out[i] = MemberStatus{Member: m, Role: roleOf(m.Node, leader, conf.Configuration())}
 		start := time.Now()

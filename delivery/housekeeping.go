@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -80,8 +81,8 @@ func (h *Housekeeper) AddTask(name string, run func(context.Context) error) {
 // without a cluster is active. A node that becomes active runs all checks immediately. SetActive never blocks.
 func (h *Housekeeper) SetActive(on bool) {
 	if !h.active.Swap(on) && on {
-		signal(h.activated)
-		signal(h.tasksActivated)
+		concurrent.Signal(h.activated)
+		concurrent.Signal(h.tasksActivated)
 	}
 }
 
@@ -92,7 +93,7 @@ func (h *Housekeeper) mayWork(ctx context.Context) bool { return ctx.Err() == ni
 func (h *Housekeeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { h.runTasks(ctx) })
+	wg.Go(func() { concurrent.Poll(ctx, expireInterval, h.tasksActivated, h.runTasks) })
 	var sweepAt, repairAt, expireAt time.Time // all are due at startup
 	for {
 		now := time.Now()
@@ -200,27 +201,15 @@ func (h *Housekeeper) expire(ctx context.Context) {
 }
 
 func (h *Housekeeper) runTasks(ctx context.Context) {
-	t := time.NewTicker(expireInterval)
-	defer t.Stop()
-	for {
-		for _, tk := range h.tasks {
-			if h.mayWork(ctx) {
-				h.runTask(ctx, tk)
-			}
+	for _, t := range h.tasks {
+		if !h.mayWork(ctx) {
+			continue
 		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-h.tasksActivated:
-		case <-t.C:
+		taskCtx, cancel := context.WithTimeout(ctx, housekeepingTimeout)
+		err := t.run(taskCtx)
+		cancel()
+		if err != nil && ctx.Err() == nil {
+			h.log.Warn("housekeeping task failed", "chore", t.name, "error", err)
 		}
-	}
-}
-
-func (h *Housekeeper) runTask(ctx context.Context, t task) {
-	cctx, cancel := context.WithTimeout(ctx, housekeepingTimeout)
-	defer cancel()
-	if err := t.run(cctx); err != nil && ctx.Err() == nil {
-		h.log.Warn("housekeeping task failed", "chore", t.name, "error", err)
 	}
 }

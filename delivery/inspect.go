@@ -5,9 +5,9 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"sync"
 
 	"bsmtpd/delivery/session"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 )
@@ -16,12 +16,11 @@ import (
 func (sch *Scheduler) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.InspectResult, error) {
 	cfg := sch.conf.Load()
 	rules := cfg.session.Smarthosts.Resolve(ctx, sch.Host.DNS, d)
-	results, errs := make([][]smtpclient.InspectResult, len(rules)), make([]error, len(rules))
-	var wg sync.WaitGroup
-	for i := range rules {
-		wg.Go(func() { results[i], errs[i] = sch.inspectHop(ctx, cfg, rules[i].NextHop, d) })
-	}
-	wg.Wait()
+	results := make([][]smtpclient.InspectResult, len(rules))
+	errs := concurrent.Map(len(rules), func(i int) (err error) {
+		results[i], err = sch.inspectHop(ctx, cfg, rules[i].NextHop, d)
+		return err
+	})
 	if len(rules) == 1 && errs[0] != nil || len(cfg.session.Smarthosts) == 0 {
 		return results[0], errs[0]
 	}

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"bsmtpd/delivery/session"
 	"bsmtpd/host"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
@@ -154,12 +154,7 @@ func (sch *Scheduler) hasRecovered(ctx context.Context, p *nodeProbe) bool {
 
 // probeAll connects to several servers concurrently, each from the node that from returns.
 func (sch *Scheduler) probeAll(ctx context.Context, servers []connection, from func(connection) string) []session.Reachability {
-	results := make([]session.Reachability, len(servers))
-	var wg sync.WaitGroup
-	for i, c := range servers {
-		wg.Go(func() { results[i] = sch.probeFrom(ctx, from(c), c) })
-	}
-	wg.Wait()
+	results := concurrent.Map(len(servers), func(i int) session.Reachability { return sch.probeFrom(ctx, from(servers[i]), servers[i]) })
 	if slices.ContainsFunc(results, isReached) {
 		host.Sleep(ctx, probePause) // after a cancellation, the next connections fail at once
 	}

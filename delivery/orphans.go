@@ -6,9 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"bsmtpd/delivery/session"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -66,20 +65,14 @@ func (sch *Scheduler) releaseOrphans(ctx context.Context, node string, claims qu
 		sch.Log.Debug("cannot query active deliveries of node", "node", node, "error", err)
 		return
 	}
-	var g errgroup.Group
-	g.SetLimit(maxConcurrentReleases)
-	for _, q := range orphans {
-		g.Go(func() error {
-			if err := sch.releaseClaim(ctx, q, claims[q], "the delivery session on node "+node+" ended: "+reason); err != nil {
-				sch.Log.Warn("cannot release orphaned queue claim; will retry", "queue", q, "node", node, "error", err)
-				return nil
-			}
-			sch.metrics.orphans.Inc()
-			sch.Log.Info("released orphaned queue claim; retrying delivery", "queue", q, "node", node, "because", reason)
-			return nil
-		})
-	}
-	g.Wait()
+	concurrent.ForEach(maxConcurrentReleases, slices.Values(orphans), func(q spool.QueueName) {
+		if err := sch.releaseClaim(ctx, q, claims[q], "the delivery session on node "+node+" ended: "+reason); err != nil {
+			sch.Log.Warn("cannot release orphaned queue claim; will retry", "queue", q, "node", node, "error", err)
+			return
+		}
+		sch.metrics.orphans.Inc()
+		sch.Log.Info("released orphaned queue claim; retrying delivery", "queue", q, "node", node, "because", reason)
+	})
 }
 
 func (sch *Scheduler) findOrphans(ctx context.Context, node string, queues []spool.QueueName) (orphans []spool.QueueName, reason string, err error) {

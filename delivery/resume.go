@@ -6,6 +6,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -15,7 +16,7 @@ import (
 const resumeWorkers = 32
 
 // NotifyResumed signals that suspended delivery has been resumed. It never blocks.
-func (h *Housekeeper) NotifyResumed() { signal(h.resumed) }
+func (h *Housekeeper) NotifyResumed() { concurrent.Signal(h.resumed) }
 
 // resume triggers the queues that were postponed while delivery was suspended. If it is interrupted or the leader
 // changes, the remaining queues are retried on schedule, within Settings.Retry.

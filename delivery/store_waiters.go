@@ -7,9 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"bsmtpd/host"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/spool"
 )
 
@@ -55,16 +54,10 @@ func (sch *Scheduler) retryStoreWaiters(ctx context.Context) {
 		if sch.isStoreFailing() {
 			continue
 		}
-		var g errgroup.Group
-		g.SetLimit(resumeWorkers)
-		for _, q := range sch.storeWaiters.take() {
-			g.Go(func() error {
-				if trigger(ctx, sch.Spool, q, spool.CauseNew) != nil {
-					sch.storeWaiters.add(q)
-				}
-				return nil
-			})
-		}
-		g.Wait()
+		concurrent.ForEach(resumeWorkers, slices.Values(sch.storeWaiters.take()), func(q spool.QueueName) {
+			if trigger(ctx, sch.Spool, q, spool.CauseNew) != nil {
+				sch.storeWaiters.add(q)
+			}
+		})
 	}
 }

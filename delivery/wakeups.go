@@ -3,6 +3,7 @@ package delivery
 import (
 	"sync"
 
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/spool"
 )
 
@@ -61,15 +62,7 @@ func (w *wakeupQueue) addStop(q spool.QueueName) {
 	w.signal()
 }
 
-func (w *wakeupQueue) signal() { signal(w.ready) }
-
-// signal wakes the receiver of c, which has capacity 1. It never blocks.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (w *wakeupQueue) signal() { concurrent.Signal(w.ready) }
 
 func (w *wakeupQueue) drain() (pending []wakeup, stops []spool.QueueName, overflow bool) {
 	w.mu.Lock()

@@ -21,6 +21,7 @@ import (
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -219,12 +220,7 @@ func (s *Service) SetConfig(cfg Config) { s.cfg.Store(&cfg) }
 func (s *Service) config() Config { return *s.cfg.Load() }
 
 // Wake signals that a DSN is pending. It never blocks.
-func (s *Service) Wake() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
+func (s *Service) Wake() { concurrent.Signal(s.wake) }
 
 // Run sends DSNs until ctx is done, and then returns nil.
 func (s *Service) Run(ctx context.Context) error {

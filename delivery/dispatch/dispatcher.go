@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"bsmtpd/delivery"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 )
 
@@ -54,10 +55,7 @@ func New(d Deps) *Dispatcher {
 // SetLeader sets whether this node is the leader. Only the leader keeps streams open. SetLeader never blocks.
 func (d *Dispatcher) SetLeader(on bool) {
 	d.leader.Store(on)
-	select {
-	case d.leaderChanged <- struct{}{}:
-	default:
-	}
+	concurrent.Signal(d.leaderChanged)
 }
 
 // Run maintains the streams until ctx is done. On a nil Dispatcher, it only waits for ctx.
@@ -68,17 +66,8 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	ticker := time.NewTicker(memberPollInterval)
-	defer ticker.Stop()
-	for {
-		d.reconcile(ctx, &wg)
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		case <-d.leaderChanged:
-		}
-	}
+	concurrent.Poll(ctx, memberPollInterval, d.leaderChanged, func(ctx context.Context) { d.reconcile(ctx, &wg) })
+	return nil
 }
 
 // reconcile opens and closes streams to match the current peers and this node's role.

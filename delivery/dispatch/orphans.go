@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"sync"
+	"slices"
 	"syscall"
 	"time"
 
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -93,23 +94,14 @@ func (d *Dispatcher) FindOrphans(ctx context.Context, node string, queues []spoo
 	return nil, "", mail.Fail(mail.Unavailable, "node "+node+" is not responding")
 }
 
-// queryViaPeers relays q through all other peers. It returns best if none of them gets a response.
-func (d *Dispatcher) queryViaPeers(ctx context.Context, q idleQuery, best idleResponse) idleResponse {
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, peer := range d.Peers() {
-		if peer == q.Node {
-			continue
+// queryViaPeers relays q through all other peers. It returns direct if none of them gets a response.
+func (d *Dispatcher) queryViaPeers(ctx context.Context, q idleQuery, direct idleResponse) idleResponse {
+	peers := slices.DeleteFunc(slices.Clone(d.Peers()), func(peer string) bool { return peer == q.Node })
+	query := func(i int) idleResponse { return d.queryIdle(ctx, peers[i], q, 2*d.queryTimeout) }
+	for _, res := range concurrent.Map(len(peers), query) {
+		if res.Responded {
+			return res
 		}
-		wg.Go(func() {
-			res := d.queryIdle(ctx, peer, q, 2*d.queryTimeout)
-			mu.Lock()
-			defer mu.Unlock()
-			if res.Responded {
-				best = res
-			}
-		})
 	}
-	wg.Wait()
-	return best
+	return direct
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/delivery/mailgen"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -71,22 +72,15 @@ func NewQuotaNotifier(d QuotaDeps) *QuotaNotifier {
 // SetLeader sets whether this node sends the warnings.
 func (n *QuotaNotifier) SetLeader(on bool) {
 	n.leader.Store(on)
-	signal(n.recheck)
+	concurrent.Signal(n.recheck)
 }
 
 // Wake reports a spool.EffectQuota. It never blocks.
 func (n *QuotaNotifier) Wake(login mail.Login) {
 	if login == "" {
-		signal(n.recheck)
+		concurrent.Signal(n.recheck)
 	} else {
-		signal(n.due)
-	}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		concurrent.Signal(n.due)
 	}
 }
 

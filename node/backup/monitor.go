@@ -13,6 +13,7 @@ import (
 	"bsmtpd/cluster/consensus/dump"
 	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/cluster/ownership"
+	"bsmtpd/internal/concurrent"
 )
 
 const (
@@ -197,7 +198,7 @@ func (m *monitor) refreshCatalog(ctx context.Context, repo Repo, _ *jobStore) er
 		}
 		return catalog
 	})
-	signal(m.wake)
+	concurrent.Signal(m.wake)
 	return nil
 }
 
@@ -213,13 +214,13 @@ func (m *monitor) changed(ctx context.Context, job backups.Job) {
 		m.list(ctx)
 	}
 	m.announce.Store(true)
-	signal(m.wake)
+	concurrent.Signal(m.wake)
 }
 
 // recheck makes the monitor list the repository and query the other nodes soon.
 func (m *monitor) recheck() {
 	m.stale.Store(true)
-	signal(m.wake)
+	concurrent.Signal(m.wake)
 }
 
 // recordCreated adds a new backup to the catalog.
@@ -255,7 +256,7 @@ func (m *monitor) recordVerified(ctx context.Context, job backups.Job, result wi
 func (s *Service) RecordFile(info dump.Info, key string) {
 	e := newEntry(wire.Backup{At: s.deps.Cluster.Now().Std(), Node: info.Node, Key: key, LostChunks: int64(info.LostChunks)}, "", "")
 	s.monitor.updateCatalog(func(catalog []entry) []entry { return addEntry(catalog, e) })
-	signal(s.monitor.wake)
+	concurrent.Signal(s.monitor.wake)
 }
 
 // SetKeys reports the keys that the key source has just supplied, which are none if it has failed. It must also be
@@ -265,7 +266,7 @@ func (s *Service) SetKeys(keys atrest.Keyring) {
 	active := s.activeKey()
 	s.monitor.update(func(k *knowledge) { before, k.keys, k.activeKey = *k, keys, active })
 	if active != before.activeKey {
-		signal(s.wake)
+		concurrent.Signal(s.wake)
 	}
 	if active != before.activeKey || !slices.Equal(keys.Keys, before.keys.Keys) {
 		s.monitor.recheck()
@@ -282,12 +283,4 @@ func (s *Service) Recovery() *wire.Recovery {
 		r.Unusable.Advice = ownership.Advice
 	}
 	return &r
-}
-
-// signal sends on a channel of capacity 1, unless it is full.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/cluster/ownership"
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
+	"bsmtpd/internal/concurrent"
 )
 
 // keepOwnership renews the marker in the configured repository until ctx is canceled.
@@ -62,5 +63,5 @@ func (r Repo) MayHaveRunningOwner(ctx context.Context) (bool, error) {
 // that is due. It does not block.
 func (s *Service) OwnerChanged() {
 	s.monitor.recheck()
-	signal(s.wake)
+	concurrent.Signal(s.wake)
 }

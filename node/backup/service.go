@@ -26,6 +26,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
@@ -105,7 +106,7 @@ func (s *Service) config() Config { return *s.cfg.Load() }
 // SetConfig applies the reloadable settings.
 func (s *Service) SetConfig(cfg Config) {
 	if *s.cfg.Swap(&cfg) != cfg {
-		signal(s.wake)
+		concurrent.Signal(s.wake)
 	}
 }
 

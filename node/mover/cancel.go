@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/account/move"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 )
 
@@ -129,7 +130,7 @@ func (s *Service) cancelIncoming(ctx context.Context, in *move.Incoming, force b
 		return mail.Fail(mail.Conflict, text).WithCode(mail.CodeConfirmationRequired)
 	}
 	outcome, err := command.Propose(ctx, s.deps.Cluster, move.Cancel{Ref: in.Ref, By: by})
-	notify(s.cleanupDue)
+	concurrent.Signal(s.cleanupDue)
 	if outcome == move.Opened {
 		return tooLate(in.Login)
 	}
@@ -186,7 +187,7 @@ func (s *Service) dropSources(ctx context.Context, login mail.Login, o *move.Out
 		switch {
 		case force && in.Phase == move.Staging && in.Imported:
 			_, err = command.Propose(ctx, s.deps.Cluster, move.Open{Ref: in.Ref, By: by})
-			notify(s.cleanupDue)
+			concurrent.Signal(s.cleanupDue)
 		case !in.AcceptsMail() || o != nil && o.Phase == move.Ended || !force && !s.isSilent(&in, sources):
 			continue
 		}

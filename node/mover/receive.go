@@ -9,6 +9,7 @@ import (
 	"bsmtpd/account/move"
 	"bsmtpd/cluster/move/transfer"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 )
 
@@ -145,12 +146,12 @@ func (s *Service) receiveFromSource(ctx context.Context, step string, in *move.I
 		err = s.destination.Verify(ctx, in.Ref, *r.Manifest)
 	case step == stepOpen:
 		out.Phase, err = command.Propose(ctx, s.deps.Cluster, move.Open{Ref: in.Ref, By: in.By})
-		notify(s.cleanupDue)
+		concurrent.Signal(s.cleanupDue)
 	case step == stepCancel && r.MayLackMail && s.hasVerifiedMail(in):
 		err = mail.Fail(mail.Conflict, "it keeps its complete copy of the account's mail, which may be newer than the source's; "+verifiedCopyAdvice(in.Login, "there"))
 	case step == stepCancel:
 		out.Phase, err = command.Propose(ctx, s.deps.Cluster, move.Cancel{Ref: in.Ref, By: in.By})
-		notify(s.cleanupDue)
+		concurrent.Signal(s.cleanupDue)
 	default:
 		err = invalidStep(step)
 	}

@@ -23,6 +23,7 @@ import (
 	"bsmtpd/cluster/move/transfer"
 	"bsmtpd/cluster/ownership"
 	"bsmtpd/host"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
@@ -110,13 +111,6 @@ func (s *Service) randomText(size int) string {
 	return hex.EncodeToString(b)
 }
 
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // SetLeader starts or stops the jobs. It does not block.
 func (s *Service) SetLeader(isLeader bool) {
 	s.mu.Lock()
@@ -127,7 +121,7 @@ func (s *Service) SetLeader(isLeader bool) {
 			r.cancel()
 		}
 	}
-	notify(s.wake)
+	concurrent.Signal(s.wake)
 }
 
 // JobChanged restarts an account's job, which has a new instruction. It does not block.
@@ -139,7 +133,7 @@ func (s *Service) JobChanged(login mail.Login) {
 	}
 	if s.isLeader {
 		s.changed[login] = true
-		notify(s.wake)
+		concurrent.Signal(s.wake)
 	}
 }
 
@@ -194,7 +188,7 @@ func (s *Service) dueJobs(ctx context.Context) []mail.Login {
 		if err != nil && ctx.Err() == nil {
 			s.deps.Log.Error("cannot read the account moves", "error", err)
 		}
-		notify(s.cleanupDue)
+		concurrent.Signal(s.cleanupDue)
 	}
 	return slices.Sorted(maps.Keys(due))
 }

@@ -21,6 +21,7 @@ import (
 
 	"bsmtpd/account/events"
 	"bsmtpd/host"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
@@ -123,14 +124,7 @@ func (s *Sender) SetConfig(c Config) error {
 // SetLeader sets whether this node is the leader, which delivers to webhooks.
 func (s *Sender) SetLeader(isLeader bool) {
 	s.isLeader.Store(isLeader)
-	signal(s.wake)
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	concurrent.Signal(s.wake)
 }
 
 // Notify signals that an account has a new event or that its webhooks have changed. It does not block.
@@ -143,7 +137,7 @@ func (s *Sender) Notify(login mail.Login) {
 	}
 	if s.isLeader.Load() {
 		s.changed[login] = true
-		signal(s.wake)
+		concurrent.Signal(s.wake)
 	}
 }
 
@@ -280,7 +274,7 @@ func (s *Sender) scanAccount(ctx context.Context, workers *sync.WaitGroup, login
 	defer s.mu.Unlock()
 	for _, h := range hooks {
 		if wake := s.workers[h.ID()]; wake != nil {
-			signal(wake)
+			concurrent.Signal(wake)
 		} else if h.NoticePending || h.StopReason == "" && h.Position != f.Last {
 			wake = make(chan struct{}, 1)
 			s.workers[h.ID()] = wake

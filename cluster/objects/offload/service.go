@@ -30,6 +30,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -145,25 +146,18 @@ func (s *Service) Attach(c Cluster, lostElsewhere func() error) {
 	s.registerMetrics(s.deps.Metrics)
 }
 
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // SetConfig applies new settings.
 func (s *Service) SetConfig(cfg Config) {
 	s.access.setConfig(cfg)
-	signal(s.leaderWake)
-	signal(s.watchWake)
-	signal(s.checkWake)
+	concurrent.Signal(s.leaderWake)
+	concurrent.Signal(s.watchWake)
+	concurrent.Signal(s.checkWake)
 }
 
 // SetLeader starts or stops the leader's work. It does not block.
 func (s *Service) SetLeader(isLeader bool) {
 	s.isLeader.Store(isLeader)
-	signal(s.leaderWake)
+	concurrent.Signal(s.leaderWake)
 }
 
 // Store returns a read-only view of the configured store. It fails if there is none, or if it is known not to be the

@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
+	"bsmtpd/internal/concurrent"
 )
 
 const (
@@ -131,7 +132,7 @@ func (m *Monitor) RecordBlock(a netip.Addr, reason string) {
 	if first {
 		m.deps.Log.Error("source IP blocked by a receiving server; excluded for one day while other addresses can handle the traffic", "address", a, "words", reason)
 	}
-	m.signal()
+	concurrent.Signal(m.wake)
 }
 
 // blockStateOf returns the state of an address, creating it if necessary. The caller must hold m.mu.

@@ -20,6 +20,7 @@ import (
 
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
@@ -93,30 +94,13 @@ func (m *Monitor) SetConfig(c PoolConfig) {
 	m.mu.Unlock()
 	m.inUse.Reset()
 	m.updateMetrics()
-	m.signal()
-}
-
-// signal makes Run poll immediately. It never blocks.
-func (m *Monitor) signal() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	concurrent.Signal(m.wake)
 }
 
 // Run checks the addresses periodically until ctx is done.
 func (m *Monitor) Run(ctx context.Context) error {
-	ticker := time.NewTicker(pollInterval)
-	defer ticker.Stop()
-	for {
-		m.poll(ctx)
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-m.wake:
-		case <-ticker.C:
-		}
-	}
+	concurrent.Poll(ctx, pollInterval, m.wake, m.poll)
+	return nil
 }
 
 // poll runs the checks that are due, sends pending notices and saves the state.

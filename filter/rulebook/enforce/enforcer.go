@@ -142,10 +142,3 @@ func (e *Enforcer) nextHop(q spool.QueueName, to mail.Address) string {
 	}
 	return directory.RouteOf(acct, domain).Host
 }
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

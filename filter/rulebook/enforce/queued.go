@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
@@ -31,7 +32,7 @@ func (e *Enforcer) BlocksDelivery(m *spool.Message) bool {
 		e.pendingHolds[spool.Item{Queue: m.Queue, ID: m.ID}] = r.ID
 	}
 	e.mu.Unlock()
-	signal(e.flushWake)
+	concurrent.Signal(e.flushWake)
 	return true
 }
 

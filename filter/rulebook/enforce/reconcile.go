@@ -11,6 +11,7 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -32,7 +33,7 @@ func (e *Enforcer) SetLeader(on bool) {
 }
 
 // RulesChanged notifies the Enforcer that the rules may have changed. It never blocks.
-func (e *Enforcer) RulesChanged() { signal(e.changed) }
+func (e *Enforcer) RulesChanged() { concurrent.Signal(e.changed) }
 
 // Run flushes this node's rule activity and, on the leader, applies the rules to queued mail. It returns when ctx
 // is done.

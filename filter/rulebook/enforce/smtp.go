@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
@@ -114,7 +115,7 @@ func (e *Enforcer) reject(r *rulebook.Rule, replyPrefix string) error {
 	e.mu.Lock()
 	e.rejections[r.ID]++
 	e.mu.Unlock()
-	signal(e.flushWake)
+	concurrent.Signal(e.flushWake)
 	rej := &policy.Rejection{Reply: r.Reply(), Reason: rulebook.RejectReason, Cause: policy.CauseRule,
 		Detail: "refused by provider " + r.ID.String()}
 	if rej.Text = replyPrefix + rej.Text; r.Spec.Action == rulebook.Limit {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 )
@@ -60,7 +61,7 @@ func (p *planner) findHostRoutes(ctx context.Context, resolve bool) (unresolved 
 	}
 	p.server.eachRoute(func(login mail.Login, host string) { addRoute(login, host, false) }) // a customer may have set it
 	var mu sync.Mutex
-	forEachParallel(slices.Collect(maps.Keys(byName)), func(name string) {
+	concurrent.ForEach(maxParallelLookups, slices.Values(slices.Collect(maps.Keys(byName))), func(name string) {
 		addrs := p.router.dns.addrs(ctx, name)
 		mu.Lock()
 		defer mu.Unlock()

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"bsmtpd/host"
 	"bsmtpd/mail/nexthop"
 )
@@ -91,14 +89,4 @@ func (r *resolver) hasTLSA(ctx context.Context, route nexthop.Route) (bool, erro
 		return err
 	})
 	return len(records) > 0, err
-}
-
-// forEachParallel calls a function that makes lookups for each item.
-func forEachParallel[T any](items []T, fn func(T)) {
-	var g errgroup.Group
-	g.SetLimit(maxParallelLookups)
-	for _, item := range items {
-		g.Go(func() error { fn(item); return nil })
-	}
-	_ = g.Wait() // nothing fails
 }

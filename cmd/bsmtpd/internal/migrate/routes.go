@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail/nexthop"
 )
 
@@ -196,7 +197,7 @@ func (r *router) isMX(ctx context.Context, domain string, t transport) bool {
 
 // findBackupMX marks the domains whose MX records prefer another host to the old server.
 func (r *router) findBackupMX(ctx context.Context, domains []*Domain) {
-	forEachParallel(domains, func(d *Domain) {
+	concurrent.ForEach(maxParallelLookups, slices.Values(domains), func(d *Domain) {
 		records, _ := r.dns.mx(ctx, d.Name)
 		better, isListed := r.betterMX(records)
 		d.BackupMX = isListed && len(better) > 0
