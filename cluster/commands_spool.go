@@ -67,8 +67,8 @@ func (n *proposer) SetProblem(ctx context.Context, c spool.SetProblem) error {
 }
 
 // NotifyProblems queues a notice about queues whose server accepts no mail.
-func (n *proposer) NotifyProblems(ctx context.Context, c spool.NotifyProblems, body []byte) (spool.EnqueueResult, error) {
-	return propose[spool.EnqueueResult](ctx, n, c, body)
+func (n *proposer) NotifyProblems(ctx context.Context, queues []spool.QueueName, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return propose[spool.EnqueueResult](ctx, n, spool.NotifyProblems{Queues: queues, Notice: notice}, body)
 }
 
 // RecordRescan changes the verdict on a waiting message, and queues the notice about it if that has targets. by is
@@ -89,7 +89,8 @@ func (n *proposer) WarnDelayed(ctx context.Context, c spool.WarnDelayed) (warned
 }
 
 // Digest queues a quarantine digest for an account.
-func (n *proposer) Digest(ctx context.Context, c spool.Digest, body []byte) (spool.EnqueueResult, error) {
+func (n *proposer) Digest(ctx context.Context, c spool.Digest, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	c.Notice = notice
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 

@@ -33,8 +33,24 @@ func (n *Node) noticeRouter() notice.Router {
 		Resolve: func(a mail.Address) (recipient.Result, error) { return n.forward.Resolve(a) }}
 }
 
-func (a stateAdapter) commitAbuseNotice(ctx context.Context, c relay.Client, since mail.Time, msg spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return a.Node.SendAbuseNotice(ctx, machine.SendAbuseNotice{Client: c, Since: since, Notice: msg}, body)
+// noticeBase returns the dependencies that all notices share. It may be called before any component is built.
+func (n *Node) noticeBase() notice.Base {
+	isStandalone := n.cluster.Client() == nil
+	return notice.Base{Hostname: n.hostname, Now: n.cluster.Now, Router: n.noticeRouter(), Operator: n.operatorAddress, Log: n.log,
+		PortalURL: func() string { return *n.portalURL.Load() },
+		IsLeader:  func() bool { return isStandalone || n.leadership.isLeader.Load() }}
+}
+
+func (n *Node) composer() notice.Composer { return notice.Composer{Base: n.noticeBase()} }
+
+// operatorAddress returns the setting smtpd.postmaster, or "" if it is not set.
+func (n *Node) operatorAddress() mail.Address {
+	to, _ := n.operator.Load().(string)
+	return mail.Address(to)
+}
+
+func (a stateAdapter) commitAbuseNotice(ctx context.Context, rep *relay.Reputation, msg spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return a.Node.SendAbuseNotice(ctx, machine.SendAbuseNotice{Client: rep.Client, Since: rep.Since, Notice: msg}, body)
 }
 
 // isRelayClient reports whether an address is that of a customer's sending server, or in a relay network.
@@ -69,8 +85,8 @@ func (a stateAdapter) userAddress(login mail.Login) mail.Address {
 	return ""
 }
 
-func (a stateAdapter) commitQuotaWarning(ctx context.Context, login mail.Login, threshold int, msg spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	return a.Node.SendQuotaWarning(ctx, machine.SendQuotaWarning{Login: login, Threshold: threshold, Notice: msg}, body)
+func (a stateAdapter) commitQuotaWarning(ctx context.Context, t notice.Threshold, msg spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return a.Node.SendQuotaWarning(ctx, machine.SendQuotaWarning{Login: t.Login, Threshold: t.Percent, Notice: msg}, body)
 }
 
 func (a stateAdapter) limits() directory.Limits { return a.Node.Settings().Limits }

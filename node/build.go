@@ -67,6 +67,7 @@ func (n *Node) build() error {
 	if b.cfg.Node.Cluster.Listen != "" {
 		b.readBarrier = barrier.New(n.cluster.Barrier).Wait
 	}
+	n.operator.Store(b.cfg.SMTPD.Postmaster)
 	b.confirmer = domaincheck.NewConfirmer(n.cluster.Client(), n.cluster.PeerNames)
 	if err := n.acme.Open(); err != nil {
 		return err
@@ -91,17 +92,14 @@ func (n *Node) build() error {
 		n.delivery.SetLeader,
 		n.housekeeper.SetActive,
 		n.bounce.SetLeader,
-		n.problemNotifier.SetLeader,
-		n.outageNotifier.SetLeader,
 		n.rescanner.SetLeader,
-		n.quotaNotifier.SetLeader,
+		func(bool) { n.quotaNotifier.Wake("") },
 		n.customerMonitor.SetLeader,
 		n.port25.SetLeader,
 		n.webhooks.SetLeader,
 		n.spfMonitor.SetLeader,
 		n.dnsWatcher.SetLeader,
 		n.ldapSync.SetLeader,
-		n.digester.SetLeader,
 		n.mover.SetLeader,
 		n.moveForwarder.SetLeader,
 		n.reputation.SetLeader,
@@ -175,10 +173,10 @@ func (n *Node) buildServices(b *buildState) error {
 // buildListeners creates the components that accept mail, mailbox sessions and login events.
 func (n *Node) buildListeners(b *buildState) (err error) {
 	c, h, cl := b.cfg, n.opts.Host, n.cluster
-	n.postmaster = &postmaster.Mailbox{Node: c.Node.Name, Address: func() mail.Address { return n.problemNotifier.Operator() },
+	n.postmaster = &postmaster.Mailbox{Node: c.Node.Name, Address: n.operatorAddress,
 		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl, Secrets: cl.Credentials()}
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer,
-		Postmaster: func() mail.Address { return n.problemNotifier.Operator() }, PostmasterAccount: n.postmasterAccount,
+		Postmaster: n.operatorAddress, PostmasterAccount: n.postmasterAccount,
 		Quota: stateAdapter{cl}.accountQuota})
 	n.forward.SetNames(providerNames(c))
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.screened, Relay: cl.Relay(), Resolver: n.forward, Outbound: n.outbound,
@@ -239,18 +237,15 @@ func (n *Node) buildDelivery(b *buildState) {
 		ReportHolder: cl.Relay().ReportHolder, ProviderDomains: cl.Directory().ProviderDomains, FollowsMX: n.outbound.FollowsMX,
 		IsSenderForged: n.filter.IsSenderForged, Protocol: cl.CommonProtocol, PartnerCanRead: n.noticeRouter().PartnerCanRead,
 	})
-	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
-		Recipients: n.noticeRouter().ForProblem})
-	n.problemNotifier.SetOperator(c.SMTPD.Postmaster)
-	n.buildOutageNotifier(remote != nil)
-	n.quotaNotifier = notice.NewQuotaNotifier(notice.QuotaDeps{Clustered: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Level: stateAdapter{cl}.warningLevel,
+	n.problemNotifier = &notice.ProblemNotifier{Base: n.noticeBase(), Spool: cl.Spool(), Commit: cl.NotifyProblems, Recipients: n.noticeRouter().ForProblem}
+	n.buildOutageNotifier()
+	n.quotaNotifier = notice.NewQuotaNotifier(notice.QuotaDeps{Base: n.noticeBase(), Quota: cl.Quota(), Spool: cl.Spool(), Level: stateAdapter{cl}.warningLevel,
 		Folders: cl.Folders(), Defers: stateAdapter{cl}.defersWhenFull,
-		IsFrozen: cl.Directory().IsFrozen, UserAddress: stateAdapter{cl}.userAddress, Owners: n.noticeRouter().ForQuota, Commit: stateAdapter{cl}.commitQuotaWarning, Now: cl.Now, Log: n.log})
-	n.digester = notice.NewDigester(notice.DigesterDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Enabled: n.digestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,
-		IsPrivate: n.noticeRouter().IsPrivate, UserAddress: stateAdapter{cl}.userAddress, Commit: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
-	n.abuseNotifier = &notice.AbuseNotifier{Hostname: n.hostname, Recipients: n.noticeRouter().Contacts, Commit: stateAdapter{cl}.commitAbuseNotice,
-		CommitBurst: cl.SendBurstAlarm, Now: cl.Now, Log: n.log}
-	n.abuseNotifier.SetOperator(c.SMTPD.Postmaster)
+		IsFrozen: cl.Directory().IsFrozen, UserAddress: stateAdapter{cl}.userAddress, Owners: n.noticeRouter().ForQuota, Commit: stateAdapter{cl}.commitQuotaWarning})
+	n.digester = notice.NewDigester(notice.DigesterDeps{Base: n.noticeBase(), Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Enabled: n.digestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,
+		IsPrivate: n.noticeRouter().IsPrivate, UserAddress: stateAdapter{cl}.userAddress, Commit: cl.Digest, Zone: time.Local, Metrics: n.reg})
+	n.abuseNotifier = &notice.AbuseNotifier{Base: n.noticeBase(), Recipients: n.noticeRouter().Contacts, Commit: stateAdapter{cl}.commitAbuseNotice,
+		CommitBurst: cl.SendBurstAlarm}
 	n.reputation = reputation.NewEnforcer(reputation.EnforcerDeps{Clustered: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, CloseSessions: n.smtpd.Disconnect, SendNotice: n.abuseNotifier.Send,
 		SendBurstAlarm: n.abuseNotifier.SendBurstAlarm, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.configureDigests(c)

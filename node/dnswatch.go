@@ -9,7 +9,6 @@ import (
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/api/domaindns"
 	"bsmtpd/cluster"
-	"bsmtpd/delivery/notice"
 	"bsmtpd/internal/command"
 	"bsmtpd/node/config"
 	"bsmtpd/spool"
@@ -29,7 +28,7 @@ func (n *Node) newDNSWatcher(c *config.Config) *dnswatch.Watcher {
 			if err != nil {
 				return spool.Enqueue{}, nil, err
 			}
-			return notice.ComposeDNS(report, recipients, n.hostname, *n.portalURL.Load(), cl.Now())
+			return n.composer().DNS(report, recipients)
 		},
 		Now: cl.Now, Log: n.log, Metrics: n.reg, StartAsFollower: cl.Client() != nil,
 	})

@@ -24,7 +24,7 @@ func (a filterAdapter) Begin(client policy.Client) smtpd.FilterTransaction {
 	return a.Filter.Begin(client)
 }
 
-// configureDigests sets the time of day of quarantine digests and the contact address that they name.
+// configureDigests sets the time of day of quarantine digests.
 func (n *Node) configureDigests(c *config.Config) {
 	at, err := c.Filter.DigestTime()
 	if err != nil { // already validated with the configuration
@@ -32,7 +32,6 @@ func (n *Node) configureDigests(c *config.Config) {
 		return
 	}
 	n.digester.SetTime(at)
-	n.digester.SetOperator(c.SMTPD.Postmaster)
 }
 
 // routeGuard implements smtpclient.RouteGuardFunc. It is a method because the API is built after its users.

@@ -1,12 +1,15 @@
 package node
 
-import "sync"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // leaderNotifier forwards leadership changes to the components that work only on the leader. It stores the current
 // state, because the node may become leader before they subscribe.
 type leaderNotifier struct {
-	mu          sync.Mutex // guards the fields below; held while calling subscribers, which must not block
-	isLeader    bool
+	mu          sync.Mutex // guards subscribers and changes to isLeader; held while calling subscribers, which must not block
+	isLeader    atomic.Bool
 	subscribers []func(bool)
 }
 
@@ -14,7 +17,7 @@ type leaderNotifier struct {
 func (l *leaderNotifier) set(isLeader bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.isLeader = isLeader
+	l.isLeader.Store(isLeader)
 	for _, notify := range l.subscribers {
 		notify(isLeader)
 	}
@@ -27,7 +30,7 @@ func (l *leaderNotifier) subscribe(subscribers ...func(bool)) {
 	defer l.mu.Unlock()
 	l.subscribers = append(l.subscribers, subscribers...)
 	for _, notify := range subscribers {
-		if l.isLeader {
+		if l.isLeader.Load() {
 			notify(true)
 		}
 	}

@@ -171,6 +171,7 @@ type Node struct {
 	postmaster    *postmaster.Mailbox
 	catalog       atomic.Pointer[offerCatalog]
 	portalURL     atomic.Pointer[string]        // the portal's public URL
+	operator      atomic.Value                  // the string smtpd.postmaster
 	appliedConfig atomic.Pointer[config.Config] // the configuration as of the last reload
 	require2FA    atomic.Bool                   // staff must use two-factor authentication
 	oidc          *oidc.Issuer                  // OpenID Connect provider for staff logins

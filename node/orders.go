@@ -8,7 +8,6 @@ import (
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/delivery/notice"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 )
@@ -44,8 +43,7 @@ func (s orderService) Order(ctx context.Context, put directory.PutAccounts, offe
 	if to != "" {
 		recipients, err := s.noticeRouter().To(to)
 		if err == nil {
-			composer := notice.PortalComposer{Hostname: s.hostname, Now: s.cluster.Now}
-			c.Notice, body, err = composer.OrderNotice(recipients, string(login), offer, price, strings.TrimPrefix(put.By, "person/"))
+			c.Notice, body, err = s.composer().OrderNotice(recipients, string(login), offer, price, strings.TrimPrefix(put.By, "person/"))
 		}
 		if err != nil {
 			s.log.Warn("cannot notify the provider of an order; it is recorded in the account's audit log", "account", login, "offer", offer, "error", err)

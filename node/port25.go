@@ -12,9 +12,7 @@ import (
 // buildPort25 creates the service that handles port 25 exceptions and open relay cases.
 func (n *Node) buildPort25(c *config.Config, self *smtpclient.Identity) {
 	cl := n.cluster
-	notifier := &notice.Port25Notifier{Hostname: n.hostname, Router: n.noticeRouter(), Cases: cl.Port25(),
-		Operator: func() mail.Address { return n.problemNotifier.Operator() }, Commit: cl.SendPort25Notice,
-		PortalURL: func() string { return *n.portalURL.Load() }, Now: cl.Now, Log: n.log}
+	notifier := &notice.Port25Notifier{Base: n.noticeBase(), Cases: cl.Port25(), Commit: cl.SendPort25Notice}
 	n.port25 = enforcer.New(c.Port25, enforcer.Deps{Host: n.opts.Host, Self: self, Reader: cl.Port25(), Directory: cl.Directory(), Relay: cl.Relay(),
 		Propose: cl.ChangePort25, SendNotice: notifier.Send, Sessions: stateAdapter{cl}.onlineSessions, RecordLoginEvent: cl.Login, Blocklists: n.filter.LookupDNSBL,
 		Lists: n.filter.DNSBL(), Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})

@@ -14,7 +14,6 @@ import (
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/delivery/mailgen"
-	"bsmtpd/delivery/notice"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 	"bsmtpd/portal"
@@ -95,7 +94,7 @@ func (s userStore) MailLoginLink(ctx context.Context, start users.StartSession, 
 		return err
 	}
 	recipients.Locale = mailgen.Locale(locale)
-	composer := notice.PortalComposer{Hostname: s.owner.hostname, Now: s.Now}
+	composer := s.owner.composer()
 	var msg spool.Enqueue
 	var body []byte
 	if link == "" {
@@ -115,8 +114,8 @@ func (s userStore) CreateInboxLinks(ctx context.Context, c inbox.Create, notifyO
 	cmd := machine.CreateInboxLinks{Create: c}
 	var body []byte
 	if notifyOwner {
-		composer := notice.PortalComposer{Hostname: s.owner.hostname, Now: s.Now}
-		if cmd.Notice, body, notified, err = composer.InboxLinks(s.owner.noticeRouter(), &c); err != nil {
+		composer := s.owner.composer()
+		if cmd.Notice, body, notified, err = composer.InboxLinks(&c); err != nil {
 			return nil, err
 		}
 	}

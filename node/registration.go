@@ -116,7 +116,7 @@ func (s serverRegistrar) Verify(ctx context.Context, q *registration.Request) er
 // compose returns a notice and its message. After an error it returns a notice without targets, because the portal
 // and the audit log show the same information.
 func (s serverRegistrar) compose(n notice.ServerNotice) (spool.Enqueue, []byte) {
-	message, body, err := n.Compose(s.noticeRouter(), s.problemNotifier.Operator(), s.hostname, s.cluster.Now())
+	message, body, err := s.composer().ServerRequest(n)
 	if err != nil {
 		s.log.Error("cannot compose sending server notification; please report this bug", "account", n.Login, "error", err)
 	}

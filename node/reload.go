@@ -34,8 +34,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.diskSpace.SetThresholds(fulldisk.Thresholds(c.Node.LowSpace))
 	n.loginEvents.SetConfig(c.Login)
 	n.bounce.SetConfig(c.Bounce)
-	n.problemNotifier.SetOperator(c.SMTPD.Postmaster)
-	n.abuseNotifier.SetOperator(c.SMTPD.Postmaster)
+	n.operator.Store(c.SMTPD.Postmaster)
 	n.configureDigests(c)
 	if err := n.clientCerts.Load(n.opts.Host.FS, n.log, c.Delivery.ClientCerts); err != nil {
 		n.log.Error("cannot load a client certificate", "error", err)

@@ -14,8 +14,8 @@ import (
 // servers, and for customers' DNS and SPF records.
 func (n *Node) buildMonitors(c *config.Config) {
 	cl := n.cluster
-	notifier := &notice.DeliverabilityNotifier{Hostname: n.hostname, Queue: n.noticeQueue(), Owners: n.noticeRouter().Owners, CommitListings: cl.RecordListings, CommitSPFStatus: cl.RecordSPFStatus, Now: cl.Now,
-		Operator: func() notice.Recipients { return n.noticeRouter().ForQueue(n.problemNotifier.Operator(), "") }}
+	notifier := &notice.DeliverabilityNotifier{Base: n.noticeBase(), Queue: n.noticeQueue(), Owners: n.noticeRouter().Owners, CommitListings: cl.RecordListings, CommitSPFStatus: cl.RecordSPFStatus,
+		Provider: func() notice.Recipients { return n.noticeRouter().ForQueue(n.operatorAddress(), "") }}
 	n.ipMonitor = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Blocklists: n.filter.LookupDNSBL,
 		DefaultAddrs: n.scheduler.sourceIPs, Notify: notifier.NotifySourceBlock, Log: n.log, Metrics: n.reg})
 	n.customerMonitor = monitor.NewCustomerMonitor(monitor.CustomerDeps{Relay: cl.Relay(), Blocklists: n.filter.LookupAbuseListings, RecordAbuse: n.outbound.ReportAbuse,

@@ -143,7 +143,8 @@ func (fx *fixture) startWatcher() *Watcher {
 		},
 		ComposeNotice: func(r findings.Notice) (spool.Enqueue, []byte, error) {
 			to := spool.Target{Queue: spool.MailboxQueue(r.Status.Login), To: []mail.Recipient{{Address: "it@office.example"}}}
-			return notice.ComposeDNS(r, notice.Recipients{To: []spool.Target{to}}, "mx1.provider.example", "", now())
+			composer := notice.Composer{Hostname: "mx1.provider.example", Now: now, PortalURL: func() string { return "" }}
+			return composer.DNS(r, notice.Recipients{To: []spool.Target{to}})
 		},
 		Now: now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 	ctx, stop := context.WithCancel(context.Background())

@@ -8,7 +8,6 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
-	"bsmtpd/spool"
 )
 
 // AbuseNotifier notifies the operator and the customer when a customer's server is suspected of sending spam, or
@@ -19,37 +18,27 @@ type AbuseNotifier struct {
 	Recipients func(operator mail.Address, login mail.Login) Recipients
 	// Commit queues the notice and records it as sent. It returns mail.NotFound if it was already sent or no longer
 	// applies.
-	Commit func(ctx context.Context, c relay.Client, since mail.Time, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
+	Commit CommitFunc[*relay.Reputation]
 	// CommitBurst is like Commit, for a burst alarm.
 	CommitBurst CommitFunc[*relay.BurstAlarm]
-
-	operatorAddress
 }
 
 // Send queues one notice about the server's current reputation.
 func (a *AbuseNotifier) Send(ctx context.Context, rep *relay.Reputation) {
 	log := a.Log.With("server", rep.Client.String())
 	rcpts := a.Recipients(a.Operator(), rep.Client.Login)
-	notice, body, err := composeAbuse(a.newDraft(rcpts), rep)
-	if err != nil {
-		log.Error("cannot compose spam notification; please report this bug", "error", err)
-		return
-	}
-	res, err := a.Commit(ctx, rep.Client, rep.Since, notice, body)
-	switch {
-	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer applies
-	case err != nil:
-		log.Warn("cannot queue spam notification; will retry", "error", err)
+	switch letter, ok := a.Commit.send(ctx, log, "spam notification", rep, composeAbuse(a.newDraft(rcpts), rep)); {
+	case !ok:
 	case len(rcpts.To) == 0:
 		log.Warn("customer server suspected of sending spam, but the notification has no recipient; "+
 			"check that smtpd.postmaster is deliverable and set a contact address for the account", "status", rep.Status.String())
 	default:
-		log.Info("customer server suspected of sending spam; notification queued", "status", rep.Status.String(), "letter", res.ID, "recipients", targetAddresses(rcpts.To))
+		log.Info("customer server suspected of sending spam; notification queued", "status", rep.Status.String(), "letter", letter, "recipients", targetAddresses(rcpts.To))
 	}
 }
 
-// composeAbuse returns the abuse notice as a complete plain-text message.
-func composeAbuse(d *draft, rep *relay.Reputation) (spool.Enqueue, []byte, error) {
+// composeAbuse returns the abuse notice.
+func composeAbuse(d *draft, rep *relay.Reputation) *draft {
 	d.Set("account", rep.Client.String())
 	d.setTime("arrived", rep.Since)
 	d.Section("abuse-intro")

@@ -22,8 +22,7 @@ type Announcer struct {
 	Commit CommitFunc[directory.AdvanceAnnouncement]
 	Expire func(context.Context) (int, error)
 	// Contact returns an account's contact as the recipient.
-	Contact   func(mail.Login) Recipients
-	PortalURL func() string // the portal page that lists all source IPs; "" if there is none
+	Contact func(mail.Login) Recipients
 }
 
 // RunOnce sends the next batch of notices and deletes expired announcements.
@@ -63,7 +62,7 @@ func (a *Announcer) notifyNext(ctx context.Context, ann *directory.Announcement)
 	var notice spool.Enqueue
 	var body []byte
 	if acct != nil {
-		notice, body, err = a.compose(a.Contact(acct.Login), ann)
+		notice, body, err = a.compose(a.Contact(acct.Login), ann).encode()
 		if err != nil {
 			a.Log.Error("cannot compose source IP announcement; please report this bug", "account", acct.Login, "error", err)
 		}
@@ -85,7 +84,7 @@ func (a *Announcer) notifyNext(ctx context.Context, ann *directory.Announcement)
 	return nil
 }
 
-func (a *Announcer) compose(rcpts Recipients, ann *directory.Announcement) (spool.Enqueue, []byte, error) {
+func (a *Announcer) compose(rcpts Recipients, ann *directory.Announcement) *draft {
 	d := a.newDraft(rcpts)
 	d.setDay(ann.From)
 	d.Section("sources-intro")
@@ -94,9 +93,6 @@ func (a *Announcer) compose(rcpts Recipients, ann *directory.Announcement) (spoo
 		d.Line("    " + addr.String())
 	}
 	d.Section("sources-do")
-	if portalURL := a.PortalURL(); portalURL != "" {
-		d.Section("sources-more")
-		d.Link(portalURL)
-	}
+	d.addPortalLink("/my/setup", "sources-more")
 	return d.finish("sources", "sources")
 }

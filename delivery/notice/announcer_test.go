@@ -90,7 +90,7 @@ func (f *announceFixture) newLeader() *Announcer {
 			}
 			return Recipients{Locale: mailgen.Locale(a.Locale), To: []spool.Target{{Queue: "out/" + spool.QueueName(a.Contact.Domain()), To: []mail.Recipient{{Address: a.Contact}}}}}
 		},
-		PortalURL: func() string { return "https://mail.provider.example/my/setup" }}
+		PortalURL: func() string { return "https://mail.provider.example" }}
 }
 
 // Leaders crash before and after notifying a customer. The next leader resumes from the stored cursor.

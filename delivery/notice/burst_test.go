@@ -16,7 +16,7 @@ func TestBurstAlarmGivesTheFiguresAndAnnouncesNoRestriction(t *testing.T) {
 		"":            {"Server jansen/exchange is sending far more", "2025-12-29 00:00 UTC", "to 500 recipients", "above 250 recipients", "does not restrict"},
 		mailgen.Dutch: {"Server jansen/exchange verzendt veel meer", "naar 500 ontvangers", "meer dan 250 ontvangers", "niet tot een beperking"},
 	} {
-		_, message, err := composeBurst(newDraft(Recipients{To: someone, Locale: locale}, "mx.provider.example", alarm.At), alarm)
+		_, message, err := composeBurst(testBase("mx.provider.example", alarm.At).newDraft(Recipients{To: someone, Locale: locale}), alarm).encode()
 		if err != nil {
 			t.Fatal(err)
 		}

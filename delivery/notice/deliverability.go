@@ -23,7 +23,7 @@ type Queue interface {
 type DeliverabilityNotifier struct {
 	Base
 	Queue    Queue
-	Operator func() Recipients
+	Provider func() Recipients           // returns the operator
 	Owners   func(mail.Login) Recipients // see Router.Owners
 	// CommitListings records a server's DNSBL listings, and queues the notice if the server is newly listed.
 	CommitListings CommitFunc[relay.RecordListings]
@@ -33,7 +33,7 @@ type DeliverabilityNotifier struct {
 
 // NotifySourceBlock notifies the operator that a source IP is listed or blocked.
 func (n *DeliverabilityNotifier) NotifySourceBlock(ctx context.Context, s ippool.Status) error {
-	rcpts := n.Operator()
+	rcpts := n.Provider()
 	if len(rcpts.To) == 0 {
 		return errors.New("smtpd.postmaster is not set or has no mailbox")
 	}
@@ -41,7 +41,7 @@ func (n *DeliverabilityNotifier) NotifySourceBlock(ctx context.Context, s ippool
 	if s.OwnShare+s.ForwardShare > 0 {
 		statusKey = "source-ip-in-use"
 	}
-	notice, body, err := n.compose(rcpts, "exit", s.Address.String(), strings.Join(s.Reasons, "; "), "source-ip-intro", "source-ip-why", statusKey, "source-ip-do")
+	notice, body, err := n.compose(rcpts, "exit", s.Address.String(), strings.Join(s.Reasons, "; "), "source-ip", statusKey).encode()
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (n *DeliverabilityNotifier) NotifyListings(ctx context.Context, c relay.Cli
 	if len(lists) > 0 {
 		rcpts = n.Owners(c.Login)
 	}
-	notice, body, err := n.compose(rcpts, "listed", c.Server, strings.Join(lists, ", "), "listed-intro", "listed-why", "listed-do")
+	notice, body, err := n.compose(rcpts, "listed", c.Server, strings.Join(lists, ", "), "listed").encode()
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (n *DeliverabilityNotifier) NotifySPFStatus(ctx context.Context, login mail
 	if problem != "" {
 		rcpts = n.Owners(login)
 	}
-	notice, body, err := n.compose(rcpts, "unpublished", string(domain), problem, "unpublished-intro", "unpublished-why", "unpublished-do")
+	notice, body, err := n.compose(rcpts, "unpublished", string(domain), problem, "unpublished").encode()
 	if err != nil {
 		return err
 	}
@@ -79,14 +79,15 @@ func (n *DeliverabilityNotifier) NotifySPFStatus(ctx context.Context, login mail
 	return err
 }
 
-// compose returns a notice about an address or domain. intro, why and advice are the catalog keys of its paragraphs.
-func (n *DeliverabilityNotifier) compose(rcpts Recipients, kind, address, reason, intro, why string, advice ...string) (spool.Enqueue, []byte, error) {
+// compose returns a notice about an address or domain. The catalog keys of its paragraphs start with topic, except for
+// those in status.
+func (n *DeliverabilityNotifier) compose(rcpts Recipients, kind, address, reason, topic string, status ...string) *draft {
 	d := n.newDraft(rcpts)
 	d.Set("address", address)
 	d.Set("why", reason)
-	d.Section(intro)
-	d.Quote(d.Sentence(why))
-	for _, name := range advice {
+	d.Section(topic + "-intro")
+	d.Quote(d.Sentence(topic + "-why"))
+	for _, name := range append(status, topic+"-do") {
 		d.Section(name)
 	}
 	return d.finish(kind, "%s", kind)

@@ -68,7 +68,7 @@ func TestBlocklistNotices(t *testing.T) {
 	for locale, want := range map[mailgen.Locale][2]string{mailgen.English: {"on the following blocklists:", "returns to service automatically"}, mailgen.Dutch: {"op de volgende blokkeerlijsten:", "automatisch weer gebruikt"}} {
 		o := &outbox{}
 		rcpts := Recipients{Locale: locale, To: []spool.Target{{Queue: "mailbox/jansen", To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}
-		n := &DeliverabilityNotifier{Hostname: "mx.provider.example", Queue: o, Operator: func() Recipients { return rcpts },
+		n := &DeliverabilityNotifier{Hostname: "mx.provider.example", Queue: o, Provider: func() Recipients { return rcpts },
 			Owners: func(mail.Login) Recipients { return rcpts }, CommitListings: o.commitListings, Now: func() mail.Time { return 1_000_000 }}
 		if err := n.NotifyListings(t.Context(), relay.Client{Login: "jansen", Server: "192.0.2.10"}, []string{"zen.example", "bl.example"}); err != nil {
 			t.Fatal(err)

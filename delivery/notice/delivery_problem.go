@@ -16,8 +16,9 @@ import (
 // with a server restart or a corrected route.
 const problemNoticeDelay = 30 * time.Minute
 
-// ProblemDeps are the dependencies of a ProblemNotifier.
-type ProblemDeps struct {
+// ProblemNotifier notifies the operator and the customer when mail is queued because a server is misconfigured. It
+// sends one notice per problem, and only on the leader.
+type ProblemNotifier struct {
 	Base
 	Spool interface {
 		Problems(err *error) iter.Seq[spool.DeliveryProblem]
@@ -25,25 +26,9 @@ type ProblemDeps struct {
 	}
 	// Commit queues the notice and records it as sent. It returns mail.NotFound if it was already sent or no longer
 	// applies.
-	Commit func(ctx context.Context, p spool.NotifyProblems, body []byte) (spool.EnqueueResult, error)
+	Commit CommitFunc[[]spool.QueueName]
 	// Recipients returns the operator and the contact responsible for the server.
 	Recipients func(operator mail.Address, p *spool.DeliveryProblem) Recipients
-	Clustered  bool // if set, no notice is sent before SetLeader(true)
-}
-
-// ProblemNotifier notifies the operator and the customer when mail is queued because a server is misconfigured. It
-// sends one notice per problem, and only on the leader.
-type ProblemNotifier struct {
-	ProblemDeps
-	leaderFlag
-	operatorAddress
-}
-
-// NewProblemNotifier returns a ProblemNotifier without an operator address.
-func NewProblemNotifier(d ProblemDeps) *ProblemNotifier {
-	n := &ProblemNotifier{ProblemDeps: d}
-	n.SetLeader(!d.Clustered)
-	return n
 }
 
 // Run polls for delivery problems until ctx is done.
@@ -93,30 +78,23 @@ func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, que
 	operator := n.Operator()
 	log := n.Log.With("queue", p.Queue)
 	rcpts := n.Recipients(operator, &p)
-	notice, body, err := composeProblem(n.newDraft(rcpts), &p)
-	if err != nil {
-		log.Error("cannot compose server failure notification; please report this bug", "error", err)
+	letter, ok := n.Commit.send(ctx, log, "server failure notification", queues, composeProblem(n.newDraft(rcpts), &p))
+	if !ok {
 		return
 	}
-	res, err := n.Commit(ctx, spool.NotifyProblems{Queues: queues, Notice: notice}, body)
-	switch {
-	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer applies
-	case err != nil:
-		log.Warn("cannot queue server failure notification; will retry", "error", err)
-	default:
-		event := "server rejects all mail; notification queued"
-		if p.Rejection.IsPartial {
-			event = "server rejects some mail; notification queued"
-		}
-		log.Info(event, "queues", len(queues), "letter", res.ID, "recipients", targetAddresses(rcpts.To))
-		if operator != "" && !slices.Contains(targetAddresses(rcpts.To), operator) {
-			n.Log.Warn("smtpd.postmaster not notified: the mailbox does not exist or is on the failing server", "postmaster", operator)
-		}
+	event := "server rejects all mail; notification queued"
+	if p.Rejection.IsPartial {
+		event = "server rejects some mail; notification queued"
+	}
+	addrs := targetAddresses(rcpts.To)
+	log.Info(event, "queues", len(queues), "letter", letter, "recipients", addrs)
+	if operator != "" && !slices.Contains(addrs, operator) {
+		n.Log.Warn("smtpd.postmaster not notified: the mailbox does not exist or is on the failing server", "postmaster", operator)
 	}
 }
 
-// composeProblem returns the notice about a delivery problem as a complete plain-text message.
-func composeProblem(d *draft, p *spool.DeliveryProblem) (spool.Enqueue, []byte, error) {
+// composeProblem returns the notice about a delivery problem.
+func composeProblem(d *draft, p *spool.DeliveryProblem) *draft {
 	account := string(p.Queue.Login())
 	if account == "" {
 		account = "other domains"

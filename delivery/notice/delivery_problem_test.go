@@ -55,16 +55,16 @@ func (f *problemFixture) Queue(q spool.QueueName) (spool.Queue, bool, error) {
 	return spool.Queue{Name: q, Messages: 1}, true, nil
 }
 
-func (f *problemFixture) commit(_ context.Context, t spool.NotifyProblems, body []byte) (spool.EnqueueResult, error) {
+func (f *problemFixture) commit(_ context.Context, queues []spool.QueueName, _ spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.commitErr != nil {
 		return spool.EnqueueResult{}, f.commitErr
 	}
-	for _, q := range t.Queues {
+	for _, q := range queues {
 		f.problems[q].NotifiedAt = 1
 	}
-	f.notices, f.noticeQueues = append(f.notices, string(body)), append(f.noticeQueues, t.Queues)
+	f.notices, f.noticeQueues = append(f.notices, string(body)), append(f.noticeQueues, queues)
 	return spool.EnqueueResult{}, nil
 }
 
@@ -79,7 +79,8 @@ func (f *problemFixture) advance(d time.Duration) {
 func withProblemNotifier(t *testing.T, locale mailgen.Locale, fn func(f *problemFixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &problemFixture{problems: map[spool.QueueName]*spool.DeliveryProblem{}}
-		a := NewProblemNotifier(ProblemDeps{Hostname: "mx.example.net", Spool: f, Commit: f.commit, Now: func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&f.log, nil)),
+		a := &ProblemNotifier{Hostname: "mx.example.net", Spool: f, Commit: f.commit, Now: func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&f.log, nil)),
+			Operator: operatorIs("noc@provider.example"), IsLeader: func() bool { return true },
 			Recipients: func(operator ours.Address, problem *spool.DeliveryProblem) Recipients {
 				p := Recipients{Locale: locale, To: []spool.Target{{Queue: "out/provider.example", To: []ours.Recipient{{Address: operator}}}}}
 				if f.noOperator {
@@ -89,8 +90,7 @@ func withProblemNotifier(t *testing.T, locale mailgen.Locale, fn func(f *problem
 					p.To = append(p.To, spool.Target{Queue: "out/elsewhere.example", To: []ours.Recipient{{Address: "jansen@elsewhere.example"}}})
 				}
 				return p
-			}})
-		a.SetOperator("noc@provider.example")
+			}}
 		ctx, cancel := context.WithCancel(t.Context())
 		go a.Run(ctx)
 		f.mu.Lock()
@@ -229,7 +229,7 @@ func TestTLSProblemNoticeNamesTheRemedy(t *testing.T) {
 	reply := ours.Reply{Code: 530, Status: ours.Status{5, 7, 0}, Text: "TLS: the server's certificate does not match the route's pin"}
 	p := spool.DeliveryProblem{Queue: "account/jansen", Rejection: spool.Rejection{Category: uint8(replyclass.TLSRequired), Reply: reply}}
 	for locale, want := range map[mailgen.Locale]string{mailgen.English: "was replaced", mailgen.Dutch: "vervangen"} {
-		_, body, err := composeProblem(newDraft(Recipients{To: someone, Locale: locale}, "mx.example", 0), &p)
+		_, body, err := composeProblem(testBase("mx.example", 0).newDraft(Recipients{To: someone, Locale: locale}), &p).encode()
 		if err != nil || !strings.Contains(string(body), want) || strings.Contains(string(body), "530 5.7.0") {
 			t.Errorf("%v\n%s", err, body)
 		}
@@ -257,7 +257,7 @@ func TestProblemNoticeFollowsTheStoredCause(t *testing.T) {
 		{"reworded", fault.Info{Cause: fault.PinMismatch}},
 	} {
 		p := spool.DeliveryProblem{Queue: "account/jansen", Rejection: spool.Rejection{Reply: ours.Reply{Code: 530, Text: c.text}, Info: c.info}}
-		_, body, err := composeProblem(newDraft(Recipients{To: someone, Locale: mailgen.English}, "mx.example", 0), &p)
+		_, body, err := composeProblem(testBase("mx.example", 0).newDraft(Recipients{To: someone, Locale: mailgen.English}), &p).encode()
 		if err != nil || strings.Contains(string(body), "was replaced") != (c.info.Cause == fault.PinMismatch) {
 			t.Errorf("%v\n%s", err, body)
 		}

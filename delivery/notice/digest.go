@@ -53,10 +53,9 @@ type DigesterDeps struct {
 	Recipients func(mail.Login) Recipients
 	// Commit queues the digest and records the last message that it covers. It returns mail.NotFound if those
 	// messages were already reported.
-	Commit    func(ctx context.Context, c spool.Digest, body []byte) (spool.EnqueueResult, error)
-	Zone      *time.Location // time zone of the sending time and of the times in digests
-	Metrics   *metric.Registry
-	Clustered bool // if set, no digest is sent before SetLeader(true)
+	Commit  CommitFunc[spool.Digest]
+	Zone    *time.Location // time zone of the sending time and of the times in digests
+	Metrics *metric.Registry
 }
 
 // Digester sends each customer a daily digest of their newly quarantined mail. Only the leader sends digests. Every
@@ -64,10 +63,8 @@ type DigesterDeps struct {
 // them.
 type Digester struct {
 	DigesterDeps
-	leaderFlag
-	operatorAddress              // at which customers can request a release
-	timeOfDay       atomic.Int64 // time.Duration after midnight
-	pendingAge      prometheus.Gauge
+	timeOfDay  atomic.Int64 // time.Duration after midnight
+	pendingAge prometheus.Gauge
 
 	noRecipient map[mail.Login]bool // accounts already logged as having no recipient; used only by Run
 	storeFailed bool                // the object store has failed during the current poll; used only by Run
@@ -76,11 +73,9 @@ type Digester struct {
 
 // NewDigester returns a Digester and registers its metric.
 func NewDigester(deps DigesterDeps) *Digester {
-	d := &Digester{DigesterDeps: deps, pendingAge: deps.Metrics.Gauge("quarantine_digest_lag_seconds",
+	return &Digester{DigesterDeps: deps, pendingAge: deps.Metrics.Gauge("quarantine_digest_lag_seconds",
 		"Age of the oldest quarantined message not yet reported in a digest, among accounts with digests enabled; 0 if there is none. "+
 			"A value well over one day means that digests are not being sent.")}
-	d.SetLeader(!deps.Clustered)
-	return d
 }
 
 // SetTime sets the time of day at which digests are sent, as an offset from midnight.
@@ -111,7 +106,7 @@ func (d *Digester) poll(ctx context.Context) {
 		if p.oldest >= due || p.position.At >= due {
 			continue // not due until the next sending time
 		}
-		if n == maxDigests || ctx.Err() != nil || !d.leader.Load() {
+		if n == maxDigests || ctx.Err() != nil || !d.IsLeader() {
 			break
 		}
 		login := p.queue.Login()
@@ -208,30 +203,24 @@ func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients)
 		d.storeFailed = true
 		return
 	}
-	c, body := spool.Digest{Queue: p.queue, After: p.position.UpTo, UpTo: content.lastID}, []byte(nil)
+	text := d.newDraft(Recipients{})
 	looped := d.isLoop(content)
 	if !looped {
-		compose := d.compose
-		if reason := d.recentRejection(rcpts.To); reason != "" {
+		reason := d.recentRejection(rcpts.To)
+		if reason != "" {
 			log.Warn("customer server rejects quarantine digests; omitting message details from this one", "words", reason)
-			compose = d.composeWithoutDetails
 		}
-		if c.Notice, body, err = compose(login, content, rcpts); err != nil {
-			log.Error("cannot compose quarantine digest; please report this bug", "error", err)
-			return
-		}
+		text = d.compose(login, content, rcpts, reason == "")
 	}
-	res, err := d.Commit(ctx, c, body)
-	switch {
-	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or account deleted
-	case err != nil:
-		log.Warn("cannot queue quarantine digest; will retry", "error", err)
+	c := spool.Digest{Queue: p.queue, After: p.position.UpTo, UpTo: content.lastID}
+	switch letter, ok := d.Commit.send(ctx, log, "quarantine digest", c, text); {
+	case !ok:
 	case looped:
 		log.Warn("quarantine digests are forwarded back by the contact address and quarantined; change the contact address or allowlist this server", "recipients", targetAddresses(rcpts.To))
-	case res.ID == 0:
+	case letter == 0:
 		log.Warn("quarantine digest not accepted for any recipient; will retry", "recipients", targetAddresses(rcpts.To))
 	default:
-		log.Info("quarantine digest queued", "messages", content.count(), "letter", res.ID, "recipients", targetAddresses(rcpts.To))
+		log.Info("quarantine digest queued", "messages", content.count(), "letter", letter, "recipients", targetAddresses(rcpts.To))
 	}
 }
 
@@ -308,14 +297,13 @@ func (d *Digester) collect(p *pendingDigest) (*digestContent, error) {
 		}
 		group.count++
 		group.newest = append(group.newest, item)
-		if len(group.newest) > 2*maxDigestItems {
-			group.newest = slices.Delete(group.newest, 0, len(group.newest)-maxDigestItems)
+		if len(group.newest) > maxDigestItems {
+			group.newest = group.newest[1:]
 		}
 		out.lastID = m.ID
 	}
 	for _, group := range out.groups() {
 		slices.Reverse(group.newest)
-		group.newest = group.newest[:min(len(group.newest), maxDigestItems)]
 		for i := range group.newest {
 			group.newest[i].restricted = d.isRestricted(&group.newest[i].Message)
 		}

@@ -30,15 +30,32 @@ const (
 	maxListedRecipients = 3   // recipients shown per message
 )
 
-// compose returns the digest as a complete plain-text message. Its lines are not wrapped, because phones would wrap
-// them again at the screen width.
-func (d *Digester) compose(login mail.Login, content *digestContent, rcpts Recipients) (spool.Enqueue, []byte, error) {
-	text := d.newDigest(login, rcpts)
+// compose returns the digest. Its lines are not wrapped, because phones would wrap them again at the screen width.
+// Without details, it quotes nothing from the quarantined messages. That is for a server that has rejected an earlier
+// digest, presumably for the quoted spam.
+func (d *Digester) compose(login mail.Login, content *digestContent, rcpts Recipients, withDetails bool) *draft {
 	user := d.UserAddress(login)
+	text := d.newDraft(rcpts)
+	text.replyTo = d.Operator() // at which customers can request a release
+	text.Set("operator", string(text.replyTo))
+	text.Set("account", displayName(login, user))
+	if withDetails {
+		d.addDetails(text, content, user)
+	} else {
+		text.addCounted("digest-bare", content.count())
+		text.addSpaced(askKey("digest-bare-ask", text.replyTo))
+		text.addSpaced("digest-bare-allow")
+	}
+	text.Set("count", strconv.Itoa(content.count()))
+	return text.finish("digest", "digest.%s", content.lastID)
+}
+
+// addDetails says how to release mail, and lists the messages.
+func (d *Digester) addDetails(text *draft, content *digestContent, user mail.Address) {
 	text.addCounted("digest-intro", content.count())
 	text.addSpaced(askKey("digest-ask", text.replyTo))
 	releasable := slices.ContainsFunc(content.items(), func(item digestItem) bool { return !item.restricted })
-	if releasable && !rcpts.omitsPreviews { // that postmaster cannot log in
+	if releasable && !text.omitsPreviews { // that postmaster cannot log in
 		text.addSpaced(userVariant("digest-command", user))
 	}
 	titles := []string{"digest-files", "digest-caution", "digest-spam"}
@@ -56,20 +73,6 @@ func (d *Digester) compose(login mail.Login, content *digestContent, rcpts Recip
 			text.addCounted(userVariant("digest-more", user), rest)
 		}
 	}
-	return finishDigest(text, content)
-}
-
-func (d *Digester) newDigest(login mail.Login, rcpts Recipients) *draft {
-	text := d.newDraft(rcpts)
-	text.replyTo = d.Operator()
-	text.Set("operator", string(text.replyTo))
-	text.Set("account", displayName(login, d.UserAddress(login)))
-	return text
-}
-
-func finishDigest(text *draft, content *digestContent) (spool.Enqueue, []byte, error) {
-	text.Set("count", strconv.Itoa(content.count()))
-	return text.finish("digest", "digest.%s", content.lastID)
 }
 
 // askKey returns the catalog key of a sentence that says whom to ask, which differs if operator is empty.
@@ -78,16 +81,6 @@ func askKey(key string, operator mail.Address) string {
 		return key + "-provider"
 	}
 	return key
-}
-
-// composeWithoutDetails returns a digest that quotes nothing from the quarantined messages. It is for a server that
-// has rejected an earlier digest, presumably for the quoted spam.
-func (d *Digester) composeWithoutDetails(login mail.Login, content *digestContent, rcpts Recipients) (spool.Enqueue, []byte, error) {
-	text := d.newDigest(login, rcpts)
-	text.addCounted("digest-bare", content.count())
-	text.addSpaced(askKey("digest-bare-ask", text.replyTo))
-	text.addSpaced("digest-bare-allow")
-	return finishDigest(text, content)
 }
 
 // recentRejection returns the reply with which a recipient's server rejected a digest that is still in the trash,

@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,6 +31,7 @@ type digestFixture struct {
 	*testing.T
 	mu           sync.Mutex // held by the test, except while time passes
 	nodes        [2]*Digester
+	isLeader     [2]*atomic.Bool
 	quarantined  []spool.Message
 	bodies       map[ours.ID]string
 	position     spool.DigestPosition
@@ -87,7 +89,7 @@ func (f *digestFixture) Open(m *spool.Message) (io.ReadCloser, error) {
 }
 
 // commit simulates the spool.Digest command.
-func (f *digestFixture) commit(_ context.Context, d spool.Digest, body []byte) (spool.EnqueueResult, error) {
+func (f *digestFixture) commit(_ context.Context, d spool.Digest, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.commitErr != nil {
@@ -97,7 +99,7 @@ func (f *digestFixture) commit(_ context.Context, d spool.Digest, body []byte) (
 		return spool.EnqueueResult{}, ours.Fail(ours.NotFound, "told before")
 	}
 	f.position = spool.DigestPosition{UpTo: d.UpTo, At: ours.At(time.Now())}
-	if len(d.Notice.Targets) == 0 {
+	if len(notice.Targets) == 0 {
 		return spool.EnqueueResult{}, nil
 	}
 	f.digests = append(f.digests, string(body))
@@ -109,8 +111,10 @@ func (f *digestFixture) commit(_ context.Context, d spool.Digest, body []byte) (
 
 // startNode starts node i with a new Digester, as after a crash.
 func (f *digestFixture) startNode(ctx context.Context, i int) {
+	f.isLeader[i] = new(atomic.Bool)
 	f.nodes[i] = NewDigester(DigesterDeps{Hostname: "mx.example.net", Spool: f, Commit: f.commit, Now: func() ours.Time { return ours.At(time.Now()) },
-		Zone: time.UTC, Log: slog.New(slog.NewTextHandler(&f.log, nil)), Metrics: metric.New(), Clustered: true,
+		Zone: time.UTC, Log: slog.New(slog.NewTextHandler(&f.log, nil)), Metrics: metric.New(),
+		Operator: operatorIs("help@provider.example"), IsLeader: f.isLeader[i].Load,
 		UserAddress: noUserAddress,
 		ReleaseRestriction: func(m *spool.Message) (policy.Restriction, error) {
 			if f.providerOnly || strings.Contains(m.PrependHeaders, "apart=virus") {
@@ -133,13 +137,12 @@ func (f *digestFixture) startNode(ctx context.Context, i int) {
 			return Recipients{Locale: f.locale, To: []spool.Target{{Queue: "mailbox/jansen", To: []ours.Recipient{{Address: "jansen@provider.example"}}}}}
 		}})
 	f.nodes[i].SetTime(7 * time.Hour)
-	f.nodes[i].SetOperator("help@provider.example")
 	go f.nodes[i].Run(ctx)
 }
 
 func (f *digestFixture) setLeader(i int) {
-	f.nodes[1-i].SetLeader(false)
-	f.nodes[i].SetLeader(true)
+	f.isLeader[1-i].Store(false)
+	f.isLeader[i].Store(true)
 }
 
 // quarantine puts a message into the quarantine.
@@ -275,9 +278,9 @@ func TestDigestIsSentOnceADay(t *testing.T) {
 func TestDigestIsSentOnceDespiteFailover(t *testing.T) {
 	for name, scenario := range map[string]func(ctx context.Context, f *digestFixture){
 		"another leads before": func(_ context.Context, f *digestFixture) { f.setLeader(1) },
-		"both believe to lead": func(_ context.Context, f *digestFixture) { f.nodes[1].SetLeader(true) },
+		"both believe to lead": func(_ context.Context, f *digestFixture) { f.isLeader[1].Store(true) },
 		"there is no leader for a while": func(_ context.Context, f *digestFixture) {
-			f.nodes[0].SetLeader(false)
+			f.isLeader[0].Store(false)
 			f.advanceTo("07:20")
 			f.setLeader(1)
 		},
@@ -288,19 +291,19 @@ func TestDigestIsSentOnceDespiteFailover(t *testing.T) {
 		},
 		"the answer is lost": func(_ context.Context, f *digestFixture) { f.loseReply = true; f.advanceTo("07:20"); f.setLeader(1) },
 		"the leader crashes before": func(ctx context.Context, f *digestFixture) {
-			f.nodes[0].SetLeader(false)
+			f.isLeader[0].Store(false)
 			f.startNode(ctx, 0)
 			f.setLeader(0)
 		},
 		"the leader crashes behind it": func(ctx context.Context, f *digestFixture) {
 			f.advanceTo("07:06")
-			f.nodes[0].SetLeader(false)
+			f.isLeader[0].Store(false)
 			f.startNode(ctx, 0)
 			f.setLeader(0)
 		},
 		"another leads behind it": func(_ context.Context, f *digestFixture) { f.advanceTo("07:06"); f.setLeader(1) },
 		"all are down from six to eight": func(_ context.Context, f *digestFixture) {
-			f.nodes[0].SetLeader(false)
+			f.isLeader[0].Store(false)
 			f.advanceTo("08:00")
 			f.setLeader(0)
 		},

@@ -1,20 +1,16 @@
 package notice
 
 import (
-	"strings"
-
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/delivery/mailgen"
-	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
 )
 
-// ComposeDNS composes a notice about the DNS records or the removal of a customer's domain. portalURL is "" if
-// there is no portal.
-func ComposeDNS(n findings.Notice, rcpts Recipients, hostname, portalURL string, now mail.Time) (spool.Enqueue, []byte, error) {
+// DNS composes a notice about the DNS records or the removal of a customer's domain.
+func (c Composer) DNS(n findings.Notice, rcpts Recipients) (spool.Enqueue, []byte, error) {
 	status := &n.Status
-	d := newDraft(rcpts, hostname, now)
+	d := c.newDraft(rcpts)
 	d.idSuffix = "." + string(status.Domain)
 	d.Set("account", string(status.Login))
 	d.Values["domain"] = idn.Display(string(status.Domain)) // it may need a zero-width joiner
@@ -26,14 +22,11 @@ func ComposeDNS(n findings.Notice, rcpts Recipients, hostname, portalURL string,
 	d.Section(kind)
 	if n.Kind == findings.NoticeRemoval {
 		addRemoval(d, n.MX)
-		return d.finish(kind, "dns")
+	} else {
+		addFindings(d, status, n.Kind)
+		d.addPortalLink("/my/domains/"+string(status.Domain), "dns-portal-link")
 	}
-	addFindings(d, status, n.Kind)
-	if portalURL != "" {
-		d.Section("dns-portal-link")
-		d.Link(strings.TrimRight(portalURL, "/") + "/my/domains/" + string(status.Domain))
-	}
-	return d.finish(kind, "dns")
+	return d.finish(kind, "dns").encode()
 }
 
 // addFindings describes the faulty records, the repaired records and the required action.

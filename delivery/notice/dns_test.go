@@ -18,7 +18,7 @@ func dnsNoticeText(t *testing.T, locale mailgen.Locale, n findings.Notice) strin
 	t.Helper()
 	n.Status.Login, n.Status.Domain = "jansen", "xn--mller-kva.example"
 	rcpts := Recipients{Locale: locale, To: []spool.Target{{Queue: "out/office.example", To: []mail.Recipient{{Address: "it@office.example"}}}}}
-	_, body, err := ComposeDNS(n, rcpts, "mx.provider.example", "https://my.provider.example/", 1_000_000)
+	_, body, err := Composer{testBase("mx.provider.example", 1_000_000)}.DNS(n, rcpts)
 	if err != nil {
 		t.Fatal(err)
 	}

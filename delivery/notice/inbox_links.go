@@ -11,8 +11,8 @@ import (
 // InboxLinks composes the notice that tells an account's owner of emergency inbox links that someone else has created.
 // It names their addresses, and contains no link. It also returns the recipients who can read the notice while the
 // account's server is down.
-func (c *PortalComposer) InboxLinks(router Router, links *inbox.Create) (spool.Enqueue, []byte, []mail.Address, error) {
-	rcpts := router.Owners(links.Login)
+func (c Composer) InboxLinks(links *inbox.Create) (spool.Enqueue, []byte, []mail.Address, error) {
+	rcpts := c.Router.Owners(links.Login)
 	waitsForServer := func(t spool.Target) bool { return t.Queue == spool.AccountQueue(links.Login) }
 	notified := targetAddresses(slices.DeleteFunc(slices.Clone(rcpts.To), waitsForServer))
 	d := c.newDraft(rcpts.orMailbox(links.Login, c.Hostname))
@@ -25,6 +25,6 @@ func (c *PortalComposer) InboxLinks(router Router, links *inbox.Create) (spool.E
 	}
 	d.Quote(addresses...)
 	d.Section("inbox-links-revoke")
-	notice, body, err := d.finish("inbox-links", "inbox")
+	notice, body, err := d.finish("inbox-links", "inbox").encode()
 	return notice, body, notified, err
 }

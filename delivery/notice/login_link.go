@@ -7,14 +7,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// PortalComposer composes the portal's mail: login links and order notices.
-type PortalComposer struct {
-	Base
-}
-
 // LoginLink composes the message for a user who requested a login link. The link opens a page with a login button,
 // so scanners that fetch every link in a message do not use it up.
-func (c *PortalComposer) LoginLink(rcpts Recipients, link, minutes string) (spool.Enqueue, []byte, error) {
+func (c Composer) LoginLink(rcpts Recipients, link, minutes string) (spool.Enqueue, []byte, error) {
 	d := c.newDraft(rcpts)
 	d.Set("minutes", minutes)
 	d.Set("site", c.Hostname)
@@ -24,15 +19,15 @@ func (c *PortalComposer) LoginLink(rcpts Recipients, link, minutes string) (spoo
 	d.Section("link-intro")
 	d.Link(link)
 	d.Section("link-not-you")
-	return d.finish("link", "link")
+	return d.finish("link", "link").encode()
 }
 
 // LinkWithheld returns the notice that is sent instead of a login link if others could read mail to the contact address.
-func (c *PortalComposer) LinkWithheld(rcpts Recipients, login mail.Login) (spool.Enqueue, []byte, error) {
+func (c Composer) LinkWithheld(rcpts Recipients, login mail.Login) (spool.Enqueue, []byte, error) {
 	d := c.newDraft(rcpts)
 	d.Set("account", string(login))
 	d.Section("link-withheld-why")
 	d.Section("link-withheld-remedy")
 	d.BlankLine()
-	return d.finish("link-withheld", "link")
+	return d.finish("link-withheld", "link").encode()
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func TestWithheldLinkNoticeNamesTheAccountAndTheRemedy(t *testing.T) {
-	c := PortalComposer{Hostname: "mx.provider.example", Now: func() mail.Time { return 1 }}
+	c := Composer{Hostname: "mx.provider.example", Now: func() mail.Time { return 1 }}
 	to := []spool.Target{{Queue: "account/bakker", To: []mail.Recipient{{Address: "it@bakker.example"}}}}
 	for locale, remedy := range map[mailgen.Locale]string{mailgen.English: "password", mailgen.Dutch: "wachtwoord"} {
 		_, body, err := c.LinkWithheld(Recipients{To: to, Locale: locale}, "jansen")

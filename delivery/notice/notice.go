@@ -1,17 +1,17 @@
 // Package notice composes and sends the mail that the server generates, other than DSNs.
 //
 // Most kinds of notice have their own type: QuotaNotifier, Digester (quarantine digests), ProblemNotifier (delivery
-// alerts), OutageNotifier, AbuseNotifier, DeliverabilityNotifier, Port25Notifier, WebhookNotifier, Announcer (new source IPs) and
-// PortalComposer (login links and orders). ComposeDNS composes DNS notices, VirusComposer those about held viruses, and
-// ServerNotice those about requests for sending servers. Router chooses the Recipients and their queues.
+// alerts), OutageNotifier, AbuseNotifier, DeliverabilityNotifier, Port25Notifier, WebhookNotifier and Announcer (new
+// source IPs). Composer composes the notices that its callers queue themselves. Router chooses the Recipients and their
+// queues.
 package notice
 
 import (
 	"cmp"
 	"context"
 	_ "embed"
+	"log/slog"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"bsmtpd/delivery/mailgen"
@@ -60,30 +60,52 @@ func targetAddresses(to []spool.Target) (addrs []mail.Address) {
 // CommitFunc commits a command, and atomically queues the notice that reports it, unless that has no targets.
 type CommitFunc[C any] func(ctx context.Context, c C, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 
-// leaderFlag records whether this node sends the notices that only the leader sends.
-type leaderFlag struct{ leader atomic.Bool }
+// send commits c with the notice d, which what names in the log. It logs any failure, after which the notice is still
+// due. letter is the ID of the queued notice, or 0 if none was queued.
+func (commit CommitFunc[C]) send(ctx context.Context, log *slog.Logger, what string, c C, d *draft) (letter mail.ID, isCommitted bool) {
+	notice, body, err := d.encode()
+	if err != nil {
+		log.Error("cannot compose "+what+"; please report this bug", "error", err)
+		return 0, false
+	}
+	res, err := commit(ctx, c, notice, body)
+	if err != nil && mail.KindOf(err) != mail.NotFound { // otherwise another node has sent it, or it no longer applies
+		log.Warn("cannot queue "+what+"; will retry", "error", err)
+	}
+	return res.ID, err == nil
+}
 
-// SetLeader sets whether this node sends the notices.
-func (f *leaderFlag) SetLeader(on bool) { f.leader.Store(on) }
+// Base holds the dependencies that all notifiers and the Composer share.
+type Base struct {
+	Hostname  string
+	Now       func() mail.Time
+	Router    Router
+	Operator  func() mail.Address // returns smtpd.postmaster, or "" if it is not set
+	PortalURL func() string       // returns "" if there is no portal
+	IsLeader  func() bool         // only the leader polls for notices that are due
+	Log       *slog.Logger
+}
+
+// Composer composes the notices that its callers queue with their own commands. Its methods return the enqueue
+// command and the complete message, which are empty if there are no recipients.
+type Composer struct{ Base }
+
+// ownersOrMailbox returns Router.Owners, or else the account's mailbox.
+func (b Base) ownersOrMailbox(login mail.Login) Recipients {
+	return b.Router.Owners(login).orMailbox(login, b.Hostname)
+}
+
+// provider returns the operator as the recipient of a notice, which is in English.
+func (b Base) provider() Recipients {
+	return b.Router.ForQueue(b.Operator(), spool.QuarantineQueue(""))
+}
 
 // pollAsLeader calls poll every pollInterval while this node is the leader, until ctx is done.
-func (f *leaderFlag) pollAsLeader(ctx context.Context, poll func(context.Context)) error {
+func (b Base) pollAsLeader(ctx context.Context, poll func(context.Context)) error {
 	for host.Sleep(ctx, pollInterval) == nil {
-		if f.leader.Load() {
+		if b.IsLeader() {
 			poll(ctx)
 		}
 	}
 	return nil
-}
-
-// operatorAddress holds the setting smtpd.postmaster, which a reload can change.
-type operatorAddress struct{ address atomic.Value }
-
-// SetOperator sets the operator's address, or "" if there is none.
-func (o *operatorAddress) SetOperator(to string) { o.address.Store(mail.Address(to)) }
-
-// Operator returns the operator's address, or "" if there is none.
-func (o *operatorAddress) Operator() mail.Address {
-	to, _ := o.address.Load().(mail.Address)
-	return to
 }

@@ -6,7 +6,7 @@ import (
 )
 
 // OrderNotice composes a notice to the provider about a customer's order.
-func (c *PortalComposer) OrderNotice(rcpts Recipients, account, offer, price, orderedBy string) (spool.Enqueue, []byte, error) {
+func (c Composer) OrderNotice(rcpts Recipients, account, offer, price, orderedBy string) (spool.Enqueue, []byte, error) {
 	rcpts.Locale = mailgen.English
 	d := c.newDraft(rcpts)
 	d.Set("account", account)
@@ -14,5 +14,5 @@ func (c *PortalComposer) OrderNotice(rcpts Recipients, account, offer, price, or
 	d.Set("price", price)
 	d.Set("by", orderedBy)
 	d.Section("order-what")
-	return d.finish("order", "order")
+	return d.finish("order", "order").encode()
 }

@@ -3,8 +3,6 @@ package notice
 import (
 	"cmp"
 	"context"
-	"log/slog"
-	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/outage"
@@ -13,7 +11,6 @@ import (
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
-	"bsmtpd/spool"
 )
 
 // Limits for outage notices.
@@ -22,33 +19,17 @@ const (
 	maxListedRoutes  = 5   // in one notice
 )
 
-// OutageDeps are the dependencies of an OutageNotifier.
-type OutageDeps struct {
-	Hostname  string
-	Outages   *outage.Scanner
-	Router    Router
-	Env       func() outage.Env
-	PortalURL func() string // returns "" if there is no portal
-	// Commit records the report and queues its notice. It returns mail.NotFound if the report is already recorded or no
-	// longer due.
-	Commit    CommitFunc[outage.Report]
-	Log       *slog.Logger
-	Clustered bool // if set, no notice is sent before SetLeader(true)
-}
-
 // OutageNotifier notifies customers that their server is down, and that delivery has resumed. Package outage decides
 // when. Only the leader sends the notices.
 type OutageNotifier struct {
-	OutageDeps
-	leaderFlag
-	isWithholding bool // the last poll suspected the provider's network
-}
+	Base
+	Outages *outage.Scanner
+	Env     func() outage.Env
+	// Commit records the report and queues its notice. It returns mail.NotFound if the report is already recorded or no
+	// longer due.
+	Commit CommitFunc[outage.Report]
 
-// NewOutageNotifier returns an OutageNotifier.
-func NewOutageNotifier(d OutageDeps) *OutageNotifier {
-	n := &OutageNotifier{OutageDeps: d}
-	n.SetLeader(!d.Clustered)
-	return n
+	isWithholding bool // the last poll suspected the provider's network
 }
 
 // Run polls for outages until ctx is done.
@@ -75,32 +56,23 @@ func (n *OutageNotifier) poll(ctx context.Context) {
 // send records a report, with its notice if it needs one.
 func (n *OutageNotifier) send(ctx context.Context, f *outage.Finding) {
 	log := n.Log.With("account", f.Login)
-	notice, body, err := n.compose(f)
-	if err != nil {
-		log.Warn("cannot prepare outage notice; will retry", "error", err)
-		return
+	d := n.newDraft(Recipients{})
+	if f.Change != outage.Abandoned && !f.IsCovered {
+		rcpts, err := n.Router.ForOutage(f.Account, n.Hostname)
+		if err != nil {
+			log.Warn("cannot prepare outage notice; will retry", "error", err)
+			return
+		}
+		d = n.compose(f, rcpts)
 	}
-	res, err := n.Commit(ctx, f.Report, notice, body)
-	switch {
-	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer due
-	case err != nil:
-		log.Warn("cannot queue outage notice; will retry", "error", err)
-	case body != nil:
-		log.Info("outage notice queued", "resumed", f.Change == outage.Resumed, "letter", res.ID,
-			"recipients", targetAddresses(notice.Targets))
+	if letter, ok := n.Commit.send(ctx, log, "outage notice", f.Report, d); ok && len(d.To) > 0 {
+		log.Info("outage notice queued", "resumed", f.Change == outage.Resumed, "letter", letter, "recipients", targetAddresses(d.To))
 	}
 }
 
-// compose returns the notice for a finding, which is empty if none is needed.
-func (n *OutageNotifier) compose(f *outage.Finding) (spool.Enqueue, []byte, error) {
-	if f.Change == outage.Abandoned || f.IsCovered {
-		return spool.Enqueue{}, nil, nil
-	}
-	rcpts, err := n.Router.ForOutage(f.Account, n.Hostname)
-	if err != nil {
-		return spool.Enqueue{}, nil, err
-	}
-	d := newDraft(rcpts, n.Hostname, n.Env().Now)
+// compose returns the notice for a finding.
+func (n *OutageNotifier) compose(f *outage.Finding, rcpts Recipients) *draft {
+	d := n.newDraft(rcpts)
 	d.Set("account", string(f.Login))
 	d.Set("queue", formatTotals(&f.Queue))
 	d.setTime("since", f.Since)
@@ -130,9 +102,7 @@ func (n *OutageNotifier) addOutage(d *draft, f *outage.Finding) {
 		d.Quote(route.LastReason)
 	}
 	d.Section("outage-read")
-	if portalURL := strings.TrimRight(n.PortalURL(), "/"); portalURL != "" {
-		d.Link(portalURL + "/my/")
-	}
+	d.addPortalLink("/my/")
 	d.Section("outage-once")
 }
 

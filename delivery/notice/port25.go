@@ -10,7 +10,6 @@ import (
 
 	"bsmtpd/account/port25"
 	"bsmtpd/delivery/mailgen"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -22,25 +21,17 @@ var port25NL string
 
 var port25Catalogs = mailgen.Catalogs(port25EN, port25NL)
 
-// Port25Composer composes one notice about a port 25 exception or an abuse case (guarantee A9).
-type Port25Composer struct {
-	Hostname  string
-	PortalURL string // the portal's port 25 page; "" if there is none
-	Record    *port25.Record
-	Notice    port25.Notice
-	Notes     []port25.Note // the notes of the notice's case
-
-	*draft // set by Compose
+// port25Draft is a notice about a port 25 exception or an abuse case (guarantee A9).
+type port25Draft struct {
+	*draft
+	Record *port25.Record
+	Notice port25.Notice
+	Notes  []port25.Note // the notes of the notice's case
 }
 
-// Compose returns the enqueue command and the message. The command has no targets if there are no recipients, or if
-// the exception or case has since been removed or changed state.
-func (p *Port25Composer) Compose(rcpts Recipients, now mail.Time) (spool.Enqueue, []byte, error) {
+// compose writes the notice. It removes the recipients if the exception or case has since been removed or changed state.
+func (p *port25Draft) compose() *draft {
 	kind := p.Notice.Kind
-	if kind.IsForProvider() {
-		rcpts.Locale = mailgen.English
-	}
-	p.draft = newDraft(rcpts, p.Hostname, now)
 	p.Catalog = port25Catalogs[p.Locale]
 	p.Set("account", string(p.Record.Login))
 	p.Set("case", strconv.Itoa(p.Notice.Case))
@@ -55,7 +46,8 @@ func (p *Port25Composer) Compose(rcpts Recipients, now mail.Time) (spool.Enqueue
 	case c != nil && !p.isOutdatedByCase(c):
 		p.addCase(c)
 	default:
-		return spool.Enqueue{}, nil, nil
+		p.To = nil
+		return p.draft
 	}
 	if c != nil && c.ReplyAddress != "" && !kind.IsForProvider() {
 		p.author = p.Catalog["author"] + " " + mailgen.HeaderAddress(c.ReplyAddress)
@@ -65,7 +57,7 @@ func (p *Port25Composer) Compose(rcpts Recipients, now mail.Time) (spool.Enqueue
 
 // isOutdated reports whether the notice no longer matches the exception. A request that has been decided needs no
 // notice, and a changed decision gets its own.
-func (p *Port25Composer) isOutdated(x *port25.Exception) bool {
+func (p *port25Draft) isOutdated(x *port25.Exception) bool {
 	switch kind := p.Notice.Kind; {
 	case kind == port25.NoticeQuestion:
 		return !x.AwaitsCustomer()
@@ -77,7 +69,7 @@ func (p *Port25Composer) isOutdated(x *port25.Exception) bool {
 }
 
 // isOutdatedByCase reports whether the notice no longer matches the case.
-func (p *Port25Composer) isOutdatedByCase(c *port25.Case) bool {
+func (p *port25Draft) isOutdatedByCase(c *port25.Case) bool {
 	switch p.Notice.Kind {
 	case port25.NoticeUnblocked:
 		return false
@@ -90,10 +82,10 @@ func (p *Port25Composer) isOutdatedByCase(c *port25.Case) bool {
 }
 
 // addItem adds a catalog entry as an indented paragraph.
-func (p *Port25Composer) addItem(name string) { p.Quote(p.Sentence(name)) }
+func (p *port25Draft) addItem(name string) { p.Quote(p.Sentence(name)) }
 
 // addQuote adds user-supplied text, sanitized and indented.
-func (p *Port25Composer) addQuote(text string) {
+func (p *port25Draft) addQuote(text string) {
 	p.BlankLine()
 	for line := range strings.Lines(text) {
 		p.Paragraph(4, mailgen.Printable(strings.TrimSpace(line), true))
@@ -101,9 +93,9 @@ func (p *Port25Composer) addQuote(text string) {
 }
 
 // addCommand adds a command line. It is not wrapped, so that it can be copied.
-func (p *Port25Composer) addCommand(name string) { p.Line(crlf + "    " + p.Sentence(name)) }
+func (p *port25Draft) addCommand(name string) { p.Line(crlf + "    " + p.Sentence(name)) }
 
-func (p *Port25Composer) addException(x *port25.Exception) {
+func (p *port25Draft) addException(x *port25.Exception) {
 	p.Set("ground", string(x.Category))
 	p.setTime("due", x.Due())
 	p.Section(string(p.Notice.Kind))
@@ -122,9 +114,7 @@ func (p *Port25Composer) addException(x *port25.Exception) {
 	if x.AwaitsCustomer() {
 		p.addQuote(x.LastQuestion().Text)
 		p.Section("question-do")
-		if p.PortalURL != "" {
-			p.Link(p.PortalURL)
-		}
+		p.addPortalLink("/my/port25")
 		return
 	}
 	p.addQuote(x.Reason)
@@ -134,7 +124,7 @@ func (p *Port25Composer) addException(x *port25.Exception) {
 	p.Section("inbound-continues")
 }
 
-func (p *Port25Composer) addCase(c *port25.Case) {
+func (p *port25Draft) addCase(c *port25.Case) {
 	kind := p.Notice.Kind
 	p.setTime("due", c.Due)
 	p.Set("listing", strings.Join(p.lastNote(port25.NoteListing).Blocklists, ", "))
@@ -170,16 +160,13 @@ func (p *Port25Composer) addCase(c *port25.Case) {
 	if c.IsOpen() && c.ReplyAddress != "" {
 		p.Section(p.replyKey(c))
 	}
-	if p.PortalURL != "" {
-		p.Section("portal-link")
-		p.Link(fmt.Sprintf("%s/cases/%d", p.PortalURL, c.Number))
-	}
+	p.addPortalLink(fmt.Sprintf("/my/port25/cases/%d", c.Number), "portal-link")
 	if kind == port25.NoticeOpenRelay {
 		p.addTranscript(p.lastNote(port25.NoteFinding))
 	}
 }
 
-func (p *Port25Composer) addCaseForProvider(c *port25.Case) {
+func (p *port25Draft) addCaseForProvider(c *port25.Case) {
 	if p.Notice.Kind == port25.NoticeCustomerReply {
 		p.addQuote(p.lastNote(port25.NoteCustomerReply).Text)
 	}
@@ -196,14 +183,14 @@ func (p *Port25Composer) addCaseForProvider(c *port25.Case) {
 }
 
 // replyKey returns the catalog key that explains what a reply to the notice does.
-func (p *Port25Composer) replyKey(c *port25.Case) string {
+func (p *port25Draft) replyKey(c *port25.Case) string {
 	if c.HasComplaint || p.Record.IsLineClosed() || p.Record.LatestTest(c.Address) == nil { // never tested, so probably untestable
 		return "reply"
 	}
 	return "reply-retest"
 }
 
-func (p *Port25Composer) lastNote(kind port25.NoteKind) port25.Note {
+func (p *port25Draft) lastNote(kind port25.NoteKind) port25.Note {
 	for _, n := range slices.Backward(p.Notes) {
 		if n.Kind == kind {
 			return n
@@ -213,7 +200,7 @@ func (p *Port25Composer) lastNote(kind port25.NoteKind) port25.Note {
 }
 
 // stillBlockedKey returns the catalog key that explains why a relay test did not lift the block.
-func (p *Port25Composer) stillBlockedKey(c *port25.Case) string {
+func (p *port25Draft) stillBlockedKey(c *port25.Case) string {
 	switch t := p.Record.LatestTest(c.Address); {
 	case t != nil && t.Stage == port25.StageInconclusive:
 		return "inconclusive-" + string(t.Inconclusive)
@@ -224,7 +211,7 @@ func (p *Port25Composer) stillBlockedKey(c *port25.Case) string {
 }
 
 // addInstructions describes what is blocked and how to get it unblocked.
-func (p *Port25Composer) addInstructions(c *port25.Case) {
+func (p *port25Draft) addInstructions(c *port25.Case) {
 	b := p.Record.Blocks(c)
 	p.Section("closed")
 	if b.Filter {
@@ -252,7 +239,7 @@ func (p *Port25Composer) addInstructions(c *port25.Case) {
 	}
 }
 
-func (p *Port25Composer) addTranscript(n port25.Note) {
+func (p *port25Draft) addTranscript(n port25.Note) {
 	if len(n.Blocklists) > 0 {
 		p.Set("lists", strings.Join(n.Blocklists, ", "))
 		p.Section("lists")
@@ -276,10 +263,7 @@ func (p *Port25Composer) addTranscript(n port25.Note) {
 // Port25Notifier sends the notices about port 25 exceptions and open-relay cases.
 type Port25Notifier struct {
 	Base
-	Router    Router
-	Cases     port25.Reader
-	Operator  func() mail.Address
-	PortalURL func() string
+	Cases port25.Reader
 
 	// Commit queues the notice and records it as sent, in one command.
 	Commit func(ctx context.Context, sent port25.MarkNotified, notice spool.Enqueue, body []byte) error
@@ -293,17 +277,14 @@ func (n *Port25Notifier) Send(ctx context.Context, rec *port25.Record, pending p
 	if err != nil {
 		return err
 	}
-	composer := Port25Composer{Hostname: n.Hostname, Record: rec, Notice: pending, Notes: notes}
-	if url := n.PortalURL(); url != "" {
-		composer.PortalURL = strings.TrimRight(url, "/") + "/my/port25"
-	}
-	rcpts := n.Router.Owners(rec.Login).orMailbox(rec.Login, n.Hostname)
+	rcpts := n.ownersOrMailbox(rec.Login)
 	if pending.Kind.IsForProvider() {
-		if rcpts = n.Router.ForQueue(n.Operator(), spool.QuarantineQueue("")); len(rcpts.To) == 0 {
+		if rcpts = n.provider(); len(rcpts.To) == 0 {
 			log.Warn("cannot send port 25 notification to the provider: set smtpd.postmaster to a deliverable address")
 		}
 	}
-	notice, body, err := composer.Compose(rcpts, n.Now())
+	p := port25Draft{n.newDraft(rcpts), rec, pending, notes}
+	notice, body, err := p.compose().encode()
 	if err != nil {
 		log.Error("cannot compose port 25 notification; please report this bug", "error", err)
 	}

@@ -17,7 +17,11 @@ func TestEveryPort25NoticeComposes(t *testing.T) {
 	a, untrusted := netip.MustParseAddr("192.0.2.10"), "x\r.\x00\x1b[2J{case}"
 	notes := []port25.Note{{Kind: port25.NoteFinding, Blocklists: []string{"list.example"}, Transcript: []port25.TranscriptLine{{Text: "250 " + untrusted, ShouldReject: true}}}, {Kind: port25.NoteCustomerReply, Text: untrusted}, {Kind: port25.NoteProviderComment, Text: untrusted}}
 	check := func(locale mailgen.Locale, kind port25.NoticeKind, number int, state port25.ExceptionState, inconclusive port25.InconclusiveReason) {
-		composer := Port25Composer{Hostname: "mx.provider.example", PortalURL: "https://provider.example/my/port25", Notice: port25.Notice{Kind: kind, Address: a, Case: number}, Notes: notes,
+		if kind.IsForProvider() {
+			locale = mailgen.English
+		}
+		rcpts := Recipients{Locale: locale, To: []spool.Target{{To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}
+		composer := port25Draft{draft: testBase("mx.provider.example", 1).newDraft(rcpts), Notice: port25.Notice{Kind: kind, Address: a, Case: number}, Notes: notes,
 			Record: &port25.Record{Login: "jansen", Dialup: inconclusive == port25.StillAccepts, Exceptions: []port25.Exception{{Address: a, State: state, Justification: untrusted, Reason: untrusted}},
 				Cases: []port25.Case{{Number: 1, Address: a, HasComplaint: inconclusive == port25.AmbiguousReply, Reason: untrusted}}, Tests: []port25.RelayTest{{Address: a, Stage: port25.StageInconclusive, Inconclusive: inconclusive}}}}
 		x, c := &composer.Record.Exceptions[0], &composer.Record.Cases[0]
@@ -29,7 +33,7 @@ func TestEveryPort25NoticeComposes(t *testing.T) {
 		case port25.NoticeLineClosed, port25.NoticeAutoClosed:
 			c.Closure = port25.Closure{At: 1, Reason: untrusted}
 		}
-		notice, body, err := composer.Compose(Recipients{Locale: locale, To: []spool.Target{{To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}, 1)
+		notice, body, err := composer.compose().encode()
 		text := strings.ReplaceAll(strings.ReplaceAll(string(body), crlf, " "), "2J{case}", "")
 		if err != nil || len(notice.Targets) != 1 || strings.ContainsAny(text, "{\r\n\x00\x1b") || kind == port25.NoticeOpenRelay && !strings.Contains(text, "!!! <- 250 x") {
 			t.Errorf("%s in %s: %v\n%s", kind, locale, err, body)

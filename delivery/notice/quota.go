@@ -49,33 +49,30 @@ type QuotaDeps struct {
 	Owners func(mail.Login) Recipients
 	// Commit queues the notice and records the threshold. It returns mail.NotFound if the threshold no longer
 	// applies or is already recorded.
-	Commit    func(ctx context.Context, login mail.Login, threshold int, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
-	Clustered bool // if set, no warning is sent before SetLeader(true)
+	Commit CommitFunc[Threshold]
+}
+
+// Threshold is the quota threshold that an account's usage has reached; see quota.Threshold.
+type Threshold struct {
+	Login   mail.Login
+	Percent int
 }
 
 // QuotaNotifier warns customers who approach their quota, once at each threshold (see quota.Threshold). Only the
 // leader sends warnings.
 type QuotaNotifier struct {
 	QuotaDeps
-	leaderFlag
 
 	due, recheck chan struct{} // signal due warnings, and that all accounts need a check; capacity 1
 }
 
 // NewQuotaNotifier returns a QuotaNotifier.
 func NewQuotaNotifier(d QuotaDeps) *QuotaNotifier {
-	n := &QuotaNotifier{QuotaDeps: d, due: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
-	n.leader.Store(!d.Clustered)
-	return n
+	return &QuotaNotifier{QuotaDeps: d, due: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
 }
 
-// SetLeader sets whether this node sends the warnings.
-func (n *QuotaNotifier) SetLeader(on bool) {
-	n.leader.Store(on)
-	concurrent.Signal(n.recheck)
-}
-
-// Wake reports a spool.EffectQuota. It never blocks.
+// Wake reports a spool.EffectQuota. If login is empty, as after a leader change, all accounts are checked. Wake never
+// blocks.
 func (n *QuotaNotifier) Wake(login mail.Login) {
 	if login == "" {
 		concurrent.Signal(n.recheck)
@@ -90,7 +87,7 @@ func (n *QuotaNotifier) Run(ctx context.Context) error {
 	ticker := time.NewTicker(quotaPollInterval)
 	defer ticker.Stop()
 	for all := true; ; {
-		if n.leader.Load() {
+		if n.IsLeader() {
 			n.check(ctx, all)
 		}
 		select {
@@ -158,29 +155,17 @@ func (n *QuotaNotifier) check(ctx context.Context, all bool) {
 // send records an account's new threshold, and queues a warning if it has risen.
 func (n *QuotaNotifier) send(ctx context.Context, c *thresholdChange) {
 	log := n.Log.With("account", c.login)
-	var notice spool.Enqueue
-	var body []byte
 	var rcpts Recipients
 	if c.threshold > c.prev {
 		rcpts = n.Owners(c.login)
 	}
-	if len(rcpts.To) > 0 {
-		var err error
-		if notice, body, err = n.compose(c, rcpts); err != nil {
-			log.Error("cannot compose quota warning; please report this bug", "error", err)
-			return
-		}
-	}
-	res, err := n.Commit(ctx, c.login, c.threshold, notice, body)
-	switch {
-	case mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer applies
-	case err != nil:
-		log.Warn("cannot queue quota warning; will retry", "error", err)
+	switch letter, ok := n.Commit.send(ctx, log, "quota warning", Threshold{c.login, c.threshold}, n.compose(c, rcpts)); {
+	case !ok:
 	case c.threshold < c.prev: // needs no notice
 	case len(rcpts.To) == 0:
 		log.Warn("no recipient for quota warning: the account has no contact address or mailbox", "percent", c.threshold)
 	default:
-		log.Info("quota warning queued", "percent", c.threshold, "letter", res.ID, "recipients", targetAddresses(rcpts.To))
+		log.Info("quota warning queued", "percent", c.threshold, "letter", letter, "recipients", targetAddresses(rcpts.To))
 	}
 }
 
@@ -238,19 +223,22 @@ func keepLargest(list []spool.Message, more ...spool.Message) []spool.Message {
 	return list[:min(len(list), maxLargestListed)]
 }
 
-// compose returns the quota warning as a complete plain-text message.
-func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) (spool.Enqueue, []byte, error) {
+// compose returns the quota warning.
+func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) *draft {
+	d := n.newDraft(rcpts)
+	if len(rcpts.To) == 0 {
+		return d
+	}
 	queue, queueErr := n.summarize(spool.AccountQueue(c.login))
 	mailbox, mailboxErr := n.summarize(spool.MailboxQueue(c.login))
-	if err := cmp.Or(queueErr, mailboxErr); err != nil {
-		return spool.Enqueue{}, nil, err
+	if d.Err = cmp.Or(queueErr, mailboxErr); d.Err != nil {
+		return d
 	}
 	oldest := queue.oldest
 	if oldest == 0 || mailbox.oldest != 0 && mailbox.oldest < oldest {
 		oldest = mailbox.oldest
 	}
 	user := n.UserAddress(c.login)
-	d := n.newDraft(rcpts)
 	d.Set("account", displayName(c.login, user))
 	d.Set("percent", fmt.Sprint(int(c.level.Percent())))
 	for name, size := range map[string]int64{"used": c.level.Used, "quota": c.level.Limit, "junk": mailbox.junk, "trash": mailbox.trash} {

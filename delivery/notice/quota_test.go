@@ -10,6 +10,7 @@ import (
 	"net/mail"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,6 +25,7 @@ import (
 
 // quotaFixture simulates the quota usage of the account jansen.
 type quotaFixture struct {
+	isLeader  atomic.Bool
 	mu        sync.Mutex // synchronizes the test with the notifier
 	used      int64
 	threshold int
@@ -68,14 +70,14 @@ func (f *quotaFixture) Messages(q spool.QueueName, _ ours.ID, _ *error) iter.Seq
 	}
 }
 
-func (f *quotaFixture) commit(_ context.Context, _ ours.Login, threshold int, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+func (f *quotaFixture) commit(_ context.Context, t Threshold, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.commitErr != nil {
 		return spool.EnqueueResult{}, f.commitErr
 	}
 	f.due = 0
-	if f.threshold = threshold; len(notice.Targets) > 0 {
+	if f.threshold = t.Percent; len(notice.Targets) > 0 {
 		f.notices = append(f.notices, string(body))
 	}
 	return spool.EnqueueResult{}, nil
@@ -104,11 +106,11 @@ func withQuotaNotifier(t *testing.T, locale mailgen.Locale, fn func(f *quotaFixt
 		f := &quotaFixture{failing: true, messages: []spool.Message{{Size: 100, Arrived: at, From: "small@else.example"}, {Size: 12 << 20, Arrived: at, From: "large@else.example"}}}
 		n := newTestQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Quota: f, Spool: f, Commit: f.commit, Level: f.level,
 			Folders: noFolders,
-			Now:     func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&bytes.Buffer{}, nil)), Clustered: true,
+			Now:     func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&bytes.Buffer{}, nil)), IsLeader: f.isLeader.Load,
 			Owners: func(ours.Login) Recipients {
 				return Recipients{Locale: locale, To: []spool.Target{{Queue: "mailbox/jansen", To: []ours.Recipient{{Address: "jansen@provider.example"}}}}}
 			}})
-		n.SetLeader(true)
+		f.isLeader.Store(true)
 		ctx, cancel := context.WithCancel(t.Context())
 		go n.Run(ctx)
 		synctest.Wait()
@@ -131,14 +133,14 @@ func TestCustomerIsWarnedOncePerThreshold(t *testing.T) {
 				t.Fatalf("step %d: %d notices at %d %%, want %d", i, len(f.notices), step.percent, step.notices)
 			}
 		}
-		n.SetLeader(false)
+		f.isLeader.Store(false)
 		f.setUsage(20 << 20)
 		f.advance(time.Hour)
 		if len(f.notices) != 3 {
 			t.Error("a follower has written")
 		}
 		f.setCommitErr(ours.Fail(ours.Unavailable, "no leader"))
-		n.SetLeader(true)
+		f.isLeader.Store(true)
 		f.advance(time.Hour)
 		f.setCommitErr(nil)
 		f.advance(time.Hour)
@@ -152,7 +154,7 @@ func TestCustomerIsWarnedOncePerThreshold(t *testing.T) {
 func TestADueWarningIsSentAtOnce(t *testing.T) {
 	for name, wake := range map[string]func(*QuotaNotifier){
 		"effect":     func(n *QuotaNotifier) { n.Wake("jansen") },
-		"new leader": func(n *QuotaNotifier) { n.SetLeader(true) },
+		"new leader": func(n *QuotaNotifier) { n.Wake("") },
 	} {
 		withQuotaNotifier(t, mailgen.English, func(f *quotaFixture, n *QuotaNotifier) {
 			f.messages = nil
@@ -173,7 +175,7 @@ func TestADueWarningIsSentAtOnce(t *testing.T) {
 func TestQuotaWarningWithoutRecipientIsLogged(t *testing.T) {
 	var log bytes.Buffer
 	f := &quotaFixture{used: 17 << 20}
-	n := newTestQuotaNotifier(QuotaDeps{Quota: f, Commit: f.commit, Level: f.level, Owners: func(ours.Login) Recipients { return Recipients{} }, Log: slog.New(slog.NewTextHandler(&log, nil))})
+	n := newTestQuotaNotifier(QuotaDeps{Now: func() ours.Time { return 1 }, Quota: f, Commit: f.commit, Level: f.level, Owners: func(ours.Login) Recipients { return Recipients{} }, Log: slog.New(slog.NewTextHandler(&log, nil))})
 	n.check(t.Context(), true)
 	if got := log.String(); !strings.Contains(got, "no contact address or mailbox") || !strings.Contains(got, "account=jansen percent=80") || strings.Contains(got, "quota warning queued") || f.threshold != quota.WarnPercent {
 		t.Errorf("at %d the log says %s", f.threshold, got)
@@ -212,7 +214,7 @@ func TestQuotaWarningSaysWhatHappensToNewMail(t *testing.T) {
 		f := &quotaFixture{}
 		n := newTestQuotaNotifier(QuotaDeps{Hostname: "mx.example.net", Spool: f, Folders: noFolders, Now: func() ours.Time { return 1 },
 			Defers: func(ours.Login) bool { return defers }})
-		_, body, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 90, Limit: 100}}, Recipients{To: someone, Locale: mailgen.English})
+		_, body, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 90, Limit: 100}}, Recipients{To: someone, Locale: mailgen.English}).encode()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -252,7 +254,7 @@ func TestQuotaWarningNamesJunkIfItIsLarge(t *testing.T) {
 			{Queue: "mailbox/jansen", Size: size, PrependHeaders: "X-Bsmtpd-Filter: verdict=tag; junk=on;\r\n"}}}
 		n := newTestQuotaNotifier(QuotaDeps{Spool: f, Folders: noFolders, Now: func() ours.Time { return 1 }})
 		rcpts := Recipients{To: []spool.Target{{To: []ours.Recipient{{Address: "jansen@provider.example"}}}}}
-		_, text, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 9, Limit: 10}}, rcpts)
+		_, text, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 9, Limit: 10}}, rcpts).encode()
 		if err != nil || bytes.Contains(text, []byte("Junk folder uses")) != want || bytes.Contains(text, []byte("Trash")) {
 			t.Errorf("%d bytes of spam: %v\n%s", size, err, text)
 		}

@@ -97,14 +97,14 @@ func TestThePostmastersNoticesHaveNoPreviews(t *testing.T) {
 		f.mu.Unlock()
 		defer f.mu.Lock()
 		content, _ := f.nodes[0].collect(&pendingDigest{queue: "quarantine/jansen"})
-		_, body, err := f.nodes[0].compose("jansen", content, rcpts)
+		_, body, err := f.nodes[0].compose("jansen", content, rcpts, true).encode()
 		text := string(body)
 		if err != nil || !strings.Contains(text, "Your payslip") || !strings.Contains(text, id.String()) || strings.Contains(text, "salary") {
 			t.Errorf("the digest is %s: %v", text, err)
 		}
 	})
 	withQuotaNotifier(t, mailgen.English, func(_ *quotaFixture, n *QuotaNotifier) {
-		_, body, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 80, Limit: 100}}, rcpts)
+		_, body, err := n.compose(&thresholdChange{login: "jansen", level: quota.Level{Used: 80, Limit: 100}}, rcpts).encode()
 		if text := string(body); err != nil || !strings.Contains(text, "80% full") || strings.Contains(text, "large@else.example") {
 			t.Errorf("the warning is %s: %v", text, err)
 		}

@@ -27,15 +27,14 @@ type ServerNotice struct {
 	Quote   string // the customer's note or the operator's reason; may be empty
 }
 
-// Compose returns the enqueue command and the message. The command has no targets if the notice is for the provider
-// and operator is not a deliverable address.
-func (n ServerNotice) Compose(router Router, operator mail.Address, hostname string, now mail.Time) (spool.Enqueue, []byte, error) {
-	rcpts := router.Owners(n.Login).orMailbox(n.Login, hostname)
+// ServerRequest composes n. It has no recipients if it is for the provider and smtpd.postmaster is not deliverable.
+func (c Composer) ServerRequest(n ServerNotice) (spool.Enqueue, []byte, error) {
+	rcpts := c.ownersOrMailbox(n.Login)
 	if n.Event == ServerRequested {
-		rcpts = router.ForQueue(operator, spool.QuarantineQueue(""))
+		rcpts = c.provider()
 	}
 	kind := "server-" + string(n.Event)
-	d := newDraft(rcpts, hostname, now)
+	d := c.newDraft(rcpts)
 	d.Set("account", string(n.Login))
 	d.Set("address", n.Address.String())
 	d.Section(kind)
@@ -48,5 +47,5 @@ func (n ServerNotice) Compose(router Router, operator mail.Address, hostname str
 		d.Line(fmt.Sprintf("    bsmtpd relay request approve %s %s", n.Login, n.Address))
 		d.Line(fmt.Sprintf("    bsmtpd relay request refuse %s %s --reason TEXT", n.Login, n.Address))
 	}
-	return d.finish(kind, "%s", kind)
+	return d.finish(kind, "%s", kind).encode()
 }

@@ -15,13 +15,12 @@ func TestNoticesForAUserNameTheirAddress(t *testing.T) {
 	for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 		rcpts := Recipients{Locale: locale, To: []spool.Target{{Queue: "mailbox/pupil", To: []mail.Recipient{{Address: "to@school.example"}}}}}
 		notifier := newTestQuotaNotifier(QuotaDeps{Spool: &quotaFixture{}, Folders: noFolders, UserAddress: address, Now: now})
-		_, warning, err := notifier.compose(&thresholdChange{login: "pupil", level: quota.Level{Used: 9, Limit: 10}}, rcpts)
+		_, warning, err := notifier.compose(&thresholdChange{login: "pupil", level: quota.Level{Used: 9, Limit: 10}}, rcpts).encode()
 		if err != nil {
 			t.Fatal(err)
 		}
-		d := &Digester{DigesterDeps: DigesterDeps{UserAddress: address, Now: now}}
-		d.SetOperator("")
-		_, digest, err := d.compose("pupil", &digestContent{spam: digestGroup{count: 1}}, rcpts)
+		d := &Digester{DigesterDeps: DigesterDeps{UserAddress: address, Now: now, Operator: operatorIs("")}}
+		_, digest, err := d.compose("pupil", &digestContent{spam: digestGroup{count: 1}}, rcpts, true).encode()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,15 +9,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// VirusComposer composes the notice that a waiting message is held, because a rescan has found a virus in it.
-type VirusComposer struct {
-	Base
-	Router Router
-}
-
-// Compose returns the notice for the owner of m. It quotes nothing from the message but its envelope. isLast adds that
-// further viruses are not reported today.
-func (c VirusComposer) Compose(m *spool.Message, virus string, isLast bool) (spool.Enqueue, []byte, error) {
+// Virus composes the notice that m is held, because a rescan has found a virus in it. It quotes nothing from the message
+// but its envelope. isLast adds that further viruses are not reported today.
+func (c Composer) Virus(m *spool.Message, virus string, isLast bool) (spool.Enqueue, []byte, error) {
 	login := m.Queue.Login()
 	rcpts := c.Router.Owners(login)
 	isOutsideMailbox := func(t spool.Target) bool { return t.Queue != spool.MailboxQueue(login) }
@@ -39,5 +33,5 @@ func (c VirusComposer) Compose(m *spool.Message, virus string, isLast bool) (spo
 	if isLast {
 		d.Section("virus-last")
 	}
-	return d.finish("virus", "virus.%s", m.ID)
+	return d.finish("virus", "virus.%s", m.ID).encode()
 }

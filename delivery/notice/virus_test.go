@@ -9,8 +9,8 @@ import (
 	"bsmtpd/spool"
 )
 
-func (f *announceFixture) virusComposer() VirusComposer {
-	return VirusComposer{Hostname: "mx.provider.example", Router: f.router(), Now: func() mail.Time { return f.now }}
+func (f *announceFixture) virusComposer() Composer {
+	return Composer{Hostname: "mx.provider.example", Router: f.router(), Now: func() mail.Time { return f.now }}
 }
 
 func TestAVirusNoticeReachesAnOwnerWithoutAContactInTheirLanguage(t *testing.T) {
@@ -20,7 +20,7 @@ func TestAVirusNoticeReachesAnOwnerWithoutAContactInTheirLanguage(t *testing.T) 
 	c := f.virusComposer()
 	for login, last := range map[mail.Login]string{"anna": "further viruses", "bert": "Verdere virussen"} {
 		m := &spool.Message{Queue: spool.AccountQueue(login), From: "eve@world.example", To: []spool.Recipient{{Address: "info@example.com"}}}
-		e, body, err := c.Compose(m, "Test.Evil", true)
+		e, body, err := c.Virus(m, "Test.Evil", true)
 		if err != nil || len(e.Targets) != 1 || e.Targets[0].Queue != spool.MailboxQueue(login) {
 			t.Fatalf("the notice for %s goes to %+v: %v", login, e.Targets, err)
 		}
@@ -39,7 +39,7 @@ func TestAVirusNoticeGoesToTheCustomersServerIfThereIsNoContact(t *testing.T) {
 	f.addDomain(directory.Domain{Name: "anna.example", Login: "anna"})
 	c := f.virusComposer()
 	m := &spool.Message{Queue: "account/anna", To: []spool.Recipient{{Address: "info@anna.example"}}}
-	e, _, err := c.Compose(m, "Test.Evil", false)
+	e, _, err := c.Virus(m, "Test.Evil", false)
 	if err != nil || len(e.Targets) != 1 || e.Targets[0].Queue != m.Queue || e.Targets[0].To[0].Address != "postmaster@anna.example" {
 		t.Errorf("the notice goes to %+v: %v", e.Targets, err)
 	}

@@ -12,8 +12,6 @@ import (
 // WebhookNotifier notifies an account that one of its webhooks was disabled.
 type WebhookNotifier struct {
 	Base
-	Router    Router
-	PortalURL func() string
 
 	// Commit queues the notice and records it as sent, in one command.
 	Commit func(ctx context.Context, sent events.MarkNotified, notice spool.Enqueue, body []byte) error
@@ -21,7 +19,7 @@ type WebhookNotifier struct {
 
 // Send notifies the account that h has been disabled.
 func (n *WebhookNotifier) Send(ctx context.Context, h *events.Hook) error {
-	notice, body, err := n.compose(h)
+	notice, body, err := n.compose(h).encode()
 	if err != nil {
 		n.Log.Error("cannot compose webhook notification; please report this bug", "account", h.Login, "error", err)
 	}
@@ -32,12 +30,12 @@ func (n *WebhookNotifier) Send(ctx context.Context, h *events.Hook) error {
 }
 
 // compose returns the notice that a webhook has been disabled.
-func (n *WebhookNotifier) compose(h *events.Hook) (spool.Enqueue, []byte, error) {
+func (n *WebhookNotifier) compose(h *events.Hook) *draft {
 	reason := h.LastAttempt.Response
 	if h.LastAttempt.Status != 0 {
 		reason = strings.TrimSpace(fmt.Sprintf("HTTP %d %s", h.LastAttempt.Status, reason))
 	}
-	d := n.newDraft(n.Router.Owners(h.Login).orMailbox(h.Login, n.Hostname))
+	d := n.newDraft(n.ownersOrMailbox(h.Login))
 	d.Set("account", string(h.Login))
 	d.Set("number", fmt.Sprint(h.Number))
 	d.Set("site", h.Host())
@@ -45,8 +43,6 @@ func (n *WebhookNotifier) compose(h *events.Hook) (spool.Enqueue, []byte, error)
 	d.Section("webhook-" + string(h.StopReason))
 	d.Quote(reason)
 	d.Section("webhook-do")
-	if portalURL := strings.TrimRight(n.PortalURL(), "/"); portalURL != "" {
-		d.Link(fmt.Sprintf("%s/my/events/webhooks/%d", portalURL, h.Number))
-	}
+	d.addPortalLink(fmt.Sprintf("/my/events/webhooks/%d", h.Number))
 	return d.finish("webhook", "webhook.%d", h.Number)
 }
