@@ -61,7 +61,7 @@ func (a Address) IsOffice() bool {
 }
 
 // NeedsUTF8 reports whether a can only be sent with SMTPUTF8 (RFC 6531).
-func (a Address) NeedsUTF8() bool { return !isASCII(string(a)) }
+func (a Address) NeedsUTF8() bool { return !IsASCII(string(a)) }
 
 // Wire formats a for SMTP commands and headers. A local part with dots where RFC 5321 section 4.1.2 forbids them is
 // quoted, which does not change its meaning.
@@ -234,22 +234,13 @@ func isAtext(r rune) bool {
 		strings.ContainsRune("!#$%&'*+-/=?^_`{|}~", r)
 }
 
-func isASCII(s string) bool {
-	for i := range len(s) {
-		if s[i] >= 0x80 {
-			return false
-		}
-	}
-	return true
-}
-
 const maxLoginBytes = 64
 
 // ParseLogin parses a login name and converts it to lower case. A login has 1 to 64 of the characters a-z, 0-9,
 // dot, hyphen, underscore and plus, and does not start with a dot, hyphen or plus. That keeps it usable as a file
 // name and as the local part of the account's own address.
 func ParseLogin(s string) (Login, error) {
-	if isASCII(s) { // otherwise ToLower would turn the Kelvin sign into k
+	if IsASCII(s) { // otherwise ToLower would turn the Kelvin sign into k
 		s = strings.ToLower(s)
 	}
 	if s == "" {

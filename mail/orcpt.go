@@ -21,7 +21,7 @@ func (a Address) Typed() string {
 // A non-ASCII address has AddrTypeUTF8 whatever its stored type, because no other type allows it (RFC 3461 section 4.2).
 func SplitORCPT(original string) (addrType, addr string, ok bool) {
 	addrType, addr, ok = strings.Cut(original, ";")
-	if !isASCII(addr) {
+	if !IsASCII(addr) {
 		addrType = AddrTypeUTF8
 	}
 	return strings.ToLower(addrType), addr, ok

@@ -35,10 +35,9 @@ func (n *Node) noticeRouter() notice.Router {
 
 // noticeBase returns the dependencies that all notices share. It may be called before any component is built.
 func (n *Node) noticeBase() notice.Base {
-	isStandalone := n.cluster.Client() == nil
 	return notice.Base{Hostname: n.hostname, Now: n.cluster.Now, Router: n.noticeRouter(), Operator: n.operatorAddress, Log: n.log,
 		PortalURL: func() string { return *n.portalURL.Load() },
-		IsLeader:  func() bool { return isStandalone || n.leadership.isLeader.Load() }}
+		IsLeader:  n.isLeader}
 }
 
 func (n *Node) composer() notice.Composer { return notice.Composer{Base: n.noticeBase()} }

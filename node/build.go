@@ -94,7 +94,6 @@ func (n *Node) build() error {
 		n.bounce.SetLeader,
 		n.rescanner.SetLeader,
 		func(bool) { n.quotaNotifier.Wake("") },
-		n.customerMonitor.SetLeader,
 		n.port25.SetLeader,
 		n.webhooks.SetLeader,
 		n.spfMonitor.SetLeader,
@@ -296,8 +295,8 @@ func (n *Node) buildHousekeeper(b *buildState) {
 		Directory: cl.Directory(), DNS: n.opts.Host.DNS}
 	n.srsMX.SetHosts(c.API.MXHosts)
 	n.housekeeper.AddTask("forward domain", n.srsMX.Check)
-	n.housekeeper.AddTask("late mail", (&bounce.DelayWarner{State: cl.Spool(), Proposer: cl, Now: cl.Now, DelayAfter: n.bounce.DelayAfter}).RunOnce)
-	n.housekeeper.AddTask("old mail", (&bounce.LifetimeEnforcer{State: cl.Spool(), Proposer: cl, Now: cl.Now, PerSender: n.bounce.PerSender, Log: n.log}).RunOnce)
+	n.housekeeper.AddTask("late mail", (&bounce.DelayWarner{State: cl.Spool(), Proposer: cl, Now: cl.Now, Config: n.bounce.Config}).RunOnce)
+	n.housekeeper.AddTask("old mail", (&bounce.LifetimeEnforcer{State: cl.Spool(), Proposer: cl, Now: cl.Now, Config: n.bounce.Config, Log: n.log}).RunOnce)
 	n.housekeeper.AddTask("history", func(ctx context.Context) error {
 		return housekeeping.ExpireHistory(ctx, cl, time.Duration(n.historyRetention.Load()))
 	})

@@ -35,3 +35,6 @@ func (l *leaderNotifier) subscribe(subscribers ...func(bool)) {
 		}
 	}
 }
+
+// isLeader reports whether this node does the leader's work. A standalone node always does.
+func (n *Node) isLeader() bool { return n.cluster.Client() == nil || n.leadership.isLeader.Load() }

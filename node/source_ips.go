@@ -18,9 +18,9 @@ func (n *Node) buildMonitors(c *config.Config) {
 		Provider: func() notice.Recipients { return n.noticeRouter().ForQueue(n.operatorAddress(), "") }}
 	n.ipMonitor = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Blocklists: n.filter.LookupDNSBL,
 		DefaultAddrs: n.scheduler.sourceIPs, Notify: notifier.NotifySourceBlock, Log: n.log, Metrics: n.reg})
-	n.customerMonitor = monitor.NewCustomerMonitor(monitor.CustomerDeps{Relay: cl.Relay(), Blocklists: n.filter.LookupAbuseListings, RecordAbuse: n.outbound.ReportAbuse,
+	n.customerMonitor = &monitor.CustomerMonitor{Relay: cl.Relay(), Blocklists: n.filter.LookupAbuseListings, RecordAbuse: n.outbound.ReportAbuse,
 		RecordListings: notifier.NotifyListings,
-		Now:            cl.Now, Log: n.log, Clustered: cl.Client() != nil})
+		Now:            cl.Now, Log: n.log, IsLeader: n.isLeader}
 	n.dnsWatcher = n.newDNSWatcher(c)
 	n.spfMonitor = n.outbound.NewSPFMonitor(outbound.SPFMonitorDeps{Relay: cl.Relay(), Directory: cl.Directory(), RecordStatus: notifier.NotifySPFStatus, Now: cl.Now, Log: n.log, Clustered: cl.Client() != nil,
 		DNSWatchEnabled: n.dnsWatcher.IsMonitoring})

@@ -7,8 +7,10 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
+	netmail "net/mail"
 	"runtime/debug"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -78,7 +80,8 @@ func (c Config) Check() error {
 		errs = append(errs, fmt.Errorf("parallel: %d is not allowed; use 1 to 64", c.Parallel))
 	}
 	if c.From != "" {
-		if validateOptions(&Options{Hostname: "localhost", From: c.From, Boundary: "x"}) != nil {
+		_, err := netmail.ParseAddress(c.From)
+		if err != nil || strings.ContainsAny(c.From, "\r\n") || len(c.From) > mailgen.MaxLineBytes/2 {
 			errs = append(errs, fmt.Errorf("from: %q is not a valid From header; use a value such as Mail Delivery System <postmaster@example.net>", c.From))
 		}
 	}
@@ -217,7 +220,8 @@ func (s *Service) SetLeader(on bool) {
 // have passed Check.
 func (s *Service) SetConfig(cfg Config) { s.cfg.Store(&cfg) }
 
-func (s *Service) config() Config { return *s.cfg.Load() }
+// Config returns the current settings.
+func (s *Service) Config() Config { return *s.cfg.Load() }
 
 // Wake signals that a DSN is pending. It never blocks.
 func (s *Service) Wake() { concurrent.Signal(s.wake) }
@@ -257,7 +261,7 @@ func (s *Service) Run(ctx context.Context) error {
 // scan processes all pending DSNs once. unsent is the number that failed and must be retried. coalescing is the
 // number of messages whose DSN is briefly delayed in case more recipients fail.
 func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
-	now, limit := mail.At(time.Now()), s.config().PerSender
+	now, limit := mail.At(time.Now()), s.Config().PerSender
 	s.limiter.beginScan(now)
 	s.checks.beginScan()
 	originals := originalLoader{bodies: s.deps.RemoteBodies}
@@ -358,7 +362,7 @@ func (s *Service) applyLimits(ctx context.Context, groups []group, now mail.Time
 // low on disk space.
 func (s *Service) notifyAll(ctx context.Context, groups []group, errs []error) (failed int, nodeDown bool) {
 	var g errgroup.Group
-	g.SetLimit(max(1, s.config().Parallel))
+	g.SetLimit(max(1, s.Config().Parallel))
 	for i := range groups {
 		g.Go(func() error {
 			if errs[i] == nil {
@@ -411,7 +415,7 @@ func (s *Service) compose(dsn spool.PendingDSN, locale mailgen.Locale) (n Notice
 }
 
 func (s *Service) options(locale mailgen.Locale) Options {
-	cfg := s.config()
+	cfg := s.Config()
 	if !locale.Valid() {
 		locale = mailgen.Locale(cfg.Locale)
 	}

@@ -252,7 +252,7 @@ func TestMovedAccountGetsDSNsForMailFromBeforeItsMove(t *testing.T) {
 
 func TestExternalSenderGetsConfiguredLocale(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		cfg := f.server.config()
+		cfg := f.server.Config()
 		cfg.Locale = "nl"
 		f.server.SetConfig(cfg)
 		f.AddPending("els@example.org")

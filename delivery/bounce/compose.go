@@ -6,13 +6,13 @@ package bounce
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"mime"
 	netmail "net/mail"
 	"slices"
-	"strings"
 
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
@@ -25,18 +25,15 @@ const (
 
 	// maxHeaderBytes limits the original headers that are attached to a DSN. They are truncated at a line boundary.
 	maxHeaderBytes = 64 << 10
-	// maxBoundaryBytes limits Options.Boundary, so that a suffix that makes it unique fits in the 70 characters
-	// allowed by RFC 2046 section 5.1.1.
-	maxBoundaryBytes = 60
 )
 
 // Options holds the inputs to Compose other than the pending DSN and the original message.
 type Options struct {
 	Hostname  string         // this server's hostname, used as the Reporting-MTA
-	From      string         // From header; if empty, Mail Delivery System <MAILER-DAEMON@Hostname>
+	From      string         // From header, as accepted by Config.Check; if empty, Mail Delivery System <MAILER-DAEMON@Hostname>
 	Locale    mailgen.Locale // language of the text; English if it is not valid
 	Now       mail.Time      // value of the Date header
-	Boundary  string         // random letters and digits; extended if a part contains it
+	Boundary  string         // at most 60 random letters and digits; extended if a part contains it
 	MaxReturn int64          // maximum size in bytes of an original that is attached in full
 
 	Advice func(host string, reply mail.Reply) string // see Deps.Advice
@@ -119,8 +116,8 @@ func validate(dsn *spool.PendingDSN, opt *Options) error {
 	if len(dsn.To) == 0 {
 		return errors.New("no recipients to report")
 	}
-	if err := validateOptions(opt); err != nil {
-		return fmt.Errorf("%w: %w", errOptions, err)
+	if _, err := mail.ParseDomain(opt.Hostname); err != nil {
+		return fmt.Errorf("%w: invalid node.hostname: %w", errOptions, err)
 	}
 	return nil
 }
@@ -128,24 +125,6 @@ func validate(dsn *spool.PendingDSN, opt *Options) error {
 // errOptions means that the Options are invalid. The DSN itself is valid, and must stay pending until the options are
 // corrected.
 var errOptions = errors.New("cannot compose DSNs")
-
-func validateOptions(opt *Options) error {
-	if _, err := mail.ParseDomain(opt.Hostname); err != nil {
-		return fmt.Errorf("invalid node.hostname: %w", err)
-	}
-	if opt.From == "" {
-		opt.From = (&netmail.Address{Name: "Mail Delivery System", Address: "MAILER-DAEMON@" + opt.Hostname}).String()
-	} else if _, err := netmail.ParseAddress(opt.From); err != nil || strings.ContainsAny(opt.From, "\r\n") || len(opt.From) > mailgen.MaxLineBytes/2 {
-		return fmt.Errorf("invalid From address %q for DSNs", opt.From)
-	}
-	if opt.Boundary == "" || len(opt.Boundary) > maxBoundaryBytes {
-		return fmt.Errorf("boundary %q: use 1 to %d letters and digits", opt.Boundary, maxBoundaryBytes)
-	}
-	if strings.ContainsFunc(opt.Boundary, func(r rune) bool { return !isAlphanumeric(r) }) {
-		return fmt.Errorf("boundary %q: use letters and digits", opt.Boundary)
-	}
-	return nil
-}
 
 func assemble(dsn *spool.PendingDSN, opt Options, subject, inReplyTo string, parts []mailgen.Part) Notice {
 	boundary := opt.Boundary
@@ -155,7 +134,8 @@ func assemble(dsn *spool.PendingDSN, opt Options, subject, inReplyTo string, par
 	}
 	var b bytes.Buffer
 	header := func(name, value string) { b.WriteString(name + ": " + value + crlf) }
-	header("From", opt.From)
+	daemon := netmail.Address{Name: "Mail Delivery System", Address: "MAILER-DAEMON@" + opt.Hostname}
+	header("From", cmp.Or(opt.From, daemon.String()))
 	header("To", mailgen.HeaderAddress(dsn.From))
 	header("Subject", mime.QEncoding.Encode("utf-8", subject))
 	header("Date", mailgen.HeaderDate(opt.Now))
@@ -184,7 +164,7 @@ func assemble(dsn *spool.PendingDSN, opt Options, subject, inReplyTo string, par
 		body.Write(p.Content)
 	}
 	body.WriteString(crlf + "--" + boundary + "--" + crlf)
-	n.EightBit = !mailgen.IsASCII(body.Bytes())
+	n.EightBit = !mail.IsASCII(body.Bytes())
 	if n.EightBit {
 		// RFC 2045 section 6.2: a multipart is 8bit when a part of it is.
 		header("Content-Transfer-Encoding", "8bit")

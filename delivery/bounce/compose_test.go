@@ -268,12 +268,10 @@ func TestWhatCannotBeReportedIsAnError(t *testing.T) {
 		arg spool.PendingDSN
 		opt func(*Options)
 	}{
-		"null sender":   {pendingDSN(func(arg *spool.PendingDSN) { arg.From = mail.Null }), nil},
-		"no address":    {pendingDSN(func(arg *spool.PendingDSN) { arg.From = "a\r\nBcc: x@y" }), nil},
-		"no recipient":  {pendingDSN(func(arg *spool.PendingDSN) { arg.To = nil }), nil},
-		"no host name":  {pendingDSN(), func(arg *Options) { arg.Hostname = "" }},
-		"bad boundary":  {pendingDSN(), func(arg *Options) { arg.Boundary = "a b" }},
-		"bad from line": {pendingDSN(), func(arg *Options) { arg.From = "x\r\ny" }},
+		"null sender":  {pendingDSN(func(arg *spool.PendingDSN) { arg.From = mail.Null }), nil},
+		"no address":   {pendingDSN(func(arg *spool.PendingDSN) { arg.From = "a\r\nBcc: x@y" }), nil},
+		"no recipient": {pendingDSN(func(arg *spool.PendingDSN) { arg.To = nil }), nil},
+		"no host name": {pendingDSN(), func(arg *Options) { arg.Hostname = "" }},
 	} {
 		opt := testOptions()
 		if c.opt != nil {
@@ -340,7 +338,7 @@ func mustBeWellFormed(t *testing.T, dsn *spool.PendingDSN, n Notice) []parsedPar
 		t.Fatalf("a line is too long, or not ended by CRLF: %q", n.Body)
 	}
 	head, _, _ := bytes.Cut(n.Body, []byte("\r\n\r\n"))
-	if n.UTF8 != !mailgen.IsASCII(head) || n.EightBit != !mailgen.IsASCII(n.Body[len(head):]) {
+	if n.UTF8 != !mail.IsASCII(head) || n.EightBit != !mail.IsASCII(n.Body[len(head):]) {
 		t.Errorf("the envelope would say UTF8 %v, 8bit %v", n.UTF8, n.EightBit)
 	}
 	m, err := netmail.ReadMessage(bytes.NewReader(n.Body))
@@ -373,7 +371,7 @@ func mustBeWellFormed(t *testing.T, dsn *spool.PendingDSN, n Notice) []parsedPar
 		if err != nil {
 			t.Fatal(err)
 		}
-		if enc := p.Header.Get("Content-Transfer-Encoding"); (enc == "7bit" || enc == "quoted-printable") && !mailgen.IsASCII(b) {
+		if enc := p.Header.Get("Content-Transfer-Encoding"); (enc == "7bit" || enc == "quoted-printable") && !mail.IsASCII(b) {
 			t.Errorf("8-bit bytes in part %d, encoding %q", len(parts)+1, enc)
 		}
 		parts = append(parts, parsedPart{kind, b})

@@ -25,26 +25,28 @@ type DelayWarner struct {
 	Proposer interface {
 		WarnDelayed(ctx context.Context, c spool.WarnDelayed) (warned int, err error)
 	}
-	Now        func() mail.Time
-	DelayAfter func() time.Duration // queue time before a warning; 0 disables warnings
+	Now    func() mail.Time
+	Config func() Config
 
 	scanState
 }
 
-// scanState schedules the scans for delayed mail and limits the warnings per sender.
+// scanState schedules the scans for delayed mail and counts the warnings and bounces per sender.
 type scanState struct {
-	nextScan    mail.Time
-	windowStart mail.Time // start of the hour that warned covers
-	warned      map[mail.Address]int
+	nextScan        mail.Time
+	windowStart     mail.Time // start of the hour that the counts cover
+	warned, bounced map[mail.Address]int
 }
 
-// beginScan reports whether a scan is due. If so, it resets the warning counts once their hour has passed.
+// beginScan reports whether a scan is due. If so, it resets the counts once their hour has passed.
 func (s *scanState) beginScan(now mail.Time) bool {
 	if now < s.nextScan && s.nextScan.Sub(now) <= scanInterval { // a longer wait means that the clock was set back
 		return false
 	}
 	if s.warned == nil || windowExpired(s.windowStart, now) {
-		s.windowStart, s.warned = now, map[mail.Address]int{}
+		s.windowStart = now
+		s.warned = map[mail.Address]int{}
+		s.bounced = map[mail.Address]int{}
 	}
 	return true
 }
@@ -62,12 +64,9 @@ func (s *scanState) endScan(now mail.Time, err error) {
 	}
 }
 
-// DelayAfter returns the current Config.DelayWarningTime.
-func (s *Service) DelayAfter() time.Duration { return s.config().DelayWarningTime }
-
 // RunOnce scans for delayed mail if a scan is due. If it is interrupted, the next call does the remaining work.
 func (w *DelayWarner) RunOnce(ctx context.Context) error {
-	now, age := w.Now(), w.DelayAfter()
+	now, age := w.Now(), w.Config().DelayWarningTime
 	if age == 0 || !w.beginScan(now) {
 		return nil
 	}

@@ -61,7 +61,8 @@ func (s fakeProposer) WarnDelayed(_ context.Context, c spool.WarnDelayed) (int, 
 
 func newDelayedSpool(age *time.Duration) (*delayedSpool, *DelayWarner) {
 	s := &delayedSpool{now: noon, warned: map[mail.Address]int{}}
-	return s, &DelayWarner{State: s, Proposer: fakeProposer{s}, Now: func() mail.Time { return s.now }, DelayAfter: func() time.Duration { return *age }}
+	return s, &DelayWarner{State: s, Proposer: fakeProposer{s}, Now: func() mail.Time { return s.now },
+		Config: func() Config { return Config{DelayWarningTime: *age} }}
 }
 
 func (s *delayedSpool) add(n int, from mail.Address) {

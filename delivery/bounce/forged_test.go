@@ -83,7 +83,7 @@ func TestSlowDNSDelaysOnlyItsOwnDomain(t *testing.T) {
 // Otherwise forged mail could delay the bounces of the sender's own mail.
 func TestForgedMailDoesNotUseTheHourlyLimit(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		cfg := f.server.config()
+		cfg := f.server.Config()
 		cfg.PerSender = 1
 		f.server.SetConfig(cfg)
 		var checks atomic.Int32

@@ -15,20 +15,25 @@ import (
 // LifetimeEnforcer requests delay warnings and bounces for customers' mail that has reached its domain's delay
 // warning time or queue lifetime (guarantee B25). One goroutine must call RunOnce periodically; most calls do
 // nothing.
+//
+// It expires mail no faster than the DSNs can be sent, because rateLimiter discards an excessive backlog of DSNs. The
+// remaining mail stays queued. A new leader starts with fresh hourly counts, but still takes the pending DSNs into
+// account.
 type LifetimeEnforcer struct {
 	State interface {
 		AgingMessages(now mail.Time, err *error) iter.Seq[spool.AgingMessage]
-		pendingDSNReader
+		PendingDSNs(after spool.DSNKey, limit int) ([]spool.PendingDSN, error)
 	}
 	Proposer interface {
 		EnforceLifetimes(ctx context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error)
 	}
-	Now       func() mail.Time
-	PerSender func() int // returns Config.PerSender
-	Log       *slog.Logger
+	Now    func() mail.Time
+	Config func() Config
+	Log    *slog.Logger
 
 	scanState
-	pacer bouncePacer
+	limit   int                         // bounces per sender per hour; 0 for no limit
+	pending map[mail.Address]dsnBacklog // includes the bounces of the current scan
 }
 
 // RunOnce scans for delayed and expired mail if a scan is due. If it is interrupted, the next call does the
@@ -38,7 +43,7 @@ func (e *LifetimeEnforcer) RunOnce(ctx context.Context) error {
 	if !e.beginScan(now) {
 		return nil
 	}
-	if err := e.pacer.beginScan(e.State, now, e.PerSender()); err != nil {
+	if err := e.countPending(); err != nil {
 		return err
 	}
 	var c spool.EnforceLifetimes
@@ -75,7 +80,7 @@ func (e *LifetimeEnforcer) add(c *spool.EnforceLifetimes, msg *spool.AgingMessag
 	spam := strings.Contains(msg.PrependHeaders, policy.SpamFlag) || msg.IsTaggedByRescan()
 	switch {
 	case msg.Expired && !spam: // an expired message gets no delay warning
-		if e.pacer.allow(&msg.Message) {
+		if e.allowBounce(&msg.Message) {
 			c.Bounce = append(c.Bounce, it)
 		}
 	case !msg.Delayed:
@@ -86,45 +91,26 @@ func (e *LifetimeEnforcer) add(c *spool.EnforceLifetimes, msg *spool.AgingMessag
 	}
 }
 
-type pendingDSNReader interface {
-	PendingDSNs(after spool.DSNKey, limit int) ([]spool.PendingDSN, error)
-}
-
-// PerSender returns the current Config.PerSender.
-func (s *Service) PerSender() int { return s.config().PerSender }
-
-// bouncePacer expires mail no faster than its DSNs can be sent, because rateLimiter discards an excessive backlog
-// of DSNs. The remaining mail stays queued. A new leader starts with fresh hourly counts, but still takes the
-// pending DSNs into account.
-type bouncePacer struct {
-	limit       int // bounces per sender per hour; 0 for no limit
-	windowStart mail.Time
-	bounced     map[mail.Address]int        // bounces since windowStart
-	pending     map[mail.Address]dsnBacklog // includes the bounces of the current scan
-}
-
 // dsnBacklog is the number of a sender's pending DSNs and the total size of their original messages.
 type dsnBacklog struct {
 	count int
 	size  int64
 }
 
-// beginScan sets the limit and counts each sender's pending DSNs. It must be called before each scan.
-func (p *bouncePacer) beginScan(state pendingDSNReader, now mail.Time, perSender int) error {
-	if p.limit = 0; perSender == 0 {
+// countPending sets the limit and counts each sender's pending DSNs. It must be called before each scan.
+func (e *LifetimeEnforcer) countPending() error {
+	perSender := e.Config().PerSender
+	if e.limit = 0; perSender == 0 {
 		return nil
 	}
-	p.limit, p.pending = max(1, perSender-maxWarningsPerHour), map[mail.Address]dsnBacklog{}
-	if p.bounced == nil || windowExpired(p.windowStart, now) {
-		p.windowStart, p.bounced = now, map[mail.Address]int{}
-	}
+	e.limit, e.pending = max(1, perSender-maxWarningsPerHour), map[mail.Address]dsnBacklog{}
 	for after := (spool.DSNKey{}); ; {
-		page, err := state.PendingDSNs(after, pageSize)
+		page, err := e.State.PendingDSNs(after, pageSize)
 		if err != nil && mail.KindOf(err) != mail.Broken { // Broken means that only damaged records remain
 			return err
 		}
 		for _, dsn := range page {
-			p.addPending(dsn.From, dsn.Size)
+			e.addPending(dsn.From, dsn.Size)
 			after = dsn.Key
 		}
 		if len(page) < pageSize {
@@ -133,21 +119,22 @@ func (p *bouncePacer) beginScan(state pendingDSNReader, now mail.Time, perSender
 	}
 }
 
-func (p *bouncePacer) addPending(from mail.Address, size int64) {
-	p.pending[from] = dsnBacklog{p.pending[from].count + 1, p.pending[from].size + size}
+func (e *LifetimeEnforcer) addPending(from mail.Address, size int64) {
+	e.pending[from] = dsnBacklog{e.pending[from].count + 1, e.pending[from].size + size}
 }
 
-// allow reports whether msg may bounce now, and counts it if so. It leaves half of the sender's backlog limit for
+// allowBounce reports whether msg may bounce now, and counts it if so. It leaves half of the sender's backlog limit for
 // other DSNs.
-func (p *bouncePacer) allow(msg *spool.Message) bool {
-	if p.limit == 0 || msg.From.IsNull() || !slices.ContainsFunc(msg.To, func(r spool.Recipient) bool { return r.Notify.OnFailure() }) {
+func (e *LifetimeEnforcer) allowBounce(msg *spool.Message) bool {
+	if e.limit == 0 || msg.From.IsNull() || !slices.ContainsFunc(msg.To, func(r spool.Recipient) bool { return r.Notify.OnFailure() }) {
 		return true
 	}
-	backlog := p.pending[msg.From]
-	if p.bounced[msg.From] >= p.limit || backlog.count >= min(p.limit, maxPendingPerSender/2) || backlog.count > 0 && backlog.size+msg.BodySize() > maxPendingBytes/2 {
+	backlog := e.pending[msg.From]
+	isTooLarge := backlog.count > 0 && backlog.size+msg.BodySize() > maxPendingBytes/2
+	if e.bounced[msg.From] >= e.limit || backlog.count >= min(e.limit, maxPendingPerSender/2) || isTooLarge {
 		return false
 	}
-	p.bounced[msg.From]++
-	p.addPending(msg.From, msg.BodySize())
+	e.bounced[msg.From]++
+	e.addPending(msg.From, msg.BodySize())
 	return true
 }

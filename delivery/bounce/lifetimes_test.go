@@ -57,7 +57,7 @@ func (s *expiredSpool) EnforceLifetimes(_ context.Context, c spool.EnforceLifeti
 
 // newLeader creates a LifetimeEnforcer with no prior state, and returns a function that runs one scan.
 func (s *expiredSpool) newLeader(t *testing.T) (scan func()) {
-	a := &LifetimeEnforcer{State: s, Proposer: s, Now: func() mail.Time { return s.now }, PerSender: func() int { return 30 }, Log: slog.New(slog.DiscardHandler)}
+	a := &LifetimeEnforcer{State: s, Proposer: s, Now: func() mail.Time { return s.now }, Config: func() Config { return Config{PerSender: 30} }, Log: slog.New(slog.DiscardHandler)}
 	return func() {
 		if err := a.RunOnce(t.Context()); err != nil {
 			t.Fatal(err)

@@ -60,18 +60,15 @@ func attachOriginal(dsn *spool.PendingDSN, original io.Reader, maxReturn int64) 
 	if int64(len(data)) > maxReturn || !mailgen.HasValidLines(data) {
 		return attachHeaders(bytes.NewReader(data), dsn.UTF8)
 	}
-	mediaType, encoding := "message/rfc822", "7bit"
-	if !mailgen.IsASCII(data) {
-		encoding = "8bit"
-		if head, err := readHeaders(bytes.NewReader(data)); err == nil && hasUTF8Headers(head, dsn.UTF8) {
-			mediaType = "message/global" // RFC 6532 section 3.7
-		}
+	mediaType := "message/rfc822"
+	if head, err := readHeaders(bytes.NewReader(data)); err == nil && hasUTF8Headers(head, dsn.UTF8) {
+		mediaType = "message/global" // RFC 6532 section 3.7
 	}
-	return attachedOriginal{mailgen.NewPart(mediaType, data, encoding), "full", messageID(data)}, nil
+	return attachedOriginal{mailgen.NewPart(mediaType, data), "full", messageID(data)}, nil
 }
 
 func hasUTF8Headers(head []byte, utf8Mail bool) bool {
-	return utf8Mail && !mailgen.IsASCII(head) && utf8.Valid(head)
+	return utf8Mail && !mail.IsASCII(head) && utf8.Valid(head)
 }
 
 // attachHeaders builds the part that returns only the headers of the original.
@@ -80,10 +77,9 @@ func attachHeaders(original io.Reader, utf8Mail bool) (attachedOriginal, error) 
 	if len(head) == 0 {
 		return attachedOriginal{}, err
 	}
-	part := mailgen.NewPart("message/global-headers", head, "8bit") // RFC 6533 section 5
+	part := mailgen.NewPart("message/global-headers", head) // RFC 6533 section 5
 	if !hasUTF8Headers(head, utf8Mail) || !mailgen.HasValidLines(head) {
-		content, encoding := mailgen.EncodeText(head)
-		part = mailgen.NewPart("text/rfc822-headers", content, encoding)
+		part = mailgen.SevenBitPart("text/rfc822-headers", head)
 	}
 	return attachedOriginal{part, "headers", messageID(head)}, nil
 }

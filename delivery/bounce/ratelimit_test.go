@@ -41,7 +41,7 @@ func (f *fixture) sentTo(from mail.Address) (bodies []string) {
 func withRateLimit(t *testing.T, limit int, fn func(t *testing.T, f *fixture)) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		synctest.Wait()
-		cfg := f.server.config()
+		cfg := f.server.Config()
 		cfg.PerSender = limit
 		f.server.SetConfig(cfg)
 		fn(t, f)

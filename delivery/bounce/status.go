@@ -3,6 +3,7 @@ package bounce
 import (
 	"bytes"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -73,14 +74,10 @@ func statusPart(dsn *spool.PendingDSN, hostname string) mailgen.Part {
 		s.b.WriteString(crlf)
 		s.recipient(r)
 	}
-	kind, encoding := "message/delivery-status", "7bit"
 	if global {
-		kind = "message/global-delivery-status"
-		if !mailgen.IsASCII(s.b.Bytes()) {
-			encoding = "8bit"
-		}
+		return mailgen.NewPart("message/global-delivery-status", s.b.Bytes())
 	}
-	return mailgen.NewPart(kind, s.b.Bytes(), encoding)
+	return mailgen.NewPart("message/delivery-status", s.b.Bytes())
 }
 
 // statusWriter collects the fields of a delivery-status part.
@@ -92,9 +89,6 @@ type statusWriter struct {
 // field writes a field without folding if possible, because a folded address or identifier would no longer match
 // the original.
 func (s *statusWriter) field(name, value string) { s.write(name, value, maxWordBytes) }
-
-// foldedField writes a field of free text, folded.
-func (s *statusWriter) foldedField(name, value string) { s.write(name, value, foldWidth) }
 
 // write writes a field, folded at width. It sanitizes and truncates the value itself, so that no caller can omit
 // that.
@@ -122,7 +116,7 @@ func (s *statusWriter) recipient(r spool.DSNRecipient) {
 		default:
 			addr = xtext(addr)
 		}
-		s.field("Original-Recipient", sanitizeAtom(kind)+";"+addr)
+		s.field("Original-Recipient", notAtomRE.ReplaceAllString(kind, "")+";"+addr)
 	}
 	s.field("Final-Recipient", r.Address.Typed())
 	s.field("Action", actionName(actionOf(r)))
@@ -132,10 +126,10 @@ func (s *statusWriter) recipient(r spool.DSNRecipient) {
 	}
 	switch {
 	case r.Reply.Code != 0:
-		s.foldedField("Diagnostic-Code", "smtp; "+r.Reply.String())
+		s.write("Diagnostic-Code", "smtp; "+r.Reply.String(), foldWidth)
 	case r.Reply.Text != "":
 		// The text is a local error, such as a failed lookup or connection, and not an SMTP reply.
-		s.foldedField("Diagnostic-Code", "x-bsmtpd; "+r.Reply.Text)
+		s.write("Diagnostic-Code", "x-bsmtpd; "+r.Reply.Text, foldWidth)
 	}
 	if r.LastAttempt != 0 {
 		s.field("Last-Attempt-Date", mailgen.HeaderDate(r.LastAttempt))
@@ -190,16 +184,5 @@ func xtext(s string) string {
 	return b.String()
 }
 
-// sanitizeAtom removes the characters that are not allowed in an address type.
-func sanitizeAtom(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r == '-' || isAlphanumeric(r) {
-			return r
-		}
-		return -1
-	}, s)
-}
-
-func isAlphanumeric(r rune) bool {
-	return '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z'
-}
+// notAtomRE matches the characters that are not allowed in an address type.
+var notAtomRE = regexp.MustCompile(`[^A-Za-z0-9-]`)

@@ -90,7 +90,7 @@ func (f *Forwarder) SRSDomain() mail.Domain {
 	case len(f.deps.Directory.ProviderDomains) > 0:
 		return f.deps.Directory.ProviderDomains[0]
 	}
-	return mail.Domain(strings.ToLower(f.deps.Hostname))
+	return f.hostname()
 }
 
 // Expand returns the forwarding targets of an address, or nil if it is not forwarded. dest is the directory's

@@ -19,22 +19,27 @@ type Part struct {
 	Content []byte // ends with CRLF
 }
 
-// NewPart returns a part whose content is already in the given transfer encoding.
-func NewPart(mediaType string, content []byte, encoding string) Part {
+// NewPart returns a part with unencoded content, which must satisfy HasValidLines.
+func NewPart(mediaType string, content []byte) Part {
+	if mail.IsASCII(content) {
+		return labeledPart(mediaType, content, "7bit")
+	}
+	return labeledPart(mediaType, content, "8bit")
+}
+
+func labeledPart(mediaType string, content []byte, encoding string) Part {
 	return Part{"Content-Type: " + mediaType + crlf + "Content-Transfer-Encoding: " + encoding + crlf, content}
 }
 
 // TextPart returns text as a UTF-8 text/plain part in language l.
 func TextPart(text string, l Locale) Part {
-	content, encoding := EncodeText([]byte(text))
-	return NewPart("text/plain; charset=utf-8"+crlf+"Content-Language: "+string(l), content, encoding)
+	return SevenBitPart("text/plain; charset=utf-8"+crlf+"Content-Language: "+string(l), []byte(text))
 }
 
-// EncodeText returns b unchanged if it is valid 7bit content, and as quoted-printable otherwise. It also returns
-// the name of the transfer encoding.
-func EncodeText(b []byte) (content []byte, encoding string) {
-	if HasValidLines(b) && IsASCII(b) {
-		return b, "7bit"
+// SevenBitPart returns a part with b unchanged if it is valid 7bit content, and as quoted-printable otherwise.
+func SevenBitPart(mediaType string, b []byte) Part {
+	if HasValidLines(b) && mail.IsASCII(b) {
+		return NewPart(mediaType, b)
 	}
 	var out bytes.Buffer
 	w := quotedprintable.NewWriter(&out)
@@ -43,7 +48,7 @@ func EncodeText(b []byte) (content []byte, encoding string) {
 	if !bytes.HasSuffix(out.Bytes(), []byte(crlf)) {
 		out.WriteString(crlf)
 	}
-	return out.Bytes(), "quoted-printable"
+	return labeledPart(mediaType, out.Bytes(), "quoted-printable")
 }
 
 // HasValidLines reports whether b consists of CRLF-terminated lines of at most MaxLineBytes without NUL, as the
@@ -57,16 +62,6 @@ func HasValidLines(b []byte) bool {
 	}
 	for line := range bytes.SplitSeq(b[:len(b)-2], []byte(crlf)) {
 		if len(line) > MaxLineBytes || bytes.ContainsAny(line, "\r\n") {
-			return false
-		}
-	}
-	return true
-}
-
-// IsASCII reports whether b contains only 7-bit bytes.
-func IsASCII[T string | []byte](b T) bool {
-	for i := range len(b) {
-		if b[i] >= 0x80 {
 			return false
 		}
 	}

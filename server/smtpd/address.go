@@ -26,12 +26,12 @@ func parseSender(path string, utf8 bool, hostname string) (mail.Address, error) 
 // which domains are compared. Non-ASCII addresses are rejected unless utf8 reports that the client requested
 // SMTPUTF8.
 func parseAddress(s string, utf8 bool) (mail.Address, error) {
-	if !isASCII(s) {
+	if !mail.IsASCII(s) {
 		if !utf8 {
 			return "", reject(reasonSyntax, 553, mail.Status{5, 6, 7}, "this address requires SMTPUTF8 (RFC 6531)")
 		}
 		i := strings.LastIndexByte(s, '@')
-		if domain := s[i+1:]; i >= 0 && !isASCII(domain) {
+		if domain := s[i+1:]; i >= 0 && !mail.IsASCII(domain) {
 			a, err := idna.Lookup.ToASCII(domain)
 			if err != nil {
 				return "", syntaxError(501, 2, "invalid international domain name")
@@ -68,13 +68,4 @@ func isAddressLiteral(s string) bool {
 		}
 	}
 	return len(parts) == 4
-}
-
-func isASCII(s string) bool {
-	for i := range len(s) {
-		if s[i] >= 0x80 {
-			return false
-		}
-	}
-	return true
 }

@@ -22,7 +22,7 @@ func TestAddressesSurviveBeingSentOn(t *testing.T) {
 			}
 			return
 		}
-		if !isASCII(string(a.Domain())) {
+		if !mail.IsASCII(string(a.Domain())) {
 			t.Fatalf("%q has the domain %q", in, a.Domain())
 		}
 		if b, err := parseSender(a.Wire(), true, ""); err != nil || b.Wire() != a.Wire() {

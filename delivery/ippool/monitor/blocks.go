@@ -1,13 +1,14 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
@@ -65,9 +66,8 @@ func (b *blockState) reasons() (out []string) {
 
 func formatTime(at time.Time) string { return at.UTC().Format("2006-01-02 15:04 UTC") }
 
-// updateListings records the DNSBLs that currently list the address, and reports whether the state changed.
-func (b *blockState) updateListings(lists []string, now time.Time) bool {
-	prev := *b
+// updateListings records the DNSBLs that currently list the address.
+func (b *blockState) updateListings(lists []string, now time.Time) {
 	b.Blocklists = lists
 	switch {
 	case len(lists) > 0:
@@ -81,7 +81,6 @@ func (b *blockState) updateListings(lists []string, now time.Time) bool {
 	case now.Sub(b.DelistedAt) >= delistCooldown:
 		b.ListedAt, b.DelistedAt = time.Time{}, time.Time{}
 	}
-	return !slices.Equal(prev.Blocklists, b.Blocklists) || prev.ListedAt != b.ListedAt || prev.DelistedAt != b.DelistedAt
 }
 
 // BlocklistFunc returns the DNSBLs that list an address. complete means that all DNSBLs responded.
@@ -108,14 +107,13 @@ func (m *Monitor) checkBlocklists(ctx context.Context, a netip.Addr) {
 	m.mu.Lock()
 	b := m.blockStateOf(a)
 	prev := b.ListedAt
-	changed := b.updateListings(lists, time.Now())
-	m.dirty = m.dirty || changed
+	b.updateListings(lists, time.Now())
 	m.mu.Unlock()
 	switch {
 	case prev.IsZero() && len(lists) > 0:
 		m.deps.Log.Error("source IP is listed on a DNSBL and excluded while other addresses can handle the traffic; "+
 			"identify the responsible sender, then request delisting", "address", a, "lists", lists)
-	case !prev.IsZero() && changed && b.ListedAt.IsZero():
+	case !prev.IsZero() && b.ListedAt.IsZero():
 		m.deps.Log.Info("source IP delisted and back in use", "address", a)
 	}
 }
@@ -127,7 +125,7 @@ func (m *Monitor) RecordBlock(a netip.Addr, reason string) {
 	b := m.blockStateOf(a)
 	first := b.BlockedAt.IsZero()
 	b.BlockedAt, b.Reason = time.Now(), reason[:min(len(reason), maxReasonBytes)]
-	b.NoticePending, m.dirty = b.NoticePending || first, true
+	b.NoticePending = b.NoticePending || first
 	m.mu.Unlock()
 	if first {
 		m.deps.Log.Error("source IP blocked by a receiving server; excluded for one day while other addresses can handle the traffic", "address", a, "words", reason)
@@ -153,7 +151,7 @@ func (m *Monitor) prune() {
 	defer m.mu.Unlock()
 	for a, b := range m.blocks {
 		if !b.BlockedAt.IsZero() && time.Since(b.BlockedAt) >= blockCooldown {
-			b.BlockedAt, b.Reason, m.dirty = time.Time{}, "", true
+			b.BlockedAt, b.Reason = time.Time{}, ""
 			m.deps.Log.Info("retrying previously blocked source IP", "address", a)
 		}
 		if b.fault() == ippool.Clean {
@@ -176,7 +174,7 @@ func (m *Monitor) notifyOperator(ctx context.Context) {
 		switch {
 		case err == nil:
 			m.mu.Lock()
-			b.NoticePending, m.dirty = false, true
+			b.NoticePending = false
 			m.mu.Unlock()
 		case !m.notifyFailing:
 			m.deps.Log.Warn("cannot notify operator of blocked source IP; will retry", "address", s.Address, "error", err)
@@ -188,13 +186,12 @@ func (m *Monitor) notifyOperator(ctx context.Context) {
 // save writes m.blocks to disk if it has changed.
 func (m *Monitor) save() {
 	m.mu.Lock()
-	if !m.dirty {
-		m.mu.Unlock()
-		return
-	}
-	m.dirty = false
 	data, err := json.Marshal(m.blocks)
 	m.mu.Unlock()
+	if string(data) == m.saved {
+		return
+	}
+	m.saved = string(data)
 	if err == nil {
 		err = host.WriteFile(m.deps.Host.FS, m.statePath(), data)
 	}
@@ -206,17 +203,14 @@ func (m *Monitor) save() {
 // load reads the state that save has written.
 func (m *Monitor) load() {
 	data, err := host.ReadFile(m.deps.Host.FS, m.statePath(), maxBlocksFileBytes)
+	m.saved = cmp.Or(string(data), "{}")
 	if err == nil {
 		err = json.Unmarshal(data, &m.blocks)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.deps.Log.Warn("cannot load blocked source IPs; blocks will be detected again", "file", m.statePath(), "error", err)
 	}
-	for a, b := range m.blocks {
-		if b == nil {
-			delete(m.blocks, a)
-		}
-	}
+	maps.DeleteFunc(m.blocks, func(_ netip.Addr, b *blockState) bool { return b == nil })
 	if m.blocks == nil {
 		m.blocks = map[netip.Addr]*blockState{}
 	}

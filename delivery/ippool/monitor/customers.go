@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"bsmtpd/account/relay"
@@ -20,8 +19,9 @@ const (
 	customerLookupDelay  = 2 * time.Second
 )
 
-// CustomerDeps are the dependencies of a CustomerMonitor.
-type CustomerDeps struct {
+// CustomerMonitor checks customers' servers against DNSBLs. A listed server has sent spam, or will soon have its
+// mail rejected. Only the leader runs the checks.
+type CustomerMonitor struct {
 	Relay       relay.Reader
 	Blocklists  BlocklistFunc // like Deps.Blocklists, without policy listings
 	RecordAbuse func(relay.Evidence)
@@ -29,25 +29,8 @@ type CustomerDeps struct {
 	RecordListings func(ctx context.Context, c relay.Client, lists []string) error
 	Now            func() mail.Time
 	Log            *slog.Logger
-	Clustered      bool // if set, nothing is checked before SetLeader(true)
+	IsLeader       func() bool
 }
-
-// CustomerMonitor checks customers' servers against DNSBLs. A listed server has sent spam, or will soon have its
-// mail rejected. Only the leader runs the checks.
-type CustomerMonitor struct {
-	deps   CustomerDeps
-	leader atomic.Bool
-}
-
-// NewCustomerMonitor returns a CustomerMonitor.
-func NewCustomerMonitor(d CustomerDeps) *CustomerMonitor {
-	c := &CustomerMonitor{deps: d}
-	c.leader.Store(!d.Clustered)
-	return c
-}
-
-// SetLeader sets whether this node runs the checks.
-func (c *CustomerMonitor) SetLeader(on bool) { c.leader.Store(on) }
 
 // Run checks all servers periodically until ctx is done. The first scan is delayed, because the DNSBLs must pass
 // their health check first.
@@ -55,7 +38,7 @@ func (c *CustomerMonitor) Run(ctx context.Context) error {
 	wait := time.Minute
 	for host.Sleep(ctx, wait) == nil {
 		wait = time.Minute
-		if c.leader.Load() {
+		if c.IsLeader() {
 			c.scan(ctx)
 			wait = customerScanInterval
 		}
@@ -70,14 +53,14 @@ func (c *CustomerMonitor) scan(ctx context.Context) {
 	}
 	var servers []server
 	var err error
-	for a, client := range c.deps.Relay.Addresses(&err) {
+	for a, client := range c.Relay.Addresses(&err) {
 		servers = append(servers, server{client, a})
 	}
 	if err != nil {
-		c.deps.Log.Error("cannot read customer servers; skipping DNSBL check", "error", err)
+		c.Log.Error("cannot read customer servers; skipping DNSBL check", "error", err)
 	}
 	for _, s := range servers {
-		if host.Sleep(ctx, customerLookupDelay) != nil || !c.leader.Load() {
+		if host.Sleep(ctx, customerLookupDelay) != nil || !c.IsLeader() {
 			return
 		}
 		c.checkServer(ctx, s.Client, s.addr)
@@ -86,25 +69,25 @@ func (c *CustomerMonitor) scan(ctx context.Context) {
 
 // checkServer queries the DNSBLs for one server. It records a listing as abuse evidence and stores any change.
 func (c *CustomerMonitor) checkServer(ctx context.Context, client relay.Client, a netip.Addr) {
-	lists, isConclusive := c.deps.Blocklists.lookup(ctx, a)
+	lists, isConclusive := c.Blocklists.lookup(ctx, a)
 	if !isConclusive {
 		return
 	}
 	if len(lists) > 0 {
-		c.deps.RecordAbuse(relay.Evidence{Client: client, Kind: relay.Blocklisted, Detail: fmt.Sprintf("%s is listed on %s", a, strings.Join(lists, ", "))})
+		c.RecordAbuse(relay.Evidence{Client: client, Kind: relay.Blocklisted, Detail: fmt.Sprintf("%s is listed on %s", a, strings.Join(lists, ", "))})
 	}
-	prev, err := c.deps.Relay.Listing(client)
+	prev, err := c.Relay.Listing(client)
 	if err == nil {
-		changed, _ := prev.Diff(lists, c.deps.Now())
+		changed, _ := prev.Diff(lists, c.Now())
 		if !changed {
 			return
 		}
-		err = c.deps.RecordListings(ctx, client, lists)
+		err = c.RecordListings(ctx, client, lists)
 	}
 	switch {
 	case err == nil:
-		c.deps.Log.Info("DNSBL status of customer server changed", "account", client.Login, "server", client.Server, "lists", lists)
+		c.Log.Info("DNSBL status of customer server changed", "account", client.Login, "server", client.Server, "lists", lists)
 	case mail.KindOf(err) != mail.NotFound:
-		c.deps.Log.Warn("cannot record DNSBL status of customer server; will retry at the next check", "account", client.Login, "server", client.Server, "error", err)
+		c.Log.Warn("cannot record DNSBL status of customer server; will retry at the next check", "account", client.Login, "server", client.Server, "error", err)
 	}
 }

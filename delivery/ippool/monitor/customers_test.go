@@ -50,7 +50,7 @@ func TestCustomerIsNotifiedOnceOfListing(t *testing.T) {
 			lists["198.51.100.2"] = name
 		}
 		var evidence, notified []string
-		c := NewCustomerMonitor(CustomerDeps{Relay: relay.Reader{R: db}, Now: now, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		c := &CustomerMonitor{IsLeader: func() bool { return true }, Relay: relay.Reader{R: db}, Now: now, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 			Blocklists: func(_ context.Context, a netip.Addr) ([]string, bool) {
 				mu.Lock()
 				defer mu.Unlock()
@@ -65,7 +65,7 @@ func TestCustomerIsNotifiedOnceOfListing(t *testing.T) {
 					}
 					return err
 				})
-			}})
+			}}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { c.Run(ctx); close(done) }()

@@ -55,12 +55,12 @@ type Monitor struct {
 
 	// Only Run uses these.
 	listsCheckedAt map[netip.Addr]time.Time // the DNSBL checks of the last dnsblInterval
+	saved          string                   // the JSON of blocks that was last loaded or saved
 	notifyFailing  bool                     // a failure to notify the operator has been logged
 
 	mu     sync.Mutex                 // guards the following fields; never held during I/O
 	pool   []*sourceIP                // SetConfig replaces the slice and its elements
 	blocks map[netip.Addr]*blockState // includes addresses that are not in the pool
-	dirty  bool                       // blocks has changed since it was saved
 }
 
 // sourceIP is an address with the results of its checks.
