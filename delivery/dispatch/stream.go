@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"bsmtpd/delivery"
@@ -24,10 +25,8 @@ type stream struct {
 	node   string
 	cancel context.CancelFunc
 
-	mu       sync.Mutex        // guards what follows
-	conn     *streamConn       // nil while disconnected
-	capacity delivery.Capacity // zero while disconnected
-	lastID   uint64
+	conn   atomic.Pointer[streamConn] // nil while disconnected
+	lastID atomic.Uint64
 }
 
 // streamConn is one connection of a stream.
@@ -35,34 +34,28 @@ type streamConn struct {
 	out  chan []byte
 	done chan struct{} // closed when the connection ends
 
-	pending map[uint64]chan event // by assignment ID; guarded by stream.mu
+	capacity atomic.Value // the node's latest delivery.Capacity
+	pending  sync.Map     // maps the ID of an assignment to its chan event
 }
 
-func (s *stream) currentCapacity() delivery.Capacity {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.capacity
+// currentCapacity returns the node's capacity, which is zero until it has sent one on the current connection.
+func (s *stream) currentCapacity() (capacity delivery.Capacity) {
+	if c := s.conn.Load(); c != nil {
+		capacity, _ = c.capacity.Load().(delivery.Capacity)
+	}
+	return capacity
 }
 
 // push sends one assignment and waits for its result.
 func (s *stream) push(ctx context.Context, a delivery.Assignment, onClaim func()) (delivery.Report, error) {
-	events := make(chan event, 2) // at most two events: claimed, then ended or refused
-	s.mu.Lock()
-	c := s.conn
-	s.lastID++
-	id := s.lastID
-	if c != nil {
-		c.pending[id] = events
-	}
-	s.mu.Unlock()
+	c := s.conn.Load()
 	if c == nil {
 		return delivery.Report{}, delivery.NotStarted(mail.Unavailable, "the dispatch stream to node "+s.node+" is down")
 	}
-	defer func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(c.pending, id)
-	}()
+	id := s.lastID.Add(1)
+	events := make(chan event, 2) // at most two events: claimed, then ended or refused
+	c.pending.Store(id, events)
+	defer c.pending.Delete(id)
 	data, err := json.Marshal(assignment{id, a})
 	if err != nil {
 		return delivery.Report{}, err
@@ -123,7 +116,7 @@ func (s *stream) runOnce(ctx context.Context) error {
 	defer w.Close()
 	// net/http does not check ctx while it is blocked reading the request body.
 	defer context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })()
-	c := &streamConn{out: make(chan []byte, sendBuffer), done: make(chan struct{}), pending: map[uint64]chan event{}}
+	c := &streamConn{out: make(chan []byte, sendBuffer), done: make(chan struct{})}
 	events, err := rpc.Open(ctx, s.owner.Client, http.MethodPost, s.node, pushPath, r)
 	if err != nil {
 		return rpc.Cause(err)
@@ -134,19 +127,10 @@ func (s *stream) runOnce(ctx context.Context) error {
 	defer w.Close() // unblocks writeLoop
 	defer close(c.done)
 	wg.Go(func() { c.writeLoop(w) })
-	s.setConn(c)
-	defer s.setConn(nil)
-	err = s.readLoop(events, c, func() { idleTimer.Reset(s.owner.idleTimeout) })
-	if cause := context.Cause(ctx); cause != nil {
-		return cause
-	}
-	return err
-}
-
-func (s *stream) setConn(c *streamConn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.conn, s.capacity = c, delivery.Capacity{}
+	s.conn.Store(c)
+	defer s.conn.Store(nil)
+	err = c.readLoop(events, func() { idleTimer.Reset(s.owner.idleTimeout) })
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 // writeLoop writes queued assignments, combining all that are waiting into one frame.
@@ -168,7 +152,7 @@ func (c *streamConn) writeLoop(w io.Writer) {
 }
 
 // readLoop reads the node's events, stores its capacity, and passes the other events to the waiting push calls.
-func (s *stream) readLoop(body io.Reader, c *streamConn, onEvent func()) error {
+func (c *streamConn) readLoop(body io.Reader, onEvent func()) error {
 	scanner := bufio.NewScanner(body)
 	scanner.Buffer(nil, maxMessageBytes)
 	for scanner.Scan() {
@@ -177,15 +161,12 @@ func (s *stream) readLoop(body io.Reader, c *streamConn, onEvent func()) error {
 			return fmt.Errorf("malformed event from node: %w", err)
 		}
 		onEvent()
-		s.mu.Lock()
 		if e.Capacity != nil {
-			s.capacity = *e.Capacity
+			c.capacity.Store(*e.Capacity)
 		}
-		events := c.pending[e.ID]
-		s.mu.Unlock()
-		if events != nil {
+		if events, ok := c.pending.Load(e.ID); ok {
 			select {
-			case events <- e:
+			case events.(chan event) <- e:
 			default: // drop unexpected extra events
 			}
 		}
