@@ -169,17 +169,16 @@ func (n *QuotaNotifier) send(ctx context.Context, c *thresholdChange) {
 	}
 }
 
-// queueSummary holds a queue's totals, oldest arrival time and largest messages, for a quota warning.
-type queueSummary struct {
-	spool.Queue
-	oldest  mail.Time
-	largest []spool.Message
+// usageSummary describes the mail in an account's queue and mailbox, for a quota warning.
+type usageSummary struct {
+	oldest  mail.Time       // arrival time; 0 if there is no mail
+	largest []spool.Message // up to maxLargestListed, largest first
 
 	examined, junk, trash int64 // bytes of the examined messages, and of those in these folders
 }
 
 // countFolder adds a message of a mailbox to the size of Junk or Trash.
-func (s *queueSummary) countFolder(l *folders.Locator, m *spool.Message) {
+func (s *usageSummary) countFolder(l *folders.Locator, m *spool.Message) {
 	switch f, err := l.Find(m); {
 	case err != nil: // the warning matters more than its details
 	case f.SpecialUse == folders.Junk:
@@ -189,22 +188,24 @@ func (s *queueSummary) countFolder(l *folders.Locator, m *spool.Message) {
 	}
 }
 
-func (n *QuotaNotifier) summarize(name spool.QueueName) (queueSummary, error) {
+// summarize adds the messages of a queue to s, and returns its record.
+func (n *QuotaNotifier) summarize(s *usageSummary, name spool.QueueName) (spool.Queue, error) {
 	q, _, err := n.Spool.Queue(name)
-	s := queueSummary{Queue: q}
 	if err != nil {
-		return s, err
+		return q, err
 	}
 	locator, locatorErr := n.Folders.Locator(name.Login())
 	scanned := 0
 	for m := range n.Spool.Messages(name, 0, &err) {
 		if scanned++; scanned == 1 {
-			s.oldest = m.Arrived
+			s.oldest = min(cmp.Or(s.oldest, m.Arrived), m.Arrived)
 		}
 		if scanned > maxSummaryScan {
 			break
 		}
-		s.largest = keepLargest(s.largest, m)
+		s.largest = append(s.largest, m)
+		slices.SortStableFunc(s.largest, func(a, b spool.Message) int { return cmp.Compare(b.Size, a.Size) })
+		s.largest = s.largest[:min(len(s.largest), maxLargestListed)]
 		s.examined += m.Size
 		if name.IsMailbox() && locatorErr == nil {
 			s.countFolder(&locator, &m)
@@ -213,14 +214,7 @@ func (n *QuotaNotifier) summarize(name spool.QueueName) (queueSummary, error) {
 	if mail.KindOf(err) == mail.Broken {
 		err = nil
 	}
-	return s, err
-}
-
-// keepLargest adds messages to list and returns up to maxLargestListed of them, largest first.
-func keepLargest(list []spool.Message, more ...spool.Message) []spool.Message {
-	list = append(list, more...)
-	slices.SortStableFunc(list, func(a, b spool.Message) int { return cmp.Compare(b.Size, a.Size) })
-	return list[:min(len(list), maxLargestListed)]
+	return q, err
 }
 
 // compose returns the quota warning.
@@ -229,25 +223,22 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) *draft {
 	if len(rcpts.To) == 0 {
 		return d
 	}
-	queue, queueErr := n.summarize(spool.AccountQueue(c.login))
-	mailbox, mailboxErr := n.summarize(spool.MailboxQueue(c.login))
+	var usage usageSummary
+	queue, queueErr := n.summarize(&usage, spool.AccountQueue(c.login))
+	d.setTime("since", cmp.Or(queue.LastSuccess, usage.oldest)) // without the mailbox
+	mailbox, mailboxErr := n.summarize(&usage, spool.MailboxQueue(c.login))
 	if d.Err = cmp.Or(queueErr, mailboxErr); d.Err != nil {
 		return d
-	}
-	oldest := queue.oldest
-	if oldest == 0 || mailbox.oldest != 0 && mailbox.oldest < oldest {
-		oldest = mailbox.oldest
 	}
 	user := n.UserAddress(c.login)
 	d.Set("account", displayName(c.login, user))
 	d.Set("percent", fmt.Sprint(int(c.level.Percent())))
-	for name, size := range map[string]int64{"used": c.level.Used, "quota": c.level.Limit, "junk": mailbox.junk, "trash": mailbox.trash} {
+	for name, size := range map[string]int64{"used": c.level.Used, "quota": c.level.Limit, "junk": usage.junk, "trash": usage.trash} {
 		d.Set(name, mail.Size(size).String())
 	}
-	d.Set("queue", formatTotals(&queue.Queue))
-	d.Set("mailbox", formatTotals(&mailbox.Queue))
-	d.setTime("oldest", oldest)
-	d.setTime("since", cmp.Or(queue.LastSuccess, queue.oldest))
+	d.Set("queue", formatTotals(&queue))
+	d.Set("mailbox", formatTotals(&mailbox))
+	d.setTime("oldest", usage.oldest)
 
 	outcome := "full-rejects"
 	if n.Defers(c.login) {
@@ -257,19 +248,19 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) *draft {
 	if c.level.IsMailbox {
 		d.Section("full-reserved")
 	}
-	addUsage(d, &queue, &mailbox)
+	addUsage(d, &usage, &queue, &mailbox)
 	switch {
 	case rcpts.omitsPreviews:
 		d.Section("full-no-login")
 		d.BlankLine()
-	case oldest != 0:
+	case usage.oldest != 0:
 		d.Section("full-largest")
-		addLargest(d, keepLargest(queue.largest, mailbox.largest...))
+		addLargest(d, usage.largest)
 	default:
 		d.BlankLine()
 	}
 	closing := []string{"full-oldest", userVariant("full-once", user)}
-	if oldest == 0 { // the mail has left since the warning became due
+	if usage.oldest == 0 { // the mail has left since the warning became due
 		closing = closing[1:]
 	}
 	d.Section(closing...)
@@ -282,12 +273,12 @@ func formatTotals(q *spool.Queue) string {
 }
 
 // addUsage says where the mail is, and how to free the space.
-func addUsage(d *draft, queue, mailbox *queueSummary) {
-	minFolderBytes := (queue.examined + mailbox.examined) * minFolderPercent / 100
-	if mailbox.junk > minFolderBytes {
+func addUsage(d *draft, usage *usageSummary, queue, mailbox *spool.Queue) {
+	minFolderBytes := usage.examined * minFolderPercent / 100
+	if usage.junk > minFolderBytes {
 		d.Section("full-junk")
 	}
-	if mailbox.trash > minFolderBytes {
+	if usage.trash > minFolderBytes {
 		d.Section("full-trash")
 	}
 	if queue.Messages > 0 {
