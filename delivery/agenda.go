@@ -239,26 +239,18 @@ func (a *agenda) isWanted(dest Destination) bool {
 
 // nextWaiter returns the waiter that may start now, or nil if there is none.
 func (a *agenda) nextWaiter() *waiter {
-	if a.atPaceLimit() {
-		return nil
-	}
-	return a.candidate()
-}
-
-// atPaceLimit reports whether the Starting limit prevents new sessions, even if slots are free.
-func (a *agenda) atPaceLimit() bool {
-	return a.limits.Starting > 0 && a.starting >= a.limits.Starting
-}
-
-// candidate returns the best-ranked waiter for which a slot is free, or nil if there is none.
-func (a *agenda) candidate() *waiter {
-	if len(a.running) >= a.limits.Sessions {
+	if a.atPaceLimit() || a.atSessionLimit() {
 		return nil
 	}
 	return a.best()
 }
 
-// best is like candidate, but ignores the limit on all sessions.
+// atPaceLimit reports whether the Starting limit prevents new sessions, even if slots are free.
+func (a *agenda) atPaceLimit() bool { return a.limits.Starting > 0 && a.starting >= a.limits.Starting }
+
+func (a *agenda) atSessionLimit() bool { return len(a.running) >= a.limits.Sessions }
+
+// best returns the best-ranked waiter whose class and destination have a free slot, or nil if there is none.
 func (a *agenda) best() *waiter {
 	var best *waiter
 	for i := range a.classes {
@@ -321,7 +313,7 @@ func (a *agenda) SetFurtherConns(q spool.QueueName, n int) {
 
 // Demand returns the slots that further connections must leave to the waiting queues.
 func (a *agenda) Demand() slotDemand {
-	d := slotDemand{isPaced: a.IsThrottled(), isFull: len(a.running) >= a.limits.Sessions && a.best() != nil}
+	d := slotDemand{isPaced: a.IsThrottled(), isFull: a.atSessionLimit() && a.best() != nil}
 	for dest := range a.hasFurther {
 		switch {
 		case a.conns[dest] == 0:
@@ -345,7 +337,7 @@ func (a *agenda) MarkStarted(q spool.QueueName) {
 }
 
 // IsThrottled reports whether a queue is delayed only by the Starting limit.
-func (a *agenda) IsThrottled() bool { return a.atPaceLimit() && a.candidate() != nil }
+func (a *agenda) IsThrottled() bool { return a.atPaceLimit() && !a.atSessionLimit() && a.best() != nil }
 
 // Done records that a queue's session has ended. It returns the most urgent cause added during the session, or
 // CauseNone.
@@ -431,11 +423,9 @@ func (a *agenda) SetLimits(l agendaLimits) {
 	if same { // the other limits change often and do not affect the buckets
 		return
 	}
-	for i := range a.classes {
-		c := &a.classes[i]
-		for _, b := range c.buckets { // map order does not matter, because the heap orders the buckets
-			a.fixBucket(c, b)
-		}
+	// A destination without connections is never full. Map order does not matter, because the heap orders the buckets.
+	for dest := range a.conns {
+		a.fixBuckets(dest)
 	}
 }
 

@@ -131,7 +131,7 @@ func (sch *Scheduler) handleATRN(ctx context.Context, req *atrnRequest, stop <-c
 	if sch.sessions[req.queue] != nil {
 		return false
 	}
-	s := sch.newSession(ctx, agendaItem{Queue: req.queue, Cause: spool.CauseATRN, Dest: Destination{Network: routeNetwork(sch.Directory, req.queue)}}, req)
+	s := sch.startSession(ctx, sch.itemFor(req.queue, spool.CauseATRN), req)
 	sch.wg.Go(func() {
 		select {
 		case <-stop:
@@ -139,6 +139,5 @@ func (sch *Scheduler) handleATRN(ctx context.Context, req *atrnRequest, stop <-c
 		case <-req.done:
 		}
 	})
-	sch.runSession(s)
 	return true
 }

@@ -56,7 +56,12 @@ type Config struct {
 
 // Check validates the settings and returns all errors found.
 func (c Config) Check() error {
+	_, sourcesErr := smtpclient.ParseSources(c.SourceAddresses)
+	_, networksErr := smtpclient.ParseOwnNetworks(c.OwnNetworks)
+	_, resolverErr := c.resolverAddrs()
+	_, smarthostsErr := c.smarthosts()
 	errs := []error{
+		sourcesErr, networksErr, resolverErr, smarthostsErr,
 		checkRange("sessions", c.Sessions, 1, 20_000),
 		checkRange("sessions_per_network", c.SessionsPerNetwork, 0, 20_000),
 		checkRange("max_waiting", c.MaxWaiting, 100, 10_000_000),
@@ -84,19 +89,10 @@ func (c Config) Check() error {
 	if c.WindowBytes < 1 || c.WindowBytes > 1<<30 {
 		addErr("window_bytes: %s is not allowed; use 1B to 1GiB", c.WindowBytes)
 	}
-	if _, err := smtpclient.ParseSources(c.SourceAddresses); err != nil {
-		errs = append(errs, err)
-	}
 	for _, a := range c.PublicAddresses {
 		if !a.IsGlobalUnicast() {
 			addErr("public_addresses: other servers cannot see %s; use a value such as 192.0.2.25", a)
 		}
-	}
-	if _, err := smtpclient.ParseOwnNetworks(c.OwnNetworks); err != nil {
-		errs = append(errs, err)
-	}
-	if _, err := c.resolverAddrs(); err != nil {
-		errs = append(errs, err)
 	}
 	if _, err := providers.New(c.ReplyRules); err != nil {
 		addErr("reply_rules: %w", err)
@@ -111,9 +107,6 @@ func (c Config) Check() error {
 		if _, err := mail.ParseAddress(c.TLSReports); err != nil {
 			addErr("tls_reports: %w; use an address such as tls-reports@provider.example", err)
 		}
-	}
-	if _, err := c.smarthosts(); err != nil {
-		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }

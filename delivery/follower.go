@@ -82,7 +82,7 @@ func (sch *Scheduler) handleAssignment(ctx context.Context, a Assignment, req *a
 	default:
 		dest, _ := sch.destination(a.Queue)
 		s = sch.startSession(ctx, agendaItem{Queue: a.Queue, Cause: a.Cause, Dest: dest, MaxConns: a.MaxConns,
-			SkipReason: a.SkipReason, SkipFault: a.SkipFault})
+			SkipReason: a.SkipReason, SkipFault: a.SkipFault}, nil)
 	}
 	sch.backlog.Store(a.Backlog)
 	if s.started {

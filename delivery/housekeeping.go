@@ -94,30 +94,26 @@ func (h *Housekeeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { concurrent.Poll(ctx, expireInterval, h.tasksActivated, h.runTasks) })
-	var sweepAt, repairAt, expireAt time.Time // all are due at startup
+	expireTicks := time.Tick(expireInterval)
+	sweepTicks := time.Tick(sweepCheckInterval)
+	repairTicks := time.Tick(repairInterval)
+	concurrent.Signal(h.activated) // all are due at startup
 	for {
-		now := time.Now()
-		if !now.Before(expireAt) {
-			h.expire(ctx)
-			expireAt = now.Add(expireInterval)
-		}
-		if !now.Before(sweepAt) {
-			h.sweepIfDue(ctx)
-			sweepAt = now.Add(sweepCheckInterval)
-		}
-		if !now.Before(repairAt) {
-			h.sweep(ctx, true)
-			repairAt = now.Add(repairInterval)
-		}
-		next := earlier(expireAt, earlier(sweepAt, repairAt))
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-h.activated:
-			sweepAt, repairAt, expireAt = now, now, now
+			h.expire(ctx)
+			h.sweepIfDue(ctx)
+			h.sweep(ctx, true)
+		case <-expireTicks:
+			h.expire(ctx)
+		case <-sweepTicks:
+			h.sweepIfDue(ctx)
+		case <-repairTicks:
+			h.sweep(ctx, true)
 		case <-h.resumed:
 			h.resume(ctx)
-		case <-time.After(time.Until(next)):
 		}
 	}
 }

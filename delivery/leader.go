@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -64,15 +65,10 @@ func (rs *remoteSessions) remove(q spool.QueueName) {
 // Remote, and as the leader otherwise. A follower runs the sessions assigned to it; see Serve. SetLeader never
 // blocks.
 func (sch *Scheduler) SetLeader(on bool) {
-	for {
-		term := sch.requestedTerm.Load()
-		if isLeaderTerm(term) == on {
-			return
-		}
-		if sch.requestedTerm.CompareAndSwap(term, term+1) {
-			sch.wakeups.signal()
-			return
-		}
+	// If the swap fails, a concurrent call has made the same change.
+	term := sch.requestedTerm.Load()
+	if isLeaderTerm(term) != on && sch.requestedTerm.CompareAndSwap(term, term+1) {
+		sch.wakeups.signal()
 	}
 }
 
@@ -144,8 +140,7 @@ func (sch *Scheduler) watchClaim(q spool.QueueName) bool {
 	if claim == nil {
 		return false
 	}
-	dest, _ := sch.destination(q)
-	sch.agenda.Adopt(agendaItem{Queue: q, Cause: claim.Cause, Dest: dest})
+	sch.agenda.Adopt(sch.itemFor(q, claim.Cause))
 	s := &remoteSession{node: claim.Node, started: true, lostAt: time.Now()}
 	sch.remotes.add(q, s)
 	sch.remotes.lost[q] = s
@@ -153,7 +148,7 @@ func (sch *Scheduler) watchClaim(q spool.QueueName) bool {
 }
 
 // currentLimits returns the limits for the agenda, based on the slots of all usable nodes. It also refreshes
-// p.remotes.nodes.
+// sch.remotes.nodes.
 func (sch *Scheduler) currentLimits(now time.Time) agendaLimits {
 	l := sch.conf.Load().limits()
 	dialing, backgroundDialing := sch.dialWaiters.releasedSlots()
@@ -192,21 +187,19 @@ func (sch *Scheduler) dispatch(ctx context.Context, it agendaItem) {
 		s.Wake()
 		return
 	}
-	if sch.Remote == nil {
-		sch.startSession(ctx, it)
-		return
+	if sch.Remote != nil {
+		i := sch.nodeFor(it)
+		if i < 0 {
+			sch.reschedule(it, noSlotRetryDelay)
+			return
+		}
+		sch.remotes.nodes[i].running++
+		if i > 0 {
+			sch.dispatchRemote(it, sch.remotes.nodes[i].name)
+			return
+		}
 	}
-	rs := &sch.remotes
-	switch i := sch.nodeFor(it); {
-	case i < 0:
-		sch.reschedule(it, noSlotRetryDelay)
-	case i == 0:
-		rs.nodes[0].running++
-		sch.startSession(ctx, it)
-	default:
-		rs.nodes[i].running++
-		sch.dispatchRemote(it, rs.nodes[i].name)
-	}
+	sch.startSession(ctx, it, nil)
 }
 
 // reschedule returns an admitted queue to the waiting list because no session was started for it.
@@ -228,9 +221,7 @@ func (sch *Scheduler) dispatchRemote(it agendaItem, node string) {
 	}
 	sch.goInTerm(func(ctx context.Context, inLoop func(func())) {
 		report, err := sch.Remote.Push(ctx, node, a, func() { inLoop(markStarted) })
-		if report.Cause == spool.CauseNone {
-			report.Cause = it.Cause
-		}
+		report.Cause = cmp.Or(report.Cause, it.Cause)
 		inLoop(func() { sch.handleReport(it.Queue, report, err) })
 	})
 }
@@ -256,8 +247,7 @@ func (sch *Scheduler) handleReport(q spool.QueueName, report Report, err error) 
 		}
 		rs.backoffUntil[s.node] = now.Add(backoff)
 		rs.remove(q)
-		dest, _ := sch.destination(q)
-		sch.reschedule(agendaItem{Queue: q, Cause: report.Cause, Dest: dest}, 0)
+		sch.reschedule(sch.itemFor(q, report.Cause), 0)
 	default:
 		sch.metrics.assigned.WithLabelValues("lost").Inc()
 		sch.Log.Warn("lost contact with delivery session on another node; reserving its slot until its claim ends",

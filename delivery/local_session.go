@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"context"
-	"sync/atomic"
 
 	"bsmtpd/delivery/session"
 	"bsmtpd/internal/stack"
@@ -13,24 +12,15 @@ import (
 // localSession is a session that runs on this node, with the scheduler's state for it.
 type localSession struct {
 	*session.Session
-	item  agendaItem
-	slots *sessionSlots
-	atrn  *atrnRequest // nil unless the session uses an ATRN connection
+	item agendaItem
 
 	// Only the scheduler loop uses these.
 	started     bool                 // the claim has been granted or denied
 	assignments []*assignmentRequest // requests from leaders that wait for the session to end
 }
 
-// startSession creates and starts a session on this node.
-func (sch *Scheduler) startSession(ctx context.Context, it agendaItem) *localSession {
-	s := sch.newSession(ctx, it, nil)
-	sch.runSession(s)
-	return s
-}
-
-// newSession creates a session without starting it. atrn is nil unless the session uses an ATRN connection.
-func (sch *Scheduler) newSession(ctx context.Context, it agendaItem, atrn *atrnRequest) *localSession {
+// startSession starts a session on this node. atrn is nil unless the session uses an ATRN connection.
+func (sch *Scheduler) startSession(ctx context.Context, it agendaItem, atrn *atrnRequest) *localSession {
 	cfg := sch.conf.Load()
 	slots := &sessionSlots{connSlots: sch.connSlots, queue: it.Queue, network: it.Dest.Network}
 	deps := session.Deps{
@@ -52,7 +42,22 @@ func (sch *Scheduler) newSession(ctx context.Context, it agendaItem, atrn *atrnR
 	if atrn != nil {
 		req.ATRN = &atrn.ATRN
 	}
-	return &localSession{Session: session.New(ctx, req, &cfg.session, smtp, deps), item: it, slots: slots, atrn: atrn}
+	s := &localSession{Session: session.New(ctx, req, &cfg.session, smtp, deps), item: it}
+	sch.sessions[it.Queue] = s
+	slots.begin()
+	sch.wg.Go(func() {
+		stack.GrowLarge()
+		result := s.Run(sch.reportCtx)
+		slots.end()
+		if result.AwaitsStore {
+			sch.storeWaiters.Put(result.Queue, true)
+		}
+		if atrn != nil {
+			close(atrn.done)
+		}
+		sch.results <- result
+	})
+	return s
 }
 
 // sourceIPFor returns the value of session.Request.SourceIP for a queue.
@@ -66,28 +71,6 @@ func (sch *Scheduler) sourceIPFor(cfg *parsedConfig, q spool.QueueName) func(*sp
 // smtpClient returns a client that uses the next source address in the rotation.
 func (sch *Scheduler) smtpClient(cfg *parsedConfig) smtpclient.Client {
 	return smtpclient.Client{Host: sch.Host, Self: &sch.Self.Identity, Sources: cfg.sources, OwnNetworks: cfg.ownNetworks, Policies: sch.TLSPolicies,
-		SourceIndex: sch.sourceRotation.next(), Rand: sch.rng, Buffers: &sch.buffers,
+		SourceIndex: sch.sourceRotation.Add(1) - 1, Rand: sch.rng, Buffers: &sch.buffers,
 		ConnectTimeout: cfg.ConnectTimeout, GreetingTimeout: cfg.GreetingTimeout}
 }
-
-func (sch *Scheduler) runSession(s *localSession) {
-	sch.sessions[s.item.Queue] = s
-	s.slots.begin()
-	sch.wg.Go(func() {
-		stack.GrowLarge()
-		result := s.Run(sch.reportCtx)
-		s.slots.end()
-		if result.AwaitsStore {
-			sch.storeWaiters.add(result.Queue)
-		}
-		if s.atrn != nil {
-			close(s.atrn.done)
-		}
-		sch.results <- result
-	})
-}
-
-// rotation is a counter that rotates sessions through the source IPs.
-type rotation struct{ n atomic.Uint64 }
-
-func (r *rotation) next() uint64 { return r.n.Add(1) - 1 }

@@ -49,10 +49,21 @@ func newMXCache() mxCache {
 	return mxCache{entries: lru.New[mail.Domain, mxResult](destCacheSize), pending: map[spool.QueueName]agendaItem{}}
 }
 
+// itemFor returns an agenda item for q, with its destination as far as that is known.
+func (sch *Scheduler) itemFor(q spool.QueueName, cause spool.Cause) agendaItem {
+	dest, _ := sch.destination(q)
+	return agendaItem{Queue: q, Cause: cause, Dest: dest}
+}
+
 // destination returns the destination of q. known is false if an MX lookup is needed.
 func (sch *Scheduler) destination(q spool.QueueName) (dest Destination, known bool) {
+	if q.IsAccount() {
+		a, _ := sch.Directory.Account(q.Login())                   // the session reports a read error
+		addr, _ := netip.ParseAddr(directory.RouteOf(a, nil).Host) // invalid for a hostname
+		dest.Network = networkPrefix(addr)
+	}
 	if !q.IsOutbound() {
-		return Destination{Network: routeNetwork(sch.Directory, q)}, true
+		return dest, true
 	}
 	entry, ok := sch.mxCache.entries.Get(q.Domain())
 	dest, usesMX := sch.outboundDestination(q.Domain(), entry)
@@ -153,16 +164,14 @@ func mxSetName(mxs []*net.MX) string {
 func (sch *Scheduler) handleMXResult(q spool.QueueName, res mxResult) {
 	c := &sch.mxCache
 	c.inFlight--
-	it, ok := c.pending[q]
+	it := c.pending[q]
 	delete(c.pending, q)
 	if res.mxSet != "" {
 		c.entries.Put(q.Domain(), res)
 	}
-	if ok {
-		res.mxSet = cmp.Or(res.mxSet, string(q.Domain()))
-		it.Dest, _ = sch.outboundDestination(q.Domain(), res)
-		sch.addToAgenda(sch.Now(), it)
-	}
+	res.mxSet = cmp.Or(res.mxSet, string(q.Domain()))
+	it.Dest, _ = sch.outboundDestination(q.Domain(), res)
+	sch.addToAgenda(sch.Now(), it)
 	sch.startMXLookups()
 }
 
@@ -175,17 +184,4 @@ func networkPrefix(a netip.Addr) netip.Prefix {
 	}
 	p, _ := a.Prefix(bits) // zero if a is invalid
 	return p
-}
-
-// routeNetwork returns the network of an account's route, or the zero prefix if the route is not an IP address.
-func routeNetwork(dir session.Directory, q spool.QueueName) netip.Prefix {
-	if !q.IsAccount() {
-		return netip.Prefix{}
-	}
-	a, err := dir.Account(q.Login())
-	if err != nil || a == nil {
-		return netip.Prefix{} // the session will report the error
-	}
-	addr, _ := netip.ParseAddr(directory.RouteOf(a, nil).Host) // invalid for a hostname
-	return networkPrefix(addr)
 }

@@ -35,6 +35,7 @@ import (
 	"bsmtpd/delivery/session"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
+	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/domaincheck"
@@ -110,7 +111,7 @@ type Scheduler struct {
 	Deps
 	metrics        *metrics
 	rng            *smtpclient.LockedRand
-	sourceRotation rotation
+	sourceRotation atomic.Uint64 // counts the SMTP clients, to rotate them through the source IPs
 	buffers        smtpclient.BufferPool
 	limiter        *rate.Limiter
 	wakeups        *wakeupQueue
@@ -119,7 +120,7 @@ type Scheduler struct {
 	smarthostTimes session.Smarthosts
 	connSlots      *connSlots
 	complaints     *complaintLimiter
-	storeWaiters   storeWaiters
+	storeWaiters   *lru.Cache[spool.QueueName, bool] // their last session here deferred mail because of the object store
 	paused         atomic.Bool
 	backlog        atomic.Bool // due queues are waiting for a slot
 	conf           atomic.Pointer[parsedConfig]
@@ -169,7 +170,8 @@ func New(cfg Config, d Deps) *Scheduler {
 		limiter: rate.NewLimiter(rate.Inf, session.BandwidthBurst), wakeups: newWakeupQueue(maxWakeups),
 		sessions: map[spool.QueueName]*localSession{}, results: make(chan session.Result, 64),
 		started: make(chan spool.QueueName, 64), calls: make(chan func(context.Context)),
-		termEvents: make(chan func(), maxTermEvents), remotes: newRemoteSessions(), idleBackoff: idleBackoff{}, mxCache: newMXCache()}
+		termEvents: make(chan func(), maxTermEvents), remotes: newRemoteSessions(), idleBackoff: idleBackoff{}, mxCache: newMXCache(),
+		storeWaiters: lru.New[spool.QueueName, bool](maxStoreWaiters)}
 	p.dialWaiters, p.complaints = &dialWaiters{conf: &p.conf, onChange: p.wakeups.signal}, newComplaintLimiter()
 	p.connSlots = &connSlots{conf: &p.conf, byNetwork: map[netip.Prefix]int{}, dialing: p.dialWaiters, bandwidth: p.limiter, onChange: p.wakeups.signal}
 	if d.Remote == nil {
@@ -325,13 +327,12 @@ func (sch *Scheduler) finishSession(node string, res session.Result) {
 	for _, q := range sch.agenda.ApplyFeedback(res.Queue, now, res.Feedback) {
 		sch.schedule(now, agendaItem{Queue: q, Cause: spool.CauseTimer, At: now})
 	}
-	pendingCause := sch.agenda.Done(res.Queue)
 	sch.idleBackoff.record(res.Queue, res.Idle, now)
 	if res.Retry {
-		dest, _ := sch.destination(res.Queue)
-		sch.agenda.Add(now, agendaItem{Queue: res.Queue, Cause: spool.MoreUrgent(pendingCause, res.Cause), At: now.Add(claimRetryDelay), Dest: dest})
+		sch.reschedule(sch.itemFor(res.Queue, res.Cause), claimRetryDelay)
 		return
 	}
+	pendingCause := sch.agenda.Done(res.Queue)
 	if res.Next != 0 {
 		sch.expectDue(res.Next)
 	}

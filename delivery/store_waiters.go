@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"bsmtpd/host"
@@ -14,49 +13,26 @@ import (
 
 const (
 	storePollInterval = 5 * time.Second
-	maxStoreWaiters   = 100_000
+	maxStoreWaiters   = 100_000 // per cache generation
 )
-
-// storeWaiters holds the queues whose last session on this node deferred mail because the object store was
-// unavailable. It only speeds up their retry: a queue that it loses or cannot hold is retried on schedule.
-type storeWaiters struct {
-	mu     sync.Mutex // guards queues
-	queues map[spool.QueueName]bool
-}
-
-func (w *storeWaiters) add(q spool.QueueName) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.queues == nil {
-		w.queues = map[spool.QueueName]bool{}
-	}
-	if len(w.queues) < maxStoreWaiters {
-		w.queues[q] = true
-	}
-}
-
-func (w *storeWaiters) take() []spool.QueueName {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	queues := slices.Sorted(maps.Keys(w.queues))
-	w.queues = nil
-	return queues
-}
 
 func (sch *Scheduler) isStoreFailing() bool {
 	return sch.RemoteBodies != nil && sch.RemoteBodies.IsFailing()
 }
 
-// retryStoreWaiters triggers the waiting queues whenever the object store works, until ctx is done. The cause is not
-// urgent, so mail that a server has deferred keeps its retry time.
+// retryStoreWaiters triggers the queues in sch.storeWaiters whenever the object store works, until ctx is done. The cause
+// is not urgent, so mail that a server has deferred keeps its retry time. This only speeds up the retry: a queue that
+// the cache has lost is retried on schedule.
 func (sch *Scheduler) retryStoreWaiters(ctx context.Context) {
 	for host.Sleep(ctx, storePollInterval) == nil {
 		if sch.isStoreFailing() {
 			continue
 		}
-		concurrent.ForEach(resumeWorkers, slices.Values(sch.storeWaiters.take()), func(q spool.QueueName) {
+		queues := slices.Sorted(maps.Keys(maps.Collect(sch.storeWaiters.All())))
+		concurrent.ForEach(resumeWorkers, slices.Values(queues), func(q spool.QueueName) {
+			sch.storeWaiters.Delete(q)
 			if trigger(ctx, sch.Spool, q, spool.CauseNew) != nil {
-				sch.storeWaiters.add(q)
+				sch.storeWaiters.Put(q, true)
 			}
 		})
 	}
