@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -70,6 +71,7 @@ func (c Config) Check() error {
 		checkRange("connections_per_account", c.ConnectionsPerAccount, 1, 50),
 		checkRange("outbound_port", c.OutboundPort, 1, 65535),
 		checkRange("window_messages", c.WindowMessages, 1, 10_000),
+		checkRange("window_bytes", c.WindowBytes, 1, 1<<30),
 		checkRange("connect_timeout", c.ConnectTimeout, time.Millisecond, 5*time.Minute),
 		checkRange("greeting_timeout", c.GreetingTimeout, time.Millisecond, time.Hour),
 		checkRange("command_timeout", c.CommandTimeout, time.Millisecond, time.Hour),
@@ -85,9 +87,6 @@ func (c Config) Check() error {
 	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if c.Bandwidth < 0 || c.Bandwidth > 0 && c.Bandwidth < 1024 {
 		addErr("bandwidth: %s per second is not allowed; use 0 for no limit, or 1KiB or more", c.Bandwidth)
-	}
-	if c.WindowBytes < 1 || c.WindowBytes > 1<<30 {
-		addErr("window_bytes: %s is not allowed; use 1B to 1GiB", c.WindowBytes)
 	}
 	for _, a := range c.PublicAddresses {
 		if !a.IsGlobalUnicast() {
@@ -112,7 +111,7 @@ func (c Config) Check() error {
 }
 
 // checkRange returns an error unless the value of the setting key is between lo and hi.
-func checkRange[T int | time.Duration](key string, value, lo, hi T) error {
+func checkRange[T cmp.Ordered](key string, value, lo, hi T) error {
 	if value < lo || value > hi {
 		return fmt.Errorf("%s: %v is not allowed; use %v to %v", key, value, lo, hi)
 	}

@@ -18,22 +18,20 @@ func (sch *Scheduler) recoverClaims(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		sch.recoverClaim(ctx, d.Queue)
+		q, _, readErr := sch.State.Queue(d.Queue)
+		if readErr != nil || q.Claim == nil {
+			continue // an unreadable record is reported by the queue's next session
+		}
+		if q.Claim.Node != sch.Self.Node && sch.Remote != nil {
+			continue
+		}
+		if err := sch.releaseClaim(ctx, d.Queue, *q.Claim, "delivery was interrupted by an unclean shutdown"); err != nil {
+			sch.Log.Warn("cannot release queue claim from before the restart; delivery resumes when it expires", "queue", d.Queue, "error", err)
+			continue
+		}
+		sch.Log.Info("retrying delivery interrupted by unclean shutdown", "queue", d.Queue)
 	}
 	if err != nil {
 		sch.Log.Error("cannot read delivery schedule; deliveries interrupted by the unclean shutdown resume when their claims expire", "error", err)
 	}
-}
-
-// recoverClaim releases a claim left from before the restart, which makes the queue due immediately.
-func (sch *Scheduler) recoverClaim(ctx context.Context, name spool.QueueName) {
-	q, ok, err := sch.State.Queue(name)
-	if err != nil || !ok || q.Claim == nil || q.Claim.Node != sch.Self.Node && sch.Remote != nil {
-		return // an unreadable record is reported by the queue's next session
-	}
-	if err := sch.releaseClaim(ctx, name, *q.Claim, "delivery was interrupted by an unclean shutdown"); err != nil {
-		sch.Log.Warn("cannot release queue claim from before the restart; delivery resumes when it expires", "queue", name, "error", err)
-		return
-	}
-	sch.Log.Info("retrying delivery interrupted by unclean shutdown", "queue", name)
 }

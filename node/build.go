@@ -233,7 +233,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Queue: cl, Sign: n.signNotice, Resolver: n.forward, Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
 		Advice: func(host string, reply mail.Reply) string { return n.delivery.Advice(host, reply) }, Usage: cl.Spool().UsageBreakdown,
 		LoginRetired: cl.Directory().LoginRetired, FormerMailbox: cl.Directory().FormerMailbox, Admit: cl.CheckIntake,
-		ReportHolder: cl.Relay().ReportHolder, ProviderDomains: cl.Directory().ProviderDomains, FollowsMX: n.outbound.FollowsMX,
+		ReportHolder: cl.Relay().ReportHolder, LoginAddress: cl.Directory().LoginAddress, FollowsMX: n.outbound.FollowsMX,
 		IsSenderForged: n.filter.IsSenderForged, Protocol: cl.CommonProtocol, PartnerCanRead: n.noticeRouter().PartnerCanRead,
 	})
 	n.problemNotifier = &notice.ProblemNotifier{Base: n.noticeBase(), Spool: cl.Spool(), Commit: cl.NotifyProblems, Recipients: n.noticeRouter().ForProblem}

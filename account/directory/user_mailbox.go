@@ -49,6 +49,15 @@ func (a *Account) PrimaryAddress() mail.Address {
 	return a.MailAddresses[0]
 }
 
+// LoginAddress returns the address of an account's own mailbox at the provider's first domain, or "" if the provider
+// has no domain.
+func (r Reader) LoginAddress(login mail.Login) mail.Address {
+	if len(r.ProviderDomains) == 0 {
+		return ""
+	}
+	return mail.Address(string(login) + "@" + string(r.ProviderDomains[0]))
+}
+
 // Customer returns the owner of a user mailbox, and any other login unchanged.
 func (r Reader) Customer(login mail.Login) (mail.Login, error) {
 	a, err := r.StoredAccount(login)

@@ -91,11 +91,8 @@ func ForwardName(dir directory.Reader, f *relay.Forward) (from mail.Address, kin
 	case f.From != "":
 		return f.From, wire.ForwardProvider
 	}
-	from = mail.Address(f.Login) // the account's own address, which exists at each of the provider's domains
-	if len(dir.ProviderDomains) > 0 {
-		from += mail.Address("@" + dir.ProviderDomains[0])
-	}
-	return from, wire.ForwardProvider
+	// The account's own address exists at each of the provider's domains.
+	return cmp.Or(dir.LoginAddress(f.Login), mail.Address(f.Login)), wire.ForwardProvider
 }
 
 // skippedMembers returns the members of a stored group that cannot receive mail. Its address leads to d.

@@ -142,9 +142,9 @@ type Deps struct {
 	// FormerMailbox is directory.Reader.FormerMailbox.
 	FormerMailbox func(sender mail.Address, current directory.Destination, sent mail.Time) (m *directory.Account, found bool, err error)
 
-	// ReportHolder (see relay.Reader) and ProviderDomains locate the mailbox for a returned message.
-	ReportHolder    func(mail.ForwardSource, mail.FailedCopy) (*directory.Account, mail.ForwardSource, error)
-	ProviderDomains []mail.Domain
+	// ReportHolder (see relay.Reader) and LoginAddress (see directory.Reader) locate the mailbox for a returned message.
+	ReportHolder func(mail.ForwardSource, mail.FailedCopy) (*directory.Account, mail.ForwardSource, error)
+	LoginAddress func(mail.Login) mail.Address
 
 	// PartnerCanRead is notice.Router.PartnerCanRead.
 	PartnerCanRead func(mail.Address) bool

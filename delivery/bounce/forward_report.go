@@ -83,13 +83,10 @@ func postmasterOf(source mail.ForwardSource) mail.Address {
 
 // mailboxAddress returns the address of a user mailbox, or of an account's own mailbox.
 func (s *Service) mailboxAddress(a *directory.Account) mail.Address {
-	switch {
-	case a.IsMailbox():
+	if a.IsMailbox() {
 		return a.PrimaryAddress()
-	case len(s.deps.ProviderDomains) > 0:
-		return mail.Address(string(a.Login) + "@" + string(s.deps.ProviderDomains[0]))
 	}
-	return mail.Address(string(a.Login) + "@" + s.deps.Hostname)
+	return cmp.Or(s.deps.LoginAddress(a.Login), mail.Address(string(a.Login)+"@"+s.deps.Hostname))
 }
 
 // reportTargets returns the targets of a report. For a return, the first is the holder's mailbox. An account may never

@@ -149,10 +149,8 @@ func (f *Forwarder) customerAddress(login mail.Login) (mail.Address, error) {
 		return a.PrimaryAddress(), nil
 	case a != nil && a.Contact != "":
 		return a.Contact, nil
-	case len(f.deps.Directory.ProviderDomains) > 0:
-		return mail.Address(string(login) + "@" + string(f.deps.Directory.ProviderDomains[0])), nil
 	}
-	return "", nil
+	return f.deps.Directory.LoginAddress(login), nil
 }
 
 // isUsableSender reports whether an address can be the envelope sender without SRS: its mail arrives here, and

@@ -110,11 +110,9 @@ func (rt Router) Owners(login mail.Login) Recipients {
 
 // ownMailbox returns the mailbox of an account or user as a target, or nil if it has no address.
 func (rt Router) ownMailbox(a *directory.Account) []spool.Target {
-	to := a.PrimaryAddress()
-	if to == "" && len(rt.Directory.ProviderDomains) == 0 {
+	to := cmp.Or(a.PrimaryAddress(), rt.Directory.LoginAddress(a.Login))
+	if to == "" {
 		return nil
-	} else if to == "" {
-		to = mail.Address(string(a.Login) + "@" + string(rt.Directory.ProviderDomains[0]))
 	}
 	return mailgen.Target(spool.MailboxQueue(a.Login), to)
 }
