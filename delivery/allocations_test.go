@@ -25,7 +25,7 @@ func TestDeliveryAllocatesLittle(t *testing.T) {
 		customers           int
 		maxAllocs, maxBytes int64 // per message
 	}{
-		{"one session", 1, 180, 44 << 10},
+		{"one session", 1, 180, 41 << 10},
 		{"a session per message", messages, 640, 92 << 10},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -69,9 +69,9 @@ func TestDrainSaturatesLink(t *testing.T) {
 		minUse, maxUse float64
 	}{
 		{"chunking", allExtensions, n, 2, 0.90, 1},
-		{"pipelining", extensionsExcept("CHUNKING"), n, 16, 0.72, 1},
+		{"pipelining", extensionsExcept("CHUNKING"), n, 10, 0.72, 1},
 		{"pipelining, one sender", extensionsExcept("CHUNKING"), 1, 1, 0.13, 0.15},
-		{"no extension", []string{"8BITMIME"}, n, 16, 0.40, 0.65},
+		{"no extension", []string{"8BITMIME"}, n, 10, 0.35, 0.41}, // each carries one message in four round trips,
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {

@@ -76,7 +76,7 @@ func (c *countingState) ReadSmall(m *spool.Message) ([]byte, error) {
 	return c.State.ReadSmall(m)
 }
 
-func TestBodiesAreReadAheadOnceConnected(t *testing.T) {
+func TestBodiesAreReadOnlyWhenTheyAreSent(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
 		state := &countingState{State: f.scheduler.State}
@@ -96,7 +96,7 @@ func TestBodiesAreReadAheadOnceConnected(t *testing.T) {
 		}
 		f.net.blackhole(customerAddr, false)
 		f.advance(25 * time.Minute) // the next attempt starts after 20 minutes
-		if n := int(state.bodies.Load()) - len(m.received()); n < 5 || n*20_000 > session.MaxReadAheadBytes+2*20_000 {
+		if n := int(state.bodies.Load()) - len(m.received()); n > 3 {
 			t.Fatal(n, "bodies were read before the message before them was answered")
 		}
 		f.advance(20 * time.Minute)

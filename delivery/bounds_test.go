@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/delivery/session"
+	"bsmtpd/delivery/plan"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
@@ -172,7 +172,7 @@ func TestThrottledSendersDelayNoOtherCustomer(t *testing.T) {
 		f.addTwoMXHosts(m, nil)
 		for i, login := range []string{"bakker", "visser", "smit", "mulder"} {
 			f.sendNewsletter(login, "bad", 20)
-			if n := m.connections(); i == 0 && n != session.ErrorBudget {
+			if n := m.connections(); i == 0 && n != plan.ErrorBudget {
 				t.Errorf("%d connections for the newsletter", n)
 			}
 			f.advance(6 * time.Minute)
@@ -191,7 +191,7 @@ func TestThrottledSourceAddressSlowsAllMail(t *testing.T) {
 			f.sendNewsletter(fmt.Sprint("customer", i), "bad", 1)
 		}
 		f.advance(30 * time.Minute)
-		if n := m.connections(); n != 3*session.ErrorBudget {
+		if n := m.connections(); n != 3*plan.ErrorBudget {
 			t.Errorf("%d connections, want three each at once and after 5 and 15 minutes", n)
 		}
 	})
@@ -320,7 +320,7 @@ func TestOldJunkDoesNotDisableThePause(t *testing.T) {
 		f.advance(15 * time.Minute)
 		f.enqueueFromStrangers(50, "bad")
 		f.advance(3 * time.Second)
-		if n := m.count("DATA") - 1; n != session.ErrorBudget {
+		if n := m.count("DATA") - 1; n != plan.ErrorBudget {
 			t.Errorf("%d transfers before the first pause", n)
 		}
 	})
@@ -334,7 +334,7 @@ func TestEarlierFastRetryDoesNotShortenAPause(t *testing.T) {
 		f.enqueueFor("jansen", "bad too\r\n")
 		f.advance(time.Millisecond)
 		before := m.count("DATA")
-		if before <= 2*session.ErrorBudget {
+		if before <= 2*plan.ErrorBudget {
 			t.Fatalf("%d transfers are too few for a second pause", before)
 		}
 		f.advance(spool.FirstFastRetry - time.Second)
@@ -359,7 +359,7 @@ func TestPausesAmidNewMailDoNotStarveAFastRetry(t *testing.T) {
 		for round := range 5 {
 			f.scheduler.Pause(true)
 			f.enqueueFor("jansen", "good\r\n")
-			for i := range session.ErrorBudget {
+			for i := range plan.ErrorBudget {
 				f.enqueueFor("jansen", "bad\r\n", fmt.Sprintf("u%d-%d@jansen.example", round, i))
 			}
 			f.scheduler.Pause(false)

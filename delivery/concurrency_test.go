@@ -21,14 +21,14 @@ func wantWaits(t *testing.T, waits []time.Duration, median, last float64) {
 	}
 }
 
-// Ten scanners need 3.5 s for half of the mail, and 6 s for all.
+// Ten scanners need 3.5 s for half of the mail, and 6 s for all. Each of ten connections adds a round trip per message.
 func TestRouteRemembersItsConnections(t *testing.T) {
 	for seed := range uint64(3) {
 		withFixture(t, func(t *testing.T, f *fixture) {
 			s := f.addSite(scannerSite(), "")
 			wantWaits(t, s.drain(mailSizes(seed, 120, 13_000)...), 4.8, 8)
 			f.restart()
-			wantWaits(t, s.drain(mailSizes(seed, 120, 13_000)...), 3.7, 6.7)
+			wantWaits(t, s.drain(mailSizes(seed, 120, 13_000)...), 3.7, 6.8)
 			wantWaits(t, s.drain(equalSizes(10, 4000)...), 1.2, 1.2)
 			if s.drain(4000); s.mx.connections() != 1 {
 				t.Errorf("%d connections for one message", s.mx.connections())

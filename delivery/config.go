@@ -46,7 +46,7 @@ type Config struct {
 	MessageLimit              time.Duration   `key:"message_time_limit" default:"6h" doc:"Time allowed after session_time_limit for messages in flight to finish. Sending 50 MB at 33.6 kbit/s takes three and a half hours." reload:"yes"`
 	Linger                    time.Duration   `key:"linger" default:"200ms" doc:"How long a session that delivers new or outbound mail waits for more after emptying its queue. It does not wait if other queues need its slot." reload:"yes"`
 	WindowMessages            int             `key:"window_messages" default:"100" doc:"Maximum number of unacknowledged messages per connection. If the connection is lost, this many may be delivered twice." reload:"yes"`
-	WindowBytes               mail.Size       `key:"window_bytes" default:"1MiB" doc:"Maximum number of unacknowledged bytes per connection; a single message may exceed it. The window starts at 64 KiB and grows while throughput improves." reload:"yes"`
+	WindowBytes               mail.Size       `key:"window_bytes" default:"1MiB" doc:"Maximum number of unacknowledged bytes per connection; a single message may exceed it. Below both limits, a connection sends only as much as fills its round trip." reload:"yes"`
 	ClaimTTL                  time.Duration   `key:"claim_ttl" default:"10m" doc:"How long a session's claim on a queue lasts without renewal. Once it expires, another session on any node can take over." reload:"yes"`
 	ReportInterval            time.Duration   `key:"report_interval" default:"50ms" doc:"Maximum time for which delivery results are batched before they are recorded." reload:"yes"`
 	StopTimeout               time.Duration   `key:"stop_timeout" default:"20s" doc:"Time allowed at shutdown for messages in flight to finish." reload:"yes"`

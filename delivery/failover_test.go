@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/delivery/session"
+	"bsmtpd/delivery/plan"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
@@ -85,15 +85,15 @@ func TestALongQueueIsNotShownToAServerThatTakesNothing(t *testing.T) {
 		}}, &fakeMX{extensions: allExtensions}
 		f.addTwoMXHosts(first, second)
 		f.scheduler.Pause(true)
-		const messages = 4 * session.MaxDeferredJobs
+		const messages = 4 * plan.MaxDeferredJobs
 		for range messages {
 			f.enqueue(failoverQueue, mail.Envelope{From: "sender@example.net"}, "1\r\n", "info@world.example")
 		}
 		f.scheduler.Pause(false)
 		f.advance(time.Minute)
 		f.wantQueued(failoverQueue, 0)
-		if limit := int32(session.MaxDeferredJobs + f.config().WindowMessages); len(second.received()) != messages || rcpts.Load() < session.MaxDeferredJobs || rcpts.Load() > limit {
-			t.Errorf("%d arrived of %d; the first server was asked for %d, want %d to %d", len(second.received()), messages, rcpts.Load(), session.MaxDeferredJobs, limit)
+		if limit := int32(plan.MaxDeferredJobs + f.config().WindowMessages); len(second.received()) != messages || rcpts.Load() < plan.MaxDeferredJobs || rcpts.Load() > limit {
+			t.Errorf("%d arrived of %d; the first server was asked for %d, want %d to %d", len(second.received()), messages, rcpts.Load(), plan.MaxDeferredJobs, limit)
 		}
 	})
 }
@@ -112,7 +112,7 @@ func TestExcessRecipientsAreRetriedAmongManyDeferrals(t *testing.T) {
 		}}
 		f.addTwoMXHosts(first, &fakeMX{extensions: allExtensions, script: replyTo("RCPT", "452 4.3.1 full")})
 		f.scheduler.Pause(true)
-		for range 3 * session.MaxDeferredJobs / 2 {
+		for range 3 * plan.MaxDeferredJobs / 2 {
 			f.enqueue(failoverQueue, mail.Envelope{From: "sender@example.net"}, "1\r\n", "grey@world.example", "a@world.example", "b@world.example")
 		}
 		f.scheduler.Pause(false)
@@ -121,7 +121,7 @@ func TestExcessRecipientsAreRetriedAmongManyDeferrals(t *testing.T) {
 		for _, m := range first.received() {
 			n[strings.Join(m.to, " ")]++
 		}
-		if a, b := n["<a@world.example>"], n["<b@world.example>"]; a != b || a < session.MaxDeferredJobs {
+		if a, b := n["<a@world.example>"], n["<b@world.example>"]; a != b || a < plan.MaxDeferredJobs {
 			t.Errorf("in 30 s %v", n)
 		}
 	}, func(c *Config) { c.WindowMessages = 4 })

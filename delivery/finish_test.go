@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/delivery/session"
+	"bsmtpd/delivery/plan"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
@@ -210,7 +210,7 @@ func TestSessionDoesNotLingerWhileOthersWaitForItsSlot(t *testing.T) {
 		m := f.serve("192.0.2.20:25", &fakeMX{extensions: allExtensions})
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("pieters", "1\r\n")
-		f.advance(4 * session.BacklogPollInterval)
+		f.advance(4 * plan.LingerPoll)
 		if m.bodies() != "1" {
 			t.Error("pieters waits while a session has nothing to do")
 		}

@@ -59,7 +59,7 @@ type fixture struct {
 }
 
 func testConfig() Config {
-	return Config{Sessions: 50, SessionsPerNetwork: 0, MaxWaiting: 1000, ConnectionsPerAccount: 16, MaxConnecting: 100, ConnectionsPerDestination: 20, OutboundPort: 25,
+	return Config{Sessions: 50, SessionsPerNetwork: 0, MaxWaiting: 1000, ConnectionsPerAccount: 10, MaxConnecting: 100, ConnectionsPerDestination: 20, OutboundPort: 25,
 		ConnectTimeout: 10 * time.Second, GreetingTimeout: time.Minute, CommandTimeout: 5 * time.Minute, DataTimeout: 10 * time.Minute,
 		SessionLimit: time.Hour, MessageLimit: 6 * time.Hour, Linger: 200 * time.Millisecond, WindowMessages: 100, WindowBytes: 1 << 20,
 		ClaimTTL: 10 * time.Minute, ReportInterval: 50 * time.Millisecond, StopTimeout: 20 * time.Second, PixPause: 200 * time.Millisecond}

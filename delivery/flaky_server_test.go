@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/delivery/session"
+	"bsmtpd/delivery/plan"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
@@ -75,7 +75,7 @@ func TestServerThatHangsUpAtEverythingIsLeftAlone(t *testing.T) {
 		}
 		f.scheduler.Pause(false)
 		f.advance(4 * time.Second)
-		if n := m.connections(); n != session.ErrorBudget {
+		if n := m.connections(); n != plan.ErrorBudget {
 			t.Fatalf("%d connections before the first pause", n)
 		}
 		f.advance(19 * time.Minute)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/delivery/session"
+	"bsmtpd/delivery/plan"
 	"bsmtpd/mail"
 )
 
@@ -58,7 +58,7 @@ func TestRefusedConnectionCostsNothing(t *testing.T) {
 					if s.drain(sizes...); s.mx.connections() != allowed {
 						t.Errorf("%d connections at the second drain", s.mx.connections())
 					}
-					f.advance(session.RefusalMemory)
+					f.advance(plan.RefusalMemory)
 					if s.drain(sizes...); s.mx.connections() <= allowed {
 						t.Error("the limit was not tested again")
 					}
@@ -242,7 +242,7 @@ func TestCanceledDialIsNoRefusal(t *testing.T) {
 func TestBriefOutageLimitsARouteOnlyBriefly(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		s := f.addSite(scannerSite(), "")
-		for _, want := range []int{16, 1} { // the second time, the server probably listens only while it is idle
+		for _, want := range []int{10, 1} { // the second time, the server probably listens only while it is idle
 			s.drainAfter(func() {
 				for i := range 20 {
 					s.send(i, 1000)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/delivery/session"
+	"bsmtpd/delivery/plan"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/rejection"
 	"bsmtpd/test/tier"
@@ -179,7 +179,7 @@ func TestRandomRejectionsAfterData(t *testing.T) {
 			if unsure := !knownBefore && len(good) == 0; !unsure && (len(left) != 0 || len(bounced) != unknown) {
 				t.Errorf("%s\n%d are returned, and %d messages left", desc, len(bounced), len(left))
 			}
-			if transmissions > session.MaxSplitTransmissions+20 || unknown == 1 && deliveredAfter > time.Hour {
+			if transmissions > plan.MaxSplitTransmissions+20 || unknown == 1 && deliveredAfter > time.Hour {
 				t.Errorf("%s\nthe message was transmitted %d times, and reached the valid recipients after %s", desc, transmissions, deliveredAfter)
 			}
 

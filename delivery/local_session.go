@@ -24,13 +24,9 @@ func (sch *Scheduler) startSession(ctx context.Context, it agendaItem, atrn *atr
 	cfg := sch.conf.Load()
 	slots := &sessionSlots{connSlots: sch.connSlots, queue: it.Queue, network: it.Dest.Network}
 	deps := session.Deps{
-		Node: sch.Self.Node, Spool: sch.Spool, Mailboxes: sch.Mailboxes, Forwards: sch.Forwards, State: sch.State, RemoteBodies: sch.RemoteBodies, Directory: sch.Directory,
-		Protocol: sch.Protocol,
-		Settings: sch.Settings(), Now: sch.Now, AppliedTime: sch.AppliedTime, LeaderContact: sch.LeaderContact, IsSuspended: sch.IsSuspended,
-		Slots: sch.dialWaiters, ConnSlots: slots, ServerConns: &sch.serverConns, Smarthosts: &sch.smarthostTimes, Confirmer: sch.Confirmer,
-		Backlog: &sch.backlog, Started: sch.started, Signer: sch.Signer, DKIMDomain: sch.DKIMDomain, Cache: sch.Cache,
-		ReplyRules: cfg.replyRules, Complaints: sch.complaints, RecipientCache: sch.RecipientCache, RecordAbuse: sch.RecordAbuse, RecordFailure: sch.RecordFailure,
-		OnSourceBlock: sch.OnSourceBlock, Traces: sch.Traces, Log: sch.Log, MailLog: sch.MailLog, Metrics: sch.metrics.session,
+		Services: sch.Services, Node: sch.Self.Node, Spool: sch.Spool, State: sch.State, Settings: sch.Settings(), Metrics: sch.metrics.session,
+		Slots: sch.dialWaiters, ConnSlots: slots, ServerConns: &sch.serverConns, Smarthosts: &sch.smarthostTimes,
+		Backlog: &sch.backlog, Started: sch.started, ReplyRules: cfg.replyRules, Complaints: sch.complaints,
 	}
 	if cfg.Bandwidth > 0 {
 		deps.Limiter = sch.limiter

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -149,7 +150,7 @@ func (l *memListener) Addr() net.Addr {
 // halfConn is one direction of a connection: a bounded buffer.
 type halfConn struct {
 	mu           sync.Mutex // guards what follows
-	buf          []byte
+	buf          bytes.Buffer
 	eof          bool // the writer has closed
 	readerClosed bool // the reader has closed
 	deadline     time.Time
@@ -186,14 +187,13 @@ func (h *halfConn) read(p []byte) (int, error) {
 		case h.readerClosed:
 			h.mu.Unlock()
 			return 0, net.ErrClosed
-		case len(h.buf) > 0:
+		case h.buf.Len() > 0:
 			if wait := time.Until(h.arrivals[0].at); wait > 0 {
 				h.mu.Unlock()
 				time.Sleep(wait)
 				continue
 			}
-			n := copy(p[:min(len(p), h.arrivals[0].n)], h.buf)
-			h.buf = h.buf[n:]
+			n, _ := h.buf.Read(p[:min(len(p), h.arrivals[0].n)])
 			if h.arrivals[0].n -= n; h.arrivals[0].n == 0 {
 				h.arrivals = h.arrivals[1:]
 			}
@@ -233,13 +233,13 @@ func (h *halfConn) write(p []byte) (int, error) {
 		case h.readerClosed || h.eof:
 			h.mu.Unlock()
 			return total, io.ErrClosedPipe
-		case len(h.buf) < connBufferBytes:
-			n, at := min(len(p), connBufferBytes-len(h.buf)), time.Now()
+		case h.buf.Len() < connBufferBytes:
+			n, at := min(len(p), connBufferBytes-h.buf.Len()), time.Now()
 			if h.link != nil {
 				n = min(n, segmentBytes)
 				at = h.link.transmit(n)
 			}
-			h.buf = append(h.buf, p[:n]...)
+			h.buf.Write(p[:n])
 			h.arrivals = append(h.arrivals, arrival{at.Add(h.latency), n})
 			p, total = p[n:], total+n
 			h.broadcast()
@@ -269,7 +269,7 @@ func (h *halfConn) dropInFlight() {
 		}
 		left += a.n
 	}
-	h.buf = h.buf[:left]
+	h.buf.Truncate(left)
 }
 
 type memConn struct {
@@ -305,7 +305,7 @@ func (c *memConn) Close() error {
 func (c *memConn) Unacked() int {
 	c.w.mu.Lock()
 	defer c.w.mu.Unlock()
-	return len(c.w.buf)
+	return c.w.buf.Len()
 }
 
 func (c *memConn) LocalAddr() net.Addr  { return c.local }

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/delivery/session"
 	"bsmtpd/mail/nexthop"
+	"bsmtpd/spool"
 	"bsmtpd/test/tier"
 )
 
@@ -139,7 +139,7 @@ func TestMailForMadeUpNamesEnds(t *testing.T) {
 		f.fastForward(4*24*time.Hour - 12*time.Hour)
 		f.wantQueued(customerQueue, 9)
 		f.fastForward(2 * 24 * time.Hour)
-		f.advance(8 * session.AddressRetryInterval)
+		f.advance(8 * spool.AddressRetryInterval)
 		f.wantQueued(customerQueue, 0)
 	})
 }
@@ -228,7 +228,7 @@ func TestASuccessOnTheOldRouteSaysNothingOfTheNewOne(t *testing.T) {
 		m := f.addCustomer(&fakeMX{extensions: allExtensions, delay: 2 * time.Second})
 		wrongHost := f.serve("192.0.2.99:25", &fakeMX{extensions: allExtensions, script: acceptOnly()})
 		f.enqueueFor("jansen", "1\r\n")
-		f.advance(3 * time.Second)
+		f.advance(5 * time.Second)
 		a := f.dir.accounts["jansen"]
 		a.Addresses, a.Changed = []netip.Addr{netip.MustParseAddr("192.0.2.99")}, f.now()
 		f.dir.putAccount("jansen", a)

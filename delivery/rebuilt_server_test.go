@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/delivery/plan"
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -46,7 +47,7 @@ func checkServerReplacement(t *testing.T, total int, duringOutage func(f *fixtur
 		rebuilt.Store(true)
 		f.advance(20 * time.Hour)
 		rebuilt.Store(false)
-		f.advance(session.AddressRetryInterval)
+		f.advance(spool.AddressRetryInterval)
 		f.wantQueued(customerQueue, 0)
 		recipients := 0
 		for _, msg := range m.received() {
@@ -201,9 +202,9 @@ func TestMailBetweenTwoAttemptsWaitsWithTheRestForANewServer(t *testing.T) {
 // The first message alone reaches ProbeAfterUnknown, so the probe is sent before the remaining mail.
 func TestMessageWithManyRecipientsWaitsForNewServer(t *testing.T) {
 	tier.NoRace(t)
-	checkServerReplacement(t, session.ProbeAfterUnknown+5, func(f *fixture) {
+	checkServerReplacement(t, plan.ProbeAfterUnknown+5, func(f *fixture) {
 		var staff []string
-		for i := range session.ProbeAfterUnknown {
+		for i := range plan.ProbeAfterUnknown {
 			staff = append(staff, fmt.Sprintf("u%d@jansen.example", i))
 		}
 		f.enqueueFor("jansen", "all\r\n", staff...)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/delivery/session"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/rejection"
 	"bsmtpd/spool"
@@ -289,7 +288,7 @@ func TestBacklogOfADeletedUserBouncesTogether(t *testing.T) {
 		f.fastForward(rejection.FormerUser.Wait() - time.Hour)
 		f.deliverOther("anna")
 		f.wantBounces(0)
-		f.advance(time.Hour + session.AddressRetryInterval)
+		f.advance(time.Hour + spool.AddressRetryInterval)
 		f.wantQueued(customerQueue, 0)
 		if n := m.count("<bob@") - 1; n > 3 {
 			t.Errorf("%d rejections", n)

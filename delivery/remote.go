@@ -28,18 +28,8 @@ type Assignment struct {
 	Probe session.Server `json:"probe,omitzero"`
 }
 
-// Report is the session.Result of an assigned session, as returned to the leader. The two types are convertible.
-type Report struct {
-	Queue        spool.QueueName      `json:"-"`
-	Retry        bool                 `json:"retry,omitempty"`
-	Next         mail.Time            `json:"next,omitempty"`
-	Cause        spool.Cause          `json:"cause,omitempty"`
-	Idle         bool                 `json:"idle,omitempty"`
-	Feedback     session.DestFeedback `json:"met,omitzero"`
-	Reach        session.Reachability `json:"reach"`
-	AwaitsStore  bool                 `json:"-"`
-	StillClaimed bool                 `json:"claimed,omitempty"`
-}
+// Report is the result of an assigned session, as returned to the leader.
+type Report = session.Result
 
 // RemoteNode is the scheduler's view of another node in the cluster.
 type RemoteNode struct {

@@ -11,7 +11,7 @@ import (
 	"testing/iotest"
 	"time"
 
-	"bsmtpd/delivery/session"
+	"bsmtpd/delivery/plan"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
@@ -219,7 +219,7 @@ func TestLocalMailOvertakesASlowStore(t *testing.T) {
 		s, m := f.oldAndRecent()
 		s.set(func() { s.latency = 20 * time.Second })
 		f.scheduler.Pause(false)
-		f.advance(session.MaxStoreDelay + time.Second)
+		f.advance(plan.MaxStoreDelay + time.Second)
 		wantBodies(t, m, "3")
 		f.enqueueFor("jansen", "4\r\n")
 		f.advance(time.Second)

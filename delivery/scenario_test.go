@@ -28,38 +28,6 @@ var (
 	scenarioStopped = flag.Bool("scenario-stopped", false, "only measure TestGeneratedBacklogs, under the conditions of TestPostfixBacklogFigures")
 )
 
-// knownDefect is an expected failure of TestGeneratedBacklogs.
-type knownDefect struct {
-	name    string
-	matches func(*scenario.Run, scenario.Violation) bool
-}
-
-var knownDefects = []knownDefect{
-	{"mail misses a fast retry while the server refuses mail for several reasons", func(r *scenario.Run, v scenario.Violation) bool {
-		hasOtherCause := func(e scenario.Event) bool { return e.Cause != "" && e.Cause != v.Event.Cause }
-		return v.Rule == scenario.FastRetry && slices.ContainsFunc(r.Log, hasOtherCause)
-	}},
-	{"untried mail skips an attempt because a limit per connection seems to concern its sender", func(r *scenario.Run, v scenario.Violation) bool {
-		isMisleading := r.Wording != nil && r.ConnMessages.At == scenario.Mail
-		return v.Rule == scenario.FailedGoesLast && isMisleading
-	}},
-	{"an ATRN session ends at a deferral that sounds like a limit per connection, so deferred mail gets no turn", func(r *scenario.Run, v scenario.Violation) bool {
-		isMisleading := r.Wording != nil && r.Greylisting.At != ""
-		return v.Rule == scenario.Progress && r.Route == scenario.ATRN && isMisleading
-	}},
-	{"further connections are opened while mail that they have refused waits for one that works", func(r *scenario.Run, v scenario.Violation) bool {
-		isBroken := func(e scenario.Event) bool { return e.Cause == scenario.Breakdown && e.Untested }
-		return v.Rule == scenario.FewConnections && slices.ContainsFunc(r.Log, isBroken)
-	}},
-	{"a customer's server gets more than ten connections", func(_ *scenario.Run, v scenario.Violation) bool {
-		return v.Rule == scenario.NoBan
-	}},
-	{"outbound mail forgets a server's limit on connections", func(r *scenario.Run, v scenario.Violation) bool {
-		isStuck := v.Rule == scenario.Progress && v.Event.Cause == scenario.TooManyConns
-		return r.Route.IsOutbound() && (isStuck || v.Rule == scenario.KeepsCeiling)
-	}},
-}
-
 // Each route keeps the bounds on waiting, waste and bounces, whatever its server's replies say.
 func TestGeneratedBacklogs(t *testing.T) {
 	tier.LongUnderRace(t)
@@ -216,17 +184,12 @@ func (r *backlogRoute) collect(start time.Time) {
 	}
 }
 
-// check reports the first violation of each rule, and logs that of each known defect.
+// check reports the first violation of each rule.
 func (r *backlogRoute) check(t *testing.T) {
 	seen := map[string]bool{}
 	show := *scenarioSeed != 0
 	for _, v := range r.Check() {
-		i := slices.IndexFunc(knownDefects, func(d knownDefect) bool { return d.matches(&r.Run, v) })
-		switch {
-		case i >= 0 && !seen[knownDefects[i].name]:
-			seen[knownDefects[i].name] = true
-			t.Logf("expected failure %q: %s", knownDefects[i].name, v)
-		case i < 0 && !seen[string(v.Rule)]:
+		if !seen[string(v.Rule)] {
 			seen[string(v.Rule)] = true
 			show = true
 			t.Error(v)

@@ -22,7 +22,6 @@ package delivery
 
 import (
 	"context"
-	"log/slog"
 	"net/netip"
 	"slices"
 	"sync"
@@ -31,17 +30,13 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"bsmtpd/account/relay"
 	"bsmtpd/delivery/session"
-	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/mail/domaincheck"
 	"bsmtpd/mail/replyclass/providers"
 	"bsmtpd/mail/smtpclient"
-	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
 )
 
@@ -64,42 +59,20 @@ type Self struct {
 
 // Deps are the dependencies of a Scheduler.
 type Deps struct {
+	session.Services
 	Host         host.Host
 	Self         Self
 	Spool        Spool
-	Mailboxes    session.Mailboxes
-	Forwards     session.Forwards
 	State        State
-	RemoteBodies session.RemoteBodies // nil if all bodies are local
-	Directory    session.Directory
-	Cache        *session.Cache // may be nil
 	Settings     func() spool.Settings
-	Now          func() mail.Time    // the clock that stored times are compared with; nil for the system clock
-	AppliedTime  func() mail.Time    // the time of the last log entry applied on this node; nil to use Now
-	Protocol     func() (int, error) // the cluster's protocol version
-	EnqueueStats func() EnqueueStats // input for the pacer; nil disables pacing
-	CheckLag     func() error        // fails while this node cannot commit commands promptly; may be nil
-	Remote       Remote              // the other nodes; nil on a single node
-	// LeaderContact returns the worst state of contact with a leader since the given time. It is nil on a single
-	// node.
-	LeaderContact  func(since time.Time) session.LeaderContact
-	RecipientCache session.RecipientCache    // may be nil
-	Signer         func() *policy.Signer     // signs mail for customers that has no summary header; may be nil
-	DKIMDomain     func() mail.Domain        // the provider's signing domain; nil to send all signatures to a smarthost
-	RecordAbuse    func(relay.Evidence)      // receives spam rejections; must not block; may be nil
-	RecordFailure  func(relay.Failure)       // receives recipients rejected as unknown or for spam; must not block; may be nil
-	OnSourceBlock  func(session.SourceBlock) // receives blocked source IPs; must not block; may be nil
-	// IsSuspended reports whether a rule blocks a message that has no hold yet. It must not block, and may be nil.
-	IsSuspended func(*spool.Message) bool
-	SourceIPs   SourceIPFunc              // for outbound mail; nil to use Config.SourceAddresses
-	RouteGuards smtpclient.RouteGuardFunc // restrict the routes that customers set
-	Lines       smtpclient.Lines          // locates customers with dynamic addresses
-	TLSPolicies smtpclient.PolicyResolver // for outbound mail; nil for opportunistic TLS only
-	Confirmer   *domaincheck.Confirmer    // confirms negative DNS answers; nil on a single node
-	Traces      *smtptrace.Registry       // nil disables SMTP tracing
-	Log         *slog.Logger
-	MailLog     *metric.MailLog
-	Metrics     *metric.Registry
+	EnqueueStats func() EnqueueStats       // input for the pacer; nil disables pacing
+	CheckLag     func() error              // fails while this node cannot commit commands promptly; may be nil
+	Remote       Remote                    // the other nodes; nil on a single node
+	SourceIPs    SourceIPFunc              // for outbound mail; nil to use Config.SourceAddresses
+	RouteGuards  smtpclient.RouteGuardFunc // restrict the routes that customers set
+	Lines        smtpclient.Lines          // locates customers with dynamic addresses
+	TLSPolicies  smtpclient.PolicyResolver // for outbound mail; nil for opportunistic TLS only
+	Metrics      *metric.Registry
 }
 
 // SourceIPFunc is called once per outbound session with the recipient domain. It returns a function that chooses
@@ -305,7 +278,7 @@ func (sch *Scheduler) handleStarted(q spool.QueueName) {
 func (sch *Scheduler) finishLocal(res session.Result) {
 	if s := sch.sessions[res.Queue]; s != nil {
 		for _, req := range s.assignments {
-			req.report <- Report(res)
+			req.report <- res
 		}
 	}
 	delete(sch.sessions, res.Queue)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/rejection"
@@ -321,7 +320,7 @@ func TestBriefLossOfUsersBouncesNothing(t *testing.T) {
 		f.advance(50 * time.Minute)
 		f.wantQueued(customerQueue, 20)
 		broken.Store(false)
-		f.advance(session.AddressRetryInterval)
+		f.advance(spool.AddressRetryInterval)
 		f.wantQueued(customerQueue, 0)
 		if len(f.pendingDSNs()) != 0 || len(m.received()) != 21 {
 			t.Fatalf("%d returned, %d arrived", len(f.pendingDSNs()), len(m.received()))

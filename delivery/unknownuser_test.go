@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/delivery/session"
+	"bsmtpd/delivery/plan"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
@@ -93,7 +93,7 @@ func TestUsersOfOneDomainProveNothingForAnother(t *testing.T) {
 		f.advance(time.Hour)
 		f.wantQueued(customerQueue, 2)
 		u.set("anna@jansen.example", "bob@shop.example", "carl@shop.example")
-		f.advance(session.AddressRetryInterval)
+		f.advance(spool.AddressRetryInterval)
 		f.wantQueued(customerQueue, 0)
 		f.wantBounces(0)
 	})
@@ -131,8 +131,8 @@ func TestManyRecipientsWaitForTheirDomainAfterData(t *testing.T) {
 		f.markQuotaChanged() // not a change of the route
 		f.advance(47 * time.Hour)
 		f.wantBounces(0)
-		if n := transmissions.Load(); n > 48*3+session.MaxTries*8 {
-			t.Errorf("%d transmissions in two days, want one per attempt after the first %d", n, session.MaxTries)
+		if n := transmissions.Load(); n > 48*3+plan.MaxTries*8 {
+			t.Errorf("%d transmissions in two days, want one per attempt after the first %d", n, plan.MaxTries)
 		}
 		ready.Store(true)
 		f.advance(7 * time.Hour) // the longest delay, and the search for the unknown user
@@ -238,7 +238,7 @@ func TestJunkNeitherDelaysMailNorRaisesAnAlarm(t *testing.T) {
 				m := f.addCustomer(&fakeMX{extensions: allExtensions, script: errorLimitScript(afterThree)})
 				f.dir.putDomain("jansen.example", "jansen", nexthop.Route{})
 				f.markRouteChanged()
-				f.enqueueBatch("junk", junkRecipients(session.ProbeAfterUnknown+20)...)
+				f.enqueueBatch("junk", junkRecipients(plan.ProbeAfterUnknown+20)...)
 				f.advance(25 * time.Minute)
 				if q := f.accountQueue("jansen"); q.Failing || f.problem(customerQueue) != nil {
 					t.Fatalf("queue %+v, trouble %+v", q, f.problem(customerQueue))

@@ -30,12 +30,12 @@ func TestALostConnectionPutsFewMessagesInDoubt(t *testing.T) {
 		}
 		f.scheduler.Pause(false)
 		f.advance(5 * time.Second)
-		if n := f.metric("delivery_duplicates_possible_total"); n < 10 || n > 17 {
+		if n := f.metric("delivery_duplicates_possible_total"); n != 2 {
 			t.Fatal(n, "messages may arrive twice")
 		}
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if unconfirmed < 10 || unconfirmed > 17 {
+		if unconfirmed != 2 {
 			t.Error("unconfirmed messages in the history:", unconfirmed)
 		}
 	}, oneConnection)

@@ -88,7 +88,7 @@ func randomDeliveryConfig(seed uint64) func(*config.Config) {
 		}
 		rng := randSource(seed).stream("config")
 		d := &conf.Delivery
-		d.ConnectionsPerAccount = []int{1, 1, 16}[rng.IntN(3)]
+		d.ConnectionsPerAccount = []int{1, 1, 10}[rng.IntN(3)]
 		d.WindowMessages = []int{1, 3, 100}[rng.IntN(3)]
 		d.ClaimTTL = []time.Duration{30 * time.Second, 10 * time.Minute}[rng.IntN(2)]
 		d.Linger = []time.Duration{0, 200 * time.Millisecond, 20 * time.Second}[rng.IntN(3)]

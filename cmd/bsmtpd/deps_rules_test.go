@@ -53,7 +53,7 @@ const statePackages = `
 	account/move account/outage account/port25 account/relay account/relay/registration
 	filter/attachment filter/attachment/vba filter/classifier filter/ldapsync/sources filter/learned filter/lists
 	filter/outbound/arf filter/policy filter/rulebook filter/votes
-	delivery/ippool server/intake cluster/machine cluster/members/membership cluster/move/records
+	delivery/ippool delivery/plan server/intake cluster/machine cluster/members/membership cluster/move/records
 	cluster/ownership/claims cluster/schema`
 
 const stateLeaves = "mail mail/idn internal/cborscan internal/kv internal/textfile"

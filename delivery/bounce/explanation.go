@@ -134,7 +134,7 @@ func adviceName(r spool.DSNRecipient) string {
 	switch s := r.Reply.Status; {
 	case s[1] == 6 && s[2] == 7 || s[1] == 6 && s[2] == 9: // RFC 6531 section 3.5
 		return "utf8"
-	case s[1] == 1 && s[2] <= 6, replyclass.IsUnknownUser(r.Reply) && replyclass.IsPerRecipient(r.Reply):
+	case s[1] == 1 && s[2] <= 6, replyclass.IsUnknownUser(r.Reply) && replyclass.Of(replyclass.EndOfData, r.Reply).IsPerRecipient():
 		return "address"
 	case s[1] == 2 && s[2] == 2:
 		return "full"

@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"net"
@@ -81,30 +80,24 @@ func (s *Session) servesOtherRoutes() bool {
 	return split.IsSplit()
 }
 
-// connectATRN starts an SMTP session on the customer's ATRN connection. There is only one connection, so it halts
-// the attempt if it has already been used or the handshake fails. Neither counts as a failed delivery attempt: a
-// failed handshake means that the customer's ATRN client could not reach their own server.
-func (a *attempt) connectATRN(ctx context.Context) (*conn, *smtpclient.ConnectError) {
-	var connErr *smtpclient.ConnectError
-	select {
-	case c := <-a.req.ATRN.Conn:
-		var nc *smtpclient.Conn
-		if nc, connErr = a.client.ConnectODMR(ctx, c); connErr == nil {
-			return a.client.newConn(nc), nil
-		}
-		a.status.update(func(n *progress) {
-			n.remote, n.banner = connErr.Remote, connErr.Banner
-			reason := fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", connErr)
-			n.reason = smtpclient.Printable(reason, spool.MaxReplyTextBytes)
-			n.fault = fault.Info{Cause: fault.Other}
-			if connErr.Reply.Code == 0 {
-				n.fault = atrnFault(connErr.Fault())
-			}
-		})
-	default:
-		connErr = &smtpclient.ConnectError{Err: errors.New("the customer's ATRN connection has closed")}
+// connectATRN starts an SMTP session on the customer's ATRN connection. If the handshake fails, it halts the attempt. That
+// is no failed delivery attempt: the customer's ATRN client could not reach their own server.
+func (e *env) connectATRN(ctx context.Context) (*conn, *smtpclient.ConnectError) {
+	c, connErr := e.client.ConnectODMR(ctx, <-e.req.ATRN.Conn)
+	if connErr == nil {
+		return &conn{Conn: c}, nil
 	}
-	a.control.haltAttempt()
+	e.post(func(a *attempt) {
+		n := &a.progress
+		n.remote, n.banner = connErr.Remote, connErr.Banner
+		reason := fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", connErr)
+		n.reason = smtpclient.Printable(reason, spool.MaxReplyTextBytes)
+		n.fault = fault.Info{Cause: fault.Other}
+		if info := connErr.Fault(); connErr.Reply.Code == 0 && !info.Cause.NeedsRepair() { // it says nothing about the route
+			n.fault = info
+		}
+	})
+	e.control.haltAttempt()
 	return nil, connErr
 }
 
@@ -133,12 +126,4 @@ func (a *ATRN) preserveSchedule(f *spool.Finish) {
 	if f.EarliestRetry == 0 || a.PrevQueue.Next < f.EarliestRetry {
 		f.EarliestRetry = a.PrevQueue.Next
 	}
-}
-
-// atrnFault describes a failure to open the reversed session. That says nothing about the route, so it needs no repair.
-func atrnFault(info fault.Info) fault.Info {
-	if info.Cause.NeedsRepair() {
-		return fault.Info{Cause: fault.Other}
-	}
-	return info
 }

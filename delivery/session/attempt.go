@@ -1,298 +1,268 @@
 package session
 
 import (
-	"cmp"
-	"net/netip"
+	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/delivery/plan"
 	"bsmtpd/internal/stack"
 	"bsmtpd/mail"
-	"bsmtpd/mail/fault"
-	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
-// attempt delivers the mail of one route. It shares the claim and the signals of its session, but judges its server on
-// its own evidence.
-type attempt struct {
+// maxPosts is how many reports may wait for an attempt before its connections do.
+const maxPosts = 64
+
+// env is the part of an attempt that other goroutines may use. It does not change while they run.
+type env struct {
 	*Session
 	control *control // that of the session, unless its routes can end separately
+	client  smtpclient.Client
 
-	plan  routePlan
-	state spool.RouteState // before the attempt
-	cause spool.Cause
-	began mail.Time
-
-	head        *page   // the first page of the queue, if the routeSet has read it
-	after       mail.ID // the feeder has processed all messages up to this ID
-	hasRun      bool
-	interrupted bool          // the feeder did not reach the end of the queue
-	sharesSlot  bool          // another attempt stands for the session in the scheduler
-	wake        chan struct{} // signals new mail
-	failures    atomic.Int64  // transactions with a refusal so far, which orders those of different connections
-	cutOffs     atomic.Int64  // those that were cut off
-
-	client     client
-	feeder     *feeder
-	status     status
+	path       path
+	state      spool.RouteState // before the attempt
+	cause      spool.Cause
+	sharesSlot bool // another attempt stands for the session in the scheduler
 	transit    transit
-	rules      retryRules
-	scopes     scopeJudge
-	budget     errorBudget
-	refusals   refusalCount
-	addresses  addressRation
-	rejections rejectionJudge
-	server     serverState
-	feedback   remoteFeedback
-	results    resultRecorder
 
-	concurrency concurrency // guarded by workerPool.mu
+	wake   chan struct{} // signals new mail
+	posts  chan func(*attempt)
+	runCtx context.Context // it ends when the attempt takes no more posts
 }
 
-// page is a run of consecutive messages.
-type page struct {
-	messages []spool.Message
-	more     bool
+// attempt drives the plan for one route. While it runs, only its own goroutine uses it, so it needs no lock.
+type attempt struct {
+	env
+	plan     *plan.Attempt
+	times    *sharedTimes
+	began    mail.Time
+	progress progress
+
+	head   *page   // the first page of the queue, if the routeSet has read it
+	after  mail.ID // the plan has all messages up to this ID
+	hasRun bool
+
+	events     []plan.Event // for the plan, in order
+	isStepping bool
+	isRunning  bool
+	isAtEnd    bool // of the queue, at the last read
+	clock      clock
+	timer      *time.Timer // see plan.Wake
+	goroutines sync.WaitGroup
+
+	connections
+	routesCheckedAt time.Time // see stopIfRerouted
 }
 
 func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.Cause) *attempt {
-	d := &s.deps
-	a := &attempt{Session: s, plan: routePlan{&s.routing, key}, state: state, cause: cause, began: s.now(), wake: make(chan struct{}, 1)}
-	a.control = s.control
+	a := &attempt{began: s.now(), routesCheckedAt: s.start}
+	a.env = env{Session: s, control: s.control, client: s.smtp, path: path{&s.routing, key}, state: state, cause: cause, wake: make(chan struct{}, 1)}
 	if s.routeSet.isSplit {
 		a.control = s.control.forAttempt()
 	}
-	a.client = client{Client: s.smtp, cfg: s.cfg, limiter: d.Limiter}
 	a.client.ConnContext = a.control.ctx
 	if s.routing.sourceIP != nil && key.hop.IsDirect() {
 		a.client.Sources = key.source.Sources()
 	}
-	a.rules = newRetryRules(a, s.routeSet.lastLogin(cause))
-	a.scopes.a = a
-	a.budget = errorBudget{a: a, earlier: earlierDeferrals(&state)}
-	a.refusals = refusalCount{a: a, stored: state.Refusals.Streak}
-	a.addresses = addressRation{a: a, stored: state.Refusals.Addresses, asksAll: a.mayAskAll()}
-	a.rejections.init(a)
-	a.server.init(a, s.routeSet.problem.stored)
-	if s.routing.routes != nil && !key.isATRN() && !key.route.ofAddress {
-		a.server.siblingDomains = s.routing.routes.siblingDomains
+	setup := a.setup()
+	if setup.Policy == plan.Smarthost {
+		a.times = s.deps.Smarthosts.timesOf(key.hop.Route.String(), a.began)
+	} else {
+		a.times = &sharedTimes{Times: plan.NewTimes(state.Refusals.Times)}
 	}
-	a.feedback = remoteFeedback{queue: s.queue, plan: &a.plan, settings: &d.Settings, dir: d.Directory, now: d.Now,
-		replyRules: d.ReplyRules, complaints: d.Complaints, recordAbuse: d.RecordAbuse, recordFailure: d.RecordFailure,
-		onSourceBlock: d.OnSourceBlock, status: &a.status, control: a.control}
-	a.feedback.peer.Store(&netip.Addr{})
-	a.results = resultRecorder{queue: s.queue, settings: &d.Settings, now: d.Now, log: d.Log, mailLog: d.MailLog, metrics: d.Metrics,
-		traces: d.Traces, feedback: &a.feedback, status: &a.status, control: a.control, reporter: s.reporter,
-		cause: cause, generated: s.generatedCause, scheduleRetry: a.scheduleRetry}
-	a.initConcurrency()
+	setup.Times = a.times.Times
+	a.plan = plan.New(a.began, setup)
 	return a
 }
 
-// connectionLimit returns the configured limit on the route's connections.
-func (a *attempt) connectionLimit() int {
-	limit := a.cfg.ConnectionsPerAccount
-	if a.queue.IsOutbound() {
-		limit = a.req.MaxConns
+func (a *attempt) setup() plan.Setup {
+	protocol, err := a.deps.Protocol()
+	s := plan.Setup{Policy: a.policy(), Settings: &a.deps.Settings, Cause: a.cause, State: a.state,
+		LastLogin: a.routeSet.lastLogin(a.cause), PrevAttempt: a.claimResult.PrevAttempt,
+		DefersUnsent: a.queue.IsOutbound() && a.path.isSplit, IsFinalized: err == nil && protocol >= spool.RejectionVersion,
+		MaxConnections: a.connectionLimit(), WindowMessages: a.cfg.WindowMessages, WindowBytes: int64(a.cfg.WindowBytes), Linger: a.cfg.Linger}
+	if a.state.HasProblem {
+		s.Problem = a.routeSet.problem.stored
 	}
-	if ofRoute := int(a.plan.route.MaxConnections); ofRoute > 0 {
+	if routes := a.path.routes; routes != nil {
+		s.HasOwnRoute = a.path.route.Route != directory.RouteOf(routes.account, nil)
+		s.CachesUsers = a.deps.RecipientCache != nil && routes.account != nil && routes.account.Filtered
+	}
+	return s
+}
+
+func (e *env) policy() plan.Policy {
+	switch {
+	case e.path.isATRN():
+		return plan.ATRN
+	case e.queue.IsAccount() && e.path.route.inMailbox:
+		return plan.Mailbox
+	case e.queue.IsAccount():
+		return plan.Customer
+	case e.path.hop.IsDirect():
+		return plan.MX
+	}
+	return plan.Smarthost
+}
+
+// connectionLimit returns the configured limit on the route's connections.
+func (e *env) connectionLimit() int {
+	limit := e.cfg.ConnectionsPerAccount
+	if e.queue.IsOutbound() {
+		limit = e.req.MaxConns
+	}
+	if ofRoute := int(e.path.route.MaxConnections); ofRoute > 0 {
 		limit = min(limit, ofRoute)
 	}
 	return max(limit, 1)
 }
-
-// initConcurrency starts from the number of connections that worked last time, unless the route may have changed.
-func (a *attempt) initConcurrency() {
-	ceiling, stored := a.connectionLimit(), a.state.Concurrency
-	if a.plan.isATRN() || a.plan.route.inMailbox {
-		ceiling = 1
-	}
-	if stored != (spool.Concurrency{}) && a.plan.routes != nil && a.state.LastSuccess <= a.routeChangedAt() {
-		stored = spool.Concurrency{}
-	}
-	headroom := 0
-	if a.cachesRecipients() {
-		headroom = 1
-	}
-	a.concurrency = newConcurrency(ceiling, headroom, stored, a.now())
-}
-
-// hasWorked reports whether the route has accepted mail since it was set, and nothing has failed since.
-func (a *attempt) hasWorked() bool {
-	s := &a.state
-	hasFailed := s.Failing || s.HasProblem || s.Refusals.Streak != spool.RefusalStreak{} || a.failures.Load() > 0
-	return !hasFailed && s.LastSuccess > max(a.plan.routeChangedAt(), 0)
-}
-
-// failuresElsewhere returns the number of failures on other connections than c.
-func (a *attempt) failuresElsewhere(c *conn) int64 { return a.failures.Load() - c.failures.Load() }
 
 // run delivers the route's messages after a.after. newest is the last one known, which may have left the queue. run can
 // be called again for new mail.
 func (a *attempt) run(newest mail.ID) {
 	deadline := time.AfterFunc(a.cfg.SessionLimit+a.cfg.MessageLimit, func() { a.control.cancel(errTooLong) })
 	defer deadline.Stop()
-	f := newFeeder(a)
-	a.feeder = f
-	defer f.cancel()
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		stack.Grow()
-		defer f.pool.close()
-		defer a.recoverPanic()
-		f.run()
-	})
-	a.runWorkers(f)
-	a.deferRemaining(f)
-	f.cancel()
-	wg.Wait()
-	for _, j := range f.pool.takeAll() {
-		if a.recordHeldRefusal(j) {
-			f.jobDone(j)
-		} else {
-			f.abandonJob(j)
+	defer a.goroutines.Wait()
+	var cancel context.CancelFunc
+	a.runCtx, cancel = context.WithCancel(context.Background())
+	defer cancel()
+	defer a.recoverPanic() // it aborts the connections, so it must precede the wait
+	a.posts = make(chan func(*attempt), maxPosts)
+	a.connections = connections{}
+	defer a.countAtServer(serverUse{})
+	a.isRunning = true
+	a.step(plan.NewMail{})
+	for halted := a.control.halted(); a.isRunning; a.shareConnections() {
+		select {
+		case report := <-a.posts:
+			if a.control.isHalted() { // the report must not lead to a new connection
+				a.step(plan.Halt{})
+			}
+			report(a)
+		case <-halted:
+			halted = nil
+			a.step(plan.Halt{})
+		case <-a.wake:
+			if yields := a.isAtEnd && a.routeSet.hasBacklog.Load(); !yields {
+				a.step(plan.NewMail{})
+			}
+		case <-a.timerChan():
+			othersWait := a.deps.Backlog != nil && a.deps.Backlog.Load()
+			a.step(plan.Timer{OthersWait: othersWait || a.routeSet.hasBacklog.Load()})
 		}
 	}
-	f.abandonPostponed()
-	a.interrupted = !f.finished
-	a.rejections.flush(true)
-	if f.finished {
+	if !a.plan.IsInterrupted {
 		a.after = max(a.after, newest)
 	}
 }
 
-// progress returns the attempt's progress so far. A server that refuses all mail before DATA counts as failed, unless
-// it has disconnected, after which the next attempt reorders the mail.
-func (a *attempt) progress() progress {
-	n := a.status.snapshot()
-	if !n.connLost && a.server.refusesEnvelopes() {
-		n.failed = true
+func (a *attempt) timerChan() <-chan time.Time {
+	if a.timer == nil {
+		return nil
 	}
-	return n
+	return a.timer.C
 }
 
-// canContinue reports whether an attempt that is not running may go on with new mail.
-func (a *attempt) canContinue() bool {
-	n := a.progress()
-	hasEnded := a.interrupted || a.control.isHalted() || a.plan.isATRN() || n.denial.hasDeferred
-	return !hasEnded && !n.outcome().IsFailure() && !a.budget.hasStopped() && !a.isOverdue()
+// post has the attempt's goroutine call report. Other goroutines have no other access to the attempt.
+func (e *env) post(report func(*attempt)) {
+	select {
+	case e.posts <- report:
+	case <-e.runCtx.Done():
+	}
 }
 
-// schedulesRoutes is like Session.schedulesRoutes. An ATRN connection is not one of the scheduled routes.
-func (a *attempt) schedulesRoutes() bool { return a.Session.schedulesRoutes() && !a.plan.isATRN() }
+// postEvent passes an event from another goroutine to the plan.
+func (e *env) postEvent(event plan.Event) { e.post(func(a *attempt) { a.step(event) }) }
 
-// report summarizes the attempt for the spool and for its session. newest is the last message for its route.
-func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
-	n := a.progress()
-	if a.interrupted || newest > a.after {
-		n.firstUnanswered = earliest(n.firstUnanswered, a.after+1)
-	}
-	n.showMainRoute()
-	out := spool.Attempt{Route: a.state.ID, Due: a.state.Next, Cause: a.cause, Began: a.began, Outcome: n.outcome(),
-		Remote: n.remote, Banner: n.banner, LastSuccess: a.state.LastSuccess, EarliestRetry: n.earliestRetry,
-		Unfinished: n.firstUnanswered != 0, HasSkipped: a.budget.hasLeftUntried()}
-	out.Reason, out.Fault = n.report()
-	out.Empty = !out.Unfinished && !out.Outcome.IsFailure() && !n.hasWaiting
-	out.Progress = spool.Progress{Delivered: n.sent > 0 && !a.plan.route.inMailbox, Deferred: a.scopes.wantsRetry.Load() && n.hasWaiting,
-		EarlyRetry: a.nextExtraAttempt(&out, &n), Refusals: a.refusalsToStore(out.Empty), WasCutOff: n.wasCutOff && !n.failed}
-	out.Progress.IsPaused = a.schedulesRoutes() && a.budget.hasPaused()
-	if learned := a.concurrency.stored(); a.schedulesRoutes() && learned != a.state.Concurrency {
-		out.Progress.Concurrency = &learned
-	}
-	if st := &a.server; n.answered == 0 && st.faultClass == replyclass.TLSRequired { // it may still be starting
-		out.Progress.Deferred = true
-	}
-
-	n.reach = a.reachability(&n)
-	n.feedback = a.feedback.summary(&n)
-	if n.remote != "" && a.plan.hop.IsDirect() {
-		n.denial.wasFound = true
-	}
-	if a.defersFailures() {
-		n.failed, n.connLost = false, false
-		if !a.plan.hop.IsDirect() { // the scheduler's destination is the MX hosts
-			n.feedback = DestFeedback{}
-		}
-	}
-	return out, n
+// spawn runs f in a goroutine that ends before run does.
+func (a *attempt) spawn(f func()) {
+	a.goroutines.Go(func() {
+		stack.Grow()
+		f()
+	})
 }
 
-// nextExtraAttempt returns spool.Progress.EarlyRetry.
-func (a *attempt) nextExtraAttempt(out *spool.Attempt, n *progress) mail.Time {
-	switch {
-	case out.Empty:
-		return 0
-	case a.interrupted && !a.rules.isOnlyNewMail() && !out.Outcome.IsFailure(): // the next attempt continues the round
-		return a.began
-	}
-	return earliest(n.earlyRetry, a.budget.resumeAt(a.refusals.deferrals()))
-}
-
-// defersFailures reports whether an unusable route defers its messages one by one instead of failing the queue. That
-// is so for a split outbound queue, because outbound mail has a retry interval per message.
-func (a *attempt) defersFailures() bool { return a.queue.IsOutbound() && a.plan.isSplit }
-
-// hopFailure returns the deferral for the remaining messages, and whether they must be deferred; see defersFailures.
-// It does not say why a connection was lost, because that may be the reply to another customer's message.
-func (a *attempt) hopFailure() (reply mail.Reply, ok bool) {
-	n := a.status.snapshot()
-	text := cmp.Or(n.connectError, "the connection was lost before this message was sent")
-	if a.req.SkipReason != "" && a.plan.hop.IsDirect() { // that can be such a reply too
-		text = "delivery to this destination is paused because it has failed for other mail"
-	}
-	return mail.Reply{Code: 451, Status: mail.Status{4, 4, 1}, Text: text}, a.defersFailures() && n.outcome().IsFailure()
-}
-
-// deferUnsent defers a job with the reply of a hopFailure. Mail that a reachable server has never been offered counts
-// as untried on its last day, so that it goes first and does not expire. Until then its retry interval applies.
-// Mail for a customer's domain may be queued locally instead.
-func (a *attempt) deferUnsent(j *job, reply mail.Reply) {
-	n := a.status.snapshot()
-	silentSince := a.silentSince(j)
-	if a.endsDetour(j, silentSince) {
-		if a.feeder.beginTransit(j) {
-			a.queueLocally(j, reply, n.loops)
-		}
+// step passes an event to the plan, and performs the actions. An event that results from one of them follows the last.
+func (a *attempt) step(event plan.Event) {
+	a.events = append(a.events, event)
+	if a.isStepping {
 		return
 	}
-	if silentSince != 0 {
-		reply.Text = smtpclient.Printable(reply.Text+detourNote, spool.MaxReplyTextBytes)
-	}
-	isReachable := n.connectError == "" || n.sent > 0
-	results := j.uniformResults(spool.Deferred, reply)
-	for i := range results {
-		r, prev := &results[i], &j.to[i]
-		wasOffered := prev.Deferral.Scope != spool.ScopeNone || prev.Deferral.Interruptions > 0
-		if isReachable && wasOffered { // its own reason is more useful
-			r.Reply, r.Deferral = prev.LastReply, prev.Deferral
-			r.Fault = cmp.Or(prev.LastFault, fault.Other)
-		} else {
-			r.Deferral.Skipped = isReachable && j.msg.ExpiresSoon(a.now())
+	a.isStepping = true
+	for i := 0; i < len(a.events); i++ {
+		for _, action := range a.times.step(a.plan, a.clock.now(a.Session), a.events[i]) {
+			a.perform(action)
 		}
-		r.Deferral.SilentSince = silentSince
+		a.events[i] = nil
 	}
-	a.results.recordLocal(j, results)
+	a.events, a.isStepping = a.events[:0], false
 }
 
-// deferRemaining defers the jobs that the workers have left because of a hopFailure. It does not wait for new mail,
-// which deserves a new attempt.
-func (a *attempt) deferRemaining(f *feeder) {
-	if _, ok := a.hopFailure(); !ok {
-		return
-	}
-	f.remote.settle(false)
-	w := f.pool.join()
-	defer w.releaseJobs()
-	for f.hasJobs() && w.awaitJob() {
-		w.releaseJobs()
+func (a *attempt) perform(action plan.Action) {
+	switch action := action.(type) {
+	case plan.Read:
+		a.read()
+	case plan.Load:
+		a.load(action)
+	case plan.Dial:
+		a.dial(action)
+	case plan.GiveUp:
+		a.giveUp()
+	case plan.Send:
+		a.send(action)
+	case plan.Probe:
+		a.conns[action.Conn].add(&job{to: []spool.Recipient{{Address: action.To}}, timeout: action.Timeout})
+	case plan.Close:
+		a.close(action)
+	case plan.Record:
+		a.record(&action)
+	case plan.Cache:
+		a.deps.RecipientCache.RecordPush(a.queue.Login(), action.To, action.Reply)
+	case plan.Wake:
+		a.timer = time.NewTimer(action.After)
+	case plan.End:
+		a.isRunning, a.timer = false, nil
 	}
 }
 
-// isOverdue reports whether the attempt must end so that its deferred mail is scheduled. Steady new mail would
-// otherwise keep it open.
-func (a *attempt) isOverdue() bool {
-	n := a.status.snapshot()
-	return n.hasWaiting && a.schedulesRoutes() && a.now().Sub(a.began) > spool.FirstFastRetry
+// clock tells the time for a plan. It follows Session.now, but advances even if that stands still or steps back.
+type clock struct {
+	base mail.Time
+	at   time.Time // when that was read
+}
+
+func (c *clock) now(s *Session) mail.Time {
+	now, at := s.now(), time.Now()
+	if steady := c.base.Add(at.Sub(c.at)); c.base != 0 && steady >= now {
+		return steady
+	}
+	c.base, c.at = now, at
+	return now
+}
+
+// sharedTimes guards the times of a route, which the attempts for one smarthost share.
+type sharedTimes struct {
+	mu sync.Mutex
+	*plan.Times
+}
+
+func (t *sharedTimes) step(p *plan.Attempt, now mail.Time, e plan.Event) []plan.Action {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return p.Step(now, e)
+}
+
+// Smarthosts holds a node's times for each smarthost. They are not stored with a queue, because a smarthost serves the
+// queues of all domains, and most of those have no other mail.
+type Smarthosts struct {
+	times sync.Map // of *sharedTimes, by route
+}
+
+func (s *Smarthosts) timesOf(route string, now mail.Time) *sharedTimes {
+	// The smarthost may be new, or may have recovered before this node started.
+	t, _ := s.times.LoadOrStore(route, &sharedTimes{Times: plan.NewTimes(spool.RejectionTimes{RecoveredAt: now})})
+	return t.(*sharedTimes)
 }

@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
+	"slices"
+	"time"
 
-	"golang.org/x/time/rate"
-
+	"bsmtpd/host"
 	"bsmtpd/mail"
 )
 
@@ -28,37 +28,24 @@ type dotStuffer struct {
 	afterCR bool // the last byte was CR
 }
 
-var dotdot = []byte("..")
-
 func (s *dotStuffer) Write(p []byte) (int, error) {
-	n := len(p)
-	for len(p) > 0 {
-		if !s.midLine && p[0] == '.' {
-			if _, err := s.w.Write(dotdot); err != nil {
+	for rest := p; len(rest) > 0; {
+		if !s.midLine && rest[0] == '.' {
+			if _, err := io.WriteString(s.w, "."); err != nil {
 				return 0, err
 			}
-			s.midLine, s.afterCR, p = true, false, p[1:]
-			continue
 		}
-		end := len(p)
-		if i := indexLeadingDot(p); i >= 0 {
-			end = i
+		end := len(rest)
+		if i := bytes.Index(rest, []byte("\n.")); i >= 0 {
+			end = i + 1
 		}
-		if _, err := s.w.Write(p[:end]); err != nil {
+		if _, err := s.w.Write(rest[:end]); err != nil {
 			return 0, err
 		}
-		s.midLine, s.afterCR = p[end-1] != '\n', p[end-1] == '\r'
-		p = p[end:]
+		s.midLine, s.afterCR = rest[end-1] != '\n', rest[end-1] == '\r'
+		rest = rest[end:]
 	}
-	return n, nil
-}
-
-// indexLeadingDot returns the index of the first dot in p that follows a newline, or -1 if there is none.
-func indexLeadingDot(p []byte) int {
-	if i := bytes.Index(p, []byte("\n.")); i >= 0 {
-		return i + 1
-	}
-	return -1
+	return len(p), nil
 }
 
 // end terminates the last line if necessary and writes the end-of-data marker.
@@ -91,53 +78,30 @@ func (t *tailWriter) Write(p []byte) (int, error) {
 	if len(t.buf) <= maxTailBuffer {
 		return len(p), nil
 	}
-	cut := len(t.buf) - tailSize
-	if _, err := t.w.Write(t.buf[:cut]); err != nil {
-		return 0, err
-	}
-	t.buf = append(t.buf[:0], t.buf[cut:]...)
-	return len(p), nil
+	return len(p), t.writeHead()
 }
 
-// finish writes all but the last tailSize bytes, calls pause, and then writes the rest.
-func (t *tailWriter) finish(pause func() error) error {
-	if cut := len(t.buf) - tailSize; cut > 0 {
-		if _, err := t.w.Write(t.buf[:cut]); err != nil {
-			return err
-		}
-		t.buf = t.buf[cut:]
+// writeHead writes all but the last tailSize bytes.
+func (t *tailWriter) writeHead() error {
+	cut := len(t.buf) - tailSize
+	if cut <= 0 {
+		return nil
 	}
-	if err := pause(); err != nil {
-		return err
-	}
-	_, err := t.w.Write(t.buf)
+	_, err := t.w.Write(t.buf[:cut])
+	t.buf = slices.Delete(t.buf, 0, cut)
 	return err
 }
 
-// copyBody copies exactly size bytes from r to w, throttled by limiter unless it is nil. Before writing a chunk, it
-// calls onChunk with the number of bytes that follow that chunk.
-func copyBody(ctx context.Context, w io.Writer, r io.Reader, size int64, limiter *rate.Limiter, onChunk func(left int64)) error {
-	buf := make([]byte, min(size, MaxSmallBody))
-	if limiter != nil {
-		buf = buf[:min(len(buf), BandwidthBurst)]
+// finish writes the head, pauses, and then writes the rest.
+func (t *tailWriter) finish(ctx context.Context, pause time.Duration) error {
+	err := t.writeHead()
+	if err == nil {
+		err = host.Sleep(ctx, pause)
 	}
-	for size > 0 {
-		n := min(int64(len(buf)), size)
-		if _, err := io.ReadFull(r, buf[:n]); err != nil {
-			return &bodyReadError{fmt.Errorf("the stored body is truncated by %d bytes: %w", size, err)}
-		}
-		if limiter != nil {
-			if err := limiter.WaitN(ctx, int(n)); err != nil {
-				return err
-			}
-		}
-		size -= n
-		onChunk(size)
-		if _, err := w.Write(buf[:n]); err != nil {
-			return err
-		}
+	if err == nil {
+		_, err = t.w.Write(t.buf)
 	}
-	return nil
+	return err
 }
 
 // bodyReadError is a failure to read a message body from the spool.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/spool"
 )
 
@@ -53,7 +54,7 @@ func (s *Session) Stop() {
 	if !s.routeSet.canStopRoutes.Load() || s.isQueueStopped() {
 		s.Halt()
 	}
-	signal(s.stops)
+	concurrent.Signal(s.stops)
 }
 
 // rerouteInterval is how often an attempt that is sending mail checks whether its routes have changed.
@@ -61,9 +62,11 @@ const rerouteInterval = time.Second
 
 // stopIfRerouted stops the session after a change of route, so that the rest of a backlog uses the new one.
 func (a *attempt) stopIfRerouted() {
-	now, last := time.Since(a.start), a.routesCheckedAt.Load()
-	isDue := now-time.Duration(last) >= rerouteInterval && a.routesCheckedAt.CompareAndSwap(last, int64(now))
-	if isDue && a.plan.routes != nil && !a.plan.isATRN() && a.plan.routes.isStale() {
+	if time.Since(a.routesCheckedAt) < rerouteInterval {
+		return
+	}
+	a.routesCheckedAt = time.Now()
+	if a.path.routes != nil && !a.path.isATRN() && a.path.routes.isStale() {
 		a.Stop()
 	}
 }
@@ -105,18 +108,10 @@ func (s *Session) isHalted() bool {
 	return lostClaim || s.control.isHalted()
 }
 
-func (a *attempt) isHalted() bool { return a.control.isHalted() || a.Session.isHalted() }
+func (e *env) isHalted() bool { return e.control.isHalted() || e.Session.isHalted() }
 
 // Wake notifies the session of new mail in its queue, or of a changed schedule. It never blocks.
-func (s *Session) Wake() { signal(s.changed) }
-
-// signal sends on a channel of capacity 1, unless a signal is already pending.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (s *Session) Wake() { concurrent.Signal(s.changed) }
 
 // startTimeLimit starts the session's time limit, unless it is already running. It is not called before the first
 // connection or result, because a session that was halted while connecting would be restarted immediately, forever.

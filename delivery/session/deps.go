@@ -42,22 +42,41 @@ type Config struct {
 	PixPause              time.Duration
 }
 
-// Deps are the dependencies of a session. Fields without a comment correspond to those of delivery.Deps.
+// Services are the dependencies that a session shares with its scheduler.
+type Services struct {
+	Mailboxes    Mailboxes
+	Forwards     Forwards
+	RemoteBodies RemoteBodies // nil if all bodies are local
+	Directory    Directory
+	Cache        *Cache              // may be nil
+	Now          func() mail.Time    // the clock that stored times are compared with; nil for the system clock
+	AppliedTime  func() mail.Time    // the time of the last log entry applied on this node; nil to use Now
+	Protocol     func() (int, error) // the cluster's protocol version
+	// LeaderContact returns the worst state of contact with a leader since the given time. It is nil on a single
+	// node.
+	LeaderContact  func(since time.Time) LeaderContact
+	RecipientCache RecipientCache        // may be nil
+	Signer         func() *policy.Signer // signs mail for customers that has no summary header; may be nil
+	DKIMDomain     func() mail.Domain    // the provider's signing domain; nil to send all signatures to a smarthost
+	RecordAbuse    func(relay.Evidence)  // receives spam rejections; must not block; may be nil
+	RecordFailure  func(relay.Failure)   // receives recipients rejected as unknown or for spam; must not block; may be nil
+	OnSourceBlock  func(SourceBlock)     // receives blocked source IPs; must not block; may be nil
+	// IsSuspended reports whether a rule blocks a message that has no hold yet. It must not block, and may be nil.
+	IsSuspended func(*spool.Message) bool
+	Confirmer   *domaincheck.Confirmer // confirms negative DNS answers; nil on a single node
+	Traces      *smtptrace.Registry    // nil disables SMTP tracing
+	Log         *slog.Logger
+	MailLog     *metric.MailLog
+}
+
+// Deps are the dependencies of a session.
 type Deps struct {
-	Node          string // this node's name in the cluster
-	Spool         Spool
-	Mailboxes     Mailboxes
-	Forwards      Forwards
-	State         State
-	RemoteBodies  RemoteBodies
-	Directory     Directory
-	Settings      spool.Settings
-	Now           func() mail.Time
-	AppliedTime   func() mail.Time
-	Protocol      func() (int, error)
-	LeaderContact func(since time.Time) LeaderContact
-	IsSuspended   func(*spool.Message) bool
-	Confirmer     *domaincheck.Confirmer
+	Services
+	Node     string // this node's name in the cluster
+	Spool    Spool
+	State    State
+	Settings spool.Settings
+	Metrics  *Metrics
 
 	Limiter     *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
 	Slots       Slots         // is notified of outbound connection attempts
@@ -67,20 +86,8 @@ type Deps struct {
 	Backlog     *atomic.Bool           // true while other queues wait for a slot; may be nil
 	Started     chan<- spool.QueueName // receives the queue's name when the claim is granted or denied; may be nil
 
-	ReplyRules     *providers.Table // the rules for replies from large providers
-	Complaints     ComplaintLimiter // limits the spam complaints that reach RecordAbuse
-	RecipientCache RecipientCache
-	Signer         func() *policy.Signer
-	DKIMDomain     func() mail.Domain
-	Cache          *Cache
-	RecordAbuse    func(relay.Evidence)
-	RecordFailure  func(relay.Failure)
-	OnSourceBlock  func(SourceBlock)
-
-	Traces  *smtptrace.Registry
-	Log     *slog.Logger
-	MailLog *metric.MailLog
-	Metrics *Metrics
+	ReplyRules *providers.Table // the rules for replies from large providers
+	Complaints ComplaintLimiter // limits the spam complaints that reach RecordAbuse
 }
 
 // Spool commits a session's commands. Its errors are of type *mail.Error. mail.Unavailable means that the command

@@ -35,33 +35,31 @@ type DestFeedback struct {
 // next retry.
 const unreachableRetryDelay = time.Minute
 
-// recordConnectError updates the destination feedback after a failed outbound connection attempt.
-func (fb *remoteFeedback) recordConnectError(connErr *smtpclient.ConnectError) {
-	if connErr.AppliesToAll || !fb.queue.IsOutbound() {
+// recordDestError updates the destination feedback after a failed outbound connection attempt.
+func (a *attempt) recordDestError(connErr *smtpclient.ConnectError) {
+	if connErr.AppliesToAll || !a.queue.IsOutbound() {
 		return
 	}
 	if connErr.Reply.Code != 0 {
-		fb.applyThrottling(fb.replyRules.Match(connErr.Host, connErr.Reply), connErr.Host, connErr.Local, connErr.Reply)
+		a.applyThrottling(connErr.Host, connErr.Local, connErr.Reply)
 	}
 	reason := smtpclient.Printable(connErr.Error(), spool.MaxReplyTextBytes)
-	fb.status.update(func(n *progress) {
-		switch {
-		case connErr.Unreachable:
-			n.feedback = DestFeedback{Status: DestUnreachable, Reason: reason, RetryAfter: min(unreachableRetryDelay, fb.settings.OutboundRetryMin/2)}
-			n.feedback.Fault = connErr.Fault()
-		case connErr.Reply.Code != 0 && n.feedback.Status == DestUnknown:
-			n.feedback = DestFeedback{Status: DestThrottled, Reason: reason}
-		}
-	})
+	switch f := &a.progress.feedback; {
+	case connErr.Unreachable:
+		delay := min(unreachableRetryDelay, a.deps.Settings.OutboundRetryMin/2)
+		*f = DestFeedback{Status: DestUnreachable, Reason: reason, RetryAfter: delay, Fault: connErr.Fault()}
+	case connErr.Reply.Code != 0 && f.Status == DestUnknown:
+		*f = DestFeedback{Status: DestThrottled, Reason: reason}
+	}
 }
 
-// summary returns the destination feedback that the session reports to the scheduler.
-func (fb *remoteFeedback) summary(n *progress) DestFeedback {
-	onlyLocal := fb.plan.isSplit && n.outcome().IsFailure() // see attempt.defersFailures
+// destFeedback returns what the session reports to the scheduler.
+func (a *attempt) destFeedback(n *progress) DestFeedback {
+	isOnlyLocal := a.plan.DefersUnsent && n.outcome().IsFailure()
 	switch {
-	case !fb.queue.IsOutbound() || fb.plan.route.inMailbox || n.feedback.Status != DestUnknown:
+	case !a.queue.IsOutbound() || a.path.route.inMailbox || n.feedback.Status != DestUnknown:
 		return n.feedback
-	case n.answered > 0 && !onlyLocal:
+	case n.answered > 0 && !isOnlyLocal:
 		return DestFeedback{Status: DestOK}
 	case n.connLost:
 		return DestFeedback{Status: DestThrottled, Reason: n.reason}

@@ -39,7 +39,6 @@ func TestUnconfirmedRecipients(t *testing.T) {
 		"recipient refused": {&job{sent: true, mail: ok, rcpt: []mail.Reply{ok, refused}}, []mail.Address{"a"}},
 		"one LMTP reply":    {&job{sent: true, mail: ok, rcpt: []mail.Reply{ok, ok}, finals: []mail.Reply{ok, none}}, []mail.Address{"b"}},
 	} {
-		c.job.state = jobInFlight
 		c.job.to = []spool.Recipient{{Address: "a"}, {Address: "b"}}
 		if got := c.job.unconfirmedRecipients(); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", name, got, c.want)

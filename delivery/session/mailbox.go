@@ -31,36 +31,24 @@ var (
 	noRequireTLS = mail.Reply{Code: 550, Status: mail.Status{5, 7, 30}, Text: "REQUIRETLS is not supported for mail to this provider's customers"}
 )
 
-// storeJobs passes the feeder's jobs to storeLocally. If that fails, the remaining jobs are left to the next session.
-func (w *worker) storeJobs() {
-	a, refused := w.a, map[spool.QueueName]int64{}
-	for a.startTimeLimit(); w.awaitJob(); a.watchdog.recordProgress() {
-		j := w.tracker.jobs[0]
-		if w.feeder.beginTransit(j) && !a.storeLocally(j, refused) {
-			return
-		}
-		w.finishJob(j)
-	}
-}
-
 // storeLocally stores j for its recipients' queues and forwards, and records a synthetic SMTP reply for each. A full
 // mailbox defers the mail, because it may have space later. Only a full member of a group bounces, so that the others
 // need not wait. If a recipient's destination has changed again, storeLocally does nothing and returns false.
-func (a *attempt) storeLocally(j *job, refused map[spool.QueueName]int64) bool {
+func (e *env) storeLocally(j *job, refused map[spool.QueueName]int64) bool {
 	byQueue := map[spool.QueueName][]spool.Recipient{}
 	var forwarded []spool.Recipient
 	served := map[string]bool{} // by readerOf
 	for _, r := range j.to {
-		if a.isForwarded(r.Address) {
+		if e.isForwarded(r.Address) {
 			forwarded = append(forwarded, r)
 			continue
 		}
-		dest, err := a.deps.Directory.Lookup(r.Address)
+		dest, err := e.deps.Directory.Lookup(r.Address)
 		if err != nil || dest.Account == nil {
 			return false
 		}
-		isOwnMailbox := dest.InMailbox() && dest.Account.Login == a.queue.Login()
-		if a.queue.IsAccount() && !isOwnMailbox {
+		isOwnMailbox := dest.InMailbox() && dest.Account.Login == e.queue.Login()
+		if e.queue.IsAccount() && !isOwnMailbox {
 			return false
 		}
 		served[readerOf(r.Address, dest)] = true
@@ -68,12 +56,12 @@ func (a *attempt) storeLocally(j *job, refused map[spool.QueueName]int64) bool {
 		byQueue[queue] = append(byQueue[queue], r)
 	}
 	for _, queue := range slices.Sorted(maps.Keys(byQueue)) {
-		a.moveToQueue(&job{msg: j.msg, to: byQueue[queue]}, queue, refused)
+		e.moveToQueue(j.part(byQueue[queue]...), queue, refused)
 	}
 	for _, r := range forwarded {
-		one := &job{msg: j.msg, to: []spool.Recipient{r}}
-		if err := a.storeForwarded(one, served); err != nil {
-			a.recordStored(one, spool.EnqueueResult{}, err)
+		one := j.part(r)
+		if err := e.storeForwarded(one, served); err != nil {
+			e.recordStored(one, spool.EnqueueResult{}, err)
 		}
 	}
 	return true
@@ -82,11 +70,11 @@ func (a *attempt) storeLocally(j *job, refused map[spool.QueueName]int64) bool {
 // isForwarded reports whether a recipient of outbound mail has a forward here. It also returns true if that cannot be
 // determined now, so that storeForwarded defers this recipient alone. The forwards of other mail were expanded when it
 // arrived.
-func (a *attempt) isForwarded(to mail.Address) bool {
-	if !a.queue.IsOutbound() {
+func (e *env) isForwarded(to mail.Address) bool {
+	if !e.queue.IsOutbound() {
 		return false
 	}
-	res, err := a.deps.Forwards.Resolve(to)
+	res, err := e.deps.Forwards.Resolve(to)
 	if errors.As(err, new(*policy.Rejection)) { // an invalid SRS address
 		return false
 	}
@@ -95,13 +83,13 @@ func (a *attempt) isForwarded(to mail.Address) bool {
 
 // moveToQueue stores j in a customer's queue or mailbox and records the result. refused holds the size of the smallest
 // message that each queue has refused, which avoids replicating a large body that the quota would then reject.
-func (a *attempt) moveToQueue(j *job, queue spool.QueueName, refused map[spool.QueueName]int64) {
+func (e *env) moveToQueue(j *job, queue spool.QueueName, refused map[spool.QueueName]int64) {
 	if j.msg.TLS == mail.TLSRequired && queue.IsAccount() {
-		a.results.recordAll(j, noRequireTLS)
+		e.decideAll(j, noRequireTLS)
 		return
 	}
 	if size, isKnown := refused[queue]; isKnown && j.msg.Size >= size {
-		a.results.recordAll(j, mailboxFull)
+		e.decideAll(j, mailboxFull)
 		return
 	}
 	m := j.msg
@@ -111,11 +99,11 @@ func (a *attempt) moveToQueue(j *job, queue spool.QueueName, refused map[spool.Q
 		copies = []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: int64(len(m.PrependHeaders))}}
 	}
 	targets := []spool.Target{{Queue: queue, To: m.Envelope().To}}
-	res, err := a.store(&m, spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: targets}, Copies: copies}, nil)
+	res, err := e.store(&m, spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: targets}, Copies: copies}, nil)
 	if err == nil && res.ID == 0 && !m.IsJunk() { // wanted mail may still fit, by evicting spam
 		refused[queue] = m.Size
 	}
-	a.recordStored(j, res, err)
+	e.recordStored(j, res, err)
 }
 
 // readerOf identifies who gets one copy of a message for the address a: its user mailbox, or else the address itself.
@@ -128,8 +116,8 @@ func readerOf(a mail.Address, d directory.Destination) string {
 
 // storeForwarded stores j, which has one recipient, for those targets of that recipient's forward that are not in
 // served, and adds them to it. It records the result unless it returns an error.
-func (a *attempt) storeForwarded(j *job, served map[string]bool) error {
-	data, err := a.deps.State.Open(&j.msg)
+func (e *env) storeForwarded(j *job, served map[string]bool) error {
+	data, err := e.deps.State.Open(&j.msg)
 	if err != nil {
 		return err
 	}
@@ -138,7 +126,7 @@ func (a *attempt) storeForwarded(j *job, served map[string]bool) error {
 		return err
 	}
 	to := &j.to[0]
-	res, err := a.deps.Forwards.Resolve(to.Address)
+	res, err := e.deps.Forwards.Resolve(to.Address)
 	switch {
 	case err != nil: // not wrapped, because mail.Unavailable would end the session
 		return fmt.Errorf("expand the forward of %s: %v", to.Address, err)
@@ -149,41 +137,41 @@ func (a *attempt) storeForwarded(j *job, served map[string]bool) error {
 	members := len(x.Targets)
 	x.Targets = slices.DeleteFunc(x.Targets, func(t relay.Target) bool { return served[readerOf(t.To, t.Destination)] })
 	if len(x.Targets) == 0 {
-		a.results.recordAll(j, sharesCopies)
+		e.decideAll(j, sharesCopies)
 		return nil
 	}
 	start := policy.Message{Open: func() io.Reader { return bytes.NewReader(header) }, Size: j.msg.Size}
-	targets, copies, err := a.deps.Forwards.RerouteTargets(&res, &j.msg, to, start)
+	targets, copies, err := e.deps.Forwards.RerouteTargets(&res, &j.msg, to, start)
 	if err != nil {
 		return fmt.Errorf("prepare the forward of %s: %v", to.Address, err)
 	}
 	hasReader := res.User != nil || res.Kind == directory.Mailbox || x.Includes(res.Address)
 	if res.Expansion == nil && len(x.Targets) < members && !hasReader { // a member has the message, so the owner gets no copy
-		a.results.recordAll(j, sharesCopies)
+		e.decideAll(j, sharesCopies)
 		return nil
 	}
 	var forwards []history.Forward
 	if res.Expansion != nil {
 		forwards = append(forwards, res.Record())
 		if skipped := res.Expansion.Skipped; len(skipped) > 0 { // rerouted mail has no history
-			a.deps.Log.Info("destinations of a forward skipped", "id", j.msg.ID, "address", string(to.Address), "skipped", skipped)
+			e.deps.Log.Info("destinations of a forward skipped", "id", j.msg.ID, "address", string(to.Address), "skipped", skipped)
 		}
 	}
 	mayBounce := res.HasIndependentMembers() && !j.msg.From.IsNull() && to.Notify.OnFailure()
 	c := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: targets}, Copies: copies, AllOrNone: !mayBounce}
-	out, err := a.store(&j.msg, c, forwards)
+	out, err := e.store(&j.msg, c, forwards)
 	if err == nil && out.ID != 0 {
 		for _, d := range res.Deliveries(mail.Recipient{}) {
 			served[readerOf(d.To.Address, d.Destination)] = true
 		}
 	}
-	a.recordStored(j, out, err)
+	e.recordStored(j, out, err)
 	return nil
 }
 
 // store stores m as a new message for the targets of ef. Canceling the session does not interrupt it, because the
 // outcome would then be unknown.
-func (a *attempt) store(m *spool.Message, ef spool.EnqueueFiltered, forwards []history.Forward) (spool.EnqueueResult, error) {
+func (e *env) store(m *spool.Message, ef spool.EnqueueFiltered, forwards []history.Forward) (spool.EnqueueResult, error) {
 	ef.Authenticated = m.Authenticated
 	c := &ef.Enqueue
 	c.Size = m.Size
@@ -192,33 +180,33 @@ func (a *attempt) store(m *spool.Message, ef spool.EnqueueFiltered, forwards []h
 	for _, t := range c.Targets {
 		c.Envelope.UTF8 = c.Envelope.UTF8 || slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address.NeedsUTF8() })
 	}
-	data, err := a.deps.State.Open(m)
+	data, err := e.deps.State.Open(m)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
 	defer data.Close()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(a.control.ctx), reportRetryBudget)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(e.control.ctx), reportRetryBudget)
 	defer cancel()
-	return a.deps.Mailboxes.Enqueue(ctx, ef, forwards, data)
+	return e.deps.Mailboxes.Enqueue(ctx, ef, forwards, data)
 }
 
 // recordStored records the result of storing j.
-func (a *attempt) recordStored(j *job, res spool.EnqueueResult, err error) {
+func (e *env) recordStored(j *job, res spool.EnqueueResult, err error) {
 	reply := mailboxFull
 	switch {
 	case body.IsRemoteError(err):
-		a.results.deferRemote(j, err)
+		e.postBodyError(j, err)
 		return
 	case err != nil:
-		a.deps.Log.Warn("cannot deliver to mailbox; will retry", "queue", a.queue, "id", j.msg.ID, "error", err)
+		e.deps.Log.Warn("cannot deliver to mailbox; will retry", "queue", e.queue, "id", j.msg.ID, "error", err)
 		reply = mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the recipient's mailbox is currently unavailable"}
 		if mail.KindOf(err) == mail.Unavailable { // outcome unknown; continuing could duplicate more messages
-			a.control.halt()
+			e.control.halt()
 		}
-	case res.ID != 0 && a.queue.IsOutbound():
+	case res.ID != 0 && e.queue.IsOutbound():
 		reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the domain is hosted locally; stored as %s", res.ID)}
 	case res.ID != 0:
 		reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the address now leads to a mailbox; stored as %s", res.ID)}
 	}
-	a.results.recordAll(j, reply)
+	e.decideAll(j, reply)
 }

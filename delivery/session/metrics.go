@@ -42,27 +42,4 @@ func NewMetrics(r *metric.Registry) *Metrics {
 	}
 }
 
-func (m *Metrics) countResult(status spool.DeliveryStatus) {
-	switch status {
-	case spool.Sent:
-		m.results.WithLabelValues("sent").Inc()
-	case spool.Deferred:
-		m.results.WithLabelValues("deferred").Inc()
-	case spool.Failed:
-		m.results.WithLabelValues("failed").Inc()
-	}
-}
-
-func denialName(d spool.Denial) string {
-	switch d {
-	case spool.Granted:
-		return "granted"
-	case spool.AlreadyClaimed:
-		return "taken"
-	case spool.Empty:
-		return "empty"
-	case spool.Held:
-		return "held"
-	}
-	return "mailbox"
-}
+var denialNames = map[spool.Denial]string{spool.Granted: "granted", spool.AlreadyClaimed: "taken", spool.Empty: "empty", spool.Held: "held"}

@@ -2,99 +2,74 @@ package session
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"io"
 	"slices"
 
+	"bsmtpd/delivery/plan"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
-	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/sevenbit"
 	"bsmtpd/spool"
 )
 
-// bodyReader reads the data of one message.
-type bodyReader = io.ReadCloser
-
-// prepare adapts a job to the extensions that the server advertises. Recipients that cannot be sent to this server
-// are rejected locally, with the replies specified by RFC 5321 and RFC 6531. It reports whether anything is left to
-// send.
-func (p *pipeline) prepare(j *job) bool {
-	if !p.checkTLS(j) || !p.checkFallbackLoop(j) || !p.sign(j) || !p.omitProviderSignature(j) {
-		return false
+// prepare adapts a job to the server, and opens its data. It returns nil if nothing is left to send.
+func (p *pipeline) prepare(j *job) io.ReadCloser {
+	e := p.env
+	if e.path.mayQueueLocally() && e.hasLooped(j) {
+		e.queueLocally(j, loopDeferral, true)
+		return nil
 	}
-	e := &p.c.Ext
-	j.conversion = nil // an earlier conversion may have been for another server
-	if m := &j.msg; e.SizeLimit > 0 && m.Size > e.SizeLimit && m.BodySize() <= e.SizeLimit {
+	var r io.ReadCloser
+	err := p.adaptHeaders(j)
+	if err == nil && !p.decideUnfit(j) {
+		return nil
+	}
+	if err == nil {
+		err = p.planConversion(j)
+	}
+	if err == nil {
+		r, err = e.openBody(j)
+	}
+	if err != nil {
+		e.postBodyError(j, err)
+		return nil
+	}
+	return j.convertBody(r)
+}
+
+func (p *pipeline) adaptHeaders(j *job) (err error) {
+	switch e := p.env; {
+	case j.wasOutOfStep: // it has them already
+	case !e.queue.IsOutbound():
+		err = e.sign(j)
+	case !e.path.hop.IsDirect():
+		err = e.omitProviderSignature(j)
+	}
+	if m, limit := &j.msg, p.Ext.SizeLimit; limit > 0 && m.Size > limit && m.BodySize() <= limit {
 		// The message exceeds the limit only because of the headers that bsmtpd added. Omit them to avoid a bounce.
 		m.Size, m.PrependHeaders, m.SkipBytes, j.smallBody = m.BodySize(), "", 0, nil
 	}
-	if e.SizeLimit > 0 && j.msg.Size > e.SizeLimit {
-		p.rejectLocally(j, j.uniformResults(spool.Failed, mail.Reply{Code: 552, Status: mail.Status{5, 3, 4},
-			Text: fmt.Sprintf("message size of %d bytes exceeds the limit of %s (%d bytes)", j.msg.Size, p.c.Host, e.SizeLimit)}))
-		return false
-	}
-	if !p.rejectUnsafe(j) {
-		return false
-	}
-	if !e.UTF8 && !p.rejectUTF8(j) {
-		return false
-	}
-	if j.eightBitRefused() {
-		return p.convert(j, sevenbit.NewForcedPlan)
-	}
-	// A Cisco PIX firewall hides the server's extensions, so assume 8-bit support. See doc/design/delivery.md.
-	if !e.EightBit && !p.c.PIX {
-		return p.convert(j, sevenbit.NewPlan)
-	}
-	r, err := p.openBody(j)
-	if err != nil {
-		p.onBodyError(j, err)
-		return false
-	}
-	long, err := sevenbit.HasLongLine(r)
-	r.Close()
-	if err != nil {
-		p.onBodyError(j, err)
-		return false
-	}
-	return !long || p.convert(j, sevenbit.NewLongLinePlan)
+	return err
 }
 
-// sign adds the signed summary header to a customer's message, unless the feeder has already done so. It returns false
-// if the body is unreadable.
-func (p *pipeline) sign(j *job) bool {
-	err := p.signer.sign(j, p.openBody)
-	if err != nil {
-		p.onBodyError(j, err)
-	}
-	return err == nil
-}
-
-// jobSigner prepends the signed summary header to a customer's message that has none (guarantee F12).
-type jobSigner struct {
-	current func() *policy.Signer // nil unless the server is a customer's
-	cache   *Cache
-}
-
-// sign prepends the header to j if it needs one. If it returns an error, no header was added.
-func (s *jobSigner) sign(j *job, open func(*job) (bodyReader, error)) error {
-	if s.current == nil {
+// sign prepends the signed summary header to a customer's message that has none (guarantee F12).
+func (e *env) sign(j *job) error {
+	if e.deps.Signer == nil {
 		return nil
 	}
-	signer := s.current()
+	signer := e.deps.Signer()
 	if !signer.Signs(j.msg.PrependHeaders) {
 		return nil
 	}
-	r, err := open(j)
+	r, err := e.openBody(j)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
-	parser := s.cache.openHeader(r)
-	defer s.cache.release(parser)
+	parser := e.deps.Cache.openHeader(r)
+	defer e.deps.Cache.release(parser)
 	if err := parser.Err(); err != nil {
 		return err
 	}
@@ -106,45 +81,102 @@ func (s *jobSigner) sign(j *job, open func(*job) (bodyReader, error)) error {
 	return nil
 }
 
+// decideUnfit gives the recipients that cannot be sent to this server their results, and reports whether any are left.
+func (p *pipeline) decideUnfit(j *job) bool {
+	if reply := p.refusalOf(j); reply != (mail.Reply{}) {
+		p.decideAll(j, reply)
+		return false
+	}
+	if !slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return p.refusalFor(r.Address).Code != 0 }) {
+		return true
+	}
+	var fit []spool.Recipient
+	var results []spool.RecipientResult
+	for i, r := range j.to {
+		if reply := p.refusalFor(r.Address); reply.Code != 0 {
+			results = append(results, resultsFor(j.to[i:i+1], fault.None, reply)...)
+		} else {
+			fit = append(fit, r)
+		}
+	}
+	p.decide(j, results)
+	j.to = fit
+	return len(fit) > 0
+}
+
+// refusalOf returns why a message cannot be sent to this server, or the zero Reply.
+func (p *pipeline) refusalOf(j *job) mail.Reply {
+	m := &j.msg
+	if p.SkipPolicy && m.TLS != mail.TLSOptional { // relaxTLSPolicy allowed this connection only for TLS-optional mail
+		return p.policyReply
+	}
+	if m.TLS == mail.TLSRequired { // RFC 8689
+		if connErr := p.CheckRequireTLS(p.client.Self); connErr != nil {
+			return connErr.Reply
+		}
+	}
+	// A fallback server that follows the domain's MX records returns the mail, which would circulate until it bounces.
+	if p.mainError != nil && len(p.earlierPasses(j)) > 0 {
+		return mail.Reply{Status: mail.Status{4, 4, 6}, Text: "it has already returned to this server once (mail loop)"}
+	}
+	if limit := p.Ext.SizeLimit; limit > 0 && m.Size > limit {
+		text := fmt.Sprintf("message size of %d bytes exceeds the limit of %s (%d bytes)", m.Size, p.Host, limit)
+		return mail.Reply{Code: 552, Status: mail.Status{5, 3, 4}, Text: text}
+	}
+	return p.refusalFor(m.From)
+}
+
+// refusalFor is like refusalOf for one address. The replies are those of RFC 5321 and RFC 6531.
+func (p *pipeline) refusalFor(a mail.Address) mail.Reply {
+	switch {
+	case plan.IsUnsafeAddress(a):
+		return mail.Reply{Code: 553, Status: mail.Status{5, 1, 3}, Text: "invalid SMTP address syntax"}
+	case !p.Ext.UTF8 && a.NeedsUTF8():
+		text := "the message has non-ASCII addresses, but " + p.Host + " does not support SMTPUTF8"
+		return mail.Reply{Code: 553, Status: mail.Status{5, 6, 7}, Text: text}
+	}
+	return mail.Reply{}
+}
+
 // eightBitRefused reports whether the previous attempt was rejected because of 8-bit data. The
 // message is then converted to 7-bit, whatever the server advertises.
-func (j *job) eightBitRefused() bool {
-	return slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return is8BitRejection(r.LastReply) })
-}
+func (j *job) eightBitRefused() bool { return slices.ContainsFunc(j.to, plan.Was8BitRejected) }
 
-func is8BitRejection(r mail.Reply) bool {
-	return r.Permanent() && replyclass.Classify(replyclass.EndOfData, r).Mentions(replyclass.EightBit)
-}
-
-// retryAsSevenBit turns the first rejection of 8-bit data into a deferral. The reply is stored with
-// the recipient, so the next attempt converts the message, also after a restart or on another node.
-func retryAsSevenBit(m *spool.Message, rr *spool.RecipientResult, remote string) {
-	if rr.Status != spool.Failed || remote == "" || !is8BitRejection(rr.Reply) {
-		return
+// planConversion sets up a conversion to 7-bit or to shorter lines, if the server needs one.
+func (p *pipeline) planConversion(j *job) error {
+	if j.eightBitRefused() {
+		return p.convert(j, sevenbit.NewForcedPlan)
 	}
-	if !slices.ContainsFunc(m.To, func(r spool.Recipient) bool {
-		return r.Address == rr.Address && is8BitRejection(r.LastReply)
-	}) {
-		rr.Status = spool.Deferred
+	// A Cisco PIX firewall hides the server's extensions, so assume 8-bit support. See doc/design/delivery.md.
+	if !p.Ext.EightBit && !p.PIX {
+		return p.convert(j, sevenbit.NewPlan)
 	}
+	r, err := p.openBody(j)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	isLong, err := sevenbit.HasLongLine(r)
+	if err != nil || !isLong {
+		return err
+	}
+	return p.convert(j, sevenbit.NewLongLinePlan)
 }
 
-// convert uses newPlan to set up a conversion to 7-bit or to shorter lines. A message that cannot be converted, or
-// would then exceed the server's size limit, is sent unchanged, because nearly all servers accept it. convert
-// returns false if the body is unreadable.
-func (p *pipeline) convert(j *job, newPlan func(func() (io.ReadCloser, error)) (*sevenbit.Plan, error)) bool {
-	plan, err := newPlan(func() (io.ReadCloser, error) {
+// convert sets the conversion of j. A message that cannot be converted, or would then exceed the server's size limit, is
+// sent unchanged, because nearly all servers accept it.
+func (p *pipeline) convert(j *job, newPlan func(func() (io.ReadCloser, error)) (*sevenbit.Plan, error)) error {
+	conversion, err := newPlan(func() (io.ReadCloser, error) {
 		r, err := p.openBody(j)
 		return &exactReader{ReadCloser: r, remaining: j.msg.Size, size: j.msg.Size}, err
 	})
 	if err != nil && !sevenbit.IsTooManyParts(err) {
-		p.onBodyError(j, err)
-		return false
+		return err
 	}
-	if limit := p.c.Ext.SizeLimit; plan != nil && (limit == 0 || plan.Size() <= limit) {
-		j.conversion = plan
+	if limit := p.Ext.SizeLimit; conversion != nil && (limit == 0 || conversion.Size() <= limit) {
+		j.conversion = conversion
 	}
-	return true
+	return nil
 }
 
 // exactReader returns an error if a body does not have the expected size. Otherwise a truncated body could be
@@ -162,60 +194,9 @@ func (e *exactReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func noUTF8Reply(host string) mail.Reply {
-	return mail.Reply{Code: 553, Status: mail.Status{5, 6, 7},
-		Text: "the message has non-ASCII addresses, but " + host + " does not support SMTPUTF8"}
-}
-
-// rejectUTF8 fails the recipients that require SMTPUTF8, or all of them if the sender does. It reports whether any
-// are left.
-func (p *pipeline) rejectUTF8(j *job) bool {
-	badSender := j.msg.From.NeedsUTF8()
-	return p.rejectIf(j, noUTF8Reply(p.c.Host), func(r *spool.Recipient) bool { return badSender || r.Address.NeedsUTF8() })
-}
-
-func (p *pipeline) rejectUnsafe(j *job) bool {
-	badSender := isUnsafeAddress(j.msg.From)
-	return p.rejectIf(j, mail.Reply{Code: 553, Status: mail.Status{5, 1, 3}, Text: "invalid SMTP address syntax"},
-		func(r *spool.Recipient) bool { return badSender || isUnsafeAddress(r.Address) })
-}
-
-// rejectIf fails the recipients for which match returns true, and reports whether any are left.
-func (p *pipeline) rejectIf(j *job, reply mail.Reply, match func(*spool.Recipient) bool) bool {
-	var keep []spool.Recipient
-	var out []spool.RecipientResult
-	for i := range j.to {
-		if match(&j.to[i]) {
-			out = append(out, spool.RecipientResult{Address: j.to[i].Address, Status: spool.Failed, Reply: reply})
-		} else {
-			keep = append(keep, j.to[i])
-		}
-	}
-	if len(out) == 0 {
-		return true
-	}
-	j.to = keep
-	p.rejectLocally(j, out)
-	return len(keep) > 0
-}
-
-// rejectLocally records results for recipients that cannot be sent to this server. A recipient that an earlier
-// server deferred keeps that result, because that server may accept it later.
-func (p *pipeline) rejectLocally(j *job, results []spool.RecipientResult) {
-	for i := range results {
-		at := slices.IndexFunc(j.deferrals, func(r spool.RecipientResult) bool { return r.Address == results[i].Address })
-		if at >= 0 {
-			results[i] = j.deferrals[at]
-			results[i].Fault = cmp.Or(results[i].Fault, fault.Other) // the reply is a server's
-		}
-	}
-	j.clearDeferrals(results)
-	p.recordLocal(j, results)
-}
-
 // openBody opens the body of j. A small body is read in full, so that read errors are detected before the
 // transaction starts. It is cached in j for later calls.
-func (s *Session) openBody(j *job) (bodyReader, error) {
+func (s *Session) openBody(j *job) (io.ReadCloser, error) {
 	if j.smallBody != nil {
 		return io.NopCloser(bytes.NewReader(j.smallBody)), nil
 	}

@@ -1,14 +1,14 @@
 package session
 
 import (
+	"cmp"
 	"net/netip"
-	"sync/atomic"
 	"time"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/delivery/plan"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
-	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/replyclass/providers"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
@@ -26,124 +26,92 @@ type SourceBlock struct {
 // server can send such a reply, so the IP itself is judged only by querying the blocklists.
 const blocklistRetryPeriod = 24 * time.Hour
 
-// remoteFeedback derives throttling, blocked source addresses and spam complaints from the replies of remote servers.
-type remoteFeedback struct {
-	queue         spool.QueueName
-	plan          *routePlan
-	settings      *spool.Settings
-	dir           Directory
-	now           func() mail.Time
-	replyRules    *providers.Table
-	complaints    ComplaintLimiter
-	recordAbuse   func(relay.Evidence) // may be nil
-	recordFailure func(relay.Failure)  // may be nil
-	onSourceBlock func(SourceBlock)    // may be nil
-	status        *status
-	control       *control
-
-	peer atomic.Pointer[netip.Addr] // remote IP of the latest connection
-}
-
-// applyReplyRules applies the provider rule that matches a negative reply (see package providers). The rule may
-// throttle the destination, report spam or turn rr into a deferral. It returns the minimum retry delay for the
-// recipient.
-func (fb *remoteFeedback) applyReplyRules(j *job, rr *spool.RecipientResult, host string) (minDelay time.Duration) {
-	if rr.Status == spool.Sent || host == "" || !fb.queue.IsOutbound() || !fb.plan.hop.IsDirect() {
-		return 0
-	}
-	m, action := &j.msg, fb.replyRules.Match(host, rr.Reply)
-	fb.applyThrottling(action, host, j.source, rr.Reply)
+// applyReplyRules applies the provider rule that matches a negative reply (see package providers).
+func (a *attempt) applyReplyRules(c *conn, j *job, r *plan.Reply) {
+	action := a.applyThrottling(c.Host, c.Local, r.Reply)
 	if action.Spam {
-		fb.reportSpam(j, rr, host)
+		a.reportSpam(c, j, r)
 	}
 	// A blocked source IP is not the message's fault, so the message is deferred until the operator intervenes or
 	// the message expires. IPv4 is tried first, so a rejection over IPv6 usually means that IPv4 failed
 	// temporarily.
-	retry := action.Blocklisted || action.RetryIPv4 && j.source.Is6()
-	if action.SourceBlocked || retry && (m.Attempts == 0 || fb.now().Sub(m.Arrived) < blocklistRetryPeriod) {
-		rr.Status = spool.Deferred
+	triedIPv6 := action.RetryIPv4 && c.Local.Is6()
+	isRecent := j.msg.Attempts == 0 || a.deps.Now().Sub(j.msg.Arrived) < blocklistRetryPeriod
+	r.HasRule, r.Defers, r.MinDelay = action != providers.Action{}, action.SourceBlocked, action.RetryAfter
+	if action.Blocklisted || triedIPv6 {
+		r.Defers = r.Defers || isRecent
 	}
-	return action.RetryAfter
+}
+
+// applyThrottling returns the rule for a reply, and applies the parts that affect other mail: it reports a blocked source IP,
+// and pauses or throttles the destination. The rules apply only to MX hosts.
+func (a *attempt) applyThrottling(host string, source netip.Addr, reply mail.Reply) (action providers.Action) {
+	if a.plan.Policy != plan.MX {
+		return action
+	}
+	action = a.deps.ReplyRules.Match(host, reply)
+	reason := smtpclient.Printable(reply.String(), spool.MaxReplyTextBytes)
+	if action.SourceBlocked && a.deps.OnSourceBlock != nil {
+		a.deps.OnSourceBlock(SourceBlock{Source: source, Receiver: cmp.Or(a.deps.ReplyRules.Receiver(host), host), Reason: reason})
+	}
+	switch f := &a.progress.feedback; {
+	case action.Pause > 0:
+		*f = DestFeedback{Status: DestPaused, Reason: reason, RetryAfter: action.Pause, Fault: fault.OfReply(fault.Other, reply)}
+		a.control.halt()
+	case f.Status == DestPaused:
+	case action.Throttle, action.SourceBlocked:
+		*f = DestFeedback{Status: DestThrottled, Reason: reason}
+	}
+	return action
 }
 
 // responsibleServer returns the customer's server that is responsible for m. ok is false for forwarded mail and
 // bounces, because the customer chose neither their content nor their recipients.
-func (fb *remoteFeedback) responsibleServer(m *spool.Message) (server relay.Client, ok bool) {
+func (e *env) responsibleServer(m *spool.Message) (server relay.Client, ok bool) {
 	if m.Sender == nil || m.Sender.Forwarded || m.From.IsNull() {
 		return server, false
 	}
-	if a, _ := fb.dir.Account(m.Sender.Login); a.LocalAfter(m.Arrived) { // sent by a former account with this login
+	if a, _ := e.deps.Directory.Account(m.Sender.Login); a.LocalAfter(m.Arrived) { // sent by a former account with this login
 		return server, false
 	}
 	return relay.Client{Login: m.Sender.Login, Server: m.Sender.Server}, true
 }
 
-// reportSpam records a spam rejection as abuse evidence against the sending customer's server. A message counts once
-// per attempt, however many recipients it has, because the receiver has judged it only once.
-func (fb *remoteFeedback) reportSpam(j *job, rr *spool.RecipientResult, host string) {
-	sender, ok := fb.responsibleServer(&j.msg)
+// reportSpam records a spam rejection as abuse evidence against the sending customer's server. A transaction counts once,
+// however many recipients it has, because the receiver has judged the message only once.
+func (e *env) reportSpam(c *conn, j *job, r *plan.Reply) {
+	sender, ok := e.responsibleServer(&j.msg)
 	if !ok {
 		return
 	}
-	fb.reportFailure(sender, relay.RejectedAsSpam, &j.msg, rr)
-	if fb.recordAbuse == nil || j.spamReported {
+	e.reportFailure(sender, relay.RejectedAsSpam, &j.msg, r.To)
+	if e.deps.RecordAbuse == nil || j.spamReported {
 		return
 	}
 	j.spamReported = true
-	reply := rr.Reply
+	reply := r.Reply
 	if j.msg.HasForwarding() { // the text can name a private destination
 		reply.Text = ""
 	}
-	if fb.replyRules.Receiver(host) != "" || fb.complaints.Allow(sender, *fb.peer.Load(), time.Now()) {
-		fb.recordAbuse(relay.Evidence{Client: sender, Kind: relay.RejectedAsSpam, Detail: reply.String()})
+	if e.deps.ReplyRules.Receiver(c.Host) != "" || e.deps.Complaints.Allow(sender, c.Remote.Addr(), time.Now()) {
+		e.deps.RecordAbuse(relay.Evidence{Client: sender, Kind: relay.RejectedAsSpam, Detail: reply.String()})
 	}
 }
 
-// reportUnknownRecipient reports a recipient of outbound mail that bounced because it does not exist.
-func (fb *remoteFeedback) reportUnknownRecipient(m *spool.Message, rr *spool.RecipientResult, host string) {
-	if rr.Status != spool.Failed || host == "" || !fb.queue.IsOutbound() {
+// reportUnknownUsers reports the recipients of outbound mail that bounce because they do not exist.
+func (e *env) reportUnknownUsers(m *spool.Message, unknown []mail.Address) {
+	if len(unknown) == 0 || !e.queue.IsOutbound() {
 		return
 	}
-	if !replyclass.IsUnknownUser(rr.Reply) || !replyclass.IsPerRecipient(rr.Reply) { // sender verification fails with the same codes
-		return
-	}
-	if sender, ok := fb.responsibleServer(m); ok {
-		fb.reportFailure(sender, relay.UnknownRecipients, m, rr)
-	}
-}
-
-func (fb *remoteFeedback) reportFailure(sender relay.Client, kind relay.AbuseKind, m *spool.Message, rr *spool.RecipientResult) {
-	if fb.recordFailure != nil {
-		fb.recordFailure(relay.Failure{Client: sender, Kind: kind, Recipient: relay.CorrespondentIDOf(rr.Address), Arrived: m.Arrived})
-	}
-}
-
-// applyThrottling applies the parts of action that affect other mail: it reports a blocked source IP, and pauses or
-// throttles the destination. The rules do not apply to a smarthost.
-func (fb *remoteFeedback) applyThrottling(action providers.Action, host string, source netip.Addr, reply mail.Reply) {
-	if !fb.plan.hop.IsDirect() {
-		return
-	}
-	reason := smtpclient.Printable(reply.String(), spool.MaxReplyTextBytes)
-	if action.SourceBlocked && fb.onSourceBlock != nil {
-		name := fb.replyRules.Receiver(host)
-		if name == "" {
-			name = host
+	if sender, ok := e.responsibleServer(m); ok {
+		for _, to := range unknown {
+			e.reportFailure(sender, relay.UnknownRecipients, m, to)
 		}
-		fb.onSourceBlock(SourceBlock{Source: source, Receiver: name, Reason: reason})
 	}
-	switch {
-	case action.Pause > 0:
-		fb.status.update(func(n *progress) {
-			n.feedback = DestFeedback{Status: DestPaused, Reason: reason, RetryAfter: action.Pause}
-			n.feedback.Fault = fault.OfReply(fault.Other, reply)
-		})
-		fb.control.halt()
-	case action.Throttle || action.SourceBlocked:
-		fb.status.update(func(n *progress) {
-			if n.feedback.Status != DestPaused {
-				n.feedback = DestFeedback{Status: DestThrottled, Reason: reason}
-			}
-		})
+}
+
+func (e *env) reportFailure(sender relay.Client, kind relay.AbuseKind, m *spool.Message, to mail.Address) {
+	if e.deps.RecordFailure != nil {
+		e.deps.RecordFailure(relay.Failure{Client: sender, Kind: kind, Recipient: relay.CorrespondentIDOf(to), Arrived: m.Arrived})
 	}
 }

@@ -52,12 +52,12 @@ func (r *Reachability) add(o Reachability) {
 
 // serverAt describes the host to which the attempt has connected.
 func (a *attempt) serverAt(name string, addr netip.AddrPort) Server {
-	if a.plan.route.Session || name == addr.Addr().String() {
+	if a.path.route.Session || name == addr.Addr().String() {
 		name = ""
 	}
-	s := Server{Name: name, Addr: addr, UsesPool: a.routing.sourceIP != nil && a.plan.hop.IsDirect()}
-	if a.plan.hop.Route.Host != "" {
-		s.Smarthost = a.plan.hop.Server()
+	s := Server{Name: name, Addr: addr, UsesPool: a.routing.sourceIP != nil && a.path.hop.IsDirect()}
+	if a.path.hop.Route.Host != "" {
+		s.Smarthost = a.path.hop.Server()
 	}
 	return s
 }
@@ -65,7 +65,7 @@ func (a *attempt) serverAt(name string, addr netip.AddrPort) Server {
 // reachOfConn returns the Reachability that an established connection shows.
 func (a *attempt) reachOfConn(c *conn) Reachability {
 	r := Reachability{Status: ReachReplied, Server: a.serverAt(c.Host, c.Remote), Delay: c.ConnectTime}
-	if c.isFallback { // another node may reach the route itself
+	if c.mainError != nil { // another node may reach the route itself
 		r.Status = ReachFailed
 	}
 	return r
@@ -73,7 +73,7 @@ func (a *attempt) reachOfConn(c *conn) Reachability {
 
 // reachOfError returns the Reachability that the failure of a first connection shows.
 func (a *attempt) reachOfError(connErr *smtpclient.ConnectError) Reachability {
-	isSkipped := a.req.SkipReason != "" && a.plan.hop.IsDirect()
+	isSkipped := a.req.SkipReason != "" && a.path.hop.IsDirect()
 	if isSkipped || errors.Is(connErr, smtpclient.ErrNoSession) {
 		return Reachability{}
 	}
@@ -95,14 +95,14 @@ func (a *attempt) reachOfError(connErr *smtpclient.ConnectError) Reachability {
 func (a *attempt) reachability(n *progress) Reachability {
 	r := n.reach
 	switch {
-	case a.plan.isATRN(): // the customer made the connection
+	case a.path.isATRN(): // the customer made the connection
 		return Reachability{}
 	case n.hasBodyError: // another node may have an intact copy
 		r.Status = ReachFailed
 	case r.Status != ReachReplied:
 	case n.sent > 0:
 		r.Status = ReachDelivered
-	case n.outcome().IsFailure() && !n.fault.IsDeferral(), n.wasReset:
+	case n.outcome().IsFailure() && !n.fault.IsDeferral(), a.plan.WasReset:
 		r.Status = ReachFailed
 	}
 	return r

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -68,18 +69,8 @@ func (t *transit) recall(id mail.ID) (isInTransit bool) {
 	return slices.Contains(t.sending, id)
 }
 
-// beginTransit reports whether j may be sent. If its message was recalled but is still queued, it waits for a later
-// attempt.
-func (f *feeder) beginTransit(j *job) bool {
-	if f.a.transit.begin(j) {
-		return true
-	}
-	f.reread(refTo(&j.msg, j.to)) // records why it stays queued
-	return false
-}
-
 // Recall notifies the session of a spool.Recall in its claim. It never blocks.
-func (s *Session) Recall() { signal(s.recalls) }
+func (s *Session) Recall() { concurrent.Signal(s.recalls) }
 
 // storedRecalls returns the recalls in the queue's claim. It halts the session if it cannot read them.
 func (rs *routeSet) storedRecalls() []spool.Recall {

@@ -180,11 +180,7 @@ func (rep *resultReporter) settle(batch []spool.Result) {
 		return
 	}
 	rep.metrics.batches.Observe(float64(len(batch)))
-	var res spool.SettleResult
-	err := rep.retry(func(ctx context.Context) (err error) {
-		res, err = rep.spool.Settle(ctx, spool.Settle{Queue: rep.queue, Session: rep.session, Results: batch, PrevAttempt: rep.prevAttempt})
-		return err
-	})
+	res, err := retry(rep.ctx, rep.spool.Settle, spool.Settle{Queue: rep.queue, Session: rep.session, Results: batch, PrevAttempt: rep.prevAttempt})
 	switch {
 	case err != nil:
 		rep.failed.Store(true)
@@ -209,11 +205,7 @@ func (rep *resultReporter) settleAfterResults(c spool.Settle) bool {
 	if rep.failed.Load() {
 		return false
 	}
-	var res spool.SettleResult
-	err := rep.retry(func(ctx context.Context) (err error) {
-		res, err = rep.spool.Settle(ctx, c)
-		return err
-	})
+	res, err := retry(rep.ctx, rep.spool.Settle, c)
 	return err == nil && !res.Stale
 }
 
@@ -230,20 +222,15 @@ func (rep *resultReporter) countUnrecorded(batch []spool.Result) {
 	}
 }
 
-// retry repeats call with backoff until it succeeds, fails permanently or exceeds reportRetryBudget.
-func (rep *resultReporter) retry(call func(context.Context) error) error {
-	start, delay := time.Now(), minRetryDelay
-	for {
-		ctx, cancel := context.WithTimeout(rep.ctx, CallTimeout)
-		err := call(ctx)
+// retry repeats a command with backoff until it succeeds, fails permanently or exceeds reportRetryBudget.
+func retry[C, R any](ctx context.Context, commit func(context.Context, C) (R, error), command C) (R, error) {
+	for start, delay := time.Now(), minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
+		callCtx, cancel := context.WithTimeout(ctx, CallTimeout)
+		res, err := commit(callCtx, command)
 		cancel()
-		if err == nil || !isTransient(err) || time.Since(start) > reportRetryBudget {
-			return err
+		if err == nil || !isTransient(err) || time.Since(start) > reportRetryBudget || host.Sleep(ctx, delay) != nil {
+			return res, err
 		}
-		if serr := host.Sleep(rep.ctx, delay); serr != nil {
-			return err
-		}
-		delay = min(2*delay, maxRetryDelay)
 	}
 }
 
@@ -282,11 +269,7 @@ func (rep *resultReporter) finish(f spool.Finish) (spool.FinishResult, error) {
 		f.PrevAttempt = rep.prevAttempt
 		rep.metrics.batches.Observe(float64(len(rep.unreported)))
 	}
-	var res spool.FinishResult
-	err := rep.retry(func(ctx context.Context) (err error) {
-		res, err = rep.spool.Finish(ctx, f)
-		return err
-	})
+	res, err := retry(rep.ctx, rep.spool.Finish, f)
 	if err != nil {
 		rep.countUnrecorded(rep.unreported)
 	}

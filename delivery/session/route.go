@@ -6,7 +6,6 @@ import (
 	"math"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
@@ -65,21 +64,22 @@ type addressRouting struct {
 
 // routeCache caches the route of each recipient for one session, so that all attempts assign it to the same route.
 type routeCache struct {
-	dir            Directory
-	account        *directory.Account
-	accountChanged atomic.Int64 // mail.Time of the last change to the account's route
-	domainsChanged atomic.Int64 // mail.Time of the last change to any domain looked up so far
-	cache          *Cache       // may be nil
-	version        uint64       // that of the directory before account was read, if cache is set
-	refineOnce     sync.Once
+	dir     Directory
+	account *directory.Account
+	cache   *Cache // may be nil
+	version uint64 // that of the directory before account was read, if cache is set
 
-	mu          sync.Mutex // guards what follows
-	byAddress   map[mail.Address]addressRouting
-	pushedUntil map[mail.Domain]mail.Time
+	mu             sync.Mutex // guards what follows
+	accountChanged mail.Time  // the last change to the account's route
+	domainsChanged mail.Time  // the same for any domain looked up so far
+	isRefined      bool       // see changedAt
+	byAddress      map[mail.Address]addressRouting
+	pushedUntil    map[mail.Domain]mail.Time
 }
 
 const (
 	maxCachedRoutes    = 10_000
+	maxSiblingProbes   = 3   // further domains that are probed at a server that does not know the first one
 	maxSurveyedDomains = 100 // an account with more domains is assumed to have several routes
 )
 
@@ -89,9 +89,9 @@ func newRouteCache(dir Directory, login mail.Login) (*routeCache, error) {
 		return nil, err
 	}
 	r := &routeCache{dir: dir, account: a, byAddress: map[mail.Address]addressRouting{}, pushedUntil: map[mail.Domain]mail.Time{}}
-	r.domainsChanged.Store(math.MinInt64)
+	r.domainsChanged = math.MinInt64
 	if a != nil {
-		r.accountChanged.Store(int64(a.Changed))
+		r.accountChanged = a.Changed
 	}
 	return r, nil
 }
@@ -178,7 +178,7 @@ func (r *routeCache) resolve(to mail.Address) (addressRouting, error) {
 	case dest.User != nil:
 		return addressRouting{pushedUntil: math.MinInt64}, nil
 	}
-	r.domainsChanged.Store(max(r.domainsChanged.Load(), int64(d.Changed)))
+	r.domainsChanged = max(r.domainsChanged, d.Changed)
 	routing := addressRouting{routeOf(r.account, d, dest.Route), math.MaxInt64}
 	if !dest.InMailbox() {
 		return routing, nil
@@ -194,22 +194,22 @@ func (r *routeCache) resolve(to mail.Address) (addressRouting, error) {
 	return routing, nil
 }
 
-// changedAt returns the time of the last change to the account's route or to any domain looked up so far.
-func (r *routeCache) changedAt() mail.Time {
-	return mail.Time(max(r.accountChanged.Load(), r.domainsChanged.Load()))
-}
-
-// refineChangedAt checks, once per session, whether the account changes since lastSuccess affected its route, and
-// disregards them if not. Otherwise a changed quota or contact would make a long-working server count as new.
-func (r *routeCache) refineChangedAt(lastSuccess mail.Time) {
-	r.refineOnce.Do(func() {
-		if r.account == nil || lastSuccess == 0 || r.account.Changed < lastSuccess {
-			return
-		}
+// changedAt returns the time of the last change to the account's route or to any domain looked up so far. The first call with
+// a lastSuccess disregards later changes of the account that have left its route alone. Otherwise a changed quota or contact
+// would make a long-working server count as new.
+func (r *routeCache) changedAt(lastSuccess mail.Time) mail.Time {
+	if r == nil {
+		return 0
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.isRefined && lastSuccess != 0 && r.accountChanged >= lastSuccess {
+		r.isRefined = true
 		if changed, err := r.dir.RouteChangedSince(r.account.Login, lastSuccess); err == nil && !changed {
-			r.accountChanged.Store(int64(lastSuccess) - 1)
+			r.accountChanged = lastSuccess - 1
 		}
-	})
+	}
+	return max(r.accountChanged, r.domainsChanged)
 }
 
 // siblingDomains returns up to maxSiblingProbes other pushed domains of the account with the same route as d, least

@@ -24,7 +24,7 @@ type problemState struct {
 
 // partialFindings is what a session's attempts have found out about a partial problem.
 type partialFindings struct {
-	problem   *spool.DeliveryProblem // nil until it has lasted for partialProblemDelay
+	problem   *spool.DeliveryProblem // nil until it has lasted
 	mayRemain bool                   // such mail stays queued, or an attempt has not read all mail
 }
 
@@ -113,7 +113,7 @@ func (rs *routeSet) updatePartialProblem() {
 	p, found := &rs.problem, &rs.partial
 	keepsStored := p.stored != nil && !p.isChanged
 	hasSkippedRoutes := slices.ContainsFunc(rs.routes, func(r *route) bool { return !r.wasTried })
-	hasSkippedMail := rs.isSplit && (!rs.complete || rs.scannedAt == 0)
+	hasSkippedMail := rs.isSplit && !rs.complete
 	hasSkippedDomains := rs.s.req.ATRN != nil && rs.s.req.ATRN.Domains != nil
 	switch {
 	case p.rejection != nil, keepsStored:
@@ -121,7 +121,7 @@ func (rs *routeSet) updatePartialProblem() {
 		p.isChanged = true
 		p.rejection = &found.problem.Rejection
 		p.since = found.problem.Since
-	case found.mayRemain, hasSkippedRoutes, hasSkippedMail, hasSkippedDomains, rs.s.isHalted():
+	case found.mayRemain, hasSkippedRoutes, hasSkippedMail, rs.scannedAt == 0, hasSkippedDomains, rs.s.isHalted():
 	case p.isPartial:
 		p.isChanged = true
 	}
@@ -137,41 +137,37 @@ func (rs *routeSet) endAttempts(routes []*route) {
 		}
 		r.attempt, r.seen = nil, a.after
 		report, n := a.report(r.newest)
-		isLocalFault := a.interrupted && !report.Outcome.IsFailure() && !a.control.isHalted()
+		isLocalFault := a.plan.IsInterrupted && !report.Outcome.IsFailure() && !a.control.isHalted()
 		if isLocalFault { // another attempt would repeat it
 			rs.s.Halt()
 		}
 		if a.control != rs.s.control {
 			a.control.cancel(nil)
 		}
-		if a.plan.isATRN() == (rs.s.req.ATRN != nil) { // an ATRN session reports its other routes only as attempts
+		if a.path.isATRN() == (rs.s.req.ATRN != nil) { // an ATRN session reports its other routes only as attempts
 			rs.total.add(&n)
 		}
-		partial, remains := a.rejections.partialProblem()
+		alert, partial, mayRemain := a.problems()
 		rs.partial.problem = cmp.Or(rs.partial.problem, partial)
-		if remains || a.interrupted || !a.hasRun {
-			rs.partial.mayRemain = true
-		}
-		if a.plan.isATRN() { // it proves nothing about a route's server
+		rs.partial.mayRemain = rs.partial.mayRemain || mayRemain
+		if a.path.isATRN() { // it proves nothing about a route's server
 			rs.atrnRefusals = report.Progress.Refusals
 			continue
 		}
-		if n.sent > 0 && !a.server.isSuccessInconclusive() {
+		if a.provesRoute() {
 			report.LastSuccess = rs.s.deps.Now()
 			rs.isProven = true
 		}
-		st := &a.server
-		rejection, isChanged := st.problemUpdate()
 		switch {
-		case rejection != nil:
+		case alert != nil:
 			report.HasProblem = true
-			if isChanged && rs.problem.rejection == nil {
-				rs.problem.isChanged, rs.problem.rejection = true, rejection
+			if !a.isStored(alert) && rs.problem.rejection == nil {
+				rs.problem.isChanged, rs.problem.rejection = true, alert
 			}
-		case st.acceptingServer != "" || st.probeAccepted:
-			resolved = resolved || isChanged || a.queue.IsAccount()
+		case a.plan.Works():
+			resolved = resolved || a.plan.Problem != nil || a.queue.IsAccount()
 		default:
-			report.HasProblem = st.problem != nil
+			report.HasProblem = a.plan.Problem != nil
 		}
 		if a.hasRun || !a.state.IsDue(a.began) { // otherwise the route stays due for the same cause
 			rs.ended = append(rs.ended, report)
@@ -198,6 +194,9 @@ func (rs *routeSet) addAttempts(f *spool.Finish) {
 	f.Progress.Refusals = rs.atrnRefusals
 	if rs.s.queue.IsOutbound() {
 		f.Progress.Refusals = rs.total.denial.refusals(rs.queue.Refusals, rs.s.deps.AppliedTime())
+		for _, a := range rs.ended {
+			f.Progress.Concurrency = cmp.Or(f.Progress.Concurrency, a.Progress.Concurrency)
+		}
 	}
 	switch {
 	case rs.isSplit:
@@ -225,7 +224,7 @@ func (rs *routeSet) reportProblem() {
 		}
 		s.deps.Log.Warn(text, "queue", s.queue, "about", replyclass.Class(r.Category), "remote", r.Remote, "words", r.Reply.String())
 	}
-	isStale := p.stored != nil && p.stored.Since < s.routing.routeChangedAt()
+	isStale := p.stored != nil && p.stored.Since < s.routing.routes.changedAt(0)
 	changesKind := p.isPartial || p.since != 0 // each kind gets its own notice
 	c := spool.SetProblem{Queue: s.queue, Rejection: p.rejection, Reset: isStale || changesKind, Since: p.since}
 	if err := s.deps.Spool.SetProblem(ctx, c); err != nil {

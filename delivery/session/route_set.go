@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/delivery/plan"
+	"bsmtpd/internal/concurrent"
 	"bsmtpd/internal/stack"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -37,7 +39,7 @@ type routeSet struct {
 	done      chan *route
 	checkedAt mail.Time // when the schedules were last compared with the clock
 
-	// The set reads the whole queue only if it may have several routes. Otherwise the only feeder reads it, and sets
+	// The set reads the whole queue only if it may have several routes. Otherwise the only attempt reads it, and sets
 	// scans if it finds mail for another route.
 	scans      atomic.Bool
 	hasBacklog atomic.Bool // a route waits for a running attempt to end
@@ -78,7 +80,7 @@ func (rs *routeSet) run() {
 		select {
 		case <-s.changed:
 			if !rs.scans.Load() {
-				signal(rs.running[0].attempt.wake)
+				concurrent.Signal(rs.running[0].attempt.wake)
 			}
 			rs.reload()
 		case <-s.recalls:
@@ -123,6 +125,9 @@ func (rs *routeSet) init() {
 	rs.loadProblem()
 	rs.scannedAt = s.now()
 	if !rs.isSplit {
+		if rs.maySkipBacklog() {
+			rs.after, rs.scannedAt = rs.queue.LastSeenID, 0
+		}
 		return
 	}
 	rs.stored, _ = s.deps.State.Split(s.queue)
@@ -132,6 +137,29 @@ func (rs *routeSet) init() {
 		rs.after, rs.scannedAt = rs.stored.LastSeenID, 0
 		rs.rewindIfDue()
 	}
+}
+
+// hasLongBacklog reports whether attempts for new mail should skip the older mail. A short queue is cheap to read, and a
+// delivery can then release its rejected mail at once.
+func (rs *routeSet) hasLongBacklog() bool { return rs.queue.Messages > MaxPageMessages }
+
+// maySkipBacklog reports whether only the new mail of a queue that is not split is due.
+func (rs *routeSet) maySkipBacklog() bool {
+	q, state, now := &rs.queue, rs.queue.Route(), rs.scannedAt
+	switch {
+	case rs.s.claimResult.Cause != spool.CauseNew, q.LastSeenID == 0, q.Failing, !rs.hasLongBacklog():
+		return false
+	case q.EarliestRetry != 0 && q.EarliestRetry <= now:
+		return false
+	case rs.s.queue.IsOutbound(): // after a lost connection, the stored failures decide whose mail pauses
+		return q.LastOutcome != spool.OutcomeLost
+	}
+	return !hasDueRetry(&state, now)
+}
+
+// hasDueRetry reports whether an attempt for new mail must also serve as a retry of a customer's route.
+func hasDueRetry(state *spool.RouteState, now mail.Time) bool {
+	return state.RetryAt <= now || state.IsFastRetryDue(now)
 }
 
 // reload reads the schedules of the routes again.
@@ -166,7 +194,7 @@ func (rs *routeSet) nextRetry() <-chan time.Time {
 	var next mail.Time
 	for _, r := range rs.stored.Routes {
 		if r.Next > rs.checkedAt {
-			next = earliest(next, r.Next)
+			next = plan.Earliest(next, r.Next)
 		}
 	}
 	if next == 0 || rs.s.isHalted() {
@@ -183,9 +211,14 @@ func (rs *routeSet) scan() {
 	}
 	needsReading := func() bool { return rs.scans.Load() || len(rs.routes) == 0 }
 	for rs.complete = false; !rs.complete && needsReading() && !s.isHalted(); rs.start() {
-		messages, more, err := s.readPage(rs.after)
+		p, err := s.readPage(rs.after)
+		messages := p.messages
+		if isGone := len(messages) == 0 && len(rs.routes) == 0; isGone && err == nil && rs.skipsBacklog() {
+			rs.after, rs.scannedAt = 0, s.now() // only an attempt can keep the backlog's schedule
+			continue
+		}
 		if !rs.scans.Load() && len(messages) > 0 {
-			rs.head = &page{messages, more}
+			rs.head = p
 			messages = messages[:1]
 		}
 		for i := 0; i < len(messages) && err == nil; i++ {
@@ -195,10 +228,13 @@ func (rs *routeSet) scan() {
 			s.recordReadError(err)
 			break
 		}
-		rs.complete = !more
+		rs.complete = !p.more
 	}
 	rs.start()
 }
+
+// skipsBacklog reports whether the session reads only the new mail of a queue that is not split.
+func (rs *routeSet) skipsBacklog() bool { return !rs.isSplit && rs.scannedAt == 0 }
 
 // assign notifies the routes of m's recipients.
 func (rs *routeSet) assign(m *spool.Message) error {
@@ -215,12 +251,12 @@ func (rs *routeSet) assign(m *spool.Message) error {
 		case r == nil && rs.s.routing.awaitsATRN(key.route):
 			continue
 		case r == nil && len(rs.routes) == maxRoutes:
-			rs.total.firstUnanswered = earliest(rs.total.firstUnanswered, m.ID)
+			rs.total.firstUnanswered = plan.Earliest(rs.total.firstUnanswered, m.ID)
 			continue
 		case r == nil:
 			r = rs.add(key, m.ID)
 		case r.attempt != nil:
-			signal(r.attempt.wake)
+			concurrent.Signal(r.attempt.wake)
 		}
 		r.newest = max(r.newest, m.ID)
 	}
@@ -320,7 +356,6 @@ func (rs *routeSet) start() {
 			go func() {
 				stack.GrowLarge()
 				defer func() { rs.done <- r }()
-				defer a.recoverPanic()
 				a.run(newest)
 			}()
 		}
@@ -345,14 +380,21 @@ func (rs *routeSet) prepare(r *route) bool {
 	}
 	r.attempt = rs.s.newAttempt(r.key, state, cause)
 	rs.applyRecalls(r.attempt)
-	hasOlderWork := state.IsDue(rs.checkedAt) || state.HasSkipped || state.Failures > 0 || state.LastAttempt == 0
-	hasOlderWork = hasOlderWork || state.Refusals.Times.RejectedAt != 0 // new mail may show that a rejected address works
-	switch {
+	hasOlderWork := state.IsDue(rs.checkedAt) || state.HasSkipped || state.LastAttempt == 0
+	if state.Failures > 0 || state.Refusals.Times.RejectedAt != 0 {
+		hasOlderWork = hasOlderWork || !rs.hasLongBacklog() || hasDueRetry(&state, rs.checkedAt)
+	}
+	switch a := r.attempt; {
+	case rs.skipsBacklog():
+		a.after = r.first - 1
+		a.plan.Skip(rs.queue.EarliestRetry)
 	case !rs.isSplit, rs.scannedAt != 0 && !isLate: // no older mail has been skipped or requeued
-		r.attempt.after = r.first - 1
+		a.after = r.first - 1
 	case cause == spool.CauseNew && !hasOlderWork:
-		r.attempt.after = max(r.seen, r.first-1)
-		r.attempt.status.progress.hasWaiting = state.Next != 0
+		a.after = max(r.seen, r.first-1)
+		if state.Next != 0 {
+			a.plan.Skip(0)
+		}
 	}
 	r.wasTried = true
 	return true

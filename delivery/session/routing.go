@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -37,8 +36,8 @@ type routeKey struct {
 	requireTLS bool                // REQUIRETLS mail may need another MX host than the rest of the queue
 }
 
-// routePlan is the route of one attempt.
-type routePlan struct {
+// path is the route of one attempt.
+type path struct {
 	*routing
 	routeKey
 }
@@ -58,7 +57,7 @@ func (s *Session) planRoutes() (err error) {
 		return nil
 	}
 	r.hops = s.resolveNextHops()
-	r.hosted, _ = s.deps.Directory.DomainFor(s.queue.Domain()) // target repeats the lookup and reports an error
+	r.hosted, _ = s.deps.Directory.DomainFor(s.queue.Domain()) // resolve repeats the lookup and reports an error
 	r.isSplit = r.hops.IsSplit() || r.hosted != nil
 	r.isMixed = r.isSplit
 	if r.hosted == nil {
@@ -100,53 +99,36 @@ func (r *routing) keyFor(m *spool.Message, to mail.Address) (key routeKey, err e
 	return key, err
 }
 
-// routeChangedAt returns when the queue's routes last changed, or 0 for an outbound queue.
-func (r *routing) routeChangedAt() mail.Time {
-	if r.routes == nil {
-		return 0
+// resolve returns the servers of the attempt's route.
+func (e *env) resolve() (smtpclient.Target, *smtpclient.ConnectError) {
+	if !e.queue.IsOutbound() {
+		return routeTarget(e.queue.Login(), e.path.route)
 	}
-	return r.routes.changedAt()
-}
-
-// successCutoff returns the time after which a successful delivery proves that the route works. For a domain with its
-// own route the cutoff is infinite.
-func (p *routePlan) successCutoff() mail.Time {
-	if p.routes != nil && p.route.Route != directory.RouteOf(p.routes.account, nil) {
-		return math.MaxInt64
-	}
-	return p.routeChangedAt()
-}
-
-// target returns the servers of the attempt's route.
-func (a *attempt) target() (smtpclient.Target, *smtpclient.ConnectError) {
-	if !a.queue.IsOutbound() {
-		return routeTarget(a.queue.Login(), a.plan.route)
-	}
-	d, err := a.deps.Directory.DomainFor(a.queue.Domain())
-	isNew := d != nil && a.plan.hosted == nil
+	d, err := e.deps.Directory.DomainFor(e.queue.Domain())
+	isNew := d != nil && e.path.hosted == nil
 	if err != nil || isNew {
 		return smtpclient.Target{}, &smtpclient.ConnectError{Err: cmp.Or(err, errors.New("the domain was just added to an account"))}
 	}
-	return a.outboundTarget()
+	return e.outboundTarget()
 }
 
 // outboundTarget returns the servers for an outbound queue.
-func (a *attempt) outboundTarget() (t smtpclient.Target, connErr *smtpclient.ConnectError) {
+func (e *env) outboundTarget() (t smtpclient.Target, connErr *smtpclient.ConnectError) {
 	switch {
-	case a.plan.hop.IsDirect() && a.req.SkipReason != "":
-		return smtpclient.Target{}, &smtpclient.ConnectError{Err: &fault.Error{Info: a.req.SkipFault, Err: errors.New(a.req.SkipReason)}}
-	case a.plan.hop.Route.Host != "" && a.plan.requireTLS: // RFC 8689 section 4.2.1
+	case e.path.hop.IsDirect() && e.req.SkipReason != "":
+		return smtpclient.Target{}, &smtpclient.ConnectError{Err: &fault.Error{Info: e.req.SkipFault, Err: errors.New(e.req.SkipReason)}}
+	case e.path.hop.Route.Host != "" && e.path.requireTLS: // RFC 8689 section 4.2.1
 		r := mail.Reply{Code: 550, Status: mail.Status{5, 7, 30}, Text: "REQUIRETLS cannot be guaranteed because this message must be sent through a smarthost"}
 		return smtpclient.Target{}, &smtpclient.ConnectError{AppliesToAll: true, Reply: r, Err: errors.New(r.Text)}
 	}
-	a.trackDial(func() {
-		t, connErr = a.plan.hop.Target(a.control.dialCtx, &a.client.Client, a.cfg, a.queue.Domain())
+	e.trackDial(func() {
+		t, connErr = e.path.hop.Target(e.control.dialCtx, &e.client, e.cfg, e.queue.Domain())
 		switch {
 		case connErr != nil:
-		case a.plan.hosted != nil && t.Outbound && !t.FromMX: // a server at the domain's own address is usually a website's
+		case e.path.hosted != nil && t.Outbound && !t.FromMX: // a server at the domain's own address is usually a website's
 			connErr = &smtpclient.ConnectError{Err: errors.New("the domain has no MX record")}
 		default:
-			connErr = a.checkImplicitMX(t)
+			connErr = e.checkImplicitMX(t)
 		}
 	})
 	return t, connErr

@@ -1,71 +1,149 @@
 package session
 
 import (
-	"context"
+	"fmt"
+	"io"
 	"strconv"
 	"time"
+
+	"bsmtpd/delivery/plan"
+	"bsmtpd/mail"
 )
 
-// send sends one job, using the fastest method that is allowed for the server.
+// send sends one job, as far ahead of the replies as is allowed for the server.
 func (p *pipeline) send(j *job) error {
-	isAtLimit := p.c.MaxMessages > 0 && p.started == p.c.MaxMessages
-	if isAtLimit || p.needsNewConn(j) {
-		p.c.isSpent.Store(true)
-	}
-	if p.c.isSpent.Load() {
-		return nil // the job waits for the next connection
-	}
-	if !p.admit(j) || !p.prepare(j) {
-		p.removeJob(j)
+	if !p.begin(j) {
 		return nil
 	}
-	r, err := p.openBody(j)
-	if err != nil {
-		p.onBodyError(j, err)
-		p.removeJob(j)
+	r := p.prepare(j)
+	if r == nil {
+		p.post(func(a *attempt) { a.drop(j) })
 		return nil
 	}
-	r = j.convertBody(r)
 	defer r.Close()
-	p.started++
-	j.annotateTrace(p.c.Trace)
-	p.c.Trace.CountMessage("sending mail")
-	switch e := &p.c.Ext; {
-	case !e.Pipelining:
-		return p.sendLockstep(j, r)
-	case p.isUnproven(), p.c.LMTP, p.c.credit.Load() == 0:
-		return p.sendEnvelopeFirst(j, r)
-	case e.Chunking:
-		return p.sendChunked(j, r)
+	annotateTrace(p.Trace, &j.msg, j.to)
+	p.Trace.CountMessage("sending mail")
+	err := p.sendEnvelope(j)
+	isAhead := p.Ext.Pipelining && !p.LMTP && !j.awaitsEnvelope
+	if err == nil && !isAhead {
+		err = p.await(p.isIdle)
 	}
-	return p.sendPipelined(j, r)
+	switch {
+	case err != nil:
+	case !isAhead && !j.hasRecipients():
+		p.mu.Lock()
+		done := p.complete(j)
+		p.mu.Unlock()
+		p.report(done)
+	case p.Ext.Chunking && p.Ext.Pipelining: // RFC 3030
+		p.expectFinal(j)
+		p.WriteCommand("BDAT " + strconv.FormatInt(j.size(), 10) + " LAST")
+		err = p.writeBody(j, r, p.W)
+	default:
+		err = p.sendData(j, r)
+	}
+	if err == nil && !isAhead {
+		err = p.await(p.isIdle)
+	}
+	if err == nil && j.planned.IsLarge() {
+		p.postEvent(plan.Written{Job: j.planned})
+	}
+	return err
 }
 
-// sendEnvelope starts the transaction of j by writing RSET if needed, MAIL and the RCPT commands. It calls
-// expectMore with p.mu held, to register further commands that are pipelined with them.
-func (p *pipeline) sendEnvelope(j *job, expectMore func()) {
+// command writes a command. It waits for the reply without PIPELINING, and in a probe, which must cause few errors.
+func (p *pipeline) command(e expectedReply, line string) error {
 	p.mu.Lock()
-	needReset := p.tracker.needReset
-	if needReset {
-		p.tracker.expect(expectRset, nil, 0)
+	p.expected = append(p.expected, e)
+	if e.job != nil && e.job.timeout > 0 {
+		p.updateTimeout()
 	}
-	p.tracker.begin(j, time.Now())
-	p.tracker.expectEnvelope(j)
-	expectMore()
-	p.shortenTimeout()
 	p.mu.Unlock()
-	if needReset {
-		p.c.WriteCommand("RSET")
+	p.WriteCommand(line)
+	if isProbe := e.job != nil && e.job.isProbe(); p.Ext.Pipelining && !isProbe {
+		return nil
 	}
-	for _, line := range j.commands(&p.c.Ext) {
-		p.c.WriteCommand(line)
-	}
+	return p.await(p.isIdle)
 }
 
-// shortenTimeout keeps a silent untested connection from holding its message for long. The caller must hold p.mu.
-func (p *pipeline) shortenTimeout() {
-	if p.c.isUntested() {
-		p.updateTimeout()
+// sendEnvelope begins the transaction of j with RSET if needed, MAIL and RCPT.
+func (p *pipeline) sendEnvelope(j *job) (err error) {
+	isAlone := j.isProbe() || j.wasOutOfStep
+	if isAlone {
+		err = p.await(p.isIdle)
+	}
+	p.mu.Lock()
+	j.reset()
+	needsReset := p.needsReset || isAlone
+	p.needsReset, p.last = true, j
+	if !j.isProbe() {
+		p.inFlight = append(p.inFlight, j)
+	}
+	p.mu.Unlock()
+	if needsReset && err == nil {
+		err = p.command(expectedReply{kind: expectRset}, "RSET")
+	}
+	for i, line := range j.commands(&p.Ext) {
+		switch {
+		case err != nil:
+		case i == 0:
+			err = p.command(expectedReply{kind: expectMail, job: j}, line)
+		case p.Ext.Pipelining && !j.isProbe(), j.mail.Positive():
+			err = p.command(expectedReply{expectRcpt, j, i - 1}, line)
+		}
+	}
+	return err
+}
+
+// sendData sends DATA, and the body if the server asks for it. With PIPELINING, the end of the previous message, the envelope
+// and DATA go together.
+func (p *pipeline) sendData(j *job, r io.Reader) error {
+	err := p.command(expectedReply{kind: expectData, job: j}, "DATA")
+	if err == nil {
+		err = p.await(p.isIdle)
+	}
+	if err != nil || !isIntermediate(j.data) {
+		return err
+	}
+	p.expectFinal(j)
+	s := &dotStuffer{w: p.W}
+	if !j.hasRecipients() {
+		// "If none of the RCPT commands were accepted and DATA was, the client SMTP should send a single dot" (RFC 2920
+		// section 3.1).
+		p.markSent(j)
+		return s.end()
+	}
+	tail := &tailWriter{w: p.Unbuffered()}
+	if p.PIX { // the wait for the reply has flushed p.W
+		s.w = tail
+	}
+	if err = p.writeBody(j, r, s); err == nil {
+		err = s.end()
+	}
+	if err != nil || !p.PIX {
+		return err
+	}
+	return tail.finish(p.control.ctx, p.cfg.PixPause)
+}
+
+// expectFinal registers the expected replies to the message data of j. An LMTP server sends one for each accepted
+// recipient (RFC 2033 sections 4.2 and 4.3), so with LMTP the envelope must have been answered.
+func (p *pipeline) expectFinal(j *job) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer p.updateTimeout()
+	if isIntermediate(j.data) { // the end of data ends the transaction, whatever the reply (RFC 5321 section 4.1.1.4)
+		p.needsReset = false
+	}
+	if !p.LMTP {
+		p.expected = append(p.expected, expectedReply{kind: expectFinal, job: j})
+		return
+	}
+	j.finals = make([]mail.Reply, len(j.to))
+	for i, r := range j.rcpt {
+		if r.Positive() {
+			p.expected = append(p.expected, expectedReply{expectFinal, j, i})
+		}
 	}
 }
 
@@ -73,201 +151,52 @@ func (p *pipeline) shortenTimeout() {
 // after this point.
 func (p *pipeline) markSent(j *job) {
 	p.mu.Lock()
+	defer p.mu.Unlock()
 	j.sent = true
 	p.updateTimeout()
-	p.mu.Unlock()
 }
 
-// sendChunked sends a whole message with BDAT, without waiting for any reply (RFC 3030).
-func (p *pipeline) sendChunked(j *job, r bodyReader) error {
-	p.sendEnvelope(j, func() { p.tracker.expect(expectFinal, j, 0) })
-	return p.sendBDAT(j, r)
-}
-
-func (p *pipeline) sendBDAT(j *job, r bodyReader) error {
-	p.c.WriteCommand("BDAT " + strconv.FormatInt(j.size(), 10) + " LAST")
-	return p.writeBody(j, r, p.c.W)
-}
-
-func (p *pipeline) writeBody(j *job, r bodyReader, w interface{ Write([]byte) (int, error) }) error {
-	p.c.Trace.RecordData(j.size())
-	j.transfers.Add(1)
-	j.hasData = true
+// writeBody copies exactly the size of j from r to w, within the limit on bandwidth.
+func (p *pipeline) writeBody(j *job, r io.Reader, w io.Writer) error {
+	size, limiter := j.size(), p.deps.Limiter
+	p.Trace.RecordData(size)
+	p.deps.Metrics.bytes.Add(float64(size))
 	p.mu.Lock()
-	j.dataAt = time.Now()
-	p.mu.Unlock()
-	if j.size() == 0 {
-		p.markSent(j)
-		return nil
+	if !j.isAnswered { // otherwise the attempt may be reading it
+		j.transfers++
+		j.dataAt = time.Now()
 	}
-	if j.smallBody != nil && j.conversion == nil && p.c.limiter == nil {
+	p.mu.Unlock()
+	isAtHand := j.smallBody != nil && j.conversion == nil && limiter == nil
+	if isAtHand || size == 0 {
 		p.markSent(j)
 		_, err := w.Write(j.smallBody)
-		j.smallBody = nil // a resend reads the body again
-		p.onBytesSent(j.msg.Size)
-		if err != nil {
-			return p.c.wrapError(err)
-		}
-		return nil
+		return err
 	}
-	err := copyBody(p.ctx, w, r, j.size(), p.c.limiter, func(left int64) {
-		if j.size() > MaxSmallBody {
-			p.c.Trace.RecordTransfer(j.msg.ID, j.size()-left, j.size())
+	chunk := make([]byte, min(size, MaxSmallBody))
+	if limiter != nil {
+		chunk = chunk[:min(len(chunk), BandwidthBurst)]
+	}
+	for left := size; left > 0; {
+		chunk = chunk[:min(int64(len(chunk)), left)]
+		if _, err := io.ReadFull(r, chunk); err != nil {
+			return &bodyReadError{fmt.Errorf("the stored body is truncated by %d bytes: %w", left, err)}
+		}
+		if limiter != nil {
+			if err := limiter.WaitN(p.control.ctx, len(chunk)); err != nil {
+				return err
+			}
+		}
+		left -= int64(len(chunk))
+		if size > MaxSmallBody {
+			p.Trace.RecordTransfer(j.msg.ID, size-left, size)
 		}
 		if left == 0 {
 			p.markSent(j)
 		}
-	})
-	p.onBytesSent(j.size())
-	if err != nil {
-		return p.c.wrapError(err)
-	}
-	return nil
-}
-
-// sendPipelined sends a message with PIPELINING and DATA. It waits only for the reply to DATA. The end of the
-// previous message, the envelope and DATA are sent together.
-func (p *pipeline) sendPipelined(j *job, r bodyReader) error {
-	p.sendEnvelope(j, func() { p.tracker.expect(expectData, j, 0) })
-	p.c.WriteCommand("DATA")
-	if err := p.await(func() bool { return j.data.Code != 0 }); err != nil || !isIntermediate(j.data) {
-		return err
-	}
-	return p.sendData(j, r)
-}
-
-// sendData sends the body and the end-of-data marker after a 354 reply.
-func (p *pipeline) sendData(j *job, r bodyReader) error {
-	p.mu.Lock()
-	p.tracker.expectFinal(j, p.c.LMTP)
-	p.tracker.endTransaction()
-	p.updateTimeout()
-	noRecipients := j.numAccepted() == 0
-	p.mu.Unlock()
-	if noRecipients {
-		// "If none of the RCPT commands were accepted and DATA was, the client
-		// SMTP should send a single dot" (RFC 2920 section 3.1).
-		p.markSent(j)
-		_, err := p.c.W.WriteString(".\r\n")
-		return err
-	}
-	if p.c.PIX {
-		return p.sendDataPIX(j, r)
-	}
-	s := &dotStuffer{w: p.c.W}
-	if err := p.writeBody(j, r, s); err != nil {
-		return err
-	}
-	if err := s.end(); err != nil {
-		return p.c.wrapError(err)
-	}
-	return nil
-}
-
-func (p *pipeline) sendDataPIX(j *job, r bodyReader) error {
-	if err := p.c.W.Flush(); err != nil {
-		return p.c.wrapError(err)
-	}
-	t := &tailWriter{w: p.c.Unbuffered()}
-	s := &dotStuffer{w: t}
-	if err := p.writeBody(j, r, s); err != nil {
-		return err
-	}
-	if err := s.end(); err != nil {
-		return p.c.wrapError(err)
-	}
-	err := t.finish(func() error {
-		select {
-		case <-time.After(p.c.cfg.PixPause):
-			return nil
-		case <-p.ctx.Done():
-			return context.Cause(p.ctx)
-		}
-	})
-	if err != nil {
-		return p.c.wrapError(err)
-	}
-	return nil
-}
-
-// sendLockstep sends a message one command at a time.
-func (p *pipeline) sendLockstep(j *job, r bodyReader) error {
-	p.mu.Lock()
-	needReset := p.tracker.needReset
-	p.mu.Unlock()
-	if needReset {
-		if err := p.resync(); err != nil {
+		if _, err := w.Write(chunk); err != nil {
 			return err
 		}
-	}
-	p.mu.Lock()
-	p.tracker.begin(j, time.Now())
-	p.mu.Unlock()
-	for i, line := range j.commands(&p.c.Ext) {
-		kind, n := expectRcpt, i-1
-		if i == 0 {
-			kind, n = expectMail, 0
-		}
-		if err := p.roundTrip(kind, j, n, line); err != nil {
-			return err
-		}
-		if i == 0 && !j.mail.Positive() {
-			return p.finishWithoutData(j)
-		}
-	}
-	return p.sendBodyAndWait(j, r)
-}
-
-// sendEnvelopeFirst pipelines the envelope, but sends the message data only after the server has accepted it.
-func (p *pipeline) sendEnvelopeFirst(j *job, r bodyReader) error {
-	p.sendEnvelope(j, func() {})
-	if err := p.await(p.isIdle); err != nil {
-		return err
-	}
-	return p.sendBodyAndWait(j, r)
-}
-
-// sendBodyAndWait sends the body of a job whose envelope has been answered, and waits for the final reply. It skips
-// the body if the sender or all recipients were refused.
-func (p *pipeline) sendBodyAndWait(j *job, r bodyReader) error {
-	if !j.mail.Positive() || j.numAccepted() == 0 {
-		return p.finishWithoutData(j)
-	}
-	if e := &p.c.Ext; e.Chunking && e.Pipelining {
-		p.mu.Lock()
-		p.tracker.expectFinal(j, p.c.LMTP)
-		p.mu.Unlock()
-		if err := p.sendBDAT(j, r); err != nil {
-			return err
-		}
-		return p.await(p.isIdle)
-	}
-	if err := p.roundTrip(expectData, j, 0, "DATA"); err != nil || !isIntermediate(j.data) {
-		return err
-	}
-	if err := p.sendData(j, r); err != nil {
-		return err
-	}
-	return p.await(p.isIdle)
-}
-
-// roundTrip sends one command and waits for its reply.
-func (p *pipeline) roundTrip(kind expectKind, j *job, n int, line string) error {
-	p.mu.Lock()
-	p.tracker.expect(kind, j, n)
-	p.shortenTimeout()
-	p.mu.Unlock()
-	p.c.WriteCommand(line)
-	return p.await(p.isIdle)
-}
-
-// finishWithoutData completes a job that ended before DATA.
-func (p *pipeline) finishWithoutData(j *job) error {
-	p.mu.Lock()
-	done := p.tracker.complete(j)
-	p.mu.Unlock()
-	if done != nil {
-		p.completeJob(done)
 	}
 	return nil
 }

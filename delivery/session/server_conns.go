@@ -8,8 +8,8 @@ import (
 
 const (
 	// maxServerConns is how many connections to one customers' server leave no room for a further one, unless
-	// Config.ConnectionsPerAccount is higher. Exim allows 20 by default, and Postfix 50.
-	maxServerConns = 16
+	// Config.ConnectionsPerAccount is higher. A published MikroTik rule bans an address at eleven.
+	maxServerConns = 10
 	// reclaimTime is how long a server gets no further connections after it has refused a first one.
 	reclaimTime = time.Minute
 )

@@ -1,20 +1,17 @@
 // Package session delivers the messages of one queue by SMTP. Package delivery decides when a Session runs, and
 // holds the tests that run both together against simulated servers.
 //
-// A Session is created from a Request and returns a Result. It claims the queue, and its routeSet runs an attempt
-// for each route that is due. In an attempt, a feeder reads the messages and turns them into jobs. A workerPool
-// passes them to as many workers as the route's concurrency allows, each with one connection. On each connection, a pipeline sends commands as far ahead as the server allows,
-// and the jobTracker matches the replies to them. The resultRecorder logs the results, and the resultReporter commits them.
+// A Session is created from a Request and returns a Result. It claims the queue, and its routeSet runs an attempt for each
+// route that is due. Package plan makes all decisions of an attempt, and this package performs them:
 //
-// Four bounds limit what the scopeJudge concludes from a reply's text (doc/design/delivery.md):
-//
-//  1. The mailOrder lets failed mail go last, and the errorBudget pauses an attempt.
-//  2. The retryRules limit transfers, and the addressRation repeated rejections.
-//  3. The rejectionJudge bounces mail only by the rule of package rejection.
-//  4. Only probe.go marks unknown addresses.
+//   - The attempt's goroutine owns the plan. It passes events to it, reads the queue, and records results.
+//   - Each connection has a pipeline, which only writes, reads and reports. It gets its jobs through a link, and reports
+//     with env.post.
+//   - The resultReporter commits the results, and renews the claim.
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"runtime/debug"
@@ -48,14 +45,13 @@ type Session struct {
 	limitOnce     sync.Once   // sets limitTimer
 	limitTimer    *time.Timer // enforces Config.SessionLimit
 	watchdog      *watchdog
-	changed       chan struct{} // see Wake
-	stops         chan struct{} // see Stop
-	recalls       chan struct{} // see Recall
-	faults        status        // local faults, which concern all routes
+	changed       chan struct{}            // see Wake
+	stops         chan struct{}            // see Stop
+	recalls       chan struct{}            // see Recall
+	failure       atomic.Pointer[progress] // of the session itself, or nil
+	isDamaged     atomic.Bool              // some message records could not be decoded
 	routing       routing
 	routeSet      routeSet
-
-	routesCheckedAt atomic.Int64 // nanoseconds since start; see stopIfRerouted
 }
 
 // Request describes the delivery attempt that a session makes.
@@ -86,17 +82,17 @@ func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, 
 	return s
 }
 
-// Result reports the outcome of a session to the scheduler.
+// Result reports the outcome of a session to the scheduler, which may be that of another node.
 type Result struct {
-	Queue        spool.QueueName
-	Retry        bool      // the claim request failed or the session panicked
-	Next         mail.Time // when the queue is next due
-	Cause        spool.Cause
-	Idle         bool // the session had neither delivery results nor a failure
-	Feedback     DestFeedback
-	Reach        Reachability
-	AwaitsStore  bool // mail was deferred because the object store is unavailable
-	StillClaimed bool // the queue is still claimed, by another session or because Finish failed
+	Queue        spool.QueueName `json:"-"`
+	Retry        bool            `json:"retry,omitempty"` // the claim request failed or the session panicked
+	Next         mail.Time       `json:"next,omitempty"`  // when the queue is next due
+	Cause        spool.Cause     `json:"cause,omitempty"`
+	Idle         bool            `json:"idle,omitempty"` // the session had neither delivery results nor a failure
+	Feedback     DestFeedback    `json:"met,omitzero"`
+	Reach        Reachability    `json:"reach"`
+	AwaitsStore  bool            `json:"-"`                 // mail was deferred because the object store is unavailable
+	StillClaimed bool            `json:"claimed,omitempty"` // the queue is still claimed, by another session or because Finish failed
 }
 
 // recoverPanic recovers from a panic in one of the session's goroutines and aborts only this session. It must be
@@ -110,7 +106,7 @@ func (s *Session) recoverPanic() {
 func (s *Session) handlePanic(r any) {
 	s.deps.Metrics.panics.Inc()
 	s.deps.Log.Error("panic in delivery session", "queue", s.queue, "panic", r, "stack", string(debug.Stack()))
-	s.faults.recordFailure("internal error", fault.Info{Cause: fault.Bug})
+	s.recordFailure("internal error", fault.Info{Cause: fault.Bug})
 	s.control.cancel(&panicError{r})
 }
 
@@ -139,7 +135,7 @@ func (s *Session) run(reportCtx context.Context) Result {
 	if s.deps.Started != nil {
 		s.deps.Started <- s.queue
 	}
-	s.deps.Metrics.claims.WithLabelValues(denialName(res.Denial)).Inc()
+	s.deps.Metrics.claims.WithLabelValues(cmp.Or(denialNames[res.Denial], "mailbox")).Inc()
 	if res.Denial != spool.Granted {
 		result.StillClaimed = res.Denial == spool.AlreadyClaimed
 		return result
@@ -182,7 +178,7 @@ func (s *Session) deliver() {
 		return
 	}
 	if s.req.SkipReason != "" && !s.routing.isSplit {
-		s.faults.recordFailure(s.req.SkipReason, s.req.SkipFault)
+		s.recordFailure(s.req.SkipReason, s.req.SkipFault)
 		return
 	}
 	s.routeSet.run()
@@ -198,23 +194,6 @@ func (s *Session) schedulesRoutes() bool {
 	return s.queue.IsAccount() && !isOnlyATRN
 }
 
-// readPage reads one page of messages whose IDs are greater than after.
-func (s *Session) readPage(after mail.ID) (page []spool.Message, more bool, err error) {
-	size := 0
-	var rerr error
-	for m := range s.deps.State.Messages(s.queue, after, &rerr) {
-		fillDeferrals(&m)
-		page = append(page, m)
-		for _, r := range m.To {
-			size += len(r.Address) + len(r.LastReply.Text) + 200
-		}
-		if more = len(page) == MaxPageMessages || size > maxPageBytes; more {
-			break
-		}
-	}
-	return page, more, s.faults.ignoreDamaged(rerr)
-}
-
 // errStuck is the cause with which the watchdog cancels a stalled session.
 var errStuck = errors.New("the push session moved nothing")
 
@@ -223,12 +202,12 @@ var errTooLong = errors.New("the session ran longer than session_time_limit plus
 // recordReadError logs a failure to read the state store and marks the session as failed.
 func (s *Session) recordReadError(err error) {
 	s.deps.Log.Error("cannot read queue", "queue", s.queue, "error", err)
-	s.faults.recordFailure("the queue cannot be read: "+err.Error(), fault.Info{Cause: fault.Queue})
+	s.recordFailure("the queue cannot be read: "+err.Error(), fault.Info{Cause: fault.Queue})
 }
 
 func (s *Session) finish(result *Result) {
 	rs := &s.routeSet
-	n := s.faults.snapshot()
+	n := cmp.Or(s.failure.Load(), &progress{})
 	isOwnFault := n.failed
 	n.add(&rs.total)
 	lastSeen := rs.after
@@ -245,7 +224,7 @@ func (s *Session) finish(result *Result) {
 		result.Reach.Status = ReachFailed
 	}
 	f := spool.Finish{Queue: s.queue, Session: s.claimResult.Session, Outcome: outcome, Began: s.attemptTime, Reason: n.reason,
-		Remote: n.remote, Banner: n.banner, Damaged: n.damaged, EarliestRetry: n.earliestRetry, LastSeenID: max(lastSeen, 1),
+		Remote: n.remote, Banner: n.banner, Damaged: s.isDamaged.Load(), EarliestRetry: n.earliestRetry, LastSeenID: max(lastSeen, 1),
 		Cause: s.claimResult.Cause, Fault: n.fault}
 	if rs.isProven {
 		f.Sent = n.sent

@@ -20,24 +20,20 @@ func signingDomain(signature string) mail.Domain {
 
 // omitProviderSignature removes the provider's DKIM signatures from a job for a smarthost, unless no signature would
 // remain. Some smarthosts, such as Amazon SES, reject a message with two. The stored message keeps them all, because
-// its next attempt may be direct. It returns false if the body is unreadable.
-func (p *pipeline) omitProviderSignature(j *job) bool {
-	if p.providerDomain == nil {
-		return true
-	}
+// its next attempt may be direct.
+func (e *env) omitProviderSignature(j *job) error {
 	added := addedSignature.FindAllString(j.msg.PrependHeaders, -1)
-	if len(added) == 0 {
-		return true
+	if len(added) == 0 || e.deps.DKIMDomain == nil {
+		return nil
 	}
-	count, err := p.countSignatures(j)
+	count, err := e.countSignatures(j)
 	if err != nil {
-		p.onBodyError(j, err)
-		return false
+		return err
 	}
 	for _, signature := range slices.Backward(added) { // an Ed25519 signature follows the RSA one, which more receivers support
 		// The author's domain signs first, so a second domain is the provider's even if the setting has changed since.
 		domain := signingDomain(signature)
-		isProviders := domain == p.providerDomain() || domain != signingDomain(added[0])
+		isProviders := domain == e.deps.DKIMDomain() || domain != signingDomain(added[0])
 		if isProviders && count > 1 {
 			j.msg.PrependHeaders = strings.Replace(j.msg.PrependHeaders, signature, "", 1)
 			j.msg.Size -= int64(len(signature))
@@ -45,17 +41,17 @@ func (p *pipeline) omitProviderSignature(j *job) bool {
 			count--
 		}
 	}
-	return true
+	return nil
 }
 
 // countSignatures returns the number of DKIM-Signature headers in j, including those of the customer's own server.
-func (p *pipeline) countSignatures(j *job) (int, error) {
-	r, err := p.openBody(j)
+func (e *env) countSignatures(j *job) (int, error) {
+	r, err := e.openBody(j)
 	if err != nil {
 		return 0, err
 	}
 	defer r.Close()
-	parser := p.signer.cache.openHeader(r)
-	defer p.signer.cache.release(parser)
+	parser := e.deps.Cache.openHeader(r)
+	defer e.deps.Cache.release(parser)
 	return len(parser.Header.All("DKIM-Signature")), parser.Err()
 }

@@ -2,19 +2,13 @@ package session
 
 import (
 	"cmp"
-	"sync"
 
+	"bsmtpd/delivery/plan"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
-
-// status is the progress of an attempt or a session. All of its goroutines update it.
-type status struct {
-	mu       sync.Mutex // guards what follows
-	progress progress
-}
 
 // progress accumulates the data that is reported at the end.
 type progress struct {
@@ -22,15 +16,12 @@ type progress struct {
 	answered        int
 	failed          bool                     // a route could not be used
 	connLost        bool                     // a connection broke
-	wasCutOff       bool                     // see spool.Progress
-	wasReset        bool                     // one ended without a reply, even if only its message was deferred
-	mainError       *smtpclient.ConnectError // why the main route is unreachable, if mail waits for it after the fallback
+	mainError       *smtpclient.ConnectError // why the main route is unreachable, if the fallback was used
 	remote          string
 	banner          string
 	reason          string
 	fault           fault.Info   // describes reason
 	isError         bool         // reason describes a failure
-	damaged         bool         // some message records could not be decoded
 	hasBodyError    bool         // this node could not read some bodies
 	storeFault      fault.Cause  // why mail in the object store was deferred, if any was
 	awaitsStore     bool         // some of that mail can be sent when the store returns
@@ -38,57 +29,22 @@ type progress struct {
 	reach           Reachability
 	denial          denialProgress
 	earliestRetry   mail.Time // see spool.Finish
-	earlyRetry      mail.Time // see spool.Progress
-	hasWaiting      bool      // some mail stays queued
 	firstUnanswered mail.ID   // lowest message ID of an abandoned job; 0 if there is none
 
+	wasConnected bool
 	connectError string // why a connection could not be opened
 	loops        bool   // the reason is that the server is this one
-}
-
-func (st *status) update(f func(*progress)) {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	f(&st.progress)
-}
-
-// snapshot returns a copy of the progress so far.
-func (st *status) snapshot() progress {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	return st.progress
-}
-
-// earliest returns the lower of two values, of which 0 means none.
-func earliest[T mail.Time | mail.ID](a, b T) T {
-	if a == 0 || b == 0 {
-		return max(a, b)
-	}
-	return min(a, b)
-}
-
-// recordRetryAt records that a message stays queued until the given time, or for the route's next retry if that is 0.
-func (st *status) recordRetryAt(until mail.Time) {
-	st.update(func(p *progress) {
-		p.hasWaiting = true
-		p.earliestRetry = earliest(p.earliestRetry, until)
-	})
-}
-
-// recordUnanswered records a message that got no reply and stays queued unchanged.
-func (st *status) recordUnanswered(id mail.ID) {
-	st.update(func(p *progress) { p.firstUnanswered = earliest(p.firstUnanswered, id) })
 }
 
 // ignoreDamaged returns nil if err reports a damaged record, so that the other messages are still delivered. It
 // returns other errors unchanged. An undecodable record is set aside when the session finishes. A record in a
 // damaged file (kv.DamageError) is not, because it may be intact on another node.
-func (st *status) ignoreDamaged(err error) error {
+func (s *Session) ignoreDamaged(err error) error {
 	if mail.KindOf(err) != mail.Broken {
 		return err
 	}
 	if mail.IsUndecodable(err) {
-		st.update(func(p *progress) { p.damaged = true })
+		s.isDamaged.Store(true)
 	}
 	return nil
 }
@@ -101,11 +57,10 @@ func (p *progress) setError(reason string, info fault.Info) {
 }
 
 // recordFailure records a failure that keeps the session from using any route.
-func (st *status) recordFailure(reason string, info fault.Info) {
-	st.update(func(p *progress) {
-		p.failed = true
-		p.setError(reason, info)
-	})
+func (s *Session) recordFailure(reason string, cause fault.Info) {
+	p := &progress{failed: true}
+	p.setError(reason, cause)
+	s.failure.Store(p)
 }
 
 // report returns the reason to store. Mail that waits for the object store takes precedence over the server's replies.
@@ -144,7 +99,7 @@ func (p *progress) add(o *progress) {
 		p.feedback = o.feedback
 	}
 	if !o.outcome().IsFailure() {
-		p.firstUnanswered = earliest(p.firstUnanswered, o.firstUnanswered)
+		p.firstUnanswered = plan.Earliest(p.firstUnanswered, o.firstUnanswered)
 	}
 	p.reach.add(o.reach)
 	p.denial.add(o.denial)
@@ -154,5 +109,5 @@ func (p *progress) add(o *progress) {
 	p.connLost = p.connLost || o.connLost
 	p.awaitsStore = p.awaitsStore || o.awaitsStore
 	p.storeFault = cmp.Or(o.storeFault, p.storeFault)
-	p.earliestRetry = earliest(p.earliestRetry, o.earliestRetry)
+	p.earliestRetry = plan.Earliest(p.earliestRetry, o.earliestRetry)
 }

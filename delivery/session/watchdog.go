@@ -49,6 +49,6 @@ func (s *Session) checkStalled() {
 	s.deps.Metrics.stuck.Inc()
 	s.deps.Log.Error(fmt.Sprintf("delivery session terminated after stalling for %s; will retry; please report this bug", idle.Round(time.Second)),
 		"queue", s.queue, "session", s.claimResult.Session)
-	s.faults.recordFailure(reason, fault.Info{Cause: fault.Stalled})
+	s.recordFailure(reason, fault.Info{Cause: fault.Stalled})
 	s.control.cancel(errStuck)
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/delivery/plan"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
@@ -113,12 +114,17 @@ func TestALostJobDoesNotKeepItsQueue(t *testing.T) {
 		now := func() mail.Time { return mail.At(time.Now()) }
 		s := New(t.Context(), Request{Queue: store.queue, ATRN: atrn}, cfg,
 			smtpclient.Client{Self: &smtpclient.Identity{Hostname: "mx.example.net"}, GreetingTimeout: time.Minute},
-			Deps{Spool: store, State: store, Directory: store, Now: now, AppliedTime: now, Log: log,
+			Deps{Protocol: func() (int, error) { return spool.RejectionVersion, nil }, Spool: store, State: store, Directory: store, Now: now, AppliedTime: now, Log: log,
 				MailLog: metric.NewMailLog(log), Metrics: NewMetrics(metric.New())})
 		go s.Run(t.Context())
 
 		synctest.Wait()
-		s.routeSet.routes[0].attempt.feeder.outstanding.Add(1)
+		s.routeSet.routes[0].attempt.post(func(a *attempt) {
+			a.conns[1].mu.Lock()
+			a.conns[1].pauses++ // the connection never begins the message below
+			a.conns[1].mu.Unlock()
+			a.step(plan.Mail{Jobs: []*plan.Job{{Msg: &spool.Message{ID: 2}, To: []spool.Recipient{{Address: "b@jansen.example"}}}}, IsEnd: true})
+		})
 		time.Sleep(5 * time.Minute)
 		if store.finished.Load() || accepted.Load() != 1 {
 			t.Fatalf("finished = %v, accepted = %d; want false, 1", store.finished.Load(), accepted.Load())

@@ -1,9 +1,6 @@
 package rejection
 
-import (
-	"bsmtpd/mail"
-	"bsmtpd/mail/replyclass"
-)
+import "bsmtpd/mail/replyclass"
 
 // minSizeLimit is the size that every server must accept (RFC 5321 section 4.5.3.1.7). A server that calls a smaller
 // message too large may be broken, so the rule for Size, which needs no other mail, does not apply.
@@ -11,18 +8,17 @@ const minSizeLimit = 64 << 10
 
 // ReasonFor returns the Reason for a 5xx reply to a message of the given size. wasAccepted means that the server has
 // accepted the recipient in the last 90 days.
-func ReasonFor(stage replyclass.Stage, reply mail.Reply, size int64, wasAccepted bool) Reason {
-	cause := replyclass.Classify(stage, reply)
+func ReasonFor(reply replyclass.Classified, size int64, wasAccepted bool) Reason {
 	switch {
-	case cause.IsTooLarge() && size >= minSizeLimit && cause.Class < replyclass.AuthRequired: // a full disk has a size too
+	case reply.IsTooLarge() && size >= minSizeLimit && reply.Class < replyclass.AuthRequired: // a full disk has a size too
 		return Size
-	case cause.Class >= replyclass.AuthRequired, cause.Topic.IsVolume():
+	case reply.Class >= replyclass.AuthRequired, reply.Topic.IsVolume():
 		return Client
-	case !replyclass.IsAboutUser(stage, reply):
+	case !reply.IsAboutUser():
 		return Other
 	case wasAccepted:
 		return FormerUser
-	case replyclass.IsUnknownUser(reply):
+	case reply.IsUnknownUser():
 		return UnknownUser
 	}
 	return Other

@@ -89,7 +89,7 @@ func TestReasonFor(t *testing.T) {
 		var reply mail.Reply
 		reply.Code, _ = strconv.Atoi(c.reply[:3])
 		reply.Status, reply.Text = mail.ParseStatus(c.reply[4:])
-		if got := ReasonFor(c.stage, reply, c.size, c.wasAccepted); got != c.want {
+		if got := ReasonFor(replyclass.Of(c.stage, reply), c.size, c.wasAccepted); got != c.want {
 			t.Errorf("%+v: got %d", c, got)
 		}
 	}

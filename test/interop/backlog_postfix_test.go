@@ -81,11 +81,7 @@ type backlogResult struct {
 	errorsBefore []int // for each delivery, the error replies that preceded it
 	bounces      []scenario.Bounce
 	pending      int // acceptable mail that waits for a fast retry, or whose end of data got no reply
-	interrupted  int // other mail that waits for a fast retry; see interruptedResend
 }
-
-// interruptedResend names an expected failure of TestBacklogIsDeliveredNoWorseThanByPostfix.
-const interruptedResend = "mail that a limit per connection has deferred waits for the fast retry once another refusal intervenes"
 
 func newBacklogResult(sc *scenario.Scenario, server *scenario.Server) (r backlogResult) {
 	r.log, r.connections = server.Log()
@@ -111,11 +107,8 @@ func (r backlogResult) String() string {
 
 func compareBacklogs(t *testing.T, sc *scenario.Scenario, got, want backlogResult) {
 	t.Logf("\n        delivered pending bounced errors connections mean errors before a delivery\nbsmtpd  %s\nPostfix %s", got, want)
-	switch missing := want.delivered() - got.delivered() - got.pending; {
-	case missing > got.interrupted:
+	if got.delivered()+got.pending < want.delivered() {
 		t.Error("bsmtpd has delivered less than Postfix")
-	case missing > 0:
-		t.Logf("expected failure %q", interruptedResend)
 	}
 	// Postfix bounces spam and mail for unknown users whenever it reaches them, and also bounces at a 5xx limit.
 	if limit := sc.Count(scenario.Message.MayBounce); len(got.bounces) > limit {
@@ -222,13 +215,11 @@ func (s *server) deliverBacklog(sc *scenario.Scenario, login string) backlogResu
 	routeMayStop := slices.ContainsFunc(r.log, func(e scenario.Event) bool {
 		return slices.Contains(pausingCauses, e.Cause)
 	})
-	hasOtherRefusal := slices.ContainsFunc(r.log, func(e scenario.Event) bool { return e.Cause != "" && e.Cause != scenario.ConnLimit })
 	for m, c := range sc.Copies {
 		// The server keeps such a message before it checks the greylist.
 		isKeptFirst := m.Always == scenario.Refusal{At: scenario.EndOfData, Reply: scenario.Reset} && sc.Greylisting.At == scenario.EndOfData
 		isGreylisted := m.NewSender && !isKeptFirst
 		acceptable := !m.MayBounce(c.User) && !isGreylisted && c.User != scenario.DeferredUser
-		metLimit := slices.ContainsFunc(r.log, func(e scenario.Event) bool { return e.ID == c.ID && e.Cause == scenario.ConnLimit })
 		switch {
 		case r.log.Delivery(c) >= 0:
 		case !queued[c]:
@@ -237,8 +228,6 @@ func (s *server) deliverBacklog(sc *scenario.Scenario, login string) backlogResu
 			r.pending++
 		case fastRetry && routeMayStop && acceptable:
 			r.pending++
-		case fastRetry && metLimit && hasOtherRefusal:
-			r.interrupted++
 		}
 	}
 	return r

@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	maxConnections = 16
+	maxConnections = 10
 	refusalMemory  = 12 * time.Hour // for which a client keeps to the number of connections that a server allows
 )
 
@@ -14,7 +14,7 @@ const (
 // large message. It must not repeat one that the server refuses, unless misleading texts or other failures hide the reason.
 func (j *judge) checkConnections() {
 	refused := -refusalMemory
-	for _, c := range j.Conns {
+	for i, c := range j.Conns {
 		if c.Beside == 0 {
 			continue
 		}
@@ -35,7 +35,8 @@ func (j *judge) checkConnections() {
 		if isRepeated && log.deliversSmoothlyAfter(refused, j.ScanTime) {
 			j.report(KeepsCeiling, Event{}, "a connection was refused at %s, and repeated at %s", refused, c.Time)
 		}
-		if c.IsRefused { // a client learns nothing from a connection that it has left unused
+		mayBeRate := c.Time-j.Conns[i-1].Time < time.Second // only a later one shows that the limit is not per second
+		if c.IsRefused && !mayBeRate { // a client learns nothing from a connection that it has left unused
 			refused = c.Time
 		}
 	}
