@@ -59,3 +59,24 @@ func TestNewMailSkipsALongBacklogAndKeepsItsRetry(t *testing.T) {
 		f.wantQueued(customerQueue, 0)
 	})
 }
+
+func TestSteadyNewMailDoesNotPostponeOutboundMailWhoseHoldHasEnded(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.addTwoMXHosts(&fakeMX{extensions: allExtensions}, nil)
+		send := func() {
+			f.enqueue(failoverQueue, mail.Envelope{From: "sender@example.net"}, "x\r\n", "a@world.example")
+		}
+		f.scheduler.Pause(true)
+		f.copies = []spool.Copy{{Hold: &spool.Hold{By: "op", Until: f.now().Add(5 * time.Minute)}}}
+		for range 2 * session.MaxPageMessages {
+			send()
+		}
+		f.copies = nil
+		f.scheduler.Pause(false)
+		for range 25 {
+			send()
+			f.advance(time.Minute)
+		}
+		f.wantQueued(failoverQueue, 0)
+	})
+}

@@ -147,11 +147,11 @@ func (a *Attempt) do(action Action) { a.actions = append(a.actions, action) }
 
 // advance does all that the current state allows.
 func (a *Attempt) advance() {
-	a.failOverIfDue()
 	a.refill()
 	for _, c := range a.pool.conns {
 		a.fill(c)
 	}
+	a.failOverIfDue()
 	a.loadNext()
 	if a.isSending() && a.isDrained() && !a.lingers() {
 		a.phase = ending

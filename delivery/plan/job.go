@@ -30,6 +30,7 @@ type Job struct {
 	isPrefetched  bool
 	hasFailedLoad bool
 	batches       int // see splitRecipients; 0 unless the job is one of them
+	resends       int
 	transfers     int // of its data, in this attempt
 
 	// pending holds the deferrals of a job that is sent again. They are recorded if that does not happen.

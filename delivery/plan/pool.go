@@ -184,8 +184,8 @@ func (a *Attempt) dial() {
 		if isFurther && !a.needsConn() {
 			return
 		}
-		hasOnlyLoads := !slices.ContainsFunc(a.queue.ready, func(j *Job) bool { return !j.needsLoad() })
-		if a.queue.loads.current != nil && hasOnlyLoads && p.lastID > 0 { // the server has closed the connection that waited for the store
+		isRepeat := p.lastID > 0 && !isFurther
+		if isRepeat && a.queue.loads.current != nil && a.pick(&conn{}) < 0 { // the server has closed the last one while that waited for the store
 			return
 		}
 		p.lastID++

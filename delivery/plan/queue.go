@@ -45,6 +45,9 @@ func (e Mail) apply(a *Attempt) {
 		a.routeChangedAt = e.RouteChangedAt
 		a.forgetFormerRoute()
 	}
+	if q.order.isEmpty() { // no mail is left to pass
+		q.order.sizes.yielding = nil
+	}
 	a.learnHistories(e.Histories)
 	for _, j := range e.Jobs {
 		a.add(j)

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"slices"
 
 	"bsmtpd/mail"
@@ -71,6 +72,11 @@ func (o *outcome) isRepeat() bool {
 	return last != mail.Reply{} && last.Code == o.Code && last.Status == o.Status
 }
 
+// furthest returns the first of the outcomes that got furthest.
+func (t *transaction) furthest() *outcome {
+	return slices.MaxFunc(t.outcomes, func(a, b *outcome) int { return cmp.Compare(a.Stage, b.Stage) })
+}
+
 func (t *transaction) has(matches func(*outcome) bool) bool {
 	return slices.ContainsFunc(t.outcomes, matches)
 }
@@ -137,6 +143,7 @@ func (a *Attempt) resend(t *transaction) bool {
 	if !a.mayResend(t) {
 		return false
 	}
+	j.resends++
 	a.describe(t)
 	for _, o := range t.outcomes {
 		to := *o.earlier
@@ -150,13 +157,13 @@ func (a *Attempt) resend(t *transaction) bool {
 	}
 	isTest := j.isTestOf(c)
 	// The refusal of an untested connection costs the message nothing, unless it has cost a transfer.
-	counts := !isTest || t.outcomes[0].Stage == replyclass.EndOfData
+	counts := !isTest || t.furthest().Stage == replyclass.EndOfData
 	if counts && a.Policy.SchedulesRoute && !c.IsFallback {
 		j.pending = t.outcomes
 	}
 	if isTest {
 		a.doubt(j, c)
-	} else if isFirst || j.To[0].Deferral.Rejection.Reason == rejection.Size {
+	} else if isFirst || t.furthest().result.Deferral.Rejection.Reason == rejection.Size {
 		j.isResent = true
 	}
 	j.isPinned = j.isPinned || j.isResent || t.outcomes[0].Topic == replyclass.ConnectionLimit

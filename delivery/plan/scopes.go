@@ -7,8 +7,12 @@ import (
 	"bsmtpd/spool"
 )
 
-// lastingAttempts is the number of attempts after which an unchanged deferral gets no fast retries.
-const lastingAttempts = 2
+const (
+	// lastingAttempts is the number of attempts after which an unchanged deferral gets no fast retries.
+	lastingAttempts = 2
+	// maxResends is how often a job is sent again at once. That lets it pass ten connections that have all reached a limit.
+	maxResends = 12
+)
 
 // scopes holds what helps to guess whether a new connection or a fast retry would overcome a refusal. The rounds and the
 // budget limit the cost of a wrong guess.
@@ -64,7 +68,7 @@ func (a *Attempt) mayBeConnFault(t *transaction, isTest bool) bool {
 		return false
 	case c.policy.Trust == BouncesByRule && c.policy.CanReconnect && t.has(isTooLarge):
 		// Only a second try on a new connection confirms that. The limit may be one for all data on a connection.
-		return !a.stillCounts(*t.outcomes[0].earlier) || !isOnNewConn(t)
+		return !a.stillCounts(*t.furthest().earlier) || !isOnNewConn(t)
 	case j.isTestOf(c): // a reply that names another reason is believed, up to maxFailedTests
 		return isTest && !t.has(func(o *outcome) bool {
 			return o.HasRule || o.Topic == replyclass.FullMailbox || o.Topic == replyclass.Greylisting || o.Topic == replyclass.OneMessage
@@ -85,7 +89,7 @@ func isTooLarge(o *outcome) bool {
 // isOnNewConn reports whether a job is the first on its connection. A further connection counts only if the server has
 // rejected the job on another that works.
 func isOnNewConn(t *transaction) bool {
-	wasTooLarge := t.job.isResent && t.outcomes[0].earlier.Deferral.Rejection.Reason == rejection.Size
+	wasTooLarge := t.job.isResent && t.furthest().earlier.Deferral.Rejection.Reason == rejection.Size
 	return t.conn.answered == 0 && (wasTooLarge || !t.conn.isUntested())
 }
 
@@ -119,14 +123,16 @@ func (a *Attempt) mayBeConnLimit(o *outcome, c *conn) bool {
 // mayResend reports whether the bounds allow sending a refused job again at once. Other mail does not wait for a large
 // message that was only deferred, or for one from a connection that has delivered nothing.
 func (a *Attempt) mayResend(t *transaction) bool {
-	j, c, first := t.job, t.conn, t.outcomes[0]
+	j, c, o := t.job, t.conn, t.furthest()
 	switch {
-	case first.Stage == replyclass.EndOfData && a.Policy.SparesLine:
+	case j.resends == maxResends:
+		return false
+	case o.Stage == replyclass.EndOfData && a.Policy.SparesLine:
 		isPromising := !j.IsLarge() && c.delivered > 0
-		isWorthIt := first.isRejected() || isPromising || j.isTestOf(c) || !a.Policy.SchedulesRoute
-		return isWorthIt && a.mayTransferAgain(j, first.earlier)
-	case first.Stage == replyclass.Rcpt && first.isRejected() && a.Policy.HasUsers:
-		return !isRejectedAddress(&first.earlier.Deferral) && a.hasExtra(0)
+		isWorthIt := o.isRejected() || isPromising || j.isTestOf(c) || !a.Policy.SchedulesRoute
+		return isWorthIt && a.mayTransferAgain(j, o.earlier)
+	case o.Stage == replyclass.Rcpt && o.isRejected() && a.Policy.HasUsers:
+		return !isRejectedAddress(&o.earlier.Deferral) && a.hasExtra(0)
 	}
 	return true
 }

@@ -30,12 +30,7 @@ func (a *Attempt) countStreak(t *transaction) {
 	if isDelivered {
 		return
 	}
-	furthest := t.outcomes[0]
-	for _, o := range t.outcomes {
-		if o.Stage > furthest.Stage {
-			furthest = o
-		}
-	}
+	furthest := t.furthest()
 	a.countRefusal(furthest)
 	if !WasTried(*furthest.earlier) && t.job.Msg.ID != h.lastID { // junk that a working server has refused before does not count
 		h.lastID = t.job.Msg.ID

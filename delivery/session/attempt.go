@@ -50,7 +50,7 @@ type attempt struct {
 	isRunning  bool
 	isAtEnd    bool // of the queue, at the last read
 	clock      clock
-	timer      *time.Timer // see plan.Wake
+	timer      <-chan time.Time // see plan.Wake
 	goroutines sync.WaitGroup
 
 	connections
@@ -131,7 +131,7 @@ func (a *attempt) run(newest mail.ID) {
 	defer cancel()
 	defer a.recoverPanic() // it aborts the connections, so it must precede the wait
 	a.posts = make(chan func(*attempt), maxPosts)
-	a.connections = connections{}
+	a.connections = connections{conns: map[plan.ConnID]*link{}}
 	defer a.countAtServer(serverUse{})
 	a.isRunning = true
 	a.step(plan.NewMail{})
@@ -149,7 +149,7 @@ func (a *attempt) run(newest mail.ID) {
 			if yields := a.isAtEnd && a.routeSet.hasBacklog.Load(); !yields {
 				a.step(plan.NewMail{})
 			}
-		case <-a.timerChan():
+		case <-a.timer:
 			othersWait := a.deps.Backlog != nil && a.deps.Backlog.Load()
 			a.step(plan.Timer{OthersWait: othersWait || a.routeSet.hasBacklog.Load()})
 		}
@@ -157,13 +157,6 @@ func (a *attempt) run(newest mail.ID) {
 	if !a.plan.IsInterrupted {
 		a.after = max(a.after, newest)
 	}
-}
-
-func (a *attempt) timerChan() <-chan time.Time {
-	if a.timer == nil {
-		return nil
-	}
-	return a.timer.C
 }
 
 // post has the attempt's goroutine call report. Other goroutines have no other access to the attempt.
@@ -222,7 +215,7 @@ func (a *attempt) perform(action plan.Action) {
 	case plan.Cache:
 		a.deps.RecipientCache.RecordPush(a.queue.Login(), action.To, action.Reply)
 	case plan.Wake:
-		a.timer = time.NewTimer(action.After)
+		a.timer = time.After(action.After)
 	case plan.End:
 		a.isRunning, a.timer = false, nil
 	}

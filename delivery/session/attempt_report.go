@@ -1,6 +1,8 @@
 package session
 
 import (
+	"cmp"
+
 	"bsmtpd/delivery/plan"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -35,6 +37,9 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 	n, p := a.summary(), a.plan
 	if p.IsInterrupted || newest > a.after {
 		n.firstUnanswered = plan.Earliest(n.firstUnanswered, a.after+1)
+	}
+	if a.queue.IsOutbound() && p.HasWaiting { // a stored time keeps attempts for new mail from postponing it
+		n.earliestRetry = cmp.Or(n.earliestRetry, a.began.Add(a.deps.Settings.Retry))
 	}
 	out := spool.Attempt{Route: a.state.ID, Due: a.state.Next, Cause: a.cause, Began: a.began, Outcome: n.outcome(),
 		Remote: n.remote, Banner: n.banner, LastSuccess: a.state.LastSuccess, EarliestRetry: n.earliestRetry,

@@ -127,9 +127,6 @@ func (a *attempt) dial(d plan.Dial) {
 		return
 	}
 	l := &link{id: d.Conn, ready: make(chan struct{}, 1)}
-	if a.conns == nil {
-		a.conns = map[plan.ConnID]*link{}
-	}
 	a.conns[d.Conn] = l
 	if d.IsLocal || a.path.route.inMailbox {
 		a.openLocal(l, d.IsLocal)

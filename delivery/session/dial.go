@@ -78,7 +78,7 @@ func (e *env) open(ctx context.Context, d plan.Dial, t *target) (c *conn, _ *tar
 	}
 	connect := func() { c, connErr = e.connect(ctx, d, t.Target) }
 	e.trackDial(connect)
-	if connErr == nil || len(d.Exclude) > 0 {
+	if connErr == nil || len(d.Exclude) > 0 || e.path.isATRN() {
 		return c, t, connErr
 	}
 	if relaxed := e.relaxTLSPolicy(t, connErr); relaxed != nil {

@@ -197,7 +197,7 @@ func (j *job) isDecided(i int) bool {
 	case j.finals != nil && j.rcpt[i].Positive():
 		return j.finals[i].Code != 0
 	case j.isAnswered:
-		return !j.final.Positive() && j.finals == nil || !j.hitRecipientLimit(i)
+		return !j.hitRecipientLimit(i)
 	case isNegative(j.mail):
 		return j.mail.Code != 503
 	}

@@ -104,6 +104,9 @@ func (rs *routeSet) collect() {
 				LastSuccess: r.LastSuccess, Empty: true})
 		}
 	}
+	if rs.skipsBacklog() { // even if no attempt has begun
+		rs.total.earliestRetry = rs.queue.EarliestRetry
+	}
 	rs.endAttempts(rs.routes)
 	rs.updatePartialProblem()
 }
