@@ -53,6 +53,9 @@ func TestExplainDistinguishesSlowFromDeadServers(t *testing.T) {
 	if got := found(); !strings.HasPrefix(got, "3 of 5 sent, 48") || !strings.Contains(got, " s per message; a delivery session on node n2 ") {
 		t.Errorf("it said: %s", got)
 	}
+	if c := fx.explainCheck(t, "port25"); !strings.Contains(c.Found, "receiving mail, so it was not probed") {
+		t.Errorf("a probe could be the connection that causes a ban: %+v", c)
+	}
 	if s, err := fx.admin.Status(fx.ctx()); err != nil || s.HeldMessages != 2 || s.Held != 0 || s.Active != 1 {
 		t.Errorf("want two individually held messages: %+v, %v", s, err)
 	}

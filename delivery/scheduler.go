@@ -10,6 +10,7 @@
 //	ippool/monitor  checks the DNS names and blocklist status of source addresses
 //	mailgen         text layout and MIME encoding shared by bounce and notice
 //	notice          all other generated mail, and the choice of its recipients
+//	plan            decides what a delivery attempt does next
 //	session         delivers the messages of one queue by SMTP
 //
 // Scheduler is the scheduler (scheduler.go, loop.go). Its loop takes due queues from an Agenda (agenda.go) and starts a

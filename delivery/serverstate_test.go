@@ -390,7 +390,7 @@ func TestDeferredPostmasterProbeIsInconclusive(t *testing.T) {
 	})
 }
 
-// All workers of a session share its evidence about the server, and no extra worker starts until the server is
+// All connections of an attempt share its evidence about the server, and no further one opens until the server is
 // proven.
 func TestFurtherConnectionsWaitUntilAServerIsKnown(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {

@@ -76,7 +76,7 @@ func TestLargeMailIsNotStarved(t *testing.T) {
 	})
 }
 
-// The deferral makes the feeder sort the remaining mail, which must not wait for the transfer either.
+// The deferral makes the plan sort the remaining mail, which must not wait for the transfer either.
 func TestNewMailPassesALongTransfer(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		s := f.addSite(adslSite(), "")

@@ -165,8 +165,14 @@ func (r *RouteState) recordFindings(a *Attempt, c *routeContext) {
 	if a.Progress.Refusals != nil && c.hasBounds && !wouldHaveFailed {
 		r.Refusals = *a.Progress.Refusals
 	}
-	if a.Progress.Concurrency != nil && c.hasBounds {
-		r.Concurrency = *a.Progress.Concurrency
+	learned := a.Progress.Concurrency
+	if learned == nil || !c.hasBounds {
+		return
+	}
+	isNewSilence := learned.WentSilent && learned.RefusedUntil != r.Concurrency.RefusedUntil
+	lineDropped := r.lacksLine(c) || c.lastLogin > a.Began
+	if !isNewSilence || !lineDropped { // otherwise no ban is needed to explain it
+		r.Concurrency = *learned
 	}
 }
 

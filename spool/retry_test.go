@@ -141,3 +141,14 @@ func TestNextAttemptOfARoute(t *testing.T) {
 		}
 	}
 }
+
+func TestSilenceIsNoBanIfTheLineHasDropped(t *testing.T) {
+	silence := Attempt{Began: 100, Progress: Progress{Concurrency: &Concurrency{RefusedAbove: 5, RefusedUntil: 900, WentSilent: true}}}
+	for context, isStored := range map[routeContext]bool{{lastLogin: 90}: true, {lastLogin: 110}: false, {offlineSince: 110}: false} {
+		context.hasBounds = true
+		var r RouteState
+		if r.recordFindings(&silence, &context); r.Concurrency.WentSilent != isStored {
+			t.Errorf("with %+v, the route has %+v", context, r.Concurrency)
+		}
+	}
+}

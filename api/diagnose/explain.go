@@ -172,13 +172,13 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	if e.origin.FailedNode != nil && e.lastAttemptFailed() && !e.forCustomer {
 		e.failedNode, e.isFailedNodeDegraded = e.origin.FailedNode(ctx, e.queue.Name)
 	}
+	e.loadProgress(ctx)
 	useNetwork := e.origin.Fault == "" // otherwise the checks would blame the customer for this node's fault
 	// Customers get no probe. Otherwise they could make this server connect, as often as they like, to any host
 	// that their DNS points to.
 	if err := e.probeNetwork(ctx, useNetwork && in.DNS, useNetwork && in.Probe && !e.forCustomer); err != nil {
 		return nil, err
 	}
-	e.loadProgress(ctx)
 	e.listRoutes()
 	if err := e.runChecks(); err != nil {
 		return nil, err
@@ -257,7 +257,7 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 	e.serverless = e.mailboxOnly && e.queue.Messages == 0
 	e.chooseRoute(domains)
 	var wg sync.WaitGroup
-	if useProbe && !e.serverless && e.route != (nexthop.Route{}) {
+	if useProbe && !e.serverless && !e.isReceiving() && e.route != (nexthop.Route{}) {
 		wg.Go(func() {
 			p := e.h.ProbeRoute(ctx, e.acct, e.routeDomain)
 			e.probe = &p

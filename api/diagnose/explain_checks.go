@@ -144,6 +144,8 @@ func (e *inboundExplainer) checkPort25() wire.Check {
 	case e.origin.Fault != "" && !e.forCustomer:
 		return endpoint.NewCheck(name, wire.Warn, "run this command on another node",
 			"the customer's server and DNS records were not checked, because %s is degraded: %s", e.origin.Node, e.origin.Fault)
+	case e.isReceiving():
+		return endpoint.NewCheck(name, wire.OK, "", "the customer's server is receiving mail, so it was not probed")
 	case e.probe == nil:
 		return endpoint.NewCheck(name, wire.Skipped, "", "the customer's server was not probed")
 	case e.probe.refused:

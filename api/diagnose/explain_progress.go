@@ -36,6 +36,12 @@ func (e *inboundExplainer) loadProgress(ctx context.Context) {
 	e.out.Progress = p
 }
 
+// isReceiving reports whether the running session has delivered mail. It may then use all the connections that the customer's
+// firewall allows, so a probe could cause a ban.
+func (e *inboundExplainer) isReceiving() bool {
+	return e.out.Progress != nil && e.out.Progress.Sent > 0
+}
+
 // progressText describes the progress of a delivery session to the customer.
 func (t *translator) progressText(p *wire.DeliveryProgress) string {
 	var sentences []string

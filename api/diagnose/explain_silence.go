@@ -11,6 +11,9 @@ import (
 
 // checkSilentRoutes reports the routes whose connections are limited because they stopped answering when more were opened.
 func (e *inboundExplainer) checkSilentRoutes() (checks []wire.Check) {
+	if e.untriedRoute != nil { // its next attempt lifts the limit
+		return nil
+	}
 	ids := []uint64{e.routeID} // the routes of a queue that is not split share one state
 	if e.routes.IsSplit() {
 		ids = slices.Sorted(maps.Keys(e.tallies))

@@ -7,7 +7,8 @@
 //	           ▲         ▲           │
 //	           └─────────┴───────────┘  returned, resent, or held for the route's next address
 //
-// The transcripts in testdata show the behavior, and doc/design/delivery.md explains it.
+// The transcripts in testdata show the behavior, in the format that transcript_test.go describes. doc/design/delivery.md
+// explains it. Mail that the driver never passes on, because it is held or not due, counts through Keep, Abandon and Skip.
 package plan
 
 import (
@@ -80,11 +81,11 @@ type Attempt struct {
 type phase uint8
 
 const (
-	ended   phase = iota // or not yet started
-	sending              // it reads, dials and sends
-	failed               // no server is usable, and a local connection has a result for the remaining mail
-	ending               // it starts no more messages, and closes its connections
-	waiting              // for Unusable
+	ended    phase = iota // or not yet started
+	sending               // it reads, dials and sends
+	failed                // no server is usable, and a local connection has a result for the remaining mail
+	ending                // it starts no more messages, and closes its connections
+	givingUp              // it waits for Unusable
 )
 
 // Summary is what an attempt has found out about its route's next attempt.
@@ -137,7 +138,7 @@ func (a *Attempt) Step(now mail.Time, e Event) []Action {
 	a.now = now
 	a.actions = a.actions[:0]
 	e.apply(a)
-	if a.phase != ended && a.phase != waiting {
+	if a.phase != ended && a.phase != givingUp {
 		a.advance()
 	}
 	return a.actions

@@ -86,7 +86,7 @@ func (e DialFailed) apply(a *Attempt) {
 	case c.dial.isFurther:
 		a.recordRefusal(e.WasReached)
 	case !a.failBack():
-		a.phase = waiting
+		a.phase = givingUp
 		a.do(GiveUp{})
 	}
 }

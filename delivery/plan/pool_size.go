@@ -24,7 +24,7 @@ const (
 
 // poolSize finds the number of connections for a route: more while that helps, and half after a failure.
 type poolSize struct {
-	ceiling  int // the configured limit
+	ceiling  int // the configured limit; see most
 	headroom int // connections that a limit must leave to callouts
 	proven   int // the number that has worked best
 	limit    int // the number to use now; it exceeds proven during a trial

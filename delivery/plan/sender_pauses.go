@@ -6,7 +6,7 @@ import (
 )
 
 // senderPauses finds out whose mail an outbound destination answers with 421 or a reset. ErrorBudget such messages pause
-// their sender, as many senders their account, and as many accounts the whole queue.
+// their sender. Cut-offs for as many senders pause their account, and for as many accounts in a row, the whole queue.
 type senderPauses struct {
 	parties  map[party]cutOffs
 	accounts map[party]bool // those whose first cut-off is recent, and later than the last delivery

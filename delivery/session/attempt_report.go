@@ -51,7 +51,11 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 	out.Progress.Delivered = n.sent > 0 && !a.path.route.inMailbox
 	out.Progress.WasCutOff = p.WasCutOff && !n.failed
 	if c := out.Progress.Concurrency; c != nil && c.RefusedUntil > a.state.Concurrency.RefusedUntil {
-		a.deps.Log.Info("the server refuses further connections; using fewer", "queue", a.queue, "remote", n.remote, "connections", c.RefusedAbove)
+		text := "the server refuses further connections; using fewer"
+		if c.WentSilent {
+			text = "the route went silent after connections were added; using fewer unless its line has dropped"
+		}
+		a.deps.Log.Info(text, "queue", a.queue, "remote", n.remote, "connections", c.RefusedAbove)
 	}
 
 	n.reach = a.reachability(&n)
