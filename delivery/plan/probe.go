@@ -94,7 +94,7 @@ func (a *Attempt) isFirstProbe(c *conn, to mail.Address) bool {
 	if a.now.Sub(probedAt) >= rationPeriod || a.overrides(probedAt) || a.health.accepted[serverDomain{c.Name, to.Domain()}] == to {
 		return true
 	}
-	for _, h := range a.rejections.histories {
+	for _, h := range a.rejections.histories { //deterministic: any match gives the same result
 		if h.Last == to && h.LastAt > probedAt {
 			return true
 		}
