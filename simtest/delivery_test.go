@@ -145,7 +145,7 @@ func TestAPushResumesAfterAPowerFailure(t *testing.T) {
 		w.must("post", w.Send(messages...))
 		w.SetOnline("jansen")
 		w.nas.Login("jansen")
-		w.Sleep(5 * time.Second)
+		w.Sleep(3 * time.Second)
 		if n := len(s.Deliveries()); n == 0 || n == len(messages) {
 			t.Fatalf("%d messages delivered; want a push in progress", n)
 		}
