@@ -205,7 +205,7 @@ func (a *Attempt) send(j *Job, c *conn) {
 	switch {
 	case c.IsFallback:
 		a.skipAtFallback(j)
-	case len(j.pending) == 0 && !c.IsLocal:
+	case len(j.pending) == 0 && j.doubtedAt == 0 && !c.IsLocal:
 		a.shareAnswers(j, c)
 	}
 	if len(j.To) == 0 {
