@@ -219,8 +219,8 @@ func (a *Attempt) needsConn() bool {
 	isBusy := a.Policy.SparesLine && working == a.countLongTransfers() && opening == 0 && working <= size.limit
 	isDelivering := a.now.Sub(p.deliveredAt) < time.Second || p.count(func(c *conn) bool { return c.delivered > 0 }) > 0
 	hasRoom := p.hasAccepted && isDelivering && len(p.conns) < size.limit
-	work := time.Duration(len(a.queue.ready)) * p.took
-	if len(a.queue.ready) >= minReady { // the backlog probably lasts as long again
+	work := time.Duration(len(a.queue.ready)+len(a.queue.order.jobs)) * p.took
+	if !a.queue.isAtEnd { // the backlog probably lasts as long again
 		work += p.worked
 	}
 	isWorthIt := hasRoom && work >= 2*p.setup+minSaving

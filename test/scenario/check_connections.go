@@ -36,7 +36,7 @@ func (j *judge) checkConnections() {
 			j.report(KeepsCeiling, Event{}, "a connection was refused at %s, and repeated at %s", refused, c.Time)
 		}
 		mayBeRate := c.Time-j.Conns[i-1].Time < time.Second // only a later one shows that the limit is not per second
-		if c.IsRefused && !mayBeRate { // a client learns nothing from a connection that it has left unused
+		if c.IsRefused && !mayBeRate {                      // a client learns nothing from a connection that it has left unused
 			refused = c.Time
 		}
 	}
