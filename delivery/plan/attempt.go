@@ -13,6 +13,7 @@ package plan
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"bsmtpd/mail"
@@ -206,7 +207,9 @@ func (NewMail) apply(a *Attempt) {
 	}
 	a.queue.isAtEnd = false
 	a.lingerUntil = 0
-	a.reorder() // it may have to pass what is ready
+	if slices.ContainsFunc(a.queue.ready, func(j *Job) bool { return j.IsLarge() || !a.queue.order.precedesUnread(j) }) {
+		a.reorder() // so that the new mail can pass
+	}
 	a.read()
 }
 

@@ -17,6 +17,8 @@ const (
 	slowDelivery = 2 * time.Millisecond
 	// longTransfer is after how long a large message gets small mail a connection of its own.
 	longTransfer = time.Second
+	// searchPause follows a futile search for mail for further connections, for each job that it has passed.
+	searchPause = 20 * time.Microsecond
 )
 
 // pool holds the connections of an attempt.
@@ -42,6 +44,7 @@ type pool struct {
 	deliveredAt mail.Time
 	repliedAt   mail.Time
 	lostAt      mail.Time
+	recountAt   mail.Time // see countFree
 }
 
 // owner is the connection that has the unanswered jobs with some envelope.
@@ -138,6 +141,9 @@ func (a *Attempt) markEnvelopes(j *Job, set map[envelope]bool) map[envelope]bool
 
 // countFree counts the ready jobs that any connection could take, up to a limit, and how many of them are small.
 func (a *Attempt) countFree(limit int) (free, small int) {
+	if a.now < a.pool.recountAt {
+		return 0, 0
+	}
 	var passed map[envelope]bool
 	for _, j := range a.queue.ready {
 		if owner, isBlocked := a.pool.ownerOf(j, passed); owner == nil && !isBlocked && !j.needsLoad() {
@@ -150,6 +156,9 @@ func (a *Attempt) countFree(limit int) (free, small int) {
 			break
 		}
 		passed = a.markEnvelopes(j, passed)
+	}
+	if n := len(a.queue.ready); free <= 1 && n > 4*minReady { // a long backlog with one envelope must not be searched at each step
+		a.pool.recountAt = a.now.Add(time.Duration(n) * searchPause)
 	}
 	return free, small
 }
