@@ -22,6 +22,8 @@ const (
 	// slowServer is the time per message from which a second one in flight saves nothing worth a duplicate.
 	slowServer = 100 * time.Millisecond
 
+	maxAtHand = 6 // see conn.depth
+
 	// idleTimeout is how long a connection stays open without mail while the route has another.
 	idleTimeout = time.Second
 	quitWait    = 2 * time.Second // see Close
@@ -79,13 +81,15 @@ func (c *conn) takesJobs() bool { return c.state == open && !c.isSpent && !c.isR
 // depth returns how many messages c needs in flight to stay busy, and to have some further time of work. Each one beyond that
 // would only be one more duplicate if the line drops.
 func (c *conn) depth(slack time.Duration) int {
+	atHand := 0 // jobs that wait in the driver, so that it need not wait for the plan
+	if c.took > 0 && c.took < slowServer {
+		atHand = maxAtHand
+	}
 	switch {
 	case !c.Overlaps:
-		return 1
-	case !c.Streams && c.took > 0 && c.took < slowDelivery: // the next job at hand saves a packet
-		return 3
+		return 1 + atHand
 	case !c.Streams:
-		return 2
+		return 2 + atHand
 	case c.took == 0:
 		return 2 + int(c.RoundTrip/assumedTime)
 	}
