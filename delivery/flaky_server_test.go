@@ -282,6 +282,17 @@ func runFlakyServer(t *testing.T, f *fixture, rng *rand.Rand) {
 	s.healthy = true
 	s.mu.Unlock()
 	f.advance(2 * time.Hour)
+	// Rejected mail, and mail whose final reply was lost more than once, backs off for up to a sweep interval.
+	for _, m := range f.messages(customerQueue) {
+		for _, to := range m.To {
+			if h := to.Deferral.History; !h.IsRejected && h.Backoffs <= 1 {
+				t.Errorf("a healthy server has not received %s: %+v", m.From, to)
+			}
+		}
+	}
+	if settings := f.scheduler.Settings(); len(f.messages(customerQueue)) > 0 {
+		f.advance(settings.SweepInterval + settings.Retry - 2*time.Hour)
+	}
 	f.wantQueued(customerQueue, 0)
 	if q := f.accountQueue("jansen"); q.Claim != nil {
 		t.Errorf("a session is still running: %+v", q)
