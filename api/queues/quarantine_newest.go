@@ -1,27 +1,18 @@
 package queues
 
 import (
-	"container/heap"
+	"cmp"
 	"iter"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/heap"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
-// newestHeap implements heap.Interface. The highest ID comes first, and the copies of a message are ordered by queue name.
-type newestHeap []spool.Item
-
-func (h newestHeap) Len() int      { return len(h) }
-func (h newestHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
-func (h newestHeap) Less(i, j int) bool {
-	return h[i].ID > h[j].ID || h[i].ID == h[j].ID && h[i].Queue < h[j].Queue
-}
-func (h *newestHeap) Push(item any) { *h = append(*h, item.(spool.Item)) }
-func (h *newestHeap) Pop() any {
-	last := (*h)[len(*h)-1]
-	*h = (*h)[:len(*h)-1]
-	return last
+// newestFirst puts the highest ID first, and orders the copies of a message by queue name.
+func newestFirst(a, b spool.Item) int {
+	return cmp.Or(cmp.Compare(b.ID, a.ID), cmp.Compare(a.Queue, b.Queue))
 }
 
 // findNewest yields the quarantined messages that match m, newest first and without a QueueRecord.
@@ -80,10 +71,10 @@ func (s *Search) scanQuarantined(m *Matcher, after Cursor, errp *error) iter.Seq
 // mergeQuarantines yields the messages of the quarantines that m covers, newest first. It keeps one ID of each in memory.
 func (s *Search) mergeQuarantines(m *Matcher, after Cursor, errp *error) iter.Seq[spool.Item] {
 	return func(yield func(spool.Item) bool) {
-		rd, heads := s.Node.Spool(), &newestHeap{}
+		rd, heads := s.Node.Spool(), heap.Heap[spool.Item]{Compare: newestFirst}
 		pushNext := func(q spool.QueueName, before mail.ID) {
 			for msg := range rd.NewestFirst(q, before, errp) {
-				heap.Push(heads, spool.Item{Queue: q, ID: msg.ID})
+				heads.Push(spool.Item{Queue: q, ID: msg.ID})
 				break
 			}
 		}
@@ -97,7 +88,7 @@ func (s *Search) mergeQuarantines(m *Matcher, after Cursor, errp *error) iter.Se
 			}
 		}
 		for heads.Len() > 0 {
-			item := heap.Pop(heads).(spool.Item)
+			item := heads.Pop()
 			if !yield(item) {
 				return
 			}
