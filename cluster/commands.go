@@ -110,9 +110,8 @@ func (n *proposer) ChangePort25(ctx context.Context, c port25.Command) (port25.R
 
 // SendPort25Notice queues a pending notice of an account's port 25 record. It returns mail.NotFound if the notice
 // was already sent.
-func (n *proposer) SendPort25Notice(ctx context.Context, c port25.MarkNotified, notice spool.Enqueue, body []byte) error {
-	_, err := propose[spool.EnqueueResult](ctx, n, machine.SendPort25Notice{Mark: c, Notice: notice}, body)
-	return err
+func (n *proposer) SendPort25Notice(ctx context.Context, c port25.MarkNotified, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return propose[spool.EnqueueResult](ctx, n, machine.SendPort25Notice{Mark: c, Notice: notice}, body)
 }
 
 // ChangeEvents proposes a command for event feeds and webhooks.
@@ -122,9 +121,8 @@ func (n *proposer) ChangeEvents(ctx context.Context, c events.Command) (events.R
 
 // SendWebhookNotice queues the notice that a webhook has been disabled. It returns mail.NotFound if the notice was
 // already sent.
-func (n *proposer) SendWebhookNotice(ctx context.Context, c events.MarkNotified, notice spool.Enqueue, body []byte) error {
-	_, err := propose[spool.EnqueueResult](ctx, n, machine.SendWebhookNotice{Mark: c, Notice: notice}, body)
-	return err
+func (n *proposer) SendWebhookNotice(ctx context.Context, c events.MarkNotified, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return propose[spool.EnqueueResult](ctx, n, machine.SendWebhookNotice{Mark: c, Notice: notice}, body)
 }
 
 // Commands for portal users and their sessions.

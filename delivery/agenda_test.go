@@ -13,15 +13,15 @@ import (
 	"bsmtpd/spool"
 )
 
-var testLimits = agendaLimits{Sessions: 4, Background: 3, PerNetwork: 2, PerDestination: 2, MaxWaiting: 1000}
+var testLimits = AgendaLimits{Sessions: 4, Background: 3, PerNetwork: 2, PerDestination: 2, MaxWaiting: 1000}
 
 const agendaStart = mail.Time(1_000_000_000)
 
-func dueItem(q string, c spool.Cause) agendaItem {
-	return agendaItem{Queue: spool.QueueName("account/" + q), Cause: c, At: agendaStart}
+func dueItem(q string, c spool.Cause) AgendaItem {
+	return AgendaItem{Queue: spool.QueueName("account/" + q), Cause: c, At: agendaStart}
 }
 
-func itemLogins(items []agendaItem) string {
+func itemLogins(items []AgendaItem) string {
 	s := ""
 	for _, it := range items {
 		s += string(it.Queue.Login()) + " "
@@ -30,8 +30,8 @@ func itemLogins(items []agendaItem) string {
 }
 
 func TestLoginGoesBeforeNewMailBeforeTimersBeforeSweep(t *testing.T) {
-	p := newAgenda(agendaLimits{Sessions: 9, Background: 9, MaxWaiting: 9}, nil)
-	for _, it := range []agendaItem{dueItem("sweep", spool.CauseSweep), dueItem("timer", spool.CauseTimer), dueItem("new", spool.CauseNew),
+	p := NewAgenda(AgendaLimits{Sessions: 9, Background: 9, MaxWaiting: 9}, nil)
+	for _, it := range []AgendaItem{dueItem("sweep", spool.CauseSweep), dueItem("timer", spool.CauseTimer), dueItem("new", spool.CauseNew),
 		dueItem("operator", spool.CauseOperator), dueItem("login", spool.CauseLogin)} {
 		p.Add(agendaStart, it)
 	}
@@ -41,7 +41,7 @@ func TestLoginGoesBeforeNewMailBeforeTimersBeforeSweep(t *testing.T) {
 }
 
 func TestAgedTimerPassesFreshLogins(t *testing.T) {
-	p := newAgenda(agendaLimits{Sessions: 1, Background: 1, MaxWaiting: 1000}, nil)
+	p := NewAgenda(AgendaLimits{Sessions: 1, Background: 1, MaxWaiting: 1000}, nil)
 	p.Add(agendaStart, dueItem("timer", spool.CauseTimer))
 	now := agendaStart
 	for i := range 1000 {
@@ -60,7 +60,7 @@ func TestAgedTimerPassesFreshLogins(t *testing.T) {
 }
 
 func TestOldDueTimesDoNotPassALogin(t *testing.T) {
-	p := newAgenda(agendaLimits{Sessions: 1, Background: 1, MaxWaiting: 1000}, nil)
+	p := NewAgenda(AgendaLimits{Sessions: 1, Background: 1, MaxWaiting: 1000}, nil)
 	for i := range 100 {
 		it := dueItem(fmt.Sprintf("timer%d", i), spool.CauseTimer)
 		it.At = 1 // long overdue, because the node was down
@@ -73,7 +73,7 @@ func TestOldDueTimesDoNotPassALogin(t *testing.T) {
 }
 
 func TestTimersNeverTakeAllSlots(t *testing.T) {
-	p := newAgenda(testLimits, nil)
+	p := NewAgenda(testLimits, nil)
 	for i := range 10 {
 		p.Add(agendaStart, dueItem(fmt.Sprintf("timer%d", i), spool.CauseTimer))
 	}
@@ -87,7 +87,7 @@ func TestTimersNeverTakeAllSlots(t *testing.T) {
 }
 
 func TestMoreUrgentCauseMovesAWaitingQueueForward(t *testing.T) {
-	p := newAgenda(agendaLimits{Sessions: 1, Background: 1, MaxWaiting: 10}, nil)
+	p := NewAgenda(AgendaLimits{Sessions: 1, Background: 1, MaxWaiting: 10}, nil)
 	p.Add(agendaStart, dueItem("a", spool.CauseTimer))
 	p.Add(agendaStart, dueItem("b", spool.CauseTimer))
 	p.Add(agendaStart, dueItem("b", spool.CauseLogin))
@@ -99,7 +99,7 @@ func TestMoreUrgentCauseMovesAWaitingQueueForward(t *testing.T) {
 }
 
 func TestDoneReturnsCauseAddedWhileRunning(t *testing.T) {
-	p := newAgenda(testLimits, nil)
+	p := NewAgenda(testLimits, nil)
 	p.Add(agendaStart, dueItem("a", spool.CauseNew))
 	p.Next(agendaStart)
 	p.Add(agendaStart, dueItem("a", spool.CauseNew))
@@ -113,7 +113,7 @@ func TestDoneReturnsCauseAddedWhileRunning(t *testing.T) {
 }
 
 func TestFullListRefuses(t *testing.T) {
-	p := newAgenda(agendaLimits{Sessions: 1, Background: 1, MaxWaiting: 2}, nil)
+	p := NewAgenda(AgendaLimits{Sessions: 1, Background: 1, MaxWaiting: 2}, nil)
 	if !p.Add(agendaStart, dueItem("a", 20)) || !p.Add(agendaStart, dueItem("b", 20)) || p.Add(agendaStart, dueItem("c", 10)) {
 		t.Fatal("want two to fit")
 	}
@@ -123,7 +123,7 @@ func TestFullListRefuses(t *testing.T) {
 }
 
 func TestFullNetworkWaitsOthersPass(t *testing.T) {
-	p := newAgenda(testLimits, nil)
+	p := NewAgenda(testLimits, nil)
 	for i := range 3 {
 		it := dueItem(fmt.Sprintf("a%d", i), spool.CauseLogin)
 		it.Dest.Network = netip.MustParsePrefix("192.0.2.0/24")
@@ -140,7 +140,7 @@ func TestFullNetworkWaitsOthersPass(t *testing.T) {
 }
 
 func TestFutureQueueWaitsForItsTime(t *testing.T) {
-	p := newAgenda(testLimits, nil)
+	p := NewAgenda(testLimits, nil)
 	it := dueItem("a", spool.CauseNew)
 	it.At = agendaStart.Add(time.Minute)
 	p.Add(agendaStart, it)
@@ -155,17 +155,17 @@ func TestFutureQueueWaitsForItsTime(t *testing.T) {
 // TestAgendaMatchesModel applies random operations to an agenda and compares it with a brute-force model.
 func TestAgendaMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		p := newAgenda(testLimits, nil)
+		p := NewAgenda(testLimits, nil)
 		now := agendaStart
-		added := map[spool.QueueName]agendaItem{} // the model's waiting queues
-		active := map[spool.QueueName]agendaItem{}
+		added := map[spool.QueueName]AgendaItem{} // the model's waiting queues
+		active := map[spool.QueueName]AgendaItem{}
 		dests := []Destination{{}, {Network: netip.MustParsePrefix("192.0.2.0/24")}, {MXSet: "mx1.example mx2.example"}}
 		for range rapid.IntRange(1, 200).Draw(t, "steps") {
 			now += mail.Time(rapid.IntRange(0, 100_000_000).Draw(t, "pass"))
 			switch rapid.IntRange(0, 3).Draw(t, "do") {
 			case 0, 1:
 				n := rapid.IntRange(0, 15).Draw(t, "queue")
-				it := agendaItem{Queue: spool.QueueName(fmt.Sprintf("account/q%d", n)), Dest: dests[n%3],
+				it := AgendaItem{Queue: spool.QueueName(fmt.Sprintf("account/q%d", n)), Dest: dests[n%3],
 					Cause: rapid.SampledFrom([]spool.Cause{10, 11, 20, 30, 40}).Draw(t, "cause"),
 					At:    now + mail.Time(rapid.IntRange(-50_000_000, 50_000_000).Draw(t, "at"))}
 				p.Add(now, it)
@@ -217,7 +217,7 @@ func TestAgendaMatchesModel(t *testing.T) {
 }
 
 // checkAgendaInvariants fails if a limit is exceeded, or if a queue is waiting although no limit blocks it.
-func checkAgendaInvariants(t *rapid.T, p *agenda, now mail.Time, added, active map[spool.QueueName]agendaItem) {
+func checkAgendaInvariants(t *rapid.T, p *Agenda, now mail.Time, added, active map[spool.QueueName]AgendaItem) {
 	conns, numBackground := map[Destination]int{}, 0
 	for _, it := range active {
 		conns[it.Dest] += it.MaxConns
@@ -246,8 +246,8 @@ func checkAgendaInvariants(t *rapid.T, p *agenda, now mail.Time, added, active m
 	}
 }
 
-func sortedItems(m map[spool.QueueName]agendaItem) []agendaItem {
-	var out []agendaItem
+func sortedItems(m map[spool.QueueName]AgendaItem) []AgendaItem {
+	var out []AgendaItem
 	for i := range 16 {
 		if it, ok := m[spool.QueueName(fmt.Sprintf("account/q%d", i))]; ok {
 			out = append(out, it)
@@ -258,11 +258,11 @@ func sortedItems(m map[spool.QueueName]agendaItem) []agendaItem {
 
 func BenchmarkLoginStorm(b *testing.B) {
 	for b.Loop() {
-		p := newAgenda(agendaLimits{Sessions: 200, Background: 150, PerNetwork: 20, MaxWaiting: 200_000}, nil)
+		p := NewAgenda(AgendaLimits{Sessions: 200, Background: 150, PerNetwork: 20, MaxWaiting: 200_000}, nil)
 		for i := range 100_000 {
 			a := netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
 			n, _ := a.Prefix(24)
-			p.Add(agendaStart, agendaItem{Queue: spool.QueueName(fmt.Sprintf("account/q%d", i)), Cause: spool.CauseLogin, At: agendaStart, Dest: Destination{Network: n}})
+			p.Add(agendaStart, AgendaItem{Queue: spool.QueueName(fmt.Sprintf("account/q%d", i)), Cause: spool.CauseLogin, At: agendaStart, Dest: Destination{Network: n}})
 		}
 		for started := 0; started < 100_000; {
 			for _, it := range p.Next(agendaStart) {
@@ -276,7 +276,7 @@ func BenchmarkLoginStorm(b *testing.B) {
 func TestAgendaHasBacklogWhileADueQueueWaits(t *testing.T) {
 	limits := testLimits
 	limits.Sessions = 1
-	p := newAgenda(limits, nil)
+	p := NewAgenda(limits, nil)
 	later := dueItem("later", spool.CauseTimer)
 	later.At = agendaStart.Add(time.Hour)
 	p.Add(agendaStart, later)
@@ -295,7 +295,7 @@ func TestAgendaHasBacklogWhileADueQueueWaits(t *testing.T) {
 }
 
 func TestAgendaStartsOnlySoManyAtATime(t *testing.T) {
-	p := newAgenda(agendaLimits{Sessions: 9, Background: 9, MaxWaiting: 9, Starting: 2}, nil)
+	p := NewAgenda(AgendaLimits{Sessions: 9, Background: 9, MaxWaiting: 9, Starting: 2}, nil)
 	for _, q := range []string{"a", "b", "c", "d"} {
 		p.Add(agendaStart, dueItem(q, spool.CauseLogin))
 	}

@@ -7,7 +7,6 @@ import (
 
 	"bsmtpd/delivery/session"
 	"bsmtpd/host"
-	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -76,9 +75,7 @@ func (sch *Scheduler) takeOver(ctx context.Context, req *atrnRequest) error {
 	for reservedUntil := mail.Time(0); ; {
 		req.RequestedAt = time.Now()
 		sch.atrnClaims.Store(req, nil)
-		callCtx, cancelCall := context.WithTimeout(context.WithoutCancel(ctx), session.CallTimeout)
-		res, err := command.Propose(callCtx, sch.Spool, spool.TakeOver{Queue: req.queue, Node: sch.Self.Node, TTL: sch.conf.Load().ClaimTTL, ReservedUntil: reservedUntil})
-		cancelCall()
+		res, err := propose(context.WithoutCancel(ctx), sch.Spool, spool.TakeOver{Queue: req.queue, Node: sch.Self.Node, TTL: sch.conf.Load().ClaimTTL, ReservedUntil: reservedUntil})
 		if err != nil || res.Denial != spool.Granted {
 			sch.atrnClaims.Delete(req)
 		}

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"iter"
 	"sync/atomic"
 
 	"bsmtpd/mail"
@@ -21,20 +22,20 @@ type earliestDue struct {
 	at      mail.Time // 0 if the schedule is empty
 }
 
-// DueAfter implements State.
-func (s *cachingState) DueAfter(after spool.Due, now mail.Time, limit int) ([]spool.Due, error) {
+// Schedule implements State.
+func (s *cachingState) Schedule(after spool.Due, end mail.Time, err *error) iter.Seq[spool.Due] {
 	commits := s.commits.Load()
 	earliest := s.earliest.Load()
 	if earliest == nil || earliest.commits != commits {
-		at, err := s.NextDue()
-		if err != nil {
-			return nil, err
+		at, readErr := s.NextDue()
+		if readErr != nil {
+			return s.Reader.Schedule(after, end, err)
 		}
 		earliest = &earliestDue{commits, at}
 		s.earliest.Store(earliest)
 	}
-	if earliest.at == 0 || earliest.at > now {
-		return nil, nil
+	if earliest.at == 0 || earliest.at > end {
+		return func(func(spool.Due) bool) {}
 	}
-	return s.Reader.DueAfter(after, now, limit)
+	return s.Reader.Schedule(after, end, err)
 }

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/account/relay"
 	"bsmtpd/internal/lru"
+	"bsmtpd/mail"
 )
 
 // An attacker with a mail server can attract mail from customers, such as newsletters and auto-replies, and reject
@@ -21,7 +22,7 @@ const (
 // complaintLimiter counts each remote network's spam complaints about each customer's server.
 type complaintLimiter struct {
 	mu     sync.Mutex // guards counts
-	counts *lru.Cache[complaintKey, *complaintCount]
+	counts *lru.Cache[complaintKey, *int]
 }
 
 type complaintKey struct {
@@ -29,25 +30,20 @@ type complaintKey struct {
 	reporter netip.Prefix
 }
 
-type complaintCount struct {
-	since time.Time
-	count int
-}
-
 func newComplaintLimiter() *complaintLimiter {
-	return &complaintLimiter{counts: lru.New[complaintKey, *complaintCount](complaintCacheSize)}
+	return &complaintLimiter{counts: lru.New[complaintKey, *int](complaintCacheSize)}
 }
 
-// Allow records a complaint and reports whether it is within the limit.
-func (c *complaintLimiter) Allow(client relay.Client, reporter netip.Addr, now time.Time) bool {
+// allow records a complaint and reports whether it is within the limit.
+func (c *complaintLimiter) allow(client relay.Client, reporter netip.Addr) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := complaintKey{client, networkPrefix(reporter)}
-	e, ok := c.counts.Get(k)
-	if !ok || now.Sub(e.since) >= complaintWindow {
-		e = &complaintCount{since: now}
-		c.counts.Put(k, e)
+	k := complaintKey{client, mail.Network(reporter)}
+	count, ok := c.counts.Get(k)
+	if !ok {
+		count = new(int)
+		c.counts.PutFor(k, count, complaintWindow)
 	}
-	e.count++
-	return e.count <= maxComplaintsPerNetwork
+	*count++
+	return *count <= maxComplaintsPerNetwork
 }

@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -17,19 +16,17 @@ import (
 // Config holds the delivery settings. All except Resolver can be reloaded while the server runs. A session uses the
 // settings that were in effect when it started.
 type Config struct {
-	Sessions                  int             `key:"sessions" default:"200" doc:"Maximum number of concurrent delivery sessions on this node. Each further connection of a session counts as one, and closes when other queues need its slot. Scheduled retries and sweeps, which mostly find servers offline, can use only three quarters of them." reload:"yes"`
-	SessionsPerNetwork        int             `key:"sessions_per_network" default:"20" doc:"Maximum number of concurrent delivery sessions to one network (IPv4 /24, IPv6 /64). Further connections count too, but in a cluster only those of the same node. Applies to accounts whose route is an IP address. 0 means no limit." reload:"yes"`
-	MaxWaiting                int             `key:"max_waiting" default:"200000" doc:"Maximum number of queues on the scheduler's waiting list. Further queues wait in the spool." reload:"yes"`
-	MaxConnecting             int             `key:"max_connecting" default:"2000" doc:"Maximum number of outbound sessions that are still waiting to connect. They do not count toward delivery.sessions. Above this limit, the connect timeout of the oldest drops to 3.2 seconds per address." reload:"yes"`
-	ConnectionsPerDestination int             `key:"connections_per_destination" default:"20" doc:"Maximum number of concurrent connections to one set of remote MX hosts or to a smarthost that smarthost_rules chooses by destination, however many domains it serves. Concurrency starts at 5, increases while mail is accepted, and decreases when the receiver throttles." reload:"yes"`
-	ConnectionsPerAccount     int             `key:"connections_per_account" default:"10" doc:"Maximum number of connections to each route of a customer, including one for callouts if they are used. Some routers ban an address that opens more than ten. A route uses only as many as raise its rate, and its option /connections=N can lower the limit. With 1, messages go in order of arrival except after failures. With more, small mail passes large mail, and only mail from one sender to one recipient keeps its order." reload:"yes"`
+	Sessions                  int             `key:"sessions" default:"200" range:"1..20000" doc:"Maximum number of concurrent delivery sessions on this node. Each further connection of a session counts as one, and closes when other queues need its slot. Scheduled retries and sweeps, which mostly find servers offline, can use only three quarters of them." reload:"yes"`
+	SessionsPerNetwork        int             `key:"sessions_per_network" default:"20" range:"0..20000" doc:"Maximum number of concurrent delivery sessions to one network (IPv4 /24, IPv6 /64). Further connections count too, but in a cluster only those of the same node. Applies to accounts whose route is an IP address. 0 means no limit." reload:"yes"`
+	MaxWaiting                int             `key:"max_waiting" default:"200000" range:"100..10000000" doc:"Maximum number of queues on the scheduler's waiting list. Further queues wait in the spool." reload:"yes"`
+	MaxConnecting             int             `key:"max_connecting" default:"2000" range:"0..20000" doc:"Maximum number of outbound sessions that are still waiting to connect. They do not count toward delivery.sessions. Above this limit, the connect timeout of the oldest drops to 3.2 seconds per address." reload:"yes"`
+	ConnectionsPerDestination int             `key:"connections_per_destination" default:"20" range:"1..1000" doc:"Maximum number of concurrent connections to one set of remote MX hosts or to a smarthost that smarthost_rules chooses by destination, however many domains it serves. Concurrency starts at 5, increases while mail is accepted, and decreases when the receiver throttles." reload:"yes"`
 	SourceAddresses           []string        `key:"source_addresses" default:"" doc:"Source IPs for deliveries, used in rotation. Customers must allow them in their firewalls. If all are in one address family, servers in the other family are not tried. If empty, the system chooses." reload:"yes"`
 	PublicAddresses           []netip.Addr    `key:"public_addresses" default:"" doc:"Source IPs as other servers see them, behind NAT or if the system chooses. They are never bound. Setup instructions, SPF records and DNSBL checks use them and any public source_addresses." reload:"yes"`
 	OwnNetworks               []string        `key:"own_networks" default:"" doc:"Private networks to which outbound mail may be delivered, such as 10.1.0.0/16. Outbound mail is never sent to other private addresses, loopback addresses or address literals, regardless of DNS. This check does not apply to customer routes or smarthosts." reload:"yes"`
 	AlwaysTLS                 []string        `key:"always_tls" default:"google.com,googlemail.com,outlook.com,mx.microsoft,yahoodns.net,icloud.com,protonmail.ch,gmx.net,web.de,t-online.de" doc:"Remote mail servers that require TLS, by parent domain: google.com matches aspmx.l.google.com. For other servers, delivery falls back to cleartext if TLS is missing or broken, unless DANE or MTA-STS forbids it." reload:"yes"`
 	TLSReports                string          `key:"tls_reports" default:"" doc:"Sender and contact address for daily TLS reports to remote domains that request them (TLS-RPT, RFC 8460). Use a monitored mailbox. If empty, no reports are sent." reload:"yes"`
 	Resolver                  []string        `key:"resolver" default:"" doc:"Addresses of the DNS resolvers for all lookups, with optional ports. filter.lookups.resolver and dnswatch.resolvers override it for their own lookups. Names of cluster peers, scanners and RADIUS servers may also come from /etc/hosts or the system resolver. A busy server should run a local caching resolver. If empty, the system resolvers are used."`
-	OutboundPort              int             `key:"outbound_port" default:"25" doc:"Destination port for outbound mail." reload:"yes"`
 	Smarthost                 string          `key:"smarthost" default:"" doc:"Smarthost (relayhost) for outbound mail that matches no entry of smarthost_rules, as a route: [smtps://][USER@]HOST[:PORT][/OPTION]... See doc/howto/relay.md. If empty, that mail is delivered to the MX hosts of the recipient's domain." reload:"yes"`
 	SmarthostUser             string          `key:"smarthost_user" default:"" doc:"User name for SMTP AUTH (PLAIN or LOGIN) at the smarthost. If authentication fails, mail is deferred." reload:"yes"`
 	SmarthostPassword         string          `key:"smarthost_password" default:"" secret:"yes" doc:"Password for the user at the smarthost." reload:"yes"`
@@ -38,54 +35,22 @@ type Config struct {
 	SmarthostRules            []SmarthostRule `key:"smarthost_rules" doc:"Smarthosts for certain destinations or senders. The first matching entry applies. A message matches if its recipient matches domains or mx, and its sender matches senders or accounts. An omitted pair matches all mail." reload:"yes"`
 	ReplyRules                []string        `key:"reply_rules" default:"" doc:"Rules for handling SMTP replies from large providers, applied before the built-in rules. One rule per entry, such as: google 421 \"4.7.28\" slow. See doc/howto/relay.md for the syntax." reload:"yes"`
 	Bandwidth                 mail.Size       `key:"bandwidth" default:"0" doc:"Bandwidth limit for message data across all deliveries from this node, in bytes per second. 0 means no limit." reload:"yes"`
-	ConnectTimeout            time.Duration   `key:"connect_timeout" default:"10s" doc:"Timeout for connecting to one address." reload:"yes"`
-	GreetingTimeout           time.Duration   `key:"greeting_timeout" default:"5m" doc:"Timeout for the banner and for each reply before the first mail transaction (RFC 5321 section 4.5.3.2.1)." reload:"yes"`
-	CommandTimeout            time.Duration   `key:"command_timeout" default:"5m" doc:"Inactivity timeout during a mail transaction (RFC 5321 section 4.5.3.2)." reload:"yes"`
-	DataTimeout               time.Duration   `key:"data_timeout" default:"10m" doc:"Timeout for the reply to the end of message data (RFC 5321 section 4.5.3.2.6)." reload:"yes"`
-	SessionLimit              time.Duration   `key:"session_time_limit" default:"1h" doc:"Time from its first connection after which a session starts no new messages. The queue is then scheduled for a new session. While one of an account's routes finishes a long transfer, the others continue." reload:"yes"`
-	MessageLimit              time.Duration   `key:"message_time_limit" default:"6h" doc:"Time allowed after session_time_limit for messages in flight to finish. Sending 50 MB at 33.6 kbit/s takes three and a half hours." reload:"yes"`
-	Linger                    time.Duration   `key:"linger" default:"200ms" doc:"How long a session that delivers new or outbound mail waits for more after emptying its queue. It does not wait if other queues need its slot." reload:"yes"`
-	WindowMessages            int             `key:"window_messages" default:"100" doc:"Maximum number of unacknowledged messages per connection. If the connection is lost, this many may be delivered twice." reload:"yes"`
-	WindowBytes               mail.Size       `key:"window_bytes" default:"1MiB" doc:"Maximum number of unacknowledged bytes per connection; a single message may exceed it. Below both limits, a connection sends only as much as fills its round trip." reload:"yes"`
-	ClaimTTL                  time.Duration   `key:"claim_ttl" default:"10m" doc:"How long a session's claim on a queue lasts without renewal. Once it expires, another session on any node can take over." reload:"yes"`
-	ReportInterval            time.Duration   `key:"report_interval" default:"50ms" doc:"Maximum time for which delivery results are batched before they are recorded." reload:"yes"`
-	StopTimeout               time.Duration   `key:"stop_timeout" default:"20s" doc:"Time allowed at shutdown for messages in flight to finish." reload:"yes"`
-	PixPause                  time.Duration   `key:"pix_pause" default:"200ms" doc:"Delay before the last segment of a message sent through a PIX firewall, so that it is sent in a separate packet." reload:"yes"`
+	StopTimeout               time.Duration   `key:"stop_timeout" default:"20s" range:"0s..10m" doc:"Time allowed at shutdown for messages in flight to finish." reload:"yes"`
+
+	session.Config
 
 	ClientCerts []ClientCertConfig `key:"client_certificates" reload:"yes" doc:"TLS client certificates that routes and smarthosts select with /cert=NAME. Use the same names on all nodes. The name server always selects the MX listener's certificate."`
 }
 
-// Check validates the settings and returns all errors found.
+// Check returns all errors in the settings that have no range.
 func (c Config) Check() error {
 	_, sourcesErr := smtpclient.ParseSources(c.SourceAddresses)
 	_, networksErr := smtpclient.ParseOwnNetworks(c.OwnNetworks)
 	_, resolverErr := c.resolverAddrs()
 	_, smarthostsErr := c.smarthosts()
-	errs := []error{
-		sourcesErr, networksErr, resolverErr, smarthostsErr,
-		checkRange("sessions", c.Sessions, 1, 20_000),
-		checkRange("sessions_per_network", c.SessionsPerNetwork, 0, 20_000),
-		checkRange("max_waiting", c.MaxWaiting, 100, 10_000_000),
-		checkRange("max_connecting", c.MaxConnecting, 0, 20_000),
-		checkRange("connections_per_destination", c.ConnectionsPerDestination, 1, 1000),
-		checkRange("connections_per_account", c.ConnectionsPerAccount, 1, 50),
-		checkRange("outbound_port", c.OutboundPort, 1, 65535),
-		checkRange("window_messages", c.WindowMessages, 1, 10_000),
-		checkRange("window_bytes", c.WindowBytes, 1, 1<<30),
-		checkRange("connect_timeout", c.ConnectTimeout, time.Millisecond, 5*time.Minute),
-		checkRange("greeting_timeout", c.GreetingTimeout, time.Millisecond, time.Hour),
-		checkRange("command_timeout", c.CommandTimeout, time.Millisecond, time.Hour),
-		checkRange("data_timeout", c.DataTimeout, time.Millisecond, 2*time.Hour),
-		checkRange("session_time_limit", c.SessionLimit, time.Second, 7*24*time.Hour),
-		checkRange("message_time_limit", c.MessageLimit, time.Second, 7*24*time.Hour),
-		checkRange("linger", c.Linger, 0, 5*time.Minute),
-		checkRange("claim_ttl", c.ClaimTTL, 10*time.Second, 24*time.Hour),
-		checkRange("report_interval", c.ReportInterval, time.Millisecond, 10*time.Second),
-		checkRange("stop_timeout", c.StopTimeout, 0, 10*time.Minute),
-		checkRange("pix_pause", c.PixPause, 0, time.Minute),
-	}
+	errs := []error{sourcesErr, networksErr, resolverErr, smarthostsErr}
 	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	if c.Bandwidth < 0 || c.Bandwidth > 0 && c.Bandwidth < 1024 {
+	if c.Bandwidth != 0 && c.Bandwidth < 1024 {
 		addErr("bandwidth: %s per second is not allowed; use 0 for no limit, or 1KiB or more", c.Bandwidth)
 	}
 	for _, a := range c.PublicAddresses {
@@ -108,14 +73,6 @@ func (c Config) Check() error {
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// checkRange returns an error unless the value of the setting key is between lo and hi.
-func checkRange[T cmp.Ordered](key string, value, lo, hi T) error {
-	if value < lo || value > hi {
-		return fmt.Errorf("%s: %v is not allowed; use %v to %v", key, value, lo, hi)
-	}
-	return nil
 }
 
 // WithResolver returns a Host that uses Resolver for its lookups, or h if Resolver is empty.
@@ -142,31 +99,9 @@ func (c *Config) resolverAddrs() (out []netip.AddrPort, err error) {
 }
 
 // limits returns the configured limits for the agenda.
-func (c *Config) limits() agendaLimits {
-	return agendaLimits{Sessions: c.Sessions, Background: backgroundShare(c.Sessions), PerNetwork: c.SessionsPerNetwork, PerDestination: c.ConnectionsPerDestination, MaxWaiting: c.MaxWaiting}
+func (c *Config) limits() AgendaLimits {
+	return AgendaLimits{Sessions: c.Sessions, Background: backgroundShare(c.Sessions), PerNetwork: c.SessionsPerNetwork, PerDestination: c.ConnectionsPerDestination, MaxWaiting: c.MaxWaiting}
 }
 
 // backgroundShare returns how many of the given session slots scheduled retries and sweeps may use.
 func backgroundShare(sessions int) int { return max(1, sessions*3/4) }
-
-// sessionConfig returns the settings that apply to a session.
-func (c *Config) sessionConfig() session.Config {
-	smarthosts, _ := c.smarthosts() // validated by Check
-	return session.Config{
-		Smarthosts:            smarthosts,
-		OutboundPort:          c.OutboundPort,
-		ConnectionsPerAccount: c.ConnectionsPerAccount,
-		WindowMessages:        c.WindowMessages,
-		WindowBytes:           c.WindowBytes,
-		ConnectTimeout:        c.ConnectTimeout,
-		GreetingTimeout:       c.GreetingTimeout,
-		CommandTimeout:        c.CommandTimeout,
-		DataTimeout:           c.DataTimeout,
-		SessionLimit:          c.SessionLimit,
-		MessageLimit:          c.MessageLimit,
-		Linger:                c.Linger,
-		ClaimTTL:              c.ClaimTTL,
-		ReportInterval:        c.ReportInterval,
-		PixPause:              c.PixPause,
-	}
-}

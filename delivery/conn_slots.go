@@ -23,13 +23,14 @@ type connSlots struct {
 	bandwidth *rate.Limiter
 	onChange  func() // notifies the scheduler of takeChanges
 
-	mu         sync.Mutex // guards what follows, and the counters of sessionSlots
-	used       int        // excluding those that are being yielded
-	allFurther int
-	byNetwork  map[netip.Prefix]int
-	demand     slotDemand
-	refusedAt  time.Time // when this node last had no slot for the leader's assignment
-	changes    map[spool.QueueName]int
+	allFurther atomic.Int64 // the further connections of all sessions
+
+	mu        sync.Mutex // guards what follows, and the counters of sessionSlots
+	used      int        // excluding those that are being yielded
+	byNetwork map[netip.Prefix]int
+	demand    slotDemand
+	refusedAt time.Time // when this node last had no slot for the leader's assignment
+	changes   map[spool.QueueName]int
 }
 
 // slotDemand is why due queues wait in the leader's agenda.
@@ -82,14 +83,7 @@ func (s *sessionSlots) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.use(-s.counted)
-	s.allFurther -= s.further
-}
-
-// furtherConns returns the number of further connections of all sessions.
-func (c *connSlots) furtherConns() int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.allFurther
+	s.allFurther.Add(int64(-s.further))
 }
 
 // use changes the number of used slots. The caller must hold s.mu.
@@ -108,7 +102,7 @@ func (s *sessionSlots) use(delta int) {
 // addFurther changes the number of further connections that the agenda counts. The caller must hold s.mu.
 func (s *sessionSlots) addFurther(delta int) {
 	s.further += delta
-	s.allFurther += delta
+	s.allFurther.Add(int64(delta))
 	if s.changes == nil {
 		s.changes = map[spool.QueueName]int{}
 	}

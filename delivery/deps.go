@@ -1,6 +1,9 @@
 package delivery
 
 import (
+	"context"
+	"iter"
+
 	"bsmtpd/delivery/session"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -16,7 +19,14 @@ type Spool interface {
 // State is the queue state that the scheduler and its sessions read.
 type State interface {
 	session.State
-	DueAfter(after spool.Due, now mail.Time, limit int) ([]spool.Due, error)
+	Schedule(after spool.Due, end mail.Time, err *error) iter.Seq[spool.Due]
 }
 
 var _ State = spool.Reader{}
+
+// propose commits a command within session.CallTimeout.
+func propose[R any](ctx context.Context, p command.Proposer, c command.WithResult[R]) (R, error) {
+	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
+	defer cancel()
+	return command.Propose(ctx, p, c)
+}

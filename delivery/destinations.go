@@ -92,7 +92,7 @@ func (l *destLimiter) connLimit(dest Destination) int {
 
 // skipReason returns why a queue must not connect now, or "" if it may. It lets one queue probe a destination that
 // is down once probeAt is reached, or earlier for an urgent cause such as an operator's request.
-func (l *destLimiter) skipReason(it agendaItem, now mail.Time) (reason string, info fault.Info) {
+func (l *destLimiter) skipReason(it AgendaItem, now mail.Time) (reason string, info fault.Info) {
 	if it.Dest.MXSet == "" {
 		return "", info
 	}
@@ -107,15 +107,6 @@ func (l *destLimiter) skipReason(it agendaItem, now mail.Time) (reason string, i
 	}
 	l.skipped.Put(it.Queue, it.Dest)
 	return d.downReason, d.downFault
-}
-
-// sessionConns returns how many connections a session may open to dest if used connections exist and no other queue
-// is waiting. It grants half of the free capacity, leaving the rest for later sessions.
-func (l *destLimiter) sessionConns(dest Destination, used int) int {
-	if limit := l.connLimit(dest); limit != math.MaxInt {
-		return max(1, (limit-used+1)/2)
-	}
-	return 1
 }
 
 // endProbe records that the session of q has ended, so that another queue may probe dest.

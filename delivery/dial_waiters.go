@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/delivery/session"
 	"bsmtpd/spool"
 )
 
@@ -19,7 +18,7 @@ const (
 	customerSlotReleaseDelay = time.Second
 )
 
-// dialWaiters tracks sessions that are slow to connect (see session.Slots). Many servers may be unreachable at any
+// dialWaiters tracks sessions that are slow to connect (see session.Deps.BeginDial). Many servers may be unreachable at any
 // time, and a connect timeout takes longer than most deliveries, so a waiting session releases its slot. Sockets
 // are cheap but not free, so the number of released slots is limited. Beyond the limit, the connect timeouts of the
 // oldest waiters are shortened.
@@ -35,8 +34,6 @@ type dialWaiters struct {
 
 // dialWaiter is one session's lookup or connection attempt.
 type dialWaiter struct {
-	owner          *dialWaiters
-	timer          *time.Timer // calls dialWaiters.add after slotReleaseDelay
 	shortenTimeout context.CancelFunc
 	background     bool
 	released       bool
@@ -104,20 +101,17 @@ func (d *dialWaiters) releasedSlots() (total, background int) {
 	return d.released, d.releasedBackground
 }
 
-// BeginDial implements session.Slots.
-func (d *dialWaiters) BeginDial(cause spool.Cause, shortenTimeout context.CancelFunc) session.Dial {
-	w := &dialWaiter{owner: d, shortenTimeout: shortenTimeout, background: classOf(cause) == background}
+// begin implements session.Deps.BeginDial.
+func (d *dialWaiters) begin(cause spool.Cause, shortenTimeout context.CancelFunc) (end func()) {
+	w := &dialWaiter{shortenTimeout: shortenTimeout, background: classOf(cause) == background}
 	delay := slotReleaseDelay
 	if cause.Properties().Repeated {
 		delay = customerSlotReleaseDelay
 	}
-	w.timer = time.AfterFunc(delay, func() { d.add(w) })
-	return w
-}
-
-// Stop implements session.Dial.
-func (w *dialWaiter) Stop() {
-	if !w.timer.Stop() {
-		w.owner.remove(w)
+	timer := time.AfterFunc(delay, func() { d.add(w) })
+	return func() {
+		if !timer.Stop() {
+			d.remove(w)
+		}
 	}
 }

@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"iter"
 	"time"
 
 	"bsmtpd/mail"
@@ -44,9 +43,9 @@ func (sch *Scheduler) scanDue(sysNow time.Time) {
 	complete, err := sch.scheduleDue(now)
 	if complete {
 		sch.scan.after = spool.Due{At: now, Queue: maxQueueName}
-		var next []spool.Due
-		if next, err = sch.State.DueAfter(sch.scan.after, now.Add(sch.scan.fullAt.Sub(sysNow)), 1); len(next) > 0 {
-			sch.expectDue(next[0].At)
+		for next := range sch.State.Schedule(sch.scan.after, now.Add(sch.scan.fullAt.Sub(sysNow)), &err) {
+			sch.expectDue(next.At)
+			break
 		}
 	}
 	if err != nil {
@@ -60,38 +59,17 @@ func (sch *Scheduler) scanDue(sysNow time.Time) {
 // after them.
 func (sch *Scheduler) scheduleDue(now mail.Time) (complete bool, err error) {
 	added := 0
-	for d := range dueQueues(sch.State.DueAfter, sch.scan.after, now, &err) {
+	for d := range sch.State.Schedule(sch.scan.after, now, &err) {
 		if added == maxAddedPerScan {
 			sch.scan.moreDue = true
 			return false, nil
 		}
 		if _, resolving := sch.mxCache.pending[d.Queue]; !resolving && !sch.agenda.Contains(d.Queue) {
-			if added++; !sch.schedule(now, agendaItem{Queue: d.Queue, Cause: d.Cause, At: d.At}) {
+			if added++; !sch.schedule(now, AgendaItem{Queue: d.Queue, Cause: d.Cause, At: d.At}) {
 				return false, nil // the waiting list is full; a later scan adds the rest
 			}
 		}
 		sch.scan.after = d
 	}
 	return err == nil, err
-}
-
-// dueQueues iterates over the schedule from the position after to the time end. read is spool.Reader.DueAfter. A read
-// error ends the iteration and is stored in *err.
-func dueQueues(read func(spool.Due, mail.Time, int) ([]spool.Due, error), after spool.Due, end mail.Time, err *error) iter.Seq[spool.Due] {
-	return func(yield func(spool.Due) bool) {
-		for {
-			var page []spool.Due
-			if page, *err = read(after, end, scanPageSize); *err != nil {
-				return
-			}
-			for _, after = range page {
-				if !yield(after) {
-					return
-				}
-			}
-			if len(page) < scanPageSize {
-				return
-			}
-		}
-	}
 }

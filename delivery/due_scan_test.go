@@ -3,6 +3,7 @@ package delivery
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -32,21 +33,25 @@ func (s *countingSchedule) add(at mail.Time) spool.QueueName {
 	return q
 }
 
-func (s *countingSchedule) DueAfter(after spool.Due, now mail.Time, limit int) (page []spool.Due, _ error) {
-	for _, d := range s.due {
-		if compareDue(d, after) > 0 && d.At <= now && len(page) < limit {
-			page = append(page, d)
+func (s *countingSchedule) Schedule(after spool.Due, end mail.Time, _ *error) iter.Seq[spool.Due] {
+	return func(yield func(spool.Due) bool) {
+		for _, d := range s.due {
+			if compareDue(d, after) <= 0 || d.At > end {
+				continue
+			}
+			s.reads++
+			if !yield(d) {
+				return
+			}
 		}
 	}
-	s.reads += len(page)
-	return page, nil
 }
 
 func TestScansDoNotRereadWaitingQueues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const queues = 500
 		schedule := &countingSchedule{}
-		sch := New(testConfig(), Deps{Host: host.Host{Rand: host.System().Rand}, State: schedule, Metrics: metric.New()})
+		sch := New(testConfig(), Deps{Host: host.Host{Rand: host.System().Rand}, State: schedule, Now: func() mail.Time { return mail.At(time.Now()) }, Metrics: metric.New()})
 		scanFor := func(d time.Duration) {
 			for end := time.Now().Add(d); !sch.scan.at.After(end); sch.scanDue(time.Now()) {
 				time.Sleep(time.Until(sch.scan.at))

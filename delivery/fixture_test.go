@@ -21,7 +21,9 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/delivery/session"
+	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
@@ -111,13 +113,35 @@ func (f *fixture) config(opts ...func(*Config)) Config {
 // deps returns a node's dependencies, except for Spool.
 func (f *fixture) deps(node string, reg *metric.Registry) Deps {
 	state := &cachingState{R: countingReader{f.db, &f.work}, commits: &f.commits}
+	var versions atomic.Uint64
 	return Deps{Host: f.host(), Self: Self{node, smtpclient.Identity{Hostname: "bsmtp.example.net",
 		ListenAddrs: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("198.51.100.1:25")} }}},
 		Mailboxes: f, Forwards: &rerouting{fixture: f}, State: state, Directory: f.dir, Settings: spool.DefaultSettings, Now: f.now, EnqueueStats: f.enqueueStats,
-		Protocol:   func() (int, error) { return spool.FollowMXVersion, nil },
-		DKIMDomain: func() mail.Domain { return "provider.example" },
-		Log:        slog.New(slog.NewTextHandler(f.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: reg}
+		Protocol:    func() (int, error) { return spool.FollowMXVersion, nil },
+		Cache:       session.NewCache(func() uint64 { return versions.Add(1) }), // the tests change the directory without notice
+		DKIMDomain:  func() mail.Domain { return "provider.example" },
+		AppliedTime: f.now, RemoteBodies: localBodies{}, RecipientCache: noRecipientCache{},
+		CheckLag:      func() error { return nil },
+		LeaderContact: func(time.Time) session.LeaderContact { return session.ContactOK },
+		Signer:        func() *policy.Signer { return nil },
+		SourceIPs:     func(mail.Domain) func(*spool.Sender) smtpclient.SourceIP { return nil },
+		IsSuspended:   func(*spool.Message) bool { return false },
+		RecordAbuse:   func(relay.Evidence) {},
+		RecordFailure: func(relay.Failure) {},
+		OnSourceBlock: func(session.SourceBlock) {},
+		Log:           slog.New(slog.NewTextHandler(f.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: reg}
 }
+
+// localBodies stands for a node without an object store.
+type localBodies struct{ session.RemoteBodies }
+
+func (localBodies) IsRemote(spool.BodyID) bool { return false }
+
+func (localBodies) IsFailing() bool { return false }
+
+type noRecipientCache struct{}
+
+func (noRecipientCache) RecordPush(mail.Login, mail.Address, mail.Reply) {}
 
 // enqueueStats simulates cluster.Node.IntakeStats.
 func (f *fixture) enqueueStats() EnqueueStats {

@@ -52,18 +52,18 @@ func (sch *Scheduler) Capacity() Capacity {
 		select {
 		case <-*stopped:
 		default:
-			accepting = sch.CheckLag == nil || sch.CheckLag() == nil
+			accepting = sch.CheckLag() == nil
 		}
 	}
 	dialing, backgroundDialing := sch.dialWaiters.releasedSlots()
-	return Capacity{Sessions: sch.conf.Load().Sessions, Dialing: dialing, BackgroundDialing: backgroundDialing, Accepting: accepting, StoreFailing: sch.isStoreFailing()}
+	return Capacity{Sessions: sch.conf.Load().Sessions, Dialing: dialing, BackgroundDialing: backgroundDialing, Accepting: accepting, StoreFailing: sch.RemoteBodies.IsFailing()}
 }
 
 // slots returns the current limit on this node's sessions, including sessions that released their slots while
 // connecting. Further connections reduce it.
 func (sch *Scheduler) slots() int {
 	dialing, _ := sch.dialWaiters.releasedSlots()
-	return sch.conf.Load().Sessions + dialing - sch.connSlots.furtherConns()
+	return sch.conf.Load().Sessions + dialing - int(sch.connSlots.allFurther.Load())
 }
 
 // handleAssignment starts the session that the leader has requested. If this node already has a session for the
@@ -81,8 +81,7 @@ func (sch *Scheduler) handleAssignment(ctx context.Context, a Assignment, req *a
 		return NotStarted(mail.Limit, "the node has no free delivery slots")
 	default:
 		dest, _ := sch.destination(a.Queue)
-		s = sch.startSession(ctx, agendaItem{Queue: a.Queue, Cause: a.Cause, Dest: dest, MaxConns: a.MaxConns,
-			SkipReason: a.SkipReason, SkipFault: a.SkipFault}, nil)
+		s = sch.startSession(ctx, AgendaItem{Request: a.Request, Dest: dest}, nil)
 	}
 	sch.backlog.Store(a.Backlog)
 	if s.started {

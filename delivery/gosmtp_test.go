@@ -18,8 +18,6 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail/nexthop"
-	"bsmtpd/mail/smtpclient"
-	"bsmtpd/spool"
 	"bsmtpd/test/tier"
 )
 
@@ -127,9 +125,9 @@ func pushToGoSMTP(t *testing.T, chunking, withTLS bool) {
 	f := newFixture(t)
 	defer f.close()
 	f.stop()
-	f.scheduler = New(f.config(oneConnection), Deps{Host: host.System(), Self: Self{Node: "n1", Identity: smtpclient.Identity{Hostname: "bsmtp.example.net"}}, Spool: f, State: spool.Reader{R: f.db},
-		Protocol: f.scheduler.Protocol, Directory: f.dir, Settings: spool.DefaultSettings, Log: slog.New(slog.DiscardHandler),
-		MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New()})
+	deps := f.deps("n1", metric.New())
+	deps.Host, deps.Spool = host.System(), f
+	f.scheduler = New(f.config(oneConnection), deps)
 	f.done = make(chan struct{})
 	f.start()
 	f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: addr.Addr().String(), Port: addr.Port()}})

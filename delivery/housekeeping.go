@@ -2,14 +2,13 @@ package delivery
 
 import (
 	"context"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/concurrent"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -19,7 +18,7 @@ const (
 	expireInterval      = 30 * time.Second // between runs of expiry and of the extra tasks
 	sweepLimit          = spool.MaxItems   // queues per command
 	expireLimit         = 200              // records per command
-	housekeepingTimeout = 30 * time.Second // timeout for one command or task
+	housekeepingTimeout = 30 * time.Second // timeout for one task
 )
 
 // HousekeepingSpool commits the Housekeeper's commands.
@@ -28,26 +27,13 @@ type HousekeepingSpool interface {
 	Expire(ctx context.Context, c spool.Expire) (spool.ExpireResult, error)
 }
 
-// HousekeepingState is the queue state that the Housekeeper reads.
-type HousekeepingState interface {
-	LastSweep() (mail.Time, error)
-	HasExpired(now mail.Time) (bool, error)
-	Queue(name spool.QueueName) (spool.Queue, bool, error)
-	DueAfter(after spool.Due, now mail.Time, limit int) ([]spool.Due, error)
-}
-
-var _ HousekeepingState = spool.Reader{}
-
 // Housekeeper proposes periodic maintenance commands: the sweep every four hours (guarantee B4), the repair of
 // queues without a scheduled attempt (guarantee B24), and the expiry of items with a lifetime. Only one node in a
 // cluster does this; see SetActive.
 type Housekeeper struct {
-	spool     HousekeepingSpool
-	state     HousekeepingState
-	settings  func() spool.Settings
-	now       func() mail.Time
-	log       *slog.Logger
-	metrics   *metrics
+	spool HousekeepingSpool
+	state spool.Reader
+	*Scheduler
 	active    atomic.Bool
 	activated chan struct{} // capacity 1; signals that this node has become active
 	resumed   chan struct{} // capacity 1; signals that delivery was resumed
@@ -62,9 +48,9 @@ type task struct {
 	run  func(context.Context) error
 }
 
-// NewHousekeeper returns a Housekeeper that shares the settings, clock and metrics of p.
-func (sch *Scheduler) NewHousekeeper(sp HousekeepingSpool, state HousekeepingState) *Housekeeper {
-	h := &Housekeeper{spool: sp, state: state, settings: sch.Settings, now: sch.Now, log: sch.Log, metrics: sch.metrics,
+// NewHousekeeper returns a Housekeeper that shares the settings, clock and metrics of sch.
+func (sch *Scheduler) NewHousekeeper(sp HousekeepingSpool, state spool.Reader) *Housekeeper {
+	h := &Housekeeper{spool: sp, state: state, Scheduler: sch,
 		activated: make(chan struct{}, 1), resumed: make(chan struct{}, 1), tasksActivated: make(chan struct{}, 1)}
 	h.active.Store(sch.Remote == nil)
 	return h
@@ -124,12 +110,11 @@ func (h *Housekeeper) sweepIfDue(ctx context.Context) {
 	}
 	last, err := h.state.LastSweep()
 	if err != nil {
-		h.log.Error("cannot read time of last sweep; sweeping now", "error", err)
+		h.Log.Error("cannot read time of last sweep; sweeping now", "error", err)
 		last = 0
 	}
 	// A clock that was set back must not postpone the sweep indefinitely.
-	at := h.now()
-	if at >= last.Add(h.settings().SweepInterval) || last > at.Add(h.settings().SweepInterval) {
+	if h.Now().Sub(last).Abs() >= h.Settings().SweepInterval {
 		h.sweep(ctx, false)
 	}
 }
@@ -137,13 +122,14 @@ func (h *Housekeeper) sweepIfDue(ctx context.Context) {
 // sweep sweeps all queues, in batches of sweepLimit.
 func (h *Housekeeper) sweep(ctx context.Context, repairOnly bool) {
 	after, due, repaired := spool.QueueName(""), 0, 0
-	for h.mayWork(ctx) {
-		cctx, cancel := context.WithTimeout(ctx, housekeepingTimeout)
-		res, err := command.Propose(cctx, h.spool, spool.Sweep{After: after, Limit: sweepLimit, RepairOnly: repairOnly})
-		cancel()
+	for {
+		if !h.mayWork(ctx) {
+			return
+		}
+		res, err := propose(ctx, h.spool, spool.Sweep{After: after, Limit: sweepLimit, RepairOnly: repairOnly})
 		if err != nil {
 			if ctx.Err() == nil {
-				h.log.Warn("sweep aborted; the next sweep starts from the beginning", "after", after, "error", err)
+				h.Log.Warn("sweep aborted; the next sweep starts from the beginning", "after", after, "error", err)
 			}
 			return
 		}
@@ -152,38 +138,29 @@ func (h *Housekeeper) sweep(ctx context.Context, repairOnly bool) {
 		h.metrics.sweptQueues.Add(float64(res.Due))
 		h.metrics.repaired.Add(float64(res.Repaired))
 		if after = res.Last; after == "" {
-			h.logSweep(repairOnly, due, repaired)
-			return
+			break
 		}
 	}
-}
-
-func (h *Housekeeper) logSweep(repairOnly bool, due, repaired int) {
 	if !repairOnly {
 		h.metrics.sweeps.Inc()
-		h.log.Info("sweep", "due", due, "repaired", repaired)
+		h.Log.Info("sweep", "due", due, "repaired", repaired)
 	}
 	if repaired > 0 {
-		h.log.Error("rescheduled queues that had mail but no scheduled attempt; please report this bug", "queues", repaired)
+		h.Log.Error("rescheduled queues that had mail but no scheduled attempt; please report this bug", "queues", repaired)
 	}
 }
 
 // expire processes expired items until none are left. It first checks whether there are any, so that an idle node
 // writes nothing to the Raft log.
 func (h *Housekeeper) expire(ctx context.Context) {
-	if !h.active.Load() {
-		return
-	}
-	if due, err := h.state.HasExpired(h.now()); err == nil && !due {
+	if due, err := h.state.HasExpired(h.Now()); err == nil && !due {
 		return
 	}
 	for h.mayWork(ctx) {
-		cctx, cancel := context.WithTimeout(ctx, housekeepingTimeout)
-		res, err := h.spool.Expire(cctx, spool.Expire{Limit: expireLimit, SkipHeld: true, ReportBounces: true})
-		cancel()
+		res, err := session.Call(ctx, h.spool.Expire, spool.Expire{Limit: expireLimit, SkipHeld: true, ReportBounces: true})
 		if err != nil {
 			if ctx.Err() == nil {
-				h.log.Warn("cannot process expired items", "error", err)
+				h.Log.Warn("cannot process expired items", "error", err)
 			}
 			return
 		}
@@ -205,7 +182,7 @@ func (h *Housekeeper) runTasks(ctx context.Context) {
 		err := t.run(taskCtx)
 		cancel()
 		if err != nil && ctx.Err() == nil {
-			h.log.Warn("housekeeping task failed", "chore", t.name, "error", err)
+			h.Log.Warn("housekeeping task failed", "chore", t.name, "error", err)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func (b idleBackoff) record(q spool.QueueName, idle bool, now mail.Time) {
 }
 
 // notBefore returns the earliest time at which a session for the item may start.
-func (b idleBackoff) notBefore(it agendaItem) mail.Time {
+func (b idleBackoff) notBefore(it AgendaItem) mail.Time {
 	if it.Cause.Properties().Request {
 		return it.At
 	}

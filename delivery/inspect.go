@@ -15,13 +15,13 @@ import (
 // Inspect connects to the servers of each next hop for outbound mail to d, as a session would, and reports on them.
 func (sch *Scheduler) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.InspectResult, error) {
 	cfg := sch.conf.Load()
-	rules := cfg.session.Smarthosts.Resolve(ctx, sch.Host.DNS, d)
+	rules := cfg.smarthostRules.Resolve(ctx, sch.Host.DNS, d)
 	results := make([][]smtpclient.InspectResult, len(rules))
 	errs := concurrent.Map(len(rules), func(i int) (err error) {
 		results[i], err = sch.inspectHop(ctx, cfg, rules[i].NextHop, d)
 		return err
 	})
-	if len(rules) == 1 && errs[0] != nil || len(cfg.session.Smarthosts) == 0 {
+	if len(rules) == 1 && errs[0] != nil || len(cfg.smarthostRules) == 0 {
 		return results[0], errs[0]
 	}
 	for i, rule := range rules {
@@ -41,12 +41,10 @@ func (sch *Scheduler) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.
 func (sch *Scheduler) inspectHop(ctx context.Context, cfg *parsedConfig, hop session.NextHop, d mail.Domain) ([]smtpclient.InspectResult, error) {
 	c := sch.smtpClient(cfg)
 	c.ConnContext = ctx
-	if sch.SourceIPs != nil && hop.IsDirect() {
-		if sourceIP := sch.SourceIPs(d); sourceIP != nil {
-			c.Sources = sourceIP(nil).Sources()
-		}
+	if sourceIP := sch.SourceIPs(d); sourceIP != nil && hop.IsDirect() {
+		c.Sources = sourceIP(nil).Sources()
 	}
-	t, connErr := hop.Target(ctx, &c, &cfg.session, d)
+	t, connErr := hop.Target(ctx, &c, cfg.OutboundPort, d)
 	if connErr != nil {
 		return nil, connErr
 	}

@@ -90,7 +90,7 @@ func (sch *Scheduler) updateTerm(ctx context.Context, now time.Time) {
 	sch.term = term
 	sch.cancelTerm() // cancels RPCs and lookups, but not sessions
 	sch.termCtx, sch.cancelTerm = context.WithCancel(ctx)
-	sch.agenda = newAgenda(sch.conf.Load().limits(), sch.agenda.destLimiter)
+	sch.agenda = NewAgenda(sch.conf.Load().limits(), sch.agenda.destLimiter)
 	sch.mxCache = newMXCache()
 	sch.remotes = newRemoteSessions()
 	sch.health.history.Store(sch.remotes.history)
@@ -115,7 +115,7 @@ func (sch *Scheduler) adoptClaims() {
 	now := sch.Now()
 	end := now.Add(sch.conf.Load().ClaimTTL)
 	var err error
-	for d := range dueQueues(sch.State.DueAfter, spool.Due{At: now, Queue: maxQueueName}, end, &err) {
+	for d := range sch.State.Schedule(spool.Due{At: now, Queue: maxQueueName}, end, &err) {
 		if !sch.agenda.Contains(d.Queue) {
 			sch.watchClaim(d.Queue)
 		}
@@ -149,7 +149,7 @@ func (sch *Scheduler) watchClaim(q spool.QueueName) bool {
 
 // currentLimits returns the limits for the agenda, based on the slots of all usable nodes. It also refreshes
 // sch.remotes.nodes.
-func (sch *Scheduler) currentLimits(now time.Time) agendaLimits {
+func (sch *Scheduler) currentLimits(now time.Time) AgendaLimits {
 	l := sch.conf.Load().limits()
 	dialing, backgroundDialing := sch.dialWaiters.releasedSlots()
 	if sch.Remote == nil {
@@ -159,7 +159,7 @@ func (sch *Scheduler) currentLimits(now time.Time) agendaLimits {
 	}
 	rs := &sch.remotes
 	rs.nodes = append(rs.nodes[:0], nodeLoad{name: sch.Self.Node, limit: max(1, sch.slots()),
-		running: len(sch.sessions) + rs.countByNode[sch.Self.Node], usable: true, storeFailing: sch.isStoreFailing()})
+		running: len(sch.sessions) + rs.countByNode[sch.Self.Node], usable: true, storeFailing: sch.RemoteBodies.IsFailing()})
 	available := append(make([]string, 0, 8), sch.Self.Node) // including the nodes in a backoff
 	for _, n := range sch.Remote.Nodes() {
 		if n.Name == sch.Self.Node {
@@ -181,7 +181,7 @@ func (sch *Scheduler) currentLimits(now time.Time) agendaLimits {
 }
 
 // dispatch starts a session for a queue that the agenda has admitted.
-func (sch *Scheduler) dispatch(ctx context.Context, it agendaItem) {
+func (sch *Scheduler) dispatch(ctx context.Context, it AgendaItem) {
 	if s := sch.sessions[it.Queue]; s != nil { // an ATRN session is already running
 		sch.agenda.MarkStarted(it.Queue)
 		s.Wake()
@@ -203,18 +203,17 @@ func (sch *Scheduler) dispatch(ctx context.Context, it agendaItem) {
 }
 
 // reschedule returns an admitted queue to the waiting list because no session was started for it.
-func (sch *Scheduler) reschedule(it agendaItem, delay time.Duration) {
+func (sch *Scheduler) reschedule(it AgendaItem, delay time.Duration) {
 	now := sch.Now()
 	pendingCause := sch.agenda.Done(it.Queue)
-	sch.agenda.Add(now, agendaItem{Queue: it.Queue, Cause: spool.MoreUrgent(pendingCause, it.Cause), At: now.Add(delay), Dest: it.Dest})
+	sch.agenda.Add(now, AgendaItem{Queue: it.Queue, Cause: spool.MoreUrgent(pendingCause, it.Cause), At: now.Add(delay), Dest: it.Dest})
 }
 
 // dispatchRemote assigns a queue to another node.
-func (sch *Scheduler) dispatchRemote(it agendaItem, node string) {
+func (sch *Scheduler) dispatchRemote(it AgendaItem, node string) {
 	s := &remoteSession{node: node}
 	sch.remotes.add(it.Queue, s)
-	a := Assignment{Queue: it.Queue, Cause: it.Cause, Backlog: sch.backlog.Load(), MaxConns: it.MaxConns,
-		SkipReason: it.SkipReason, SkipFault: it.SkipFault}
+	a := Assignment{Request: it.Request, Backlog: sch.backlog.Load()}
 	markStarted := func() {
 		s.started = true
 		sch.agenda.MarkStarted(it.Queue)
@@ -238,7 +237,7 @@ func (sch *Scheduler) handleReport(q spool.QueueName, report Report, err error) 
 	case err == nil:
 		sch.metrics.assigned.WithLabelValues("ended").Inc()
 		report.Queue = q
-		sch.finishRemote(session.Result(report))
+		sch.finishRemote(report)
 	case errors.Is(err, ErrNotStarted):
 		sch.metrics.assigned.WithLabelValues("refused").Inc()
 		backoff := lostNodeBackoff

@@ -12,7 +12,7 @@ import (
 // localSession is a session that runs on this node, with the scheduler's state for it.
 type localSession struct {
 	*session.Session
-	item agendaItem
+	item AgendaItem
 
 	// Only the scheduler loop uses these.
 	started     bool                 // the claim has been granted or denied
@@ -20,25 +20,24 @@ type localSession struct {
 }
 
 // startSession starts a session on this node. atrn is nil unless the session uses an ATRN connection.
-func (sch *Scheduler) startSession(ctx context.Context, it agendaItem, atrn *atrnRequest) *localSession {
+func (sch *Scheduler) startSession(ctx context.Context, it AgendaItem, atrn *atrnRequest) *localSession {
 	cfg := sch.conf.Load()
 	slots := &sessionSlots{connSlots: sch.connSlots, queue: it.Queue, network: it.Dest.Network}
 	deps := session.Deps{
 		Services: sch.Services, Node: sch.Self.Node, Spool: sch.Spool, State: sch.State, Settings: sch.Settings(), Metrics: sch.metrics.session,
-		Slots: sch.dialWaiters, ConnSlots: slots, ServerConns: &sch.serverConns, Smarthosts: &sch.smarthostTimes,
-		Backlog: &sch.backlog, Started: sch.started, ReplyRules: cfg.replyRules, Complaints: sch.complaints,
+		SourceIP: sch.sourceIPFor(cfg, it.Queue), BeginDial: sch.dialWaiters.begin, ConnSlots: slots, ServerConns: &sch.serverConns, SmarthostTimes: &sch.smarthostTimes,
+		Backlog: &sch.backlog, OnClaim: func() { sch.events <- func() { sch.handleStarted(it.Queue) } },
+		Smarthosts: cfg.smarthostRules, ReplyRules: cfg.replyRules, AllowsComplaint: sch.complaints.allow,
 	}
 	if cfg.Bandwidth > 0 {
 		deps.Limiter = sch.limiter
 	}
 	smtp := sch.smtpClient(cfg)
 	smtp.RouteGuards, smtp.Lines = sch.RouteGuards, sch.Lines
-	req := session.Request{Queue: it.Queue, Cause: it.Cause, MaxConns: it.MaxConns, SkipReason: it.SkipReason, SkipFault: it.SkipFault}
-	req.SourceIP = sch.sourceIPFor(cfg, it.Queue)
 	if atrn != nil {
-		req.ATRN = &atrn.ATRN
+		deps.ATRN = &atrn.ATRN
 	}
-	s := &localSession{Session: session.New(ctx, req, &cfg.session, smtp, deps), item: it}
+	s := &localSession{Session: session.New(ctx, it.Request, &cfg.Config.Config, smtp, deps), item: it}
 	sch.sessions[it.Queue] = s
 	slots.begin()
 	sch.wg.Go(func() {
@@ -51,14 +50,14 @@ func (sch *Scheduler) startSession(ctx context.Context, it agendaItem, atrn *atr
 		if atrn != nil {
 			close(atrn.done)
 		}
-		sch.results <- result
+		sch.events <- func() { sch.finishLocal(result) }
 	})
 	return s
 }
 
-// sourceIPFor returns the value of session.Request.SourceIP for a queue.
+// sourceIPFor returns the value of session.Deps.SourceIP for a queue.
 func (sch *Scheduler) sourceIPFor(cfg *parsedConfig, q spool.QueueName) func(*spool.Sender) smtpclient.SourceIP {
-	if sch.SourceIPs == nil || cfg.RelaysAll() || !q.IsOutbound() {
+	if cfg.RelaysAll() || !q.IsOutbound() {
 		return nil
 	}
 	return sch.SourceIPs(q.Domain())

@@ -13,24 +13,14 @@ import (
 // step runs one iteration of the scheduler loop.
 func (sch *Scheduler) step(ctx context.Context) {
 	now := time.Now()
-	for more := true; more; {
-		select {
-		case e := <-sch.results:
-			sch.finishLocal(e)
-		case q := <-sch.started:
-			sch.handleStarted(q)
-		case handle := <-sch.termEvents:
-			handle()
-		default:
-			more = false
-		}
+	for range len(sch.events) {
+		handle := <-sch.events
+		handle()
 	}
 	sch.updateTerm(ctx, now)
 	sch.handleWakeups(now)
 	if sch.paused.Load() {
-		for _, s := range sch.sessions {
-			s.Halt()
-		}
+		sch.haltSessions()
 	}
 	for q, n := range sch.connSlots.takeChanges() {
 		sch.agenda.SetFurtherConns(q, n)
@@ -70,15 +60,15 @@ func (sch *Scheduler) call(ctx context.Context, f func(context.Context)) error {
 // goInTerm runs a lookup or RPC in a goroutine, whose context ends with the current term. work passes its results to
 // the scheduler loop with inLoop. Those that arrive after the term are dropped, because its agenda has been discarded.
 func (sch *Scheduler) goInTerm(work func(ctx context.Context, inLoop func(func()))) {
-	ctx, term := sch.termCtx, sch.term
+	ctx := sch.termCtx
 	inLoop := func(f func()) {
 		handle := func() {
-			if sch.term == term {
+			if ctx.Err() == nil {
 				f()
 			}
 		}
 		select {
-		case sch.termEvents <- handle:
+		case sch.events <- handle:
 		case <-ctx.Done():
 		}
 	}
@@ -107,14 +97,12 @@ func (sch *Scheduler) leaderStep(ctx context.Context, now time.Time) {
 // updateLimits sets the agenda's limits from the settings, the usable nodes and the pacer.
 func (sch *Scheduler) updateLimits(now time.Time) {
 	l := sch.currentLimits(now)
-	if sch.EnqueueStats != nil {
-		sch.pacer.maxLimit = l.Sessions
-		if !now.Before(sch.pacer.nextUpdate()) {
-			sch.pacer.update(now, sch.EnqueueStats())
-		}
-		l.Starting = sch.pacer.maxStarting()
-		sch.metrics.startingLimit.Set(float64(l.Starting))
+	sch.pacer.maxLimit = l.Sessions
+	if !now.Before(sch.pacer.nextUpdate()) {
+		sch.pacer.update(now, sch.EnqueueStats())
 	}
+	l.Starting = sch.pacer.maxStarting()
+	sch.metrics.startingLimit.Set(float64(l.Starting))
 	sch.agenda.SetLimits(l)
 }
 
@@ -152,36 +140,30 @@ func earlier(a, b time.Time) time.Time {
 
 func (sch *Scheduler) handleWakeups(sysNow time.Time) {
 	now := sch.Now()
-	wakeups, stops, overflow := sch.wakeups.drain()
+	wakeups, overflow := sch.wakeups.drain()
 	for _, w := range wakeups {
+		if w.queue == spool.QueueName(spool.ScopeAll) { // all delivery is suspended
+			sch.haltSessions()
+		}
 		if s := sch.sessions[w.queue]; s != nil {
-			s.Wake()
-			if w.abortsStalled {
-				s.AbortStalled()
-			}
-			if w.recalls {
-				s.Recall()
-			}
+			w.notify(s.Session)
 		}
 		switch {
 		case !isLeaderTerm(sch.term), w.cause == spool.CauseNone:
 		case w.cause == spool.CauseFastRetry, w.cause == spool.CauseBackoff:
 			sch.scheduleBackoff(now, w.queue)
 		default:
-			sch.schedule(now, agendaItem{Queue: w.queue, Cause: w.cause, At: now})
-		}
-	}
-	for _, q := range stops {
-		if q == spool.QueueName(spool.ScopeAll) { // all delivery is suspended
-			for _, s := range sch.sessions {
-				s.Halt()
-			}
-		} else if s := sch.sessions[q]; s != nil {
-			s.Stop()
+			sch.schedule(now, AgendaItem{Queue: w.queue, Cause: w.cause, At: now})
 		}
 	}
 	if overflow {
 		sch.scan.requestFull(sysNow)
+	}
+}
+
+func (sch *Scheduler) haltSessions() {
+	for _, s := range sch.sessions {
+		s.Halt()
 	}
 }
 
@@ -192,7 +174,7 @@ func (sch *Scheduler) scheduleBackoff(now mail.Time, name spool.QueueName) {
 	switch {
 	case err != nil || q.Next == 0: // the next scan reports a read error
 	case q.Next <= now:
-		sch.schedule(now, agendaItem{Queue: name, Cause: q.Cause, At: q.Next})
+		sch.schedule(now, AgendaItem{Queue: name, Cause: q.Cause, At: q.Next})
 	default:
 		sch.expectDue(q.Next)
 	}
@@ -200,7 +182,7 @@ func (sch *Scheduler) scheduleBackoff(now mail.Time, name spool.QueueName) {
 
 // schedule adds a queue to the agenda, after an MX lookup if one is needed. It returns false if the waiting list is
 // full.
-func (sch *Scheduler) schedule(now mail.Time, it agendaItem) bool {
+func (sch *Scheduler) schedule(now mail.Time, it AgendaItem) bool {
 	if !sch.agenda.Contains(it.Queue) {
 		var known bool
 		if it.Dest, known = sch.destination(it.Queue); !known {
@@ -211,7 +193,7 @@ func (sch *Scheduler) schedule(now mail.Time, it agendaItem) bool {
 }
 
 // addToAgenda adds a queue to the agenda, subject to its idle backoff. It returns false if the waiting list is full.
-func (sch *Scheduler) addToAgenda(now mail.Time, it agendaItem) bool {
+func (sch *Scheduler) addToAgenda(now mail.Time, it AgendaItem) bool {
 	it.At = sch.idleBackoff.notBefore(it)
 	if sch.agenda.Add(now, it) {
 		return true

@@ -33,7 +33,7 @@ const (
 // mxCache maps remote domains to their MX sets. Only the scheduler loop uses it.
 type mxCache struct {
 	entries  *lru.Cache[mail.Domain, mxResult]
-	pending  map[spool.QueueName]agendaItem // queues that are waiting for a lookup result
+	pending  map[spool.QueueName]AgendaItem // queues that are waiting for a lookup result
 	queued   []spool.QueueName              // pending queues whose lookup has not started
 	inFlight int                            // number of lookups in progress
 }
@@ -46,13 +46,13 @@ type mxResult struct {
 }
 
 func newMXCache() mxCache {
-	return mxCache{entries: lru.New[mail.Domain, mxResult](destCacheSize), pending: map[spool.QueueName]agendaItem{}}
+	return mxCache{entries: lru.New[mail.Domain, mxResult](destCacheSize), pending: map[spool.QueueName]AgendaItem{}}
 }
 
 // itemFor returns an agenda item for q, with its destination as far as that is known.
-func (sch *Scheduler) itemFor(q spool.QueueName, cause spool.Cause) agendaItem {
+func (sch *Scheduler) itemFor(q spool.QueueName, cause spool.Cause) AgendaItem {
 	dest, _ := sch.destination(q)
-	return agendaItem{Queue: q, Cause: cause, Dest: dest}
+	return AgendaItem{Queue: q, Cause: cause, Dest: dest}
 }
 
 // destination returns the destination of q. known is false if an MX lookup is needed.
@@ -60,14 +60,14 @@ func (sch *Scheduler) destination(q spool.QueueName) (dest Destination, known bo
 	if q.IsAccount() {
 		a, _ := sch.Directory.Account(q.Login())                   // the session reports a read error
 		addr, _ := netip.ParseAddr(directory.RouteOf(a, nil).Host) // invalid for a hostname
-		dest.Network = networkPrefix(addr)
+		dest.Network = mail.Network(addr)
 	}
 	if !q.IsOutbound() {
 		return dest, true
 	}
-	entry, ok := sch.mxCache.entries.Get(q.Domain())
+	entry, _ := sch.mxCache.entries.Get(q.Domain())
 	dest, usesMX := sch.outboundDestination(q.Domain(), entry)
-	return dest, !usesMX || ok && time.Since(entry.at) < mxCacheTTL
+	return dest, !usesMX || time.Since(entry.at) < mxCacheTTL
 }
 
 // outboundDestination returns the destination for mail to d, and whether it depends on the lookup result mx.
@@ -75,7 +75,7 @@ func (sch *Scheduler) destination(q spool.QueueName) (dest Destination, known bo
 // If any of the mail can go directly, that is the MX set. A smarthost that a rule chooses for the whole domain is a
 // destination of its own. Other smarthosts have the zero Destination, which has no connection limit.
 func (sch *Scheduler) outboundDestination(d mail.Domain, mx mxResult) (dest Destination, usesMX bool) {
-	rules := sch.conf.Load().session.Smarthosts.ForDomain(d, func() ([]string, error) {
+	rules := sch.conf.Load().smarthostRules.ForDomain(d, func() ([]string, error) {
 		usesMX = true
 		if mx.primary == nil {
 			return nil, errMXUnknown
@@ -96,7 +96,7 @@ var errMXUnknown = errors.New("the MX hosts are unknown")
 
 // queueMXLookup requests an MX lookup, after which the queue is added to the agenda. It returns false if too many
 // queues are waiting.
-func (sch *Scheduler) queueMXLookup(it agendaItem) bool {
+func (sch *Scheduler) queueMXLookup(it AgendaItem) bool {
 	c := &sch.mxCache
 	if prev, ok := c.pending[it.Queue]; ok {
 		prev.Cause, prev.At = spool.MoreUrgent(prev.Cause, it.Cause), min(prev.At, it.At)
@@ -141,7 +141,7 @@ func (sch *Scheduler) lookupMXSet(ctx context.Context, d mail.Domain) (name stri
 			return providerPrefix + r, primary
 		}
 		return mxSetName(mxs), primary
-	case ctx.Err() != nil || err != nil && !host.IsNotFound(err):
+	case ctx.Err() != nil, err != nil && !host.IsNotFound(err):
 		return "", nil
 	}
 	return string(d), session.PrimaryMX(d, nil)
@@ -173,15 +173,4 @@ func (sch *Scheduler) handleMXResult(q spool.QueueName, res mxResult) {
 	it.Dest, _ = sch.outboundDestination(q.Domain(), res)
 	sch.addToAgenda(sch.Now(), it)
 	sch.startMXLookups()
-}
-
-// networkPrefix returns the IPv4 /24 or IPv6 /64 that contains a. Per-network limits apply to this prefix.
-func networkPrefix(a netip.Addr) netip.Prefix {
-	a = a.Unmap()
-	bits := 24
-	if a.Is6() {
-		bits = 64
-	}
-	p, _ := a.Prefix(bits) // zero if a is invalid
-	return p
 }

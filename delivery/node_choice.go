@@ -171,7 +171,7 @@ func (sch *Scheduler) retryEarly(q spool.QueueName, now mail.Time) {
 	if split, _ := sch.State.Split(q); split.IsSplit() {
 		cause = spool.CauseSweep // a timer tries only the routes that are due
 	}
-	sch.schedule(now, agendaItem{Queue: q, Cause: cause, At: now})
+	sch.schedule(now, AgendaItem{Queue: q, Cause: cause, At: now})
 }
 
 // failedOnSickNode reports whether a session was unable to connect from a node that was found to be sick while it ran.
@@ -193,7 +193,7 @@ func (rs *remoteSessions) historyOf(key historyKey) queueHistory {
 }
 
 // nodeFor returns the index of the node for a session in sch.remotes.nodes, or -1 if it must wait for a slot.
-func (sch *Scheduler) nodeFor(it agendaItem) int {
+func (sch *Scheduler) nodeFor(it AgendaItem) int {
 	rs := &sch.remotes
 	key := historyKey{queue: it.Queue}
 	split, _ := sch.State.Split(it.Queue) // the session reports a read error
@@ -227,7 +227,7 @@ func (sch *Scheduler) expectedService(q spool.QueueName) service {
 	}
 	cfg := sch.conf.Load()
 	mx, _ := sch.mxCache.entries.Get(q.Domain())
-	rules := cfg.session.Smarthosts.ForDomain(q.Domain(), func() ([]string, error) { return mx.primary, nil })
+	rules := cfg.smarthostRules.ForDomain(q.Domain(), func() ([]string, error) { return mx.primary, nil })
 	if hop := rules[len(rules)-1].NextHop; !hop.IsDirect() {
 		return service{hop.Route.Port, hop.Server()}
 	}

@@ -91,9 +91,7 @@ func (sch *Scheduler) findOrphans(ctx context.Context, node string, queues []spo
 // releaseClaim releases a claim on behalf of its session and makes the queue due. It has no effect if that session
 // no longer holds the claim.
 func (sch *Scheduler) releaseClaim(ctx context.Context, name spool.QueueName, c spool.ActiveClaim, reason string) error {
-	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
-	defer cancel()
-	_, err := sch.Spool.Finish(ctx, spool.Finish{Queue: name, Session: c.Session, Outcome: spool.OutcomeExpired, Began: c.Since,
+	_, err := session.Call(ctx, sch.Spool.Finish, spool.Finish{Queue: name, Session: c.Session, Outcome: spool.OutcomeExpired, Began: c.Since,
 		Cause: c.Cause, LastSeenID: 1, Reason: reason})
 	return err
 }

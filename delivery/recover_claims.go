@@ -14,7 +14,7 @@ func (sch *Scheduler) recoverClaims(ctx context.Context) {
 	// A claimed queue is scheduled at its claim's expiry time.
 	end := sch.Now().Add(sch.conf.Load().ClaimTTL)
 	var err error
-	for d := range dueQueues(sch.State.DueAfter, spool.Due{}, end, &err) {
+	for d := range sch.State.Schedule(spool.Due{}, end, &err) {
 		if ctx.Err() != nil {
 			return
 		}

@@ -7,22 +7,14 @@ import (
 
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
-	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
 )
 
 // Assignment is the leader's request that a node run a session. It grants no rights: the node claims the queue
 // itself, and the replicated state decides which session gets it.
 type Assignment struct {
-	Queue   spool.QueueName `json:"queue"`
-	Cause   spool.Cause     `json:"cause"`
-	Backlog bool            `json:"crowded,omitempty"` // other queues are waiting for a slot; see Config.Linger
-
-	// The following fields apply to outbound queues.
-	MaxConns   int    `json:"lanes,omitempty"` // connections that the session may open
-	SkipReason string `json:"aside,omitempty"` // if not empty, the attempt fails for this reason without connecting
-
-	SkipFault fault.Info `json:"fault,omitzero"` // describes SkipReason
+	session.Request
+	Backlog bool `json:"crowded,omitempty"` // other queues are waiting for a slot; see Config.Linger
 
 	// Probe, if set, requests only a connection to this server of the queue; see nodeProbe.
 	Probe session.Server `json:"probe,omitzero"`

@@ -2,10 +2,8 @@ package delivery
 
 import (
 	"context"
+	"sync/atomic"
 
-	"golang.org/x/sync/errgroup"
-
-	"bsmtpd/internal/command"
 	"bsmtpd/internal/concurrent"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -24,31 +22,23 @@ func (h *Housekeeper) resume(ctx context.Context) {
 	if !h.active.Load() {
 		return
 	}
-	now, settings := h.now(), h.settings()
-	var g errgroup.Group
-	g.SetLimit(resumeWorkers)
+	now, settings := h.Now(), h.Settings()
 	var err error
-	queues := 0
-	for d := range dueQueues(h.state.DueAfter, spool.Due{At: now, Queue: maxQueueName}, now.Add(settings.Retry), &err) {
-		if !h.mayWork(ctx) {
-			break
-		}
-		if !h.isDelayedBySuspension(d, settings) {
-			continue
-		}
-		queues++
-		g.Go(func() error {
-			if err := trigger(ctx, h.spool, d.Queue, d.Cause); err != nil && mail.KindOf(err) != mail.Unavailable {
-				h.log.Warn("cannot trigger delivery; the queue is retried at its scheduled time", "queue", d.Queue, "error", err)
+	var queues atomic.Int64
+	scheduled := h.state.Schedule(spool.Due{At: now, Queue: maxQueueName}, now.Add(settings.Retry), &err)
+	concurrent.ForEach(resumeWorkers, scheduled, func(d spool.Due) {
+		if h.mayWork(ctx) && h.isDelayedBySuspension(d, settings) {
+			queues.Add(1)
+			_, err := propose(ctx, h.spool, spool.Trigger{Queue: d.Queue, Cause: d.Cause})
+			if err != nil && mail.KindOf(err) != mail.Unavailable {
+				h.Log.Warn("cannot trigger delivery; the queue is retried at its scheduled time", "queue", d.Queue, "error", err)
 			}
-			return nil
-		})
-	}
+		}
+	})
 	if err != nil {
-		h.log.Error("cannot read delivery schedule; previously suspended queues are retried at their scheduled time", "error", err)
+		h.Log.Error("cannot read delivery schedule; previously suspended queues are retried at their scheduled time", "error", err)
 	}
-	g.Wait()
-	h.log.Info("delivery resumed", "due", queues)
+	h.Log.Info("delivery resumed", "due", queues.Load())
 }
 
 // isDelayedBySuspension reports whether a queue is scheduled in the future only because its claim was denied. This
@@ -61,12 +51,4 @@ func (h *Housekeeper) isDelayedBySuspension(d spool.Due, settings spool.Settings
 	}
 	isOverdue := q.Name.IsAccount() && d.At > spool.NextAccountRetry(settings, q.LastAttempt, 0)
 	return !d.Cause.Properties().Background || q.LastAttempt == 0 || isOverdue
-}
-
-// trigger makes a queue due.
-func trigger(ctx context.Context, p command.Proposer, q spool.QueueName, cause spool.Cause) error {
-	ctx, cancel := context.WithTimeout(ctx, housekeepingTimeout)
-	defer cancel()
-	_, err := command.Propose(ctx, p, spool.Trigger{Queue: q, Cause: cause})
-	return err
 }

@@ -279,9 +279,9 @@ func TestConfigIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := testConfig()
-	c.Sessions, c.SourceAddresses, c.Smarthost, c.Bandwidth = 0, []string{"mail.example"}, "smart host", 5
+	c.SourceAddresses, c.Smarthost, c.Bandwidth = []string{"mail.example"}, "smart host", 5
 	err := c.Check()
-	for _, want := range []string{"sessions: 0 is not allowed; use 1 to", "source_addresses: \"mail.example\"", "smarthost: ", "bandwidth: "} {
+	for _, want := range []string{"source_addresses: \"mail.example\"", "smarthost: ", "bandwidth: "} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in %v", want, err)
 		}

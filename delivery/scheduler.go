@@ -42,14 +42,13 @@ import (
 )
 
 const (
-	scanPageSize       = 1000            // schedule records read at a time
 	maxAddedPerScan    = 10_000          // a scan stops after adding this many queues
 	finalReportTimeout = 8 * time.Second // for the last results after StopTimeout; node.stop_timeout allows for it
 	scanInterval       = time.Minute     // maximum time between full scans of the schedule
 	claimRetryDelay    = 5 * time.Second // retry delay after a claim could not be committed
 	lowWater           = 500             // an incomplete scan resumes when fewer queues are waiting
 	maxWakeups         = 200_000         // wakeups buffered between iterations of the loop
-	maxTermEvents      = 256             // results of lookups and RPCs buffered between iterations
+	maxEvents          = 512             // reports of sessions, lookups and RPCs buffered between iterations
 )
 
 // Self identifies this node in the cluster and in SMTP.
@@ -66,10 +65,10 @@ type Deps struct {
 	Spool        Spool
 	State        State
 	Settings     func() spool.Settings
-	EnqueueStats func() EnqueueStats       // input for the pacer; nil disables pacing
-	CheckLag     func() error              // fails while this node cannot commit commands promptly; may be nil
+	EnqueueStats func() EnqueueStats       // input for the pacer
+	CheckLag     func() error              // fails while this node cannot commit commands promptly
 	Remote       Remote                    // the other nodes; nil on a single node
-	SourceIPs    SourceIPFunc              // for outbound mail; nil to use Config.SourceAddresses
+	SourceIPs    SourceIPFunc              // for outbound mail
 	RouteGuards  smtpclient.RouteGuardFunc // restrict the routes that customers set
 	Lines        smtpclient.Lines          // locates customers with dynamic addresses
 	TLSPolicies  smtpclient.PolicyResolver // for outbound mail; nil for opportunistic TLS only
@@ -91,7 +90,7 @@ type Scheduler struct {
 	wakeups        *wakeupQueue
 	dialWaiters    *dialWaiters
 	serverConns    session.ServerConns
-	smarthostTimes session.Smarthosts
+	smarthostTimes session.SmarthostTimes
 	connSlots      *connSlots
 	complaints     *complaintLimiter
 	storeWaiters   *lru.Cache[spool.QueueName, bool] // their last session here deferred mail because of the object store
@@ -105,7 +104,7 @@ type Scheduler struct {
 
 	// Only the scheduler loop uses the following fields. Delays are measured on the monotonic clock. Deps.Now can
 	// jump, so it is used only for comparisons with stored times.
-	agenda      *agenda
+	agenda      *Agenda
 	pacer       pacer
 	sessions    map[spool.QueueName]*localSession
 	term        uint64
@@ -115,9 +114,7 @@ type Scheduler struct {
 	mxCache     mxCache
 	termCtx     context.Context // canceled when the term ends
 	cancelTerm  context.CancelFunc
-	termEvents  chan func() // see goInTerm
-	results     chan session.Result
-	started     chan spool.QueueName // receives queues whose claim was granted or denied
+	events      chan func() // reports of other goroutines, which the loop calls
 	scan        scanState
 	wg          sync.WaitGroup
 	reportCtx   context.Context // for the sessions' spool commands; outlives their connections
@@ -126,34 +123,28 @@ type Scheduler struct {
 // parsedConfig is a Config together with the values derived from it.
 type parsedConfig struct {
 	Config
-	session     session.Config
-	sources     *smtpclient.Sources
-	ownNetworks []netip.Prefix
-	replyRules  *providers.Table
+	smarthostRules session.SmarthostRules
+	sources        *smtpclient.Sources
+	ownNetworks    []netip.Prefix
+	replyRules     *providers.Table
 }
 
 // New returns a Scheduler. cfg must have passed Check.
 func New(cfg Config, d Deps) *Scheduler {
-	if d.Now == nil {
-		d.Now = func() mail.Time { return mail.At(time.Now()) }
-	}
-	if d.AppliedTime == nil {
-		d.AppliedTime = d.Now
-	}
 	p := &Scheduler{Deps: d, metrics: newMetrics(d.Metrics), rng: smtpclient.NewLockedRand(d.Host.Rand("delivery")),
 		limiter: rate.NewLimiter(rate.Inf, session.BandwidthBurst), wakeups: newWakeupQueue(maxWakeups),
-		sessions: map[spool.QueueName]*localSession{}, results: make(chan session.Result, 64),
-		started: make(chan spool.QueueName, 64), calls: make(chan func(context.Context)),
-		termEvents: make(chan func(), maxTermEvents), remotes: newRemoteSessions(), idleBackoff: idleBackoff{}, mxCache: newMXCache(),
+		sessions: map[spool.QueueName]*localSession{}, calls: make(chan func(context.Context)),
+		events: make(chan func(), maxEvents), remotes: newRemoteSessions(), idleBackoff: idleBackoff{}, mxCache: newMXCache(),
 		storeWaiters: lru.New[spool.QueueName, bool](maxStoreWaiters)}
-	p.dialWaiters, p.complaints = &dialWaiters{conf: &p.conf, onChange: p.wakeups.signal}, newComplaintLimiter()
+	p.complaints = newComplaintLimiter()
+	p.dialWaiters = &dialWaiters{conf: &p.conf, onChange: p.wakeups.signal}
 	p.connSlots = &connSlots{conf: &p.conf, byNetwork: map[netip.Prefix]int{}, dialing: p.dialWaiters, bandwidth: p.limiter, onChange: p.wakeups.signal}
 	if d.Remote == nil {
 		p.SetLeader(true)
 		p.term = p.requestedTerm.Load()
 	}
 	p.SetConfig(cfg)
-	p.agenda = newAgenda(cfg.limits(), nil)
+	p.agenda = NewAgenda(cfg.limits(), nil)
 	p.pacer = newPacer(time.Now(), cfg.Sessions)
 	return p
 }
@@ -168,7 +159,8 @@ func (sch *Scheduler) SetConfig(cfg Config) {
 	src, _ := smtpclient.ParseSources(cfg.SourceAddresses) // these are validated by Check
 	ownNetworks, _ := smtpclient.ParseOwnNetworks(cfg.OwnNetworks)
 	replyRules, _ := providers.New(cfg.ReplyRules)
-	sch.conf.Store(&parsedConfig{cfg, cfg.sessionConfig(), src, ownNetworks, replyRules})
+	smarthosts, _ := cfg.smarthosts()
+	sch.conf.Store(&parsedConfig{cfg, smarthosts, src, ownNetworks, replyRules})
 	sch.wakeups.signal()
 }
 
@@ -209,7 +201,7 @@ func (sch *Scheduler) Recall(queue spool.QueueName) {
 
 // Stop asks the session of a queue, if there is one, to end after the messages in flight. The name spool.ScopeAll
 // stops every session. Stop never blocks.
-func (sch *Scheduler) Stop(queue spool.QueueName) { sch.wakeups.addStop(queue) }
+func (sch *Scheduler) Stop(queue spool.QueueName) { sch.wakeups.add(wakeup{queue: queue, stops: true}) }
 
 // Pause stops or resumes starting sessions. It is used while the spool cannot record delivery results. Running
 // sessions end after the messages in flight. A paused leader also assigns no sessions to other nodes.
@@ -236,9 +228,7 @@ func (sch *Scheduler) Run(ctx context.Context) error {
 	sch.termCtx, sch.cancelTerm = context.WithCancel(connCtx)
 	stopped := make(chan struct{})
 	sch.stopped.Store(&stopped)
-	if sch.RemoteBodies != nil {
-		sch.wg.Go(func() { sch.retryStoreWaiters(ctx) })
-	}
+	sch.wg.Go(func() { sch.retryStoreWaiters(ctx) })
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for ctx.Err() == nil {
@@ -248,11 +238,7 @@ func (sch *Scheduler) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		case <-sch.wakeups.ready:
 		case <-timer.C:
-		case res := <-sch.results:
-			sch.finishLocal(res)
-		case q := <-sch.started:
-			sch.handleStarted(q)
-		case handle := <-sch.termEvents:
+		case handle := <-sch.events:
 			handle()
 		case handle := <-sch.calls:
 			handle(connCtx)
@@ -299,7 +285,7 @@ func (sch *Scheduler) finishSession(node string, res session.Result) {
 		res.Feedback = session.DestFeedback{}
 	}
 	for _, q := range sch.agenda.ApplyFeedback(res.Queue, now, res.Feedback) {
-		sch.schedule(now, agendaItem{Queue: q, Cause: spool.CauseTimer, At: now})
+		sch.schedule(now, AgendaItem{Queue: q, Cause: spool.CauseTimer, At: now})
 	}
 	sch.idleBackoff.record(res.Queue, res.Idle, now)
 	if res.Retry {
@@ -321,29 +307,24 @@ func (sch *Scheduler) finishSession(node string, res session.Result) {
 	}
 	row, ok, err := sch.State.Queue(res.Queue)
 	if err == nil && ok && row.Next != 0 && row.Next <= now {
-		sch.schedule(now, agendaItem{Queue: res.Queue, Cause: spool.MoreUrgent(row.Cause, pendingCause), At: row.Next})
+		sch.schedule(now, AgendaItem{Queue: res.Queue, Cause: spool.MoreUrgent(row.Cause, pendingCause), At: row.Next})
 	}
 }
 
 // shutdown halts all sessions and aborts them after StopTimeout. It allows extra time to record their results,
 // because unrecorded deliveries are repeated after the restart.
 func (sch *Scheduler) shutdown(cancel, cancelReports context.CancelFunc) {
-	for _, s := range sch.sessions {
-		s.Halt()
-	}
+	sch.haltSessions()
+	sch.cancelTerm()
 	timeout := sch.conf.Load().StopTimeout
 	connTimer := time.AfterFunc(timeout, cancel)
 	defer connTimer.Stop()
 	reportTimer := time.AfterFunc(timeout+finalReportTimeout, cancelReports)
 	defer reportTimer.Stop()
 	for len(sch.sessions) > 0 {
-		select {
-		case res := <-sch.results:
-			sch.finishLocal(res)
-		case <-sch.started:
-		}
+		handle := <-sch.events
+		handle()
 	}
-	sch.cancelTerm()
 	sch.wg.Wait()
 }
 

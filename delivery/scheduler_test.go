@@ -357,12 +357,18 @@ func TestWakesAreBoundedAndKeepTheMostUrgentCause(t *testing.T) {
 	q.add(wakeup{queue: "account/a", cause: spool.CauseLogin})
 	q.add(wakeup{queue: "account/b", cause: spool.CauseNew})
 	q.add(wakeup{queue: "account/c", cause: spool.CauseNew})
-	pending, _, overflow := q.drain()
+	pending, overflow := q.drain()
 	if len(pending) != 2 || pending[0].cause != spool.CauseLogin || !overflow {
 		t.Fatal(pending, overflow)
 	}
-	if pending, _, overflow := q.drain(); len(pending) != 0 || overflow {
+	if pending, overflow := q.drain(); len(pending) != 0 || overflow {
 		t.Fatal(pending, overflow)
+	}
+	q.add(wakeup{queue: "account/a", cause: spool.CauseNew})
+	q.add(wakeup{queue: "account/b", cause: spool.CauseNew})
+	q.add(wakeup{queue: "account/c", stops: true})
+	if pending, _ := q.drain(); len(pending) != 3 {
+		t.Fatal("the request to stop a session was dropped:", pending)
 	}
 }
 

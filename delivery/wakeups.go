@@ -3,12 +3,13 @@ package delivery
 import (
 	"sync"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/internal/concurrent"
 	"bsmtpd/spool"
 )
 
 // wakeupQueue buffers wakeups from applied commands until the scheduler loop drains them. Adding waits only for a
-// briefly held mutex. Beyond the limit, a wakeup is dropped and overflow is set, which makes the scheduler scan the
+// briefly held mutex. Beyond the limit, a wakeup that only makes a queue due is dropped and overflow is set, which makes the scheduler scan the
 // authoritative schedule in the spool.
 type wakeupQueue struct {
 	limit int
@@ -17,7 +18,6 @@ type wakeupQueue struct {
 	mu       sync.Mutex // guards the following fields
 	pending  []wakeup
 	index    map[spool.QueueName]int
-	stops    []spool.QueueName
 	overflow bool
 }
 
@@ -30,6 +30,21 @@ type wakeup struct {
 	cause         spool.Cause // CauseNone if it concerns only the running session
 	abortsStalled bool
 	recalls       bool
+	stops         bool
+}
+
+// notify passes the wakeup to the running session of its queue.
+func (u wakeup) notify(s *session.Session) {
+	s.Wake()
+	if u.abortsStalled {
+		s.AbortStalled()
+	}
+	if u.recalls {
+		s.Recall()
+	}
+	if u.stops {
+		s.Stop()
+	}
 }
 
 func newWakeupQueue(limit int) *wakeupQueue {
@@ -43,7 +58,8 @@ func (w *wakeupQueue) add(u wakeup) {
 		p.cause = spool.MoreUrgent(p.cause, u.cause)
 		p.abortsStalled = p.abortsStalled || u.abortsStalled
 		p.recalls = p.recalls || u.recalls
-	} else if len(w.pending) < w.limit {
+		p.stops = p.stops || u.stops
+	} else if len(w.pending) < w.limit || u.stops {
 		w.index[u.queue] = len(w.pending)
 		w.pending = append(w.pending, u)
 	} else {
@@ -53,25 +69,16 @@ func (w *wakeupQueue) add(u wakeup) {
 	w.signal()
 }
 
-func (w *wakeupQueue) addStop(q spool.QueueName) {
-	w.mu.Lock()
-	if len(w.stops) < w.limit {
-		w.stops = append(w.stops, q)
-	}
-	w.mu.Unlock()
-	w.signal()
-}
-
 func (w *wakeupQueue) signal() { concurrent.Signal(w.ready) }
 
-func (w *wakeupQueue) drain() (pending []wakeup, stops []spool.QueueName, overflow bool) {
+func (w *wakeupQueue) drain() (pending []wakeup, overflow bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	pending, stops, overflow = w.pending, w.stops, w.overflow
-	w.pending, w.stops, w.overflow = nil, nil, false
+	pending, overflow = w.pending, w.overflow
+	w.pending, w.overflow = nil, false
 	if len(pending) > maxReusedIndex {
 		w.index = make(map[spool.QueueName]int)
 	}
 	clear(w.index)
-	return pending, stops, overflow
+	return pending, overflow
 }

@@ -27,7 +27,7 @@ func TestWatchdogEndsStalledSession(t *testing.T) {
 		f.start()
 		m := f.addCustomer(&fakeMX{extensions: allExtensions})
 		f.enqueueFor("jansen", "x\r\n")
-		limit := session.StallTimeout(&f.scheduler.conf.Load().session)
+		limit := session.StallTimeout(&f.scheduler.conf.Load().Config.Config)
 		f.advance(limit - time.Second)
 		if n := f.metric("delivery_stuck_total"); n != 0 {
 			t.Fatal("too early")

@@ -22,7 +22,7 @@ import (
 func (fx *fixture) newForwarder(dir directory.Reader) *forward.Forwarder {
 	return forward.New(forward.Config{SRSDomain: "srs.provider.example", MaxForwards: 10},
 		forward.Deps{Hostname: "mx.provider.example", Relay: relay.Reader{R: fx.db}, Directory: dir, Now: fx.now,
-			Sealer: func(context.Context, mail.Domain) (*policy.Sealer, error) { return fx.sealer.Load(), nil }})
+			SealerFor: func(context.Context, mail.Domain) (*policy.Sealer, error) { return fx.sealer.Load(), nil }})
 }
 
 // addForwards creates an SRS key and the given forwards, each written as "from > to to keep".

@@ -253,7 +253,7 @@ func (rec *Recorder) CountUnknownAtDomain(login mail.Login, domain mail.Domain) 
 // deferred.
 func (rec *Recorder) DetectHarvest(client netip.Addr, login mail.Login, domain mail.Domain) (byNetwork, atDomain bool, err error) {
 	now := rec.now()
-	networkCounts, err := rec.state.NetworkHarvest(learned.Network(client))
+	networkCounts, err := rec.state.NetworkHarvest(mail.Network(client))
 	if err != nil {
 		return false, false, err
 	}
@@ -270,5 +270,5 @@ func (rec *Recorder) DetectHarvest(client netip.Addr, login mail.Login, domain m
 }
 
 func counterKeys(client netip.Addr, login mail.Login, domain mail.Domain) [2]counterKey {
-	return [2]counterKey{{"", learned.Network(client).String()}, {login, string(domain)}}
+	return [2]counterKey{{"", mail.Network(client).String()}, {login, string(domain)}}
 }

@@ -19,3 +19,14 @@ func ParseNetworks(list []string) (out []netip.Prefix, err error) {
 	}
 	return out, nil
 }
+
+// Network returns the IPv4 /24 or IPv6 /64 that contains a.
+func Network(a netip.Addr) netip.Prefix {
+	a = a.Unmap().WithZone("")
+	bits := 64
+	if a.Is4() {
+		bits = 24
+	}
+	p, _ := a.Prefix(bits) // the zero Addr yields the zero Prefix
+	return p
+}

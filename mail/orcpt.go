@@ -27,6 +27,22 @@ func SplitORCPT(original string) (addrType, addr string, ok bool) {
 	return strings.ToLower(addrType), addr, ok
 }
 
+// Xtext encodes s as xtext (RFC 3461 section 4).
+func Xtext(s string) string { return HexEscape(s, " +=") }
+
+// HexEscape encodes the control characters and non-ASCII bytes of s as xtext does, and also the bytes in special.
+func HexEscape(s, special string) string {
+	var b strings.Builder
+	for _, c := range []byte(s) {
+		if c < ' ' || c > '~' || strings.IndexByte(special, c) >= 0 {
+			fmt.Fprintf(&b, "+%02X", c)
+		} else {
+			b.WriteByte(c)
+		}
+	}
+	return b.String()
+}
+
 // UTF8Xtext encodes s as utf-8-addr-xtext (RFC 6533 section 3). If unitext is set, which requires SMTPUTF8, it uses
 // utf-8-addr-unitext instead.
 func UTF8Xtext(s string, unitext bool) string {

@@ -1,5 +1,7 @@
 package mail
 
+import "strings"
+
 // IsASCII reports whether b contains only 7-bit bytes.
 func IsASCII[T string | []byte](b T) bool {
 	for i := range len(b) {
@@ -9,3 +11,6 @@ func IsASCII[T string | []byte](b T) bool {
 	}
 	return true
 }
+
+// Truncate returns at most limit bytes of s, without invalid or partial UTF-8 sequences.
+func Truncate(s string, limit int) string { return strings.ToValidUTF8(s[:min(len(s), limit)], "") }

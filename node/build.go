@@ -174,7 +174,7 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 	c, h, cl := b.cfg, n.opts.Host, n.cluster
 	n.postmaster = &postmaster.Mailbox{Node: c.Node.Name, Address: n.operatorAddress,
 		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl, Secrets: cl.Credentials()}
-	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer,
+	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, SealerFor: n.outbound.Sealer,
 		Postmaster: n.operatorAddress, PostmasterAccount: n.postmasterAccount,
 		Quota: stateAdapter{cl}.accountQuota})
 	n.forward.SetNames(providerNames(c))

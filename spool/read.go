@@ -203,33 +203,28 @@ func (r Reader) QueuesContaining(id mail.ID) ([]QueueName, error) {
 }
 
 // Due returns at most limit queues that are due at or before now, the most overdue first.
-func (r Reader) Due(now mail.Time, limit int) ([]Due, error) {
-	return r.scanDue([]byte(schedPrefix), now, limit)
-}
-
-// DueAfter is like Due, but continues after an entry returned by an earlier call.
-func (r Reader) DueAfter(from Due, now mail.Time, limit int) ([]Due, error) {
-	return r.scanDue(keyAfter(schedKey(from.At, from.Queue)), now, limit)
-}
-
-func (r Reader) scanDue(lower []byte, now mail.Time, limit int) ([]Due, error) {
-	upper := appendU64([]byte(schedPrefix), uint64(now)+1)
-	if string(lower) >= string(upper) {
-		return nil, nil
-	}
-	var out []Due
-	var err error
-	for k, v := range r.R.Scan(lower, upper, &err) {
-		d, derr := decodeDue(k, v)
-		if derr != nil {
-			continue // the sweep rewrites the damaged record
-		}
-		out = append(out, d)
-		if len(out) == limit {
+func (r Reader) Due(now mail.Time, limit int) (due []Due, err error) {
+	for d := range r.Schedule(Due{}, now, &err) {
+		if due = append(due, d); len(due) == limit {
 			break
 		}
 	}
-	return out, err
+	return due, err
+}
+
+// Schedule yields the scheduled queues from the position after to the time end, the most overdue first.
+func (r Reader) Schedule(after Due, end mail.Time, err *error) iter.Seq[Due] {
+	lower, upper := keyAfter(schedKey(after.At, after.Queue)), appendU64([]byte(schedPrefix), uint64(end)+1)
+	return func(yield func(Due) bool) {
+		if string(lower) >= string(upper) {
+			return
+		}
+		for k, v := range r.R.Scan(lower, upper, err) {
+			if d, derr := decodeDue(k, v); derr == nil && !yield(d) { // the sweep rewrites a damaged record
+				return
+			}
+		}
+	}
 }
 
 func decodeDue(k, v []byte) (Due, error) {

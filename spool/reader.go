@@ -61,8 +61,8 @@ type readerAPI interface {
 	OpenBody(id BodyID) (io.ReadCloser, error)
 	// Due returns at most limit queues that are due at or before now, the most overdue first.
 	Due(now mail.Time, limit int) ([]Due, error)
-	// DueAfter continues after an entry returned by Due or DueAfter.
-	DueAfter(after Due, now mail.Time, limit int) ([]Due, error)
+	// Schedule yields the scheduled queues from the position after to the time end, the most overdue first.
+	Schedule(after Due, end mail.Time, err *error) iter.Seq[Due]
 	// NextDue returns when the next queue is due, or 0 if none is scheduled.
 	NextDue() (mail.Time, error)
 	// PendingDSNs returns at most limit pending DSNs after a key, oldest message first.

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/mail"
+
 	"golang.org/x/net/html"
 )
 
@@ -154,7 +156,7 @@ func (d *document) text(limit int) (text string, complete bool) {
 	for t := range d.tokens() {
 		switch {
 		case w.Len() > limit:
-			return truncate(w.String(), limit), false
+			return mail.Truncate(w.String(), limit), false
 		case w.isHidden(t):
 		case t.Type == html.TextToken:
 			w.writeText(t.Data)
@@ -163,7 +165,7 @@ func (d *document) text(limit int) (text string, complete bool) {
 		}
 	}
 	w.endLink()
-	return truncate(w.String(), limit), w.Len() <= limit
+	return mail.Truncate(w.String(), limit), w.Len() <= limit
 }
 
 // isHidden reports whether t is in a <div> or <span> with display:none, such as the preview text of a newsletter.

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 )
 
 const (
@@ -38,8 +39,8 @@ func MaxFileBytes(messageBytes int64) int64 {
 func CleanFileName(name string) string {
 	name = separatorReplacer.Replace(sanitizeLine(name, len(name)))
 	if len(name) > maxName {
-		extension := truncate(path.Ext(name), maxExtension)
-		name = truncate(name, maxName-len(extension)) + extension
+		extension := mail.Truncate(path.Ext(name), maxExtension)
+		name = mail.Truncate(name, maxName-len(extension)) + extension
 	}
 	return cmp.Or(name, "attachment")
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/microcosm-cc/bluemonday"
 	"golang.org/x/net/html"
 
+	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 )
 
@@ -232,7 +233,7 @@ func (w *pageWriter) writePlain(text string) {
 	offset := 0
 	for _, span := range plainLinkRE.FindAllStringIndex(text, maxPlainLinks) {
 		w.WriteString(html.EscapeString(text[offset:span[0]]) + "<a")
-		w.linkText = truncate(text[span[0]:span[1]], maxLinkText)
+		w.linkText = mail.Truncate(text[span[0]:span[1]], maxLinkText)
 		w.writeHref(text[span[0]:span[1]])
 		w.WriteString(">" + html.EscapeString(text[span[0]:span[1]]) + "</a>")
 		w.endLink()

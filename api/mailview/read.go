@@ -16,6 +16,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/attachment"
+	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 )
 
@@ -40,11 +41,7 @@ func sanitizeLine(s string, maxBytes int) string {
 			return -1
 		}
 		return r
-	}, truncate(s, maxBytes)))
-}
-
-func truncate(s string, maxBytes int) string {
-	return strings.ToValidUTF8(s[:min(len(s), maxBytes)], "")
+	}, mail.Truncate(s, maxBytes)))
 }
 
 func correspondents(h mimeparse.Header, field string) (out []wire.Correspondent) {

@@ -65,7 +65,7 @@ func FormatAddress(p wire.Correspondent) string {
 
 func quote(text string) string {
 	var b strings.Builder
-	for l := range strings.Lines(truncate(text, maxQuotedBytes)) {
+	for l := range strings.Lines(mail.Truncate(text, maxQuotedBytes)) {
 		b.WriteString(strings.TrimRight("> "+l, " \n") + "\n")
 	}
 	return b.String()

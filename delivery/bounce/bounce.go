@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	netmail "net/mail"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -49,35 +50,24 @@ const (
 // Config holds the settings for DSNs.
 type Config struct {
 	Locale           string        `key:"locale" default:"en" doc:"Language of bounces and other delivery status notifications (DSNs) to external senders: en or nl. Customers get the language of their account." reload:"yes"`
-	MaxOriginalSize  mail.Size     `key:"max_original_size" default:"50KiB" doc:"Maximum size of a message that is attached in full to a DSN when the sender requested RET=FULL. For larger messages, and in DKIM-signed DSNs, only the headers are attached. If 0, only the headers are ever attached." reload:"yes"`
+	MaxOriginalSize  mail.Size     `key:"max_original_size" default:"50KiB" range:"0B..10MiB" doc:"Maximum size of a message that is attached in full to a DSN when the sender requested RET=FULL. For larger messages, and in DKIM-signed DSNs, only the headers are attached. If 0, only the headers are ever attached." reload:"yes"`
 	From             string        `key:"from" default:"" doc:"From header of DSNs. If empty, Mail Delivery System <MAILER-DAEMON@hostname> is used. The envelope sender is always null." reload:"yes"`
-	PerSender        int           `key:"per_sender" default:"30" doc:"Maximum number of DSNs per sender per hour, to limit backscatter to forged senders. Success DSNs are counted separately. Only customers who submit mail from their own address get more than one per message. Excess DSNs wait for the next hour; this is logged and counted in bsmtpd_bounce_limited_total. If 0, there is no limit, and a DSN is sent for each customer whose server rejects the message." reload:"yes"`
+	PerSender        int           `key:"per_sender" default:"30" range:"0..1000000" doc:"Maximum number of DSNs per sender per hour, to limit backscatter to forged senders. Success DSNs are counted separately. Only customers who submit mail from their own address get more than one per message. Excess DSNs wait for the next hour; this is logged and counted in bsmtpd_bounce_limited_total. If 0, there is no limit, and a DSN is sent for each customer whose server rejects the message." reload:"yes"`
 	DelayWarningTime time.Duration `key:"delay_warning_time" default:"4h" doc:"Send one delay warning when outbound mail has been queued this long. It gives the reason and the time at which retries stop. 0 disables delay warnings." reload:"yes"`
-	Parallel         int           `key:"parallel" default:"8" doc:"Number of DSNs that are composed and queued concurrently."`
+	Parallel         int           `key:"parallel" default:"8" range:"1..64" doc:"Number of DSNs that are composed and queued concurrently."`
 }
-
-// maxReturnLimit is the largest allowed Config.MaxOriginalSize. It bounds the memory used to compose one DSN.
-const maxReturnLimit = 10 << 20
 
 const maxDelayAfter = 30 * 24 * time.Hour
 
-// Check validates the settings and returns all errors found.
+// Check returns all errors in the settings that have no range.
 func (c Config) Check() error {
 	var errs []error
 	if !mailgen.Locale(c.Locale).Valid() {
 		errs = append(errs, fmt.Errorf("locale: unknown language %q; use en or nl", c.Locale))
 	}
-	if c.MaxOriginalSize < 0 || c.MaxOriginalSize > maxReturnLimit {
-		errs = append(errs, fmt.Errorf("max_original_size: %s is not allowed; use 0 to %s", c.MaxOriginalSize, mail.Size(maxReturnLimit)))
-	}
-	if c.PerSender < 0 || c.PerSender > 1e6 {
-		errs = append(errs, fmt.Errorf("per_sender: %d is not allowed; use 0 to 1000000", c.PerSender))
-	}
-	if c.DelayWarningTime != 0 && (c.DelayWarningTime < time.Minute || c.DelayWarningTime > maxDelayAfter) {
+	isOutOfRange := c.DelayWarningTime < time.Minute || c.DelayWarningTime > maxDelayAfter
+	if c.DelayWarningTime != 0 && isOutOfRange {
 		errs = append(errs, fmt.Errorf("delay_warning_time: %s is not allowed; use 1m to 30d, or 0 to disable delay warnings", c.DelayWarningTime))
-	}
-	if c.Parallel < 1 || c.Parallel > 64 {
-		errs = append(errs, fmt.Errorf("parallel: %d is not allowed; use 1 to 64", c.Parallel))
 	}
 	if c.From != "" {
 		_, err := netmail.ParseAddress(c.From)
@@ -130,7 +120,7 @@ type Deps struct {
 	// Admit returns an error while Queue defers all mail. Pending DSNs are then left alone.
 	Admit func() error
 
-	RemoteBodies RemoteBodies // nil if all bodies are local
+	RemoteBodies RemoteBodies
 
 	// Usage returns what occupies an account's quota, for inclusion in over-quota bounces.
 	Usage func(mail.Login) (spool.UsageBreakdown, error)
@@ -166,7 +156,7 @@ type Deps struct {
 // Only the leader sends DSNs. During a leader change, two nodes may process the same record. The sender still gets
 // only one DSN, because the command that queues it also clears the record.
 type Service struct {
-	deps    Deps
+	Deps
 	metrics metrics
 	wake    chan struct{}
 	leader  atomic.Bool
@@ -193,7 +183,7 @@ type metrics struct {
 
 // New returns a Server. cfg must have passed Check.
 func New(cfg Config, d Deps) *Service {
-	s := &Service{deps: d, wake: make(chan struct{}, 1), rand: d.Host.Rand("bounce"), metrics: metrics{
+	s := &Service{Deps: d, wake: make(chan struct{}, 1), rand: d.Host.Rand("bounce"), metrics: metrics{
 		queued: d.Metrics.CounterVec("bounce_queued_total", "DSNs queued, by action: failed, delayed, relayed or delivered.", "action"),
 		discarded: d.Metrics.CounterVec("bounce_discarded_total", "DSNs discarded, by cause: refused (the sender's account is over quota or removed), sender (unknown local address), "+
 			"poison (could not be composed), flood (too many pending for the sender) or forged (the sender fails SPF).", "cause"),
@@ -231,7 +221,7 @@ func (s *Service) Run(ctx context.Context) error {
 	defer s.checks.goroutines.Wait()
 	backoff := minRetryDelay
 	for ctx.Err() == nil { // also ends the loop after an interrupted Sleep
-		if s.deps.Admit() != nil { // a scan would apply the rate limit without sending anything
+		if s.Admit() != nil { // a scan would apply the rate limit without sending anything
 			host.Sleep(ctx, minRetryDelay)
 			continue
 		}
@@ -264,13 +254,13 @@ func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 	now, limit := mail.At(time.Now()), s.Config().PerSender
 	s.limiter.beginScan(now)
 	s.checks.beginScan()
-	originals := originalLoader{bodies: s.deps.RemoteBodies}
+	originals := originalLoader{bodies: s.RemoteBodies}
 	var after spool.DSNKey
 	var rest []spool.PendingDSN // the last message's records, which may continue on the next page
 	for ctx.Err() == nil && s.leader.Load() {
-		page, err := s.deps.Spool.PendingDSNs(after, pageSize)
+		page, err := s.Spool.PendingDSNs(after, pageSize)
 		if err != nil {
-			s.deps.Log.Error("cannot read pending DSNs; will retry", "error", err)
+			s.Log.Error("cannot read pending DSNs; will retry", "error", err)
 			if mail.KindOf(err) == mail.Broken {
 				return unsent, coalescing // only damaged records remain, so retrying sooner does not help
 			}
@@ -283,9 +273,7 @@ func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 		reports, page := splitReports(page)
 		var groups []group
 		if limit == 0 {
-			for i := range page {
-				groups = append(groups, page[i:i+1])
-			}
+			groups = slices.Collect(slices.Chunk(group(page), 1))
 		} else {
 			groups, rest = groupByMessage(append(rest, page...), lastPage)
 		}
@@ -330,6 +318,13 @@ func groupByMessage(dsns []spool.PendingDSN, lastPage bool) (groups []group, res
 // applyLimits applies the rate limit and returns the groups to send now. coalescing is the number of groups that
 // must be checked again after coalesceDelay.
 func (s *Service) applyLimits(ctx context.Context, groups []group, now mail.Time, limit int) (ready []group, coalescing int) {
+	discard := func(keys []spool.DSNKey, reason string) {
+		for _, key := range keys {
+			if err := s.discard(ctx, key, discardFlood, reason); err != nil {
+				s.Log.Warn("cannot discard pending DSN; will retry", "error", err)
+			}
+		}
+	}
 	for _, dsns := range groups {
 		switch s.limiter.decide(dsns, now, limit) {
 		case decisionSend:
@@ -337,22 +332,13 @@ func (s *Service) applyLimits(ctx context.Context, groups []group, now mail.Time
 		case decisionCoalesce:
 			coalescing++
 		case decisionDiscard:
-			for _, dsn := range dsns {
-				if err := s.discard(ctx, dsn.Key, discardFlood, "hourly DSN limit reached for the sender"); err != nil {
-					s.deps.Log.Warn("cannot discard delay warning; will retry", "error", err)
-				}
-			}
+			discard(dsns.recordKeys(), "hourly DSN limit reached for the sender")
 		case decisionLimitReached:
 			s.metrics.limited.Inc()
-			s.deps.Log.Warn("hourly DSN limit reached for sender; further DSNs wait for the next hour",
+			s.Log.Warn("hourly DSN limit reached for sender; further DSNs wait for the next hour",
 				"sender", string(dsns[0].From), "limit", limit, "setting", "bounce.per_sender")
 		}
-		from := dsns[0].From
-		for _, k := range s.limiter.evictExcess(dsns.key().sender) {
-			if err := s.discard(ctx, k, discardFlood, "too many DSNs pending for "+string(from)); err != nil {
-				s.deps.Log.Warn("cannot discard pending DSN; will retry", "error", err)
-			}
-		}
+		discard(s.limiter.evictExcess(dsns.key().sender), "too many DSNs pending for "+string(dsns[0].From))
 	}
 	return ready, coalescing
 }
@@ -386,7 +372,7 @@ func (s *Service) notifyAll(ctx context.Context, groups []group, errs []error) (
 	}
 	if failed > 0 && ctx.Err() == nil {
 		s.metrics.retried.Add(float64(failed))
-		s.deps.Log.Warn("cannot queue some DSNs; will retry", "rows", failed, "error", lastErr)
+		s.Log.Warn("cannot queue some DSNs; will retry", "rows", failed, "error", lastErr)
 	}
 	return failed, nodeErrs > 0 && nodeErrs == len(groups)
 }
@@ -396,13 +382,12 @@ func (s *Service) notifyAll(ctx context.Context, groups []group, errs []error) (
 func (s *Service) compose(dsn spool.PendingDSN, locale mailgen.Locale) (n Notice, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			s.metrics.panics.Inc()
-			s.deps.Log.Error("panic while composing DSN; please report this bug", "id", dsn.Key.ID.String(), "panic", r, "stack", string(debug.Stack()))
+			s.logPanic("composing DSN", dsn.Key.ID, r)
 			err = fmt.Errorf("panic: %v", r)
 		}
 	}()
 	opt := s.options(locale)
-	original, err := s.deps.Spool.OpenBody(dsn.Body)
+	original, err := s.Spool.OpenBody(dsn.Body)
 	if err == nil {
 		defer original.Close()
 		n, err = Compose(dsn, original, opt)
@@ -410,8 +395,13 @@ func (s *Service) compose(dsn spool.PendingDSN, locale mailgen.Locale) (n Notice
 			return n, err
 		}
 	}
-	s.deps.Log.Error("cannot read original message; sending DSN without it", "id", dsn.Key.ID.String(), "error", err)
+	s.Log.Error("cannot read original message; sending DSN without it", "id", dsn.Key.ID.String(), "error", err)
 	return Compose(dsn, nil, opt)
+}
+
+func (s *Service) logPanic(activity string, id mail.ID, value any) {
+	s.metrics.panics.Inc()
+	s.Log.Error("panic while "+activity+"; please report this bug", "id", id.String(), "panic", value, "stack", string(debug.Stack()))
 }
 
 func (s *Service) options(locale mailgen.Locale) Options {
@@ -419,8 +409,8 @@ func (s *Service) options(locale mailgen.Locale) Options {
 	if !locale.Valid() {
 		locale = mailgen.Locale(cfg.Locale)
 	}
-	return Options{Hostname: s.deps.Hostname, From: cfg.From, Locale: locale, Now: mail.At(time.Now()),
-		Boundary: s.newBoundary(), MaxReturn: int64(cfg.MaxOriginalSize), Advice: s.deps.Advice}
+	return Options{Hostname: s.Hostname, From: cfg.From, Locale: locale, Now: mail.At(time.Now()),
+		Boundary: s.newBoundary(), MaxReturn: int64(cfg.MaxOriginalSize), Advice: s.Advice}
 }
 
 // ComposeUnqueued composes a DSN for a message that was never queued.

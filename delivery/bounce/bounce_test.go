@@ -63,7 +63,7 @@ func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, destinations: map[mail.Address]directory.Destination{}, enqueueErr: map[mail.Address]error{},
 		refusals: map[mail.Address]spool.Refusal{}, resolveErr: map[mail.Address]error{}}
 	log := slog.New(slog.NewTextHandler(&f.log, nil))
-	f.server = New(Config{Locale: "en", MaxOriginalSize: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
+	f.server = New(Config{Locale: "en", MaxOriginalSize: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net", RemoteBodies: localBodies{},
 		Host:     host.Host{Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		Protocol: func() (int, error) { return spool.WithholdVersion, nil }, IsSenderForged: isForgedByName,
 		Sign:      func(context.Context, []byte) string { return "" },
@@ -241,7 +241,7 @@ func TestCustomerDSNUsesAccountLocaleAndQueue(t *testing.T) {
 func TestMovedAccountGetsDSNsForMailFromBeforeItsMove(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.destinations["els@example.org"] = mailboxOf(directory.Account{Login: "els", MovedIn: noon})
-		f.server.deps.LoginRetired = func(mail.Login) (bool, error) { return false, nil }
+		f.server.LoginRetired = func(mail.Login) (bool, error) { return false, nil }
 		f.AddPending("els@example.org")
 		synctest.Wait()
 		if len(f.sent) != 1 || f.sent[0].queue != "mailbox/els" {
@@ -293,7 +293,7 @@ func TestUndeliverableDSNIsDiscardedWithReason(t *testing.T) {
 		}, "passed to another account", discardSender},
 		"login reused by a moved account": {func(f *fixture) {
 			f.destinations["els@example.org"] = mailboxOf(directory.Account{Login: "els", MovedIn: noon})
-			f.server.deps.LoginRetired = func(login mail.Login) (bool, error) { return login == "els", nil }
+			f.server.LoginRetired = func(login mail.Login) (bool, error) { return login == "els", nil }
 		}, "passed to another account", discardSender},
 		"invalid": {func(f *fixture) { f.enqueueErr["els@example.org"] = mail.Fail(mail.Invalid, "not so") }, "not so", discardPoison},
 		"panic":   {func(f *fixture) { f.openBody = func() (io.ReadCloser, error) { panic("oh") } }, "panic: oh", discardPoison},
@@ -434,8 +434,8 @@ func TestConfigSaysWhatIsNotAllowed(t *testing.T) {
 	if err := good.Check(); err != nil {
 		t.Error(err)
 	}
-	err := Config{Locale: "fr", MaxOriginalSize: 1 << 40, From: "a\nb"}.Check()
-	for _, want := range []string{`locale: unknown language "fr"`, "max_original_size: 1TiB", "parallel: 0", `from: "a\nb"`} {
+	err := Config{Locale: "fr", From: "a\nb"}.Check()
+	for _, want := range []string{`locale: unknown language "fr"`, `from: "a\nb"`} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not say %s", err, want)
 		}

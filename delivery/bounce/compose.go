@@ -70,7 +70,7 @@ func Compose(dsn spool.PendingDSN, original io.Reader, opt Options) (Notice, err
 		e.addReport(&dsn, kind)
 	} else {
 		dsn.To = hideDestinations(dsn.To)
-		kind = actionName(worstAction(&dsn))
+		kind = actionNames[worstAction(&dsn)]
 		e.addDSN(&dsn, orig.kind)
 	}
 	subject := e.Sentence("subject-" + kind)

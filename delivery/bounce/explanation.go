@@ -1,6 +1,7 @@
 package bounce
 
 import (
+	"cmp"
 	_ "embed"
 	"slices"
 
@@ -45,7 +46,7 @@ func (e *explanation) addDSN(dsn *spool.PendingDSN, attached string) {
 		if len(to) > 1 {
 			plural = "-many"
 		}
-		e.Section("intro-" + actionName(action) + plural)
+		e.Section("intro-" + actionNames[action] + plural)
 		for _, r := range to {
 			e.addResult(r)
 			e.addAdvice(r)
@@ -82,7 +83,7 @@ func (e *explanation) addAdvice(r spool.DSNRecipient) {
 		e.Add(4, "status")
 	}
 	if isPartial(r) {
-		e.Add(4, "partial-"+actionName(actionOf(r)))
+		e.Add(4, "partial-"+actionNames[actionOf(r)])
 	}
 	if e.advice != nil && r.Remote != "" {
 		if text := e.advice(r.Remote, r.Reply); text != "" {
@@ -104,21 +105,9 @@ func (e *explanation) addAdvice(r spool.DSNRecipient) {
 // causeName returns the suffix of the catalog key that describes the recipient's result.
 func causeName(r spool.DSNRecipient) string {
 	if action := actionOf(r); action != spool.NotifyFailed {
-		return actionName(action)
+		return actionNames[action]
 	}
-	switch r.Cause {
-	case spool.FailRemote:
-		return "remote"
-	case spool.FailQuota:
-		return "quota"
-	case spool.FailExpired:
-		return "expired"
-	case spool.FailOperator:
-		return "operator"
-	case spool.FailAccount:
-		return "account"
-	}
-	return "unknown"
+	return cmp.Or(failures[r.Cause].name, "unknown")
 }
 
 // adviceName returns the suffix of the catalog key that advises the sender. For a rejection by a remote server, it
@@ -132,7 +121,7 @@ func adviceName(r spool.DSNRecipient) string {
 		return cause
 	}
 	switch s := r.Reply.Status; {
-	case s[1] == 6 && s[2] == 7 || s[1] == 6 && s[2] == 9: // RFC 6531 section 3.5
+	case s[1] == 6 && s[2] == 7, s[1] == 6 && s[2] == 9: // RFC 6531 section 3.5
 		return "utf8"
 	case s[1] == 1 && s[2] <= 6, replyclass.IsUnknownUser(r.Reply) && replyclass.Of(replyclass.EndOfData, r.Reply).IsPerRecipient():
 		return "address"

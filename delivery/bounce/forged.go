@@ -2,7 +2,6 @@ package bounce
 
 import (
 	"context"
-	"runtime/debug"
 	"slices"
 	"sync"
 
@@ -87,7 +86,7 @@ func (c *senderChecks) end(key messageKey, passed bool) {
 // checkSenders returns the groups that may be sent now, and starts the checks of the others. unsent is the number whose
 // original is not available yet.
 func (s *Service) checkSenders(ctx context.Context, groups []group, originals *originalLoader) (passed []group, unsent int) {
-	if protocol, err := s.deps.Protocol(); err != nil || protocol < spool.WithholdVersion {
+	if protocol, err := s.Protocol(); err != nil || protocol < spool.WithholdVersion {
 		return groups, 0
 	}
 	passed, unchecked := s.checks.split(groups)
@@ -104,7 +103,7 @@ func (s *Service) checkSenders(ctx context.Context, groups []group, originals *o
 			hasPassed, err := s.withholdIfForged(ctx, unchecked[i])
 			s.checks.end(key, hasPassed)
 			if err != nil {
-				s.deps.Log.Warn("cannot withhold the DSN for a forged sender; will retry", "error", err)
+				s.Log.Warn("cannot withhold the DSN for a forged sender; will retry", "error", err)
 				return
 			}
 			s.Wake()
@@ -130,14 +129,13 @@ func (s *Service) withholdIfForged(ctx context.Context, dsns group) (passed bool
 func (s *Service) isForged(ctx context.Context, dsn spool.PendingDSN) bool {
 	defer func() {
 		if r := recover(); r != nil {
-			s.metrics.panics.Inc()
-			s.deps.Log.Error("panic while checking a sender; please report this bug", "id", dsn.Key.ID.String(), "panic", r, "stack", string(debug.Stack()))
+			s.logPanic("checking a sender", dsn.Key.ID, r)
 		}
 	}()
-	original, err := s.deps.Spool.OpenBody(dsn.Body)
+	original, err := s.Spool.OpenBody(dsn.Body)
 	if err != nil {
 		return false // compose reports the error
 	}
 	defer original.Close()
-	return s.deps.IsSenderForged(ctx, dsn.From, dsn.Arrived, original)
+	return s.IsSenderForged(ctx, dsn.From, dsn.Arrived, original)
 }

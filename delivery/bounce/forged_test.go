@@ -52,7 +52,7 @@ func TestForgedSenderGetsNoDSN(t *testing.T) {
 	}
 	for name, c := range cases {
 		withFixture(t, func(t *testing.T, f *fixture) {
-			f.server.deps.Protocol = func() (int, error) { return c.protocol, nil }
+			f.server.Protocol = func() (int, error) { return c.protocol, nil }
 			f.addChanged("anna@forged.example", c.change)
 			synctest.Wait()
 			if len(f.sent) != c.wantSent || len(f.withheld) != 1-c.wantSent || f.NumPending() != 0 {
@@ -87,7 +87,7 @@ func TestForgedMailDoesNotUseTheHourlyLimit(t *testing.T) {
 		cfg.PerSender = 1
 		f.server.SetConfig(cfg)
 		var checks atomic.Int32
-		f.server.deps.IsSenderForged = func(context.Context, mail.Address, mail.Time, io.Reader) bool { return checks.Add(1) <= 3 }
+		f.server.IsSenderForged = func(context.Context, mail.Address, mail.Time, io.Reader) bool { return checks.Add(1) <= 3 }
 		for range 5 {
 			f.addChanged("els@example.org")
 			time.Sleep(5 * time.Minute)

@@ -33,7 +33,7 @@ func splitReports(page []spool.PendingDSN) (reports []group, others []spool.Pend
 // sendReport queues a report about a forward. A return stays pending after any error, because it may hold the only copy
 // of its message.
 func (s *Service) sendReport(ctx context.Context, dsn spool.PendingDSN) error {
-	holder, source, err := s.deps.ReportHolder(dsn.Report.Source, dsn.FailedCopy())
+	holder, source, err := s.ReportHolder(dsn.Report.Source, dsn.FailedCopy())
 	if err != nil {
 		return err
 	}
@@ -66,12 +66,12 @@ func (s *Service) sendReport(ctx context.Context, dsn spool.PendingDSN) error {
 func (s *Service) composeSignedReport(ctx context.Context, dsn spool.PendingDSN, holder *directory.Account, targets []spool.Target) (Notice, error) {
 	locale := mailgen.Locale(holder.Locale)
 	leavesMailbox := dsn.IsReturn() && len(targets) > 1
-	if !leavesMailbox || !s.deps.PartnerCanRead(cmp.Or(holder.Contact, postmasterOf(dsn.Report.Source))) {
+	if !leavesMailbox || !s.PartnerCanRead(cmp.Or(holder.Contact, postmasterOf(dsn.Report.Source))) {
 		return s.composeSigned(ctx, dsn, locale, false)
 	}
 	n, err := Compose(dsn, nil, s.options(locale))
 	if err == nil {
-		n.Body = append([]byte(s.deps.Sign(ctx, n.Body)), n.Body...)
+		n.Body = append([]byte(s.Sign(ctx, n.Body)), n.Body...)
 	}
 	return n, err
 }
@@ -86,7 +86,7 @@ func (s *Service) mailboxAddress(a *directory.Account) mail.Address {
 	if a.IsMailbox() {
 		return a.PrimaryAddress()
 	}
-	return cmp.Or(s.deps.LoginAddress(a.Login), mail.Address(string(a.Login)+"@"+s.deps.Hostname))
+	return cmp.Or(s.LoginAddress(a.Login), mail.Address(string(a.Login)+"@"+s.Hostname))
 }
 
 // reportTargets returns the targets of a report. For a return, the first is the holder's mailbox. An account may never
@@ -114,7 +114,7 @@ func (s *Service) addContact(targets []spool.Target, contact mail.Address, dsn *
 	if contact == "" {
 		return targets
 	}
-	res, err := s.deps.Resolver.Resolve(contact)
+	res, err := s.Resolver.Resolve(contact)
 	if err != nil || res.Kind == directory.NoSuchMailbox {
 		return targets
 	}
@@ -136,7 +136,7 @@ func (s *Service) takeContactReport(login mail.Login) bool {
 
 // addDestinations adds the destinations of a mailbox's forward, where its user reads their mail.
 func (s *Service) addDestinations(targets []spool.Target, dsn *spool.PendingDSN) ([]spool.Target, error) {
-	res, err := s.deps.Resolver.Resolve(dsn.To[0].Address)
+	res, err := s.Resolver.Resolve(dsn.To[0].Address)
 	if err != nil {
 		return nil, err
 	}
@@ -172,6 +172,5 @@ func (e *explanation) addReport(dsn *spool.PendingDSN, name string) {
 			e.addResult(r)
 		}
 	}
-	e.Section("do-" + name)
-	e.Section("closing")
+	e.Sections("do-"+name, "closing")
 }

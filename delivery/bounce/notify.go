@@ -41,7 +41,7 @@ func (s *Service) notify(ctx context.Context, dsns group) error {
 		}
 		_, err = s.discardMerged(ctx, dsns[1:])
 		if err != nil && ctx.Err() == nil {
-			s.deps.Log.Warn("DSN queued but still marked as pending; will retry", "error", err)
+			s.Log.Warn("DSN queued but still marked as pending; will retry", "error", err)
 		}
 		return nil
 	}
@@ -68,7 +68,7 @@ func (s *Service) discardMerged(ctx context.Context, dsns group) (remaining grou
 			continue
 		}
 		c := spool.DiscardDSN{Key: dsn.Key, Reason: "included in another DSN", Reported: dsn.HasForwarding()}
-		if err := command.Do(ctx, s.deps.Queue, c); err != nil && mail.KindOf(err) != mail.NotFound {
+		if err := command.Do(ctx, s.Queue, c); err != nil && mail.KindOf(err) != mail.NotFound {
 			return nil, fmt.Errorf("clear pending DSN for %s: %w", dsn.Key.ID, err)
 		}
 		s.merged.Delete(dsn.Key)
@@ -106,7 +106,7 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 		return false, err
 	}
 	if err != nil {
-		s.deps.Log.Error("cannot compose DSN, discarding it; please report this bug",
+		s.Log.Error("cannot compose DSN, discarding it; please report this bug",
 			"id", dsn.Key.ID.String(), "queue", string(dsn.Key.Queue), "error", err)
 		return false, s.discard(ctx, dsn.Key, discardPoison, err.Error())
 	}
@@ -115,7 +115,7 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	case kind == mail.NotFound:
 		return false, nil // another node has already handled it
 	case kind == mail.Invalid:
-		s.deps.Log.Error("DSN rejected as invalid, discarding it; please report this bug",
+		s.Log.Error("DSN rejected as invalid, discarding it; please report this bug",
 			"id", dsn.Key.ID.String(), "error", err)
 		return false, s.discard(ctx, dsn.Key, discardPoison, err.Error())
 	case err != nil:
@@ -128,7 +128,7 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 
 // enqueue queues a composed DSN and clears dsn.Key. Its results are those of Queue.Enqueue.
 func (s *Service) enqueue(ctx context.Context, dsn *spool.PendingDSN, n Notice, targets []spool.Target) (spool.EnqueueResult, error) {
-	out, err := s.deps.Queue.Enqueue(ctx, spool.Enqueue{
+	out, err := s.Queue.Enqueue(ctx, spool.Enqueue{
 		Envelope:   mail.Envelope{From: mail.Null, UTF8: n.UTF8 || mailgen.NeedsUTF8(targets), EightBit: n.EightBit},
 		Targets:    targets,
 		Size:       int64(len(n.Body)),
@@ -138,21 +138,21 @@ func (s *Service) enqueue(ctx context.Context, dsn *spool.PendingDSN, n Notice, 
 		return out, err
 	}
 	if dsn.Report != nil {
-		s.deps.Log.Info("report about a forward queued", "id", dsn.Key.ID.String(), "report", out.ID.String(),
+		s.Log.Info("report about a forward queued", "id", dsn.Key.ID.String(), "report", out.ID.String(),
 			"kind", reportNames[dsn.Report.Kind], "mailbox", string(dsn.From))
 		return out, nil
 	}
-	action := actionName(worstAction(dsn))
+	action := actionNames[worstAction(dsn)]
 	s.metrics.queued.WithLabelValues(action).Inc()
 	s.metrics.delay.Observe(max(0, mail.At(time.Now()).Sub(dsn.Created).Seconds()))
-	s.deps.MailLog.Bounced(dsn.Key.ID, out.ID, dsn.From, action)
+	s.MailLog.Bounced(dsn.Key.ID, out.ID, dsn.From, action)
 	return out, nil
 }
 
 // resolve returns where a DSN goes, and replaces an SRS address in dsn.From with the original sender. reason is set
 // if the DSN is undeliverable.
 func (s *Service) resolve(ctx context.Context, dsn *spool.PendingDSN) (res recipient.Result, reason string, err error) {
-	res, err = s.deps.Resolver.Resolve(dsn.From)
+	res, err = s.Resolver.Resolve(dsn.From)
 	var rejection *policy.Rejection
 	switch {
 	case errors.As(err, &rejection):
@@ -162,7 +162,7 @@ func (s *Service) resolve(ctx context.Context, dsn *spool.PendingDSN) (res recip
 	case res.Returned:
 		dsn.From = res.Address
 	}
-	switch m, found, err := s.deps.FormerMailbox(res.Address, res.Destination, dsn.Arrived); {
+	switch m, found, err := s.FormerMailbox(res.Address, res.Destination, dsn.Arrived); {
 	case err != nil:
 		return res, "", err
 	case found && m == nil:
@@ -171,7 +171,7 @@ func (s *Service) resolve(ctx context.Context, dsn *spool.PendingDSN) (res recip
 		return recipient.Result{Address: res.Address, Kind: directory.Mailbox, Account: m}, "", nil
 	}
 	isForCustomer := dsn.Authenticated || dsn.Report != nil // other senders may have left with their domain's MX records
-	if !isForCustomer && s.deps.FollowsMX(ctx, "", &res) {
+	if !isForCustomer && s.FollowsMX(ctx, "", &res) {
 		return recipient.Result{Address: res.Address}, "", nil
 	}
 	switch res.Kind {
@@ -202,7 +202,7 @@ func (s *Service) isFromFormerAccount(res *recipient.Result, arrived mail.Time) 
 	case res.ForPostmaster: // the fallback account is created on first use
 		return false, nil
 	case a.Created <= arrived && arrived < a.MovedIn:
-		return s.deps.LoginRetired(a.Login)
+		return s.LoginRetired(a.Login)
 	}
 	return a.Created > arrived, nil
 }
@@ -222,7 +222,7 @@ func (s *Service) composeSigned(ctx context.Context, dsn spool.PendingDSN, local
 	if err != nil {
 		return n, err
 	}
-	signature := s.deps.Sign(ctx, n.Body)
+	signature := s.Sign(ctx, n.Body)
 	if signature == "" && full {
 		return s.compose(dsn, locale)
 	}
@@ -237,7 +237,7 @@ func (s *Service) withUsage(dsn spool.PendingDSN) spool.PendingDSN {
 	if !slices.ContainsFunc(dsn.To, isFull) {
 		return dsn
 	}
-	usage, err := s.deps.Usage(dsn.Key.Queue.Login())
+	usage, err := s.Usage(dsn.Key.Queue.Login())
 	if err != nil {
 		return dsn // send the bounce without the details
 	}
@@ -263,19 +263,19 @@ func refusalText(queue spool.QueueName, res spool.EnqueueResult) string {
 }
 
 func (s *Service) discard(ctx context.Context, key spool.DSNKey, cause, reason string) error {
-	c := spool.DiscardDSN{Key: key, Reason: strings.ToValidUTF8(reason[:min(len(reason), spool.MaxReplyTextBytes)], "")}
+	c := spool.DiscardDSN{Key: key, Reason: mail.Truncate(reason, spool.MaxReplyTextBytes)}
 	return s.drop(ctx, c, key, cause, reason)
 }
 
 // drop proposes c, which deletes the pending DSN with the given key, and records that.
 func (s *Service) drop(ctx context.Context, c command.WithoutResult, key spool.DSNKey, cause, reason string) error {
-	switch err := command.Do(ctx, s.deps.Queue, c); {
+	switch err := command.Do(ctx, s.Queue, c); {
 	case mail.KindOf(err) == mail.NotFound:
 		return nil // another node has already handled it
 	case err != nil:
 		return fmt.Errorf("discard DSN for %s: %w", key.ID, err)
 	}
 	s.metrics.discarded.WithLabelValues(cause).Inc()
-	s.deps.MailLog.BounceDropped(key.ID, reason)
+	s.MailLog.BounceDropped(key.ID, reason)
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 // Without a valid hostname, no DSN can be composed. Pending DSNs must be kept until the operator corrects it.
 func TestInvalidHostnameKeepsDSNsPending(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.server.deps.Hostname = "not a name"
+		f.server.Hostname = "not a name"
 		f.AddPending("anna@example.org")
 		time.Sleep(time.Hour)
 		synctest.Wait()

@@ -67,7 +67,7 @@ func (s *Service) inferForwarding(to []spool.DSNRecipient, reader *recipient.Res
 		}
 		res, isKnown := resolved[original]
 		if !isKnown {
-			res, err = s.deps.Resolver.Resolve(original)
+			res, err = s.Resolver.Resolve(original)
 			if directory.IsMoving(err) { // after other errors, which the client's ORCPT can cause, the DSN must not wait
 				return nil, err
 			}

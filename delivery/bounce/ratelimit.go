@@ -1,6 +1,7 @@
 package bounce
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -47,6 +48,13 @@ type group []spool.PendingDSN
 
 func (dsns group) key() messageKey { return keyOf(&dsns[0]) }
 
+func (dsns group) recordKeys() (keys []spool.DSNKey) {
+	for i := range dsns {
+		keys = append(keys, dsns[i].Key)
+	}
+	return keys
+}
+
 func keyOf(dsn *spool.PendingDSN) messageKey {
 	hasProblem := slices.ContainsFunc(dsn.To, func(r spool.DSNRecipient) bool {
 		return r.Action != spool.NotifyDelivered && r.Action != spool.NotifyRelayed
@@ -75,11 +83,7 @@ func (r *rateLimiter) beginScan(now mail.Time) {
 	if r.notifiedAt == nil {
 		r.notifiedAt, r.senders = map[messageKey]mail.Time{}, map[senderKey]*senderWindow{}
 	}
-	for key, at := range r.notifiedAt {
-		if windowExpired(at, now) {
-			delete(r.notifiedAt, key)
-		}
-	}
+	maps.DeleteFunc(r.notifiedAt, func(_ messageKey, at mail.Time) bool { return windowExpired(at, now) })
 	for from, win := range r.senders {
 		win.waiting, win.size = nil, 0
 		if windowExpired(win.start, now) {
@@ -125,10 +129,7 @@ func (r *rateLimiter) decide(dsns group, now mail.Time, limit int) decision {
 	if dsns.onlyDelays() {
 		return decisionDiscard
 	}
-	w := waitingDSN{created: dsn.Created, size: dsn.Size}
-	for i := range dsns {
-		w.keys = append(w.keys, dsns[i].Key)
-	}
+	w := waitingDSN{created: dsn.Created, size: dsn.Size, keys: dsns.recordKeys()}
 	win.waiting = append(win.waiting, w)
 	win.size += w.size
 	if win.logged || notified {

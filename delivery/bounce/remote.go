@@ -31,16 +31,13 @@ type RemoteBodies interface {
 // originalLoader loads the originals for the pages of one scan, so that a slow object store does not delay the DSNs
 // for local mail. After one timeout it no longer waits.
 type originalLoader struct {
-	bodies RemoteBodies // nil if all bodies are local
+	bodies RemoteBodies
 	slow   bool
 }
 
 // load returns an error for each group whose original is not available now.
 func (l *originalLoader) load(ctx context.Context, groups []group) []error {
 	errs := make([]error, len(groups))
-	if l.bodies == nil {
-		return errs
-	}
 	ctx, cancel := context.WithTimeout(ctx, pageLoadTimeout)
 	defer cancel()
 	if l.slow {

@@ -64,7 +64,7 @@ func (hungStore) Load(ctx context.Context, id spool.BodyID) error {
 func TestHungStoreDoesNotBlockOtherDSNs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		f.server.deps.RemoteBodies = hungStore{}
+		f.server.RemoteBodies = hungStore{}
 		for i := range 3*pageSize + 1 {
 			f.AddPending("anna@example.net")
 			f.pending[i].Body = spool.BodyID(1 + i/(3*pageSize))
@@ -79,3 +79,10 @@ func TestHungStoreDoesNotBlockOtherDSNs(t *testing.T) {
 		}
 	})
 }
+
+// localBodies stands for a node without an object store.
+type localBodies struct{}
+
+func (localBodies) Prefetch([]spool.BodyID) {}
+
+func (localBodies) Load(context.Context, spool.BodyID) error { return nil }

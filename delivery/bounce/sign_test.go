@@ -24,7 +24,7 @@ func TestSignatureNeverCoversTheOriginalBody(t *testing.T) {
 		{name: "RET=FULL without a key", full: true, wantBody: true},
 	} {
 		f, dsn := newFixture(t), pendingDSN()
-		f.server.deps.Sign = func(context.Context, []byte) string { return map[bool]string{true: signature}[c.hasKey] }
+		f.server.Sign = func(context.Context, []byte) string { return map[bool]string{true: signature}[c.hasKey] }
 		if c.full {
 			dsn.Return = mail.ReturnFull
 		}

@@ -2,7 +2,7 @@ package bounce
 
 import (
 	"bytes"
-	"fmt"
+	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -29,18 +29,9 @@ func actionOf(r spool.DSNRecipient) spool.NotifyAction {
 	return spool.NotifyFailed
 }
 
-// actionName returns the value of the Action field (RFC 3464 section 2.3.3).
-func actionName(a spool.NotifyAction) string {
-	switch a {
-	case spool.NotifyDelayed:
-		return "delayed"
-	case spool.NotifyRelayed:
-		return "relayed"
-	case spool.NotifyDelivered:
-		return "delivered"
-	}
-	return "failed"
-}
+// actionNames holds the values of the Action field (RFC 3464 section 2.3.3).
+var actionNames = map[spool.NotifyAction]string{spool.NotifyFailed: "failed", spool.NotifyDelayed: "delayed",
+	spool.NotifyRelayed: "relayed", spool.NotifyDelivered: "delivered"}
 
 // worstAction returns the most severe action among the recipients, which determines the DSN's subject.
 func worstAction(dsn *spool.PendingDSN) spool.NotifyAction {
@@ -57,14 +48,10 @@ func worstAction(dsn *spool.PendingDSN) spool.NotifyAction {
 // statusPart builds the machine-readable part of a DSN (RFC 3464 section 2). For internationalized recipient
 // addresses it uses message/global-delivery-status, which allows UTF-8 (RFC 6533 section 4).
 func statusPart(dsn *spool.PendingDSN, hostname string) mailgen.Part {
-	global := false
-	for _, r := range dsn.To {
-		global = global || r.Address.NeedsUTF8()
-	}
-	s := statusWriter{global: global}
+	s := statusWriter{global: slices.ContainsFunc(dsn.To, func(r spool.DSNRecipient) bool { return r.Address.NeedsUTF8() })}
 	s.field("Reporting-MTA", "dns; "+hostname)
 	if dsn.EnvID != "" {
-		s.field("Original-Envelope-Id", xtext(dsn.EnvID))
+		s.field("Original-Envelope-Id", mail.HexEscape(dsn.EnvID, ""))
 	}
 	if dsn.Arrived != 0 {
 		s.field("Arrival-Date", mailgen.HeaderDate(dsn.Arrived))
@@ -74,7 +61,7 @@ func statusPart(dsn *spool.PendingDSN, hostname string) mailgen.Part {
 		s.b.WriteString(crlf)
 		s.recipient(r)
 	}
-	if global {
+	if s.global {
 		return mailgen.NewPart("message/global-delivery-status", s.b.Bytes())
 	}
 	return mailgen.NewPart("message/delivery-status", s.b.Bytes())
@@ -93,10 +80,7 @@ func (s *statusWriter) field(name, value string) { s.write(name, value, maxWordB
 // write writes a field, folded at width. It sanitizes and truncates the value itself, so that no caller can omit
 // that.
 func (s *statusWriter) write(name, value string, width int) {
-	value = mailgen.Printable(value, s.global)
-	if len(value) > maxFieldBytes {
-		value = strings.ToValidUTF8(value[:maxFieldBytes], "")
-	}
+	value = mail.Truncate(mailgen.Printable(value, s.global), maxFieldBytes)
 	if value == "" {
 		return
 	}
@@ -114,12 +98,12 @@ func (s *statusWriter) recipient(r spool.DSNRecipient) {
 		case kind == mail.AddrTypeUTF8:
 			addr = mail.UTF8Xtext(addr, false) // RFC 6533 section 3
 		default:
-			addr = xtext(addr)
+			addr = mail.HexEscape(addr, "")
 		}
 		s.field("Original-Recipient", notAtomRE.ReplaceAllString(kind, "")+";"+addr)
 	}
 	s.field("Final-Recipient", r.Address.Typed())
-	s.field("Action", actionName(actionOf(r)))
+	s.field("Action", actionNames[actionOf(r)])
 	s.field("Status", statusOf(r).String())
 	if r.Remote != "" {
 		s.field("Remote-MTA", "dns; "+r.Remote)
@@ -158,30 +142,19 @@ func statusOf(r spool.DSNRecipient) mail.Status {
 	if status[0] == 5 || isLastDeferral {
 		return status
 	}
-	switch r.Cause {
-	case spool.FailQuota:
-		return mail.Status{5, 2, 2}
-	case spool.FailExpired:
-		return mail.Status{4, 4, 7}
-	case spool.FailOperator:
-		return mail.Status{5, 3, 0}
-	case spool.FailAccount:
-		return mail.Status{5, 2, 1}
-	}
-	return mail.Status{5, 0, 0}
+	return cmp.Or(failures[r.Cause].status, mail.Status{5, 0, 0})
 }
 
-// xtext encodes control and non-ASCII bytes as in RFC 3461 section 4, and leaves all other bytes readable.
-func xtext(s string) string {
-	var b strings.Builder
-	for i := range len(s) {
-		if c := s[i]; c < ' ' || c > '~' {
-			fmt.Fprintf(&b, "+%02X", c)
-		} else {
-			b.WriteByte(c)
-		}
-	}
-	return b.String()
+// failures holds the suffix of the catalog keys for each cause of a failure, and its status code.
+var failures = map[spool.FailCause]struct {
+	name   string
+	status mail.Status
+}{
+	spool.FailRemote:   {name: "remote"},
+	spool.FailQuota:    {"quota", mail.Status{5, 2, 2}},
+	spool.FailExpired:  {"expired", mail.Status{4, 4, 7}},
+	spool.FailOperator: {"operator", mail.Status{5, 3, 0}},
+	spool.FailAccount:  {"account", mail.Status{5, 2, 1}},
 }
 
 // notAtomRE matches the characters that are not allowed in an address type.

@@ -10,7 +10,7 @@ import (
 
 func TestANotificationSaysWhatFillsAFullAccount(t *testing.T) {
 	f := newFixture(t)
-	f.server.deps.Usage = func(mail.Login) (spool.UsageBreakdown, error) {
+	f.server.Usage = func(mail.Login) (spool.UsageBreakdown, error) {
 		return spool.UsageBreakdown{Queue: 1 << 20, Mailbox: 19 << 20}, nil
 	}
 	f.AddPending("els@example.org")

@@ -26,19 +26,15 @@ import (
 // Config holds the forwarding settings, in the relay section of the configuration.
 type Config struct {
 	SRSDomain   mail.Domain `key:"srs_domain" default:"" reload:"yes" doc:"Domain for the rewritten envelope senders of forwarded mail (SRS). It receives bounces, so its MX records must point to this cluster, and its SPF record must authorize the sending servers. Use a separate organizational domain, such as provider-mail.example for provider.example: it is also used when a customer does not own the sender address, and must not align with the From domain. If empty, the first of node.provider_domains is used, or else the hostname."`
-	MaxForwards int         `key:"max_forwards" default:"100" reload:"yes" doc:"Maximum number of forwarded addresses and domains per customer."`
+	MaxForwards int         `key:"max_forwards" default:"100" range:"1..1000" reload:"yes" doc:"Maximum number of forwarded addresses and domains per customer."`
 }
 
 // Check validates the settings. Each error message starts with the key of the setting.
 func (c Config) Check() error {
-	var errs []error
 	if _, err := mail.ParseDomain(string(c.SRSDomain)); err != nil && c.SRSDomain != "" {
-		errs = append(errs, fmt.Errorf("srs_domain: %w", err))
+		return fmt.Errorf("srs_domain: %w", err)
 	}
-	if c.MaxForwards < 1 || c.MaxForwards > relay.MaxForwards {
-		errs = append(errs, fmt.Errorf("max_forwards: use 1 to %d", relay.MaxForwards))
-	}
-	return errors.Join(errs...)
+	return nil
 }
 
 // Deps are the dependencies of a Forwarder.
@@ -52,15 +48,15 @@ type Deps struct {
 	Postmaster        func() mail.Address                // returns smtpd.postmaster; may be nil
 	PostmasterAccount func() (*directory.Account, error) // see recipient.Resolver
 
-	// Sealer returns the ARC sealer for one of the provider's domains, or nil if it has no key. The field may be
+	// SealerFor returns the ARC sealer for one of the provider's domains, or nil if it has no key. The field may be
 	// nil.
-	Sealer func(context.Context, mail.Domain) (*policy.Sealer, error)
+	SealerFor func(context.Context, mail.Domain) (*policy.Sealer, error)
 }
 
 // Forwarder expands forwarded addresses, and chooses and reverses the envelope senders of mail sent on customers'
 // behalf. Each node has one. Create it with New.
 type Forwarder struct {
-	deps  Deps
+	Deps
 	cfg   atomic.Pointer[Config]
 	names atomic.Pointer[Names]
 
@@ -69,7 +65,7 @@ type Forwarder struct {
 
 // New returns a Forwarder.
 func New(c Config, deps Deps) *Forwarder {
-	f := &Forwarder{deps: deps}
+	f := &Forwarder{Deps: deps}
 	f.SetConfig(c)
 	f.SetNames(Names{})
 	return f
@@ -87,8 +83,8 @@ func (f *Forwarder) SRSDomain() mail.Domain {
 	switch cfg := f.cfg.Load(); {
 	case cfg.SRSDomain != "":
 		return mail.Domain(strings.ToLower(string(cfg.SRSDomain)))
-	case len(f.deps.Directory.ProviderDomains) > 0:
-		return f.deps.Directory.ProviderDomains[0]
+	case len(f.Directory.ProviderDomains) > 0:
+		return f.Directory.ProviderDomains[0]
 	}
 	return f.hostname()
 }
@@ -96,7 +92,7 @@ func (f *Forwarder) SRSDomain() mail.Domain {
 // Expand returns the forwarding targets of an address, or nil if it is not forwarded. dest is the directory's
 // lookup result for the address.
 func (f *Forwarder) Expand(to mail.Address, dest directory.Destination) (*relay.Expansion, error) {
-	x, err := f.deps.Relay.Expand(f.deps.Directory, to, dest)
+	x, err := f.Relay.Expand(f.Directory, to, dest)
 	if err != nil || x == nil {
 		return x, err
 	}
@@ -107,8 +103,8 @@ func (f *Forwarder) Expand(to mail.Address, dest directory.Destination) (*relay.
 		return x, nil
 	}
 	// The addresses on an alias domain's own recipient list exist even if their targets do not.
-	lists := learned.Reader{R: f.deps.Directory.R, Delimiters: f.deps.Directory.Delimiters}
-	own, err := lists.Recipient(dest.Account.Login, to, f.deps.Now())
+	lists := learned.Reader{R: f.Directory.R, Delimiters: f.Directory.Delimiters}
+	own, err := lists.Recipient(dest.Account.Login, to, f.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +117,7 @@ func (f *Forwarder) Expand(to mail.Address, dest directory.Destination) (*relay.
 
 // checkSources marks the targets of paused forwards.
 func (f *Forwarder) checkSources(x *relay.Expansion) error {
-	usage := quota.Reader{R: f.deps.Directory.R}
+	usage := quota.Reader{R: f.Directory.R}
 	for _, targets := range [][]relay.Target{x.Targets, x.Users} {
 		for i := range targets {
 			t := &targets[i]
@@ -130,7 +126,7 @@ func (f *Forwarder) checkSources(x *relay.Expansion) error {
 				continue
 			}
 			var err error
-			if t.IsPaused, err = usage.IsPaused(t.Source, f.deps.Quota); err != nil {
+			if t.IsPaused, err = usage.IsPaused(t.Source, f.Quota); err != nil {
 				return err
 			}
 		}
@@ -145,14 +141,14 @@ func (f *Forwarder) ReverseSRS(to mail.Address) (mail.Address, error) {
 	if !srs.IsAddress(to) {
 		return "", nil
 	}
-	origin, err := f.deps.Relay.ReverseSRS(to, f.deps.Now())
+	origin, err := f.Relay.ReverseSRS(to, f.Now())
 	switch {
 	case err == nil:
 		return origin, nil
 	case !errors.Is(err, srs.ErrNotSRS) && !errors.Is(err, srs.ErrForged) && !errors.Is(err, srs.ErrExpired):
 		return "", err
 	}
-	if local := to.Domain() == f.SRSDomain() || strings.EqualFold(string(to.Domain()), f.deps.Hostname) || slices.Contains(f.deps.Directory.ProviderDomains, to.Domain()); !local {
+	if local := to.Domain() == f.SRSDomain() || strings.EqualFold(string(to.Domain()), f.Hostname) || slices.Contains(f.Directory.ProviderDomains, to.Domain()); !local {
 		return "", nil
 	}
 	reply := mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: fmt.Sprintf("<%s>: %v", to, err)}
@@ -174,8 +170,8 @@ func (f *Forwarder) DeliveredTo(data policy.Message) []mail.Address {
 
 // Sealer returns the ARC sealer for forwarded mail, or nil if the SRS domain has no key published in DNS.
 func (f *Forwarder) Sealer(ctx context.Context) (*policy.Sealer, error) {
-	if f.deps.Sealer == nil {
+	if f.SealerFor == nil {
 		return nil, nil
 	}
-	return f.deps.Sealer(ctx, f.SRSDomain())
+	return f.SealerFor(ctx, f.SRSDomain())
 }

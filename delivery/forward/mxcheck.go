@@ -3,6 +3,7 @@ package forward
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -63,20 +64,19 @@ func (c *MXChecker) Check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, mxLookupTimeout)
 	defer cancel()
 	records, _, err := c.DNS.MX(ctx, string(domain))
-	switch mxHosts := append(slices.Clone(*c.hosts.Load()), c.Hostname); {
+	mxHosts := append(slices.Clone(*c.hosts.Load()), c.Hostname)
+	pointsHere := slices.ContainsFunc(records, func(r *net.MX) bool {
+		name := strings.TrimSuffix(r.Host, ".")
+		return slices.ContainsFunc(mxHosts, func(h string) bool { return strings.EqualFold(strings.TrimSuffix(h, "."), name) })
+	})
+	isImplicitMX := len(records) == 0 && strings.EqualFold(string(domain), c.Hostname) // RFC 5321 section 5.1
+	switch {
 	case err != nil && !host.IsNotFound(err): // inconclusive; keep the previous result
-	case len(records) == 0 && strings.EqualFold(string(domain), c.Hostname): // implicit MX (RFC 5321 section 5.1)
+	case pointsHere, isImplicitMX:
 		c.warning.Store(nil)
 	case len(records) == 0:
 		warn("%s has no MX record", domain)
 	default:
-		for _, r := range records {
-			name := strings.TrimSuffix(r.Host, ".")
-			if slices.ContainsFunc(mxHosts, func(h string) bool { return strings.EqualFold(strings.TrimSuffix(h, "."), name) }) {
-				c.warning.Store(nil)
-				return nil
-			}
-		}
 		warn("the MX records of %s do not point to %s (api.mx_hosts)", domain, strings.Join(mxHosts, " or "))
 	}
 	return nil

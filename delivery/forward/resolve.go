@@ -16,7 +16,7 @@ import (
 func (f *Forwarder) Resolve(to mail.Address) (recipient.Result, error) {
 	r := f.resolver()
 	r.Local = true
-	r.PostmasterAccount = f.deps.PostmasterAccount
+	r.PostmasterAccount = f.PostmasterAccount
 	return r.Resolve(to)
 }
 
@@ -27,9 +27,9 @@ func (f *Forwarder) ResolveInbound(to mail.Address) (recipient.Result, error) {
 }
 
 func (f *Forwarder) resolver() recipient.Resolver {
-	r := recipient.Resolver{Directory: f.deps.Directory, Forwards: f, Hostname: f.deps.Hostname}
-	if f.deps.Postmaster != nil {
-		r.Postmaster = f.deps.Postmaster()
+	r := recipient.Resolver{Directory: f.Directory, Forwards: f, Hostname: f.Hostname}
+	if f.Postmaster != nil {
+		r.Postmaster = f.Postmaster()
 	}
 	return r
 }

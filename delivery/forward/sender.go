@@ -20,14 +20,14 @@ type Names struct {
 // SetNames sets the names for messages that arrive from now on.
 func (f *Forwarder) SetNames(n Names) { f.names.Store(&n) }
 
-func (f *Forwarder) hostname() mail.Domain { return mail.Domain(strings.ToLower(f.deps.Hostname)) }
+func (f *Forwarder) hostname() mail.Domain { return mail.Domain(strings.ToLower(f.Hostname)) }
 
 func (f *Forwarder) heloNames() []mail.Domain {
 	return append(slices.Clip(f.names.Load().HELO), f.hostname())
 }
 
 func (f *Forwarder) owners() ownership.Resolver {
-	return ownership.Resolver{Directory: f.deps.Directory, ProviderNames: append(f.heloNames(), f.SRSDomain(), f.names.Load().DKIMDomain)}
+	return ownership.Resolver{Directory: f.Directory, ProviderNames: append(f.heloNames(), f.SRSDomain(), f.names.Load().DKIMDomain)}
 }
 
 // SubmissionSender returns the envelope sender for a message that a customer submits for remote
@@ -50,7 +50,7 @@ func (f *Forwarder) SubmissionSender(from mail.Address, login mail.Login, unreac
 	if err != nil {
 		return relay.ForwardSender{}, err
 	}
-	dest, err := f.deps.Directory.Lookup(from)
+	dest, err := f.Directory.Lookup(from)
 	if err != nil || !forged && !isClosedLoginAddress(dest, from) {
 		return relay.ForwardSender{}, err
 	}
@@ -142,7 +142,7 @@ func (f *Forwarder) customerAddress(login mail.Login) (mail.Address, error) {
 	if login == "" {
 		return "", nil
 	}
-	switch a, err := f.deps.Directory.Account(login); {
+	switch a, err := f.Directory.Account(login); {
 	case err != nil:
 		return "", err
 	case a != nil && a.IsMailbox():
@@ -150,14 +150,14 @@ func (f *Forwarder) customerAddress(login mail.Login) (mail.Address, error) {
 	case a != nil && a.Contact != "":
 		return a.Contact, nil
 	}
-	return f.deps.Directory.LoginAddress(login), nil
+	return f.Directory.LoginAddress(login), nil
 }
 
 // isUsableSender reports whether an address can be the envelope sender without SRS: its mail arrives here, and
 // it belongs to the login. An external sender (no login) can prove a customer's domain, but not a
 // mailbox, because all mailboxes share the provider's domain.
 func (f *Forwarder) isUsableSender(a mail.Address, login mail.Login) (bool, error) {
-	dest, err := f.deps.Directory.Lookup(a)
+	dest, err := f.Directory.Lookup(a)
 	if login == "" {
 		return dest.Kind == directory.Customer, err
 	}
@@ -171,7 +171,7 @@ func (f *Forwarder) isUsableSender(a mail.Address, login mail.Login) (bool, erro
 // unalignedDomain returns a domain whose mail arrives here and that is not aligned with an unproven
 // author; empty if there is none. It prefers the provider's domains to the customer's.
 func (f *Forwarder) unalignedDomain(o ownership.Origin) (_ mail.Domain, isProviders bool, _ error) {
-	for _, domain := range slices.Concat([]mail.Domain{f.SRSDomain()}, f.deps.Directory.ProviderDomains, []mail.Domain{f.hostname()}) {
+	for _, domain := range slices.Concat([]mail.Domain{f.SRSDomain()}, f.Directory.ProviderDomains, []mail.Domain{f.hostname()}) {
 		if !o.UnverifiedAuthors.Aligned(domain) {
 			return domain, true, nil
 		}
@@ -179,11 +179,11 @@ func (f *Forwarder) unalignedDomain(o ownership.Origin) (_ mail.Domain, isProvid
 	if o.Login == "" {
 		return "", false, nil
 	}
-	customer, err := f.deps.Directory.Customer(o.Login)
+	customer, err := f.Directory.Customer(o.Login)
 	if err != nil {
 		return "", false, err
 	}
-	domains, err := f.deps.Directory.DomainsOf(customer)
+	domains, err := f.Directory.DomainsOf(customer)
 	for _, domain := range domains {
 		if !o.UnverifiedAuthors.Aligned(domain.Name) {
 			return domain.Name, false, nil
@@ -195,14 +195,14 @@ func (f *Forwarder) unalignedDomain(o ownership.Origin) (_ mail.Domain, isProvid
 // rewriteSRS returns the SRS address for a sender. If the sender is too long to be embedded in that address, it is
 // returned as original and must be stored with the message.
 func (f *Forwarder) rewriteSRS(sender mail.Address, domain mail.Domain) (address, original mail.Address, err error) {
-	keys, err := f.deps.Relay.SRSKeys()
+	keys, err := f.Relay.SRSKeys()
 	if err != nil {
 		return "", "", err
 	}
 	if len(keys) == 0 {
 		return "", "", mail.Fail(mail.Unavailable, "the SRS key for forwarded mail has not been created yet")
 	}
-	now := f.deps.Now()
+	now := f.Now()
 	if address, fits := keys.Forward(sender, domain, now); fits {
 		return address, "", nil
 	}

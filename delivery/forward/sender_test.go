@@ -22,14 +22,14 @@ import (
 func newForwarderWithAccounts(t *testing.T) *Forwarder {
 	t.Helper()
 	f := newForwarder(t, directory.Account{Login: "jansen"})
-	tx := f.deps.Directory.R.(*kv.Store).Begin()
+	tx := f.Directory.R.(*kv.Store).Begin()
 	_, err := directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "bakker", Contact: "billing@provider.example"}}, {Account: directory.Account{Login: "piet"}}}}.Apply(tx, now)
 	var domains directory.PutDomains
 	for name, login := range map[mail.Domain]mail.Login{"jansen.example": "jansen", "jansen.provider.example": "jansen", "bakker.example": "bakker", "mail.corp.example": "bakker"} {
 		domains.Items = append(domains.Items, directory.PutDomain{Domain: directory.Domain{Name: name, Login: login}})
 	}
 	_, domainErr := domains.Apply(tx, now)
-	_, _, forwardErr := relay.PutForward{Login: "piet", From: "piet@provider.example", To: []mail.Address{"piet@else.example"}, Provider: f.deps.Directory.ProviderDomains, MaxForwards: 1}.Apply(tx, now)
+	_, _, forwardErr := relay.PutForward{Login: "piet", From: "piet@provider.example", To: []mail.Address{"piet@else.example"}, Provider: f.Directory.ProviderDomains, MaxForwards: 1}.Apply(tx, now)
 	if err := errors.Join(err, domainErr, forwardErr, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +117,7 @@ func TestReleasedMailIsNotForwardedWithAnAlignedSender(t *testing.T) {
 
 func TestReleasedMailDoesNotBypassAnotherCustomersSpoofingCheck(t *testing.T) {
 	f := newForwarderWithAccounts(t)
-	tx := f.deps.Directory.R.(*kv.Store).Begin()
+	tx := f.Directory.R.(*kv.Store).Begin()
 	_, err := directory.PutAccounts{Items: []directory.PutAccount{{IfVersion: directory.AnyVersion, Account: directory.Account{Login: "bakker", Filtered: true}}}}.Apply(tx, now)
 	members := []mail.Address{"books@bakker.example", "x@home.example"}
 	_, _, forwardErr := relay.PutForward{Login: "jansen", From: "info@jansen.example", To: members, MaxForwards: 1}.Apply(tx, now)
@@ -148,7 +148,7 @@ func TestMailWithoutASenderDomainCausesAWarning(t *testing.T) {
 		want   bool
 	}{{"", 0, true}, {"srs.provider.example", 0, true}, {"provider-mail.example", 0, false}, {"", warningTTL + time.Second, false}} {
 		f.SetConfig(Config{SRSDomain: c.domain})
-		f.deps.Now = func() mail.Time { return now.Add(c.after) }
+		f.Now = func() mail.Time { return now.Add(c.after) }
 		if got := strings.Join(f.Warnings(), ""); strings.Contains(got, "account piet") != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}

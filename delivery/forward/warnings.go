@@ -19,14 +19,14 @@ type noSenderEvent struct {
 
 func (f *Forwarder) recordNoSender(o ownership.Origin) {
 	if !o.UnverifiedAuthors.Incomplete { // otherwise no setting would help
-		f.lastNoSender.Store(&noSenderEvent{o.Login, f.deps.Now()})
+		f.lastNoSender.Store(&noSenderEvent{o.Login, f.Now()})
 	}
 }
 
 // Warnings reports recent mail that had no usable SRS domain, until the operator sets a separate SRS domain.
 func (f *Forwarder) Warnings() []string {
 	last, domain := f.lastNoSender.Load(), f.SRSDomain()
-	if last == nil || f.deps.Now() > last.at.Add(warningTTL) || !ownership.AlignedWithAny(domain, append(f.heloNames(), f.deps.Directory.ProviderDomains...)) {
+	if last == nil || f.Now() > last.at.Add(warningTTL) || !ownership.AlignedWithAny(domain, append(f.heloNames(), f.Directory.ProviderDomains...)) {
 		return nil
 	}
 	desc := "a bounce"

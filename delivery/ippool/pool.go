@@ -69,8 +69,11 @@ func (a *Address) effectiveWeight(now time.Time) float64 {
 
 // Selector chooses source IPs based on a snapshot of the pool.
 type Selector struct {
-	candidates [2][2][]candidate // by kind (own, forwards) and family (IPv4, IPv6)
+	candidates map[class][]candidate
 }
+
+// class is a kind of mail in one address family.
+type class struct{ forwarded, is6 bool }
 
 // candidate is a usable address with its effective weight.
 type candidate struct {
@@ -85,28 +88,22 @@ const minHealthyShare = 0.25
 // NewSelector returns a Selector for addrs at the given time. It excludes faulty addresses, but never all
 // addresses.
 func NewSelector(now time.Time, addrs []Address) *Selector {
-	s := &Selector{}
-	for kind := range s.candidates {
-		var byFamily [2][]candidate
-		for i := range addrs {
-			if a := &addrs[i]; a.Purpose.allows(kind == 1) {
-				f := familyIndex(a.Addr)
-				byFamily[f] = append(byFamily[f], candidate{a, a.effectiveWeight(now)})
+	all := map[class][]candidate{}
+	for i := range addrs {
+		a := &addrs[i]
+		for _, forwarded := range []bool{false, true} {
+			if c := (class{forwarded, a.Addr.Unmap().Is6()}); a.Purpose.allows(forwarded) {
+				all[c] = append(all[c], candidate{a, a.effectiveWeight(now)})
 			}
 		}
-		s.candidates[kind][0] = excludeFaulty(byFamily[0], false)
+	}
+	s := &Selector{map[class][]candidate{}}
+	for c, candidates := range all {
 		// Nearly every server is reachable over IPv4, and large providers permanently reject mail from a faulty
 		// IPv6 address. If the pool has IPv4, it is better to delay mail than to use such an address.
-		s.candidates[kind][1] = excludeFaulty(byFamily[1], len(byFamily[0]) > 0)
+		s.candidates[c] = excludeFaulty(candidates, c.is6 && all[class{c.forwarded, false}] != nil)
 	}
 	return s
-}
-
-func familyIndex(a netip.Addr) int {
-	if a.Unmap().Is4() {
-		return 0
-	}
-	return 1
 }
 
 // excludeFaulty returns the candidates without a fault. Unless strict is set, it adds faulty ones, least severe
@@ -135,15 +132,11 @@ func excludeFaulty(candidates []candidate, strict bool) (usable []candidate) {
 // no usable address. The result is the same for every attempt, because greylisting identifies clients by IP.
 // Different senders to one domain are spread over all addresses, so that a new address warms up at every receiver.
 func (s *Selector) Pick(domain, sender string, forwarded bool) (v4, v6 *Address) {
-	kind := 0
-	if forwarded {
-		kind = 1
-	}
-	v4 = pick(s.candidates[kind][0], domain, sender)
+	v4 = pick(s.candidates[class{forwarded, false}], domain, sender)
 	if v4 != nil { // pair each IPv4 address with one IPv6 address, because each pair needs its own connection
 		sender = v4.Addr.String()
 	}
-	return v4, pick(s.candidates[kind][1], domain, sender)
+	return v4, pick(s.candidates[class{forwarded, true}], domain, sender)
 }
 
 // pick chooses a candidate by weighted rendezvous hashing. Mail moves to another address only if its address loses
@@ -160,12 +153,8 @@ func pick(candidates []candidate, domain, sender string) (best *Address) {
 
 // Share returns the fraction of own or forwarded mail that a carries within its address family.
 func (s *Selector) Share(a netip.Addr, forwarded bool) float64 {
-	kind := 0
-	if forwarded {
-		kind = 1
-	}
 	total, weight := 0.0, 0.0
-	for _, c := range s.candidates[kind][familyIndex(a)] {
+	for _, c := range s.candidates[class{forwarded, a.Unmap().Is6()}] {
 		total += c.weight
 		if c.Addr == a {
 			weight = c.weight

@@ -7,19 +7,7 @@ import (
 
 // String returns the fault's name as used in Status.
 func (f Fault) String() string {
-	switch f {
-	case Clean:
-		return "clean"
-	case Unchecked:
-		return "untried"
-	case Blocklisted:
-		return "listed"
-	case BadReverseDNS:
-		return "misnamed"
-	case Blocked:
-		return "blocked"
-	}
-	return "absent"
+	return [...]string{Clean: "clean", Unchecked: "untried", Blocklisted: "listed", BadReverseDNS: "misnamed", Blocked: "blocked", NotLocal: "absent"}[f]
 }
 
 // Status is the state of a source IP, as reported to other nodes and to operators.

@@ -64,6 +64,13 @@ func (t *Text) Section(names ...string) {
 	t.Add(0, names...)
 }
 
+// Sections appends each named catalog entry as a Section.
+func (t *Text) Sections(names ...string) {
+	for _, name := range names {
+		t.Section(name)
+	}
+}
+
 // Quote appends a blank line, and then each line of untrusted text as an indented paragraph.
 func (t *Text) Quote(lines ...string) {
 	t.BlankLine()

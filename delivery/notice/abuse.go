@@ -27,13 +27,13 @@ type AbuseNotifier struct {
 func (a *AbuseNotifier) Send(ctx context.Context, rep *relay.Reputation) {
 	log := a.Log.With("server", rep.Client.String())
 	rcpts := a.Recipients(a.Operator(), rep.Client.Login)
-	switch letter, ok := a.Commit.send(ctx, log, "spam notification", rep, composeAbuse(a.newDraft(rcpts), rep)); {
+	switch id, ok := a.Commit.send(ctx, log, "spam notification", rep, composeAbuse(a.newDraft(rcpts), rep)); {
 	case !ok:
 	case len(rcpts.To) == 0:
 		log.Warn("customer server suspected of sending spam, but the notification has no recipient; "+
 			"check that smtpd.postmaster is deliverable and set a contact address for the account", "status", rep.Status.String())
 	default:
-		log.Info("customer server suspected of sending spam; notification queued", "status", rep.Status.String(), "letter", letter, "recipients", targetAddresses(rcpts.To))
+		log.Info("customer server suspected of sending spam; notification queued", "status", rep.Status.String(), "letter", id, "recipients", targetAddresses(rcpts.To))
 	}
 }
 
@@ -46,8 +46,6 @@ func composeAbuse(d *draft, rep *relay.Reputation) *draft {
 		d.Quote(fmt.Sprintf("%s (%d, %s)", d.Sentence("offence-"+ev.Kind.Label()), ev.Count, mailgen.DisplayTime(ev.At)))
 		d.Paragraph(8, mailgen.Printable(ev.CustomerDetail(), true))
 	}
-	d.Section("abuse-" + rep.Status.String())
-	d.Section("abuse-do")
-	d.Section("abuse-once")
+	d.Sections("abuse-"+rep.Status.String(), "abuse-do", "abuse-once")
 	return d.finish(rep.Status.String(), "server.%d", rep.Since)
 }

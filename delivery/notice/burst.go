@@ -12,14 +12,14 @@ import (
 func (a *AbuseNotifier) SendBurstAlarm(ctx context.Context, alarm *relay.BurstAlarm) bool {
 	log := a.Log.With("server", alarm.Client.String(), "count", alarm.Recipients)
 	rcpts := a.Recipients(a.Operator(), alarm.Client.Login)
-	letter, ok := a.CommitBurst.send(ctx, log, "burst alarm", alarm, composeBurst(a.newDraft(rcpts), alarm))
+	id, ok := a.CommitBurst.send(ctx, log, "burst alarm", alarm, composeBurst(a.newDraft(rcpts), alarm))
 	switch {
 	case !ok:
 	case len(rcpts.To) == 0:
 		log.Warn("customer server is sending far more than usual, but the alarm has no recipient; " +
 			"check that smtpd.postmaster is deliverable and set a contact address for the account")
 	default:
-		log.Warn("customer server is sending far more than usual; alarm queued", "letter", letter, "recipients", targetAddresses(rcpts.To))
+		log.Warn("customer server is sending far more than usual; alarm queued", "letter", id, "recipients", targetAddresses(rcpts.To))
 	}
 	return ok
 }
@@ -30,8 +30,6 @@ func composeBurst(d *draft, alarm *relay.BurstAlarm) *draft {
 	d.Set("count", strconv.Itoa(alarm.Recipients))
 	d.Set("threshold", strconv.Itoa(alarm.Threshold))
 	d.setTime("arrived", alarm.At)
-	d.Section("burst-intro")
-	d.Section("burst-expected")
-	d.Section("burst-do")
+	d.Sections("burst-intro", "burst-expected", "burst-do")
 	return d.finish("burst", "burst.%d", alarm.At)
 }

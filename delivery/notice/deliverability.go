@@ -42,10 +42,9 @@ func (n *DeliverabilityNotifier) NotifySourceBlock(ctx context.Context, s ippool
 		statusKey = "source-ip-in-use"
 	}
 	notice, body, err := n.compose(rcpts, "exit", s.Address.String(), strings.Join(s.Reasons, "; "), "source-ip", statusKey).encode()
-	if err != nil {
-		return err
+	if err == nil {
+		_, err = n.Queue.Enqueue(ctx, notice, bytes.NewReader(body))
 	}
-	_, err = n.Queue.Enqueue(ctx, notice, bytes.NewReader(body))
 	return err
 }
 
@@ -56,12 +55,8 @@ func (n *DeliverabilityNotifier) NotifyListings(ctx context.Context, c relay.Cli
 	if len(lists) > 0 {
 		rcpts = n.Owners(c.Login)
 	}
-	notice, body, err := n.compose(rcpts, "listed", c.Server, strings.Join(lists, ", "), "listed").encode()
-	if err != nil {
-		return err
-	}
-	_, err = n.CommitListings(ctx, relay.RecordListings{Login: c.Login, Name: c.Server, Lists: lists}, notice, body)
-	return err
+	d := n.compose(rcpts, "listed", c.Server, strings.Join(lists, ", "), "listed")
+	return n.CommitListings.do(ctx, n.Log, relay.RecordListings{Login: c.Login, Name: c.Server, Lists: lists}, d)
 }
 
 // NotifySPFStatus records whether a domain's SPF record authorizes this server, and notifies the customer if it
@@ -71,12 +66,8 @@ func (n *DeliverabilityNotifier) NotifySPFStatus(ctx context.Context, login mail
 	if problem != "" {
 		rcpts = n.Owners(login)
 	}
-	notice, body, err := n.compose(rcpts, "unpublished", string(domain), problem, "unpublished").encode()
-	if err != nil {
-		return err
-	}
-	_, err = n.CommitSPFStatus(ctx, relay.RecordSPFStatus{Login: login, Domain: domain, Failing: problem != ""}, notice, body)
-	return err
+	d := n.compose(rcpts, "unpublished", string(domain), problem, "unpublished")
+	return n.CommitSPFStatus.do(ctx, n.Log, relay.RecordSPFStatus{Login: login, Domain: domain, Failing: problem != ""}, d)
 }
 
 // compose returns a notice about an address or domain. The catalog keys of its paragraphs start with topic, except for
@@ -87,8 +78,7 @@ func (n *DeliverabilityNotifier) compose(rcpts Recipients, kind, address, reason
 	d.Set("why", reason)
 	d.Section(topic + "-intro")
 	d.Quote(d.Sentence(topic + "-why"))
-	for _, name := range append(status, topic+"-do") {
-		d.Section(name)
-	}
+	d.Sections(status...)
+	d.Section(topic + "-do")
 	return d.finish(kind, "%s", kind)
 }

@@ -78,7 +78,7 @@ func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, que
 	operator := n.Operator()
 	log := n.Log.With("queue", p.Queue)
 	rcpts := n.Recipients(operator, &p)
-	letter, ok := n.Commit.send(ctx, log, "server failure notification", queues, composeProblem(n.newDraft(rcpts), &p))
+	id, ok := n.Commit.send(ctx, log, "server failure notification", queues, composeProblem(n.newDraft(rcpts), &p))
 	if !ok {
 		return
 	}
@@ -87,7 +87,7 @@ func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, que
 		event = "server rejects some mail; notification queued"
 	}
 	addrs := targetAddresses(rcpts.To)
-	log.Info(event, "queues", len(queues), "letter", letter, "recipients", addrs)
+	log.Info(event, "queues", len(queues), "letter", id, "recipients", addrs)
 	if operator != "" && !slices.Contains(addrs, operator) {
 		n.Log.Warn("smtpd.postmaster not notified: the mailbox does not exist or is on the failing server", "postmaster", operator)
 	}
@@ -128,10 +128,8 @@ func composeProblem(d *draft, p *spool.DeliveryProblem) *draft {
 	if d.Catalog[advice] == "" {
 		advice = "rejecting-" + replyclass.AllMail.String()
 	}
-	d.Section(intro)
-	d.Section(label)
+	d.Sections(intro, label)
 	d.Paragraph(4, mailgen.Printable(quote, true))
-	d.Section(advice)
-	d.Section(kind + "-queued")
+	d.Sections(advice, kind+"-queued")
 	return d.finish(kind, "trouble.%d", p.Since)
 }

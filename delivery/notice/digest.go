@@ -36,7 +36,7 @@ type DigesterDeps struct {
 		Open(m *spool.Message) (io.ReadCloser, error)
 		QueueTrash(queue spool.QueueName, from mail.ID, err *error) iter.Seq[spool.TrashEntry]
 	}
-	// RemoteBodies loads bodies from the object store into this node's cache. It is nil if all bodies are local.
+	// RemoteBodies loads bodies from the object store into this node's cache.
 	RemoteBodies interface {
 		Prefetch(ids []spool.BodyID)
 		Load(ctx context.Context, id spool.BodyID) error
@@ -213,23 +213,20 @@ func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients)
 		text = d.compose(login, content, rcpts, reason == "")
 	}
 	c := spool.Digest{Queue: p.queue, After: p.position.UpTo, UpTo: content.lastID}
-	switch letter, ok := d.Commit.send(ctx, log, "quarantine digest", c, text); {
+	switch id, ok := d.Commit.send(ctx, log, "quarantine digest", c, text); {
 	case !ok:
 	case looped:
 		log.Warn("quarantine digests are forwarded back by the contact address and quarantined; change the contact address or allowlist this server", "recipients", targetAddresses(rcpts.To))
-	case letter == 0:
+	case id == 0:
 		log.Warn("quarantine digest not accepted for any recipient; will retry", "recipients", targetAddresses(rcpts.To))
 	default:
-		log.Info("quarantine digest queued", "messages", content.count(), "letter", letter, "recipients", targetAddresses(rcpts.To))
+		log.Info("quarantine digest queued", "messages", content.count(), "letter", id, "recipients", targetAddresses(rcpts.To))
 	}
 }
 
 // loadBodies loads the listed messages that are in the object store, because a digest without their subjects would be
 // useless. After a failure it no longer waits, so that the other digests are not delayed.
 func (d *Digester) loadBodies(ctx context.Context, content *digestContent) error {
-	if d.RemoteBodies == nil {
-		return nil
-	}
 	var ids []spool.BodyID
 	for _, item := range content.items() {
 		ids = append(ids, item.Body)

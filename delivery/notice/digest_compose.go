@@ -245,7 +245,7 @@ func safeAddress(a string) string {
 // anything that a mail client could turn into a link, as in example[.]com. An invisible separator would not work,
 // because mail clients and name lookups ignore such characters.
 func defang(s string, limit int) string {
-	s = strings.ToValidUTF8(s[:min(len(s), maxDefangInput)], "")
+	s = mail.Truncate(s, maxDefangInput)
 	var words []string
 	for word := range strings.FieldsSeq(strings.Map(visibleRune, s)) {
 		if strings.ContainsFunc(word, func(r rune) bool { return !unicode.IsMark(r) }) {
@@ -256,7 +256,7 @@ func defang(s string, limit int) string {
 	if len(s) <= limit {
 		return s
 	}
-	return strings.ToValidUTF8(s[:limit], "") + "…"
+	return mail.Truncate(s, limit) + "…"
 }
 
 // visibleRune is a strings.Map function that turns white space into spaces and drops control, bidirectional and

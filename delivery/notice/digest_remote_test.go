@@ -58,3 +58,10 @@ func TestDigestOfManyLargeRemoteMessagesIsSent(t *testing.T) {
 		f.wantDigests(1, "although loading all messages takes long")
 	})
 }
+
+// localBodies stands for a node without an object store.
+type localBodies struct{}
+
+func (localBodies) Prefetch([]spool.BodyID) {}
+
+func (localBodies) Load(context.Context, spool.BodyID) error { return nil }

@@ -112,7 +112,7 @@ func (f *digestFixture) commit(_ context.Context, d spool.Digest, notice spool.E
 // startNode starts node i with a new Digester, as after a crash.
 func (f *digestFixture) startNode(ctx context.Context, i int) {
 	f.isLeader[i] = new(atomic.Bool)
-	f.nodes[i] = NewDigester(DigesterDeps{Hostname: "mx.example.net", Spool: f, Commit: f.commit, Now: func() ours.Time { return ours.At(time.Now()) },
+	f.nodes[i] = NewDigester(DigesterDeps{Hostname: "mx.example.net", RemoteBodies: localBodies{}, Spool: f, Commit: f.commit, Now: func() ours.Time { return ours.At(time.Now()) },
 		Zone: time.UTC, Log: slog.New(slog.NewTextHandler(&f.log, nil)), Metrics: metric.New(),
 		Operator: operatorIs("help@provider.example"), IsLeader: f.isLeader[i].Load,
 		UserAddress: noUserAddress,

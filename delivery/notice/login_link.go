@@ -26,8 +26,7 @@ func (c Composer) LoginLink(rcpts Recipients, link, minutes string) (spool.Enque
 func (c Composer) LinkWithheld(rcpts Recipients, login mail.Login) (spool.Enqueue, []byte, error) {
 	d := c.newDraft(rcpts)
 	d.Set("account", string(login))
-	d.Section("link-withheld-why")
-	d.Section("link-withheld-remedy")
+	d.Sections("link-withheld-why", "link-withheld-remedy")
 	d.BlankLine()
 	return d.finish("link-withheld", "link").encode()
 }

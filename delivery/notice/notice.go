@@ -61,8 +61,8 @@ func targetAddresses(to []spool.Target) (addrs []mail.Address) {
 type CommitFunc[C any] func(ctx context.Context, c C, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 
 // send commits c with the notice d, which what names in the log. It logs any failure, after which the notice is still
-// due. letter is the ID of the queued notice, or 0 if none was queued.
-func (commit CommitFunc[C]) send(ctx context.Context, log *slog.Logger, what string, c C, d *draft) (letter mail.ID, isCommitted bool) {
+// due. id is that of the queued notice, or 0 if none was queued.
+func (commit CommitFunc[C]) send(ctx context.Context, log *slog.Logger, what string, c C, d *draft) (id mail.ID, isCommitted bool) {
 	notice, body, err := d.encode()
 	if err != nil {
 		log.Error("cannot compose "+what+"; please report this bug", "error", err)
@@ -73,6 +73,16 @@ func (commit CommitFunc[C]) send(ctx context.Context, log *slog.Logger, what str
 		log.Warn("cannot queue "+what+"; will retry", "error", err)
 	}
 	return res.ID, err == nil
+}
+
+// do commits c with the notice d. A notice that cannot be composed is omitted, so that it does not block c.
+func (commit CommitFunc[C]) do(ctx context.Context, log *slog.Logger, c C, d *draft) error {
+	notice, body, err := d.encode()
+	if err != nil {
+		log.Error("cannot compose a notification; please report this bug", "error", err)
+	}
+	_, err = commit(ctx, c, notice, body)
+	return err
 }
 
 // Base holds the dependencies that all notifiers and the Composer share.

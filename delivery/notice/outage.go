@@ -65,8 +65,8 @@ func (n *OutageNotifier) send(ctx context.Context, f *outage.Finding) {
 		}
 		d = n.compose(f, rcpts)
 	}
-	if letter, ok := n.Commit.send(ctx, log, "outage notice", f.Report, d); ok && len(d.To) > 0 {
-		log.Info("outage notice queued", "resumed", f.Change == outage.Resumed, "letter", letter, "recipients", targetAddresses(d.To))
+	if id, ok := n.Commit.send(ctx, log, "outage notice", f.Report, d); ok && len(d.To) > 0 {
+		log.Info("outage notice queued", "resumed", f.Change == outage.Resumed, "letter", id, "recipients", targetAddresses(d.To))
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"bsmtpd/account/port25"
 	"bsmtpd/delivery/mailgen"
-	"bsmtpd/spool"
 )
 
 //go:embed port25_en.txt
@@ -138,8 +137,7 @@ func (p *port25Draft) addCase(c *port25.Case) {
 		if c.Closure.By != port25.SystemActor {
 			p.addQuote(c.Closure.Reason)
 		}
-		p.Section("line-mail-kept")
-		p.Section("line-do")
+		p.Sections("line-mail-kept", "line-do")
 	case port25.NoticeUnblocked:
 		if c.ClosedBy != port25.SystemActor {
 			p.addQuote(c.Reason)
@@ -266,7 +264,7 @@ type Port25Notifier struct {
 	Cases port25.Reader
 
 	// Commit queues the notice and records it as sent, in one command.
-	Commit func(ctx context.Context, sent port25.MarkNotified, notice spool.Enqueue, body []byte) error
+	Commit CommitFunc[port25.MarkNotified]
 }
 
 // Send sends a pending notice of a port 25 record. A notice without a deliverable recipient is still marked as
@@ -284,9 +282,5 @@ func (n *Port25Notifier) Send(ctx context.Context, rec *port25.Record, pending p
 		}
 	}
 	p := port25Draft{n.newDraft(rcpts), rec, pending, notes}
-	notice, body, err := p.compose().encode()
-	if err != nil {
-		log.Error("cannot compose port 25 notification; please report this bug", "error", err)
-	}
-	return n.Commit(ctx, port25.MarkNotified{Login: rec.Login, Number: pending.Number}, notice, body)
+	return n.Commit.do(ctx, log, port25.MarkNotified{Login: rec.Login, Number: pending.Number}, p.compose())
 }

@@ -159,13 +159,13 @@ func (n *QuotaNotifier) send(ctx context.Context, c *thresholdChange) {
 	if c.threshold > c.prev {
 		rcpts = n.Owners(c.login)
 	}
-	switch letter, ok := n.Commit.send(ctx, log, "quota warning", Threshold{c.login, c.threshold}, n.compose(c, rcpts)); {
+	switch id, ok := n.Commit.send(ctx, log, "quota warning", Threshold{c.login, c.threshold}, n.compose(c, rcpts)); {
 	case !ok:
 	case c.threshold < c.prev: // needs no notice
 	case len(rcpts.To) == 0:
 		log.Warn("no recipient for quota warning: the account has no contact address or mailbox", "percent", c.threshold)
 	default:
-		log.Info("quota warning queued", "percent", c.threshold, "letter", letter, "recipients", targetAddresses(rcpts.To))
+		log.Info("quota warning queued", "percent", c.threshold, "letter", id, "recipients", targetAddresses(rcpts.To))
 	}
 }
 

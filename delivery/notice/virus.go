@@ -28,8 +28,7 @@ func (c Composer) Virus(m *spool.Message, virus string, isLast bool) (spool.Enqu
 	d.Set("sender", cmp.Or(string(m.From), "<>"))
 	d.Set("recipients", recipients)
 	d.setTime("arrived", m.Arrived)
-	d.Section("virus-held")
-	d.Section("virus-do")
+	d.Sections("virus-held", "virus-do")
 	if isLast {
 		d.Section("virus-last")
 	}

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"bsmtpd/account/events"
-	"bsmtpd/spool"
 )
 
 // WebhookNotifier notifies an account that one of its webhooks was disabled.
@@ -14,17 +13,15 @@ type WebhookNotifier struct {
 	Base
 
 	// Commit queues the notice and records it as sent, in one command.
-	Commit func(ctx context.Context, sent events.MarkNotified, notice spool.Enqueue, body []byte) error
+	Commit CommitFunc[events.MarkNotified]
 }
 
 // Send notifies the account that h has been disabled.
 func (n *WebhookNotifier) Send(ctx context.Context, h *events.Hook) error {
-	notice, body, err := n.compose(h).encode()
-	if err != nil {
-		n.Log.Error("cannot compose webhook notification; please report this bug", "account", h.Login, "error", err)
-	}
-	if err = n.Commit(ctx, events.MarkNotified{Hook: h.ID(), Version: h.Version}, notice, body); err == nil {
-		n.Log.Info("webhook disabled and owner notified", "account", h.Login, "webhook", h.Number, "host", h.Host(), "state", h.State())
+	log := n.Log.With("account", h.Login)
+	err := n.Commit.do(ctx, log, events.MarkNotified{Hook: h.ID(), Version: h.Version}, n.compose(h))
+	if err == nil {
+		log.Info("webhook disabled and owner notified", "webhook", h.Number, "host", h.Host(), "state", h.State())
 	}
 	return err
 }

@@ -126,6 +126,7 @@ func Earliest[T mail.Time | mail.ID](a, b T) T {
 func New(now mail.Time, s Setup) *Attempt {
 	a := &Attempt{Setup: s, now: now, began: now}
 	a.expectsMail = s.Cause == spool.CauseNew || s.Policy.IsShared
+	a.queue.order.jobs.Compare = byPlace
 	a.rounds = newRounds(a)
 	a.budget.earlier = s.State.Refusals.Streak.Deferrals
 	a.ration = newRation(a)
@@ -302,11 +303,12 @@ func (a *Attempt) generated() fault.Cause {
 	return fault.Other
 }
 
-// putBounded sets a key in m, which may be nil. It first drops all keys if there are maxRemembered.
-func putBounded[K comparable, V any](m map[K]V, key K, value V) map[K]V {
-	if m == nil || len(m) >= maxRemembered {
-		m = map[K]V{}
+// memo is a map that drops all its keys when it has maxRemembered. Its zero value is empty.
+type memo[K comparable, V any] map[K]V
+
+func (m *memo[K, V]) put(key K, value V) {
+	if *m == nil || len(*m) >= maxRemembered {
+		*m = memo[K, V]{}
 	}
-	m[key] = value
-	return m
+	(*m)[key] = value
 }

@@ -25,7 +25,7 @@ const (
 type budget struct {
 	run       failureRun
 	earlier   int // deferrals in a row before the attempt; 0 once it has delivered
-	envelopes map[envelope]deferredEnvelope
+	envelopes memo[envelope, deferredEnvelope]
 	senders   senderPauses
 
 	isPaused       bool
@@ -70,7 +70,7 @@ func (a *Attempt) countResults(t *transaction, isInconclusive bool) {
 			b.senders.recordDelivery(m)
 			delete(b.envelopes, key)
 		case !isInconclusive && o.result.Deferral.Scope != spool.ScopeNone && o.Stage <= replyclass.Rcpt:
-			b.envelopes = putBounded(b.envelopes, key, deferredEnvelope{b.envelopes[key].count + 1, m.Size, o.Reply.Reply})
+			b.envelopes.put(key, deferredEnvelope{b.envelopes[key].count + 1, m.Size, o.Reply.Reply})
 		}
 	}
 	if t.has((*outcome).isRejected) {
@@ -133,13 +133,14 @@ func (a *Attempt) admits(j *Job) bool {
 
 func (a *Attempt) meetsCondition(j *Job) bool {
 	b := &a.budget
+	isRisky := j.isCostly || j.isRejected || j.isCutOff
 	switch {
 	case b.isPaused && j.readiness == untried: // new mail gets its chance, because it may differ from what has failed
 		isCause := a.Cause == spool.CauseNew && a.State.Refusals.Streak.Deferrals > 0 && j.Msg.Arrived > a.PrevAttempt
 		return isCause || j.Msg.Arrived > a.began
 	case b.isPaused:
 		return j.readiness == due && a.Cause == spool.CauseOperator && !a.Policy.IsShared
-	case j.readiness == optional && (j.isCostly || j.isRejected || j.isCutOff):
+	case j.readiness == optional && isRisky:
 		return b.run.all == 0
 	case j.readiness == optional:
 		return b.run.retried < ErrorBudget && b.run.lost == 0

@@ -147,7 +147,7 @@ func (a *Attempt) fill(c *conn) {
 
 // pick returns the index of the first ready job that c may send, or -1.
 func (a *Attempt) pick(c *conn) int {
-	var passed map[envelope]bool
+	var passed memo[envelope, bool]
 	for i, j := range a.queue.ready {
 		if j.needsLoad() && !c.SkipsData {
 			if a.queue.order.isStoreLate {
@@ -164,7 +164,7 @@ func (a *Attempt) pick(c *conn) int {
 		case owner == c, owner == nil && a.suits(j, c):
 			return i
 		}
-		passed = a.markEnvelopes(j, passed)
+		a.markEnvelopes(j, &passed)
 	}
 	return -1
 }
@@ -175,11 +175,12 @@ func (a *Attempt) suits(j *Job, c *conn) bool {
 	others := p.count(func(o *conn) bool { return o != c && o.takesJobs() })
 	isLastMail := len(a.queue.ready) <= others
 	isSlow := p.size.limit > 1 && p.took >= max(20*c.RoundTrip, slowServer)
+	prefersIdle := isLastMail || isSlow
 	switch {
-	case len(c.jobs) > 0 && (isLastMail || isSlow):
+	case len(c.jobs) > 0 && prefersIdle:
 		return false
 	case others == 0:
-	case (j.doubtedAt != 0 || j.mayBounce) && c.isUntested():
+	case j.needsTestedConn() && c.isUntested():
 		return false
 	case j.IsLarge() && !c.hasLarge(): // a connection beyond the limit is for small mail
 		return p.count((*conn).hasLarge) < p.size.limit
@@ -257,6 +258,7 @@ func (e Dropped) apply(a *Attempt) {
 // probeOrClose sends the last probes on c, and closes it if it has no more use.
 func (a *Attempt) probeOrClose(c *conn) {
 	isDone := a.phase == ending || a.failover.isDue
+	hasNoMail := isDone || a.isOutOfMail()
 	isTest := func(j *Job) bool { return j.conn.isUntested() } // its refusal shows a limit only while the others are open
 	switch {
 	case c.state == closing, c.probe != nil:
@@ -268,7 +270,7 @@ func (a *Attempt) probeOrClose(c *conn) {
 		if a.phase == ending {
 			a.close(c)
 		}
-	case !c.isSpent && (isDone || a.isOutOfMail()) && a.sendProbe(c, true):
+	case !c.isSpent && hasNoMail && a.sendProbe(c, true):
 	case isDone, c.isSpent, c.isRetiring:
 		a.close(c)
 	case a.now.Sub(c.idleAt) >= idleTimeout && a.pool.canSpare(c) && !a.pool.hasJob(isTest):

@@ -177,7 +177,8 @@ func (a *Attempt) testTimeout(c *conn) time.Duration {
 }
 
 func (c *conn) hasFailedTest() bool {
-	return c.isUntested() && (c.testsFailed >= maxFailedTests || c.answered >= maxUntested)
+	hasHadChances := c.testsFailed >= maxFailedTests || c.answered >= maxUntested
+	return c.isUntested() && hasHadChances
 }
 
 // isTestOf reports whether a failure of j casts doubt on c. It does not if j has failed on another connection.

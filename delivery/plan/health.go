@@ -26,11 +26,11 @@ const (
 
 // health is what an attempt has learned about whether its server works.
 type health struct {
-	acceptingServer string                             // the last one that accepted mail; see Server.Name
-	accepted        map[serverDomain]mail.Address      // the last ordinary recipient that each accepted
-	probes          map[probeKey]replyclass.Classified // the reply is zero if it proves nothing
-	probeAccepted   bool                               // a probe, or mail for postmaster or abuse, was accepted
-	siblings        []mail.Domain                      // see Probed; those that are still to be probed
+	acceptingServer string                                // the last one that accepted mail; see Server.Name
+	accepted        memo[serverDomain, mail.Address]      // the last ordinary recipient that each accepted
+	probes          memo[probeKey, replyclass.Classified] // the reply is zero if it proves nothing
+	probeAccepted   bool                                  // a probe, or mail for postmaster or abuse, was accepted
+	siblings        []mail.Domain                         // see Probed; those that are still to be probed
 
 	fault            *outcome // the last refusal that was not about the message or its recipient
 	faultClass       replyclass.Class
@@ -52,7 +52,7 @@ type serverDomain struct {
 
 func (h *health) recordDelivery(o *outcome) {
 	h.acceptingServer = o.server.Name
-	h.accepted = putBounded(h.accepted, serverDomain{o.server.Name, o.To.Domain()}, o.To)
+	h.accepted.put(serverDomain{o.server.Name, o.To.Domain()}, o.To)
 }
 
 // mayBeStarting reports whether the server lacked TLS, which it may offer once it has started.

@@ -63,6 +63,8 @@ func (j *Job) IsLarge() bool { return j.Msg.Size >= LargeMessage }
 
 func (j *Job) isUntried() bool { return !WasTried(j.To[0]) }
 
+func (j *Job) needsTestedConn() bool { return j.doubtedAt != 0 || j.mayBounce }
+
 // part returns a copy of j for other recipients.
 func (j *Job) part(to []spool.Recipient) *Job {
 	p := *j

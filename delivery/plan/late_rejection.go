@@ -2,7 +2,8 @@ package plan
 
 import (
 	"cmp"
-	"hash/fnv"
+	"crypto/sha256"
+	"fmt"
 	"math/bits"
 	"slices"
 
@@ -73,8 +74,10 @@ func (a *Attempt) splitRecipients(j *Job) (rest []spool.Recipient, batches [][]s
 	batches = makeBatches(suspects, j.Msg.Attempts)
 	// A success on another route of the queue is enough to continue splitting, but not to trust the server's rejections.
 	isProven := a.HasUsers() || a.isProven()
-	accepts := isProven || a.hasSucceeded() && a.Problem == nil
-	if rejections >= MaxTries && !accepts || rejections*len(batches) >= MaxSplitTransmissions && !isProven {
+	worksElsewhere := a.hasSucceeded() && a.Problem == nil
+	hasHadTries := rejections >= MaxTries && !worksElsewhere
+	isUsedUp := hasHadTries || rejections*len(batches) >= MaxSplitTransmissions
+	if isUsedUp && !isProven {
 		return j.To, nil // extra copies are wasted on a server that accepts nothing
 	}
 	if len(waiting) > 0 { // one recipient per attempt is enough to notice when the server has its users
@@ -114,12 +117,7 @@ func makeBatches(to []spool.Recipient, attempt int) (batches [][]spool.Recipient
 }
 
 // shuffleKey returns a pseudorandom sort key for an address in the given attempt.
-func shuffleKey(a mail.Address, attempt int) uint64 {
-	h := fnv.New64a()
-	h.Write([]byte{byte(attempt), byte(attempt >> 8)})
-	h.Write([]byte(a))
-	x := h.Sum64()
-	x ^= x >> 32 // FNV alone mixes the last bytes of the address too weakly
-	x *= 0xd6e8feb86659fd93
-	return x ^ x>>32
+func shuffleKey(a mail.Address, attempt int) string {
+	sum := sha256.Sum256(fmt.Append(nil, a, attempt))
+	return string(sum[:])
 }

@@ -2,7 +2,6 @@ package plan
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/mail"
@@ -140,8 +139,10 @@ func (a *Attempt) recordBreak(c *conn, l *Loss) {
 	wentSilent := l.Fault.TimedOut && !c.isUntested() && a.now.Sub(p.repliedAt) > banDelay
 	switch {
 	case wentSilent && dials.grewAt != 0 && p.repliedAt < dials.grewAt.Add(banDelay) && a.Policy.SchedulesRoute:
-		p.size.limitTo(dials.grewTo/2, a.now.Add(banMemory))
-		p.size.refusal.WentSilent = a.IsFinalized
+		p.size.refuse(dials.grewTo/2, false, a.now)
+		if a.IsFinalized { // otherwise the spool cannot lift the limit if the line has only dropped
+			p.size.refusal.RefusedUntil, p.size.refusal.WentSilent = a.now.Add(banMemory), true
+		}
 		dials.grewAt = 0
 	case len(p.conns) == 1 && p.conns[0].delivered == 0: // some servers keep only the newest connection
 		dials.refusal = &refusal{allowed: 1}
@@ -153,7 +154,8 @@ func (a *Attempt) blames(c *conn, l *Loss) bool {
 	j := l.Job
 	isCutOff := l.HasMailReply || l.Stage == replyclass.EndOfData
 	if l.Is421 { // it may be a limit per connection, which a new one tests unless that would repeat a costly transfer
-		isCutOff = (j.IsLarge() || !j.isUntried()) && l.HasData && l.HasRecipients
+		isCostly := j.IsLarge() || !j.isUntried()
+		isCutOff = isCostly && l.HasData && l.HasRecipients
 	}
 	// If a customer's line drops, the small messages on all but the first connection count as not attempted.
 	sharesCause := j.cutOffs != a.pool.cutOffs && !j.IsLarge() && !a.Policy.IsShared
@@ -169,7 +171,7 @@ func (a *Attempt) blames(c *conn, l *Loss) bool {
 func (a *Attempt) deferCutOff(c *conn, l *Loss, failsOver bool) {
 	j, reason, cause := l.Job, l.Reason, l.Fault.Cause
 	if l.IsUnconfirmed {
-		reason = strings.ToValidUTF8(reason[:min(len(reason), spool.MaxReplyTextBytes-len(possibleDuplicate))], "") + possibleDuplicate
+		reason = mail.Truncate(reason, spool.MaxReplyTextBytes-len(possibleDuplicate)) + possibleDuplicate
 		cause = fault.Unconfirmed
 		if l.Fault.Cause == fault.Silent {
 			cause = fault.Unanswered

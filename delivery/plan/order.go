@@ -2,10 +2,10 @@ package plan
 
 import (
 	"cmp"
-	"container/heap"
 	"math/bits"
 	"strings"
 
+	"bsmtpd/internal/heap"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -16,15 +16,15 @@ const maxOrdered = 100_000
 // order sorts the mail of an attempt, so that mail that fails cannot block the rest. Untried mail goes first, beginning with
 // the senders, recipients and accounts that have had the fewest failures.
 type order struct {
-	jobs       jobHeap
+	jobs       heap.Heap[*Job]
 	recipients int
 	sizes      sizeOrder
 
-	failures    map[party]int
-	refused     map[party]bool             // those with a failure in this attempt
-	largeFailed bool                       // the transfer of a large message has failed
-	retriedAt   map[mail.Address]mail.Time // when a rejected address was last retried
-	isStoreLate bool                       // local mail no longer waits for the object store
+	failures    memo[party, int]
+	refused     memo[party, bool]             // those with a failure in this attempt
+	largeFailed bool                          // the transfer of a large message has failed
+	retriedAt   memo[mail.Address, mail.Time] // when a rejected address was last retried
+	isStoreLate bool                          // local mail no longer waits for the object store
 }
 
 // place holds the sort keys of a job, and the condition on which it is sent.
@@ -69,23 +69,9 @@ func accountOf(m *spool.Message) party {
 	return party{account: m.Sender.Login}
 }
 
-type jobHeap []*Job
-
-func (h jobHeap) Len() int      { return len(h) }
-func (h jobHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
-func (h *jobHeap) Push(j any)   { *h = append(*h, j.(*Job)) }
-
-func (h jobHeap) Less(i, j int) bool {
-	a, b := h[i], h[j]
+func byPlace(a, b *Job) int {
 	return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(a.rank, b.rank), cmp.Compare(a.triedAt, b.triedAt),
-		cmp.Compare(a.turn, b.turn), cmp.Compare(a.Msg.ID, b.Msg.ID)) < 0
-}
-
-func (h *jobHeap) Pop() any {
-	last := (*h)[len(*h)-1]
-	(*h)[len(*h)-1] = nil
-	*h = (*h)[:len(*h)-1]
-	return last
+		cmp.Compare(a.turn, b.turn), cmp.Compare(a.Msg.ID, b.Msg.ID))
 }
 
 // groupOf returns the first sort key. Within a readiness, deferred mail is followed by mail that was cut off, and then by
@@ -135,13 +121,10 @@ func (o *order) rankOf(j *Job) int64 {
 
 // blame counts a failure of m for some recipients.
 func (o *order) blame(m *spool.Message, to []mail.Address, afterData bool) {
-	if o.failures == nil {
-		o.failures = map[party]int{}
-	}
 	count := func(p party) {
-		hasRoom := len(o.failures) < maxRemembered || o.failures[p] > 0
+		hasRoom := len(o.failures) < maxRemembered-1 || o.failures[p] > 0 // a rank must not fall
 		if hasRoom && p != (party{}) {
-			o.failures[p]++
+			o.failures.put(p, o.failures[p]+1)
 		}
 	}
 	if afterData && m.Size >= LargeMessage {
@@ -154,33 +137,33 @@ func (o *order) blame(m *spool.Message, to []mail.Address, afterData bool) {
 	}
 }
 
-func (o *order) isEmpty() bool { return len(o.jobs) == 0 }
+func (o *order) isEmpty() bool { return o.jobs.Len() == 0 }
 
 func (o *order) isFull() bool { return o.recipients >= maxOrdered }
 
 func (o *order) push(j *Job) {
 	j.group, j.rank = o.groupOf(j), o.rankOf(j)
 	o.recipients += len(j.To)
-	heap.Push(&o.jobs, j)
+	o.jobs.Push(j)
 }
 
 // first returns the job that goes next, or nil.
 func (o *order) first() *Job {
-	for len(o.jobs) > 0 {
-		j := o.jobs[0]
-		group, rank := o.groupOf(j), o.rankOf(j)
-		if group == j.group && rank == j.rank {
+	for {
+		j := o.jobs.Top()
+		if j == nil || o.isCurrent(j) {
 			return j
 		}
-		j.group, j.rank = group, rank
-		heap.Fix(&o.jobs, 0)
+		o.recipients -= len(j.To)
+		o.push(o.jobs.Pop())
 	}
-	return nil
 }
+
+func (o *order) isCurrent(j *Job) bool { return j.group == o.groupOf(j) && j.rank == o.rankOf(j) }
 
 // pop removes the result of first.
 func (o *order) pop() {
-	j := heap.Pop(&o.jobs).(*Job)
+	j := o.jobs.Pop()
 	o.recipients -= len(j.To)
 	o.sizes.reached = max(o.sizes.reached, j.turn)
 }
@@ -198,5 +181,5 @@ func (o *order) precedesUnread(j *Job) bool {
 func (o *order) promote(j *Job) {
 	j.readiness = min(j.readiness, optional)
 	j.group = o.groupOf(j)
-	heap.Init(&o.jobs)
+	o.jobs.Init()
 }

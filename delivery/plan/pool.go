@@ -132,11 +132,10 @@ func (p *pool) ownerOf(j *Job, passed map[envelope]bool) (c *conn, isBlocked boo
 }
 
 // markEnvelopes adds the envelopes of j to a set, if their order matters.
-func (a *Attempt) markEnvelopes(j *Job, set map[envelope]bool) map[envelope]bool {
+func (a *Attempt) markEnvelopes(j *Job, set *memo[envelope, bool]) {
 	for i := 0; i < len(j.To) && a.keepsOrder(); i++ {
-		set = putBounded(set, envelope{j.Msg.From, j.To[i].Address}, true)
+		set.put(envelope{j.Msg.From, j.To[i].Address}, true)
 	}
-	return set
 }
 
 // countFree counts the ready jobs that any connection could take, up to a limit, and how many of them are small.
@@ -144,7 +143,7 @@ func (a *Attempt) countFree(limit int) (free, small int) {
 	if a.now < a.pool.recountAt {
 		return 0, 0
 	}
-	var passed map[envelope]bool
+	var passed memo[envelope, bool]
 	for _, j := range a.queue.ready {
 		if owner, isBlocked := a.pool.ownerOf(j, passed); owner == nil && !isBlocked && !j.needsLoad() {
 			free++
@@ -155,7 +154,7 @@ func (a *Attempt) countFree(limit int) (free, small int) {
 		if free == limit {
 			break
 		}
-		passed = a.markEnvelopes(j, passed)
+		a.markEnvelopes(j, &passed)
 	}
 	if n := len(a.queue.ready); free <= 1 && n > 4*minReady { // a long backlog with one envelope must not be searched at each step
 		a.pool.recountAt = a.now.Add(time.Duration(n) * searchPause)
@@ -228,7 +227,7 @@ func (a *Attempt) needsConn() bool {
 	isBusy := a.Policy.SparesLine && working == a.countLongTransfers() && opening == 0 && working <= size.limit
 	isDelivering := a.now.Sub(p.deliveredAt) < time.Second || p.count(func(c *conn) bool { return c.delivered > 0 }) > 0
 	hasRoom := p.hasAccepted && isDelivering && len(p.conns) < size.limit
-	work := time.Duration(len(a.queue.ready)+len(a.queue.order.jobs)) * p.took
+	work := time.Duration(len(a.queue.ready)+a.queue.order.jobs.Len()) * p.took
 	if !a.queue.isAtEnd { // the backlog probably lasts as long again
 		work += p.worked
 	}
@@ -236,8 +235,7 @@ func (a *Attempt) needsConn() bool {
 	if !isBusy && !isWorthIt {
 		return false
 	}
-	needsTested := func(j *Job) bool { return j.doubtedAt != 0 || j.mayBounce }
-	if slices.ContainsFunc(a.queue.ready, needsTested) || p.hasJob(needsTested) {
+	if slices.ContainsFunc(a.queue.ready, (*Job).needsTestedConn) || p.hasJob((*Job).needsTestedConn) {
 		return false
 	}
 	idle := p.count(func(c *conn) bool { return len(c.jobs) == 0 && c.state != closing })
@@ -279,7 +277,8 @@ func (e Connected) apply(a *Attempt) {
 // canSpare reports whether another connection is as reliable as c.
 func (p *pool) canSpare(c *conn) bool {
 	return slices.ContainsFunc(p.conns, func(o *conn) bool {
-		return o != c && o.takesJobs() && (c.isUntested() || !o.isUntested())
+		isAsReliable := c.isUntested() || !o.isUntested()
+		return o != c && o.takesJobs() && isAsReliable
 	})
 }
 

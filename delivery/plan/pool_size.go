@@ -110,11 +110,7 @@ func (s *poolSize) refuse(n int, isClear bool, now mail.Time) {
 	if isClear || isRepeated {
 		memory = RefusalMemory
 	}
-	s.limitTo(n, now.Add(memory))
-}
-
-func (s *poolSize) limitTo(n int, until mail.Time) {
-	s.refusal = spool.Concurrency{RefusedAbove: max(n, 1), RefusedUntil: max(s.refusal.RefusedUntil, until)}
+	s.refusal = spool.Concurrency{RefusedAbove: max(n, 1), RefusedUntil: max(s.refusal.RefusedUntil, now.Add(memory))}
 	s.isRefused = true
 	s.settle(s.limit)
 }

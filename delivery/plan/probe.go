@@ -56,7 +56,8 @@ func (a *Attempt) sendProbe(c *conn, isLast bool) bool {
 			break
 		}
 		p.elsewhere = a.pool.failures - c.failures
-		p.isExtra = a.Policy.HasUsers && (p.isSuspect || !a.isFirstProbe(c, p.to))
+		isRepeat := p.isSuspect || !a.isFirstProbe(c, p.to)
+		p.isExtra = a.Policy.HasUsers && isRepeat
 		probesFail := a.State.Refusals.Addresses.ProbesFail && !a.ration.hasAccepted
 		switch {
 		case p.isExtra && probesFail: // the server has accepted nobody since the last one failed, so this one would too
@@ -168,7 +169,7 @@ func (a *Attempt) recordProbe(c *conn, p *sentProbe, reply replyclass.Classified
 	if c.LMTP && p.to.IsOffice() && p.isExtra && !reply.Positive() {
 		reply = replyclass.Classified{}
 	}
-	h.probes = putBounded(h.probes, probeKey{c.Name, p.to}, reply)
+	h.probes.put(probeKey{c.Name, p.to}, reply)
 	if h.fault != nil && p.to.IsOffice() && rejectsDomain(reply) {
 		h.isFaultConfirmed = true
 	}

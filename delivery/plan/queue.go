@@ -79,7 +79,7 @@ func (a *Attempt) add(j *Job) {
 	}
 	j.isForged = j.Msg.IsForged()
 	hasFailed := slices.ContainsFunc(j.To, WasTried)
-	if hasFailed || len(q.order.jobs) >= maxWhole { // it may wait long, among many
+	if hasFailed || q.order.jobs.Len() >= maxWhole { // it may wait long, among many
 		j.Msg = new(*j.Msg)
 		j.Msg.PrependHeaders = ""
 		j.IsThin = true
@@ -111,7 +111,7 @@ func (a *Attempt) learnFailures(j *Job) {
 		a.learnRejection(j, r)
 		switch {
 		case isRejectedAddress(d) && d.History.Backoffs > 1: // other rejected addresses go first
-			o.retriedAt = putBounded(o.retriedAt, r.Address, max(o.retriedAt[r.Address], d.At))
+			o.retriedAt.put(r.Address, max(o.retriedAt[r.Address], d.At))
 		case d.Scope != spool.ScopeNone, d.Interruptions > 0:
 			failed = append(failed, r.Address)
 			afterData = afterData || stageOf(d) == replyclass.EndOfData
@@ -184,8 +184,9 @@ func (a *Attempt) refill() {
 			q.withheld = nil
 		}
 		j := q.order.first()
+		goesFirst := j != nil && q.order.precedesUnread(j)
 		switch {
-		case !q.isAtEnd && (j == nil || !q.order.precedesUnread(j)):
+		case !q.isAtEnd && !goesFirst:
 			a.read()
 			return
 		case j == nil, a.mustWait(j):
@@ -217,7 +218,10 @@ func (a *Attempt) mustWait(j *Job) bool {
 	if !isUndecided && !followsUntried {
 		return false
 	}
-	isAwaited := func(o *Job) bool { return !a.isLong(o) && (isUndecided || o.isUntried()) }
+	isAwaited := func(o *Job) bool {
+		matters := isUndecided || o.isUntried()
+		return matters && !a.isLong(o)
+	}
 	return slices.ContainsFunc(a.queue.ready, isAwaited) || a.pool.hasJob(isAwaited)
 }
 
@@ -279,13 +283,13 @@ func (a *Attempt) isOutOfMail() bool {
 // abandonJobs leaves the remaining jobs to the next attempt.
 func (a *Attempt) abandonJobs() {
 	q := &a.queue
-	for _, j := range slices.Concat(a.failover.held, q.ready, q.order.jobs) {
+	for _, j := range slices.Concat(a.failover.held, q.ready, q.order.jobs.Items) {
 		a.recordPending(j)
 		if len(j.To) > 0 && j.readiness <= due {
 			a.Abandon(j.Msg.ID)
 		}
 	}
-	a.failover.held, q.ready, q.order.jobs, q.withheld = nil, nil, nil, nil
+	a.failover.held, q.ready, q.order.jobs.Items, q.withheld = nil, nil, nil, nil
 	q.order.recipients = 0
 	q.loads.current = nil
 }

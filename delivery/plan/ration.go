@@ -25,8 +25,8 @@ const (
 // ration limits how often a customer's server is offered addresses that it has rejected.
 type ration struct {
 	spool.AddressRefusals
-	accepted map[mail.Address]bool // in this attempt, if rejected mail waits
-	rejected map[mail.Address]bool // in this attempt
+	accepted memo[mail.Address, bool] // in this attempt, if rejected mail waits
+	rejected memo[mail.Address, bool] // in this attempt
 
 	asksAll     bool // the attempt offers every rejected address again
 	hasAccepted bool // any recipient, in this attempt
@@ -102,15 +102,17 @@ func (a *Attempt) turnOf(j *Job, hasOthers bool) int {
 	r := &a.ration
 	accepted := slices.IndexFunc(j.To, func(to spool.Recipient) bool { return r.accepted[to.Address] })
 	unasked := slices.IndexFunc(j.To, func(to spool.Recipient) bool { return !r.rejected[to.Address] })
+	mayAsk := a.hasExtra(0) || a.isRetryDue() || r.asksAll
+	isWanted := j.isExpected || j.readiness == due
 	switch {
 	case r.isLimited, hasOthers:
-	case accepted >= 0 && (a.hasExtra(0) || a.isRetryDue() || r.asksAll):
+	case accepted >= 0 && mayAsk:
 		delete(r.accepted, j.To[accepted].Address) // the rejection may be about the sender
 		return accepted
 	case a.Cause.Properties().Online && !j.isExpected && a.hasExtra(reservedRejections):
 		return unasked
 	case r.isClosed, unasked < 0:
-	case (j.isExpected || j.readiness == due) && a.isRetryDue():
+	case isWanted && a.isRetryDue():
 		return unasked
 	case j.isExpected && a.hasExtra(0):
 		delay := firstExtraDelay
@@ -135,7 +137,7 @@ func (a *Attempt) countAddresses(t *transaction) {
 		if o.Stage > replyclass.Rcpt {
 			r.hasAccepted = true
 			if a.Times.RejectedAt != 0 {
-				r.accepted = putBounded(r.accepted, o.To, true)
+				r.accepted.put(o.To, true)
 			}
 			if isRetry { // the extra retries were justified
 				r.AddressRefusals = spool.AddressRefusals{ProbedAt: r.ProbedAt}
@@ -144,7 +146,7 @@ func (a *Attempt) countAddresses(t *transaction) {
 		if !isRejectedAddress(d) {
 			continue
 		}
-		r.rejected = putBounded(r.rejected, o.To, true)
+		r.rejected.put(o.To, true)
 		hasBounced := o.result.Status == spool.Failed && !o.verdict.awaitsUser
 		switch {
 		case t.job.isResent, t.job.doubtedAt != 0:

@@ -21,8 +21,8 @@ const partialProblemDelay = 19 * time.Minute
 // rejections is what an attempt knows about the server's users and rejections.
 type rejections struct {
 	histories Histories
-	users     map[mail.Address]bool     // recipients of recent deliveries, which the spool may not have recorded yet
-	domains   map[mail.Domain]mail.Time // the last delivery for each domain
+	users     memo[mail.Address, bool]     // recipients of recent deliveries, which the spool may not have recorded yet
+	domains   memo[mail.Domain, mail.Time] // the last delivery for each domain
 	unknownUsers
 
 	// These track the mail that stays queued for rejection.Client, such as mail that fails a server's SPF check. It raises no
@@ -118,10 +118,10 @@ func (a *Attempt) recordAccepted(o *outcome, overlaps bool) {
 		return
 	}
 	a.health.recordDelivery(o)
-	r.users = putBounded(r.users, o.To, true)
+	r.users.put(o.To, true)
 	if !overlaps {
 		a.Times.recordDelivery(o.server.Addr.Addr(), at)
-		r.domains = putBounded(r.domains, o.To.Domain(), at)
+		r.domains.put(o.To.Domain(), at)
 	}
 }
 
@@ -188,7 +188,8 @@ func (a *Attempt) settle(o *outcome, bounces bool) {
 	r.Status, r.Deferral.Rejection = spool.Deferred, v.record
 	a.Times.recordRejection(v.At)
 	a.blame(o.job, v.record, o)
-	if a.isLateRejection(o) && (v.isGroup || o.job.batches > 0) {
+	hasOthers := v.isGroup || o.job.batches > 0
+	if a.isLateRejection(o) && hasOthers {
 		if o.job.batches > 1 && a.isAmbiguous(o) { // the next copy is for another group
 			r.Deferral.History.Backoffs = 0
 		}

@@ -215,7 +215,7 @@ func (a *Attempt) count(t *transaction) {
 	afterData := a.Policy.SparesLine && t.has(func(o *outcome) bool { return !o.isSent() && o.Stage == replyclass.EndOfData })
 	order := &a.queue.order
 	order.blame(j.Msg, failed, afterData)
-	order.refused = putBounded(order.refused, senderOf(j.Msg), true)
+	order.refused.put(senderOf(j.Msg), true)
 	order.refused[party{recipient: failed[0]}] = true
 	for _, resend := range a.queue.ready {
 		if !resend.isPinned { // a new connection has not helped, so its deferral stands

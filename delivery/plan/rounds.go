@@ -101,9 +101,11 @@ func (a *Attempt) isDue(m *spool.Message, d *spool.Deferral) bool {
 		return true
 	case !a.Policy.SchedulesRoute:
 		return isEarlyRetry || a.regularRetry(m, d) <= a.now
+	case !r.isFast:
+		return false
 	}
 	missedRound := d.At < r.start // its first attempt has failed or paused
-	return r.isFast && (isEarlyRetry || missedRound)
+	return isEarlyRetry || missedRound
 }
 
 // regularRetry returns when a recipient of m is due in any attempt. The recipients of outbound mail stay together.

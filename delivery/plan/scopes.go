@@ -17,8 +17,8 @@ const (
 // scopes holds what helps to guess whether a new connection or a fast retry would overcome a refusal. The rounds and the
 // budget limit the cost of a wrong guess.
 type scopes struct {
-	onNewConn map[replyKind]bool  // refusals that the first message of a connection has had too
-	ordinary  map[refusalKey]bool // refusals on connections that the server has admitted
+	onNewConn memo[replyKind, bool]  // refusals that the first message of a connection has had too
+	ordinary  memo[refusalKey, bool] // refusals on connections that the server has admitted
 }
 
 // replyKind is a reply without its text, which varies with the message.
@@ -54,7 +54,7 @@ func (a *Attempt) testsConn(t *transaction) bool {
 	}
 	for _, o := range t.outcomes {
 		if !o.isSent() {
-			s.ordinary = putBounded(s.ordinary, o.key(), true)
+			s.ordinary.put(o.key(), true)
 		}
 	}
 	return false
@@ -75,7 +75,7 @@ func (a *Attempt) mayBeConnFault(t *transaction, isTest bool) bool {
 		})
 	case c.answered == 0: // it is never to blame for its first message, so each connection makes progress
 		for _, o := range t.outcomes {
-			a.scopes.onNewConn = putBounded(a.scopes.onNewConn, o.kind(), o.Temporary() || o.Topic.IsVolume())
+			a.scopes.onNewConn.put(o.kind(), o.Temporary() || o.Topic.IsVolume())
 		}
 		return false
 	}
@@ -90,7 +90,8 @@ func isTooLarge(o *outcome) bool {
 // rejected the job on another that works.
 func isOnNewConn(t *transaction) bool {
 	wasTooLarge := t.job.isResent && t.furthest().earlier.Deferral.Rejection.Reason == rejection.Size
-	return t.conn.answered == 0 && (wasTooLarge || !t.conn.isUntested())
+	counts := wasTooLarge || !t.conn.isUntested()
+	return t.conn.answered == 0 && counts
 }
 
 // mayBeConnLimit reports whether a recipient may have been refused because of the earlier mail on c.

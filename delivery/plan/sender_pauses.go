@@ -8,8 +8,8 @@ import (
 // senderPauses finds out whose mail an outbound destination answers with 421 or a reset. ErrorBudget such messages pause
 // their sender. Cut-offs for as many senders pause their account, and for as many accounts in a row, the whole queue.
 type senderPauses struct {
-	parties  map[party]cutOffs
-	accounts map[party]bool // those whose first cut-off is recent, and later than the last delivery
+	parties  memo[party, cutOffs]
+	accounts memo[party, bool] // those whose first cut-off is recent, and later than the last delivery
 }
 
 type cutOffs struct {
@@ -35,7 +35,7 @@ func (a *Attempt) learnCutOff(m *spool.Message, d *spool.Deferral) {
 	if !isRecent || d.Interruptions > 1 {
 		c := s.parties[accountOf(m)]
 		c.hadOlder = true
-		s.parties = putBounded(s.parties, accountOf(m), c)
+		s.parties.put(accountOf(m), c)
 	}
 	if isRecent {
 		s.record(m, d.At, d.At > a.State.LastSuccess)
@@ -47,14 +47,14 @@ func (s *senderPauses) record(m *spool.Message, at mail.Time, isInARow bool) {
 	sender, account := partiesOf(m)
 	count := func(p party) {
 		c := s.parties[p]
-		s.parties = putBounded(s.parties, p, cutOffs{c.recent + 1, c.hadOlder, max(c.last, at)})
+		s.parties.put(p, cutOffs{c.recent + 1, c.hadOlder, max(c.last, at)})
 	}
 	if s.parties[sender].recent == 0 {
 		count(account)
 	}
 	count(sender)
 	if isInARow && !s.parties[account].hadOlder {
-		s.accounts = putBounded(s.accounts, account, true)
+		s.accounts.put(account, true)
 	}
 }
 

@@ -16,7 +16,7 @@ const maxRejectionGap = 48 * time.Hour
 // it, so their driver must not call Step for two of them at once.
 type Times struct {
 	spool.RejectionTimes
-	acceptedAt map[netip.Addr]mail.Time
+	acceptedAt memo[netip.Addr, mail.Time]
 	acceptedBy netip.Addr
 	last       mail.Time // see tick
 }
@@ -39,7 +39,7 @@ func (t *Times) tick(now mail.Time) mail.Time {
 }
 
 func (t *Times) recordDelivery(host netip.Addr, at mail.Time) {
-	t.acceptedAt = putBounded(t.acceptedAt, host, at)
+	t.acceptedAt.put(host, at)
 	t.acceptedBy, t.AcceptedAt = host, at
 }
 

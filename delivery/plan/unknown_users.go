@@ -19,7 +19,7 @@ const (
 
 // unknownUsers holds what "no such user" means for the rest of an attempt.
 type unknownUsers struct {
-	answers  map[mail.Address]*answer
+	answers  memo[mail.Address, *answer]
 	waiting  []*outcome // they bounce if the server accepts another user of their domain
 	decided  []*outcome // those with a final result, which is not yet recorded
 	suspects []*outcome // bounced mail whose address a probe can mark in the recipient cache
@@ -46,7 +46,7 @@ func (u *unknownUsers) recordAnswer(o *outcome) {
 		next.isRepeated = true
 		next.isForAll = last.isForAll || last.job.Msg.From != o.job.Msg.From
 	}
-	u.answers = putBounded(u.answers, o.To, next)
+	u.answers.put(o.To, next)
 }
 
 // await reports whether a rejection waits for the acceptance of another user. One after DATA does not, because such a server

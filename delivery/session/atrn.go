@@ -76,14 +76,14 @@ func (r *routing) awaitsATRN(route accountRoute) bool {
 // servesOtherRoutes reports whether an ATRN session also delivers on the account's other routes, which needs their
 // schedules.
 func (s *Session) servesOtherRoutes() bool {
-	split, _ := s.deps.State.Split(s.queue) // after an error, they wait for the next session
+	split, _ := s.State.Split(s.queue) // after an error, they wait for the next session
 	return split.IsSplit()
 }
 
 // connectATRN starts an SMTP session on the customer's ATRN connection. If the handshake fails, it halts the attempt. That
 // is no failed delivery attempt: the customer's ATRN client could not reach their own server.
 func (e *env) connectATRN(ctx context.Context) (*conn, *smtpclient.ConnectError) {
-	c, connErr := e.client.ConnectODMR(ctx, <-e.req.ATRN.Conn)
+	c, connErr := e.client.ConnectODMR(ctx, <-e.ATRN.Conn)
 	if connErr == nil {
 		return &conn{Conn: c}, nil
 	}

@@ -48,8 +48,9 @@ type attempt struct {
 	events     []plan.Event // for the plan, in order
 	isStepping bool
 	isRunning  bool
-	isAtEnd    bool // of the queue, at the last read
-	clock      clock
+	isAtEnd    bool      // of the queue, at the last read
+	planTime   mail.Time // see tick
+	tickedAt   time.Time
 	timer      <-chan time.Time // see plan.Wake
 	goroutines sync.WaitGroup
 
@@ -58,7 +59,7 @@ type attempt struct {
 }
 
 func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.Cause) *attempt {
-	a := &attempt{began: s.now(), routesCheckedAt: s.start}
+	a := &attempt{began: s.now(), tickedAt: time.Now(), routesCheckedAt: s.start}
 	a.env = env{Session: s, control: s.control, client: s.smtp, path: path{&s.routing, key}, state: state, cause: cause, wake: make(chan struct{}, 1)}
 	if s.routeSet.isSplit {
 		a.control = s.control.forAttempt()
@@ -69,18 +70,19 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	}
 	setup := a.setup()
 	if setup.Policy == plan.Smarthost {
-		a.times = s.deps.Smarthosts.timesOf(key.hop.Route.String(), a.began)
+		a.times = s.SmarthostTimes.of(key.hop.Route.String(), a.began)
 	} else {
 		a.times = &sharedTimes{Times: plan.NewTimes(state.Refusals.Times)}
 	}
 	setup.Times = a.times.Times
 	a.plan = plan.New(a.began, setup)
+	a.planTime = a.began
 	return a
 }
 
 func (a *attempt) setup() plan.Setup {
-	protocol, err := a.deps.Protocol()
-	s := plan.Setup{Policy: a.policy(), Settings: &a.deps.Settings, Cause: a.cause, State: a.state,
+	protocol, err := a.Protocol()
+	s := plan.Setup{Policy: a.policy(), Settings: &a.Settings, Cause: a.cause, State: a.state,
 		LastLogin: a.routeSet.lastLogin(a.cause), PrevAttempt: a.claimResult.PrevAttempt,
 		DefersUnsent: a.queue.IsOutbound() && a.path.isSplit, IsFinalized: err == nil && protocol >= spool.RejectionVersion,
 		MaxConnections: a.connectionLimit(), WindowMessages: a.cfg.WindowMessages, WindowBytes: int64(a.cfg.WindowBytes), Linger: a.cfg.Linger}
@@ -89,7 +91,7 @@ func (a *attempt) setup() plan.Setup {
 	}
 	if routes := a.path.routes; routes != nil {
 		s.HasOwnRoute = a.path.route.Route != directory.RouteOf(routes.account, nil)
-		s.CachesUsers = a.deps.RecipientCache != nil && routes.account != nil && routes.account.Filtered
+		s.CachesUsers = routes.account != nil && routes.account.Filtered
 	}
 	return s
 }
@@ -150,8 +152,7 @@ func (a *attempt) run(newest mail.ID) {
 				a.step(plan.NewMail{})
 			}
 		case <-a.timer:
-			othersWait := a.deps.Backlog != nil && a.deps.Backlog.Load()
-			a.step(plan.Timer{OthersWait: othersWait || a.routeSet.hasBacklog.Load()})
+			a.step(plan.Timer{OthersWait: a.Backlog.Load() || a.routeSet.hasBacklog.Load()})
 		}
 	}
 	if !a.plan.IsInterrupted {
@@ -186,7 +187,7 @@ func (a *attempt) step(event plan.Event) {
 	}
 	a.isStepping = true
 	for i := 0; i < len(a.events); i++ {
-		for _, action := range a.times.step(a.plan, a.clock.now(a.Session), a.events[i]) {
+		for _, action := range a.times.step(a.plan, a.tick(), a.events[i]) {
 			a.perform(action)
 		}
 		a.events[i] = nil
@@ -213,7 +214,7 @@ func (a *attempt) perform(action plan.Action) {
 	case plan.Record:
 		a.record(&action)
 	case plan.Cache:
-		a.deps.RecipientCache.RecordPush(a.queue.Login(), action.To, action.Reply)
+		a.RecipientCache.RecordPush(a.queue.Login(), action.To, action.Reply)
 	case plan.Wake:
 		a.timer = time.After(action.After)
 	case plan.End:
@@ -221,19 +222,12 @@ func (a *attempt) perform(action plan.Action) {
 	}
 }
 
-// clock tells the time for a plan. It follows Session.now, but advances even if that stands still or steps back.
-type clock struct {
-	base mail.Time
-	at   time.Time // when that was read
-}
-
-func (c *clock) now(s *Session) mail.Time {
-	now, at := s.now(), time.Now()
-	if steady := c.base.Add(at.Sub(c.at)); c.base != 0 && steady >= now {
-		return steady
-	}
-	c.base, c.at = now, at
-	return now
+// tick returns the time for the plan. It follows Session.now, but advances even if that stands still or steps back.
+func (a *attempt) tick() mail.Time {
+	now := time.Now()
+	a.planTime = max(a.planTime.Add(now.Sub(a.tickedAt)), a.now())
+	a.tickedAt = now
+	return a.planTime
 }
 
 // sharedTimes guards the times of a route, which the attempts for one smarthost share.
@@ -248,13 +242,13 @@ func (t *sharedTimes) step(p *plan.Attempt, now mail.Time, e plan.Event) []plan.
 	return p.Step(now, e)
 }
 
-// Smarthosts holds a node's times for each smarthost. They are not stored with a queue, because a smarthost serves the
+// SmarthostTimes holds a node's times for each smarthost. They are not stored with a queue, because a smarthost serves the
 // queues of all domains, and most of those have no other mail.
-type Smarthosts struct {
+type SmarthostTimes struct {
 	times sync.Map // of *sharedTimes, by route
 }
 
-func (s *Smarthosts) timesOf(route string, now mail.Time) *sharedTimes {
+func (s *SmarthostTimes) of(route string, now mail.Time) *sharedTimes {
 	// The smarthost may be new, or may have recovered before this node started.
 	t, _ := s.times.LoadOrStore(route, &sharedTimes{Times: plan.NewTimes(spool.RejectionTimes{RecoveredAt: now})})
 	return t.(*sharedTimes)

@@ -29,7 +29,7 @@ func (a *attempt) summary() progress {
 // canContinue reports whether the attempt may go on with new mail.
 func (a *attempt) canContinue() bool {
 	n := a.summary()
-	return !a.control.isHalted() && !n.outcome().IsFailure() && a.plan.CanContinue(a.clock.now(a.Session))
+	return !a.control.isHalted() && !n.outcome().IsFailure() && a.plan.CanContinue(a.tick())
 }
 
 // report summarizes the attempt for the spool and for its session. newest is the last message for its route.
@@ -39,14 +39,14 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 		n.firstUnanswered = plan.Earliest(n.firstUnanswered, a.after+1)
 	}
 	if a.queue.IsOutbound() && p.HasWaiting { // a stored time keeps attempts for new mail from postponing it
-		n.earliestRetry = cmp.Or(n.earliestRetry, a.began.Add(a.deps.Settings.Retry))
+		n.earliestRetry = cmp.Or(n.earliestRetry, a.began.Add(a.Settings.Retry))
 	}
 	out := spool.Attempt{Route: a.state.ID, Due: a.state.Next, Cause: a.cause, Began: a.began, Outcome: n.outcome(),
 		Remote: n.remote, Banner: n.banner, LastSuccess: a.state.LastSuccess, EarliestRetry: n.earliestRetry,
 		Unfinished: n.firstUnanswered != 0, HasSkipped: p.HasLeftUntried()}
 	out.Reason, out.Fault = n.report()
 	out.Empty = !out.Unfinished && !out.Outcome.IsFailure() && !p.HasWaiting
-	leavesDomains := a.path.isATRN() && a.req.ATRN.Domains != nil
+	leavesDomains := a.path.isATRN() && a.ATRN.Domains != nil
 	out.Progress = p.Progress(out.Empty && !leavesDomains, out.Outcome.IsFailure())
 	out.Progress.Delivered = n.sent > 0 && !a.path.route.inMailbox
 	out.Progress.WasCutOff = p.WasCutOff && !n.failed
@@ -55,13 +55,13 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 		if c.WentSilent {
 			text = "the route went silent after connections were added; using fewer unless its line has dropped"
 		}
-		a.deps.Log.Info(text, "queue", a.queue, "remote", n.remote, "connections", c.RefusedAbove)
+		a.Log.Info(text, "queue", a.queue, "remote", n.remote, "connections", c.RefusedAbove)
 	}
 
 	n.reach = a.reachability(&n)
 	n.feedback = a.destFeedback(&n)
 	if n.remote != "" && a.path.hop.IsDirect() {
-		n.denial.wasFound = true
+		n.wasFound = true
 	}
 	if p.DefersUnsent { // outbound mail has a retry interval per message, so the queue has not failed
 		n.failed, n.connLost = false, false

@@ -1,7 +1,6 @@
 package session
 
 import (
-	"context"
 	"time"
 
 	"bsmtpd/mail"
@@ -13,18 +12,21 @@ import (
 // renewClaim extends the claim. A failed renewal does not stop the session, because the session starts no message
 // after the claim has expired.
 func (rep *resultReporter) renewClaim() {
-	ctx, cancel := context.WithTimeout(rep.ctx, CallTimeout)
-	defer cancel()
 	requestedAt := time.Now()
-	res, err := rep.spool.Claim(ctx, spool.Claim{Queue: rep.queue, Node: rep.node, Session: rep.session, TTL: rep.cfg.ClaimTTL, Cause: rep.cause})
+	res, err := Call(rep.ctx, rep.Spool.Claim, spool.Claim{Queue: rep.queue, Node: rep.Node, Session: rep.claimResult.Session, TTL: rep.cfg.ClaimTTL, Cause: rep.claimResult.Cause})
 	switch {
 	case err != nil:
 	case res.Denial == spool.Granted:
 		rep.setGrant(requestedAt, res.Until)
 	case res.Denial == spool.AlreadyClaimed:
-		rep.stale.Store(true)
-		rep.abort(errStaleClaim)
+		rep.loseClaim()
 	}
+}
+
+// loseClaim aborts the session, because another one has claimed its queue.
+func (rep *resultReporter) loseClaim() {
+	rep.stale.Store(true)
+	rep.control.cancel(mail.Fail(mail.Conflict, "the queue was reassigned to another session"))
 }
 
 // LeaderContact indicates how far a node can rely on its claims. A node without contact to a leader cannot detect
@@ -49,14 +51,7 @@ func (rep *resultReporter) setGrant(requestedAt time.Time, until mail.Time) {
 
 // holdsClaim reports whether the claim is certain to last long enough to start another message.
 func (rep *resultReporter) holdsClaim() bool {
-	return rep.contact() == ContactOK && rep.isClaimValidFor(rep.cfg.ClaimTTL/10)
-}
-
-func (rep *resultReporter) contact() LeaderContact {
-	if rep.leaderContact == nil {
-		return ContactOK
-	}
-	return rep.leaderContact(rep.start)
+	return rep.LeaderContact(rep.start) == ContactOK && rep.isClaimValidFor(rep.cfg.ClaimTTL/10)
 }
 
 // isClaimValidFor reports whether the claim is valid for at least d more. It checks three clocks, because none is
@@ -66,7 +61,7 @@ func (rep *resultReporter) contact() LeaderContact {
 // Deps.Now is not used, because it can stay ahead of the replicated time by more than ClaimTTL for a long while.
 func (rep *resultReporter) isClaimValidFor(d time.Duration) bool {
 	g := rep.grant.Load()
-	return rep.contact() != ContactLost && elapsedSince(g.requestedAt)+d < rep.cfg.ClaimTTL && rep.appliedTime().Add(d) < g.until
+	return rep.LeaderContact(rep.start) != ContactLost && elapsedSince(g.requestedAt)+d < rep.cfg.ClaimTTL && rep.AppliedTime().Add(d) < g.until
 }
 
 // elapsedSince returns the time elapsed on the monotonic clock or the wall clock, whichever is greater.

@@ -69,7 +69,7 @@ func (a *attempt) recordEnd(c *conn, inFlight []*job, err error) {
 			unconfirmed++
 		}
 	}
-	a.deps.Metrics.possibleDuplicates.Add(float64(unconfirmed))
+	a.Metrics.possibleDuplicates.Add(float64(unconfirmed))
 	isCanceled := a.control.ctx.Err() != nil && !errors.Is(context.Cause(a.control.ctx), errTooLong)
 	switch panicErr, hasPanicked := errors.AsType[*panicError](err); {
 	case err == nil:
@@ -117,7 +117,7 @@ func (a *attempt) reportUnconfirmed(c *conn, j *job, err error) {
 	if hasReplied || len(to) == 0 {
 		return
 	}
-	if protocol, _ := a.deps.Protocol(); protocol >= spool.UnconfirmedVersion {
+	if protocol, _ := a.Protocol(); protocol >= spool.UnconfirmedVersion {
 		a.reporter.report(spool.Result{ID: j.msg.ID, Remote: c.Host, Unconfirmed: to})
 	}
 }

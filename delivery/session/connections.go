@@ -122,7 +122,7 @@ func (a *attempt) dial(d plan.Dial) {
 		a.step(plan.DialFailed{Conn: d.Conn})
 		return
 	}
-	if d.IsFurther && (a.spareAtServer() <= 0 || !a.deps.ConnSlots.Acquire()) {
+	if d.IsFurther && !a.acquireSlot() {
 		a.step(plan.DialFailed{Conn: d.Conn, HasNoSlot: true})
 		return
 	}
@@ -139,7 +139,7 @@ func (a *attempt) dial(d plan.Dial) {
 		ctx = a.control.ctx
 	}
 	ctx, l.cancelDial = context.WithCancel(ctx)
-	l.trace = a.deps.Traces.OpenOutbound(string(a.queue), a.queue.Login())
+	l.trace = a.Traces.OpenOutbound(string(a.queue), a.queue.Login())
 	annotateTrace(l.trace, d.Next.Msg, d.Next.To) // an address filter must match even if the connection fails
 	e, t, noChunking := &a.env, a.target, a.noChunking
 	a.spawn(func() {
@@ -147,6 +147,8 @@ func (a *attempt) dial(d plan.Dial) {
 		e.serve(smtptrace.NewContext(ctx, l.trace), l, d, t, noChunking)
 	})
 }
+
+func (a *attempt) acquireSlot() bool { return a.spareAtServer() > 0 && a.ConnSlots.Acquire() }
 
 // annotateTrace passes a message's sending account and addresses to trace, so that trace filters can match them.
 func annotateTrace(trace *smtptrace.Session, m *spool.Message, to []spool.Recipient) {
@@ -169,7 +171,7 @@ func (a *attempt) recordDialError(l *link, connErr *smtpclient.ConnectError) {
 }
 
 func (a *attempt) recordConnection(c *conn, t *target) {
-	a.deps.MailLog.Connected(string(a.queue), c.Remote.String(), c.TLS)
+	a.MailLog.Connected(string(a.queue), c.Remote.String(), c.TLS)
 	a.startTimeLimit()
 	a.target = t
 	if !c.isFurther && a.queue.IsAccount() && a.server != c.Remote {
@@ -211,7 +213,7 @@ func (a *attempt) remove(l *link) {
 	}
 	if a.slots > 0 {
 		a.slots--
-		a.deps.ConnSlots.Release(a.yielded > 0)
+		a.ConnSlots.Release(a.yielded > 0)
 		a.yielded = max(a.yielded-1, 0)
 	}
 }
@@ -224,7 +226,7 @@ func (a *attempt) shareConnections() {
 	case !hasSpare:
 	case a.spareAtServer() < 0:
 		a.step(plan.Yield{})
-	case a.deps.ConnSlots.Yield():
+	case a.ConnSlots.Yield():
 		a.yielded++
 		a.step(plan.Yield{})
 	}
@@ -232,7 +234,7 @@ func (a *attempt) shareConnections() {
 
 func (a *attempt) countAtServer(use serverUse) {
 	if a.server.IsValid() && use != a.counted {
-		a.deps.ServerConns.change(a.server, a.counted, use)
+		a.ServerConns.change(a.server, a.counted, use)
 		a.counted = use
 	}
 }
@@ -242,7 +244,7 @@ func (a *attempt) spareAtServer() int {
 	if !a.server.IsValid() { // the scheduler limits each outbound destination
 		return 1
 	}
-	spare := a.deps.ServerConns.spare(a.server, a.cfg)
+	spare := a.ServerConns.spare(a.server, a.cfg)
 	if a.plan.CachesUsers {
 		spare--
 	}

@@ -73,11 +73,11 @@ func (a *attempt) stopIfRerouted() {
 
 // isQueueStopped reports whether the queue is held or suspended, or cannot be read.
 func (s *Session) isQueueStopped() bool {
-	q, _, err := s.deps.State.Queue(s.queue)
+	q, _, err := s.State.Queue(s.queue)
 	if err != nil || q.Hold != nil {
 		return true
 	}
-	suspension, err := s.deps.State.ActiveSuspension(s.queue, s.deps.Now())
+	suspension, err := s.State.ActiveSuspension(s.queue, s.Now())
 	return err != nil || suspension != nil
 }
 
@@ -90,7 +90,7 @@ func (rs *routeSet) continueStopping() {
 		return
 	}
 	if len(rs.running) == 0 || rs.hasHaltedAttempts {
-		rs.s.Halt()
+		rs.Halt()
 		return
 	}
 	rs.hasHaltedAttempts = true
@@ -112,15 +112,3 @@ func (e *env) isHalted() bool { return e.control.isHalted() || e.Session.isHalte
 
 // Wake notifies the session of new mail in its queue, or of a changed schedule. It never blocks.
 func (s *Session) Wake() { concurrent.Signal(s.changed) }
-
-// startTimeLimit starts the session's time limit, unless it is already running. It is not called before the first
-// connection or result, because a session that was halted while connecting would be restarted immediately, forever.
-func (s *Session) startTimeLimit() {
-	s.limitOnce.Do(func() { s.limitTimer = time.AfterFunc(s.cfg.SessionLimit, s.Stop) })
-}
-
-func (s *Session) stopTimeLimit() {
-	if s.limitTimer != nil {
-		s.limitTimer.Stop()
-	}
-}

@@ -23,19 +23,8 @@ var (
 	secondNodeStatus = mail.Status{4, 4, 4} // "unable to route"; see needsSecondNode
 )
 
-// denialProgress is what attempts have learned about their domain's presence in DNS.
-type denialProgress struct {
-	wasFound      bool // this node or another has found a server's address
-	wasUnanswered bool // this node has denied the domain, and no other has answered
-}
-
-func (p *denialProgress) add(o denialProgress) {
-	p.wasFound = p.wasFound || o.wasFound
-	p.wasUnanswered = p.wasUnanswered || o.wasUnanswered
-}
-
 // refusals returns the stored Refusals of an outbound queue with a new DeniedSince, or nil if that is unchanged.
-func (p denialProgress) refusals(stored spool.Refusals, now mail.Time) *spool.Refusals {
+func (p *progress) refusals(stored spool.Refusals, now mail.Time) *spool.Refusals {
 	switch {
 	case p.wasFound && stored.DeniedSince != 0:
 		stored.DeniedSince = 0
@@ -53,7 +42,7 @@ func (e *env) confirmDenial(connErr *smtpclient.ConnectError) (v domaincheck.Ver
 	if connErr.Denial == nil {
 		return v
 	}
-	e.trackDial(func() { v = e.deps.Confirmer.Confirm(e.control.dialCtx, *connErr.Denial) })
+	e.trackDial(func() { v = e.Confirmer.Confirm(e.control.dialCtx, *connErr.Denial) })
 	return v
 }
 
@@ -61,7 +50,7 @@ func (e *env) confirmDenial(connErr *smtpclient.ConnectError) (v domaincheck.Ver
 // at that address, usually a website's, would reject the mail.
 func (e *env) checkImplicitMX(t smtpclient.Target) *smtpclient.ConnectError {
 	isImplicit := t.Outbound && !t.FromMX && !strings.HasPrefix(t.Name, "[")
-	if !isImplicit || !e.deps.Confirmer.HasPeers() {
+	if !isImplicit || !e.Confirmer.HasPeers() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(e.control.dialCtx, e.client.ConnectTimeout)
@@ -69,11 +58,11 @@ func (e *env) checkImplicitMX(t smtpclient.Target) *smtpclient.ConnectError {
 	if _, _, err := e.client.Host.DNS.Addrs(ctx, t.Name); err != nil {
 		return nil // the connection attempt reports it
 	}
-	v := e.deps.Confirmer.Confirm(ctx, domaincheck.Denial{Domain: e.queue.Domain(), OnlyMX: true})
+	v := e.Confirmer.Confirm(ctx, domaincheck.Denial{Domain: e.queue.Domain(), OnlyMX: true})
 	if !v.IsDisputed() {
 		return nil
 	}
-	err := fmt.Errorf("the DNS resolver of node %s finds no MX records for %s, but node %s does", e.deps.Node, t.Name, v.FoundBy)
+	err := fmt.Errorf("the DNS resolver of node %s finds no MX records for %s, but node %s does", e.Node, t.Name, v.FoundBy)
 	return &smtpclient.ConnectError{Err: err}
 }
 
@@ -81,12 +70,7 @@ func (e *env) checkImplicitMX(t smtpclient.Target) *smtpclient.ConnectError {
 // as that for REQUIRETLS depend on several DNS answers, which the other nodes cannot confirm one by one.
 func (e *env) needsSecondNode(connErr *smtpclient.ConnectError) bool {
 	isDenial := connErr.Denial != nil && connErr.Reply.Status != mail.Status{5, 7, 30}
-	return !isDenial && connErr.Reply.Permanent() && e.deps.Confirmer.HasPeers()
-}
-
-// deferToSecondNode defers a job for which needsSecondNode is true.
-func (e *env) deferToSecondNode(j *job, reply mail.Reply) {
-	e.deferBriefly(j, secondNodeStatus, fmt.Sprintf("another node must confirm the result of node %s: %s", e.deps.Node, reply.Text))
+	return !isDenial && connErr.Reply.Permanent() && e.Confirmer.HasPeers()
 }
 
 // needsSecondLookup reports whether DNS denies a domain whose server had an address at the last attempt. The attempt
@@ -103,8 +87,8 @@ func (e *env) isInDoubt(v domaincheck.Verdict, m *spool.Message) bool {
 	if !v.IsUnanswered() {
 		return v.IsDisputed()
 	}
-	now := e.deps.AppliedTime()
-	since := max(cmp.Or(e.routeSet.queue.Refusals.DeniedSince, now), m.Arrived)
+	now := e.AppliedTime()
+	since := max(cmp.Or(e.routeSet.record.Refusals.DeniedSince, now), m.Arrived)
 	return now.Sub(since) < domaincheck.UnconfirmedLimit
 }
 
@@ -114,7 +98,7 @@ func (e *env) deferDenied(j *job, v domaincheck.Verdict) {
 	if v.IsUnanswered() {
 		others = "no other node confirms that (no answer from " + strings.Join(v.Silent, ", ") + ")"
 	}
-	text := fmt.Sprintf("the DNS resolver of node %s finds no mail server for %s, but %s", e.deps.Node, e.queue.Domain(), others)
+	text := fmt.Sprintf("the DNS resolver of node %s finds no mail server for %s, but %s", e.Node, e.queue.Domain(), others)
 	e.deferBriefly(j, denialStatus, text)
 }
 

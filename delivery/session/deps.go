@@ -18,50 +18,31 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/domaincheck"
 	"bsmtpd/mail/replyclass/providers"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
-// Config holds the settings of a session. The fields are documented in delivery.Config.
-type Config struct {
-	Smarthosts            SmarthostRules
-	OutboundPort          int
-	ConnectionsPerAccount int
-	WindowMessages        int
-	WindowBytes           mail.Size
-	ConnectTimeout        time.Duration
-	GreetingTimeout       time.Duration
-	CommandTimeout        time.Duration
-	DataTimeout           time.Duration
-	SessionLimit          time.Duration
-	MessageLimit          time.Duration
-	Linger                time.Duration
-	ClaimTTL              time.Duration
-	ReportInterval        time.Duration
-	PixPause              time.Duration
-}
-
 // Services are the dependencies that a session shares with its scheduler.
 type Services struct {
 	Mailboxes    Mailboxes
 	Forwards     Forwards
-	RemoteBodies RemoteBodies // nil if all bodies are local
+	RemoteBodies RemoteBodies
 	Directory    Directory
-	Cache        *Cache              // may be nil
-	Now          func() mail.Time    // the clock that stored times are compared with; nil for the system clock
-	AppliedTime  func() mail.Time    // the time of the last log entry applied on this node; nil to use Now
+	Cache        *Cache
+	Now          func() mail.Time    // the clock that stored times are compared with
+	AppliedTime  func() mail.Time    // the time of the last log entry applied on this node
 	Protocol     func() (int, error) // the cluster's protocol version
-	// LeaderContact returns the worst state of contact with a leader since the given time. It is nil on a single
-	// node.
+	// LeaderContact returns the worst state of contact with a leader since the given time.
 	LeaderContact  func(since time.Time) LeaderContact
-	RecipientCache RecipientCache        // may be nil
-	Signer         func() *policy.Signer // signs mail for customers that has no summary header; may be nil
-	DKIMDomain     func() mail.Domain    // the provider's signing domain; nil to send all signatures to a smarthost
-	RecordAbuse    func(relay.Evidence)  // receives spam rejections; must not block; may be nil
-	RecordFailure  func(relay.Failure)   // receives recipients rejected as unknown or for spam; must not block; may be nil
-	OnSourceBlock  func(SourceBlock)     // receives blocked source IPs; must not block; may be nil
-	// IsSuspended reports whether a rule blocks a message that has no hold yet. It must not block, and may be nil.
+	RecipientCache RecipientCache
+	Signer         func() *policy.Signer // signs mail for customers that has no summary header
+	DKIMDomain     func() mail.Domain    // the provider's signing domain
+	RecordAbuse    func(relay.Evidence)  // receives spam rejections; must not block
+	RecordFailure  func(relay.Failure)   // receives recipients rejected as unknown or for spam; must not block
+	OnSourceBlock  func(SourceBlock)     // receives blocked source IPs; must not block
+	// IsSuspended reports whether a rule blocks a message that has no hold yet. It must not block.
 	IsSuspended func(*spool.Message) bool
 	Confirmer   *domaincheck.Confirmer // confirms negative DNS answers; nil on a single node
 	Traces      *smtptrace.Registry    // nil disables SMTP tracing
@@ -78,16 +59,25 @@ type Deps struct {
 	Settings spool.Settings
 	Metrics  *Metrics
 
-	Limiter     *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
-	Slots       Slots         // is notified of outbound connection attempts
-	ServerConns *ServerConns
-	Smarthosts  *Smarthosts
-	ConnSlots   ConnSlots
-	Backlog     *atomic.Bool           // true while other queues wait for a slot; may be nil
-	Started     chan<- spool.QueueName // receives the queue's name when the claim is granted or denied; may be nil
+	Limiter        *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
+	ServerConns    *ServerConns
+	SmarthostTimes *SmarthostTimes
+	ConnSlots      ConnSlots
+	Backlog        *atomic.Bool // true while other queues wait for a slot
+	OnClaim        func()       // is called when the claim is granted or denied
 
+	// BeginDial lets the scheduler reuse the slot of a session during a lookup or connection attempt. It may call
+	// shortenTimeout to reduce the connect timeout.
+	BeginDial func(cause spool.Cause, shortenTimeout context.CancelFunc) (end func())
+
+	ATRN *ATRN // nil if the session opens its own connections
+	// SourceIP chooses the source addresses for a sender's outbound mail. If nil, those of the SMTP client are used.
+	SourceIP func(*spool.Sender) smtpclient.SourceIP
+
+	Smarthosts SmarthostRules
 	ReplyRules *providers.Table // the rules for replies from large providers
-	Complaints ComplaintLimiter // limits the spam complaints that reach RecordAbuse
+	// AllowsComplaint counts a spam rejection, and reports whether its network may still count against a customer's server.
+	AllowsComplaint func(client relay.Client, reporter netip.Addr) bool
 }
 
 // Spool commits a session's commands. Its errors are of type *mail.Error. mail.Unavailable means that the command
@@ -131,13 +121,6 @@ type RecipientCache interface {
 	RecordPush(login mail.Login, to mail.Address, reply mail.Reply)
 }
 
-// Slots lets the scheduler reuse the slot of a session that is waiting for a remote server.
-type Slots interface {
-	// BeginDial is called before a lookup or connection attempt. The scheduler may call shortenTimeout to reduce
-	// the connect timeout.
-	BeginDial(cause spool.Cause, shortenTimeout context.CancelFunc) Dial
-}
-
 // ConnSlots counts a session's connections beyond its first toward the node's limits.
 type ConnSlots interface {
 	// Acquire takes a slot for a further connection of a route, if one can be spared.
@@ -149,16 +132,4 @@ type ConnSlots interface {
 	Yield() bool
 	// Release returns a slot.
 	Release(wasYielded bool)
-}
-
-// Dial is a lookup or connection attempt in progress.
-type Dial interface {
-	// Stop is called once, when the attempt has succeeded or failed.
-	Stop()
-}
-
-// ComplaintLimiter limits how often one network's spam rejections count against a customer's server.
-type ComplaintLimiter interface {
-	// Allow records a complaint and reports whether it is within the limit.
-	Allow(client relay.Client, reporter netip.Addr, now time.Time) bool
 }

@@ -46,7 +46,7 @@ func (a *attempt) recordDestError(connErr *smtpclient.ConnectError) {
 	reason := smtpclient.Printable(connErr.Error(), spool.MaxReplyTextBytes)
 	switch f := &a.progress.feedback; {
 	case connErr.Unreachable:
-		delay := min(unreachableRetryDelay, a.deps.Settings.OutboundRetryMin/2)
+		delay := min(unreachableRetryDelay, a.Settings.OutboundRetryMin/2)
 		*f = DestFeedback{Status: DestUnreachable, Reason: reason, RetryAfter: delay, Fault: connErr.Fault()}
 	case connErr.Reply.Code != 0 && f.Status == DestUnknown:
 		*f = DestFeedback{Status: DestThrottled, Reason: reason}

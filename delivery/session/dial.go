@@ -48,8 +48,8 @@ func (e *env) serve(ctx context.Context, l *link, d plan.Dial, t *target, noChun
 	}
 	defer c.Close()
 	if e.sharesSlot && !d.IsFurther {
-		e.deps.ConnSlots.CountRoute(1)
-		defer e.deps.ConnSlots.CountRoute(-1)
+		e.ConnSlots.CountRoute(1)
+		defer e.ConnSlots.CountRoute(-1)
 	}
 	c.link, c.isFurther = l, d.IsFurther
 	c.Ext.Chunking = c.Ext.Chunking && !noChunking
@@ -111,7 +111,7 @@ func (e *env) connect(ctx context.Context, d plan.Dial, t smtpclient.Target) (*c
 		connErr.AddFallback(fallbackErr)
 		return nil, connErr
 	}
-	e.deps.Log.Info("the route is unreachable; using the fallback route", "queue", e.queue, "route", t.Name, "fallback", t.Fallback.Name, "error", connErr.Error())
+	e.Log.Info("the route is unreachable; using the fallback route", "queue", e.queue, "route", t.Name, "fallback", t.Fallback.Name, "error", connErr.Error())
 	c.LastServer = true
 	return &conn{Conn: c, mainError: connErr}, nil
 }
@@ -120,12 +120,12 @@ func (e *env) connect(ctx context.Context, d plan.Dial, t smtpclient.Target) (*c
 // have used up its server's limit. It waits for them to close.
 func (e *env) awaitReclaimed(connErr *smtpclient.ConnectError) bool {
 	server, err := netip.ParseAddrPort(connErr.Remote)
-	if err != nil || !e.deps.ServerConns.reclaim(server) {
+	if err != nil || !e.ServerConns.reclaim(server) {
 		return false
 	}
 	for start := time.Now(); time.Since(start) < reclaimTime/2; {
 		e.watchdog.recordProgress()
-		if host.Sleep(e.control.dialCtx, reclaimPollInterval) != nil || !e.deps.ServerConns.reclaim(server) {
+		if host.Sleep(e.control.dialCtx, reclaimPollInterval) != nil || !e.ServerConns.reclaim(server) {
 			break
 		}
 	}
@@ -138,7 +138,7 @@ func (e *env) awaitReclaimed(connErr *smtpclient.ConnectError) bool {
 func (e *env) trackDial(dial func()) {
 	isRepeated := e.queue.IsOutbound() || e.cause.Properties().Repeated
 	if isRepeated && !e.sharesSlot {
-		defer e.deps.Slots.BeginDial(e.req.Cause, e.markCongested).Stop()
+		defer e.BeginDial(e.req.Cause, e.markCongested)()
 	}
 	dial()
 }
@@ -146,10 +146,10 @@ func (e *env) trackDial(dial func()) {
 // onConnect updates the watchdog and the metrics. The SMTP client calls it for each new connection.
 func (s *Session) onConnect() {
 	s.watchdog.recordProgress()
-	s.deps.Metrics.connects.Inc()
+	s.Metrics.connects.Inc()
 	s.firstConnOnce.Do(func() {
 		if s.claimResult.Cause == spool.CauseLogin && s.claimResult.LastLogin != 0 {
-			s.deps.Metrics.firstByte.Observe(max(0, time.Since(s.claimResult.LastLogin.Std()).Seconds()))
+			s.Metrics.firstByte.Observe(max(0, time.Since(s.claimResult.LastLogin.Std()).Seconds()))
 		}
 	})
 }

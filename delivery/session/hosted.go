@@ -9,7 +9,6 @@ import (
 
 	"bsmtpd/account/recipient"
 	"bsmtpd/mail"
-	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 )
 
@@ -42,7 +41,7 @@ func (e *env) silentSince(j *job, n *progress) mail.Time {
 
 // detourEnd returns when m stops waiting for an MX host to answer. That is well before it expires.
 func (e *env) detourEnd(m *spool.Message, silentSince mail.Time) mail.Time {
-	wait := min(maxDetour, e.deps.Settings.OutboundLifetime/2)
+	wait := min(maxDetour, e.Settings.OutboundLifetime/2)
 	if m.Expires == 0 {
 		return silentSince.Add(wait)
 	}
@@ -67,12 +66,8 @@ func (e *env) hasLooped(j *job) bool {
 // earlierPasses returns the further Received headers of the node that wrote a message's first one. The node's name is
 // taken from the header, because any node of a cluster may have received the message.
 func (e *env) earlierPasses(j *job) []string {
-	message, err := e.openBody(j)
-	if err != nil {
-		return nil // prepare reports it
-	}
-	defer message.Close()
-	received := mimeparse.Open(message, mimeparse.Primary).Header.All("Received")
+	h, _ := e.readHeader(j) // prepare reports an error
+	received := h.All("Received")
 	byHost := func(header string) string {
 		words := strings.Fields(header)
 		for i := 2; i+2 < len(words); i++ { // skip "from HELO"
@@ -96,7 +91,7 @@ var loopDeferral = mail.Reply{Code: 451, Status: mail.Status{4, 4, 6}, Text: "th
 func (e *env) queueLocally(j *job, deferral mail.Reply, loops bool) {
 	local := j.part()
 	for _, r := range j.to {
-		res, err := e.deps.Forwards.Resolve(r.Address)
+		res, err := e.Forwards.Resolve(r.Address)
 		_, refusal := res.Admit()
 		isUnknown := refusal == recipient.NotInMailboxDomain || refusal == recipient.NoMembers
 		switch {
@@ -119,6 +114,6 @@ func (e *env) mayBeHostedAgain() bool {
 	if !e.queue.IsOutbound() {
 		return false
 	}
-	dest, err := e.deps.Directory.Lookup(mail.Address("postmaster@" + e.queue.Domain()))
+	dest, err := e.Directory.Lookup(mail.Address("postmaster@" + e.queue.Domain()))
 	return err != nil || dest.IsDeferred(e.now())
 }

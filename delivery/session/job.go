@@ -1,11 +1,9 @@
 package session
 
 import (
-	"fmt"
 	"io"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"bsmtpd/delivery/plan"
@@ -102,46 +100,35 @@ func (j *job) unconfirmedRecipients() (to []mail.Address) {
 	return to
 }
 
-// needsUTF8 reports whether the sender or any recipient address requires SMTPUTF8.
+// needsUTF8 reports whether the message, its sender or any recipient address requires SMTPUTF8.
 func (j *job) needsUTF8() bool {
-	for i := range j.to {
-		if j.to[i].Address.NeedsUTF8() {
-			return true
-		}
-	}
-	return j.msg.From.NeedsUTF8()
+	return j.msg.UTF8 || j.msg.From.NeedsUTF8() || slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return r.Address.NeedsUTF8() })
 }
 
 // commands returns the job's MAIL and RCPT command lines, without CRLF.
 func (j *job) commands(e *smtpclient.Extensions) []string {
 	m := &j.msg
-	utf8 := e.UTF8 && (m.UTF8 || j.needsUTF8())
-	var b strings.Builder
-	fmt.Fprintf(&b, "MAIL FROM:<%s>", m.From.Wire())
+	utf8 := e.UTF8 && j.needsUTF8()
+	from := "MAIL FROM:<" + m.From.Wire() + ">"
 	if e.Size && !j.isProbe() {
-		b.WriteString(" SIZE=" + strconv.FormatInt(j.size(), 10))
+		from += " SIZE=" + strconv.FormatInt(j.size(), 10)
 	}
 	if e.EightBit && m.EightBit && !j.eightBitRefused() {
-		b.WriteString(" BODY=8BITMIME")
+		from += " BODY=8BITMIME"
 	}
 	if utf8 {
-		b.WriteString(" SMTPUTF8")
+		from += " SMTPUTF8"
 	}
 	if m.TLS == mail.TLSRequired {
-		b.WriteString(" REQUIRETLS") // prepare has verified that the server supports it
+		from += " REQUIRETLS" // prepare has verified that the server supports it
 	}
 	if e.DSN {
-		switch m.Return {
-		case mail.ReturnFull:
-			b.WriteString(" RET=FULL")
-		case mail.ReturnHeaders:
-			b.WriteString(" RET=HDRS")
-		}
-		if m.EnvID != "" {
-			b.WriteString(" ENVID=" + xtext(m.EnvID))
-		}
+		from += returnParameters[m.Return]
 	}
-	out := append(make([]string, 0, 1+len(j.to)), b.String())
+	if e.DSN && m.EnvID != "" {
+		from += " ENVID=" + mail.Xtext(m.EnvID)
+	}
+	out := []string{from}
 	for i := range j.to {
 		line := "RCPT TO:<" + j.to[i].Address.Wire() + ">"
 		if e.DSN {
@@ -152,41 +139,27 @@ func (j *job) commands(e *smtpclient.Extensions) []string {
 	return out
 }
 
-func dsnParameters(r *spool.Recipient, utf8 bool) string {
-	s := ""
-	if r.Notify != 0 {
-		var keywords []string
-		for _, n := range []struct {
-			bit     mail.Notify
-			keyword string
-		}{{mail.NotifyNever, "NEVER"}, {mail.NotifySuccess, "SUCCESS"}, {mail.NotifyFailure, "FAILURE"}, {mail.NotifyDelay, "DELAY"}} {
-			if r.Notify&n.bit != 0 {
-				keywords = append(keywords, n.keyword)
-			}
+var (
+	returnParameters = map[mail.Return]string{mail.ReturnFull: " RET=FULL", mail.ReturnHeaders: " RET=HDRS"}
+	notifyKeywords   = map[mail.Notify]string{mail.NotifyNever: "NEVER", mail.NotifySuccess: "SUCCESS", mail.NotifyFailure: "FAILURE", mail.NotifyDelay: "DELAY"}
+)
+
+func dsnParameters(r *spool.Recipient, utf8 bool) (s string) {
+	separator := " NOTIFY="
+	for bit := mail.NotifyNever; bit <= mail.NotifyDelay; bit <<= 1 {
+		if r.Notify&bit != 0 {
+			s += separator + notifyKeywords[bit]
+			separator = ","
 		}
-		s += " NOTIFY=" + strings.Join(keywords, ",")
 	}
 	if kind, addr, ok := mail.SplitORCPT(r.Original); ok {
 		if kind == mail.AddrTypeUTF8 {
 			s += " ORCPT=utf-8;" + mail.UTF8Xtext(addr, utf8)
 		} else {
-			s += " ORCPT=" + kind + ";" + xtext(addr)
+			s += " ORCPT=" + kind + ";" + mail.Xtext(addr)
 		}
 	}
 	return s
-}
-
-// xtext encodes s as xtext (RFC 3461 section 4).
-func xtext(s string) string {
-	var b strings.Builder
-	for i := range len(s) {
-		if c := s[i]; c > ' ' && c < 0x7f && c != '+' && c != '=' {
-			b.WriteByte(c)
-		} else {
-			fmt.Fprintf(&b, "+%02X", c)
-		}
-	}
-	return b.String()
 }
 
 // isDecided reports whether the replies received so far determine the result for recipient i. Some replies may be
@@ -210,10 +183,10 @@ func (j *job) isDecided(i int) bool {
 // limit was the cause.
 func (j *job) hitRecipientLimit(i int) bool {
 	r := j.rcpt[i]
-	if r.Code != 452 && r.Code != 552 || r.Status != (mail.Status{}) && (r.Status[1] != 5 || r.Status[2] != 3) {
-		return false
-	}
-	return slices.ContainsFunc(j.rcpt[:i], mail.Reply.Positive)
+	hasCode := r.Code == 452 || r.Code == 552
+	isTooMany := r.Status[1] == 5 && r.Status[2] == 3
+	hasStatus := isTooMany || r.Status == mail.Status{}
+	return hasCode && hasStatus && slices.ContainsFunc(j.rcpt[:i], mail.Reply.Positive)
 }
 
 // replyTo returns the reply that decides the result for recipient i.

@@ -2,6 +2,7 @@ package session
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"bsmtpd/delivery/plan"
@@ -38,13 +39,14 @@ func (a *attempt) giveUp() {
 		a.step(plan.Halt{})
 		return
 	}
-	a.deps.Metrics.refused.Inc()
+	a.Metrics.refused.Inc()
 	a.recordDestError(connErr)
 	n.remote, n.banner = connErr.Remote, connErr.Banner
 	n.setError(connErr.Error(), connErr.Fault())
 	n.connectError, n.loops = n.reason, connErr.Loop
 	n.failed = n.failed || !isFinal
-	n.denial.add(denialProgress{wasFound: verdict.IsDisputed(), wasUnanswered: verdict.IsUnanswered()})
+	n.wasFound = n.wasFound || verdict.IsDisputed()
+	n.wasUnanswered = n.wasUnanswered || verdict.IsUnanswered()
 	if n.reach.Status == ReachNotTried {
 		n.reach = a.reachOfError(connErr)
 	}
@@ -115,6 +117,16 @@ func (e *env) decide(j *job, results []spool.RecipientResult) {
 // decideAll gives each recipient of j the same reply.
 func (e *env) decideAll(j *job, reply mail.Reply) { e.decide(j, resultsFor(j.to, fault.None, reply)) }
 
+// storedReply is the result of mail that needs no server.
+func storedReply(text string) mail.Reply {
+	return mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: text}
+}
+
+// systemDeferral is the result of a fault of this node or its storage.
+func systemDeferral(text string) mail.Reply {
+	return mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: text}
+}
+
 func resultsFor(to []spool.Recipient, cause fault.Cause, reply mail.Reply) []spool.RecipientResult {
 	reply.Text = smtpclient.Printable(reply.Text, spool.MaxReplyTextBytes)
 	results := make([]spool.RecipientResult, len(to))
@@ -171,7 +183,7 @@ func (e *env) replyLocally(j *job, r *localReply) {
 	case e.isInDoubt(r.verdict, &j.msg):
 		e.deferDenied(j, r.verdict)
 	case e.needsSecondNode(r.ConnectError) && slices.ContainsFunc(j.to, isFirst):
-		e.deferToSecondNode(j, r.Reply)
+		e.deferBriefly(j, secondNodeStatus, fmt.Sprintf("another node must confirm the result of node %s: %s", e.Node, r.Reply.Text))
 	default:
 		e.decideAll(j, r.Reply)
 	}

@@ -27,7 +27,7 @@ import (
 
 var (
 	mailboxFull  = mail.Reply{Code: 452, Status: mail.Status{4, 2, 2}, Text: "the recipient's mailbox is full"}
-	sharesCopies = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: "the address now leads to other recipients of the message"}
+	sharesCopies = storedReply("the address now leads to other recipients of the message")
 	noRequireTLS = mail.Reply{Code: 550, Status: mail.Status{5, 7, 30}, Text: "REQUIRETLS is not supported for mail to this provider's customers"}
 )
 
@@ -43,7 +43,7 @@ func (e *env) storeLocally(j *job, refused map[spool.QueueName]int64) bool {
 			forwarded = append(forwarded, r)
 			continue
 		}
-		dest, err := e.deps.Directory.Lookup(r.Address)
+		dest, err := e.Directory.Lookup(r.Address)
 		if err != nil || dest.Account == nil {
 			return false
 		}
@@ -74,7 +74,7 @@ func (e *env) isForwarded(to mail.Address) bool {
 	if !e.queue.IsOutbound() {
 		return false
 	}
-	res, err := e.deps.Forwards.Resolve(to)
+	res, err := e.Forwards.Resolve(to)
 	if errors.As(err, new(*policy.Rejection)) { // an invalid SRS address
 		return false
 	}
@@ -117,7 +117,7 @@ func readerOf(a mail.Address, d directory.Destination) string {
 // storeForwarded stores j, which has one recipient, for those targets of that recipient's forward that are not in
 // served, and adds them to it. It records the result unless it returns an error.
 func (e *env) storeForwarded(j *job, served map[string]bool) error {
-	data, err := e.deps.State.Open(&j.msg)
+	data, err := e.State.Open(&j.msg)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (e *env) storeForwarded(j *job, served map[string]bool) error {
 		return err
 	}
 	to := &j.to[0]
-	res, err := e.deps.Forwards.Resolve(to.Address)
+	res, err := e.Forwards.Resolve(to.Address)
 	switch {
 	case err != nil: // not wrapped, because mail.Unavailable would end the session
 		return fmt.Errorf("expand the forward of %s: %v", to.Address, err)
@@ -141,7 +141,7 @@ func (e *env) storeForwarded(j *job, served map[string]bool) error {
 		return nil
 	}
 	start := policy.Message{Open: func() io.Reader { return bytes.NewReader(header) }, Size: j.msg.Size}
-	targets, copies, err := e.deps.Forwards.RerouteTargets(&res, &j.msg, to, start)
+	targets, copies, err := e.Forwards.RerouteTargets(&res, &j.msg, to, start)
 	if err != nil {
 		return fmt.Errorf("prepare the forward of %s: %v", to.Address, err)
 	}
@@ -154,7 +154,7 @@ func (e *env) storeForwarded(j *job, served map[string]bool) error {
 	if res.Expansion != nil {
 		forwards = append(forwards, res.Record())
 		if skipped := res.Expansion.Skipped; len(skipped) > 0 { // rerouted mail has no history
-			e.deps.Log.Info("destinations of a forward skipped", "id", j.msg.ID, "address", string(to.Address), "skipped", skipped)
+			e.Log.Info("destinations of a forward skipped", "id", j.msg.ID, "address", string(to.Address), "skipped", skipped)
 		}
 	}
 	mayBounce := res.HasIndependentMembers() && !j.msg.From.IsNull() && to.Notify.OnFailure()
@@ -180,14 +180,14 @@ func (e *env) store(m *spool.Message, ef spool.EnqueueFiltered, forwards []histo
 	for _, t := range c.Targets {
 		c.Envelope.UTF8 = c.Envelope.UTF8 || slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address.NeedsUTF8() })
 	}
-	data, err := e.deps.State.Open(m)
+	data, err := e.State.Open(m)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
 	defer data.Close()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(e.control.ctx), reportRetryBudget)
 	defer cancel()
-	return e.deps.Mailboxes.Enqueue(ctx, ef, forwards, data)
+	return e.Mailboxes.Enqueue(ctx, ef, forwards, data)
 }
 
 // recordStored records the result of storing j.
@@ -198,15 +198,15 @@ func (e *env) recordStored(j *job, res spool.EnqueueResult, err error) {
 		e.postBodyError(j, err)
 		return
 	case err != nil:
-		e.deps.Log.Warn("cannot deliver to mailbox; will retry", "queue", e.queue, "id", j.msg.ID, "error", err)
-		reply = mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the recipient's mailbox is currently unavailable"}
+		e.Log.Warn("cannot deliver to mailbox; will retry", "queue", e.queue, "id", j.msg.ID, "error", err)
+		reply = systemDeferral("the recipient's mailbox is currently unavailable")
 		if mail.KindOf(err) == mail.Unavailable { // outcome unknown; continuing could duplicate more messages
 			e.control.halt()
 		}
 	case res.ID != 0 && e.queue.IsOutbound():
-		reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the domain is hosted locally; stored as %s", res.ID)}
+		reply = storedReply(fmt.Sprintf("the domain is hosted locally; stored as %s", res.ID))
 	case res.ID != 0:
-		reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the address now leads to a mailbox; stored as %s", res.ID)}
+		reply = storedReply(fmt.Sprintf("the address now leads to a mailbox; stored as %s", res.ID))
 	}
 	e.decideAll(j, reply)
 }

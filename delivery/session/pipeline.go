@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"bsmtpd/mail"
@@ -144,23 +145,11 @@ func (p *pipeline) await(ready func() bool) error {
 // to fully sent messages, because the spool records successful deliveries even without a claim. A partially sent
 // message is never completed, so the server discards it.
 func (p *pipeline) drainAndAbort() {
-	defer p.abort(errClaimExpired)
-	ctx, cancel := context.WithTimeout(p.control.ctx, spool.LivenessTimeout)
-	defer cancel()
-	for {
-		p.mu.Lock()
-		isDrained := len(p.inFlight) == 0 || p.err != nil
-		p.awaited = nil
-		p.mu.Unlock()
-		if isDrained {
-			return
-		}
-		select {
-		case <-p.ready:
-		case <-ctx.Done():
-			return
-		}
-	}
+	timer := time.AfterFunc(spool.LivenessTimeout, func() { p.abort(errClaimExpired) })
+	defer timer.Stop()
+	p.W.Reset(io.Discard) // nothing more may be written
+	p.await(func() bool { return len(p.inFlight) == 0 })
+	p.abort(errClaimExpired)
 }
 
 // probe sends the envelope of a probe. The outcome is reported even if the connection breaks, so that it is not sent again.

@@ -5,20 +5,22 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
+	"sync"
 
 	"bsmtpd/delivery/plan"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/sevenbit"
 	"bsmtpd/spool"
 )
 
 // prepare adapts a job to the server, and opens its data. It returns nil if nothing is left to send.
 func (p *pipeline) prepare(j *job) io.ReadCloser {
-	e := p.env
-	if e.path.mayQueueLocally() && e.hasLooped(j) {
-		e.queueLocally(j, loopDeferral, true)
+	if p.path.mayQueueLocally() && p.hasLooped(j) {
+		p.queueLocally(j, loopDeferral, true)
 		return nil
 	}
 	var r io.ReadCloser
@@ -30,24 +32,24 @@ func (p *pipeline) prepare(j *job) io.ReadCloser {
 		err = p.planConversion(j)
 	}
 	if err == nil {
-		r, err = e.openBody(j)
+		r, err = p.openBody(j)
 	}
 	if err != nil {
-		e.postBodyError(j, err)
+		p.postBodyError(j, err)
 		return nil
 	}
 	return j.convertBody(r)
 }
 
 func (p *pipeline) adaptHeaders(j *job) (err error) {
-	switch e := p.env; {
+	switch {
 	case j.wasOutOfStep: // it has them already
-	case !e.queue.IsOutbound():
-		err = e.sign(j)
-	case !e.path.hop.IsDirect():
-		err = e.omitProviderSignature(j)
+	case !p.queue.IsOutbound():
+		err = p.sign(j)
+	case !p.path.hop.IsDirect():
+		err = p.omitProviderSignature(j)
 	}
-	if m, limit := &j.msg, p.Ext.SizeLimit; limit > 0 && m.Size > limit && m.BodySize() <= limit {
+	if m := &j.msg; p.isTooLarge(m.Size) && !p.isTooLarge(m.BodySize()) {
 		// The message exceeds the limit only because of the headers that bsmtpd added. Omit them to avoid a bounce.
 		m.Size, m.PrependHeaders, m.SkipBytes, j.smallBody = m.BodySize(), "", 0, nil
 	}
@@ -56,24 +58,15 @@ func (p *pipeline) adaptHeaders(j *job) (err error) {
 
 // sign prepends the signed summary header to a customer's message that has none (guarantee F12).
 func (e *env) sign(j *job) error {
-	if e.deps.Signer == nil {
-		return nil
-	}
-	signer := e.deps.Signer()
+	signer := e.Signer()
 	if !signer.Signs(j.msg.PrependHeaders) {
 		return nil
 	}
-	r, err := e.openBody(j)
+	h, err := e.readHeader(j)
 	if err != nil {
 		return err
 	}
-	defer r.Close()
-	parser := e.deps.Cache.openHeader(r)
-	defer e.deps.Cache.release(parser)
-	if err := parser.Err(); err != nil {
-		return err
-	}
-	header := signer.Header(j.msg.Arrived, policy.IdentityOf(parser.Header.Get))
+	header := signer.Header(j.msg.Arrived, policy.IdentityOf(h.Get))
 	j.msg.PrependHeaders, j.msg.Size = header+j.msg.PrependHeaders, j.msg.Size+int64(len(header))
 	if j.smallBody != nil {
 		j.smallBody = slices.Concat([]byte(header), j.smallBody)
@@ -81,14 +74,26 @@ func (e *env) sign(j *job) error {
 	return nil
 }
 
+// parsers holds the unused *mimeparse.Message of readHeader.
+var parsers = sync.Pool{New: func() any { return mimeparse.Open(strings.NewReader(""), mimeparse.Primary) }}
+
+func (s *Session) readHeader(j *job) (mimeparse.Header, error) {
+	r, err := s.openBody(j)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	parser := parsers.Get().(*mimeparse.Message)
+	defer parsers.Put(parser)
+	parser.Reset(r, mimeparse.Primary)
+	return parser.Header, parser.Err()
+}
+
 // decideUnfit gives the recipients that cannot be sent to this server their results, and reports whether any are left.
 func (p *pipeline) decideUnfit(j *job) bool {
 	if reply := p.refusalOf(j); reply != (mail.Reply{}) {
 		p.decideAll(j, reply)
 		return false
-	}
-	if !slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return p.refusalFor(r.Address).Code != 0 }) {
-		return true
 	}
 	var fit []spool.Recipient
 	var results []spool.RecipientResult
@@ -99,7 +104,9 @@ func (p *pipeline) decideUnfit(j *job) bool {
 			fit = append(fit, r)
 		}
 	}
-	p.decide(j, results)
+	if results != nil {
+		p.decide(j, results)
+	}
 	j.to = fit
 	return len(fit) > 0
 }
@@ -119,12 +126,14 @@ func (p *pipeline) refusalOf(j *job) mail.Reply {
 	if p.mainError != nil && len(p.earlierPasses(j)) > 0 {
 		return mail.Reply{Status: mail.Status{4, 4, 6}, Text: "it has already returned to this server once (mail loop)"}
 	}
-	if limit := p.Ext.SizeLimit; limit > 0 && m.Size > limit {
-		text := fmt.Sprintf("message size of %d bytes exceeds the limit of %s (%d bytes)", m.Size, p.Host, limit)
+	if p.isTooLarge(m.Size) {
+		text := fmt.Sprintf("message size of %d bytes exceeds the limit of %s (%d bytes)", m.Size, p.Host, p.Ext.SizeLimit)
 		return mail.Reply{Code: 552, Status: mail.Status{5, 3, 4}, Text: text}
 	}
 	return p.refusalFor(m.From)
 }
+
+func (c *conn) isTooLarge(size int64) bool { return c.Ext.SizeLimit > 0 && size > c.Ext.SizeLimit }
 
 // refusalFor is like refusalOf for one address. The replies are those of RFC 5321 and RFC 6531.
 func (p *pipeline) refusalFor(a mail.Address) mail.Reply {
@@ -173,7 +182,7 @@ func (p *pipeline) convert(j *job, newPlan func(func() (io.ReadCloser, error)) (
 	if err != nil && !sevenbit.IsTooManyParts(err) {
 		return err
 	}
-	if limit := p.Ext.SizeLimit; conversion != nil && (limit == 0 || conversion.Size() <= limit) {
+	if conversion != nil && !p.isTooLarge(conversion.Size()) {
 		j.conversion = conversion
 	}
 	return nil
@@ -197,28 +206,29 @@ func (e *exactReader) Read(p []byte) (int, error) {
 // openBody opens the body of j. A small body is read in full, so that read errors are detected before the
 // transaction starts. It is cached in j for later calls.
 func (s *Session) openBody(j *job) (io.ReadCloser, error) {
-	if j.smallBody != nil {
-		return io.NopCloser(bytes.NewReader(j.smallBody)), nil
+	if j.smallBody == nil && j.msg.Size > MaxSmallBody {
+		return s.State.Open(&j.msg)
 	}
-	if j.msg.Size <= MaxSmallBody {
-		b, err := s.deps.State.ReadSmall(&j.msg)
-		if err != nil {
-			return nil, err
-		}
-		if b != nil {
-			j.smallBody = b
-			return io.NopCloser(bytes.NewReader(b)), nil
-		}
+	var err error
+	if j.smallBody == nil {
+		j.smallBody, err = s.readSmallBody(&j.msg)
 	}
-	r, err := s.deps.State.Open(&j.msg)
-	if err != nil || j.msg.Size > MaxSmallBody {
-		return r, err
+	return io.NopCloser(bytes.NewReader(j.smallBody)), err
+}
+
+func (s *Session) readSmallBody(m *spool.Message) ([]byte, error) {
+	b, err := s.State.ReadSmall(m)
+	if b != nil || err != nil {
+		return b, err
+	}
+	r, err := s.State.Open(m)
+	if err != nil {
+		return nil, err
 	}
 	defer r.Close()
-	b := make([]byte, j.msg.Size)
+	b = make([]byte, m.Size)
 	if n, err := io.ReadFull(r, b); err != nil {
-		return nil, fmt.Errorf("the stored body is truncated after %d of %d bytes: %w", n, j.msg.Size, err)
+		return nil, fmt.Errorf("the stored body is truncated after %d of %d bytes: %w", n, m.Size, err)
 	}
-	j.smallBody = b
-	return io.NopCloser(bytes.NewReader(b)), nil
+	return b, nil
 }

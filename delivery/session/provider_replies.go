@@ -36,7 +36,7 @@ func (a *attempt) applyReplyRules(c *conn, j *job, r *plan.Reply) {
 	// the message expires. IPv4 is tried first, so a rejection over IPv6 usually means that IPv4 failed
 	// temporarily.
 	triedIPv6 := action.RetryIPv4 && c.Local.Is6()
-	isRecent := j.msg.Attempts == 0 || a.deps.Now().Sub(j.msg.Arrived) < blocklistRetryPeriod
+	isRecent := j.msg.Attempts == 0 || a.Now().Sub(j.msg.Arrived) < blocklistRetryPeriod
 	r.HasRule, r.Defers, r.MinDelay = action != providers.Action{}, action.SourceBlocked, action.RetryAfter
 	if action.Blocklisted || triedIPv6 {
 		r.Defers = r.Defers || isRecent
@@ -49,10 +49,10 @@ func (a *attempt) applyThrottling(host string, source netip.Addr, reply mail.Rep
 	if a.plan.Policy != plan.MX {
 		return action
 	}
-	action = a.deps.ReplyRules.Match(host, reply)
+	action = a.ReplyRules.Match(host, reply)
 	reason := smtpclient.Printable(reply.String(), spool.MaxReplyTextBytes)
-	if action.SourceBlocked && a.deps.OnSourceBlock != nil {
-		a.deps.OnSourceBlock(SourceBlock{Source: source, Receiver: cmp.Or(a.deps.ReplyRules.Receiver(host), host), Reason: reason})
+	if action.SourceBlocked {
+		a.OnSourceBlock(SourceBlock{Source: source, Receiver: cmp.Or(a.ReplyRules.Receiver(host), host), Reason: reason})
 	}
 	switch f := &a.progress.feedback; {
 	case action.Pause > 0:
@@ -71,7 +71,7 @@ func (e *env) responsibleServer(m *spool.Message) (server relay.Client, ok bool)
 	if m.Sender == nil || m.Sender.Forwarded || m.From.IsNull() {
 		return server, false
 	}
-	if a, _ := e.deps.Directory.Account(m.Sender.Login); a.LocalAfter(m.Arrived) { // sent by a former account with this login
+	if a, _ := e.Directory.Account(m.Sender.Login); a.LocalAfter(m.Arrived) { // sent by a former account with this login
 		return server, false
 	}
 	return relay.Client{Login: m.Sender.Login, Server: m.Sender.Server}, true
@@ -85,7 +85,7 @@ func (e *env) reportSpam(c *conn, j *job, r *plan.Reply) {
 		return
 	}
 	e.reportFailure(sender, relay.RejectedAsSpam, &j.msg, r.To)
-	if e.deps.RecordAbuse == nil || j.spamReported {
+	if j.spamReported {
 		return
 	}
 	j.spamReported = true
@@ -93,8 +93,8 @@ func (e *env) reportSpam(c *conn, j *job, r *plan.Reply) {
 	if j.msg.HasForwarding() { // the text can name a private destination
 		reply.Text = ""
 	}
-	if e.deps.ReplyRules.Receiver(c.Host) != "" || e.deps.Complaints.Allow(sender, c.Remote.Addr(), time.Now()) {
-		e.deps.RecordAbuse(relay.Evidence{Client: sender, Kind: relay.RejectedAsSpam, Detail: reply.String()})
+	if e.ReplyRules.Receiver(c.Host) != "" || e.AllowsComplaint(sender, c.Remote.Addr()) {
+		e.RecordAbuse(relay.Evidence{Client: sender, Kind: relay.RejectedAsSpam, Detail: reply.String()})
 	}
 }
 
@@ -111,7 +111,5 @@ func (e *env) reportUnknownUsers(m *spool.Message, unknown []mail.Address) {
 }
 
 func (e *env) reportFailure(sender relay.Client, kind relay.AbuseKind, m *spool.Message, to mail.Address) {
-	if e.deps.RecordFailure != nil {
-		e.deps.RecordFailure(relay.Failure{Client: sender, Kind: kind, Recipient: relay.CorrespondentIDOf(to), Arrived: m.Arrived})
-	}
+	e.RecordFailure(relay.Failure{Client: sender, Kind: kind, Recipient: relay.CorrespondentIDOf(to), Arrived: m.Arrived})
 }

@@ -24,7 +24,7 @@ const (
 type Server struct {
 	Name     string         `json:"name,omitempty"` // the host name, if Addr came from DNS
 	Addr     netip.AddrPort `json:"addr"`
-	UsesPool bool           `json:"pool,omitempty"` // the source address came from Request.SourceIP
+	UsesPool bool           `json:"pool,omitempty"` // the source address came from Deps.SourceIP
 
 	Smarthost string `json:"smarthost,omitempty"` // as "host:port", if the server is one
 }

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/delivery/plan"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/msgauth"
 	"bsmtpd/spool"
 )
@@ -49,7 +50,7 @@ type page struct {
 func (s *Session) readPage(after mail.ID) (*page, error) {
 	p, size := &page{}, 0
 	var err error
-	for m := range s.deps.State.Messages(s.queue, after, &err) {
+	for m := range s.State.Messages(s.queue, after, &err) {
 		plan.FillDeferrals(&m)
 		p.messages = append(p.messages, m)
 		for _, r := range m.To {
@@ -72,7 +73,7 @@ func (a *attempt) nextPage() (*page, error) {
 		a.head = nil
 		return head, nil
 	}
-	suspension, err := a.deps.State.ActiveSuspension(a.queue, a.deps.Now())
+	suspension, err := a.State.ActiveSuspension(a.queue, a.Now())
 	if err != nil || suspension != nil {
 		a.control.halt()
 		return nil, err
@@ -112,11 +113,11 @@ func (a *attempt) jobsOf(p *page) (plan.Mail, error) {
 		if len(to) == 0 || a.skipsStopped(m) {
 			continue
 		}
-		j := &plan.Job{Msg: m, To: to, IsRemote: a.deps.RemoteBodies != nil && a.deps.RemoteBodies.IsRemote(m.Body)}
+		j := &plan.Job{Msg: m, To: to, IsRemote: a.RemoteBodies.IsRemote(m.Body)}
 		for k := range to {
 			if plan.NeedsHistory(&to[k]) {
 				a.addHistory(&event.Histories, to[k].Address)
-				j.IsAuthenticated = j.IsAuthenticated || a.isAuthenticated(m)
+				j.IsAuthenticated = j.IsAuthenticated || isAuthenticated(m)
 			}
 		}
 		event.Jobs = append(event.Jobs, j)
@@ -148,10 +149,10 @@ func (a *attempt) routeRecipients(m *spool.Message) (to []spool.Recipient, _ err
 
 // skipsStopped reports whether m is held, suspended or recalled. In the last two cases, it schedules another check.
 func (a *attempt) skipsStopped(m *spool.Message) bool {
-	switch now := a.deps.Now(); {
+	switch now := a.Now(); {
 	case m.IsHeld(now):
 		a.plan.Keep(0)
-	case a.deps.IsSuspended != nil && a.deps.IsSuspended(m):
+	case a.IsSuspended(m):
 		a.plan.Keep(now.Add(suspendedRetryDelay))
 	case a.transit.isRecalled(m.ID):
 		a.plan.Abandon(m.ID)
@@ -165,7 +166,7 @@ func (a *attempt) skipsStopped(m *spool.Message) bool {
 func (a *attempt) reread(j *job) bool {
 	var m spool.Message
 	var err error
-	for m = range a.deps.State.Messages(a.queue, j.msg.ID-1, &err) {
+	for m = range a.State.Messages(a.queue, j.msg.ID-1, &err) {
 		break
 	}
 	if err = a.ignoreDamaged(err); err != nil {
@@ -189,7 +190,7 @@ func (e *env) addHistory(histories *plan.Histories, to mail.Address) {
 	if _, isKnown := (*histories)[to]; isKnown || !e.queue.IsAccount() {
 		return
 	}
-	h, err := e.deps.State.Acceptance(e.queue, to, e.deps.Now())
+	h, err := e.State.Acceptance(e.queue, to, e.Now())
 	if err != nil {
 		return
 	}
@@ -206,19 +207,18 @@ func (e *env) addHistory(histories *plan.Histories, to mail.Address) {
 
 // isAuthenticated reports whether m has passed SPF or DKIM. Only the prepended headers are trusted, because the sender can
 // forge those in the message.
-func (e *env) isAuthenticated(m *spool.Message) bool {
+func isAuthenticated(m *spool.Message) bool {
 	if m.Authenticated {
 		return true
 	}
-	prepended := e.deps.Cache.openHeader(strings.NewReader(m.PrependHeaders + "\r\n"))
-	defer e.deps.Cache.release(prepended)
+	prepended := mimeparse.Open(strings.NewReader(m.PrependHeaders+"\r\n"), mimeparse.Primary)
 	passed, _ := msgauth.PassedDomains(prepended.Header.Get("Authentication-Results"))
 	return len(passed) > 0
 }
 
 // load calls Load only once. A crowded cache evicts the body between two calls, so that repeated calls might never succeed.
 func (a *attempt) load(l plan.Load) {
-	bodies, e := a.deps.RemoteBodies, &a.env
+	bodies, e := a.RemoteBodies, &a.env
 	if len(l.Prefetch) > 0 && !bodies.IsFailing() {
 		bodies.Prefetch(l.Prefetch)
 	}

@@ -11,23 +11,22 @@ import (
 
 // This file lets an operator remove, hold or bounce a message while the session continues; see spool.Recall.
 
-// maxRecalled limits the messages that an attempt remembers as recalled. Beyond it, the attempt sends nothing more.
+// maxRecalled limits the messages that an attempt remembers as recalled. At that limit, the attempt sends nothing more.
 const maxRecalled = 100_000
 
 // transit tracks which messages an attempt is sending, and which it must not start. A message stays recalled for the
 // rest of the attempt, which may have read it before the operator's change.
 type transit struct {
-	mu         sync.Mutex // guards what follows, and job.isInTransit
-	sending    []mail.ID  // one for each job
-	recalled   map[mail.ID]bool
-	recallsAll bool
+	mu       sync.Mutex // guards what follows, and job.isInTransit
+	sending  []mail.ID  // one for each job
+	recalled map[mail.ID]bool
 }
 
 // begin reports whether j may be sent, and if so records that it is in transit until end is called.
 func (t *transit) begin(j *job) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.recallsAll || t.recalled[j.msg.ID] {
+	if len(t.recalled) == maxRecalled || t.recalled[j.msg.ID] {
 		return false
 	}
 	if !j.isInTransit {
@@ -51,19 +50,17 @@ func (t *transit) end(j *job) {
 func (t *transit) isRecalled(id mail.ID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.recallsAll || t.recalled[id]
+	return len(t.recalled) == maxRecalled || t.recalled[id]
 }
 
 // recall keeps a message from being started, and reports whether it is in transit already.
 func (t *transit) recall(id mail.ID) (isInTransit bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	switch {
-	case len(t.recalled) == maxRecalled:
-		t.recallsAll = true
-	case t.recalled == nil:
-		t.recalled = map[mail.ID]bool{id: true}
-	default:
+	if t.recalled == nil {
+		t.recalled = map[mail.ID]bool{}
+	}
+	if len(t.recalled) < maxRecalled {
 		t.recalled[id] = true
 	}
 	return slices.Contains(t.sending, id)
@@ -74,11 +71,10 @@ func (s *Session) Recall() { concurrent.Signal(s.recalls) }
 
 // storedRecalls returns the recalls in the queue's claim. It halts the session if it cannot read them.
 func (rs *routeSet) storedRecalls() []spool.Recall {
-	s := rs.s
-	q, _, err := s.deps.State.Queue(s.queue)
+	q, _, err := rs.State.Queue(rs.queue)
 	if err != nil {
-		s.recordReadError(err)
-		s.Halt()
+		rs.recordReadError(err)
+		rs.Halt()
 	}
 	if q.Claim == nil {
 		return nil
@@ -102,8 +98,8 @@ func (rs *routeSet) confirmRecalls() {
 			confirmed = append(confirmed, recall)
 		}
 	}
-	if len(confirmed) > 0 && !rs.s.reporter.settleAfterResults(spool.Settle{Recalls: confirmed}) {
-		rs.s.Halt()
+	if len(confirmed) > 0 && !rs.reporter.settleAfterResults(spool.Settle{Recalls: confirmed}) {
+		rs.Halt()
 	}
 }
 

@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,18 +28,8 @@ const (
 // It works from timers, so a short session needs no goroutine for it. Its backlog is bounded, so
 // a slow spool slows the session down.
 type resultReporter struct {
-	spool         Spool
-	ctx           context.Context // canceled at shutdown; outlives the session
-	queue         spool.QueueName
-	node          string
-	session       uint64
-	cause         spool.Cause
-	prevAttempt   mail.Time // see spool.ClaimResult
-	cfg           *Config
-	appliedTime   func() mail.Time              // see delivery.Deps
-	leaderContact func(time.Time) LeaderContact // see delivery.Deps
-	start         time.Time                     // taken just before the claim was requested
-	metrics       *Metrics
+	*Session
+	ctx context.Context // canceled at shutdown; outlives the session
 
 	mu              sync.Mutex     // guards what follows
 	changed         sync.Cond      // signals a change of busy
@@ -54,7 +45,6 @@ type resultReporter struct {
 	grant  atomic.Pointer[claimGrant]
 	stale  atomic.Bool // another session has claimed the queue
 	failed atomic.Bool // results could not be recorded
-	abort  func(error) // ends the session
 }
 
 // begin starts renewing the claim.
@@ -179,24 +169,23 @@ func (rep *resultReporter) settle(batch []spool.Result) {
 		rep.countUnrecorded(batch)
 		return
 	}
-	rep.metrics.batches.Observe(float64(len(batch)))
-	res, err := retry(rep.ctx, rep.spool.Settle, spool.Settle{Queue: rep.queue, Session: rep.session, Results: batch, PrevAttempt: rep.prevAttempt})
+	rep.Metrics.batches.Observe(float64(len(batch)))
+	res, err := retry(rep.ctx, rep.Spool.Settle, spool.Settle{Queue: rep.queue, Session: rep.claimResult.Session, Results: batch, PrevAttempt: rep.claimResult.PrevAttempt})
 	switch {
 	case err != nil:
 		rep.failed.Store(true)
 		rep.err = err
 		rep.countUnrecorded(batch)
-		rep.abort(err)
+		rep.control.cancel(err)
 	case res.Stale:
-		rep.stale.Store(true)
-		rep.abort(errStaleClaim)
+		rep.loseClaim()
 	}
 }
 
 // settleAfterResults commits all results so far, and then c for the session. It reports whether that has succeeded.
 func (rep *resultReporter) settleAfterResults(c spool.Settle) bool {
 	c.Queue = rep.queue
-	c.Session = rep.session
+	c.Session = rep.claimResult.Session
 	rep.whenIdle(func() {
 		for goal := rep.reported; rep.reported-len(rep.unreported) < goal; {
 			rep.commitBatch()
@@ -205,30 +194,32 @@ func (rep *resultReporter) settleAfterResults(c spool.Settle) bool {
 	if rep.failed.Load() {
 		return false
 	}
-	res, err := retry(rep.ctx, rep.spool.Settle, c)
+	res, err := retry(rep.ctx, rep.Spool.Settle, c)
 	return err == nil && !res.Stale
 }
 
-var errStaleClaim = mail.Fail(mail.Conflict, "the queue was reassigned to another session")
-
 func (rep *resultReporter) countUnrecorded(batch []spool.Result) {
 	for _, r := range batch {
-		for _, to := range r.To {
-			if to.Status == spool.Sent {
-				rep.metrics.possibleDuplicates.Inc()
-				break
-			}
+		if slices.ContainsFunc(r.To, isSent) {
+			rep.Metrics.possibleDuplicates.Inc()
 		}
 	}
+}
+
+func isSent(r spool.RecipientResult) bool { return r.Status == spool.Sent }
+
+// Call commits a command within CallTimeout.
+func Call[C, R any](ctx context.Context, commit func(context.Context, C) (R, error), command C) (R, error) {
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	return commit(ctx, command)
 }
 
 // retry repeats a command with backoff until it succeeds, fails permanently or exceeds reportRetryBudget.
 func retry[C, R any](ctx context.Context, commit func(context.Context, C) (R, error), command C) (R, error) {
 	for start, delay := time.Now(), minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
-		callCtx, cancel := context.WithTimeout(ctx, CallTimeout)
-		res, err := commit(callCtx, command)
-		cancel()
-		if err == nil || !isTransient(err) || time.Since(start) > reportRetryBudget || host.Sleep(ctx, delay) != nil {
+		res, err := Call(ctx, commit, command)
+		if !isTransient(err) || time.Since(start) > reportRetryBudget || host.Sleep(ctx, delay) != nil {
 			return res, err
 		}
 	}
@@ -236,12 +227,9 @@ func retry[C, R any](ctx context.Context, commit func(context.Context, C) (R, er
 
 // isTransient reports whether a command that failed with err is worth retrying.
 func isTransient(err error) bool {
-	if errors.Is(err, mail.ErrEnding) {
-		return false
-	}
 	switch mail.KindOf(err) {
 	case mail.Unavailable, mail.Limit, mail.LowSpace:
-		return true
+		return !errors.Is(err, mail.ErrEnding)
 	}
 	return false
 }
@@ -257,19 +245,15 @@ func (rep *resultReporter) flush() bool {
 // finish commits the end of the session together with its remaining results. If the claim was lost, it commits only
 // the results, because the spool records successful deliveries even without a claim.
 func (rep *resultReporter) finish(f spool.Finish) (spool.FinishResult, error) {
-	if rep.stale.Load() {
-		rep.settle(rep.unreported)
-		return spool.FinishResult{}, nil
-	}
-	if rep.failed.Load() {
-		rep.countUnrecorded(rep.unreported)
+	if rep.stale.Load() || rep.failed.Load() {
+		rep.flush()
 		return spool.FinishResult{}, rep.err
 	}
 	if f.Results = rep.unreported; len(rep.unreported) > 0 {
-		f.PrevAttempt = rep.prevAttempt
-		rep.metrics.batches.Observe(float64(len(rep.unreported)))
+		f.PrevAttempt = rep.claimResult.PrevAttempt
+		rep.Metrics.batches.Observe(float64(len(rep.unreported)))
 	}
-	res, err := retry(rep.ctx, rep.spool.Finish, f)
+	res, err := retry(rep.ctx, rep.Spool.Finish, f)
 	if err != nil {
 		rep.countUnrecorded(rep.unreported)
 	}

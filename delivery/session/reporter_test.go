@@ -13,6 +13,12 @@ import (
 	"bsmtpd/spool"
 )
 
+func newTestReporter(t *testing.T, conf Config, sp Spool) *resultReporter {
+	s := &Session{cfg: &conf, Spool: sp, Metrics: NewMetrics(metric.New()), control: &control{cancel: func(err error) { t.Error(err) }}}
+	s.LeaderContact = func(time.Time) LeaderContact { return ContactOK }
+	return &resultReporter{Session: s, ctx: t.Context()}
+}
+
 // recordingSpool is a Spool that records the size of each report.
 type recordingSpool struct {
 	Spool
@@ -41,7 +47,7 @@ func TestReportsOfManyRecipientsStaySmallEnoughToBeCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conf := Config{ClaimTTL: time.Hour, ReportInterval: 50 * time.Millisecond}
 		sp := &recordingSpool{}
-		rep := &resultReporter{spool: sp, ctx: t.Context(), cfg: &conf, metrics: NewMetrics(metric.New()), abort: func(err error) { t.Error(err) }}
+		rep := newTestReporter(t, conf, sp)
 		rep.begin()
 		text := strings.Repeat("x", spool.MaxReplyTextBytes)
 		largest := 0
@@ -72,8 +78,7 @@ func TestReportsOfManyRecipientsStaySmallEnoughToBeCommitted(t *testing.T) {
 func TestResultsThatWaitForASlowReportGoTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sizes []int
-		rep := &resultReporter{spool: slowSpool{sizes: &sizes}, ctx: t.Context(), cfg: &Config{ClaimTTL: time.Hour, ReportInterval: 50 * time.Millisecond},
-			metrics: NewMetrics(metric.New())}
+		rep := newTestReporter(t, Config{ClaimTTL: time.Hour, ReportInterval: 50 * time.Millisecond}, slowSpool{sizes: &sizes})
 		rep.begin()
 		for i := range reportBatchSize {
 			rep.report(spool.Result{ID: mail.ID(i)})
@@ -106,7 +111,8 @@ func (s slowSpool) Settle(_ context.Context, c spool.Settle) (spool.SettleResult
 func TestAClaimIsOverByTheWallClockToo(t *testing.T) {
 	conf := Config{ClaimTTL: 10 * time.Minute}
 	now := mail.At(time.Now())
-	rep := &resultReporter{cfg: &conf, appliedTime: func() mail.Time { return now }}
+	rep := newTestReporter(t, conf, nil)
+	rep.AppliedTime = func() mail.Time { return now }
 	rep.setGrant(time.Now(), now.Add(conf.ClaimTTL))
 	if !rep.holdsClaim() || !rep.isClaimValidFor(9*time.Minute) || rep.isClaimValidFor(11*time.Minute) {
 		t.Fatal("a new claim")
@@ -120,8 +126,10 @@ func TestAClaimIsOverByTheWallClockToo(t *testing.T) {
 func TestPartitionedSessionLosesItsClaim(t *testing.T) {
 	conf := Config{ClaimTTL: 10 * time.Minute}
 	contact := ContactOK
-	rep := &resultReporter{cfg: &conf, appliedTime: func() mail.Time { return mail.At(time.Now()) }, leaderContact: func(time.Time) LeaderContact { return contact }}
-	rep.setGrant(time.Now(), rep.appliedTime().Add(conf.ClaimTTL))
+	rep := newTestReporter(t, conf, nil)
+	rep.AppliedTime = func() mail.Time { return mail.At(time.Now()) }
+	rep.LeaderContact = func(time.Time) LeaderContact { return contact }
+	rep.setGrant(time.Now(), rep.AppliedTime().Add(conf.ClaimTTL))
 	var got []string
 	for _, contact = range []LeaderContact{ContactOK, ContactStale, ContactLost} {
 		got = append(got, map[bool]string{true: "begins", false: "waits"}[rep.holdsClaim()], map[bool]string{true: "writes", false: "stops"}[rep.isClaimValidFor(0)])

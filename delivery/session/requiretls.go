@@ -17,7 +17,7 @@ func (e *env) allTLSOptional() bool {
 	}
 	var err error
 	scanned := 0
-	for m := range e.deps.State.Messages(e.queue, 0, &err) {
+	for m := range e.State.Messages(e.queue, 0, &err) {
 		if scanned++; m.TLS != mail.TLSOptional || scanned == maxTLSOptionalScan {
 			return false
 		}
@@ -33,8 +33,8 @@ func (e *env) relaxTLSPolicy(t *target, connErr *smtpclient.ConnectError) *targe
 		return nil
 	}
 	var err error
-	scanned, now := 0, e.deps.Now()
-	for m := range e.deps.State.Messages(e.queue, 0, &err) {
+	scanned, now := 0, e.Now()
+	for m := range e.State.Messages(e.queue, 0, &err) {
 		if m.TLS == mail.TLSOptional && m.Hold == nil && m.RetryAt <= now {
 			relaxed := &target{t.Target, mail.Reply{Code: 451, Status: mail.Status{4, 7, 5}, Text: connErr.Error()}}
 			relaxed.SkipPolicy = true

@@ -34,14 +34,8 @@ func (a *attempt) record(r *plan.Record) {
 		return
 	}
 	a.reportUnknownUsers(r.Msg, r.UnknownUsers)
-	a.log(r.Msg, &r.Result, r.Result.RetryAt)
+	a.count(r.Msg, &r.Result, r.Result.RetryAt)
 	n, results := &a.progress, r.Result.To
-	n.answered++
-	for i := range results {
-		if results[i].Status == spool.Sent {
-			n.sent++
-		}
-	}
 	// The first failure describes the attempt, or else its last delivery.
 	i := slices.IndexFunc(results, func(r spool.RecipientResult) bool { return r.Status != spool.Sent })
 	switch {
@@ -57,22 +51,25 @@ func (a *attempt) record(r *plan.Record) {
 // hasFailed reports whether the route's failure describes the attempt, whatever follows it.
 func (a *attempt) hasFailed() bool { return a.progress.failed || a.plan.IsLost }
 
-func (a *attempt) log(m *spool.Message, r *spool.Result, retryAt mail.Time) {
+// count adds the results of a message to the mail log, the metrics and the progress.
+func (a *attempt) count(m *spool.Message, r *spool.Result, retryAt mail.Time) {
+	a.progress.answered++
 	for i := range r.To {
 		to := &r.To[i]
-		entry := metric.Delivery{ID: m.ID, Queue: string(a.queue), From: m.From, To: to.Address, Remote: r.Remote, Reply: to.Reply, Delay: a.deps.Now().Sub(m.Arrived)}
+		entry := metric.Delivery{ID: m.ID, Queue: string(a.queue), From: m.From, To: to.Address, Remote: r.Remote, Reply: to.Reply, Delay: a.Now().Sub(m.Arrived)}
 		switch to.Status {
 		case spool.Sent:
-			a.deps.Metrics.results.WithLabelValues("sent").Inc()
-			a.deps.Traces.Inc(smtptrace.Out)
-			a.deps.MailLog.Sent(&entry)
+			a.progress.sent++
+			a.Metrics.results.WithLabelValues("sent").Inc()
+			a.Traces.Inc(smtptrace.Out)
+			a.MailLog.Sent(&entry)
 		case spool.Deferred:
-			a.deps.Metrics.results.WithLabelValues("deferred").Inc()
-			a.deps.Traces.Inc(smtptrace.Deferred)
-			a.deps.MailLog.Deferred(&entry, retryAt.Std())
+			a.Metrics.results.WithLabelValues("deferred").Inc()
+			a.Traces.Inc(smtptrace.Deferred)
+			a.MailLog.Deferred(&entry, retryAt.Std())
 		case spool.Failed:
-			a.deps.Metrics.results.WithLabelValues("failed").Inc()
-			a.deps.MailLog.Failed(&entry)
+			a.Metrics.results.WithLabelValues("failed").Inc()
+			a.MailLog.Failed(&entry)
 		}
 	}
 }
@@ -92,11 +89,11 @@ func (a *attempt) recordBodyError(j *plan.Job, to []spool.Recipient, err error) 
 	}
 	a.progress.hasBodyError = true
 	if isBodyUnavailable(err) {
-		a.deps.Log.Warn("message body not available on this node; will retry", "queue", a.queue, "id", j.Msg.ID, "error", err)
-		a.plan.Keep(a.deps.Now().Add(missingBodyRetryDelay))
+		a.Log.Warn("message body not available on this node; will retry", "queue", a.queue, "id", j.Msg.ID, "error", err)
+		a.plan.Keep(a.Now().Add(missingBodyRetryDelay))
 		return
 	}
-	reply := mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: unreadableText + ": " + err.Error()}
+	reply := systemDeferral(unreadableText + ": " + err.Error())
 	a.step(plan.Decided{Job: j, Results: resultsFor(to, fault.Body, reply)})
 }
 
@@ -108,13 +105,12 @@ func (a *attempt) deferRemote(m *spool.Message, to []spool.Recipient, err error)
 		a.control.halt()
 		return
 	}
-	n, now := &a.progress, a.deps.Now()
+	n, now := &a.progress, a.Now()
 	if n.storeFault == fault.None {
-		a.deps.Log.Warn("cannot read queued mail from the object store; will retry", "queue", a.queue, "error", err)
+		a.Log.Warn("cannot read queued mail from the object store; will retry", "queue", a.queue, "error", err)
 	}
-	n.answered++
 	n.storeFault = fault.ObjectDamaged
-	retryAt := now.Add(a.deps.Settings.Retry)
+	retryAt := now.Add(a.Settings.Retry)
 	if !errors.Is(err, body.ErrObjectDamaged) {
 		n.storeFault, n.awaitsStore = fault.ObjectStore, true
 		retryAt = min(retryAt, now.Add(missingBodyRetryDelay))
@@ -122,9 +118,10 @@ func (a *attempt) deferRemote(m *spool.Message, to []spool.Recipient, err error)
 	a.plan.Keep(retryAt)
 	isNews := func(r spool.Recipient) bool { return r.Fault() != n.storeFault }
 	if !m.ExpiresSoon(now) && !slices.ContainsFunc(to, isNews) { // so that a long outage costs no commands
+		n.answered++
 		return
 	}
-	reply := mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: storeFaultTexts[n.storeFault]}
+	reply := systemDeferral(storeFaultTexts[n.storeFault])
 	result := spool.Result{ID: m.ID, To: resultsFor(to, n.storeFault, reply), IsExtra: a.cause == spool.CauseFastRetry}
 	for i, r := range to {
 		result.To[i].Deferral = spool.Deferral{History: r.Deferral.History}
@@ -132,6 +129,6 @@ func (a *attempt) deferRemote(m *spool.Message, to []spool.Recipient, err error)
 			result.To[i].Deferral.Rejection = r.Deferral.Rejection
 		}
 	}
-	a.log(m, &result, retryAt)
+	a.count(m, &result, retryAt)
 	a.reporter.report(result)
 }

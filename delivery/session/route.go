@@ -66,7 +66,7 @@ type addressRouting struct {
 type routeCache struct {
 	dir     Directory
 	account *directory.Account
-	cache   *Cache // may be nil
+	cache   *Cache // nil unless it serves a session
 	version uint64 // that of the directory before account was read, if cache is set
 
 	mu             sync.Mutex // guards what follows
@@ -104,11 +104,7 @@ type survey struct {
 
 // survey examines the account's domains. It assumes several routes if it cannot read the directory.
 func (r *routeCache) survey() (s survey) {
-	switch {
-	case r.account == nil:
-	case r.cache == nil:
-		s, _, _ = r.readSurvey()
-	default:
+	if r.account != nil {
 		s, _ = r.cache.surveys.Load(r.version, r.account.Login, r.readSurvey)
 	}
 	return s
@@ -239,8 +235,7 @@ func (r *routeCache) siblingDomains(d mail.Domain) []mail.Domain {
 // isStale reports whether any cached route has changed in the directory. It also returns true if the directory
 // cannot be read.
 func (r *routeCache) isStale() bool {
-	isUnchanged := r.cache != nil && r.cache.version() == r.version
-	if r.account == nil || isUnchanged {
+	if r.account == nil || r.cache.version() == r.version {
 		return false
 	}
 	current, err := newRouteCache(r.dir, r.account.Login)

@@ -35,7 +35,7 @@ func (p *problemState) concerns(hop NextHop) bool {
 
 func (rs *routeSet) loadProblem() {
 	rs.problem = problemState{}
-	p, ok, err := rs.s.deps.State.Problem(rs.s.queue)
+	p, ok, err := rs.State.Problem(rs.queue)
 	if err != nil || !ok {
 		return
 	}
@@ -44,7 +44,7 @@ func (rs *routeSet) loadProblem() {
 		return
 	}
 	rs.problem.stored = new(p)
-	if hops := rs.s.routing.hops; hops.IsSplit() || hops.HasDirect() { // clear the problem of a former smarthost
+	if hops := rs.routing.hops; hops.IsSplit() || hops.HasDirect() { // clear the problem of a former smarthost
 		rs.problem.isChanged = !slices.ContainsFunc(hops, func(r SmarthostRule) bool { return rs.problem.concerns(r.NextHop) })
 	}
 }
@@ -63,18 +63,18 @@ func (rs *routeSet) finished() (routes []*route) {
 // reads the queue again, so the results are committed first.
 func (rs *routeSet) checkpoint() {
 	finished := rs.finished()
-	if len(finished) == 0 || rs.s.isHalted() {
+	if len(finished) == 0 || rs.isHalted() {
 		return
 	}
-	rs.s.startTimeLimit()
+	rs.startTimeLimit()
 	rs.endAttempts(finished)
-	if !rs.s.reporter.settleAfterResults(spool.Settle{Attempts: rs.ended}) {
-		rs.s.Halt()
+	if !rs.reporter.settleAfterResults(spool.Settle{Attempts: rs.ended}) {
+		rs.Halt()
 		return
 	}
 	rs.ended = nil
 	if slices.ContainsFunc(finished, func(r *route) bool { return r.key.isATRN() }) {
-		rs.s.req.ATRN.isOver.Store(true)
+		rs.ATRN.isOver.Store(true)
 		rs.after = 0
 	}
 	if rs.problem.isChanged {
@@ -87,7 +87,7 @@ func (rs *routeSet) checkpoint() {
 // collect ends all attempts at the end of the session.
 func (rs *routeSet) collect() {
 	for range rs.running { // after a panic
-		rs.s.control.cancel(nil)
+		rs.control.cancel(nil)
 		<-rs.done
 	}
 	if !rs.scans.Load() && len(rs.routes) == 1 && rs.routes[0].attempt != nil {
@@ -98,14 +98,14 @@ func (rs *routeSet) collect() {
 	}
 	for _, r := range rs.stored.Routes {
 		isIdle := r.Next == 0 && !r.Failing && !r.HasProblem
-		hasSeenAllMail := rs.complete && rs.scannedAt != 0 && !rs.s.routing.usesATRN()
+		hasSeenAllMail := rs.complete && rs.scannedAt != 0 && !rs.routing.usesATRN()
 		if hasSeenAllMail && !isIdle && !hasMail(r.ID) {
 			rs.ended = append(rs.ended, spool.Attempt{Route: r.ID, Due: r.Next, Outcome: spool.OutcomeNothingSent,
 				LastSuccess: r.LastSuccess, Empty: true})
 		}
 	}
 	if rs.skipsBacklog() { // even if no attempt has begun
-		rs.total.earliestRetry = rs.queue.EarliestRetry
+		rs.total.earliestRetry = rs.record.EarliestRetry
 	}
 	rs.endAttempts(rs.routes)
 	rs.updatePartialProblem()
@@ -117,14 +117,14 @@ func (rs *routeSet) updatePartialProblem() {
 	keepsStored := p.stored != nil && !p.isChanged
 	hasSkippedRoutes := slices.ContainsFunc(rs.routes, func(r *route) bool { return !r.wasTried })
 	hasSkippedMail := rs.isSplit && !rs.complete
-	hasSkippedDomains := rs.s.req.ATRN != nil && rs.s.req.ATRN.Domains != nil
+	hasSkippedDomains := rs.ATRN != nil && rs.ATRN.Domains != nil
 	switch {
 	case p.rejection != nil, keepsStored:
 	case found.problem != nil && !p.isPartial:
 		p.isChanged = true
 		p.rejection = &found.problem.Rejection
 		p.since = found.problem.Since
-	case found.mayRemain, hasSkippedRoutes, hasSkippedMail, rs.scannedAt == 0, hasSkippedDomains, rs.s.isHalted():
+	case found.mayRemain, hasSkippedRoutes, hasSkippedMail, rs.scannedAt == 0, hasSkippedDomains, rs.isHalted():
 	case p.isPartial:
 		p.isChanged = true
 	}
@@ -142,12 +142,12 @@ func (rs *routeSet) endAttempts(routes []*route) {
 		report, n := a.report(r.newest)
 		isLocalFault := a.plan.IsInterrupted && !report.Outcome.IsFailure() && !a.control.isHalted()
 		if isLocalFault { // another attempt would repeat it
-			rs.s.Halt()
+			rs.Halt()
 		}
-		if a.control != rs.s.control {
+		if a.control != rs.control {
 			a.control.cancel(nil)
 		}
-		if a.path.isATRN() == (rs.s.req.ATRN != nil) { // an ATRN session reports its other routes only as attempts
+		if a.path.isATRN() == (rs.ATRN != nil) { // an ATRN session reports its other routes only as attempts
 			rs.total.add(&n)
 		}
 		alert, partial, mayRemain := a.problems()
@@ -158,7 +158,7 @@ func (rs *routeSet) endAttempts(routes []*route) {
 			continue
 		}
 		if a.provesRoute() {
-			report.LastSuccess = rs.s.deps.Now()
+			report.LastSuccess = rs.Now()
 			rs.isProven = true
 		}
 		switch {
@@ -195,8 +195,8 @@ func (rs *routeSet) anyHasProblem() bool {
 // addAttempts adds the unreported attempts to f, in the form that the spool expects.
 func (rs *routeSet) addAttempts(f *spool.Finish) {
 	f.Progress.Refusals = rs.atrnRefusals
-	if rs.s.queue.IsOutbound() {
-		f.Progress.Refusals = rs.total.denial.refusals(rs.queue.Refusals, rs.s.deps.AppliedTime())
+	if rs.queue.IsOutbound() {
+		f.Progress.Refusals = rs.total.refusals(rs.record.Refusals, rs.AppliedTime())
 		for _, a := range rs.ended {
 			f.Progress.Concurrency = cmp.Or(f.Progress.Concurrency, a.Progress.Concurrency)
 		}
@@ -205,7 +205,7 @@ func (rs *routeSet) addAttempts(f *spool.Finish) {
 	case rs.isSplit:
 		f.Attempts = rs.ended
 		f.IsSplit = true
-	case rs.s.schedulesRoutes():
+	case rs.schedulesRoutes():
 		for _, a := range rs.ended {
 			if a.Cause.IsUrgent() { // see causeFor
 				f.Cause = a.Cause
@@ -217,20 +217,20 @@ func (rs *routeSet) addAttempts(f *spool.Finish) {
 
 // reportProblem stores or clears the queue's delivery problem.
 func (rs *routeSet) reportProblem() {
-	s, p := rs.s, &rs.problem
-	ctx, cancel := context.WithTimeout(s.reporter.ctx, CallTimeout)
+	p := &rs.problem
+	ctx, cancel := context.WithTimeout(rs.reporter.ctx, CallTimeout)
 	defer cancel()
 	if r := p.rejection; r != nil {
 		text := "server rejects all mail regardless of content; keeping it queued"
 		if r.IsPartial {
 			text = "server rejects some mail regardless of content; keeping it queued for five days"
 		}
-		s.deps.Log.Warn(text, "queue", s.queue, "about", replyclass.Class(r.Category), "remote", r.Remote, "words", r.Reply.String())
+		rs.Log.Warn(text, "queue", rs.queue, "about", replyclass.Class(r.Category), "remote", r.Remote, "words", r.Reply.String())
 	}
-	isStale := p.stored != nil && p.stored.Since < s.routing.routes.changedAt(0)
+	isStale := p.stored != nil && p.stored.Since < rs.routing.routes.changedAt(0)
 	changesKind := p.isPartial || p.since != 0 // each kind gets its own notice
-	c := spool.SetProblem{Queue: s.queue, Rejection: p.rejection, Reset: isStale || changesKind, Since: p.since}
-	if err := s.deps.Spool.SetProblem(ctx, c); err != nil {
-		s.deps.Log.Warn("cannot record server status; will retry at the next delivery attempt", "queue", s.queue, "error", err)
+	c := spool.SetProblem{Queue: rs.queue, Rejection: p.rejection, Reset: isStale || changesKind, Since: p.since}
+	if err := rs.Spool.SetProblem(ctx, c); err != nil {
+		rs.Log.Warn("cannot record server status; will retry at the next delivery attempt", "queue", rs.queue, "error", err)
 	}
 }

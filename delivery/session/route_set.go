@@ -26,15 +26,15 @@ const (
 // session open, the others are retried on their own schedules (guarantee B37). Except for its atomic fields, only the
 // session's goroutine uses it.
 type routeSet struct {
-	s       *Session
+	*Session
 	isSplit bool        // each route has its own state in stored; otherwise the session counts as one attempt
-	queue   spool.Queue // when the session began
+	record  spool.Queue // of the queue, when the session began
 	stored  spool.Split
 	problem problemState
 	partial partialFindings
 
-	routes    []*route            // in the order of their first message
-	byKey     map[routeKey]*route // all but the first
+	routes    []*route // in the order of their first message
+	byKey     map[routeKey]*route
 	running   []*route
 	done      chan *route
 	checkedAt mail.Time // when the schedules were last compared with the clock
@@ -71,21 +71,20 @@ type route struct {
 	attempt       *attempt // nil once it is in routeSet.ended
 }
 
-// run delivers the queue.
-func (rs *routeSet) run() {
-	s := rs.s
+// deliverAll delivers the queue.
+func (rs *routeSet) deliverAll() {
 	rs.init()
 	defer rs.collect()
 	for rs.scan(); len(rs.running) > 0; rs.scan() {
 		select {
-		case <-s.changed:
+		case <-rs.changed:
 			if !rs.scans.Load() {
 				concurrent.Signal(rs.running[0].attempt.wake)
 			}
 			rs.reload()
-		case <-s.recalls:
+		case <-rs.recalls:
 			rs.confirmRecalls()
-		case <-s.stops:
+		case <-rs.stops:
 			rs.isStopping = true
 		case <-rs.nextRetry():
 			rs.reload()
@@ -103,7 +102,7 @@ func (rs *routeSet) run() {
 func (rs *routeSet) handleDone(r *route) {
 	rs.running = slices.DeleteFunc(rs.running, func(o *route) bool { return o == r })
 	if r.key.isATRN() {
-		rs.s.req.ATRN.closeIfUnused()
+		rs.ATRN.closeIfUnused()
 		rs.isStopping = true // the customer's next request needs the claim
 	}
 	switch {
@@ -117,23 +116,23 @@ func (rs *routeSet) handleDone(r *route) {
 
 // init reads what earlier sessions have stored. An unreadable record counts as missing.
 func (rs *routeSet) init() {
-	s := rs.s
 	rs.done = make(chan *route)
-	rs.isSplit = s.routing.isSplit && s.queue.IsAccount()
-	rs.scans.Store(s.routing.isMixed)
-	rs.queue, _, _ = s.deps.State.Queue(s.queue)
+	rs.byKey = map[routeKey]*route{}
+	rs.isSplit = rs.routing.isSplit && rs.queue.IsAccount()
+	rs.scans.Store(rs.routing.isMixed)
+	rs.record, _, _ = rs.State.Queue(rs.queue)
 	rs.loadProblem()
-	rs.scannedAt = s.now()
+	rs.scannedAt = rs.now()
 	if !rs.isSplit {
 		if rs.maySkipBacklog() {
-			rs.after, rs.scannedAt = rs.queue.LastSeenID, 0
+			rs.after, rs.scannedAt = rs.record.LastSeenID, 0
 		}
 		return
 	}
-	rs.stored, _ = s.deps.State.Split(s.queue)
+	rs.stored, _ = rs.State.Split(rs.queue)
 	rs.canStopRoutes.Store(true)
 	hasSchedule := func(r spool.RouteState) bool { return r.LastAttempt != 0 }
-	if s.claimResult.Cause == spool.CauseNew && slices.ContainsFunc(rs.stored.Routes, hasSchedule) {
+	if rs.claimResult.Cause == spool.CauseNew && slices.ContainsFunc(rs.stored.Routes, hasSchedule) {
 		rs.after, rs.scannedAt = rs.stored.LastSeenID, 0
 		rs.rewindIfDue()
 	}
@@ -141,17 +140,17 @@ func (rs *routeSet) init() {
 
 // hasLongBacklog reports whether attempts for new mail should skip the older mail. A short queue is cheap to read, and a
 // delivery can then release its rejected mail at once.
-func (rs *routeSet) hasLongBacklog() bool { return rs.queue.Messages > MaxPageMessages }
+func (rs *routeSet) hasLongBacklog() bool { return rs.record.Messages > MaxPageMessages }
 
 // maySkipBacklog reports whether only the new mail of a queue that is not split is due.
 func (rs *routeSet) maySkipBacklog() bool {
-	q, state, now := &rs.queue, rs.queue.Route(), rs.scannedAt
+	q, state, now := &rs.record, rs.record.Route(), rs.scannedAt
 	switch {
-	case rs.s.claimResult.Cause != spool.CauseNew, q.LastSeenID == 0, q.Failing, !rs.hasLongBacklog():
+	case rs.claimResult.Cause != spool.CauseNew, q.LastSeenID == 0, q.Failing, !rs.hasLongBacklog():
 		return false
 	case q.EarliestRetry != 0 && q.EarliestRetry <= now:
 		return false
-	case rs.s.queue.IsOutbound(): // after a lost connection, the stored failures decide whose mail pauses
+	case rs.queue.IsOutbound(): // after a lost connection, the stored failures decide whose mail pauses
 		return q.LastOutcome != spool.OutcomeLost
 	}
 	return !hasDueRetry(&state, now)
@@ -167,10 +166,10 @@ func (rs *routeSet) reload() {
 	if !rs.isSplit {
 		return
 	}
-	stored, err := rs.s.deps.State.Split(rs.s.queue)
+	stored, err := rs.State.Split(rs.queue)
 	if err != nil {
-		rs.s.recordReadError(err)
-		rs.s.Halt()
+		rs.recordReadError(err)
+		rs.Halt()
 	}
 	rs.stored = stored
 	rs.rewindIfDue()
@@ -179,7 +178,7 @@ func (rs *routeSet) reload() {
 // rewindIfDue starts reading at the head of the queue if mail there may have become due unnoticed. A request can mean
 // that old mail was requeued.
 func (rs *routeSet) rewindIfDue() {
-	now := rs.s.now()
+	now := rs.now()
 	for _, r := range rs.stored.Routes {
 		isNewRequest := r.Next > rs.scannedAt && r.Cause.Properties().Request
 		mayBeUnnoticed := rs.scannedAt == 0 || isNewRequest
@@ -197,24 +196,23 @@ func (rs *routeSet) nextRetry() <-chan time.Time {
 			next = plan.Earliest(next, r.Next)
 		}
 	}
-	if next == 0 || rs.s.isHalted() {
+	if next == 0 || rs.isHalted() {
 		return nil
 	}
-	return time.After(next.Sub(rs.s.now()))
+	return time.After(next.Sub(rs.now()))
 }
 
 // scan assigns the messages that have not been read yet to their routes, and starts or wakes the attempts.
 func (rs *routeSet) scan() {
-	s := rs.s
-	if s.req.ATRN != nil && len(rs.routes) == 0 {
+	if rs.ATRN != nil && len(rs.routes) == 0 {
 		rs.add(routeKey{route: atrnRoute}, 1)
 	}
 	needsReading := func() bool { return rs.scans.Load() || len(rs.routes) == 0 }
-	for rs.complete = false; !rs.complete && needsReading() && !s.isHalted(); rs.start() {
-		p, err := s.readPage(rs.after)
+	for rs.complete = false; !rs.complete && needsReading() && !rs.isHalted(); rs.startAttempts() {
+		p, err := rs.readPage(rs.after)
 		messages := p.messages
 		if isGone := len(messages) == 0 && len(rs.routes) == 0; isGone && err == nil && rs.skipsBacklog() {
-			rs.after, rs.scannedAt = 0, s.now() // only an attempt can keep the backlog's schedule
+			rs.after, rs.scannedAt = 0, rs.now() // only an attempt can keep the backlog's schedule
 			continue
 		}
 		if !rs.scans.Load() && len(messages) > 0 {
@@ -225,12 +223,12 @@ func (rs *routeSet) scan() {
 			err = rs.assign(&messages[i])
 		}
 		if err != nil {
-			s.recordReadError(err)
+			rs.recordReadError(err)
 			break
 		}
 		rs.complete = !p.more
 	}
-	rs.start()
+	rs.startAttempts()
 }
 
 // skipsBacklog reports whether the session reads only the new mail of a queue that is not split.
@@ -239,16 +237,13 @@ func (rs *routeSet) skipsBacklog() bool { return !rs.isSplit && rs.scannedAt == 
 // assign notifies the routes of m's recipients.
 func (rs *routeSet) assign(m *spool.Message) error {
 	for _, to := range m.To {
-		key, err := rs.s.routing.keyFor(m, to.Address)
+		key, err := rs.routing.keyFor(m, to.Address)
 		if err != nil {
 			return err
 		}
 		r := rs.byKey[key]
-		if len(rs.routes) > 0 && rs.routes[0].key == key {
-			r = rs.routes[0]
-		}
 		switch {
-		case r == nil && rs.s.routing.awaitsATRN(key.route):
+		case r == nil && rs.routing.awaitsATRN(key.route):
 			continue
 		case r == nil && len(rs.routes) == maxRoutes:
 			rs.total.firstUnanswered = plan.Earliest(rs.total.firstUnanswered, m.ID)
@@ -273,12 +268,7 @@ func (rs *routeSet) add(key routeKey, first mail.ID) *route {
 		r.seen = rs.stored.LastSeenID
 	}
 	rs.routes = append(rs.routes, r)
-	if len(rs.routes) == 2 {
-		rs.byKey = map[routeKey]*route{}
-	}
-	if len(rs.routes) > 1 {
-		rs.byKey[key] = r
-	}
+	rs.byKey[key] = r
 	return r
 }
 
@@ -289,11 +279,11 @@ func (rs *routeSet) stateOf(r *route) spool.RouteState {
 	if hasOwnRecord && !key.isATRN() {
 		return rs.stored.Route(r.id)
 	}
-	state := rs.queue.Route()
+	state := rs.record.Route()
 	state.ID = r.id
 	state.Next = 0
 	state.HasProblem = rs.problem.stored != nil
-	if rs.s.queue.IsOutbound() && rs.s.routing.isSplit { // the queue's record may be about another next hop
+	if rs.queue.IsOutbound() && rs.routing.isSplit { // the queue's record may be about another next hop
 		state.LastSuccess = 0
 		state.HasProblem = rs.problem.concerns(key.hop)
 	}
@@ -303,23 +293,23 @@ func (rs *routeSet) stateOf(r *route) spool.RouteState {
 // lastLogin returns the time of the last login that was not debounced, which may have occurred during the session.
 func (rs *routeSet) lastLogin(cause spool.Cause) mail.Time {
 	if rs.isSplit && cause == spool.CauseLogin {
-		q, _, _ := rs.s.deps.State.Queue(rs.s.queue)
-		rs.queue.LastLoginTrigger = q.LastLoginTrigger
+		q, _, _ := rs.State.Queue(rs.queue)
+		rs.record.LastLoginTrigger = q.LastLoginTrigger
 	}
-	return rs.queue.LastLoginTrigger
+	return rs.record.LastLoginTrigger
 }
 
 // causeFor returns why a route without an attempt needs one now, or spool.CauseNone if it does not.
 func (rs *routeSet) causeFor(r *route, state *spool.RouteState) spool.Cause {
-	cause := rs.s.claimResult.Cause
+	cause := rs.claimResult.Cause
 	if cause == spool.CauseATRN && !r.key.isATRN() {
 		cause = spool.CauseNew
 	}
 	followsSession := cause.Properties().AllRoutes || !rs.stored.IsSplit() || state.LastAttempt == 0
 	awaitsRetry := state.Failing && state.Next != 0
 	switch {
-	case !rs.s.schedulesRoutes():
-		return cmp.Or(rs.s.claimResult.Cause, spool.CauseNew)
+	case !rs.schedulesRoutes():
+		return cmp.Or(rs.claimResult.Cause, spool.CauseNew)
 	case followsSession && !r.wasTried:
 	case r.key.isATRN():
 		return spool.CauseNone
@@ -337,13 +327,13 @@ func (rs *routeSet) causeFor(r *route, state *spool.RouteState) spool.Cause {
 	return cause
 }
 
-// start runs the attempts that are needed, as far as the limits allow.
-func (rs *routeSet) start() {
-	rs.checkedAt = rs.s.now()
+// startAttempts runs the attempts that are needed, as far as the limits allow.
+func (rs *routeSet) startAttempts() {
+	rs.checkedAt = rs.now()
 	hasBacklog := false
 	for _, r := range rs.routes {
 		switch {
-		case slices.Contains(rs.running, r) || !rs.prepare(r) || rs.s.isHalted():
+		case slices.Contains(rs.running, r) || !rs.prepare(r) || rs.isHalted():
 		case rs.mustWait(r):
 			hasBacklog = true
 		default:
@@ -374,11 +364,11 @@ func (rs *routeSet) prepare(r *route) bool {
 	if cause == spool.CauseNone {
 		return false
 	}
-	isLate := r.wasTried || time.Since(rs.s.start) > checkpointDelay
-	if isLate && rs.isSplit && state.Next != 0 && rs.s.routing.routes.isStale() {
-		rs.s.Halt() // the next session has the new routes
+	isLate := r.wasTried || time.Since(rs.start) > checkpointDelay
+	if isLate && rs.isSplit && state.Next != 0 && rs.routing.routes.isStale() {
+		rs.Halt() // the next session has the new routes
 	}
-	r.attempt = rs.s.newAttempt(r.key, state, cause)
+	r.attempt = rs.newAttempt(r.key, state, cause)
 	rs.applyRecalls(r.attempt)
 	hasOlderWork := state.IsDue(rs.checkedAt) || state.HasSkipped || state.LastAttempt == 0
 	if state.Failures > 0 || state.Refusals.Times.RejectedAt != 0 {
@@ -387,7 +377,7 @@ func (rs *routeSet) prepare(r *route) bool {
 	switch a := r.attempt; {
 	case rs.skipsBacklog():
 		a.after = r.first - 1
-		a.plan.Skip(rs.queue.EarliestRetry)
+		a.plan.Skip(rs.record.EarliestRetry)
 	case !rs.isSplit, rs.scannedAt != 0 && !isLate: // no older mail has been skipped or requeued
 		a.after = r.first - 1
 	case cause == spool.CauseNew && !hasOlderWork:
@@ -406,5 +396,5 @@ func (rs *routeSet) mustWait(r *route) bool {
 	if len(rs.running) == maxRunningRoutes {
 		return true
 	}
-	return rs.s.queue.IsOutbound() && slices.ContainsFunc(rs.running, func(o *route) bool { return o.key.hop == r.key.hop })
+	return rs.queue.IsOutbound() && slices.ContainsFunc(rs.running, func(o *route) bool { return o.key.hop == r.key.hop })
 }

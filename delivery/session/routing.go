@@ -20,7 +20,7 @@ type routing struct {
 	survey
 
 	// For an outbound queue.
-	sourceIP func(*spool.Sender) smtpclient.SourceIP // see Request.SourceIP
+	sourceIP func(*spool.Sender) smtpclient.SourceIP // see Deps.SourceIP
 	hops     SmarthostRules                          // the rules for the queue's domain
 	dir      Directory                               // for the rules that name accounts
 	hosted   *directory.Domain                       // nil unless the queue's domain is a customer's
@@ -46,7 +46,7 @@ type path struct {
 func (s *Session) planRoutes() (err error) {
 	r := &s.routing
 	if !s.queue.IsOutbound() {
-		r.routes, err = s.deps.Cache.routeCache(s.deps.Directory, s.queue.Login())
+		r.routes, err = s.Cache.routeCache(s.Directory, s.queue.Login())
 		if err != nil {
 			return err
 		}
@@ -57,24 +57,24 @@ func (s *Session) planRoutes() (err error) {
 		return nil
 	}
 	r.hops = s.resolveNextHops()
-	r.hosted, _ = s.deps.Directory.DomainFor(s.queue.Domain()) // resolve repeats the lookup and reports an error
+	r.hosted, _ = s.Directory.DomainFor(s.queue.Domain()) // resolve repeats the lookup and reports an error
 	r.isSplit = r.hops.IsSplit() || r.hosted != nil
 	r.isMixed = r.isSplit
 	if r.hosted == nil {
 		return nil
 	}
-	protocol, err := s.deps.Protocol()
+	protocol, err := s.Protocol()
 	r.followsMX = protocol >= spool.FollowMXVersion
 	return err
 }
 
 func (s *Session) resolveNextHops() SmarthostRules {
-	if slices.ContainsFunc(s.cfg.Smarthosts, func(r SmarthostRule) bool { return len(r.MX) > 0 }) {
-		defer s.deps.Slots.BeginDial(s.req.Cause, s.markCongested).Stop()
+	if slices.ContainsFunc(s.Smarthosts, func(r SmarthostRule) bool { return len(r.MX) > 0 }) {
+		defer s.BeginDial(s.req.Cause, s.markCongested)()
 	}
 	ctx, cancel := context.WithTimeout(s.control.dialCtx, s.cfg.ConnectTimeout)
 	defer cancel()
-	return s.cfg.Smarthosts.Resolve(ctx, s.smtp.Host.DNS, s.queue.Domain())
+	return s.Smarthosts.Resolve(ctx, s.smtp.Host.DNS, s.queue.Domain())
 }
 
 // keyFor returns the route of m for one of its recipients.
@@ -104,7 +104,7 @@ func (e *env) resolve() (smtpclient.Target, *smtpclient.ConnectError) {
 	if !e.queue.IsOutbound() {
 		return routeTarget(e.queue.Login(), e.path.route)
 	}
-	d, err := e.deps.Directory.DomainFor(e.queue.Domain())
+	d, err := e.Directory.DomainFor(e.queue.Domain())
 	isNew := d != nil && e.path.hosted == nil
 	if err != nil || isNew {
 		return smtpclient.Target{}, &smtpclient.ConnectError{Err: cmp.Or(err, errors.New("the domain was just added to an account"))}
@@ -122,7 +122,7 @@ func (e *env) outboundTarget() (t smtpclient.Target, connErr *smtpclient.Connect
 		return smtpclient.Target{}, &smtpclient.ConnectError{AppliesToAll: true, Reply: r, Err: errors.New(r.Text)}
 	}
 	e.trackDial(func() {
-		t, connErr = e.path.hop.Target(e.control.dialCtx, &e.client, e.cfg, e.queue.Domain())
+		t, connErr = e.path.hop.Target(e.control.dialCtx, &e.client, e.cfg.OutboundPort, e.queue.Domain())
 		switch {
 		case connErr != nil:
 		case e.path.hosted != nil && t.Outbound && !t.FromMX: // a server at the domain's own address is usually a website's

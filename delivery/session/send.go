@@ -158,9 +158,9 @@ func (p *pipeline) markSent(j *job) {
 
 // writeBody copies exactly the size of j from r to w, within the limit on bandwidth.
 func (p *pipeline) writeBody(j *job, r io.Reader, w io.Writer) error {
-	size, limiter := j.size(), p.deps.Limiter
+	size, limiter := j.size(), p.Limiter
 	p.Trace.RecordData(size)
-	p.deps.Metrics.bytes.Add(float64(size))
+	p.Metrics.bytes.Add(float64(size))
 	p.mu.Lock()
 	if !j.isAnswered { // otherwise the attempt may be reading it
 		j.transfers++

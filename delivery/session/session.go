@@ -14,6 +14,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
@@ -27,24 +28,22 @@ import (
 
 // Session claims a queue, delivers the mail for each route, and commits the results.
 type Session struct {
-	req  Request
-	cfg  *Config
-	deps Deps
+	req Request
+	cfg *Config
+	Deps
 
 	// The claim on the queue.
 	queue       spool.QueueName
 	claimResult spool.ClaimResult
 	attemptTime mail.Time
-	start       time.Time
+	start       time.Time // just before the claim was requested
 	reporter    *resultReporter
 
 	smtp          smtpclient.Client
 	firstConnOnce sync.Once // records the login latency at the first connection
 	control       *control
-	markCongested func()      // see smtpclient.Client.Congested
-	limitOnce     sync.Once   // sets limitTimer
-	limitTimer    *time.Timer // enforces Config.SessionLimit
-	watchdog      *watchdog
+	markCongested func() // see smtpclient.Client.Congested
+	watchdog      watchdog
 	changed       chan struct{}            // see Wake
 	stops         chan struct{}            // see Stop
 	recalls       chan struct{}            // see Recall
@@ -52,24 +51,26 @@ type Session struct {
 	isDamaged     atomic.Bool              // some message records could not be decoded
 	routing       routing
 	routeSet      routeSet
+
+	// startTimeLimit starts Config.SessionLimit, unless it is already running. It is not called before the first
+	// connection or result, because a session that was halted while connecting would be restarted immediately, forever.
+	startTimeLimit func()
 }
 
-// Request describes the delivery attempt that a session makes.
+// Request describes the delivery attempt that a session makes. The leader sends it to other nodes.
 type Request struct {
-	Queue      spool.QueueName
-	Cause      spool.Cause
-	MaxConns   int        // maximum number of connections for an outbound queue
-	SkipReason string     // if not empty, the attempt fails for this reason without connecting
-	SkipFault  fault.Info // describes SkipReason
-	ATRN       *ATRN      // nil if the session opens its own connections
+	Queue spool.QueueName `json:"queue"`
+	Cause spool.Cause     `json:"cause"`
 
-	// SourceIP chooses the source addresses for a sender's outbound mail. If nil, those of the SMTP client are used.
-	SourceIP func(*spool.Sender) smtpclient.SourceIP
+	// These apply to outbound queues.
+	MaxConns   int        `json:"lanes,omitempty"` // connections that the session may open
+	SkipReason string     `json:"aside,omitempty"` // if not empty, the attempt fails for this reason without connecting
+	SkipFault  fault.Info `json:"fault,omitzero"`  // describes SkipReason
 }
 
 // New returns a session that connects with smtp. The caller must call Run. Canceling ctx closes all connections.
 func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, d Deps) *Session {
-	s := &Session{req: req, cfg: cfg, deps: d, queue: req.Queue, control: newControl(ctx), watchdog: new(watchdog)}
+	s := &Session{req: req, cfg: cfg, Deps: d, queue: req.Queue, control: newControl(ctx)}
 	smtp.ConnContext = s.control.ctx
 	smtp.Congested, s.markCongested = context.WithCancel(context.Background())
 	smtp.OnConnect, smtp.Watchdogs = s.onConnect, smtpclient.NewWatchdogSet()
@@ -77,8 +78,8 @@ func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, 
 	s.changed = make(chan struct{}, 1)
 	s.stops = make(chan struct{}, 1)
 	s.recalls = make(chan struct{}, 1)
-	s.routing = routing{atrn: req.ATRN, sourceIP: req.SourceIP, dir: d.Directory}
-	s.routeSet.s = s
+	s.routing = routing{atrn: d.ATRN, sourceIP: d.SourceIP, dir: d.Directory}
+	s.routeSet.Session = s
 	return s
 }
 
@@ -104,47 +105,34 @@ func (s *Session) recoverPanic() {
 }
 
 func (s *Session) handlePanic(r any) {
-	s.deps.Metrics.panics.Inc()
-	s.deps.Log.Error("panic in delivery session", "queue", s.queue, "panic", r, "stack", string(debug.Stack()))
+	s.Metrics.panics.Inc()
+	s.Log.Error("panic in delivery session", "queue", s.queue, "panic", r, "stack", string(debug.Stack()))
 	s.recordFailure("internal error", fault.Info{Cause: fault.Bug})
 	s.control.cancel(&panicError{r})
 }
 
-// Run claims the queue, delivers its mail and records the results, using reportCtx for its spool commands. A panic
-// ends only this session, and the result then requests a retry.
+// Run claims the queue, delivers its mail and records the results, using reportCtx for its spool commands, which must
+// outlive its connections. A panic ends only this session, and the result then requests a retry.
 func (s *Session) Run(reportCtx context.Context) (result Result) {
 	result = Result{Queue: s.queue, Cause: s.req.Cause, Retry: true}
 	defer s.recoverPanic()
-	return s.run(reportCtx)
-}
-
-// run implements Run. Spool commands use reportCtx, because they must outlive the session's connections.
-func (s *Session) run(reportCtx context.Context) Result {
-	result := Result{Queue: s.queue, Cause: s.req.Cause}
 	defer s.control.cancel(nil)
-	if s.deps.LeaderContact != nil {
-		s.deps.LeaderContact(time.Now()) // refresh the contact state, so that a past leader outage does not count
-	}
+	s.LeaderContact(time.Now()) // refresh the contact state, so that a past leader outage does not count
 	res, err := s.claim(reportCtx)
 	if err != nil {
-		s.deps.Metrics.claims.WithLabelValues("failed").Inc()
-		s.deps.Log.Warn("cannot claim queue", "queue", s.queue, "error", err)
-		result.Retry = true
+		s.Metrics.claims.WithLabelValues("failed").Inc()
+		s.Log.Warn("cannot claim queue", "queue", s.queue, "error", err)
 		return result
 	}
-	if s.deps.Started != nil {
-		s.deps.Started <- s.queue
-	}
-	s.deps.Metrics.claims.WithLabelValues(cmp.Or(denialNames[res.Denial], "mailbox")).Inc()
+	s.OnClaim()
+	s.Metrics.claims.WithLabelValues(cmp.Or(denialNames[res.Denial], "mailbox")).Inc()
 	if res.Denial != spool.Granted {
+		result.Retry = false
 		result.StillClaimed = res.Denial == spool.AlreadyClaimed
 		return result
 	}
 	s.claimResult = res
-	s.reporter = &resultReporter{spool: s.deps.Spool, ctx: reportCtx, queue: s.queue, node: s.deps.Node, session: res.Session,
-		cause: res.Cause, prevAttempt: res.PrevAttempt, cfg: s.cfg, appliedTime: s.deps.AppliedTime, leaderContact: s.deps.LeaderContact, start: s.start,
-		metrics: s.deps.Metrics,
-		abort:   func(err error) { s.control.cancel(err) }}
+	s.reporter = &resultReporter{Session: s, ctx: reportCtx}
 	s.reporter.setGrant(s.start, res.Until)
 	s.reporter.begin()
 	s.deliver()
@@ -158,20 +146,21 @@ func (s *Session) run(reportCtx context.Context) Result {
 
 // claim claims the queue. For ATRN, it returns the claim that was made before the session was created.
 func (s *Session) claim(ctx context.Context) (spool.ClaimResult, error) {
-	s.start, s.attemptTime = time.Now(), s.deps.Now()
-	if t := s.req.ATRN; t != nil {
+	s.start, s.attemptTime = time.Now(), s.Now()
+	if t := s.ATRN; t != nil {
 		s.start = t.RequestedAt
 		return t.Claim, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
-	defer cancel()
-	return s.deps.Spool.Claim(ctx, spool.Claim{Queue: s.queue, Node: s.deps.Node, TTL: s.cfg.ClaimTTL, Cause: s.req.Cause})
+	return Call(ctx, s.Spool.Claim, spool.Claim{Queue: s.queue, Node: s.Node, TTL: s.cfg.ClaimTTL, Cause: s.req.Cause})
 }
 
 func (s *Session) deliver() {
 	defer s.recoverPanic()
-	defer s.stopTimeLimit()
-	s.startWatchdog()
+	limit := time.AfterFunc(math.MaxInt64, s.Stop)
+	defer limit.Stop()
+	s.startTimeLimit = sync.OnceFunc(func() { limit.Reset(s.cfg.SessionLimit) })
+	s.watchdog.start = time.Now()
+	s.watchdog.timer = time.AfterFunc(StallTimeout(s.cfg), s.checkStalled)
 	defer s.watchdog.timer.Stop()
 	if err := s.planRoutes(); err != nil {
 		s.recordReadError(err)
@@ -181,16 +170,16 @@ func (s *Session) deliver() {
 		s.recordFailure(s.req.SkipReason, s.req.SkipFault)
 		return
 	}
-	s.routeSet.run()
+	s.routeSet.deliverAll()
 }
 
 // now returns the time against which schedules are checked. A node whose clock is behind would find nothing due.
-func (s *Session) now() mail.Time { return max(s.deps.Now(), s.deps.AppliedTime()) }
+func (s *Session) now() mail.Time { return max(s.Now(), s.AppliedTime()) }
 
 // schedulesRoutes reports whether the spool retries the mail by the rules for customers' routes, which cover the
 // scope of a failure. Otherwise each deferred message only has its retry time.
 func (s *Session) schedulesRoutes() bool {
-	isOnlyATRN := s.req.ATRN != nil && !s.routing.isSplit
+	isOnlyATRN := s.ATRN != nil && !s.routing.isSplit
 	return s.queue.IsAccount() && !isOnlyATRN
 }
 
@@ -201,7 +190,7 @@ var errTooLong = errors.New("the session ran longer than session_time_limit plus
 
 // recordReadError logs a failure to read the state store and marks the session as failed.
 func (s *Session) recordReadError(err error) {
-	s.deps.Log.Error("cannot read queue", "queue", s.queue, "error", err)
+	s.Log.Error("cannot read queue", "queue", s.queue, "error", err)
 	s.recordFailure("the queue cannot be read: "+err.Error(), fault.Info{Cause: fault.Queue})
 }
 
@@ -235,16 +224,16 @@ func (s *Session) finish(result *Result) {
 	if rs.isSplit && f.LastSeenID > rs.stored.LastSeenID { // it has at least assigned new mail to a failing route
 		result.Idle = false
 	}
-	if s.req.ATRN != nil {
-		s.req.ATRN.preserveSchedule(&f)
+	if s.ATRN != nil {
+		s.ATRN.preserveSchedule(&f)
 	}
-	s.deps.Metrics.sessions.WithLabelValues(outcome.String(), f.Cause.String()).Inc()
+	s.Metrics.sessions.WithLabelValues(outcome.String(), f.Cause.String()).Inc()
 	res, err := s.reporter.finish(f)
 	if err != nil {
 		result.StillClaimed = true
-		s.deps.Log.Error("cannot record end of delivery session; the queue is retried when its claim expires",
+		s.Log.Error("cannot record end of delivery session; the queue is retried when its claim expires",
 			"queue", s.queue, "error", err)
 	}
-	result.Next = res.Next
-	s.deps.MailLog.SessionEnded(string(s.queue), f.Cause.String(), n.remote, outcome.String(), n.sent, n.reason, time.Since(s.start), res.Next.Std())
+	result.Retry, result.Next = false, res.Next
+	s.MailLog.SessionEnded(string(s.queue), f.Cause.String(), n.remote, outcome.String(), n.sent, n.reason, time.Since(s.start), res.Next.Std())
 }

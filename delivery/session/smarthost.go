@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -27,12 +28,12 @@ type NextHop struct {
 func (h NextHop) IsDirect() bool { return h.Route.Host == "" && h.Err == nil }
 
 // Target returns the servers for mail to d.
-func (h NextHop) Target(ctx context.Context, c *smtpclient.Client, cfg *Config, d mail.Domain) (smtpclient.Target, *smtpclient.ConnectError) {
+func (h NextHop) Target(ctx context.Context, c *smtpclient.Client, mxPort int, d mail.Domain) (smtpclient.Target, *smtpclient.ConnectError) {
 	switch {
 	case h.Err != nil:
 		return smtpclient.Target{}, &smtpclient.ConnectError{Err: h.Err}
 	case h.IsDirect():
-		t, connErr := c.ResolveMX(ctx, d, uint16(cfg.OutboundPort))
+		t, connErr := c.ResolveMX(ctx, d, uint16(mxPort))
 		t.MaxMessages = h.MaxMessages
 		return t, connErr
 	}
@@ -68,11 +69,13 @@ func (r *SmarthostRule) MatchesAllDomains() bool { return len(r.Domains)+len(r.M
 func (r *SmarthostRule) MatchesAllSenders() bool { return len(r.Senders)+len(r.Accounts) == 0 }
 
 func (r *SmarthostRule) matchesSender(dir Directory, m *spool.Message) bool {
-	if r.MatchesAllSenders() || m.Sender != nil && slices.Contains(r.Accounts, m.Sender.Login) {
+	if r.MatchesAllSenders() {
 		return true
 	}
 	if m.Sender != nil && len(r.Accounts) > 0 {
-		if a, _ := dir.Account(m.Sender.Login); a != nil && slices.Contains(r.Accounts, a.Owner) { // an unreadable record has no owner
+		a, _ := dir.Account(m.Sender.Login) // an unreadable record has no owner
+		isOwned := a != nil && slices.Contains(r.Accounts, a.Owner)
+		if isOwned || slices.Contains(r.Accounts, m.Sender.Login) {
 			return true
 		}
 	}
@@ -104,12 +107,11 @@ type SmarthostRules []SmarthostRule
 func (rules SmarthostRules) ForDomain(d mail.Domain, primaryMX func() ([]string, error)) (out SmarthostRules) {
 	var hosts []string
 	var err error
-	lookedUp := false
+	primaryMX = sync.OnceValues(primaryMX)
 	for _, r := range rules {
 		if !r.MatchesAllDomains() && !anyInDomains([]string{string(d)}, r.Domains) {
-			if len(r.MX) > 0 && !lookedUp {
+			if len(r.MX) > 0 {
 				hosts, err = primaryMX()
-				lookedUp = true
 			}
 			if len(r.MX) > 0 && err != nil {
 				r.NextHop = NextHop{Err: err}

@@ -23,17 +23,18 @@ func signingDomain(signature string) mail.Domain {
 // its next attempt may be direct.
 func (e *env) omitProviderSignature(j *job) error {
 	added := addedSignature.FindAllString(j.msg.PrependHeaders, -1)
-	if len(added) == 0 || e.deps.DKIMDomain == nil {
+	if len(added) == 0 {
 		return nil
 	}
-	count, err := e.countSignatures(j)
+	h, err := e.readHeader(j)
 	if err != nil {
 		return err
 	}
+	count := len(h.All("DKIM-Signature"))              // including those of the customer's own server
 	for _, signature := range slices.Backward(added) { // an Ed25519 signature follows the RSA one, which more receivers support
 		// The author's domain signs first, so a second domain is the provider's even if the setting has changed since.
 		domain := signingDomain(signature)
-		isProviders := domain == e.deps.DKIMDomain() || domain != signingDomain(added[0])
+		isProviders := domain == e.DKIMDomain() || domain != signingDomain(added[0])
 		if isProviders && count > 1 {
 			j.msg.PrependHeaders = strings.Replace(j.msg.PrependHeaders, signature, "", 1)
 			j.msg.Size -= int64(len(signature))
@@ -42,16 +43,4 @@ func (e *env) omitProviderSignature(j *job) error {
 		}
 	}
 	return nil
-}
-
-// countSignatures returns the number of DKIM-Signature headers in j, including those of the customer's own server.
-func (e *env) countSignatures(j *job) (int, error) {
-	r, err := e.openBody(j)
-	if err != nil {
-		return 0, err
-	}
-	defer r.Close()
-	parser := e.deps.Cache.openHeader(r)
-	defer e.deps.Cache.release(parser)
-	return len(parser.Header.All("DKIM-Signature")), parser.Err()
 }

@@ -27,7 +27,8 @@ type progress struct {
 	awaitsStore     bool         // some of that mail can be sent when the store returns
 	feedback        DestFeedback // the state of the remote servers, for an outbound queue
 	reach           Reachability
-	denial          denialProgress
+	wasFound        bool      // this node or another has found an address of the domain's servers
+	wasUnanswered   bool      // this node has denied the domain, and no other has answered
 	earliestRetry   mail.Time // see spool.Finish
 	firstUnanswered mail.ID   // lowest message ID of an abandoned job; 0 if there is none
 
@@ -102,7 +103,8 @@ func (p *progress) add(o *progress) {
 		p.firstUnanswered = plan.Earliest(p.firstUnanswered, o.firstUnanswered)
 	}
 	p.reach.add(o.reach)
-	p.denial.add(o.denial)
+	p.wasFound = p.wasFound || o.wasFound
+	p.wasUnanswered = p.wasUnanswered || o.wasUnanswered
 	p.sent += o.sent
 	p.answered += o.answered
 	p.failed = p.failed || o.failed

@@ -16,7 +16,6 @@ const maxGreetingReplies = 6
 // stay claimed until the node restarts. Every wait in a session has its own timeout, so the watchdog fires only
 // because of a bug, which it logs and counts.
 type watchdog struct {
-	timeout      time.Duration
 	start        time.Time
 	lastProgress atomic.Int64 // nanoseconds since start
 	timer        *time.Timer
@@ -28,26 +27,20 @@ func StallTimeout(c *Config) time.Duration {
 	return time.Minute + max(smtpclient.MaxAddrs*c.ConnectTimeout, maxGreetingReplies*c.GreetingTimeout, c.CommandTimeout, c.DataTimeout, c.Linger)
 }
 
-func (s *Session) startWatchdog() {
-	w := s.watchdog
-	w.timeout, w.start = StallTimeout(s.cfg), time.Now()
-	w.timer = time.AfterFunc(w.timeout, s.checkStalled)
-}
-
 // recordProgress restarts the watchdog's timeout.
 func (w *watchdog) recordProgress() { w.lastProgress.Store(int64(time.Since(w.start))) }
 
 // checkStalled aborts the session if it has made no progress within the timeout, and otherwise rearms the timer.
 func (s *Session) checkStalled() {
-	w := s.watchdog
+	w, timeout := &s.watchdog, StallTimeout(s.cfg)
 	idle := time.Since(w.start) - time.Duration(w.lastProgress.Load())
-	if idle < w.timeout {
-		w.timer.Reset(w.timeout - idle)
+	if idle < timeout {
+		w.timer.Reset(timeout - idle)
 		return
 	}
 	reason := fmt.Sprintf("%s for %s and was terminated", errStuck, idle.Round(time.Second))
-	s.deps.Metrics.stuck.Inc()
-	s.deps.Log.Error(fmt.Sprintf("delivery session terminated after stalling for %s; will retry; please report this bug", idle.Round(time.Second)),
+	s.Metrics.stuck.Inc()
+	s.Log.Error(fmt.Sprintf("delivery session terminated after stalling for %s; will retry; please report this bug", idle.Round(time.Second)),
 		"queue", s.queue, "session", s.claimResult.Session)
 	s.recordFailure(reason, fault.Info{Cause: fault.Stalled})
 	s.control.cancel(errStuck)

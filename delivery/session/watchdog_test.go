@@ -14,6 +14,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/delivery/plan"
+	"bsmtpd/filter/policy"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
@@ -28,6 +29,7 @@ type oneMessageSpool struct {
 	Spool
 	State
 	Directory
+	RemoteBodies
 	t        *testing.T
 	queue    spool.QueueName
 	finished atomic.Bool
@@ -46,6 +48,8 @@ func (*oneMessageSpool) Problem(spool.QueueName) (t spool.DeliveryProblem, ok bo
 func (*oneMessageSpool) ActiveSuspension(spool.QueueName, mail.Time) (*spool.Suspension, error) {
 	return nil, nil
 }
+
+func (*oneMessageSpool) IsRemote(spool.BodyID) bool { return false }
 
 func (*oneMessageSpool) ReadSmall(*spool.Message) ([]byte, error) { return []byte("x\r\n"), nil }
 
@@ -112,10 +116,12 @@ func TestALostJobDoesNotKeepItsQueue(t *testing.T) {
 		atrn := &ATRN{RequestedAt: time.Now(), Claim: claim, Conn: make(chan net.Conn, 1)}
 		atrn.Conn <- local
 		now := func() mail.Time { return mail.At(time.Now()) }
-		s := New(t.Context(), Request{Queue: store.queue, ATRN: atrn}, cfg,
+		s := New(t.Context(), Request{Queue: store.queue}, cfg,
 			smtpclient.Client{Self: &smtpclient.Identity{Hostname: "mx.example.net"}, GreetingTimeout: time.Minute},
 			Deps{Protocol: func() (int, error) { return spool.RejectionVersion, nil }, Spool: store, State: store, Directory: store, Now: now, AppliedTime: now, Log: log,
-				MailLog: metric.NewMailLog(log), Metrics: NewMetrics(metric.New())})
+				RemoteBodies: store, LeaderContact: func(time.Time) LeaderContact { return ContactOK },
+				IsSuspended: func(*spool.Message) bool { return false }, Signer: func() *policy.Signer { return nil },
+				ATRN: atrn, Cache: NewCache(func() uint64 { return 0 }), OnClaim: func() {}, Backlog: new(atomic.Bool), MailLog: metric.NewMailLog(log), Metrics: NewMetrics(metric.New())})
 		go s.Run(t.Context())
 
 		synctest.Wait()

@@ -31,21 +31,10 @@ func SenderKeyOf(spfDomain mail.Domain, client netip.Addr) SenderKey {
 	if spfDomain != "" {
 		return SenderKey(spfDomain)
 	}
-	return SenderKey(Network(client).String())
+	return SenderKey(mail.Network(client).String())
 }
 
 func (k SenderKey) isDomain() bool { return !strings.Contains(string(k), "/") }
-
-// Network returns the client's IPv4 /24 or IPv6 /64.
-func Network(client netip.Addr) netip.Prefix {
-	client = client.Unmap().WithZone("")
-	bits := 64
-	if client.Is4() {
-		bits = 24
-	}
-	p, _ := client.Prefix(bits) // the zero Addr yields the zero Prefix
-	return p
-}
 
 // GreylistEntry is the greylisting state of one sender.
 type GreylistEntry struct {

@@ -152,7 +152,7 @@ func TestAListIsASet(t *testing.T) {
 
 func TestHarvestingIsDetected(t *testing.T) {
 	fx := newFixture(t)
-	net := Network(netip.MustParseAddr("2001:db8:1:2:3::4"))
+	net := mail.Network(netip.MustParseAddr("2001:db8:1:2:3::4"))
 	isHarvesting := func(known, unknown uint32) bool {
 		fx.learn(Learn{Harvest: []HarvestUpdate{{Key: net.String(), Known: known, Unknown: unknown}}})
 		v, err := fx.reader().NetworkHarvest(net)

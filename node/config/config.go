@@ -1,9 +1,10 @@
 // Package config loads, validates and watches the configuration. [Load] reads a [Config] from the sources in
 // [Options] and reports errors as [Problems]. A [Watcher] reloads it when it changes.
 //
-// Each package that has settings declares a Config struct whose fields have the tags key, default, doc, reload,
-// secret and path. This package's Config combines them. The tags determine the file's structure, the environment
-// variable names, the defaults and doc/reference/config.md.
+// Each package that has settings declares a Config struct whose fields have the tags key, default, range, doc,
+// reload, secret and path. This package's Config combines them. The tags determine the file's structure, the
+// environment variable names, the defaults and doc/reference/config.md. A range, such as 1s..5m, holds the lowest and
+// highest value of an integer, duration or size outside a list.
 //
 // A field may be a string, bool, integer, float64, time.Duration, mail.Size or any type with UnmarshalText, a list
 // of these, a struct (a section) or a list of structs. A field without a key tag is not a setting.
@@ -164,7 +165,7 @@ type Node struct {
 	Hostname           string        `key:"hostname" default:"" doc:"Fully qualified hostname used in greetings and headers. If empty, the system hostname is used."`
 	ProviderDomains    []mail.Domain `key:"provider_domains" default:"" doc:"The provider's own mail domains. Mail to LOGIN@DOMAIN is delivered to the account's mailbox. If empty, logins and aliases are not email addresses, and mailboxes receive mail only through mailbox domains."`
 	RecipientDelimiter string        `key:"recipient_delimiter" default:"+" doc:"Characters that separate a tag from the local part of an address, such as \"+-\". anna+tag is treated like anna unless it has a mailbox, forward, route or list entry of its own. If empty, addresses have no tags."`
-	StopTimeout        time.Duration `key:"stop_timeout" default:"30s" doc:"Timeout for each stage of shutdown: inbound mail and login events (smtpd.stop_timeout), then deliveries (delivery.stop_timeout), then the API. Unfinished work is abandoned, so make this the longest of the three timeouts."`
+	StopTimeout        time.Duration `key:"stop_timeout" default:"30s" range:"1s..1h" doc:"Timeout for each stage of shutdown: inbound mail and login events (smtpd.stop_timeout), then deliveries (delivery.stop_timeout), then the API. Unfinished work is abandoned, so make this the longest of the three timeouts."`
 	CheckDNS           bool          `key:"check_dns" default:"true" reload:"yes" doc:"Check the provider's own DNS records for \"bsmtpd status --all\" and the dashboard, if smtpd.listen is public. Turn it off if this server's resolver does not see the public records."`
 	MaxBackupAge       time.Duration `key:"max_backup_age" default:"48h" reload:"yes" doc:"Age of the last backup at which \"bsmtpd status --all\", the dashboard and the alert BsmtpdBackupOld warn. 0: never warn."`
 	RollbackWindow     string        `key:"rollback_window" default:"7d" reload:"yes" doc:"How long all nodes must have run a new release before the upgrade is finalized automatically, after which it cannot be rolled back. 0: at once. never: only \"bsmtpd cluster finalize\" does it. Remove this setting before a rollback to 1.0.0."`
@@ -175,7 +176,7 @@ type Node struct {
 	Raft               Raft          `key:"raft" doc:"The replicated Raft log."`
 	Store              Store         `key:"store" doc:"The state store, which is the spool's database."`
 	Encryption         Encryption    `key:"encryption" doc:"Encryption at rest for this node's mail, state store and backups. See doc/howto/encryption.md."`
-	GCPercent          int           `key:"gc_percent" default:"75" doc:"Garbage collection target, as a percentage of the memory in use. Lower values use less memory and more CPU. At least 16 MiB of garbage is always allowed, or about 100 MiB while mail arrives at hundreds of MiB per second. The GOGC environment variable overrides this setting, and GOMEMLIMIT also applies."`
+	GCPercent          int           `key:"gc_percent" default:"75" range:"10..1000" doc:"Garbage collection target, as a percentage of the memory in use. Lower values use less memory and more CPU. At least 16 MiB of garbage is always allowed, or about 100 MiB while mail arrives at hundreds of MiB per second. The GOGC environment variable overrides this setting, and GOMEMLIMIT also applies."`
 }
 
 // FinalizeAfter returns RollbackWindow as a duration. automatic is false for "never".
@@ -196,7 +197,7 @@ type LowSpace struct {
 	HardBytes     mail.Size     `key:"hard_bytes" default:"256MiB" reload:"yes" doc:"Free space below which the node stops processing mail. The minimum is 128MiB, because the Raft log preallocates 64 MiB at a time. 0 disables the check."`
 	SoftInodes    int64         `key:"soft_inodes" default:"2000" reload:"yes" doc:"Free inodes below which new mail is deferred. 0 disables the check. Ignored if the file system does not report inodes."`
 	HardInodes    int64         `key:"hard_inodes" default:"500" reload:"yes" doc:"Free inodes below which the node stops processing mail. 0 disables the check."`
-	CheckInterval time.Duration `key:"check_interval" default:"2s" reload:"yes" doc:"Interval between free space checks."`
+	CheckInterval time.Duration `key:"check_interval" default:"2s" range:"100ms..1m" reload:"yes" doc:"Interval between free space checks."`
 }
 
 // Cluster holds this node's settings for membership in a multi-node cluster.
@@ -205,7 +206,7 @@ type Cluster struct {
 	Advertise       string        `key:"advertise" default:"" doc:"HOST:PORT advertised to the other nodes, such as a hostname or a container's external address. Defaults to listen."`
 	Site            string        `key:"site" default:"" doc:"Free-form location label shown in node lists, such as a room or data center."`
 	Learner         bool          `key:"learner" doc:"Run as a non-voting member. The node has a full replica and can do all work, but its failure or a slow link does not delay the others. A voter becomes a learner only when a majority of the other voters respond. A change requires a restart."`
-	ElectionTimeout time.Duration `key:"election_timeout" default:"750ms" doc:"Election timeout in a cluster. A node starts an election after one to two times this period without contact from a leader. Use several times the longest round-trip time between nodes, and the same value on all nodes."`
+	ElectionTimeout time.Duration `key:"election_timeout" default:"750ms" range:"50ms..1h" doc:"Election timeout in a cluster. A node starts an election after one to two times this period without contact from a leader. Use several times the longest round-trip time between nodes, and the same value on all nodes."`
 }
 
 // AdvertisedAddr returns the address at which other nodes reach this node.
@@ -231,16 +232,15 @@ func (c Cluster) check(errs *validator) {
 	if err := membership.CheckSite(c.Site); err != nil {
 		errs.failIf(true, "cluster.site", "invalid value %q; use a single line of at most %d bytes", c.Site, membership.MaxSiteBytes)
 	}
-	errs.durationRange("cluster.election_timeout", c.ElectionTimeout, 50*time.Millisecond, time.Hour)
 }
 
 // Raft holds the settings of the Raft log.
 type Raft struct {
-	ApplyTimeout  time.Duration `key:"apply_timeout" default:"10s" doc:"How long a write waits for a quorum. After this timeout, the client gets the temporary error 451 4.3.0."`
-	Heartbeat     time.Duration `key:"heartbeat" default:"50ms" doc:"Election timeout of a standalone node, which becomes leader within one to two times this period after it starts."`
-	SnapshotBytes mail.Size     `key:"snapshot_bytes" default:"256MiB" doc:"Amount of Raft log after which the state is flushed to the state store, so that earlier entries can be truncated. About this much is replayed after a restart."`
-	RetainBytes   mail.Size     `key:"retention_bytes" default:"1GiB" doc:"Amount of Raft log to retain, capped at one eighth of the file system. Messages are stored in the log, and are copied to the state store only if they are still queued when their segment is deleted. When disk space is low, only the log needed for a restart is retained."`
-	Retention     time.Duration `key:"retention_time" default:"4h" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. A node that is offline for more than half this time then fetches the mail that it lacks, and a snapshot of the other data."`
+	ApplyTimeout  time.Duration `key:"apply_timeout" default:"10s" range:"1s..5m" doc:"How long a write waits for a quorum. After this timeout, the client gets the temporary error 451 4.3.0."`
+	Heartbeat     time.Duration `key:"heartbeat" default:"50ms" range:"10ms..1h" doc:"Election timeout of a standalone node, which becomes leader within one to two times this period after it starts."`
+	SnapshotBytes mail.Size     `key:"snapshot_bytes" default:"256MiB" range:"1MiB..1TiB" doc:"Amount of Raft log after which the state is flushed to the state store, so that earlier entries can be truncated. About this much is replayed after a restart."`
+	RetainBytes   mail.Size     `key:"retention_bytes" default:"1GiB" range:"256KiB..64GiB" doc:"Amount of Raft log to retain, capped at one eighth of the file system. Messages are stored in the log, and are copied to the state store only if they are still queued when their segment is deleted. When disk space is low, only the log needed for a restart is retained."`
+	Retention     time.Duration `key:"retention_time" default:"4h" range:"1m..30d" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. A node that is offline for more than half this time then fetches the mail that it lacks, and a snapshot of the other data."`
 }
 
 // Store holds the settings of the state store.
@@ -284,7 +284,6 @@ func (n Node) Check() error {
 	errs.failIf(strings.Trim(n.RecipientDelimiter, directory.DelimiterCharacters) != "", "recipient_delimiter",
 		"invalid value %q; list characters from %s without separators, as in \"+-\"", n.RecipientDelimiter, directory.DelimiterCharacters)
 	n.Sandbox.check(&errs)
-	errs.durationRange("stop_timeout", n.StopTimeout, time.Second, time.Hour)
 	_, automatic := n.FinalizeAfter()
 	errs.failIf(!automatic && !strings.EqualFold(n.RollbackWindow, "never"), "rollback_window",
 		"%q is not a duration; use a value such as 12h or 7d, or 0 or never", n.RollbackWindow)
@@ -303,46 +302,32 @@ func (n Node) Check() error {
 	errs.failIf(n.LowSpace.HardInodes < 0, "low_space.hard_inodes", "%d is out of range; use 0 or more", n.LowSpace.HardInodes)
 	errs.failIf(n.LowSpace.HardInodes > n.LowSpace.SoftInodes, "low_space.hard_inodes",
 		"%d must not exceed soft_inodes (%d)", n.LowSpace.HardInodes, n.LowSpace.SoftInodes)
-	errs.durationRange("low_space.check_interval", n.LowSpace.CheckInterval, 100*time.Millisecond, time.Minute)
 	n.Cluster.check(&errs)
 	n.Encryption.check(&errs)
-	errs.durationRange("raft.apply_timeout", n.Raft.ApplyTimeout, time.Second, 5*time.Minute)
-	errs.durationRange("raft.heartbeat", n.Raft.Heartbeat, 10*time.Millisecond, time.Hour)
-	errs.sizeRange("raft.snapshot_bytes", n.Raft.SnapshotBytes, 1<<20, 1<<40)
-	errs.sizeRange("raft.retention_bytes", n.Raft.RetainBytes, 256<<10, 64<<30)
-	errs.durationRange("raft.retention_time", n.Raft.Retention, time.Minute, 30*24*time.Hour)
 	store := n.StoreSizes(0)
 	errs.sizeRange("store.cache_size", store.CacheSize, 1<<20, 1<<40)
 	errs.sizeRange("store.memtable_size", store.MemtableSize, 1<<20, 1<<30)
-	errs.failIf(n.GCPercent < 10 || n.GCPercent > 1000, "gc_percent", "%d is out of range; use 10 to 1000", n.GCPercent)
 	return errors.Join(errs...)
 }
 
 // Spool is the configuration file's form of spool.Settings.
 type Spool struct {
-	Retry            time.Duration `key:"retry_interval" default:"20m" reload:"yes" doc:"Retry interval after a failed delivery to a customer's server."`
-	SweepInterval    time.Duration `key:"sweep_interval" default:"4h" reload:"yes" doc:"Interval at which all non-empty queues are scanned regardless of their retry timers, so that none is missed."`
-	LoginWindow      time.Duration `key:"login_window" default:"20m" reload:"yes" doc:"Minimum interval between login-triggered deliveries for an account. A login within it starts no new series of attempts, but resumes any fast retries that remain. With 0, every login triggers a delivery."`
-	OutboundRetryMin time.Duration `key:"outbound_retry_min" default:"5m" reload:"yes" doc:"Initial retry interval for outbound mail. It doubles after each failed attempt."`
+	Retry            time.Duration `key:"retry_interval" default:"20m" range:"1s..7d" reload:"yes" doc:"Retry interval after a failed delivery to a customer's server."`
+	SweepInterval    time.Duration `key:"sweep_interval" default:"4h" range:"1m..7d" reload:"yes" doc:"Interval at which all non-empty queues are scanned regardless of their retry timers, so that none is missed."`
+	LoginWindow      time.Duration `key:"login_window" default:"20m" range:"0s..7d" reload:"yes" doc:"Minimum interval between login-triggered deliveries for an account. A login within it starts no new series of attempts, but resumes any fast retries that remain. With 0, every login triggers a delivery."`
+	OutboundRetryMin time.Duration `key:"outbound_retry_min" default:"5m" range:"1s..1d" reload:"yes" doc:"Initial retry interval for outbound mail. It doubles after each failed attempt."`
 	OutboundRetryMax time.Duration `key:"outbound_retry_max" default:"4h" reload:"yes" doc:"Maximum retry interval for outbound mail."`
-	OutboundLifetime time.Duration `key:"outbound_queue_lifetime" default:"5d" reload:"yes" doc:"Queue lifetime of outbound mail, after which it bounces. It does not apply to mail queued for customers."`
-	StageTTL         time.Duration `key:"incomplete_body_ttl" default:"1h" reload:"yes" doc:"How long to keep the body of a message left incomplete by a node failure."`
-	TrashRetention   time.Duration `key:"trash_retention" default:"72h" reload:"yes" doc:"How long deleted data can be restored: removed and bounced mail, mail deleted by customers, and a removed domain's DKIM keys, forwards and mirror. Mail for a disabled account or a removed domain is deferred for as long. With 0, the data is destroyed and the mail rejected immediately."`
+	OutboundLifetime time.Duration `key:"outbound_queue_lifetime" default:"5d" range:"1m..365d" reload:"yes" doc:"Queue lifetime of outbound mail, after which it bounces. It does not apply to mail queued for customers."`
+	StageTTL         time.Duration `key:"incomplete_body_ttl" default:"1h" range:"1m..7d" reload:"yes" doc:"How long to keep the body of a message left incomplete by a node failure."`
+	TrashRetention   time.Duration `key:"trash_retention" default:"72h" range:"0s..365d" reload:"yes" doc:"How long deleted data can be restored: removed and bounced mail, mail deleted by customers, and a removed domain's DKIM keys, forwards and mirror. Mail for a disabled account or a removed domain is deferred for as long. With 0, the data is destroyed and the mail rejected immediately."`
 
 	OutageNotice time.Duration `key:"outage_notice" default:"72h" reload:"yes" doc:"Default time that a customer's server may take no mail before the customer is notified, from 1m to 30d. With 0, only accounts that have turned the notice on get it."`
 }
 
 // History holds the settings of the message history.
 type History struct {
-	Retention time.Duration `key:"retention" default:"30d" reload:"yes" doc:"Retention period for history entries. In a cluster, the leader's setting applies."`
+	Retention time.Duration `key:"retention" default:"30d" range:"1h..3650d" reload:"yes" doc:"Retention period for history entries. In a cluster, the leader's setting applies."`
 	Subjects  bool          `key:"subjects" default:"false" reload:"yes" doc:"Record the subject and the From address of each message in the history, and let users who may read mail see and search them. The help desk and support can match a complete From address. Both fields are personal data. Turning this off hides the recorded ones until they expire. Use the same value on every node."`
-}
-
-// Check validates the history section.
-func (h History) Check() error {
-	var errs validator
-	errs.durationRange("retention", h.Retention, time.Hour, 10*365*24*time.Hour)
-	return errors.Join(errs...)
 }
 
 // Settings converts s to spool.Settings.
@@ -358,14 +343,7 @@ func (s Spool) Settings() spool.Settings {
 func (s Spool) Check() error {
 	const day = 24 * time.Hour
 	var errs validator
-	errs.durationRange("retry_interval", s.Retry, time.Second, 7*day)
-	errs.durationRange("sweep_interval", s.SweepInterval, time.Minute, 7*day)
-	errs.durationRange("login_window", s.LoginWindow, 0, 7*day)
-	errs.durationRange("outbound_retry_min", s.OutboundRetryMin, time.Second, day)
 	errs.durationRange("outbound_retry_max", s.OutboundRetryMax, s.OutboundRetryMin, 7*day)
-	errs.durationRange("outbound_queue_lifetime", s.OutboundLifetime, time.Minute, 365*day)
-	errs.durationRange("incomplete_body_ttl", s.StageTTL, time.Minute, 7*day)
-	errs.durationRange("trash_retention", s.TrashRetention, 0, 365*day)
 	if s.OutageNotice != 0 {
 		errs.durationRange("outage_notice", s.OutageNotice, directory.MinOutageDelay, directory.MaxOutageDelay)
 	}
@@ -374,8 +352,8 @@ func (s Spool) Check() error {
 
 // Quota is the configuration file's form of the default quotas in directory.Limits.
 type Quota struct {
-	Default  mail.Size `key:"default" default:"1GiB" reload:"yes" doc:"Default quota for accounts without the spam filter."`
-	Filtered mail.Size `key:"filtered" default:"1GiB" reload:"yes" doc:"Default quota for accounts with the spam filter enabled."`
+	Default  mail.Size `key:"default" default:"1GiB" range:"1B..1024TiB" reload:"yes" doc:"Default quota for accounts without the spam filter."`
+	Filtered mail.Size `key:"filtered" default:"1GiB" range:"1B..1024TiB" reload:"yes" doc:"Default quota for accounts with the spam filter enabled."`
 
 	WhenFull string `key:"when_full" default:"reject" reload:"yes" doc:"What a full account does with new mail: reject it with 552, or defer it with 452, so that senders retry for days. \"bsmtpd account set --when-full\" overrides it."`
 }
@@ -388,8 +366,6 @@ func (q Quota) Limits() directory.Limits {
 // Check validates the quota section.
 func (q Quota) Check() error {
 	var errs validator
-	errs.sizeRange("default", q.Default, 1, 1<<50)
-	errs.sizeRange("filtered", q.Filtered, 1, 1<<50)
 	isKnown := q.WhenFull == string(directory.FullRejects) || q.WhenFull == string(directory.FullDefers)
 	errs.failIf(!isKnown, "when_full", "%q is unknown; use reject or defer", q.WhenFull)
 	return errors.Join(errs...)

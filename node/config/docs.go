@@ -70,6 +70,9 @@ func writeKeyTable(b *strings.Builder, keys []*key, withEnv bool) {
 		if k.reloadable {
 			reloadable = "yes"
 		}
+		if low, high, hasRange := strings.Cut(k.rangeTag, ".."); hasRange {
+			description += " Range: " + low + " to " + high + "."
+		}
 		if k.secret {
 			description += " This secret is never displayed."
 		}

@@ -310,8 +310,8 @@ func (l *loader) parseString(k *key, source, text string) *setting {
 		func(_ *yaml.Node, path, text string) { l.addProblem(source, path, text) })
 }
 
-// validate calls Check on each top-level section and then on the whole configuration. A key that failed to parse
-// still has its default, and is not reported again.
+// validate checks the ranges, and calls Check on each top-level section and then on the whole configuration. A key that
+// failed to parse still has its default, and is not reported again.
 func (l *loader) validate(root reflect.Value) {
 	reported, withPassword := map[string]bool{}, map[string]string{}
 	for _, k := range l.schema.keysInOrder() {
@@ -337,6 +337,9 @@ func (l *loader) validate(root reflect.Value) {
 		}
 	}
 	for _, sec := range l.schema.sections {
+		for _, k := range sec.keys {
+			report("", k.checkRange(root.FieldByIndex(k.index)))
+		}
 		if sec.path == "" || strings.Contains(sec.path, ".") {
 			continue // a section checks its own subsections
 		}

@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -231,5 +232,19 @@ func TestAnAddressIsListenedOnOnce(t *testing.T) {
 bsmtpd.yaml:8: api.address: "127.0.0.1:2525" is already used by another listener; choose another port, or remove one`
 	if err == nil || err.Error() != want {
 		t.Errorf("got  %v\nwant %s", err, want)
+	}
+}
+
+func TestRangesIncludeTheirLimits(t *testing.T) {
+	for text, want := range map[string]string{
+		"delivery: {sessions: 1, linger: 0s, window_bytes: 1GiB, claim_ttl: 24h}": "",
+		"delivery: {sessions: 0}":           "delivery.sessions: 0 is out of range; use 1 to 20000",
+		"delivery: {claim_ttl: 9s}":         "delivery.claim_ttl: 9s is out of range; use 10s to 1d",
+		"bounce: {max_original_size: 1TiB}": "bounce.max_original_size: 1TiB is out of range; use 0B to 10MiB",
+	} {
+		_, err := loadYAML(t, text)
+		if (err == nil) != (want == "") || !strings.HasSuffix(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %q", text, err, want)
+		}
 	}
 }

@@ -39,6 +39,7 @@ type key struct {
 	typ        reflect.Type
 	index      []int
 	defaultTag string
+	rangeTag   string
 	doc        string
 	reloadable bool
 	secret     bool
@@ -101,7 +102,7 @@ func (s *schema) addFields(sec *section, t reflect.Type, index []int) {
 		}
 		s.addKey(sec, &key{
 			path: path, env: envName(path), typ: f.Type, index: fieldIndex,
-			defaultTag: f.Tag.Get("default"), doc: f.Tag.Get("doc"),
+			defaultTag: f.Tag.Get("default"), rangeTag: f.Tag.Get("range"), doc: f.Tag.Get("doc"),
 			reloadable: f.Tag.Get("reload") == "yes", secret: f.Tag.Get("secret") == "yes", access: PathAccess(f.Tag.Get("path")),
 		})
 	}

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"encoding"
 	"fmt"
 	"math"
@@ -143,6 +144,22 @@ func decodeScalar(dst reflect.Value, text string) error {
 			return invalid()
 		}
 		dst.SetInt(i)
+	}
+	return nil
+}
+
+// checkRange returns an error if v is outside the range of its key.
+func (k *key) checkRange(v reflect.Value) error {
+	lowText, highText, hasRange := strings.Cut(k.rangeTag, "..")
+	if !hasRange {
+		return nil
+	}
+	low, high := reflect.New(k.typ).Elem(), reflect.New(k.typ).Elem()
+	if err := cmp.Or(decodeScalar(low, lowText), decodeScalar(high, highText)); err != nil {
+		panic(fmt.Sprintf("config: range of %s: %s", k.path, err))
+	}
+	if v.Int() < low.Int() || v.Int() > high.Int() {
+		return fmt.Errorf("%s: %s is out of range; use %s to %s", k.path, formatValue(v), lowText, highText)
 	}
 	return nil
 }

@@ -371,7 +371,7 @@ func (d *deliverySimulator) killSession(s *session) {
 }
 
 func (d *deliverySimulator) resetPlan() {
-	d.agenda = delivery.NewAgenda(delivery.AgendaLimits{Sessions: 1 + d.rng.IntN(4), Background: 1, PerNetwork: d.rng.IntN(3), MaxWaiting: 1 + d.rng.IntN(6)})
+	d.agenda = delivery.NewAgenda(delivery.AgendaLimits{Sessions: 1 + d.rng.IntN(4), Background: 1, PerNetwork: d.rng.IntN(3), MaxWaiting: 1 + d.rng.IntN(6)}, nil)
 	d.effects = nil
 }
 

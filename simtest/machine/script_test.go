@@ -25,7 +25,7 @@ import (
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := &script{replica: newReplica("node", newMemStore(), nil), clock: epoch,
-			agenda: delivery.NewAgenda(delivery.AgendaLimits{Sessions: 2, Background: 1, MaxWaiting: 10})}
+			agenda: delivery.NewAgenda(delivery.AgendaLimits{Sessions: 2, Background: 1, MaxWaiting: 10}, nil)}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string { return s.run(t, d) })
 	})
 }

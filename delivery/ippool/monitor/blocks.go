@@ -15,6 +15,7 @@ import (
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
 	"bsmtpd/internal/concurrent"
+	"bsmtpd/mail"
 )
 
 const (
@@ -100,7 +101,7 @@ func (m *Monitor) checkBlocklists(ctx context.Context, a netip.Addr) {
 		return
 	}
 	m.listsCheckedAt[a] = time.Now()
-	lists, isConclusive := m.deps.Blocklists.lookup(ctx, a)
+	lists, isConclusive := m.Blocklists.lookup(ctx, a)
 	if !isConclusive {
 		return
 	}
@@ -111,10 +112,10 @@ func (m *Monitor) checkBlocklists(ctx context.Context, a netip.Addr) {
 	m.mu.Unlock()
 	switch {
 	case prev.IsZero() && len(lists) > 0:
-		m.deps.Log.Error("source IP is listed on a DNSBL and excluded while other addresses can handle the traffic; "+
+		m.Log.Error("source IP is listed on a DNSBL and excluded while other addresses can handle the traffic; "+
 			"identify the responsible sender, then request delisting", "address", a, "lists", lists)
 	case !prev.IsZero() && b.ListedAt.IsZero():
-		m.deps.Log.Info("source IP delisted and back in use", "address", a)
+		m.Log.Info("source IP delisted and back in use", "address", a)
 	}
 }
 
@@ -124,11 +125,11 @@ func (m *Monitor) RecordBlock(a netip.Addr, reason string) {
 	m.mu.Lock()
 	b := m.blockStateOf(a)
 	first := b.BlockedAt.IsZero()
-	b.BlockedAt, b.Reason = time.Now(), reason[:min(len(reason), maxReasonBytes)]
+	b.BlockedAt, b.Reason = time.Now(), mail.Truncate(reason, maxReasonBytes)
 	b.NoticePending = b.NoticePending || first
 	m.mu.Unlock()
 	if first {
-		m.deps.Log.Error("source IP blocked by a receiving server; excluded for one day while other addresses can handle the traffic", "address", a, "words", reason)
+		m.Log.Error("source IP blocked by a receiving server; excluded for one day while other addresses can handle the traffic", "address", a, "words", reason)
 	}
 	concurrent.Signal(m.wake)
 }
@@ -152,7 +153,7 @@ func (m *Monitor) prune() {
 	for a, b := range m.blocks {
 		if !b.BlockedAt.IsZero() && time.Since(b.BlockedAt) >= blockCooldown {
 			b.BlockedAt, b.Reason = time.Time{}, ""
-			m.deps.Log.Info("retrying previously blocked source IP", "address", a)
+			m.Log.Info("retrying previously blocked source IP", "address", a)
 		}
 		if b.fault() == ippool.Clean {
 			delete(m.blocks, a)
@@ -170,14 +171,14 @@ func (m *Monitor) notifyOperator(ctx context.Context) {
 		if !pending {
 			continue
 		}
-		err := m.deps.Notify(ctx, s)
+		err := m.Notify(ctx, s)
 		switch {
 		case err == nil:
 			m.mu.Lock()
 			b.NoticePending = false
 			m.mu.Unlock()
 		case !m.notifyFailing:
-			m.deps.Log.Warn("cannot notify operator of blocked source IP; will retry", "address", s.Address, "error", err)
+			m.Log.Warn("cannot notify operator of blocked source IP; will retry", "address", s.Address, "error", err)
 		}
 		m.notifyFailing = err != nil
 	}
@@ -193,22 +194,22 @@ func (m *Monitor) save() {
 	}
 	m.saved = string(data)
 	if err == nil {
-		err = host.WriteFile(m.deps.Host.FS, m.statePath(), data)
+		err = host.WriteFile(m.Host.FS, m.statePath(), data)
 	}
 	if err != nil {
-		m.deps.Log.Warn("cannot save blocked source IPs; after a restart they are used until the block is detected again", "file", m.statePath(), "error", err)
+		m.Log.Warn("cannot save blocked source IPs; after a restart they are used until the block is detected again", "file", m.statePath(), "error", err)
 	}
 }
 
 // load reads the state that save has written.
 func (m *Monitor) load() {
-	data, err := host.ReadFile(m.deps.Host.FS, m.statePath(), maxBlocksFileBytes)
+	data, err := host.ReadFile(m.Host.FS, m.statePath(), maxBlocksFileBytes)
 	m.saved = cmp.Or(string(data), "{}")
 	if err == nil {
 		err = json.Unmarshal(data, &m.blocks)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		m.deps.Log.Warn("cannot load blocked source IPs; blocks will be detected again", "file", m.statePath(), "error", err)
+		m.Log.Warn("cannot load blocked source IPs; blocks will be detected again", "file", m.statePath(), "error", err)
 	}
 	maps.DeleteFunc(m.blocks, func(_ netip.Addr, b *blockState) bool { return b == nil })
 	if m.blocks == nil {
@@ -216,4 +217,4 @@ func (m *Monitor) load() {
 	}
 }
 
-func (m *Monitor) statePath() string { return m.deps.Host.FS.PathJoin(m.deps.Dir, blocksFile) }
+func (m *Monitor) statePath() string { return m.Host.FS.PathJoin(m.Dir, blocksFile) }

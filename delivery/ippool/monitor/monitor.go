@@ -49,7 +49,7 @@ type Deps struct {
 // Monitor tracks the health of one node's source IPs and provides the usable ones for delivery. Create it with New
 // and then call Run.
 type Monitor struct {
-	deps  Deps
+	Deps
 	inUse *prometheus.GaugeVec
 	wake  chan struct{} // capacity 1; signals new addresses or a new block
 
@@ -71,7 +71,7 @@ type sourceIP struct {
 
 // New returns a Monitor with the saved block state. c must have passed Check.
 func New(c PoolConfig, d Deps) *Monitor {
-	m := &Monitor{deps: d, wake: make(chan struct{}, 1), listsCheckedAt: map[netip.Addr]time.Time{},
+	m := &Monitor{Deps: d, wake: make(chan struct{}, 1), listsCheckedAt: map[netip.Addr]time.Time{},
 		inUse: d.Metrics.GaugeVec("relay_source_ip_available", "1 if this relay.pool address is available for outbound mail, 0 if it is excluded. \"bsmtpd relay pool\" shows the reason.", "address")}
 	m.load()
 	m.SetConfig(c)
@@ -128,7 +128,7 @@ func (m *Monitor) poll(ctx context.Context) {
 // excluded, but the operator is notified. Private addresses are skipped, because they are never listed.
 func (m *Monitor) checkDefaultAddrs(ctx context.Context) {
 	checked := 0
-	for _, a := range m.deps.DefaultAddrs() {
+	for _, a := range m.DefaultAddrs() {
 		a = a.Unmap().WithZone("")
 		isPublic := a.IsGlobalUnicast() && !a.IsPrivate()
 		if isPublic && checked < MaxPoolSize && ctx.Err() == nil {

@@ -60,7 +60,7 @@ func (m *Monitor) checkRDNS(ctx context.Context, ip *sourceIP) {
 	case err != nil:
 		cur = prev
 		cur.nextCheck = time.Now().Add(rdnsRetryDelay)
-		m.deps.Log.Warn("DNS check of relay.pool address failed; keeping its previous status", "address", a.Addr, "error", err)
+		m.Log.Warn("DNS check of relay.pool address failed; keeping its previous status", "address", a.Addr, "error", err)
 	case cur.problem != "":
 		cur.nextCheck = time.Now().Add(rdnsRecheckInterval)
 	default:
@@ -72,15 +72,15 @@ func (m *Monitor) checkRDNS(ctx context.Context, ip *sourceIP) {
 	switch {
 	case cur.problem == prev.problem:
 	case cur.problem != "":
-		m.deps.Log.Error("relay.pool address is misconfigured; excluded while other addresses are usable", "address", a.Addr, "why", cur.problem)
+		m.Log.Error("relay.pool address is misconfigured; excluded while other addresses are usable", "address", a.Addr, "why", cur.problem)
 	default:
-		m.deps.Log.Info("relay.pool address is usable again", "address", a.Addr, "name", a.Name)
+		m.Log.Info("relay.pool address is usable again", "address", a.Addr, "name", a.Name)
 	}
 }
 
 // bindProblem returns why a socket cannot be bound to a, or "" if it can.
 func (m *Monitor) bindProblem(a netip.Addr) string {
-	l, err := m.deps.Host.Net.Listen("tcp", netip.AddrPortFrom(a, 0).String())
+	l, err := m.Host.Net.Listen("tcp", netip.AddrPortFrom(a, 0).String())
 	if err != nil {
 		return fmt.Sprintf("not configured on this host: %v", host.SimplifyError(err))
 	}
@@ -93,7 +93,7 @@ func (m *Monitor) bindProblem(a netip.Addr) string {
 func (m *Monitor) rdnsProblem(ctx context.Context, a ippool.Address) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, rdnsTimeout)
 	defer cancel()
-	dns := m.deps.DNS()
+	dns := m.DNS()
 	names, err := dns.PTR(ctx, a.Addr)
 	if err != nil && !host.IsNotFound(err) {
 		return "", host.SimplifyError(err)
