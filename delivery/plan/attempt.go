@@ -206,12 +206,12 @@ func (NewMail) apply(a *Attempt) {
 	default:
 		a.expectsMail = true
 	}
+	mayBePassed := func(j *Job) bool { return j.IsLarge() || !a.queue.order.precedesUnread(j) }
+	if a.queue.isAtEnd && slices.ContainsFunc(a.queue.ready, mayBePassed) {
+		a.reorder()
+	}
 	a.queue.isAtEnd = false
 	a.lingerUntil = 0
-	if slices.ContainsFunc(a.queue.ready, func(j *Job) bool { return j.IsLarge() || !a.queue.order.precedesUnread(j) }) {
-		a.reorder() // so that the new mail can pass
-	}
-	a.read()
 }
 
 func (e Timer) apply(a *Attempt) {

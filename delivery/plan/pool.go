@@ -18,7 +18,7 @@ const (
 	// longTransfer is after how long a large message gets small mail a connection of its own.
 	longTransfer = time.Second
 	// searchPause follows a futile search for mail for further connections, for each job that it has passed.
-	searchPause = 20 * time.Microsecond
+	searchPause = 100 * time.Microsecond
 )
 
 // pool holds the connections of an attempt.
@@ -235,15 +235,13 @@ func (a *Attempt) needsConn() bool {
 	if !isBusy && !isWorthIt {
 		return false
 	}
-	if slices.ContainsFunc(a.queue.ready, (*Job).needsTestedConn) || p.hasJob((*Job).needsTestedConn) {
-		return false
-	}
 	idle := p.count(func(c *conn) bool { return len(c.jobs) == 0 && c.state != closing })
 	free, small := a.countFree(maxReady)
+	hasMail := isWorthIt && free > idle
 	if isBusy && small > 0 {
-		return p.hasAccepted || a.hasWorked()
+		hasMail = p.hasAccepted || a.hasWorked()
 	}
-	return isWorthIt && free > idle
+	return hasMail && !slices.ContainsFunc(a.queue.ready, (*Job).needsTestedConn) && !p.hasJob((*Job).needsTestedConn)
 }
 
 // hasWorked reports whether the route has accepted mail since it was set, and nothing has failed since.

@@ -30,13 +30,6 @@ type queue struct {
 	isAtEnd   bool
 }
 
-func (a *Attempt) read() {
-	if q := &a.queue; !q.isReading && !q.isAtEnd {
-		q.isReading = true
-		a.do(Read{})
-	}
-}
-
 func (e Mail) apply(a *Attempt) {
 	q := &a.queue
 	q.isReading = false
@@ -187,7 +180,10 @@ func (a *Attempt) refill() {
 		goesFirst := j != nil && q.order.precedesUnread(j)
 		switch {
 		case !q.isAtEnd && !goesFirst:
-			a.read()
+			if !q.isReading {
+				q.isReading = true
+				a.do(Read{})
+			}
 			return
 		case j == nil, a.mustWait(j):
 			return
@@ -272,7 +268,7 @@ func (a *Attempt) requeue(jobs []*Job) {
 }
 
 // sendFirst makes jobs ready ahead of all others.
-func (a *Attempt) sendFirst(jobs ...*Job) { a.queue.ready = slices.Concat(jobs, a.queue.ready) }
+func (a *Attempt) sendFirst(jobs ...*Job) { a.queue.ready = slices.Insert(a.queue.ready, 0, jobs...) }
 
 // isOutOfMail reports whether all mail has been read and answered.
 func (a *Attempt) isOutOfMail() bool {
