@@ -35,7 +35,9 @@ type wakeup struct {
 
 // notify passes the wakeup to the running session of its queue.
 func (u wakeup) notify(s *session.Session) {
-	s.Wake()
+	if !u.stops || u.cause != spool.CauseNone {
+		s.Wake()
+	}
 	if u.abortsStalled {
 		s.AbortStalled()
 	}

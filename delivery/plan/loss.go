@@ -139,7 +139,7 @@ func (a *Attempt) recordBreak(c *conn, l *Loss) {
 	wentSilent := l.Fault.TimedOut && !c.isUntested() && a.now.Sub(p.repliedAt) > banDelay
 	switch {
 	case wentSilent && dials.grewAt != 0 && p.repliedAt < dials.grewAt.Add(banDelay) && a.Policy.SchedulesRoute:
-		p.size.refuse(dials.grewTo/2, false, a.now)
+		p.size.refuse(dials.grewTo/2, true, a.now)
 		if a.IsFinalized { // otherwise the spool cannot lift the limit if the line has only dropped
 			p.size.refusal.RefusedUntil, p.size.refusal.WentSilent = a.now.Add(banMemory), true
 		}
