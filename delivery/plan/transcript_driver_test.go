@@ -108,6 +108,7 @@ func (d *driver) run(c *command) string {
 //	learned        the route has what the last result has stored instead
 //	ceiling=10     the configured limit on connections
 //	callouts       the account verifies recipients at the server
+//	unfinalized    the cluster may still return to the previous release
 //	retry=0s       the time until the route's next regular retry
 func (d *driver) begin(c *command) {
 	policy, isPolicy := policies[c.next()]
@@ -121,7 +122,7 @@ func (d *driver) begin(c *command) {
 		Settings:       new(spool.DefaultSettings()),
 		Times:          plan.NewTimes(spool.RejectionTimes{}),
 		CachesUsers:    c.has("callouts"),
-		IsFinalized:    true,
+		IsFinalized:    !c.has("unfinalized"),
 		MaxConnections: c.number(c.option("ceiling", "10")),
 		WindowMessages: 100,
 		WindowBytes:    1 << 20,
