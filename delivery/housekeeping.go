@@ -105,9 +105,6 @@ func (h *Housekeeper) Run(ctx context.Context) error {
 }
 
 func (h *Housekeeper) sweepIfDue(ctx context.Context) {
-	if !h.active.Load() {
-		return
-	}
 	last, err := h.state.LastSweep()
 	if err != nil {
 		h.Log.Error("cannot read time of last sweep; sweeping now", "error", err)

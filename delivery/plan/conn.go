@@ -199,6 +199,8 @@ func (a *Attempt) needsNewConn(j *Job, c *conn) bool {
 		return false
 	case d.Rejection.Reason == rejection.Size && c.started > 0:
 		return true
+	case j.isResent && a.pool.messageLimit > 0 && c.started >= a.pool.messageLimit: // each try costs one of maxTransfers
+		return true
 	case j.mayBounce && c.hasOtherMail && len(a.pool.conns) == 1: // otherwise the new one would be untested
 		return true
 	}
