@@ -56,7 +56,7 @@ const statePackages = `
 	delivery/ippool delivery/plan server/intake cluster/machine cluster/members/membership cluster/move/records
 	cluster/ownership/claims cluster/schema`
 
-const stateLeaves = "mail mail/idn internal/cborscan internal/kv internal/textfile"
+const stateLeaves = "mail mail/idn internal/cborscan internal/heap internal/kv internal/textfile"
 
 // importLimits lists all that a package may import, or for a state package, what it may import
 // in addition.

@@ -98,7 +98,7 @@ func NewSelector(now time.Time, addrs []Address) *Selector {
 		}
 	}
 	s := &Selector{map[class][]candidate{}}
-	for c, candidates := range all {
+	for c, candidates := range all { //deterministic: each class is independent
 		// Nearly every server is reachable over IPv4, and large providers permanently reject mail from a faulty
 		// IPv6 address. If the pool has IPv4, it is better to delay mail than to use such an address.
 		s.candidates[c] = excludeFaulty(candidates, c.is6 && all[class{c.forwarded, false}] != nil)

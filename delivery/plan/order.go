@@ -149,17 +149,16 @@ func (o *order) push(j *Job) {
 
 // first returns the job that goes next, or nil.
 func (o *order) first() *Job {
-	for {
+	for !o.isEmpty() {
 		j := o.jobs.Top()
-		if j == nil || o.isCurrent(j) {
+		if j.group == o.groupOf(j) && j.rank == o.rankOf(j) {
 			return j
 		}
 		o.recipients -= len(j.To)
 		o.push(o.jobs.Pop())
 	}
+	return nil
 }
-
-func (o *order) isCurrent(j *Job) bool { return j.group == o.groupOf(j) && j.rank == o.rankOf(j) }
 
 // pop removes the result of first.
 func (o *order) pop() {

@@ -1,8 +1,12 @@
 package session
 
 import (
+	"strings"
+	"sync"
+
 	"bsmtpd/internal/lru"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 )
 
 // maxCachedSurveys is the number of accounts in each generation of Cache.surveys.
@@ -12,11 +16,16 @@ const maxCachedSurveys = 50_000
 type Cache struct {
 	version func() uint64
 	surveys *lru.Cache[mail.Login, survey] // an offline customer has a session every 20 minutes
+	parsers sync.Pool                      // of *mimeparse.Message
 }
 
 // NewCache returns an empty Cache. directoryVersion must increase after each change to the Directory.
 func NewCache(directoryVersion func() uint64) *Cache {
-	return &Cache{version: directoryVersion, surveys: lru.New[mail.Login, survey](maxCachedSurveys)}
+	return &Cache{
+		version: directoryVersion,
+		surveys: lru.New[mail.Login, survey](maxCachedSurveys),
+		parsers: sync.Pool{New: func() any { return mimeparse.Open(strings.NewReader(""), mimeparse.Primary) }},
+	}
 }
 
 // routeCache returns the routes of an account, as newRouteCache does.

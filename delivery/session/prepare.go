@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
-	"sync"
 
 	"bsmtpd/delivery/plan"
 	"bsmtpd/filter/policy"
@@ -74,17 +72,14 @@ func (e *env) sign(j *job) error {
 	return nil
 }
 
-// parsers holds the unused *mimeparse.Message of readHeader.
-var parsers = sync.Pool{New: func() any { return mimeparse.Open(strings.NewReader(""), mimeparse.Primary) }}
-
 func (s *Session) readHeader(j *job) (mimeparse.Header, error) {
 	r, err := s.openBody(j)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Close()
-	parser := parsers.Get().(*mimeparse.Message)
-	defer parsers.Put(parser)
+	parser := s.Cache.parsers.Get().(*mimeparse.Message)
+	defer s.Cache.parsers.Put(parser)
 	parser.Reset(r, mimeparse.Primary)
 	return parser.Header, parser.Err()
 }
