@@ -265,6 +265,7 @@ func (fx *fixture) Act(_ context.Context, c spool.Act) (out spool.ActResult, err
 			}
 		}
 		c.Items = free
+		txn.TrashBounced = c.Action == spool.ActRemove || c.Action == spool.ActBounce // a node proposes spool.ActWithTrash
 		out, err = c.Apply(txn)
 		out.Busy = append(out.Busy, busy...)
 		if err == nil {

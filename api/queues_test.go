@@ -244,7 +244,7 @@ func TestActionsByIDAndTheirUndoing(t *testing.T) {
 	if p := act("requeue", "a", "b"); p.Done != 1 || p.Missing != 1 || state("a") != "deferred" {
 		t.Fatal(p, state("a"))
 	}
-	if p := act("bounce", "a"); p.Done != 1 || state("a") != "not-found" {
+	if p := act("bounce", "a"); p.Done != 1 || state("a") != "trash" {
 		t.Fatal(p, state("a"))
 	}
 	dsns, err := fx.Spool().PendingDSNs(spool.DSNKey{}, 10)

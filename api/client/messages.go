@@ -69,6 +69,8 @@ func (c *Client) MessageLines(ctx context.Context, f wire.Filter, p Page) iter.S
 func filterQuery(f wire.Filter, p Page) url.Values {
 	q := p.query()
 	add(q, "account", string(f.Account))
+	add(q, "way", f.Way)
+	add(q, "sent_by", f.SentBy)
 	add(q, "queue", f.Queue)
 	add(q, "domain", f.Domain)
 	add(q, "sender", f.Sender)

@@ -173,6 +173,7 @@ func (h *ActionHandler) actionMatcher(c endpoint.Caller, req *wire.Action, now t
 	}
 	empty := f
 	empty.State = ""
+	empty.Way = ""                                              // it selects the mail of every account too
 	if age, err := ParseAge(f.MinAge); err == nil && age == 0 { // every message is that old
 		empty.MinAge = ""
 	}
@@ -214,6 +215,8 @@ func formatFilter(c endpoint.Caller, f *wire.Filter) string {
 		}
 	}
 	add("account", string(cmp.Or(c.Account, f.Account)))
+	add("way", f.Way)
+	add("sent_by", f.SentBy)
 	add("queue", f.Queue)
 	add("folder", f.Folder)
 	add("domain", f.Domain)

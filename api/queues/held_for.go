@@ -1,8 +1,6 @@
 package queues
 
 import (
-	"strings"
-
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
@@ -16,15 +14,13 @@ func (s *Search) setHeldFor(m *Matcher, text string) error {
 	if text == "" {
 		return nil
 	}
-	name, isPassword := strings.CutSuffix(text, "/"+endpoint.PasswordServer)
-	client, err := relay.ParseClient(name)
+	client, hasServer, err := parseServer(text)
 	if err != nil {
 		return mail.InvalidField("held_for", "%w", err)
 	}
 	if m.State == "" {
 		m.State = wire.StateHold // only queues with holds are searched
 	}
-	anyServer := client.Server == "" && !isPassword
 	dir := s.Node.Directory()
 	servers := relay.Reader{R: dir.R}
 	m.isHeldFor = func(msg *spool.Message) bool {
@@ -35,7 +31,7 @@ func (s *Search) setHeldFor(m *Matcher, text string) error {
 		if sender == "" {
 			return false
 		}
-		isNamed := anyServer || msg.Sender.Server == client.Server
+		isNamed := !hasServer || msg.Sender.Server == client.Server
 		if !isNamed && !servers.IsFormerServer(relay.Client{Login: sender, Server: msg.Sender.Server}) {
 			return false
 		}

@@ -38,6 +38,7 @@ type Matcher struct {
 	since, until  mail.Time    // range of arrival times; 0 for no limit
 	subject       string       // part of the subject, folded; empty for any subject
 	onlyRecipient mail.Address // if set, only messages with this recipient
+	sent          *sentMatcher // if set, only outbound mail that customers have submitted
 
 	folder  string          // empty for any folder
 	locator folders.Locator // for the mailbox that is being searched
@@ -66,35 +67,16 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 	if m.onlyRecipient = c.Address; m.onlyRecipient != "" && f.State != wire.StateQuarantine {
 		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s can view only quarantined mail", c.Name))
 	}
-	if f.Account != "" {
-		login, err := endpoint.ParseLogin(string(f.Account))
-		if err != nil {
-			return nil, err
-		}
-		if !c.CanSee(login) {
-			return nil, c.NotFoundError()
-		}
-		f.Account = login // the input may contain uppercase characters
-		if m.queues, err = s.queuesOf(c, login, f); err != nil {
-			return nil, err
-		}
+	if f.SelectsSent() {
+		m.sent, err = s.newSentMatcher(c, f)
+	} else {
+		err = s.setAccount(m, c, f)
 	}
-	if f.Queue != "" {
-		q := spool.QueueName(strings.ToLower(f.Queue))
-		if !q.Valid() {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("invalid queue name %q; use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", f.Queue))
-		}
-		if !c.CanSee(q.Login()) {
-			return nil, c.NotFoundError()
-		}
-		if f.Account != "" && q.Login() != f.Account && !slices.Contains(m.queues, q) {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("queue %s does not belong to account %s", q, f.Account))
-		}
-		f.Queue = string(q)
-		m.queues = []spool.QueueName{q}
-		if q.IsQuarantine() && m.State == "" {
-			m.State = wire.StateQuarantine
-		}
+	if err != nil {
+		return nil, err
+	}
+	if err := m.setQueue(c, f); err != nil {
+		return nil, err
 	}
 	if f.Domain != "" {
 		if m.domain, err = endpoint.ParseDomain(f.Domain); err != nil {
@@ -139,6 +121,47 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 	return m, cmp.Or(m.setFolder(f.Folder), m.hideMailbox(c, f))
 }
 
+// setAccount limits the matcher to the queues of f.Account.
+func (s *Search) setAccount(m *Matcher, c endpoint.Caller, f *wire.Filter) error {
+	if f.Account == "" {
+		return nil
+	}
+	login, err := endpoint.ParseLogin(string(f.Account))
+	if err != nil {
+		return err
+	}
+	if !c.CanSee(login) {
+		return c.NotFoundError()
+	}
+	f.Account = login // the input may contain uppercase characters
+	m.queues, err = s.queuesOf(c, login, f)
+	return err
+}
+
+// setQueue limits the matcher to f.Queue.
+func (m *Matcher) setQueue(c endpoint.Caller, f *wire.Filter) error {
+	if f.Queue == "" {
+		return nil
+	}
+	q := spool.QueueName(strings.ToLower(f.Queue))
+	if !q.Valid() {
+		return mail.Fail(mail.Invalid, fmt.Sprintf("invalid queue name %q; use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", f.Queue))
+	}
+	if !c.CanSee(q.Login()) {
+		return c.NotFoundError()
+	}
+	namesOwner := f.Account != "" && m.sent == nil
+	if namesOwner && q.Login() != f.Account && !slices.Contains(m.queues, q) {
+		return mail.Fail(mail.Invalid, fmt.Sprintf("queue %s does not belong to account %s", q, f.Account))
+	}
+	f.Queue = string(q)
+	m.queues = []spool.QueueName{q}
+	if q.IsQuarantine() && m.State == "" {
+		m.State = wire.StateQuarantine
+	}
+	return nil
+}
+
 // checkConditions rejects a condition of f that m would ignore. The filter would match more mail than intended.
 func (m *Matcher) checkConditions(f *wire.Filter) error {
 	switch {
@@ -162,6 +185,9 @@ func (m *Matcher) matches(msg *spool.Message) bool {
 		return false
 	}
 	if m.onlyRecipient != "" && !hasRecipient(msg, m.onlyRecipient) || m.rule != 0 && rulebook.HoldingRule(msg.Hold) != m.rule || m.isHidden != nil && m.isHidden(msg) {
+		return false
+	}
+	if m.sent != nil && !m.sent.matches(msg) {
 		return false
 	}
 	if m.isHeldFor != nil && !m.isHeldFor(msg) {
@@ -213,9 +239,9 @@ func hasRecipient(msg *spool.Message, addr mail.Address) bool {
 
 // CheckAccountExists returns mail.NotFound if a filter names a nonexistent account. A mistyped login would
 // otherwise appear to be an account without mail. Trash searches are exempt, because the trash may contain the mail
-// of removed accounts.
+// of removed accounts. newSentMatcher checks the logins of a search for sent mail.
 func CheckAccountExists(dir directory.Reader, f *wire.Filter) error {
-	if f == nil || wire.InTrash(f.State) {
+	if f == nil || wire.InTrash(f.State) || f.SelectsSent() {
 		return nil
 	}
 	login := cmp.Or(f.Account, spool.QueueName(f.Queue).Login())

@@ -93,6 +93,9 @@ func (s *Search) find(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] {
 		*errp = err
 		return func(func(Hit) bool) {}
 	}
+	if m.sent != nil && after.Queue < firstOutbound { // do not read every mailbox
+		after = Cursor{Queue: firstOutbound}
+	}
 	if m.queues == nil && m.State == "" {
 		return s.findInAllQueues(m, after, suspensions, errp)
 	}

@@ -231,7 +231,7 @@ func (q *QueueSummary) visitFields(l *lineCodec) {
 // Filter selects messages. A message must match all the fields that are set, so the zero Filter matches every
 // message in a queue or mailbox.
 type Filter struct {
-	Account   mail.Login `json:"account,omitempty" query:"account" minLength:"1" doc:"match the account's queue and mailbox"`
+	Account   mail.Login `json:"account,omitempty" query:"account" minLength:"1" doc:"match the account's queue and mailbox; with way or sent_by, its outbound mail"`
 	Queue     string     `json:"queue,omitempty" query:"queue" minLength:"1" doc:"account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN"`
 	Domain    string     `json:"domain,omitempty" query:"domain" minLength:"1" doc:"recipient domain"`
 	Sender    string     `json:"sender,omitempty" query:"sender" minLength:"1" doc:"a full address, @domain or *substring*; <> for the null sender; unknown for none"`
@@ -251,7 +251,16 @@ type Filter struct {
 	Folder string `json:"folder,omitempty" query:"folder" minLength:"1" doc:"match mailbox mail by its folder's name or special use, such as Junk"`
 
 	HeldFor string `json:"held_for,omitempty" query:"held_for" minLength:"1" doc:"match outbound mail that was held because this sending server was unsafe: LOGIN/SERVER, or LOGIN for all of an account's servers; both include mail from its former addresses"`
+
+	Way    string `json:"way,omitempty" query:"way" enum:"sent" doc:"match outbound mail that customers submitted, but not forwards; only for staff"`
+	SentBy string `json:"sent_by,omitempty" query:"sent_by" minLength:"1" doc:"like way, for one sender: a sending server's IP address, LOGIN/SERVER or LOGIN"`
 }
+
+// WaySent is the value of Filter.Way that selects outbound mail.
+const WaySent = "sent"
+
+// SelectsSent reports whether the filter selects only outbound mail that customers have submitted.
+func (f *Filter) SelectsSent() bool { return f.Way == WaySent || f.SentBy != "" }
 
 // Quarantined is a message in an account's quarantine.
 type Quarantined struct {
@@ -305,7 +314,7 @@ type Action struct {
 	Action string   `json:"action" enum:"hold,release,retry,bounce,remove,requeue,purge,rescan"`
 	IDs    []string `json:"ids,omitempty" maxItems:"10000" doc:"queue IDs; the action applies in every queue that contains them, except mailboxes. QUEUE:QUEUE_ID selects one copy, also in a mailbox"`
 	Filter *Filter  `json:"filter,omitempty" doc:"an alternative to ids; with ids, only the state waiting or mailbox is allowed. Mail stored in a mailbox is included only if the filter names the mailbox, a folder, the state mailbox or the rule that holds it"`
-	All    bool     `json:"all,omitempty" doc:"must be true if the filter is empty"`
+	All    bool     `json:"all,omitempty" doc:"must be true if the filter is empty, or has only state and way"`
 	DryRun bool     `json:"dry_run,omitempty" doc:"count the matching messages without changing them"`
 	Reason string   `json:"reason,omitempty" maxLength:"500" doc:"reason to record in the audit log"`
 
