@@ -215,7 +215,8 @@ func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, tot
 		if p.Waits != "" {
 			meter.Stop()
 			a.Note("waiting up to 30 seconds: %s; press Ctrl-C to stop waiting", output.Sanitize(p.Waits))
-			if action.Name == HoldAction.Name && req.Filter != nil && req.Filter.Account != "" {
+			byAccountQueue := req.Filter != nil && req.Filter.Account != "" && !req.Filter.SelectsSent()
+			if action.Name == HoldAction.Name && byAccountQueue {
 				a.Note("to hold the whole queue immediately, including new mail: bsmtpd queue hold account/%s", req.Filter.Account)
 			}
 		}

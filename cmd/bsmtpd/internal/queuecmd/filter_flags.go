@@ -38,6 +38,8 @@ type conditions struct {
 	state, folder          string
 	rule, heldFor          string
 	since, until, subject  string
+	sent                   bool
+	sentBy                 string
 }
 
 // IsEmpty reports whether the flags give no condition.
@@ -46,6 +48,9 @@ func (f *FilterFlags) IsEmpty() bool { return f.conditions == conditions{} }
 const folderHelp = "match mailbox mail in the folder with this name or special use, such as Junk; " +
 	"Trash includes subfolders and names such as Deleted Items; --older counts from arrival"
 
+const sentByHelp = "like --sent, for one sender: a sending server's IP address, LOGIN/SERVER for a server or sending account, " +
+	"LOGIN/- for the account's password, or a mailbox user's login or address"
+
 func (f *FilterFlags) addTo(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.queue, "queue", "", "match this queue: account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN")
@@ -53,14 +58,17 @@ func (f *FilterFlags) addTo(c *cobra.Command) {
 	s.StringVar(&f.rule, "rule", "", "match mail held or suspended by the rule with this number")
 	s.StringVar(&f.heldFor, "held-for", "", "match mail held because this sending server was unsafe: LOGIN/SERVER, or LOGIN for all its servers; both include mail from its former addresses")
 	s.StringVar(&f.folder, "folder", "", folderHelp)
+	s.BoolVar(&f.sent, "sent", false, "match only outbound mail that customers submitted, with any envelope sender; not forwarded mail")
+	s.StringVar(&f.sentBy, "sent-by", "", sentByHelp)
 	f.addMessageFlags(c)
+	s.Lookup("account").Usage += "; with --sent, mail from it and its mailbox users"
 	f.newerName = cli.AliasFlag(c, "newer", "since")
 }
 
-// addMessageFlags adds the flags that match a message's own properties, but not --queue, --state, --rule, --held-for or --folder.
+// addMessageFlags adds the flags that the queue and quarantine commands share.
 func (f *FilterFlags) addMessageFlags(c *cobra.Command) {
 	s := c.Flags()
-	s.StringVar(&f.account, "account", "", "match mail addressed to this account; use --sender for its outbound mail")
+	s.StringVar(&f.account, "account", "", "match mail addressed to this account")
 	s.StringVar(&f.domain, "domain", "", "match this recipient domain")
 	s.StringVar(&f.sender, "sender", "",
 		"match this envelope sender: an address, @DOMAIN, *PART*, <> for the null sender, or unknown for imported mail")
@@ -96,6 +104,9 @@ func (f *FilterFlags) Filter(a *cli.App) (wire.Filter, error) {
 		return out, err
 	}
 	if out.Account, err = a.ResolveLogin(f.account); err != nil {
+		return out, err
+	}
+	if err := f.addSent(a, &out); err != nil {
 		return out, err
 	}
 	if f.queue != "" && !isQueueName(f.queue) {
@@ -139,6 +150,20 @@ func (f *FilterFlags) Filter(a *cli.App) (wire.Filter, error) {
 	notePartialAddress(a, f.senderName, f.sender)
 	notePartialAddress(a, f.recipientName, f.recipient)
 	return out, nil
+}
+
+// addSent adds --sent and --sent-by to a filter.
+func (f *FilterFlags) addSent(a *cli.App, out *wire.Filter) error {
+	if f.sent {
+		out.Way = wire.WaySent
+	}
+	if !strings.Contains(f.sentBy, "@") {
+		out.SentBy = f.sentBy
+		return nil
+	}
+	login, err := a.ResolveLogin(f.sentBy)
+	out.SentBy = string(login)
+	return err
 }
 
 // maxAge converts --newer to the API's duration syntax. It explains a point in time, which the history accepts.

@@ -54,6 +54,7 @@ With -o json, each line is an object with the fields of "postqueue -j", plus acc
 queue, attempts, failures and next_attempt.`,
 		Example: `  bsmtpd queue list --state queued
   bsmtpd queue list --account jansen
+  bsmtpd queue list --account jansen --sent
   bsmtpd queue list --state queued -o json | jq -r .queue_id | bsmtpd queue hold -`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {

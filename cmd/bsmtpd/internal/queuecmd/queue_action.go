@@ -35,7 +35,7 @@ Select messages in one of these ways:
   flags   as in "bsmtpd queue search"; all conditions must match
   `+AllKeyword+`     `+allHelp+`
 
-With --state, `+AllKeyword+` selects all messages in that state instead.
+With --state or --sent, `+AllKeyword+` selects all such messages instead.
 --dry-run `+action.dryRunHelp()+"."+action.queueHelp()+action.auditHelp()+action.mailboxHelp()+`
 
 Exit code 3 means that nothing matched.`),
@@ -56,11 +56,13 @@ Exit code 3 means that nothing matched.`),
 				}
 				return undoAudit(a, c, action, req, auditSeq)
 			}
-			byState := byFilter && filter == wire.Filter{State: filter.State} // also with --older 0
-			narrowsIDs := filter.State == wire.StateQueued || filter.State == wire.StateMailbox
+			byState := byFilter && filter == wire.Filter{State: filter.State, Way: filter.Way} // also with --older 0
+			narrowsIDs := filter == wire.Filter{State: wire.StateQueued} || filter == wire.Filter{State: wire.StateMailbox}
 			switch {
 			case byState && len(args) == 1 && args[0] == AllKeyword:
 				req.All, req.Filter = true, &filter
+			case byState && len(args) == 0 && f.sent:
+				return cli.Usagef("--sent alone selects the outbound mail of every customer; add --account LOGIN, or %s to confirm", AllKeyword)
 			case byState && len(args) == 0:
 				return cli.Usagef("--state alone, or a minimum age or size of 0, selects every such message; add %s to confirm", AllKeyword)
 			case byState && narrowsIDs:
@@ -105,8 +107,10 @@ Exit code 3 means that nothing matched.`),
 		c.Flags().Lookup("dry-run").Usage = "scan the messages, but change nothing"
 		c.Flags().Lookup("queue").Usage = "match this queue: account/LOGIN"
 		c.Flags().Lookup("state").Usage = "match this state: queued, hold, " + wire.StateDeferred
-		c.Flags().Lookup("folder").Hidden = true   // stored mail is never rescanned
-		c.Flags().Lookup("held-for").Hidden = true // nor is outbound mail
+		c.Flags().Lookup("account").Usage = "match mail addressed to this account"
+		for _, name := range []string{"folder", "held-for", "sent", "sent-by"} { // stored and outbound mail are never rescanned
+			c.Flags().Lookup(name).Hidden = true
+		}
 	} else {
 		c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log and show with held messages")
 	}

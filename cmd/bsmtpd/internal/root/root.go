@@ -21,7 +21,7 @@ import (
 // selectorFlags lists the flags that narrow what a command applies to, in every command that has them. --subject and
 // --route are missing, because they are also settings, which an empty value clears.
 var selectorFlags = []string{"account", "domain", "queue", "folder", "state", "rule", "held-for", "sender", "recipient",
-	"client", "older", "newer", "since", "until", "larger", "smaller"}
+	"sent-by", "client", "older", "newer", "since", "until", "larger", "smaller"}
 
 // newRoot builds the command tree.
 func newRoot(a *cli.App) *cobra.Command {
