@@ -73,6 +73,8 @@ func bareID(ref string) string { return ref[strings.LastIndex(ref, ":")+1:] }
 // Names of the form fields that carry a selection, in addition to those of queueFilter.
 const (
 	fieldAt, fieldQueues, fieldWithout, fieldUndo = "at", "queues", "without", "undo"
+
+	fieldAll, fieldAllMatches = "all", "all_matches" // see queueFilter.AllField
 )
 
 const maxSelectedQueues = 10_000
@@ -81,7 +83,8 @@ var errNoSelection = mail.Fail(mail.Invalid, "nothing is selected; select some r
 
 // parseSelection reads a selection from query parameters or posted form values.
 func parseSelection(req *web.Request, form url.Values) (selection, error) {
-	s := selection{Action: form.Get("do"), IDs: form["id"], Queues: form["pick"], All: form.Get("all") != "", Excluded: strings.Fields(form.Get(fieldWithout))}
+	s := selection{Action: form.Get("do"), IDs: form["id"], Queues: form["pick"], Excluded: strings.Fields(form.Get(fieldWithout))}
+	s.All = form.Get(fieldAll) != "" || form.Get(fieldAllMatches) != ""
 	s.Queues = append(s.Queues, strings.Fields(form.Get(fieldQueues))...)
 	s.Filter = parseQueueFilter(form.Get)
 	s.Filter.Sort = ""
@@ -174,7 +177,7 @@ func (s *selection) hiddenFields() url.Values {
 		q.Set(fieldQueues, strings.Join(s.Queues, " "))
 	}
 	if s.All {
-		q.Set("all", "1")
+		q.Set(s.Filter.AllField(), "1")
 	}
 	if len(s.Excluded) > 0 {
 		q.Set(fieldWithout, strings.Join(s.Excluded, " "))
@@ -291,19 +294,32 @@ func (s *selection) describe() (text, command string) {
 		return "all mail in these queues", ""
 	}
 	f := s.Filter.messageFilter()
+	text, owner := "mail", "for account "
+	if f.SelectsSent() {
+		text, owner = "outbound mail", "of account "
+	}
+	if f.Way == wire.WaySent {
+		command += " --sent"
+	}
 	var parts []string
-	for _, w := range [][3]string{{"in ", f.Queue, " --queue "}, {"from ", f.Sender, " --sender "}, {"from client ", f.Whom, " --client "}, {"to ", f.Recipient, " --recipient "}, {"older than ", f.MinAge, " --older "},
-		{"newer than ", f.MaxAge, " --newer "}, {"in state ", f.State, " --state "}, {"held by rule ", s.Filter.Rule, " --rule "},
-		{"held for server ", f.HeldFor, " --held-for "}} {
+	for _, w := range [][3]string{
+		{owner, string(f.Account), " --account "}, {"sent by ", f.SentBy, " --sent-by "}, {"in ", f.Queue, " --queue "},
+		{"from ", f.Sender, " --sender "}, {"from client ", f.Whom, " --client "}, {"to ", f.Recipient, " --recipient "},
+		{"older than ", f.MinAge, " --older "}, {"newer than ", f.MaxAge, " --newer "}, {"in state ", f.State, " --state "},
+		{"held by rule ", s.Filter.Rule, " --rule "}, {"held for server ", f.HeldFor, " --held-for "},
+	} {
 		if w[1] != "" {
 			parts = append(parts, w[0]+w[1])
 			command += w[2] + web.ShellQuote(w[1])
 		}
 	}
-	if len(parts) == 0 {
-		return "all mail", command + " ALL"
+	if f == (wire.Filter{State: f.State, Way: f.Way}) {
+		command += " ALL"
 	}
-	return "mail " + strings.Join(parts, ", "), command
+	if len(parts) == 0 {
+		return "all " + text, command
+	}
+	return text + " " + strings.Join(parts, ", "), command
 }
 
 // maxReason is the maximum length of a reason, in characters.

@@ -22,6 +22,7 @@ type queueFilter struct {
 	By, Name, Reason, Older, Search, Sort string // for the lists of queues, senders and clients
 
 	Queue, Sender, To, Client, Younger, State, Rule, HeldFor string // for the list of messages
+	Account, Way, SentBy                                     string // likewise
 }
 
 func requestedQueueFilter(req *web.Request) queueFilter {
@@ -36,7 +37,7 @@ func requestedQueueFilter(req *web.Request) queueFilter {
 func parseQueueFilter(value func(name string) string) queueFilter {
 	return queueFilter{By: value("by"), Name: value("name"), Reason: value("why"), Older: value("older"), Search: value("words"), Sort: value("sort"),
 		Queue: value("queue"), Sender: value("sender"), To: value("to"), Client: value("client"), Younger: value("younger"), State: value("state"), Rule: value("rule"),
-		HeldFor: value("held_for")}
+		HeldFor: value("held_for"), Account: value("account"), Way: value("way"), SentBy: value("sent_by")}
 }
 
 // values returns the non-empty fields of the filter as query parameters.
@@ -44,7 +45,7 @@ func (f *queueFilter) values() url.Values {
 	q := url.Values{}
 	for name, value := range map[string]string{"by": f.By, "name": f.Name, "why": f.Reason, "older": f.Older, "words": f.Search, "sort": f.Sort,
 		"queue": f.Queue, "sender": f.Sender, "to": f.To, "client": f.Client, "younger": f.Younger, "state": f.State, "rule": f.Rule,
-		"held_for": f.HeldFor} {
+		"held_for": f.HeldFor, "account": f.Account, "way": f.Way, "sent_by": f.SentBy} {
 		if value != "" {
 			q.Set(name, value)
 		}
@@ -63,7 +64,17 @@ func (f *queueFilter) messageFilter() wire.Filter {
 		sender = web.AddressPattern(sender)
 	}
 	return wire.Filter{Queue: f.Queue, Sender: sender, Recipient: web.AddressPattern(f.To), Whom: f.Client,
-		MinAge: f.Older, MaxAge: f.Younger, State: f.State, Rule: rule, HeldFor: f.HeldFor}
+		MinAge: f.Older, MaxAge: f.Younger, State: f.State, Rule: rule, HeldFor: f.HeldFor,
+		Account: mail.Login(f.Account), Way: f.Way, SentBy: f.SentBy}
+}
+
+// AllField returns the name of the form field that selects all matches. During an upgrade, the form may be submitted to
+// a 1.2.0 node, which ignores the conditions that it lacks. Under the other name, it selects nothing instead of all mail.
+func (f queueFilter) AllField() string {
+	if f.Account+f.Way+f.SentBy+f.HeldFor != "" {
+		return fieldAllMatches
+	}
+	return fieldAll
 }
 
 // queuesPage is the template data of the Queues page.
@@ -127,14 +138,14 @@ func showQueues(req *web.Request) error {
 	} else {
 		err = p.listQueues(req)
 	}
-	if err != nil && mail.KindOf(err) == mail.Invalid {
+	if err == nil {
+		return req.Render("queues", p)
+	}
+	if kind := mail.KindOf(err); kind == mail.Invalid || kind == mail.NotFound { // a mistake in the filter
 		p.Error = err.Error()
-		return req.RenderStatus("queues", wire.StatusOf(mail.Invalid), p)
+		return req.RenderStatus("queues", wire.StatusOf(kind), p)
 	}
-	if err != nil {
-		return err
-	}
-	return req.Render("queues", p)
+	return err
 }
 
 // Sorted returns the URL of the same list in the given sort order.

@@ -69,7 +69,7 @@ func TestTheCommandHasTheWholeFilter(t *testing.T) {
 		"queue": {Filter: queueFilter{Queue: "account/jansen"}}, "older": {Filter: queueFilter{Older: "4h"}}, "younger": {Filter: queueFilter{Younger: "4h"}}, "state": {Filter: queueFilter{State: "hold"}},
 	} {
 		s.Action, s.All, s.Filter.By = "remove", true, "message"
-		if text, command := s.describe(); strings.HasSuffix(command, " ALL") || !strings.Contains(command, " --") || strings.Contains(text, "all mail") {
+		if text, command := s.describe(); !strings.Contains(command, " --") || strings.Contains(text, "all mail") {
 			t.Errorf("%s: %q is %q", field, text, command)
 		}
 	}
