@@ -231,7 +231,7 @@ func (q *QueueSummary) visitFields(l *lineCodec) {
 // Filter selects messages. A message must match all the fields that are set, so the zero Filter matches every
 // message in a queue or mailbox.
 type Filter struct {
-	Account   mail.Login `json:"account,omitempty" query:"account" minLength:"1" doc:"match the account's queue and mailbox; with way or sent_by, its outbound mail"`
+	Account   mail.Login `json:"account,omitempty" query:"account" minLength:"1" doc:"match the account's queue and mailbox, or with way its sent mail"`
 	Queue     string     `json:"queue,omitempty" query:"queue" minLength:"1" doc:"account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN"`
 	Domain    string     `json:"domain,omitempty" query:"domain" minLength:"1" doc:"recipient domain"`
 	Sender    string     `json:"sender,omitempty" query:"sender" minLength:"1" doc:"a full address, @domain or *substring*; <> for the null sender; unknown for none"`
