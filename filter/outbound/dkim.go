@@ -42,6 +42,11 @@ var oversignedHeaders = []string{"From", "To", "Subject", "Date"}
 var optionalHeaders = []string{"Sender", "Reply-To", "Cc", "Message-ID", "In-Reply-To", "References", "MIME-Version", "Content-Type",
 	"Content-Transfer-Encoding", "Content-Disposition", "List-Id", "List-Unsubscribe", "List-Unsubscribe-Post", "Auto-Submitted"}
 
+// feedbackHeaders request complaint reports (RFC 9477) and label Gmail's complaint statistics. Receivers ignore them
+// unless they are signed. Only a signature that is aligned with From covers them: the provider's second signature
+// would let a customer direct reports to the provider's addresses, and falsify the provider's statistics.
+var feedbackHeaders = []string{"Feedback-ID", "CFBL-Address", "CFBL-Feedback-ID"}
+
 // addSignatures prepends a DKIM signature for the author's domain, and one for the provider's. It does so even if the
 // message is already signed, because that signature may be invalid, for example if it covered a Bcc header.
 func (tx *transaction) addSignatures(ctx context.Context) error {
@@ -65,7 +70,7 @@ func (tx *transaction) addSignatures(ctx context.Context) error {
 		open, err := wire()
 		signature := ""
 		if err == nil {
-			signature, err = tx.checker.sign(keys.Domain, k, tx.signedHeaders(), open())
+			signature, err = tx.checker.sign(keys.Domain, k, tx.signedHeaders(keys.Domain), open())
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -178,14 +183,19 @@ func ignoreBroken(err error) error {
 // tag.
 const maxHeaderRepeats = 10
 
-// signedHeaders returns the header names for the signature's h= tag.
-func (tx *transaction) signedHeaders() []string {
+// signedHeaders returns the header names for the h= tag of a domain's signature.
+func (tx *transaction) signedHeaders(domain mail.Domain) []string {
+	names := optionalHeaders
+	if tx.authors.Aligned(domain) {
+		names = slices.Concat(optionalHeaders, feedbackHeaders)
+	}
 	out := slices.Concat(oversignedHeaders, oversignedHeaders)
-	for _, name := range optionalHeaders {
+	added := "\n" + tx.prepend.String()
+	for _, name := range names {
 		for range min(len(tx.header.All(name)), maxHeaderRepeats) {
 			out = append(out, name)
 		}
-		if strings.Contains(tx.prepend.String(), name+": ") { // added by addMissingHeaders
+		if strings.Contains(added, "\n"+name+": ") { // added by addMissingHeaders
 			out = append(out, name)
 		}
 	}

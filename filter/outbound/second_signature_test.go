@@ -114,3 +114,42 @@ func TestSignaturesKeepTheCustomersFeedbackHeadersValid(t *testing.T) {
 		t.Errorf("signed by %q", got)
 	}
 }
+
+func TestOnlyAnAlignedSignatureCoversFeedbackHeaders(t *testing.T) {
+	fx, _, _ := newFeedbackFixture(t) // adds a header whose name ends in Feedback-ID
+	fx.publish(fx.addKey("jansen", "jansen.example", false))
+	fx.signAsProvider()
+	const headers = "Feedback-ID: a:b:c:jansen\r\nCFBL-Address: fbl@jansen.example\r\nCFBL-Feedback-ID: 1:2\r\n"
+	for from, want := range map[string]string{
+		"info@jansen.example":     "provider.example",
+		"jansen@free.example":     "provider.example",
+		"jansen@provider.example": "",
+	} {
+		sent := fx.mustSend(headers + "From: " + from + "\r\n\r\nhello\r\n")
+		signersOf(fx, sent)
+		for header := range strings.Lines(headers) {
+			changed := strings.Replace(sent, "\n"+header, "\n"+strings.Replace(header, ": ", ": x", 1), 1)
+			if got := validSigners(fx, changed); got != want {
+				t.Errorf("%s: after a change to %q, the valid signatures are %q, want %q", from, header, got, want)
+			}
+		}
+	}
+	// A smarthost may add its own Feedback-ID.
+	sent := fx.mustSend("From: info@jansen.example\r\n\r\nhello\r\n")
+	if !strings.Contains(sent, relay.FeedbackHeader) {
+		t.Fatalf("no %s in\n%s", relay.FeedbackHeader, sent)
+	}
+	signersOf(fx, headers+sent)
+}
+
+// validSigners returns the domains of a message's valid signatures, from the top.
+func validSigners(fx *fixture, text string) string {
+	message := msgauth.Message{Open: func() io.Reader { return strings.NewReader(text) }}
+	var domains []string
+	for _, s := range msgauth.New(fx.dns, msgauth.Settings{}).Verify(fx.t.Context(), message).DKIM {
+		if s.Result == msgauth.Pass {
+			domains = append(domains, string(s.Domain))
+		}
+	}
+	return strings.Join(domains, " ")
+}
