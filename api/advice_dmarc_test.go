@@ -29,13 +29,21 @@ func TestEveryDMARCVerdictIsOnlyAdvice(t *testing.T) {
 		dnsrecords.DMARCPublished: {"already applies to jansen.example", "jansen.example geldt al"},
 		dnsrecords.DMARCMissing:   {name + `. IN TXT "v=DMARC1; p=none"`, "jansen.example geldt geen"},
 		dnsrecords.DMARCMultiple:  {"several DMARC records at " + name, name + " staan meerdere"},
-		dnsrecords.DMARCInvalid:   {name + " is invalid", name + " is ongeldig"},
+		dnsrecords.DMARCInvalid:   {name + " is invalid: it has more than one p=", name + " is ongeldig: de tag p= komt"},
+		dnsrecords.DMARCPartial:   {"do not read the one at _dmarc.example", name + `. IN TXT "v=DMARC1; p=reject"`},
 		dnsrecords.DMARCDangling:  {name + " is an alias", name + " is een alias"},
 		dnsrecords.DMARCUnknown:   {"not checked jansen.example", "jansen.example niet gecontroleerd"},
 	} {
 		result := dnsrecords.DMARC{Verdict: verdict, Name: name}
-		if verdict == dnsrecords.DMARCPublished {
+		switch verdict {
+		case dnsrecords.DMARCPublished:
 			result.Policy = "reject"
+		case dnsrecords.DMARCMissing:
+			result.Suggested = "v=DMARC1; p=none"
+		case dnsrecords.DMARCPartial:
+			result.Parent, result.Suggested = "_dmarc.example", "v=DMARC1; p=reject"
+		case dnsrecords.DMARCInvalid:
+			result.Fault = dnsrecords.DMARCFault{Cause: "duplicate", Tag: "p"}
 		}
 		fx.setDeps(func(d *Deps) { d.DNSWatch = fixedDMARC{fakeDNSWatch{fx}, result} })
 		for i, locale := range []string{"en", "nl"} {

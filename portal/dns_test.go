@@ -49,7 +49,8 @@ func TestDMARCAdviceIsShownWithoutAWarning(t *testing.T) {
 	fx.role, fx.account = "customer", "jansen"
 	for want, check := range map[string]wire.DMARCCheck{
 		`<code class="copy">v=DMARC1; p=none</code>`: {Verdict: "missing", Suggested: &wire.TXTRecord{Text: "v=DMARC1; p=none"}},
-		"Correct it instead of adding another":       {Verdict: "invalid", Found: []string{hostile}},
+		"invalid: each address in rua= must have":    {Verdict: "invalid", Fault: "address", Tag: "rua", Found: []string{hostile}},
+		"do not read the one at _dmarc.example":      {Verdict: "partial", Parent: "_dmarc.example", Suggested: &wire.TXTRecord{}},
 		"also applies to this domain":                {Verdict: "inherited", Policy: "reject"},
 	} {
 		responses["GET /domains/*/dns"] = wire.DNSDomain{Domain: "jansen.example", DMARC: &check}

@@ -47,6 +47,8 @@ func TestDMARCRecordIsSuggestedOnlyIfNoneApplies(t *testing.T) {
 		"two":               {zone{own: {none, reject}, parent: {reject}}, "multiple " + own},
 		"two at the parent": {zone{parent: {none, reject}}, "multiple " + parent},
 		"wrong policy":      {zone{own: {"v=DMARC1; p=rejekt; rua=mailto:a@jansen.example"}}, "invalid " + own},
+		"two policies":      {zone{own: {reject + "; p=none"}}, "invalid " + own},
+		"only reports":      {zone{own: {"v=DMARC1; rua=mailto:a@jansen.example"}}, "published " + own + " none"},
 		"no policy":         {zone{own: {"v=DMARC1"}}, "invalid " + own},
 		"no version":        {zone{own: {"p=reject"}}, "invalid " + own},
 		"no semicolon":      {zone{own: {"v=DMARC1 p=reject"}}, "invalid " + own},
@@ -62,8 +64,36 @@ func TestDMARCRecordIsSuggestedOnlyIfNoneApplies(t *testing.T) {
 		if text := strings.TrimSpace(string(got.Verdict) + " " + got.Name + " " + got.Policy); text != c.want {
 			t.Errorf("%s: got %q, want %q", name, text, c.want)
 		}
-		if record, ok := got.Suggested(); ok != strings.HasPrefix(c.want, "missing") {
-			t.Errorf("%s: the suggestion is %+v", name, record)
+		if (got.Suggested == none) != strings.HasPrefix(c.want, "missing") {
+			t.Errorf("%s: the suggestion is %q", name, got.Suggested)
+		}
+	}
+}
+
+func TestDMARCRecordMustBeWhereAllReceiversReadIt(t *testing.T) {
+	const own, between, registered, suffix = "_dmarc.news.shop.jansen.co.uk", "_dmarc.shop.jansen.co.uk", "_dmarc.jansen.co.uk", "_dmarc.co.uk"
+	const reject, reports = "v=DMARC1; p=reject", "; rua=mailto:a@jansen.co.uk"
+	for name, c := range map[string]struct {
+		zone zone
+		want string // verdict, name, parent and suggestion
+	}{
+		"registered":         {zone{registered: {reject}}, "inherited " + registered},
+		"between":            {zone{between: {reject + reports}}, "partial " + own + " " + between + " " + reject + reports},
+		"between with sp":    {zone{between: {"v=DMARC1; p=none; sp=reject; aspf=s"}}, "partial " + own + " " + between + " " + reject + "; aspf=s"},
+		"between and above":  {zone{between: {reject + "; psd=n"}, registered: {reject}}, "inherited " + between},
+		"failure above":      {zone{between: {reject + "; psd=n"}, "!" + registered: {}}, "unknown " + own},
+		"between and alias":  {zone{between: {reject}, "CNAME " + own: {"service.example"}}, "dangling-cname " + own},
+		"listed suffix":      {zone{suffix: {reject + reports}}, "partial " + own + " " + suffix + " " + reject},
+		"declared suffix":    {zone{registered: {reject + "; psd=y" + reports}}, "partial " + own + " " + registered + " " + reject},
+		"below that suffix":  {zone{between: {reject}, registered: {reject + "; psd=y"}}, "inherited " + between},
+		"own suffix":         {zone{own: {reject + "; psd=y"}}, "published " + own},
+		"error at suffix":    {zone{suffix: {reject + "; rua=a@co.uk"}}, "partial " + own + " " + suffix + " " + reject},
+		"harmless at suffix": {zone{registered: {reject}, suffix: {"v=DMARC1; psd=y"}}, "inherited " + registered},
+		"hidden by suffix":   {zone{registered: {reject}, suffix: {"v=DMARC1"}}, "invalid " + suffix},
+	} {
+		d := dnsrecords.ReadDMARC(t.Context(), aliasZone{c.zone}, "news.shop.jansen.co.uk")
+		if got := strings.TrimSpace(strings.Join([]string{string(d.Verdict), d.Name, d.Parent, d.Suggested}, " ")); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
 }

@@ -14,9 +14,11 @@ import (
 
 // ProviderResult is the result of comparing one of the provider's expected records with DNS.
 type ProviderResult struct {
-	ProviderRecord // the record to publish; for SPF, it keeps the mechanisms that are already published
-	State          State
-	Reason         string // explains any state other than Correct
+	// The record to publish. For SPF, it keeps the mechanisms that are already published. Its Value is empty if a DMARC
+	// record needs repair.
+	ProviderRecord
+	State  State
+	Reason string // explains any state other than Correct
 }
 
 // ProviderCheck verifies a provider's published records. It accepts any record that serves the same purpose as the
@@ -194,17 +196,17 @@ func (c ProviderCheck) checkDMARC(ctx context.Context, r ProviderRecord) Provide
 	switch found.Verdict {
 	case DMARCUnknown:
 		return r.lookupFailed(found.Err)
-	case DMARCMissing, DMARCDangling:
+	case DMARCPublished, DMARCInherited:
+		return r.result(Correct, "")
+	case DMARCMissing:
 		return r.result(Absent, "there is no DMARC record at %s", r.Name)
+	case DMARCPartial:
+		r.Value = found.Suggested
+		return r.result(Absent, "%s: %s", r.Name, found.Why())
 	}
 	r.Name = found.Name
-	switch found.Verdict {
-	case DMARCMultiple:
-		return r.result(Incorrect, "there are %d DMARC records at %s, so receivers ignore them; keep only one", len(found.Found), r.Name)
-	case DMARCInvalid:
-		return r.result(Incorrect, "the DMARC record at %s needs v=DMARC1 and a policy of none, quarantine or reject", r.Name)
-	}
-	return r.result(Correct, "")
+	r.Value = "" // the default record may be weaker than the one that needs repair
+	return r.result(Incorrect, "%s: %s", r.Name, found.Why())
 }
 
 // checkPolicy verifies that exactly one TXT record has the version tag of r, and that it has the required tag.

@@ -61,6 +61,8 @@ func TestProviderCheck(t *testing.T) {
 		"other source":   {adjust: func(c *dnsrecords.ProviderCheck) { c.Sources = []netip.Addr{netip.MustParseAddr("192.0.2.7")} }, want: "SPF wrong"},
 		"two policies":   {changes: zone{dmarc: {"v=DMARC1; p=none", "v=DMARC1; p=reject"}}, want: "DMARC wrong"},
 		"invalid policy": {changes: zone{dmarc: {"v=DMARC1; p=rejected"}}, want: "DMARC wrong"},
+		"no mailto":      {changes: zone{dmarc: {"v=DMARC1; p=reject; rua=noc@isp.example"}}, want: "DMARC wrong"},
+		"public suffix":  {changes: zone{dmarc: nil, "TXT _dmarc.example": {"v=DMARC1; p=reject"}}, want: "DMARC absent"},
 		"missing": {changes: zone{ptr: nil, dmarc: nil, "TXT mx.isp.example": nil, "TXT s._domainkey.isp.example": nil, "TXT _smtp._tls.mail.isp.example": nil},
 			want: "PTR absent, SPF absent, DKIM absent, DMARC absent, TLS-RPT absent"},
 		"server failure": {changes: zone{"!" + ptr: {}, "!" + dmarc: {}, "!TXT mail.isp.example": {}}, want: "PTR unknown, SPF unknown, DMARC unknown"},
@@ -79,6 +81,10 @@ func TestProviderCheck(t *testing.T) {
 		for _, r := range results {
 			if r.State != dnsrecords.Correct {
 				got = append(got, string(r.Kind)+" "+string(r.State))
+			}
+			needsChange := r.State == dnsrecords.Incorrect || r.State == dnsrecords.Absent
+			if needsChange && name != "missing" && strings.Contains(r.Value, "p=none") {
+				t.Errorf("%s: the advice weakens the policy: %+v", name, r)
 			}
 		}
 		if strings.Join(got, ", ") != tt.want {

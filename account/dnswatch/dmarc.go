@@ -2,6 +2,7 @@ package dnswatch
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"bsmtpd/account/dnsrecords"
@@ -9,7 +10,8 @@ import (
 )
 
 // CheckDMARC looks up the DMARC record of a domain. The result is advice, so it is never stored or notified. Two
-// resolvers must agree that a record is missing. It returns mail.Unavailable if fewer than two are usable.
+// resolvers must agree on a suggested record, because a stale answer may hide a stricter one. It returns
+// mail.Unavailable if fewer than two are usable.
 func (w *Watcher) CheckDMARC(ctx context.Context, domain mail.Domain) (dnsrecords.DMARC, error) {
 	env := w.currentEnv(ctx)
 	if env.problem != "" {
@@ -23,18 +25,17 @@ func (w *Watcher) CheckDMARC(ctx context.Context, domain mail.Domain) (dnsrecord
 		wg.Go(func() { results[i] = dnsrecords.ReadDMARC(ctx, r.DNS, domain) })
 	}
 	wg.Wait()
-	var missing []dnsrecords.DMARC
+	var suggestions []dnsrecords.DMARC
 	for _, result := range results {
-		switch result.Verdict {
-		case dnsrecords.DMARCUnknown:
-		case dnsrecords.DMARCMissing:
-			missing = append(missing, result)
-		default:
+		if result.Suggested != "" {
+			suggestions = append(suggestions, result)
+		} else if result.Verdict != dnsrecords.DMARCUnknown {
 			return result, nil
 		}
 	}
-	if len(missing) < 2 {
+	differs := func(d dnsrecords.DMARC) bool { return d.Suggested != suggestions[0].Suggested }
+	if len(suggestions) < 2 || slices.ContainsFunc(suggestions, differs) {
 		return dnsrecords.UnknownDMARC(domain, nil), nil
 	}
-	return missing[0], nil
+	return suggestions[0], nil
 }

@@ -20,3 +20,13 @@ func TestTwoResolversMustAgreeThatDMARCIsMissing(t *testing.T) {
 		}
 	})
 }
+
+func TestResolversMustAgreeOnTheSuggestedDMARCRecord(t *testing.T) {
+	runScenario(t, func(fx *fixture) {
+		fx.second.records.Store("_dmarc.shop.jansen.example TXT", []string{"v=DMARC1; p=reject"})
+		got, err := fx.watcher.CheckDMARC(fx.t.Context(), "news.shop.jansen.example")
+		if err != nil || got.Verdict != dnsrecords.DMARCUnknown {
+			fx.t.Errorf("only one resolver has the parent's record: got %+v, %v", got, err)
+		}
+	})
+}

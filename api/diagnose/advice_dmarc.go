@@ -7,7 +7,9 @@ import (
 	"sync"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
 )
 
 // checkDMARC looks up the DMARC records of the first maxCheckedDomains domains.
@@ -39,11 +41,16 @@ func (a *adviceBuilder) writeDMARC(domains []directory.Domain, checks []wire.DMA
 			unchecked = append(unchecked, name)
 		case checks[i].Applies():
 			covered = append(covered, name)
-		case checks[i].Suggested != nil:
+		case checks[i].Verdict == string(dnsrecords.DMARCMissing):
 			missing = append(missing, name)
 			zone.WriteString(checks[i].Suggested.Zone)
 		default:
-			repair, _ := a.catalog.Translate("dmarc-"+checks[i].Verdict, "name", checks[i].Name)
+			check := checks[i]
+			if check.Suggested != nil {
+				zone.WriteString(check.Suggested.Zone)
+			}
+			fault := i18n.DMARCFault(a.out.Locale, check.Fault, check.Tag)
+			repair, _ := a.catalog.Translate("dmarc-"+check.Verdict, "name", check.Name, "parent", check.Parent, "fault", fault)
 			if !slices.Contains(repairs, repair) { // several domains may depend on one parent's record
 				repairs = append(repairs, repair)
 			}

@@ -174,6 +174,8 @@ func dnsRemedy(r dnsrecords.ProviderRecord) string {
 	case r.Kind == dnsrecords.KindDKIM: // too long to copy from wrapped text
 		_, domain, _ := strings.Cut(r.Name, "._domainkey.")
 		return "To see the record: bsmtpd dkim show " + domain
+	case r.Kind == dnsrecords.KindDMARC && r.Value == "":
+		return "Correct " + r.Name + ", and keep its policy"
 	case r.Kind == dnsrecords.KindPTR:
 		return "Ask the owner of the IP address to publish: " + strings.TrimSpace(r.ZoneEntry())
 	case r.Value == dnsrecords.UnknownAddress:

@@ -49,11 +49,15 @@ type DNSDomain struct {
 // DMARCCheck is advice on the DMARC record that applies to a domain.
 type DMARCCheck struct {
 	Name      string     `json:"name" doc:"DNS name of the record, which may be that of a parent domain"`
-	Verdict   string     `json:"verdict" enum:"published,inherited,missing,multiple,invalid,dangling-cname,unknown"`
+	Verdict   string     `json:"verdict" enum:"published,inherited,partial,missing,multiple,invalid,dangling-cname,unknown"`
 	Why       string     `json:"why,omitempty" doc:"description of the verdict"`
 	Found     []string   `json:"found" doc:"the published records, or the target of a dangling CNAME"`
 	Policy    string     `json:"policy,omitempty" enum:"none,quarantine,reject" doc:"the policy for the domain, if a valid record applies"`
-	Suggested *TXTRecord `json:"suggested,omitempty" doc:"a record to publish; only if the verdict is missing"`
+	Suggested *TXTRecord `json:"suggested,omitempty" doc:"a record to publish; only if the verdict is missing or partial"`
+
+	Fault  string `json:"fault,omitempty" enum:"version,semicolon,syntax,duplicate,policy,address,value" doc:"the first error in an invalid record"`
+	Tag    string `json:"tag,omitempty" doc:"the tag in or after which that error occurs"`
+	Parent string `json:"parent,omitempty" doc:"DNS name of the record that only some receivers read; only if the verdict is partial"`
 }
 
 // DMARCUnknown is the verdict of a DMARCCheck whose DNS lookup failed.

@@ -156,14 +156,14 @@ func isWithin(d, parent mail.Domain) bool {
 	return d == parent || strings.HasSuffix(string(d), "."+string(parent))
 }
 
-// DMARCPolicy returns the policy that is requested for an author domain, and the domain whose record requests it.
-// policyDomain is empty if no policy applies or a DNS lookup fails.
-func (v *Verifier) DMARCPolicy(ctx context.Context, d mail.Domain) (policyDomain mail.Domain, p DMARCPolicy, err error) {
+// DMARCPolicy returns the policy that is requested for an author domain, and the record that requests it. The record
+// is zero if no policy applies or a DNS lookup fails.
+func (v *Verifier) DMARCPolicy(ctx context.Context, d mail.Domain) (DMARCRecord, DMARCPolicy, error) {
 	r, err := v.discoverPolicy(ctx, d)
 	if err != nil || r.noPolicy {
-		return "", PolicyNone, err
+		return DMARCRecord{}, PolicyNone, err
 	}
-	return r.Domain, r.requested, nil
+	return r.DMARCRecord, r.requested, nil
 }
 
 // discoverPolicy returns the DMARC record that applies to an author domain, with its requested field set

@@ -66,12 +66,6 @@ func ParseDMARCRecord(s string) (r DMARCRecord, ok bool) {
 	return parsed.DMARCRecord, ok
 }
 
-// HasDMARCPolicy reports whether a TXT record is a DMARC record with a p= tag, and whether all its policies are valid.
-func HasDMARCPolicy(s string) bool {
-	parsed, ok := parseDMARCRecord(s)
-	return ok && !parsed.invalidPolicy
-}
-
 // dmarcRecord is a DMARCRecord with what policy discovery needs in addition.
 type dmarcRecord struct {
 	DMARCRecord
@@ -81,8 +75,6 @@ type dmarcRecord struct {
 	psd byte
 	// The record has no usable policy and serves only to determine the organizational domain.
 	noPolicy bool
-	// The p= tag is absent or a policy is invalid. The record counts as p=none if it asks for reports.
-	invalidPolicy bool
 }
 
 // parseDMARCRecord parses a TXT record; ok is false if it is not a DMARC record. Malformed and unknown tags are
@@ -106,7 +98,6 @@ func parseDMARCRecord(s string) (r dmarcRecord, ok bool) {
 	r.NP, valid[2] = parsePolicy(t, "np", r.SP)
 	if !hasP || valid != [3]bool{true, true, true} { // RFC 9989 section 4.10.1
 		r.P, r.SP, r.NP = PolicyNone, PolicyNone, PolicyNone
-		r.invalidPolicy = true
 		r.noPolicy = !hasURI(t.get("rua"))
 	}
 	r.Testing, r.Percent = strings.EqualFold(t.get("t"), "y"), 100

@@ -23,7 +23,7 @@ func addDMARC(req *web.Request, view *domainView) {
 		row.State, row.Expected = "suggested", check.Suggested.Text
 	}
 	view.Records = append(view.Records, row)
-	if advice, known := req.Site.Catalogs[req.Lang].Translate("dns.dmarc-" + check.Verdict); known {
+	if advice, known := req.DMARCAdvice(check); known {
 		view.Consequences = append(view.Consequences, advice)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 )
 
@@ -129,4 +130,10 @@ func (req *Request) TranslateDiagnostic(text string, failure wire.Failure) strin
 		return d.subject + req.Text(legacyDiagnosticKey(d.rest))
 	}
 	return d.subject + req.Text(cmp.Or(FailureKeys[failure], "diagnostic.other"))
+}
+
+// DMARCAdvice returns the translated advice on a DMARC record, and reports whether its verdict has any.
+func (req *Request) DMARCAdvice(check *wire.DMARCCheck) (string, bool) {
+	fault := i18n.DMARCFault(req.Lang, check.Fault, check.Tag)
+	return req.Site.Catalogs[req.Lang].Translate("dns.dmarc-"+check.Verdict, "fault", fault, "parent", check.Parent)
 }
