@@ -77,6 +77,11 @@ func (n *proposer) SendBurstAlarm(ctx context.Context, alarm *relay.BurstAlarm, 
 	return propose[spool.EnqueueResult](ctx, n, machine.SendBurstAlarm{Client: alarm.Client, At: alarm.At, Notice: notice}, body)
 }
 
+// AdvanceSpamRun records a step of a spam run, and queues its notice.
+func (n *proposer) AdvanceSpamRun(ctx context.Context, step relay.SpamRunStep, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return propose[spool.EnqueueResult](ctx, n, machine.AdvanceSpamRun{Step: step, Notice: notice}, body)
+}
+
 // ExpireDomains destroys the retained data of all domains whose retention has ended.
 // It proposes nothing if there are none.
 func (n *proposer) ExpireDomains(ctx context.Context) error {

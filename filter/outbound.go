@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/filter/classifier"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 )
@@ -21,7 +22,7 @@ var outboundStages = []struct {
 	{"engines", (*messageScan).runScanners},
 	{"structure", (*messageScan).checkStructure},
 	{"gtube", (*messageScan).checkGTUBE},
-	{"words", (*messageScan).classify},
+	{"words", (*messageScan).classifyOutbound},
 }
 
 // UnavailableScanner returns the name of a required scanner whose outage defers outbound mail, or "".
@@ -51,8 +52,19 @@ func (f *Filter) ScanOutbound(ctx context.Context, client policy.Client, login m
 	if out.Verdict == policy.Accept {
 		sc.learnCorrespondents(login, to)
 	}
+	if out.Verdict == policy.Tag && out.Score >= rules.SpamScore { // a scanner's outage can tag mail too
+		fingerprint := classifier.NewCompactFingerprint(&sc.view)
+		out.Spam = fingerprint.Encode()
+	}
 	f.metrics.outbound.WithLabelValues(out.Verdict.String()).Inc()
 	return out, nil
+}
+
+// classifyOutbound scores the message without the customer's training, by which a spammer could clear their own mail.
+func (sc *messageScan) classifyOutbound(context.Context) {
+	f := sc.classifyWith(sc.filter.recorder.trainingOf(""))
+	f.Score = sc.scannerScore.classifierShare(f.Score)
+	sc.addFinding(f)
 }
 
 // outboundVerdict combines the findings for an outbound message. A virus or a scanner's verdict can reject it. The

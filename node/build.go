@@ -244,9 +244,10 @@ func (n *Node) buildDelivery(b *buildState) {
 	n.digester = notice.NewDigester(notice.DigesterDeps{Base: n.noticeBase(), Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Enabled: n.digestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,
 		IsPrivate: n.noticeRouter().IsPrivate, UserAddress: stateAdapter{cl}.userAddress, Commit: cl.Digest, Zone: time.Local, Metrics: n.reg})
 	n.abuseNotifier = &notice.AbuseNotifier{Base: n.noticeBase(), Recipients: n.noticeRouter().Contacts, Commit: stateAdapter{cl}.commitAbuseNotice,
-		CommitBurst: cl.SendBurstAlarm}
+		CommitBurst: cl.SendBurstAlarm, CommitSpam: cl.AdvanceSpamRun}
 	n.reputation = reputation.NewEnforcer(reputation.EnforcerDeps{Clustered: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, CloseSessions: n.smtpd.Disconnect, SendNotice: n.abuseNotifier.Send,
-		SendBurstAlarm: n.abuseNotifier.SendBurstAlarm, Now: cl.Now, Log: n.log, Metrics: n.reg})
+		SendBurstAlarm: n.abuseNotifier.SendBurstAlarm, Spam: n.abuseNotifier,
+		Lifetime: func() time.Duration { return stateAdapter{cl}.spoolSettings().OutboundLifetime }, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.configureDigests(c)
 	n.buildDMARCReporter(c)
 	n.tlsPolicies = resolver.New(tlsPolicyConfig(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.reportQueue().sendTLSReport, Log: n.log, Metrics: n.reg})

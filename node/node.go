@@ -405,7 +405,7 @@ func (n *Node) dispatchEffects(effects []spool.Effect) {
 			pendingDSN = true
 		case spool.EffectReputation:
 			n.reputation.StatusChanged(relay.Client{Login: e.Login, Server: e.Text})
-		case spool.EffectBurstAlarm:
+		case spool.EffectSenderAlarm:
 			n.reputation.Wake()
 		case spool.EffectPort25:
 			n.port25.Wake()

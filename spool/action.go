@@ -123,6 +123,10 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 		out.Missing++
 		return nil
 	}
+	if c.isOverruled(&msg) {
+		out.Missing++
+		return nil
+	}
 	if it.Queue.IsQuarantine() && c.Action != ActRemove {
 		out.Refused = append(out.Refused, fmt.Sprintf("%s is in quarantine: release it from there, or remove it", it.ID))
 		return nil

@@ -26,8 +26,8 @@ const (
 	// Reader.DamagedRecords).
 	EffectDamaged
 
-	EffectReputation // the reputation of a customer's server changed; see package relay
-	EffectBurstAlarm // a burst alarm is pending; see package relay
+	EffectReputation  // the reputation of a customer's server changed; see package relay
+	EffectSenderAlarm // a burst alarm is pending, or a spam run has changed; see package relay
 
 	EffectPort25 // a customer's exceptions or blocks may have changed; see package port25
 

@@ -364,6 +364,9 @@ func (ef *EnqueueFiltered) messageFor(txn *Txn, i int, id mail.ID, body BodyID) 
 	if t.Queue.IsOutbound() {
 		msg.From, msg.Sender, msg.TLS = cmp.Or(c.From, msg.From), c.Sender, c.TLS
 	}
+	if c.Spam != "" {
+		msg.Spam = []byte(c.Spam)
+	}
 	msg.Hold = c.Hold
 	msg.Authenticated = ef.Authenticated
 	msg.OriginalTo = t.OriginalTo

@@ -62,6 +62,10 @@ type Message struct {
 	Authenticated bool `cbor:"24,keyasint,omitempty"`
 
 	Rescan *Rescan `cbor:"29,keyasint,omitempty"` // nil for most mail; needs RescanVersion
+
+	// Spam is the fingerprint of outbound mail to new recipients that scores as spam, until it is released. It needs
+	// relay.SpamRunVersion.
+	Spam []byte `cbor:"30,keyasint,omitempty"`
 }
 
 // Origin preserves how the cluster that accepted a message presented it to mail clients.
@@ -213,7 +217,9 @@ type Copy struct {
 	TLS          mail.TLS     `cbor:"11,keyasint,omitempty"`
 	OriginalFrom mail.Address `cbor:"7,keyasint,omitempty"`
 
-	Hold *Hold `cbor:"-"` // initial hold, if any; set while the command is applied
+	// These are set while the command is applied.
+	Hold *Hold  `cbor:"-"` // initial hold, if any
+	Spam string `cbor:"-"` // as in Message
 }
 
 // MaxPrependBytes is the maximum length of Copy.PrependHeaders.
@@ -284,6 +290,7 @@ func (m *Message) stripForLegacyTrash() {
 	m.Authenticated = false
 	m.OriginalTo = ""
 	m.Rescan = nil
+	m.Spam = nil
 	m.ClearFaults()
 	if h := m.Hold; h != nil {
 		m.Hold = &Hold{By: h.By, Reason: h.Reason, At: h.At, Until: h.Until}

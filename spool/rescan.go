@@ -72,7 +72,7 @@ func (m *Message) replaceHold(h Hold) {
 	m.Hold = &h
 }
 
-// liftHold removes the hold of a message, and records its virus so that the next rescan does not hold it again.
+// liftHold removes the hold of a message, and ensures that neither a rescan nor a spam run holds it again.
 func (m *Message) liftHold() {
 	if m.Hold.IsForVirus() {
 		r := m.Rescanned()
@@ -80,6 +80,7 @@ func (m *Message) liftHold() {
 		m.setRescan(r)
 	}
 	m.Hold = nil
+	m.Spam = nil
 }
 
 // RescanVerdict is a verdict that differs from a queued message's current one. The values are stored and must not change.

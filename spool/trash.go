@@ -237,6 +237,9 @@ func (c *Act) requeue(txn *Txn, q *Queue, key []byte, r *TrashEntry, out *ActRes
 	if !txn.Since(14) {
 		msg.Hold = nil
 	}
+	if msg.Hold.IsForSpam() { // otherwise it would expire again at once
+		msg.Hold.At = txn.Now
+	}
 	for i := range msg.To { // the grace period for unknown users starts again; the field is zero before version 14
 		msg.To[i].resetRetries()
 	}

@@ -201,7 +201,10 @@ func (SetStatus) NoResult() {}
 // Apply sets the status and returns the previous one. Setting a suspect server to Suspect extends that status, and
 // exempts no further recipients from throttling. Setting Safe restarts the count of unknown recipients.
 func (c SetStatus) Apply(tx kv.Tx, now mail.Time) (old Status, err error) {
-	if old, err = c.apply(tx, now, true); err != nil || c.Status != Safe {
+	if old, err = c.apply(tx, now, true); err != nil {
+		return old, err
+	}
+	if err := resetSpamRun(tx, c.Client, c.Status); err != nil || c.Status != Safe {
 		return old, err
 	}
 	return old, tx.Delete(clientKey(unknownRecipientsPrefix, c.Client))

@@ -14,6 +14,7 @@ const (
 	profilePrefix             = "Rlh/" // sendProfile: sending rate and status
 	legacyCorrespondentPrefix = "Rlk/" // correspondents, before ReputationVersion
 	unknownRecipientsPrefix   = "Rln/" // unknownRecipients of today and yesterday
+	spamRunPrefix             = "Rlq/" // SpamRun
 	rejectionPrefix           = "Rlr/" // []Rejection: recent rejections
 	reputationPrefix          = "Rls/" // Reputation
 	correspondentPrefix       = "Rlw/" // correspondents
@@ -43,6 +44,7 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(profilePrefix, "<login>\x00<server>", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Reported),
 	record.OfAccount(legacyCorrespondentPrefix, "<login>\x00<server>\x00<bucket>", kindName, 6, record.Deleted, record.Copied, record.NotRestored, record.Reported),
 	record.OfAccount(unknownRecipientsPrefix, "<login>\x00<server>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported),
+	record.OfAccount(spamRunPrefix, "<login>\x00<server>", kindName, SpamRunVersion, record.Deleted, record.Copied, record.NotRestored, record.Reported),
 	RejectionRecords,
 	record.OfAccount(reputationPrefix, "<login>\x00<server>", kindName, 6, record.Deleted, record.Copied, record.Restored, record.Reported),
 	record.OfAccount(correspondentPrefix, "<login>\x00<server>\x00<bucket>", kindName, 19, record.Deleted, record.Copied, record.NotRestored, record.Reported),

@@ -290,5 +290,5 @@ func MoveReputation(tx kv.Tx, now mail.Time, from, to Client) error {
 			return err
 		}
 	}
-	return nil
+	return copySpamRun(tx, from, to)
 }

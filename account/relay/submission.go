@@ -59,9 +59,11 @@ type Submission struct {
 	HoldUnsafe    bool        `cbor:"8,keyasint,omitempty"` // accept and hold an unsafe server's mail instead of rejecting it
 
 	// The results of Reader.CheckCorrespondents: whether all recipients are established correspondents, and which
-	// of them must be recorded. Recipients of probable spam are not recorded.
+	// of them must be recorded. Recipients of probable spam are not recorded, unless its text was released.
 	AllKnown       bool              `cbor:"9,keyasint,omitempty"`
 	Correspondents []CorrespondentID `cbor:"10,keyasint,omitempty"`
+
+	NewMail *NewMail `cbor:"11,keyasint,omitempty"` // nil for other mail, and before SpamRunVersion
 }
 
 // ChargeResult is the result of Submission.Charge.
@@ -70,16 +72,23 @@ type ChargeResult struct {
 	HoldReason    string     // set if the message is accepted but must be held
 	BurstAlarm    bool       // this message raised a BurstAlarm
 	BecameSuspect bool       // this message made its server suspect; set only by ChargeLegacy
+	Spam          SpamVerdict
 }
 
 // Charge counts a message of size bytes against the sending limits. If a limit is reached, it charges nothing and
 // returns a reply that names the limit and the time to retry.
 func (s *Submission) Charge(tx kv.Tx, now mail.Time, size int64) (ChargeResult, error) {
 	profile, out, err := s.chargeLimits(tx, now, size)
+	if out.Rejection != nil || err != nil {
+		return out, err
+	}
+	if s.NewMail != nil {
+		out.Spam, err = s.NewMail.judge(tx, s.Client, now)
+	}
 	if profile == nil || err != nil {
 		return out, err
 	}
-	if !profile.unsafe {
+	if !profile.unsafe && out.Spam.Fingerprint == nil {
 		for _, id := range s.Correspondents {
 			if err := recordCorrespondent(tx, s.Client, profile, id, now); err != nil {
 				return out, err

@@ -417,7 +417,9 @@ func (e *outboundExplainer) checkQueues() ([]wire.Check, error) {
 		switch {
 		case q.held > 0:
 			advice := "to release the mail: bsmtpd queue release --queue " + string(q.Name) + " --state hold"
-			if q.hold.By == relay.Actor {
+			if q.hold.IsForSpam() {
+				advice = fmt.Sprintf("to review the mail before you remove or release it: bsmtpd queue list --state hold --sent --account %s", e.acct.Login)
+			} else if q.hold.By == relay.Actor {
 				advice = fmt.Sprintf("to check it for spam: bsmtpd queue list --held-for %s; "+
 					"to send it once the server is unblocked: bsmtpd queue release --held-for %[1]s", e.acct.Login)
 			}

@@ -195,8 +195,7 @@ func (c Caller) CheckOperation(op *huma.Operation) error {
 	case op.Metadata[customerOnlyMeta] != nil && c.Session != nil && c.Session.Principal.Account() == "":
 		return mail.Fail(mail.Denied, "only the customer can access their folders")
 	case c.IsSupport() && !c.Scope.Allows(required):
-		return mail.Fail(mail.Denied, c.Name+" has the support role, which cannot do this; ask an operator. "+
-			"Support can raise quotas, release spam, edit allowlists and blocklists, and hold or release a whole queue, such as account/LOGIN")
+		return c.SupportDeniedError()
 	case required == "" || !c.Scope.Allows(required):
 		return mail.Fail(mail.Denied, "this endpoint requires scope "+string(required)+", but "+c.Name+" has scope "+string(c.Scope))
 	case c.Account != "" && op.Metadata[OwnerMeta] == nil:
@@ -205,6 +204,12 @@ func (c Caller) CheckOperation(op *huma.Operation) error {
 		return mail.Fail(mail.Denied, "specify the customer with the header "+wire.ForHeader+": LOGIN")
 	}
 	return nil
+}
+
+// SupportDeniedError returns the error for a request that exceeds the support role.
+func (c Caller) SupportDeniedError() error {
+	return mail.Fail(mail.Denied, c.Name+" has the support role, which cannot do this; ask an operator. "+
+		"Support can raise quotas, release spam, edit allowlists and blocklists, and hold or release a whole queue, such as account/LOGIN")
 }
 
 // ByLogin is the OwnerFunc for endpoints with a login in the path.

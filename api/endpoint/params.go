@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"cmp"
 	"strings"
 
 	"bsmtpd/account/relay"
@@ -79,6 +80,11 @@ type ServerPath struct {
 
 // PasswordServer is the server name that denotes the account itself, when it sends with its own password.
 const PasswordServer = "-"
+
+// SenderName returns a client in the form LOGIN/SERVER, by which a selection names it.
+func SenderName(c relay.Client) string {
+	return string(c.Login) + "/" + cmp.Or(c.Server, PasswordServer)
+}
 
 // Client returns the relay client that the path identifies.
 func (p *ServerPath) Client() (relay.Client, error) {

@@ -39,9 +39,15 @@ type ActionHandler struct {
 
 // Register adds the handler's endpoints to the API.
 func (h *ActionHandler) Register(a huma.API) {
-	endpoint.Register(a, endpoint.Operation("POST", "/messages/selections", "messages", "select-messages", "Preview the messages that an action would affect: count, owners and subjects", endpoint.ScopeAdmin), h.selectMessages)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/messages/actions", "messages", "act-on-messages",
-		"Hold, release, retry, bounce, remove, requeue, purge or rescan messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin)), h.actOnMessages)
+	const supportNote = "Support can only release outbound mail that is held as spam, and sees no subjects."
+	preview := endpoint.Operation("POST", "/messages/selections", "messages", "select-messages",
+		"Preview the messages that an action would affect: count, owners and subjects", endpoint.ScopeAdmin)
+	act := endpoint.Operation("POST", "/messages/actions", "messages", "act-on-messages",
+		"Hold, release, retry, bounce, remove, requeue, purge or rescan messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin)
+	preview.Description = supportNote
+	act.Description = supportNote
+	endpoint.Register(a, endpoint.ForSupport(preview), h.selectMessages)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.ForSupport(act)), h.actOnMessages)
 }
 
 var actionsByName = map[string]spool.Action{"hold": spool.ActHold, "release": spool.ActRelease, "retry": spool.ActRetry,
@@ -50,6 +56,9 @@ var actionsByName = map[string]spool.Action{"hold": spool.ActHold, "release": sp
 func (h *ActionHandler) actOnMessages(ctx context.Context, in *struct{ Body wire.Action }) (*huma.StreamResponse, error) {
 	if in.Body.Learn {
 		return nil, mail.InvalidField("learn", "applies only to quarantined mail; to train on other mail, use /messages/{id}/lesson")
+	}
+	if err := checkSupportAction(endpoint.CallerOf(ctx), &in.Body); err != nil {
+		return nil, err
 	}
 	return h.runAction(ctx, &in.Body, false)
 }
@@ -385,6 +394,7 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 	if err != nil {
 		return w.abortError(err)
 	}
+	w.warnWanted(items)
 	if w.dryRun {
 		w.Done += int64(len(items))
 		w.scope.count(&w.MailboxCounts, items, len(items))

@@ -59,6 +59,11 @@ func (g *ReleaseGuard) helpdeskDenialReason(msg *spool.Message) (string, error) 
 	if !policy.HelpdeskMayRelease(msg.PrependHeaders) {
 		return "support and the help desk can release only spam; ask an operator", nil
 	}
+	return g.ruleDenialReason(msg)
+}
+
+// ruleDenialReason keeps support and the help desk from releasing a message that a rule would hold.
+func (g *ReleaseGuard) ruleDenialReason(msg *spool.Message) (string, error) {
 	if g.WouldHold != nil {
 		if id, err := g.WouldHold(*msg); id != 0 || err != nil {
 			return "this message is held by " + id.String() + "; ask an operator", err
@@ -140,7 +145,11 @@ func (w *actionWorker) filterPermitted(items []spool.Item) ([]spool.Item, error)
 			reason = ruleHoldText(id)
 		} else if sendsMessage && msg.Hold.IsForVirus() {
 			reason = denialTexts[policy.RestrictedVirus]
-		} else if !endsRuleHold && ok && err == nil { // the command reports a missing or corrupt message
+		} else if endsRuleHold {
+			if reason, err = w.h.ReleaseGuard.heldSpamDenialReason(c, w.cmd.Action, &msg); err != nil {
+				return nil, err
+			}
+		} else if ok && err == nil { // the command reports a missing or corrupt message
 			if reason, err = w.h.ReleaseGuard.denialReason(c, &msg); err != nil {
 				return nil, err
 			}

@@ -71,7 +71,10 @@ func (m *Matcher) isSelected(h *Hit) bool {
 
 func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wire.Action }) (*endpoint.Response[wire.Selection], error) {
 	c, now := endpoint.CallerOf(ctx), h.Node.Now().Std()
-	sel := &selectionBuilder{h: h, byQueue: map[spool.QueueName]*wire.QueueSelection{}, stride: 1, now: mail.At(now)}
+	if err := checkSupportAction(c, &in.Body); err != nil {
+		return nil, err
+	}
+	sel := &selectionBuilder{h: h, isSupport: c.IsSupport(), byQueue: map[spool.QueueName]*wire.QueueSelection{}, stride: 1, now: mail.At(now)}
 	sel.At = now
 	if !in.Body.At.IsZero() {
 		sel.At = in.Body.At
@@ -125,9 +128,14 @@ type selectionBuilder struct {
 	byQueue map[spool.QueueName]*wire.QueueSelection
 	sample  []spool.Message // evenly spaced sample: every stride-th message
 	stride  int64
+
+	isSupport bool // only held spam counts, and subjects are hidden
 }
 
 func (sel *selectionBuilder) add(h *Hit) {
+	if sel.isSupport && !h.Hold.IsForSpam() {
+		return
+	}
 	q := sel.byQueue[h.Queue]
 	if q == nil {
 		q = &wire.QueueSelection{Queue: string(h.Queue), Account: h.Queue.Login(), First: h.Arrived.Std()}
@@ -144,7 +152,7 @@ func (sel *selectionBuilder) add(h *Hit) {
 	q.Bytes += h.Size
 	q.Stay = max(0, q.Stay-1)
 	q.Last = h.Arrived.Std()
-	if sel.Messages%sel.stride == 0 {
+	if sel.Messages%sel.stride == 0 && !sel.isSupport {
 		if sel.sample = append(sel.sample, h.Message); len(sel.sample) == 2*subjectSampleSize {
 			for i := range subjectSampleSize {
 				sel.sample[i] = sel.sample[2*i]

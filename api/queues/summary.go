@@ -336,7 +336,7 @@ func holdToWire(h *spool.Hold) *wire.Hold {
 	if h == nil {
 		return nil
 	}
-	return &wire.Hold{By: h.By, Reason: h.Reason, At: h.At.Std(), Until: h.Until.Std(), Virus: h.Virus}
+	return &wire.Hold{By: h.By, Reason: h.Reason, At: h.At.Std(), Until: h.Until.Std(), Virus: h.Virus, Spam: h.IsForSpam()}
 }
 
 func addProblem(out *wire.QueueSummary, problem *spool.DeliveryProblem) {

@@ -62,7 +62,7 @@ func (h *ServerHandler) setRelayStatus(ctx context.Context, in *struct {
 	if err != nil || status == relay.Unsafe {
 		return nil, err
 	}
-	server := string(client.Login) + "/" + cmp.Or(client.Server, endpoint.PasswordServer)
+	server := endpoint.SenderName(client)
 	held, _ := h.Search.CountHeldFor(caller, server) // the status is set, and the listing reports an error
 	if held == 0 {
 		return nil, nil

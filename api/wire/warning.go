@@ -51,6 +51,7 @@ const (
 
 	TopicSourceIP       Topic = "source-ip"
 	TopicSuspects       Topic = "suspects"
+	TopicHeldSpam       Topic = "held-spam"
 	TopicServerRequests Topic = "server-requests"
 	TopicForwarding     Topic = "forwarding"
 	TopicPort25         Topic = "port25"

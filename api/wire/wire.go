@@ -75,7 +75,7 @@ type Progress struct {
 	Missing int64 `json:"missing"` // actions: items that no longer exist
 	Failed  int64 `json:"failed"`  // items in Seen that failed
 	// Barred counts the messages in Seen that only the provider may release. It is set only for actions.
-	Barred int64 `json:"barred,omitempty" doc:"quarantined or rule-held messages that the caller is not allowed to act on"`
+	Barred int64 `json:"barred,omitempty" doc:"quarantined or held messages that the caller is not allowed to act on"`
 	// Unsafe is set only for releases from quarantine, including dry runs.
 	Unsafe int64 `json:"unsafe,omitempty" doc:"messages to release that were quarantined for a virus, an attachment, a failed scan or a scanner's rule; they never train the classifier"`
 	// UnsafeByCategory divides Unsafe by Quarantined.Apart.
@@ -156,6 +156,7 @@ type Hold struct {
 	At     time.Time `json:"at"`
 	Until  time.Time `json:"until,omitzero"` // zero if the hold lasts until it is released
 	Virus  string    `json:"virus,omitempty" doc:"the virus that a rescan has found; only an operator can release the message, by its ID"`
+	Spam   bool      `json:"spam,omitempty" doc:"outbound mail is held as spam; a release lets its text pass for its sender"`
 }
 
 // Verdict is the outcome of a diagnostic check.

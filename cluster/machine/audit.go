@@ -43,6 +43,9 @@ func actWithTrash(tx *txn, c spool.ActWithTrash) (spool.ActResult, error) {
 }
 
 func applyRelease(tx *txn, c spool.Release) (spool.ActResult, error) {
+	if err := tx.markWanted(c.Items); err != nil {
+		return spool.ActResult{}, err
+	}
 	res, err := c.Apply(&tx.Txn)
 	return auditAction(tx, spool.Act(c), res, err)
 }

@@ -302,6 +302,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	465: {1, spool.RescanVersion, 0, handleNotice[RecordRescan]()},
 
 	470: {1, spool.WithholdVersion, 0, handleNoReply[spool.WithholdDSN](withholdDSN)},
+	471: {1, relay.SpamRunVersion, 0, handleNotice[AdvanceSpamRun]()},
 
 	kindRecallChunks: {1, 21, 0, onBodies(body.RecallChunks.Apply)},
 })

@@ -23,8 +23,8 @@ func (tx *txn) evaluateRules(matches []rulebook.Match, msg *spool.EnqueueFiltere
 	return decision, err
 }
 
-// chargeSender charges a message to its sender's limits in charges, and holds its outbound copies if the sender is unsafe.
-// If a limit is exceeded, it returns the reply that defers the message.
+// chargeSender charges a message to its sender's limits in charges, and holds its outbound copies if the sender is unsafe
+// or is sending spam. If a limit is exceeded, it returns the reply that defers the message.
 func (tx *txn) chargeSender(charges kv.Tx, sub *relay.Submission, msg *spool.EnqueueFiltered) (deferral *relay.Rejection, err error) {
 	charge := sub.Charge
 	if !tx.Since(relay.ReputationVersion) {
@@ -37,11 +37,14 @@ func (tx *txn) chargeSender(charges kv.Tx, sub *relay.Submission, msg *spool.Enq
 	if charged.Rejection != nil && !tx.replay.waiveLimit() {
 		return charged.Rejection, nil
 	}
+	if charged.Spam.Fingerprint != nil {
+		tx.markSpam(msg, charged.Spam)
+	}
 	if charged.HoldReason != "" {
 		msg.Copies = tx.holdOutboundCopies(msg, charged.HoldReason)
 	}
 	if charged.BurstAlarm {
-		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectBurstAlarm})
+		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectSenderAlarm})
 	}
 	if charged.BecameSuspect {
 		err = tx.recordReputationChange(sub.Client, relay.Suspect, relay.Actor, relay.Burst.String())

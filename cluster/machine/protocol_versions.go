@@ -96,7 +96,8 @@ import (
 //	    the history records transfers whose final reply was lost (spool.UnconfirmedVersion);
 //	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion);
 //	    a queue stores how far its last session has read (spool.PositionVersion);
-//	    a route remembers that it went silent at a number of connections (spool.SilenceVersion)
+//	    a route remembers that it went silent at a number of connections (spool.SilenceVersion);
+//	    the mail of a spam run is held (relay.SpamRunVersion)
 const ProtocolVersion = 26
 
 // PreviousProtocol is the protocol version of the previous release. Nodes handle no mail below it.

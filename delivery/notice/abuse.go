@@ -21,6 +21,8 @@ type AbuseNotifier struct {
 	Commit CommitFunc[*relay.Reputation]
 	// CommitBurst is like Commit, for a burst alarm.
 	CommitBurst CommitFunc[*relay.BurstAlarm]
+	// CommitSpam is like Commit, for a step of a spam run.
+	CommitSpam CommitFunc[relay.SpamRunStep]
 }
 
 // Send queues one notice about the server's current reputation.

@@ -136,6 +136,23 @@ func (rt Router) ForQuota(login mail.Login) Recipients {
 	return rt.withPostmaster(rt.Owners(login), login)
 }
 
+// ForSender returns the recipients of a notice about a sender's outbound mail: those of ForQuota for the customer, and
+// a mailbox user's own mailbox. If the notice names the user's recipients, it must not reach a partner.
+func (rt Router) ForSender(login mail.Login, namesRecipients bool) Recipients {
+	acct, _ := rt.Directory.Account(login) // a damaged account has no recipients
+	if acct == nil || !acct.IsMailbox() {
+		return rt.ForQuota(login)
+	}
+	out := rt.ForQuota(acct.Owner)
+	if namesRecipients && rt.isOpenToPartner(out) {
+		out.To = nil
+	}
+	if !slices.ContainsFunc(out.To, func(t spool.Target) bool { return t.Queue == spool.MailboxQueue(login) }) {
+		out.To = append(out.To, rt.ownMailbox(acct)...)
+	}
+	return out
+}
+
 // withPostmaster adds postmaster at the account's first pushed domain, if the notice would otherwise go only to a
 // mailbox that nobody can open. A user mailbox has no domains, so its recipients stay the same.
 func (rt Router) withPostmaster(out Recipients, login mail.Login) Recipients {

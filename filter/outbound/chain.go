@@ -62,8 +62,9 @@ type transaction struct {
 	prepend          strings.Builder // headers to prepend
 	submission       relay.Submission
 	tls              mail.TLS
-	probableSpam     bool // the filter would tag the message, but it is sent
-	unroutableSender bool // bounces cannot reach the envelope sender
+	probableSpam     bool   // the filter would tag the message, but it is sent
+	spam             []byte // see policy.OutboundResult
+	unroutableSender bool   // bounces cannot reach the envelope sender
 
 	authors ownership.Authors
 	unowned ownership.Authors // no signature may be aligned with these

@@ -59,7 +59,17 @@ func (tx *transaction) checkDataLimits(context.Context) error {
 	if s.AllKnown, s.Correspondents, err = tx.checker.deps.Relay.CheckCorrespondents(s.Client, now, tx.env.To); err != nil {
 		return err
 	}
-	if tx.probableSpam {
+	if !s.AllKnown && !tx.isAutoNotification() {
+		protocol, err := tx.checker.deps.Protocol()
+		if err != nil {
+			return err
+		}
+		if protocol >= relay.SpamRunVersion {
+			s.NewMail = &relay.NewMail{Recipients: relay.RecipientsID(tx.env.To), Spam: tx.spam}
+		}
+	}
+	isJudgedLater := s.NewMail != nil && tx.spam != nil // its text may have been released
+	if tx.probableSpam && !isJudgedLater {
 		s.Correspondents = nil
 	}
 	tx.submission = s

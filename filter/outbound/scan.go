@@ -64,6 +64,7 @@ func (tx *transaction) scan(ctx context.Context) error {
 			"the message cannot be checked now; try again later", res.Reason)
 	}
 	tx.probableSpam = res.Verdict == policy.Tag
+	tx.spam = res.Spam
 	return nil
 }
 

@@ -32,6 +32,7 @@ type messagePage struct {
 	Queues      []string
 	Queued      bool // the message can be held, bounced or removed
 	Held        bool
+	HeldAsSpam  bool
 	Quarantined bool
 	Gone        bool          // the message was removed and can be restored
 	Mirrored    []mail.Domain // domains whose mirror has a copy of the delivered message
@@ -286,6 +287,7 @@ func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason 
 		p.setRecipientState(to, stateBadges[wire.StateActive])
 	case r.QueueName == wire.StateHold:
 		p.Held = r.Hold != nil
+		p.HeldAsSpam = p.Held && r.Hold.Spam
 		next.Title = "On hold until released"
 		if hold != nil {
 			next.Title = "Put on hold by " + web.DisplayName(hold.By)
@@ -296,6 +298,9 @@ func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason 
 		if p.Held && p.CanEdit && len(p.Message.Rows) == 1 {
 			next.Fixes = slices.Insert(next.Fixes, 0, operatorLink("Release…", "/confirm?do=release&id="+r.QueueID))
 			next.Advice = "To release it: bsmtpd queue release " + r.QueueID
+		}
+		if p.HeldAsSpam {
+			next.Text += ". Unless it is released, it goes to the trash after the outbound queue lifetime."
 		}
 		if p.Held && r.Hold.Virus != "" {
 			next.Advice = "It contains the virus " + r.Hold.Virus + ". To check it again: bsmtpd queue rescan " + r.QueueID +

@@ -351,7 +351,7 @@ func applyAction(req *web.Request) error {
 	a := s.action(p.Reason)
 	shown, _ := strconv.ParseInt(req.Form("messages"), 10, 64)
 	a.DryRun = true
-	if preview, err := req.API.Act(req.Ctx, a, nil); err != nil || preview.Seen > shown {
+	if preview, err := req.API.Act(req.Ctx, a, nil); err != nil || preview.Seen-preview.Barred > shown {
 		if err != nil {
 			return err
 		}
@@ -378,6 +378,10 @@ func (s *selection) resultNote(result *wire.Progress) web.Note {
 	}
 	if result.Missing > 0 {
 		n.Text += fmt.Sprintf(" %s had already left the queue.", countMessages(result.Missing))
+	}
+	if result.Barred > 0 {
+		n.Kind = "look"
+		n.Text += fmt.Sprintf(" Only an operator can release the other %s.", countMessages(result.Barred))
 	}
 	if result.Failed > 0 {
 		n.Kind = "look"

@@ -296,6 +296,13 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		Action:  "Open each customer below for the reason, and ask whether they meant to send this mail. If not, they must change their passwords and check their computers. An operator can trust or block the server.",
 		fixes:   []fixButton{sendersLink},
 	},
+	wire.TopicHeldSpam: {
+		Title:   "Outbound spam on hold",
+		Meaning: "Most of the recent mail of these senders to new recipients scores as spam. The usual causes are a stolen password, an infected computer or a newsletter.",
+		Effect:  "That mail is held, and goes to the trash after the outbound queue lifetime. Their other mail is sent.",
+		Action:  "Ask the customer whether they meant to send it. If so, release it, which lets its text pass for that sender. If not, ask an operator to remove it.",
+		fixes:   []fixButton{staffLink("View held mail", "/queues?by=message&state=hold&way=sent")},
+	},
 	wire.TopicServerRequests: {
 		Title:   "Sending servers awaiting approval",
 		Meaning: "These customers have asked to send mail from a new server.",

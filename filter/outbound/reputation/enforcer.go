@@ -35,6 +35,8 @@ type EnforcerDeps struct {
 	SendNotice func(context.Context, *relay.Reputation)
 	// SendBurstAlarm sends the notice for a pending alarm, and reports whether it cleared the alarm.
 	SendBurstAlarm func(context.Context, *relay.BurstAlarm) bool
+	Spam           SpamNotifier
+	Lifetime       func() time.Duration // of outbound mail
 	Now            func() mail.Time
 	Log            *slog.Logger
 	Metrics        *metric.Registry
@@ -42,7 +44,7 @@ type EnforcerDeps struct {
 }
 
 // Enforcer acts on changes in a server's status. Each node closes the sessions of unsafe servers. The leader also
-// sends notices and burst alarms, and holds the server's queued mail. That work is derived from
+// sends notices and burst alarms, holds queued mail, and removes expired spam. That work is derived from
 // replicated state, so a new leader finishes what its predecessor left undone.
 type Enforcer struct {
 	deps     EnforcerDeps
@@ -59,7 +61,7 @@ type Enforcer struct {
 // NewEnforcer returns an Enforcer.
 func NewEnforcer(d EnforcerDeps) *Enforcer {
 	e := &Enforcer{deps: d, wake: make(chan struct{}, 1), changed: map[relay.Client]struct{}{},
-		held:   d.Metrics.CounterVec("relay_held_total", "Queued messages that were held because the customer's server is unsafe, or released because they are only forwarded.", "action"),
+		held:   d.Metrics.CounterVec("relay_held_total", "Queued messages that were held for an unsafe server or a spam run, released because they are only forwarded, or removed as expired spam.", "action"),
 		bursts: d.Metrics.Counter("relay_burst_alarms_total", "Alarms about customer servers that sent far more than usual. Counted on the leader."),
 		changes: d.Metrics.CounterVecWithValues("relay_reputation_changes_total", "Reputation changes of customer servers, by new status. Counted on the leader.", "status",
 			relay.Safe.String(), relay.Suspect.String(), relay.Unsafe.String())}
@@ -93,15 +95,16 @@ func (e *Enforcer) Wake() {
 func (e *Enforcer) Run(ctx context.Context) error {
 	for {
 		e.closeUnsafeSessions()
+		wait := rescanInterval
 		if e.isLeader.Load() {
 			e.sendBurstAlarms(ctx)
-			e.reconcile(ctx)
+			wait = e.reconcile(ctx)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-e.wake:
-		case <-time.After(rescanInterval):
+		case <-time.After(wait):
 		}
 	}
 }
@@ -139,65 +142,81 @@ func (e *Enforcer) sendBurstAlarms(ctx context.Context) {
 	}
 }
 
-func (e *Enforcer) reconcile(ctx context.Context) {
-	now, statuses := e.deps.Now(), map[relay.Client]relay.Status{}
-	anyUnsafe := false
+// reconcile sends the pending notices and updates the holds. It returns the time until it is due again.
+func (e *Enforcer) reconcile(ctx context.Context) time.Duration {
 	var err error
+	spam := e.startSpamScan(ctx, &err)
+	statuses := map[relay.Client]relay.Status{}
+	scansAll := spam.anyActive
 	for rep := range e.deps.Relay.Reputations("", &err) {
-		status := rep.StatusAt(now)
+		status := rep.StatusAt(spam.now)
 		statuses[rep.Client] = status
-		anyUnsafe = anyUnsafe || status == relay.Unsafe
+		scansAll = scansAll || status == relay.Unsafe
 		if status != relay.Safe && !rep.Notified {
 			e.deps.SendNotice(ctx, &rep)
 		}
 	}
-	if len(statuses) > 0 {
-		err = errors.Join(err, e.updateHolds(ctx, statuses, anyUnsafe))
+	actErr := e.updateHolds(ctx, statuses, spam, scansAll, &err)
+	if err := errors.Join(err, actErr); err != nil && ctx.Err() == nil {
+		e.deps.Log.Error("cannot update all holds on outbound mail; will retry", "error", err)
 	}
-	if err != nil && ctx.Err() == nil {
-		e.deps.Log.Error("cannot hold or release all mail from unsafe servers; will retry", "error", err)
+	if actErr != nil || mail.IgnoreUndecodable(err) != nil { // the scan is incomplete
+		return rescanInterval
 	}
+	return spam.finish(ctx)
 }
 
-// updateHolds holds the queued outbound mail of unsafe servers. That mail may be spam even after the server is cleaned,
-// so only an operator releases it.
-func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]relay.Status, anyUnsafe bool) error {
-	hold := spool.Act{Action: spool.ActHold, By: relay.Actor, Reason: "the sending server is unsafe"}
-	release := spool.Act{Action: spool.ActRelease, By: relay.Actor, Reason: "the message is only forwarded"}
-	var err error
-	for q := range e.deps.Spool.Queues(spool.OutboundQueue(""), &err) {
+// updateHolds applies spam runs to queued mail, and holds the mail of unsafe servers. That mail may be spam even after the
+// server is cleaned, so only an operator releases it. Read errors are stored in scanErr, and do not prevent the holds.
+func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]relay.Status, spam *spamScan, scansAll bool, scanErr *error) error {
+	hold := &spool.Act{Action: spool.ActHold, By: relay.Actor, Reason: "the sending server is unsafe"}
+	release := &spool.Act{Action: spool.ActRelease, By: relay.Actor, Reason: "the message is only forwarded"}
+	holdSpam := &spool.Act{Action: spool.ActHold, By: spool.BySpamCheck, Reason: spool.SpamHoldReason}
+	removeSpam := &spool.Act{Action: spool.ActRemove, By: spool.BySpamCheck, Reason: "held as spam for the whole outbound lifetime"}
+	choose := func(m *spool.Message) *spool.Act {
+		switch {
+		case m.Sender == nil:
+			return nil
+		case m.Sender.Forwarded && m.Hold != nil && m.Hold.By == relay.Actor:
+			return release
+		case m.Sender.Forwarded: // written by third parties, not sent by the customer's server
+			return nil
+		}
+		switch action := spam.visit(m); {
+		case action == spool.ActHold:
+			return holdSpam
+		case action == spool.ActRemove:
+			return removeSpam
+		case rulebook.IsUnheldOrSuspended(m.Hold) && e.isUnsafe(statuses, m.Sender) && !e.sentByFormerAccount(m):
+			return hold
+		}
+		return nil
+	}
+	for q := range e.deps.Spool.Queues(spool.OutboundQueue(""), scanErr) {
 		if !q.Name.IsOutbound() {
 			break
 		}
-		if !anyUnsafe && q.Held == 0 {
+		if !scansAll && q.Held == 0 {
 			continue
 		}
-		for m := range e.deps.Spool.Messages(q.Name, 0, &err) {
-			if m.Sender == nil {
+		for m := range e.deps.Spool.Messages(q.Name, 0, scanErr) {
+			act := choose(&m)
+			if act == nil {
 				continue
 			}
-			switch it := (spool.Item{Queue: q.Name, ID: m.ID}); {
-			case m.Sender.Forwarded && m.Hold != nil && m.Hold.By == relay.Actor:
-				release.Items = append(release.Items, it)
-			case m.Sender.Forwarded: // written by third parties, not sent by the customer's server
-				continue
-			case rulebook.IsUnheldOrSuspended(m.Hold) && e.isUnsafe(statuses, m.Sender) && !e.sentByFormerAccount(&m):
-				hold.Items = append(hold.Items, it)
-			default:
+			act.Items = append(act.Items, spool.Item{Queue: q.Name, ID: m.ID})
+			if len(act.Items) < maxBatch {
 				continue
 			}
-			for _, c := range []*spool.Act{&hold, &release} {
-				if len(c.Items) >= maxBatch {
-					if err := e.applyBatch(ctx, c); err != nil {
-						return err
-					}
-				}
+			if err := e.applyBatch(ctx, act); err != nil {
+				return err
 			}
 		}
 	}
-	for _, c := range []*spool.Act{&hold, &release} {
-		if len(c.Items) > 0 {
-			err = errors.Join(err, e.applyBatch(ctx, c)) // even after a scan error, so that a damaged record does not prevent holds
+	var err error
+	for _, act := range []*spool.Act{holdSpam, hold, release, removeSpam} {
+		if len(act.Items) > 0 {
+			err = errors.Join(err, e.applyBatch(ctx, act))
 		}
 	}
 	return err

@@ -65,18 +65,21 @@ func (e *Enforcer) isPending(id rulebook.ID, m *spool.Message) bool {
 	return err == nil && r.Stage == rulebook.StagePending
 }
 
-// WouldHold returns the rule that would hold m if it were released from quarantine, or 0 if there is none.
+// WouldHold returns the rule that would hold m if it were released from quarantine or from a spam run, or 0 if there is none.
 func (e *Enforcer) WouldHold(m spool.Message) (rulebook.ID, error) {
 	rs, err := e.ruleSet()
 	if err != nil {
 		return 0, err
 	}
-	login := m.Queue.Login()
+	queues := []spool.QueueName{m.Queue}
+	if login := m.Queue.Login(); login != "" {
+		queues = []spool.QueueName{spool.InboundQueue(login, false), spool.MailboxQueue(login)}
+	}
 	for _, r := range rs.Rules {
 		if r.Spec.Action != rulebook.Hold || !r.IsActive(e.Cluster.Now()) {
 			continue
 		}
-		for _, m.Queue = range []spool.QueueName{spool.InboundQueue(login, false), spool.MailboxQueue(login)} {
+		for _, m.Queue = range queues {
 			if matches, err := e.matchesQueued(r, &m); err != nil {
 				return 0, err
 			} else if matches {
