@@ -15,6 +15,12 @@
 //
 // It sends the .eml files in SPAM_DIR and the wanted mail of the archives to simulated customers, who report it. See
 // replay.go.
+//
+// With -outbound, it measures how much of a customer's outbound mail is held as spam:
+//
+//	go run ./test/accuracy -outbound [-seed N] ARCHIVE.tar.gz...
+//
+// Simulated senders submit the messages' subjects and content to new recipients. See outbound.go.
 package main
 
 import (
@@ -57,7 +63,8 @@ var (
 	binaryFlag = flag.String("bsmtpd", "", "bsmtpd binary to measure (default: build from source)")
 	verbose    = flag.Bool("v", false, "list each misjudged message")
 	replayDir  = flag.String("replay", "", "measure shared votes with the spam in `DIR`")
-	seed       = flag.Uint64("seed", 1, "seed for the recipients and mistakes of a replay")
+	outbound   = flag.Bool("outbound", false, "measure the hold on outbound spam")
+	seed       = flag.Uint64("seed", 1, "seed for the random choices of -replay and -outbound")
 )
 
 func main() {
@@ -84,6 +91,9 @@ func run(files []string) error {
 		if binary, err = harness.Build("", dir+"/bsmtpd"); err != nil {
 			return err
 		}
+	}
+	if *outbound {
+		return measureOutbound(ctx, binary, files, *seed)
 	}
 	if *replayDir == "" {
 		return compareFilters(ctx, binary, files)

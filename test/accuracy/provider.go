@@ -80,7 +80,15 @@ func (p *provider) submit(to []string, msg []byte) error {
 		return err
 	}
 	defer c.Close()
-	err = errors.Join(c.Hello(heloName), c.Mail(envelopeSender))
+	if err := c.Hello(heloName); err != nil {
+		return fmt.Errorf("before DATA: %v", err)
+	}
+	return transfer(c, envelopeSender, to, msg)
+}
+
+// transfer sends one message on a connection.
+func transfer(c *smtp.Client, from string, to []string, msg []byte) error {
+	err := c.Mail(from)
 	for _, address := range to {
 		err = errors.Join(err, c.Rcpt(address))
 	}

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -48,7 +49,8 @@ func TestOwnMailOfAnUnsafeAccountStaysHeld(t *testing.T) {
 			return err
 		})
 	}
-	e := NewEnforcer(EnforcerDeps{Relay: relay.Reader{R: db}, Spool: spool.Reader{R: db}, SendNotice: func(context.Context, *relay.Reputation) {}, Now: fx.now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
+	e := NewEnforcer(EnforcerDeps{Relay: relay.Reader{R: db}, Spool: spool.Reader{R: db}, SendNotice: func(context.Context, *relay.Reputation) {}, Now: fx.now,
+		Lifetime: func() time.Duration { return time.Hour }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
 		Act: func(_ context.Context, c spool.Act) (res spool.ActResult, err error) {
 			fx.update(func(tx kv.Tx) error { res, err = c.Apply(newTxn(tx)); return err })
 			return res, err
