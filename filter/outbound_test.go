@@ -71,7 +71,7 @@ func TestOutboundMailIsScanned(t *testing.T) {
 func TestClassifierAloneDoesNotRejectOutboundMail(t *testing.T) {
 	runFixture(t, nil, func(fx *fixture) {
 		spam := "Subject: VIAGRA CHEAP!!! WIN $$$ NOW\r\n\r\nBuy cheap viagra pills online now, click here http://pills.example, lottery winner casino bonus!!!\r\n"
-		if got := fx.scanOutbound(spam); got.Verdict != policy.Tag {
+		if got := fx.scanOutbound(spam); got.Verdict != policy.Tag || got.Spam == nil {
 			t.Errorf("%+v", got)
 		}
 	})

@@ -112,6 +112,7 @@ func newFixture(t testing.TB) *fixture {
 	fx.deps = outbound.Deps{
 		Host: host.Host{DNS: fx.dns, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}, Hostname: "relay.provider.example",
 		Relay: relay.Reader{R: db}, Directory: directory.Reader{R: db}, Now: fx.now, Log: slog.New(slog.NewTextHandler(&fx.log, nil)), Metrics: metric.New(),
+		Protocol:    func() (int, error) { return relay.SpamRunVersion, nil },
 		ReportAbuse: func(e relay.Evidence) { fx.evidence = append(fx.evidence, e) },
 		ActivateDKIM: func(_ context.Context, c relay.ChangeDKIM) error {
 			fx.apply(func(tx kv.Tx) error { _, err := c.Apply(tx, fx.now(), 5*24*time.Hour); return err })

@@ -77,6 +77,11 @@ func (f queueFilter) AllField() string {
 	return fieldAll
 }
 
+// SelectsHeldOutbound reports whether the list has only customers' held outbound mail, of which support can release spam.
+func (f queueFilter) SelectsHeldOutbound() bool {
+	return f.State == wire.StateHold && f.Way+f.SentBy != ""
+}
+
 // queuesPage is the template data of the Queues page.
 type queuesPage struct {
 	web.Frame

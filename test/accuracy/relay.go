@@ -78,7 +78,7 @@ func (r *relay) sendRun(ctx context.Context, messages []message) (left int, err 
 			if err != nil {
 				return err
 			}
-			if row.Hold == nil {
+			if row.QueueName != wire.StateHold {
 				return errors.New("mail is still queued")
 			}
 			left--
