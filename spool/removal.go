@@ -26,7 +26,7 @@ import (
 //
 //	omitKeptCopies   "Forwarded without a copy"
 //	RemoveCopies     "Deleted by the customer"
-//	moveToTrash      "Removed by an operator"
+//	moveToTrash      "Removed by an operator" or "Expired as outbound spam"
 //	expireMessage    "Expired in quarantine"
 //	discardMessages  "Mailbox purged", or the destination of a move has confirmed the message
 //	DropMessage      an unfinished move replaces or drops what it has copied; the source still has the message

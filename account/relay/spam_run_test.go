@@ -22,7 +22,9 @@ type spamFixture struct {
 }
 
 func newSpamFixture(t *testing.T) *spamFixture {
-	return &spamFixture{t: t, tx: kv.NewOverlay(openStore(t)), client: Client{"jansen", "192.0.2.10"}, now: 1_766_313_960_000_000}
+	tx := openStore(t).Begin()
+	t.Cleanup(func() { tx.Discard() })
+	return &spamFixture{t: t, tx: tx, client: Client{"jansen", "192.0.2.10"}, now: 1_766_313_960_000_000}
 }
 
 func (fx *spamFixture) check(err error) {

@@ -362,25 +362,6 @@ func (c *healthChecker) checkSuspects() {
 	c.report(wire.TopicSuspects, "senders", wire.Warn, "senders", finding+strings.Join(names, ", "), "Mail to new recipients is rate-limited.", "Review the mail and block any source of spam: bsmtpd relay senders")
 }
 
-// checkSpamRuns reports the senders whose spam is being held, or is still on hold.
-func (c *healthChecker) checkSpamRuns() {
-	var names []string
-	var err error
-	for run := range c.h.Node.Relay().SpamRuns(&err) {
-		if run.Since != 0 {
-			name := endpoint.SenderName(run.Client)
-			names = append(names, name)
-			customer, _ := c.h.Node.Directory().Customer(run.Client.Login) // other checks report a damaged account
-			c.addAffected(wire.TopicHeldSpam, customer, name)
-		}
-	}
-	if len(names) > 0 {
-		c.report(wire.TopicHeldSpam, "outbound spam", wire.Warn, "senders", "Outbound mail is held as spam: "+joinNames(names, maxNamesShown),
-			"Their other mail is sent. Held mail goes to the trash after the outbound queue lifetime.",
-			"Review the mail, then remove or release it: bsmtpd queue list --state hold --sent-by "+names[0])
-	}
-}
-
 // checkServerRequests reports customers' requests for sending servers that await a decision.
 func (c *healthChecker) checkServerRequests() {
 	var names []string

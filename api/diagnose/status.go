@@ -47,7 +47,7 @@ func (h *StatusHandler) Register(a huma.API) {
 }
 
 func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Status], error) {
-	own := slices.Concat(h.Warnings(), h.quotaWarnings(), h.rejectionWarnings())
+	own := slices.Concat(h.Warnings(), h.quotaWarnings(), h.rejectionWarnings(), h.spamWarnings())
 	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Leader: h.Leader()}
 	out.Warnings = own.Texts()
 	out.Ready = len(out.Reasons) == 0

@@ -38,14 +38,11 @@ func (c *Checker) DKIMDomain() mail.Domain { return c.config.Load().DKIM.Domain 
 // server adds one.
 var oversignedHeaders = []string{"From", "To", "Subject", "Date"}
 
-// optionalHeaders are signed only if present, because mailing lists add some of them.
+// optionalHeaders are signed only if present, because mailing lists add some of them. Receivers ignore the feedback
+// headers (RFC 9477, and Gmail's Feedback-ID) unless they are signed.
 var optionalHeaders = []string{"Sender", "Reply-To", "Cc", "Message-ID", "In-Reply-To", "References", "MIME-Version", "Content-Type",
-	"Content-Transfer-Encoding", "Content-Disposition", "List-Id", "List-Unsubscribe", "List-Unsubscribe-Post", "Auto-Submitted"}
-
-// feedbackHeaders request complaint reports (RFC 9477) and label Gmail's complaint statistics. Receivers ignore them
-// unless they are signed. Only a signature that is aligned with From covers them: the provider's second signature
-// would let a customer direct reports to the provider's addresses, and falsify the provider's statistics.
-var feedbackHeaders = []string{"Feedback-ID", "CFBL-Address", "CFBL-Feedback-ID"}
+	"Content-Transfer-Encoding", "Content-Disposition", "List-Id", "List-Unsubscribe", "List-Unsubscribe-Post", "Auto-Submitted",
+	"Feedback-ID", "CFBL-Address", "CFBL-Feedback-ID"}
 
 // addSignatures prepends a DKIM signature for the author's domain, and one for the provider's. It does so even if the
 // message is already signed, because that signature may be invalid, for example if it covered a Bcc header.
@@ -70,7 +67,7 @@ func (tx *transaction) addSignatures(ctx context.Context) error {
 		open, err := wire()
 		signature := ""
 		if err == nil {
-			signature, err = tx.checker.sign(keys.Domain, k, tx.signedHeaders(keys.Domain), open())
+			signature, err = tx.checker.sign(keys.Domain, k, tx.signedHeaders(), open())
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -183,15 +180,11 @@ func ignoreBroken(err error) error {
 // tag.
 const maxHeaderRepeats = 10
 
-// signedHeaders returns the header names for the h= tag of a domain's signature.
-func (tx *transaction) signedHeaders(domain mail.Domain) []string {
-	names := optionalHeaders
-	if tx.authors.Aligned(domain) {
-		names = slices.Concat(optionalHeaders, feedbackHeaders)
-	}
+// signedHeaders returns the header names for the signature's h= tag.
+func (tx *transaction) signedHeaders() []string {
 	out := slices.Concat(oversignedHeaders, oversignedHeaders)
 	added := "\n" + tx.prepend.String()
-	for _, name := range names {
+	for _, name := range optionalHeaders {
 		for range min(len(tx.header.All(name)), maxHeaderRepeats) {
 			out = append(out, name)
 		}

@@ -115,22 +115,18 @@ func TestSignaturesKeepTheCustomersFeedbackHeadersValid(t *testing.T) {
 	}
 }
 
-func TestOnlyAnAlignedSignatureCoversFeedbackHeaders(t *testing.T) {
+func TestEverySignatureCoversFeedbackHeaders(t *testing.T) {
 	fx, _, _ := newFeedbackFixture(t) // adds a header whose name ends in Feedback-ID
 	fx.publish(fx.addKey("jansen", "jansen.example", false))
 	fx.signAsProvider()
 	const headers = "Feedback-ID: a:b:c:jansen\r\nCFBL-Address: fbl@jansen.example\r\nCFBL-Feedback-ID: 1:2\r\n"
-	for from, want := range map[string]string{
-		"info@jansen.example":     "provider.example",
-		"jansen@free.example":     "provider.example",
-		"jansen@provider.example": "",
-	} {
+	for _, from := range []string{"info@jansen.example", "jansen@free.example", "jansen@provider.example"} {
 		sent := fx.mustSend(headers + "From: " + from + "\r\n\r\nhello\r\n")
 		signersOf(fx, sent)
 		for header := range strings.Lines(headers) {
 			changed := strings.Replace(sent, "\n"+header, "\n"+strings.Replace(header, ": ", ": x", 1), 1)
-			if got := validSigners(fx, changed); got != want {
-				t.Errorf("%s: after a change to %q, the valid signatures are %q, want %q", from, header, got, want)
+			if got := validSigners(fx, changed); got != "" {
+				t.Errorf("%s: after a change to %q, the signatures of %q are valid", from, header, got)
 			}
 		}
 	}

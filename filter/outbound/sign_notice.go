@@ -77,5 +77,5 @@ func (c *Checker) signComposed(domain mail.Domain, k *relay.DKIMKey, msg []byte)
 	if err != nil {
 		return "", err
 	}
-	return c.sign(domain, k, slices.Concat(tx.signedHeaders(domain), optionalHeaders), open())
+	return c.sign(domain, k, slices.Concat(tx.signedHeaders(), optionalHeaders), open())
 }

@@ -39,7 +39,7 @@ func (s *servers) startRelay(ctx context.Context, binary string) (*relay, error)
 			go sink.Serve(c)
 		}
 	}()
-	in, err := s.startInstance(binary, "relay", harness.Settings{"delivery.smarthost": smarthost.Addr().String(), "relay.listen": []string{"127.0.0.1:0"},
+	in, err := s.startInstance(binary, "relay", harness.Settings{"delivery.smarthost": smarthost.Addr().String(), "relay.listen": []string{"127.0.0.2:0"},
 		"relay.plans.paid.messages": 0, "relay.reputation.burst_min_recipients": 0})
 	if err != nil {
 		return nil, err

@@ -34,7 +34,7 @@ func TestOutboundSpamIsHeldUntilItIsReleased(t *testing.T) {
 		}
 	}()
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{"delivery.smarthost": smarthost.Addr().String(), "smtpd.postmaster": "noc@world.example",
-		"relay.listen": []string{"127.0.0.1:0"}, "filter.lookups.resolver": []string{"127.0.0.1:1"}, "delivery.resolver": []string{"127.0.0.1:1"}}))
+		"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "filter.lookups.resolver": []string{"127.0.0.1:1"}, "delivery.resolver": []string{"127.0.0.1:1"}}))
 	s.Start()
 	o := office{Server: s, t: t}
 	o.run("account add jansen --plan paid --route 127.0.0.1:1 --contact jan@world.example", "relay server add jansen 127.0.0.1")
@@ -51,7 +51,7 @@ func TestOutboundSpamIsHeldUntilItIsReleased(t *testing.T) {
 		t.Helper()
 		harness.Until(t, what, func() bool { return counter.Load() == want })
 	}
-	isReported := func() bool { return strings.Contains(s.Try("status").Stdout, "held as spam: jansen/127.0.0.1") }
+	isReported := func() bool { return strings.Contains(s.Try("status").Stdout, "being held for jansen/127.0.0.1") }
 
 	submit(10, lotteryText)
 	await("the first spam leaves", &left, 10)

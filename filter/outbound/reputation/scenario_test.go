@@ -122,7 +122,8 @@ func TestAStolenPasswordOnSaturdayNight(t *testing.T) {
 		}
 		defer db.Close()
 		fx := &fixture{t: t, db: db}
-		fx.enforcer = NewEnforcer(EnforcerDeps{Relay: relay.Reader{R: db}, Spool: spool.Reader{R: db}, CloseSessions: fx.Close, SendNotice: fx.SendNotice, SendBurstAlarm: fx.SendBurstAlarm,
+		fx.enforcer = NewEnforcer(EnforcerDeps{Relay: relay.Reader{R: db}, Spool: spool.Reader{R: db}, CloseSessions: fx.Close, SendNotice: fx.SendNotice,
+			Lifetime: func() time.Duration { return spamLifetime }, SendBurstAlarm: fx.SendBurstAlarm,
 			Now: fx.now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)

@@ -91,6 +91,9 @@ and becomes safe again after two days without signs of abuse. An unsafe server c
 send, and its queued mail is put on hold. That mail stays on hold when you set the server to
 safe or suspect; release it with "bsmtpd queue release --held-for LOGIN/SERVER".
 
+Setting a server to safe also ends its spam run, but releases no mail that is held as spam.
+Setting it to suspect or unsafe revokes the texts that were released for it as wanted.
+
 SERVER is a name from "bsmtpd relay server list". All mail clients that authenticate with
 the account's own password count as one server, named "-".
 

@@ -112,8 +112,8 @@ func printSenderCommands(a *cli.App, s *wire.RelaySender, since time.Time) {
 		a.Note("unblock the server:     %ssafe --reason TEXT", setCommand)
 	}
 	switch {
-	case s.Status == "unsafe":
-		a.Note("list its held mail:     bsmtpd queue list --held-for %s", s.Account)
+	case s.Status == "unsafe", s.Held > 0:
+		a.Note("list its held mail:     bsmtpd queue list --state hold --sent --account %s", s.Account)
 	case s.Client != "":
 		a.Note("hold its queued mail:   bsmtpd queue hold --client %s", s.Client)
 	}
