@@ -110,7 +110,6 @@ func (m *RestoredMessage) newMessage(txn *Txn, hold Hold) Message {
 	msg := m.Message
 	msg.ID, msg.Queue, msg.Arrived, msg.Origin = txn.NewID(), m.Queue, txn.Now, nil
 	msg.RetryAt, msg.Attempts, msg.Expires, msg.Tracked, msg.DelayWarned = 0, 0, 0, false, true
-	msg.Spam = nil
 	msg.To = make([]Recipient, len(m.Message.To))
 	for i, to := range m.Message.To {
 		msg.To[i] = Recipient{Address: to.Address, Original: to.Original, Notify: to.Notify}

@@ -12,7 +12,7 @@ const messageProtocol = 23
 
 // messageOnlyFields are the fields of shared types that only intake.Message carries.
 var messageOnlyFields = []string{"spool.EnqueueFiltered.AllOrNone", "spool.EnqueueFiltered.Received", "history.Arrival.Headers",
-	"spool.EnqueueFiltered.Authenticated"}
+	"spool.EnqueueFiltered.Authenticated", "relay.Submission.NewMail"}
 
 // The leader paces its deliveries by the latency of new mail, including the mail that followers forward to it.
 func TestTheLeaderCountsForwardedMessages(t *testing.T) {

@@ -61,12 +61,16 @@ func (g *relayGenerator) failureCommand() proposal {
 	return proposal{payload: relay.RecordFailures{Failures: []relay.Failure{failure}, Thresholds: thresholds, MinUnknown: 1 + g.rng.IntN(2), MinUnknownPercent: pick(g.rng, 0, 50)}}
 }
 
-// burstAlarm generates the notice for a pending burst alarm, or for one that does not exist.
+// burstAlarm generates the notice for a pending burst alarm or for one that does not exist, or a list of expired spam.
 func (g *relayGenerator) burstAlarm() proposal {
 	g.seq++
 	body := fmt.Appendf(nil, "your server sends a lot %d", g.seq)
 	c := machine.SendBurstAlarm{Client: relay.Client{Login: pick(g.rng, logins...)}, At: 1, Notice: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: "mailbox/anna", To: []mail.Recipient{{Address: "anna@provider.example"}}}}}}
+	if g.base.protocol >= relay.SpamRunVersion && g.rng.IntN(3) == 0 {
+		step := relay.SpamRunStep{Listed: g.clock.Add(pick(g.rng, 0, -100*time.Hour))}
+		return proposal{machine.AdvanceSpamRun{Step: step, Notice: c.Notice}, body}
+	}
 	var err error
 	for alarm := range (relay.Reader{R: g.node.store}).BurstAlarms(&err) {
 		c.Client, c.At = alarm.Client, alarm.At
@@ -97,6 +101,7 @@ type limitsModel struct {
 	usage       map[usageKey]relay.Usage
 	reputations map[relay.Client]*reputation
 	volumes     map[relay.Client]*volume
+	spamListed  mail.Time // relay.SpamRun.ListedUntil for former accounts
 }
 
 func newLimitsModel(base *baseModel, spoolState *spoolModel, history *historyModel) *limitsModel {
@@ -411,6 +416,17 @@ func (m *limitsModel) sendBurstAlarm(index uint64, c machine.SendBurstAlarm, bod
 		return
 	}
 	v.alarmAt, m.spool.ignoreQuota = 0, true
+	m.spool.enqueue(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
+	m.spool.ignoreQuota = false
+}
+
+// listSpam checks that expired spam is listed at most once.
+func (m *limitsModel) listSpam(index uint64, c machine.AdvanceSpamRun, body []byte, r machine.Reply) {
+	if c.Step.Listed <= m.spamListed {
+		expectErr(r.Err, true, mail.NotFound)
+		return
+	}
+	m.spamListed, m.spool.ignoreQuota = c.Step.Listed, true
 	m.spool.enqueue(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
 	m.spool.ignoreQuota = false
 }

@@ -58,6 +58,8 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.limits.recordFailures(c, r)
 	case machine.SendBurstAlarm:
 		m.limits.sendBurstAlarm(index, c, p.body, r)
+	case machine.AdvanceSpamRun:
+		m.limits.listSpam(index, c, p.body, r)
 	case relay.SetStatus:
 		m.limits.setStatus(c, r.Err)
 	case relay.PutServer:

@@ -39,7 +39,12 @@ func (g *relayGenerator) enqueueCommand(a spool.EnqueueFiltered, body []byte) pr
 	if g.rng.IntN(4) == 0 {
 		return g.pickupCommand(c, body)
 	}
-	return g.messageProposal(intake.Message{Source: intake.Report, Mail: a, Submission: c.Submission}, body)
+	p := g.messageProposal(intake.Message{Source: intake.Report, Mail: a, Submission: c.Submission}, body)
+	if _, isCurrent := p.payload.(intake.Message); isCurrent && c.Submission != nil && g.base.protocol >= relay.SpamRunVersion {
+		// So few recipients never make a spam run, which the model lacks.
+		c.Submission.NewMail = &relay.NewMail{Recipients: relay.CorrespondentID(g.rng.IntN(8)), Spam: pick(g.rng, nil, []byte("text"))}
+	}
+	return p
 }
 
 // miscCommand generates a command from one of the smaller generators, most of which concern outbound mail.

@@ -172,6 +172,7 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 		m.Message.Hold = &spool.Hold{By: h.By, Reason: h.Reason, At: h.At, Until: h.Until, Virus: h.Virus}
 	}
 	m.Message.Authenticated = false // the sender's address may have changed hands
+	m.Message.Spam = nil            // the restore holds the message for an operator
 	noDSN := u.isSenderReassigned(msg)
 	for _, c := range copies {
 		to := msg.To[slices.IndexFunc(msg.To, func(r spool.Recipient) bool { return r.Address == c.to })]

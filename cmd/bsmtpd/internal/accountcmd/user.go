@@ -22,8 +22,8 @@ Their role determines their permissions:
 
   operator   full access
   helpdesk   can retry queues and view everything except message content
-  support    like helpdesk, and can raise quotas, hold and release queues, release inbound and outbound spam,
-             and edit a customer's allowlist and blocklist
+  support    like helpdesk, and can raise quotas, hold and release queues, release inbound and
+             outbound spam, and edit a customer's allowlist and blocklist
   partner    manages accounts assigned with "bsmtpd user assign", but cannot open their
              mailboxes or set their account passwords
 
