@@ -52,18 +52,23 @@ func TestOnlyOperatorsAndSupportReleaseHeldSpam(t *testing.T) {
 		}
 	}
 	wantHeld("abc")
+	wholeQueue := wire.Action{Action: "release", Filter: &wire.Filter{Queue: "out/far.example"}, DryRun: true}
+	if p, err := fx.admin.Act(fx.ctx(), wholeQueue, nil); err != nil || p.Done != 1 || len(p.Warnings) != 1 {
+		t.Errorf("a release that names no sender: %+v, %v", p, err)
+	}
 
 	b := fx.newBrowser("sam", "support")
 	wantKind(t, errOf(fx.logIn("sam", longPassword).Act(fx.ctx(), wire.Action{Action: "remove", All: true}, nil)), mail.Denied, "support role")
-	const selection = "by=message&state=hold&way=sent"
+	const selection = "by=message&state=hold&way=sent&account=jansen"
 	if _, page := b.get("/queues?" + selection); !strings.Contains(page, `value="release"`) {
 		t.Errorf("support is not offered a release: %s", page)
 	}
 	form, _ := url.ParseQuery(selection + "&do=release&all_matches=1&reason=newsletter&messages=2")
-	if _, page := b.get("/confirm?" + form.Encode()); !strings.Contains(page, "Release 2 messages") || strings.Contains(page, "private words") {
+	if _, page := b.get("/confirm?" + form.Encode()); !strings.Contains(page, "Release 2 messages") ||
+		!strings.Contains(page, "released as wanted") || strings.Contains(page, "private words") {
 		t.Errorf("the confirmation is wrong, or shows a subject: %s", page)
 	}
-	if _, page := b.post("/confirm", form); !strings.Contains(page, "1 message released") || !strings.Contains(page, "its text passes") {
+	if _, page := b.post("/confirm", form); !strings.Contains(page, "1 message released") || !strings.Contains(page, "its text then passes") {
 		t.Errorf("the result is wrong: %s", page)
 	}
 	wantHeld("bc")

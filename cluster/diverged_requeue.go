@@ -302,6 +302,9 @@ func (n *recovery) holdFor(old *Node, m *spool.Message) (*spool.Hold, error) {
 	if rulebook.HoldingRule(m.Hold) != 0 { // the rule's ID may belong to another rule in the cluster, whose end would release it
 		return &spool.Hold{By: "bsmtpd", Reason: "held by " + m.Hold.By + " on a diverged node", At: m.Hold.At, Virus: m.Hold.Virus}, nil
 	}
+	if m.Hold.IsForSpam() { // with its old time, it could expire without being listed
+		return &spool.Hold{By: m.Hold.By, Reason: m.Hold.Reason, At: n.Now()}, nil
+	}
 	if m.Hold != nil || !m.Queue.IsPushed() {
 		return m.Hold, nil
 	}

@@ -52,7 +52,9 @@ func (f *Filter) ScanOutbound(ctx context.Context, client policy.Client, login m
 	if out.Verdict == policy.Accept {
 		sc.learnCorrespondents(login, to)
 	}
-	if out.Verdict == policy.Tag && out.Score >= rules.SpamScore { // a scanner's outage can tag mail too
+	isSpam := out.Verdict == policy.Tag && out.Score >= rules.SpamScore // a scanner's outage can tag mail too
+	isBounce := client.From.IsNull() && sc.report != ""
+	if isSpam && !isBounce {
 		fingerprint := classifier.NewCompactFingerprint(&sc.view)
 		out.Spam = fingerprint.Encode()
 	}

@@ -77,6 +77,22 @@ func TestClassifierAloneDoesNotRejectOutboundMail(t *testing.T) {
 	})
 }
 
+func TestABounceIsNoOutboundSpam(t *testing.T) {
+	runFixture(t, nil, func(fx *fixture) {
+		const text = "Buy cheap viagra pills online now, click here http://pills.example, lottery winner casino bonus!!!\r\n"
+		const subject = "Subject: VIAGRA CHEAP!!! WIN $$$ NOW\r\n"
+		const bounce = "Content-Type: multipart/report; boundary=b\r\n\r\n--b\r\n\r\n" + text +
+			"--b\r\nContent-Type: message/delivery-status\r\n\r\nAction: failed\r\n--b--\r\n"
+		for raw, isSpam := range map[string]bool{subject + "Auto-Submitted: auto-generated\r\n\r\n" + text: true, subject + bounce: false} {
+			msg := policy.Message{Open: func() io.Reader { return strings.NewReader(raw) }, Size: int64(len(raw))}
+			got, err := fx.filter.ScanOutbound(t.Context(), policy.Client{From: mail.Null}, "jansen", []mail.Address{"anna@else.example"}, msg)
+			if err != nil || got.Verdict != policy.Tag || (got.Spam != nil) != isSpam {
+				t.Errorf("%q: %+v, %v", raw, got, err)
+			}
+		}
+	})
+}
+
 // A scanner that treats a customer as unauthenticated penalizes their dynamic or mobile IP address, and would
 // reject their mail.
 func TestScannersReceiveAuthenticatedUser(t *testing.T) {

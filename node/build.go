@@ -246,7 +246,7 @@ func (n *Node) buildDelivery(b *buildState) {
 	n.abuseNotifier = &notice.AbuseNotifier{Base: n.noticeBase(), Recipients: n.noticeRouter().Contacts, Commit: stateAdapter{cl}.commitAbuseNotice,
 		CommitBurst: cl.SendBurstAlarm, CommitSpam: cl.AdvanceSpamRun}
 	n.reputation = reputation.NewEnforcer(reputation.EnforcerDeps{Clustered: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, CloseSessions: n.smtpd.Disconnect, SendNotice: n.abuseNotifier.Send,
-		SendBurstAlarm: n.abuseNotifier.SendBurstAlarm, Spam: n.abuseNotifier,
+		SendBurstAlarm: n.abuseNotifier.SendBurstAlarm, Spam: n.abuseNotifier, WouldHold: n.ruleEnforcer.WouldHold,
 		Lifetime: func() time.Duration { return stateAdapter{cl}.spoolSettings().OutboundLifetime }, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.configureDigests(c)
 	n.buildDMARCReporter(c)

@@ -131,13 +131,17 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 		out.Refused = append(out.Refused, fmt.Sprintf("%s is in quarantine: release it from there, or remove it", it.ID))
 		return nil
 	}
-	if c.Action.stopsDelivery() && !txn.recall(q, it.ID) {
+	// Held spam is not in transit, and there can be so much of it that stopping the sessions would delay other mail.
+	if c.Action.stopsDelivery() && !msg.Hold.IsForSpam() && !txn.recall(q, it.ID) {
 		out.Busy = append(out.Busy, it)
 		return nil
 	}
 	out.Done++
 	switch c.Action {
 	case ActHold:
+		if msg.Hold.IsForSpam() { // otherwise undoing the new hold would send it
+			return nil
+		}
 		if msg.Hold == nil {
 			q.Held++
 		}

@@ -2,8 +2,8 @@ package spool
 
 import "bsmtpd/mail"
 
-// BySpamCheck is the actor that holds outbound mail during a spam run (see relay.SpamRun), and that removes it after the
-// outbound lifetime.
+// BySpamCheck is the actor that holds outbound mail during a spam run (see relay.SpamRun), releases it once its text is
+// wanted, and removes it after the outbound lifetime.
 const BySpamCheck = "the spam check"
 
 // SpamHoldReason is the Hold.Reason of BySpamCheck.

@@ -63,8 +63,7 @@ func checkDMARCSyntax(record string) DMARCFault {
 		seen[name] = true
 		previous = name
 	}
-	// A record that requests reports but has no policy counts as p=none (RFC 9989 section 4.10.1).
-	if !seen["p"] && !seen["rua"] {
+	if !seen["p"] { // required by RFC 7489 section 6.3
 		return DMARCFault{"policy", "p"}
 	}
 	return DMARCFault{}

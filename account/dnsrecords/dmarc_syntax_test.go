@@ -19,7 +19,7 @@ var dmarcSyntaxCases = map[string]string{
 	"v=DMARC1; p=none; rua=mailto:a@b.example!10M , MAILTO:c%21@d.example":   "",
 	"v=DMARC1; p=none; ruf=mailto:a+b=c@d.example?subject=x!500":             "",
 	"v=DMARC1; p=none; rua=https://reports.example/a?b=c,mailto:a@b.example": "",
-	"v=DMARC1; rua=mailto:a@b.example":                                       "",
+	"v=DMARC1; rua=mailto:a@b.example":                                       "policy p",
 
 	"v=dmarc1; p=reject":                                     "version v",
 	"p=reject; v=DMARC1":                                     "version v",

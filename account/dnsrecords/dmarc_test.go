@@ -48,7 +48,7 @@ func TestDMARCRecordIsSuggestedOnlyIfNoneApplies(t *testing.T) {
 		"two at the parent": {zone{parent: {none, reject}}, "multiple " + parent},
 		"wrong policy":      {zone{own: {"v=DMARC1; p=rejekt; rua=mailto:a@jansen.example"}}, "invalid " + own},
 		"two policies":      {zone{own: {reject + "; p=none"}}, "invalid " + own},
-		"only reports":      {zone{own: {"v=DMARC1; rua=mailto:a@jansen.example"}}, "published " + own + " none"},
+		"only reports":      {zone{own: {"v=DMARC1; rua=mailto:a@jansen.example"}}, "invalid " + own},
 		"no policy":         {zone{own: {"v=DMARC1"}}, "invalid " + own},
 		"no version":        {zone{own: {"p=reject"}}, "invalid " + own},
 		"no semicolon":      {zone{own: {"v=DMARC1 p=reject"}}, "invalid " + own},

@@ -292,3 +292,28 @@ func MoveReputation(tx kv.Tx, now mail.Time, from, to Client) error {
 	}
 	return copySpamRun(tx, from, to)
 }
+
+// IsBlocked reports whether the queued mail of a client is that of an unsafe sender. The status of an account's password
+// also covers its user mailboxes. A former server counts as any of the account's servers.
+func (r Reader) IsBlocked(c Client) (isBlocked bool, err error) {
+	senders := []Client{c}
+	if c.Server == "" {
+		owner, _ := chargedAccount(r.R, c.Login) // a damaged record has no owner
+		senders = append(senders, Client{Login: owner})
+	}
+	if r.IsFormerServer(c) {
+		for server := range r.Servers(c.Login, new(error)) { // a damaged server has no status
+			senders = append(senders, server.Client())
+		}
+	}
+	for _, sender := range senders {
+		rep, err := r.Reputation(sender)
+		if mail.IgnoreUndecodable(err) != nil {
+			return false, err
+		}
+		if rep != nil && rep.Status == Unsafe {
+			return true, nil
+		}
+	}
+	return false, nil
+}

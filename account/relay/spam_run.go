@@ -28,7 +28,7 @@ const (
 
 const maxWantedTexts = 50 // per sender; the oldest is forgotten first
 
-// NewMail describes a submitted message that has a new recipient, and is no bounce.
+// NewMail describes a submitted message that has a new recipient. With a null sender, only spam counts.
 type NewMail struct {
 	Recipients CorrespondentID `cbor:"1,keyasint"`           // see RecipientsID
 	Spam       []byte          `cbor:"2,keyasint,omitempty"` // its classifier.CompactFingerprint, if it scores as spam
@@ -57,6 +57,8 @@ type recentMail struct {
 	Recipients CorrespondentID
 	IsSpam     bool
 }
+
+func (m recentMail) counts(now mail.Time) bool { return now.Sub(m.Arrived) < spamRunMemory }
 
 // spamRunTable treats a damaged record as absent.
 var spamRunTable = kv.Table[SpamRun]{Prefix: spamRunPrefix, FromKey: func(run *SpamRun, name []byte) {
@@ -92,11 +94,18 @@ func (run *SpamRun) save(tx kv.Tx) error {
 func (run *SpamRun) IsActive(now mail.Time) bool {
 	spam := 0
 	for _, m := range run.Recent {
-		if m.IsSpam && now.Sub(m.Arrived) < spamRunMemory {
+		if m.IsSpam && m.counts(now) {
 			spam++
 		}
 	}
 	return spam >= spamRunThreshold
+}
+
+// NeedsClearing reports whether SpamRunStep.Cleared would change the record.
+func (run *SpamRun) NeedsClearing(now mail.Time) bool {
+	isReported := run.Since != 0 || run.ListedUntil != 0
+	hasOldMail := len(run.Recent) > 0 && !run.Recent[0].counts(now)
+	return (isReported || hasOldMail) && !run.IsActive(now)
 }
 
 // IsWanted reports whether a fingerprint is that of a released text, apart from details such as the recipient's name.
@@ -227,7 +236,8 @@ func (s SpamRunStep) Apply(tx kv.Tx, now mail.Time) error {
 	case s.Listed > run.ListedUntil:
 		run.ListedUntil = s.Listed
 	case s.Cleared > run.LastHeld && !run.IsActive(now):
-		run = SpamRun{Client: run.Client, Recent: run.Recent, Wanted: run.Wanted}
+		recent := slices.DeleteFunc(run.Recent, func(m recentMail) bool { return !m.counts(now) })
+		run = SpamRun{Client: run.Client, Recent: recent, Wanted: run.Wanted}
 	default:
 		return mail.Fail(mail.NotFound, fmt.Sprintf("the spam run of %s has changed", s.Client))
 	}

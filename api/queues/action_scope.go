@@ -18,6 +18,7 @@ type actionScope struct {
 	onlyDeleted bool // the request asks for mail that customers have deleted
 
 	includeMailboxes bool // see namesMailbox
+	namesSender      bool // see namesSender
 
 	// These narrow a selection by ID.
 	onlyState  string                        // wire.StateQueued or wire.StateMailbox, if the filter has no other condition
@@ -35,6 +36,7 @@ func newActionScope(c endpoint.Caller, req *wire.Action) (actionScope, error) {
 	scope := actionScope{action: actionsByName[req.Action], onlyDeleted: req.Deleted || state == wire.StateDeleted, formerAccount: req.FormerAccount}
 	scope.isRescan = req.Action == rescanAction
 	scope.includeMailboxes = namesMailbox(req)
+	scope.namesSender = namesSender(req)
 	narrowsIDs := state == wire.StateQueued || state == wire.StateMailbox
 	if narrowsIDs && *req.Filter == (wire.Filter{State: state}) {
 		scope.onlyState = state

@@ -271,7 +271,7 @@ type actionWorker struct {
 
 	queueInUse spool.QueueName // the last queue that could not be rescanned
 
-	skippedViruses []string // warnings, which are added last because warnNotHeld yields to earlier ones
+	skipped []string // warnings, which are added last because warnNotHeld yields to earlier ones
 }
 
 // selectItems returns the copies of a message to act on when the caller gave its ID. A queue action skips
@@ -345,12 +345,16 @@ func (w *actionWorker) runByIDs(ids []mail.ID) error {
 }
 
 func (w *actionWorker) runByFilter(m *Matcher) error {
-	defer func() { w.Warnings = addWarnings(w.Warnings, w.skippedViruses...) }()
+	defer func() { w.Warnings = addWarnings(w.Warnings, w.skipped...) }()
 	w.DryRun = w.dryRun
 	var err error
 	items := make([]spool.Item, 0, spool.MaxItems)
 	for h := range w.h.Search.find(m, Cursor{}, &err) {
 		if !m.isSelected(&h) || w.scope.skipsStored(&h, &w.MailboxCounts) || w.rejectFormer(&h) {
+			continue
+		}
+		if w.scope.skipsSpam(&h) {
+			w.skipped = addWarnings(w.skipped, skippedSpamWarning)
 			continue
 		}
 		w.countMessage(&h)

@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"cmp"
 	"slices"
 
 	"bsmtpd/account/relay"
@@ -31,12 +32,26 @@ func (g *ReleaseGuard) heldSpamDenialReason(c endpoint.Caller, action spool.Acti
 	case !c.IsSupport():
 		return "this message is held as spam; contact your provider", nil
 	}
-	submission := relay.Submission{Client: relay.Client{Login: msg.Sender.Login, Server: msg.Sender.Server}}
-	if blocked, err := submission.CheckMail(g.Node.Directory().R, g.Node.Now()); blocked != nil || err != nil {
+	if isBlocked, err := (relay.Reader{R: g.Node.Directory().R}).IsBlocked(relay.Client{Login: msg.Sender.Login, Server: msg.Sender.Server}); isBlocked || err != nil {
 		return "its sender is blocked; ask an operator", err
 	}
 	return g.ruleDenialReason(msg)
 }
+
+// namesSender reports whether an action selects messages by ID, or is limited to one customer's outbound mail.
+func namesSender(req *wire.Action) bool {
+	f := cmp.Or(req.Filter, &wire.Filter{})
+	namesCustomer := f.SelectsSent() && f.Account != ""
+	return len(req.IDs) > 0 || f.SentBy != "" || namesCustomer
+}
+
+// skipsSpam reports whether a release must leave a message on hold, because it is spam and its sender was not named.
+// Outbound queues are shared, so a release that is meant for other mail would send it.
+func (a actionScope) skipsSpam(h *Hit) bool {
+	return a.action == spool.ActRelease && h.Hold.IsForSpam() && !a.namesSender
+}
+
+const skippedSpamWarning = "mail that is held as spam stays on hold; to release it, select it with --sent-by, or with --account and --sent"
 
 // warnWanted explains the lasting effect of releasing held spam.
 func (w *actionWorker) warnWanted(items []spool.Item) {
@@ -48,6 +63,6 @@ func (w *actionWorker) warnWanted(items []spool.Item) {
 		return msg.Hold.IsForSpam()
 	}
 	if w.cmd.Action == spool.ActRelease && slices.ContainsFunc(items, isHeldSpam) {
-		w.Warnings = addWarnings(w.Warnings, "mail that is held as spam is released as wanted: from then on, its text passes for its sender")
+		w.Warnings = addWarnings(w.Warnings, "mail that is held as spam is released as wanted: its text then passes for its sender, in held and in new mail")
 	}
 }

@@ -133,8 +133,16 @@ type selectionBuilder struct {
 }
 
 func (sel *selectionBuilder) add(h *Hit) {
-	if sel.isSupport && !h.Hold.IsForSpam() {
+	isSpam := h.Hold.IsForSpam()
+	if sel.scope.skipsSpam(h) {
+		sel.SkippedSpam++
 		return
+	}
+	if sel.isSupport && !isSpam {
+		return
+	}
+	if isSpam {
+		sel.Spam++
 	}
 	q := sel.byQueue[h.Queue]
 	if q == nil {

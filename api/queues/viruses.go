@@ -61,7 +61,7 @@ func (w *actionWorker) skipUnnamedViruses(items []spool.Item) (out []spool.Item)
 			w.Warn(fmt.Sprintf("%s: this message was held for the virus %s", item.ID, msg.Hold.Virus))
 		default:
 			virus := HeldVirus{item.ID, msg.Hold.Virus}
-			w.skippedViruses = addWarnings(w.skippedViruses, virus.warning(endpoint.CallerOf(w.ctx)))
+			w.skipped = addWarnings(w.skipped, virus.warning(endpoint.CallerOf(w.ctx)))
 		}
 	}
 	return out

@@ -21,9 +21,7 @@ const maxSpamListBytes = spool.ChunkBytes / 4
 func (a *AbuseNotifier) ReportSpamRun(ctx context.Context, run *relay.SpamRun, lifetime time.Duration) {
 	log := a.Log.With("server", run.Client.String())
 	rcpts := a.Router.ForSender(run.Client.Login, false)
-	if operator := a.Operator(); operator != "" {
-		_ = a.Router.add(&rcpts, operator, nil) // the status reports an undeliverable postmaster
-	}
+	a.addPostmaster(&rcpts)
 	d := a.newSpamDraft(rcpts, run.Client)
 	d.setTime("arrived", run.Since)
 	d.setTime("until", run.Since.Add(lifetime))
@@ -38,11 +36,13 @@ func (a *AbuseNotifier) ReportSpamRun(ctx context.Context, run *relay.SpamRun, l
 // recipients a spammer chooses. It quotes no content, for which it could itself be filed as spam. The postmaster gets
 // the notice for the zero Client.
 func (a *AbuseNotifier) ListExpiredSpam(ctx context.Context, c relay.Client, expired *spool.ExpiredSpam) (isRecorded bool) {
-	d := a.newDraft(a.provider())
-	d.Set("account", "a former account")
-	if c.Login != "" {
-		d = a.newSpamDraft(a.Router.ForSender(c.Login, true), c)
+	var rcpts Recipients
+	if c.Login == "" {
+		a.addPostmaster(&rcpts)
+	} else {
+		rcpts = a.Router.ForSender(c.Login, true)
 	}
+	d := a.newSpamDraft(rcpts, c)
 	d.Set("count", strconv.Itoa(expired.Recipients))
 	d.Sections("spam-expired-intro", "spam-expired-list")
 	d.BlankLine()
@@ -68,8 +68,22 @@ func (a *AbuseNotifier) ClearSpamRun(ctx context.Context, c relay.Client, at mai
 	a.CommitSpam.send(ctx, a.Log.With("server", c.String()), "the end of a spam run", relay.SpamRunStep{Client: c, Cleared: at}, a.newDraft(Recipients{}))
 }
 
+// addPostmaster adds the operator to rcpts, or else the postmaster's mailbox.
+func (a *AbuseNotifier) addPostmaster(rcpts *Recipients) {
+	_ = a.Router.add(rcpts, cmp.Or(a.Operator(), mail.Address("postmaster@"+a.Hostname)), nil) // the status still names the sender
+}
+
+// newSpamDraft starts a notice about a sender. It names a mailbox user by their address.
 func (a *AbuseNotifier) newSpamDraft(rcpts Recipients, c relay.Client) *draft {
-	d := a.newDraft(rcpts.orMailbox(c.Login, a.Hostname))
-	d.Set("account", c.String())
+	name := "a former account"
+	if c.Login != "" {
+		name = c.String()
+		rcpts = rcpts.orMailbox(c.Login, a.Hostname)
+	}
+	if acct, _ := a.Router.Directory.Account(c.Login); acct != nil && acct.IsMailbox() {
+		name = cmp.Or(string(acct.PrimaryAddress()), name)
+	}
+	d := a.newDraft(rcpts)
+	d.Set("account", name)
 	return d
 }

@@ -59,7 +59,9 @@ func (tx *transaction) checkDataLimits(context.Context) error {
 	if s.AllKnown, s.Correspondents, err = tx.checker.deps.Relay.CheckCorrespondents(s.Client, now, tx.env.To); err != nil {
 		return err
 	}
-	if !s.AllKnown && !tx.isAutoNotification() {
+	// Wanted mail with a null sender is not limited, so a spammer could dilute their run with it.
+	isCounted := !tx.env.From.IsNull() || tx.spam != nil
+	if !s.AllKnown && isCounted {
 		protocol, err := tx.checker.deps.Protocol()
 		if err != nil {
 			return err

@@ -12,12 +12,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// allSpam is a filter by which every message scores as spam.
+// allSpam is a filter that tags every message. It is spam unless it is a report.
 type allSpam struct{}
 
 func (allSpam) UnavailableScanner() string { return "" }
 
-func (allSpam) ScanOutbound(context.Context, policy.Client, mail.Login, []mail.Address, policy.Message) (policy.OutboundResult, error) {
+func (allSpam) ScanOutbound(_ context.Context, _ policy.Client, _ mail.Login, _ []mail.Address, msg policy.Message) (policy.OutboundResult, error) {
+	if text, err := io.ReadAll(msg.Open()); err != nil || strings.Contains(string(text), "multipart/report") {
+		return policy.OutboundResult{Verdict: policy.Tag}, err
+	}
 	return policy.OutboundResult{Verdict: policy.Tag, Spam: []byte("text")}, nil
 }
 
@@ -44,7 +47,7 @@ func TestWhichMailCountsTowardASpamRun(t *testing.T) {
 		"a known recipient":          {"win@bonus.example", []mail.Address{known}, "", 26, false},
 		"a known and a new one":      {"win@bonus.example", []mail.Address{known, unknown}, "", 26, true},
 		"a bounce":                   {mail.Null, []mail.Address{unknown}, "Content-Type: multipart/report; boundary=b\r\n", 26, false},
-		"only a null sender":         {mail.Null, []mail.Address{unknown}, "", 26, true},
+		"spam with a null sender":    {mail.Null, []mail.Address{unknown}, "Auto-Submitted: auto-generated\r\n", 26, true},
 		"before the upgrade is over": {"win@bonus.example", []mail.Address{unknown}, "", 25, false},
 	} {
 		protocol = c.protocol

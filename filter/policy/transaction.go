@@ -99,5 +99,5 @@ type OutboundResult struct {
 	Unscanned bool   // rejected because a required scanner cannot inspect the message
 	Score     float64
 	Reason    string
-	Spam      []byte // the message's classifier.CompactFingerprint, if it is accepted although Score is that of spam
+	Spam      []byte // the message's classifier.CompactFingerprint, if it scores as spam, but is accepted and is no bounce
 }

@@ -77,9 +77,10 @@ func (f queueFilter) AllField() string {
 	return fieldAll
 }
 
-// SelectsHeldOutbound reports whether the list has only customers' held outbound mail, of which support can release spam.
+// SelectsHeldOutbound reports whether the list has only one customer's held outbound mail, of which support can release spam.
 func (f queueFilter) SelectsHeldOutbound() bool {
-	return f.State == wire.StateHold && f.Way+f.SentBy != ""
+	namesCustomer := f.Way != "" && f.Account != ""
+	return f.State == wire.StateHold && (namesCustomer || f.SentBy != "")
 }
 
 // queuesPage is the template data of the Queues page.

@@ -9,6 +9,8 @@ type topicHelp struct {
 	Effect  string // on customers
 	Action  string // what the help desk can do
 	fixes   []fixButton
+
+	affectedPath string // if set, an affected item links to this path followed by its text
 }
 
 // helpFor returns the explanation of a topic. A topic from a newer node gets that of wire.TopicOther.
@@ -300,8 +302,10 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		Title:   "Outbound spam on hold",
 		Meaning: "Most of the recent mail of these senders to new recipients scores as spam. The usual causes are a stolen password, an infected computer or a newsletter.",
 		Effect:  "That mail is held, and goes to the trash after the outbound queue lifetime. Their other mail is sent.",
-		Action:  "Ask the customer whether they meant to send it. If so, release it, which lets its text pass for that sender. If not, ask an operator to remove it.",
-		fixes:   []fixButton{staffLink("View held mail", "/queues?by=message&state=hold&way=sent")},
+		Action:  "Open a sender below, and ask the customer whether they meant to send the mail. If so, release it, which lets its text pass for that sender. If not, ask an operator to remove it.",
+		fixes:   []fixButton{sendersLink},
+
+		affectedPath: "/queues?by=message&state=hold&sent_by=",
 	},
 	wire.TopicServerRequests: {
 		Title:   "Sending servers awaiting approval",

@@ -1,6 +1,7 @@
 package staff
 
 import (
+	"net/url"
 	"strconv"
 
 	"bsmtpd/api/wire"
@@ -43,4 +44,12 @@ func showWarningTopic(req *web.Request) error {
 		p.Next = pageAt(p.Last)
 	}
 	return req.Render("warning", p)
+}
+
+// AffectedLink returns the page of an affected item, or "" if it has none.
+func (p *warningPage) AffectedLink(text string) string {
+	if p.Topic.affectedPath == "" {
+		return ""
+	}
+	return p.Topic.affectedPath + url.QueryEscape(text)
 }

@@ -67,7 +67,7 @@ func (g *relayGenerator) burstAlarm() proposal {
 	body := fmt.Appendf(nil, "your server sends a lot %d", g.seq)
 	c := machine.SendBurstAlarm{Client: relay.Client{Login: pick(g.rng, logins...)}, At: 1, Notice: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: "mailbox/anna", To: []mail.Recipient{{Address: "anna@provider.example"}}}}}}
-	if g.base.protocol >= relay.SpamRunVersion && g.rng.IntN(3) == 0 {
+	if g.spool.protocol >= relay.SpamRunVersion && g.rng.IntN(3) == 0 {
 		step := relay.SpamRunStep{Listed: g.clock.Add(pick(g.rng, 0, -100*time.Hour))}
 		return proposal{machine.AdvanceSpamRun{Step: step, Notice: c.Notice}, body}
 	}

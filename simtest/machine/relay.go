@@ -20,6 +20,7 @@ import (
 type relayGenerator struct {
 	*environment
 	base     *baseModel
+	spool    *spoolModel
 	dkim     *dkimModel
 	forwards *forwardModel
 	clients  *relayClientModel
@@ -40,7 +41,7 @@ func (g *relayGenerator) enqueueCommand(a spool.EnqueueFiltered, body []byte) pr
 		return g.pickupCommand(c, body)
 	}
 	p := g.messageProposal(intake.Message{Source: intake.Report, Mail: a, Submission: c.Submission}, body)
-	if _, isCurrent := p.payload.(intake.Message); isCurrent && c.Submission != nil && g.base.protocol >= relay.SpamRunVersion {
+	if _, isCurrent := p.payload.(intake.Message); isCurrent && c.Submission != nil && g.spool.protocol >= relay.SpamRunVersion {
 		// So few recipients never make a spam run, which the model lacks.
 		c.Submission.NewMail = &relay.NewMail{Recipients: relay.CorrespondentID(g.rng.IntN(8)), Spam: pick(g.rng, nil, []byte("text"))}
 	}

@@ -125,7 +125,7 @@ func newSimulation(seed uint64, bugs *plantedBugs) *simulation {
 	sim.node = newReplica("node", newStore(seed%32 == 0), bugs)
 	sim.follower = newReplica("twin", newStore(seed%32 == 16), bugs)
 	sim.delivery = newDeliverySimulator(env, m.spool, sim.node, sim.bugs, sim.submit)
-	sim.relayGen = &relayGenerator{environment: env, base: m.baseModel, dkim: m.dkim, forwards: m.forwards,
+	sim.relayGen = &relayGenerator{environment: env, base: m.baseModel, spool: m.spool, dkim: m.dkim, forwards: m.forwards,
 		clients: m.clients, node: sim.node}
 	sim.spoolGen = &spoolGenerator{environment: env, base: m.baseModel, spool: m.spool, node: sim.node,
 		relayGen: sim.relayGen}

@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	rescanInterval = 5 * time.Minute // catches missed signals and queues that were busy
+	rescanInterval = 5 * time.Minute // catches missed signals
+	retryInterval  = 5 * time.Second // after an action on a busy queue; less than a queue stays reserved for it
 	maxBatch       = 500             // messages per command
 )
 
@@ -35,12 +36,14 @@ type EnforcerDeps struct {
 	SendNotice func(context.Context, *relay.Reputation)
 	// SendBurstAlarm sends the notice for a pending alarm, and reports whether it cleared the alarm.
 	SendBurstAlarm func(context.Context, *relay.BurstAlarm) bool
-	Spam           SpamNotifier
-	Lifetime       func() time.Duration // of outbound mail
-	Now            func() mail.Time
-	Log            *slog.Logger
-	Metrics        *metric.Registry
-	Clustered      bool // if set, holds and notices wait for SetLeader(true)
+	// WouldHold returns the hold rule that matches a message, or 0.
+	WouldHold func(spool.Message) (rulebook.ID, error)
+	Spam      SpamNotifier
+	Lifetime  func() time.Duration // of outbound mail
+	Now       func() mail.Time
+	Log       *slog.Logger
+	Metrics   *metric.Registry
+	Clustered bool // if set, holds and notices wait for SetLeader(true)
 }
 
 // Enforcer acts on changes in a server's status. Each node closes the sessions of unsafe servers. The leader also
@@ -50,6 +53,7 @@ type Enforcer struct {
 	deps     EnforcerDeps
 	isLeader atomic.Bool
 	wake     chan struct{} // capacity 1
+	wasBusy  bool          // an action of the last scan has found a busy queue; only Run uses it
 
 	held, changes *prometheus.CounterVec
 	bursts        prometheus.Counter
@@ -61,7 +65,7 @@ type Enforcer struct {
 // NewEnforcer returns an Enforcer.
 func NewEnforcer(d EnforcerDeps) *Enforcer {
 	e := &Enforcer{deps: d, wake: make(chan struct{}, 1), changed: map[relay.Client]struct{}{},
-		held:   d.Metrics.CounterVec("relay_held_total", "Queued messages that were held for an unsafe server or a spam run, released because they are only forwarded, or removed as expired spam.", "action"),
+		held:   d.Metrics.CounterVec("relay_held_total", "Queued messages that were held for an unsafe server or a spam run, released as forwarded or wanted, or removed as expired spam.", "action"),
 		bursts: d.Metrics.Counter("relay_burst_alarms_total", "Alarms about customer servers that sent far more than usual. Counted on the leader."),
 		changes: d.Metrics.CounterVecWithValues("relay_reputation_changes_total", "Reputation changes of customer servers, by new status. Counted on the leader.", "status",
 			relay.Safe.String(), relay.Suspect.String(), relay.Unsafe.String())}
@@ -145,33 +149,36 @@ func (e *Enforcer) sendBurstAlarms(ctx context.Context) {
 // reconcile sends the pending notices and updates the holds. It returns the time until it is due again.
 func (e *Enforcer) reconcile(ctx context.Context) time.Duration {
 	var err error
+	e.wasBusy = false
 	spam := e.startSpamScan(ctx, &err)
-	statuses := map[relay.Client]relay.Status{}
-	scansAll := spam.anyActive
+	anyUnsafe := false
 	for rep := range e.deps.Relay.Reputations("", &err) {
 		status := rep.StatusAt(spam.now)
-		statuses[rep.Client] = status
-		scansAll = scansAll || status == relay.Unsafe
+		anyUnsafe = anyUnsafe || status == relay.Unsafe
 		if status != relay.Safe && !rep.Notified {
 			e.deps.SendNotice(ctx, &rep)
 		}
 	}
-	actErr := e.updateHolds(ctx, statuses, spam, scansAll, &err)
+	actErr := e.updateHolds(ctx, spam, anyUnsafe, &err)
 	if err := errors.Join(err, actErr); err != nil && ctx.Err() == nil {
 		e.deps.Log.Error("cannot update all holds on outbound mail; will retry", "error", err)
 	}
-	if actErr != nil || mail.IgnoreUndecodable(err) != nil { // the scan is incomplete
+	switch {
+	case actErr != nil || mail.IgnoreUndecodable(err) != nil: // the scan is incomplete
 		return rescanInterval
+	case e.wasBusy:
+		return min(retryInterval, spam.finish(ctx))
 	}
 	return spam.finish(ctx)
 }
 
 // updateHolds applies spam runs to queued mail, and holds the mail of unsafe servers. That mail may be spam even after the
 // server is cleaned, so only an operator releases it. Read errors are stored in scanErr, and do not prevent the holds.
-func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]relay.Status, spam *spamScan, scansAll bool, scanErr *error) error {
+func (e *Enforcer) updateHolds(ctx context.Context, spam *spamScan, anyUnsafe bool, scanErr *error) error {
 	hold := &spool.Act{Action: spool.ActHold, By: relay.Actor, Reason: "the sending server is unsafe"}
 	release := &spool.Act{Action: spool.ActRelease, By: relay.Actor, Reason: "the message is only forwarded"}
 	holdSpam := &spool.Act{Action: spool.ActHold, By: spool.BySpamCheck, Reason: spool.SpamHoldReason}
+	releaseSpam := &spool.Act{Action: spool.ActRelease, By: spool.BySpamCheck, Reason: "its text was released as wanted"}
 	removeSpam := &spool.Act{Action: spool.ActRemove, By: spool.BySpamCheck, Reason: "held as spam for the whole outbound lifetime"}
 	choose := func(m *spool.Message) *spool.Act {
 		switch {
@@ -182,12 +189,15 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 		case m.Sender.Forwarded: // written by third parties, not sent by the customer's server
 			return nil
 		}
-		switch action := spam.visit(m); {
+		isBlocked := func() bool { return anyUnsafe && e.isBlocked(m) }
+		switch action := spam.visit(m, isBlocked); {
 		case action == spool.ActHold:
 			return holdSpam
+		case action == spool.ActRelease:
+			return releaseSpam
 		case action == spool.ActRemove:
 			return removeSpam
-		case rulebook.IsUnheldOrSuspended(m.Hold) && e.isUnsafe(statuses, m.Sender) && !e.sentByFormerAccount(m):
+		case rulebook.IsUnheldOrSuspended(m.Hold) && isBlocked():
 			return hold
 		}
 		return nil
@@ -196,7 +206,7 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 		if !q.Name.IsOutbound() {
 			break
 		}
-		if !scansAll && q.Held == 0 {
+		if !anyUnsafe && !spam.anyActive && q.Held == 0 {
 			continue
 		}
 		for m := range e.deps.Spool.Messages(q.Name, 0, scanErr) {
@@ -214,7 +224,7 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 		}
 	}
 	var err error
-	for _, act := range []*spool.Act{holdSpam, hold, release, removeSpam} {
+	for _, act := range []*spool.Act{holdSpam, hold, release, releaseSpam, removeSpam} {
 		if len(act.Items) > 0 {
 			err = errors.Join(err, e.applyBatch(ctx, act))
 		}
@@ -222,30 +232,11 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 	return err
 }
 
-// isUnsafe reports whether a message's sender is unsafe. The status of an account's password also covers its user
-// mailboxes.
-func (e *Enforcer) isUnsafe(statuses map[relay.Client]relay.Status, s *spool.Sender) bool {
-	status := statuses[relay.Client{Login: s.Login, Server: s.Server}]
-	if s.Server == "" {
-		owner, _ := directory.Reader{R: e.deps.Relay.R}.Customer(s.Login) // a damaged record has no owner
-		status = max(status, statuses[relay.Client{Login: owner}])
-	}
-	if status == relay.Unsafe || !e.deps.Relay.IsFormerServer(relay.Client{Login: s.Login, Server: s.Server}) {
-		return status == relay.Unsafe
-	}
-	var err error // a damaged server has no status
-	for server := range e.deps.Relay.Servers(s.Login, &err) {
-		if statuses[relay.Client{Login: s.Login, Server: server.Name}] == relay.Unsafe {
-			return true
-		}
-	}
-	return false
-}
-
 func (e *Enforcer) applyBatch(ctx context.Context, c *spool.Act) error {
 	res, err := e.deps.Act(ctx, *c)
 	if len(res.Busy) > 0 {
 		err = nil // claimed by a delivery session; the next scan handles any that remain
+		e.wasBusy = true
 	}
 	e.held.WithLabelValues(c.Action.String()).Add(float64(res.Done))
 	if res.Done > 0 {
@@ -255,9 +246,12 @@ func (e *Enforcer) applyBatch(ctx context.Context, c *spool.Act) error {
 	return err
 }
 
-// sentByFormerAccount reports whether the sender's login has been reused since m arrived. The status of the
-// new account's servers must not hold such mail.
-func (e *Enforcer) sentByFormerAccount(m *spool.Message) bool {
+// isBlocked reports whether a message's sender is unsafe. The status of a new account with the same login does not count.
+func (e *Enforcer) isBlocked(m *spool.Message) bool {
+	isBlocked, _ := e.deps.Relay.IsBlocked(relay.Client{Login: m.Sender.Login, Server: m.Sender.Server}) // the next scan tries again
+	if !isBlocked {
+		return false
+	}
 	a, _ := directory.Reader{R: e.deps.Relay.R}.Account(m.Sender.Login) // a damaged account counts as the sender
-	return a.LocalAfter(m.Arrived)
+	return !a.LocalAfter(m.Arrived)
 }

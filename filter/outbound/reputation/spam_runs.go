@@ -69,7 +69,7 @@ func (scan *spamScan) sender(c relay.Client) *spamSender {
 }
 
 // visit returns the action that a spam run requires for a submitted message, or 0.
-func (scan *spamScan) visit(m *spool.Message) spool.Action {
+func (scan *spamScan) visit(m *spool.Message, isBlocked func() bool) spool.Action {
 	if len(m.Spam) == 0 && !m.Hold.IsForSpam() {
 		return 0
 	}
@@ -77,19 +77,29 @@ func (scan *spamScan) visit(m *spool.Message) spool.Action {
 	if s.account == nil || s.account.LocalAfter(m.Arrived) {
 		s = scan.sender(relay.Client{})
 	}
+	isWanted := s.IsWanted(m.Spam)
 	switch {
-	case m.Hold.IsForSpam() && m.Hold.At <= s.ListedUntil:
-		return spool.ActRemove
-	case m.Hold.IsForSpam():
-		s.addHold(m.Hold.At)
-		if m.Hold.At.Add(scan.lifetime) <= scan.now {
-			s.expired.Add(m)
+	case !m.Hold.IsForSpam():
+		if isWanted || !s.IsActive(scan.now) || !rulebook.IsUnheldOrSuspended(m.Hold) {
+			return 0
 		}
-	case s.IsActive(scan.now) && !s.IsWanted(m.Spam) && rulebook.IsUnheldOrSuspended(m.Hold):
 		s.addHold(scan.now)
 		return spool.ActHold
+	case isWanted && !isBlocked() && !scan.matchesHoldRule(m):
+		return spool.ActRelease
+	case m.Hold.At <= s.ListedUntil:
+		return spool.ActRemove
+	}
+	s.addHold(m.Hold.At)
+	if m.Hold.At.Add(scan.lifetime) <= scan.now {
+		s.expired.Add(m)
 	}
 	return 0
+}
+
+func (scan *spamScan) matchesHoldRule(m *spool.Message) bool {
+	id, err := scan.deps.WouldHold(*m)
+	return id != 0 || err != nil
 }
 
 func (s *spamSender) addHold(at mail.Time) {
@@ -106,8 +116,7 @@ func (scan *spamScan) finish(ctx context.Context) time.Duration {
 	wait := rescanInterval
 	for c, s := range scan.senders { // order does not matter
 		if s.oldest == 0 {
-			isOpen := s.Since != 0 || s.ListedUntil != 0
-			if isOpen && !s.IsActive(scan.now) {
+			if s.NeedsClearing(scan.now) {
 				scan.deps.Spam.ClearSpamRun(ctx, c, scan.now)
 			}
 			continue

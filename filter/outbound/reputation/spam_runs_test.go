@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -30,6 +31,7 @@ type spamFixture struct {
 	clock     mail.Time
 	ids       uint64
 	notices   []string
+	holdRule  rulebook.ID
 	beforeAct func(spool.Act) error // may be nil
 }
 
@@ -46,6 +48,7 @@ func newSpamFixture(t *testing.T) *spamFixture {
 	})
 	fx.Enforcer = NewEnforcer(EnforcerDeps{Relay: relay.Reader{R: db}, Spool: spool.Reader{R: db}, Spam: fx, Log: slog.New(slog.DiscardHandler),
 		Metrics: metric.New(), Now: func() mail.Time { return fx.clock }, Lifetime: func() time.Duration { return spamLifetime },
+		WouldHold: func(spool.Message) (rulebook.ID, error) { return fx.holdRule, nil }, SendNotice: func(context.Context, *relay.Reputation) {},
 		Act: func(_ context.Context, c spool.Act) (spool.ActResult, error) {
 			if fx.beforeAct != nil {
 				if err := fx.beforeAct(c); err != nil {
@@ -175,4 +178,38 @@ func TestSpamOfAFormerAccountIsListedForTheProvider(t *testing.T) {
 	fx.update(func(tx kv.Tx) error { return relay.DeleteAccount(tx, "gone") })
 	fx.expect(0, 2, 10)
 	fx.expect(spamLifetime, 0, 10, "expired  2", "cleared ")
+}
+
+func TestHeldCopiesOfAWantedTextAreReleased(t *testing.T) {
+	fx := newSpamFixture(t)
+	jansen := relay.Client{Login: "jansen"}
+	setStatus := func(status relay.Status) {
+		fx.update(func(tx kv.Tx) error {
+			_, err := relay.SetStatus{Client: jansen, Status: status}.Apply(tx, fx.clock)
+			return err
+		})
+	}
+	fx.submit("jansen", 11, "spam")
+	fx.submit("jansen", 3, "newsletter")
+	fx.expect(0, 14, 0, "held jansen")
+	setStatus(relay.Unsafe)
+	fx.update(func(tx kv.Tx) error { return relay.MarkWanted(tx, fx.clock, jansen, 0, []byte("newsletter"), nil) })
+	fx.expect(0, 14, 0)
+	setStatus(relay.Safe)
+	fx.holdRule = 7
+	fx.expect(0, 14, 0)
+	fx.holdRule = 0
+	fx.expect(0, 11, 3)
+}
+
+func TestAnOperatorsHoldLeavesTheSpamHold(t *testing.T) {
+	fx := newSpamFixture(t)
+	items := fx.submit("jansen", 11, "spam")
+	fx.expect(0, 11, 0, "held jansen")
+	fx.act(spool.Act{Action: spool.ActHold, Items: items, By: "op"})
+	fx.update(func(tx kv.Tx) error { // expiry does not wait for a session either
+		_, err := spool.Claim{Queue: worldQueue, Node: "n1", TTL: time.Minute}.Apply(&spool.Txn{Tx: tx, Now: fx.clock.Add(spamLifetime), NewID: fx.txn(tx).NewID})
+		return err
+	})
+	fx.expect(spamLifetime, 0, 0, "expired jansen 11", "cleared jansen")
 }

@@ -44,7 +44,10 @@ var (
 )
 
 const releaseHelp = `A message that is held for a virus is released only if an operator gives its ID. Other
-selections skip it. To discard it, use "bsmtpd queue remove ID".`
+selections skip it. To discard it, use "bsmtpd queue remove ID".
+
+Outbound mail that is held as spam is released only by ID, with --sent-by, or with --account and
+--sent. Its text is then wanted: it passes for that sender, in held and in new mail.`
 
 const rescanHelp = `Run the classifier and clamd on mail that waits for the server of a filtered account. Spam is
 tagged when it is delivered. A message with a virus is held, and its owner is notified. Nothing
