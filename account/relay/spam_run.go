@@ -1,13 +1,11 @@
 package relay
 
 import (
-	"bytes"
 	"fmt"
 	"iter"
 	"slices"
 	"strings"
 
-	"bsmtpd/filter/classifier"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -31,7 +29,7 @@ const maxWantedTexts = 50 // per sender; the oldest is forgotten first
 // NewMail describes a submitted message that has a new recipient. With a null sender, only spam counts.
 type NewMail struct {
 	Recipients CorrespondentID `cbor:"1,keyasint"`           // see RecipientsID
-	Spam       []byte          `cbor:"2,keyasint,omitempty"` // its classifier.CompactFingerprint, if it scores as spam
+	Spam       []byte          `cbor:"2,keyasint,omitempty"` // its classifier.CompactFingerprint, if it scores as spam and is not in SpamRun.Wanted
 }
 
 // SpamRun is the record of a sender whose mail has scored as spam. Other senders have none. The record of the zero Client
@@ -108,20 +106,9 @@ func (run *SpamRun) NeedsClearing(now mail.Time) bool {
 	return (isReported || hasOldMail) && !run.IsActive(now)
 }
 
-// IsWanted reports whether a fingerprint is that of a released text, apart from details such as the recipient's name.
-func (run *SpamRun) IsWanted(fingerprint []byte) bool {
-	text, _ := classifier.ParseCompactFingerprint(fingerprint)
-	return slices.ContainsFunc(run.Wanted, func(stored []byte) bool {
-		wanted, _ := classifier.ParseCompactFingerprint(stored)
-		sameLinks := wanted.Links == text.Links // phishing copies a real text, but needs other links
-		isSimilar := sameLinks && wanted.IsNearDuplicate(&text)
-		return isSimilar || bytes.Equal(stored, fingerprint)
-	})
-}
-
 // SpamVerdict is the effect of a sender's recent mail on a new message.
 type SpamVerdict struct {
-	Fingerprint []byte // set if the message scores as spam, and its text was not released
+	Fingerprint []byte // as in NewMail.Spam
 	IsHeld      bool
 	StartsRun   bool // the sender's queued spam must be held too, and a notice may be due
 }
@@ -132,7 +119,7 @@ func (m *NewMail) judge(tx kv.Tx, c Client, now mail.Time) (out SpamVerdict, err
 	if err != nil {
 		return out, err
 	}
-	isSpam := len(m.Spam) > 0 && !run.IsWanted(m.Spam)
+	isSpam := len(m.Spam) > 0
 	if !isSpam && len(run.Recent) == 0 {
 		return out, nil
 	}
@@ -158,7 +145,7 @@ func (m *NewMail) judge(tx kv.Tx, c Client, now mail.Time) (out SpamVerdict, err
 }
 
 // MarkWanted records that staff have released a message that was held as spam. It no longer counts against its sender,
-// its text passes for them, and its recipients become known.
+// and its recipients become known. fingerprint is added to SpamRun.Wanted, unless it is nil.
 func MarkWanted(tx kv.Tx, now mail.Time, c Client, arrived mail.Time, fingerprint []byte, to []mail.Address) error {
 	run, err := Reader{tx}.SpamRun(c)
 	if err != nil {
@@ -169,7 +156,7 @@ func MarkWanted(tx kv.Tx, now mail.Time, c Client, arrived mail.Time, fingerprin
 			run.Recent[i].IsSpam = false
 		}
 	}
-	if len(fingerprint) > 0 && !run.IsWanted(fingerprint) {
+	if len(fingerprint) > 0 {
 		run.Wanted = append(run.Wanted[max(0, len(run.Wanted)+1-maxWantedTexts):], fingerprint)
 	}
 	row, err := tx.Get(clientKey(profilePrefix, c))

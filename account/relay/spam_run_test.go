@@ -6,10 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/filter/classifier"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/mail/mimeparse"
 )
 
 // spamFixture submits mail for one sender.
@@ -75,15 +73,7 @@ func (fx *spamFixture) run() SpamRun {
 	return run
 }
 
-func fingerprintOf(name, site string) []byte {
-	text := "From: info@jansen.example\r\nSubject: Our spring sale\r\n\r\nDear " + name + ",\r\nthis week all garden chairs, tables and " +
-		"parasols cost half of their usual price, and we deliver them to your door without any charge. Order at https://" + site + "/sale before Friday.\r\n"
-	summary, _ := mimeparse.Summarize(strings.NewReader(text), mimeparse.Primary)
-	f := classifier.NewCompactFingerprint(&summary)
-	return f.Encode()
-}
-
-var someSpam = fingerprintOf("Anna", "jansen.example")
+var someSpam = []byte("spam")
 
 const tenSpam = "ssssssssss"
 
@@ -150,36 +140,28 @@ func TestADeviceWithOneRecipientIsNotHeld(t *testing.T) {
 	}
 }
 
-func TestAReleasedTextPassesForItsSenderOnly(t *testing.T) {
+func TestAReleaseConcernsOneMessageAndOneSender(t *testing.T) {
 	fx := newSpamFixture(t)
-	fx.send(tenSpam+"sss", fingerprintOf("Eva", "casino.example"))
-	fx.sendTo("anna@world.example", someSpam)
-	fx.check(MarkWanted(fx.tx, fx.now, fx.client, fx.now, someSpam, []mail.Address{"anna@world.example"}))
-	if v := fx.sendTo("bram@world.example", fingerprintOf("Bram", "jansen.example")); v.IsHeld {
-		t.Error("the released text is held under another name")
+	fx.send(tenSpam+"s", someSpam)
+	fx.sendTo("anna@world.example", []byte("newsletter"))
+	fx.check(MarkWanted(fx.tx, fx.now, fx.client, fx.now, []byte("newsletter"), []mail.Address{"anna@world.example"}))
+	if run := fx.run(); !fx.isKnown("anna@world.example") || run.Recent[11].IsSpam || !run.IsActive(fx.now) {
+		t.Errorf("the recipient is still new, the message still counts, or the run has ended: %+v", run)
 	}
-	if !fx.isKnown("anna@world.example") || !fx.isKnown("bram@world.example") {
-		t.Error("the recipients of the released text have not become known")
+	wantTexts := func(when string, n int) {
+		t.Helper()
+		if got := fx.run().Wanted; len(got) != n {
+			t.Errorf("%s: the wanted texts are %q", when, got)
+		}
 	}
-	if got := fx.send("s", fingerprintOf("Anna", "phishing.example")); got != "H" {
-		t.Error("the released text passes with other links, or has ended the run")
-	}
-
 	old := fx.client
-	fx.client.Server = "exchange"
-	if got := fx.send(tenSpam+"s", someSpam); got != tenSpam+"H" {
-		t.Errorf("another sender: %s", got)
-	}
 	fx.client.Server = "192.0.2.11"
+	wantTexts("another server", 0)
 	fx.check(MoveReputation(fx.tx, fx.now, old, fx.client))
-	if got := fx.send("s", someSpam); got != "s" {
-		t.Error("the released text is held at the server's new address")
-	}
+	wantTexts("the server's new address", 1)
 	_, err := SetStatus{Client: fx.client, Status: Suspect}.Apply(fx.tx, fx.now)
 	fx.check(err)
-	if got := fx.send("s", someSpam); got != "H" {
-		t.Error("the text still passes for a suspect server")
-	}
+	wantTexts("a suspect server", 0)
 }
 
 func TestASenderOfWantedMailHasNoRecord(t *testing.T) {

@@ -26,6 +26,11 @@ func (tx *txn) evaluateRules(matches []rulebook.Match, msg *spool.EnqueueFiltere
 // chargeSender charges a message to its sender's limits in charges, and holds its outbound copies if the sender is unsafe
 // or is sending spam. If a limit is exceeded, it returns the reply that defers the message.
 func (tx *txn) chargeSender(charges kv.Tx, sub *relay.Submission, msg *spool.EnqueueFiltered) (deferral *relay.Rejection, err error) {
+	if m := sub.NewMail; m != nil {
+		if m.Spam, err = tx.unlessWanted(sub.Client, m.Spam); err != nil {
+			return nil, err
+		}
+	}
 	charge := sub.Charge
 	if !tx.Since(relay.ReputationVersion) {
 		charge = sub.ChargeLegacy

@@ -2,12 +2,25 @@ package machine
 
 import (
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/classifier"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // This file applies the verdicts of relay.SpamRun to outbound mail.
+
+// unlessWanted returns the fingerprint of a sender's spam, or nil if its text was released as wanted.
+func (tx *txn) unlessWanted(sender relay.Client, fingerprint []byte) ([]byte, error) {
+	if len(fingerprint) == 0 {
+		return nil, nil
+	}
+	run, err := relay.Reader{R: tx.Tx}.SpamRun(sender)
+	if err != nil || classifier.ContainsText(run.Wanted, fingerprint) {
+		return nil, err
+	}
+	return fingerprint, nil
+}
 
 // markSpam marks the copies of a new message that its sender has submitted for remote recipients, and holds them
 // during a spam run.
@@ -50,7 +63,11 @@ func (tx *txn) markWanted(items []spool.Item) error {
 			to[i] = r.Address
 		}
 		sender := relay.Client{Login: msg.Sender.Login, Server: msg.Sender.Server}
-		if err := relay.MarkWanted(tx.Tx, tx.Now, sender, msg.Arrived, msg.Spam, to); err != nil {
+		text, err := tx.unlessWanted(sender, msg.Spam)
+		if err != nil {
+			return err
+		}
+		if err := relay.MarkWanted(tx.Tx, tx.Now, sender, msg.Arrived, text, to); err != nil {
 			return err
 		}
 		isChanged = true

@@ -1,6 +1,7 @@
 package classifier
 
 import (
+	"bytes"
 	"encoding/binary"
 	"slices"
 
@@ -86,6 +87,18 @@ func (f *CompactFingerprint) IsNearDuplicate(other *CompactFingerprint) bool {
 		opensAlike = opensAlike || sameSubject
 	}
 	return opensAlike && commonTextShare*countCommon(f.Text[:], other.Text[:]) >= max(samples, otherSamples)
+}
+
+// ContainsText reports whether a list of encoded fingerprints has the text of another, apart from details such as the
+// recipient's name.
+func ContainsText(list [][]byte, fingerprint []byte) bool {
+	text, _ := ParseCompactFingerprint(fingerprint)
+	return slices.ContainsFunc(list, func(encoded []byte) bool {
+		listed, _ := ParseCompactFingerprint(encoded)
+		sameLinks := listed.Links == text.Links // phishing copies a real text, but needs other links
+		isSimilar := sameLinks && listed.IsNearDuplicate(&text)
+		return isSimilar || bytes.Equal(encoded, fingerprint)
+	})
 }
 
 // countSamples returns the number of hashes before the first missing one.

@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/classifier"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -77,7 +78,7 @@ func (scan *spamScan) visit(m *spool.Message, isBlocked func() bool) spool.Actio
 	if s.account == nil || s.account.LocalAfter(m.Arrived) {
 		s = scan.sender(relay.Client{})
 	}
-	isWanted := s.IsWanted(m.Spam)
+	isWanted := classifier.ContainsText(s.Wanted, m.Spam)
 	switch {
 	case !m.Hold.IsForSpam():
 		if isWanted || !s.IsActive(scan.now) || !rulebook.IsUnheldOrSuspended(m.Hold) {
