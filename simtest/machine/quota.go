@@ -68,10 +68,15 @@ func (m *spoolModel) checkQuotaBeside(q spool.QueueName, size, otherBytes int64,
 		return spool.Accepted
 	}
 	total, _ := m.usage(login)
-	if _, isKnown := m.beforeCharge[login]; !isKnown && total+otherBytes+size >= m.quotaOf(login)/2 {
+	used, limit := m.levelOf(q, otherBytes)
+	isHalfFull := total+otherBytes+size >= m.quotaOf(login)/2
+	if !q.IsAccount() { // a mailbox has a level of its own
+		isHalfFull = isHalfFull && used+size >= limit/2
+	}
+	if _, isKnown := m.beforeCharge[login]; !isKnown && isHalfFull {
 		m.beforeCharge[login] = m.warningLevel(login)
 	}
-	if used, limit := m.levelOf(q, otherBytes); used+size > limit {
+	if used+size > limit {
 		return spool.OverQuota
 	}
 	return spool.Accepted
