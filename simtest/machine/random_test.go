@@ -25,7 +25,7 @@ const stepsPerRun = 250
 
 // rareSeeds are runs in which the rarest command kinds succeed. They only shorten the search in TestRandom. After a
 // change to the generators, replace them with the list that the test logs in the unit tier.
-var rareSeeds = []uint64{25, 29, 31, 33, 34, 48, 56, 69, 70, 81, 93, 119, 153, 304}
+var rareSeeds = []uint64{24, 25, 32, 33, 40, 48, 56, 69, 78, 93, 119, 153, 496}
 
 // maxSearchSeed is the last seed that TestRandom tries for a command kind that has not succeeded.
 const maxSearchSeed = 1000

@@ -195,6 +195,9 @@ func (m *ownershipModel) reassign(index uint64, c spool.Reassign, r machine.Repl
 			m.spool.dequeue(from)
 		}
 	}
+	if out.OverQuota > 0 { // a refused message updates the account's warnings too
+		m.spool.checkQuota(spool.AccountQueue(c.To), m.spool.quotaOf(c.To))
+	}
 }
 
 // checkRetained compares the removed domains in the store with the model.
