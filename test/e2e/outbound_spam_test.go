@@ -69,4 +69,7 @@ func TestOutboundSpamIsHeldUntilItIsReleased(t *testing.T) {
 	submit(15, lotteryText)
 	await("the released text leaves", &left, 31)
 	harness.Until(t, "the warning ends", func() bool { return !isReported() })
+	if out := s.CLI("audit", "list"); strings.Count(out, "queue release") != 1 {
+		t.Errorf("the released text was held again:\n%s", out)
+	}
 }
