@@ -41,6 +41,7 @@ func (c *healthChecker) checkSpamRuns() {
 	}
 	if len(senders) > 0 {
 		c.report(wire.TopicHeldSpam, "outbound spam", wire.Warn, "senders", "Outbound spam is being held for "+names,
-			"Their other mail is sent. Held mail goes to the trash after the outbound queue lifetime.", "Review the mail, and release it if it is wanted: "+advice)
+			"Their other mail is sent. Held mail goes to the trash after the outbound queue lifetime.",
+			"Review the mail, and release it if it is wanted: "+advice)
 	}
 }

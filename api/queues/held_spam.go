@@ -21,7 +21,7 @@ func checkSupportAction(c endpoint.Caller, req *wire.Action) error {
 }
 
 // heldSpamDenialReason returns why a customer, a partner or support may not apply a queue action to a message, or "" if
-// they may. Support releases held spam, and nobody else may end its hold, except by removing the message.
+// they may. Support may release held spam. Customers and partners may only remove it.
 func (g *ReleaseGuard) heldSpamDenialReason(c endpoint.Caller, action spool.Action, msg *spool.Message) (string, error) {
 	isHeldSpam := msg.Hold.IsForSpam() && msg.Sender != nil
 	switch {
@@ -32,7 +32,8 @@ func (g *ReleaseGuard) heldSpamDenialReason(c endpoint.Caller, action spool.Acti
 	case !c.IsSupport():
 		return "this message is held as spam; contact your provider", nil
 	}
-	if isBlocked, err := (relay.Reader{R: g.Node.Directory().R}).IsBlocked(relay.Client{Login: msg.Sender.Login, Server: msg.Sender.Server}); isBlocked || err != nil {
+	isBlocked, err := relay.Reader{R: g.Node.Directory().R}.IsBlocked(relay.Client{Login: msg.Sender.Login, Server: msg.Sender.Server})
+	if isBlocked || err != nil {
 		return "its sender is blocked; ask an operator", err
 	}
 	return g.ruleDenialReason(msg)

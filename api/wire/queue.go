@@ -374,7 +374,7 @@ type Selection struct {
 	Kept     int64            `json:"kept" doc:"seconds for which removed mail can be restored"`
 
 	Spam        int64 `json:"spam,omitempty" doc:"selected messages that are held as outbound spam"`
-	SkippedSpam int64 `json:"skipped_spam,omitempty" doc:"messages held as outbound spam that a release skips, because the filter has neither sent_by nor account with way"`
+	SkippedSpam int64 `json:"skipped_spam,omitempty" doc:"held spam that a release skips, because the filter names no sender"`
 
 	MailboxCounts
 }

@@ -34,7 +34,8 @@ func TestOutboundSpamIsHeldUntilItIsReleased(t *testing.T) {
 		}
 	}()
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{"delivery.smarthost": smarthost.Addr().String(), "smtpd.postmaster": "noc@world.example",
-		"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "filter.lookups.resolver": []string{"127.0.0.1:1"}, "delivery.resolver": []string{"127.0.0.1:1"}}))
+		"relay.listen":            []string{harness.FreeAddr(t, "127.0.0.1")},
+		"filter.lookups.resolver": []string{"127.0.0.1:1"}, "delivery.resolver": []string{"127.0.0.1:1"}}))
 	s.Start()
 	o := office{Server: s, t: t}
 	o.run("account add jansen --plan paid --route 127.0.0.1:1 --contact jan@world.example", "relay server add jansen 127.0.0.1")
@@ -42,7 +43,8 @@ func TestOutboundSpamIsHeldUntilItIsReleased(t *testing.T) {
 	submit := func(n int, text string) {
 		for range n {
 			sent++
-			if err := smtp.SendMail(s.Addr("relay.listen"), nil, "win@bonus.example", []string{fmt.Sprintf("r%d@world.example", sent)}, []byte(text)); err != nil {
+			to := []string{fmt.Sprintf("r%d@world.example", sent)}
+			if err := smtp.SendMail(s.Addr("relay.listen"), nil, "win@bonus.example", to, []byte(text)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -65,7 +65,8 @@ type Enforcer struct {
 // NewEnforcer returns an Enforcer.
 func NewEnforcer(d EnforcerDeps) *Enforcer {
 	e := &Enforcer{deps: d, wake: make(chan struct{}, 1), changed: map[relay.Client]struct{}{},
-		held:   d.Metrics.CounterVec("relay_held_total", "Queued messages that were held for an unsafe server or a spam run, released as forwarded or wanted, or removed as expired spam.", "action"),
+		held: d.Metrics.CounterVec("relay_held_total",
+			"Queued messages that were held for an unsafe server or a spam run, released as forwarded or wanted, or removed as expired spam.", "action"),
 		bursts: d.Metrics.Counter("relay_burst_alarms_total", "Alarms about customer servers that sent far more than usual. Counted on the leader."),
 		changes: d.Metrics.CounterVecWithValues("relay_reputation_changes_total", "Reputation changes of customer servers, by new status. Counted on the leader.", "status",
 			relay.Safe.String(), relay.Suspect.String(), relay.Unsafe.String())}

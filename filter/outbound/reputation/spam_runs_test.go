@@ -121,7 +121,8 @@ func (fx *spamFixture) expect(pause time.Duration, wantHeld, wantUnheld int, not
 	}
 	q, _, err := spool.Reader{R: fx.db}.Queue(worldQueue)
 	if err != nil || int(q.Held) != wantHeld || int(q.Messages-q.Held) != wantUnheld || !slices.Equal(fx.notices, notices) {
-		fx.t.Fatalf("%d of %d messages are held, with %q (%v); want %d held, %d others, and %q", q.Held, q.Messages, fx.notices, err, wantHeld, wantUnheld, notices)
+		fx.t.Fatalf("%d of %d messages are held, with %q (%v); want %d held, %d others, and %q",
+			q.Held, q.Messages, fx.notices, err, wantHeld, wantUnheld, notices)
 	}
 	fx.notices = nil
 }
@@ -208,7 +209,9 @@ func TestAnOperatorsHoldLeavesTheSpamHold(t *testing.T) {
 	fx.expect(0, 11, 0, "held jansen")
 	fx.act(spool.Act{Action: spool.ActHold, Items: items, By: "op"})
 	fx.update(func(tx kv.Tx) error { // expiry does not wait for a session either
-		_, err := spool.Claim{Queue: worldQueue, Node: "n1", TTL: time.Minute}.Apply(&spool.Txn{Tx: tx, Now: fx.clock.Add(spamLifetime), NewID: fx.txn(tx).NewID})
+		txn := fx.txn(tx)
+		txn.Now = fx.clock.Add(spamLifetime)
+		_, err := spool.Claim{Queue: worldQueue, Node: "n1", TTL: time.Minute}.Apply(txn)
 		return err
 	})
 	fx.expect(spamLifetime, 0, 0, "expired jansen 11", "cleared jansen")
