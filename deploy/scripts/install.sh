@@ -65,7 +65,7 @@ install_files() {
 	gzip -9n "$texts"/*.1
 	install -D -m 644 -t "$to/share/man/man1" "$texts"/*.1.gz
 	# The manual keeps the layout of the source tree, so that its relative links work.
-	find README.md CHANGELOG.md CONTRIBUTING.md doc deploy -type f -not -name '*.go' -not -name '*.pgo' -not -path 'deploy/debian/*' -not -path 'deploy/scripts/*' | while read -r text; do
+	find README.md CHANGELOG.md CONTRIBUTING.md test/README.md doc deploy -type f -not -name '*.go' -not -name '*.pgo' -not -path 'deploy/debian/*' -not -path 'deploy/scripts/*' | while read -r text; do
 		put 644 "$text" "$to/share/doc/bsmtpd/$text"
 		# Operators' configurations may include these files from contrib/, so they are installed there too.
 		case $text in deploy/freeradius/* | deploy/nftables/* | deploy/prometheus/*)

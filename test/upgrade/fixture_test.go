@@ -212,10 +212,10 @@ func (d *storedData) dump(t *testing.T, s *server) []string {
 }
 
 // mayHaveExpired reports whether a line of the dump describes data that is past its lifetime, or within a day of it.
-func (d *storedData) mayHaveExpired(line string) bool {
+func mayHaveExpired(line string, age time.Duration) bool {
 	kind, _, _ := strings.Cut(line, ":")
 	lifetime, expires := lifetimes[kind]
-	return expires && time.Since(d.Written) > lifetime-day
+	return expires && age > lifetime-day
 }
 
 // unpack extracts the regular files and directories of an archive.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/machine"
@@ -115,8 +116,10 @@ func (d *storedData) checkRepository(t *testing.T, s *server) {
 // checkCustomerData checks that s has the data of devries that the release had.
 func (d *storedData) checkCustomerData(t *testing.T, s *server) {
 	t.Helper()
-	want := slices.DeleteFunc(slices.Clone(d.CustomerData), d.mayHaveExpired)
-	got := slices.DeleteFunc(d.dump(t, s), d.mayHaveExpired)
+	age := time.Since(d.Written) // once, so that both lists omit the same kinds
+	isExpiring := func(line string) bool { return mayHaveExpired(line, age) }
+	want := slices.DeleteFunc(slices.Clone(d.CustomerData), isExpiring)
+	got := slices.DeleteFunc(d.dump(t, s), isExpiring)
 	if !slices.Equal(got, want) {
 		t.Errorf("release %s had\n%s\nand %s has\n%s", d.release, strings.Join(want, "\n"), s.Name(), strings.Join(got, "\n"))
 	}
