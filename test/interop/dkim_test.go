@@ -78,7 +78,7 @@ func signWithDKIM(t *testing.T, messages []string) (out []string, keys map[strin
 	}
 	config := outbound.Config{MaxServers: 1, DKIM: outbound.SignConfig{Domain: "provider.example"}}
 	checker := outbound.New(config, outbound.Deps{Host: host.System(), Hostname: "relay.provider.example", Relay: relay.Reader{R: db},
-		Protocol: func() (int, error) { return relay.SpamRunVersion, nil },
+		Protocol:  func() (int, error) { return relay.SpamRunVersion, nil },
 		Directory: directory.Reader{R: db}, Now: now, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Metrics: metric.New()})
 	envelope := relay.Envelope{Client: relay.Client{Login: "anna"}, From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}
 	for _, msg := range messages {
