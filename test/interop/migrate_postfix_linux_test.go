@@ -287,15 +287,19 @@ func (m *migration) runStep(number int) {
 // flushUntil repeats "postqueue -f", as the guide says, until done accepts the queue listing.
 func (m *migration) flushUntil(what string, done func(queue string) bool) {
 	m.t.Helper()
+	previous := ""
 	harness.Until(m.t, what, func() bool {
 		time.Sleep(200 * time.Millisecond)
 		queue := m.shell("postqueue -j")
 		if done(queue) {
 			return true
 		}
-		if !strings.Contains(queue, `"active"`) && !strings.Contains(queue, `"incoming"`) {
+		isIdle := !strings.Contains(queue, `"active"`) && !strings.Contains(queue, `"incoming"`)
+		isStalled := queue == previous // Postfix may otherwise wait for its next queue run, after five minutes
+		if isIdle || isStalled {
 			m.shell("postqueue -f")
 		}
+		previous = queue
 		return false
 	})
 }
