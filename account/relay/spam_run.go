@@ -101,9 +101,12 @@ func (run *SpamRun) IsActive(now mail.Time) bool {
 
 // NeedsClearing reports whether SpamRunStep.Cleared would change the record.
 func (run *SpamRun) NeedsClearing(now mail.Time) bool {
+	if run.IsActive(now) {
+		return false
+	}
 	isReported := run.Since != 0 || run.ListedUntil != 0
 	hasOldMail := len(run.Recent) > 0 && !run.Recent[0].counts(now)
-	return (isReported || hasOldMail) && !run.IsActive(now)
+	return isReported || hasOldMail
 }
 
 // SpamVerdict is the effect of a sender's recent mail on a new message.
