@@ -155,7 +155,7 @@ type phrase struct {
 func (t *translator) translate(c *wire.Check, d *wire.DomainCheck, cause fault.Cause) {
 	p := t.phraseFor(c, d, cause)
 	key := cmp.Or(p.key, c.Name+"-"+string(c.Verdict))
-	args := []string{"count", strconv.Itoa(p.count), "age", t.formatAge(p.age), "waiting", t.queuedText(), "percent", strconv.Itoa(t.quotaPercent()),
+	args := []any{"count", strconv.Itoa(p.count), "age", t.formatAge(p.age), "waiting", t.queuedText(), "percent", strconv.Itoa(t.quotaPercent()),
 		"route", t.route.Host, "former", t.formerRoute(), "now", displayRoute(t.route), "port", strconv.Itoa(int(cmp.Or(t.route.Port, 25))), "domain", cmp.Or(p.domain, t.domainFor(c, d)), "from", p.from, "to", p.to}
 	args = append(args, "bounce", t.bounceText(p.age))
 	var ok bool

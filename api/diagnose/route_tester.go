@@ -79,7 +79,7 @@ func (h *RouteHandler) newRouteTester(ctx context.Context, locale string, acct *
 
 // addCheck appends a check whose finding and advice are the catalog texts for key and adviceKey. args are pairs of
 // placeholder names and values.
-func (t *routeTester) addCheck(name string, v wire.Verdict, key, adviceKey string, args ...string) {
+func (t *routeTester) addCheck(name string, v wire.Verdict, key, adviceKey string, args ...any) {
 	args = append(args, "route", t.route.String(), "host", t.route.Host, "port", fmt.Sprint(t.route.Port), "sources", t.sources)
 	c := wire.Check{Name: name, Verdict: v}
 	c.Found, _ = t.catalog.Translate(key, args...)

@@ -1,17 +1,24 @@
 package i18n
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 func TestPlaceholdersAreReplacedOnce(t *testing.T) {
-	catalog := Parse("# for the reader\n\nhello: Hello {who}, {unknown}\nmail-one: one message\nmail-many: {count} messages\n")
+	catalog := Parse("# for the reader\n\nhello: Hello {who}, {unknown}\nmail-one: one message\nmail-many: {count} messages\n" +
+		"sent: [x] {@mail} sent[ to {to} by {by}]\nminutes: {n} min\n")
 	for _, c := range []struct {
 		name string
-		args []string
+		args []any
 		want string
 	}{
-		{"hello", []string{"who", "{unknown}"}, "Hello {unknown}, {unknown}"},
-		{"mail", []string{"count", "1"}, "one message"},
-		{"mail", []string{"count", "0"}, "0 messages"},
+		{"hello", []any{"who", "{unknown}"}, "Hello {unknown}, {unknown}"},
+		{"mail", []any{"count", "1"}, "one message"},
+		{"mail", []any{"count", 0}, "0 messages"},
+		{"sent", []any{"count", 1, "to", "[{by}]", "by", T("mail", "count", 2)}, "[x] one message sent to [{by}] by 2 messages"},
+		{"sent", []any{"count", 1, "to", "a", "by", If(false, "b")}, "[x] one message sent"},
+		{"hello", []any{"who", 5 * time.Minute, "who", "second"}, "Hello 5 min, {unknown}"},
 	} {
 		if got, ok := catalog.Translate(c.name, c.args...); got != c.want || !ok {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)

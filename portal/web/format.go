@@ -90,7 +90,7 @@ func (f Formatter) causeText(name string) string {
 // translate returns the catalog entry name with its placeholders filled in. args alternates placeholder names and
 // values of any type. Integers are formatted for the language, and the "count" argument selects singular or plural.
 func (f Formatter) translate(name string, args ...any) (string, error) {
-	var texts []string
+	var texts []any
 	for i, arg := range args {
 		switch x := arg.(type) {
 		case int:
