@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"strings"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -103,12 +102,7 @@ func invalidf(format string, args ...any) error {
 }
 
 // truncateText shortens s to at most MaxReplyTextBytes without splitting a UTF-8 sequence.
-func truncateText(s string) string {
-	if len(s) > MaxReplyTextBytes {
-		s = strings.ToValidUTF8(s[:MaxReplyTextBytes], "")
-	}
-	return s
-}
+func truncateText(s string) string { return mail.Shorten(s, MaxReplyTextBytes, "") }
 
 // deletePrefixFunc deletes at most limit records under prefix whose value satisfies match.
 func deletePrefixFunc(tx kv.Tx, prefix string, limit int, match func(value []byte) bool) (deleted int, err error) {

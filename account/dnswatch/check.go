@@ -137,9 +137,7 @@ func confirmedFinding(ctx context.Context, resolvers []host.DNS, c recordCheck) 
 func truncateRecords(found []string) []string {
 	found = dnsrecords.Printable(found[:min(len(found), maxFoundRecords)])
 	for i, text := range found {
-		if len(text) > maxRecordBytes {
-			found[i] = text[:maxRecordBytes] + "…"
-		}
+		found[i] = mail.Shorten(text, maxRecordBytes, "…")
 	}
 	return found
 }

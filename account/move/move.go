@@ -247,9 +247,4 @@ func conflictf(format string, args ...any) error {
 // ProblemText returns an error as Outgoing.Problem stores it.
 func ProblemText(err error) string { return truncate(err.Error()) }
 
-func truncate(s string) string {
-	if len(s) > maxTextBytes {
-		return strings.ToValidUTF8(s[:maxTextBytes], "")
-	}
-	return s
-}
+func truncate(s string) string { return mail.Shorten(s, maxTextBytes, "") }

@@ -128,7 +128,7 @@ func (r RejectionCount) save(tx kv.Tx, now mail.Time) error {
 	if err != nil && !mail.IsUndecodable(err) {
 		return err
 	}
-	r.At, r.Reply.Text = now, truncate(r.Reply.Text, maxDetailBytes)
+	r.At, r.Reply.Text = now, mail.Shorten(r.Reply.Text, maxDetailBytes, "")
 	if i := slices.IndexFunc(all, func(o RejectionCount) bool { return o.Client == r.Client && o.isSimilar(&r) }); i >= 0 {
 		r.Count += all[i].Count
 		all = slices.Delete(all, i, i+1)

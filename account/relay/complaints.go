@@ -77,7 +77,7 @@ func (c RecordComplaint) Apply(tx kv.Tx, now mail.Time) (changes []StatusChange,
 	}
 	// Complaints share one record, so that they cannot displace other evidence.
 	rep.Evidence = slices.DeleteFunc(rep.Evidence, func(e EvidenceRecord) bool { return e.Kind == Complaint })
-	rep.recordEvidence(now, Complaint, truncate(c.Detail, maxDetailBytes), len(all))
+	rep.recordEvidence(now, Complaint, mail.Shorten(c.Detail, maxDetailBytes, ""), len(all))
 	return changes, putReputation(tx, rep, &profile)
 }
 

@@ -145,7 +145,7 @@ func (r *Reputation) applyEvidence(now mail.Time, e *Evidence, count int, thresh
 	if old == Safe && r.Status != Safe { // the suspect status has expired, so discard the old evidence
 		*r = Reputation{Client: r.Client}
 	}
-	detail := truncate(e.Detail, maxDetailBytes)
+	detail := mail.Shorten(e.Detail, maxDetailBytes, "")
 	r.LastEvidence = now
 	r.recordEvidence(now, e.Kind, detail, count)
 	t := r.tally(now, e.Kind)
@@ -196,13 +196,6 @@ func (r *Reputation) setStatus(now mail.Time, status Status, by, reason string) 
 		r.Tallies, r.Evidence = nil, nil
 	}
 	r.Status, r.Since, r.By, r.Reason, r.LastEvidence, r.Notified = status, now, by, reason, now, true
-}
-
-func truncate(s string, limit int) string {
-	if len(s) > limit {
-		s = strings.ToValidUTF8(s[:limit], "")
-	}
-	return s
 }
 
 // FormatTime formats t in UTC, with the zone name, for SMTP replies and other human-readable text.

@@ -1,12 +1,12 @@
 package endpoint
 
 import (
-	"strings"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 )
 
 // progressInterval is how often progress is sent to the client.
@@ -57,9 +57,7 @@ func (p *Reporter) Warn(text string) {
 	if len(p.Errors) == wire.MaxProgressErrors && p.SendErr == nil {
 		p.SendErr = p.Send()
 	}
-	if len(text) > maxWarningBytes { // the line number is at the start, and the reason often at the end
-		text = strings.ToValidUTF8(text[:maxWarningBytes/2]+"…"+text[len(text)-maxWarningBytes/2:], "")
-	}
+	text = mail.ShortenMiddle(text, maxWarningBytes, maxWarningBytes/2) // the line number is at the start, and the reason often at the end
 	if p.SendErr == nil {
 		p.Errors = append(p.Errors, text)
 	}

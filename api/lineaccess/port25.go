@@ -218,7 +218,7 @@ func (h *Handler) addComplaint(ctx context.Context, in *struct {
 	}
 	if len(c.Text) > port25.MaxComplaintBytes { // truncate rather than delay the block; the headers come first
 		const truncationMark = wire.ComplaintTruncated
-		c.Text = strings.ToValidUTF8(c.Text[:port25.MaxComplaintBytes-len(truncationMark)], "") + truncationMark
+		c.Text = mail.Truncate(c.Text, port25.MaxComplaintBytes-len(truncationMark)) + truncationMark
 	}
 	result, err := h.Enforcer.Propose(ctx, c)
 	if err != nil {

@@ -52,5 +52,5 @@ func formatFilter(c endpoint.Caller, f *wire.Filter) string {
 	add("rule", strconv.FormatUint(f.Rule, 10))
 	add("held_for", f.HeldFor)
 	text := strings.Join(terms, " ")
-	return strings.ToValidUTF8(text[:min(len(text), maxFilterText)], "")
+	return mail.Truncate(text, maxFilterText)
 }

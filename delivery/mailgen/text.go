@@ -3,8 +3,6 @@ package mailgen
 import (
 	"fmt"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
@@ -138,14 +136,9 @@ func Wrap(text string, width, maxWord int) []string {
 // Printable sanitizes untrusted text. The result is one line of valid UTF-8, or of ASCII unless allowUTF8 is set.
 // It has no control or format characters, which could break a header or reverse the text direction.
 func Printable(s string, allowUTF8 bool) string {
-	clean := strings.Map(func(r rune) rune {
-		switch {
-		case r == '\t' || r == '\r' || r == '\n':
-			return ' '
-		case r == utf8.RuneError || !unicode.IsPrint(r) || r >= 0x80 && !allowUTF8:
-			return '?'
-		}
-		return r
-	}, s)
-	return strings.TrimSpace(clean)
+	s = mail.PrintableLine(s)
+	if !allowUTF8 {
+		s = mail.PrintableASCII(s)
+	}
+	return strings.TrimSpace(s)
 }

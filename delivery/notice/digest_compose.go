@@ -247,28 +247,13 @@ func safeAddress(a string) string {
 func defang(s string, limit int) string {
 	s = mail.Truncate(s, maxDefangInput)
 	var words []string
-	for word := range strings.FieldsSeq(strings.Map(visibleRune, s)) {
+	for word := range strings.FieldsSeq(s) {
+		word = mail.ReplaceUnprintable(word, -1)
 		if strings.ContainsFunc(word, func(r rune) bool { return !unicode.IsMark(r) }) {
 			words = append(words, defangWord(word))
 		}
 	}
-	s = strings.Join(words, " ")
-	if len(s) <= limit {
-		return s
-	}
-	return mail.Truncate(s, limit) + "…"
-}
-
-// visibleRune is a strings.Map function that turns white space into spaces and drops control, bidirectional and
-// zero-width characters.
-func visibleRune(r rune) rune {
-	switch {
-	case unicode.IsSpace(r):
-		return ' '
-	case !unicode.IsPrint(r):
-		return -1
-	}
-	return r
+	return mail.Shorten(strings.Join(words, " "), limit, "…")
 }
 
 // defangWord brackets the separators in a word that could be a URL, hostname or IP address.

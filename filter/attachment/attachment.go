@@ -16,6 +16,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"bsmtpd/mail"
 )
 
 // Class is a category of content that a customer can block. Its value is the key of the corresponding setting in
@@ -173,19 +175,5 @@ func displayName(s string) string {
 // sanitizeText makes untrusted text safe to display on one line. It replaces invalid UTF-8, unprintable characters
 // and bidirectional controls with "?". Text longer than limit bytes is truncated with an ellipsis.
 func sanitizeText(s string, limit int) string {
-	s = strings.ToValidUTF8(s, "?")
-	s = strings.Map(func(r rune) rune {
-		if isInvisible(r) {
-			return '?'
-		}
-		return r
-	}, s)
-	if len(s) <= limit {
-		return s
-	}
-	end := limit
-	for !utf8.RuneStart(s[end]) {
-		end--
-	}
-	return s[:end] + "…"
+	return mail.Shorten(mail.ReplaceUnprintable(strings.ToValidUTF8(s, "?"), '?'), limit, "…")
 }

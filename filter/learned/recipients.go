@@ -68,12 +68,7 @@ func (v Verification) Merge(o Verification) (Verification, bool) {
 }
 
 // TruncateReply shortens a reply text to the length that is stored.
-func TruncateReply(text string) string {
-	if len(text) > maxReplyLen {
-		text = text[:maxReplyLen]
-	}
-	return strings.ToValidUTF8(text, "")
-}
+func TruncateReply(text string) string { return mail.Truncate(text, maxReplyLen) }
 
 // Behavior is how a customer's server responds to recipient verification.
 type Behavior uint8

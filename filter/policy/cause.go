@@ -110,6 +110,6 @@ func WithCalloutRefusal(reason string, to mail.Address, reply string) (extended,
 	if reason != "" {
 		reason += "; "
 	}
-	callout = printable(string(to) + ": " + reply)
+	callout = mail.ReplaceUnprintable(string(to)+": "+reply, '?')
 	return reason + "callout refused for " + callout, callout
 }

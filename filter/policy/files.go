@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"bsmtpd/mail"
 )
@@ -130,22 +129,7 @@ func (f *Finding) pathAndDesc() (file, desc string) { //textmatch: layout
 			file = "…" + PathSeparator + last
 		}
 	}
-	return truncateMiddle(file, maxFilePathLen), truncateMiddle(desc, maxFileDescLen)
-}
-
-// truncateMiddle shortens s to limit bytes by removing its middle, which preserves a file name's extension.
-func truncateMiddle(s string, limit int) string {
-	if len(s) <= limit {
-		return s
-	}
-	head, tail := limit-limit/4-len("…"), len(s)-limit/4
-	for !utf8.RuneStart(s[head]) {
-		head--
-	}
-	for tail < len(s) && !utf8.RuneStart(s[tail]) {
-		tail++
-	}
-	return s[:head] + "…" + s[tail:]
+	return mail.ShortenMiddle(file, maxFilePathLen, maxFilePathLen/4), mail.ShortenMiddle(desc, maxFileDescLen, maxFileDescLen/4)
 }
 
 // blockingSettings returns the value of Decision.Files for the files that cause verdict v.
@@ -167,11 +151,5 @@ func fileRejection(reason string) mail.Reply {
 
 // toASCII replaces the characters that are not printable ASCII, mostly with '?'.
 func toASCII(s string) string {
-	s = strings.NewReplacer("›", ">", "…", "...").Replace(s)
-	return strings.Map(func(r rune) rune {
-		if r < ' ' || r > '~' {
-			return '?'
-		}
-		return r
-	}, s)
+	return mail.PrintableASCII(strings.NewReplacer("›", ">", "…", "...").Replace(s))
 }

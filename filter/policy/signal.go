@@ -46,7 +46,7 @@ func Signals(findings []Finding) (signals []Signal) { //textmatch: splits the fo
 				return -1
 			}
 			return r
-		}, printable(f.Note))
+		}, mail.ReplaceUnprintable(f.Note, '?'))
 		name, detail, _ := strings.Cut(note, ": ")
 		if f.Stage == "words" {
 			name, detail = ContentSignal, note
@@ -108,7 +108,7 @@ func shorten(s string, limit int) string {
 	if len(s) <= limit {
 		return s
 	}
-	return mail.CloseContent(strings.ToValidUTF8(s[:limit-len("...")], "") + "...")
+	return mail.CloseContent(mail.Truncate(s, limit-len("...")) + "...")
 }
 
 // signalText matches the first signal in a list. The summary header has square brackets in place of parentheses. A

@@ -135,7 +135,7 @@ var commentReplacer = strings.NewReplacer("›", ">", "(", "[", ")", "]", "\\", 
 // formatComment converts untrusted text to the content of a header comment, folded if necessary. Non-ASCII text
 // becomes encoded words (RFC 2047 section 5), so that mail clients can display it.
 func formatComment(s string) string {
-	s = commentReplacer.Replace(truncateMiddle(strings.ToValidUTF8(s, "?"), maxComment))
+	s = commentReplacer.Replace(mail.ShortenMiddle(strings.ToValidUTF8(s, "?"), maxComment, maxComment/4))
 	var b strings.Builder
 	line := len("\t(")
 	write := func(word string) {
@@ -151,7 +151,7 @@ func formatComment(s string) string {
 		b.WriteString(word)
 		line += len(word)
 	}
-	words := strings.Fields(printable(s))
+	words := strings.Fields(mail.ReplaceUnprintable(s, '?'))
 	for i := 0; i < len(words); i++ {
 		if isPlain(words[i]) {
 			write(words[i])
@@ -192,7 +192,7 @@ func decodeWords(s string) string {
 	if err != nil {
 		return s
 	}
-	return printable(text)
+	return mail.ReplaceUnprintable(text, '?')
 }
 
 // SummaryStatus is the result of verifying a summary header.

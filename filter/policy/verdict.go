@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
-	"unicode"
 
 	"bsmtpd/mail"
 )
@@ -186,7 +184,7 @@ func (r *Rules) Decide(findings []Finding) Decision {
 		out.Cause = CauseUnscanned
 		out.Category = CategoryUnscanned
 	}
-	out.Reason = printable(out.Reason)
+	out.Reason = mail.ReplaceUnprintable(out.Reason, '?')
 	if out.Reply.Code == 0 {
 		out.Reply = defaultReply(out.Verdict, out.Reason)
 	}
@@ -222,16 +220,6 @@ func (r *Rules) ForComplaints() *Rules {
 		c.Files[setting] = min(v, Quarantine)
 	}
 	return &c
-}
-
-// printable replaces unprintable characters, so that untrusted text cannot control a terminal.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return '?'
-		}
-		return r
-	}, s)
 }
 
 // isStricter reports whether verdict a overrides b. Reject overrides Defer, despite their numeric order.

@@ -2,7 +2,6 @@ package scanner
 
 import (
 	"strings"
-	"unicode"
 
 	"bsmtpd/mail"
 )
@@ -77,13 +76,7 @@ func dropControl(r rune) rune {
 // sanitize reduces s to one line of printable UTF-8 of at most maxTextLen bytes, which is safe in a reply or log.
 func sanitize(s string) string {
 	s = strings.ToValidUTF8(s[:min(len(s), maxTextLen)], " ")
-	s = strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) { // includes bidirectional override characters
-			return ' '
-		}
-		return r
-	}, s)
-	return strings.Join(strings.Fields(s), " ")
+	return strings.Join(strings.Fields(mail.ReplaceUnprintable(s, ' ')), " ")
 }
 
 // newReply builds an SMTP reply from a scanner's text. A leading enhanced status code in raw replaces status if its
@@ -97,11 +90,6 @@ func newReply(raw string, code int, status mail.Status, fallback string) mail.Re
 	if text == "" {
 		text = fallback
 	}
-	r.Text = strings.Map(func(r rune) rune {
-		if r > '~' { // some clients accept only ASCII
-			return '?'
-		}
-		return r
-	}, text)
+	r.Text = mail.PrintableASCII(text) // some clients accept only ASCII
 	return r
 }

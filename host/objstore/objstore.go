@@ -16,7 +16,8 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
+
+	"bsmtpd/mail"
 )
 
 // Limits of every Store.
@@ -85,12 +86,7 @@ var systemNames = []string{"lost+found", "System Volume Information", "$RECYCLE.
 
 // Printable makes text from a store safe for logs and terminals, and shortens it to at most limit bytes.
 func Printable(text string, limit int) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return ' '
-	}, strings.ToValidUTF8(text[:min(len(text), limit)], "?"))
+	return mail.ReplaceUnprintable(strings.ToValidUTF8(text[:min(len(text), limit)], "?"), ' ')
 }
 
 // The kinds of Error, for errors.Is.

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -151,15 +150,8 @@ func (s *Session) newLine(kind, text string) wire.TraceLine {
 
 // printable truncates text and replaces unprintable characters, so that it is safe to write to a terminal.
 func printable(text string) string {
-	if len(text) > maxLineBytes {
-		text = strings.ToValidUTF8(text[:maxLineBytes], "?") + "…"
-	}
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) || r == unicode.ReplacementChar {
-			return '?'
-		}
-		return r
-	}, text)
+	text = mail.Shorten(strings.ToValidUTF8(text, "?"), maxLineBytes, "…")
+	return mail.ReplaceUnprintable(text, '?')
 }
 
 // emit sends a line to the streaming viewers and adds it to the backlog. s.mu must be held.

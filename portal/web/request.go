@@ -135,9 +135,7 @@ func (req *Request) RedirectWithNote(path string, n Note) error {
 func (req *Request) SetNote(n Note) {
 	remaining := maxNoteBytes
 	for _, text := range []*string{&n.Text, &n.Advice} {
-		if len(*text) > remaining {
-			*text = strings.ToValidUTF8((*text)[:remaining], "") + "…"
-		}
+		*text = mail.Shorten(*text, remaining, "…")
 		remaining = max(0, remaining-len(*text))
 	}
 	b, _ := json.Marshal(n) // cannot fail for strings

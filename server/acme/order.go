@@ -9,12 +9,12 @@ import (
 	"net/http"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/mholt/acmez/v3"
 	acmeapi "github.com/mholt/acmez/v3/acme"
 
 	"bsmtpd/host"
+	"bsmtpd/mail"
 )
 
 const orderTimeout = 10 * time.Minute // for all challenge types together, not counting Config.DNSWait
@@ -120,9 +120,6 @@ func describe(err error) string {
 			text += ", " + sub.Detail
 		}
 	}
-	if len(text) > maxErrorBytes {
-		text = text[:maxErrorBytes] + "..."
-	}
-	words := strings.FieldsFunc(strings.ToValidUTF8(text, ""), func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
-	return strings.Join(words, " ")
+	text = mail.Shorten(strings.ToValidUTF8(text, ""), maxErrorBytes, "...")
+	return strings.Join(strings.Fields(mail.ReplaceUnprintable(text, ' ')), " ")
 }

@@ -19,7 +19,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
-	"unicode"
 
 	"github.com/emersion/go-imap/v2"
 
@@ -246,11 +245,4 @@ func bad(format string, args ...any) error {
 }
 
 // sanitizeText reduces msg to at most 400 printable ASCII characters, for use as response text.
-func sanitizeText(msg string) string {
-	return fmt.Sprintf("%.400s", strings.Map(func(r rune) rune {
-		if r > unicode.MaxASCII || unicode.IsControl(r) {
-			return '?'
-		}
-		return r
-	}, msg))
-}
+func sanitizeText(msg string) string { return mail.Truncate(mail.PrintableASCII(msg), 400) }

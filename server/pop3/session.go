@@ -13,7 +13,6 @@ import (
 	"net"
 	"strings"
 	"time"
-	"unicode"
 
 	"bsmtpd/mail"
 	"bsmtpd/server/mailbox"
@@ -177,12 +176,7 @@ func (s *session) replyErr(code, format string, args ...any) error {
 	if code != "" {
 		code = "[" + code + "] "
 	}
-	msg := strings.Map(func(r rune) rune {
-		if r > unicode.MaxASCII || unicode.IsControl(r) {
-			return '?'
-		}
-		return r
-	}, fmt.Sprintf(format, args...))
+	msg := mail.PrintableASCII(fmt.Sprintf(format, args...))
 	_, err := fmt.Fprintf(s.w, "-ERR %s%.400s\r\n", code, msg)
 	return err
 }

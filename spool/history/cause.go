@@ -1,6 +1,6 @@
 package history
 
-import "strings"
+import "bsmtpd/mail"
 
 // CauseVersion is the protocol version that introduced Cause and Note.
 const CauseVersion = 25
@@ -25,7 +25,7 @@ func ArrivalFor(reason string) Arrival {
 func (a *Attempt) truncateReason() {
 	excess := max(len(a.Reason)-MaxTextBytes, 0)
 	kept := max(len(a.Cause.Callout)-excess, 0)
-	a.Cause.Callout = truncate(strings.ToValidUTF8(a.Cause.Callout[:kept], ""))
+	a.Cause.Callout = truncate(mail.Truncate(a.Cause.Callout, kept))
 	a.Reason = truncate(a.Reason)
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"strings"
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
@@ -363,9 +362,4 @@ func decodeEvent(v []byte) (e Event, err error) {
 }
 
 // truncate shortens s to at most MaxTextBytes without splitting a UTF-8 sequence.
-func truncate(s string) string {
-	if len(s) > MaxTextBytes {
-		s = strings.ToValidUTF8(s[:MaxTextBytes], "")
-	}
-	return s
-}
+func truncate(s string) string { return mail.Shorten(s, MaxTextBytes, "") }

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"io"
 	"strings"
-	"unicode/utf8"
 
+	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 )
@@ -50,19 +50,8 @@ func readPreview(m *mimeparse.Message) string {
 			continue
 		}
 		if words := strings.Fields(p.ReadText(maxPeekTextBytes).Text); len(words) > 0 {
-			return truncatePreview(strings.Join(words, " "))
+			return mail.Shorten(strings.Join(words, " "), maxPreviewBytes, "…")
 		}
 	}
 	return ""
-}
-
-func truncatePreview(text string) string {
-	if len(text) <= maxPreviewBytes {
-		return text
-	}
-	end := maxPreviewBytes
-	for !utf8.RuneStart(text[end]) {
-		end--
-	}
-	return text[:end] + "…"
 }

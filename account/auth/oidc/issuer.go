@@ -24,7 +24,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode"
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"golang.org/x/oauth2"
@@ -312,10 +311,5 @@ func (c claims) displayName(subject string) string {
 
 // stripUnprintable removes invalid UTF-8, invisible characters and surrounding white space.
 func stripUnprintable(s string) string {
-	return strings.TrimSpace(strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) || unicode.Is(unicode.Cf, r) {
-			return -1
-		}
-		return r
-	}, strings.ToValidUTF8(s, "")))
+	return strings.TrimSpace(mail.ReplaceUnprintable(strings.ToValidUTF8(s, ""), -1))
 }

@@ -129,7 +129,7 @@ func replyText(m *mimeparse.Message) string {
 	}
 	text = strings.ToValidUTF8(cmp.Or(text, "Subject: "+subject), "\uFFFD")
 	if len(text) > port25.MaxReplyBytes {
-		return strings.ToValidUTF8(text[:port25.MaxReplyBytes-len(cutMark)], "") + cutMark
+		return mail.Truncate(text, port25.MaxReplyBytes-len(cutMark)) + cutMark
 	}
 	return text
 }

@@ -79,7 +79,7 @@ func (r Resync) Request(h host.Host, dir string) error {
 		r.RaisePromises(earlier.Term, earlier.LastIndex, earlier.LastTerm)
 		r.Unknown, r.CommitIndex, r.CommitTerm = earlier.Unknown, earlier.CommitIndex, earlier.CommitTerm
 	}
-	r.Reason = strings.ToValidUTF8(r.Reason[:min(len(r.Reason), maxReasonBytes)], "")
+	r.Reason = mail.Truncate(r.Reason, maxReasonBytes)
 	return r.Save(h, dir)
 }
 

@@ -16,10 +16,10 @@ const maxOutcomeWidth = 90
 // formatOutcome briefly describes the outcome of an attempt.
 func formatOutcome(a *cli.App, r *wire.HistoryRow) string {
 	text := historyview.Outcome(r, a.Recipients, output.Duration)
-	if runes := []rune(text); len(runes) > maxOutcomeWidth && !a.CSV() {
-		text = string(runes[:maxOutcomeWidth-1]) + "…"
+	if a.CSV() {
+		return text
 	}
-	return text
+	return truncateToWidth(text, maxOutcomeWidth)
 }
 
 // formatHistoryEvent describes an event, including the user or server involved and any reason or reply text.

@@ -4,8 +4,9 @@ import (
 	"bytes"
 	"io"
 	"strings"
-	"unicode"
 	"unicode/utf8"
+
+	"bsmtpd/mail"
 )
 
 // TextWidth is the column at which text is wrapped, unless the terminal is narrower.
@@ -39,24 +40,7 @@ func Wrap(text string, width int) []string { //textmatch: layout
 
 // Sanitize replaces line breaks and tabs with spaces and other unprintable characters with "?", so that untrusted
 // text cannot move the cursor or hide output.
-func Sanitize(s string) string {
-	printable := true
-	for i := range len(s) {
-		printable = printable && ' ' <= s[i] && s[i] <= '~'
-	}
-	if printable { // fast path
-		return s
-	}
-	return strings.Map(func(r rune) rune {
-		switch {
-		case r == '\n' || r == '\t' || r == '\r':
-			return ' '
-		case r == utf8.RuneError || !unicode.IsPrint(r):
-			return '?'
-		}
-		return r
-	}, s)
-}
+func Sanitize(s string) string { return mail.PrintableLine(s) }
 
 // SafeWriter filters untrusted data for a terminal. It keeps newlines and tabs, drops carriage returns, and
 // replaces other control characters with "?".

@@ -91,7 +91,7 @@ func statusText(notReady []string) string {
 		return "ready"
 	}
 	text := output.Sanitize("not ready: " + strings.Join(strings.Fields(strings.Join(notReady, "; ")), " "))
-	return strings.ToValidUTF8(text[:min(len(text), maxStatusBytes)], "")
+	return mail.Truncate(text, maxStatusBytes)
 }
 
 // startError gives a failed start the exit code exitConfig if a restart would not help, so that systemd marks the unit
