@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -144,5 +145,40 @@ func TestCodeDoesNotRevealWhichNamesExist(t *testing.T) {
 	partner := fx.sessionOf("person/acme")
 	for _, login := range []mail.Login{zebra, "unknown"} {
 		wantCause(t, errOf(partner.For(login).Account(fx.ctx(), login)), "not-found", "")
+	}
+}
+
+// Handlers rely on the path types to validate a login or domain, so every endpoint must use them.
+func TestEveryEndpointRejectsAnInvalidLoginOrDomain(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	valid := strings.NewReplacer("{login}", "jansen", "{domain}", "jansen.example")
+	otherParams := regexp.MustCompile(`\{\w+\}`)
+	for _, op := range fx.operations() {
+		validatesBody := op.method == "PUT" && slices.Contains([]string{"/accounts/{login}", "/domains/{domain}"}, strings.TrimPrefix(op.path, wire.Prefix))
+		for param, want := range map[string]string{"{login}": `login "a!b" contains`, "{domain}": `domain "a!b": `} {
+			if validatesBody || !strings.Contains(op.path, param) {
+				continue
+			}
+			path := otherParams.ReplaceAllString(valid.Replace(strings.Replace(op.path, param, "a!b", 1)), "1")
+			status, response := fx.rawAdmin(op.method, path, "{}")
+			var p wire.Problem
+			json.Unmarshal([]byte(response), &p)
+			if status != 422 || p.Code != "invalid" || !strings.HasPrefix(p.Detail, want) {
+				t.Errorf("%s %s: %d %s", op.method, path, status, response)
+			}
+		}
+	}
+}
+
+func TestPathParametersAreNormalized(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	_, err := fx.admin.AddDomain(fx.ctx(), wire.Domain{Name: "xn--mnchen-3ya.example", Login: "jansen"})
+	noError(t, err)
+	for _, path := range []string{"/accounts/JANSEN", "/domains/M%C3%BCnchen.Example."} {
+		if status, response := fx.rawAdmin("GET", wire.Prefix+path, ""); status != 200 {
+			t.Errorf("GET %s: %d %s", path, status, response)
+		}
 	}
 }

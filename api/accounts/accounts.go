@@ -154,8 +154,8 @@ func (h *Handler) addAccount(ctx context.Context, in *struct{ Body wire.Account 
 }
 
 func (h *Handler) putAccount(ctx context.Context, in *struct {
-	endpoint.LoginPath
-	Body wire.Account
+	Login string `path:"login" doc:"account login"` // validated as the field of the body
+	Body  wire.Account
 }) (*endpoint.Response[wire.Put], error) {
 	if !strings.EqualFold(string(in.Body.Login), in.Login) {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("account %s in the path does not match %s in the body; the login cannot be changed", in.Login, in.Body.Login))
@@ -238,18 +238,14 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.AccountPatch
 }) (*endpoint.Response[wire.Put], error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
 	c := endpoint.CallerOf(ctx)
 	if err := checkOnlyQuota(c, in.Body, wire.AccountPatch{Quota: in.Body.Quota, UnlessOverQuota: in.Body.UnlessOverQuota}); err != nil {
 		return nil, err
 	}
 	var notRemoved string
 	out, err := retryOnConflict(func() (*endpoint.Response[wire.Put], error) {
-		acct, err := h.Node.Directory().Account(login)
-		if acct, err = endpoint.RequireFound(acct, err, "account", login); err != nil {
+		acct, err := h.Node.Directory().Account(in.Login)
+		if acct, err = endpoint.RequireFound(acct, err, "account", in.Login); err != nil {
 			return nil, err
 		}
 		old := *acct
@@ -280,10 +276,10 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 	}
 	addWarning(out, notRemoved)
 	if in.Body.FallbackRoute != nil && *in.Body.FallbackRoute != "" {
-		addWarning(out, fallbackNoEffect(h.Node.Directory(), login))
+		addWarning(out, fallbackNoEffect(h.Node.Directory(), in.Login))
 	}
 	if changesDelivery(&in.Body) {
-		h.retryAfterRouteChange(ctx, login)
+		h.retryAfterRouteChange(ctx, in.Login)
 	}
 	return out, nil
 }

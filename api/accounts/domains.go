@@ -102,7 +102,7 @@ func (h *DomainHandler) addDomain(ctx context.Context, in *struct{ Body wire.Dom
 }
 
 func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
-	endpoint.DomainPath
+	Domain string `path:"domain"` // validated as the field of the body
 	ForceQuery
 	Body wire.Domain
 }) (*endpoint.Response[wire.Put], error) {
@@ -115,7 +115,7 @@ func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 		if err != nil {
 			return nil, err
 		}
-		old, _ := endpoint.LookupDomain(h.Node.Directory(), string(w.Name)) // the write reports a damaged record
+		old, _ := h.existingDomain(&w) // the write reports a damaged record
 		d, err := domainFromWire(&w, old)
 		if err != nil {
 			return nil, err
@@ -138,6 +138,15 @@ func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 	return retryOnConflict(write)
 }
 
+// existingDomain returns the record that a PUT request replaces, or a mail.NotFound error.
+func (h *DomainHandler) existingDomain(w *wire.Domain) (*directory.Domain, error) {
+	name, err := endpoint.ParseDomain(string(w.Name))
+	if err != nil {
+		return nil, err
+	}
+	return endpoint.LookupDomain(h.Node.Directory(), name)
+}
+
 // inheritKind copies the existing domain's kind to a PUT request that has none, because the client may predate
 // domain kinds. It also copies the address list if the request has none. It returns the record version that it
 // copied from, or directory.AnyVersion.
@@ -145,7 +154,7 @@ func (h *DomainHandler) inheritKind(w *wire.Domain) (version uint64, err error) 
 	if w.Kind != "" {
 		return directory.AnyVersion, nil
 	}
-	old, err := endpoint.LookupDomain(h.Node.Directory(), string(w.Name))
+	old, err := h.existingDomain(w)
 	if mail.KindOf(err) == mail.NotFound {
 		h.restoreKind(w)
 		return directory.AnyVersion, nil
@@ -268,11 +277,7 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 }
 
 func (h *DomainHandler) removeDomain(ctx context.Context, in *endpoint.DomainPath) (*struct{}, error) {
-	name, err := endpoint.ParseDomain(in.Domain)
-	if err != nil {
-		return nil, err
-	}
-	c := directory.RemoveDomain{Name: name, By: endpoint.CallerOf(ctx).Name}
+	c := directory.RemoveDomain{Name: in.Domain, By: endpoint.CallerOf(ctx).Name}
 	if domaindns.DisabledReason(h.DNS) == "" {
 		return nil, h.DNS.RemoveDomain(ctx, c)
 	}

@@ -33,22 +33,14 @@ func (h *SettingsHandler) Register(a huma.API) {
 }
 
 func (h *SettingsHandler) getAccountFilter(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.EffectiveFilter], error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	return h.effectiveSettings(policy.Scope{Login: login})
+	return h.effectiveSettings(policy.Scope{Login: in.Login})
 }
 
 func (h *SettingsHandler) setAccountFilter(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.Filters
 }) (*endpoint.Response[wire.EffectiveFilter], error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	return h.setFilter(ctx, policy.Scope{Login: login}, in.Body)
+	return h.setFilter(ctx, policy.Scope{Login: in.Login}, in.Body)
 }
 
 func (h *SettingsHandler) getDomainFilter(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.EffectiveFilter], error) {

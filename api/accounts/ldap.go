@@ -45,7 +45,7 @@ func (h *LDAPHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("POST", path+"/sync", tag, "sync-ldap", "Sync a domain's recipient list from LDAP, waiting up to 20 seconds for the outcome", endpoint.ScopeAdmin)), h.sync)
 }
 
-func (h *LDAPHandler) keyOf(domain string) (sources.Key, error) {
+func (h *LDAPHandler) keyOf(domain mail.Domain) (sources.Key, error) {
 	d, err := endpoint.LookupDomain(h.Node.Directory(), domain)
 	if err != nil {
 		return sources.Key{}, err

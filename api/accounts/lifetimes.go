@@ -122,7 +122,7 @@ func (h *DomainHandler) setLifetimes(ctx context.Context, in *struct {
 // writeWithLifetimes writes a domain and the lifetimes given in w. It fails if they would bounce queued mail,
 // because such a request cannot confirm that.
 func (h *DomainHandler) writeWithLifetimes(ctx context.Context, w *wire.Domain, d directory.Domain, ifVersion uint64) (*endpoint.Response[wire.Put], error) {
-	if old, err := endpoint.LookupDomain(h.Node.Directory(), string(d.Name)); err == nil {
+	if old, err := endpoint.LookupDomain(h.Node.Directory(), d.Name); err == nil {
 		d.Created = old.Created
 	}
 	c, err := PlanLifetimes(h.Node, &d, rawLifetimes(w.DelayAfter, w.MaxAge), h.Node.Now())

@@ -89,7 +89,7 @@ func (h *MailboxHandler) newMailbox(owner *directory.Account, req *wire.AddUserM
 	m := &directory.Account{Locale: owner.Locale, NoLoginAddress: true}
 	switch {
 	case req.Convert:
-		m, err = h.accountToConvert(req.Login)
+		m, err = h.accountToConvert(string(req.Login))
 	case req.Login != "":
 		m.Login, err = endpoint.ParseLogin(string(req.Login))
 	default:
@@ -105,8 +105,12 @@ func (h *MailboxHandler) newMailbox(owner *directory.Account, req *wire.AddUserM
 }
 
 // accountToConvert returns an account with its effective quota filled in.
-func (h *MailboxHandler) accountToConvert(login mail.Login) (*directory.Account, error) {
-	a, err := h.owner(string(login))
+func (h *MailboxHandler) accountToConvert(name string) (*directory.Account, error) {
+	login, err := endpoint.ParseLogin(name)
+	if err != nil {
+		return nil, err
+	}
+	a, err := h.owner(login)
 	if err != nil {
 		return nil, err
 	}

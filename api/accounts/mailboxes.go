@@ -50,7 +50,7 @@ type MailboxPath struct {
 }
 
 // owner returns the account with a login. It refuses a user mailbox.
-func (h *MailboxHandler) owner(login string) (*directory.Account, error) {
+func (h *MailboxHandler) owner(login mail.Login) (*directory.Account, error) {
 	a, err := endpoint.LookupAccount(h.Node.Directory(), login)
 	if err == nil && a.IsMailbox() {
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("%s is the mailbox %s, not an account", a.Login, a.PrimaryAddress()))

@@ -156,7 +156,8 @@ func (h *RecipientHandler) patchRecipients(ctx context.Context, in *struct {
 	return h.changeRecipients(ctx, in.Domain, false, b.Add, b.Remove, b.Reset, learned.ChangeRecipients{ForgetAll: b.ResetAll})
 }
 
-func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, dryRun bool, add, remove, forget []string, c learned.ChangeRecipients) (*endpoint.Response[wire.RecipientsChanged], error) {
+func (h *RecipientHandler) changeRecipients(ctx context.Context, domain mail.Domain, dryRun bool, add, remove, forget []string,
+	c learned.ChangeRecipients) (*endpoint.Response[wire.RecipientsChanged], error) {
 	d, err := endpoint.LookupDomain(h.Node.Directory(), domain)
 	if err != nil {
 		return nil, err

@@ -25,23 +25,19 @@ const maxRemovalNames = 500
 const exportAdvice = "To keep a copy, use mailbox export before any of these commands."
 
 func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
+	if err := h.removeLastNotices(ctx, in.Login); err != nil {
 		return nil, err
 	}
-	if err := h.removeLastNotices(ctx, login); err != nil {
-		return nil, err
-	}
-	removeErr := h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: login, By: endpoint.CallerOf(ctx).Name})
+	removeErr := h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: in.Login, By: endpoint.CallerOf(ctx).Name})
 	if mail.KindOf(removeErr) == mail.Conflict {
-		return nil, h.explainRefusal(login, removeErr)
+		return nil, h.explainRefusal(in.Login, removeErr)
 	}
 	if removeErr != nil && mail.KindOf(removeErr) != mail.NotFound {
 		return nil, removeErr
 	}
 	// End any suspension of the account's queue. Otherwise it would block the mail of the next account with this
 	// login.
-	_, err = h.Suspensions.Resume(ctx, &queues.ResumeQuery{Scope: string(spool.AccountQueue(login))})
+	_, err := h.Suspensions.Resume(ctx, &queues.ResumeQuery{Scope: string(spool.AccountQueue(in.Login))})
 	if err != nil && mail.KindOf(err) != mail.NotFound {
 		return nil, err
 	}

@@ -94,15 +94,7 @@ func (h *DomainHandler) purgeDomain(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	endpoint.DomainPath
 }) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	name, err := endpoint.ParseDomain(in.Domain)
-	if err != nil {
-		return nil, err
-	}
-	d, by := directory.AccountDomain{Login: login, Name: name}, endpoint.CallerOf(ctx).Name
+	d, by := directory.AccountDomain{Login: in.Login, Name: in.Domain}, endpoint.CallerOf(ctx).Name
 	mailboxes, err := h.Node.Directory().DomainMailboxes(d, true)
 	for i := 0; err == nil && i < len(mailboxes); i++ {
 		err = h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: mailboxes[i].Login, By: by, Purge: true, Cutoff: mailboxes[i].Removed})

@@ -149,14 +149,10 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	Probe   bool   `query:"probe" default:"true" doc:"connect to the customer's server, including TLS and the login; ignored for callers restricted to an account"`
 	Locale  string `query:"locale" enum:"en,nl" doc:"add customer-facing text in this language"`
 }) (*endpoint.Response[wire.Explain], error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
 	caller := endpoint.CallerOf(ctx)
 	e := &inboundExplainer{h: h, now: h.Node.Now().Std(), caller: caller, forCustomer: caller.Account != ""}
-	e.out = wire.Explain{Login: login, At: e.now.UTC(), Verdict: wire.Skipped, Domains: []wire.DomainCheck{}}
-	if err := e.loadState(login); err != nil {
+	e.out = wire.Explain{Login: in.Login, At: e.now.UTC(), Verdict: wire.Skipped, Domains: []wire.DomainCheck{}}
+	if err := e.loadState(in.Login); err != nil {
 		return nil, err
 	}
 	if e.presence.LastEvent == 0 && !e.forCustomer {

@@ -81,7 +81,7 @@ func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 }
 
 // lookupDomain returns a domain and its account, or a mail.NotFound error.
-func (h *RouteHandler) lookupDomain(name string) (*directory.Domain, *directory.Account, error) {
+func (h *RouteHandler) lookupDomain(name mail.Domain) (*directory.Domain, *directory.Account, error) {
 	d, err := endpoint.LookupDomain(h.Node.Directory(), name)
 	if err != nil {
 		return nil, nil, err

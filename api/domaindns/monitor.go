@@ -95,7 +95,7 @@ func (h *MonitorHandler) listDNS(ctx context.Context, in *struct {
 		if !c.CanSee(login) {
 			return nil, c.NotFoundError()
 		}
-		if _, err := endpoint.LookupAccount(h.Node.Directory(), account); err != nil {
+		if _, err := endpoint.LookupAccount(h.Node.Directory(), login); err != nil {
 			return nil, err
 		}
 	}
@@ -139,7 +139,7 @@ func (h *MonitorHandler) getDNS(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	acct, err := endpoint.LookupAccount(h.Node.Directory(), string(d.Login))
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), d.Login)
 	if err != nil {
 		return nil, err
 	}

@@ -21,17 +21,13 @@ func (h *CheckHandler) Register(a huma.API) {
 }
 
 func (h *CheckHandler) getSPF(ctx context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.SPF], error) {
-	domain, err := endpoint.ParseDomain(in.Domain)
-	if err != nil {
-		return nil, err
-	}
 	addrs, missing, unbound, err := h.Addresses.OutboundSources(ctx)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
-	out := h.AnalyzeSPF(ctx, domain, addrs)
+	out := h.AnalyzeSPF(ctx, in.Domain, addrs)
 	out.Missing = append(append(out.Missing, missing...), unbound...)
 	return &endpoint.Response[wire.SPF]{Body: out}, nil
 }

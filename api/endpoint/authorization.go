@@ -219,7 +219,11 @@ func ByLogin(_ directory.Reader, ctx huma.Context) (mail.Login, error) {
 
 // ByDomain is the OwnerFunc for endpoints with a domain in the path.
 func ByDomain(dir directory.Reader, ctx huma.Context) (mail.Login, error) {
-	d, err := LookupDomain(dir, ctx.Param("domain"))
+	name, err := ParseDomain(ctx.Param("domain"))
+	if err != nil {
+		return "", err
+	}
+	d, err := LookupDomain(dir, name)
 	if err != nil {
 		return "", err
 	}

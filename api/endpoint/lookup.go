@@ -38,14 +38,10 @@ func AccountsAfter(dir directory.Reader, login mail.Login, errp *error) iter.Seq
 	}, errp)
 }
 
-// LookupAccount parses a login from a path or query and returns its account, or a mail.NotFound error.
-func LookupAccount(dir directory.Reader, login string) (*directory.Account, error) {
-	parsed, err := ParseLogin(login)
-	if err != nil {
-		return nil, err
-	}
-	acct, err := dir.Account(parsed)
-	return RequireFound(acct, err, "account", parsed)
+// LookupAccount returns the account with a login, or a mail.NotFound error.
+func LookupAccount(dir directory.Reader, login mail.Login) (*directory.Account, error) {
+	acct, err := dir.Account(login)
+	return RequireFound(acct, err, "account", login)
 }
 
 // CheckNotRemoved returns a mail.Invalid error if m is a removed user mailbox.
@@ -66,12 +62,8 @@ func RequireFound[T any](v *T, err error, kind string, name any) (*T, error) {
 	return v, err
 }
 
-// LookupDomain parses a domain name from a path or query and returns its record, or a mail.NotFound error.
-func LookupDomain(dir directory.Reader, name string) (*directory.Domain, error) {
-	n, err := ParseDomain(name)
-	if err != nil {
-		return nil, err
-	}
-	d, err := dir.Domain(n)
-	return RequireFound(d, err, "domain", n)
+// LookupDomain returns the record of a domain, or a mail.NotFound error.
+func LookupDomain(dir directory.Reader, name mail.Domain) (*directory.Domain, error) {
+	d, err := dir.Domain(name)
+	return RequireFound(d, err, "domain", name)
 }

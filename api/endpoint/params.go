@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"strings"
 
+	"github.com/danielgtaylor/huma/v2"
+
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/lists"
 	"bsmtpd/mail"
@@ -15,7 +17,21 @@ type Response[T any] struct{ Body T }
 
 // LoginPath is the path parameter that identifies an account.
 type LoginPath struct {
-	Login string `path:"login" doc:"account login"`
+	Login mail.Login `path:"login" doc:"account login"`
+}
+
+// Resolve implements huma.Resolver. It validates and normalizes the login before the handler runs, as ByLogin does.
+// An input type with its own Resolve method must call this one.
+func (p *LoginPath) Resolve(huma.Context) []error { return resolve(&p.Login, ParseLogin) }
+
+// resolve replaces a path parameter by its parsed form. The client receives an error as if the handler had returned it.
+func resolve[T ~string](param *T, parse func(string) (T, error)) []error {
+	parsed, err := parse(string(*param))
+	if err != nil {
+		return []error{&problemError{*ProblemOf(err)}}
+	}
+	*param = parsed
+	return nil
 }
 
 // Page holds the pagination parameters of a list endpoint.
@@ -54,8 +70,11 @@ func ParseDomain(s string) (mail.Domain, error) {
 
 // DomainPath is the path parameter that identifies a domain.
 type DomainPath struct {
-	Domain string `path:"domain"`
+	Domain mail.Domain `path:"domain"`
 }
+
+// Resolve implements huma.Resolver. It validates and normalizes the domain before the handler runs, as ByDomain does.
+func (p *DomainPath) Resolve(huma.Context) []error { return resolve(&p.Domain, ParseDomain) }
 
 // ParseListPattern parses the pattern of an allowlist or blocklist entry. It accepts internationalized domains in
 // Unicode form.
@@ -88,13 +107,12 @@ func SenderName(c relay.Client) string {
 
 // Client returns the relay client that the path identifies.
 func (p *ServerPath) Client() (relay.Client, error) {
-	login, err := ParseLogin(p.Login)
-	if err != nil || p.Server == PasswordServer {
-		return relay.Client{Login: login}, err
+	if p.Server == PasswordServer {
+		return relay.Client{Login: p.Login}, nil
 	}
 	server, err := relay.ParseServerName(p.Server)
 	if err != nil {
 		return relay.Client{}, Invalid(err)
 	}
-	return relay.Client{Login: login, Server: server}, nil
+	return relay.Client{Login: p.Login, Server: server}, nil
 }

@@ -86,11 +86,15 @@ type problemError struct{ wire.Problem }
 var (
 	_ huma.StatusError       = (*problemError)(nil)
 	_ huma.ContentTypeFilter = (*problemError)(nil)
+	_ huma.ErrorDetailer     = (*problemError)(nil)
 )
 
 func (e *problemError) Error() string             { return e.Detail }
 func (e *problemError) GetStatus() int            { return e.Status }
 func (e *problemError) ContentType(string) string { return "application/problem+json" }
+
+// ErrorDetail carries the problem of a huma.Resolver to TransformError.
+func (e *problemError) ErrorDetail() *huma.ErrorDetail { return &huma.ErrorDetail{Value: &e.Problem} }
 
 // ProblemOf converts an error to a wire.Problem. Timeouts and cancellations are reported as mail.Unavailable.
 func ProblemOf(err error) *wire.Problem {
@@ -115,6 +119,11 @@ func TransformError(_ huma.Context, _ string, v any) (any, error) {
 	e, ok := v.(*huma.ErrorModel)
 	if !ok {
 		return v, nil
+	}
+	for _, d := range e.Errors {
+		if p, ok := d.Value.(*wire.Problem); ok {
+			return p, nil
+		}
 	}
 	kind := wire.KindOf(e.Status)
 	p := &wire.Problem{Title: e.Title, Status: e.Status, Kind: kind.String(), Code: genericCode(kind), Detail: e.Detail}

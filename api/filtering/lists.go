@@ -92,7 +92,7 @@ func (h *ListHandler) listKey(c endpoint.Caller, account, domain string, pattern
 			return k, nil
 		}
 	}
-	d, err := endpoint.LookupDomain(h.Node.Directory(), domain)
+	d, err := endpoint.LookupDomain(h.Node.Directory(), k.Domain)
 	if c.Account != "" && (err != nil || d.Login != c.Account) {
 		return k, c.NotFoundError()
 	}

@@ -146,7 +146,7 @@ func (h *RuleHandler) parseRule(in *wire.NewRule) (t rulebook.Spec, err error) {
 	}
 	for _, login := range []mail.Login{t.When.Account, spool.QueueName(t.When.Route).Login()} {
 		if login != "" && !strings.ContainsAny(string(login), "*?") {
-			if _, err := endpoint.LookupAccount(h.Node.Directory(), string(login)); err != nil {
+			if _, err := endpoint.LookupAccount(h.Node.Directory(), mail.Login(strings.ToLower(string(login)))); err != nil {
 				return t, err
 			}
 		}

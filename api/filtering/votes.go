@@ -121,11 +121,7 @@ func campaignToWire(c votes.Campaign) wire.Campaign {
 }
 
 func (h *VoteHandler) forget(ctx context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.ForgottenVotes], error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	n, err := command.Propose(ctx, h.Node, votes.Forget{Login: login, By: endpoint.CallerOf(ctx).Name})
+	n, err := command.Propose(ctx, h.Node, votes.Forget{Login: in.Login, By: endpoint.CallerOf(ctx).Name})
 	if err != nil {
 		return nil, err
 	}

@@ -78,11 +78,7 @@ func (h *PasswordHandler) setPassword(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.SetPassword
 }) (*passwordResponse, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	if a, _ := h.Node.Directory().Account(login); a != nil && a.IsMailbox() { // the command reports a damaged account
+	if a, _ := h.Node.Directory().Account(in.Login); a != nil && a.IsMailbox() { // the command reports a damaged account
 		if in.Body.ATRN {
 			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("mailbox %s has no queue to fetch with ATRN", a.PrimaryAddress()))
 		}
@@ -90,10 +86,10 @@ func (h *PasswordHandler) setPassword(ctx context.Context, in *struct {
 			return nil, err
 		}
 	}
-	if err := h.verifyOldPassword(ctx, login, &in.Body); err != nil {
+	if err := h.verifyOldPassword(ctx, in.Login, &in.Body); err != nil {
 		return nil, err
 	}
-	return h.putSecret(ctx, relay.Client{Login: login}, &in.Body)
+	return h.putSecret(ctx, relay.Client{Login: in.Login}, &in.Body)
 }
 
 // verifyOldPassword checks the old password of a logged-in customer, so that an unattended browser cannot be used
@@ -115,10 +111,6 @@ func (h *PasswordHandler) setServerPassword(ctx context.Context, in *struct {
 	endpoint.ServerPath
 	Body wire.SetPassword
 }) (*passwordResponse, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
 	server, err := relay.ParseServerName(in.Server)
 	if err != nil {
 		return nil, endpoint.Invalid(mail.InField("server", err))
@@ -126,7 +118,7 @@ func (h *PasswordHandler) setServerPassword(ctx context.Context, in *struct {
 	if in.Body.Password != "" || in.Body.Hash != "" || in.Body.ATRN {
 		return nil, mail.InField("password", mail.Fail(mail.Invalid, "the password of a sending account is always generated and cannot be supplied"))
 	}
-	return h.putSecret(ctx, relay.Client{Login: login, Server: server}, &in.Body)
+	return h.putSecret(ctx, relay.Client{Login: in.Login, Server: server}, &in.Body)
 }
 
 func (h *PasswordHandler) putSecret(ctx context.Context, client relay.Client, req *wire.SetPassword) (*passwordResponse, error) {
@@ -215,9 +207,5 @@ func (h *PasswordHandler) removePassword(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	ATRN bool `query:"atrn" doc:"remove the ATRN secret instead"`
 }) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	return nil, command.Do(ctx, h.Node, credentials.Remove{Login: login, ATRN: in.ATRN, By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.Node, credentials.Remove{Login: in.Login, ATRN: in.ATRN, By: endpoint.CallerOf(ctx).Name})
 }

@@ -204,16 +204,13 @@ func (h *SessionHandler) viewAccount(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.Impersonation
 }) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
 	session, err := callerSession(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := command.Do(ctx, h.Store, users.ViewAccount{Digest: session.Digest, Login: login, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}); err != nil {
-		return nil, fmt.Errorf("cannot view account %s: %w", login, err)
+	view := users.ViewAccount{Digest: session.Digest, Login: in.Login, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}
+	if err := command.Do(ctx, h.Store, view); err != nil {
+		return nil, fmt.Errorf("cannot view account %s: %w", in.Login, err)
 	}
 	return nil, nil
 }

@@ -228,9 +228,5 @@ func (h *UserHandler) setPartner(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.SetPartner
 }) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	return nil, command.Do(ctx, h.Store, users.AssignPartner{Login: login, Partner: in.Body.Partner, By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.Store, users.AssignPartner{Login: in.Login, Partner: in.Body.Partner, By: endpoint.CallerOf(ctx).Name})
 }

@@ -198,14 +198,10 @@ func (h *LoginHandler) visiblePresences(c endpoint.Caller, after mail.Login, err
 }
 
 func (h *LoginHandler) getLogin(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Presence], error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
 	now, lifetime := endpoint.SessionClock(h.Node)
-	p, err := h.Node.Directory().Presence(login, now, lifetime)
+	p, err := h.Node.Directory().Presence(in.Login, now, lifetime)
 	if err == nil && p.LastEvent == 0 {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("no login events recorded for %s", login))
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("no login events recorded for %s", in.Login))
 	}
 	if err != nil {
 		return nil, err

@@ -69,25 +69,13 @@ type CasePath struct {
 	Case int `path:"case" doc:"case number"`
 }
 
-func (h *Handler) lookupRecord(name string) (*port25.Record, error) {
-	login, err := endpoint.ParseLogin(name)
-	if err != nil {
-		return nil, err
-	}
-	return h.Enforcer.Reader().Record(login)
-}
-
-// parseLoginAndAddr parses the login and the IP address of a request.
-func parseLoginAndAddr(name, address string) (mail.Login, netip.Addr, error) {
-	login, err := endpoint.ParseLogin(name)
-	if err != nil {
-		return "", netip.Addr{}, err
-	}
+// parseAddress parses the IP address in a request.
+func parseAddress(address string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(strings.TrimSpace(address))
 	if err != nil || a.Zone() != "" {
-		return "", a, mail.InvalidField("address", "%q is not a single IP address", address)
+		return a, mail.InvalidField("address", "%q is not a single IP address", address)
 	}
-	return login, a.Unmap(), nil
+	return a.Unmap(), nil
 }
 
 func (h *Handler) propose(ctx context.Context, c port25.Command) (*struct{}, error) {
@@ -127,7 +115,7 @@ func (h *Handler) listAccess(_ context.Context, in *struct {
 }
 
 func (h *Handler) getAccess(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Port25Status], error) {
-	rec, err := h.lookupRecord(in.Login)
+	rec, err := h.Enforcer.Reader().Record(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -140,22 +128,19 @@ func (h *Handler) setAccessLine(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutLineType
 }) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	return h.propose(ctx, port25.SetHomeOffice{Login: login, HomeOffice: in.Body.Home, By: endpoint.CallerOf(ctx).Name})
+	return h.propose(ctx, port25.SetHomeOffice{Login: in.Login, HomeOffice: in.Body.Home, By: endpoint.CallerOf(ctx).Name})
 }
 
 func (h *Handler) requestAccess(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutPort25Request
 }) (*struct{}, error) {
-	login, a, err := parseLoginAndAddr(in.Login, in.Body.Address)
+	a, err := parseAddress(in.Body.Address)
 	if err != nil {
 		return nil, err
 	}
-	return h.propose(ctx, port25.RequestException{Login: login, Address: a, Category: port25.Category(in.Body.Ground), Justification: in.Body.Why, By: endpoint.CallerOf(ctx).Name})
+	return h.propose(ctx, port25.RequestException{Login: in.Login, Address: a, Category: port25.Category(in.Body.Ground),
+		Justification: in.Body.Why, By: endpoint.CallerOf(ctx).Name})
 }
 
 var decisionStates = map[string]port25.ExceptionState{"grant": port25.Granted, "refuse": port25.Refused, "withdraw": port25.Withdrawn}
@@ -164,32 +149,33 @@ func (h *Handler) decideAccess(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutPort25Decision
 }) (*struct{}, error) {
-	login, a, err := parseLoginAndAddr(in.Login, in.Body.Address)
+	a, err := parseAddress(in.Body.Address)
 	if err != nil {
 		return nil, err
 	}
 	if in.Body.Decision == "ask" {
-		return h.propose(ctx, port25.AskQuestion{Login: login, Address: a, Text: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
+		return h.propose(ctx, port25.AskQuestion{Login: in.Login, Address: a, Text: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
 	}
-	return h.propose(ctx, port25.DecideException{Login: login, Address: a, To: decisionStates[in.Body.Decision], Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
+	return h.propose(ctx, port25.DecideException{Login: in.Login, Address: a, To: decisionStates[in.Body.Decision],
+		Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
 }
 
 func (h *Handler) answerQuestion(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutPort25Answer
 }) (*struct{}, error) {
-	login, a, err := parseLoginAndAddr(in.Login, in.Body.Address)
+	a, err := parseAddress(in.Body.Address)
 	if err != nil {
 		return nil, err
 	}
-	return h.propose(ctx, port25.AnswerQuestion{Login: login, Address: a, Text: in.Body.Text, By: endpoint.CallerOf(ctx).Name})
+	return h.propose(ctx, port25.AnswerQuestion{Login: in.Login, Address: a, Text: in.Body.Text, By: endpoint.CallerOf(ctx).Name})
 }
 
 func (h *Handler) testRelay(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutRelayTest
 }) (*struct{}, error) {
-	login, a, err := parseLoginAndAddr(in.Login, in.Body.Address)
+	a, err := parseAddress(in.Body.Address)
 	if err == nil {
 		err = h.Enforcer.CheckTestable(a)
 	}
@@ -197,21 +183,20 @@ func (h *Handler) testRelay(ctx context.Context, in *struct {
 		return nil, err
 	}
 	c := endpoint.CallerOf(ctx)
-	return h.propose(ctx, port25.RequestTest{Login: login, Address: a, QueueEmptied: in.Body.QueueEmptied, ByCustomer: c.Account != "", By: c.Name})
+	return h.propose(ctx, port25.RequestTest{Login: in.Login, Address: a, QueueEmptied: in.Body.QueueEmptied, ByCustomer: c.Account != "", By: c.Name})
 }
 
 func (h *Handler) addComplaint(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutPort25Complaint
 }) (*endpoint.Response[wire.Port25Case], error) {
-	c := port25.AddComplaint{Text: in.Body.Text, By: endpoint.CallerOf(ctx).Name}
-	var err error
-	if c.Login, err = endpoint.ParseLogin(in.Login); in.Body.Address != "" {
-		c.Login, c.Address, err = parseLoginAndAddr(in.Login, in.Body.Address)
+	c := port25.AddComplaint{Login: in.Login, Text: in.Body.Text, By: endpoint.CallerOf(ctx).Name}
+	if in.Body.Address != "" {
+		var err error
+		if c.Address, err = parseAddress(in.Body.Address); err != nil {
+			return nil, err
+		}
 		c.Testable = h.Enforcer.CheckTestable(c.Address) == nil
-	}
-	if err != nil {
-		return nil, err
 	}
 	if !isText(c.Text) {
 		return nil, mail.InvalidField("complaint", "not a text file; save the message with its headers as .eml or .txt")
@@ -241,7 +226,7 @@ func isText(s string) bool {
 }
 
 func (h *Handler) getCase(ctx context.Context, in *CasePath) (*endpoint.Response[wire.Port25Case], error) {
-	rec, err := h.lookupRecord(in.Login)
+	rec, err := h.Enforcer.Reader().Record(in.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -266,23 +251,15 @@ func (h *Handler) addComment(ctx context.Context, in *struct {
 	CasePath
 	Body wire.PutPort25Note
 }) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
 	c := endpoint.CallerOf(ctx)
-	return h.propose(ctx, port25.AddComment{Login: login, Case: in.Case, Text: in.Body.Text, ByCustomer: in.Body.Customer || c.Account != "", By: c.Name})
+	return h.propose(ctx, port25.AddComment{Login: in.Login, Case: in.Case, Text: in.Body.Text, ByCustomer: in.Body.Customer || c.Account != "", By: c.Name})
 }
 
 func (h *Handler) closeCase(ctx context.Context, in *struct {
 	CasePath
 	Body wire.ClosePort25Case
 }) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	return h.propose(ctx, port25.CloseCase{Login: login, Case: in.Case, Reason: in.Body.Reason, Force: in.Body.Anyway, By: endpoint.CallerOf(ctx).Name})
+	return h.propose(ctx, port25.CloseCase{Login: in.Login, Case: in.Case, Reason: in.Body.Reason, Force: in.Body.Anyway, By: endpoint.CallerOf(ctx).Name})
 }
 
 // onlineSessionsWithID returns an account's online sessions that have a session ID, which is needed to refer to

@@ -80,7 +80,7 @@ func transcriptToWire(lines []port25.TranscriptLine) (out []wire.RelayTestLine) 
 
 // serversToWire returns an account's IP addresses, each with its latest open relay test.
 func (h *Handler) serversToWire(rec *port25.Record) (out []wire.Port25Server, err error) {
-	acct, err := endpoint.LookupAccount(h.Node.Directory(), string(rec.Login))
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), rec.Login)
 	if err != nil {
 		return nil, err
 	}

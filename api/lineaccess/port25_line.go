@@ -19,22 +19,14 @@ func (h *Handler) closeLine(ctx context.Context, in *struct {
 	CasePath
 	Body wire.CloseLine
 }) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	return h.propose(ctx, port25.CloseLine{Login: login, Case: in.Case, Reason: in.Body.Reason, Force: in.Body.Force, By: endpoint.CallerOf(ctx).Name})
+	return h.propose(ctx, port25.CloseLine{Login: in.Login, Case: in.Case, Reason: in.Body.Reason, Force: in.Body.Force, By: endpoint.CallerOf(ctx).Name})
 }
 
 func (h *Handler) reopenLine(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.ReopenLine
 }) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	return h.propose(ctx, port25.ReopenLine{Login: login, Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
+	return h.propose(ctx, port25.ReopenLine{Login: in.Login, Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
 }
 
 // getPacketFilter returns the packet filter or the rejection for a connecting subscriber, if one applies. An invalid
@@ -49,7 +41,7 @@ func (h *Handler) getPacketFilter(_ context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	acct, err := endpoint.LookupAccount(h.Node.Directory(), string(login))
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), login)
 	if err == nil {
 		closed, err = h.Enforcer.Reader().IsLineClosed(acct.Login)
 	}

@@ -86,7 +86,7 @@ type messageUpload struct {
 // Resolve implements huma.Resolver. It keeps the request, so that the handler can stream its body.
 func (u *messageUpload) Resolve(ctx huma.Context) []error {
 	u.request = ctx
-	return nil
+	return u.LoginPath.Resolve(ctx)
 }
 
 func (h *Handler) importMessage(ctx context.Context, in *messageUpload) (*endpoint.Response[wire.StoredMessage], error) {

@@ -51,14 +51,10 @@ type FolderPath struct {
 }
 
 func (h *Handler) open(ctx context.Context, in endpoint.LoginPath) (*mailbox.Mailbox, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
 	if h.Mailbox == nil {
 		return nil, mail.Fail(mail.NotFound, "mail folders are not available on this server")
 	}
-	session, err := h.Mailbox.NewSession(login, "API")
+	session, err := h.Mailbox.NewSession(in.Login, "API")
 	if err != nil {
 		return nil, err
 	}

@@ -75,18 +75,11 @@ func (h *Handler) list(_ context.Context, in *endpoint.Page) (*huma.StreamRespon
 }
 
 func (h *Handler) get(_ context.Context, in *endpoint.LoginPath) (*moveResponse, error) {
-	return h.apply(in, func(mail.Login) error { return nil })
+	return h.currentMove(in.Login)
 }
 
-// apply calls change for the account in the path, and returns the account's move afterward.
-func (h *Handler) apply(path *endpoint.LoginPath, change func(mail.Login) error) (*moveResponse, error) {
-	login, err := endpoint.ParseLogin(path.Login)
-	if err != nil {
-		return nil, err
-	}
-	if err := change(login); err != nil {
-		return nil, err
-	}
+// currentMove returns the response with an account's move.
+func (h *Handler) currentMove(login mail.Login) (*moveResponse, error) {
 	m, err := h.Service.Get(login)
 	return &moveResponse{Body: m}, err
 }
@@ -95,11 +88,7 @@ func (h *Handler) start(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.StartMove
 }) (*endpoint.Response[wire.MovePlan], error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	plan, err := h.Service.Start(ctx, login, in.Body, endpoint.CallerOf(ctx).Name)
+	plan, err := h.Service.Start(ctx, in.Login, in.Body, endpoint.CallerOf(ctx).Name)
 	return &endpoint.Response[wire.MovePlan]{Body: plan}, err
 }
 
@@ -107,18 +96,20 @@ func (h *Handler) cancel(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body *wire.CancelMove
 }) (*moveResponse, error) {
-	return h.apply(&in.LoginPath, func(login mail.Login) error {
-		return h.Service.Cancel(ctx, login, in.Body != nil && in.Body.Force, endpoint.CallerOf(ctx).Name)
-	})
+	if err := h.Service.Cancel(ctx, in.Login, in.Body != nil && in.Body.Force, endpoint.CallerOf(ctx).Name); err != nil {
+		return nil, err
+	}
+	return h.currentMove(in.Login)
 }
 
 func (h *Handler) endForwarding(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Force bool `query:"force" doc:"also if the account's previous cluster still forwards through this one"`
 }) (*moveResponse, error) {
-	return h.apply(&in.LoginPath, func(login mail.Login) error {
-		return h.Service.EndForwarding(ctx, login, in.Force, endpoint.CallerOf(ctx).Name)
-	})
+	if err := h.Service.EndForwarding(ctx, in.Login, in.Force, endpoint.CallerOf(ctx).Name); err != nil {
+		return nil, err
+	}
+	return h.currentMove(in.Login)
 }
 
 func (h *Handler) receive(ctx context.Context, in *struct {

@@ -67,7 +67,7 @@ func (h *TraceHandler) trace(ctx context.Context, in *wire.TraceQuery) (*huma.St
 		return nil, mail.InvalidField("for", "invalid duration %q; use a value such as 30s or 10m, up to 24h", in.For)
 	}
 	if filter.Account != "" {
-		if _, err := endpoint.LookupAccount(h.Node.Directory(), string(filter.Account)); err != nil {
+		if _, err := endpoint.LookupAccount(h.Node.Directory(), filter.Account); err != nil {
 			return nil, mail.InField("account", err)
 		}
 	}

@@ -45,18 +45,14 @@ type SelectorPath struct {
 // allSelectors is the selector that means all of a domain's keys.
 const allSelectors = "all"
 
-// domainOwner parses a domain name and returns the account that owns it. The login is empty for the provider's own
-// domains and for unknown domains.
-func (h *DKIMHandler) domainOwner(name string) (mail.Login, mail.Domain, error) {
-	domain, err := endpoint.ParseDomain(name)
-	if err != nil {
-		return "", "", err
-	}
+// domainOwner returns the account that owns a domain. The login is empty for the provider's own domains
+// and for unknown domains.
+func (h *DKIMHandler) domainOwner(domain mail.Domain) (mail.Login, error) {
 	d, err := h.Node.Directory().Domain(domain)
 	if err != nil || d == nil {
-		return "", domain, err
+		return "", err
 	}
-	return d.Login, domain, nil
+	return d.Login, nil
 }
 
 func (h *DKIMHandler) listDKIM(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
@@ -78,11 +74,11 @@ func (h *DKIMHandler) getDKIM(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	DNS bool `query:"dns" default:"true" doc:"look up the published DNS records"`
 }) (*endpoint.Response[wire.DKIM], error) {
-	login, domain, err := h.domainOwner(in.Domain)
+	login, err := h.domainOwner(in.Domain)
 	if err != nil {
 		return nil, err
 	}
-	return h.dkimResponse(ctx, login, domain, in.DNS)
+	return h.dkimResponse(ctx, login, in.Domain, in.DNS)
 }
 
 func (h *DKIMHandler) dkimResponse(ctx context.Context, login mail.Login, domain mail.Domain, useDNS bool) (*endpoint.Response[wire.DKIM], error) {
@@ -129,11 +125,11 @@ func (h *DKIMHandler) addDKIM(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.AddDKIM
 }) (*endpoint.Response[wire.DKIM], error) {
-	login, domain, err := h.domainOwner(in.Domain)
+	login, err := h.domainOwner(in.Domain)
 	if err != nil {
 		return nil, err
 	}
-	c := relay.PutDKIM{Login: login, Domain: domain, By: endpoint.CallerOf(ctx).Name}
+	c := relay.PutDKIM{Login: login, Domain: in.Domain, By: endpoint.CallerOf(ctx).Name}
 	if c.RSA, err = dnsrecords.NewRSA(); err == nil && in.Body.Ed25519 {
 		c.Ed25519, err = dnsrecords.NewEd25519(host.RandReader(h.Host.Rand("dkim")))
 	}
@@ -143,20 +139,20 @@ func (h *DKIMHandler) addDKIM(ctx context.Context, in *struct {
 	if _, err := command.Propose(ctx, h.Node, c); err != nil {
 		return nil, err
 	}
-	return h.dkimResponse(ctx, login, domain, false)
+	return h.dkimResponse(ctx, login, in.Domain, false)
 }
 
 func (h *DKIMHandler) activateDKIM(ctx context.Context, in *struct {
 	SelectorPath
 	Body wire.ActivateDKIM
 }) (*struct{}, error) {
-	login, domain, err := h.domainOwner(in.Domain)
+	login, err := h.domainOwner(in.Domain)
 	if err != nil {
 		return nil, err
 	}
-	c := relay.ChangeDKIM{Login: login, Domain: domain, Selector: in.Selector, Forced: in.Body.Force, By: endpoint.CallerOf(ctx).Name}
+	c := relay.ChangeDKIM{Login: login, Domain: in.Domain, Selector: in.Selector, Forced: in.Body.Force, By: endpoint.CallerOf(ctx).Name}
 	if !in.Body.Force {
-		if c.RSAPrefix, err = h.verifyPublished(ctx, login, domain, in.Selector); err != nil {
+		if c.RSAPrefix, err = h.verifyPublished(ctx, login, in.Domain, in.Selector); err != nil {
 			return nil, err
 		}
 	}
@@ -193,11 +189,11 @@ func (h *DKIMHandler) verifyPublished(ctx context.Context, login mail.Login, dom
 }
 
 func (h *DKIMHandler) removeDKIM(ctx context.Context, in *SelectorPath) (*struct{}, error) {
-	login, domain, err := h.domainOwner(in.Domain)
+	login, err := h.domainOwner(in.Domain)
 	if err != nil {
 		return nil, err
 	}
-	c := relay.ChangeDKIM{Login: login, Domain: domain, Selector: in.Selector, Remove: true, By: endpoint.CallerOf(ctx).Name}
+	c := relay.ChangeDKIM{Login: login, Domain: in.Domain, Selector: in.Selector, Remove: true, By: endpoint.CallerOf(ctx).Name}
 	if in.Selector == allSelectors {
 		c.Selector = ""
 	}

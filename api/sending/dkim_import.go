@@ -18,12 +18,12 @@ func (h *DKIMHandler) importDKIM(ctx context.Context, in *struct {
 	SelectorPath
 	Body wire.ImportDKIM
 }) (*endpoint.Response[wire.DKIM], error) {
-	login, domain, err := h.domainOwner(in.Domain)
+	login, err := h.domainOwner(in.Domain)
 	if err != nil {
 		return nil, err
 	}
-	c := relay.PutDKIM{Login: login, Domain: domain, By: endpoint.CallerOf(ctx).Name}
-	if c.Selector, err = dnsrecords.ParseSelector(in.Selector, string(domain)); err != nil {
+	c := relay.PutDKIM{Login: login, Domain: in.Domain, By: endpoint.CallerOf(ctx).Name}
+	if c.Selector, err = dnsrecords.ParseSelector(in.Selector, string(in.Domain)); err != nil {
 		return nil, endpoint.Invalid(err)
 	}
 	if c.Selector == allSelectors {
@@ -32,7 +32,7 @@ func (h *DKIMHandler) importDKIM(ctx context.Context, in *struct {
 	if c.RSA, err = dnsrecords.ImportRSA(in.Body.PrivateKey); err != nil {
 		return nil, endpoint.Invalid(err)
 	}
-	keys, err := h.Node.Relay().DKIM(login, domain)
+	keys, err := h.Node.Relay().DKIM(login, in.Domain)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (h *DKIMHandler) importDKIM(ctx context.Context, in *struct {
 			return nil, err
 		}
 	}
-	out, err := h.dkimResponse(ctx, login, domain, true)
+	out, err := h.dkimResponse(ctx, login, in.Domain, true)
 	if err != nil {
 		return nil, err
 	}
@@ -50,10 +50,11 @@ func (h *DKIMHandler) importDKIM(ctx context.Context, in *struct {
 			continue
 		}
 		imported := relay.DKIMKey{RSA: c.RSA}
-		if err := command.Do(ctx, h.Node, relay.ChangeDKIM{Login: login, Domain: domain, Selector: c.Selector, RSAPrefix: imported.RSAPrefix(), By: c.By}); err != nil {
+		activate := relay.ChangeDKIM{Login: login, Domain: in.Domain, Selector: c.Selector, RSAPrefix: imported.RSAPrefix(), By: c.By}
+		if err := command.Do(ctx, h.Node, activate); err != nil {
 			return nil, err
 		}
-		return h.dkimResponse(ctx, login, domain, true)
+		return h.dkimResponse(ctx, login, in.Domain, true)
 	}
 	return out, nil
 }

@@ -60,15 +60,6 @@ type RequestPath struct {
 	IP string `path:"ip" doc:"the requested IP address"`
 }
 
-func (p *RequestPath) parse() (mail.Login, netip.Addr, error) {
-	login, err := endpoint.ParseLogin(p.Login)
-	if err != nil {
-		return "", netip.Addr{}, err
-	}
-	a, err := registration.ParseAddress(p.IP)
-	return login, a, err
-}
-
 func (h *RequestHandler) requests() registration.Reader {
 	return registration.Reader{R: h.Node.Relay().R}
 }
@@ -173,23 +164,23 @@ func (h *RequestHandler) stream(ctx context.Context, seq func(*error) iter.Seq[r
 }
 
 func (h *RequestHandler) withdraw(ctx context.Context, in *RequestPath) (*struct{}, error) {
-	login, a, err := in.parse()
+	a, err := registration.ParseAddress(in.IP)
 	if err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.Node, registration.Withdraw{Login: login, Address: a, By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.Node, registration.Withdraw{Login: in.Login, Address: a, By: endpoint.CallerOf(ctx).Name})
 }
 
 func (h *RequestHandler) decide(ctx context.Context, in *struct {
 	RequestPath
 	Body wire.RelayDecision
 }) (*struct{}, error) {
-	login, a, err := in.parse()
+	a, err := registration.ParseAddress(in.IP)
 	if err != nil {
 		return nil, err
 	}
-	return nil, h.Registrar.Decide(ctx, registration.Decide{Login: login, Address: a, Approve: in.Body.Decision == "approve", Reason: strings.TrimSpace(in.Body.Reason),
-		MaxServers: h.Relay.MaxServers(), By: endpoint.CallerOf(ctx).Name})
+	return nil, h.Registrar.Decide(ctx, registration.Decide{Login: in.Login, Address: a, Approve: in.Body.Decision == "approve",
+		Reason: strings.TrimSpace(in.Body.Reason), MaxServers: h.Relay.MaxServers(), By: endpoint.CallerOf(ctx).Name})
 }
 
 // requestToWire converts a request to its API form. Read-only callers do not get the code, which changes the account.

@@ -86,20 +86,13 @@ func (h *ServerHandler) putRelayServer(ctx context.Context, in *struct {
 	endpoint.ServerPath
 	Body wire.PutRelayServer
 }) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
-	return nil, command.Do(ctx, h.Node, relay.PutServer{Login: login, Name: in.Server, Note: in.Body.Note, MaxServers: h.Relay.MaxServers(), By: endpoint.CallerOf(ctx).Name})
+	return nil, command.Do(ctx, h.Node, relay.PutServer{Login: in.Login, Name: in.Server, Note: in.Body.Note,
+		MaxServers: h.Relay.MaxServers(), By: endpoint.CallerOf(ctx).Name})
 }
 
 func (h *ServerHandler) removeRelayServer(ctx context.Context, in *endpoint.ServerPath) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
 	caller := endpoint.CallerOf(ctx)
-	remove := relay.RemoveServer{Login: login, Name: in.Server, By: caller.Name}
+	remove := relay.RemoveServer{Login: in.Login, Name: in.Server, By: caller.Name}
 	if caller.Account != "" {
 		return nil, command.Do(ctx, h.Node, registration.Remove{Server: remove})
 	}

@@ -65,16 +65,8 @@ func (h *EventHandler) getGlobalFeed() (*endpoint.Response[wire.Feed], error) {
 	return &endpoint.Response[wire.Feed]{Body: wire.Feed{On: global.Enabled, All: global.Enabled, Used: used, Paused: h.Events.Ready() != nil, Types: events.KindFilter(events.Kinds()).Strings()}}, err
 }
 
-func (h *EventHandler) lookupFeed(account string) (*events.Feed, error) {
-	login, err := endpoint.ParseLogin(account)
-	if err != nil {
-		return nil, err
-	}
-	return h.Events.Reader().Feed(login)
-}
-
-func (h *EventHandler) getFeed(account string) (*endpoint.Response[wire.Feed], error) {
-	f, err := h.lookupFeed(account)
+func (h *EventHandler) getFeed(login mail.Login) (*endpoint.Response[wire.Feed], error) {
+	f, err := h.Events.Reader().Feed(login)
 	if err != nil {
 		return nil, err
 	}
@@ -88,10 +80,7 @@ func (h *EventHandler) setFeed(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.SetFeed
 }) (*endpoint.Response[wire.Feed], error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err == nil {
-		_, err = h.Events.Propose(ctx, events.SetEnabled{Login: login, Enabled: in.Body.On, By: endpoint.CallerOf(ctx).Name})
-	}
+	_, err := h.Events.Propose(ctx, events.SetEnabled{Login: in.Login, Enabled: in.Body.On, By: endpoint.CallerOf(ctx).Name})
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +122,7 @@ func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoin
 	if err != nil {
 		return nil, err
 	}
-	f, err := h.lookupFeed(in.Login)
+	f, err := h.Events.Reader().Feed(in.Login)
 	if err != nil {
 		return nil, err
 	}

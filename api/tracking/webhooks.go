@@ -41,11 +41,7 @@ type WebhookPath struct {
 }
 
 func (h *EventHandler) lookupWebhook(in WebhookPath) (*events.Feed, *events.Hook, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, nil, err
-	}
-	return h.Events.Reader().FindHook(events.HookID{Login: login, Number: in.Number})
+	return h.Events.Reader().FindHook(events.HookID{Login: in.Login, Number: in.Number})
 }
 
 func (h *EventHandler) listWebhooks(ctx context.Context, in *struct {
@@ -61,7 +57,7 @@ func (h *EventHandler) listWebhooks(ctx context.Context, in *struct {
 		if !c.CanSee(login) {
 			return nil, c.NotFoundError()
 		}
-		if _, err := endpoint.LookupAccount(h.Node.Directory(), account); err != nil {
+		if _, err := endpoint.LookupAccount(h.Node.Directory(), login); err != nil {
 			return nil, err
 		}
 		next = func(mail.Login) ([]mail.Login, error) { return []mail.Login{login}, nil }
@@ -157,10 +153,7 @@ func (h *EventHandler) addWebhook(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.AddWebhook
 }) (_ *endpoint.Response[wire.Webhook], err error) {
-	c := events.AddHook{Secret: h.newWebhookSecret(), By: endpoint.CallerOf(ctx).Name}
-	if c.Login, err = endpoint.ParseLogin(in.Login); err != nil {
-		return nil, err
-	}
+	c := events.AddHook{Login: in.Login, Secret: h.newWebhookSecret(), By: endpoint.CallerOf(ctx).Name}
 	if c.URL, err = normalizeWebhookURL(in.Body.URL); err != nil {
 		return nil, err
 	}
@@ -171,10 +164,7 @@ func (h *EventHandler) addWebhook(ctx context.Context, in *struct {
 }
 
 func (h *EventHandler) removeWebhook(ctx context.Context, in *WebhookPath) (*struct{}, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err == nil {
-		_, err = h.Events.Propose(ctx, events.RemoveHook{Hook: events.HookID{Login: login, Number: in.Number}, By: endpoint.CallerOf(ctx).Name})
-	}
+	_, err := h.Events.Propose(ctx, events.RemoveHook{Hook: events.HookID{Login: in.Login, Number: in.Number}, By: endpoint.CallerOf(ctx).Name})
 	return nil, err
 }
 

@@ -50,7 +50,7 @@ type uploadRequest struct {
 // Resolve implements huma.Resolver. It keeps the request, so that the handler can stream its body.
 func (u *uploadRequest) Resolve(ctx huma.Context) []error {
 	u.request = ctx
-	return nil
+	return u.LoginPath.Resolve(ctx)
 }
 
 func (h *Handler) uploadFile(ctx context.Context, in *uploadRequest) (*endpoint.Response[wire.DraftFile], error) {

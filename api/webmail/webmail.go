@@ -135,10 +135,6 @@ type FolderPath struct {
 
 // openMailbox opens the mailbox of the account named in the path.
 func (h *Handler) openMailbox(ctx context.Context, in endpoint.LoginPath) (*mailbox.Mailbox, error) {
-	login, err := endpoint.ParseLogin(in.Login)
-	if err != nil {
-		return nil, err
-	}
 	if h.Mailbox == nil {
 		return nil, mail.Fail(mail.NotFound, "mail folders are not available on this server")
 	}
@@ -149,7 +145,7 @@ func (h *Handler) openMailbox(ctx context.Context, in endpoint.LoginPath) (*mail
 	if addr, ok := ctx.Value(endpoint.ClientAddrKey{}).(netip.Addr); ok {
 		actor += " from " + addr.String()
 	}
-	session, err := h.Mailbox.NewSession(login, actor)
+	session, err := h.Mailbox.NewSession(in.Login, actor)
 	if err != nil {
 		return nil, err
 	}
