@@ -378,7 +378,7 @@ func accountShow(a *cli.App) *cobra.Command {
 						f, err = cl.AccountFilter(c.Context(), login)
 					}
 					if err == nil {
-						err = showFilterSettings(a, omitInactiveDefaults(&f))
+						err = showAccountFilter(a, &f)
 					}
 				}
 				if err != nil {

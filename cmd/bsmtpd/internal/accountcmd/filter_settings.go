@@ -102,13 +102,25 @@ func warnNoEffect(a *cli.App, explanation string) {
 	}
 }
 
-// omitInactiveDefaults removes the provider's defaults from f if the filter is off. They would scroll the account's
-// details off the screen.
-func omitInactiveDefaults(f *wire.EffectiveFilter) *wire.EffectiveFilter {
-	if !f.Filtered {
-		f.Settings = slices.DeleteFunc(f.Settings, func(s wire.FilterSetting) bool { return s.From == "provider" })
+// showAccountFilter is like showFilterSettings, but omits the provider's defaults, which would scroll the account's
+// details off the screen. CSV output has them if the filter is on.
+func showAccountFilter(a *cli.App, f *wire.EffectiveFilter) error {
+	if a.CSV() && f.Filtered {
+		return showFilterSettings(a, f)
 	}
-	return f
+	f.Settings = slices.DeleteFunc(f.Settings, func(s wire.FilterSetting) bool { return s.From == "provider" })
+	if !f.Filtered {
+		return showFilterSettings(a, f)
+	}
+	summary := "All filter settings have their defaults."
+	if len(f.Settings) > 0 {
+		summary = "The other filter settings have their defaults."
+		if err := showFilterSettings(a, f); err != nil {
+			return err
+		}
+	}
+	_, err := fmt.Fprintf(a.Out, "\n%s To list them, add -o csv.\n", summary)
+	return err
 }
 
 // showFilterSettings prints each effective filter setting with its source and description.
