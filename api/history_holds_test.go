@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/api/historyview"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -48,5 +49,65 @@ func TestHistoryShowsWhoHeldTheMessage(t *testing.T) {
 		if s := strings.Join(got, "; "); s != want {
 			t.Errorf("message %d: %q, want %q", i, s, want)
 		}
+	}
+}
+
+func TestHistoryAndFindShowEveryKindOfHold(t *testing.T) {
+	holdMessage := func(h spool.Hold) func(*spool.Txn, *spool.Message) error {
+		return func(txn *spool.Txn, m *spool.Message) error { return txn.HoldEnqueued(m, &h) }
+	}
+	holdQueue := func(d time.Duration) func(*spool.Txn, *spool.Message) error {
+		return func(txn *spool.Txn, m *spool.Message) error {
+			return spool.HoldQueue{Queue: m.Queue, By: "root@admin.sock", Reason: "private", Until: txn.Now.Add(d)}.Apply(txn)
+		}
+	}
+	suspend := func(scope spool.SuspensionScope) func(*spool.Txn, *spool.Message) error {
+		return func(txn *spool.Txn, _ *spool.Message) error {
+			return spool.Suspend{Scope: scope, By: "root@admin.sock", Reason: "private"}.Apply(txn)
+		}
+	}
+	for name, c := range map[string]struct {
+		queue       spool.QueueName
+		hold        func(*spool.Txn, *spool.Message) error
+		onHold, own bool
+	}{
+		"staff":              {"account/jansen", holdMessage(spool.Hold{By: "root@admin.sock", Reason: "private"}), true, true},
+		"outbound spam":      {"out/shop.example", holdMessage(spool.Hold{By: spool.BySpamCheck}), true, true},
+		"queue":              {"account/jansen", holdQueue(2 * time.Hour), true, false},
+		"expired queue hold": {"account/jansen", holdQueue(time.Minute), false, false},
+		"suspension":         {"out/shop.example", suspend(spool.ScopeAll), true, false},
+		"another suspension": {"account/jansen", suspend("out/shop.example"), false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fx := newFixture(t)
+			fx.addAccount("jansen")
+			id, err := mail.ParseID(fx.enqueue(string(c.queue), "jan@jansen.example", "anna@shop.example", 100, 0))
+			noError(t, err)
+			m, _, err := fx.Spool().Message(c.queue, id)
+			noError(t, err)
+			fx.mustApplyTxn(func(txn *spool.Txn) error {
+				if err := c.hold(txn, &m); err != nil {
+					return err
+				}
+				attempt := history.Attempt{Login: "jansen", Outbound: c.queue.IsOutbound(), From: m.From, To: []mail.Address{"anna@shop.example"}}
+				historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: id}
+				return historyWriter.RecordArrival(id, &attempt)
+			})
+			fx.clockOffset += time.Hour
+			trace, err := fx.customerClient("jansen").MessageHistory(fx.ctx(), id.String())
+			noError(t, err)
+			row := trace.Rows[0]
+			if row.State != "waiting" || row.OnHold != c.onHold || row.Held != c.own || strings.Contains(fmt.Sprint(row), "private") {
+				t.Errorf("history: %+v", row)
+			}
+			if outcome := historyview.Outcome(&row, nil, nil); (outcome == "on hold") != c.onHold {
+				t.Errorf("outcome: %s", outcome)
+			}
+			found, err := fx.admin.Find(fx.ctx(), id.String())
+			noError(t, err)
+			if hit := found.Hits[0]; hit.State != "waiting" || hit.OnHold != c.onHold {
+				t.Errorf("find: %+v", hit)
+			}
+		})
 	}
 }

@@ -30,12 +30,33 @@ func newHeldFixture(t *testing.T, row wire.HistoryRow) *fixture {
 }
 
 func TestAHeldMessageHasNoNextAttempt(t *testing.T) {
-	for _, row := range []wire.HistoryRow{{}, {Held: true}, {Held: true, Virus: "Eicar"}} {
+	for _, row := range []wire.HistoryRow{{}, {OnHold: true}, {OnHold: true, Held: true, Virus: "Eicar"}} {
 		_, text, _ := newHeldFixture(t, row).request("/my/history/"+heldID, nil)
 		isVirus := row.Virus != ""
-		for part, want := range map[string]bool{`<li class="next">`: !row.Held, "contains a virus</h1>": isVirus, heldID + "/delete": isVirus} {
+		for part, want := range map[string]bool{`<li class="next">`: !row.OnHold, "is on hold": row.OnHold,
+			"contains a virus</h1>": isVirus, heldID + "/delete": isVirus} {
 			if strings.Contains(text, part) != want {
-				t.Errorf("held %v, virus %q: the presence of %q is not %v", row.Held, row.Virus, part, want)
+				t.Errorf("held %v, virus %q: the presence of %q is not %v", row.OnHold, row.Virus, part, want)
+			}
+		}
+	}
+}
+
+func TestListsShowHeldMail(t *testing.T) {
+	for _, onHold := range []bool{false, true} {
+		row := wire.HistoryRow{ID: heldID, Account: "jansen", Verdict: "accept", State: "waiting", OnHold: onHold}
+		hit := wire.Hit{Kind: wire.HitMessage, Name: heldID, State: "waiting", OnHold: onHold}
+		responses := defaultResponses()
+		responses["GET /history"] = []any{row}
+		responses["GET /find"] = wire.SearchResults{Hits: []wire.Hit{hit, hit}}
+		for path, role := range map[string]string{"/history?q=jansen": "operator", "/find?q=jansen": "operator", "/my/history": "customer"} {
+			fx := newFixture(t, responses)
+			if fx.role = role; role == "customer" {
+				fx.account = "jansen"
+			}
+			_, text, _ := fx.request(path, nil)
+			if strings.Contains(strings.ToLower(text), `<span class="state hold">on hold</span>`) != onHold {
+				t.Errorf("%s, on hold %v: %s", path, onHold, text)
 			}
 		}
 	}

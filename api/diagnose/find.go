@@ -177,7 +177,8 @@ func (f *finder) findMessage(id history.AttemptID) error {
 	hits, err := f.h.Search.ByID(endpoint.Caller{}, id.ID)
 	if len(hits) > 0 {
 		h := queues.ToQueueRow(&hits[0])
-		f.Hits = append(f.Hits, wire.Hit{Kind: wire.HitMessage, Name: h.QueueID, Time: hits[0].Arrived.Std(), Sender: h.Sender, Account: h.Account, State: h.QueueName})
+		f.Hits = append(f.Hits, wire.Hit{Kind: wire.HitMessage, Name: h.QueueID, Time: hits[0].Arrived.Std(), Sender: h.Sender, Account: h.Account,
+			State: h.QueueName, OnHold: h.QueueName == wire.StateHold})
 	}
 	if err == nil && len(hits) == 0 {
 		f.addHint("The message may be older than the history retention period. Check the server logs.")
@@ -194,7 +195,7 @@ func (f *finder) row(q *history.Query, e *history.Entry) wire.HistoryRow {
 
 func (f *finder) addAttempt(row wire.HistoryRow) {
 	f.addMessageHit(wire.Hit{Kind: wire.HitMessage, Name: row.ID, Time: row.Time, Sender: row.Sender, Recipients: row.Recipients, Account: row.Account, State: row.State, Verdict: row.Verdict, Text: row.Reason,
-		HeaderFrom: row.HeaderFrom, InMailbox: row.InMailbox, InJunk: row.InJunk})
+		HeaderFrom: row.HeaderFrom, InMailbox: row.InMailbox, InJunk: row.InJunk, OnHold: row.OnHold})
 }
 
 func (f *finder) addMessageHit(hit wire.Hit) {

@@ -58,7 +58,7 @@ func Outcome(r *wire.HistoryRow, formatAddresses func([]string) string, formatDe
 	switch r.State {
 	case "waiting":
 		text, reason = "queued", ""
-		if r.Virus != "" {
+		if r.OnHold || r.Held { // 1.2.0 sets only Held
 			text = "on hold"
 		}
 		if r.InMailbox {

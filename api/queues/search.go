@@ -77,6 +77,24 @@ func messageState(m *spool.Message, q *spool.Queue, suspended bool, now mail.Tim
 	return wire.StateDeferred
 }
 
+// MessageState returns a message with its API state, such as wire.StateHold. The state is "" if the queue does not
+// contain the message.
+func MessageState(rd spool.Reader, it spool.Item, now mail.Time) (_ spool.Message, state string, _ error) {
+	msg, found, err := rd.Message(it.Queue, it.ID)
+	if err != nil || !found {
+		return msg, "", err
+	}
+	q, _, err := rd.Queue(it.Queue)
+	if err != nil {
+		return msg, "", err
+	}
+	suspension, err := rd.ActiveSuspension(it.Queue, now)
+	if err != nil {
+		return msg, "", err
+	}
+	return msg, messageState(&msg, &q, suspension != nil, now), nil
+}
+
 // Cursor identifies the message after which a search continues.
 type Cursor = spool.Item
 

@@ -319,10 +319,7 @@ func (h *HistoryHandler) Row(e *history.Entry) wire.HistoryRow {
 		queues, err := h.Node.Spool().QueuesContaining(e.AttemptID.ID) // a spool error must not make the history unavailable
 		isStored := err == nil && !e.Outbound && slices.Contains(queues, spool.MailboxQueue(e.Login))
 		out.InMailbox = isStored && !slices.Contains(queues, spool.AccountQueue(e.Login))
-		if hold := h.ownHold(e, queues); hold != nil {
-			out.Held = true
-			out.Virus = hold.Virus
-		}
+		h.addHolds(&out, e, queues)
 	}
 	out.InJunk = out.InMailbox && e.Verdict == history.Tag && h.isInJunk(spool.Item{Queue: spool.MailboxQueue(e.Login), ID: e.AttemptID.ID})
 	return out

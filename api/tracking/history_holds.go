@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -85,10 +86,13 @@ func effectiveHolds(records []holdRecord, events []history.Event) (out []wire.Hi
 	return out
 }
 
-// ownHold returns the hold of a waiting message, or nil if a copy that awaits delivery has none. queues are the queues
-// that contain the message.
-func (h *HistoryHandler) ownHold(e *history.Entry, queues []spool.QueueName) (hold *spool.Hold) {
-	for _, q := range queues {
+// addHolds sets OnHold, Held and Virus in the row of a waiting message. Each must apply to every copy that awaits
+// delivery. containing lists the queues that have a copy.
+func (h *HistoryHandler) addHolds(row *wire.HistoryRow, e *history.Entry, containing []spool.QueueName) {
+	now := h.Node.Now()
+	var last *spool.Message
+	hasOwnHolds := true
+	for _, q := range containing {
 		awaitsDelivery := q == spool.AccountQueue(e.Login)
 		if e.Outbound {
 			awaitsDelivery = q.IsOutbound()
@@ -96,10 +100,16 @@ func (h *HistoryHandler) ownHold(e *history.Entry, queues []spool.QueueName) (ho
 		if !awaitsDelivery {
 			continue
 		}
-		msg, _, _ := h.Node.Spool().Message(q, e.AttemptID.ID) // an unreadable message counts as not held
-		if hold = msg.Hold; hold == nil {
-			return nil
+		msg, state, _ := queues.MessageState(h.Node.Spool(), spool.Item{Queue: q, ID: e.AttemptID.ID}, now)
+		if state != wire.StateHold { // an unreadable message counts as not held
+			return
 		}
+		hasOwnHolds = hasOwnHolds && msg.IsHeld(now)
+		last = &msg
 	}
-	return hold
+	row.OnHold = last != nil
+	if row.OnHold && hasOwnHolds {
+		row.Held = true
+		row.Virus = last.Hold.Virus
+	}
 }

@@ -49,6 +49,7 @@ type Hit struct {
 	Verdict    string     `json:"verdict,omitempty" doc:"see HistoryRow; defer means a temporary rejection that the sender will retry"`
 	InMailbox  bool       `json:"in_mailbox,omitempty" doc:"see HistoryRow"`
 	InJunk     bool       `json:"in_junk,omitempty" doc:"see HistoryRow"`
+	OnHold     bool       `json:"on_hold,omitempty" doc:"see HistoryRow"`
 }
 
 // IsDeferred reports whether the attempt was deferred (4xx). The sending server retries it, so the sender has received

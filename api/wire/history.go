@@ -70,8 +70,9 @@ type HistoryRow struct {
 	Mirrored   []mail.Domain  `json:"mirrored,omitempty" doc:"domains whose mirror has a copy from which send-mirror can deliver the message again. Only when a single entry is requested"`
 	Tries      []HistoryEvent `json:"tries,omitempty" doc:"causes of delay. put-off: number of times the sender was deferred, with the time of the first; tried: number of delivery attempts, with the time of the last, or without a count, the last failure before delivery. Only when a single entry is requested"`
 
-	Held  bool   `json:"held,omitempty" doc:"in state waiting: the message itself is on hold, so no delivery is attempted"`
-	Virus string `json:"virus,omitempty" doc:"with held: the virus for which it is held"`
+	OnHold bool   `json:"on_hold,omitempty" doc:"in state waiting: the message or its queue is on hold, or delivery is suspended"`
+	Held   bool   `json:"held,omitempty" doc:"in state waiting: the message itself is on hold, so no delivery is attempted"`
+	Virus  string `json:"virus,omitempty" doc:"with held: the virus for which it is held"`
 
 	Report    string   `json:"report,omitempty" doc:"spam or ham, if the caller may report. Only when a single entry is requested"`
 	CanReport []string `json:"can_report,omitempty" doc:"values that the caller can set report to. Only when a single entry is requested"`

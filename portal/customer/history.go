@@ -250,7 +250,7 @@ func showTimeline(req *web.Request) error {
 				p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "tried", Reply: req.TranslateDiagnostic(t.Words, t.Failure), Count: t.Times, Failed: true})
 			}
 		}
-		if !row.Held {
+		if !row.OnHold {
 			p.Steps = append(p.Steps, next)
 		}
 	}

@@ -47,6 +47,8 @@ func showSearch(req *web.Request) error {
 		switch {
 		case h.IsDeferred():
 			state = stateDeferred
+		case h.OnHold:
+			state = wire.StateHold
 		case h.InJunk:
 			state = stateJunk
 		case h.InMailbox:

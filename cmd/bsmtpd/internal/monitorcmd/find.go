@@ -77,6 +77,8 @@ func showFindResults(a *cli.App, f *wire.SearchResults) error {
 		}
 		state := a.StateLabel(h.State)
 		switch {
+		case h.OnHold:
+			state = a.Label("on hold", state)
 		case h.InJunk:
 			state = a.Label("in Junk", state)
 		case h.InMailbox:

@@ -460,6 +460,9 @@ func nextStep(r *wire.HistoryRow) string {
 		if r.InMailbox {
 			return "Stored in the mailbox until the customer fetches or deletes it."
 		}
+		if r.OnHold {
+			return "On hold. For the reason, run: bsmtpd queue show " + r.ID
+		}
 		return "Still queued. For the reason, run: bsmtpd queue show " + r.ID
 	case "quarantined":
 		if r.Barred != "" {
