@@ -115,6 +115,7 @@ func (g *messageGroups) add(name []byte, m spool.MessageSummary) {
 	row.Messages++
 	row.Bytes += m.Size
 	row.Ages[queues.AgeBucket(g.now.Sub(m.Arrived))]++
+	row.RoundAges.Count(g.now.Sub(m.Arrived))
 	if arrived.Before(row.Oldest) {
 		row.Oldest = arrived
 	}

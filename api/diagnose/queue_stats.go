@@ -156,6 +156,7 @@ func (s *queueStats) addReason(row *wire.QueueAge) {
 func toQueueAge(q *wire.QueueSummary, last fault.Info, offline map[mail.Login]mail.Time, now time.Time) wire.QueueAge {
 	out := wire.QueueAge{Name: q.Queue, Account: q.Account, Messages: q.Messages, Bytes: q.Bytes, Oldest: q.Oldest, Quota: q.QuotaPercent}
 	copy(out.Ages[:], q.Ages)
+	out.RoundAges = q.RoundAges
 	name := spool.QueueName(q.Queue)
 	offlineSince, isOffline := offline[q.Account]
 	switch held := q.Hold != nil && (q.Hold.Until.IsZero() || q.Hold.Until.After(now)); {

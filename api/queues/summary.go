@@ -92,6 +92,7 @@ type queueAges struct {
 	queue   spool.QueueName
 	oldest  mail.Time
 	buckets wire.Buckets
+	round   wire.RoundBuckets
 	Held    int64 // messages held individually, not by a queue hold
 }
 
@@ -135,6 +136,7 @@ func AgesByQueue(messages iter.Seq[spool.Arrival], now mail.Time) iter.Seq[queue
 				cur = queueAges{queue: m.Queue, oldest: m.Arrived} // the first message is the oldest
 			}
 			cur.buckets[AgeBucket(now.Sub(m.Arrived))]++
+			cur.round.Count(now.Sub(m.Arrived))
 			if m.Held && (m.HeldUntil == 0 || m.HeldUntil > now) {
 				cur.Held++
 			}
@@ -151,6 +153,7 @@ func (a *queueAges) addTo(out *wire.QueueSummary, withBuckets bool) {
 	out.Oldest = a.oldest.Std()
 	if withBuckets {
 		out.Ages, out.HeldMessages = a.buckets[:], a.Held
+		out.RoundAges = a.round
 	}
 }
 

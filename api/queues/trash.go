@@ -43,6 +43,7 @@ func (s *Search) listTrash(c endpoint.Caller, in *queuesQuery) *huma.StreamRespo
 			}
 			if in.Ages {
 				q.Ages[AgeBucket(now.Sub(m.Arrived))]++
+				q.RoundAges.Count(now.Sub(m.Arrived))
 			}
 		}
 		if err != nil && mail.KindOf(err) != mail.Broken {

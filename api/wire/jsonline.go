@@ -285,6 +285,22 @@ func (l *lineCodec) int64sField(name string, v *[]int64) {
 	}
 }
 
+func (l *lineCodec) roundBucketsField(name string, v *RoundBuckets) {
+	if !l.beginField(name, *v != RoundBuckets{}) {
+		*v = RoundBuckets{}
+		return
+	}
+	for i := range v {
+		l.delim("[,"[min(i, 1)])
+		if l.encoding {
+			l.out = strconv.AppendInt(l.out, v[i], 10)
+		} else {
+			v[i] = l.readUint()
+		}
+	}
+	l.delim(']')
+}
+
 // holdField encodes a Hold. Holds are rare, so a line that has one is decoded by encoding/json.
 func (l *lineCodec) holdField(name string, v **Hold) {
 	switch {

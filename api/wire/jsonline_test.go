@@ -116,6 +116,8 @@ func fillFields(v reflect.Value) {
 			f.Set(reflect.ValueOf(noon(i)))
 		case []int64:
 			f.Set(reflect.ValueOf([]int64{1, 2}))
+		case RoundBuckets:
+			f.Set(reflect.ValueOf(RoundBuckets{1, 2}))
 		case bool:
 			f.SetBool(true)
 		case float64:

@@ -44,6 +44,8 @@ type Waiting struct {
 	Oldest      time.Time `json:"oldest,omitzero" doc:"arrival time of the oldest message awaiting delivery"`
 	OldestQueue string    `json:"oldest_queue,omitempty"`
 	OldestFails *Failing  `json:"oldest_fails,omitempty" doc:"failed delivery attempts for that message; absent if delivery is not failing"`
+
+	RoundAges RoundBuckets `json:"round_ages,omitzero" doc:"see QueueSummary"`
 }
 
 // Failing describes the consecutive failed delivery attempts of a queue.
@@ -139,6 +141,8 @@ type QueueAge struct {
 	Failures int        `json:"failures,omitempty"`
 	Words    string     `json:"words,omitempty" doc:"the server's response, or the reason for a hold"`
 	Trying   bool       `json:"trying,omitempty" doc:"delivery is failing and a retry is in progress"`
+
+	RoundAges RoundBuckets `json:"round_ages,omitzero" doc:"see QueueSummary"`
 }
 
 // NoClient is the QueueAge.Name for mail that came from no SMTP client, such as notifications.
@@ -149,6 +153,7 @@ func (w *Waiting) Add(r *QueueAge) {
 	w.Queues++
 	w.Messages += r.Messages
 	w.Bytes += r.Bytes
+	w.RoundAges.Add(r.RoundAges)
 	for i, n := range r.Ages {
 		w.Ages[i] += n
 	}

@@ -3,6 +3,7 @@ package wire
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -129,6 +130,26 @@ var Ages = [...]int{5, 10, 20, 40, 80, 160, 320, 640, 1280}
 // Buckets holds message counts by age; see Ages.
 type Buckets [len(Ages) + 1]int64
 
+// RoundAges lists the upper bounds of a second set of age buckets, for tables. Unlike Ages, they are round durations,
+// and distinguish an outage of one day from a longer one. One additional bucket counts all older messages.
+var RoundAges = [...]time.Duration{10 * time.Minute, time.Hour, 6 * time.Hour, 24 * time.Hour, 72 * time.Hour}
+
+// RoundBuckets holds message counts by age; see RoundAges.
+type RoundBuckets [len(RoundAges) + 1]int64
+
+// Count counts a message of the given age.
+func (b *RoundBuckets) Count(age time.Duration) {
+	i, _ := slices.BinarySearch(RoundAges[:], age)
+	b[i]++
+}
+
+// Add adds the counts of other to b.
+func (b *RoundBuckets) Add(other RoundBuckets) {
+	for i, n := range other {
+		b[i] += n
+	}
+}
+
 // QueueSummary is the size and delivery state of one queue.
 type QueueSummary struct {
 	Queue    string     `json:"queue"`
@@ -137,6 +158,8 @@ type QueueSummary struct {
 	Bytes    int64      `json:"bytes"`
 	Ages     []int64    `json:"ages,omitempty" doc:"message counts by age: up to 5, 10, 20, 40, 80, 160, 320, 640 and 1280 minutes, and older; omitted if ages=false"`
 	Oldest   time.Time  `json:"oldest,omitzero" doc:"arrival time of the oldest message"`
+
+	RoundAges RoundBuckets `json:"round_ages,omitzero" doc:"like ages: up to 10 minutes, 1 hour, 6 hours, 1 day and 3 days, and older"`
 
 	QuotaBytes   int64   `json:"quota_bytes,omitempty"`
 	UsedBytes    int64   `json:"used_bytes,omitempty" doc:"total size of the queue and mailbox"`
@@ -201,6 +224,7 @@ func (q *QueueSummary) visitFields(l *lineCodec) {
 	l.int64Field("bytes", &q.Bytes, always)
 	l.int64sField("ages", &q.Ages)
 	l.timeField("oldest", &q.Oldest)
+	l.roundBucketsField("round_ages", &q.RoundAges)
 	l.int64Field("quota_bytes", &q.QuotaBytes, false)
 	l.int64Field("used_bytes", &q.UsedBytes, false)
 	l.decimalField("quota_percent", &q.QuotaPercent)

@@ -21,8 +21,8 @@ func queueSummary(a *cli.App) *cobra.Command {
 		Use:   "summary",
 		Short: "Show the size and age distribution of each queue",
 		Long: `Show each non-empty queue, largest first, with its size, oldest message and quota usage.
-As in Postfix's qshape, the numbered columns count messages by age in minutes: up to 5,
-10, 20 and so on.
+The columns <10m to 3d+ count messages by age, each message once. JSON and CSV have the
+ten ranges of Postfix's qshape: up to 5 minutes, 10, 20 and so on.
 
 Mailboxes are excluded from TOTAL, and are listed last unless you use --sort.
 
@@ -30,7 +30,7 @@ With much mail, a table that is sorted by messages, bytes or name starts before 
 are counted. TOTAL then shows dashes, and a final row, ALL, has the ages.
 
 To find the source of a flood, use --by sender to group by sender domain, or --by client
-to group by client IP address.`,
+to group by client IP address. These counts are cached, and the last line gives their age.`,
 		Example: `  bsmtpd queue summary
   bsmtpd queue summary --sort oldest --limit 20
   bsmtpd queue summary --by client
@@ -92,16 +92,18 @@ type summaryRow struct {
 	quotaPercent    float64
 	oldest          time.Time
 	mailbox         bool
-	ages            []int64
-	buckets         wire.Buckets // holds ages, which saves a cache miss for each row after sorting
+	ages            wire.Buckets
+	roundAges       wire.RoundBuckets
 
-	size, age, quota, state string             // table cells
-	summary                 *wire.QueueSummary // replaces the cells for JSON output
+	size, age, quota string             // table cells
+	state            []string           // see queueState
+	summary          *wire.QueueSummary // replaces the cells for JSON output
 }
 
 func newSummaryRow(a *cli.App, now time.Time, q *wire.QueueSummary) *summaryRow {
 	r := &summaryRow{name: q.Queue, messages: q.Messages, bytes: q.Bytes, quotaPercent: q.QuotaPercent, oldest: q.Oldest, mailbox: isMailbox(q.Queue)}
-	r.ages = append(r.buckets[:0], q.Ages...)
+	copy(r.ages[:], q.Ages)
+	r.roundAges = q.RoundAges
 	if a.JSON() {
 		r.summary = new(*q)
 		return r
@@ -111,11 +113,6 @@ func newSummaryRow(a *cli.App, now time.Time, q *wire.QueueSummary) *summaryRow 
 		r.quota = strconv.FormatFloat(q.QuotaPercent, 'f', 0, 64) + "%"
 	}
 	return r
-}
-
-func (r *summaryRow) cells(ages ageGroups) []string {
-	cells := append(make([]string, 0, len(wire.Ages)+7), r.name, strconv.FormatInt(r.messages, 10))
-	return append(ages.appendCells(cells, r.ages), r.size, r.age, r.quota, r.state)
 }
 
 // summaryOrders maps the values of --sort to comparison functions. The largest, oldest or fullest queues come
@@ -148,19 +145,22 @@ func FormatFailure(f *wire.Failing) string {
 	return retrying + "failed " + output.Plural(int64(f.Times), "time") + since + output.Timestamp(f.Since) + last + f.Words
 }
 
-// queueState briefly describes why a queue is waiting.
-func queueState(now time.Time, q *wire.QueueSummary) string {
+// badState marks a queue whose server rejects all mail.
+const badState = "BAD"
+
+// queueState describes why a queue is waiting, in phrases. The first is the shortest.
+func queueState(now time.Time, q *wire.QueueSummary) []string {
 	switch {
 	case q.Hold != nil:
-		return "held"
+		return []string{"held"}
 	case q.Suspended != "":
-		return "suspended"
+		return []string{"suspended"}
 	case q.HeldMessages > 0 && q.HeldMessages == q.Messages:
-		return "all held"
+		return []string{"all held"}
 	case q.Refuses != "":
-		return "BAD: rejects all mail (" + q.Refuses + ")"
+		return []string{badState, "rejects all mail (" + q.Refuses + ")"}
 	case q.Active != "" && !q.Failing && !q.AcceptsNothing():
-		return "active"
+		return []string{"active"}
 	}
 	parts := make([]string, 0, 2)
 	if q.Active == "" && !q.NextAttempt.IsZero() {
@@ -178,5 +178,5 @@ func queueState(now time.Time, q *wire.QueueSummary) string {
 	case q.WasDeferred(): // the server is reachable but defers some or all mail
 		parts = append(parts, "last: "+q.LastWords)
 	}
-	return strings.Join(parts, ", ")
+	return parts
 }

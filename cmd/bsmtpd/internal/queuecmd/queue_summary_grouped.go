@@ -3,12 +3,13 @@ package queuecmd
 import (
 	"context"
 	"fmt"
-	"strconv"
+	"strings"
 	"time"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
 // summaryPageSize is the number of rows fetched per request.
@@ -20,8 +21,7 @@ func showGroupedSummary(ctx context.Context, a *cli.App, cl *client.Client, grou
 	if sortBy == "bytes" {
 		view.Sort = "size"
 	}
-	ages := fitAgeGroups(a, len("a-domain-of-some.example  MESSAGES  100.5KiB  OLDEST"))
-	t, now := a.Table(ages.columns(map[string]string{"sender": "~SENDER", "client": "CLIENT"}[groupBy])...), time.Now()
+	t, now := newSummaryTable(a, strings.ToUpper(groupBy), false, nil), time.Now()
 	for shown := 0; ; {
 		if limit > 0 {
 			view.Limit = min(summaryPageSize, limit-shown)
@@ -32,16 +32,16 @@ func showGroupedSummary(ctx context.Context, a *cli.App, cl *client.Client, grou
 		}
 		if shown == 0 && len(page.Rows) == 0 {
 			if !a.JSON() {
-				a.Note("no queued messages")
+				a.Note("no queued messages (counted %s ago)", output.Age(now, page.At))
 			}
 			return nil
 		}
 		if w := &page.Total; shown == 0 && !a.JSON() && !a.CSV() {
-			t.Row(groupCells(a, now, ages, &wire.QueueAge{Name: "TOTAL", Messages: w.Messages, Bytes: w.Bytes, Ages: w.Ages, Oldest: w.Oldest})...)
+			t.add(groupRow(a, now, &wire.QueueAge{Name: "TOTAL", Messages: w.Messages, Bytes: w.Bytes, RoundAges: w.RoundAges, Oldest: w.Oldest}))
 		}
 		for i := range page.Rows {
 			if !a.JSON() {
-				t.Row(groupCells(a, now, ages, &page.Rows[i])...)
+				t.add(groupRow(a, now, &page.Rows[i]))
 			} else if err := a.PrintJSON(&page.Rows[i]); err != nil {
 				return err
 			}
@@ -49,17 +49,19 @@ func showGroupedSummary(ctx context.Context, a *cli.App, cl *client.Client, grou
 		shown += len(page.Rows)
 		if page.Left == 0 || limit > 0 && shown >= limit {
 			defer a.NoteMore(page.Left > 0)
-			if err := t.Flush(); err != nil || page.Left == 0 || a.JSON() || a.CSV() {
+			if err := t.Flush(); err != nil || a.JSON() || a.CSV() {
 				return err
 			}
-			_, err := fmt.Fprintf(a.Out, "and %d more\n", page.Left)
+			if page.Left > 0 {
+				fmt.Fprintf(a.Out, "and %d more\n", page.Left)
+			}
+			_, err := fmt.Fprintf(a.Out, "counted %s ago\n", output.Age(now, page.At))
 			return err
 		}
 		view.After = page.Next
 	}
 }
 
-func groupCells(a *cli.App, now time.Time, ages ageGroups, r *wire.QueueAge) []string {
-	cells := ages.appendCells([]string{r.Name, strconv.FormatInt(r.Messages, 10)}, r.Ages[:])
-	return append(cells, a.Size(r.Bytes), a.Age(now, r.Oldest))
+func groupRow(a *cli.App, now time.Time, r *wire.QueueAge) *summaryRow {
+	return &summaryRow{name: r.Name, messages: r.Messages, ages: r.Ages, roundAges: r.RoundAges, size: a.Size(r.Bytes), age: a.Age(now, r.Oldest)}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/api/client"
@@ -25,8 +24,7 @@ type summaryPrinter struct {
 	separateMailboxes bool // mailboxes are not part of the total, and come last unless keepOrder is set
 	keepOrder         bool
 
-	table       *output.Table // nil until the first row is printed
-	ages        ageGroups
+	table       *summaryTable   // nil until the first row is printed
 	previewed   map[string]bool // the queues that preview has printed
 	agesPending bool            // TOTAL was printed without its ages
 }
@@ -52,7 +50,7 @@ func (p *summaryPrinter) preview(ctx context.Context, cl *client.Client, sortBy 
 	total := p.total(rows)
 	if p.agesPending = int64(len(slices.DeleteFunc(slices.Clone(rows), p.isStored))) < first.Queues; p.agesPending {
 		total = newSummaryRow(p.a, p.now, &wire.QueueSummary{Queue: total.name, Messages: first.Messages, Bytes: first.Bytes})
-		total.age, total.state = "-", "ages follow the list"
+		total.age, total.state = "-", []string{"ages follow"}
 	}
 	p.addRows(total, rows)
 	p.table.WriteRows()
@@ -95,40 +93,30 @@ func (p *summaryPrinter) print(queues []*summaryRow) error {
 		return nil
 	}
 	fmt.Fprintln(a.Out)
-	columns := p.ages.columns("QUEUE")
-	t := a.Table(columns...)
+	t := newSummaryTable(a, "QUEUE", false, nil)
 	total.name = "ALL"
-	t.Row(total.cells(p.ages)[:len(columns)]...)
+	t.add(total)
 	return t.Flush()
 }
 
 // addRows adds rows to the table. The first call starts the table with the total.
 func (p *summaryPrinter) addRows(total *summaryRow, rows []*summaryRow) {
 	if p.table == nil {
-		textWidth := 0
-		for _, q := range rows[:min(len(rows), output.TableLookahead)] {
-			textWidth = max(textWidth, len(q.name)+len(q.state))
-		}
-		p.ages = fitAgeGroups(p.a, textWidth+len("  MESSAGES  100.5KiB  OLDEST  QUOTA  "))
-		p.table = p.a.Table(append(p.ages.columns("QUEUE"), ">QUOTA", "STATE")...)
-		cells := total.cells(p.ages)
-		if p.agesPending {
-			copy(cells[2:], slices.Repeat([]string{"   -"}, len(p.ages))) // leaves space for the counts of later rows
-		}
+		p.table = newSummaryTable(p.a, "QUEUE", true, rows)
 		if !p.a.CSV() { // a spreadsheet can compute its own totals
-			p.table.Row(cells...)
+			p.table.add(total)
 		}
 	}
 	for _, q := range rows {
 		if p.isStored(q) {
-			q.state = strings.TrimSuffix("stored, "+q.state, ", ")
+			q.state = slices.Insert(q.state, 0, "stored")
 		}
-		p.table.Row(q.cells(p.ages)...)
+		p.table.add(q)
 	}
 }
 
 func (p *summaryPrinter) total(queues []*summaryRow) *summaryRow {
-	total := wire.QueueSummary{Queue: "TOTAL", Ages: make([]int64, len(wire.Ages)+1)}
+	total := wire.QueueSummary{Queue: "TOTAL"}
 	for _, q := range queues {
 		if p.isStored(q) {
 			continue
@@ -138,9 +126,7 @@ func (p *summaryPrinter) total(queues []*summaryRow) *summaryRow {
 		if total.Oldest.IsZero() || !q.oldest.IsZero() && q.oldest.Before(total.Oldest) {
 			total.Oldest = q.oldest
 		}
-		for i := range min(len(q.ages), len(total.Ages)) {
-			total.Ages[i] += q.ages[i]
-		}
+		total.RoundAges.Add(q.roundAges)
 	}
 	return newSummaryRow(p.a, p.now, &total)
 }

@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/mail"
 )
 
@@ -19,7 +20,8 @@ import (
 func failingQueue(i int, now time.Time) *wire.QueueSummary {
 	login, n := fmt.Sprintf("a%06d", i), int64(1+i*7919%23)
 	return &wire.QueueSummary{Queue: "account/" + login, Account: mail.Login(login), Messages: n, Bytes: n * 4500, Ages: []int64{n - 1, 1, 0, 0, 0, 0, 0, 0, 0, 0},
-		Oldest: now.Add(-7*time.Minute - time.Duration(i)*time.Millisecond), QuotaBytes: 1 << 20, UsedBytes: n * 4500, QuotaPercent: float64(n*4) / 10,
+		RoundAges: wire.RoundBuckets{n - 1, 1},
+		Oldest:    now.Add(-7*time.Minute - time.Duration(i)*time.Millisecond), QuotaBytes: 1 << 20, UsedBytes: n * 4500, QuotaPercent: float64(n*4) / 10,
 		NextAttempt: now.Add(time.Hour), NextCause: "timer", Failing: true, Failures: 2, LastAttempt: now, LastCause: "timer", LastOutcome: "failed",
 		LastWords: "192.0.2.1:25 refused the connection: nothing is listening on port 25", LastRemote: "192.0.2.1:25"}
 }
@@ -42,9 +44,9 @@ func TestSummaryPrintsThePreviewFirstAndEachQueueOnce(t *testing.T) {
 		hasPreview         bool
 		limit, first, rest string
 	}{
-		{true, "0", "QUEUE MESSAGES 5;TOTAL 24 -;account/a000002 15 14;", "account/a000001 8 7;account/a000000 1 0;QUEUE MESSAGES 5;ALL 24 21;"},
-		{true, "1", "QUEUE MESSAGES 5;TOTAL 24 -;account/a000002 15 14;", "and 2 more;QUEUE MESSAGES 5;ALL 24 21;"},
-		{false, "1", "QUEUE MESSAGES 5;TOTAL 24 21;account/a000002 15 14;and 2 more;", ""},
+		{true, "0", "QUEUE MESSAGES <10m;TOTAL 24 -;account/a000002 15 14;", "account/a000001 8 7;account/a000000 1 0;QUEUE MESSAGES <10m;ALL 24 21;"},
+		{true, "1", "QUEUE MESSAGES <10m;TOTAL 24 -;account/a000002 15 14;", "and 2 more;QUEUE MESSAGES <10m;ALL 24 21;"},
+		{false, "1", "QUEUE MESSAGES <10m;TOTAL 24 21;account/a000002 15 14;and 2 more;", ""},
 	} {
 		mux := http.NewServeMux()
 		mux.HandleFunc(wire.Prefix+"/queues", func(w http.ResponseWriter, _ *http.Request) {
@@ -71,10 +73,56 @@ func TestSummaryPrintsThePreviewFirstAndEachQueueOnce(t *testing.T) {
 	}
 }
 
-// firstColumns returns the first three words of each line, followed by a semicolon.
+func TestSummaryFits120Characters(t *testing.T) {
+	now := time.Now()
+	var names []string
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != wire.Prefix+"/queues" {
+			http.NotFound(w, r)
+			return
+		}
+		for i, name := range names {
+			q := failingQueue(i, now)
+			q.Queue, q.Messages, q.Bytes, q.QuotaPercent = name, 90_000, 1000<<20, 1500
+			q.RoundAges = wire.RoundBuckets{9999, 10_000, 10_000, 10_000, 10_000, 40_001}
+			q.Oldest = now.AddDate(0, 0, -400)
+			q.LastWords = "451 4.3.0 " + strings.Repeat("x", i%200)
+			if i%3 == 0 {
+				q.Refuses = "relay"
+			}
+			json.NewEncoder(w).Encode(q)
+		}
+	}))
+	defer server.Close()
+	for i := range output.TableLookahead + 100 { // the names get longer after the column widths are fixed
+		names = append(names, fmt.Sprint("out/", strings.Repeat("a", max(0, i-output.TableLookahead)), i, ".example"))
+	}
+	for _, order := range []string{"name", "messages"} {
+		var out strings.Builder
+		a := cli.NewApp(nil, &out, io.Discard, []string{"BSMTPD_SERVER=" + server.URL, "BSMTPD_TOKEN=secret"})
+		cmd := queueSummary(a)
+		cmd.SetArgs([]string{"--sort", order})
+		if err := cmd.ExecuteContext(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		a.Out.Flush()
+		for line := range strings.SplitSeq(out.String(), "\n") {
+			if len(line) > 120 {
+				t.Fatalf("%d characters: %s", len(line), line)
+			}
+		}
+		for _, want := range append([]string{" 54000000  5.9M 6.0M 6.0M 6.0M 6.0M  24M ", " 90000  9999  10k "}, names...) {
+			if !strings.Contains(out.String(), want) {
+				t.Errorf("the summary lacks %q", want)
+			}
+		}
+	}
+}
+
+// firstColumns returns the first three words of each unindented line, followed by a semicolon.
 func firstColumns(text string) (out string) {
 	for line := range strings.Lines(text) {
-		if words := strings.Fields(line); len(words) >= 3 {
+		if words := strings.Fields(line); len(words) >= 3 && line[0] != ' ' {
 			out += strings.Join(words[:3], " ") + ";"
 		}
 	}
