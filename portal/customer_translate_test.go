@@ -39,6 +39,22 @@ func TestDutchOverviewTranslatesTheLastError(t *testing.T) {
 	}
 }
 
+func TestDutchRouteTestTranslatesTheError(t *testing.T) {
+	failed := wire.Check{Name: "connect", Verdict: wire.Bad, Found: "Verbinden is mislukt", Said: "no response", Failure: wire.FailureTimeout}
+	responses := defaultResponses()
+	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.AuditPage{}
+	responses["PUT /accounts/jansen/route"] = wire.RouteTestResult{Verdict: wire.Bad, Checks: []wire.Check{failed}}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	r, w := httptest.NewRequest(http.MethodPost, "/my/route", strings.NewReader("route=mail.jansen.example")), httptest.NewRecorder()
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	r.Header.Set("Cookie", web.SessionCookie+"=session_x; "+web.LangCookie+"=nl")
+	fx.server.ServeHTTP(w, r)
+	if text := w.Body.String(); strings.Contains(text, failed.Said) || !strings.Contains(text, "Time-out van de verbinding") {
+		t.Error(text)
+	}
+}
+
 func TestOperatorBounceIsNotShownAsARejection(t *testing.T) {
 	const id = "000000000S002"
 	responses := defaultResponses()

@@ -75,5 +75,5 @@ func confirmLowerQuotas(fx *nodeFixture, owner, operator *browser) {
 	operator.get("/customers/jansen").wantPage("/customers/jansen", "of 1 GiB", "new mail is rejected")
 	operator.post(change, "quota", "50B", "when-full", "defer", "do", "anyway").wantPage("/customers/jansen", "of 50 B", "over its new quota")
 	owner.post(bob, "quota", "50B", "locale", "en").wantPage(bob, "would be delayed")
-	owner.post(bob, "quota", "50B", "locale", "en", "do", "anyway").wantPage("/my/mailboxes", "is now full")
+	owner.post(bob, "quota", "50B", "locale", "en", "do", "anyway").wantPage("/my/mailboxes", "is over its new quota")
 }

@@ -189,7 +189,7 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 		Items: []directory.PutAccount{{Account: acct, IfVersion: ifVersion}}, By: endpoint.CallerOf(ctx).Name, RouteBy: routeBy})
 	out, err := putResponse(results, err)
 	if err == nil && contactErr != nil {
-		out.Body.Warning = "the contact address cannot receive notifications: " + contactErr.Error()
+		out.Body.Warning = wire.Coded("contact-unreachable", "error", contactErr).String()
 	}
 	if err == nil {
 		out.Body.OverQuota = overQuota(h.Node, old, &acct)

@@ -49,7 +49,7 @@ func (h *MailboxHandler) add(ctx context.Context, in *struct {
 		}
 		out.Body.Secret, out.Body.HasPassword = secret.Generated, true
 	case !out.Body.HasPassword:
-		out.Body.Warnings = append(out.Body.Warnings, fmt.Sprintf("the mail for %s cannot be read until the customer or the provider sets its password", m.PrimaryAddress()))
+		out.Body.Warn(wire.Coded("password-missing", "address", m.PrimaryAddress()))
 	}
 	return out, nil
 }
@@ -268,12 +268,13 @@ func (h *MailboxHandler) write(ctx context.Context, owner, old, m *directory.Acc
 	if err != nil {
 		return nil, err
 	}
-	out := wire.UserMailboxResult{Warnings: h.warnings(c, owner, old, m)}
+	var out wire.UserMailboxResult
+	out.Warn(h.warnings(c, owner, old, m)...)
 	if out.OverQuota = overQuota(h.Node, replaced, m); out.OverQuota != nil {
-		out.Warnings = append(out.Warnings, out.OverQuota.Warning)
+		out.Warn(overQuotaWarning(m, out.OverQuota))
 	}
 	if contactErr != nil {
-		out.Warnings = append(out.Warnings, "the contact address cannot receive notifications: "+contactErr.Error())
+		out.Warn(wire.Coded("contact-unreachable", "error", contactErr))
 	}
 	out.UserMailbox, err = h.toWire(c, cmp.Or(stored, m))
 	return &mailboxResponse{Body: out}, err

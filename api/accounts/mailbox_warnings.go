@@ -1,7 +1,6 @@
 package accounts
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -14,11 +13,11 @@ import (
 
 // warnings describes the consequences of replacing the mailbox old, which may be empty, with m. It runs after the
 // write, and ignores unreadable records.
-func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Account) (out []string) {
+func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Account) (out wire.CodedTexts) {
 	dir := h.Node.Directory()
 	added := addAndRemove(m.ActiveAddresses(), nil, old.ActiveAddresses())
 	dropped := addAndRemove(old.ActiveAddresses(), nil, m.ActiveAddresses())
-	var listed string
+	var listed wire.CodedTexts
 	var listedForwards []wire.Forward
 	if len(added) > 0 || m.Removed != old.Removed || m.Inactive != old.Inactive {
 		listed = endpoint.DescribeForwards(c, h.Node, m.Login)
@@ -31,14 +30,14 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 		}
 		forwarded[f.From] = true
 		if slices.Contains(added, f.From) && !f.KeepCopy {
-			out = append(out, fmt.Sprintf("the mailbox gets no mail for %s, because that address is forwarded without keeping a copy; the provider can change or remove the forward", f.From))
+			out = append(out, wire.Coded("forward-no-copy", "address", f.From))
 		}
 		if endpoint.IsFormOfAny(dir, f.From, dropped) {
 			state := endpoint.ForwardToWire(h.Node, f)
 			forwarded[f.From] = len(state.Stopped) < len(f.To)
 			isListed := slices.ContainsFunc(listedForwards, func(l wire.Forward) bool { return l.From == state.From && l.Kind == state.Kind })
 			if !isListed {
-				out = append(out, "the forward of "+state.Describe()+", and stays with the address")
+				out = append(out, wire.Coded("forward-stays", "forward", state.Description()))
 			}
 		}
 	}
@@ -49,7 +48,7 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 			out = append(out, takeoverWarning(dir, owner, address))
 		}
 		if owner.Contact != "" && address == relay.NormalizeAddress(owner.Contact) {
-			out = append(out, fmt.Sprintf("%s is the account's contact address, so the mailbox gets its notifications, and its login links are withheld", address))
+			out = append(out, wire.Coded("address-is-contact", "address", address))
 		}
 	}
 	for _, address := range dropped {
@@ -57,47 +56,47 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 			out = append(out, releaseWarning(dir, address, forwarded[mail.Address("@"+address.Domain())]))
 		}
 	}
-	out = append(out, listed)
+	out = append(out, listed...)
 	if !slices.Equal(m.SendAs, old.SendAs) {
 		out = append(out, sendAsNoEffect(dir, owner, m.SendAs))
 	}
 	if owner.Inactive != "" && m.Inactive == "" && m.Removed == 0 {
-		out = append(out, fmt.Sprintf("the mailbox is disabled while account %s is", owner.Login))
+		out = append(out, wire.Coded("account-disabled", "account", owner.Login))
 	}
-	return slices.DeleteFunc(out, func(s string) bool { return s == "" })
+	return slices.DeleteFunc(out, wire.CodedText.IsZero)
 }
 
-// takeoverWarning says where the mail for an address went before it got a mailbox, or returns "" if it was rejected.
-func takeoverWarning(dir directory.Reader, owner *directory.Account, address mail.Address) string {
+// takeoverWarning says where the mail for an address went before it got a mailbox, or returns nothing if it was rejected.
+func takeoverWarning(dir directory.Reader, owner *directory.Account, address mail.Address) wire.CodedText {
 	d, _ := dir.Domain(address.Domain())
 	switch {
 	case d == nil:
 	case d.IsPushed():
-		return fmt.Sprintf("new mail for %s is stored here instead of being delivered to the server of %s", address, d.Name)
+		return wire.Coded("address-not-pushed", "address", address, "domain", d.Name)
 	case directory.Destination{Kind: directory.Customer, Account: owner, Domain: d}.Accepts(address):
-		return fmt.Sprintf("earlier mail for %s stays in the mailbox of account %s", address, owner.Login)
+		return wire.Coded("address-earlier-mail", "address", address, "account", owner.Login)
 	}
-	return ""
+	return wire.CodedText{}
 }
 
-// releaseWarning says where the mail for an address goes that has left a mailbox, or returns "" if it is rejected.
-func releaseWarning(dir directory.Reader, address mail.Address, domainForwarded bool) string {
+// releaseWarning says where the mail for an address goes that has left a mailbox, or returns nothing if it is rejected.
+func releaseWarning(dir directory.Reader, address mail.Address, domainForwarded bool) wire.CodedText {
 	switch dest, err := dir.Lookup(address); {
 	case err != nil || dest.Domain == nil:
 	case dest.User != nil:
-		return fmt.Sprintf("new mail for %s goes to mailbox %s", address, dest.User.PrimaryAddress())
+		return wire.Coded("address-to-mailbox", "address", address, "mailbox", dest.User.PrimaryAddress())
 	case domainForwarded:
-		return fmt.Sprintf("new mail for %s follows the forward of @%s", address, address.Domain())
+		return wire.Coded("address-to-forward", "address", address, "domain", address.Domain())
 	case !dest.InMailbox():
-		return fmt.Sprintf("new mail for %s is delivered to the server of %s", address, dest.Domain.Name)
+		return wire.Coded("address-to-server", "address", address, "domain", dest.Domain.Name)
 	case dest.Accepts(address):
-		return fmt.Sprintf("new mail for %s goes to the mailbox of account %s", address, dest.Account.Login)
+		return wire.Coded("address-to-account", "address", address, "account", dest.Account.Login)
 	}
-	return ""
+	return wire.CodedText{}
 }
 
-// sendAsNoEffect names the entries of a mailbox's SendAs that its owner may not use, or returns "".
-func sendAsNoEffect(dir directory.Reader, owner *directory.Account, sendAs []string) string {
+// sendAsNoEffect names the entries of a mailbox's SendAs that its owner may not use, or returns nothing.
+func sendAsNoEffect(dir directory.Reader, owner *directory.Account, sendAs []string) wire.CodedText {
 	var foreign []string
 	for _, s := range sendAs {
 		if s == directory.SendAsAny {
@@ -109,7 +108,7 @@ func sendAsNoEffect(dir directory.Reader, owner *directory.Account, sendAs []str
 		}
 	}
 	if len(foreign) == 0 {
-		return ""
+		return wire.CodedText{}
 	}
-	return fmt.Sprintf("sending as %s has no effect, because account %s may not do so itself", strings.Join(foreign, ", "), owner.Login)
+	return wire.Coded("send-as-no-effect", "addresses", strings.Join(foreign, ", "), "account", owner.Login)
 }

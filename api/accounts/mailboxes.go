@@ -192,7 +192,7 @@ func (h *MailboxHandler) setPassword(ctx context.Context, in *struct {
 		err = h.Passwords.StoreSecret(ctx, secret)
 	}
 	out := wire.NewPassword{Account: m.Login, Name: string(m.PrimaryAddress()), Secret: secret.Generated}
-	out.Warning = endpoint.PasswordWarning(endpoint.CallerOf(ctx), h.Node, m.Login)
+	out.Warn(endpoint.PasswordWarnings(endpoint.CallerOf(ctx), h.Node, m.Login)...)
 	return &endpoint.Response[wire.NewPassword]{Body: out}, err
 }
 

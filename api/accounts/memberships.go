@@ -45,7 +45,7 @@ func reusedAddressWarning(c endpoint.Caller, dir directory.Reader, old, a *direc
 		return ""
 	}
 	refs := endpoint.ChangedAddressReferences(c, dir, a.Customer(), added)
-	return joinNotes(endpoint.DescribeReferences(c, dir, endpoint.OnlyRemoved(refs))...)
+	return joinNotes(endpoint.DescribeReferences(c, dir, endpoint.OnlyRemoved(refs)).Strings()...)
 }
 
 // domainForwardWarnings lists the forwards into a domain that has just been given to an account. old is nil for a new domain.
@@ -58,5 +58,5 @@ func domainForwardWarnings(c endpoint.Caller, dir directory.Reader, d, old *dire
 	if old == nil {
 		refs = endpoint.OnlyRemoved(refs)
 	}
-	return endpoint.DescribeReferences(c, dir, refs)
+	return endpoint.DescribeReferences(c, dir, refs).Strings()
 }

@@ -25,17 +25,26 @@ func overQuota(node Node, old, a *directory.Account) *wire.OverQuota {
 	if usage.Bytes < limit {
 		return nil
 	}
-	name := "account " + string(a.Login)
 	customer := a
 	if a.IsMailbox() {
-		name = "mailbox " + string(a.PrimaryAddress())
 		owner, _ := node.Directory().Account(a.Owner) // the write reports a missing or corrupt owner
 		customer = cmp.Or(owner, a)
 	}
 	out := &wire.OverQuota{QuotaBytes: limit, UsedBytes: usage.Bytes, Defers: limits.DefersWhenFull(customer)}
-	out.Warning = fmt.Sprintf("%s is over its new quota: it uses %s of %s, so new mail is %s until space is freed or the quota is raised",
-		name, mail.Size(usage.Bytes), mail.Size(limit), wire.QuotaOutcome(out.Defers))
+	out.Warning = overQuotaWarning(a, out).String()
 	return out
+}
+
+func overQuotaWarning(a *directory.Account, over *wire.OverQuota) wire.CodedText {
+	holder := "account " + string(a.Login) // both nouns are the same in Dutch
+	if a.IsMailbox() {
+		holder = "mailbox " + string(a.PrimaryAddress())
+	}
+	code := "quota-rejects"
+	if over.Defers {
+		code = "quota-defers"
+	}
+	return wire.Coded(code, "holder", holder, "used", mail.Size(over.UsedBytes), "quota", mail.Size(over.QuotaBytes))
 }
 
 // unsavedAccount returns the response to a patch with unless_over_quota that would replace old with a, or nil if the
@@ -64,7 +73,8 @@ func (h *MailboxHandler) unsavedMailbox(c endpoint.Caller, in *MailboxPath, quot
 		return nil, nil
 	}
 	over.NotSaved = true
-	out := wire.UserMailboxResult{Warnings: []string{over.Warning}, OverQuota: over}
+	out := wire.UserMailboxResult{OverQuota: over}
+	out.Warn(overQuotaWarning(&m, over))
 	out.UserMailbox, err = h.toWire(c, old)
 	return &mailboxResponse{Body: out}, err
 }

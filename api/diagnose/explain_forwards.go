@@ -105,7 +105,7 @@ func (e *inboundExplainer) checkMailboxForwards() (c wire.Check, ok bool) {
 	if e.rcptMailbox != nil {
 		login = e.rcptMailbox.Login
 	}
-	text := endpoint.DescribeForwards(e.caller, e.h.Node, login)
+	text := endpoint.DescribeForwards(e.caller, e.h.Node, login).In("en")
 	return endpoint.NewCheck("mailbox-forwards", wire.OK, "", "%s", text), text != ""
 }
 

@@ -89,9 +89,15 @@ func (t *routeTester) addCheck(name string, v wire.Verdict, key, adviceKey strin
 	t.checks = append(t.checks, c)
 }
 
-// setFailure classifies the error in the last check.
-func (t *routeTester) setFailure(info fault.Info) {
-	t.checks[len(t.checks)-1].Failure = queues.FailureToWire(info)
+// setFailure classifies the error in the last check, whose finding has the given key. If the translation of the finding
+// omits the error's text, the check quotes it separately.
+func (t *routeTester) setFailure(key string, info fault.Info, detail string) {
+	c := &t.checks[len(t.checks)-1]
+	c.Failure = queues.FailureToWire(info)
+	hasDetail := strings.Contains(i18n.Parse(routeEN)[key], "{detail}")
+	if hasDetail && !strings.Contains(t.catalog[key], "{detail}") {
+		c.Said = detail
+	}
 }
 
 func (t *routeTester) run(ctx context.Context, domains []string) {
@@ -140,7 +146,7 @@ func (t *routeTester) checkAddress(ctx context.Context) bool {
 			key = info.Cause.String()
 		}
 		t.addCheck(name, wire.Bad, key, key, "detail", causeText(err))
-		t.setFailure(info)
+		t.setFailure(key, info, causeText(err))
 		return false
 	}
 	var texts []string
@@ -204,7 +210,7 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	fixed := correctRoute(t.route, cause, cert)
 	fail := func(key string) {
 		t.addCheck(name, wire.Bad, key, key, "remote", remote, "detail", reason, "fixed", fixed.String())
-		t.setFailure(info)
+		t.setFailure(key, info, reason)
 	}
 	switch {
 	case cause == fault.TLSFailed:
@@ -300,7 +306,7 @@ func (t *routeTester) checkDomains(c *smtpclient.Conn, domains []string) {
 		}
 		if err != nil {
 			t.addCheck("domain", wire.Warn, "broken", "broken", "domain", d, "detail", err.Error())
-			t.setFailure(smtpclient.FaultOf(err))
+			t.setFailure("broken", smtpclient.FaultOf(err), err.Error())
 			return
 		}
 		t.reportReply(d, stage, resp.Reply)

@@ -1,7 +1,6 @@
 package endpoint
 
 import (
-	"fmt"
 	"iter"
 	"slices"
 
@@ -97,62 +96,61 @@ func OnlyRemoved(refs []relay.Reference) []relay.Reference {
 }
 
 // DescribeReferences returns a warning for each reference. The removed ones come first, with the caller's way to resume them.
-func DescribeReferences(c Caller, dir directory.Reader, refs []relay.Reference) []string {
-	var removed, active []string
+func DescribeReferences(c Caller, dir directory.Reader, refs []relay.Reference) wire.CodedTexts {
+	var removed, active wire.CodedTexts
 	for _, ref := range refs {
 		name := forwardLabel(dir, ref.Forward)
 		d, _ := dir.Lookup(ref.To)
 		switch {
 		case ref.Forward.Group && !ref.Forward.IsOwn(d):
-			removed = append(removed, fmt.Sprintf("%s skips %s, which is outside the group's account", name, ref.To))
+			removed = append(removed, wire.Coded("reference-outside", "source", name, "to", ref.To))
 		case ref.Removed:
 			from, kind := ForwardName(dir, ref.Forward)
 			advice := resumeAdvice(c, from, kind, ref.To)
-			removed = append(removed, fmt.Sprintf("%s skips %s, whose former mailbox lost the address (%s)", name, ref.To, advice))
+			removed = append(removed, wire.Coded("reference-removed", "source", name, "to", ref.To, "advice", advice))
 		default:
-			active = append(active, fmt.Sprintf("%s includes %s", name, ref.To))
+			active = append(active, wire.Coded("reference-active", "source", name, "to", ref.To))
 		}
 	}
 	return limitDescriptions(append(removed, active...))
 }
 
 // DescribeLostReferences returns a warning for each reference to an address that a mailbox has just lost.
-func DescribeLostReferences(dir directory.Reader, refs []relay.Reference) []string {
-	var texts []string
+func DescribeLostReferences(dir directory.Reader, refs []relay.Reference) wire.CodedTexts {
+	var texts wire.CodedTexts
 	for _, ref := range refs {
-		effect := "still leads to"
+		code := "reference-kept"
 		if ref.Removed {
-			effect = "now skips"
+			code = "reference-lost"
 		}
-		texts = append(texts, fmt.Sprintf("%s %s %s", forwardLabel(dir, ref.Forward), effect, ref.To))
+		texts = append(texts, wire.Coded(code, "source", forwardLabel(dir, ref.Forward), "to", ref.To))
 	}
 	return limitDescriptions(texts)
 }
 
-func forwardLabel(dir directory.Reader, f *relay.Forward) string {
+func forwardLabel(dir directory.Reader, f *relay.Forward) wire.CodedText {
 	from, kind := ForwardName(dir, f)
 	if kind == wire.ForwardGroup {
-		return "the group " + string(from)
+		return wire.Coded("group-of", "group", from)
 	}
-	return "the forward of " + string(from)
+	return wire.Coded("forward-of", "forward", from)
 }
 
-func limitDescriptions(texts []string) []string {
+func limitDescriptions(texts wire.CodedTexts) wire.CodedTexts {
 	if more := len(texts) - maxDescribedReferences; more > 0 {
-		texts = append(texts[:maxDescribedReferences], fmt.Sprintf("see the list of forwards for %d more", more))
+		texts = append(texts[:maxDescribedReferences], wire.Coded("references-omitted", "count", more))
 	}
 	return texts
 }
 
-func resumeAdvice(c Caller, from mail.Address, kind string, to mail.Address) string {
+func resumeAdvice(c Caller, from mail.Address, kind string, to mail.Address) wire.CodedText {
 	switch {
 	case c.Account == "":
-		return fmt.Sprintf("to resume it: bsmtpd forward resume %s --to %s --kind %s",
-			host.ShellQuote(string(from)), host.ShellQuote(string(to)), kind)
+		return wire.Coded("resume-command", "from", host.ShellQuote(string(from)), "to", host.ShellQuote(string(to)), "kind", kind)
 	case kind == wire.ForwardGroup:
-		return "the account's owner can resume it on the Groups page"
+		return wire.Coded("resume-by-owner")
 	case kind == wire.ForwardUser:
-		return "the user can resume it on the Forwarding page"
+		return wire.Coded("resume-by-user")
 	}
-	return "the provider can resume it"
+	return wire.Coded("resume-by-provider")
 }

@@ -3,7 +3,6 @@ package endpoint
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
@@ -126,37 +125,34 @@ func MailboxForwards(c Caller, node ForwardNode, m *directory.Account) (out []wi
 	return out, err
 }
 
-// DescribeForwards lists the forwards of a user mailbox in one line. It returns "" for any other login, and if there
-// are no readable forwards.
-func DescribeForwards(c Caller, node ForwardNode, login mail.Login) string {
+// DescribeForwards describes each readable forward of a user mailbox. It returns nil for any other login.
+func DescribeForwards(c Caller, node ForwardNode, login mail.Login) (texts wire.CodedTexts) {
 	dir := node.Directory()
 	m, _ := dir.Account(login)
 	if m == nil || !m.IsMailbox() {
-		return ""
+		return nil
 	}
 	forwards, _ := MailboxForwards(c, node, m)
-	var texts []string
 	for _, f := range forwards {
-		texts = append(texts, "the forward of "+f.Describe())
+		texts = append(texts, wire.Coded("forward-of", "forward", f.Description()))
 	}
 	if c.Partner != "" && m.Inactive == "" {
 		for f := range (relay.Reader{R: dir.R}).Forwards(login, new(error)) {
-			state := cmp.Or(ForwardToWire(node, f).DescribePause(), "in effect")
-			texts = append(texts, "the user's own forward, which partners cannot see, is "+state)
+			texts = append(texts, wire.Coded("forward-hidden", "state", ForwardToWire(node, f).PauseState()))
 		}
 	}
-	return strings.Join(texts, "; ")
+	return texts
 }
 
-// PasswordWarning returns wire.NewPassword.Warning for a login. Someone who knew the old password of a user mailbox may
+// PasswordWarnings returns the warnings about a login's new password. Someone who knew the old password of a user mailbox may
 // have set a forward or the contact address.
-func PasswordWarning(c Caller, node ForwardNode, login mail.Login) string {
-	var texts []string
-	if text := DescribeForwards(c, node, login); text != "" {
-		texts = append(texts, "a new password does not change forwards, so remove any that the user does not recognize: "+text)
+func PasswordWarnings(c Caller, node ForwardNode, login mail.Login) wire.CodedTexts {
+	texts := DescribeForwards(c, node, login)
+	if len(texts) > 0 {
+		texts[0] = wire.Coded("password-keeps-forwards", "first", texts[0])
 	}
 	if m, _ := node.Directory().Account(login); m != nil && m.IsMailbox() && m.Contact != "" {
-		texts = append(texts, "login links still go to the contact address "+string(m.Contact))
+		texts = append(texts, wire.Coded("password-keeps-contact", "address", m.Contact))
 	}
-	return strings.Join(texts, "; ")
+	return texts
 }

@@ -127,7 +127,7 @@ func (h *PasswordHandler) putSecret(ctx context.Context, client relay.Client, re
 		err = h.StoreSecret(ctx, secret)
 	}
 	out := wire.NewPassword{Account: client.Login, Name: client.String(), Secret: secret.Generated}
-	out.Warning = endpoint.PasswordWarning(endpoint.CallerOf(ctx), h.Node, client.Login)
+	out.Warn(endpoint.PasswordWarnings(endpoint.CallerOf(ctx), h.Node, client.Login)...)
 	return &passwordResponse{out}, err
 }
 

@@ -95,5 +95,5 @@ func removedWarnings(caller endpoint.Caller, dir directory.Reader, c relay.PutFo
 	if own := []mail.Address{f.From}; f.From != "" && endpoint.IsAnyReused(dir, own) {
 		refs = append(refs, endpoint.AccountReferences(dir, f.Login, own)...)
 	}
-	return endpoint.DescribeReferences(caller, dir, endpoint.OnlyRemoved(refs))
+	return endpoint.DescribeReferences(caller, dir, endpoint.OnlyRemoved(refs)).Strings()
 }

@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"cmp"
 	"strings"
 	"time"
 
@@ -35,35 +34,44 @@ const (
 )
 
 // Describe says in English where the forward leads, who set it and whether it is stopped or paused.
-func (f Forward) Describe() string {
-	text := string(f.From) + " to " + joinAddresses(f.To) + " ("
+func (f Forward) Describe() string { return f.Description().String() }
+
+// Description is Describe for any language.
+func (f Forward) Description() CodedText {
+	var own, keepsCopy CodedText
 	if f.Kind == ForwardUser {
-		text += "the user's own, "
+		own = Coded("forward-own")
 	}
 	if f.Keep && !f.KeepStopped {
-		text += "keeps a copy, "
+		keepsCopy = Coded("forward-copy")
 	}
-	text += "set by " + f.By + ")"
-	if len(f.Stopped) == 0 {
-		return text + " is " + cmp.Or(f.DescribePause(), "in effect")
+	state := f.PauseState()
+	if len(f.Stopped) > 0 {
+		stoppedFor := "" // all destinations
+		if len(f.Stopped) < len(f.To) {
+			stoppedFor = joinAddresses(f.Stopped)
+		}
+		state = Coded("forward-stopped", "to", stoppedFor, "pause", f.pause())
 	}
-	text += " is stopped"
-	if len(f.Stopped) < len(f.To) {
-		text += " for " + joinAddresses(f.Stopped)
-	}
-	if f.PausedMailbox != "" {
-		text += ", and " + f.DescribePause()
-	}
-	return text
+	return Coded("forward", "from", f.From, "to", joinAddresses(f.To), "own", own, "copy", keepsCopy, "by", f.By, "state", state)
 }
 
 // DescribePause says in English why the forward is paused and what resumes it. It returns "" if it is not paused.
-func (f Forward) DescribePause() string {
-	if f.PausedMailbox == "" {
-		return ""
+func (f Forward) DescribePause() string { return f.pause().String() }
+
+// PauseState says that the forward is in effect, or why it is paused.
+func (f Forward) PauseState() CodedText {
+	if pause := f.pause(); !pause.IsZero() {
+		return pause
 	}
-	return "paused: new mail is deferred, because returned mail exceeds the quota of " + f.PausedMailbox +
-		"; delete mail there and empty Trash, or raise the quota"
+	return Coded("forward-active")
+}
+
+func (f Forward) pause() CodedText {
+	if f.PausedMailbox == "" {
+		return CodedText{}
+	}
+	return Coded("forward-paused", "mailbox", f.PausedMailbox)
 }
 
 func joinAddresses(list []mail.Address) string {

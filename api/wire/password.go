@@ -21,6 +21,14 @@ type NewPassword struct {
 	Name    string     `json:"name" doc:"username: the login, or LOGIN/SERVER for a sending account"`
 	Secret  string     `json:"secret,omitempty" doc:"the generated password; returned only once"`
 	Warning string     `json:"warning,omitempty" doc:"lists the forwards of a user mailbox, which a new password does not change"`
+
+	WarningCodes CodedTexts `json:"warning_codes,omitempty" doc:"the parts of warning, for translation"`
+}
+
+// Warn adds warnings to Warning and WarningCodes.
+func (p *NewPassword) Warn(warnings ...CodedText) {
+	p.WarningCodes = append(p.WarningCodes, warnings...)
+	p.Warning = p.WarningCodes.In("en")
 }
 
 // PasswordInfo describes a stored password without revealing it.

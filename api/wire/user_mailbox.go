@@ -84,5 +84,12 @@ type UserMailboxResult struct {
 	Secret   string   `json:"secret,omitempty" doc:"the generated password; returned only once"`
 	Warnings []string `json:"warnings,omitempty" doc:"consequences that may need attention"`
 
-	OverQuota *OverQuota `json:"over_quota,omitempty" doc:"the change puts the mailbox over its quota"`
+	WarningCodes CodedTexts `json:"warning_codes,omitempty" doc:"the warnings in the same order, for translation"`
+	OverQuota    *OverQuota `json:"over_quota,omitempty" doc:"the change puts the mailbox over its quota"`
+}
+
+// Warn adds warnings to Warnings and WarningCodes.
+func (r *UserMailboxResult) Warn(warnings ...CodedText) {
+	r.WarningCodes = append(r.WarningCodes, warnings...)
+	r.Warnings = r.WarningCodes.Strings()
 }

@@ -63,7 +63,7 @@ const stateLeaves = "mail mail/idn internal/cborscan internal/heap internal/kv i
 var importLimits = map[string]string{
 	// Programs outside this module import these.
 	"mail":       "",
-	"api/wire":   "mail",
+	"api/wire":   "mail internal/i18n",
 	"api/client": "mail host api/wire",
 
 	// Every folder may import this, including host.

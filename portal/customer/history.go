@@ -37,6 +37,7 @@ func showHistory(req *web.Request) error {
 	var err error
 	switch f.Since, f.Until, err = req.Period(); {
 	case err != nil:
+		return req.RenderFormError("customer-history", p, &p.Fields, err)
 	case p.MessageID == "" && isKnownMessageID(req, p.Q) && !hasHistory(req, f): // it looks like an address
 		q := req.HTTP.URL.Query()
 		q.Del("q")
@@ -48,7 +49,7 @@ func showHistory(req *web.Request) error {
 		err = renderHistory(req, p, f)
 	}
 	if err != nil && mail.KindOf(err) == mail.Invalid {
-		return req.RenderFormError("customer-history", p, &p.Fields, err)
+		return req.RenderFormError("customer-history", p, &p.Fields, mail.Fail(mail.Invalid, req.ErrorText(err)))
 	}
 	return err
 }

@@ -1,24 +1,12 @@
 package customer
 
 import (
-	"regexp"
 	"strconv"
 	"strings"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/portal/web"
 )
-
-// routeErrorPattern matches the English error that api/diagnose/route_nl.txt appends to a route test result.
-var routeErrorPattern = regexp.MustCompile(`^(.*?) \(technische melding: (.*)\)$`)
-
-// translateRouteResult translates the network error in a route test result.
-func translateRouteResult(req *web.Request, c *wire.Check) string {
-	if m := routeErrorPattern.FindStringSubmatch(c.Found); m != nil { //textmatch: finds the English part of a Dutch text
-		return m[1] + ": " + req.TranslateDiagnostic(m[2], c.Failure)
-	}
-	return c.Found
-}
 
 // translateOutbound translates the text that an outbound check quotes.
 func translateOutbound(req *web.Request, c wire.Check) wire.Check {

@@ -2,7 +2,6 @@ package customer
 
 import (
 	"os"
-	"strings"
 	"testing"
 
 	"bsmtpd/api/wire"
@@ -49,21 +48,6 @@ func TestServerTextIsTranslated(t *testing.T) {
 	for kind := mail.Other; kind <= mail.Broken; kind++ {
 		if nl[web.ErrorKeys[kind.String()]] == "" {
 			t.Errorf("no catalog text for error kind %s", kind)
-		}
-	}
-}
-
-func TestDutchRouteResultsHaveNoEnglishError(t *testing.T) {
-	catalog, err := os.ReadFile("../../api/diagnose/route_nl.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	req := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Catalog{web.Dutch: i18n.Parse(readCatalog(t, web.Dutch))}}, Lang: web.Dutch}
-	for _, key := range []string{"no-name", "silent", "broken"} {
-		found, _ := i18n.Parse(string(catalog)).Translate(key, "detail", "no response: connection refused")
-		got := translateRouteResult(req, &wire.Check{Found: found, Failure: wire.FailureTimeout})
-		if strings.Contains(got, "response") || !strings.HasSuffix(got, req.Text("diagnostic.timeout")) {
-			t.Errorf("%s: %s", key, got)
 		}
 	}
 }

@@ -113,12 +113,7 @@ func changePassword(req *web.Request) error {
 	}
 	// The change ended all sessions, including this one. The user has just authenticated, so log them in again.
 	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Name: web.DisplayName(req.Me.Name), Password: newPassword})
-	note := web.Note{Kind: "ok", Text: req.Text("profile.password-changed")}
-	if changed.Warning != "" {
-		note.Kind = "look"
-		note.Advice = req.Text("mailboxes.warning", "text", changed.Warning)
-	}
-	req.SetNote(note)
+	req.SetNote(req.SuccessNote(req.Text("profile.password-changed"), changed.WarningCodes))
 	if err != nil {
 		req.SetCookie(web.SessionCookie, "", 0)
 		return req.Redirect("/login?next=/me")

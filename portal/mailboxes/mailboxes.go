@@ -165,15 +165,7 @@ func addMailbox(req *web.Request) error {
 
 // finish reports a change. A generated password is shown only in the response, because a note is stored in a cookie.
 func (p *page) finish(req *web.Request, key string, result wire.UserMailboxResult) error {
-	note := web.Note{Kind: "ok", Text: req.Text(key, "address", string(result.Address))}
-	if result.OverQuota != nil { // its English warning is replaced
-		note.Kind = "look"
-		note.Text += " " + req.Text("mailboxes.now-over-quota")
-		result.Warnings = slices.DeleteFunc(result.Warnings, func(w string) bool { return w == result.OverQuota.Warning })
-	}
-	if len(result.Warnings) > 0 {
-		note.Kind, note.Advice = "look", req.Text("mailboxes.warning", "text", strings.Join(result.Warnings, "; "))
-	}
+	note := req.SuccessNote(req.Text(key, "address", string(result.Address)), result.WarningCodes)
 	if result.Secret == "" {
 		return req.RedirectWithNote(p.PageURL, note)
 	}
@@ -212,10 +204,7 @@ func setPassword(req *web.Request) error {
 	if err != nil {
 		return renderMailbox(req, "mailbox", err)
 	}
-	result := wire.UserMailboxResult{Address: mail.Address(password.Name), Secret: password.Secret}
-	if password.Warning != "" {
-		result.Warnings = []string{password.Warning}
-	}
+	result := wire.UserMailboxResult{Address: mail.Address(password.Name), Secret: password.Secret, WarningCodes: password.WarningCodes}
 	return p.finish(req, "mailboxes.password-set", result)
 }
 

@@ -72,6 +72,14 @@ func (req *Request) EnglishOr(text, key string) string {
 	return req.Text(key)
 }
 
+// SuccessNote returns the note for an action that has succeeded, with its warnings in the page's language.
+func (req *Request) SuccessNote(text string, warnings wire.CodedTexts) Note {
+	if len(warnings) == 0 {
+		return Note{Kind: "ok", Text: text}
+	}
+	return Note{Kind: "look", Text: text, Advice: req.Text("mailboxes.warning", "text", warnings.In(req.Lang))}
+}
+
 // ErrorText describes an API error in the page's language.
 func (req *Request) ErrorText(err error) string {
 	if mail.CodeOf(err) == mail.CodeObjectStoreFailure {
