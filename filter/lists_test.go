@@ -80,6 +80,19 @@ func TestBlocklistEntries(t *testing.T) {
 	})
 }
 
+func TestListsFindTheAuthorAfterAMalformedName(t *testing.T) {
+	runFixture(t, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", true)
+		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "piet@shop.example"})
+		for _, from := range []string{
+			`Bakker, Piet <piet@shop.example>`, `Screens 24" and up <piet@shop.example>`, `Piet (sales <piet@shop.example>`, `"Piet <piet@shop.example>`,
+			`piet@shop.example, Anna <anna@else.example>`, `piet@shop.example (Anna <anna@else.example>`, `anna@else.example (Piet <piet@shop.example>`,
+		} {
+			fx.sendExpect(externalIP, anna, "From: "+from+"\r\nSubject: boxes\r\n\r\nHello\r\n", jansen, "550 5.7.1 mail is not accepted from piet@shop.example")
+		}
+	})
+}
+
 // Anyone can forge the address of an allowlisted sender.
 func TestAllowlistRequiresVerifiedSender(t *testing.T) {
 	runFixture(t, func(c *config.Config) { enableDNSBL(c); c.Filter.Clamd.Address = "clamd:3310" }, func(fx *fixture) {

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/scanner"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 )
 
@@ -137,7 +138,7 @@ func (sc *messageScan) repeatStages(ctx context.Context, base policy.ScoreBase) 
 		return
 	}
 	if base.AuthorVerified {
-		sc.verifiedAuthor = soleAuthor(sc.authors())
+		sc.verifiedAuthor = mimeparse.SoleAddress(sc.authors())
 	}
 	for _, stage := range rescanStages {
 		if stage.run(sc, ctx); sc.err != nil {

@@ -100,7 +100,7 @@ func (sc *messageScan) mayBeReplayed(rcpt *recipient) bool {
 // learnCorrespondents records the recipients of a message that a user of a filtered account has written. Mail whose
 // author is not in the account was only passed on by the customer's server.
 func (sc *messageScan) learnCorrespondents(login mail.Login, to []mail.Address) {
-	author := soleAuthor(sc.authors())
+	author := mimeparse.SoleAddress(sc.authors())
 	if author == "" || len(to) > maxPersonalRecipients || !sender.IsPersonal(sc.view.Header, sc.client.From) {
 		return
 	}
@@ -121,7 +121,7 @@ func (sc *messageScan) learnCorrespondents(login mail.Login, to []mail.Address) 
 // trainSender applies a training sample to the reputation of its author's domain. Reporting spam also ends the
 // author's status as a correspondent. h is the header of the message.
 func (f *Filter) trainSender(sample policy.TrainRequest, h mimeparse.Header) {
-	author := soleAuthor(h.Addresses("From"))
+	author := mimeparse.SoleAddress(h.Addresses("From"))
 	if sample.FilterHeaders != "" {
 		h = slices.Concat(mimeparse.Open(strings.NewReader(sample.FilterHeaders+"\r\n"), mimeparse.Primary).Header, h)
 	}

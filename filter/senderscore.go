@@ -2,7 +2,6 @@ package filter
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"sync"
 
@@ -10,7 +9,6 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/sender"
 	"bsmtpd/mail"
-	"bsmtpd/mail/idn"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/msgauth"
 )
@@ -23,7 +21,7 @@ const maxCachedDomainLists = 8192
 
 // scoreSender adds the signals of package sender for each recipient (guarantee F20).
 func (sc *messageScan) scoreSender(ctx context.Context) {
-	common := sender.Facts{Auth: sc.auth, Author: soleAuthor(sc.authors()), Helo: sc.client.Helo}
+	common := sender.Facts{Auth: sc.auth, Author: mimeparse.SoleAddress(sc.authors()), Helo: sc.client.Helo}
 	if authors := sc.auth.DMARC.Authors; len(authors) == 1 && authors[0].Domain == common.Author.Domain() {
 		common.Authenticated = authors[0].SPF || authors[0].DKIM || sc.auth.DMARC.Vouched
 	} else {
@@ -56,18 +54,6 @@ func (sc *messageScan) scoreSender(ctx context.Context) {
 				Note: "cannot verify a known correspondent because of a temporary DNS failure"})
 		}
 	}
-}
-
-// soleAuthor returns the address that all authors share, or "" if there is none.
-func soleAuthor(authors []mimeparse.Address) mail.Address {
-	if len(authors) == 0 || slices.ContainsFunc(authors, func(a mimeparse.Address) bool { return a.Addr != authors[0].Addr }) {
-		return ""
-	}
-	a, err := mail.ParseAddress(idn.AddressToASCII(authors[0].Addr))
-	if err != nil {
-		return ""
-	}
-	return a
 }
 
 // lookUpSender looks up the client's name and the sender's domains concurrently. It skips the provider's and the

@@ -6,6 +6,7 @@ import (
 	"io"
 	"mime/multipart"
 	"net/http"
+	"net/smtp"
 	"regexp"
 	"strings"
 	"testing"
@@ -80,6 +81,15 @@ func TestAForwardKeepsItsFilesThroughErrorsAndDoubleClicks(t *testing.T) {
 	if sent != 1 {
 		t.Errorf("%d messages were sent", sent)
 	}
+}
+
+func TestAForwardHasTheDisplayedVersion(t *testing.T) {
+	tier.LongUnderRace(t)
+	fx, b := startNodeWithMail(t)
+	const order = "From: shop@else.example\r\nContent-Type: multipart/alternative; boundary=b\r\n\r\n--b\r\n\r\nThis message needs HTML.\r\n" +
+		"--b\r\nContent-Type: text/html\r\n\r\n<p>Ship twelve boxes\r\n--b--\r\n"
+	fx.must(nil, smtp.SendMail(fx.node.ListenAddrs()["smtpd.listen"][0], nil, "shop@else.example", []string{"jansen@provider.example"}, []byte(order)))
+	b.get("/my/mail/write?folder=1&uid=2&mode=forward").wantPage("/my/mail/write", "Ship twelve boxes")
 }
 
 func TestAFullMailboxKeepsUploadsForSending(t *testing.T) {

@@ -66,7 +66,7 @@ func readAddresses(message io.Reader, field string) Authors {
 	if len(header) == 1 && c.scanWellFormed(header[0].Value) {
 		return c.Authors
 	}
-	for _, a := range header.Addresses(field) {
+	for _, a := range header.AddressElements(field) {
 		if valid, err := mail.ParseAddress(a.Addr); err == nil {
 			if added := c.add(valid.Local(), string(valid.Domain())); c.Primary == "" {
 				c.Primary = added

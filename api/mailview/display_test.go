@@ -14,6 +14,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/attachment"
+	"bsmtpd/mail"
 	"bsmtpd/mail/tnef"
 )
 
@@ -328,4 +329,24 @@ func FuzzDisplay(f *testing.F) {
 		assertSafeHTML(t, renderPage(t, message, false))
 		files(t, message)
 	})
+}
+
+func TestRepliesAndForwardsUseTheDisplayedVersion(t *testing.T) {
+	for want, message := range map[string]string{
+		"twelve boxes": multipart("alternative", "\r\nThis message needs HTML.", htmlHeader+"<p>twelve boxes"),
+		"ten boxes":    multipart("alternative", "\r\nten boxes", htmlHeader+"<p>"),
+	} {
+		var msg wire.MailMessage
+		m := open("From: Bakker, Piet <piet@shop.example>\r\n" + message)
+		if err := ReadAsDisplayed(m, &msg); err != nil {
+			t.Fatal(err)
+		}
+		reply := Reply(&msg, m.Header, false, func(mail.Address) bool { return false })
+		if reply.Text != "> "+want+"\n" || reply.To != `"Bakker, Piet" <piet@shop.example>` {
+			t.Errorf("the reply to %s is %q", reply.To, reply.Text)
+		}
+		if got := Forward(&msg, m.Header).Text; !strings.HasSuffix(got, "\n\n"+want+"\n") {
+			t.Errorf("the forward is %q", got)
+		}
+	}
 }

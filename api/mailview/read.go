@@ -83,7 +83,14 @@ type reader struct {
 }
 
 // Read fills out with the header fields, text and attachment list of m. The caller must not have called m.Next.
-func Read(m *mimeparse.Message, out *wire.MailMessage) error {
+// Of alternative versions, the text is the plain one.
+func Read(m *mimeparse.Message, out *wire.MailMessage) error { return readParts(m, out, false) }
+
+// ReadAsDisplayed is like Read, but takes the text from the version that webmail displays, which is the HTML one. It
+// is for replies and forwards, because the plain version may say only "this message needs HTML".
+func ReadAsDisplayed(m *mimeparse.Message, out *wire.MailMessage) error { return readParts(m, out, true) }
+
+func readParts(m *mimeparse.Message, out *wire.MailMessage, preferHTML bool) error {
 	h := decodeRawFields(m.Header)
 	ReadHeader(h, &out.MailSummary)
 	out.Cc, out.Bcc, out.ReplyTo = correspondents(h, "Cc"), correspondents(h, "Bcc"), correspondents(h, "Reply-To")
@@ -104,8 +111,10 @@ func Read(m *mimeparse.Message, out *wire.MailMessage) error {
 		out.Files[i].Size = *size
 	}
 	var texts []string
-	for _, s := range r.outline.segments(false) {
-		texts = append(texts, strings.TrimRight(strings.TrimLeft(s.text, "\n"), " \t\n"))
+	for _, s := range r.outline.segments(preferHTML) {
+		if s.hasText() {
+			texts = append(texts, strings.TrimRight(strings.TrimLeft(s.text, "\n"), " \t\n"))
+		}
 	}
 	out.Text = cmp.Or(strings.Join(texts, "\n\n"), strings.TrimSpace(r.description))
 	return m.Err()

@@ -12,7 +12,6 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
-	"bsmtpd/mail/idn"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/msgauth"
 	"bsmtpd/spool"
@@ -95,7 +94,7 @@ func (a *allowlister) check(msg *spool.Message) (out wire.SenderResult, err erro
 	if endpoint.IgnoreCorrupt(err) != nil {
 		return out, err
 	}
-	author := soleAuthor(header)
+	author := authorPattern(header)
 	if author == "" || msg.From.IsNull() { // no sender entry matches a bounce
 		out.Result = wire.SenderNoAddress
 		return out, nil
@@ -120,13 +119,9 @@ func (a *allowlister) check(msg *spool.Message) (out wire.SenderResult, err erro
 	return out, err
 }
 
-// soleAuthor returns the only From address in the form of a list entry, or "".
-func soleAuthor(h mimeparse.Header) mail.Address {
-	from := h.Addresses("From")
-	if len(from) != 1 {
-		return ""
-	}
-	pattern, err := lists.ParsePattern(idn.AddressToASCII(from[0].Addr))
+// authorPattern returns the only From address in the form of a list entry, or "".
+func authorPattern(h mimeparse.Header) mail.Address {
+	pattern, err := lists.ParsePattern(string(mimeparse.SoleAddress(h.Addresses("From"))))
 	if err != nil || !strings.Contains(string(pattern), "@") { // *@example.net must not allow a whole domain
 		return ""
 	}

@@ -59,7 +59,11 @@ func (h *Handler) draftFromMessage(ctx context.Context, mbox *mailbox.Mailbox, i
 		return d, err
 	}
 	path := MessagePath{FolderPath{in.LoginPath, in.Folder}, in.UID}
-	msg, header, err := h.readMessage(ctx, path)
+	read := mailview.ReadAsDisplayed
+	if in.Mode == "edit" { // webmail edits plain text
+		read = mailview.Read
+	}
+	msg, header, err := h.readMessage(ctx, path, read)
 	if err != nil {
 		return d, err
 	}

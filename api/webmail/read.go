@@ -180,8 +180,11 @@ func (h *Handler) openMessage(ctx context.Context, in MessagePath) (*mailbox.Mai
 	return mbox, o, err
 }
 
+// messageReader is mailview.Read or mailview.ReadAsDisplayed.
+type messageReader func(*mimeparse.Message, *wire.MailMessage) error
+
 // readMessage returns a message decoded for display, and its header.
-func (h *Handler) readMessage(ctx context.Context, in MessagePath) (*wire.MailMessage, mimeparse.Header, error) {
+func (h *Handler) readMessage(ctx context.Context, in MessagePath, read messageReader) (*wire.MailMessage, mimeparse.Header, error) {
 	mbox, o, err := h.openMessage(ctx, in)
 	if err != nil {
 		return nil, nil, err
@@ -196,11 +199,11 @@ func (h *Handler) readMessage(ctx context.Context, in MessagePath) (*wire.MailMe
 	folder, uid := folders.FolderID(in.Folder), folders.UID(in.UID)
 	out.Older = firstListed(mbox, folder, mbox.NewestFirst(folder, uid, &ignored))
 	out.Newer = firstListed(mbox, folder, mbox.Entries(folder, folders.UIDRange{From: uid + 1, To: math.MaxUint32}, &ignored))
-	return out, m.Header, mailview.Read(m, out)
+	return out, m.Header, read(m, out)
 }
 
 func (h *Handler) getMessage(ctx context.Context, in *MessagePath) (*endpoint.Response[wire.MailMessage], error) {
-	msg, header, err := h.readMessage(ctx, *in)
+	msg, header, err := h.readMessage(ctx, *in, mailview.Read)
 	if err != nil {
 		return nil, err
 	}

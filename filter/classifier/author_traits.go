@@ -29,7 +29,7 @@ type author struct {
 }
 
 func readAuthor(h mimeparse.Header) (a author) {
-	value, from := h.Get("From"), h.Addresses("From")
+	value, from := h.Get("From"), h.AddressElements("From")
 	if len(from) > 0 {
 		a.Address = from[max(0, slices.IndexFunc(from, func(a mimeparse.Address) bool { return a.Domain() != "" }))]
 		a.name = a.Name
@@ -44,7 +44,7 @@ func readAuthor(h mimeparse.Header) (a author) {
 	a.commaInFrom = hasHarmlessComma(value, from)
 	a.malformed = !a.commaInFrom && isMalformedMailbox(value, from)
 	a.onBehalf = h.Get("List-Post") != "" || strings.Contains(a.name, " via ") || strings.Contains(a.name, "(via ")
-	if replyTo := h.Addresses("Reply-To"); len(replyTo) > 0 {
+	if replyTo := h.AddressElements("Reply-To"); len(replyTo) > 0 {
 		a.replyTo = replyTo[0].Addr
 	}
 	if strings.EqualFold(a.name, a.replyTo) && a.isOtherFreemail(a.replyTo) { // a contact form names its visitor
@@ -111,7 +111,7 @@ func (e *extractor) addAuthorTraits(h mimeparse.Header) {
 	e.addTrait(nameOtherDomain, a.namesOtherDomain())
 	e.addTrait(brandInName, a.brand == lacksBrand)
 
-	to := h.Addresses("To")
+	to := h.AddressElements("To")
 	e.addTrait(toSender, len(to) == 1 && strings.EqualFold(to[0].Addr, a.Addr))
 	// Mailing lists and the contact forms of websites put the author in Reply-To.
 	isForm := len(to) == 1 && strings.Contains(to[0].Addr, "@") &&

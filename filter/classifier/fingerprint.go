@@ -97,7 +97,7 @@ func hashLinkDomains(msg *mimeparse.Summary) (sum uint64) {
 // or a scanner: the attachments, and the addresses in Reply-To and the text, other than the author's and the recipient's.
 func hashPayload(msg *mimeparse.Summary, a *author) uint64 {
 	sum, seen := uint64(goldenRatio), map[string]bool{"": true, a.addr: true}
-	if to := msg.Header.Addresses("To"); len(to) > 0 {
+	if to := msg.Header.AddressElements("To"); len(to) > 0 {
 		seen[strings.ToLower(to[0].Addr)] = true
 	}
 	add := func(addr string) {

@@ -88,7 +88,7 @@ func (f *FeedbackLoop) ReadComplaint(ctx context.Context, msg policy.Message, au
 	if err != nil {
 		return false, err
 	}
-	from := soleAuthor(report.Header)
+	from := mimeparse.SoleAddress(report.Header.Addresses("From"))
 	id, traced, err := f.trace(report.Original)
 	if err != nil {
 		return false, err
@@ -110,16 +110,6 @@ func (f *FeedbackLoop) ReadComplaint(ctx context.Context, msg policy.Message, au
 	f.results.WithLabelValues(result).Inc()
 	f.checker.deps.Log.Info("feedback loop message", "result", result, "reporter", string(from), "server", id.Client.String())
 	return genuine, nil
-}
-
-// soleAuthor returns the address in From, or "" unless there is exactly one.
-func soleAuthor(h mimeparse.Header) mail.Address {
-	authors := h.Addresses("From")
-	if len(authors) != 1 {
-		return ""
-	}
-	a, _ := mail.ParseAddress(authors[0].Addr)
-	return a
 }
 
 // printable returns s without the characters that a Message-ID cannot contain.

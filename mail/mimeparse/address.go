@@ -2,8 +2,12 @@ package mimeparse
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 	"unicode"
+
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // maxAddresses is the maximum number of addresses parsed for one header name.
@@ -25,9 +29,72 @@ func (a Address) Domain() string {
 	return strings.ToLower(strings.Trim(a.Addr[i+1:], ". <>;,"))
 }
 
-// appendAddresses parses a list such as `"Anna B." <anna@example.net>, Team: bob@example.net;` and appends the
-// addresses to list. A malformed element yields an Address with whatever could be extracted.
-func appendAddresses(list []Address, s string) []Address {
+// Parse returns Addr as a valid address, with its domain as A-labels.
+func (a Address) Parse() (mail.Address, error) { return mail.ParseAddress(idn.AddressToASCII(a.Addr)) }
+
+// SoleAddress returns the address that all of list share, or "" if there is none or it is not valid.
+func SoleAddress(list []Address) mail.Address {
+	if len(list) == 0 || slices.ContainsFunc(list, func(a Address) bool { return a.Addr != list[0].Addr }) {
+		return ""
+	}
+	a, err := list[0].Parse()
+	if err != nil {
+		return ""
+	}
+	return a
+}
+
+// appendAddresses appends the addresses in the value of a field to list. Unlike appendElements, it finds the only
+// address in angle brackets after any display name, because scripts and devices do not quote names such as
+// `Bakker, Piet` or `Screens 24"`.
+func appendAddresses(list []Address, value string) []Address {
+	start := len(list)
+	list = appendElements(list, value)
+	found := list[start:]
+	for i := range found {
+		if addr := found[i].Addr; strings.HasPrefix(addr, "<") && strings.HasSuffix(addr, ">") { // it was in an encoded word
+			found[i].Addr = strings.Trim(addr, "<>")
+		}
+	}
+	name, addr, ok := cutAngleAddr(value)
+	if !ok || len(found) == 0 {
+		return list
+	}
+	isFound := slices.ContainsFunc(found, func(a Address) bool { return a.Addr == addr })
+	hasOthers := slices.ContainsFunc(found, func(a Address) bool {
+		isSame := a.Addr == addr || strings.HasSuffix(a.Addr, "<"+addr+">")
+		return !isSame && a.Domain() != ""
+	})
+	switch {
+	case isFound && len(found) == 1:
+		return list
+	case !hasOthers: // the other elements are pieces of the name
+		return append(list[:start], Address{Name: strings.TrimSpace(DecodeWords(name)), Addr: addr})
+	case !isFound && strings.HasSuffix(value, ">") && len(list) < maxAddresses: // a blocklist must see every author
+		return append(list, Address{Addr: addr})
+	}
+	return list
+}
+
+// cutAngleAddr returns the only address in angle brackets in the value of a field, and the text around it.
+func cutAngleAddr(value string) (name, addr string, ok bool) {
+	before, rest, _ := strings.Cut(value, "<")
+	addr, after, closed := strings.Cut(rest, ">")
+	addr = strings.TrimSpace(addr)
+	if !closed || !strings.Contains(addr, "@") || strings.Contains(rest, "<") || strings.ContainsAny(addr, "\"(),; \t") {
+		return "", "", false
+	}
+	// The brackets may be inside a quoted string or a comment, as in "<boss@example.net>"@example.net. Authentication
+	// then covers the other address, which must not pass for this one.
+	if after != "" && strings.Count(value, "@") > 1 {
+		return "", "", false
+	}
+	return before + after, ensureUTF8(addr), true
+}
+
+// appendElements parses a list such as `"Anna B." <anna@example.net>, Team: bob@example.net;` and appends its
+// elements to list. A malformed element yields an Address with whatever could be extracted.
+func appendElements(list []Address, s string) []Address {
 	var r addressReader
 	tailLen := len(s) - strings.LastIndexByte(s, '>') // length of s from its last > to the end
 	for len(s) > 0 && len(list) < maxAddresses {

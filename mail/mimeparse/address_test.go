@@ -31,7 +31,21 @@ func TestAddressesAreReadAsProgramsShowThem(t *testing.T) {
 		{`Team: anna@example.net, Bob <bob@example.net>;`, []Address{{"Team", "anna@example.net"}, {"Bob", "bob@example.net"}}},
 		{`undisclosed-recipients:;`, []Address{{"undisclosed-recipients", ""}}},
 		{`anna@[IPv6:2001:db8::1]`, []Address{{"", "anna@[IPv6:2001:db8::1]"}}},
-		{`"unclosed <anna@example.net>`, []Address{{"", "unclosed <anna@example.net>"}}},
+		{`"unclosed <anna@example.net>`, []Address{{`"unclosed`, "anna@example.net"}}},
+		{`Bakker, Piet <piet@example.net>`, []Address{{"Bakker, Piet", "piet@example.net"}}},
+		{`Bakker; Piet <piet@example.net> (sales)`, []Address{{"Bakker; Piet  (sales)", "piet@example.net"}}},
+		{`Screens 24" and up <piet@example.net>`, []Address{{`Screens 24" and up`, "piet@example.net"}}},
+		{`Piet (sales <piet@example.net>`, []Address{{"Piet (sales", "piet@example.net"}}},
+		{`"Piet <piet@example.net>"`, []Address{{`"Piet "`, "piet@example.net"}}},
+		{`=?utf-8?q?Piet_=3Cpiet=40example=2Enet=3E?=`, []Address{{"Piet", "piet@example.net"}}},
+		{`"boss@bank.example <x@evil.example>`, []Address{{`"boss@bank.example`, "x@evil.example"}}},
+		// A second author is not part of the name.
+		{`x@evil.example, Boss <boss@bank.example>`, []Address{{"", "x@evil.example"}, {"Boss", "boss@bank.example"}}},
+		{`x@evil.example (Boss <boss@bank.example>`, []Address{{"Boss <boss@bank.example>", "x@evil.example"}, {"", "boss@bank.example"}}},
+		// Brackets in a comment or a quoted string do not replace the author.
+		{`x@bank.example (<boss@bank.example>)`, []Address{{"<boss@bank.example>", "x@bank.example"}}},
+		{`"<boss@bank.example>"@bank.example`, []Address{{"", "<boss@bank.example>@bank.example"}}},
+		{`x@bank.example "<boss@bank.example>"`, []Address{{"", "x@bank.example <boss@bank.example>"}}},
 		{`The Boss`, []Address{{"The Boss", ""}}},
 		{``, nil},
 		{` , ,`, nil},
@@ -43,6 +57,24 @@ func TestAddressesAreReadAsProgramsShowThem(t *testing.T) {
 	if d := (Address{Addr: "a@b@Bank.Example."}).Domain(); d != "bank.example" {
 		t.Errorf("domain %q", d)
 	}
+}
+
+// Addresses may merge elements, but only those without a domain of their own.
+func FuzzAddressesKeepEveryAuthorDomain(f *testing.F) {
+	for _, seed := range []string{`Bakker, Piet <piet@example.net>`, `a@b.example (c <d@e.example>`, `"<a@b.example> c@d.example`, `=?utf-8?q?a=40b?=, <c@d>`} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, value string) {
+		h := Header{{"From", value}}
+		got := h.Addresses("From")
+		for _, element := range h.AddressElements("From") {
+			want, err := element.Parse()
+			isKept := slices.ContainsFunc(got, func(a Address) bool { return a.Domain() == element.Domain() })
+			if err == nil && want.Domain() != "" && !isKept {
+				t.Fatalf("%q yields %q, without %s", value, got, want)
+			}
+		}
+	})
 }
 
 // craftedAddresses describes a header value that makes a naive parser rescan its input: many copies of head, then

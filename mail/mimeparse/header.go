@@ -43,12 +43,18 @@ func (h Header) All(name string) []string {
 // Decoded is like Get, but applies DecodeWords to the value.
 func (h Header) Decoded(name string) string { return DecodeWords(h.Get(name)) }
 
-// Addresses returns the addresses in all fields with the given name.
-func (h Header) Addresses(name string) []Address {
-	var list []Address
+// Addresses returns the addresses in all fields with the given name. A field with exactly one address in angle
+// brackets yields that address, even if its display name is malformed.
+func (h Header) Addresses(name string) []Address { return h.parseAll(name, appendAddresses) }
+
+// AddressElements is like Addresses, but splits the fields by their syntax alone, so that `Bakker, Piet
+// <piet@example.net>` has two elements. It is for callers that judge the syntax.
+func (h Header) AddressElements(name string) []Address { return h.parseAll(name, appendElements) }
+
+func (h Header) parseAll(name string, parse func([]Address, string) []Address) (list []Address) {
 	for i := range h {
 		if len(h[i].Name) == len(name) && strings.EqualFold(h[i].Name, name) {
-			list = appendAddresses(list, h[i].Value)
+			list = parse(list, h[i].Value)
 		}
 	}
 	return list

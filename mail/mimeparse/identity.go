@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"bsmtpd/mail"
-	"bsmtpd/mail/idn"
 )
 
 const (
@@ -64,7 +63,7 @@ func readIdentity(message io.Reader, needSubject bool, fromFields int) (messageI
 
 // appendFromAddresses appends the valid addresses in the value of a From field that are not yet in list.
 func appendFromAddresses(list []mail.Address, value string) []mail.Address {
-	found := appendAddresses(nil, value)
+	found := appendAddresses(nil, strings.Trim(value, " \t"))
 	if len(value) == maxIdentityBytes && len(found) > 0 { // the last address may have been cut off
 		found = found[:len(found)-1]
 	}
@@ -72,8 +71,7 @@ func appendFromAddresses(list []mail.Address, value string) []mail.Address {
 		if len(list) == maxFromAddresses {
 			break
 		}
-		// The brackets remain if the whole field is one encoded word.
-		address, err := mail.ParseAddress(idn.AddressToASCII(strings.Trim(a.Addr, "<>")))
+		address, err := a.Parse()
 		if err == nil && !slices.Contains(list, address) {
 			list = append(list, address)
 		}
