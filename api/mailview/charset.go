@@ -5,7 +5,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 
 	"golang.org/x/net/html/charset"
@@ -31,7 +30,8 @@ func findCharset(text []byte) string {
 }
 
 // decodeText converts text to UTF-8. labels are the charsets declared for it, the most reliable first. Labels are
-// often missing or wrong, so clear evidence in the text takes precedence.
+// often missing or wrong, so clear evidence in the text takes precedence. Without a usable label, the text is read as
+// UTF-8 where that is valid, and otherwise as Windows-1252.
 func decodeText(text []byte, labels ...string) string {
 	for _, mark := range [][2]string{{"\xEF\xBB\xBF", "utf-8"}, {"\xFF\xFE", "utf-16le"}, {"\xFE\xFF", "utf-16be"}} {
 		if rest, ok := bytes.CutPrefix(text, []byte(mark[0])); ok {
@@ -50,10 +50,6 @@ func decodeText(text []byte, labels ...string) string {
 			name = utf16Variant(text, strings.ToLower(label))
 		case isUTF8 && nonASCII >= minUTF8Bytes, isUTF8 && nonASCII > 0 && (strings.HasPrefix(name, "windows-") || strings.HasPrefix(name, "iso-8859-")):
 			name = ""
-		case name == "windows-1252": // the default label of many programs, and the result if nothing else fits
-			if guess := guessCharset(text); guess != "" {
-				name = guess
-			}
 		}
 		if name != "" {
 			if s, ok := decodeDamaged(text, name); ok {
@@ -64,10 +60,7 @@ func decodeText(text []byte, labels ...string) string {
 			break
 		}
 	}
-	if isUTF8 {
-		return string(text)
-	}
-	s, _ := mimeparse.DecodeCharset(text, guessCharset(text))
+	s, _ := mimeparse.DecodeCharset(text, "")
 	return s
 }
 
@@ -117,59 +110,6 @@ func utf16Variant(text []byte, label string) string {
 		return "utf-16le"
 	}
 	return "utf-16be" // RFC 2781 section 4.3
-}
-
-// guessCharset returns the charset in which text reads as Chinese, Japanese, Korean or Russian, or "" if there is
-// none. It compares the share of each language's most frequent letters with the share in ordinary text.
-func guessCharset(text []byte) (name string) {
-	const minPairs, minHits = 4, 3
-	start := slices.IndexFunc(text, func(c byte) bool { return c >= utf8.RuneSelf })
-	text = text[max(start, 0):]
-	text = text[:min(len(text), maxSniffBytes)]
-	pairs, mixed := 0, 0 // non-ASCII bytes next to another, and next to an ASCII letter
-	for i := 1; i < len(text); i++ {
-		switch low, high := min(text[i-1], text[i]), max(text[i-1], text[i]); {
-		case low >= utf8.RuneSelf:
-			pairs++
-		case high >= utf8.RuneSelf && unicode.IsLetter(rune(low)):
-			mixed++
-		}
-	}
-	if pairs < minPairs || pairs < countNonASCII(text)/3 { // Latin scripts have few non-ASCII letters in a row
-		return ""
-	}
-	const japanese, russian = "のにはをたがでてとしすまいるかなれ", "оеаинтсрвл"
-	best := 0.0
-	for _, c := range []struct {
-		charset, frequent string
-		minShare, usual   float64
-	}{
-		{"gbk", "的一是不了在有人我们这为个中上您来和以大请，。", 0.05, 0.15},
-		{"big5", "的一是不了在有人我們這為個中上您來和以大請，。", 0.05, 0.15},
-		{"euc-kr", "이다는을에의가하고지니로한기서를", 0.1, 0.25},
-		{"shift_jis", japanese, 0.1, 0.25},
-		{"euc-jp", japanese, 0.1, 0.25},
-		{"windows-1251", russian, 0.5, 0.8},
-		{"koi8-r", russian, 0.5, 0.8},
-	} {
-		if c.frequent == russian && mixed > pairs/4 {
-			continue
-		}
-		s, ok := mimeparse.DecodeCharset(text, c.charset)
-		hits, distinct, all := 0, map[rune]bool{}, 0
-		for _, r := range s {
-			if r < utf8.RuneSelf {
-				continue
-			}
-			if all++; strings.ContainsRune(c.frequent, r) {
-				hits, distinct[r] = hits+1, true
-			}
-		}
-		if share := float64(hits) / float64(all); ok && len(distinct) >= minHits && share >= c.minShare && share/c.usual > best {
-			name, best = c.charset, share/c.usual
-		}
-	}
-	return name
 }
 
 // isRawText reports whether a header value is in a legacy charset that it does not name.

@@ -19,7 +19,7 @@ var topFolders = []topFolder{
 	{"quota", ""},
 	{"spool", ""},
 	{"account", "filippo.io/age github.com/coreos/go-oidc github.com/emersion/go-sasl github.com/go-crypt github.com/pquerna/otp github.com/xdg-go layeh.com/radius"},
-	{"filter", "github.com/bodgit/sevenzip github.com/d--j/go-milter github.com/emersion/go-msgauth github.com/go-ldap/ldap github.com/klauspost/compress/zstd github.com/nwaples/rardecode github.com/ulikunitz/xz"},
+	{"filter", "github.com/bodgit/sevenzip github.com/d--j/go-milter github.com/emersion/go-msgauth github.com/go-ldap/ldap github.com/klauspost/compress/zstd github.com/nwaples/rardecode github.com/ulikunitz/xz golang.org/x/text/encoding"},
 	{"delivery", ""},
 	{"server", "github.com/emersion/go-imap github.com/emersion/go-sasl github.com/emersion/go-smtp github.com/mholt/acmez github.com/pires/go-proxyproto layeh.com/radius"},
 	{"cluster", "filippo.io/age github.com/cockroachdb/pebble github.com/hashicorp github.com/klauspost/compress/zstd"},
@@ -82,7 +82,7 @@ var importLimits = map[string]string{
 	// State packages import these.
 	"mail/idn":            "golang.org/x/net/idna golang.org/x/net/publicsuffix",
 	"internal/kv":         "internal/cborscan github.com/cockroachdb/pebble github.com/fxamacker/cbor",
-	"internal/textfile":   "golang.org/x/text/encoding",
+	"internal/textfile":   "golang.org/x/text/encoding golang.org/x/text/transform",
 	"cluster/members/pki": "mail",
 
 	// These are state packages.

@@ -9,8 +9,9 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
 )
 
 // xmlScanner iterates over the start tags of an XML document. It never fails on a syntax error, because
@@ -30,11 +31,18 @@ const maxTagSize = 32 << 10
 func newXMLScanner(r io.Reader) *xmlScanner {
 	b := bufio.NewReaderSize(r, maxTagSize)
 	head, _ := b.Peek(4)
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if len(head) == 4 && (order.Uint16(head) == 0xFEFF || order.Uint16(head) == '<' && order.Uint16(head[2:]) < 0x80) {
-			b = bufio.NewReaderSize(&utf16Reader{r: b, order: order}, maxTagSize)
-			break
+	isUTF16 := func(order binary.ByteOrder) bool { // XML 1.0 appendix F
+		if len(head) < 4 {
+			return false
 		}
+		startsWithTag := order.Uint16(head) == '<' && order.Uint16(head[2:]) < 0x80
+		return startsWithTag || order.Uint16(head) == 0xFEFF
+	}
+	switch {
+	case isUTF16(binary.LittleEndian):
+		b = bufio.NewReaderSize(unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewDecoder().Reader(b), maxTagSize)
+	case isUTF16(binary.BigEndian):
+		b = bufio.NewReaderSize(unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM).NewDecoder().Reader(b), maxTagSize)
 	}
 	return &xmlScanner{r: b}
 }
@@ -276,49 +284,4 @@ func (f *base64Filter) Read(b []byte) (int, error) {
 			return out, err
 		}
 	}
-}
-
-// utf16Reader converts UTF-16 to UTF-8.
-type utf16Reader struct {
-	r     io.Reader
-	order binary.ByteOrder
-	raw   []byte // input not yet decoded
-	out   []byte // output not yet returned
-	err   error
-}
-
-func (u *utf16Reader) Read(b []byte) (int, error) {
-	for len(u.out) == 0 {
-		if u.err != nil {
-			return 0, u.err
-		}
-		u.fill()
-	}
-	n := copy(b, u.out)
-	u.out = u.out[n:]
-	return n, nil
-}
-
-func (u *utf16Reader) fill() {
-	const step = 4 << 10
-	raw := slices.Grow(u.raw, step)
-	n, err := u.r.Read(raw[len(raw) : len(raw)+step])
-	raw, u.err = raw[:len(raw)+n], err
-	u.out = u.out[:0]
-	for len(raw) >= 2 {
-		r, length := rune(u.order.Uint16(raw)), 2
-		if utf16.IsSurrogate(r) {
-			if len(raw) < 4 && u.err == nil {
-				break
-			}
-			if len(raw) >= 4 {
-				if r = utf16.DecodeRune(r, rune(u.order.Uint16(raw[2:]))); r != utf8.RuneError {
-					length = 4
-				}
-			}
-		}
-		u.out = utf8.AppendRune(u.out, r)
-		raw = raw[length:]
-	}
-	u.raw = append(u.raw[:0], raw...)
 }

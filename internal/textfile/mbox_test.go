@@ -37,7 +37,7 @@ func TestMessagesReadsSavedFormats(t *testing.T) {
 		"with empty lines above":     {"\n\n" + unix, []string{testMessage}},
 		"with a mark of UTF-8":       {"\xef\xbb\xbf" + testMessage, []string{testMessage}},
 		"as Unicode from Windows":    {utf16Message(binary.LittleEndian, true, plain), []string{plain}},
-		"the other way round":        {utf16Message(binary.BigEndian, false, plain), []string{plain}},
+		"the other way round":        {utf16Message(binary.BigEndian, true, plain), []string{plain}},
 		"with the line of mbox":      {"From anna@example.net Mon Jan  5 08:00:00 2026\n" + unix, []string{testMessage}},
 		"a mailbox": {"From a Mon Jan  5 08:00:00 2026\n" + unix + ">From there\nFrom now on, 12 things\n\nFrom b Mon Jan  5 08:00:00 2026\n" + unix,
 			[]string{testMessage + "From there\r\nFrom now on, 12 things\r\n\r\n", testMessage}},

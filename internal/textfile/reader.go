@@ -227,11 +227,8 @@ func (t *Reader) parseCells(fields []string) ([]string, error) {
 // checkCell returns an error if a spreadsheet has evidently corrupted a cell. A Writer marks such text as
 // intentional by prefixing it with an apostrophe.
 func checkCell(s string) error {
-	switch {
-	case isFormulaError(s):
+	if isFormulaError(s) {
 		return fmt.Errorf("%s is a spreadsheet formula error; enter the actual value", s)
-	case isDoubleEncoded(s):
-		return fmt.Errorf("%q is garbled because UTF-8 was read as another encoding; in Excel, open the file with Data, From Text/CSV", s)
 	}
 	return nil
 }

@@ -57,7 +57,6 @@ func TestATableIsTheSameHoweverItWasSaved(t *testing.T) {
 		"tabs":                        tabs,
 		"UTF-16, little end first":    encodeUTF16(binary.LittleEndian, "\ufeff"+tabs),
 		"UTF-16, big end first":       encodeUTF16(binary.BigEndian, "\ufeff"+tabs),
-		"UTF-16 without a mark":       encodeUTF16(binary.LittleEndian, tabs),
 		"a last column without name":  "login,reason,\njansen,\"Köln, 🎻\",\npiet,,\n",
 		"more separators than names":  "login,reason\njansen,\"Köln, 🎻\",,,\npiet,,,,\n",
 		"no line end at the very end": strings.TrimSpace(plain),
@@ -100,8 +99,9 @@ func TestTitlesAboveHeaderAreSkipped(t *testing.T) {
 		"who;why\n1;2\n":                                  "who|why\n2: 1|2",
 		"who;why\n" + strings.Repeat("1;2\n", 50) + table: "who|why" + formatRange("\n%d: 1|2", 2, 51) + "\n52: Login|reason\n53: jansen|gone",
 		"login,x\na,#N/A\nb,'#N/A\nc,#SPAM!\n":            "login|x\nline 2: column 2: #N/A is a spreadsheet formula error; enter the actual value\n3: b|#N/A\n4: c|#SPAM!",
-		"login,x\na,KÃ¶ln\nb,MAÇÃ\n":                      "login|x\nline 2: column 2: \"KÃ¶ln\" is garbled because UTF-8 was read as another encoding; in Excel, open the file with Data, From Text/CSV\n3: b|MAÇÃ",
 		"PK\x03\x04\x14\x00":                              "line 1: the file is a workbook or ZIP archive; if it is a spreadsheet, save the sheet as \"CSV UTF-8\"",
+		"l\x00o\x00":                                      "line 1: the file is binary, UTF-32, or UTF-16 without a byte order mark; save it as UTF-8",
+		"\xff\xfe\x00\x00l":                               "line 1: the file is UTF-32; save it as UTF-8",
 		"\x1f\x8b\x08":                                    "line 1: the file is compressed; decompress it first: zcat FILE | bsmtpd … -",
 		"login\nlogin\n":                                  "login\nline 2: \"login\" may be a repeated header or a value; remove the line, or add a second column",
 	} {
@@ -151,7 +151,7 @@ func TestASmallFileIsReadWhole(t *testing.T) {
 		}
 	}
 	if _, err := Decode([]byte("a\x00b")); err == nil || !strings.Contains(err.Error(), "save it as UTF-8") {
-		t.Errorf("truncated character at the end: %v", err)
+		t.Errorf("UTF-16 without a byte order mark: %v", err)
 	}
 	if got, err := Decode(nil); err != nil || len(got) != 0 {
 		t.Errorf("nothing: %q, %v", got, err)

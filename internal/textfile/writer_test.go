@@ -9,8 +9,8 @@ import (
 )
 
 func TestWriterEscapesFormulas(t *testing.T) {
-	cells := []string{`=HYPERLINK("http://evil.example";"click")`, "'=1", "+1", "-2", "@SUM(A1)", "it's fine", "'", "a=b", "''x", "\t=1", "\n=1", "＝1", "#N/A", "KÃ¶ln",
-		`"x;=1+1;"@jansen.example`, `a; b;;+1; @x;"-2`, "a;'=1", "a;''=1", "a;'b", "=1;=2", "a\n=1", "a;\t\u200b＝1", "KÃ¶ln;=1"}
+	cells := []string{`=HYPERLINK("http://evil.example";"click")`, "'=1", "+1", "-2", "@SUM(A1)", "it's fine", "'", "a=b", "''x", "\t=1", "\n=1", "＝1", "#N/A",
+		`"x;=1+1;"@jansen.example`, `a; b;;+1; @x;"-2`, "a;'=1", "a;''=1", "a;'b", "=1;=2", "a\n=1", "a;\t\u200b＝1"}
 	var b strings.Builder
 	w := NewWriter(&b)
 	w.Write(strings.Split("abcdefghijklmnopqrstuvwxyz"[:len(cells)], ""))

@@ -155,8 +155,8 @@ func isASCII(text []byte) bool {
 	return bytes.IndexByte(text, 0x1B) < 0 && bytes.IndexByte(text, 0) < 0
 }
 
-// decodeUTF8OrLatin1 keeps valid UTF-8 sequences and decodes every other byte as Latin-1, or as windows-1252 where
-// Latin-1 has control characters.
+// decodeUTF8OrLatin1 keeps valid UTF-8 sequences and decodes every other byte as windows-1252. One stray byte, as in
+// a footer or in text that was cut at a limit, thus does not garble the rest.
 func decodeUTF8OrLatin1[T string | []byte](text T) string {
 	s := string(text)
 	var b strings.Builder
@@ -164,20 +164,12 @@ func decodeUTF8OrLatin1[T string | []byte](text T) string {
 	for i := 0; i < len(s); {
 		r, size := utf8.DecodeRuneInString(s[i:])
 		if r == utf8.RuneError && size == 1 {
-			if r = rune(s[i]); r >= 0x80 && r < 0xA0 {
-				r = rune(windows1252[r-0x80])
-			}
+			r = charmap.Windows1252.DecodeByte(s[i])
 		}
 		b.WriteRune(r)
 		i += size
 	}
 	return b.String()
-}
-
-// windows1252 maps the bytes 0x80 to 0x9F to code points.
-var windows1252 = [32]uint16{
-	0x20AC, 0x81, 0x201A, 0x0192, 0x201E, 0x2026, 0x2020, 0x2021, 0x02C6, 0x2030, 0x0160, 0x2039, 0x0152, 0x8D, 0x017D, 0x8F,
-	0x90, 0x2018, 0x2019, 0x201C, 0x201D, 0x2022, 0x2013, 0x2014, 0x02DC, 0x2122, 0x0161, 0x203A, 0x0153, 0x9D, 0x017E, 0x0178,
 }
 
 // decodeUTF7 decodes UTF-7 (RFC 2152), such as "+AGE-", which package charset does not support.

@@ -38,7 +38,7 @@ func TestPasswordLinesAreReadOrRefused(t *testing.T) {
 		"user,domain,password,active\nanna,b.example,{PLAIN}secret,1":    "anna@b.example {PLAIN}secret",
 		"user,password,active\nanna,{PLAIN}secret,0":                     "line 2: column active marks the login as disabled",
 		"user,password\nanna,{PLAIN}secret\xf6":                          "line 2: column password: a value is not UTF-8",
-		"user,password\nanna,{PLAIN}secretÃ¶":                            "line 2: column 2: a spreadsheet has damaged",
+		"user,password\nanna,#VALUE!":                                    "line 2: column 2: a spreadsheet has damaged",
 	} {
 		got := ""
 		for line, err := range ReadFile(strings.NewReader(file), nil) {
