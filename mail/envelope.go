@@ -5,6 +5,7 @@
 //	dmarcreport           DMARC aggregate reports
 //	domaincheck           whether DNS names a mail server for a domain, confirmed by other nodes
 //	idn                   internationalized domain names
+//	mbox                  reader and writer of mbox files
 //	mimeparse             MIME parser
 //	msgauth               SPF, DKIM, DMARC and ARC verification
 //	fault                 the causes of failed deliveries

@@ -17,9 +17,9 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/votes"
-	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
+	"bsmtpd/mail/mbox"
 )
 
 // Filter is the part of the spam filter that the API uses.
@@ -130,7 +130,7 @@ func (h *SampleHandler) dryRunFilter(ctx context.Context, in *DryRunQuery) (*hum
 }
 
 // forEachMessage calls fn for each message in an uploaded file, such as a saved message or an mbox (see
-// textfile.Messages). It holds one of h.MessageSlots while it runs.
+// mbox.Messages). It holds one of h.MessageSlots while it runs.
 func (h *SampleHandler) forEachMessage(ctx context.Context, file io.Reader, fn func(policy.Message) error) error {
 	select {
 	case h.MessageSlots <- struct{}{}:
@@ -138,10 +138,10 @@ func (h *SampleHandler) forEachMessage(ctx context.Context, file io.Reader, fn f
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	for b, err := range textfile.Messages(file, maxSampleBytes) {
+	for b, err := range mbox.Messages(file, maxSampleBytes) {
 		if err != nil {
-			tooLong := new(textfile.TooLongError)
-			if errors.Is(err, textfile.ErrNotMessage) || errors.Is(err, endpoint.ErrTooLarge) || errors.As(err, &tooLong) {
+			tooLarge := new(mbox.TooLargeError)
+			if errors.Is(err, mbox.ErrNotMessage) || errors.Is(err, endpoint.ErrTooLarge) || errors.As(err, &tooLarge) {
 				err = endpoint.Invalid(err)
 			}
 			return err

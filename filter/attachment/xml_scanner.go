@@ -7,9 +7,7 @@ import (
 	"encoding/binary"
 	"html"
 	"io"
-	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
 )

@@ -1,6 +1,6 @@
 // Package textfile reads tables, lists and mail from text files, tolerating the encodings and formats in which
-// users' programs save them. [Reader] and [Writer] handle CSV tables, [Lines] reads lists, and [Messages] reads
-// single messages and mbox files.
+// users' programs save them. [Reader] and [Writer] handle CSV tables, [Lines] reads lists, and [NewMessageDecoder]
+// reads saved messages.
 package textfile
 
 import (

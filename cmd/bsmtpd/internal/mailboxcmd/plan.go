@@ -13,6 +13,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/mailfile"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mbox"
 	"bsmtpd/spool/folders"
 )
 
@@ -337,6 +338,6 @@ func (im *importer) hasDigest(ctx context.Context, place client.MailRef, want [s
 	}
 	defer body.Close()
 	plain := sha256.New()
-	exported, err := mailfile.MboxDigest(io.TeeReader(body, plain))
+	exported, err := mbox.Digest(io.TeeReader(body, plain), folders.MaxImportBytes)
 	return exported == want || [sha256.Size]byte(plain.Sum(nil)) == want, err
 }

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"bsmtpd/mail/mbox"
 	"bsmtpd/spool/folders"
 )
 
@@ -39,7 +40,7 @@ func readLines(root *os.Root, name string, fn func(line string) error) error {
 	lines, n := bufio.NewScanner(file), 1
 	for lines.Buffer(nil, maxLineBytes); err == nil && lines.Scan(); n++ {
 		if line := strings.TrimPrefix(lines.Text(), "\ufeff"); strings.Contains(strings.TrimSpace(line), "\r") {
-			err = errBareCR
+			err = mbox.ErrBareCR
 		} else if strings.TrimSpace(line) != "" {
 			err = fn(line)
 		}

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/mail/mbox"
 	"bsmtpd/spool/folders"
 )
 
@@ -158,7 +159,7 @@ func openMessageFile(root *os.Root, name string) (*messageReader, time.Time, err
 		file.Close()
 		return nil, time.Time{}, err
 	}
-	return newMessageReader(r, file), info.ModTime(), nil
+	return &messageReader{mbox.NewReader(r, folders.MaxImportBytes), file}, info.ModTime(), nil
 }
 
 // open returns a message and its modification time, even if its file has been renamed since it was listed.

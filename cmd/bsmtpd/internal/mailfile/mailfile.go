@@ -34,7 +34,7 @@ type Source interface {
 // Limits on the memory of a scan.
 const (
 	maxFolderMessages  = 1_000_000
-	maxLineBytes       = 4096 // a line of a control file, and the part of a header field or From_ line that is examined
+	maxLineBytes       = 4096 // a line of a control file
 	maxSimilarWarnings = 10   // further warnings of one kind are only counted
 )
 

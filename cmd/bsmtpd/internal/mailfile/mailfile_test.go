@@ -3,7 +3,6 @@ package mailfile
 import (
 	"bytes"
 	"compress/gzip"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -216,63 +215,6 @@ func TestUIDLFormats(t *testing.T) {
 			t.Errorf("%s gives %q, %v; want %q", format, got, err, want)
 		}
 	}
-}
-
-// decodeInMemory defines the content of a message, on which the digests of earlier imports depend.
-func decodeInMemory(raw []byte, mbox bool) (out []byte) {
-	if mbox {
-		raw = withoutState(raw)
-	}
-	for line := range bytes.Lines(raw) {
-		if mbox && line[0] == '>' && isQuotedFrom(line) {
-			line = line[1:]
-		}
-		if out = append(out, line...); bytes.HasSuffix(line, []byte("\n")) && !bytes.HasSuffix(line, []byte("\r\n")) {
-			out = append(out[:len(out)-1], "\r\n"...)
-		}
-	}
-	return bytes.ReplaceAll(out, []byte{0}, []byte{0x80})
-}
-
-// Any file splits into ordered messages, streaming does not change a message, and any message survives being written
-// to an mbox file.
-func FuzzMbox(f *testing.F) {
-	long := strings.Repeat(">", maxLineBytes-1)
-	for _, seed := range []string{sampleMbox, " a\nStatus: R\n b\n>From c\n\nStatus: d\r", ">", long + "\r\n" + long + ">>From a\n" + long + "From", "X-UID: " + long + "\nA: \x00",
-		"From a\nTo: b\n\nFrom c 1.2.3\nTo: d\n"} {
-		f.Add([]byte(seed))
-	}
-	split := func(data []byte) ([]mboxSpan, error) {
-		return splitMbox(bytes.NewReader(data), int64(len(data)), func(int, []byte, bool) {})
-	}
-	f.Fuzz(func(t *testing.T, data []byte) {
-		spans, _ := split(data)
-		end := int64(0)
-		for _, s := range spans {
-			if s.from < end || s.start < s.from || s.end < s.start || s.end > int64(len(data)) {
-				t.Fatalf("spans %+v of %d bytes", spans, len(data))
-			}
-			fromLineDate(s.fromLine(bytes.NewReader(data)))
-			end = s.end
-		}
-		for _, mbox := range []bool{false, true} {
-			r := newMessageReader(bytes.NewReader(data), nil)
-			r.dropState, r.unquote = mbox, mbox
-			if got, err := io.ReadAll(r); err != nil || !bytes.Equal(got, decodeInMemory(data, mbox)) {
-				t.Fatalf("mbox %t: %q is read as %q, %v", mbox, data, got, err)
-			}
-		}
-		message := decodeInMemory(data, false)
-		file := encodeMboxMessage(&Message{}, "", message)
-		spans, err := split(append(file, file...))
-		if len(spans) != 2 || err != nil {
-			t.Fatalf("two copies of %q split into %+v, %v", file, spans, err)
-		}
-		got := decodeInMemory(file[spans[0].start:spans[0].end], true)
-		if digest, err := MboxDigest(bytes.NewReader(message)); digest != sha256.Sum256(got) || err != nil {
-			t.Fatalf("%q is read back as %q, which has another digest; %v", file, got, err)
-		}
-	})
 }
 
 func FuzzControlFiles(f *testing.F) {

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/mail/mbox"
 	"bsmtpd/spool/folders"
 )
 
@@ -135,7 +136,7 @@ func (s *mboxSet) scanDir(l *Listing, dir string, levels []string, progress scan
 		case path.Ext(name) == lockSuffix && !s.startsWithFrom(name):
 		default:
 			folder := decodeLevels(append(slices.Clip(levels), strings.TrimSuffix(e.name, mboxSuffix)))
-			if err := s.scanFile(l, s.dir, name, folder, progress); errors.Is(err, errNotMbox) {
+			if err := s.scanFile(l, s.dir, name, folder, progress); errors.Is(err, mbox.ErrNotMbox) {
 				l.warnf("%s: skipped: %v", location, err)
 			} else if err != nil {
 				l.problemf("%s: %v", location, err)
@@ -201,7 +202,7 @@ func (s *mboxSet) tryScanFile(l *Listing, f *Folder, root *os.Root, name string,
 		return errMboxBusy
 	}
 	location := func(i int) string { return fmt.Sprintf("%s, message %d", filepath.Join(root.Name(), name), i+1) }
-	spans, err := splitMbox(file, before.Size(), func(i int, line []byte, split bool) {
+	spans, err := splitMbox(io.NewSectionReader(file, 0, before.Size()), func(i int, line []byte, split bool) {
 		if split {
 			l.warnf("%s: the line %.80q is taken for the start of the message, but may be text; if so, prefix it with \">\" before the first import", location(i), line)
 		} else {
@@ -210,8 +211,8 @@ func (s *mboxSet) tryScanFile(l *Listing, f *Folder, root *os.Root, name string,
 	})
 	for i := 0; err == nil && i < len(spans) && progress.ctx.Err() == nil; i++ {
 		span := spans[i]
-		m := &Message{Location: location(i), Date: before.ModTime(), StartsRun: span.standard && i+1 < len(spans) && !spans[i+1].standard}
-		m.Name, m.open = span.fromLine(file), func() (*messageReader, error) { return openMboxMessage(root, name, span) }
+		m := &Message{Location: location(i), Date: before.ModTime(), StartsRun: span.Standard && i+1 < len(spans) && !spans[i+1].Standard}
+		m.Name, m.open = span.FromLine(file), func() (*messageReader, error) { return openMboxMessage(root, name, span) }
 		l.scanMboxMessage(f, m, i == 0)
 		progress.onMessage()
 	}
@@ -221,19 +222,29 @@ func (s *mboxSet) tryScanFile(l *Listing, f *Folder, root *os.Root, name string,
 	return err
 }
 
-// openMboxMessage opens a message of an mbox file. It always removes one level of quoting (mboxrd), so that a message
-// stays the same when Dovecot adds a Content-Length header to it.
-func openMboxMessage(root *os.Root, name string, span mboxSpan) (*messageReader, error) {
-	if span.end-span.start > folders.MaxImportBytes {
+// splitMbox is like mbox.Split, but returns all messages, up to the limit of a folder.
+func splitMbox(file io.ReaderAt, ambiguous func(message int, line []byte, split bool)) (spans []mbox.Span, err error) {
+	for span, err := range mbox.Split(file, ambiguous) {
+		if err != nil {
+			return nil, err
+		}
+		if len(spans) == maxFolderMessages {
+			return nil, errTooManyMessages
+		}
+		spans = append(spans, span)
+	}
+	return spans, nil
+}
+
+func openMboxMessage(root *os.Root, name string, span mbox.Span) (*messageReader, error) {
+	if span.End-span.Start > folders.MaxImportBytes {
 		return nil, errTooLarge
 	}
 	file, _, err := openUnlinked(root, name)
 	if err != nil {
 		return nil, err
 	}
-	r := newMessageReader(io.NewSectionReader(file, span.start, span.end-span.start), file)
-	r.dropState, r.unquote = true, true
-	return r, nil
+	return &messageReader{span.Open(file, folders.MaxImportBytes), file}, nil
 }
 
 // scanMboxMessage completes m and adds it to f, unless it is empty, unreadable or the pseudo message.
@@ -246,32 +257,32 @@ func (l *Listing) scanMboxMessage(f *Folder, m *Message, first bool) {
 		l.problemf("%s: %v", m.Location, withoutPath(err))
 		return
 	}
-	if base := strings.Fields(cmp.Or(r.field("x-imapbase"), r.field("x-imap"))); first && len(base) >= 2 && parseUint32(base[0]) != 0 {
+	if base := strings.Fields(cmp.Or(r.Field("x-imapbase"), r.Field("x-imap"))); first && len(base) >= 2 && parseUint32(base[0]) != 0 {
 		f.UIDValidity, f.UIDNext = parseUint32(base[0]), min(parseUint32(base[1]), uint32(folders.MaxUID)-1)+1
 	}
-	if r.field("x-imap") != "" && first && strings.HasPrefix(r.field("subject"), internalSubject) {
+	if r.Field("x-imap") != "" && first && strings.HasPrefix(r.Field("subject"), internalSubject) {
 		return
 	}
 	if m.Size == 0 {
 		l.warnf("%s: skipped an empty message", m.Location)
 		return
 	}
-	if date, ok := fromLineDate(m.Name); ok {
+	if date, ok := mbox.FromLineDate(m.Name); ok {
 		m.Date = date
-	} else if date, err := netmail.ParseDate(r.field("date")); err == nil {
+	} else if date, err := netmail.ParseDate(r.Field("date")); err == nil {
 		m.Date = date
 	}
 	// A sender can forge X-UID. Like Dovecot, accept only a UID that continues the sequence, and has been assigned or
 	// is the next.
-	uid, n := parseUint32(r.field("x-uid")), len(f.Messages)
+	uid, n := parseUint32(r.Field("x-uid")), len(f.Messages)
 	if uid > 0 && uid <= f.UIDNext && uid < uint32(folders.MaxUID) && (n == 0 || f.Messages[n-1].UID != 0 && uid > f.Messages[n-1].UID) {
 		m.UID, f.UIDNext = uid, max(f.UIDNext, uid+1)
 	}
-	if keywords := r.fields["x-keywords"]; len(keywords) == maxLineBytes {
-		r.fields["x-keywords"] = keywords[:bytes.LastIndexAny(keywords, " ,")+1]
-		l.warnf("%s: keywords after the first %d bytes of X-Keywords are not imported", m.Location, maxLineBytes)
+	if keywords := r.Fields["x-keywords"]; len(keywords) == mbox.MaxLineBytes {
+		r.Fields["x-keywords"] = keywords[:bytes.LastIndexAny(keywords, " ,")+1]
+		l.warnf("%s: keywords after the first %d bytes of X-Keywords are not imported", m.Location, mbox.MaxLineBytes)
 	}
-	l.setMboxFlags(m, r.field)
+	l.setMboxFlags(m, r.Field)
 	f.Messages = append(f.Messages, m)
 }
 

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/mail/mbox"
 )
 
 // scanInbox returns the messages of an mbox file, and the warnings about ambiguous lines.
@@ -54,7 +56,7 @@ func TestAmbiguousFromLinesAreReported(t *testing.T) {
 		{"\nFrom the site\nhttps://x.example/\n", 1, ""},
 		{"\nFrom a@x.example\nwe got nothing.\n", 1, ""},
 		{"\n>From a 1 Dec 2026\nSubject: quoted\n", 1, ""},
-		{"\nFrom a 1 Dec 2026 10:00 GMT\n" + strings.Repeat("X-Long: header\n", maxLineBytes), 2, ""},
+		{"\nFrom a 1 Dec 2026 10:00 GMT\n" + strings.Repeat("X-Long: header\n", mbox.MaxLineBytes), 2, ""},
 		{"\nFrom 10:00 to 12:00\nSubject: the budget\n", 1, "message 1: the line \"From 10:00 to 12:00\" is taken for text"},
 		{"\nFrom my mail of 1.12.2026:\nFrom: a@x.example\n", 1, "taken for text"},
 		{"\nFrom a Tue, 1 Dec 2026 10:00\nno header\n", 1, "taken for text"},

@@ -4,10 +4,8 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -16,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/mail/mbox"
 	"bsmtpd/spool/folders"
 )
 
@@ -144,7 +143,7 @@ func (w *Writer) writeMaildir(dir string, f *Folder, read ReadFunc) error {
 		if data == nil {
 			continue
 		}
-		data = toLF(data)
+		data = mbox.ToLF(data)
 		name := fmt.Sprintf("%d.V%dU%d.bsmtpd,S=%d", max(0, m.Date.Unix()), f.UIDValidity, m.UID, len(data))
 		tmp := path.Join(dir, "tmp", name)
 		if err = w.writeFile(tmp, data); err == nil {
@@ -263,38 +262,6 @@ func encodeMboxMessage(m *Message, base string, data []byte) []byte {
 			fmt.Fprintf(out, "%s: %s\n", field[0], field[1])
 		}
 	}
-	message := withoutState(toLF(data))
-	if isContinuation(message) { // not a header; it must not continue Status
-		out.WriteByte('\n')
-	}
-	for line := range bytes.Lines(message) {
-		if isQuotedFrom(line) {
-			out.WriteByte('>')
-		}
-		if out.Write(line); !bytes.HasSuffix(line, []byte("\n")) {
-			out.WriteByte('\n')
-		}
-	}
-	return append(out.Bytes(), '\n')
-}
-
-// MboxDigest returns the Message.SHA256 that a message has after it is written to an mbox file and read again.
-func MboxDigest(message io.Reader) ([sha256.Size]byte, error) {
-	r, digest := newMessageReader(message, nil), sha256.New()
-	r.dropState = true
-	head, err := r.in.Peek(1)
-	if isContinuation(head) {
-		r.write([]byte("\n"))
-	}
-	if err == nil {
-		_, err = io.Copy(digest, r)
-	}
-	if r.size > 0 && r.last != '\n' {
-		r.write([]byte("\n"))
-		digest.Write(r.out.Bytes())
-	}
-	if err == io.EOF {
-		err = nil
-	}
-	return [sha256.Size]byte(digest.Sum(nil)), err
+	mbox.Write(out, data)
+	return out.Bytes()
 }

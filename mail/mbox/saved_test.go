@@ -1,9 +1,10 @@
-package textfile
+package mbox
 
 import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"strconv"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -11,11 +12,8 @@ import (
 
 const testMessage = "From: Anna <anna@example.net>\r\nSubject: caf\xe9\r\n\r\nHello\r\n"
 
-func utf16Message(order binary.AppendByteOrder, withBOM bool, text string) string {
-	var b []byte
-	if withBOM {
-		b = order.AppendUint16(b, 0xfeff)
-	}
+func utf16Message(order binary.AppendByteOrder, text string) string {
+	b := order.AppendUint16(nil, 0xfeff)
 	for _, u := range utf16.Encode([]rune(text)) {
 		b = order.AppendUint16(b, u)
 	}
@@ -36,11 +34,11 @@ func TestMessagesReadsSavedFormats(t *testing.T) {
 		"with CR CR LF line endings": {strings.ReplaceAll(unix, "\n", "\r\r\n"), []string{testMessage}},
 		"with empty lines above":     {"\n\n" + unix, []string{testMessage}},
 		"with a mark of UTF-8":       {"\xef\xbb\xbf" + testMessage, []string{testMessage}},
-		"as Unicode from Windows":    {utf16Message(binary.LittleEndian, true, plain), []string{plain}},
-		"the other way round":        {utf16Message(binary.BigEndian, true, plain), []string{plain}},
+		"as Unicode from Windows":    {utf16Message(binary.LittleEndian, plain), []string{plain}},
+		"the other way round":        {utf16Message(binary.BigEndian, plain), []string{plain}},
 		"with the line of mbox":      {"From anna@example.net Mon Jan  5 08:00:00 2026\n" + unix, []string{testMessage}},
 		"a mailbox": {"From a Mon Jan  5 08:00:00 2026\n" + unix + ">From there\nFrom now on, 12 things\n\nFrom b Mon Jan  5 08:00:00 2026\n" + unix,
-			[]string{testMessage + "From there\r\nFrom now on, 12 things\r\n\r\n", testMessage}},
+			[]string{testMessage + "From there\r\nFrom now on, 12 things\r\n", testMessage}},
 		"a quoted mbox separator": {testMessage + "\r\nFrom a Mon Jan  5 08:00:00 2026\r\n>From\r\n", []string{testMessage + "\r\nFrom a Mon Jan  5 08:00:00 2026\r\n>From\r\n"}},
 		"Apple Mail":              {"53        \n" + unix + plist, []string{testMessage}},
 		"Apple Mail, converted":   {"53\r\n" + testMessage + plist, []string{testMessage}},
@@ -61,12 +59,30 @@ func TestMessagesReadsSavedFormats(t *testing.T) {
 	}
 }
 
+// The limit applies to each message, and a Content-Length header cannot make the reader buffer the file.
+func TestMessagesStreamsAFileBeyondTheLimit(t *testing.T) {
+	const count = 1000
+	body := "\n\n" + from + "text\n"
+	pair := from + "A: b\nContent-Length: " + strconv.Itoa(len(body)-2) + body + "\n" + from + "Content-Length: 99999999\n" + testMessage + "\n"
+	want := []string{strings.ReplaceAll("A: b"+body, "\n", "\r\n"), testMessage}
+	n := 0
+	for text, err := range Messages(strings.NewReader(strings.Repeat(pair, count)), 200) {
+		if err != nil || string(text) != want[n%2] {
+			t.Fatalf("message %d: %q, %v", n, text, err)
+		}
+		n++
+	}
+	if n != 2*count {
+		t.Errorf("%d messages, want %d", n, 2*count)
+	}
+}
+
 func TestMessagesRejectsOtherFiles(t *testing.T) {
 	for file, want := range map[string]string{
 		"":                         "the file is empty",
 		"\n \n":                    "expected a header",
 		"Hello Anna,\nsee below\n": "expected a header",
-		outlookMagic + "\x00":      "Outlook .msg",
+		"\xd0\xcf\x11\xe0\x00":     "Outlook .msg",
 		"%PDF-1.4\n":               "save the message itself",
 		"42\nis a number\n":        "expected a header",
 		"PK\x03\x04 and more":      "ZIP archive",
@@ -90,6 +106,7 @@ func TestMessagesRejectsOtherFiles(t *testing.T) {
 
 func FuzzMessages(f *testing.F) {
 	f.Add([]byte(testMessage))
+	f.Add([]byte(sampleMbox))
 	f.Add([]byte("5\nA: b\n<?xml?><plist/>"))
 	f.Add([]byte("From a Mon Jan  5 08:00:00 2026\nA: b\n\nFrom b Mon Jan  5 08:00:00 2026\nA: b\n"))
 	f.Fuzz(func(t *testing.T, file []byte) {

@@ -1,10 +1,11 @@
-package mailfile
+package mbox
 
 import (
 	"bytes"
 	netmail "net/mail"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -33,7 +34,7 @@ type fileStyle int
 
 const (
 	otherDate fileStyle = iota
-	ctimeDate           // other lines need a date that fromLineDate reads, because the file's writer follows RFC 4155
+	ctimeDate           // other lines need a date that FromLineDate reads, because the file's writer follows RFC 4155
 	noDate              // the sender may have any form
 )
 
@@ -53,7 +54,7 @@ func hasCtime(line []byte) bool {
 	return ok
 }
 
-// classify examines the "From " line at the start of text, which continues with up to maxLineBytes of the file.
+// classify examines the "From " line at the start of text, which continues with up to MaxLineBytes of the file.
 func classify(text []byte, afterBlank bool, style fileStyle) boundary {
 	line, rest, _ := bytes.Cut(text, []byte("\n"))
 	sender, dated, hasField := senderPattern.FindSubmatch(line), datedPattern.Match(line), fieldPattern.Match(rest)
@@ -63,8 +64,8 @@ func classify(text []byte, afterBlank bool, style fileStyle) boundary {
 	if afterBlank && sender != nil && sender[2] == nil { // as Thunderbird writes it
 		return boundary{split: true, ambiguous: !hasField, standard: true}
 	}
-	hasForm, hasHeader := dated || afterBlank && (sender != nil || style == noDate), startsWithHeader(rest, len(text) == maxLineBytes)
-	if _, readable := fromLineDate(string(line)); hasForm && hasHeader && (readable || style != ctimeDate) {
+	hasForm, hasHeader := dated || afterBlank && (sender != nil || style == noDate), startsWithHeader(rest, len(text) == MaxLineBytes)
+	if _, readable := FromLineDate(string(line)); hasForm && hasHeader && (readable || style != ctimeDate) {
 		return boundary{split: true, ambiguous: !afterBlank}
 	}
 	return boundary{ambiguous: hasHeader || hasForm && hasField || dated && afterBlank && clockPattern.Match(line)}
@@ -81,7 +82,7 @@ func startsWithHeader(text []byte, truncated bool) bool {
 		case !fieldPattern.Match(line):
 			return false
 		case slices.Contains([]string{"from", "to", "date", "subject", "message-id", "received", "return-path", "delivered-to"}, name),
-			isMboxField(name) && name != "status":
+			isStateField(name) && name != "status":
 			return true
 		default:
 			fields++
@@ -94,9 +95,9 @@ func isWeekday(word string) bool {
 	return len(word) == 3 && slices.Contains([]string{"mon", "tue", "wed", "thu", "fri", "sat", "sun"}, strings.ToLower(word))
 }
 
-// fromLineDate parses the date at the end of a From_ line, if it is in the notation of RFC 4155, RFC 5322 or ISO 8601.
+// FromLineDate parses the date at the end of a From_ line, if it is in the notation of RFC 4155, RFC 5322 or ISO 8601.
 // Without a zone, it is local time.
-func fromLineDate(line string) (time.Time, bool) {
+func FromLineDate(line string) (time.Time, bool) {
 	const maxWords = 16
 	words := strings.Fields(line)
 	for i := range min(len(words), maxWords) {
@@ -134,7 +135,7 @@ func parseCtime(words []string) (time.Time, bool) {
 			zone = time.FixedZone("", offset)
 		} else if word == "UTC" || word == "GMT" {
 			zone = time.UTC
-		} else if year == "" && parseUint32(word) != 0 {
+		} else if n, err := strconv.ParseUint(word, 10, 32); err == nil && n != 0 && year == "" {
 			year = word
 		}
 	}
