@@ -54,3 +54,7 @@ func TestPostfixKeys(t *testing.T) {
 	wantLines(t, "192.0.2\n192.0.02 REJECT", `line 1: "192.0.2" is not a complete IP address`, `line 2: "192.0.02" is not a complete IP address`)
 	wantLines(t, "sales@ REJECT\n2001:db8:1 REJECT", `line 1: "sales@" matches a local part`, `line 2: "2001:db8:1" is not a whole IPv6 address`)
 }
+
+func TestJSONInAnotherEncodingIsRejected(t *testing.T) {
+	wantLines(t, "{\"whom\":\"a.example\",\"reason\":\"K\xf6ln\"}", "line 1: not UTF-8 text")
+}

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"bsmtpd/internal/textfile"
 )
@@ -42,6 +43,9 @@ func parseObject(line string, e Entry) (Entry, error) {
 	var o struct {
 		Whom, List, Account, Domain, Reason, Until string
 		Final                                      bool
+	}
+	if !utf8.ValidString(line) { // json.Unmarshal would replace the characters
+		return e, errors.New("not UTF-8 text; save the file as UTF-8, or convert it with iconv")
 	}
 	if err := json.Unmarshal([]byte(line), &o); err != nil {
 		return e, err
