@@ -1,6 +1,7 @@
 package api
 
 import (
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"regexp"
@@ -106,7 +107,7 @@ func TestSettingsGoOutAndComeBackInFiles(t *testing.T) {
 	fx.must(fx.admin.SetAccountFilter(fx.ctx(), "jansen", wire.Filters{"subject": "[spam]"}))
 
 	domains := collect(t, fx.admin.Domains(fx.ctx(), "", client.Page{}))
-	line, err := wire.AppendLine(nil, domains[0])
+	line, err := json.Marshal(domains[0])
 	noError(t, err)
 	var accounts strings.Builder
 	noError(t, fx.admin.ExportAccounts(fx.ctx(), &accounts, "jsonl"))

@@ -292,10 +292,10 @@ func rows[T any](ctx context.Context, c *Client, method, path string, query url.
 // decodeLines decodes each line of seq as a T.
 func decodeLines[T any](c *Client, seq iter.Seq2[[]byte, error]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
-		var v, zero T
 		for line, err := range seq {
+			var v, zero T
 			if err == nil {
-				if derr := wire.ReadLine(line, &v); derr != nil {
+				if derr := json.Unmarshal(line, &v); derr != nil {
 					err = &mail.Error{Kind: mail.Other, Err: fmt.Errorf("cannot decode the response from %s: %w; it may be running a different version", c.serverName, derr)}
 				}
 			}

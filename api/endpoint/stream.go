@@ -3,6 +3,7 @@ package endpoint
 import (
 	"bufio"
 	"cmp"
+	"encoding/json"
 	"io"
 	"iter"
 	"log/slog"
@@ -69,7 +70,7 @@ func (s *Streamer) StreamFlush(f func(emit func(any) error, flush func()) error)
 type lineWriter struct {
 	rc        *http.ResponseController
 	Buf       *bufio.Writer
-	line      []byte // reusable buffer for encoding a line
+	encoder   *json.Encoder // writes to Buf
 	timeout   func() time.Duration
 	lastFlush time.Time
 	err       error // the first error; nothing is written after it
@@ -79,6 +80,8 @@ type lineWriter struct {
 func (s *Streamer) NewLineWriter(w http.ResponseWriter) *lineWriter {
 	l := &lineWriter{rc: http.NewResponseController(w), timeout: func() time.Duration { return s.WriteTimeout() }, lastFlush: time.Now()}
 	l.Buf = bufio.NewWriterSize(deadlineWriter{w, l}, lineBufferSize)
+	l.encoder = json.NewEncoder(l.Buf)
+	l.encoder.SetEscapeHTML(false)
 	return l
 }
 
@@ -100,10 +103,7 @@ func (d deadlineWriter) Write(b []byte) (int, error) {
 
 func (l *lineWriter) emit(v any) error {
 	if l.err == nil {
-		l.line, l.err = wire.AppendLine(l.line[:0], v)
-	}
-	if l.err == nil {
-		_, l.err = l.Buf.Write(append(l.line, '\n'))
+		l.err = l.encoder.Encode(v)
 	}
 	if l.err == nil && time.Since(l.lastFlush) >= flushInterval {
 		l.Flush()

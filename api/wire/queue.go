@@ -63,20 +63,6 @@ func (r *QueueRow) Tries() string {
 	return fmt.Sprintf("%d consecutive failures for its queue (some may predate this message)", r.Failures)
 }
 
-func (r *QueueRow) visitFields(l *lineCodec) {
-	l.stringField("queue_name", &r.QueueName, always)
-	l.stringField("queue_id", &r.QueueID, always)
-	l.int64Field("arrival_time", &r.ArrivalTime, always)
-	l.int64Field("message_size", &r.MessageSize, always)
-	l.stringField("sender", &r.Sender, always)
-	l.recipientsField("recipients", &r.Recipients)
-	l.stringField("account", (*string)(&r.Account), false)
-	l.stringField("queue", &r.Queue, always)
-	l.intField("attempts", &r.Attempts, always)
-	l.intField("failures", &r.Failures, false)
-	l.int64Field("next_attempt", &r.NextAttempt, false)
-}
-
 // NullSender represents the null reverse-path (<>) in responses such as QueueRow.
 const NullSender = "MAILER-DAEMON"
 
@@ -89,12 +75,6 @@ type Recipient struct {
 	DelayReason string `json:"delay_reason,omitempty" doc:"the last response or error for this recipient"`
 
 	EarliestBounce int64 `json:"earliest_bounce,omitempty" doc:"Unix time from which a repeated rejection can bounce the message for this recipient"`
-}
-
-func (r *Recipient) visitFields(l *lineCodec) {
-	l.stringField("address", &r.Address, always)
-	l.stringField("delay_reason", &r.DelayReason, false)
-	l.int64Field("earliest_bounce", &r.EarliestBounce, false)
 }
 
 // Message holds the details of a message, with one row for each queue that contains it.
@@ -215,41 +195,6 @@ func (q *QueueSummary) lastFailure() Failure {
 		return legacyReplyFailure(q.LastWords)
 	}
 	return q.LastFailure
-}
-
-func (q *QueueSummary) visitFields(l *lineCodec) {
-	l.stringField("queue", &q.Queue, always)
-	l.stringField("account", (*string)(&q.Account), false)
-	l.int64Field("messages", &q.Messages, always)
-	l.int64Field("bytes", &q.Bytes, always)
-	l.int64sField("ages", &q.Ages)
-	l.timeField("oldest", &q.Oldest)
-	l.roundBucketsField("round_ages", &q.RoundAges)
-	l.int64Field("quota_bytes", &q.QuotaBytes, false)
-	l.int64Field("used_bytes", &q.UsedBytes, false)
-	l.decimalField("quota_percent", &q.QuotaPercent)
-	l.timeField("next_attempt", &q.NextAttempt)
-	l.stringField("next_cause", &q.NextCause, false)
-	l.stringField("active", &q.Active, false)
-	l.boolField("failing", &q.Failing)
-	l.intField("failures", &q.Failures, false)
-	l.timeField("last_attempt", &q.LastAttempt)
-	l.stringField("last_cause", &q.LastCause, false)
-	l.stringField("last_outcome", &q.LastOutcome, false)
-	l.stringField("last_words", &q.LastWords, false)
-	l.stringField("last_failure", (*string)(&q.LastFailure), false)
-	l.stringField("last_remote", &q.LastRemote, false)
-	l.stringField("last_banner", &q.LastBanner, false)
-	l.timeField("last_success", &q.LastSuccess)
-	l.timeField("last_login", &q.LastLogin)
-	l.timeField("last_login_trigger", &q.LastTrigger)
-	l.int64Field("debounced", &q.Debounced, false)
-	l.holdField("hold", &q.Hold)
-	l.stringField("suspended", &q.Suspended, false)
-	l.int64Field("held_messages", &q.HeldMessages, false)
-	l.stringField("refuses", &q.Refuses, false)
-	l.stringField("refuses_words", &q.RefusesWords, false)
-	l.timeField("refuses_since", &q.RefusesSince)
 }
 
 // Filter selects messages. A message must match all the fields that are set, so the zero Filter matches every

@@ -133,8 +133,8 @@ func firstColumns(text string) (out string) {
 func BenchmarkQueueSummary(b *testing.B) {
 	var lines []byte
 	for i := range 100_000 {
-		lines, _ = wire.AppendLine(lines, failingQueue(i, time.Now().UTC()))
-		lines = append(lines, '\n')
+		line, _ := json.Marshal(failingQueue(i, time.Now().UTC()))
+		lines = append(append(lines, line...), '\n')
 	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write(lines) }))
 	defer server.Close()
