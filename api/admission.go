@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
 	"strconv"
@@ -14,6 +13,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/forwarded"
+	"bsmtpd/internal/limit"
 	"bsmtpd/mail"
 )
 
@@ -30,7 +30,7 @@ type chargedKey struct{}
 func (s *Server) trackClient(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, addr := connOf(r), s.clientAddr(r); c != nil && addr.IsValid() {
-			c.slot.SetClient(net.TCPAddrFromAddrPort(netip.AddrPortFrom(addr, 0)))
+			c.slot.SetNetwork(limit.Network(addr))
 		}
 		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), chargedKey{}, new(atomic.Bool))))
 	})
@@ -57,7 +57,7 @@ func (s *Server) admitRequest(w http.ResponseWriter, r *http.Request, c endpoint
 	logout := r.Method == http.MethodDelete && r.URL.Path == wire.Prefix+"/me" && c.Session != nil
 	if !charged.Load() && !logout {
 		perMinute := cfg.RateLimit.forClass(p.class)
-		if wait := s.rates.take(p, perMinute, time.Now()); wait > 0 {
+		if wait := s.chargeRequest(p, perMinute); wait > 0 {
 			s.metrics.rateLimited.WithLabelValues(string(p.class)).Inc()
 			writeRateLimited(w, p.class, perMinute, wait)
 			return nil, false

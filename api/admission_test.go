@@ -13,7 +13,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/api/endpoint"
@@ -102,29 +101,6 @@ func TestAllCustomersTogetherLeaveSlotsUnprotected(t *testing.T) {
 	}
 	if s.release(customer(0)); !s.acquire(customer(7), 8) || len(s.held) != 6 {
 		t.Errorf("a released slot was not reused: %v", s.held)
-	}
-}
-
-func TestRateLimiterRefillsAndPrunes(t *testing.T) {
-	var l rateLimiter
-	start, p := time.Unix(1e9, 0), principal{class: classCustomer, name: "jansen"}
-	for i, c := range []struct {
-		at        time.Duration
-		perMinute int
-		wait      time.Duration
-	}{
-		{0, 2, 0}, {0, 2, 0}, {0, 2, 30 * time.Second},
-		{10 * time.Second, 2, 20 * time.Second}, // a rejected request is not charged
-		{31 * time.Second, 2, 0}, {31 * time.Second, 2, 29 * time.Second},
-		{31 * time.Second, 0, 0}, {31 * time.Second, 1, 0}, // the limit was changed
-		{61 * time.Second, 1, 30 * time.Second}, // pruning keeps a bucket that is in use
-	} {
-		if got := l.take(p, c.perMinute, start.Add(c.at)).Round(time.Second); got != c.wait {
-			t.Errorf("request %d: wait %s, want %s", i, got, c.wait)
-		}
-	}
-	if l.take(principal{name: "other"}, 1, start.Add(time.Hour)); len(l.buckets) != 1 {
-		t.Errorf("%d buckets remain, want 1", len(l.buckets))
 	}
 }
 

@@ -7,13 +7,13 @@ import (
 	"net"
 	"net/http"
 
-	"bsmtpd/host"
+	"bsmtpd/internal/limit"
 )
 
 // limitConnections enforces api.max_connections. When all slots are taken, a new connection evicts another that
 // is not protected by admitRequest or markBusy. It gets 503 only if all are protected.
 func (s *Server) limitConnections(l net.Listener, name string) net.Listener {
-	return &limitListener{Listener: l, slots: host.NewConnLimiter(s.config().MaxConnections, 0),
+	return &limitListener{Listener: l, maxConns: s.config().MaxConnections,
 		onReject: func() { s.metrics.rejected.WithLabelValues("connections").Inc() },
 		onEvict:  func() { s.metrics.rejected.WithLabelValues("idle").Inc() }}
 }
@@ -21,7 +21,8 @@ func (s *Server) limitConnections(l net.Listener, name string) net.Listener {
 // limitListener is a net.Listener that acquires a slot for each connection.
 type limitListener struct {
 	net.Listener
-	slots             *host.ConnLimiter
+	slots             limit.Conns
+	maxConns          int
 	onReject, onEvict func()
 }
 
@@ -34,7 +35,7 @@ func (l *limitListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		slot := l.slots.Acquire(c.RemoteAddr(), func() { l.onEvict(); c.Close() })
+		slot := l.slots.Acquire(limit.NetworkOf(c.RemoteAddr()), l.maxConns, func() { l.onEvict(); c.Close() })
 		if slot != nil {
 			return &limitedConn{c, slot}, nil
 		}
@@ -47,7 +48,7 @@ func (l *limitListener) Accept() (net.Conn, error) {
 // limitedConn is a connection that releases its slot when closed.
 type limitedConn struct {
 	net.Conn
-	slot *host.ConnSlot
+	slot *limit.Slot
 }
 
 func (c *limitedConn) Close() error {

@@ -3,13 +3,10 @@ package api
 import (
 	"errors"
 	"fmt"
-	"maps"
-	"sync"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"bsmtpd/api/endpoint"
+	"bsmtpd/internal/limit"
 )
 
 // RateLimits are the request rates of authenticated callers, under the key api.rate_limit.
@@ -20,10 +17,7 @@ type RateLimits struct {
 	LoginHook int `key:"login_hook" default:"0" reload:"yes" doc:"Limit for each token with scope login that is not restricted to an account."`
 }
 
-const (
-	maxRateLimit   = 10_000_000 // requests per minute
-	maxRateBuckets = 100_000    // callers that were active within the last two minutes
-)
+const maxRateLimit = 10_000_000 // requests per minute
 
 // callerClass selects a caller's rate limit. Its value is the key in RateLimits.
 type callerClass string
@@ -81,41 +75,17 @@ func principalOf(c endpoint.Caller) principal {
 	return principal{class: classOperator, name: c.Name}
 }
 
-// rateLimiter keeps a token bucket for each principal. A bucket holds one minute's requests.
-// The zero value is ready for use.
-type rateLimiter struct {
-	mu       sync.Mutex // guards the fields below
-	buckets  map[principal]*rate.Limiter
-	prunedAt time.Time
+// rateKey identifies a principal's bucket, which holds one minute's requests. A changed limit starts a new bucket.
+type rateKey struct {
+	principal
+	perMinute int
 }
 
-// take charges one request and returns 0. If the bucket is empty, it charges nothing and returns
-// the time until the next request is allowed.
-func (l *rateLimiter) take(p principal, perMinute int, now time.Time) time.Duration {
+// chargeRequest counts one request and returns 0. If p has reached its limit, it counts nothing and returns the time
+// until the next request is allowed.
+func (s *Server) chargeRequest(p principal, perMinute int) time.Duration {
 	if perMinute == 0 {
 		return 0
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if now.Sub(l.prunedAt) >= time.Minute {
-		l.prunedAt = now
-		maps.DeleteFunc(l.buckets, func(_ principal, b *rate.Limiter) bool { return b.TokensAt(now) >= float64(b.Burst()) })
-	}
-	b := l.buckets[p]
-	if b == nil && len(l.buckets) >= maxRateBuckets {
-		return 0 // a full table must not lock out further customers
-	}
-	if b == nil || b.Burst() != perMinute {
-		if l.buckets == nil {
-			l.buckets = map[principal]*rate.Limiter{}
-		}
-		b = rate.NewLimiter(rate.Limit(perMinute)/60, perMinute)
-		l.buckets[p] = b
-	}
-	reservation := b.ReserveN(now, 1)
-	wait := reservation.DelayFrom(now)
-	if wait > 0 {
-		reservation.CancelAt(now)
-	}
-	return wait
+	return s.rates.Take(rateKey{p, perMinute}, limit.Rate{Burst: perMinute, Window: time.Minute}, time.Now())
 }

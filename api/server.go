@@ -39,6 +39,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
+	"bsmtpd/internal/limit"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
@@ -228,7 +229,7 @@ type Server struct {
 
 	resources resources
 
-	rates  rateLimiter
+	rates  limit.Buckets[rateKey]
 	shares slotShares
 
 	mu        sync.Mutex // guards listeners; nothing is called while it is held

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/limit"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -53,7 +54,7 @@ func (fx *fixture) resetTo(t *testing.T, original *fixture) {
 	fx.resetNode(t)
 	fx.server.deps.DataDir = tempdir.Short(t)
 	fx.server.tokenAges = tokenAges{}
-	fx.server.rates = rateLimiter{}
+	fx.server.rates = limit.Buckets[rateKey]{}
 	fx.server.tokens.Store(&tokenSet{})
 	fx.enableAll()
 	fx.lastID = original.lastID

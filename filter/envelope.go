@@ -27,11 +27,7 @@ func (tx *Transaction) checkRate(context.Context) error {
 	if tx.trusted || tx.config.MessageRate == 0 {
 		return nil
 	}
-	allow := tx.filter.messageLimiter.Allow
-	if tx.dryRun != nil {
-		allow = tx.filter.messageLimiter.WouldAllow
-	}
-	if allow(time.Now(), tx.clientIP, perMinute(tx.config.MessageRate)) {
+	if allowRate(&tx.filter.messageRates, tx.clientIP, tx.config.MessageRate, tx.dryRun != nil) {
 		return nil
 	}
 	return tx.reject("messages", policy.CauseRateLimited, replyRateLimited, "")

@@ -55,6 +55,7 @@ import (
 	"bsmtpd/filter/votes"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/limit"
 	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -110,33 +111,33 @@ type Deps struct {
 
 // Filter checks inbound mail and scans outbound mail. Each node has one. Create it with New, then call Run.
 type Filter struct {
-	deps           Deps
-	config         atomic.Pointer[parsedConfig]
-	metrics        *metrics
-	recorder       *Recorder
-	senders        *senderStore
-	votes          voteCache
-	lists          *cache.Cache
-	dnsbl          *probe.DNSBL
-	domainLists    *probe.DomainLists
-	verifier       *probe.Verifier
-	scanners       *scanner.Manager
-	workers        *worker.Pool
-	health         *scannerHealth
-	deferred       deferredRecipients
-	retries        retryTable // by retryKey
-	unlisted       retryTable // by unlistedKey
-	harvestLog     harvestLog
-	summaryKey     *lru.Cache[struct{}, *policy.Key]     // see signingKey
-	summarySigner  *lru.Cache[struct{}, *policy.Signer]  // see Signer
-	listEnforced   *lru.Cache[policy.Scope, bool]        // see policy.Reader.ListEnforced
-	ownDomains     *lru.Cache[mail.Login, []mail.Domain] // each account's first maxOwnDomains domains
-	parsers        sync.Pool                             // of *mimeparse.Message
-	classifiers    sync.Pool                             // of *classifier.Classifier
-	connLimiter    *RateLimiter
-	messageLimiter *RateLimiter
-	pushResults    chan pushResult
-	junkMoves      chan junkMove
+	deps          Deps
+	config        atomic.Pointer[parsedConfig]
+	metrics       *metrics
+	recorder      *Recorder
+	senders       *senderStore
+	votes         voteCache
+	lists         *cache.Cache
+	dnsbl         *probe.DNSBL
+	domainLists   *probe.DomainLists
+	verifier      *probe.Verifier
+	scanners      *scanner.Manager
+	workers       *worker.Pool
+	health        *scannerHealth
+	deferred      deferredRecipients
+	retries       retryTable // by retryKey
+	unlisted      retryTable // by unlistedKey
+	harvestLog    harvestLog
+	summaryKey    *lru.Cache[struct{}, *policy.Key]     // see signingKey
+	summarySigner *lru.Cache[struct{}, *policy.Signer]  // see Signer
+	listEnforced  *lru.Cache[policy.Scope, bool]        // see policy.Reader.ListEnforced
+	ownDomains    *lru.Cache[mail.Login, []mail.Domain] // each account's first maxOwnDomains domains
+	parsers       sync.Pool                             // of *mimeparse.Message
+	classifiers   sync.Pool                             // of *classifier.Classifier
+	connRates     limit.Buckets[rateKey]
+	messageRates  limit.Buckets[rateKey]
+	pushResults   chan pushResult
+	junkMoves     chan junkMove
 }
 
 // maxWorkers is the maximum number of concurrent attachment inspection processes.
@@ -156,7 +157,8 @@ type parsedConfig struct {
 
 // New returns a Filter with the given settings.
 func New(c Config, d Deps) (*Filter, error) {
-	f := &Filter{deps: d, metrics: newMetrics(d.Metrics), lists: cache.New(d.Lists, d.Version), health: newScannerHealth(), pushResults: make(chan pushResult, maxPushResults), connLimiter: NewRateLimiter(), messageLimiter: NewRateLimiter(),
+	f := &Filter{deps: d, metrics: newMetrics(d.Metrics), lists: cache.New(d.Lists, d.Version), health: newScannerHealth(),
+		pushResults: make(chan pushResult, maxPushResults),
 		recorder: NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewManager(d.Host.Net, d.Log, d.Metrics),
 		workers: worker.New(d.Host.StartWorker, maxWorkers).Instrument(d.Log, d.Metrics)}
 	f.junkMoves = make(chan junkMove, maxPendingMoves)
@@ -243,7 +245,7 @@ func (f *Filter) CheckConnection(client netip.Addr) error {
 	if cfg.isTrusted(client) || f.IsUpstreamMX(client) {
 		return nil
 	}
-	if cfg.ConnectionRate > 0 && !f.connLimiter.Allow(time.Now(), client, perMinute(cfg.ConnectionRate)) {
+	if cfg.ConnectionRate > 0 && !allowRate(&f.connRates, client, cfg.ConnectionRate, false) {
 		return f.reject("connections", policy.CauseRateLimited, mail.Reply{Code: 421, Status: mail.Status{4, 7, 0},
 			Text: "too many connections from your address within a minute; try again later"}, "")
 	}
@@ -258,7 +260,21 @@ func (f *Filter) IsForgedHeader(field []byte) bool {
 	return strings.EqualFold(string(bytes.TrimSpace(name)), policy.SummaryHeader) || f.config.Load().auth.IsForged(field)
 }
 
-func perMinute(n int) Rate { return Rate{Burst: n, Refill: n, Interval: time.Minute} }
+// rateKey identifies a client's bucket. A changed limit starts a new bucket, so that lowering it defers no mail at once.
+type rateKey struct {
+	network   netip.Prefix
+	perMinute int
+}
+
+// allowRate reports whether a client is within its limit on this node, and counts the event unless dryRun is set.
+func allowRate(buckets *limit.Buckets[rateKey], client netip.Addr, perMinute int, dryRun bool) bool {
+	key := rateKey{limit.Network(client), perMinute}
+	rate := limit.Rate{Burst: perMinute, Window: time.Minute}
+	if dryRun {
+		return rate.Wait(buckets.Level(key, rate, time.Now())) == 0
+	}
+	return buckets.Take(key, rate, time.Now()) == 0
+}
 
 // logPanic logs and counts a panic in a stage.
 func (f *Filter) logPanic(stage string, p any) {

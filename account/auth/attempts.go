@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/internal/limit"
 	"bsmtpd/mail"
 )
 
@@ -37,7 +38,7 @@ func queueError(ctx context.Context) error {
 func (a *Authenticator) withRateLimit(ctx context.Context, cfg *settings, id *identity, from netip.Addr, check func() error) error {
 	waitCtx, cancel := withQueueTimeout(ctx)
 	defer cancel()
-	release, err := a.attempts.acquire(waitCtx, clientNetwork(from).String())
+	release, err := a.attempts.acquire(waitCtx, limit.Network(from).String())
 	if err != nil {
 		return err
 	}
@@ -67,12 +68,9 @@ func (g *guessLimiter) reserve(cfg *settings, id *identity, from netip.Addr) (ke
 	if err := g.checkLocked(cfg, id, from); err != nil {
 		return nil, nil, err
 	}
-	for key, capacity := range g.capacities(cfg, id, from) {
-		level := float64(g.reserved[key])
-		if b := g.buckets[key]; b != nil {
-			level += b.level
-		}
-		if level > capacity-1 && g.reserved[key] > 0 {
+	for key, rate := range g.rates(cfg, id, from) {
+		level := g.buckets.Level(key, rate, time.Now()) + float64(g.reserved[key])
+		if rate.Wait(level) > 0 && g.reserved[key] > 0 {
 			return nil, g.released, nil
 		}
 		keys = append(keys, key)
@@ -103,25 +101,17 @@ func (g *guessLimiter) release(keys []string) {
 func (g *guessLimiter) isExempt(cfg *settings, id *identity, from netip.Addr, cached bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	network := clientNetwork(from)
+	network := limit.Network(from)
 	if id.account == nil || !g.isKnownSource(loginSource{id.Login, network, id.Server == ""}) {
 		return false
 	}
-	key, capacity := "remembered "+string(id.Login)+" "+network.String(), float64(cfg.MaxFailures)*limitMultiplier*limitMultiplier
-	b := g.buckets[key]
-	if b == nil {
-		if cached {
-			return true
-		}
-		g.evictBuckets()
-		b = &bucket{updatedAt: time.Now()}
-		g.buckets[key] = b
+	key := "remembered " + string(id.Login) + " " + network.String()
+	rate := guessRate(cfg, limitMultiplier*limitMultiplier)
+	level := g.buckets.Level(key, rate, time.Now())
+	if !cached {
+		g.buckets.Add(key, min(1, float64(rate.Burst)-level), rate, time.Now()) // the bucket stays full, but does not overflow
 	}
-	if b.drain(capacity); !cached {
-		b.level = min(b.level+1, capacity)
-	}
-	b.full = b.level > capacity-1
-	return cached && !b.full
+	return cached && rate.Wait(level) == 0
 }
 
 // acquireClientHashSlot waits for a slot in which to hash the password of id. One network never gets all slots, so
@@ -129,7 +119,7 @@ func (g *guessLimiter) isExempt(cfg *settings, id *identity, from netip.Addr, ca
 func (a *Authenticator) acquireClientHashSlot(ctx context.Context, id *identity, from netip.Addr) (free func(), err error) {
 	waitCtx, cancel := withQueueTimeout(ctx)
 	defer cancel()
-	keys := []string{"address " + clientNetwork(from).String()}
+	keys := []string{"address " + limit.Network(from).String()}
 	if !id.hash.IsCurrent() {
 		keys = append(keys, "account "+string(id.Login))
 	}

@@ -26,6 +26,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/limit"
 	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -186,7 +187,7 @@ func (a *Authenticator) reportGuessing(scope, subject string) {
 func (a *Authenticator) IsKnownAddress(login mail.Login, from netip.Addr) bool {
 	a.limiter.mu.Lock()
 	defer a.limiter.mu.Unlock()
-	return a.limiter.isKnownSource(loginSource{login: login, network: clientNetwork(from)})
+	return a.limiter.isKnownSource(loginSource{login: login, network: limit.Network(from)})
 }
 
 // Authenticate checks a name and a password from a client address. Its errors are *mail.Error: Denied for a wrong

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/internal/limit"
 	"bsmtpd/mail"
 )
 
@@ -21,18 +22,11 @@ type guessLimiter struct {
 	onLimit func(scope, subject string)
 
 	mu        sync.Mutex // guards the fields below
-	buckets   map[string]*bucket
+	buckets   limit.Buckets[string]
 	lastLogin map[loginSource]time.Time // time of the latest successful login
 
 	reserved map[string]int // attempts in progress, by bucket key
 	released chan struct{}  // closed and replaced whenever an attempt ends
-}
-
-// bucket is a leaky bucket of wrong passwords.
-type bucket struct {
-	level     float64 // wrong passwords that had not drained by updatedAt
-	updatedAt time.Time
-	full      bool // the limit was reached and reported; cleared at half capacity
 }
 
 // loginSource is an account and a network that it has logged in from.
@@ -46,40 +40,33 @@ const (
 	guessWindow     = time.Hour
 	knownSourceTTL  = 30 * 24 * time.Hour
 	limitMultiplier = 10 // capacity factor for an account's bucket and for a known network's bucket
-	maxBuckets      = 50_000
 	maxKnownSources = 100_000
 )
 
 func (g *guessLimiter) init(onLimit func(scope, subject string)) {
-	g.onLimit, g.buckets, g.lastLogin = onLimit, map[string]*bucket{}, map[loginSource]time.Time{}
+	g.onLimit, g.lastLogin = onLimit, map[loginSource]time.Time{}
 	g.reserved, g.released = map[string]int{}, make(chan struct{})
 }
 
-// clientNetwork returns the address range that one subscriber typically controls: an IPv4 address or an IPv6 /64.
-func clientNetwork(a netip.Addr) netip.Prefix {
-	a = a.Unmap().WithZone("")
-	bits := 32
-	if a.Is6() {
-		bits = 64
-	}
-	p, _ := a.Prefix(bits) // all invalid addresses share the zero prefix
-	return p
+// guessRate returns the rate of a bucket whose capacity is a multiple of max_failures.
+func guessRate(cfg *settings, multiple int) limit.Rate {
+	return limit.Rate{Burst: cfg.MaxFailures * multiple, Window: guessWindow}
 }
 
-// capacities returns the keys and capacities of the buckets that an attempt counts against.
-func (g *guessLimiter) capacities(cfg *settings, id *identity, from netip.Addr) map[string]float64 {
+// rates returns the keys and rates of the buckets that an attempt counts against.
+func (g *guessLimiter) rates(cfg *settings, id *identity, from netip.Addr) map[string]limit.Rate {
 	for _, p := range cfg.trusted {
 		if p.Contains(from.Unmap()) {
 			return nil
 		}
 	}
-	n := clientNetwork(from)
+	n := limit.Network(from)
 	if id.account != nil && g.isKnownSource(loginSource{id.Login, n, id.Server == ""}) {
-		return map[string]float64{"address " + n.String(): float64(cfg.MaxFailures) * limitMultiplier}
+		return map[string]limit.Rate{"address " + n.String(): guessRate(cfg, limitMultiplier)}
 	}
-	out := map[string]float64{"address " + n.String(): float64(cfg.MaxFailures)}
+	out := map[string]limit.Rate{"address " + n.String(): guessRate(cfg, 1)}
 	if id.account != nil {
-		out["account "+string(id.Login)] = float64(cfg.MaxFailures) * limitMultiplier
+		out["account "+string(id.Login)] = guessRate(cfg, limitMultiplier)
 	}
 	return out
 }
@@ -91,14 +78,6 @@ func (g *guessLimiter) isKnownSource(src loginSource) bool {
 		return true
 	}
 	return !src.main && g.isKnownSource(loginSource{src.login, src.network, true}) // the main password counts for the sending accounts too
-}
-
-// drain lowers the level for the time since the last update.
-func (b *bucket) drain(capacity float64) {
-	now := time.Now()
-	b.level = max(0, b.level-capacity*float64(now.Sub(b.updatedAt))/float64(guessWindow))
-	b.updatedAt = now
-	b.full = b.full && b.level > capacity/2
 }
 
 // RateLimitText is the start of the error text for a rate-limited login.
@@ -114,13 +93,8 @@ func (g *guessLimiter) check(cfg *settings, id *identity, from netip.Addr) error
 // checkLocked is like check, but the caller must hold g.mu.
 func (g *guessLimiter) checkLocked(cfg *settings, id *identity, from netip.Addr) error {
 	var wait time.Duration
-	for key, capacity := range g.capacities(cfg, id, from) {
-		if b := g.buckets[key]; b != nil {
-			b.drain(capacity)
-			if b.level > capacity-1 {
-				wait = max(wait, time.Duration((b.level-capacity+1)/capacity*float64(guessWindow)))
-			}
-		}
+	for key, rate := range g.rates(cfg, id, from) {
+		wait = max(wait, rate.Wait(g.buckets.Level(key, rate, time.Now())))
 	}
 	if wait == 0 {
 		return nil
@@ -135,19 +109,13 @@ func (g *guessLimiter) remaining(cfg *settings, id *identity, from netip.Addr) (
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	n = -1
-	for key, capacity := range g.capacities(cfg, id, from) {
-		level := 0.0
-		if b := g.buckets[key]; b != nil {
-			b.drain(capacity)
-			level = b.level
-		}
-		free := max(0, int(capacity-level))
+	for key, rate := range g.rates(cfg, id, from) {
+		level := g.buckets.Level(key, rate, time.Now())
+		free := max(0, int(float64(rate.Burst)-level))
 		if n < 0 || free < n {
-			n, wait = free, time.Duration(float64(guessWindow)/capacity)
+			n, wait = free, rate.Window/time.Duration(rate.Burst)
 		}
-		if free == 0 {
-			wait = max(wait, time.Duration((level-capacity+1)/capacity*float64(guessWindow)))
-		}
+		wait = max(wait, rate.Wait(level))
 	}
 	return n, wait
 }
@@ -156,16 +124,8 @@ func (g *guessLimiter) remaining(cfg *settings, id *identity, from netip.Addr) (
 func (g *guessLimiter) recordFailure(cfg *settings, id *identity, from netip.Addr) {
 	var full []string
 	g.mu.Lock()
-	for key, capacity := range g.capacities(cfg, id, from) {
-		b := g.buckets[key]
-		if b == nil {
-			g.evictBuckets()
-			b = &bucket{updatedAt: time.Now()}
-			g.buckets[key] = b
-		}
-		b.drain(capacity)
-		if b.level++; b.level > capacity-1 && !b.full {
-			b.full = true
+	for key, rate := range g.rates(cfg, id, from) {
+		if g.buckets.Add(key, 1, rate, time.Now()) {
 			full = append(full, key)
 		}
 	}
@@ -173,22 +133,6 @@ func (g *guessLimiter) recordFailure(cfg *settings, id *identity, from netip.Add
 	for _, key := range full {
 		scope, subject, _ := cutLast(key, " ")
 		g.onLimit(scope, subject)
-	}
-}
-
-// evictBuckets shrinks the bucket table when it reaches maxBuckets. It drops drained buckets and some that are not
-// full, or all buckets as a last resort. The caller must hold g.mu.
-func (g *guessLimiter) evictBuckets() {
-	if len(g.buckets) < maxBuckets {
-		return
-	}
-	for key, b := range g.buckets {
-		if time.Since(b.updatedAt) > guessWindow || len(g.buckets) > maxBuckets*3/4 && !b.full {
-			delete(g.buckets, key)
-		}
-	}
-	if len(g.buckets) >= maxBuckets {
-		clear(g.buckets)
 	}
 }
 
@@ -206,5 +150,5 @@ func (g *guessLimiter) recordSuccess(id *identity, from netip.Addr) {
 			}
 		}
 	}
-	g.lastLogin[loginSource{id.Login, clientNetwork(from), id.Server == ""}] = time.Now()
+	g.lastLogin[loginSource{id.Login, limit.Network(from), id.Server == ""}] = time.Now()
 }

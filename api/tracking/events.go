@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -14,6 +13,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/limit"
 	"bsmtpd/mail"
 )
 
@@ -41,7 +41,7 @@ type EventHandler struct {
 
 	Streams *endpoint.Streamer
 
-	waiters waitLimiter
+	waiters limit.Counter[mail.Login]
 }
 
 // Register adds the handler's endpoints to the API.
@@ -131,7 +131,7 @@ func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoin
 		return nil, err
 	}
 	if in.Wait > 0 {
-		release, err := h.waiters.acquire(f.Login, h.MaxConnections()/2)
+		release, err := h.acquireWaitSlot(f.Login)
 		if err != nil {
 			return nil, err
 		}
@@ -192,34 +192,16 @@ func (h *EventHandler) readPage(login mail.Login, pos events.Position, kinds eve
 	return p, err
 }
 
-// waitLimiter limits the number of long-polling requests. Each one occupies a connection, and some connections must
+// acquireWaitSlot limits the number of long-polling requests. Each one occupies a connection, and some connections must
 // remain for other requests.
-type waitLimiter struct {
-	mu      sync.Mutex // guards the fields below
-	total   int
-	byLogin map[mail.Login]int
-}
-
-func (w *waitLimiter) acquire(login mail.Login, limit int) (release func(), err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.byLogin[login] >= maxAccountWaiters || w.total >= max(limit, 1) {
-		return nil, mail.Fail(mail.Limit, fmt.Sprintf("too many requests are waiting for events on this node (the limit is %d per account and half of api.max_connections "+
-			"in total); retry without wait", maxAccountWaiters))
+func (h *EventHandler) acquireWaitSlot(login mail.Login) (release func(), err error) {
+	maxTotal := max(h.MaxConnections()/2, 1)
+	release = h.waiters.Acquire(login, func(total, own int) bool { return total < maxTotal && own < maxAccountWaiters })
+	if release == nil {
+		return nil, mail.Fail(mail.Limit, fmt.Sprintf("too many requests are waiting for events on this node (the limit is %d per account "+
+			"and half of api.max_connections in total); retry without wait", maxAccountWaiters))
 	}
-	if w.byLogin == nil {
-		w.byLogin = map[mail.Login]int{}
-	}
-	w.total++
-	w.byLogin[login]++
-	return func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.total--
-		if w.byLogin[login]--; w.byLogin[login] == 0 {
-			delete(w.byLogin, login)
-		}
-	}, nil
+	return release, nil
 }
 
 // EventJSON returns the webhook payload for an event, which has the same format as in the feed.

@@ -17,6 +17,7 @@ import (
 	"bsmtpd/api/mailview"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/limit"
 	"bsmtpd/mail"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
@@ -81,9 +82,9 @@ func NewState() *State {
 	return &State{
 		sanitizer: sync.OnceValue(mailview.NewSanitizer), sends: sendDeduper{byKey: map[string]*sendCall{}},
 		uploads:   uploadStore{perAccount: uploadUsage{maxAccountUploads, maxAccountUploadBytes}, perNode: uploadUsage{maxNodeUploads, maxNodeUploadBytes}},
-		readers:   slots{max: MaxReaders, maxPerAccount: MaxReadersPerAccount, byAccount: map[mail.Login]int{}},
-		uploaders: slots{max: maxUploaders, maxPerAccount: maxUploadersPerAccount, byAccount: map[mail.Login]int{}},
-		writers:   slots{max: maxWriters, maxPerAccount: maxWritersPerAccount, byAccount: map[mail.Login]int{}},
+		readers:   slots{max: MaxReaders, maxPerAccount: MaxReadersPerAccount},
+		uploaders: slots{max: maxUploaders, maxPerAccount: maxUploadersPerAccount},
+		writers:   slots{max: maxWriters, maxPerAccount: maxWritersPerAccount},
 	}
 }
 
@@ -103,28 +104,20 @@ func (s *State) AcquireReadSlot(login mail.Login) (release func(), err error) {
 // slots limits concurrent requests of one kind. Its second half is reserved for accounts that hold no slot yet.
 type slots struct {
 	max, maxPerAccount int
-
-	mu        sync.Mutex // guards the fields below
-	byAccount map[mail.Login]int
-	taken     int
+	taken              limit.Counter[mail.Login]
 }
 
 func (s *slots) acquire(login mail.Login) (release func(), err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.taken >= s.max || s.byAccount[login] >= s.maxPerAccount || s.byAccount[login] > 0 && s.taken >= s.max/2 {
+	release = s.taken.Acquire(login, func(total, own int) bool {
+		if own == 0 {
+			return total < s.max
+		}
+		return own < s.maxPerAccount && total < s.max/2
+	})
+	if release == nil {
 		return nil, mail.Fail(mail.Limit, "too many concurrent mailbox requests; try again shortly")
 	}
-	s.taken++
-	s.byAccount[login]++
-	return sync.OnceFunc(func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.taken--
-		if s.byAccount[login]--; s.byAccount[login] == 0 {
-			delete(s.byAccount, login)
-		}
-	}), nil
+	return release, nil
 }
 
 // FolderPath holds the path parameters that identify a folder.

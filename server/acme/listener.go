@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/host"
+	"bsmtpd/internal/limit"
 )
 
 // Limits of the challenge listeners, which anyone can connect to.
@@ -104,8 +104,8 @@ func (m *Manager) Serve(ctx context.Context) error {
 // limitConnections returns an http.Server.ConnState function that keeps at most maxConnections open. A new
 // connection evicts an old one, so that idle clients cannot lock out the CA.
 func limitConnections() func(net.Conn, http.ConnState) {
-	limiter := host.NewConnLimiter(maxConnections, 0)
-	var slots sync.Map // net.Conn to *host.ConnSlot
+	var conns limit.Conns
+	var slots sync.Map // net.Conn to *limit.Slot
 	return func(c net.Conn, state http.ConnState) {
 		switch state {
 		case http.StateNew:
@@ -113,14 +113,14 @@ func limitConnections() func(net.Conn, http.ConnState) {
 			if t, ok := c.(*tls.Conn); ok { // closing a TLS connection can block
 				raw = t.NetConn()
 			}
-			if slot := limiter.Acquire(c.RemoteAddr(), func() { raw.Close() }); slot != nil {
+			if slot := conns.Acquire(limit.NetworkOf(c.RemoteAddr()), maxConnections, func() { raw.Close() }); slot != nil {
 				slots.Store(c, slot)
 			} else {
 				raw.Close()
 			}
 		case http.StateClosed:
 			if slot, ok := slots.LoadAndDelete(c); ok {
-				slot.(*host.ConnSlot).Release()
+				slot.(*limit.Slot).Release()
 			}
 		}
 	}

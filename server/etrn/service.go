@@ -16,6 +16,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/internal/limit"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -51,7 +52,7 @@ type Deps struct {
 type Service struct {
 	Deps
 	requests *prometheus.CounterVec
-	wakeups  wakeLimiter
+	wakeups  limit.Buckets[mail.Login]
 }
 
 // New returns a Service and registers its metrics.

@@ -2,20 +2,17 @@ package etrn
 
 import (
 	"context"
-	"sync"
 	"time"
 
-	"golang.org/x/time/rate"
-
+	"bsmtpd/internal/limit"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // Limits on the wake-up messages with which one customer triggers the queues of other accounts, on each node.
 const (
-	wakeBurst      = 10
-	wakeInterval   = time.Minute // time in which a customer regains one wake-up
-	maxWakeSenders = 10_000      // customers tracked
+	wakeBurst    = 10
+	wakeInterval = time.Minute // time in which a customer regains one wake-up
 )
 
 // Wake triggers delivery of login's queue, in which the customer sender has just stored a message (guarantee B7). It
@@ -30,28 +27,9 @@ func (s *Service) Wake(ctx context.Context, sender, login mail.Login) {
 	case sender == login:
 		s.requestDelivery(ctx, login, spool.CauseWakeup)
 	case err != nil || q.Claim != nil:
-	case s.wakeups.allow(sender, s.Now()):
+	case s.wakeups.Take(sender, limit.Rate{Burst: wakeBurst, Window: wakeBurst * wakeInterval}, s.Now()) == 0:
 		s.requestDelivery(ctx, login, spool.CauseWakeup)
 	default:
 		s.requests.WithLabelValues(spool.CauseWakeup.String(), "limited").Inc()
 	}
-}
-
-// wakeLimiter holds a token bucket for each sender of wake-up messages. The zero value is ready to use.
-type wakeLimiter struct {
-	mu      sync.Mutex
-	senders map[mail.Login]*rate.Limiter
-}
-
-// allow takes a token from the sender's bucket and reports whether there was one.
-func (l *wakeLimiter) allow(sender mail.Login, now time.Time) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.senders[sender] == nil {
-		if l.senders == nil || len(l.senders) >= maxWakeSenders {
-			l.senders = map[mail.Login]*rate.Limiter{} // refills all buckets
-		}
-		l.senders[sender] = rate.NewLimiter(rate.Every(wakeInterval), wakeBurst)
-	}
-	return l.senders[sender].AllowN(now, 1)
 }

@@ -18,8 +18,8 @@ import (
 	proxyproto "github.com/pires/go-proxyproto"
 
 	"bsmtpd/account/auth/credentials"
-	"bsmtpd/host"
 	"bsmtpd/internal/legacytls"
+	"bsmtpd/internal/limit"
 	"bsmtpd/mail"
 )
 
@@ -57,7 +57,7 @@ type Conn struct {
 	Log         *slog.Logger // includes the protocol and client address
 
 	listener *Listener
-	slot     *host.ConnSlot
+	slot     *limit.Slot
 	session  *Session // nil before login
 
 	cancel  context.CancelCauseFunc // cancels the context of Protocol.Serve

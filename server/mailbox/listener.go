@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/internal/legacytls"
+	"bsmtpd/internal/limit"
 )
 
 // shutdownGrace is how long a connection may keep sending its response during shutdown.
@@ -149,7 +150,7 @@ func (l *Listener) acceptLoop(ctx context.Context, sock socket, p Protocol, wg *
 			continue
 		}
 		delay = 0
-		if slot := l.service.slots.Acquire(nc.RemoteAddr(), func() { nc.Close() }); slot != nil {
+		if slot := l.service.slots.Acquire(limit.NetworkOf(nc.RemoteAddr()), l.service.maxConns, func() { nc.Close() }); slot != nil {
 			wg.Go(func() { l.serve(ctx, &Conn{Conn: nc, ImplicitTLS: sock.implicitTLS, listener: l, slot: slot}, p) })
 			continue
 		}

@@ -23,6 +23,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/limit"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -86,7 +87,8 @@ type Service struct {
 	metrics    metrics
 	certs      *host.CertReloader // nil if TLS is not configured
 	tlsConfig  *tls.Config        // nil if there is no certificate
-	slots      *host.ConnLimiter
+	slots      limit.Conns
+	maxConns   int
 	listeners  []*Listener
 	indexQueue chan mail.Login // see ScheduleIndex
 	tempSeq    atomic.Uint64   // numbers temporary files
@@ -108,7 +110,7 @@ type metrics struct {
 
 // New returns a Service. Call Listen to open its sockets.
 func New(c Config, deps Deps) *Service {
-	s := &Service{deps: deps, slots: host.NewConnLimiter(c.MaxConnections, 0), indexQueue: make(chan mail.Login, maxIndexQueue),
+	s := &Service{deps: deps, maxConns: c.MaxConnections, indexQueue: make(chan mail.Login, maxIndexQueue),
 		sessions: map[mail.Login]int{}, watchers: map[mail.Login]map[chan struct{}]struct{}{}, leases: map[mail.Login]int{}, metrics: metrics{
 			connections: deps.Metrics.GaugeVec("mailbox_connections", "Open POP3 and IMAP connections, by protocol.", "protocol"),
 			refused:     deps.Metrics.CounterVecWithValues("mailbox_refused_total", "POP3 and IMAP clients refused, by reason: connections (node limit), account (per-account limit) or in_use (mail locked by another session).", "reason", "connections", "account", "in_use"),

@@ -25,8 +25,7 @@ import (
 func (s *session) Data(io.Reader) (err error) {
 	defer s.recoverPanic(&err)
 	s.pendingRejection = nil
-	s.idleSince.Store(0)
-	defer func() { s.idleSince.Store(time.Now().UnixNano()) }()
+	defer s.slot.MarkBusy()()
 	if s.tx.srsProbe != "" {
 		return s.rejectSRSProbeMessage()
 	}

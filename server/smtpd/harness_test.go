@@ -330,7 +330,7 @@ func (f *fixture) wantClean() {
 func (f *fixture) wantNoLeaks() {
 	f.t.Helper()
 	for range 12_000 {
-		if f.srv.limiter.count() == 0 {
+		if f.srv.conns.Len() == 0 {
 			break
 		}
 		time.Sleep(5 * time.Millisecond)

@@ -25,7 +25,7 @@ func TestConnectionLimits(t *testing.T) {
 	c.want("421 4.7.0 mx.example too many connections from 127.0.0.1")
 	c.want("")
 	a.Close()
-	for f.srv.limiter.count() > 1 {
+	for f.srv.conns.Len() > 1 {
 		time.Sleep(time.Millisecond)
 	}
 	d := f.dial()
@@ -87,8 +87,8 @@ func TestIdleConnectionIsEvicted(t *testing.T) {
 		n.dial(t, "192.0.2.11").want("421 4.7.0 mx.example too many connections; try again later") // an active connection is not evicted
 		relay.cmd(".", "250")
 		synctest.Wait()
-		if got := &f.srv.limiter; got.total != 4 || got.evicting != 0 {
-			t.Errorf("%d connections, %d of them on their way out", got.total, got.evicting)
+		if got := f.srv.conns.Len(); got != 4 {
+			t.Errorf("%d connections including the evicted ones, want 4", got)
 		}
 	})
 }

@@ -86,7 +86,7 @@ func (s *session) atrn(arg []byte) (strict.Response, bool) {
 	if err != nil {
 		return s.rejectCommand(atrnRejection(err))
 	}
-	s.idleSince.Store(0) // prevent eviction during delivery
+	s.slot.MarkBusy() // prevent eviction during delivery
 	return strict.Response{Code: 250, Text: "ok, now reversing the connection", ATRN: push}, true
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/internal/limit"
 	"bsmtpd/mail"
 	"bsmtpd/server/smtpd/strict"
 )
@@ -71,7 +72,7 @@ func (l *connLogLimiter) allow(client netip.Addr) bool {
 	if now := time.Now(); now.Sub(l.windowStart) >= time.Minute {
 		l.windowStart, l.logged = now, map[netip.Prefix]bool{}
 	}
-	k := networkOf(client)
+	k := limit.Network(client)
 	if l.logged[k] || len(l.logged) >= maxLoggedNetworks {
 		return false
 	}

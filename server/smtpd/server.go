@@ -25,6 +25,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
+	"bsmtpd/internal/limit"
 	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -116,15 +117,16 @@ const maxRejecting = 64
 
 // Server is an SMTP server with one or more listeners. Create it with New, call Listen, and then call Run once.
 type Server struct {
-	deps    Deps
-	log     *slog.Logger
-	mailLog *metric.MailLog
-	metrics *metrics
-	bodies  bodyPool
-	pool    strict.BufferPool
-	goSMTP  *goSMTPServer
-	limiter connLimiter
-	connLog connLogLimiter
+	deps           Deps
+	log            *slog.Logger
+	mailLog        *metric.MailLog
+	metrics        *metrics
+	bodies         bodyPool
+	pool           strict.BufferPool
+	goSMTP         *goSMTPServer
+	conns          limit.Conns
+	connsByNetwork limit.Counter[netip.Prefix]
+	connLog        connLogLimiter
 
 	fallbacks *fallbackCache
 
@@ -148,6 +150,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		deps.Forwarder = noopForwarder{}
 	}
 	s := &Server{deps: deps, log: deps.Log, mailLog: deps.MailLog, sessions: map[*session]struct{}{}, fallbacks: lru.New[fallbackKey, struct{}](maxFallbacks)}
+	s.conns.MinIdle, s.conns.MaxEvicting = idleAfter, maxEvicting
 	mx := mxHandler{newAddressCache(deps.Directory, deps.DirectoryVersion), deps.Quota, deps.Limits, deps.Barrier, deps.Filter,
 		newNoForwardCache(deps.Forwarder, deps.DirectoryVersion), deps.Postmaster}
 	if err := s.addListener(&listener{name: "smtpd", handler: mx}, cfg); err != nil {
@@ -157,7 +160,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 	s.rejectSlots = make(chan struct{}, min(maxRejecting, cfg.MaxConnections))
 	s.bodies.fs, s.bodies.dir, s.bodies.log = deps.Host.FS, deps.TempDir, deps.Log
 	s.metrics = newMetrics(deps.Metrics,
-		func() float64 { return float64(s.limiter.count()) },
+		func() float64 { return float64(s.conns.Len()) },
 		func() float64 { return float64(s.bodies.totalBytes()) })
 	s.bodies.metrics = s.metrics
 	s.goSMTP = newGoSMTPServer(s.sharedSettings().Hostname, deps.Log, s.metrics)
@@ -280,10 +283,18 @@ func (s *Server) acceptLoop(ctx context.Context, l *listener, ln net.Listener) {
 	}
 }
 
+// At the connection limit, a new connection evicts an idle one. A connection that has sent mail recently is never
+// evicted.
+const (
+	idleAfter   = 10 * time.Second // time since the last message or the greeting
+	maxEvicting = 64               // evicted connections that have not closed yet
+)
+
 // admit starts a session for c, or rejects c if the connection limit is reached.
 func (s *Server) admit(c net.Conn, l *listener) {
-	cfg, limit := l.settings.Load(), s.sharedSettings().MaxConnections
-	if !s.limiter.acquire(limit) && !(s.evictIdle() && s.limiter.acquire(limit)) {
+	cfg := l.settings.Load()
+	slot := s.conns.Acquire(netip.Prefix{}, s.sharedSettings().MaxConnections, nil) // serve sets the network and allows eviction
+	if slot == nil {
 		s.metrics.connections.WithLabelValues(connBusy).Inc()
 		s.rejectConn(c, cfg, remoteAddr(c), "too many connections; try again later")
 		return
@@ -297,10 +308,10 @@ func (s *Server) admit(c net.Conn, l *listener) {
 				c.Close()
 			}
 			if !handedOff {
-				s.limiter.release(false)
+				slot.Release()
 			}
 		}()
-		handedOff = s.serve(c, l, cfg)
+		handedOff = s.serve(c, l, cfg, slot)
 	})
 }
 
@@ -333,7 +344,7 @@ func (s *Server) rejectConn(c net.Conn, cfg *settings, client netip.Addr, text s
 
 // serve runs the checks that precede the greeting, creates a session and hands the connection to go-smtp, which
 // later ends both. If it returns false, the connection has been rejected and the caller need not close it.
-func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
+func (s *Server) serve(c net.Conn, l *listener, cfg *settings, slot *limit.Slot) bool {
 	client := remoteAddr(c)
 	var buffered []byte
 	internal, isInternal := c.(*internalConn)
@@ -351,7 +362,9 @@ func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 		}
 	}
 	shared := s.sharedSettings()
-	if !s.limiter.acquireFor(client, shared.MaxPerAddress) {
+	slot.SetNetwork(limit.Network(client))
+	releaseNetwork := s.connsByNetwork.Acquire(limit.Network(client), func(_, n int) bool { return n < shared.MaxPerAddress })
+	if releaseNetwork == nil {
 		s.metrics.connections.WithLabelValues(connBusyAddress).Inc()
 		s.rejectConn(c, cfg, client, "too many connections from "+clientName(client))
 		return false
@@ -359,11 +372,11 @@ func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 	if err := l.handler.connect(client); err != nil {
 		r := toRejection(err)
 		s.metrics.connections.WithLabelValues(connBusyAddress).Inc()
-		s.limiter.releaseFor(client)
+		releaseNetwork()
 		s.rejectConn(c, cfg, client, r.Text)
 		return false
 	}
-	sess := &session{srv: s, listener: l, cfg: cfg, shared: shared, client: client, clientName: clientName(client)}
+	sess := &session{srv: s, listener: l, cfg: cfg, shared: shared, client: client, clientName: clientName(client), slot: slot, releaseNetwork: releaseNetwork}
 	sess.fallbacks = clientFallbacks{cache: s.fallbacks, client: client}
 	sess.fromUpstream = l.isMX() && s.deps.Filter.IsUpstreamMX(client)
 	if isInternal {
@@ -380,7 +393,7 @@ func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 		if !handedOff {
 			sess.conn.Close()
 			s.unregister(sess)
-			s.limiter.releaseFor(client)
+			releaseNetwork()
 		}
 	}()
 	sess.conn.Unread(buffered)
@@ -394,7 +407,7 @@ func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 	}
 	if isInternal || s.checkPregreet(sess) {
 		s.running.Add(1)
-		sess.idleSince.Store(time.Now().UnixNano())
+		slot.SetEvict(sess.conn.Evict)
 		if handedOff = s.goSMTP.handOff(&sessionConn{sess.conn, sess}); !handedOff {
 			s.running.Done()
 		}

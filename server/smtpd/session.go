@@ -14,6 +14,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/limit"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/server/smtpd/strict"
@@ -72,9 +73,9 @@ type session struct {
 	rejectionLogged  bool       // the next negative reply has already been logged
 	loggedRejections int        // rejections logged since the last accepted message
 	panicked         bool
-	storing          atomic.Bool  // a complete message awaits its reply; read at shutdown
-	idleSince        atomic.Int64 // Unix nanoseconds; 0 before the greeting and during a transfer; read by evictIdle
-	evicted          bool         // chosen by evictIdle; guarded by Server.mu
+	storing          atomic.Bool // a complete message awaits its reply; read at shutdown
+	slot             *limit.Slot // in Server.conns
+	releaseNetwork   func()      // removes the session from Server.connsByNetwork
 	endOnce          sync.Once
 }
 
@@ -152,8 +153,8 @@ func (s *session) end() {
 	s.endOnce.Do(func() {
 		s.dropGrant()
 		s.srv.unregister(s)
-		s.srv.limiter.releaseFor(s.client)
-		s.srv.limiter.release(s.evicted) // no lock needed: an unregistered session cannot be evicted
+		s.releaseNetwork()
+		s.slot.Release()
 		result := connServed
 		if s.panicked {
 			result = connPanic

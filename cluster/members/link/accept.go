@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
+	"bsmtpd/internal/limit"
 )
 
 // acceptRetryDelay is the pause after an accept error, such as running out of file descriptors.
@@ -36,14 +37,22 @@ func (l *Link) acceptLoop() {
 			l.metrics.dropped.WithLabelValues("full").Inc()
 			raw.Close()
 		}
-		slot := l.handshakes.Acquire(raw.RemoteAddr(), drop)
+		network := limit.NetworkOf(raw.RemoteAddr())
+		release := l.handshakesByNetwork.Acquire(network, func(_, n int) bool { return n < max(1, l.opts.MaxHandshakes/perNetworkDivisor) })
+		if release == nil {
+			drop()
+			continue
+		}
+		slot := l.handshakes.Acquire(network, l.opts.MaxHandshakes, drop)
 		if slot == nil {
+			release()
 			drop()
 			continue
 		}
 		l.wg.Go(func() {
 			tc, c := l.handshake(raw)
 			slot.Release()
+			release()
 			if tc != nil {
 				l.dispatch(tc, c)
 			}

@@ -17,6 +17,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,6 +26,7 @@ import (
 
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
+	"bsmtpd/internal/limit"
 	"bsmtpd/internal/metric"
 )
 
@@ -136,13 +138,14 @@ type Link struct {
 	instance   string // random ID that distinguishes this process from others with the same node name
 	logLimiter *rate.Limiter
 
-	listener   net.Listener      // nil if the Link only dials
-	handshakes *host.ConnLimiter // limits concurrent handshakes
-	peers      peerTable
-	raft       *Raft
-	rpc        rpcLayer
-	joins      joinLimiter
-	traffic    atomic.Int64 // see TakeTraffic
+	listener            net.Listener // nil if the Link only dials
+	handshakes          limit.Conns  // connections whose handshake is in progress
+	handshakesByNetwork limit.Counter[netip.Prefix]
+	peers               peerTable
+	raft                *Raft
+	rpc                 rpcLayer
+	joins               joinLimiter
+	traffic             atomic.Int64 // see TakeTraffic
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -157,7 +160,6 @@ func Open(h host.Host, o Options) (*Link, error) {
 	l := &Link{opts: o, host: h, log: o.Log, metrics: newMetrics(o.Registry), node: id.Node,
 		instance: fmt.Sprintf("%016x", h.Rand("link-instance").Uint64()), logLimiter: rate.NewLimiter(rate.Every(time.Second), 20)}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	l.handshakes = host.NewConnLimiter(o.MaxHandshakes, max(1, o.MaxHandshakes/perNetworkDivisor))
 	l.peers.open()
 	l.raft = &Raft{link: l, backlog: make(chan net.Conn, raftBacklog), closed: make(chan struct{})}
 	l.joins.open()
