@@ -62,17 +62,9 @@ func (c Config) Check() error {
 	rejectIf(r.RecheckInterval != 0 && r.RecheckInterval < 10*time.Second || r.RecheckInterval > 24*time.Hour, "radius.recheck_interval: %s is not allowed; use 10s to 24h, or 0 for never", r.RecheckInterval)
 	rejectIf(len(r.Realm) > 64 || strings.ContainsAny(r.Realm, " \t\r\n"), "radius.realm: use at most 64 characters and no whitespace")
 	for i, s := range r.Servers {
-		host, port, ok := cutPort(s.Address)
+		host, port, ok := strings.CutLast(s.Address, ":")
 		rejectIf(!ok || host == "" || port == "", "radius.servers[%d].address: %q is not allowed; use HOST:PORT, usually port 1812", i, s.Address)
 		rejectIf(s.Secret == "", "radius.servers[%d].secret: missing; set secret or secret_file", i)
 	}
 	return errors.Join(errs...)
-}
-
-func cutPort(address string) (host, port string, ok bool) {
-	i := strings.LastIndexByte(address, ':')
-	if i < 0 {
-		return "", "", false
-	}
-	return address[:i], address[i+1:], true
 }

@@ -3,6 +3,7 @@ package auth
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 	"sync"
 	"time"
 
@@ -131,7 +132,7 @@ func (g *guessLimiter) recordFailure(cfg *settings, id *identity, from netip.Add
 	}
 	g.mu.Unlock()
 	for _, key := range full {
-		scope, subject, _ := cutLast(key, " ")
+		scope, subject, _ := strings.CutLast(key, " ")
 		g.onLimit(scope, subject)
 	}
 }

@@ -64,7 +64,7 @@ func wrapUnavailable(err error) error {
 
 func (a *Authenticator) resolveUsername(username string) (client relay.Client, ok bool, err error) {
 	username = username[strings.LastIndexByte(username, '\\')+1:] // EXAMPLE\jansen
-	name, domain, _ := cutLast(username, "@")
+	name, domain, _ := strings.CutLast(username, "@")
 	name, server, _ := strings.Cut(name, "/")
 	if domain != "" {
 		addr, aerr := mail.ParseAddress(idn.AddressToASCII(name + "@" + domain))
@@ -89,13 +89,6 @@ func (a *Authenticator) resolveUsername(username string) (client relay.Client, o
 	}
 	client, perr := relay.ParseClient(name)
 	return client, perr == nil, nil
-}
-
-func cutLast(s, sep string) (before, after string, found bool) {
-	if i := strings.LastIndex(s, sep); i >= 0 {
-		return s[:i], s[i+len(sep):], true
-	}
-	return s, "", false
 }
 
 // lacksLocalHash reports whether no password is stored locally. The password, if any, is then in RADIUS, where it

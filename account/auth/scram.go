@@ -59,7 +59,7 @@ func (id *identity) canonicalName() string {
 	if id.Login != "" {
 		return id.Client.String()
 	}
-	name, _, _ := cutLast(id.username[strings.LastIndexByte(id.username, '\\')+1:], "@")
+	name, _, _ := strings.CutLast(id.username[strings.LastIndexByte(id.username, '\\')+1:], "@")
 	return name
 }
 

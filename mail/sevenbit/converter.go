@@ -5,6 +5,8 @@ import (
 	"encoding/base64"
 	"io"
 	"mime/quotedprintable"
+
+	"bsmtpd/mail"
 )
 
 // converter is a reader that converts a message according to its Plan.
@@ -182,7 +184,7 @@ type passthrough struct {
 }
 
 func (p *passthrough) write(text []byte) {
-	if p.replace8Bit == nil || isASCII(text) {
+	if p.replace8Bit == nil || mail.IsASCII(text) {
 		p.out.Write(text)
 		return
 	}

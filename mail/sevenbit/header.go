@@ -5,6 +5,8 @@ import (
 	"mime"
 	"strings"
 	"unicode/utf8"
+
+	"bsmtpd/mail"
 )
 
 func hasFieldName(f []byte, name string) bool {
@@ -16,7 +18,7 @@ func hasFieldName(f []byte, name string) bool {
 // are not allowed, as in an address, the text is unchanged. Servers without 8BITMIME accept such headers in
 // practice.
 func encodeField(e event) []byte {
-	if e.partial || isASCII(e.data) {
+	if e.partial || mail.IsASCII(e.data) {
 		return e.data
 	}
 	name, value, ok := strings.Cut(string(e.data), ":")

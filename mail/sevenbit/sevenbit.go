@@ -15,6 +15,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
+
+	"bsmtpd/mail"
 )
 
 // Conversion limits. Normal mail stays far below them.
@@ -113,7 +115,7 @@ func analyze(r io.Reader, opts Plan) (*Plan, error) {
 		stats := &parts[w.part]
 		switch e.kind {
 		case eventField:
-			has8Bit = has8Bit || !isASCII(e.data)
+			has8Bit = has8Bit || !mail.IsASCII(e.data)
 			p.fold = p.fold || hasLongLine(e.data)
 		case eventHeaderEnd:
 			stats.entity = w.entity
@@ -125,7 +127,7 @@ func analyze(r io.Reader, opts Plan) (*Plan, error) {
 			} else {
 				p.fold = p.fold || len(e.data) > maxLine
 			}
-			has8Bit = has8Bit || stats.nonASCII > 0 || w.kind != kindLeaf && !isASCII(e.data)
+			has8Bit = has8Bit || stats.nonASCII > 0 || w.kind != kindLeaf && !mail.IsASCII(e.data)
 		}
 	}
 	if !hasLong && !p.fold && (!has8Bit || allow8Bit) {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/mail"
 	"bsmtpd/test/tier"
 
 	"pgregory.net/rapid"
@@ -273,7 +274,7 @@ func TestEveryPartSaysTheSame(t *testing.T) {
 		p.write(&b, new(int))
 		in := b.String()
 		out := convert(t, in)
-		if !isASCII([]byte(out)) {
+		if !mail.IsASCII([]byte(out)) {
 			t.Fatalf("8-bit text is left:\n%q", out)
 		}
 		if again := convert(t, out); again != out {

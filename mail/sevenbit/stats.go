@@ -67,12 +67,3 @@ func (s *partStats) chooseAction(topLevel bool) action {
 	}
 	return act
 }
-
-func isASCII(b []byte) bool {
-	for _, c := range b {
-		if c >= 0x80 {
-			return false
-		}
-	}
-	return true
-}
