@@ -1,12 +1,12 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
 
 	"bsmtpd/cluster/bodies/prefetch"
 	"bsmtpd/cluster/bodies/reclaim"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 
@@ -123,7 +123,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 		effects = append(effects, results[i].Effects...)
 		f.node.trafficCounter.Add(f.machine.Now(), results[i].Flow)
 		if results[i].Compare && f.node.link != nil {
-			if err := errors.Join(f.node.trafficCounter.Write(tx), tx.Commit()); err != nil {
+			if err := f.commit(tx); err != nil {
 				return nil, nil, err
 			}
 			f.node.comparer.queueComparison(l.Index, f.node.db)
@@ -131,7 +131,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 			observed.Tx = tx
 		}
 	}
-	if err := errors.Join(f.node.trafficCounter.Write(tx), tx.Commit()); err != nil {
+	if err := f.commit(tx); err != nil {
 		return nil, nil, err
 	}
 	f.node.deletions.Add(observed.Work, int64(logBytes))
@@ -142,6 +142,14 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 	f.node.clock.AdvanceTo(f.machine.Now())
 	f.node.metrics.applied.Set(float64(f.machine.Applied()))
 	return results, effects, nil
+}
+
+// commit adds the traffic counts to a batch of applied entries, and commits it.
+func (f *fsm) commit(tx *kv.Batch) error {
+	if err := f.node.trafficCounter.Write(tx); err != nil {
+		return err
+	}
+	return tx.Commit()
 }
 
 // Snapshot implements raft.FSM.

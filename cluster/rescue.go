@@ -232,9 +232,11 @@ func (n *Node) initRescuedLog(applied uint64) (*raft.SnapshotMeta, error) {
 		return snapshots.SingleNodeMeta(n.opts.Node, applied, l.Term), err
 	}
 	meta := snapshots.SingleNodeMeta(n.opts.Node, applied, ends.Term)
-	tx := n.db.Begin()
 	o := datadir.Origin{ID: meta.ID, Index: applied, Term: meta.Term, Applied: applied}
-	if err := errors.Join(o.Write(tx), tx.Commit(), n.db.Flush()); err != nil {
+	if err := o.Write(kv.Direct{Store: n.db}); err != nil {
+		return nil, err
+	}
+	if err := n.db.Flush(); err != nil {
 		return nil, err
 	}
 	return meta, n.dropOldLog()

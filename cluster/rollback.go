@@ -67,8 +67,13 @@ func (n *logGuard) abstainThrough(term uint64) error {
 	if err != nil || term < current {
 		return err
 	}
-	return errors.Join(n.logs.SetUint64([]byte("LastVoteTerm"), term), n.logs.Set([]byte("LastVoteCand"), []byte("(forgotten)")),
-		n.logs.SetUint64([]byte(raftlog.CurrentTermKey), term))
+	if err := n.logs.SetUint64([]byte("LastVoteTerm"), term); err != nil {
+		return err
+	}
+	if err := n.logs.Set([]byte("LastVoteCand"), []byte("(forgotten)")); err != nil {
+		return err
+	}
+	return n.logs.SetUint64([]byte(raftlog.CurrentTermKey), term)
 }
 
 // rollbackCheckLoop periodically exchanges and saves the members' log positions. It also detects a rollback that no

@@ -129,8 +129,10 @@ func (n *Node) removeUnusedSegments() error {
 
 // commitInstall saves the metadata of an installed snapshot and deletes its stream file.
 func (n *Node) commitInstall(meta *raft.SnapshotMeta) error {
-	err := n.diskRetrier.Retry("snapshot metadata", func() error { return n.snaps.SaveMeta(meta) })
-	return errors.Join(err, n.snaps.DiscardStreams())
+	if err := n.diskRetrier.Retry("snapshot metadata", func() error { return n.snaps.SaveMeta(meta) }); err != nil {
+		return err // the install file has the only copy of the metadata, for finishInstall
+	}
+	return n.snaps.DiscardStreams()
 }
 
 // Restore implements raft.FSM. It installs the most recently received snapshot. Raft closes r.

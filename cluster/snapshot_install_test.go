@@ -2,10 +2,14 @@ package cluster
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"math/rand/v2"
+	"path"
+	"strings"
+	"syscall"
 	"testing"
 
 	"bsmtpd/cluster/consensus/dump"
@@ -235,4 +239,53 @@ func TestNoBackupDuringSnapshotInstall(t *testing.T) {
 	if _, err := fx.node.Backup(t.Context(), io.Discard); err != nil {
 		t.Errorf("afterwards: %v", err)
 	}
+}
+
+// noMetadataFS fails to create the metadata file of a snapshot.
+type noMetadataFS struct{ host.FS }
+
+func (f noMetadataFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if path.Base(path.Dir(name)) == datadir.SnapshotDir && strings.Contains(name, ".json") {
+		return nil, syscall.EIO
+	}
+	return f.FS.Create(name, c)
+}
+
+// The next start deletes the log that the snapshot has replaced. Without the snapshot's metadata, Raft would then
+// consider the node empty, and vote for a candidate that lacks entries which this node has acknowledged.
+func TestSnapshotInstallResumesAfterItsMetadataWasNotSaved(t *testing.T) {
+	tier.LongUnderRace(t)
+	simulate(t, func(t *testing.T) {
+		p := newPair(t)
+		bodies := p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 12)
+		for p.firstIndex() == 1 {
+			p.addSmallMail(12)
+			p.truncateLog()
+		}
+		f := p.newFollower("n2")
+		f.node.Close()
+		f.fs = noMetadataFS{host.MemFS(f.disk)}
+		f.join(p)
+		p.addNonvoter("n2")
+		if err := <-f.fatal; !errors.Is(err, syscall.EIO) {
+			t.Fatal(err)
+		}
+		p.leaderTrans.Disconnect("n2")
+		f.node.Close()
+
+		h, o := f.options(false)
+		o.Node = f.name
+		n := f.openOffline(h, o)
+		origin, originErr := datadir.LoadOrigin(n.db)
+		metas, listErr := n.snaps.List()
+		if err := errors.Join(originErr, listErr, n.closeStores()); err != nil {
+			t.Fatal(err)
+		}
+		if origin.Index == 0 || snapshots.LastIndex(metas) != origin.Index {
+			t.Errorf("the state is from the snapshot at entry %d, but Raft starts at entry %d", origin.Index, snapshots.LastIndex(metas))
+		}
+		f.fs = nil
+		f.join(p)
+		f.wantSameState(p, bodies)
+	})
 }

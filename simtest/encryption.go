@@ -48,7 +48,8 @@ func (k *keyring) writeKeyFile(d *disk, text string) {
 	f, err := d.mem.Create(keyFile+"~", vfs.WriteCategoryUnspecified)
 	k.must("save the key", err)
 	_, err = f.Write([]byte(text))
-	k.must("save the key", errors.Join(err, f.Sync(), f.Close(), d.mem.Rename(keyFile+"~", keyFile)))
+	k.must("save the key", errors.Join(err, f.Sync(), f.Close()))
+	k.must("save the key", d.mem.Rename(keyFile+"~", keyFile))
 }
 
 // writeKeyFileDurably replaces the key file and syncs its parent directories.

@@ -70,7 +70,25 @@ func (s Salvage) reportf(kind FindingKind, it Item, format string, args ...any) 
 // lost yet, because the log may show that it was delivered.
 func (s Salvage) Prepare(externalRefs BodyRefs) error {
 	bodies := body.Recount{Tx: s.Tx, Now: s.Now}
-	if err := errors.Join(bodies.Reset(), s.dropDelivered(), s.holdOutdated(), s.restoreBodies(bodies), s.indexUntraced(), s.restoreEnvelopes(bodies), bodies.Reset()); err != nil {
+	if err := bodies.Reset(); err != nil {
+		return err
+	}
+	if err := s.dropDelivered(); err != nil {
+		return err
+	}
+	if err := s.holdOutdated(); err != nil {
+		return err
+	}
+	if err := s.restoreBodies(bodies); err != nil {
+		return err
+	}
+	if err := s.indexUntraced(); err != nil {
+		return err
+	}
+	if err := s.restoreEnvelopes(bodies); err != nil {
+		return err
+	}
+	if err := bodies.Reset(); err != nil {
 		return err
 	}
 	if err := s.reindex(bodies, externalRefs, false); err != nil {
@@ -83,7 +101,10 @@ func (s Salvage) Prepare(externalRefs BodyRefs) error {
 		}
 		return body.Park, nil
 	})
-	return errors.Join(err, s.recountQueues())
+	if err != nil {
+		return err
+	}
+	return s.recountQueues()
 }
 
 // Finish removes the messages whose body is unreadable, and holds the bodies that belong to no message.
@@ -100,7 +121,13 @@ func (s Salvage) Finish(externalRefs BodyRefs) error {
 		s.reportf(FindingHeld, it, "a body of %d bytes has lost its envelope and its queue; it may have been delivered already", size)
 		return body.Adopted, s.index(s.placeholder(it, size))
 	})
-	return errors.Join(err, s.recountQueues(), s.holdOutdatedQueues())
+	if err != nil {
+		return err
+	}
+	if err := s.recountQueues(); err != nil {
+		return err
+	}
+	return s.holdOutdatedQueues()
 }
 
 // eachMessage calls visit for each message record. It sets aside records with a malformed key.
@@ -212,7 +239,10 @@ func (s Salvage) restoreEnvelopes(bodies body.Recount) error {
 		if msg, chunk := s.Original(it); msg != nil && !s.hasOtherBody(msg.Body, chunk, bodies) {
 			s.reportf(FindingHeld, it, "its envelope was restored from the log; some recipients may have it already")
 			s.hold(msg)
-			return errors.Join(bodies.Restore(msg.Body, 0, chunk), s.Tx.Set(messageKey(it.Queue, it.ID), kv.Encode(msg)))
+			if err := bodies.Restore(msg.Body, 0, chunk); err != nil {
+				return err
+			}
+			return s.Tx.Set(messageKey(it.Queue, it.ID), kv.Encode(msg))
 		}
 		size, ok, err := bodies.Size(it.ID) // a body of one chunk has the ID of its message
 		if err != nil || !ok {
@@ -288,14 +318,20 @@ func (s Salvage) reindex(bodies body.Recount, externalRefs BodyRefs, prune bool)
 	// use counts a reference, or deletes the record and returns false.
 	use := func(key []byte, msg *Message, what string) (bool, error) {
 		size, ok, err := bodies.Size(msg.Body)
-		if err != nil || !prune || ok && size == msg.BodySize() {
-			return err == nil, errors.Join(err, bodies.AddRef(msg.Body))
+		if err != nil {
+			return false, err
 		}
-		if deleted, err := s.deletedWithBody(key, msg.Body); deleted || err != nil {
-			return false, errors.Join(err, s.Tx.Delete(key))
+		if intact := ok && size == msg.BodySize(); intact || !prune {
+			return true, bodies.AddRef(msg.Body)
 		}
-		s.reportf(FindingLost, Item{Queue: msg.Queue, ID: msg.ID}, "the body of this %s is unreadable: from <%s>%s, %d bytes, arrived %s",
-			what, msg.From, firstRecipient(msg), msg.Size, msg.Arrived.Std().Format("2006-01-02 15:04:05 MST"))
+		deleted, err := s.deletedWithBody(key, msg.Body)
+		if err != nil {
+			return false, err
+		}
+		if !deleted {
+			s.reportf(FindingLost, Item{Queue: msg.Queue, ID: msg.ID}, "the body of this %s is unreadable: from <%s>%s, %d bytes, arrived %s",
+				what, msg.From, firstRecipient(msg), msg.Size, msg.Arrived.Std().Format("2006-01-02 15:04:05 MST"))
+		}
 		return false, s.Tx.Delete(key)
 	}
 	err := s.eachMessage(func(key []byte, it Item, value []byte) error {
@@ -304,31 +340,44 @@ func (s Salvage) reindex(bodies body.Recount, externalRefs BodyRefs, prune bool)
 			s.reportf(FindingLost, it, "its envelope does not decode; if its body is readable, that is in queue %s", SalvageQueue)
 			return s.setAside(key, it.Queue, err)
 		}
-		if keep, err := use(key, &msg, "message"); !keep {
+		if keep, err := use(key, &msg, "message"); err != nil || !keep {
 			return err
 		}
 		return s.index(&msg)
 	})
-	err = errors.Join(err, s.reindexTrash(trashPrefix, decodeTrash, use), s.reindexTrash(legacyTrashPrefix, decodeLegacyTrash, use))
-	err = errors.Join(err, kv.Each(s.Tx, kv.Prefix(dsnPrefix), func(key, value []byte) error {
+	if err != nil {
+		return err
+	}
+	if err := s.reindexTrash(trashPrefix, decodeTrash, use); err != nil {
+		return err
+	}
+	if err := s.reindexTrash(legacyTrashPrefix, decodeLegacyTrash, use); err != nil {
+		return err
+	}
+	err = kv.Each(s.Tx, kv.Prefix(dsnPrefix), func(key, value []byte) error {
 		o, err := decodeDSN(key, value)
 		if err != nil {
 			return s.setAside(key, "", err)
 		}
 		_, err = use(key, &Message{ID: o.Key.ID, Queue: o.Key.Queue, From: o.From, Body: o.Body, Size: o.Size, Arrived: o.Arrived}, "pending DSN")
 		return err
-	}))
+	})
+	if err != nil {
+		return err
+	}
+	return s.countExternalRefs(bodies, externalRefs, prune)
+}
+
+// countExternalRefs counts the references to bodies from outside the spool. With prune it reports the unreadable bodies.
+func (s Salvage) countExternalRefs(bodies body.Recount, externalRefs BodyRefs, prune bool) error {
 	var useErr error
-	oerr := externalRefs(func(id BodyID, size int64, owner string) {
+	err := externalRefs(func(id BodyID, size int64, owner string) {
 		if have, ok, _ := bodies.Size(id); prune && (!ok || have != size) {
 			s.Report(Finding{Kind: FindingLost, Text: "the body of " + owner + " is unreadable"})
 		}
 		useErr = errors.Join(useErr, bodies.AddRef(id))
 	})
-	if mail.IsUndecodable(oerr) {
-		oerr = nil
-	}
-	return errors.Join(err, oerr, useErr)
+	return errors.Join(mail.IgnoreUndecodable(err), useErr)
 }
 
 // deletedWithBody reports whether a record in a gap refers to a body that has certainly been deleted.
@@ -364,7 +413,7 @@ func (s Salvage) reindexTrash(prefix string, decode func(k, v []byte) (TrashEntr
 			return s.setAside(key, "", err)
 		}
 		it := r.item()
-		if keep, err := use(key, &r.Message, "removed message"); !keep {
+		if keep, err := use(key, &r.Message, "removed message"); err != nil || !keep {
 			return err
 		}
 		if prefix == trashPrefix {
@@ -387,7 +436,10 @@ func (s Salvage) recountQueues() error {
 		}
 		return s.Tx.Set(queueKey(last), kv.Encode(Queue{}))
 	})
-	if err = errors.Join(err, kv.DeleteAll(s.Tx, kv.Prefix(schedPrefix))); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := kv.DeleteAll(s.Tx, kv.Prefix(schedPrefix)); err != nil {
 		return err
 	}
 	err = kv.Each(s.Tx, kv.Prefix(queuePrefix), func(key, _ []byte) error {
@@ -395,15 +447,20 @@ func (s Salvage) recountQueues() error {
 		if err != nil {
 			return err
 		}
-		err = s.recount(q)
+		if err := s.recount(q); err != nil {
+			return err
+		}
 		q.schedule(q.Next, q.Cause) // rewrites a lost schedule record
 		s.reschedule(q)
-		return errors.Join(err, s.putQueue(q))
+		return s.putQueue(q)
 	})
-	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(problemPrefix), func(key, _ []byte) error {
+	if err != nil {
+		return err
+	}
+	return kv.Each(s.Tx, kv.Prefix(problemPrefix), func(key, _ []byte) error {
 		if v, err := s.Tx.Get(queueKey(QueueName(key[len(problemPrefix):]))); err != nil || v != nil {
 			return err
 		}
 		return s.Tx.Delete(key)
-	}))
+	})
 }

@@ -1,6 +1,8 @@
 package spool
 
 import (
+	"bytes"
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -44,5 +46,37 @@ func TestSalvageRestoresEachAccountsCopyOfAMessage(t *testing.T) {
 	queues, err := Reader{R: tx}.QueuesContaining(id)
 	if want := []QueueName{lost.Queue, AccountQueue("jansen")}; err != nil || !slices.Equal(queues, want) {
 		t.Errorf("the index has %v, want %v: %v", queues, want, err)
+	}
+}
+
+// failingGetTx fails to read one key.
+type failingGetTx struct {
+	kv.Tx
+	key []byte
+}
+
+var errInjectedRead = errors.New("injected read error")
+
+func (tx failingGetTx) Get(key []byte) ([]byte, error) {
+	if bytes.Equal(key, tx.key) {
+		return nil, errInjectedRead
+	}
+	return tx.Tx.Get(key)
+}
+
+// A step that has failed must not be followed by the steps that rely on it.
+func TestSalvageStopsAtTheFirstError(t *testing.T) {
+	s := newScenario(t)
+	queue := AccountQueue("jansen")
+	id := s.Enqueue("jansen")
+	tx := failingGetTx{kv.NewOverlay(kv.Direct{Store: s.db}), idIndexKey(id, queue)} // never applied
+	salvage := Salvage{
+		Txn:        &Txn{Tx: tx, Now: s.now},
+		Gaps:       kv.Gaps{{Range: kv.Prefix(messagePrefix)}},
+		IsOutdated: func([]byte) bool { return true },
+		Report:     func(f Finding) { t.Errorf("the salvage continued: %+v", f) },
+	}
+	if err := salvage.Prepare(nil); !errors.Is(err, errInjectedRead) {
+		t.Errorf("got %v, want the read error", err)
 	}
 }

@@ -51,7 +51,13 @@ func DropUndecodable(tx kv.Tx) (gaps kv.Gaps, err error) {
 
 // Run removes deleted accounts and domains that have reappeared, recreates the lost ones, and rebuilds the indexes.
 func (s Salvage) Run() error {
-	if err := errors.Join(s.dropDeleted(), s.recreateDomains(), s.recreateMailboxes()); err != nil {
+	if err := s.dropDeleted(); err != nil {
+		return err
+	}
+	if err := s.recreateDomains(); err != nil {
+		return err
+	}
+	if err := s.recreateMailboxes(); err != nil {
 		return err
 	}
 	err := kv.Each(s.Tx, kv.Prefix(localPartPrefix), func(_, login []byte) error {
@@ -149,16 +155,30 @@ func (s Salvage) recreate(a Account, description string) error {
 }
 
 func (s Salvage) reindex() error {
-	err := errors.Join(kv.DeleteAll(s.Tx, kv.Prefix(domainIndexPrefix)), kv.Each(s.Tx, kv.Prefix(domainPrefix), func(key, value []byte) error {
+	if err := s.deletePrefixes(domainIndexPrefix); err != nil {
+		return err
+	}
+	err := kv.Each(s.Tx, kv.Prefix(domainPrefix), func(key, value []byte) error {
 		d, err := domainTable.Decode(key, value)
 		if err != nil {
 			return nil
 		}
 		n, err := domainCount(s.Tx, d.Login)
-		return errors.Join(err, s.EnsureAccount(d.Login), setDomainCount(s.Tx, d.Login, n+1), s.Tx.Set(domainIndexKey(d.Login, d.Name), nil))
-	}))
-	if err = errors.Join(err, s.recoverAliases(), kv.DeleteAll(s.Tx, kv.Prefix(localPartPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(addressPrefix)),
-		kv.DeleteAll(s.Tx, kv.Prefix(relayNetworkPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(radiusNamePrefix)), s.reindexMailboxes()); err != nil {
+		if err != nil {
+			return err
+		}
+		return errors.Join(s.EnsureAccount(d.Login), setDomainCount(s.Tx, d.Login, n+1), s.Tx.Set(domainIndexKey(d.Login, d.Name), nil))
+	})
+	if err != nil {
+		return err
+	}
+	if err := s.recoverAliases(); err != nil { // it reads the index that is deleted next
+		return err
+	}
+	if err := s.deletePrefixes(localPartPrefix, addressPrefix, relayNetworkPrefix, radiusNamePrefix); err != nil {
+		return err
+	}
+	if err := s.reindexMailboxes(); err != nil {
 		return err
 	}
 	if _, err := RepairLocalParts(s.Tx, s.Tx, "", -1); err != nil {
@@ -180,6 +200,15 @@ func (s Salvage) reindex() error {
 		}
 		return err
 	})
+}
+
+func (s Salvage) deletePrefixes(prefixes ...string) error {
+	for _, prefix := range prefixes {
+		if err := kv.DeleteAll(s.Tx, kv.Prefix(prefix)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // recoverAliases gives the recreated accounts their aliases back, so that mail to them is not rejected.
@@ -229,9 +258,10 @@ func (s Salvage) recreateMailboxes() error {
 // reindexMailboxes rebuilds the indexes of user mailboxes, and recreates their lost owners. A removal in a record that
 // may be outdated counts from now, so that the operator has time to undo it.
 func (s Salvage) reindexMailboxes() error {
-	err := errors.Join(kv.DeleteAll(s.Tx, kv.Prefix(mailboxIndexPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(mailAddressPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(removalIndexPrefix)))
-	err = errors.Join(err, kv.DeleteAll(s.Tx, kv.Prefix(mailboxTotalsPrefix)))
-	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(accountPrefix), func(key, value []byte) error {
+	if err := s.deletePrefixes(mailboxIndexPrefix, mailAddressPrefix, removalIndexPrefix, mailboxTotalsPrefix); err != nil {
+		return err
+	}
+	return kv.Each(s.Tx, kv.Prefix(accountPrefix), func(key, value []byte) error {
 		m, err := accountTable.Decode(key, value)
 		if err != nil || !m.IsMailbox() {
 			return nil
@@ -244,7 +274,7 @@ func (s Salvage) reindexMailboxes() error {
 			err = errors.Join(err, s.Tx.Set([]byte(index), []byte(m.Login)))
 		}
 		return errors.Join(err, s.EnsureAccount(m.Owner))
-	}))
+	})
 }
 
 // CheckMailboxes calls report for each inconsistency between the user mailboxes, their owners and their indexes. It

@@ -128,11 +128,17 @@ var _ Tx = Direct{}
 // Set implements Tx.
 func (d Direct) Set(key, value []byte) error {
 	b := d.Begin()
-	return errors.Join(b.Set(key, value), b.Commit())
+	if err := b.Set(key, value); err != nil {
+		return errors.Join(err, b.Discard())
+	}
+	return b.Commit()
 }
 
 // Delete implements Tx.
 func (d Direct) Delete(key []byte) error {
 	b := d.Begin()
-	return errors.Join(b.Delete(key), b.Commit())
+	if err := b.Delete(key); err != nil {
+		return errors.Join(err, b.Discard())
+	}
+	return b.Commit()
 }

@@ -3,7 +3,6 @@ package body
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"iter"
 
 	"bsmtpd/internal/kv"
@@ -61,10 +60,13 @@ func (r Recount) Reset() error {
 			return nil
 		}
 		stored, err := readRefCount(r.Tx, id)
+		if err != nil {
+			return err
+		}
 		if measured.StagedUntil = stored.StagedUntil; stored.Chunks > measured.Chunks {
 			measured.Chunks, measured.Size = stored.Chunks, sizeIncomplete
 		}
-		return errors.Join(err, r.put(id, measured))
+		return r.put(id, measured)
 	}
 	err = r.eachChunk(func(c ChunkID, size int64) error {
 		if c.Body != id {
@@ -81,7 +83,13 @@ func (r Recount) Reset() error {
 		measured.Chunks = c.N + 1
 		return nil
 	})
-	return errors.Join(err, store(), kv.DeleteAll(r.Tx, kv.Prefix(stagedPrefix)))
+	if err != nil {
+		return err
+	}
+	if err := store(); err != nil {
+		return err
+	}
+	return kv.DeleteAll(r.Tx, kv.Prefix(stagedPrefix))
 }
 
 // eachChunk calls visit for the local and remote chunks in order, with their size or sizeIncomplete. It deletes local
@@ -172,8 +180,11 @@ func (r Recount) AddRef(id ID) error {
 		return err
 	}
 	c, err := readRefCount(r.Tx, id)
+	if err != nil {
+		return err
+	}
 	c.Refs, c.StagedUntil = c.Refs+1, 0
-	return errors.Join(err, r.put(id, c))
+	return r.put(id, c)
 }
 
 // OrphanAction is what Recount.Finish does with a body that has no references.

@@ -63,7 +63,10 @@ func (s RemoteSalvage) restorePacks() error {
 		}
 		return nil
 	})
-	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(copyKey([]byte(packPrefix))), func(key, value []byte) error {
+	if err != nil {
+		return err
+	}
+	return kv.Each(s.Tx, kv.Prefix(copyKey([]byte(packPrefix))), func(key, value []byte) error {
 		var saved Pack
 		if len(key) != len(copyKey(packKey(0))) || kv.Decode(value, &saved) != nil {
 			return s.Tx.Delete(key)
@@ -74,7 +77,7 @@ func (s RemoteSalvage) restorePacks() error {
 			return err
 		}
 		return s.Tx.Set(packKey(number), value)
-	}))
+	})
 }
 
 // restoreIndex takes the locations of which both copies may be lost from the objects.
@@ -209,12 +212,18 @@ func (s RemoteSalvage) Finish() (err error) {
 			s.ReportLost(p)
 		}
 	}
-	return errors.Join(err, kv.DeleteAll(s.Tx, kv.Prefix(reservedPrefix)), kv.Each(s.Tx, kv.Prefix(remoteChunkPrefix), func(key, value []byte) error {
+	if err != nil {
+		return err
+	}
+	if err := kv.DeleteAll(s.Tx, kv.Prefix(reservedPrefix)); err != nil {
+		return err
+	}
+	return kv.Each(s.Tx, kv.Prefix(remoteChunkPrefix), func(key, value []byte) error {
 		if id, _ := ParseChunkName(key[len(remoteChunkPrefix):]); len(value) == reservationLen {
 			return w.removeRemote(id)
 		}
 		return nil
-	}))
+	})
 }
 
 // ReplayBeginPack applies a BeginPack during a salvage whose replay may assign other IDs than the original run did. It
@@ -266,22 +275,31 @@ func (r Recount) resetRemote() error {
 		}
 		return errors.Join(r.Tx.Delete(chunkKey(id.Body, id.N)), r.Tx.Set(packIndexKey(c.Pack, c.Offset), c.encodeIndex()))
 	})
-	err = errors.Join(err, kv.Each(r.Tx, kv.Prefix(packIndexPrefix), func(key, value []byte) error {
+	if err != nil {
+		return err
+	}
+	err = kv.Each(r.Tx, kv.Prefix(packIndexPrefix), func(key, value []byte) error {
 		c, ok := decodeIndex(key, value)
 		if current, err := bodies.RemoteChunk(c.ChunkID); err != nil || ok && current != nil && *current == c {
 			return err
 		}
 		return r.Tx.Delete(key)
-	}))
-	err = errors.Join(err, kv.Each(r.Tx, kv.Prefix(summaryPrefix), func(key, _ []byte) error {
+	})
+	if err != nil {
+		return err
+	}
+	err = kv.Each(r.Tx, kv.Prefix(summaryPrefix), func(key, _ []byte) error {
 		if len(key) == len(summaryKey(0)) {
 			if v, err := r.Tx.Get(remoteKey(ChunkID{Body: ID(binary.BigEndian.Uint64(key[len(summaryPrefix):]))})); err != nil || v != nil {
 				return err
 			}
 		}
 		return r.Tx.Delete(key)
-	}))
-	return errors.Join(err, r.recountPacks())
+	})
+	if err != nil {
+		return err
+	}
+	return r.recountPacks()
 }
 
 // recountPacks rebuilds the counts of each pack, its copy, and the totals.

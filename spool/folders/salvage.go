@@ -32,12 +32,19 @@ func Salvage(tx *spool.Txn, login mail.Login, created mail.Time, gaps kv.Gaps) e
 			err = tx.Tx.Set([]byte(epochKey), kv.Encode(e))
 		}
 	}
-	if err == nil {
-		err = salvageFolders(tx, login, created, gaps)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		err = errors.Join(salvageRefs(tx, login), recountFolders(tx, login), tx.Tx.Set(accountKey(progressPrefix, login), kv.Encode(indexProgress{})))
+	if err := salvageFolders(tx, login, created, gaps); err != nil {
+		return err
 	}
+	if err := salvageRefs(tx, login); err != nil {
+		return err
+	}
+	if err := recountFolders(tx, login); err != nil {
+		return err
+	}
+	err = tx.Tx.Set(accountKey(progressPrefix, login), kv.Encode(indexProgress{}))
 	for done := false; err == nil && !done; {
 		done, err = Index{Login: login, Cluster: e.Cluster, Limit: MaxIndexBatch}.Apply(tx, created)
 	}
@@ -72,17 +79,23 @@ func salvageFolders(tx *spool.Txn, login mail.Login, created mail.Time, gaps kv.
 		_ = mb.subscribe(f.Name) // at the subscription limit, the folder still appears in a full listing
 		return mb.putWithNewValidity(tx, login, f)
 	}
-	err = errors.Join(recreate(Inbox), recreate(Waiting), kv.Each(tx.Tx, accountRange(entryPrefix, login), func(k, _ []byte) error {
+	if err := errors.Join(recreate(Inbox), recreate(Waiting)); err != nil {
+		return err
+	}
+	err = kv.Each(tx.Tx, accountRange(entryPrefix, login), func(k, _ []byte) error {
 		id := FolderID(keySuffix(k) >> 32)
 		if !exists(id) && !gaps.Contains(folderKey(login, id)) { // the folder was deleted
 			return tx.Tx.Delete(k)
 		}
 		return recreate(id)
-	}))
+	})
+	if err != nil {
+		return err
+	}
 	for _, f := range folders {
 		mb.LastFolderID = max(mb.LastFolderID, f.ID)
 	}
-	return errors.Join(err, tx.Tx.Set(accountKey(mailboxPrefix, login), kv.Encode(mb)))
+	return tx.Tx.Set(accountKey(mailboxPrefix, login), kv.Encode(mb))
 }
 
 // salvageRefs makes the entries and the index from messages to entries agree.
@@ -106,7 +119,10 @@ func salvageRefs(tx *spool.Txn, login mail.Login) error {
 		}
 		return tx.Tx.Set(k, kv.Encode(refs))
 	})
-	return errors.Join(err, kv.Each(tx.Tx, accountRange(entryPrefix, login), func(k, v []byte) error {
+	if err != nil {
+		return err
+	}
+	return kv.Each(tx.Tx, accountRange(entryPrefix, login), func(k, v []byte) error {
 		var e Entry
 		if decode(k, v, &e) != nil {
 			return tx.Tx.Delete(k)
@@ -121,7 +137,7 @@ func salvageRefs(tx *spool.Txn, login mail.Login) error {
 			return tx.Tx.Delete(k)
 		}
 		return u.putRefs(it, append(refs, want))
-	}))
+	})
 }
 
 func recountFolders(tx *spool.Txn, login mail.Login) error {

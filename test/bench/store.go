@@ -205,7 +205,10 @@ func (s *mailStore) removeFollower(ctx context.Context) error {
 	}
 	dir := s.follower.dataDir()
 	s.follower = nil
-	return errors.Join(s.unmount(), os.RemoveAll(dir))
+	if err := s.unmount(); err != nil {
+		return err
+	}
+	return os.RemoveAll(dir)
 }
 
 func (s *mailStore) unmount() error {

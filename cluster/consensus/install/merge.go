@@ -76,7 +76,10 @@ func (t Target) merge(in *dump.Reader, old *kv.Snapshot, out *kv.Replacement, re
 	if err == nil && m.marker.IsUnconfirmedBy(m.last) {
 		return ErrForeignPrefetch
 	}
-	return cmp.Or(err, localErr, m.deleteBefore(chunkKeys().To))
+	if err := cmp.Or(err, localErr); err != nil {
+		return err
+	}
+	return m.deleteBefore(chunkKeys().To)
 }
 
 // loadMarker reads the prefetch.Marker, and returns an error if its history is unknown.

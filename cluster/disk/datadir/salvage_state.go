@@ -59,7 +59,10 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 		}
 	}
 	s.opts.Progress("messages", 0)
-	if err := errors.Join(repair.Finish(s.opts.Now), kv.DeleteAll(tx, kv.Prefix(membership.Prefix)), s.copyMirrorKeys()); err != nil {
+	if err := repair.Finish(s.opts.Now); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(kv.DeleteAll(tx, kv.Prefix(membership.Prefix)), s.copyMirrorKeys()); err != nil {
 		return nil, err
 	}
 	for q := range (spool.Reader{R: db}).Queues("", &err) {

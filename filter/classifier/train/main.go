@@ -8,7 +8,6 @@
 package main
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -62,5 +61,8 @@ func run() error {
 	}
 	fmt.Printf("%d features from %d messages\n", len(weights), len(msgs))
 	model := []byte(classifier.EncodeModel(weights))
-	return errors.Join(os.WriteFile(filepath.Join(*dir, "base.model"), model, 0o644), os.WriteFile(filepath.Join(*dir, "base.sum"), []byte(checksum(model, examples)), 0o644))
+	if err := os.WriteFile(filepath.Join(*dir, "base.model"), model, 0o644); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(*dir, "base.sum"), []byte(checksum(model, examples)), 0o644)
 }

@@ -146,10 +146,13 @@ func (w *Writer) writeMaildir(dir string, f *Folder, read ReadFunc) error {
 		data = mbox.ToLF(data)
 		name := fmt.Sprintf("%d.V%dU%d.bsmtpd,S=%d", max(0, m.Date.Unix()), f.UIDValidity, m.UID, len(data))
 		tmp := path.Join(dir, "tmp", name)
-		if err = w.writeFile(tmp, data); err == nil {
-			err = errors.Join(w.root.Chtimes(tmp, m.Date, m.Date), w.root.Rename(tmp, path.Join(dir, "cur", name+":2,"+w.flagLetters(f, m, &keywords))))
+		if err := w.writeFile(tmp, data); err != nil {
+			return err
 		}
-		if err != nil {
+		if err := w.root.Chtimes(tmp, m.Date, m.Date); err != nil {
+			return err
+		}
+		if err := w.root.Rename(tmp, path.Join(dir, "cur", name+":2,"+w.flagLetters(f, m, &keywords))); err != nil {
 			return err
 		}
 		if uidList = fmt.Appendf(uidList, "%d ", m.UID); m.UIDL != "" {
@@ -161,7 +164,10 @@ func (w *Writer) writeMaildir(dir string, f *Folder, read ReadFunc) error {
 	for i, k := range keywords {
 		keywordList = fmt.Appendf(keywordList, "%d %s\n", i, k)
 	}
-	return errors.Join(w.writeFile(path.Join(dir, keywordsFile), keywordList), w.writeFile(path.Join(dir, uidListFile), uidList))
+	if err := w.writeFile(path.Join(dir, keywordsFile), keywordList); err != nil {
+		return err
+	}
+	return w.writeFile(path.Join(dir, uidListFile), uidList)
 }
 
 // flagLetters returns the flags of a Maildir file name. It assigns letters to new keywords.
