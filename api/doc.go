@@ -12,6 +12,7 @@
 //	domaindns   DNS checks and monitoring of customer domains
 //	endpoint    registration, caller identity, authorization rules, errors and streaming, for all handlers
 //	filtering   allow and block lists, operator rules, filter tests and training
+//	finding     the results of diagnostic checks, and the catalog that words them
 //	historyview history entries as text and CSV, for the command line and the portal
 //	identity    portal sessions, users and passwords
 //	inboxlinks  the links of emergency inboxes

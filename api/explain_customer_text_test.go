@@ -33,7 +33,7 @@ func (fx *fixture) wantCustomerText(name string, verdict wire.Verdict) {
 			}
 			if c.Name == name && c.Verdict == verdict {
 				fx.t.Logf("%s\n   → %s\n   » %s", c.Says, c.Do, c.Said)
-				catalog, err := os.ReadFile("diagnose/explain_" + locale + ".txt")
+				catalog, err := os.ReadFile("finding/" + locale + ".txt")
 				if err != nil {
 					fx.t.Fatal(err)
 				}

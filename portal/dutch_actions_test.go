@@ -3,7 +3,6 @@ package portal_test
 import (
 	"net/http"
 	"regexp"
-	"strings"
 	"testing"
 
 	"bsmtpd/api/wire"
@@ -58,8 +57,5 @@ func TestDutchPagesShowNoEnglishAfterAnAction(t *testing.T) {
 	check(partner.post("/as/jansen/mailboxes", "name", "cas", "domain", "jansen.example"), "een wachtwoord instelt")
 
 	check(owner.get("/my/history?message_id=%3C%3E"))
-	check(owner.post("/my/route", "route", "mail.jansen.invalid"), "kon niet worden opgezocht")
-	if !strings.Contains(owner.body, `class="said"`) {
-		t.Errorf("the route test gives no cause: %s", owner.body)
-	}
+	check(owner.post("/my/route", "route", "mail.jansen.invalid"), "kon niet worden opgezocht in DNS: ")
 }

@@ -27,11 +27,6 @@ func TestEveryErrorCodeHasASentenceInEachLanguage(t *testing.T) {
 				t.Errorf("%s.txt lacks %s, the sentence for code %s", lang, key, code)
 			}
 		}
-		for _, failure := range allFailures() {
-			if catalog[web.FailureKeys[failure]] == "" {
-				t.Errorf("%s.txt lacks a sentence for failure %q", lang, failure)
-			}
-		}
 		for kind := mail.Other; kind <= mail.Broken; kind++ { // every other code is shown by its kind
 			if catalog[web.ErrorKeys[kind.String()]] == "" {
 				t.Errorf("%s.txt lacks a sentence for kind %s", lang, kind)

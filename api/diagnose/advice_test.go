@@ -36,9 +36,7 @@ func TestCatalogsHaveSamePlaceholders(t *testing.T) {
 		}
 		return out
 	}
-	for _, pair := range [][2]string{{adviceEN, adviceNL}, {explainEN, explainNL}} {
-		if en, nl := placeholders(i18n.Parse(pair[0])), placeholders(i18n.Parse(pair[1])); !slices.Equal(en, nl) {
-			t.Errorf("English has\n%q, Dutch\n%q", en, nl)
-		}
+	if en, nl := placeholders(i18n.Parse(adviceEN)), placeholders(i18n.Parse(adviceNL)); !slices.Equal(en, nl) {
+		t.Errorf("English has\n%q, Dutch\n%q", en, nl)
 	}
 }

@@ -2,7 +2,9 @@ package diagnose
 
 import (
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
 )
 
 // DeliveryStop explains why no node delivers mail.
@@ -33,19 +35,19 @@ func (s *DeliveryStop) summary() string {
 
 func (s *DeliveryStop) warning() string { return s.summary() + ": " + s.Cause + "; " + s.Advice }
 
-// check returns the failed check for an account's explanation. Customers do not get the cause.
-func (s *DeliveryStop) check(caller endpoint.Caller) wire.Check {
-	if caller.Account != "" {
-		return endpoint.NewCheck("delivery", wire.Bad, "the mail stays queued", "%s", s.summary())
+// check returns the finding for an account's explanation, or nothing if s is nil. Customers do not get the cause.
+func (s *DeliveryStop) check(caller endpoint.Caller) []finding.Finding {
+	switch {
+	case s == nil:
+		return nil
+	case caller.Account != "":
+		return only(finding.Bad("delivery", "summary", s.summary(), "remedy", i18n.T("stays-queued")))
 	}
-	return endpoint.NewCheck("delivery", wire.Bad, s.Advice, "%s: %s", s.summary(), s.Cause)
+	return only(finding.Bad("delivery", "summary", s.summary(), "cause", s.Cause, "remedy", s.Advice))
 }
 
-func (e *outboundExplainer) checkDeliveryStop() ([]wire.Check, error) {
-	if stop := e.h.DeliveryStop.get(); stop != nil {
-		return []wire.Check{stop.check(e.caller)}, nil
-	}
-	return nil, nil
+func (e *outboundExplainer) checkDeliveryStop() ([]finding.Finding, error) {
+	return e.h.DeliveryStop.get().check(e.caller), nil
 }
 
 // checkDeliveryStop reports a DeliveryStop in the overview, unless checkLeader has reported its cause.

@@ -1,8 +1,8 @@
 package diagnose
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -14,12 +14,14 @@ import (
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/domaindns"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/lineaccess"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/topology"
 	"bsmtpd/api/tracking"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
@@ -95,21 +97,16 @@ type inboundExplainer struct {
 	deliveryStop   *DeliveryStop          // nil while mail is delivered
 	problem        *spool.DeliveryProblem // set if the customer's server refuses all mail
 	replies        queuedReplies
-	failedForward  *failedForward // a forward whose mail bounces; nil if there is none
-	failedRoute    *routeChange   // a route change since which delivery has been failing; nil if there is none
-	rejected       rejectionStats
+	failedRoute    *routeChange      // a route change since which delivery has been failing; nil if there is none
+	hasRejected    bool              // legitimate mail was rejected recently
 	openCase       *port25.Case      // an open abuse case; nil if there is none
-	bypassedDomain mail.Domain       // a domain with a hostname that bypasses the filter
 	rcpt           rcptDecision      // about the address in the request
 	rcptMailbox    *recipientMailbox // set if that address has a user mailbox
-	failedLDAP     mail.Domain       // a domain whose last LDAP sync failed
 	untriedRoute   *routeChange      // a route change with neither a delivery nor a known failure since; nil if there is none
 	out            wire.Explain
 
-	domainCauses     []domaindns.Causes // parallel to out.Domains
-	routeCause       fault.Cause        // why the route check has failed
-	routeCauseDomain mail.Domain        // the domain for which it has failed
-	routeFailures    []failureKey       // parallel to out.Routes
+	domains  []*domaindns.Result
+	failures []failureKey // see failureID
 
 	routes     queues.Routes
 	routeID    uint64           // the ID of route
@@ -135,11 +132,6 @@ type inboundExplainer struct {
 
 	presenceErr error                 // error from reading the online status
 	unmatched   []wire.UnmatchedLogin // recent logins without an account; set for staff if the account has had none
-
-	addressChecks []wire.Check // see checkFixedAddresses
-
-	bounced, quarantined int       // message counts
-	requeueDeadline      mail.Time // until when the most recently bounced message can be requeued
 }
 
 func (h *ExplainHandler) explain(ctx context.Context, in *struct {
@@ -151,7 +143,7 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 }) (*endpoint.Response[wire.Explain], error) {
 	caller := endpoint.CallerOf(ctx)
 	e := &inboundExplainer{h: h, now: h.Node.Now().Std(), caller: caller, forCustomer: caller.Account != ""}
-	e.out = wire.Explain{Login: in.Login, At: e.now.UTC(), Verdict: wire.Skipped, Domains: []wire.DomainCheck{}}
+	e.out = wire.Explain{Login: in.Login, At: e.now.UTC(), Domains: []wire.DomainCheck{}}
 	if err := e.loadState(in.Login); err != nil {
 		return nil, err
 	}
@@ -176,11 +168,12 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 		return nil, err
 	}
 	e.listRoutes()
-	if err := e.runChecks(); err != nil {
+	findings, err := e.runChecks()
+	if err != nil {
 		return nil, err
 	}
-	e.numberFailures()
-	e.localize(in.Locale)
+	e.out.LastFailureID = e.failureID(e.lastFailure())
+	e.render(findings, in.Locale)
 	return &endpoint.Response[wire.Explain]{Body: e.out}, nil
 }
 
@@ -211,9 +204,6 @@ func (e *inboundExplainer) loadState(login mail.Login) error {
 		return err
 	}
 	if err := e.loadMailbox(); err != nil {
-		return err
-	}
-	if e.addressChecks, err = e.h.checkFixedAddresses(e.acct, e.caller); err != nil {
 		return err
 	}
 	e.loadReplies()
@@ -247,8 +237,7 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 	}
 	dnsCtx, cancel := context.WithTimeout(ctx, e.h.ProbeTimeout())
 	defer cancel()
-	e.out.Domains = make([]wire.DomainCheck, len(domains))
-	e.domainCauses = make([]domaindns.Causes, len(domains))
+	e.domains = make([]*domaindns.Result, len(domains))
 	e.mailboxOnly = needsNoServer(e.h.Node.Directory(), e.acct, domains)
 	e.serverless = e.mailboxOnly && e.queue.Messages == 0
 	e.chooseRoute(domains)
@@ -261,162 +250,130 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 	}
 	for i := range domains {
 		if !useDNS || i >= maxCheckedDomains {
-			e.out.Domains[i], e.domainCauses[i] = e.h.DNSChecks.RunChecks(dnsCtx, e.acct, &domains[i], false)
+			e.domains[i] = e.h.DNSChecks.RunChecks(dnsCtx, e.acct, &domains[i], false)
 			continue
 		}
 		wg.Go(func() {
-			e.out.Domains[i], e.domainCauses[i] = e.h.DNSChecks.RunChecks(dnsCtx, e.acct, &domains[i], true)
+			e.domains[i] = e.h.DNSChecks.RunChecks(dnsCtx, e.acct, &domains[i], true)
 		})
 	}
 	wg.Wait()
 	return e.findRouteChange()
 }
 
-// runChecks runs all checks and sets the overall verdict and summary. The summary is the first check with the worst
-// verdict, so likelier causes come first. If mail is queued, it was accepted, so the delivery checks then precede
-// the intake checks.
-func (e *inboundExplainer) runChecks() error {
-	if c, found, err := e.h.checkMove(e.acct.Login); err != nil || found {
-		e.out.Checks, e.out.Verdict, e.out.Summary = []wire.Check{c}, c.Verdict, c.Found+"; "+c.Advice
-		return err
+// render puts the findings into the explanation. With a locale, it adds the text for the customer: what is wrong, that
+// no mail is lost, and what they can do. Help desk staff also read this text to customers on the phone.
+func (e *inboundExplainer) render(findings []finding.Finding, locale string) {
+	words := finding.Renderer{Locale: locale, Args: []any{"login", e.acct.Login, "waiting", e.queuedText(),
+		"route", e.route, "host", e.route.Host, "now", displayRoute(e.route), "port", cmp.Or(e.route.Port, nexthop.PortSMTP)}}
+	e.out.Checks = words.Checks(findings)
+	e.out.Verdict, e.out.Summary, e.out.Says = words.Conclude(findings, "healthy")
+	for _, d := range e.domains {
+		e.out.Domains = append(e.out.Domains, d.Render(words))
+	}
+	for i := range e.out.Routes {
+		e.out.Routes[i].Says = e.routeText(words, &e.out.Routes[i])
+	}
+	if p := e.out.Progress; p != nil {
+		p.Says = progressText(words, p)
+	}
+}
+
+// queuedText tells the customer that the queued mail is safe.
+func (e *inboundExplainer) queuedText() i18n.Text {
+	queued := e.queue.Messages - int64(len(e.viruses)) // a virus will not be delivered
+	switch {
+	case queued <= 0:
+		return i18n.T("waiting-none")
+	case e.hasRejected: // rejected mail is lost unless the sender resends it
+		return i18n.T("waiting-after-rejection", "count", queued)
+	}
+	return i18n.T("waiting", "count", queued)
+}
+
+// displayRoute formats a route for customers, without its TLS mode or the default port.
+func displayRoute(r nexthop.Route) string {
+	r.TLS = ""
+	if r.Port == nexthop.PortSMTP {
+		r.Port = 0
+	}
+	return r.String()
+}
+
+// since returns the time that has passed since t.
+func (e *inboundExplainer) since(t mail.Time) time.Duration { return mail.At(e.now).Sub(t) }
+
+// runChecks runs all checks. The summary is the first finding with the worst verdict, so likelier causes come first.
+// If mail is queued, it was accepted, so the delivery checks then precede the intake checks.
+func (e *inboundExplainer) runChecks() ([]finding.Finding, error) {
+	if moved, err := e.h.checkMove(e.acct.Login, ""); err != nil || moved != nil {
+		return moved, err
 	}
 	bounces, err := e.checkBounces()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	ruleChecks, err := e.checkRules()
+	rules, err := e.checkRules()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	intakeChecks := []wire.Check{e.checkIntake(), e.checkDomains(), e.checkQuota()}
-	checks := e.deliveryChecks(bounces)
-	if c, ok, err := e.checkQuarantine(); err != nil {
-		return err
-	} else if ok {
-		checks = append(checks, c)
+	addresses, err := e.h.checkFixedAddresses(e.acct, e.caller)
+	if err != nil {
+		return nil, err
 	}
-	if c, ok := e.checkForwards(); ok {
-		checks = append(checks, c)
+	quarantine, err := e.checkQuarantine()
+	if err != nil {
+		return nil, err
 	}
-	if c, ok := e.checkMailboxForwards(); ok {
-		checks = append(checks, c)
-	}
-	if c, ok := e.checkRejections(); ok {
-		checks = append(checks, c)
-	}
-	if c, ok := e.checkRouting(); ok {
-		checks = append(checks, c)
-	}
-	if c, ok := e.checkMirrors(); ok {
-		checks = append(checks, c)
-	}
-	if c, ok := e.checkLDAP(); ok {
-		checks = append(checks, c)
-	}
-	if c, ok := e.checkSPF(); ok {
-		checks = append(checks, c)
-	}
+	// A finding about one address is the most specific.
+	first := slices.Concat(only(e.checkActive()), e.checkRecipient(), e.deliveryStop.check(e.caller), rules, addresses)
+	intake := []finding.Finding{e.checkIntake(), e.checkDomains(), e.checkQuota()}
+	delivery := slices.Concat(e.deliveryChecks(bounces), quarantine, e.checkForwards(), e.checkMailboxForwards(),
+		e.checkRejections(), e.checkRouting(), e.checkMirrors(), e.checkLDAP(), e.checkSPF())
 	if e.queue.Messages > 0 {
-		checks = append(checks, intakeChecks...)
-	} else {
-		checks = slices.Insert(checks, 1, intakeChecks...)
+		return slices.Concat(first, delivery, intake), nil
 	}
-	checks = slices.Insert(checks, 1, append(ruleChecks, e.addressChecks...)...)
-	if e.deliveryStop != nil {
-		checks = slices.Insert(checks, 1, e.deliveryStop.check(e.caller))
-	}
-	if c, ok := e.checkRecipient(); ok { // a finding about one address is the most specific
-		checks = slices.Insert(checks, 1, c)
-	}
-	for _, c := range checks {
-		e.out.Checks = append(e.out.Checks, c)
-		e.out.Verdict = wire.Worse(e.out.Verdict, c.Verdict)
-	}
-	e.out.Summary = "no problems found with this account's inbound mail"
-	for _, c := range e.out.Checks {
-		if c.Verdict == e.out.Verdict && c.Verdict != wire.OK && c.Verdict != wire.Skipped {
-			e.out.Summary = c.Found
-			if c.Advice != "" {
-				e.out.Summary += "; " + c.Advice
-			}
-			break
-		}
-	}
-	return nil
+	return slices.Concat(first, intake, delivery), nil
 }
 
-// deliveryChecks returns the checks on delivery from this server to the customer.
-func (e *inboundExplainer) deliveryChecks(bounces wire.Check) []wire.Check {
-	if e.serverless {
-		checks := []wire.Check{e.checkActive(), e.checkMailboxOnly(), bounces}
-		if c := e.checkOpenRelay(); e.openCase != nil {
-			checks = append(checks, c)
-		}
-		return checks
-	}
+// deliveryChecks returns the findings on delivery from this server to the customer.
+func (e *inboundExplainer) deliveryChecks(bounces finding.Finding) []finding.Finding {
 	abuseCase := e.checkOpenRelay()
-	lastAttempt := e.checkLastAttempt()
-	checks := []wire.Check{e.checkActive(), e.checkHold(), e.checkServer(), e.checkRoute(), e.checkPort25(), e.checkBanner(), abuseCase,
-		lastAttempt, bounces, e.checkNextAttempt(), e.checkQueue(), e.checkPresence(), e.checkDuplicateLogin(), e.checkDebounce()}
-	if c, found := e.checkDeferred(lastAttempt.Verdict); found {
-		checks = slices.Insert(checks, slices.Index(checks, lastAttempt)+1, c)
+	if e.serverless {
+		out := []finding.Finding{finding.OK("mailbox/only"), bounces}
+		if e.openCase != nil {
+			out = append(out, abuseCase)
+		}
+		return out
 	}
-	checks = slices.Insert(checks, slices.Index(checks, lastAttempt), e.checkDelayGroups()...)
-	checks = slices.Insert(checks, slices.Index(checks, lastAttempt)+1, e.checkSilentRoutes()...)
+	lastAttempt := e.checkLastAttempt()
+	out := []finding.Finding{e.checkHold(), e.checkServer(), e.checkRoute(), e.checkPort25(), e.checkBanner(), abuseCase}
+	out = append(out, e.checkDelayGroups()...)
+	out = append(out, lastAttempt)
+	out = append(out, e.checkSilentRoutes()...)
+	if e.delayed != nil && !lastAttempt.IsProblem() {
+		out = append(out, e.checkDeferred())
+	}
+	out = append(out, bounces, e.checkNextAttempt(lastAttempt), e.checkQueue(), e.checkPresence(), e.checkDuplicateLogin(), e.checkDebounce())
 	if e.failedRoute != nil { // the other checks describe the new route
-		checks = prioritizeCheck(checks, "route")
+		out = moveToFront(out, "route")
 	}
 	if cause, _ := e.connectionFault(); cause != fault.None {
-		checks = prioritizeCheck(checks, "port25")
+		out = moveToFront(out, "port25")
 	}
 	if e.isOffline() { // an offline customer's server cannot be checked, and may be fine
-		checks = prioritizeCheck(checks, "presence")
+		out = moveToFront(out, "presence")
 	}
 	if e.openCase != nil && e.openCase.ClosesLine() { // a closed line explains all other failures
-		checks = prioritizeCheck(checks, abuseCase.Name)
+		out = moveToFront(out, abuseCase.Name)
 	}
-	return checks
+	return out
 }
 
-// prioritizeCheck moves the named check to second place, after the account check.
-func prioritizeCheck(checks []wire.Check, name string) []wire.Check {
-	i := slices.IndexFunc(checks, func(c wire.Check) bool { return c.Name == name })
-	c := checks[i]
-	return slices.Insert(slices.Delete(checks, i, i+1), 1, c)
+func moveToFront(findings []finding.Finding, name string) []finding.Finding {
+	i := slices.IndexFunc(findings, func(f finding.Finding) bool { return f.Name == name })
+	return slices.Concat(findings[i:i+1], findings[:i], findings[i+1:])
 }
 
-// checkMirrors warns about a mirror that makes no copies because its key is missing. The customer would otherwise
-// not notice until they needed the copies.
-func (e *inboundExplainer) checkMirrors() (wire.Check, bool) {
-	for m := range e.h.Mirror.Catalog().Mirrors(e.acct.Login, nil, new(error)) { // the status reports corrupt mirrors
-		if !e.h.Mirror.HasSecret(m.Key.ID) {
-			return endpoint.NewCheck("mirror", wire.Warn, "if all nodes are up, the mirror needs a new password: bsmtpd mirror show "+string(m.Domain),
-				"no reachable node has the mirror key for %s, so its mail is not being mirrored", m.Domain), true
-		}
-	}
-	return wire.Check{}, false
-}
-
-// checkQuarantine reports the number of quarantined messages. It returns false if there are none.
-func (e *inboundExplainer) checkQuarantine() (wire.Check, bool, error) {
-	q, _, err := e.h.Node.Spool().Queue(spool.QuarantineQueue(e.acct.Login))
-	if err != nil && mail.KindOf(err) != mail.Broken || q.Messages == 0 {
-		return wire.Check{}, false, err
-	}
-	e.quarantined = int(q.Messages)
-	return endpoint.NewCheck("quarantine", wire.OK, fmt.Sprintf("if a message is missing: bsmtpd quarantine list --account %s", e.acct.Login),
-		"%s in quarantine", endpoint.Plural(int(q.Messages), "message")), true, nil
-}
-
-// checkSPF returns the worst SPF result among the account's domains, which affects the mail that the customer sends
-// through this server. ok is false if none was checked.
-func (e *inboundExplainer) checkSPF() (worst wire.Check, ok bool) {
-	for _, d := range e.out.Domains {
-		for _, c := range d.Checks {
-			if c.Name == "spf" && (!ok || wire.Worse(worst.Verdict, c.Verdict) != worst.Verdict) {
-				worst, ok = c, true
-			}
-		}
-	}
-	return worst, ok
-}
+// only returns the result of a check that has one finding.
+func only(f finding.Finding) []finding.Finding { return []finding.Finding{f} }

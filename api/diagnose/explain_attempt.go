@@ -1,10 +1,10 @@
 package diagnose
 
 import (
-	"fmt"
-
-	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
+	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
@@ -40,63 +40,92 @@ func (e *inboundExplainer) lastAttemptFailed() bool {
 	return q.Failing || q.LastOutcome.IsFailure() || q.LastOutcome == spool.OutcomeExpired
 }
 
-func (e *inboundExplainer) checkLastAttempt() wire.Check {
+func (e *inboundExplainer) checkLastAttempt() finding.Finding {
 	q := &e.queue
-	if q.LastAttempt == 0 {
-		return endpoint.NewCheck("last-attempt", wire.Skipped, "", "no delivery attempts yet")
-	}
-	failed := e.lastAttemptFailed()
 	last := q.Fault()
-	if e.isRetrying() {
-		return e.checkActiveSession()
+	var f finding.Finding
+	switch {
+	case q.LastAttempt == 0:
+		return finding.Skipped("last-attempt/none")
+	case e.isRetrying():
+		f = e.checkActiveSession()
+	case e.awaitsObjectStore():
+		f = finding.Bad("last-attempt/storage", "age", e.since(q.LastAttempt), "reason", q.LastReason, "remedy", objectFaultAdvice(last.Cause))
+	default:
+		f = e.checkCompletedAttempt()
 	}
-	if e.awaitsObjectStore() {
-		return endpoint.NewCheck("last-attempt", wire.Bad, objectFaultAdvice(last.Cause),
-			"the last attempt %s deferred older mail: %s", e.formatAgo(q.LastAttempt), q.LastReason)
+	if !f.IsProblem() {
+		return f
 	}
-	text := fmt.Sprintf("last attempt %s (%s)", e.formatAgo(q.LastAttempt), orUnknown(causeTexts[q.LastCause]))
-	if e.failedNode != "" {
-		text += ", from " + e.failedNode
+	f.FailureID = e.failureID(e.lastFailure())
+	if e.awaitsObjectStore() { // the details are not for customers
+		return f
 	}
-	if q.LastRemote != "" && !last.Cause.IsDialFailure() {
-		text += ", to " + q.LastRemote
-	}
-	text += ": " + e.describeLastOutcome()
-	if q.LastSuccess != 0 && q.LastSuccess < q.LastAttempt {
-		text += "; last successful delivery " + e.formatAgo(q.LastSuccess)
-	}
+	return f.QuotingResult(q.LastReason, queues.FailureToWire(q.LastFault))
+}
+
+func (e *inboundExplainer) checkCompletedAttempt() finding.Finding {
+	q := &e.queue
+	last := q.Fault()
+	hadSuccess := q.LastSuccess != 0 && q.LastSuccess < q.LastAttempt
+	args := []any{"age", e.since(q.LastAttempt), "cause", orUnknown(causeTexts[q.LastCause]), "node", e.failedNode,
+		"remote", i18n.If(!last.Cause.IsDialFailure(), q.LastRemote), "outcome", e.describeLastOutcome(),
+		"success", i18n.If(hadSuccess, e.since(q.LastSuccess))}
 	if c := e.routeState.Concurrency; c.RefusedUntil > mail.At(e.now) && !c.WentSilent {
-		text += fmt.Sprintf("; the server allowed only %s, which is the limit until %s or a change of route",
-			endpoint.Plural(c.RefusedAbove, "connection"), formatUTC(c.RefusedUntil))
+		args = append(args, "limit", i18n.T("connection-limit", "count", c.RefusedAbove, "until", formatUTC(c.RefusedUntil)))
 	}
-	retryAdvice := "to try from another node: bsmtpd queue retry --account " + string(e.acct.Login)
-	switch advice := e.lastFaultAdvice(); {
-	case failed && advice != "":
-		return endpoint.NewCheck("last-attempt", wire.Bad, advice, "%s", text)
-	case failed && e.isOffline():
-		return endpoint.NewCheck("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
-	case failed && last.Cause.IsDynamicAddress():
-		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's current address was not known; see the route check for the current state", "%s", text)
-	case failed && e.isFailedNodeDegraded:
-		advice = e.failedNode + " is degraded and probably caused this error; " + retryAdvice
-		return endpoint.NewCheck("last-attempt", wire.Bad, advice, "%s", text)
-	case failed && e.failedNode == "" && e.origin.Fault != "" && !e.forCustomer:
-		advice = e.origin.Node + " is degraded and may have caused this error; run this command on another node"
-		return endpoint.NewCheck("last-attempt", wire.Bad, advice, "%s", text)
-	case failed && e.failedNode == "" && e.routeState.Cause == spool.CauseFastRetry:
-		advice := fmt.Sprintf("the server may still be starting or limiting its rate, so the delay between attempts doubles up to %s; "+
-			"see the server and port 25 checks for the current state", formatAge(e.settings.Retry))
-		return endpoint.NewCheck("last-attempt", wire.Bad, advice, "%s", text)
-	case failed && e.origin.Node != "" && !last.IsRefusal() && !e.forCustomer:
-		advice = "the customer's server, the network or the node that made the attempt may be at fault; see the port 25 check; "
-		return endpoint.NewCheck("last-attempt", wire.Bad, advice+retryAdvice, "%s", text)
-	case failed:
-		const advice = "the customer's server or the network caused this error; see the server and port 25 checks for the current state"
-		return endpoint.NewCheck("last-attempt", wire.Bad, advice, "%s", text)
+	switch {
+	case e.lastAttemptFailed():
+		verdict, remedy := e.adviseOnFailure()
+		return finding.New(verdict, e.failedAttemptCode(), append(args, "remedy", remedy)...)
+	case last.IsRejection() && !e.replies.permanent: // none of the rejected mail is still queued
+		return finding.Warn("last-attempt/partial/returned", args...)
 	case last.IsRefusal():
-		return endpoint.NewCheck("last-attempt", wire.Warn, "the customer's server did not accept all messages; see its reply for the reason", "%s", text)
+		return finding.Warn("last-attempt/partial", args...)
 	}
-	return endpoint.NewCheck("last-attempt", wire.OK, "", "%s", text)
+	return finding.OK("last-attempt/ok", args...)
+}
+
+// failedAttemptCode returns the code for how far the last attempt came.
+func (e *inboundExplainer) failedAttemptCode() string {
+	switch cause, _ := e.connectionFault(); {
+	case cause != fault.None:
+		return "last-attempt/route"
+	case e.queue.Fault().IsRefusal():
+		return "last-attempt/refused"
+	case e.queue.LastOutcome == spool.OutcomeLost && !e.isOffline():
+		return "last-attempt/lost"
+	}
+	return "last-attempt/unreachable"
+}
+
+// adviseOnFailure returns the verdict on a failed attempt, and where staff should look for the cause.
+func (e *inboundExplainer) adviseOnFailure() (wire.Verdict, i18n.Text) {
+	last := e.queue.Fault()
+	current, _ := e.connectionFault()
+	switch {
+	case last.Cause == fault.CertUnknown: // the probe may have run on a node that has the certificate
+		return wire.Bad, i18n.T("attempt/certificate")
+	case e.isRouteFault(last.Cause) && last.Cause == current:
+		return wire.Bad, i18n.T("attempt/route")
+	case e.isRouteFault(last.Cause):
+		return wire.Bad, i18n.T("attempt/earlier-route", "repair", e.repair(last.Cause))
+	case last.Fallback.NeedsRepair():
+		return wire.Bad, i18n.T("attempt/fallback")
+	case e.isOffline():
+		return wire.Warn, i18n.T("attempt/offline")
+	case last.Cause.IsDynamicAddress():
+		return wire.Bad, i18n.T("attempt/no-address")
+	case e.isFailedNodeDegraded:
+		return wire.Bad, i18n.T("attempt/degraded")
+	case e.failedNode == "" && e.origin.Fault != "" && !e.forCustomer:
+		return wire.Bad, i18n.T("attempt/degraded-here", "node", e.origin.Node)
+	case e.failedNode == "" && e.routeState.Cause == spool.CauseFastRetry:
+		return wire.Bad, i18n.T("attempt/starting", "age", e.settings.Retry)
+	case e.origin.Node != "" && !last.IsRefusal() && !e.forCustomer:
+		return wire.Bad, i18n.T("attempt/cluster")
+	}
+	return wire.Bad, i18n.T("attempt")
 }
 
 // awaitsObjectStore reports whether the last completed attempt could not read queued mail from the object store.
@@ -105,11 +134,11 @@ func (e *inboundExplainer) awaitsObjectStore() bool {
 }
 
 // objectFaultAdvice returns the advice for mail that cannot be read from the object store.
-func objectFaultAdvice(cause fault.Cause) string {
+func objectFaultAdvice(cause fault.Cause) i18n.Text {
 	if cause == fault.ObjectDamaged {
-		return "the receiving server is not at fault, and the mail stays queued; run 'bsmtpd objects repair'"
+		return i18n.T("object-store/damaged")
 	}
-	return "the receiving server is not at fault, and the mail is delivered when the store returns; for the cause: bsmtpd status"
+	return i18n.T("object-store")
 }
 
 // isDelivering reports whether a delivery session has an unexpired claim on the queue.
@@ -128,29 +157,29 @@ func (e *inboundExplainer) isRetrying() bool {
 
 // checkActiveSession reports on the running delivery session. If earlier attempts failed, this one probably will
 // too, so the verdict is then OK only once it has delivered a message.
-func (e *inboundExplainer) checkActiveSession() wire.Check {
-	const name, advice = "last-attempt", "check again when the session has ended"
+func (e *inboundExplainer) checkActiveSession() finding.Finding {
 	q := &e.queue
-	text := fmt.Sprintf("delivery in progress, started %s (%s)", e.formatAgo(q.Claim.Since), orUnknown(causeTexts[q.Claim.Cause]))
-	switch withPrevious := text + "; previous attempt: " + e.describeLastOutcome(); {
-	case !e.lastAttemptFailed() && !e.replies.refused && !e.awaitsObjectStore(), e.out.Progress.Sent > 0:
-		return endpoint.NewCheck(name, wire.OK, "", "%s", text)
-	case q.Failing && q.Failures > 1 && !e.isOffline():
-		return endpoint.NewCheck(name, wire.Bad, advice, "%s", withPrevious)
-	default:
-		return endpoint.NewCheck(name, wire.Warn, advice, "%s", withPrevious)
+	args := []any{"age", e.since(q.Claim.Since), "cause", orUnknown(causeTexts[q.Claim.Cause]), "outcome", e.describeLastOutcome()}
+	hadTrouble := e.lastAttemptFailed() || e.replies.refused || e.awaitsObjectStore()
+	if !hadTrouble || e.isReceiving() {
+		return finding.OK("last-attempt/busy", args...)
 	}
+	f := finding.Warn("last-attempt/again", args...)
+	if q.Failing && q.Failures > 1 {
+		f.Verdict = e.badUnlessOffline()
+	}
+	switch {
+	case e.awaitsObjectStore():
+		return f.Case("storage")
+	case !q.Fault().IsRefusal():
+		return f.Case("unreachable")
+	}
+	return f
 }
 
 // describeLastOutcome describes the result of the last completed delivery attempt.
-func (e *inboundExplainer) describeLastOutcome() string {
+func (e *inboundExplainer) describeLastOutcome() i18n.Text {
 	q := &e.queue
-	text := orUnknown(outcomeTexts[q.LastOutcome])
-	if q.Failing && q.Failures > 1 {
-		text += fmt.Sprintf(" (%d consecutive failures)", q.Failures)
-	}
-	if q.LastReason != "" {
-		text += ": " + q.LastReason
-	}
-	return text
+	isRepeated := q.Failing && q.Failures > 1
+	return i18n.T("outcome", "result", orUnknown(outcomeTexts[q.LastOutcome]), "failures", i18n.If(isRepeated, q.Failures), "reason", q.LastReason)
 }

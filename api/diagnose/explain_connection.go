@@ -2,34 +2,17 @@ package diagnose
 
 import (
 	"crypto/x509"
-	"strings"
+	"errors"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
+	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
-
-// causeRemedies holds the advice for each cause of a failed connection. {set} is the command that sets the route,
-// and {fixed} is the result of correctRoute.
-var causeRemedies = map[fault.Cause]string{
-	fault.PinMismatch:   "another machine may have the server's address; if the customer confirms that the certificate was replaced: {set} {fixed}",
-	fault.Unverified:    "the customer must install a valid certificate for the route's host name; or, if they confirm this one, pin it: {set} {fixed}",
-	fault.NoStartTLS:    "the customer must enable STARTTLS on the server; then test it: {set} {route} --dry-run",
-	fault.PlainPort:     "use STARTTLS on this port: {set} {fixed}",
-	fault.TLSPort:       "use implicit TLS on this port: {set} {fixed}",
-	fault.CertUnknown:   "add the certificate to delivery.client_certificates on every node, or correct the name in the route; then test it: {set} {route} --dry-run",
-	fault.CertRefused:   "the server must trust the client certificate that the route selects with /cert=NAME; after correcting either, test it: {set} {route} --dry-run",
-	fault.CertUsage:     "select a client certificate with the extended key usage clientAuth; test it: {set} {route} --dry-run",
-	fault.TLSFailed:     "the customer must check the server's certificate, key and log; then test it: {set} {route} --dry-run",
-	fault.LoginDeferred: "the customer must check the server's authentication service; then test it: {set} {route} --dry-run",
-	fault.NoPassword:    "enter the password: {set} {route} --route-password-file -",
-	fault.NoAuth:        "the customer must enable AUTH PLAIN or LOGIN; or remove the login: {set} {fixed}",
-	fault.LoginRefused:  "check the user name with the customer, and enter the current password: {set} {route} --route-password-file -",
-	fault.NotLMTP:       "correct the port; or, if the server speaks SMTP: {set} {fixed}",
-}
 
 // correctRoute returns the route that avoids a cause, or r if no change of the route does. cert is the server's
 // certificate, and may be nil.
@@ -90,50 +73,114 @@ func (e *inboundExplainer) isRouteFault(cause fault.Cause) bool {
 	return cause.NeedsRepair() && !e.isOffline()
 }
 
-// lastFaultAdvice returns the advice for a last attempt that failed with a known cause, and "" otherwise.
-func (e *inboundExplainer) lastFaultAdvice() string {
-	last := e.queue.Fault()
-	cause := last.Cause
-	current, _ := e.connectionFault()
+// checkPort25 reports whether a push can connect to the customer's server.
+func (e *inboundExplainer) checkPort25() finding.Finding {
+	f := e.checkConnection()
+	key := e.probeFailure()
+	if e.probe == nil && f.Verdict == wire.Bad { // the evidence is the last attempt
+		key = e.lastFailure()
+	}
+	f.FailureID = e.failureID(key)
+	return f
+}
+
+func (e *inboundExplainer) checkConnection() finding.Finding {
+	p := e.probe
+	switch cause, text := e.connectionFault(); {
+	case cause != fault.None:
+		return e.checkConnectionFault(cause, text)
+	case e.origin.Fault != "" && !e.forCustomer:
+		return finding.Warn("port25/degraded", "node", e.origin.Node, "error", e.origin.Fault)
+	case e.isReceiving():
+		return finding.OK("port25/ok/receiving")
+	case p == nil:
+		return finding.Skipped("port25/skipped")
+	case p.Err == nil:
+		return finding.OK("port25/ok", "remote", p.remote, "banner", p.banner)
+	case p.refused:
+		return finding.Bad("port25/refused", "remote", p.remote, "error", p.Err).QuotingResult(p.Err.Error(), queues.FailureToWire(p.fault))
+	case p.fault.Cause.IsDynamicAddress():
+		return finding.Skipped("port25/skipped", "error", p.Err)
+	case e.isOffline():
+		return finding.Skipped("port25/skipped/offline", "error", p.Err)
+	}
+	return e.checkUnreachable()
+}
+
+// checkUnreachable reports a probe that could not connect.
+func (e *inboundExplainer) checkUnreachable() finding.Finding {
+	err := e.probe.Err
+	code := unreachableCode(err)
 	switch {
-	case cause == fault.CertUnknown: // the probe may have run on a node that has the certificate
-		return "any node may deliver the mail, so the certificate must be in delivery.client_certificates on every node; add it, or correct the name in the route"
-	case e.isRouteFault(cause) && cause == current:
-		return "retries fail until the route or its server is corrected; see the port 25 check for the remedy"
-	case e.isRouteFault(cause):
-		return "unless this has been corrected since, " + e.causeRemedy(cause)
-	case last.Fallback.NeedsRepair():
-		return "the fallback route fails until it or its server is corrected; see the routing check for its effective TLS policy, and the route and port 25 checks for the route"
+	case e.failedRoute != nil:
+		code = "port25/unreachable/moved"
+	case e.presence.LastEvent != 0 && !e.presence.Online: // any refusal came from another host
+		code += "/offline"
 	}
-	return ""
+	if e.origin.Node == "" || errors.Is(err, smtpclient.ErrInternalRoute) {
+		return finding.Bad(code, "error", err)
+	}
+	return finding.Bad(code, "error", err, "node", e.origin.Node).Wrap("node") // other nodes may still reach the server
 }
 
-// checkConnectionFault reports the result of connectionFault, if there is one.
-func (e *inboundExplainer) checkConnectionFault() (_ wire.Check, found bool) {
-	cause, text := e.connectionFault()
-	if cause == fault.None {
-		return wire.Check{}, false
+// unreachableCode returns the code for a failed connection.
+func unreachableCode(err error) string {
+	switch info := smtpclient.FaultOf(err); {
+	case errors.Is(err, smtpclient.ErrInternalRoute):
+		return "port25/unreachable/internal"
+	case info.Cause == fault.DNS:
+		return "port25/unreachable/dns"
+	case info.TimedOut:
+		return "port25/unreachable/timeout"
+	case info.Cause == fault.Closed:
+		return "port25/unreachable/closed"
 	}
-	effect := "the mail stays queued"
-	if directory.FallbackOf(e.acct, e.routeDomain).Host != "" {
-		effect += " unless the fallback route accepts it"
-	}
+	return "port25/unreachable"
+}
+
+// checkConnectionFault reports the result of connectionFault.
+func (e *inboundExplainer) checkConnectionFault(cause fault.Cause, text string) finding.Finding {
+	unusable := "unusable"
 	if e.probe == nil { // the attempt may have used another domain's route
-		return endpoint.NewCheck("port25", wire.Bad, e.causeRemedy(cause), "the last attempt could not use its route, so %s: %s", effect, text), true
+		unusable += "/attempt"
 	}
-	return endpoint.NewCheck("port25", wire.Bad, e.causeRemedy(cause), "%s cannot be used, so %s: %s", e.route, effect, text), true
+	fallback := i18n.If(directory.FallbackOf(e.acct, e.routeDomain).Host != "", i18n.T("unless-fallback"))
+	f := finding.Bad("port25/fault/"+cause.String(), "unusable", i18n.T(unusable), "fallback", fallback, "error", text, "remedy", e.repair(cause))
+	return f.QuotingResult(text, queues.FailureToWire(fault.Info{Cause: cause}))
 }
 
-// causeRemedy returns the operator's advice for a cause. Without a probe that confirms the cause, it advises a test.
-func (e *inboundExplainer) causeRemedy(cause fault.Cause) string {
+func (e *inboundExplainer) checkBanner() finding.Finding {
+	failure := e.lastFailure()
+	if e.probe != nil && e.probe.banner != "" {
+		e.out.Banner = e.probe.banner
+		failure = e.probeFailure()
+	}
+	f := finding.OK("banner/ok", "banner", e.out.Banner)
+	switch {
+	case e.out.Banner == "":
+		return finding.Skipped("banner/none")
+	case smtpclient.IsPIX(e.out.Banner):
+		return finding.Warn("banner/masked", f.Args...)
+	case e.probe == nil:
+		f = f.Case("last")
+	}
+	if failure.cause == fault.Banner { // the banner is that failure's reply
+		f.FailureID = e.failureID(failure)
+	}
+	return f
+}
+
+// repair returns the advice for a cause. Without a probe that confirms the cause, it advises staff to test the route.
+func (e *inboundExplainer) repair(cause fault.Cause) i18n.Text {
 	set := "bsmtpd account route " + string(e.acct.Login)
 	if e.routeAddress != "" {
 		set = "bsmtpd domain route add " + e.routeAddress + " --to"
 	} else if d := e.routeDomain; d != nil && d.Route != (nexthop.Route{}) {
 		set = "bsmtpd domain route " + string(d.Name)
 	}
+	key := "repair/" + cause.String()
 	if e.probe == nil || e.probe.fault.Cause != cause {
-		return "a route test shows what to correct: " + set + " " + routeArg(e.route) + " --dry-run"
+		return i18n.T("repair-unconfirmed", "set", set, "current", routeArg(e.route), "repair", i18n.T(key))
 	}
-	return strings.NewReplacer("{set}", set, "{route}", routeArg(e.route), "{fixed}", routeArg(correctRoute(e.route, cause, e.probe.cert))).Replace(causeRemedies[cause])
+	return i18n.T(key, "set", set, "current", routeArg(e.route), "fixed", routeArg(correctRoute(e.route, cause, e.probe.cert)))
 }

@@ -1,6 +1,8 @@
 package diagnose
 
 import (
+	"slices"
+
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail/fault"
@@ -31,48 +33,12 @@ func newFailureKey(route uint64, remote string, info fault.Info) failureKey {
 	return key
 }
 
-// numberFailures gives the checks, the routes and the last attempt the same FailureID if they report the same failure.
-func (e *inboundExplainer) numberFailures() {
-	ids := map[failureKey]int{{}: 0}
-	number := func(key failureKey) int {
-		if _, found := ids[key]; !found {
-			ids[key] = len(ids)
-		}
-		return ids[key]
+// failureID returns the wire.Check.FailureID of a failure, or 0 for the zero key.
+func (e *inboundExplainer) failureID(key failureKey) int {
+	if key != (failureKey{}) && !slices.Contains(e.failures, key) {
+		e.failures = append(e.failures, key)
 	}
-	for i := range e.out.Checks {
-		e.out.Checks[i].FailureID = number(e.checkFailure(&e.out.Checks[i]))
-	}
-	for i := range e.out.Routes {
-		e.out.Routes[i].FailureID = number(e.routeFailures[i])
-	}
-	e.out.LastFailureID = number(e.lastFailure())
-}
-
-// checkFailure returns the failure that a check quotes.
-func (e *inboundExplainer) checkFailure(c *wire.Check) failureKey {
-	if c.Name == "banner" && c.Verdict == wire.OK {
-		return e.bannerFailure()
-	}
-	if c.Verdict == wire.OK {
-		return failureKey{}
-	}
-	switch c.Name {
-	case "server":
-		return e.serverFailure()
-	case "route":
-		return e.lookupFailure()
-	case "port25":
-		if cause, _ := e.connectionFault(); e.probe == nil && cause != fault.None {
-			return e.lastFailure()
-		}
-		return e.probeFailure()
-	case "last-attempt":
-		return e.lastFailure()
-	case "deferred":
-		return e.delayed.failure
-	}
-	return failureKey{}
+	return slices.Index(e.failures, key) + 1
 }
 
 func (e *inboundExplainer) probeFailure() failureKey {
@@ -95,36 +61,4 @@ func (e *inboundExplainer) lastFailure() failureKey {
 		route = tried[0]
 	}
 	return newFailureKey(route, e.queue.LastRemote, e.queue.Fault())
-}
-
-// serverFailure returns the failure that checkServer quotes, unless it reports on a single domain.
-func (e *inboundExplainer) serverFailure() failureKey {
-	switch route := e.replies.refusingRoute; {
-	case e.rejectsOneDomain():
-	case e.problem != nil:
-		return newFailureKey(0, e.problem.Rejection.Remote, e.problem.Rejection.Fault())
-	case route != nil:
-		return newFailureKey(route.ID, route.LastRemote, route.Fault())
-	}
-	return failureKey{}
-}
-
-// lookupFailure returns the failure that checkRoute has found, if it concerns the route that the other checks describe.
-func (e *inboundExplainer) lookupFailure() failureKey {
-	if e.routeDomain == nil || e.routeDomain.Name != e.routeCauseDomain || e.routeAddress != "" {
-		return failureKey{}
-	}
-	return newFailureKey(e.routeID, "", fault.Info{Cause: e.routeCause})
-}
-
-// bannerFailure returns the failure whose reply is the banner of the explanation.
-func (e *inboundExplainer) bannerFailure() failureKey {
-	key := e.lastFailure()
-	if e.probe != nil && e.probe.banner != "" {
-		key = e.probeFailure()
-	}
-	if key.cause != fault.Banner {
-		return failureKey{}
-	}
-	return key
 }

@@ -1,13 +1,13 @@
 package diagnose
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -31,60 +31,48 @@ type failedForward struct {
 }
 
 // checkForwards reports a forward whose mail bounces. No other check would detect this: the customer misses the
-// mail even though their own server works. ok is false if there are no forwards.
-func (e *inboundExplainer) checkForwards() (c wire.Check, ok bool) {
+// mail even though their own server works.
+func (e *inboundExplainer) checkForwards() []finding.Finding {
 	holders := []*directory.Account{e.acct}
 	if e.rcptMailbox != nil && !e.acct.IsMailbox() {
 		holders = []*directory.Account{e.rcptMailbox.Account, e.acct}
 	}
-	var partial bool
+	var hasForwards, partial bool
 	for _, holder := range holders {
 		forwards, _ := endpoint.ForwardsOf(e.h.Node.Directory(), holder) // the forward list reports errors
-		if len(forwards) == 0 || e.failedForward != nil {
+		if len(forwards) == 0 {
 			continue
 		}
-		ok = true
 		failure, isPartial := e.findFailedForward(holder, forwards)
-		e.failedForward = failure
+		hasForwards = true
 		partial = partial || isPartial
+		if failure != nil {
+			return only(failure.finding(e.since(failure.lastBounce), partial))
+		}
 	}
 	switch {
-	case !ok:
-		return c, false
-	case e.failedForward == nil && partial:
-		return endpoint.NewCheck("forwards", wire.Skipped, "", "no bounce was found, but not all recent messages could be checked; "+
-			"to list bounces: bsmtpd history search --account %s --state bounced", e.acct.Login), true
-	case e.failedForward == nil:
-		return endpoint.NewCheck("forwards", wire.OK, "", "no forwarded mail has bounced recently"), true
+	case !hasForwards:
+		return nil
+	case partial:
+		return only(finding.Skipped("forwards/unchecked"))
 	}
-	failure, v := e.failedForward, wire.Bad
-	if failure.keepCopy {
-		v = wire.Warn
-	}
-	if failure.isPrivate {
-		return endpoint.NewCheck("forwards", v, "the user and the account's owner can see the details in the history",
-			"forwarded mail of %s has bounced", failure.from), true
-	}
-	name := string(failure.from)
-	if failure.isUsers {
-		name += " --kind user"
-	}
-	advice := fmt.Sprintf("correct the destination: bsmtpd forward add %s --to ADDRESS; "+
-		"or deliver to the customer instead: bsmtpd forward remove %[1]s", name)
-	return endpoint.NewCheck("forwards", v, advice,
-		"mail for %s is forwarded to %s, where %s bounced, most recently %s: %s", failure.from, failure.to, countMessages(failure.bounces, partial), e.formatAgo(failure.lastBounce), failure.replyText), true
+	return only(finding.OK("forwards/ok"))
 }
 
 // phrase returns the customer-facing phrase for the failure.
-func (f *failedForward) phrase() phrase {
+func (f *failedForward) finding(age time.Duration, partial bool) finding.Finding {
+	verdict, code := wire.Bad, "forwards/failed"
+	if f.keepCopy {
+		verdict, code = wire.Warn, "forwards/failed/copy"
+	}
 	if f.isPrivate {
-		return phrase{key: "forwards-private", from: string(f.from)}
+		return finding.New(verdict, "forwards/private", "from", f.from)
 	}
-	p := phrase{count: f.bounces, quote: f.replyText, failure: f.replyClass, from: string(f.from), to: string(f.to)}
+	out := finding.New(verdict, code, "from", f.from, "to", f.to, "total", messages(f.bounces, partial), "age", age, "reply", f.replyText)
 	if f.isUsers {
-		p.adviceKey = "forwards-user"
+		out = out.Case("user", "kind", "user")
 	}
-	return p
+	return out.QuotingResult(f.replyText, f.replyClass)
 }
 
 // findPausedForward returns the address of the account's first paused forward, or "" if there is none.
@@ -99,14 +87,17 @@ func (e *inboundExplainer) findPausedForward() mail.Address {
 	return ""
 }
 
-// checkMailboxForwards lists the forwards of the user mailbox that the request names. ok is false if there are none.
-func (e *inboundExplainer) checkMailboxForwards() (c wire.Check, ok bool) {
+// checkMailboxForwards lists the forwards of the user mailbox that the request names, if it has any.
+func (e *inboundExplainer) checkMailboxForwards() []finding.Finding {
 	login := e.acct.Login
 	if e.rcptMailbox != nil {
 		login = e.rcptMailbox.Login
 	}
 	text := endpoint.DescribeForwards(e.caller, e.h.Node, login).In("en")
-	return endpoint.NewCheck("mailbox-forwards", wire.OK, "", "%s", text), text != ""
+	if text == "" {
+		return nil
+	}
+	return only(finding.OK("mailbox-forwards", "text", text))
 }
 
 // findFailedForward returns the forward destination with the most recent bounce and no delivery since, or nil if

@@ -3,7 +3,6 @@ package diagnose
 import (
 	"iter"
 
-	"bsmtpd/api/endpoint"
 	"bsmtpd/spool/history"
 )
 
@@ -31,12 +30,4 @@ func (e *inboundExplainer) scanHistory(q *history.Query, limit int, partial *boo
 		}
 		*partial = page.More
 	}
-}
-
-// countMessages formats the number of messages that a scan has found.
-func countMessages(n int, partial bool) string {
-	if partial {
-		return "at least " + endpoint.Plural(n, "message")
-	}
-	return endpoint.Plural(n, "message")
 }

@@ -1,13 +1,11 @@
 package diagnose
 
 import (
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/endpoint"
-	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/quota"
@@ -70,55 +68,4 @@ func (e *inboundExplainer) isMailboxFilling() bool {
 // isFullAndPaused reports whether the quota is full while a paused forward defers mail.
 func (e *inboundExplainer) isFullAndPaused() bool {
 	return e.usage.Bytes >= e.quotaBytes && e.pausedAddress != ""
-}
-
-// checkNoDomain returns the domains check for an account without domains.
-func (e *inboundExplainer) checkNoDomain() wire.Check {
-	advice := fmt.Sprintf("add a domain: bsmtpd domain add DOMAIN --account %s", e.acct.Login)
-	switch providerAddr := accounts.ProviderAddress(e.h.Node.Directory(), e.acct.Login); {
-	case e.mailboxOnly:
-		return endpoint.NewCheck("domains", wire.OK, "", "mail for %s is accepted; the account has no domain of its own", providerAddr)
-	case providerAddr != "":
-		return endpoint.NewCheck("domains", wire.Bad, advice, "the account has a server but no domain yet; only mail for %s is accepted, and it stays in the mailbox", providerAddr)
-	}
-	return endpoint.NewCheck("domains", wire.Bad, advice, "the account has no domain, so it cannot receive mail")
-}
-
-// noDomainPhrase returns the customer-facing phrase for checkNoDomain.
-func (t *translator) noDomainPhrase() phrase {
-	switch providerAddr := accounts.ProviderAddress(t.h.Node.Directory(), t.acct.Login); {
-	case t.mailboxOnly:
-		return phrase{key: "domains-mailbox", to: providerAddr}
-	case providerAddr != "":
-		return phrase{key: "domains-not-yet", adviceKey: "domains-none", to: providerAddr}
-	}
-	return phrase{key: "domains-none"}
-}
-
-// checkMailboxOnly replaces the delivery checks for an account that needs no mail server.
-func (e *inboundExplainer) checkMailboxOnly() wire.Check {
-	return endpoint.NewCheck("mailbox", wire.OK, "", "all mail is stored in the mailbox for the customer to fetch; no mail server is needed")
-}
-
-// quotaPhrase returns the customer-facing phrase for checkQuota.
-func (t *translator) quotaPhrase(verdict wire.Verdict) phrase {
-	if verdict == wire.OK {
-		return phrase{}
-	}
-	key := "quota-" + string(verdict)
-	p := phrase{key: key, adviceKey: key}
-	switch {
-	case t.hasRoomBesideReturned():
-		return phrase{key: "quota-returned", adviceKey: "quota-mailbox"}
-	case t.isMailboxFilling():
-		return phrase{key: "quota-reserved", adviceKey: "quota-mailbox"}
-	case t.defersWhenFull:
-		p.key += "-defers"
-	case t.isFullAndPaused():
-		p.key = "quota-paused"
-	}
-	if t.isFullAndPaused() || t.isMostlyMailbox() {
-		p.adviceKey = "quota-mailbox"
-	}
-	return p
 }

@@ -2,24 +2,24 @@ package diagnose
 
 import (
 	"bsmtpd/account/move"
-	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
 
-// checkMove reports on an account that a move has closed in this cluster. If found is set, the other checks of
-// inbound mail do not apply, because this cluster does not deliver the account's mail.
-func (h *ExplainHandler) checkMove(login mail.Login) (c wire.Check, found bool, err error) {
+// checkMove reports on an account that a move has closed in this cluster. If there is a finding, the other checks of
+// inbound mail do not apply, because this cluster does not deliver the account's mail. prefix is "out-" for outbound mail.
+func (h *ExplainHandler) checkMove(login mail.Login, prefix string) ([]finding.Finding, error) {
 	d, err := move.Reader{R: h.Node.Directory().R}.Describe(login)
 	if err != nil || d.Phase == 0 || d.Phase == move.Copying {
-		return c, false, err
+		return nil, err
 	}
-	advice := "for details: bsmtpd account move " + string(login) + " --status"
+	verdict, code := wire.Warn, "moving"
 	switch {
 	case d.Failing:
-		return endpoint.NewCheck("moved", wire.Bad, advice, "%s", d.Text), true, nil
+		verdict, code = wire.Bad, "moved/failing"
 	case d.Phase == move.Forwarding || d.Phase == move.Ending:
-		return endpoint.NewCheck("moved", wire.Warn, "run bsmtpd account explain in that cluster", "%s", d.Text), true, nil
+		code = "moved"
 	}
-	return endpoint.NewCheck("moving", wire.Warn, advice, "%s", d.Text), true, nil
+	return only(finding.New(verdict, prefix+code, "account", login, "text", d.Text)), nil
 }

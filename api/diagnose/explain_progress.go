@@ -3,11 +3,12 @@ package diagnose
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
+	"bsmtpd/api/finding"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/spool/history"
 )
@@ -43,36 +44,35 @@ func (e *inboundExplainer) isReceiving() bool {
 }
 
 // progressText describes the progress of a delivery session to the customer.
-func (t *translator) progressText(p *wire.DeliveryProgress) string {
+func progressText(words finding.Renderer, p *wire.DeliveryProgress) string {
 	var sentences []string
 	if p.Sent > 0 {
-		text, _ := t.catalog.Translate("progress", "sent", strconv.Itoa(p.Sent), "total", strconv.Itoa(p.Total))
-		sentences = append(sentences, text)
+		sentences = append(sentences, words.ForCustomer(i18n.T("progress", "sent", p.Sent, "total", p.Total)))
 	}
 	for _, m := range p.Transfers {
-		text, _ := t.catalog.Translate("progress-transfer", "percent", strconv.FormatInt(100*m.Sent/m.Size, 10))
-		sentences = append(sentences, text)
+		sentences = append(sentences, words.ForCustomer(i18n.T("progress-transfer", "percent", 100*m.Sent/m.Size)))
 	}
-	return strings.Join(sentences, " ")
+	return strings.TrimSpace(strings.Join(sentences, " "))
 }
 
-// describeProgress describes the progress of the running delivery session, so that a user can distinguish a slow
-// server from a dead one.
-func (e *inboundExplainer) describeProgress() string {
-	c := e.queue.Claim
-	text := fmt.Sprintf("a delivery session on node %s has been running for %s", c.Node, e.formatElapsed(c.Since))
-	for _, m := range e.out.Progress.Transfers {
-		text += fmt.Sprintf("; sending message %s to %s, %d%% of %s", m.QueueID, m.Server, 100*m.Sent/m.Size, mail.Size(m.Size))
+// checkProgress reports the progress of the running delivery session, so that a user can distinguish a slow server
+// from a dead one.
+func (e *inboundExplainer) checkProgress() finding.Finding {
+	c, p := e.queue.Claim, e.out.Progress
+	var transfers []i18n.Text
+	for _, m := range p.Transfers {
+		transfers = append(transfers, i18n.T("transfer", "id", m.QueueID, "server", m.Server, "percent", 100*m.Sent/m.Size, "size", mail.Size(m.Size)))
 	}
-	sent := e.out.Progress.Sent
-	if sent == 0 {
-		return text
+	f := finding.OK("next-attempt/running", "node", c.Node, "age", e.since(c.Since), "transfers", transfers)
+	if p.Sent == 0 {
+		return f
 	}
-	total := strconv.Itoa(e.out.Progress.Total)
-	if sent == maxProgressCount {
-		total = "at least " + total
+	var total any = p.Total
+	if p.Sent == maxProgressCount {
+		total = i18n.T("at-least", "n", p.Total)
 	}
-	return fmt.Sprintf("%d of %s sent, %s per message; %s", sent, total, formatAverage(mail.At(e.now).Sub(c.Since), sent), text)
+	f.Args = append(f.Args, "sent", p.Sent, "total", total, "average", formatAverage(e.since(c.Since), p.Sent))
+	return f
 }
 
 // countSentSince counts the account's inbound messages delivered since the given time, up to maxProgressCount. The

@@ -2,14 +2,14 @@ package diagnose
 
 import (
 	"context"
-	"fmt"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/recipient"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/endpoint"
-	"bsmtpd/api/wire"
+	"bsmtpd/api/finding"
 	"bsmtpd/filter/ldapsync/sources"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 	"bsmtpd/quota"
@@ -67,7 +67,7 @@ type recipientMailbox struct {
 	*directory.Account
 	to      mail.Address
 	usage   quota.Usage
-	refusal string // see describeRefusal
+	refusal i18n.Text // see describeRefusal
 
 	isPaused         bool // its forward is paused; see quota.Overflow
 	forwardsWhenFull bool
@@ -85,62 +85,48 @@ func (m *recipientMailbox) loadUsage(r quota.Reader) (err error) {
 	return err
 }
 
-// pausedFinding is the format of the finding for an address whose forward is paused.
-const pausedFinding = "mail for %s is deferred: messages that could not be forwarded were returned, and exceed the quota"
-
 // check reports whether the mailbox accepts mail.
-func (m *recipientMailbox) check() wire.Check {
-	const name = "user-mailbox"
-	address := m.PrimaryAddress()
-	freeSpace := fmt.Sprintf("the user must delete mail and empty Trash, or raise the quota: bsmtpd mailbox set %s --quota SIZE", address)
+func (m *recipientMailbox) check() finding.Finding {
+	args := []any{"to", m.to, "mailbox", m.PrimaryAddress(), "used", mail.Size(m.usage.Bytes), "limit", mail.Size(m.Quota)}
+	isFull := m.usage.Bytes >= m.Quota
 	switch {
 	case m.Inactive != "":
-		return endpoint.NewCheck(name, wire.Bad, fmt.Sprintf("see: bsmtpd mailbox show %s", address),
-			"mail for %s is %s: mailbox %s is disabled", m.to, m.refusal, address)
+		return finding.Bad("user-mailbox/closed/disabled", append(args, "result", m.refusal)...)
 	case m.isPaused:
-		return endpoint.NewCheck(name, wire.Bad, freeSpace, pausedFinding, m.to)
-	case m.usage.Bytes >= m.Quota && m.forwardsWhenFull:
-		return endpoint.NewCheck(name, wire.Warn, freeSpace,
-			"mail for %s is forwarded without a copy: mailbox %s has reached its quota of %s", m.to, address, mail.Size(m.Quota))
+		return finding.Bad("user-mailbox/paused", args...)
+	case isFull && m.forwardsWhenFull:
+		return finding.Warn("user-mailbox/no-copy", args...)
 	case m.hasOmittedCopies && m.forwardsWhenFull:
-		return endpoint.NewCheck(name, wire.Warn, freeSpace, "mail for %s that does not fit is forwarded without a copy: mailbox %s uses %s of %s",
-			m.to, address, mail.Size(m.usage.Bytes), mail.Size(m.Quota))
-	case m.usage.Bytes >= m.Quota && m.defersWhenFull:
-		return endpoint.NewCheck(name, wire.Bad, freeSpace,
-			"mail for %s is deferred: mailbox %s has reached its quota of %s", m.to, address, mail.Size(m.Quota))
-	case m.usage.Bytes >= m.Quota:
-		return endpoint.NewCheck(name, wire.Bad, freeSpace,
-			"mail for %s is not accepted: mailbox %s has reached its quota of %s", m.to, address, mail.Size(m.Quota))
+		return finding.Warn("user-mailbox/no-copy/some", args...)
+	case isFull && m.defersWhenFull:
+		return finding.Bad("user-mailbox/closed", append(args, "result", i18n.T("deferred-now"))...)
+	case isFull:
+		return finding.Bad("user-mailbox/closed", append(args, "result", i18n.T("not-accepted"))...)
 	}
-	return endpoint.NewCheck(name, wire.OK, "", "%s leads to mailbox %s, which uses %s of %s", m.to, address, mail.Size(m.usage.Bytes), mail.Size(m.Quota))
+	return finding.OK("user-mailbox/ok", args...)
 }
 
-func (e *inboundExplainer) checkRecipient() (c wire.Check, ok bool) {
-	if c, ok := e.rcpt.check(); ok {
-		if e.forCustomer && e.rcpt.Refusal == recipient.ByRule {
-			c.Advice = "contact your provider"
-		}
-		return c, true
+func (e *inboundExplainer) checkRecipient() []finding.Finding {
+	switch f, isRefused := e.rcpt.check(); {
+	case isRefused && e.forCustomer:
+		return only(f.Case("hidden"))
+	case isRefused:
+		return only(f)
+	case e.rcptMailbox != nil:
+		return only(e.rcptMailbox.check())
+	case e.pausedAddress != "":
+		return only(finding.Bad("paused-forward", "to", e.pausedAddress))
 	}
-	if e.rcptMailbox != nil {
-		return e.rcptMailbox.check(), true
-	}
-	if e.pausedAddress != "" {
-		advice := "delete mail and empty Trash, or raise the quota; to see which mailbox is full: bsmtpd forward list " + string(e.acct.Login)
-		return endpoint.NewCheck("paused-forward", wire.Bad, advice, pausedFinding, e.pausedAddress), true
-	}
-	return c, false
+	return nil
 }
 
 // checkLDAP warns about the first domain whose last LDAP sync failed. Another check reports an offline customer.
-func (e *inboundExplainer) checkLDAP() (wire.Check, bool) {
+func (e *inboundExplainer) checkLDAP() []finding.Finding {
 	var err error // an unreadable source is not reported
 	for s := range accounts.LDAPSources(e.h.Node.Learned()).Sources(e.acct.Login, &err) {
 		if s.Status.Problem != "" && s.Status.Problem != sources.Offline {
-			e.failedLDAP = s.Key.Domain
-			return endpoint.NewCheck("ldap", wire.Warn, "after correcting it: bsmtpd recipients ldap sync "+string(s.Key.Domain),
-				"the last LDAP sync of %s failed, so mail for new addresses is delayed: %s", s.Key.Domain, s.Status.Explanation()), true
+			return only(finding.Warn("ldap", "domain", s.Key.Domain, "error", s.Status.Explanation()))
 		}
 	}
-	return wire.Check{}, false
+	return nil
 }

@@ -7,8 +7,9 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/recipient"
 	"bsmtpd/api/endpoint"
-	"bsmtpd/api/wire"
+	"bsmtpd/api/finding"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -35,11 +36,11 @@ type rcptDecision struct {
 }
 
 // describeRefusal says what happens to the mail for a disabled recipient; see directory.Destination.DeferUntil.
-func describeRefusal(deferUntil, now mail.Time) string {
+func describeRefusal(deferUntil, now mail.Time) i18n.Text {
 	if now < deferUntil {
-		return fmt.Sprintf("deferred until %s, and then rejected", formatUTC(deferUntil))
+		return i18n.T("deferred-until", "until", formatUTC(deferUntil))
 	}
-	return "rejected"
+	return i18n.T("rejected")
 }
 
 // decideRcpt runs the MX listener's checks on a resolved address of a customer. It causes no callout, greylist entry
@@ -68,7 +69,8 @@ func (h *ExplainHandler) decideRcpt(ctx context.Context, to mail.Address, res re
 
 // describe returns the finding and the advice for any refusal, or "" if the address is accepted.
 func (d *rcptDecision) describe() string {
-	if c, ok := d.check(); ok {
+	if f, ok := d.check(); ok {
+		c := finding.Renderer{}.Check(f)
 		return c.Found + "; " + c.Advice
 	}
 	if d.Refusal == "" {
@@ -79,51 +81,32 @@ func (d *rcptDecision) describe() string {
 
 // check returns the finding for a refusal of the address. It reports false for an accepted address, and for a refusal
 // that another check explains.
-func (d *rcptDecision) check() (wire.Check, bool) {
-	verdict, result := wire.Bad, "rejected"
-	var reason, advice string
+func (d *rcptDecision) check() (f finding.Finding, ok bool) {
+	result := i18n.T("rejected")
 	switch d.Refusal {
 	case recipient.NoMembers:
+		f = finding.Bad("recipient/no-members", "account", d.resolved.Account.Login)
 		result = describeRefusal(d.resolved.DeferUntil, d.now)
-		reason = "no destination of its forward can receive mail"
-		advice = fmt.Sprintf("check the destinations: bsmtpd forward list %s", d.resolved.Account.Login)
 	case recipient.NotInMailboxDomain:
-		domain := d.resolved.DomainName(d.Address)
-		reason = fmt.Sprintf("the address is not listed for mailbox domain %s", domain)
-		advice = fmt.Sprintf("if the address should exist, add it: bsmtpd domain set %s --add-address %s", domain, d.Address.Local())
+		f = finding.Bad("recipient/unlisted/mailbox", "domain", d.resolved.DomainName(d.Address), "local", d.Address.Local())
 	case recipient.NotListed:
-		reason = "the address is not on the recipient list of its domain"
-		advice = "if the address exists, add it: bsmtpd recipients add " + string(d.Address)
+		f = finding.Bad("recipient/unlisted")
 	case recipient.UnknownUser:
-		reason = fmt.Sprintf("the customer's server reported an unknown user at %s, so senders get: %s", formatUTC(d.CheckedAt), d.Reply)
-		advice = "if the address has since been created, clear the cached result: bsmtpd recipients reset " + string(d.Address)
+		f = finding.Bad("recipient/unknown", "at", formatUTC(d.CheckedAt), "reply", d.Reply)
 	case recipient.ListOutdated:
-		verdict, result = wire.Warn, "deferred"
-		reason = "the address is not on the recipient list, which is out of date"
-		advice = "check the LDAP sync: bsmtpd recipients ldap sync " + string(d.Address.Domain())
+		f = finding.Warn("recipient/unconfirmed/outdated", "domain", d.Address.Domain())
+		result = i18n.T("deferred-now")
 	case recipient.Harvest:
-		verdict, result = wire.Warn, "deferred"
-		reason = "directory harvest protection is active, and the address is not confirmed"
-		advice = "if the address exists, add it: bsmtpd recipients add " + string(d.Address)
+		f = finding.Warn("recipient/unconfirmed")
+		result = i18n.T("deferred-now")
 	case recipient.ByRule:
+		f = finding.Bad("recipient/rule", "id", d.rule.ID, "number", uint64(d.rule.ID))
 		if !d.rule.Spec.Permanent {
-			result = "deferred"
+			result = i18n.T("deferred-now")
 		}
-		reason = fmt.Sprintf("provider %s applies to it", d.rule.ID)
-		advice = fmt.Sprintf("see: bsmtpd rule show %d", d.rule.ID)
 	default:
-		return wire.Check{}, false
+		return f, false
 	}
-	return endpoint.NewCheck("recipient", verdict, advice, "mail for %s is %s (%s): %s", d.Address, result, d.Refusal, reason), true
-}
-
-// refusalTextKeys maps the refusals for which check has a finding to the keys of their customer-facing texts.
-var refusalTextKeys = map[recipient.Refusal]string{
-	recipient.NoMembers:          "recipient-no-members",
-	recipient.NotInMailboxDomain: "recipient-unlisted",
-	recipient.NotListed:          "recipient-unlisted",
-	recipient.UnknownUser:        "recipient-bad",
-	recipient.ListOutdated:       "recipient-unconfirmed",
-	recipient.Harvest:            "recipient-unconfirmed",
-	recipient.ByRule:             "recipient-rule",
+	f.Args = append(f.Args, "to", d.Address, "result", result, "refusal", d.Refusal)
+	return f, true
 }

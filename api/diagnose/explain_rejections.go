@@ -2,61 +2,47 @@ package diagnose
 
 import (
 	"cmp"
-	"fmt"
 	"time"
 
-	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/historyview"
-	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/spool/history"
 )
 
-// rejectionStats summarizes legitimate mail for the account that was rejected; see
-// inboundExplainer.checkRejections.
-type rejectionStats struct {
-	last  *history.Entry
-	count int64
-	cause policy.Cause
-}
-
 const inboundRejectionLookback = 24 * time.Hour
 
 // checkRejections warns about recent mail that was rejected because the account was over quota or disabled, or the
-// message was too large. Rejections of spam and unknown recipients are normal and are ignored. ok is false if the
-// account's history has no such mail.
-func (e *inboundExplainer) checkRejections() (c wire.Check, ok bool) {
+// message was too large. Rejections of spam and unknown recipients are normal and are ignored.
+func (e *inboundExplainer) checkRejections() []finding.Finding {
 	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, State: history.StateRefused, Since: mail.At(e.now).Add(-inboundRejectionLookback)}
-	var partial bool
+	var (
+		last    *history.Entry
+		count   int64
+		partial bool
+	)
 	for entry := range e.scanHistory(q, maxHistoryScan, &partial) {
 		cause := policy.ExplainAttempt(&entry.Attempt).Cause
 		isLegitimate := cause == policy.CauseOverQuota || cause == policy.CauseTooLarge || cause == policy.CauseDisabled
-		if entry.Verdict != history.Reject || !isLegitimate {
-			continue
-		}
-		if e.rejected.count += max(1, entry.Count); e.rejected.last == nil {
-			e.rejected.last, e.rejected.cause = entry, cause
+		if entry.Verdict == history.Reject && isLegitimate {
+			count += max(1, entry.Count)
+			last = cmp.Or(last, entry)
 		}
 	}
-	last, search := e.rejected.last, fmt.Sprintf("bsmtpd history search --account %s --verdict reject", e.acct.Login)
-	if last == nil {
-		return endpoint.NewCheck("refused", wire.Skipped, "", "not all recent rejections could be checked; to list them: %s --received --since 24h --limit 0", search), partial
+	switch {
+	case last == nil && partial:
+		return only(finding.Skipped("refused/unchecked"))
+	case last == nil:
+		return nil
 	}
-	when := e.formatAgo(last.At)
-	if last.From != "" { // an aggregate has no sender
-		when += " from " + string(last.From)
+	e.hasRejected = true
+	author := historyview.OtherFrom(string(last.From), e.h.History.HeaderFrom(e.caller, nil, last))
+	f := finding.Warn("refused/some", "count", count, "total", messages(count, partial), "age", e.since(last.At),
+		"from", last.From, "author", author, "reply", cmp.Or(last.Reply, last.Reason))
+	f.Quote = func(locale string) string {
+		return i18n.Causes(locale)[string(policy.ExplainAttempt(&last.Attempt).Cause)]
 	}
-	if from := historyview.OtherFrom(string(last.From), e.h.History.HeaderFrom(e.caller, nil, last)); from != "" {
-		when += " (From: " + from + ")"
-	}
-	return endpoint.NewCheck("refused", wire.Warn, "the senders received an error; to list rejected mail: "+search,
-		"%s for this account %s rejected in the last 24 hours, most recently %s: %s", countMessages(int(e.rejected.count), partial), wasWere(e.rejected.count), when, cmp.Or(last.Reply, last.Reason)), true
-}
-
-func wasWere(n int64) string {
-	if n == 1 {
-		return "was"
-	}
-	return "were"
+	return only(f)
 }

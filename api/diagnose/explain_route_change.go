@@ -5,9 +5,11 @@ import (
 	"fmt"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
+	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 )
 
@@ -79,11 +81,9 @@ func (e *inboundExplainer) findRouteChange() error {
 	return nil
 }
 
-// checkUntriedRoute warns about a new route over which no mail has been delivered yet. A server that responds there
-// does not necessarily accept this customer's mail.
-func (e *inboundExplainer) checkUntriedRoute() wire.Check {
-	return endpoint.NewCheck("route", wire.Warn, fmt.Sprintf("test whether the new server accepts the customer's mail: bsmtpd account route %s %s --dry-run", e.acct.Login, routeArg(e.acct.Route)),
-		"at %s, %s changed the route from %s to %s; no mail has been sent over the new route yet", formatUTC(e.untriedRoute.at), e.untriedRoute.by, e.untriedRoute.oldRoute, e.route)
+// changeArgs returns the arguments that describe a route change, after the given ones.
+func (e *inboundExplainer) changeArgs(c *routeChange, args ...any) []any {
+	return append(args, "at", formatUTC(c.at), "age", e.since(c.at), "by", c.by, "old", c.oldRoute, "former", displayRoute(c.oldRoute))
 }
 
 // accountRevertCommand returns the command line that restores the effective route of old. If mail went to the
@@ -134,19 +134,26 @@ func (e *inboundExplainer) isRouteFailing() bool {
 
 // checkFailedRoute reports e.failedRoute. If the customer is offline it is only a warning, because the new route
 // may still be correct.
-func (e *inboundExplainer) checkFailedRoute() wire.Check {
-	change, v := e.failedRoute, wire.Bad
-	if e.isOffline() {
-		v = wire.Warn
-	}
-	text := fmt.Sprintf("at %s, %s changed the route from %s to %s; no mail has been delivered since", formatUTC(change.at), change.by, change.oldRoute, e.route)
+func (e *inboundExplainer) checkFailedRoute() finding.Finding {
+	change := e.failedRoute
+	success := i18n.If(change.lastSuccess != 0, formatUTC(change.lastSuccess))
+	f := finding.New(e.badUnlessOffline(), "route/changed", e.changeArgs(change, "success", success, "revert", change.revertCommand)...)
 	if d := e.relayDeniedDomain(); d != "" {
-		text += fmt.Sprintf("; the new server does not accept mail for %s: %s", d, e.problem.Rejection.Reply)
+		reply := e.problem.Rejection.Reply.String()
+		return f.Case("relay-denied", "domain", d, "reply", reply).Quoting(reply)
 	}
-	if change.lastSuccess != 0 {
-		text += fmt.Sprintf("; the last successful delivery was to %s at %s", change.oldRoute, formatUTC(change.lastSuccess))
+	if cause, _ := e.connectionFault(); cause != fault.None {
+		return f.Case("unusable")
 	}
-	return endpoint.NewCheck("route", v, "if the change was a mistake, revert it: "+change.revertCommand, "%s", text)
+	return f
+}
+
+// badUnlessOffline returns the verdict for a failure that being offline would explain.
+func (e *inboundExplainer) badUnlessOffline() wire.Verdict {
+	if e.isOffline() {
+		return wire.Warn
+	}
+	return wire.Bad
 }
 
 func formatUTC(t mail.Time) string { return t.Std().UTC().Format("2006-01-02 15:04 UTC") }

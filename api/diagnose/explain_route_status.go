@@ -3,11 +3,11 @@ package diagnose
 import (
 	"cmp"
 	"slices"
-	"strconv"
 
-	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
 	"bsmtpd/spool"
@@ -103,8 +103,8 @@ func (e *inboundExplainer) listRoutes() {
 		return cmp.Or(byVerdict, cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Route, b.Route))
 	})
 	for _, t := range listed[:min(len(listed), maxListedRoutes)] {
+		t.FailureID = e.failureID(t.failure)
 		e.out.Routes = append(e.out.Routes, t.RouteStatus)
-		e.routeFailures = append(e.routeFailures, t.failure)
 		if e.delayed == nil && t.Verdict != wire.OK && t.State != wire.RouteHeld {
 			e.delayed = t
 		}
@@ -171,45 +171,41 @@ func (e *inboundExplainer) routeActivity(t *routeTally, state *spool.RouteState)
 	return wire.RouteWaiting
 }
 
-// checkDeferred reports mail that waits after a failure, unless the check of the last attempt shows a failure.
-func (e *inboundExplainer) checkDeferred(lastAttempt wire.Verdict) (_ wire.Check, found bool) {
+// checkDeferred reports the mail of e.delayed.
+func (e *inboundExplainer) checkDeferred() finding.Finding {
 	r := e.delayed
-	if r == nil || lastAttempt == wire.Warn || lastAttempt == wire.Bad {
-		return wire.Check{}, false
+	f := finding.Warn("deferred", "name", r.Name(), "reason", orUnknown(r.LastReply))
+	f.FailureID = r.FailureID
+	if r.cause.IsObjectFault() {
+		return f.Case("storage")
 	}
-	advice := "the mail is retried automatically; to list it: bsmtpd queue list --account " + string(e.acct.Login)
-	return endpoint.NewCheck("deferred", wire.Warn, advice, "mail for %s is waiting after a failure: %s",
-		r.Name(), orUnknown(r.LastReply)), true
+	return f.QuotingResult(r.LastReply, r.LastFailure)
 }
 
 // routeText describes a route's queued mail and next attempt to the customer.
-func (t *translator) routeText(r *wire.RouteStatus) string {
-	if r.State == wire.RouteIdle {
-		return t.catalog["routes-idle"]
-	}
-	key := "routes-queued"
+func (e *inboundExplainer) routeText(words finding.Renderer, r *wire.RouteStatus) string {
+	queued := "routes-queued"
 	switch {
+	case r.State == wire.RouteIdle:
+		return words.ForCustomer(i18n.T("routes-idle"))
 	case r.Messages == 0:
-		key = "routes-uncounted"
-	case r.Partial && r.Messages < t.queue.Messages:
-		key = "routes-partial"
+		queued = "routes-uncounted"
+	case r.Partial && r.Messages < e.queue.Messages:
+		queued = "routes-partial"
 	}
-	queued, _ := t.catalog.Translate(key, "count", strconv.FormatInt(r.Messages, 10))
-	stopsNewMail := t.heldByRule || t.suspension != nil || queues.IsHoldActive(t.queue.Hold, mail.At(t.now))
+	stopsNewMail := e.heldByRule || e.suspension != nil || queues.IsHoldActive(e.queue.Hold, mail.At(e.now))
+	next := "next-attempt/due"
 	switch {
 	case r.State == wire.RouteHeld && !stopsNewMail:
-		key = "next-attempt-held"
+		next = "routes-held"
 	case r.State == wire.RouteHeld:
-		key = "next-attempt-warn"
+		next = "next-attempt/held"
 	case r.State == wire.RouteActive:
-		key = "routes-active"
-	case t.leasedSince != 0:
-		key = "next-attempt-leased"
-	case r.NextAttempt.After(t.now):
-		key = "next-attempt-later"
-	default:
-		key = "next-attempt-due"
+		next = "routes-active"
+	case e.leasedSince != 0:
+		next = "next-attempt/leased"
+	case r.NextAttempt.After(e.now):
+		next = "next-attempt/later"
 	}
-	next, _ := t.catalog.Translate(key, "age", t.formatAge(r.NextAttempt.Sub(t.now)))
-	return queued + " " + next
+	return words.ForCustomer(i18n.T("routes", "queued", i18n.T(queued, "count", r.Messages), "next", i18n.T(next, "age", r.NextAttempt.Sub(e.now))))
 }

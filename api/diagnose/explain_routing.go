@@ -2,14 +2,11 @@ package diagnose
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/queues"
-	"bsmtpd/api/wire"
-	"bsmtpd/mail"
+	"bsmtpd/internal/i18n"
 )
 
 // chooseRoute selects the route that the checks describe: the first that delivery has found to be failing, or else
@@ -51,10 +48,10 @@ func (e *inboundExplainer) chooseRoute(domains []directory.Domain) {
 const maxRoutingNames = 5
 
 // checkRouting lists the account's subdomains, backup MX domains, fallback routes, address routes and relay
-// networks. It returns false if there are none.
-func (e *inboundExplainer) checkRouting() (wire.Check, bool) {
-	var subdomains, backups, fallbacks, routed, facts []string
-	for _, d := range e.out.Domains {
+// networks. It has no finding if there are none.
+func (e *inboundExplainer) checkRouting() []finding.Finding {
+	var subdomains, backups, fallbacks, routed []string
+	for _, d := range e.domains {
 		if d.Subdomains {
 			subdomains = append(subdomains, string(d.Domain))
 		}
@@ -70,19 +67,19 @@ func (e *inboundExplainer) checkRouting() (wire.Check, bool) {
 			fallbacks = append(fallbacks, fmt.Sprintf("%s for %s", d.FallbackRoute, d.Domain))
 		}
 	}
-	add := func(text string, names []string) {
+	var facts []i18n.Text
+	add := func(key string, names []string) {
 		if len(names) > 0 {
-			facts = append(facts, text+joinNames(names, maxRoutingNames))
+			facts = append(facts, i18n.T(key, "names", joinNames(names, maxRoutingNames)))
 		}
 	}
-	add("mail is also accepted for subdomains of ", subdomains)
-	add("this server is the backup MX of ", backups)
-	add("if the route is unreachable, the fallback route is ", fallbacks)
-	add("these addresses have a route of their own: ", routed)
-	add("clients may relay without a password from ", directory.FormatRelayNetworks(e.acct.RelayNetworks))
-	return endpoint.NewCheck("routing", wire.OK, "", "%s", strings.Join(facts, "; ")), len(facts) > 0
-}
-
-func (e *inboundExplainer) isBackupMX(name mail.Domain) bool {
-	return slices.ContainsFunc(e.out.Domains, func(d wire.DomainCheck) bool { return d.Domain == name && d.BackupMX })
+	add("routing-subdomains", subdomains)
+	add("routing-backup", backups)
+	add("routing-fallback", fallbacks)
+	add("routing-addresses", routed)
+	add("routing-networks", directory.FormatRelayNetworks(e.acct.RelayNetworks))
+	if len(facts) == 0 {
+		return nil
+	}
+	return only(finding.OK("routing", "facts", facts))
 }

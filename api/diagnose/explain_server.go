@@ -1,78 +1,74 @@
 package diagnose
 
 import (
-	"cmp"
-	"fmt"
-	"strings"
-
-	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/queues"
-	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
 
-// remedies maps the reason why a server refuses mail to the advice for fixing it.
-var remedies = map[replyclass.Class]string{
-	replyclass.AuthRequired: "the customer's server must accept mail for its own domains without authentication (Exchange: \"Anonymous users\" on the receive connector)",
-	replyclass.TLSRequired:  "the customer's server requires TLS, but its STARTTLS is missing or broken; the customer must fix TLS or stop requiring it",
-	replyclass.HeloName:     "the customer's server rejects this server's HELO name; ask the customer to exempt it from HELO checks, or correct node.hostname",
-	replyclass.SourceIP:     "the customer must allowlist our source IPs (bsmtpd delivery sources)",
-	replyclass.RelayDenied: "the server does not treat the domain as local; " +
-		"correct the route if it points to the wrong server (bsmtpd account route LOGIN HOST), or ask the customer to add the domain",
-	replyclass.Recipient:  "the server reports every queued recipient as unknown; either the customer must create the users, or the route points to the wrong server",
-	replyclass.SenderAuth: "the customer must exempt this server from SPF and DMARC checks, because it relays mail from other senders",
-	replyclass.System:     "the customer must fix the problem reported in the server's reply",
-	replyclass.AllMail:    "check that the route points to the right server; if it does, the customer must find out why the server refuses the mail",
-}
-
 // checkServer checks whether the customer's server refuses all mail, or that of a domain. It uses stored
 // replies, so it also works while the customer is offline.
-func (e *inboundExplainer) checkServer() wire.Check {
-	problem := e.problem
-	if problem == nil && e.rejectsOneDomain() {
-		advice := e.remedy(replyclass.RelayDenied, e.replies.deniedReply) + "; the mail stays queued in the meantime"
-		if e.replies.deniedReply.Permanent() {
-			advice += ", but can bounce after five days"
+func (e *inboundExplainer) checkServer() finding.Finding {
+	if e.problem != nil {
+		f := e.checkProblem(&e.problem.Rejection)
+		f.FailureID = e.failureID(newFailureKey(0, e.problem.Rejection.Remote, e.problem.Rejection.Fault()))
+		return f
+	}
+	if e.rejectsOneDomain() {
+		reply := e.replies.deniedReply
+		f := finding.Bad("server/domain", "domain", e.replies.deniedDomain, "age", e.since(e.replies.deniedSince),
+			"reply", reply, "remedy", remedy(replyclass.RelayDenied, reply))
+		if reply.Permanent() {
+			f = f.Case("permanent")
 		}
-		return endpoint.NewCheck("server", wire.Bad, advice, "the customer's server does not accept mail for %s (queued for %s): %s",
-			e.replies.deniedDomain, e.formatElapsed(e.replies.deniedSince), e.replies.deniedReply)
+		return f.Quoting(reply.String())
 	}
-	if route := e.replies.refusingRoute; problem == nil && route != nil {
-		return endpoint.NewCheck("server", wire.Warn, remedies[replyclass.AllMail]+"; the mail stays queued in the meantime",
-			"for the last %s, server %s has accepted no mail: %s", e.formatElapsed(route.Downtime.Since), route.LastRemote, route.LastReason)
+	route := e.replies.refusingRoute
+	if route == nil {
+		return finding.OK("server/ok")
 	}
-	if problem == nil {
-		return endpoint.NewCheck("server", wire.OK, "", "no sign that the customer's server is refusing all mail")
+	f := finding.Warn("server/refusing/route", "age", e.since(route.Downtime.Since), "remote", route.LastRemote,
+		"reply", route.LastReason, "remedy", i18n.T("meanwhile", "remedy", i18n.T("remedy")))
+	f.FailureID = e.failureID(newFailureKey(route.ID, route.LastRemote, route.Fault()))
+	return f.QuotingResult(route.LastReason, queues.FailureToWire(route.LastFault))
+}
+
+// checkProblem reports a server that refuses all mail with r.
+func (e *inboundExplainer) checkProblem(r *spool.Rejection) finding.Finding {
+	class, cause := replyclass.Class(r.Category), r.Fault().Cause
+	verb, step := "refused-all", "step-tls"
+	if r.Reply.Temporary() {
+		verb = "deferred-now"
 	}
-	advice := e.remedy(replyclass.Class(problem.Rejection.Category), problem.Rejection.Reply) + "; the mail stays queued in the meantime"
-	if cause := problem.Rejection.Fault().Cause; cause.NeedsRepair() {
-		advice = e.causeRemedy(cause)
+	if class == replyclass.AuthRequired {
+		step = "step-login"
 	}
-	verb := "refused"
-	if problem.Rejection.Reply.Temporary() {
-		verb = "deferred"
+	advice := i18n.T("meanwhile", "remedy", remedy(class, r.Reply))
+	switch {
+	case cause.NeedsRepair():
+		advice = e.repair(cause)
+	case e.failedRoute != nil:
+		advice.Key += "/moved"
 	}
-	earlier := fmt.Sprintf("the customer's server %s all mail before the account was last changed: %s", verb, problem.Rejection.Reply)
-	finding := fmt.Sprintf("for the last %s, server %s has %s all mail: %s",
-		e.formatElapsed(problem.Since), problem.Rejection.Remote, verb, problem.Rejection.Reply)
-	if r := problem.Rejection; r.IsLocal() {
-		step := "TLS connection"
-		if replyclass.Class(r.Category) == replyclass.AuthRequired {
-			step = "login"
-		}
-		earlier = fmt.Sprintf("no %s was possible before the account was last changed: %s", step, r.Reply.Text)
-		finding = fmt.Sprintf("for the last %s, no %s to server %s has been possible: %s",
-			e.formatElapsed(problem.Since), step, r.Remote, r.Reply.Text)
-	}
-	if problem.Since < e.acct.Changed {
-		return endpoint.NewCheck("server", wire.Warn, "retry to see whether the change helped: bsmtpd queue retry --account "+string(e.acct.Login), "%s", earlier)
+	f := finding.Bad("server/refusing", "age", e.since(e.problem.Since), "remote", r.Remote, "remedy", advice,
+		"verb", i18n.T(verb), "reply", r.Reply, "step", i18n.T(step), "error", r.Reply.Text)
+	switch isOutdated := e.problem.Since < e.acct.Changed; {
+	case isOutdated && r.IsLocal():
+		return finding.Warn("server/changed/local", f.Args...)
+	case isOutdated:
+		return finding.Warn("server/changed", f.Args...)
+	case r.IsLocal() && cause.NeedsRepair():
+		return f.Case("local/repair", "fault", i18n.T("port25/fault/"+cause.String()))
+	case r.IsLocal():
+		return f.Case("local").QuotingResult(r.Reply.Text, queues.FailureToWire(r.Fault()))
 	}
 	if d := e.relayDeniedDomain(); d != "" {
-		finding += fmt.Sprintf("; it does not accept mail for %s", d)
+		f = f.Case("domain", "domain", d)
 	}
-	return endpoint.NewCheck("server", wire.Bad, advice, "%s", finding)
+	return f.Quoting(r.Reply.String())
 }
 
 // findRefusingRoute returns a route whose server is reachable but accepts nothing, as an outage notice reports it, or nil.
@@ -90,9 +86,8 @@ func (e *inboundExplainer) findRefusingRoute() *spool.RouteState {
 }
 
 // remedy returns the advice for a rejection by the customer's server.
-func (e *inboundExplainer) remedy(class replyclass.Class, r mail.Reply) string {
-	advice := cmp.Or(remedies[replyclass.RefineClass(class, r)], remedies[replyclass.AllMail])
-	return strings.ReplaceAll(advice, "LOGIN", string(e.acct.Login))
+func remedy(class replyclass.Class, r mail.Reply) i18n.Text {
+	return i18n.T("remedy/" + replyclass.RefineClass(class, r).String())
 }
 
 // rejectsOneDomain reports whether the customer's server accepts mail in general but denies relaying for one of the
@@ -143,8 +138,8 @@ func (e *inboundExplainer) relayDeniedDomain() mail.Domain {
 		return e.replies.deniedDomain
 	case e.problem == nil || !replyclass.IsRelayDenied(e.problem.Rejection.Reply):
 		return ""
-	case e.replies.deniedDomain == "" && len(e.out.Domains) > 0:
-		return e.out.Domains[0].Domain
+	case e.replies.deniedDomain == "" && len(e.domains) > 0:
+		return e.domains[0].Domain
 	}
 	return e.replies.deniedDomain
 }
@@ -153,7 +148,7 @@ func (e *inboundExplainer) relayDeniedDomain() mail.Domain {
 const maxBounceCount = 10_000
 
 // checkBounces reports the account's bounced messages that are still in the trash and can be requeued.
-func (e *inboundExplainer) checkBounces() (wire.Check, error) {
+func (e *inboundExplainer) checkBounces() (finding.Finding, error) {
 	var err error
 	n, last := 0, spool.TrashEntry{}
 	notices, lastNotice := 0, spool.TrashEntry{}
@@ -176,45 +171,13 @@ func (e *inboundExplainer) checkBounces() (wire.Check, error) {
 	}
 	switch {
 	case err != nil && mail.KindOf(err) != mail.Broken:
-		return wire.Check{}, err
+		return finding.Finding{}, err
 	case n == 0 && notices > 0:
-		return endpoint.NewCheck("returned", wire.Warn, "these may include quarantine digests; ask the customer to allow this server's notifications in their spam filter",
-			"the customer's server rejected %s with a null sender in the last %s, most recently %s: %s", endpoint.Plural(notices, "message"), formatAge(e.settings.TrashRetention), e.formatAgo(lastNotice.At), lastNotice.DisplayReason()), nil
+		return finding.Warn("returned/notices", "count", notices, "period", e.settings.TrashRetention,
+			"age", e.since(lastNotice.At), "reason", lastNotice.DisplayReason()), nil
 	case n == 0:
-		return endpoint.NewCheck("returned", wire.OK, "", "no mail for the customer's server has bounced recently"), nil
+		return finding.OK("returned/none"), nil
 	}
-	e.bounced, e.requeueDeadline = n, last.Until
-	count := endpoint.Plural(n, "message")
-	if n == maxBounceCount {
-		count = fmt.Sprintf("at least %d messages", n)
-	}
-	return endpoint.NewCheck("returned", wire.Warn, fmt.Sprintf("if this was unintended, fix the route or the server, then requeue the mail before %s: "+
-		"bsmtpd queue requeue --account %s --state bounced", last.Until.Std().UTC().Format("2006-01-02 15:04 UTC"), e.acct.Login),
-		"%s bounced in the last %s, most recently %s: %s", count, formatAge(e.settings.TrashRetention), e.formatAgo(last.At), last.DisplayReason()), nil
-}
-
-// serverPhrase returns the phrase for the result of checkServer.
-func (t *translator) serverPhrase(c *wire.Check) phrase {
-	if t.rejectsOneDomain() && c.Verdict == wire.Bad {
-		return phrase{key: "server-relay-denied", age: t.elapsed(t.replies.deniedSince), quote: t.replies.deniedReply.String(), adviceKey: "server-relay", domain: string(t.replies.deniedDomain)}
-	}
-	if route := t.replies.refusingRoute; t.problem == nil && route != nil {
-		return phrase{key: "server-bad", age: t.elapsed(route.Downtime.Since), quote: route.LastReason, adviceKey: "server-everybody"}
-	}
-	if t.problem != nil && c.Verdict == wire.Bad {
-		p := phrase{age: t.elapsed(t.problem.Since), quote: t.problem.Rejection.Reply.String(), adviceKey: "server-" + rejectionKey(t.problem.Rejection)}
-		if p.domain = string(t.relayDeniedDomain()); p.domain != "" {
-			p.key = "server-relay-denied"
-		}
-		if cause := t.problem.Rejection.Fault().Cause; cause.NeedsRepair() {
-			p.adviceKey = "port25-" + cause.String()
-			if t.problem.Rejection.IsLocal() {
-				p.key, p.quote = p.adviceKey, ""
-			}
-		} else if t.failedRoute != nil {
-			p.adviceKey = "port25-moved"
-		}
-		return p
-	}
-	return phrase{}
+	return finding.Warn("returned/some", "count", n, "total", messages(n, n == maxBounceCount), "period", e.settings.TrashRetention,
+		"age", e.since(last.At), "reason", last.DisplayReason(), "until", formatUTC(last.Until), "left", -e.since(last.Until)), nil
 }

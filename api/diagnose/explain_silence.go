@@ -4,13 +4,13 @@ import (
 	"maps"
 	"slices"
 
-	"bsmtpd/api/endpoint"
-	"bsmtpd/api/wire"
+	"bsmtpd/api/finding"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 )
 
 // checkSilentRoutes reports the routes whose connections are limited because they stopped answering when more were opened.
-func (e *inboundExplainer) checkSilentRoutes() (checks []wire.Check) {
+func (e *inboundExplainer) checkSilentRoutes() (checks []finding.Finding) {
 	if e.untriedRoute != nil { // its next attempt lifts the limit
 		return nil
 	}
@@ -18,26 +18,21 @@ func (e *inboundExplainer) checkSilentRoutes() (checks []wire.Check) {
 	if e.routes.IsSplit() {
 		ids = slices.Sorted(maps.Keys(e.tallies))
 	}
-	advice := "a firewall or router may have banned our address for too many connections; the customer should exempt our addresses " +
-		"and lift the ban; then run: bsmtpd queue retry --account " + string(e.acct.Login) +
-		"; to lift the limit, change the route, such as by adding /connections=10"
 	for _, id := range ids {
 		state := e.routes.State(id)
 		limit := state.Concurrency
 		if !limit.WentSilent || limit.RefusedUntil <= mail.At(e.now) {
 			continue
 		}
-		verdict := wire.OK
-		if state.Failing && !e.isOffline() { // the ban may still be in force
-			verdict = wire.Warn
-		}
-		name := "the route"
+		var name any = i18n.T("the-route")
 		if t := e.tallies[id]; t != nil {
 			name = t.Name()
 		}
-		checks = append(checks, endpoint.NewCheck("connections", verdict, advice,
-			"%s went silent just after we added connections, so it is limited to %s until %s",
-			name, endpoint.Plural(limit.RefusedAbove, "connection"), formatUTC(limit.RefusedUntil)))
+		f := finding.OK("connections", "name", name, "count", limit.RefusedAbove, "until", formatUTC(limit.RefusedUntil))
+		if state.Failing && !e.isOffline() { // the ban may still be in force
+			f = finding.Warn("connections/banned", f.Args...)
+		}
+		checks = append(checks, f)
 	}
 	return checks[:min(len(checks), maxListedRoutes)]
 }

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/queues"
-	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/rejection"
 	"bsmtpd/mail/replyclass"
@@ -43,8 +43,11 @@ func (g *delayGroup) add(m *spool.Message, matches func(spool.Recipient) bool) {
 	}
 }
 
-func (g *delayGroup) phrase() phrase {
-	return phrase{quote: g.recipient.Reason(), failure: queues.FailureToWire(g.recipient.StoredFault())}
+// warning returns the finding for the group, which quotes the reply for its oldest message.
+func (g *delayGroup) warning(code string, args ...any) finding.Finding {
+	r := &g.recipient
+	f := finding.Warn(code, append(args, "count", g.count, "to", r.Address, "reply", r.Reason())...)
+	return f.QuotingResult(r.Reason(), queues.FailureToWire(r.StoredFault()))
 }
 
 // cause classifies the reply for the oldest message.
@@ -98,81 +101,49 @@ func (e *inboundExplainer) isStuck(m *spool.Message) bool {
 }
 
 // checkDelayGroups returns a warning for each group that has mail.
-func (e *inboundExplainer) checkDelayGroups() (checks []wire.Check) {
+func (e *inboundExplainer) checkDelayGroups() (out []finding.Finding) {
 	if g := &e.groups.policy; g.count > 0 {
-		advice := e.remedy(g.cause().Class, g.recipient.LastReply)
+		advice := remedy(g.cause().Class, g.recipient.LastReply)
 		if g.cause().Topic.IsVolume() {
-			advice = "the customer must raise the server's limit on the amount of mail, or exempt our source IPs from it"
+			advice = i18n.T("remedy/volume")
 		}
-		checks = append(checks, e.checkRejected("policy", g, "for five days because the cause is a setting or a fault of the server", advice))
+		out = append(out, g.warning("policy", "bounce", e.describeBounce(g), "remedy", advice))
 	}
 	if g := &e.groups.kept; g.count > 0 {
-		advice := "if the mail is wanted, the customer must fix the server"
+		f := g.warning("kept", "bounce", e.describeBounce(g))
 		if replyclass.IsUnknownUser(g.recipient.LastReply) {
-			advice = "if the address should exist, the customer must add it to the server"
+			f = f.Case("unknown")
 		}
-		checks = append(checks, e.checkRejected("kept", g, "because the server may be at fault", advice))
+		out = append(out, f)
 	}
 	if g := &e.groups.interrupted; g.count > 0 {
-		advice := "other mail is sent first; if this continues, the customer should check their line, firewall and server log"
-		checks = append(checks, endpoint.NewCheck("interrupted", wire.Warn, advice,
-			"the transfer of %s was interrupted; the oldest, %s (%s), was cut off %s: %s", endpoint.Plural(g.count, "message"),
-			g.ids[0], mail.Size(g.size), endpoint.Plural(g.recipient.Deferral.Interruptions, "time"), g.recipient.LastReply))
+		times := i18n.T("times", "count", g.recipient.Deferral.Interruptions)
+		out = append(out, g.warning("interrupted", "id", g.ids[0], "size", mail.Size(g.size), "times", times, "reply", g.recipient.LastReply))
 	}
 	if g := &e.groups.stuck; g.count > 0 {
-		checks = append(checks, endpoint.NewCheck("stuck", wire.Warn, e.bounceAdvice(g),
-			"the server accepts other mail, but still defers %s after five days; the oldest is for %s: %s",
-			endpoint.Plural(g.count, "message"), g.recipient.Address, g.recipient.Reason()))
+		out = append(out, e.checkStuck(g))
 	}
-	return checks
+	return out
 }
 
-// checkRejected returns the warning for a group of rejected mail.
-func (e *inboundExplainer) checkRejected(name string, g *delayGroup, why, advice string) wire.Check {
-	when := "if it is rejected again after other mail is accepted"
+// describeBounce says when the oldest message of a group of rejected mail can bounce.
+func (e *inboundExplainer) describeBounce(g *delayGroup) i18n.Text {
 	if at := g.recipient.EarliestBounce(); at > mail.At(e.now) {
-		when = "from " + formatUTC(at)
+		return i18n.T("bounce-later", "at", formatUTC(at), "age", -e.since(at))
 	}
-	advice += "; then send the mail at once: bsmtpd queue retry --account " + string(e.acct.Login)
-	return endpoint.NewCheck(name, wire.Warn, advice, "%s rejected, but kept %s; the oldest, for %s, can bounce %s: %s",
-		endpoint.Plural(g.count, "message"), why, g.recipient.Address, when, g.recipient.Reason())
+	return i18n.T("bounce-soon")
 }
 
-// rejectedPhrase returns the phrase for the result of checkRejected.
-func (t *translator) rejectedPhrase(g *delayGroup) phrase {
-	p := g.phrase()
-	p.to = string(g.recipient.Address)
-	p.age = max(0, g.recipient.EarliestBounce().Sub(mail.At(t.now)))
-	switch isPolicy := g == &t.groups.policy; {
-	case isPolicy && g.cause().Topic.IsVolume():
-		p.adviceKey = "server-volume"
-	case isPolicy:
-		p.adviceKey = "server-" + rejectionKey(spool.Rejection{Category: uint8(g.cause().Class), Reply: g.recipient.LastReply})
-	case replyclass.IsUnknownUser(g.recipient.LastReply):
-		p.key = "kept-unknown"
-	}
-	return p
-}
-
-// bounceText says when rejected mail can bounce.
-func (t *translator) bounceText(left time.Duration) string {
-	if left <= 0 {
-		return t.catalog["bounce-soon"]
-	}
-	text, _ := t.catalog.Translate("bounce-later", "age", t.formatAge(left))
-	return text
-}
-
-// bounceAdvice returns the command that bounces a group. It names the queue, because a bare ID would also select the
+// checkStuck returns the warning for stuck mail. Its advice names the queue, because a bare ID would also select the
 // copies of other customers.
-func (e *inboundExplainer) bounceAdvice(g *delayGroup) string {
+func (e *inboundExplainer) checkStuck(g *delayGroup) finding.Finding {
 	var refs []string
 	for _, id := range g.ids {
 		refs = append(refs, string(e.queue.Name)+queues.CursorSep+id.String())
 	}
-	subject := "it"
+	f := g.warning("stuck", "ids", strings.Join(refs, " "))
 	if g.count > len(refs) {
-		subject = "the oldest " + endpoint.Plural(len(refs), "message")
+		return f.Case("many", "named", messages(len(refs), false))
 	}
-	return "this mail counts toward the quota; if it is unwanted, bounce " + subject + ": bsmtpd queue bounce " + strings.Join(refs, " ")
+	return f
 }

@@ -3,30 +3,28 @@ package diagnose
 import (
 	"testing"
 
+	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail/fault"
 )
 
-func TestEveryFaultThatCustomersSeeHasItsTexts(t *testing.T) {
-	for locale, routeTexts := range map[string]string{"en": routeEN, "nl": routeNL} {
-		explain, route := explainCatalog(locale), i18n.Parse(routeTexts)
+func TestRouteTestHasTextsForEveryFault(t *testing.T) {
+	for locale, texts := range map[string]string{"en": routeEN, "nl": routeNL} {
+		catalog := i18n.Parse(texts)
 		for _, c := range fault.Causes() {
-			want := func(catalog i18n.Catalog, prefix string) {
-				if key := prefix + c.String(); catalog[key] == "" || catalog[key+"-do"] == "" {
-					t.Errorf("%s: %q lacks its text or its advice", locale, key)
-				}
-			}
-			switch {
-			case c.NeedsRepair():
-				want(explain, "port25-")
-				want(route, "")
-				if causeRemedies[c] == "" {
-					t.Errorf("%q has no remedy", c)
-				}
-			case c.IsDynamicAddress():
-				want(explain, "route-")
-				want(route, "")
+			isReported := c.NeedsRepair() || c.IsDynamicAddress()
+			hasTexts := catalog[c.String()] != "" && catalog[c.String()+"-do"] != ""
+			if isReported && !hasTexts {
+				t.Errorf("%s: %q lacks its text or its advice", locale, c)
 			}
 		}
+	}
+}
+
+func TestDutchRouteResultsHaveNoEnglishError(t *testing.T) {
+	tester := routeTester{locale: "nl", catalog: i18n.Parse(routeNL)}
+	tester.addFailure("server", wire.Bad, "silent", "no response", fault.Info{Cause: fault.Silent}, "remote", "192.0.2.1:25")
+	if got := tester.checks[0].Found; got != "Verbinden met 192.0.2.1:25 is mislukt: Time-out van de verbinding" {
+		t.Error(got)
 	}
 }

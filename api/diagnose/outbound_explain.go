@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/tracking"
 	"bsmtpd/api/wire"
@@ -30,7 +31,7 @@ import (
 // outboundChecks lists the checks for an account's outbound mail. The summary is the first result with the worst
 // verdict, so likelier causes come first. Each function returns any number of results. Most are in
 // outbound_checks.go.
-var outboundChecks = []func(*outboundExplainer) ([]wire.Check, error){
+var outboundChecks = []func(*outboundExplainer) ([]finding.Finding, error){
 	(*outboundExplainer).checkDeliveryStop,
 	(*outboundExplainer).checkMessage,    // the message named in the request
 	(*outboundExplainer).checkActive,     // account status
@@ -64,9 +65,8 @@ type outboundExplainer struct {
 	mailboxes []mail.Login // the account's user mailboxes, in order
 	caller    endpoint.Caller
 	view      *tracking.View
-	catalog   i18n.Catalog // nil if no locale is requested
-	hasCase   bool         // an earlier check has found an abuse case
-	id        mail.ID      // the message named in the request; 0 if there is none
+	hasCase   bool    // an earlier check has found an abuse case
+	id        mail.ID // the message named in the request; 0 if there is none
 
 	queues     []outboundQueue
 	heldByRule map[rulebook.ID]int64 // number of the account's outbound messages held by each rule
@@ -95,9 +95,6 @@ func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
 }) (*endpoint.Response[wire.RelayExplain], error) {
 	e := &outboundExplainer{h: h, now: h.Node.Now(), subject: strings.TrimSpace(in.Subject), caller: endpoint.CallerOf(ctx), heldByRule: map[rulebook.ID]int64{}}
 	e.view = tracking.NewView(h.Node.Directory(), h.Node.History(), e.caller)
-	if in.Locale != "" {
-		e.catalog = explainCatalog(in.Locale)
-	}
 	login, err := e.resolveAccount()
 	if err != nil {
 		return nil, err
@@ -112,29 +109,21 @@ func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
 	if err := e.scanQueues(); err != nil {
 		return nil, err
 	}
-	out := wire.RelayExplain{Of: e.subject, Account: login, At: e.now.Std(), Verdict: wire.Skipped, Summary: "no problems found with this account's outbound mail"}
-	checkFuncs := outboundChecks
+	checks := outboundChecks
 	if e.id != 0 {
-		checkFuncs = messageChecks
+		checks = messageChecks
 	}
-	for _, check := range checkFuncs {
-		checks, err := check(e)
+	var all []finding.Finding
+	for _, check := range checks {
+		found, err := check(e)
 		if err != nil {
 			return nil, err
 		}
-		out.Checks = append(out.Checks, checks...)
-		e.hasCase = slices.ContainsFunc(out.Checks, func(c wire.Check) bool { return c.Name == "case" })
+		all = append(all, found...)
 	}
-	for _, c := range out.Checks {
-		if wire.Worse(out.Verdict, c.Verdict) == out.Verdict {
-			continue
-		}
-		if out.Verdict = c.Verdict; c.Verdict == wire.Warn || c.Verdict == wire.Bad {
-			out.Summary = strings.TrimSuffix(c.Found+"; "+c.Advice, "; ")
-		}
-	}
-	e.localize(out.Checks)
-	out.Says = outboundSummary(out.Checks, out.Verdict, in.Locale)
+	words := finding.Renderer{Locale: in.Locale, Args: []any{"login", login, "owner", acct.Owner, "mailbox", acct.PrimaryAddress()}}
+	out := wire.RelayExplain{Of: e.subject, Account: login, At: e.now.Std(), Checks: words.Checks(all)}
+	out.Verdict, out.Summary, out.Says = words.Conclude(all, "out-healthy")
 	return &endpoint.Response[wire.RelayExplain]{Body: out}, nil
 }
 
@@ -359,6 +348,17 @@ func (q *outboundQueue) attempts(m *spool.Message) int {
 }
 
 // lastResult returns the remote server's last reply, or else the queue's last error.
-func (q *outboundQueue) lastResult() string {
-	return cmp.Or(q.lastReply, q.LastReason, "not attempted yet")
+func (q *outboundQueue) lastResult() string { return cmp.Or(q.lastReply, q.LastReason) }
+
+// deferred returns the warning for mail that waits in q. It quotes the last result, unless the fault is in the object store.
+func (q *outboundQueue) deferred(code, quote string, args ...any) finding.Finding {
+	var result any = q.lastResult()
+	if result == "" {
+		result = i18n.T("not-attempted")
+	}
+	f := finding.Warn(code, append(args, "result", result)...)
+	if q.cause.IsObjectFault() {
+		return f.Case("storage", "remedy", objectFaultAdvice(q.cause))
+	}
+	return f.QuotingResult(quote, q.failure)
 }

@@ -1,13 +1,12 @@
 package diagnose
 
 import (
-	"fmt"
 	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/ownership"
 	"bsmtpd/api/endpoint"
-	"bsmtpd/api/wire"
+	"bsmtpd/api/finding"
 	"bsmtpd/mail"
 )
 
@@ -15,28 +14,22 @@ import (
 const maxSendAsShown = 10
 
 // checkSendAs reports the senders that a user mailbox may use, or that an operator has granted to an account.
-func (e *outboundExplainer) checkSendAs() ([]wire.Check, error) {
+func (e *outboundExplainer) checkSendAs() (out []finding.Finding, err error) {
 	granted, unused, err := e.splitSendAs()
-	var out []wire.Check
+	kind := ""
 	if e.acct.IsMailbox() {
 		var own []string
 		for _, a := range e.acct.MailAddresses {
 			own = append(own, string(a))
 		}
-		out = append(out, endpoint.NewCheck("send-as", wire.OK, "", "the limits and DKIM keys of account %s apply; of its addresses, the user may send as %s",
-			e.acct.Owner, joinNames(append(own, granted...), maxSendAsShown)))
-	} else if len(granted) > 0 {
-		out = append(out, endpoint.NewCheck("send-as", wire.OK, "", "the provider allows the account to send as %s; such mail keeps its sender and gets that domain's DKIM signature",
-			joinNames(granted, maxSendAsShown)))
+		kind, granted = "/mailbox", append(own, granted...)
+	}
+	if len(granted) > 0 {
+		out = append(out, finding.OK("out-send-as/ok"+kind, "names", joinNames(granted, maxSendAsShown)))
 	}
 	if len(unused) > 0 {
-		cause, command := "not hosted here", "account set "+string(e.acct.Login)
-		if e.acct.IsMailbox() {
-			cause, command = fmt.Sprintf("account %s may not use it", e.acct.Owner), "mailbox set "+string(e.acct.PrimaryAddress())
-		}
 		names := joinNames(unused, maxSendAsShown)
-		out = append(out, withQuote(endpoint.NewCheck("send-as", wire.Warn, "correct the list: bsmtpd "+command+" --send-as LIST",
-			"the permission to send as %s has no effect: %s", names, cause), names))
+		out = append(out, finding.Warn("out-send-as/unused"+kind, "names", names).Quoting(names))
 	}
 	return out, err
 }

@@ -6,13 +6,13 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/api/finding"
 	"bsmtpd/host"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail/fault"
-	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -67,33 +67,5 @@ func leafOf(chain []*x509.Certificate) *x509.Certificate {
 	return chain[0]
 }
 
-// connectAdvice returns the advice for a failed connection to a route.
-func connectAdvice(err error, route nexthop.Route) string {
-	port := strconv.Itoa(int(route.Port))
-	info := smtpclient.FaultOf(err)
-	switch {
-	case errors.Is(err, smtpclient.ErrInternalRoute):
-		return "if this address is intended, set the same route as an operator: bsmtpd account route, or bsmtpd domain route"
-	case info.Cause == fault.DNS:
-		return "the DNS lookup failed; check this server's resolver and the name servers of the route's host"
-	case info.TimedOut:
-		return "the customer's connection is down, or a firewall drops traffic to port " + port +
-			"; ask the customer to allow the addresses listed by 'bsmtpd delivery sources'"
-	case info.Cause == fault.Closed:
-		return "the host is up, but nothing is listening on port " + port + "; ask the customer to check that the mail server is running on that port and that the router forwards the port to it"
-	}
-	return "check the route, and ask the customer whether the server is running and reachable"
-}
-
 // formatAge formats a duration in a single unit, such as "5 min" or "3 days".
-func formatAge(d time.Duration) string {
-	switch {
-	case d < 2*time.Minute:
-		return fmt.Sprintf("%d s", int(d.Seconds()))
-	case d < 2*time.Hour:
-		return fmt.Sprintf("%d min", int(d.Minutes()))
-	case d < 48*time.Hour:
-		return fmt.Sprintf("%d h", int(d.Hours()))
-	}
-	return fmt.Sprintf("%d days", int(d.Hours()/24))
-}
+func formatAge(d time.Duration) string { return finding.ForStaff(i18n.Age(d)) }

@@ -44,13 +44,15 @@ type routeTester struct {
 	route   nexthop.Route
 	guard   *smtpclient.RouteGuard // nil for a route set by an operator
 	release func()
+	locale  string
 	catalog i18n.Catalog
 	sources string
 	checks  []wire.Check
 }
 
 func (h *RouteHandler) newRouteTester(ctx context.Context, locale string, acct *directory.Account, d *directory.Domain) (*routeTester, error) {
-	t := &routeTester{h: h, acct: acct, route: directory.RouteOf(acct, d), release: func() {}, catalog: i18n.Parse(routeEN), checks: []wire.Check{}}
+	t := &routeTester{h: h, acct: acct, route: directory.RouteOf(acct, d), release: func() {},
+		locale: locale, catalog: i18n.Parse(routeEN), checks: []wire.Check{}}
 	if locale == string(directory.LocaleNL) {
 		t.catalog = i18n.Parse(routeNL)
 	}
@@ -89,15 +91,11 @@ func (t *routeTester) addCheck(name string, v wire.Verdict, key, adviceKey strin
 	t.checks = append(t.checks, c)
 }
 
-// setFailure classifies the error in the last check, whose finding has the given key. If the translation of the finding
-// omits the error's text, the check quotes it separately.
-func (t *routeTester) setFailure(key string, info fault.Info, detail string) {
-	c := &t.checks[len(t.checks)-1]
-	c.Failure = queues.FailureToWire(info)
-	hasDetail := strings.Contains(i18n.Parse(routeEN)[key], "{detail}")
-	if hasDetail && !strings.Contains(t.catalog[key], "{detail}") {
-		c.Said = detail
-	}
+// addFailure appends a check whose finding quotes an error as {detail}.
+func (t *routeTester) addFailure(name string, v wire.Verdict, key, detail string, info fault.Info, args ...any) {
+	failure := queues.FailureToWire(info)
+	t.addCheck(name, v, key, key, append(args, "detail", i18n.Diagnostic(t.locale, detail, string(failure)))...)
+	t.checks[len(t.checks)-1].Failure = failure
 }
 
 func (t *routeTester) run(ctx context.Context, domains []string) {
@@ -145,8 +143,7 @@ func (t *routeTester) checkAddress(ctx context.Context) bool {
 		if info.Cause.IsDynamicAddress() {
 			key = info.Cause.String()
 		}
-		t.addCheck(name, wire.Bad, key, key, "detail", causeText(err))
-		t.setFailure(key, info, causeText(err))
+		t.addFailure(name, wire.Bad, key, causeText(err), info)
 		return false
 	}
 	var texts []string
@@ -208,9 +205,8 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 		cause = fault.TLSPort
 	}
 	fixed := correctRoute(t.route, cause, cert)
-	fail := func(key string) {
-		t.addCheck(name, wire.Bad, key, key, "remote", remote, "detail", reason, "fixed", fixed.String())
-		t.setFailure(key, info, reason)
+	fail := func(key string, args ...any) {
+		t.addFailure(name, wire.Bad, key, reason, info, append(args, "remote", remote, "fixed", fixed)...)
 	}
 	switch {
 	case cause == fault.TLSFailed:
@@ -219,8 +215,8 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	case cause != fault.None:
 		fail(cause.String())
 	case mayBeLMTP(failure):
-		fixed.LMTP, reason = true, failure.Greeting
-		fail("not-smtp")
+		fixed.LMTP = true
+		fail("not-smtp", "detail", failure.Greeting)
 	case failure.Loop:
 		fail("loop")
 	case errors.Is(failure.Err, smtpclient.ErrInternalRoute):
@@ -305,8 +301,7 @@ func (t *routeTester) checkDomains(c *smtpclient.Conn, domains []string) {
 			resp, err = c.Command("RCPT TO:<" + to + ">")
 		}
 		if err != nil {
-			t.addCheck("domain", wire.Warn, "broken", "broken", "domain", d, "detail", err.Error())
-			t.setFailure("broken", smtpclient.FaultOf(err), err.Error())
+			t.addFailure("domain", wire.Warn, "broken", err.Error(), smtpclient.FaultOf(err), "domain", d)
 			return
 		}
 		t.reportReply(d, stage, resp.Reply)

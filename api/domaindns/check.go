@@ -13,17 +13,28 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnsrecords"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
 
-// Causes holds why route checks have failed, by their index in wire.DomainCheck.Checks.
-type Causes map[int]fault.Cause
+// Result holds what the checks of a domain have found. Render sets its Checks.
+type Result struct {
+	wire.DomainCheck
+	Findings []finding.Finding
+}
+
+// Render returns the result with its findings in words.
+func (r *Result) Render(words finding.Renderer) wire.DomainCheck {
+	r.Checks = words.Checks(r.Findings)
+	return r.DomainCheck
+}
 
 // CheckHandler checks a domain's MX records, SPF record and route on request.
 type CheckHandler struct {
@@ -47,63 +58,52 @@ func (h *CheckHandler) checkDomain(ctx context.Context, in *endpoint.DomainPath)
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
-	out, _ := h.RunChecks(ctx, acct, d, true)
+	out := h.RunChecks(ctx, acct, d, true).Render(finding.Renderer{})
 	return &endpoint.Response[wire.DomainCheck]{Body: out}, nil
 }
 
 // RunChecks checks a domain's MX records, its route or mailbox, and its SPF record. The overall verdict is the
 // worst of the individual ones. If useDNS is false, the checks that need DNS are omitted.
-func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d *directory.Domain, useDNS bool) (wire.DomainCheck, Causes) {
-	causes := Causes{}
-	out := wire.DomainCheck{Domain: d.Name, Login: d.Login, Kind: string(d.Kind), MX: []string{}, Verdict: wire.Skipped, Subdomains: d.Subdomains, BackupMX: d.BackupMX}
+func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d *directory.Domain, useDNS bool) *Result {
+	out := &Result{Domain: d.Name, Login: d.Login, Kind: string(d.Kind), MX: []string{}, Subdomains: d.Subdomains, BackupMX: d.BackupMX}
 	if useDNS {
-		out.Checks = append(out.Checks, h.checkMX(ctx, d, &out))
+		out.Findings = append(out.Findings, h.checkMX(ctx, d, &out.DomainCheck))
 	}
 	out.AddressRoutes = endpoint.AddressRoutes(d)
 	if route := directory.RouteOf(acct, d); d.IsPushed() {
-		c, cause := h.checkRoute(ctx, d.Login, route, useDNS)
-		causes[len(out.Checks)] = cause
-		out.Checks = append(out.Checks, c)
+		out.Findings = append(out.Findings, h.checkRoute(ctx, d.Login, route, useDNS))
 		out.Route = route.String()
 		out.FallbackRoute = directory.FallbackOf(acct, d).String()
 	} else {
-		out.Checks = append(out.Checks, checkMailbox(d))
+		out.Findings = append(out.Findings, checkMailbox(d))
 	}
 	for _, r := range d.AddressRoutes {
-		if c, cause := h.checkRoute(ctx, d.Login, r.Route.WithPort(), useDNS); c.Verdict != wire.OK {
-			address := r.Addresses[0] + "@" + string(d.Name)
-			c.Found, c.Advice = address+": "+c.Found, "to correct or test the route: bsmtpd domain route add "+address+" --to ROUTE"
-			causes[len(out.Checks)] = cause
-			out.Checks = append(out.Checks, c)
+		if f := h.checkRoute(ctx, d.Login, r.Route.WithPort(), useDNS); f.IsProblem() {
+			out.Findings = append(out.Findings, f.Wrap("address", "address", r.Addresses[0]+"@"+string(d.Name)))
 		}
 	}
 	if useDNS {
-		if c, ok := h.checkSPF(ctx, acct, d); ok {
-			out.Checks = append(out.Checks, c)
+		if f, ok := h.checkSPF(ctx, acct, d); ok {
+			out.Findings = append(out.Findings, f)
 		}
 	}
-	for _, c := range out.Checks {
-		out.Verdict = wire.Worse(out.Verdict, c.Verdict)
-	}
-	return out, causes
+	out.Verdict = finding.Worst(out.Findings).Verdict
+	return out
 }
 
-func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wire.DomainCheck) wire.Check {
-	c := wire.Check{Name: "mx"}
+func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wire.DomainCheck) finding.Finding {
 	want := h.Addresses.MXHosts()
-	advice := fmt.Sprintf("the MX records of %s must point to %s", d.Name, strings.Join(want, " and "))
+	wanted := i18n.T("mx-wanted", "hosts", strings.Join(want, " and "))
 	if d.BackupMX {
-		advice = fmt.Sprintf("the MX records of %s must list the primary server, and then %s with higher preference values", d.Name, strings.Join(want, " and "))
+		wanted.Key += "/backup"
 	}
 	records, _, err := h.Host.DNS.MX(ctx, string(d.Name))
 	out.Wanted = wantedMX(d, records, want)
 	switch {
 	case host.IsNotFound(err):
-		c.Verdict, c.Found, c.Advice = wire.Bad, fmt.Sprintf("%s has no MX record", d.Name), advice
-		return c
+		return finding.Bad("mx/none", "domain", d.Name, "wanted", wanted)
 	case err != nil:
-		c.Verdict, c.Found, c.Advice = wire.Warn, fmt.Sprintf("MX lookup for %s failed: %v", d.Name, err), "try again later; if only this domain is affected, check its name servers, otherwise check this server's resolver"
-		return c
+		return finding.Warn("mx/unknown", "domain", d.Name, "error", err)
 	}
 	ownCount, bestPref := 0, uint16(0xffff)
 	for _, mx := range records {
@@ -118,38 +118,32 @@ func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wi
 			isPrimary, maxOwnPref = isPrimary || mx.Pref == bestPref, max(maxOwnPref, mx.Pref)
 		}
 	}
-	c.Found = fmt.Sprintf("MX of %s: %s", d.Name, strings.Join(out.MX, ", "))
+	args := []any{"domain", d.Name, "wanted", wanted, "records", strings.Join(out.MX, ", ")}
 	switch {
 	case len(want) == 0:
-		c.Verdict, c.Advice = wire.Skipped, "set api.mx_hosts to the host names that MX records must point to"
+		return finding.Skipped("mx/unchecked", args...)
 	case d.BackupMX && ownCount == 0:
-		c.Verdict, c.Advice = wire.Bad, "this server is not listed as a backup MX; "+advice
+		return finding.Bad("mx/no-backup", args...)
 	case d.BackupMX && !isPrimary:
-		c.Verdict, c.Advice = wire.OK, "this server is the backup MX; mail sent to the primary server is not filtered or queued here"
+		return finding.OK("mx/backup", args...)
 	case d.BackupMX:
-		c.Verdict, c.Advice = wire.OK, "the domain is marked as backup MX, but no other server is preferred over this one"
+		return finding.OK("mx/backup/preferred", args...)
 	case ownCount == len(records):
-		c.Verdict = wire.OK
+		return finding.OK("mx/ok", args...)
 	// the others are backup MX hosts, which the DNS monitor allows
 	case ownCount > 0 && countUpToPref(records, maxOwnPref) == ownCount && DisabledReason(h.DNS) == "":
-		c.Verdict, c.Advice = wire.OK, "mail sent to the backup MX hosts is not filtered or queued here"
+		return finding.OK("mx/ok/backups", args...)
 	case isPrimary:
-		c.Verdict, c.Advice = wire.Warn, "some mail can bypass this server; "+advice+" only"
-	default:
-		c.Verdict, c.Advice = wire.Bad, "the primary MX is another server; "+advice
-		action := "notify us"
-		if endpoint.CallerOf(ctx).Account == "" {
-			c.Advice += ". If the current MX hosts resolve to this server, list them in api.mx_hosts"
-			if ownCount > 0 {
-				c.Advice += ". If this server is meant to be the backup MX: bsmtpd domain set " + string(d.Name) + " --backup-mx"
-			}
-			action = "run \"bsmtpd domain remove " + string(d.Name) + "\""
-		}
-		if ownCount == 0 {
-			c.Advice += ". If the domain has moved to another provider, " + action
-		}
+		return finding.Warn("mx/bypass", args...)
 	}
-	return c
+	f := finding.Bad("mx/elsewhere", args...)
+	if ownCount == 0 {
+		f = f.Case("absent")
+	}
+	if endpoint.CallerOf(ctx).Account == "" {
+		f = f.Case("staff")
+	}
+	return f
 }
 
 // wantedMX returns the MX records that a domain should publish, given the provider's hosts.
@@ -175,58 +169,56 @@ func countUpToPref(records []*net.MX, pref uint16) (n int) {
 }
 
 // checkRoute checks that a route is set and, if useDNS is true, that its host resolves.
-func (h *CheckHandler) checkRoute(ctx context.Context, login mail.Login, route nexthop.Route, useDNS bool) (wire.Check, fault.Cause) {
-	c := wire.Check{Name: "route", Verdict: wire.OK, Found: "mail is delivered to " + route.String()}
-	if route == (nexthop.Route{}) {
-		return wire.Check{Name: "route", Verdict: wire.Bad, Found: "no route or fixed IP address is configured",
-			Advice: "set an IP address (bsmtpd account set LOGIN --address IP) or a route (--route HOST)"}, fault.Other
-	}
-	if route.User != "" && route.Password == "" {
-		return wire.Check{Name: "route", Verdict: wire.Bad, Found: fmt.Sprintf("route %s has a user name but no password, so mail waits", route),
-			Advice: "set the password (bsmtpd account set or domain set --route-password-file FILE)"}, fault.NoPassword
-	}
-	if !useDNS && !route.Session && !route.IsStale() {
-		return c, fault.None
+func (h *CheckHandler) checkRoute(ctx context.Context, login mail.Login, route nexthop.Route, useDNS bool) finding.Finding {
+	switch {
+	case route == nexthop.Route{}:
+		return finding.Bad("route/none")
+	case route.User != "" && route.Password == "":
+		f := finding.Bad("route/password", "route", route)
+		f.Cause = fault.NoPassword
+		return f
+	case !useDNS && !route.Session && !route.IsStale():
+		return finding.OK("route/ok", "route", route)
 	}
 	addrs, err := h.Addresses.ResolveRoute(ctx, login, route)
+	if err != nil {
+		verdict, code := classifyLookup(err, route)
+		f := finding.New(verdict, code, "route", route, "host", route.Host, "error", err, "account", login)
+		f.Cause = smtpclient.FaultOf(err).Cause
+		return f
+	}
+	target := addrs[0].Unmap()
+	isNamed := !strings.Contains(route.String(), target.String())
+	owner, err := h.Node.Directory().ByAddress(target)
+	showsOwner := err == nil && endpoint.CallerOf(ctx).CanSee(owner)
+	return finding.OK("route/ok", "route", route, "target", i18n.If(isNamed, netip.AddrPortFrom(target, route.Port)), "owner", i18n.If(showsOwner, owner))
+}
+
+// classifyLookup returns the verdict and the code for a route that has no usable address.
+func classifyLookup(err error, route nexthop.Route) (wire.Verdict, string) {
 	switch {
 	case errors.Is(err, smtpclient.ErrNoSession):
-		c.Verdict, c.Found, c.Advice = wire.Warn, err.Error(), "mail waits until a login event reports the customer's address; for the sessions: bsmtpd login list "+string(login)
+		return wire.Warn, "route/no-session"
 	case errors.Is(err, smtpclient.ErrReassigned):
-		c.Verdict, c.Found = wire.Bad, fmt.Sprintf("route %s: %v", route, err)
-		c.Advice = "mail waits until the customer's router updates the record; a route with /session needs no dynamic DNS; if the address is the customer's own, make it a fixed address"
-	case errors.Is(err, smtpclient.ErrOccupied), errors.Is(err, smtpclient.ErrStaleRoute):
-		c.Verdict, c.Found = wire.Bad, fmt.Sprintf("route %s: %v", route, err)
-		c.Advice = "set the route to the customer's current address: bsmtpd account route, or bsmtpd domain route"
-	case route.Session && err != nil:
-		c.Verdict, c.Found = wire.Warn, fmt.Sprintf("route %s: %v", route, err)
+		return wire.Bad, "route/reassigned/dynamic"
+	case errors.Is(err, smtpclient.ErrStaleRoute):
+		return wire.Bad, "route/reassigned/fixed"
+	case errors.Is(err, smtpclient.ErrOccupied):
+		return wire.Bad, "route/reassigned/fixed/occupied"
+	case route.Session:
+		return wire.Warn, "route/lookup"
 	case host.IsNotFound(err):
-		c.Verdict, c.Found, c.Advice = wire.Bad, fmt.Sprintf("route %s: host not found", route), "correct the route (bsmtpd account set or domain set --route) or the DNS record"
-	case err != nil:
-		c.Verdict, c.Found, c.Advice = wire.Warn, fmt.Sprintf("route %s: %v", route, err), "try again later; if only this route is affected, check the host's name servers, otherwise check this server's resolver"
-	default:
-		target := addrs[0].Unmap()
-		if !strings.Contains(route.String(), target.String()) {
-			c.Found += ", " + netip.AddrPortFrom(target, route.Port).String()
-		}
-		if owner, err := h.Node.Directory().ByAddress(target); err == nil && owner != "" && endpoint.CallerOf(ctx).CanSee(owner) {
-			c.Found += fmt.Sprintf(" (fixed address of account %s)", owner)
-		}
-		return c, fault.None
+		return wire.Bad, "route/no-name"
 	}
-	return c, smtpclient.FaultOf(err).Cause
+	return wire.Warn, "route/lookup/dns"
 }
 
 // checkMailbox reports which addresses of a domain are delivered to the mailbox. It replaces checkRoute for a
 // domain whose mail is not pushed.
-func checkMailbox(d *directory.Domain) wire.Check {
-	recipients := "all addresses"
+func checkMailbox(d *directory.Domain) finding.Finding {
+	f := finding.OK("mailbox/domain", "account", d.Login, "routed", i18n.If(len(d.AddressRoutes) > 0, i18n.T("unless-routed")))
 	if d.Kind == directory.KindMailbox {
-		recipients = fmt.Sprintf("the listed addresses (%d), the login and its aliases, postmaster and abuse", len(d.Addresses))
+		return f.Case("listed", "count", len(d.Addresses))
 	}
-	c := endpoint.NewCheck("mailbox", wire.OK, "", "mail for %s is stored in the mailbox of account %s", recipients, d.Login)
-	if len(d.AddressRoutes) > 0 {
-		c.Found += ", unless the address has a route of its own"
-	}
-	return c
+	return f
 }

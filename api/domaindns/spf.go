@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnsrecords"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/finding"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -74,28 +75,25 @@ func txtToWire(r dnsrecords.Record) wire.TXTRecord {
 
 // checkSPF checks that a domain's SPF record authorizes this server. ok is false if the check does not apply: SPF
 // is not monitored, the account has no sending server, or the source IPs are unknown.
-func (h *CheckHandler) checkSPF(ctx context.Context, acct *directory.Account, d *directory.Domain) (c wire.Check, ok bool) {
+func (h *CheckHandler) checkSPF(ctx context.Context, acct *directory.Account, d *directory.Domain) (f finding.Finding, ok bool) {
 	if monitored, _ := h.Relay.SPF(); !monitored || !h.sendsMail(acct.Login) {
-		return c, false
+		return f, false
 	}
 	addrs, _, _, err := h.Addresses.OutboundSources(ctx)
 	if err != nil || len(addrs) == 0 { // the outbound source IPs are unknown
-		return c, false
+		return f, false
 	}
 	spf := h.AnalyzeSPF(ctx, d.Name, addrs)
-	c = wire.Check{Name: "spf", Verdict: spf.Verdict, Found: fmt.Sprintf("the SPF record of %s authorizes this server", d.Name)}
+	missing := finding.Warn("spf/missing", "domain", d.Name)
 	switch {
 	case spf.Verdict == wire.OK:
-		return c, true
+		return finding.OK("spf/ok", "domain", d.Name), true
 	case spf.Unknown != "":
-		c.Found = spf.Unknown
+		return missing.Case("faulty", "problem", spf.Unknown), true
 	case len(spf.Problems) > 0:
-		c.Found = spf.Problems[0]
-	default:
-		c.Found = fmt.Sprintf("the SPF record of %s does not authorize this server, so receivers may reject the domain's mail", d.Name)
+		return missing.Case("faulty", "problem", spf.Problems[0]), true
 	}
-	c.Verdict, c.Advice = wire.Warn, fmt.Sprintf("for details: bsmtpd spf check %s", d.Name)
-	return c, true
+	return missing, true
 }
 
 // sendsMail reports whether an account has a server or a relay network for outbound mail.

@@ -4,14 +4,7 @@ import (
 	"fmt"
 	"math"
 	"strings"
-
-	"bsmtpd/api/wire"
 )
-
-// NewCheck returns a check result whose Found text is formatted as by fmt.Sprintf.
-func NewCheck(name string, v wire.Verdict, advice, format string, args ...any) wire.Check {
-	return wire.Check{Name: name, Verdict: v, Found: fmt.Sprintf(format, args...), Advice: advice}
-}
 
 // Plural formats a count with its noun, as in "1 message" or "2 messages".
 func Plural(n int, noun string) string {

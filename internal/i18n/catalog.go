@@ -3,12 +3,16 @@
 //
 //	{name}      is replaced by the argument with that name
 //	{@key}      is replaced by the message for that key, with the same arguments
-//	[ to {x}]   is omitted if one of its placeholders is empty
+//	[ to {x}]   is omitted if one of its placeholders is empty or has no argument
+//
+// Keys may form a hierarchy: a catalog that lacks a/b or a/b.do uses a or a.do instead.
 package i18n
 
 import (
 	"fmt"
+	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
@@ -57,16 +61,7 @@ var placeholderOrOption = regexp.MustCompile(`\{[^{}]+\}|\[[^\]]*\{[^\]]*\]`)
 // args holds alternating names and values, and the first value for a name applies. Substituted values are not
 // expanded again. If one name is "count", the key with the suffix -one or -many is used instead, if it exists.
 func (c Catalog) Translate(key string, args ...any) (string, bool) {
-	if count, ok := lookup(args, "count"); ok {
-		pluralSuffix := "-many"
-		if fmt.Sprint(count) == "1" {
-			pluralSuffix = "-one"
-		}
-		if _, ok := c[key+pluralSuffix]; ok {
-			key += pluralSuffix
-		}
-	}
-	text, ok := c[key]
+	text, ok := c.message(key, args)
 	return placeholderOrOption.ReplaceAllStringFunc(text, func(part string) string {
 		if part[0] == '[' {
 			return c.fillOption(part[1:len(part)-1], args)
@@ -75,12 +70,30 @@ func (c Catalog) Translate(key string, args ...any) (string, bool) {
 	}), ok
 }
 
+// message returns the template for a key, or for its nearest parent that has one.
+func (c Catalog) message(key string, args []any) (string, bool) {
+	if count, ok := lookup(args, "count"); ok {
+		pluralSuffix := "-many"
+		if fmt.Sprint(count) == "1" {
+			pluralSuffix = "-one"
+		}
+		if text, ok := c[key+pluralSuffix]; ok {
+			return text, true
+		}
+	}
+	text, ok := c[key]
+	if !ok && strings.Contains(key, "/") {
+		return c.message(path.Dir(key)+path.Ext(key), args)
+	}
+	return text, ok
+}
+
 // fillOption returns an optional part with its placeholders replaced, or "" if one of them is empty.
 func (c Catalog) fillOption(part string, args []any) string {
 	isComplete := true
 	part = placeholder.ReplaceAllStringFunc(part, func(p string) string {
 		value := c.fill(p, args)
-		isComplete = isComplete && value != ""
+		isComplete = isComplete && value != "" && value != p
 		return value
 	})
 	if !isComplete {
@@ -89,8 +102,8 @@ func (c Catalog) fillOption(part string, args []any) string {
 	return part
 }
 
-// fill returns the text for a placeholder, or the placeholder itself if it has no argument. A Text and a duration are
-// translated, nil is empty, and any other value is formatted as by fmt.Sprint.
+// fill returns the text for a placeholder, or the placeholder itself if it has no argument. A Text, a list of them and
+// a duration are translated, nil is empty, and any other value is formatted as by fmt.Sprint. A Text inherits args.
 func (c Catalog) fill(p string, args []any) string {
 	name := p[1 : len(p)-1]
 	if key, isReference := strings.CutPrefix(name, "@"); isReference {
@@ -104,7 +117,13 @@ func (c Catalog) fill(p string, args []any) string {
 	case nil:
 		return ""
 	case Text:
-		return c.Render(v)
+		return c.Render(T(v.Key, slices.Concat(v.Args, args)...))
+	case []Text:
+		var parts []string
+		for _, t := range v {
+			parts = append(parts, c.Render(t))
+		}
+		return strings.Join(parts, "; ")
 	case time.Duration:
 		return c.Render(Age(v))
 	}

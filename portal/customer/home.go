@@ -89,10 +89,6 @@ func showHome(req *web.Request) error {
 	p.Warnings = inboundWarnings(&e)
 	for i := range p.Warnings {
 		p.Warnings[i].Fix = inboundFix(req, p.Warnings[i].Name)
-		switch p.Warnings[i].Name {
-		case "forwards", "last-attempt", "deferred", "policy", "kept", "interrupted", "stuck":
-			p.Warnings[i].Said = req.TranslateDiagnostic(p.Warnings[i].Said, p.Warnings[i].Failure)
-		}
 	}
 	if p.Warnings, err = appendOutboundWarnings(req, p.Warnings); err != nil {
 		return err
@@ -182,7 +178,7 @@ func appendOutboundWarnings(req *web.Request, warnings []warning) ([]warning, er
 	}
 	for _, c := range e.Checks {
 		if c.Verdict == wire.Bad && c.Name != "refused" && c.Name != "account" && !isListed(warnings, c) {
-			w := warning{Check: translateOutbound(req, c), Outbound: true, Fix: outboundFix(req.Base, c.Name)}
+			w := warning{Check: c, Outbound: true, Fix: outboundFix(req.Base, c.Name)}
 			w.Title, w.Detail, _ = strings.Cut(strings.TrimSuffix(c.Says, "."), ". ")
 			warnings = append(warnings, w)
 		}

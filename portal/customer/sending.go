@@ -33,7 +33,7 @@ func renderSending(req *web.Request, formErr error) error {
 	}
 	for _, c := range e.Checks {
 		if c.Name != "sender" && (c.Verdict == wire.Warn || c.Verdict == wire.Bad) { // the server list already covers the "sender" check
-			p.Checks = append(p.Checks, translateOutbound(req, c))
+			p.Checks = append(p.Checks, c)
 		}
 	}
 	if p.Sources, err = req.API.Sources(req.Ctx); err != nil {

@@ -108,7 +108,6 @@ func updateRoute(req *web.Request) error {
 	case err == nil:
 		for i := range result.Checks { // Advice is already translated here, but the template reads it from Do
 			result.Checks[i].Do = result.Checks[i].Advice
-			result.Checks[i].Said = req.TranslateDiagnostic(result.Checks[i].Said, result.Checks[i].Failure)
 		}
 		p.TestResult = &result
 	case len(addresses) > 0 && (kind == mail.Invalid || kind == mail.NotFound || kind == mail.Exists):

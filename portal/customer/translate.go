@@ -8,17 +8,6 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// translateOutbound translates the text that an outbound check quotes.
-func translateOutbound(req *web.Request, c wire.Check) wire.Check {
-	switch c.Name {
-	case "refused":
-		c.Said = req.TranslateReply(c.Said)
-	case "queue":
-		c.Said = req.TranslateDiagnostic(c.Said, c.Failure)
-	}
-	return c
-}
-
 // reasonText returns the reason recorded for an action. Actors that are users or tokens contain "/", "@" or ":",
 // or are the admin socket. Any other actor is the server itself, whose reasons are in English.
 func reasonText(req *web.Request, actor, reason string) string {

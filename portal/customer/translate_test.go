@@ -17,23 +17,9 @@ func TestServerTextIsTranslated(t *testing.T) {
 		return eventText(req, &wire.HistoryEvent{What: what, By: by, Words: text})
 	}
 	for _, c := range [][2]string{
-		{req.TranslateDiagnostic("", ""), ""},
-		{req.TranslateDiagnostic("example.com", ""), "example.com"},
-		{req.TranslateDiagnostic("example.com: 451 4.3.0 busy", ""), "example.com: 451 4.3.0 busy"},
-		{req.TranslateDiagnostic("connect to 192.0.2.1:465: connection refused", ""), nl["diagnostic.refused"]},
-		{req.TranslateDiagnostic("could not connect to 192.0.2.1:25 within 30s", ""), nl["diagnostic.timeout"]},
-		{req.TranslateDiagnostic("no response within the time limit", ""), nl["diagnostic.timeout"]},
-		{req.TranslateDiagnostic("no answer in time", ""), nl["diagnostic.timeout"]},                 // stored by older versions
-		{req.TranslateDiagnostic("the other side closed the connection", ""), nl["diagnostic.lost"]}, // stored by older versions
-		{req.TranslateDiagnostic("look up a.example: the name does not exist in DNS", ""), nl["diagnostic.no-name"]},
-		{req.TranslateDiagnostic("example.com: connection refused", wire.FailureTLS), "example.com: " + nl["diagnostic.tls"]},
-		{req.TranslateDiagnostic("connection refused", "from-a-later-release"), nl["diagnostic.other"]},
-		{req.TranslateDiagnostic("451 4.3.0 busy", wire.FailureDeferred), "451 4.3.0 busy"},
-		{eventText(req, &wire.HistoryEvent{What: "tried", Words: "timed out", Failure: wire.FailureLost}), nl["diagnostic.lost"]},
-		{eventText(req, &wire.HistoryEvent{What: "returned", Words: "timed out", Failure: wire.FailureDNS}), nl["diagnostic.dns"]},
+		{eventText(req, &wire.HistoryEvent{What: "tried", Words: "timed out", Failure: wire.FailureLost}), "Verbinding verbroken"},
+		{eventText(req, &wire.HistoryEvent{What: "returned", Words: "timed out", Failure: wire.FailureDNS}), "DNS-fout"},
 		{event("held", "admin.sock", "op verzoek"), "op verzoek"},
-		{req.TranslateDiagnostic("an unknown failure", ""), nl["diagnostic.other"]},
-		{req.TranslateReply("a@example.com: 552 5.3.4 too large"), "a@example.com: SMTP-code 552 5.3.4. " + i18n.Causes(web.Dutch)["too-large"]},
 		{eventText(req, &wire.HistoryEvent{What: "collected", Words: "from folder X", Meaning: "to-folder", Value: "Werk"}), "verplaatst naar map Werk"},
 		{eventText(req, &wire.HistoryEvent{What: "released", Meaning: "forwarded", Value: "7", Quote: "op verzoek"}),
 			"op verzoek; " + req.Text("timeline.note-forwarded", "value", "7")},

@@ -1,7 +1,6 @@
 package web
 
 import (
-	"cmp"
 	"slices"
 
 	"bsmtpd/api/wire"
@@ -9,8 +8,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// The server writes errors, reasons and SMTP replies in English. This file replaces them with catalog text on
-// pages in other languages. Replies from remote servers and text typed by users are shown unchanged.
+// The server writes errors in English. This file replaces them with catalog text on pages in other languages.
 
 // ErrorKeys maps error kinds to catalog keys.
 var ErrorKeys = map[string]string{
@@ -88,56 +86,12 @@ func (req *Request) ErrorText(err error) string {
 	return req.EnglishOr(err.Error(), errorKey(err))
 }
 
-// statusCauses maps unambiguous enhanced status codes to keys of i18n.Causes.
-var statusCauses = map[string]string{
-	"4.1.2": "no-domain", "5.1.10": "no-domain", "5.2.3": "too-large", "5.3.4": "too-large", "5.4.6": "loop",
-}
+// TranslateReply returns an SMTP reply of this server in the page's language.
+func (req *Request) TranslateReply(text string) string { return i18n.Reply(req.Lang, text) }
 
-// TranslateReply translates an SMTP reply of this server, keeping its codes and the recipient that precedes it.
-func (req *Request) TranslateReply(text string) string {
-	if req.Lang == English || text == "" {
-		return text
-	}
-	reason := req.Text("diagnostic.other")
-	d := parseDiagnostic(text)
-	if d.reply == "" {
-		return reason
-	}
-	if cause, ok := statusCauses[d.status]; ok {
-		reason = req.Site.Formatter(req.Lang).causeText(cause)
-	}
-	return d.subject + req.Text("diagnostic.code", "code", d.codes) + ". " + reason
-}
-
-// FailureKeys maps the classes of failures, and the causes of failed webhook deliveries, to catalog keys.
-var FailureKeys = map[wire.Failure]string{
-	wire.FailureRefused:        "diagnostic.refused",
-	wire.FailureNoName:         "diagnostic.no-name",
-	wire.FailureDNS:            "diagnostic.dns",
-	wire.FailureTimeout:        "diagnostic.timeout",
-	wire.FailureUnreachable:    "diagnostic.unreachable",
-	wire.FailureTLS:            "diagnostic.tls",
-	wire.FailureLost:           "diagnostic.lost",
-	wire.FailureOther:          "diagnostic.other",
-	wire.FailureDeferred:       "diagnostic.other", // if the text has no reply to show
-	wire.FailureRejected:       "diagnostic.other",
-	wire.WebhookUnknownCA:      "diagnostic.tls",
-	wire.WebhookAddressBlocked: "diagnostic.other",
-}
-
-// TranslateDiagnostic translates the result of a connection to a remote server. That server's own reply is kept, and
-// any other text is replaced by the sentence for failure.
+// TranslateDiagnostic returns the stored result of a connection in the page's language.
 func (req *Request) TranslateDiagnostic(text string, failure wire.Failure) string {
-	d := parseDiagnostic(text)
-	switch {
-	case req.Lang == English || d.rest == "":
-		return text
-	case d.reply != "":
-		return d.subject + d.reply
-	case failure == "":
-		return d.subject + req.Text(legacyDiagnosticKey(d.rest))
-	}
-	return d.subject + req.Text(cmp.Or(FailureKeys[failure], "diagnostic.other"))
+	return i18n.Diagnostic(req.Lang, text, string(failure))
 }
 
 // DMARCAdvice returns the translated advice on a DMARC record, and reports whether its verdict has any.

@@ -19,14 +19,14 @@ import (
 )
 
 func accountExplain(a *cli.App) *cobra.Command {
-	var quick bool
+	var quick, all bool
 	var locale string
 	c := &cobra.Command{
 		Use:   "explain LOGIN|ADDRESS|DOMAIN",
 		Short: "Diagnose why a customer's mail is not arriving",
 		Long: `Diagnose why a customer's mail is not arriving. The checks cover account status, DNS, the
-last reply from the customer's server, port 25 connectivity, quota and queue age. Each
-route is listed with its queued mail, last reply and next attempt.
+last reply from the customer's server, port 25 connectivity, quota and queue age. The
+problems are printed, and each route that has mail, with its last reply and next attempt.
 
 A customer's network (RADIUS) login normally starts delivery, so logins are checked too. A
 "debounced" login started no delivery because it came too soon after an earlier one. A
@@ -59,10 +59,11 @@ found.`,
 			if a.JSON() {
 				return a.PrintJSON(e)
 			}
-			return ShowExplain(a, &e)
+			return ShowExplain(a, &e, all)
 		}),
 	}
 	c.Flags().StringVar(&locale, "customer-text", "", CustomerTextHelp)
+	c.Flags().BoolVar(&all, "all", false, "also print the checks that passed or were skipped, idle routes and sessions")
 	c.Flags().BoolVar(&quick, "quick", false, "skip DNS lookups and do not connect to the customer's server")
 	return c
 }
@@ -127,8 +128,8 @@ var verdictLabels = map[wire.Verdict]string{wire.OK: "ok", wire.Warn: "WARN", wi
 var verdictOrder = map[wire.Verdict]int{wire.Bad: 0, wire.Warn: 1, wire.OK: 2, wire.Skipped: 3}
 
 // ShowExplain prints an account's diagnosis. It omits the queue and presence figures, which the checks already
-// cover; they are available with -o json.
-func ShowExplain(a *cli.App, e *wire.Explain) error {
+// cover; they are available with -o json. Unless all is set, a table has only the problems.
+func ShowExplain(a *cli.App, e *wire.Explain, all bool) error {
 	if a.CSV() {
 		t := a.Table("VERDICT", "CHECK", "FOUND", "ADVICE")
 		for _, c := range e.Checks {
@@ -145,19 +146,22 @@ func ShowExplain(a *cli.App, e *wire.Explain) error {
 	if p := e.Progress; p != nil && p.Says != "" {
 		fmt.Fprintf(a.Out, "  “%s”\n\n", output.Sanitize(p.Says))
 	}
-	showChecks(a, checks)
+	showChecks(a, checks, all)
 	for _, d := range e.Domains {
 		if len(e.Domains) > 1 && d.Verdict != wire.OK && d.Verdict != wire.Skipped {
 			fmt.Fprintf(a.Out, "\ndomain %s, %s\n", idn.Display(string(d.Domain)), formatDestination(&d))
-			showChecks(a, d.Checks)
+			showChecks(a, d.Checks, all)
 		}
 	}
-	for i := range e.Routes {
-		if err := showRouteStatus(a, e, &e.Routes[i]); err != nil {
+	for _, r := range e.Routes {
+		if r.State == wire.RouteIdle && !all {
+			continue
+		}
+		if err := showRouteStatus(a, e, &r); err != nil {
 			return err
 		}
 	}
-	if p := e.Presence; p != nil && len(p.Sessions) > 0 {
+	if p := e.Presence; all && p != nil && len(p.Sessions) > 0 {
 		fmt.Fprintln(a.Out)
 		s := a.Sheet()
 		for _, session := range p.Sessions {
@@ -238,8 +242,24 @@ func summarizeChecks(e *wire.Explain, checks []wire.Check) string {
 	return output.Sanitize(e.Summary)
 }
 
+// collapsePassed replaces the checks that found no problem with one that counts them.
+func collapsePassed(checks []wire.Check) (out []wire.Check) {
+	count := map[wire.Verdict]int{}
+	for _, c := range checks {
+		count[c.Verdict]++
+		if c.Verdict == wire.Warn || c.Verdict == wire.Bad {
+			out = append(out, c)
+		}
+	}
+	text := fmt.Sprintf("%d passed, %d skipped; --all prints them", count[wire.OK], count[wire.Skipped])
+	return append(out, wire.Check{Name: "checks", Verdict: wire.OK, Found: text})
+}
+
 // showChecks prints the result of each check, followed by its advice.
-func showChecks(a *cli.App, checks []wire.Check) {
+func showChecks(a *cli.App, checks []wire.Check, all bool) {
+	if !all {
+		checks = collapsePassed(checks)
+	}
 	width := 0
 	for _, c := range checks {
 		width = max(width, len(cli.CheckNames.Name(c.Name)))

@@ -41,7 +41,7 @@ exit code is 0 even if problems are found.`,
 			if a.JSON() {
 				return a.PrintJSON(e)
 			}
-			return accountcmd.ShowExplain(a, &wire.Explain{Login: e.Account, Verdict: e.Verdict, Summary: e.Summary, Says: e.Says, Checks: e.Checks})
+			return accountcmd.ShowExplain(a, &wire.Explain{Login: e.Account, Verdict: e.Verdict, Summary: e.Summary, Says: e.Says, Checks: e.Checks}, true)
 		}),
 	}
 	c.Flags().StringVar(&locale, "customer-text", "", accountcmd.CustomerTextHelp)
