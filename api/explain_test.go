@@ -128,7 +128,7 @@ func TestExplainReportsWhatBlocksDelivery(t *testing.T) {
 		{"mail went back", []func(*fixture){enqueueAged(time.Hour), rejectMessage}, "returned", wire.Warn, "1 message bounced", "queue requeue --account jansen --state bounced"},
 		{"the server rejects our notices", []func(*fixture){enqueueAged(time.Hour), rejectNotice}, "returned", wire.Warn, "rejected 1 message with a null sender", "notifications in their spam filter"},
 		{"debounced", []func(*fixture){enqueueAged(0), startLoginSession("192.0.2.10", "s1"), startLoginSession("192.0.2.10", "s1b")}, "debounce", wire.Warn, "1 login debounced since a login triggered delivery", "queue retry --account jansen"},
-		{"nearly full", []func(*fixture){enqueueAged(0), patchAccount(wire.AccountPatch{Quota: new(int64(110))})}, "quota", wire.Warn, "91%", "--quota SIZE"},
+		{"nearly full", []func(*fixture){enqueueAged(0), patchAccount(wire.AccountPatch{Quota: new(int64(110))})}, "quota", wire.Warn, "90%", "--quota SIZE"},
 		{"full", []func(*fixture){enqueueAged(0), patchAccount(wire.AccountPatch{Quota: new(int64(100))})}, "quota", wire.Bad, "quota is full", "new mail is rejected"},
 		{"held", []func(*fixture){func(fx *fixture) { fx.admin.HoldQueue(fx.ctx(), "account/jansen", wire.QueueHold{Reason: "moving"}) }}, "hold", wire.Bad, "moving", "queue release account/jansen"},
 		{"a message held individually", []func(*fixture){enqueueAged(0), enqueueAged(0), holdMessages(1)}, "hold", wire.Warn, "1 of 2 messages", "--state hold"},

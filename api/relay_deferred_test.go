@@ -40,7 +40,7 @@ func TestADeferredSenderNeedsNoAction(t *testing.T) {
 	}
 	recordRejection()
 	if c := rejectionCheck(); c.Verdict != wire.Warn || !strings.Contains(c.Says, "Uw server bewaart de berichten") || !strings.HasPrefix(c.Do, "U hoeft niets te doen") ||
-		!strings.HasPrefix(c.Said, "451 4.7.1 ") || strings.Contains(c.Said, "received this reply") {
+		!strings.HasPrefix(c.Said, "SMTP-code 451 4.7.1. ") || strings.Contains(c.Said, "cannot be checked") {
 		t.Errorf("while mail is being deferred: %+v", c)
 	}
 	noError(t, fx.apply(func(txn *spool.Txn) error {

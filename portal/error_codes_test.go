@@ -3,6 +3,7 @@ package portal
 import (
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -31,6 +32,16 @@ func TestEveryErrorCodeHasASentenceInEachLanguage(t *testing.T) {
 			if catalog[web.ErrorKeys[kind.String()]] == "" {
 				t.Errorf("%s.txt lacks a sentence for kind %s", lang, kind)
 			}
+		}
+	}
+}
+
+func TestEveryNetworkFailureHasADutchSentence(t *testing.T) {
+	unspecific := []wire.Failure{"", wire.FailureOther, wire.FailureDeferred, wire.FailureRejected, wire.WebhookAddressBlocked}
+	other := i18n.Diagnostic(web.Dutch, "error", string(wire.FailureOther))
+	for _, failure := range allFailures() {
+		if i18n.Diagnostic(web.Dutch, "error", string(failure)) == other && !slices.Contains(unspecific, failure) {
+			t.Errorf("failure %q has no sentence", failure)
 		}
 	}
 }

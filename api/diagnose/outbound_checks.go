@@ -124,7 +124,7 @@ func (e *outboundExplainer) checkReputation() (out []finding.Finding, _ error) {
 			address, err := netip.ParseAddr(s.Client.Server)
 			f = f.Case("unsafe", "address", i18n.If(err == nil, address))
 		} else {
-			f = f.Case("suspect", "until", relay.FormatTime(s.SuspectUntil(e.now)))
+			f.Args = append(f.Args, "until", relay.FormatTime(s.SuspectUntil(e.now)))
 		}
 		out = append(out, f.Quoting(s.Client.String()))
 	}

@@ -32,7 +32,7 @@ var statusCauses = map[string]string{
 	"4.1.2": "no-domain", "5.1.10": "no-domain", "5.2.3": "too-large", "5.3.4": "too-large", "5.4.6": "loop",
 }
 
-// Reply translates an SMTP reply of this server, keeping its codes and the recipient that precedes it.
+// Reply translates an SMTP reply of this server, keeping its codes and the addresses that it concerns.
 func Reply(lang, text string) string {
 	if lang != "nl" || text == "" {
 		return text
@@ -42,5 +42,5 @@ func Reply(lang, text string) string {
 	if d.reply == "" {
 		return reason
 	}
-	return dutchDiagnostics.Render(T("reply", "subject", d.subject, "code", d.codes, "reason", reason))
+	return dutchDiagnostics.Render(T("reply", "subject", d.subject, "code", d.codes, "address", d.address, "reason", reason))
 }

@@ -20,6 +20,7 @@ func TestDutchDiagnosticsKeepOnlyRemoteReplies(t *testing.T) {
 		{Diagnostic("nl", "451 4.3.0 busy", "deferred"), "451 4.3.0 busy"},
 		{Diagnostic("nl", "an unknown failure", ""), nl["other"]},
 		{Reply("nl", "a@example.com: 552 5.3.4 too large"), "a@example.com: SMTP-code 552 5.3.4. " + Causes("nl")["too-large"]},
+		{Reply("nl", "535 5.7.8 wrong password, from <192.0.2.10>"), "SMTP-code 535 5.7.8 (192.0.2.10). " + nl["other"]},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("got %q, want %q", c[0], c[1])

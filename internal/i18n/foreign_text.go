@@ -10,6 +10,9 @@ var replyPattern = regexp.MustCompile(`(?:^|: )(([45]\d\d(?: ([45]\.\d+\.\d+))?)
 // subjectPrefix matches the domain or address that a diagnostic starts with, and its colon.
 var subjectPrefix = regexp.MustCompile(`^[^\s:]+\.[^\s:]+(?:: |$)`)
 
+// addressPattern matches an email or IP address in angle brackets.
+var addressPattern = regexp.MustCompile(`<([^<>\s]+)>`)
+
 // diagnostic holds the parts of the text about an SMTP session. Any of them may be empty.
 type diagnostic struct {
 	subject string // the leading domain or address, with its colon
@@ -17,6 +20,7 @@ type diagnostic struct {
 	reply   string // the whole SMTP reply
 	codes   string // the reply code and the enhanced status code
 	status  string // the enhanced status code alone
+	address string // the first address that the reply names
 }
 
 func parseDiagnostic(text string) diagnostic {
@@ -24,6 +28,9 @@ func parseDiagnostic(text string) diagnostic {
 	d.rest = text[len(d.subject):]
 	if m := replyPattern.FindStringSubmatch(text); m != nil {
 		d.reply, d.codes, d.status = m[1], m[2], m[3]
+	}
+	if m := addressPattern.FindStringSubmatch(d.reply); m != nil {
+		d.address = m[1]
 	}
 	return d
 }
