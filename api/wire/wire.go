@@ -179,7 +179,7 @@ type Check struct {
 
 	Says string `json:"says,omitempty" doc:"the finding worded for the customer; present only if a locale is requested"`
 	Do   string `json:"do,omitempty" doc:"recommended action for the customer"`
-	Said string `json:"said,omitempty" doc:"verbatim response from the customer's server, or the operator's reason"`
+	Said string `json:"said,omitempty" doc:"verbatim reply of a remote server or reason of an operator, or else an error in the requested locale"`
 
 	Failure Failure `json:"failure,omitempty" doc:"class of the error in said, or in a route test's found: deferred (4xx), rejected (5xx), refused, no-name, dns, timeout, unreachable, tls, lost or other. Later releases may add more"`
 

@@ -107,8 +107,8 @@ const servicePackages = `
 
 // apiPackages are the parts of the service package api.
 const apiPackages = `
-	api/lineaccess api/accounts api/backups api/objects api/diagnose api/domaindns api/endpoint api/filtering api/identity
-	api/inboxlinks api/mailcopy api/mirrors api/moves api/nodes api/queues api/sending api/topology api/tracking api/webmail`
+	api/lineaccess api/accounts api/backups api/objects api/diagnose api/domaindns api/endpoint api/filtering api/finding
+	api/identity api/inboxlinks api/mailcopy api/mirrors api/moves api/nodes api/queues api/sending api/topology api/tracking api/webmail`
 
 // restrictedPackages may be imported only by the importers of their row.
 var restrictedPackages = []struct{ packages, importers, reason string }{

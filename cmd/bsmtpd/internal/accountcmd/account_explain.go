@@ -128,7 +128,7 @@ var verdictLabels = map[wire.Verdict]string{wire.OK: "ok", wire.Warn: "WARN", wi
 var verdictOrder = map[wire.Verdict]int{wire.Bad: 0, wire.Warn: 1, wire.OK: 2, wire.Skipped: 3}
 
 // ShowExplain prints an account's diagnosis. It omits the queue and presence figures, which the checks already
-// cover; they are available with -o json. Unless all is set, a table has only the problems.
+// cover; they are available with -o json. Unless all is set, a table has only the problems and the progress.
 func ShowExplain(a *cli.App, e *wire.Explain, all bool) error {
 	if a.CSV() {
 		t := a.Table("VERDICT", "CHECK", "FOUND", "ADVICE")
@@ -146,11 +146,15 @@ func ShowExplain(a *cli.App, e *wire.Explain, all bool) error {
 	if p := e.Progress; p != nil && p.Says != "" {
 		fmt.Fprintf(a.Out, "  “%s”\n\n", output.Sanitize(p.Says))
 	}
-	showChecks(a, checks, all)
+	isShown := func(c wire.Check) bool {
+		isProgress := c.Name == "next-attempt" && e.Progress != nil
+		return all || isProgress || c.Verdict == wire.Warn || c.Verdict == wire.Bad
+	}
+	showChecks(a, collapse(checks, isShown))
 	for _, d := range e.Domains {
 		if len(e.Domains) > 1 && d.Verdict != wire.OK && d.Verdict != wire.Skipped {
 			fmt.Fprintf(a.Out, "\ndomain %s, %s\n", idn.Display(string(d.Domain)), formatDestination(&d))
-			showChecks(a, d.Checks, all)
+			showChecks(a, collapse(d.Checks, isShown))
 		}
 	}
 	for _, r := range e.Routes {
@@ -242,24 +246,25 @@ func summarizeChecks(e *wire.Explain, checks []wire.Check) string {
 	return output.Sanitize(e.Summary)
 }
 
-// collapsePassed replaces the checks that found no problem with one that counts them.
-func collapsePassed(checks []wire.Check) (out []wire.Check) {
-	count := map[wire.Verdict]int{}
+// collapse replaces the checks that are not shown with one that counts them.
+func collapse(checks []wire.Check, isShown func(wire.Check) bool) (out []wire.Check) {
+	hidden := map[wire.Verdict]int{}
 	for _, c := range checks {
-		count[c.Verdict]++
-		if c.Verdict == wire.Warn || c.Verdict == wire.Bad {
+		if isShown(c) {
 			out = append(out, c)
+		} else {
+			hidden[c.Verdict]++
 		}
 	}
-	text := fmt.Sprintf("%d passed, %d skipped; --all prints them", count[wire.OK], count[wire.Skipped])
+	if len(hidden) == 0 {
+		return out
+	}
+	text := fmt.Sprintf("%d passed, %d skipped; --all prints them", hidden[wire.OK], hidden[wire.Skipped])
 	return append(out, wire.Check{Name: "checks", Verdict: wire.OK, Found: text})
 }
 
 // showChecks prints the result of each check, followed by its advice.
-func showChecks(a *cli.App, checks []wire.Check, all bool) {
-	if !all {
-		checks = collapsePassed(checks)
-	}
+func showChecks(a *cli.App, checks []wire.Check) {
 	width := 0
 	for _, c := range checks {
 		width = max(width, len(cli.CheckNames.Name(c.Name)))
