@@ -10,9 +10,6 @@ import (
 func TestRouteCatalogsMatch(t *testing.T) {
 	en, nl := i18n.Parse(routeEN), i18n.Parse(routeNL)
 	for name, text := range en {
-		if !strings.Contains(nl[name], "{detail}") { // see setFailure
-			text = strings.ReplaceAll(text, "{detail}", "")
-		}
 		if _, ok := nl[name]; !ok || strings.Count(text, "{") != strings.Count(nl[name], "{") {
 			t.Errorf("%s: %q and %q", name, text, nl[name])
 		}
