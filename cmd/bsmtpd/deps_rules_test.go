@@ -19,7 +19,7 @@ var topFolders = []topFolder{
 	{"quota", ""},
 	{"spool", ""},
 	{"account", "filippo.io/age github.com/coreos/go-oidc github.com/emersion/go-sasl github.com/go-crypt github.com/pquerna/otp github.com/xdg-go layeh.com/radius"},
-	{"filter", "github.com/bodgit/sevenzip github.com/d--j/go-milter github.com/emersion/go-msgauth github.com/go-ldap/ldap github.com/klauspost/compress/zstd github.com/nwaples/rardecode github.com/ulikunitz/xz golang.org/x/text/encoding"},
+	{"filter", "github.com/bodgit/sevenzip github.com/d--j/go-milter github.com/emersion/go-msgauth github.com/go-ldap/ldap github.com/klauspost/compress/zstd github.com/nwaples/rardecode github.com/ulikunitz/xz"},
 	{"delivery", ""},
 	{"server", "github.com/emersion/go-imap github.com/emersion/go-sasl github.com/emersion/go-smtp github.com/mholt/acmez github.com/pires/go-proxyproto layeh.com/radius"},
 	{"cluster", "filippo.io/age github.com/cockroachdb/pebble github.com/hashicorp github.com/klauspost/compress/zstd"},
@@ -89,7 +89,7 @@ var importLimits = map[string]string{
 	"mail/mimeparse":             "golang.org/x/net/html golang.org/x/text/encoding",
 	"mail/tlspolicy":             "host",
 	"account/auth/pwhash":        "github.com/go-crypt github.com/xdg-go golang.org/x/crypto",
-	"filter/attachment":          "github.com/bodgit/sevenzip github.com/klauspost/compress/zstd github.com/nwaples/rardecode github.com/ulikunitz/xz",
+	"filter/attachment":          "github.com/bodgit/sevenzip github.com/klauspost/compress/zstd github.com/nwaples/rardecode github.com/ulikunitz/xz golang.org/x/text/encoding",
 	"filter/classifier":          "golang.org/x/net/publicsuffix",
 	"cluster/members/membership": "cluster/members/pki",
 }
