@@ -61,9 +61,11 @@ func appendAddresses(list []Address, value string) []Address {
 		return list
 	}
 	isFound := slices.ContainsFunc(found, func(a Address) bool { return a.Addr == addr })
+	opened := "<" + addr
+	bracketed := opened + ">"
 	hasOthers := slices.ContainsFunc(found, func(a Address) bool {
-		isSame := a.Addr == addr || strings.HasSuffix(a.Addr, "<"+addr+">")
-		return !isSame && a.Domain() != ""
+		isSame := a.Addr == addr || strings.Contains(a.Addr, bracketed) || strings.HasSuffix(a.Addr, opened)
+		return !isSame && strings.Contains(a.Domain(), ".") // "Sale @ Shop" is no author
 	})
 	switch {
 	case isFound && len(found) == 1:
@@ -78,10 +80,11 @@ func appendAddresses(list []Address, value string) []Address {
 
 // cutAngleAddr returns the only address in angle brackets in the value of a field, and the text around it.
 func cutAngleAddr(value string) (name, addr string, ok bool) {
-	before, rest, _ := strings.Cut(value, "<")
+	before, rest, _ := strings.CutLast(value, "<")
 	addr, after, closed := strings.Cut(rest, ">")
 	addr = strings.TrimSpace(addr)
-	if !closed || !strings.Contains(addr, "@") || strings.Contains(rest, "<") || strings.ContainsAny(addr, "\"(),; \t") {
+	hasEarlier := strings.Contains(before, "<") && strings.ContainsAny(before, "@>") // unlike in "I <3 shop"
+	if !closed || hasEarlier || !strings.Contains(addr, "@") || strings.ContainsAny(addr, "\"(),; \t") {
 		return "", "", false
 	}
 	// The brackets may be inside a quoted string or a comment, as in "<boss@example.net>"@example.net. Authentication

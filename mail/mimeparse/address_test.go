@@ -39,6 +39,10 @@ func TestAddressesAreReadAsProgramsShowThem(t *testing.T) {
 		{`"Piet <piet@example.net>"`, []Address{{`"Piet "`, "piet@example.net"}}},
 		{`=?utf-8?q?Piet_=3Cpiet=40example=2Enet=3E?=`, []Address{{"Piet", "piet@example.net"}}},
 		{`"boss@bank.example <x@evil.example>`, []Address{{`"boss@bank.example`, "x@evil.example"}}},
+		{`Shop 24" <piet@example.net> (sales)`, []Address{{`Shop 24"  (sales)`, "piet@example.net"}}},
+		{`Shop 24" <piet@example.net>;`, []Address{{`Shop 24" ;`, "piet@example.net"}}},
+		{`I <3 shop <piet@example.net>`, []Address{{"I <3 shop", "piet@example.net"}}},
+		{`Sale @ Shop, Piet <piet@example.net>`, []Address{{"Sale @ Shop, Piet", "piet@example.net"}}},
 		// A second author is not part of the name.
 		{`x@evil.example, Boss <boss@bank.example>`, []Address{{"", "x@evil.example"}, {"Boss", "boss@bank.example"}}},
 		{`x@evil.example (Boss <boss@bank.example>`, []Address{{"Boss <boss@bank.example>", "x@evil.example"}, {"", "boss@bank.example"}}},
@@ -59,7 +63,18 @@ func TestAddressesAreReadAsProgramsShowThem(t *testing.T) {
 	}
 }
 
-// Addresses may merge elements, but only those without a domain of their own.
+func TestLongAddressIsNotCopiedForEachElement(t *testing.T) {
+	allocations := func(addr string) float64 {
+		h := Header{{"From", strings.Repeat("a,", 900) + addr}}
+		return testing.AllocsPerRun(1, func() { h.Addresses("From") })
+	}
+	long := strings.Repeat("b", 1000) + "@example.net"
+	if with, without := allocations("<"+long+">"), allocations(long); with > without+100 {
+		t.Errorf("%v allocations with angle brackets, and %v without", with, without)
+	}
+}
+
+// Addresses may merge elements, but only those without a qualified domain of their own.
 func FuzzAddressesKeepEveryAuthorDomain(f *testing.F) {
 	for _, seed := range []string{`Bakker, Piet <piet@example.net>`, `a@b.example (c <d@e.example>`, `"<a@b.example> c@d.example`, `=?utf-8?q?a=40b?=, <c@d>`} {
 		f.Add(seed)
@@ -70,7 +85,7 @@ func FuzzAddressesKeepEveryAuthorDomain(f *testing.F) {
 		for _, element := range h.AddressElements("From") {
 			want, err := element.Parse()
 			isKept := slices.ContainsFunc(got, func(a Address) bool { return a.Domain() == element.Domain() })
-			if err == nil && want.Domain() != "" && !isKept {
+			if err == nil && strings.Contains(string(want.Domain()), ".") && !isKept {
 				t.Fatalf("%q yields %q, without %s", value, got, want)
 			}
 		}
