@@ -215,7 +215,7 @@ func (t *Reader) parseCells(fields []string) ([]string, error) {
 	for i, s := range out {
 		switch {
 		case t.ignored[i]:
-		case !utf8.ValidString(s):
+		case !utf8.ValidString(s), strings.HasSuffix(s, "\ufffd"): // the latter ends UTF-16 that was cut off
 			return nil, fmt.Errorf("column %s: %s is not UTF-8 text; save the file as \"CSV UTF-8\", or convert it with iconv", t.names[i], t.quote(s))
 		case t.names[i] == "" && s != "":
 			return nil, fmt.Errorf("%s is in column %d, which has no header", t.quote(s), i+1)

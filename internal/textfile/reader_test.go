@@ -165,3 +165,10 @@ func TestToUTF8DecodesWindows1252(t *testing.T) {
 		}
 	}
 }
+
+func TestCutOffUTF16IsRejected(t *testing.T) {
+	text := encodeUTF16(binary.LittleEndian, "\ufefflogin,route\njansen,192.0.2.251")
+	if got := readAll(strings.NewReader(text[:len(text)-1])); !strings.Contains(got, "line 2: column route") {
+		t.Error(got)
+	}
+}
