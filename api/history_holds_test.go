@@ -111,3 +111,33 @@ func TestHistoryAndFindShowEveryKindOfHold(t *testing.T) {
 		})
 	}
 }
+
+func TestFindAndExplainDoNotPromiseAHeldCopy(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("bakker")
+	fx.addAccount("jansen")
+	id, err := mail.ParseID(fx.enqueue("account/jansen", "shop@shop.example", "info@jansen.example", 100, 0))
+	noError(t, err)
+	m, _, err := fx.Spool().Message("account/jansen", id)
+	noError(t, err)
+	fx.mustApplyTxn(func(txn *spool.Txn) error {
+		w := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: id}
+		for _, login := range []mail.Login{"bakker", "jansen"} {
+			attempt := history.Attempt{Login: login, From: m.From, To: []mail.Address{mail.Address("info@" + login + ".example")}}
+			if err := w.RecordArrival(id, &attempt); err != nil {
+				return err
+			}
+		}
+		return txn.HoldEnqueued(&m, &spool.Hold{By: "root@admin.sock"})
+	})
+	found, err := fx.admin.Find(fx.ctx(), id.String())
+	noError(t, err)
+	if len(found.Hits) != 1 || !found.Hits[0].OnHold {
+		t.Errorf("find: %+v", found.Hits)
+	}
+	e, err := fx.admin.ExplainTo(fx.ctx(), "jansen", "en", false, false)
+	noError(t, err)
+	if says := findCheck(t, e, "queue").Says; strings.Contains(says, "delivered automatically") {
+		t.Errorf("explain: %s", says)
+	}
+}

@@ -281,7 +281,7 @@ func (e *inboundExplainer) render(findings []finding.Finding, locale string) {
 
 // queuedText tells the customer that the queued mail is safe.
 func (e *inboundExplainer) queuedText() i18n.Text {
-	queued := e.queue.Messages - int64(len(e.viruses)) // a virus will not be delivered
+	queued := e.queue.Messages - e.queue.Held // held mail is not delivered automatically
 	switch {
 	case queued <= 0:
 		return i18n.T("waiting-none")
@@ -307,6 +307,7 @@ func (e *inboundExplainer) since(t mail.Time) time.Duration { return mail.At(e.n
 // If mail is queued, it was accepted, so the delivery checks then precede the intake checks.
 func (e *inboundExplainer) runChecks() ([]finding.Finding, error) {
 	if moved, err := e.h.checkMove(e.acct.Login, ""); err != nil || moved != nil {
+		e.out.Routes = nil // no attempts are made from here
 		return moved, err
 	}
 	bounces, err := e.checkBounces()

@@ -7,6 +7,7 @@ import (
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -104,6 +105,8 @@ func (e *inboundExplainer) adviseOnFailure() (wire.Verdict, i18n.Text) {
 	last := e.queue.Fault()
 	current, _ := e.connectionFault()
 	switch {
+	case e.route == nexthop.Route{}:
+		return wire.Bad, i18n.T("attempt/no-route")
 	case last.Cause == fault.CertUnknown: // the probe may have run on a node that has the certificate
 		return wire.Bad, i18n.T("attempt/certificate")
 	case e.isRouteFault(last.Cause) && last.Cause == current:

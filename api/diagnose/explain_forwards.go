@@ -93,11 +93,13 @@ func (e *inboundExplainer) checkMailboxForwards() []finding.Finding {
 	if e.rcptMailbox != nil {
 		login = e.rcptMailbox.Login
 	}
-	text := endpoint.DescribeForwards(e.caller, e.h.Node, login).In("en")
-	if text == "" {
+	forwards := endpoint.DescribeForwards(e.caller, e.h.Node, login)
+	if len(forwards) == 0 {
 		return nil
 	}
-	return only(finding.OK("mailbox-forwards", "text", text))
+	f := finding.OK("mailbox-forwards", "text", forwards.In("en"))
+	f.Quote = forwards.In
+	return only(f)
 }
 
 // findFailedForward returns the forward destination with the most recent bounce and no delivery since, or nil if

@@ -95,7 +95,8 @@ func (c *healthChecker) checkRules() {
 		switch r := &c.rules[i]; {
 		case r.HasLeftoverHolds():
 			text, advice := filtering.DescribeLeftoverHolds(r)
-			c.report(wire.TopicRules, "held", wire.Warn, "rules", "R"+text[1:], fmt.Sprintf("This mail is not being delivered, and no one is notified. Reason given by %s: %s", r.By, r.Reason), advice)
+			c.report(wire.TopicRules, "held", wire.Warn, "rules", "R"+text[1:],
+				fmt.Sprintf("This mail is not being delivered, and no one is notified. Reason given by %s: %s", r.By, r.Reason), advice)
 		case !r.Ended && r.RuleTerms == wire.RuleTerms{Action: r.Action, Way: r.Way, Reply: r.Reply, Permanent: r.Permanent, Rate: r.Rate}:
 			c.report(wire.TopicRules, "held", wire.Warn, "rules", fmt.Sprintf("Rule %d is active: %s %s", r.ID, r.Does, r.About), fmt.Sprintf("Reason given by %s: %s", r.By, r.Reason),
 				fmt.Sprintf("If the rule is no longer needed: bsmtpd rule remove %d", r.ID))

@@ -167,11 +167,10 @@ func (f *finder) findMessage(id history.AttemptID) error {
 	if err != nil {
 		return err
 	}
-	if len(entries) > 0 {
-		f.addAttempt(f.row(nil, &entries[0]))
-		return nil
+	for i := range entries {
+		f.addAttempt(f.row(nil, &entries[i]))
 	}
-	if id.Seq != 0 {
+	if len(entries) > 0 || id.Seq != 0 {
 		return nil
 	}
 	hits, err := f.h.Search.ByID(endpoint.Caller{}, id.ID)
@@ -198,9 +197,13 @@ func (f *finder) addAttempt(row wire.HistoryRow) {
 		HeaderFrom: row.HeaderFrom, InMailbox: row.InMailbox, InJunk: row.InJunk, OnHold: row.OnHold})
 }
 
+// addMessageHit adds one copy of each message, and prefers one that is on hold.
 func (f *finder) addMessageHit(hit wire.Hit) {
-	if !slices.ContainsFunc(f.Hits, func(h wire.Hit) bool { return h.Kind == wire.HitMessage && h.Name == hit.Name }) {
+	switch i := slices.IndexFunc(f.Hits, func(h wire.Hit) bool { return h.Kind == wire.HitMessage && h.Name == hit.Name }); {
+	case i < 0:
 		f.Hits = append(f.Hits, hit)
+	case hit.OnHold && !f.Hits[i].OnHold:
+		f.Hits[i] = hit
 	}
 }
 

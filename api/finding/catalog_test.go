@@ -49,7 +49,8 @@ func codesInSource(t *testing.T) (codes, keys []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	code := regexp.MustCompile(`(?:finding\.(?:OK|Warn|Bad|Skipped)\(|finding\.New\([^,]+, |(?:return|=) wire\.(?:OK|Warn|Bad), |\.warning\(|\.deferred\()"([a-z][^" ]*[^/"])"[,)\n]`)
+	code := regexp.MustCompile(`(?:finding\.(?:OK|Warn|Bad|Skipped)\(|finding\.New\([^,]+, |` +
+		`(?:return|=) wire\.(?:OK|Warn|Bad), |\.warning\(|\.deferred\()"([a-z][^" ]*[^/"])"[,)\n]`)
 	key := regexp.MustCompile(`i18n\.T\("([^"]*[^/"])"[,)]`)
 	for _, file := range files {
 		if name := filepath.Base(file); !regexp.MustCompile(`^(explain|outbound|check|spf|delivery_stop)`).MatchString(name) {

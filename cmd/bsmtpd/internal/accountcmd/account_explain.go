@@ -128,7 +128,7 @@ var verdictLabels = map[wire.Verdict]string{wire.OK: "ok", wire.Warn: "WARN", wi
 var verdictOrder = map[wire.Verdict]int{wire.Bad: 0, wire.Warn: 1, wire.OK: 2, wire.Skipped: 3}
 
 // ShowExplain prints an account's diagnosis. It omits the queue and presence figures, which the checks already
-// cover; they are available with -o json. Unless all is set, a table has only the problems and the progress.
+// cover; they are available with -o json. Unless all is set, a table has only problems, advice and progress.
 func ShowExplain(a *cli.App, e *wire.Explain, all bool) error {
 	if a.CSV() {
 		t := a.Table("VERDICT", "CHECK", "FOUND", "ADVICE")
@@ -148,7 +148,7 @@ func ShowExplain(a *cli.App, e *wire.Explain, all bool) error {
 	}
 	isShown := func(c wire.Check) bool {
 		isProgress := c.Name == "next-attempt" && e.Progress != nil
-		return all || isProgress || c.Verdict == wire.Warn || c.Verdict == wire.Bad
+		return all || isProgress || c.Advice != "" || c.Verdict == wire.Warn || c.Verdict == wire.Bad
 	}
 	showChecks(a, collapse(checks, isShown))
 	for _, d := range e.Domains {

@@ -110,7 +110,7 @@ func newSummaryRow(a *cli.App, now time.Time, q *wire.QueueSummary) *summaryRow 
 	}
 	r.size, r.age, r.state = a.Size(q.Bytes), a.Age(now, q.Oldest), queueState(now, q)
 	if q.QuotaBytes > 0 {
-		r.quota = strconv.FormatFloat(q.QuotaPercent, 'f', 0, 64) + "%"
+		r.quota = strconv.Itoa(int(q.QuotaPercent)) + "%"
 	}
 	return r
 }
