@@ -35,7 +35,7 @@ func Messages(file io.Reader, limit mail.Size) iter.Seq2[[]byte, error] {
 				msg, err = io.ReadAll(span.Open(in, limit))
 				in.discardTo(span.End)
 			case errors.Is(err, ErrNotMbox), errors.Is(err, errDamaged): // a single message, which may quote a From_ line
-				msg, err = io.ReadAll(NewReader(io.MultiReader(&in.buf, text), limit))
+				msg, err = io.ReadAll(NewReader(io.NewSectionReader(in, 0, int64(limit)+1), limit))
 			}
 			msg = bytes.TrimLeft(msg, "\r\n")
 			if err == nil && len(msg) == 0 {
@@ -58,34 +58,51 @@ func Messages(file io.Reader, limit mail.Size) iter.Seq2[[]byte, error] {
 
 // window is an io.ReaderAt for a stream. It holds one message at a time, and what Split reads ahead.
 type window struct {
-	r     io.Reader
-	err   error // from r
-	limit mail.Size
-	start int64 // the offset of buf in the stream
-	buf   bytes.Buffer
+	r      io.Reader
+	err    error // from r
+	limit  mail.Size
+	start  int64    // the offset of the current message
+	chunks [][]byte // the whole stream, with nil for discarded parts; one growing buffer would need thrice the memory
 }
 
-// windowSlack leaves room for the From_ lines around a message, and for reading ahead.
-const windowSlack = 4 * MaxLineBytes
+const (
+	chunkBytes  = 32 << 10
+	windowSlack = 4 * MaxLineBytes // for the From_ lines around a message, and for reading ahead
+)
 
-func (w *window) ReadAt(p []byte, offset int64) (int, error) {
-	offset -= w.start
+func (w *window) ReadAt(p []byte, offset int64) (n int, err error) {
 	end := offset + int64(len(p))
-	if end > int64(w.limit)+windowSlack {
+	if end-w.start > int64(w.limit)+windowSlack {
 		return 0, &TooLargeError{w.limit}
 	}
-	if w.err == nil && end > int64(w.buf.Len()) {
-		_, w.err = io.CopyN(&w.buf, w.r, end-int64(w.buf.Len()))
+	for w.err == nil && int64(len(w.chunks))*chunkBytes < end {
+		w.readChunk()
 	}
-	n := copy(p, w.buf.Bytes()[min(offset, int64(w.buf.Len())):])
-	if n < len(p) {
-		return n, w.err
+	for n < len(p) {
+		i, skip := offset/chunkBytes, offset%chunkBytes
+		if i >= int64(len(w.chunks)) || skip >= int64(len(w.chunks[i])) {
+			return n, w.err
+		}
+		copied := copy(p[n:], w.chunks[i][skip:])
+		n += copied
+		offset += int64(copied)
 	}
 	return n, nil
 }
 
+func (w *window) readChunk() {
+	chunk := make([]byte, chunkBytes)
+	n := 0
+	for n < len(chunk) && w.err == nil { // io.ReadFull would hide whether r itself reports an unexpected EOF
+		var read int
+		read, w.err = w.r.Read(chunk[n:])
+		n += read
+	}
+	w.chunks = append(w.chunks, chunk[:n])
+}
+
 // discardTo frees the input before offset, which must not be read again.
 func (w *window) discardTo(offset int64) {
-	w.buf.Next(int(offset - w.start))
+	clear(w.chunks[w.start/chunkBytes : offset/chunkBytes])
 	w.start = offset
 }

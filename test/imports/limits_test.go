@@ -42,12 +42,12 @@ func TestUploadsPastTheirLimitsAreRefused(t *testing.T) {
 	s := startServer(t, nil)
 	defer checkUnchanged(t, s)()
 	for _, u := range uploaders {
-		lineBytes := int64(5 << 20)
+		lineBytes, tooLong := int64(5<<20), "is longer than"
 		if u.start == message {
-			lineBytes = 65 << 20
+			lineBytes, tooLong = 65<<20, "exceeds the size limit of 64MiB"
 		}
 		wantRefusal(t, u.command+" with 2 GiB", run(t, s, u.command, harness.SparseFile(t, "f", u.start, hugeBytes), nil), "parts of at most 1GiB")
-		wantRefusal(t, u.command+" with a huge line", run(t, s, u.command, "-", input(u.start, harness.Repeat("x", lineBytes))), "is longer than")
+		wantRefusal(t, u.command+" with a huge line", run(t, s, u.command, "-", input(u.start, harness.Repeat("x", lineBytes))), tooLong)
 		wantRefusal(t, u.command+" with gzip", run(t, s, u.command, harness.SparseFile(t, "f", gzipStart, 1<<20), nil), "decompress it first")
 	}
 	wantRefusal(t, "a row of separators", run(t, s, "account import - --format csv", "", input("login,plan\n", harness.Repeat(",", 4_000_000))), "500000 cells")
