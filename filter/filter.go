@@ -159,7 +159,7 @@ type parsedConfig struct {
 func New(c Config, d Deps) (*Filter, error) {
 	f := &Filter{deps: d, metrics: newMetrics(d.Metrics), lists: cache.New(d.Lists, d.Version), health: newScannerHealth(),
 		pushResults: make(chan pushResult, maxPushResults),
-		recorder: NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewManager(d.Host.Net, d.Log, d.Metrics),
+		recorder:    NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewManager(d.Host.Net, d.Log, d.Metrics),
 		workers: worker.New(d.Host.StartWorker, maxWorkers).Instrument(d.Log, d.Metrics)}
 	f.junkMoves = make(chan junkMove, maxPendingMoves)
 	f.votes.voters = lru.New[mail.Login, votes.Voter](maxCachedVoters)

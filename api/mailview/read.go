@@ -88,7 +88,9 @@ func Read(m *mimeparse.Message, out *wire.MailMessage) error { return readParts(
 
 // ReadAsDisplayed is like Read, but takes the text from the version that webmail displays, which is the HTML one. It
 // is for replies and forwards, because the plain version may say only "this message needs HTML".
-func ReadAsDisplayed(m *mimeparse.Message, out *wire.MailMessage) error { return readParts(m, out, true) }
+func ReadAsDisplayed(m *mimeparse.Message, out *wire.MailMessage) error {
+	return readParts(m, out, true)
+}
 
 func readParts(m *mimeparse.Message, out *wire.MailMessage, preferHTML bool) error {
 	h := decodeRawFields(m.Header)

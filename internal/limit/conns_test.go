@@ -97,7 +97,7 @@ func TestEvictionWaitsForIdleTimeAndEarlierEvictions(t *testing.T) {
 		if l.acquire("192.0.2.2:1") != nil {
 			t.Error("a connection was evicted before MinIdle")
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if l.acquire("192.0.2.2:1") == nil || l.acquire("192.0.2.2:2") != nil {
 			t.Error("want exactly MaxEvicting evictions")
 		}
