@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/test/measure"
 )
 
 // The cases include tricks that are used to spoof senders.
@@ -64,14 +66,9 @@ func TestAddressesAreReadAsProgramsShowThem(t *testing.T) {
 }
 
 func TestLongAddressIsNotCopiedForEachElement(t *testing.T) {
-	allocations := func(addr string) float64 {
-		h := Header{{"From", strings.Repeat("a,", 900) + addr}}
-		return testing.AllocsPerRun(1, func() { h.Addresses("From") })
-	}
-	long := strings.Repeat("b", 1000) + "@example.net"
-	if with, without := allocations("<"+long+">"), allocations(long); with > without+100 {
-		t.Errorf("%v allocations with angle brackets, and %v without", with, without)
-	}
+	h := Header{{"From", strings.Repeat("a,", 900) + "<" + strings.Repeat("b", 10_000) + "@example.net>"}}
+	cost := measure.Warm(t, 1, func() { h.Addresses("From") })
+	measure.AtMost(t, "allocated bytes", cost.Bytes, 256<<10)
 }
 
 // Addresses may merge elements, but only those without a qualified domain of their own.
