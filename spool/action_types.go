@@ -101,6 +101,13 @@ type Suspension struct {
 	Hold  Hold            `cbor:"1,keyasint"`
 }
 
+// ImportSuspensionReason is the reason of a suspension that the column "suspended" of an account import has set. It is
+// stored and must not change.
+const ImportSuspensionReason = "the account is suspended in an imported file"
+
+// IsFromImport reports whether an import has set the suspension, and may therefore end it.
+func (s *Suspension) IsFromImport() bool { return s.Hold.Reason == ImportSuspensionReason }
+
 // DSNKey identifies a PendingDSN.
 type DSNKey struct {
 	ID    mail.ID   `cbor:"1,keyasint"`
