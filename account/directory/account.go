@@ -86,6 +86,11 @@ type Account struct {
 
 	WhenFull     WhenFull    `cbor:"34,keyasint,omitempty" json:"when_full,omitempty"` // empty for the default; see Limits.DefersWhenFull
 	OutageNotice OutageDelay `cbor:"32,keyasint,omitempty" json:"outage_notice,omitempty"`
+
+	// These describe the customer, and do not affect mail.
+	Name      string `cbor:"35,keyasint,omitempty" json:"name,omitempty"`
+	Reference string `cbor:"36,keyasint,omitempty" json:"reference,omitempty"` // the customer number in the billing system
+	Note      string `cbor:"37,keyasint,omitempty" json:"-"`                   // for staff only, so not in the audit log
 }
 
 // Domain is a mail domain that belongs to one account.

@@ -34,7 +34,7 @@ func fullRecords() (account, mailbox Account, domain Domain) {
 }
 
 func TestEveryFieldIsDeclaredOnce(t *testing.T) {
-	setByCommands := strings.Fields("Created Changed Version CustomerRoute PartnerRoute MovedIn Removed RemovedWithDomain")
+	setByCommands := strings.Fields("Created Changed Version CustomerRoute PartnerRoute MovedIn Removed RemovedWithDomain Name Reference Note")
 	check := func(record any, cs columns, samples ...any) {
 		for field, v := range reflect.ValueOf(record).Elem().Fields() {
 			declared := 0

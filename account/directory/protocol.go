@@ -18,6 +18,9 @@ const (
 	connectionLimitVersion = 25
 )
 
+// descriptionVersion is the first protocol version with an account's name, reference and note.
+const descriptionVersion = 26
+
 func hasFormerHosts(r nexthop.Route) bool     { return r.FormerHosts != "" }
 func hasMessageLimit(r nexthop.Route) bool    { return r.MaxMessages != 0 }
 func hasConnectionLimit(r nexthop.Route) bool { return r.MaxConnections != 0 }
@@ -36,6 +39,8 @@ func (d *Domain) anyRoute(matches func(nexthop.Route) bool) bool {
 // RequiredProtocol returns the protocol version that can decode the account, or 0 if version 23 can.
 func (a *Account) RequiredProtocol() int {
 	switch {
+	case a.Name != "", a.Reference != "", a.Note != "":
+		return descriptionVersion
 	case a.anyRoute(hasFormerHosts):
 		return RenumberVersion
 	case a.WhenFull != "":
