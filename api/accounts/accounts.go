@@ -163,7 +163,10 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 		addWarning(out, accountRouteWarning(h.Node.Directory(), acct.Login))
 		addWarning(out, h.outageWarning(old, &acct))
 		scope := policy.Scope{Login: acct.Login}
-		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
+		out.Body.Modified, err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
+		if old == nil || old.Version != out.Body.Version {
+			out.Body.Modified = true
+		}
 		out.Body.NoEffect = h.Settings.putNoEffectNote(scope, filter)
 	}
 	return out, err

@@ -214,7 +214,10 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 		addWarning(out, domainRouteWarning(h.Node.Directory(), d.Name))
 		addWarning(out, h.Accounts.domainOutageWarning(&d))
 		scope := policy.Scope{Login: d.Login, Domain: d.Name}
-		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
+		out.Body.Modified, err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
+		if old == nil || old.Version != out.Body.Version {
+			out.Body.Modified = true
+		}
 		out.Body.NoEffect = joinNotes(h.Settings.putNoEffectNote(scope, filter), routeNoEffect(&d))
 	}
 	return out, err
@@ -272,6 +275,9 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 	}
 	if err == nil && in.Body.MoveQueued {
 		out.Body.Queued, err = h.moveQueued(ctx, written.Name, written.Login)
+		if err == nil && out.Body.Queued.Moved > 0 {
+			out.Body.Modified = true
+		}
 	}
 	return out, err
 }

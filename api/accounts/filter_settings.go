@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -147,20 +148,26 @@ func checkFilter(scope policy.Scope, settings wire.Filters) error {
 	return nil
 }
 
-// putFilter stores the given filter settings and leaves the others unchanged.
-func (h *SettingsHandler) putFilter(ctx context.Context, scope policy.Scope, settings wire.Filters) error {
+// putFilter stores the given filter settings and leaves the others unchanged. It reports whether it changed a setting
+// or activated a dormant recipient list.
+func (h *SettingsHandler) putFilter(ctx context.Context, scope policy.Scope, settings wire.Filters) (modified bool, err error) {
 	if len(settings) == 0 {
-		return nil
+		return false, nil
 	}
 	if err := checkFilter(scope, settings); err != nil {
-		return err
+		return false, err
 	}
-	settings, err := h.stripProviderOnly(endpoint.CallerOf(ctx), scope, settings)
+	settings, err = h.stripProviderOnly(endpoint.CallerOf(ctx), scope, settings)
 	if err != nil || len(settings) == 0 {
-		return err
+		return false, err
 	}
-	_, err = command.Propose(ctx, h.Node, policy.Put{Scope: scope, Set: policy.Settings(settings), By: endpoint.CallerOf(ctx).Name})
-	return err
+	wasEnforced, _ := h.Node.Policy().ListEnforced(scope) // the write replaces a damaged record
+	result, err := command.Propose(ctx, h.Node, policy.Put{Scope: scope, Set: policy.Settings(settings), By: endpoint.CallerOf(ctx).Name})
+	if err != nil {
+		return false, err
+	}
+	isEnforced, _ := h.Node.Policy().ListEnforced(scope)
+	return isEnforced != wasEnforced || !maps.Equal(result.Before, result.After), nil
 }
 
 // stripProviderOnly removes provider-only and locked settings from a customer's request if they are unchanged, and returns

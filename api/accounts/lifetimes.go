@@ -116,7 +116,9 @@ func (h *DomainHandler) setLifetimes(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.DomainLifetimes]{Body: wire.DomainLifetimes{DelayAfter: formatLifetime(c.new.DelayAfter), MaxAge: formatLifetime(c.new.MaxAge), Returns: c.bounces, ReturnsBytes: c.bounceBytes, Counted: at.Std(), NoEffect: lifetimesNoEffect(d, c.new)}}, nil
+	out := wire.DomainLifetimes{DelayAfter: formatLifetime(c.new.DelayAfter), MaxAge: formatLifetime(c.new.MaxAge), Modified: c.new != c.old,
+		Returns: c.bounces, ReturnsBytes: c.bounceBytes, Counted: at.Std(), NoEffect: lifetimesNoEffect(d, c.new)}
+	return &endpoint.Response[wire.DomainLifetimes]{Body: out}, nil
 }
 
 // writeWithLifetimes writes a domain and the lifetimes given in w. It fails if they would bounce queued mail,
@@ -135,6 +137,7 @@ func (h *DomainHandler) writeWithLifetimes(ctx context.Context, w *wire.Domain, 
 	d.Created = 0
 	out, err := h.writeDomain(ctx, d, ifVersion, w.Filter, directory.RouteUnstated)
 	if err == nil {
+		out.Body.Modified = out.Body.Modified || c.new != c.old
 		out.Body.NoEffect = joinNotes(out.Body.NoEffect, lifetimesNoEffect(&d, c.new))
 		err = c.Write(ctx, h.Node)
 	}

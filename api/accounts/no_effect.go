@@ -172,11 +172,13 @@ func (h *SettingsHandler) setFilter(ctx context.Context, scope policy.Scope, req
 	if len(settings) > 1 {
 		settings = h.keepDormant(scope, settings, true)
 	}
-	if err := h.putFilter(ctx, scope, settings); err != nil {
+	modified, err := h.putFilter(ctx, scope, settings)
+	if err != nil {
 		return nil, err
 	}
 	out, err := h.effectiveSettings(scope)
 	if err == nil {
+		out.Body.Modified = &modified
 		out.Body.NoEffect = h.noEffectNote(scope, requested)
 	}
 	return out, err

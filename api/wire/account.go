@@ -113,6 +113,7 @@ type EffectiveFilter struct {
 	Settings []FilterSetting `json:"settings"`
 	Unlisted []mail.Domain   `json:"unlisted,omitempty" doc:"domains that have recipients=listed but no recipient list, and therefore accept every address"`
 
+	Modified *bool  `json:"modified,omitempty" doc:"in every response to an update: the request changed something"`
 	NoEffect string `json:"no_effect,omitempty" doc:"in the response to an update: the settings that have no effect, the reason and the fix"`
 }
 
@@ -128,9 +129,10 @@ type FilterSetting struct {
 
 // Put is the result of creating or updating an account or domain.
 type Put struct {
-	Version uint64 `json:"version"`
-	Created bool   `json:"created"`
-	Warning string `json:"warning,omitempty" doc:"a related problem that may need attention; may have several lines"`
+	Version  uint64 `json:"version"`
+	Created  bool   `json:"created"`
+	Modified bool   `json:"modified" doc:"the request changed something, which may be a filter setting, a lifetime or the owner of queued mail"`
+	Warning  string `json:"warning,omitempty" doc:"a related problem that may need attention; may have several lines"`
 
 	NoEffect string `json:"no_effect,omitempty" doc:"the submitted settings that have no effect, the reason and the fix"`
 
@@ -169,6 +171,7 @@ type Domain struct {
 type DomainLifetimes struct {
 	DelayAfter   string    `json:"delay_after,omitempty" example:"4h" doc:"time after which the sender gets a single delay warning; empty for never"`
 	MaxAge       string    `json:"max_age,omitempty" example:"5d" doc:"queue lifetime, after which a message bounces; empty for no limit"`
+	Modified     bool      `json:"modified" doc:"the request changed a value, or would if it were not a dry run"`
 	Returns      int64     `json:"returns" doc:"queued messages that bounce because they are older than the new or lowered max_age"`
 	ReturnsBytes int64     `json:"returns_bytes"`
 	Counted      time.Time `json:"counted" doc:"when those messages were counted"`

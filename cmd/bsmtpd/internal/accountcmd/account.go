@@ -187,20 +187,21 @@ func accountSet(a *cli.App) *cobra.Command {
 					return err
 				}
 				var result any
+				var modified bool
 				warning, noEffect := "", ""
 				if filterOnly { // customers may use this endpoint too
 					var effective wire.EffectiveFilter
 					effective, err = cl.SetAccountFilter(c.Context(), login, patch.Filter)
-					result, noEffect = effective, effective.NoEffect
+					result, modified, noEffect = effective, isFilterModified(&effective), effective.NoEffect
 				} else {
 					var changed wire.Put
 					changed, err = cl.SetAccount(c.Context(), login, patch)
-					result, warning, noEffect = changed, changed.Warning, changed.NoEffect
+					result, modified, warning, noEffect = changed, changed.Modified, changed.Warning, changed.NoEffect
 				}
 				if err != nil {
 					return err
 				}
-				if err := a.PrintResult(result, "account %s changed", login); err != nil {
+				if err := a.PrintResult(result, "account %s %s", login, formatModified(modified)); err != nil {
 					return err
 				}
 				a.NoteSize("quota", patch.Quota)

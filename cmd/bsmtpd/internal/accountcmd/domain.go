@@ -185,26 +185,37 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 		}
 		defer warnNoEffect(a, effective.NoEffect)
 		defer warnNoRecipientList(a, filter, func() (wire.EffectiveFilter, error) { return effective, nil })
-		return a.PrintResult(effective, "domain %s changed", name)
+		return a.PrintResult(effective, "domain %s %s", name, formatModified(isFilterModified(&effective)))
 	}
 	lifetimes := f.lifetimes.patch(c)
+	var modified bool
 	if lifetimes == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "route-password-file", "fallback-route", "fallback-route-password-file",
 		"subdomains", "backup-mx", "kind", "addresses", "add-address", "remove-address", "move-queued"}, c.Flags().Changed) {
-		if err := changeDomain(c.Context(), a, cl, name, patch, f.lifetimes.yes); err != nil || lifetimes == nil {
+		modified, err = changeDomain(c.Context(), a, cl, name, patch, f.lifetimes.yes, lifetimes == nil)
+		if err != nil || lifetimes == nil {
 			return err
 		}
 	}
-	return setLifetimes(c.Context(), a, cl, name, *lifetimes, f.lifetimes.yes) // last, because a change of owner resets the lifetimes
+	return setLifetimes(c.Context(), a, cl, name, *lifetimes, f.lifetimes.yes, modified) // last, because a change of owner resets the lifetimes
 }
 
-func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, patch wire.DomainPatch, yes bool) error {
+// formatModified returns the word with which "account set" and "domain set" report their result.
+func formatModified(modified bool) string {
+	if modified {
+		return "changed"
+	}
+	return "unchanged"
+}
+
+// changeDomain applies a patch and prints the result. isLast means that no other change follows.
+func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, patch wire.DomainPatch, yes, isLast bool) (modified bool, err error) {
 	var prevOwner mail.Login
 	var reportKept func()
 	if patch.Login != nil {
 		if d, err := cl.Domain(ctx, name); err == nil && d.Login != *patch.Login {
 			prevOwner = d.Login
 			if reportKept, err = previewDomainRemoval(ctx, a, cl, name, yes || patch.Force); err != nil {
-				return err
+				return false, err
 			}
 			if !yes && output.IsTerminal(a.In) { // the user has confirmed the loss of any mailboxes
 				patch.Force = true
@@ -213,7 +224,7 @@ func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 	}
 	result, err := cl.SetDomain(ctx, name, patch)
 	if err != nil {
-		return err
+		return false, err
 	}
 	if prevOwner != "" {
 		defer reportKept()
@@ -226,14 +237,18 @@ func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 	if result.NoEffect == "" { // otherwise NoEffect already covers empty lists
 		defer warnNoRecipientList(a, patch.Filter, func() (wire.EffectiveFilter, error) { return cl.DomainFilter(ctx, name) })
 	}
-	if result.Queued == nil {
-		return a.PrintResult(result, "domain %s changed", name)
+	summary := formatModified(result.Modified)
+	if result.Queued != nil {
+		summary += "; " + output.Plural(int64(result.Queued.Moved), "queued message") + " moved"
 	}
-	err = a.PrintResult(result, "domain %s changed; %s moved", name, output.Plural(int64(result.Queued.Moved), "queued message"))
-	if n := result.Queued.OverQuota; err == nil && n > 0 {
+	if result.Modified || isLast || a.JSON() { // otherwise the next change decides whether the domain is unchanged
+		err = a.PrintResult(result, "domain %s %s", name, summary)
+	}
+	if err == nil && result.Queued != nil && result.Queued.OverQuota > 0 {
+		n := result.Queued.OverQuota
 		err = fmt.Errorf("%s not moved because the account that owns %s is full; raise its quota, then run: bsmtpd domain set %[2]s --move-queued", output.Plural(int64(n), "message"), name)
 	}
-	return err
+	return result.Modified, err
 }
 
 func printWarning(a *cli.App, warning string) {

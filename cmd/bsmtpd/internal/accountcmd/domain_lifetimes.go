@@ -49,8 +49,8 @@ func (f *lifetimeFlags) patch(c *cobra.Command) *wire.LifetimesPatch {
 }
 
 // setLifetimes sets a domain's delay warning and queue lifetime. It requires confirmation if queued mail would
-// bounce.
-func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, p wire.LifetimesPatch, yes bool) error {
+// bounce. modified means that the command has already changed the domain, which its last result must report too.
+func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, p wire.LifetimesPatch, yes, modified bool) error {
 	p.DryRun = true
 	preview, err := cl.SetLifetimes(ctx, name, p)
 	if err != nil {
@@ -72,5 +72,7 @@ func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 		return err
 	}
 	defer warnNoEffect(a, result.NoEffect)
-	return a.PrintResult(result, "domain %s: delay warning %s, queue lifetime %s", name, cmp.Or(result.DelayAfter, "none"), cmp.Or(result.MaxAge, "none"))
+	result.Modified = result.Modified || modified
+	return a.PrintResult(result, "domain %s %s: delay warning %s, queue lifetime %s", name, formatModified(result.Modified),
+		cmp.Or(result.DelayAfter, "none"), cmp.Or(result.MaxAge, "none"))
 }

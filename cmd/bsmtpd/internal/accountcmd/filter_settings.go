@@ -151,3 +151,6 @@ func showFilterSettings(a *cli.App, f *wire.EffectiveFilter) error {
 	}
 	return t.Flush()
 }
+
+// isFilterModified reports whether f is the result of an update that changed a setting.
+func isFilterModified(f *wire.EffectiveFilter) bool { return f.Modified != nil && *f.Modified }
