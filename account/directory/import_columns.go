@@ -3,6 +3,7 @@ package directory
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"reflect"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 )
 
 // columns declares the fields of an account or user mailbox, in export order. Names and order must never change.
+// The API converts each column to the field of wire.Account and wire.AccountPatch that has the same JSON name.
 func (r *Record) columns() columns {
 	a := &r.Account
 	return columns{
@@ -144,6 +146,24 @@ func parseYesNo(s string) (bool, error) {
 	return yes, nil
 }
 
+// Field is one column of a Record, for conversion to and from other types.
+type Field struct {
+	Name  string
+	Value reflect.Value // settable
+	Basic bool          // a request that replaces the account clears the field if it omits it
+}
+
+// Fields iterates over the record's columns.
+func (r *Record) Fields() iter.Seq[Field] {
+	return func(yield func(Field) bool) {
+		for _, c := range r.columns() {
+			if !yield(Field{c.name, c.value(), c.class == basic}) {
+				return
+			}
+		}
+	}
+}
+
 // columns is the table of one record. The first column identifies the record.
 type columns []column
 
@@ -183,6 +203,9 @@ type Difference struct{ Name, Old, New string }
 func (cs columns) differences(old columns) (out []Difference) {
 	var passwords []Difference
 	for i := 1; i < len(cs); i++ {
+		if reflect.DeepEqual(old[i].field, cs[i].field) { // much cheaper than formatting both
+			continue
+		}
 		d := Difference{cs[i].name, old[i].text(), cs[i].text()}
 		if d.Old != d.New {
 			out = append(out, d)

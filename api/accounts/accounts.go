@@ -24,7 +24,6 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
-	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -110,7 +109,7 @@ func (h *Handler) getAccount(ctx context.Context, in *endpoint.LoginPath) (*endp
 }
 
 func (h *Handler) addAccount(ctx context.Context, in *struct{ Body wire.Account }) (*endpoint.Response[wire.Put], error) {
-	acct, err := accountFromWire(&in.Body)
+	acct, _, err := h.accountFromWire(ctx, &in.Body, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -125,17 +124,13 @@ func (h *Handler) putAccount(ctx context.Context, in *struct {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("account %s in the path does not match %s in the body; the login cannot be changed", in.Login, in.Body.Login))
 	}
 	write := func() (*endpoint.Response[wire.Put], error) {
-		w := in.Body
-		version := h.inheritRouting(&w)
-		acct, err := accountFromWire(&w)
+		login, _ := mail.ParseLogin(in.Login)       // accountFromWire reports an invalid login
+		old, _ := h.Node.Directory().Account(login) // the write replaces a damaged record
+		acct, version, err := h.accountFromWire(ctx, &in.Body, old)
 		if err != nil {
 			return nil, err
 		}
-		old, _ := h.Node.Directory().Account(acct.Login) // the write replaces a damaged record
-		version = min(version, cmp.Or(inheritMailboxFields(&acct, old, &w), version))
-		version = min(version, cmp.Or(inheritWhenFull(&acct, old, &w), version))
-		h.Mailboxes.fillQuota(ctx, h.Node.Directory(), &acct)
-		return h.writeAccount(ctx, acct, cmp.Or(w.Version, version), w.Filter, directory.RouteUnstated)
+		return h.writeAccount(ctx, acct, cmp.Or(in.Body.Version, version), in.Body.Filter, directory.RouteUnstated)
 	}
 	if in.Body.Version != 0 {
 		return write()
@@ -217,7 +212,7 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 		}
 		old := *acct
 		notRemoved = removalNoEffect(acct, &in.Body)
-		if err := cmp.Or(checkInherited(acct, &in.Body), applyAccountPatch(acct, &in.Body), h.Mailboxes.patchAccount(acct, &in.Body)); err != nil {
+		if err := cmp.Or(checkInherited(acct, &in.Body), applyAccountPatch(acct, &in.Body), h.Mailboxes.patchAllowance(acct, &in.Body)); err != nil {
 			return nil, endpoint.Invalid(err)
 		}
 		h.Mailboxes.fillQuota(ctx, h.Node.Directory(), acct)
@@ -270,34 +265,16 @@ func (h *Handler) retryAfterRouteChange(ctx context.Context, login mail.Login) {
 	}
 }
 
+// applyAccountPatch sets the fields that a patch has, and then adds and removes the entries of lists.
 func applyAccountPatch(a *directory.Account, p *wire.AccountPatch) error {
-	setIfGiven(&a.Plan, p.Plan)
-	setIfGiven(&a.Contact, p.Contact)
-	a.Contact = normalizeContact(a.Contact)
-	setIfGiven(&a.OutageNotice, p.OutageNotice)
-	setIfGiven(&a.Locale, p.Locale)
-	setIfGiven(&a.Access, p.Access)
-	setIfGiven(&a.Inactive, p.Inactive)
-	if p.Quota != nil {
-		a.Quota = *p.Quota
-	}
-	if err := patchWhenFull(a, p); err != nil {
+	if _, err := applyFields(a, p, false); err != nil {
 		return err
 	}
-	if p.Filtered != nil {
-		a.Filtered = *p.Filtered
-	}
-	if p.Route != nil {
-		route, err := nexthop.Parse(*p.Route)
-		if err != nil {
-			return mail.InField("route", err)
-		}
-		a.Route = route
-	}
-	if p.Addresses != nil {
-		a.Addresses = nil
-		p.AddAddresses = append(slices.Clone(*p.Addresses), p.AddAddresses...)
-	}
+	a.Aliases = addAndRemove(nil, lowerAll(slices.Concat(a.Aliases, p.AddAliases)), lowerAll(p.RemoveAliases))
+	return cmp.Or(patchFixedAddresses(a, p), patchRelayNetworks(a, p), patchRADIUSNames(a, p))
+}
+
+func patchFixedAddresses(a *directory.Account, p *wire.AccountPatch) error {
 	add, err := parseAddrs(p.AddAddresses)
 	if err != nil {
 		return err
@@ -308,18 +285,13 @@ func applyAccountPatch(a *directory.Account, p *wire.AccountPatch) error {
 	}
 	// The first address is the default route, so its successor must come first too.
 	before := a.Addresses
-	a.Addresses = addAndRemove(before, add, remove)
+	a.Addresses = addAndRemove(nil, slices.Concat(before, add), remove)
 	for _, r := range directory.Replacements(before, a.Addresses) {
 		if r.Old == before[0] && r.New.IsValid() {
 			a.Addresses = addAndRemove([]netip.Addr{r.New}, a.Addresses, nil)
 		}
 	}
-	if p.Aliases != nil {
-		a.Aliases = nil
-		p.AddAliases = append(slices.Clone(*p.Aliases), p.AddAliases...)
-	}
-	a.Aliases = addAndRemove(a.Aliases, lowerAll(p.AddAliases), lowerAll(p.RemoveAliases))
-	return patchAccountRouting(a, p)
+	return nil
 }
 
 // setIfGiven sets *field to *v unless v is nil.

@@ -1,8 +1,10 @@
 package accounts
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
+	"reflect"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
@@ -12,50 +14,109 @@ import (
 	"bsmtpd/mail/nexthop"
 )
 
+// accountToWire copies each column of an account to the field with the same JSON name.
 func accountToWire(a *directory.Account) wire.Account {
-	out := wire.Account{
-		Login: a.Login, Plan: string(a.Plan), Quota: a.Quota, Contact: a.Contact, Locale: string(a.Locale), Access: string(a.Access),
-		Inactive: a.Inactive, Route: a.Route.String(), Aliases: a.Aliases, Filtered: a.Filtered,
-		Created: a.Created.Std(), Changed: a.Changed.Std(), Version: a.Version,
-		FallbackRoute: fallbackToWire(a.FallbackRoute), RelayNetworks: directory.FormatRelayNetworks(a.RelayNetworks), RADIUSNames: a.RADIUSNames,
-		SendAs: a.SendAs, Allowance: (*wire.Allowance)(a.Allowance), WhenFull: string(a.WhenFull),
-	}
-	if a.OutageNotice != directory.OutageDefault {
-		out.OutageNotice = new(string(a.OutageNotice))
-	}
-	if a.NoLoginAddress {
-		out.LoginAddress = new(false)
-	}
-	for _, ip := range a.Addresses {
-		out.Addresses = append(out.Addresses, ip.String())
+	out := wire.Account{Created: a.Created.Std(), Changed: a.Changed.Std(), Version: a.Version}
+	rec := directory.Record{Account: *a}
+	for f := range rec.Fields() {
+		if !f.Value.IsZero() && out.Field(f.Name).IsValid() {
+			wire.SetField(&out, f.Name, fieldToWire(f))
+		}
 	}
 	return out
 }
 
-// accountFromWire parses and validates an account. Errors are mail.Invalid.
-func accountFromWire(w *wire.Account) (directory.Account, error) {
-	a := directory.Account{
-		Login: w.Login, Plan: directory.Plan(w.Plan), Quota: w.Quota, Contact: normalizeContact(w.Contact), Locale: directory.Locale(w.Locale),
-		Access: directory.Access(w.Access), Inactive: w.Inactive, Aliases: w.Aliases, Filtered: w.Filtered,
-		SendAs: directory.SendAsToASCII(w.SendAs), NoLoginAddress: w.LoginAddress != nil && !*w.LoginAddress, Allowance: (*directory.Allowance)(w.Allowance),
-		WhenFull: directory.WhenFull(w.WhenFull),
+func fieldToWire(f directory.Field) any {
+	if f.Name == loginAddressField {
+		return !f.Value.Bool()
 	}
-	setIfGiven(&a.OutageNotice, w.OutageNotice)
-	var err error
-	if a.Addresses, err = parseAddrs(w.Addresses); err != nil {
-		return a, endpoint.Invalid(err)
+	switch value := f.Value.Interface().(type) {
+	case nexthop.Route:
+		return value.String()
+	case []netip.Prefix:
+		return directory.FormatRelayNetworks(value)
+	case []netip.Addr:
+		var list []string
+		for _, ip := range value {
+			list = append(list, ip.String())
+		}
+		return list
+	default:
+		return value
 	}
-	if a.Route, err = nexthop.Parse(w.Route); err != nil {
-		return a, endpoint.Invalid(mail.InField("route", err))
+}
+
+// loginAddressField is stored as its opposite, directory.Account.NoLoginAddress.
+const loginAddressField = "login_address"
+
+// fieldFromWire sets a column from a field of a request, which must not be a nil pointer.
+func fieldFromWire(f directory.Field, value reflect.Value) (err error) {
+	if f.Value.Kind() != reflect.Pointer {
+		value = reflect.Indirect(value)
 	}
-	if err := patchAccountRouting(&a, &wire.AccountPatch{FallbackRoute: w.FallbackRoute, RelayNetworks: &w.RelayNetworks, RADIUSNames: &w.RADIUSNames,
-		RoutePassword: w.RoutePassword, FallbackRoutePassword: w.FallbackRoutePassword}); err != nil {
-		return a, endpoint.Invalid(err)
+	if f.Name == loginAddressField {
+		f.Value.SetBool(!value.Bool())
+		return nil
 	}
+	switch field := f.Value.Addr().Interface().(type) {
+	case *nexthop.Route:
+		if f.Name == "fallback_route" {
+			return setFallback(field, new(value.String()))
+		}
+		*field, err = nexthop.Parse(value.String())
+	case *[]netip.Prefix:
+		*field, err = directory.ParseRelayNetworks(value.Interface().([]string))
+	case *[]netip.Addr:
+		*field, err = parseAddrs(value.Interface().([]string))
+	default:
+		f.Value.Set(value.Convert(f.Value.Type()))
+	}
+	return mail.InField(f.Name, err)
+}
+
+// applyFields copies the fields that a request has to a, without validating the result. If replace is true, it clears
+// the basic fields that the request omits. Other fields stay, because the client may predate them; kept reports whether
+// any of them is set.
+func applyFields(a *directory.Account, request wire.AccountRecord, replace bool) (kept bool, err error) {
+	rec := directory.Record{Account: *a}
+	for f := range rec.Fields() {
+		value := request.Field(f.Name)
+		switch {
+		case value.IsValid() && !value.IsZero():
+			if err := fieldFromWire(f, value); err != nil {
+				return false, err
+			}
+		case replace && f.Basic:
+			f.Value.SetZero()
+		case !f.Value.IsZero():
+			kept = true
+		}
+	}
+	*a = rec.Account
+	rec.Passwords.Apply(&a.Route, &a.FallbackRoute)
+	a.Contact = normalizeContact(a.Contact)
+	a.SendAs = directory.SendAsToASCII(a.SendAs)
+	return kept, nil
+}
+
+// accountFromWire returns the valid account that results if w replaces old, which may be nil. It also returns the
+// version of old if the account keeps any of its fields, or else directory.AnyVersion. Errors are mail.Invalid.
+func (h *Handler) accountFromWire(ctx context.Context, w *wire.Account, old *directory.Account) (a directory.Account, version uint64, err error) {
+	if old != nil {
+		a = *old
+	}
+	kept, err := applyFields(&a, w, true)
+	if err != nil {
+		return a, 0, endpoint.Invalid(err)
+	}
+	h.Mailboxes.fillQuota(ctx, h.Node.Directory(), &a)
 	if a, err = directory.CheckAccount(a); err != nil {
-		return a, endpoint.Invalid(err)
+		return a, 0, endpoint.Invalid(err)
 	}
-	return a, nil
+	if kept {
+		return a, old.Version, nil
+	}
+	return a, directory.AnyVersion, nil
 }
 
 // normalizeContact converts an address to its stored form, with an ASCII domain. directory.CheckAccount validates

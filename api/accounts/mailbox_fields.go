@@ -12,15 +12,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// This file handles the account fields that concern user mailboxes and sender addresses, and requests under
-// /accounts that name a user mailbox. Only operators reach it.
+// This file handles the account fields that concern user mailboxes, and requests under /accounts that name a user
+// mailbox. Only operators reach it.
 
-// patchAccount applies a patch to an account's SendAs, NoLoginAddress and Allowance.
-func (h *MailboxHandler) patchAccount(a *directory.Account, p *wire.AccountPatch) error {
-	a.SendAs = directory.SendAsToASCII(*cmp.Or(p.SendAs, &a.SendAs))
-	if p.LoginAddress != nil {
-		a.NoLoginAddress = !*p.LoginAddress
-	}
+// patchAllowance applies a patch to an account's Allowance.
+func (h *MailboxHandler) patchAllowance(a *directory.Account, p *wire.AccountPatch) error {
 	if p.DefaultAllowance {
 		a.Allowance = nil
 	}
@@ -44,22 +40,6 @@ func (h *MailboxHandler) patchAccount(a *directory.Account, p *wire.AccountPatch
 	return nil
 }
 
-// inheritMailboxFields copies to a what a PUT request omits or cannot express, because the client may predate it. It
-// returns the version of the record that it copied from, or 0.
-func inheritMailboxFields(a, old *directory.Account, w *wire.Account) (version uint64) {
-	if old == nil || !old.IsMailbox() && old.Allowance == nil && !old.NoLoginAddress && len(old.SendAs) == 0 {
-		return 0
-	}
-	a.Owner, a.MailAddresses, a.Removed, a.Allowance = old.Owner, old.MailAddresses, old.Removed, cmp.Or(a.Allowance, old.Allowance)
-	if w.SendAs == nil {
-		a.SendAs = old.SendAs
-	}
-	if w.LoginAddress == nil {
-		a.NoLoginAddress = old.NoLoginAddress
-	}
-	return old.Version
-}
-
 // fillQuota gives a user mailbox without a quota the default one.
 func (h *MailboxHandler) fillQuota(ctx context.Context, dir directory.Reader, a *directory.Account) {
 	if a.IsMailbox() && a.Quota == 0 {
@@ -72,6 +52,14 @@ func (h *MailboxHandler) fillQuota(ctx context.Context, dir directory.Reader, a 
 func checkInherited(a *directory.Account, p *wire.AccountPatch) error {
 	if a.IsMailbox() && (p.Plan != nil && *p.Plan != string(a.Plan) || p.Filtered != nil && *p.Filtered != a.Filtered || len(p.Filter) > 0) {
 		return fmt.Errorf("mailbox %s has the plan and filter settings of its account; change them there: bsmtpd account set %s", a.PrimaryAddress(), a.Owner)
+	}
+	if !a.IsMailbox() || p.WhenFull == nil {
+		return nil
+	}
+	choice, err := directory.ParseWhenFull(*p.WhenFull)
+	if err == nil && choice != a.WhenFull { // directory.CheckAccount reports the error
+		return fmt.Errorf("mailbox %s follows its account when it is full; change that: bsmtpd account set %s --when-full %s",
+			a.PrimaryAddress(), a.Owner, cmp.Or(choice, "default"))
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package accounts
 
 import (
 	"cmp"
-	"fmt"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
@@ -89,31 +88,4 @@ func (h *MailboxHandler) quotaOrDefault(c endpoint.Caller, owner, old *directory
 		return 0, err
 	}
 	return h.defaultQuota(c, owner, totals.Used.Space-old.Quota), nil
-}
-
-// inheritWhenFull copies the stored choice to a if a PUT request omits it. It returns the version of the record that it
-// copied from, or 0.
-func inheritWhenFull(a, old *directory.Account, w *wire.Account) (version uint64) {
-	if old == nil || old.WhenFull == "" || w.WhenFull != "" {
-		return 0
-	}
-	a.WhenFull = old.WhenFull
-	return old.Version
-}
-
-// patchWhenFull applies a patch to an account's WhenFull. A user mailbox keeps that of its owner.
-func patchWhenFull(a *directory.Account, p *wire.AccountPatch) error {
-	if p.WhenFull == nil {
-		return nil
-	}
-	choice, err := directory.ParseWhenFull(*p.WhenFull)
-	if err != nil {
-		return mail.InField("when_full", err)
-	}
-	if a.IsMailbox() && choice != a.WhenFull {
-		return fmt.Errorf("mailbox %s follows its account when it is full; change that: bsmtpd account set %s --when-full %s",
-			a.PrimaryAddress(), a.Owner, cmp.Or(choice, "default"))
-	}
-	a.WhenFull = choice
-	return nil
 }

@@ -34,13 +34,8 @@ func setFallback(route *nexthop.Route, text *string) (err error) {
 	return nil
 }
 
-// patchAccountRouting applies a patch to an account's fallback route, route passwords, relay networks and RADIUS names.
-func patchAccountRouting(a *directory.Account, p *wire.AccountPatch) error {
-	list := directory.FormatRelayNetworks(a.RelayNetworks)
-	if p.RelayNetworks != nil {
-		list = *p.RelayNetworks
-	}
-	networks, err := directory.ParseRelayNetworks(slices.Concat(list, p.AddRelayNetworks))
+func patchRelayNetworks(a *directory.Account, p *wire.AccountPatch) error {
+	add, err := directory.ParseRelayNetworks(p.AddRelayNetworks)
 	if err != nil {
 		return mail.InField("relay_networks", err)
 	}
@@ -48,21 +43,18 @@ func patchAccountRouting(a *directory.Account, p *wire.AccountPatch) error {
 	if err != nil {
 		return mail.InField("relay_networks", err)
 	}
+	networks := slices.Concat(a.RelayNetworks, add)
 	for _, n := range remove {
 		if !slices.Contains(networks, n) { // the operator must not believe that these clients can no longer relay
 			return mail.InField("relay_networks", fmt.Errorf("%s is not a relay network of account %s; see: bsmtpd account show %[2]s", n, a.Login))
 		}
 	}
 	a.RelayNetworks = addAndRemove(networks, nil, remove)
-	if err := setFallback(&a.FallbackRoute, p.FallbackRoute); err != nil {
-		return err
-	}
-	directory.RoutePasswords{Route: p.RoutePassword, Fallback: p.FallbackRoutePassword}.Apply(&a.Route, &a.FallbackRoute)
-	return patchRADIUSNames(a, p)
+	return nil
 }
 
 func patchRADIUSNames(a *directory.Account, p *wire.AccountPatch) error {
-	a.RADIUSNames = slices.Concat(*cmp.Or(p.RADIUSNames, &a.RADIUSNames), p.AddRADIUSNames)
+	a.RADIUSNames = slices.Concat(a.RADIUSNames, p.AddRADIUSNames)
 	for _, name := range p.RemoveRADIUSNames {
 		matches := func(s string) bool { return directory.FoldRADIUSName(s) == directory.FoldRADIUSName(name) }
 		if !slices.ContainsFunc(a.RADIUSNames, matches) {
@@ -71,28 +63,6 @@ func patchRADIUSNames(a *directory.Account, p *wire.AccountPatch) error {
 		a.RADIUSNames = slices.DeleteFunc(a.RADIUSNames, matches)
 	}
 	return nil
-}
-
-// inheritRouting copies the existing account's fallback route, relay networks, RADIUS names and outage notice to a PUT
-// request that omits them, because the client may predate them. It returns the record version that it copied from, or
-// directory.AnyVersion.
-func (h *Handler) inheritRouting(w *wire.Account) (version uint64) {
-	login, _ := mail.ParseLogin(string(w.Login))
-	old, _ := h.Node.Directory().Account(login) // the write reports an invalid login, and replaces a damaged record
-	version = directory.AnyVersion
-	if old != nil && w.FallbackRoute == nil && old.FallbackRoute != (nexthop.Route{}) {
-		w.FallbackRoute, version = fallbackToWire(old.FallbackRoute), old.Version
-	}
-	if old != nil && w.RelayNetworks == nil && len(old.RelayNetworks) > 0 {
-		w.RelayNetworks, version = directory.FormatRelayNetworks(old.RelayNetworks), old.Version
-	}
-	if old != nil && w.RADIUSNames == nil && len(old.RADIUSNames) > 0 {
-		w.RADIUSNames, version = old.RADIUSNames, old.Version
-	}
-	if old != nil && w.OutageNotice == nil && old.OutageNotice != directory.OutageDefault {
-		w.OutageNotice, version = new(string(old.OutageNotice)), old.Version
-	}
-	return version
 }
 
 // patchDomainRouting applies a patch to a domain's routes, subdomains and backup MX setting.

@@ -1,11 +1,7 @@
 package staff
 
 import (
-	"cmp"
 	"net/http"
-	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"bsmtpd/api/wire"
@@ -54,108 +50,6 @@ func releaseAccount(req *web.Request) error {
 		note.Text = "The queue is not on hold now."
 	}
 	return req.RedirectWithNote(customerPath(login), withWarnings(note, warnings))
-}
-
-// accountForm is the template data of the form that edits an account.
-type accountForm struct {
-	web.Frame
-	Login  mail.Login
-	Fields web.Fields
-
-	OverQuota    *wire.OverQuota // set if the posted form needs confirmation
-	LostPassword bool            // the posted form had a password, which is not shown again
-}
-
-// RADIUSNames returns the lines of the form's list of RADIUS names.
-func (p *accountForm) RADIUSNames() []string { return splitLines(p.Fields.Value("radius")) }
-
-func showAccountForm(req *web.Request) error {
-	a, err := loadAccount(req)
-	if err != nil {
-		return err
-	}
-	p := &accountForm{Title: "Edit " + string(a.Login), Current: "customers", Login: a.Login, Fields: web.NewFields(
-		"contact", string(a.Contact), "locale", cmp.Or(a.Locale, "en"), "plan", cmp.Or(a.Plan, "free"), "access", a.Access, "address", strings.Join(a.Addresses, " "),
-		"alias", strings.Join(a.Aliases, " "), "inactive", a.Inactive, "networks", strings.Join(a.RelayNetworks, " "),
-		"radius", strings.Join(a.RADIUSNames, "\n"), "send-as", strings.Join(a.SendAs, " "), "when-full", a.WhenFull)}
-	if a.Allowance != nil {
-		p.Fields.Values.Set("mailboxes", strconv.Itoa(a.Allowance.Mailboxes))
-		p.Fields.Values.Set("space", mail.Size(a.Allowance.Space).Exact())
-	}
-	if a.OutageNotice != nil {
-		p.Fields.Values.Set("outage", *a.OutageNotice)
-	}
-	if a.FallbackRoute != nil {
-		p.Fields.Values.Set("fallback", *a.FallbackRoute)
-	}
-	if a.Quota != 0 {
-		p.Fields.Values.Set("quota", mail.Size(a.Quota).Exact())
-	}
-	if a.Filtered {
-		p.Fields.Values.Set("filtered", "yes")
-	}
-	return req.Render("account-change", p)
-}
-
-func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
-
-// splitLines returns the lines of text that are not blank. The result is not nil, so that it clears a list.
-func splitLines(text string) []string {
-	lines := strings.Split(strings.ReplaceAll(text, "\r", ""), "\n")
-	return slices.DeleteFunc(lines, func(line string) bool { return strings.TrimSpace(line) == "" })
-}
-
-func updateAccount(req *web.Request) error {
-	login := mail.Login(req.HTTP.PathValue("login"))
-	p := &accountForm{Title: "Edit " + string(login), Current: "customers", Login: login, Fields: req.PostedFields()}
-	contact, locale, plan, access, inactive := mail.Address(req.Form("contact")), req.Form("locale"), req.Form("plan"), req.Form("access"), req.Form("inactive")
-	addresses, aliases, filtered := splitList(req.Form("address")), splitList(req.Form("alias")), req.Form("filtered") != ""
-	quota, err := parseQuota(req.Form("quota"))
-	patch := wire.AccountPatch{Contact: &contact, Locale: &locale, Plan: &plan, Access: &access, Inactive: &inactive,
-		Addresses: &addresses, Aliases: &aliases, Filtered: &filtered, Quota: &quota,
-		FallbackRoute: new(req.Form("fallback")), RelayNetworks: new(splitList(req.Form("networks"))),
-		FallbackRoutePassword: req.HTTP.PostFormValue("fallback-password"), RADIUSNames: new(splitLines(req.Form("radius")))}
-	patch.UnlessOverQuota = req.Form("do") != "anyway"
-	patch.WhenFull = new(req.Form("when-full"))
-	patch.OutageNotice = new(req.Form("outage"))
-	var put wire.Put
-	if err = cmp.Or(err, patchMailboxFields(req, &patch)); err == nil {
-		put, err = req.API.SetAccount(req.Ctx, login, patch)
-	}
-	if err != nil {
-		return req.RenderFormError("account-change", p, &p.Fields, err, "send-as=send_as", "space=mailbox_space",
-			"mailboxes=max_mailboxes", "radius=radius_names", "fallback=fallback_route", "networks=relay_networks",
-			"quota", "alias=aliases", "contact", "address=addresses", "inactive", "outage=outage_notice")
-	}
-	if put.OverQuota.PreventedSave() {
-		p.OverQuota = put.OverQuota
-		p.LostPassword = patch.FallbackRoutePassword != ""
-		return req.RenderStatus("account-change", http.StatusUnprocessableEntity, p)
-	}
-	if put.Warning != "" {
-		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: "Customer updated, but " + put.Warning + "."})
-	}
-	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Customer updated."})
-}
-
-// patchMailboxFields adds the posted allowance and sender addresses to patch.
-func patchMailboxFields(req *web.Request, patch *wire.AccountPatch) error {
-	patch.SendAs, patch.DefaultAllowance = new(splitList(req.Form("send-as"))), true
-	if text := req.Form("mailboxes"); text != "" {
-		n, err := strconv.Atoi(text)
-		if err != nil {
-			return mail.InField("max_mailboxes", mail.Fail(mail.Invalid, "mailboxes: enter a number"))
-		}
-		patch.MaxMailboxes = &n
-	}
-	if text := req.Form("space"); text != "" {
-		size, err := mail.ParseQuota(text)
-		if err != nil {
-			return mail.InField("mailbox_space", mail.Fail(mail.Invalid, "space: "+err.Error()))
-		}
-		patch.MailboxSpace = new(int64(size))
-	}
-	return nil
 }
 
 // filterPage is the template data of the filter settings of an account or domain.

@@ -104,29 +104,21 @@ func loadSetupSteps(req *web.Request) (s Steps, err error) {
 	return s, nil
 }
 
-// addCustomerPage is the template data of the form that adds a customer.
-type addCustomerPage struct {
-	web.Frame
-	Fields web.Fields
-}
-
 func showAddCustomer(req *web.Request) error {
-	return req.Render("account-new", &addCustomerPage{Title: "Add customer", Current: "customers", Fields: web.NewFields("login", req.Query("login"))})
+	return req.Render("account-new", &accountForm{Title: "Add customer", Current: "customers", Fields: web.NewFields("login", req.Query("login"), "locale", "nl")})
 }
 
 // addCustomer adds an account and, optionally, its first domain. If adding the domain fails, the account remains
 // and the next page shows the error.
 func addCustomer(req *web.Request) error {
-	p := &addCustomerPage{Title: "Add customer", Current: "customers", Fields: req.PostedFields()}
-	a := wire.Account{Login: mail.Login(req.Form("login")), Plan: req.Form("plan"), Contact: mail.Address(req.Form("contact")), Locale: req.Form("locale"),
-		Access: req.Form("access"), Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Filtered: req.Form("filtered") != "", Addresses: strings.Fields(strings.ReplaceAll(req.Form("address"), ",", " "))}
-	a.WhenFull = req.Form("when-full")
-	var err error
-	if a.Quota, err = parseQuota(req.Form("quota")); err == nil {
+	p := &accountForm{Title: "Add customer", Current: "customers", Fields: req.PostedFields()}
+	a := wire.Account{Login: mail.Login(req.Form("login")), Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password")}
+	err := p.read(req, &a)
+	if err == nil {
 		_, err = req.API.AddAccount(req.Ctx, a)
 	}
 	if err != nil {
-		return req.RenderFormError("account-new", p, &p.Fields, err, "login", "address=addresses", "route", "contact", "quota")
+		return p.renderError(req, "account-new", err, "login", "route")
 	}
 	path := "/customers/" + url.PathEscape(strings.ToLower(string(a.Login)))
 	domain := req.Form("domain")
@@ -139,14 +131,14 @@ func addCustomer(req *web.Request) error {
 	return req.RedirectWithNote(path, web.Note{Kind: "ok", Text: "Customer and domain added. Point the domain’s MX records here to start receiving mail."})
 }
 
-// parseQuota parses a quota with an optional unit and returns it in bytes. It returns 0 for empty text.
-func parseQuota(text string) (int64, error) {
+// parseSize parses a field's size with an optional unit and returns it in bytes. It returns 0 for empty text.
+func parseSize(field, text string) (int64, error) {
 	if text == "" {
 		return 0, nil
 	}
 	n, err := mail.ParseQuota(text)
 	if err != nil {
-		return 0, mail.InvalidField("quota", "%v", err)
+		return 0, mail.InvalidField(field, "%v", err)
 	}
 	return int64(n), nil
 }

@@ -44,7 +44,7 @@ func raiseQuota(req *web.Request) error {
 		return err
 	}
 	p.Fields = req.PostedFields()
-	quota, err := parseQuota(req.Form("quota"))
+	quota, err := parseSize("quota", req.Form("quota"))
 	if err == nil && quota <= p.Account.QuotaBytes {
 		err = mail.InvalidField("quota", "enter more than the current quota of %s", mail.Size(p.Account.QuotaBytes).Exact())
 	}

@@ -57,7 +57,7 @@ func domainAdd(a *cli.App) *cobra.Command {
 			}
 			d := wire.Domain{Name: name, Login: login, Route: route, Kind: kind.kind, Addresses: kind.addresses, BackupMX: cli.IfChanged(c, "backup-mx", routing.backupMX),
 				Subdomains: cli.IfChanged(c, "subdomains", routing.subdomains), FallbackRoute: cli.IfChanged(c, "fallback-route", routing.fallback)}
-			if d.RoutePassword, d.FallbackRoutePassword, err = routing.readPasswords(a); err != nil {
+			if d.RoutePassword, d.FallbackRoutePassword, err = routing.passwords.read(a); err != nil {
 				return err
 			}
 			cl, err := a.Client()
@@ -76,7 +76,7 @@ func domainAdd(a *cli.App) *cobra.Command {
 	c.Flags().StringVar(&account, "account", "", "account that owns the domain")
 	c.Flags().StringVar(&route, "route", "", domainRouteHelp)
 	kind.addTo(c)
-	routing.addToDomain(c)
+	routing.addTo(c)
 	return c
 }
 
@@ -138,7 +138,7 @@ func domainSet(a *cli.App) *cobra.Command {
 	c.Flags().StringSliceVar(&f.kind.add, "add-address", nil, "add an address to a mailbox domain")
 	c.Flags().StringSliceVar(&f.kind.remove, "remove-address", nil, "remove an address from a mailbox domain")
 	f.lifetimes.addTo(c)
-	f.routing.addToDomain(c)
+	f.routing.addTo(c)
 	addFilterFlags(c)
 	return c
 }
@@ -171,7 +171,7 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 	if err := cmp.Or(checkRoute(f.route), f.kind.check(), f.routing.check()); err != nil {
 		return err
 	}
-	if patch.RoutePassword, patch.FallbackRoutePassword, err = f.routing.readPasswords(a); err != nil {
+	if patch.RoutePassword, patch.FallbackRoutePassword, err = f.routing.passwords.read(a); err != nil {
 		return err
 	}
 	cl, err := a.Client()

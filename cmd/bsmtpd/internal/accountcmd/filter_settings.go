@@ -22,9 +22,6 @@ The filter checks attachments for certain file types and macros, even inside arc
 documents. Each type has a flag, such as --dos-programs, which can be off (accept the
 message), on (quarantine it) or strict (reject it, so the sender is informed).`
 
-// spamHeading is the heading of the other filter flags in the help.
-const spamHeading = "Filtering of spam and viruses"
-
 // isAttachmentSetting reports whether s controls a file type or macros.
 func isAttachmentSetting(s policy.Setting) bool {
 	return s.Group == policy.GroupFiles || s.Group == policy.GroupMacros
@@ -51,7 +48,7 @@ func addFilterFlags(c *cobra.Command) {
 			usage += " (" + strings.Join(s.Values, ", ") + ")"
 		}
 		c.Flags().String(s.Key, "", usage)
-		cli.GroupFlags(c, spamHeading, s.Key)
+		cli.GroupFlags(c, wire.GroupSpam, s.Key)
 	}
 }
 

@@ -15,24 +15,18 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
-// mailboxFlags holds the flags for an account's allowance, its sender addresses and its login's address.
-type mailboxFlags struct {
-	count, space string
-	sendAs       []string
-	loginAddress bool
-}
+// allowanceFlags holds the flags for an account's allowance of user mailboxes.
+type allowanceFlags struct{ count, space string }
 
-func (f *mailboxFlags) addTo(c *cobra.Command) {
+func (f *allowanceFlags) addTo(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.count, "mailboxes", "", "number of user mailboxes that the customer may add, or \"default\" for the default number and space")
 	s.StringVar(&f.space, "mailbox-space", "", "total quota that the customer may give to user mailboxes, such as 50GiB")
-	s.StringSliceVar(&f.sendAs, "send-as", nil, "let the account also send as this domain or address, or as any hosted domain with '*' (repeatable; \"\" clears the list)")
-	s.BoolVar(&f.loginAddress, "login-address", false, "accept mail for LOGIN at the provider's domains; --login-address=false turns this off")
+	cli.GroupFlags(c, wire.GroupMailboxes, "mailboxes", "mailbox-space")
 }
 
 // patch adds the specified flags to p.
-func (f *mailboxFlags) patch(c *cobra.Command, p *wire.AccountPatch) error {
-	p.SendAs, p.LoginAddress = cli.IfChanged(c, "send-as", f.sendAs), cli.IfChanged(c, "login-address", f.loginAddress)
+func (f *allowanceFlags) patch(c *cobra.Command, p *wire.AccountPatch) error {
 	if p.DefaultAllowance = strings.EqualFold(f.count, "default"); c.Flags().Changed("mailboxes") && !p.DefaultAllowance {
 		n, err := strconv.Atoi(f.count)
 		if err != nil || n < 0 {

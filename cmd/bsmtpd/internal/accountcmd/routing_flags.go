@@ -7,33 +7,26 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/mail/nexthop"
 )
 
-// routingFlags holds the flags for subdomains, backup MX, fallback routes, route passwords and relay networks.
-type routingFlags struct {
-	fallback                              string
-	passwordFile, fallbackPasswordFile    string
-	subdomains, backupMX                  bool
-	networks, addNetworks, removeNetworks []string
-}
+// routePasswordFlags holds the names of the files with the passwords of a route and a fallback route.
+type routePasswordFlags struct{ passwordFile, fallbackPasswordFile string }
 
 const (
 	routeHelp    = "mail server to deliver to, as " + nexthop.Syntax + "; \"bsmtpd account route --help\" lists the options"
 	passwordHelp = "read the password for the route's USER from the first line of `FILE`, or of standard input for -"
 )
 
-func (f *routingFlags) addTo(c *cobra.Command) {
+func (f *routePasswordFlags) addTo(c *cobra.Command) {
 	c.Flags().StringVar(&f.passwordFile, "route-password-file", "", passwordHelp)
-	c.Flags().StringVar(&f.fallback, "fallback-route", "", "mail server to try when the route is unreachable, in the format of --route")
 	c.Flags().StringVar(&f.fallbackPasswordFile, "fallback-route-password-file", "", "like --route-password-file, for the fallback route")
 }
 
-// readPasswords returns the passwords in the files that the flags name.
-func (f *routingFlags) readPasswords(a *cli.App) (route, fallback string, err error) {
+// read returns the passwords in the files that the flags name.
+func (f *routePasswordFlags) read(a *cli.App) (route, fallback string, err error) {
 	if f.passwordFile == "-" && f.fallbackPasswordFile == "-" {
 		return "", "", cli.Usagef("only one password can be read from standard input")
 	}
@@ -59,13 +52,16 @@ func readRoutePassword(a *cli.App, flag, file string) (password string, err erro
 	return password, nil
 }
 
-func (f *routingFlags) addToAccount(c *cobra.Command) {
-	f.addTo(c)
-	c.Flags().StringSliceVar(&f.networks, "relay-network", nil, "network whose clients may relay as this account without a password, such as 192.0.2.0/24 (repeatable)")
+// routingFlags holds a domain's flags for subdomains, backup MX, the fallback route and route passwords.
+type routingFlags struct {
+	fallback             string
+	subdomains, backupMX bool
+	passwords            routePasswordFlags
 }
 
-func (f *routingFlags) addToDomain(c *cobra.Command) {
-	f.addTo(c)
+func (f *routingFlags) addTo(c *cobra.Command) {
+	f.passwords.addTo(c)
+	c.Flags().StringVar(&f.fallback, "fallback-route", "", "mail server to try when the route is unreachable, in the format of --route")
 	c.Flags().BoolVar(&f.backupMX, "backup-mx", false, "this service is the domain's backup MX, so its MX records may prefer other servers; --backup-mx=false turns this off")
 	c.Flags().BoolVar(&f.subdomains, "subdomains", false, "also accept mail for all subdomains; --subdomains=false turns this off")
 }
@@ -74,11 +70,6 @@ func (f *routingFlags) addToDomain(c *cobra.Command) {
 func (f *routingFlags) check() error {
 	if _, err := nexthop.Parse(f.fallback); err != nil {
 		return cli.Usagef("--fallback-route: %v", err)
-	}
-	for _, list := range [][]string{f.networks, f.addNetworks, f.removeNetworks} {
-		if _, err := directory.ParseRelayNetworks(list); err != nil {
-			return cli.Usagef("%v", err)
-		}
 	}
 	return nil
 }

@@ -78,21 +78,13 @@ func flagChoices(c *cobra.Command, f *pflag.Flag) []string {
 		return []string{"operator", "support", "helpdesk", "partner"}
 	case "software":
 		return wire.ServerSoftware()
-	case "locale", "customer-text":
+	case "customer-text":
 		return []string{"en", "nl"}
 	case "format":
 		if subcommandPath(c) == "port25 export" {
 			return []string{"list", "nft", "json"}
 		}
 		return []string{"csv", "jsonl"}
-	case "access":
-		return []string{"dialup", "isdn", "adsl"}
-	case "outage-notice":
-		return []string{"30m", "2h", "off", "default"}
-	case "when-full":
-		return []string{"reject", "defer", "default"}
-	case "plan":
-		return []string{"free", "paid"}
 	case "by":
 		if c.Name() == "summary" {
 			return []string{"queue", "sender", "client"}
@@ -104,6 +96,11 @@ func flagChoices(c *cobra.Command, f *pflag.Flag) []string {
 	}
 	if choices := strings.Split(f.Value.Type(), "|"); len(choices) > 1 {
 		return choices
+	}
+	for _, field := range wire.AccountFields {
+		if field.Flag == f.Name {
+			return append(field.Values(), field.Examples...)
+		}
 	}
 	for _, s := range policy.AllSettings() {
 		if s.Key == f.Name {
