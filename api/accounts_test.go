@@ -16,7 +16,7 @@ import (
 func TestAnAccountThroughItsLife(t *testing.T) {
 	fx := newFixture(t)
 	put, err := fx.admin.AddAccount(fx.ctx(), wire.Account{Login: "Jansen", Addresses: []string{"192.0.2.10"}, Route: "mail.jansen.example:2525/require", Aliases: []string{"info"}})
-	if err != nil || put != (wire.Put{Version: 1, Created: true}) {
+	if err != nil || put != (wire.Put{Version: 1, Created: true, Modified: true}) {
 		t.Fatal(put, err)
 	}
 	_, err = fx.admin.AddAccount(fx.ctx(), wire.Account{Login: "jansen"})
