@@ -39,7 +39,9 @@ func (h *RecipientHandler) Register(a huma.API) {
 	putOp := endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", path, tag, "put-recipients", "Replace a domain's recipient list", endpoint.ScopeAdmin))
 	putOp.MaxBodyBytes = maxRecipientsBody
 	endpoint.Register(a, putOp, h.putRecipients)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PATCH", path, tag, "change-recipients", "Add or remove listed recipients, or clear cached callout results", endpoint.ScopeAdmin)), h.patchRecipients)
+	patchOp := endpoint.Operation("PATCH", path, tag, "change-recipients", "Add or remove listed recipients, or clear cached callout results", endpoint.ScopeAdmin)
+	patchOp.MaxBodyBytes = maxRecipientsBody
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, patchOp), h.patchRecipients)
 }
 
 // recipientToWire converts a recipient. synced holds the sorted local parts that come from LDAP.
@@ -185,15 +187,43 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain mail.Dom
 	if err != nil {
 		return nil, err
 	}
-	result, err := command.Propose(ctx, target, c)
-	if err != nil {
-		return nil, err
+	var out wire.RecipientsChanged
+	for _, part := range splitChange(c) {
+		result, err := command.Propose(ctx, target, part)
+		if err != nil && out.Added+out.Removed > 0 {
+			const format = "the change stopped after %d addresses were added and %d removed, and can be repeated: %w"
+			err = &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf(format, out.Added, out.Removed, err)}
+		}
+		if err != nil {
+			return nil, err
+		}
+		out.Added += result.Added
+		out.Removed += result.Removed
+		out.Reset += result.Forgotten
+		out.Listed = result.Listed
 	}
-	out := wire.RecipientsChanged{Added: result.Added, Removed: result.Removed, Reset: result.Forgotten, Listed: result.Listed}
 	if len(add) > 0 {
 		out.NoEffect = h.Settings.listNoEffect(d)
 	}
 	return &endpoint.Response[wire.RecipientsChanged]{Body: out}, nil
+}
+
+// splitChange divides a change into commands of at most learned.MaxChanges addresses, which together have its effect.
+func splitChange(c learned.ChangeRecipients) (parts []learned.ChangeRecipients) {
+	if c.Replace || len(c.Add)+len(c.Remove)+len(c.Forget) <= learned.MaxChanges {
+		return []learned.ChangeRecipients{c}
+	}
+	for locals := range slices.Chunk(c.Add, learned.MaxChanges) {
+		parts = append(parts, learned.ChangeRecipients{By: c.By, Domain: c.Domain, Add: locals})
+	}
+	for locals := range slices.Chunk(c.Remove, learned.MaxChanges) {
+		parts = append(parts, learned.ChangeRecipients{By: c.By, Domain: c.Domain, Remove: locals})
+	}
+	for locals := range slices.Chunk(c.Forget, learned.MaxChanges) {
+		parts = append(parts, learned.ChangeRecipients{By: c.By, Domain: c.Domain, Forget: locals})
+	}
+	parts[len(parts)-1].ForgetAll = c.ForgetAll
+	return parts
 }
 
 // parseLocalPart parses an address in domain, or a bare local part, and returns it as normalized by

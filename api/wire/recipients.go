@@ -37,9 +37,9 @@ type Recipients struct {
 // RecipientsPatch is a request to edit a recipient list or to clear cached callout results. Addresses may be bare
 // local parts.
 type RecipientsPatch struct {
-	Add      []string `json:"add,omitempty" maxItems:"1000"`
-	Remove   []string `json:"remove,omitempty" maxItems:"1000"`
-	Reset    []string `json:"reset,omitempty" maxItems:"1000" doc:"clear the cached callout results for these addresses"`
+	Add      []string `json:"add,omitempty" maxItems:"100000"`
+	Remove   []string `json:"remove,omitempty" maxItems:"100000"`
+	Reset    []string `json:"reset,omitempty" maxItems:"100000" doc:"clear the cached callout results for these addresses"`
 	ResetAll bool     `json:"reset_all,omitempty" doc:"clear all cached callout results"`
 }
 
