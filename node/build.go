@@ -156,6 +156,7 @@ func (n *Node) buildServices(b *buildState) error {
 	n.auth = auth.New(c.Auth, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Credentials(), Directory: cl.Directory(), Proposer: cl, CatchUp: b.readBarrier, OnWrongPassword: b.failedLogins.RecordWrongPassword, Log: n.log, Metrics: n.reg})
 	n.abuseCollector = reputation.NewCollector(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: n.opts.Host, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
+		Spool:       cl.Spool(),
 		ReportAbuse: n.abuseCollector.ReportAbuse, OutboundBlock: cl.Port25().OutboundBlock, Filter: n.filter, SourceIPs: n.outboundSourceIPs, Log: n.log, Metrics: n.reg,
 		Protocol:     cl.CommonProtocol,
 		MXHosts:      func() []string { return n.api.Topology().MXHosts() },

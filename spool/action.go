@@ -234,7 +234,7 @@ func (c Suspend) Apply(txn *Txn) error {
 	if c.Scope != ScopeAll && QueueName(c.Scope).checkDeliverable() != nil {
 		return invalidf("invalid scope %q; use \"all\" or a queue such as account/jansen", c.Scope)
 	}
-	prev, err := Reader{R: txn.Tx}.suspension(c.Scope)
+	prev, err := Reader{R: txn.Tx}.StoredSuspension(c.Scope)
 	if err != nil {
 		return err
 	}

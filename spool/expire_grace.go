@@ -128,7 +128,7 @@ func (r Reader) LastStopped(login mail.Login, now mail.Time) (mail.Time, error) 
 func (r Reader) lastStopped(q *Queue, now mail.Time) (mail.Time, error) {
 	last := q.Hold.lastActive(now)
 	for _, scope := range []SuspensionScope{ScopeAll, SuspensionScope(q.Name)} {
-		h, err := r.suspension(scope)
+		h, err := r.StoredSuspension(scope)
 		if err != nil {
 			return 0, err
 		}

@@ -305,7 +305,7 @@ func decodeDSN(k, v []byte) (PendingDSN, error) {
 	return dsn, nil
 }
 
-// Suspensions returns all stored suspensions, including expired ones that Expire has not deleted yet.
+// Suspensions returns all stored suspensions in the order of their scopes, including expired ones that Expire has not deleted yet.
 func (r Reader) Suspensions() ([]Suspension, error) {
 	lower, upper := prefixRange([]byte(suspendPrefix))
 	var out []Suspension
@@ -319,19 +319,47 @@ func (r Reader) Suspensions() ([]Suspension, error) {
 // ActiveSuspension returns the suspension that stops a queue at now, or nil if there is none.
 func (r Reader) ActiveSuspension(queue QueueName, now mail.Time) (*Suspension, error) {
 	for _, scope := range []SuspensionScope{ScopeAll, SuspensionScope(queue)} {
-		h, err := r.suspension(scope)
-		if err != nil {
-			return nil, err
-		}
-		if h != nil && (h.Until == 0 || h.Until > now) {
-			return &Suspension{Scope: scope, Hold: *h}, nil
+		if s, err := r.SuspensionOf(scope, now); err != nil || s != nil {
+			return s, err
 		}
 	}
 	return nil, nil
 }
 
-// suspension returns the stored suspension of a scope, even if it has expired, or nil if there is none.
-func (r Reader) suspension(scope SuspensionScope) (*Hold, error) {
+// SuspensionOf returns the suspension of exactly this scope if it is active at now, and otherwise nil.
+func (r Reader) SuspensionOf(scope SuspensionScope, now mail.Time) (*Suspension, error) {
+	h, err := r.StoredSuspension(scope)
+	if err != nil || h == nil {
+		return nil, err
+	}
+	if h.Until != 0 && h.Until <= now {
+		return nil, nil
+	}
+	return &Suspension{Scope: scope, Hold: *h}, nil
+}
+
+// ImportSuspension returns the active suspension that an import has set for an account, or nil. Unlike other
+// suspensions, it also defers the submissions of the account and its user mailboxes.
+func (r Reader) ImportSuspension(login mail.Login, now mail.Time) (*Suspension, error) {
+	s, err := r.SuspensionOf(SuspensionScope(AccountQueue(login)), now)
+	if s == nil || !s.IsFromImport() {
+		return nil, err
+	}
+	return s, nil
+}
+
+// IsSuspendedByImport reports whether q is the queue of an account with an ImportSuspension. The last failures of such a
+// queue need no attention, because no attempt can clear them. An unreadable suspension counts as none.
+func (r Reader) IsSuspendedByImport(q QueueName, now mail.Time) bool {
+	if !q.IsAccount() {
+		return false
+	}
+	s, _ := r.ImportSuspension(q.Login(), now)
+	return s != nil
+}
+
+// StoredSuspension returns the stored suspension of a scope, even if it has expired, or nil if there is none.
+func (r Reader) StoredSuspension(scope SuspensionScope) (*Hold, error) {
 	v, err := r.R.Get(suspendKey(scope))
 	if err != nil || v == nil {
 		return nil, err

@@ -13,7 +13,7 @@ type Totals struct {
 	Failing     int // queues whose last attempt failed
 	Held        int // queues held as a whole
 	Active      int // queues with a running delivery session
-	Rejecting   int // queues whose server rejects all mail
+	Rejecting   int // queues whose server rejects all mail, unless an import has suspended the account
 	Unscheduled int // queues with mail but no scheduled attempt; should be 0 (guarantee B24)
 
 	Oldest mail.Time // arrival time of the oldest message awaiting SMTP delivery; 0 if there is none
@@ -40,7 +40,7 @@ func (r Reader) Totals(now mail.Time) (Totals, error) {
 	}
 	err = nil
 	for p := range r.Problems(&err) {
-		if !p.Rejection.IsPartial {
+		if !p.Rejection.IsPartial && !r.IsSuspendedByImport(p.Queue, now) {
 			t.Rejecting++
 		}
 	}

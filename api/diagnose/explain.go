@@ -326,8 +326,12 @@ func (e *inboundExplainer) runChecks() ([]finding.Finding, error) {
 	if err != nil {
 		return nil, err
 	}
+	suspension, err := e.h.checkSuspension(e.acct, "")
+	if err != nil {
+		return nil, err
+	}
 	// A finding about one address is the most specific.
-	first := slices.Concat(only(e.checkActive()), e.checkRecipient(), e.deliveryStop.check(e.caller), rules, addresses)
+	first := slices.Concat(only(e.checkActive()), suspension, e.checkRecipient(), e.deliveryStop.check(e.caller), rules, addresses)
 	intake := []finding.Finding{e.checkIntake(), e.checkDomains(), e.checkQuota()}
 	delivery := slices.Concat(e.deliveryChecks(bounces), quarantine, e.checkForwards(), e.checkMailboxForwards(),
 		e.checkRejections(), e.checkRouting(), e.checkMirrors(), e.checkLDAP(), e.checkSPF())

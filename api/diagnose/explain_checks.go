@@ -31,6 +31,17 @@ func (e *inboundExplainer) checkActive() finding.Finding {
 	return finding.Bad("account/inactive", "result", describeRefusal(until, mail.At(e.now)), "reason", e.caller.VisibleInactive(e.acct.Inactive))
 }
 
+// checkSuspension reports that an import has suspended an account, or the owner of a user mailbox. prefix is "out-" for
+// outbound mail.
+func (h *ExplainHandler) checkSuspension(a *directory.Account, prefix string) ([]finding.Finding, error) {
+	now := h.Node.Now()
+	s, err := h.Node.Spool().ImportSuspension(a.Customer(), now)
+	if s == nil {
+		return nil, err
+	}
+	return only(finding.Bad(prefix+"suspension", "customer", a.Customer(), "age", now.Sub(s.Hold.At))), nil
+}
+
 // checkIntake checks whether this server accepts new mail at all. That is not specific to the account, but
 // customers report such an outage individually.
 func (e *inboundExplainer) checkIntake() finding.Finding {

@@ -63,7 +63,8 @@ func (e *outboundExplainer) checkActive() ([]finding.Finding, error) {
 	case !strings.EqualFold(e.subject, string(e.acct.Login)):
 		f = f.Case("subject", "subject", e.subject)
 	}
-	return only(f), nil
+	suspension, err := e.h.checkSuspension(e.acct, "out-")
+	return append(only(f), suspension...), err
 }
 
 // describeClient returns a display name for a relay client, which is either a server or an account that sends with

@@ -16,7 +16,7 @@ type partialProblems struct {
 
 func findPartialProblems(node Node) (found partialProblems) {
 	for p := range node.Spool().Problems(new(error)) { // the totals report an unreadable spool
-		if !p.Rejection.IsPartial {
+		if !p.Rejection.IsPartial || node.Spool().IsSuspendedByImport(p.Queue, node.Now()) {
 			continue
 		}
 		switch q, _, _ := node.Spool().Queue(p.Queue); {

@@ -90,15 +90,8 @@ func (h *OverviewHandler) scanQueues(stop <-chan struct{}, out *queueStats, summ
 		if q.IsUnscheduled() {
 			out.unscheduled++
 		}
-		if sum.Refuses != "" && !q.Name.IsAccount() {
-			out.smarthostRefused = cmp.Or(out.smarthostRefused, q.Name)
-		} else if sum.Refuses != "" {
-			out.refusing = append(out.refusing, sum.Account)
-		}
-		if q.Name.IsAccount() && sum.Refuses == "" && sum.AcceptsNothing() && now.Std().Sub(sum.Oldest) > longDeferral {
-			out.deferringAll = append(out.deferringAll, sum.Account)
-		} else if q.Name.IsAccount() && defersSome(&q, sum.Oldest) && now.Std().Sub(sum.Oldest) > longDeferral {
-			out.deferringSome = append(out.deferringSome, sum.Account)
+		if sum.Suspended == "" || !h.Node.Spool().IsSuspendedByImport(q.Name, now) {
+			out.addProblems(&q, sum, now.Std())
 		}
 		row := toQueueAge(sum, q.Fault(), out.presence.offline, now.Std())
 		out.add(&row)
@@ -111,6 +104,23 @@ func (h *OverviewHandler) scanQueues(stop <-chan struct{}, out *queueStats, summ
 		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Name, b.Name))
 	})
 	return nil
+}
+
+// addProblems notes a queue whose server refuses mail, or has deferred it for a long time.
+func (s *queueStats) addProblems(q *spool.Queue, sum *wire.QueueSummary, now time.Time) {
+	if sum.Refuses != "" && !q.Name.IsAccount() {
+		s.smarthostRefused = cmp.Or(s.smarthostRefused, q.Name)
+	} else if sum.Refuses != "" {
+		s.refusing = append(s.refusing, sum.Account)
+	}
+	if !q.Name.IsAccount() || now.Sub(sum.Oldest) <= longDeferral {
+		return
+	}
+	if sum.Refuses == "" && sum.AcceptsNothing() {
+		s.deferringAll = append(s.deferringAll, sum.Account)
+	} else if defersSome(q, sum.Oldest) {
+		s.deferringSome = append(s.deferringSome, sum.Account)
+	}
 }
 
 // defersSome reports whether a queue's server has accepted other mail since the oldest message arrived. The server

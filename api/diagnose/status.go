@@ -84,7 +84,7 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 		return nil, err
 	}
 	for p := range h.Node.Spool().Problems(&err) {
-		if !p.Rejection.IsPartial {
+		if !p.Rejection.IsPartial && !h.Node.Spool().IsSuspendedByImport(p.Queue, h.Node.Now()) {
 			out.Refused++
 		}
 	}

@@ -32,11 +32,9 @@ type pauseChecker struct {
 
 // queuePauses describes the suspensions and the hold that stop a whole queue.
 func (p pauseChecker) queuePauses(name spool.QueueName) (warnings []string) {
-	suspensions, _ := p.node.Spool().Suspensions()
-	for _, s := range suspensions {
-		applies := s.Scope == spool.ScopeAll || s.Scope == spool.SuspensionScope(name)
-		if applies && IsHoldActive(&s.Hold, p.node.Now()) {
-			warnings = append(warnings, p.stillSuspended(s.Scope))
+	for _, scope := range []spool.SuspensionScope{spool.SuspensionScope(name), spool.ScopeAll} {
+		if s, _ := p.node.Spool().SuspensionOf(scope, p.node.Now()); s != nil {
+			warnings = append(warnings, p.stillSuspended(scope))
 		}
 	}
 	if q, _, _ := p.node.Spool().Queue(name); IsHoldActive(q.Hold, p.node.Now()) {
@@ -115,7 +113,7 @@ func (p pauseChecker) scopePauses(scope spool.SuspensionScope) (warnings []strin
 	}
 	suspensions, _ := p.node.Spool().Suspensions()
 	for _, s := range suspensions {
-		if IsHoldActive(&s.Hold, p.node.Now()) {
+		if IsHoldActive(&s.Hold, p.node.Now()) && !s.IsFromImport() { // thousands of those would hide the other warnings
 			warnings = append(warnings, p.stillSuspended(s.Scope))
 		}
 	}

@@ -1,7 +1,9 @@
 package queues
 
 import (
+	"cmp"
 	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -263,13 +265,14 @@ func (s *Scanner) Summarize(q *spool.Queue, withAges bool) (*wire.QueueSummary, 
 	return out, nil
 }
 
-// Suspensions is the list of all delivery suspensions, read once for use with many queues.
+// Suspensions is the result of spool.Reader.Suspensions, read once for use with many queues.
 type Suspensions []spool.Suspension
 
 // ActiveFor returns the active suspension that applies to a queue, or nil.
 func (s Suspensions) ActiveFor(q spool.QueueName, now mail.Time) *spool.Suspension {
-	for i, r := range s {
-		if (r.Scope == spool.ScopeAll || r.Scope == spool.SuspensionScope(q)) && IsHoldActive(&r.Hold, now) {
+	for _, scope := range []spool.SuspensionScope{spool.ScopeAll, spool.SuspensionScope(q)} {
+		i, found := slices.BinarySearchFunc(s, scope, func(r spool.Suspension, scope spool.SuspensionScope) int { return cmp.Compare(r.Scope, scope) })
+		if found && IsHoldActive(&s[i].Hold, now) {
 			return &s[i]
 		}
 	}

@@ -38,7 +38,8 @@ func (h *SuspensionHandler) listSuspensions(ctx context.Context, _ *struct{}) (*
 	for _, r := range suspensions {
 		if IsHoldActive(&r.Hold, now) && (r.Scope == spool.ScopeAll || caller.CanSee(spool.QueueName(r.Scope).Login())) {
 			hold := caller.VisibleHold(&r.Hold)
-			out = append(out, wire.Suspension{Scope: string(r.Scope), Reason: hold.Reason, Until: hold.Until.Std(), By: hold.By, At: hold.At.Std()})
+			out = append(out, wire.Suspension{Scope: string(r.Scope), Reason: hold.Reason, Until: hold.Until.Std(), By: hold.By, At: hold.At.Std(),
+				FromImport: r.IsFromImport()})
 		}
 	}
 	return &endpoint.Response[[]wire.Suspension]{Body: out}, nil
@@ -67,7 +68,7 @@ func (h *SuspensionHandler) suspend(ctx context.Context, in *struct{ Body wire.S
 	if err := endpoint.CheckUntil(in.Body.Until); err != nil {
 		return nil, err
 	}
-	old, err := h.find(scope)
+	old, err := h.Node.Spool().StoredSuspension(scope)
 	if err != nil {
 		return nil, err
 	}
@@ -77,18 +78,10 @@ func (h *SuspensionHandler) suspend(ctx context.Context, in *struct{ Body wire.S
 		return nil, err
 	}
 	gaps := p.gaps(spool.QueueName(scope), queuePause{suspendCommand, in.Body.Until})
-	return &WarningResponse{append(gaps, p.replacedPause(old, until)...)}, nil
-}
-
-// find returns the stored suspension of exactly this scope, even if it has expired, or nil.
-func (h *SuspensionHandler) find(scope spool.SuspensionScope) (*spool.Hold, error) {
-	suspensions, err := h.Node.Spool().Suspensions()
-	for _, s := range suspensions {
-		if s.Scope == scope {
-			return &s.Hold, err
-		}
+	if old != nil && old.Reason == spool.ImportSuspensionReason && in.Body.Reason != old.Reason {
+		gaps = append(gaps, "this replaces the suspension that an import has set, so the account can send mail again, and no import will end this one")
 	}
-	return nil, err
+	return &WarningResponse{append(gaps, p.replacedPause(old, until)...)}, nil
 }
 
 // ResumeQuery is the query parameter that identifies the suspension to end.
@@ -102,7 +95,7 @@ func (h *SuspensionHandler) Resume(ctx context.Context, in *ResumeQuery) (*Warni
 	if err != nil { // the account of a suspension may no longer exist
 		scope = spool.SuspensionScope(in.Scope)
 	}
-	old, err := h.find(scope)
+	old, err := h.Node.Spool().StoredSuspension(scope)
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,8 @@ type Suspension struct {
 	Until  time.Time `json:"until,omitzero"`
 	By     string    `json:"by,omitempty" doc:"set by the server"`
 	At     time.Time `json:"at,omitzero" doc:"set by the server"`
+
+	FromImport bool `json:"from_import,omitempty" doc:"set by the server: an account import has set the suspension, so it also defers submissions"`
 }
 
 // Sources lists the source IPs from which the nodes push mail (guarantee B13), with sample configuration that

@@ -18,7 +18,7 @@ var mailSteps = []struct {
 	name string
 	run  func(*transaction, context.Context) error
 }{
-	{"account", (*transaction).checkAccount},       // rejects disabled accounts
+	{"account", (*transaction).checkAccount},       // rejects disabled accounts and defers suspended ones
 	{"limits", (*transaction).checkMailLimits},     // rejects unsafe servers
 	{"sender", (*transaction).checkEnvelopeSender}, // a mailbox user must not send as a colleague
 	{"spf", (*transaction).checkSPF},               // the sender's domain must authorize the source IPs

@@ -20,6 +20,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/domaincheck"
+	"bsmtpd/spool"
 )
 
 // Deps holds the dependencies of a Checker.
@@ -29,6 +30,7 @@ type Deps struct {
 
 	Relay     relay.Reader
 	Directory directory.Reader
+	Spool     spool.Reader
 	Now       func() mail.Time // the spool's clock
 
 	// ReportAbuse receives evidence against a customer's server. It must not block.

@@ -25,6 +25,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // fakeDNS is an in-memory host.DNS. A name without any records does not exist.
@@ -112,6 +113,7 @@ func newFixture(t testing.TB) *fixture {
 	fx.deps = outbound.Deps{
 		Host: host.Host{DNS: fx.dns, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}, Hostname: "relay.provider.example",
 		Relay: relay.Reader{R: db}, Directory: directory.Reader{R: db}, Now: fx.now, Log: slog.New(slog.NewTextHandler(&fx.log, nil)), Metrics: metric.New(),
+		Spool:       spool.Reader{R: db},
 		Protocol:    func() (int, error) { return relay.SpamRunVersion, nil },
 		ReportAbuse: func(e relay.Evidence) { fx.evidence = append(fx.evidence, e) },
 		ActivateDKIM: func(_ context.Context, c relay.ChangeDKIM) error {

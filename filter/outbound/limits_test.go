@@ -21,6 +21,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // limitsDNS is a fake DNS in which every domain has a mail server.
@@ -55,6 +56,7 @@ func newLimitsChecker(t *testing.T) (*Checker, *kv.Store) {
 	}
 	c := Config{MaxServers: 10, Plans: Plans{Free: FreePlan{Messages: 3, MessagesUnknown: 1, Recipients: 4, RecipientsUnknown: 2}}, Reputation: ReputationConfig{BurstMultiplier: 5}}
 	return New(c, Deps{Host: host.Host{DNS: limitsDNS{}, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}, Hostname: "mx.provider.example", Relay: relay.Reader{R: db}, Directory: directory.Reader{R: db},
+		Spool:    spool.Reader{R: db},
 		Protocol: func() (int, error) { return relay.SpamRunVersion, nil },
 		Now:      func() mail.Time { return limitsNow }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()}), db
 }

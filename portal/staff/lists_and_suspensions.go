@@ -33,6 +33,7 @@ type rulesPage struct {
 	Entries           []wire.ListEntry
 	Pager             web.Pager
 	Suspensions       []wire.Suspension
+	SuspendedByImport int64 // suspensions that are only counted, because there may be thousands
 	Rules             []wire.Rule
 	Fields            web.Fields
 	Form              string // the form that has an error: "add" or "suspend"
@@ -51,7 +52,14 @@ func loadRulesPage(req *web.Request, account string) (*rulesPage, error) {
 	if p.Rules, err = req.API.Rules(req.Ctx, ""); err != nil {
 		return nil, err
 	}
-	p.Suspensions, err = req.API.Suspensions(req.Ctx)
+	suspensions, err := req.API.Suspensions(req.Ctx)
+	for _, s := range suspensions {
+		if s.FromImport {
+			p.SuspendedByImport++
+		} else {
+			p.Suspensions = append(p.Suspensions, s)
+		}
+	}
 	return p, err
 }
 

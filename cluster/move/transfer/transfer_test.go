@@ -129,6 +129,15 @@ func TestMovedAccountKeepsWorking(t *testing.T) {
 	b.verify()
 }
 
+func TestImportsSuspensionMovesWithTheAccount(t *testing.T) {
+	a, b := newPair(t)
+	a.do(spool.Suspend{Scope: spool.SuspensionScope(accountQueue), By: "test", Reason: spool.ImportSuspensionReason})
+	begin(a, b, "move").complete()
+	if s, err := b.node.Spool().ImportSuspension(login, b.node.Now()); s == nil {
+		t.Errorf("the account is not suspended at the destination: %v", err)
+	}
+}
+
 func TestMailThatChangesWhileBodiesAreCopied(t *testing.T) {
 	a, b := newPair(t)
 	r := begin(a, b, "move")

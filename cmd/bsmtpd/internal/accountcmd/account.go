@@ -84,7 +84,12 @@ An import cannot set a route back to a former address; use --route afterward.
 
 --route saves the route (the server to deliver to) even if that server does not accept
 mail, but then prints a warning. To test a route before saving it, use
-"bsmtpd account route".`
+"bsmtpd account route".
+
+--inactive ends in rejected mail. For an unpaid bill, suspend the account instead, which
+keeps its mail and defers its submissions:
+
+  printf 'login,suspended\njansen,yes\n' | bsmtpd account import -`
 
 func accountSet(a *cli.App) *cobra.Command {
 	var f accountSetFlags
@@ -96,7 +101,7 @@ func accountSet(a *cli.App) *cobra.Command {
   bsmtpd account set jansen --route mail.jansen.example --add-address 192.0.2.11
   bsmtpd account set jansen --spam quarantine --greylist off
   bsmtpd account set school --mailboxes 50 --mailbox-space 100GiB
-  bsmtpd account set jansen --inactive "bill not paid"
+  bsmtpd account set jansen --inactive "contract ended"
   bsmtpd account set jansen --active`,
 		Args: cli.OneOrMoreArgs("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
