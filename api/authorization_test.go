@@ -24,7 +24,7 @@ import (
 // accountRequests lists the operations open to account-restricted callers, with the query strings or bodies to
 // test. {login}, {domain} and {id} are replaced with a resourceOwner's values.
 var accountRequests = map[string][]string{
-	"list-accounts":      {""},
+	"list-accounts":      {"", "?state=active&plan=free", "?state=suspended", "?full=true", "?no_route=true", "?partner=nobody"},
 	"get-account":        {""},
 	"find-customers":     {"", "?text={login}", "?text=info@{domain}", "?text=example"},
 	"explain-account":    {"", "?dns=false", "?locale=nl"},
@@ -61,6 +61,7 @@ var accountRequests = map[string][]string{
 	"list-recipients":    {"", "?listed=true"},
 	"list-relay-servers": {""},
 
+	"list-all-relay-servers": {""},
 	"add-relay-server":       {`{"address":"192.0.2.10"}`},
 	"remove-relay-server":    {""},
 	"list-relay-requests":    {""},

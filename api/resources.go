@@ -190,7 +190,7 @@ func (s *Server) connectResources() {
 	r.dmarc = filtering.DMARCHandler{Reporter: d.DMARCReports, Log: s.log}
 	r.rules = filtering.RuleHandler{Node: d.Node, Rules: d.Rules, DryRunRule: d.DryRunRule}
 	r.servers = sending.ServerHandler{
-		Node: d.Node, Relay: d.Relay, Addresses: &r.addresses, Search: &r.search, Streams: &r.streams,
+		Node: d.Node, Relay: d.Relay, Addresses: &r.addresses, Search: &r.search, Streams: &r.streams, Accounts: &r.accounts,
 	}
 	r.requests = sending.RequestHandler{
 		Node: d.Node, Relay: d.Relay, Registrar: d.Registrar, Hasher: d.Hasher, Addresses: &r.addresses, Streams: &r.streams,

@@ -145,3 +145,27 @@ func (c *Client) SetAccountFilter(ctx context.Context, login mail.Login, f wire.
 func (c *Client) SetDomainFilter(ctx context.Context, name mail.Domain, f wire.Filters) (wire.EffectiveFilter, error) {
 	return call[wire.EffectiveFilter](ctx, c, http.MethodPatch, "/domains/"+esc(string(name))+"/filter", nil, f)
 }
+
+// AccountSelection selects accounts. An account must match all the fields that are set.
+type AccountSelection struct {
+	State   string // active, inactive or suspended
+	Plan    string // free or paid
+	Partner string // name of the partner who manages the account
+	Full    bool   // the account rejects or defers mail because of its quota
+	NoRoute bool   // mail for one of the account's domains has nowhere to go
+}
+
+// SelectAccounts is like [Client.Accounts], but lists only the accounts that match s.
+func (c *Client) SelectAccounts(ctx context.Context, s AccountSelection, p Page) iter.Seq2[wire.Account, error] {
+	q := p.query()
+	add(q, "state", s.State)
+	add(q, "plan", s.Plan)
+	add(q, "partner", s.Partner)
+	if s.Full {
+		q.Set("full", "true")
+	}
+	if s.NoRoute {
+		q.Set("no_route", "true")
+	}
+	return rows[wire.Account](ctx, c, http.MethodGet, "/accounts", q, nil)
+}

@@ -108,6 +108,11 @@ func (c *Client) RelayServers(ctx context.Context, login mail.Login, p Page) ite
 	return rows[wire.RelayServer](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/relay-servers", p.query(), nil)
 }
 
+// AllRelayServers calls GET /relay/servers to list the servers of all accounts that may relay outbound mail.
+func (c *Client) AllRelayServers(ctx context.Context) iter.Seq2[wire.RelayServer, error] {
+	return rows[wire.RelayServer](ctx, c, http.MethodGet, "/relay/servers", nil, nil)
+}
+
 // PutRelayServer calls PUT /accounts/{login}/relay-servers/{server} to register a sending server by IP address.
 func (c *Client) PutRelayServer(ctx context.Context, login mail.Login, server, note string) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/relay-servers/"+esc(server), nil, wire.PutRelayServer{Note: note})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"slices"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -23,15 +24,24 @@ type ServerHandler struct {
 	Node  Node
 	Relay Relay
 
+	Accounts  AccountLister
 	Addresses *topology.Addresses
 	Search    *queues.Search
 	Streams   *endpoint.Streamer
+}
+
+// AccountLister is the part of accounts.Handler that this package uses.
+type AccountLister interface {
+	VisibleAccounts(c endpoint.Caller, after mail.Login, errp *error) iter.Seq[directory.Account]
 }
 
 // RegisterRelay adds the relay endpoints to the API.
 func (h *ServerHandler) RegisterRelay(a huma.API) {
 	const tag, path = "relay", "/accounts/{login}/relay-servers"
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", path, tag, "list-relay-servers", "List an account's servers that may relay outbound mail, as JSON lines of RelayServer", endpoint.ScopeRead)), h.listRelayServers)
+	listAll := endpoint.Operation("GET", "/relay/servers", tag, "list-all-relay-servers",
+		"List the servers of all accounts that may relay outbound mail, as JSON lines of RelayServer", endpoint.ScopeRead)
+	endpoint.Register(a, endpoint.ForPartner(endpoint.ForAccount(endpoint.ByCaller, listAll)), h.listAllRelayServers)
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("PUT", path+"/{server}", tag, "put-relay-server", "Register a sending server by IP address", endpoint.ScopeAdmin)), h.putRelayServer)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("DELETE", path+"/{server}", tag, "remove-relay-server", "Revoke a server's permission to relay", endpoint.ScopeAdmin)), h.removeRelayServer)
 	endpoint.Register(a, endpoint.Operation("GET", "/relay/pool", tag, "relay-pool", "List the outbound source IPs and their status", endpoint.ScopeRead), h.Addresses.RelayPool)
@@ -56,6 +66,23 @@ func (h *ServerHandler) listRelayServers(ctx context.Context, in *struct {
 	login := acct.Login
 	seq := func(errp *error) iter.Seq[relay.Server] { return h.senders(login, errp) }
 	return endpoint.List(h.Streams, seq, in.Limit, func(s relay.Server) any { return h.serverToWire(endpoint.CallerOf(ctx), s) }), nil
+}
+
+func (h *ServerHandler) listAllRelayServers(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
+	caller := endpoint.CallerOf(ctx)
+	return h.Streams.Stream(func(emit func(any) error) (readErr error) {
+		for a := range h.Accounts.VisibleAccounts(caller, "", &readErr) {
+			var err error
+			servers := slices.Collect(h.senders(a.Login, &err)) // no iterator stays open during a write to a slow client
+			readErr = cmp.Or(readErr, err)
+			for _, s := range servers {
+				if err := emit(h.serverToWire(caller, s)); err != nil {
+					return err
+				}
+			}
+		}
+		return readErr
+	}), nil
 }
 
 // senders yields an account's registered servers, followed by its other senders that are not safe or have recent

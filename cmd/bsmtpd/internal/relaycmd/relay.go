@@ -1,8 +1,11 @@
 package relaycmd
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -97,35 +100,61 @@ func invalidServerError(text string, login mail.Login) error {
 
 func relayServerList(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:   "list LOGIN",
-		Short: "List an account's servers that are allowed to relay",
-		Long: "List an account's servers that are allowed to relay, with the trust status of each.\n" +
-			`The status is safe, suspect (throttled) or unsafe (blocked). It includes the number
-of recent feedback loop complaints.
+		Use:   "list [LOGIN]",
+		Short: "List the servers that are allowed to relay",
+		Long: `List the servers of one account, or of all accounts, that are allowed to relay, with the
+trust status of each. The status is safe, suspect (throttled) or unsafe (blocked). It
+includes the number of recent feedback loop complaints.
 
-Removed servers that are still suspect or unsafe, or have complaints, appear at the end.
+Removed servers that are still suspect or unsafe, or have complaints, appear after an
+account's registered ones.
 
 Clients that log in with the account's own password share one status. If it is suspect
-or unsafe, or has complaints, they appear at the end as a single server named "-".`,
-		Example: "  bsmtpd relay server list jansen",
-		Args:    cli.ExactArgs("LOGIN"),
-		RunE: a.WithAccount(func(c *cobra.Command, _ []string, cl *client.Client, login mail.Login) error {
-			anyRestricted := false
-			list := cli.List[wire.RelayServer]{
-				Columns: []string{"SERVER", "STATUS", "ADDED", "BY", "NOTE"},
-				Row: func(t *output.Table, s wire.RelayServer) {
-					anyRestricted = anyRestricted || s.Trust != nil && s.Trust.Status != "safe"
-					t.Row(s.Server, formatReputation(s.Trust), output.Timestamp(s.Added), s.By, serverNote(&s))
-				},
-				Empty: fmt.Sprintf("account %s has no registered servers; add one with \"bsmtpd relay server add %s ADDRESS\"", login, login),
+or unsafe, or has complaints, they appear there as a single server named "-".`,
+		Example: "  bsmtpd relay server list\n  bsmtpd relay server list jansen",
+		Args:    cli.OptionalArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			var arg string
+			if len(args) > 0 {
+				arg = args[0]
 			}
-			if err := list.Print(a, cl.RelayServers(c.Context(), login, client.Page{})); err != nil || !anyRestricted {
+			login, cl, err := a.AccountClient(arg)
+			if err != nil {
 				return err
 			}
-			a.Note("for the reason and next steps: bsmtpd relay explain %s", login)
-			return nil
-		}),
+			return listRelayServers(c.Context(), a, cl, login)
+		},
 	}
+}
+
+// listRelayServers prints the servers of an account, or those of all accounts if login is empty.
+func listRelayServers(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login) error {
+	anyRestricted := false
+	list := cli.List[wire.RelayServer]{
+		Columns: []string{"SERVER", "STATUS", "ADDED", "BY", "NOTE"},
+		Row: func(t *output.Table, s wire.RelayServer) {
+			if s.Trust != nil && s.Trust.Status != "safe" {
+				anyRestricted = true
+			}
+			cells := []string{s.Server, formatReputation(s.Trust), output.Timestamp(s.Added), s.By, serverNote(&s)}
+			if login == "" {
+				cells = slices.Insert(cells, 0, string(s.Account))
+			}
+			t.Row(cells...)
+		},
+		Empty: fmt.Sprintf("account %s has no registered servers; add one with \"bsmtpd relay server add %s ADDRESS\"", login, login),
+	}
+	servers := cl.RelayServers(ctx, login, client.Page{})
+	if login == "" {
+		servers = cl.AllRelayServers(ctx)
+		list.Columns = slices.Insert(list.Columns, 0, "ACCOUNT")
+		list.Empty = "there are no registered servers; add one with \"bsmtpd relay server add LOGIN ADDRESS\""
+	}
+	if err := list.Print(a, servers); err != nil || !anyRestricted {
+		return err
+	}
+	a.Note("for the reason and next steps: bsmtpd relay explain %s", cmp.Or(login, "LOGIN"))
+	return nil
 }
 
 // serverNote returns the note of a registered server, or the reason why an unregistered one is listed.

@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/accountcmd"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/monitorcmd"
 	"bsmtpd/cmd/bsmtpd/internal/output"
@@ -62,6 +63,8 @@ func flagChoices(c *cobra.Command, f *pflag.Flag) []string {
 			return []string{wire.StateQuarantine, wire.StateTrash, wire.StateDeleted}
 		case c.Parent() != nil && c.Parent().Name() == "history":
 			return monitorcmd.HistoryStates
+		case subcommandPath(c) == "account list":
+			return accountcmd.AccountStates
 		case subcommandPath(c) == "dns list":
 			return []string{"wrong", "unconfirmed", "unknown", "removed"}
 		}
@@ -119,6 +122,8 @@ func flagCompleter(a *cli.App, c *cobra.Command, f *pflag.Flag) completeFunc {
 		return serverCompleter(a, "LOGIN")
 	case "domain":
 		return serverCompleter(a, "DOMAIN")
+	case "partner":
+		return serverCompleter(a, "PARTNER")
 	case "queue":
 		return serverCompleter(a, "QUEUE")
 	case "id":
