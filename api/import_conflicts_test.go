@@ -23,7 +23,7 @@ func (fx *fixture) checkDryRunAndImport(call importFunc, file, counts string, wa
 
 func TestConflictingAccountsAndDomainsAreBothRefused(t *testing.T) {
 	fx := newFixture(t)
-	fx.checkDryRunAndImport((*client.Client).UpdateAccounts, "login,addresses,domains\na,192.0.2.1,a.example\nb,,shared.example\nA,192.0.2.2,\nc,,shared.example\nd,,d.example\n", "5 1 0 4",
+	fx.checkDryRunAndImport((*client.Client).UpdateAccounts, "login,addresses,domains\na,192.0.2.1,a.example\nb,,shared.example\nA,192.0.2.2,\nc,,shared.example\nd,,d.example\n", "4 1 0 3",
 		"f:2: line 2 and line 4 conflict: both are for account a", "f:3: line 3 and line 5 conflict: both are for domain shared.example", "f:4: line 2 and line 4", "f:5: line 3 and line 5")
 	for _, login := range []mail.Login{"a", "b", "c"} {
 		_, err := fx.admin.Account(fx.ctx(), login)
@@ -35,13 +35,13 @@ func TestConflictingAccountsAndDomainsAreBothRefused(t *testing.T) {
 func TestTwoAccountsWithOneAddressOrAliasAreBothRefused(t *testing.T) {
 	fx := newFixture(t)
 	const file = "login,addresses,aliases,domains\na,192.0.2.1,,\nb,192.0.2.1,,\nc,,sales,\nd,,Sales,\ne,192.0.2.2,info,e.example\ne,192.0.2.2,info,f.example\n"
-	fx.checkDryRunAndImport((*client.Client).UpdateAccounts, file, "6 1 1 4",
+	fx.checkDryRunAndImport((*client.Client).UpdateAccounts, file, "5 1 0 4",
 		"f:2: line 2 and line 3 conflict: both are for address 192.0.2.1", "f:3: line 2 and line 3", "f:4: line 4 and line 5 conflict: both are for alias sales", "f:5: line 4 and line 5")
 }
 
 func TestRepeatedLinesCountAlikeInADryRun(t *testing.T) {
 	fx := newFixture(t)
-	fx.checkDryRunAndImport((*client.Client).UpdateAccounts, "login,spam score,domains,Remarks\na,7,a.example,x\na,7,b.example,y\n", "2 1 1 0", `f:1: column "remarks" is ignored`)
+	fx.checkDryRunAndImport((*client.Client).UpdateAccounts, "login,spam score,domains,Remarks\na,7,a.example,x\na,7,b.example,y\n", "1 1 0 0", `f:1: column "remarks" is ignored`)
 	fx.checkDryRunAndImport((*client.Client).UpdateDomains, "domain,spam,max age\na.example,reject,9d\na.example,reject,9d\n", "2 0 1 0")
 }
 

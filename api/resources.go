@@ -128,7 +128,7 @@ func (s *Server) connectResources() {
 	}
 	r.settings = accounts.SettingsHandler{Node: d.Node, Log: s.log, Defaults: d.FilterDefaults}
 	r.imports = accounts.ImportHandler{
-		Node: d.Node, Log: s.log, Accounts: &r.accounts, Settings: &r.settings, Streams: &r.streams,
+		Node: d.Node, Log: s.log, Accounts: &r.accounts, Domains: &r.domains, Relay: d.Relay, Settings: &r.settings, Streams: &r.streams,
 		AuditPasswordExport: d.AuditPasswordExport,
 	}
 	r.recipients = accounts.RecipientHandler{Node: d.Node, Settings: &r.settings, Streams: &r.streams}

@@ -142,7 +142,7 @@ func TestViewsAndQuotaChangesAreNotRouteChanges(t *testing.T) {
 		fx.now = fx.now.Add(time.Minute)
 		a := Account{Login: "jansen", Route: nexthop.Route{Host: "mail.jansen.example"}}
 		change(&a)
-		if p := fx.putAccounts(PutAccount{a, AnyVersion})[0]; p.Err() != nil {
+		if p := fx.putAccounts(PutAccount{Account: a, IfVersion: AnyVersion})[0]; p.Err() != nil {
 			t.Fatal(p)
 		}
 		fx.now = fx.now.Add(time.Minute)

@@ -21,6 +21,10 @@ type PutAccounts struct {
 	// Allowance of their own. An operator is not limited.
 	Allowance *Allowance `cbor:"21,keyasint,omitempty"`
 
+	// Exchange lets each item take the UniqueNames that any other item gives up. The items must be existing accounts,
+	// at most MaxExchange. If one fails, the whole command fails.
+	Exchange bool `cbor:"22,keyasint,omitempty"`
+
 	Protocol   Protocol  `cbor:"-"`
 	DeferUntil mail.Time `cbor:"-"` // the Destination.DeferUntil of the accounts that are disabled now; 0 records none
 }
@@ -38,6 +42,9 @@ func (c PutAccounts) MinProtocol() int {
 	protocol := 0
 	for i := range c.Items {
 		protocol = max(protocol, c.Items[i].Account.RequiredProtocol())
+		if c.Exchange || c.Items[i].Sync != NotSynced {
+			protocol = max(protocol, SyncVersion)
+		}
 	}
 	return protocol
 }
@@ -47,6 +54,8 @@ func (c PutAccounts) MinProtocol() int {
 type PutAccount struct {
 	Account   Account `cbor:"1,keyasint"`
 	IfVersion uint64  `cbor:"2,keyasint,omitempty"`
+
+	Sync SyncState `cbor:"3,keyasint,omitempty"` // stored if the write succeeds; NotSynced keeps the present state
 }
 
 // AnyVersion, used as IfVersion, makes a write unconditional.

@@ -16,12 +16,12 @@ const DeferralVersion = 26
 var deferralTable = kv.Table[mail.Time]{Prefix: deferralPrefix}
 
 // recordDeferral starts the period of an account that changes from old, which may be nil, to disabled. It ends the
-// period of an account that is enabled.
+// period of an account that is enabled. It does nothing if until is 0.
 func recordDeferral(tx kv.Tx, old, a *Account, until mail.Time) error {
 	wasDisabled := old != nil && old.Inactive != ""
 	isDisabled := a.Inactive != ""
 	switch key := joinKey(deferralPrefix, string(a.Login)); {
-	case isDisabled == wasDisabled:
+	case isDisabled == wasDisabled, until == 0:
 		return nil
 	case isDisabled:
 		return deferralTable.Put(tx, key, until)

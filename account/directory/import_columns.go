@@ -44,6 +44,8 @@ func (r *Record) columns() columns {
 		{name: "route_password", class: writeOnly, field: &r.Passwords.Route},
 		{name: "fallback_route_password", class: writeOnly, field: &r.Passwords.Fallback},
 		{name: "password_hash", class: onRequest, field: &r.PasswordHash},
+		{name: "relay", class: writeOnly, field: &r.Relay},
+		{name: "suspended", class: writeOnly, field: &r.Suspended},
 	}
 }
 
@@ -121,6 +123,9 @@ func (c *column) parse(cell string) (err error) {
 	switch field := c.field.(type) {
 	case *bool:
 		*field, err = parseYesNo(cell)
+	case **bool:
+		*field = new(bool)
+		**field, err = parseYesNo(cell)
 	case *nexthop.Route:
 		*field, err = nexthop.Parse(cell)
 	case **string:

@@ -196,7 +196,8 @@ type csvLayout[T any] struct {
 func readCSV[T any](r io.Reader, name string, layout csvLayout[T]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var zero T
-		schema := textfile.Schema{Names: slices.Concat(layout.names, layout.extra.Names), Similar: layout.similar}
+		schema := textfile.Schema{Names: slices.Concat(layout.names, layout.extra.Names), Similar: layout.similar,
+			Exact: []string{"name", "note", "reference", "relay"}}
 		rows, err := textfile.NewReader(r, MaxRecordBytes, textfile.MatchColumns(schema.Names[:1]))
 		if errors.Is(err, io.EOF) {
 			return

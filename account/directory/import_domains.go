@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/internal/kv"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
@@ -152,4 +153,9 @@ func (r *DomainRecord) setAddressRoutes(s string) error {
 		}
 	}
 	return nil
+}
+
+// Fingerprint returns a text that two records share if they are equal.
+func (r *DomainRecord) Fingerprint() string {
+	return string(kv.Encode([]any{r.Domain, r.Filter, r.Passwords, r.Lifetimes}))
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode"
 
+	"bsmtpd/internal/kv"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
@@ -21,6 +22,10 @@ type Record struct {
 
 	Filter    map[string]string // values of the ExtraColumns, or of the JSON object "filter"; this package does not interpret them
 	Passwords RoutePasswords    // Merge applies these, because the routes may be the stored ones
+
+	// The columns relay and suspended stand for sending servers and a suspension, so the account does not store them.
+	// They are nil if the file does not specify them.
+	Relay, Suspended *bool
 
 	PasswordHash string // as the password import accepts it; empty for no change
 	ByAddress    bool   // the file names a user mailbox by its address, so Account.Login is only the default login
@@ -174,3 +179,14 @@ func (r *Record) setInactive(s string) error {
 	}
 	return nil
 }
+
+// Fingerprint returns a text that two records share if they are equal apart from their domains.
+func (r *Record) Fingerprint() string {
+	return string(kv.Encode([]any{r.MissingColumns(), r.Account, r.Filter, r.Passwords, r.PasswordHash, r.Relay, r.Suspended}))
+}
+
+// ListsDomains reports whether the file has the domains column for this record.
+func (r *Record) ListsDomains() bool { return r.specifies("domains") }
+
+// StatesInactive reports whether the file has the inactive column for this record.
+func (r *Record) StatesInactive() bool { return r.specifies("inactive") }

@@ -79,7 +79,7 @@ func TestPostmasterIsTheAccountWithThatAlias(t *testing.T) {
 	if a, err := fx.reader().Postmaster(); a != nil || err != nil {
 		t.Fatal(a, err)
 	}
-	fx.putAccounts(PutAccount{Account{Login: "office", Aliases: []string{"postmaster"}}, AnyVersion})
+	fx.putAccounts(PutAccount{Account: Account{Login: "office", Aliases: []string{"postmaster"}}, IfVersion: AnyVersion})
 	if a, err := fx.reader().Postmaster(); err != nil || a == nil || a.Login != "office" {
 		t.Fatal(a, err)
 	}

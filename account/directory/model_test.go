@@ -34,7 +34,7 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 					Aliases:   rapid.SliceOfNDistinct(rapid.SampledFrom(names), 0, 2, rapid.ID).Draw(rt, "aliases"),
 					Addresses: rapid.SliceOfNDistinct(rapid.SampledFrom(addrs), 0, 2, rapid.ID).Draw(rt, "addresses"),
 				}
-				p := fx.putAccounts(PutAccount{a, AnyVersion})[0]
+				p := fx.putAccounts(PutAccount{Account: a, IfVersion: AnyVersion})[0]
 				if want := !hasConflict(a, accounts); (p.Err() == nil) != want {
 					rt.Fatalf("put %+v: %v, and the model says %v", a, p.Err(), want)
 				}

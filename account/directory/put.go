@@ -87,19 +87,20 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 			return PutResult{}, err
 		}
 	}
+	if err := setSyncState(tx, a.Login, item.Sync); err != nil {
+		return PutResult{}, err
+	}
+	if old != nil && sameAccount(a, *old) {
+		return PutResult{Version: current}, nil
+	}
 	a.Created, a.MovedIn, a.Changed, a.Version = now, 0, now, current+1
 	if old != nil {
 		a.Created, a.MovedIn = old.Created, old.MovedIn
-		if sameAccount(a, *old) {
-			return PutResult{Version: current}, nil
-		}
 	}
-	if c.DeferUntil != 0 {
-		if err := recordDeferral(tx, old, &a, c.DeferUntil); err != nil {
-			return PutResult{}, err
-		}
+	err = recordDeferral(tx, old, &a, c.DeferUntil)
+	if err == nil {
+		err = storeAccount(log, old, &a, c.Protocol)
 	}
-	err = storeAccount(log, old, &a, c.Protocol)
 	if err == nil && isRenumbered {
 		err = change.applyToDomains(log, a.Login)
 	}
@@ -121,10 +122,28 @@ func storeAccount(log *auditLog, old, a *Account, protocol Protocol) error {
 	return log.recordChange("account", string(a.Login), old, after)
 }
 
-// sameAccount reports whether a and b are equal apart from Changed and Version.
+// sameAccount reports whether a and b are equal apart from their times and versions.
 func sameAccount(a, b Account) bool {
-	a.Changed, a.Version = b.Changed, b.Version
+	a.Created, a.MovedIn, a.Changed, a.Version = b.Created, b.MovedIn, b.Changed, b.Version
 	return reflect.DeepEqual(a, b)
+}
+
+// IsUnchangedBy reports whether a PutAccounts without a RouteSetter would keep the stored account a, which may be nil.
+func (a *Account) IsUnchangedBy(next Account) bool {
+	if a == nil {
+		return false
+	}
+	next, err := CheckAccount(next)
+	return err == nil && next.CompleteRoutes(a, RouteUnstated) == nil && sameAccount(next, *a)
+}
+
+// IsUnchangedBy is like Account.IsUnchangedBy, for PutDomains.
+func (d *Domain) IsUnchangedBy(next Domain) bool {
+	if d == nil {
+		return false
+	}
+	next, err := CheckDomain(next)
+	return err == nil && next.CompleteRoutes(d, RouteUnstated) == nil && next.HasSameSettings(d)
 }
 
 // checkUnique rejects a login, alias or RADIUS name that belongs to another account.

@@ -90,7 +90,7 @@ func (fx *fixture) mustPutAccount(login string, opts ...func(*Account)) {
 	for _, f := range opts {
 		f(&a)
 	}
-	if p := fx.putAccounts(PutAccount{a, AnyVersion})[0]; p.Err() != nil {
+	if p := fx.putAccounts(PutAccount{Account: a, IfVersion: AnyVersion})[0]; p.Err() != nil {
 		fx.t.Fatalf("account %s: %v", login, p.Err())
 	}
 }
@@ -169,12 +169,12 @@ func TestAnAccountIsWrittenAndReadBack(t *testing.T) {
 func TestAWriterWhoSawAnOlderVersionIsRefused(t *testing.T) {
 	fx := newFixture(t)
 	fx.mustPutAccount("jansen")
-	wantKind(t, fx.putAccounts(PutAccount{Account{Login: "jansen"}, 0})[0].Err(), mail.Exists, "already exists")
-	if p := fx.putAccounts(PutAccount{Account{Login: "jansen", Quota: 5}, 1})[0]; p != (PutResult{Version: 2}) {
+	wantKind(t, fx.putAccounts(PutAccount{Account: Account{Login: "jansen"}, IfVersion: 0})[0].Err(), mail.Exists, "already exists")
+	if p := fx.putAccounts(PutAccount{Account: Account{Login: "jansen", Quota: 5}, IfVersion: 1})[0]; p != (PutResult{Version: 2}) {
 		t.Fatalf("%+v", p)
 	}
-	wantKind(t, fx.putAccounts(PutAccount{Account{Login: "jansen", Quota: 6}, 1})[0].Err(), mail.Conflict, "version 2, expected 1")
-	wantKind(t, fx.putAccounts(PutAccount{Account{Login: "nobody"}, 3})[0].Err(), mail.NotFound, "nobody")
+	wantKind(t, fx.putAccounts(PutAccount{Account: Account{Login: "jansen", Quota: 6}, IfVersion: 1})[0].Err(), mail.Conflict, "version 2, expected 1")
+	wantKind(t, fx.putAccounts(PutAccount{Account: Account{Login: "nobody"}, IfVersion: 3})[0].Err(), mail.NotFound, "nobody")
 	a, _ := fx.reader().Account("jansen")
 	if a.Quota != 5 || a.Created != 2_000_000 || a.Changed <= a.Created {
 		t.Fatalf("%+v", a)
@@ -233,7 +233,7 @@ func TestAccountValidation(t *testing.T) {
 	}
 	fx := newFixture(t)
 	for wantText, a := range cases {
-		wantKind(t, fx.putAccounts(PutAccount{a, AnyVersion})[0].Err(), mail.Invalid, wantText)
+		wantKind(t, fx.putAccounts(PutAccount{Account: a, IfVersion: AnyVersion})[0].Err(), mail.Invalid, wantText)
 	}
 	if len(fx.auditRecords()) != 0 {
 		t.Fatal("a refused write left an audit record")
@@ -249,7 +249,7 @@ func TestNamesAndAddressesHaveOneOwner(t *testing.T) {
 		"alias jansen belongs to":            {Login: "p", Aliases: []string{"jansen"}},
 		"address 192.0.2.1 belongs to accou": {Login: "p", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}},
 	} {
-		wantKind(t, fx.putAccounts(PutAccount{a, AnyVersion})[0].Err(), mail.Exists, wantText)
+		wantKind(t, fx.putAccounts(PutAccount{Account: a, IfVersion: AnyVersion})[0].Err(), mail.Exists, wantText)
 	}
 	// Conflicts within one command are detected too.
 	results := fx.putAccounts(PutAccount{Account: Account{Login: "x", Aliases: []string{"sales"}}}, PutAccount{Account: Account{Login: "sales"}})

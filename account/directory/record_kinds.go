@@ -9,6 +9,7 @@ const (
 	restorePrefix       = "Ao/" // RestoreState
 	retiredPrefix       = "Ar/" // empty; see RetireLogin
 	deferralPrefix      = "Ad/" // mail.Time; see Reader.DeferUntil
+	syncPrefix          = "As/" // one byte: the SyncState
 	addressPrefix       = "a/"
 	relayNetworkPrefix  = "an/"
 	radiusNamePrefix    = "ar/"
@@ -47,6 +48,8 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(domainIndexPrefix, "<login>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless),
 	RestoreStateRecords,
 	DeferralRecords,
+	// Each cluster follows its own file, so an account arrives from a move as NotSynced.
+	record.OfAccount(syncPrefix, "<login>", "synced accounts", SyncVersion, record.Deleted, record.Purged, record.NotRestored, record.Reported),
 	record.OfAccount(retiredPrefix, "<login>", "accounts", 15, record.Survives, record.NotMoved, record.NotRestored, record.Reported),
 
 	// These hold the login that owns a name. The local parts are those at the provider's domains. They cover logins

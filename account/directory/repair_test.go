@@ -35,7 +35,7 @@ func TestADamagedAccountIsWrittenAnewAsAWhole(t *testing.T) {
 	wantDamaged("remove", fx.removeAccount("anna"))
 
 	// One damaged account does not keep the others of its batch from being written.
-	results := fx.putAccounts(PutAccount{Account{Login: "anna"}, 1}, PutAccount{Account{Login: "anna"}, 0}, PutAccount{Account{Login: "cor"}, 0})
+	results := fx.putAccounts(PutAccount{Account: Account{Login: "anna"}, IfVersion: 1}, PutAccount{Account: Account{Login: "anna"}, IfVersion: 0}, PutAccount{Account: Account{Login: "cor"}, IfVersion: 0})
 	wantDamaged("set", results[0].Err())
 	wantDamaged("add", results[1].Err())
 	if results[2].Err() != nil {
@@ -45,7 +45,7 @@ func TestADamagedAccountIsWrittenAnewAsAWhole(t *testing.T) {
 	// A rejected replacement leaves the corrupt record in place for a later repair.
 	clash := Account{Login: "anna"}
 	withAddresses("192.0.2.3")(&clash)
-	if p := fx.putAccounts(PutAccount{clash, AnyVersion})[0]; mail.KindOf(p.Err()) != mail.Exists {
+	if p := fx.putAccounts(PutAccount{Account: clash, IfVersion: AnyVersion})[0]; mail.KindOf(p.Err()) != mail.Exists {
 		t.Errorf("clash: %v", p.Err())
 	}
 	_, err = fx.reader().Account("anna")
@@ -54,7 +54,7 @@ func TestADamagedAccountIsWrittenAnewAsAWhole(t *testing.T) {
 	replacement := Account{Login: "anna"}
 	withAddresses("192.0.2.2")(&replacement)
 	withAliases("sales")(&replacement)
-	p := fx.putAccounts(PutAccount{replacement, AnyVersion})[0]
+	p := fx.putAccounts(PutAccount{Account: replacement, IfVersion: AnyVersion})[0]
 	if p.Err() != nil || p.Version < 1_000_000 {
 		t.Fatalf("%+v", p)
 	}
@@ -74,7 +74,7 @@ func TestADamagedAccountIsWrittenAnewAsAWhole(t *testing.T) {
 	if v, err := fx.store.Get([]byte(kv.CorruptPrefix + "A/anna")); err != nil || v == nil {
 		t.Errorf("nothing was set aside: %v", err)
 	}
-	if p := fx.putAccounts(PutAccount{Account{Login: "anna"}, 1})[0]; mail.KindOf(p.Err()) != mail.Conflict {
+	if p := fx.putAccounts(PutAccount{Account: Account{Login: "anna"}, IfVersion: 1})[0]; mail.KindOf(p.Err()) != mail.Conflict {
 		t.Errorf("write with the lost version: got %v, want a conflict", p.Err())
 	}
 }

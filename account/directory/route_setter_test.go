@@ -12,7 +12,7 @@ import (
 func (fx *fixture) setRoutes(by string, setter RouteSetter, host string, quota int64) {
 	fx.t.Helper()
 	err := fx.update(func(tx kv.Tx) error {
-		a := PutAccount{Account{Login: "jansen", Route: nexthop.Route{Host: host}, Quota: quota, CustomerRoute: true}, AnyVersion}
+		a := PutAccount{Account: Account{Login: "jansen", Route: nexthop.Route{Host: host}, Quota: quota, CustomerRoute: true}, IfVersion: AnyVersion}
 		d := PutDomain{Domain{Name: "jansen.example", Login: "jansen", Route: nexthop.Route{Host: host}, CustomerRoute: true}, AnyVersion}
 		if _, err := (PutAccounts{Items: []PutAccount{a}, By: by, RouteBy: setter}).Apply(tx, fx.now); err != nil {
 			return err

@@ -72,6 +72,6 @@ func (imp *importer) checkContact(old, current *directory.Account) {
 		imp.contactLookups = maxContactLookups // DNS timed out; skip the remaining lookups, which would be as slow
 	}
 	if err != nil {
-		imp.Warn(fmt.Sprintf("%s:%d: account %s was imported but cannot receive notifications: %v", imp.file, imp.line, current.Login, err))
+		imp.Warn(fmt.Sprintf("%s:%d: account %s was imported but cannot receive notifications: %v", imp.file.Name, imp.line, current.Login, err))
 	}
 }

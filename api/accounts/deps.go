@@ -25,6 +25,7 @@ type Node interface {
 	RemoveAccount(context.Context, directory.RemoveAccount) error
 	Act(context.Context, spool.Act) (spool.ActResult, error)
 	Reassign(context.Context, spool.Reassign) (spool.ReassignResult, error)
+	Suspend(context.Context, spool.Suspend) error
 	CommonProtocol() (int, error)
 	NewDryRun() (command.Proposer, directory.Reader, error)
 	Spool() spool.Reader

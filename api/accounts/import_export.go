@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/sending"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -26,6 +27,8 @@ type ImportHandler struct {
 	AuditPasswordExport func(ctx context.Context, by string) error
 
 	Accounts *Handler
+	Domains  *DomainHandler
+	Relay    sending.Relay
 	Settings *SettingsHandler
 	Streams  *endpoint.Streamer
 }
@@ -42,6 +45,10 @@ func (h *ImportHandler) Register(a huma.API) {
 		"Add or update accounts and their domains from CSV or JSON lines; only the supplied columns change, and the response lists each change", endpoint.ScopeAdmin)
 	updateOp.RequestBody = importOp.RequestBody
 	endpoint.Register(a, updateOp, h.importAccounts(false))
+	syncOp := endpoint.Operation("POST", "/sync/accounts", tag, "sync-accounts",
+		"Like update-accounts, but also disable the accounts that have left the file, and remove the domains that have left their rows", endpoint.ScopeAdmin)
+	syncOp.RequestBody = importOp.RequestBody
+	endpoint.Register(a, syncOp, h.syncAccounts)
 	domainsOp := endpoint.Operation("POST", "/update/domains", "domains", "update-domains",
 		"Add or update domains from a file with the columns domain, account and route; only the supplied columns change", endpoint.ScopeAdmin)
 	domainsOp.RequestBody = importOp.RequestBody
@@ -60,54 +67,11 @@ type importQuery struct {
 func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *importQuery) (*huma.StreamResponse, error) {
 	return func(ctx context.Context, in *importQuery) (*huma.StreamResponse, error) {
 		return h.Streams.ImportBuffered(ctx, &in.ImportQuery, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
-			return h.applyAccounts(ctx, p, file, in, replace)
+			imp := h.newAccountImporter(ctx, p, file, !replace, in.Force)
+			imp.replace = replace
+			return imp.run(directory.Format(in.Format))
 		})
 	}
-}
-
-func (h *ImportHandler) applyAccounts(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile, in *importQuery, replace bool) error {
-	format := directory.Format(in.Format)
-	columns := filterColumns()
-	for rec, err := range directory.ReadRecords(file.Open(), file.Name, format, columns) {
-		if err == nil {
-			err = file.Conflicts.Add(rec.Line, accountAssignments(&rec)...)
-		} else {
-			err = file.CheckLength(err)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	clearMissing := replace
-	columns.Warn = func(line int, text string) {
-		file.WarnTo(p)(line, text)
-		clearMissing = false // an ignored column may be a misspelling of a missing one
-	}
-	records := func(yield func(directory.Record, error) bool) {
-		index := 0
-		for rec, err := range directory.ReadRecords(file.Open(), file.Name, format, columns) {
-			if err == nil && file.Conflicts.Found {
-				err = file.CheckRecord(rec.Line, accountAssignments(&rec)...)
-			}
-			if clearMissing {
-				rec.ClearMissing()
-			}
-			if rec.Index, index = index, index+1; !yield(rec, err) {
-				return
-			}
-		}
-	}
-	imp := accountImporter{importer: h.newImporter(ctx, p, file, !replace, in.Force), handler: h.Accounts.Mailboxes, seen: map[mail.Login]bool{}}
-	for rec, err := range records {
-		if err := imp.add(rec, err); err != nil {
-			return err
-		}
-	}
-	if err := imp.commit(); err != nil {
-		return err
-	}
-	columns.Warn = nil // the warnings have been sent
-	return imp.importMailboxes(records)
 }
 
 func (h *ImportHandler) updateDomains(ctx context.Context, in *importQuery) (*huma.StreamResponse, error) {
@@ -211,33 +175,21 @@ func (h *ImportHandler) export(c endpoint.Caller, q *ExportQuery, w *directory.R
 // accountAssignments describes a record. An account may have a line for each of its domains if the
 // other columns are equal.
 func accountAssignments(rec *directory.Record) []endpoint.Assignment {
-	fields := directory.Differences(nil, &rec.Account)
-	value := fmt.Sprintf("%q %q %q %q %q", rec.MissingColumns(), fields, rec.Filter, rec.Passwords, rec.PasswordHash)
-	out := []endpoint.Assignment{{Key: "account " + string(rec.Account.Login), Value: value}}
+	login := rec.Account.Login
+	out := []endpoint.Assignment{{Key: accountKey(login), Value: rec.Fingerprint()}}
 	for i := range rec.Domains {
 		out = append(out, domainAssignment(&rec.Domains[i]))
 	}
-	for _, ip := range rec.Account.Addresses {
-		out = append(out, endpoint.Assignment{Key: "address " + ip.String(), Value: string(rec.Account.Login)})
-	}
-	for _, alias := range rec.Account.Aliases {
-		out = append(out, endpoint.Assignment{Key: "alias " + alias, Value: string(rec.Account.Login)})
-	}
-	for _, address := range rec.Account.MailAddresses {
-		out = append(out, endpoint.Assignment{Key: "address " + string(address), Value: string(rec.Account.Login)})
-	}
-	for _, name := range rec.Account.RADIUSNames {
-		out = append(out, endpoint.Assignment{Key: "RADIUS name " + name, Value: string(rec.Account.Login)})
+	for _, name := range rec.Account.UniqueNames() {
+		out = append(out, endpoint.Assignment{Key: name, Value: string(login)})
 	}
 	return out
 }
 
+// accountKey and domainKey return an endpoint.Assignment.Key.
+func accountKey(login mail.Login) string { return "account " + string(login) }
+func domainKey(name mail.Domain) string  { return "domain " + string(name) }
+
 func domainAssignment(rec *directory.DomainRecord) endpoint.Assignment {
-	value := fmt.Sprintf("%q %q %q", directory.DomainDifferences(nil, &rec.Domain), rec.Filter, rec.Passwords)
-	for _, age := range []*string{rec.Lifetimes.DelayAfter, rec.Lifetimes.MaxAge} {
-		if value += ","; age != nil {
-			value += fmt.Sprintf("%q", *age)
-		}
-	}
-	return endpoint.Assignment{Key: "domain " + string(rec.Domain.Name), Value: value}
+	return endpoint.Assignment{Key: domainKey(rec.Domain.Name), Value: rec.Fingerprint()}
 }

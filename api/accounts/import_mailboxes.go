@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"maps"
-	"math/big"
 	"slices"
 	"strings"
 
@@ -22,30 +21,27 @@ import (
 
 // This file imports and exports user mailboxes and password hashes.
 
-// importMailboxes writes the records that add has deferred. It runs last, when all domains exist. A record whose
-// address is taken is tried once more, because another record may have freed the address.
-func (imp *accountImporter) importMailboxes(records iter.Seq2[directory.Record, error]) error {
-	for _, imp.retryTaken = range []bool{true, false} {
-		pending := new(big.Int).Set(&imp.deferred)
-		imp.deferred.SetInt64(0)
-		if pending.Sign() == 0 {
-			break
+// importMailboxes writes the user mailboxes. It runs after the accounts, when all domains exist.
+func (imp *accountImporter) importMailboxes(records iter.Seq2[directory.Record, error], plan *importPlan) error {
+	if plan.mailboxes.Sign() == 0 {
+		return nil
+	}
+	if err := imp.importFirst(plan.mailboxReleases); err != nil {
+		return err
+	}
+	for rec, err := range records {
+		lineErr, ok := errors.AsType[*directory.LineError](err)
+		if ok && lineErr.Fatal && rec.Index < plan.mailboxes.BitLen() { // it was readable before
+			return imp.abortError("accounts", err)
 		}
-		for rec, err := range records {
-			switch lineErr := new(directory.LineError); {
-			case errors.As(err, &lineErr) && lineErr.Fatal && rec.Index < pending.BitLen(): // it was readable before
-				return imp.abortError("accounts", err)
-			case pending.Bit(rec.Index) == 1:
-				if err := imp.addToBatch(rec); err != nil {
-					return err
-				}
-			}
+		if plan.mailboxes.Bit(rec.Index) == 0 || imp.imported.Bit(rec.Index) == 1 {
+			continue
 		}
-		if err := imp.commit(); err != nil {
+		if err := imp.add(rec, err); err != nil {
 			return err
 		}
 	}
-	return nil
+	return imp.commit()
 }
 
 // resolveMailbox fills in the login and owner of a user mailbox if its record omits them.
@@ -89,12 +85,16 @@ func (imp *accountImporter) checkMailbox(rec *directory.Record, old, a *director
 	if a.Plan == directory.PlanPaid || a.Filtered || slices.ContainsFunc(slices.Collect(maps.Values(rec.Filter)), func(value string) bool { return value != "" }) {
 		imp.noteNoEffect(fmt.Sprintf("the plan and filter settings have no effect for mailbox %s, because those of account %s apply", a.PrimaryAddress(), a.Owner))
 	}
+	if *cmp.Or(rec.Relay, new(false)) || *cmp.Or(rec.Suspended, new(false)) {
+		imp.noteNoEffect(fmt.Sprintf("relay and suspended have no effect for mailbox %s; set them for account %s", a.PrimaryAddress(), a.Owner))
+	}
+	rec.Relay, rec.Suspended = nil, nil
 	if a.WhenFull != "" {
 		imp.noteNoEffect(fmt.Sprintf("when_full has no effect for mailbox %s, because that of account %s applies", a.PrimaryAddress(), a.Owner))
 		a.WhenFull = ""
 	}
 	rec.Filter, a.Plan, a.Filtered = nil, directory.PlanFree, false // as they are stored
-	imp.handler.fillQuota(imp.ctx, imp.node.Directory(), a)
+	imp.handler.Accounts.Mailboxes.fillQuota(imp.ctx, imp.node.Directory(), a)
 	return nil
 }
 
@@ -145,7 +145,7 @@ func (imp *accountImporter) putPasswords(recs []directory.Record) error {
 	}
 	cmd := credentials.Put{By: endpoint.CallerOf(imp.ctx).Name}
 	for _, rec := range recs {
-		hash, err := imp.handler.Passwords.ImportHash(imp.ctx, rec.PasswordHash, imp.DryRun)
+		hash, err := imp.handler.Accounts.Mailboxes.Passwords.ImportHash(imp.ctx, rec.PasswordHash, imp.DryRun)
 		if err != nil {
 			return err
 		}
@@ -154,7 +154,7 @@ func (imp *accountImporter) putPasswords(recs []directory.Record) error {
 	results, err := command.Propose(imp.ctx, imp.node, cmd)
 	for i := range results {
 		if err := results[i].Err(); err != nil {
-			imp.line = recs[i].Line
+			imp.at(&recs[i])
 			imp.reject("the password was not set: " + err.Error())
 		}
 	}

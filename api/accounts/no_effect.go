@@ -252,7 +252,7 @@ func (imp *importer) noteNoEffect(note string) {
 	}
 	imp.noEffectLine = imp.line
 	if imp.NoEffectCount++; imp.NoEffect == "" {
-		imp.NoEffect = fmt.Sprintf("%s:%d: %s", imp.file, imp.line, note)
+		imp.NoEffect = fmt.Sprintf("%s:%d: %s", imp.file.Name, imp.line, note)
 	}
 }
 

@@ -45,19 +45,30 @@ func (c *Client) ImportAccounts(ctx context.Context, file io.Reader, format, nam
 }
 
 func (c *Client) importFile(ctx context.Context, path string, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
-	q := c.forceQuery()
+	return callWithProgress(ctx, c, path, importQuery(c.forceQuery(), format, name, dryRun), file, onProgress)
+}
+
+// importQuery adds the parameters of an import to q.
+func importQuery(q url.Values, format, name string, dryRun bool) url.Values {
 	q.Set("format", format)
 	add(q, "name", name)
 	if dryRun {
 		q.Set("dry_run", "true")
 	}
-	return callWithProgress(ctx, c, path, q, file, onProgress)
+	return q
 }
 
 // UpdateAccounts adds or updates accounts and their domains from a file. Only the fields that have a column change.
 // If dryRun is true, it reports the changes without applying them.
 func (c *Client) UpdateAccounts(ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
 	return c.importFile(ctx, "/update/accounts", file, format, name, dryRun, onProgress)
+}
+
+// SyncAccounts is like UpdateAccounts, but also disables the accounts that have left the file and removes the domains
+// that have left their rows. It changes nothing if there are more than maxRemovals of those.
+func (c *Client) SyncAccounts(ctx context.Context, file io.Reader, format, name string, dryRun bool, maxRemovals int, onProgress func(wire.Progress)) (wire.Progress, error) {
+	q := importQuery(url.Values{"max_removals": {strconv.Itoa(maxRemovals)}}, format, name, dryRun)
+	return callWithProgress(ctx, c, "/sync/accounts", q, file, onProgress)
 }
 
 // UpdateDomains adds or updates domains from a file. Its parameters are those of UpdateAccounts.

@@ -57,6 +57,12 @@ func (c *conflictDetector) Add(line int, assignments ...Assignment) error {
 	return nil
 }
 
+// Has reports whether the first pass has found a line with this key.
+func (c *conflictDetector) Has(key string) bool {
+	_, ok := c.keys[digest(key)]
+	return ok
+}
+
 // MarkImported records during the second pass that a line with this key is imported. It reports whether an earlier one
 // was.
 func (c *conflictDetector) MarkImported(key string) (repeated bool) {

@@ -103,7 +103,12 @@ type Progress struct {
 	// The remaining fields are set only for imports.
 	Unchanged int64    `json:"unchanged,omitempty"` // items in Done that already matched the file
 	Domains   int64    `json:"domains,omitempty"`   // domains added or changed, including those in account records
-	Changes   []Change `json:"changes,omitempty"`   // changes since the previous line; dry runs only
+	Changes   []Change `json:"changes,omitempty"`   // changes since the previous line; dry runs only, and what a sync disables or removes
+
+	// These are set only for a sync.
+	Disabled       int64 `json:"disabled,omitempty" doc:"accounts that a sync has disabled"`
+	RemovedDomains int64 `json:"removed_domains,omitempty" doc:"domains that a sync has removed"`
+	Moved          int64 `json:"moved,omitempty" doc:"accounts that a sync has skipped because they move or have moved to another cluster; they are not in seen"`
 
 	// The rows that a forward import has skipped. They are not in Seen.
 	InactiveRows   int64 `json:"inactive_rows,omitempty" doc:"rows of a forward import that were skipped because they are inactive"`
@@ -132,11 +137,16 @@ func (p *Progress) DescribeUnsafe() string {
 	return fmt.Sprintf("%d may be harmful (%s)", p.Unsafe, strings.Join(counts, ", "))
 }
 
+// DefaultMaxRemovals is how many accounts and domains a sync may disable or remove, unless the request says otherwise.
+const DefaultMaxRemovals = 10
+
 // Change describes how an import would change an account, a domain or a forward.
 type Change struct {
 	Object string  `json:"object" example:"account/jansen"`
 	New    bool    `json:"new,omitempty"` // the object does not exist yet
 	Fields []Field `json:"fields,omitempty"`
+
+	Removed bool `json:"removed,omitempty" doc:"a sync removes the domain"`
 }
 
 // Field is a changed field with its old and new values, formatted as in an import file.

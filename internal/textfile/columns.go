@@ -17,11 +17,18 @@ type Schema struct {
 	// Similar maps other systems' names to one of Names. Their values may mean something else, so
 	// Match treats such a column as a misspelling.
 	Similar map[string]string
+
+	// Exact lists those of Names that no other name resembles. They are common words, which are often part of the
+	// name of an unrelated column.
+	Exact []string
 }
 
 // Resembles reports whether an unknown name may be meant for known. A name that begins with # never is.
 func (s Schema) Resembles(name, known string) bool {
-	return !strings.HasPrefix(name, "#") && (s.Similar[foldName(name)] == known || resembles(name, known))
+	if strings.HasPrefix(name, "#") || slices.Contains(s.Exact, known) {
+		return false
+	}
+	return s.Similar[foldName(name)] == known || resembles(name, known)
 }
 
 // Match returns each column's index in schema.Names, or -1 if the column is ignored. Case, spaces,

@@ -45,10 +45,45 @@ func importFormat(flag, file string) (string, error) {
 }
 
 func accountImport(a *cli.App) *cobra.Command {
-	return importCommand(a, importSpec{
-		noun: "account", long: `Add or update accounts and their domains from a file, or from standard input if FILE is
-"-". A missing column leaves that field unchanged, and an empty cell clears it. Domains
-are added or moved but never removed; use "bsmtpd domain remove" for that.
+	var sync bool
+	var maxRemovals int
+	upload := func(cl *client.Client, ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
+		if sync {
+			return cl.SyncAccounts(ctx, file, format, name, dryRun, maxRemovals, onProgress)
+		}
+		return cl.UpdateAccounts(ctx, file, format, name, dryRun, onProgress)
+	}
+	c := importCommand(a, importSpec{noun: "account", long: accountImportHelp, upload: upload,
+		example: `  bsmtpd account import customers.csv --dry-run
+  bsmtpd account import customers.csv
+  bsmtpd account import billing.csv --sync
+  zcat customers.jsonl.gz | bsmtpd account import - --format jsonl`})
+	c.Flags().BoolVar(&sync, "sync", false, "also disable the accounts and remove the domains that have left the file")
+	c.Flags().IntVar(&maxRemovals, "max-removals", wire.DefaultMaxRemovals, "with --sync, refuse a file that would disable or remove more than `N` accounts and domains")
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		switch {
+		case sync && c.Flags().Changed("force"):
+			return cli.Usagef("--sync never moves a domain that has user mailboxes; omit --force")
+		case !sync && c.Flags().Changed("max-removals"):
+			return cli.Usagef("--max-removals needs --sync")
+		case maxRemovals < 0:
+			return cli.Usagef("--max-removals %d: use 0 or more", maxRemovals)
+		}
+		return nil
+	}
+	return c
+}
+
+const accountImportHelp = `Add or update accounts and their domains from a file, or from standard input if FILE is
+"-". A missing column leaves that field unchanged, and an empty cell clears it.
+Addresses, aliases, RADIUS names and domains can pass from one row to another. Without
+--sync, nothing is removed.
+
+With --sync, the server follows the file. An account that an earlier sync listed and that
+has left the file is disabled. It keeps its mail, and gives up its IP addresses and RADIUS
+names. If it returns, it is enabled again. A domain that has left its row is removed,
+unless it has user mailboxes. Other accounts are left alone. If any row has an error,
+nothing is disabled or removed.
 
 An invalid record is reported with its line number, the other records are imported, and
 the exit code is 1. If lines conflict, such as two owners for one domain, all of those
@@ -61,7 +96,7 @@ Correct the name, or write #Domain to ignore the column.
 "bsmtpd account export" writes both of the formats below. Importing an export restores
 each account in it to its exported state, but keeps any domains added since.
 
-  csv    A header row names the columns: login, addresses, plan, quota, contact, locale,
+  csv    A header row names the columns: login, name, reference, note, addresses, plan, quota, contact, locale,
          access, inactive, route, aliases, filtered, domains, fallback_route,
          relay_networks, radius_names, send_as, login_address, allowance (such as
          "10 5GiB"), when_full (reject, defer, or empty for the default), outage_notice,
@@ -77,6 +112,10 @@ each account in it to its exported state, but keeps any domains added since.
          "bsmtpd domain export". An export omits unset subdomains, backup MX, fallback
          and address routes, relay networks, RADIUS names, send_as, allowances, when_full and
          outage_notice, so importing it does not clear them.
+
+Two more columns are yes or no, and are never exported. relay registers the fixed addresses
+as sending servers, or removes those. suspended is for an unpaid bill: the account's mail is
+accepted and kept, and its submissions are deferred.
 
 A user's mailbox is a record of its own, anywhere in the file. Write its address in the
 login column and any aliases in mail_addresses. An export has the mailbox's login there
@@ -98,12 +137,7 @@ Other suffixes set its options and routes. Combine them in this order, before th
   a.example=mx1.a.example|mx2.a.example
                                  a route and a fallback route
 
---dry-run shows the changes to each account and domain without applying them.`,
-		example: `  bsmtpd account import customers.csv --dry-run
-  bsmtpd account import customers.csv
-  zcat customers.jsonl.gz | bsmtpd account import - --format jsonl`,
-		upload: (*client.Client).UpdateAccounts})
-}
+--dry-run shows the changes to each account and domain without applying them.`
 
 func domainImport(a *cli.App) *cobra.Command {
 	return importCommand(a, importSpec{
@@ -265,7 +299,7 @@ func uploadImport(ctx context.Context, a *cli.App, spec importSpec, file importS
 	return nil
 }
 
-// changeList prints the changes that a dry run reports. With -o json, it saves them for the one result object.
+// changeList prints the changes that a dry run or a sync reports. With -o json, it saves them for the one result object.
 type changeList struct {
 	app    *cli.App
 	buffer *spill.Buffer // JSON objects, separated by commas
@@ -307,6 +341,9 @@ func formatChange(c wire.Change) string {
 	var parts []string
 	if c.New {
 		parts = append(parts, "new")
+	}
+	if c.Removed {
+		parts = append(parts, "removed")
 	}
 	for _, f := range c.Fields {
 		if c.New || strings.HasSuffix(f.Name, "password") { // a password has only the kind of change

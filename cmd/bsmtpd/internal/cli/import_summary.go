@@ -17,13 +17,22 @@ func ImportSummary(noun string, p wire.Progress) string {
 	if noun == "account" && p.Domains > 0 {
 		text += fmt.Sprintf("; %s added or changed", output.Plural(p.Domains, "domain"))
 	}
+	if p.Disabled > 0 {
+		text += fmt.Sprintf("; %s disabled", output.Plural(p.Disabled, "account"))
+	}
+	if p.RemovedDomains > 0 {
+		text += fmt.Sprintf("; %s removed", output.Plural(p.RemovedDomains, "domain"))
+	}
+	if p.Moved > 0 {
+		text += fmt.Sprintf("; %s of another cluster skipped", output.Plural(p.Moved, "account"))
+	}
 	if p.InactiveRows > 0 {
 		text += fmt.Sprintf("; %s skipped", output.Plural(p.InactiveRows, "inactive row"))
 	}
 	if p.PlainMailboxes > 0 {
 		text += fmt.Sprintf("; %s without a forward skipped", output.Plural(p.PlainMailboxes, "mailbox address"))
 	}
-	if p.Seen+p.Failed+p.InactiveRows+p.PlainMailboxes == 0 {
+	if p.Seen+p.Failed+p.Moved+p.InactiveRows+p.PlainMailboxes == 0 {
 		text += "; the file has no records"
 	}
 	if p.DryRun {

@@ -1,0 +1,223 @@
+package accounts
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// syncer extends an account import, so that the server follows the file. It keeps no state between runs but each
+// account's directory.SyncState, so an interrupted run can be repeated. The importer calls its methods also for a plain
+// import, in which the syncer is nil and they do nothing.
+type syncer struct {
+	imp         *accountImporter
+	maxRemovals int
+
+	states    map[mail.Login]directory.SyncState // before the run
+	suspended map[mail.Login]bool                // accounts with a suspension for having left
+
+	// The first pass collects these.
+	listsDomains map[mail.Login]bool   // the logins in the file, and whether their records have the domains column
+	moved        map[mail.Login]bool   // the logins in the file that are not open in this cluster
+	movedDomains map[mail.Domain]bool  // their domains
+	disables     map[mail.Login]string // the reason for each active account that the inactive column disables
+
+	// begin finds these.
+	leavers     []mail.Login
+	lostDomains []directory.AccountDomain
+	refusal     error // of a dry run that exceeds maxRemovals
+}
+
+type syncQuery struct {
+	endpoint.ImportQuery
+	MaxRemovals int `query:"max_removals" default:"10" minimum:"0" doc:"refuse a file that would disable or remove more accounts and domains"`
+}
+
+func (h *ImportHandler) syncAccounts(ctx context.Context, in *syncQuery) (*huma.StreamResponse, error) {
+	return h.Streams.ImportBuffered(ctx, &in.ImportQuery, func(p *endpoint.Reporter, file *endpoint.ImportedFile) (err error) {
+		imp := h.newAccountImporter(ctx, p, file, true, false)
+		if imp.sync, err = newSyncer(imp, in.MaxRemovals); err != nil {
+			return err
+		}
+		return imp.run(directory.Format(in.Format))
+	})
+}
+
+func newSyncer(imp *accountImporter, maxRemovals int) (_ *syncer, err error) {
+	s := &syncer{imp: imp, maxRemovals: maxRemovals, suspended: map[mail.Login]bool{}, listsDomains: map[mail.Login]bool{},
+		moved: map[mail.Login]bool{}, movedDomains: map[mail.Domain]bool{}, disables: map[mail.Login]string{}}
+	if s.states, err = imp.node.Directory().SyncStates(); err != nil {
+		return nil, err
+	}
+	suspensions, err := imp.node.Spool().Suspensions()
+	for _, suspension := range suspensions {
+		if suspension.Hold.Reason == directory.LeftReason {
+			s.suspended[spool.QueueName(suspension.Scope).Login()] = true
+		}
+	}
+	return s, err
+}
+
+// isMoving reports whether a login is closed for a move, has moved away, or has yet to arrive.
+func (s *syncer) isMoving(login mail.Login) bool {
+	dir := s.imp.node.Directory()
+	if _, ok := s.states[login]; !ok {
+		if isComing, _ := dir.IsMovingHere(login); isComing {
+			return true
+		}
+	}
+	state, _ := dir.MoveState(login) // a write reports the error
+	return state.IsFrozen()
+}
+
+// list notes the first record of an account. old and merged are nil for a new account.
+func (s *syncer) list(rec *directory.Record, old, merged *directory.Account) {
+	if s == nil {
+		return
+	}
+	login := rec.Account.Login
+	if s.isMoving(login) {
+		s.moved[login] = true
+		return
+	}
+	s.listsDomains[login] = rec.ListsDomains()
+	if old != nil && old.Inactive == "" && merged.Inactive != "" {
+		s.disables[login] = merged.Inactive
+	}
+}
+
+// skips reports whether a record belongs to an account that is moving or has moved. It must be called for the accounts
+// before their mailboxes.
+func (s *syncer) skips(rec *directory.Record) bool {
+	if s == nil {
+		return false
+	}
+	a := &rec.Account
+	if rec.IsMailbox() {
+		owner := a.Owner
+		if owner == "" && s.movedDomains[a.PrimaryAddress().Domain()] {
+			return true
+		}
+		if d, _ := s.imp.node.Directory().Domain(a.PrimaryAddress().Domain()); owner == "" && d != nil {
+			owner = d.Login
+		}
+		return owner != "" && s.isMoving(owner)
+	}
+	if !s.moved[a.Login] {
+		return false
+	}
+	for _, d := range rec.Domains {
+		s.movedDomains[d.Domain.Name] = true
+	}
+	return true
+}
+
+// hasSuspended reports whether an earlier run has suspended an account because it left the file.
+func (s *syncer) hasSuspended(login mail.Login) bool { return s != nil && s.suspended[login] }
+
+// willDisable reports whether finish is to disable an account that is in the file.
+func (s *syncer) willDisable(login mail.Login) bool { return s != nil && s.disables[login] != "" }
+
+// prepare adapts the write of an account that is in the file.
+func (s *syncer) prepare(w *accountWrite) error {
+	if s == nil {
+		return nil
+	}
+	a := &w.item.Account
+	state := s.states[a.Login]
+	if state != directory.SyncListed || w.old == nil {
+		w.item.Sync = directory.SyncListed
+	}
+	if w.old == nil {
+		return nil
+	}
+	if state == directory.SyncLeft && w.old.Reference != "" && a.Reference != w.old.Reference {
+		return fmt.Errorf("account %s left the file with reference %q and returns with %q, so it may be another customer, who would get its mail; "+
+			"choose another login, or if the customer is the same: bsmtpd account set %[1]s --reference REFERENCE", a.Login, w.old.Reference, a.Reference)
+	}
+	isReturning := a.Inactive == directory.LeftReason && !w.StatesInactive()
+	if isReturning || w.old.Inactive == "" && s.willDisable(a.Login) {
+		a.Inactive = ""
+	}
+	return nil
+}
+
+// checkMove refuses to take a domain from an account that the file does not govern, or from its user mailboxes. old may be
+// nil.
+func (s *syncer) checkMove(d, old *directory.Domain) error {
+	if s == nil || old == nil || old.Login == d.Login {
+		return nil
+	}
+	_, isListed := s.listsDomains[old.Login]
+	isGoverned := isListed || s.states[old.Login] != directory.NotSynced
+	if !isGoverned || s.isMoving(old.Login) {
+		return fmt.Errorf("domain %s belongs to account %s, which a sync leaves alone; to move the domain: bsmtpd domain set %[1]s --account %[3]s",
+			d.Name, old.Login, d.Login)
+	}
+	mailboxes, err := s.imp.node.Directory().DomainMailboxes(directory.AccountDomain{Login: old.Login, Name: old.Name}, false)
+	if len(mailboxes) > 0 {
+		return fmt.Errorf("domain %s has user mailboxes (%d) in account %s, so a sync does not move it; see: bsmtpd domain set %[1]s --account %[4]s",
+			d.Name, len(mailboxes), old.Login, d.Login)
+	}
+	return err
+}
+
+// begin finds what has left the file, and refuses the file if that is too much. It then takes from the accounts that
+// have left the names that the file gives to others.
+func (s *syncer) begin(plan *importPlan) error {
+	switch {
+	case s == nil:
+		return nil
+	case plan.fatal != nil:
+		return endpoint.Invalid(fmt.Errorf("%w; nothing was changed", plan.fatal))
+	case plan.records == 0:
+		return mail.Fail(mail.Invalid, "the file has no accounts, so nothing was changed")
+	}
+	holders, err := s.findLeavers()
+	if err == nil {
+		err = s.findLostDomains()
+	}
+	if err != nil {
+		return err
+	}
+	// An unreadable record may be that of an account that seems to have left.
+	if removals := s.removals(); len(removals)-min(plan.unreadable, len(s.leavers)) > s.maxRemovals {
+		s.refusal = s.refuse(removals)
+		if !s.imp.DryRun {
+			return s.refusal
+		}
+	}
+	if plan.unreadable > 0 || s.imp.file.Conflicts.Found {
+		return nil
+	}
+	_, err = s.change(holders, directory.NotSynced, func(a *directory.Account) { *a = a.WithoutNames(s.imp.file.Conflicts.Has) })
+	return err
+}
+
+// removals names everything that finish is to disable or remove.
+func (s *syncer) removals() (names []string) {
+	for _, login := range slices.Concat(s.leavers, slices.Sorted(maps.Keys(s.disables))) {
+		names = append(names, string(login))
+	}
+	for _, d := range s.lostDomains {
+		names = append(names, string(d.Name))
+	}
+	return names
+}
+
+func (s *syncer) refuse(removals []string) error {
+	const maxExamples = 5
+	examples := strings.Join(removals[:min(len(removals), maxExamples)], ", ")
+	text := fmt.Sprintf("nothing was changed, because the file would disable or remove more than %d accounts and domains: %d, such as %s; "+
+		"if the file is complete, repeat with --max-removals %[2]d", s.maxRemovals, len(removals), examples)
+	return mail.Fail(mail.Conflict, text).WithCode(mail.CodeConfirmationRequired)
+}
