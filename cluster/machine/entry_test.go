@@ -84,6 +84,10 @@ func fillDistinct(v reflect.Value, n *int, without ...string) {
 	}
 }
 
+// billingFields need a finalized upgrade.
+var billingFields = []string{"directory.Account.Name", "directory.Account.Reference", "directory.Account.Note",
+	"directory.PutAccounts.Exchange", "directory.PutAccount.Sync"}
+
 const goldenFile = "testdata/commands.golden"
 
 // Encoded commands are stored in logs on disk, so an accidental change of the encoding makes a node stop at its own
@@ -125,6 +129,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "events.Attempt.Cause")                                                     // package events tests its key
 
 		// Package directory tests these keys.
+		without = append(without, billingFields...)
 		without = append(without, "nexthop.Route.FormerHosts")
 		without = append(without, "directory.EventDetails.Tunnel", "directory.EventDetails.Networks", "directory.EventDetails.Unnamed")
 

@@ -32,7 +32,7 @@ func TestFormerHostsAreRefusedUntilTheUpgradeIsFinalized(t *testing.T) {
 	checked := 0
 	for _, spec := range commands {
 		sample, n := reflect.New(spec.payloadType), 0
-		fillDistinct(sample.Elem(), &n, "nexthop.Route.FormerHosts")
+		fillDistinct(sample.Elem(), &n, append([]string{"nexthop.Route.FormerHosts"}, billingFields...)...)
 		for i, route := range routesIn(sample) {
 			checked++
 			payload := sample.Elem().Interface()
