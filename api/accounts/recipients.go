@@ -191,7 +191,7 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain mail.Dom
 	for _, part := range splitChange(c) {
 		result, err := command.Propose(ctx, target, part)
 		if err != nil && out.Added+out.Removed > 0 {
-			const format = "the change stopped after %d addresses were added and %d removed, and can be repeated: %w"
+			const format = "the change stopped after %d addresses were added and %d removed: %w"
 			err = &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf(format, out.Added, out.Removed, err)}
 		}
 		if err != nil {
