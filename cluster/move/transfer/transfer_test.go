@@ -131,7 +131,7 @@ func TestMovedAccountKeepsWorking(t *testing.T) {
 
 func TestImportsSuspensionMovesWithTheAccount(t *testing.T) {
 	a, b := newPair(t)
-	a.do(spool.Suspend{Scope: spool.SuspensionScope(accountQueue), By: "test", Reason: spool.ImportSuspensionReason})
+	a.ok(nil, a.node.Suspend(t.Context(), spool.Suspend{Scope: spool.SuspensionScope(accountQueue), By: "test", Reason: spool.ImportSuspensionReason}))
 	begin(a, b, "move").complete()
 	if s, err := b.node.Spool().ImportSuspension(login, b.node.Now()); s == nil {
 		t.Errorf("the account is not suspended at the destination: %v", err)
