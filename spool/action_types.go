@@ -105,9 +105,6 @@ type Suspension struct {
 // stored and must not change.
 const ImportSuspensionReason = "the account is suspended in an imported file"
 
-// IsFromImport reports whether an import has set the suspension, and may therefore end it.
-func (s *Suspension) IsFromImport() bool { return s.Hold.Reason == ImportSuspensionReason }
-
 // DSNKey identifies a PendingDSN.
 type DSNKey struct {
 	ID    mail.ID   `cbor:"1,keyasint"`

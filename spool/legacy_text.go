@@ -23,3 +23,7 @@ func legacyRejection(r mail.Reply) fault.Info {
 	}
 	return info
 }
+
+// IsFromImport reports whether an import has set the suspension, and may therefore end it. A suspension has no code,
+// so its reason decides.
+func (s *Suspension) IsFromImport() bool { return s.Hold.Reason == ImportSuspensionReason }

@@ -72,13 +72,14 @@ func (h *SuspensionHandler) suspend(ctx context.Context, in *struct{ Body wire.S
 	if err != nil {
 		return nil, err
 	}
+	wasFromImport := h.Node.Spool().IsSuspendedByImport(spool.QueueName(scope), h.Node.Now())
 	p := pauseChecker{h.Node, endpoint.CallerOf(ctx)}
 	until := endpoint.StateTime(h.Node.Now(), in.Body.Until)
 	if err := h.Node.Suspend(ctx, spool.Suspend{Scope: scope, By: p.caller.Name, Reason: in.Body.Reason, Until: until}); err != nil {
 		return nil, err
 	}
 	gaps := p.gaps(spool.QueueName(scope), queuePause{suspendCommand, in.Body.Until})
-	if old != nil && old.Reason == spool.ImportSuspensionReason && in.Body.Reason != old.Reason {
+	if wasFromImport && !h.Node.Spool().IsSuspendedByImport(spool.QueueName(scope), h.Node.Now()) {
 		gaps = append(gaps, "this replaces the suspension that an import has set, so the account can send mail again, and no import will end this one")
 	}
 	return &WarningResponse{append(gaps, p.replacedPause(old, until)...)}, nil
