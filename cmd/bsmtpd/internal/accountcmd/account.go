@@ -89,7 +89,7 @@ mail, but then prints a warning. To test a route before saving it, use
 --inactive ends in rejected mail. For an unpaid bill, suspend the account instead, which
 keeps its mail and defers its submissions:
 
-  printf 'login,suspended\njansen,yes\n' | bsmtpd account import -`
+  printf 'login,suspended\njansen,yes\n' | bsmtpd account import --format csv -`
 
 func accountSet(a *cli.App) *cobra.Command {
 	var f accountSetFlags
