@@ -90,7 +90,7 @@ type Account struct {
 	// These describe the customer, and do not affect mail.
 	Name      string `cbor:"35,keyasint,omitempty" json:"name,omitempty"`
 	Reference string `cbor:"36,keyasint,omitempty" json:"reference,omitempty"` // the customer number in the billing system
-	Note      string `cbor:"37,keyasint,omitempty" json:"-"`                   // for staff only, so not in the audit log
+	Note      string `cbor:"37,keyasint,omitempty" json:"note,omitempty"`      // for staff only; see endpoint.Caller.VisibleAccount
 }
 
 // Domain is a mail domain that belongs to one account.

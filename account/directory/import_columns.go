@@ -41,6 +41,9 @@ func (r *Record) columns() columns {
 		{name: "mail_addresses", field: &a.MailAddresses},
 		{name: "when_full", class: appended, field: &a.WhenFull},
 		{name: "outage_notice", class: appended, field: &a.OutageNotice},
+		{name: "name", class: trailing, field: &a.Name},
+		{name: "reference", class: trailing, field: &a.Reference},
+		{name: "note", class: trailing, field: &a.Note},
 		{name: "route_password", class: writeOnly, field: &r.Passwords.Route},
 		{name: "fallback_route_password", class: writeOnly, field: &r.Passwords.Fallback},
 		{name: "password_hash", class: onRequest, field: &r.PasswordHash},
@@ -90,7 +93,8 @@ type columnClass int
 const (
 	optional  columnClass = iota // omitted from JSON if empty, so that older builds can read the record
 	basic                        // always exported; see Record.IsComplete
-	appended                     // like optional, but last in a CSV file, so that the released columns keep their positions
+	appended                     // like optional, but after RecordWriter.LastColumns in a CSV file
+	trailing                     // like optional, but last in a CSV file, so that the released columns keep their positions
 	onRequest                    // see RecordWriter.Passwords
 	writeOnly                    // never exported
 )

@@ -25,6 +25,7 @@ func fullRecords() (account, mailbox Account, domain Domain) {
 		RADIUSNames: []string{"a b", "c@isp"}, Allowance: &Allowance{3, 1 << 30}, NoLoginAddress: true, SendAs: []string{"*", "@a.example"}}
 	account.WhenFull = FullDefers
 	account.OutageNotice = "2h"
+	account.Name, account.Reference, account.Note = `=Café "Jansen", B.V.`, "+0010102", "@home;=1\r\n\n-\tcall first"
 	mailbox = Account{Login: "anna", Owner: "jansen", MailAddresses: []mail.Address{"anna@a.example", "r&d@a.example"}, Quota: 1,
 		Aliases: []string{"an"}, NoLoginAddress: true, SendAs: []string{"info@a.example"}}
 	domain = Domain{Name: "a.example", Login: "jansen", Route: route, Kind: KindMailbox, Addresses: []string{"a=b", "c|d"},
@@ -34,7 +35,7 @@ func fullRecords() (account, mailbox Account, domain Domain) {
 }
 
 func TestEveryFieldIsDeclaredOnce(t *testing.T) {
-	setByCommands := strings.Fields("Created Changed Version CustomerRoute PartnerRoute MovedIn Removed RemovedWithDomain Name Reference Note")
+	setByCommands := strings.Fields("Created Changed Version CustomerRoute PartnerRoute MovedIn Removed RemovedWithDomain")
 	check := func(record any, cs columns, samples ...any) {
 		for field, v := range reflect.ValueOf(record).Elem().Fields() {
 			declared := 0

@@ -121,7 +121,7 @@ type RecordWriter struct {
 	header       []string // nil until it has been written
 
 	LastColumns     []string // the keys of Record.Filter to write after the optional CSV columns
-	AppendedColumns []string // those to write after all other CSV columns
+	AppendedColumns []string // those to write after the appended CSV columns
 }
 
 // NewRecordWriter returns a writer whose output ReadRecords can read. extra names the keys of Record.Filter to
@@ -167,7 +167,7 @@ func (w *RecordWriter) writeHeader() error {
 	if w.Passwords {
 		w.header = append(w.header, cs.names(onRequest)...)
 	}
-	w.header = slices.Concat(w.header, cs.names(appended), w.AppendedColumns)
+	w.header = slices.Concat(w.header, cs.names(appended), w.AppendedColumns, cs.names(trailing))
 	return w.csv.Write(w.header)
 }
 

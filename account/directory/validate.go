@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -13,8 +14,11 @@ import (
 
 // Limits on an account's fields.
 const (
-	MaxInactiveBytes = 500
-	MaxQuota         = int64(1) << 50
+	MaxInactiveBytes  = 500
+	MaxNameBytes      = 300
+	MaxReferenceBytes = 100
+	MaxNoteBytes      = 4000
+	MaxQuota          = int64(1) << 50
 )
 
 // CheckAccount validates an account and returns the canonical form in which it is stored and compared. In that form
@@ -68,7 +72,38 @@ func CheckAccount(a Account) (Account, error) {
 	if err := checkOutageNotice(&a); err != nil {
 		return a, mail.InField("outage_notice", err)
 	}
+	if err := checkDescription(&a); err != nil {
+		return a, err
+	}
 	return checkEnums(a)
+}
+
+// checkDescription validates Name, Reference and Note. It trims them as an import does, and ends the note's lines with
+// LF, as the staff's form and a file may not.
+func checkDescription(a *Account) error {
+	a.Note = strings.ReplaceAll(strings.ReplaceAll(a.Note, "\r\n", "\n"), "\r", "\n")
+	a.Name, a.Reference, a.Note = trimSpace(a.Name), trimSpace(a.Reference), trimSpace(a.Note)
+	return cmp.Or(
+		checkText("name", a.Name, MaxNameBytes, ""),
+		checkText("reference", a.Reference, MaxReferenceBytes, ""),
+		checkText("note", a.Note, MaxNoteBytes, "\n\t"),
+	)
+}
+
+// checkText validates a field with free text. The error does not quote the text.
+func checkText(field, text string, maxBytes int, allowedControls string) error {
+	if len(text) > maxBytes {
+		return mail.FieldErrorf(field, "the text is too long: %d bytes (limit %d)", len(text), maxBytes)
+	}
+	if !utf8.ValidString(text) {
+		return mail.FieldErrorf(field, "the text is not UTF-8")
+	}
+	for _, r := range text {
+		if unicode.IsControl(r) && !strings.ContainsRune(allowedControls, r) {
+			return mail.FieldErrorf(field, "the text has the control character %q; remove it", r)
+		}
+	}
+	return nil
 }
 
 // checkEnums validates Plan, Locale and Access, and fills in defaults.

@@ -124,8 +124,7 @@ func (h *Handler) hasState(a *directory.Account, state string) (bool, error) {
 func (h *Handler) VisibleAccounts(c endpoint.Caller, after mail.Login, errp *error) iter.Seq[directory.Account] {
 	return func(yield func(directory.Account) bool) {
 		for a := range h.accountsOf(c, after, errp) {
-			a.Inactive = c.VisibleInactive(a.Inactive)
-			if !yield(a) {
+			if !yield(c.VisibleAccount(a)) {
 				return
 			}
 		}

@@ -66,8 +66,8 @@ func (h *Handler) getAccount(ctx context.Context, in *endpoint.LoginPath) (*endp
 	}
 	dir := h.Node.Directory()
 	login := acct.Login
-	out := wire.AccountInfo{Account: h.Settings.accountToWire(acct), Domains: []wire.Domain{}, Owner: acct.Owner, MailAddresses: acct.MailAddresses}
-	out.Inactive = endpoint.CallerOf(ctx).VisibleInactive(acct.Inactive)
+	visible := endpoint.CallerOf(ctx).VisibleAccount(*acct)
+	out := wire.AccountInfo{Account: h.Settings.accountToWire(&visible), Domains: []wire.Domain{}, Owner: acct.Owner, MailAddresses: acct.MailAddresses}
 	mailboxes, err := dir.MailboxLogins(login)
 	if err != nil {
 		return nil, err

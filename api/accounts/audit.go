@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"iter"
-	"regexp"
 	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -102,10 +101,8 @@ func (h *AuditHandler) getAccountAudit(ctx context.Context, in *struct {
 		if r.Action != "account view" { // its form says that the customer sees the reason
 			r.Reason = caller.VisibleReason(r.By, r.Reason)
 		}
-		if !caller.IsProvider() {
-			r.Before = withholdInactive(r.Before)
-			r.After = withholdInactive(r.After)
-		}
+		r.Before = caller.VisibleAuditValue(r.Action, r.Before)
+		r.After = caller.VisibleAuditValue(r.Action, r.After)
 		isUsersForward := strings.HasPrefix(r.Action, "forward ") && r.Object != "account/"+string(acct.Customer())
 		if isUsersForward && caller.Partner != "" {
 			r.Before = ""
@@ -114,11 +111,4 @@ func (h *AuditHandler) getAccountAudit(ctx context.Context, in *struct {
 		out.Records = append(out.Records, auditToWire(&r))
 	}
 	return &endpoint.Response[wire.AuditPage]{Body: out}, nil
-}
-
-// inactiveField matches Account.Inactive in the JSON of an audit record.
-var inactiveField = regexp.MustCompile(`"inactive":"(?:[^"\\]|\\.)+"`)
-
-func withholdInactive(object string) string {
-	return inactiveField.ReplaceAllLiteralString(object, `"inactive":"`+endpoint.WithheldReason+`"`)
 }

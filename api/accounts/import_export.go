@@ -165,7 +165,7 @@ func (h *ImportHandler) export(c endpoint.Caller, q *ExportQuery, w *directory.R
 				Filter:    h.Settings.ownSettings(policy.Scope{Login: a.Login, Domain: d.Name}),
 				Lifetimes: rawLifetimes(formatLifetime(lifetimes.DelayAfter), formatLifetime(lifetimes.MaxAge))})
 		}
-		if werr := h.writeRecord(w, q, rec); werr != nil {
+		if werr := h.writeRecord(c, w, q, rec); werr != nil {
 			return werr
 		}
 	}

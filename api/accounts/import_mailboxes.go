@@ -188,7 +188,7 @@ func (q *ExportQuery) authorize(c endpoint.Caller) error {
 }
 
 // writeRecord exports an account's record, and what q adds to it. Removed mailboxes are omitted.
-func (h *ImportHandler) writeRecord(w *directory.RecordWriter, q *ExportQuery, account directory.Record) (err error) {
+func (h *ImportHandler) writeRecord(c endpoint.Caller, w *directory.RecordWriter, q *ExportQuery, account directory.Record) (err error) {
 	records := []directory.Record{account}
 	if q.Mailboxes {
 		mailboxes, err := storedMailboxes(h.Node.Directory(), account.Account.Login)
@@ -197,7 +197,9 @@ func (h *ImportHandler) writeRecord(w *directory.RecordWriter, q *ExportQuery, a
 		}
 		for _, m := range mailboxes {
 			if m.Removed == 0 {
-				records = append(records, directory.Record{Account: *m})
+				visible := c.VisibleAccount(*m)
+				visible.Inactive = m.Inactive // as in the list of mailboxes, where the owner enters it
+				records = append(records, directory.Record{Account: visible})
 			}
 		}
 	}

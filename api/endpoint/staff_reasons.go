@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"regexp"
 	"strings"
 
 	"bsmtpd/account/auth/users"
@@ -8,8 +9,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// This file keeps the reasons that staff enter from customers and partners. Only a reason whose field says that the
-// customer sees it may be returned without these checks.
+// This file keeps the reasons and notes that staff enter from customers and partners. Only a reason whose field says
+// that the customer sees it may be returned without these checks.
 
 // SocketName is the caller name on the admin socket. It follows "USER@" if the system user is known.
 const SocketName = "admin.sock"
@@ -58,4 +59,30 @@ func (c Caller) VisibleInactive(reason string) string {
 		return reason
 	}
 	return WithheldReason
+}
+
+// VisibleAccount returns a copy of an account without the text that the caller may not see.
+func (c Caller) VisibleAccount(a directory.Account) directory.Account {
+	a.Inactive = c.VisibleInactive(a.Inactive)
+	if !c.IsProvider() {
+		a.Note = ""
+	}
+	return a
+}
+
+// These match Account.Inactive and Account.Note in the JSON of an audit record.
+var (
+	auditedInactive = regexp.MustCompile(`"inactive":"(?:[^"\\]|\\.)+"`)
+	auditedNote     = regexp.MustCompile(`,"note":"(?:[^"\\]|\\.)+"`)
+)
+
+// VisibleAuditValue is like VisibleAccount, for the Before or After of an audit record with the given action.
+func (c Caller) VisibleAuditValue(action, value string) string {
+	if c.IsProvider() {
+		return value
+	}
+	if strings.HasPrefix(action, "account ") { // other objects have notes that customers write
+		value = auditedNote.ReplaceAllLiteralString(value, "")
+	}
+	return auditedInactive.ReplaceAllLiteralString(value, `"inactive":"`+WithheldReason+`"`)
 }

@@ -39,6 +39,10 @@ type Account struct {
 
 	OutageNotice *string `json:"outage_notice,omitempty" doc:"time before an outage notice, such as 2h, or off, or default. Unchanged if omitted from a PUT"`
 
+	Name      *string `json:"name,omitempty" doc:"the customer's name. Unchanged if omitted from a PUT; empty clears it"`
+	Reference *string `json:"reference,omitempty" doc:"the customer number. Unchanged if omitted from a PUT; empty clears it"`
+	Note      *string `json:"note,omitempty" doc:"free text, which only staff see. Unchanged if omitted from a PUT; empty clears it"`
+
 	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"password for the user in route. If omitted or empty, the stored one is kept unless the host or user changes"`
 	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"like route_password, for fallback_route"`
 }
@@ -95,6 +99,10 @@ type AccountPatch struct {
 
 	OutageNotice *string `json:"outage_notice,omitempty" doc:"as in Account"`
 
+	Name      *string `json:"name,omitempty"`
+	Reference *string `json:"reference,omitempty"`
+	Note      *string `json:"note,omitempty"`
+
 	MaxMailboxes     *int   `json:"max_mailboxes,omitempty" doc:"the allowance's number of mailboxes; on a default allowance, the space changes in proportion"`
 	MailboxSpace     *int64 `json:"mailbox_space,omitempty" doc:"the allowance's space in bytes"`
 	DefaultAllowance bool   `json:"default_allowance,omitempty" doc:"restore the default allowance, before the other two fields apply"`
@@ -134,6 +142,7 @@ type FieldSyntax string
 // The values of FieldSyntax. The flag of a list is repeatable.
 const (
 	SyntaxText      FieldSyntax = ""
+	SyntaxLines     FieldSyntax = "lines" // text with line breaks
 	SyntaxBool      FieldSyntax = "bool"
 	SyntaxSize      FieldSyntax = "size"
 	SyntaxList      FieldSyntax = "list"       // a form separates the entries with spaces or commas
@@ -157,6 +166,14 @@ const (
 // they need more than a value.
 var AccountFields = []AccountField{
 	{
+		Name: "name", Show: "name",
+		Flag: "name", Help: "the customer's name",
+		Input: "name", Label: "Name",
+	}, {
+		Name: "reference", Show: "reference",
+		Flag: "reference", Help: "the customer number in your billing system",
+		Input: "reference", Label: "Reference", Hint: "The customer number in your billing system",
+	}, {
 		Name: "plan", Show: "plan", Default: "free", Choices: []FieldChoice{{"free", "free"}, {"paid", "paid"}},
 		Flag: "plan", Help: "service plan, which sets the sending limits and price: free or paid",
 		Input: "plan", Label: "Plan",
@@ -223,6 +240,10 @@ var AccountFields = []AccountField{
 		Choices: []FieldChoice{{"reject", "reject new mail"}, {"defer", "defer new mail; senders retry"}, {"default", "server default"}},
 		Flag:    "when-full", Help: "reply to new mail while the quota is full: reject (552), defer (452, so senders retry) or default (quota.when_full)",
 		Input: "when-full", Label: "When storage is full",
+	}, {
+		Name: "note", Show: "note", Syntax: SyntaxLines,
+		Flag: "note", Help: "free text, which customers and partners never see",
+		Input: "note", Label: "Note", Hint: "Customers and partners never see it",
 	}, {
 		Name: "inactive",
 		Flag: "inactive", Help: "disable the account with this reason; its mail is deferred for spool.trash_retention, then rejected",

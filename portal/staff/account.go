@@ -159,3 +159,11 @@ func retryAccount(req *web.Request) error {
 	}
 	return req.RedirectWithNote(customerPath(login), n)
 }
+
+// NoteLines returns the lines of the account's note.
+func (p *accountPage) NoteLines() []string {
+	if p.Account.Note == nil {
+		return nil
+	}
+	return splitLines(*p.Account.Note)
+}

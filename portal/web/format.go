@@ -48,7 +48,7 @@ func (f Formatter) funcs() template.FuncMap {
 		"rfc3339":     rfc3339,
 		"decimal":     f.Decimal,
 		"day":         f.Day,
-		"display":     func(value any) string { return idn.Display(Sanitize(fmt.Sprint(value))) },
+		"display":     display,
 		"sanitize":    func(value any) string { return Sanitize(fmt.Sprint(value)) },
 		"zone":        f.zoneName,
 		"percent":     Percent,
@@ -240,6 +240,14 @@ func DisplayName(actor string) string {
 		return Sanitize(name)
 	}
 	return Sanitize(actor)
+}
+
+// display formats untrusted text, which may be an optional field, for a page.
+func display(value any) string {
+	if text, ok := value.(*string); ok && text != nil {
+		value = *text
+	}
+	return idn.Display(Sanitize(fmt.Sprint(value)))
 }
 
 func rfc3339(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -100,7 +100,7 @@ each account in it to its exported state, but keeps any domains added since.
          access, inactive, route, aliases, filtered, domains, fallback_route,
          relay_networks, radius_names, send_as, login_address, allowance (such as
          "10 5GiB"), when_full (reject, defer, or empty for the default), outage_notice,
-         route_password, fallback_route_password, password_hash, and the
+         name, reference, note, route_password, fallback_route_password, password_hash, and the
          account's filter settings (spam, greylist and so on). Separate RADIUS names with
          commas, and other list items with spaces. Route passwords are never exported,
          and an empty cell keeps any password.
@@ -110,8 +110,8 @@ each account in it to its exported state, but keeps any domains added since.
   jsonl  One object per line, with the fields of "bsmtpd account show -o json". This
          format includes each domain's filter settings. To get those as CSV, use
          "bsmtpd domain export". An export omits unset subdomains, backup MX, fallback
-         and address routes, relay networks, RADIUS names, send_as, allowances, when_full and
-         outage_notice, so importing it does not clear them.
+         and address routes, relay networks, RADIUS names, send_as, allowances, when_full,
+         outage_notice, name, reference and note, so importing it does not clear them.
 
 Two more columns are yes or no, and are never exported. relay registers the fixed addresses
 as sending servers, or removes those. suspended is for an unpaid bill: the account's mail is
