@@ -5,30 +5,52 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"unicode"
 
+	"golang.org/x/text/unicode/norm"
+
+	"bsmtpd/internal/cborscan"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
 // Search returns up to limit accounts after the given login, in login order, that contain query in their login,
-// contact, aliases, RADIUS names, route host, inactive reason, domain names, fixed addresses or the addresses of
-// their user mailboxes. It filters on the raw bytes before decoding, so searching 100,000 accounts takes tens of
-// milliseconds.
+// name, reference, contact, aliases, RADIUS names, route host, inactive reason, domain names, fixed addresses or the
+// addresses of their user mailboxes. It filters on the raw bytes before decoding, so searching 100,000 accounts takes
+// tens of milliseconds.
 func (r Reader) Search(query string, after mail.Login, limit int) (out []Account, err error) {
 	query = strings.ToLower(strings.TrimSpace(query))
 	indexMatches, err := r.searchIndexes(query)
 	if err != nil {
 		return nil, err
 	}
+	name := foldName(query)
+	var folded []byte
+	mayMatch := func(login, record []byte) bool {
+		folded = appendLower(folded[:0], record)
+		return indexMatches[mail.Login(login)] || bytes.Contains(folded, []byte(query)) || mayHaveName(record, name)
+	}
+	// The raw match may be outside the searched fields.
+	matches := func(a *Account) bool { return indexMatches[a.Login] || a.containsText(query) }
+	return r.searchAccounts(after, limit, mayMatch, matches)
+}
+
+// SearchNames is like Search, but matches only the name and the reference.
+func (r Reader) SearchNames(query string, limit int) ([]Account, error) {
+	name := foldName(query)
+	mayMatch := func(_, record []byte) bool { return mayHaveName(record, name) }
+	return r.searchAccounts("", limit, mayMatch, func(a *Account) bool { return a.hasName(name) })
+}
+
+// searchAccounts returns up to limit accounts that match, without user mailboxes. It decodes only the records that may match.
+func (r Reader) searchAccounts(after mail.Login, limit int, mayMatch func(login, record []byte) bool, matches func(*Account) bool) (out []Account, err error) {
 	lower := accountKey(after)
 	if after != "" {
 		lower = append(lower, 0)
 	}
 	var decodeErr error
-	var folded []byte
 	for k, v := range r.R.Scan(lower, kv.PrefixEnd([]byte(accountPrefix)), &err) {
-		login := k[len(accountPrefix):]
-		if folded = appendLower(folded[:0], v); query != "" && !bytes.Contains(login, []byte(query)) && !indexMatches[mail.Login(login)] && !bytes.Contains(folded, []byte(query)) {
+		if !mayMatch(k[len(accountPrefix):], v) {
 			continue
 		}
 		a, derr := accountTable.Decode(k, v)
@@ -36,7 +58,7 @@ func (r Reader) Search(query string, after mail.Login, limit int) (out []Account
 			decodeErr = derr
 			continue
 		}
-		if a.IsMailbox() || query != "" && !indexMatches[a.Login] && !a.containsText(query) { // the raw match may be outside the searched fields
+		if a.IsMailbox() || !matches(a) {
 			continue
 		}
 		if out = append(out, *a); len(out) == limit {
@@ -47,6 +69,43 @@ func (r Reader) Search(query string, after mail.Login, limit int) (out []Account
 		err = decodeErr
 	}
 	return out, err
+}
+
+// foldName converts a name to lower case without accents. It depends on the Unicode version, so no command may use it.
+func foldName(s string) string {
+	return strings.Map(func(r rune) rune {
+		if r > unicode.MaxASCII && unicode.Is(unicode.Mn, r) {
+			return -1
+		}
+		return unicode.ToLower(r)
+	}, norm.NFKD.String(s))
+}
+
+// containsName reports whether text contains a result of foldName that is not empty.
+func containsName(text, folded string) bool {
+	return folded != "" && strings.Contains(foldName(text), folded)
+}
+
+func (a *Account) hasName(folded string) bool {
+	return containsName(a.Name, folded) || containsName(a.Reference, folded)
+}
+
+// The CBOR map keys of Account.Name and Account.Reference.
+const (
+	accountNameField      = 35
+	accountReferenceField = 36
+)
+
+// mayHaveName is hasName for an encoded account. It also returns true for a malformed record, so that decoding reports
+// the damage.
+func mayHaveName(record cborscan.Value, folded string) bool {
+	return !record.Fields(func(field uint64, v cborscan.Value) bool {
+		if field != accountNameField && field != accountReferenceField {
+			return true
+		}
+		text, ok := v.Text()
+		return ok && !containsName(string(text), folded)
+	})
 }
 
 // appendLower appends src to dst, converting ASCII to lower case.
@@ -67,7 +126,7 @@ func (a *Account) containsText(query string) bool {
 			return true
 		}
 	}
-	return false
+	return a.hasName(foldName(query))
 }
 
 // searchIndexes finds accounts by domain name, fixed address, and the address or login of a user mailbox. It also

@@ -13,10 +13,16 @@ func TestSearchFindsAccountsByAnyField(t *testing.T) {
 	fx.mustPutAccount("jansen", withAliases("info", "jörg"), func(a *Account) { a.Contact = "Kees@installatie.example" })
 	fx.mustPutAccount("bakker", func(a *Account) { a.Addresses = []netip.Addr{netip.MustParseAddr("192.0.2.10")} })
 	fx.mustPutAccount("devries", func(a *Account) { a.Inactive = "Bill not paid" })
+	fx.mustPutAccount("k1", func(a *Account) { a.Name, a.Reference, a.Note = "Café\u00a0Émile", "DEB-0042", "secret" })
 	fx.mustPutDomain("brood.example", "bakker")
 	fx.mustPutDomain("jansen.example", "jansen")
 	for text, want := range map[string][]mail.Login{
-		"":                      {"bakker", "devries", "jansen"},
+		"":                      {"bakker", "devries", "jansen", "k1"},
+		"cafe emile":            {"k1"},
+		"CAFÉ":                  {"k1"},
+		"deb-0042":              {"k1"},
+		"secret":                nil,
+		"\u0301":                nil,
 		"jan":                   {"jansen"},
 		"  KEES ":               {"jansen"},
 		"jörg":                  {"jansen"},
@@ -45,7 +51,7 @@ func TestSearchFindsAccountsByAnyField(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Errorf("%q finds %q, not %q", text, got, want)
 		}
-		for _, login := range []mail.Login{"bakker", "devries", "jansen"} { // Matches must agree with Search
+		for _, login := range []mail.Login{"bakker", "devries", "jansen", "k1"} { // Matches must agree with Search
 			a, err := fx.reader().Account(login)
 			if err != nil {
 				t.Fatal(err)

@@ -21,7 +21,7 @@ func (h *FindHandler) RegisterCustomers(a huma.API) {
 }
 
 func (h *FindHandler) findCustomers(ctx context.Context, in *struct {
-	Text  string `query:"text" maxLength:"300" doc:"an email address, or text to match in the login, contact, aliases, domains or fixed IP addresses"`
+	Text  string `query:"text" maxLength:"300" doc:"an email address, or text to match in the login, name, reference, contact, aliases, domains or fixed IP addresses"`
 	After string `query:"after" doc:"cursor: the value of next in the previous response"`
 	Limit int    `query:"limit" minimum:"1" maximum:"500" default:"50"`
 }) (*endpoint.Response[wire.Customers], error) {
@@ -73,7 +73,8 @@ const maxCustomerDomains = 3
 
 func (h *FindHandler) customerToWire(a *directory.Account, now time.Time) (wire.Customer, error) {
 	node := h.Node
-	out := wire.Customer{Login: a.Login, Contact: a.Contact, Plan: string(a.Plan), Inactive: a.Inactive, Filtered: a.Filtered}
+	out := wire.Customer{Login: a.Login, Name: a.Name, Reference: a.Reference, Contact: a.Contact, Plan: string(a.Plan),
+		Inactive: a.Inactive, Filtered: a.Filtered}
 	if out.Plan == "" {
 		out.Plan = string(directory.PlanFree)
 	}

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -54,7 +55,7 @@ type finder struct {
 }
 
 func (h *FindHandler) findAny(ctx context.Context, in *struct {
-	Query string `query:"q" required:"true" maxLength:"1000" doc:"an email address, domain, login, IP address, queue ID or Message-ID"`
+	Query string `query:"q" required:"true" maxLength:"1000" doc:"an email address, domain, login, customer name or reference, IP address, queue ID or Message-ID"`
 }) (*endpoint.Response[wire.SearchResults], error) {
 	text := strings.Trim(endpoint.ExtractAddress(in.Query), "<>\"', ")
 	f := &finder{ctx: ctx, h: h, dir: h.Node.Directory(), Query: text, Hits: []wire.Hit{}, Looked: []string{}}
@@ -139,13 +140,47 @@ func (f *finder) find(text string) error {
 	}
 	if strings.HasPrefix(text, "@") || !strings.Contains(text, "@") && strings.Contains(text, ".") {
 		if d, err := mail.ParseDomain(idn.ToASCII(strings.TrimPrefix(text, "@"))); err == nil {
-			return f.findDomain(d)
+			if err := f.findDomain(d); err != nil || strings.HasPrefix(text, "@") {
+				return err
+			}
+			if slices.ContainsFunc(f.Hits, func(h wire.Hit) bool { return h.Kind == wire.HitAccount }) {
+				return nil // "bsmtpd account show DOMAIN" needs the owner alone
+			}
+			return f.findByName(text)
 		}
 	}
 	if strings.Contains(text, "@") {
 		return f.findEmail(text)
 	}
-	return f.findByPrefix(strings.ToLower(text))
+	return cmp.Or(f.findByPrefix(strings.ToLower(text)), f.findByName(text))
+}
+
+// findByName searches for customers whose name or reference contains text.
+func (f *finder) findByName(text string) error {
+	f.addSearched(fmt.Sprintf("a customer whose name or reference contains %q", text))
+	found, err := f.dir.SearchNames(text, maxHits+1)
+	if len(found) > maxHits {
+		found = found[:maxHits]
+		f.addMoreAccounts(text)
+	}
+	if len(found) > 0 && len(f.Hits) == 0 {
+		f.Else = nil // these suggestions are for a search without results
+	}
+	for _, a := range found {
+		reason := ""
+		if a.Reference != "" {
+			reason = "has the reference " + a.Reference
+		}
+		f.addAccount(a.Login, reason)
+	}
+	return err
+}
+
+// addMoreAccounts notes once that more customers match text.
+func (f *finder) addMoreAccounts(text string) {
+	if !slices.ContainsFunc(f.More, func(m wire.MoreHits) bool { return m.Kind == wire.HitAccount }) {
+		f.More = append(f.More, wire.MoreHits{Kind: wire.HitAccount, Text: fmt.Sprintf("customers that match %q", text), Params: params{"text": text}})
+	}
 }
 
 func (f *finder) addSearched(description string) { f.Looked = append(f.Looked, description) }
@@ -155,9 +190,14 @@ func (f *finder) addAccount(login mail.Login, reason string) {
 	if a, _ := f.dir.Account(login); a != nil && a.IsMailbox() {
 		login, reason = a.Owner, "has the mailbox "+string(a.PrimaryAddress())
 	}
-	if !slices.ContainsFunc(f.Hits, func(h wire.Hit) bool { return h.Kind == wire.HitAccount && h.Name == string(login) }) {
-		f.Hits = append(f.Hits, wire.Hit{Kind: wire.HitAccount, Name: string(login), Text: reason})
+	if slices.ContainsFunc(f.Hits, func(h wire.Hit) bool { return h.Kind == wire.HitAccount && h.Name == string(login) }) {
+		return
 	}
+	hit := wire.Hit{Kind: wire.HitAccount, Name: string(login), Text: reason}
+	if a, _ := f.dir.Account(login); a != nil {
+		hit.CustomerName = a.Name
+	}
+	f.Hits = append(f.Hits, hit)
 }
 
 // findMessage searches for an ID in the history, and then in the queues, because locally generated notices have no
@@ -397,10 +437,10 @@ func (f *finder) findByPrefix(text string) error {
 		f.addAccount(d.Login, "owns "+string(d.Name))
 	}
 	if more {
-		f.More = append(f.More, wire.MoreHits{Kind: wire.HitAccount, Text: fmt.Sprintf("customers that match %q", text), Params: params{"text": text}})
+		f.addMoreAccounts(text)
 	}
 	if len(f.Hits) == 0 {
-		f.addHint("To match any part of a name, search the customer list.")
+		f.addHint("To match any part of a login or domain, search the customer list.")
 	}
 	return err
 }

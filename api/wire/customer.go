@@ -15,6 +15,8 @@ type Customers struct {
 // Customer is an account with a short summary of its status.
 type Customer struct {
 	Login     mail.Login    `json:"account"`
+	Name      string        `json:"name,omitempty"`
+	Reference string        `json:"reference,omitempty"`
 	Contact   mail.Address  `json:"contact,omitempty"`
 	Domains   []mail.Domain `json:"domains,omitempty" doc:"the first three domains"`
 	More      int           `json:"more,omitempty" doc:"number of additional domains"`

@@ -39,6 +39,8 @@ type Hit struct {
 	Name string `json:"name" doc:"a login, a queue name, or the ID of a message or rejected attempt"`
 	Text string `json:"text,omitempty" doc:"reason for the match"`
 
+	CustomerName string `json:"customer_name,omitempty" doc:"for an account, its name"`
+
 	// The remaining fields are set only for messages.
 	Time       time.Time  `json:"time,omitzero"`
 	Sender     string     `json:"sender,omitempty"`
@@ -50,6 +52,14 @@ type Hit struct {
 	InMailbox  bool       `json:"in_mailbox,omitempty" doc:"see HistoryRow"`
 	InJunk     bool       `json:"in_junk,omitempty" doc:"see HistoryRow"`
 	OnHold     bool       `json:"on_hold,omitempty" doc:"see HistoryRow"`
+}
+
+// Description returns the customer's name, if any, and the reason for the match.
+func (h *Hit) Description() string {
+	if h.CustomerName == "" || h.Text == "" {
+		return h.CustomerName + h.Text
+	}
+	return h.CustomerName + ", " + h.Text
 }
 
 // IsDeferred reports whether the attempt was deferred (4xx). The sending server retries it, so the sender has received

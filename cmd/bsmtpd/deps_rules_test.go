@@ -88,6 +88,7 @@ var importLimits = map[string]string{
 	// These are state packages.
 	"mail/mimeparse":             "golang.org/x/net/html golang.org/x/text/encoding",
 	"mail/tlspolicy":             "host",
+	"account/directory":          "golang.org/x/text/unicode/norm", // only for searches
 	"account/auth/pwhash":        "github.com/go-crypt github.com/xdg-go golang.org/x/crypto",
 	"filter/attachment":          "github.com/bodgit/sevenzip github.com/klauspost/compress/zstd github.com/nwaples/rardecode github.com/ulikunitz/xz golang.org/x/text/encoding",
 	"filter/classifier":          "golang.org/x/net/publicsuffix",

@@ -3,6 +3,7 @@ package accountcmd
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,13 +19,14 @@ func accountFind(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "find TEXT",
 		Short: "Search for accounts and show their status",
-		Long: `Search for accounts by email address, or by part of a login, contact, alias, domain,
-mailbox address or fixed IP address. The exit code is 3 if nothing matches.`,
+		Long: `Search for accounts by email address, or by part of a login, name, reference, contact,
+alias, domain, mailbox address or fixed IP address. Case is ignored, and so are accents in
+a name. The exit code is 3 if nothing matches.`,
 		Example: `  bsmtpd account find jansen
   bsmtpd account find kees@jansen.example`,
 		Args: cli.ExactArgs("TEXT"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			t := a.Table("LOGIN", "~DOMAINS", "~ADDRESSES", a.Label(">QUEUED", ">WAITING"), ">QUOTA", "STATE")
+			t := a.Table(withName(a, "~NAME", "LOGIN", "~DOMAINS", "~ADDRESSES", a.Label(">QUEUED", ">WAITING"), ">QUOTA", "STATE")...)
 			n, cursor := 0, ""
 			if limit <= 0 {
 				limit = math.MaxInt
@@ -36,8 +38,8 @@ mailbox address or fixed IP address. The exit code is 3 if nothing matches.`,
 				}
 				for _, customer := range page.Rows {
 					if n++; !a.JSON() {
-						t.Row(string(customer.Login), formatDomains(&customer), strings.Join(customer.Addresses, " "),
-							fmt.Sprint(customer.Messages), fmt.Sprintf("%.1f%%", customer.QuotaPercent), customerState(&customer))
+						t.Row(withName(a, customer.Name, string(customer.Login), formatDomains(&customer), strings.Join(customer.Addresses, " "),
+							fmt.Sprint(customer.Messages), fmt.Sprintf("%.1f%%", customer.QuotaPercent), customerState(&customer))...)
 					} else if err := a.PrintJSON(customer); err != nil {
 						return err
 					}
@@ -47,7 +49,7 @@ mailbox address or fixed IP address. The exit code is 3 if nothing matches.`,
 				}
 			}
 			if n == 0 {
-				return a.NoMatch("no account has %q in its login, contact, domains or addresses", args[0])
+				return a.NoMatch("no account has %q in its login, name, reference, contact, domains or addresses", args[0])
 			}
 			defer a.NoteMore(cursor != "")
 			return t.Flush()
@@ -55,6 +57,15 @@ mailbox address or fixed IP address. The exit code is 3 if nothing matches.`,
 	}
 	c.Flags().IntVar(&limit, "limit", 100, "maximum number of results (0 for all)")
 	return c
+}
+
+// withName adds the customer's name to the cells of a list of accounts. It follows the login, except in CSV, where the
+// released columns keep their positions.
+func withName(a *cli.App, name string, cells ...string) []string {
+	if a.CSV() {
+		return append(cells, name)
+	}
+	return slices.Insert(cells, 1, name)
 }
 
 func formatDomains(c *wire.Customer) string {

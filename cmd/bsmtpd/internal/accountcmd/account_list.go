@@ -36,17 +36,14 @@ its delivery. It is active if it is neither suspended nor inactive.`,
 				}
 			}
 			list := cli.List[wire.Account]{
-				Columns: []string{
-					"LOGIN", "PLAN", "ACCESS", "~ADDRESSES", "~ROUTE", ">QUOTA", "LOCALE", "FILTERED", "STATE",
-				},
+				Columns: withName(a, "~NAME", "LOGIN", "PLAN", "ACCESS", "~ADDRESSES", "~ROUTE", ">QUOTA", "LOCALE", "FILTERED", "STATE"),
 				Row: func(t *output.Table, acc wire.Account) {
 					state := formatActive(acc.Inactive)
 					if acc.Inactive == "" && suspended["account/"+string(acc.Login)] {
 						state = "suspended"
 					}
-					t.Row(string(acc.Login), acc.Plan, acc.Access, strings.Join(acc.Addresses, " "), acc.Route,
-						formatQuota(acc.Quota),
-						acc.Locale, output.YesNo(acc.Filtered), state)
+					t.Row(withName(a, valueOf(acc.Name), string(acc.Login), acc.Plan, acc.Access, strings.Join(acc.Addresses, " "), acc.Route,
+						formatQuota(acc.Quota), acc.Locale, output.YesNo(acc.Filtered), state)...)
 				},
 				Empty:     "there are no accounts; add one with \"bsmtpd account add LOGIN\"",
 				NamesOnly: namesOnly,

@@ -20,7 +20,8 @@ func FindCommand(a *cli.App) *cobra.Command {
 		Use:   "find TEXT",
 		Short: "Search for a message or a customer",
 		Long: `Search for a message or a customer by email address, domain, login, IP address, queue ID or
-Message-ID header. Exit code 3 means that nothing was found.
+Message-ID header, or by part of a customer's name or reference.
+Exit code 3 means that nothing was found.
 
 An address or a domain also matches the From header, if the setting history.subjects is on.`,
 		Example: `  bsmtpd find info@jansen.example
@@ -86,7 +87,7 @@ func showFindResults(a *cli.App, f *wire.SearchResults) error {
 		case h.IsDeferred():
 			state = a.Label("deferred", "put off")
 		}
-		cells := []string{h.Kind, h.Name, timestamp, h.Sender, strings.Join(h.Recipients, " "), state, h.Text, strings.Join(h.HeaderFrom, " ")}
+		cells := []string{h.Kind, h.Name, timestamp, h.Sender, strings.Join(h.Recipients, " "), state, h.Description(), strings.Join(h.HeaderFrom, " ")}
 		t.Row(cells[:len(columns)]...)
 		if !a.CSV() {
 			t.Note(headerFromLabel, historyview.OtherFrom(h.Sender, h.HeaderFrom))
