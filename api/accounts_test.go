@@ -107,6 +107,24 @@ func TestReplacingAnAccountChecksItsVersion(t *testing.T) {
 	}
 }
 
+func TestReplacingAnAccountKeepsAnOmittedName(t *testing.T) {
+	fx := newFixture(t)
+	for _, a := range []wire.Account{
+		{Login: "jansen", Name: new(" Jansen "), Reference: new("7"), Note: new("late")},
+		{Login: "jansen", Reference: new("")},
+	} {
+		if _, err := fx.admin.PutAccount(fx.ctx(), a); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, text := serveRequest(fx.server.admin, "GET", "/api/v1/accounts/jansen", "")
+	if !strings.Contains(text, `"name":"Jansen","note":"late"`) {
+		t.Error(text)
+	}
+	_, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Note: new(strings.Repeat("x", 4001))})
+	wantKind(t, err, mail.Invalid, "note: the text is too long")
+}
+
 func TestWrongFieldsAreNamed(t *testing.T) {
 	fx := newFixture(t)
 	for word, a := range map[string]wire.Account{
