@@ -101,9 +101,11 @@ type Suspension struct {
 	Hold  Hold            `cbor:"1,keyasint"`
 }
 
-// ImportSuspensionReason is the reason of a suspension that the column "suspended" of an account import has set. It is
-// stored and must not change.
-const ImportSuspensionReason = "the account is suspended in an imported file"
+// The reasons of the suspensions that an account import sets. They are stored and must not change.
+const (
+	ImportSuspensionReason = "the account is suspended in an imported file" // by the column "suspended"
+	SyncSuspensionReason   = "the account has left the billing file"
+)
 
 // DSNKey identifies a PendingDSN.
 type DSNKey struct {

@@ -26,4 +26,9 @@ func legacyRejection(r mail.Reply) fault.Info {
 
 // IsFromImport reports whether an import has set the suspension, and may therefore end it. A suspension has no code,
 // so its reason decides.
-func (s *Suspension) IsFromImport() bool { return s.Hold.Reason == ImportSuspensionReason }
+func (s *Suspension) IsFromImport() bool {
+	return s.Hold.Reason == ImportSuspensionReason || s.IsFromSync()
+}
+
+// IsFromSync reports whether the import was a sync, and the account has left its file.
+func (s *Suspension) IsFromSync() bool { return s.Hold.Reason == SyncSuspensionReason }

@@ -1,10 +1,11 @@
 package directory
 
 import (
-	"fmt"
+	"net/netip"
 	"slices"
 
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
 )
 
 // This file lets accounts exchange names that only one account can have; see PutAccounts.Exchange.
@@ -16,7 +17,7 @@ const MaxExchange = 10_000
 func (a *Account) UniqueNames() (names []string) {
 	a.WithoutNames(func(name string) bool {
 		names = append(names, name)
-		return false
+		return true // saves copying the lists
 	})
 	return names
 }
@@ -24,17 +25,18 @@ func (a *Account) UniqueNames() (names []string) {
 // WithoutNames returns a copy of the account without those of its UniqueNames that match.
 func (a *Account) WithoutNames(matches func(name string) bool) Account {
 	out := *a
-	out.Addresses = withoutNames("address", a.Addresses, matches)
-	out.Aliases = withoutNames("alias", a.Aliases, matches)
-	out.MailAddresses = withoutNames("address", a.MailAddresses, matches)
-	out.RADIUSNames = withoutNames("RADIUS name", a.RADIUSNames, matches)
-	out.RelayNetworks = withoutNames("relay network", a.RelayNetworks, matches)
+	out.Addresses = without(a.Addresses, func(ip netip.Addr) bool { return matches("address " + ip.String()) })
+	out.Aliases = without(a.Aliases, func(alias string) bool { return matches("alias " + alias) })
+	out.MailAddresses = without(a.MailAddresses, func(address mail.Address) bool { return matches("address " + string(address)) })
+	out.RADIUSNames = without(a.RADIUSNames, func(name string) bool { return matches("RADIUS name " + name) })
+	out.RelayNetworks = without(a.RelayNetworks, func(n netip.Prefix) bool { return matches("relay network " + n.String()) })
 	return out
 }
 
-func withoutNames[T any](kind string, list []T, matches func(name string) bool) (kept []T) {
+// without returns a copy of list without the items that match, or nil if none is left.
+func without[T any](list []T, matches func(T) bool) (kept []T) {
 	for _, item := range list {
-		if !matches(kind + " " + fmt.Sprint(item)) {
+		if !matches(item) {
 			kept = append(kept, item)
 		}
 	}

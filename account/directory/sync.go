@@ -18,8 +18,8 @@ const (
 	SyncLeft   SyncState = 2 // the account was listed, and has left the file
 )
 
-// LeftReason is the Account.Inactive of an account that a sync has disabled because it left the file. It is also the
-// reason of that account's suspension. It is stored and must not change.
+// LeftReason is the Account.Inactive of an account that a sync has disabled because it left the file. It is stored
+// and must not change.
 const LeftReason = "no longer listed in the billing file"
 
 // SyncStates returns the state of each login that a sync has listed. A damaged record is omitted.

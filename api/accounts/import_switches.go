@@ -5,7 +5,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
@@ -79,19 +78,21 @@ func (imp *accountImporter) planSuspension(w *accountWrite) ([]switchChange, err
 		return nil, err
 	}
 	isWanted := w.Suspended != nil && *w.Suspended
-	isOwn := current != nil && current.IsFromImport()
-	hasLeft := current != nil && current.Hold.Reason == directory.LeftReason
-	mayReplace := current == nil || isOwn || hasLeft && isReturning
+	hasLeft := current != nil && current.IsFromSync()
 	change := switchChange{line: w.Line, login: login}
 	switch {
-	case isWanted && !mayReplace:
-		imp.warn(fmt.Sprintf("account %s keeps the suspension by %s, which does not defer its submissions; to replace it: bsmtpd delivery resume %s, and import again",
-			login, current.Hold.By, current.Scope))
+	case hasLeft && !isReturning: // a plain import does not bring the account back
 		return nil, nil
-	case isWanted && !isOwn:
+	case current != nil && !current.IsFromImport():
+		if isWanted {
+			imp.warn(fmt.Sprintf("account %s keeps the suspension by %s, which does not defer its submissions; "+
+				"to replace it, run this and import again: bsmtpd delivery resume %s", login, current.Hold.By, current.Scope))
+		}
+		return nil, nil
+	case isWanted && current == nil, isWanted && hasLeft:
 		change.field = wire.Field{Name: "suspended", Old: "false", New: "true"}
 		change.apply = func() error { return imp.suspend(login, spool.Suspend{Reason: spool.ImportSuspensionReason}) }
-	case !isWanted && current != nil && mayReplace:
+	case !isWanted && current != nil:
 		change.field = wire.Field{Name: "suspended", Old: "true", New: "false"}
 		change.apply = func() error { return imp.suspend(login, spool.Suspend{Resume: true}) }
 	default:

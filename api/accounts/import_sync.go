@@ -60,7 +60,7 @@ func newSyncer(imp *accountImporter, maxRemovals int) (_ *syncer, err error) {
 	}
 	suspensions, err := imp.node.Spool().Suspensions()
 	for _, suspension := range suspensions {
-		if suspension.Hold.Reason == directory.LeftReason {
+		if suspension.IsFromSync() {
 			s.suspended[spool.QueueName(suspension.Scope).Login()] = true
 		}
 	}

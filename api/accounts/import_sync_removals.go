@@ -122,7 +122,7 @@ func (s *syncer) disableLeavers() error {
 		}
 		isLasting := current != nil && current.Hold.Until == 0
 		if a != nil && !a.IsMailbox() && !isLasting {
-			apply := func() error { return s.imp.suspend(login, spool.Suspend{Reason: directory.LeftReason}) }
+			apply := func() error { return s.imp.suspend(login, spool.Suspend{Reason: spool.SyncSuspensionReason}) }
 			suspensions = append(suspensions, switchChange{login: login, field: wire.Field{Name: "suspended"}, apply: apply})
 		}
 	}
