@@ -196,11 +196,37 @@ func (cs columns) find(name string) *column {
 	return nil
 }
 
-// inherit copies the fields that are not present in a file from the stored record.
-func (cs columns) inherit(stored columns, present []string) {
-	for i, c := range cs {
+// storedColumn is a column whose field is in the stored struct. Merging and comparing need no table of columns then, which
+// would be built several times for each record of a file.
+type storedColumn struct {
+	name  string
+	index int // of the field
+}
+
+type storedColumns []storedColumn
+
+var accountColumns, domainColumns = findStoredColumns()
+
+func findStoredColumns() (account, domain storedColumns) {
+	find := func(cs columns, stored any) (found storedColumns) {
+		for field, value := range reflect.ValueOf(stored).Elem().Fields() {
+			if i := slices.IndexFunc(cs, func(c column) bool { return c.value().UnsafeAddr() == value.UnsafeAddr() }); i >= 0 {
+				found = append(found, storedColumn{cs[i].name, field.Index[0]})
+			}
+		}
+		return found
+	}
+	var a Record
+	var d DomainRecord
+	return find(a.columns(), &a.Account), find(d.columns(), &d.Domain)
+}
+
+// inherit copies the fields that are not present in a file from one struct to another. Both are pointers.
+func (cs storedColumns) inherit(to, from any, present []string) {
+	dst, src := reflect.ValueOf(to).Elem(), reflect.ValueOf(from).Elem()
+	for _, c := range cs {
 		if !slices.Contains(present, c.name) {
-			c.value().Set(stored[i].value())
+			dst.Field(c.index).Set(src.Field(c.index))
 		}
 	}
 }
@@ -245,7 +271,9 @@ func DomainDifferences(old, d *Domain) []Difference {
 
 // HasSameSettings reports whether two canonical domains are equal in every column but the name, including passwords.
 func (d *Domain) HasSameSettings(o *Domain) bool {
-	return slices.EqualFunc(d.columns()[1:], o.columns()[1:], func(a, b column) bool { return reflect.DeepEqual(a.field, b.field) })
+	settings := *o
+	domainColumns.inherit(&settings, d, []string{"domain"})
+	return reflect.DeepEqual(&settings, o)
 }
 
 // DomainColumns returns the columns of a domain export, and the cell of each for a field that is not set.

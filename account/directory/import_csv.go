@@ -222,7 +222,7 @@ func readCSV[T any](r io.Reader, name string, layout csvLayout[T]) iter.Seq2[T, 
 				}
 				continue
 			}
-			row := csvRow{filter: map[string]string{}}
+			row := csvRow{names: make([]string, 0, len(cells)), cells: make([]string, 0, len(cells)), filter: map[string]string{}}
 			for i, index := range indexes {
 				switch {
 				case index >= len(layout.names):

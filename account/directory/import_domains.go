@@ -42,6 +42,9 @@ type ExtraColumns struct {
 	Names []string
 	Check func(map[string]string) error
 	Warn  textfile.WarnFunc // receives notices about unknown columns
+
+	// SkipsNext may be nil. If it returns true, ReadRecords yields an empty record instead of parsing the next one.
+	SkipsNext func() bool
 }
 
 func (e *ExtraColumns) check(values map[string]string) error {
@@ -53,9 +56,8 @@ func (e *ExtraColumns) check(values map[string]string) error {
 
 // merge returns the domain with its passwords, and with the fields that the file lacks copied from old, which may be nil.
 func (r *DomainRecord) merge(old *Domain) Domain {
-	merged := *r
-	merged.columns().inherit(cmp.Or(old, &Domain{}).columns(), r.present)
-	d := merged.Domain
+	d := r.Domain
+	domainColumns.inherit(&d, cmp.Or(old, &Domain{}), r.present)
 	if !r.specifies("addresses") {
 		d.SetKind(d.Kind) // only a mailbox domain inherits addresses
 	}

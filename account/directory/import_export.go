@@ -76,26 +76,33 @@ func withLine[T any](rec T, line int) T {
 // invalid record yields a *LineError, and iteration continues unless Fatal is set. Every record yielded without an
 // error has passed CheckAccount, CheckDomain and extra.Check.
 func ReadRecords(r io.Reader, name string, format Format, extra ExtraColumns) iter.Seq2[Record, error] {
-	check := func(rec Record, err error) (Record, error) {
-		if err == nil {
-			err = rec.checkFilters(&extra)
-		}
-		return rec, err
-	}
-	parse := func(line []byte) (Record, error) { return check(parseJSON(line, extra.Names)) }
+	parse := checked(&extra, func(line []byte) (Record, error) { return parseJSON(line, extra.Names) })
 	if format != FormatJSONLines {
 		similar := map[string]string{
 			"active": "inactive", "actief": "inactive", "enabled": "inactive", "disabled": "inactive", "status": "inactive",
 			"ip": "addresses", "ipaddress": "addresses", "language": "locale", "transport": "route",
 		}
-		parseRow := func(row csvRow) (Record, error) { return check(parseAccountRow(row)) }
-		return readFile(r, name, format, csvLayout[Record]{new(Record).columns().names(), similar, extra, parseRow}, parse)
+		return readFile(r, name, format, csvLayout[Record]{new(Record).columns().names(), similar, extra, checked(&extra, parseAccountRow)}, parse)
 	}
 	in := bufio.NewReaderSize(textfile.NewDecoder(r), 64<<10)
 	if isLegacyExport(in) {
-		return readJSON(in, name, func(line []byte) (Record, error) { return check(parseLegacyJSON(line, extra.Names)) })
+		return readJSON(in, name, checked(&extra, func(line []byte) (Record, error) { return parseLegacyJSON(line, extra.Names) }))
 	}
 	return readJSON(in, name, parse)
+}
+
+// checked adds extra.SkipsNext and extra.Check to a parser of records.
+func checked[T any](extra *ExtraColumns, parse func(T) (Record, error)) func(T) (Record, error) {
+	return func(input T) (Record, error) {
+		if extra.SkipsNext != nil && extra.SkipsNext() {
+			return Record{}, nil
+		}
+		rec, err := parse(input)
+		if err == nil {
+			err = rec.checkFilters(extra)
+		}
+		return rec, err
+	}
 }
 
 func readFile[T any](r io.Reader, name string, format Format, layout csvLayout[T], parse func([]byte) (T, error)) iter.Seq2[T, error] {

@@ -80,7 +80,7 @@ func (r *Record) inherit(old *Account) {
 	if a.Owner != "" { // the caller may have derived it from the address
 		r.specify("owner")
 	}
-	r.columns().inherit(old.columns(), r.present)
+	accountColumns.inherit(a, old, r.present)
 	if a.Removed = old.Removed; a.IsMailbox() && a.Quota == 0 {
 		a.Quota = old.Quota
 	}

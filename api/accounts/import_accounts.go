@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math/big"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -22,18 +21,18 @@ import (
 type accountImporter struct {
 	importer
 	handler *ImportHandler
+	format  directory.Format
 	replace bool    // clear the fields that have no column
 	sync    *syncer // nil for a plain import
 
-	batch    []accountWrite
-	inBatch  map[mail.Login]int // indexes into batch
-	imported big.Int            // a bit for the Index of each record that importFirst has taken
+	plan    importPlan
+	batch   []accountWrite
+	inBatch map[mail.Login]int // indexes into batch
 }
 
 // accountWrite is an account or user mailbox to import.
 type accountWrite struct {
 	directory.Record
-	isRepeated bool // an earlier batch had a record of the account
 
 	// prepare sets these.
 	old  *directory.Account // may be nil
@@ -48,25 +47,34 @@ func (h *ImportHandler) newAccountImporter(ctx context.Context, p *endpoint.Repo
 	return imp
 }
 
-// records iterates over the file. warn receives the notices about ignored input, and may be nil.
-func (imp *accountImporter) records(format directory.Format, warn textfile.WarnFunc) iter.Seq2[directory.Record, error] {
+// records iterates over the records of the file for whose Index isWanted returns true, and parses no others. warn
+// receives the notices about ignored input, and may be nil.
+func (imp *accountImporter) records(isWanted func(index int) bool, warn textfile.WarnFunc) iter.Seq2[directory.Record, error] {
 	return func(yield func(directory.Record, error) bool) {
-		clearMissing := imp.replace
+		clearMissing, index := imp.replace, 0
+		last := imp.plan.records - 1 // -1 in the first pass
+		for last > 0 && !isWanted(last) {
+			last--
+		}
 		columns := filterColumns()
+		columns.SkipsNext = func() bool { return !isWanted(index) }
 		columns.Warn = func(line int, text string) {
 			clearMissing = false // an ignored column may be a misspelling of a missing one
 			if warn != nil {
 				warn(line, text)
 			}
 		}
-		index := 0
-		for rec, err := range directory.ReadRecords(imp.file.Open(), imp.file.Name, format, columns) {
+		for rec, err := range directory.ReadRecords(imp.file.Open(), imp.file.Name, imp.format, columns) {
 			if clearMissing {
 				rec.ClearMissing()
 			}
 			rec.Index = index
 			index++
-			if !yield(rec, err) {
+			isSkipped := err == nil && !isWanted(rec.Index)
+			if !isSkipped && !yield(rec, err) {
+				return
+			}
+			if rec.Index == last {
 				return
 			}
 		}
@@ -74,21 +82,20 @@ func (imp *accountImporter) records(format directory.Format, warn textfile.WarnF
 }
 
 // run imports the file.
-func (imp *accountImporter) run(format directory.Format) error {
-	plan, err := imp.plan(imp.records(format, nil))
-	if err != nil {
+func (imp *accountImporter) run() error {
+	if err := imp.makePlan(); err != nil {
 		return err
 	}
-	if err := imp.sync.begin(plan); err != nil {
+	if err := imp.sync.begin(); err != nil {
 		return err
 	}
+	plan := &imp.plan
+	imp.Seen, imp.Done, imp.Unchanged = plan.unchanged, plan.unchanged, plan.unchanged
 	if err := imp.importFirst(plan.releases); err != nil {
 		return err
 	}
-	for rec, err := range imp.records(format, imp.file.WarnTo(imp.Reporter)) {
-		if plan.mailboxes.Bit(rec.Index) == 1 || imp.imported.Bit(rec.Index) == 1 {
-			continue
-		}
+	isWanted := func(index int) bool { return !plan.mailboxes.has(index) && !plan.finished.has(index) }
+	for rec, err := range imp.records(isWanted, imp.file.WarnTo(imp.Reporter)) {
 		if err := imp.add(rec, err); err != nil {
 			return err
 		}
@@ -96,7 +103,7 @@ func (imp *accountImporter) run(format directory.Format) error {
 	if err := imp.commit(); err != nil {
 		return err
 	}
-	if err := imp.importMailboxes(imp.records(format, nil), plan); err != nil {
+	if err := imp.importMailboxes(); err != nil {
 		return err
 	}
 	return imp.sync.finish()
@@ -122,7 +129,7 @@ func (imp *accountImporter) add(rec directory.Record, err error) error {
 func (imp *accountImporter) addToBatch(rec directory.Record) {
 	imp.at(&rec)
 	login := rec.Account.Login
-	isRepeated := imp.file.Conflicts.MarkImported(accountKey(login))
+	isRepeated := imp.plan.repeated.has(rec.Index)
 	if imp.sync.skips(&rec) {
 		if !isRepeated {
 			imp.Moved++
@@ -149,7 +156,7 @@ func (imp *accountImporter) addToBatch(rec directory.Record) {
 		return
 	}
 	imp.inBatch[login] = len(imp.batch)
-	imp.batch = append(imp.batch, accountWrite{Record: rec, isRepeated: isRepeated})
+	imp.batch = append(imp.batch, accountWrite{Record: rec})
 }
 
 // checkConflicts returns an error if another line of the file contradicts rec.
@@ -306,14 +313,16 @@ func (imp *accountImporter) finishAccounts(writes []*accountWrite) (recs []direc
 		if err != nil {
 			return nil, err
 		}
-		changes, err := imp.planSwitches(w)
+		changes, err := imp.planSwitches(&w.Record, &w.item.Account)
 		if err != nil {
 			return nil, err
 		}
 		for _, c := range changes {
-			settings = append(settings, c.field)
+			if imp.warn(c.obstacle); c.obstacle == "" {
+				settings = append(settings, c.field)
+				switches = append(switches, c)
+			}
 		}
-		switches = append(switches, changes...)
 		imp.recordAccount(w, append(settings, passwordChange(&w.Record)...))
 		recs = append(recs, w.Record)
 	}
@@ -324,27 +333,24 @@ func (imp *accountImporter) finishAccounts(writes []*accountWrite) (recs []direc
 // the account's record.
 func (imp *accountImporter) recordAccount(w *accountWrite, settings []wire.Field) {
 	old, current, dir := w.old, &w.item.Account, imp.node.Directory()
-	isSameRecord := old != nil && w.result.Version == old.Version
-	isUnchanged := isSameRecord && len(settings) == 0
-	if isUnchanged && w.isRepeated {
+	if old != nil && w.result.Version == old.Version && len(settings) == 0 {
+		if !imp.plan.repeated.has(w.Index) {
+			imp.count(false, !imp.sync.willDisable(current.Login))
+		}
 		return
 	}
-	imp.count(w.result.Created, isUnchanged && !imp.sync.willDisable(current.Login))
-	stored := old
-	if !isSameRecord {
-		imp.checkContact(old, current)
-		imp.warn(reusedAddressWarning(endpoint.CallerOf(imp.ctx), dir, old, current))
-		imp.warn(mailboxAliasWarning(old, current))
-		imp.warn(formerAddressWarning(dir, old, current))
-		imp.warn(overQuota(imp.node, old, current).Text())
-		stored, _ = dir.StoredAccount(current.Login)
-	}
-	if stored != nil { // the command has completed the routes
+	imp.count(w.result.Created, false)
+	imp.checkContact(old, current)
+	imp.warn(reusedAddressWarning(endpoint.CallerOf(imp.ctx), dir, old, current))
+	imp.warn(mailboxAliasWarning(old, current))
+	imp.warn(formerAddressWarning(dir, old, current))
+	imp.warn(overQuota(imp.node, old, current).Text())
+	if stored, _ := dir.StoredAccount(current.Login); stored != nil { // the command has completed the routes
 		current.Route = stored.Route
 		current.FallbackRoute = stored.FallbackRoute
 	}
 	imp.warn(joinNotes(passwordWarning("account", string(current.Login), current.Route, current.FallbackRoute), fallbackWarning(current, nil)))
-	if imp.reportChanges && !isUnchanged {
+	if imp.reportChanges {
 		imp.addChange("account/"+string(current.Login), w.result.Created, directory.Differences(old, current), append(settings, imp.renumbered(old, current)...))
 	}
 }

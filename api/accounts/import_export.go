@@ -68,8 +68,8 @@ func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *impo
 	return func(ctx context.Context, in *importQuery) (*huma.StreamResponse, error) {
 		return h.Streams.ImportBuffered(ctx, &in.ImportQuery, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
 			imp := h.newAccountImporter(ctx, p, file, !replace, in.Force)
-			imp.replace = replace
-			return imp.run(directory.Format(in.Format))
+			imp.format, imp.replace = directory.Format(in.Format), replace
+			return imp.run()
 		})
 	}
 }

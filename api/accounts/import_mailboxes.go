@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -22,22 +21,24 @@ import (
 // This file imports and exports user mailboxes and password hashes.
 
 // importMailboxes writes the user mailboxes. It runs after the accounts, when all domains exist.
-func (imp *accountImporter) importMailboxes(records iter.Seq2[directory.Record, error], plan *importPlan) error {
-	if plan.mailboxes.Sign() == 0 {
+func (imp *accountImporter) importMailboxes() error {
+	plan := &imp.plan
+	if plan.mailboxes.bits.Sign() == 0 {
 		return nil
 	}
 	if err := imp.importFirst(plan.mailboxReleases); err != nil {
 		return err
 	}
-	for rec, err := range records {
+	isWanted := func(index int) bool { return plan.mailboxes.has(index) && !plan.finished.has(index) }
+	for rec, err := range imp.records(isWanted, nil) {
 		lineErr, ok := errors.AsType[*directory.LineError](err)
-		if ok && lineErr.Fatal && rec.Index < plan.mailboxes.BitLen() { // it was readable before
+		if ok && lineErr.Fatal && rec.Index < plan.mailboxes.bits.BitLen() { // it was readable before
 			return imp.abortError("accounts", err)
 		}
-		if plan.mailboxes.Bit(rec.Index) == 0 || imp.imported.Bit(rec.Index) == 1 {
+		if err != nil { // it has been reported
 			continue
 		}
-		if err := imp.add(rec, err); err != nil {
+		if err := imp.add(rec, nil); err != nil {
 			return err
 		}
 	}

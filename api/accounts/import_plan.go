@@ -2,11 +2,12 @@ package accounts
 
 import (
 	"errors"
-	"iter"
 	"math/big"
 	"slices"
+	"sync"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/filter/policy"
 )
 
 // This file judges an account file as a whole before anything is written. A row can take an address, alias or RADIUS
@@ -18,12 +19,23 @@ type importPlan struct {
 	unreadable int   // records that have an error
 	fatal      error // why the rest of the file cannot be read
 
-	mailboxes big.Int // a bit for the Index of each user mailbox
+	mailboxes recordSet
+	repeated  recordSet // an earlier record has the same login
+
+	// While makePlan runs, only planRecord uses the remaining fields.
+	finished  recordSet // it would change nothing, or importFirst has taken it
+	unchanged int64     // the accounts that makePlan has added to finished
 
 	releases []release
 	// These mailboxes change their mail addresses, which may be in a domain that the file adds.
 	mailboxReleases []release
 }
+
+// recordSet is a set of records, by their Index.
+type recordSet struct{ bits big.Int }
+
+func (s *recordSet) add(index int)      { s.bits.SetBit(&s.bits, index, 1) }
+func (s *recordSet) has(index int) bool { return s.bits.Bit(index) == 1 }
 
 // release is a record that gives up some of its account's directory.Account.UniqueNames.
 type release struct {
@@ -31,14 +43,28 @@ type release struct {
 	givesUp, takes []string
 }
 
-// plan makes the first pass over the file. It changes nothing.
-func (imp *accountImporter) plan(records iter.Seq2[directory.Record, error]) (*importPlan, error) {
-	plan := &importPlan{}
-	for rec, err := range records {
+// makePlan makes the first pass over the file. It changes nothing. One batch of records is compared with the stored
+// accounts while the next one is read, because both take about as long.
+func (imp *accountImporter) makePlan() error {
+	plan := &imp.plan
+	var comparison sync.WaitGroup
+	defer comparison.Wait()
+	var batch []plannedRecord
+	compareBatch := func() {
+		comparison.Wait()
+		records := batch
+		batch = nil
+		comparison.Go(func() {
+			for i := range records {
+				imp.planRecord(&records[i])
+			}
+		})
+	}
+	for rec, err := range imp.records(func(int) bool { return true }, nil) {
 		plan.records++
 		if err != nil {
 			if tooLong := imp.file.CheckLength(err); tooLong != nil {
-				return nil, tooLong
+				return tooLong
 			}
 			if lineErr, ok := errors.AsType[*directory.LineError](err); ok && lineErr.Fatal {
 				plan.fatal = err
@@ -46,37 +72,57 @@ func (imp *accountImporter) plan(records iter.Seq2[directory.Record, error]) (*i
 			plan.unreadable++
 			continue
 		}
-		isRepeated := imp.file.Conflicts.Has(accountKey(rec.Account.Login))
+		isFirst := !imp.file.Conflicts.Has(accountKey(rec.Account.Login))
+		if !isFirst {
+			plan.repeated.add(rec.Index)
+		}
 		if err := imp.file.Conflicts.Add(rec.Line, accountAssignments(&rec)...); err != nil {
-			return nil, err
+			return err
 		}
 		if rec.IsMailbox() {
-			plan.mailboxes.SetBit(&plan.mailboxes, rec.Index, 1)
+			plan.mailboxes.add(rec.Index)
 		}
-		if !isRepeated {
-			imp.planRecord(plan, rec)
+		batch = append(batch, plannedRecord{rec, isFirst})
+		if imp.file.BatchIsFull(len(batch), directory.MaxBatch) {
+			compareBatch()
 		}
 	}
-	return plan, nil
+	compareBatch()
+	comparison.Wait()
+	if imp.file.Conflicts.Found { // a record that changes nothing may contradict another one
+		plan.finished, plan.unchanged = recordSet{}, 0
+	}
+	return nil
 }
 
-// planRecord compares the first record of an account with the stored one. The second pass reports any error.
-func (imp *accountImporter) planRecord(plan *importPlan, rec directory.Record) {
-	resolved := rec
+type plannedRecord struct {
+	directory.Record
+	isFirst bool // no earlier record has the same login
+}
+
+// planRecord compares a record with the stored account. The second pass reports any error.
+func (imp *accountImporter) planRecord(rec *plannedRecord) {
+	plan, resolved := &imp.plan, rec.Record
 	if rec.IsMailbox() && imp.resolveMailbox(&resolved) != nil {
 		return
 	}
 	old, _ := imp.node.Directory().StoredAccount(resolved.Account.Login)
-	if old == nil {
-		imp.sync.list(&resolved, nil, nil)
+	merged := resolved.Merge(old)
+	isOpen := imp.sync.list(&resolved, old, &merged)
+	if old == nil || !isOpen {
 		return
 	}
-	merged := resolved.Merge(old)
-	imp.sync.list(&resolved, old, &merged)
+	if !rec.IsMailbox() && imp.changesNothing(&rec.Record, old, &merged) {
+		plan.finished.add(rec.Index)
+		if rec.isFirst {
+			plan.unchanged++
+		}
+		return
+	}
 	before, after := old.UniqueNames(), merged.UniqueNames()
-	r := release{Record: rec, givesUp: addAndRemove(before, nil, after), takes: addAndRemove(after, nil, before)}
+	r := release{Record: rec.Record, givesUp: addAndRemove(before, nil, after), takes: addAndRemove(after, nil, before)}
 	switch {
-	case len(r.givesUp) == 0:
+	case len(r.givesUp) == 0 || !rec.isFirst:
 	case slices.Equal(old.MailAddresses, merged.MailAddresses):
 		plan.releases = append(plan.releases, r)
 	default:
@@ -84,11 +130,33 @@ func (imp *accountImporter) planRecord(plan *importPlan, rec directory.Record) {
 	}
 }
 
+// changesNothing reports whether the second pass can skip the record of an existing account, as it can for most of a nightly
+// file.
+func (imp *accountImporter) changesNothing(rec *directory.Record, old, merged *directory.Account) bool {
+	if rec.PasswordHash != "" || !imp.sync.isListed(old.Login) || !old.IsUnchangedBy(*merged) {
+		return false
+	}
+	switches, err := imp.planSwitches(rec, merged)
+	if err != nil || len(switches) > 0 || len(imp.diffFilter(policy.Scope{Login: old.Login}, rec.Filter)) > 0 {
+		return false
+	}
+	for i, source := range rec.Domains {
+		d, _ := imp.node.Directory().Domain(source.Domain.Name)
+		if !d.IsUnchangedBy(rec.MergeDomain(i, d)) || !imp.hasSameLifetimes(d, source.Lifetimes) {
+			return false
+		}
+		if len(imp.diffFilter(policy.Scope{Login: d.Login, Domain: d.Name}, source.Filter)) > 0 {
+			return false
+		}
+	}
+	return true
+}
+
 // importFirst writes records that give up names, each after those from which it takes one.
 func (imp *accountImporter) importFirst(releases []release) error {
 	for _, group := range orderReleases(releases) {
 		for _, i := range group {
-			imp.imported.SetBit(&imp.imported, releases[i].Index, 1)
+			imp.plan.finished.add(releases[i].Index)
 		}
 		var err error
 		if len(group) == 1 {

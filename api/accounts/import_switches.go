@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
@@ -24,33 +25,35 @@ type switchChange struct {
 	login mail.Login
 	field wire.Field
 	apply func() error
+
+	obstacle string // why the change cannot be made; apply is nil then
 }
 
-// planSwitches returns the changes for an account that has been written.
-func (imp *accountImporter) planSwitches(w *accountWrite) ([]switchChange, error) {
-	changes, err := imp.planServers(w)
+// planSwitches returns the changes that a record makes to the account a, which has the record's addresses.
+func (imp *accountImporter) planSwitches(rec *directory.Record, a *directory.Account) ([]switchChange, error) {
+	changes, err := imp.planServers(rec, a)
 	if err != nil {
 		return nil, err
 	}
-	suspension, err := imp.planSuspension(w)
+	suspension, err := imp.planSuspension(rec)
 	return append(changes, suspension...), err
 }
 
-func (imp *accountImporter) planServers(w *accountWrite) (changes []switchChange, err error) {
-	if w.Relay == nil {
+func (imp *accountImporter) planServers(rec *directory.Record, a *directory.Account) (changes []switchChange, err error) {
+	if rec.Relay == nil {
 		return nil, nil
 	}
-	login, by := w.Account.Login, endpoint.CallerOf(imp.ctx).Name
-	for _, address := range w.item.Account.Addresses {
+	login, by := rec.Account.Login, endpoint.CallerOf(imp.ctx).Name
+	for _, address := range a.Addresses {
 		holder, _, err := relay.Reader{R: imp.node.Directory().R}.ByAddress(address)
 		if err != nil {
 			return nil, err
 		}
-		change := switchChange{line: w.Line, login: login, field: wire.Field{Name: "sending server"}}
+		change := switchChange{line: rec.Line, login: login, field: wire.Field{Name: "sending server"}}
 		switch name := address.String(); {
-		case *w.Relay == (holder.Login == login):
+		case *rec.Relay == (holder.Login == login):
 			continue
-		case *w.Relay:
+		case *rec.Relay:
 			put := relay.PutServer{Login: login, Name: name, MaxServers: imp.handler.Relay.MaxServers(), By: by}
 			change.field.New = name
 			change.apply = func() error { return command.Do(imp.ctx, imp.node, put) }
@@ -67,32 +70,29 @@ func (imp *accountImporter) planServers(w *accountWrite) (changes []switchChange
 
 // planSuspension sets or ends the suspension that the column stands for. It also ends that of an account that returns to a
 // synced file. Any other suspension is the operator's, and stays.
-func (imp *accountImporter) planSuspension(w *accountWrite) ([]switchChange, error) {
-	login := w.Account.Login
+func (imp *accountImporter) planSuspension(rec *directory.Record) ([]switchChange, error) {
+	login := rec.Account.Login
 	isReturning := imp.sync.hasSuspended(login)
-	if w.Suspended == nil && !isReturning {
+	if rec.Suspended == nil && !isReturning {
 		return nil, nil
 	}
 	current, err := imp.suspensionOf(login)
 	if err != nil {
 		return nil, err
 	}
-	isWanted := w.Suspended != nil && *w.Suspended
+	isWanted := rec.Suspended != nil && *rec.Suspended
 	hasLeft := current != nil && current.IsFromSync()
-	change := switchChange{line: w.Line, login: login}
+	change := switchChange{line: rec.Line, login: login}
 	switch {
 	case hasLeft && !isReturning: // a plain import does not bring the account back
 		return nil, nil
-	case current != nil && !current.IsFromImport():
-		if isWanted {
-			imp.warn(fmt.Sprintf("account %s keeps the suspension by %s, which does not defer its submissions; "+
-				"to replace it, run this and import again: bsmtpd delivery resume %s", login, current.Hold.By, current.Scope))
-		}
-		return nil, nil
+	case isWanted && current != nil && !current.IsFromImport():
+		change.obstacle = fmt.Sprintf("account %s keeps the suspension by %s, which does not defer its submissions; "+
+			"to replace it, run this and import again: bsmtpd delivery resume %s", login, current.Hold.By, current.Scope)
 	case isWanted && current == nil, isWanted && hasLeft:
 		change.field = wire.Field{Name: "suspended", Old: "false", New: "true"}
 		change.apply = func() error { return imp.suspend(login, spool.Suspend{Reason: spool.ImportSuspensionReason}) }
-	case !isWanted && current != nil:
+	case !isWanted && current != nil && current.IsFromImport():
 		change.field = wire.Field{Name: "suspended", Old: "true", New: "false"}
 		change.apply = func() error { return imp.suspend(login, spool.Suspend{Resume: true}) }
 	default:

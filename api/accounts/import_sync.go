@@ -24,6 +24,7 @@ type syncer struct {
 
 	states    map[mail.Login]directory.SyncState // before the run
 	suspended map[mail.Login]bool                // accounts with a suspension for having left
+	hasMoves  bool                               // some login has a directory.MoveState
 
 	// The first pass collects these.
 	listsDomains map[mail.Login]bool   // the logins in the file, and whether their records have the domains column
@@ -48,7 +49,8 @@ func (h *ImportHandler) syncAccounts(ctx context.Context, in *syncQuery) (*huma.
 		if imp.sync, err = newSyncer(imp, in.MaxRemovals); err != nil {
 			return err
 		}
-		return imp.run(directory.Format(in.Format))
+		imp.format = directory.Format(in.Format)
+		return imp.run()
 	})
 }
 
@@ -56,6 +58,9 @@ func newSyncer(imp *accountImporter, maxRemovals int) (_ *syncer, err error) {
 	s := &syncer{imp: imp, maxRemovals: maxRemovals, suspended: map[mail.Login]bool{}, listsDomains: map[mail.Login]bool{},
 		moved: map[mail.Login]bool{}, movedDomains: map[mail.Domain]bool{}, disables: map[mail.Login]string{}}
 	if s.states, err = imp.node.Directory().SyncStates(); err != nil {
+		return nil, err
+	}
+	if s.hasMoves, err = imp.node.Directory().HasMoveStates(); err != nil {
 		return nil, err
 	}
 	suspensions, err := imp.node.Spool().Suspensions()
@@ -75,24 +80,29 @@ func (s *syncer) isMoving(login mail.Login) bool {
 			return true
 		}
 	}
+	if !s.hasMoves {
+		return false
+	}
 	state, _ := dir.MoveState(login) // a write reports the error
 	return state.IsFrozen()
 }
 
-// list notes the first record of an account. old and merged are nil for a new account.
-func (s *syncer) list(rec *directory.Record, old, merged *directory.Account) {
+// list notes a record of the file. old is nil for a new account. It returns false if the account is not open in this
+// cluster.
+func (s *syncer) list(rec *directory.Record, old, merged *directory.Account) (isOpen bool) {
 	if s == nil {
-		return
+		return true
 	}
 	login := rec.Account.Login
 	if s.isMoving(login) {
 		s.moved[login] = true
-		return
+		return false
 	}
 	s.listsDomains[login] = rec.ListsDomains()
 	if old != nil && old.Inactive == "" && merged.Inactive != "" {
 		s.disables[login] = merged.Inactive
 	}
+	return true
 }
 
 // skips reports whether a record belongs to an account that is moving or has moved. It must be called for the accounts
@@ -124,6 +134,11 @@ func (s *syncer) skips(rec *directory.Record) bool {
 // hasSuspended reports whether an earlier run has suspended an account because it left the file.
 func (s *syncer) hasSuspended(login mail.Login) bool { return s != nil && s.suspended[login] }
 
+// isListed reports whether an account in the file needs no other state. That is always so in a plain import.
+func (s *syncer) isListed(login mail.Login) bool {
+	return s == nil || s.states[login] == directory.SyncListed
+}
+
 // willDisable reports whether finish is to disable an account that is in the file.
 func (s *syncer) willDisable(login mail.Login) bool { return s != nil && s.disables[login] != "" }
 
@@ -133,14 +148,13 @@ func (s *syncer) prepare(w *accountWrite) error {
 		return nil
 	}
 	a := &w.item.Account
-	state := s.states[a.Login]
-	if state != directory.SyncListed || w.old == nil {
+	if !s.isListed(a.Login) || w.old == nil {
 		w.item.Sync = directory.SyncListed
 	}
 	if w.old == nil {
 		return nil
 	}
-	if state == directory.SyncLeft && w.old.Reference != "" && a.Reference != w.old.Reference {
+	if s.states[a.Login] == directory.SyncLeft && w.old.Reference != "" && a.Reference != w.old.Reference {
 		return fmt.Errorf("account %s left the file with reference %q and returns with %q, so it may be another customer, who would get its mail; "+
 			"choose another login, or if the customer is the same: bsmtpd account set %[1]s --reference REFERENCE", a.Login, w.old.Reference, a.Reference)
 	}
@@ -173,10 +187,12 @@ func (s *syncer) checkMove(d, old *directory.Domain) error {
 
 // begin finds what has left the file, and refuses the file if that is too much. It then takes from the accounts that
 // have left the names that the file gives to others.
-func (s *syncer) begin(plan *importPlan) error {
-	switch {
-	case s == nil:
+func (s *syncer) begin() error {
+	if s == nil {
 		return nil
+	}
+	plan := &s.imp.plan
+	switch {
 	case plan.fatal != nil:
 		return endpoint.Invalid(fmt.Errorf("%w; nothing was changed", plan.fatal))
 	case plan.records == 0:

@@ -188,3 +188,12 @@ func (imp *importer) importLifetimes(name mail.Domain, raw directory.RawLifetime
 	}
 	return changed, err
 }
+
+// hasSameLifetimes reports whether the imported lifetimes would leave a domain unchanged.
+func (imp *importer) hasSameLifetimes(d *directory.Domain, raw directory.RawLifetimes) bool {
+	if raw == (directory.RawLifetimes{}) {
+		return true
+	}
+	c, err := PlanLifetimes(imp.node, d, raw, imp.node.Now())
+	return err == nil && c.new == c.old
+}

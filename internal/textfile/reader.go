@@ -192,7 +192,7 @@ func (t *Reader) quote(cell string) string {
 // parseCells trims and validates the fields of a record, and returns one cell per column. It returns nil if all
 // fields are empty.
 func (t *Reader) parseCells(fields []string) ([]string, error) {
-	var out []string
+	out := make([]string, 0, len(fields))
 	for i, f := range fields {
 		text, err := unescapeCell(Trim(strings.Clone(f)))
 		isIgnored := i < len(t.ignored) && t.ignored[i]
