@@ -65,9 +65,11 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 		return p, err
 	}
 	previous := *cmp.Or(old, &Account{})
-	change := renumbering{previous.Addresses, a.Addresses}
-	isRenumbered := c.Protocol.since(RenumberVersion) && old != nil && !slices.Equal(change.before, change.after)
-	if isRenumbered {
+	change, err := c.renumberingOf(tx, old, &a, item.Sync)
+	if err != nil {
+		return PutResult{}, err
+	}
+	if change != nil {
 		change.apply(&previous.Route, &previous.FallbackRoute)
 		change.apply(&a.Route, &a.FallbackRoute) // a billing system may repeat the old route with the new address
 	}
@@ -97,14 +99,21 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 	if old != nil {
 		a.Created, a.MovedIn = old.Created, old.MovedIn
 	}
-	err = recordDeferral(tx, old, &a, c.DeferUntil)
-	if err == nil {
-		err = storeAccount(log, old, &a, c.Protocol)
+	return PutResult{Version: a.Version, Created: old == nil}, c.store(log, old, &a, change)
+}
+
+// store writes an account that has been accepted, with the records that depend on it. old and change may be nil.
+func (c PutAccounts) store(log *auditLog, old, a *Account, change *renumbering) error {
+	if err := recordDeferral(log.tx, old, a, c.DeferUntil); err != nil {
+		return err
 	}
-	if err == nil && isRenumbered {
-		err = change.applyToDomains(log, a.Login)
+	if err := storeAccount(log, old, a, c.Protocol); err != nil || change == nil {
+		return err
 	}
-	return PutResult{Version: a.Version, Created: old == nil}, err
+	if err := change.record(log.tx, a.Login); err != nil {
+		return err
+	}
+	return change.applyToDomains(log, a.Login)
 }
 
 // storeAccount replaces old, which may be nil, with a, updates the indexes and audits the change.

@@ -9,6 +9,7 @@ const (
 	restorePrefix       = "Ao/" // RestoreState
 	retiredPrefix       = "Ar/" // empty; see RetireLogin
 	deferralPrefix      = "Ad/" // mail.Time; see Reader.DeferUntil
+	formerFixedPrefix   = "Ag/" // []netip.Addr; see Reader.formerFixedAddresses
 	syncPrefix          = "As/" // one byte: the SyncState
 	addressPrefix       = "a/"
 	relayNetworkPrefix  = "an/"
@@ -48,6 +49,7 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(domainIndexPrefix, "<login>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless),
 	RestoreStateRecords,
 	DeferralRecords,
+	record.OfAccount(formerFixedPrefix, "<login>", "former fixed addresses", RenumberVersion, record.Deleted, record.Purged, record.NotRestored, record.Reported),
 	// Each cluster follows its own file, so an account arrives from a move as NotSynced.
 	record.OfAccount(syncPrefix, "<login>", "synced accounts", SyncVersion, record.Deleted, record.Purged, record.NotRestored, record.Reported),
 	record.OfAccount(retiredPrefix, "<login>", "accounts", 15, record.Survives, record.NotMoved, record.NotRestored, record.Reported),

@@ -52,7 +52,9 @@ func (n renumbering) apply(routes ...*nexthop.Route) (changed bool) {
 		})
 		i := slices.IndexFunc(replacements, func(p Replacement) bool { return p.Old.String() == r.Host })
 		if i >= 0 && !r.Session {
-			former = append(former, r.Host)
+			if !slices.Contains(former, r.Host) {
+				former = append(former, r.Host)
+			}
 			if successor := replacements[i].New; successor.IsValid() {
 				r.Host = successor.String()
 			}
@@ -61,6 +63,42 @@ func (n renumbering) apply(routes ...*nexthop.Route) (changed bool) {
 		changed = changed || *r != old
 	}
 	return changed
+}
+
+var formerFixedTable = kv.Table[[]netip.Addr]{Prefix: formerFixedPrefix, DecodeError: damagedRecord}
+
+// formerFixedAddresses returns the last MaxAddresses fixed addresses that an account has given up, newest first.
+func (r Reader) formerFixedAddresses(login mail.Login) ([]netip.Addr, error) {
+	addresses, err := formerFixedTable.GetOrZero(r.R, joinKey(formerFixedPrefix, string(login)))
+	return addresses, mail.IgnoreUndecodable(err)
+}
+
+// record remembers the addresses that an account gives up, because a route's host name may still lead to them.
+func (n renumbering) record(tx kv.Tx, login mail.Login) error {
+	earlier, err := Reader{R: tx}.formerFixedAddresses(login)
+	if err != nil {
+		return err
+	}
+	earlier = without(earlier, func(a netip.Addr) bool { return slices.Contains(n.before, a) })
+	former := without(slices.Concat(n.before, earlier), func(a netip.Addr) bool { return slices.Contains(n.after, a) })
+	key := joinKey(formerFixedPrefix, string(login))
+	if len(former) == 0 {
+		return tx.Delete(key)
+	}
+	return formerFixedTable.Put(tx, key, former[:min(len(former), MaxAddresses)])
+}
+
+// renumberingOf returns how an item changes the fixed addresses of the stored account old, or nil if it does not. An
+// account that returns to a synced file continues from the addresses that it had when it left.
+func (c PutAccounts) renumberingOf(tx kv.Tx, old, a *Account, state SyncState) (_ *renumbering, err error) {
+	if !c.Protocol.since(RenumberVersion) || old == nil || slices.Equal(old.Addresses, a.Addresses) {
+		return nil, nil
+	}
+	n := &renumbering{old.Addresses, a.Addresses}
+	if state == SyncListed && len(old.Addresses) == 0 {
+		n.before, err = Reader{R: tx}.formerFixedAddresses(a.Login)
+	}
+	return n, err
 }
 
 // applyToDomains updates the routes of an account's domains. That includes the removed domains, whose routes still

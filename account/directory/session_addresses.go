@@ -96,18 +96,22 @@ func (p *Presence) isOnlineAt(a netip.Addr) bool {
 	})
 }
 
-// IsReassigned reports whether a is a former session address of an account that has since been given to another
-// account. That is never so for any account's fixed address, or for an address that accounts have used at the same
+// IsReassigned reports whether a former address of an account has since been given to another account. A fixed address
+// counts only if it was the account's fixed address too, and a session address not if accounts have used it at the same
 // time. After a lost Stop, the account seems to have the address until its next login or until the session expires.
 // now and lifetime are as for Presence.
 func (r Reader) IsReassigned(login mail.Login, a netip.Addr, now mail.Time, lifetime time.Duration) (bool, error) {
 	a = a.Unmap()
+	switch owner, err := r.ByAddress(a); {
+	case err != nil || owner == login:
+		return false, err
+	case owner != "":
+		former, err := r.formerFixedAddresses(login)
+		return slices.Contains(former, a), err
+	}
 	own, err := addressUseTable.Get(r.R, addressUseKey(a, login))
 	if own == nil {
 		return false, mail.IgnoreUndecodable(err)
-	}
-	if owner, err := r.ByAddress(a); err != nil || owner != "" {
-		return false, err
 	}
 	if p, err := r.Presence(login, now, lifetime); err != nil || p.isOnlineAt(a) {
 		return false, mail.IgnoreUndecodable(err)

@@ -203,11 +203,17 @@ func (imp *accountImporter) putAccounts(cmd directory.PutAccounts, batch []accou
 		var prepared []*accountWrite
 		for _, w := range pending {
 			imp.at(&w.Record)
-			if err := imp.prepare(w); err != nil {
+			err := imp.prepare(w)
+			isRemoved := w.old != nil && w.old.Removed != 0
+			switch {
+			case err == nil:
+				prepared = append(prepared, w)
+			case isRemoved && imp.sync != nil: // a customer can cause this, and must not stop the sync
+				imp.warn(err.Error())
+				imp.count(false, true)
+			default:
 				imp.reject(err.Error())
-				continue
 			}
-			prepared = append(prepared, w)
 		}
 		if err := imp.propose(cmd, prepared); err != nil {
 			return nil, err
@@ -249,7 +255,7 @@ func (imp *accountImporter) prepare(w *accountWrite) (err error) {
 		}
 	}
 	w.old, err = imp.node.Directory().StoredAccount(rec.Account.Login)
-	w.item = directory.PutAccount{Account: rec.Merge(w.old), IfVersion: versionOf(w.old)}
+	w.item = directory.PutAccount{Account: imp.merge(rec, w.old), IfVersion: versionOf(w.old)}
 	switch {
 	case rec.IsComplete() && w.old == nil: // also overwrites a corrupt record
 		w.item.IfVersion = directory.AnyVersion
@@ -263,6 +269,18 @@ func (imp *accountImporter) prepare(w *accountWrite) (err error) {
 		return err
 	}
 	return imp.sync.prepare(w)
+}
+
+// merge returns the account that results from a record. old may be nil. A mailbox does not store the reason for which
+// its owner is disabled.
+func (imp *accountImporter) merge(rec *directory.Record, old *directory.Account) directory.Account {
+	a := rec.Merge(old)
+	if old != nil && old.IsMailbox() && a.Inactive != old.Inactive {
+		if shown, _ := imp.node.Directory().Account(old.Login); shown != nil && shown.Inactive == a.Inactive {
+			a.Inactive = old.Inactive
+		}
+	}
+	return a
 }
 
 // propose writes the items that would change something, and sets the result of each.

@@ -44,7 +44,7 @@ func (imp *accountImporter) putDomains(recs []directory.Record) error {
 				return err
 			}
 			d := rec.MergeDomain(i, old)
-			if err = imp.sync.checkMove(&d, old); err == nil {
+			if err = imp.sync.checkMove(source.Domain, old); err == nil {
 				err = imp.checkDomain(&d, old)
 			}
 			if err != nil {

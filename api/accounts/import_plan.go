@@ -16,8 +16,8 @@ import (
 // importPlan is the result of the first pass over a file.
 type importPlan struct {
 	records    int
-	unreadable int   // records that have an error
-	fatal      error // why the rest of the file cannot be read
+	unreadable int                  // records that have an error
+	fatal      *directory.LineError // why the rest of the file cannot be read
 
 	mailboxes recordSet
 	repeated  recordSet // an earlier record has the same login
@@ -67,7 +67,7 @@ func (imp *accountImporter) makePlan() error {
 				return tooLong
 			}
 			if lineErr, ok := errors.AsType[*directory.LineError](err); ok && lineErr.Fatal {
-				plan.fatal = err
+				plan.fatal = lineErr
 			}
 			plan.unreadable++
 			continue
@@ -107,7 +107,7 @@ func (imp *accountImporter) planRecord(rec *plannedRecord) {
 		return
 	}
 	old, _ := imp.node.Directory().StoredAccount(resolved.Account.Login)
-	merged := resolved.Merge(old)
+	merged := imp.merge(&resolved, old)
 	isOpen := imp.sync.list(&resolved, old, &merged)
 	if old == nil || !isOpen {
 		return

@@ -35,7 +35,7 @@ func (imp *accountImporter) planSwitches(rec *directory.Record, a *directory.Acc
 	if err != nil {
 		return nil, err
 	}
-	suspension, err := imp.planSuspension(rec)
+	suspension, err := imp.planSuspension(rec, a)
 	return append(changes, suspension...), err
 }
 
@@ -70,9 +70,9 @@ func (imp *accountImporter) planServers(rec *directory.Record, a *directory.Acco
 
 // planSuspension sets or ends the suspension that the column stands for. It also ends that of an account that returns to a
 // synced file. Any other suspension is the operator's, and stays.
-func (imp *accountImporter) planSuspension(rec *directory.Record) ([]switchChange, error) {
+func (imp *accountImporter) planSuspension(rec *directory.Record, a *directory.Account) ([]switchChange, error) {
 	login := rec.Account.Login
-	isReturning := imp.sync.hasSuspended(login)
+	isReturning := imp.sync.hasSuspended(login) && a.Inactive != directory.LeftReason // an export repeats that reason
 	if rec.Suspended == nil && !isReturning {
 		return nil, nil
 	}

@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/move"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -31,6 +33,7 @@ type syncer struct {
 	moved        map[mail.Login]bool   // the logins in the file that are not open in this cluster
 	movedDomains map[mail.Domain]bool  // their domains
 	disables     map[mail.Login]string // the reason for each active account that the inactive column disables
+	newNetworks  []netip.Prefix        // the relay networks of the accounts whose list changes
 
 	// begin finds these.
 	leavers     []mail.Login
@@ -72,18 +75,21 @@ func newSyncer(imp *accountImporter, maxRemovals int) (_ *syncer, err error) {
 	return s, err
 }
 
-// isMoving reports whether a login is closed for a move, has moved away, or has yet to arrive.
-func (s *syncer) isMoving(login mail.Login) bool {
+// isMoving reports whether a login is closed for a move, has moved away, or has yet to arrive. A write reports any error.
+func (s *syncer) isMoving(login mail.Login, exists bool) bool {
 	dir := s.imp.node.Directory()
-	if _, ok := s.states[login]; !ok {
-		if isComing, _ := dir.IsMovingHere(login); isComing {
+	if !exists {
+		isComing, _ := dir.IsMovingHere(login)
+		outgoing, _ := move.Reader{R: dir.R}.Outgoing(login)
+		hasGone := outgoing != nil && outgoing.Phase == move.Ended
+		if isComing || hasGone {
 			return true
 		}
 	}
 	if !s.hasMoves {
 		return false
 	}
-	state, _ := dir.MoveState(login) // a write reports the error
+	state, _ := dir.MoveState(login)
 	return state.IsFrozen()
 }
 
@@ -94,11 +100,14 @@ func (s *syncer) list(rec *directory.Record, old, merged *directory.Account) (is
 		return true
 	}
 	login := rec.Account.Login
-	if s.isMoving(login) {
+	if s.isMoving(login, old != nil) {
 		s.moved[login] = true
 		return false
 	}
 	s.listsDomains[login] = rec.ListsDomains()
+	if old == nil || !slices.Equal(old.RelayNetworks, merged.RelayNetworks) {
+		s.newNetworks = append(s.newNetworks, merged.RelayNetworks...)
+	}
 	if old != nil && old.Inactive == "" && merged.Inactive != "" {
 		s.disables[login] = merged.Inactive
 	}
@@ -120,7 +129,7 @@ func (s *syncer) skips(rec *directory.Record) bool {
 		if d, _ := s.imp.node.Directory().Domain(a.PrimaryAddress().Domain()); owner == "" && d != nil {
 			owner = d.Login
 		}
-		return owner != "" && s.isMoving(owner)
+		return s.moved[owner] || s.isMoving(owner, true)
 	}
 	if !s.moved[a.Login] {
 		return false
@@ -154,9 +163,8 @@ func (s *syncer) prepare(w *accountWrite) error {
 	if w.old == nil {
 		return nil
 	}
-	if s.states[a.Login] == directory.SyncLeft && w.old.Reference != "" && a.Reference != w.old.Reference {
-		return fmt.Errorf("account %s left the file with reference %q and returns with %q, so it may be another customer, who would get its mail; "+
-			"choose another login, or if the customer is the same: bsmtpd account set %[1]s --reference REFERENCE", a.Login, w.old.Reference, a.Reference)
+	if err := s.checkReference(w.old, a); err != nil {
+		return err
 	}
 	isReturning := a.Inactive == directory.LeftReason && !w.StatesInactive()
 	if isReturning || w.old.Inactive == "" && s.willDisable(a.Login) {
@@ -165,16 +173,42 @@ func (s *syncer) prepare(w *accountWrite) error {
 	return nil
 }
 
-// checkMove refuses to take a domain from an account that the file does not govern, or from its user mailboxes. old may be
-// nil.
-func (s *syncer) checkMove(d, old *directory.Domain) error {
+// checkReference refuses to give a login to another customer, who would get the former one's mail. An account that has
+// neither left the file nor any mail may only have had its reference corrected.
+func (s *syncer) checkReference(old, a *directory.Account) error {
+	if old.Reference == "" || a.Reference == old.Reference {
+		return nil
+	}
+	dir := s.imp.node.Directory()
+	logins, err := dir.LoginsOf(a.Login)
+	if err != nil {
+		return err
+	}
+	if s.states[a.Login] != directory.SyncLeft && !(move.Reader{R: dir.R}).HasMail(logins...) {
+		return nil
+	}
+	return fmt.Errorf("account %s has the reference %q, so the row with %q may be another customer, who would get its mail; "+
+		"choose another login, or if the customer is the same: bsmtpd account set %[1]s --reference REFERENCE", a.Login, old.Reference, a.Reference)
+}
+
+// checkMove refuses to take a domain from an account that the file does not govern, or from its user mailboxes. d is the
+// domain as the file has it. old may be nil.
+func (s *syncer) checkMove(d directory.Domain, old *directory.Domain) error {
 	if s == nil || old == nil || old.Login == d.Login {
 		return nil
 	}
 	_, isListed := s.listsDomains[old.Login]
 	isGoverned := isListed || s.states[old.Login] != directory.NotSynced
-	if !isGoverned || s.isMoving(old.Login) {
+	if !isGoverned || s.isMoving(old.Login, true) {
 		return fmt.Errorf("domain %s belongs to account %s, which a sync leaves alone; to move the domain: bsmtpd domain set %[1]s --account %[3]s",
+			d.Name, old.Login, d.Login)
+	}
+	if !isListed && s.imp.plan.unreadable > 0 {
+		return fmt.Errorf("domain %s stays with account %s, whose row may be one of those with errors", d.Name, old.Login)
+	}
+	// The move would drop these routes, but the next run would set them again.
+	if d.DropFormerRoute(old) || d.DropFormerFallback(old) || d.DropFormerAddressRoutes(old) {
+		return fmt.Errorf("domain %s would take a route of its former owner %s along; correct the route, or first run: bsmtpd domain set %[1]s --account %[3]s",
 			d.Name, old.Login, d.Login)
 	}
 	mailboxes, err := s.imp.node.Directory().DomainMailboxes(directory.AccountDomain{Login: old.Login, Name: old.Name}, false)
@@ -194,7 +228,7 @@ func (s *syncer) begin() error {
 	plan := &s.imp.plan
 	switch {
 	case plan.fatal != nil:
-		return endpoint.Invalid(fmt.Errorf("%w; nothing was changed", plan.fatal))
+		return endpoint.Invalid(fmt.Errorf("line %d: %w; nothing was changed", plan.fatal.Line, plan.fatal.Err))
 	case plan.records == 0:
 		return mail.Fail(mail.Invalid, "the file has no accounts, so nothing was changed")
 	}
@@ -215,7 +249,7 @@ func (s *syncer) begin() error {
 	if plan.unreadable > 0 || s.imp.file.Conflicts.Found {
 		return nil
 	}
-	_, err = s.change(holders, directory.NotSynced, func(a *directory.Account) { *a = a.WithoutNames(s.imp.file.Conflicts.Has) })
+	_, err = s.change(holders, directory.NotSynced, s.releaseWanted)
 	return err
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"net/netip"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -23,6 +24,15 @@ func leave(a *directory.Account) {
 	}
 }
 
+// releaseWanted takes from an absent account the names that the file gives to others. A mailbox keeps its own address.
+func (s *syncer) releaseWanted(a *directory.Account) {
+	kept := a.WithoutNames(s.imp.file.Conflicts.Has)
+	kept.RelayNetworks = slices.DeleteFunc(kept.RelayNetworks, func(n netip.Prefix) bool { return slices.ContainsFunc(s.newNetworks, n.Overlaps) })
+	if kept.PrimaryAddress() == a.PrimaryAddress() {
+		*a = kept
+	}
+}
+
 // isAbsent reports whether an earlier sync has listed a login that the file lacks.
 func (s *syncer) isAbsent(login mail.Login) bool {
 	_, isListed := s.listsDomains[login]
@@ -32,7 +42,7 @@ func (s *syncer) isAbsent(login mail.Login) bool {
 // findLeavers sets s.leavers. It returns the absent accounts that have names which the file gives to others.
 func (s *syncer) findLeavers() (holders []mail.Login, err error) {
 	for _, login := range slices.Sorted(maps.Keys(s.states)) {
-		if !s.isAbsent(login) || s.isMoving(login) {
+		if !s.isAbsent(login) || s.isMoving(login, true) {
 			continue
 		}
 		a, err := s.imp.node.Directory().StoredAccount(login)
@@ -43,11 +53,12 @@ func (s *syncer) findLeavers() (holders []mail.Login, err error) {
 		if a == nil || a.Removed != 0 || s.isAbsent(a.Owner) {
 			continue
 		}
-		if !a.IsMailbox() && slices.ContainsFunc(a.UniqueNames(), s.imp.file.Conflicts.Has) {
+		released, left := *a, *a
+		s.releaseWanted(&released)
+		leave(&left)
+		if !a.IsUnchangedBy(released) {
 			holders = append(holders, login)
 		}
-		left := *a
-		leave(&left)
 		if s.states[login] != directory.SyncLeft || !a.IsUnchangedBy(left) {
 			s.leavers = append(s.leavers, login)
 		}
@@ -80,6 +91,7 @@ func (s *syncer) isRemovable(d directory.AccountDomain) bool {
 	case err != nil:
 		s.imp.Warn(fmt.Sprintf("%s: domain %s is not removed: %v", s.imp.file.Name, d.Name, err))
 	case len(mailboxes) > 0:
+		s.imp.KeptDomains++
 		s.imp.Warn(fmt.Sprintf("%s: domain %s has left account %s, but has user mailboxes (%d), so a sync does not remove it; see: bsmtpd domain remove %[2]s",
 			s.imp.file.Name, d.Name, d.Login, len(mailboxes)))
 	}

@@ -39,7 +39,11 @@ func (h *ExplainHandler) checkSuspension(a *directory.Account, prefix string) ([
 	if s == nil {
 		return nil, err
 	}
-	return only(finding.Bad(prefix+"suspension", "customer", a.Customer(), "age", now.Sub(s.Hold.At))), nil
+	code := prefix + "suspension"
+	if s.IsFromSync() {
+		code += "/left"
+	}
+	return only(finding.Bad(code, "customer", a.Customer(), "age", now.Sub(s.Hold.At))), nil
 }
 
 // checkIntake checks whether this server accepts new mail at all. That is not specific to the account, but

@@ -108,6 +108,7 @@ type Progress struct {
 	// These are set only for a sync.
 	Disabled       int64 `json:"disabled,omitempty" doc:"accounts that a sync has disabled"`
 	RemovedDomains int64 `json:"removed_domains,omitempty" doc:"domains that a sync has removed"`
+	KeptDomains    int64 `json:"kept_domains,omitempty" doc:"domains that have left their rows, but that a sync keeps because they have user mailboxes"`
 	Moved          int64 `json:"moved,omitempty" doc:"accounts that a sync has skipped because they move or have moved to another cluster; they are not in seen"`
 
 	// The rows that a forward import has skipped. They are not in Seen.

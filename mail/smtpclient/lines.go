@@ -21,7 +21,7 @@ type Lines interface {
 	// SessionAddrs returns the addresses of an account's current sessions. selfReported is set if the customer chose
 	// one of them.
 	SessionAddrs(mail.Login) (addrs []netip.Addr, selfReported bool, err error)
-	// IsReassigned reports whether an account's former session address has since been given to another account.
+	// IsReassigned reports whether an account's former address has since been given to another account.
 	IsReassigned(mail.Login, netip.Addr) (bool, error)
 	// IsOccupied reports whether another account is online at a fixed address in place of its owner.
 	IsOccupied(mail.Login, netip.Addr) (bool, error)

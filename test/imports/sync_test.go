@@ -3,6 +3,7 @@ package imports
 import (
 	"encoding/json"
 	"fmt"
+	"net/smtp"
 	"strings"
 	"testing"
 
@@ -110,7 +111,7 @@ func TestSyncDisablesAnAccountUntilItReturns(t *testing.T) {
 	b.want("jansen", `[] [] [] "" jansen.example`)
 	b.wantOutput("delivery list", "account/a", true)
 
-	b.night("--sync", stays+successor+"a,99,,,,", 1, `left the file with reference "2"`)
+	b.night("--sync", stays+successor+"a,99,,,,", 1, `has the reference "2"`)
 	b.want("a", "[] [two] [] "+left+" a.example")
 	b.night("--sync", stays+successor+"a,2,192.0.2.9,two,,a.example;"+c, 0, "2 changed")
 	b.want("a", `[192.0.2.9] [two] [] "" a.example`)
@@ -158,4 +159,34 @@ func TestRelayAndSuspendedColumns(t *testing.T) {
 	b.wantOutput("relay server list a", "192.0.2.2", false)
 	b.wantOutput("delivery list", "account/a", false)
 	b.wantOutput("delivery list", "maintenance", true)
+}
+
+func TestMailNeverFollowsAnAddressOrLoginToAnotherCustomer(t *testing.T) {
+	b := startBilling(t, "login,reference,addresses,route,domains")
+	const other = "b,2,,,;"
+	b.night("--sync", other+"a,1,192.0.2.1,192.0.2.1:2525,a.example=192.0.2.1:26", 0, "2 added")
+	b.CLI("delivery", "suspend", "all")
+	if err := smtp.SendMail(b.SMTP(), nil, "sender@world.example", []string{"info@a.example"}, []byte("Subject: secret\r\n\r\n")); err != nil {
+		t.Fatal(err)
+	}
+	b.night("--sync", "b,3,,,;a,4,192.0.2.1,192.0.2.1:2525,a.example", 1, "1 changed, 1 failed", `account a has the reference "1"`)
+	b.night("--sync", other+"new,5,192.0.2.1,,", 0, "1 account disabled")
+	b.night("--sync", other+"new,5,192.0.2.1,,a.example=192.0.2.1:26", 1, "a route of its former owner a")
+
+	// The file still has the former address in the route.
+	b.night("--sync", other+"new,5,192.0.2.1,,;a,1,192.0.2.9,192.0.2.1:2525,a.example", 0, "1 changed")
+	b.wantOutput("account show a", "192.0.2.9:2525", true)
+	b.wantOutput("account show a", "a.example via 192.0.2.9:26", true)
+}
+
+func TestSyncIsNotBlockedNightAfterNight(t *testing.T) {
+	b := startBilling(t, "login,relay_networks,mail_addresses,inactive,domains")
+	const box = "box,,,,box.example(mailbox);"
+	b.night("--sync", box+"x@box.example,,info,,;y@box.example,,,,;z@box.example,,,,;old,192.0.2.0/28,,,", 0, "5 added")
+	b.CLI("mailbox", "remove", "z@box.example", "--yes")
+	b.night("--sync", box+"y@box.example,,info,,;z@box.example,,,,;new,192.0.2.0/29,,,", 0, "0 failed; 2 accounts disabled")
+
+	const closed = "box,,,yes,box.example;y@box.example,,info,yes,;new,192.0.2.0/29,,,"
+	b.night("--sync", closed, 0, "2 accounts disabled")
+	b.night("--sync --max-removals 0", closed, 0, "3 unchanged")
 }

@@ -220,7 +220,7 @@ func showAccount(ctx context.Context, a *cli.App, cl *client.Client, info *wire.
 	now := time.Now()
 	sheet := a.Sheet()
 	sheet.Line("login", string(info.Login))
-	sheet.Line("state", formatActive(info.Inactive))
+	sheet.Line("state", listSuspended(ctx, cl).formatState(&info.Account))
 	if info.Move != "" {
 		sheet.Line("move", info.Move)
 	}

@@ -1,6 +1,7 @@
 package accountcmd
 
 import (
+	"context"
 	"slices"
 	"strings"
 
@@ -28,22 +29,15 @@ its delivery. It is active if it is neither suspended nor inactive.`,
 		Args:    cli.ExactArgs(),
 		PreRunE: func(c *cobra.Command, _ []string) error { return checkSelection(c, selection) },
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			suspended := map[string]bool{}
+			var suspended suspendedAccounts
 			if !namesOnly && !a.JSON() && !a.CSV() { // scripts depend on the values of the CSV column
-				suspensions, _ := cl.Suspensions(c.Context()) // a partner may not list them
-				for _, s := range suspensions {
-					suspended[s.Scope] = true
-				}
+				suspended = listSuspended(c.Context(), cl)
 			}
 			list := cli.List[wire.Account]{
 				Columns: withName(a, "~NAME", "LOGIN", "PLAN", "ACCESS", "~ADDRESSES", "~ROUTE", ">QUOTA", "LOCALE", "FILTERED", "STATE"),
 				Row: func(t *output.Table, acc wire.Account) {
-					state := formatActive(acc.Inactive)
-					if acc.Inactive == "" && suspended["account/"+string(acc.Login)] {
-						state = "suspended"
-					}
 					t.Row(withName(a, valueOf(acc.Name), string(acc.Login), acc.Plan, acc.Access, strings.Join(acc.Addresses, " "), acc.Route,
-						formatQuota(acc.Quota), acc.Locale, output.YesNo(acc.Filtered), state)...)
+						formatQuota(acc.Quota), acc.Locale, output.YesNo(acc.Filtered), suspended.formatState(&acc))...)
 				},
 				Empty:     "there are no accounts; add one with \"bsmtpd account add LOGIN\"",
 				NamesOnly: namesOnly,
@@ -75,4 +69,23 @@ func checkSelection(c *cobra.Command, s client.AccountSelection) error {
 		return cli.Usagef("--plan %s: use free, paid", s.Plan)
 	}
 	return cli.RejectEmptyFlags(c, "state", "plan", "partner")
+}
+
+// suspendedAccounts holds the scopes of the delivery suspensions.
+type suspendedAccounts map[string]bool
+
+func listSuspended(ctx context.Context, cl *client.Client) suspendedAccounts {
+	suspended := suspendedAccounts{}
+	suspensions, _ := cl.Suspensions(ctx) // a partner may not list them
+	for _, s := range suspensions {
+		suspended[s.Scope] = true
+	}
+	return suspended
+}
+
+func (s suspendedAccounts) formatState(a *wire.Account) string {
+	if a.Inactive == "" && s["account/"+string(a.Login)] {
+		return "suspended"
+	}
+	return formatActive(a.Inactive)
 }

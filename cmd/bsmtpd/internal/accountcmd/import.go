@@ -96,7 +96,7 @@ Correct the name, or write #Domain to ignore the column.
 "bsmtpd account export" writes both of the formats below. Importing an export restores
 each account in it to its exported state, but keeps any domains added since.
 
-  csv    A header row names the columns: login, name, reference, note, addresses, plan, quota, contact, locale,
+  csv    A header row names the columns: login, addresses, plan, quota, contact, locale,
          access, inactive, route, aliases, filtered, domains, fallback_route,
          relay_networks, radius_names, send_as, login_address, allowance (such as
          "10 5GiB"), when_full (reject, defer, or empty for the default), outage_notice,

@@ -23,6 +23,9 @@ func ImportSummary(noun string, p wire.Progress) string {
 	if p.RemovedDomains > 0 {
 		text += fmt.Sprintf("; %s removed", output.Plural(p.RemovedDomains, "domain"))
 	}
+	if p.KeptDomains > 0 {
+		text += fmt.Sprintf("; %s with user mailboxes not removed", output.Plural(p.KeptDomains, "domain"))
+	}
 	if p.Moved > 0 {
 		text += fmt.Sprintf("; %s of another cluster skipped", output.Plural(p.Moved, "account"))
 	}
