@@ -21,7 +21,8 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 		defer fx.store.Close()
 		accounts := map[mail.Login]Account{}
 		domains := map[mail.Domain]mail.Login{}
-		lost := map[string]bool{} // the aliases that an account has given up
+		lost := map[string]bool{}               // the aliases that an account has given up
+		former := map[mail.Login][]netip.Addr{} // the fixed addresses that each has given up; package machine deletes them
 		logins := []mail.Login{"anna", "bert", "cor", "dirk"}
 		names := []string{"info", "sales", "anna", "bert"}
 		addrs := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("2001:db8::1")}
@@ -43,6 +44,10 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 						if !slices.Contains(a.Aliases, alias) {
 							lost[alias] = true
 						}
+					}
+					if old, exists := accounts[a.Login]; exists && !slices.Equal(old.Addresses, a.Addresses) {
+						isKept := func(ip netip.Addr) bool { return slices.Contains(a.Addresses, ip) }
+						former[a.Login] = slices.DeleteFunc(slices.Concat(former[a.Login], old.Addresses), isKept)
 					}
 					accounts[a.Login] = a
 				}
@@ -80,7 +85,7 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 				delete(domains, name)
 			},
 			"": func(rt *rapid.T) {
-				if got, want := dumpRecords(t, fx.store), expectedRecords(accounts, domains, lost); got != want {
+				if got, want := dumpRecords(t, fx.store), expectedRecords(accounts, domains, lost, former); got != want {
 					rt.Fatalf("rows\n%s\nwanted\n%s", got, want)
 				}
 			},
@@ -133,8 +138,13 @@ func dumpRecords(t *testing.T, r kv.Reader) string {
 	return strings.Join(out, "\n")
 }
 
-func expectedRecords(accounts map[mail.Login]Account, domains map[mail.Domain]mail.Login, lost map[string]bool) string {
+func expectedRecords(accounts map[mail.Login]Account, domains map[mail.Domain]mail.Login, lost map[string]bool, former map[mail.Login][]netip.Addr) string {
 	var out []string
+	for login, addresses := range former {
+		if len(addresses) > 0 {
+			out = append(out, fmt.Sprintf("Ag/%s ", login))
+		}
+	}
 	for alias := range lost {
 		out = append(out, fmt.Sprintf("Af/%s@ ", alias))
 	}

@@ -49,7 +49,7 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(domainIndexPrefix, "<login>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless),
 	RestoreStateRecords,
 	DeferralRecords,
-	record.OfAccount(formerFixedPrefix, "<login>", "former fixed addresses", RenumberVersion, record.Deleted, record.Purged, record.NotRestored, record.Reported),
+	FormerFixedRecords,
 	// Each cluster follows its own file, so an account arrives from a move as NotSynced.
 	record.OfAccount(syncPrefix, "<login>", "synced accounts", SyncVersion, record.Deleted, record.Purged, record.NotRestored, record.Reported),
 	record.OfAccount(retiredPrefix, "<login>", "accounts", 15, record.Survives, record.NotMoved, record.NotRestored, record.Reported),
@@ -101,6 +101,9 @@ var (
 
 	DeferralRecords = record.OfAccount(deferralPrefix, "<login>", "deferrals for disabled accounts", DeferralVersion,
 		record.Deleted, record.Copied, record.NotRestored, record.Expendable("deferrals for disabled accounts"))
+
+	FormerFixedRecords = record.OfAccount(formerFixedPrefix, "<login>", "former fixed addresses", RenumberVersion,
+		record.Deleted, record.Copied, record.NotRestored, record.Reported)
 
 	MovedAuditRecords   = record.OfAccount(movedAuditPrefix, "<login>\x00<^n:8>", "audit log", 21, record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("audit log"))
 	DomainIndexRecords  = record.OfAccount(domainIndexPrefix, "<login>/<domain>", "domains", 1, record.CleanedUp, record.Frozen, record.Restored, record.Harmless)

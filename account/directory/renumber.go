@@ -40,7 +40,10 @@ func Replacements(before, after []netip.Addr) (out []Replacement) {
 }
 
 // renumbering is a change of an account's fixed addresses.
-type renumbering struct{ before, after []netip.Addr }
+type renumbering struct {
+	before, after []netip.Addr
+	isReturn      bool // the account gave up the addresses earlier, so only its stale routes follow
+}
 
 // apply updates routes, and reports whether any has changed.
 func (n renumbering) apply(routes ...*nexthop.Route) (changed bool) {
@@ -51,7 +54,8 @@ func (n renumbering) apply(routes ...*nexthop.Route) (changed bool) {
 			return slices.ContainsFunc(n.after, func(a netip.Addr) bool { return a.String() == host })
 		})
 		i := slices.IndexFunc(replacements, func(p Replacement) bool { return p.Old.String() == r.Host })
-		if i >= 0 && !r.Session {
+		follows := !n.isReturn || old.IsStale()
+		if i >= 0 && follows && !r.Session {
 			if !slices.Contains(former, r.Host) {
 				former = append(former, r.Host)
 			}
@@ -94,8 +98,9 @@ func (c PutAccounts) renumberingOf(tx kv.Tx, old, a *Account, state SyncState) (
 	if !c.Protocol.since(RenumberVersion) || old == nil || slices.Equal(old.Addresses, a.Addresses) {
 		return nil, nil
 	}
-	n := &renumbering{old.Addresses, a.Addresses}
+	n := &renumbering{before: old.Addresses, after: a.Addresses}
 	if state == SyncListed && len(old.Addresses) == 0 {
+		n.isReturn = true
 		n.before, err = Reader{R: tx}.formerFixedAddresses(a.Login)
 	}
 	return n, err

@@ -103,7 +103,8 @@ type plannedRecord struct {
 // planRecord compares a record with the stored account. The second pass reports any error.
 func (imp *accountImporter) planRecord(rec *plannedRecord) {
 	plan, resolved := &imp.plan, rec.Record
-	if rec.IsMailbox() && imp.resolveMailbox(&resolved) != nil {
+	// The file may add the mailbox's domain. A record with a login still names its mailbox then.
+	if rec.IsMailbox() && imp.resolveMailbox(&resolved) != nil && rec.ByAddress {
 		return
 	}
 	old, _ := imp.node.Directory().StoredAccount(resolved.Account.Login)
@@ -133,7 +134,7 @@ func (imp *accountImporter) planRecord(rec *plannedRecord) {
 // changesNothing reports whether the second pass can skip the record of an existing account, as it can for most of a nightly
 // file.
 func (imp *accountImporter) changesNothing(rec *directory.Record, old, merged *directory.Account) bool {
-	if rec.PasswordHash != "" || !imp.sync.isListed(old.Login) || !old.IsUnchangedBy(*merged) {
+	if rec.PasswordHash != "" || !imp.sync.isListed(old.Login) || imp.sync.enables(rec, merged) || !old.IsUnchangedBy(*merged) {
 		return false
 	}
 	switches, err := imp.planSwitches(rec, merged)

@@ -148,6 +148,11 @@ func (s *syncer) isListed(login mail.Login) bool {
 	return s == nil || s.states[login] == directory.SyncListed
 }
 
+// enables reports whether a record brings back an account that a sync has disabled. merged results from the record.
+func (s *syncer) enables(rec *directory.Record, merged *directory.Account) bool {
+	return s != nil && merged.Inactive == directory.LeftReason && !rec.StatesInactive()
+}
+
 // willDisable reports whether finish is to disable an account that is in the file.
 func (s *syncer) willDisable(login mail.Login) bool { return s != nil && s.disables[login] != "" }
 
@@ -166,8 +171,8 @@ func (s *syncer) prepare(w *accountWrite) error {
 	if err := s.checkReference(w.old, a); err != nil {
 		return err
 	}
-	isReturning := a.Inactive == directory.LeftReason && !w.StatesInactive()
-	if isReturning || w.old.Inactive == "" && s.willDisable(a.Login) {
+	isDisabledLater := w.old.Inactive == "" && s.willDisable(a.Login)
+	if isDisabledLater || s.enables(&w.Record, a) {
 		a.Inactive = ""
 	}
 	return nil

@@ -190,3 +190,25 @@ func TestSyncIsNotBlockedNightAfterNight(t *testing.T) {
 	b.night("--sync", closed, 0, "2 accounts disabled")
 	b.night("--sync --max-removals 0", closed, 0, "3 unchanged")
 }
+
+func TestSyncFollowsUnusualRows(t *testing.T) {
+	b := startBilling(t, "login,addresses,mail_addresses,domains")
+	const a = "a,192.0.2.2,,a.example;"
+	b.night("--sync", "a,192.0.2.1,,a.example;b,,,b.example;m1,,m@b.example,", 0, "3 added")
+
+	// A mailbox moves into a new domain.
+	const others = "b,,,b.example c.example;m1,,m@c.example,;"
+	b.night("--sync", others+a, 0, "2 changed")
+	b.wantOutput("account show m1 -o json", "inactive", false)
+
+	// An operator's route to a former address outlasts an absence, and an export does not keep the account disabled.
+	b.CLI("account", "set", "a", "--route", "192.0.2.1:1")
+	b.night("--sync", others, 0, "1 account disabled")
+	b.night("--sync", others+"a,192.0.2.2 192.0.2.3,,a.example", 0, "1 changed")
+	b.wantOutput("account show a", "192.0.2.1:1", true)
+	b.night("--sync", others, 0, "1 account disabled")
+	b.TryInput(b.CLI("account", "export"), "account", "import", "-", "--format", "csv", "--sync")
+	b.wantOutput("delivery list", "account/a", true)
+	b.night("--sync", "jansen,,,jansen.example;"+others+"a,,,a.example", 0, "1 changed")
+	b.want("a", `[] [] [] "" a.example`)
+}

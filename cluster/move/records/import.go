@@ -115,7 +115,7 @@ func (c Store) MinProtocol() (protocol int) {
 		case directory.AccountRecords:
 			a, _ := decode[directory.Account](&rec) // Apply refuses a damaged record
 			protocol = max(protocol, a.RequiredProtocol())
-		case directory.DeferralRecords:
+		case directory.DeferralRecords, directory.FormerFixedRecords:
 			protocol = max(protocol, k.Since)
 		case directory.DomainIndexRecords: // see exportDomain
 			d, _ := decode[directory.Domain](&rec)
