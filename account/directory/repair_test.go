@@ -68,7 +68,7 @@ func TestADamagedAccountIsWrittenAnewAsAWhole(t *testing.T) {
 			rows = append(rows, r)
 		}
 	}
-	if got, want := strings.Join(rows, "\n"), expectedRecords(accounts, map[mail.Domain]mail.Login{"a.example": "anna"}, nil); got != want {
+	if got, want := strings.Join(rows, "\n"), expectedRecords(accounts, map[mail.Domain]mail.Login{"a.example": "anna"}, nil, nil); got != want {
 		t.Errorf("rows\n%s\nwanted\n%s", got, want)
 	}
 	if v, err := fx.store.Get([]byte(kv.CorruptPrefix + "A/anna")); err != nil || v == nil {

@@ -29,7 +29,7 @@ func Diagnostic(lang, text, failure string) string {
 
 // statusCauses maps unambiguous enhanced status codes to keys of Causes.
 var statusCauses = map[string]string{
-	"4.1.2": "no-domain", "5.1.10": "no-domain", "5.2.3": "too-large", "5.3.4": "too-large", "5.4.6": "loop", "4.7.13": "suspended",
+	"4.1.2": "no-domain", "5.1.10": "no-domain", "5.2.3": "too-large", "5.3.4": "too-large", "5.4.6": "loop",
 }
 
 // Reply translates an SMTP reply of this server, keeping its codes and the addresses that it concerns.
@@ -38,7 +38,7 @@ func Reply(lang, text string) string {
 		return text
 	}
 	d := parseDiagnostic(text)
-	reason := cmp.Or(Causes(lang)[statusCauses[d.status]], dutchDiagnostics["other"])
+	reason := cmp.Or(Causes(lang)[statusCauses[d.status]], dutchDiagnostics["status-"+d.status], dutchDiagnostics["other"])
 	if d.reply == "" {
 		return reason
 	}
