@@ -123,6 +123,9 @@ func (imp *accountImporter) add(rec directory.Record, err error) error {
 	if imp.file.BatchIsFull(len(imp.batch), directory.MaxBatch) {
 		return imp.commit()
 	}
+	if len(imp.Errors) == 0 { // there is no progress to report before the commit
+		return nil
+	}
 	return imp.SendIfDue()
 }
 
