@@ -54,7 +54,7 @@ func TestActionsSkipMailboxesThatAreNotNamed(t *testing.T) {
 
 	held, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", IDs: []string{"mailbox/jansen:" + stored}}, nil)
 	noError(t, err)
-	fx.wantEffect("all", wire.Action{Action: "release", All: true}, 1, skipped)
+	fx.wantEffect("all", wire.Action{Action: "release", All: true}, 0, skipped) // the queued message is not on hold
 	held.Undo.Since, held.Undo.Until = held.Undo.Since.Add(-time.Minute), held.Undo.Until.Add(time.Minute)
 	fx.wantEffect("undo", wire.Action{Action: "release", Filter: &wire.Filter{}, Undo: held.Undo}, 1, included)
 }

@@ -78,8 +78,10 @@ func TestReleaseNamesWhatStillStopsTheMail(t *testing.T) {
 	wantWarnings(t, "release of the queue", got, "bsmtpd queue release --queue account/jansen")
 	fx.must(fx.admin.Act(fx.ctx(), release, nil))
 	got = nil
-	noError(t, collecting.ReleaseQueue(fx.ctx(), "account/jansen"))
-	wantWarnings(t, "second release", got, "was not on hold")
+	if wasHeld, err := collecting.ReleaseQueueIfHeld(fx.ctx(), "account/jansen"); wasHeld || err != nil {
+		t.Errorf("second release: %v, %v", wasHeld, err)
+	}
+	wantWarnings(t, "second release", got)
 }
 
 func listWarnings(result wire.ListResult) (warnings []string) {
@@ -193,4 +195,15 @@ func TestAccountChangeNamesWhatHasNoEffect(t *testing.T) {
 			t.Errorf("%+v: warning %q, want %q", step.patch, put.Warning, step.want)
 		}
 	}
+}
+
+func TestDomainMoveSaysWhereForwardedMailNowGoes(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.addAccount("piet")
+	fx.must(fx.admin.AddDomain(fx.ctx(), wire.Domain{Name: "shop.example", Login: "jansen"}))
+	noError(t, fx.admin.PutForward(fx.ctx(), "sales@jansen.example", wire.PutForward{To: []mail.Address{"info@shop.example"}}))
+	put, err := fx.admin.SetDomain(fx.ctx(), "shop.example", wire.DomainPatch{Login: new(mail.Login("piet"))})
+	noError(t, err)
+	wantWarnings(t, "move", []string{put.Warning}, "includes info@shop.example, so the domain's new account now gets that mail")
 }

@@ -89,11 +89,11 @@ func TestOnlyAnOperatorCanReadOrReleaseAHeldVirus(t *testing.T) {
 	fx.setDeps(func(d *Deps) { d.Node = skewedNode{fx, 0} }) // its trash keeps holds, as a real node's does
 	customer := fx.customerClient("jansen")
 	for _, step := range []struct {
-		action string
-		barred int64
-	}{{"release", 1}, {"bounce", 1}, {"hold", 0}, {"remove", 0}, {"requeue", 0}, {"release", 1}} {
+		action       string
+		barred, done int64
+	}{{"release", 1, 0}, {"bounce", 1, 0}, {"hold", 0, 0}, {"remove", 0, 1}, {"requeue", 0, 1}, {"release", 1, 0}} {
 		p, err := customer.Act(fx.ctx(), wire.Action{Action: step.action, IDs: []string{text}}, nil)
-		if err != nil || p.Barred != step.barred || p.Done != 1-step.barred {
+		if err != nil || p.Barred != step.barred || p.Done != step.done {
 			t.Errorf("%s by the customer: %+v, %v", step.action, p, err)
 		}
 	}
@@ -113,8 +113,8 @@ func TestABulkReleaseSkipsAVirusAndSaysSo(t *testing.T) {
 	fx.addAccount("jansen")
 	id := fx.enqueueVirus()
 	fx.enqueueBody("account/jansen", "Subject: clean\r\n\r\n")
-	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", All: true}, nil))
 	for _, a := range []wire.Action{{All: true, DryRun: true}, {All: true}, {Filter: &wire.Filter{Account: "jansen"}}} {
+		fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", All: true}, nil))
 		a.Action = "release"
 		p, err := fx.admin.Act(fx.ctx(), a, nil)
 		warnings := strings.Join(p.Warnings, "\n")

@@ -141,7 +141,7 @@ func TestWarningsSayWhoCanRunTheirCommands(t *testing.T) {
 	noError(t, support.HoldQueue(ctx, "out/jansen.example", wire.QueueHold{}))
 	noError(t, support.ReleaseQueue(ctx, "account/jansen"))
 	wantWarnings(t, "hold and release", got, "; to stop all delivery", "ask an operator to stop only this domain: bsmtpd rule add",
-		"was not on hold", "ask an operator to resume it: bsmtpd delivery resume", "ask an operator to release: bsmtpd queue release --queue")
+		"ask an operator to resume it: bsmtpd delivery resume", "ask an operator to release: bsmtpd queue release --queue")
 
 	put := func(c *client.Client, whom, list string) []string {
 		entry := wire.ListEntry{Whom: whom, List: list, Account: "jansen"}
@@ -165,8 +165,8 @@ func TestReleaseDoesNotWarnAPartnerAboutTheMailbox(t *testing.T) {
 		noError(t, c.CollectWarnings(&warnings).ReleaseQueue(fx.ctx(), "account/jansen"))
 		return warnings
 	}
-	wantWarnings(t, "customer", release(fx.customerClient("jansen")), "was not on hold", "--queue mailbox/jansen")
-	wantWarnings(t, "partner", release(fx.logIn("acme", longPassword).For("jansen")), "was not on hold")
+	wantWarnings(t, "customer", release(fx.customerClient("jansen")), "--queue mailbox/jansen")
+	wantWarnings(t, "partner", release(fx.logIn("acme", longPassword).For("jansen")))
 }
 
 func TestPortalWarnsSupportAboutQueuedMailOfABlockedSender(t *testing.T) {

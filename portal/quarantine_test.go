@@ -1,6 +1,8 @@
 package portal
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
@@ -49,6 +51,13 @@ func TestReleasingUnsafeMailNeedsConfirmation(t *testing.T) {
 		if released != confirmed || asked == confirmed {
 			t.Errorf("%s: sent %s and showed %s", button, sent, text)
 		}
+	}
+	r := httptest.NewRequest("POST", "/my/quarantine", strings.NewReader("let="+id))
+	r.Header = http.Header{"Content-Type": {"application/x-www-form-urlencoded"}, "Cookie": {"bsmtpd=session_x; bsmtpd-lang=nl"}}
+	w := httptest.NewRecorder()
+	fx.server.ServeHTTP(w, r)
+	if text := w.Body.String(); !strings.Contains(text, "vrijgeven?") || !strings.Contains(text, "invoice.pdf.exe") {
+		t.Error(text)
 	}
 }
 

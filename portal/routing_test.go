@@ -37,6 +37,6 @@ func TestSavingARouteThatEveryDomainOverridesShowsAWarning(t *testing.T) {
 	fx.addCustomer("jansen")
 	const account = "/customers/jansen"
 	b := fx.newBrowser().logIn("olga", fx.addUser("olga", "operator"))
-	b.post(account+"/route", "domain", "jansen.example", "route", "127.0.0.1:2", "do", "anyway").wantPage(account, "delivered there now")
+	b.post(account+"/route", "domain", "jansen.example", "route", "127.0.0.1:2", "do", "anyway").wantPage(account, "Route changed to 127.0.0.1:2")
 	b.post(account+"/route", "route", "127.0.0.1:3", "do", "anyway").wantPage(account, "jansen.example has its own route")
 }

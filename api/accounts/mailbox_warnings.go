@@ -37,7 +37,7 @@ func (h *MailboxHandler) warnings(c endpoint.Caller, owner, old, m *directory.Ac
 			forwarded[f.From] = len(state.Stopped) < len(f.To)
 			isListed := slices.ContainsFunc(listedForwards, func(l wire.Forward) bool { return l.From == state.From && l.Kind == state.Kind })
 			if !isListed {
-				out = append(out, wire.Coded("forward-stays", "forward", state.Description()))
+				out = append(out, wire.Coded("forward-stays", "forward", state.Description(c.IsProvider())))
 			}
 		}
 	}

@@ -58,5 +58,11 @@ func domainForwardWarnings(c endpoint.Caller, dir directory.Reader, d, old *dire
 	if old == nil {
 		refs = endpoint.OnlyRemoved(refs)
 	}
-	return endpoint.DescribeReferences(c, dir, refs).Strings()
+	texts := endpoint.DescribeReferences(c, dir, refs)
+	for i := range texts {
+		if texts[i].Code == "reference-active" {
+			texts[i].Code = "reference-moved"
+		}
+	}
+	return texts.Strings()
 }

@@ -104,7 +104,34 @@ func (h *SettingsHandler) noEffectNote(scope policy.Scope, requested wire.Filter
 	if settings[policy.KeyRecipients] == policy.Listed && h.isDormant(scope) {
 		note = joinNotes(note, "recipients=listed has no effect yet: check the list, then "+activationAdvice(scope))
 	}
+	if domains := h.overridingDomains(scope, requested); len(domains) > 0 {
+		note = joinNotes(note, fmt.Sprintf("the change does not apply to %s, where the domain has its own value; see: bsmtpd domain show %s",
+			endpoint.JoinNames(domains), domains[0]))
+	}
 	return note
+}
+
+// overridingDomains returns the domains of an account that have another value than it for one of the requested settings. It
+// returns nil if scope is a domain.
+func (h *SettingsHandler) overridingDomains(scope policy.Scope, requested wire.Filters) (names []string) {
+	settings, _ := policy.Settings(requested).Canonical() // checked before
+	if scope.Domain != "" || len(settings) == 0 {
+		return nil
+	}
+	_, layers, _ := h.Layers(scope)
+	domains, _ := h.Node.Directory().DomainsOf(scope.Login)
+	for _, d := range domains {
+		own := h.ownSettings(policy.Scope{Login: scope.Login, Domain: d.Name})
+		differs := func(s policy.Setting) bool {
+			_, isRequested := settings[s.Key]
+			value, _ := s.Effective(layers...)
+			return isRequested && own[s.Key] != "" && own[s.Key] != value
+		}
+		if slices.ContainsFunc(policy.AllSettings(), differs) {
+			names = append(names, string(d.Name))
+		}
+	}
+	return names
 }
 
 // putNoEffectNote is noEffectNote for a reply that has no field for empty recipient lists.
@@ -180,6 +207,7 @@ func (h *SettingsHandler) setFilter(ctx context.Context, scope policy.Scope, req
 	if err == nil {
 		out.Body.Modified = &modified
 		out.Body.NoEffect = h.noEffectNote(scope, requested)
+		out.Body.Overridden = h.overridingDomains(scope, requested)
 	}
 	return out, err
 }

@@ -41,8 +41,17 @@ func (c *Client) HoldQueue(ctx context.Context, name string, h wire.QueueHold) e
 
 // ReleaseQueue ends a queue hold. Individually held messages stay on hold.
 func (c *Client) ReleaseQueue(ctx context.Context, name string) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPost, queuePath(name)+"/release", nil, nil)
+	_, err := c.ReleaseQueueIfHeld(ctx, name)
 	return err
+}
+
+// ReleaseQueueIfHeld is like ReleaseQueue, and reports whether the queue was on hold.
+func (c *Client) ReleaseQueueIfHeld(ctx context.Context, name string) (wasHeld bool, err error) {
+	resp, err := c.send(ctx, http.MethodPost, queuePath(name)+"/release", nil, nil)
+	if err != nil {
+		return false, err
+	}
+	return resp.Header.Get(wire.UnchangedHeader) != "true", resp.Body.Close()
 }
 
 // RetryQueue triggers an immediate delivery attempt for a queue.

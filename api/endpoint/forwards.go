@@ -134,7 +134,7 @@ func DescribeForwards(c Caller, node ForwardNode, login mail.Login) (texts wire.
 	}
 	forwards, _ := MailboxForwards(c, node, m)
 	for _, f := range forwards {
-		texts = append(texts, wire.Coded("forward-of", "forward", f.Description()))
+		texts = append(texts, wire.Coded("forward-of", "forward", f.Description(c.IsProvider())))
 	}
 	if c.Partner != "" && m.Inactive == "" {
 		for f := range (relay.Reader{R: dir.R}).Forwards(login, new(error)) {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"unicode/utf8"
 
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/inbox"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
@@ -123,10 +125,17 @@ func (h *PasswordHandler) setServerPassword(ctx context.Context, in *struct {
 
 func (h *PasswordHandler) putSecret(ctx context.Context, client relay.Client, req *wire.SetPassword) (*passwordResponse, error) {
 	secret, err := h.NewSecret(ctx, client, req)
-	if err == nil {
-		err = h.StoreSecret(ctx, secret)
+	if err != nil {
+		return nil, err
 	}
 	out := wire.NewPassword{Account: client.Login, Name: client.String(), Secret: secret.Generated}
+	if client.Server == "" && !req.ATRN {
+		links := slices.Collect(inbox.Reader{R: h.Node.Directory().R}.Links(client.Login, h.Node.Now(), new(error)))
+		if len(links) > 0 {
+			out.Warn(wire.Coded("password-ends-links", "count", len(links)))
+		}
+	}
+	err = h.StoreSecret(ctx, secret)
 	out.Warn(endpoint.PasswordWarnings(endpoint.CallerOf(ctx), h.Node, client.Login)...)
 	return &passwordResponse{out}, err
 }

@@ -1,6 +1,7 @@
 package lineaccess
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -13,6 +14,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/port25"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -148,16 +150,20 @@ var decisionStates = map[string]port25.ExceptionState{"grant": port25.Granted, "
 func (h *Handler) decideAccess(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutPort25Decision
-}) (*struct{}, error) {
+}) (*queues.WarningResponse, error) {
 	a, err := parseAddress(in.Body.Address)
 	if err != nil {
 		return nil, err
 	}
+	by := endpoint.CallerOf(ctx).Name
+	var c port25.Command = port25.DecideException{Login: in.Login, Address: a, To: decisionStates[in.Body.Decision], Reason: in.Body.Reason, By: by}
 	if in.Body.Decision == "ask" {
-		return h.propose(ctx, port25.AskQuestion{Login: in.Login, Address: a, Text: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
+		c = port25.AskQuestion{Login: in.Login, Address: a, Text: in.Body.Reason, By: by}
 	}
-	return h.propose(ctx, port25.DecideException{Login: in.Login, Address: a, To: decisionStates[in.Body.Decision],
-		Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
+	if _, err := h.propose(ctx, c); err != nil || in.Body.Decision != "grant" {
+		return nil, err
+	}
+	return h.remainingBlocks(in.Login), nil
 }
 
 func (h *Handler) answerQuestion(ctx context.Context, in *struct {
@@ -258,8 +264,24 @@ func (h *Handler) addComment(ctx context.Context, in *struct {
 func (h *Handler) closeCase(ctx context.Context, in *struct {
 	CasePath
 	Body wire.ClosePort25Case
-}) (*struct{}, error) {
-	return h.propose(ctx, port25.CloseCase{Login: in.Login, Case: in.Case, Reason: in.Body.Reason, Force: in.Body.Anyway, By: endpoint.CallerOf(ctx).Name})
+}) (*queues.WarningResponse, error) {
+	_, err := h.propose(ctx, port25.CloseCase{Login: in.Login, Case: in.Case, Reason: in.Body.Reason, Force: in.Body.Anyway, By: endpoint.CallerOf(ctx).Name})
+	return h.remainingBlocks(in.Login), err
+}
+
+// remainingBlocks returns a warning for each open case of an account. It follows a change, so it ignores an unreadable record.
+func (h *Handler) remainingBlocks(login mail.Login) *queues.WarningResponse {
+	var out queues.WarningResponse
+	rec, err := h.Enforcer.Reader().Record(login)
+	if err != nil {
+		return &out
+	}
+	for _, stored := range rec.Cases {
+		if c := CaseToWire(rec, &stored, h.Node.Now()); stored.IsOpen() {
+			out.Warnings = append(out.Warnings, fmt.Sprintf("case %d still blocks %s: %s", c.Number, cmp.Or(c.Address, "the whole account"), c.DescribeBlocks()))
+		}
+	}
+	return &out
 }
 
 // onlineSessionsWithID returns an account's online sessions that have a session ID, which is needed to refer to

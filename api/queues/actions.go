@@ -64,8 +64,9 @@ func (h *ActionHandler) actOnMessages(ctx context.Context, in *struct{ Body wire
 // runAction validates an action and returns a response that runs it and streams its progress. The action applies to
 // quarantined mail if quarantine is true, and to other mail otherwise.
 func (h *ActionHandler) runAction(ctx context.Context, req *wire.Action, quarantine bool) (*huma.StreamResponse, error) {
-	w := &actionWorker{h: h, ctx: ctx, quarantine: quarantine, cmd: spool.Act{Action: actionsByName[req.Action], By: endpoint.CallerOf(ctx).Name, Reason: req.Reason}, dryRun: req.DryRun, training: req.Learn}
 	c := endpoint.CallerOf(ctx)
+	w := &actionWorker{h: h, ctx: ctx, pauses: pauseChecker{h.Node, c}, quarantine: quarantine, training: req.Learn,
+		cmd: spool.Act{Action: actionsByName[req.Action], By: c.Name, Reason: req.Reason}}
 	if c.Mailbox != "" && c.Address == "" && w.cmd.Action == spool.ActRelease {
 		w.mailbox = c.Account
 	} else if (c.Address != "" || c.Mailbox != "") && req.Learn {
@@ -98,7 +99,7 @@ func (h *ActionHandler) runAction(ctx context.Context, req *wire.Action, quarant
 		}
 		w.explicitIDs = true
 		return h.Streams.Progress(func(p *endpoint.Reporter) error {
-			w.Reporter = p
+			w.Reporter, p.DryRun = p, req.DryRun
 			defer w.setUndo(h.Node.Now())
 			return w.runByIDs(ids)
 		}), nil
@@ -118,7 +119,7 @@ func (h *ActionHandler) runAction(ctx context.Context, req *wire.Action, quarant
 		w.cmd.Filter = strings.TrimSpace(strings.TrimPrefix(w.cmd.Filter, "ALL") + " undo of the action by " + d.By + " at " + d.Since.UTC().Format(time.RFC3339))
 	}
 	return h.Streams.Progress(func(p *endpoint.Reporter) error {
-		w.Reporter = p
+		w.Reporter, p.DryRun = p, req.DryRun
 		defer w.setUndo(h.Node.Now())
 		return w.runByFilter(m)
 	}), nil
@@ -138,7 +139,7 @@ func (w *actionWorker) setUndo(since mail.Time) {
 	}
 	switch w.cmd.Action {
 	case spool.ActHold, spool.ActBounce, spool.ActRemove:
-		if w.Done > 0 && !w.dryRun {
+		if w.Done > 0 && !w.DryRun {
 			w.Undo = &wire.ActionRef{By: w.cmd.By, Since: since.Std(), Until: until.Std()}
 		}
 	}
@@ -207,12 +208,12 @@ func (h *ActionHandler) actionMatcher(c endpoint.Caller, req *wire.Action, now t
 // actionWorker applies one action to messages in batches.
 type actionWorker struct {
 	*endpoint.Reporter
-	h      *ActionHandler
-	ctx    context.Context
-	cmd    spool.Act // template for each batch's command, without Items
-	dryRun bool
+	h   *ActionHandler
+	ctx context.Context
+	cmd spool.Act // template for each batch's command, without Items
 
 	scope   actionScope
+	pauses  pauseChecker
 	mailbox mail.Login // set if a mailbox user releases mail; training then affects only this mailbox
 
 	allowlister *allowlister // nil unless the action also allows the senders
@@ -224,8 +225,6 @@ type actionWorker struct {
 	explicitIDs bool // the caller selected the messages by ID
 
 	queueInUse spool.QueueName // the last queue that could not be rescanned
-
-	skipped []string // warnings, which are added last because warnNotHeld yields to earlier ones
 }
 
 // selectItems returns the copies of a message to act on when the caller gave its ID. A queue action skips
@@ -261,13 +260,12 @@ const MaxBatchRecipients = 5000
 // progress report.
 func (w *actionWorker) countMessage(h *Hit) {
 	w.recipients += len(h.To)
-	if w.dryRun {
+	if w.DryRun {
 		w.Bytes += h.Size
 	}
 }
 
 func (w *actionWorker) runByIDs(ids []mail.ID) error {
-	w.DryRun = w.dryRun
 	var items []spool.Item
 	for _, id := range ids {
 		hits, err := w.h.Search.ByID(endpoint.CallerOf(w.ctx), id)
@@ -299,8 +297,9 @@ func (w *actionWorker) runByIDs(ids []mail.ID) error {
 }
 
 func (w *actionWorker) runByFilter(m *Matcher) error {
-	defer func() { w.Warnings = addWarnings(w.Warnings, w.skipped...) }()
-	w.DryRun = w.dryRun
+	for _, name := range m.queues { // also if it has no matching mail
+		w.warnPaused(name)
+	}
 	var err error
 	items := make([]spool.Item, 0, spool.MaxItems)
 	for h := range w.h.Search.find(m, Cursor{}, &err) {
@@ -308,7 +307,7 @@ func (w *actionWorker) runByFilter(m *Matcher) error {
 			continue
 		}
 		if w.scope.skipsSpam(&h) {
-			w.skipped = addWarnings(w.skipped, skippedSpamWarning)
+			w.Warnings = addWarnings(w.Warnings, skippedSpamWarning)
 			continue
 		}
 		w.countMessage(&h)
@@ -342,7 +341,7 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 	if err != nil {
 		return w.abortError(err)
 	}
-	if items = w.skipUnnamedViruses(items); len(items) == 0 {
+	if items = w.skipUnnamedViruses(w.skipNoOps(items)); len(items) == 0 {
 		return w.SendIfDue()
 	}
 	samples, err := w.trainingSamples(items)
@@ -353,7 +352,7 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 		return w.abortError(err)
 	}
 	w.warnWanted(items)
-	if w.dryRun {
+	if w.DryRun {
 		w.Done += int64(len(items))
 		w.scope.count(&w.MailboxCounts, items, len(items))
 		return w.SendIfDue()
@@ -363,8 +362,6 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 			return w.abortError(err)
 		}
 	}
-	w.warnStillPaused(items)
-	w.warnNotHeld(items)
 	cmd := w.cmd
 	cmd.Items = items
 	act := w.h.Node.Act

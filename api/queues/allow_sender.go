@@ -54,7 +54,7 @@ func (w *actionWorker) allowSenders(items []spool.Item) error {
 			continue // the command reports a missing or corrupt message
 		}
 		sender, err := w.allowlister.check(&msg)
-		if err == nil && sender.Result == wire.SenderAllowed && !w.dryRun {
+		if err == nil && sender.Result == wire.SenderAllowed && !w.DryRun {
 			if err = w.putAllowEntry(sender); mail.KindOf(err) == mail.Limit {
 				sender.Result, err = wire.SenderListFull, nil
 			}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -22,6 +23,12 @@ const (
 // WarningResponse is a response without a body. Its warnings say where a change falls short of what its name suggests.
 type WarningResponse struct {
 	Warnings []string `header:"Bsmtpd-Warning" doc:"why the change has no effect or only a partial one, and what to do instead"`
+}
+
+// releaseResponse is the response to the release of a queue.
+type releaseResponse struct {
+	Warnings  []string `header:"Bsmtpd-Warning" doc:"what still stops the queue's mail"`
+	Unchanged bool     `header:"Bsmtpd-Unchanged" doc:"the queue was not on hold"`
 }
 
 // pauseChecker finds the holds and suspensions that stop mail, and words them for a caller.
@@ -165,47 +172,59 @@ func (p pauseChecker) notSuspendedError(scope spool.SuspensionScope) error {
 	return mail.Fail(mail.NotFound, strings.Join(lines, "\n"))
 }
 
-// warnStillPaused adds a warning for each hold, suspension and suspend rule that a release or retry of items does not
-// end. It must run before the action, which clears the holds of suspend rules until the next delivery attempt.
-func (w *actionWorker) warnStillPaused(items []spool.Item) {
+// suspendingRule returns the active suspend rule that has placed a hold, or nil. It would place that hold again at the next
+// delivery attempt.
+func (p pauseChecker) suspendingRule(hold *spool.Hold) *rulebook.Rule {
+	if id := rulebook.HoldingRule(hold); id != 0 {
+		if r, err := p.rules().Rule(id); err == nil && r.Spec.Action == rulebook.Suspend && r.IsActive(p.node.Now()) {
+			return &r
+		}
+	}
+	return nil
+}
+
+// isNoOp reports whether an action has no effect on a message with the given hold and state.
+func (p pauseChecker) isNoOp(action spool.Action, hold *spool.Hold, state string) bool {
+	switch {
+	case state == "", state == wire.StateQuarantine: // the command says what is wrong
+		return false
+	case action == spool.ActHold: // it outlasts the hold of a rule
+		return hold != nil && rulebook.HoldingRule(hold) == 0
+	case action == spool.ActRelease:
+		return hold == nil || p.suspendingRule(hold) != nil
+	}
+	return action == spool.ActRetry && state == wire.StateHold
+}
+
+// warnPaused adds a warning for each hold and suspension of a whole queue, which a release or retry of messages does not end.
+func (w *actionWorker) warnPaused(name spool.QueueName) {
 	startsDelivery := w.cmd.Action == spool.ActRelease || w.cmd.Action == spool.ActRetry
-	if w.quarantine || !startsDelivery {
-		return
-	}
-	p := pauseChecker{w.h.Node, endpoint.CallerOf(w.ctx)}
-	var last spool.QueueName
-	for _, item := range items {
-		if item.Queue != last && item.Queue.IsPushed() {
-			w.Warnings = addWarnings(w.Warnings, p.queuePauses(item.Queue)...)
-		}
-		last = item.Queue
-	}
-	rules, _, _ := p.rules().Rules()
-	rules = slices.DeleteFunc(rules, func(r rulebook.Rule) bool { return r.Spec.Action != rulebook.Suspend || !r.IsActive(p.node.Now()) })
-	if len(rules) == 0 {
-		return
-	}
-	for _, item := range items {
-		msg, _, _ := p.node.Spool().Message(item.Queue, item.ID)
-		if i := slices.IndexFunc(rules, func(r rulebook.Rule) bool { return r.ID == rulebook.HoldingRule(msg.Hold) }); i >= 0 {
-			w.Warnings = addWarnings(w.Warnings, p.stillStoppedBy(&rules[i]))
-		}
+	if startsDelivery && name.IsPushed() {
+		w.Warnings = addWarnings(w.Warnings, w.pauses.queuePauses(name)...)
 	}
 }
 
-// warnNotHeld adds a warning if a release selects queued messages that have no hold, because they count as released.
-// It must run before the action, and after warnStillPaused: mail that is still paused is not retried.
-func (w *actionWorker) warnNotHeld(items []spool.Item) {
-	if w.quarantine || w.cmd.Action != spool.ActRelease || len(w.Warnings) > 0 {
-		return
+// skipNoOps returns the items on which the action has an effect, and counts the others as unchanged. It warns about the
+// pauses that the action does not end.
+func (w *actionWorker) skipNoOps(items []spool.Item) (out []spool.Item) {
+	if wire.UnchangedReasons[w.cmd.Action.String()] == "" {
+		return items
 	}
-	hasNoHold := func(item spool.Item) bool {
-		msg, found, _ := w.h.Node.Spool().Message(item.Queue, item.ID)
-		return found && item.Queue.IsPushed() && msg.Hold == nil
+	for i, item := range items {
+		if i == 0 || item.Queue != items[i-1].Queue {
+			w.warnPaused(item.Queue)
+		}
+		msg, state, _ := MessageState(w.h.Node.Spool(), item, w.h.Node.Now()) // the command reports an error
+		if !w.pauses.isNoOp(w.cmd.Action, msg.Hold, state) {
+			out = append(out, item)
+			continue
+		}
+		w.Unchanged++
+		if rule := w.pauses.suspendingRule(msg.Hold); rule != nil {
+			w.Warnings = addWarnings(w.Warnings, w.pauses.stillStoppedBy(rule))
+		}
 	}
-	if slices.ContainsFunc(items, hasNoHold) {
-		w.Warnings = []string{"the count includes messages that were not on hold; they are only retried"}
-	}
+	return out
 }
 
 // addWarnings appends the warnings that list does not have yet, up to maxPauseWarnings.

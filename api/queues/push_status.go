@@ -14,15 +14,13 @@ func (s *Summarizer) PushStatus(name spool.QueueName, requestedAt mail.Time) (no
 	if err != nil {
 		return "", false, err
 	}
-	if c := q.Claim; c != nil && c.Until > now {
-		if c.Since < requestedAt { // otherwise this is the session that the trigger started
-			node = c.Node
-		}
-		return node, false, nil
-	}
-	if q.Messages > 0 && q.Messages <= q.Held || q.Hold != nil && (q.Hold.Until == 0 || q.Hold.Until > now) {
-		return "", true, nil
-	}
 	suspended, err := rd.ActiveSuspension(name, now)
-	return "", suspended != nil, err
+	allHeld := q.Messages > 0 && q.Messages <= q.Held
+	if allHeld || IsHoldActive(q.Hold, now) || suspended != nil {
+		return "", true, err
+	}
+	if c := q.Claim; c != nil && c.Until > now && c.Since < requestedAt { // a later session is the one that the trigger started
+		node = c.Node
+	}
+	return node, false, err
 }

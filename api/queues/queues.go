@@ -219,7 +219,7 @@ func (h *Handler) holdQueue(ctx context.Context, in *struct {
 	return &WarningResponse{append(p.gaps(name, queuePause{holdCommand, in.Body.Until}), p.replacedPause(old.Hold, until)...)}, nil
 }
 
-func (h *Handler) releaseQueue(ctx context.Context, in *QueuePath) (*WarningResponse, error) {
+func (h *Handler) releaseQueue(ctx context.Context, in *QueuePath) (*releaseResponse, error) {
 	name, err := h.queueFromPath(*in)
 	if err != nil {
 		return nil, err
@@ -229,38 +229,41 @@ func (h *Handler) releaseQueue(ctx context.Context, in *QueuePath) (*WarningResp
 	if err := h.Node.HoldQueue(ctx, spool.HoldQueue{Queue: name, Release: true, By: p.caller.Name}); err != nil {
 		return nil, err
 	}
-	var warnings []string
-	if !IsHoldActive(old.Hold, h.Node.Now()) {
-		warnings = append(warnings, fmt.Sprintf("the queue %s was not on hold", name))
-	}
-	return &WarningResponse{append(warnings, p.scopePauses(spool.SuspensionScope(name))...)}, nil
+	return &releaseResponse{p.scopePauses(spool.SuspensionScope(name)), !IsHoldActive(old.Hold, h.Node.Now())}, nil
 }
 
-func (h *Handler) retryQueue(ctx context.Context, in *QueuePath) (*endpoint.Response[wire.Triggered], error) {
+// retryResponse is the response to the retry of a queue.
+type retryResponse struct {
+	Warnings []string `header:"Bsmtpd-Warning" doc:"what stops the mail, if the state is held"`
+	Body     wire.Triggered
+}
+
+func (h *Handler) retryQueue(ctx context.Context, in *QueuePath) (*retryResponse, error) {
 	name, err := h.queueFromPath(*in)
 	if err != nil {
 		return nil, err
 	}
+	if !name.IsPushed() {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a delivery queue and cannot be retried", name))
+	}
+	return h.trigger(ctx, name)
+}
+
+// trigger makes a queue due, and reports whether any of its mail will be tried. The state is empty unless the queue is pushed.
+func (h *Handler) trigger(ctx context.Context, name spool.QueueName) (*retryResponse, error) {
+	p := pauseChecker{h.Node, endpoint.CallerOf(ctx)}
 	requestedAt := h.Node.Now()
-	t, err := command.Propose(ctx, h.Node, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: endpoint.CallerOf(ctx).Name})
-	if err == nil && t.Denial == spool.NotPushed {
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a delivery queue and cannot be retried", name))
-	}
-	if err != nil {
-		return nil, err
-	}
+	t, err := command.Propose(ctx, h.Node, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: p.caller.Name})
 	state := map[spool.Denial]string{spool.Granted: "due", spool.AlreadyClaimed: "busy", spool.Empty: "empty", spool.Held: "held"}[t.Denial]
-	out := wire.Triggered{Messages: t.Messages, State: state}
-	if t.Denial == spool.Granted || t.Denial == spool.AlreadyClaimed {
-		node, held, err := h.Summarizer.PushStatus(name, requestedAt)
-		if err != nil {
-			return nil, err
-		}
-		if out.Node = node; held {
-			out.State = "held"
-		}
+	out := &retryResponse{Body: wire.Triggered{Messages: t.Messages, State: state}}
+	if err != nil || t.Denial == spool.Empty {
+		return out, err
 	}
-	return &endpoint.Response[wire.Triggered]{Body: out}, nil
+	var held bool
+	if out.Body.Node, held, err = h.Summarizer.PushStatus(name, requestedAt); held && name.IsPushed() {
+		out.Body.State, out.Warnings = "held", append(p.queuePauses(name), p.messagePauses(name)...)
+	}
+	return out, err
 }
 
 // retryQueues triggers delivery for several or all queues. The progress counts queues, not messages. A queue counts
@@ -309,13 +312,12 @@ func (h *Handler) retryQueues(ctx context.Context, in *struct{ Body wire.QueueRe
 }
 
 func (h *Handler) triggerAll(ctx context.Context, p *endpoint.Reporter, names []spool.QueueName) error {
-	by := endpoint.CallerOf(ctx).Name
-	results := make([]spool.TriggerResult, len(names))
+	results := make([]*retryResponse, len(names))
 	g, gctx := errgroup.WithContext(ctx)
 	g.SetLimit(maxConcurrentTriggers)
 	for i, name := range names {
 		g.Go(func() (err error) {
-			results[i], err = command.Propose(gctx, h.Node, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: by})
+			results[i], err = h.trigger(gctx, name)
 			return err
 		})
 	}
@@ -324,10 +326,11 @@ func (h *Handler) triggerAll(ctx context.Context, p *endpoint.Reporter, names []
 	}
 	for i, r := range results {
 		p.Seen++
-		switch r.Denial {
-		case spool.Granted, spool.AlreadyClaimed:
+		switch r.Body.State {
+		case "due", "busy":
 			p.Done++
-		case spool.Held:
+		case "held":
+			p.Warnings = addWarnings(p.Warnings, r.Warnings...)
 			p.Fail(fmt.Sprintf("queue %s is on hold or suspended", names[i]))
 		default:
 			p.Missing++

@@ -43,7 +43,7 @@ func (w *actionWorker) rescanBatch(items []spool.Item) error {
 	for _, item := range items {
 		verdict, err := spool.Unchanged, spool.ErrInTransit
 		if item.Queue != w.queueInUse {
-			verdict, err = w.h.Rescanner.Rescan(w.ctx, item, w.cmd.By, w.dryRun)
+			verdict, err = w.h.Rescanner.Rescan(w.ctx, item, w.cmd.By, w.DryRun)
 		}
 		switch {
 		case w.ctx.Err() != nil:

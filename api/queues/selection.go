@@ -74,7 +74,7 @@ func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wir
 	if err := checkSupportAction(c, &in.Body); err != nil {
 		return nil, err
 	}
-	sel := &selectionBuilder{h: h, isSupport: c.IsSupport(), byQueue: map[spool.QueueName]*wire.QueueSelection{}, stride: 1, now: mail.At(now)}
+	sel := &selectionBuilder{h: h, caller: c, byQueue: map[spool.QueueName]*wire.QueueSelection{}, stride: 1, now: mail.At(now)}
 	sel.At = now
 	if !in.Body.At.IsZero() {
 		sel.At = in.Body.At
@@ -94,7 +94,7 @@ func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wir
 				return nil, err
 			}
 			for _, hit := range hits {
-				if sel.scope.covers(&hit) && !hit.Queue.IsQuarantine() && !sel.scope.skipsStored(&hit, &sel.MailboxCounts) {
+				if sel.scope.covers(&hit) && hit.state != wire.StateQuarantine && !sel.scope.skipsStored(&hit, &sel.MailboxCounts) {
 					sel.add(&hit)
 				}
 			}
@@ -129,7 +129,7 @@ type selectionBuilder struct {
 	sample  []spool.Message // evenly spaced sample: every stride-th message
 	stride  int64
 
-	isSupport bool // only held spam counts, and subjects are hidden
+	caller endpoint.Caller // for support, only held spam counts, and subjects are hidden
 }
 
 func (sel *selectionBuilder) add(h *Hit) {
@@ -138,7 +138,11 @@ func (sel *selectionBuilder) add(h *Hit) {
 		sel.SkippedSpam++
 		return
 	}
-	if sel.isSupport && !isSpam {
+	if sel.caller.IsSupport() && !isSpam {
+		return
+	}
+	if (pauseChecker{sel.h.Node, sel.caller}).isNoOp(sel.scope.action, h.Hold, h.state) {
+		sel.Unchanged++
 		return
 	}
 	if isSpam {
@@ -160,7 +164,7 @@ func (sel *selectionBuilder) add(h *Hit) {
 	q.Bytes += h.Size
 	q.Stay = max(0, q.Stay-1)
 	q.Last = h.Arrived.Std()
-	if sel.Messages%sel.stride == 0 && !sel.isSupport {
+	if sel.Messages%sel.stride == 0 && !sel.caller.IsSupport() {
 		if sel.sample = append(sel.sample, h.Message); len(sel.sample) == 2*subjectSampleSize {
 			for i := range subjectSampleSize {
 				sel.sample[i] = sel.sample[2*i]

@@ -61,7 +61,7 @@ func (w *actionWorker) skipUnnamedViruses(items []spool.Item) (out []spool.Item)
 			w.Warn(fmt.Sprintf("%s: this message was held for the virus %s", item.ID, msg.Hold.Virus))
 		default:
 			virus := HeldVirus{item.ID, msg.Hold.Virus}
-			w.skipped = addWarnings(w.skipped, virus.warning(endpoint.CallerOf(w.ctx)))
+			w.Warnings = addWarnings(w.Warnings, virus.warning(w.pauses.caller))
 		}
 	}
 	return out

@@ -18,6 +18,8 @@ type EffectiveFilter struct {
 
 	Modified *bool  `json:"modified,omitempty" doc:"in every response to an update: the request changed something"`
 	NoEffect string `json:"no_effect,omitempty" doc:"in the response to an update: the settings that have no effect, the reason and the fix"`
+
+	Overridden []string `json:"overridden,omitempty" doc:"in the response to an account's update: the domains that keep another value of an updated setting"`
 }
 
 // FilterSetting is the effective value of one spam filter setting, with its source and description.

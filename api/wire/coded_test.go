@@ -42,6 +42,9 @@ func TestEveryCallOfCodedMatchesTheCatalog(t *testing.T) {
 		for _, call := range regexp.MustCompile(`\bCoded\("([a-z-]+)"(.*)`).FindAllStringSubmatch(string(source), -1) {
 			calls++
 			message, ok := codedCatalogs["en"][call[1]]
+			if !ok {
+				message, ok = codedCatalogs["en"][call[1]+"-many"]
+			}
 			for _, name := range regexp.MustCompile(`\{([a-z]+)\}`).FindAllStringSubmatch(message, -1) {
 				ok = ok && strings.Contains(call[2], `"`+name[1]+`"`)
 			}
@@ -67,7 +70,7 @@ func TestAForwardIsDescribedInEitherLanguageAfterTransport(t *testing.T) {
 		{Forward{Stopped: to, PausedMailbox: "jan"}, "or raise the quota", "of laat de opslag vergroten"},
 	} {
 		c.forward.From, c.forward.To, c.forward.By = "a@x.example", to, "jan"
-		data, _ := json.Marshal(c.forward.Description())
+		data, _ := json.Marshal(c.forward.Description(true))
 		var got CodedText
 		if err := json.Unmarshal(data, &got); err != nil {
 			t.Fatal(err)

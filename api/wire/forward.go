@@ -34,11 +34,16 @@ const (
 )
 
 // Describe says in English where the forward leads, who set it and whether it is stopped or paused.
-func (f Forward) Describe() string { return f.Description().String() }
+func (f Forward) Describe() string { return f.Description(true).String() }
 
-// Description is Describe for any language.
-func (f Forward) Description() CodedText {
+// Description is Describe for any language. Unless forProvider is set, it does not name the provider's programs and operators.
+func (f Forward) Description(forProvider bool) CodedText {
 	var own, keepsCopy CodedText
+	var by any = f.By
+	isByProvider := f.Kind == ForwardProvider || !strings.Contains(f.By, "/") // a user's name has a prefix, such as account/
+	if isByProvider && !forProvider {
+		by = Coded("forward-provider")
+	}
 	if f.Kind == ForwardUser {
 		own = Coded("forward-own")
 	}
@@ -53,7 +58,7 @@ func (f Forward) Description() CodedText {
 		}
 		state = Coded("forward-stopped", "to", stoppedFor, "pause", f.pause())
 	}
-	return Coded("forward", "from", f.From, "to", joinAddresses(f.To), "own", own, "copy", keepsCopy, "by", f.By, "state", state)
+	return Coded("forward", "from", f.From, "to", joinAddresses(f.To), "own", own, "copy", keepsCopy, "by", by, "state", state)
 }
 
 // DescribePause says in English why the forward is paused and what resumes it. It returns "" if it is not paused.

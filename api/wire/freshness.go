@@ -11,6 +11,9 @@ import (
 // repeated.
 const WarningHeader = "Bsmtpd-Warning"
 
+// UnchangedHeader is the response header that is "true" if the release of a queue has found no hold.
+const UnchangedHeader = "Bsmtpd-Unchanged"
+
 // The header and the query parameter that concern stale reads.
 const (
 	AsOfHeader = "Bsmtpd-As-Of" // how current the node's state was when it started the response; see AsOf

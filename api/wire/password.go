@@ -20,7 +20,7 @@ type NewPassword struct {
 	Account mail.Login `json:"account"`
 	Name    string     `json:"name" doc:"username: the login, or LOGIN/SERVER for a sending account"`
 	Secret  string     `json:"secret,omitempty" doc:"the generated password; returned only once"`
-	Warning string     `json:"warning,omitempty" doc:"lists the forwards of a user mailbox, which a new password does not change"`
+	Warning string     `json:"warning,omitempty" doc:"the emergency inbox links that have ended, or the forwards of a user mailbox, which stay"`
 
 	WarningCodes CodedTexts `json:"warning_codes,omitempty" doc:"the parts of warning, for translation"`
 }

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -65,6 +66,17 @@ type Port25Case struct {
 	Listed       bool           `json:"listed,omitempty" doc:"the address was found on an open relay list"`
 	CanCloseLine bool           `json:"can_close_line,omitempty" doc:"the account has an ADSL line that is still open, and the customer is overdue"`
 	LineClosure  *Port25Closure `json:"line_closure,omitempty" doc:"present while the case keeps the account's line closed"`
+}
+
+var blockLabels = map[string]string{"port": "port 25 closed", "filter": "line filtered", "relay": "outbound mail deferred", "line": "LINE CLOSED"}
+
+// DescribeBlocks lists the case's active blocks in English.
+func (c *Port25Case) DescribeBlocks() string {
+	var blocks []string
+	for _, b := range c.Blocks {
+		blocks = append(blocks, cmp.Or(blockLabels[b], b))
+	}
+	return strings.Join(blocks, ", ")
 }
 
 // Port25Closure describes the closing of an ADSL line.

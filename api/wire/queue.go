@@ -302,6 +302,9 @@ type Action struct {
 	AllowSender bool `json:"allow_sender,omitempty" doc:"for a release from quarantine by at most 100 ids: also add each authenticated From address to the account's allowlist. Not for mailbox users, single recipients or the help desk"`
 }
 
+// UnchangedReasons says for each action why it has no effect on the messages that Progress.Unchanged counts.
+var UnchangedReasons = map[string]string{"hold": "already on hold", "release": "not on hold individually", "retry": "on hold or suspended"}
+
 // RescanCounts holds the results of the action rescan. In a dry run, they say what would change.
 type RescanCounts struct {
 	Spam    int64 `json:"spam" doc:"messages that are now tagged as spam"`
@@ -344,6 +347,7 @@ type Selection struct {
 
 	Spam        int64 `json:"spam,omitempty" doc:"selected messages that are held as outbound spam"`
 	SkippedSpam int64 `json:"skipped_spam,omitempty" doc:"held spam that a release skips, because the filter names no sender"`
+	Unchanged   int64 `json:"unchanged,omitempty" doc:"matching messages on which a hold, release or retry has no effect; they are not in messages"`
 
 	MailboxCounts
 }

@@ -94,16 +94,17 @@ type Progress struct {
 
 	Senders []SenderResult `json:"senders,omitempty" doc:"the results of allow_sender so far"`
 
-	Warnings []string `json:"warnings,omitempty" doc:"why a release or retry has less effect than done suggests, such as a remaining hold"`
+	Unchanged int64 `json:"unchanged,omitempty" doc:"imports: items in done that already matched; hold, release and retry: messages not in done, because it has no effect on them"`
+
+	Warnings []string `json:"warnings,omitempty" doc:"what still stops the mail after a release or retry, such as a hold on its queue"`
 
 	Waits string `json:"waits,omitempty" doc:"what the action is currently waiting for"` // an action waits at most 30 seconds
 
 	Undo *ActionRef `json:"undo,omitempty"` // set if the action can be undone; see Action.Undo
 
 	// The remaining fields are set only for imports.
-	Unchanged int64    `json:"unchanged,omitempty"` // items in Done that already matched the file
-	Domains   int64    `json:"domains,omitempty"`   // domains added or changed, including those in account records
-	Changes   []Change `json:"changes,omitempty"`   // changes since the previous line; dry runs only, and what a sync disables or removes
+	Domains int64    `json:"domains,omitempty"` // domains added or changed, including those in account records
+	Changes []Change `json:"changes,omitempty"` // changes since the previous line; dry runs only, and what a sync disables or removes
 
 	// These are set only for a sync.
 	Disabled       int64 `json:"disabled,omitempty" doc:"accounts that a sync has disabled"`

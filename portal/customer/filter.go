@@ -148,10 +148,13 @@ func updateFilter(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	if current.NoEffect != "" {
-		return req.RedirectWithNote(target, web.Note{Kind: "look", Text: req.Text("filter.no-effect")})
+	switch {
+	case current.Filtered && len(current.Overridden) > 0:
+		return req.Caution(target, req.Text("filter.overridden", "count", len(current.Overridden), "domains", strings.Join(current.Overridden, ", ")))
+	case current.NoEffect != "":
+		return req.Caution(target, req.Text("filter.no-effect"))
 	}
-	return req.RedirectWithNote(target, web.Note{Kind: "ok", Text: req.Text("filter.saved")})
+	return req.Confirm(target, req.Text("filter.saved"))
 }
 
 const maxListEntries = 200 // allowlist and blocklist entries per page

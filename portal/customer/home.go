@@ -193,11 +193,10 @@ func retryDelivery(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	n := web.Note{Kind: "ok", Text: req.Text("home.retried")}
-	if t.State == "held" {
-		n = web.Note{Kind: "look", Text: req.Text("home.retry-held")}
+	if t.State == "held" || t.State == "empty" {
+		return req.Caution(req.Base+"/", req.Text("home.retry-"+t.State))
 	}
-	return req.RedirectWithNote(req.Base+"/", n)
+	return req.Confirm(req.Base+"/", req.Text("home.retried"))
 }
 
 // domainView is a domain with its published and expected DNS records.

@@ -106,10 +106,8 @@ func disableMirror(req *web.Request) error {
 	if req.Form("destroy") == "" {
 		return renderMirrorError(req, "off", "mirror.confirm-required")
 	}
-	if _, err := req.API.RemoveMirror(req.Ctx, mirrorDomain(req), true); err != nil && mail.KindOf(err) != mail.NotFound {
-		return err
-	}
-	return req.RedirectWithNote(mirrorPath(req), web.Note{Kind: "ok", Text: req.Text("mirror.disabled")})
+	_, err := req.API.RemoveMirror(req.Ctx, mirrorDomain(req), true)
+	return req.ConfirmRemoval(mirrorPath(req), req.Text("mirror.disabled"), err)
 }
 
 // parseDateTimeField parses a datetime-local form field. It also accepts a space instead of the "T", for browsers

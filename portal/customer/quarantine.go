@@ -154,7 +154,7 @@ func quarantineNote(req *web.Request, a wire.Action, result wire.Progress) web.N
 	}
 	if a.Action == "remove" {
 		n.Text = req.Text("quarantine.removed", "count", result.Done)
-		if ownsAccount := req.Me.Role != "reader" && req.Me.Address == ""; ownsAccount && a.Filter == nil && len(a.IDs) <= maxUndoIDs {
+		if ownsAccount := req.Me.Role != "reader" && req.Me.Address == ""; ownsAccount && result.Done > 0 && a.Filter == nil && len(a.IDs) <= maxUndoIDs {
 			n.Undo, n.UndoLabel = req.Base+"/quarantine/back?"+url.Values{"id": a.IDs}.Encode(), req.Text("quarantine.undo")
 		}
 	}
@@ -212,5 +212,9 @@ func restoreQuarantined(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.RedirectWithNote(req.Base+"/quarantine", web.Note{Kind: "ok", Text: req.Text("quarantine.restored", "count", result.Done)})
+	text := req.Text("quarantine.restored", "count", result.Done)
+	if rest := result.Seen - result.Done; rest > 0 {
+		return req.Caution(req.Base+"/quarantine", text+" "+req.Text("quarantine.not-restored", "count", rest))
+	}
+	return req.Confirm(req.Base+"/quarantine", text)
 }

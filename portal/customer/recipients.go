@@ -53,7 +53,7 @@ func renderRecipients(req *web.Request, status int, p *recipientsPage) error {
 // updateRecipients edits a domain's recipient list, or clears cached callout results so that the customer's server
 // is queried again.
 func updateRecipients(req *web.Request) error {
-	patch, n := wire.RecipientsPatch{}, web.Note{Kind: "ok", Text: req.Text("addresses.reset-done")}
+	var patch wire.RecipientsPatch
 	req.HTTP.ParseForm()
 	switch f := req.HTTP.PostForm; {
 	case f.Get("remove") != "":
@@ -76,14 +76,10 @@ func updateRecipients(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	if len(patch.Add) > 0 {
-		n.Text = req.Text("addresses.added", "count", result.Added)
-		if result.NoEffect != "" {
-			n.Kind, n.Text = "look", n.Text+" "+req.Text("addresses.no-effect")
-			n.Undo, n.UndoLabel = req.Base+"/filter?domain="+url.QueryEscape(string(domain))+"#recipients", req.Text("filter.title")
-		}
-	} else if len(patch.Remove) > 0 {
-		n.Text = req.Text("addresses.removed", "count", result.Removed)
+	n := req.RecipientsNote(patch, result)
+	if result.NoEffect != "" {
+		n.Kind, n.Text = "look", n.Text+" "+req.Text("addresses.no-effect")
+		n.Undo, n.UndoLabel = req.Base+"/filter?domain="+url.QueryEscape(string(domain))+"#recipients", req.Text("filter.title")
 	}
 	return req.RedirectWithNote(req.Base+"/domains/"+string(domain)+"/addresses", n)
 }

@@ -101,10 +101,13 @@ func updateRoute(req *web.Request) error {
 		result, err = req.API.SetAccountRoute(req.Ctx, req.Login(), change)
 	}
 	switch kind := mail.KindOf(err); {
-	case err == nil && result.Taken && len(addresses) > 0:
-		return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("settings.saved")})
 	case err == nil && result.Taken:
-		return req.RedirectWithNote(req.Base+"/settings", web.RouteSavedNote(&result, req.Text("settings.route-saved", "route", result.Route), req.Text("settings.saved")))
+		saved := req.Text("settings.saved")
+		delivered := req.Text("settings.route-saved", "route", result.Route)
+		if len(addresses) > 0 {
+			delivered = saved
+		}
+		return req.RedirectWithNote(req.Base+"/settings", req.RouteSavedNote(req.Login(), &result, delivered, saved))
 	case err == nil:
 		for i := range result.Checks { // Advice is already translated here, but the template reads it from Do
 			result.Checks[i].Do = result.Checks[i].Advice

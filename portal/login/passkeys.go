@@ -102,8 +102,5 @@ func addPasskey(req *web.Request) error {
 }
 
 func removePasskey(req *web.Request) error {
-	if err := req.API.RemovePasskey(req.Ctx, req.Form("id")); err != nil && mail.KindOf(err) != mail.NotFound { // NotFound: the form was submitted twice
-		return err
-	}
-	return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("passkey.removed")})
+	return req.ConfirmRemoval("/me", req.Text("passkey.removed"), req.API.RemovePasskey(req.Ctx, req.Form("id")))
 }

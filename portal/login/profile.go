@@ -46,6 +46,8 @@ type profilePage struct {
 	Origin          string // origin for which passkeys are valid; empty if they are unavailable
 	SkipOldPassword bool   // the user recently logged in by emailed link
 
+	Inbox wire.InboxLinkList // the links that a new password ends
+
 	OldPasswordError, NewPasswordError, CodeError string // error messages shown next to the form fields
 }
 
@@ -76,6 +78,9 @@ func renderProfile(req *web.Request, status int, p *profilePage) error {
 			}
 			p.Passkeys = append(p.Passkeys, item)
 		}
+	}
+	if req.Me.Role == "customer" {
+		p.Inbox, _ = req.API.InboxLinks(req.Ctx, req.Login()) // the confirmation counts them too
 	}
 	p.SkipOldPassword = req.Me.Letter && req.HasRecentLogin()
 	return req.RenderStatus("profile", status, p)
@@ -137,14 +142,11 @@ func minPasswordLength(req *web.Request) int {
 
 func endSessions(req *web.Request) error {
 	err := req.API.EndOwnSessions(req.Ctx, req.Form("id"))
-	if err != nil && mail.KindOf(err) != mail.NotFound { // NotFound: the session has already ended
-		return err
-	}
-	if req.Form("id") == req.Me.Session && req.Me.Session != "" {
+	if err == nil && req.Form("id") == req.Me.Session && req.Me.Session != "" {
 		req.SetCookie(web.SessionCookie, "", 0)
 		return req.Redirect("/login")
 	}
-	return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("profile.ended")})
+	return req.ConfirmRemoval("/me", req.Text("profile.ended"), err)
 }
 
 // totpPage is the template data of the two-factor authentication setup page.

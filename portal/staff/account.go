@@ -142,24 +142,6 @@ func (p *accountPage) loadPanels(req *web.Request) (err error) {
 	return err
 }
 
-func retryAccount(req *web.Request) error {
-	login := mail.Login(req.HTTP.PathValue("login"))
-	result, err := req.API.RetryQueue(req.Ctx, "account/"+string(login))
-	if err != nil {
-		return err
-	}
-	n := web.Note{Kind: "ok", Text: "Retrying " + plural(req, int(result.Messages), "message") + ". Refresh in a moment to see the result."}
-	switch result.State {
-	case "busy":
-		n.Text = "Delivery is already in progress on " + result.Node + ". Any remaining mail is retried right afterward."
-	case "empty":
-		n.Text = "The queue is empty."
-	case "held":
-		n = web.Note{Kind: "look", Text: "Cannot retry mail that is on hold. Release it first."}
-	}
-	return req.RedirectWithNote(customerPath(login), n)
-}
-
 // NoteLines returns the lines of the account's note.
 func (p *accountPage) NoteLines() []string {
 	if p.Account.Note == nil {

@@ -35,6 +35,8 @@ type accessPage struct {
 	HasTOTP   bool
 	Fields    web.Fields
 	Generated *wire.NewPassword // a generated password, shown only once
+
+	Inbox wire.InboxLinkList // the links that a new password ends
 }
 
 func loadAccessPage(req *web.Request) (*accessPage, error) {
@@ -49,6 +51,7 @@ func loadAccessPage(req *web.Request) (*accessPage, error) {
 	if p.Sessions, err = web.All(req.API.Sessions(req.Ctx, "account/"+string(a.Login))); err != nil {
 		return nil, err
 	}
+	p.Inbox, _ = req.API.InboxLinks(req.Ctx, a.Login) // those who cannot list them cannot set a password either
 	users, err := web.All(req.API.Users(req.Ctx, client.Page{}))
 	for _, user := range users {
 		if user.Role == "partner" {
@@ -128,10 +131,7 @@ func endCustomerSessions(req *web.Request) error {
 		}
 		principal = ""
 	}
-	if err := req.API.EndSessions(req.Ctx, id, principal); err != nil && mail.KindOf(err) != mail.NotFound {
-		return err
-	}
-	return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: "Session revoked."})
+	return req.ConfirmRemoval(customerPath(login)+"/access", "Session revoked.", req.API.EndSessions(req.Ctx, id, principal))
 }
 
 func confirmReset2FA(req *web.Request, formErr error) error {

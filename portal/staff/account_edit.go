@@ -36,20 +36,7 @@ func holdAccount(req *web.Request) error {
 		return confirmHoldAccount(req, err)
 	}
 	login := mail.Login(req.HTTP.PathValue("login"))
-	return req.RedirectWithNote(customerPath(login), withWarnings(web.Note{Kind: "ok", Text: "Mail is on hold until you release it."}, warnings))
-}
-
-func releaseAccount(req *web.Request) error {
-	login := mail.Login(req.HTTP.PathValue("login"))
-	var warnings []string
-	if err := req.API.CollectWarnings(&warnings).ReleaseQueue(req.Ctx, "account/"+string(login)); err != nil {
-		return err
-	}
-	note := web.Note{Kind: "ok", Text: "Mail released for the next delivery attempt."}
-	if len(warnings) > 0 {
-		note.Text = "The queue is not on hold now."
-	}
-	return req.RedirectWithNote(customerPath(login), withWarnings(note, warnings))
+	return confirm(req, customerPath(login), "Mail is on hold until you release it.", warnings...)
 }
 
 // filterPage is the template data of the filter settings of an account or domain.
@@ -139,10 +126,10 @@ func updateFilter(req *web.Request) error {
 		return renderFilter(req, err)
 	}
 	if current.NoEffect != "" {
-		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: plural(req, len(changes), "setting") + " saved.",
+		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: plural(len(changes), "setting") + " saved.",
 			Undo: req.Referrer(customerPath(login) + "/filter"), UndoLabel: "Review filter settings", Advice: "Warning: " + current.NoEffect + "."})
 	}
-	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Filter updated: " + plural(req, len(changes), "setting") + " saved."})
+	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Filter updated: " + plural(len(changes), "setting") + " saved."})
 }
 
 // routeForm is the template data of the form that tests and changes a route.
@@ -206,11 +193,11 @@ func updateRoute(req *web.Request) error {
 		return req.RenderFormError("account-route", p, &p.Fields, err, "route")
 	}
 	if result.Taken && p.ForAddresses {
-		return req.RedirectWithNote(domainPath(p.Login, p.Domain), web.Note{Kind: "ok", Text: "Saved. Queued mail follows the change."})
+		return req.RedirectWithNote(domainPath(p.Login, p.Domain), req.RouteSavedNote(p.Login, &result, "Saved. Queued mail follows the change.", "Saved."))
 	}
 	if result.Taken {
 		saved := "Route changed to " + result.Route + "."
-		return req.RedirectWithNote(customerPath(p.Login), web.RouteSavedNote(&result, saved+" Queued mail is being delivered there now.", saved))
+		return req.RedirectWithNote(customerPath(p.Login), req.RouteSavedNote(p.Login, &result, saved+" Queued mail is being delivered there now.", saved))
 	}
 	p.TestResult, p.At = &result, time.Now()
 	status := http.StatusOK

@@ -127,10 +127,7 @@ func updateAccount(req *web.Request) error {
 		p.LostPassword = patch.FallbackRoutePassword != ""
 		return req.RenderStatus("account-change", http.StatusUnprocessableEntity, p)
 	}
-	if put.Warning != "" {
-		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: "Customer updated, but " + put.Warning + "."})
-	}
-	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Customer updated."})
+	return confirmPut(req, customerPath(login), "Customer updated.", put)
 }
 
 // patchAllowance adds the posted allowance to patch.

@@ -192,14 +192,6 @@ func removeCustomer(req *web.Request) error {
 	return req.RedirectWithNote("/customers", web.Note{Kind: "ok", Text: "Customer " + string(login) + " removed."})
 }
 
-// plural formats a count with its noun, as in "1 message" or "47 messages".
-func plural(req *web.Request, n int, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return web.Formatter{Lang: req.Lang}.Number(n) + " " + noun
-}
-
 // viewAsCustomer lets the staff user's session view a customer's portal, and redirects there.
 func viewAsCustomer(req *web.Request) error {
 	login := mail.Login(req.HTTP.PathValue("login"))

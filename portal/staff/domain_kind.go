@@ -43,9 +43,10 @@ func setDomainKind(req *web.Request) error {
 		return err
 	}
 	kind, addresses := req.Form("kind"), mailboxAddresses(req)
-	if _, err := req.API.SetDomain(req.Ctx, d.Name, wire.DomainPatch{Kind: &kind, Addresses: &addresses}); err != nil {
+	put, err := req.API.SetDomain(req.Ctx, d.Name, wire.DomainPatch{Kind: &kind, Addresses: &addresses})
+	if err != nil {
 		p := newDomainKindForm(d, req.PostedFields())
 		return req.RenderFormError("domain-kind", p, &p.Fields, err, "addresses")
 	}
-	return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "ok", Text: "Saved. The change applies to new mail only."})
+	return confirmPut(req, domainPath(d.Login, d.Name), "Saved. The change applies to new mail only.", put)
 }

@@ -45,11 +45,11 @@ func setDomainLifetimes(req *web.Request) error {
 			Undo: "You can restore the messages for a limited time, but the bounces will already have been sent.", Label: "Save and bounce", Danger: true}, nil)
 	}
 	if patch.DryRun, patch.Counted = false, preview.Counted; err == nil {
-		_, err = req.API.SetLifetimes(req.Ctx, d.Name, patch)
+		preview, err = req.API.SetLifetimes(req.Ctx, d.Name, patch)
 	}
 	if err != nil {
 		p := newLifetimesForm(d, req.PostedFields())
 		return req.RenderFormError("domain-lifetimes", p, &p.Fields, err, "delay_after", "max_age")
 	}
-	return req.RedirectWithNote(path, web.Note{Kind: "ok", Text: "Saved. The change also applies to mail already queued."})
+	return confirmPut(req, path, "Saved. The change also applies to mail already queued.", wire.Put{Modified: preview.Modified, NoEffect: preview.NoEffect})
 }

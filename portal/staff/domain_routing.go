@@ -41,8 +41,5 @@ func setDomainRouting(req *web.Request) error {
 		p := newDomainRoutingForm(d, req.PostedFields())
 		return req.RenderFormError("domain-routing", p, &p.Fields, err, "fallback=fallback_route")
 	}
-	if put.Warning != "" {
-		return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "look", Text: "Saved, but " + put.Warning + "."})
-	}
-	return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "ok", Text: "Saved."})
+	return confirmPut(req, domainPath(d.Login, d.Name), "Saved.", put)
 }

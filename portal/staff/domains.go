@@ -2,7 +2,6 @@ package staff
 
 import (
 	"net/url"
-	"strings"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
@@ -48,11 +47,7 @@ func addDomain(req *web.Request) error {
 	if err != nil {
 		return req.RenderFormError("domain-new", p, &p.Fields, err, "route", "addresses", "domain")
 	}
-	text := "Domain added. Check its DNS status below."
-	if put.Warning != "" {
-		text += " (" + strings.ReplaceAll(put.Warning, "\n", "; ") + ")"
-	}
-	return req.RedirectWithNote(customerPath(login)+"/domains/"+url.PathEscape(string(d)), web.Note{Kind: "ok", Text: text})
+	return confirmPut(req, customerPath(login)+"/domains/"+url.PathEscape(string(d)), "Domain added. Check its DNS status below.", put)
 }
 
 // domainPage is the template data of a domain's detail page.
@@ -205,24 +200,27 @@ func updateRecipients(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	patch, text := wire.RecipientsPatch{ResetAll: true}, "Recipient verification cache cleared."
+	patch := wire.RecipientsPatch{ResetAll: true}
 	switch addresses := splitList(req.Form("who")); req.Form("do") {
 	case "forget":
-		patch, text = wire.RecipientsPatch{Reset: addresses}, "Recipient verification cache cleared for "+req.Form("who")+"."
+		patch = wire.RecipientsPatch{Reset: addresses}
 	case "add":
-		patch, text = wire.RecipientsPatch{Add: addresses}, "Added "+req.Form("who")+" to the recipient list."
+		patch = wire.RecipientsPatch{Add: addresses}
 	case "remove":
-		patch, text = wire.RecipientsPatch{Remove: addresses}, "Removed "+req.Form("who")+" from the recipient list."
+		patch = wire.RecipientsPatch{Remove: addresses}
 	}
 	result, err := req.API.ChangeRecipients(req.Ctx, d.Name, patch)
 	if err != nil {
 		return renderDomainError(req, err, "who")
 	}
-	if result.NoEffect != "" {
-		return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "look", Text: text,
-			Undo: customerPath(d.Login) + "/filter?domain=" + url.QueryEscape(string(d.Name)), UndoLabel: "Review filter settings", Advice: "Warning: " + result.NoEffect + "."})
+	n := withWarnings(req.RecipientsNote(patch, result), []string{result.NoEffect})
+	if patch.ResetAll || result.Reset > 0 {
+		n.Text = "Recipient verification cache cleared."
 	}
-	return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "ok", Text: text})
+	if result.NoEffect != "" {
+		n.Undo, n.UndoLabel = customerPath(d.Login)+"/filter?domain="+url.QueryEscape(string(d.Name)), "Review filter settings"
+	}
+	return req.RedirectWithNote(domainPath(d.Login, d.Name), n)
 }
 
 func renderDomainError(req *web.Request, formErr error, field string) error {

@@ -244,5 +244,5 @@ func resumeDelivery(req *web.Request) error {
 	if err := req.API.CollectWarnings(&warnings).Resume(req.Ctx, req.Form("scope")); err != nil {
 		return confirmResume(req, err)
 	}
-	return req.RedirectWithNote("/rules", withWarnings(web.Note{Kind: "ok", Text: "Delivery to " + req.Form("scope") + " resumed."}, warnings))
+	return confirm(req, "/rules", "Delivery to "+req.Form("scope")+" resumed.", warnings...)
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/portal/web"
@@ -34,14 +35,15 @@ type messageAction struct {
 var messageActions = map[string]messageAction{
 	"hold": {Verb: "Hold", Done: "put on hold", undoAction: "release", Customer: "These messages are not delivered until released. Other mail is not affected.",
 		Sender: "Not notified, also not by a delay warning.", Undo: "You can release the messages at any time."},
-	"release": {Verb: "Release", Done: "released", Customer: "Delivery is attempted immediately, unless the queue is on hold or suspended.",
+	"release": {Verb: "Release", Done: "released", Customer: "Delivery is attempted immediately, unless the queue stays on hold or suspended.",
 		Sender: "Not notified.", Undo: "You can hold the messages again while they are still queued."},
 	"bounce": {Verb: "Bounce", Done: "bounced", Danger: true, undoAction: "requeue", Customer: "These messages will not be delivered.",
 		Sender: "Notified that delivery failed. Bounces cannot be recalled.", Undo: "You can restore the messages within {time}, but the bounces will already have been sent."},
 	"remove": {Verb: "Remove", Done: "removed", Danger: true, undoAction: "requeue", Customer: "These messages will not be delivered.",
 		Sender: "Not notified. To notify them, bounce the messages instead.", Undo: "You can restore the messages within {time}. They use disk space until then."},
-	"requeue": {Verb: "Restore", Done: "restored", Removed: true, Customer: "Delivery is attempted immediately. Held messages stay on hold, and stored mail returns to its folder.",
-		Sender: "Not notified, even if they received a bounce earlier.", Undo: "You can remove the messages again while they are still queued."},
+	"requeue": {Verb: "Restore", Done: "restored", Removed: true,
+		Customer: "Quarantined mail returns to the quarantine, stored mail to its folder, and held mail stays on hold. Other mail is delivered now.",
+		Sender:   "Not notified, even if they received a bounce earlier.", Undo: "You can remove the messages again while they are still queued."},
 	"purge": {Verb: "Purge", Done: "purged", Danger: true, Removed: true, Customer: "These messages will never be delivered.",
 		Sender: "Not notified.", Undo: "Purged messages cannot be restored. Removed messages are purged automatically after {time}."},
 }
@@ -72,7 +74,7 @@ func bareID(ref string) string { return ref[strings.LastIndex(ref, ":")+1:] }
 
 // Names of the form fields that carry a selection, in addition to those of queueFilter.
 const (
-	fieldAt, fieldQueues, fieldWithout, fieldUndo = "at", "queues", "without", "undo"
+	fieldAt, fieldQueues, fieldWithout, fieldUndo, fieldHeld = "at", "queues", "without", "undo", "held"
 
 	fieldAll, fieldAllMatches = "all", "all_matches" // see queueFilter.AllField
 )
@@ -224,6 +226,10 @@ type actionPage struct {
 	Changed     bool   // more messages match than were previously shown
 	Back        string
 	Command     string
+
+	HeldQueues []string // the selected queues whose own hold a release ends
+	Objects    string   // such as "1 queue and 2 messages"
+	Unchanged  string   // describes the selected messages on which the action has no effect
 }
 
 // subjectRow is a subject among the selected messages. One is set if only one message has it; the user can then
@@ -258,8 +264,17 @@ func confirmAction(req *web.Request, s selection, p *actionPage, status int) err
 	s.At = sel.At
 	p.messageAction, p.Selection, p.Hidden, p.ByID = messageActions[s.Action], sel, s.hiddenFields(), len(s.IDs) > 0
 	p.Action, p.Undo = s.Action, p.undoHint(time.Duration(sel.Kept)*time.Second)
+	if p.HeldQueues, err = s.heldQueues(req); err != nil {
+		return err
+	}
+	p.Hidden[fieldHeld] = p.HeldQueues
+	p.Objects = countObjects(len(p.HeldQueues), sel.Messages)
+	p.Unchanged = s.describeUnchanged(sel.Unchanged)
 	p.Title, p.Current = p.Verb+"?", "queues"
 	p.Description, p.Command = s.describe()
+	if len(p.HeldQueues) == 1 && sel.Messages == 0 {
+		p.Command = "bsmtpd queue release " + p.HeldQueues[0]
+	}
 	if u, err := url.Parse(p.Back); err != nil || u.Path == "" || u.Path == "/confirm" {
 		p.Back = "/queues"
 	} else {
@@ -274,6 +289,22 @@ func confirmAction(req *web.Request, s selection, p *actionPage, status int) err
 		p.Subjects = slices.Concat(p.Subjects[:maxSubjects/2], p.Subjects[n-maxSubjects/2:])
 	}
 	return req.RenderStatus("message-confirm", status, p)
+}
+
+// heldQueues returns the selected queues that are on hold as a whole, if the action is a release.
+func (s *selection) heldQueues(req *web.Request) (names []string, _ error) {
+	if s.Action != "release" || len(s.Queues) == 0 {
+		return nil, nil
+	}
+	for q, err := range req.API.Queues(req.Ctx, false, true, client.Page{}) {
+		if err != nil {
+			return nil, err
+		}
+		if q.Hold != nil && slices.Contains(s.Queues, q.Queue) {
+			names = append(names, q.Queue)
+		}
+	}
+	return names, nil
 }
 
 // describe returns a description of the selection and the equivalent command line, if there is a short one.
@@ -351,114 +382,28 @@ func applyAction(req *web.Request) error {
 	a := s.action(p.Reason)
 	shown, _ := strconv.ParseInt(req.Form("messages"), 10, 64)
 	a.DryRun = true
-	if preview, err := req.API.Act(req.Ctx, a, nil); err != nil || preview.Seen-preview.Barred > shown {
+	preview, err := req.API.Act(req.Ctx, a, nil)
+	if err != nil {
+		return err
+	}
+	if preview.Done > shown {
+		p.Changed = true // for example, a hold or a delivery session has ended since
+		return confirmAction(req, s, p, http.StatusConflict)
+	}
+	queues := 0
+	for _, name := range req.HTTP.PostForm[fieldHeld] { // first, so that the action warns only about the pauses that remain
+		wasHeld, err := req.API.ReleaseQueueIfHeld(req.Ctx, name)
 		if err != nil {
 			return err
 		}
-		p.Changed = true // for example, a hold or a delivery session has ended since
-		return confirmAction(req, s, p, http.StatusConflict)
+		if wasHeld {
+			queues++
+		}
 	}
 	a.DryRun = false
 	result, err := req.API.Act(req.Ctx, a, nil)
 	if err != nil {
 		return err
 	}
-	return req.RedirectWithNote(web.LocalPath(p.Back), s.resultNote(&result))
-}
-
-// resultNote returns a note with the result of the action and, if possible, a link to undo it.
-func (s *selection) resultNote(result *wire.Progress) web.Note {
-	action := messageActions[s.Action]
-	n := web.Note{Kind: "ok", Text: fmt.Sprintf("%s %s.", countMessages(result.Done), action.Done)}
-	if result.Done > 0 && s.Filter.By != "message" && len(s.IDs) == 0 {
-		n.Text += " Queue statistics update within 10 seconds."
-	}
-	if result.InMailboxes > 0 {
-		n.Text += fmt.Sprintf(" This includes %s stored in mailboxes.", web.Formatter{Lang: web.English}.Number(result.InMailboxes))
-	}
-	if result.Missing > 0 {
-		n.Text += fmt.Sprintf(" %s had already left the queue.", countMessages(result.Missing))
-	}
-	if result.Barred > 0 {
-		n.Kind = "look"
-		n.Text += fmt.Sprintf(" Only an operator can release the other %s.", countMessages(result.Barred))
-	}
-	if result.Failed > 0 {
-		n.Kind = "look"
-		n.Text += fmt.Sprintf(" %s could not be changed, possibly because delivery is in progress. Try again in a minute.", countMessages(result.Failed))
-	}
-	if result.Undo != nil && action.undoAction != "" {
-		q := url.Values{"do": {action.undoAction}, fieldUndo: {formatUndo(result.Undo)}}
-		n.Undo, n.UndoLabel = "/confirm?"+q.Encode(), map[string]string{"requeue": "Restore…", "release": "Release…"}[action.undoAction]
-	}
-	return withWarnings(n, result.Warnings)
-}
-
-func countMessages(n int64) string {
-	if n == 1 {
-		return "1 message"
-	}
-	return web.Formatter{Lang: web.English}.Number(n) + " messages"
-}
-
-// retrySelection retries the queues of the selected mail. It needs no confirmation, because a retry is harmless.
-func retrySelection(req *web.Request) error {
-	if err := req.HTTP.ParseForm(); err != nil {
-		return mail.Fail(mail.Invalid, "invalid form data: "+err.Error())
-	}
-	form := req.HTTP.PostForm
-	form.Set("do", "release") // parseSelection requires an action; any action on queued mail will do
-	s, err := parseSelection(req, form)
-	if errors.Is(err, errNoSelection) {
-		return redirectNoSelection(req)
-	}
-	if err != nil {
-		return err
-	}
-	names := map[string]bool{}
-	for _, q := range s.Queues {
-		names[q] = true
-	}
-	for _, ref := range s.IDs {
-		m, err := req.API.Message(req.Ctx, bareID(ref))
-		if err != nil && mail.KindOf(err) != mail.NotFound {
-			return err
-		}
-		for _, q := range m.Queues {
-			names[q.Queue] = true
-		}
-	}
-	if s.All && s.Filter.By == "message" {
-		if s.Filter.Queue == "" {
-			return mail.Fail(mail.Invalid, "retries apply to whole queues: select individual messages or customer queues")
-		}
-		names[s.Filter.Queue] = true
-	}
-	returnURL := req.Referrer("/queues")
-	queues := make([]string, 0, len(names))
-	for q := range names {
-		if !strings.HasPrefix(q, "mailbox/") && !strings.HasPrefix(q, "quarantine/") {
-			queues = append(queues, q)
-		}
-	}
-	if len(queues) == 0 {
-		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: "Nothing to retry: the selected mail is not awaiting delivery."})
-	}
-	slices.Sort(queues)
-	result, err := req.API.RetryQueues(req.Ctx, wire.QueueRetry{Queues: queues}, nil)
-	if err != nil {
-		return err
-	}
-	n := web.Note{Kind: "ok", Text: "Retry started. Refresh in a moment to see the result."}
-	if result.Done > 1 {
-		n.Text = fmt.Sprintf("Retrying %s queues. Refresh in a moment to see the result.", web.Formatter{Lang: web.English}.Number(result.Done))
-	}
-	if result.Failed > 0 {
-		n.Kind = "look"
-		n.Text += fmt.Sprintf(" Queues on hold: %d. Release them first.", result.Failed)
-	}
-	if result.Done == 0 && result.Failed == 0 {
-		n = web.Note{Kind: "look", Text: "No queued mail is left to retry."}
-	}
-	return req.RedirectWithNote(returnURL, n)
+	return req.RedirectWithNote(web.LocalPath(p.Back), s.resultNote(queues, &result))
 }

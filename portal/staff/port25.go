@@ -162,10 +162,12 @@ func showDecision(req *web.Request) error { return confirmDecision(req, nil) }
 
 func decideException(req *web.Request) error {
 	login, base := port25Target(req)
-	if err := req.API.DecidePort25(req.Ctx, login, wire.PutPort25Decision{Address: req.Form("address"), Decision: req.Form("decision"), Reason: req.Form("reason")}); err != nil {
+	var warnings []string
+	decision := wire.PutPort25Decision{Address: req.Form("address"), Decision: req.Form("decision"), Reason: req.Form("reason")}
+	if err := req.API.CollectWarnings(&warnings).DecidePort25(req.Ctx, login, decision); err != nil {
 		return confirmDecision(req, err)
 	}
-	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Decision saved. The customer will be notified."})
+	return confirm(req, base, "Decision saved. The customer will be notified.", warnings...)
 }
 
 func fileComplaint(req *web.Request) error {
@@ -192,8 +194,12 @@ func showDisconnect(req *web.Request) error { return confirmDisconnect(req, nil)
 
 func disconnect(req *web.Request) error {
 	login, base := port25Target(req)
-	if _, err := req.API.Disconnect(req.Ctx, login, wire.Disconnect{NAS: req.Form("nas"), Session: req.Form("session"), Reason: req.Form("reason")}); err != nil {
+	result, err := req.API.Disconnect(req.Ctx, login, wire.Disconnect{NAS: req.Form("nas"), Session: req.Form("session"), Reason: req.Form("reason")})
+	if err != nil {
 		return confirmDisconnect(req, err)
+	}
+	if !result.Was {
+		return req.Caution(base, "Nothing was disconnected: the NAS did not find the session, or expects different session attributes.")
 	}
 	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Session disconnected."})
 }
@@ -222,10 +228,15 @@ func commentOnCase(req *web.Request) error {
 
 func closeCase(req *web.Request) error {
 	login, base := port25Target(req)
-	if err := req.API.CloseCase(req.Ctx, login, web.CaseNumber(req), wire.ClosePort25Case{Reason: req.Form("reason"), Anyway: req.Form("anyway") != ""}); err != nil {
+	var warnings []string
+	closure := wire.ClosePort25Case{Reason: req.Form("reason"), Anyway: req.Form("anyway") != ""}
+	if err := req.API.CollectWarnings(&warnings).CloseCase(req.Ctx, login, web.CaseNumber(req), closure); err != nil {
 		return renderCase(req, err)
 	}
-	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Case closed and blocks lifted."})
+	if len(warnings) > 0 {
+		return confirm(req, base, "Case closed.", warnings...)
+	}
+	return req.Confirm(base, "Case closed and blocks lifted.")
 }
 
 func confirmCloseLine(req *web.Request, formErr error) error {

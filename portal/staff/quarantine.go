@@ -129,7 +129,7 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
-	count := plural(req, int(result.Done), "message")
+	count := plural(result.Done, "message")
 	p := &confirmationPage{Current: "quarantine", Heading: "Release " + count + "?", Action: "/quarantine/act", Back: quarantineURL(req), Label: "Release " + count, Reason: "Reason",
 		Effects: []string{"The messages will be delivered to their original recipients.", "The spam classifier will not be trained."}, Undo: "Not possible. Delivered messages cannot be recalled."}
 	if a.Action == "remove" {
@@ -150,7 +150,7 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 		p.Effects = append(p.Effects, "Sender: "+sender.Describe(true)+".")
 	}
 	if result.Barred > 0 {
-		barred := "Your role can release only spam. Ask an operator about " + plural(req, int(result.Barred), "selected message") + "."
+		barred := "Your role can release only spam. Ask an operator about " + plural(result.Barred, "selected message") + "."
 		if p.Effects = append(p.Effects, barred); result.Done == 0 {
 			return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: barred})
 		}
@@ -183,19 +183,19 @@ func actOnQuarantine(req *web.Request) error {
 		return confirmQuarantineAction(req, err)
 	}
 	verb := map[string]string{"release": " released.", "remove": " removed."}[a.Action]
-	note := web.Note{Kind: "ok", Text: plural(req, int(result.Done), "message") + verb}
+	note := web.Note{Kind: "ok", Text: plural(result.Done, "message") + verb}
 	if a.Learn && result.Unsafe > 0 {
-		note.Text += " The classifier was not trained on " + plural(req, int(result.Unsafe), "unsafe message") + "."
+		note.Text += " The classifier was not trained on " + plural(result.Unsafe, "unsafe message") + "."
 	}
 	if a.AllowSender {
 		refused := slices.DeleteFunc(slices.Clone(result.Senders), func(r wire.SenderResult) bool { return r.Result == wire.SenderAllowed })
-		note.Text += " " + plural(req, len(result.Senders)-len(refused), "sender") + " allowed."
+		note.Text += " " + plural(len(result.Senders)-len(refused), "sender") + " allowed."
 		if len(refused) > 0 {
-			note.Kind, note.Text = "look", note.Text+" "+plural(req, len(refused), "sender")+" not allowed ("+refused[0].Describe(false)+")."
+			note.Kind, note.Text = "look", note.Text+" "+plural(len(refused), "sender")+" not allowed ("+refused[0].Describe(false)+")."
 		}
 	}
 	if skipped := result.Seen - result.Done; skipped > 0 {
-		note.Kind, note.Text = "look", note.Text+" "+plural(req, int(skipped), "message")+" skipped. "
+		note.Kind, note.Text = "look", note.Text+" "+plural(skipped, "message")+" skipped. "
 		for i, e := range result.Errors {
 			if i == maxNoteErrors {
 				note.Text += "Select the remaining messages again to see their errors."

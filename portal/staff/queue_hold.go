@@ -56,15 +56,29 @@ func holdQueue(req *web.Request) error {
 	if err := req.API.CollectWarnings(&warnings).HoldQueue(req.Ctx, p.Name, h); err != nil {
 		return err
 	}
-	return req.RedirectWithNote(queueLink(p.Name), withWarnings(web.Note{Kind: "ok", Text: "The queue is on hold, including new mail."}, warnings))
+	return confirm(req, queueLink(p.Name), "The queue is on hold, including new mail.", warnings...)
 }
 
 // releaseQueue ends the hold of a whole queue.
 func releaseQueue(req *web.Request) error {
-	name := req.Form("pick")
+	return endQueueHold(req, req.Form("pick"), queueLink(req.Form("pick")))
+}
+
+func releaseAccount(req *web.Request) error {
+	login := req.HTTP.PathValue("login")
+	return endQueueHold(req, "account/"+login, customerPath(mail.Login(login)))
+}
+
+// endQueueHold releases a queue and redirects to path.
+func endQueueHold(req *web.Request, name, path string) error {
 	var warnings []string
-	if err := req.API.CollectWarnings(&warnings).ReleaseQueue(req.Ctx, name); err != nil {
+	wasHeld, err := req.API.CollectWarnings(&warnings).ReleaseQueueIfHeld(req.Ctx, name)
+	if err != nil {
 		return err
 	}
-	return req.RedirectWithNote(queueLink(name), withWarnings(web.Note{Kind: "ok", Text: "Queue released."}, warnings))
+	n := web.Note{Kind: "ok", Text: "Queue released."}
+	if !wasHeld {
+		n = web.Note{Kind: "look", Text: "Nothing was released, because the queue was not on hold."}
+	}
+	return req.RedirectWithNote(path, withWarnings(n, warnings))
 }

@@ -73,7 +73,7 @@ func confirmAnnouncement(req *web.Request) error {
 		return renderSourceIPsError(req, err)
 	}
 	f := web.Formatter{Lang: web.English}
-	recipients := countCustomers(a.Customers)
+	recipients := plural(a.Customers, "customer")
 	day, addrs := f.Day(a.From), strings.Join(a.Addresses, " and ")
 	p := &confirmationPage{Current: "cluster", Heading: "Notify " + recipients + "?", Action: "/cluster/sources/announce", Back: "/cluster/sources",
 		Hidden: [][2]string{{"addresses", strings.Join(a.Addresses, " ")}, {"from", a.From}, {"soon", req.HTTP.FormValue("soon")}},
@@ -81,7 +81,7 @@ func confirmAnnouncement(req *web.Request) error {
 			"Notifications are sent gradually, a few thousand per hour.", "The customer portal and its firewall snippets are updated immediately."},
 		Undo: "Withdraw the announcement to stop further notifications. Those already sent cannot be recalled.", Reason: "Reason", Label: "Notify " + recipients}
 	if a.Silent+a.Closed > 0 {
-		p.Effects = append(p.Effects, "Not notified: "+countCustomers(a.Silent)+" without a contact address and "+countCustomers(a.Closed)+" with a disabled account.")
+		p.Effects = append(p.Effects, "Not notified: "+plural(a.Silent, "customer")+" without a contact address and "+plural(a.Closed, "customer")+" with a disabled account.")
 	}
 	return renderConfirmation(req, p, nil)
 }
@@ -91,7 +91,7 @@ func announce(req *web.Request) error {
 	if err != nil {
 		return renderSourceIPsError(req, err)
 	}
-	return req.RedirectWithNote("/cluster/sources", web.Note{Kind: "ok", Text: "Notifying " + countCustomers(a.Customers) + ". Progress is shown below.",
+	return req.RedirectWithNote("/cluster/sources", web.Note{Kind: "ok", Text: "Notifying " + plural(a.Customers, "customer") + ". Progress is shown below.",
 		Undo: "/cluster/sources/withdraw?" + url.Values{"address": a.Addresses[:min(1, len(a.Addresses))]}.Encode(), UndoLabel: "Withdraw…"})
 }
 
@@ -113,11 +113,4 @@ func withdrawAnnouncement(req *web.Request) error {
 		return confirmWithdrawal(req, err)
 	}
 	return req.RedirectWithNote("/cluster/sources", web.Note{Kind: "ok", Text: "Announcement of " + address + " withdrawn."})
-}
-
-func countCustomers(n int64) string {
-	if n == 1 {
-		return "1 customer"
-	}
-	return web.Formatter{Lang: web.English}.Number(n) + " customers"
 }

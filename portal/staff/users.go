@@ -82,13 +82,10 @@ func showUsers(req *web.Request) error {
 
 func endSession(req *web.Request) error {
 	err := req.API.EndSessions(req.Ctx, req.Form("id"), "")
-	if err != nil && mail.KindOf(err) != mail.NotFound { // NotFound: the session has already ended
-		return err
-	}
-	if req.Form("id") == req.Me.Session {
+	if err == nil && req.Form("id") == req.Me.Session {
 		return req.Redirect("/")
 	}
-	return req.RedirectWithNote(web.LocalPath(req.Form("back")), web.Note{Kind: "ok", Text: "Session revoked."})
+	return req.ConfirmRemoval(web.LocalPath(req.Form("back")), "Session revoked.", err)
 }
 
 // addUserPage is the template data of the form that adds a user.
@@ -250,15 +247,9 @@ func updateUser(req *web.Request) error {
 		}
 		return req.RedirectWithNote("/people", web.Note{Kind: "ok", Text: "User " + name + " removed."})
 	case "factor":
-		if err := req.API.Reset2FA(req.Ctx, "person/"+name, reason); err != nil && mail.KindOf(err) != mail.NotFound {
-			return err
-		}
-		return req.RedirectWithNote(returnURL, web.Note{Kind: "ok", Text: "Two-factor authentication reset for " + name + "."})
+		return req.ConfirmRemoval(returnURL, "Two-factor authentication reset for "+name+".", req.API.Reset2FA(req.Ctx, "person/"+name, reason))
 	case "passkeys":
-		if err := req.API.RevokePasskeys(req.Ctx, "person/"+name, "", reason); err != nil && mail.KindOf(err) != mail.NotFound {
-			return err
-		}
-		return req.RedirectWithNote(returnURL, web.Note{Kind: "ok", Text: "Passkeys removed for " + name + "."})
+		return req.ConfirmRemoval(returnURL, "Passkeys removed for "+name+".", req.API.RevokePasskeys(req.Ctx, "person/"+name, "", reason))
 	case "customers":
 		return assignCustomer(req, name, returnURL)
 	default:

@@ -179,10 +179,7 @@ func removeWebhook(req *web.Request) error {
 	if req.Form("sure") == "" {
 		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.confirm-required")})
 	}
-	if err := req.API.RemoveWebhook(req.Ctx, f.Login, webhookNumber(req)); err != nil && mail.KindOf(err) != mail.NotFound {
-		return err
-	}
-	return req.RedirectWithNote(f.PageURL, web.Note{Kind: "ok", Text: req.Text("events.removed")})
+	return req.ConfirmRemoval(f.PageURL, req.Text("events.removed"), req.API.RemoveWebhook(req.Ctx, f.Login, webhookNumber(req)))
 }
 
 // webhooksPage is the template data of the staff list of all webhooks.

@@ -128,7 +128,7 @@ func (s *server) checkSuspendResume(dest *sink, c *smtpClient) {
 	s.expectCLI(0, "moving house", "delivery", "list")
 	s.expectCLI(0, "account jansen changed", "account", "set", "jansen", "--route", dest.addr)
 	expectQueued(s.t, c.sendData(newMessage("letter 6", "info6@jansen.example")))
-	s.expectCLI(0, "", "queue", "retry", "--account", "jansen")
+	s.expectCLI(3, "on hold or suspended", "queue", "retry", "--account", "jansen")
 	s.waitForStates("jansen", "hold:6 trash:1") // the bounced message is in the trash
 	dest.expectNone()
 	s.expectCLI(0, "delivery resumed for account/jansen", "delivery", "resume", "account/jansen")

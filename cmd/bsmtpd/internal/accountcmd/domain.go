@@ -188,15 +188,15 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 		return a.PrintResult(effective, "domain %s %s", name, formatModified(isFilterModified(&effective)))
 	}
 	lifetimes := f.lifetimes.patch(c)
-	var modified bool
+	var put *wire.Put
 	if lifetimes == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "route-password-file", "fallback-route", "fallback-route-password-file",
 		"subdomains", "backup-mx", "kind", "addresses", "add-address", "remove-address", "move-queued"}, c.Flags().Changed) {
-		modified, err = changeDomain(c.Context(), a, cl, name, patch, f.lifetimes.yes, lifetimes == nil)
+		put, err = changeDomain(c.Context(), a, cl, name, patch, f.lifetimes.yes, lifetimes == nil)
 		if err != nil || lifetimes == nil {
 			return err
 		}
 	}
-	return setLifetimes(c.Context(), a, cl, name, *lifetimes, f.lifetimes.yes, modified) // last, because a change of owner resets the lifetimes
+	return setLifetimes(c.Context(), a, cl, name, *lifetimes, f.lifetimes.yes, put) // last, because a change of owner resets the lifetimes
 }
 
 // formatModified returns the word with which "account set" and "domain set" report their result.
@@ -208,14 +208,14 @@ func formatModified(modified bool) string {
 }
 
 // changeDomain applies a patch and prints the result. isLast means that no other change follows.
-func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, patch wire.DomainPatch, yes, isLast bool) (modified bool, err error) {
+func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, patch wire.DomainPatch, yes, isLast bool) (_ *wire.Put, err error) {
 	var prevOwner mail.Login
 	var reportKept func()
 	if patch.Login != nil {
 		if d, err := cl.Domain(ctx, name); err == nil && d.Login != *patch.Login {
 			prevOwner = d.Login
 			if reportKept, err = previewDomainRemoval(ctx, a, cl, name, yes || patch.Force); err != nil {
-				return false, err
+				return nil, err
 			}
 			if !yes && output.IsTerminal(a.In) { // the user has confirmed the loss of any mailboxes
 				patch.Force = true
@@ -224,7 +224,7 @@ func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 	}
 	result, err := cl.SetDomain(ctx, name, patch)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 	if prevOwner != "" {
 		defer reportKept()
@@ -241,14 +241,16 @@ func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 	if result.Queued != nil {
 		summary += "; " + output.Plural(int64(result.Queued.Moved), "queued message") + " moved"
 	}
-	if result.Modified || isLast || a.JSON() { // otherwise the next change decides whether the domain is unchanged
+	isOverQuota := result.Queued != nil && result.Queued.OverQuota > 0
+	isOwnLine := result.Modified && !a.JSON()
+	if isLast || isOverQuota || isOwnLine { // otherwise the result of the next change includes this one
 		err = a.PrintResult(result, "domain %s %s", name, summary)
 	}
-	if err == nil && result.Queued != nil && result.Queued.OverQuota > 0 {
+	if err == nil && isOverQuota {
 		n := result.Queued.OverQuota
 		err = fmt.Errorf("%s not moved because the account that owns %s is full; raise its quota, then run: bsmtpd domain set %[2]s --move-queued", output.Plural(int64(n), "message"), name)
 	}
-	return result.Modified, err
+	return &result, err
 }
 
 func printWarning(a *cli.App, warning string) {

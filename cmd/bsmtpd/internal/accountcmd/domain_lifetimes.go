@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -49,8 +50,8 @@ func (f *lifetimeFlags) patch(c *cobra.Command) *wire.LifetimesPatch {
 }
 
 // setLifetimes sets a domain's delay warning and queue lifetime. It requires confirmation if queued mail would
-// bounce. modified means that the command has already changed the domain, which its last result must report too.
-func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, p wire.LifetimesPatch, yes, modified bool) error {
+// bounce. put is the result of the command's other changes, if any, which its last result reports too.
+func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, p wire.LifetimesPatch, yes bool, put *wire.Put) error {
 	p.DryRun = true
 	preview, err := cl.SetLifetimes(ctx, name, p)
 	if err != nil {
@@ -72,7 +73,15 @@ func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 		return err
 	}
 	defer warnNoEffect(a, result.NoEffect)
-	result.Modified = result.Modified || modified
-	return a.PrintResult(result, "domain %s %s: delay warning %s, queue lifetime %s", name, formatModified(result.Modified),
+	both := struct {
+		*wire.Put
+		wire.DomainLifetimes
+		Modified bool   `json:"modified"`
+		NoEffect string `json:"no_effect,omitempty"`
+	}{put, result, result.Modified, result.NoEffect}
+	if put != nil {
+		both.Modified, both.NoEffect = put.Modified || result.Modified, strings.Trim(put.NoEffect+"; "+result.NoEffect, "; ")
+	}
+	return a.PrintResult(both, "domain %s %s: delay warning %s, queue lifetime %s", name, formatModified(both.Modified),
 		cmp.Or(result.DelayAfter, "none"), cmp.Or(result.MaxAge, "none"))
 }

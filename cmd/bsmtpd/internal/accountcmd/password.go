@@ -26,7 +26,8 @@ func accountPassword(a *cli.App) *cobra.Command {
 		Use:   "password LOGIN | --import FILE",
 		Short: "Set or import account passwords",
 		Long: `Set the password that a customer's mail client logs in with. Without flags, you are
-prompted for it. It is stored as a hash and takes effect immediately on all nodes.
+prompted for it. It is stored as a hash and takes effect immediately on all nodes. A new
+password ends the account's emergency inbox links.
 
 For the customer's mail servers, prefer one SMTP AUTH login per server (see
 "bsmtpd relay server add"). --atrn generates a separate secret that is valid only for
@@ -68,6 +69,9 @@ A table may also have a domain column. $apr1$, SCRAM-SHA-256 and Dovecot's .HEX,
 			}
 			req := wire.SetPassword{Hash: f.hash, Scram: f.scram, ATRN: f.atrn}
 			if !f.generate && !f.atrn && f.hash == "" {
+				if inbox, _ := cl.InboxLinks(c.Context(), login); len(inbox.Links) > 0 && !f.stdin {
+					a.Warn("a new password ends " + output.Plural(int64(len(inbox.Links)), "emergency inbox link"))
+				}
 				if req.Password, err = a.PromptNewPassword("password for account "+string(login), f.stdin); err != nil {
 					return err
 				}

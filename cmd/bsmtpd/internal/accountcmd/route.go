@@ -152,6 +152,8 @@ func printRouteTrial(a *cli.App, subject string, result *wire.RouteTestResult) e
 		return err
 	}
 	switch {
+	case result.Taken && result.Verdict == wire.Bad:
+		a.Note("mail for %s is now routed to %s, but the route test failed, so it may not arrive", subject, output.Sanitize(result.Route))
 	case result.Taken:
 		a.Note("mail for %s is now routed to %s", subject, output.Sanitize(result.Route))
 	case result.Verdict == wire.Bad:

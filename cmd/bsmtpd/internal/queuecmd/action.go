@@ -20,7 +20,7 @@ type Action struct {
 var (
 	HoldAction    = Action{"hold", "held", "Put messages on hold", "Messages on hold are not delivered until they are released.\n" + pauseTableHelp, false, ""}
 	releaseAction = Action{"release", "released", "Release messages from hold and retry them", releaseHelp, false, ""}
-	RetryAction   = Action{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.\nThe reported count includes messages on hold, but they stay on hold until released.", false, ""}
+	RetryAction   = Action{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.\nMessages that are on hold or suspended are not retried.", false, ""}
 	RequeueAction = Action{"requeue", "restored", "Restore removed or bounced messages", "Messages can be restored within spool.trash_retention (72 hours by default). They keep their\n" +
 		"mailbox folder, flags, date and hold status. To list the messages that can be restored,\n" +
 		"use \"bsmtpd queue list --state trash\". If a restored message fails again, a sender who has\nalready received a bounce for it does not get another.", false, ""}
@@ -43,7 +43,10 @@ var (
 	QuarantineRemoveAction = Action{"remove", "removed", "Remove messages from quarantine without notification", "\"bsmtpd queue requeue\" restores removed messages to the quarantine within spool.trash_retention\n(72 hours by default).", true, ""}
 )
 
-const releaseHelp = `A message that is held for a virus is released only if an operator gives its ID. Other
+const releaseHelp = `Only messages that are on hold individually are released and counted. A hold on their whole
+queue stays, even with --account or --queue. If no message is released, the exit code is 3.
+
+A message that is held for a virus is released only if an operator gives its ID. Other
 selections skip it. To discard it, use "bsmtpd queue remove ID".
 
 Outbound mail that is held as spam is released only by ID, with --sent-by, or with --account and

@@ -41,36 +41,9 @@ func actOnQueues(a *cli.App, c *cobra.Command, action Action, req *wire.Action, 
 		return err
 	}
 	for _, q := range queues {
-		var warnings []string
-		switch action {
-		case HoldAction:
-			err = cl.CollectWarnings(&warnings).HoldQueue(c.Context(), q, wire.QueueHold{Reason: req.Reason})
-		case releaseAction:
-			err = cl.CollectWarnings(&warnings).ReleaseQueue(c.Context(), q)
-		default:
-			var t wire.Triggered
-			if t, err = cl.RetryQueue(c.Context(), q); err == nil {
-				text := t.State
-				if t.Node != "" {
-					text += fmt.Sprintf(": node %s is delivering it, and any remaining mail is retried right after", t.Node)
-				}
-				err = a.PrintResult(t, "queue %s: %s, %s", q, output.Plural(t.Messages, "message"), text)
-			}
-			if err != nil {
-				return err
-			}
-			if t.State == "held" {
-				warnNotRetried(a, q)
-			}
-			continue
-		}
-		if err != nil {
+		if err := actOnQueue(c.Context(), a, cl, action, q, req.Reason); err != nil {
 			return err
 		}
-		if err := a.PrintResult(map[string]string{action.PastTense: q}, "queue %s %s", q, action.PastTense); err != nil {
-			return err
-		}
-		a.Warn(warnings...)
 	}
 	if action == HoldAction {
 		notePauseTable(a)
@@ -78,13 +51,32 @@ func actOnQueues(a *cli.App, c *cobra.Command, action Action, req *wire.Action, 
 	return nil
 }
 
-// warnNotRetried explains a retry of a queue that is on hold or suspended.
-func warnNotRetried(a *cli.App, queue string) {
-	command := "queue summary"
-	if login, ok := strings.CutPrefix(queue, "account/"); ok {
-		command = "account explain " + login
+func actOnQueue(ctx context.Context, a *cli.App, cl *client.Client, action Action, queue, reason string) (err error) {
+	var warnings []string
+	cl = cl.CollectWarnings(&warnings)
+	var result any = map[string]string{action.PastTense: queue}
+	text := " " + action.PastTense
+	switch action {
+	case HoldAction:
+		err = cl.HoldQueue(ctx, queue, wire.QueueHold{Reason: reason})
+	case releaseAction:
+		var wasHeld bool
+		if wasHeld, err = cl.ReleaseQueueIfHeld(ctx, queue); !wasHeld {
+			result, text = map[string]any{action.PastTense: queue, "unchanged": true}, " was not on hold"
+		}
+	default:
+		var t wire.Triggered
+		t, err = cl.RetryQueue(ctx, queue)
+		result, text = t, fmt.Sprintf(": %s, %s", output.Plural(t.Messages, "message"), t.State)
+		if t.Node != "" {
+			text += fmt.Sprintf(": node %s is delivering it, and any remaining mail is retried right after", t.Node)
+		}
 	}
-	a.Warn("nothing is sent while the queue or its mail is on hold or suspended; to see why: bsmtpd " + command)
+	if err != nil {
+		return err
+	}
+	defer a.Warn(warnings...)
+	return a.PrintResult(result, "queue %s%s", queue, text)
 }
 
 // actOnIDs applies action to the queue IDs that begin the lines of in. It works in batches, so memory use does not
@@ -222,6 +214,7 @@ func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, tot
 		}
 		total.Seen, total.Done, total.Bytes = before.Seen+p.Seen, before.Done+p.Done, before.Bytes+p.Bytes
 		total.Missing, total.Failed, total.Barred = before.Missing+p.Missing, before.Failed+p.Failed, before.Barred+p.Barred
+		total.Unchanged = before.Unchanged + p.Unchanged
 		total.Unsafe, total.UnsafeByCategory = before.Unsafe, maps.Clone(before.UnsafeByCategory)
 		for category, n := range p.UnsafeByCategory {
 			total.AddUnsafe(category, n)
@@ -360,6 +353,9 @@ func PrintActionResult(a *cli.App, c *cobra.Command, action Action, total *wire.
 	}
 	defer a.Warn(total.Warnings...)
 	defer warnSkippedMailboxes(a, action, total.SkippedMailboxes)
+	if total.Unchanged > 0 {
+		text += fmt.Sprintf("; %d %s", total.Unchanged, wire.UnchangedReasons[action.Name])
+	}
 	if total.Barred > 0 {
 		text += fmt.Sprintf("; %d can only be released by %s", total.Barred, whoCanRelease(a, c))
 	}
@@ -392,6 +388,7 @@ func PrintActionResult(a *cli.App, c *cobra.Command, action Action, total *wire.
 		return fmt.Errorf("%s could not be %s", output.Plural(total.Failed, "message"), action.PastTense)
 	case total.Done == 0 && total.Barred > 0 && !dryRun:
 		return mail.Fail(mail.Denied, "nothing was "+action.PastTense)
+	case action == HoldAction && total.Unchanged > 0: // the mail is on hold, as requested
 	case total.Done == 0:
 		return cli.ErrNoMatch
 	}

@@ -165,9 +165,11 @@ The request has no deadline until they answer, in the portal or with
 			if err != nil {
 				return err
 			}
-			if err := cl.DecidePort25(c.Context(), login, req); err != nil {
+			var warnings []string
+			if err := cl.CollectWarnings(&warnings).DecidePort25(c.Context(), login, req); err != nil {
 				return err
 			}
+			defer a.Warn(warnings...)
 			return a.PrintResult(req, "exception for %s %s", req.Address, outcome)
 		},
 	}

@@ -39,8 +39,6 @@ func parseCaseNumber(text string) (int, error) {
 	return n, nil
 }
 
-var blockLabels = map[string]string{"port": "port 25 closed", "filter": "line filtered", "relay": "outbound mail deferred", "line": "LINE CLOSED"}
-
 func formatCaseState(c *wire.Port25Case) string {
 	if !c.Closed.IsZero() {
 		return "closed"
@@ -56,11 +54,7 @@ func formatCaseState(c *wire.Port25Case) string {
 	case c.Listed:
 		cause = "listed as an open relay"
 	}
-	var blocks []string
-	for _, b := range c.Blocks {
-		blocks = append(blocks, cmp.Or(blockLabels[b], b))
-	}
-	text := fmt.Sprintf("%s; %s; waiting for the %s", cause, strings.Join(blocks, ", "), c.Turn)
+	text := fmt.Sprintf("%s; %s; waiting for the %s", cause, c.DescribeBlocks(), c.Turn)
 	if c.Late {
 		text += ", OVERDUE"
 	}
@@ -375,8 +369,13 @@ func port25Close(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := cl.CloseCase(c.Context(), login, number, req); err != nil {
+			var warnings []string
+			if err := cl.CollectWarnings(&warnings).CloseCase(c.Context(), login, number, req); err != nil {
 				return withForceHint(err)
+			}
+			if len(warnings) > 0 {
+				defer a.Warn(warnings...)
+				return a.PrintResult(req, "case %d closed", number)
 			}
 			return a.PrintResult(req, "case %d closed and its blocks lifted", number)
 		},
