@@ -42,7 +42,9 @@ func (s *Server) newAPI(mux *http.ServeMux) huma.API {
 // buildHandlers returns the root handlers for the admin socket and the TCP listener.
 func (s *Server) buildHandlers() (admin, tcp http.Handler) {
 	apiMux := http.NewServeMux()
-	s.registerAll(endpoint.NewLazyAPI(apiMux, s.newAPI))
+	endpoints := endpoint.NewLazyAPI(apiMux, s.newAPI)
+	s.registerAll(endpoints)
+	s.resources.sessions.Operations = endpoints.Operations
 	apiMux.HandleFunc("/", unknownEndpoint)
 
 	apiHandler := endpoint.ExtractStaleParam(apiMux)

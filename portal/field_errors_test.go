@@ -15,8 +15,8 @@ func TestAPIErrorsMarkTheirField(t *testing.T) {
 	b := fx.newBrowser().logIn("olga", fx.addUser("olga", "operator"))
 	const base = "/customers/jansen"
 	for _, c := range [][3]string{
-		{"/customers/new", "login=jansen", "login"}, {"/customers/new", "login=a+b", "login"}, {"/customers/new", "login=piet&address=x", "address"},
-		{"/customers/new", "login=piet&route=a+b", "route"}, {"/customers/new", "login=piet&contact=x", "contact"}, {"/customers/new", "login=piet&quota=x", "quota"},
+		{"/new-customer", "login=jansen", "login"}, {"/new-customer", "login=a+b", "login"}, {"/new-customer", "login=piet&address=x", "address"},
+		{"/new-customer", "login=piet&route=a+b", "route"}, {"/new-customer", "login=piet&contact=x", "contact"}, {"/new-customer", "login=piet&quota=x", "quota"},
 		{base + "/change", "alias=a..b", "alias"}, {base + "/change", "address=x", "address"}, {base + "/change", "contact=x", "contact"}, {base + "/route", "route=a+b", "route"},
 		{base + "/domains/new", "domain=jansen.example", "domain"}, {base + "/domains/new", "domain=a..b", "domain"}, {base + "/domains/new", "domain=b.example&route=a+b", "route"},
 		{base + "/domains/jansen.example/kind", "kind=box&addresses=a..b", "addresses"}, {base + "/domains/jansen.example/ages", "max_age=x", "max_age"},

@@ -18,18 +18,18 @@ func TestAnOldOpenIDAuthenticationIsRepeatedWithMaxAge(t *testing.T) {
 	defer issuer.Close()
 	fx := startNode(t, map[string]string{"portal.oidc.issuer": issuer.URL, "portal.oidc.client_id": issuer.ClientID, "portal.oidc.secret": issuer.Secret,
 		"portal.oidc.operators": "admins", "portal.oidc.name": "Lijnwerk"})
-	const again = "/login/staff?again=1&next=/people/add"
+	const again = "/login/staff?again=1&next=/new-user"
 	b := fx.newBrowser()
 	for _, authTime := range []any{nil, time.Now().Add(-9 * time.Hour).Unix()} {
 		issuer.SetClaims(map[string]any{"sub": "17", "groups": []string{"admins"}, "auth_time": authTime}, nil)
 		b.get("/login/staff").wantPage("/")
-		b.get("/people/add").wantPage("/login", "requires a login within the last 30 minutes")
+		b.get("/new-user").wantPage("/login", "requires a login within the last 30 minutes")
 		b.post("/cluster/tokens").wantPage("/login", "requires a login within the last 30 minutes")
 		b.get(again).wantPage("/login/issuer", "Lijnwerk did not confirm")
 	}
 	// the issuer now sends auth_time only if max_age is requested
 	issuer.SetClaims(map[string]any{"sub": "17", "groups": []string{"admins"}}, nil)
-	b.get(again).wantPage("/people/add")
+	b.get(again).wantPage("/new-user")
 }
 
 func TestACustomerWithoutAPasswordLogsInAgainByLink(t *testing.T) {

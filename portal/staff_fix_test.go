@@ -115,7 +115,7 @@ func TestDashboardAndClusterWarningsOfferAFix(t *testing.T) {
 		wire.TopicQuorum: "/cluster", wire.TopicNode: "/cluster", wire.TopicDisk: "do=purge", wire.TopicSourceIP: "/cluster/pool",
 		wire.TopicRefusingServers: "why=refused", wire.TopicDeferredMessages: "older=12h", wire.TopicSuspension: "/resume?scope=all", wire.TopicRules: "/rules",
 		wire.TopicSuspects: "/senders", wire.TopicServerRequests: "/senders/requests", wire.TopicNAS: "why=offline",
-		wire.TopicNoDomains: "/customers/new", wire.TopicCustomerDNS: "/dns", wire.TopicWebhooks: "/webhooks", wire.TopicPort25: "/port25/accept",
+		wire.TopicNoDomains: "/new-customer", wire.TopicCustomerDNS: "/dns", wire.TopicWebhooks: "/webhooks", wire.TopicPort25: "/port25/accept",
 	} {
 		responses["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: failedCheck("any")[0], Topic: topic, Why: hostile}}}
 		checkFixes(t, fx, "/", want, fixCommand)

@@ -53,7 +53,7 @@ func newFixture(t *testing.T, responses map[string]any) *fixture {
 func (fx *fixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := r.Method + " " + strings.TrimPrefix(r.URL.Path, wire.Prefix)
 	if path == "GET /me" {
-		json.NewEncoder(w).Encode(wire.Me{Name: "person/marloes", Role: fx.role, Account: fx.account, Scope: "admin"})
+		json.NewEncoder(w).Encode(wire.Me{Name: "person/marloes", Role: fx.role, Account: fx.account, Scope: "admin", Operations: fx.operations(r)})
 		return
 	}
 	if r.Method != http.MethodGet {
@@ -182,7 +182,7 @@ func defaultResponses() map[string]any {
 	}
 }
 
-var staffPaths = []string{"/sessions", "/sessions/trace?account=jansen", "/customers", "/customers?q=x", "/customers/new", "/customers/jansen", "/customers/jansen?live=1", "/customers/jansen/hold", "/customers/jansen/change", "/customers/jansen/filter", "/customers/jansen/filter?domain=jansen.example",
+var staffPaths = []string{"/sessions", "/sessions/trace?account=jansen", "/customers", "/customers?q=x", "/new-customer", "/customers/jansen", "/customers/jansen?live=1", "/customers/jansen/hold", "/customers/jansen/change", "/customers/jansen/filter", "/customers/jansen/filter?domain=jansen.example",
 	"/customers/jansen/route", "/customers/jansen/trail", "/customers/jansen/access", "/customers/jansen/password/remove", "/customers/jansen/factor", "/customers/jansen/forwards", "/customers/jansen/forwards/remove?from=%3Cscript%3Ealert(1)",
 	"/customers/jansen/domains/new", "/customers/jansen/domains/jansen.example", "/customers/jansen/domains/jansen.example/kind", "/customers/jansen/domains/jansen.example/routing", "/customers/jansen/domains/jansen.example/ages", "/customers/jansen/domains/jansen.example/remove", "/customers/jansen/relay", "/senders/requests", "/customers/jansen/relay/decide?decision=refuse&address=%3Cscript%3Ealert(1)", "/customers/jansen/relay/trust?status=unsafe&server=%3Cscript%3Ealert(1)", "/customers/jansen/remove",
 	"/rules/new", "/rules/new?account=%3Cscript%3Ealert(1)", "/rules/7", "/rules/7/end",
@@ -281,8 +281,8 @@ func TestStaffForms(t *testing.T) {
 		wantText    string
 		wantRequest string // expected API request
 	}{
-		{"/customers/new", "login=jansen&address=192.0.2.10&contact=k%40x.example", 422, `value="k@x.example"`, `POST /accounts {"login":"jansen","addresses":["192.0.2.10"],"contact":"k@x.example"}`},
-		{"/customers/new", "login=jansen&quota=lots", 422, "quota", ""},
+		{"/new-customer", "login=jansen&address=192.0.2.10&contact=k%40x.example", 422, `value="k@x.example"`, `POST /accounts {"login":"jansen","addresses":["192.0.2.10"],"contact":"k@x.example"}`},
+		{"/new-customer", "login=jansen&quota=lots", 422, "quota", ""},
 		{"/customers/jansen/hold", "", 422, "enter a reason", ""},
 		{"/customers/jansen/hold", "reason=he+moves", 303, "", `POST /queues/account/jansen/hold {"reason":"he moves"}`},
 		{"/customers/jansen/route", "route=192.0.2.7&do=take", 422, "Save anyway", `PUT /accounts/jansen/route {"route":"192.0.2.7"}`},
@@ -310,7 +310,7 @@ func TestStaffForms(t *testing.T) {
 		}
 	}
 	responses["POST /accounts"] = wire.Problem{Status: 422, Kind: "invalid", Code: "invalid", Field: "contact", Detail: `contact: address "piet" has no @`}
-	if _, text, _ := fx.request("/customers/new", url.Values{"login": {"piet"}, "contact": {"piet"}}); !strings.Contains(text, `<span class="error" id="contact-hint">`) {
+	if _, text, _ := fx.request("/new-customer", url.Values{"login": {"piet"}, "contact": {"piet"}}); !strings.Contains(text, `<span class="error" id="contact-hint">`) {
 		t.Error("the error is not shown at the contact field:", text)
 	}
 	fx.role = "helpdesk"

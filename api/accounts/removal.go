@@ -22,7 +22,7 @@ import (
 // maxRemovalNames is the number of domains or mailboxes that one command of a wire.RemovalObstacle names.
 const maxRemovalNames = 500
 
-const exportAdvice = "To keep a copy, use mailbox export before any of these commands."
+const exportAdvice = "To keep a copy, use mailbox export before any of these steps."
 
 func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*struct{}, error) {
 	if err := h.removeLastNotices(ctx, in.Login); err != nil {
@@ -191,7 +191,7 @@ func (l *obstacleList) addMail() error {
 	queued, queueErr := l.count(spool.AccountQueue(l.login))
 	if queued > 0 {
 		l.add("queue", fmt.Sprintf("bsmtpd queue bounce --queue %s", spool.AccountQueue(l.login)),
-			"It has %s queued for its server. Wait for delivery, or run this, which BOUNCES that mail to the senders, even if it is on hold.",
+			"It has %s queued for its server. Wait for delivery, or take this step, which BOUNCES that mail to the senders, even if it is on hold.",
 			endpoint.Plural(queued, "message"))
 	}
 	quarantined, quarantineErr := l.count(spool.QuarantineQueue(l.login))

@@ -16,7 +16,7 @@ import (
 // forRaisingQuota opens an endpoint that updates an account or user mailbox to the support role. The handler must call
 // checkOnlyQuota and checkQuotaNotLowered.
 func forRaisingQuota(op huma.Operation) huma.Operation {
-	op = endpoint.ForSupport(op)
+	op = endpoint.PartlyForSupport(op)
 	op.Description += " That role can only raise the quota."
 	return op
 }

@@ -51,6 +51,7 @@ const (
 	moveSourceMeta     = "move"         // see ForMoveSource
 	spamReleaseMeta    = "spam-release" // see ForSpamRelease
 	supportMeta        = "support"      // see ForSupport
+	partMeta           = "part"         // see PartlyForSupport
 	NoViewAuditMeta    = "glance"       // see WithoutViewAudit
 )
 
@@ -104,18 +105,25 @@ func ForInboxUser(op huma.Operation) huma.Operation {
 	return op
 }
 
-// ForSupport opens an endpoint with ScopeAdmin to the support role. If the endpoint can do more than that role may, the
-// handler must check Caller.IsSupport.
+// ForSupport opens an endpoint with ScopeAdmin to the support role.
 func ForSupport(op huma.Operation) huma.Operation {
 	op.Metadata[supportMeta] = true
 	op.Description = strings.TrimSpace(op.Description + " The support role can call it.")
 	return op
 }
 
+// PartlyForSupport is ForSupport for an endpoint that can do more than that role may. The handler must check
+// Caller.IsSupport.
+func PartlyForSupport(op huma.Operation) huma.Operation {
+	op.Metadata[partMeta] = true
+	return ForSupport(op)
+}
+
 // ForSpamRelease opens an endpoint to the support role, and to the help desk if api.helpdesk_release is set. The handler
 // must limit such a caller to releasing spam.
 func ForSpamRelease(op huma.Operation) huma.Operation {
 	op.Metadata[spamReleaseMeta] = true
+	op.Metadata[partMeta] = true
 	op.Description += " The support role can call it to release spam, and so can the help desk with api.helpdesk_release."
 	return op
 }
@@ -204,6 +212,24 @@ func (c Caller) CheckOperation(op *huma.Operation) error {
 		return mail.Fail(mail.Denied, "specify the customer with the header "+wire.ForHeader+": LOGIN")
 	}
 	return nil
+}
+
+// PermittedOperations returns the value of wire.Me.Operations. It includes the endpoints that require a more recent login.
+func (c Caller) PermittedOperations(all []*huma.Operation) (ids []string) {
+	c.StaleLogin = false
+	for _, op := range all {
+		if c.CheckOperation(op) != nil || c.CheckAccountKind(op) != nil {
+			continue
+		}
+		hasPart := op.Metadata[partMeta] != nil
+		if hasPart {
+			ids = append(ids, op.OperationID+":part")
+		}
+		if !hasPart || c.Scope != ScopeHelpdesk {
+			ids = append(ids, op.OperationID)
+		}
+	}
+	return ids
 }
 
 // SupportDeniedError returns the error for a request that exceeds the support role.

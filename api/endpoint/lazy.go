@@ -13,6 +13,8 @@ import (
 type LazyAPI struct {
 	huma.API // has no endpoints
 
+	Operations []*huma.Operation // the registered endpoints
+
 	mux    *http.ServeMux
 	newAPI func(*http.ServeMux) huma.API
 }

@@ -45,6 +45,7 @@ func Register[I, O any](a huma.API, op huma.Operation, handler func(context.Cont
 // It is separate from Register, because the compiler copies a generic function for each endpoint.
 func addOperation(a huma.API, op huma.Operation, register func(huma.API, huma.Operation)) {
 	if lazy, ok := a.(*LazyAPI); ok {
+		lazy.Operations = append(lazy.Operations, &op)
 		lazy.addRoute(op.Method, op.Path, func(a huma.API) { addOperation(a, op, register) })
 		return
 	}

@@ -37,7 +37,7 @@ type ListHandler struct {
 func (h *ListHandler) Register(a huma.API) {
 	const tag = "lists"
 	forEditors := func(op huma.Operation) huma.Operation {
-		return endpoint.ForSupport(endpoint.ForAccount(endpoint.ByCaller, op))
+		return endpoint.PartlyForSupport(endpoint.ForAccount(endpoint.ByCaller, op))
 	}
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/lists", tag, "list-entries", "List the blocklist and allowlist entries of the provider or a customer, as JSON lines of ListEntry. "+
 		"The allowlist does not bypass attachment, macro or virus checks", endpoint.ScopeRead)), h.listEntries)

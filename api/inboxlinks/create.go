@@ -42,7 +42,7 @@ func (h *Handler) create(ctx context.Context, in *struct {
 	if in.Body.Waiting {
 		addresses, out.Omitted, err = h.selectWaiting(account.Login, waiting)
 	} else {
-		addresses, err = h.selectOne(account.Login, in.Body.Address)
+		addresses, err = h.selectOne(account.Login, in.Body.Address, waiting)
 	}
 	if err != nil || len(addresses) == 0 {
 		return &endpoint.Response[wire.InboxLinksCreated]{Body: out}, err
@@ -116,15 +116,19 @@ func (h *Handler) countWaiting(ctx context.Context, login mail.Login) (counts ma
 }
 
 // selectOne returns the address in text if it may have a link.
-func (h *Handler) selectOne(login mail.Login, text string) ([]mail.Address, error) {
+func (h *Handler) selectOne(login mail.Login, text string, waiting map[mail.Address]int) ([]mail.Address, error) {
 	address, err := parseAddress(text)
 	if err != nil {
 		return nil, err
 	}
 	dest, err := h.Node.Directory().Lookup(address)
+	f, _ := relay.StoredForward(h.Node.Directory(), login, address) // a damaged forward must not prevent a link
+	leavesNoCopy := f != nil && !f.KeepCopy && !slices.Contains(f.To, address)
 	switch {
 	case err != nil:
 		return nil, err
+	case leavesNoCopy && waiting[address] == 0:
+		return nil, errNotPushed("%s is a group or forward, so no mail waits for it; create links for its destinations", address)
 	case inbox.IsEligible(login, dest):
 		return []mail.Address{address}, nil
 	case dest.Account != nil && dest.Account.Login == login:

@@ -45,7 +45,11 @@ func Reply(msg *wire.MailMessage, h mimeparse.Header, replyAll bool, isOwn func(
 	if len(to) == 0 {
 		to = []wire.Correspondent{msg.From}
 	}
-	if a, err := mail.ParseAddress(msg.From.Address); msg.Recipient == "" && err == nil && isOwn(a) { // a reply to the user's own message
+	// A sent copy has no recipient, except in an emergency inbox, where it is queued for its author. A web form may also
+	// send from the recipient's address, but it sets Reply-To.
+	isQueuedCopy := strings.EqualFold(self, msg.From.Address) && len(msg.ReplyTo) == 0
+	isSentCopy := msg.Recipient == "" || isQueuedCopy
+	if a, err := mail.ParseAddress(msg.From.Address); isSentCopy && err == nil && isOwn(a) {
 		to, self, d.From = msg.To, msg.From.Address, FormatAddress(msg.From)
 	}
 	d.To = formatList(to)

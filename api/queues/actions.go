@@ -44,8 +44,8 @@ func (h *ActionHandler) Register(a huma.API) {
 		"Hold, release, retry, bounce, remove, requeue, purge or rescan messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin)
 	preview.Description = supportNote
 	act.Description = supportNote
-	endpoint.Register(a, endpoint.ForSupport(preview), h.selectMessages)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.ForSupport(act)), h.actOnMessages)
+	endpoint.Register(a, endpoint.PartlyForSupport(preview), h.selectMessages)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.PartlyForSupport(act)), h.actOnMessages)
 }
 
 var actionsByName = map[string]spool.Action{"hold": spool.ActHold, "release": spool.ActRelease, "retry": spool.ActRetry,

@@ -3,6 +3,7 @@ package sending
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -202,6 +203,12 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 		return nil, err
 	}
 	dir := h.Node.Directory()
+	if in.Body.Account != "" && in.Body.Account != c.Login {
+		return nil, mail.InvalidField("from", "%s belongs to account %s, not to %s", in.From, c.Login, in.Body.Account)
+	}
+	if old, _, _ := c.Plan(dir.R, h.Node.Now()); old != nil && in.Body.UnlessExists {
+		return nil, existingForwardError(endpoint.ForwardToWire(h.Node, *old))
+	}
 	if err := h.store(ctx, h.Node, dir, c); err != nil {
 		return nil, err
 	}
@@ -214,6 +221,11 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	warnings = append(warnings, removedWarnings(endpoint.CallerOf(ctx), dir, c)...)
 	warnings = slices.DeleteFunc(warnings, func(s string) bool { return s == "" })
 	return &WarningResponse{strings.Join(warnings, "; ")}, nil
+}
+
+func existingForwardError(f wire.Forward) error {
+	cause := errors.New("a forward exists: " + f.Describe())
+	return &mail.Error{Kind: mail.Exists, Err: &mail.FieldError{Field: "from", Value: string(f.From), Err: cause}}
 }
 
 // requestedCommand is putCommand for a request that changes one forward.

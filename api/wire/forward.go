@@ -54,11 +54,11 @@ func (f Forward) Description(forProvider bool) CodedText {
 	if len(f.Stopped) > 0 {
 		stoppedFor := "" // all destinations
 		if len(f.Stopped) < len(f.To) {
-			stoppedFor = joinAddresses(f.Stopped)
+			stoppedFor = JoinAddresses(f.Stopped)
 		}
 		state = Coded("forward-stopped", "to", stoppedFor, "pause", f.pause())
 	}
-	return Coded("forward", "from", f.From, "to", joinAddresses(f.To), "own", own, "copy", keepsCopy, "by", by, "state", state)
+	return Coded("forward", "from", f.From, "to", JoinAddresses(f.To), "own", own, "copy", keepsCopy, "by", by, "state", state)
 }
 
 // DescribePause says in English why the forward is paused and what resumes it. It returns "" if it is not paused.
@@ -79,7 +79,8 @@ func (f Forward) pause() CodedText {
 	return Coded("forward-paused", "mailbox", f.PausedMailbox)
 }
 
-func joinAddresses(list []mail.Address) string {
+// JoinAddresses separates addresses by commas.
+func JoinAddresses(list []mail.Address) string {
 	words := make([]string, len(list))
 	for i, a := range list {
 		words[i] = string(a)
@@ -92,6 +93,9 @@ type PutForward struct {
 	To   []mail.Address `json:"to" minItems:"1"`
 	Keep bool           `json:"keep,omitempty"`
 	Kind string         `json:"kind,omitempty" doc:"provider, group or user; the default depends on the caller, and only operators can choose"`
+
+	Account      mail.Login `json:"account,omitempty" doc:"refuse an address that does not belong to this account"`
+	UnlessExists bool       `json:"unless_exists,omitempty" doc:"refuse to replace a forward; the problem's value is then its address"`
 }
 
 // ResumeForward is a request to deliver to a forward's skipped destinations again, under their new owners.

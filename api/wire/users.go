@@ -2,6 +2,7 @@ package wire
 
 import (
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -117,8 +118,13 @@ type Me struct {
 
 	HistoryFrom FromAccess `json:"history_from,omitempty" doc:"access to From addresses in the history: off (not recorded; see the setting history.subjects), hidden, address (match a complete address, and see only that) or full"`
 
+	Operations []string `json:"operations,omitempty" doc:"IDs of the operations that the caller can use; ID:part means at least the part that support can"`
+
 	RecentUntil time.Time `json:"recent_until,omitzero" doc:"the session can use endpoints that require a recent login until this time"`
 }
+
+// Can reports whether Operations has an entry, such as "hold-queue" or "set-account:part".
+func (m *Me) Can(operation string) bool { return slices.Contains(m.Operations, operation) }
 
 // OwnPassword is a portal user's request to change their own password.
 type OwnPassword struct {

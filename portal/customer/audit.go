@@ -39,7 +39,7 @@ func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) 
 		if _, err := mail.ParseID(id); err == nil {
 			l.Message = id
 		} else if object != string(req.Login()) {
-			l.Details = append(l.Details, strings.TrimSpace(object+" "+id))
+			l.Details = append(l.Details, strings.TrimSpace(mailboxName(req, object)+" "+id))
 		}
 		l.Details = append(l.Details, describeChanges(req, &r)...)
 		if r.Reason != "" {
@@ -50,7 +50,7 @@ func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) 
 	return out
 }
 
-// mailboxName returns the address of one of the account's user mailboxes, or the login if it cannot be found.
+// mailboxName returns the address of the account's user mailbox with a login. It returns any other name unchanged.
 func mailboxName(req *web.Request, login string) string {
 	m, err := req.API.UserMailbox(req.Ctx, req.Login(), login)
 	if err != nil {

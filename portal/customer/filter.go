@@ -27,6 +27,7 @@ type filterPage struct {
 	Advanced     []filterChoice
 	HasOverrides bool   // some settings are set at this level and can be reset to the inherited values
 	InvalidKey   string // key of the submitted setting that was invalid
+	Fields       web.Fields
 }
 
 // filterChoice is a filter setting with its state in the form.
@@ -44,7 +45,7 @@ var (
 )
 
 func showFilter(req *web.Request) error {
-	return renderFilter(req, http.StatusOK, req.Query("domain"), nil, "")
+	return renderFilter(req, http.StatusOK, req.Query("domain"), "")
 }
 
 func loadFilter(req *web.Request, domain string) (wire.EffectiveFilter, error) {
@@ -57,14 +58,18 @@ func loadFilter(req *web.Request, domain string) (wire.EffectiveFilter, error) {
 // lockedValue is the value by which the provider turns a setting off. Customers can neither choose nor change it.
 const lockedValue = "forbidden"
 
-// renderFilter renders the filter settings of the account or a domain. After a failed submission, posted holds the
-// submitted values and invalidKey the setting to mark.
-func renderFilter(req *web.Request, status int, domain string, posted url.Values, invalidKey string) error {
+// renderFilter renders the filter settings of the account or a domain. After a failed submission, invalidKey is the
+// setting to mark.
+func renderFilter(req *web.Request, status int, domain string, invalidKey string) error {
 	current, err := loadFilter(req, domain)
 	if err != nil {
 		return err
 	}
 	p := &filterPage{Title: req.Text("menu.filter"), Current: "filter", Filtered: current.Filtered, Unlisted: current.Unlisted, Domain: domain, InvalidKey: invalidKey}
+	p.Fields = web.NewFields()
+	if invalidKey != "" {
+		p.Fields = req.PostedFields()
+	}
 	if p.Domains, err = web.All(req.API.Domains(req.Ctx, req.Login(), client.Page{})); err != nil {
 		return err
 	}
@@ -77,11 +82,12 @@ func renderFilter(req *web.Request, status int, domain string, posted url.Values
 			continue
 		}
 		s.Values = slices.DeleteFunc(s.Values, func(v string) bool { return v == lockedValue })
-		c := filterChoice{FilterSetting: s, Invalid: s.Key == invalidKey, Selected: s.Value}
-		p.HasOverrides = p.HasOverrides || s.From == scopeOf(domain) && s.Key != "release"
-		if posted.Has(s.Key) {
-			c.Selected = posted.Get(s.Key)
+		c := filterChoice{FilterSetting: s, Invalid: s.Key == invalidKey}
+		p.HasOverrides = p.HasOverrides || s.From == web.FilterScope(domain) && s.Key != "release"
+		if !p.Fields.Values.Has(s.Key) {
+			p.Fields.Values.Set(s.Key, s.Value)
 		}
+		c.Selected = p.Fields.Value(s.Key)
 		isAccountSetting := s.Key == "digest" || s.Key == "shared-votes"
 		switch {
 		case s.Key == "release":
@@ -101,14 +107,6 @@ func renderFilter(req *web.Request, status int, domain string, posted url.Values
 	return req.RenderStatus("customer-filter", status, p)
 }
 
-// scopeOf returns the value of wire.FilterSetting.From for the level being edited.
-func scopeOf(domain string) string {
-	if domain != "" {
-		return "domain"
-	}
-	return "account"
-}
-
 func updateFilter(req *web.Request) error {
 	domain := req.Form("domain")
 	current, err := loadFilter(req, domain)
@@ -120,9 +118,9 @@ func updateFilter(req *web.Request) error {
 	for _, s := range current.Settings {
 		switch value := req.Form(s.Key); {
 		case s.Key == "release" || !req.HTTP.PostForm.Has(s.Key):
-		case reset && s.From == scopeOf(domain):
+		case reset && s.From == web.FilterScope(domain):
 			changed[s.Key] = ""
-		case !reset && value != s.Value:
+		case !reset && value != s.Value && req.Changed(s.Key):
 			changed[s.Key] = value
 		}
 	}
@@ -143,7 +141,7 @@ func updateFilter(req *web.Request) error {
 		if _, ok := changed[key]; !ok {
 			return err
 		}
-		return renderFilter(req, http.StatusUnprocessableEntity, domain, req.HTTP.PostForm, key)
+		return renderFilter(req, http.StatusUnprocessableEntity, domain, key)
 	}
 	if err != nil {
 		return err
@@ -165,16 +163,12 @@ type sendersPage struct {
 	Entries           []wire.ListEntry
 	Pager             web.Pager
 	Domains           []wire.Domain
-	Domain            string // Domain, Pattern, List and Reason are the submitted entry
-	Pattern           string
-	List              string
-	Reason            string
-	Error             string // why the submitted entry was rejected
-	NeedsConfirmation bool   // the entry can be added if the user confirms it
+	Fields            web.Fields
+	NeedsConfirmation bool // the entry can be added if the user confirms it
 }
 
 func showSenders(req *web.Request) error {
-	return renderSenders(req, http.StatusOK, &sendersPage{List: "block"})
+	return renderSenders(req, http.StatusOK, &sendersPage{Fields: web.Fields{Values: req.HTTP.URL.Query()}})
 }
 
 func renderSenders(req *web.Request, status int, p *sendersPage) error {
@@ -218,20 +212,34 @@ func updateSenders(req *web.Request) error {
 		}
 		return req.RedirectWithNote(req.Base+"/senders", senderNote(req, "senders.removed", &result))
 	}
-	p := &sendersPage{Pattern: req.Form("whom"), List: req.Form("list"), Domain: req.Form("domain"), Reason: req.Form("reason")}
-	e := wire.ListEntry{Whom: p.Pattern, List: p.List, Account: req.Login(), Domain: mail.Domain(p.Domain), Reason: p.Reason}
-	result, err := req.API.PutEntry(req.Ctx, wire.ListPut{ListEntry: e, Sure: req.Form("sure") != ""})
-	switch kind := mail.KindOf(err); {
-	case result.HasWarning(wire.ListOverridden), result.HasWarning(wire.ListOwnDomain):
-		return req.RedirectWithNote(req.Base+"/senders", senderNote(req, "senders.listed", &result))
-	case err == nil:
-		return req.RedirectWithNote(req.Base+"/senders", senderNote(req, "senders.added-"+result.Entry.List, &result))
-	case kind == mail.Invalid, kind == mail.Conflict:
-		p.Error, p.NeedsConfirmation = req.Text("senders.invalid"), kind == mail.Conflict
-		if p.NeedsConfirmation {
-			p.Error = req.Text("senders.too-broad")
-		}
-		return renderSenders(req, http.StatusUnprocessableEntity, p)
+	result, err := req.PutEntry(wire.ListPut{Account: req.Login(), Domain: mail.Domain(req.Form("domain"))})
+	if err != nil {
+		return renderSenderError(req, err, result.Was)
 	}
-	return err
+	key := "senders.added-" + result.Entry.List
+	if result.HasWarning(wire.ListOverridden) || result.HasWarning(wire.ListOwnDomain) {
+		key = "senders.listed"
+	}
+	note := senderNote(req, key, &result)
+	if result.Was != nil {
+		note.Undo, note.UndoLabel = req.Base+"/senders"+web.RestoreQuery(result.Was), req.Text("senders.undo")
+	}
+	return req.RedirectWithNote(req.Base+"/senders", note)
+}
+
+// renderSenderError shows the form again if the user can correct or confirm the entry. old is the entry that it would replace.
+func renderSenderError(req *web.Request, err error, old *wire.ListEntry) error {
+	p := &sendersPage{Fields: req.PostedFields()}
+	switch mail.KindOf(err) {
+	case mail.Invalid:
+		p.Fields.Error = req.Text("senders.invalid")
+	case mail.Conflict:
+		p.Fields.Error, p.NeedsConfirmation = req.Text("senders.too-broad"), true
+	case mail.Exists:
+		p.Fields.Error = req.Text("senders.exists", "sender", old.Whom, "list", req.Text("senders.is-"+old.List))
+		p.Fields.Values.Set("replace", req.Form("whom"))
+	default:
+		return err
+	}
+	return renderSenders(req, http.StatusUnprocessableEntity, p)
 }

@@ -13,10 +13,11 @@ type fixLink struct {
 
 // inboundFix returns the link for a failed inbound check, or nil if no other page helps.
 func inboundFix(req *web.Request, check string) *fixLink {
-	owner := req.Me.Role == "customer"
 	switch check {
 	case "route", "port25", "last-attempt":
-		return &fixLink{req.Base + "/settings#route", "fix.route"}
+		if req.Me.Can("set-account-route") {
+			return &fixLink{req.Base + "/route", "fix.route"}
+		}
 	case "server", "policy", "banner":
 		return &fixLink{req.Base + "/setup", "setup.title"}
 	case "open-relay", "complaint":
@@ -32,11 +33,11 @@ func inboundFix(req *web.Request, check string) *fixLink {
 	case "quarantine":
 		return &fixLink{req.Base + "/quarantine", "home.view-queued"}
 	case "quota":
-		if owner {
+		if req.Me.Can("list-letters") {
 			return &fixLink{req.Base + "/mail", "fix.storage"}
 		}
 	case "double-login":
-		if owner {
+		if req.HasAccountPassword() {
 			return &fixLink{"/me#password", "fix.password"}
 		}
 	}

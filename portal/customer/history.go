@@ -139,7 +139,6 @@ type timelinePage struct {
 	Row         wire.HistoryRow
 	Steps       []timelineStep
 	Quarantined bool // the message is currently in the user's quarantine
-	CanResend   bool // the user may resend mail from a mirror
 
 	InUsersMailbox bool // an owner is viewing a message in a user mailbox
 }
@@ -188,7 +187,7 @@ func showTimeline(req *web.Request) error {
 	login := mail.Login(cmp.Or(req.Query("mailbox"), string(req.Login()))) // an owner also gets the rows of its user mailboxes
 	row := history.Rows[max(0, slices.IndexFunc(history.Rows, func(r wire.HistoryRow) bool { return r.Account == login }))]
 	row.Reason = reasonWithoutCallout(&row)
-	p := &timelinePage{Title: req.Text("timeline.title"), Current: "history", Row: row, Quarantined: row.State == "quarantined" && row.Account == req.Login(), CanResend: req.Me.Role == "customer"}
+	p := &timelinePage{Title: req.Text("timeline.title"), Current: "history", Row: row, Quarantined: row.State == "quarantined" && row.Account == req.Login()}
 	p.InUsersMailbox = row.InMailbox && row.Account != req.Login()
 	arrival := timelineStep{At: row.Time, Name: "received", By: row.Client, To: strings.Join(row.Recipients, ", ")}
 	switch {

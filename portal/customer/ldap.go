@@ -58,6 +58,11 @@ func updateLDAP(req *web.Request) error {
 	case "sync", "accept":
 		_, err = req.API.SyncLDAP(req.Ctx, p.Domain, wire.SyncLDAP{AcceptShrink: do == "accept"})
 	default:
+		for name, current := range p.Fields.Values { // the API replaces all settings
+			if !req.Changed(name) {
+				req.HTTP.PostForm[name] = current
+			}
+		}
 		err = saveLDAP(req, p.Domain)
 	}
 	if err == nil {

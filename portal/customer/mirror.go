@@ -27,7 +27,6 @@ type mirrorPage struct {
 	web.Frame
 	Mirror  wire.Mirror
 	PageURL string
-	CanEdit bool // the user may change the mirror
 	Choices []mirrorChoice
 	Fields  web.Fields
 }
@@ -48,7 +47,7 @@ func renderMirror(req *web.Request, status int, p *mirrorPage) (err error) {
 	if p.Mirror, err = req.API.Mirror(req.Ctx, mirrorDomain(req)); err != nil {
 		return err
 	}
-	p.Title, p.Current, p.PageURL, p.CanEdit = req.Text("mirror.title", "domain", p.Mirror.Domain), "settings", mirrorPath(req), req.Me.Role == "customer"
+	p.Title, p.Current, p.PageURL = req.Text("mirror.title", "domain", p.Mirror.Domain), "settings", mirrorPath(req)
 	for _, c := range p.Mirror.Offer.Choices {
 		choice := mirrorChoice{Value: fmt.Sprintf("%dh", c.KeepHours), Label: formatRetention(req, c.KeepHours) + " – " + req.Text("mirror.free")}
 		if c.PriceCents > 0 {

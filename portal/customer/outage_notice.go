@@ -1,7 +1,6 @@
 package customer
 
 import (
-	"net/http"
 	"slices"
 	"strconv"
 	"time"
@@ -17,15 +16,10 @@ var outageDelays = []string{"15m", "30m", "1h", "2h", "4h", "8h", "24h", "3d"}
 // outageChoice is an option of the outage notice's menu.
 type outageChoice struct {
 	Value, Label string
-	Selected     bool
 }
 
-// outageChoices returns the menu for an account. It includes a time that was set in another way.
-func outageChoices(req *web.Request, info *wire.AccountInfo) []outageChoice {
-	current := "default"
-	if info.OutageNotice != nil {
-		current = *info.OutageNotice
-	}
+// outageChoices returns the menu for an account. It includes the current time, which may have been set in another way.
+func outageChoices(req *web.Request, current, providerDefault string) []outageChoice {
 	values := append([]string{"default", "off"}, outageDelays...)
 	if !slices.Contains(values, current) {
 		values = append(values, current)
@@ -34,9 +28,9 @@ func outageChoices(req *web.Request, info *wire.AccountInfo) []outageChoice {
 	for _, value := range values {
 		label := outageLabel(req, value)
 		if value == "default" {
-			label = req.Text("outage.default", "choice", outageLabel(req, info.Outage.Default))
+			label = req.Text("outage.default", "choice", outageLabel(req, providerDefault))
 		}
-		choices = append(choices, outageChoice{value, label, value == current})
+		choices = append(choices, outageChoice{value, label})
 	}
 	return choices
 }
@@ -67,17 +61,6 @@ func outageWarning(req *web.Request, info *wire.AccountInfo) string {
 		return req.Text(name)
 	}
 	return info.Outage.Warning // a newer node may know more problems
-}
-
-func updateOutageNotice(req *web.Request) error {
-	_, err := req.API.SetOutageNotice(req.Ctx, req.Login(), wire.PutOutageNotice{After: req.Form("after")})
-	if mail.KindOf(err) == mail.Invalid {
-		return renderSettings(req, http.StatusUnprocessableEntity, &settingsPage{OutageError: req.Text("outage.invalid")})
-	}
-	if err != nil {
-		return err
-	}
-	return redirectAfterSaving(req)
 }
 
 // redirectAfterSaving returns to the settings, with a warning if the outage notice would not arrive.

@@ -14,43 +14,31 @@ import (
 // settingsPage is the template data for the account settings.
 type settingsPage struct {
 	web.Frame
-	Info    wire.AccountInfo
-	Domains []wire.Domain
-	Offers  []wire.Offer
-	Audit   []auditLine
+	Info   wire.AccountInfo
+	Offers []wire.Offer
+	Audit  []auditLine
 
 	InboxLinks bool // the user can create inbox links
 
-	Contact, ContactError string
-	Route, RouteDomain    string
-	TestResult            *wire.RouteTestResult // result of a failed route test; nil otherwise
-	RouteAddresses        string
-	RouteError            string
-
+	Fields        web.Fields
 	OutageChoices []outageChoice
 	OutageWarning string
-	OutageError   string
 }
 
-func showSettings(req *web.Request) error {
-	return renderSettings(req, http.StatusOK, &settingsPage{})
-}
+func showSettings(req *web.Request) error { return renderSettings(req, "") }
 
-func renderSettings(req *web.Request, status int, p *settingsPage) error {
-	p.Title, p.Current = req.Text("menu.settings"), "settings"
-	var err error
+// renderSettings shows the settings. If contactError is not empty, the page shows it together with the posted values.
+func renderSettings(req *web.Request, contactError string) (err error) {
+	p := &settingsPage{Title: req.Text("menu.settings"), Current: "settings"}
 	if p.Info, err = req.API.Account(req.Ctx, req.Login()); err != nil {
 		return err
 	}
-	if p.ContactError == "" {
-		p.Contact = string(p.Info.Contact)
+	p.Fields = web.NewFields("contact", string(p.Info.Contact), "locale", cmp.Or(p.Info.Locale, web.English), "after", "default")
+	if p.Info.OutageNotice != nil {
+		p.Fields.Values.Set("after", *p.Info.OutageNotice)
 	}
-	if p.TestResult == nil && p.RouteError == "" {
-		p.Route = p.Info.Route
-	}
-	p.Domains = p.Info.Domains
 	p.InboxLinks = req.OffersInboxLinks(&p.Info)
-	p.OutageChoices = outageChoices(req, &p.Info)
+	p.OutageChoices = outageChoices(req, p.Fields.Value("after"), p.Info.Outage.Default)
 	p.OutageWarning = outageWarning(req, &p.Info)
 	if p.Offers, err = req.API.Offers(req.Ctx, req.Login()); err != nil {
 		return err
@@ -60,18 +48,30 @@ func renderSettings(req *web.Request, status int, p *settingsPage) error {
 		return err
 	}
 	p.Audit = auditLines(req, audit.Records)
-	return req.RenderStatus("customer-settings", status, p)
+	if contactError == "" {
+		return req.Render("customer-settings", p)
+	}
+	p.Fields = req.PostedFields()
+	p.Fields.Error = contactError
+	return req.RenderStatus("customer-settings", http.StatusUnprocessableEntity, p)
 }
 
-func updateContact(req *web.Request) error {
-	contact, locale := mail.Address(req.Form("contact")), req.Form("locale")
-	err := req.API.SetContact(req.Ctx, req.Login(), wire.PutContact{Contact: &contact, Locale: &locale})
+// updateSettings saves the contact address, the language and the outage notice. A partner's form has only the last.
+func updateSettings(req *web.Request) error {
+	contact := mail.Address(req.Form("contact"))
+	put := wire.PutContact{Contact: web.IfChanged(req, "contact", contact), Locale: web.IfChanged(req, "locale", req.Form("locale"))}
+	var err error
+	if req.HTTP.PostForm.Has("contact") && put != (wire.PutContact{}) {
+		err = req.API.SetContact(req.Ctx, req.Login(), put)
+	}
+	if code := mail.CodeOf(err); code == mail.CodeDomainWithoutDot || code == mail.CodeDomainNotInDNS {
+		return renderSettings(req, req.CodeText(code, "domain", string(contact.Domain())))
+	}
 	if mail.KindOf(err) == mail.Invalid {
-		errorText := req.Text("settings.no-address")
-		if code := mail.CodeOf(err); code == mail.CodeDomainWithoutDot || code == mail.CodeDomainNotInDNS {
-			errorText = req.CodeText(code, "domain", string(contact.Domain()))
-		}
-		return renderSettings(req, http.StatusUnprocessableEntity, &settingsPage{Contact: string(contact), ContactError: errorText})
+		return renderSettings(req, req.Text("settings.no-address"))
+	}
+	if err == nil && req.Form("after") != "" && req.Changed("after") {
+		_, err = req.API.SetOutageNotice(req.Ctx, req.Login(), wire.PutOutageNotice{After: req.Form("after")})
 	}
 	if err != nil {
 		return err
@@ -79,10 +79,33 @@ func updateContact(req *web.Request) error {
 	return redirectAfterSaving(req)
 }
 
-// updateRoute tests a new route and saves it if the test passes. Otherwise it renders the settings page with the
-// test results.
+// routePage is the template data for changing a route.
+type routePage struct {
+	web.Frame
+	Info wire.AccountInfo
+
+	Route, RouteDomain string
+	RouteAddresses     string
+	TestResult         *wire.RouteTestResult // result of a failed route test; nil otherwise
+	RouteError         string
+}
+
+func showRoute(req *web.Request) error { return renderRoute(req, http.StatusOK, &routePage{}) }
+
+func renderRoute(req *web.Request, status int, p *routePage) (err error) {
+	p.Title, p.Current = req.Text("settings.route"), "settings"
+	if p.Info, err = req.API.Account(req.Ctx, req.Login()); err != nil {
+		return err
+	}
+	if status == http.StatusOK {
+		p.Route = p.Info.Route
+	}
+	return req.RenderStatus("customer-route", status, p)
+}
+
+// updateRoute tests a new route and saves it if the test passes. Otherwise it shows the test results.
 func updateRoute(req *web.Request) error {
-	p := &settingsPage{Route: strings.TrimSpace(req.PostedFields().Value("route")), RouteDomain: req.Form("domain"), RouteAddresses: req.Form("addresses")}
+	p := &routePage{Route: strings.TrimSpace(req.PostedFields().Value("route")), RouteDomain: req.Form("domain"), RouteAddresses: req.Form("addresses")}
 	change := wire.RouteRequest{Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Locale: req.Lang}
 	var result wire.RouteTestResult
 	var err error
@@ -124,7 +147,7 @@ func updateRoute(req *web.Request) error {
 	default:
 		return err
 	}
-	return renderSettings(req, http.StatusUnprocessableEntity, p)
+	return renderRoute(req, http.StatusUnprocessableEntity, p)
 }
 
 // orderPage is the template data for confirming an order.

@@ -71,6 +71,10 @@ func (p *composePage) draftsPath(req *web.Request) string {
 
 // showCompose shows the form for a new message, a reply, a forward or a saved draft.
 func showCompose(req *web.Request) (err error) {
+	if q := req.HTTP.URL.Query(); !q.Has("key") { // in the URL, the key survives going back and reloading
+		q.Set("key", web.NewFormID())
+		return req.Redirect(req.Base + "/mail/write?" + q.Encode())
+	}
 	p := &composePage{}
 	if p.mailbox, err = req.API.Mailbox(req.Ctx, req.Login()); err != nil {
 		return err
@@ -91,6 +95,9 @@ func showCompose(req *web.Request) (err error) {
 		return req.RedirectWithNote(req.Base+"/mail", goneNote(req))
 	} else if err != nil {
 		return err
+	}
+	if p.Replaces.UID == 0 { // a saved draft has its own
+		p.Key = req.Query("key")
 	}
 	return p.render(req, http.StatusOK)
 }
@@ -161,9 +168,15 @@ func submitCompose(req *web.Request) error {
 			p.Error, p.Details = req.Text("compose.not-saved-full"), nil
 		}
 		return p.render(req, wire.StatusOf(mail.KindOf(err)))
+	case req.WasSubmitted(p.Key): // the API would take it for a new message if anything has changed
+		return p.renderAlreadySent(req)
 	default:
 		sent, err := req.API.SendDraft(req.Ctx, req.Login(), p.DraftMessage)
+		if sent.Again {
+			return p.renderAlreadySent(req)
+		}
 		if err == nil {
+			req.MarkSubmitted(p.Key)
 			return req.RedirectWithNote(p.folderOrStart(req, func(f wire.MailFolder) bool { return f.ID == p.Folder }), sentNote(req, sent))
 		}
 		p.explain(req, err)
@@ -177,13 +190,18 @@ func submitCompose(req *web.Request) error {
 	return p.render(req, status)
 }
 
+// renderAlreadySent shows the form again with a new key, so that the user can send the text deliberately.
+func (p *composePage) renderAlreadySent(req *web.Request) error {
+	p.Note = &web.Note{Kind: "look", Text: req.Text("compose.already-sent")}
+	p.Key = web.NewFormID()
+	p.Replaces = wire.DraftRef{}
+	return p.render(req, http.StatusConflict)
+}
+
 func sentNote(req *web.Request, sent wire.DraftSent) web.Note {
 	n := web.Note{Kind: "ok", Text: req.Text("compose.sent")}
 	if req.InEmergencyInbox() {
 		n.Text = req.Text("inbox.sent")
-	}
-	if sent.Again {
-		n.Text = req.Text("compose.already-sent")
 	}
 	if sent.NoCopy != "" {
 		n.Kind, n.Text = "look", n.Text+" "+req.Text("compose.no-copy", "why", req.EnglishOr(sent.NoCopy, "compose.no-copy-why"))

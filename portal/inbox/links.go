@@ -18,19 +18,11 @@ const (
 
 // Register adds the page under both the customer and the staff paths.
 func Register(s *web.Site) {
-	ownerOnly := func(h web.Handler) web.Handler {
-		return func(req *web.Request) error {
-			if !req.ManagesInboxLinks() {
-				return web.NotFound()
-			}
-			return h(req)
-		}
-	}
-	s.HandleOwner("GET "+pagePath, ownerOnly(showLinks))
-	s.HandleOwner("POST "+pagePath, ownerOnly(createLinks))
-	s.HandleOwner("POST "+pagePath+"/revoke", ownerOnly(revokeLinks))
-	s.HandleOperatorForm("/customers/{login}"+pagePath, showLinks, createLinks)
-	s.HandleOperatorForm("/customers/{login}"+pagePath+"/revoke", nil, revokeLinks)
+	s.HandleOwner("GET "+pagePath, showLinks)
+	s.HandleOwner("POST "+pagePath, createLinks)
+	s.HandleOwner("POST "+pagePath+"/revoke", revokeLinks)
+	s.HandleStaffForm("create-inbox-links", "/customers/{login}"+pagePath, showLinks, createLinks)
+	s.HandleStaffForm("revoke-inbox-links", "/customers/{login}"+pagePath+"/revoke", nil, revokeLinks)
 }
 
 // page is the common template data of the list and the result page.
@@ -54,7 +46,8 @@ func newPage(req *web.Request) page {
 type listPage struct {
 	page
 	Fields    web.Fields
-	CanCreate bool // the account has a pushed domain
+	CanCreate bool // see web.Request.OffersInboxLinks
+	HasURL    bool // portal.url is set
 	Links     []wire.InboxLink
 	Total     int // links on all pages
 	Pager     web.Pager
@@ -73,7 +66,7 @@ func showLinks(req *web.Request) error {
 }
 
 func renderLinks(req *web.Request, status int, fields web.Fields) error {
-	p := &listPage{page: newPage(req), Fields: fields}
+	p := &listPage{page: newPage(req), Fields: fields, HasURL: req.Site.Settings().URL != ""}
 	account, err := req.API.Account(req.Ctx, p.Login)
 	if err != nil {
 		return err

@@ -64,7 +64,7 @@ type passkeyPage struct {
 }
 
 func showPasskeyForm(req *web.Request) error {
-	return req.RequireRecentLogin(func(req *web.Request) error { return renderPasskeyForm(req, http.StatusOK, &passkeyPage{}) })
+	return renderPasskeyForm(req, http.StatusOK, &passkeyPage{})
 }
 
 func renderPasskeyForm(req *web.Request, status int, p *passkeyPage) error {

@@ -29,10 +29,10 @@ func registerProfile(s *web.Site) {
 	handle("GET /me", showProfile)
 	handle("POST /me/password", changePassword)
 	handle("POST /me/sessions", endSessions)
-	handle("GET /me/factor", showTOTPSetup)
+	handle("GET /me/factor", web.RequireRecentLogin(showTOTPSetup))
 	handle("POST /me/factor", enableTOTP)
 	handle("POST /me/factor/remove", disableTOTP)
-	handle("GET /me/passkey", showPasskeyForm)
+	handle("GET /me/passkey", web.RequireRecentLogin(showPasskeyForm))
 	handle("POST /me/passkey/ask", passkeyCreationOptions)
 	handle("POST /me/passkey", addPasskey)
 	handle("POST /me/passkey/remove", removePasskey)
@@ -163,13 +163,11 @@ func showTOTPSetup(req *web.Request) error {
 	if req.Me.Factor {
 		return req.Redirect("/me")
 	}
-	return req.RequireRecentLogin(func(req *web.Request) error {
-		f, err := req.API.NewTOTPSecret(req.Ctx)
-		if err != nil {
-			return err
-		}
-		return renderTOTPSetup(req, http.StatusOK, &totpPage{Secret: f.Secret})
-	})
+	f, err := req.API.NewTOTPSecret(req.Ctx)
+	if err != nil {
+		return err
+	}
+	return renderTOTPSetup(req, http.StatusOK, &totpPage{Secret: f.Secret})
 }
 
 // renderTOTPSetup shows the QR code for an authenticator app, or the recovery codes once setup is complete. The

@@ -14,8 +14,7 @@ import (
 // groupsPage is the template data for the list of an account's groups, and for one of them.
 type groupsPage struct {
 	web.Frame
-	CanEdit bool
-	Fields  web.Fields
+	Fields web.Fields
 
 	Forwards []wire.Forward // the groups and the provider's forwards
 	Group    mail.Address   // the group that is being edited; empty for the list
@@ -31,8 +30,8 @@ func accountForwards(req *web.Request) ([]wire.Forward, error) {
 // showGroups asks an owner to log in again before showing the form, so that the typed members are not lost.
 func showGroups(req *web.Request) error {
 	show := func(req *web.Request) error { return renderGroups(req, "") }
-	if req.Me.Role == "customer" {
-		return req.RequireRecentLogin(show)
+	if req.Me.Can("put-forward") {
+		return web.RequireRecentLogin(show)(req)
 	}
 	return show(req)
 }
@@ -44,8 +43,7 @@ func renderGroups(req *web.Request, formError string) error {
 	if err != nil {
 		return err
 	}
-	p := &groupsPage{Title: req.Text("groups.title"), Current: "settings",
-		CanEdit: req.Me.Role == "customer", Fields: web.NewFields(), Domains: info.Domains}
+	p := &groupsPage{Title: req.Text("groups.title"), Current: "settings", Fields: web.NewFields(), Domains: info.Domains}
 	if p.Forwards, err = accountForwards(req); err != nil {
 		return err
 	}

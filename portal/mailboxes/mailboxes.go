@@ -28,7 +28,7 @@ func Register(s *web.Site) {
 		one + "/password": setPassword, one + "/remove": removeMailbox, one + "/recover": recoverMailbox,
 		one + "/forward/remove": removeUserForward} {
 		s.HandleOwner("POST "+path, submit)
-		s.HandleOperatorForm(staffPrefix+path, nil, submit)
+		s.HandleStaffForm("set-user-mailbox", staffPrefix+path, nil, submit)
 	}
 	s.HandleOwner("GET /groups", showGroups)
 	s.HandleOwner("POST /groups", saveGroup)
@@ -36,16 +36,19 @@ func Register(s *web.Site) {
 	registerResume(s)
 }
 
+const mailboxesPerPage = 50
+
 // page is the template data of all pages in this package.
 type page struct {
 	web.Frame
 	Login   mail.Login // the account
 	PageURL string     // URL of the account's list of mailboxes
-	CanEdit bool
-	Partner bool // the user may not set passwords or contact addresses
+	Partner bool       // the user may not set passwords or contact addresses
 	Fields  web.Fields
 
 	List    wire.UserMailboxes
+	Rows    []wire.UserMailbox // this page of the list
+	Pager   web.Pager
 	Domains []wire.Domain
 	Mailbox wire.UserMailbox
 	Secret  string // a generated password
@@ -55,10 +58,10 @@ type page struct {
 
 func newPage(req *web.Request) *page {
 	p := &page{Title: req.Text("mailboxes.title"), Current: "settings", Login: req.Login(), PageURL: req.Base + "/mailboxes",
-		CanEdit: !req.IsStaff(), Partner: req.Me.Role == "partner"}
+		Partner: req.Me.Role == "partner"}
 	if req.Base == "" {
 		p.Login = mail.Login(req.HTTP.PathValue("login"))
-		p.Current, p.PageURL, p.CanEdit = "customers", "/customers/"+string(p.Login)+"/mailboxes", req.Me.Role == "operator"
+		p.Current, p.PageURL = "customers", "/customers/"+string(p.Login)+"/mailboxes"
 	}
 	return p
 }
@@ -70,7 +73,8 @@ func (p *page) HasRemoved() bool {
 
 // CanRemove reports whether the user may remove the mailbox.
 func (p *page) CanRemove() bool {
-	return p.CanEdit && !(p.Partner && (p.Mailbox.HasPassword || p.Mailbox.Messages > 0))
+	isInUse := p.Mailbox.HasPassword || p.Mailbox.Messages > 0
+	return p.Can("remove-user-mailbox") && !(p.Partner && isInUse)
 }
 
 // render renders a page. If formErr is not nil, the page shows it together with the posted values.
@@ -100,6 +104,9 @@ func renderList(req *web.Request, formErr error) error {
 		return err
 	}
 	if p.List, err = req.API.UserMailboxes(req.Ctx, p.Login); err != nil {
+		return err
+	}
+	if p.Rows, p.Pager, err = web.Paginate(req, p.PageURL, web.Items(p.List.Mailboxes), mailboxesPerPage); err != nil {
 		return err
 	}
 	p.Domains, p.Fields = info.Domains, web.NewFields("domain", req.Query("domain"))
@@ -176,10 +183,16 @@ func (p *page) finish(req *web.Request, key string, result wire.UserMailboxResul
 func updateMailbox(req *web.Request) error {
 	p := newPage(req)
 	quota, err := formQuota(req)
-	patch := wire.UserMailboxPatch{Aliases: new(formList[mail.Address](req, "aliases")), Quota: &quota, SendAs: new(formList[string](req, "send-as")),
-		Locale: new(req.Form("locale")), Disabled: new(req.Form("disabled")), UnlessOverQuota: req.Form("do") != "anyway"}
+	patch := wire.UserMailboxPatch{
+		Aliases:         web.IfChanged(req, "aliases", formList[mail.Address](req, "aliases")),
+		Quota:           web.IfChanged(req, "quota", quota),
+		SendAs:          web.IfChanged(req, "send-as", formList[string](req, "send-as")),
+		Locale:          web.IfChanged(req, "locale", req.Form("locale")),
+		Disabled:        web.IfChanged(req, "disabled", req.Form("disabled")),
+		UnlessOverQuota: req.Form("do") != "anyway",
+	}
 	if !p.Partner {
-		patch.Contact = new(mail.Address(req.Form("contact")))
+		patch.Contact = web.IfChanged(req, "contact", mail.Address(req.Form("contact")))
 	}
 	var result wire.UserMailboxResult
 	if err == nil {

@@ -12,7 +12,7 @@ import (
 func registerResume(s *web.Site) {
 	s.HandleOwner("POST /groups/resume", func(req *web.Request) error { return resume(req, req.Base+"/groups") })
 	s.HandleUser("POST /forward/resume", func(req *web.Request) error { return resume(req, req.Base+"/forward") })
-	s.HandleOperatorForm("/customers/{login}/forwards/resume", nil, func(req *web.Request) error {
+	s.HandleStaffForm("resume-forward", "/customers/{login}/forwards/resume", nil, func(req *web.Request) error {
 		return resume(req, "/customers/"+url.PathEscape(req.HTTP.PathValue("login"))+"/forwards")
 	})
 }

@@ -14,12 +14,12 @@ import (
 func registerAccount(s *web.Site) {
 	s.HandleStaff("GET /customers/{login}", showAccount)
 	s.HandleStaff("POST /customers/{login}/try", retryAccount)
-	s.HandleSupportForm("/customers/{login}/hold", showHoldAccount, holdAccount)
-	s.HandleSupportForm("/customers/{login}/release", nil, releaseAccount)
-	s.HandleSupportForm("/customers/{login}/quota", showQuotaForm, raiseQuota)
-	s.HandleOperatorForm("/customers/{login}/change", showAccountForm, updateAccount)
-	s.HandleOperatorForm("/customers/{login}/filter", showFilter, updateFilter)
-	s.HandleOperatorForm("/customers/{login}/route", showRouteForm, updateRoute)
+	s.HandleStaffForm("hold-queue", "/customers/{login}/hold", showHoldAccount, holdAccount)
+	s.HandleStaffForm("release-queue", "/customers/{login}/release", nil, releaseAccount)
+	s.HandleStaffForm("set-account:part", "/customers/{login}/quota", showQuotaForm, raiseQuota)
+	s.HandleStaffForm("set-account", "/customers/{login}/change", showAccountForm, updateAccount)
+	s.HandleStaffForm("set-account-filter", "/customers/{login}/filter", showFilter, updateFilter)
+	s.HandleStaffForm("set-account-route", "/customers/{login}/route", showRouteForm, updateRoute)
 	s.HandleStaff("GET /customers/{login}/trail", showAccountAudit)
 }
 

@@ -1,8 +1,10 @@
 package staff
 
 import (
+	"errors"
 	"net/url"
 	"slices"
+	"strconv"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
@@ -14,14 +16,14 @@ import (
 // and forwards.
 func registerAccess(s *web.Site) {
 	s.HandleStaff("GET /customers/{login}/access", showAccess)
-	s.HandleOperatorForm("/customers/{login}/password", nil, setPassword)
-	s.HandleOperatorForm("/customers/{login}/password/remove", showRemovePassword, removePassword)
-	s.HandleOperatorForm("/customers/{login}/sessions/end", nil, endCustomerSessions)
-	s.HandleOperatorForm("/customers/{login}/factor", showReset2FA, reset2FA)
-	s.HandleOperatorForm("/customers/{login}/partner", nil, setPartner)
+	s.HandleStaffForm("set-password", "/customers/{login}/password", nil, setPassword)
+	s.HandleStaffForm("remove-password", "/customers/{login}/password/remove", showRemovePassword, removePassword)
+	s.HandleStaffForm("end-sessions", "/customers/{login}/sessions/end", nil, endCustomerSessions)
+	s.HandleStaffForm("drop-factor", "/customers/{login}/factor", showReset2FA, reset2FA)
+	s.HandleStaffForm("set-partner", "/customers/{login}/partner", nil, setPartner)
 	s.HandleStaff("GET /customers/{login}/forwards", showForwards)
-	s.HandleOperatorForm("/customers/{login}/forwards/set", nil, putForward)
-	s.HandleOperatorForm("/customers/{login}/forwards/remove", showRemoveForward, removeForward)
+	s.HandleStaffForm("put-forward", "/customers/{login}/forwards/set", nil, putForward)
+	s.HandleStaffForm("remove-forward", "/customers/{login}/forwards/remove", showRemoveForward, removeForward)
 }
 
 // accessPage is the template data of a customer's login and security page.
@@ -180,7 +182,8 @@ func loadForwardsPage(req *web.Request) (*forwardsPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &forwardsPage{Title: "Forwarding for " + string(a.Login), Current: "customers", Login: a.Login, Fields: web.NewFields()}
+	p := &forwardsPage{Title: "Forwarding for " + string(a.Login), Current: "customers", Login: a.Login}
+	p.Fields.Values = req.HTTP.URL.Query() // see the Undo link of putForward
 	p.Forwards, err = web.All(req.API.Forwards(req.Ctx, a.Login, client.Page{}))
 	return p, err
 }
@@ -193,21 +196,33 @@ func showForwards(req *web.Request) error {
 	return req.Render("forwards", p)
 }
 
+// putForward adds a forward. It replaces one only if the field "replace" repeats the address.
 func putForward(req *web.Request) error {
-	login := mail.Login(req.HTTP.PathValue("login"))
-	f := wire.PutForward{Keep: req.Form("keep") != ""}
+	p, err := loadForwardsPage(req)
+	if err != nil {
+		return err
+	}
+	from, path := req.Form("from"), customerPath(p.Login)+"/forwards"
+	f := wire.PutForward{Account: p.Login, Keep: req.Form("keep") != "", UnlessExists: req.Form("replace") != from}
 	for _, to := range splitList(req.Form("to")) {
 		f.To = append(f.To, mail.Address(to))
 	}
-	if err := req.API.PutForward(req.Ctx, req.Form("from"), f); err != nil {
-		p, perr := loadForwardsPage(req)
-		if perr != nil {
-			return perr
-		}
+	if err := req.API.PutForward(req.Ctx, from, f); err != nil {
 		p.Fields = req.PostedFields()
+		if existing, ok := errors.AsType[*mail.FieldError](err); ok && mail.KindOf(err) == mail.Exists {
+			p.Fields.Values.Set("from", existing.Value)
+			p.Fields.Values.Set("replace", existing.Value)
+		}
 		return req.RenderFormError("forwards", p, &p.Fields, err)
 	}
-	return req.RedirectWithNote(customerPath(login)+"/forwards", web.Note{Kind: "ok", Text: "Mail for " + req.Form("from") + " is now forwarded to " + req.Form("to") + "."})
+	note := web.Note{Kind: "ok", Text: "Mail for " + from + " is now forwarded to " + req.Form("to") + "."}
+	for _, old := range p.Forwards {
+		if string(old.From) == from && old.Kind != wire.ForwardUser {
+			q := url.Values{"replace": {from}, "from": {from}, "to": {wire.JoinAddresses(old.To)}, "keep": {strconv.FormatBool(old.Keep)}}
+			note.Undo, note.UndoLabel = path+"?"+q.Encode()+"#add", "Undo…"
+		}
+	}
+	return req.RedirectWithNote(path, note)
 }
 
 func confirmRemoveForward(req *web.Request, formErr error) error {

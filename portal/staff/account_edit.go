@@ -72,7 +72,7 @@ func renderFilter(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
-	p := &filterPage{Title: "Filter settings for " + string(a.Login), Current: "customers", Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), Others: a.Domains, Fields: req.PostedFields()}
+	p := &filterPage{Title: "Filter settings for " + string(a.Login), Current: "customers", Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), Others: a.Domains, Fields: web.NewFields()}
 	f, err := loadFilter(req, a.Login, p.Domain)
 	if err != nil {
 		return err
@@ -84,8 +84,13 @@ func renderFilter(req *web.Request, formErr error) error {
 		}
 		g := &p.Groups[len(p.Groups)-1]
 		g.Settings = append(g.Settings, s)
+		if s.From != web.FilterScope(string(p.Domain)) {
+			s.Value = "" // inherited
+		}
+		p.Fields.Values.Set("set-"+s.Key, s.Value)
 	}
 	if formErr != nil {
+		p.Fields = req.PostedFields()
 		return req.RenderFormError("account-filter", p, &p.Fields, formErr)
 	}
 	return req.Render("account-filter", p)
@@ -99,15 +104,12 @@ func updateFilter(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	scope := "account"
-	if domain != "" {
-		scope = "domain"
-	}
+	scope := web.FilterScope(string(domain))
 	changes := wire.Filters{}
 	for _, s := range current.Settings {
 		value, posted := req.Form("set-"+s.Key), req.HTTP.PostForm.Has("set-"+s.Key)
 		switch {
-		case !posted:
+		case !posted || !req.Changed("set-"+s.Key):
 		case value == "" && s.From == scope:
 			changes[s.Key] = ""
 		case value != "" && (value != s.Value || s.From != scope):

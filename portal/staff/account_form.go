@@ -49,11 +49,14 @@ func (*accountForm) TextArea(text string) string {
 	}, text)
 }
 
-// read copies the posted Inputs to a request.
+// read copies the Inputs that the user has changed to a request.
 func (p *accountForm) read(req *web.Request, request wire.AccountRecord) error {
 	for _, f := range p.Inputs() {
 		text := req.Form(f.Input)
 		if f.Syntax != wire.SyntaxBool && !req.HTTP.PostForm.Has(f.Input) { // a browser omits only a cleared checkbox
+			continue
+		}
+		if !req.Changed(f.Input) {
 			continue
 		}
 		var value any = text
@@ -91,9 +94,14 @@ func showAccountForm(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p := &accountForm{Title: "Edit " + string(a.Login), Current: "customers", Login: a.Login, Fields: web.NewFields()}
+	p := &accountForm{Title: "Edit " + string(a.Login), Current: "customers", Login: a.Login}
+	p.Fields = web.NewFields("mailboxes", "", "space", "")
 	for _, f := range p.Inputs() {
-		p.Fields.Values.Set(f.Input, strings.Join(f.Lines(&a.Account), "\n"))
+		value := cmp.Or(strings.Join(f.Lines(&a.Account), "\n"), f.Default)
+		if f.Syntax == wire.SyntaxBool && value != "yes" { // as a browser posts a cleared checkbox
+			value = ""
+		}
+		p.Fields.Values.Set(f.Input, p.TextArea(value))
 	}
 	if a.Allowance != nil {
 		p.Fields.Values.Set("mailboxes", strconv.Itoa(a.Allowance.Mailboxes))
@@ -132,6 +140,9 @@ func updateAccount(req *web.Request) error {
 
 // patchAllowance adds the posted allowance to patch.
 func patchAllowance(req *web.Request, patch *wire.AccountPatch) error {
+	if !req.Changed("mailboxes") && !req.Changed("space") {
+		return nil
+	}
 	patch.DefaultAllowance = true
 	if text := req.Form("mailboxes"); text != "" {
 		n, err := strconv.Atoi(text)

@@ -14,11 +14,11 @@ import (
 func registerCluster(s *web.Site) {
 	s.HandleStaff("GET /cluster", showCluster)
 	s.HandleStaff("GET /warnings/{topic}", showWarningTopic)
-	s.HandleOperatorForm("/cluster/tokens", nil, createToken)
-	s.HandleOperatorForm("/cluster/tokens/drop", nil, revokeToken)
-	s.HandleOperatorForm("/cluster/transfer", showTransfer, transferLeadership)
-	s.HandleOperatorForm("/cluster/nodes/{node}/remove", showRemoveNode, removeNode)
-	s.HandleOperatorForm("/cluster/rotate", showRotateCA, rotateCA)
+	s.HandleStaffForm("make-cluster-token", "/cluster/tokens", nil, createToken)
+	s.HandleStaffForm("drop-cluster-token", "/cluster/tokens/drop", nil, revokeToken)
+	s.HandleStaffForm("transfer", "/cluster/transfer", showTransfer, transferLeadership)
+	s.HandleStaffForm("remove-member", "/cluster/nodes/{node}/remove", showRemoveNode, removeNode)
+	s.HandleStaffForm("rotate", "/cluster/rotate", showRotateCA, rotateCA)
 }
 
 // clusterPage is the template data of the cluster status page.
@@ -93,7 +93,7 @@ func loadClusterPage(req *web.Request) (*clusterPage, error) {
 		}
 		p.Nodes = append(p.Nodes, row)
 	}
-	if req.Me.Role == "operator" && req.AsOf == nil {
+	if req.Me.Can("list-cluster-tokens") && req.AsOf == nil {
 		p.Tokens, err = req.API.ClusterTokens(req.Ctx)
 	}
 	return p, err

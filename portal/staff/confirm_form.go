@@ -23,7 +23,14 @@ type confirmationPage struct {
 	Back           string
 	Fields         web.Fields
 
-	Obstacles []wire.RemovalObstacle // what prevents the action
+	Obstacles []obstacle // what prevents the action
+	Customer  mail.Login // if set, the form asks for a sender to add to this customer's allowlist
+}
+
+// obstacle is a reason why a customer cannot be removed, with the pages that clear it.
+type obstacle struct {
+	wire.RemovalObstacle
+	Fixes []fixButton
 }
 
 // renderConfirmation renders a confirmation page. A non-nil err is shown as the error of the submitted form.

@@ -13,12 +13,12 @@ import (
 
 func registerCustomers(s *web.Site) {
 	s.HandleStaff("GET /customers", showCustomers)
-	s.HandleOperatorForm("/customers/new", showAddCustomer, addCustomer)
+	s.HandleStaffForm("add-account", "/new-customer", showAddCustomer, addCustomer)
 	s.HandleStaff("POST /customers/{login}/visit", viewAsCustomer)
 	s.HandleStaff("GET /customers/{login}/visit", func(req *web.Request) error {
 		return req.Render("view-as-customer", &web.ViewAsCustomerPage{Title: req.HTTP.PathValue("login"), Current: "customers", Login: mail.Login(req.HTTP.PathValue("login"))})
 	})
-	s.HandleOperatorForm("/customers/{login}/remove", showRemoveCustomer, removeCustomer)
+	s.HandleStaffForm("remove-account", "/customers/{login}/remove", showRemoveCustomer, removeCustomer)
 }
 
 const customersPageSize = 50
@@ -53,7 +53,6 @@ func showCustomers(req *web.Request) error {
 		p.First = urlWith(req)
 	}
 	if p.None = len(p.Found.Rows) == 0 && p.Text == "" && after == ""; p.None {
-		p.Title = "Add your first customer"
 		p.Steps, err = loadSetupSteps(req)
 	}
 	if err != nil {
@@ -164,8 +163,35 @@ func customerRemovalPage(req *web.Request) (*confirmationPage, error) {
 		}
 	}
 	removal, _ := req.API.AccountRemoval(req.Ctx, a.Login) // the removal itself reports what is wrong
-	p.Obstacles = removal.Obstacles
+	for _, o := range removal.Obstacles {
+		p.Obstacles = append(p.Obstacles, obstacle{o, removalFixes(req, &a, o.Kind)})
+	}
 	return p, nil
+}
+
+// removalFixes returns the pages that clear a kind of wire.RemovalObstacle. Only commands can end a move.
+func removalFixes(req *web.Request, a *wire.AccountInfo, kind string) (fixes []fixButton) {
+	login := url.QueryEscape(string(a.Login))
+	switch kind {
+	case "domains":
+		for _, d := range a.Domains {
+			fixes = append(fixes, staffLink("Remove "+string(d.Name)+"…", domainPath(a.Login, d.Name)+"/remove"))
+		}
+	case "queue":
+		return []fixButton{staffLink("Bounce queued mail…", "/confirm?do=bounce&pick=account/"+login)}
+	case "quarantine":
+		return []fixButton{staffLink("Remove quarantined mail…", "/quarantine/act?do=remove&all=yes&account="+login)}
+	case "mailbox":
+		return []fixButton{staffLink("Remove stored mail…", "/confirm?do=remove&pick=mailbox/"+login)}
+	case "user-mailboxes":
+		users, _ := req.API.UserMailboxes(req.Ctx, a.Login) // the page shows the command instead
+		for _, m := range users.Mailboxes {
+			if m.Messages > 0 {
+				fixes = append(fixes, staffLink("Remove the mail of "+string(m.Address)+"…", "/confirm?do=remove&pick=mailbox/"+url.QueryEscape(string(m.Login))))
+			}
+		}
+	}
+	return fixes
 }
 
 func showRemoveCustomer(req *web.Request) error {

@@ -8,9 +8,9 @@ import (
 // registerDNS registers the DNS monitoring pages: the list of domains and the controls for pending notifications.
 func registerDNS(s *web.Site) {
 	s.HandleStaff("GET /dns", showDNS)
-	s.HandleOperatorForm("/dns/send", func(req *web.Request) error { return confirmDNSAction(req, "send", nil) }, func(req *web.Request) error { return applyDNSAction(req, "send") })
-	s.HandleOperatorForm("/dns/skip", func(req *web.Request) error { return confirmDNSAction(req, "skip", nil) }, func(req *web.Request) error { return applyDNSAction(req, "skip") })
-	s.HandleOperatorForm("/dns/round", nil, func(req *web.Request) error { return applyDNSAction(req, "round") })
+	s.HandleStaffForm("act-on-dns", "/dns/send", func(req *web.Request) error { return confirmDNSAction(req, "send", nil) }, func(req *web.Request) error { return applyDNSAction(req, "send") })
+	s.HandleStaffForm("act-on-dns", "/dns/skip", func(req *web.Request) error { return confirmDNSAction(req, "skip", nil) }, func(req *web.Request) error { return applyDNSAction(req, "skip") })
+	s.HandleStaffForm("act-on-dns", "/dns/round", nil, func(req *web.Request) error { return applyDNSAction(req, "round") })
 }
 
 // dnsPageSize is the number of domains per page.

@@ -1,6 +1,7 @@
 package staff
 
 import (
+	"cmp"
 	"strings"
 
 	"bsmtpd/api/wire"
@@ -22,7 +23,7 @@ func mailboxAddresses(req *web.Request) []string {
 	if req.Form("kind") != "box" {
 		return []string{}
 	}
-	return strings.Fields(strings.ReplaceAll(req.Form("addresses"), ",", " "))
+	return splitList(req.Form("addresses"))
 }
 
 func newDomainKindForm(d wire.Domain, f web.Fields) *domainForm {
@@ -34,7 +35,7 @@ func showDomainKindForm(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.Render("domain-kind", newDomainKindForm(d, web.NewFields("kind", d.Kind, "addresses", strings.Join(d.Addresses, " "))))
+	return req.Render("domain-kind", newDomainKindForm(d, web.NewFields("kind", cmp.Or(d.Kind, "push"), "addresses", strings.Join(d.Addresses, " "))))
 }
 
 func setDomainKind(req *web.Request) error {
@@ -42,8 +43,11 @@ func setDomainKind(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	kind, addresses := req.Form("kind"), mailboxAddresses(req)
-	put, err := req.API.SetDomain(req.Ctx, d.Name, wire.DomainPatch{Kind: &kind, Addresses: &addresses})
+	patch := wire.DomainPatch{Kind: web.IfChanged(req, "kind", req.Form("kind"))}
+	if patch.Kind != nil || req.Changed("addresses") {
+		patch.Addresses = new(mailboxAddresses(req))
+	}
+	put, err := req.API.SetDomain(req.Ctx, d.Name, patch)
 	if err != nil {
 		p := newDomainKindForm(d, req.PostedFields())
 		return req.RenderFormError("domain-kind", p, &p.Fields, err, "addresses")

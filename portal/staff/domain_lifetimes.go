@@ -34,12 +34,14 @@ func setDomainLifetimes(req *web.Request) error {
 	delayAfter, maxAge, path := req.Form("delay_after"), req.Form("max_age"), domainPath(d.Login, d.Name)
 	confirmedBounces, _ := strconv.ParseInt(req.Form("returns"), 10, 64)
 	countedAt, _ := time.Parse(time.RFC3339Nano, req.Form("counted"))
-	patch := wire.LifetimesPatch{DelayAfter: &delayAfter, MaxAge: &maxAge, Returns: confirmedBounces, Counted: countedAt, DryRun: true}
+	patch := wire.LifetimesPatch{Returns: confirmedBounces, Counted: countedAt, DryRun: true}
+	patch.DelayAfter = web.IfChanged(req, "delay_after", delayAfter)
+	patch.MaxAge = web.IfChanged(req, "max_age", maxAge)
 	preview, err := req.API.SetLifetimes(req.Ctx, d.Name, patch)
 	if err == nil && preview.Returns > confirmedBounces {
 		return renderConfirmation(req, &confirmationPage{Current: "customers", Heading: "Bounce queued mail for " + string(d.Name) + "?", Action: path + "/ages", Back: path,
 			Hidden: [][2]string{{"delay_after", delayAfter}, {"max_age", maxAge}, {"returns", strconv.FormatInt(preview.Returns, 10)},
-				{"counted", preview.Counted.Format(time.RFC3339Nano)}},
+				{"counted", preview.Counted.Format(time.RFC3339Nano)}, {"shown", req.Form("shown")}},
 			Effects: []string{fmt.Sprintf("Messages older than %s: %d (%s).", preview.MaxAge, preview.Returns, mail.Size(preview.ReturnsBytes)),
 				"They bounce if one more delivery attempt fails, unless they are on hold or tagged as spam."},
 			Undo: "You can restore the messages for a limited time, but the bounces will already have been sent.", Label: "Save and bounce", Danger: true}, nil)

@@ -34,8 +34,12 @@ func setDomainRouting(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	patch := wire.DomainPatch{Subdomains: new(req.Form("subdomains") != ""), FallbackRoute: new(req.Form("fallback")),
-		FallbackRoutePassword: req.HTTP.PostFormValue("fallback-password"), BackupMX: new(req.Form("backup-mx") != "")}
+	patch := wire.DomainPatch{
+		Subdomains:            web.IfChanged(req, "subdomains", req.Form("subdomains") != ""),
+		BackupMX:              web.IfChanged(req, "backup-mx", req.Form("backup-mx") != ""),
+		FallbackRoute:         web.IfChanged(req, "fallback", req.Form("fallback")),
+		FallbackRoutePassword: req.HTTP.PostFormValue("fallback-password"),
+	}
 	put, err := req.API.SetDomain(req.Ctx, d.Name, patch)
 	if err != nil {
 		p := newDomainRoutingForm(d, req.PostedFields())

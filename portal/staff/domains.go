@@ -12,16 +12,16 @@ import (
 // registerDomains registers the staff pages for a customer's domains, including DNS status, recipient verification
 // and DKIM keys.
 func registerDomains(s *web.Site) {
-	s.HandleOperatorForm("/customers/{login}/domains/new", showAddDomain, addDomain)
+	s.HandleStaffForm("add-domain", "/customers/{login}/domains/new", showAddDomain, addDomain)
 	s.HandleStaff("GET /customers/{login}/domains/{domain}", showDomain)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/kind", showDomainKindForm, setDomainKind)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/routing", showDomainRoutingForm, setDomainRouting)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/ages", showLifetimesForm, setDomainLifetimes)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/remove", showRemoveDomain, removeDomain)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/recipients", nil, updateRecipients)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/dkim", nil, addDKIMKey)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/dkim/sign", showActivateDKIMKey, activateDKIMKey)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/dkim/remove", showRemoveDKIMKey, removeDKIMKey)
+	s.HandleStaffForm("set-domain", "/customers/{login}/domains/{domain}/kind", showDomainKindForm, setDomainKind)
+	s.HandleStaffForm("set-domain", "/customers/{login}/domains/{domain}/routing", showDomainRoutingForm, setDomainRouting)
+	s.HandleStaffForm("set-domain-ages", "/customers/{login}/domains/{domain}/ages", showLifetimesForm, setDomainLifetimes)
+	s.HandleStaffForm("remove-domain", "/customers/{login}/domains/{domain}/remove", showRemoveDomain, removeDomain)
+	s.HandleStaffForm("change-recipients", "/customers/{login}/domains/{domain}/recipients", nil, updateRecipients)
+	s.HandleStaffForm("add-dkim", "/customers/{login}/domains/{domain}/dkim", nil, addDKIMKey)
+	s.HandleStaffForm("sign-dkim", "/customers/{login}/domains/{domain}/dkim/sign", showActivateDKIMKey, activateDKIMKey)
+	s.HandleStaffForm("remove-dkim", "/customers/{login}/domains/{domain}/dkim/remove", showRemoveDKIMKey, removeDKIMKey)
 }
 
 // addDomainForm is the template data of the form that adds a domain.

@@ -13,19 +13,19 @@ import (
 
 // fixButton is a button that a warning on a staff page offers before its advice and command.
 type fixButton struct {
-	Label, Path  string
-	Post         bool // submits a form instead of opening a page
-	operatorOnly bool
+	Label, Path string
+	Post        bool   // submits a form instead of opening a page
+	operation   string // the API operation that the button needs, if any
 }
 
 func staffLink(label, path string) fixButton { return fixButton{Label: label, Path: path} }
 
-func operatorLink(label, path string) fixButton {
-	return fixButton{Label: label, Path: path, operatorOnly: true}
+func actionLink(operation, label, path string) fixButton {
+	return fixButton{Label: label, Path: path, operation: operation}
 }
 
 func resumeLink(scope string) fixButton {
-	return operatorLink("Resume delivery…", "/rules/resume?scope="+url.QueryEscape(scope))
+	return actionLink("resume", "Resume delivery…", "/rules/resume?scope="+url.QueryEscape(scope))
 }
 
 var (
@@ -34,7 +34,7 @@ var (
 	clusterLink     = staffLink("View cluster", "/cluster")
 	poolLink        = staffLink("View IP pool", "/cluster/pool")
 	sendersLink     = staffLink("View top senders", "/senders")
-	purgeLink       = operatorLink("Purge removed mail…", "/confirm?do=purge&by=message&all=1&state="+wire.StateTrash)
+	purgeLink       = actionLink("act-on-messages", "Purge removed mail…", "/confirm?do=purge&by=message&all=1&state="+wire.StateTrash)
 )
 
 // fixFrame is the frame of a page that shows warnings. Templates call its methods to get the buttons for them.
@@ -42,7 +42,7 @@ type fixFrame struct{ web.Frame }
 
 // permitted returns the fixes that the user's role allows.
 func (f *fixFrame) permitted(fixes ...fixButton) []fixButton {
-	return slices.DeleteFunc(slices.Clone(fixes), func(x fixButton) bool { return x.operatorOnly && !f.IsOperator() })
+	return slices.DeleteFunc(slices.Clone(fixes), func(x fixButton) bool { return x.operation != "" && !f.Can(x.operation) })
 }
 
 func isProblem(c wire.Check) bool { return c.Verdict == wire.Warn || c.Verdict == wire.Bad }
@@ -73,7 +73,7 @@ func (f *fixFrame) SplitWarning(warning string) wire.Check {
 	if i < 0 {
 		i = strings.LastIndex(first.Text, ": ")
 	}
-	if i < 0 && !f.IsOperator() { // only operators are shown the advice
+	if i < 0 && !f.Can("act-on-messages") { // only operators are shown the advice
 		return wire.Check{Found: warning}
 	}
 	if i < 0 {
@@ -87,10 +87,10 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 	login := p.Account.Login
 	base, queue := customerPath(login), "account/"+string(login)
 	history := "/history?hours=all&way=received&account=" + url.QueryEscape(string(login))
-	retry, route := fixButton{Label: "Retry now", Path: base + "/try", Post: true}, operatorLink("Change route…", base+"/route")
+	retry, route := fixButton{Label: "Retry now", Path: base + "/try", Post: true}, actionLink("set-account-route", "Change route…", base+"/route")
 	switch c.Name {
 	case "account":
-		return p.permitted(operatorLink("Enable account…", base+"/change#inactive"))
+		return p.permitted(actionLink("set-account", "Enable account…", base+"/change#inactive"))
 	case "intake", "delivery":
 		return p.permitted(staffLink("View dashboard", "/"))
 	case "domains", "spf", "mirror", "recipient":
@@ -99,7 +99,7 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 		if p.IsSupport() {
 			return p.permitted(staffLink("Raise quota…", base+"/quota"))
 		}
-		return p.permitted(operatorLink("Change quota…", base+"/change#quota"))
+		return p.permitted(actionLink("set-account", "Change quota…", base+"/change#quota"))
 	case "hold":
 		return p.holdFixes()
 	case "rule":
@@ -125,7 +125,7 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 	case "refused":
 		return p.permitted(staffLink("View rejected mail", history+"&state=refused"))
 	case "returned":
-		return p.permitted(operatorLink("Restore bounced mail…", "/confirm?do=requeue&by=message&all=1&state="+wire.StateBounced+"&queue="+url.QueryEscape(queue)),
+		return p.permitted(actionLink("act-on-messages", "Restore bounced mail…", "/confirm?do=requeue&by=message&all=1&state="+wire.StateBounced+"&queue="+url.QueryEscape(queue)),
 			staffLink("View bounced mail", history+"&state=returned"))
 	}
 	return nil
@@ -134,7 +134,7 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 func (p *accountPage) holdFixes() []fixButton {
 	switch q, login := p.Diagnosis.Queue, p.Account.Login; {
 	case q != nil && q.Hold != nil:
-		return p.permitted(fixButton{Label: "Release mail", Path: customerPath(login) + "/release", Post: true, operatorOnly: !p.IsSupport()})
+		return p.permitted(fixButton{Label: "Release mail", Path: customerPath(login) + "/release", Post: true, operation: "release-queue"})
 	case q != nil && q.Suspended != "":
 		return p.permitted(resumeLink(q.Suspended), suspensionsLink)
 	case q != nil && q.HeldMessages > 0:
@@ -150,7 +150,7 @@ const maxDomainFixes = 3
 func (p *accountPage) domainFixes(check string) (fixes []fixButton) {
 	login, domains := p.Account.Login, p.Diagnosis.Domains
 	if len(domains) == 0 {
-		return p.permitted(operatorLink("Add domain…", customerPath(login)+"/domains/new"))
+		return p.permitted(actionLink("add-domain", "Add domain…", customerPath(login)+"/domains/new"))
 	}
 	if check == "domains" {
 		check = "mx"
@@ -176,7 +176,7 @@ func (f *fixFrame) OutboundFixes(login mail.Login, c wire.Check) []fixButton {
 	servers := staffLink("View servers", base+"/relay#servers")
 	switch c.Name {
 	case "account":
-		return f.permitted(operatorLink("Enable account…", base+"/change#inactive"))
+		return f.permitted(actionLink("set-account", "Enable account…", base+"/change#inactive"))
 	case "delivery":
 		return f.permitted(staffLink("View dashboard", "/"))
 	case "case":
@@ -186,11 +186,11 @@ func (f *fixFrame) OutboundFixes(login mail.Login, c wire.Check) []fixButton {
 	case "server":
 		return f.permitted(servers, staffLink("View sent mail", sent))
 	case "limit":
-		return f.permitted(operatorLink("Change plan…", base+"/change#plan"), staffLink("View limits", base+"/relay#limits"))
+		return f.permitted(actionLink("set-account", "Change plan…", base+"/change#plan"), staffLink("View limits", base+"/relay#limits"))
 	case "refused":
 		return f.permitted(servers, staffLink("Login and security", base+"/access"))
 	case "stranger", "sender":
-		return f.permitted(operatorLink("Register server…", base+"/relay#server"))
+		return f.permitted(actionLink("add-relay-server", "Register server…", base+"/relay#server"))
 	case "queue", "message":
 		return f.permitted(staffLink("View queued mail", sent+"&state=waiting"))
 	}
@@ -202,7 +202,7 @@ func (p *domainPage) Fixes(c wire.Check) []fixButton {
 	switch {
 	case !isProblem(c):
 	case c.Name == "route":
-		return p.permitted(operatorLink("Change route…", customerPath(p.Login)+"/route?domain="+url.QueryEscape(string(p.Domain.Name))))
+		return p.permitted(actionLink("set-account-route", "Change route…", customerPath(p.Login)+"/route?domain="+url.QueryEscape(string(p.Domain.Name))))
 	case c.Name == "spf" && p.SPF != nil:
 		return p.permitted(staffLink("View SPF record", domainPath(p.Login, p.Domain.Name)+"#spf"))
 	case c.Name == "mx":

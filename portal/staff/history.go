@@ -13,7 +13,7 @@ import (
 
 func registerHistory(s *web.Site) {
 	s.HandleStaff("GET /history", showHistory)
-	s.HandleOperatorForm("/messages/{id}/again/{domain}", deliverAgain, deliverAgain)
+	s.HandleStaffForm("send-mirror", "/messages/{id}/again/{domain}", deliverAgain, deliverAgain)
 }
 
 const historyPageSize = 50

@@ -16,10 +16,10 @@ import (
 // provider's and customers' blocklists and allowlists.
 func registerListsAndSuspensions(s *web.Site) {
 	s.HandleStaff("GET /rules", showRules)
-	s.HandleSupportForm("/rules/add", nil, addListEntry)
-	s.HandleSupportForm("/rules/remove", showRemoveListEntry, removeListEntry)
-	s.HandleOperatorForm("/rules/suspend", nil, suspendDelivery)
-	s.HandleOperatorForm("/rules/resume", showResume, resumeDelivery)
+	s.HandleStaffForm("put-entry:part", "/rules/add", nil, addListEntry)
+	s.HandleStaffForm("remove-entry:part", "/rules/remove", showRemoveListEntry, removeListEntry)
+	s.HandleStaffForm("suspend", "/rules/suspend", nil, suspendDelivery)
+	s.HandleStaffForm("resume", "/rules/resume", showResume, resumeDelivery)
 }
 
 const maxListEntries = 500 // per page
@@ -36,7 +36,7 @@ type rulesPage struct {
 	SuspendedByImport int64 // suspensions that are only counted, because there may be thousands
 	Rules             []wire.Rule
 	Fields            web.Fields
-	Form              string // the form that has an error: "add" or "suspend"
+	Form              string // the form to which Fields belongs: "add" or "suspend"
 	NeedsConfirmation bool   // the API requires the user to override a safety check
 }
 
@@ -44,6 +44,9 @@ func loadRulesPage(req *web.Request, account string) (*rulesPage, error) {
 	q := req.HTTP.URL.Query()
 	p := &rulesPage{Title: "Rules", Current: "rules", Account: mail.Login(account),
 		Pattern: req.Query("whom"), List: req.Query("list"), Fields: web.NewFields("account", account)}
+	if q.Has("replace") { // the list shows the entry that the form would replace
+		p.Fields.Values, p.Form, p.List = q, "add", ""
+	}
 	var err error
 	p.Entries, p.Pager, err = web.Paginate(req, "/rules", req.API.Entries(req.Ctx, client.ListFilter{Account: string(p.Account), Whom: p.Pattern, List: p.List, All: q.Get("all") != ""}), maxListEntries)
 	if err != nil {
@@ -72,7 +75,7 @@ func (p *rulesPage) All() bool {
 // CanRemove reports whether the user may remove an entry. Of the global entries, support can remove only their own.
 func (p *rulesPage) CanRemove(e wire.ListEntry) bool {
 	if !p.IsSupport() {
-		return p.IsOperator()
+		return p.Can("remove-entry")
 	}
 	return e.Account != "" || e.By == p.Me.Name
 }
@@ -91,6 +94,9 @@ func renderRulesError(req *web.Request, form string, formErr error) error {
 		return err
 	}
 	p.Fields, p.Form = req.PostedFields(), form
+	if form == "add" && mail.KindOf(formErr) == mail.Exists {
+		p.Fields.Values.Set("replace", req.Form("whom"))
+	}
 	if p.NeedsConfirmation = mail.CodeOf(formErr) == mail.CodeConfirmationRequired; p.NeedsConfirmation {
 		text := strings.ReplaceAll(formErr.Error(), " (--force)", "") //textmatch: layout; a checkbox replaces the flag
 		formErr = mail.Fail(mail.Conflict, text)
@@ -107,15 +113,16 @@ func formExpiry(req *web.Request) time.Time {
 }
 
 func addListEntry(req *web.Request) error {
-	e := wire.ListPut{Sure: req.Form("sure") != "", Whom: req.Form("whom"), List: req.Form("list"), Account: mail.Login(req.Form("account")), Final: req.Form("final") != "", Until: formExpiry(req)}
+	e := wire.ListPut{Account: mail.Login(req.Form("account")), Final: req.Form("final") != "", Until: formExpiry(req)}
 	var result wire.ListResult
-	var err error
-	if e.Reason, err = reasonField(req, true); err == nil {
-		result, err = req.API.PutEntry(req.Ctx, e)
+	_, err := reasonField(req, true)
+	if err == nil {
+		result, err = req.PutEntry(e)
 	}
 	if err != nil {
 		return renderRulesError(req, "add", err)
 	}
+	e.ListEntry = result.Entry
 	path := "/rules"
 	if e.Account != "" {
 		path += "?" + url.Values{"account": {string(e.Account)}}.Encode()
@@ -131,6 +138,9 @@ func addListEntry(req *web.Request) error {
 	if e.List != wire.ListAllow {
 		warnAboutQueuedMail(req, &e.ListEntry, &n)
 	}
+	if result.Was != nil {
+		n.Undo, n.UndoLabel = "/rules"+web.RestoreQuery(result.Was)+"#add", "Undo…"
+	}
 	return req.RedirectWithNote(path, withListWarnings(n, &result))
 }
 
@@ -138,7 +148,7 @@ func addListEntry(req *web.Request) error {
 // is still delivered. The warning links to the messages.
 func warnAboutQueuedMail(req *web.Request, e *wire.ListEntry, n *web.Note) {
 	f := wire.Filter{Whom: e.Whom, Account: e.Account}
-	if req.Me.Role == "support" { // that role cannot preview an action
+	if !req.Me.Can("act-on-messages") { // which the preview needs
 		f.State = wire.StateQueued
 		for _, err := range req.API.Messages(req.Ctx, f, client.Page{Limit: 1}) {
 			if err == nil {

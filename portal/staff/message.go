@@ -33,10 +33,10 @@ type messagePage struct {
 	Queued      bool // the message can be held, bounced or removed
 	Held        bool
 	HeldAsSpam  bool
-	Quarantined bool
+	Quarantined []string      // the copies in quarantine, as in wire.Quarantined.Ref
+	Releasable  bool          // the user may release it from quarantine
 	Gone        bool          // the message was removed and can be restored
 	Mirrored    []mail.Domain // domains whose mirror has a copy of the delivered message
-	CanEdit     bool
 	format      web.Formatter
 }
 
@@ -59,7 +59,7 @@ type recipientStatus struct {
 }
 
 func showMessage(req *web.Request) error {
-	p := &messagePage{Current: "history", ID: strings.ToUpper(req.HTTP.PathValue("id")), CanEdit: req.Me.Role == "operator", format: req.Site.Formatter(req.Lang)}
+	p := &messagePage{Me: req.Me, Current: "history", ID: strings.ToUpper(req.HTTP.PathValue("id")), format: req.Site.Formatter(req.Lang)}
 	m, err := req.API.Message(req.Ctx, p.ID)
 	if err == nil {
 		p.Message = &m
@@ -86,6 +86,10 @@ func showMessage(req *web.Request) error {
 		return a.At.Compare(b.At)
 	})
 	p.summarize()
+	if len(p.Quarantined) > 0 && req.Me.Can("act-on-quarantine:part") {
+		preview, _ := req.API.ActOnQuarantine(req.Ctx, wire.Action{Action: "release", IDs: p.Quarantined, DryRun: true}, nil)
+		p.Releasable = preview.Done > 0
+	}
 	if p.Heading == "" && p.Sender != "" {
 		p.Heading = "Message from " + p.Sender
 	}
@@ -242,7 +246,7 @@ func (p *messagePage) addQueueState(noHistory bool) {
 			p.Timeline = append(p.Timeline, timelineStep{Class: "next", Title: "Deleted by the customer", Advice: "To restore it: bsmtpd queue requeue --deleted " + r.QueueID})
 			continue
 		case wire.StateQuarantine:
-			p.Quarantined = true
+			p.Quarantined = append(p.Quarantined, r.Queue+":"+r.QueueID)
 			continue
 		case wire.StateMailbox:
 			p.setRecipientState(to, stateBadges[wire.StateMailbox])
@@ -295,8 +299,8 @@ func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason 
 		}
 		next.Fixes = []fixButton{staffLink("View queue", queueLink(r.Queue))} // for a queue hold, suspension or rule
 		// A release by ID affects the copies in all queues.
-		if p.Held && p.CanEdit && len(p.Message.Rows) == 1 {
-			next.Fixes = slices.Insert(next.Fixes, 0, operatorLink("Release…", "/confirm?do=release&id="+r.QueueID))
+		if p.Held && p.Can("act-on-messages") && len(p.Message.Rows) == 1 {
+			next.Fixes = slices.Insert(next.Fixes, 0, staffLink("Release…", "/confirm?do=release&id="+r.QueueID))
 			next.Advice = "To release it: bsmtpd queue release " + r.QueueID
 		}
 		if p.HeldAsSpam {
@@ -358,7 +362,6 @@ type contentPage struct {
 	ID        string
 	Part      string // "header" or "text"; empty on the confirmation page
 	Text      string
-	CanRead   bool
 	Truncated bool
 	Header    bool
 }
@@ -367,13 +370,13 @@ type contentPage struct {
 const maxContentBytes = 128 << 10
 
 func confirmOpenContent(req *web.Request) error {
-	return req.Render("message-source", &contentPage{Title: "Open message?", Current: "history", ID: req.HTTP.PathValue("id"), CanRead: req.Me.Role == "operator"})
+	return req.Render("message-source", &contentPage{Title: "Open message?", Current: "history", ID: req.HTTP.PathValue("id")})
 }
 
 // showContent shows a message's header or text in the response to the POST request, so that no URL leads to the
 // content.
 func showContent(req *web.Request) error {
-	p := &contentPage{Title: "Message content", Current: "history", ID: req.HTTP.PathValue("id"), Part: req.Form("part"), CanRead: true}
+	p := &contentPage{Title: "Message content", Current: "history", ID: req.HTTP.PathValue("id"), Part: req.Form("part")}
 	var b limitedBuffer
 	var err error
 	if p.Header = p.Part == "header"; p.Header {

@@ -13,7 +13,7 @@ func TestOneQueuesHoldDoesNotOfferToReleaseOtherQueuesCopies(t *testing.T) {
 	}
 	rows := []wire.MessageInfo{held("account/jansen"), held("account/bakker")}
 	for n := 1; n <= len(rows); n++ {
-		p := messagePage{Message: &wire.Message{Rows: rows[:n]}, CanEdit: true}
+		p := messagePage{Message: &wire.Message{Rows: rows[:n]}, Me: wire.Me{Operations: []string{"act-on-messages"}}}
 		p.addDeliverySteps(&rows[0], nil, "")
 		if offered := len(p.Timeline[0].Fixes) > 1 || p.Timeline[0].Advice != ""; offered != (n == 1) {
 			t.Errorf("message in %d queues: %+v", n, p.Timeline[0])

@@ -12,10 +12,10 @@ import (
 // registerOperatorRules registers the staff pages for rules that hold, suspend, reject or rate-limit mail. The
 // rules are listed by showRules.
 func registerOperatorRules(s *web.Site) {
-	s.HandleOperatorForm("/rules/new", showAddRule, addRule)
+	s.HandleStaffForm("add-rule", "/rules/new", showAddRule, addRule)
 	s.HandleStaff("GET /rules/{rule}", showRule)
-	s.HandleOperatorForm("/rules/{rule}/extend", nil, extendRule)
-	s.HandleOperatorForm("/rules/{rule}/end", func(req *web.Request) error { return confirmEndRule(req, nil) }, endRule)
+	s.HandleStaffForm("extend-rule", "/rules/{rule}/extend", nil, extendRule)
+	s.HandleStaffForm("remove-rule", "/rules/{rule}/end", func(req *web.Request) error { return confirmEndRule(req, nil) }, endRule)
 }
 
 // addRulePage is the template data of the form that tests and adds a rule.

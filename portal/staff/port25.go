@@ -12,21 +12,21 @@ import (
 func registerPort25(s *web.Site) {
 	const base = "/customers/{login}/port25"
 	s.HandleStaff("GET /port25", showPort25List)
-	s.HandleOperatorForm("/port25/accept", showAcceptExport, acceptExport)
+	s.HandleStaffForm("accept-export", "/port25/accept", showAcceptExport, acceptExport)
 	s.HandleStaff("GET "+base, showPort25)
-	s.HandleOperatorForm(base+"/request", nil, port25Handler(requestException))
-	s.HandleOperatorForm(base+"/line", nil, port25Handler(setLineType))
-	s.HandleOperatorForm(base+"/decide", showDecision, decideException)
-	s.HandleOperatorForm(base+"/answer", nil, port25Handler(recordAnswer))
-	s.HandleOperatorForm(base+"/complaint", nil, fileComplaint)
+	s.HandleStaffForm("request-access", base+"/request", nil, port25Handler(requestException))
+	s.HandleStaffForm("set-access-line", base+"/line", nil, port25Handler(setLineType))
+	s.HandleStaffForm("decide-access", base+"/decide", showDecision, decideException)
+	s.HandleStaffForm("answer-access", base+"/answer", nil, port25Handler(recordAnswer))
+	s.HandleStaffForm("complain", base+"/complaint", nil, fileComplaint)
 	s.HandleStaff("POST "+base+"/test", port25Handler(startRelayTest))
 	s.HandleStaff("GET "+base+"/disconnect", showDisconnect)
 	s.HandleStaff("POST "+base+"/disconnect", disconnect)
 	s.HandleStaff("GET "+base+"/cases/{case}", showCase)
 	s.HandleStaff("POST "+base+"/cases/{case}", commentOnCase)
-	s.HandleOperatorForm(base+"/cases/{case}/close", nil, closeCase)
-	s.HandleOperatorForm(base+"/cases/{case}/close-line", showCloseLine, closeLine)
-	s.HandleOperatorForm(base+"/reopen-line", showReopenLine, reopenLine)
+	s.HandleStaffForm("close-case", base+"/cases/{case}/close", nil, closeCase)
+	s.HandleStaffForm("close-line", base+"/cases/{case}/close-line", showCloseLine, closeLine)
+	s.HandleStaffForm("reopen-line", base+"/reopen-line", showReopenLine, reopenLine)
 }
 
 const port25PageSize = 100 // accounts per page

@@ -2,6 +2,7 @@ package staff
 
 import (
 	"cmp"
+	"errors"
 	"net/url"
 	"slices"
 	"strings"
@@ -93,7 +94,8 @@ func parseQuarantineAction(req *web.Request) (wire.Action, error) {
 	req.HTTP.ParseForm()
 	a := wire.Action{Action: req.HTTP.FormValue("do"), IDs: req.HTTP.Form["id"], Learn: req.HTTP.FormValue("learn") != ""}
 	if a.Action == "allow" {
-		a.Action, a.AllowSender = "release", true
+		a.Action = "release"
+		a.AllowSender = req.Me.Can("act-on-quarantine") // it reveals the From address, so other roles type the sender
 	}
 	if req.HTTP.FormValue("all") != "" {
 		f, err := quarantineFilter(req)
@@ -118,8 +120,15 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 	if a.Action != "release" && a.Action != "remove" {
 		return web.NotFound()
 	}
-	if a.Filter != nil && a.AllowSender {
+	allows := req.HTTP.FormValue("do") == "allow"
+	if a.Filter != nil && allows {
 		return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: "To allow senders, select individual messages instead of all matches."})
+	}
+	var customer mail.Login
+	if allows && !a.AllowSender {
+		if customer, err = soleCustomer(req, a.IDs); err != nil {
+			return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: "Nothing was released: " + err.Error() + "."})
+		}
 	}
 	if a.Filter != nil && a.At.IsZero() {
 		a.At = time.Now()
@@ -132,6 +141,7 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 	count := plural(result.Done, "message")
 	p := &confirmationPage{Current: "quarantine", Heading: "Release " + count + "?", Action: "/quarantine/act", Back: quarantineURL(req), Label: "Release " + count, Reason: "Reason",
 		Effects: []string{"The messages will be delivered to their original recipients.", "The spam classifier will not be trained."}, Undo: "Not possible. Delivered messages cannot be recalled."}
+	p.Customer = customer
 	if a.Action == "remove" {
 		p.Heading, p.Label, p.Danger = "Remove "+count+"?", "Remove "+count, true
 		p.Effects[0], p.Undo = "The messages will not be delivered, and the senders will not be notified.", "You can restore a message from History while it is still in the trash."
@@ -170,6 +180,23 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 	return renderConfirmation(req, p, formErr)
 }
 
+// soleCustomer returns the customer in whose quarantine, or in whose users' quarantines, all selected copies are.
+func soleCustomer(req *web.Request, refs []string) (customer mail.Login, err error) {
+	for _, ref := range refs {
+		queue, _, _ := strings.Cut(ref, ":")
+		a, err := req.API.Account(req.Ctx, mail.Login(strings.TrimPrefix(queue, "quarantine/")))
+		if err != nil {
+			return "", err
+		}
+		login := cmp.Or(a.Owner, a.Login)
+		if customer != "" && customer != login {
+			return "", errors.New("to allow a sender, select the mail of one customer")
+		}
+		customer = login
+	}
+	return customer, nil
+}
+
 const maxNoteErrors = 3 // quoted in the note after an action
 
 func actOnQuarantine(req *web.Request) error {
@@ -178,12 +205,24 @@ func actOnQuarantine(req *web.Request) error {
 		return err
 	}
 	a.Reason = req.Form("reason")
+	var allowed wire.ListResult
+	if customer := req.Form("customer"); customer != "" { // first, so that the form can be corrected
+		allowed, err = req.PutEntry(wire.ListPut{Account: mail.Login(customer)})
+		wasAllowed := allowed.Was != nil && allowed.Was.List == wire.ListAllow
+		if err != nil && !wasAllowed {
+			return confirmQuarantineAction(req, err)
+		}
+	}
 	result, err := req.API.ActOnQuarantine(req.Ctx, a, nil)
 	if err != nil {
 		return confirmQuarantineAction(req, err)
 	}
 	verb := map[string]string{"release": " released.", "remove": " removed."}[a.Action]
 	note := web.Note{Kind: "ok", Text: plural(result.Done, "message") + verb}
+	if allowed.Entry.Whom != "" {
+		note.Text += " " + allowed.Entry.Whom + " is on the allowlist."
+		note = withListWarnings(note, &allowed)
+	}
 	if a.Learn && result.Unsafe > 0 {
 		note.Text += " The classifier was not trained on " + plural(result.Unsafe, "unsafe message") + "."
 	}

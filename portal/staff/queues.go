@@ -94,7 +94,6 @@ type queuesPage struct {
 	Ages    []string
 	Reasons []selectOption
 	Hidden  url.Values // hidden fields of the form that acts on selected rows
-	CanEdit bool       // the user may take actions other than retry
 	Error   string
 }
 
@@ -133,7 +132,7 @@ func queueLink(name string) string {
 }
 
 func showQueues(req *web.Request) error {
-	p := &queuesPage{Title: "Queues", Current: "queues", Filter: requestedQueueFilter(req), CanEdit: req.Me.Role == "operator"}
+	p := &queuesPage{Title: "Queues", Current: "queues", Filter: requestedQueueFilter(req)}
 	for _, reason := range reasonOrder {
 		p.Reasons = append(p.Reasons, selectOption{reason, reasonLabels[reason]})
 	}
@@ -260,7 +259,6 @@ type queuePage struct {
 	State   badge
 	Mail    []mailRow
 	Next    string
-	CanEdit bool
 	Rules   []wire.Rule // rules that hold or suspend mail in this queue
 	Pushed  bool
 	Command string
@@ -271,7 +269,7 @@ func showQueue(req *web.Request) error {
 	if kind == "quarantine" {
 		return req.Redirect("/quarantine?" + url.Values{"account": {short}}.Encode())
 	}
-	p := &queuePage{Title: short, Current: "queues", Name: kind + "/" + short, Short: short, CanEdit: req.Me.Role == "operator", Pushed: kind != "mailbox"}
+	p := &queuePage{Title: short, Current: "queues", Name: kind + "/" + short, Short: short, Pushed: kind != "mailbox"}
 	var err error
 	p.Queue, err = req.API.Queue(req.Ctx, p.Name)
 	if mail.KindOf(err) == mail.NotFound && err != nil {

@@ -15,11 +15,11 @@ import (
 // pool.
 func registerRelay(s *web.Site) {
 	s.HandleStaff("GET /customers/{login}/relay", showRelay)
-	s.HandleOperatorForm("/customers/{login}/relay/add", nil, addServer)
-	s.HandleOperatorForm("/customers/{login}/relay/secret", nil, generateServerSecret)
-	s.HandleOperatorForm("/customers/{login}/relay/remove", showRemoveServer, removeServer)
-	s.HandleOperatorForm("/customers/{login}/relay/trust", showReputationForm, setReputation)
-	s.HandleOperatorForm("/customers/{login}/relay/decide", showRelayDecision, decideRelayRequest)
+	s.HandleStaffForm("add-relay-server", "/customers/{login}/relay/add", nil, addServer)
+	s.HandleStaffForm("set-server-password", "/customers/{login}/relay/secret", nil, generateServerSecret)
+	s.HandleStaffForm("remove-relay-server", "/customers/{login}/relay/remove", showRemoveServer, removeServer)
+	s.HandleStaffForm("set-relay-status", "/customers/{login}/relay/trust", showReputationForm, setReputation)
+	s.HandleStaffForm("decide-relay-request", "/customers/{login}/relay/decide", showRelayDecision, decideRelayRequest)
 	s.HandleStaff("GET /senders", showTopSenders)
 	s.HandleStaff("GET "+requestsPath, showRelayRequests)
 	s.HandleStaff("GET /cluster/pool", showPool)

@@ -10,7 +10,7 @@ import (
 // registerSMTPSessions registers the staff pages that list and trace open SMTP sessions.
 func registerSMTPSessions(s *web.Site) {
 	s.HandleStaff("GET /sessions", showSessions)
-	s.HandleOperatorForm("/sessions/trace", showTraceForm, traceSessions)
+	s.HandleStaffForm("trace", "/sessions/trace", showTraceForm, traceSessions)
 }
 
 // maxTraceLines limits the lines on the trace page. The trace stops at this limit.

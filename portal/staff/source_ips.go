@@ -14,8 +14,8 @@ import (
 // in advance.
 func registerSourceIPs(s *web.Site) {
 	s.HandleStaff("GET /cluster/sources", showSourceIPs)
-	s.HandleOperatorForm("/cluster/sources/announce", confirmAnnouncement, announce)
-	s.HandleOperatorForm("/cluster/sources/withdraw", showWithdrawal, withdrawAnnouncement)
+	s.HandleStaffForm("announce", "/cluster/sources/announce", confirmAnnouncement, announce)
+	s.HandleStaffForm("withdraw", "/cluster/sources/withdraw", showWithdrawal, withdrawAnnouncement)
 }
 
 // sourceIPsPage is the template data of the list of source IPs and announcements.

@@ -16,22 +16,9 @@ import (
 func registerUsers(s *web.Site) {
 	s.HandleStaff("GET /people", showUsers)
 	s.HandleStaff("POST /people/sessions", endSession)
-	s.Mux.HandleFunc("GET /people/add", requireRecentOperator(s, showAddUser))
-	s.Mux.HandleFunc("POST /people/add", requireRecentOperator(s, addUser))
+	s.HandleStaffForm("put-person", "/new-user", web.RequireRecentLogin(showAddUser), web.RequireRecentLogin(addUser))
 	s.HandleStaff("GET /people/{name}", showUser)
-	s.Mux.HandleFunc("GET /people/{name}/{do}", requireRecentOperator(s, confirmUserAction))
-	s.Mux.HandleFunc("POST /people/{name}/{do}", requireRecentOperator(s, updateUser))
-}
-
-// requireRecentOperator restricts a user management page to operators who have logged in recently. It also guards
-// the empty form, so that the user logs in again before filling it in.
-func requireRecentOperator(s *web.Site, h web.Handler) http.HandlerFunc {
-	return s.RequireStaff(func(req *web.Request) error {
-		if req.Me.Role != "operator" {
-			return mail.Fail(mail.Denied, "only operators can manage users")
-		}
-		return req.RequireRecentLogin(h)
-	})
+	s.HandleStaffForm("put-person", "/people/{name}/{do}", web.RequireRecentLogin(confirmUserAction), web.RequireRecentLogin(updateUser))
 }
 
 // Maximum numbers of rows per page.
@@ -153,7 +140,6 @@ type userPage struct {
 	Passkeys  []wire.Passkey
 	Customers []mail.Login
 	Next      mail.Login // cursor of the next page of customers; empty on the last page
-	CanEdit   bool       // the logged-in user is an operator
 	IsSelf    bool
 	Error     string // error from assigning a customer to this partner
 	Login     string
@@ -167,7 +153,7 @@ func renderUser(req *web.Request, status int, p *userPage) (err error) {
 		return err
 	}
 	p.Title, p.Current = name, "users"
-	p.CanEdit, p.IsSelf = req.Me.Role == "operator", req.Me.Name == "person/"+name
+	p.IsSelf = req.Me.Name == "person/"+name
 	if p.Sessions, err = web.All(req.API.Sessions(req.Ctx, "person/"+name)); err != nil {
 		return err
 	}

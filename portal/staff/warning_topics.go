@@ -28,7 +28,7 @@ func queuesByReasonLink(reason string) fixButton {
 var (
 	viewHistoryLink = staffLink("View history", "/history")
 	customersLink   = staffLink("View customers", "/customers")
-	addCustomerLink = operatorLink("Add customer…", "/customers/new")
+	addCustomerLink = actionLink("add-account", "Add customer…", "/new-customer")
 )
 
 var helpByTopic = map[wire.Topic]topicHelp{
@@ -326,7 +326,7 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		Meaning: "Firewalls and access servers control which customers may use port 25 directly. A large change is waiting for confirmation, or an access server has not applied a change.",
 		Effect:  "A customer's new exception or block may not be in effect yet.",
 		Action:  "Check which customers are waiting, and tell an operator. Only an operator can publish a withheld list.",
-		fixes:   []fixButton{operatorLink("Publish list…", "/port25/accept"), staffLink("View port 25 status", "/port25")},
+		fixes:   []fixButton{actionLink("accept-export", "Publish list…", "/port25/accept"), staffLink("View port 25 status", "/port25")},
 	},
 	wire.TopicScanner: {
 		Title:   "Spam or virus scanner",

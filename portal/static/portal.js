@@ -58,15 +58,17 @@
 }
 
 // Restore form input after an expired session forces a new login. Input is kept only in this tab, for the same
-// user and page. Passwords and files are never saved.
+// user and page. Passwords and files are never saved, and a message only if its session is known to have ended.
 {
   const kept = sessionStorage.getItem("typed");
   sessionStorage.removeItem("typed");
   const typed = kept ? JSON.parse(kept) : null;
   const here = {page: location.pathname + location.search, who: document.body.dataset.who};
   const logsIn = !here.who;
-  const which = form => [form.getAttribute("action"), ...[...form.elements].filter(field => field.type === "hidden").map(field => field.value)].join(" ");
-  const fields = form => [...form.elements].filter(field => field.name && !["hidden", "password", "file", "submit"].includes(field.type));
+  const identifies = field => field.type === "hidden" && !["once", "shown"].includes(field.name);
+  const which = form => [form.getAttribute("action"), ...[...form.elements].filter(identifies).map(field => field.value)].join(" ");
+  const isTyped = field => field.name && !["hidden", "password", "file", "submit"].includes(field.type);
+  const fields = form => [...form.elements].filter(field => field.name === "shown" || isTyped(field));
 
   if (typed && logsIn) {
     sessionStorage.setItem("typed", JSON.stringify({...typed, lost: true}));
@@ -80,11 +82,27 @@
     });
   }
 
+  const save = form => sessionStorage.setItem("typed", JSON.stringify({...here, form: which(form),
+    fields: fields(form).map(({name, value, checked}) => ({name, value, checked}))}));
+
+  // A message leaves the page only after the server has answered, so that it stays in the form if the network is down.
+  let probed = false;
+  async function probeAndSubmit(form, button) {
+    const response = await fetch("/my/mail", {method: "HEAD", redirect: "manual"}).catch(() => null);
+    form.querySelector("[data-offline]").hidden = response !== null;
+    if (!response) return;
+    if (response.type === "opaqueredirect") save(form);
+    probed = true;
+    form.requestSubmit(button);
+    probed = false;
+  }
+
   document.addEventListener("submit", event => {
     const form = event.target;
-    if (logsIn || form.getAttribute("method") !== "post") return;
-    sessionStorage.setItem("typed", JSON.stringify({...here, form: which(form),
-      fields: fields(form).map(({name, value, checked}) => ({name, value, checked}))}));
+    if (logsIn || probed || form.getAttribute("method") !== "post") return;
+    if (!form.matches(".compose")) return save(form);
+    event.preventDefault();
+    probeAndSubmit(form, event.submitter);
   });
 }
 

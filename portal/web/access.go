@@ -2,7 +2,6 @@ package web
 
 import (
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -42,6 +41,9 @@ func (s *Site) RequireLogin(h Handler) http.HandlerFunc {
 			if err := req.readPostedForm(); err != nil {
 				return err
 			}
+			if req.WasSubmitted(r.PostForm.Get("once")) {
+				return req.RedirectWithNote(req.Referrer("/"), Note{Kind: "look", Text: req.Text("frame.not-repeated")})
+			}
 			if req.InEmergencyInbox() {
 				return s.serveInbox(req, h)
 			}
@@ -66,31 +68,23 @@ func (s *Site) RequireStaff(h Handler) http.HandlerFunc {
 // HandleStaff registers a page for staff of any role.
 func (s *Site) HandleStaff(pattern string, h Handler) { s.Mux.HandleFunc(pattern, s.RequireStaff(h)) }
 
-// HandleOperatorForm registers a form for operators: show handles GET and submit handles POST. Other staff
-// cannot open the form. show is nil if the form has no page of its own.
-func (s *Site) HandleOperatorForm(path string, show, submit Handler) {
-	s.handleStaffForm(path, show, submit, "operator")
-}
-
-// HandleSupportForm is like HandleOperatorForm, for a form that the support role can use too.
-func (s *Site) HandleSupportForm(path string, show, submit Handler) {
-	s.handleStaffForm(path, show, submit, "support", "operator")
-}
-
-func (s *Site) handleStaffForm(path string, show, submit Handler, roles ...string) {
-	requireRole := func(h Handler) Handler {
-		return func(req *Request) error {
-			if !slices.Contains(roles, req.Me.Role) {
-				lacks := " does not have the " + strings.Join(roles, " or ") + " role"
-				return mail.Fail(mail.Denied, DisplayName(req.Me.Name)+lacks+"; ask an operator to make this change")
-			}
-			return h(req)
-		}
-	}
+// HandleStaffForm registers a form for the staff who can use the given API operation; see wire.Me.Can. show handles GET
+// and submit handles POST. show is nil if the form has no page of its own.
+func (s *Site) HandleStaffForm(operation, path string, show, submit Handler) {
 	if show != nil {
-		s.HandleStaff("GET "+path, requireRole(show))
+		s.HandleStaff("GET "+path, RequireOperation(operation, show))
 	}
-	s.HandleStaff("POST "+path, requireRole(submit))
+	s.HandleStaff("POST "+path, RequireOperation(operation, submit))
+}
+
+// RequireOperation wraps the handler of a page that is useless without the given API operation.
+func RequireOperation(operation string, h Handler) Handler {
+	return func(req *Request) error {
+		if !req.Me.Can(operation) {
+			return mail.Fail(mail.Denied, "the "+req.Me.Role+" role cannot make this change; ask an operator")
+		}
+		return h(req)
+	}
 }
 
 // HandleCustomer registers a page about one account. The customer reaches it under /my. The customer's partner and
@@ -164,7 +158,7 @@ func (s *Site) serveOnBehalf(req *Request, h Handler) error {
 	if err != nil {
 		return err
 	}
-	req.Me.Account, req.Me.Address = me.Account, me.Address
+	req.Me.Account, req.Me.Address, req.Me.Operations = me.Account, me.Address, me.Operations
 	return h(req)
 }
 
@@ -195,11 +189,14 @@ const FormGracePeriod = 5 * time.Minute
 // HasRecentLogin reports whether the login will still count as recent after FormGracePeriod.
 func (req *Request) HasRecentLogin() bool { return time.Until(req.Me.RecentUntil) > FormGracePeriod }
 
-// RequireRecentLogin calls h if the user has logged in recently, and otherwise redirects to the login page.
-func (req *Request) RequireRecentLogin(h Handler) error {
-	if req.Me.Session != "" && !req.HasRecentLogin() {
-		req.redirectToLogin("again")
-		return nil
+// RequireRecentLogin wraps a handler so that a user who has not logged in recently is redirected to the login page. Use
+// it for the empty form too, so that the user logs in before filling it in.
+func RequireRecentLogin(h Handler) Handler {
+	return func(req *Request) error {
+		if req.Me.Session != "" && !req.HasRecentLogin() {
+			req.redirectToLogin("again")
+			return nil
+		}
+		return h(req)
 	}
-	return h(req)
 }

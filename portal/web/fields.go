@@ -17,6 +17,35 @@ type Fields struct {
 	Values     url.Values
 	Error      string // the complete error message
 	ErrorField string // name of the field that caused the error; empty if unknown
+
+	posted bool
+}
+
+// Shown returns the value of the hidden field with which a form reports its initial values; see Request.Changed.
+func (f Fields) Shown() string {
+	if f.posted {
+		return f.Value("shown")
+	}
+	return f.Values.Encode()
+}
+
+// Changed reports whether the user has changed a field of a form that includes the template "shown". A handler saves only
+// those fields, so that it does not revert what others have changed since the form was shown. A route also counts as
+// changed if its password is given.
+func (req *Request) Changed(name string) bool {
+	shown, _ := url.ParseQuery(req.Form("shown"))
+	if !shown.Has(name) || req.Form(name+"-password") != "" {
+		return true
+	}
+	return strings.TrimSpace(shown.Get(name)) != strings.ReplaceAll(req.Form(name), "\r\n", "\n")
+}
+
+// IfChanged returns a pointer to value if the user has changed the named field, and otherwise nil.
+func IfChanged[T any](req *Request, name string, value T) *T {
+	if !req.Changed(name) {
+		return nil
+	}
+	return &value
 }
 
 // Value returns the value of the named field.
@@ -51,7 +80,7 @@ func (req *Request) PostedFields() Fields {
 			values.Set(name, withoutPassword(values.Get(name)))
 		}
 	}
-	return Fields{Values: values}
+	return Fields{Values: values, posted: true}
 }
 
 // withoutPassword removes a password that was written into a route, as in "smtps://user:password@host".

@@ -42,19 +42,11 @@ func (req *Request) RedirectToInbox() error {
 	return req.Redirect(InboxStartPath)
 }
 
-// ManagesInboxLinks reports whether the user may create, list and revoke the inbox links of the account on this page.
-func (req *Request) ManagesInboxLinks() bool {
-	if req.Base == "" {
-		return req.Me.Role == "operator"
-	}
-	return req.Me.Role == "customer"
-}
-
-// OffersInboxLinks reports whether a page about an account should link to its inbox links. They cover only addresses
-// whose mail is pushed.
+// OffersInboxLinks reports whether a page about an account should link to its inbox links. They need portal.url, and
+// cover only addresses whose mail is pushed.
 func (req *Request) OffersInboxLinks(account *wire.AccountInfo) bool {
 	isPushed := func(d wire.Domain) bool { return d.Kind == "" }
-	return req.ManagesInboxLinks() && slices.ContainsFunc(account.Domains, isPushed)
+	return req.Me.Can("create-inbox-links") && req.Site.Settings().URL != "" && slices.ContainsFunc(account.Domains, isPushed)
 }
 
 // LogPath returns the path of a request for the log, without the code of an inbox link.

@@ -37,3 +37,11 @@ func CheckLabel(name string) string {
 	}
 	return Label("check", name)
 }
+
+// FilterScope returns the value of wire.FilterSetting.From for the settings of a domain, or of the account if domain is empty.
+func FilterScope(domain string) string {
+	if domain != "" {
+		return "domain"
+	}
+	return "account"
+}

@@ -32,7 +32,8 @@ func (s *Site) SetTemplates(sources fs.FS, staticURLs map[string]string) {
 // to raw HTML.
 func (s *Site) parseLanguage(lang string, sources fs.FS, staticURLs map[string]string) *template.Template {
 	set := template.New("").Funcs(s.Formatter(lang).funcs()).Funcs(template.FuncMap{
-		"assetURL": func(name string) string { return staticURLs[name] },
+		"assetURL":  func(name string) string { return staticURLs[name] },
+		"newFormID": NewFormID,
 	})
 	entries, err := fs.ReadDir(sources, "pages")
 	if err != nil {
@@ -99,6 +100,9 @@ func (req *Request) RenderStatus(name string, status int, p View) error {
 	if f.Note == nil {
 		f.Note = req.takeNote()
 	}
+	if status == http.StatusOK {
+		req.MarkSubmitted(req.HTTP.PostForm.Get("once"))
+	}
 	var b bytes.Buffer
 	for _, part := range []string{"page-header", pagePrefix + name, "page-footer"} {
 		if err := req.Site.templates[req.Lang]().ExecuteTemplate(&b, part, p); err != nil {
@@ -116,20 +120,17 @@ func (req *Request) RenderStatus(name string, status int, p View) error {
 
 // HidesContent reports whether message content, including the author and subject, is hidden from the user.
 func (f *Frame) HidesContent() bool {
-	return f.Me.Role == "helpdesk" || f.IsSupport() || f.ViewingAsCustomer
+	return !f.Can("get-quarantined")
 }
 
 // ShowsHistorySubjects reports whether the user can see and search the subjects in the history.
 func (f *Frame) ShowsHistorySubjects() bool { return f.Me.HistorySubjects && !f.HidesContent() }
 
-// IsOperator reports whether the user has the operator role, which may make changes.
-func (f *Frame) IsOperator() bool { return f.Me.Role == "operator" }
+// Can reports whether the user can use an API operation; see wire.Me.Can. A page offers a control only if they can.
+func (f *Frame) Can(operation string) bool { return f.Me.Can(operation) }
 
 // IsSupport reports whether the user has the support role.
 func (f *Frame) IsSupport() bool { return f.Me.Role == "support" }
-
-// HasSupportRights reports whether the user may raise quotas, hold and release queues, and edit sender lists.
-func (f *Frame) HasSupportRights() bool { return f.IsOperator() || f.IsSupport() }
 
 // ContentSecurityPolicy allows only same-origin resources, and no inline scripts or styles. Browsers therefore
 // never run code that a sender has put in a subject.

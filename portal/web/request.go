@@ -44,6 +44,7 @@ const (
 	NextCookie         = "bsmtpd-next"  // the page to return to after a login by link
 	NoteCookie         = "bsmtpd-note"  // the Note for the next page
 	InboxCookie        = "bsmtpd-inbox" // set if the latest session began with an inbox link, whose holder has no password
+	SubmittedCookie    = "bsmtpd-done"  // the forms that must not be submitted again; see MarkSubmitted
 	LangCookie         = "bsmtpd-lang"
 )
 
@@ -133,6 +134,9 @@ func (req *Request) RedirectWithNote(path string, n Note) error {
 
 // SetNote sets the note for the next page. The note is stored in a cookie, so it must not contain secrets.
 func (req *Request) SetNote(n Note) {
+	if len(n.Undo) > maxNoteBytes {
+		n.Undo = ""
+	}
 	remaining := maxNoteBytes
 	for _, text := range []*string{&n.Text, &n.Advice} {
 		*text = mail.Shorten(*text, remaining, "…")

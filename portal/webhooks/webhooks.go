@@ -25,11 +25,11 @@ func Register(s *web.Site) {
 	for path, submit := range map[string]web.Handler{"/events": setFeed, "/events/webhooks": addWebhook,
 		hookPath + "/call": deliverWebhook, hookPath + "/resume": resumeWebhook, hookPath + "/rotate": rotateWebhook, hookPath + "/remove": removeWebhook} {
 		s.HandleOwner("POST "+path, submit)
-		s.HandleOperatorForm(staffPrefix+path, nil, submit)
+		s.HandleStaffForm("add-webhook", staffPrefix+path, nil, submit)
 	}
 	s.HandleStaff("GET /webhooks", showAllWebhooks)
-	s.HandleOperatorForm("/webhooks", nil, setAllFeeds)
-	s.HandleOperatorForm("/webhooks/resume", nil, resumeFeeds)
+	s.HandleStaffForm("set-feeds", "/webhooks", nil, setAllFeeds)
+	s.HandleStaffForm("pause-feeds", "/webhooks/resume", nil, resumeFeeds)
 }
 
 // Maximum numbers of items on a page.
@@ -43,15 +43,14 @@ type eventsFrame struct {
 	web.Frame
 	Login   mail.Login
 	PageURL string // URL of the account's events page
-	CanEdit bool   // the user may change the feed and the webhooks
 	Fields  web.Fields
 }
 
 func newEventsFrame(req *web.Request) eventsFrame {
-	f := eventsFrame{Title: req.Text("events.title"), Current: "settings", Login: req.Login(), PageURL: req.Base + "/events", CanEdit: req.Me.Role == "customer"}
+	f := eventsFrame{Title: req.Text("events.title"), Current: "settings", Login: req.Login(), PageURL: req.Base + "/events"}
 	if req.Base == "" {
 		f.Login = mail.Login(req.HTTP.PathValue("login"))
-		f.Current, f.PageURL, f.CanEdit = "customers", "/customers/"+string(f.Login)+"/events", req.Me.Role == "operator"
+		f.Current, f.PageURL = "customers", "/customers/"+string(f.Login)+"/events"
 	}
 	return f
 }

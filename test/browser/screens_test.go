@@ -78,7 +78,7 @@ func (b *browserTab) request(line string) {
 var unlinkedRequests = map[string][]string{
 	"marloes": {
 		"GET /find?q=info@jansen.example", "GET /complaint", "GET /warnings/tls", "GET /webhooks", "GET /queues/hold?pick=account/jansen", "GET /confirm?do=remove&pick=account/jansen",
-		"POST /people/add name=sanne&role=helpdesk", "POST /customers/jansen/relay/add server=office",
+		"POST /new-user name=sanne&role=helpdesk", "POST /customers/jansen/relay/add server=office",
 		"POST /customers/jansen/port25/complaint complaint=Spam+reported+by+a+recipient", "POST /customers/jansen/events/webhooks url=https://hooks.jansen.example/mail",
 	},
 	"jansen": {
