@@ -44,7 +44,7 @@ func (s *Server) buildHandlers() (admin, tcp http.Handler) {
 	apiMux := http.NewServeMux()
 	endpoints := endpoint.NewLazyAPI(apiMux, s.newAPI)
 	s.registerAll(endpoints)
-	s.resources.sessions.Operations = endpoints.Operations
+	s.operations = endpoints.Operations
 	apiMux.HandleFunc("/", unknownEndpoint)
 
 	apiHandler := endpoint.ExtractStaleParam(apiMux)

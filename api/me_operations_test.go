@@ -15,7 +15,10 @@ func TestMeListsTheOperationsOfTheRoleTable(t *testing.T) {
 		if r.principal == "" {
 			continue
 		}
-		_, text := fx.requestAs(r, operation{method: "GET", path: wire.Prefix + "/me"}, "", jansen)
+		code, text := fx.requestAs(r, operation{method: "GET", path: wire.Prefix + "/me"}, "", jansen)
+		if code != 200 {
+			t.Fatalf("%s: %s", r.name, text)
+		}
 		var me wire.Me
 		noError(t, json.Unmarshal([]byte(text), &me))
 		for _, op := range fx.operations() {

@@ -142,7 +142,8 @@ func (s *Server) connectResources() {
 		Node: d.Node, DNS: d.DNSWatch, ProbeTimeout: s.probeTimeout, Streams: &r.streams, Checks: &r.dnsChecks,
 	}
 	r.sessions = identity.SessionHandler{
-		Node: d.Node, Hasher: d.Hasher, Store: d.Users, Auth: d.Auth, OIDC: d.OIDC, PortalURL: d.PortalURL,
+		Operations: &s.operations,
+		Node:       d.Node, Hasher: d.Hasher, Store: d.Users, Auth: d.Auth, OIDC: d.OIDC, PortalURL: d.PortalURL,
 		Log: s.log, Hostname: d.Hostname, Replica: d.Replica, Streams: &r.streams, KeepSubjects: d.KeepSubjects,
 	}
 	r.users = identity.UserHandler{

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/danielgtaylor/huma/v2"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
@@ -227,7 +228,8 @@ type Server struct {
 	portal     atomic.Pointer[http.Handler]
 	certs      atomic.Pointer[host.CertReloader] // the TCP listener's certificate; nil for plain HTTP
 
-	resources resources
+	resources  resources
+	operations []*huma.Operation // all endpoints; set by buildHandlers
 
 	rates  limit.Buckets[rateKey]
 	shares slotShares

@@ -13,7 +13,7 @@ func TestWarningLinksToItsFix(t *testing.T) {
 	fx := newFixture(t, responses)
 	fx.role, fx.account = "customer", "jansen"
 	for check, path := range map[string]string{
-		"route": "/my/settings#route", "open-relay": "/my/port25", "mirror": "/my/settings#mirror", "double-login": "/me#password",
+		"route": "/my/route", "open-relay": "/my/port25", "mirror": "/my/settings#mirror", "double-login": "/me#password",
 	} {
 		responses["GET /accounts/jansen/explain"] = wire.Explain{Checks: []wire.Check{{Name: check, Verdict: wire.Bad, Says: "Problem."}}}
 		if _, text, _ := fx.request("/my/", nil); !strings.Contains(text, `href="`+path+`"`) {

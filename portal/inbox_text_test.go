@@ -17,16 +17,19 @@ func TestInboxLinksAreOfferedOnlyToOwnersWithAPushedDomain(t *testing.T) {
 	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.AuditPage{}
 	fx := newFixture(t, responses)
 	fx.account = "jansen"
+	t.Cleanup(func() { fx.server.SetConfig(Config{}) })
 	for _, c := range []struct {
-		role, base, domainKind string
-		offered                bool
-		status                 int
+		role, base, domainKind, url string
+		offered                     bool
+		status                      int
 	}{
-		{"customer", "/my", "", true, http.StatusOK},
-		{"customer", "/my", "box", false, http.StatusOK},
-		{"partner", "/as/jansen", "", false, http.StatusNotFound},
-		{"operator", "/as/jansen", "", false, http.StatusNotFound},
+		{"customer", "/my", "", "https://mail.example", true, http.StatusOK},
+		{"customer", "/my", "", "", false, http.StatusOK},
+		{"customer", "/my", "box", "https://mail.example", false, http.StatusOK},
+		{"partner", "/as/jansen", "", "https://mail.example", false, http.StatusForbidden},
+		{"operator", "/as/jansen", "", "https://mail.example", false, http.StatusForbidden},
 	} {
+		fx.server.SetConfig(Config{URL: c.url})
 		fx.role = c.role
 		responses["GET /accounts/*"] = wire.AccountInfo{Domains: []wire.Domain{{Name: "jansen.example", Kind: c.domainKind}}}
 		_, settings, _ := fx.request(c.base+"/settings", nil)

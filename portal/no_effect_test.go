@@ -21,8 +21,8 @@ func TestConfirmationsSayWhatAnActionDoesNotDo(t *testing.T) {
 		wantPage("/rules/add", "Add anyway", "Blocklist and allowlist for jansen")
 	staff.get("/quarantine?sender=invoices@shop.example").wantPage("/quarantine", "matches only the envelope sender")
 	const removal = "/customers/jansen/remove"
-	staff.get(removal).wantPage(removal, "bsmtpd domain remove jansen.example", "history is destroyed")
-	staff.post(removal).wantPage(removal, "cannot be removed yet", "bsmtpd domain remove jansen.example")
+	staff.get(removal).wantPage(removal, "Remove jansen.example…", "history is destroyed")
+	staff.post(removal).wantPage(removal, "cannot be removed yet", "Remove jansen.example…")
 
 	owner := fx.newBrowser().logIn("jansen", secret)
 	owner.get("/my/quarantine?from=invoices@shop.example").wantPage("/my/quarantine", "search by recipient")

@@ -232,11 +232,11 @@ func (b *browser) extract(before, after string) string {
 	return got
 }
 
-// cookieSecrets returns the values of the browser's cookies, except the note and language cookies.
+// cookieSecrets returns the values of the browser's cookies, except those that hold no secret.
 func (b *browser) cookieSecrets() (out []string) {
 	u, _ := url.Parse(portalURL)
 	for _, c := range b.jar.Cookies(u) {
-		if c.Name != "bsmtpd-note" && c.Name != "bsmtpd-lang" {
+		if c.Name != "bsmtpd-note" && c.Name != "bsmtpd-lang" && c.Name != "bsmtpd-done" {
 			out = append(out, c.Value)
 		}
 	}

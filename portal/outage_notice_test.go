@@ -21,13 +21,14 @@ func TestOwnersPartnersAndOperatorsSetTheOutageNotice(t *testing.T) {
 	owner := fx.newBrowser().logIn("jansen", fx.addCustomer("jansen"))
 	owner.get(settings).wantPage(settings, "Default: After 4 hours")
 	owner.post(settings, "contact", "it@jansen.example", "locale", "en").wantPage(settings, "waits for the same server")
-	owner.post("/my/outage-notice", "after", "soon").wantPage("/my/outage-notice", "Choose a time")
-	owner.post("/my/outage-notice", "after", "off").wantPage(settings, "Outage notice: – → ")
+	owner.post(settings, "after", "soon").wantPage(settings, "such as 30m")
+	owner.get(settings).form("after")("contact", "it@else", "after", "off").wantPage(settings, "domain is incomplete").
+		form("after")("contact", "desk@jansen.example").wantPage(settings, "Outage notice: – → ", "→ desk@jansen.example")
 	wantAfter("")
 
 	partner := fx.newBrowser().logIn("acme", fx.addUser("acme", "partner"))
 	fx.must(nil, fx.admin.SetPartner(t.Context(), "jansen", "acme"))
-	partner.post("/as/jansen/outage-notice", "after", "2h").wantPage("/as/jansen/settings", "waits for the same server")
+	partner.post("/as/jansen/settings", "after", "2h").wantPage("/as/jansen/settings", "waits for the same server")
 	fx.must(fx.admin.PutAccount(t.Context(), wire.Account{Login: "jansen"})) // as from a client that predates the notice
 	wantAfter("2h")
 

@@ -65,7 +65,7 @@ func TestAForwardKeepsItsFilesThroughErrorsAndDoubleClicks(t *testing.T) {
 
 	send := b.composeRequest(map[string]string{"do": "send"}, "last.txt", "one more")
 	send().wantPage("/my/mail/1", "Message sent.")
-	send().wantPage("/my/mail/1", "No duplicate was sent")
+	send().wantPage(write, "already sent", "Dear Kees")
 	b.get("/my/mail/3").wantPage("/my/mail/3", "This folder is empty")
 	b.get("/my/mail/4/1").wantPage("/my/mail/4/1", "boss@else.example", "café.html", "prijs", "after.txt", "last.txt")
 

@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/portal/web"
 	"bsmtpd/test/tier"
 )
 
@@ -119,7 +120,11 @@ func TestWebmailReplyIsSentThroughTheRelay(t *testing.T) {
 		form.Set(c[0], right)
 	}
 	b.do("POST", "/my/mail/write", form).wantPage("/my/mail/1", "Message sent.")
-	b.do("POST", "/my/mail/write", form).wantPage("/my/mail/1", "No duplicate was sent")
+	otherBrowser := fx.newBrowser() // as if the response had been lost
+	otherBrowser.jar.SetCookies(b.url, []*http.Cookie{{Name: web.SessionCookie, Value: b.cookieSecrets()[0], Path: "/"}})
+	otherBrowser.do("POST", "/my/mail/write", form).wantPage("/my/mail/write", "already sent", "Agreed &amp; signed.")
+	form.Set("subject", "")
+	b.do("POST", "/my/mail/write", form).wantPage("/my/mail/write", "already sent", "Agreed &amp; signed.")
 	b.get("/my/mail/1/1").wantPage("/my/mail/1/1", "replied")
 	b.get("/my/mail/4").wantPage("/my/mail/4", "1 message.", "Re: The offer", "To: Anna")
 

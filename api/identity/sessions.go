@@ -32,8 +32,8 @@ const sessionTokenPrefix = "session_"
 
 // SessionHandler serves portal logins and sessions, including login links, second factors and passkeys.
 type SessionHandler struct {
-	KeepSubjects func() bool       // the setting history.subjects
-	Operations   []*huma.Operation // all endpoints of the API
+	KeepSubjects func() bool        // the setting history.subjects
+	Operations   *[]*huma.Operation // all endpoints of the API
 
 	Node      Node
 	Hasher    PasswordHasher
@@ -167,7 +167,7 @@ func (h *SessionHandler) getMe(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	c := endpoint.CallerOf(ctx)
 	out := wire.Me{Name: c.Name, Role: c.Role, Account: c.Account, Address: cmp.Or(c.Address, c.Mailbox), Scope: string(c.Scope)}
 	out.ReleasesSpam = c.ReleasesSpam()
-	out.Operations = c.PermittedOperations(h.Operations)
+	out.Operations = c.PermittedOperations(*h.Operations)
 	out.HistorySubjects = h.KeepSubjects() && c.CanReadHistoryOf(c.Account)
 	out.HistoryFrom = c.HistoryFromAccess(h.KeepSubjects())
 	if session := c.Session; session != nil {

@@ -52,6 +52,9 @@ func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) 
 
 // mailboxName returns the address of the account's user mailbox with a login. It returns any other name unchanged.
 func mailboxName(req *web.Request, login string) string {
+	if !strings.Contains(login, "_") { // which replaces the @
+		return login
+	}
 	m, err := req.API.UserMailbox(req.Ctx, req.Login(), login)
 	if err != nil {
 		return login

@@ -18,7 +18,7 @@ const (
 
 // Register adds the page under both the customer and the staff paths.
 func Register(s *web.Site) {
-	s.HandleOwner("GET "+pagePath, showLinks)
+	s.HandleOwner("GET "+pagePath, web.RequireOperation("list-inbox-links", showLinks))
 	s.HandleOwner("POST "+pagePath, createLinks)
 	s.HandleOwner("POST "+pagePath+"/revoke", revokeLinks)
 	s.HandleStaffForm("create-inbox-links", "/customers/{login}"+pagePath, showLinks, createLinks)

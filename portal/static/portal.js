@@ -89,7 +89,9 @@
   let probed = false;
   async function probeAndSubmit(form, button) {
     const response = await fetch("/my/mail", {method: "HEAD", redirect: "manual"}).catch(() => null);
-    form.querySelector("[data-offline]").hidden = response !== null;
+    const note = form.querySelector("[data-offline]");
+    note.hidden = response !== null;
+    note.textContent = note.dataset.offline;
     if (!response) return;
     if (response.type === "opaqueredirect") save(form);
     probed = true;

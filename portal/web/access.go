@@ -81,7 +81,7 @@ func (s *Site) HandleStaffForm(operation, path string, show, submit Handler) {
 func RequireOperation(operation string, h Handler) Handler {
 	return func(req *Request) error {
 		if !req.Me.Can(operation) {
-			return mail.Fail(mail.Denied, "the "+req.Me.Role+" role cannot make this change; ask an operator")
+			return mail.Fail(mail.Denied, "your role cannot do this; ask an operator to make this change")
 		}
 		return h(req)
 	}

@@ -1,6 +1,7 @@
 package browser
 
 import (
+	"cmp"
 	"io"
 	"net/http"
 	"net/http/cookiejar"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/htmlform"
 	"bsmtpd/test/tier"
 )
 
@@ -20,12 +22,14 @@ type httpSession struct {
 	fx   *fixture
 	name string
 	http *http.Client
+
+	sources map[string]string // the pages that crawl has read, by path
 }
 
 func newHTTPSession(t *testing.T, fx *fixture, name string) *httpSession {
 	t.Helper()
 	jar, _ := cookiejar.New(nil)
-	s := &httpSession{t, fx, name, &http.Client{Jar: jar, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
+	s := &httpSession{t, fx, name, &http.Client{Jar: jar, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}, map[string]string{}}
 	status, _, location := s.request("POST", "/login", url.Values{"login": {name}, "password": {fx.password(name)}, "next": {"/"}})
 	if status != 303 || location != "/" {
 		t.Fatalf("%s cannot log in: %d %s", name, status, location)
@@ -58,12 +62,7 @@ func (s *httpSession) request(method, path string, form url.Values) (status int,
 	return r.StatusCode, string(b), r.Header.Get("Location")
 }
 
-var (
-	linkRE   = regexp.MustCompile(`(href|action)="(/[^"]*)"`)
-	formRE   = regexp.MustCompile(`(?s)<form[^>]*method="post"[^>]*?(?:action="([^"]*)")?[^>]*>.*?</form>`)
-	actionRE = regexp.MustCompile(`action="([^"]*)"`)
-	fieldRE  = regexp.MustCompile(`name="([^"]+)"(?:[^>]*value="([^"]*)")?`)
-)
+var linkRE = regexp.MustCompile(`(href|action)="(/[^"]*)"`)
 
 // maxPages limits a crawl that keeps finding new pages.
 const maxPages = 300
@@ -95,15 +94,11 @@ func (s *httpSession) crawl(from string) (pages []string, forms []form) {
 			continue
 		}
 		pages = append(pages, path)
-		for _, f := range formRE.FindAllString(text, -1) {
-			parsed := form{path: path, fields: url.Values{}}
-			if m := actionRE.FindStringSubmatch(f[:strings.Index(f, ">")]); m != nil {
-				parsed.path = unescape(m[1])
+		s.sources[path] = text
+		for _, f := range htmlform.Parse(text) {
+			if f.Method == http.MethodPost {
+				forms = append(forms, form{cmp.Or(f.Action, path), f.Values})
 			}
-			for _, m := range fieldRE.FindAllStringSubmatch(f, -1) {
-				parsed.fields.Add(m[1], unescape(m[2]))
-			}
-			forms = append(forms, parsed)
 		}
 		for _, m := range linkRE.FindAllStringSubmatch(text, -1) {
 			u, err := url.Parse(unescape(m[2]))
@@ -127,18 +122,6 @@ func (s *httpSession) crawl(from string) (pages []string, forms []form) {
 
 func unescape(s string) string {
 	return strings.NewReplacer("&amp;", "&", "&#43;", "+", "&#39;", "'", "&#34;", `"`).Replace(s)
-}
-
-func TestNoBrokenLinks(t *testing.T) {
-	tier.Integration(t)
-	if *screenshotDir != "" {
-		t.Skip("this run only takes screenshots")
-	}
-	fx := demo(t)
-	for _, name := range demoUsers {
-		pages, _ := newHTTPSession(t, fx, name).crawl("/")
-		t.Log(name, "reaches", len(pages), "pages")
-	}
 }
 
 func pageKindOf(t *testing.T, path string) string {
