@@ -2,6 +2,7 @@ package browser
 
 import (
 	"cmp"
+	"encoding/json"
 	"maps"
 	"net/http"
 	"regexp"
@@ -14,18 +15,20 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// privateDemo starts a demo server that a test may change. It also has the support user sam.
+// privateDemo starts a demo server that a test may change. It also has the support user sam, and a password for smith.
 func privateDemo(t *testing.T) *fixture {
 	t.Helper()
 	fx := &fixture{}
 	if err := fx.startDemo(harness.Program(t)); err != nil {
 		t.Fatal(err)
 	}
-	password := regexp.MustCompile(`"secret": *"([^"]+)"`).FindStringSubmatch(fx.cli(t, "user", "add", "sam", "--role", "support", "-o", "json"))
-	if password == nil {
-		t.Fatal("the new user has no password")
+	for name, command := range map[string][]string{"sam": {"user", "add", "sam", "--role", "support"}, "smith": {"account", "password", "smith", "--generate"}} {
+		var created struct{ Secret string }
+		if err := json.Unmarshal([]byte(fx.cli(t, append(command, "-o", "json")...)), &created); err != nil {
+			t.Fatal(err)
+		}
+		fx.Doors = append(fx.Doors, struct{ Role, Name, Password string }{Name: name, Password: created.Secret})
 	}
-	fx.Doors = append(fx.Doors, struct{ Role, Name, Password string }{"support", "sam", password[1]})
 	return fx
 }
 
@@ -42,6 +45,7 @@ func TestEveryOfferedControlWorks(t *testing.T) {
 	if *screenshotDir != "" {
 		t.Skip("this run only takes screenshots")
 	}
+	t.Parallel()
 	fx := privateDemo(t)
 	type visit struct {
 		s     *httpSession
