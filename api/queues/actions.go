@@ -307,7 +307,7 @@ func (w *actionWorker) runByFilter(m *Matcher) error {
 			continue
 		}
 		if w.scope.skipsSpam(&h) {
-			w.Warnings = addWarnings(w.Warnings, skippedSpamWarning)
+			w.addWarnings(skippedSpamWarning)
 			continue
 		}
 		w.countMessage(&h)
@@ -341,7 +341,7 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 	if err != nil {
 		return w.abortError(err)
 	}
-	if items = w.skipUnnamedViruses(w.skipNoOps(items)); len(items) == 0 {
+	if items = w.skipUnaffected(items); len(items) == 0 {
 		return w.SendIfDue()
 	}
 	samples, err := w.trainingSamples(items)
@@ -351,7 +351,6 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 	if err != nil {
 		return w.abortError(err)
 	}
-	w.warnWanted(items)
 	if w.DryRun {
 		w.Done += int64(len(items))
 		w.scope.count(&w.MailboxCounts, items, len(items))

@@ -2,7 +2,6 @@ package queues
 
 import (
 	"cmp"
-	"slices"
 
 	"bsmtpd/account/relay"
 	"bsmtpd/api/endpoint"
@@ -54,16 +53,5 @@ func (a actionScope) skipsSpam(h *Hit) bool {
 
 const skippedSpamWarning = "mail that is held as spam stays on hold; to release it, select it with --sent-by, or with --account and --sent"
 
-// warnWanted explains the lasting effect of releasing held spam.
-func (w *actionWorker) warnWanted(items []spool.Item) {
-	isHeldSpam := func(item spool.Item) bool {
-		if !item.Queue.IsOutbound() {
-			return false
-		}
-		msg, _, _ := w.h.Node.Spool().Message(item.Queue, item.ID)
-		return msg.Hold.IsForSpam()
-	}
-	if w.cmd.Action == spool.ActRelease && slices.ContainsFunc(items, isHeldSpam) {
-		w.Warnings = addWarnings(w.Warnings, "mail that is held as spam is released as wanted: its text then passes for its sender, in held and in new mail")
-	}
-}
+// wantedSpamWarning explains the lasting effect of releasing held spam.
+const wantedSpamWarning = "mail that is held as spam is released as wanted: its text then passes for its sender, in held and in new mail"

@@ -200,31 +200,41 @@ func (p pauseChecker) isNoOp(action spool.Action, hold *spool.Hold, state string
 func (w *actionWorker) warnPaused(name spool.QueueName) {
 	startsDelivery := w.cmd.Action == spool.ActRelease || w.cmd.Action == spool.ActRetry
 	if startsDelivery && name.IsPushed() {
-		w.Warnings = addWarnings(w.Warnings, w.pauses.queuePauses(name)...)
+		w.addWarnings(w.pauses.queuePauses(name)...)
 	}
 }
 
-// skipNoOps returns the items on which the action has an effect, and counts the others as unchanged. It warns about the
-// pauses that the action does not end.
-func (w *actionWorker) skipNoOps(items []spool.Item) (out []spool.Item) {
+// skipUnaffected returns the items that the action changes, and counts those on which it has no effect as unchanged. It warns
+// about the pauses that the action does not end.
+func (w *actionWorker) skipUnaffected(items []spool.Item) (out []spool.Item) {
 	if wire.UnchangedReasons[w.cmd.Action.String()] == "" {
 		return items
 	}
+	isRelease := w.cmd.Action == spool.ActRelease
 	for i, item := range items {
 		if i == 0 || item.Queue != items[i-1].Queue {
 			w.warnPaused(item.Queue)
 		}
 		msg, state, _ := MessageState(w.h.Node.Spool(), item, w.h.Node.Now()) // the command reports an error
-		if !w.pauses.isNoOp(w.cmd.Action, msg.Hold, state) {
-			out = append(out, item)
+		switch {
+		case w.pauses.isNoOp(w.cmd.Action, msg.Hold, state):
+			w.Unchanged++
+			if rule := w.pauses.suspendingRule(msg.Hold); rule != nil {
+				w.addWarnings(w.pauses.stillStoppedBy(rule))
+			}
 			continue
+		case isRelease && w.skipsVirus(&msg):
+			continue
+		case isRelease && msg.Hold.IsForSpam():
+			w.addWarnings(wantedSpamWarning)
 		}
-		w.Unchanged++
-		if rule := w.pauses.suspendingRule(msg.Hold); rule != nil {
-			w.Warnings = addWarnings(w.Warnings, w.pauses.stillStoppedBy(rule))
-		}
+		out = append(out, item)
 	}
 	return out
+}
+
+func (w *actionWorker) addWarnings(warnings ...string) {
+	w.Warnings = addWarnings(w.Warnings, warnings...)
 }
 
 // addWarnings appends the warnings that list does not have yet, up to maxPauseWarnings.

@@ -45,24 +45,16 @@ func HeldViruses(r spool.Reader, q *spool.Queue) (out []HeldVirus) {
 	return out
 }
 
-// skipUnnamedViruses returns the items of a release without the held viruses, unless the caller gave their IDs. It warns
-// about each virus in either case.
-func (w *actionWorker) skipUnnamedViruses(items []spool.Item) (out []spool.Item) {
-	if w.quarantine || w.cmd.Action != spool.ActRelease {
-		return items
+// skipsVirus reports whether a release leaves a message on hold, because it has a virus and the caller did not give its ID. It
+// warns about the virus in either case.
+func (w *actionWorker) skipsVirus(msg *spool.Message) bool {
+	switch {
+	case !msg.Hold.IsForVirus():
+		return false
+	case w.explicitIDs:
+		w.Warn(fmt.Sprintf("%s: this message was held for the virus %s", msg.ID, msg.Hold.Virus))
+		return false
 	}
-	for _, item := range items {
-		msg, _, _ := w.h.Node.Spool().Message(item.Queue, item.ID) // the command reports an error
-		switch {
-		case !msg.Hold.IsForVirus():
-			out = append(out, item)
-		case w.explicitIDs:
-			out = append(out, item)
-			w.Warn(fmt.Sprintf("%s: this message was held for the virus %s", item.ID, msg.Hold.Virus))
-		default:
-			virus := HeldVirus{item.ID, msg.Hold.Virus}
-			w.Warnings = addWarnings(w.Warnings, virus.warning(w.pauses.caller))
-		}
-	}
-	return out
+	w.addWarnings(HeldVirus{msg.ID, msg.Hold.Virus}.warning(w.pauses.caller))
+	return true
 }

@@ -3,6 +3,7 @@ package sending
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"iter"
 	"slices"
 
@@ -112,9 +113,14 @@ func (h *ServerHandler) senders(login mail.Login, errp *error) iter.Seq[relay.Se
 func (h *ServerHandler) putRelayServer(ctx context.Context, in *struct {
 	endpoint.ServerPath
 	Body wire.PutRelayServer
-}) (*struct{}, error) {
-	return nil, command.Do(ctx, h.Node, relay.PutServer{Login: in.Login, Name: in.Server, Note: in.Body.Note,
+}) (*WarningResponse, error) {
+	err := command.Do(ctx, h.Node, relay.PutServer{Login: in.Login, Name: in.Server, Note: in.Body.Note,
 		MaxServers: h.Relay.MaxServers(), By: endpoint.CallerOf(ctx).Name})
+	client, _ := in.Client() // the command has checked it
+	if isBlocked, _ := h.Node.Relay().IsBlocked(client); err != nil || !isBlocked {
+		return nil, err
+	}
+	return &WarningResponse{fmt.Sprintf("the server is still blocked; to unblock it: bsmtpd relay server set %s %s safe --reason TEXT", in.Login, in.Server)}, nil
 }
 
 func (h *ServerHandler) removeRelayServer(ctx context.Context, in *endpoint.ServerPath) (*struct{}, error) {

@@ -79,8 +79,12 @@ func renderRelayError(req *web.Request, formErr error) error {
 
 func addServer(req *web.Request) error {
 	login, server := mail.Login(req.HTTP.PathValue("login")), req.Form("server")
-	if err := req.API.PutRelayServer(req.Ctx, login, server, req.Form("note")); err != nil {
+	var warnings []string
+	if err := req.API.CollectWarnings(&warnings).PutRelayServer(req.Ctx, login, server, req.Form("note")); err != nil {
 		return renderRelayError(req, err)
+	}
+	if len(warnings) > 0 {
+		return confirm(req, customerPath(login)+"/relay", server+" is registered.", warnings...)
 	}
 	return req.RedirectWithNote(customerPath(login)+"/relay", web.Note{Kind: "ok", Text: server + " can now relay outbound mail through this server."})
 }

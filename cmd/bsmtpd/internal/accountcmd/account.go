@@ -145,7 +145,7 @@ func accountSet(a *cli.App) *cobra.Command {
 				if warning != "" && !a.JSON() {
 					a.Note("warning: %s", output.Sanitize(warning))
 				}
-				warnNoEffect(a, noEffect)
+				a.Warn(noEffect)
 				if filterOnly || noEffect == "" { // otherwise noEffect already covers empty lists
 					warnNoRecipientList(a, patch.Filter, func() (wire.EffectiveFilter, error) { return cl.AccountFilter(c.Context(), login) })
 				}

@@ -69,7 +69,7 @@ func domainAdd(a *cli.App) *cobra.Command {
 				return err
 			}
 			defer printWarning(a, result.Warning)
-			defer warnNoEffect(a, result.NoEffect)
+			defer a.Warn(result.NoEffect)
 			return a.PrintResult(result, "domain %s added to account %s", name, login)
 		},
 	}
@@ -183,7 +183,7 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 		if err != nil {
 			return err
 		}
-		defer warnNoEffect(a, effective.NoEffect)
+		defer a.Warn(effective.NoEffect)
 		defer warnNoRecipientList(a, filter, func() (wire.EffectiveFilter, error) { return effective, nil })
 		return a.PrintResult(effective, "domain %s %s", name, formatModified(isFilterModified(&effective)))
 	}
@@ -233,7 +233,7 @@ func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 		}
 	}
 	defer printWarning(a, result.Warning)
-	defer warnNoEffect(a, result.NoEffect)
+	defer a.Warn(result.NoEffect)
 	if result.NoEffect == "" { // otherwise NoEffect already covers empty lists
 		defer warnNoRecipientList(a, patch.Filter, func() (wire.EffectiveFilter, error) { return cl.DomainFilter(ctx, name) })
 	}

@@ -72,7 +72,7 @@ func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 	if err != nil {
 		return err
 	}
-	defer warnNoEffect(a, result.NoEffect)
+	defer a.Warn(result.NoEffect)
 	both := struct {
 		*wire.Put
 		wire.DomainLifetimes

@@ -11,7 +11,6 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
-	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/filter/policy"
 )
 
@@ -89,13 +88,6 @@ func warnNoRecipientList(a *cli.App, filters wire.Filters, getEffective func() (
 	effective, _ := getEffective()
 	for _, d := range effective.Unlisted {
 		a.Note("warning: %s has no recipient list, so every address is accepted; to create one: bsmtpd recipients add %[1]s ADDRESS...", d)
-	}
-}
-
-// warnNoEffect prints the server's explanation of settings that were stored but have no effect.
-func warnNoEffect(a *cli.App, explanation string) {
-	if explanation != "" {
-		a.Note("warning: %s", output.Sanitize(explanation))
 	}
 }
 

@@ -292,7 +292,7 @@ func uploadImport(ctx context.Context, a *cli.App, spec importSpec, file importS
 	if last.NoEffectCount > 1 {
 		last.NoEffect += "; " + output.Plural(last.NoEffectCount-1, "other record") + " with such settings"
 	}
-	warnNoEffect(a, last.NoEffect)
+	a.Warn(last.NoEffect)
 	if last.Failed > 0 {
 		return fmt.Errorf("%s: %s not imported", name, output.Plural(last.Failed, "record"))
 	}

@@ -65,7 +65,11 @@ A table may also have a domain column. $apr1$, SCRAM-SHA-256 and Dovecot's .HEX,
 				if err := cl.RemovePassword(c.Context(), login, f.atrn); err != nil {
 					return err
 				}
-				return a.PrintResult(map[string]string{"removed": string(login)}, "password removed; account %s can no longer log in with it", login)
+				text := "password removed; account %s can no longer log in with it"
+				if f.atrn {
+					text = "ATRN secret removed for account %s; the account password is unchanged"
+				}
+				return a.PrintResult(map[string]string{"removed": string(login)}, text, login)
 			}
 			req := wire.SetPassword{Hash: f.hash, Scram: f.scram, ATRN: f.atrn}
 			if !f.generate && !f.atrn && f.hash == "" {
@@ -130,9 +134,7 @@ func PrintPassword(a *cli.App, result wire.NewPassword, message string) error {
 	if a.JSON() {
 		return a.PrintJSON(result)
 	}
-	if result.Warning != "" {
-		a.Note("warning: %s", output.Sanitize(result.Warning))
-	}
+	a.Warn(result.Warning)
 	if result.Secret == "" {
 		return a.PrintResult(result, "%s", message)
 	}

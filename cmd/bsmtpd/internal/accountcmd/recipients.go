@@ -241,7 +241,7 @@ func changeRecipients(a *cli.App, c *cobra.Command, domain string, p wire.Recipi
 	if err != nil {
 		return err
 	}
-	defer warnNoEffect(a, result.NoEffect)
+	defer a.Warn(result.NoEffect)
 	switch {
 	case p.ResetAll:
 		return a.PrintResult(result, "%s: cleared all cached verification results", name)
@@ -277,7 +277,7 @@ func replaceRecipients(a *cli.App, c *cobra.Command, domain string, addresses []
 	if err != nil {
 		return err
 	}
-	defer warnNoEffect(a, result.NoEffect)
+	defer a.Warn(result.NoEffect)
 	if result.Listed == 0 {
 		return a.PrintResult(result, "%s: recipient list removed; %s", name, emptyListEffect)
 	}

@@ -190,7 +190,7 @@ func reportLDAPSync(ctx context.Context, a *cli.App, cl *client.Client, source w
 		}
 	}
 	if source.Problem == "" {
-		defer warnNoEffect(a, source.NoEffect)
+		defer a.Warn(source.NoEffect)
 		return a.PrintResult(source, "%s: synced %s from %s", source.Domain, output.Plural(int64(source.Addresses), "address"), source.URL)
 	}
 	if a.JSON() {
@@ -228,7 +228,7 @@ func ldapShow(a *cli.App) *cobra.Command {
 			if a.JSON() {
 				return a.PrintJSON(s)
 			}
-			defer warnNoEffect(a, s.NoEffect)
+			defer a.Warn(s.NoEffect)
 			now, p := time.Now(), a.Sheet()
 			p.Line("domain", string(s.Domain))
 			p.Line("URL", s.URL)

@@ -23,7 +23,7 @@ func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, pars
 	if err != nil && !isEstimate {
 		return err
 	}
-	defer warnNoEffect(a, result.NoEffect)
+	defer a.Warn(result.NoEffect)
 	estimate := wire.RecipientsChanged{Added: len(parsed.listed), Listed: len(parsed.listed)}
 	for r, err := range cl.Recipients(ctx, domain, true, client.Page{}) {
 		if err != nil {

@@ -28,10 +28,12 @@ func (a *App) Note(format string, args ...any) {
 	fmt.Fprintln(a.Err, idn.Display(fmt.Sprintf(format, args...)))
 }
 
-// Warn prints warnings about a change that has succeeded to standard error.
+// Warn prints warnings about a change that has succeeded to standard error. It skips empty ones.
 func (a *App) Warn(warnings ...string) {
 	for _, text := range warnings {
-		a.Note("warning: %s", output.Sanitize(text))
+		if text != "" {
+			a.Note("warning: %s", output.Sanitize(text))
+		}
 	}
 }
 

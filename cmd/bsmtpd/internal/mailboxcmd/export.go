@@ -153,9 +153,7 @@ func (ex *exporter) report(index *wire.MailboxIndex) error {
 	if index.Held > 0 {
 		r.Warnings = append(r.Warnings, "not exported: "+count(int(index.Held), "message")+" on hold")
 	}
-	for _, text := range r.Warnings {
-		ex.app.Note("warning: %s", output.Sanitize(text))
-	}
+	ex.app.Warn(r.Warnings...)
 	err := ex.app.PrintResult(r, "exported %s (%s) in %s to %s", count(r.Exported, "message"), output.Size(r.Bytes), count(r.Folders, "folder"), r.Path)
 	if err == nil && r.Missed > 0 {
 		err = fmt.Errorf("the export lacks %s that the customer moved or deleted meanwhile; repeat it", count(r.Missed, "message"))

@@ -139,9 +139,7 @@ func printResult(a *cli.App, result wire.UserMailboxResult, what string) error {
 		a.Note("%s; log in with its address and this password, which is shown only once:", text)
 	}
 	err := a.PrintResult(result, "%s", cmp.Or(result.Secret, text))
-	for _, warning := range result.Warnings {
-		a.Note("warning: %s", output.Sanitize(warning))
-	}
+	a.Warn(result.Warnings...)
 	return err
 }
 

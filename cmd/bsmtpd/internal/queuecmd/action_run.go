@@ -195,7 +195,7 @@ func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, tot
 	meter := a.Meter(action.PastTense)
 	defer meter.Stop()
 	before := *total
-	var failures reasonCounts
+	failures := reasonCounts{}
 	_, err = action.endpoint(cl)(c.Context(), req, func(p wire.Progress) {
 		for _, text := range p.Errors {
 			if failures.suppress(text) {
@@ -256,13 +256,10 @@ const maxErrorsPerReason = 5 // messages listed individually for each reason
 
 // suppress counts an error of the form "ID: reason", and reports whether that reason has exceeded
 // maxErrorsPerReason.
-func (r *reasonCounts) suppress(text string) bool {
-	if *r == nil {
-		*r = reasonCounts{}
-	}
+func (r reasonCounts) suppress(text string) bool {
 	_, reason, _ := strings.Cut(text, ": ") //textmatch: groups equal texts for display
-	(*r)[reason]++
-	return reason != "" && (*r)[reason] > maxErrorsPerReason
+	r[reason]++
+	return reason != "" && r[reason] > maxErrorsPerReason
 }
 
 func isAre(n int64) string {
@@ -275,23 +272,15 @@ func isAre(n int64) string {
 // countRemaining counts the messages that an interrupted action has not yet changed. ok is false if that cannot be
 // determined.
 func countRemaining(ctx context.Context, cl *client.Client, action Action, req wire.Action) (remaining int64, ok bool) {
-	states := map[string][]string{HoldAction.Name: {wire.StateActive, wire.StateDeferred}, RemoveAction.Name: {""}, BounceAction.Name: {""}}[action.Name]
-	if req.Filter == nil || req.Filter.State != "" || states == nil || action.quarantine {
+	isCountable := action == HoldAction || action == RemoveAction || action == BounceAction
+	if req.Filter == nil || !isCountable {
 		return 0, false
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	req.DryRun = true
-	for _, state := range states {
-		f := *req.Filter
-		f.State, req.Filter = state, &f
-		p, err := action.endpoint(cl)(ctx, req, nil)
-		if err != nil {
-			return 0, false
-		}
-		remaining += p.Done
-	}
-	return remaining, true
+	p, err := cl.Act(ctx, req, nil)
+	return p.Done, err == nil
 }
 
 // whoCanRelease names those who can release the messages that the user may not.

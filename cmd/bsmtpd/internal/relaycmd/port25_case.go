@@ -39,6 +39,24 @@ func parseCaseNumber(text string) (int, error) {
 	return n, nil
 }
 
+// withCase is like App.WithAccount for a command whose second argument is a case number. Its flag --reason, if any, is required.
+func withCase(a *cli.App, run func(c *cobra.Command, args []string, cl *client.Client, login mail.Login, number int) error) cli.RunFunc {
+	return func(c *cobra.Command, args []string) error {
+		number, err := parseCaseNumber(args[1])
+		if err != nil {
+			return err
+		}
+		if reason, err := c.Flags().GetString("reason"); err == nil && reason == "" {
+			return cli.Usagef("--reason is required; it is shown to the customer")
+		}
+		login, cl, err := a.AccountClient(args[0])
+		if err != nil {
+			return err
+		}
+		return run(c, args, cl, login, number)
+	}
+}
+
 func formatCaseState(c *wire.Port25Case) string {
 	if !c.Closed.IsZero() {
 		return "closed"
@@ -328,21 +346,13 @@ func port25Comment(a *cli.App) *cobra.Command {
 		Short:   "Write to the customer about an abuse case, or record their reply",
 		Example: "  bsmtpd port25 comment jansen 1 \"Which computer has 10.0.0.7?\"\n  bsmtpd port25 comment jansen 1 \"It had a virus.\" --answer",
 		Args:    cli.ExactArgs("LOGIN", "CASE", "TEXT"),
-		RunE: func(c *cobra.Command, args []string) error {
-			number, err := parseCaseNumber(args[1])
-			if err != nil {
-				return err
-			}
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withCase(a, func(c *cobra.Command, args []string, cl *client.Client, login mail.Login, number int) error {
 			req.Text = args[2]
 			if err := cl.CommentOnCase(c.Context(), login, number, req); err != nil {
 				return err
 			}
 			return a.PrintResult(req, "comment added to case %d", number)
-		},
+		}),
 	}
 	c.Flags().BoolVar(&req.Customer, "answer", false, "record the text as the customer's reply")
 	return c
@@ -357,18 +367,7 @@ func port25Close(a *cli.App) *cobra.Command {
 			"server's queue: any spam left in it is sent as soon as the blocks are lifted.",
 		Example: `  bsmtpd port25 close jansen 1 --reason "the virus is gone, and the queue is empty"`,
 		Args:    cli.ExactArgs("LOGIN", "CASE"),
-		RunE: func(c *cobra.Command, args []string) error {
-			number, err := parseCaseNumber(args[1])
-			if err != nil {
-				return err
-			}
-			if req.Reason == "" {
-				return cli.Usagef("--reason is required; it is shown to the customer")
-			}
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withCase(a, func(c *cobra.Command, args []string, cl *client.Client, login mail.Login, number int) error {
 			var warnings []string
 			if err := cl.CollectWarnings(&warnings).CloseCase(c.Context(), login, number, req); err != nil {
 				return withForceHint(err)
@@ -378,7 +377,7 @@ func port25Close(a *cli.App) *cobra.Command {
 				return a.PrintResult(req, "case %d closed", number)
 			}
 			return a.PrintResult(req, "case %d closed and its blocks lifted", number)
-		},
+		}),
 	}
 	c.Flags().StringVar(&req.Reason, "reason", "", "reason, shown to the customer and recorded in the audit log")
 	c.Flags().BoolVar(&req.Anyway, "force", false, "close even if the server was an open relay and has not passed a test since")

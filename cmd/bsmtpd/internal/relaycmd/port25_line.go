@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/mail"
@@ -22,23 +23,12 @@ notified. Their mail is still accepted, and does not expire while the line is cl
 The line stays closed until you run "bsmtpd port25 reopen-line" or close the case.`,
 		Example: `  bsmtpd port25 close-line jansen 1 --reason "still an open relay after two reminders"`,
 		Args:    cli.ExactArgs("LOGIN", "CASE"),
-		RunE: func(c *cobra.Command, args []string) error {
-			number, err := parseCaseNumber(args[1])
-			if err != nil {
-				return err
-			}
-			if req.Reason == "" {
-				return cli.Usagef("--reason is required; it is shown to the customer")
-			}
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withCase(a, func(c *cobra.Command, args []string, cl *client.Client, login mail.Login, number int) error {
 			if err := cl.CloseLine(c.Context(), login, number, req); err != nil {
 				return withForceHint(err)
 			}
 			return a.PrintResult(req, "line of account %s closed; to check that its sessions have ended, run: bsmtpd port25 show %[1]s", login)
-		},
+		}),
 	}
 	c.Flags().StringVar(&req.Reason, "reason", "", "reason, shown to the customer and recorded in the audit log")
 	c.Flags().BoolVar(&req.Force, "force", false, "close the line even if the customer is not overdue")

@@ -67,7 +67,8 @@ command prints. Run it again for a new code. See "bsmtpd relay request".`,
 			if err != nil {
 				return err
 			}
-			switch err := cl.PutRelayServer(c.Context(), login, args[1], note); {
+			var warnings []string
+			switch err := cl.CollectWarnings(&warnings).PutRelayServer(c.Context(), login, args[1], note); {
 			case mail.KindOf(err) == mail.Denied: // only operators register servers directly
 				return addAsCustomer(c.Context(), a, cl, login, wire.AddRelayServer{Address: args[1], Note: note})
 			case err != nil:
@@ -76,7 +77,12 @@ command prints. Run it again for a new code. See "bsmtpd relay request".`,
 			if ip = ip.Unmap(); ip.IsPrivate() || ip.IsLinkLocalUnicast() {
 				a.Note("%s is a private address; if the server connects through NAT, register its public address", ip)
 			}
-			return a.PrintResult(map[string]string{"account": string(login), "server": args[1]}, "server %s of account %s can now relay", args[1], login)
+			outcome := "can now relay"
+			if len(warnings) > 0 {
+				outcome = "is registered"
+			}
+			defer a.Warn(warnings...)
+			return a.PrintResult(map[string]string{"account": string(login), "server": args[1]}, "server %s of account %s %s", args[1], login, outcome)
 		},
 	}
 	c.Flags().StringVar(&note, "note", "", "description of the server, visible to the customer")

@@ -199,12 +199,6 @@ func backupProgress(a *cli.App) func(wire.BackupProgress) {
 	}
 }
 
-func printWarnings(a *cli.App, warnings []string) {
-	for _, w := range warnings {
-		a.Note("warning: %s", output.Sanitize(w))
-	}
-}
-
 func formatSeconds(s float64) string { return output.Duration(time.Duration(s * float64(time.Second))) }
 
 func backupCreate(a *cli.App) *cobra.Command {
@@ -259,6 +253,6 @@ func printBackupCreated(a *cli.App, b *wire.BackupCreated) error {
 		output.Size(b.Bytes), output.Size(b.WrittenBytes), formatSeconds(b.Seconds)); err != nil {
 		return err
 	}
-	printWarnings(a, b.Warnings)
+	a.Warn(b.Warnings...)
 	return lostChunksError(node.BackupInfo{Node: b.Node, LostChunks: uint64(b.LostChunks)})
 }

@@ -135,7 +135,7 @@ func pruneBackups(ctx context.Context, a *cli.App, repo *localRepo, r wire.Prune
 			return wire.BackupsPruned{}, backup.ErrTestCopy
 		}
 		if err := node.UnlockRepo(a.Host, repo.conf.Node, &repo.Repo); err != nil && !r.DryRun {
-			printWarnings(a, []string{"the policy cannot prefer the backups that you can decrypt: " + err.Error()})
+			a.Warn("the policy cannot prefer the backups that you can decrypt: " + err.Error())
 		}
 		if !r.DryRun {
 			defer repo.notifyServer(ctx, a)
@@ -154,7 +154,7 @@ func pruneBackups(ctx context.Context, a *cli.App, repo *localRepo, r wire.Prune
 }
 
 func printBackupsPruned(a *cli.App, r wire.BackupsPruned) error {
-	defer printWarnings(a, r.Warnings)
+	defer a.Warn(r.Warnings...)
 	if a.JSON() {
 		return a.PrintJSON(r)
 	}

@@ -194,7 +194,7 @@ func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.Resto
 	if err != nil {
 		return err
 	}
-	if o.Warn = func(text string) { printWarnings(a, []string{text}) }; toObjects {
+	if o.Warn = func(text string) { a.Warn([]string{text}...) }; toObjects {
 		if err := node.RestoreIntoObjects(ctx, a.Host, conf.Objects, a.Getenv, &o); err != nil {
 			return err
 		}
@@ -215,7 +215,7 @@ func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.Resto
 		conf.Node.DataDir, output.Sanitize(r.Backup.ID), output.Sanitize(r.Backup.Cluster), output.Timestamp(r.Backup.At), f.startAdvice(a, o.TestCopy)); err != nil {
 		return err
 	}
-	printWarnings(a, r.Warnings)
+	a.Warn(r.Warnings...)
 	printRestoreNotes(a, o.SuspendDelivery, o.TestCopy)
 	if !toObjects && !o.TestCopy {
 		printObjectsNote(a, conf)

@@ -91,7 +91,7 @@ func printBackupsVerified(a *cli.App, r wire.BackupsVerified) (err error) {
 	if err != nil {
 		return err
 	}
-	printWarnings(a, r.Warnings)
+	a.Warn(r.Warnings...)
 	if !r.OK {
 		bad := len(slices.DeleteFunc(slices.Clone(r.Backups), func(b wire.VerifiedBackup) bool { return b.OK }))
 		err := fmt.Errorf("%s has problems that affect %d of %s", r.Repo, bad, output.Plural(int64(len(r.Backups)), "backup"))

@@ -36,7 +36,7 @@ deletes objects that only the other server needs. Its backups are kept.`,
 			if err != nil {
 				return err
 			}
-			defer printWarnings(a, adoption.Warnings)
+			defer a.Warn(adoption.Warnings...)
 			next := "bsmtpd backup create"
 			if s.Location != "" {
 				next = `bsmtpd objects repair" and "` + next

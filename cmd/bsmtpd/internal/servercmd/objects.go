@@ -209,7 +209,7 @@ only if the whole store is permanently lost; it is refused while the store is re
 
 // printObjectsRestored prints the result of a restore or repair. intact is the text for a store without damage.
 func printObjectsRestored(a *cli.App, r *wire.ObjectsRestored, intact string) error {
-	printWarnings(a, r.Warnings)
+	a.Warn(r.Warnings...)
 	text := "nothing was restored"
 	switch {
 	case r.Chunks > 0:
