@@ -21,5 +21,5 @@ func reportMessage(req *web.Request) error {
 	case err != nil:
 		return err
 	}
-	return req.RedirectWithNote(messageURL, web.Note{Kind: "ok", Text: req.Text("report.done-" + result.As)})
+	return req.Confirm(messageURL, req.Text("report.done-"+result.As))
 }

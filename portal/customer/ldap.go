@@ -54,7 +54,7 @@ func updateLDAP(req *web.Request) error {
 		if err := req.API.RemoveLDAP(req.Ctx, p.Domain); err != nil {
 			return err
 		}
-		return req.RedirectWithNote(domainURL+"/addresses", web.Note{Kind: "ok", Text: req.Text("ldap.removed")})
+		return req.Confirm(domainURL+"/addresses", req.Text("ldap.removed"))
 	case "sync", "accept":
 		_, err = req.API.SyncLDAP(req.Ctx, p.Domain, wire.SyncLDAP{AcceptShrink: do == "accept"})
 	default:

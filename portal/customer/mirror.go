@@ -96,9 +96,9 @@ func updateMirror(req *web.Request) error {
 	case err != nil:
 		return err
 	case set.Password != "":
-		return req.RedirectWithNote(mirrorPath(req), web.Note{Kind: "ok", Text: req.Text("mirror.enabled")})
+		return req.Confirm(mirrorPath(req), req.Text("mirror.enabled"))
 	}
-	return req.RedirectWithNote(mirrorPath(req), web.Note{Kind: "ok", Text: req.Text("mirror.retention-saved")})
+	return req.Confirm(mirrorPath(req), req.Text("mirror.retention-saved"))
 }
 
 func disableMirror(req *web.Request) error {
@@ -205,11 +205,11 @@ func deliverAgain(req *web.Request) error {
 	case err != nil:
 		return err
 	case count.Send == 0:
-		return req.RedirectWithNote(p.MessageURL, web.Note{Kind: "look", Text: req.Text("timeline.resend-queued")})
+		return req.Caution(p.MessageURL, req.Text("timeline.resend-queued"))
 	case resend.DryRun:
 		return req.Render("customer-history-resend", p)
 	default:
-		return req.RedirectWithNote(p.MessageURL, web.Note{Kind: "ok", Text: req.Text("mirror.sending", "count", count.Send)})
+		return req.Confirm(p.MessageURL, req.Text("mirror.sending", "count", count.Send))
 	}
 	return req.RenderStatus("customer-history-resend", http.StatusUnprocessableEntity, p)
 }

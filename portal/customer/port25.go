@@ -60,7 +60,7 @@ func requestException(req *web.Request) error {
 	if err := req.API.RequestPort25(req.Ctx, req.Login(), web.Port25RequestForm(req)); err != nil {
 		return renderPort25(req, localizeError(req, err, "port25.too-many"))
 	}
-	return req.RedirectWithNote(req.Base+"/port25", web.Note{Kind: "ok", Text: req.Text("port25.requested")})
+	return req.Confirm(req.Base+"/port25", req.Text("port25.requested"))
 }
 
 func answerQuestion(req *web.Request) error {
@@ -70,14 +70,14 @@ func answerQuestion(req *web.Request) error {
 	if err := req.API.AnswerPort25(req.Ctx, req.Login(), web.Port25AnswerForm(req)); err != nil {
 		return renderPort25(req, localizeError(req, err, "port25.too-many"))
 	}
-	return req.RedirectWithNote(req.Base+"/port25", web.Note{Kind: "ok", Text: req.Text("port25.answered")})
+	return req.Confirm(req.Base+"/port25", req.Text("port25.answered"))
 }
 
 func startRelayTest(req *web.Request) error {
 	if err := req.API.TestRelay(req.Ctx, req.Login(), web.RelayTestForm(req)); err != nil {
 		return renderPort25(req, localizeError(req, err, "port25.too-often"))
 	}
-	return req.RedirectWithNote(req.Base+"/port25", web.Note{Kind: "ok", Text: req.Text("port25.test-begins")})
+	return req.Confirm(req.Base+"/port25", req.Text("port25.test-begins"))
 }
 
 func renderCase(req *web.Request, formErr error) (err error) {
@@ -98,5 +98,5 @@ func replyToCase(req *web.Request) error {
 	if err := req.API.CommentOnCase(req.Ctx, req.Login(), web.CaseNumber(req), wire.PutPort25Note{Text: req.Form("text")}); err != nil {
 		return renderCase(req, localizeError(req, err, "case.full"))
 	}
-	return req.RedirectWithNote(fmt.Sprint(req.Base, "/port25/cases/", web.CaseNumber(req)), web.Note{Kind: "ok", Text: req.Text("case.answered")})
+	return req.Confirm(fmt.Sprint(req.Base, "/port25/cases/", web.CaseNumber(req)), req.Text("case.answered"))
 }

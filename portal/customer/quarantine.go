@@ -121,7 +121,7 @@ func actOnQuarantine(req *web.Request) error {
 	}
 	returnURL := strings.TrimSuffix(req.Base+"/quarantine?"+req.Form("back"), "?")
 	if len(a.IDs) == 0 && a.Filter == nil {
-		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.none-selected")})
+		return req.Caution(returnURL, req.Text("quarantine.none-selected"))
 	}
 	if a.Filter != nil && a.At.IsZero() || a.Action == "release" && req.Form("all") != "let" {
 		preview, err := req.API.ActOnQuarantine(req.Ctx, wire.Action{Action: a.Action, IDs: a.IDs, Filter: a.Filter, DryRun: true}, nil)
@@ -129,7 +129,7 @@ func actOnQuarantine(req *web.Request) error {
 			return err
 		}
 		if a.Filter != nil && preview.Done == 0 {
-			return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.not-done-why")})
+			return req.Caution(returnURL, req.Text("quarantine.not-done-why"))
 		}
 		if preview.Unsafe > 0 || a.Filter != nil {
 			selection.Set("back", req.Form("back"))

@@ -48,7 +48,7 @@ func addAddress(req *web.Request) error {
 	if added.Request != nil {
 		key = "sending.requested"
 	}
-	return req.RedirectWithNote(req.Base+"/sending", web.Note{Kind: "ok", Text: req.Text(key, "server", added.Server)})
+	return req.Confirm(req.Base+"/sending", req.Text(key, "server", added.Server))
 }
 
 // addSendingAccount creates a sending account. Like generateSecret, it shows the password only in the response.
@@ -67,7 +67,7 @@ func withdrawRequest(req *web.Request) error {
 	if err := req.API.WithdrawRelayRequest(req.Ctx, req.Login(), req.Form("request")); err != nil {
 		return renderServerError(req, "withdraw", err)
 	}
-	return req.RedirectWithNote(req.Base+"/sending", web.Note{Kind: "ok", Text: req.Text("sending.withdrawn", "server", req.Form("request"))})
+	return req.Confirm(req.Base+"/sending", req.Text("sending.withdrawn", "server", req.Form("request")))
 }
 
 // removeServerPage is the template data for confirming the removal of a server.
@@ -93,5 +93,5 @@ func removeServer(req *web.Request) error {
 	if err := req.API.RemoveRelayServer(req.Ctx, req.Login(), req.Form("server")); err != nil {
 		return renderServerError(req, "remove", err)
 	}
-	return req.RedirectWithNote(req.Base+"/sending", web.Note{Kind: "ok", Text: req.Text("sending.removed", "server", req.Form("server"))})
+	return req.Confirm(req.Base+"/sending", req.Text("sending.removed", "server", req.Form("server")))
 }

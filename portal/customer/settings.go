@@ -197,5 +197,5 @@ func placeOrder(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("order.done")})
+	return req.Confirm(req.Base+"/settings", req.Text("order.done"))
 }

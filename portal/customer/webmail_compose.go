@@ -83,7 +83,7 @@ func showCompose(req *web.Request) (err error) {
 	switch req.Query("mode") {
 	case "edit":
 		if p.DraftMessage, err = req.API.OpenDraft(req.Ctx, ref); mail.KindOf(err) == mail.NotFound {
-			return req.RedirectWithNote(p.draftsPath(req), web.Note{Kind: "look", Text: req.Text("compose.draft-gone")})
+			return req.Caution(p.draftsPath(req), req.Text("compose.draft-gone"))
 		}
 	case "forward":
 		p.DraftMessage, err = req.API.ForwardDraft(req.Ctx, ref)
@@ -161,7 +161,7 @@ func submitCompose(req *web.Request) error {
 			if action == "attach" {
 				target += "#attachments"
 			}
-			return req.RedirectWithNote(target, web.Note{Kind: "ok", Text: req.Text("compose.saved")})
+			return req.Confirm(target, req.Text("compose.saved"))
 		}
 		p.explain(req, err)
 		if p.Error = req.Text("compose.not-saved"); mail.KindOf(err) == mail.OverQuota {

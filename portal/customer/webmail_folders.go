@@ -174,7 +174,7 @@ func addFolder(req *web.Request) error {
 	errorKey := map[mail.Kind]string{mail.Exists: "folder.exists", mail.Invalid: "folder.no-name", mail.Limit: "folder.too-many"}[mail.KindOf(err)]
 	switch {
 	case err == nil:
-		return req.RedirectWithNote(folderPath(req, f.ID), web.Note{Kind: "ok", Text: req.Text("folder.created")})
+		return req.Confirm(folderPath(req, f.ID), req.Text("folder.created"))
 	case errorKey == "":
 		return err
 	}
@@ -203,11 +203,11 @@ func actOnMessages(req *web.Request) error {
 	returnURL := strings.TrimSuffix(folderPath(req, nav.Folder.ID)+"?"+q.Encode(), "?")
 	switch {
 	case len(a.UIDs) == 0:
-		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.none-selected")})
+		return req.Caution(returnURL, req.Text("quarantine.none-selected"))
 	case req.Form("uid_validity") != "" && parseNumber(req.Form("uid_validity")) != int64(nav.Folder.UIDValidity): // the UIDs now name other messages
 		return req.RedirectWithNote(returnURL, web.Note{Kind: "wrong", Text: req.Text("messages.renumbered")})
 	case a.Action == "move" && a.To == 0:
-		return req.RedirectWithNote(req.Referrer(returnURL), web.Note{Kind: "look", Text: req.Text("messages.no-folder")})
+		return req.Caution(req.Referrer(returnURL), req.Text("messages.no-folder"))
 	case req.Form("sure") == "" && (a.Action == "delete" || a.Action == "trash" && nav.Folder.ConfirmsDelete()):
 		return req.Render("customer-webmail-delete", &confirmDeletePage{web.Frame{Title: nav.Folder.Label, Current: "mail"}, nav.Folder, a.UIDs, returnURL, q.Encode()})
 	}

@@ -40,7 +40,7 @@ func createLinks(req *web.Request) error {
 		return renderCreateError(req, err)
 	}
 	if len(p.Links) == 0 {
-		return req.RedirectWithNote(p.PageURL, web.Note{Kind: "look", Text: req.Text("inbox-links.nothing-waits")})
+		return req.Caution(p.PageURL, req.Text("inbox-links.nothing-waits"))
 	}
 	if request.Waiting {
 		p.CSV = base64.StdEncoding.EncodeToString(linksCSV(p.Links, req.Site.Zone))

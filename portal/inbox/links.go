@@ -92,7 +92,7 @@ func revokeLinks(req *web.Request) error {
 		return err
 	}
 	if result.Revoked == 0 {
-		return req.RedirectWithNote(p.PageURL, web.Note{Kind: "look", Text: req.Text("inbox-links.already-ended")})
+		return req.Caution(p.PageURL, req.Text("inbox-links.already-ended"))
 	}
-	return req.RedirectWithNote(p.PageURL, web.Note{Kind: "ok", Text: req.Text("inbox-links.revoked", "count", result.Revoked)})
+	return req.Confirm(p.PageURL, req.Text("inbox-links.revoked", "count", result.Revoked))
 }

@@ -86,7 +86,7 @@ func addPasskey(req *web.Request) error {
 	kind := mail.KindOf(err)
 	switch {
 	case err == nil:
-		return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("passkey.added", "name", p.Name)})
+		return req.Confirm("/me", req.Text("passkey.added", "name", p.Name))
 	case kind == mail.Invalid:
 		p.Error = "name"
 	case kind == mail.Exists:

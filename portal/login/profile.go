@@ -209,7 +209,7 @@ func disableTOTP(req *web.Request) error {
 	err := req.API.Disable2FA(req.Ctx, req.Form("code"))
 	switch kind := mail.KindOf(err); {
 	case err == nil || kind == mail.NotFound:
-		return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("profile.factor-removed")})
+		return req.Confirm("/me", req.Text("profile.factor-removed"))
 	case kind == mail.Denied:
 		return renderProfile(req, http.StatusUnprocessableEntity, &profilePage{CodeError: req.Text("code.wrong")})
 	case mail.CodeOf(err) == mail.CodeTooManyWrongCodes:

@@ -167,5 +167,5 @@ func removeGroup(req *web.Request) error {
 	if err := req.API.RemoveForwardOfKind(req.Ctx, req.Form("group"), wire.ForwardGroup); err != nil {
 		return err
 	}
-	return req.RedirectWithNote(req.Base+"/groups", web.Note{Kind: "ok", Text: req.Text("groups.removed", "address", req.Form("group"))})
+	return req.Confirm(req.Base+"/groups", req.Text("groups.removed", "address", req.Form("group")))
 }

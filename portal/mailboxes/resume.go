@@ -23,10 +23,10 @@ func resume(req *web.Request, back string) error {
 	request := wire.ResumeForward{To: []mail.Address{mail.Address(to)}, Kind: req.Form("kind")}
 	_, err := req.API.ResumeForward(req.Ctx, req.Form("from"), request)
 	if kind := mail.KindOf(err); kind == mail.Invalid || kind == mail.Conflict {
-		return req.RedirectWithNote(back, web.Note{Kind: "look", Text: req.Text("forward.resume-failed", "address", to)})
+		return req.Caution(back, req.Text("forward.resume-failed", "address", to))
 	}
 	if err != nil {
 		return err
 	}
-	return req.RedirectWithNote(back, web.Note{Kind: "ok", Text: req.Text("forward.resumed", "address", to)})
+	return req.Confirm(back, req.Text("forward.resumed", "address", to))
 }

@@ -116,7 +116,7 @@ func removePassword(req *web.Request) error {
 	if err := req.API.RemovePassword(req.Ctx, login, req.Form("for") == "atrn"); err != nil {
 		return confirmRemovePassword(req, err)
 	}
-	return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: "Password removed."})
+	return req.Confirm(customerPath(login)+"/access", "Password removed.")
 }
 
 func endCustomerSessions(req *web.Request) error {
@@ -149,7 +149,7 @@ func reset2FA(req *web.Request) error {
 	if err := req.API.Reset2FA(req.Ctx, "account/"+string(login), req.Form("reason")); err != nil {
 		return confirmReset2FA(req, err)
 	}
-	return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: "Two-factor authentication reset."})
+	return req.Confirm(customerPath(login)+"/access", "Two-factor authentication reset.")
 }
 
 func setPartner(req *web.Request) error {
@@ -166,7 +166,7 @@ func setPartner(req *web.Request) error {
 	if req.Form("partner") != "" {
 		text = req.Form("partner") + " now has access to this customer’s portal."
 	}
-	return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: text})
+	return req.Confirm(customerPath(login)+"/access", text)
 }
 
 // forwardsPage is the template data of a customer's list of forwards.
@@ -239,5 +239,5 @@ func removeForward(req *web.Request) error {
 	if err := req.API.RemoveForwardOfKind(req.Ctx, req.Form("from"), req.Form("kind")); err != nil {
 		return confirmRemoveForward(req, err)
 	}
-	return req.RedirectWithNote("/customers/"+url.PathEscape(req.HTTP.PathValue("login"))+"/forwards", web.Note{Kind: "ok", Text: "Forward removed."})
+	return req.Confirm("/customers/"+url.PathEscape(req.HTTP.PathValue("login"))+"/forwards", "Forward removed.")
 }

@@ -131,7 +131,7 @@ func updateFilter(req *web.Request) error {
 		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: plural(len(changes), "setting") + " saved.",
 			Undo: req.Referrer(customerPath(login) + "/filter"), UndoLabel: "Review filter settings", Advice: "Warning: " + current.NoEffect + "."})
 	}
-	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Filter updated: " + plural(len(changes), "setting") + " saved."})
+	return req.Confirm(customerPath(login), "Filter updated: "+plural(len(changes), "setting")+" saved.")
 }
 
 // routeForm is the template data of the form that tests and changes a route.

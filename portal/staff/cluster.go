@@ -164,7 +164,7 @@ func revokeToken(req *web.Request) error {
 	if err := req.API.RevokeClusterToken(req.Ctx, req.Form("id")); err != nil {
 		return renderClusterError(req, err)
 	}
-	return req.RedirectWithNote("/cluster", web.Note{Kind: "ok", Text: "Token revoked."})
+	return req.Confirm("/cluster", "Token revoked.")
 }
 
 func confirmTransfer(req *web.Request, formErr error) error {
@@ -184,7 +184,7 @@ func transferLeadership(req *web.Request) error {
 	if err != nil {
 		return confirmTransfer(req, err)
 	}
-	return req.RedirectWithNote("/cluster", web.Note{Kind: "ok", Text: l.Leader + " is now the leader."})
+	return req.Confirm("/cluster", l.Leader+" is now the leader.")
 }
 
 func confirmRemoveNode(req *web.Request, formErr error) error {
@@ -204,7 +204,7 @@ func removeNode(req *web.Request) error {
 	if err != nil {
 		return confirmRemoveNode(req, err)
 	}
-	return req.RedirectWithNote("/cluster", web.Note{Kind: "ok", Text: req.HTTP.PathValue("node") + " was removed from the cluster."})
+	return req.Confirm("/cluster", req.HTTP.PathValue("node")+" was removed from the cluster.")
 }
 
 func confirmRotateCA(req *web.Request, formErr error) error {
@@ -223,5 +223,5 @@ func rotateCA(req *web.Request) error {
 	if err != nil {
 		return confirmRotateCA(req, err)
 	}
-	return req.RedirectWithNote("/cluster", web.Note{Kind: "ok", Text: "Cluster keys rotated."})
+	return req.Confirm("/cluster", "Cluster keys rotated.")
 }

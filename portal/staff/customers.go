@@ -122,12 +122,12 @@ func addCustomer(req *web.Request) error {
 	path := "/customers/" + url.PathEscape(strings.ToLower(string(a.Login)))
 	domain := req.Form("domain")
 	if domain == "" {
-		return req.RedirectWithNote(path, web.Note{Kind: "ok", Text: "Customer added. Add a domain to start receiving mail."})
+		return req.Confirm(path, "Customer added. Add a domain to start receiving mail.")
 	}
 	if _, err := req.API.AddDomain(req.Ctx, wire.Domain{Name: mail.Domain(domain), Login: a.Login}); err != nil {
 		return req.RedirectWithNote(path, web.Note{Kind: "look", Text: "Customer added, but the domain could not be added: " + err.Error(), Undo: path + "/domains/new", UndoLabel: "Add domain"})
 	}
-	return req.RedirectWithNote(path, web.Note{Kind: "ok", Text: "Customer and domain added. Point the domain’s MX records here to start receiving mail."})
+	return req.Confirm(path, "Customer and domain added. Point the domain’s MX records here to start receiving mail.")
 }
 
 // parseSize parses a field's size with an optional unit and returns it in bytes. It returns 0 for empty text.
@@ -215,7 +215,7 @@ func removeCustomer(req *web.Request) error {
 	if err != nil {
 		return renderConfirmation(req, p, err)
 	}
-	return req.RedirectWithNote("/customers", web.Note{Kind: "ok", Text: "Customer " + string(login) + " removed."})
+	return req.Confirm("/customers", "Customer "+string(login)+" removed.")
 }
 
 // viewAsCustomer lets the staff user's session view a customer's portal, and redirects there.

@@ -191,7 +191,7 @@ func removeDomain(req *web.Request) error {
 	if err := req.API.RemoveDomain(req.Ctx, d.Name); err != nil {
 		return confirmRemoveDomain(req, err)
 	}
-	return req.RedirectWithNote(customerPath(d.Login), web.Note{Kind: "ok", Text: "Domain " + string(d.Name) + " removed."})
+	return req.Confirm(customerPath(d.Login), "Domain "+string(d.Name)+" removed.")
 }
 
 // updateRecipients clears cached recipient verification results or edits the domain's recipient list.
@@ -241,7 +241,7 @@ func addDKIMKey(req *web.Request) error {
 	if _, err := req.API.AddDKIM(req.Ctx, string(d.Name), wire.AddDKIM{Ed25519: req.Form("ed25519") != ""}); err != nil {
 		return renderDomainError(req, err, "dkim")
 	}
-	return req.RedirectWithNote(domainPath(d.Login, d.Name)+"#dkim", web.Note{Kind: "ok", Text: "DKIM key created. It becomes active once its DNS records are published."})
+	return req.Confirm(domainPath(d.Login, d.Name)+"#dkim", "DKIM key created. It becomes active once its DNS records are published.")
 }
 
 func confirmDKIMChange(req *web.Request, formErr error, remove bool) error {
@@ -270,7 +270,7 @@ func activateDKIMKey(req *web.Request) error {
 	if err := req.API.ActivateDKIM(req.Ctx, string(d.Name), req.Form("selector"), true); err != nil {
 		return confirmDKIMChange(req, err, false)
 	}
-	return req.RedirectWithNote(domainPath(d.Login, d.Name)+"#dkim", web.Note{Kind: "ok", Text: "DKIM key " + req.Form("selector") + " activated."})
+	return req.Confirm(domainPath(d.Login, d.Name)+"#dkim", "DKIM key "+req.Form("selector")+" activated.")
 }
 
 func removeDKIMKey(req *web.Request) error {
@@ -281,5 +281,5 @@ func removeDKIMKey(req *web.Request) error {
 	if err := req.API.RemoveDKIM(req.Ctx, string(d.Name), req.Form("selector")); err != nil {
 		return confirmDKIMChange(req, err, true)
 	}
-	return req.RedirectWithNote(domainPath(d.Login, d.Name)+"#dkim", web.Note{Kind: "ok", Text: "DKIM key removed."})
+	return req.Confirm(domainPath(d.Login, d.Name)+"#dkim", "DKIM key removed.")
 }

@@ -141,11 +141,11 @@ func deliverAgain(req *web.Request) error {
 	case err != nil && resend.DryRun:
 		return err
 	case err == nil && count.Send == 0:
-		return req.RedirectWithNote(p.Back, web.Note{Kind: "look", Text: "This message is already waiting for delivery."})
+		return req.Caution(p.Back, "This message is already waiting for delivery.")
 	case err != nil:
 		return req.RenderFormError("message-resend", p, &p.Fields, err)
 	case resend.DryRun:
 		return req.Render("message-resend", p)
 	}
-	return req.RedirectWithNote(p.Back, web.Note{Kind: "ok", Text: "The message is being delivered again. It gets a new entry in the history."})
+	return req.Confirm(p.Back, "The message is being delivered again. It gets a new entry in the history.")
 }

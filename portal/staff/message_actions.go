@@ -252,7 +252,7 @@ func showAction(req *web.Request) error {
 
 // redirectNoSelection returns to the list with a note that nothing is selected.
 func redirectNoSelection(req *web.Request) error {
-	return req.RedirectWithNote(req.Referrer("/queues"), web.Note{Kind: "look", Text: "Nothing is selected. Select some rows, or “Select all matches”."})
+	return req.Caution(req.Referrer("/queues"), "Nothing is selected. Select some rows, or “Select all matches”.")
 }
 
 // confirmAction shows the selected messages and the effects of the action, and asks for confirmation.

@@ -93,7 +93,7 @@ func extendRule(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.RedirectWithNote(ruleLink(r.ID), web.Note{Kind: "ok", Text: "Rule expiration updated."})
+	return req.Confirm(ruleLink(r.ID), "Rule expiration updated.")
 }
 
 func confirmEndRule(req *web.Request, formErr error) error {
@@ -121,7 +121,7 @@ func endRule(req *web.Request) error {
 		return confirmEndRule(req, err)
 	}
 	if r.Action == "hold" && r.HasLeftoverHolds() {
-		return req.RedirectWithNote(ruleLink(r.ID), web.Note{Kind: "look", Text: "The rule has ended. Held mail stays on hold until you release or remove it."})
+		return req.Caution(ruleLink(r.ID), "The rule has ended. Held mail stays on hold until you release or remove it.")
 	}
-	return req.RedirectWithNote("/rules", web.Note{Kind: "ok", Text: fmt.Sprintf("Rule %d has ended.", r.ID)})
+	return req.Confirm("/rules", fmt.Sprintf("Rule %d has ended.", r.ID))
 }

@@ -73,7 +73,7 @@ func acceptExport(req *web.Request) error {
 	if err := req.API.AcceptExport(req.Ctx); err != nil {
 		return err
 	}
-	return req.RedirectWithNote("/port25", web.Note{Kind: "ok", Text: "The list is available to firewalls again."})
+	return req.Confirm("/port25", "The list is available to firewalls again.")
 }
 
 func port25Target(req *web.Request) (login mail.Login, path string) {
@@ -114,7 +114,7 @@ func port25Handler(apply func(*web.Request, mail.Login) (string, error)) web.Han
 		if err != nil {
 			return renderPort25Error(req, err)
 		}
-		return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: text})
+		return req.Confirm(base, text)
 	}
 }
 
@@ -180,7 +180,7 @@ func fileComplaint(req *web.Request) error {
 	if c.IsTruncated() {
 		text += " The complaint was too long and has been truncated."
 	}
-	return req.RedirectWithNote(fmt.Sprint(base, "/cases/", c.Number), web.Note{Kind: "ok", Text: text})
+	return req.Confirm(fmt.Sprint(base, "/cases/", c.Number), text)
 }
 
 func confirmDisconnect(req *web.Request, formErr error) error {
@@ -201,7 +201,7 @@ func disconnect(req *web.Request) error {
 	if !result.Was {
 		return req.Caution(base, "Nothing was disconnected: the NAS did not find the session, or expects different session attributes.")
 	}
-	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Session disconnected."})
+	return req.Confirm(base, "Session disconnected.")
 }
 
 func renderCase(req *web.Request, formErr error) (err error) {
@@ -223,7 +223,7 @@ func commentOnCase(req *web.Request) error {
 	if err := req.API.CommentOnCase(req.Ctx, login, web.CaseNumber(req), wire.PutPort25Note{Text: req.Form("text"), Customer: req.Form("answer") != ""}); err != nil {
 		return renderCase(req, err)
 	}
-	return req.RedirectWithNote(fmt.Sprint(base, "/cases/", web.CaseNumber(req)), web.Note{Kind: "ok", Text: "Comment added."})
+	return req.Confirm(fmt.Sprint(base, "/cases/", web.CaseNumber(req)), "Comment added.")
 }
 
 func closeCase(req *web.Request) error {
@@ -254,7 +254,7 @@ func closeLine(req *web.Request) error {
 	if err := req.API.CloseLine(req.Ctx, login, web.CaseNumber(req), wire.CloseLine{Reason: req.Form("reason")}); err != nil {
 		return confirmCloseLine(req, err)
 	}
-	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Line closed."})
+	return req.Confirm(base, "Line closed.")
 }
 
 func confirmReopenLine(req *web.Request, formErr error) error {
@@ -271,5 +271,5 @@ func reopenLine(req *web.Request) error {
 	if err := req.API.ReopenLine(req.Ctx, login, wire.ReopenLine{Reason: req.Form("reason")}); err != nil {
 		return confirmReopenLine(req, err)
 	}
-	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Line reopened."})
+	return req.Confirm(base, "Line reopened.")
 }

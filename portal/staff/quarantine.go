@@ -115,7 +115,7 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 		return err
 	}
 	if len(a.IDs) == 0 && a.Filter == nil {
-		return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: "Select messages first, or choose all matching messages."})
+		return req.Caution(quarantineURL(req), "Select messages first, or choose all matching messages.")
 	}
 	if a.Action != "release" && a.Action != "remove" {
 		return web.NotFound()
@@ -162,11 +162,11 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 	if result.Barred > 0 {
 		barred := "Your role can release only spam. Ask an operator about " + plural(result.Barred, "selected message") + "."
 		if p.Effects = append(p.Effects, barred); result.Done == 0 {
-			return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: barred})
+			return req.Caution(quarantineURL(req), barred)
 		}
 	}
 	if result.Done == 0 {
-		return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: "The selected messages are no longer in quarantine."})
+		return req.Caution(quarantineURL(req), "The selected messages are no longer in quarantine.")
 	}
 	req.HTTP.ParseForm()
 	for _, name := range append([]string{"do", "learn", "all", "id"}, quarantineFilterFields...) {

@@ -117,7 +117,7 @@ func removeServer(req *web.Request) error {
 	if err := req.API.RemoveRelayServer(req.Ctx, login, req.Form("server")); err != nil {
 		return confirmRemoveServer(req, err)
 	}
-	return req.RedirectWithNote(customerPath(login)+"/relay", web.Note{Kind: "ok", Text: req.Form("server") + " removed."})
+	return req.Confirm(customerPath(login)+"/relay", req.Form("server")+" removed.")
 }
 
 // reputationTexts holds the heading and effect of the confirmation page for each status that an operator can give a

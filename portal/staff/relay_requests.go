@@ -50,5 +50,5 @@ func decideRelayRequest(req *web.Request) error {
 	if err := req.API.DecideRelayRequest(req.Ctx, mail.Login(req.HTTP.PathValue("login")), req.Form("address"), decision); err != nil {
 		return confirmRelayDecision(req, err)
 	}
-	return req.RedirectWithNote(requestsPath, web.Note{Kind: "ok", Text: "Request for " + req.Form("address") + " " + decision.Decision + "d. The customer is notified."})
+	return req.Confirm(requestsPath, "Request for "+req.Form("address")+" "+decision.Decision+"d. The customer is notified.")
 }

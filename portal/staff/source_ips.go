@@ -112,5 +112,5 @@ func withdrawAnnouncement(req *web.Request) error {
 	if err := req.API.Withdraw(req.Ctx, address, req.Form("reason")); err != nil {
 		return confirmWithdrawal(req, err)
 	}
-	return req.RedirectWithNote("/cluster/sources", web.Note{Kind: "ok", Text: "Announcement of " + address + " withdrawn."})
+	return req.Confirm("/cluster/sources", "Announcement of "+address+" withdrawn.")
 }

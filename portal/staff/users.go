@@ -231,7 +231,7 @@ func updateUser(req *web.Request) error {
 		if err := req.API.RemoveUser(req.Ctx, name, reason); err != nil {
 			return err
 		}
-		return req.RedirectWithNote("/people", web.Note{Kind: "ok", Text: "User " + name + " removed."})
+		return req.Confirm("/people", "User "+name+" removed.")
 	case "factor":
 		return req.ConfirmRemoval(returnURL, "Two-factor authentication reset for "+name+".", req.API.Reset2FA(req.Ctx, "person/"+name, reason))
 	case "passkeys":
@@ -267,5 +267,5 @@ func assignCustomer(req *web.Request, name, returnURL string) error {
 	if err != nil {
 		return err
 	}
-	return req.RedirectWithNote(returnURL, web.Note{Kind: "ok", Text: login + suffix})
+	return req.Confirm(returnURL, login+suffix)
 }

@@ -155,13 +155,13 @@ func deliverWebhook(req *web.Request) error {
 	c, err := req.API.TestWebhook(req.Ctx, newEventsFrame(req).Login, webhookNumber(req), req.Form("event"))
 	switch {
 	case mail.KindOf(err) == mail.NotFound && req.Form("event") != "":
-		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.expired")})
+		return req.Caution(webhookPath(req), req.Text("events.expired"))
 	case mail.KindOf(err) == mail.Limit:
-		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.too-often")})
+		return req.Caution(webhookPath(req), req.Text("events.too-often"))
 	case err != nil:
 		return renderWebhook(req, &webhookPage{}, err)
 	case c.Taken:
-		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "ok", Text: req.Text("events.delivered")})
+		return req.Confirm(webhookPath(req), req.Text("events.delivered"))
 	}
 	return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "wrong", Text: req.Text("events.delivery-failed")})
 }
@@ -170,13 +170,13 @@ func resumeWebhook(req *web.Request) error {
 	if _, err := req.API.ResumeWebhook(req.Ctx, newEventsFrame(req).Login, webhookNumber(req), wire.ResumeWebhook{URL: req.Form("url"), After: req.Form("after")}); err != nil {
 		return renderWebhook(req, &webhookPage{}, err)
 	}
-	return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "ok", Text: req.Text("events.resumed")})
+	return req.Confirm(webhookPath(req), req.Text("events.resumed"))
 }
 
 func removeWebhook(req *web.Request) error {
 	f := newEventsFrame(req)
 	if req.Form("sure") == "" {
-		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.confirm-required")})
+		return req.Caution(webhookPath(req), req.Text("events.confirm-required"))
 	}
 	return req.ConfirmRemoval(f.PageURL, req.Text("events.removed"), req.API.RemoveWebhook(req.Ctx, f.Login, webhookNumber(req)))
 }
