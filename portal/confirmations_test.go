@@ -126,6 +126,7 @@ func TestSettingConfirmationsAreMadeFromTheResult(t *testing.T) {
 		{staff, customer + "/port25/cases/1/close", "reason=clean", "ok", "blocks lifted"},
 		{staff, customer + "/route", "route=127.0.0.1:9&do=anyway", "look", "failed its test"},
 		{staff, domain + "/recipients", "do=remove&who=nobody@jansen.example", "look", "Nothing was removed"},
+		{staff, customer + "/domains/new", "domain=shop.example", "ok", "Domain added"},
 		{staff, domain + "/routing", "", "", "No changes"},
 		{staff, customer + "/filter", "set-spam=reject", "look", "jansen.example"},
 		{owner, "/my/filter", "spam=tag", "look", "jansen.example"},

@@ -117,12 +117,16 @@ func (s *Search) scanDeleted(queues []spool.QueueName, after Cursor, errp *error
 		}
 		return s.scanTrash(names, after, errp)
 	}
-	rd := s.Node.Spool()
+	return paginateTrash(s.Node.Spool().Deleted, after, errp)
+}
+
+// paginateTrash yields the entries that scan finds after a cursor, reading them in pages.
+func paginateTrash(scan func(Cursor, *error) iter.Seq[spool.TrashEntry], after Cursor, errp *error) iter.Seq[spool.TrashEntry] {
 	return endpoint.Paginate(endpoint.PageSize, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
 		if last == nil {
-			return rd.Deleted(after, err)
+			return scan(after, err)
 		}
-		return rd.Deleted(spool.Item{Queue: last.Message.Queue, ID: last.Message.ID}, err)
+		return scan(Cursor{Queue: last.Message.Queue, ID: last.Message.ID}, err)
 	}, errp)
 }
 
@@ -130,12 +134,7 @@ func (s *Search) scanDeleted(queues []spool.QueueName, after Cursor, errp *error
 func (s *Search) scanTrash(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.TrashEntry] {
 	rd := s.Node.Spool()
 	if queues == nil {
-		return endpoint.Paginate(endpoint.PageSize, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
-			if last == nil {
-				return rd.Trash(after, err)
-			}
-			return rd.Trash(spool.Item{Queue: last.Message.Queue, ID: last.Message.ID}, err)
-		}, errp)
+		return paginateTrash(rd.Trash, after, errp)
 	}
 	return func(yield func(spool.TrashEntry) bool) {
 		for _, q := range queues {
@@ -146,13 +145,8 @@ func (s *Search) scanTrash(queues []spool.QueueName, after Cursor, errp *error) 
 			if q < after.Queue {
 				continue
 			}
-			entries := endpoint.Paginate(endpoint.PageSize, func(last *spool.TrashEntry, err *error) iter.Seq[spool.TrashEntry] {
-				if last == nil {
-					return rd.QueueTrash(q, from, err)
-				}
-				return rd.QueueTrash(q, last.Message.ID, err)
-			}, errp)
-			for r := range entries {
+			scan := func(c Cursor, err *error) iter.Seq[spool.TrashEntry] { return rd.QueueTrash(q, c.ID, err) }
+			for r := range paginateTrash(scan, Cursor{ID: from}, errp) {
 				if !yield(r) {
 					return
 				}

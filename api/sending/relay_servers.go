@@ -120,7 +120,8 @@ func (h *ServerHandler) putRelayServer(ctx context.Context, in *struct {
 	if isBlocked, _ := h.Node.Relay().IsBlocked(client); err != nil || !isBlocked {
 		return nil, err
 	}
-	return &WarningResponse{fmt.Sprintf("the server is still blocked; to unblock it: bsmtpd relay server set %s %s safe --reason TEXT", in.Login, in.Server)}, nil
+	const format = "the server is still blocked; to unblock it: bsmtpd relay server set %s %s safe --reason TEXT"
+	return &WarningResponse{fmt.Sprintf(format, in.Login, in.Server)}, nil
 }
 
 func (h *ServerHandler) removeRelayServer(ctx context.Context, in *endpoint.ServerPath) (*struct{}, error) {

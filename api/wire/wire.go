@@ -94,7 +94,7 @@ type Progress struct {
 
 	Senders []SenderResult `json:"senders,omitempty" doc:"the results of allow_sender so far"`
 
-	Unchanged int64 `json:"unchanged,omitempty" doc:"imports: items in done that already matched; hold, release and retry: messages not in done, because it has no effect on them"`
+	Unchanged int64 `json:"unchanged,omitempty" doc:"imports: items in done that already matched; actions: unaffected messages, which are not in done"`
 
 	Warnings []string `json:"warnings,omitempty" doc:"what still stops the mail after a release or retry, such as a hold on its queue"`
 

@@ -85,10 +85,8 @@ func setPassword(req *web.Request) error {
 		return req.RenderFormError("account-security", p, &p.Fields, err, "server", "password")
 	}
 	p.Fields = web.NewFields()
-	note := web.Note{Kind: "ok", Text: "Password changed for " + created.Name + "."}
+	note := req.SuccessNote("Password changed for "+created.Name+".", created.WarningCodes)
 	if created.Warning != "" {
-		note.Kind = "look"
-		note.Advice = "Note: " + created.Warning + "."
 		p.Note = &note
 	}
 	if created.Secret == "" {
@@ -207,7 +205,8 @@ func putForward(req *web.Request) error {
 	for _, to := range splitList(req.Form("to")) {
 		f.To = append(f.To, mail.Address(to))
 	}
-	if err := req.API.PutForward(req.Ctx, from, f); err != nil {
+	warning, err := req.API.Forward(req.Ctx, from, f)
+	if err != nil {
 		p.Fields = req.PostedFields()
 		if existing, ok := errors.AsType[*mail.FieldError](err); ok && mail.KindOf(err) == mail.Exists {
 			p.Fields.Values.Set("from", existing.Value)
@@ -222,7 +221,7 @@ func putForward(req *web.Request) error {
 			note.Undo, note.UndoLabel = path+"?"+q.Encode()+"#add", "Undo…"
 		}
 	}
-	return req.RedirectWithNote(path, note)
+	return req.RedirectWithNote(path, withWarnings(note, []string{warning}))
 }
 
 func confirmRemoveForward(req *web.Request, formErr error) error {

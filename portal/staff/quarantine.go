@@ -122,12 +122,12 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 	}
 	allows := req.HTTP.FormValue("do") == "allow"
 	if a.Filter != nil && allows {
-		return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: "To allow senders, select individual messages instead of all matches."})
+		return req.Caution(quarantineURL(req), "To allow senders, select individual messages instead of all matches.")
 	}
 	var customer mail.Login
 	if allows && !a.AllowSender {
 		if customer, err = soleCustomer(req, a.IDs); err != nil {
-			return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: "Nothing was released: " + err.Error() + "."})
+			return req.Caution(quarantineURL(req), "Nothing was released: "+err.Error()+".")
 		}
 	}
 	if a.Filter != nil && a.At.IsZero() {

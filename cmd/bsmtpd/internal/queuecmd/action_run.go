@@ -241,7 +241,7 @@ func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, tot
 		if remaining, ok := countRemaining(c.Context(), cl, action, req); ok && remaining == 0 {
 			return fmt.Errorf("interrupted, but all messages were %s", action.PastTense)
 		} else if ok {
-			return fmt.Errorf("interrupted: %s not yet %s; run the command again to finish", output.Plural(remaining, "message")+isAre(remaining), action.PastTense)
+			return fmt.Errorf("interrupted: %s not yet %s; run the command again to finish", output.Plural(remaining, "message"), action.PastTense)
 		}
 		return fmt.Errorf("interrupted: at least %s %s; run the command again to finish", output.Plural(total.Done, "message"), action.PastTense)
 	}
@@ -260,13 +260,6 @@ func (r reasonCounts) suppress(text string) bool {
 	_, reason, _ := strings.Cut(text, ": ") //textmatch: groups equal texts for display
 	r[reason]++
 	return reason != "" && r[reason] > maxErrorsPerReason
-}
-
-func isAre(n int64) string {
-	if n == 1 {
-		return " is"
-	}
-	return " are"
 }
 
 // countRemaining counts the messages that an interrupted action has not yet changed. ok is false if that cannot be
