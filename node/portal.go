@@ -40,7 +40,7 @@ var _ identity.OIDCProvider = oidcAdapter{}
 
 // BeginLogin implements identity.OIDCProvider.
 func (s oidcAdapter) BeginLogin(ctx context.Context, a wire.OIDCRequest) (out wire.OIDCRedirect, err error) {
-	out.URL, out.Keep, err = s.Issuer.AuthURL(ctx, a.Again)
+	out.URL, out.Keep, err = s.Issuer.AuthURL(ctx, a.Again, a.StandardScopes)
 	return out, err
 }
 

@@ -256,6 +256,24 @@ func TestAnOperatorManagesUsers(t *testing.T) {
 	}
 }
 
+func TestOIDCLoginRetriesWithoutARefusedScope(t *testing.T) {
+	t.Parallel()
+	issuer := harness.NewOIDCIssuer()
+	defer issuer.Close()
+	fx := startNode(t, map[string]string{"portal.oidc.issuer": issuer.URL, "portal.oidc.client_id": issuer.ClientID, "portal.oidc.secret": issuer.Secret,
+		"portal.oidc.operators": "admins"})
+	issuer.SetClaims(map[string]any{"sub": "17", "groups": []string{"admins"}}, nil)
+	for refused, want := range map[string]string{"": "openid profile email groups", "groups": "openid profile email"} {
+		issuer.RefuseScope(refused)
+		fx.newBrowser().get("/login/staff?again=1&next=/people").wantPage("/people")
+		if q := issuer.LastRequest(); q.Get("scope") != want || q.Get("prompt") != "login" {
+			t.Errorf("with the scope %q refused, the last request is %v", refused, q)
+		}
+	}
+	issuer.RefuseScope("email")
+	fx.newBrowser().get("/login/staff").wantPage("/login/issuer", "invalid_scope")
+}
+
 func TestOIDCLogin(t *testing.T) {
 	t.Parallel()
 	issuer := harness.NewOIDCIssuer()

@@ -55,6 +55,8 @@ type AttemptsLeft struct {
 // OIDCRequest is a request for the OpenID Connect authorization URL.
 type OIDCRequest struct {
 	Again bool `json:"again,omitempty" doc:"force reauthentication at the identity provider"`
+
+	StandardScopes bool `json:"standard_scopes,omitempty" doc:"omit the scope groups, after the identity provider has answered invalid_scope"`
 }
 
 // OIDCRedirect is the response to OIDCRequest, which starts an OpenID Connect login.

@@ -20,18 +20,28 @@ const oidcCookieTTL = 15 * time.Minute
 // startOIDC redirects to the OpenID Connect provider. It is reached by a link, because web.ContentSecurityPolicy
 // does not allow a form to lead to another site.
 func startOIDC(req *web.Request) error {
-	reauth := req.Query("again") != ""
-	auth, err := req.API.StartOIDCLogin(req.Ctx, wire.OIDCRequest{Again: reauth})
+	return redirectToIssuer(req, url.Values{"again": {req.Query("again")}, "next": {web.LocalPath(req.Query("next"))}})
+}
+
+// redirectToIssuer starts an authorization request. The browser keeps saved for finishOIDC.
+func redirectToIssuer(req *web.Request, saved url.Values) error {
+	auth, err := req.API.StartOIDCLogin(req.Ctx, wire.OIDCRequest{Again: saved.Get("again") != "", StandardScopes: saved.Has("standard")})
 	if err != nil {
 		return renderOIDCError(req, "/", err)
 	}
-	req.SetCookie(web.OIDCCookie, url.Values{"keep": {auth.Keep}, "again": {req.Query("again")}, "next": {web.LocalPath(req.Query("next"))}}.Encode(), oidcCookieTTL)
+	saved.Set("keep", auth.Keep)
+	req.SetCookie(web.OIDCCookie, saved.Encode(), oidcCookieTTL)
 	return req.Redirect(auth.URL)
 }
 
 // finishOIDC handles the OpenID Connect callback and starts a session. The login may have begun on another node.
 func finishOIDC(req *web.Request) error {
 	saved, err := url.ParseQuery(req.Cookie(web.OIDCCookie))
+	if req.Query("error") == "invalid_scope" && saved.Has("keep") && !saved.Has("standard") {
+		// Keycloak advertises every scope of a realm, but refuses those that the client lacks (RFC 6749 section 4.1.2.1).
+		saved.Set("standard", "yes")
+		return redirectToIssuer(req, saved)
+	}
 	req.SetCookie(web.OIDCCookie, "", 0)
 	next := web.LocalPath(saved.Get("next"))
 	if errorCode := req.Query("error"); errorCode != "" || err != nil {

@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,11 +24,12 @@ import (
 type OIDCIssuer struct {
 	URL, ClientID, Secret string
 
-	mu          sync.Mutex
-	claims      map[string]any
-	userInfo    map[string]any
-	codes       map[string]url.Values // authorization requests, by authorization code
-	lastRequest url.Values            // latest authorization request
+	mu           sync.Mutex
+	claims       map[string]any
+	userInfo     map[string]any
+	codes        map[string]url.Values // authorization requests, by authorization code
+	refusedScope string
+	lastRequest  url.Values // latest authorization request
 
 	key    *ecdsa.PrivateKey
 	server *httptest.Server
@@ -67,6 +69,13 @@ func (i *OIDCIssuer) SetClaims(token, info map[string]any) {
 	i.claims, i.userInfo = token, info
 }
 
+// RefuseScope makes the issuer answer a request for scope with invalid_scope, as Keycloak does if the client lacks it.
+func (i *OIDCIssuer) RefuseScope(scope string) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.refusedScope = scope
+}
+
 // LastRequest returns the parameters of the latest authorization request.
 func (i *OIDCIssuer) LastRequest() url.Values {
 	i.mu.Lock()
@@ -90,6 +99,10 @@ func (i *OIDCIssuer) serveAuth(w http.ResponseWriter, r *http.Request) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	q := r.URL.Query()
+	if i.refusedScope != "" && strings.Contains(q.Get("scope"), i.refusedScope) {
+		http.Redirect(w, r, q.Get("redirect_uri")+"?"+url.Values{"error": {"invalid_scope"}, "state": {q.Get("state")}}.Encode(), http.StatusFound)
+		return
+	}
 	code := "code" + strconv.Itoa(len(i.codes))
 	i.lastRequest, i.codes[code] = q, q
 	http.Redirect(w, r, q.Get("redirect_uri")+"?"+url.Values{"code": {code}, "state": {q.Get("state")}}.Encode(), http.StatusFound)

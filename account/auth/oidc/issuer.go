@@ -177,21 +177,15 @@ func derive(seed, label string) string {
 	return base64.RawURLEncoding.EncodeToString(h.Sum(nil))
 }
 
-func (i *Issuer) oauthConfig(p *oidc.Provider, cfg Config) *oauth2.Config {
-	var metadata struct {
-		Scopes []string `json:"scopes_supported"`
-	}
-	p.Claims(&metadata) // on failure, only the standard scopes are requested
-	scopes := []string{oidc.ScopeOpenID, "profile", "email"}
-	if slices.Contains(metadata.Scopes, "groups") {
-		scopes = append(scopes, "groups") // only if advertised: some providers reject unknown scopes
-	}
-	return &oauth2.Config{ClientID: cfg.ClientID, ClientSecret: cfg.ClientSecret, Endpoint: p.Endpoint(), RedirectURL: cfg.RedirectURL, Scopes: scopes}
+func oauthConfig(p *oidc.Provider, cfg Config) *oauth2.Config {
+	return &oauth2.Config{ClientID: cfg.ClientID, ClientSecret: cfg.ClientSecret, Endpoint: p.Endpoint(), RedirectURL: cfg.RedirectURL,
+		Scopes: []string{oidc.ScopeOpenID, "profile", "email"}}
 }
 
 // AuthURL returns the authorization URL and a seed that the browser must keep until the callback. If forceLogin is
-// set, the user must authenticate again even if they have a session at the identity provider.
-func (i *Issuer) AuthURL(ctx context.Context, forceLogin bool) (url, seed string, err error) {
+// set, the user must authenticate again even if they have a session at the identity provider. The scope groups is
+// requested if the provider advertises it, unless standardScopes is set.
+func (i *Issuer) AuthURL(ctx context.Context, forceLogin, standardScopes bool) (url, seed string, err error) {
 	p, cfg, err := i.provider(ctx)
 	if err != nil {
 		return "", "", err
@@ -206,7 +200,15 @@ func (i *Issuer) AuthURL(ctx context.Context, forceLogin bool) (url, seed string
 		// max_age obliges the issuer to return auth_time (OpenID Connect Core, section 3.1.2.1).
 		opts = append(opts, oauth2.SetAuthURLParam("prompt", "login"), oauth2.SetAuthURLParam("max_age", "0"))
 	}
-	return i.oauthConfig(p, cfg).AuthCodeURL(derive(seed, "state"), opts...), seed, nil
+	var metadata struct {
+		Scopes []string `json:"scopes_supported"`
+	}
+	p.Claims(&metadata) // on failure, only the standard scopes are requested
+	client := oauthConfig(p, cfg)
+	if !standardScopes && slices.Contains(metadata.Scopes, "groups") {
+		client.Scopes = append(client.Scopes, "groups")
+	}
+	return client.AuthCodeURL(derive(seed, "state"), opts...), seed, nil
 }
 
 // Redeem exchanges an authorization code and returns the authenticated user. It returns mail.Denied if the code or
@@ -220,7 +222,7 @@ func (i *Issuer) Redeem(ctx context.Context, seed, state, code string) (User, er
 		return User{}, err
 	}
 	ctx = oidc.ClientContext(ctx, i.http)
-	token, err := i.oauthConfig(p, cfg).Exchange(ctx, code, oauth2.VerifierOption(derive(seed, "verifier")))
+	token, err := oauthConfig(p, cfg).Exchange(ctx, code, oauth2.VerifierOption(derive(seed, "verifier")))
 	if retrieveErr, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 		return User{}, mail.Fail(mail.Denied, fmt.Sprintf("%s rejected the authorization code: %.100s", cfg.Issuer, cmp.Or(stripUnprintable(retrieveErr.ErrorCode), retrieveErr.Response.Status)))
 	}

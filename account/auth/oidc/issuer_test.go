@@ -18,7 +18,7 @@ type callback struct{ seed, state, code string }
 
 func authorize(t *testing.T, i *Issuer) callback {
 	t.Helper()
-	address, seed, err := i.AuthURL(t.Context(), false)
+	address, seed, err := i.AuthURL(t.Context(), false, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func TestRedeemValidatesTokenAndReturnsUser(t *testing.T) {
 func TestCodeIsSingleUseAndBoundToBrowser(t *testing.T) {
 	idp, c := startIssuer(t)
 	i := New(host.System())
-	if _, _, err := i.AuthURL(t.Context(), false); mail.KindOf(err) != mail.NotFound || i.Enabled() {
+	if _, _, err := i.AuthURL(t.Context(), false, false); mail.KindOf(err) != mail.NotFound || i.Enabled() {
 		t.Errorf("no issuer is trusted, but got: %v", err)
 	}
 	i.SetConfig(c)
@@ -121,7 +121,7 @@ func TestCodeIsSingleUseAndBoundToBrowser(t *testing.T) {
 	}
 	idp.Close()
 	i.SetConfig(Config{Issuer: "http://127.0.0.1:1"})
-	if _, _, err := i.AuthURL(t.Context(), false); mail.KindOf(err) != mail.Unavailable {
+	if _, _, err := i.AuthURL(t.Context(), false, false); mail.KindOf(err) != mail.Unavailable {
 		t.Errorf("an issuer that is not there: %v", err)
 	}
 }
