@@ -18,6 +18,9 @@ func (n *proposer) Login(ctx context.Context, e directory.Event) (res directory.
 			return res, err
 		}
 	}
+	if protocol, _ := n.CommonProtocol(); protocol < directory.TunnelEndsVersion {
+		e.Details.TunnelEnds = ""
+	}
 	timed := e.Timed()
 	switch {
 	case e.Details.Unnamed:

@@ -71,7 +71,13 @@ type EventDetails struct {
 	Tunnel   string         `cbor:"4,keyasint,omitempty"` // identifies a tunneled session at both ends of the tunnel
 	Networks []netip.Prefix `cbor:"5,keyasint,omitempty"` // the networks that are routed to the line; at most MaxNetworks
 	Unnamed  bool           `cbor:"6,keyasint,omitempty"` // the event has no User-Name, so NAS and Session select the account
+
+	// TunnelEnds identifies the tunnel by its endpoints, because each vendor has its own format for the source of Tunnel.
+	TunnelEnds string `cbor:"7,keyasint,omitempty"`
 }
+
+// TunnelEndsVersion is the first protocol version with EventDetails.TunnelEnds.
+const TunnelEndsVersion = 26
 
 // detailsVersion is the first protocol version with EventDetails.
 const detailsVersion = 23
@@ -93,6 +99,14 @@ type TimedEvent struct {
 // Timed converts e to a TimedEvent, which encodes all its fields.
 func (e Event) Timed() TimedEvent {
 	return TimedEvent{Event: e, At: e.At, MultiSessionID: e.MultiSessionID, Details: &e.Details}
+}
+
+// MinProtocol returns the first protocol version that can decode the event, or 0 if the previous release can.
+func (e TimedEvent) MinProtocol() int {
+	if e.Details != nil && e.Details.TunnelEnds != "" {
+		return TunnelEndsVersion
+	}
+	return 0
 }
 
 // MaxDelay is the maximum time by which an event is backdated.

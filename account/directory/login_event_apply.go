@@ -177,6 +177,7 @@ func (h *eventHandler) applyWithID() {
 	s := h.presence.findSession(h.NAS, h.Session, h.boot)
 	if s != nil {
 		s.Tunnel = cmp.Or(s.Tunnel, h.Details.Tunnel)
+		s.TunnelEnds = cmp.Or(s.TunnelEnds, h.Details.TunnelEnds)
 	}
 	if s != nil && s.TimedOut && h.Kind != EventStart {
 		h.resume(s)
@@ -275,6 +276,7 @@ func (h *eventHandler) adopt() *Session {
 			s.NAS, s.ID, s.BootCount, s.LastSeen = h.NAS, h.Session, h.boot, max(s.LastSeen, h.eventTime)
 			s.At, s.MultiSessionID = max(s.At, h.At), h.MultiSessionID
 			s.Line, s.Parent, s.Tunnel = h.Details.Line, h.Details.Parent, h.Details.Tunnel
+			s.TunnelEnds = h.Details.TunnelEnds
 			return s
 		}
 	}
@@ -292,7 +294,7 @@ func (h *eventHandler) contradicts(s *Session) bool {
 func (h *eventHandler) newSession() Session {
 	return Session{NAS: h.NAS, ID: h.Session, Address: h.Address, Started: h.eventTime, LastSeen: h.eventTime,
 		StartReceived: h.Kind == EventStart, BootCount: h.boot, Source: h.Source, At: h.At, MultiSessionID: h.MultiSessionID,
-		Line: h.Details.Line, Parent: h.Details.Parent, SelfReported: h.Details.SelfReported, Tunnel: h.Details.Tunnel}
+		Line: h.Details.Line, Parent: h.Details.Parent, SelfReported: h.Details.SelfReported, Tunnel: h.Details.Tunnel, TunnelEnds: h.Details.TunnelEnds}
 }
 
 // addSession appends a new session for the event and returns it.

@@ -54,7 +54,10 @@ func (p *Presence) OnOneLine(s, t Session) bool {
 // isOtherEndOf reports whether s and t are one tunneled session, as reported by both ends of the tunnel, such as an L2TP
 // access concentrator and network server. Tunnel IDs are not globally unique, so the addresses must not conflict.
 func (s Session) isOtherEndOf(t Session) bool {
-	return s.Tunnel != "" && s.Tunnel == t.Tunnel && s.NAS != t.NAS && !addressesConflict(s.Address, t.Address)
+	sameID := s.Tunnel != "" && s.Tunnel == t.Tunnel
+	sameEnds := s.TunnelEnds != "" && s.TunnelEnds == t.TunnelEnds
+	sameTunnel := sameID || sameEnds
+	return sameTunnel && s.NAS != t.NAS && !addressesConflict(s.Address, t.Address)
 }
 
 // addressesConflict reports whether a and b are different addresses of one family.

@@ -12,7 +12,7 @@ import (
 
 // play applies a script of RADIUS events, one second apart, and returns the result of the last. Each step is
 // "KIND LOGIN SESSION [ADDRESS] [line=X] [parent=X] [multi=X] [delay=D] [self] [nas=X] [tunnel=X] [route=X]
-// [at=SECONDS]" or "wait DURATION". The LOGIN of an event without User-Name is "-".
+// [ends=X] [at=SECONDS]" or "wait DURATION". The LOGIN of an event without User-Name is "-".
 func (fx *presenceFixture) play(script string) (last EventResult) {
 	fx.t.Helper()
 	for step := range strings.SplitSeq(script, ";") {
@@ -38,6 +38,8 @@ func (fx *presenceFixture) play(script string) (last EventResult) {
 				e.NAS = value
 			case "tunnel":
 				e.Details.Tunnel = value
+			case "ends":
+				e.Details.TunnelEnds = value
 			case "route":
 				e.Details.Networks = append(e.Details.Networks, netip.MustParsePrefix(value))
 			case "at":

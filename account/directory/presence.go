@@ -71,6 +71,7 @@ type Session struct {
 	Parent       string `cbor:"15,keyasint,omitempty"`
 	SelfReported bool   `cbor:"16,keyasint,omitempty"`
 	Tunnel       string `cbor:"17,keyasint,omitempty"`
+	TunnelEnds   string `cbor:"18,keyasint,omitempty"`
 }
 
 // IsOnline reports whether the session is online.
@@ -316,13 +317,13 @@ func (e Event) validate() error {
 		err = fmt.Errorf("unknown login event type %d", e.Kind)
 	case len(e.NAS) > MaxNASName || !utf8.ValidString(e.NAS):
 		err = fmt.Errorf("the NAS name is longer than %d bytes or not UTF-8", MaxNASName)
-	case len(e.Session) > MaxSessionID || !utf8.ValidString(e.Session):
+	case !isValidID(e.Session):
 		err = fmt.Errorf("the session ID is longer than %d bytes or not UTF-8", MaxSessionID)
-	case len(e.MultiSessionID) > MaxSessionID || !utf8.ValidString(e.MultiSessionID):
+	case !isValidID(e.MultiSessionID):
 		err = fmt.Errorf("the multi-session ID is longer than %d bytes or not UTF-8", MaxSessionID)
-	case len(e.Details.Line) > MaxSessionID || len(e.Details.Parent) > MaxSessionID || !utf8.ValidString(e.Details.Line) || !utf8.ValidString(e.Details.Parent):
+	case !isValidID(e.Details.Line), !isValidID(e.Details.Parent):
 		err = fmt.Errorf("the line or the parent session ID is longer than %d bytes or not UTF-8", MaxSessionID)
-	case len(e.Details.Tunnel) > MaxSessionID || !utf8.ValidString(e.Details.Tunnel):
+	case !isValidID(e.Details.Tunnel), !isValidID(e.Details.TunnelEnds):
 		err = fmt.Errorf("the tunnel ID is longer than %d bytes or not UTF-8", MaxSessionID)
 	case len(e.Details.Networks) > MaxNetworks:
 		err = fmt.Errorf("the line has more than %d networks", MaxNetworks)
@@ -333,3 +334,6 @@ func (e Event) validate() error {
 	}
 	return &mail.Error{Op: "directory.Event", Kind: mail.Invalid, Err: err}
 }
+
+// isValidID reports whether s can be stored as the ID of a session, a line or a tunnel.
+func isValidID(s string) bool { return len(s) <= MaxSessionID && utf8.ValidString(s) }

@@ -26,6 +26,12 @@ func TestTunnelsAndRoutedNetworks(t *testing.T) {
 		lns + "start a 3 192.0.2.2 nas=lns2 tunnel=t":                                                 1,
 		lac + "start a 3 192.0.2.2 nas=bng":                                                           1,
 
+		// Each vendor has its own format for the ID, but not for the endpoints.
+		"start a 1 nas=lac tunnel=t ends=e; start a 2 192.0.2.1 nas=lns tunnel=u ends=e":                       0,
+		"start a 1 nas=lac tunnel=t ends=e; start a 2 192.0.2.1 nas=lns tunnel=t ends=f":                       0,
+		"start a 1 nas=lac tunnel=t ends=e; start a 2 192.0.2.1 nas=lns tunnel=u ends=f":                       1,
+		"start a 1 nas=lac line=x ends=e; start a 2 192.0.2.1 nas=lns ends=e; start a 3 nas=lac line=z ends=e": 1,
+		"start a 1 nas=lac tunnel=t; interim a 1 nas=lac tunnel=t ends=e; start a 2 nas=lns tunnel=u ends=e":   0,
 		// The tunnel of a session from before the upgrade is in its next Interim-Update.
 		"start a 1 nas=lac; interim a 1 nas=lac tunnel=t; start a 2 nas=lns tunnel=t": 0,
 
@@ -129,8 +135,8 @@ func TestSessionIndexIsBuiltInBatchesAndFollowsTheSessions(t *testing.T) {
 }
 
 func TestAccessLineDetailsKeepTheirEncoding(t *testing.T) {
-	d := EventDetails{Tunnel: "t", Networks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, Unnamed: true}
-	if got := fmt.Sprintf("%x", kv.Encode(d)); got != "a3046174058145c00002001806f5" {
+	d := EventDetails{Tunnel: "t", Networks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, Unnamed: true, TunnelEnds: "e"}
+	if got := fmt.Sprintf("%x", kv.Encode(d)); got != "a4046174058145c00002001806f5076165" {
 		t.Errorf("the encoding has changed: %s", got)
 	}
 }

@@ -132,6 +132,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, billingFields...)
 		without = append(without, "nexthop.Route.FormerHosts")
 		without = append(without, "directory.EventDetails.Tunnel", "directory.EventDetails.Networks", "directory.EventDetails.Unnamed")
+		without = append(without, "directory.EventDetails.TunnelEnds")
 
 		without = append(without, "directory.Account.OutageNotice", "directory.Limits.OutageDelay") // keeps the released lines
 		without = append(without, "spool.RouteState.Downtime")                                      // no command carries it

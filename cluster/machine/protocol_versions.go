@@ -93,6 +93,8 @@ import (
 //	    the reply for canceled mail omits the operator's reason (spool.InternalReasonVersion);
 //	    outbound queues hold mail for hosted domains (spool.FollowMXVersion);
 //	    the end of an account queue's hold is stored (spool.AccountHoldEndVersion);
+//	    sessions store the endpoints of their tunnel (directory.TunnelEndsVersion);
+//	    the history of a group has the verdict of its copies (groupVerdictVersion);
 //	    the history records transfers whose final reply was lost (spool.UnconfirmedVersion);
 //	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion);
 //	    a queue stores how far its last session has read (spool.PositionVersion);

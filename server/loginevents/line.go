@@ -26,11 +26,16 @@ func lineID(p *radius.Packet) string {
 }
 
 // tunnelID returns a short hash of what both ends of a tunnel report for a session: Acct-Tunnel-Connection (RFC 2867
-// section 4.1), or else the tunnel's endpoints (RFC 2868 sections 3.3 and 3.4). It returns "" for other sessions.
+// section 4.1), or else tunnelEnds. It returns "" for other sessions.
 func tunnelID(p *radius.Packet) string {
 	if connection := attributeText(rfc2867.AcctTunnelConnection_Get(p)); connection != "" {
 		return shortHash(connection)
 	}
+	return tunnelEnds(p)
+}
+
+// tunnelEnds returns a short hash of a tunnel's endpoints (RFC 2868 sections 3.3 and 3.4), or "" unless p has both.
+func tunnelEnds(p *radius.Packet) string {
 	_, client := rfc2868.TunnelClientEndpoint_GetString(p)
 	_, server := rfc2868.TunnelServerEndpoint_GetString(p)
 	if client == "" || server == "" {

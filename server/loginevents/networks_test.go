@@ -51,6 +51,9 @@ func TestBothEndsOfATunnelHaveItsID(t *testing.T) {
 	if byEndpoints == "" || byEndpoints != id(66, "\x01192.0.2.1", 67, "\x01192.0.2.2") || id(66, "192.0.2.1") != "" {
 		t.Error("the endpoints do not identify the tunnel")
 	}
+	if tunnelEnds(packetWith(68, "7701", 66, "192.0.2.1", 67, "192.0.2.2")) != byEndpoints {
+		t.Error("Acct-Tunnel-Connection hides the endpoints")
+	}
 }
 
 func TestOnlyAStopOrInterimUpdateWithoutUserNameIsUnnamed(t *testing.T) {

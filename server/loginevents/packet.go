@@ -63,7 +63,7 @@ func readAccounting(p *radius.Packet, source netip.Addr) (accounting, error) {
 			Delay:          min(time.Duration(rfc2866.AcctDelayTime_Get(p))*time.Second, directory.MaxDelay),
 			At:             eventTime(p),
 			MultiSessionID: attributeText(rfc2866.AcctMultiSessionID_Get(p)),
-			Details:        directory.EventDetails{Line: lineID(p), Parent: parentSession(p), Tunnel: tunnelID(p), Networks: routedNetworks(p)},
+			Details:        directory.EventDetails{Line: lineID(p), Parent: parentSession(p), Tunnel: tunnelID(p), TunnelEnds: tunnelEnds(p), Networks: routedNetworks(p)},
 		},
 		userName: attributeText(rfc2865.UserName_Get(p)),
 		nasID:    attributeText(rfc2865.NASIdentifier_Get(p)),
