@@ -4,12 +4,13 @@ groups:
   - name: bsmtpd
     rules:
       - alert: BsmtpdDown
-        expr: up{job="bsmtpd"} == 0
+        # In Kubernetes, all annotated pods share one job, and the pod's label app tells them apart.
+        expr: (up{job="bsmtpd"} or up{app="bsmtpd"}) == 0
         for: 2m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} is down"
-          action: "Run 'systemctl status bsmtpd' and check the last log lines."
+          action: "Run 'systemctl status bsmtpd', or 'kubectl logs' for the pod, and check the last log lines."
 
       - alert: BsmtpdDiskFull
         expr: bsmtpd_disk_space_state == 2
@@ -172,8 +173,8 @@ groups:
       - alert: BsmtpdSweepMissing
         # The second condition suppresses the alert on a new installation.
         expr: >-
-          sum by (job) (increase(bsmtpd_delivery_sweeps_total[9h])) == 0
-          and sum by (job) (bsmtpd_delivery_sweeps_total offset 9h) >= 0
+          sum by (job, namespace) (increase(bsmtpd_delivery_sweeps_total[9h])) == 0
+          and sum by (job, namespace) (bsmtpd_delivery_sweeps_total offset 9h) >= 0
         for: 30m
         labels: {severity: ticket}
         annotations:
@@ -181,7 +182,7 @@ groups:
           action: "Run 'bsmtpd status' to check for a leader. If spool.sweep_interval exceeds 4h, widen this alert's 9h window."
 
       - alert: BsmtpdNodeDegraded
-        expr: max by (job, node, fault) (max_over_time(bsmtpd_cluster_node_degraded[2m])) > 0
+        expr: max by (job, namespace, node, fault) (max_over_time(bsmtpd_cluster_node_degraded[2m])) > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -189,7 +190,7 @@ groups:
           action: "Run 'bsmtpd status' for details. See 'Failover and load balancing' in doc/howto/cluster.md."
 
       - alert: BsmtpdNodesDiffer
-        expr: max by (job) (bsmtpd_cluster_differing_nodes) > 0
+        expr: max by (job, namespace) (bsmtpd_cluster_differing_nodes) > 0
         labels: {severity: ticket}
         annotations:
           summary: "Cluster nodes have inconsistent data: accounts or mail may be missing on one"
@@ -219,7 +220,7 @@ groups:
           action: "Run 'bsmtpd status' for the cause. Mail is not affected. See doc/howto/backup.md."
 
       - alert: BsmtpdBackupOld
-        expr: time() - max by (job) (bsmtpd_backup_restorable_timestamp_seconds > 0) > max by (job) (bsmtpd_backup_max_age_seconds > 0)
+        expr: time() - max by (job, namespace) (bsmtpd_backup_restorable_timestamp_seconds > 0) > max by (job, namespace) (bsmtpd_backup_max_age_seconds > 0)
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -243,7 +244,7 @@ groups:
           action: "Run 'bsmtpd objects status' for the cause. See 'When the store fails' in doc/howto/object-storage.md."
 
       - alert: BsmtpdObjectsDamaged
-        expr: max by (job) (bsmtpd_objects_damaged_packs) > 0
+        expr: max by (job, namespace) (bsmtpd_objects_damaged_packs) > 0
         for: 1m
         labels: {severity: page}
         annotations:

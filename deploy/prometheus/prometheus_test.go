@@ -89,8 +89,12 @@ func TestAlertsFireOnFirstEvent(t *testing.T) {
 	}
 }
 
-// checkExpr fails the test for each metric in a query that the code does not declare.
+// checkExpr fails the test for each metric in a query that the code does not declare, and if the query depends on a job
+// name, which the annotations of the Kubernetes manifests cannot set.
 func checkExpr(t *testing.T, names map[string]string, source, expr string) {
+	if strings.Count(expr, `job="bsmtpd"`) != strings.Count(expr, `app="bsmtpd"`) {
+		t.Errorf("%s: select the label app as well as the job", source)
+	}
 	for _, name := range metricNameRE.FindAllString(expr, -1) {
 		if names[name] == "" {
 			t.Errorf("%s: the code has no metric %s", source, histogramSuffixRE.ReplaceAllString(name, ""))
