@@ -80,11 +80,13 @@ func Outcome(r *wire.HistoryRow, formatAddresses func([]string) string, formatDe
 			text += " for " + formatAddresses(bounced)
 		}
 	case "removed":
-		text += " by " + last.By
-		if last.IsEviction() {
+		switch {
+		case last.IsEviction():
 			text = "deleted from Junk to make room"
-		} else if last.What == "deleted" {
+		case last.What == "deleted":
 			text = "deleted by the customer"
+		case last.By != "":
+			text += " by " + last.By
 		}
 	case "quarantined":
 		text, reason = "QUARANTINED", cmp.Or(r.Reason, last.Words)

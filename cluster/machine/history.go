@@ -31,6 +31,7 @@ func (tx *txn) enqueueTracked(c *intake.Message, body []byte) (spool.EnqueueResu
 	}
 	mains := tx.mainTargets(c, &out)
 	hops := tx.forwardHops(c)
+	var copies []history.Attempt
 	for i := range c.Mail.Enqueue.Targets {
 		login := tx.targetOwner(c, i)
 		if login == "" || out.Targets[i].Refusal == spool.NoAccount {
@@ -49,11 +50,15 @@ func (tx *txn) enqueueTracked(c *intake.Message, body []byte) (spool.EnqueueResu
 			}
 			continue
 		}
-		if err := tx.recordArrival(c, hops, &out, covered, cmp.Or(out.Targets[i].ID, id), isMain); err != nil {
+		a, err := tx.recordArrival(c, hops, &out, covered, cmp.Or(out.Targets[i].ID, id), isMain)
+		if err != nil {
 			return out, err
 		}
+		if hops != nil {
+			copies = append(copies, a)
+		}
 	}
-	return out, tx.recordForwardOnly(c, hops, mains, id)
+	return out, tx.recordForwardOnly(c, hops, mains, copies, id)
 }
 
 // ownerExists reports whether the account that owns a message in q still exists. An account's own queues are
@@ -121,7 +126,7 @@ func (tx *txn) mainTargets(c *intake.Message, out *spool.EnqueueResult) map[mail
 // recordArrival records a received or sent message in the history of the account that owns the targets with the
 // indexes in covered. Only the account's main record lists its forwards and counts in the statistics.
 // Recipients that are bounced or quarantined while others are accepted get an additional event.
-func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.EnqueueResult, covered []int, id mail.ID, isMain bool) error {
+func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.EnqueueResult, covered []int, id mail.ID, isMain bool) (history.Attempt, error) {
 	targets := c.Mail.Enqueue.Targets
 	login := tx.targetOwner(c, covered[0])
 	primary := covered[0] // the verdict comes from the first target outside the quarantine, if any
@@ -134,7 +139,7 @@ func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.E
 	decision, quarantined := c.History.Decision(primary), targets[primary].Queue.IsQuarantine()
 	a, err := tx.newAttempt(c, hops, login)
 	if err != nil {
-		return err
+		return a, err
 	}
 	a.Verdict = decision.Verdict
 	a.Score = decision.Score
@@ -185,7 +190,8 @@ func (tx *txn) recordArrival(c *intake.Message, hops []history.Hop, out *spool.E
 			extraEvents = append(extraEvents, history.Event{Kind: history.Quarantined, To: to, Text: c.History.Decision(i).Reason})
 		}
 	}
-	return tx.writeArrival(id, &a, extraEvents)
+	err = tx.writeArrival(id, &a, extraEvents)
+	return a, err
 }
 
 // isRefusalTemporary reports whether the client retries the whole message after a target has refused it.

@@ -97,8 +97,8 @@ func withoutKeptCopy(events []history.Event, to []mail.Address, reason string) [
 }
 
 // recordForwardOnly records a message in the history of the logins that forward it and own none of its copies. mains is
-// the result of mainTargets.
-func (tx *txn) recordForwardOnly(c *intake.Message, hops []history.Hop, mains map[mail.Login][]int, id mail.ID) error {
+// the result of mainTargets, and copies holds the records of the other logins.
+func (tx *txn) recordForwardOnly(c *intake.Message, hops []history.Hop, mains map[mail.Login][]int, copies []history.Attempt, id mail.ID) error {
 	for i, hop := range hops {
 		if mains[hop.Login] != nil || slices.ContainsFunc(hops[:i], func(o history.Hop) bool { return o.Login == hop.Login }) {
 			continue
@@ -110,10 +110,49 @@ func (tx *txn) recordForwardOnly(c *intake.Message, hops []history.Hop, mains ma
 		if err != nil {
 			return err
 		}
-		events := tx.addForwards(&a, hops, true)
+		if err := tx.inheritVerdict(&a, c.History.Forwards, copies); err != nil {
+			return err
+		}
+		events := tx.addForwards(&a, hops, !a.Verdict.IsRefusal())
 		if err := tx.writeArrival(id, &a, events); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// groupVerdictVersion is the first protocol version with inheritVerdict.
+const groupVerdictVersion = 26
+
+// inheritVerdict gives the record of a login that only forwards a message the mildest verdict among the resulting copies.
+// It never reveals the verdict of another customer, or content that the reason quotes.
+func (tx *txn) inheritVerdict(a *history.Attempt, forwards []history.Forward, copies []history.Attempt) error {
+	var destinations []mail.Address
+	for _, fwd := range forwards {
+		if slices.ContainsFunc(fwd.Hops, func(hop history.Hop) bool { return hop.Login == a.Login }) {
+			destinations = append(destinations, fwd.To...)
+		}
+	}
+	var mildest *history.Attempt
+	for i, c := range copies {
+		isMilder := mildest == nil || c.Verdict < mildest.Verdict
+		if isMilder && c.HasRecipientIn(destinations) {
+			mildest = &copies[i]
+		}
+	}
+	if mildest == nil || mildest.Verdict == history.Accept || !tx.Since(groupVerdictVersion) {
+		return nil
+	}
+	forwarder, err := tx.directory().Customer(a.Login)
+	if err != nil {
+		return mail.IgnoreUndecodable(err)
+	}
+	recipient, err := tx.directory().Customer(mildest.Login)
+	if err == nil && recipient == forwarder {
+		a.Verdict = mildest.Verdict
+		a.Score = mildest.Score
+		a.Reason = mail.HideContent(mildest.Reason)
+		a.Cause = mildest.Cause
+	}
+	return mail.IgnoreUndecodable(err)
 }

@@ -40,14 +40,8 @@ func screenedReassign(tx *txn, c MirroredReassign, rules *rulebook.Screening, _ 
 			return out, err
 		}
 	}
-	for _, staged := range catalog.WithMissing(c.Copies, targets) {
-		var id mail.ID
-		if staged.Target >= 0 && staged.Target < len(queued) {
-			id = queued[staged.Target].ID
-		}
-		if err := staged.Apply(&tx.Txn, id); err != nil {
-			return out, err
-		}
+	if err := tx.applyStaged(catalog.WithMissing(c.Copies, targets), queued); err != nil {
+		return out, err
 	}
 	return out, rules.ApplyHolds(&tx.Txn, queued)
 }
@@ -116,7 +110,7 @@ func reassignMessage(tx *txn, c *spool.Reassign, msg spool.Message, to spool.Que
 	if arrival.History.Headers, err = tx.inheritedHeaders(c.From.Login(), msg.ID); err != nil {
 		return 0, err
 	}
-	if err := tx.recordArrival(&arrival, nil, &out, []int{0}, out.ID, true); err != nil {
+	if _, err := tx.recordArrival(&arrival, nil, &out, []int{0}, out.ID, true); err != nil {
 		return 0, err
 	}
 	if !msg.Tracked {

@@ -72,16 +72,24 @@ func (tx *txn) screenedRelease(c MirroredRelease, rules *rulebook.Screening, _ [
 	if err != nil {
 		return out, err
 	}
-	for _, staged := range catalog.WithMissing(c.Copies, targets) {
+	if err := tx.applyStaged(catalog.WithMissing(c.Copies, targets), queued); err != nil {
+		return out, err
+	}
+	return out, rules.ApplyHolds(&tx.Txn, queued)
+}
+
+// applyStaged stores the mirror copies of a command. queued is parallel to the command's targets.
+func (tx *txn) applyStaged(copies []catalog.StagedCopy, queued []spool.Item) error {
+	for _, staged := range copies {
 		var id mail.ID
 		if staged.Target >= 0 && staged.Target < len(queued) {
 			id = queued[staged.Target].ID
 		}
 		if err := staged.Apply(&tx.Txn, id); err != nil {
-			return out, err
+			return err
 		}
 	}
-	return out, rules.ApplyHolds(&tx.Txn, queued)
+	return nil
 }
 
 // trackQueued calls change and returns the items that it queued or added recipients to. queued is parallel to

@@ -187,7 +187,9 @@ func showTimeline(req *web.Request) error {
 	login := mail.Login(cmp.Or(req.Query("mailbox"), string(req.Login()))) // an owner also gets the rows of its user mailboxes
 	row := history.Rows[max(0, slices.IndexFunc(history.Rows, func(r wire.HistoryRow) bool { return r.Account == login }))]
 	row.Reason = reasonWithoutCallout(&row)
-	p := &timelinePage{Title: req.Text("timeline.title"), Current: "history", Row: row, Quarantined: row.State == "quarantined" && row.Account == req.Login()}
+	p := &timelinePage{Title: req.Text("timeline.title"), Current: "history", Row: row}
+	hasOwnCopy := row.Account == req.Login() && len(row.RecipientsWithEvent("forwarded")) < len(row.Recipients)
+	p.Quarantined = row.State == "quarantined" && hasOwnCopy
 	p.InUsersMailbox = row.InMailbox && row.Account != req.Login()
 	arrival := timelineStep{At: row.Time, Name: "received", By: row.Client, To: strings.Join(row.Recipients, ", ")}
 	switch {

@@ -49,6 +49,11 @@ func (p *Pattern) ExactAddress() mail.Address {
 
 func (p *Pattern) matchesAll() bool { return !p.null && p.parts == nil }
 
+// Matches reports whether p matches an address.
+func (p *Pattern) Matches(address string) bool {
+	return p.matchesAll() || p.match(appendLower(nil, []byte(address)))
+}
+
 // match reports whether p matches the address s, which must be in lower case. p must not be the zero Pattern.
 func (p *Pattern) match(s []byte) bool {
 	if p.null {

@@ -12,7 +12,16 @@ import (
 // Lookup returns an attempt with its events, as one Entry for each account involved. If login is not empty, it
 // returns only the entries of that account and of the given mailboxes. The other accounts' records are then not
 // decoded, so their damage is not revealed.
-func (r Reader) Lookup(id AttemptID, login mail.Login, mailboxes ...mail.Login) (out []Entry, err error) {
+func (r Reader) Lookup(id AttemptID, login mail.Login, mailboxes ...mail.Login) ([]Entry, error) {
+	entries, err := r.decodeEntries(id, login, mailboxes...)
+	for i := range entries {
+		r.complete(&entries[i])
+	}
+	return entries, err
+}
+
+// decodeEntries is Lookup without Reader.complete.
+func (r Reader) decodeEntries(id AttemptID, login mail.Login, mailboxes ...mail.Login) (out []Entry, err error) {
 	tombstones, err := r.tombstones()
 	if err != nil {
 		return nil, err
@@ -37,7 +46,6 @@ func (r Reader) Lookup(id AttemptID, login mail.Login, mailboxes ...mail.Login) 
 			decodeErr = err
 			continue
 		}
-		r.showContent(&e)
 		out = append(out, e)
 	}
 	if err == nil {

@@ -297,13 +297,19 @@ func (s *search) scanSummary(sum *summary, from []byte) (ok bool, err error) {
 // mayMatch reports whether a summary entry could match the query. An entry without a head can be decided only from
 // its full record.
 func (s *search) mayMatch(key []byte, state State, head []byte) bool {
-	if s.q.State != AnyState && state != AnyState && state != s.q.State {
+	if state != AnyState && !s.mayHaveState(head, state) {
 		return false
 	}
 	if login := key[min(idBytes, len(key)):]; !s.q.AllAccounts && (len(login) <= len(s.q.Login) || string(login[:len(s.q.Login)]) != string(s.q.Login) || login[len(s.q.Login)] != 0) {
 		return false
 	}
 	return len(head) == 0 || s.match(head, attemptFrom(head))
+}
+
+// mayHaveState reports whether an encoded attempt, whose own events result in state, may have Query.State.
+func (s *search) mayHaveState(v []byte, state State) bool {
+	mayFollowCopies := state == StateDelivered && len(v) > 2 && Verdict(v[2]) == Quarantine // see Entry.stateAmong
+	return s.q.State == AnyState || s.q.State == state || mayFollowCopies
 }
 
 // scanCandidates examines the records of the candidates until the page is complete.
@@ -395,7 +401,7 @@ func (s *search) addMatch(k *parsedKey, v []byte) {
 		return
 	}
 	if s.q.State != AnyState {
-		if state, exact := peekState(v, events); exact && state != s.q.State {
+		if state, exact := peekState(v, events); exact && !s.mayHaveState(v, state) {
 			return
 		}
 	}
@@ -404,7 +410,7 @@ func (s *search) addMatch(k *parsedKey, v []byte) {
 		s.page.Damaged++
 		return
 	}
-	s.r.showContent(&e)
+	s.r.complete(&e)
 	if s.q.Filter != nil {
 		if !s.q.Filter(&e) {
 			return
