@@ -1,6 +1,8 @@
 package diagnose
 
 import (
+	"slices"
+
 	"bsmtpd/api/finding"
 	"bsmtpd/api/queues"
 	"bsmtpd/internal/i18n"
@@ -150,18 +152,23 @@ const maxBounceCount = 10_000
 // checkBounces reports the account's bounced messages that are still in the trash and can be requeued.
 func (e *inboundExplainer) checkBounces() (finding.Finding, error) {
 	var err error
-	n, last := 0, spool.TrashEntry{}
+	n, last, causes := 0, spool.TrashEntry{}, map[string]int{}
 	notices, lastNotice := 0, spool.TrashEntry{}
 	for r := range e.h.Node.Spool().QueueTrash(spool.AccountQueue(e.acct.Login), 0, &err) {
 		if len(r.Bounced) == 0 || queues.IsFromFormerAccount(e.acct, &r) {
 			continue
 		}
+		cause := bounceCause(&r)
 		if r.Message.From.IsNull() { // no bounce is sent for these, so their loss would go unnoticed
+			if cause != bouncedByServer {
+				continue
+			}
 			if notices++; r.At >= lastNotice.At {
 				lastNotice = r
 			}
 			continue
 		}
+		causes[cause]++
 		if n++; r.At >= last.At {
 			last = r
 		}
@@ -178,6 +185,23 @@ func (e *inboundExplainer) checkBounces() (finding.Finding, error) {
 	case n == 0:
 		return finding.OK("returned/none"), nil
 	}
-	return finding.Warn("returned/some", "count", n, "total", messages(n, n == maxBounceCount), "period", e.settings.TrashRetention,
-		"age", e.since(last.At), "reason", last.DisplayReason(), "until", formatUTC(last.Until), "left", -e.since(last.Until)), nil
+	f := finding.Warn("returned/some", "count", n, "total", messages(n, n == maxBounceCount), "period", e.settings.TrashRetention,
+		"age", e.since(last.At), "reason", last.DisplayReason(), "until", formatUTC(last.Until), "left", -e.since(last.Until))
+	if len(causes) == 1 {
+		f = f.Case(bounceCause(&last))
+	}
+	return f, nil
+}
+
+const bouncedByServer = "rejected"
+
+// bounceCause returns the case of the finding returned/some that describes a bounced message.
+func bounceCause(r *spool.TrashEntry) string {
+	switch {
+	case r.By == spool.ByOperator:
+		return "operator"
+	case slices.ContainsFunc(r.Message.To, func(to spool.Recipient) bool { return to.LastReply.Permanent() }):
+		return bouncedByServer
+	}
+	return "expired"
 }

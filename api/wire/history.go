@@ -56,7 +56,7 @@ type HistoryRow struct {
 	Reason     string         `json:"reason,omitempty" doc:"reason for the verdict"`
 	Signals    []Signal       `json:"signals,omitempty" doc:"the parts of the score, if reason lists them"`
 	Cause      string         `json:"cause,omitempty" doc:"machine-readable reason for localization, such as own-domain, forged, rule or no-room (over quota); empty if the reason is the overall content score or there is none"`
-	Settings   []string       `json:"settings,omitempty" doc:"keys of the attachment settings that caused the quarantine or rejection"`
+	Settings   []string       `json:"settings,omitempty" doc:"keys of the settings that caused the quarantine or rejection: attachment settings, or certain-spam"`
 	Callout    string         `json:"callout,omitempty" doc:"the recipient and the reply, if the customer's server refused a callout for a reason other than an unknown user; also part of reason"`
 	Barred     string         `json:"barred,omitempty" doc:"why the caller cannot release the message from quarantine; empty if allowed. Only when a single entry is requested"`
 	Reply      string         `json:"reply,omitempty" doc:"SMTP reply, if the attempt was rejected or deferred"`

@@ -147,7 +147,11 @@ func (d *Digester) addItem(text *draft, item *digestItem, releasable bool) {
 	add("sender", sender)
 	add("to", strings.Join(to, ", "))
 	add("when", formatTime(item.Arrived))
-	add("why", cmp.Or(quarantineReason(summary, text.Locale), text.Catalog["digest-no-reason"]))
+	label := "digest-no-reason"
+	if summary.Files == policy.KeyCertainSpam {
+		label = "digest-certain-spam"
+	}
+	add("why", cmp.Or(quarantineReason(summary, text.Locale), text.Catalog[label]))
 	add("preview", excerpt)
 	if item.Expires != 0 {
 		add("until", formatTime(item.Expires))
@@ -159,7 +163,7 @@ func (d *Digester) addItem(text *draft, item *digestItem, releasable bool) {
 }
 
 // quarantineReason returns the reason for quarantining in the recipient's language, or "" if the generic text for
-// suspected spam applies. Reasons that name files are not translated.
+// spam applies. Reasons that name files are not translated.
 func quarantineReason(summary policy.Summary, locale mailgen.Locale) string {
 	switch cause := summary.Explain().Cause; {
 	case cause == policy.CauseFile, cause == policy.CauseUnscanned, cause == policy.CauseVirus:

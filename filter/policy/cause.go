@@ -79,7 +79,7 @@ func (s Summary) CauseRecord() history.Cause {
 // Explanation is the machine-readable form of a stored reason.
 type Explanation struct {
 	Cause   Cause
-	Files   []string // with CauseFile: the keys of the settings that block the files
+	Files   []string // the keys in Decision.Files
 	Signals []Signal // with CauseSpam: the parts of the score
 	Callout string   // as in Decision
 }

@@ -53,6 +53,9 @@ const (
 // WhenReachableVersion is the first protocol version that supports recipients=when-reachable.
 const WhenReachableVersion = 24
 
+// KeyCertainSpam is the key of the action for high-confidence spam.
+const KeyCertainSpam = "certain-spam"
+
 // KeyJunk is the key of the setting that files tagged spam in Junk.
 const KeyJunk = "junk"
 
@@ -96,7 +99,7 @@ func mailSettings() []Setting {
 			Description: "action for probable spam: accept, tag in the header, quarantine or reject"},
 		{Key: "spam-score", Group: GroupSpam, Default: "5", parse: parseScore,
 			Description: "score threshold for probable spam; lower is stricter"},
-		{Key: "certain-spam", Group: GroupSpam, Values: actions, Default: "quarantine",
+		{Key: KeyCertainSpam, Group: GroupSpam, Values: actions, Default: "quarantine",
 			Description: "action for high-confidence spam"},
 		{Key: "certain-score", Group: GroupSpam, Default: "12", parse: parseScore,
 			Description: "score threshold for high-confidence spam"},
@@ -277,7 +280,7 @@ func Resolve(layers ...Settings) Rules {
 		return f
 	}
 	r := Rules{
-		Spam: parseVerdict(value("spam")), Certain: parseVerdict(value("certain-spam")), SpamScore: score("spam-score"), CertainScore: score("certain-score"),
+		Spam: parseVerdict(value("spam")), Certain: parseVerdict(value(KeyCertainSpam)), SpamScore: score("spam-score"), CertainScore: score("certain-score"),
 		SubjectPrefix: value("subject"), Virus: parseVerdict(value("virus")), Unscanned: parseVerdict(value("unscanned")), Spoofing: value("spoofing"),
 		Junk: value(KeyJunk) == On, DMARC: value("dmarc") == On, Greylist: value("greylist") == On, Recipients: value("recipients"), Files: map[string]Verdict{},
 	}

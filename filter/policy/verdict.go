@@ -76,7 +76,7 @@ type Decision struct {
 
 	Abstained bool   // for Scored: the classifier lacks the language of the message
 	Cause     Cause  // set whenever Reason is
-	Files     string // with CauseFile: the keys of the settings that block the files, separated by commas
+	Files     string // the keys of the settings that block the files, separated by commas; with CauseSpam, KeyCertainSpam if that applied
 	Callout   string // "ADDRESS: REPLY" if the customer's server refused a callout
 }
 
@@ -177,6 +177,9 @@ func (r *Rules) Decide(findings []Finding) Decision {
 		}
 		out = Decision{Verdict: v, Score: out.Score, Category: out.Category, Cause: CauseSpam,
 			Reason: FormatSignals(Signals(findings)), Reply: defaultReply(v, signalsForSender(findings))}
+		if out.Score >= r.CertainScore && v == r.Certain && v >= Quarantine {
+			out.Files = KeyCertainSpam
+		}
 	}
 	unscanned := slices.IndexFunc(findings, func(f Finding) bool { return f.Class == Unscanned })
 	if unscanned >= 0 && out.Verdict == Accept && r.Unscanned == Tag {

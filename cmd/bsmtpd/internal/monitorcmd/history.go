@@ -430,7 +430,8 @@ const maxAllowCommands = 5
 // allowAttachmentCommands returns the commands that would let the recipients receive the attachment types for which
 // the message was quarantined or rejected.
 func allowAttachmentCommands(ctx context.Context, cl *client.Client, r *wire.HistoryRow) (out []string) {
-	if len(r.Settings) == 0 || r.State != "quarantined" && r.State != "refused" {
+	isBlocked := r.State == "quarantined" || r.State == "refused"
+	if !isBlocked || r.Cause != "file" || len(r.Settings) == 0 {
 		return nil
 	}
 	flags := ""
