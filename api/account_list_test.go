@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -38,6 +39,15 @@ func newListFixture(t *testing.T) *fixture {
 		noError(t, fx.AssignPartner(fx.ctx(), users.AssignPartner{Login: login, Partner: "acme"}))
 	}
 	return fx
+}
+
+func TestMovedAccountIsNotActive(t *testing.T) {
+	fx := newListFixture(t)
+	noError(t, fx.apply(func(txn *spool.Txn) error { return directory.SetMoveState(txn.Tx, "dirk", directory.MovedAway) }))
+	active := collect(t, fx.admin.SelectAccounts(fx.ctx(), client.AccountSelection{State: "active"}, client.Page{}))
+	if len(active) != 1 || active[0].Login != "anna" {
+		t.Errorf("the active accounts are %+v", active)
+	}
 }
 
 func TestAccountListSelects(t *testing.T) {

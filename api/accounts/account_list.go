@@ -19,7 +19,7 @@ import (
 // accountQuery holds the query parameters of the account list. An account must match all that are given.
 type accountQuery struct {
 	endpoint.Page
-	State   string `query:"state" enum:"active,inactive,suspended" doc:"suspended: delivery is suspended for account/LOGIN; active: neither that nor inactive"`
+	State   string `query:"state" enum:"active,inactive,suspended" doc:"suspended: delivery is suspended for account/LOGIN; active: neither that, nor inactive, nor moved to another cluster"`
 	Plan    string `query:"plan" enum:"free,paid"`
 	Partner string `query:"partner" doc:"name of the partner who manages the accounts"`
 	Full    bool   `query:"full" doc:"only accounts that reject or defer mail because of their quota"`
@@ -117,7 +117,11 @@ func (h *Handler) hasState(a *directory.Account, state string) (bool, error) {
 	if state == "suspended" {
 		return suspension != nil, err
 	}
-	return suspension == nil && a.Inactive == "", err
+	if err != nil || suspension != nil || a.Inactive != "" {
+		return false, err
+	}
+	move, err := h.Node.Directory().MoveState(a.Login)
+	return move != directory.MovedAway, err
 }
 
 // VisibleAccounts yields the accounts that the caller may see, starting after the given login.

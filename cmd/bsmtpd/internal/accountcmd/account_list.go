@@ -22,7 +22,7 @@ func accountList(a *cli.App) *cobra.Command {
 		Long: `List accounts, sorted by login. An account must match all the flags that select.
 
 An account is suspended if an import or "bsmtpd delivery suspend account/LOGIN" has stopped
-its delivery. It is active if it is neither suspended nor inactive.`,
+its delivery. It is active if it is not suspended, inactive or moved to another cluster.`,
 		Example: `  bsmtpd account list
   bsmtpd account list --state suspended --plan paid -q
   bsmtpd account list --partner acme --no-route`,
