@@ -33,6 +33,14 @@ func TestQuarantineIsSearchedBySubjectAndDate(t *testing.T) {
 	if _, err := fx.admin.ActOnQuarantine(fx.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{Subject: " "}}, nil); err == nil || mail.KindOf(err) != mail.Invalid {
 		t.Errorf("a blank subject must not select every message: %v", err)
 	}
+	for _, blank := range []string{" ", "\u200b"} {
+		if _, err := fx.admin.ActOnQuarantine(fx.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{From: blank}}, nil); mail.KindOf(err) != mail.Invalid {
+			t.Errorf("the author %q must not select every message: %v", blank, err)
+		}
+	}
+	if _, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", Filter: &wire.Filter{From: "@world"}}, nil); mail.KindOf(err) != mail.Invalid {
+		t.Errorf("mail outside the quarantine must not be searched by From: %v", err)
+	}
 	if _, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", Filter: &wire.Filter{Subject: "won"}}, nil); err == nil || mail.KindOf(err) != mail.Invalid {
 		t.Errorf("mail outside the quarantine must not be searched by subject: %v", err)
 	}

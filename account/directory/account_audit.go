@@ -126,6 +126,14 @@ func copyToOwner(tx kv.Tx, rec *AuditRecord, limit uint64) error {
 	return err
 }
 
+// Concerns reports whether the record is about one of the logins or domains in names, or about their mail or list entries.
+func (c *AuditRecord) Concerns(names []string) bool {
+	if names == nil {
+		return false
+	}
+	return slices.ContainsFunc(slices.Concat(mentionedNames(c)), func(name string) bool { return slices.Contains(names, name) })
+}
+
 // mentionedNames returns every login and domain by which auditFilter.keep might select a record, and possibly
 // others.
 func mentionedNames(rec *AuditRecord) (logins, domains []string) {

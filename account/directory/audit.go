@@ -153,14 +153,14 @@ const (
 // AuditNewest iterates over the audit records before a sequence number, newest first. If before is 0, it starts at
 // the newest record.
 func (r Reader) AuditNewest(before uint64, errp *error) iter.Seq[AuditRecord] {
-	return r.AuditMentioning("", before, errp)
+	return r.AuditMentioning("", nil, before, errp)
 }
 
 // AuditMentioning is like AuditNewest, but may skip the records whose By, Action and Object do not contain text,
-// ignoring case. That is much faster than decoding them.
-func (r Reader) AuditMentioning(text string, before uint64, errp *error) iter.Seq[AuditRecord] {
+// ignoring case, and that contain none of names in any field. That is much faster than decoding them.
+func (r Reader) AuditMentioning(text string, names []string, before uint64, errp *error) iter.Seq[AuditRecord] {
 	var needle []byte
-	if !strings.ContainsFunc(text, func(c rune) bool { return c > unicode.MaxASCII }) {
+	if len(names) < maxPrefilterNames && !strings.ContainsFunc(text, func(c rune) bool { return c > unicode.MaxASCII }) {
 		needle = appendLower(nil, []byte(text))
 	}
 	return func(yield func(AuditRecord) bool) {
@@ -183,7 +183,8 @@ func (r Reader) AuditMentioning(text string, before uint64, errp *error) iter.Se
 			window, found = window[:0], false // if there are no records, all older ones have been pruned too
 			for k, v := range r.R.Scan(auditKey(from), auditKey(before), &err) {
 				found = true
-				if len(needle) > 0 && !auditMayMatch(v, mentions) {
+				hasName := slices.ContainsFunc(names, func(name string) bool { return bytes.Contains(v, []byte(name)) })
+				if len(needle) > 0 && !hasName && !auditMayMatch(v, mentions) {
 					continue
 				}
 				if rec, err := decodeAuditRecord(k, v); err != nil {

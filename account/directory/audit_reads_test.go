@@ -87,7 +87,7 @@ func TestAuditSearchCrossesWindows(t *testing.T) {
 		fx.appendAndCopyAudit(1, rec)
 	}
 	var err error
-	for rec := range fx.reader().AuditMentioning("aNNa", 0, &err) {
+	for rec := range fx.reader().AuditMentioning("aNNa", nil, 0, &err) {
 		got = append(got, rec.Seq)
 	}
 	if err != nil || !slices.Equal(got, want) {

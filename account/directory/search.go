@@ -12,6 +12,7 @@ import (
 	"bsmtpd/internal/cborscan"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // Search returns up to limit accounts after the given login, in login order, that contain query in their login,
@@ -136,6 +137,7 @@ func (r Reader) searchIndexes(query string) (map[mail.Login]bool, error) {
 	if query == "" {
 		return out, nil
 	}
+	query = idn.AddressToASCII(query) // lists show domains in Unicode
 	if a, perr := mail.ParseAddress(query); perr == nil && a.Domain() != "" {
 		if dst, err := r.Lookup(a); err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
@@ -179,6 +181,7 @@ func (r Reader) Matches(a *Account, query string) (bool, error) {
 	if query == "" || a.containsText(query) {
 		return true, nil
 	}
+	query = idn.AddressToASCII(query)
 	for _, ip := range a.Addresses {
 		if strings.Contains(ip.String(), query) {
 			return true, nil

@@ -31,11 +31,15 @@ func (h *AuditHandler) listAudit(_ context.Context, in *struct {
 	Order  string `query:"order" enum:"newest,oldest" default:"newest" doc:"sort order"`
 	After  uint64 `query:"after" doc:"cursor: continue after this record number, in the requested order"`
 	Limit  int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
-	Object string `query:"object" doc:"filter by object, such as account/jansen or jansen"`
+	Object string `query:"object" doc:"filter by object, such as account/jansen or jansen; an account includes its mail, list entries, domains and users"`
 	By     string `query:"by" doc:"filter by user or program, such as person/anna or anna"`
-	Action string `query:"action" doc:"filter by action prefix, such as queue or account set"`
+	Action string `query:"action" doc:"filter by action prefix, such as queue or account set; port25 stands for access"`
 }) (*huma.StreamResponse, error) {
-	dir := h.Node.Directory()
+	dir, action := h.Node.Directory(), storedAction(in.Action)
+	names, err := accountNames(dir, in.Object)
+	if err != nil {
+		return nil, err
+	}
 	seq := func(errp *error) iter.Seq[directory.AuditRecord] {
 		records := endpoint.Paginate(endpoint.PageSize, func(last *directory.AuditRecord, err *error) iter.Seq[directory.AuditRecord] {
 			after := in.After
@@ -48,20 +52,47 @@ func (h *AuditHandler) listAudit(_ context.Context, in *struct {
 			if last != nil && last.Seq == 1 {
 				return func(func(directory.AuditRecord) bool) {} // 1 is the oldest record, and the cursor 0 would restart at the newest
 			}
-			return dir.AuditMentioning(cmp.Or(in.Object, in.By, in.Action), after, err)
+			return dir.AuditMentioning(cmp.Or(in.Object, in.By, action), names, after, err)
 		}, errp)
 		return func(yield func(directory.AuditRecord) bool) {
 			for r := range records {
-				if !matchesName(in.Object, r.Object) || !matchesName(in.By, r.By) || !strings.HasPrefix(r.Action, strings.ToLower(in.Action)) {
+				if !matchesName(in.By, r.By) || !strings.HasPrefix(r.Action, action) {
 					continue
 				}
-				if !yield(r) {
+				object, _, _ := strings.Cut(r.Object, " ") // a queue's name is followed by a message's ID
+				hasObject := matchesName(in.Object, r.Object) || matchesName(in.Object, object) || r.Concerns(names)
+				if hasObject && !yield(r) {
 					return
 				}
 			}
 		}
 	}
 	return endpoint.List(h.Streams, seq, in.Limit, func(r directory.AuditRecord) any { return auditToWire(&r) }), nil
+}
+
+// storedAction returns the prefix of the stored actions that a search term selects. The term may end with the portal's
+// explanation in parentheses. The actions of "bsmtpd port25" are stored as "access".
+func storedAction(term string) string {
+	term, _, _ = strings.Cut(strings.ToLower(term), " (")
+	return strings.NewReplacer("port25", "access", "port 25", "access").Replace(term)
+}
+
+// accountNames returns the logins and domains of the account that object names, or nil if it names none. A removed
+// account has only its login.
+func accountNames(dir directory.Reader, object string) ([]string, error) {
+	login, err := mail.ParseLogin(strings.TrimPrefix(object, "account/"))
+	if err != nil {
+		return nil, nil
+	}
+	names := []string{string(login)}
+	domains, err := dir.DomainsOf(login)
+	for _, d := range domains {
+		names = append(names, string(d.Name))
+	}
+	for m := range dir.MailboxesOf(login, &err) {
+		names = append(names, string(m.Login))
+	}
+	return names, endpoint.IgnoreCorrupt(err)
 }
 
 // matchesName reports whether query matches a name such as "account/jansen", either in full or as "jansen". An

@@ -6,7 +6,6 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
@@ -77,29 +76,8 @@ func (c *Client) MessageLines(ctx context.Context, f wire.Filter, p Page) iter.S
 
 func filterQuery(f wire.Filter, p Page) url.Values {
 	q := p.query()
-	add(q, "account", string(f.Account))
-	add(q, "way", f.Way)
-	add(q, "sent_by", f.SentBy)
-	add(q, "queue", f.Queue)
-	add(q, "domain", f.Domain)
-	add(q, "sender", f.Sender)
-	add(q, "recipient", f.Recipient)
-	add(q, "whom", f.Whom)
-	add(q, "min_age", f.MinAge)
-	add(q, "max_age", f.MaxAge)
-	add(q, "folder", f.Folder)
-	add(q, "held_for", f.HeldFor)
-	add(q, "state", f.State)
-	add(q, "subject", f.Subject)
-	addPeriod(q, f.Since, f.Until)
-	if f.Rule > 0 {
-		q.Set("rule", strconv.FormatUint(f.Rule, 10))
-	}
-	if f.MinSize > 0 {
-		q.Set("min_size", strconv.FormatInt(f.MinSize, 10))
-	}
-	if f.MaxSize > 0 {
-		q.Set("max_size", strconv.FormatInt(f.MaxSize, 10))
+	for _, term := range f.Terms(time.RFC3339Nano) {
+		q.Set(term.Name, term.Value)
 	}
 	return q
 }

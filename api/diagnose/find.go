@@ -138,8 +138,8 @@ func (f *finder) find(text string) error {
 	if ip, err := netip.ParseAddr(text); err == nil {
 		return f.findIP(ip.Unmap())
 	}
-	if strings.HasPrefix(text, "@") || !strings.Contains(text, "@") && strings.Contains(text, ".") {
-		if d, err := mail.ParseDomain(idn.ToASCII(strings.TrimPrefix(text, "@"))); err == nil {
+	if name := strings.TrimPrefix(text, "@"); !strings.Contains(name, "@") && strings.Contains(name, ".") {
+		if d, err := mail.ParseDomain(idn.ToASCII(name)); err == nil {
 			if err := f.findDomain(d); err != nil || strings.HasPrefix(text, "@") {
 				return err
 			}
@@ -283,7 +283,7 @@ func (f *finder) findEmail(text string) error {
 	a, err := mail.ParseAddress(idn.AddressToASCII(text))
 	if err != nil {
 		f.addSearched("an email address (invalid: " + err.Error() + ")")
-		return nil
+		return f.findCorrespondent(text)
 	}
 	f.addSearched(fmt.Sprintf("a customer with the address %s", a))
 	dest, err := f.dir.Lookup(a)
@@ -295,10 +295,16 @@ func (f *finder) findEmail(text string) error {
 	} else if dest.Account != nil {
 		f.addAccount(dest.Account.Login, f.describeRecipient(dest, a))
 	}
-	if err := f.searchHistory("messages to "+string(a), &history.Query{To: history.NewPattern(string(a))}, params{"to": string(a)}); err != nil {
+	return f.findCorrespondent(string(a))
+}
+
+// findCorrespondent searches the history for an address, or part of one, as the recipient and as the sender.
+func (f *finder) findCorrespondent(term string) error {
+	pattern := queues.SearchPattern(term)
+	if err := f.searchHistory("messages to "+term, &history.Query{To: pattern}, params{"to": term}); err != nil {
 		return err
 	}
-	err = f.searchHistory("messages from "+string(a), &history.Query{From: history.NewPattern(string(a))}, params{"from": string(a)})
+	err := f.searchHistory("messages from "+term, &history.Query{From: pattern}, params{"from": term})
 	if len(f.Hits) == 0 {
 		f.addHint("If this is a Message-ID, also search for the sender or recipient. Mail that was rejected before DATA is recorded without its Message-ID.")
 		f.addSenderHint()

@@ -17,6 +17,7 @@ import (
 	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
 )
 
 // Matcher is a parsed wire.Filter, restricted to the messages that the caller may see.
@@ -34,9 +35,9 @@ type Matcher struct {
 	State         string
 	rule          rulebook.ID // if nonzero, only messages held by this rule
 	now           mail.Time
-	arrivedBy     mail.Time    // latest arrival time; 0 for no limit
-	since, until  mail.Time    // range of arrival times; 0 for no limit
-	subject       string       // part of the subject, folded; empty for any subject
+	arrivedBy     mail.Time // latest arrival time; 0 for no limit
+	since, until  mail.Time // range of arrival times; 0 for no limit
+	content       contentFilter
 	onlyRecipient mail.Address // if set, only messages with this recipient
 	sent          *sentMatcher // if set, only outbound mail that customers have submitted
 
@@ -115,7 +116,7 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 	if err := s.setHeldFor(m, f.HeldFor); err != nil {
 		return nil, err
 	}
-	if err := m.setSubject(c, f.Subject); err != nil {
+	if m.content, err = newContentFilter(c, f, m.State); err != nil {
 		return nil, err
 	}
 	return m, cmp.Or(m.setFolder(f.Folder), m.hideMailbox(c, f))
@@ -265,16 +266,24 @@ func ParseAge(s string) (time.Duration, error) {
 // pattern matches email addresses case-insensitively. It is an address, "@domain", the null sender, or a glob with
 // "*" wildcards.
 type pattern struct {
-	text  string // empty matches any address
-	parts []string
+	text string // empty matches any address
+	glob history.Pattern
 }
 
 func newPattern(s string) pattern {
-	p := pattern{text: strings.ToLower(idn.AddressToASCII(endpoint.ExtractAddress(s)))}
-	if strings.Contains(p.text, "*") {
-		p.parts = strings.Split(p.text, "*")
+	text := strings.ToLower(idn.AddressToASCII(endpoint.ExtractAddress(s)))
+	return pattern{text, history.NewPattern(text)}
+}
+
+// SearchPattern parses the address term of a search. Unlike a selector, it also matches part of an address, unless it
+// is a complete address or @DOMAIN. A domain without a dot counts as incomplete.
+func SearchPattern(term string) history.Pattern {
+	text := newPattern(term).text
+	at := strings.LastIndexByte(text, '@')
+	if at >= 0 && !strings.Contains(text[at:], ".") && !strings.Contains(text, "*") {
+		text = "*" + text + "*"
 	}
-	return p
+	return history.NewPattern(text)
 }
 
 // needsEmptyAddress reports whether p names the null sender or the unknown sender, which are both stored as "".
@@ -288,31 +297,8 @@ func (p pattern) match(a mail.Address) bool {
 		return true
 	case p.needsEmptyAddress():
 		return a.IsNull()
+	case p.text[0] == '@', strings.Contains(p.text, "*"):
+		return p.glob.Matches(string(a))
 	}
-	s := strings.ToLower(string(a))
-	switch {
-	case p.parts != nil:
-		return globMatch(p.parts, s)
-	case p.text[0] == '@':
-		return strings.HasSuffix(s, p.text)
-	}
-	return s == p.text
-}
-
-// globMatch reports whether s matches a glob that was split at each "*": s must contain the parts in order, start
-// with the first and end with the last.
-func globMatch(parts []string, s string) bool {
-	first, last := parts[0], parts[len(parts)-1]
-	if len(s) < len(first)+len(last) || !strings.HasPrefix(s, first) || !strings.HasSuffix(s, last) {
-		return false
-	}
-	s = s[len(first) : len(s)-len(last)]
-	for _, part := range parts[1 : len(parts)-1] {
-		i := strings.Index(s, part)
-		if i < 0 {
-			return false
-		}
-		s = s[i+len(part):]
-	}
-	return true
+	return strings.ToLower(string(a)) == p.text
 }

@@ -29,7 +29,7 @@ func (s *Search) findNewest(m *Matcher, after Cursor, errp *error) iter.Seq[Hit]
 			msg, ok, err := s.Node.Spool().Message(item.Queue, item.ID)
 			if err != nil {
 				*errp = err
-			} else if ok && m.matches(&msg) && s.matchesClient(m, &msg, errp) && s.matchesSubject(m, &msg, errp) &&
+			} else if ok && m.matches(&msg) && s.matchesClient(m, &msg, errp) && s.matchesContent(&m.content, &msg, errp) &&
 				!yield(Hit{Message: msg, state: wire.StateQuarantine}) {
 				return
 			}

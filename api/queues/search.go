@@ -185,7 +185,7 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 	}, errp)
 	routes := &Routes{Node: s.Node, Queue: q}
 	for msg := range messages {
-		if !m.matches(&msg) || !s.matchesClient(m, &msg, errp) || !s.matchesSubject(m, &msg, errp) {
+		if !m.matches(&msg) || !s.matchesClient(m, &msg, errp) || !s.matchesContent(&m.content, &msg, errp) {
 			if body.IsRemoteError(*errp) {
 				return false
 			}

@@ -17,7 +17,6 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -116,8 +115,8 @@ func (h *HistoryHandler) buildQuery(c endpoint.Caller, f *wire.HistoryFilter) (*
 	if err != nil {
 		return nil, err
 	}
-	q := &history.Query{AllAccounts: login == "", Login: login, From: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.From))), To: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.To))), FromOrTo: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.Whom))),
-		Since: mail.At(f.Since), Until: mail.At(f.Until)}
+	q := &history.Query{AllAccounts: login == "", Login: login, Since: mail.At(f.Since), Until: mail.At(f.Until),
+		From: queues.SearchPattern(f.From), To: queues.SearchPattern(f.To), FromOrTo: queues.SearchPattern(f.Whom)}
 	if f.Domain != "" {
 		if q.Domain, err = endpoint.ParseDomain(f.Domain); err != nil {
 			return nil, err

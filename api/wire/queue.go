@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"bsmtpd/mail"
@@ -216,6 +217,7 @@ type Filter struct {
 	Since   time.Time `json:"since,omitzero" query:"since" doc:"earliest arrival time, inclusive"`
 	Until   time.Time `json:"until,omitzero" query:"until" doc:"latest arrival time, inclusive"`
 	Subject string    `json:"subject,omitempty" query:"subject" minLength:"1" doc:"part of the subject, ignoring case; only for quarantined mail, and if the caller may read mail"`
+	From    string    `json:"from,omitempty" query:"from" minLength:"1" doc:"like from in the history, or part of the author's name; only for quarantined mail. The From header, which can be forged, is searched only if the caller may read mail"`
 
 	Folder string `json:"folder,omitempty" query:"folder" minLength:"1" doc:"match mailbox mail by its folder's name or special use, such as Junk"`
 
@@ -223,6 +225,27 @@ type Filter struct {
 
 	Way    string `json:"way,omitempty" query:"way" enum:"sent" doc:"match outbound mail that customers submitted, but not forwards; only for staff"`
 	SentBy string `json:"sent_by,omitempty" query:"sent_by" minLength:"1" doc:"like way, for one sender: a sending server's IP address, LOGIN/SERVER or LOGIN"`
+}
+
+// FilterTerm is one condition of a Filter, named as its query parameter.
+type FilterTerm struct{ Name, Value string }
+
+// Terms returns the conditions that are set, with times in the given layout.
+func (f *Filter) Terms(layout string) []FilterTerm {
+	instant := func(t time.Time) string {
+		if t.IsZero() {
+			return ""
+		}
+		return t.UTC().Format(layout)
+	}
+	number := func(n any) string { return strings.TrimPrefix(fmt.Sprint(n), "0") } // 0 means no condition
+	terms := []FilterTerm{
+		{"account", string(f.Account)}, {"way", f.Way}, {"sent_by", f.SentBy}, {"queue", f.Queue}, {"folder", f.Folder}, {"domain", f.Domain},
+		{"sender", f.Sender}, {"from", f.From}, {"recipient", f.Recipient}, {"subject", f.Subject},
+		{"since", instant(f.Since)}, {"until", instant(f.Until)}, {"whom", f.Whom}, {"min_age", f.MinAge}, {"max_age", f.MaxAge},
+		{"min_size", number(f.MinSize)}, {"max_size", number(f.MaxSize)}, {"state", f.State}, {"rule", number(f.Rule)}, {"held_for", f.HeldFor},
+	}
+	return slices.DeleteFunc(terms, func(t FilterTerm) bool { return t.Value == "" })
 }
 
 // WaySent is the value of Filter.Way that selects outbound mail.
@@ -245,7 +268,7 @@ type Quarantined struct {
 	Reason     string     `json:"reason,omitempty"`
 	Signals    []Signal   `json:"signals,omitempty" doc:"the parts of the score, if reason lists them"`
 	Cause      string     `json:"cause,omitempty" doc:"machine-readable reason; see HistoryRow"`
-	Settings   []string   `json:"settings,omitempty" doc:"keys of the attachment settings that caused the quarantine"`
+	Settings   []string   `json:"settings,omitempty" doc:"keys of the settings that caused the quarantine: attachment settings, or certain-spam"`
 	Apart      string     `json:"apart,omitempty" doc:"quarantine category, if not ordinary spam: virus, unscanned, rule or file (attachment)"`
 	Barred     string     `json:"barred,omitempty" doc:"why the caller cannot release the message, and what to do; empty if allowed"`
 

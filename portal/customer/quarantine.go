@@ -36,7 +36,7 @@ func quarantineFilter(req *web.Request) (f wire.Filter, fields url.Values, err e
 			fields.Set(name, value)
 		}
 	}
-	f = wire.Filter{Account: req.Login(), Recipient: web.AddressPattern(fields.Get("to")), Sender: web.AddressPattern(fields.Get("from")), Subject: fields.Get("subject")}
+	f = wire.Filter{Account: req.Login(), Recipient: web.AddressPattern(fields.Get("to")), From: fields.Get("from"), Subject: fields.Get("subject")}
 	f.Since, f.Until, err = req.Period()
 	return f, fields, err
 }

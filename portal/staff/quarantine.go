@@ -38,7 +38,7 @@ type quarantinePage struct {
 // quarantineFilter reads the filter from the query or the posted form.
 func quarantineFilter(req *web.Request) (f wire.Filter, err error) {
 	value := func(name string) string { return strings.TrimSpace(req.HTTP.FormValue(name)) }
-	f = wire.Filter{Account: mail.Login(value("account")), Domain: value("domain"), Sender: web.AddressPattern(value("sender")), Recipient: web.AddressPattern(value("recipient")),
+	f = wire.Filter{Account: mail.Login(value("account")), Domain: value("domain"), From: value("sender"), Recipient: web.AddressPattern(value("recipient")),
 		Subject: value("subject")}
 	f.Since, f.Until, err = req.Period()
 	return f, err

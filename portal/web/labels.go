@@ -27,6 +27,9 @@ var labels = map[string]map[string]string{
 
 // Label returns the display name of an API value, or the value itself if it has none.
 func Label(field, value string) string {
+	if field == "action" && strings.HasPrefix(value, "access ") {
+		value += " (port 25)"
+	}
 	return cmp.Or(labels[field][value], Sanitize(value))
 }
 

@@ -1,6 +1,7 @@
 package filtercmd
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -26,6 +27,7 @@ Messages are deleted when their retention period ends.`,
 
 func quarantineList(a *cli.App) *cobra.Command {
 	var f queuecmd.FilterFlags
+	var headerFrom string
 	var idsOnly bool
 	var limit int
 	c := &cobra.Command{
@@ -48,8 +50,12 @@ code 3 means that nothing matched the flags.`,
 			}
 			n, now := 0, time.Now()
 			list, columns := cl.Quarantine, []string{"ID", ">AGE", "~SENDER", "~RECIPIENT", ">SCORE", a.Label("REASON", "WHY")}
-			if filter.Subject != "" && !idsOnly {
+			filter.From = headerFrom
+			if cmp.Or(filter.Subject, filter.From) != "" && !idsOnly {
 				list, columns = cl.QuarantinePreviews, append(columns, "SUBJECT")
+			}
+			if filter.From != "" {
+				columns = append(columns, "~HEADER FROM")
 			}
 			t := a.Table(columns...)
 			var account mail.Login
@@ -71,7 +77,7 @@ code 3 means that nothing matched the flags.`,
 						account = q.Account
 						t.Title("account " + string(account))
 					}
-					cells := []string{q.QueueID, a.Age(now, q.Arrived), q.Sender, a.Recipients(q.Recipients), output.Score(q.Score), q.Reason, q.Subject}
+					cells := []string{q.QueueID, a.Age(now, q.Arrived), q.Sender, a.Recipients(q.Recipients), output.Score(q.Score), q.Reason, q.Subject, q.From}
 					t.Row(cells[:len(columns)]...)
 					err = t.Err
 				}
@@ -80,7 +86,7 @@ code 3 means that nothing matched the flags.`,
 				}
 			}
 			switch {
-			case n == 0 && !f.IsEmpty():
+			case n == 0 && !f.IsEmpty(), n == 0 && headerFrom != "":
 				defer f.NoteEnvelopeOnly(a)
 				return a.NoMatch("no matching messages in quarantine")
 			case n == 0 && !a.JSON() && !idsOnly:
@@ -90,6 +96,7 @@ code 3 means that nothing matched the flags.`,
 		},
 	}
 	f.AddQuarantineFlags(c)
+	c.Flags().StringVar(&headerFrom, "header-from", "", "match the From header, which can be forged, or the envelope sender: an address, @DOMAIN or any part")
 	c.Flags().BoolVarP(&idsOnly, "quiet", "q", false, "print queue IDs only")
 	c.Flags().IntVar(&limit, "limit", 0, "maximum number of results (0 for all)")
 	return c

@@ -75,9 +75,9 @@ func auditList(a *cli.App) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&object, "object", "", "filter by object: account/LOGIN, domain/NAME or a queue name")
+	f.StringVar(&object, "object", "", "filter by object: account/LOGIN (with its mail, list entries, domains and users), domain/NAME or a queue name")
 	f.StringVar(&by, "by", "", "filter by the user or program that made the change")
-	f.StringVar(&action, "action", "", "filter by action prefix, such as queue or \"account set\"")
+	f.StringVar(&action, "action", "", "filter by action prefix, such as queue, port25 or \"account set\"")
 	f.StringVar(&newer, "newer", "", "show only records newer than this, such as 1h or 7d")
 	f.IntVar(&limit, "limit", 100, "maximum number of records (0 for all)")
 	f.BoolVar(&showValues, "values", false, "show the full old and new values instead of only the differences")

@@ -86,7 +86,7 @@ func (f *FilterFlags) addMessageFlags(c *cobra.Command) {
 func (f *FilterFlags) AddQuarantineFlags(c *cobra.Command) {
 	f.addMessageFlags(c)
 	s := c.Flags()
-	c.PreRunE = func(c *cobra.Command, _ []string) error { return cli.RejectEmptyFlags(c, "subject") }
+	c.PreRunE = func(c *cobra.Command, _ []string) error { return cli.RejectEmptyFlags(c, "subject", "header-from") }
 	s.StringVar(&f.subject, "subject", "", "match this part of the subject, ignoring case")
 	s.StringVar(&f.since, "since", "", "earliest arrival time, such as 2h, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"")
 	s.StringVar(&f.until, "until", "", "latest arrival time (same syntax as --since)")
