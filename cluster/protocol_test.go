@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/membership"
@@ -75,6 +76,26 @@ func TestMailFlowsWhileAMemberRunsThePreviousRelease(t *testing.T) {
 		}
 		if stored, ok, err := l.Spool().Message("out/x.example", out.ID); !ok || !strings.Contains(stored.PrependHeaders, out.ID.String()) {
 			t.Errorf("stored %+v, %v", stored, err)
+		}
+	})
+}
+
+func TestLoginOmitsTunnelEndsWhileAMemberRunsThePreviousRelease(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 1, nil)
+		l := tc.leader()
+		tc.waitInitialized(l)
+		accounts := directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: directory.Account{Login: "jansen"}}}}
+		if _, err := command.Propose(t.Context(), l.Node, accounts); err != nil {
+			t.Fatal(err)
+		}
+		addMemberRecord(t, l.Node, machine.PreviousProtocol)
+		e := directory.Event{Kind: directory.EventStart, Login: "jansen", NAS: "lac", Session: "1", Details: directory.EventDetails{TunnelEnds: "e"}}
+		if _, err := l.Login(t.Context(), e); err != nil {
+			t.Fatal(err)
+		}
+		if p, err := l.Directory().Presence("jansen", l.Now(), 0); len(p.Sessions) != 1 || p.Sessions[0].TunnelEnds != "" {
+			t.Errorf("stored %+v, %v", p, err)
 		}
 	})
 }

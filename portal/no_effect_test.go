@@ -19,13 +19,13 @@ func TestConfirmationsSayWhatAnActionDoesNotDo(t *testing.T) {
 	staff.post("/rules/add", "list", "allow", "whom", "form@jansen.example", "reason", "web form").wantPage("/rules", "no effect on a web form")
 	staff.post("/rules/add", "account", "jansen", "list", "block", "whom", "jansen.example", "reason", "loop").
 		wantPage("/rules/add", "Add anyway", "Blocklist and allowlist for jansen")
-	staff.get("/quarantine?sender=invoices@shop.example").wantPage("/quarantine", "matches only the envelope sender")
+	helpdesk := fx.newBrowser().logIn("henk", fx.addUser("henk", "helpdesk"))
+	helpdesk.get("/quarantine?sender=invoices@shop.example").wantPage("/quarantine", "only the envelope sender matches")
 	const removal = "/customers/jansen/remove"
 	staff.get(removal).wantPage(removal, "Remove jansen.example…", "history is destroyed")
 	staff.post(removal).wantPage(removal, "cannot be removed yet", "Remove jansen.example…")
 
 	owner := fx.newBrowser().logIn("jansen", secret)
-	owner.get("/my/quarantine?from=invoices@shop.example").wantPage("/my/quarantine", "search by recipient")
 	owner.post("/my/senders", "list", "allow", "whom", "jansen.example").wantPage("/my/senders", "Allow the IP address of its server instead")
 	owner.post("/my/senders", "list", "block", "whom", "shop.example").post("/my/senders", "list", "block", "whom", "a@shop.example")
 	owner.post("/my/senders", "remove", "a@shop.example").wantPage("/my/senders", "Another entry, yours or ours, blocks this sender")

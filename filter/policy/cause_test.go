@@ -110,7 +110,7 @@ func TestTheDecidingFindingSetsTheCause(t *testing.T) {
 		{[]Finding{{Class: Forced, Action: Reject, Cause: CauseBlocked}}, CauseBlocked, ""},
 		{[]Finding{file("old-macros"), file("auto-macros"), file("dos-programs")}, CauseFile, "dos-programs,old-macros"},
 		{[]Finding{file("old-macros"), {Class: Virus}}, CauseVirus, ""},
-		{[]Finding{file("old-macros"), {Score: 20}}, CauseSpam, ""},
+		{[]Finding{file("old-macros"), {Score: 20}}, CauseSpam, KeyCertainSpam},
 	} {
 		if d := r.Decide(c.findings); d.Cause != c.cause || d.Files != c.files {
 			t.Errorf("%+v: %q %q, want %q %q", c.findings, d.Cause, d.Files, c.cause, c.files)
