@@ -32,19 +32,18 @@ func (e *Entry) quarantinedFor() (members []mail.Address) {
 	return members
 }
 
-// stateAmong returns the state of e, given other entries of its message. A group's message is quarantined while a copy
-// is, and delivered, like all forwarded mail, once a copy has been released.
-func (e *Entry) stateAmong(others []Entry) State {
-	members := e.quarantinedFor()
-	if members == nil {
-		return e.State
-	}
-	others = slices.DeleteFunc(slices.Clone(others), func(other Entry) bool { return other.Login == e.Login })
+// stateOfCopies returns the state of a message that was quarantined for members, given its entries, which it modifies.
+// The message is quarantined while a copy is, and delivered, like all forwarded mail, once a copy has been released.
+func stateOfCopies(members []mail.Address, entries []Entry) State {
 	var states []State
-	for _, other := range others {
-		if other.HasRecipientIn(members) {
-			states = append(states, other.stateAmong(others))
+	isMember := func(e Entry) bool { return e.HasRecipientIn(members) }
+	for i := slices.IndexFunc(entries, isMember); i >= 0; i = slices.IndexFunc(entries, isMember) {
+		forwardedTo := entries[i].quarantinedFor()
+		if forwardedTo == nil {
+			states = append(states, entries[i].State)
 		}
+		members = append(members, forwardedTo...)
+		entries = slices.Delete(entries, i, i+1)
 	}
 	switch {
 	case slices.Contains(states, StateQuarantined):
@@ -58,8 +57,8 @@ func (e *Entry) stateAmong(others []Entry) State {
 // complete prepares a decoded entry for the caller of a Reader.
 func (r Reader) complete(e *Entry) {
 	r.showContent(e)
-	if e.quarantinedFor() != nil {
-		others, _ := r.decodeEntries(e.AttemptID, "") // a damaged copy is reported with its own account
-		e.State = e.stateAmong(others)
+	if members := e.quarantinedFor(); members != nil {
+		entries, _ := r.decodeEntries(e.AttemptID, "") // a damaged copy is reported with its own account
+		e.State = stateOfCopies(members, entries)
 	}
 }

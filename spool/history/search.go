@@ -308,7 +308,7 @@ func (s *search) mayMatch(key []byte, state State, head []byte) bool {
 
 // mayHaveState reports whether an encoded attempt, whose own events result in state, may have Query.State.
 func (s *search) mayHaveState(v []byte, state State) bool {
-	mayFollowCopies := state == StateDelivered && len(v) > 2 && Verdict(v[2]) == Quarantine // see Entry.stateAmong
+	mayFollowCopies := state == StateDelivered && len(v) > 2 && Verdict(v[2]) == Quarantine // see stateOfCopies
 	return s.q.State == AnyState || s.q.State == state || mayFollowCopies
 }
 
