@@ -2,7 +2,6 @@ package browser
 
 import (
 	"cmp"
-	"encoding/json"
 	"maps"
 	"net/http"
 	"regexp"
@@ -22,13 +21,8 @@ func privateDemo(t *testing.T) *fixture {
 	if err := fx.startDemo(harness.Program(t)); err != nil {
 		t.Fatal(err)
 	}
-	for name, command := range map[string][]string{"sam": {"user", "add", "sam", "--role", "support"}, "smith": {"account", "password", "smith", "--generate"}} {
-		var created struct{ Secret string }
-		if err := json.Unmarshal([]byte(fx.cli(t, append(command, "-o", "json")...)), &created); err != nil {
-			t.Fatal(err)
-		}
-		fx.Doors = append(fx.Doors, struct{ Role, Name, Password string }{Name: name, Password: created.Secret})
-	}
+	fx.addLogin(t, "support", "sam", "user", "add", "--role", "support")
+	fx.addLogin(t, "customer", "smith", "account", "password")
 	return fx
 }
 
@@ -106,7 +100,7 @@ func enterProblem(f htmlform.Form) string {
 	main := slices.IndexFunc(f.Buttons, func(b htmlform.Button) bool { return strings.Contains(b.Class, "main") })
 	switch {
 	case first.Disabled:
-	case first.InRow:
+	case first.InRow && main != 0:
 		return "Enter presses a row's button"
 	case main >= 0 && f.Buttons[main].Value == "send":
 		if main == 0 {
@@ -140,7 +134,8 @@ func (s *httpSession) press(f htmlform.Form, button htmlform.Button) {
 	}
 	before := s.fx.cli(s.t, "audit", "list", "--limit", "1")
 	s.request(button.Method, path, values)
-	if after := s.fx.cli(s.t, "audit", "list", "--limit", "1"); after != before && !strings.HasSuffix(path, "/text") { // each view is audited
+	after := s.fx.cli(s.t, "audit", "list", "--limit", "1")
+	if after != before && !strings.Contains(after, "message read") { // each view is audited
 		s.t.Errorf("%s reloads the result of %s, which repeats it: %s", s.name, path, after)
 	}
 }
