@@ -81,6 +81,28 @@ func TestReplyAllExcludesSelf(t *testing.T) {
 	}
 }
 
+func TestReplyToOwnAddress(t *testing.T) {
+	const header = "From: kees@jansen.example\r\nTo: anna@else.example\r\n"
+	for _, c := range []struct {
+		name, header string
+		recipient    mail.Address
+		want         string
+	}{
+		{"copy in Sent", header, "", "anna@else.example"},
+		{"copy in an emergency inbox", header, "kees@jansen.example", "anna@else.example"},
+		{"mail from a colleague", header, "piet@jansen.example", "kees@jansen.example"},
+		{"web form", header + "Reply-To: visitor@else.example\r\n", "kees@jansen.example", "visitor@else.example"},
+	} {
+		text := c.header + "\r\ntext\r\n"
+		msg := read(t, text)
+		msg.Recipient = c.recipient
+		d := Reply(&msg, open(text).Header, false, func(a mail.Address) bool { return a.Domain() == "jansen.example" })
+		if d.To != c.want {
+			t.Errorf("%s: the reply goes to %q, want %q", c.name, d.To, c.want)
+		}
+	}
+}
+
 func TestAttachmentsArriveUnchanged(t *testing.T) {
 	cases := []struct{ name, wantName, contentType, content string }{
 		{"empty.txt", "empty.txt", "text/plain", ""},

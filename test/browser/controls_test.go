@@ -135,7 +135,7 @@ func (s *httpSession) press(f htmlform.Form, button htmlform.Button) {
 	before := s.fx.cli(s.t, "audit", "list", "--limit", "1")
 	s.request(button.Method, path, values)
 	after := s.fx.cli(s.t, "audit", "list", "--limit", "1")
-	if after != before && !strings.Contains(after, "message read") { // each view is audited
+	if after != before && !strings.Contains(after, "message open") { // each view is audited
 		s.t.Errorf("%s reloads the result of %s, which repeats it: %s", s.name, path, after)
 	}
 }

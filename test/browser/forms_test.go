@@ -118,10 +118,10 @@ func TestAMessageIsNeitherLostNorSentTwice(t *testing.T) {
 	b.click("Send")
 	b.expectText("already sent")
 	expectKept()
-	harness.Drain(t, node.RetryQueues, node)
-	if got := internet.receivedSubjects(t); len(got) != 1 || got["Wood"] != 1 {
-		t.Errorf("the smarthost received %v, want the message once", got)
-	}
+	internet.expectMessage(t, "Wood")
+	b.click("Mail")
+	b.click("Sent")
+	b.expectText("1 message.")
 
 	b.open("/my/inbox-links")
 	b.fill("address", inboxAddress)
@@ -129,7 +129,7 @@ func TestAMessageIsNeitherLostNorSentTwice(t *testing.T) {
 	b.expectText("Link created")
 	b.follow(`location.reload()`)
 	b.expectText("nothing was repeated")
-	if links := fx.cli(t, "inbox", "list", "jansen"); strings.Count(links, inboxAddress) != 1 {
+	if links := fx.cli(t, "account", "inbox", "list", "jansen"); strings.Count(links, inboxAddress) != 1 {
 		t.Errorf("the links are:\n%s", links)
 	}
 }
@@ -184,12 +184,14 @@ func TestActionsOnAFollower(t *testing.T) {
 	operator.click("trash")
 	operator.expectText("news@goldrush.example")
 
+	const line = "127.0.0.9" // a partner's route may lead to a private address only if that is the customer's own
+	fx.cli(t, "account", "set", "jansen", "--address", line)
 	partner.logIn("acme").open("/as/jansen/settings")
 	partner.click("Change your mail server…")
-	partner.fill("route", startCustomerServer(t, "550 5.7.1 no such customer here").addr)
+	partner.fill("route", startCustomerServerAt(t, line+":0", "550 5.7.1 no such customer here").addr)
 	partner.click("Test and save")
 	partner.expectText("The change was not saved.")
-	server := startCustomerServer(t, "")
+	server := startCustomerServerAt(t, line+":0", "")
 	partner.fill("route", server.addr)
 	partner.pressEnter("route")
 	partner.expectText("delivered to "+server.addr, "acme")

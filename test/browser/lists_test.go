@@ -75,3 +75,18 @@ func TestPhoneShowsUsedSearchFieldsAndOffersTheRest(t *testing.T) {
 	b.do(chromedp.Click(chromedp.CSS(".more-options")))
 	b.expectText("Filter verdict", "Export CSV")
 }
+
+func TestMailboxesFitAPhone(t *testing.T) {
+	tier.Integration(t)
+	if *screenshotDir != "" {
+		t.Skip("this run only takes screenshots")
+	}
+	fx := demo(t)
+	fx.cli(t, "mailbox", "add", "crediteurenadministratie.hoofdkantoor@smith.example", "--no-password")
+	b := newTab(t, fx, displayMode{narrow: true}).logIn("marloes")
+	b.open("/customers/smith/mailboxes")
+	const overlapScript = `[...document.querySelectorAll("td")].filter(cell => cell.scrollWidth > cell.clientWidth + 1).map(cell => cell.innerText)`
+	if wide := mustRun(b, chromedp.Evaluate[[]string](overflowScript+".concat("+overlapScript+")")); len(wide) > 0 {
+		t.Errorf("these parts are too wide: %q", wide)
+	}
+}

@@ -214,7 +214,10 @@ func (fx *fixture) withCustomer(t *testing.T) *fixture {
 func (fx *fixture) addLogin(t *testing.T, role, name string, command ...string) {
 	t.Helper()
 	var generated struct{ Secret string }
-	if err := json.Unmarshal([]byte(fx.cli(t, append(command, name, "--generate", "-o", "json")...)), &generated); err != nil {
+	if command[0] != "user" { // a new user always gets a generated password
+		command = append(command, "--generate")
+	}
+	if err := json.Unmarshal([]byte(fx.cli(t, append(command, name, "-o", "json")...)), &generated); err != nil {
 		t.Fatal(err)
 	}
 	fx.Doors = append(fx.Doors, struct{ Role, Name, Password string }{role, name, generated.Secret})
