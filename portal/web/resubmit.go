@@ -3,8 +3,9 @@ package web
 import (
 	"crypto/sha256"
 	"fmt"
-	"math/rand/v2"
+	"strconv"
 	"strings"
+	"time"
 
 	"bsmtpd/mail"
 )
@@ -15,8 +16,8 @@ import (
 
 const maxSubmittedBytes = 40 * 12 // the digests of the last 40 forms
 
-// NewFormID returns an ID for one display of a form. It is no secret.
-func NewFormID() string { return fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64()) }
+// NewFormID returns an ID for one display of a form. It need only be unique for one user.
+func NewFormID() string { return strconv.FormatInt(time.Now().UnixNano(), 16) }
 
 func formDigest(id string) string { return fmt.Sprintf("%.6x", sha256.Sum256([]byte(id))) }
 

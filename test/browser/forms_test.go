@@ -161,10 +161,17 @@ func TestActionsOnAFollower(t *testing.T) {
 	if *screenshotDir != "" {
 		t.Skip("this run only takes screenshots")
 	}
+	if errNamespace != nil {
+		t.Skip(errNamespace)
+	}
+	const source, line = "198.51.100.1", "198.51.100.9" // a partner's route must not lead to loopback, or to the node's own address
+	for _, address := range []string{source, line} {
+		harness.MustRun(t, "ip", "address", "replace", address+"/32", "dev", "lo")
+	}
 	fx := &fixture{}
 	operator, partner, owner := newTab(t, fx, displayMode{}), newTab(t, fx, displayMode{}), newTab(t, fx, displayMode{})
 	resolver, signer := startDNS(t)
-	_, follower := startCluster(t, harness.Settings{"filter.lookups.resolver": []string{resolver}})
+	_, follower := startCluster(t, harness.Settings{"filter.lookups.resolver": []string{resolver}, "delivery.source_addresses": []string{source}})
 	fx.startOutage(t, follower)
 	fx.addLogin(t, "operator", "olga", "user", "add")
 	fx.addLogin(t, "partner", "acme", "user", "add", "--role", "partner")
@@ -184,7 +191,6 @@ func TestActionsOnAFollower(t *testing.T) {
 	operator.click("trash")
 	operator.expectText("news@goldrush.example")
 
-	const line = "127.0.0.9" // a partner's route may lead to a private address only if that is the customer's own
 	fx.cli(t, "account", "set", "jansen", "--address", line)
 	partner.logIn("acme").open("/as/jansen/settings")
 	partner.click("Change your mail server…")

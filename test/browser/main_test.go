@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"log"
 	"os"
 	"os/exec"
 	"strings"
@@ -14,11 +15,26 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/netns"
+	"bsmtpd/test/tier"
 )
 
 var screenshotDir = flag.String("screens", "", "write a picture of every page to this directory, and do nothing else")
 
+var errNamespace error // why the tests cannot have a network namespace
+
 func TestMain(m *testing.M) {
+	if tier.Pick(false, true, true) {
+		code, run, err := netns.Enter()
+		if !run {
+			os.Exit(code)
+		}
+		if errNamespace = err; err == nil {
+			if out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
+				log.Fatalf("cannot start the loopback interface: %v %s", err, out)
+			}
+		}
+	}
 	harness.Main(func() int {
 		code := m.Run()
 		for _, stop := range cleanups {
