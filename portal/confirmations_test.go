@@ -83,6 +83,9 @@ func TestQueueConfirmationsAreMadeFromTheResult(t *testing.T) {
 
 	staff.get("/confirm?do=hold&id="+first).confirmAction().wantNote("ok", "1 message put on hold")
 	staff.get("/confirm?do=hold&id=" + first).wantText("1 selected message is already on hold")
+	if p, err := fx.admin.Act(ctx, wire.Action{Action: "hold", IDs: []string{first}}, nil); err != nil || p.Done != 1 {
+		t.Errorf("a hold does not replace that of another actor: %+v, %v", p, err)
+	}
 	staff.get(release).wantText("Release 1 queue and 1 message?").confirmAction().wantNote("ok", "1 queue and 1 message released")
 	if q, err := fx.admin.Queue(ctx, queue); err != nil || q.Hold != nil || q.HeldMessages != 0 {
 		t.Errorf("still held: %+v, %v", q, err)

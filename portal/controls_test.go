@@ -46,8 +46,8 @@ func TestRemovalPageLinksToEachStep(t *testing.T) {
 	fx.must(fx.admin.AddUserMailbox(t.Context(), "jansen", wire.AddUserMailbox{Address: "anna@jansen.example"}))
 	for _, to := range []string{"info@jansen.example", "anna@jansen.example", "jansen@provider.example"} {
 		fx.acceptMail(to, "Hello")
-		fx.acceptMail(to, harness.GTUBE)
 	}
+	fx.acceptMail("anna@jansen.example", harness.GTUBE)
 	const path, button = "/customers/jansen/remove", `<div class="actions fixes"><a class="button" href="`
 	staff := fx.newBrowser().logIn("olga", fx.addUser("olga", "operator"))
 	for range 10 {

@@ -21,7 +21,7 @@ func TestUntrustedTextIsEscapedInWebmail(t *testing.T) {
 	fx.role, fx.account = "customer", "jansen"
 	const script = "<script>alert(1)</script></textarea><b>x"
 	for path, form := range map[string]url.Values{
-		"/my/mail": nil, "/my/mail/1?after=9&q=" + url.QueryEscape(script): nil, "/my/mail/3/3": nil, "/my/mail/3/3?text=1": nil, "/my/mail/write?folder=3&uid=3&key=1": nil,
+		"/my/mail": nil, "/my/mail/1?after=9&q=" + url.QueryEscape(script): nil, "/my/mail/3/3": nil, "/my/mail/3/3?text=1": nil, "/my/mail/write?folder=3&uid=3&form=1": nil,
 		"/my/mail/write": {"to": {script}, "text": {script}}, "/my/mail/folders": {"name": {script}}, "/my/mail/1": {"do": {"trash"}, "uid": {script}, "back": {script}},
 	} {
 		code, text, h := fx.request(path, form)

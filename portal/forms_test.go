@@ -149,3 +149,13 @@ func TestNamesOfFormsAreValidLogins(t *testing.T) {
 	staff.get("/customers/new").wantPage("/customers/new", "new.example")
 	staff.get("/people/add").wantPage("/people/add", "this session")
 }
+
+func TestALinkSkipsNoSafetyCheck(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	fx := startNode(t, nil)
+	staff := fx.newBrowser().logIn("olga", fx.addUser("olga", "operator"))
+	staff.get("/rules?replace=com&whom=com&list=block&sure=yes&reason=r").form("reason")().wantPage("/rules/add", "Add anyway")
+	staff.form("reason")("sure", "yes").wantPage("/rules", "com is now blocked")
+	staff.get("/quarantine?sender=%E2%80%8E").wantPage("/quarantine", "must not be blank")
+}

@@ -83,6 +83,18 @@ func TestAForwardKeepsItsFilesThroughErrorsAndDoubleClicks(t *testing.T) {
 	}
 }
 
+func TestABookmarkedFormKeepsEveryDraft(t *testing.T) {
+	tier.LongUnderRace(t)
+	_, b := startNodeWithMail(t)
+	bookmark := b.get("/my/mail/write").url.RequestURI()
+	for _, do := range []string{"save", "save", "send"} {
+		b.get(bookmark).composeRequest(map[string]string{"do": do, "to": "anna@else.example"})()
+	}
+	b.wantPage("/my/mail/1", "Message sent.").get("/my/mail/3").wantPage("/my/mail/3", "2 messages.")
+	b.get(bookmark).composeRequest(map[string]string{"to": "bob@else.example"})().wantPage("/my/mail/write", "already sent")
+	b.composeRequest(nil)().wantPage("/my/mail/1", "Message sent.")
+}
+
 func TestAForwardHasTheDisplayedVersion(t *testing.T) {
 	tier.LongUnderRace(t)
 	fx, b := startNodeWithMail(t)

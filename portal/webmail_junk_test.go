@@ -47,7 +47,7 @@ func TestOnlyMailThatTheFilterTaggedIsMarked(t *testing.T) {
 		t.Helper()
 		page := b.get("/my/mail/2/" + uid).wantPage("/my/mail/2/" + uid).body
 		inList := strings.Contains(b.get("/my/mail/2").body, "Suspected spam")
-		if inList != want || strings.Contains(page, "suspected spam") != want || strings.Contains(page, `value="not_junk"`) != want {
+		if inList != want || strings.Contains(page, "message as spam") != want || strings.Contains(page, `value="not_junk"`) != want {
 			t.Errorf("message %s: marked in the list: %t, want %t: %s", uid, inList, want, page)
 		}
 	}
@@ -111,7 +111,7 @@ func TestSpamMarkFollowsMoves(t *testing.T) {
 	fx.must(fx.admin.SetAccount(t.Context(), "jansen", wire.AccountPatch{Filtered: new(true),
 		Filter: wire.Filters{"greylist": "off", "spam": "tag", "certain-spam": "tag", "junk": "on"}}))
 	fx.must(nil, smtp.SendMail(fx.node.ListenAddrs()["smtpd.listen"][0], nil, "anna@else.example", []string{"jansen@provider.example"}, []byte(spamMessage)))
-	if banner := b.get("/my/mail/6/1").extract("suspected spam", "<article"); !strings.Contains(banner, `value="not_junk"`) {
+	if banner := b.get("/my/mail/6/1").extract("message as spam", "<article"); !strings.Contains(banner, `value="not_junk"`) {
 		t.Errorf("the warning has no Not spam button: %s", banner)
 	}
 	b.post("/my/mail/6", "do", "move", "uid", "1", "to", "1")

@@ -48,7 +48,8 @@ func (o *GroupOptions) check(dir directory.Reader, old, group *Forward) error {
 			return err
 		}
 		if d.Account == nil || d.Account.Login != group.Login {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("%s cannot be a member, because it is not an address of account %s; only the provider can forward mail outside", to, group.Login))
+			const reason = "%s cannot be a member, because it is not an address of account %s; only the provider can forward mail outside"
+			return mail.Fail(mail.Invalid, fmt.Sprintf(reason, to, group.Login))
 		}
 	}
 	return nil

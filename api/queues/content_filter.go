@@ -34,7 +34,7 @@ func newContentFilter(c endpoint.Caller, f *wire.Filter, state string) (contentF
 		return out, mail.Fail(mail.Denied, "subjects are message content, which "+c.Name+" may not search")
 	case f.Subject != "" && out.subject == "": // it would select every message
 		return out, mail.Fail(mail.Invalid, "the subject to search for is blank")
-	case f.From != "" && newPattern(f.From).text == "":
+	case f.From != "" && newPattern(out.from).text == "":
 		return out, mail.InvalidField("from", "must not be blank")
 	}
 	return out, nil

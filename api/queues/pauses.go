@@ -188,8 +188,9 @@ func (p pauseChecker) isNoOp(action spool.Action, hold *spool.Hold, state string
 	switch {
 	case state == "", state == wire.StateQuarantine: // the command says what is wrong
 		return false
-	case action == spool.ActHold: // it outlasts the hold of a rule
-		return hold != nil && rulebook.HoldingRule(hold) == 0
+	case action == spool.ActHold: // it replaces any other hold, which may end by itself or with those of other messages
+		isOwn := hold != nil && hold.By == p.caller.Name
+		return isOwn || hold.IsForSpam()
 	case action == spool.ActRelease:
 		return hold == nil || p.suspendingRule(hold) != nil
 	}

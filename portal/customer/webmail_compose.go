@@ -24,6 +24,10 @@ type composePage struct {
 	Saved   bool     // despite the error, the message was saved as a draft
 	Back    string
 
+	// FormID identifies the form of a new message, even after the browser has loaded it again. It is the key for sending.
+	// Drafts get another key, because a bookmark may repeat it. It is empty while a saved draft is edited.
+	FormID string
+
 	mailbox wire.Mailbox
 }
 
@@ -71,8 +75,8 @@ func (p *composePage) draftsPath(req *web.Request) string {
 
 // showCompose shows the form for a new message, a reply, a forward or a saved draft.
 func showCompose(req *web.Request) (err error) {
-	if q := req.HTTP.URL.Query(); !q.Has("key") { // in the URL, the key survives going back and reloading
-		q.Set("key", web.NewFormID())
+	if q := req.HTTP.URL.Query(); !q.Has("form") {
+		q.Set("form", web.NewFormID())
 		return req.Redirect(req.Base + "/mail/write?" + q.Encode())
 	}
 	p := &composePage{}
@@ -96,8 +100,8 @@ func showCompose(req *web.Request) (err error) {
 	} else if err != nil {
 		return err
 	}
-	if p.Replaces.UID == 0 { // a saved draft has its own
-		p.Key = req.Query("key")
+	if p.Replaces.UID == 0 {
+		p.FormID = req.Query("form")
 	}
 	return p.render(req, http.StatusOK)
 }
@@ -146,7 +150,9 @@ func submitCompose(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p.DraftMessage = form.draft()
+	p.DraftMessage, p.FormID = form.draft(), form.value("form")
+	outgoing := p.DraftMessage
+	outgoing.Key = cmp.Or(p.FormID, p.Key)
 	status, action := http.StatusUnprocessableEntity, form.value("do")
 	saves := action == "save" || action == "attach"
 	switch {
@@ -168,15 +174,15 @@ func submitCompose(req *web.Request) error {
 			p.Error, p.Details = req.Text("compose.not-saved-full"), nil
 		}
 		return p.render(req, wire.StatusOf(mail.KindOf(err)))
-	case req.WasSubmitted(p.Key): // the API would take it for a new message if anything has changed
+	case req.WasSubmitted(outgoing.Key): // the API would take it for a new message if anything has changed
 		return p.renderAlreadySent(req)
 	default:
-		sent, err := req.API.SendDraft(req.Ctx, req.Login(), p.DraftMessage)
+		sent, err := req.API.SendDraft(req.Ctx, req.Login(), outgoing)
 		if sent.Again {
 			return p.renderAlreadySent(req)
 		}
 		if err == nil {
-			req.MarkSubmitted(p.Key)
+			req.MarkSubmitted(outgoing.Key)
 			return req.RedirectWithNote(p.folderOrStart(req, func(f wire.MailFolder) bool { return f.ID == p.Folder }), sentNote(req, sent))
 		}
 		p.explain(req, err)
@@ -190,10 +196,10 @@ func submitCompose(req *web.Request) error {
 	return p.render(req, status)
 }
 
-// renderAlreadySent shows the form again with a new key, so that the user can send the text deliberately.
+// renderAlreadySent shows the form again with a new ID, so that the user can send the text deliberately.
 func (p *composePage) renderAlreadySent(req *web.Request) error {
 	p.Note = &web.Note{Kind: "look", Text: req.Text("compose.already-sent")}
-	p.Key = web.NewFormID()
+	p.FormID = web.NewFormID()
 	p.Replaces = wire.DraftRef{}
 	return p.render(req, http.StatusConflict)
 }

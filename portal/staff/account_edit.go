@@ -72,7 +72,8 @@ func renderFilter(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
-	p := &filterPage{Title: "Filter settings for " + string(a.Login), Current: "customers", Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), Others: a.Domains, Fields: web.NewFields()}
+	p := &filterPage{Title: "Filter settings for " + string(a.Login), Current: "customers", Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain"))}
+	p.Others, p.Fields = a.Domains, web.NewFields()
 	f, err := loadFilter(req, a.Login, p.Domain)
 	if err != nil {
 		return err

@@ -112,9 +112,10 @@ func showAddCustomer(req *web.Request) error {
 func addCustomer(req *web.Request) error {
 	p := &accountForm{Title: "Add customer", Current: "customers", Fields: req.PostedFields()}
 	a := wire.Account{Login: mail.Login(req.Form("login")), Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password")}
+	var account wire.Put
 	err := p.read(req, &a)
 	if err == nil {
-		_, err = req.API.AddAccount(req.Ctx, a)
+		account, err = req.API.AddAccount(req.Ctx, a)
 	}
 	if err != nil {
 		return p.renderError(req, "account-new", err, "login", "route")
@@ -122,12 +123,13 @@ func addCustomer(req *web.Request) error {
 	path := "/customers/" + url.PathEscape(strings.ToLower(string(a.Login)))
 	domain := req.Form("domain")
 	if domain == "" {
-		return req.Confirm(path, "Customer added. Add a domain to start receiving mail.")
+		return confirm(req, path, "Customer added. Add a domain to start receiving mail.", account.Warning)
 	}
-	if _, err := req.API.AddDomain(req.Ctx, wire.Domain{Name: mail.Domain(domain), Login: a.Login}); err != nil {
+	added, err := req.API.AddDomain(req.Ctx, wire.Domain{Name: mail.Domain(domain), Login: a.Login})
+	if err != nil {
 		return req.RedirectWithNote(path, web.Note{Kind: "look", Text: "Customer added, but the domain could not be added: " + err.Error(), Undo: path + "/domains/new", UndoLabel: "Add domain"})
 	}
-	return req.Confirm(path, "Customer and domain added. Point the domain’s MX records here to start receiving mail.")
+	return confirm(req, path, "Customer and domain added. Point the domain’s MX records here to start receiving mail.", account.Warning, added.Warning)
 }
 
 // parseSize parses a field's size with an optional unit and returns it in bytes. It returns 0 for empty text.
@@ -184,11 +186,14 @@ func removalFixes(req *web.Request, a *wire.AccountInfo, kind string) (fixes []f
 	case "mailbox":
 		return []fixButton{staffLink("Remove stored mail…", "/confirm?do=remove&pick=mailbox/"+login)}
 	case "user-mailboxes":
-		users, _ := req.API.UserMailboxes(req.Ctx, a.Login) // the page shows the command instead
+		users, _ := req.API.UserMailboxes(req.Ctx, a.Login) // the page still names the obstacle
 		for _, m := range users.Mailboxes {
 			if m.Messages > 0 {
 				fixes = append(fixes, staffLink("Remove the mail of "+string(m.Address)+"…", "/confirm?do=remove&pick=mailbox/"+url.QueryEscape(string(m.Login))))
 			}
+		}
+		if len(fixes) == 0 {
+			return removalFixes(req, a, "quarantine") // which includes that of the users
 		}
 	}
 	return fixes

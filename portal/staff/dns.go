@@ -3,14 +3,13 @@ package staff
 import (
 	"bsmtpd/api/wire"
 	"bsmtpd/portal/web"
+	"cmp"
 )
 
 // registerDNS registers the DNS monitoring pages: the list of domains and the controls for pending notifications.
 func registerDNS(s *web.Site) {
 	s.HandleStaff("GET /dns", showDNS)
-	s.HandleStaffForm("act-on-dns", "/dns/send", func(req *web.Request) error { return confirmDNSAction(req, "send", nil) }, func(req *web.Request) error { return applyDNSAction(req, "send") })
-	s.HandleStaffForm("act-on-dns", "/dns/skip", func(req *web.Request) error { return confirmDNSAction(req, "skip", nil) }, func(req *web.Request) error { return applyDNSAction(req, "skip") })
-	s.HandleStaffForm("act-on-dns", "/dns/round", nil, func(req *web.Request) error { return applyDNSAction(req, "round") })
+	s.HandleStaffForm("act-on-dns", "/dns/{action}", func(req *web.Request) error { return confirmDNSAction(req, nil) }, applyDNSAction)
 }
 
 // dnsPageSize is the number of domains per page.
@@ -41,7 +40,11 @@ func showDNS(req *web.Request) (err error) {
 	return req.Render("dns", p)
 }
 
-func confirmDNSAction(req *web.Request, action string, formErr error) error {
+func confirmDNSAction(req *web.Request, formErr error) error {
+	action := req.HTTP.PathValue("action")
+	if action != "send" && action != "skip" { // only these need confirmation
+		return cmp.Or(formErr, web.NotFound())
+	}
 	s, err := req.API.DNSStatus(req.Ctx)
 	if err != nil {
 		return err
@@ -49,10 +52,7 @@ func confirmDNSAction(req *web.Request, action string, formErr error) error {
 	if action == "skip" {
 		s.Waiting += s.Leaving
 	}
-	notices := web.Formatter{Lang: web.English}.Number(s.Waiting) + " notifications"
-	if s.Waiting == 1 {
-		notices = "1 notification"
-	}
+	notices := plural(s.Waiting, "notification")
 	p := &confirmationPage{Current: "customers", Heading: "Send " + notices + "?", Action: "/dns/" + action, Back: "/dns", Reason: "Reason", Label: "Send " + notices,
 		Effects: []string{"Each affected domain owner receives the current and the expected DNS records.", "Each domain is rechecked first. About one notification is sent per second."},
 		Undo:    "Discard the remaining notifications. Those already sent cannot be recalled."}
@@ -63,11 +63,13 @@ func confirmDNSAction(req *web.Request, action string, formErr error) error {
 	return renderConfirmation(req, p, formErr)
 }
 
-func applyDNSAction(req *web.Request, action string) error {
-	if err := req.API.DecideDNS(req.Ctx, wire.DNSAction{Action: action, Reason: req.Form("reason")}); err != nil && action == "round" {
-		return err
-	} else if err != nil {
-		return confirmDNSAction(req, action, err)
+func applyDNSAction(req *web.Request) error {
+	action := req.HTTP.PathValue("action")
+	if err := req.API.DecideDNS(req.Ctx, wire.DNSAction{Action: action, Reason: req.Form("reason")}); err != nil {
+		return confirmDNSAction(req, err)
 	}
-	return req.RedirectWithNote("/dns", web.Note{Kind: "ok", Text: map[string]string{"send": "Sending notifications.", "skip": "Notifications discarded.", "round": "A recheck of all domains starts within a few minutes."}[action]})
+	texts := map[string]string{
+		"send": "Sending notifications.", "skip": "Notifications discarded.", "round": "A recheck of all domains starts within a few minutes.",
+	}
+	return req.Confirm("/dns", texts[action])
 }

@@ -125,8 +125,8 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 	case "refused":
 		return p.permitted(staffLink("View rejected mail", history+"&state=refused"))
 	case "returned":
-		return p.permitted(actionLink("act-on-messages", "Restore bounced mail…", "/confirm?do=requeue&by=message&all=1&state="+wire.StateBounced+"&queue="+url.QueryEscape(queue)),
-			staffLink("View bounced mail", history+"&state=returned"))
+		restore := "/confirm?do=requeue&by=message&all=1&state=" + wire.StateBounced + "&queue=" + url.QueryEscape(queue)
+		return p.permitted(actionLink("act-on-messages", "Restore bounced mail…", restore), staffLink("View bounced mail", history+"&state=returned"))
 	}
 	return nil
 }

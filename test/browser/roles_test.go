@@ -29,7 +29,8 @@ type httpSession struct {
 func newHTTPSession(t *testing.T, fx *fixture, name string) *httpSession {
 	t.Helper()
 	jar, _ := cookiejar.New(nil)
-	s := &httpSession{t, fx, name, &http.Client{Jar: jar, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}, map[string]string{}}
+	client := &http.Client{Jar: jar, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	s := &httpSession{t, fx, name, client, map[string]string{}}
 	status, _, location := s.request("POST", "/login", url.Values{"login": {name}, "password": {fx.password(name)}, "next": {"/"}})
 	if status != 303 || location != "/" {
 		t.Fatalf("%s cannot log in: %d %s", name, status, location)
