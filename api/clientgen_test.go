@@ -135,15 +135,13 @@ func parseClientParams(list string) (params []clientParam) {
 	return params
 }
 
-// asString returns an expression that converts the parameter to a string.
-func (p clientParam) asString() string {
+// asText returns an expression that converts the parameter to a string, unless it has a string type.
+func (p clientParam) asText() string {
 	switch p.goType {
-	case "string":
-		return p.name
 	case "bool", "int", "int64", "uint64":
 		return "fmt.Sprint(" + p.name + ")"
 	}
-	return "string(" + p.name + ")"
+	return p.name
 }
 
 var (
@@ -168,34 +166,53 @@ func clientMethod(entry string, operations map[string]clientOperation) (string, 
 	if err != nil {
 		return "", err
 	}
-	results, send := "error", "_, err := call[wire.Empty]("+args+")\nreturn err"
+	results, send := "error", args.call("exec", "")
 	for status, response := range op.Responses {
 		if status == "default" || status == "204" {
 			continue
 		}
 		if item := response.Content[wire.JSONLines].Schema.goType(); item != "" {
-			results, send = "iter.Seq2["+item+", error]", "return rows["+item+"]("+args+")"
+			results, send = "iter.Seq2["+item+", error]", args.call("rows", "["+item+"]")
 		} else if value := response.Content["application/json"].Schema.goType(); value != "" {
-			results, send = "("+value+", error)", "return call["+value+"]("+args+")"
+			results, send = "("+value+", error)", args.call("call", "["+value+"]")
 		} else if len(response.Content) > 0 || status == "200" {
 			return "", fmt.Errorf("response %s has no named schema; write the method by hand", status)
 		}
 	}
 	summary := jsonLinesClause.ReplaceAllString(strings.ToLower(op.Summary[:1])+op.Summary[1:], "")
 	doc := fmt.Sprintf("%s calls %s %s to %s.%s", name, op.method, op.path, summary, strings.ReplaceAll(note, "\t", " "))
-	return fmt.Sprintf("\n%sfunc (c *Client) %s(ctx context.Context, %s) %s {\n%s%s\n}\n",
+	return fmt.Sprintf("\n%sfunc (c *Client) %s(ctx context.Context, %s) %s {\n%sreturn %s\n}\n",
 		commentLine.ReplaceAllString(doc, "// $1\n"), name, params, results, setup, send), nil
 }
 
-// request returns the statements that build the query, and the arguments for the client's call or rows function. Every
-// parameter must be used exactly once.
-func (op clientOperation) request(params []clientParam, bindings []string) (setup, args string, err error) {
+// clientArgs holds the HTTP method of a request, and the expressions for its other arguments.
+type clientArgs struct{ method, path, query, body string }
+
+// call returns an expression that calls the client's method exec, call or rows, or its short form for the HTTP method.
+func (a clientArgs) call(name, typeArgs string) string {
+	args := []string{"ctx", a.path, a.query, a.body}
+	switch name + " " + a.method {
+	case "call GET":
+		name, args = "get", args[:3]
+	case "rows GET":
+		name, args = "list", args[:3]
+	case "call POST":
+		name = "post"
+	default:
+		args = slices.Insert(args, 1, "http.Method"+a.method[:1]+strings.ToLower(a.method[1:]))
+	}
+	return "c." + name + typeArgs + "(" + strings.Join(args, ", ") + ")"
+}
+
+// request returns the statements that build the query, and the arguments of the request. Every parameter must be used
+// exactly once.
+func (op clientOperation) request(params []clientParam, bindings []string) (setup string, args clientArgs, err error) {
 	target := `"` + op.path + `"`
 	for _, placeholder := range pathPlaceholder.FindAllString(op.path, -1) {
 		if len(params) == 0 {
-			return "", "", fmt.Errorf("no parameter for %s in the path", placeholder)
+			return "", args, fmt.Errorf("no parameter for %s in the path", placeholder)
 		}
-		target = strings.Replace(target, placeholder, `"+esc(`+params[0].asString()+`)+"`, 1)
+		target = strings.Replace(target, placeholder, `"+esc(`+params[0].asText()+`)+"`, 1)
 		params = params[1:]
 	}
 	query, body := "nil", "nil"
@@ -205,7 +222,7 @@ func (op clientOperation) request(params []clientParam, bindings []string) (setu
 		key, name, _ := strings.Cut(binding, "=")
 		i := slices.IndexFunc(params, func(p clientParam) bool { return p.name == name })
 		if i < 0 {
-			return "", "", fmt.Errorf("%s: the parameter is unknown or already used", binding)
+			return "", args, fmt.Errorf("%s: the parameter is unknown or already used", binding)
 		}
 		key, optional := strings.CutSuffix(key, "?")
 		switch field, inBody := strings.CutPrefix(key, "body."); {
@@ -213,11 +230,11 @@ func (op clientOperation) request(params []clientParam, bindings []string) (setu
 			bodyFields += field + ": " + name + ","
 			body = bodyType + "{" + bodyFields + "}"
 		case !hasQuery(key):
-			return "", "", fmt.Errorf("the operation does not accept %s", key)
+			return "", args, fmt.Errorf("the operation does not accept %s", key)
 		case optional:
-			setup += fmt.Sprintf("add(q, %q, %s)\n", key, params[i].asString())
+			setup += fmt.Sprintf("add(q, %q, %s)\n", key, params[i].asText())
 		default:
-			setup += fmt.Sprintf("q.Set(%q, %s)\n", key, params[i].asString())
+			setup += fmt.Sprintf("set(q, %q, %s)\n", key, name)
 		}
 		params = slices.Delete(params, i, i+1)
 	}
@@ -231,17 +248,16 @@ func (op clientOperation) request(params []clientParam, bindings []string) (setu
 		case p.goType == bodyType && body == "nil":
 			body = p.name
 		default:
-			return "", "", fmt.Errorf("parameter %s is not used", p.name)
+			return "", args, fmt.Errorf("parameter %s is not used", p.name)
 		}
 	}
 	if len(op.RequestBody.Content) > 0 && body == "nil" {
-		return "", "", fmt.Errorf("no parameter for the request body")
+		return "", args, fmt.Errorf("no parameter for the request body")
 	}
 	if setup != "" {
 		setup, query = "q := "+query+"\n"+setup, "q"
 	}
-	method := "http.Method" + op.method[:1] + strings.ToLower(op.method[1:])
-	return setup, strings.Join([]string{"ctx", "c", method, strings.TrimSuffix(target, `+""`), query, body}, ", "), nil
+	return setup, clientArgs{op.method, strings.TrimSuffix(target, `+""`), query, body}, nil
 }
 
 // clientFile returns a formatted source file with the methods and the imports that they use.

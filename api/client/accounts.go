@@ -14,7 +14,7 @@ import (
 
 // PutAccount adds or replaces an account.
 func (c *Client) PutAccount(ctx context.Context, a wire.Account) (wire.Put, error) {
-	return call[wire.Put](ctx, c, http.MethodPut, "/accounts/"+esc(string(a.Login)), nil, a)
+	return c.call[wire.Put](ctx, http.MethodPut, "/accounts/"+esc(a.Login), nil, a)
 }
 
 // Explain diagnoses why an account's inbound mail is not arriving. dns enables DNS lookups, and probe enables a
@@ -34,8 +34,8 @@ func (c *Client) ExplainAddress(ctx context.Context, login mail.Login, address, 
 	q := url.Values{"dns": {strconv.FormatBool(dns)}, "probe": {strconv.FormatBool(probe)}}
 	add(q, "address", address)
 	add(q, "locale", locale)
-	path := "/accounts/" + esc(string(login)) + "/explain"
-	return call[wire.Explain](ctx, c, http.MethodGet, path, q, nil)
+	path := "/accounts/" + esc(login) + "/explain"
+	return c.get[wire.Explain](ctx, path, q)
 }
 
 // ImportAccounts adds or replaces accounts and their domains from a file. format is "csv" or "jsonl", and name
@@ -45,16 +45,14 @@ func (c *Client) ImportAccounts(ctx context.Context, file io.Reader, format, nam
 }
 
 func (c *Client) importFile(ctx context.Context, path string, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
-	return callWithProgress(ctx, c, path, importQuery(c.forceQuery(), format, name, dryRun), file, onProgress)
+	return c.callWithProgress(ctx, path, importQuery(c.forceQuery(), format, name, dryRun), file, onProgress)
 }
 
 // importQuery adds the parameters of an import to q.
 func importQuery(q url.Values, format, name string, dryRun bool) url.Values {
 	q.Set("format", format)
 	add(q, "name", name)
-	if dryRun {
-		q.Set("dry_run", "true")
-	}
+	addFlag(q, "dry_run", dryRun)
 	return q
 }
 
@@ -68,7 +66,7 @@ func (c *Client) UpdateAccounts(ctx context.Context, file io.Reader, format, nam
 // that have left their rows. It changes nothing if there are more than maxRemovals of those.
 func (c *Client) SyncAccounts(ctx context.Context, file io.Reader, format, name string, dryRun bool, maxRemovals int, onProgress func(wire.Progress)) (wire.Progress, error) {
 	q := importQuery(url.Values{"max_removals": {strconv.Itoa(maxRemovals)}}, format, name, dryRun)
-	return callWithProgress(ctx, c, "/sync/accounts", q, file, onProgress)
+	return c.callWithProgress(ctx, "/sync/accounts", q, file, onProgress)
 }
 
 // UpdateDomains adds or updates domains from a file. Its parameters are those of UpdateAccounts.
@@ -90,12 +88,8 @@ type ExportOptions struct {
 // ExportAccountsWith is like ExportAccounts, with options.
 func (c *Client) ExportAccountsWith(ctx context.Context, w io.Writer, format string, o ExportOptions) error {
 	q := url.Values{"format": {format}}
-	if o.Mailboxes {
-		q.Set("mailboxes", "true")
-	}
-	if o.Passwords {
-		q.Set("passwords", "true")
-	}
+	addFlag(q, "mailboxes", o.Mailboxes)
+	addFlag(q, "passwords", o.Passwords)
 	return c.copyTo(ctx, w, "/export/accounts", q)
 }
 
@@ -128,33 +122,31 @@ func (c *Client) forceQuery() url.Values {
 
 // PutDomain adds or replaces a domain.
 func (c *Client) PutDomain(ctx context.Context, d wire.Domain) (wire.Put, error) {
-	return call[wire.Put](ctx, c, http.MethodPut, "/domains/"+esc(string(d.Name)), c.forceQuery(), d)
+	return c.call[wire.Put](ctx, http.MethodPut, "/domains/"+esc(d.Name), c.forceQuery(), d)
 }
 
 // Recipients lists a domain's known recipients and their verification status. If listed is true, it returns only
 // the addresses on the customer's recipient list.
 func (c *Client) Recipients(ctx context.Context, domain mail.Domain, listed bool, p Page) iter.Seq2[wire.KnownRecipient, error] {
 	q := p.query()
-	if listed {
-		q.Set("listed", "true")
-	}
-	return rows[wire.KnownRecipient](ctx, c, http.MethodGet, recipientsPath(domain), q, nil)
+	addFlag(q, "listed", listed)
+	return c.list[wire.KnownRecipient](ctx, recipientsPath(domain), q)
 }
 
 func recipientsPath(domain mail.Domain) string {
-	return "/domains/" + esc(string(domain)) + "/recipients"
+	return "/domains/" + esc(domain) + "/recipients"
 }
 
 // SetAccountFilter changes the given spam filter settings of an account and returns the effective settings. An
 // empty value restores the provider's default.
 func (c *Client) SetAccountFilter(ctx context.Context, login mail.Login, f wire.Filters) (wire.EffectiveFilter, error) {
-	return call[wire.EffectiveFilter](ctx, c, http.MethodPatch, "/accounts/"+esc(string(login))+"/filter", nil, f)
+	return c.call[wire.EffectiveFilter](ctx, http.MethodPatch, "/accounts/"+esc(login)+"/filter", nil, f)
 }
 
 // SetDomainFilter changes the given spam filter settings of a domain and returns the effective settings. An empty
 // value restores the account's setting.
 func (c *Client) SetDomainFilter(ctx context.Context, name mail.Domain, f wire.Filters) (wire.EffectiveFilter, error) {
-	return call[wire.EffectiveFilter](ctx, c, http.MethodPatch, "/domains/"+esc(string(name))+"/filter", nil, f)
+	return c.call[wire.EffectiveFilter](ctx, http.MethodPatch, "/domains/"+esc(name)+"/filter", nil, f)
 }
 
 // AccountSelection selects accounts. An account must match all the fields that are set.
@@ -172,11 +164,7 @@ func (c *Client) SelectAccounts(ctx context.Context, s AccountSelection, p Page)
 	add(q, "state", s.State)
 	add(q, "plan", s.Plan)
 	add(q, "partner", s.Partner)
-	if s.Full {
-		q.Set("full", "true")
-	}
-	if s.NoRoute {
-		q.Set("no_route", "true")
-	}
-	return rows[wire.Account](ctx, c, http.MethodGet, "/accounts", q, nil)
+	addFlag(q, "full", s.Full)
+	addFlag(q, "no_route", s.NoRoute)
+	return c.list[wire.Account](ctx, "/accounts", q)
 }

@@ -56,7 +56,7 @@ func (c *Client) RepairObjects(ctx context.Context, r wire.RepairObjects, onEven
 }
 
 func (c *Client) runBackupJob(ctx context.Context, path string, request any, onEvent func(wire.BackupEvent) error) error {
-	for event, err := range rows[wire.BackupEvent](ctx, c, http.MethodPost, path, nil, request) {
+	for event, err := range c.rows[wire.BackupEvent](ctx, http.MethodPost, path, nil, request) {
 		if err != nil || event.Final {
 			return err
 		}

@@ -262,10 +262,25 @@ func problemError(p *wire.Problem) error {
 }
 
 // call sends a request and decodes the response as one JSON value. An empty response yields the zero value.
-func call[T any](ctx context.Context, c *Client, method, path string, query url.Values, in any) (T, error) {
+func (c *Client) call[T any](ctx context.Context, method, path string, query url.Values, in any) (T, error) {
 	var out T
 	err := c.callInto(ctx, method, path, query, in, &out)
 	return out, err
+}
+
+// get is call for a GET request.
+func (c *Client) get[T any](ctx context.Context, path string, query url.Values) (T, error) {
+	return c.call[T](ctx, http.MethodGet, path, query, nil)
+}
+
+// post is call for a POST request.
+func (c *Client) post[T any](ctx context.Context, path string, query url.Values, in any) (T, error) {
+	return c.call[T](ctx, http.MethodPost, path, query, in)
+}
+
+// exec is call for a request without a result.
+func (c *Client) exec(ctx context.Context, method, path string, query url.Values, in any) error {
+	return c.callInto(ctx, method, path, query, in, &wire.Empty{})
 }
 
 // callInto is the part of call that the compiler need not copy for each type. out is a pointer.
@@ -285,8 +300,13 @@ func (c *Client) callInto(ctx context.Context, method, path string, query url.Va
 }
 
 // rows sends a request and yields the decoded JSON lines of the response. An error ends the sequence.
-func rows[T any](ctx context.Context, c *Client, method, path string, query url.Values, in any) iter.Seq2[T, error] {
-	return decodeLines[T](c, streamLines(ctx, c, method, path, query, in))
+func (c *Client) rows[T any](ctx context.Context, method, path string, query url.Values, in any) iter.Seq2[T, error] {
+	return decodeLines[T](c, c.streamLines(ctx, method, path, query, in))
+}
+
+// list is rows for a GET request.
+func (c *Client) list[T any](ctx context.Context, path string, query url.Values) iter.Seq2[T, error] {
+	return c.rows[T](ctx, http.MethodGet, path, query, nil)
 }
 
 // decodeLines decodes each line of seq as a T.
@@ -314,7 +334,7 @@ func decodeLines[T any](c *Client, seq iter.Seq2[[]byte, error]) iter.Seq2[T, er
 // iteration. An error ends the sequence. Inlining would copy the iterator into each instance of rows.
 //
 //go:noinline
-func streamLines(ctx context.Context, c *Client, method, path string, query url.Values, in any) iter.Seq2[[]byte, error] {
+func (c *Client) streamLines(ctx context.Context, method, path string, query url.Values, in any) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		resp, err := c.send(ctx, method, path, query, in)
 		if err != nil {
@@ -342,9 +362,9 @@ func streamLines(ctx context.Context, c *Client, method, path string, query url.
 
 // callWithProgress sends a POST request whose response is JSON lines of wire.Progress. It passes each line to
 // onProgress, which may be nil, and returns the last one.
-func callWithProgress(ctx context.Context, c *Client, path string, query url.Values, in any, onProgress func(wire.Progress)) (wire.Progress, error) {
+func (c *Client) callWithProgress(ctx context.Context, path string, query url.Values, in any, onProgress func(wire.Progress)) (wire.Progress, error) {
 	var last wire.Progress
-	for p, err := range rows[wire.Progress](ctx, c, http.MethodPost, path, query, in) {
+	for p, err := range c.rows[wire.Progress](ctx, http.MethodPost, path, query, in) {
 		if err != nil {
 			return last, err
 		}

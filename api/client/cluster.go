@@ -13,5 +13,5 @@ import (
 func (c *Client) ForceRemoveMember(ctx context.Context, node, reason string) (wire.ClusterRemoved, error) {
 	q := url.Values{"force": {"true"}}
 	add(q, "reason", reason)
-	return call[wire.ClusterRemoved](ctx, c, http.MethodDelete, "/cluster/members/"+esc(node), q, nil)
+	return c.call[wire.ClusterRemoved](ctx, http.MethodDelete, "/cluster/members/"+esc(node), q, nil)
 }

@@ -10,6 +10,6 @@ import (
 
 // SetContact sets the contact address and language for an account's notifications.
 func (c *Client) SetContact(ctx context.Context, login mail.Login, p wire.PutContact) error {
-	_, err := call[wire.Put](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/contact", nil, p)
+	_, err := c.call[wire.Put](ctx, http.MethodPut, "/accounts/"+esc(login)+"/contact", nil, p)
 	return err
 }

@@ -30,22 +30,22 @@ func (c *Client) Events(ctx context.Context, login mail.Login, e EventQuery) (wi
 			q.Set(name, value)
 		}
 	}
-	return call[wire.Events](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/events", q, nil)
+	return c.get[wire.Events](ctx, "/accounts/"+esc(login)+"/events", q)
 }
 
 func feedPath(login mail.Login) string {
 	if login == "" {
 		return "/feeds"
 	}
-	return "/accounts/" + esc(string(login)) + "/feed"
+	return "/accounts/" + esc(login) + "/feed"
 }
 
 // Feed returns the status of an account's event feed, or the global setting if login is empty.
 func (c *Client) Feed(ctx context.Context, login mail.Login) (wire.Feed, error) {
-	return call[wire.Feed](ctx, c, http.MethodGet, feedPath(login), nil, nil)
+	return c.get[wire.Feed](ctx, feedPath(login), nil)
 }
 
 // SetFeed enables or disables an account's event feed, or changes the global setting if login is empty.
 func (c *Client) SetFeed(ctx context.Context, login mail.Login, on bool) (wire.Feed, error) {
-	return call[wire.Feed](ctx, c, http.MethodPut, feedPath(login), nil, wire.SetFeed{On: on})
+	return c.call[wire.Feed](ctx, http.MethodPut, feedPath(login), nil, wire.SetFeed{On: on})
 }

@@ -6,7 +6,6 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
-	"strconv"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -26,22 +25,20 @@ func (f ListFilter) query() url.Values {
 	add(q, "domain", f.Domain)
 	add(q, "list", f.List)
 	add(q, "whom", f.Whom)
-	if f.All {
-		q.Set("all", "true")
-	}
+	addFlag(q, "all", f.All)
 	return q
 }
 
 // Entries lists the allowlist and blocklist entries of the provider or a customer.
 func (c *Client) Entries(ctx context.Context, f ListFilter) iter.Seq2[wire.ListEntry, error] {
-	return rows[wire.ListEntry](ctx, c, http.MethodGet, "/lists", f.query(), nil)
+	return c.list[wire.ListEntry](ctx, "/lists", f.query())
 }
 
 // RemoveEntry removes the allowlist or blocklist entry whose pattern is f.Whom.
 func (c *Client) RemoveEntry(ctx context.Context, f ListFilter, reason string) (wire.ListResult, error) {
 	q := f.query()
 	add(q, "reason", reason)
-	return call[wire.ListResult](ctx, c, http.MethodDelete, "/lists", q, nil)
+	return c.call[wire.ListResult](ctx, http.MethodDelete, "/lists", q, nil)
 }
 
 // TestFilter runs the spam filter on each message in a file as a dry run. Fields that are empty in q are taken from
@@ -53,7 +50,7 @@ func (c *Client) TestFilter(ctx context.Context, file io.Reader, q FilterTestOpt
 	add(v, "from", q.From)
 	add(v, "client", q.Client)
 	add(v, "helo", q.Helo)
-	return rows[wire.FilterTestResult](ctx, c, http.MethodPost, "/filter/trials", v, file)
+	return c.rows[wire.FilterTestResult](ctx, http.MethodPost, "/filter/trials", v, file)
 }
 
 // FilterTestOptions is the envelope and SMTP client for a filter dry run. Domain is a customer domain to use instead of
@@ -69,10 +66,8 @@ type TrainOptions struct {
 
 func (l TrainOptions) query() url.Values {
 	q := url.Values{"as": {l.As}}
-	add(q, "account", string(l.Account))
-	if l.Back {
-		q.Set("back", "true")
-	}
+	add(q, "account", l.Account)
+	addFlag(q, "back", l.Back)
 	return q
 }
 
@@ -81,13 +76,12 @@ func (l TrainOptions) query() url.Values {
 func (c *Client) TrainFilter(ctx context.Context, file io.Reader, name string, l TrainOptions, onProgress func(wire.Progress)) (wire.Progress, error) {
 	q := l.query()
 	add(q, "name", name)
-	return callWithProgress(ctx, c, "/filter/lessons", q, file, onProgress)
+	return c.callWithProgress(ctx, "/filter/lessons", q, file, onProgress)
 }
 
 // TrainMessage trains the spam classifier on the stored message with the given queue ID, which may be in any queue.
 func (c *Client) TrainMessage(ctx context.Context, id string, l TrainOptions) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/messages/"+esc(id)+"/lesson", l.query(), nil)
-	return err
+	return c.exec(ctx, http.MethodPost, "/messages/"+esc(id)+"/lesson", l.query(), nil)
 }
 
 // ImportEntries imports allowlist and blocklist entries from a file. f supplies the default owner and list, and
@@ -96,9 +90,9 @@ func (c *Client) ImportEntries(ctx context.Context, file io.Reader, name string,
 	q := f.query()
 	add(q, "name", name)
 	add(q, "reason", e.Reason)
-	q.Set("dry_run", strconv.FormatBool(e.DryRun))
-	q.Set("sure", strconv.FormatBool(e.Sure))
-	return callWithProgress(ctx, c, "/import/lists", q, file, onProgress)
+	set(q, "dry_run", e.DryRun)
+	set(q, "sure", e.Sure)
+	return c.callWithProgress(ctx, "/import/lists", q, file, onProgress)
 }
 
 // ExportEntries writes the matching allowlist and blocklist entries to w as CSV.

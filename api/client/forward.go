@@ -30,16 +30,13 @@ func (c *Client) Forward(ctx context.Context, from string, f wire.PutForward) (w
 // RemoveForwardOfKind is like RemoveForward, but selects the forward by its wire.Forward.Kind unless kind is empty.
 func (c *Client) RemoveForwardOfKind(ctx context.Context, from, kind string) error {
 	query := url.Values{}
-	if kind != "" {
-		query.Set("kind", kind)
-	}
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/forwards/"+esc(from), query, nil)
-	return err
+	add(query, "kind", kind)
+	return c.exec(ctx, http.MethodDelete, "/forwards/"+esc(from), query, nil)
 }
 
 // ImportForwards adds or replaces forwards from a CSV file with the columns from, to, keep and kind, or from
 // PostfixAdmin's alias table. name identifies the file in error messages. If dryRun is true, it reports the changes
 // without applying them.
 func (c *Client) ImportForwards(ctx context.Context, file io.Reader, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
-	return callWithProgress(ctx, c, "/import/forwards", url.Values{"name": {name}, "dry_run": {strconv.FormatBool(dryRun)}}, file, onProgress)
+	return c.callWithProgress(ctx, "/import/forwards", url.Values{"name": {name}, "dry_run": {strconv.FormatBool(dryRun)}}, file, onProgress)
 }

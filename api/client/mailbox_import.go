@@ -3,9 +3,7 @@ package client
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"strings"
 	"time"
@@ -37,9 +35,9 @@ func (c *Client) ImportMessageFrom(ctx context.Context, login mail.Login, m Mess
 	q := url.Values{"sha256": {r.SHA256}, "folder_name": {r.Folder}}
 	for name, n := range map[string]any{"size": size, "copy": r.Copy, "source": r.Source, "name_crc": r.NameCRC,
 		"uid_validity": m.UIDValidity, "uid": m.UID, "date": m.Date.Unix()} {
-		q.Set(name, fmt.Sprint(n))
+		set(q, name, n)
 	}
 	add(q, "flags", strings.Join(r.Flags, " "))
 	add(q, "uidl", r.UIDL)
-	return call[wire.StoredMessage](ctx, c, http.MethodPost, folderPath(login, m.Folder)+"/import", q, open)
+	return c.post[wire.StoredMessage](ctx, folderPath(login, m.Folder)+"/import", q, open)
 }

@@ -20,7 +20,7 @@ func (c *Client) Queues(ctx context.Context, ages, empty bool, p Page) iter.Seq2
 
 // Queue returns the summary of the queue with the given name, such as "account/jansen".
 func (c *Client) Queue(ctx context.Context, name string) (wire.QueueSummary, error) {
-	return call[wire.QueueSummary](ctx, c, http.MethodGet, queuePath(name), nil, nil)
+	return c.get[wire.QueueSummary](ctx, queuePath(name), nil)
 }
 
 func queuePath(name string) string {
@@ -34,8 +34,7 @@ func queuePath(name string) string {
 
 // HoldQueue puts a queue on hold, including mail that arrives later.
 func (c *Client) HoldQueue(ctx context.Context, name string, h wire.QueueHold) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPost, queuePath(name)+"/hold", nil, h)
-	return err
+	return c.exec(ctx, http.MethodPost, queuePath(name)+"/hold", nil, h)
 }
 
 // ReleaseQueue ends a queue hold. Individually held messages stay on hold.
@@ -55,12 +54,12 @@ func (c *Client) ReleaseQueueIfHeld(ctx context.Context, name string) (wasHeld b
 
 // RetryQueue triggers an immediate delivery attempt for a queue.
 func (c *Client) RetryQueue(ctx context.Context, name string) (wire.Triggered, error) {
-	return call[wire.Triggered](ctx, c, http.MethodPost, queuePath(name)+"/retry", nil, nil)
+	return c.post[wire.Triggered](ctx, queuePath(name)+"/retry", nil, nil)
 }
 
 // RetryQueues triggers an immediate delivery attempt for the named queues, or for all queues that have mail.
 func (c *Client) RetryQueues(ctx context.Context, r wire.QueueRetry, onProgress func(wire.Progress)) (wire.Progress, error) {
-	return callWithProgress(ctx, c, "/queues/retry", nil, r, onProgress)
+	return c.callWithProgress(ctx, "/queues/retry", nil, r, onProgress)
 }
 
 // Messages lists the messages that match f. The cursor is QUEUE:QUEUE_ID.
@@ -71,7 +70,7 @@ func (c *Client) Messages(ctx context.Context, f wire.Filter, p Page) iter.Seq2[
 // MessageLines is like Messages, but yields each row as raw JSON, for callers that only pass it on. Each line is
 // valid only until the next iteration.
 func (c *Client) MessageLines(ctx context.Context, f wire.Filter, p Page) iter.Seq2[[]byte, error] {
-	return streamLines(ctx, c, http.MethodGet, "/messages", filterQuery(f, p), nil)
+	return c.streamLines(ctx, http.MethodGet, "/messages", filterQuery(f, p), nil)
 }
 
 func filterQuery(f wire.Filter, p Page) url.Values {
@@ -84,7 +83,7 @@ func filterQuery(f wire.Filter, p Page) url.Values {
 
 // Quarantine lists the quarantined messages that match f. The cursor is quarantine/LOGIN:QUEUE_ID.
 func (c *Client) Quarantine(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.Quarantined, error] {
-	return rows[wire.Quarantined](ctx, c, http.MethodGet, "/quarantine", filterQuery(f, p), nil)
+	return c.list[wire.Quarantined](ctx, "/quarantine", filterQuery(f, p))
 }
 
 // QuarantinePreviewsNewestFirst is like QuarantinePreviews, but lists the newest messages first.
@@ -92,7 +91,7 @@ func (c *Client) QuarantinePreviewsNewestFirst(ctx context.Context, f wire.Filte
 	q := filterQuery(f, p)
 	q.Set("words", "true")
 	q.Set("order", "newest")
-	return rows[wire.Quarantined](ctx, c, http.MethodGet, "/quarantine", q, nil)
+	return c.list[wire.Quarantined](ctx, "/quarantine", q)
 }
 
 // QuarantinePreviews is like Quarantine, but includes the From header, subject and a text preview of each message if
@@ -100,18 +99,18 @@ func (c *Client) QuarantinePreviewsNewestFirst(ctx context.Context, f wire.Filte
 func (c *Client) QuarantinePreviews(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.Quarantined, error] {
 	q := filterQuery(f, p)
 	q.Set("words", "true")
-	return rows[wire.Quarantined](ctx, c, http.MethodGet, "/quarantine", q, nil)
+	return c.list[wire.Quarantined](ctx, "/quarantine", q)
 }
 
 // ActOnQuarantine releases or removes quarantined messages. Its parameters are those of Act.
 func (c *Client) ActOnQuarantine(ctx context.Context, a wire.Action, onProgress func(wire.Progress)) (wire.Progress, error) {
-	return callWithProgress(ctx, c, "/quarantine/actions", nil, a, onProgress)
+	return c.callWithProgress(ctx, "/quarantine/actions", nil, a, onProgress)
 }
 
 // History searches the message history, including rejected attempts, newest first. The cursor is ID:ACCOUNT.
 func (c *Client) History(ctx context.Context, f wire.HistoryFilter, p Page) iter.Seq2[wire.HistoryRow, error] {
 	q := p.query()
-	add(q, "account", string(f.Account))
+	add(q, "account", f.Account)
 	add(q, "to", f.To)
 	add(q, "from", f.From)
 	add(q, "whom", f.Whom)
@@ -123,7 +122,7 @@ func (c *Client) History(ctx context.Context, f wire.HistoryFilter, p Page) iter
 	add(q, "message_id", f.MessageID)
 	add(q, "subject", f.Subject)
 	addPeriod(q, f.Since, f.Until)
-	return rows[wire.HistoryRow](ctx, c, http.MethodGet, "/history", q, nil)
+	return c.list[wire.HistoryRow](ctx, "/history", q)
 }
 
 // addPeriod sets the parameters "since" and "until" to the times that are not zero.
@@ -138,13 +137,11 @@ func addPeriod(q url.Values, since, until time.Time) {
 // Body writes a raw message to w, or only its header section if headers is true.
 func (c *Client) Body(ctx context.Context, w io.Writer, id string, headers bool) error {
 	q := url.Values{}
-	if headers {
-		q.Set("headers", "true")
-	}
+	addFlag(q, "headers", headers)
 	return c.copyTo(ctx, w, "/messages/"+esc(id)+"/body", q)
 }
 
 // Act applies an action, such as hold or remove, to messages. One request can contain at most wire.MaxIDs IDs.
 func (c *Client) Act(ctx context.Context, a wire.Action, onProgress func(wire.Progress)) (wire.Progress, error) {
-	return callWithProgress(ctx, c, "/messages/actions", nil, a, onProgress)
+	return c.callWithProgress(ctx, "/messages/actions", nil, a, onProgress)
 }

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"io"
-	"net/http"
 	"net/url"
 
 	"bsmtpd/api/wire"
@@ -15,13 +14,13 @@ func (c *Client) Waiting(ctx context.Context, v wire.QueuesView) (wire.QueuesPag
 	for name, value := range map[string]string{"by": v.By, "name": v.Name, "why": v.Why, "older": v.Older, "words": v.Words, "sort": v.Sort} {
 		add(q, name, value)
 	}
-	return call[wire.QueuesPage](ctx, c, http.MethodGet, "/waiting", q, nil)
+	return c.get[wire.QueuesPage](ctx, "/waiting", q)
 }
 
 // QuickOverview is like Overview, but does not wait until a large queue has been counted by age; see
 // [wire.Overview.AgesPending].
 func (c *Client) QuickOverview(ctx context.Context) (wire.Overview, error) {
-	return call[wire.Overview](ctx, c, http.MethodGet, "/overview", url.Values{"quick": {"true"}}, nil)
+	return c.get[wire.Overview](ctx, "/overview", url.Values{"quick": {"true"}})
 }
 
 // Text writes the decoded text and the attachment names of a message to w.

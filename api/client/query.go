@@ -2,8 +2,8 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"iter"
-	"net/http"
 	"net/url"
 	"strconv"
 
@@ -21,18 +21,30 @@ func (p Page) query() url.Values {
 	q := url.Values{}
 	add(q, "after", p.After)
 	if p.Limit > 0 {
-		q.Set("limit", strconv.Itoa(p.Limit))
+		set(q, "limit", p.Limit)
 	}
 	return q
 }
 
-func add(q url.Values, key, value string) {
+// set sets a query parameter to the default format of value.
+func set(q url.Values, key string, value any) { q.Set(key, fmt.Sprint(value)) }
+
+// add sets a query parameter unless its value is empty.
+func add[S ~string](q url.Values, key string, value S) {
 	if value != "" {
-		q.Set(key, value)
+		q.Set(key, string(value))
 	}
 }
 
-func esc(s string) string { return url.PathEscape(s) }
+// addFlag sets a Boolean query parameter if it is true.
+func addFlag(q url.Values, key string, value bool) {
+	if value {
+		q.Set(key, "true")
+	}
+}
+
+// esc escapes a path segment.
+func esc[S ~string](s S) string { return url.PathEscape(string(s)) }
 
 // AuditFilter selects audit records. A record must match all the fields that are set.
 type AuditFilter struct {
@@ -51,7 +63,7 @@ func (c *Client) Audit(ctx context.Context, f AuditFilter, p Page) iter.Seq2[wir
 	add(q, "object", f.Object)
 	add(q, "by", f.By)
 	add(q, "action", f.Action)
-	return rows[wire.AuditRecord](ctx, c, http.MethodGet, "/audit", q, nil)
+	return c.list[wire.AuditRecord](ctx, "/audit", q)
 }
 
 // AccountAudit returns a page of an account's audit log of changes and views, newest first. next is the Next field of
@@ -61,5 +73,5 @@ func (c *Client) AccountAudit(ctx context.Context, login mail.Login, next uint64
 	if next > 0 {
 		q.Set("after", strconv.FormatUint(next, 10))
 	}
-	return call[wire.AuditPage](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/trail", q, nil)
+	return c.get[wire.AuditPage](ctx, "/accounts/"+esc(login)+"/trail", q)
 }

@@ -3,9 +3,7 @@ package client
 import (
 	"context"
 	"iter"
-	"net/http"
 	"net/url"
-	"strconv"
 	"time"
 
 	"bsmtpd/api/wire"
@@ -20,9 +18,9 @@ func (c *Client) RelaySenders(ctx context.Context, since time.Time, limit int) (
 		q.Set("since", since.Format(time.RFC3339Nano))
 	}
 	if limit > 0 {
-		q.Set("limit", strconv.Itoa(limit))
+		set(q, "limit", limit)
 	}
-	return call[wire.RelaySenders](ctx, c, http.MethodGet, "/relay/senders", q, nil)
+	return c.get[wire.RelaySenders](ctx, "/relay/senders", q)
 }
 
 // Usage lists the monthly traffic and charges of accounts, sorted by login.
@@ -31,7 +29,7 @@ func (c *Client) Usage(ctx context.Context, f wire.UsageFilter) iter.Seq2[wire.U
 	add(q, "from", f.From)
 	add(q, "to", f.To)
 	add(q, "account", f.Account)
-	return rows[wire.Usage](ctx, c, http.MethodGet, "/usage", q, nil)
+	return c.list[wire.Usage](ctx, "/usage", q)
 }
 
 // ExplainRelay diagnoses why an account's outbound mail is not being sent. subject is the account, one of its
@@ -41,5 +39,5 @@ func (c *Client) ExplainRelay(ctx context.Context, subject string) (wire.RelayEx
 }
 
 func relayServersPath(login mail.Login) string {
-	return "/accounts/" + esc(string(login)) + "/relay-servers"
+	return "/accounts/" + esc(login) + "/relay-servers"
 }

@@ -14,24 +14,22 @@ import (
 
 // LogIn calls POST /sessions to log in with a username and password or a login link, and get a temporary bearer token.
 func (c *Client) LogIn(ctx context.Context, in wire.LogIn) (wire.LoggedIn, error) {
-	return call[wire.LoggedIn](ctx, c, http.MethodPost, "/sessions", nil, in)
+	return c.post[wire.LoggedIn](ctx, "/sessions", nil, in)
 }
 
 // SendLink calls POST /sessions/links to send a login link by email.
 func (c *Client) SendLink(ctx context.Context, l wire.Link) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/sessions/links", nil, l)
-	return err
+	return c.exec(ctx, http.MethodPost, "/sessions/links", nil, l)
 }
 
 // Me calls GET /me to get the caller's identity and permissions.
 func (c *Client) Me(ctx context.Context) (wire.Me, error) {
-	return call[wire.Me](ctx, c, http.MethodGet, "/me", nil, nil)
+	return c.get[wire.Me](ctx, "/me", nil)
 }
 
 // LogOut calls DELETE /me to log out of the current session.
 func (c *Client) LogOut(ctx context.Context) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/me", nil, nil)
-	return err
+	return c.exec(ctx, http.MethodDelete, "/me", nil, nil)
 }
 
 // Sessions calls GET /sessions to list login sessions. who has the format used in [wire.SessionInfo]. If it is empty,
@@ -39,7 +37,7 @@ func (c *Client) LogOut(ctx context.Context) error {
 func (c *Client) Sessions(ctx context.Context, who string) iter.Seq2[wire.SessionInfo, error] {
 	q := url.Values{}
 	add(q, "who", who)
-	return rows[wire.SessionInfo](ctx, c, http.MethodGet, "/sessions", q, nil)
+	return c.list[wire.SessionInfo](ctx, "/sessions", q)
 }
 
 // EndSessions calls DELETE /sessions to revoke a session, or all sessions of a user.
@@ -47,13 +45,12 @@ func (c *Client) EndSessions(ctx context.Context, id, who string) error {
 	q := url.Values{}
 	add(q, "id", id)
 	add(q, "who", who)
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/sessions", q, nil)
-	return err
+	return c.exec(ctx, http.MethodDelete, "/sessions", q, nil)
 }
 
 // OwnSessions calls GET /me/sessions to list your sessions.
 func (c *Client) OwnSessions(ctx context.Context) iter.Seq2[wire.SessionInfo, error] {
-	return rows[wire.SessionInfo](ctx, c, http.MethodGet, "/me/sessions", nil, nil)
+	return c.list[wire.SessionInfo](ctx, "/me/sessions", nil)
 }
 
 // EndOwnSessions calls DELETE /me/sessions to revoke one of your sessions, or all except the current one. An empty id
@@ -61,137 +58,129 @@ func (c *Client) OwnSessions(ctx context.Context) iter.Seq2[wire.SessionInfo, er
 func (c *Client) EndOwnSessions(ctx context.Context, id string) error {
 	q := url.Values{}
 	add(q, "id", id)
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/me/sessions", q, nil)
-	return err
+	return c.exec(ctx, http.MethodDelete, "/me/sessions", q, nil)
 }
 
 // ChangePassword calls PUT /me/password to change your password and revoke all your sessions. Customers use PUT
 // /accounts/{login}/password.
 func (c *Client) ChangePassword(ctx context.Context, p wire.OwnPassword) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPut, "/me/password", nil, p)
-	return err
+	return c.exec(ctx, http.MethodPut, "/me/password", nil, p)
 }
 
 // StartOIDCLogin calls POST /sessions/issuer to get the OpenID Connect authorization URL for staff single sign-on.
 func (c *Client) StartOIDCLogin(ctx context.Context, a wire.OIDCRequest) (wire.OIDCRedirect, error) {
-	return call[wire.OIDCRedirect](ctx, c, http.MethodPost, "/sessions/issuer", nil, a)
+	return c.post[wire.OIDCRedirect](ctx, "/sessions/issuer", nil, a)
 }
 
 // Customers calls GET /people/{name}/customers to list a partner's accounts.
 func (c *Client) Customers(ctx context.Context, partner string, p Page) iter.Seq2[wire.PartnerCustomer, error] {
-	return rows[wire.PartnerCustomer](ctx, c, http.MethodGet, "/people/"+esc(partner)+"/customers", p.query(), nil)
+	return c.list[wire.PartnerCustomer](ctx, "/people/"+esc(partner)+"/customers", p.query())
 }
 
 // NewTOTPSecret calls POST /me/factor to generate a 2FA secret; it takes effect once confirmed.
 func (c *Client) NewTOTPSecret(ctx context.Context) (wire.TOTPSecret, error) {
-	return call[wire.TOTPSecret](ctx, c, http.MethodPost, "/me/factor", nil, nil)
+	return c.post[wire.TOTPSecret](ctx, "/me/factor", nil, nil)
 }
 
 // Enable2FA calls PUT /me/factor to confirm 2FA setup with a code, and get recovery codes.
 func (c *Client) Enable2FA(ctx context.Context, p wire.Enable2FA) (wire.RecoveryCodes, error) {
-	return call[wire.RecoveryCodes](ctx, c, http.MethodPut, "/me/factor", nil, p)
+	return c.call[wire.RecoveryCodes](ctx, http.MethodPut, "/me/factor", nil, p)
 }
 
 // Disable2FA calls DELETE /me/factor to disable your two-factor authentication; requires a code.
 func (c *Client) Disable2FA(ctx context.Context, code string) error {
 	q := url.Values{}
-	q.Set("code", code)
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/me/factor", q, nil)
-	return err
+	set(q, "code", code)
+	return c.exec(ctx, http.MethodDelete, "/me/factor", q, nil)
 }
 
 // CreateInboxLinks calls POST /accounts/{login}/inbox-links to create emergency inbox links, whose holders can read and
 // answer the waiting mail of one address.
 func (c *Client) CreateInboxLinks(ctx context.Context, login mail.Login, req wire.InboxLinkRequest) (wire.InboxLinksCreated, error) {
-	return call[wire.InboxLinksCreated](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/inbox-links", nil, req)
+	return c.post[wire.InboxLinksCreated](ctx, "/accounts/"+esc(login)+"/inbox-links", nil, req)
 }
 
 // InboxLinks calls GET /accounts/{login}/inbox-links to list an account's emergency inbox links, without their secrets.
 func (c *Client) InboxLinks(ctx context.Context, login mail.Login) (wire.InboxLinkList, error) {
-	return call[wire.InboxLinkList](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/inbox-links", nil, nil)
+	return c.get[wire.InboxLinkList](ctx, "/accounts/"+esc(login)+"/inbox-links", nil)
 }
 
 // RevokeInboxLinks calls POST /accounts/{login}/inbox-links/revoke to revoke emergency inbox links, and end their
 // sessions.
 func (c *Client) RevokeInboxLinks(ctx context.Context, login mail.Login, sel wire.InboxLinkSelection) (wire.InboxLinksRevoked, error) {
-	return call[wire.InboxLinksRevoked](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/inbox-links/revoke", nil, sel)
+	return c.post[wire.InboxLinksRevoked](ctx, "/accounts/"+esc(login)+"/inbox-links/revoke", nil, sel)
 }
 
 // StartPasskeyLogin calls POST /sessions/passkeys to get a WebAuthn challenge for logging in with a passkey.
 func (c *Client) StartPasskeyLogin(ctx context.Context) (wire.PasskeyChallenge, error) {
-	return call[wire.PasskeyChallenge](ctx, c, http.MethodPost, "/sessions/passkeys", nil, nil)
+	return c.post[wire.PasskeyChallenge](ctx, "/sessions/passkeys", nil, nil)
 }
 
 // OwnPasskeys calls GET /me/passkeys to list your passkeys.
 func (c *Client) OwnPasskeys(ctx context.Context) iter.Seq2[wire.Passkey, error] {
-	return rows[wire.Passkey](ctx, c, http.MethodGet, "/me/passkeys", nil, nil)
+	return c.list[wire.Passkey](ctx, "/me/passkeys", nil)
 }
 
 // NewPasskey calls POST /me/passkeys to get a WebAuthn challenge for registering a passkey.
 func (c *Client) NewPasskey(ctx context.Context) (wire.PasskeyCreationOptions, error) {
-	return call[wire.PasskeyCreationOptions](ctx, c, http.MethodPost, "/me/passkeys", nil, nil)
+	return c.post[wire.PasskeyCreationOptions](ctx, "/me/passkeys", nil, nil)
 }
 
 // PutPasskey calls PUT /me/passkeys to register a passkey with the browser's response to the challenge.
 func (c *Client) PutPasskey(ctx context.Context, p wire.PutPasskey) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPut, "/me/passkeys", nil, p)
-	return err
+	return c.exec(ctx, http.MethodPut, "/me/passkeys", nil, p)
 }
 
 // RemovePasskey calls DELETE /me/passkeys to remove one of your passkeys.
 func (c *Client) RemovePasskey(ctx context.Context, id string) error {
 	q := url.Values{}
-	q.Set("id", id)
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/me/passkeys", q, nil)
-	return err
+	set(q, "id", id)
+	return c.exec(ctx, http.MethodDelete, "/me/passkeys", q, nil)
 }
 
 // Passkeys calls GET /passkeys to list a user's passkeys. who has the format used in [wire.SessionInfo].
 func (c *Client) Passkeys(ctx context.Context, who string) iter.Seq2[wire.Passkey, error] {
 	q := url.Values{}
-	q.Set("who", who)
-	return rows[wire.Passkey](ctx, c, http.MethodGet, "/passkeys", q, nil)
+	set(q, "who", who)
+	return c.list[wire.Passkey](ctx, "/passkeys", q)
 }
 
 // RevokePasskeys calls DELETE /passkeys to remove one or all of a user's passkeys. An empty id selects all passkeys.
 func (c *Client) RevokePasskeys(ctx context.Context, who, id, reason string) error {
 	q := url.Values{}
-	q.Set("who", who)
+	set(q, "who", who)
 	add(q, "id", id)
 	add(q, "reason", reason)
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/passkeys", q, nil)
-	return err
+	return c.exec(ctx, http.MethodDelete, "/passkeys", q, nil)
 }
 
 // Users calls GET /people to list portal users (staff and partners).
 func (c *Client) Users(ctx context.Context, p Page) iter.Seq2[wire.User, error] {
-	return rows[wire.User](ctx, c, http.MethodGet, "/people", p.query(), nil)
+	return c.list[wire.User](ctx, "/people", p.query())
 }
 
 // User calls GET /people/{name} to get a portal user.
 func (c *Client) User(ctx context.Context, name string) (wire.User, error) {
-	return call[wire.User](ctx, c, http.MethodGet, "/people/"+esc(name), nil, nil)
+	return c.get[wire.User](ctx, "/people/"+esc(name), nil)
 }
 
 // PutUser calls PUT /people/{name} to add or update a portal user.
 func (c *Client) PutUser(ctx context.Context, name string, p wire.PutUser) (wire.NewPassword, error) {
-	return call[wire.NewPassword](ctx, c, http.MethodPut, "/people/"+esc(name), nil, p)
+	return c.call[wire.NewPassword](ctx, http.MethodPut, "/people/"+esc(name), nil, p)
 }
 
 // RemoveUser calls DELETE /people/{name} to remove a portal user and revoke their sessions.
 func (c *Client) RemoveUser(ctx context.Context, name, reason string) error {
 	q := url.Values{}
 	add(q, "reason", reason)
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/people/"+esc(name), q, nil)
-	return err
+	return c.exec(ctx, http.MethodDelete, "/people/"+esc(name), q, nil)
 }
 
 // Reset2FA calls DELETE /factors to reset a user's two-factor authentication. who has the format used in
 // [wire.SessionInfo].
 func (c *Client) Reset2FA(ctx context.Context, who, reason string) error {
 	q := url.Values{}
-	q.Set("who", who)
+	set(q, "who", who)
 	add(q, "reason", reason)
-	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/factors", q, nil)
-	return err
+	return c.exec(ctx, http.MethodDelete, "/factors", q, nil)
 }

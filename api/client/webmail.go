@@ -13,7 +13,7 @@ import (
 	"bsmtpd/mail"
 )
 
-func mailPath(login mail.Login) string { return "/accounts/" + esc(string(login)) + "/mail" }
+func mailPath(login mail.Login) string { return "/accounts/" + esc(login) + "/mail" }
 
 func folderPath(login mail.Login, folder int64) string {
 	return fmt.Sprintf("%s/folders/%d", mailPath(login), folder)
@@ -34,12 +34,12 @@ func (c *Client) ListMail(ctx context.Context, login mail.Login, folder int64, f
 	q := url.Values{"before": {strconv.FormatInt(filter.Before, 10)}, "limit": {strconv.Itoa(filter.Limit)}}
 	add(q, "words", filter.Words)
 	add(q, "in", filter.In)
-	return call[wire.MailList](ctx, c, http.MethodGet, folderPath(login, folder)+"/letters", q, nil)
+	return c.get[wire.MailList](ctx, folderPath(login, folder)+"/letters", q)
 }
 
 // MailMessage returns a mailbox message, decoded for display. It does not mark the message as seen.
 func (c *Client) MailMessage(ctx context.Context, msg MailRef) (wire.MailMessage, error) {
-	return call[wire.MailMessage](ctx, c, http.MethodGet, msg.path(), nil, nil)
+	return c.get[wire.MailMessage](ctx, msg.path(), nil)
 }
 
 // Download is a streamed response body. The caller must close it.
@@ -77,7 +77,7 @@ func (c *Client) Attachment(ctx context.Context, msg MailRef, part int64) (Downl
 // reply also goes to the other recipients.
 func (c *Client) Draft(ctx context.Context, original MailRef, replyAll bool) (wire.Draft, error) {
 	q := url.Values{"folder": {strconv.FormatInt(original.Folder, 10)}, "uid": {strconv.FormatInt(original.UID, 10)}, "all": {strconv.FormatBool(replyAll)}}
-	return call[wire.Draft](ctx, c, http.MethodGet, mailPath(original.Login)+"/draft", q, nil)
+	return c.get[wire.Draft](ctx, mailPath(original.Login)+"/draft", q)
 }
 
 // ForwardDraft returns a prefilled message that forwards original with its attachments.
@@ -92,13 +92,13 @@ func (c *Client) OpenDraft(ctx context.Context, saved MailRef) (wire.DraftMessag
 
 func (c *Client) draftFrom(ctx context.Context, msg MailRef, mode string) (wire.DraftMessage, error) {
 	q := url.Values{"folder": {strconv.FormatInt(msg.Folder, 10)}, "uid": {strconv.FormatInt(msg.UID, 10)}, "mode": {mode}}
-	return call[wire.DraftMessage](ctx, c, http.MethodGet, mailPath(msg.Login)+"/draft", q, nil)
+	return c.get[wire.DraftMessage](ctx, mailPath(msg.Login)+"/draft", q)
 }
 
 // UploadFile uploads an attachment for SaveDraft or SendDraft, which must be called on the same node. contentType may
 // be empty.
 func (c *Client) UploadFile(ctx context.Context, login mail.Login, name, contentType string, content io.Reader) (wire.DraftFile, error) {
-	return call[wire.DraftFile](ctx, c, http.MethodPost, mailPath(login)+"/uploads", url.Values{"name": {name}, "type": {contentType}}, content)
+	return c.post[wire.DraftFile](ctx, mailPath(login)+"/uploads", url.Values{"name": {name}, "type": {contentType}}, content)
 }
 
 // SendMail is like SendDraft, for a message without attachments.
