@@ -12,7 +12,7 @@ import (
 
 // limitConnections enforces api.max_connections. When all slots are taken, a new connection evicts another that
 // is not protected by admitRequest or markBusy. It gets 503 only if all are protected.
-func (s *Server) limitConnections(l net.Listener, name string) net.Listener {
+func (s *Server) limitConnections(l net.Listener) net.Listener {
 	return &limitListener{Listener: l, maxConns: s.config().MaxConnections,
 		onReject: func() { s.metrics.rejected.WithLabelValues("connections").Inc() },
 		onEvict:  func() { s.metrics.rejected.WithLabelValues("idle").Inc() }}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/http/pprof"
@@ -84,7 +85,7 @@ func (s *Server) buildHandlers() (admin, tcp http.Handler) {
 }
 
 func unknownEndpoint(w http.ResponseWriter, r *http.Request) {
-	endpoint.WriteProblem(w, mail.Fail(mail.NotFound, fmt.Sprintf("unknown endpoint %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix)))
+	endpoint.WriteProblem(w, endpoint.Failf(mail.NotFound, "unknown endpoint %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix))
 }
 
 // openAPIDocument holds the encoded OpenAPI document. It is generated on first use, because that takes longer than
@@ -162,16 +163,12 @@ type statusRecorder struct {
 }
 
 func (w *statusRecorder) WriteHeader(status int) {
-	if w.status == 0 {
-		w.status = status
-	}
+	w.status = cmp.Or(w.status, status)
 	w.ResponseWriter.WriteHeader(status)
 }
 
 func (w *statusRecorder) Write(b []byte) (int, error) {
-	if w.status == 0 {
-		w.status = http.StatusOK
-	}
+	w.status = cmp.Or(w.status, http.StatusOK)
 	return w.ResponseWriter.Write(b)
 }
 

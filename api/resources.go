@@ -220,9 +220,9 @@ func (s *Server) connectResources() {
 	r.inboxLinks = inboxlinks.Handler{Node: d.Node, Store: d.Users, Secrets: d.Hasher, PortalURL: d.PortalURL}
 	r.mailcopy = mailcopy.Handler{Node: d.Node, Mailbox: d.Mailbox, Streams: &r.streams}
 	r.explain = diagnose.ExplainHandler{
-		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
+		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules,
 		Admit: d.Admit, ProbeTimeout: s.probeTimeout, UnmatchedLogins: d.UnmatchedLogins, Tracer: d.Tracer, ProbeOrigin: d.ProbeOrigin,
-		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer,
+		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Summarizer: &r.summarizer,
 		Resolver: d.Resolver, Verifier: d.Verifier, RuleAgainst: d.RuleAgainst,
 		DeliveryStop: d.DeliveryStop, History: &r.history,
 	}
@@ -252,7 +252,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, Addresses: &r.addresses,
 	}
 	r.routes = diagnose.RouteHandler{
-		Node: d.Node, Host: d.Host, Hostname: d.Hostname, InspectRemote: d.InspectRemote,
+		Node: d.Node, Hostname: d.Hostname, InspectRemote: d.InspectRemote,
 		Accounts: &r.accounts, Addresses: &r.addresses, Domains: &r.domains,
 	}
 	r.overview.Init()

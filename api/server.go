@@ -355,7 +355,7 @@ func (s *Server) Listen() error {
 	if err != nil {
 		return err
 	}
-	listeners := []listener{{s.limitConnections(sock, "socket"), s.admin}}
+	listeners := []listener{{s.limitConnections(sock), s.admin}}
 	if cfg.Address != "" {
 		l, err := s.deps.Host.Net.Listen("tcp", cfg.Address)
 		if err != nil {
@@ -370,7 +370,7 @@ func (s *Server) Listen() error {
 			certs = s.deps.DefaultCerts
 		}
 		s.certs.Store(certs)
-		outer := s.limitConnections(l, "tcp")
+		outer := s.limitConnections(l)
 		switch {
 		case certs != nil:
 			outer = tls.NewListener(outer, certs.Config())

@@ -2,7 +2,6 @@ package accounts
 
 import (
 	"context"
-	"fmt"
 	"iter"
 	"slices"
 
@@ -64,7 +63,7 @@ func (h *Handler) checkPartner(c endpoint.Caller, name string) error {
 		return err
 	}
 	if user == nil || user.Role != users.Partner {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("there is no partner %.80q; see: bsmtpd user list", name))
+		return endpoint.Failf(mail.NotFound, "there is no partner %.80q; see: bsmtpd user list", name)
 	}
 	return nil
 }

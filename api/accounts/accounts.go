@@ -105,7 +105,7 @@ func (h *Handler) getAccount(ctx context.Context, in *endpoint.LoginPath) (*endp
 		}
 		out.Factor, out.Partner = totp != nil, partner
 	}
-	return &endpoint.Response[wire.AccountInfo]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 func (h *Handler) addAccount(ctx context.Context, in *struct{ Body wire.Account }) (*endpoint.Response[wire.Put], error) {
@@ -121,7 +121,7 @@ func (h *Handler) putAccount(ctx context.Context, in *struct {
 	Body  wire.Account
 }) (*endpoint.Response[wire.Put], error) {
 	if !strings.EqualFold(string(in.Body.Login), in.Login) {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("account %s in the path does not match %s in the body; the login cannot be changed", in.Login, in.Body.Login))
+		return nil, endpoint.Failf(mail.Invalid, "account %s in the path does not match %s in the body; the login cannot be changed", in.Login, in.Body.Login)
 	}
 	write := func() (*endpoint.Response[wire.Put], error) {
 		login, _ := mail.ParseLogin(in.Login)       // accountFromWire reports an invalid login
@@ -177,7 +177,7 @@ func putResponse(results []directory.PutResult, err error) (*endpoint.Response[w
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.Put]{Body: wire.Put{Version: results[0].Version, Created: results[0].Created}}, nil
+	return endpoint.Respond(wire.Put{Version: results[0].Version, Created: results[0].Created}), nil
 }
 
 // maxPatchAttempts limits how often a patch is attempted when concurrent writes change the record.

@@ -141,5 +141,5 @@ func (h *AuditHandler) getAccountAudit(ctx context.Context, in *struct {
 		}
 		out.Records = append(out.Records, auditToWire(&r))
 	}
-	return &endpoint.Response[wire.AuditPage]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }

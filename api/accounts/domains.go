@@ -3,7 +3,6 @@ package accounts
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -87,7 +86,7 @@ func (h *DomainHandler) getDomain(_ context.Context, in *endpoint.DomainPath) (*
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.Domain]{Body: h.Settings.domainToWire(d)}, nil
+	return endpoint.Respond(h.Settings.domainToWire(d)), nil
 }
 
 func (h *DomainHandler) addDomain(ctx context.Context, in *struct{ Body wire.Domain }) (*endpoint.Response[wire.Put], error) {
@@ -107,7 +106,7 @@ func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 	Body wire.Domain
 }) (*endpoint.Response[wire.Put], error) {
 	if !strings.EqualFold(strings.TrimSuffix(string(in.Body.Name), "."), strings.TrimSuffix(in.Domain, ".")) {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s in the path does not match %s in the body", in.Domain, in.Body.Name))
+		return nil, endpoint.Failf(mail.Invalid, "domain %s in the path does not match %s in the body", in.Domain, in.Body.Name)
 	}
 	write := func() (*endpoint.Response[wire.Put], error) {
 		w := in.Body
@@ -186,7 +185,7 @@ func patchKind(d *directory.Domain, p *wire.DomainPatch) error {
 			return strings.EqualFold(s, addr) || strings.EqualFold(s+"@"+string(d.Name), addr)
 		}
 		if !slices.ContainsFunc(d.Addresses, matches) {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("address %s is not on the list of domain %s", addr, d.Name))
+			return endpoint.Failf(mail.Invalid, "address %s is not on the list of domain %s", addr, d.Name)
 		}
 		d.Addresses = slices.DeleteFunc(d.Addresses, matches)
 	}
@@ -198,7 +197,7 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 		return nil, err
 	}
 	if slices.Contains(h.Node.Directory().ProviderDomains, d.Name) {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a provider domain and cannot belong to an account; its mail is delivered to mailboxes", d.Name))
+		return nil, endpoint.Failf(mail.Invalid, "domain %s is a provider domain and cannot belong to an account; its mail is delivered to mailboxes", d.Name)
 	}
 	if err := checkSubdomains(&d); err != nil {
 		return nil, err

@@ -2,7 +2,6 @@ package accounts
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 
@@ -82,7 +81,7 @@ func (h *SettingsHandler) effectiveSettings(scope policy.Scope) (*endpoint.Respo
 		out.Settings = append(out.Settings, wire.FilterSetting{Key: setting.Key, Group: string(setting.Group), Value: value, From: layerNames[layer], Does: setting.Description, Values: setting.Values})
 	}
 	out.Unlisted, err = h.domainsWithoutList(scope, layers)
-	return &endpoint.Response[wire.EffectiveFilter]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 // domainsWithoutList returns the domains in scope that have recipients=listed but no recipient list, and therefore
@@ -141,8 +140,8 @@ func checkFilter(scope policy.Scope, settings wire.Filters) error {
 	}
 	for _, s := range policy.AllSettings() {
 		if value := settings[s.Key]; s.AccountOnly && value != "" {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("%s is an account setting and cannot be set for domain %s; use: bsmtpd account set %s --%s %s",
-				s.Key, scope.Domain, scope.Login, s.Key, value))
+			return endpoint.Failf(mail.Invalid, "%s is an account setting and cannot be set for domain %s; use: bsmtpd account set %s --%s %s",
+				s.Key, scope.Domain, scope.Login, s.Key, value)
 		}
 	}
 	return nil
@@ -196,7 +195,7 @@ func (h *SettingsHandler) stripProviderOnly(c endpoint.Caller, scope policy.Scop
 			continue
 		}
 		if v != own[setting.Key] && v != current {
-			return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s is %s for %s and can only be changed by your provider", setting.Key, current, scope)).
+			return nil, endpoint.Failf(mail.Denied, "%s is %s for %s and can only be changed by your provider", setting.Key, current, scope).
 				WithCode(mail.CodeProviderOnly)
 		}
 		delete(requested, setting.Key)

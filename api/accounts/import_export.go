@@ -39,7 +39,7 @@ func (h *ImportHandler) Register(a huma.API) {
 	importOp := endpoint.Operation("POST", "/import/accounts", tag, "import-accounts",
 		"Add or replace accounts and their domains from CSV or JSON lines; "+
 			"fields without a column are cleared unless the file has an unknown column; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}, wire.JSONLines: {}}}
+	importOp.RequestBody = endpoint.FileBody("text/csv", wire.JSONLines)
 	endpoint.Register(a, importOp, h.importAccounts(true))
 	updateOp := endpoint.Operation("POST", "/update/accounts", tag, "update-accounts",
 		"Add or update accounts and their domains from CSV or JSON lines; only the supplied columns change, and the response lists each change", endpoint.ScopeAdmin)

@@ -1,6 +1,7 @@
 package accounts
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"maps"
@@ -19,9 +20,7 @@ import (
 // leave changes an account that has left the file. Its addresses and RADIUS names may soon be another customer's.
 func leave(a *directory.Account) {
 	a.Addresses, a.RelayNetworks, a.RADIUSNames = nil, nil, nil
-	if a.Inactive == "" {
-		a.Inactive = directory.LeftReason
-	}
+	a.Inactive = cmp.Or(a.Inactive, directory.LeftReason)
 }
 
 // releaseWanted takes from an absent account the names that the file gives to others. A mailbox keeps its own address.

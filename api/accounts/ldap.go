@@ -58,7 +58,7 @@ func (h *LDAPHandler) respond(k sources.Key) (*endpoint.Response[wire.LDAPSource
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.LDAPSource]{Body: *h.Settings.ldapToWire(source)}, nil
+	return endpoint.Respond(*h.Settings.ldapToWire(source)), nil
 }
 
 // countRequest applies the rate limit for customers and partners.
@@ -86,7 +86,7 @@ func (h *LDAPHandler) put(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if !d.IsPushed() {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is of kind %s, which has no recipient list", d.Name, displayKind(d)))
+		return nil, endpoint.Failf(mail.Invalid, "domain %s is of kind %s, which has no recipient list", d.Name, displayKind(d))
 	}
 	if err := h.countRequest(ctx, d.Login); err != nil {
 		return nil, err

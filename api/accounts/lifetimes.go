@@ -118,7 +118,7 @@ func (h *DomainHandler) setLifetimes(ctx context.Context, in *struct {
 	}
 	out := wire.DomainLifetimes{DelayAfter: formatLifetime(c.new.DelayAfter), MaxAge: formatLifetime(c.new.MaxAge), Modified: c.new != c.old,
 		Returns: c.bounces, ReturnsBytes: c.bounceBytes, Counted: at.Std(), NoEffect: lifetimesNoEffect(d, c.new)}
-	return &endpoint.Response[wire.DomainLifetimes]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // writeWithLifetimes writes a domain and the lifetimes given in w. It fails if they would bounce queued mail,

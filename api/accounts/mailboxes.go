@@ -3,7 +3,6 @@ package accounts
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -53,7 +52,7 @@ type MailboxPath struct {
 func (h *MailboxHandler) owner(login mail.Login) (*directory.Account, error) {
 	a, err := endpoint.LookupAccount(h.Node.Directory(), login)
 	if err == nil && a.IsMailbox() {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("%s is the mailbox %s, not an account", a.Login, a.PrimaryAddress()))
+		return nil, endpoint.Failf(mail.NotFound, "%s is the mailbox %s, not an account", a.Login, a.PrimaryAddress())
 	}
 	return a, err
 }
@@ -78,7 +77,7 @@ func (h *MailboxHandler) lookup(in *MailboxPath) (owner, m *directory.Account, e
 		}
 	}
 	if m == nil && err == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no mailbox %s", owner.Login, in.Mailbox))
+		err = endpoint.Failf(mail.NotFound, "account %s has no mailbox %s", owner.Login, in.Mailbox)
 	}
 	return owner, m, err
 }
@@ -163,7 +162,7 @@ func (h *MailboxHandler) list(ctx context.Context, in *endpoint.LoginPath) (*end
 			return nil, err
 		}
 	}
-	return &endpoint.Response[wire.UserMailboxes]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 func (h *MailboxHandler) get(ctx context.Context, in *MailboxPath) (*endpoint.Response[wire.UserMailbox], error) {
@@ -173,7 +172,7 @@ func (h *MailboxHandler) get(ctx context.Context, in *MailboxPath) (*endpoint.Re
 	}
 	out, err := h.toWire(endpoint.CallerOf(ctx), m)
 	out.Groups = memberships(h.Node.Directory(), m)
-	return &endpoint.Response[wire.UserMailbox]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 func (h *MailboxHandler) setPassword(ctx context.Context, in *struct {
@@ -193,7 +192,7 @@ func (h *MailboxHandler) setPassword(ctx context.Context, in *struct {
 	}
 	out := wire.NewPassword{Account: m.Login, Name: string(m.PrimaryAddress()), Secret: secret.Generated}
 	out.Warn(endpoint.PasswordWarnings(endpoint.CallerOf(ctx), h.Node, m.Login)...)
-	return &endpoint.Response[wire.NewPassword]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 // newSecret checks and hashes a password for a mailbox.

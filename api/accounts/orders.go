@@ -3,7 +3,6 @@ package accounts
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -47,7 +46,7 @@ func (h *Handler) listOffers(_ context.Context, in *endpoint.LoginPath) (*endpoi
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[[]wire.Offer]{Body: h.offersFor(acct)}, nil
+	return endpoint.Respond(h.offersFor(acct)), nil
 }
 
 func (h *Handler) placeOrder(ctx context.Context, in *struct {
@@ -61,14 +60,14 @@ func (h *Handler) placeOrder(ctx context.Context, in *struct {
 	offers := h.offersFor(acct)
 	i := slices.IndexFunc(offers, func(o wire.Offer) bool { return o.Name == in.Body.Name })
 	if i < 0 {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("%q is not offered", in.Body.Name))
+		return nil, endpoint.Failf(mail.NotFound, "%q is not offered", in.Body.Name)
 	}
 	o := offers[i]
 	switch {
 	case o.Has:
 		return nil, nil // a repeated order is not charged again
 	case in.Body.Price != o.Price && (o.PriceNL == "" || in.Body.Price != o.PriceNL):
-		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("the price of %s has changed to %s; the order was not placed", o.Name, o.Price))
+		return nil, endpoint.Failf(mail.Conflict, "the price of %s has changed to %s; the order was not placed", o.Name, o.Price)
 	}
 	version := acct.Version
 	_, limits := h.Node.Settings()

@@ -45,7 +45,7 @@ func (h *Handler) setOutageNotice(ctx context.Context, in *struct {
 			return nil, err
 		}
 		out, err := h.describeOutageNotice(&checked)
-		return &endpoint.Response[wire.OutageNotice]{Body: out}, err
+		return endpoint.Respond(out), err
 	})
 }
 

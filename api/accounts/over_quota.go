@@ -54,7 +54,7 @@ func unsavedAccount(node Node, old, a *directory.Account) *endpoint.Response[wir
 		return nil
 	}
 	over.NotSaved = true
-	return &endpoint.Response[wire.Put]{Body: wire.Put{Version: old.Version, Warning: over.Warning, OverQuota: over}}
+	return endpoint.Respond(wire.Put{Version: old.Version, Warning: over.Warning, OverQuota: over})
 }
 
 // unsavedMailbox is like unsavedAccount, for a patch that sets the quota of a user mailbox.

@@ -111,7 +111,7 @@ func (h *RecipientHandler) getRecipient(_ context.Context, in *struct {
 		return nil, err
 	}
 	r, err := h.Node.Learned().Recipient(d.Login, learned.AddressOf(local, d.Name), h.Node.Now())
-	return &endpoint.Response[wire.KnownRecipient]{Body: recipientToWire(local, d, r.DiscardBefore(ServerChangedAt(h.Node.Directory(), d)), synced)}, err
+	return endpoint.Respond(recipientToWire(local, d, r.DiscardBefore(ServerChangedAt(h.Node.Directory(), d)), synced)), err
 }
 
 // ServerChangedAt returns the last time that a domain's mail server may have changed. The filter discards older
@@ -138,9 +138,9 @@ func (h *RecipientHandler) getSummary(_ context.Context, in *endpoint.DomainPath
 		return nil, err
 	}
 	counts, err := h.Node.Learned().DomainHarvest(d.Login, d.Name)
-	return &endpoint.Response[wire.Recipients]{Body: wire.Recipients{Domain: d.Name, Login: d.Login, Listed: state.List.Addresses, Changed: state.List.Changed.Std(), By: state.List.By,
+	return endpoint.Respond(wire.Recipients{Domain: d.Name, Login: d.Login, Listed: state.List.Addresses, Changed: state.List.Changed.Std(), By: state.List.By,
 		Server: state.Server.Behavior.String(), Since: state.Server.Since.Std(), Until: state.Server.Expiry().Std(), Words: state.Server.ReplyText,
-		LDAP: h.Settings.ldapToWire(source), HarvestProtection: counts.Exceeds(h.Node.Now(), learned.HarvestDomainThreshold)}}, err
+		LDAP: h.Settings.ldapToWire(source), HarvestProtection: counts.Exceeds(h.Node.Now(), learned.HarvestDomainThreshold)}), err
 }
 
 func (h *RecipientHandler) putRecipients(ctx context.Context, in *struct {
@@ -165,7 +165,7 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain mail.Dom
 		return nil, err
 	}
 	if d.Kind == directory.KindMailbox && len(add) > 0 { // adding it here would not make the address receive mail
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a mailbox domain with its own address list; use: bsmtpd domain set %[1]s --add-address NAME", d.Name))
+		return nil, endpoint.Failf(mail.Invalid, "domain %s is a mailbox domain with its own address list; use: bsmtpd domain set %[1]s --add-address NAME", d.Name)
 	}
 	for _, part := range []struct {
 		dst *[]string
@@ -174,7 +174,7 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain mail.Dom
 		for _, a := range part.src {
 			local, err := parseLocalPart(a, d.Name)
 			if err == nil && local == "*" && part.dst == &c.Add {
-				err = mail.Fail(mail.Invalid, fmt.Sprintf("the wildcard %s@%s is not allowed in a recipient list; list each address, or use no list to verify recipients with the customer's server", local, d.Name))
+				err = endpoint.Failf(mail.Invalid, "the wildcard %s@%s is not allowed in a recipient list; list each address, or use no list to verify recipients with the customer's server", local, d.Name)
 			}
 			if err != nil {
 				return nil, err
@@ -205,7 +205,7 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain mail.Dom
 	if len(add) > 0 {
 		out.NoEffect = h.Settings.listNoEffect(d)
 	}
-	return &endpoint.Response[wire.RecipientsChanged]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // splitChange divides a change into commands of at most learned.MaxChanges addresses, which together have its effect.
@@ -238,7 +238,7 @@ func parseLocalPart(text string, domain mail.Domain) (string, error) {
 		return "", endpoint.Invalid(err)
 	}
 	if a.Domain() != domain {
-		return "", mail.Fail(mail.Invalid, fmt.Sprintf("%s is not an address in domain %s", a, domain))
+		return "", endpoint.Failf(mail.Invalid, "%s is not an address in domain %s", a, domain)
 	}
 	return learned.LocalPart(a), nil
 }

@@ -93,7 +93,7 @@ func (h *Handler) previewRemoval(_ context.Context, in *endpoint.LoginPath) (*en
 		return nil, err
 	}
 	removal, err := h.removalObstacles(acct.Login)
-	return &endpoint.Response[wire.AccountRemoval]{Body: removal}, err
+	return endpoint.Respond(removal), err
 }
 
 // removalObstacles lists what prevents the removal of an account. It only explains: the replicated command decides.

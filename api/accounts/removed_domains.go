@@ -48,7 +48,7 @@ func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPat
 	if protocol, _ := node.CommonProtocol(); protocol >= directory.DeferralVersion {
 		out.DeferredUntil = out.KeptUntil
 	}
-	return &endpoint.Response[wire.RemovedDomain]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // mirrorCopies takes the result of a mirror lookup and returns whether the mirror exists and how many copies it

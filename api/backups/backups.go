@@ -82,7 +82,7 @@ func (h *Handler) list(ctx context.Context, _ *struct{}) (*endpoint.Response[wir
 		return nil, errNoService
 	}
 	list, err := h.Service.List(ctx)
-	return &endpoint.Response[wire.BackupList]{Body: list}, err
+	return endpoint.Respond(list), err
 }
 
 func (h *Handler) create(ctx context.Context, in *struct{ Body *wire.CreateBackup }) (*huma.StreamResponse, error) {

@@ -49,7 +49,7 @@ func (h *FindHandler) findCustomers(ctx context.Context, in *struct {
 		}
 		out.Rows = append(out.Rows, row)
 	}
-	return &endpoint.Response[wire.Customers]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // searchVisible searches the accounts of a customer or partner. There are few of them, so it tests each one.
@@ -75,9 +75,7 @@ func (h *FindHandler) customerToWire(a *directory.Account, now time.Time) (wire.
 	node := h.Node
 	out := wire.Customer{Login: a.Login, Name: a.Name, Reference: a.Reference, Contact: a.Contact, Plan: string(a.Plan),
 		Inactive: a.Inactive, Filtered: a.Filtered}
-	if out.Plan == "" {
-		out.Plan = string(directory.PlanFree)
-	}
+	out.Plan = cmp.Or(out.Plan, string(directory.PlanFree))
 	for _, ip := range a.Addresses {
 		out.Addresses = append(out.Addresses, ip.String())
 	}

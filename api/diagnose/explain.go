@@ -11,7 +11,6 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/port25"
-	"bsmtpd/api/accounts"
 	"bsmtpd/api/domaindns"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/finding"
@@ -20,7 +19,6 @@ import (
 	"bsmtpd/api/topology"
 	"bsmtpd/api/tracking"
 	"bsmtpd/api/wire"
-	"bsmtpd/host"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/fault"
@@ -44,7 +42,6 @@ type ExplainHandler struct {
 	Tracer       Tracer            // may be nil
 	Resolver     Resolver
 	Verifier     Verifier
-	Host         host.Host
 	Admit        func() error
 	ProbeTimeout func() time.Duration
 	ProbeOrigin  func() ProbeOrigin // may be nil
@@ -56,7 +53,6 @@ type ExplainHandler struct {
 	Addresses  *topology.Addresses
 	DNSChecks  *domaindns.CheckHandler
 	History    *tracking.HistoryHandler
-	Settings   *accounts.SettingsHandler
 	Summarizer *queues.Summarizer
 }
 
@@ -174,7 +170,7 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	}
 	e.out.LastFailureID = e.failureID(e.lastFailure())
 	e.render(findings, in.Locale)
-	return &endpoint.Response[wire.Explain]{Body: e.out}, nil
+	return endpoint.Respond(e.out), nil
 }
 
 // loadState reads the account's records from the state store.

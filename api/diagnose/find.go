@@ -71,7 +71,7 @@ func (h *FindHandler) findAny(ctx context.Context, in *struct {
 	if err != nil && mail.KindOf(err) != mail.Broken { // a corrupt record does not hide the other results
 		return nil, err
 	}
-	return &endpoint.Response[wire.SearchResults]{Body: f.SearchResults}, nil
+	return endpoint.Respond(f.SearchResults), nil
 }
 
 // isSourceIP reports whether ip is one of the cluster's source IPs for pushes or outbound mail. Unreachable nodes

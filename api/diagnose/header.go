@@ -61,7 +61,7 @@ func (h *SenderHandler) checkHeader(ctx context.Context, in *struct{ Body wire.H
 	if err := h.traceOrigin(endpoint.CallerOf(ctx), in.Body.Received, &out); err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.HeaderCheck]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // describeStatus returns the explanation and the advice for the result of verifying a summary header.

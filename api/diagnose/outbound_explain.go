@@ -124,7 +124,7 @@ func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
 	words := finding.Renderer{Locale: in.Locale, Args: []any{"login", login, "owner", acct.Owner, "mailbox", acct.PrimaryAddress()}}
 	out := wire.RelayExplain{Of: e.subject, Account: login, At: e.now.Std(), Checks: words.Checks(all)}
 	out.Verdict, out.Summary, out.Says = words.Conclude(all, "out-healthy")
-	return &endpoint.Response[wire.RelayExplain]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // resolveAccount returns the account or user mailbox to which e.subject refers. A caller restricted to an account gets
@@ -136,7 +136,7 @@ func (e *outboundExplainer) resolveAccount() (mail.Login, error) {
 		login, err = e.h.Node.Directory().Customer(login)
 	}
 	if err == nil && login == "" {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("%q does not match an account, a customer's domain, address or server, or a queued outbound message%s", e.subject, e.notFoundHint()))
+		err = endpoint.Failf(mail.NotFound, "%q does not match an account, a customer's domain, address or server, or a queued outbound message%s", e.subject, e.notFoundHint())
 	}
 	if c.Account != "" && (err != nil || !c.CanSee(login)) {
 		return "", c.NotFoundError()

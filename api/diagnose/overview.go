@@ -157,7 +157,7 @@ func (h *OverviewHandler) overview(ctx context.Context, in *struct {
 	if out.Reasons == nil {
 		out.Reasons = []wire.Reason{}
 	}
-	return &endpoint.Response[wire.Overview]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // checkHealth runs all checks, and sorts the findings by severity.
@@ -199,7 +199,7 @@ func (h *OverviewHandler) getTopicReport(ctx context.Context, in *struct {
 	out := wire.TopicReport{Findings: slices.DeleteFunc(c.findings, func(f wire.Finding) bool { return f.Topic != topic }), Total: len(affected)}
 	affected = affected[min(in.Offset, len(affected)):]
 	out.Affected = affected[:min(in.Limit, len(affected))]
-	return &endpoint.Response[wire.TopicReport]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 func severity(v wire.Verdict) int {
@@ -236,5 +236,5 @@ func (h *OverviewHandler) getTraffic(_ context.Context, in *struct {
 			out.In, out.Out, out.Rejected = append(out.In, c.In), append(out.Out, c.Out), out.Rejected+c.Rejected
 		}
 	}
-	return &endpoint.Response[wire.FlowSeries]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }

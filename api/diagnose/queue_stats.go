@@ -278,5 +278,5 @@ func (h *OverviewHandler) listQueueStats(ctx context.Context, in *wire.QueuesVie
 		last := &out.Rows[len(out.Rows)-1]
 		out.Next = strconv.FormatInt(sortKey(last), 10) + queues.CursorSep + last.Name
 	}
-	return &endpoint.Response[wire.QueuesPage]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }

@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -27,7 +26,7 @@ func (h *RouteHandler) checkRemoteDomain(ctx context.Context, in *struct {
 	}
 	if record, err := h.Node.Directory().DomainFor(d); err != nil || record != nil {
 		if err == nil {
-			err = mail.Fail(mail.Invalid, fmt.Sprintf("domain %s belongs to a customer; use \"bsmtpd account explain %s\" to check the customer's server", d, record.Login))
+			err = endpoint.Failf(mail.Invalid, "domain %s belongs to a customer; use \"bsmtpd account explain %s\" to check the customer's server", d, record.Login)
 		}
 		return nil, err
 	}
@@ -51,5 +50,5 @@ func (h *RouteHandler) checkRemoteDomain(ctx context.Context, in *struct {
 		out.Servers = append(out.Servers, server)
 	}
 	out.Arrives = len(usable) > 0 && !slices.Contains(slices.Collect(maps.Values(usable)), false)
-	return &endpoint.Response[wire.OutboundCheck]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }

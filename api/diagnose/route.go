@@ -15,7 +15,6 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
-	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
@@ -27,7 +26,6 @@ import (
 // RouteHandler tests routes to customer servers and remote domains, and saves a customer's tested route.
 type RouteHandler struct {
 	Node          Node
-	Host          host.Host
 	Hostname      string
 	InspectRemote func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error) // may be nil
 
@@ -147,7 +145,7 @@ func (h *RouteHandler) setAddressRoute(ctx context.Context, in *struct {
 				err = save()
 			}
 		}
-		return &endpoint.Response[wire.RouteTestResult]{Body: wire.RouteTestResult{Taken: !req.DryRun, Verdict: wire.Skipped, Checks: []wire.Check{}}}, err
+		return endpoint.Respond(wire.RouteTestResult{Taken: !req.DryRun, Verdict: wire.Skipped, Checks: []wire.Check{}}), err
 	}
 	var route *directory.AddressRoute
 	var addresses []string
@@ -201,7 +199,7 @@ func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteRequest, 
 		out.Verdict = wire.Worse(out.Verdict, check.Verdict)
 	}
 	if req.DryRun || out.Verdict == wire.Bad && !req.Anyway {
-		return &endpoint.Response[wire.RouteTestResult]{Body: out}, nil
+		return endpoint.Respond(out), nil
 	}
 	out.Taken = true
 	return &endpoint.Response[wire.RouteTestResult]{Body: out}, save()
@@ -256,7 +254,7 @@ func (r *routeTestLimiter) acquire(login mail.Login, now time.Time) (release fun
 	window, known := r.byLogin[login]
 	switch {
 	case window.count >= MaxRouteTestsPerHour:
-		return nil, mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d route tests per hour; try again in %s", login, MaxRouteTestsPerHour, formatAge(time.Hour-now.Sub(window.start))))
+		return nil, endpoint.Failf(mail.Limit, "account %s has reached the limit of %d route tests per hour; try again in %s", login, MaxRouteTestsPerHour, formatAge(time.Hour-now.Sub(window.start)))
 	case r.running >= maxConcurrentRouteTests || !known && len(r.byLogin) >= maxRouteTestAccounts:
 		return nil, mail.Fail(mail.Limit, "too many route tests are running; try again in a minute")
 	case !known:

@@ -103,7 +103,7 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	out.Warnings = append(append(out.Warnings, dormant...), h.TokenWarnings()...)
 	err = h.addRules(&out)
 	out.WarningDetails = detailsOf(out.Warnings, own)
-	return &endpoint.Response[wire.Status]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 // quotaWarnings names the first accounts that refuse mail. The overview has them all, so this is no warning of the node.

@@ -3,7 +3,6 @@ package diagnose
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -39,7 +38,7 @@ func (h *SenderHandler) listTopSenders(ctx context.Context, in *struct {
 		r.since = mail.At(in.Since)
 	}
 	if r.since >= now {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("since %s is not in the past", in.Since.Format(time.RFC3339)))
+		return nil, endpoint.Failf(mail.Invalid, "since %s is not in the past", in.Since.Format(time.RFC3339))
 	}
 	if err := cmp.Or(r.countHistory(ctx, history.Outbound), r.countHistory(ctx, history.Inbound), r.countHeld()); err != nil {
 		return nil, err
@@ -62,7 +61,7 @@ func (h *SenderHandler) listTopSenders(ctx context.Context, in *struct {
 		}
 		out.Senders = append(out.Senders, *r.byClient[c])
 	}
-	return &endpoint.Response[wire.RelaySenders]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // compareSenders ranks senders. Suspect or unsafe senders with accepted mail come first, and then the senders with

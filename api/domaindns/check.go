@@ -59,7 +59,7 @@ func (h *CheckHandler) checkDomain(ctx context.Context, in *endpoint.DomainPath)
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
 	out := h.RunChecks(ctx, acct, d, true).Render(finding.Renderer{})
-	return &endpoint.Response[wire.DomainCheck]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // RunChecks checks a domain's MX records, its route or mailbox, and its SPF record. The overall verdict is the

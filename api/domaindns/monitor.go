@@ -66,7 +66,7 @@ func DisabledReason(monitor Monitor) string {
 
 func (h *MonitorHandler) dnsStatus(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.DNSStatus], error) {
 	if reason := DisabledReason(h.DNS); reason != "" {
-		return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Off: reason}}, nil
+		return endpoint.Respond(wire.DNSStatus{Off: reason}), nil
 	}
 	summary, err := h.DNS.Findings().Summary(h.Node.Now(), h.DNS.NoticeSettings(), 0)
 	if err != nil {
@@ -75,10 +75,10 @@ func (h *MonitorHandler) dnsStatus(ctx context.Context, _ *struct{}) (*endpoint.
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
 	scan, count := summary.Scan, func(state findings.State) int64 { return int64(summary.States[state]) }
-	return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Trouble: h.DNS.ResolverProblem(ctx),
+	return endpoint.Respond(wire.DNSStatus{Trouble: h.DNS.ResolverProblem(ctx),
 		Domains: int64(scan.Domains), Looked: int64(scan.Checked), Began: scan.Started.Std(), Done: scan.Done, Ended: scan.LastCompleted.Std(),
 		Wrong: count(findings.StateFaulty), Doubted: count(findings.StateUnconfirmed), Unknown: count(findings.StateUnknown), Removed: count(findings.StateRemoved),
-		Waiting: int64(summary.Pending), Leaving: int64(summary.Released), Sent: int64(summary.Sent), Most: int64(summary.DailyLimit), Held: summary.IsHeld()}}, nil
+		Waiting: int64(summary.Pending), Leaving: int64(summary.Released), Sent: int64(summary.Sent), Most: int64(summary.DailyLimit), Held: summary.IsHeld()}), nil
 }
 
 func (h *MonitorHandler) listDNS(ctx context.Context, in *struct {
@@ -156,7 +156,7 @@ func (h *MonitorHandler) getDNS(ctx context.Context, in *struct {
 		return nil, err
 	}
 	out.DMARC = dmarc
-	return &endpoint.Response[wire.DNSDomain]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // monitoredRecords returns the stored monitoring state of a domain, and if live is set also its current records.

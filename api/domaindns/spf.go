@@ -30,7 +30,7 @@ func (h *CheckHandler) getSPF(ctx context.Context, in *endpoint.DomainPath) (*en
 	defer cancel()
 	out := h.AnalyzeSPF(ctx, in.Domain, addrs)
 	out.Missing = append(append(out.Missing, missing...), unbound...)
-	return &endpoint.Response[wire.SPF]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // AnalyzeSPF checks whether a domain's SPF record is valid and authorizes the source IPs addrs, and suggests

@@ -1,7 +1,6 @@
 package endpoint
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -276,5 +275,5 @@ func (c Caller) CanSee(login mail.Login) bool {
 
 // NotFoundError returns the error that is used both for a missing resource and for another account's resource.
 func (c Caller) NotFoundError() error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("not found in account %s", c.Account))
+	return Failf(mail.NotFound, "not found in account %s", c.Account)
 }

@@ -2,7 +2,6 @@ package endpoint
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -78,7 +77,7 @@ func (c *Caller) SetRole(r users.Role, name string) error {
 	case users.Partner:
 		c.Scope, c.Partner = ScopeAdmin, name
 	default:
-		return mail.Fail(mail.Denied, fmt.Sprintf("unknown role %q", r))
+		return Failf(mail.Denied, "unknown role %q", r)
 	}
 	return nil
 }

@@ -15,6 +15,9 @@ import (
 // Response is a handler result that consists only of a body.
 type Response[T any] struct{ Body T }
 
+// Respond returns a Response with the given body.
+func Respond[T any](body T) *Response[T] { return &Response[T]{body} }
+
 // LoginPath is the path parameter that identifies an account.
 type LoginPath struct {
 	Login mail.Login `path:"login" doc:"account login"`

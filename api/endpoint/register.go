@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -25,6 +26,15 @@ func Operation(method, path, tag, id, summary string, scope Scope) huma.Operatio
 		Metadata: map[string]any{ScopeMeta: scope},
 		Security: []map[string][]string{{"bearer": {string(scope)}}},
 	}
+}
+
+// FileBody describes a required request body that is a file of one of the given media types.
+func FileBody(mediaTypes ...string) *huma.RequestBody {
+	content := map[string]*huma.MediaType{}
+	for _, name := range mediaTypes {
+		content[name] = &huma.MediaType{}
+	}
+	return &huma.RequestBody{Required: true, Content: content}
 }
 
 // Register adds an endpoint to the API. The handler's errors are sent as wire.Problem. For methods other than GET,
@@ -176,6 +186,11 @@ func SendProblem(w http.ResponseWriter, p wire.Problem) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(p.Status)
 	json.NewEncoder(w).Encode(p)
+}
+
+// Failf is like mail.Fail, with a formatted text.
+func Failf(kind mail.Kind, format string, args ...any) *mail.Error {
+	return mail.Fail(kind, fmt.Sprintf(format, args...))
 }
 
 // Invalid wraps err as a mail.Invalid error, for a request that can never succeed.

@@ -49,7 +49,7 @@ func (h *DMARCHandler) list(ctx context.Context, in *struct {
 			return nil, err
 		}
 	}
-	return &endpoint.Response[wire.DMARCReports]{Body: h.Reporter.List(ctx, domain)}, nil
+	return endpoint.Respond(h.Reporter.List(ctx, domain)), nil
 }
 
 func (h *DMARCHandler) send(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.DMARCReports], error) {
@@ -57,5 +57,5 @@ func (h *DMARCHandler) send(ctx context.Context, _ *struct{}) (*endpoint.Respons
 		return nil, errNoReporter
 	}
 	h.Log.Info("sending DMARC reports on request", "by", endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.DMARCReports]{Body: h.Reporter.SendNow(ctx)}, nil
+	return endpoint.Respond(h.Reporter.SendNow(ctx)), nil
 }

@@ -54,7 +54,7 @@ func (h *SampleHandler) Register(a huma.API) {
 	const tag = "filter"
 	dryRunOp := endpoint.Operation("POST", "/filter/trials", tag, "try-filter",
 		"Test the filter on the messages in the request body; returns JSON lines of FilterTrial. Nothing is stored, greylisted or cached", endpoint.ScopeAdmin)
-	dryRunOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"message/rfc822": {}, "application/mbox": {}}}
+	dryRunOp.RequestBody = endpoint.FileBody("message/rfc822", "application/mbox")
 	endpoint.Register(a, dryRunOp, h.dryRunFilter)
 	trainOp := endpoint.Operation("POST", "/filter/lessons", tag, "teach-filter",
 		"Train the classifier on the messages in the request body as spam or ham; returns JSON lines of Progress", endpoint.ScopeAdmin)

@@ -47,7 +47,7 @@ func (h *ListHandler) Register(a huma.API) {
 	endpoint.Register(a, forEditors(endpoint.Operation("DELETE", "/lists", tag, "remove-entry",
 		"Remove a blocklist or allowlist entry", endpoint.ScopeAdmin)), h.removeEntry)
 	importOp := endpoint.Operation("POST", "/import/lists", tag, "import-entries", "Import blocklist and allowlist entries from CSV, JSON lines or plain text; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}, "text/plain": {}, wire.JSONLines: {}}}
+	importOp.RequestBody = endpoint.FileBody("text/csv", "text/plain", wire.JSONLines)
 	endpoint.Register(a, forEditors(importOp), h.importEntries)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/export/lists", tag, "export-entries", "Export the blocklist and allowlist of the provider or a customer as CSV", endpoint.ScopeRead)), h.exportEntries)
 }
@@ -188,7 +188,7 @@ func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPu
 			return nil, err
 		}
 		out := wire.ListResult{Entry: *entryToWire(&e), Was: entryToWire(cmp.Or(old, &lists.Entry{})), Warnings: entryChecker{h, c, &e}.added(old)}
-		return &endpoint.Response[wire.ListResult]{Body: out}, nil
+		return endpoint.Respond(out), nil
 	}
 	return h.proposeItem(ctx, lists.Item{Entry: e})
 }
@@ -212,7 +212,7 @@ func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoi
 	} else {
 		out.Warnings = checker.added(&result.Previous)
 	}
-	return &endpoint.Response[wire.ListResult]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // checkEditor returns mail.Denied if the caller may not add or remove an entry. For all customers, support can only block
@@ -230,7 +230,7 @@ func (h *ListHandler) checkEditor(c endpoint.Caller, e *lists.Entry) error {
 		return err
 	}
 	if old != nil && old.By != c.Name {
-		return mail.Fail(mail.Denied, fmt.Sprintf("the entry for %s was added by %s; ask an operator", e.Pattern, old.By))
+		return endpoint.Failf(mail.Denied, "the entry for %s was added by %s; ask an operator", e.Pattern, old.By)
 	}
 	return nil
 }
@@ -242,7 +242,7 @@ func (h *ListHandler) checkEntry(c endpoint.Caller, e *lists.Entry, force bool) 
 		return err
 	}
 	if c.IsSupport() && isBroad(e.Pattern) {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s is broader than a registered domain or one host; ask an operator", e.Pattern))
+		return endpoint.Failf(mail.Denied, "%s is broader than a registered domain or one host; ask an operator", e.Pattern)
 	}
 	needsOperator := c.IsSupport() && e.Account == "" // even one address may be a customer's or the provider's
 	if force && !needsOperator {
@@ -313,7 +313,7 @@ func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if e != nil && in.List != "" && in.List != e.Action() {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the entry for %s is not on the %slist; it is on the %slist", k, in.List, e.Action()))
+		return nil, endpoint.Failf(mail.NotFound, "the entry for %s is not on the %slist; it is on the %slist", k, in.List, e.Action())
 	}
 	out, err := h.proposeItem(ctx, lists.Item{Remove: true, Entry: entry})
 	if mail.KindOf(err) == mail.NotFound {

@@ -89,7 +89,7 @@ func (h *RuleHandler) listRules(_ context.Context, in *struct {
 	if in.Queue != "" {
 		rules = slices.DeleteFunc(rules, func(r wire.Rule) bool { return r.Held == 0 })
 	}
-	return &endpoint.Response[[]wire.Rule]{Body: rules}, err
+	return endpoint.Respond(rules), err
 }
 
 // loadRule returns a rule with its statistics, even if AllRules would omit it. It does not set Held; see countHeld.
@@ -124,7 +124,7 @@ func (h *RuleHandler) getRule(_ context.Context, in *RulePath) (*endpoint.Respon
 	if err == nil {
 		err = h.countHeld(&r, 0)
 	}
-	return &endpoint.Response[wire.Rule]{Body: r}, err
+	return endpoint.Respond(r), err
 }
 
 // parseRule validates and normalizes a new rule. It rejects a rule that names a nonexistent account, because that
@@ -162,7 +162,7 @@ func (h *RuleHandler) addRule(ctx context.Context, in *struct{ Body wire.NewRule
 	}
 	lifetime, _ := rulebook.ParseLifetime(in.Body.For) // parseRule has validated it
 	r, err := command.Propose(ctx, h.Rules, rulebook.Add{Spec: terms, By: endpoint.CallerOf(ctx).Name, Reason: strings.TrimSpace(in.Body.Reason), Lifetime: lifetime})
-	return &endpoint.Response[wire.Rule]{Body: h.ruleToWire(&r)}, err
+	return endpoint.Respond(h.ruleToWire(&r)), err
 }
 
 func (h *RuleHandler) dryRunRule(ctx context.Context, in *struct{ Body wire.NewRule }) (*endpoint.Response[wire.RuleTestResult], error) {
@@ -177,7 +177,7 @@ func (h *RuleHandler) dryRunRule(ctx context.Context, in *struct{ Body wire.NewR
 		out.Examples = append(out.Examples, wire.RuleExample{QueueID: e.ID.String(), At: e.At.Std(), Account: cmp.Or(e.Mail.ToAccount, e.Mail.FromAccount),
 			Sender: cmp.Or(string(e.Mail.From), wire.NullSender), Recipient: string(e.Mail.To), Queued: e.Queued})
 	}
-	return &endpoint.Response[wire.RuleTestResult]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 func (h *RuleHandler) extendRule(ctx context.Context, in *struct {
@@ -196,7 +196,7 @@ func (h *RuleHandler) extendRule(ctx context.Context, in *struct {
 	if out.Until = r.Until.Std(); err == nil {
 		_ = h.countHeld(&out, 0) // the rule was extended even if counting fails
 	}
-	return &endpoint.Response[wire.Rule]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 // maxCountBeforeResume limits how many messages removeRule scans before it ends a suspend rule.
@@ -221,7 +221,7 @@ func (h *RuleHandler) removeRule(ctx context.Context, in *struct {
 	if err == nil && !suspends {
 		_ = h.countHeld(&out, 0)
 	}
-	return &endpoint.Response[wire.Rule]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 // DescribeLeftoverHolds returns the warning and the advice for a rule that has ended but still holds mail (see

@@ -60,7 +60,7 @@ func (h *VoteHandler) list(_ context.Context, in *struct {
 	for _, c := range campaigns {
 		out.Campaigns = append(out.Campaigns, campaignToWire(c))
 	}
-	return &endpoint.Response[wire.Campaigns]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // customerOf returns the account that a login is or belongs to, or "" for an empty name.
@@ -125,5 +125,5 @@ func (h *VoteHandler) forget(ctx context.Context, in *endpoint.LoginPath) (*endp
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.ForgottenVotes]{Body: wire.ForgottenVotes{Deleted: n}}, nil
+	return endpoint.Respond(wire.ForgottenVotes{Deleted: n}), nil
 }

@@ -29,7 +29,7 @@ func (h *SessionHandler) logInToInbox(ctx context.Context, code string) (*endpoi
 	}
 	h.Log.Info("emergency inbox opened", "address", string(link.Address), "link", link.ID(), "from", from)
 	until := min(now.Add(CustomerSessionLifetime), link.Expires)
-	return &endpoint.Response[wire.LoggedIn]{Body: wire.LoggedIn{Token: token, Until: until.Std().UTC()}}, nil
+	return endpoint.Respond(wire.LoggedIn{Token: token, Until: until.Std().UTC()}), nil
 }
 
 // AuthorizeInbox returns the link with an ID if the link opens the emergency inbox of address. Otherwise

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"fmt"
 	"net/netip"
 	"strings"
 	"time"
@@ -70,7 +69,7 @@ func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn 
 		return nil, err
 	}
 	h.Log.Info("logged in", "who", principal.AuditName(start.Session.Name), "from", start.Session.ClientAddr)
-	return &endpoint.Response[wire.LoggedIn]{Body: wire.LoggedIn{Token: token, Until: h.Node.Now().Std().Add(start.Lifetime).UTC()}}, nil
+	return endpoint.Respond(wire.LoggedIn{Token: token, Until: h.Node.Now().Std().Add(start.Lifetime).UTC()}), nil
 }
 
 // redactLoginError replaces the reason for a denied password login with BadCredentialsText. For denied and
@@ -189,7 +188,7 @@ func (h *SessionHandler) authenticateOIDC(ctx context.Context, start *users.Star
 		return err
 	}
 	if !user.Role.IsStaff() {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s is not in a group that is allowed to log in", user.Name))
+		return endpoint.Failf(mail.Denied, "%s is not in a group that is allowed to log in", user.Name)
 	}
 	start.Lifetime, start.Session.Principal, start.Session.Name, start.Session.Role = oidcSessionLifetime(user.AuthTime, time.Now()), users.OIDCPrincipal(user.Issuer, user.Subject), user.Name, user.Role
 	return nil
@@ -204,7 +203,7 @@ func (h *SessionHandler) startOIDCLogin(ctx context.Context, in *struct{ Body wi
 		return nil, oidcDisabledError()
 	}
 	out, err := h.OIDC.BeginLogin(ctx, in.Body)
-	return &endpoint.Response[wire.OIDCRedirect]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 func addrString(a netip.Addr) string {
@@ -224,7 +223,7 @@ func (h *SessionHandler) beginTOTPStep(ctx context.Context, start users.StartSes
 	if err := h.Store.StartSession(ctx, start); err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.LoggedIn]{Body: wire.LoggedIn{Link: token}}, nil
+	return endpoint.Respond(wire.LoggedIn{Link: token}), nil
 }
 
 // LookupSession returns the session of a token, or nil if there is none. On a miss it catches up with the cluster
@@ -254,6 +253,6 @@ func CheckEnabled(a *directory.Account) error {
 	if a.Inactive == "" {
 		return nil
 	}
-	return mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled", a.Login)).
+	return endpoint.Failf(mail.Denied, "account %s is disabled", a.Login).
 		WithCode(mail.CodeAccountDisabled)
 }

@@ -90,7 +90,7 @@ func (h *SessionHandler) verifyChallenge(clientData []byte, purpose string) (cha
 
 func (h *SessionHandler) beginPasskeyLogin(context.Context, *struct{}) (*endpoint.Response[wire.PasskeyChallenge], error) {
 	challenge, err := h.newChallenge(loginPurpose)
-	return &endpoint.Response[wire.PasskeyChallenge]{Body: challenge}, err
+	return endpoint.Respond(challenge), err
 }
 
 // authenticatePasskey verifies a WebAuthn assertion and fills in start for the passkey's owner.
@@ -128,7 +128,7 @@ func (h *SessionHandler) authenticatePasskey(start *users.StartSession, a *wire.
 func (h *SessionHandler) prepareUserSession(start *users.StartSession, name string) error {
 	user, err := h.Store.Users().User(name)
 	if err == nil && (user == nil || user.Disabled || user.Created != start.Session.OwnerCreated) {
-		err = mail.Fail(mail.Denied, fmt.Sprintf("user %s is no longer allowed to log in", name))
+		err = endpoint.Failf(mail.Denied, "user %s is no longer allowed to log in", name)
 	}
 	if err != nil {
 		return err
@@ -141,7 +141,7 @@ func (h *SessionHandler) prepareAccountSession(start *users.StartSession) error 
 	login := start.Session.Principal.Account()
 	a, err := h.Node.Directory().Account(login)
 	if err == nil && (a == nil || a.Created != start.Session.OwnerCreated) {
-		err = mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", login))
+		err = endpoint.Failf(mail.Denied, "account %s no longer exists", login)
 	}
 	if err == nil {
 		err = CheckEnabled(a)
@@ -184,7 +184,7 @@ func (h *SessionHandler) beginPasskeyRegistration(ctx context.Context, _ *struct
 	for p := range h.passkeysOf(session.Principal, session.OwnerCreated, &err) {
 		out.Have = append(out.Have, p.ID)
 	}
-	return &endpoint.Response[wire.PasskeyCreationOptions]{Body: out}, endpoint.IgnoreCorrupt(err)
+	return endpoint.Respond(out), endpoint.IgnoreCorrupt(err)
 }
 
 // passkeysOf yields a principal's passkeys, omitting those of a former account or user with the same name.

@@ -3,7 +3,6 @@ package identity
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"unicode/utf8"
 
@@ -45,7 +44,7 @@ func (h *PasswordHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("DELETE", "/accounts/{login}/password", tag, "remove-password", "Remove an account's password, so that it can no longer be used to log in", endpoint.ScopeAdmin)))), h.removePassword)
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/relay-servers/{server}/password", tag, "set-server-password", "Generate a new password for a sending account", endpoint.ScopeAdmin))), h.setServerPassword)
 	importOp := endpoint.Operation("POST", "/import/passwords", tag, "import-passwords", "Import a password file from another system; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/plain": {}, "text/csv": {}}}
+	importOp.RequestBody = endpoint.FileBody("text/plain", "text/csv")
 	endpoint.Register(a, endpoint.RequireRecentLogin(importOp), h.importPasswords)
 }
 
@@ -82,7 +81,7 @@ func (h *PasswordHandler) setPassword(ctx context.Context, in *struct {
 }) (*passwordResponse, error) {
 	if a, _ := h.Node.Directory().Account(in.Login); a != nil && a.IsMailbox() { // the command reports a damaged account
 		if in.Body.ATRN {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("mailbox %s has no queue to fetch with ATRN", a.PrimaryAddress()))
+			return nil, endpoint.Failf(mail.Invalid, "mailbox %s has no queue to fetch with ATRN", a.PrimaryAddress())
 		}
 		if err := endpoint.CheckNotRemoved(a); err != nil {
 			return nil, err
@@ -182,11 +181,11 @@ func (h *PasswordHandler) StoreSecret(ctx context.Context, s Secret) error {
 func validatePassword(login mail.Login, password string) error {
 	switch {
 	case utf8.RuneCountInString(password) < wire.MinPasswordLength:
-		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is shorter than %d characters", wire.MinPasswordLength))
+		return endpoint.Failf(mail.Invalid, "the password is shorter than %d characters", wire.MinPasswordLength)
 	case password == string(login):
 		return mail.Fail(mail.Invalid, "the password must not be the same as the login")
 	case len(password) > pwhash.MaxPasswordBytes:
-		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is longer than %d bytes", pwhash.MaxPasswordBytes))
+		return endpoint.Failf(mail.Invalid, "the password is longer than %d bytes", pwhash.MaxPasswordBytes)
 	}
 	return nil
 }

@@ -182,7 +182,7 @@ func (h *SessionHandler) getMe(ctx context.Context, _ *struct{}) (*endpoint.Resp
 			out.Factor, out.Spare = true, len(totp.RecoveryCodes)
 		}
 	}
-	return &endpoint.Response[wire.Me]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // callerSession returns the caller's login session, or an error if the caller has none.

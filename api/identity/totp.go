@@ -69,7 +69,7 @@ func (h *SessionHandler) newTOTP(ctx context.Context, _ *struct{}) (*endpoint.Re
 		return nil, err
 	}
 	secret := string(h.Auth.NewTOTPSecret())
-	return &endpoint.Response[wire.TOTPSecret]{Body: wire.TOTPSecret{Secret: secret, URL: wire.TOTPURL(h.Hostname, userName(ctx, session), secret)}}, nil
+	return endpoint.Respond(wire.TOTPSecret{Secret: secret, URL: wire.TOTPURL(h.Hostname, userName(ctx, session), secret)}), nil
 }
 
 // userName returns the name with which the caller logs in, for authenticator apps and passkeys to show.

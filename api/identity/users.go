@@ -2,7 +2,6 @@ package identity
 
 import (
 	"context"
-	"fmt"
 	"iter"
 	"net/netip"
 	"time"
@@ -100,7 +99,7 @@ func (h *UserHandler) getUser(_ context.Context, in *UserPath) (*endpoint.Respon
 	if user, err = endpoint.RequireFound(user, err, "user", in.Name); err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.User]{Body: h.userToWire(user)}, nil
+	return endpoint.Respond(h.userToWire(user)), nil
 }
 
 func (h *UserHandler) userToWire(user *users.User) wire.User {
@@ -166,7 +165,7 @@ func checkSelfLockout(c endpoint.Caller, name string, losesAccess bool) error {
 
 func validateUserPassword(name, password string) error {
 	if utf8.RuneCountInString(password) < wire.MinStaffPasswordLength {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is shorter than %d characters", wire.MinStaffPasswordLength))
+		return endpoint.Failf(mail.Invalid, "the password is shorter than %d characters", wire.MinStaffPasswordLength)
 	}
 	return validatePassword(mail.Login(name), password)
 }

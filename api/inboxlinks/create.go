@@ -3,7 +3,6 @@ package inboxlinks
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -45,7 +44,7 @@ func (h *Handler) create(ctx context.Context, in *struct {
 		addresses, err = h.selectOne(account.Login, in.Body.Address, waiting)
 	}
 	if err != nil || len(addresses) == 0 {
-		return &endpoint.Response[wire.InboxLinksCreated]{Body: out}, err
+		return endpoint.Respond(out), err
 	}
 	for _, address := range addresses {
 		code := inbox.NewCode(h.Secrets.GenerateSecret())
@@ -66,7 +65,7 @@ func (h *Handler) create(ctx context.Context, in *struct {
 		}
 		out.Links[i].InboxLink = toWire(link, endpoint.CallerOf(ctx))
 	}
-	return &endpoint.Response[wire.InboxLinksCreated]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 func (h *Handler) checkRequest(account *directory.Account, req *wire.InboxLinkRequest) error {
@@ -79,7 +78,7 @@ func (h *Handler) checkRequest(account *directory.Account, req *wire.InboxLinkRe
 	case account.IsMailbox():
 		return errNotPushed("%s is a user mailbox, whose user reads its mail in webmail", account.PrimaryAddress())
 	case account.Inactive != "":
-		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s is disabled", account.Login)).WithCode(mail.CodeAccountDisabled)
+		return endpoint.Failf(mail.Conflict, "account %s is disabled", account.Login).WithCode(mail.CodeAccountDisabled)
 	case h.PortalURL() == "":
 		return mail.Fail(mail.Conflict, "cannot create links because the setting portal.url is empty")
 	}

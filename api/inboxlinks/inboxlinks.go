@@ -5,7 +5,6 @@ package inboxlinks
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -65,7 +64,7 @@ func (h *Handler) list(ctx context.Context, in *endpoint.LoginPath) (*endpoint.R
 	slices.SortStableFunc(out.Links, func(a, b wire.InboxLink) int {
 		return cmp.Or(cmp.Compare(a.Address, b.Address), a.Created.Compare(b.Created))
 	})
-	return &endpoint.Response[wire.InboxLinkList]{Body: out}, endpoint.IgnoreCorrupt(err)
+	return endpoint.Respond(out), endpoint.IgnoreCorrupt(err)
 }
 
 // toWire describes a link. Customers do not see the names of the provider's staff.
@@ -108,9 +107,9 @@ func (h *Handler) revoke(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if n == 0 && !in.Body.All {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no emergency inbox link %.300q", account.Login, c.ID+string(c.Address)))
+		return nil, endpoint.Failf(mail.NotFound, "account %s has no emergency inbox link %.300q", account.Login, c.ID+string(c.Address))
 	}
-	return &endpoint.Response[wire.InboxLinksRevoked]{Body: wire.InboxLinksRevoked{Revoked: n}}, nil
+	return endpoint.Respond(wire.InboxLinksRevoked{Revoked: n}), nil
 }
 
 // parseAddress parses an address as users type or paste it, and normalizes it.

@@ -3,7 +3,6 @@ package lineaccess
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"iter"
 	"log/slog"
 	"net/netip"
@@ -73,7 +72,7 @@ func (h *LoginHandler) sendLogin(ctx context.Context, in *struct {
 		if ev.Login == "" && len(in.Body.Login) <= directory.MaxRADIUSNameBytes {
 			h.Node.Login(ctx, ev) // only adds the name to the unmatched logins
 		}
-		return &endpoint.Response[wire.LoginResult]{Body: wire.LoginResult{Login: in.Body.Login, Unknown: true}}, nil
+		return endpoint.Respond(wire.LoginResult{Login: in.Body.Login, Unknown: true}), nil
 	}
 	return nil, err
 }
@@ -138,7 +137,7 @@ func (h *LoginHandler) recordLogin(ctx context.Context, ev directory.Event, w *w
 		}
 		out.Triggered = !out.Held
 	}
-	return &endpoint.Response[wire.LoginResult]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // PresenceToWire converts an account's online status and sessions to their API form.
@@ -201,10 +200,10 @@ func (h *LoginHandler) getLogin(_ context.Context, in *endpoint.LoginPath) (*end
 	now, lifetime := endpoint.SessionClock(h.Node)
 	p, err := h.Node.Directory().Presence(in.Login, now, lifetime)
 	if err == nil && p.LastEvent == 0 {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("no login events recorded for %s", in.Login))
+		err = endpoint.Failf(mail.NotFound, "no login events recorded for %s", in.Login)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.Presence]{Body: PresenceToWire(&p)}, nil
+	return endpoint.Respond(PresenceToWire(&p)), nil
 }

@@ -123,7 +123,7 @@ func (h *Handler) getAccess(_ context.Context, in *endpoint.LoginPath) (*endpoin
 	}
 	out := h.recordToWire(rec)
 	out.Servers, err = h.serversToWire(rec)
-	return &endpoint.Response[wire.Port25Status]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 func (h *Handler) setAccessLine(ctx context.Context, in *struct {
@@ -238,7 +238,7 @@ func (h *Handler) getCase(ctx context.Context, in *CasePath) (*endpoint.Response
 	}
 	c := rec.Case(in.Case)
 	if c == nil {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no case %d", rec.Login, in.Case))
+		return nil, endpoint.Failf(mail.NotFound, "account %s has no case %d", rec.Login, in.Case)
 	}
 	out := CaseToWire(rec, c, h.Node.Now())
 	notes, err := h.Enforcer.Reader().Notes(rec.Login, c.Number)
@@ -250,7 +250,7 @@ func (h *Handler) getCase(ctx context.Context, in *CasePath) (*endpoint.Response
 		}
 		out.Notes = append(out.Notes, wire.Port25Note{Kind: string(n.Kind), At: n.At.Std(), By: n.By, Text: n.Text, Dialogue: transcriptToWire(n.Transcript), Lists: n.Blocklists})
 	}
-	return &endpoint.Response[wire.Port25Case]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 func (h *Handler) addComment(ctx context.Context, in *struct {
@@ -308,10 +308,10 @@ func (h *Handler) disconnect(ctx context.Context, in *struct {
 	case err != nil:
 		return nil, err
 	case len(sessions) == 0:
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no matching online session; see: bsmtpd port25 show %[1]s", acct.Login))
+		return nil, endpoint.Failf(mail.NotFound, "account %s has no matching online session; see: bsmtpd port25 show %[1]s", acct.Login)
 	case len(sessions) > 1:
-		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has %d matching sessions; specify one from: bsmtpd port25 show %[1]s", acct.Login, len(sessions)))
+		return nil, endpoint.Failf(mail.Conflict, "account %s has %d matching sessions; specify one from: bsmtpd port25 show %[1]s", acct.Login, len(sessions))
 	}
 	wasOnline, err := h.Enforcer.Disconnect(ctx, acct.Login, &sessions[0], in.Body.Reason, endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.Disconnected]{Body: wire.Disconnected{NAS: sessions[0].NAS, Session: sessions[0].ID, Was: wasOnline}}, err
+	return endpoint.Respond(wire.Disconnected{NAS: sessions[0].NAS, Session: sessions[0].ID, Was: wasOnline}), err
 }

@@ -15,7 +15,7 @@ import (
 
 func (h *Handler) getSummary(context.Context, *struct{}) (*endpoint.Response[wire.Port25Summary], error) {
 	export, err := h.Enforcer.Reader().Export()
-	return &endpoint.Response[wire.Port25Summary]{Body: wire.Port25Summary{Open: len(export.Open), Blocked: export.Blocked, Doubt: export.WithholdReason()}}, err
+	return endpoint.Respond(wire.Port25Summary{Open: len(export.Open), Blocked: export.Blocked, Doubt: export.WithholdReason()}), err
 }
 
 func (h *Handler) acceptExport(ctx context.Context, _ *struct{}) (*struct{}, error) {

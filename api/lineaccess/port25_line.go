@@ -57,5 +57,5 @@ func (h *Handler) getPacketFilter(_ context.Context, in *struct {
 	if filtered {
 		out.FilterID = h.Enforcer.FilterName()
 	}
-	return &endpoint.Response[wire.LineFilter]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }

@@ -48,7 +48,7 @@ func (h *Handler) start(ctx context.Context, in *struct {
 	s := in.Body.Source
 	s.Number, err = m.Importer().Start(ctx, folders.StartImport{Number: s.Number, Merge: in.Body.Merge, By: endpoint.CallerOf(ctx).Name,
 		Source: folders.ImportSource{Path: s.Path, GUID: s.GUID, UIDValidity: s.UIDValidity, SharesUIDLs: s.SharesUIDLs}})
-	return &endpoint.Response[wire.ImportSource]{Body: s}, err
+	return endpoint.Respond(s), err
 }
 
 func (h *Handler) importFolder(ctx context.Context, in *struct {
@@ -62,7 +62,7 @@ func (h *Handler) importFolder(ctx context.Context, in *struct {
 	f := &in.Body
 	result, err := m.Importer().Folder(ctx, folders.ImportFolder{Source: f.Source, Name: f.Name, UIDValidity: f.UIDValidity,
 		UIDNext: folders.UID(f.UIDNext), Subscribe: f.Subscribe, Complete: f.Complete})
-	return &endpoint.Response[wire.ImportedFolder]{Body: wire.ImportedFolder{ID: int64(result.Folder), KeepsUIDs: result.KeepsUIDs}}, err
+	return endpoint.Respond(wire.ImportedFolder{ID: int64(result.Folder), KeepsUIDs: result.KeepsUIDs}), err
 }
 
 // messageUpload is the request that imports a message.
@@ -106,7 +106,7 @@ func (h *Handler) importMessage(ctx context.Context, in *messageUpload) (*endpoi
 		Key:    key, Source: in.Source, FolderName: in.FolderName, NameCRC: in.NameCRC, UIDL: in.UIDL,
 		UID: folders.SourceUID{UIDValidity: in.UIDValidity, UID: folders.UID(in.UID)},
 	}, body)
-	return &endpoint.Response[wire.StoredMessage]{Body: wire.StoredMessage{UID: uint32(uid)}}, err
+	return endpoint.Respond(wire.StoredMessage{UID: uint32(uid)}), err
 }
 
 func (h *Handler) update(ctx context.Context, in *struct {

@@ -86,7 +86,7 @@ func (h *Handler) getIndex(ctx context.Context, in *endpoint.LoginPath) (*endpoi
 	}
 	stored, _, err := h.Node.Spool().Queue(spool.MailboxQueue(m.Login))
 	out.Queued, out.Held = queue.Messages, stored.Held
-	return &endpoint.Response[wire.MailboxIndex]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 // indexFolders returns all folders except Waiting, which shows the queue.

@@ -138,7 +138,7 @@ func (h *Handler) getMirror(_ context.Context, in *endpoint.DomainPath) (*endpoi
 	for _, retention := range slices.Compact(choices) {
 		out.Offer.Choices = append(out.Offer.Choices, wire.MirrorChoice{KeepHours: int64(retention / time.Hour), PriceCents: int64(catalog.Price(retention, price))})
 	}
-	return &endpoint.Response[wire.Mirror]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 func (h *Handler) setMirror(ctx context.Context, in *struct {
@@ -221,7 +221,7 @@ func (h *Handler) resend(ctx context.Context, in *struct {
 	default:
 		counts, err = h.Mirror.Resend(ctx, m, req, in.Body.Password, endpoint.CallerOf(ctx).Name)
 	}
-	return &endpoint.Response[wire.MirrorCount]{Body: wire.MirrorCount{Send: counts[catalog.Resend], Waiting: counts[catalog.SkipStillQueued], SentBefore: counts[catalog.SkipAlreadyResent], Removed: counts[catalog.SkipRemoved]}}, err
+	return endpoint.Respond(wire.MirrorCount{Send: counts[catalog.Resend], Waiting: counts[catalog.SkipStillQueued], SentBefore: counts[catalog.SkipAlreadyResent], Removed: counts[catalog.SkipRemoved]}), err
 }
 
 // AddUsage adds the mirror usage and charges for the month of u to u.

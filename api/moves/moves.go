@@ -89,7 +89,7 @@ func (h *Handler) start(ctx context.Context, in *struct {
 	Body wire.StartMove
 }) (*endpoint.Response[wire.MovePlan], error) {
 	plan, err := h.Service.Start(ctx, in.Login, in.Body, endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.MovePlan]{Body: plan}, err
+	return endpoint.Respond(plan), err
 }
 
 func (h *Handler) cancel(ctx context.Context, in *struct {

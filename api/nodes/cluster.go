@@ -109,7 +109,7 @@ func (h *ClusterHandler) clusterState(ctx context.Context, _ *struct{}) (*endpoi
 	if c.Members == nil {
 		c.Members = []wire.ClusterMember{}
 	}
-	return &endpoint.Response[wire.Cluster]{Body: c}, err
+	return endpoint.Respond(c), err
 }
 
 func (h *ClusterHandler) adopt(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Adoption], error) {
@@ -117,7 +117,7 @@ func (h *ClusterHandler) adopt(ctx context.Context, _ *struct{}) (*endpoint.Resp
 		return nil, mail.Fail(mail.Conflict, "this server has nothing to adopt")
 	}
 	adoption, err := h.Adopt(ctx, endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.Adoption]{Body: adoption}, err
+	return endpoint.Respond(adoption), err
 }
 
 func (h *ClusterHandler) listClusterTokens(ctx context.Context, _ *struct{}) (*endpoint.Response[[]wire.ClusterToken], error) {
@@ -127,13 +127,13 @@ func (h *ClusterHandler) listClusterTokens(ctx context.Context, _ *struct{}) (*e
 		t.Token = "" // never list a secret, even if the Cluster returned one
 		out = append(out, t)
 	}
-	return &endpoint.Response[[]wire.ClusterToken]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 func (h *ClusterHandler) createClusterToken(ctx context.Context, in *struct{ Body wire.ClusterTokenRequest }) (*endpoint.Response[wire.ClusterToken], error) {
 	lifetime := cmp.Or(time.Duration(in.Body.LifeSeconds)*time.Second, defaultTokenLifetime)
 	t, err := h.Cluster.CreateToken(ctx, cmp.Or(in.Body.Uses, 1), lifetime, endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.ClusterToken]{Body: t}, err
+	return endpoint.Respond(t), err
 }
 
 func (h *ClusterHandler) revokeClusterToken(ctx context.Context, in *struct {
@@ -148,7 +148,7 @@ func (h *ClusterHandler) removeMember(ctx context.Context, in *struct {
 	Force  bool   `query:"force" doc:"remove the node even if the remaining voters that respond are no majority"`
 }) (*endpoint.Response[wire.ClusterRemoved], error) {
 	r, err := h.Cluster.Remove(ctx, in.Node, endpoint.CallerOf(ctx).Name, in.Reason, in.Force)
-	return &endpoint.Response[wire.ClusterRemoved]{Body: r}, err
+	return endpoint.Respond(r), err
 }
 
 func (h *ClusterHandler) transferLeadership(ctx context.Context, in *struct{ Body wire.ClusterTransfer }) (*endpoint.Response[wire.ClusterLeader], error) {
@@ -156,12 +156,12 @@ func (h *ClusterHandler) transferLeadership(ctx context.Context, in *struct{ Bod
 	if err == nil {
 		h.Log.Info("leadership transferred", "to", leader, "by", endpoint.CallerOf(ctx).Name)
 	}
-	return &endpoint.Response[wire.ClusterLeader]{Body: wire.ClusterLeader{Leader: leader}}, err
+	return endpoint.Respond(wire.ClusterLeader{Leader: leader}), err
 }
 
 func (h *ClusterHandler) rotateCA(ctx context.Context, in *struct{ Body wire.ClusterRotate }) (*endpoint.Response[wire.ClusterRotated], error) {
 	r, err := h.Cluster.Rotate(ctx, endpoint.CallerOf(ctx).Name, in.Body.Reason)
-	return &endpoint.Response[wire.ClusterRotated]{Body: r}, err
+	return endpoint.Respond(r), err
 }
 
 func (h *ClusterHandler) snapshot(ctx context.Context, _ *struct{}) (*struct{}, error) {
@@ -170,7 +170,7 @@ func (h *ClusterHandler) snapshot(ctx context.Context, _ *struct{}) (*struct{}, 
 
 func (h *ClusterHandler) finalize(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.ClusterFinalized], error) {
 	f, err := h.Cluster.Finalize(ctx, endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.ClusterFinalized]{Body: f}, err
+	return endpoint.Respond(f), err
 }
 
 // backup streams a backup to the client. An error before the first byte produces a normal error response. A later

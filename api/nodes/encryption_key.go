@@ -26,5 +26,5 @@ func (h *ClusterHandler) rotateKey(ctx context.Context, _ *struct{}) (*endpoint.
 		return nil, err
 	}
 	h.Log.Info("encryption key rotated", "key", e.Key, "by", endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.Encryption]{Body: e}, nil
+	return endpoint.Respond(e), nil
 }

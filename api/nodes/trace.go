@@ -54,7 +54,7 @@ func (h *TraceHandler) listLive(ctx context.Context, _ *struct{}) (*endpoint.Res
 	if h.Tracer == nil {
 		return nil, errNoSessions
 	}
-	return &endpoint.Response[wire.Live]{Body: h.Tracer.Live(ctx)}, nil
+	return endpoint.Respond(h.Tracer.Live(ctx)), nil
 }
 
 func (h *TraceHandler) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamResponse, error) {
@@ -118,7 +118,7 @@ func (h *TraceHandler) waitForStop(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-h.Stopping:
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("the trace ended because node %s is shutting down", h.NodeName))
+		return endpoint.Failf(mail.Unavailable, "the trace ended because node %s is shutting down", h.NodeName)
 	}
 }
 

@@ -2,7 +2,6 @@ package sending
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -88,7 +87,7 @@ func (h *DKIMHandler) dkimResponse(ctx context.Context, login mail.Login, domain
 	}
 	out := wire.DKIM{Domain: domain, Account: login, Keys: []wire.DKIMKey{}}
 	if keys == nil {
-		return &endpoint.Response[wire.DKIM]{Body: out}, nil
+		return endpoint.Respond(out), nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
@@ -118,7 +117,7 @@ func (h *DKIMHandler) dkimResponse(ctx context.Context, login mail.Login, domain
 		}
 		out.Keys = append(out.Keys, key)
 	}
-	return &endpoint.Response[wire.DKIM]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 func (h *DKIMHandler) addDKIM(ctx context.Context, in *struct {
@@ -179,7 +178,7 @@ func (h *DKIMHandler) verifyPublished(ctx context.Context, login mail.Login, dom
 		}
 		for _, r := range records {
 			if state, found := r.Verify(ctx, h.Host.DNS); state != dnsrecords.Correct {
-				return nil, mail.Fail(mail.Conflict, fmt.Sprintf("%s; publish the record first, or use --force to activate the key anyway", found)).
+				return nil, endpoint.Failf(mail.Conflict, "%s; publish the record first, or use --force to activate the key anyway", found).
 					WithCode(mail.CodeConfirmationRequired)
 			}
 		}

@@ -46,7 +46,7 @@ func (h *ForwardHandler) Register(a huma.API) {
 	endpoint.Register(a, change("DELETE", path, "remove-forward", "Remove a forward"), h.removeForward)
 	endpoint.Register(a, endpoint.Operation("GET", "/forwards", tag, "list-all-forwards", "List the forwards of all accounts, as JSON lines of Forward", endpoint.ScopeRead), h.listAllForwards)
 	importOp := endpoint.Operation("POST", "/import/forwards", tag, "import-forwards", "Add or replace forwards from CSV; returns JSON lines of Progress", endpoint.ScopeAdmin)
-	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}}}
+	importOp.RequestBody = endpoint.FileBody("text/csv")
 	endpoint.Register(a, importOp, h.importForwards)
 }
 
@@ -177,7 +177,7 @@ func (h *ForwardHandler) resolveSource(caller endpoint.Caller, text, kind string
 	if kind == wire.ForwardUser {
 		dest, err := h.Node.Directory().Lookup(from)
 		if dest.User == nil {
-			return "", "", cmp.Or[error](err, mail.Fail(mail.NotFound, fmt.Sprintf("%s is not the address of a user mailbox", from)))
+			return "", "", cmp.Or[error](err, endpoint.Failf(mail.NotFound, "%s is not the address of a user mailbox", from))
 		}
 		if !caller.CanSee(dest.User.Login) && !caller.CanSee(dest.User.Owner) {
 			return "", "", caller.NotFoundError()
@@ -189,7 +189,7 @@ func (h *ForwardHandler) resolveSource(caller endpoint.Caller, text, kind string
 	}
 	login, err := relay.Owner(h.Node.Directory(), from)
 	if err == nil && login == "" {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("%s does not belong to any customer", from))
+		err = endpoint.Failf(mail.NotFound, "%s does not belong to any customer", from)
 	}
 	return from, login, err
 }
@@ -332,9 +332,9 @@ func selectKind(caller endpoint.Caller, requested string) (string, error) {
 	kind := cmp.Or(requested, own)
 	switch {
 	case !slices.Contains([]string{wire.ForwardProvider, wire.ForwardGroup, wire.ForwardUser}, kind):
-		return "", mail.Fail(mail.Invalid, fmt.Sprintf("unknown kind of forward %q; use provider, group or user", kind))
+		return "", endpoint.Failf(mail.Invalid, "unknown kind of forward %q; use provider, group or user", kind)
 	case kind != own && caller.Account != "":
-		return "", mail.Fail(mail.Denied, fmt.Sprintf("%s cannot change a forward of the kind %q", caller.Name, kind))
+		return "", endpoint.Failf(mail.Denied, "%s cannot change a forward of the kind %q", caller.Name, kind)
 	}
 	return kind, nil
 }
@@ -400,7 +400,7 @@ func (h *ForwardHandler) removeForward(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if in.Kind == wire.ForwardProvider && isGroup(h.Node.Directory(), in.From) {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("%s is a group; to remove it: bsmtpd forward remove %[1]s --kind group", in.From))
+		return nil, endpoint.Failf(mail.NotFound, "%s is a group; to remove it: bsmtpd forward remove %[1]s --kind group", in.From)
 	}
 	err = remove(in.From, kind) // older builds stored *@DOMAIN as a literal address
 	if mail.KindOf(err) != mail.NotFound {

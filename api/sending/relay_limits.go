@@ -39,7 +39,7 @@ func (h *ServerHandler) getRelayLimits(_ context.Context, in *endpoint.LoginPath
 	for _, l := range limits {
 		out.Limits = append(out.Limits, wire.RelayLimit{Limit: l.Name, Of: l.Scope, Used: l.Used, Most: l.Max, Until: l.Until.Std()})
 	}
-	return &endpoint.Response[wire.RelayLimits]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 func (h *ServerHandler) setRelayStatus(ctx context.Context, in *struct {
@@ -90,7 +90,7 @@ func (h *ServerHandler) checkServerExists(client relay.Client) error {
 	}
 	reputation, err := reader.Reputation(client)
 	if err == nil && reputation == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no server %s; see: bsmtpd relay server list %s", client.Login, client.Server, client.Login))
+		err = endpoint.Failf(mail.NotFound, "account %s has no server %s; see: bsmtpd relay server list %s", client.Login, client.Server, client.Login)
 	}
 	return err
 }

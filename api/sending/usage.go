@@ -3,7 +3,6 @@ package sending
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"iter"
 	"log/slog"
 	"slices"
@@ -98,11 +97,11 @@ func parseMonthRange(f *wire.UsageFilter, now mail.Time) (from, to relay.Month, 
 	}
 	switch oldest := relay.OldestRetainedMonth(now); {
 	case from > to:
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is after %s", from, to))
+		err = endpoint.Failf(mail.Invalid, "%s is after %s", from, to)
 	case to > current:
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is in the future", to))
+		err = endpoint.Failf(mail.Invalid, "%s is in the future", to)
 	case from < oldest:
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("usage is retained for two years; specify %s or later", oldest))
+		err = endpoint.Failf(mail.Invalid, "usage is retained for two years; specify %s or later", oldest)
 	}
 	return from, to, err
 }

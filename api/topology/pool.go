@@ -51,7 +51,7 @@ func (t *Addresses) RelayPool(ctx context.Context, _ *struct{}) (*endpoint.Respo
 		}
 		out.Addresses = append(out.Addresses, m.Pool...)
 	}
-	return &endpoint.Response[wire.RelayPool]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // OutboundSources returns the source IPs of all nodes for outbound mail, which a customer's SPF record must

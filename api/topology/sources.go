@@ -33,7 +33,7 @@ func (h *SourceHandler) listSources(ctx context.Context, _ *struct{}) (*endpoint
 	for _, a := range upcoming {
 		out.Ahead = append(out.Ahead, wire.AnnouncedSource{Address: a.Addr.String(), From: a.From.Std().Format(time.DateOnly)})
 	}
-	return &endpoint.Response[wire.Sources]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // Names of the snippets that block mail from all other hosts.

@@ -77,7 +77,7 @@ func (h *Handler) uploadFile(ctx context.Context, in *uploadRequest) (*endpoint.
 	}
 	h.State.uploads.release(h.State.uploads.add(u, uploadLifetime))
 	out := wire.DraftFile{ID: u.id, Name: mailview.CleanFileName(in.Name), Type: mailview.CleanFileType(in.Type), Size: u.size}
-	return &endpoint.Response[wire.DraftFile]{Body: out}, nil
+	return endpoint.Respond(out), nil
 }
 
 // copyToTemp copies content to a temporary file, which the caller must close or add to the upload store. It stops as

@@ -49,7 +49,7 @@ func (h *Handler) getDraft(ctx context.Context, in *draftQuery) (*endpoint.Respo
 	if d.Key = cmp.Or(d.Key, h.newDraftKey()); d.From == "" {
 		d.From = h.defaultFrom(mbox)
 	}
-	return &endpoint.Response[wire.DraftMessage]{Body: d}, nil
+	return endpoint.Respond(d), nil
 }
 
 // draftFromMessage returns a reply to a stored message, a forward of it, or the message itself for editing.
@@ -138,7 +138,7 @@ func (h *Handler) saveDraft(ctx context.Context, in *draftRequest) (*endpoint.Re
 	files.markStored()
 	h.removeDrafts(ctx, mbox, d, msg, uid)
 	saved := wire.DraftSaved{UID: int64(uid), UIDValidity: f.UIDValidity, Folder: int64(f.ID), Key: d.Key}
-	return &endpoint.Response[wire.DraftSaved]{Body: saved}, nil
+	return endpoint.Respond(saved), nil
 }
 
 // savedVersions returns the Drafts folder and the UIDs of the saved versions of d: the one that it replaces, and those

@@ -112,7 +112,7 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 			out.Letters = append(out.Letters, o.summary)
 		}
 	}
-	return &endpoint.Response[wire.MailList]{Body: out}, cmp.Or(err, ctx.Err())
+	return endpoint.Respond(out), cmp.Or(err, ctx.Err())
 }
 
 // hasAttachment reports whether a listed message has an attachment, without reading from the object store.
@@ -208,7 +208,7 @@ func (h *Handler) getMessage(ctx context.Context, in *MessagePath) (*endpoint.Re
 		return nil, err
 	}
 	msg.Cut = msg.Cut || mailview.OmitsAddresses(header)
-	return &endpoint.Response[wire.MailMessage]{Body: *msg}, nil
+	return endpoint.Respond(*msg), nil
 }
 
 func (h *Handler) getMessageHTML(ctx context.Context, in *struct {

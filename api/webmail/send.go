@@ -158,7 +158,7 @@ func (h *Handler) sendMessage(ctx context.Context, in *draftRequest) (*endpoint.
 	if err == nil && out.Again {
 		h.removeDrafts(ctx, mbox, d, msg, 0)
 	}
-	return &endpoint.Response[wire.DraftSent]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 // submit sends a message unless it is already in the Sent folder. It then saves a copy and deletes the draft.

@@ -182,7 +182,7 @@ func (h *Handler) getMailbox(ctx context.Context, in *endpoint.LoginPath) (*endp
 		out.Folders = append(out.Folders, folderToWire(f))
 	}
 	if mbox.Recipient() != "" { // the usage includes other recipients' mail
-		return &endpoint.Response[wire.Mailbox]{Body: out}, nil
+		return endpoint.Respond(out), nil
 	}
 	if out.UsedBytes, out.QuotaBytes, err = mbox.Quota(); err != nil {
 		return nil, err
@@ -190,7 +190,7 @@ func (h *Handler) getMailbox(ctx context.Context, in *endpoint.LoginPath) (*endp
 	q, _, err := h.Node.Spool().Queue(spool.AccountQueue(mbox.Login))
 	out.QueueBytes = min(q.Bytes, out.UsedBytes) // mail may have arrived between the two reads
 	out.MailboxBytes = out.UsedBytes - out.QueueBytes
-	return &endpoint.Response[wire.Mailbox]{Body: out}, err
+	return endpoint.Respond(out), err
 }
 
 func (h *Handler) addFolder(ctx context.Context, in *struct {
@@ -202,7 +202,7 @@ func (h *Handler) addFolder(ctx context.Context, in *struct {
 		return nil, err
 	}
 	f, err := createFolder(ctx, mbox, in.Body.Name, "")
-	return &endpoint.Response[wire.MailFolder]{Body: folderToWire(f)}, err
+	return endpoint.Respond(folderToWire(f)), err
 }
 
 // createFolder creates a folder and subscribes to it, so that IMAP clients show it too.
@@ -268,7 +268,7 @@ func (h *Handler) actOnMessages(ctx context.Context, in *struct {
 	default:
 		uids, err = moveMessages(ctx, mbox, ref, uids, &in.Body)
 	}
-	return &endpoint.Response[wire.MailActionResult]{Body: wire.MailActionResult{Done: len(uids)}}, err
+	return endpoint.Respond(wire.MailActionResult{Done: len(uids)}), err
 }
 
 // reportJunk moves messages to the Junk folder if junk is true. Otherwise it removes their spam mark, and moves them to
