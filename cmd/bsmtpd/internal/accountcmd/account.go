@@ -196,7 +196,7 @@ func accountShow(a *cli.App) *cobra.Command {
 					err = mailboxcmd.Show(c.Context(), a, cl, string(login))
 				} else {
 					if i > 0 {
-						fmt.Fprintln(a.Out)
+						a.Println()
 					}
 					err = showAccount(c.Context(), a, cl, &info)
 					var f wire.EffectiveFilter
@@ -314,6 +314,6 @@ To stop accepting mail without deleting anything, use
 			return nil
 		}),
 	}
-	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	cli.AddYesFlag(c, &yes)
 	return c
 }

@@ -83,18 +83,18 @@ const adviceWidth = 76 // line width suitable for email
 func showAdvice(a *cli.App, adv *wire.SetupGuide) {
 	paragraph := func(text, indent string) {
 		for _, line := range output.Wrap(output.Sanitize(text), adviceWidth-len(indent)) {
-			fmt.Fprintln(a.Out, indent+line)
+			a.Println(indent + line)
 		}
 	}
 	paragraph(adv.Text, "")
 	for i, s := range adv.Sections {
-		fmt.Fprintf(a.Out, "\n%d. %s\n", i+1, output.Sanitize(s.Title))
+		a.Printf("\n%d. %s\n", i+1, output.Sanitize(s.Title))
 		for _, text := range s.Text {
-			fmt.Fprintln(a.Out)
+			a.Println()
 			paragraph(text, "   ")
 		}
 		for _, sn := range s.Snippets {
-			fmt.Fprintf(a.Out, "\n   %s:\n\n", sn.For)
+			a.Printf("\n   %s:\n\n", sn.For)
 			for line := range strings.Lines(sn.Text) {
 				fmt.Fprint(a.Out, "       "+line) // not wrapped, because it will be copied
 			}

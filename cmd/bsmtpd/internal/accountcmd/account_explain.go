@@ -139,12 +139,12 @@ func ShowExplain(a *cli.App, e *wire.Explain, all bool) error {
 	}
 	checks := slices.Clone(e.Checks)
 	slices.SortStableFunc(checks, func(x, y wire.Check) int { return verdictOrder[x.Verdict] - verdictOrder[y.Verdict] })
-	fmt.Fprintf(a.Out, "%s: %s\n\n", e.Login, summarizeChecks(e, checks))
+	a.Printf("%s: %s\n\n", e.Login, summarizeChecks(e, checks))
 	if e.Says != "" {
-		fmt.Fprintf(a.Out, "  “%s”\n\n", output.Sanitize(e.Says))
+		a.Printf("  “%s”\n\n", output.Sanitize(e.Says))
 	}
 	if p := e.Progress; p != nil && p.Says != "" {
-		fmt.Fprintf(a.Out, "  “%s”\n\n", output.Sanitize(p.Says))
+		a.Printf("  “%s”\n\n", output.Sanitize(p.Says))
 	}
 	isShown := func(c wire.Check) bool {
 		isProgress := c.Name == "next-attempt" && e.Progress != nil
@@ -153,7 +153,7 @@ func ShowExplain(a *cli.App, e *wire.Explain, all bool) error {
 	showChecks(a, collapse(checks, isShown))
 	for _, d := range e.Domains {
 		if len(e.Domains) > 1 && d.Verdict != wire.OK && d.Verdict != wire.Skipped {
-			fmt.Fprintf(a.Out, "\ndomain %s, %s\n", idn.Display(string(d.Domain)), formatDestination(&d))
+			a.Printf("\ndomain %s, %s\n", idn.Display(string(d.Domain)), formatDestination(&d))
 			showChecks(a, collapse(d.Checks, isShown))
 		}
 	}
@@ -166,7 +166,7 @@ func ShowExplain(a *cli.App, e *wire.Explain, all bool) error {
 		}
 	}
 	if p := e.Presence; all && p != nil && len(p.Sessions) > 0 {
-		fmt.Fprintln(a.Out)
+		a.Println()
 		s := a.Sheet()
 		for _, session := range p.Sessions {
 			s.Line("session", formatSession(session))
@@ -198,7 +198,7 @@ func showRouteStatus(a *cli.App, e *wire.Explain, r *wire.RouteStatus) error {
 	case r.NextAttempt.After(e.At):
 		next = output.TimeLeft(e.At, r.NextAttempt)
 	}
-	fmt.Fprintln(a.Out)
+	a.Println()
 	s := a.Sheet()
 	s.Line("route", idn.Display(r.Name()))
 	s.Line("  queued", queued)
@@ -273,7 +273,7 @@ func showChecks(a *cli.App, checks []wire.Check) {
 	textWidth := a.TextWidth() - indent
 	for _, c := range checks {
 		lines := output.Wrap(idn.Display(output.Sanitize(c.Found)), textWidth)
-		fmt.Fprintf(a.Out, "  %-4s  %-*s  %s\n", verdictLabels[c.Verdict], width, cli.CheckNames.Name(c.Name), lines[0])
+		a.Printf("  %-4s  %-*s  %s\n", verdictLabels[c.Verdict], width, cli.CheckNames.Name(c.Name), lines[0])
 		lines = lines[1:]
 		if c.Advice != "" {
 			for i, line := range output.Wrap(output.Sanitize(c.Advice), textWidth-len("-> ")) {
@@ -281,7 +281,7 @@ func showChecks(a *cli.App, checks []wire.Check) {
 			}
 		}
 		for _, line := range lines {
-			fmt.Fprintf(a.Out, "%*s%s\n", indent, "", line)
+			a.Printf("%*s%s\n", indent, "", line)
 		}
 	}
 }

@@ -66,7 +66,7 @@ stay valid.`, wire.MaxInboxLinksPerRequest),
 	c.Flags().BoolVar(&request.Waiting, "waiting", false, "create links for the addresses with waiting mail")
 	c.Flags().StringVar(&days, "days", strconv.Itoa(wire.DefaultInboxLinkDays),
 		fmt.Sprintf("`number` of days until the link expires, at most %d", wire.MaxInboxLinkDays))
-	c.Flags().StringVar(&request.Reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &request.Reason)
 	return c
 }
 
@@ -121,9 +121,9 @@ func printNewInboxLinks(a *cli.App, created wire.InboxLinksCreated, waiting bool
 // noteNewInboxLinks reports on standard error how long new links are valid, what remains to do, and who was notified.
 func noteNewInboxLinks(a *cli.App, created wire.InboxLinksCreated) {
 	first := created.Links[0]
-	a.Note("%s created, valid until %s; links are not shown again", output.Plural(int64(len(created.Links)), "link"), output.Timestamp(first.Expires))
+	a.Note("%s created, valid until %s; links are not shown again", output.Plural(len(created.Links), "link"), output.Timestamp(first.Expires))
 	if created.Omitted > 0 {
-		a.Note("still without a link: %s with waiting mail; repeat the command with another output file", output.Plural(int64(created.Omitted), "address"))
+		a.Note("still without a link: %s with waiting mail; repeat the command with another output file", output.Plural(created.Omitted, "address"))
 	}
 	if first.ByOwner {
 		return
@@ -183,7 +183,7 @@ lose access immediately. "bsmtpd account inbox list" shows the IDs.`,
 			if err != nil {
 				return err
 			}
-			return a.PrintResult(result, "%s revoked", output.Plural(int64(result.Revoked), "link"))
+			return a.PrintResult(result, "%s revoked", output.Plural(result.Revoked, "link"))
 		}),
 	}
 	c.Flags().BoolVar(&selection.All, "all", false, "revoke all links of the account")

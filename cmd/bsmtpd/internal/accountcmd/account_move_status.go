@@ -166,7 +166,7 @@ func printMovePlan(a *cli.App, p wire.MovePlan) error {
 		return err
 	}
 	if !a.CSV() {
-		fmt.Fprintln(a.Out)
+		a.Println()
 	}
 	return a.Out.Flush()
 }

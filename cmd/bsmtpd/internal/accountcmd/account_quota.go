@@ -2,7 +2,6 @@ package accountcmd
 
 import (
 	"context"
-	"fmt"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
@@ -26,7 +25,7 @@ func printNewQuota(ctx context.Context, a *cli.App, cl *client.Client, login mai
 	if info.Quota == 0 {
 		size += " (the default)"
 	}
-	fmt.Fprintf(a.Out, "quota: %s; once it is full, new mail is %s; to change it: bsmtpd account set %s --quota SIZE\n",
+	a.Printf("quota: %s; once it is full, new mail is %s; to change it: bsmtpd account set %s --quota SIZE\n",
 		size, wire.QuotaOutcome(info.DefersWhenFull), login)
 }
 

@@ -79,7 +79,7 @@ const maxShownAddresses = 5
 
 func formatAddresses(list []string) string {
 	if len(list) > maxShownAddresses {
-		return strings.Join(list[:maxShownAddresses-1], ", ") + " and " + output.Plural(int64(len(list)-maxShownAddresses+1), "other")
+		return strings.Join(list[:maxShownAddresses-1], ", ") + " and " + output.Plural(len(list)-maxShownAddresses+1, "other")
 	}
 	return strings.Join(list, ", ")
 }

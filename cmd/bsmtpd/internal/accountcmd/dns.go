@@ -41,7 +41,7 @@ send" or "bsmtpd dns skip".`,
 			if a.JSON() {
 				err = a.PrintJSON(s)
 			} else if s.Off == "" {
-				fmt.Fprintf(a.Out, "scan           %s\ndomains        %d wrong, %d unconfirmed, %d unknown\nnotifications  %d pending, %d sent in the last day, hold threshold %d\n",
+				a.Printf("scan           %s\ndomains        %d wrong, %d unconfirmed, %d unknown\nnotifications  %d pending, %d sent in the last day, hold threshold %d\n",
 					formatScanProgress(&s), s.Wrong, s.Doubted, s.Unknown, s.Waiting, s.Sent, s.Most)
 			}
 			switch {
@@ -174,7 +174,7 @@ The DMARC record is checked too, but only as advice: it never affects the exit c
 }
 
 func showDNS(a *cli.App, d *wire.DNSDomain) {
-	fmt.Fprintf(a.Out, "%s (account %s)\n", idn.Display(string(d.Domain)), d.Login)
+	a.Printf("%s (account %s)\n", idn.Display(string(d.Domain)), d.Login)
 	for _, r := range d.Live {
 		showDNSRecord(a, cli.DNSStateNames.Name(r.State), r.Topic, r.Name, r.Why)
 		printValues := func(title string, values []string) {
@@ -193,7 +193,7 @@ func showDNS(a *cli.App, d *wire.DNSDomain) {
 		showDMARC(a, d.DMARC)
 	}
 	if !d.Since.IsZero() {
-		fmt.Fprintf(a.Out, "monitoring state: %s since %s; notification: %s\n", cli.DNSStateNames.Name(d.State), output.Timestamp(d.Since), cli.DNSNoticeNames.Name(formatNoticeState(d)))
+		a.Printf("monitoring state: %s since %s; notification: %s\n", cli.DNSStateNames.Name(d.State), output.Timestamp(d.Since), cli.DNSNoticeNames.Name(formatNoticeState(d)))
 	}
 }
 
@@ -210,12 +210,12 @@ func showDMARC(a *cli.App, c *wire.DMARCCheck) {
 }
 
 func showDNSRecord(a *cli.App, state, topic, name, why string) {
-	fmt.Fprintf(a.Out, "  %-7s  %-5s %s\n", state, topic, strings.TrimSuffix(output.Sanitize(name+": "+why), ": "))
+	a.Printf("  %-7s  %-5s %s\n", state, topic, strings.TrimSuffix(output.Sanitize(name+": "+why), ": "))
 }
 
 func showDNSValues(a *cli.App, title string, values ...string) {
 	for _, v := range values {
-		fmt.Fprintf(a.Out, "%17s%-9s  %s\n", "", title, output.Sanitize(v))
+		a.Printf("%17s%-9s  %s\n", "", title, output.Sanitize(v))
 		title = ""
 	}
 }
@@ -249,7 +249,7 @@ for confirmation.`,
 func dnsNoticeCommand(a *cli.App, action, outcome string, c *cobra.Command) *cobra.Command {
 	req := wire.DNSAction{Action: action}
 	c.Use, c.Args = action, cli.ExactArgs()
-	c.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &req.Reason)
 	c.RunE = a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 		s, err := cl.DNSStatus(c.Context())
 		if err != nil {

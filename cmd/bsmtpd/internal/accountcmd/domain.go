@@ -239,7 +239,7 @@ func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 	}
 	summary := formatModified(result.Modified)
 	if result.Queued != nil {
-		summary += "; " + output.Plural(int64(result.Queued.Moved), "queued message") + " moved"
+		summary += "; " + output.Plural(result.Queued.Moved, "queued message") + " moved"
 	}
 	isOverQuota := result.Queued != nil && result.Queued.OverQuota > 0
 	isOwnLine := result.Modified && !a.JSON()
@@ -248,7 +248,7 @@ func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 	}
 	if err == nil && isOverQuota {
 		n := result.Queued.OverQuota
-		err = fmt.Errorf("%s not moved because the account that owns %s is full; raise its quota, then run: bsmtpd domain set %[2]s --move-queued", output.Plural(int64(n), "message"), name)
+		err = fmt.Errorf("%s not moved because the account that owns %s is full; raise its quota, then run: bsmtpd domain set %[2]s --move-queued", output.Plural(n, "message"), name)
 	}
 	return &result, err
 }
@@ -386,9 +386,9 @@ delivered. The exit code is 1 if a check fails.`,
 					}
 					continue
 				}
-				fmt.Fprintf(a.Out, "%s (account %s), %s\n", idn.Display(string(d.Domain)), d.Login, formatDestination(&d))
+				a.Printf("%s (account %s), %s\n", idn.Display(string(d.Domain)), d.Login, formatDestination(&d))
 				for _, mx := range d.MX {
-					fmt.Fprintf(a.Out, "  MX %s\n", output.Sanitize(mx))
+					a.Printf("  MX %s\n", output.Sanitize(mx))
 				}
 				showChecks(a, d.Checks)
 			}

@@ -123,7 +123,7 @@ If DNS monitoring is enabled, the customer is notified a few minutes after the r
 			return nil
 		}),
 	}
-	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	cli.AddYesFlag(c, &yes)
 	return c
 }
 
@@ -180,7 +180,7 @@ that account's data is not affected.`,
 		},
 	}
 	c.Flags().StringVar(&account, "account", "", "purge only the data kept for this account")
-	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	cli.AddYesFlag(c, &yes)
 	return c
 }
 

@@ -117,14 +117,14 @@ func showFilterSettings(a *cli.App, f *wire.EffectiveFilter) error {
 	switch {
 	case a.CSV():
 	case f.Filtered:
-		fmt.Fprintln(a.Out)
+		a.Println()
 	case len(f.Settings) == 0:
 		_, err := fmt.Fprintf(a.Out, "\nThe spam filter is off for account %s. To enable it:\nbsmtpd account set %s --filtered\n", f.Login, f.Login)
 		return err
 	default:
-		fmt.Fprintf(a.Out, "\nThe spam filter is off for account %s. These settings apply once you enable it:\nbsmtpd account set %s --filtered\n\n", f.Login, f.Login)
+		a.Printf("\nThe spam filter is off for account %s. These settings apply once you enable it:\nbsmtpd account set %s --filtered\n\n", f.Login, f.Login)
 		if slices.ContainsFunc(f.Settings, func(s wire.FilterSetting) bool { return s.Key == policy.KeyRecipients && s.Value == policy.Listed }) {
-			fmt.Fprintln(a.Out, `recipients=listed also applies without the filter, unless "bsmtpd status" warns otherwise.`)
+			a.Println(`recipients=listed also applies without the filter, unless "bsmtpd status" warns otherwise.`)
 		}
 	}
 	t := a.Table("FILTER", "VALUE", a.Label("SOURCE", "FROM"), a.Label("DESCRIPTION", "WHAT IT DOES"))

@@ -67,8 +67,8 @@ func printMigration(a *cli.App, plan *migrate.Plan, changes []migrate.Change, dr
 	for _, c := range changes {
 		count[c.Action]++
 	}
-	summary := fmt.Sprintf("%s and %s: %d added, %d changed, %d kept, %d postponed", output.Plural(int64(len(plan.Domains)), "domain"),
-		output.Plural(int64(len(plan.Mailboxes)), "mailbox user"), count[migrate.Add], count[migrate.Update], count[migrate.Keep], count[migrate.Postpone])
+	summary := fmt.Sprintf("%s and %s: %d added, %d changed, %d kept, %d postponed", output.Plural(len(plan.Domains), "domain"),
+		output.Plural(len(plan.Mailboxes), "mailbox user"), count[migrate.Add], count[migrate.Update], count[migrate.Keep], count[migrate.Postpone])
 	if n := count[migrate.Failed]; n > 0 {
 		summary += fmt.Sprintf(", %d failed", n)
 	}
@@ -76,7 +76,7 @@ func printMigration(a *cli.App, plan *migrate.Plan, changes []migrate.Change, dr
 		summary += "; dry run, nothing was changed"
 	}
 	if !a.JSON() && !a.CSV() {
-		fmt.Fprintln(a.Out, summary)
+		a.Println(summary)
 	}
 	if count[migrate.Keep] > 0 {
 		a.Note("to apply Postfix's values in place of the kept ones, add --overwrite")
@@ -85,7 +85,7 @@ func printMigration(a *cli.App, plan *migrate.Plan, changes []migrate.Change, dr
 		a.Note("after Postfix has handed over its queue, run this command again without --queue")
 	}
 	if len(problems) > 0 {
-		return fmt.Errorf("%s; do not change the MX records until you have resolved each one, or accepted it with --accept NAME", output.Plural(int64(len(problems)), "problem"))
+		return fmt.Errorf("%s; do not change the MX records until you have resolved each one, or accepted it with --accept NAME", output.Plural(len(problems), "problem"))
 	}
 	return nil
 }
@@ -117,7 +117,7 @@ func printMailboxes(a *cli.App, plan *migrate.Plan) error {
 				return err
 			}
 		default:
-			fmt.Fprintln(a.Out, m.Login, strings.ReplaceAll(output.Sanitize(m.Address), " ", "_"), output.Sanitize(m.Path))
+			a.Println(m.Login, strings.ReplaceAll(output.Sanitize(m.Address), " ", "_"), output.Sanitize(m.Path))
 		}
 	}
 	return nil
@@ -141,11 +141,11 @@ func printTransport(a *cli.App, plan *migrate.Plan, to nexthop.Route) {
 	if to.Port != 0 {
 		nexthop += fmt.Sprintf(":%d", to.Port)
 	}
-	fmt.Fprintf(a.Out, "# Save this table as %s, and list it first in transport_maps.\n", postfix.TakeoverTable)
+	a.Printf("# Save this table as %s, and list it first in transport_maps.\n", postfix.TakeoverTable)
 	for _, d := range plan.Domains {
-		fmt.Fprintf(a.Out, "%s smtp:%s\n", d.Name, nexthop)
+		a.Printf("%s smtp:%s\n", d.Name, nexthop)
 		if d.Subdomains {
-			fmt.Fprintf(a.Out, ".%s smtp:%s\n", d.Name, nexthop)
+			a.Printf(".%s smtp:%s\n", d.Name, nexthop)
 		}
 	}
 }

@@ -74,7 +74,7 @@ A table may also have a domain column. $apr1$, SCRAM-SHA-256 and Dovecot's .HEX,
 			req := wire.SetPassword{Hash: f.hash, Scram: f.scram, ATRN: f.atrn}
 			if !f.generate && !f.atrn && f.hash == "" {
 				if inbox, _ := cl.InboxLinks(c.Context(), login); len(inbox.Links) > 0 && !f.stdin {
-					a.Warn("a new password ends " + output.Plural(int64(len(inbox.Links)), "emergency inbox link"))
+					a.Warn("a new password ends " + output.Plural(len(inbox.Links), "emergency inbox link"))
 				}
 				if req.Password, err = a.PromptNewPassword("password for account "+string(login), f.stdin); err != nil {
 					return err

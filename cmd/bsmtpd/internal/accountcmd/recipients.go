@@ -77,7 +77,7 @@ func listRecipients(a *cli.App, c *cobra.Command, domain string, listedOnly, nam
 				return err
 			}
 		case namesOnly:
-			fmt.Fprintln(a.Out, r.Address)
+			a.Println(r.Address)
 		default:
 			t.Row(string(r.Address), a.Label(strings.Replace(r.Standing, "unasked", "unverified", 1), r.Standing),
 				output.YesNo(r.Listed), output.Timestamp(r.Since), output.Timestamp(r.Until), r.Words)
@@ -146,7 +146,7 @@ func showRecipientSummary(a *cli.App, s wire.Recipients) error {
 	p.Line("domain", string(s.Domain))
 	p.Line("account", string(s.Login))
 	if s.Listed > 0 {
-		p.Line(p.Label("recipient list", "customer's list"), output.Plural(int64(s.Listed), "address"))
+		p.Line(p.Label("recipient list", "customer's list"), output.Plural(s.Listed, "address"))
 		p.Line("changed", output.Since(now, s.Changed))
 		p.Line("by", s.By)
 	} else {
@@ -249,9 +249,9 @@ func changeRecipients(a *cli.App, c *cobra.Command, domain string, p wire.Recipi
 		if result.Reset == 0 {
 			return a.PrintResult(result, "%s: no cached results to clear; addresses are verified when mail arrives", name)
 		}
-		text := fmt.Sprintf("%s: cleared the cached result for %s", name, output.Plural(int64(result.Reset), "address"))
+		text := fmt.Sprintf("%s: cleared the cached result for %s", name, output.Plural(result.Reset, "address"))
 		if uncached := len(p.Reset) - result.Reset; uncached > 0 {
-			text += fmt.Sprintf("; %s not cached", output.Plural(int64(uncached), "address"))
+			text += fmt.Sprintf("; %s not cached", output.Plural(uncached, "address"))
 		}
 		return a.PrintResult(result, "%s", text)
 	}
@@ -281,7 +281,7 @@ func replaceRecipients(a *cli.App, c *cobra.Command, domain string, addresses []
 	if result.Listed == 0 {
 		return a.PrintResult(result, "%s: recipient list removed; %s", name, emptyListEffect)
 	}
-	return a.PrintResult(result, "%s: the list now has %s (previously %d)", name, output.Plural(int64(result.Listed), "address"), result.Removed)
+	return a.PrintResult(result, "%s: the list now has %s (previously %d)", name, output.Plural(result.Listed, "address"), result.Removed)
 }
 
 func recipientsImport(a *cli.App) *cobra.Command {
@@ -314,16 +314,16 @@ the list is not changed.`,
 				a.Note("%s: %s", args[1], output.Sanitize(text))
 			}
 			if parsed.rejected > 0 { // the notes identify the lines
-				err = fmt.Errorf("%s rejected", output.Plural(int64(parsed.rejected), "line"))
+				err = fmt.Errorf("%s rejected", output.Plural(parsed.rejected, "line"))
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w; the list was not changed", args[1], err)
 			}
 			if parsed.otherDomains > 0 {
-				a.Note("skipped %s in other domains", output.Plural(int64(parsed.otherDomains), "address"))
+				a.Note("skipped %s in other domains", output.Plural(parsed.otherDomains, "address"))
 			}
 			if parsed.noAddress > 0 {
-				a.Note("%s without an address; the first is line %d", output.Plural(int64(parsed.noAddress), "line"), parsed.firstNoAddress)
+				a.Note("%s without an address; the first is line %d", output.Plural(parsed.noAddress, "line"), parsed.firstNoAddress)
 			}
 			if len(parsed.addresses) == 0 {
 				return fmt.Errorf("%s contains no addresses in %s; the list was not changed", args[1], name)

@@ -191,7 +191,7 @@ func reportLDAPSync(ctx context.Context, a *cli.App, cl *client.Client, source w
 	}
 	if source.Problem == "" {
 		defer a.Warn(source.NoEffect)
-		return a.PrintResult(source, "%s: synced %s from %s", source.Domain, output.Plural(int64(source.Addresses), "address"), source.URL)
+		return a.PrintResult(source, "%s: synced %s from %s", source.Domain, output.Plural(source.Addresses, "address"), source.URL)
 	}
 	if a.JSON() {
 		if err := a.PrintJSON(source); err != nil {
@@ -240,11 +240,11 @@ func ldapShow(a *cli.App) *cobra.Command {
 			p.Line("base DN", s.BaseDN)
 			p.Line("filter", cmp.Or(s.Filter, "default"))
 			p.Line("attributes", cmp.Or(strings.Join(s.Attributes, ", "), "default"))
-			p.Line("interval", output.Plural(int64(s.IntervalMinutes), "minute"))
+			p.Line("interval", output.Plural(s.IntervalMinutes, "minute"))
 			p.Line("last attempt", output.Since(now, s.Attempted))
 			p.Line("result", ldapOutcome(s))
 			p.Line("last success", cmp.Or(output.Since(now, s.Synced), "never"))
-			p.Line("synced", output.Plural(int64(s.Addresses), "address"))
+			p.Line("synced", output.Plural(s.Addresses, "address"))
 			return p.Flush()
 		}),
 	}
@@ -296,7 +296,7 @@ func ldapRemove(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.PrintResult(summary, "%s: no longer synced; the list keeps its %s, so add new users with \"bsmtpd recipients add\"", domain, output.Plural(int64(summary.Listed), "address"))
+			return a.PrintResult(summary, "%s: no longer synced; the list keeps its %s, so add new users with \"bsmtpd recipients add\"", domain, output.Plural(summary.Listed, "address"))
 		}),
 	}
 }

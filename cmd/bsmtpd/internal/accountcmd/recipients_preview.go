@@ -42,5 +42,5 @@ func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, pars
 		a.Note("the server has not checked the list against its limits; that needs the admin scope")
 		result = estimate
 	}
-	return a.PrintResult(result, "%s: the list would have %s (currently %d); dry run, nothing was changed", domain, output.Plural(int64(result.Listed), "address"), result.Removed)
+	return a.PrintResult(result, "%s: the list would have %s (currently %d); dry run, nothing was changed", domain, output.Plural(result.Listed, "address"), result.Removed)
 }

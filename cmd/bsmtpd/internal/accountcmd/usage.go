@@ -133,7 +133,7 @@ func newUsageWriter(a *cli.App, format string) (usageWriter, error) {
 	case format == "" && a.JSON(), format == "json", format == "jsonl":
 		return usageJSON{a}, nil
 	case format == "table", format == "" && (a.Output == "table" || output.IsTerminal(a.RawOut)):
-		return &usageTable{a: a, t: a.Table("ACCOUNT", "MONTH", "PLAN", ">PRICE", "DOMAIN", a.Label(">RECEIVED", ">GOT"), ">>", ">SENT", ">>")}, nil
+		return &usageTable{t: a.Table("ACCOUNT", "MONTH", "PLAN", ">PRICE", "DOMAIN", a.Label(">RECEIVED", ">GOT"), ">>", ">SENT", ">>")}, nil
 	case format == "csv", format == "":
 		return &usageCSV{csv: textfile.NewWriter(a.Out)}, nil
 	}
@@ -228,7 +228,6 @@ func usageDomains(u *wire.Usage) []wire.DomainUsage {
 
 // usageTable writes usage as a text table, followed by the total price.
 type usageTable struct {
-	a          *cli.App
 	t          *output.Table
 	totalCents int64
 	currency   string

@@ -150,7 +150,7 @@ func userRemove(a *cli.App) *cobra.Command {
 			return a.PrintResult(map[string]string{"removed": args[0]}, "user %s removed", args[0])
 		}),
 	}
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &reason)
 	return c
 }
 
@@ -236,7 +236,7 @@ log in with only a password and set up 2FA again. Verify the requester's identit
 			return a.PrintResult(map[string]string{"who": args[0]}, "2FA reset; %s can now log in with only a password", args[0])
 		}),
 	}
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &reason)
 	return c
 }
 

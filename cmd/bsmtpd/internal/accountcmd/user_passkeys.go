@@ -46,6 +46,6 @@ device is stolen. A password reset by anyone but the user also removes them.
 		}),
 	}
 	c.Flags().BoolVar(&remove, "remove", false, "remove all of the user's passkeys")
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &reason)
 	return c
 }

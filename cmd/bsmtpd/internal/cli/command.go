@@ -86,6 +86,14 @@ func (a *App) AddOutputFlag(c *cobra.Command) {
 	c.PersistentFlags().StringVarP(&a.Output, "output", "o", "", "output format: table, json (JSON Lines) or csv")
 }
 
+// AddYesFlag adds --yes, which skips a confirmation, to c.
+func AddYesFlag(c *cobra.Command, yes *bool) { c.Flags().BoolVar(yes, "yes", false, YesHelp) }
+
+// AddReasonFlag adds --reason, for the audit log, to c.
+func AddReasonFlag(c *cobra.Command, reason *string) {
+	c.Flags().StringVar(reason, "reason", "", "reason to record in the audit log")
+}
+
 // IfChanged returns value if the flag was specified, and nil otherwise.
 func IfChanged[T any](c *cobra.Command, flag string, value T) *T {
 	if !c.Flags().Changed(flag) {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"iter"
 
 	"bsmtpd/cmd/bsmtpd/internal/output"
@@ -63,7 +62,7 @@ func (l List[T]) PrintSlice(a *App, items []T) error {
 func (l List[T]) printItem(a *App, t *output.Table, item T) error {
 	switch {
 	case l.NamesOnly:
-		fmt.Fprintln(a.Out, l.Name(item)) // Finish reports write errors
+		a.Println(l.Name(item))
 	case a.JSON():
 		return a.PrintJSON(item)
 	default:

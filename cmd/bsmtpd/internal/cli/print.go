@@ -15,6 +15,12 @@ import (
 	"bsmtpd/mail/idn"
 )
 
+// Printf writes to standard output, like fmt.Printf. Finish reports write errors.
+func (a *App) Printf(format string, args ...any) { fmt.Fprintf(a.Out, format, args...) }
+
+// Println writes to standard output, like fmt.Println. Finish reports write errors.
+func (a *App) Println(args ...any) { fmt.Fprintln(a.Out, args...) }
+
 // NoMatch prints a message to standard error and returns ErrNoMatch, which scripts detect by the exit code.
 func (a *App) NoMatch(format string, args ...any) error {
 	a.Note(format, args...)

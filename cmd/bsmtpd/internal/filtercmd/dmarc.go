@@ -92,7 +92,7 @@ func noteDMARCNodes(a *cli.App, nodes []wire.DMARCNode) (err error) {
 			a.Note("%s: reports are waiting: %s", n.Node, output.Sanitize(n.Paused))
 		}
 		if n.More > 0 {
-			a.Note("%s: %s not listed; use --domain", n.Node, output.Plural(int64(n.More), "report"))
+			a.Note("%s: %s not listed; use --domain", n.Node, output.Plural(n.More, "report"))
 		}
 	}
 	return err
@@ -119,7 +119,7 @@ goes into a second report. Use this to test the setup, or before removing a node
 			for _, n := range result.Nodes {
 				scheduled += n.Scheduled
 			}
-			err = a.PrintResult(result, `sending %s; see "bsmtpd dmarc list"`, output.Plural(int64(scheduled), "report"))
+			err = a.PrintResult(result, `sending %s; see "bsmtpd dmarc list"`, output.Plural(scheduled, "report"))
 			if scheduled == 0 {
 				a.Note("a report is started when filtered mail arrives from a domain whose DMARC record has a rua tag")
 			}

@@ -91,7 +91,7 @@ func testFile(a *cli.App, c *cobra.Command, cl *client.Client, name string, q cl
 			continue
 		}
 		if needSeparator {
-			fmt.Fprintln(a.Out)
+			a.Println()
 		}
 		needSeparator = true
 		if err := showTestResult(a, name, &t); err != nil {
@@ -109,9 +109,9 @@ func showTestResult(a *cli.App, name string, t *wire.FilterTestResult) error {
 		return value
 	}
 	for _, line := range output.Wrap(output.Sanitize(name+": "+summarizeTest(t)), a.TextWidth()) {
-		fmt.Fprintln(a.Out, line)
+		a.Println(line)
 	}
-	fmt.Fprintln(a.Out)
+	a.Println()
 	p := a.Sheet()
 	p.Line("from", markGuessed("from", t.From))
 	p.Line("to", markGuessed("to", t.To)+", account "+string(t.Account))
@@ -124,9 +124,9 @@ func showTestResult(a *cli.App, name string, t *wire.FilterTestResult) error {
 		return err
 	}
 	if len(t.Guessed) > 0 {
-		fmt.Fprintln(a.Out, "* taken from the message headers")
+		a.Println("* taken from the message headers")
 	}
-	fmt.Fprintln(a.Out)
+	a.Println()
 	table := a.Table("STAGE", ">TIME", ">MEMORY", ">SCORE", a.Label("FINDINGS", "FOUND"))
 	table.Width = a.TextWidth()
 	for _, s := range t.Stages {
@@ -140,9 +140,9 @@ func showTestResult(a *cli.App, name string, t *wire.FilterTestResult) error {
 		return err
 	}
 	if t.Fields != "" && t.Verdict != "reject" && t.Verdict != "defer" {
-		fmt.Fprintf(a.Out, "\nThese headers would be added:\n\n")
+		a.Printf("\nThese headers would be added:\n\n")
 		for line := range strings.Lines(t.Fields) {
-			fmt.Fprintf(a.Out, "  %s\n", strings.ReplaceAll(output.Sanitize(strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "    ")), "\t", " "))
+			a.Printf("  %s\n", strings.ReplaceAll(output.Sanitize(strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "    ")), "\t", " "))
 		}
 	}
 	return nil
@@ -265,13 +265,13 @@ func train(a *cli.App, c *cobra.Command, cl *client.Client, req client.TrainOpti
 			total.Missing++
 			a.Note("%s: %s", output.Sanitize(id), output.Sanitize(err.Error()))
 		default:
-			return fmt.Errorf("%s: %w", id, errors.Join(err, partialTrainingError(a, total)))
+			return fmt.Errorf("%s: %w", id, errors.Join(err, partialTrainingError(total)))
 		}
 	}
 	for _, name := range files {
 		in, err := a.Open(name)
 		if err != nil {
-			return errors.Join(err, partialTrainingError(a, total))
+			return errors.Join(err, partialTrainingError(total))
 		}
 		p, err := cl.TrainFilter(c.Context(), client.SizedReader{Reader: in, Size: a.FileSize(name)}, name, req, func(p wire.Progress) {
 			for _, text := range p.Errors {
@@ -281,7 +281,7 @@ func train(a *cli.App, c *cobra.Command, cl *client.Client, req client.TrainOpti
 		in.Close()
 		total.Seen, total.Done, total.Failed, total.Missing = total.Seen+p.Seen, total.Done+p.Done, total.Failed+p.Failed, total.Missing+p.Missing
 		if err != nil {
-			return fmt.Errorf("%s: %w", name, errors.Join(err, partialTrainingError(a, total)))
+			return fmt.Errorf("%s: %w", name, errors.Join(err, partialTrainingError(total)))
 		}
 	}
 	return printTrainResult(a, req, &total)
@@ -313,7 +313,7 @@ func printTrainResult(a *cli.App, req client.TrainOptions, total *wire.Progress)
 }
 
 // partialTrainingError reports how many messages were trained before a failure. It returns nil if none were.
-func partialTrainingError(a *cli.App, p wire.Progress) error {
+func partialTrainingError(p wire.Progress) error {
 	if p.Done == 0 {
 		return nil
 	}

@@ -285,7 +285,7 @@ func listRemove(a *cli.App, kind listKind) *cobra.Command {
 		},
 	}
 	f.addTo(c)
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &reason)
 	return c
 }
 

@@ -69,7 +69,7 @@ code 3 means that nothing matched the flags.`,
 				}
 				switch {
 				case idsOnly:
-					fmt.Fprintln(a.Out, q.QueueID)
+					a.Println(q.QueueID)
 				case a.JSON():
 					err = a.PrintJSON(q)
 				default:
@@ -121,7 +121,7 @@ token. To print the whole message, use "bsmtpd mailbox show ID".`,
 				}
 				for j := range messages {
 					if i+j > 0 && !a.JSON() {
-						fmt.Fprintln(a.Out)
+						a.Println()
 					}
 					if err := showQuarantined(a, &messages[j]); err != nil {
 						return err
@@ -213,7 +213,7 @@ Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllKeywo
 	f.AddQuarantineFlags(c)
 	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
 	c.Flags().BoolVar(&learn, class, false, "also train the messages as "+classLabels[class])
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &reason)
 	if action == queuecmd.QuarantineReleaseAction {
 		c.Flags().BoolVar(&allowSender, "allow-sender", false, "also add the From address to the account's allowlist, if it passed SPF or DKIM")
 		c.Flags().Bool("yes", false, cli.YesHelp)

@@ -132,7 +132,7 @@ The account can vote again. To prevent that, set its shared-votes to forbidden.`
 			if err != nil {
 				return err
 			}
-			return a.PrintResult(result, "deleted %s of %s", output.Plural(int64(result.Deleted), "vote"), login)
+			return a.PrintResult(result, "deleted %s of %s", output.Plural(result.Deleted, "vote"), login)
 		}),
 	}
 }

@@ -318,7 +318,7 @@ func formatGroupOutcome(a *cli.App, r *wire.MergedHistoryRow) string {
 	if earlierDeferrals <= 0 {
 		return formatOutcome(a, &r.HistoryRow)
 	}
-	return fmt.Sprintf("deferred %s since %s; %s", output.Plural(int64(r.PutOffs), "time"), output.Timestamp(r.Since), formatOutcome(a, &r.HistoryRow))
+	return fmt.Sprintf("deferred %s since %s; %s", output.Plural(r.PutOffs, "time"), output.Timestamp(r.Since), formatOutcome(a, &r.HistoryRow))
 }
 
 func historyShow(a *cli.App) *cobra.Command {
@@ -338,7 +338,7 @@ func historyShow(a *cli.App) *cobra.Command {
 						err = a.PrintJSON(details.Rows[j])
 					} else {
 						if i+j > 0 {
-							fmt.Fprintln(a.Out)
+							a.Println()
 						}
 						err = showAttempt(c.Context(), a, cl, &details.Rows[j])
 					}
@@ -383,7 +383,7 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 	if err := p.Flush(); err != nil {
 		return err
 	}
-	fmt.Fprintln(a.Out)
+	a.Println()
 	columns := []string{a.Label("TIME", "AT"), a.Label("EVENT", "WHAT HAPPENED")}
 	namesRecipients := func(e wire.HistoryEvent) bool { return e.What == "skipped" || len(e.Recipients) < len(r.Recipients) }
 	if slices.ContainsFunc(r.Events, namesRecipients) {
@@ -413,12 +413,12 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 		return err
 	}
 	if next := nextStep(r); next != "" {
-		fmt.Fprintln(a.Out, next)
+		a.Println(next)
 	}
 	if commands := allowAttachmentCommands(ctx, cl, r); len(commands) > 0 {
-		fmt.Fprintln(a.Out, "To allow this type of attachment from all senders:")
+		a.Println("To allow this type of attachment from all senders:")
 		for _, command := range commands {
-			fmt.Fprintln(a.Out, "  "+command)
+			a.Println("  " + command)
 		}
 	}
 	return nil

@@ -59,17 +59,17 @@ func showOverview(a *cli.App, o *wire.Overview, now time.Time) error {
 		if f.Verdict == wire.Bad {
 			label = "ERROR"
 		}
-		fmt.Fprintf(a.Out, "%s  %s\n", label, output.Sanitize(f.Found))
+		a.Printf("%s  %s\n", label, output.Sanitize(f.Found))
 		for _, text := range []string{f.Why, f.Advice} {
 			if text == "" {
 				continue
 			}
 			for _, line := range output.Wrap(text, max(a.TextWidth()-7, output.MinTextWidth)) {
-				fmt.Fprintf(a.Out, "       %s\n", output.Sanitize(line))
+				a.Printf("       %s\n", output.Sanitize(line))
 			}
 		}
 	}
-	fmt.Fprintf(a.Out, "OK     %s\n\n", output.Plural(int64(passed), "check"))
+	a.Printf("OK     %s\n\n", output.Plural(passed, "check"))
 
 	w, n := &o.Waiting, len(o.Flow.In)
 	p := a.Sheet()
@@ -99,7 +99,7 @@ func showOverview(a *cli.App, o *wire.Overview, now time.Time) error {
 	if err := p.Flush(); err != nil {
 		return err
 	}
-	fmt.Fprintln(a.Out)
+	a.Println()
 	t := a.Table(a.Label("REASON", "WHY IT WAITS"), ">QUEUES", ">MESSAGES")
 	for _, r := range o.Reasons {
 		t.Row(delayReasonLabels[r.Name], fmt.Sprint(r.Queues), fmt.Sprint(r.Messages))
@@ -108,7 +108,7 @@ func showOverview(a *cli.App, o *wire.Overview, now time.Time) error {
 		return err
 	}
 	if len(o.Reasons) > 0 {
-		fmt.Fprintln(a.Out)
+		a.Println()
 	}
 	t = a.Table("NODE", "ROLE", a.Label(">LAG", ">BEHIND"), ">DISK FREE", "READY")
 	for _, m := range o.Members {

@@ -2,7 +2,6 @@ package monitorcmd
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"slices"
 	"sync"
@@ -171,7 +170,7 @@ func topOnce(ctx context.Context, a *cli.App, t *topPoller) error {
 		return a.PrintJSON(v)
 	}
 	for _, line := range v.render(a.TerminalWidth(), 0) {
-		fmt.Fprintln(a.Out, line.Text)
+		a.Println(line.Text)
 	}
 	return nil
 }

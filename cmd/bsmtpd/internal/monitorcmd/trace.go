@@ -88,6 +88,6 @@ func printTraceLine(a *cli.App, l *wire.TraceLine) error {
 	if l.Session != 0 {
 		source = fmt.Sprintf("%s/%d", l.Node, l.Session)
 	}
-	fmt.Fprintf(a.Out, "%s %s %s %s\n", l.At.Local().Format("15:04:05.000"), output.Sanitize(source), l.Mark(), output.Sanitize(l.Text))
+	a.Printf("%s %s %s %s\n", l.At.Local().Format("15:04:05.000"), output.Sanitize(source), l.Mark(), output.Sanitize(l.Text))
 	return a.Out.Flush()
 }

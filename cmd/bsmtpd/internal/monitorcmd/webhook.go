@@ -121,14 +121,14 @@ func webhookShow(a *cli.App) *cobra.Command {
 			return a.PrintJSON(w)
 		}
 		if !a.CSV() {
-			fmt.Fprintf(a.Out, "url      %s\nevents   %s\nstate    %s\npending  %d\n", output.Sanitize(w.URL), output.Sanitize(formatEventTypes(w.Types)), webhookState(&w), w.Behind)
+			a.Printf("url      %s\nevents   %s\nstate    %s\npending  %d\n", output.Sanitize(w.URL), output.Sanitize(formatEventTypes(w.Types)), webhookState(&w), w.Behind)
 			if !w.OldUntil.IsZero() {
-				fmt.Fprintf(a.Out, "secret   the old secret remains valid until %s\n", output.Timestamp(w.OldUntil))
+				a.Printf("secret   the old secret remains valid until %s\n", output.Timestamp(w.OldUntil))
 			}
 			if len(w.Calls) == 0 {
 				return nil
 			}
-			fmt.Fprintln(a.Out)
+			a.Println()
 		}
 		t := a.Table("TIME", "TYPE", "MS", a.Label("~RESPONSE", "~ANSWER"), "BY", "EVENT")
 		for _, attempt := range w.Calls {

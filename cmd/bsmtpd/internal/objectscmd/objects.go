@@ -94,6 +94,6 @@ would destroy mail of the original cluster.`,
 			return a.PrintResult(s, `this cluster now owns %s; run "bsmtpd objects repair" to check that no object is missing`, output.Sanitize(s.Location))
 		}),
 	}
-	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	cli.AddYesFlag(c, &yes)
 	return c
 }

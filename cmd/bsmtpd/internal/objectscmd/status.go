@@ -58,7 +58,7 @@ func printStatus(a *cli.App, s wire.ObjectStore) error {
 		line("damage", fmt.Sprintf(`%s missing or corrupt; run "bsmtpd objects repair"`, output.Plural(s.DamagedPacks, "object")))
 	}
 	if s.UnreadableChunks > 0 {
-		line("skipped", fmt.Sprintf("%s could not be read; see the leader's log", output.Plural(int64(s.UnreadableChunks), "chunk")))
+		line("skipped", fmt.Sprintf("%s could not be read; see the leader's log", output.Plural(s.UnreadableChunks, "chunk")))
 	}
 	if s.Mode != wire.ObjectsOff || s.Configured != "" {
 		for _, n := range s.Nodes {

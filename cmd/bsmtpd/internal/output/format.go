@@ -112,8 +112,11 @@ func Nonzero(n int64) string {
 	return fmt.Sprint(n)
 }
 
+// Integer is the type of a count.
+type Integer interface{ ~int | ~int64 | ~uint64 }
+
 // Plural formats a count with its English noun, as in "1 entry" or "2 entries".
-func Plural(n int64, noun string) string {
+func Plural[N Integer](n N, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
@@ -123,7 +126,7 @@ func Plural(n int64, noun string) string {
 	if strings.HasSuffix(noun, "s") {
 		noun += "e"
 	}
-	return strconv.FormatInt(n, 10) + " " + noun + "s"
+	return strconv.FormatInt(int64(n), 10) + " " + noun + "s"
 }
 
 // Hours formats n hours in the syntax of --keep, as in "2h" or "3d".

@@ -234,7 +234,7 @@ func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, tot
 	meter.Stop()
 	for _, reason := range slices.Sorted(maps.Keys(failures)) {
 		if n := failures[reason] - maxErrorsPerReason; n > 0 {
-			a.Note("bsmtpd: another %s: %s", output.Plural(int64(n), "message"), output.Sanitize(reason))
+			a.Note("bsmtpd: another %s: %s", output.Plural(n, "message"), output.Sanitize(reason))
 		}
 	}
 	if err != nil && c.Context().Err() != nil && !req.DryRun {

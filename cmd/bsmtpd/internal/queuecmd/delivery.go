@@ -1,7 +1,6 @@
 package queuecmd
 
 import (
-	"fmt"
 	"strings"
 	"time"
 
@@ -201,13 +200,13 @@ postfix, exim, exchange or nftables.`,
 				a.Note(noSourcesNote)
 			}
 			for _, addr := range s.Addresses {
-				fmt.Fprintln(a.Out, addr)
+				a.Println(addr)
 			}
 			for _, announced := range s.Ahead {
-				fmt.Fprintf(a.Out, "%s from %s\n", announced.Address, announced.From)
+				a.Printf("%s from %s\n", announced.Address, announced.From)
 			}
 			for _, sn := range s.Snippets {
-				fmt.Fprintf(a.Out, "\n--- %s ---\n%s\n", sn.For, strings.TrimRight(sn.Text, "\n"))
+				a.Printf("\n--- %s ---\n%s\n", sn.For, strings.TrimRight(sn.Text, "\n"))
 			}
 			return nil
 		}),

@@ -1,6 +1,7 @@
 package queuecmd
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -47,7 +48,7 @@ them.`,
 	}
 	c.Flags().StringVar(&req.From, "from", "", "start date for the new addresses, such as 2027-01-15")
 	c.Flags().BoolVar(&req.Soon, "force", false, "allow less than two weeks' notice")
-	c.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &req.Reason)
 	c.Flags().BoolVarP(&req.DryRun, "dry-run", "n", false, "count the customers without notifying them")
 	return c
 }
@@ -109,10 +110,7 @@ func deliveryAnnounced(a *cli.App) *cobra.Command {
 					"ADDRESSES",
 				},
 				Row: func(t *output.Table, an wire.Announcement) {
-					skipped := formatSkippedCustomers(&an)
-					if skipped == "" {
-						skipped = "-"
-					}
+					skipped := cmp.Or(formatSkippedCustomers(&an), "-")
 					t.Row(an.From, fmt.Sprintf("%d of %d", an.Told, an.Customers), skipped, an.By, output.Timestamp(an.At),
 						output.Timestamp(an.Done), strings.Join(an.Addresses, ", "))
 				},
@@ -147,6 +145,6 @@ entry is harmless as long as you own the address.`,
 			return a.PrintResult(map[string]string{"withdrawn": args[0]}, "announcement of %s withdrawn", args[0])
 		},
 	}
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &reason)
 	return c
 }

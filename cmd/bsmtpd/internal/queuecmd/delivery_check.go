@@ -48,20 +48,20 @@ next hop and shows the rule that selects it. No mail is sent. The exit code is 3
 
 func showDeliveryCheck(a *cli.App, result *wire.OutboundCheck) {
 	if result.Problem != "" {
-		fmt.Fprintln(a.Out, output.Sanitize(result.Problem))
+		a.Println(output.Sanitize(result.Problem))
 	}
 	for i, s := range result.Servers {
 		if i > 0 {
-			fmt.Fprintln(a.Out)
+			a.Println()
 		}
 		status := "accepts mail"
 		if s.Problem != "" {
 			status = "cannot be used"
 		}
-		fmt.Fprintf(a.Out, "%s %s\n", output.Sanitize(s.Host), status)
+		a.Printf("%s %s\n", output.Sanitize(s.Host), status)
 		printField := func(name, value string) {
 			if value != "" {
-				fmt.Fprintf(a.Out, "  %-12s %s\n", name, output.Sanitize(value))
+				a.Printf("  %-12s %s\n", name, output.Sanitize(value))
 			}
 		}
 		printField("reason", s.Problem)

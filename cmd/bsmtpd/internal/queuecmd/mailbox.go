@@ -116,6 +116,6 @@ To clear old spam, use "bsmtpd queue remove --folder Junk --older 30d".`,
 	}
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log, for messages")
 	c.Flags().BoolVar(&purge, "purge", false, "delete the mailbox and its mail at once, irreversibly")
-	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	cli.AddYesFlag(c, &yes)
 	return c
 }

@@ -277,7 +277,7 @@ func queueShow(a *cli.App) *cobra.Command {
 		RunE: a.WithClient(func(c *cobra.Command, ids []string, cl *client.Client) error {
 			for i, id := range ids {
 				if i > 0 && !a.JSON() {
-					fmt.Fprintln(a.Out)
+					a.Println()
 				}
 				if err := showQueueOrMessage(c.Context(), a, cl, id); err != nil {
 					return err
@@ -318,7 +318,7 @@ func showMessage(a *cli.App, m wire.Message) error {
 	for i := range m.Rows {
 		r := &m.Rows[i]
 		if i > 0 {
-			fmt.Fprintln(a.Out)
+			a.Println()
 		}
 		p := a.Sheet()
 		p.Line("ID", r.QueueID)
@@ -348,7 +348,7 @@ func showMessage(a *cli.App, m wire.Message) error {
 		}
 	}
 	for _, q := range m.Queues {
-		fmt.Fprintln(a.Out)
+		a.Println()
 		if err := showQueue(a, q); err != nil {
 			return err
 		}

@@ -142,7 +142,7 @@ func FormatFailure(f *wire.Failing) string {
 	if f.Words != "" {
 		last = ", last: "
 	}
-	return retrying + "failed " + output.Plural(int64(f.Times), "time") + since + output.Timestamp(f.Since) + last + f.Words
+	return retrying + "failed " + output.Plural(f.Times, "time") + since + output.Timestamp(f.Since) + last + f.Words
 }
 
 // badState marks a queue whose server rejects all mail.

@@ -53,7 +53,7 @@ func showGroupedSummary(ctx context.Context, a *cli.App, cl *client.Client, grou
 				return err
 			}
 			if page.Left > 0 {
-				fmt.Fprintf(a.Out, "and %d more\n", page.Left)
+				a.Printf("and %d more\n", page.Left)
 			}
 			_, err := fmt.Fprintf(a.Out, "counted %s ago\n", output.Age(now, page.At))
 			return err

@@ -3,7 +3,6 @@ package queuecmd
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -87,12 +86,12 @@ func (p *summaryPrinter) print(queues []*summaryRow) error {
 		return err
 	}
 	if n := len(queues) - len(shown); n > 0 && !a.CSV() {
-		fmt.Fprintf(a.Out, "and %s\n", output.Plural(int64(n), "more queue"))
+		a.Printf("and %s\n", output.Plural(n, "more queue"))
 	}
 	if !p.agesPending {
 		return nil
 	}
-	fmt.Fprintln(a.Out)
+	a.Println()
 	t := newSummaryTable(a, "QUEUE", false, nil)
 	total.name = "ALL"
 	t.add(total)

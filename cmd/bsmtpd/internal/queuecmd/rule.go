@@ -337,7 +337,7 @@ Mail held by a hold rule
 stays on hold, and "bsmtpd rule list" and "bsmtpd status" show the rule until that mail is
 released or removed.`,
 		Example: "  bsmtpd rule remove 7\n  bsmtpd rule remove 7 --release"}
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &reason)
 	c.Flags().BoolVar(&release, "release", false, "also release the mail held by the rule")
 	return withRuleArg(a, c, func(cl *client.Client, id uint64) error {
 		r, err := cl.RemoveRule(c.Context(), id, reason)
@@ -365,7 +365,7 @@ func ruleRelease(a *cli.App) *cobra.Command {
 release, bounce or remove only some of the mail, use the "bsmtpd queue" commands with
 --rule.`,
 		Example: "  bsmtpd rule release 7"}
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &reason)
 	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
 	return withRuleArg(a, c, func(cl *client.Client, id uint64) error {
 		r, err := cl.Rule(c.Context(), id)

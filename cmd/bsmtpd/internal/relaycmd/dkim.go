@@ -127,20 +127,20 @@ records. The exit code is 1 if the record of an active key is missing or incorre
 func showKeys(a *cli.App, d *wire.DKIM) {
 	for i, k := range d.Keys {
 		if i > 0 {
-			fmt.Fprintln(a.Out)
+			a.Println()
 		}
-		fmt.Fprintf(a.Out, "key %s, created %s: %s\n", output.Sanitize(k.Selector), output.Timestamp(k.Added), formatKeyState(&k))
+		a.Printf("key %s, created %s: %s\n", output.Sanitize(k.Selector), output.Timestamp(k.Added), formatKeyState(&k))
 		for _, r := range k.Records {
-			fmt.Fprintf(a.Out, "\n  name   %s\n  type   TXT\n", output.Sanitize(r.Name))
+			a.Printf("\n  name   %s\n  type   TXT\n", output.Sanitize(r.Name))
 			switch r.Live {
 			case "":
 			case "right":
-				fmt.Fprintf(a.Out, "  status published and correct\n")
+				a.Printf("  status published and correct\n")
 			default:
-				fmt.Fprintf(a.Out, "  status %s: %s\n", output.Sanitize(cli.DNSStateNames.Name(r.Live)), output.Sanitize(r.Found))
+				a.Printf("  status %s: %s\n", output.Sanitize(cli.DNSStateNames.Name(r.Live)), output.Sanitize(r.Found))
 			}
 			showTXTValue(a, &r)
-			fmt.Fprintf(a.Out, "\n  for a zone file:\n\n%s", r.Zone)
+			a.Printf("\n  for a zone file:\n\n%s", r.Zone)
 		}
 	}
 }
@@ -148,11 +148,11 @@ func showKeys(a *cli.App, d *wire.DKIM) {
 // showTXTValue prints the value of a TXT record for pasting into a DNS provider's form. A value too long for one
 // string is also printed in pieces.
 func showTXTValue(a *cli.App, r *wire.TXTRecord) {
-	fmt.Fprintf(a.Out, "  value  %s\n", output.Sanitize(r.Text))
+	a.Printf("  value  %s\n", output.Sanitize(r.Text))
 	if len(r.Pieces) > 1 {
-		fmt.Fprintf(a.Out, "\n  split value, for DNS providers that limit each string to 255 characters:\n\n")
+		a.Printf("\n  split value, for DNS providers that limit each string to 255 characters:\n\n")
 		for _, p := range r.Pieces {
-			fmt.Fprintf(a.Out, "  %s\n", output.Sanitize(p))
+			a.Printf("  %s\n", output.Sanitize(p))
 		}
 	}
 }
@@ -218,6 +218,6 @@ The selector "all" removes every key, after which mail is no longer signed as th
 			return a.PrintResult(map[string]string{"domain": string(name), "removed": args[1]}, "key %s of %s removed", args[1], name)
 		}),
 	}
-	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	cli.AddYesFlag(c, &yes)
 	return c
 }

@@ -300,6 +300,6 @@ func port25Disconnect(a *cli.App) *cobra.Command {
 	}
 	c.Flags().StringVar(&req.Session, "session", "", "session ID, if the account has several sessions")
 	c.Flags().StringVar(&req.NAS, "nas", "", "NAS of the session, if the session ID is ambiguous")
-	c.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &req.Reason)
 	return c
 }

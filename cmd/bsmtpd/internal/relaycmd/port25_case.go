@@ -113,7 +113,7 @@ func printTranscript(a *cli.App, lines []wire.RelayTestLine) {
 		} else if l.Wrong {
 			prefix = "!!! <- "
 		}
-		fmt.Fprintln(a.Out, prefix+output.Sanitize(l.Text))
+		a.Println(prefix + output.Sanitize(l.Text))
 	}
 }
 
@@ -193,12 +193,12 @@ func showCase(ctx context.Context, a *cli.App, cl *client.Client, login mail.Log
 		return err
 	}
 	for _, n := range c.Notes {
-		fmt.Fprintf(a.Out, "\n%s, %s, by %s\n", cli.CaseNoteNames.Name(n.Kind), output.Timestamp(n.At), output.Sanitize(n.By))
+		a.Printf("\n%s, %s, by %s\n", cli.CaseNoteNames.Name(n.Kind), output.Timestamp(n.At), output.Sanitize(n.By))
 		for line := range strings.Lines(n.Text) {
-			fmt.Fprintln(a.Out, "    "+output.Sanitize(strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "    ")))
+			a.Println("    " + output.Sanitize(strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "    ")))
 		}
 		if printTranscript(a, n.Dialogue); len(n.Lists) > 0 {
-			fmt.Fprintln(a.Out, "    listed by "+output.Sanitize(strings.Join(n.Lists, ", ")))
+			a.Println("    listed by " + output.Sanitize(strings.Join(n.Lists, ", ")))
 		}
 	}
 	return nil
@@ -269,10 +269,10 @@ func waitForRelayTest(ctx context.Context, a *cli.App, cl *client.Client, login 
 			return a.PrintJSON(record.Servers[i])
 		}
 		printTranscript(a, t.Dialogue)
-		fmt.Fprintf(a.Out, "%s: %s\n", address, output.Sanitize(formatRelayTest(t)))
+		a.Printf("%s: %s\n", address, output.Sanitize(formatRelayTest(t)))
 		for _, c := range record.Cases {
 			if c.Closed.IsZero() {
-				fmt.Fprintf(a.Out, "case %d is open: %s\n", c.Number, formatCaseState(&c))
+				a.Printf("case %d is open: %s\n", c.Number, formatCaseState(&c))
 			}
 		}
 		return nil

@@ -67,6 +67,6 @@ remain, and the customer gets five more business days to resolve it.`,
 			return a.PrintResult(req, "line of account %s reopened; its case is still open", login)
 		},
 	}
-	c.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &req.Reason)
 	return c
 }

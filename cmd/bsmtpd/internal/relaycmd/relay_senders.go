@@ -88,7 +88,7 @@ func showSenders(a *cli.App, report *wire.RelaySenders) error {
 		return err
 	}
 	if report.Left > 0 {
-		fmt.Fprintf(a.Out, "and %s\n", output.Plural(int64(report.Left), "more sender"))
+		a.Printf("and %s\n", output.Plural(report.Left, "more sender"))
 	}
 	printSenderCommands(a, &report.Senders[0], report.Since)
 	return nil

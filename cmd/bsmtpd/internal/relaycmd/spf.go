@@ -62,22 +62,22 @@ suspicious, and is a good choice for the first few weeks.`,
 				title string
 				wire.TXTRecord
 			}{{"strict: receivers reject mail from other sources", s.Strict}, {"loose: receivers treat other sources as suspicious (recommended for the first few weeks)", s.Loose}} {
-				fmt.Fprintf(a.Out, "%s\n\n  name   %s\n  type   TXT\n", r.title, output.Sanitize(r.Name))
+				a.Printf("%s\n\n  name   %s\n  type   TXT\n", r.title, output.Sanitize(r.Name))
 				showTXTValue(a, &r.TXTRecord)
-				fmt.Fprintf(a.Out, "\n  for a zone file:\n\n%s\n", r.Zone)
+				a.Printf("\n  for a zone file:\n\n%s\n", r.Zone)
 			}
 			if len(s.Records) > 0 {
 				for _, problem := range s.Problems {
 					a.Note("warning: problem in the published record: %s", output.Sanitize(problem))
 				}
 			}
-			return missingSourcesError(a, &s)
+			return missingSourcesError(&s)
 		},
 	}
 }
 
 // missingSourcesError returns an error that names the nodes whose source IPs are unknown, or nil if there are none.
-func missingSourcesError(a *cli.App, s *wire.SPF) error {
+func missingSourcesError(s *wire.SPF) error {
 	if len(s.Missing) == 0 {
 		return nil
 	}
@@ -111,17 +111,17 @@ Exit code 1 means that the record has a problem or the DNS lookup failed.`,
 			case s.Verdict != wire.OK:
 				return fmt.Errorf("the SPF record for %s needs updating; \"bsmtpd spf show %s\" prints the recommended record", s.Domain, s.Domain)
 			}
-			return missingSourcesError(a, &s)
+			return missingSourcesError(&s)
 		},
 	}
 }
 
 func showSPF(a *cli.App, s *wire.SPF) error {
 	for _, r := range s.Records {
-		fmt.Fprintf(a.Out, "%s\n", output.Sanitize(r))
+		a.Printf("%s\n", output.Sanitize(r))
 	}
 	if len(s.Terms) > 0 {
-		fmt.Fprintf(a.Out, "\n%s (limit 10), %d void (limit 2)\n\n", output.Plural(int64(s.Lookups), "DNS lookup"), s.Voids)
+		a.Printf("\n%s (limit 10), %d void (limit 2)\n\n", output.Plural(s.Lookups, "DNS lookup"), s.Voids)
 		t := a.Table(a.Label("TERM", "PART"), a.Label("LOOKUPS", "LOOK-UPS"), "NOTE")
 		for _, p := range s.Terms {
 			t.Row(strings.Repeat("  ", p.Depth)+p.Text, fmt.Sprint(p.Lookups), p.Note)
@@ -131,7 +131,7 @@ func showSPF(a *cli.App, s *wire.SPF) error {
 		}
 	}
 	if len(s.Sources) > 0 {
-		fmt.Fprintln(a.Out)
+		a.Println()
 		t := a.Table(a.Label("SOURCE IP", "FROM"), "RESULT")
 		for _, v := range s.Sources {
 			t.Row(v.Address, v.Result)
@@ -142,16 +142,16 @@ func showSPF(a *cli.App, s *wire.SPF) error {
 	}
 	for i, p := range s.Problems {
 		if i == 0 {
-			fmt.Fprintln(a.Out)
+			a.Println()
 		}
-		fmt.Fprintf(a.Out, "error: %s\n", output.Sanitize(p))
+		a.Printf("error: %s\n", output.Sanitize(p))
 	}
 	switch {
 	case s.Verdict != wire.OK:
 	case len(s.Sources) > 0:
-		fmt.Fprintf(a.Out, "\nOK: the record authorizes this server\n")
+		a.Printf("\nOK: the record authorizes this server\n")
 	case len(s.Missing) > 0:
-		fmt.Fprintf(a.Out, "\nthe record is valid; to check that it authorizes this server, set relay.pool or delivery.source_addresses\n")
+		a.Printf("\nthe record is valid; to check that it authorizes this server, set relay.pool or delivery.source_addresses\n")
 	}
 	return nil
 }

@@ -265,13 +265,13 @@ func listCandidates(ctx context.Context, a *cli.App, cl *client.Client, c *cobra
 			return mapNames(cl.RelayServers(ctx, mail.Login(args[0]), page), func(v wire.RelayServer) string { return v.Server + "\t" + output.Sanitize(v.Note) })
 		}
 	case "ID", "MESSAGE-ID":
-		return messageIDs(ctx, a, cl, c)
+		return messageIDs(ctx, cl, c)
 	}
 	return func(func(string, error) bool) {}
 }
 
 // messageIDs returns the IDs of the messages that the command c can apply to.
-func messageIDs(ctx context.Context, a *cli.App, cl *client.Client, c *cobra.Command) iter.Seq2[string, error] {
+func messageIDs(ctx context.Context, cl *client.Client, c *cobra.Command) iter.Seq2[string, error] {
 	var f wire.Filter
 	switch c.Parent().Name() + " " + c.Name() {
 	case "queue requeue", "queue purge":

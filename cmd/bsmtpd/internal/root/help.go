@@ -2,6 +2,7 @@ package root
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -82,10 +83,5 @@ func textColumn(line string) int {
 func indentWidth(line string) int { return len(line) - len(strings.TrimLeft(line, " ")) }
 
 func exceedsWidth(lines []string, width int) bool {
-	for _, line := range lines {
-		if len([]rune(line)) > width {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(lines, func(line string) bool { return len([]rune(line)) > width })
 }

@@ -50,7 +50,7 @@ func printQueue(ctx context.Context, a *cli.App) error {
 			continue
 		}
 		if messages == 0 {
-			fmt.Fprintf(a.Out, "%-17s %8s %-19s %s\n", "----Queue ID-----", "--Size--", "---Arrival Time----", "--Sender/Recipient------")
+			a.Printf("%-17s %8s %-19s %s\n", "----Queue ID-----", "--Size--", "---Arrival Time----", "--Sender/Recipient------")
 		}
 		messages++
 		bytes += r.MessageSize
@@ -60,7 +60,7 @@ func printQueue(ctx context.Context, a *cli.App) error {
 		return nil
 	}
 	if messages == 0 {
-		fmt.Fprintln(a.Out, "Mail queue is empty")
+		a.Println("Mail queue is empty")
 		return nil
 	}
 	s := "s"
@@ -81,16 +81,16 @@ func printMailqEntry(a *cli.App, r *wire.QueueRow) {
 	case wire.StateHold:
 		id += "!"
 	}
-	fmt.Fprintf(a.Out, "%-17s %8d %-19s %s\n", id, r.MessageSize, output.UnixTime(r.ArrivalTime).Format("Mon Jan _2 15:04:05"), output.Sanitize(r.Sender))
+	a.Printf("%-17s %8d %-19s %s\n", id, r.MessageSize, output.UnixTime(r.ArrivalTime).Format("Mon Jan _2 15:04:05"), output.Sanitize(r.Sender))
 	lastReason := ""
 	for _, to := range r.Recipients {
 		if to.DelayReason != lastReason && to.DelayReason != "" {
-			fmt.Fprintf(a.Out, "%80s\n", "("+output.Sanitize(to.DelayReason)+")")
+			a.Printf("%80s\n", "("+output.Sanitize(to.DelayReason)+")")
 		}
 		lastReason = to.DelayReason
-		fmt.Fprintf(a.Out, "%46s %s\n", "", output.Sanitize(to.Address))
+		a.Printf("%46s %s\n", "", output.Sanitize(to.Address))
 	}
-	fmt.Fprintln(a.Out)
+	a.Println()
 }
 
 // retryDomains retries the queue of each domain: the account's queue for a customer domain, and the outbound queue

@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -121,9 +122,7 @@ func (f *repoFlags) openWith(ctx context.Context, a *cli.App, conf *config.Confi
 	}
 	l := backup.Location{Repo: f.repo, S3: conf.Backup.S3, Getenv: a.Getenv, MayInit: mayInit,
 		Mail: backup.MailDisk{Dir: dataDir, MinFree: func() int64 { return int64(conf.Node.LowSpace.SoftBytes) }}}
-	if l.Repo == "" {
-		l.Repo = conf.Backup.Repo
-	}
+	l.Repo = cmp.Or(l.Repo, conf.Backup.Repo)
 	store, err := backup.OpenStore(ctx, a.Host, l)
 	if err != nil {
 		return nil, err

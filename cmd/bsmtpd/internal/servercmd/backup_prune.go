@@ -125,7 +125,7 @@ func confirmPrune(ctx context.Context, a *cli.App, repo *localRepo, r wire.Prune
 	if err != nil || len(plan.Removed) == 0 {
 		return err
 	}
-	return a.ConfirmDestruction(false, "%s in %s, and keeps %d", output.Plural(int64(len(plan.Removed)), "backup"), output.Sanitize(plan.Repo), len(plan.Kept))
+	return a.ConfirmDestruction(false, "%s in %s, and keeps %d", output.Plural(len(plan.Removed), "backup"), output.Sanitize(plan.Repo), len(plan.Kept))
 }
 
 // pruneBackups prunes repo, or the server's repository if it is nil.
@@ -169,6 +169,6 @@ func printBackupsPruned(a *cli.App, r wire.BackupsPruned) error {
 	if err := t.Flush(); err != nil || a.CSV() {
 		return err
 	}
-	_, err := fmt.Fprintf(a.Out, summary, output.Plural(int64(len(r.Removed)), "backup"), len(r.Kept), output.Size(r.FreedBytes))
+	_, err := fmt.Fprintf(a.Out, summary, output.Plural(len(r.Removed), "backup"), len(r.Kept), output.Size(r.FreedBytes))
 	return err
 }

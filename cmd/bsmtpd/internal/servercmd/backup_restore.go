@@ -142,10 +142,10 @@ func printAccountRestored(a *cli.App, r *wire.AccountRestored) error {
 	if r.AccountCreated {
 		details = append(details, "the removed account")
 	}
-	add(r.Domains, output.Plural(int64(r.Domains), "domain"))
+	add(r.Domains, output.Plural(r.Domains, "domain"))
 	add(r.Mailboxes, fmt.Sprintf("removed mailboxes (%d)", r.Mailboxes))
-	add(r.Folders, output.Plural(int64(r.Folders), "folder"))
-	what := strings.Join(append(details, fmt.Sprintf("%s (%s)", output.Plural(int64(r.Restored), "message"), output.Size(r.Bytes))), ", ")
+	add(r.Folders, output.Plural(r.Folders, "folder"))
+	what := strings.Join(append(details, fmt.Sprintf("%s (%s)", output.Plural(r.Restored, "message"), output.Size(r.Bytes))), ", ")
 	details = []string{fmt.Sprintf("%s from backup %s for %s: %s", verb, output.Sanitize(r.Backup), r.Login, what)}
 	add(r.Held, fmt.Sprintf("%d on hold", r.Held))
 	add(r.Quarantined, fmt.Sprintf("%d in quarantine", r.Quarantined))
@@ -224,7 +224,7 @@ func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.Resto
 		a.Note("lost: %s", output.Sanitize(describeUnavailable(m)))
 	}
 	if lost := len(r.Messages) + r.MoreMessages; lost > 0 {
-		return fmt.Errorf("the server can start, but the data of %s is lost", output.Plural(int64(lost), "message"))
+		return fmt.Errorf("the server can start, but the data of %s is lost", output.Plural(lost, "message"))
 	}
 	return nil
 }

@@ -94,7 +94,7 @@ func printBackupsVerified(a *cli.App, r wire.BackupsVerified) (err error) {
 	a.Warn(r.Warnings...)
 	if !r.OK {
 		bad := len(slices.DeleteFunc(slices.Clone(r.Backups), func(b wire.VerifiedBackup) bool { return b.OK }))
-		err := fmt.Errorf("%s has problems that affect %d of %s", r.Repo, bad, output.Plural(int64(len(r.Backups)), "backup"))
+		err := fmt.Errorf("%s has problems that affect %d of %s", r.Repo, bad, output.Plural(len(r.Backups), "backup"))
 		if len(r.Problems) > 0 {
 			return fmt.Errorf("%w\ncheck its storage; unless the newest backup is OK, make a new one, which includes all mail that the server still has", err)
 		}
@@ -103,7 +103,7 @@ func printBackupsVerified(a *cli.App, r wire.BackupsVerified) (err error) {
 	if a.JSON() || a.CSV() {
 		return nil
 	}
-	_, err = fmt.Fprintf(a.Out, "%s verified: %s in %s\n", output.Plural(int64(len(r.Backups)), "backup"), output.Size(r.Bytes), output.Plural(int64(r.Packs), "pack"))
+	_, err = fmt.Fprintf(a.Out, "%s verified: %s in %s\n", output.Plural(len(r.Backups), "backup"), output.Size(r.Bytes), output.Plural(r.Packs, "pack"))
 	return err
 }
 

@@ -60,7 +60,7 @@ check the data directory, and get a warning.`,
 			var problems config.Problems
 			switch {
 			case errors.As(err, &problems):
-				return fmt.Errorf("%w\n%s", err, output.Plural(int64(len(problems)), "problem"))
+				return fmt.Errorf("%w\n%s", err, output.Plural(len(problems), "problem"))
 			case err != nil:
 				return err
 			}

@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -117,12 +118,9 @@ func checkClusterHealth(s wire.Cluster) error {
 
 // showClusterStatus prints the cluster's members as a table.
 func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
-	leader := s.Leader
-	if leader == "" {
-		leader = "none"
-	}
+	leader := cmp.Or(s.Leader, "none")
 	if !a.CSV() {
-		fmt.Fprintf(a.Out, "cluster %s, leader %s, term %d, protocol %d\n", output.Sanitize(s.Cluster), output.Sanitize(leader), s.Term, s.Speaks)
+		a.Printf("cluster %s, leader %s, term %d, protocol %d\n", output.Sanitize(s.Cluster), output.Sanitize(leader), s.Term, s.Speaks)
 	}
 	t := a.Table("NODE", "ROLE", "ADDRESS", "SITE", ">CONTACT", ">APPLIED", ">LAG", ">CLOCK", ">DISK FREE", "VERSION",
 		">CERTIFICATE", "READY").WithNotes()
@@ -162,10 +160,10 @@ func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 	}
 	showNodeSandboxes(a, s.Members)
 	if s.Rollback != nil {
-		fmt.Fprintln(a.Out, "rollback:", output.Sanitize(output.RollbackWindow(now, s.Rollback)))
+		a.Println("rollback:", output.Sanitize(output.RollbackWindow(now, s.Rollback)))
 	}
 	if s.HasTwoVoters() {
-		fmt.Fprintln(a.Out, "With two voters, the cluster stops accepting mail if either fails. "+
+		a.Println("With two voters, the cluster stops accepting mail if either fails. " +
 			"Add a third node, even a small one, or make one node a learner (node.cluster.learner).")
 	}
 	return nil
@@ -198,7 +196,7 @@ func showNodeSandboxes(a *cli.App, members []wire.ClusterMember) {
 		nodes[kind] = append(nodes[kind], m.Node)
 	}
 	for _, kind := range kinds {
-		fmt.Fprintln(a.Out, output.Sanitize(fmt.Sprintf("sandbox (%s): %s", strings.Join(nodes[kind], ", "), kind)))
+		a.Println(output.Sanitize(fmt.Sprintf("sandbox (%s): %s", strings.Join(nodes[kind], ", "), kind)))
 	}
 }
 
@@ -238,7 +236,7 @@ treat it like a password and keep its lifetime short.`,
 				return a.PrintJSON(t)
 			}
 			if output.IsTerminal(a.Err) {
-				a.Note("valid for %s until %s; on the new node, run \"bsmtpd quickstart HOSTNAME --join TOKEN@ADDR\" or, if it has a configuration, \"bsmtpd cluster join ADDR --token-file FILE --config CONFIG\"; ADDR is this node's cluster address", output.Plural(int64(t.Uses), "node"), output.Timestamp(t.Expires))
+				a.Note("valid for %s until %s; on the new node, run \"bsmtpd quickstart HOSTNAME --join TOKEN@ADDR\" or, if it has a configuration, \"bsmtpd cluster join ADDR --token-file FILE --config CONFIG\"; ADDR is this node's cluster address", output.Plural(t.Uses, "node"), output.Timestamp(t.Expires))
 			}
 			_, err = fmt.Fprintln(a.Out, output.Sanitize(t.Token))
 			return err
@@ -296,7 +294,7 @@ type removalFlags struct {
 }
 
 func (f *removalFlags) addTo(c *cobra.Command) {
-	c.Flags().StringVar(&f.reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &f.reason)
 	c.Flags().BoolVar(&f.force, "force", false, "remove the node even if the cluster loses its quorum")
 }
 
@@ -418,7 +416,7 @@ reconnect. Unused join tokens are revoked because they refer to the old CA.`,
 			return nil
 		}),
 	}
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
+	cli.AddReasonFlag(c, &reason)
 	return c
 }
 

@@ -44,6 +44,6 @@ deletes objects that only the other server needs. Its backups are kept.`,
 			return a.PrintResult(adoption, `cluster %s on this server is now the owner; stop any other copy, and run "%s"`, output.Sanitize(adoption.Cluster), next)
 		}),
 	}
-	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	cli.AddYesFlag(c, &yes)
 	return c
 }

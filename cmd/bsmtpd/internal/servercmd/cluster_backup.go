@@ -129,7 +129,7 @@ func lostChunksError(b node.BackupInfo) error {
 	}
 	return fmt.Errorf("the backup is missing %s of message data that node %s could not read; "+
 		"check \"bsmtpd status\" there, and back up from another node or, with object storage, run \"bsmtpd objects repair\"",
-		output.Plural(int64(b.LostChunks), "chunk"), output.Sanitize(b.Node))
+		output.Plural(b.LostChunks, "chunk"), output.Sanitize(b.Node))
 }
 
 func downloadBackup(ctx context.Context, a *cli.App, cl *client.Client, name string) (fetched client.BackupDownload, err error) {

@@ -41,14 +41,14 @@ second, empty cluster by accident.`,
 			if a.JSON() {
 				return a.PrintJSON(map[string]string{"cluster": id.Cluster, "node": id.Node, "data": conf.Node.DataDir})
 			}
-			fmt.Fprintf(a.Out, "initialized %s for node %s, the first node of cluster %s\n", conf.Node.DataDir, id.Node, id.Cluster)
-			fmt.Fprintln(a.Out, "start the node:       "+o.serveCommandLine(a))
+			a.Printf("initialized %s for node %s, the first node of cluster %s\n", conf.Node.DataDir, id.Node, id.Cluster)
+			a.Println("start the node:       " + o.serveCommandLine(a))
 			addr := conf.Node.Cluster.AdvertisedAddr()
 			if addr == "" {
 				a.Note("node.cluster.listen is not set; set it to HOST:PORT so that other nodes can join")
 				return nil
 			}
-			fmt.Fprintf(a.Out, "create a join token:  bsmtpd cluster token --data %s\n", conf.Node.DataDir)
+			a.Printf("create a join token:  bsmtpd cluster token --data %s\n", conf.Node.DataDir)
 			_, err = fmt.Fprintf(a.Out, "on the other nodes:   bsmtpd cluster join %s --token-file FILE --config CONFIG\n", addr)
 			return err
 		},

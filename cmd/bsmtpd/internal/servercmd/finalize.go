@@ -43,6 +43,6 @@ node.rollback_window (seven days). "bsmtpd status" shows that time.`,
 			return a.PrintResult(f, "the upgrade is finalized; protocol version %d is in use", f.Protocol)
 		}),
 	}
-	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	cli.AddYesFlag(c, &yes)
 	return c
 }

@@ -55,7 +55,7 @@ The exit code is 1 if there is damage, or if the store cannot be read.`,
 
 func printObjectsVerified(a *cli.App, r *wire.ObjectsVerified, quick bool) error {
 	if r.Cleared > 0 {
-		a.Note("readable again: %s", output.Plural(int64(r.Cleared), "object"))
+		a.Note("readable again: %s", output.Plural(r.Cleared, "object"))
 	}
 	switch objects := output.Plural(r.Objects, "object"); {
 	case r.OK && quick:
@@ -73,7 +73,7 @@ func printObjectsVerified(a *cli.App, r *wire.ObjectsVerified, quick bool) error
 }
 
 func describeObjectDamage(r *wire.ObjectsVerified) string {
-	return fmt.Sprintf("damage in %d of %s affects %s", len(r.Damaged)+r.MoreDamaged, output.Plural(r.Objects, "object"), output.Plural(int64(r.Messages), "message"))
+	return fmt.Sprintf("damage in %d of %s affects %s", len(r.Damaged)+r.MoreDamaged, output.Plural(r.Objects, "object"), output.Plural(r.Messages, "message"))
 }
 
 // printDamagedObjects prints one row for each affected message.
@@ -145,7 +145,7 @@ that is unreachable, at another location, or owned by another cluster.`,
 	c.Flags().BoolVar(&r.Quick, "quick", false, "read only the objects that are missing, have the wrong size or are known to be corrupt")
 	c.Flags().BoolVar(&r.NewStore, "new-store", false, "use the configured empty bucket or prefix in place of a lost store")
 	c.Flags().BoolVar(&r.RemoveLost, "remove-lost", false, "move the messages that no backup has to the trash")
-	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	cli.AddYesFlag(c, &yes)
 	return c
 }
 
@@ -153,7 +153,7 @@ that is unreachable, at another location, or owned by another cluster.`,
 func printObjectsRepaired(a *cli.App, r *wire.ObjectsRestored, jobErr error) error {
 	err := errors.Join(jobErr, printObjectsRestored(a, r, "the store works, and no message needs a damaged object"))
 	if r.Removed > 0 {
-		a.Note("moved %s to the trash; notify the customers", output.Plural(int64(r.Removed), "lost message"))
+		a.Note("moved %s to the trash; notify the customers", output.Plural(r.Removed, "lost message"))
 	}
 	if err == nil && !r.Complete {
 		a.Note(`the store works, but no backup has the listed mail: %s; try another repository with --repo, `+
@@ -213,7 +213,7 @@ func printObjectsRestored(a *cli.App, r *wire.ObjectsRestored, intact string) er
 	text := "nothing was restored"
 	switch {
 	case r.Chunks > 0:
-		text = fmt.Sprintf("restored %s of mail from backup %s; %s repaired", output.Size(r.Bytes), output.Sanitize(strings.Join(r.Backups, ", ")), output.Plural(int64(r.Objects), "object"))
+		text = fmt.Sprintf("restored %s of mail from backup %s; %s repaired", output.Size(r.Bytes), output.Sanitize(strings.Join(r.Backups, ", ")), output.Plural(r.Objects, "object"))
 	case r.Complete && len(r.Remaining.Damaged) == 0:
 		text = intact
 	}
