@@ -91,7 +91,7 @@ func TestOnlyAnOperatorCanReadOrReleaseAHeldVirus(t *testing.T) {
 	for _, step := range []struct {
 		action       string
 		barred, done int64
-	}{{"release", 1, 0}, {"bounce", 1, 0}, {"hold", 0, 0}, {"remove", 0, 1}, {"requeue", 0, 1}, {"release", 1, 0}} {
+	}{{"release", 1, 0}, {"bounce", 1, 0}, {"hold", 0, 1}, {"remove", 0, 1}, {"requeue", 0, 1}, {"release", 1, 0}} {
 		p, err := customer.Act(fx.ctx(), wire.Action{Action: step.action, IDs: []string{text}}, nil)
 		if err != nil || p.Barred != step.barred || p.Done != step.done {
 			t.Errorf("%s by the customer: %+v, %v", step.action, p, err)

@@ -99,6 +99,10 @@ func TestQueueConfirmationsAreMadeFromTheResult(t *testing.T) {
 	staff.post("/retry", "pick", queue).wantNote("look", "Nothing was retried", "bsmtpd delivery resume all")
 	staff.post("/customers/jansen/try").wantNote("look", "Nothing was retried", "bsmtpd delivery resume all")
 	owner.post("/my/try").wantNote("look", "not retried")
+	owner.wantNoSource("/my/try")
+	if trail := owner.get("/my/trail").body; strings.Count(trail, "Delivery retried") != 1 { // of the empty queue
+		t.Errorf("the audit log has a retry that did not happen: %s", trail)
+	}
 	fx.must(nil, fx.admin.Resume(ctx, "all"))
 	fx.must(fx.admin.Act(ctx, wire.Action{Action: "hold", IDs: []string{first}}, nil))
 	staff.post("/retry", "id", first).wantNote("look", "Nothing was retried", "on hold")

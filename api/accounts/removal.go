@@ -115,7 +115,7 @@ func (h *Handler) removalObstacles(login mail.Login) (wire.AccountRemoval, error
 		if outgoing.IsActive() {
 			list.add("move", fmt.Sprintf("bsmtpd account move %s --cancel", login), "It is being moved to another cluster. This cancels the move.")
 		}
-		err = errors.Join(list.addDomains(dir), list.addMail(), list.addUserMailboxes(dir), list.prependFormerCluster(dir))
+		err = errors.Join(list.addDomains(dir), list.addMail(dir), list.addUserMailboxes(dir), list.prependFormerCluster(dir))
 	}
 	return wire.AccountRemoval{Login: login, Obstacles: list.found}, err
 }
@@ -183,7 +183,7 @@ func (l *obstacleList) count(names ...spool.QueueName) (n int, err error) {
 	return n, err
 }
 
-func (l *obstacleList) addMail() error {
+func (l *obstacleList) addMail(dir directory.Reader) (scanErr error) {
 	deletes := "DELETES that mail"
 	if !l.hasTrash {
 		deletes = "DESTROYS that mail for good"
@@ -194,7 +194,11 @@ func (l *obstacleList) addMail() error {
 			"It has %s queued for its server. Wait for delivery, or take this step, which BOUNCES that mail to the senders, even if it is on hold.",
 			endpoint.Plural(queued, "message"))
 	}
-	quarantined, quarantineErr := l.count(spool.QuarantineQueue(l.login))
+	quarantines := []spool.QueueName{spool.QuarantineQueue(l.login)}
+	for m := range dir.MailboxesOf(l.login, &scanErr) {
+		quarantines = append(quarantines, spool.QuarantineQueue(m.Login))
+	}
+	quarantined, quarantineErr := l.count(quarantines...)
 	if quarantined > 0 {
 		l.add("quarantine", fmt.Sprintf("bsmtpd quarantine remove --account %s", l.login),
 			"It has %s in quarantine. This %s and notifies nobody.", endpoint.Plural(quarantined, "message"), deletes)
@@ -204,14 +208,14 @@ func (l *obstacleList) addMail() error {
 		l.add("mailbox", fmt.Sprintf("bsmtpd queue remove --queue %s", spool.MailboxQueue(l.login)),
 			"It has %s in its mailbox. This %s and notifies nobody. %s", endpoint.Plural(stored, "message"), deletes, exportAdvice)
 	}
-	return errors.Join(queueErr, quarantineErr, mailboxErr)
+	return errors.Join(scanErr, queueErr, quarantineErr, mailboxErr)
 }
 
 func (l *obstacleList) addUserMailboxes(dir directory.Reader) (err error) {
 	var logins []mail.Login // their addresses are gone once the domains are removed
 	total := 0
 	for m := range dir.MailboxesOf(l.login, &err) {
-		n, err := l.count(spool.AccountQueue(m.Login), spool.MailboxQueue(m.Login), spool.QuarantineQueue(m.Login))
+		n, err := l.count(spool.AccountQueue(m.Login), spool.MailboxQueue(m.Login))
 		if err != nil {
 			return err
 		}

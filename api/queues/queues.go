@@ -225,8 +225,11 @@ func (h *Handler) releaseQueue(ctx context.Context, in *QueuePath) (*releaseResp
 		return nil, err
 	}
 	p := pauseChecker{h.Node, endpoint.CallerOf(ctx)}
-	old, _, _ := h.Node.Spool().Queue(name) // the command reports a damaged record
-	if err := h.Node.HoldQueue(ctx, spool.HoldQueue{Queue: name, Release: true, By: p.caller.Name}); err != nil {
+	old, _, err := h.Node.Spool().Queue(name)
+	if old.Hold != nil || err != nil { // the command reports a damaged record
+		err = h.Node.HoldQueue(ctx, spool.HoldQueue{Queue: name, Release: true, By: p.caller.Name})
+	}
+	if err != nil {
 		return nil, err
 	}
 	return &releaseResponse{p.scopePauses(spool.SuspensionScope(name)), !IsHoldActive(old.Hold, h.Node.Now())}, nil
@@ -253,7 +256,11 @@ func (h *Handler) retryQueue(ctx context.Context, in *QueuePath) (*retryResponse
 func (h *Handler) trigger(ctx context.Context, name spool.QueueName) (*retryResponse, error) {
 	p := pauseChecker{h.Node, endpoint.CallerOf(ctx)}
 	requestedAt := h.Node.Now()
-	t, err := command.Propose(ctx, h.Node, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: p.caller.Name})
+	c := spool.Trigger{Queue: name, Cause: spool.CauseOperator}
+	if _, held, _ := h.Summarizer.PushStatus(name, requestedAt); !held { // the audit log omits a retry that cannot happen
+		c.By = p.caller.Name
+	}
+	t, err := command.Propose(ctx, h.Node, c)
 	state := map[spool.Denial]string{spool.Granted: "due", spool.AlreadyClaimed: "busy", spool.Empty: "empty", spool.Held: "held"}[t.Denial]
 	out := &retryResponse{Body: wire.Triggered{Messages: t.Messages, State: state}}
 	if err != nil || t.Denial == spool.Empty {

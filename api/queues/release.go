@@ -2,6 +2,7 @@ package queues
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -30,6 +31,7 @@ func (h *ActionHandler) releaseQuarantine(ctx context.Context, c spool.Act) (spo
 		return spool.ActResult{}, err
 	}
 	r := releaser{h: h, keys: keys, by: c.By, reason: c.Reason, onlyRecipient: endpoint.CallerOf(ctx).Address}
+	r.name = cmp.Or(string(endpoint.CallerOf(ctx).Mailbox), c.By)
 	cmd, size := spool.ReleaseQuarantine{By: c.By, Reason: c.Reason}, 0
 	propose := func() error {
 		if len(cmd.Items) == 0 {
@@ -64,6 +66,7 @@ type releaser struct {
 	h             *ActionHandler
 	keys          []policy.Key
 	by, reason    string
+	name          string       // by, as the customer knows it
 	onlyRecipient mail.Address // release only to this recipient; empty for all recipients
 
 	total spool.ActResult
@@ -88,7 +91,7 @@ func (r *releaser) prepare(ctx context.Context, item spool.Item) (*spool.Release
 		return nil, err
 	}
 	out.SkipBytes = msg.SkipBytes
-	if out.PrependHeaders, err = r.h.releasedHeaders(&msg, r.keys, r.by); err != nil {
+	if out.PrependHeaders, err = r.h.releasedHeaders(&msg, r.keys, r.name); err != nil {
 		return nil, err
 	}
 	holder, err := r.h.Node.Directory().Account(item.Queue.Login())
@@ -206,7 +209,7 @@ func (p *forwardPlan) merge(other *forwardPlan) {
 func (r *releaser) forward(ctx context.Context, msg *spool.Message, fwd *forwardPlan, result *spool.ActResult) error {
 	arrival := history.Arrival{Forwards: fwd.records, Decisions: make([]history.Decision, len(fwd.targets))}
 	for i := range arrival.Decisions {
-		arrival.Decisions[i].Reason = "released by " + r.by
+		arrival.Decisions[i].Reason = "released by " + r.name
 	}
 	entries, err := r.h.Node.History().Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login())
 	if err == nil && len(entries) > 0 { // otherwise the original SMTP client is unknown

@@ -204,7 +204,7 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	}
 	dir := h.Node.Directory()
 	if in.Body.Account != "" && in.Body.Account != c.Login {
-		return nil, mail.InvalidField("from", "%s belongs to account %s, not to %s", in.From, c.Login, in.Body.Account)
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s belongs to account %s, not to %s", in.From, c.Login, in.Body.Account))
 	}
 	if old, _, _ := c.Plan(dir.R, h.Node.Now()); old != nil && in.Body.UnlessExists {
 		return nil, existingForwardError(endpoint.ForwardToWire(h.Node, *old))

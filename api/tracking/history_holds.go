@@ -43,7 +43,8 @@ func (h *HistoryHandler) holdEvents(c endpoint.Caller, e *history.Entry) (out []
 			q, _, _ := strings.Cut(item, " ")
 			return strings.HasSuffix(item, id) && (e.Outbound || q == queue)
 		})
-		if !namesMessage && (e.Outbound || r.Object != queue || r.At > end) {
+		stoppedItsQueue := !e.Outbound && e.State != history.StateQuarantined && r.Object == queue && r.At <= end
+		if !namesMessage && !stoppedItsQueue {
 			continue
 		}
 		event := wire.HistoryEvent{Time: r.At.Std(), What: kind, By: r.By, Words: c.VisibleReason(r.By, r.Reason)}

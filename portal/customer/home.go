@@ -149,7 +149,7 @@ func inboundWarnings(e *wire.Explain) (out []warning) {
 		case c.Name == "presence" && !hasQueued, c.Name == "last-attempt" && offline:
 			continue
 		case slices.Contains(deliveryChecks, c.Name):
-			w.CanRetry = hasQueued
+			w.CanRetry = hasQueued && e.Queue.Hold == nil && e.Queue.Suspended == "" && e.Queue.HeldMessages < e.Queue.Messages
 			if deliveryIndex >= 0 {
 				if severity(c.Verdict) > severity(out[deliveryIndex].Verdict) {
 					out[deliveryIndex] = w

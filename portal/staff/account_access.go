@@ -2,6 +2,7 @@ package staff
 
 import (
 	"errors"
+	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -211,6 +212,7 @@ func putForward(req *web.Request) error {
 		if existing, ok := errors.AsType[*mail.FieldError](err); ok && mail.KindOf(err) == mail.Exists {
 			p.Fields.Values.Set("from", existing.Value)
 			p.Fields.Values.Set("replace", existing.Value)
+			return req.RenderStatus("forwards", http.StatusConflict, p)
 		}
 		return req.RenderFormError("forwards", p, &p.Fields, err)
 	}

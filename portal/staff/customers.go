@@ -192,9 +192,6 @@ func removalFixes(req *web.Request, a *wire.AccountInfo, kind string) (fixes []f
 				fixes = append(fixes, staffLink("Remove the mail of "+string(m.Address)+"…", "/confirm?do=remove&pick=mailbox/"+url.QueryEscape(string(m.Login))))
 			}
 		}
-		if len(fixes) == 0 {
-			return removalFixes(req, a, "quarantine") // which includes that of the users
-		}
 	}
 	return fixes
 }

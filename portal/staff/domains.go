@@ -162,7 +162,7 @@ func confirmRemoveDomain(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
-	effects := []string{"New mail for this domain is deferred for spool.trash_retention, and then rejected.",
+	effects := []string{"New mail for this domain is deferred for as long as the trash keeps mail (spool.trash_retention), and then rejected.",
 		"Mail already queued for " + string(d.Login) + " is still delivered."}
 	if retained.Mailboxes > 0 {
 		effects = append(effects, "Its mailboxes are removed with it, so their users can no longer log in.")

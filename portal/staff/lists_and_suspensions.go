@@ -1,6 +1,7 @@
 package staff
 
 import (
+	"net/http"
 	"net/netip"
 	"net/url"
 	"strings"
@@ -37,6 +38,7 @@ type rulesPage struct {
 	Rules             []wire.Rule
 	Fields            web.Fields
 	Form              string // the form to which Fields belongs: "add" or "suspend"
+	Question          string // describes the entry that the form would replace
 	NeedsConfirmation bool   // the API requires the user to override a safety check
 }
 
@@ -96,6 +98,8 @@ func renderRulesError(req *web.Request, form string, formErr error) error {
 	p.Fields, p.Form = req.PostedFields(), form
 	if form == "add" && mail.KindOf(formErr) == mail.Exists {
 		p.Fields.Values.Set("replace", req.Form("whom"))
+		p.Question = formErr.Error()
+		return req.RenderStatus("rules", http.StatusConflict, p)
 	}
 	if p.NeedsConfirmation = mail.CodeOf(formErr) == mail.CodeConfirmationRequired; p.NeedsConfirmation {
 		text := strings.ReplaceAll(formErr.Error(), " (--force)", "") //textmatch: layout; a checkbox replaces the flag

@@ -2,6 +2,7 @@ package queuecmd
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -56,6 +57,7 @@ func actOnQueue(ctx context.Context, a *cli.App, cl *client.Client, action Actio
 	cl = cl.CollectWarnings(&warnings)
 	var result any = map[string]string{action.PastTense: queue}
 	text := " " + action.PastTense
+	var exit error
 	switch action {
 	case HoldAction:
 		err = cl.HoldQueue(ctx, queue, wire.QueueHold{Reason: reason})
@@ -68,6 +70,10 @@ func actOnQueue(ctx context.Context, a *cli.App, cl *client.Client, action Actio
 		var t wire.Triggered
 		t, err = cl.RetryQueue(ctx, queue)
 		result, text = t, fmt.Sprintf(": %s, %s", output.Plural(t.Messages, "message"), t.State)
+		if t.State == "held" {
+			text += " or suspended; nothing was retried"
+			exit = cli.ErrNoMatch
+		}
 		if t.Node != "" {
 			text += fmt.Sprintf(": node %s is delivering it, and any remaining mail is retried right after", t.Node)
 		}
@@ -76,7 +82,7 @@ func actOnQueue(ctx context.Context, a *cli.App, cl *client.Client, action Actio
 		return err
 	}
 	defer a.Warn(warnings...)
-	return a.PrintResult(result, "queue %s%s", queue, text)
+	return cmp.Or(a.PrintResult(result, "queue %s%s", queue, text), exit)
 }
 
 // actOnIDs applies action to the queue IDs that begin the lines of in. It works in batches, so memory use does not
