@@ -35,8 +35,7 @@ var exportFormats = map[string][]string{
 // Macros are detected in every format that LibreOffice writes, and files without macros are clean. Some conversions
 // drop the macros, so the expected result is derived from each output file.
 func TestMacrosThatLibreOfficeWrites(t *testing.T) {
-	tier.Integration(t)
-	t.Parallel()
+	tier.Integration(t) // not parallel, because soffice needs much CPU time within one timeout
 	harness.Need(t, "soffice", "libreoffice-writer-nogui libreoffice-calc-nogui libreoffice-impress-nogui")
 	const documents = "../../filter/attachment/testdata/documents/"
 	dir := exportDocuments(t, []document{
