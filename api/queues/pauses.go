@@ -188,7 +188,7 @@ func (p pauseChecker) isNoOp(action spool.Action, hold *spool.Hold, state string
 	switch {
 	case state == "", state == wire.StateQuarantine: // the command says what is wrong
 		return false
-	case action == spool.ActHold: // it replaces any other hold, which may end by itself or with those of other messages
+	case action == spool.ActHold: // it replaces another actor's hold, which could be released automatically or in bulk
 		isOwn := hold != nil && hold.By == p.caller.Name
 		return isOwn || hold.IsForSpam()
 	case action == spool.ActRelease:

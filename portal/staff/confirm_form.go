@@ -27,7 +27,7 @@ type confirmationPage struct {
 	Customer  mail.Login // if set, the form asks for a sender to add to this customer's allowlist
 }
 
-// obstacle is a reason why a customer cannot be removed, with the pages that clear it.
+// obstacle is a reason why a customer cannot be removed, with links to the pages that resolve it.
 type obstacle struct {
 	wire.RemovalObstacle
 	Fixes []fixButton

@@ -171,7 +171,7 @@ func customerRemovalPage(req *web.Request) (*confirmationPage, error) {
 	return p, nil
 }
 
-// removalFixes returns the pages that clear a kind of wire.RemovalObstacle. Only commands can end a move.
+// removalFixes returns links to the pages that resolve a kind of wire.RemovalObstacle. Only commands can end a move.
 func removalFixes(req *web.Request, a *wire.AccountInfo, kind string) (fixes []fixButton) {
 	login := url.QueryEscape(string(a.Login))
 	switch kind {
