@@ -361,16 +361,20 @@ func (c *Client) streamLines(ctx context.Context, method, path string, query url
 }
 
 // callWithProgress sends a POST request whose response is JSON lines of wire.Progress. It passes each line to
-// onProgress, which may be nil, and returns the last one.
+// onProgress, and returns the last one. If onProgress is nil, the result has the first errors of all lines.
 func (c *Client) callWithProgress(ctx context.Context, path string, query url.Values, in any, onProgress func(wire.Progress)) (wire.Progress, error) {
 	var last wire.Progress
 	for p, err := range c.rows[wire.Progress](ctx, http.MethodPost, path, query, in) {
 		if err != nil {
 			return last, err
 		}
-		if last = p; onProgress != nil {
+		if onProgress != nil {
 			onProgress(p)
+		} else {
+			p.Errors = append(last.Errors, p.Errors...)
+			p.Errors = p.Errors[:min(len(p.Errors), wire.MaxProgressErrors)]
 		}
+		last = p
 		if _, isUpload := in.(io.Reader); isUpload && p.Final { // stop sending a file that was refused
 			break
 		}

@@ -125,6 +125,13 @@ func TestProgressIsReported(t *testing.T) {
 	}
 }
 
+func TestErrorsOfEarlierLinesReachACallerWithoutCallback(t *testing.T) {
+	c, _ := serve(t, respond(http.StatusOK, `{"errors":["a"]}`+"\n"+`{"errors":["b"],"final":true}`+"\n"))
+	if last, err := c.Act(t.Context(), wire.Action{}, nil); !slices.Equal(last.Errors, []string{"a", "b"}) || err != nil {
+		t.Errorf("errors = %q, %v; want a and b", last.Errors, err)
+	}
+}
+
 func TestInterruptedActionReturnsLastProgress(t *testing.T) {
 	const progress = `{"seen":5,"done":2}` + "\n"
 	for _, tc := range []struct {
