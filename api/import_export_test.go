@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -110,7 +111,9 @@ func TestAnImportShowsProgressBeforeItEnds(t *testing.T) {
 	fx := newFixture(t)
 	var progress []wire.Progress
 	fx.must(fx.admin.UpdateAccounts(fx.ctx(), accountsFile(directory.MaxBatch+1), "csv", "", true, func(p wire.Progress) { progress = append(progress, p) }))
-	if first := progress[0]; first.Final || first.Done != directory.MaxBatch {
+	// On a slow machine, a line without accounts comes first.
+	first := progress[slices.IndexFunc(progress, func(p wire.Progress) bool { return p.Done > 0 })]
+	if first.Final || first.Done != directory.MaxBatch {
 		t.Fatalf("final %t after %d accounts", first.Final, first.Done)
 	}
 }
