@@ -168,7 +168,7 @@ func (s *Server) authorizeCustomer(c *endpoint.Caller, login mail.Login) error {
 		return err
 	}
 	if a == nil || a.Created != c.Session.OwnerCreated {
-		return endpoint.Failf(mail.Denied, "account %s no longer exists", login)
+		return mail.Failf(mail.Denied, "account %s no longer exists", login)
 	}
 	if err := identity.CheckEnabled(a); err != nil {
 		return err
@@ -197,7 +197,7 @@ func (s *Server) authorizeReader(c *endpoint.Caller, address mail.Address) error
 	}
 	holder := dest.Holder()
 	if holder == nil || holder.Created != c.Session.OwnerCreated || identity.ReaderMailbox(holder) != c.Session.Name {
-		return endpoint.Failf(mail.Denied, "address %s no longer exists on this server", address)
+		return mail.Failf(mail.Denied, "address %s no longer exists on this server", address)
 	}
 	if err := identity.CheckEnabled(holder); err != nil {
 		return err
@@ -243,11 +243,11 @@ func (s *Server) actOnBehalf(c endpoint.Caller, account string) (endpoint.Caller
 			return c, mail.Fail(mail.Unavailable, "cannot look up this customer's partner at the moment")
 		}
 		if partner != c.Partner {
-			return c, endpoint.Failf(mail.NotFound, "partner %s has no customer %s", c.Partner, login)
+			return c, mail.Failf(mail.NotFound, "partner %s has no customer %s", c.Partner, login)
 		}
 	case c.Session != nil:
 		if !slices.Contains(c.Session.ViewedAccounts, login) {
-			return c, endpoint.Failf(mail.Denied, "to view the portal as %s, first send POST %s/accounts/%s/visits; this is recorded in the account's audit log", login, wire.Prefix, login)
+			return c, mail.Failf(mail.Denied, "to view the portal as %s, first send POST %s/accounts/%s/visits; this is recorded in the account's audit log", login, wire.Prefix, login)
 		}
 		c.Scope = endpoint.ScopeRead
 	}

@@ -85,7 +85,7 @@ func (s *Server) buildHandlers() (admin, tcp http.Handler) {
 }
 
 func unknownEndpoint(w http.ResponseWriter, r *http.Request) {
-	endpoint.WriteProblem(w, endpoint.Failf(mail.NotFound, "unknown endpoint %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix))
+	endpoint.WriteProblem(w, mail.Failf(mail.NotFound, "unknown endpoint %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix))
 }
 
 // openAPIDocument holds the encoded OpenAPI document. It is generated on first use, because that takes longer than

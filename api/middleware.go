@@ -111,7 +111,7 @@ func (s *Server) checkOwner(c *endpoint.Caller, ctx huma.Context) error {
 	acct, err := s.deps.Node.Directory().Account(c.Account)
 	if acct == nil && err == nil || acct != nil && acct.Removed != 0 { // an account with a corrupt record still exists
 		s.metrics.rejected.WithLabelValues("account").Inc()
-		return endpoint.Failf(mail.Denied, "%s is restricted to account %s, which does not exist", c.Name, c.Account)
+		return mail.Failf(mail.Denied, "%s is restricted to account %s, which does not exist", c.Name, c.Account)
 	}
 	if err := s.checkTokenAge(*c); err != nil { // again, now that the state is current
 		return err

@@ -154,7 +154,7 @@ func (s *Server) checkTokenAge(c endpoint.Caller) error {
 	}
 	former, err := s.isFormerToken(c.TokenFirstSeen, a)
 	if former {
-		return endpoint.Failf(mail.Denied, "%s is for an account that was removed; ask the provider for a new token", c.Name)
+		return mail.Failf(mail.Denied, "%s is for an account that was removed; ask the provider for a new token", c.Name)
 	}
 	return err
 }

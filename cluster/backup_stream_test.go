@@ -292,7 +292,7 @@ func TestUnreadableBodyIsReportedLost(t *testing.T) {
 type failingChunkReader struct{}
 
 func (failingChunkReader) Chunk(p body.LogPos) ([]byte, error) {
-	return nil, &mail.Error{Kind: mail.NotFound, Err: fmt.Errorf("entry %d is not in the Raft log", p.Index)}
+	return nil, mail.Failf(mail.NotFound, "entry %d is not in the Raft log", p.Index)
 }
 
 // An open stream prevents normal log truncation. Closing the stream early releases the pin.

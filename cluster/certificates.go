@@ -212,7 +212,7 @@ func (n *Node) checkCanRotate() error {
 			}
 		}
 		if live >= membership.MaxPreviousCerts/2 {
-			return mail.Fail(mail.Limit, fmt.Sprintf("node %s already has %d unexpired certificates; rotate the cluster CA again when some have expired, which takes at most %s", m.Node, live+1, pki.NodeCertLifetime))
+			return mail.Failf(mail.Limit, "node %s already has %d unexpired certificates; rotate the cluster CA again when some have expired, which takes at most %s", m.Node, live+1, pki.NodeCertLifetime)
 		}
 	}
 	return nil

@@ -281,11 +281,11 @@ func (n *recovery) ownerHold(old *Node, m *spool.Message) (*spool.Hold, error) {
 	case err != nil:
 		return nil, err
 	case current == nil && previous != nil && previous.IsMailbox():
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is no mailbox %s with the user name %s; create it", previous.PrimaryAddress(), login))
+		return nil, mail.Failf(mail.NotFound, "there is no mailbox %s with the user name %s; create it", previous.PrimaryAddress(), login)
 	case current == nil:
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s; create it", login))
+		return nil, mail.Failf(mail.NotFound, "there is no account %s; create it", login)
 	case current.Removed != 0: // the message would be purged with it
-		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("mailbox %s has been removed; recover it", current.PrimaryAddress()))
+		return nil, mail.Failf(mail.Conflict, "mailbox %s has been removed; recover it", current.PrimaryAddress())
 	case previousErr != nil || previous != nil && previous.Created == current.Created:
 		return nil, previousErr
 	}

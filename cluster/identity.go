@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"path"
 	"sync/atomic"
@@ -90,8 +89,8 @@ func (n *members) loadCA() (*pki.Authority, error) {
 		return pki.ParseAuthority(data, n.identity.Cluster)
 	}
 	if n.identity.Joined {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s lacks %s; restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), "+
-			"move this directory aside and join again", n.opts.Dir, datadir.CertificateName, n.opts.Node))
+		return nil, mail.Failf(mail.Broken, "data directory %s lacks %s; restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), "+
+			"move this directory aside and join again", n.opts.Dir, datadir.CertificateName, n.opts.Node)
 	}
 	name := path.Join(n.opts.Dir, datadir.AuthorityName)
 	data, err = host.ReadFile(n.host.FS, name, pki.MaxPEM)

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/netip"
 	"time"
 
@@ -90,8 +89,8 @@ func (n *membershipReconciler) handleJoin(ctx context.Context, r pki.JoinRequest
 		return reply, err
 	}
 	if r.Settings && r.Protocol != machine.ProtocolVersion {
-		return reply, mail.Fail(mail.Conflict, fmt.Sprintf("member %s runs another release (%s) than the new node, so its settings cannot be copied; "+
-			"install the same release on both, and run this command again", n.opts.Node, n.opts.Version))
+		return reply, mail.Failf(mail.Conflict, "member %s runs another release (%s) than the new node, so its settings cannot be copied; "+
+			"install the same release on both, and run this command again", n.opts.Node, n.opts.Version)
 	}
 	var settings []byte
 	if r.Settings && n.opts.JoinSettings != nil {

@@ -169,12 +169,12 @@ func (n *leaderState) TransferLeadership(ctx context.Context, to string) error {
 		to = n.health.Verdict().Preferred
 	}
 	if fault := n.health.Verdict().Faults[health.Fault{Node: to, Kind: health.Paused}]; fault != "" {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s cannot lead, because no node would deliver mail: %s", to, fault))
+		return mail.Failf(mail.Conflict, "node %s cannot lead, because no node would deliver mail: %s", to, fault)
 	}
 	// Raft rejects all commands during a transfer. Its timeout does not end a second transfer to a follower whose
 	// replication is still busy, so the cluster would stop until that follower has caught up.
 	if term, found := n.catchingUp.Load(to); found && term == n.raft.CurrentTerm() {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s is still catching up; see \"bsmtpd cluster status\" for its progress", to))
+		return mail.Failf(mail.Conflict, "node %s is still catching up; see \"bsmtpd cluster status\" for its progress", to)
 	}
 	if !n.raftCalls.begin() {
 		return errStopping

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"net/http"
 	"sync"
@@ -181,7 +180,7 @@ func (n *membershipReconciler) serveAddressUpdate(w http.ResponseWriter, r *http
 func (n *membershipReconciler) applyAddressUpdate(ctx context.Context, m addressUpdate, direct bool) error {
 	recorded, member := n.address(m.Node)
 	if !member || m.Node == n.opts.Node {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("node %.80s is not a peer of this node", m.Node))
+		return mail.Failf(mail.NotFound, "node %.80s is not a peer of this node", m.Node)
 	}
 	if err := pki.CheckAddress(m.Address); err != nil {
 		return err

@@ -38,8 +38,8 @@ var (
 func (n *Node) RemoveMember(ctx context.Context, c membership.RemoveMember, force bool) (result membership.RemoveResult, err error) {
 	err = n.Barrier(ctx)
 	if err != nil && n.Leader() == "" {
-		return result, mail.Fail(mail.Unavailable, fmt.Sprintf(`node %s was not removed, because that needs a quorum: %s. Start the missing nodes; `+
-			`if they are permanently lost, see "bsmtpd cluster rescue --help"`, c.Node, n.describePeers(ctx)))
+		return result, mail.Failf(mail.Unavailable, `node %s was not removed, because that needs a quorum: %s. Start the missing nodes; `+
+			`if they are permanently lost, see "bsmtpd cluster rescue --help"`, c.Node, n.describePeers(ctx))
 	}
 	if err != nil {
 		return result, err

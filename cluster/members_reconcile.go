@@ -268,7 +268,7 @@ func (n *membershipReconciler) awaitRemoval(ctx context.Context, node string) er
 			return nil
 		}
 		if host.Sleep(ctx, configPoll) != nil {
-			return mail.Fail(mail.Unavailable, fmt.Sprintf("the previous node named %s is still being removed; try again in a moment", node))
+			return mail.Failf(mail.Unavailable, "the previous node named %s is still being removed; try again in a moment", node)
 		}
 	}
 }

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -81,7 +80,7 @@ func (b *batch) complete(res batchResult) {
 	}
 	if res.err != nil {
 		if mail.KindOf(res.err) == mail.Other {
-			res.err = &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("not committed: %w", res.err)}
+			res.err = mail.Failf(mail.Unavailable, "not committed: %w", res.err)
 		}
 		for _, pr := range b.proposals {
 			pr.done <- machine.Reply{Err: res.err}

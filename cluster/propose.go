@@ -96,13 +96,13 @@ func (n *proposer) propose(ctx context.Context, c machine.Command) (any, error) 
 		return r.Value, r.Err
 	case <-ctx.Done():
 		pr.abandoned.Store(true)
-		return nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("not committed in time, but the change may still take effect: %w", ctx.Err())}
+		return nil, mail.Failf(mail.Unavailable, "not committed in time, but the change may still take effect: %w", ctx.Err())
 	case <-timeout.C:
 		pr.abandoned.Store(true)
-		return nil, mail.Fail(mail.Unavailable, fmt.Sprintf("not committed within %s, but the change may still take effect%s", n.opts.ApplyTimeout, n.leaderHint()))
+		return nil, mail.Failf(mail.Unavailable, "not committed within %s, but the change may still take effect%s", n.opts.ApplyTimeout, n.leaderHint())
 	case <-n.failing:
 		pr.abandoned.Store(true)
-		return nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the spool has failed: %w", n.Failed())}
+		return nil, mail.Failf(mail.Unavailable, "the spool has failed: %w", n.Failed())
 	case <-n.departure.quorumLost:
 		pr.abandoned.Store(true)
 		return nil, errQuorumLost

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,7 +38,7 @@ type departure struct {
 
 // errQuorumLost fails pending proposals when the quorum is lost during shutdown. As with any error of kind
 // Unavailable, the outcome is unknown.
-var errQuorumLost = &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the other nodes are unreachable, and %w", mail.ErrEnding)}
+var errQuorumLost = mail.Failf(mail.Unavailable, "the other nodes are unreachable, and %w", mail.ErrEnding)
 
 func (n *leaderState) isLeaving() bool {
 	select {

@@ -59,7 +59,7 @@ type soleVoter struct {
 // the messages that the cluster does not have. The old state is kept until an operator removes it.
 func RequestResync(h host.Host, dir, node string) error {
 	if !canResync(h, dir, node) {
-		return mail.Fail(mail.Denied, fmt.Sprintf("data directory %s does not list node %s in a cluster with another voter, so there is no leader to copy from", dir, node))
+		return mail.Failf(mail.Denied, "data directory %s does not list node %s in a cluster with another voter, so there is no leader to copy from", dir, node)
 	}
 	return datadir.Resync{Reason: "an operator requested a resync", Diverged: true, Manual: true}.Request(h, dir)
 }
@@ -130,7 +130,7 @@ func (n *logGuard) fetchVoteBounds(r *datadir.Resync) error {
 			return err
 		}
 		if time.Now().After(deadline) {
-			return mail.Fail(mail.Unavailable, fmt.Sprintf("this node's log was unreadable, so it can rejoin only after all other members have reported theirs; start %v, then this node again", missing))
+			return mail.Failf(mail.Unavailable, "this node's log was unreadable, so it can rejoin only after all other members have reported theirs; start %v, then this node again", missing)
 		}
 		if err := host.Sleep(n.ctx, resyncRetry); err != nil {
 			return err

@@ -249,7 +249,7 @@ func (n *Node) acceptSnapshot(index uint64) error {
 	}
 	metas, err := n.snaps.List()
 	if newest := snapshots.LastIndex(metas); err == nil && index < newest {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("the leader's snapshot ends at entry %d, before this node's snapshot at entry %d, and does not match it", index, newest))
+		return mail.Failf(mail.Conflict, "the leader's snapshot ends at entry %d, before this node's snapshot at entry %d, and does not match it", index, newest)
 	}
 	return err
 }

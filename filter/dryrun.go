@@ -96,7 +96,7 @@ func (f *Filter) dryRunEnvelope(q policy.DryRunRequest, orig origin) (out policy
 	if q.Domain != "" {
 		out.To = mail.Address("postmaster@" + string(q.Domain)) // exists in every domain
 		if d, err = f.lookupCustomer(out.To); mail.KindOf(err) == mail.NotFound {
-			err = mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a customer domain", q.Domain))
+			err = mail.Failf(mail.NotFound, "%s is not a customer domain", q.Domain)
 		}
 		out.Login = loginOf(d)
 		return out, d, err
@@ -108,7 +108,7 @@ func (f *Filter) dryRunEnvelope(q policy.DryRunRequest, orig origin) (out policy
 func (f *Filter) lookupCustomer(to mail.Address) (directory.Destination, error) {
 	d, err := f.deps.Directory.Lookup(to)
 	if err == nil && d.Account == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a customer address", to))
+		err = mail.Failf(mail.NotFound, "%s is not a customer address", to)
 	}
 	return d, err
 }

@@ -2,7 +2,6 @@ package filter
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -22,8 +21,8 @@ func (f *Filter) Vote(ctx context.Context, v policy.Vote) error {
 		return err
 	}
 	if customer == nil && !v.Undo {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("%s does not take part in shared votes; the account must be enabled and filtered, with %s=on",
-			v.Login, policy.KeySharedVotes)).WithCode(mail.CodeVotesOff)
+		return mail.Failf(mail.Conflict, "%s does not take part in shared votes; the account must be enabled and filtered, with %s=on",
+			v.Login, policy.KeySharedVotes).WithCode(mail.CodeVotesOff)
 	}
 	ballot := votes.Ballot{Fingerprint: []byte(v.Fingerprint), Message: v.Message, Spam: v.Spam, Withdraw: v.Undo}
 	return command.Do(ctx, f.deps.Proposer, votes.Cast{Login: v.Login, Ballots: []votes.Ballot{ballot}, Personal: true, By: v.By})

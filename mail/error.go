@@ -2,6 +2,7 @@ package mail
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 )
 
@@ -112,3 +113,8 @@ func IgnoreUndecodable(err error) error {
 
 // Fail returns an Error with the given kind and text.
 func Fail(kind Kind, text string) *Error { return &Error{Kind: kind, Err: errors.New(text)} }
+
+// Failf is like Fail, with a text that is formatted as by fmt.Errorf.
+func Failf(kind Kind, format string, args ...any) *Error {
+	return &Error{Kind: kind, Err: fmt.Errorf(format, args...)}
+}

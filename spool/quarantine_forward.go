@@ -1,7 +1,6 @@
 package spool
 
 import (
-	"fmt"
 	"slices"
 
 	"bsmtpd/mail"
@@ -85,7 +84,7 @@ func (c *ForwardQuarantined) loadMessage(txn *Txn) (*Message, error) {
 		return nil, err
 	}
 	if !ok || !slices.ContainsFunc(msg.To, func(r Recipient) bool { return r.Address == c.Recipient }) {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("message %s is no longer quarantined for <%s>", c.Item.ID, c.Recipient))
+		return nil, mail.Failf(mail.NotFound, "message %s is no longer quarantined for <%s>", c.Item.ID, c.Recipient)
 	}
 	return &msg, nil
 }

@@ -2,7 +2,6 @@ package auth
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"time"
 
@@ -38,7 +37,7 @@ func (a *Authenticator) newGrant(id *identity, password string) credentials.Gran
 // errRevoked rejects a correct secret whose issuer no longer manages the account. It is not mail.Denied, because some
 // mail servers bounce their queue after a permanent authentication failure.
 func errRevoked(c relay.Client) error {
-	return mail.Fail(mail.Conflict, fmt.Sprintf("the secret of %s was revoked because the partner who set it no longer manages the account; set a new one", c))
+	return mail.Failf(mail.Conflict, "the secret of %s was revoked because the partner who set it no longer manages the account; set a new one", c)
 }
 
 func errPasswordChanged() error {

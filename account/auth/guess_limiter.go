@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"fmt"
 	"net/netip"
 	"strings"
 	"sync"
@@ -100,7 +99,7 @@ func (g *guessLimiter) checkLocked(cfg *settings, id *identity, from netip.Addr)
 	if wait == 0 {
 		return nil
 	}
-	return mail.Fail(mail.Limit, fmt.Sprintf(RateLimitText+"; try again in %s", max(wait, time.Second).Round(time.Second))).
+	return mail.Failf(mail.Limit, RateLimitText+"; try again in %s", max(wait, time.Second).Round(time.Second)).
 		WithCode(mail.CodeTooManyWrongLogins)
 }
 

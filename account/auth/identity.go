@@ -2,7 +2,6 @@ package auth
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 	"unicode/utf8"
 
@@ -118,18 +117,18 @@ func (id *identity) deniedError() error {
 		if n < minLoggedNameLen {
 			shown = ""
 		}
-		return mail.Fail(mail.Denied, fmt.Sprintf("unknown account %.2q… (%d characters)", shown, n))
+		return mail.Failf(mail.Denied, "unknown account %.2q… (%d characters)", shown, n)
 	}
 	if id.loggableClient() != id.Client {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no such sending account, or its secret is not set", id.Login))
+		return mail.Failf(mail.Denied, "%s has no such sending account, or its secret is not set", id.Login)
 	}
 	if id.lacksLocalHash() && id.account.IsMailbox() {
-		return mail.Fail(mail.Denied, fmt.Sprintf("mailbox %s has no password", id.account.PrimaryAddress()))
+		return mail.Failf(mail.Denied, "mailbox %s has no password", id.account.PrimaryAddress())
 	}
 	if id.lacksLocalHash() {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no local password, and RADIUS is not configured or rejected the password", id.Client))
+		return mail.Failf(mail.Denied, "%s has no local password, and RADIUS is not configured or rejected the password", id.Client)
 	}
-	return mail.Fail(mail.Denied, fmt.Sprintf("wrong password for %s", id.Client))
+	return mail.Failf(mail.Denied, "wrong password for %s", id.Client)
 }
 
 // statusDisabled is the enhanced status code "user account disabled" in the registry of RFC 5248.
@@ -149,7 +148,7 @@ func (id *identity) checkEnabled() error {
 	if id.account.Inactive == "" {
 		return nil
 	}
-	err := mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled", id.Login)).
+	err := mail.Failf(mail.Denied, "account %s is disabled", id.Login).
 		WithCode(mail.CodeAccountDisabled)
 	err.Status = statusDisabled
 	return err

@@ -3,7 +3,6 @@ package auth
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"net/netip"
 	"strings"
 
@@ -91,7 +90,7 @@ func (a *attempt) checkAuthzID(name string) error {
 		return unavailable(err)
 	}
 	if !ok || other != a.Client() {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s may not authorize as another user", a.Client()))
+		return mail.Failf(mail.Denied, "%s may not authorize as another user", a.Client())
 	}
 	return nil
 }

@@ -3,7 +3,6 @@ package directory
 import (
 	"bytes"
 	"encoding/binary"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -106,7 +105,7 @@ func (Announce) NoResult() {}
 // address is already announced, and mail.Limit if there are too many announcements.
 func (c *Announce) Check(r Reader, now mail.Time) error {
 	if len(c.Addresses) == 0 || len(c.Addresses) > MaxAnnouncedAddresses {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("cannot announce %d addresses; specify 1 to %d", len(c.Addresses), MaxAnnouncedAddresses))
+		return mail.Failf(mail.Invalid, "cannot announce %d addresses; specify 1 to %d", len(c.Addresses), MaxAnnouncedAddresses)
 	}
 	from := c.From.Std()
 	date := from.Format(time.DateOnly)
@@ -118,8 +117,8 @@ func (c *Announce) Check(r Reader, now mail.Time) error {
 	case ahead > maxNoticePeriod:
 		return mail.Fail(mail.Invalid, date+" is more than a year away; announce the change closer to that date")
 	case ahead < minNoticePeriod && !c.ShortNotice:
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%s is only %d days away, and customers need 14 days to update their firewalls; "+
-			"use --force if the change cannot wait", date, ahead/day)).
+		return mail.Failf(mail.Invalid, "%s is only %d days away, and customers need 14 days to update their firewalls; "+
+			"use --force if the change cannot wait", date, ahead/day).
 			WithCode(mail.CodeConfirmationRequired)
 	}
 	all, err := r.Announcements()
@@ -127,18 +126,18 @@ func (c *Announce) Check(r Reader, now mail.Time) error {
 		return err
 	}
 	if len(all) >= maxAnnouncements {
-		return mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d announcements has been reached; withdraw one first", len(all)))
+		return mail.Failf(mail.Limit, "the limit of %d announcements has been reached; withdraw one first", len(all))
 	}
 	for i, a := range c.Addresses {
 		if !a.IsGlobalUnicast() || a.Is4In6() || a.Zone() != "" {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("%s cannot be a source IP for deliveries", a))
+			return mail.Failf(mail.Invalid, "%s cannot be a source IP for deliveries", a)
 		}
 		if slices.Contains(c.Addresses[:i], a) {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("%s is listed twice", a))
+			return mail.Failf(mail.Invalid, "%s is listed twice", a)
 		}
 		for _, o := range all {
 			if slices.Contains(o.Addresses, a) {
-				return mail.Fail(mail.Exists, fmt.Sprintf("%s has already been announced for %s", a, o.From.Std().Format(time.DateOnly)))
+				return mail.Failf(mail.Exists, "%s has already been announced for %s", a, o.From.Std().Format(time.DateOnly))
 			}
 		}
 	}
@@ -194,7 +193,7 @@ func (c WithdrawAnnouncement) Apply(tx kv.Tx, now mail.Time) error {
 	}
 	i := slices.IndexFunc(all, func(a Announcement) bool { return slices.Contains(a.Addresses, c.Address) })
 	if i < 0 {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("%s is not announced", c.Address))
+		return mail.Failf(mail.NotFound, "%s is not announced", c.Address)
 	}
 	a := all[i]
 	a.Addresses = slices.DeleteFunc(a.Addresses, func(o netip.Addr) bool { return o == c.Address })

@@ -142,7 +142,7 @@ func NewRecordWriter(w io.Writer, format Format, extra []string) (*RecordWriter,
 		enc.SetEscapeHTML(false)
 		return &RecordWriter{json: enc}, nil
 	}
-	return nil, mail.Fail(mail.Invalid, fmt.Sprintf("format %q is unknown; use csv or jsonl", format))
+	return nil, mail.Failf(mail.Invalid, "format %q is unknown; use csv or jsonl", format)
 }
 
 // Write adds a record.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 
 	"bsmtpd/internal/kv"
@@ -48,14 +47,14 @@ func SetMovedIn(tx kv.Tx, login mail.Login, at mail.Time) error {
 // ImportDomain stores a domain that is reserved for its account.
 func ImportDomain(tx kv.Tx, d Domain) error {
 	if checked, err := CheckDomain(d); err != nil || checked.Name != d.Name {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("the record of domain %.80q is invalid", d.Name))
+		return mail.Failf(mail.Invalid, "the record of domain %.80q is invalid", d.Name)
 	}
 	old, err := domainTable.Get(tx, domainKey(d.Name))
 	if err = cmp.Or(err, requireReserved(tx, Names{Login: d.Login, Domains: []mail.Domain{d.Name}})); err != nil {
 		return err
 	}
 	if old != nil {
-		return mail.Fail(mail.Exists, fmt.Sprintf("domain %s belongs to account %s", d.Name, old.Login))
+		return mail.Failf(mail.Exists, "domain %s belongs to account %s", d.Name, old.Login)
 	}
 	p, err := indexDomain(tx, nil, &d)
 	return errors.Join(err, p.Err(), domainTable.Put(tx, domainKey(d.Name), d))
@@ -69,7 +68,7 @@ func requireReserved(r kv.Reader, n Names) error {
 			return err
 		}
 		if owner != n.Login {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("account %s has a name that its move has not reserved: %q", n.Login, key[len(reservedPrefix):]))
+			return mail.Failf(mail.Conflict, "account %s has a name that its move has not reserved: %q", n.Login, key[len(reservedPrefix):])
 		}
 	}
 	return nil

@@ -176,7 +176,7 @@ func (r Reader) CheckMovable(login mail.Login) error {
 	case a == nil:
 		return cmp.Or(err, errNoAccount(login))
 	case a.IsMailbox():
-		return mail.Fail(mail.Conflict, fmt.Sprintf("%s is the mailbox %s, which moves only with its account; run: bsmtpd account move %s", login, a.PrimaryAddress(), a.Owner))
+		return mail.Failf(mail.Conflict, "%s is the mailbox %s, which moves only with its account; run: bsmtpd account move %s", login, a.PrimaryAddress(), a.Owner)
 	}
 	return nil
 }
@@ -224,7 +224,7 @@ func (n *Names) Check() error {
 		_, err = CheckDomain(Domain{Name: n.Domains[i], Login: n.Login})
 	}
 	if err != nil {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("account %q: %v", n.Login, err))
+		return mail.Failf(mail.Invalid, "account %q: %v", n.Login, err)
 	}
 	return nil
 }

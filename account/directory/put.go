@@ -351,7 +351,7 @@ func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if len(mailboxes) > 0 {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has mailboxes (%d); remove them first", c.Login, len(mailboxes)))
+		return mail.Failf(mail.Conflict, "account %s still has mailboxes (%d); remove them first", c.Login, len(mailboxes))
 	}
 	if err := indexAccount(tx, old, nil); err != nil {
 		return err
@@ -370,7 +370,7 @@ func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
 func (r Reader) CheckNoDomains(login mail.Login) error {
 	n, err := domainCount(r.R, login)
 	if err == nil && n > 0 {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has domains (%d); remove them or move them to another account first", login, n))
+		err = mail.Failf(mail.Conflict, "account %s still has domains (%d); remove them or move them to another account first", login, n)
 	}
 	return err
 }
@@ -395,11 +395,11 @@ func (c RemoveDomain) Apply(tx kv.Tx, now mail.Time) error {
 }
 
 func errNoAccount(login mail.Login) error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+	return mail.Failf(mail.NotFound, "there is no account %s", login)
 }
 
 func errNoDomain(name mail.Domain) error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", name))
+	return mail.Failf(mail.NotFound, "there is no domain %s", name)
 }
 
 // nameFields maps a kind of record to the API's field that names it.

@@ -2,7 +2,6 @@ package directory
 
 import (
 	"cmp"
-	"fmt"
 	"iter"
 	"net/netip"
 
@@ -137,14 +136,14 @@ func (r Reader) InNetwork(n netip.Prefix) (login mail.Login, a netip.Addr, err e
 func (r Reader) CheckOwner(login mail.Login, name mail.Domain) error {
 	a, err := r.Account(login)
 	if err == nil && a == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+		err = mail.Failf(mail.NotFound, "there is no account %s", login)
 	}
 	if err != nil || name == "" {
 		return err
 	}
 	d, err := r.Domain(name)
 	if err == nil && (d == nil || d.Login != login) {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", login, name))
+		err = mail.Failf(mail.NotFound, "account %s has no domain %s", login, name)
 	}
 	return err
 }

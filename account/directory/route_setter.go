@@ -3,7 +3,6 @@ package directory
 import (
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -77,8 +76,8 @@ func (r routing) complete(old routing, by RouteSetter, sameOwner bool) error {
 			WithCode(mail.CodeProviderOnly)
 	}
 	if *r.customer && by == RouteUnstated && r.route.Password != "" && r.route.Password != old.route.Password {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("the password would be sent to %s, a route that a customer or partner has set; "+
-			"to confirm it, set the route and the password together with the account or domain command", r.route))
+		return mail.Failf(mail.Conflict, "the password would be sent to %s, a route that a customer or partner has set; "+
+			"to confirm it, set the route and the password together with the account or domain command", r.route)
 	}
 	if !sameOwner {
 		return nil

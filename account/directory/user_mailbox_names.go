@@ -42,7 +42,7 @@ func (r Reader) FreeLogin(address mail.Address) (mail.Login, error) {
 		}
 		login = DefaultLogin(fmt.Sprintf("%s-%d", address, n))
 	}
-	return "", mail.Fail(mail.Limit, fmt.Sprintf("all user names for %s are taken; purge its removed mailboxes", address))
+	return "", mail.Failf(mail.Limit, "all user names for %s are taken; purge its removed mailboxes", address)
 }
 
 // ParseMailAddresses parses the address of a user mailbox and its aliases, as people write them. An alias without a

@@ -1,7 +1,6 @@
 package events
 
 import (
-	"fmt"
 	"time"
 
 	"bsmtpd/internal/kv"
@@ -50,7 +49,7 @@ func (r Reader) Attempts(h *Hook) (attempts []Attempt, err error) {
 func (h *Hook) recordAttempts(tx kv.Tx, attempts ...Attempt) error {
 	for _, a := range attempts {
 		if len(a.Response) > MaxResponseBytes || len(attempts) > MaxStoredAttempts {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("at most %d webhook deliveries can be recorded at once, each with %d bytes of its response", MaxStoredAttempts, MaxResponseBytes))
+			return mail.Failf(mail.Invalid, "at most %d webhook deliveries can be recorded at once, each with %d bytes of its response", MaxStoredAttempts, MaxResponseBytes)
 		}
 		h.AttemptCount++
 		if err := tx.Set(key(attemptPrefix, h.Login, h.Number, h.AttemptCount%MaxStoredAttempts), kv.Encode(a)); err != nil {
@@ -74,7 +73,7 @@ type RecordProgress struct {
 func (c RecordProgress) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return c.Hook.update(tx, func(_ *Feed, h *Hook) error {
 		if c.Version != h.Version || h.StopReason != "" {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("webhook %d of account %s was changed concurrently", h.Number, h.Login))
+			return mail.Failf(mail.Conflict, "webhook %d of account %s was changed concurrently", h.Number, h.Login)
 		}
 		h.Version, h.Position = h.Version+1, c.Position
 		if len(c.Attempts) == 0 || c.Attempts[0].Succeeded() {
@@ -127,7 +126,7 @@ type MarkNotified struct {
 func (c MarkNotified) Apply(tx kv.Tx) error {
 	_, err := c.Hook.update(tx, func(_ *Feed, h *Hook) error {
 		if !h.NoticePending || h.Version != c.Version {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("no notification is pending for webhook %d of account %s", h.Number, h.Login))
+			return mail.Failf(mail.NotFound, "no notification is pending for webhook %d of account %s", h.Number, h.Login)
 		}
 		h.NoticePending = false
 		return nil

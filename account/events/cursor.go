@@ -3,7 +3,6 @@ package events
 import (
 	"encoding/base32"
 	"encoding/binary"
-	"fmt"
 	"hash/crc32"
 	"strings"
 
@@ -42,7 +41,7 @@ func ParseCursor(login mail.Login, cursor string) (Position, error) {
 	n, _ := binary.Uvarint(b[max(width, 0):])
 	p := Position{Number: n >> 1, At: mail.Time(at), Gap: n&1 == 1}
 	if p.Cursor(login) != cursor {
-		return Position{}, mail.Fail(mail.Invalid, fmt.Sprintf("%.60q is not a cursor of account %s; use the complete ID of one of its events", cursor, login))
+		return Position{}, mail.Failf(mail.Invalid, "%.60q is not a cursor of account %s; use the complete ID of one of its events", cursor, login)
 	}
 	return p, nil
 }

@@ -1,7 +1,6 @@
 package events
 
 import (
-	"fmt"
 	"time"
 
 	"bsmtpd/internal/kv"
@@ -52,7 +51,7 @@ func (r Reader) NextExpire(c Expire, after mail.Login, now mail.Time) (_ Expire,
 // Apply deletes up to maxExpired events. Result.More reports that some may remain.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	if len(c.Logins) > maxFeeds || c.Retention <= 0 || c.MaxEvents == 0 {
-		return Result{}, mail.Fail(mail.Invalid, fmt.Sprintf("event expiry needs a retention time, a count, and at most %d accounts", maxFeeds))
+		return Result{}, mail.Failf(mail.Invalid, "event expiry needs a retention time, a count, and at most %d accounts", maxFeeds)
 	}
 	r, budget := Reader{tx}, maxExpired
 	for _, login := range c.Logins {

@@ -2,7 +2,6 @@ package events
 
 import (
 	"errors"
-	"fmt"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
@@ -122,7 +121,7 @@ func (r Reader) bindToAccount(f *Feed, found bool) (*Feed, error) {
 		return nil, err
 	}
 	if a == nil {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", f.Login))
+		return nil, mail.Failf(mail.NotFound, "there is no account %s", f.Login)
 	}
 	if found && f.AccountCreated != a.Created {
 		f = f.tombstone()
@@ -238,7 +237,7 @@ func (c SetEnabled) apply(tx kv.Tx, now mail.Time) (changed bool, err error) {
 	case c.Enabled:
 		return true, errors.Join(f.enable(tx, now), f.write(tx))
 	case f.HookCount > 0:
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has webhooks, which need its event feed; remove them first: bsmtpd webhook list %[1]s", c.Login))
+		return false, mail.Failf(mail.Conflict, "account %s has webhooks, which need its event feed; remove them first: bsmtpd webhook list %[1]s", c.Login)
 	}
 	f.Enabled = false
 	return true, f.write(tx)

@@ -112,7 +112,7 @@ func CheckURL(rawURL string) (*url.URL, error) {
 }
 
 func errNoHook(login mail.Login, number uint64) error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no webhook %d", login, number))
+	return mail.Failf(mail.NotFound, "account %s has no webhook %d", login, number)
 }
 
 // Hook returns one of a feed's webhooks, or mail.NotFound.
@@ -215,7 +215,7 @@ type AddHook struct {
 func (c AddHook) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	r := Reader{tx}
 	if len(c.Secret) != SecretBytes || c.URL == "" || len(c.URL) > maxURLBytes {
-		return Result{}, mail.Fail(mail.Invalid, fmt.Sprintf("a webhook needs a URL of at most %d bytes and a secret of %d bytes", maxURLBytes, SecretBytes))
+		return Result{}, mail.Failf(mail.Invalid, "a webhook needs a URL of at most %d bytes and a secret of %d bytes", maxURLBytes, SecretBytes)
 	}
 	f, err := r.Feed(c.Login)
 	if err != nil {
@@ -225,7 +225,7 @@ func (c AddHook) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		return Result{}, err
 	}
 	if f.HookCount >= MaxHooks {
-		return Result{}, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has reached the limit of %d webhooks; remove one first", c.Login, f.HookCount))
+		return Result{}, mail.Failf(mail.Conflict, "account %s has reached the limit of %d webhooks; remove one first", c.Login, f.HookCount)
 	}
 	f.HookCount, f.LastHookNumber = f.HookCount+1, f.LastHookNumber+1
 	if err := errors.Join(f.enable(tx, now), f.write(tx)); err != nil {

@@ -1,7 +1,6 @@
 package events
 
 import (
-	"fmt"
 	"sort"
 
 	"bsmtpd/internal/kv"
@@ -97,7 +96,7 @@ func (r Reader) eventByNumber(f *Feed, number uint64) (Event, error) {
 }
 
 func errExpired(login mail.Login) error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("that event of account %s has expired", login))
+	return mail.Failf(mail.NotFound, "that event of account %s has expired", login)
 }
 
 // Event returns the event at p, or mail.NotFound if it is not retained.

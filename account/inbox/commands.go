@@ -35,10 +35,10 @@ type Item struct {
 // have more than MaxLinksPerAccount.
 func (c Create) Apply(tx kv.Tx, now mail.Time) (links []Link, err error) {
 	if len(c.Items) == 0 || len(c.Items) > MaxBatch {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("cannot create %d links at once; use 1 to %d", len(c.Items), MaxBatch))
+		return nil, mail.Failf(mail.Invalid, "cannot create %d links at once; use 1 to %d", len(c.Items), MaxBatch)
 	}
 	if c.Lifetime <= 0 || c.Lifetime > MaxLifetime {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("a link cannot last %s; the limit is %s", c.Lifetime, MaxLifetime))
+		return nil, mail.Failf(mail.Invalid, "a link cannot last %s; the limit is %s", c.Lifetime, MaxLifetime)
 	}
 	existing := slices.Collect(Reader{tx}.Links(c.Login, now, &err))
 	if mail.IgnoreUndecodable(err) != nil {
@@ -66,7 +66,7 @@ func (l *Link) insert(tx kv.Tx) error {
 		return err
 	}
 	if domain == nil || domain.Login != l.Login {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("%s is no longer in a domain of account %s", l.Address, l.Login))
+		return mail.Failf(mail.Conflict, "%s is no longer in a domain of account %s", l.Address, l.Login)
 	}
 	l.Domain = domain.Name
 	taken, err := tx.Get(linkKey(l.Login, l.ID()))
@@ -101,7 +101,7 @@ func (c Use) Apply(tx kv.Tx, now, accountCreated mail.Time) (*Link, error) {
 		link.DayStart, link.DayUses = now, 0
 	}
 	if link.DayUses >= MaxUsesPerDay {
-		return nil, mail.Fail(mail.Limit, fmt.Sprintf("this link has been opened %d times in one day; ask the account's owner for another", MaxUsesPerDay))
+		return nil, mail.Failf(mail.Limit, "this link has been opened %d times in one day; ask the account's owner for another", MaxUsesPerDay)
 	}
 	link.DayUses++
 	link.Uses++

@@ -3,7 +3,6 @@ package mirror
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"time"
 
@@ -124,7 +123,7 @@ func (s *Service) replicateSecret(ctx context.Context, secret keySecret) error {
 	}
 	if 2*len(errs) > peers {
 		s.Log.Warn("new mirror key did not reach a majority of nodes", "error", errors.Join(errs...))
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("%d of %d nodes did not store the new key, so nothing was changed; try again later", len(errs), peers+1))
+		return mail.Failf(mail.Unavailable, "%d of %d nodes did not store the new key, so nothing was changed; try again later", len(errs), peers+1)
 	}
 	return nil
 }

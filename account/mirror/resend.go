@@ -3,7 +3,6 @@ package mirror
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"slices"
 
@@ -30,7 +29,7 @@ func (s *Service) secretFor(m *catalog.Mirror) (keySecret, error) {
 	secret, ok := s.secrets.get(m.Key.ID)
 	if !ok {
 		s.Wake()
-		return secret, mail.Fail(mail.Conflict, fmt.Sprintf("no reachable node has the mirror key for %s; if all nodes are up, the copies are lost and the mirror needs a new password", m.Domain))
+		return secret, mail.Failf(mail.Conflict, "no reachable node has the mirror key for %s; if all nodes are up, the copies are lost and the mirror needs a new password", m.Domain)
 	}
 	return secret, nil
 }
@@ -46,7 +45,7 @@ func (s *Service) Resend(ctx context.Context, m *catalog.Mirror, req catalog.Res
 	select {
 	case s.jobSlots <- struct{}{}:
 	default:
-		return counts, mail.Fail(mail.Unavailable, fmt.Sprintf("this node is already resending mail for %d domains; try again in a few minutes", maxJobs))
+		return counts, mail.Failf(mail.Unavailable, "this node is already resending mail for %d domains; try again in a few minutes", maxJobs)
 	}
 	defer func() {
 		if err != nil {
@@ -97,7 +96,7 @@ func (j *resendJob) checkSingle(ctx context.Context) (counts catalog.DecisionCou
 		return counts, err
 	}
 	if state.Resend != nil && state.Resend.OutcomeAt(j.Cluster.Now()) == "" {
-		return counts, mail.Fail(mail.Exists, fmt.Sprintf("other mail is being resent for %s; try again when that has finished", j.mirror.Domain))
+		return counts, mail.Failf(mail.Exists, "other mail is being resent for %s; try again when that has finished", j.mirror.Domain)
 	}
 	if counts, err = j.plan(ctx); len(j.todo) > 0 {
 		j.status.Since, j.status.Until = j.todo[0].At, j.todo[len(j.todo)-1].At
@@ -117,7 +116,7 @@ func (j *resendJob) candidates(errp *error) iter.Seq[catalog.Copy] {
 		copies, err = j.Catalog().CopiesOf(j.mirror.Ref(), &entries[i], j.Cluster.Now())
 	}
 	if *errp = err; err == nil && len(copies) == 0 {
-		*errp = mail.Fail(mail.NotFound, fmt.Sprintf("the mirror of %s has no copy of message %s: the copy has expired, or was never made", j.mirror.Domain, id))
+		*errp = mail.Failf(mail.NotFound, "the mirror of %s has no copy of message %s: the copy has expired, or was never made", j.mirror.Domain, id)
 	}
 	return slices.Values(copies)
 }

@@ -205,7 +205,7 @@ func (s *Service) newKey(ctx context.Context, password string) (key catalog.Key,
 		return key, err
 	}
 	if err := s.storeSecrets([]keySecret{secret}); err != nil {
-		return key, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("cannot store the key: %w", err)}
+		return key, mail.Failf(mail.Unavailable, "cannot store the key: %w", err)
 	}
 	return key, s.replicateSecret(ctx, secret)
 }

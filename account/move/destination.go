@@ -3,7 +3,6 @@ package move
 import (
 	"cmp"
 	"crypto/sha256"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -20,13 +19,13 @@ import (
 func loadIncoming(r kv.Reader, ref Ref) (*Incoming, error) {
 	in, err := Reader{R: r}.Incoming(ref)
 	if err == nil && in == nil {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no move %s to this cluster", ref.Login, ref.ID))
+		return nil, mail.Failf(mail.NotFound, "account %s has no move %s to this cluster", ref.Login, ref.ID)
 	}
 	return in, err
 }
 
 func (in *Incoming) wrongPhase() error {
-	err := mail.Fail(mail.Conflict, fmt.Sprintf("move %s of account %s is in phase %s at the destination", in.ID, in.Login, in.Phase))
+	err := mail.Failf(mail.Conflict, "move %s of account %s is in phase %s at the destination", in.ID, in.Login, in.Phase)
 	if in.Phase == Opened {
 		return err
 	}

@@ -2,7 +2,6 @@ package move
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -104,7 +103,7 @@ func (c Report) Apply(tx *spool.Txn) error {
 			return err
 		}
 		if it.ID <= o.Boundary || !slices.Contains(Queues(logins...), it.Queue) {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("message %s in %s is not to be forwarded for account %s", it.ID, it.Queue, c.Login))
+			return mail.Failf(mail.Invalid, "message %s in %s is not to be forwarded for account %s", it.ID, it.Queue, c.Login)
 		}
 		found, err := tx.HandOver(*it, o.To.String(), "forwarded to the cluster that the account has moved to")
 		if err != nil {
@@ -240,7 +239,7 @@ func (c *Receipt) Apply(tx kv.Tx) error {
 		return err
 	}
 	if slices.Contains(in.Recent, c.Key) {
-		return mail.Fail(mail.Exists, fmt.Sprintf("message %s has already been forwarded", c.Key.ID))
+		return mail.Failf(mail.Exists, "message %s has already been forwarded", c.Key.ID)
 	}
 	in.Received++
 	in.Recent = append(in.Recent[max(0, len(in.Recent)-maxRecent+1):], c.Key)

@@ -16,7 +16,6 @@ package move
 import (
 	"crypto/sha256"
 	"crypto/subtle"
-	"fmt"
 	"strings"
 	"time"
 
@@ -54,7 +53,7 @@ type Ref struct {
 func (r Ref) check() error {
 	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 	if r.ID == "" || len(r.ID) > maxIDBytes || strings.Trim(string(r.ID), allowed) != "" {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%.80q is not a move ID", r.ID))
+		return mail.Failf(mail.Invalid, "%.80q is not a move ID", r.ID)
 	}
 	return (&directory.Names{Login: r.Login}).Check()
 }
@@ -241,7 +240,7 @@ func Discard(tx *spool.Txn, logins []mail.Login, last mail.ID, limit int) (delet
 }
 
 func conflictf(format string, args ...any) error {
-	return mail.Fail(mail.Conflict, fmt.Sprintf(format, args...))
+	return mail.Failf(mail.Conflict, format, args...)
 }
 
 // ProblemText returns an error as Outgoing.Problem stores it.

@@ -3,7 +3,6 @@ package move
 import (
 	"cmp"
 	"crypto/sha256"
-	"fmt"
 	"slices"
 	"time"
 
@@ -87,7 +86,7 @@ func (r Reader) CheckClaim(c *Candidate, claim Claim) error {
 	case err != nil:
 		return err
 	case customer != claim.Customer:
-		return mail.Fail(mail.Exists, fmt.Sprintf("account %s at the destination belongs to another customer: it was neither moved nor restored from this account", login))
+		return mail.Failf(mail.Exists, "account %s at the destination belongs to another customer: it was neither moved nor restored from this account", login)
 	}
 	switch o, err := r.Outgoing(login); {
 	case err != nil:

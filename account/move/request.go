@@ -101,7 +101,7 @@ func ReadRequest(src io.Reader, login mail.Login) (r Request, err error) {
 		err = r.Message.check(login)
 	}
 	if err != nil {
-		return Request{}, mail.Fail(mail.Invalid, fmt.Sprintf("invalid forwarding request: %v", err))
+		return Request{}, mail.Failf(mail.Invalid, "invalid forwarding request: %v", err)
 	}
 	return r, nil
 }

@@ -2,7 +2,6 @@ package move
 
 import (
 	"cmp"
-	"fmt"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -20,7 +19,7 @@ import (
 func loadOutgoing(r kv.Reader, ref Ref) (*Outgoing, error) {
 	o, err := Reader{R: r}.Outgoing(ref.Login)
 	if err == nil && (o == nil || o.ID != ref.ID) {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no move %s", ref.Login, ref.ID))
+		return nil, mail.Failf(mail.NotFound, "account %s has no move %s", ref.Login, ref.ID)
 	}
 	return o, err
 }

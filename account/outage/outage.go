@@ -6,7 +6,6 @@
 package outage
 
 import (
-	"fmt"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -85,7 +84,7 @@ func (c Report) Apply(tx kv.Tx, env Env) (Finding, error) {
 		return f, err
 	}
 	if f.Change == None || f.Report != c {
-		return f, mail.Fail(mail.NotFound, fmt.Sprintf("this outage report for account %s is not due", c.Login))
+		return f, mail.Failf(mail.NotFound, "this outage report for account %s is not due", c.Login)
 	}
 	if c.Change == Began {
 		if err := chargeBudget(tx, c.Login, env.Now); err != nil {

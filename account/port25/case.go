@@ -3,7 +3,6 @@ package port25
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -214,9 +213,9 @@ func (e *editor) addNote(c *Case, n Note) error {
 func (e *editor) requireOpenCase(number int) (*Case, error) {
 	switch c := e.Case(number); {
 	case c == nil:
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no case %d", e.Login, number))
+		return nil, mail.Failf(mail.NotFound, "account %s has no case %d", e.Login, number)
 	case !c.IsOpen():
-		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("case %d of account %s is closed", number, e.Login))
+		return nil, mail.Failf(mail.Conflict, "case %d of account %s is closed", number, e.Login)
 	default:
 		return c, nil
 	}
@@ -262,7 +261,7 @@ func (c AddComplaint) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		}
 		cs := e.ensureCase(c.Address)
 		if cs.isFull(NoteComplaint) {
-			return mail.Fail(mail.Limit, fmt.Sprintf("case %d of account %s has reached the limit of %d complaints; its blocks remain in place", cs.Number, c.Login, maxNotes))
+			return mail.Failf(mail.Limit, "case %d of account %s has reached the limit of %d complaints; its blocks remain in place", cs.Number, c.Login, maxNotes)
 		}
 		e.result.Case = cs.Number
 		if !cs.HasComplaint { // one spam run causes complaints for days, so notify and test only once
@@ -303,7 +302,7 @@ func (c AddComment) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 			kind, notice = NoteCustomerReply, NoticeCustomerReply
 		}
 		if cs.isFull(kind) {
-			return mail.Fail(mail.Limit, fmt.Sprintf("case %d has reached the limit of %d comments; please continue by phone", c.Case, maxNotes))
+			return mail.Failf(mail.Limit, "case %d has reached the limit of %d comments; please continue by phone", c.Case, maxNotes)
 		}
 		if !c.ByCustomer || !cs.AwaitsProvider { // further replies do not extend the provider's deadline
 			cs.assign(now, c.ByCustomer)
@@ -333,7 +332,7 @@ func (c CloseCase) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 			return err
 		}
 		if cs.OpenRelayForm != 0 && !c.Force {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("%s is an open relay and has not passed a test since; test it again, or close the case anyway", cs.Address)).
+			return mail.Failf(mail.Conflict, "%s is an open relay and has not passed a test since; test it again, or close the case anyway", cs.Address).
 				WithCode(mail.CodeConfirmationRequired)
 		}
 		if err := e.closeCase(cs, c.By, c.Reason); err != nil {

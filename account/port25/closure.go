@@ -3,7 +3,6 @@ package port25
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"slices"
 
 	"bsmtpd/internal/kv"
@@ -95,11 +94,11 @@ func (c CloseLine) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		case err != nil:
 			return err
 		case e.IsLineClosed():
-			return mail.Fail(mail.Conflict, fmt.Sprintf("the line of account %s is already closed", c.Login))
+			return mail.Failf(mail.Conflict, "the line of account %s is already closed", c.Login)
 		case !e.ADSL:
-			return mail.Fail(mail.Conflict, fmt.Sprintf("only ADSL lines can be closed; if account %s has one, run: bsmtpd account set %[1]s --access adsl", c.Login))
+			return mail.Failf(mail.Conflict, "only ADSL lines can be closed; if account %s has one, run: bsmtpd account set %[1]s --access adsl", c.Login)
 		case !cs.IsOverdue(now) && !c.Force:
-			return mail.Fail(mail.Conflict, fmt.Sprintf("the customer is not overdue in case %d; wait for their deadline, or close the line anyway", c.Case)).
+			return mail.Failf(mail.Conflict, "the customer is not overdue in case %d; wait for their deadline, or close the line anyway", c.Case).
 				WithCode(mail.CodeConfirmationRequired)
 		}
 		return e.closeLine(cs, c.By, c.Reason)
@@ -122,7 +121,7 @@ type CloseOverdueLine struct {
 // Apply implements Command.
 func (c CloseOverdueLine) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return update(tx, now, c.Login, func(e *editor) error {
-		notDue := mail.Fail(mail.NotFound, fmt.Sprintf("case %d of account %s is not due for closing the line", c.Case, c.Login))
+		notDue := mail.Failf(mail.NotFound, "case %d of account %s is not due for closing the line", c.Case, c.Login)
 		cs := e.Case(c.Case)
 		if cs == nil {
 			return notDue
@@ -150,7 +149,7 @@ func (c ReopenLine) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return update(tx, now, c.Login, func(e *editor) error {
 		closing := e.ClosingCase()
 		if closing == nil {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("the line of account %s is not closed", c.Login))
+			return mail.Failf(mail.Conflict, "the line of account %s is not closed", c.Login)
 		}
 		closing.assign(now, false)
 		e.restartCustomerDeadlines()

@@ -1,7 +1,6 @@
 package port25
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -111,7 +110,7 @@ func (c RequestException) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 				}
 				return nil
 			}
-			return mail.Fail(mail.Exists, fmt.Sprintf("an exception for %s already exists (state %s, category %s)", c.Address, x.State, x.Category))
+			return mail.Failf(mail.Exists, "an exception for %s already exists (state %s, category %s)", c.Address, x.State, x.Category)
 		}
 		if err := e.reserveException(c.Address, c.Category); err != nil {
 			return err
@@ -126,7 +125,7 @@ func (c RequestException) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 // and, at maxExceptions, the oldest inactive one.
 func (e *editor) reserveException(a netip.Addr, category Category) error {
 	if e.HomeOffice {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s has a home office line, which cannot have port 25 opened; it receives mail through the provider's servers", e.Login))
+		return mail.Failf(mail.Conflict, "account %s has a home office line, which cannot have port 25 opened; it receives mail through the provider's servers", e.Login)
 	}
 	selfManaged := 0
 	for _, x := range e.Exceptions {
@@ -135,7 +134,7 @@ func (e *editor) reserveException(a netip.Addr, category Category) error {
 		}
 	}
 	if category != ThirdParty && selfManaged >= MaxSelfManaged {
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d addresses in the categories %s and %s; withdraw one first", e.Login, selfManaged, Partner, Colocation))
+		return mail.Failf(mail.Limit, "account %s has reached the limit of %d addresses in the categories %s and %s; withdraw one first", e.Login, selfManaged, Partner, Colocation)
 	}
 	e.Exceptions = slices.DeleteFunc(e.Exceptions, func(x Exception) bool { return x.Address == a })
 	if len(e.Exceptions) < maxExceptions {
@@ -143,7 +142,7 @@ func (e *editor) reserveException(a netip.Addr, category Category) error {
 	}
 	i := slices.IndexFunc(e.Exceptions, func(x Exception) bool { return !x.isActive() })
 	if i < 0 {
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d exceptions; withdraw one first", e.Login, maxExceptions))
+		return mail.Failf(mail.Limit, "account %s has reached the limit of %d exceptions; withdraw one first", e.Login, maxExceptions)
 	}
 	e.Exceptions = slices.Delete(e.Exceptions, i, i+1)
 	return nil
@@ -182,9 +181,9 @@ func (c DecideException) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		x := e.Exception(c.Address)
 		switch {
 		case x == nil:
-			return mail.Fail(mail.NotFound, fmt.Sprintf("account %s has not requested an exception for %s; first run: bsmtpd port25 request %[1]s %[2]s", c.Login, c.Address))
+			return mail.Failf(mail.NotFound, "account %s has not requested an exception for %s; first run: bsmtpd port25 request %[1]s %[2]s", c.Login, c.Address)
 		case x.State != transition.from:
-			return mail.Fail(mail.Conflict, fmt.Sprintf("the exception for %s is in state %s; it must be in state %s to be %s", c.Address, x.State, transition.from, c.To))
+			return mail.Failf(mail.Conflict, "the exception for %s is in state %s; it must be in state %s to be %s", c.Address, x.State, transition.from, c.To)
 		case c.To == Granted:
 			if err := e.checkOwned(c.Address); err != nil {
 				return err
@@ -214,7 +213,7 @@ func (c SetHomeOffice) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 			return nil
 		}
 		if x := find(e.Exceptions, (*Exception).isActive); x != nil {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("a home office line cannot have exceptions, and there is one for %s (state %s); refuse or withdraw it first", x.Address, x.State))
+			return mail.Failf(mail.Conflict, "a home office line cannot have exceptions, and there is one for %s (state %s); refuse or withdraw it first", x.Address, x.State)
 		}
 		e.HomeOffice = c.HomeOffice
 		return e.audit(c.By, "line", map[string]any{"home": c.HomeOffice}, "")

@@ -2,7 +2,6 @@ package port25
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -101,7 +100,7 @@ func (c RecordCoA) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return update(tx, now, c.Login, func(e *editor) error {
 		f := &e.Filter
 		if f.Since == 0 || f.On != c.On || f.Since != c.Since {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("the port 25 filter of account %s was changed concurrently", c.Login))
+			return mail.Failf(mail.NotFound, "the port 25 filter of account %s was changed concurrently", c.Login)
 		}
 		c.CoA.At, c.CoA.Failure = now, c.CoA.Failure[:min(len(c.CoA.Failure), MaxReasonBytes)]
 		f.Results = slices.DeleteFunc(f.Results, func(r CoAResult) bool { return r.NAS == c.CoA.NAS && r.Session == c.CoA.Session })

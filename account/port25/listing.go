@@ -2,7 +2,6 @@ package port25
 
 import (
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -60,7 +59,7 @@ func (c RecordListings) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 			return nil
 		}
 		if len(e.Listings)+len(lists) > maxListings {
-			return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d open relay listings", c.Login, maxListings))
+			return mail.Failf(mail.Limit, "account %s has reached the limit of %d open relay listings", c.Login, maxListings)
 		}
 		for _, list := range lists {
 			e.Listings = append(e.Listings, Listing{c.Address, list})

@@ -1,7 +1,6 @@
 package port25
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -74,7 +73,7 @@ func (c MarkNotified) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return update(tx, now, c.Login, func(e *editor) error {
 		i := slices.IndexFunc(e.PendingNotices, func(n Notice) bool { return n.Number == c.Number })
 		if i < 0 {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("notification %d for account %s is not pending", c.Number, c.Login))
+			return mail.Failf(mail.NotFound, "notification %d for account %s is not pending", c.Number, c.Login)
 		}
 		e.PendingNotices = slices.Delete(e.PendingNotices, i, i+1)
 		return nil

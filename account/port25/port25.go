@@ -9,7 +9,6 @@ package port25
 
 import (
 	"encoding/json"
-	"fmt"
 	"net/netip"
 	"strings"
 	"time"
@@ -122,7 +121,7 @@ func update(tx kv.Tx, now mail.Time, login mail.Login, fn func(*editor) error) (
 func (e *editor) checkOwned(a netip.Addr) error {
 	owns, err := Reader{e.tx}.Owns(e.Login, a)
 	if err == nil && !owns {
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("address %s is neither a fixed address of account %s nor one of its registered servers; the provider must add it first", a, e.Login))
+		err = mail.Failf(mail.Invalid, "address %s is neither a fixed address of account %s nor one of its registered servers; the provider must add it first", a, e.Login)
 	}
 	return err
 }
@@ -145,7 +144,7 @@ func checkText(name, text string, limit int) error {
 	case strings.TrimSpace(text) == "":
 		return mail.Fail(mail.Invalid, name+": must not be empty")
 	case len(text) > limit:
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%s: too long: %d bytes (limit %d)", name, len(text), limit))
+		return mail.Failf(mail.Invalid, "%s: too long: %d bytes (limit %d)", name, len(text), limit)
 	}
 	return nil
 }

@@ -1,7 +1,6 @@
 package port25
 
 import (
-	"fmt"
 	"net/netip"
 
 	"bsmtpd/internal/kv"
@@ -42,9 +41,9 @@ func (x *Exception) AwaitsCustomer() bool {
 func (e *editor) requireUndecided(a netip.Addr) (*Exception, error) {
 	switch x := e.Exception(a); {
 	case x == nil:
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has not requested an exception for %s", e.Login, a))
+		return nil, mail.Failf(mail.NotFound, "account %s has not requested an exception for %s", e.Login, a)
 	case x.State != Requested:
-		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("the request for %s has already been decided (state %s)", a, x.State))
+		return nil, mail.Failf(mail.Conflict, "the request for %s has already been decided (state %s)", a, x.State)
 	default:
 		return x, nil
 	}
@@ -72,7 +71,7 @@ func (c AskQuestion) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		case x.AwaitsCustomer():
 			x.Questions = x.Questions[:len(x.Questions)-1]
 		case len(x.Questions) >= maxQuestions:
-			return mail.Fail(mail.Limit, fmt.Sprintf("the request for %s has reached the limit of %d questions; grant or refuse it", c.Address, maxQuestions))
+			return mail.Failf(mail.Limit, "the request for %s has reached the limit of %d questions; grant or refuse it", c.Address, maxQuestions)
 		}
 		x.Questions, x.RemindAt = append(x.Questions, Question{Text: c.Text, AskedAt: now, AskedBy: c.By}), 0
 		e.queueNotice(Notice{Kind: NoticeQuestion, Address: c.Address})
@@ -103,7 +102,7 @@ func (c AnswerQuestion) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 			return nil
 		}
 		if !x.AwaitsCustomer() {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("the request for %s has no unanswered question; it is waiting for the provider's decision", c.Address))
+			return mail.Failf(mail.Conflict, "the request for %s has no unanswered question; it is waiting for the provider's decision", c.Address)
 		}
 		return e.answerQuestion(x, c.Text, c.By)
 	})

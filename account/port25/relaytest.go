@@ -3,7 +3,6 @@ package port25
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -186,7 +185,7 @@ func (c RequestTest) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		case closesCase == 0 || t.ClosesCase == closesCase:
 			return nil
 		default:
-			return mail.Fail(mail.Conflict, fmt.Sprintf("a test of %s is in progress; try again when it has finished, which takes at most an hour", c.Address))
+			return mail.Failf(mail.Conflict, "a test of %s is in progress; try again when it has finished, which takes at most an hour", c.Address)
 		}
 		if t, err = e.queueTest(c.Address, CauseRequest, c.By); err != nil {
 			return err
@@ -194,7 +193,7 @@ func (c RequestTest) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		t.ClosesCase = closesCase
 		if c.ByCustomer {
 			if t.countRequest(now); t.Requests > maxDailyRequests {
-				return mail.Fail(mail.Limit, fmt.Sprintf("%s has been tested %d times within a day; try again tomorrow, or contact the help desk", c.Address, maxDailyRequests))
+				return mail.Failf(mail.Limit, "%s has been tested %d times within a day; try again tomorrow, or contact the help desk", c.Address, maxDailyRequests)
 			}
 		}
 		return e.audit(c.By, "test", map[string]any{"address": c.Address, "queue emptied": c.QueueEmptied}, "")
@@ -230,7 +229,7 @@ func (c StartTest) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 			}
 		}
 		if t == nil || t.Stage != StageQueued {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("no test of %s has been requested", c.Address))
+			return mail.Failf(mail.NotFound, "no test of %s has been requested", c.Address)
 		}
 		if e.result.Proceed, err = (Reader{tx}).Owns(c.Login, c.Address); err != nil {
 			return err
@@ -277,7 +276,7 @@ func (c ReportTest) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	}
 	return updateByToken(tx, now, c.Token, func(e *editor, t *RelayTest) error {
 		if !t.InSession {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("the test of %s has finished", t.Address))
+			return mail.Failf(mail.NotFound, "the test of %s has finished", t.Address)
 		}
 		t.AcceptedForms, t.Inconclusive, t.Blocklists = c.AcceptedForms, c.Inconclusive, c.Blocklists[:min(len(c.Blocklists), maxBlocklists)]
 		if err := tx.Set(transcriptKey(e.Login, t.Address), kv.Encode(c.Transcript)); err != nil {
@@ -342,7 +341,7 @@ func (c ConfirmRelay) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 			return err
 		}
 		if t.RelayedForm != 0 || !owns || c.Form < 1 || c.Form > MaxForms {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("this test message does not change the result for %s", t.Address))
+			return mail.Failf(mail.NotFound, "this test message does not change the result for %s", t.Address)
 		}
 		t.Stage, t.Since, t.RelayedForm = StageOpen, now, c.Form
 		cs := e.ensureCase(t.Address)

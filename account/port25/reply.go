@@ -2,7 +2,6 @@ package port25
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 
 	"bsmtpd/internal/kv"
@@ -57,7 +56,7 @@ func (c SetReplyAddress) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return update(tx, now, c.Login, func(e *editor) error {
 		cs := e.Case(c.Case)
 		if cs == nil {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no case %d", c.Login, c.Case))
+			return mail.Failf(mail.NotFound, "account %s has no case %d", c.Login, c.Case)
 		}
 		if cs.ReplyAddress != "" {
 			return nil

@@ -41,7 +41,7 @@ func (r Reader) read(login mail.Login) (rec *Record, stored bool, err error) {
 		return nil, false, err
 	}
 	if a == nil {
-		return nil, false, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+		return nil, false, mail.Failf(mail.NotFound, "there is no account %s", login)
 	}
 	value, err := r.R.Get(key(recordPrefix, login))
 	if err != nil {

@@ -85,7 +85,7 @@ type StatusChange struct {
 // account does not exist.
 func (c RecordAbuse) Apply(tx kv.Tx, now mail.Time, accountExists func(mail.Login) (bool, error)) ([]StatusChange, error) {
 	if len(c.Observations) > MaxAbuseBatch || len(c.Rejections) > MaxAbuseBatch {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("too many observations in one command: %d and %d (limit %d)", len(c.Observations), len(c.Rejections), MaxAbuseBatch))
+		return nil, mail.Failf(mail.Invalid, "too many observations in one command: %d and %d (limit %d)", len(c.Observations), len(c.Rejections), MaxAbuseBatch)
 	}
 	var out []StatusChange
 	for i := range c.Observations {
@@ -180,7 +180,7 @@ func MarkNotified(tx kv.Tx, c Client, since mail.Time) error {
 		return err
 	}
 	if rep.Since != since || rep.Notified || rep.Status == Safe {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("no notification is pending for server %s (%s)", c, rep.Status))
+		return mail.Failf(mail.NotFound, "no notification is pending for server %s (%s)", c, rep.Status)
 	}
 	rep.Notified = true
 	return tx.Set(clientKey(reputationPrefix, c), kv.Encode(rep))
@@ -217,7 +217,7 @@ func (c SetStatus) ApplyLegacy(tx kv.Tx, now mail.Time) (old Status, err error) 
 
 func (c SetStatus) apply(tx kv.Tx, now mail.Time, keepSuspectSince bool) (old Status, err error) {
 	if c.Status > Unsafe || len(c.Reason) > maxNoteBytes {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("invalid status %d, or the reason is too long: %d bytes (limit %d)", c.Status, len(c.Reason), maxNoteBytes))
+		return 0, mail.Failf(mail.Invalid, "invalid status %d, or the reason is too long: %d bytes (limit %d)", c.Status, len(c.Reason), maxNoteBytes)
 	}
 	rep, profile, err := loadReputation(tx, c.Client)
 	if err != nil {

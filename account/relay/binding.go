@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -45,7 +44,7 @@ func (c *PutForward) Bind(dir directory.Reader, now mail.Time, resume ...mail.Ad
 func (f *Forward) NeedsResume(dir directory.Reader, to mail.Address) (bool, error) {
 	i := slices.IndexFunc(f.To, func(a mail.Address) bool { return NormalizeAddress(a) == to })
 	if i < 0 {
-		return false, mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a destination of this forward; add it instead", to))
+		return false, mail.Failf(mail.Invalid, "%s is not a destination of this forward; add it instead", to)
 	}
 	d, err := dir.Lookup(to)
 	if err != nil {
@@ -63,11 +62,11 @@ func (f *Forward) NeedsResume(dir directory.Reader, to mail.Address) (bool, erro
 	needsRecipient := f.Group || h.current.InMailbox() || h.current.Kind == directory.NoSuchMailbox
 	switch {
 	case f.Group && !f.IsOwn(d):
-		return false, mail.Fail(mail.Invalid, fmt.Sprintf("%s cannot be a member, because it has left account %s", to, f.Login))
+		return false, mail.Failf(mail.Invalid, "%s cannot be a member, because it has left account %s", to, f.Login)
 	case !state.isRemoved:
 		return false, nil
 	case needsRecipient && !hasRecipient:
-		return false, mail.Fail(mail.Invalid, fmt.Sprintf("no mailbox has the address %s; recover or add its mailbox first", to))
+		return false, mail.Failf(mail.Invalid, "no mailbox has the address %s; recover or add its mailbox first", to)
 	}
 	return true, nil
 }

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"fmt"
 	"iter"
 	"strings"
 
@@ -39,7 +38,7 @@ func ClearBurstAlarm(tx kv.Tx, c Client, at mail.Time) error {
 		return err
 	}
 	if alarm == nil || alarm.At != at {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("no burst alarm is pending for server %s", c))
+		return mail.Failf(mail.NotFound, "no burst alarm is pending for server %s", c)
 	}
 	return tx.Delete(key)
 }

@@ -148,12 +148,12 @@ func (c PutDKIM) Apply(tx kv.Tx, now mail.Time) (string, error) {
 		}
 	}
 	if k := d.PendingKey(); k != nil {
-		return "", mail.Fail(mail.Exists, fmt.Sprintf("%s already has a new key that is waiting for its DNS record; see: bsmtpd dkim show %s", c.Domain, c.Domain))
+		return "", mail.Failf(mail.Exists, "%s already has a new key that is waiting for its DNS record; see: bsmtpd dkim show %s", c.Domain, c.Domain)
 	}
 	d.Keys = slices.DeleteFunc(d.Keys, func(k DKIMKey) bool { return k.RetainUntil != 0 && k.RetainUntil <= now })
 	if len(d.Keys) == len(selectors) {
-		return "", mail.Fail(mail.Conflict, fmt.Sprintf("mail signed with key %s of %s may be in transit until %s; create the new key after that, or remove the old one: bsmtpd dkim remove %s %s",
-			d.Keys[1].Selector, c.Domain, d.Keys[1].RetainUntil.Std().UTC().Format("2006-01-02 15:04 UTC"), c.Domain, d.Keys[1].Selector))
+		return "", mail.Failf(mail.Conflict, "mail signed with key %s of %s may be in transit until %s; create the new key after that, or remove the old one: bsmtpd dkim remove %s %s",
+			d.Keys[1].Selector, c.Domain, d.Keys[1].RetainUntil.Std().UTC().Format("2006-01-02 15:04 UTC"), c.Domain, d.Keys[1].Selector)
 	}
 	k := DKIMKey{Selector: selectors[0], RSA: c.RSA, Ed25519: c.Ed25519, Added: now, By: c.By}
 	if c.Selector != "" {
@@ -170,10 +170,10 @@ func (c PutDKIM) checkImport(d *DKIM) error {
 	if k := d.find(func(k *DKIMKey) bool {
 		return k.Selector == c.Selector || len(k.Ed25519) > 0 && k.Ed25519Selector() == c.Selector
 	}); k != nil {
-		return mail.Fail(mail.Exists, fmt.Sprintf("%s already has a key with the selector %s; to replace it, first run: bsmtpd dkim remove %s %s", c.Domain, c.Selector, c.Domain, k.Selector))
+		return mail.Failf(mail.Exists, "%s already has a key with the selector %s; to replace it, first run: bsmtpd dkim remove %s %s", c.Domain, c.Selector, c.Domain, k.Selector)
 	}
 	if k := d.PendingKey(); k != nil {
-		return mail.Fail(mail.Exists, fmt.Sprintf("key %s of %s is waiting for its DNS record; to import another key, first run: bsmtpd dkim remove %s %s", k.Selector, c.Domain, c.Domain, k.Selector))
+		return mail.Failf(mail.Exists, "key %s of %s is waiting for its DNS record; to import another key, first run: bsmtpd dkim remove %s %s", k.Selector, c.Domain, c.Domain, k.Selector)
 	}
 	return nil
 }
@@ -224,14 +224,14 @@ func (c ChangeDKIM) Apply(tx kv.Tx, now mail.Time, queueLifetime time.Duration) 
 	})
 	switch {
 	case k == nil:
-		return false, mail.Fail(mail.NotFound, fmt.Sprintf("%s has no key %s; see bsmtpd dkim show %s", c.Domain, c.Selector, c.Domain))
+		return false, mail.Failf(mail.NotFound, "%s has no key %s; see bsmtpd dkim show %s", c.Domain, c.Selector, c.Domain)
 	case c.Remove:
 		d.Keys = slices.DeleteFunc(d.Keys, func(o DKIMKey) bool { return o.Selector == c.Selector })
 		if len(d.Keys) == 0 {
 			return true, tx.Delete(dkimKey(c.Login, c.Domain))
 		}
 	case k.RetainUntil != 0:
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("a newer key of %s has replaced %s; to create another, run: bsmtpd dkim add %s", c.Domain, c.Selector, c.Domain))
+		return false, mail.Failf(mail.Conflict, "a newer key of %s has replaced %s; to create another, run: bsmtpd dkim add %s", c.Domain, c.Selector, c.Domain)
 	case k.ActiveSince != 0:
 		return false, nil
 	default:

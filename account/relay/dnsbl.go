@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"fmt"
 	"iter"
 	"net/netip"
 	"slices"
@@ -59,12 +58,12 @@ type RecordListings struct {
 func (c RecordListings) Apply(tx kv.Tx, now mail.Time) (notify bool, err error) {
 	client := Client{c.Login, c.Name}
 	if len(c.Lists) > maxLists {
-		return false, mail.Fail(mail.Invalid, fmt.Sprintf("too many DNSBLs: %d (limit %d)", len(c.Lists), maxLists))
+		return false, mail.Failf(mail.Invalid, "too many DNSBLs: %d (limit %d)", len(c.Lists), maxLists)
 	}
 	if row, err := tx.Get(serverKey(client)); err != nil {
 		return false, err
 	} else if row == nil {
-		return false, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no server %s", c.Login, c.Name))
+		return false, mail.Failf(mail.NotFound, "account %s has no server %s", c.Login, c.Name)
 	}
 	old, err := Reader{tx}.Listing(client)
 	if err != nil {
@@ -72,7 +71,7 @@ func (c RecordListings) Apply(tx kv.Tx, now mail.Time) (notify bool, err error) 
 	}
 	changed, notify := old.Diff(c.Lists, now)
 	if !changed {
-		return false, mail.Fail(mail.NotFound, fmt.Sprintf("the DNSBL listings of server %s are unchanged", client))
+		return false, mail.Failf(mail.NotFound, "the DNSBL listings of server %s are unchanged", client)
 	}
 	updated := Listing{Lists: c.Lists, NotifiedAt: now}
 	if !notify && old != nil {

@@ -2,7 +2,6 @@ package relay
 
 import (
 	"bytes"
-	"fmt"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -54,7 +53,7 @@ func (r Reader) ExpiredKeys(after []byte, now mail.Time, scanLimit int) (expired
 // Apply deletes the expired records and returns their number.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	if len(c.Keys) > MaxExpire {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d records at once (limit %d)", len(c.Keys), MaxExpire))
+		return 0, mail.Failf(mail.Invalid, "cannot expire %d records at once (limit %d)", len(c.Keys), MaxExpire)
 	}
 	cutoff, n := expiryCutoffAt(now), 0
 	for _, key := range c.Keys {

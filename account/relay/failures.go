@@ -45,7 +45,7 @@ func (RecordFailures) Result() (_ []StatusChange) { return }
 // mail was charged, so it creates no records for a removed account.
 func (c RecordFailures) Apply(tx kv.Tx, now mail.Time) (changes []StatusChange, err error) {
 	if len(c.Failures) > MaxFailureBatch {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("too many delivery failures in one command: %d (limit %d)", len(c.Failures), MaxFailureBatch))
+		return nil, mail.Failf(mail.Invalid, "too many delivery failures in one command: %d (limit %d)", len(c.Failures), MaxFailureBatch)
 	}
 	for _, f := range c.Failures {
 		var change *StatusChange

@@ -220,8 +220,8 @@ func (c PutForward) Plan(tx kv.Reader, now mail.Time) (old, updated *Forward, er
 // parseTargets validates c.To and returns it without duplicates.
 func (c *PutForward) parseTargets() ([]mail.Address, error) {
 	if len(c.To) == 0 || len(c.To) > MaxGroupMembers+MaxForwardTargets {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("a forward cannot have %d destinations; specify 1 to %d, and at most %d outside the account",
-			len(c.To), MaxGroupMembers, MaxForwardTargets))
+		return nil, mail.Failf(mail.Invalid, "a forward cannot have %d destinations; specify 1 to %d, and at most %d outside the account",
+			len(c.To), MaxGroupMembers, MaxForwardTargets)
 	}
 	var out []mail.Address
 	for _, s := range c.To {
@@ -230,9 +230,9 @@ func (c *PutForward) parseTargets() ([]mail.Address, error) {
 		case err != nil:
 			return nil, mail.Fail(mail.Invalid, err.Error())
 		case isDomain(to) && !isDomain(c.From):
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: a single address cannot be forwarded to a whole domain", to))
+			return nil, mail.Failf(mail.Invalid, "%s: a single address cannot be forwarded to a whole domain", to)
 		case strings.HasPrefix(string(to.Domain()), "["):
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: cannot forward to an address literal; use a domain name", to))
+			return nil, mail.Failf(mail.Invalid, "%s: cannot forward to an address literal; use a domain name", to)
 		}
 		if !slices.Contains(out, to) {
 			out = append(out, to)
@@ -250,7 +250,7 @@ func forwardSource(dir directory.Reader, login mail.Login, s mail.Address) (mail
 	}
 	a, err := dir.Account(login)
 	if err == nil && a == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+		err = mail.Failf(mail.NotFound, "there is no account %s", login)
 	}
 	if err != nil {
 		return "", err
@@ -262,9 +262,9 @@ func forwardSource(dir directory.Reader, login mail.Login, s mail.Address) (mail
 	case d.Account != nil && d.Holder().Login == login && (d.Kind == directory.Mailbox || d.User != nil):
 		return "", nil
 	case d.Kind != directory.Customer || d.Account.Login != login:
-		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is not an address of account %s", from, login))
+		return "", mail.Failf(mail.NotFound, "%s is not an address of account %s", from, login)
 	case d.Domain.Name != from.Domain(): // a forward is removed and restored with its domain, so it needs one
-		return "", mail.Fail(mail.Invalid, fmt.Sprintf("%s is only accepted as a subdomain of %s; to forward its addresses, add it first: bsmtpd domain add %[1]s --account %[3]s", from.Domain(), d.Domain.Name, login))
+		return "", mail.Failf(mail.Invalid, "%s is only accepted as a subdomain of %s; to forward its addresses, add it first: bsmtpd domain add %[1]s --account %[3]s", from.Domain(), d.Domain.Name, login)
 	}
 	return NormalizeAddress(from), nil
 }
@@ -287,7 +287,7 @@ func lookupDestination(dir directory.Reader, from mail.Address) (directory.Desti
 		return dir.Lookup(from)
 	}
 	if slices.Contains(dir.ProviderDomains, from.Domain()) {
-		return directory.Destination{}, mail.Fail(mail.Invalid, fmt.Sprintf("%s is the provider's domain, which all accounts share; forward individual addresses instead", from))
+		return directory.Destination{}, mail.Failf(mail.Invalid, "%s is the provider's domain, which all accounts share; forward individual addresses instead", from)
 	}
 	return dir.Lookup(wildcardLocalPart + from)
 }
@@ -302,7 +302,7 @@ func (c *PutForward) checkLimit(tx kv.Reader) (err error) {
 		return err
 	}
 	if limit := min(c.MaxForwards, MaxForwards); n >= limit {
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d forwards; remove one first: bsmtpd forward list %s", c.Login, n, c.Login))
+		return mail.Failf(mail.Limit, "account %s has reached the limit of %d forwards; remove one first: bsmtpd forward list %s", c.Login, n, c.Login)
 	}
 	return nil
 }
@@ -320,7 +320,7 @@ func (c RemoveForward) Apply(tx kv.Tx) (*Forward, error) {
 	case err != nil:
 		old = &Forward{Login: c.Login, From: from}
 	case old == nil:
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("mail for %s is not forwarded; see: bsmtpd forward list %s", c.From, c.Login))
+		return nil, mail.Failf(mail.NotFound, "mail for %s is not forwarded; see: bsmtpd forward list %s", c.From, c.Login)
 	}
 	if c.Group && !old.Group {
 		return nil, providerForwardError(c.From)

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -23,16 +22,16 @@ func checkTargetCount(dir directory.Reader, f *Forward) error {
 		return nil
 	}
 	if f.From == "" {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("a mailbox cannot forward to %d destinations; specify 1 to %d",
-			len(f.To), MaxForwardTargets))
+		return mail.Failf(mail.Invalid, "a mailbox cannot forward to %d destinations; specify 1 to %d",
+			len(f.To), MaxForwardTargets)
 	}
 	size, err := countMembers(dir, f.Login, f.Targets(sampleAddress(f.From)))
 	if err != nil {
 		return err
 	}
 	if size.outside > MaxForwardTargets {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("a forward cannot have %d destinations outside account %s; specify at most %d",
-			size.outside, f.Login, MaxForwardTargets))
+		return mail.Failf(mail.Invalid, "a forward cannot have %d destinations outside account %s; specify at most %d",
+			size.outside, f.Login, MaxForwardTargets)
 	}
 	return nil
 }
@@ -126,7 +125,7 @@ type groupSize struct {
 // check returns an error for a limit that s exceeds by more than before did.
 func (s groupSize) check(group mail.Address, before groupSize) error {
 	tooMany := func(limit int, what string) error {
-		return mail.Fail(mail.Limit, fmt.Sprintf("%s would have more than %d %s, including nested groups; remove some", group, limit, what))
+		return mail.Failf(mail.Limit, "%s would have more than %d %s, including nested groups; remove some", group, limit, what)
 	}
 	switch {
 	case s.own > max(before.own, MaxGroupMembers):

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -61,8 +60,8 @@ func checkLoop(x expander, from mail.Address) error {
 }
 
 func loopError(from, repeated mail.Address) error {
-	return mail.Fail(mail.Conflict, fmt.Sprintf("forwarding loop: mail for %s would reach %s twice; "+
-		"change that forward first, or use --keep to keep a local copy", from, repeated)).WithCode(mail.CodeForwardingLoop)
+	return mail.Failf(mail.Conflict, "forwarding loop: mail for %s would reach %s twice; "+
+		"change that forward first, or use --keep to keep a local copy", from, repeated).WithCode(mail.CodeForwardingLoop)
 }
 
 // forwardedLocalParts returns the local parts in a's domain that have their own forward.

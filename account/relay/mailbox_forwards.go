@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -151,8 +150,8 @@ func checkOrphans(dir directory.Reader, old, updated *Forward) error {
 	}
 	for _, to := range old.MissingFrom(rest) {
 		if slices.Contains(updated.To, to) {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("the copies to %s stopped when %s left its mailbox; "+
-				"omit that destination, or remove the forward first to restart them", to, old.From))
+			return mail.Failf(mail.Conflict, "the copies to %s stopped when %s left its mailbox; "+
+				"omit that destination, or remove the forward first to restart them", to, old.From)
 		}
 	}
 	return nil

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"fmt"
 	"time"
 
 	"bsmtpd/mail"
@@ -22,7 +21,7 @@ func MonthOf(now mail.Time) Month {
 // ParseMonth parses a month such as "2026-12".
 func ParseMonth(s string) (Month, error) {
 	if _, err := time.Parse(monthLayout, s); err != nil {
-		return "", mail.Fail(mail.Invalid, fmt.Sprintf("invalid month %q; use the form 2026-12", s))
+		return "", mail.Failf(mail.Invalid, "invalid month %q; use the form 2026-12", s)
 	}
 	return Month(s), nil
 }

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -49,7 +48,7 @@ func (o *GroupOptions) check(dir directory.Reader, old, group *Forward) error {
 		}
 		if d.Account == nil || d.Account.Login != group.Login {
 			const reason = "%s cannot be a member, because it is not an address of account %s; only the provider can forward mail outside"
-			return mail.Fail(mail.Invalid, fmt.Sprintf(reason, to, group.Login))
+			return mail.Failf(mail.Invalid, reason, to, group.Login)
 		}
 	}
 	return nil
@@ -63,7 +62,7 @@ func (o *GroupOptions) checkAddress(dir directory.Reader, address mail.Address) 
 	}
 	inAccountMailbox := d.Domain.Kind == directory.KindMailbox && d.Accepts(address) && !address.IsOffice()
 	if d.IsKnown() || inAccountMailbox {
-		return mail.Fail(mail.Exists, fmt.Sprintf("%s already has a mailbox or a route; choose another address for the group", address))
+		return mail.Failf(mail.Exists, "%s already has a mailbox or a route; choose another address for the group", address)
 	}
 	if o.ByProvider {
 		return nil
@@ -86,6 +85,6 @@ func (o *GroupOptions) checkAddress(dir directory.Reader, address mail.Address) 
 }
 
 func providerForwardError(from mail.Address) error {
-	return mail.Fail(mail.Denied, fmt.Sprintf("%s has a forward that only the provider can change", from)).
+	return mail.Failf(mail.Denied, "%s has a forward that only the provider can change", from).
 		WithCode(mail.CodeProviderOnly)
 }

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"fmt"
 	"iter"
 
 	"bsmtpd/internal/kv"
@@ -29,14 +28,14 @@ func pickupKey(node, name string) []byte {
 // already stored.
 func (p Pickup) Apply(tx kv.Tx) error {
 	if p.Node == "" || p.Name == "" || len(p.Name) > maxPickupNameBytes || len(p.Removed) > MaxRemovedFiles {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("invalid pickup file name %q on node %q, or too many names (%d)", p.Name, p.Node, len(p.Removed)))
+		return mail.Failf(mail.Invalid, "invalid pickup file name %q on node %q, or too many names (%d)", p.Name, p.Node, len(p.Removed))
 	}
 	old, err := tx.Get(pickupKey(p.Node, p.Name))
 	if err != nil {
 		return err
 	}
 	if old != nil {
-		return mail.Fail(mail.Exists, fmt.Sprintf("the message in %s is already stored", p.Name))
+		return mail.Failf(mail.Exists, "the message in %s is already stored", p.Name)
 	}
 	for _, name := range p.Removed {
 		if err := tx.Delete(pickupKey(p.Node, name)); err != nil {

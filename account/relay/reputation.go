@@ -36,7 +36,7 @@ func ParseStatus(s string) (Status, error) {
 	if i := slices.Index(statusNames[:], s); i >= 0 {
 		return Status(i), nil
 	}
-	return 0, mail.Fail(mail.Invalid, fmt.Sprintf("status %q is unknown; use %s", s, strings.Join(statusNames[:], ", ")))
+	return 0, mail.Failf(mail.Invalid, "status %q is unknown; use %s", s, strings.Join(statusNames[:], ", "))
 }
 
 // Actor is the name under which automatic actions appear in records and the audit log: holds on the mail of unsafe

@@ -238,7 +238,7 @@ func (c PutServer) Apply(tx kv.Tx, now mail.Time) (old, updated *Server, err err
 		return nil, nil, mail.Fail(mail.Invalid, err.Error())
 	}
 	if len(c.Note) > maxNoteBytes {
-		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("the note is too long: %d bytes (limit %d)", len(c.Note), maxNoteBytes))
+		return nil, nil, mail.Failf(mail.Invalid, "the note is too long: %d bytes (limit %d)", len(c.Note), maxNoteBytes)
 	}
 	updated = &Server{Login: c.Login, Name: name, Note: c.Note, Added: now, By: c.By}
 	if old, err = (Reader{tx}).Server(updated.Client()); err != nil && !mail.IsUndecodable(err) {
@@ -257,7 +257,7 @@ func (c PutServer) Apply(tx kv.Tx, now mail.Time) (old, updated *Server, err err
 			return nil, nil, err
 		}
 		if known && other.Login != c.Login {
-			return nil, nil, mail.Fail(mail.Exists, fmt.Sprintf("address %s is a server of account %s, and cannot be shared", a, other.Login))
+			return nil, nil, mail.Failf(mail.Exists, "address %s is a server of account %s, and cannot be shared", a, other.Login)
 		}
 		if err := tx.Set(addressKey(a), []byte(c.Login)); err != nil {
 			return nil, nil, err
@@ -276,7 +276,7 @@ func (c *PutServer) checkLimit(tx kv.Tx) (err error) {
 		return err
 	}
 	if limit := min(c.MaxServers, MaxServers); n >= limit {
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d servers; remove one first: bsmtpd relay server list %s", c.Login, n, c.Login))
+		return mail.Failf(mail.Limit, "account %s has reached the limit of %d servers; remove one first: bsmtpd relay server list %s", c.Login, n, c.Login)
 	}
 	return nil
 }
@@ -295,7 +295,7 @@ func (c RemoveServer) Apply(tx kv.Tx) (*Server, error) {
 	case err != nil:
 		old = &Server{Login: c.Login, Name: name}
 	case old == nil:
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no server %s", c.Login, name))
+		return nil, mail.Failf(mail.NotFound, "account %s has no server %s", c.Login, name)
 	}
 	return old, deleteServer(tx, old)
 }

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -229,7 +228,7 @@ func (s SpamRunStep) Apply(tx kv.Tx, now mail.Time) error {
 		recent := slices.DeleteFunc(run.Recent, func(m recentMail) bool { return !m.counts(now) })
 		run = SpamRun{Client: run.Client, Recent: recent, Wanted: run.Wanted}
 	default:
-		return mail.Fail(mail.NotFound, fmt.Sprintf("the spam run of %s has changed", s.Client))
+		return mail.Failf(mail.NotFound, "the spam run of %s has changed", s.Client)
 	}
 	return run.save(tx)
 }

@@ -1,8 +1,6 @@
 package relay
 
 import (
-	"fmt"
-
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -56,7 +54,7 @@ func (c RecordSPFStatus) Apply(tx kv.Tx, now mail.Time) (notify bool, err error)
 	}
 	changed, notify := old.Diff(c.Failing, now)
 	if !changed {
-		return false, mail.Fail(mail.NotFound, fmt.Sprintf("the SPF status of %s is unchanged", c.Domain))
+		return false, mail.Failf(mail.NotFound, "the SPF status of %s is unchanged", c.Domain)
 	}
 	updated := SPFProblem{NotifiedAt: now, Resolved: !c.Failing}
 	if !notify {

@@ -2,7 +2,6 @@ package relay
 
 import (
 	"encoding/binary"
-	"fmt"
 	"strings"
 
 	"bsmtpd/internal/kv"
@@ -26,7 +25,7 @@ func PutSRSSender(tx kv.Tx, now mail.Time, sender, from mail.Address) error {
 	}
 	origin, err := keys.Reverse(sender, now)
 	if err != nil || origin.Token == "" || from == "" || len(from) > srs.MaxAddress {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%q is not a valid SRS address for %q", sender, from))
+		return mail.Failf(mail.Invalid, "%q is not a valid SRS address for %q", sender, from)
 	}
 	if err := tx.Set(srsSenderKey(origin.Day, origin.Token), []byte(from)); err != nil {
 		return err

@@ -63,7 +63,7 @@ func (h *Handler) checkPartner(c endpoint.Caller, name string) error {
 		return err
 	}
 	if user == nil || user.Role != users.Partner {
-		return endpoint.Failf(mail.NotFound, "there is no partner %.80q; see: bsmtpd user list", name)
+		return mail.Failf(mail.NotFound, "there is no partner %.80q; see: bsmtpd user list", name)
 	}
 	return nil
 }

@@ -121,7 +121,7 @@ func (h *Handler) putAccount(ctx context.Context, in *struct {
 	Body  wire.Account
 }) (*endpoint.Response[wire.Put], error) {
 	if !strings.EqualFold(string(in.Body.Login), in.Login) {
-		return nil, endpoint.Failf(mail.Invalid, "account %s in the path does not match %s in the body; the login cannot be changed", in.Login, in.Body.Login)
+		return nil, mail.Failf(mail.Invalid, "account %s in the path does not match %s in the body; the login cannot be changed", in.Login, in.Body.Login)
 	}
 	write := func() (*endpoint.Response[wire.Put], error) {
 		login, _ := mail.ParseLogin(in.Login)       // accountFromWire reports an invalid login

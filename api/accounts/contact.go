@@ -23,7 +23,7 @@ func (h *Handler) checkReachable(ctx context.Context, a mail.Address) error {
 		return nil
 	}
 	if !strings.Contains(domain, ".") {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("address %s: domain %s %s; enter a full address, such as jan@jansen.example", a, domain, wire.NoDot)).
+		return mail.Failf(mail.Invalid, "address %s: domain %s %s; enter a full address, such as jan@jansen.example", a, domain, wire.NoDot).
 			WithCode(mail.CodeDomainWithoutDot)
 	}
 	if dest, err := h.Node.Directory().Lookup(a); err != nil || dest.Kind != directory.Unknown {
@@ -35,7 +35,7 @@ func (h *Handler) checkReachable(ctx context.Context, a mail.Address) error {
 	ctx, cancel := context.WithTimeout(ctx, sending.DomainCheckTimeout)
 	defer cancel()
 	if _, _, err := h.Host.DNS.MX(ctx, domain); errors.Is(err, host.ErrNoName) {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("address %s: %s %s; check for typos and enter an address that can receive mail", a, domain, wire.NoSuchDomain)).
+		return mail.Failf(mail.Invalid, "address %s: %s %s; check for typos and enter an address that can receive mail", a, domain, wire.NoSuchDomain).
 			WithCode(mail.CodeDomainNotInDNS)
 	}
 	return nil

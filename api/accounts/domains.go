@@ -106,7 +106,7 @@ func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 	Body wire.Domain
 }) (*endpoint.Response[wire.Put], error) {
 	if !strings.EqualFold(strings.TrimSuffix(string(in.Body.Name), "."), strings.TrimSuffix(in.Domain, ".")) {
-		return nil, endpoint.Failf(mail.Invalid, "domain %s in the path does not match %s in the body", in.Domain, in.Body.Name)
+		return nil, mail.Failf(mail.Invalid, "domain %s in the path does not match %s in the body", in.Domain, in.Body.Name)
 	}
 	write := func() (*endpoint.Response[wire.Put], error) {
 		w := in.Body
@@ -185,7 +185,7 @@ func patchKind(d *directory.Domain, p *wire.DomainPatch) error {
 			return strings.EqualFold(s, addr) || strings.EqualFold(s+"@"+string(d.Name), addr)
 		}
 		if !slices.ContainsFunc(d.Addresses, matches) {
-			return endpoint.Failf(mail.Invalid, "address %s is not on the list of domain %s", addr, d.Name)
+			return mail.Failf(mail.Invalid, "address %s is not on the list of domain %s", addr, d.Name)
 		}
 		d.Addresses = slices.DeleteFunc(d.Addresses, matches)
 	}
@@ -197,7 +197,7 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 		return nil, err
 	}
 	if slices.Contains(h.Node.Directory().ProviderDomains, d.Name) {
-		return nil, endpoint.Failf(mail.Invalid, "domain %s is a provider domain and cannot belong to an account; its mail is delivered to mailboxes", d.Name)
+		return nil, mail.Failf(mail.Invalid, "domain %s is a provider domain and cannot belong to an account; its mail is delivered to mailboxes", d.Name)
 	}
 	if err := checkSubdomains(&d); err != nil {
 		return nil, err

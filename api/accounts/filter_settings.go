@@ -140,7 +140,7 @@ func checkFilter(scope policy.Scope, settings wire.Filters) error {
 	}
 	for _, s := range policy.AllSettings() {
 		if value := settings[s.Key]; s.AccountOnly && value != "" {
-			return endpoint.Failf(mail.Invalid, "%s is an account setting and cannot be set for domain %s; use: bsmtpd account set %s --%s %s",
+			return mail.Failf(mail.Invalid, "%s is an account setting and cannot be set for domain %s; use: bsmtpd account set %s --%s %s",
 				s.Key, scope.Domain, scope.Login, s.Key, value)
 		}
 	}
@@ -195,7 +195,7 @@ func (h *SettingsHandler) stripProviderOnly(c endpoint.Caller, scope policy.Scop
 			continue
 		}
 		if v != own[setting.Key] && v != current {
-			return nil, endpoint.Failf(mail.Denied, "%s is %s for %s and can only be changed by your provider", setting.Key, current, scope).
+			return nil, mail.Failf(mail.Denied, "%s is %s for %s and can only be changed by your provider", setting.Key, current, scope).
 				WithCode(mail.CodeProviderOnly)
 		}
 		delete(requested, setting.Key)

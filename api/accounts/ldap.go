@@ -86,7 +86,7 @@ func (h *LDAPHandler) put(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if !d.IsPushed() {
-		return nil, endpoint.Failf(mail.Invalid, "domain %s is of kind %s, which has no recipient list", d.Name, displayKind(d))
+		return nil, mail.Failf(mail.Invalid, "domain %s is of kind %s, which has no recipient list", d.Name, displayKind(d))
 	}
 	if err := h.countRequest(ctx, d.Login); err != nil {
 		return nil, err

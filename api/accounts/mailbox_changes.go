@@ -79,11 +79,11 @@ func (h *MailboxHandler) newMailbox(owner *directory.Account, req *wire.AddUserM
 		return nil, err
 	case other == nil:
 	case other.Removed == 0 && other.PrimaryAddress() == addresses[0]:
-		return nil, endpoint.Failf(mail.Exists, "mailbox %s already exists", addresses[0])
+		return nil, mail.Failf(mail.Exists, "mailbox %s already exists", addresses[0])
 	case other.Removed == 0:
-		return nil, endpoint.Failf(mail.Exists, "%s is an alias of mailbox %s; remove it there first", addresses[0], other.PrimaryAddress())
+		return nil, mail.Failf(mail.Exists, "%s is an alias of mailbox %s; remove it there first", addresses[0], other.PrimaryAddress())
 	case !req.New && !req.Convert:
-		return nil, endpoint.Failf(mail.Exists, "a mailbox for %s was removed on %s and still has its mail; for the same user: bsmtpd mailbox recover %[1]s; for another user: bsmtpd mailbox add %[1]s --new",
+		return nil, mail.Failf(mail.Exists, "a mailbox for %s was removed on %s and still has its mail; for the same user: bsmtpd mailbox recover %[1]s; for another user: bsmtpd mailbox add %[1]s --new",
 			addresses[0], other.Removed.Std().Format(time.DateOnly)).WithCode(mail.CodeMailboxRemoved)
 	}
 	m := &directory.Account{Locale: owner.Locale, NoLoginAddress: true}
@@ -180,7 +180,7 @@ func (h *MailboxHandler) remove(ctx context.Context, in *struct {
 	}
 	out, err := h.update(ctx, &in.MailboxPath, func(m *directory.Account) error {
 		if named, err := directory.ParseMailAddresses(mail.Address(in.Mailbox)); err == nil && named[0] != m.PrimaryAddress() {
-			return endpoint.Failf(mail.Invalid, "%s is an alias of %s; to remove only the alias: bsmtpd mailbox set %[2]s --remove-alias %[1]s", named[0], m.PrimaryAddress())
+			return mail.Failf(mail.Invalid, "%s is an alias of %s; to remove only the alias: bsmtpd mailbox set %[2]s --remove-alias %[1]s", named[0], m.PrimaryAddress())
 		}
 		m.Removed = cmp.Or(m.Removed, h.Node.Now())
 		return nil
@@ -210,7 +210,7 @@ func checkAddressesFree(dir directory.Reader, m *directory.Account) error {
 		if other.PrimaryAddress() == address {
 			flags = "--rename ADDRESS " + flags
 		}
-		return endpoint.Failf(mail.Exists, "cannot recover the removed mailbox, because %s now belongs to the mailbox with the login %s; "+
+		return mail.Failf(mail.Exists, "cannot recover the removed mailbox, because %s now belongs to the mailbox with the login %s; "+
 			"remove that mailbox, or free the address: bsmtpd mailbox set %[2]s %s; then: bsmtpd mailbox recover %s", address, other.Login, flags, m.Login)
 	}
 	return nil
@@ -294,7 +294,7 @@ func (h *MailboxHandler) checkMayChange(c endpoint.Caller, old, m *directory.Acc
 			return err
 		}
 		if info.HasPassword || info.Messages > 0 {
-			return endpoint.Failf(mail.Denied, "mailbox %s is in use, so a partner cannot remove it or its aliases; disable it, or ask the customer or the provider", old.PrimaryAddress())
+			return mail.Failf(mail.Denied, "mailbox %s is in use, so a partner cannot remove it or its aliases; disable it, or ask the customer or the provider", old.PrimaryAddress())
 		}
 	}
 	if m.Contact != old.Contact || !slices.Equal(before, after) {
@@ -316,7 +316,7 @@ func (h *MailboxHandler) checkForwards(c endpoint.Caller, old, m *directory.Acco
 			continue
 		}
 		if f.Group {
-			return endpoint.Failf(mail.Exists, "%s is a group, whose mail would go to the mailbox; remove the group first", f.From)
+			return mail.Failf(mail.Exists, "%s is a group, whose mail would go to the mailbox; remove the group first", f.From)
 		}
 		current, currentErr := f.WithoutOrphans(dir)
 		rest, restErr := f.WithoutCopies(dir)
@@ -324,7 +324,7 @@ func (h *MailboxHandler) checkForwards(c endpoint.Caller, old, m *directory.Acco
 			return err
 		}
 		if c.Partner != "" && current != nil && !current.SameSettings(rest) {
-			return endpoint.Failf(mail.Denied, "the provider forwards copies of the mail for %s, so a partner cannot give it a mailbox; "+
+			return mail.Failf(mail.Denied, "the provider forwards copies of the mail for %s, so a partner cannot give it a mailbox; "+
 				"ask the customer or the provider", f.From)
 		}
 	}

@@ -52,7 +52,7 @@ type MailboxPath struct {
 func (h *MailboxHandler) owner(login mail.Login) (*directory.Account, error) {
 	a, err := endpoint.LookupAccount(h.Node.Directory(), login)
 	if err == nil && a.IsMailbox() {
-		return nil, endpoint.Failf(mail.NotFound, "%s is the mailbox %s, not an account", a.Login, a.PrimaryAddress())
+		return nil, mail.Failf(mail.NotFound, "%s is the mailbox %s, not an account", a.Login, a.PrimaryAddress())
 	}
 	return a, err
 }
@@ -77,7 +77,7 @@ func (h *MailboxHandler) lookup(in *MailboxPath) (owner, m *directory.Account, e
 		}
 	}
 	if m == nil && err == nil {
-		err = endpoint.Failf(mail.NotFound, "account %s has no mailbox %s", owner.Login, in.Mailbox)
+		err = mail.Failf(mail.NotFound, "account %s has no mailbox %s", owner.Login, in.Mailbox)
 	}
 	return owner, m, err
 }

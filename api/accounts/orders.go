@@ -60,14 +60,14 @@ func (h *Handler) placeOrder(ctx context.Context, in *struct {
 	offers := h.offersFor(acct)
 	i := slices.IndexFunc(offers, func(o wire.Offer) bool { return o.Name == in.Body.Name })
 	if i < 0 {
-		return nil, endpoint.Failf(mail.NotFound, "%q is not offered", in.Body.Name)
+		return nil, mail.Failf(mail.NotFound, "%q is not offered", in.Body.Name)
 	}
 	o := offers[i]
 	switch {
 	case o.Has:
 		return nil, nil // a repeated order is not charged again
 	case in.Body.Price != o.Price && (o.PriceNL == "" || in.Body.Price != o.PriceNL):
-		return nil, endpoint.Failf(mail.Conflict, "the price of %s has changed to %s; the order was not placed", o.Name, o.Price)
+		return nil, mail.Failf(mail.Conflict, "the price of %s has changed to %s; the order was not placed", o.Name, o.Price)
 	}
 	version := acct.Version
 	_, limits := h.Node.Settings()

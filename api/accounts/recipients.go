@@ -165,7 +165,7 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain mail.Dom
 		return nil, err
 	}
 	if d.Kind == directory.KindMailbox && len(add) > 0 { // adding it here would not make the address receive mail
-		return nil, endpoint.Failf(mail.Invalid, "domain %s is a mailbox domain with its own address list; use: bsmtpd domain set %[1]s --add-address NAME", d.Name)
+		return nil, mail.Failf(mail.Invalid, "domain %s is a mailbox domain with its own address list; use: bsmtpd domain set %[1]s --add-address NAME", d.Name)
 	}
 	for _, part := range []struct {
 		dst *[]string
@@ -174,7 +174,7 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain mail.Dom
 		for _, a := range part.src {
 			local, err := parseLocalPart(a, d.Name)
 			if err == nil && local == "*" && part.dst == &c.Add {
-				err = endpoint.Failf(mail.Invalid, "the wildcard %s@%s is not allowed in a recipient list; list each address, or use no list to verify recipients with the customer's server", local, d.Name)
+				err = mail.Failf(mail.Invalid, "the wildcard %s@%s is not allowed in a recipient list; list each address, or use no list to verify recipients with the customer's server", local, d.Name)
 			}
 			if err != nil {
 				return nil, err
@@ -238,7 +238,7 @@ func parseLocalPart(text string, domain mail.Domain) (string, error) {
 		return "", endpoint.Invalid(err)
 	}
 	if a.Domain() != domain {
-		return "", endpoint.Failf(mail.Invalid, "%s is not an address in domain %s", a, domain)
+		return "", mail.Failf(mail.Invalid, "%s is not an address in domain %s", a, domain)
 	}
 	return learned.LocalPart(a), nil
 }

@@ -153,7 +153,7 @@ func passwordWarning(kind, name string, route, fallback nexthop.Route) (warning 
 // The check is not part of the replicated command, because the Public Suffix List differs between builds.
 func checkSubdomains(d *directory.Domain) error {
 	if d.Subdomains && idn.IsPublicSuffix(string(d.Name)) {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a public suffix, so its subdomains belong to others and cannot be accepted", d.Name))
+		return mail.Failf(mail.Invalid, "domain %s is a public suffix, so its subdomains belong to others and cannot be accepted", d.Name)
 	}
 	return nil
 }

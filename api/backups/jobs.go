@@ -56,7 +56,7 @@ func (t *jobTable) add(job runningJob) (id string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.jobs) >= maxJobs {
-		return "", endpoint.Failf(mail.Limit, "%d backup jobs are already running on this node; wait for one to finish", maxJobs)
+		return "", mail.Failf(mail.Limit, "%d backup jobs are already running on this node; wait for one to finish", maxJobs)
 	}
 	if t.jobs == nil {
 		t.jobs = map[string]runningJob{}
@@ -79,7 +79,7 @@ func (t *jobTable) find(ctx context.Context, id string) (runningJob, error) {
 	defer t.mu.Unlock()
 	job, ok := t.jobs[id]
 	if !ok || job.owner != endpoint.CallerOf(ctx).Name {
-		return runningJob{}, endpoint.Failf(mail.NotFound, "backup job %s is not running on this node", id)
+		return runningJob{}, mail.Failf(mail.NotFound, "backup job %s is not running on this node", id)
 	}
 	return job, nil
 }
@@ -170,7 +170,7 @@ func (h *Handler) exchange(ctx context.Context, in *JobPath) (*huma.StreamRespon
 		return nil, err
 	}
 	if job.store == nil {
-		return nil, endpoint.Failf(mail.Invalid, "backup job %s uses the configured repository", in.Job)
+		return nil, mail.Failf(mail.Invalid, "backup job %s uses the configured repository", in.Job)
 	}
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
 		hctx.SetHeader("Content-Type", "application/octet-stream")

@@ -33,7 +33,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer, onProgress func(done, 
 	total, ofTotal := int64(-1), ""
 	if result.Encrypted = resp.Header.Get(wire.BackupEncrypted) != ""; !result.Encrypted {
 		if total, err = strconv.ParseInt(resp.Header.Get(wire.BackupBytes), 10, 64); err != nil || total < 0 {
-			return result, mail.Fail(mail.Other, fmt.Sprintf("%s did not report the backup size; it may be running a different version", c.serverName))
+			return result, mail.Failf(mail.Other, "%s did not report the backup size; it may be running a different version", c.serverName)
 		}
 		ofTotal = fmt.Sprintf(" of %d", total)
 	}
@@ -45,11 +45,11 @@ func (c *Client) Backup(ctx context.Context, w io.Writer, onProgress func(done, 
 	case out.err != nil:
 		return result, fmt.Errorf("write the backup: %w", out.err)
 	case err != nil:
-		return result, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the backup from %s was interrupted after %d%s bytes: %w; the server's log may name the cause", c.serverName, result.Bytes, ofTotal, err)}
+		return result, mail.Failf(mail.Unavailable, "the backup from %s was interrupted after %d%s bytes: %w; the server's log may name the cause", c.serverName, result.Bytes, ofTotal, err)
 	case total >= 0 && result.Bytes != total || result.SHA256 == "":
-		return result, mail.Fail(mail.Unavailable, fmt.Sprintf("the backup from %s was interrupted after %d%s bytes", c.serverName, result.Bytes, ofTotal))
+		return result, mail.Failf(mail.Unavailable, "the backup from %s was interrupted after %d%s bytes", c.serverName, result.Bytes, ofTotal)
 	case result.SHA256 != hex.EncodeToString(sum.Sum(nil)):
-		return result, mail.Fail(mail.Broken, fmt.Sprintf("the backup from %s was corrupted in transit (checksum mismatch); run the backup again", c.serverName))
+		return result, mail.Failf(mail.Broken, "the backup from %s was corrupted in transit (checksum mismatch); run the backup again", c.serverName)
 	}
 	return result, nil
 }

@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -64,7 +63,7 @@ func (c *Client) runBackupJob(ctx context.Context, path string, request any, onE
 			return err
 		}
 	}
-	return mail.Fail(mail.Unavailable, fmt.Sprintf("the response from %s ended before the job was complete", c.serverName))
+	return mail.Failf(mail.Unavailable, "the response from %s ended before the job was complete", c.serverName)
 }
 
 // ExchangeBackupStore sends one message of the protocol by which a client serves a repository to a job, and returns

@@ -87,10 +87,10 @@ func SecureURL(n host.Net, server, token string, sec Security) (*Client, error) 
 	}
 	u, err := url.Parse(server)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("invalid server URL %q; use a URL such as http://127.0.0.1:8025", server))
+		return nil, mail.Failf(mail.Invalid, "invalid server URL %q; use a URL such as http://127.0.0.1:8025", server)
 	}
 	if token != "" && u.Scheme == "http" && !sec.PlainToken && !isLoopback(u.Hostname()) {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the token would be sent to %s unencrypted; use https://%s, or --plain-token to allow this", u.Host, u.Host))
+		return nil, mail.Failf(mail.Invalid, "the token would be sent to %s unencrypted; use https://%s, or --plain-token to allow this", u.Host, u.Host)
 	}
 	tr := &http.Transport{DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return n.Dial(ctx, network, netip.Addr{}, addr)
@@ -226,7 +226,7 @@ func (c *Client) unreachableError(err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
 	}
-	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("cannot reach a node at %s: %w", c.serverName, err)}
+	return mail.Failf(mail.Unavailable, "cannot reach a node at %s: %w", c.serverName, err)
 }
 
 // responseError converts an error response to a *mail.Error.
@@ -234,7 +234,7 @@ func responseError(resp *http.Response) error {
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, maxProblemBytes))
 	var p wire.Problem
 	if json.Unmarshal(b, &p) != nil || p.Detail == "" {
-		return mail.Fail(wire.KindOf(resp.StatusCode), fmt.Sprintf("the server returned %s: %.200s", resp.Status, strings.TrimSpace(string(b))))
+		return mail.Failf(wire.KindOf(resp.StatusCode), "the server returned %s: %.200s", resp.Status, strings.TrimSpace(string(b)))
 	}
 	if p.Code == "" { // the source of a move must not take a running destination of any release for a proxy
 		p.Code = mail.Code(p.Kind)
@@ -294,7 +294,7 @@ func (c *Client) callInto(ctx context.Context, method, path string, query url.Va
 		return nil
 	}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponseBytes)).Decode(out); err != nil && !errors.Is(err, io.EOF) {
-		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the response from %s is truncated or is not JSON: %w", c.serverName, err)}
+		return mail.Failf(mail.Unavailable, "the response from %s is truncated or is not JSON: %w", c.serverName, err)
 	}
 	return nil
 }
@@ -316,7 +316,7 @@ func decodeLines[T any](c *Client, seq iter.Seq2[[]byte, error]) iter.Seq2[T, er
 			var v, zero T
 			if err == nil {
 				if derr := json.Unmarshal(line, &v); derr != nil {
-					err = &mail.Error{Kind: mail.Other, Err: fmt.Errorf("cannot decode the response from %s: %w; it may be running a different version", c.serverName, derr)}
+					err = mail.Failf(mail.Other, "cannot decode the response from %s: %w; it may be running a different version", c.serverName, derr)
 				}
 			}
 			if err != nil {
@@ -380,7 +380,7 @@ func (c *Client) callWithProgress(ctx context.Context, path string, query url.Va
 		}
 	}
 	if !last.Final {
-		return last, mail.Fail(mail.Unavailable, fmt.Sprintf("the response from %s was interrupted after %d of %d items; the rest may not have been processed", c.serverName, last.Done, last.Seen))
+		return last, mail.Failf(mail.Unavailable, "the response from %s was interrupted after %d of %d items; the rest may not have been processed", c.serverName, last.Done, last.Seen)
 	}
 	return last, nil
 }

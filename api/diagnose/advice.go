@@ -98,7 +98,7 @@ func (h *AdviceHandler) advise(ctx context.Context, in *adviceRequest) (*endpoin
 	// IPs are fixed.
 	mailboxOnly := needsNoServer(h.Node.Directory(), acct, domains) && (len(domains) > 0 || len(unbound) > 0)
 	if err == nil && len(unbound) > 0 && !mailboxOnly {
-		err = endpoint.Failf(mail.Conflict, "customers cannot allowlist node %s because it has no fixed source IP; set delivery.source_addresses on that node first, or delivery.public_addresses behind NAT", strings.Join(unbound, ", "))
+		err = mail.Failf(mail.Conflict, "customers cannot allowlist node %s because it has no fixed source IP; set delivery.source_addresses on that node first, or delivery.public_addresses behind NAT", strings.Join(unbound, ", "))
 	}
 	if err != nil {
 		return nil, err

@@ -136,7 +136,7 @@ func (e *outboundExplainer) resolveAccount() (mail.Login, error) {
 		login, err = e.h.Node.Directory().Customer(login)
 	}
 	if err == nil && login == "" {
-		err = endpoint.Failf(mail.NotFound, "%q does not match an account, a customer's domain, address or server, or a queued outbound message%s", e.subject, e.notFoundHint())
+		err = mail.Failf(mail.NotFound, "%q does not match an account, a customer's domain, address or server, or a queued outbound message%s", e.subject, e.notFoundHint())
 	}
 	if c.Account != "" && (err != nil || !c.CanSee(login)) {
 		return "", c.NotFoundError()

@@ -26,7 +26,7 @@ func (h *RouteHandler) checkRemoteDomain(ctx context.Context, in *struct {
 	}
 	if record, err := h.Node.Directory().DomainFor(d); err != nil || record != nil {
 		if err == nil {
-			err = endpoint.Failf(mail.Invalid, "domain %s belongs to a customer; use \"bsmtpd account explain %s\" to check the customer's server", d, record.Login)
+			err = mail.Failf(mail.Invalid, "domain %s belongs to a customer; use \"bsmtpd account explain %s\" to check the customer's server", d, record.Login)
 		}
 		return nil, err
 	}

@@ -254,7 +254,7 @@ func (r *routeTestLimiter) acquire(login mail.Login, now time.Time) (release fun
 	window, known := r.byLogin[login]
 	switch {
 	case window.count >= MaxRouteTestsPerHour:
-		return nil, endpoint.Failf(mail.Limit, "account %s has reached the limit of %d route tests per hour; try again in %s", login, MaxRouteTestsPerHour, formatAge(time.Hour-now.Sub(window.start)))
+		return nil, mail.Failf(mail.Limit, "account %s has reached the limit of %d route tests per hour; try again in %s", login, MaxRouteTestsPerHour, formatAge(time.Hour-now.Sub(window.start)))
 	case r.running >= maxConcurrentRouteTests || !known && len(r.byLogin) >= maxRouteTestAccounts:
 		return nil, mail.Fail(mail.Limit, "too many route tests are running; try again in a minute")
 	case !known:

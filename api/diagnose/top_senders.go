@@ -38,7 +38,7 @@ func (h *SenderHandler) listTopSenders(ctx context.Context, in *struct {
 		r.since = mail.At(in.Since)
 	}
 	if r.since >= now {
-		return nil, endpoint.Failf(mail.Invalid, "since %s is not in the past", in.Since.Format(time.RFC3339))
+		return nil, mail.Failf(mail.Invalid, "since %s is not in the past", in.Since.Format(time.RFC3339))
 	}
 	if err := cmp.Or(r.countHistory(ctx, history.Outbound), r.countHistory(ctx, history.Inbound), r.countHeld()); err != nil {
 		return nil, err

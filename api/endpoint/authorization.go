@@ -275,5 +275,5 @@ func (c Caller) CanSee(login mail.Login) bool {
 
 // NotFoundError returns the error that is used both for a missing resource and for another account's resource.
 func (c Caller) NotFoundError() error {
-	return Failf(mail.NotFound, "not found in account %s", c.Account)
+	return mail.Failf(mail.NotFound, "not found in account %s", c.Account)
 }

@@ -77,7 +77,7 @@ func (c *Caller) SetRole(r users.Role, name string) error {
 	case users.Partner:
 		c.Scope, c.Partner = ScopeAdmin, name
 	default:
-		return Failf(mail.Denied, "unknown role %q", r)
+		return mail.Failf(mail.Denied, "unknown role %q", r)
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func StateTime(now mail.Time, t time.Time) mail.Time {
 // CheckUntil returns a mail.Invalid error if the expiration time t is set and is not in the future.
 func CheckUntil(t time.Time) error {
 	if !t.IsZero() && !t.After(time.Now()) {
-		return Failf(mail.Invalid, "until %s is in the past", t.Format(time.RFC3339))
+		return mail.Failf(mail.Invalid, "until %s is in the past", t.Format(time.RFC3339))
 	}
 	return nil
 }

@@ -131,7 +131,7 @@ func (s *Streamer) ImportBuffered(ctx context.Context, in *ImportQuery, apply fu
 			p.Fail(fmt.Sprintf("%s: the file is too large, so nothing was imported; split it into parts of at most %s", name, maxBytes))
 			return nil
 		case errors.As(err, &diskErr):
-			return Failf(mail.Unavailable, "nothing was imported: %v; free disk space, or split the file into parts of at most %s", err, mail.Size(spill.MemoryBytes))
+			return mail.Failf(mail.Unavailable, "nothing was imported: %v; free disk space, or split the file into parts of at most %s", err, mail.Size(spill.MemoryBytes))
 		case err != nil:
 			return Invalid(fmt.Errorf("the upload is incomplete, so nothing was imported: %w", err))
 		}

@@ -46,7 +46,7 @@ func (c *conflictDetector) Add(line int, assignments ...Assignment) error {
 		first, seen := c.keys[key]
 		switch {
 		case !seen && len(c.keys) >= c.limit:
-			return Failf(mail.Limit, "the file has more than %d accounts, domains, addresses, aliases or entries, so nothing was imported; split it", c.limit)
+			return mail.Failf(mail.Limit, "the file has more than %d accounts, domains, addresses, aliases or entries, so nothing was imported; split it", c.limit)
 		case !seen:
 			c.keys[key] = firstUse{value: value, line: uint32(line)}
 		case first.conflictLine == 0 && first.value != value:

@@ -48,7 +48,7 @@ func CheckNotRemoved(m *directory.Account) error {
 	if m.Removed == 0 {
 		return nil
 	}
-	return Failf(mail.Invalid, "mailbox %s has been removed; recover it first: bsmtpd mailbox recover %s", m.PrimaryAddress(), m.Login).
+	return mail.Failf(mail.Invalid, "mailbox %s has been removed; recover it first: bsmtpd mailbox recover %s", m.PrimaryAddress(), m.Login).
 		WithCode(mail.CodeMailboxRemoved)
 }
 
@@ -56,7 +56,7 @@ func CheckNotRemoved(m *directory.Account) error {
 // and name describe the object in the error text.
 func RequireFound[T any](v *T, err error, kind string, name any) (*T, error) {
 	if err == nil && v == nil {
-		err = Failf(mail.NotFound, "there is no %s %v", kind, name)
+		err = mail.Failf(mail.NotFound, "there is no %s %v", kind, name)
 	}
 	return v, err
 }

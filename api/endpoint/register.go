@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -186,11 +185,6 @@ func SendProblem(w http.ResponseWriter, p wire.Problem) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(p.Status)
 	json.NewEncoder(w).Encode(p)
-}
-
-// Failf is like mail.Fail, with a formatted text.
-func Failf(kind mail.Kind, format string, args ...any) *mail.Error {
-	return mail.Fail(kind, fmt.Sprintf(format, args...))
 }
 
 // Invalid wraps err as a mail.Invalid error, for a request that can never succeed.

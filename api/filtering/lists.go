@@ -230,7 +230,7 @@ func (h *ListHandler) checkEditor(c endpoint.Caller, e *lists.Entry) error {
 		return err
 	}
 	if old != nil && old.By != c.Name {
-		return endpoint.Failf(mail.Denied, "the entry for %s was added by %s; ask an operator", e.Pattern, old.By)
+		return mail.Failf(mail.Denied, "the entry for %s was added by %s; ask an operator", e.Pattern, old.By)
 	}
 	return nil
 }
@@ -242,7 +242,7 @@ func (h *ListHandler) checkEntry(c endpoint.Caller, e *lists.Entry, force bool) 
 		return err
 	}
 	if c.IsSupport() && isBroad(e.Pattern) {
-		return endpoint.Failf(mail.Denied, "%s is broader than a registered domain or one host; ask an operator", e.Pattern)
+		return mail.Failf(mail.Denied, "%s is broader than a registered domain or one host; ask an operator", e.Pattern)
 	}
 	needsOperator := c.IsSupport() && e.Account == "" // even one address may be a customer's or the provider's
 	if force && !needsOperator {
@@ -313,7 +313,7 @@ func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if e != nil && in.List != "" && in.List != e.Action() {
-		return nil, endpoint.Failf(mail.NotFound, "the entry for %s is not on the %slist; it is on the %slist", k, in.List, e.Action())
+		return nil, mail.Failf(mail.NotFound, "the entry for %s is not on the %slist; it is on the %slist", k, in.List, e.Action())
 	}
 	out, err := h.proposeItem(ctx, lists.Item{Remove: true, Entry: entry})
 	if mail.KindOf(err) == mail.NotFound {

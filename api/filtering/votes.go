@@ -2,7 +2,6 @@ package filtering
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -97,8 +96,8 @@ func (h *VoteHandler) fingerprintOf(id string) ([]byte, error) {
 			return []byte(e.Fingerprint), nil
 		}
 	}
-	return nil, mail.Fail(mail.NotFound,
-		fmt.Sprintf("the history has no fingerprint of message %s: it has expired, or votes do not apply to it", attemptID))
+	return nil, mail.Failf(mail.NotFound,
+		"the history has no fingerprint of message %s: it has expired, or votes do not apply to it", attemptID)
 }
 
 func campaignToWire(c votes.Campaign) wire.Campaign {

@@ -188,7 +188,7 @@ func (h *SessionHandler) authenticateOIDC(ctx context.Context, start *users.Star
 		return err
 	}
 	if !user.Role.IsStaff() {
-		return endpoint.Failf(mail.Denied, "%s is not in a group that is allowed to log in", user.Name)
+		return mail.Failf(mail.Denied, "%s is not in a group that is allowed to log in", user.Name)
 	}
 	start.Lifetime, start.Session.Principal, start.Session.Name, start.Session.Role = oidcSessionLifetime(user.AuthTime, time.Now()), users.OIDCPrincipal(user.Issuer, user.Subject), user.Name, user.Role
 	return nil
@@ -253,6 +253,6 @@ func CheckEnabled(a *directory.Account) error {
 	if a.Inactive == "" {
 		return nil
 	}
-	return endpoint.Failf(mail.Denied, "account %s is disabled", a.Login).
+	return mail.Failf(mail.Denied, "account %s is disabled", a.Login).
 		WithCode(mail.CodeAccountDisabled)
 }

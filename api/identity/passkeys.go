@@ -128,7 +128,7 @@ func (h *SessionHandler) authenticatePasskey(start *users.StartSession, a *wire.
 func (h *SessionHandler) prepareUserSession(start *users.StartSession, name string) error {
 	user, err := h.Store.Users().User(name)
 	if err == nil && (user == nil || user.Disabled || user.Created != start.Session.OwnerCreated) {
-		err = endpoint.Failf(mail.Denied, "user %s is no longer allowed to log in", name)
+		err = mail.Failf(mail.Denied, "user %s is no longer allowed to log in", name)
 	}
 	if err != nil {
 		return err
@@ -141,7 +141,7 @@ func (h *SessionHandler) prepareAccountSession(start *users.StartSession) error 
 	login := start.Session.Principal.Account()
 	a, err := h.Node.Directory().Account(login)
 	if err == nil && (a == nil || a.Created != start.Session.OwnerCreated) {
-		err = endpoint.Failf(mail.Denied, "account %s no longer exists", login)
+		err = mail.Failf(mail.Denied, "account %s no longer exists", login)
 	}
 	if err == nil {
 		err = CheckEnabled(a)

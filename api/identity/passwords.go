@@ -81,7 +81,7 @@ func (h *PasswordHandler) setPassword(ctx context.Context, in *struct {
 }) (*passwordResponse, error) {
 	if a, _ := h.Node.Directory().Account(in.Login); a != nil && a.IsMailbox() { // the command reports a damaged account
 		if in.Body.ATRN {
-			return nil, endpoint.Failf(mail.Invalid, "mailbox %s has no queue to fetch with ATRN", a.PrimaryAddress())
+			return nil, mail.Failf(mail.Invalid, "mailbox %s has no queue to fetch with ATRN", a.PrimaryAddress())
 		}
 		if err := endpoint.CheckNotRemoved(a); err != nil {
 			return nil, err
@@ -181,11 +181,11 @@ func (h *PasswordHandler) StoreSecret(ctx context.Context, s Secret) error {
 func validatePassword(login mail.Login, password string) error {
 	switch {
 	case utf8.RuneCountInString(password) < wire.MinPasswordLength:
-		return endpoint.Failf(mail.Invalid, "the password is shorter than %d characters", wire.MinPasswordLength)
+		return mail.Failf(mail.Invalid, "the password is shorter than %d characters", wire.MinPasswordLength)
 	case password == string(login):
 		return mail.Fail(mail.Invalid, "the password must not be the same as the login")
 	case len(password) > pwhash.MaxPasswordBytes:
-		return endpoint.Failf(mail.Invalid, "the password is longer than %d bytes", pwhash.MaxPasswordBytes)
+		return mail.Failf(mail.Invalid, "the password is longer than %d bytes", pwhash.MaxPasswordBytes)
 	}
 	return nil
 }

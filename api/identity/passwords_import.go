@@ -161,7 +161,7 @@ func (imp *passwordImporter) lookupAccount(name string) (*directory.Account, err
 			return nil, err
 		}
 		if !isOwn {
-			return nil, endpoint.Failf(mail.NotFound, "the address has no mailbox of its own, so the password would open other mail of %s; "+
+			return nil, mail.Failf(mail.NotFound, "the address has no mailbox of its own, so the password would open other mail of %s; "+
 				"add a mailbox for it, or replace the address with %[1]s to set that password", holder.Login)
 		}
 		return holder, nil

@@ -165,7 +165,7 @@ func checkSelfLockout(c endpoint.Caller, name string, losesAccess bool) error {
 
 func validateUserPassword(name, password string) error {
 	if utf8.RuneCountInString(password) < wire.MinStaffPasswordLength {
-		return endpoint.Failf(mail.Invalid, "the password is shorter than %d characters", wire.MinStaffPasswordLength)
+		return mail.Failf(mail.Invalid, "the password is shorter than %d characters", wire.MinStaffPasswordLength)
 	}
 	return validatePassword(mail.Login(name), password)
 }

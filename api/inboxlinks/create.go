@@ -78,7 +78,7 @@ func (h *Handler) checkRequest(account *directory.Account, req *wire.InboxLinkRe
 	case account.IsMailbox():
 		return errNotPushed("%s is a user mailbox, whose user reads its mail in webmail", account.PrimaryAddress())
 	case account.Inactive != "":
-		return endpoint.Failf(mail.Conflict, "account %s is disabled", account.Login).WithCode(mail.CodeAccountDisabled)
+		return mail.Failf(mail.Conflict, "account %s is disabled", account.Login).WithCode(mail.CodeAccountDisabled)
 	case h.PortalURL() == "":
 		return mail.Fail(mail.Conflict, "cannot create links because the setting portal.url is empty")
 	}

@@ -107,7 +107,7 @@ func (h *Handler) revoke(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if n == 0 && !in.Body.All {
-		return nil, endpoint.Failf(mail.NotFound, "account %s has no emergency inbox link %.300q", account.Login, c.ID+string(c.Address))
+		return nil, mail.Failf(mail.NotFound, "account %s has no emergency inbox link %.300q", account.Login, c.ID+string(c.Address))
 	}
 	return endpoint.Respond(wire.InboxLinksRevoked{Revoked: n}), nil
 }

@@ -200,7 +200,7 @@ func (h *LoginHandler) getLogin(_ context.Context, in *endpoint.LoginPath) (*end
 	now, lifetime := endpoint.SessionClock(h.Node)
 	p, err := h.Node.Directory().Presence(in.Login, now, lifetime)
 	if err == nil && p.LastEvent == 0 {
-		err = endpoint.Failf(mail.NotFound, "no login events recorded for %s", in.Login)
+		err = mail.Failf(mail.NotFound, "no login events recorded for %s", in.Login)
 	}
 	if err != nil {
 		return nil, err

@@ -238,7 +238,7 @@ func (h *Handler) getCase(ctx context.Context, in *CasePath) (*endpoint.Response
 	}
 	c := rec.Case(in.Case)
 	if c == nil {
-		return nil, endpoint.Failf(mail.NotFound, "account %s has no case %d", rec.Login, in.Case)
+		return nil, mail.Failf(mail.NotFound, "account %s has no case %d", rec.Login, in.Case)
 	}
 	out := CaseToWire(rec, c, h.Node.Now())
 	notes, err := h.Enforcer.Reader().Notes(rec.Login, c.Number)
@@ -308,9 +308,9 @@ func (h *Handler) disconnect(ctx context.Context, in *struct {
 	case err != nil:
 		return nil, err
 	case len(sessions) == 0:
-		return nil, endpoint.Failf(mail.NotFound, "account %s has no matching online session; see: bsmtpd port25 show %[1]s", acct.Login)
+		return nil, mail.Failf(mail.NotFound, "account %s has no matching online session; see: bsmtpd port25 show %[1]s", acct.Login)
 	case len(sessions) > 1:
-		return nil, endpoint.Failf(mail.Conflict, "account %s has %d matching sessions; specify one from: bsmtpd port25 show %[1]s", acct.Login, len(sessions))
+		return nil, mail.Failf(mail.Conflict, "account %s has %d matching sessions; specify one from: bsmtpd port25 show %[1]s", acct.Login, len(sessions))
 	}
 	wasOnline, err := h.Enforcer.Disconnect(ctx, acct.Login, &sessions[0], in.Body.Reason, endpoint.CallerOf(ctx).Name)
 	return endpoint.Respond(wire.Disconnected{NAS: sessions[0].NAS, Session: sessions[0].ID, Was: wasOnline}), err

@@ -118,7 +118,7 @@ func (h *TraceHandler) waitForStop(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-h.Stopping:
-		return endpoint.Failf(mail.Unavailable, "the trace ended because node %s is shutting down", h.NodeName)
+		return mail.Failf(mail.Unavailable, "the trace ended because node %s is shutting down", h.NodeName)
 	}
 }
 

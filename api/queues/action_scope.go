@@ -2,7 +2,6 @@ package queues
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"bsmtpd/api/endpoint"
@@ -52,7 +51,7 @@ func newActionScope(c endpoint.Caller, req *wire.Action) (actionScope, error) {
 	case !scope.action.AppliesToTrash():
 		return scope, mail.Fail(mail.Invalid, "deleted mail can only be requeued or purged")
 	case state != "" && state != wire.StateTrash && state != wire.StateDeleted:
-		return scope, mail.Fail(mail.Invalid, fmt.Sprintf("deleted cannot be combined with the state %q", state))
+		return scope, mail.Failf(mail.Invalid, "deleted cannot be combined with the state %q", state)
 	}
 	return scope, nil
 }

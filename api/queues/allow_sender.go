@@ -2,7 +2,6 @@ package queues
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -36,7 +35,7 @@ func (h *ActionHandler) newAllowlister(c endpoint.Caller, req *wire.Action, quar
 	case c.Address != "" || c.Mailbox != "":
 		return nil, mail.Fail(mail.Denied, "only the account owner can allow a sender, because the allowlist affects the whole account")
 	case len(req.IDs) == 0 || len(req.IDs) > wire.MaxAllowIDs:
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("to allow senders, select 1 to %d individual messages instead of all matches", wire.MaxAllowIDs))
+		return nil, mail.Failf(mail.Invalid, "to allow senders, select 1 to %d individual messages instead of all matches", wire.MaxAllowIDs)
 	}
 	provider, err := h.Node.Lists().List("")
 	return &allowlister{h.Node, provider}, endpoint.IgnoreCorrupt(err)

@@ -1,8 +1,6 @@
 package queues
 
 import (
-	"fmt"
-
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool/folders"
@@ -16,7 +14,7 @@ func (m *Matcher) setFolder(name string) error {
 	case m.State == "":
 		m.State = wire.StateMailbox
 	default:
-		return mail.Fail(mail.Invalid, fmt.Sprintf("folder applies only to mailboxes, and cannot be combined with the state %q", m.State))
+		return mail.Failf(mail.Invalid, "folder applies only to mailboxes, and cannot be combined with the state %q", m.State)
 	}
 	return nil
 }

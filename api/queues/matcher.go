@@ -2,7 +2,6 @@ package queues
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -66,7 +65,7 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 		m.queues, m.hideFormer = queuesForState(c.Account, f.State), true
 	}
 	if m.onlyRecipient = c.Address; m.onlyRecipient != "" && f.State != wire.StateQuarantine {
-		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s can view only quarantined mail", c.Name))
+		return nil, mail.Failf(mail.Denied, "%s can view only quarantined mail", c.Name)
 	}
 	if f.SelectsSent() {
 		m.sent, err = s.newSentMatcher(c, f)
@@ -110,8 +109,8 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 			return nil, deletedDeniedError()
 		}
 	default:
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("unknown state %q; "+
-			"use active, deferred, hold, waiting, mailbox, quarantine, trash, returned or deleted", f.State))
+		return nil, mail.Failf(mail.Invalid, "unknown state %q; "+
+			"use active, deferred, hold, waiting, mailbox, quarantine, trash, returned or deleted", f.State)
 	}
 	if err := s.setHeldFor(m, f.HeldFor); err != nil {
 		return nil, err
@@ -146,14 +145,14 @@ func (m *Matcher) setQueue(c endpoint.Caller, f *wire.Filter) error {
 	}
 	q := spool.QueueName(strings.ToLower(f.Queue))
 	if !q.Valid() {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("invalid queue name %q; use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", f.Queue))
+		return mail.Failf(mail.Invalid, "invalid queue name %q; use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", f.Queue)
 	}
 	if !c.CanSee(q.Login()) {
 		return c.NotFoundError()
 	}
 	namesOwner := f.Account != "" && m.sent == nil
 	if namesOwner && q.Login() != f.Account && !slices.Contains(m.queues, q) {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("queue %s does not belong to account %s", q, f.Account))
+		return mail.Failf(mail.Invalid, "queue %s does not belong to account %s", q, f.Account)
 	}
 	f.Queue = string(q)
 	m.queues = []spool.QueueName{q}
@@ -252,7 +251,7 @@ func CheckAccountExists(dir directory.Reader, f *wire.Filter) error {
 	if a, err := dir.Account(login); a != nil || err != nil { // an account with a corrupt record still exists
 		return nil
 	}
-	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+	return mail.Failf(mail.NotFound, "there is no account %s", login)
 }
 
 // ParseAge parses a message age in a filter. It returns 0 for the empty string.

@@ -2,7 +2,6 @@ package queues
 
 import (
 	"context"
-	"fmt"
 	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -63,7 +62,7 @@ func (h *QuarantineHandler) listQuarantine(ctx context.Context, in *struct {
 // state.
 func restrictToQuarantine(f *wire.Filter) error {
 	if f.State != "" && f.State != wire.StateQuarantine {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("state %s: quarantined mail always has the state quarantine", f.State))
+		return mail.Failf(mail.Invalid, "state %s: quarantined mail always has the state quarantine", f.State)
 	}
 	f.State = wire.StateQuarantine
 	return nil
@@ -110,7 +109,7 @@ func (h *QuarantineHandler) getQuarantined(ctx context.Context, in *endpoint.IDP
 		}
 	}
 	if len(out) == 0 {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("message %s is not in quarantine; to locate it, run \"bsmtpd queue show %s\"", hits[0].ID, hits[0].ID))
+		return nil, mail.Failf(mail.NotFound, "message %s is not in quarantine; to locate it, run \"bsmtpd queue show %s\"", hits[0].ID, hits[0].ID)
 	}
 	if err := h.Messages.auditView(ctx, hits, false); err != nil { // the preview is often the whole message
 		return nil, err
@@ -128,7 +127,7 @@ func (h *QuarantineHandler) addPreview(msg *spool.Message, out *wire.Quarantined
 func (h *QuarantineHandler) actOnQuarantine(ctx context.Context, in *struct{ Body wire.Action }) (*huma.StreamResponse, error) {
 	req := &in.Body
 	if a := actionsByName[req.Action]; a != spool.ActRelease && a != spool.ActRemove {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: quarantined mail can only be released or removed", req.Action))
+		return nil, mail.Failf(mail.Invalid, "%s: quarantined mail can only be released or removed", req.Action)
 	}
 	if endpoint.CallerOf(ctx).ReleasesSpam() && (actionsByName[req.Action] != spool.ActRelease || req.Learn || req.AllowSender) {
 		return nil, mail.Fail(mail.Denied, "support and the help desk can only release spam; ask an operator to remove mail, "+

@@ -77,7 +77,7 @@ func (h *Handler) checkQueue(q spool.QueueName) (spool.QueueName, error) {
 		}
 		return spool.AccountQueue(login), nil
 	}
-	return "", mail.Fail(mail.Invalid, fmt.Sprintf("invalid queue name %q; use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", q))
+	return "", mail.Failf(mail.Invalid, "invalid queue name %q; use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", q)
 }
 
 // AllQueues yields the queues whose names sort after the given one, reading them in pages.
@@ -184,7 +184,7 @@ func (h *Handler) getQueue(ctx context.Context, in *QueuePath) (*endpoint.Respon
 	}
 	q, ok, err := h.Node.Spool().Queue(name)
 	if err == nil && !ok {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("no mail has ever been queued for %s", name))
+		err = mail.Failf(mail.NotFound, "no mail has ever been queued for %s", name)
 	}
 	if err != nil {
 		return nil, err
@@ -205,7 +205,7 @@ func (h *Handler) holdQueue(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if !name.IsPushed() {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a delivery queue and cannot be put on hold", name))
+		return nil, mail.Failf(mail.Invalid, "%s is not a delivery queue and cannot be put on hold", name)
 	}
 	if err := endpoint.CheckUntil(in.Body.Until); err != nil {
 		return nil, err
@@ -247,7 +247,7 @@ func (h *Handler) retryQueue(ctx context.Context, in *QueuePath) (*retryResponse
 		return nil, err
 	}
 	if !name.IsPushed() {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a delivery queue and cannot be retried", name))
+		return nil, mail.Failf(mail.Invalid, "%s is not a delivery queue and cannot be retried", name)
 	}
 	return h.trigger(ctx, name)
 }

@@ -1,8 +1,6 @@
 package queues
 
 import (
-	"fmt"
-
 	"bsmtpd/api/endpoint"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
@@ -96,7 +94,7 @@ func (g *ReleaseGuard) checkRead(c endpoint.Caller, hits []Hit) error {
 			reason = denialTexts[policy.RestrictedVirus]
 		}
 		if reason != "" {
-			return mail.Fail(mail.Denied, fmt.Sprintf("message %s: %s", hits[i].ID, reason))
+			return mail.Failf(mail.Denied, "message %s: %s", hits[i].ID, reason)
 		}
 	}
 	return nil

@@ -2,7 +2,6 @@ package queues
 
 import (
 	"context"
-	"fmt"
 	"iter"
 
 	"bsmtpd/api/endpoint"
@@ -318,7 +317,7 @@ func (s *Search) Lookup(ctx context.Context, rawID string) ([]Hit, error) {
 	}
 	hits, err := s.ByID(endpoint.CallerOf(ctx), id)
 	if err == nil && len(hits) == 0 {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("message %s is not in the queue; to check its history: bsmtpd history show %[1]s", id))
+		err = mail.Failf(mail.NotFound, "message %s is not in the queue; to check its history: bsmtpd history show %[1]s", id)
 	}
 	return hits, err
 }

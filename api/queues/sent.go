@@ -1,7 +1,6 @@
 package queues
 
 import (
-	"fmt"
 	"net/netip"
 	"strings"
 
@@ -105,7 +104,7 @@ func (m *sentMatcher) checkLogin(login mail.Login) error {
 	if isRetired || err != nil {
 		return err
 	}
-	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+	return mail.Failf(mail.NotFound, "there is no account %s", login)
 }
 
 func (m *sentMatcher) matches(msg *spool.Message) bool {

@@ -2,7 +2,6 @@ package queues
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -51,11 +50,11 @@ func (h *SuspensionHandler) parseScope(text string) (spool.SuspensionScope, erro
 	}
 	q, err := h.Queues.checkQueue(spool.QueueName(text))
 	if mail.KindOf(err) == mail.Invalid {
-		return "", mail.Fail(mail.Invalid, fmt.Sprintf("scope %q: use all, account/LOGIN or out/DOMAIN", text))
+		return "", mail.Failf(mail.Invalid, "scope %q: use all, account/LOGIN or out/DOMAIN", text)
 	}
 	if err == nil && !q.IsPushed() {
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("cannot suspend a mailbox, because its mail is fetched rather than pushed; "+
-			"to hold new mail: bsmtpd rule add hold --account %s --received --reason paused", q.Login()))
+		err = mail.Failf(mail.Invalid, "cannot suspend a mailbox, because its mail is fetched rather than pushed; "+
+			"to hold new mail: bsmtpd rule add hold --account %s --received --reason paused", q.Login())
 	}
 	return spool.SuspensionScope(q), err
 }

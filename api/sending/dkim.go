@@ -178,7 +178,7 @@ func (h *DKIMHandler) verifyPublished(ctx context.Context, login mail.Login, dom
 		}
 		for _, r := range records {
 			if state, found := r.Verify(ctx, h.Host.DNS); state != dnsrecords.Correct {
-				return nil, endpoint.Failf(mail.Conflict, "%s; publish the record first, or use --force to activate the key anyway", found).
+				return nil, mail.Failf(mail.Conflict, "%s; publish the record first, or use --force to activate the key anyway", found).
 					WithCode(mail.CodeConfirmationRequired)
 			}
 		}

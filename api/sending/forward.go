@@ -177,7 +177,7 @@ func (h *ForwardHandler) resolveSource(caller endpoint.Caller, text, kind string
 	if kind == wire.ForwardUser {
 		dest, err := h.Node.Directory().Lookup(from)
 		if dest.User == nil {
-			return "", "", cmp.Or[error](err, endpoint.Failf(mail.NotFound, "%s is not the address of a user mailbox", from))
+			return "", "", cmp.Or[error](err, mail.Failf(mail.NotFound, "%s is not the address of a user mailbox", from))
 		}
 		if !caller.CanSee(dest.User.Login) && !caller.CanSee(dest.User.Owner) {
 			return "", "", caller.NotFoundError()
@@ -189,7 +189,7 @@ func (h *ForwardHandler) resolveSource(caller endpoint.Caller, text, kind string
 	}
 	login, err := relay.Owner(h.Node.Directory(), from)
 	if err == nil && login == "" {
-		err = endpoint.Failf(mail.NotFound, "%s does not belong to any customer", from)
+		err = mail.Failf(mail.NotFound, "%s does not belong to any customer", from)
 	}
 	return from, login, err
 }
@@ -204,7 +204,7 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	}
 	dir := h.Node.Directory()
 	if in.Body.Account != "" && in.Body.Account != c.Login {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s belongs to account %s, not to %s", in.From, c.Login, in.Body.Account))
+		return nil, mail.Failf(mail.Invalid, "%s belongs to account %s, not to %s", in.From, c.Login, in.Body.Account)
 	}
 	if old, _, _ := c.Plan(dir.R, h.Node.Now()); old != nil && in.Body.UnlessExists {
 		return nil, existingForwardError(endpoint.ForwardToWire(h.Node, *old))
@@ -332,9 +332,9 @@ func selectKind(caller endpoint.Caller, requested string) (string, error) {
 	kind := cmp.Or(requested, own)
 	switch {
 	case !slices.Contains([]string{wire.ForwardProvider, wire.ForwardGroup, wire.ForwardUser}, kind):
-		return "", endpoint.Failf(mail.Invalid, "unknown kind of forward %q; use provider, group or user", kind)
+		return "", mail.Failf(mail.Invalid, "unknown kind of forward %q; use provider, group or user", kind)
 	case kind != own && caller.Account != "":
-		return "", endpoint.Failf(mail.Denied, "%s cannot change a forward of the kind %q", caller.Name, kind)
+		return "", mail.Failf(mail.Denied, "%s cannot change a forward of the kind %q", caller.Name, kind)
 	}
 	return kind, nil
 }
@@ -400,7 +400,7 @@ func (h *ForwardHandler) removeForward(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if in.Kind == wire.ForwardProvider && isGroup(h.Node.Directory(), in.From) {
-		return nil, endpoint.Failf(mail.NotFound, "%s is a group; to remove it: bsmtpd forward remove %[1]s --kind group", in.From)
+		return nil, mail.Failf(mail.NotFound, "%s is a group; to remove it: bsmtpd forward remove %[1]s --kind group", in.From)
 	}
 	err = remove(in.From, kind) // older builds stored *@DOMAIN as a literal address
 	if mail.KindOf(err) != mail.NotFound {

@@ -253,7 +253,7 @@ func (imp *forwardImport) importRow(ctx context.Context, row forwardRow) error {
 		return err
 	}
 	if mailbox, ok := imp.unprotected[updated.From]; ok {
-		return endpoint.Failf(mail.Conflict, "the catch-all %s would take the mail of %s (line %d), which has no mailbox or route of its own; "+
+		return mail.Failf(mail.Conflict, "the catch-all %s would take the mail of %s (line %d), which has no mailbox or route of its own; "+
 			"first add one for each of the domain's users with bsmtpd mailbox add or bsmtpd domain route", row.from, mailbox.from, mailbox.line)
 	}
 	if err := file.Conflicts.Check(row.line, forwardAssignment(updated)); err != nil {

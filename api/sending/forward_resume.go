@@ -39,7 +39,7 @@ func (h *ForwardHandler) resumeForward(ctx context.Context, in *struct {
 	}
 	wantsGroup := c.Group != nil
 	if f == nil || f.Group != wantsGroup {
-		return nil, endpoint.Failf(mail.NotFound, "%s has no forward of this kind; see: bsmtpd forward list %s", c.From, c.Login)
+		return nil, mail.Failf(mail.NotFound, "%s has no forward of this kind; see: bsmtpd forward list %s", c.From, c.Login)
 	}
 	out := &endpoint.Response[wire.ResumeForwardResult]{}
 	for _, to := range resume {

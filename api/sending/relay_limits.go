@@ -90,7 +90,7 @@ func (h *ServerHandler) checkServerExists(client relay.Client) error {
 	}
 	reputation, err := reader.Reputation(client)
 	if err == nil && reputation == nil {
-		err = endpoint.Failf(mail.NotFound, "account %s has no server %s; see: bsmtpd relay server list %s", client.Login, client.Server, client.Login)
+		err = mail.Failf(mail.NotFound, "account %s has no server %s; see: bsmtpd relay server list %s", client.Login, client.Server, client.Login)
 	}
 	return err
 }

@@ -89,10 +89,10 @@ func (h *RequestHandler) addServer(ctx context.Context, in *struct {
 func (h *RequestHandler) addSendingAccount(ctx context.Context, c registration.Add, name string, scram bool) (out wire.AddedRelayServer, err error) {
 	name = strings.TrimPrefix(strings.ToLower(strings.TrimSpace(name)), string(c.Login)+"/")
 	if _, err := netip.ParseAddr(name); err == nil {
-		return out, endpoint.Failf(mail.Invalid, "%q is an IP address; add it as an address, or choose a name such as office", name)
+		return out, mail.Failf(mail.Invalid, "%q is an IP address; add it as an address, or choose a name such as office", name)
 	}
 	if c.Name, err = relay.ParseServerName(name); err != nil {
-		return out, endpoint.Failf(mail.Invalid, "%q is not a valid name; use 1 to %d letters, digits and - _ . with at least one letter", name, relay.MaxServerNameBytes)
+		return out, mail.Failf(mail.Invalid, "%q is not a valid name; use 1 to %d letters, digits and - _ . with at least one letter", name, relay.MaxServerNameBytes)
 	}
 	password := wire.NewPassword{Account: c.Login, Name: relay.Client{Login: c.Login, Server: c.Name}.String(), Secret: h.Hasher.GenerateSecret()}
 	hash, err := h.Hasher.HashPassword(ctx, password.Secret, scram, true)

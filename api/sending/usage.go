@@ -97,11 +97,11 @@ func parseMonthRange(f *wire.UsageFilter, now mail.Time) (from, to relay.Month, 
 	}
 	switch oldest := relay.OldestRetainedMonth(now); {
 	case from > to:
-		err = endpoint.Failf(mail.Invalid, "%s is after %s", from, to)
+		err = mail.Failf(mail.Invalid, "%s is after %s", from, to)
 	case to > current:
-		err = endpoint.Failf(mail.Invalid, "%s is in the future", to)
+		err = mail.Failf(mail.Invalid, "%s is in the future", to)
 	case from < oldest:
-		err = endpoint.Failf(mail.Invalid, "usage is retained for two years; specify %s or later", oldest)
+		err = mail.Failf(mail.Invalid, "usage is retained for two years; specify %s or later", oldest)
 	}
 	return from, to, err
 }

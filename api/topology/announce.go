@@ -92,7 +92,7 @@ func announcementToWire(a *directory.Announcement) wire.Announcement {
 func (h *SourceHandler) announce(ctx context.Context, in *struct{ Body wire.PutAnnouncement }) (*endpoint.Response[wire.Announcement], error) {
 	from, err := time.Parse(time.DateOnly, in.Body.From)
 	if err != nil {
-		return nil, endpoint.Failf(mail.Invalid, "invalid date %q; use the format 2027-01-15", in.Body.From)
+		return nil, mail.Failf(mail.Invalid, "invalid date %q; use the format 2027-01-15", in.Body.From)
 	}
 	c := directory.Announce{From: mail.At(from), ShortNotice: in.Body.Soon, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason}
 	current, _, _, err := h.Addresses.PushSources(ctx)
@@ -102,10 +102,10 @@ func (h *SourceHandler) announce(ctx context.Context, in *struct{ Body wire.PutA
 	for _, text := range in.Body.Addresses {
 		addr, err := netip.ParseAddr(text)
 		if err != nil {
-			return nil, endpoint.Failf(mail.Invalid, "%q is not an IP address", text)
+			return nil, mail.Failf(mail.Invalid, "%q is not an IP address", text)
 		}
 		if addr = addr.Unmap(); slices.Contains(current, addr) {
-			return nil, endpoint.Failf(mail.Exists, "%s is already a source IP and is already listed for customers", addr)
+			return nil, mail.Failf(mail.Exists, "%s is already a source IP and is already listed for customers", addr)
 		}
 		c.Addresses = append(c.Addresses, addr)
 	}
@@ -131,7 +131,7 @@ func (h *SourceHandler) withdraw(ctx context.Context, in *struct {
 }) (*struct{}, error) {
 	addr, err := netip.ParseAddr(in.Address)
 	if err != nil {
-		return nil, endpoint.Failf(mail.Invalid, "%q is not an IP address", in.Address)
+		return nil, mail.Failf(mail.Invalid, "%q is not an IP address", in.Address)
 	}
 	return nil, command.Do(ctx, h.Node, directory.WithdrawAnnouncement{Address: addr.Unmap(), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
 }

@@ -3,7 +3,6 @@ package tracking
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"strings"
 	"time"
 
@@ -187,7 +186,7 @@ func (h *EventHandler) readPage(login mail.Login, pos events.Position, kinds eve
 	}
 	p, err := reader.Read(f, pos, kinds, limit)
 	if err == nil && !f.Enabled && !global.Enabled && p.Next == pos && !p.More {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf(`events are disabled for account %s; to enable them, run "bsmtpd events %[1]s --on" or PUT {"on":true} to its feed`, login))
+		err = mail.Failf(mail.Conflict, `events are disabled for account %s; to enable them, run "bsmtpd events %[1]s --on" or PUT {"on":true} to its feed`, login)
 	}
 	return p, err
 }
@@ -198,8 +197,8 @@ func (h *EventHandler) acquireWaitSlot(login mail.Login) (release func(), err er
 	maxTotal := max(h.MaxConnections()/2, 1)
 	release = h.waiters.Acquire(login, func(total, own int) bool { return total < maxTotal && own < maxAccountWaiters })
 	if release == nil {
-		return nil, mail.Fail(mail.Limit, fmt.Sprintf("too many requests are waiting for events on this node (the limit is %d per account "+
-			"and half of api.max_connections in total); retry without wait", maxAccountWaiters))
+		return nil, mail.Failf(mail.Limit, "too many requests are waiting for events on this node (the limit is %d per account "+
+			"and half of api.max_connections in total); retry without wait", maxAccountWaiters)
 	}
 	return release, nil
 }

@@ -2,7 +2,6 @@ package tracking
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -84,7 +83,7 @@ func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
 			}
 		}
 		if corrupt > 0 {
-			return mail.Fail(mail.Broken, fmt.Sprintf("skipped %d corrupt history entries", corrupt))
+			return mail.Failf(mail.Broken, "skipped %d corrupt history entries", corrupt)
 		}
 		return ctx.Err()
 	}), nil
@@ -158,7 +157,7 @@ func (h *HistoryHandler) addHeaderConditions(c endpoint.Caller, f *wire.HistoryF
 	q.MessageID, q.Subject = mail.NormalizeMessageID(f.MessageID), mail.NormalizeSubject(f.Subject)
 	switch {
 	case f.MessageID != "" && q.MessageID == "":
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%q is not a Message-ID; use a form such as <1234@example.com>", f.MessageID))
+		return mail.Failf(mail.Invalid, "%q is not a Message-ID; use a form such as <1234@example.com>", f.MessageID)
 	case f.Subject == "":
 		return nil
 	case !h.KeepSubjects():
@@ -267,7 +266,7 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 		out.Rows = append(out.Rows, row)
 	}
 	if len(out.Rows) == 0 {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("history entry %s not found: it has expired, the mail did not belong to a customer, or the account has been removed", attemptID))
+		return nil, mail.Failf(mail.NotFound, "history entry %s not found: it has expired, the mail did not belong to a customer, or the account has been removed", attemptID)
 	}
 	return &endpoint.Response[wire.History]{Body: out}, nil
 }

@@ -90,7 +90,7 @@ func (h *HistoryHandler) entryToReport(c endpoint.Caller, id string, account mai
 // checkReport returns an error if an entry cannot be reported with the given label.
 func checkReport(e *history.Entry, label string) error {
 	refuse := func(code mail.Code, reason string) error {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("cannot report %s: %s", e.AttemptID, reason)).WithCode(code)
+		return mail.Failf(mail.Invalid, "cannot report %s: %s", e.AttemptID, reason).WithCode(code)
 	}
 	switch {
 	case e.Outbound:

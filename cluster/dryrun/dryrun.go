@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
@@ -50,7 +49,7 @@ func (r *Run) State() kv.Reader { return r.state }
 // command.ErrDryRunTooLarge.
 func (r *Run) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	if r.state.size > r.maxBytes {
-		return nil, &mail.Error{Kind: mail.Limit, Err: fmt.Errorf("%w (%s); split the input", command.ErrDryRunTooLarge, mail.Size(r.maxBytes))}
+		return nil, mail.Failf(mail.Limit, "%w (%s); split the input", command.ErrDryRunTooLarge, mail.Size(r.maxBytes))
 	}
 	c, err := machine.NewCommand(req.Command())
 	if err = cmp.Or(ctx.Err(), machine.CheckProposal(req.Command(), r.protocol), err); err != nil {

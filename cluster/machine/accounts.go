@@ -2,7 +2,6 @@ package machine
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -48,7 +47,7 @@ func putPolicy(tx *txn, c policy.Put) (policy.PutResult, error) {
 		}
 	}
 	if account == nil {
-		return policy.PutResult{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s of account %s", c.Scope, c.Scope.Login))
+		return policy.PutResult{}, mail.Failf(mail.NotFound, "there is no %s of account %s", c.Scope, c.Scope.Login)
 	}
 	res, err := c.Apply(tx.Tx)
 	activated := false
@@ -94,13 +93,13 @@ func checkNoMail(tx *txn, login mail.Login) error {
 		return err
 	}
 	if u.Messages > 0 {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still holds %d messages (%s); deliver, bounce or remove them first: bsmtpd queue list --account %s",
-			login, u.Messages, mail.Size(u.Bytes), login))
+		return mail.Failf(mail.Conflict, "account %s still holds %d messages (%s); deliver, bounce or remove them first: bsmtpd queue list --account %s",
+			login, u.Messages, mail.Size(u.Bytes), login)
 	}
 	quarantine, _, err := spool.Reader{R: tx.Tx}.Queue(spool.QuarantineQueue(login))
 	if err = mail.IgnoreUndecodable(err); err == nil && quarantine.Messages > 0 {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has %d messages in quarantine; remove them first: bsmtpd quarantine remove --account %s",
-			login, quarantine.Messages, login))
+		err = mail.Failf(mail.Conflict, "account %s still has %d messages in quarantine; remove them first: bsmtpd quarantine remove --account %s",
+			login, quarantine.Messages, login)
 	}
 	return err
 }
@@ -423,7 +422,7 @@ func changeRecipients(tx *txn, c learned.ChangeRecipients) (learned.ChangeResult
 		return learned.ChangeResult{}, err
 	}
 	if d == nil {
-		return learned.ChangeResult{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
+		return learned.ChangeResult{}, mail.Failf(mail.NotFound, "there is no domain %s", c.Domain)
 	}
 	if tx.Since(sources.Version) {
 		if c, err = sources.MergeChange(tx.Tx, d.Login, c); err != nil {

@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"fmt"
-
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 )
@@ -20,9 +18,9 @@ func putDKIM(tx *txn, c relay.PutDKIM) (string, error) {
 	}
 	switch {
 	case owner != c.Login && c.Login == "":
-		return "", mail.Fail(mail.Conflict, fmt.Sprintf("domain %s belongs to account %s", c.Domain, owner))
+		return "", mail.Failf(mail.Conflict, "domain %s belongs to account %s", c.Domain, owner)
 	case owner != c.Login:
-		return "", mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", c.Login, c.Domain))
+		return "", mail.Failf(mail.NotFound, "account %s has no domain %s", c.Login, c.Domain)
 	}
 	selector, err := c.Apply(tx.Tx, tx.Now)
 	if err != nil {

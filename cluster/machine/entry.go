@@ -87,7 +87,7 @@ func NewCommand(payload any, data ...[]byte) (Command, error) {
 // checkPayload returns an error if the encoded payload cannot be decoded.
 func (c *Command) check(checkPayload func([]byte) error) error {
 	if c.Size() > MaxCommandBytes {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("the change is too large: %d bytes (limit %d); split it", c.Size(), MaxCommandBytes))
+		return mail.Failf(mail.Invalid, "the change is too large: %d bytes (limit %d); split it", c.Size(), MaxCommandBytes)
 	}
 	if err := checkPayload(c.payload); err != nil {
 		return &mail.Error{Op: "cluster", Kind: mail.Invalid, Err: fmt.Errorf("command %d cannot be decoded, or is too large: %w", c.kind, err)}

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -40,14 +39,14 @@ func (c CreateInboxLinks) record(tx *txn) (send bool, err error) {
 		return false, err
 	}
 	if account == nil || account.Inactive != "" {
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has been disabled or removed", login))
+		return false, mail.Failf(mail.Conflict, "account %s has been disabled or removed", login)
 	}
 	passwordSetAt, err := credentials.Reader{R: tx.Tx}.PasswordSetAt(login, account.Created)
 	if err != nil {
 		return false, err
 	}
 	if passwordSetAt != c.Create.PasswordSetAt {
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("the password of account %s has just been changed; try again", login))
+		return false, mail.Failf(mail.Conflict, "the password of account %s has just been changed; try again", login)
 	}
 	links, err := c.Create.Apply(tx.Tx, tx.Now)
 	if err != nil {

@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"fmt"
-
 	"bsmtpd/account/capacity"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/relay"
@@ -41,7 +39,7 @@ var stepsBySource = [...]storeSteps{
 
 func applyMessage(tx *txn, c intake.Message, data []byte) (spool.EnqueueResult, error) {
 	if int(c.Source) >= len(stepsBySource) || (c.Source == intake.Mirror) != (c.Resent != nil) {
-		return spool.EnqueueResult{}, mail.Fail(mail.Invalid, fmt.Sprintf("the message's source %d is unknown or does not match its fields", c.Source))
+		return spool.EnqueueResult{}, mail.Failf(mail.Invalid, "the message's source %d is unknown or does not match its fields", c.Source)
 	}
 	return tx.storeMessage(&c, stepsBySource[c.Source], data)
 }

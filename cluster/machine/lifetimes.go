@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"fmt"
-
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/mail"
@@ -18,7 +16,7 @@ func setLifetimes(tx *txn, c spool.SetLifetimes) error {
 		return err
 	}
 	if d == nil {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
+		return mail.Failf(mail.NotFound, "there is no domain %s", c.Domain)
 	}
 	before, after, err := c.Apply(&tx.Txn, spool.AccountQueue(d.Login), d.Created)
 	if err != nil || before == after {

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"cmp"
-	"fmt"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
@@ -45,7 +44,7 @@ func (tx *txn) leasedUntil(q spool.QueueName) (mail.Time, error) {
 func (tx *txn) requireAccount(login mail.Login) (mail.Time, error) {
 	created, err := tx.accountCreated(login)
 	if err == nil && created == 0 {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+		err = mail.Failf(mail.NotFound, "there is no account %s", login)
 	}
 	return created, err
 }

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -20,7 +19,7 @@ import (
 func configureMirror(tx *txn, c catalog.Configure) error {
 	d, err := directory.Reader{R: tx.Tx}.Domain(c.Domain)
 	if err == nil && (d == nil || d.Login != c.Login) {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", c.Login, c.Domain))
+		err = mail.Failf(mail.NotFound, "account %s has no domain %s", c.Login, c.Domain)
 	}
 	if err != nil {
 		return err
@@ -67,14 +66,14 @@ func deleteMirror(tx *txn, d *directory.Domain) error {
 func (tx *txn) detachCopies(c *intake.Message, data []byte) (body []byte, err error) {
 	copies, end, attached := c.MirrorCopies, len(data), 0
 	if len(c.AttachedSizes) != 0 && len(c.AttachedSizes) != len(copies) {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%d sizes for %d mirror copies", len(c.AttachedSizes), len(copies)))
+		return nil, mail.Failf(mail.Invalid, "%d sizes for %d mirror copies", len(c.AttachedSizes), len(copies))
 	}
 	for i, size := range slices.Backward(c.AttachedSizes) {
 		if size == 0 {
 			continue
 		}
 		if attached++; size < 0 || size > min(end, spool.ChunkBytes) || copies[i].Body != 0 || attached > catalog.MaxAttached {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("mirror copy %d cannot be attached with %d bytes", i, size))
+			return nil, mail.Failf(mail.Invalid, "mirror copy %d cannot be attached with %d bytes", i, size)
 		}
 		end -= size
 		copies[i].Body, copies[i].Data = tx.NewID(), data[end:end+size]

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -123,7 +122,7 @@ func (tx *txn) queueForwarded(c *intake.Message, steps storeSteps, body []byte) 
 	}
 	for _, t := range c.Mail.Enqueue.Targets { // a mailbox's login may have passed to another customer since the proposal
 		if covered, err := (move.Reader{R: tx.Tx}).Covers(c.Forwarded.Ref, t.Queue.Login()); tx.Since(directory.UserMailboxVersion) && !covered {
-			return spool.EnqueueResult{}, cmp.Or[error](err, mail.Fail(mail.Conflict, fmt.Sprintf("%s is not a queue of account %s", t.Queue, c.Forwarded.Login)))
+			return spool.EnqueueResult{}, cmp.Or[error](err, mail.Failf(mail.Conflict, "%s is not a queue of account %s", t.Queue, c.Forwarded.Login))
 		}
 	}
 	tx.allowOverQuota()

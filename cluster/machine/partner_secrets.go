@@ -25,7 +25,7 @@ func checkIssuer(tx *txn, c credentials.Put) error {
 		return err
 	}
 	if user == nil {
-		return mail.Fail(mail.Denied, fmt.Sprintf("user %s has been removed; no secret was set", name))
+		return mail.Failf(mail.Denied, "user %s has been removed; no secret was set", name)
 	}
 	if user.Role != users.Partner {
 		return nil
@@ -40,7 +40,7 @@ func checkIssuer(tx *txn, c credentials.Put) error {
 			return err
 		}
 		if partner != name {
-			return mail.Fail(mail.Denied, fmt.Sprintf("partner %s no longer manages account %s; no secret was set", name, it.Login))
+			return mail.Failf(mail.Denied, "partner %s no longer manages account %s; no secret was set", name, it.Login)
 		}
 	}
 	return nil

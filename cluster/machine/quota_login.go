@@ -2,7 +2,6 @@ package machine
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -225,7 +224,7 @@ func applyDigest(tx *txn, c spool.Digest, body []byte) (spool.EnqueueResult, err
 		return spool.EnqueueResult{}, err
 	}
 	if a == nil {
-		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, fmt.Sprintf("account %s no longer exists", c.Queue.Login()))
+		return spool.EnqueueResult{}, mail.Failf(mail.NotFound, "account %s no longer exists", c.Queue.Login())
 	}
 	tx.allowOverQuota()
 	return c.Apply(&tx.Txn, body)

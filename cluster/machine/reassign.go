@@ -2,7 +2,6 @@ package machine
 
 import (
 	"errors"
-	"fmt"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
@@ -50,14 +49,14 @@ func screenedReassign(tx *txn, c MirroredReassign, rules *rulebook.Screening, _ 
 // Item for each message that was not moved.
 func reassign(tx *txn, c spool.Reassign) (out spool.ReassignResult, queued []spool.Item, err error) {
 	if len(c.IDs) > spool.MaxReassign || !c.From.Valid() || !c.From.IsAccount() || c.From.Login() == c.To {
-		return out, nil, mail.Fail(mail.Invalid, fmt.Sprintf("one command moves at most %d messages, from the queue of another account", spool.MaxReassign))
+		return out, nil, mail.Failf(mail.Invalid, "one command moves at most %d messages, from the queue of another account", spool.MaxReassign)
 	}
 	d, err := tx.domain(c.Domain)
 	if err != nil {
 		return out, nil, err
 	}
 	if d == nil || d.Login != c.To {
-		return out, nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", c.To, c.Domain))
+		return out, nil, mail.Failf(mail.NotFound, "account %s has no domain %s", c.To, c.Domain)
 	}
 	if out.Busy, err = tx.PreemptDelivery(c.From); err != nil || out.Busy {
 		return out, nil, err

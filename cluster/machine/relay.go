@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"fmt"
-
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/pwhash"
 	"bsmtpd/account/directory"
@@ -108,7 +106,7 @@ func (c SendAbuseNotice) record(tx *txn) (send bool, err error) {
 func setServerStatus(tx *txn, c relay.SetStatus) error {
 	a, err := directory.Reader{R: tx.Tx}.Account(c.Client.Login)
 	if err == nil && a == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Client.Login))
+		err = mail.Failf(mail.NotFound, "there is no account %s", c.Client.Login)
 	}
 	if err != nil {
 		return err
@@ -126,7 +124,7 @@ func setServerStatus(tx *txn, c relay.SetStatus) error {
 func putServer(tx *txn, c relay.PutServer) error {
 	a, err := directory.Reader{R: tx.Tx}.Account(c.Login)
 	if err == nil && a == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
+		err = mail.Failf(mail.NotFound, "there is no account %s", c.Login)
 	}
 	if err != nil {
 		return err

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"fmt"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -170,7 +169,7 @@ func purgeDomain(tx *txn, c directory.PurgeDomain) error {
 		return err
 	}
 	if removed == nil {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("no data of domain %s is kept for account %s", c.Domain.Name, c.Domain.Login))
+		return mail.Failf(mail.NotFound, "no data of domain %s is kept for account %s", c.Domain.Name, c.Domain.Login)
 	}
 	if err := purgeRetained(&tx.Txn, *removed); err != nil {
 		return err

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -63,21 +62,21 @@ func putEachAndRenumber(tx *txn, c directory.PutAccounts) (results []directory.P
 // them takes a new one.
 func exchangeNames(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error) {
 	if len(c.Items) > directory.MaxExchange {
-		return nil, mail.Fail(mail.Limit, fmt.Sprintf("too many accounts in one exchange: %d (limit %d)", len(c.Items), directory.MaxExchange))
+		return nil, mail.Failf(mail.Limit, "too many accounts in one exchange: %d (limit %d)", len(c.Items), directory.MaxExchange)
 	}
 	var servers []*detachedServer
 	seen := map[mail.Login]bool{}
 	for _, item := range c.Items {
 		a, err := directory.CheckAccount(item.Account)
 		if err != nil {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("account %s: %v", item.Account.Login, err))
+			return nil, mail.Failf(mail.Invalid, "account %s: %v", item.Account.Login, err)
 		}
 		old, err := tx.directory().StoredAccount(a.Login)
 		if err != nil {
 			return nil, err
 		}
 		if old == nil || seen[a.Login] {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("account %s does not exist, or is listed twice", a.Login))
+			return nil, mail.Failf(mail.Invalid, "account %s does not exist, or is listed twice", a.Login)
 		}
 		seen[a.Login] = true
 		if err := directory.UnindexLostNames(tx.Tx, old, &a); err != nil {

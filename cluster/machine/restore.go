@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"fmt"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -72,9 +71,9 @@ func startRestore(tx *txn, c StartRestore) (out StartRestoreResult, err error) {
 		state = directory.RestoreState{AccountCreated: tx.Now, Customer: c.Customer, Incomplete: true}
 		out.Omitted, err = recreateAccount(tx, c)
 	} else if state, err = dir.RestoreState(a); err == nil && state.Customer != c.Customer {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf("login %s now belongs to another customer: the account in the backup was created on %s, and the present one on %s; nothing was restored; "+
+		err = mail.Failf(mail.Conflict, "login %s now belongs to another customer: the account in the backup was created on %s, and the present one on %s; nothing was restored; "+
 			"if it is the same customer, remove the present account while it is still empty, and repeat the restore",
-			c.Login, c.Customer.Std().UTC().Format(time.RFC3339), state.Customer.Std().UTC().Format(time.RFC3339)))
+			c.Login, c.Customer.Std().UTC().Format(time.RFC3339), state.Customer.Std().UTC().Format(time.RFC3339))
 	}
 	if out.Recovered = a != nil && a.Removed != 0; err == nil && out.Recovered {
 		var results []directory.PutResult
@@ -108,10 +107,10 @@ func (tx *txn) checkToken(t RestoreToken) (state directory.RestoreState, err err
 		return state, err
 	}
 	if a == nil || a.Created != t.AccountCreated {
-		return state, mail.Fail(mail.Conflict, fmt.Sprintf("account %s was removed during the restore", t.Login))
+		return state, mail.Failf(mail.Conflict, "account %s was removed during the restore", t.Login)
 	}
 	if state, err = dir.RestoreState(a); err == nil && (t.Seq == 0 || state.Seq != t.Seq) && !tx.replay.waiveLimit() {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf("another restore of account %s has started; repeat this one when that has ended", t.Login))
+		err = mail.Failf(mail.Conflict, "another restore of account %s has started; repeat this one when that has ended", t.Login)
 	}
 	return state, err
 }

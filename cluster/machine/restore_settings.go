@@ -121,7 +121,7 @@ func (r *settingsRestore) checkClaim(tx kv.Tx, c directory.Claim) error {
 	claims, err := relay.Directory(tx, directory.AddressOwnerVersion).Claims(c.Range, directory.FixedAddress, directory.SendingServer)
 	for _, held := range claims {
 		if held.Login != r.login && !held.Reserved {
-			return mail.Fail(mail.Exists, fmt.Sprintf("%s now belongs to account %s", c.Range.Addr(), held.Login))
+			return mail.Failf(mail.Exists, "%s now belongs to account %s", c.Range.Addr(), held.Login)
 		}
 	}
 	return err
@@ -169,10 +169,10 @@ func (r *settingsRestore) checkMailbox(m directory.Account, customer mail.Time) 
 	dir := r.tx.directory()
 	owner, err := dir.Account(m.Owner)
 	if owner == nil {
-		return m, cmp.Or[error](err, mail.Fail(mail.NotFound, fmt.Sprintf("account %s of mailbox %s has been removed; restore the whole account", m.Owner, m.PrimaryAddress())))
+		return m, cmp.Or[error](err, mail.Failf(mail.NotFound, "account %s of mailbox %s has been removed; restore the whole account", m.Owner, m.PrimaryAddress()))
 	}
 	if state, err := dir.RestoreState(owner); err != nil || state.Customer != customer {
-		return m, cmp.Or[error](err, mail.Fail(mail.Conflict, fmt.Sprintf("account %s of mailbox %s now belongs to another customer; nothing was restored", m.Owner, m.PrimaryAddress())))
+		return m, cmp.Or[error](err, mail.Failf(mail.Conflict, "account %s of mailbox %s now belongs to another customer; nothing was restored", m.Owner, m.PrimaryAddress()))
 	}
 	m, omitted, err := dir.Recovered(m, false)
 	r.omitted = append(r.omitted, omitted...)
@@ -186,9 +186,9 @@ func recreateAccount(tx *txn, c StartRestore) (omitted []string, err error) {
 	case err != nil:
 		return nil, err
 	case owner != "" && owner != c.Login:
-		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("login %s now belongs to another customer, as an alias of account %s; nothing was restored", c.Login, owner))
+		return nil, mail.Failf(mail.Conflict, "login %s now belongs to another customer, as an alias of account %s; nothing was restored", c.Login, owner)
 	case b == nil || b.Account.Login != c.Login:
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has been removed; restore the whole account", c.Login))
+		return nil, mail.Failf(mail.NotFound, "account %s has been removed; restore the whole account", c.Login)
 	}
 	r := settingsRestore{tx: tx, login: c.Login, by: c.By, fixed: slices.Clone(b.Account.Addresses)}
 	a := r.withoutTaken(b.Account)
@@ -267,7 +267,7 @@ func restoreSettings(tx *txn, c RestoreSettings) (out RestoreSettingsResult, err
 		return out, err
 	}
 	if !state.Incomplete {
-		return out, mail.Fail(mail.Conflict, fmt.Sprintf("a restore does not change the settings of the existing account %s", c.Token.Login))
+		return out, mail.Failf(mail.Conflict, "a restore does not change the settings of the existing account %s", c.Token.Login)
 	}
 	r := settingsRestore{tx: tx, login: c.Token.Login, by: c.By}
 	if c.Domain != nil {
@@ -288,7 +288,7 @@ func (r *settingsRestore) addDomain(b *DomainBackup) (added bool) {
 	free := r.try(name, func(tx kv.Tx) error {
 		other, err := directory.Reader{R: tx}.DomainFor(d.Name)
 		if exists = other != nil && other.Name == d.Name; other != nil && other.Login != r.login {
-			return mail.Fail(mail.Exists, fmt.Sprintf("it now belongs to account %s", other.Login))
+			return mail.Failf(mail.Exists, "it now belongs to account %s", other.Login)
 		}
 		return err
 	})

@@ -14,7 +14,7 @@ func addRule(tx *txn, c rulebook.Add) (rulebook.Rule, error) {
 	if login := c.Spec.When.Account; login != "" {
 		a, err := directory.Reader{R: tx.Tx}.Account(login)
 		if err == nil && a == nil {
-			err = mail.Fail(mail.NotFound, fmt.Sprintf("account: there is no account %s", login))
+			err = mail.Failf(mail.NotFound, "account: there is no account %s", login)
 		}
 		if err != nil {
 			return rulebook.Rule{}, err

@@ -53,7 +53,7 @@ func putSecrets(tx *txn, c credentials.Put) ([]credentials.PutResult, error) {
 func (tx *txn) clientAccountCreated(c relay.Client) (mail.Time, error) {
 	a, err := directory.Reader{R: tx.Tx}.Account(c.Login)
 	if err == nil && a == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
+		err = mail.Failf(mail.NotFound, "there is no account %s", c.Login)
 	}
 	if err != nil {
 		return 0, err
@@ -63,7 +63,7 @@ func (tx *txn) clientAccountCreated(c relay.Client) (mail.Time, error) {
 	}
 	s, err := relay.Reader{R: tx.Tx}.Server(c)
 	if err == nil && (s == nil || s.Address().IsValid()) {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no sending account %s; add it first: bsmtpd relay server add %s --name %s", c.Login, c.Server, c.Login, c.Server))
+		err = mail.Failf(mail.NotFound, "account %s has no sending account %s; add it first: bsmtpd relay server add %s --name %s", c.Login, c.Server, c.Login, c.Server)
 	}
 	if err != nil {
 		return 0, err

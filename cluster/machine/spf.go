@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"fmt"
-
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -21,7 +19,7 @@ func (c RecordSPFStatus) record(tx *txn) (send bool, err error) {
 	if d, err := tx.domain(c.Update.Domain); err != nil {
 		return false, err
 	} else if d == nil || d.Login != c.Update.Login {
-		return false, mail.Fail(mail.NotFound, fmt.Sprintf("%s is no longer a domain of account %s", c.Update.Domain, c.Update.Login))
+		return false, mail.Failf(mail.NotFound, "%s is no longer a domain of account %s", c.Update.Domain, c.Update.Login)
 	}
 	return c.Update.Apply(tx.Tx, tx.Now)
 }

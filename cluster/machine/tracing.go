@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"fmt"
-
 	"bsmtpd/mail"
 	"bsmtpd/spool/history"
 )
@@ -12,7 +10,7 @@ const tracingProtocol = 17
 
 func recordTracedRefusals(tx *txn, c history.RecordTracedRefusals) error {
 	if len(c.Headers) != len(c.Refusals.Attempts) {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%d headers for %d attempts", len(c.Headers), len(c.Refusals.Attempts)))
+		return mail.Failf(mail.Invalid, "%d headers for %d attempts", len(c.Headers), len(c.Refusals.Attempts))
 	}
 	for i, h := range c.Headers {
 		c.Refusals.Attempts[i].Headers = h

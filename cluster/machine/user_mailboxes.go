@@ -31,9 +31,9 @@ func purgeMailboxMail(tx *txn, c directory.RemoveAccount) (done bool, err error)
 	case err != nil:
 		return false, err
 	case m == nil || !m.IsMailbox():
-		return false, mail.Fail(mail.NotFound, fmt.Sprintf("there is no mailbox %s", c.Login))
+		return false, mail.Failf(mail.NotFound, "there is no mailbox %s", c.Login)
 	case m.Removed == 0 || c.Cutoff != 0 && m.Removed > c.Cutoff:
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("mailbox %s is in use or has been recovered, and was not purged", m.PrimaryAddress()))
+		return false, mail.Failf(mail.Conflict, "mailbox %s is in use or has been recovered, and was not purged", m.PrimaryAddress())
 	}
 	n, err := move.Discard(&tx.Txn, []mail.Login{c.Login}, math.MaxInt64, purgeMessageBatch)
 	return n < purgeMessageBatch, err
@@ -57,8 +57,8 @@ func deleteMailboxes(tx *txn, c directory.RemoveAccount) (done bool, err error) 
 			if m.RemovedWithDomain {
 				purge = "domain purge " + string(m.PrimaryAddress().Domain())
 			}
-			err = mail.Fail(mail.Conflict, fmt.Sprintf("the removed mailbox %s of account %s still holds mail; wait until spool.trash_retention has passed, "+
-				`or destroy the mail with "bsmtpd %s"`, m.PrimaryAddress(), c.Login, purge))
+			err = mail.Failf(mail.Conflict, "the removed mailbox %s of account %s still holds mail; wait until spool.trash_retention has passed, "+
+				`or destroy the mail with "bsmtpd %s"`, m.PrimaryAddress(), c.Login, purge)
 		}
 		if err != nil {
 			return false, err
@@ -146,7 +146,7 @@ func refuseMailbox(r kv.Reader, payload any) error {
 	}
 	m, err := directory.Reader{R: r}.StoredAccount(login)
 	if m != nil && m.IsMailbox() {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%s is the mailbox %s, which has no %s of its own; use its account %s", login, m.PrimaryAddress(), what, m.Owner))
+		return mail.Failf(mail.Invalid, "%s is the mailbox %s, which has no %s of its own; use its account %s", login, m.PrimaryAddress(), what, m.Owner)
 	}
 	return mail.IgnoreUndecodable(err)
 }

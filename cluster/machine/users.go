@@ -2,7 +2,6 @@ package machine
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 
 	"bsmtpd/account/auth/credentials"
@@ -68,7 +67,7 @@ func startSession(tx *txn, c users.StartSession) error {
 	if login := c.Session.Principal.Account(); login != "" {
 		created, err := tx.accountCreated(login)
 		if err == nil && (created == 0 || created != c.Session.OwnerCreated) {
-			err = mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", login))
+			err = mail.Failf(mail.Denied, "account %s no longer exists", login)
 		}
 		if err != nil {
 			return err
@@ -170,7 +169,7 @@ func endSessions(tx *txn, c users.EndSessions) (int, error) {
 func viewAccount(tx *txn, c users.ViewAccount) error {
 	if created, err := tx.accountCreated(c.Login); err != nil || created == 0 {
 		if err == nil {
-			err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
+			err = mail.Failf(mail.NotFound, "there is no account %s", c.Login)
 		}
 		return err
 	}
@@ -207,7 +206,7 @@ func putTOTP(tx *txn, c users.PutTOTP) error {
 func putPasskey(tx *txn, c users.PutPasskey) error {
 	if login := c.Principal.Account(); login != "" {
 		if created, err := tx.accountCreated(login); err != nil || created == 0 || created != c.OwnerCreated {
-			return cmp.Or(err, error(mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", login))))
+			return cmp.Or(err, error(mail.Failf(mail.Denied, "account %s no longer exists", login)))
 		}
 	}
 	if c.PasswordSetAt != nil {
@@ -261,7 +260,7 @@ func removePasskey(tx *txn, c users.RemovePasskey) error {
 func assignPartner(tx *txn, c users.AssignPartner) error {
 	created, err := tx.accountCreated(c.Login)
 	if err == nil && created == 0 {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
+		err = mail.Failf(mail.NotFound, "there is no account %s", c.Login)
 	}
 	if err != nil {
 		return err

@@ -49,7 +49,7 @@ func forgetVotes(tx *txn, c votes.Forget) (int, error) {
 func votingAccount(tx *txn, login mail.Login) (*directory.Account, error) {
 	a, err := directory.Reader{R: tx.Tx}.StoredAccount(login)
 	if err == nil && a == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+		err = mail.Failf(mail.NotFound, "there is no account %s", login)
 	}
 	return a, err
 }

@@ -175,7 +175,7 @@ func (s *Service) BackupWarnings() (out []string) {
 }
 
 func copyError(evidence string) error {
-	return &mail.Error{Kind: mail.Conflict, Err: fmt.Errorf("%w (%s), so this one makes no backups, prunes nothing, moves no account and writes no objects; %s", ErrCopy, evidence, Advice)}
+	return mail.Failf(mail.Conflict, "%w (%s), so this one makes no backups, prunes nothing, moves no account and writes no objects; %s", ErrCopy, evidence, Advice)
 }
 
 // lose records that this server is a copy.

@@ -102,8 +102,8 @@ func (s MarkerStore) CheckMayDelete(m Marker) error {
 	if !m.NeedsAdoption {
 		return nil
 	}
-	return mail.Fail(mail.Conflict, fmt.Sprintf("nothing is deleted in %s, because its ownership marker has reached the version limit, "+
-		"so this server cannot prove that it is not a copy; %s", s.Store, Advice))
+	return mail.Failf(mail.Conflict, "nothing is deleted in %s, because its ownership marker has reached the version limit, "+
+		"so this server cannot prove that it is not a copy; %s", s.Store, Advice)
 }
 
 // Warning returns the text of CheckMayDelete's error, or "".

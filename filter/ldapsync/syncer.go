@@ -118,7 +118,7 @@ func (s *Syncer) CountRequest(login mail.Login) error {
 		s.requests[login] = rate.NewLimiter(rate.Every(time.Hour/maxRequestsPerHour), maxRequestsPerHour)
 	}
 	if !s.requests[login].Allow() {
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d LDAP syncs per hour; try again in a few minutes", login, maxRequestsPerHour))
+		return mail.Failf(mail.Limit, "account %s has reached the limit of %d LDAP syncs per hour; try again in a few minutes", login, maxRequestsPerHour)
 	}
 	return nil
 }

@@ -1,7 +1,6 @@
 package learned
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -55,11 +54,11 @@ func (c ChangeRecipients) Apply(tx kv.Tx, now mail.Time, login mail.Login) (res 
 		return res, err
 	}
 	if res.Listed > MaxListSize {
-		return res, mail.Fail(mail.Limit, fmt.Sprintf("domain %s would have %d listed recipients (limit %d); use recipient verification by callout instead", c.Domain, res.Listed, MaxListSize))
+		return res, mail.Failf(mail.Limit, "domain %s would have %d listed recipients (limit %d); use recipient verification by callout instead", c.Domain, res.Listed, MaxListSize)
 	}
 	if w.sizes.Listed = max(0, w.sizes.Listed+int64(res.Listed-oldCount)); w.sizes.Listed > MaxListed && res.Listed > oldCount {
 		// Before protocol version 16, restoring a removed domain stores this text in the audit log. Do not reword it.
-		return res, mail.Fail(mail.Limit, fmt.Sprintf("all domains together would list %d recipients, and %d is the most: remove lists that nobody needs", w.sizes.Listed, MaxListed))
+		return res, mail.Failf(mail.Limit, "all domains together would list %d recipients, and %d is the most: remove lists that nobody needs", w.sizes.Listed, MaxListed)
 	}
 	for _, local := range c.Forget {
 		key := verificationKey(login, c.Domain, local)
@@ -96,12 +95,12 @@ func (c *ChangeRecipients) validate() error {
 		return mail.Fail(mail.Invalid, "a recipient change needs a domain, and cannot both replace the list and remove entries")
 	}
 	if n := len(c.Remove) + len(c.Forget); n > MaxChanges || !c.Replace && n+len(c.Add) > MaxChanges {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("cannot change more than %d recipients of %s at once; split the change, or replace the whole list", MaxChanges, c.Domain))
+		return mail.Failf(mail.Invalid, "cannot change more than %d recipients of %s at once; split the change, or replace the whole list", MaxChanges, c.Domain)
 	}
 	for _, locals := range [][]string{c.Add, c.Remove, c.Forget} {
 		for _, local := range locals {
 			if local == "" || strings.ContainsAny(local, "\n\x00") {
-				return mail.Fail(mail.Invalid, fmt.Sprintf("%q is not a valid recipient at %s", local, c.Domain))
+				return mail.Failf(mail.Invalid, "%q is not a valid recipient at %s", local, c.Domain)
 			}
 		}
 	}

@@ -2,7 +2,6 @@ package learned
 
 import (
 	"errors"
-	"fmt"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -105,7 +104,7 @@ func Import(tx kv.Tx, now mail.Time, key, value []byte) error {
 	}
 	_, kind, _, _ := parseKey(key)
 	if w.sizes.Listed += listedIn(kind, value); w.sizes.Listed > MaxListed {
-		return mail.Fail(mail.Limit, fmt.Sprintf("the recipient lists of all domains would exceed %d addresses; remove unused lists", MaxListed))
+		return mail.Failf(mail.Limit, "the recipient lists of all domains would exceed %d addresses; remove unused lists", MaxListed)
 	}
 	return errors.Join(w.put(key, kind, false, value), w.flush())
 }

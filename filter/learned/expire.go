@@ -3,7 +3,6 @@ package learned
 import (
 	"bytes"
 	"encoding/binary"
-	"fmt"
 	"slices"
 
 	"bsmtpd/internal/kv"
@@ -105,7 +104,7 @@ func (r Reader) isExpired(key, value []byte, now mail.Time, isDeleted func(mail.
 // Apply deletes the expired records and returns their number.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	if len(c.Keys) > MaxExpire {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d records at once (limit %d)", len(c.Keys), MaxExpire))
+		return 0, mail.Failf(mail.Invalid, "cannot expire %d records at once (limit %d)", len(c.Keys), MaxExpire)
 	}
 	w, err := newWriter(tx, now)
 	if err != nil {

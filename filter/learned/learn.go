@@ -1,8 +1,6 @@
 package learned
 
 import (
-	"fmt"
-
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -40,7 +38,7 @@ func (c *Learn) Apply(tx kv.Tx, now mail.Time, owns OwnershipFunc) error {
 		tokens += len(t.Tokens)
 	}
 	if c.NumObservations() > MaxObservations || tokens > MaxTokenBatch {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("too much training data: %d observations and %d tokens (limits %d and %d)", c.NumObservations(), tokens, MaxObservations, MaxTokenBatch))
+		return mail.Failf(mail.Invalid, "too much training data: %d observations and %d tokens (limits %d and %d)", c.NumObservations(), tokens, MaxObservations, MaxTokenBatch)
 	}
 	w, err := newWriter(tx, now)
 	if err != nil {
@@ -84,7 +82,7 @@ func (c *LearnSenders) NumObservations() int { return len(c.Votes) + len(c.Corre
 // Apply merges the updates into the state, in order.
 func (c *LearnSenders) Apply(tx kv.Tx, now mail.Time, owns OwnershipFunc) error {
 	if c.NumObservations() > MaxObservations {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("too many observations about senders: %d (limit %d)", c.NumObservations(), MaxObservations))
+		return mail.Failf(mail.Invalid, "too many observations about senders: %d (limit %d)", c.NumObservations(), MaxObservations)
 	}
 	w, err := newWriter(tx, now)
 	if err != nil {

@@ -1,8 +1,6 @@
 package learned
 
 import (
-	"fmt"
-
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/folders"
@@ -86,7 +84,7 @@ func (c LearnMoves) Apply(tx kv.Tx, now mail.Time) error {
 		tokens += len(m.Tokens)
 	}
 	if c.Login == sharedLogin || tokens > MaxTokenBatch {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("training by moves needs a mailbox and at most %d tokens", MaxTokenBatch))
+		return mail.Failf(mail.Invalid, "training by moves needs a mailbox and at most %d tokens", MaxTokenBatch)
 	}
 	w, err := newWriter(tx, now)
 	if err != nil {

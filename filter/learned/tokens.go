@@ -76,7 +76,7 @@ func (s *Sample) nextMarker(old Token) (Token, error) {
 		if s.Login != sharedLogin {
 			scope = "account " + string(s.Login)
 		}
-		return next, mail.Fail(mail.NotFound, fmt.Sprintf("nothing to undo: the message was not trained as %s for %s in the last %d days", label, scope, singletonTTLDays))
+		return next, mail.Failf(mail.NotFound, "nothing to undo: the message was not trained as %s for %s in the last %d days", label, scope, singletonTTLDays)
 	}
 	return Token{Feature: old.Feature}, nil
 }
@@ -165,7 +165,7 @@ func (w *writer) train(s Sample) error {
 		return err
 	}
 	if !exists && w.isFull(s.Login, &voc, true) {
-		return mail.Fail(mail.Limit, fmt.Sprintf("too many messages were trained recently; try again when older samples expire, which takes %d days", singletonTTLDays))
+		return mail.Failf(mail.Limit, "too many messages were trained recently; try again when older samples expire, which takes %d days", singletonTTLDays)
 	}
 	spam, ham := int64(next.Spam)-int64(old.Spam), int64(next.Ham)-int64(old.Ham)
 	var changed []Token

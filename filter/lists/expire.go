@@ -2,7 +2,6 @@ package lists
 
 import (
 	"bytes"
-	"fmt"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -25,7 +24,7 @@ type ExpireResult struct {
 // Apply deletes up to c.Limit expired entries.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (out ExpireResult, err error) {
 	if c.Limit < 1 || c.Limit > MaxBatch {
-		return out, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d entries at once; use 1 to %d", c.Limit, MaxBatch))
+		return out, mail.Failf(mail.Invalid, "cannot expire %d entries at once; use 1 to %d", c.Limit, MaxBatch)
 	}
 	var keys [][]byte
 	for k := range tx.Scan([]byte(expiryPrefix), kv.PrefixEnd([]byte(expiryPrefix)), &err) {

@@ -36,12 +36,12 @@ func (c Add) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
 	r := Rule{ID: 1, Spec: c.Spec, By: c.By, Reason: c.Reason, At: now, Until: expiryTime(now, c.Lifetime)}
 	for _, o := range rules {
 		if o.Spec == c.Spec && o.IsActive(now) {
-			return Rule{}, mail.Fail(mail.Exists, fmt.Sprintf("%s, added by %s, is identical; to extend it, run: bsmtpd rule extend %d --for 1d", o.ID, o.By, o.ID))
+			return Rule{}, mail.Failf(mail.Exists, "%s, added by %s, is identical; to extend it, run: bsmtpd rule extend %d --for 1d", o.ID, o.By, o.ID)
 		}
 		r.ID = o.ID + 1
 	}
 	if len(rules) >= MaxRules {
-		return Rule{}, mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d rules has been reached; remove some, or use the blocklist for senders and clients: bsmtpd block add", len(rules)))
+		return Rule{}, mail.Failf(mail.Limit, "the limit of %d rules has been reached; remove some, or use the blocklist for senders and clients: bsmtpd block add", len(rules))
 	}
 	last, err := Reader{R: tx}.LastID()
 	if err != nil {
@@ -135,7 +135,7 @@ func (c Advance) Apply(tx kv.Tx, now mail.Time) (Rule, Stats, error) {
 		return r, Stats{}, err
 	}
 	if c.To <= r.Stage || c.To > StageDeleted || c.To == StageEnded && r.IsActive(now) || c.To == StageDeleted && r.Stage != StageEnded {
-		return r, Stats{}, mail.Fail(mail.Conflict, fmt.Sprintf("%s cannot go from stage %d to %d", c.ID, r.Stage, c.To))
+		return r, Stats{}, mail.Failf(mail.Conflict, "%s cannot go from stage %d to %d", c.ID, r.Stage, c.To)
 	}
 	stats, err := Reader{R: tx}.Stats(c.ID)
 	if err != nil {

@@ -2,7 +2,6 @@ package rulebook
 
 import (
 	"errors"
-	"fmt"
 	"net/netip"
 	"regexp"
 	"regexp/syntax"
@@ -167,7 +166,7 @@ func NewRuleSet(rules []Rule, prev *RuleSet) (rs *RuleSet, err error) {
 		if m == nil {
 			var cerr error
 			if m, cerr = Compile(r); cerr != nil {
-				err = mail.Fail(mail.Invalid, fmt.Sprintf("%s: %v", r.ID, cerr))
+				err = mail.Failf(mail.Invalid, "%s: %v", r.ID, cerr)
 				continue
 			}
 		}

@@ -3,7 +3,6 @@ package rulebook
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"iter"
 
 	"bsmtpd/internal/kv"
@@ -25,7 +24,7 @@ func decodeRule(id ID, v []byte) (Rule, error) {
 		err = r.Spec.validate()
 	}
 	if err != nil {
-		return Rule{}, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged and has no effect; remove it and add it again: %v", id, err))
+		return Rule{}, mail.Failf(mail.Broken, "%s is damaged and has no effect; remove it and add it again: %v", id, err)
 	}
 	return r, nil
 }
@@ -37,7 +36,7 @@ func (r Reader) Rule(id ID) (Rule, error) {
 		return Rule{}, err
 	}
 	if v == nil {
-		return Rule{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s; for rules that have ended, see: bsmtpd audit list --object rule/%d", id, id))
+		return Rule{}, mail.Failf(mail.NotFound, "there is no %s; for rules that have ended, see: bsmtpd audit list --object rule/%d", id, id)
 	}
 	return decodeRule(id, v)
 }

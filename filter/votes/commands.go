@@ -2,7 +2,6 @@ package votes
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 
 	"bsmtpd/filter/classifier"
@@ -52,11 +51,11 @@ func (Cast) NoResult() {}
 // Apply stores the votes. customer is the account that c.Login is or belongs to.
 func (c Cast) Apply(tx kv.Tx, now mail.Time, customer mail.Login) error {
 	if len(c.Ballots) > MaxBallots {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("cannot record %d reports at once (limit %d)", len(c.Ballots), MaxBallots))
+		return mail.Failf(mail.Invalid, "cannot record %d reports at once (limit %d)", len(c.Ballots), MaxBallots)
 	}
 	for _, b := range c.Ballots {
 		if _, ok := classifier.ParseCompactFingerprint(b.Fingerprint); !ok {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("message %s has no valid fingerprint", b.Message))
+			return mail.Failf(mail.Invalid, "message %s has no valid fingerprint", b.Message)
 		}
 	}
 	w, err := newWriter(tx)

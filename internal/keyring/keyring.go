@@ -6,7 +6,6 @@ package keyring
 import (
 	"cmp"
 	"encoding/binary"
-	"fmt"
 	"slices"
 	"time"
 
@@ -45,7 +44,7 @@ type Ring struct {
 // Put adds a key and returns its number. It deletes the keys that are past Retention or exceed Limit.
 func (ring Ring) Put(tx kv.Tx, now mail.Time, c Put) (uint32, error) {
 	if len(c.Secret) < MinSecretBytes || len(c.Secret) > MaxSecretBytes {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("the key has %d bytes; expected %d to %d", len(c.Secret), MinSecretBytes, MaxSecretBytes))
+		return 0, mail.Failf(mail.Invalid, "the key has %d bytes; expected %d to %d", len(c.Secret), MinSecretBytes, MaxSecretBytes)
 	}
 	keys, err := ring.Keys(tx)
 	if err != nil {
@@ -56,7 +55,7 @@ func (ring Ring) Put(tx kv.Tx, now mail.Time, c Put) (uint32, error) {
 		number = keys[0].Number + 1
 	}
 	if c.PrevNumber != number-1 {
-		return 0, mail.Fail(mail.Conflict, fmt.Sprintf("there is a newer key than number %d", c.PrevNumber))
+		return 0, mail.Failf(mail.Conflict, "there is a newer key than number %d", c.PrevNumber)
 	}
 	replacedAt := now // when old was replaced by its successor
 	for i, old := range keys {

@@ -2,7 +2,6 @@ package dmarcreport
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -114,7 +113,7 @@ func (r *Reporter) sendTo(ctx context.Context, m *reportmail.Message, d *destina
 		return err
 	}
 	if size := m.EncodedSize(); to.MaxBytes > 0 && size > to.MaxBytes {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("the report has %d bytes, and the address accepts only %d", size, to.MaxBytes))
+		return mail.Failf(mail.NotFound, "the report has %d bytes, and the address accepts only %d", size, to.MaxBytes)
 	}
 	ctx, cancel := context.WithTimeout(ctx, enqueueTimeout)
 	defer cancel()

@@ -8,7 +8,6 @@ package smtptrace
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -102,7 +101,7 @@ func (reg *Registry) attach(v *Viewer) error {
 		viewers = append(viewers, *old...)
 	}
 	if len(viewers) > maxViewers {
-		return mail.Fail(mail.Limit, fmt.Sprintf("node %s already has %d active traces; stop one first", reg.node, maxViewers))
+		return mail.Failf(mail.Limit, "node %s already has %d active traces; stop one first", reg.node, maxViewers)
 	}
 	reg.viewers.Store(&viewers)
 	for s := range reg.sessions {

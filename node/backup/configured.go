@@ -96,8 +96,8 @@ func (c *configuredRepo) checkNotEmptied(ctx context.Context, repo Repo) error {
 	}
 	_, err := repository.Open(ctx, repo.Store, repo.options())
 	if errors.Is(err, repository.ErrEmpty) {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("backup.repo: %s is empty, but it had backups; check that its disk is mounted, or remove %s to start a new repository there",
-			repo.Store, c.usedFile()))
+		return mail.Failf(mail.Conflict, "backup.repo: %s is empty, but it had backups; check that its disk is mounted, or remove %s to start a new repository there",
+			repo.Store, c.usedFile())
 	}
 	return err
 }

@@ -91,8 +91,8 @@ func (s *Service) RepairObjects(ctx context.Context, job backups.Job, r wire.Rep
 	case err != nil || len(out.Remaining.Damaged) == 0:
 		return out, err
 	case r.RemoveLost && !o.RemoveLost:
-		return out, mail.Fail(mail.Conflict, fmt.Sprintf("nothing was removed, because a backup may have the mail, and none was searched (%v); "+
-			"mount the repository's disk, use the node that has backup.repo, or name the repository with --repo; %s", repoErr, objrepair.NoBackupsAdvice))
+		return out, mail.Failf(mail.Conflict, "nothing was removed, because a backup may have the mail, and none was searched (%v); "+
+			"mount the repository's disk, use the node that has backup.repo, or name the repository with --repo; %s", repoErr, objrepair.NoBackupsAdvice)
 	case !hasNoBackups:
 		return out, fmt.Errorf("the listed mail was not restored, because the backups are unreadable: %w", repoErr)
 	}
@@ -161,7 +161,7 @@ func (r Repo) searchOrder(ctx context.Context, name string) (_ *repository.Repos
 		}
 		return repo, []string{reader.Backup.ID}, nil
 	case len(all) == 0:
-		return nil, nil, &mail.Error{Kind: mail.NotFound, Err: fmt.Errorf("%s %w", r.Store, errNoBackups)}
+		return nil, nil, mail.Failf(mail.NotFound, "%s %w", r.Store, errNoBackups)
 	}
 	var foreign []string
 	for _, b := range slices.Backward(all) {

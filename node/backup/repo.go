@@ -103,7 +103,7 @@ func (r Repo) Verify(ctx context.Context, ids []string) (wire.BackupsVerified, e
 		return wire.BackupsVerified{}, err
 	}
 	if len(all) == 0 {
-		return wire.BackupsVerified{}, mail.Fail(mail.NotFound, fmt.Sprintf("%s has no backups", r.Store))
+		return wire.BackupsVerified{}, mail.Failf(mail.NotFound, "%s has no backups", r.Store)
 	}
 	result, err := repo.Verify(ctx, repository.VerifyOptions{Backups: r.resolveAll(all, ids), Progress: r.progress})
 	return verifyResultToWire(r.Store.String(), result), explain(err)
@@ -127,11 +127,11 @@ func (r Repo) Prune(ctx context.Context, p wire.PruneBackups) (wire.BackupsPrune
 	clusters := clustersOf(all)
 	switch named := strings.ToLower(p.Cluster); {
 	case named != "" && !slices.Contains(clusters, named):
-		return wire.BackupsPruned{}, mail.Fail(mail.NotFound, fmt.Sprintf("%s has no backups of cluster %s; see \"bsmtpd backup list\"", r.Store, p.Cluster))
+		return wire.BackupsPruned{}, mail.Failf(mail.NotFound, "%s has no backups of cluster %s; see \"bsmtpd backup list\"", r.Store, p.Cluster)
 	case named != "":
 		o.Cluster = named
 	case o.Cluster == "" && len(clusters) > 1 && !o.Keep.IsZero():
-		return wire.BackupsPruned{}, mail.Fail(mail.Invalid, fmt.Sprintf("%s has backups of several clusters (%s); select one with --cluster", r.Store, strings.Join(clusters, ", ")))
+		return wire.BackupsPruned{}, mail.Failf(mail.Invalid, "%s has backups of several clusters (%s); select one with --cluster", r.Store, strings.Join(clusters, ", "))
 	}
 	result, err := repo.Prune(ctx, o)
 	out := wire.BackupsPruned{Repo: r.Store.String(), DryRun: p.DryRun, Removed: backupsToWire(result.Removed), Kept: backupsToWire(result.Kept),

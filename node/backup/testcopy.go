@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"bsmtpd/api/wire"
@@ -20,7 +19,7 @@ func checkTestCopyTarget(ctx context.Context, repo Repo, isConfigured bool) erro
 	}
 	list, err := repo.List(ctx)
 	if slices.ContainsFunc(list.Backups, func(b wire.Backup) bool { return b.Cluster != repo.Cluster }) {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("this server is a test copy, and %s has backups of another cluster; name an empty directory with --repo", list.Repo))
+		return mail.Failf(mail.Conflict, "this server is a test copy, and %s has backups of another cluster; name an empty directory with --repo", list.Repo)
 	}
 	return err
 }

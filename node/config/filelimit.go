@@ -24,7 +24,7 @@ func FitFileLimit(c Config, limit uint64) (_ Config, storeFiles int, warning str
 		return c, maxStoreFiles, "", nil
 	}
 	if limit < minFileLimit {
-		return c, 0, "", mail.Fail(mail.Invalid, fmt.Sprintf("the open file limit is %d, but at least %d is required: raise it (ulimit -n, or LimitNOFILE in the service unit)", limit, minFileLimit))
+		return c, 0, "", mail.Failf(mail.Invalid, "the open file limit is %d, but at least %d is required: raise it (ulimit -n, or LimitNOFILE in the service unit)", limit, minFileLimit)
 	}
 	files := int(min(limit, 1<<20))
 	storeFiles = min(max(files/4, minStoreFiles), maxStoreFiles)

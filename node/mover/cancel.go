@@ -41,11 +41,11 @@ func (s *Service) Cancel(ctx context.Context, login mail.Login, force bool, by s
 		s.cancelAtDestination(ctx, o, "", force)
 		return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, By: by})
 	case o.Phase == move.Ended:
-		return mail.Fail(mail.Conflict, fmt.Sprintf("it is too late to cancel: account %s has been deleted here; move it back from the destination, or, if that has lost it, %s", login, restoreAdvice(o)))
+		return mail.Failf(mail.Conflict, "it is too late to cancel: account %s has been deleted here; move it back from the destination, or, if that has lost it, %s", login, restoreAdvice(o))
 	case o.IsForwarding() && force:
 		return s.reopen(ctx, o, record.CA, by)
 	case o.IsForwarding() && o.Problem != "":
-		return mail.Fail(mail.Conflict, fmt.Sprintf("it is too late to cancel: account %s has moved; if the destination has lost it permanently, %s", login, reopenAdvice(o)))
+		return mail.Failf(mail.Conflict, "it is too late to cancel: account %s has moved; if the destination has lost it permanently, %s", login, reopenAdvice(o))
 	case o.IsForwarding():
 		return tooLate(login)
 	}
@@ -83,11 +83,11 @@ func checkReopening(o *move.Outgoing, probeErr error) error {
 	case cause.AllowsReopening():
 		return nil
 	case cause == move.CauseRevoked:
-		return mail.Fail(mail.Conflict, fmt.Sprintf("the destination still serves account %s; to forward its mail again, run %s",
-			o.Login, repeatCommand(o.Login, o.To.URL)))
+		return mail.Failf(mail.Conflict, "the destination still serves account %s; to forward its mail again, run %s",
+			o.Login, repeatCommand(o.Login, o.To.URL))
 	}
-	return mail.Fail(mail.Conflict, fmt.Sprintf("the destination may still serve account %s (%v); "+
-		"if it has failed permanently, stop the server at %s and repeat the command", o.Login, probeErr, o.To.URL))
+	return mail.Failf(mail.Conflict, "the destination may still serve account %s (%v); "+
+		"if it has failed permanently, stop the server at %s and repeat the command", o.Login, probeErr, o.To.URL)
 }
 
 // cancelAtDestination asks the destination once to cancel a move. It returns the outcome, or 0 if there is no answer.
@@ -120,7 +120,7 @@ func verifiedCopyAdvice(login mail.Login, where string) string {
 }
 
 func tooLate(login mail.Login) error {
-	return mail.Fail(mail.Conflict, fmt.Sprintf("it is too late to cancel: the destination has opened account %s; move it back from there", login))
+	return mail.Failf(mail.Conflict, "it is too late to cancel: the destination has opened account %s; move it back from there", login)
 }
 
 func (s *Service) cancelIncoming(ctx context.Context, in *move.Incoming, force bool, by string) error {
@@ -147,7 +147,7 @@ func (s *Service) EndForwarding(ctx context.Context, login mail.Login, force boo
 		return err
 	}
 	if o == nil {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("account %s has not moved away from this cluster; end the forwarding at the source", login))
+		return mail.Failf(mail.NotFound, "account %s has not moved away from this cluster; end the forwarding at the source", login)
 	}
 	if err := s.checkOwner(ctx, o); err != nil {
 		return err
@@ -171,8 +171,8 @@ func (s *Service) checkNoForwardedMail(login mail.Login) error {
 	if err != nil || id == 0 {
 		return err
 	}
-	return mail.Fail(mail.Conflict, fmt.Sprintf("message %s, from a forward of account %s, is still queued here and could be lost; "+
-		`try again later, or first run "bsmtpd queue bounce %[1]s"`, id, login))
+	return mail.Failf(mail.Conflict, "message %s, from a forward of account %s, is still queued here and could be lost; "+
+		`try again later, or first run "bsmtpd queue bounce %[1]s"`, id, login)
 }
 
 // dropSources ends, at the destination, the moves of an account whose sources are silent, and reports whether there

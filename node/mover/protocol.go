@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net/netip"
 	"net/url"
@@ -107,7 +106,7 @@ func parseURL(text string) (string, error) {
 		return "", mail.Fail(mail.Invalid, "the destination must be the URL of its API, such as https://mx2.example.net:8025")
 	}
 	if ip, _ := netip.ParseAddr(u.Hostname()); u.Scheme == "http" && !ip.IsLoopback() && u.Hostname() != "localhost" {
-		return "", mail.Fail(mail.Invalid, fmt.Sprintf("passwords, keys and mail would be sent to %[1]s unencrypted; use https://%[1]s", u.Host))
+		return "", mail.Failf(mail.Invalid, "passwords, keys and mail would be sent to %[1]s unencrypted; use https://%[1]s", u.Host)
 	}
 	return u.Scheme + "://" + u.Host, nil
 }
@@ -172,7 +171,7 @@ func (p *peer) exchange(ctx context.Context, step string, body io.Reader) (text 
 	case context.Cause(ctx) == errStalled:
 		err = errStalled
 	case isCertificateError(err):
-		err = &mail.Error{Kind: mail.Denied, Err: fmt.Errorf("%w; use the name in its certificate, and --to-ca for a private CA", err)}
+		err = mail.Failf(mail.Denied, "%w; use the name in its certificate, and --to-ca for a private CA", err)
 	default:
 		return nil, move.RequestFailed(err)
 	}

@@ -91,7 +91,7 @@ func (s *Service) readRequest(body io.Reader, in *move.Incoming) (r request, err
 }
 
 func invalidStep(step string) error {
-	return mail.Fail(mail.Invalid, fmt.Sprintf("the request %q is unknown or incomplete; run the same release in both clusters", step))
+	return mail.Failf(mail.Invalid, "the request %q is unknown or incomplete; run the same release in both clusters", step)
 }
 
 func (s *Service) receiveFromAdmin(ctx context.Context, step string, body io.Reader, by string) (out reply, err error) {

@@ -30,8 +30,8 @@ func (s *Service) Start(ctx context.Context, login mail.Login, r wire.StartMove,
 		return plan, err
 	}
 	if protocol < machine.PreviousProtocol {
-		return plan, mail.Fail(mail.Conflict, fmt.Sprintf("this cluster has protocol version %d, and a move needs %d; "+
-			"accounts can move once all nodes of this cluster have been upgraded", protocol, machine.PreviousProtocol))
+		return plan, mail.Failf(mail.Conflict, "this cluster has protocol version %d, and a move needs %d; "+
+			"accounts can move once all nodes of this cluster have been upgraded", protocol, machine.PreviousProtocol)
 	}
 	o, err := s.moves().Outgoing(login)
 	if err == nil && !r.DryRun {
@@ -128,11 +128,11 @@ func contents(p *transfer.Plan) []wire.MoveCount {
 
 func (s *Service) begin(ctx context.Context, plan wire.MovePlan, r wire.StartMove, by string) error {
 	if len(plan.Conflicts) > 0 {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s cannot move, and nothing was changed: %s", plan.Login, strings.Join(plan.Conflicts, "; ")))
+		return mail.Failf(mail.Conflict, "account %s cannot move, and nothing was changed: %s", plan.Login, strings.Join(plan.Conflicts, "; "))
 	}
 	running, err := s.countRunning()
 	if err != nil || running >= maxRunningMoves {
-		return cmp.Or[error](err, mail.Fail(mail.Limit, fmt.Sprintf("%d accounts are already moving; wait until some have finished", running)))
+		return cmp.Or[error](err, mail.Failf(mail.Limit, "%d accounts are already moving; wait until some have finished", running))
 	}
 	c := move.Begin{Login: plan.Login, ID: move.ID(s.randomText(idBytes)), To: move.Peer{URL: r.URL, Cluster: plan.Cluster},
 		Secret: move.Secret(s.randomText(secretBytes)), Grace: time.Duration(r.KeepSeconds) * time.Second, By: by}
@@ -181,8 +181,8 @@ func (s *Service) resume(ctx context.Context, o *move.Outgoing, r wire.StartMove
 		case reconnectErr == nil:
 			out, c.Cluster, err = reconnected, reconnected.Cluster, nil
 		case err != nil && !o.IsRunning():
-			return mail.Fail(mail.Conflict, fmt.Sprintf("account %s has moved to %s, and can move on only from there; its mail cannot be forwarded to %s: %v; if the destination has lost the account permanently, %s",
-				o.Login, o.To, r.URL, reconnectErr, reopenAdvice(o)))
+			return mail.Failf(mail.Conflict, "account %s has moved to %s, and can move on only from there; its mail cannot be forwarded to %s: %v; if the destination has lost the account permanently, %s",
+				o.Login, o.To, r.URL, reconnectErr, reopenAdvice(o))
 		case err != nil && record != nil:
 			return fmt.Errorf("%w; if the destination was restored or replaced, run %s", err, commandLine(o.Login, "--cancel --force"))
 		}

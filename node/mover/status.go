@@ -38,7 +38,7 @@ func (s *Service) latest(login mail.Login) (*move.Outgoing, *move.Incoming, erro
 	case err != nil:
 		return nil, nil, err
 	case o == nil && in == nil:
-		return nil, nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has not moved from or to this cluster; start a move with --to URL", login))
+		return nil, nil, mail.Failf(mail.NotFound, "account %s has not moved from or to this cluster; start a move with --to URL", login)
 	case in == nil || o.IsActive() || o != nil && o.Changed >= in.Changed:
 		return o, nil, nil
 	}

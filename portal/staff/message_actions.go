@@ -91,7 +91,7 @@ func parseSelection(req *web.Request, form url.Values) (selection, error) {
 	s.Filter = parseQueueFilter(form.Get)
 	s.Filter.Sort = ""
 	if _, known := messageActions[s.Action]; !known {
-		return s, mail.Fail(mail.Invalid, fmt.Sprintf("unknown message action %q", s.Action))
+		return s, mail.Failf(mail.Invalid, "unknown message action %q", s.Action)
 	}
 	if text := form.Get(fieldAt); text != "" {
 		at, err := time.Parse(time.RFC3339Nano, text)
@@ -134,7 +134,7 @@ func matchingQueues(req *web.Request, f *queueFilter) (names []string, err error
 			names = append(names, r.Name)
 		}
 		if len(names) > maxSelectedQueues {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("more than %d queues match; narrow the selection or use the command line", maxSelectedQueues))
+			return nil, mail.Failf(mail.Invalid, "more than %d queues match; narrow the selection or use the command line", maxSelectedQueues)
 		}
 		if view.After = p.Next; p.Next == "" {
 			break

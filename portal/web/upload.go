@@ -1,7 +1,6 @@
 package web
 
 import (
-	"fmt"
 	"io"
 	"net/http"
 	"time"
@@ -14,7 +13,7 @@ const uploadResponseTimeout = 2 * time.Minute
 
 // IncompleteForm returns the error for a form that could not be read, for example after a timeout.
 func IncompleteForm(cause error) error {
-	return mail.Fail(mail.Invalid, fmt.Sprintf("the form did not arrive completely (%v); go back and try again", cause))
+	return mail.Failf(mail.Invalid, "the form did not arrive completely (%v); go back and try again", cause)
 }
 
 // readPostedForm reads a posted form, so that no handler takes an incomplete one for empty. It leaves multipart bodies unread.

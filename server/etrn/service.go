@@ -5,7 +5,6 @@ package etrn
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -91,7 +90,7 @@ func (s *Service) ETRN(ctx context.Context, login mail.Login, name string) (wait
 // checkRequester returns an error unless login is an account that is open in this cluster.
 func (s *Service) checkRequester(login mail.Login) error {
 	if a, _ := s.Directory.Account(login); a != nil && a.IsMailbox() { // a damaged record does not block delivery
-		return mail.Fail(mail.Denied, fmt.Sprintf("mailbox %s has no queue; fetch its mail with IMAP or POP3", a.PrimaryAddress()))
+		return mail.Failf(mail.Denied, "mailbox %s has no queue; fetch its mail with IMAP or POP3", a.PrimaryAddress())
 	}
 	return s.Directory.CheckOpen(login)
 }

@@ -26,7 +26,7 @@ const (
 // exceeds the size limit, mail.OverQuota if the account is full, or the reason why the node cannot accept mail.
 func (m *Mailbox) CheckAppend(size int64) error {
 	if limit := m.service.MaxMessageBytes(); size > limit {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("message exceeds the size limit of %s", mail.Size(limit)))
+		return mail.Failf(mail.Invalid, "message exceeds the size limit of %s", mail.Size(limit))
 	}
 	used, limit, err := m.Quota()
 	if err == nil && size > limit-used {
@@ -58,7 +58,7 @@ func (m *Mailbox) checkMessageLimit(n int) error {
 	quotaBytes := m.service.deps.Limits().QuotaOf(a)
 	u, err := m.service.deps.Quota.Usage(m.Login)
 	if limit := max(quotaBytes/quotaPerMessage, minMessageLimit); err == nil && u.Messages+int64(n) > limit {
-		err = mail.Fail(mail.OverQuota, fmt.Sprintf("limit of %d messages reached; delete some messages", limit))
+		err = mail.Failf(mail.OverQuota, "limit of %d messages reached; delete some messages", limit)
 	}
 	return err
 }
@@ -135,7 +135,7 @@ func copyWithCRLF(dst io.Writer, src io.Reader, size int64) (written int64, err 
 	for last := byte(0); size > 0; {
 		line, err := r.ReadSlice('\n')
 		if size -= int64(len(line)); err != nil && err != bufio.ErrBufferFull && size > 0 {
-			return 0, &mail.Error{Kind: mail.Invalid, Err: fmt.Errorf("incomplete message: %w", err)}
+			return 0, mail.Failf(mail.Invalid, "incomplete message: %w", err)
 		}
 		line, hasLF := bytes.CutSuffix(line, []byte("\n"))
 		if len(line) > 0 {

@@ -226,7 +226,7 @@ func (c *Conn) finishLogin(ctx context.Context, g credentials.Grant, err error) 
 	if limit := svc.settings.Load().MaxPerAccount; svc.addCount(svc.sessions, sess.Login, 1) > limit {
 		svc.addCount(svc.sessions, sess.Login, -1)
 		svc.metrics.refused.WithLabelValues("account").Inc()
-		return nil, mail.Fail(mail.Limit, fmt.Sprintf("this account already has %d connections; close a mail client and try again", limit))
+		return nil, mail.Failf(mail.Limit, "this account already has %d connections; close a mail client and try again", limit)
 	}
 	if c.session == nil {
 		c.slot.MarkBusy()

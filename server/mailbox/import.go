@@ -3,7 +3,6 @@ package mailbox
 import (
 	"context"
 	"crypto/sha256"
-	"fmt"
 	"io"
 	"iter"
 
@@ -54,7 +53,7 @@ func (i Importer) Update(ctx context.Context, c folders.UpdateImported) error {
 // digest in c.Key.
 func (i Importer) Store(ctx context.Context, c folders.ImportMessage, r io.Reader) (folders.UID, error) {
 	if c.Append.Size < 1 || c.Append.Size > folders.MaxImportBytes {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("an imported message must have 1 byte to %s", mail.Size(folders.MaxImportBytes)))
+		return 0, mail.Failf(mail.Invalid, "an imported message must have 1 byte to %s", mail.Size(folders.MaxImportBytes))
 	}
 	if admit := i.m.service.deps.Admit; admit != nil {
 		if err := admit(); err != nil {

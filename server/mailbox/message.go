@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"encoding/base32"
 	"encoding/binary"
-	"fmt"
 	"io"
 	"strings"
 
@@ -197,7 +196,7 @@ func (r *messageReader) Read(p []byte) (n int, err error) {
 	}
 	ReplaceNUL(p[:n])
 	if r.remaining -= int64(n); r.remaining < 0 || err == io.EOF && r.remaining > 0 {
-		err = mail.Fail(mail.Broken, fmt.Sprintf("message %s does not match its recorded size of %d bytes", r.msg.ID, r.msg.record.Size))
+		err = mail.Failf(mail.Broken, "message %s does not match its recorded size of %d bytes", r.msg.ID, r.msg.record.Size)
 	}
 	if err != nil && err != io.EOF {
 		err = r.msg.notFoundOr(err)

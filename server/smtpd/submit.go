@@ -127,7 +127,7 @@ func sendMessage(c *smtp.Client, from mail.Address, to []mail.Address, data io.R
 func submitError(prefix string, err error) error {
 	var smtpErr *smtp.SMTPError
 	if !errors.As(err, &smtpErr) {
-		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("relay session aborted: %w", err)}
+		return mail.Failf(mail.Unavailable, "relay session aborted: %w", err)
 	}
 	kind, e := mail.Limit, smtpErr.EnhancedCode
 	reply := fmt.Errorf("%s%d %d.%d.%d %s", prefix, smtpErr.Code, e[0], e[1], e[2], smtpErr.Message)

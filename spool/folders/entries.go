@@ -32,7 +32,7 @@ type Selection struct {
 // each calls fn for each selected entry that exists. It returns an error if the selection has more than limit UIDs.
 func (s *Selection) each(u *update, limit int, fn func(*cachedFolder, *Entry) error) error {
 	if len(s.UIDs) > limit {
-		return errorf(mail.Invalid, "%d messages in one command; at most %d", len(s.UIDs), limit)
+		return mail.Failf(mail.Invalid, "%d messages in one command; at most %d", len(s.UIDs), limit)
 	}
 	f, err := u.folder(s.Folder)
 	if err != nil {
@@ -83,7 +83,7 @@ func (StoreFlags) NoResult() {}
 // Apply updates the flags and keywords of the selected entries.
 func (cmd StoreFlags) Apply(tx *spool.Txn) error {
 	if cmd.Op < FlagsSet || cmd.Op > FlagsClear {
-		return errorf(mail.Invalid, "unknown flag operation %d", cmd.Op)
+		return mail.Failf(mail.Invalid, "unknown flag operation %d", cmd.Op)
 	}
 	if err := cmd.FlagSet.validate(); err != nil {
 		return err
@@ -127,11 +127,11 @@ func (s FlagSet) With(op FlagOp, other FlagSet) FlagSet {
 // validate checks that the keywords are IMAP atoms and within the limits.
 func (s *FlagSet) validate() error {
 	if len(s.Keywords) > MaxKeywords {
-		return errorf(mail.Limit, "a message is limited to %d keywords", MaxKeywords)
+		return mail.Failf(mail.Limit, "a message is limited to %d keywords", MaxKeywords)
 	}
 	for _, k := range s.Keywords {
 		if !IsKeyword(k) {
-			return errorf(mail.Invalid, "invalid keyword %.40q; use up to %d ASCII characters, without spaces or special characters", k, MaxKeywordBytes)
+			return mail.Failf(mail.Invalid, "invalid keyword %.40q; use up to %d ASCII characters, without spaces or special characters", k, MaxKeywordBytes)
 		}
 	}
 	return nil
@@ -297,7 +297,7 @@ func (t *Transfer) moveEntries(u *update, result *EditResult) error {
 // targetFolder returns a folder to which mail is about to be added. It rejects Waiting.
 func (u *update) targetFolder(id FolderID) (*cachedFolder, error) {
 	if id == Waiting {
-		return nil, errorf(mail.Denied, "folder %q shows mail queued for your server; messages cannot be added to it", WaitingName)
+		return nil, mail.Failf(mail.Denied, "folder %q shows mail queued for your server; messages cannot be added to it", WaitingName)
 	}
 	return u.folder(id)
 }
@@ -342,12 +342,12 @@ func refusalError(r spool.TargetResult) error {
 	case spool.OverQuota:
 		return QuotaError(r.Usage, r.Quota)
 	}
-	return errorf(mail.NotFound, "the account no longer exists")
+	return mail.Failf(mail.NotFound, "the account no longer exists")
 }
 
 // QuotaError returns the error shown to a customer when a message does not fit in their quota.
 func QuotaError(usage, quota int64) error {
-	return errorf(mail.OverQuota, "quota exceeded: your folders and queued mail use %s of %s; delete some messages", mail.Size(usage), mail.Size(quota))
+	return mail.Failf(mail.OverQuota, "quota exceeded: your folders and queued mail use %s of %s; delete some messages", mail.Size(usage), mail.Size(quota))
 }
 
 // Append is the command that stores a message uploaded by the customer in a folder, like IMAP APPEND. The body

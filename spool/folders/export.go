@@ -16,7 +16,7 @@ func (StartExport) NoResult() {}
 // Check returns an error if the path is missing or too long.
 func (cmd StartExport) Check() error {
 	if cmd.Path == "" || len(cmd.Path) > maxSourceBytes {
-		return errorf(mail.Invalid, "the path of an export must have 1 to %d bytes", maxSourceBytes)
+		return mail.Failf(mail.Invalid, "the path of an export must have 1 to %d bytes", maxSourceBytes)
 	}
 	return nil
 }

@@ -41,16 +41,16 @@ func (cmd StartImport) Apply(tx *spool.Txn) (number int, err error) {
 		case err != nil:
 			return err
 		case cmd.Source.Path == "" || len(cmd.Source.Path)+len(cmd.Source.GUID) > maxSourceBytes:
-			return errorf(mail.Invalid, "the path of a source must have 1 to %d bytes", maxSourceBytes)
+			return mail.Failf(mail.Invalid, "the path of a source must have 1 to %d bytes", maxSourceBytes)
 		case number < 0 || number > len(sources):
-			return errorf(mail.Invalid, "account %s has no import source %d", cmd.Login, number)
+			return mail.Failf(mail.Invalid, "account %s has no import source %d", cmd.Login, number)
 		case number > 0:
 			cmd.Source.SharesUIDLs = cmd.Source.SharesUIDLs || sources[number-1].SharesUIDLs
 			sources[number-1] = cmd.Source
 		case len(sources) > 0 && !cmd.Merge:
-			return errorf(mail.Conflict, "account %s already has mail from %s; request a merge to add another user's mail", cmd.Login, sources[0].Path)
+			return mail.Failf(mail.Conflict, "account %s already has mail from %s; request a merge to add another user's mail", cmd.Login, sources[0].Path)
 		case len(sources) >= MaxImportSources:
-			return errorf(mail.Limit, "an account is limited to %d import sources", MaxImportSources)
+			return mail.Failf(mail.Limit, "an account is limited to %d import sources", MaxImportSources)
 		default:
 			sources, number = append(sources, cmd.Source), len(sources)+1
 		}
@@ -84,7 +84,7 @@ func (cmd ImportMessage) Apply(tx *spool.Txn, body []byte) (uid UID, err error) 
 	a, original := &cmd.Append, ""
 	if cmd.UIDL != "" {
 		if original = uidlPrefix + cmd.UIDL; !IsUIDL(cmd.UIDL) {
-			return 0, errorf(mail.Invalid, "invalid UIDL %.80q; use up to %d printable ASCII characters", cmd.UIDL, MaxUIDLBytes)
+			return 0, mail.Failf(mail.Invalid, "invalid UIDL %.80q; use up to %d printable ASCII characters", cmd.UIDL, MaxUIDLBytes)
 		}
 	}
 	if err := errors.Join(a.FlagSet.validate(), checkName(tx, cmd.FolderName)); err != nil {
@@ -95,7 +95,7 @@ func (cmd ImportMessage) Apply(tx *spool.Txn, body []byte) (uid UID, err error) 
 		if old, err := importedTable.Get(tx.Tx, key); err != nil {
 			return err
 		} else if old != nil {
-			return errorf(mail.Exists, "the message has already been imported")
+			return mail.Failf(mail.Exists, "the message has already been imported")
 		}
 		f, err := u.targetFolder(a.Folder)
 		if err == nil {
@@ -142,7 +142,7 @@ func (cmd UpdateImported) Apply(tx *spool.Txn) error {
 			return err
 		}
 		if record == nil {
-			return errorf(mail.NotFound, "the message has not been imported")
+			return mail.Failf(mail.NotFound, "the message has not been imported")
 		}
 		refs, err := u.readRefs(spool.Item{Queue: spool.MailboxQueue(cmd.Login), ID: record.ID})
 		if i := slices.IndexFunc(refs, func(ref entryRef) bool { return ref.Held == nil && IsPlaceholder(ref.To) }); err == nil && i >= 0 {

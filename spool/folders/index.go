@@ -57,7 +57,7 @@ const (
 // Apply indexes one batch and reports whether indexing is complete. created is the creation time of the account.
 func (cmd Index) Apply(tx *spool.Txn, created mail.Time) (done bool, err error) {
 	if cmd.Limit < 1 || cmd.Limit > MaxIndexBatch {
-		return false, errorf(mail.Invalid, "cannot sort %d messages at once; use 1 to %d", cmd.Limit, MaxIndexBatch)
+		return false, mail.Failf(mail.Invalid, "cannot sort %d messages at once; use 1 to %d", cmd.Limit, MaxIndexBatch)
 	}
 	if err := (SetCluster{cmd.Cluster}).Apply(tx); err != nil {
 		return false, err

@@ -85,7 +85,7 @@ func (u *update) junkFolder() (FolderID, error) {
 		return u.junk, ignoreUnusable(u.ensureSubscribed(f.Name))
 	}
 	if f := findByName(folders, string(Junk)); f != nil { // clients empty Trash, for example
-		return 0, errorf(mail.Invalid, "folder %q has the special use %s", f.Name, f.SpecialUse)
+		return 0, mail.Failf(mail.Invalid, "folder %q has the special use %s", f.Name, f.SpecialUse)
 	}
 	u.junk, err = u.findOrCreateFolder(folders, string(Junk))
 	return u.junk, err

@@ -146,7 +146,7 @@ type ReleaseLease struct {
 // Apply removes the collected copies, releases the lease, and returns the number of copies removed.
 func (r ReleaseLease) Apply(tx *spool.Txn) (removed int, err error) {
 	if len(r.Collected) > MaxEntries {
-		return 0, errorf(mail.Invalid, "%d messages in one command; at most %d", len(r.Collected), MaxEntries)
+		return 0, mail.Failf(mail.Invalid, "%d messages in one command; at most %d", len(r.Collected), MaxEntries)
 	}
 	for rest := r.Collected; len(rest) > 0; {
 		n := 1

@@ -64,15 +64,15 @@ const wildcardNamesVersion = 19
 func checkName(tx *spool.Txn, name string) error {
 	switch {
 	case len(name) > MaxNameBytes:
-		return errorf(mail.Invalid, "a folder path is limited to %d bytes", MaxNameBytes)
+		return mail.Failf(mail.Invalid, "a folder path is limited to %d bytes", MaxNameBytes)
 	case strings.Count(name, string(Separator)) >= MaxDepth:
-		return errorf(mail.Invalid, "folders can be nested at most %d levels deep", MaxDepth)
+		return mail.Failf(mail.Invalid, "folders can be nested at most %d levels deep", MaxDepth)
 	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl):
-		return errorf(mail.Invalid, "a folder name must be printable text")
+		return mail.Failf(mail.Invalid, "a folder name must be printable text")
 	case strings.ContainsAny(name, "*%") && !tx.Since(wildcardNamesVersion):
-		return errorf(mail.Invalid, "a folder name cannot contain * or %% until all nodes of the cluster are upgraded")
+		return mail.Failf(mail.Invalid, "a folder name cannot contain * or %% until all nodes of the cluster are upgraded")
 	case slices.Contains(strings.Split(name, string(Separator)), ""):
-		return errorf(mail.Invalid, "a folder path must not contain an empty name")
+		return mail.Failf(mail.Invalid, "a folder path must not contain an empty name")
 	}
 	return nil
 }
@@ -103,7 +103,7 @@ func (cmd Manage) Apply(tx *spool.Txn) error {
 		case Unsubscribe:
 			mb.unsubscribe(cmd.Name)
 		default:
-			err = errorf(mail.Invalid, "unknown folder operation %d", cmd.Op)
+			err = mail.Failf(mail.Invalid, "unknown folder operation %d", cmd.Op)
 		}
 		if err != nil {
 			return err
@@ -123,7 +123,7 @@ func findByName(folders []Folder, name string) *Folder {
 // checkNewName returns an error if name is already in use or invalid.
 func checkNewName(tx *spool.Txn, folders []Folder, name string) error {
 	if findByName(folders, name) != nil {
-		return errorf(mail.Exists, "folder %q already exists", name)
+		return mail.Failf(mail.Exists, "folder %q already exists", name)
 	}
 	return checkName(tx, name)
 }
@@ -133,9 +133,9 @@ func (cmd *Manage) create(tx *spool.Txn, mb *Mailbox, folders []Folder) error {
 	case err != nil:
 		return err
 	case len(folders) >= MaxFolders:
-		return errorf(mail.Limit, "an account is limited to %d folders; delete one first", MaxFolders)
+		return mail.Failf(mail.Limit, "an account is limited to %d folders; delete one first", MaxFolders)
 	case cmd.SpecialUse != "" && !slices.Contains(specialUses(), cmd.SpecialUse):
-		return errorf(mail.Invalid, "unsupported special use %q", cmd.SpecialUse)
+		return mail.Failf(mail.Invalid, "unsupported special use %q", cmd.SpecialUse)
 	}
 	f := Folder{Name: cmd.Name, SpecialUse: cmd.SpecialUse}
 	// A recreated folder with a special-use name, such as Trash, gets that use unless another folder has it.
@@ -171,13 +171,13 @@ func (mb *Mailbox) putWithNewValidity(tx *spool.Txn, login mail.Login, f Folder)
 
 func (cmd *Manage) rename(tx *spool.Txn, mb *Mailbox, folders []Folder) error {
 	if f := findByName(folders, cmd.Name); f != nil && f.ID <= Waiting {
-		return errorf(mail.Denied, "folder %q cannot be renamed", f.Name)
+		return mail.Failf(mail.Denied, "folder %q cannot be renamed", f.Name)
 	}
 	if err := checkNewName(tx, folders, cmd.NewName); err != nil {
 		return err
 	}
 	if strings.HasPrefix(cmd.NewName, cmd.Name+string(Separator)) {
-		return errorf(mail.Invalid, "a folder cannot be moved into itself")
+		return mail.Failf(mail.Invalid, "a folder cannot be moved into itself")
 	}
 	renamed := false
 	for _, f := range folders {
@@ -196,7 +196,7 @@ func (cmd *Manage) rename(tx *spool.Txn, mb *Mailbox, folders []Folder) error {
 		}
 	}
 	if !renamed {
-		return errorf(mail.NotFound, "there is no folder %q", cmd.Name)
+		return mail.Failf(mail.NotFound, "there is no folder %q", cmd.Name)
 	}
 	return nil
 }
@@ -205,11 +205,11 @@ func (cmd *Manage) remove(tx *spool.Txn, folders []Folder) error {
 	f := findByName(folders, cmd.Name)
 	switch {
 	case f == nil:
-		return errorf(mail.NotFound, "there is no folder %q", cmd.Name)
+		return mail.Failf(mail.NotFound, "there is no folder %q", cmd.Name)
 	case f.ID <= Waiting:
-		return errorf(mail.Denied, "folder %q cannot be removed", f.Name)
+		return mail.Failf(mail.Denied, "folder %q cannot be removed", f.Name)
 	case f.Messages > 0:
-		return errorf(mail.Conflict, "folder %q is not empty", f.Name)
+		return mail.Failf(mail.Conflict, "folder %q is not empty", f.Name)
 	}
 	return tx.Tx.Delete(folderKey(cmd.Login, f.ID))
 }
@@ -220,7 +220,7 @@ func (mb *Mailbox) subscribe(name string) error {
 		return nil
 	}
 	if len(mb.Subscribed) >= MaxFolders {
-		return errorf(mail.Limit, "an account can subscribe to at most %d folders", MaxFolders)
+		return mail.Failf(mail.Limit, "an account can subscribe to at most %d folders", MaxFolders)
 	}
 	mb.Subscribed = slices.Insert(mb.Subscribed, i, name)
 	return nil

@@ -36,7 +36,7 @@ func (r Reader) Folder(login mail.Login, id FolderID) (Folder, error) {
 	f := Folder{ID: id}
 	ok, err := readRecord(r.R, folderKey(login, id), &f)
 	if err == nil && !ok {
-		err = errorf(mail.NotFound, "the folder no longer exists")
+		err = mail.Failf(mail.NotFound, "the folder no longer exists")
 	}
 	if err != nil {
 		return f, err

@@ -79,7 +79,3 @@ func deleteFolders(tx kv.Tx, login mail.Login) error {
 	}
 	return nil
 }
-
-func errorf(kind mail.Kind, format string, args ...any) error {
-	return mail.Fail(kind, fmt.Sprintf(format, args...))
-}

@@ -22,7 +22,7 @@ type RestoredFolder struct {
 // accountCreated is the creation time of the account.
 func RestoreFolders(tx *spool.Txn, login mail.Login, accountCreated mail.Time, restored []RestoredFolder) (created int, err error) {
 	if len(restored) > MaxRestoredFolders {
-		return 0, errorf(mail.Invalid, "%d folders in one command; at most %d", len(restored), MaxRestoredFolders)
+		return 0, mail.Failf(mail.Invalid, "%d folders in one command; at most %d", len(restored), MaxRestoredFolders)
 	}
 	u, r := &update{Txn: tx, login: login}, Reader{R: tx.Tx}
 	if err := u.ensureTracked(accountCreated); err != nil {

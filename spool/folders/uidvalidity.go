@@ -38,7 +38,7 @@ func (s *Selection) checkUIDValidity(u *update) error {
 	}
 	f, err := u.folder(s.Folder)
 	if err == nil && f.UIDValidity != s.UIDValidity {
-		err = errorf(mail.Conflict, "folder %q has a new UIDVALIDITY; open it again", f.Name)
+		err = mail.Failf(mail.Conflict, "folder %q has a new UIDVALIDITY; open it again", f.Name)
 	}
 	return err
 }

@@ -34,7 +34,7 @@ func updateIndexed(tx *spool.Txn, login mail.Login, fn func(*update) error) erro
 		return err
 	}
 	if p.Phase < phaseDone {
-		return errorf(mail.Conflict, "the folders of account %s are not open; log in again", login)
+		return mail.Failf(mail.Conflict, "the folders of account %s are not open; log in again", login)
 	}
 	return runUpdate(tx, login, fn)
 }
@@ -146,7 +146,7 @@ func (u *update) addEntry(folderID FolderID, e Entry) (entryRef, error) {
 		e.UID = max(f.UIDNext, imported.FirstOwnUID)
 	}
 	if e.UID == MaxUID {
-		return entryRef{}, errorf(mail.Limit, "folder %q has run out of UIDs", f.Name)
+		return entryRef{}, mail.Failf(mail.Limit, "folder %q has run out of UIDs", f.Name)
 	}
 	f.UIDNext = max(f.UIDNext, e.UID+1)
 	return entryRef{To: e.To, Folder: folderID, UID: e.UID}, u.putEntry(f, &e)

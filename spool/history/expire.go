@@ -3,7 +3,6 @@ package history
 import (
 	"bytes"
 	"encoding/binary"
-	"fmt"
 	"slices"
 	"time"
 
@@ -37,7 +36,7 @@ type ExpireResult struct {
 // Expire deletes one batch of records, starting with those of removed accounts.
 func (w *Writer) Expire(c Expire) (ExpireResult, error) {
 	if c.Limit < 1 || c.Limit > MaxExpireBatch || c.Retention <= 0 {
-		return ExpireResult{}, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d records older than %s at once; use 1 to %d", c.Limit, c.Retention, MaxExpireBatch))
+		return ExpireResult{}, mail.Failf(mail.Invalid, "cannot expire %d records older than %s at once; use 1 to %d", c.Limit, c.Retention, MaxExpireBatch)
 	}
 	n, err := w.dropDeletedAccounts(c.Limit)
 	if err != nil || n >= c.Limit {

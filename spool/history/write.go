@@ -2,7 +2,6 @@ package history
 
 import (
 	"encoding/binary"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -188,17 +187,17 @@ type RecordRefusals struct {
 // Check returns an error if c exceeds a limit or contains an invalid attempt.
 func (c *RecordRefusals) Check() error {
 	if len(c.Attempts) > MaxAttempts {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("too many attempts in one command: %d (limit %d)", len(c.Attempts), MaxAttempts))
+		return mail.Failf(mail.Invalid, "too many attempts in one command: %d (limit %d)", len(c.Attempts), MaxAttempts)
 	}
 	for i := range c.Attempts {
 		a := &c.Attempts[i]
 		switch {
 		case !a.Verdict.IsRefusal():
-			return mail.Fail(mail.Invalid, fmt.Sprintf("attempt %d was accepted (%s), and must be recorded with its message", i, a.Verdict))
+			return mail.Failf(mail.Invalid, "attempt %d was accepted (%s), and must be recorded with its message", i, a.Verdict)
 		case len(a.To) > MaxRecipients:
-			return mail.Fail(mail.Invalid, fmt.Sprintf("attempt %d names %d recipients; at most %d", i, len(a.To), MaxRecipients))
+			return mail.Failf(mail.Invalid, "attempt %d names %d recipients; at most %d", i, len(a.To), MaxRecipients)
 		case strings.ContainsRune(string(a.Login), 0):
-			return mail.Fail(mail.Invalid, fmt.Sprintf("attempt %d has the invalid login %q", i, a.Login))
+			return mail.Failf(mail.Invalid, "attempt %d has the invalid login %q", i, a.Login)
 		}
 	}
 	return nil

@@ -130,7 +130,7 @@ func (c Remove) Apply(tx kv.Tx) error {
 	}
 	prev, err := tx.Get(k)
 	if err == nil && prev == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("%s has no such secret", relay.Client{Login: c.Login, Server: c.Server}))
+		err = mail.Failf(mail.NotFound, "%s has no such secret", relay.Client{Login: c.Login, Server: c.Server})
 	}
 	if err != nil {
 		return err

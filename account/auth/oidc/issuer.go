@@ -167,7 +167,7 @@ func (i *Issuer) provider(ctx context.Context) (*oidc.Provider, Config, error) {
 }
 
 func unavailableError(cfg Config, err error) error {
-	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("identity provider %s is unavailable: %w", cfg.Issuer, host.SimplifyError(err))}
+	return mail.Failf(mail.Unavailable, "identity provider %s is unavailable: %w", cfg.Issuer, host.SimplifyError(err))
 }
 
 // derive returns the state, nonce or verifier, as selected by label, for the browser's seed.
@@ -224,7 +224,7 @@ func (i *Issuer) Redeem(ctx context.Context, seed, state, code string) (User, er
 	ctx = oidc.ClientContext(ctx, i.http)
 	token, err := oauthConfig(p, cfg).Exchange(ctx, code, oauth2.VerifierOption(derive(seed, "verifier")))
 	if retrieveErr, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-		return User{}, mail.Fail(mail.Denied, fmt.Sprintf("%s rejected the authorization code: %.100s", cfg.Issuer, cmp.Or(stripUnprintable(retrieveErr.ErrorCode), retrieveErr.Response.Status)))
+		return User{}, mail.Failf(mail.Denied, "%s rejected the authorization code: %.100s", cfg.Issuer, cmp.Or(stripUnprintable(retrieveErr.ErrorCode), retrieveErr.Response.Status))
 	}
 	if err != nil {
 		return User{}, unavailableError(cfg, err)
@@ -238,7 +238,7 @@ func (i *Issuer) Redeem(ctx context.Context, seed, state, code string) (User, er
 		err = errors.New("missing subject claim")
 	}
 	if err != nil {
-		return User{}, mail.Fail(mail.Denied, fmt.Sprintf("invalid ID token from %s: %v", cfg.Issuer, err))
+		return User{}, mail.Failf(mail.Denied, "invalid ID token from %s: %v", cfg.Issuer, err)
 	}
 	return i.loadUser(ctx, p, cfg, id, token)
 }

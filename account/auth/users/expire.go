@@ -2,7 +2,6 @@ package users
 
 import (
 	"bytes"
-	"fmt"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -20,7 +19,7 @@ type Expire struct {
 // account does not exist. If it returns mail.Broken for a corrupt account, that account's records are kept.
 func (c Expire) Apply(tx kv.Tx, now mail.Time, createdAt func(mail.Login) (mail.Time, error)) (int, error) {
 	if c.Limit < 1 || c.Limit > MaxExpireBatch {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d sessions at once; use 1 to %d", c.Limit, MaxExpireBatch))
+		return 0, mail.Failf(mail.Invalid, "cannot expire %d sessions at once; use 1 to %d", c.Limit, MaxExpireBatch)
 	}
 	ended, err := c.pruneSessions(tx, now)
 	if err != nil {

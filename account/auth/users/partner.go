@@ -1,7 +1,6 @@
 package users
 
 import (
-	"fmt"
 	"iter"
 
 	"bsmtpd/internal/kv"
@@ -56,7 +55,7 @@ func (c AssignPartner) Apply(tx kv.Tx, now, accountCreated mail.Time) (previous 
 	}
 	p, err := Reader{tx}.User(c.Partner)
 	if err == nil && (p == nil || p.Role != Partner) {
-		err = mail.InField("partner", mail.Fail(mail.NotFound, fmt.Sprintf("there is no partner %.80q", c.Partner)))
+		err = mail.InField("partner", mail.Failf(mail.NotFound, "there is no partner %.80q", c.Partner))
 	}
 	if err == nil {
 		err = tx.Set(partnerAccountKey(c.Partner, c.Login), nil)

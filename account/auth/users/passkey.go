@@ -2,7 +2,6 @@ package users
 
 import (
 	"crypto/sha256"
-	"fmt"
 	"iter"
 	"strings"
 
@@ -120,7 +119,7 @@ func (c PutPasskey) Apply(tx kv.Tx, now mail.Time) error {
 		}
 	}
 	if err = mail.IgnoreUndecodable(err); err == nil && n >= MaxPasskeys {
-		err = mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d passkeys has been reached; remove one first", n))
+		err = mail.Failf(mail.Limit, "the limit of %d passkeys has been reached; remove one first", n)
 	}
 	if err != nil {
 		return err

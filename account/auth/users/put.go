@@ -1,8 +1,6 @@
 package users
 
 import (
-	"fmt"
-
 	"bsmtpd/account/auth/pwhash"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -27,7 +25,7 @@ func (Put) NoResult() {}
 func (c Put) Apply(tx kv.Tx, now mail.Time) (old, user *User, err error) {
 	name, err := CheckName(c.Name)
 	if err == nil && name != c.Name {
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("%q is not in lower case", c.Name))
+		err = mail.Failf(mail.Invalid, "%q is not in lower case", c.Name)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -46,7 +44,7 @@ func (c Put) Apply(tx kv.Tx, now mail.Time) (old, user *User, err error) {
 		user.Role = c.Role
 	}
 	if !user.Role.Valid() {
-		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("user %s: invalid role %.40q; use operator, support, helpdesk or partner", name, user.Role))
+		return nil, nil, mail.Failf(mail.Invalid, "user %s: invalid role %.40q; use operator, support, helpdesk or partner", name, user.Role)
 	}
 	if c.Hash != "" {
 		if len(c.Hash) > pwhash.MaxHashBytes {
@@ -73,7 +71,7 @@ func checkUserLimit(tx kv.Tx) (err error) {
 	n := 0
 	for range tx.Scan([]byte(userPrefix), kv.PrefixEnd([]byte(userPrefix)), &err) {
 		if n++; n >= MaxUsers {
-			return mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d users has been reached", MaxUsers))
+			return mail.Failf(mail.Limit, "the limit of %d users has been reached", MaxUsers)
 		}
 	}
 	return err
@@ -93,7 +91,7 @@ func (Remove) NoResult() {}
 func (c Remove) Apply(tx kv.Tx) error {
 	v, err := tx.Get(userKey(c.Name))
 	if err == nil && v == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no user %.80q", c.Name))
+		err = mail.Failf(mail.NotFound, "there is no user %.80q", c.Name)
 	}
 	if err == nil {
 		err = PurgePrincipal(tx, UserPrincipal(c.Name))

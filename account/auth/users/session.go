@@ -2,7 +2,6 @@ package users
 
 import (
 	"bytes"
-	"fmt"
 	"slices"
 	"time"
 
@@ -85,7 +84,7 @@ func (c StartSession) checkUserUnchanged(tx kv.Tx) error {
 	}
 	u, err := Reader{tx}.User(name)
 	if err == nil && (u == nil || u.Disabled || u.Created != c.Session.OwnerCreated || u.PasswordSetAt != c.Session.PasswordSetAt) {
-		err = mail.Fail(mail.Denied, fmt.Sprintf("user %.80q has just been changed; log in again", name))
+		err = mail.Failf(mail.Denied, "user %.80q has just been changed; log in again", name)
 	}
 	return err
 }

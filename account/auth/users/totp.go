@@ -1,7 +1,6 @@
 package users
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -61,7 +60,7 @@ func (c CountTOTPAttempt) Apply(tx kv.Tx, now mail.Time) error {
 	case remaining <= 0:
 		t.Attempts, t.FirstAttempt = 0, now
 	case t.Attempts >= MaxTOTPAttempts:
-		return mail.Fail(mail.Limit, fmt.Sprintf("five codes were wrong; try again in %d minutes", (remaining+time.Minute-1)/time.Minute)).
+		return mail.Failf(mail.Limit, "five codes were wrong; try again in %d minutes", (remaining+time.Minute-1)/time.Minute).
 			WithCode(mail.CodeTooManyWrongCodes)
 	}
 	t.Attempts++

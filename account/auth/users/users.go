@@ -114,7 +114,7 @@ func (p Principal) nameOfKind(kind string) string {
 func (p Principal) validate() error {
 	unknownKind := p.User() == "" && p.Account() == "" && p.Reader() == "" && p.Inbox() == "" && p.OIDCDigest() == ""
 	if unknownKind || len(p) > 400 || strings.ContainsRune(string(p), 0) {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%.80q is not a valid user identifier", string(p)))
+		return mail.Failf(mail.Invalid, "%.80q is not a valid user identifier", string(p))
 	}
 	return nil
 }
@@ -196,7 +196,7 @@ func CheckName(name string) (string, error) {
 		ok = ok && ('a' <= r && r <= 'z' || '0' <= r && r <= '9' || strings.ContainsRune(".-_", r))
 	}
 	if !ok {
-		return "", mail.Fail(mail.Invalid, fmt.Sprintf("invalid user name %.80q; use at most %d characters: a-z, digits, dots and hyphens", name, MaxName))
+		return "", mail.Failf(mail.Invalid, "invalid user name %.80q; use at most %d characters: a-z, digits, dots and hyphens", name, MaxName)
 	}
 	return name, nil
 }

@@ -7,7 +7,6 @@ package findings
 
 import (
 	"bytes"
-	"fmt"
 	"iter"
 
 	"bsmtpd/internal/kv"
@@ -84,7 +83,7 @@ func (c Update) Apply(tx kv.Tx, now mail.Time, owned bool) error {
 		return err
 	}
 	if old.Version != d.Version || owned && c.Notice == NoticeRemoval || !owned && !d.IsEmpty() {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("domain %s of account %s has changed since it was checked", d.Domain, d.Login))
+		return mail.Failf(mail.Conflict, "domain %s of account %s has changed since it was checked", d.Domain, d.Login)
 	}
 	if c.CountsTowardLimit {
 		if err := countNotice(tx, now); err != nil {
@@ -97,7 +96,7 @@ func (c Update) Apply(tx kv.Tx, now mail.Time, owned bool) error {
 	d.Version = max(now, old.Version+1)
 	value := kv.Encode(d)
 	if len(value) > maxRecordBytes {
-		return mail.Fail(mail.Limit, fmt.Sprintf("the DNS findings for %s are too large: %d bytes (limit %d)", d.Domain, len(value), maxRecordBytes))
+		return mail.Failf(mail.Limit, "the DNS findings for %s are too large: %d bytes (limit %d)", d.Domain, len(value), maxRecordBytes)
 	}
 	return tx.Set(d.Key().bytes(), value)
 }

@@ -2,7 +2,6 @@ package webhook
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"bsmtpd/account/events"
@@ -57,7 +56,7 @@ func (s *Sender) DeliverNow(ctx context.Context, h *events.Hook, e *events.Event
 		}
 	}
 	if recent >= maxManualPerMinute || !s.acquireManualSlot(h.Login) {
-		return events.Attempt{}, mail.Fail(mail.Limit, fmt.Sprintf("manual webhook deliveries are limited to one at a time and %d per minute; try again shortly", maxManualPerMinute))
+		return events.Attempt{}, mail.Failf(mail.Limit, "manual webhook deliveries are limited to one at a time and %d per minute; try again shortly", maxManualPerMinute)
 	}
 	defer s.releaseManualSlot(h.Login)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*requestTimeout) // count the attempt even if the caller disconnects

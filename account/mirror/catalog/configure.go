@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"fmt"
 	"time"
 
 	"bsmtpd/internal/kv"
@@ -47,7 +46,7 @@ func (c *Configure) Check(r Reader) (old *Mirror, err error) {
 	}
 	s, err := r.State(old.Ref())
 	if err == nil && s.Copies > 0 {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf("this permanently deletes the mirrored copies of %s (%d); confirm with --destroy", c.Domain, s.Copies)).
+		err = mail.Failf(mail.Conflict, "this permanently deletes the mirrored copies of %s (%d); confirm with --destroy", c.Domain, s.Copies).
 			WithCode(mail.CodeConfirmationRequired)
 	}
 	return old, err
@@ -83,7 +82,7 @@ func (c Configure) Apply(tx kv.Tx, now mail.Time) (old, updated *Mirror, err err
 
 // NoMirrorError returns the mail.NotFound error for a domain without a mirror.
 func NoMirrorError(domain mail.Domain) error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("%s has no mirror", domain))
+	return mail.Failf(mail.NotFound, "%s has no mirror", domain)
 }
 
 // DeleteMirror deletes a domain's mirror, if it has one, and revokes its key.
@@ -111,7 +110,7 @@ func currentState(r Reader, ref KeyRef, domain mail.Domain) (State, error) {
 		return State{}, err
 	}
 	if m == nil || m.Key.ID != ref.Key {
-		return State{}, mail.Fail(mail.NotFound, fmt.Sprintf("the mirror of %s was disabled, or its password has changed", domain))
+		return State{}, mail.Failf(mail.NotFound, "the mirror of %s was disabled, or its password has changed", domain)
 	}
 	return r.State(ref)
 }

@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"bytes"
-	"fmt"
 	"iter"
 	"slices"
 
@@ -79,7 +78,7 @@ func (c ConfirmDestroyed) Apply(tx kv.Tx) error {
 }
 
 func errTooManyKeys(n int) error {
-	return mail.Fail(mail.Invalid, fmt.Sprintf("%d keys in one command; at most %d", n, MaxBatch))
+	return mail.Failf(mail.Invalid, "%d keys in one command; at most %d", n, MaxBatch)
 }
 
 // Expire is the command that deletes up to MaxBatch records that have expired or belong to the listed revoked keys.

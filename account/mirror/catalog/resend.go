@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"fmt"
 	"time"
 
 	"bsmtpd/internal/kv"
@@ -34,7 +33,7 @@ func (c CountPasswordAttempt) Apply(tx kv.Tx, now mail.Time) error {
 	}
 	if s.PasswordAttempts >= MaxPasswordAttempts {
 		minutes := (s.AttemptsSince.Add(PasswordAttemptWindow).Sub(now) + time.Minute - 1) / time.Minute
-		return mail.Fail(mail.Limit, fmt.Sprintf("%d wrong passwords were entered for the mirror of %s; try again in %d min", MaxPasswordAttempts, c.Domain, minutes))
+		return mail.Failf(mail.Limit, "%d wrong passwords were entered for the mirror of %s; try again in %d min", MaxPasswordAttempts, c.Domain, minutes)
 	}
 	s.PasswordAttempts++
 	return putState(tx, c.Ref, &s)
@@ -121,7 +120,7 @@ func (c ReportResend) Apply(tx kv.Tx, now mail.Time) error {
 func (s *State) IsCurrentJob(job uint64) bool { return s.Resend != nil && s.Resend.JobID == job }
 
 func errSuperseded(domain mail.Domain) error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("a newer resend request for %s has replaced this one", domain))
+	return mail.Failf(mail.NotFound, "a newer resend request for %s has replaced this one", domain)
 }
 
 // MarkResent identifies a copy that a resend job is queuing again.

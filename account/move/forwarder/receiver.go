@@ -136,7 +136,7 @@ func (r *Receiver) queueFor(ref move.Ref, m *move.Message) (spool.QueueName, err
 	covered, err := r.Moves.Covers(ref, m.Key.Queue.Login())
 	if m.Resent && m.Mailbox != "" && err == nil {
 		if user, _ := r.Moves.Customer(m.Mailbox); !covered || user != m.User {
-			err = mail.Fail(mail.Conflict, fmt.Sprintf(`it lacks the mailbox %s that the source has; if that user still needs the mail, run "bsmtpd backup restore --account %[1]s --repo REPOSITORY" there; otherwise run "bsmtpd queue remove --queue %s" at the source`, m.Mailbox, m.Key.Queue))
+			err = mail.Failf(mail.Conflict, `it lacks the mailbox %s that the source has; if that user still needs the mail, run "bsmtpd backup restore --account %[1]s --repo REPOSITORY" there; otherwise run "bsmtpd queue remove --queue %s" at the source`, m.Mailbox, m.Key.Queue)
 		}
 	}
 	switch {

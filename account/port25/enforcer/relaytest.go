@@ -2,7 +2,6 @@ package enforcer
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -30,11 +29,11 @@ func (e *Enforcer) CheckTestable(a netip.Addr) error {
 	}
 	networks, _ := smtpclient.ParseOwnNetworks(c.Networks) // validated by Config.Check
 	if !slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(a) }) {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("cannot test %s: it is outside the provider's networks (port25.test.networks)", a))
+		return mail.Failf(mail.Conflict, "cannot test %s: it is outside the provider's networks (port25.test.networks)", a)
 	}
 	sources, _ := smtpclient.ParseSources(c.Source)
 	if len(c.Source) > 0 && !slices.ContainsFunc(sources.All(), func(from netip.Addr) bool { return from.Is4() == a.Is4() }) {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("cannot test %s until the provider adds a source IP of the same address family to port25.test.source", a))
+		return mail.Failf(mail.Conflict, "cannot test %s until the provider adds a source IP of the same address family to port25.test.source", a)
 	}
 	return nil
 }

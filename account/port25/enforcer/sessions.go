@@ -3,7 +3,6 @@ package enforcer
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/netip"
 
 	"bsmtpd/account/directory"
@@ -24,7 +23,7 @@ func (e *Enforcer) nasFor(s *directory.Session) (coa.Server, error) {
 			return coa.Server{Net: e.deps.Host.Net, Address: address, Secret: nas.Secret}, err
 		}
 	}
-	return coa.Server{}, mail.Fail(mail.Conflict, fmt.Sprintf("NAS %q is not configured; add it to port25.radius.servers", s.NAS))
+	return coa.Server{}, mail.Failf(mail.Conflict, "NAS %q is not configured; add it to port25.radius.servers", s.NAS)
 }
 
 // closeOverdueLine closes the account's line if the configuration asks for that and a case qualifies.
@@ -123,7 +122,7 @@ func (e *Enforcer) Disconnect(ctx context.Context, login mail.Login, s *director
 		return false, nil
 	}
 	if err != nil {
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("cannot disconnect session %s on %s: %v", s.ID, s.NAS, err))
+		return false, mail.Failf(mail.Conflict, "cannot disconnect session %s on %s: %v", s.ID, s.NAS, err)
 	}
 	_, err = e.deps.RecordLoginEvent(ctx, directory.Event{Kind: directory.EventStop, Login: login, NAS: s.NAS, Session: s.ID, Source: "http"})
 	return true, err

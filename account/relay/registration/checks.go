@@ -15,7 +15,7 @@ import (
 // brackets, and a prefix that holds a single address. Errors are mail.Invalid.
 func ParseAddress(text string) (netip.Addr, error) {
 	invalid := func(format string, args ...any) (netip.Addr, error) {
-		return netip.Addr{}, mail.Fail(mail.Invalid, fmt.Sprintf(format, args...))
+		return netip.Addr{}, mail.Failf(mail.Invalid, format, args...)
 	}
 	text = strings.TrimSpace(text)
 	if p, err := netip.ParseAddrPort(text); err == nil {
@@ -72,7 +72,7 @@ func (e *editor) checkAddress(a netip.Addr, reserved bool) (own bool, err error)
 	}
 	own, other, err := e.owners(a)
 	if err == nil && (other != "" || !own && (reserved || !a.IsGlobalUnicast())) {
-		err = mail.Fail(mail.Exists, fmt.Sprintf("address %s is not available; if it is your server's public address, contact your provider", a))
+		err = mail.Failf(mail.Exists, "address %s is not available; if it is your server's public address, contact your provider", a)
 	}
 	return own, err
 }
@@ -115,7 +115,7 @@ func (e *editor) checkCapacity(maxServers int) (err error) {
 		n++
 	}
 	if limit := min(maxServers, relay.MaxServers); err == nil && n >= limit {
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d servers and sending accounts; remove one first", e.account.Login, limit))
+		return mail.Failf(mail.Limit, "account %s has reached the limit of %d servers and sending accounts; remove one first", e.account.Login, limit)
 	}
 	return err
 }

@@ -1,7 +1,6 @@
 package registration
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -40,7 +39,7 @@ func (c Add) Apply(tx kv.Tx, now mail.Time) (requested bool, err error) {
 		return false, mail.Fail(mail.Invalid, err.Error())
 	}
 	if len(c.Note) > maxTextBytes || len(c.Code) > maxCodeBytes {
-		return false, mail.Fail(mail.Invalid, fmt.Sprintf("the note or code is too long (limits %d and %d bytes)", maxTextBytes, maxCodeBytes))
+		return false, mail.Failf(mail.Invalid, "the note or code is too long (limits %d and %d bytes)", maxTextBytes, maxCodeBytes)
 	}
 	a, _ := netip.ParseAddr(c.Name) // zero for a sending account
 	err = update(tx, now, c.Login, func(e *editor) error {
@@ -50,7 +49,7 @@ func (c Add) Apply(tx kv.Tx, now mail.Time) (requested bool, err error) {
 		case existing != nil && a.IsValid():
 			return nil
 		case existing != nil:
-			return mail.Fail(mail.Exists, fmt.Sprintf("sending account %s already exists; choose another name, or generate a new password for it", existing.Client()))
+			return mail.Failf(mail.Exists, "sending account %s already exists; choose another name, or generate a new password for it", existing.Client())
 		}
 		own, err := e.checkAddress(a, c.Reserved)
 		if err != nil {
@@ -80,7 +79,7 @@ func (e *editor) request(c *Add, a netip.Addr) error {
 	q := e.find(a)
 	switch {
 	case q == nil && e.count(true) >= MaxPending:
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d pending requests; complete or withdraw one first", c.Login, MaxPending))
+		return mail.Failf(mail.Limit, "account %s has reached the limit of %d pending requests; complete or withdraw one first", c.Login, MaxPending)
 	case q == nil:
 		e.Requests = append(e.Requests, Request{Address: a, Requested: e.now, By: c.By})
 		q = e.find(a)
@@ -107,11 +106,11 @@ func (e *editor) count(pending bool) (n int) {
 }
 
 func refusedError(q *Request) error {
-	return mail.Fail(mail.Conflict, fmt.Sprintf("the request for %s was refused (%s); contact your provider, or use a sending account", q.Address, q.Reason))
+	return mail.Failf(mail.Conflict, "the request for %s was refused (%s); contact your provider, or use a sending account", q.Address, q.Reason)
 }
 
 func noRequestError(login mail.Login, a netip.Addr) error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no pending request for %s; it may have been completed or withdrawn", login, a))
+	return mail.Failf(mail.NotFound, "account %s has no pending request for %s; it may have been completed or withdrawn", login, a)
 }
 
 // countChange counts an addition or request against the daily limit.
@@ -121,7 +120,7 @@ func (e *editor) countChange(maxServers int) error {
 		e.CountedSince, e.Changes = e.now, 0
 	}
 	if limit := maxServers + extraDailyChanges; e.Changes >= limit {
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has added or requested %d servers in a day; try again after %s", e.account.Login, e.Changes, relay.FormatTime(e.CountedSince.Add(day))))
+		return mail.Failf(mail.Limit, "account %s has added or requested %d servers in a day; try again after %s", e.account.Login, e.Changes, relay.FormatTime(e.CountedSince.Add(day)))
 	}
 	e.Changes++
 	return nil
@@ -186,7 +185,7 @@ type Decide struct {
 // Apply registers the address or records the refusal.
 func (c Decide) Apply(tx kv.Tx, now mail.Time) error {
 	if len(c.Reason) > maxTextBytes {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("the reason is too long: %d bytes (limit %d)", len(c.Reason), maxTextBytes))
+		return mail.Failf(mail.Invalid, "the reason is too long: %d bytes (limit %d)", len(c.Reason), maxTextBytes)
 	}
 	if !c.Approve && strings.TrimSpace(c.Reason) == "" {
 		return mail.Fail(mail.Invalid, "a refusal needs a reason, which is shown to the customer")
@@ -203,7 +202,7 @@ func (c Decide) Apply(tx kv.Tx, now mail.Time) error {
 		if _, other, err := e.owners(c.Address); err != nil {
 			return err
 		} else if other != "" {
-			return mail.Fail(mail.Exists, fmt.Sprintf("address %s belongs to account %s, and cannot be shared; refuse the request", c.Address, other))
+			return mail.Failf(mail.Exists, "address %s belongs to account %s, and cannot be shared; refuse the request", c.Address, other)
 		}
 		if err := e.audit(c.By, "approve", c.Address.String(), "", c.Reason); err != nil {
 			return err
@@ -270,7 +269,7 @@ func (c Remove) Check(r kv.Reader, now mail.Time) error {
 		return err
 	}
 	if open := cases.BlockingCase(a); open != nil {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("server %s cannot be removed while abuse case %d is open; resolve the case, or contact your provider", a, open.Number))
+		return mail.Failf(mail.Conflict, "server %s cannot be removed while abuse case %d is open; resolve the case, or contact your provider", a, open.Number)
 	}
 	rep, err := relay.Reader{R: r}.Reputation(relay.Client{Login: c.Server.Login, Server: a.String()})
 	if err != nil || rep == nil || rep.StatusAt(now) == relay.Safe {
@@ -278,7 +277,7 @@ func (c Remove) Check(r kv.Reader, now mail.Time) error {
 	}
 	network, _, err := directory.Reader{R: r}.RelayNetworkOf(a)
 	if network != "" {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("server %s cannot be removed while it is rated %s; contact your provider", a, rep.StatusAt(now)))
+		return mail.Failf(mail.Conflict, "server %s cannot be removed while it is rated %s; contact your provider", a, rep.StatusAt(now))
 	}
 	return err
 }

@@ -10,7 +10,6 @@ package registration
 import (
 	"crypto/subtle"
 	"encoding/json"
-	"fmt"
 	"iter"
 	"net/netip"
 	"slices"
@@ -103,7 +102,7 @@ func (r Reader) read(login mail.Login, now mail.Time) (*directory.Account, accou
 		return nil, accountRequests{}, err
 	}
 	if account == nil {
-		return nil, accountRequests{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+		return nil, accountRequests{}, mail.Failf(mail.NotFound, "there is no account %s", login)
 	}
 	rec, err := recordTable.GetOrZero(r.R, recordKey(login))
 	if rec.AccountCreated != account.Created {

@@ -33,7 +33,7 @@ func locateBodies(ctx context.Context, b *repository.Reader, copies []*mailCopy)
 func (b backupBodies) open(ctx context.Context, c *mailCopy) (io.Reader, error) {
 	r, size, err := b.bodies.Open(ctx, c.msg.Body)
 	if err == nil && size != c.bodySize {
-		err = errorf(mail.Broken, "its body has %d bytes instead of %d", size, c.bodySize)
+		err = mail.Failf(mail.Broken, "its body has %d bytes instead of %d", size, c.bodySize)
 	}
 	return r, err
 }

@@ -212,7 +212,7 @@ func (c *comparison) digestLive(ctx context.Context, copies []*mailCopy) ([]*mai
 			r.Close()
 		}
 		if body.IsRemoteError(err) { // restoring the message could duplicate it
-			return nil, errorf(mail.Unavailable, `cannot compare the backup with message %s: %v; run "bsmtpd objects repair" and try again`, l.msg.ID, err)
+			return nil, mail.Failf(mail.Unavailable, `cannot compare the backup with message %s: %v; run "bsmtpd objects repair" and try again`, l.msg.ID, err)
 		}
 		if err != nil && !isUnreadable(err) {
 			return nil, err

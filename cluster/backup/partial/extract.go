@@ -113,7 +113,7 @@ func (e *extract) open(budget *memoryBudget) error {
 		return err
 	}
 	if account == nil {
-		return errorf(mail.NotFound, `backup %s has no account %s; check the login, or choose an earlier backup from "bsmtpd backup list"`, e.backup, e.login)
+		return mail.Failf(mail.NotFound, `backup %s has no account %s; check the login, or choose an earlier backup from "bsmtpd backup list"`, e.backup, e.login)
 	}
 	if e.inventory, err = newInventory(e.records, account, budget); err != nil {
 		return err
@@ -133,7 +133,7 @@ func (e *extract) open(budget *memoryBudget) error {
 			return nil
 		}
 	}
-	return errorf(mail.NotFound, "account %s has no folder %q in backup %s; to see its folders, run: bsmtpd backup list %[3]s --account %[1]s", e.login, e.folder, e.backup)
+	return mail.Failf(mail.NotFound, "account %s has no folder %q in backup %s; to see its folders, run: bsmtpd backup list %[3]s --account %[1]s", e.login, e.folder, e.backup)
 }
 
 // isWithin reports whether name is the folder parent or one of its subfolders.
@@ -179,7 +179,7 @@ func (e *extract) checkFound() error {
 	}
 	for _, id := range e.messages {
 		if !found[id] {
-			return errorf(mail.NotFound, "account %s has no message %s in backup %s; it may have been deleted earlier, or have another ID there; to see its messages, run: bsmtpd backup list %[3]s --account %[1]s --messages", e.login, id, e.backup)
+			return mail.Failf(mail.NotFound, "account %s has no message %s in backup %s; it may have been deleted earlier, or have another ID there; to see its messages, run: bsmtpd backup list %[3]s --account %[1]s --messages", e.login, id, e.backup)
 		}
 	}
 	return nil

@@ -27,7 +27,7 @@ type memoryBudget int64
 
 func (b *memoryBudget) use(bytes int) error {
 	if *b -= memoryBudget(bytes); *b < 0 {
-		return errorf(mail.Limit, "the account has too many messages for one pass; select one folder at a time, "+
+		return mail.Failf(mail.Limit, "the account has too many messages for one pass; select one folder at a time, "+
 			"or restore the whole backup to a new data directory and export the mailbox from there")
 	}
 	return nil

@@ -54,7 +54,7 @@ type MessageSummary struct {
 // List lists an account's folders and messages in a backup.
 func (r *Restorer) List(ctx context.Context, b *repository.Reader, req ListRequest) (Listing, error) {
 	if req.Limit < 0 || req.Limit > MaxListed {
-		return Listing{}, errorf(mail.Invalid, "cannot list %d messages at once; use 0 to %d", req.Limit, MaxListed)
+		return Listing{}, mail.Failf(mail.Invalid, "cannot list %d messages at once; use 0 to %d", req.Limit, MaxListed)
 	}
 	if err := r.listing.acquire(ctx); err != nil {
 		return Listing{}, err

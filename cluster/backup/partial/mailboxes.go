@@ -118,7 +118,7 @@ func (j *job) readOwnerCustomer(ctx context.Context) (mail.Time, error) {
 	}
 	owner, err := directory.Reader{R: found}.Account(login)
 	if owner == nil {
-		return 0, errors.Join(err, errorf(mail.Broken, "backup %s lacks account %s, the owner of %s", j.backup.backup, login, j.Login))
+		return 0, errors.Join(err, mail.Failf(mail.Broken, "backup %s lacks account %s, the owner of %s", j.backup.backup, login, j.Login))
 	}
 	state, err := directory.Reader{R: found}.RestoreState(owner)
 	return state.Customer, err
@@ -145,7 +145,7 @@ func resolveLogin(ctx context.Context, b *repository.Reader, name mail.Login) (m
 	case err != nil:
 		return "", err
 	case found == nil:
-		return "", errorf(mail.NotFound, `backup %s has no mailbox %s; use the login for an account's own mailbox, or choose another backup from "bsmtpd backup list"`, b.Backup.ID, name)
+		return "", mail.Failf(mail.NotFound, `backup %s has no mailbox %s; use the login for an account's own mailbox, or choose another backup from "bsmtpd backup list"`, b.Backup.ID, name)
 	}
 	return found.Login, nil
 }

@@ -149,7 +149,3 @@ func (r *Result) skip(count *Count, s Skipped) {
 		r.Skipped = append(r.Skipped, s)
 	}
 }
-
-func errorf(kind mail.Kind, format string, args ...any) error {
-	return mail.Fail(kind, fmt.Sprintf(format, args...))
-}

@@ -42,9 +42,9 @@ type job struct {
 func (r *Restorer) Restore(ctx context.Context, b *repository.Reader, req Request) (Result, error) {
 	switch {
 	case req.Folder != "" && len(req.Messages) > 0:
-		return Result{}, errorf(mail.Invalid, "select either a folder or messages, not both")
+		return Result{}, mail.Failf(mail.Invalid, "select either a folder or messages, not both")
 	case len(req.Messages) > MaxSelected:
-		return Result{}, errorf(mail.Invalid, "%d messages are selected (limit %d); select their folder instead", len(req.Messages), MaxSelected)
+		return Result{}, mail.Failf(mail.Invalid, "%d messages are selected (limit %d); select their folder instead", len(req.Messages), MaxSelected)
 	}
 	if err := r.restoring.acquire(ctx); err != nil {
 		return Result{}, err
@@ -182,7 +182,7 @@ func (j *job) noteLostDomains() error {
 func (j *job) readLive() error {
 	account, err := j.cluster.Directory().Account(j.Login)
 	if err == nil && account == nil {
-		err = errorf(mail.Conflict, "account %s was removed during the restore", j.Login)
+		err = mail.Failf(mail.Conflict, "account %s was removed during the restore", j.Login)
 	}
 	if err == nil {
 		j.live, err = newInventory(j.cluster.Spool().R, account, &j.budget)

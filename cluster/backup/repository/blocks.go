@@ -110,7 +110,7 @@ func (r *blockReader) advance() (err error) {
 		r.parts, r.next = r.parts[1:], 0
 	}
 	if isDamage(err) {
-		return errorf(mail.Broken, "object %s is %s", r.current.name, describeDamage(err))
+		return mail.Failf(mail.Broken, "object %s is %s", r.current.name, describeDamage(err))
 	}
 	return err
 }
@@ -137,7 +137,7 @@ func (r *Repository) loadPack(ctx context.Context, dir string, p part, key *pack
 // readPack reads a whole pack and checks its checksum, which needs no key.
 func (r *Repository) readPack(ctx context.Context, dir string, p part) ([]byte, error) {
 	if p.Size < 0 || p.Size > pack.MaxSize {
-		return nil, errorf(mail.Broken, "the manifest gives it a size of %d bytes", p.Size)
+		return nil, mail.Failf(mail.Broken, "the manifest gives it a size of %d bytes", p.Size)
 	}
 	in, err := r.store.Get(ctx, packObject(dir, p.Pack.ID), 0, p.Size+1)
 	if err != nil {
@@ -149,7 +149,7 @@ func (r *Repository) readPack(ctx context.Context, dir string, p part) ([]byte, 
 		return nil, err
 	}
 	if int64(buf.Len()) != p.Size {
-		return nil, errorf(mail.Broken, "its size is not %d bytes", p.Size)
+		return nil, mail.Failf(mail.Broken, "its size is not %d bytes", p.Size)
 	}
 	return buf.Bytes(), pack.Verify(bytes.NewReader(buf.Bytes()), p.Pack.ID, p.Size)
 }

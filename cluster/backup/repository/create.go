@@ -65,7 +65,7 @@ type CreateResult struct {
 // intact, and the next backup reuses most of what it has written.
 func Create(ctx context.Context, store objstore.Store, src Source, o CreateOptions) (CreateResult, error) {
 	if !src.Running.CompareAndSwap(false, true) {
-		return CreateResult{}, errorf(mail.Conflict, "node %s is already writing a backup; wait until it has finished", src.Node)
+		return CreateResult{}, mail.Failf(mail.Conflict, "node %s is already writing a backup; wait until it has finished", src.Node)
 	}
 	defer src.Running.Store(false)
 	c := newCreation(store, src, o)
@@ -273,7 +273,7 @@ func (c *creation) commit(ctx context.Context) error {
 	}
 	for _, p := range c.manifest.Index.Packs {
 		if stored[p.Pack.ID] != p.Size {
-			return cmp.Or(c.lock.check(ctx), errorf(mail.Conflict, "object %s has changed or disappeared meanwhile; try again", packObject(packDir, p.Pack.ID)))
+			return cmp.Or[error](c.lock.check(ctx), mail.Failf(mail.Conflict, "object %s has changed or disappeared meanwhile; try again", packObject(packDir, p.Pack.ID)))
 		}
 	}
 	if err := c.confirmOwner(ctx); err != nil {

@@ -137,7 +137,7 @@ func (r *indexReader) next() (bool, error) {
 	}
 	e, size := decodeEntry(b, r.entry, r.index.Packs)
 	if size == 0 || r.read >= r.index.Chunks || r.read > 0 && compareChunks(r.entry.ChunkRef, e.ChunkRef) >= 0 {
-		return false, errorf(mail.Broken, "the index is invalid after entry %d of %d", r.read, r.index.Chunks)
+		return false, mail.Failf(mail.Broken, "the index is invalid after entry %d of %d", r.read, r.index.Chunks)
 	}
 	r.entry = e
 	r.read++

@@ -70,7 +70,7 @@ func (r *Repository) find(backups []Backup, name string) (Backup, error) {
 		want = day.Format("20060102t")
 	}
 	if len(want) < minNameLength {
-		return Backup{}, errorf(mail.Invalid, `%q is too short for a backup ID; specify at least %d characters of an ID from "bsmtpd backup list"`, name, minNameLength)
+		return Backup{}, mail.Failf(mail.Invalid, `%q is too short for a backup ID; specify at least %d characters of an ID from "bsmtpd backup list"`, name, minNameLength)
 	}
 	var found []Backup
 	for _, b := range backups {
@@ -80,17 +80,17 @@ func (r *Repository) find(backups []Backup, name string) (Backup, error) {
 	}
 	switch len(found) {
 	case 0:
-		return Backup{}, errorf(mail.NotFound, `repository %s has no backup %q; see "bsmtpd backup list"`, r.name, name)
+		return Backup{}, mail.Failf(mail.NotFound, `repository %s has no backup %q; see "bsmtpd backup list"`, r.name, name)
 	case 1:
 		return found[0], nil
 	}
-	return Backup{}, errorf(mail.Invalid, "%q matches %d backups, such as %s and %s; specify the whole ID", name, len(found), found[0].ID, found[1].ID)
+	return Backup{}, mail.Failf(mail.Invalid, "%q matches %d backups, such as %s and %s; specify the whole ID", name, len(found), found[0].ID, found[1].ID)
 }
 
 // latest returns the newest backup. It fails if several clusters, or several copies of one, have backups.
 func (r *Repository) latest(backups []Backup) (Backup, error) {
 	if len(backups) == 0 {
-		return Backup{}, errorf(mail.NotFound, `repository %s has no backups; create one with "bsmtpd backup create"`, r.name)
+		return Backup{}, mail.Failf(mail.NotFound, `repository %s has no backups; create one with "bsmtpd backup create"`, r.name)
 	}
 	type series struct {
 		cluster string
@@ -116,7 +116,7 @@ func (r *Repository) latest(backups []Backup) (Backup, error) {
 	if !slices.ContainsFunc(newest, func(b Backup) bool { return b.Cluster != newest[0].Cluster }) {
 		origin = "a cluster that has run on several servers"
 	}
-	return Backup{}, errorf(mail.Invalid, `repository %s has backups of %s, so name the backup by its ID; see "bsmtpd backup list":%s`, r.name, origin, list.String())
+	return Backup{}, mail.Failf(mail.Invalid, `repository %s has backups of %s, so name the backup by its ID; see "bsmtpd backup list":%s`, r.name, origin, list.String())
 }
 
 // origin describes the server that has written a backup.

@@ -191,7 +191,7 @@ func (r *Repository) listIDs(ctx context.Context, dir string) (ids []string, err
 			ids = append(ids, id)
 		}
 		if len(ids) > maxBackups {
-			return errorf(mail.Limit, "repository %s has more than %d backups", r.name, maxBackups)
+			return mail.Failf(mail.Limit, "repository %s has more than %d backups", r.name, maxBackups)
 		}
 		return nil
 	})

@@ -22,7 +22,7 @@ func (p Policy) IsZero() bool { return p == Policy{} }
 
 func (p Policy) check() error {
 	if min(p.Last, p.Daily, p.Weekly, p.Monthly) < 0 || p.Within < 0 {
-		return errorf(mail.Invalid, "the number and the age of the backups to keep cannot be negative")
+		return mail.Failf(mail.Invalid, "the number and the age of the backups to keep cannot be negative")
 	}
 	return nil
 }

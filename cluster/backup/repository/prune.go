@@ -122,7 +122,7 @@ func (r *Repository) selectForRemoval(ctx context.Context, o PruneOptions, resul
 	named := map[string]bool{}
 	for _, name := range o.Remove {
 		if strings.TrimSpace(name) == "" {
-			return nil, errorf(mail.Invalid, "the name of a backup to remove is empty")
+			return nil, mail.Failf(mail.Invalid, "the name of a backup to remove is empty")
 		}
 		b, err := r.find(backups, name)
 		if err != nil {
@@ -196,7 +196,7 @@ func (r *Repository) findGarbage(ctx context.Context, dryRun bool, removed []Bac
 			return nil, "", err
 		}
 		if m.Damage != "" {
-			return nil, "", errorf(mail.Broken, `no space was freed, because it is unknown which packs backup %s needs: %s; put back a good copy of %s, or remove the backup with "bsmtpd backup prune %s"`,
+			return nil, "", mail.Failf(mail.Broken, `no space was freed, because it is unknown which packs backup %s needs: %s; put back a good copy of %s, or remove the backup with "bsmtpd backup prune %s"`,
 				id, m.Damage, backupObject(manifestDir, id), id)
 		}
 		m.eachObject(func(dir string, p part) {

@@ -33,9 +33,9 @@ func (r *Repository) OpenBackup(ctx context.Context, name string) (*Reader, erro
 	case err != nil:
 		return nil, err
 	case m == nil:
-		return nil, errorf(mail.NotFound, "backup %s has just been pruned", b.ID)
+		return nil, mail.Failf(mail.NotFound, "backup %s has just been pruned", b.ID)
 	case m.Damage != "":
-		return nil, errorf(mail.Broken, `backup %s cannot be used, because %s; choose another from "bsmtpd backup list"`, b.ID, m.Damage)
+		return nil, mail.Failf(mail.Broken, `backup %s cannot be used, because %s; choose another from "bsmtpd backup list"`, b.ID, m.Damage)
 	}
 	return r.newReader(m)
 }
@@ -95,12 +95,12 @@ func (b *Reader) Locate(ctx context.Context, want func(body.ID) bool) (*Bodies, 
 func (s *Bodies) Open(ctx context.Context, id body.ID) (io.Reader, int64, error) {
 	first, found := slices.BinarySearchFunc(s.entries, id, func(e entry, id body.ID) int { return cmp.Compare(e.Body, id) })
 	if !found {
-		return nil, 0, errorf(mail.NotFound, "backup %s has no body %s", s.backup.Backup.ID, id)
+		return nil, 0, mail.Failf(mail.NotFound, "backup %s has no body %s", s.backup.Backup.ID, id)
 	}
 	end, size := first, int64(0)
 	for ; end < len(s.entries) && s.entries[end].Body == id; end++ {
 		if e := s.entries[end]; e.pack == nil || e.N != end-first {
-			return nil, 0, errorf(mail.Broken, "body %s was already unreadable when backup %s was made", id, s.backup.Backup.ID)
+			return nil, 0, mail.Failf(mail.Broken, "body %s was already unreadable when backup %s was made", id, s.backup.Backup.ID)
 		}
 		size += int64(s.entries[end].Len)
 	}
@@ -136,7 +136,7 @@ func (r *bodyReader) Read(p []byte) (n int, err error) {
 
 // damageError returns the error for a chunk whose pack is missing or damaged.
 func (e entry) damageError(cause error) error {
-	return errorf(mail.Broken, "body %s is unreadable, because object %s is %s", e.Body, packObject(packDir, e.pack.Pack.ID), describeDamage(cause))
+	return mail.Failf(mail.Broken, "body %s is unreadable, because object %s is %s", e.Body, packObject(packDir, e.pack.Pack.ID), describeDamage(cause))
 }
 
 // readChunk reads one chunk by range.
@@ -158,7 +158,7 @@ func (r *Repository) openPack(p *packInfo, key *pack.Key) *pack.Reader {
 // check returns an error if data is not the chunk that was backed up.
 func (e entry) check(data []byte) error {
 	if !e.Matches(data) {
-		return errorf(mail.Broken, "chunk %d of body %s does not match the index", e.N, e.Body)
+		return mail.Failf(mail.Broken, "chunk %d of body %s does not match the index", e.N, e.Body)
 	}
 	return nil
 }

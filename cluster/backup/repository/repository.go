@@ -9,7 +9,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"path"
 	"syscall"
@@ -123,7 +122,7 @@ func (r *Repository) checkConfig(ctx context.Context) error {
 	var c config
 	if json.Unmarshal(data, &c) == nil && c.Kind == configKind && c.Format > 0 {
 		if c.Format > format {
-			return errorf(mail.Denied, "repository %s has format %d, but this build reads format %d; use a newer build", r.name, c.Format, format)
+			return mail.Failf(mail.Denied, "repository %s has format %d, but this build reads format %d; use a newer build", r.name, c.Format, format)
 		}
 		return nil
 	}
@@ -140,12 +139,12 @@ func (r *Repository) checkConfig(ctx context.Context) error {
 // notRepositoryError returns the error for a location that has neither a config object nor a manifest.
 func (r *Repository) notRepositoryError(ctx context.Context) error {
 	err := r.store.List(ctx, "", func(o objstore.Object) error {
-		return errorf(mail.Denied, "%s is not a backup repository, and is not empty (it contains %q); check the path, or use an empty location for a new repository", r.name, o.Name)
+		return mail.Failf(mail.Denied, "%s is not a backup repository, and is not empty (it contains %q); check the path, or use an empty location for a new repository", r.name, o.Name)
 	})
 	if err != nil {
 		return err
 	}
-	return errorf(mail.NotFound, `%w at %s; check the location, or create one with "bsmtpd backup create"`, ErrEmpty, r.name)
+	return mail.Failf(mail.NotFound, `%w at %s; check the location, or create one with "bsmtpd backup create"`, ErrEmpty, r.name)
 }
 
 // initialize writes the config object if the location is empty or has lost it.
@@ -170,7 +169,7 @@ func (r *Repository) readObject(ctx context.Context, name string, limit int64) (
 		return nil, err
 	}
 	if int64(buf.Len()) > limit {
-		return nil, errorf(mail.Broken, "it is larger than %d bytes", limit)
+		return nil, mail.Failf(mail.Broken, "it is larger than %d bytes", limit)
 	}
 	return buf.Bytes(), nil
 }
@@ -199,8 +198,4 @@ func (r *Repository) listPacks(ctx context.Context, dir string) (map[pack.ID]int
 func isDamage(err error) bool {
 	return errors.Is(err, objstore.ErrNotFound) || errors.Is(err, pack.ErrCorrupt) || errors.Is(err, pack.ErrNoKey) ||
 		errors.Is(err, syscall.EIO) || mail.KindOf(err) == mail.Broken
-}
-
-func errorf(kind mail.Kind, text string, args ...any) error {
-	return &mail.Error{Kind: kind, Err: fmt.Errorf(text, args...)}
 }

@@ -28,7 +28,7 @@ func (b *Reader) checkSpace(fsys host.FS, o RestoreOptions) error {
 	switch {
 	case !known || plain <= free:
 	case compressed > free:
-		return errorf(mail.LowSpace, "nothing was restored: backup %s needs between %s and %s, but the disk of %s has only %s free; %s",
+		return mail.Failf(mail.LowSpace, "nothing was restored: backup %s needs between %s and %s, but the disk of %s has only %s free; %s",
 			b.Backup.ID, mail.Size(compressed), mail.Size(max(plain, compressed)), o.Dir, mail.Size(free), advice)
 	case o.Warn != nil:
 		o.Warn(fmt.Sprintf("backup %s may need up to %s, and the disk of %s has %s free; if the restore fails, %s", b.Backup.ID, mail.Size(plain), o.Dir, mail.Size(free), advice))

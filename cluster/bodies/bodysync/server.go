@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"time"
@@ -132,11 +131,11 @@ func (s *Server) awaitEntry(ctx context.Context, entry Position) error {
 		case err != nil:
 			return err
 		case excluded:
-			return mail.Fail(mail.Conflict, fmt.Sprintf("entry %d is on another branch of the Raft log", entry.Index))
+			return mail.Failf(mail.Conflict, "entry %d is on another branch of the Raft log", entry.Index)
 		case own.Index >= entry.Index:
 			return nil
 		case time.Since(start) >= applyTimeout:
-			return mail.Fail(mail.Conflict, fmt.Sprintf("the node has applied entry %d, but not yet entry %d", own.Index, entry.Index))
+			return mail.Failf(mail.Conflict, "the node has applied entry %d, but not yet entry %d", own.Index, entry.Index)
 		}
 		if err := host.Sleep(ctx, applyPoll); err != nil {
 			return err

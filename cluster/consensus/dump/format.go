@@ -110,9 +110,9 @@ func (h Header) excludes(key []byte) bool {
 func (h Header) check() error {
 	switch {
 	case h.Format < legacyFormat || h.Format > FormatRefs:
-		return mail.Fail(mail.Denied, fmt.Sprintf("the backup or snapshot has format %d, but this build reads formats up to %d; use the build that wrote it", h.Format, FormatRefs))
+		return mail.Failf(mail.Denied, "the backup or snapshot has format %d, but this build reads formats up to %d; use the build that wrote it", h.Format, FormatRefs)
 	case h.DataFormat != DataFormat && h.Protocol() == 0:
-		return mail.Fail(mail.Denied, fmt.Sprintf("the records have format %d, but this build reads format %d; use the build that wrote them", h.DataFormat, DataFormat))
+		return mail.Failf(mail.Denied, "the records have format %d, but this build reads format %d; use the build that wrote them", h.DataFormat, DataFormat)
 	}
 	if err := machine.CheckProtocol(h.Protocol()); err != nil {
 		return &mail.Error{Kind: mail.Denied, Err: err}

@@ -129,14 +129,14 @@ func (m *merger) keep(want dump.ChunkRef) error {
 	}
 	have, ok := dump.RefOf(m.held.key, m.held.value)
 	if !ok || !bytes.Equal(m.held.key, key) {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("the snapshot refers to chunk %d of body %s, which this node does not hold; it is fetched before the next attempt", want.N, want.Body))
+		return mail.Failf(mail.NotFound, "the snapshot refers to chunk %d of body %s, which this node does not hold; it is fetched before the next attempt", want.N, want.Body)
 	}
 	data, dataKnown := body.DecodeInline(key, m.held.value.Bytes)
 	if have.Len != want.Len || have.HasChecksum && want.HasChecksum && have.Checksum != want.Checksum || dataKnown && !want.Matches(data) {
 		if m.prefetched.Contains(key) {
 			return ErrForeignPrefetch
 		}
-		return mail.Fail(mail.Conflict, fmt.Sprintf("chunk %d of body %s differs between this node and the snapshot; if this persists, stop this node and run \"bsmtpd cluster resync\" on it", want.N, want.Body))
+		return mail.Failf(mail.Conflict, "chunk %d of body %s differs between this node and the snapshot; if this persists, stop this node and run \"bsmtpd cluster resync\" on it", want.N, want.Body)
 	}
 	if pos, inLog := body.DecodeLogPos(key, m.held.value.Bytes); !inLog || m.retain(pos.Index) {
 		m.result.KeptBytes += int64(have.Len)

@@ -4,7 +4,6 @@ package leadership
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"net/url"
 	"time"
@@ -58,7 +57,7 @@ func Transfer(ctx context.Context, n Node, target string) (string, error) {
 			return leader, nil
 		}
 		if err := host.Sleep(ctx, leaderPollInterval); err != nil {
-			return "", mail.Fail(mail.Unavailable, fmt.Sprintf("%s stepped down, but no new leader has been elected yet; see \"bsmtpd cluster status\"", oldLeader))
+			return "", mail.Failf(mail.Unavailable, "%s stepped down, but no new leader has been elected yet; see \"bsmtpd cluster status\"", oldLeader)
 		}
 	}
 }
@@ -71,7 +70,7 @@ func checkTransfer(n Node, target string) (leader string, err error) {
 	}
 	if target == "" {
 		if !HasOtherVoter(n, leader) {
-			return "", mail.Fail(mail.Conflict, fmt.Sprintf("cannot transfer leadership: node %s is the only voter", leader))
+			return "", mail.Failf(mail.Conflict, "cannot transfer leadership: node %s is the only voter", leader)
 		}
 		return leader, nil
 	}
@@ -81,9 +80,9 @@ func checkTransfer(n Node, target string) (leader string, err error) {
 		return "", err
 	case target == leader:
 	case !ok:
-		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a cluster member; see \"bsmtpd cluster status\"", target))
+		return "", mail.Failf(mail.NotFound, "%s is not a cluster member; see \"bsmtpd cluster status\"", target)
 	case m.Learner:
-		return "", mail.Fail(mail.Conflict, fmt.Sprintf("node %s is a non-voting learner and cannot become leader", target))
+		return "", mail.Failf(mail.Conflict, "node %s is a non-voting learner and cannot become leader", target)
 	}
 	return leader, nil
 }
@@ -101,14 +100,14 @@ func HasOtherVoter(n Node, node string) bool {
 
 func transferLocal(ctx context.Context, n Node, target string) error {
 	if err := n.TransferLeadership(ctx, target); err != nil {
-		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("%s remains the leader: %w", n.Identity().Node, err)}
+		return mail.Failf(mail.Unavailable, "%s remains the leader: %w", n.Identity().Node, err)
 	}
 	return nil
 }
 
 func forwardTransfer(ctx context.Context, n Node, leader, target string) error {
 	if err := rpc.Call(ctx, n.Client(), http.MethodPost, leader, pathTransfer+"?to="+url.QueryEscape(target), nil, nil, 0); err != nil {
-		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("request leadership transfer from node %w", err)}
+		return mail.Failf(mail.Unavailable, "request leadership transfer from node %w", err)
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func (r *receiver) Write(p []byte) (int, error) {
 // checkHeader rejects a stream that comes from another cluster or does not fit on the disk.
 func (s *Store) checkHeader(header dump.Header, index uint64) error {
 	if header.Cluster != s.node.Cluster {
-		return mail.Fail(mail.Denied, fmt.Sprintf("node %s of cluster %s sent a snapshot to node %s of cluster %s", header.Node, header.Cluster, s.node.Name, s.node.Cluster))
+		return mail.Failf(mail.Denied, "node %s of cluster %s sent a snapshot to node %s of cluster %s", header.Node, header.Cluster, s.node.Name, s.node.Cluster)
 	}
 	u, err := s.fs.GetDiskUsage(s.dir)
 	if err != nil || u.TotalBytes == 0 { // if the space is unknown, a write fails at worst
@@ -69,7 +69,7 @@ func (s *Store) checkHeader(header dump.Header, index uint64) error {
 		need += uint64(copied)
 	}
 	if u.AvailBytes < need {
-		return mail.Fail(mail.Limit, fmt.Sprintf("the disk of %s has %s free, but %s is needed for the snapshot from node %s; free some space", s.dir, mail.Size(u.AvailBytes), mail.Size(need), header.Node))
+		return mail.Failf(mail.Limit, "the disk of %s has %s free, but %s is needed for the snapshot from node %s; free some space", s.dir, mail.Size(u.AvailBytes), mail.Size(need), header.Node)
 	}
 	return nil
 }

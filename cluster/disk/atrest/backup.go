@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"io"
 
 	"filippo.io/age"
@@ -125,7 +124,7 @@ func (s *sourceReader) classifyError(err error) error {
 	case s.readErr != nil:
 		return s.readErr
 	}
-	return mail.Fail(mail.Broken, fmt.Sprintf("the encrypted backup is modified or truncated: %s", err))
+	return mail.Failf(mail.Broken, "the encrypted backup is modified or truncated: %s", err)
 }
 
 // classifyingReader converts decryption and decompression errors to kind Broken, unless an I/O error caused them.

@@ -8,7 +8,6 @@ package atrest
 import (
 	"crypto/hkdf"
 	"crypto/sha256"
-	"fmt"
 	"io"
 	"maps"
 	"math/rand/v2"
@@ -75,7 +74,7 @@ func (k *Keys) Derive(keyID uint32, purpose string, salt []byte) ([keyBytes]byte
 			return derive(key[:], purpose, salt), nil
 		}
 	}
-	return [keyBytes]byte{}, mail.Fail(mail.Broken, fmt.Sprintf("it is encrypted with data key %d, which this data directory does not have", keyID))
+	return [keyBytes]byte{}, mail.Failf(mail.Broken, "it is encrypted with data key %d, which this data directory does not have", keyID)
 }
 
 func derive(secret []byte, purpose string, salt []byte) [keyBytes]byte {

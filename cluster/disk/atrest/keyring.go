@@ -99,13 +99,13 @@ func (r Keyring) Find(subject, name string) (Key, error) {
 // missingKeyError returns the error for data that is encrypted with a key that the keyring lacks.
 func (r Keyring) missingKeyError(subject, name string) error {
 	if len(r.Keys) == 0 {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s is encrypted with key %s, but no key is configured; set node.encryption.key_file or key_command in the --config file or with --set", subject, name))
+		return mail.Failf(mail.Denied, "%s is encrypted with key %s, but no key is configured; set node.encryption.key_file or key_command in the --config file or with --set", subject, name)
 	}
 	names := make([]string, len(r.Keys))
 	for i, k := range r.Keys {
 		names[i] = k.Name()
 	}
-	return mail.Fail(mail.Denied, fmt.Sprintf("%s is encrypted with key %s, but %s provides only %s; add the missing key on a new line", subject, name, r.Source, strings.Join(names, ", ")))
+	return mail.Failf(mail.Denied, "%s is encrypted with key %s, but %s provides only %s; add the missing key on a new line", subject, name, r.Source, strings.Join(names, ", "))
 }
 
 // Parse parses a key file: one key per line, in hexadecimal or base64, with # starting a comment. Errors never

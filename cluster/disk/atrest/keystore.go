@@ -94,7 +94,7 @@ func Unlock(fsys vfs.FS, dir string, keyring Keyring, rng *rand.Rand) (*KeyStore
 			}
 			var c plainKeys
 			if err := kv.Decode(payload, &c); err != nil {
-				return nil, mail.Fail(mail.Denied, fmt.Sprintf("the data keys of %s were written by a newer build: %s", dir, err))
+				return nil, mail.Failf(mail.Denied, "the data keys of %s were written by a newer build: %s", dir, err)
 			}
 			s.key, s.saved = &key, f.data
 			s.Keys.set.Store(&keySet{current: c.Current, lastID: c.Last, keys: c.Keys})
@@ -141,13 +141,13 @@ func (s *KeyStore) Apply(keyring Keyring, rotate bool, beforeUse func() error) (
 	sameKey := s.key != nil && *s.key == key
 	switch {
 	case s.key != nil && !rotate && !slices.Contains(keyring.Keys, *s.key): // probably a mistake that the operator will soon undo
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf(`%s no longer provides key %s, which is in use; restore it, or run "bsmtpd key rotate" to switch to key %s`, keyring.Source, s.key.Name(), key.Name()))
+		return false, mail.Failf(mail.Conflict, `%s no longer provides key %s, which is in use; restore it, or run "bsmtpd key rotate" to switch to key %s`, keyring.Source, s.key.Name(), key.Name())
 	case keyring.DecryptOnly && sameKey && current.current == 0, !keyring.DecryptOnly && sameKey && current.current != 0 && !rotate:
 		return false, nil
 	case keyring.DecryptOnly:
 		next = &keySet{lastID: current.lastID, keys: current.keys}
 	case len(current.keys) >= maxDataKeys:
-		return false, mail.Fail(mail.Limit, fmt.Sprintf(`%d key rotations are unfinished; run "bsmtpd status" for the reason`, len(current.keys)))
+		return false, mail.Failf(mail.Limit, `%d key rotations are unfinished; run "bsmtpd status" for the reason`, len(current.keys))
 	default:
 		next = s.Keys.withNewKey(current)
 	}

@@ -120,7 +120,7 @@ func (s *FS) Rewrite(name string) error {
 func CheckFreeSpace(fsys vfs.FS, dir, name string, size int64) error {
 	if u, err := fsys.GetDiskUsage(dir); err == nil && u.TotalBytes > 0 {
 		if need := uint64(size) + min(minFreeBytes, u.TotalBytes/16); u.AvailBytes < need {
-			return mail.Fail(mail.LowSpace, fmt.Sprintf("the disk has %s free, but %s is needed to rewrite %s; free some space", mail.Size(u.AvailBytes), mail.Size(need), name))
+			return mail.Failf(mail.LowSpace, "the disk has %s free, but %s is needed to rewrite %s; free some space", mail.Size(u.AvailBytes), mail.Size(need), name)
 		}
 	}
 	return nil

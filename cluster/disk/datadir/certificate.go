@@ -28,11 +28,11 @@ func LoadCertificate(h host.Host, dir string, id Identity) (*pki.Identity, error
 	}
 	cert, err := pki.ParseIdentity(data)
 	if err != nil {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged (%v); restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), move its "+
-			"data directory aside and join again", name, err, id.Node))
+		return nil, mail.Failf(mail.Broken, "%s is damaged (%v); restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), move its "+
+			"data directory aside and join again", name, err, id.Node)
 	}
 	if cert.Node != id.Node || cert.Cluster != id.Cluster {
-		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s belongs to node %s of cluster %s, but this is node %s of cluster %s; the data directory mixes files from two nodes", name, cert.Node, cert.Cluster, id.Node, id.Cluster))
+		return nil, mail.Failf(mail.Denied, "%s belongs to node %s of cluster %s, but this is node %s of cluster %s; the data directory mixes files from two nodes", name, cert.Node, cert.Cluster, id.Node, id.Cluster)
 	}
 	return cert, nil
 }

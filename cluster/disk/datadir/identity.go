@@ -119,13 +119,13 @@ func LoadIdentity(h host.Host, dir, node string, allowEmpty bool) (id Identity, 
 	})
 	if len(names) == 0 {
 		if !allowEmpty {
-			return id, false, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s exists but is empty; check that its disk is mounted, or, for a new node, start it once with --init", dir))
+			return id, false, mail.Failf(mail.Denied, "data directory %s exists but is empty; check that its disk is mounted, or, for a new node, start it once with --init", dir)
 		}
 		return id, true, nil
 	}
 	if !slices.Contains(names, IdentityName) {
-		return id, false, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has no %s but contains other files (%s), so it is incomplete or does not belong to bsmtpd; "+
-			"specify another with --data, or restore all of it from one backup", dir, IdentityName, names[0]))
+		return id, false, mail.Failf(mail.Denied, "data directory %s has no %s but contains other files (%s), so it is incomplete or does not belong to bsmtpd; "+
+			"specify another with --data, or restore all of it from one backup", dir, IdentityName, names[0])
 	}
 	id, err = readIdentity(h, dir, node, names)
 	return id, false, err
@@ -182,10 +182,10 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 	}
 	var id Identity
 	if err := json.Unmarshal(data, &id); err != nil || id.Cluster == "" || id.Node == "" {
-		return Identity{}, mail.Fail(mail.Broken, fmt.Sprintf("the identity file %s is damaged; restore it from a backup of this node", path.Join(dir, IdentityName)))
+		return Identity{}, mail.Failf(mail.Broken, "the identity file %s is damaged; restore it from a backup of this node", path.Join(dir, IdentityName))
 	}
 	if id.Format < OldestFormat || id.Format > NewestFormat {
-		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has format %d, but this build reads format %d; use the build that created it, and see doc/howto/upgrade-older.md", dir, max(1, id.Format), Format+protocolOffset))
+		return Identity{}, mail.Failf(mail.Denied, "data directory %s has format %d, but this build reads format %d; use the build that created it, and see doc/howto/upgrade-older.md", dir, max(1, id.Format), Format+protocolOffset)
 	}
 	if id.Format > FormatEncrypted+protocolOffset {
 		id.Format, id.TestCopy = id.Format-testCopyOffset, true
@@ -193,12 +193,12 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 		id.Format -= protocolOffset
 	}
 	if err := machine.CheckProtocol(id.Protocol); err != nil {
-		return Identity{}, &mail.Error{Kind: mail.Denied, Err: fmt.Errorf("data directory %s: %w", dir, err)}
+		return Identity{}, mail.Failf(mail.Denied, "data directory %s: %w", dir, err)
 	}
 	if id.Ready {
 		for _, sub := range []string{LogDir, StateDir, SnapshotDir} {
 			if !slices.Contains(names, sub) {
-				return Identity{}, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s of node %q lacks the subdirectory %s, so accepted mail is missing; restore it from a backup before starting the node", dir, id.Node, sub))
+				return Identity{}, mail.Failf(mail.Broken, "data directory %s of node %q lacks the subdirectory %s, so accepted mail is missing; restore it from a backup before starting the node", dir, id.Node, sub)
 			}
 		}
 	}

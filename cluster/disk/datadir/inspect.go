@@ -57,7 +57,7 @@ func Inspect(fsys host.FS, dir string, keys *atrest.Keys, ready, hasPeers bool, 
 			return 0, err
 		}
 		if _, undecodable := errors.AsType[recordError](err); undecodable || fulldisk.IsTransient(err) { // a resync would not help
-			return 0, &mail.Error{Kind: mail.Broken, Err: fmt.Errorf("%w; %s", err, restoreAdvice)}
+			return 0, mail.Failf(mail.Broken, "%w; %s", err, restoreAdvice)
 		}
 		if err != nil {
 			return 0, newDamagedError(fmt.Errorf("%w; %s", err, restoreAdvice))

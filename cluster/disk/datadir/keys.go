@@ -14,7 +14,7 @@ func Unlock(h host.Host, dir string, id Identity, keyring atrest.Keyring) (*atre
 	keyStore, err := atrest.Unlock(h.FS, dir, keyring, h.Rand("at-rest"))
 	if err == nil {
 		if _, has := keyStore.Key(); !has && id.Format == FormatEncrypted {
-			err = mail.Fail(mail.Broken, fmt.Sprintf("data directory %s is encrypted, and lacks both %s and %s", dir, atrest.KeyStoreName, atrest.KeyStoreCopyName))
+			err = mail.Failf(mail.Broken, "data directory %s is encrypted, and lacks both %s and %s", dir, atrest.KeyStoreName, atrest.KeyStoreCopyName)
 		}
 	}
 	if mail.KindOf(err) == mail.Broken {

@@ -107,7 +107,7 @@ func prepareTarget(h host.Host, dir string) (fresh bool, err error) {
 	}
 	names = slices.DeleteFunc(names, func(n string) bool { return n == "lost+found" || n == restoringName+".tmp" })
 	if len(names) > 0 {
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("data directory %s is not empty (%s); specify a new or empty directory, or move this one aside", dir, names[0]))
+		return false, mail.Failf(mail.Conflict, "data directory %s is not empty (%s); specify a new or empty directory, or move this one aside", dir, names[0])
 	}
 	return false, nil
 }

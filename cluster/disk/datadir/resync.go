@@ -115,7 +115,7 @@ func readResync(h host.Host, name string) (*Resync, error) {
 	}
 	r := new(Resync)
 	if err := json.Unmarshal(data, r); err != nil {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged: %v", name, err))
+		return nil, mail.Failf(mail.Broken, "%s is damaged: %v", name, err)
 	}
 	return r, nil
 }
@@ -192,7 +192,7 @@ func (r *Resync) prepare(h host.Host, dir string, id Identity, keyring atrest.Ke
 			return r.Save(h, dir)
 		}
 	}
-	return mail.Fail(mail.Limit, fmt.Sprintf("there are already %d directories named %s*; move them to another disk", maxOldDirs, prefix))
+	return mail.Failf(mail.Limit, "there are already %d directories named %s*; move them to another disk", maxOldDirs, prefix)
 }
 
 // readPromises adds the term and the end of the log, and reports whether both could be read.

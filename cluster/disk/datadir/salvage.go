@@ -139,7 +139,7 @@ func (s *salvage) open() error {
 	s.state, stateErr = OpenState(h.FS, s.parentOf(StateDir), DiscardLogger{}, kv.Options{FS: keyStore.Keys.WrapFS(h.FS), ReadOnly: true, MustExist: true, AllowIncomplete: true})
 	switch {
 	case errors.Is(stateErr, syscall.EAGAIN):
-		return mail.Fail(mail.Conflict, fmt.Sprintf("a server is running on %s: stop it first", dir))
+		return mail.Failf(mail.Conflict, "a server is running on %s: stop it first", dir)
 	case errors.Is(stateErr, fs.ErrPermission):
 		return stateErr
 	case stateErr == nil:
@@ -156,7 +156,7 @@ func (s *salvage) open() error {
 	}
 	s.result.FromLog = s.isLogComplete() && (stateErr != nil || !s.isStateIntact())
 	if stateErr != nil && !s.result.FromLog {
-		return &mail.Error{Kind: mail.Broken, Err: fmt.Errorf("%w; the log does not reach back far enough to rebuild it, so nothing can be salvaged: restore a backup", stateErr)}
+		return mail.Failf(mail.Broken, "%w; the log does not reach back far enough to rebuild it, so nothing can be salvaged: restore a backup", stateErr)
 	}
 	return nil
 }
@@ -165,7 +165,7 @@ func (s *salvage) open() error {
 func (s *salvage) identify() (Identity, error) {
 	dir := s.source
 	if _, err := s.host.FS.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		return Identity{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s; specify one with --data", dir))
+		return Identity{}, mail.Failf(mail.NotFound, "there is no data directory %s; specify one with --data", dir)
 	}
 	id, err := readIdentity(s.host, dir, s.opts.Node, []string{LogDir, StateDir, SnapshotDir})
 	switch {

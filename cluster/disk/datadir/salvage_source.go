@@ -32,7 +32,7 @@ func (s *salvage) locate() error {
 	case len(complete) == 1: // a resync has interrupted an earlier one
 		s.source = complete[0]
 	default:
-		return mail.Fail(mail.Conflict, fmt.Sprintf("%s is in a resync and has several old states (%s): name the newest with --data", from, strings.Join(complete, ", ")))
+		return mail.Failf(mail.Conflict, "%s is in a resync and has several old states (%s): name the newest with --data", from, strings.Join(complete, ", "))
 	}
 	for _, dir := range old {
 		if dir != s.source {

@@ -48,7 +48,7 @@ func NeedsRename(h host.Host, dir, node string) (id Identity, needed bool) {
 
 // WrongNodeError returns the error for a directory that belongs to the node owner, and not to node.
 func WrongNodeError(dir, owner, node string) error {
-	return mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %q, but this is node %q; check node.name and node.data_dir", dir, owner, node))
+	return mail.Failf(mail.Denied, "data directory %s belongs to node %q, but this is node %q; check node.name and node.data_dir", dir, owner, node)
 }
 
 // NoClusterPortError returns the error for a node that has joined a cluster but has no cluster port.
@@ -70,7 +70,7 @@ func withStateLock(h host.Host, dir string, fn func() error) (err error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return fn()
 	case errors.Is(err, syscall.EAGAIN):
-		return &mail.Error{Kind: mail.Conflict, Err: fmt.Errorf("data directory %s is in use by another bsmtpd process; stop it first (systemctl stop bsmtpd): %w", dir, err)}
+		return mail.Failf(mail.Conflict, "data directory %s is in use by another bsmtpd process; stop it first (systemctl stop bsmtpd): %w", dir, err)
 	}
 	return fmt.Errorf("lock the state store: %w", err)
 }

@@ -111,7 +111,7 @@ func VerifyWith(ctx context.Context, h host.Host, dir, node string, keyring atre
 	}
 	switch {
 	case fresh:
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s; specify one with --data", dir))
+		return nil, mail.Failf(mail.NotFound, "there is no data directory %s; specify one with --data", dir)
 	case err != nil:
 		v.fail("identity", true, err.Error(), "mount its disk, specify the correct directory, or restore it from a backup")
 		return v.report, nil
@@ -129,7 +129,7 @@ func VerifyWith(ctx context.Context, h host.Host, dir, node string, keyring atre
 		return nil, permErr
 	}
 	if errors.Is(err, syscall.EAGAIN) {
-		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("a server is running on %s: stop it first", dir))
+		return nil, mail.Failf(mail.Conflict, "a server is running on %s: stop it first", dir)
 	}
 	if db != nil {
 		defer db.Close()

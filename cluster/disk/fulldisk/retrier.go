@@ -9,7 +9,6 @@ package fulldisk
 
 import (
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -159,5 +158,5 @@ func (r *Retrier) WriteError() error {
 	if errno := syscall.Errno(0); errors.As(cause, &errno) {
 		cause = errno // omit file names, because SMTP clients see this text
 	}
-	return mail.Fail(mail.LowSpace, fmt.Sprintf("cannot write to the spool: %v", cause))
+	return mail.Failf(mail.LowSpace, "cannot write to the spool: %v", cause)
 }

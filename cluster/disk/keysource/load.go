@@ -44,7 +44,7 @@ func Load(h host.Host, c Config) (keyring atrest.Keyring, err error) {
 		keyring.Keys, err = atrest.Parse(data)
 	}
 	if err != nil {
-		return keyring, mail.Fail(mail.Conflict, fmt.Sprintf("%s: %v", keyring.Source, err))
+		return keyring, mail.Failf(mail.Conflict, "%s: %v", keyring.Source, err)
 	}
 	return keyring, nil
 }

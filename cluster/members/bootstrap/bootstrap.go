@@ -35,7 +35,7 @@ func Init(h host.Host, dir, node string, now time.Time) (datadir.Identity, error
 		return id, err
 	}
 	if !fresh {
-		return id, mail.Fail(mail.Exists, fmt.Sprintf("data directory %s already belongs to node %s of cluster %s", dir, id.Node, id.Cluster))
+		return id, mail.Failf(mail.Exists, "data directory %s already belongs to node %s of cluster %s", dir, id.Node, id.Cluster)
 	}
 	return datadir.Create(h, dir, datadir.Identity{Format: datadir.OldestFormat, Cluster: datadir.NewClusterID(h), Node: node, Created: mail.At(now)})
 }
@@ -159,8 +159,8 @@ func IsMember(h host.Host, dir, node string) (bool, error) {
 func CheckExists(h host.Host, dir, node string) error {
 	_, fresh, err := datadir.LoadIdentity(h, dir, "", true)
 	if err == nil && fresh {
-		err = mail.Fail(mail.Denied, fmt.Sprintf(`data directory %s is missing or empty, and is never initialized automatically or by --init when node.cluster.listen is set. Check that its disk is mounted. If the disk was lost, run "bsmtpd cluster remove %s" on another node, then start this one with --join MEMBER:PORT --token-file FILE. For the first node of a new cluster only, run "bsmtpd cluster init"`,
-			dir, node))
+		err = mail.Failf(mail.Denied, `data directory %s is missing or empty, and is never initialized automatically or by --init when node.cluster.listen is set. Check that its disk is mounted. If the disk was lost, run "bsmtpd cluster remove %s" on another node, then start this one with --join MEMBER:PORT --token-file FILE. For the first node of a new cluster only, run "bsmtpd cluster init"`,
+			dir, node)
 	}
 	return datadir.ExplainPermissions(h, dir, err)
 }
@@ -200,9 +200,9 @@ func isAdmitted(h host.Host, dir string, id datadir.Identity, fresh bool) (bool,
 	case !errors.Is(err, fs.ErrNotExist):
 		return false, fmt.Errorf("check the node's certificate: %w", err)
 	case id.Ready:
-		return false, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s of node %s lacks its key and certificate file %s; "+
+		return false, mail.Failf(mail.Broken, "data directory %s of node %s lacks its key and certificate file %s; "+
 			"restore that file from a backup of this node, or run \"bsmtpd cluster remove %s\" on another node, move this directory aside and join again",
-			dir, id.Node, datadir.CertificateName, id.Node))
+			dir, id.Node, datadir.CertificateName, id.Node)
 	}
 	return false, nil
 }
@@ -247,8 +247,8 @@ func removeJoinKey(h host.Host, dir string) error {
 func CheckAdmitted(h host.Host, dir string, id datadir.Identity) error {
 	admitted, err := isAdmitted(h, dir, id, false)
 	if err == nil && !admitted {
-		return mail.Fail(mail.Denied, fmt.Sprintf("node %s has not finished joining cluster %s; "+
-			"run \"bsmtpd cluster join ADDR --token-file FILE\", or start it with --join ADDR --token-file FILE", id.Node, id.Cluster))
+		return mail.Failf(mail.Denied, "node %s has not finished joining cluster %s; "+
+			"run \"bsmtpd cluster join ADDR --token-file FILE\", or start it with --join ADDR --token-file FILE", id.Node, id.Cluster)
 	}
 	return err
 }

@@ -2,7 +2,6 @@ package bootstrap
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"path"
 	"slices"
@@ -83,6 +82,6 @@ func (o JoinOptions) newIdentity(t pki.Token) datadir.Identity {
 // otherClusterError returns the error for a directory that cannot join the token's cluster. reason may be empty, or
 // continues the sentence.
 func otherClusterError(dir string, id datadir.Identity, t pki.Token, reason string) error {
-	return mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %s of cluster %s, but the token is for cluster %s%s; "+
-		"specify another directory with --data, or move this one aside", dir, id.Node, id.Cluster, t.Cluster, reason))
+	return mail.Failf(mail.Denied, "data directory %s belongs to node %s of cluster %s, but the token is for cluster %s%s; "+
+		"specify another directory with --data, or move this one aside", dir, id.Node, id.Cluster, t.Cluster, reason)
 }

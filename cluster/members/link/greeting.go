@@ -160,7 +160,7 @@ func (l *Link) CheckAddressChange(ctx context.Context, node, instance, address s
 	}
 	switch responder, err := l.probe(ctx, node, address); {
 	case err != nil:
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s advertises the new address %s, but is unreachable there (%v); check node.cluster.listen, node.cluster.advertise and the firewall", node, address, err))
+		return mail.Failf(mail.Unavailable, "node %s advertises the new address %s, but is unreachable there (%v); check node.cluster.listen, node.cluster.advertise and the firewall", node, address, err)
 	case responder.Instance != instance:
 		return duplicateNodeError(node, "at "+address)
 	}
@@ -211,5 +211,5 @@ func outcomeLabel(err error) string {
 
 // noAddressError returns the error for a node that is unknown to Options.Address.
 func noAddressError(node string) error {
-	return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s has no known address: it is not a member (see \"bsmtpd cluster status\")", node))
+	return mail.Failf(mail.Unavailable, "node %s has no known address: it is not a member (see \"bsmtpd cluster status\")", node)
 }

@@ -98,7 +98,7 @@ func (l *Link) rejectOverLimit(tc *tls.Conn) {
 // handleJoin passes a well-formed request to Options.Join and builds the response.
 func (l *Link) handleJoin(r pki.JoinRequest, c *conn) (joinResponse, error) {
 	if l.opts.Join == nil {
-		err := mail.Fail(mail.Unavailable, fmt.Sprintf("node %s does not accept join requests; use another member", l.node))
+		err := mail.Failf(mail.Unavailable, "node %s does not accept join requests; use another member", l.node)
 		return joinRejection(err, l.node), err
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, l.opts.JoinTimeout)

@@ -37,7 +37,7 @@ func (c InitCluster) Apply(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if m.Learner {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s is the first in its cluster and must be a voter; remove node.cluster.learner from its configuration", m.Node))
+		return mail.Failf(mail.Conflict, "node %s is the first in its cluster and must be a voter; remove node.cluster.learner from its configuration", m.Node)
 	}
 	m.Joined, m.PreviousCerts = now, nil
 	if err := deleteAll(tx); err != nil {
@@ -93,10 +93,10 @@ func (c PutToken) Apply(tx kv.Tx, now mail.Time) error {
 		if bytes.Equal(old.Hash, t.Hash) {
 			return nil
 		}
-		return mail.Fail(mail.Exists, fmt.Sprintf("token %s already exists", t.ID))
+		return mail.Failf(mail.Exists, "token %s already exists", t.ID)
 	}
 	if len(live) >= MaxTokens {
-		return mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d active tokens has been reached; run \"bsmtpd cluster token revoke ID\", or wait for one to expire", len(live)))
+		return mail.Failf(mail.Limit, "the limit of %d active tokens has been reached; run \"bsmtpd cluster token revoke ID\", or wait for one to expire", len(live))
 	}
 	return tokenTable.Put(tx, tokenKey(t.ID), t)
 }
@@ -125,7 +125,7 @@ func (c RevokeToken) Apply(tx kv.Tx) error {
 		return err
 	}
 	if v == nil {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("there is no token %.80s; it was revoked or has expired", c.ID))
+		return mail.Failf(mail.NotFound, "there is no token %.80s; it was revoked or has expired", c.ID)
 	}
 	return tx.Delete(tokenKey(c.ID))
 }
@@ -147,7 +147,7 @@ func (c Admit) Apply(tx kv.Tx, now mail.Time) (AdmitResult, error) {
 		return AdmitResult{}, err
 	}
 	if isMember && !bytes.Equal(old.Key, c.Key) {
-		return AdmitResult{}, mail.Fail(mail.Conflict, fmt.Sprintf("another node has just joined as %s; choose a different node.name", c.Node))
+		return AdmitResult{}, mail.Failf(mail.Conflict, "another node has just joined as %s; choose a different node.name", c.Node)
 	}
 	if err := c.redeemToken(tx, now); err != nil {
 		return AdmitResult{}, err
@@ -201,17 +201,17 @@ func checkNewMember(tx kv.Tx, m Member, now mail.Time) error {
 		return err
 	}
 	if len(members) >= MaxMembers {
-		return mail.Fail(mail.Limit, fmt.Sprintf("the cluster has reached the limit of %d members; remove one first with \"bsmtpd cluster remove NODE\"", len(members)))
+		return mail.Failf(mail.Limit, "the cluster has reached the limit of %d members; remove one first with \"bsmtpd cluster remove NODE\"", len(members))
 	}
 	if i := slices.IndexFunc(members, func(o Member) bool { return o.Address == m.Address }); i >= 0 {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s already uses %s, so node %s would be unreachable; "+
+		return mail.Failf(mail.Conflict, "node %s already uses %s, so node %s would be unreachable; "+
 			"check node.cluster.listen and advertise on %s, or remove %s first if it no longer exists",
-			members[i].Node, m.Address, m.Node, m.Node, members[i].Node))
+			members[i].Node, m.Address, m.Node, m.Node, members[i].Node)
 	}
 	if protocol, _, err := (Reader{R: tx}).CommonProtocol(m.effectiveProtocol()); mail.IgnoreUndecodable(err) != nil {
 		return err
 	} else if m.effectiveProtocol() < protocol {
-		return mail.Fail(mail.Denied, fmt.Sprintf("node %s runs an older build (%s) than all members and cannot read their data; upgrade it", m.Node, orUnknown(m.Version)))
+		return mail.Failf(mail.Denied, "node %s runs an older build (%s) than all members and cannot read their data; upgrade it", m.Node, orUnknown(m.Version))
 	}
 	return checkRevocationCapacity(tx, members, now)
 }
@@ -224,7 +224,7 @@ func checkRevocationCapacity(tx kv.Tx, members []Member, now mail.Time) error {
 		return err
 	}
 	if limit := MaxRevoked - (len(members)+1)*(MaxPreviousCerts+1); revoked > limit {
-		return mail.Fail(mail.Limit, fmt.Sprintf("too many nodes were removed recently: %d revoked certificates are still valid; wait until some expire, which takes at most %s", revoked, pki.NodeCertLifetime))
+		return mail.Failf(mail.Limit, "too many nodes were removed recently: %d revoked certificates are still valid; wait until some expire, which takes at most %s", revoked, pki.NodeCertLifetime)
 	}
 	return nil
 }
@@ -263,7 +263,7 @@ func (m *Member) renew(c Certificate, now mail.Time) error {
 		return nil // a repeated command for a certificate that has since been replaced
 	}
 	if len(previous) >= MaxPreviousCerts {
-		return mail.Fail(mail.Limit, fmt.Sprintf("node %s has been issued %d unexpired certificates; find out why it loses them, or remove it and join again", m.Node, len(previous)+1))
+		return mail.Failf(mail.Limit, "node %s has been issued %d unexpired certificates; find out why it loses them, or remove it and join again", m.Node, len(previous)+1)
 	}
 	m.PreviousCerts = append(previous, Certificate{m.Serial, m.NotAfter})
 	m.Serial, m.NotAfter = c.Serial, c.NotAfter
@@ -285,7 +285,7 @@ func (c PutMember) Apply(tx kv.Tx, now mail.Time) (Member, error) {
 		return Member{}, noMemberError(c.Node)
 	}
 	if !bytes.Equal(old.Key, c.Key) {
-		return Member{}, mail.Fail(mail.Conflict, fmt.Sprintf("this node was removed, and member %s now has a different key; move this node's data directory aside and join with a new token", c.Node))
+		return Member{}, mail.Failf(mail.Conflict, "this node was removed, and member %s now has a different key; move this node's data directory aside and join with a new token", c.Node)
 	}
 	m := old
 	if c.Address != "" {
@@ -326,7 +326,7 @@ func checkVoters(tx kv.Tx, node string, losesVote bool) error {
 	isVoter := slices.ContainsFunc(members, func(m Member) bool { return m.Node == node && !m.Learner })
 	hasOtherVoter := slices.ContainsFunc(members, func(m Member) bool { return m.Node != node && !m.Learner })
 	if isVoter && !hasOtherVoter {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s is the last voter; add another node or promote a learner first", node))
+		return mail.Failf(mail.Conflict, "node %s is the last voter; add another node or promote a learner first", node)
 	}
 	return nil
 }

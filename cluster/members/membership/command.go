@@ -119,7 +119,7 @@ func invalidError(format string, args ...any) error {
 }
 
 func noMemberError(node string) error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no member %s; \"bsmtpd cluster status\" lists them", node))
+	return mail.Failf(mail.NotFound, "there is no member %s; \"bsmtpd cluster status\" lists them", node)
 }
 
 // CheckSite returns an error if s is not a valid site name.

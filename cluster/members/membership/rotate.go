@@ -1,8 +1,6 @@
 package membership
 
 import (
-	"fmt"
-
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -37,7 +35,7 @@ func (c RotateCA) Apply(tx kv.Tx) (res RotateResult, err error) {
 	if _, err := getRecord(tx, []byte(authorityKey), &old); mail.IgnoreUndecodable(err) != nil {
 		return res, err
 	} else if err == nil && old.Cluster != c.Cluster {
-		return res, mail.Fail(mail.Conflict, fmt.Sprintf("the CA belongs to cluster %.80s, but this is cluster %s", c.Cluster, old.Cluster))
+		return res, mail.Failf(mail.Conflict, "the CA belongs to cluster %.80s, but this is cluster %s", c.Cluster, old.Cluster)
 	}
 	if n := len(c.Authority); n == 0 || n > pki.MaxPEM {
 		return res, invalidError("the cluster CA has %d bytes; expected 1 to %d", n, pki.MaxPEM)

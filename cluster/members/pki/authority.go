@@ -116,7 +116,7 @@ func ParseAuthority(data []byte, cluster string) (*Authority, error) {
 	case err != nil:
 		return nil, err
 	case key == nil || len(certs) != 1:
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("the cluster CA needs one private key and one certificate; found %d certificates, key: %t", len(certs), key != nil))
+		return nil, mail.Failf(mail.Broken, "the cluster CA needs one private key and one certificate; found %d certificates, key: %t", len(certs), key != nil)
 	case !key.PublicKey.Equal(certs[0].PublicKey):
 		return nil, mail.Fail(mail.Broken, "the cluster CA's certificate and private key do not match")
 	}

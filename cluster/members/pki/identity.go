@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"fmt"
 	"net/url"
 	"time"
 
@@ -32,21 +31,21 @@ func checkCSR(der []byte, cluster, node string) (*ecdsa.PublicKey, error) {
 		return nil, err
 	}
 	if len(der) > maxCSRBytes {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request is too large: %d bytes (limit %d)", len(der), maxCSRBytes))
+		return nil, mail.Failf(mail.Invalid, "the certificate request is too large: %d bytes (limit %d)", len(der), maxCSRBytes)
 	}
 	r, err := x509.ParseCertificateRequest(der)
 	if err != nil {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request cannot be read: %v", err))
+		return nil, mail.Failf(mail.Invalid, "the certificate request cannot be read: %v", err)
 	}
 	pub, ok := asP256(r.PublicKey)
 	switch {
 	case !ok:
 		return nil, mail.Fail(mail.Invalid, "the certificate request's key is not an ECDSA key on P-256")
 	case len(r.URIs) != 1 || r.URIs[0].String() != nodeURI(cluster, node).String():
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request is not for node %s of cluster %s", node, cluster))
+		return nil, mail.Failf(mail.Invalid, "the certificate request is not for node %s of cluster %s", node, cluster)
 	}
 	if err := r.CheckSignature(); err != nil {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request is not signed with its own key: %v", err))
+		return nil, mail.Failf(mail.Invalid, "the certificate request is not signed with its own key: %v", err)
 	}
 	return pub, nil
 }
@@ -74,7 +73,7 @@ func NewIdentity(key *ecdsa.PrivateKey, cert, ca *x509.Certificate) (*Identity, 
 		return nil, err
 	}
 	if !key.PublicKey.Equal(cert.PublicKey) {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("the certificate of node %s does not match its private key", peer.Node))
+		return nil, mail.Failf(mail.Broken, "the certificate of node %s does not match its private key", peer.Node)
 	}
 	pair := &tls.Certificate{Certificate: [][]byte{cert.Raw, ca.Raw}, PrivateKey: key, Leaf: cert}
 	return &Identity{Cluster: cluster, Node: peer.Node, CA: ca, key: key, cert: cert, keyPair: pair}, nil
@@ -119,7 +118,7 @@ func ParseIdentity(data []byte) (*Identity, error) {
 		return nil, err
 	}
 	if key == nil || len(certs) != 2 {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("a node identity needs one private key and two certificates (node and CA); found %d certificates, key: %t", len(certs), key != nil))
+		return nil, mail.Failf(mail.Broken, "a node identity needs one private key and two certificates (node and CA); found %d certificates, key: %t", len(certs), key != nil)
 	}
 	return NewIdentity(key, certs[0], certs[1])
 }

@@ -4,7 +4,6 @@ import (
 	"crypto/ecdsa"
 	"crypto/x509"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net"
 	"strconv"
@@ -74,7 +73,7 @@ func NewJoinRequest(t Token, key *ecdsa.PrivateKey, node, address string) (JoinR
 func ParseJoinRequest(b []byte) (JoinRequest, Token, error) {
 	var r JoinRequest
 	if len(b) > MaxJoinRequestBytes {
-		return r, Token{}, mail.Fail(mail.Invalid, fmt.Sprintf("the join request is too large: %d bytes (limit %d)", len(b), MaxJoinRequestBytes))
+		return r, Token{}, mail.Failf(mail.Invalid, "the join request is too large: %d bytes (limit %d)", len(b), MaxJoinRequestBytes)
 	}
 	if err := json.Unmarshal(b, &r); err != nil {
 		return JoinRequest{}, Token{}, mail.Fail(mail.Invalid, "cannot parse the join request; check that the peer runs a compatible version of bsmtpd")
@@ -98,7 +97,7 @@ func (r JoinRequest) check() (Token, error) {
 		return t, err
 	}
 	if len(r.Version) > maxVersion {
-		return t, mail.Fail(mail.Invalid, fmt.Sprintf("the version is too long: %d characters (limit %d)", len(r.Version), maxVersion))
+		return t, mail.Failf(mail.Invalid, "the version is too long: %d characters (limit %d)", len(r.Version), maxVersion)
 	}
 	_, err = checkCSR(r.CSR, t.Cluster, r.Node)
 	return t, err
@@ -109,10 +108,10 @@ func CheckAddress(a string) error {
 	host, port, err := net.SplitHostPort(a)
 	n, perr := strconv.ParseUint(port, 10, 16)
 	if err != nil || perr != nil || n == 0 || host == "" || len(a) > maxAddress {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("invalid node address %.80q; use HOST:PORT", a))
+		return mail.Failf(mail.Invalid, "invalid node address %.80q; use HOST:PORT", a)
 	}
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%s is a wildcard address; specify an address that other nodes can connect to", a))
+		return mail.Failf(mail.Invalid, "%s is a wildcard address; specify an address that other nodes can connect to", a)
 	}
 	return nil
 }
@@ -162,20 +161,20 @@ func (a *Authority) Admit(random io.Reader, r JoinRequest, record TokenRecord, f
 func (j JoinReply) Accept(t Token, key *ecdsa.PrivateKey, node string, now time.Time) (*Identity, error) {
 	ca, err := x509.ParseCertificate(j.CA)
 	if err != nil {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("cannot parse the CA certificate in the response: %v", err))
+		return nil, mail.Failf(mail.Invalid, "cannot parse the CA certificate in the response: %v", err)
 	}
 	if err := t.CheckCA(ca); err != nil {
 		return nil, err
 	}
 	cert, err := x509.ParseCertificate(j.Certificate)
 	if err != nil {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("cannot parse the node certificate in the response: %v", err))
+		return nil, mail.Failf(mail.Invalid, "cannot parse the node certificate in the response: %v", err)
 	}
 	if _, err := VerifyNode(cert, ca, node, now, nil); err != nil {
 		return nil, err
 	}
 	if len(j.Members) > MaxMembers {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the response lists too many members: %d (limit %d)", len(j.Members), MaxMembers))
+		return nil, mail.Failf(mail.Invalid, "the response lists too many members: %d (limit %d)", len(j.Members), MaxMembers)
 	}
 	for _, m := range j.Members {
 		if err := CheckNode(m.Node); err != nil {

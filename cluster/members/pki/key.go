@@ -103,7 +103,7 @@ func marshalPEM(key *ecdsa.PrivateKey, certs ...*x509.Certificate) ([]byte, erro
 // errors.
 func parsePEM(data []byte) (key *ecdsa.PrivateKey, certs []*x509.Certificate, err error) {
 	if len(data) > MaxPEM {
-		return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("the PEM data is too large: %d bytes (limit %d)", len(data), MaxPEM))
+		return nil, nil, mail.Failf(mail.Broken, "the PEM data is too large: %d bytes (limit %d)", len(data), MaxPEM)
 	}
 	for {
 		block, rest := pem.Decode(data)
@@ -118,13 +118,13 @@ func parsePEM(data []byte) (key *ecdsa.PrivateKey, certs []*x509.Certificate, er
 		case block.Type == pemCert:
 			c, err := x509.ParseCertificate(block.Bytes)
 			if err != nil {
-				return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("certificate %d is damaged: %v", len(certs)+1, err))
+				return nil, nil, mail.Failf(mail.Broken, "certificate %d is damaged: %v", len(certs)+1, err)
 			}
 			certs = append(certs, c)
 		case block.Type == pemKey && key == nil:
 			k, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 			if err != nil {
-				return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("the private key is damaged: %v", err))
+				return nil, nil, mail.Failf(mail.Broken, "the private key is damaged: %v", err)
 			}
 			p, ok := k.(*ecdsa.PrivateKey)
 			if !ok || p.Curve != elliptic.P256() {
@@ -132,7 +132,7 @@ func parsePEM(data []byte) (key *ecdsa.PrivateKey, certs []*x509.Certificate, er
 			}
 			key = p
 		default:
-			return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("unexpected PEM block %q", block.Type))
+			return nil, nil, mail.Failf(mail.Broken, "unexpected PEM block %q", block.Type)
 		}
 	}
 }

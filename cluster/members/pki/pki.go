@@ -92,7 +92,7 @@ func checkName(kind, name string) error {
 		ok = ok && (alnum || i > 0 && strings.ContainsRune("-_.", c))
 	}
 	if !ok {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("invalid %s name %.80q; use 1 to %d letters or digits, with - _ . allowed after the first character", kind, name, maxName))
+		return mail.Failf(mail.Invalid, "invalid %s name %.80q; use 1 to %d letters or digits, with - _ . allowed after the first character", kind, name, maxName)
 	}
 	return nil
 }

@@ -59,13 +59,13 @@ type TokenUse struct {
 // NewToken generates a token that admits up to uses nodes until it expires, and the record to store for it.
 func NewToken(random io.Reader, cluster string, ca Fingerprint, uses int, expires time.Time) (Token, TokenRecord, error) {
 	if uses < 1 || uses > MaxUses {
-		return Token{}, TokenRecord{}, mail.Fail(mail.Invalid, fmt.Sprintf("a token cannot have %d uses; specify 1 to %d", uses, MaxUses))
+		return Token{}, TokenRecord{}, mail.Failf(mail.Invalid, "a token cannot have %d uses; specify 1 to %d", uses, MaxUses)
 	}
 	if err := CheckCluster(cluster); err != nil {
 		return Token{}, TokenRecord{}, err
 	}
 	if s := expires.Unix(); s <= 0 || s > maxUnixSeconds {
-		return Token{}, TokenRecord{}, mail.Fail(mail.Invalid, fmt.Sprintf("a token cannot expire at %s", expires))
+		return Token{}, TokenRecord{}, mail.Failf(mail.Invalid, "a token cannot expire at %s", expires)
 	}
 	t := Token{Cluster: cluster, CA: ca, Expires: mail.At(expires.Truncate(time.Second))}
 	var id [tokenIDBytes]byte

@@ -50,7 +50,7 @@ func UpdateChecksum(sum uint32, data []byte) uint32 {
 func (c *Chunk) Len() (int, error) {
 	size := c.Body.Size
 	if size < 0 || size > body.MaxBytes || c.N < 0 || int64(c.N) > max(size-1, 0)/body.ChunkBytes {
-		return 0, errorf(mail.Invalid, "a body of %d bytes has no chunk %d", size, c.N)
+		return 0, mail.Failf(mail.Invalid, "a body of %d bytes has no chunk %d", size, c.N)
 	}
 	return int(min(size-int64(c.N)*body.ChunkBytes, body.ChunkBytes)), nil
 }
@@ -71,7 +71,7 @@ func (c StageBodies) Apply(tx *Txn, data []byte) error {
 		return err
 	}
 	if len(c.Chunks) > min(MaxChunks, tx.MaxIDs) {
-		return errorf(mail.Limit, "the cluster cannot store %d bodies in one command now; try again", len(c.Chunks))
+		return mail.Failf(mail.Limit, "the cluster cannot store %d bodies in one command now; try again", len(c.Chunks))
 	}
 	bodies, offset := tx.BodyStore(), 0
 	if locate := bodies.Locate; locate != nil { // it assumes that a chunk begins where the command's data begins
@@ -84,7 +84,7 @@ func (c StageBodies) Apply(tx *Txn, data []byte) error {
 	for _, chunk := range c.Chunks {
 		n, err := chunk.Len()
 		if err == nil && n > len(data)-offset {
-			err = errorf(mail.Invalid, "the data of body %s is missing", chunk.Body.ID)
+			err = mail.Failf(mail.Invalid, "the data of body %s is missing", chunk.Body.ID)
 		}
 		if err == nil {
 			err = chunk.store(bodies, pinKey(c.Move, chunk.Body.ID), data[offset:offset+n])
@@ -112,10 +112,10 @@ func (c *Chunk) store(bodies body.Writer, key, data []byte) error {
 		}
 		p = pin{Size: c.Body.Size}
 	case c.N != p.Chunks || p.Size != c.Body.Size:
-		return errorf(mail.Conflict, "chunk %d of body %s is out of order; send the body again", c.N, c.Body.ID)
+		return mail.Failf(mail.Conflict, "chunk %d of body %s is out of order; send the body again", c.N, c.Body.ID)
 	}
 	if p.Checksum = UpdateChecksum(p.Checksum, data); p.Checksum != c.Checksum {
-		return errorf(mail.Invalid, "body %s was corrupted in transit", c.Body.ID)
+		return mail.Failf(mail.Invalid, "body %s was corrupted in transit", c.Body.ID)
 	}
 	p.Chunks, p.Complete = c.N+1, c.IsLast()
 	if c.N == 0 && p.Complete {
@@ -123,7 +123,7 @@ func (c *Chunk) store(bodies body.Writer, key, data []byte) error {
 		return cmp.Or(bodies.Put(p.Body, data, 1), pinTable.Put(bodies.Tx, key, p))
 	}
 	if p.Body, err = bodies.Stage(p.Body, c.N, data); mail.KindOf(err) == mail.Invalid {
-		return errorf(mail.Conflict, "the first chunks of body %s have expired; send the body again", c.Body.ID)
+		return mail.Failf(mail.Conflict, "the first chunks of body %s have expired; send the body again", c.Body.ID)
 	}
 	if err == nil && p.Complete {
 		err = bodies.CommitStaged(p.Body, 1)

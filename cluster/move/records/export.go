@@ -50,7 +50,7 @@ func NewExporter(dir directory.Reader, login mail.Login, now mail.Time) (*Export
 		case err != nil:
 			return nil, err
 		case a == nil && i == 0:
-			return nil, errorf(mail.NotFound, "there is no account %s", login)
+			return nil, mail.Failf(mail.NotFound, "there is no account %s", login)
 		case a != nil && a.Customer() == login: // a mailbox may be purged during a dry run
 			x.all = append(x.all, account{r: r, login: member, owner: a.Owner, created: a.Created, now: now})
 		case i == 0:
@@ -93,7 +93,7 @@ func (x *Exporter) collectIDs() error {
 		slices.Sort(x.ids)
 		x.ids = slices.Compact(x.ids)
 		if distinct = len(x.ids); distinct > MaxIDs {
-			return errorf(mail.Limit, "account %s has more than %d messages and history entries; delete mail, or shorten the history retention", x.all[0].login, MaxIDs)
+			return mail.Failf(mail.Limit, "account %s has more than %d messages and history entries; delete mail, or shorten the history retention", x.all[0].login, MaxIDs)
 		}
 		return nil
 	}
@@ -145,7 +145,7 @@ func (x *Exporter) Each(dryRun bool, visit func(Record) error) error {
 	}
 	version, err := x.mailVersion()
 	if err == nil && !dryRun && !slices.Equal(version, x.version) {
-		err = errorf(mail.Conflict, "the mail of account %s changed during its export", x.all[0].login)
+		err = mail.Failf(mail.Conflict, "the mail of account %s changed during its export", x.all[0].login)
 	}
 	return err
 }
@@ -166,7 +166,7 @@ func (x *Exporter) eachOfLogin(table []kind, dryRun bool, visit func(Record) err
 			case err != nil:
 				return err
 			case rec.Size() > MaxRecordBytes:
-				return errorf(mail.Limit, "record %.80q of account %s is too large to move: %s", k.key(x.login, rec.Name), x.login, mail.Size(rec.Size()))
+				return mail.Failf(mail.Limit, "record %.80q of account %s is too large to move: %s", k.key(x.login, rec.Name), x.login, mail.Size(rec.Size()))
 			}
 			return visit(*rec)
 		})
@@ -180,7 +180,7 @@ func (x *Exporter) eachOfLogin(table []kind, dryRun bool, visit func(Record) err
 // convert turns a stored record into its exported form.
 func (x *Exporter) convert(k *kind, rec *Record, dryRun bool) error {
 	if !k.allows(rec.Name) {
-		return errorf(mail.Broken, "the key %.80q is damaged", k.key(x.login, rec.Name))
+		return mail.Failf(mail.Broken, "the key %.80q is damaged", k.key(x.login, rec.Name))
 	}
 	if k.export != nil {
 		if err := k.export(x, rec); err != nil {
@@ -200,7 +200,7 @@ func (x *Exporter) convert(k *kind, rec *Record, dryRun bool) error {
 		return mail.ID(i + 1)
 	})
 	if err == nil && unknown != 0 {
-		return errorf(mail.Conflict, "message %s was added to account %s during its export", unknown, x.login)
+		return mail.Failf(mail.Conflict, "message %s was added to account %s during its export", unknown, x.login)
 	}
 	return err
 }
@@ -220,7 +220,7 @@ func (r Reader) Bodies(login mail.Login, cursor string, limit int) (bodies []Bod
 	first, _ := strconv.Atoi(number)
 	from, err := hex.DecodeString(name)
 	if err != nil || first < 0 || limit < 1 {
-		return nil, "", errorf(mail.Invalid, "invalid cursor %.80q or limit %d", cursor, limit)
+		return nil, "", mail.Failf(mail.Invalid, "invalid cursor %.80q or limit %d", cursor, limit)
 	}
 	logins, err := directory.Reader{R: r.R}.LoginsOf(login)
 	if err != nil {

@@ -36,7 +36,7 @@ func (Begin) Result() (done bool) { return }
 // Apply changes nothing once an import of the move is sealed. All its exports are of the same closed account.
 func (c Begin) Apply(tx *Txn) (done bool, err error) {
 	if c.Export == "" || len(c.Export) > maxExportBytes || c.IDs < 0 || c.IDs > MaxIDs {
-		return false, errorf(mail.Invalid, "export %.80q with %d message IDs is invalid", c.Export, c.IDs)
+		return false, mail.Failf(mail.Invalid, "export %.80q with %d message IDs is invalid", c.Export, c.IDs)
 	}
 	in, err := move.CheckImport(tx.Tx, c.Move)
 	if err != nil || in.Imported {
@@ -133,9 +133,9 @@ func (c Store) Apply(tx *Txn) (stored bool, err error) {
 	case err != nil || sealed || c.Batch < p.Manifest.Batches:
 		return false, err
 	case c.Batch > p.Manifest.Batches:
-		return false, errorf(mail.Conflict, "batch %d of account %s came before batch %d", c.Batch, c.Move.Login, p.Manifest.Batches)
+		return false, mail.Failf(mail.Conflict, "batch %d of account %s came before batch %d", c.Batch, c.Move.Login, p.Manifest.Batches)
 	case len(c.Records) > MaxRecords:
-		return false, errorf(mail.Invalid, "%d records in one batch; at most %d", len(c.Records), MaxRecords)
+		return false, mail.Failf(mail.Invalid, "%d records in one batch; at most %d", len(c.Records), MaxRecords)
 	}
 	p.Manifest.AddBatch(c.Records)
 	im := importer{progress: p, ref: c.Move, table: kinds()}
@@ -159,7 +159,7 @@ func loadProgress(r kv.Reader, ref move.Ref, export string) (p *progress, sealed
 	}
 	p, err = progressTable.Get(r, moveKey(progressPrefix, ref))
 	if err == nil && (p == nil || p.Manifest.Export != export || !p.Cleared) {
-		err = errorf(mail.Conflict, "export %.80q of account %s is not being imported; export the account again", export, ref.Login)
+		err = mail.Failf(mail.Conflict, "export %.80q of account %s is not being imported; export the account again", export, ref.Login)
 	}
 	return p, false, err
 }
@@ -205,7 +205,7 @@ func (im *importer) store(rec *Record) error {
 			return id
 		})
 		if err == errSkip || !valid {
-			err = errorf(mail.Invalid, "a record of kind %q has an invalid message ID", rec.Kind)
+			err = mail.Failf(mail.Invalid, "a record of kind %q has an invalid message ID", rec.Kind)
 		}
 		if err != nil {
 			return err
@@ -224,7 +224,7 @@ func (im *importer) beginMailbox(login mail.Login) error {
 		return err
 	}
 	if owner != im.ref.Login || login <= im.Mailbox || login > im.MailboxCleared || im.LastKind == 0 {
-		return errorf(mail.Invalid, "mailbox %.80q is not reserved for account %s, or is out of order", login, im.ref.Login)
+		return mail.Failf(mail.Invalid, "mailbox %.80q is not reserved for account %s, or is out of order", login, im.ref.Login)
 	}
 	if err := im.dropByAddress(im.table[im.LastKind:]); err != nil {
 		return err
@@ -240,7 +240,7 @@ func (im *importer) advance(rec *Record) (*kind, error) {
 	from := max(im.LastKind-1, 0) // LastKind counts from 1
 	i := from + slices.IndexFunc(im.table[from:], func(k kind) bool { return k.pattern == rec.Kind && !k.stays })
 	if i < from || !im.table[i].allows(rec.Name) || im.LastKind == 0 && i > 0 || i+1 == im.LastKind && bytes.Compare(rec.Name, im.LastName) <= 0 {
-		return nil, errorf(mail.Invalid, "record %.80q of kind %.40q is unknown or out of order", rec.Name, rec.Kind)
+		return nil, mail.Failf(mail.Invalid, "record %.80q of kind %.40q is unknown or out of order", rec.Name, rec.Kind)
 	}
 	reached := im.table[im.LastKind : i+1]
 	im.LastKind, im.LastName = i+1, rec.Name
@@ -291,11 +291,11 @@ func (c Seal) Apply(tx *Txn) error {
 	}
 	switch {
 	case got.Records == 0 || got.Batches != want.Batches || got.Records != want.Records:
-		return errorf(mail.Conflict, "%d of the %d records of account %s have arrived; export it again", got.Records, want.Records, c.Move.Login)
+		return mail.Failf(mail.Conflict, "%d of the %d records of account %s have arrived; export it again", got.Records, want.Records, c.Move.Login)
 	case !bytes.Equal(got.Checksum, want.Checksum):
-		return errorf(mail.Conflict, "the records of account %s have the wrong checksum; export it again", c.Move.Login)
+		return mail.Failf(mail.Conflict, "the records of account %s have the wrong checksum; export it again", c.Move.Login)
 	case got.Contents != want.Contents:
-		return errorf(mail.Conflict, "account %s has %+v instead of %+v; export it again", c.Move.Login, got.Contents, want.Contents)
+		return mail.Failf(mail.Conflict, "account %s has %+v instead of %+v; export it again", c.Move.Login, got.Contents, want.Contents)
 	}
 	if got.Contents.History > 0 {
 		last, _, _ := p.localID(mail.ID(p.IDs))
@@ -328,7 +328,7 @@ func (c Finish) Apply(tx *Txn) (done bool, err error) {
 		return false, err
 	}
 	if in == nil || in.Phase == move.Staging {
-		return false, errorf(mail.Conflict, "move %s of account %s has neither been opened nor canceled", c.Move.ID, c.Move.Login)
+		return false, mail.Failf(mail.Conflict, "move %s of account %s has neither been opened nor canceled", c.Move.ID, c.Move.Login)
 	}
 	canceled := in.Phase == move.Canceled && !in.Purged
 	if canceled {

@@ -110,7 +110,7 @@ func bodyOf(m *spool.Message) Body { return Body{ID: m.Body, Size: m.BodySize()}
 // decodeMail is decode for the record of a message, with an error that names the message.
 func decodeMail[T any](rec *Record) (value T, err error) {
 	if err := kv.Decode(rec.Value, &value); err != nil {
-		return value, errorf(mail.Broken, "the record of message %s is damaged; check the node with: bsmtpd spool verify", nameID(rec))
+		return value, mail.Failf(mail.Broken, "the record of message %s is damaged; check the node with: bsmtpd spool verify", nameID(rec))
 	}
 	return value, nil
 }
@@ -185,11 +185,11 @@ func (im *importer) localize(m *spool.Message, q queue, rec *Record) error {
 	}
 	m.Queue, m.ID = q(im.login), nameID(rec)
 	if m.ID == 0 || m.Size < 0 || m.SkipBytes < 0 || m.SkipBytes > m.BodySize() {
-		return errorf(mail.Invalid, "a message in %s is invalid", m.Queue)
+		return mail.Failf(mail.Invalid, "a message in %s is invalid", m.Queue)
 	}
 	local, err := Reader{R: im.Tx}.LocalBody(im.ref, bodyOf(m))
 	if err == nil && local == 0 {
-		err = errorf(mail.NotFound, "body %s of a message in %s has not been staged", m.Body, m.Queue)
+		err = mail.Failf(mail.NotFound, "body %s of a message in %s has not been staged", m.Body, m.Queue)
 	}
 	m.Body = local
 	if id := rulebook.HoldingRule(m.Hold); im.Rules[id] != 0 {

@@ -16,7 +16,6 @@ package records
 import (
 	"crypto/sha256"
 	"encoding/binary"
-	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -171,14 +170,10 @@ func (r Reader) Imports(err *error) iter.Seq[move.Ref] {
 	})
 }
 
-func errorf(kind mail.Kind, format string, args ...any) error {
-	return mail.Fail(kind, fmt.Sprintf(format, args...))
-}
-
 // decode returns the value of a record, or mail.Broken.
 func decode[T any](rec *Record) (value T, err error) {
 	if err := kv.Decode(rec.Value, &value); err != nil {
-		return value, errorf(mail.Broken, "record %q of kind %q is damaged: %v", rec.Name, rec.Kind, err)
+		return value, mail.Failf(mail.Broken, "record %q of kind %q is damaged: %v", rec.Name, rec.Kind, err)
 	}
 	return value, nil
 }

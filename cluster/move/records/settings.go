@@ -29,7 +29,7 @@ func putAccount(im *importer, _ *kind, rec *Record) error {
 		return err
 	}
 	if a.Owner != im.owner {
-		return errorf(mail.Invalid, "the record of %s has the wrong owner %.80q", im.login, a.Owner)
+		return mail.Failf(mail.Invalid, "the record of %s has the wrong owner %.80q", im.login, a.Owner)
 	}
 	if err := im.checkProtocol(a.RequiredProtocol()); err != nil {
 		return err
@@ -47,7 +47,7 @@ func (im *importer) checkProtocol(required int) error {
 	if required < firstCheckedProtocol || im.Since(required) {
 		return nil
 	}
-	return errorf(mail.Invalid, "the mail or settings of %s need protocol version %d; "+
+	return mail.Failf(mail.Invalid, "the mail or settings of %s need protocol version %d; "+
 		`cancel the move, upgrade the destination, and run "bsmtpd cluster finalize" there`, im.login, required)
 }
 
@@ -158,7 +158,7 @@ func putListEntry(im *importer, _ *kind, rec *Record) error {
 		return err
 	}
 	if key, ok := listKey(im.login, rec); !ok || e.Key() != key {
-		return errorf(mail.Invalid, "the list entry %s does not match its name %.80q", e.Key(), rec.Name)
+		return mail.Failf(mail.Invalid, "the list entry %s does not match its name %.80q", e.Key(), rec.Name)
 	}
 	return lists.Import(im.Tx, im.Now, e)
 }
@@ -186,7 +186,7 @@ func putRule(im *importer, _ *kind, rec *Record) error {
 	}
 	old := rulebook.ID(binary.BigEndian.Uint64(rec.Name))
 	if old == 0 || !r.IsOfAccount(im.login) {
-		return errorf(mail.Invalid, "%s does not belong to account %s", old, im.login)
+		return mail.Failf(mail.Invalid, "%s does not belong to account %s", old, im.login)
 	}
 	if im.Rules == nil {
 		im.Rules = map[rulebook.ID]rulebook.ID{}
@@ -207,7 +207,7 @@ func dropRule(w *writer, _ *kind, _ *Record) error {
 func (im *importer) claim(key []byte, what string) error {
 	owner, err := im.Tx.Get(key)
 	if err == nil && owner != nil && mail.Login(owner) != im.login {
-		return errorf(mail.Exists, "%s belongs to account %s", what, owner)
+		return mail.Failf(mail.Exists, "%s belongs to account %s", what, owner)
 	}
 	return cmp.Or(err, im.Tx.Set(key, []byte(im.login)))
 }

@@ -68,7 +68,7 @@ func putTOTP(im *importer, _ *kind, rec *Record) error {
 func (im *importer) requirePrincipal(p users.Principal) error {
 	ours, err := im.hasPrincipal(p)
 	if err == nil && (!ours || strings.ContainsRune(string(p), 0)) {
-		err = errorf(mail.Invalid, "user %.80q does not belong to account %s in this cluster", p, im.login)
+		err = mail.Failf(mail.Invalid, "user %.80q does not belong to account %s in this cluster", p, im.login)
 	}
 	return err
 }
@@ -96,12 +96,12 @@ func putPasskey(im *importer, _ *kind, rec *Record) error {
 	}
 	digest := users.PasskeyDigest(p.ID)
 	if string(rec.Name) != string(p.Principal)+"\x00"+string(digest[:]) {
-		return errorf(mail.Invalid, "a passkey of %.80q does not match its name", p.Principal)
+		return mail.Failf(mail.Invalid, "a passkey of %.80q does not match its name", p.Principal)
 	}
 	key := []byte(users.PasskeyRecords.Prefix + string(digest[:]))
 	other, err := im.Tx.Get(key)
 	if err == nil && other != nil {
-		err = errorf(mail.Exists, "passkey %.80q of %.80s is registered to another user", p.Name, p.Principal)
+		err = mail.Failf(mail.Exists, "passkey %.80q of %.80s is registered to another user", p.Name, p.Principal)
 	}
 	return cmp.Or(err, im.requirePrincipal(p.Principal), im.Tx.Set(key, rec.Value), im.Tx.Set([]byte(users.PasskeyIndexRecords.Prefix+string(rec.Name)), nil))
 }

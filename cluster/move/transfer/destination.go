@@ -84,7 +84,7 @@ func (d Destination) StageRecords(ctx context.Context, ref move.Ref, data []byte
 		return err
 	}
 	if b.Login != ref.Login {
-		return errorf(mail.Invalid, "the batch belongs to account %.80q, not to %s", b.Login, ref.Login)
+		return mail.Failf(mail.Invalid, "the batch belongs to account %.80q, not to %s", b.Login, ref.Login)
 	}
 	if b.Number == 0 {
 		if err := d.repeat(ctx, records.Begin{Move: ref, Export: b.Export, IDs: b.IDs, Cluster: d.Cluster.Identity().Cluster}); err != nil {

@@ -104,7 +104,7 @@ func (s Source) checkUnused(login mail.Login, gone map[Body]bool) error {
 	}
 	return s.eachBody(login, func(b Body) error {
 		if gone[b] && s.isGone(b) {
-			return errorf(mail.Broken, "body %s of account %s is missing; check the node with: bsmtpd spool verify", b.ID, login)
+			return mail.Failf(mail.Broken, "body %s of account %s is missing; check the node with: bsmtpd spool verify", b.ID, login)
 		}
 		return nil
 	})
@@ -136,7 +136,7 @@ func (s Source) writeBody(ctx context.Context, w io.Writer, b Body, buf []byte) 
 			return err
 		}
 		if _, err = io.ReadFull(r, buf[:n]); err == io.EOF || err == io.ErrUnexpectedEOF {
-			err = errorf(mail.Broken, "it has fewer than %d bytes", b.Size)
+			err = mail.Failf(mail.Broken, "it has fewer than %d bytes", b.Size)
 		}
 		if err != nil {
 			return err
@@ -191,7 +191,7 @@ func (s Source) Export(ctx context.Context, login mail.Login, exportID string, s
 func (s Source) checkClosed(login mail.Login) error {
 	o, err := move.Reader{R: s.Cluster.Spool().R}.Outgoing(login)
 	if err == nil && (o == nil || o.Phase != move.Closed) {
-		err = errorf(mail.Conflict, "account %s cannot be exported, because it is not closed", login)
+		err = mail.Failf(mail.Conflict, "account %s cannot be exported, because it is not closed", login)
 	}
 	return err
 }

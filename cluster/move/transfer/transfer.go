@@ -8,7 +8,6 @@ package transfer
 import (
 	"context"
 	"crypto/sha256"
-	"fmt"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/disk/datadir"
@@ -68,14 +67,10 @@ func (b *batch) encode() []byte {
 func decodeBatch(data []byte) (b batch, err error) {
 	n := len(data) - sha256.Size
 	if n < 0 || len(data) > MaxBatchBytes || sha256.Sum256(data[:n]) != [sha256.Size]byte(data[n:]) {
-		return b, errorf(mail.Invalid, "a batch of records was corrupted in transit")
+		return b, mail.Failf(mail.Invalid, "a batch of records was corrupted in transit")
 	}
 	if err := kv.Decode(data[:n], &b); err != nil {
-		return b, errorf(mail.Invalid, "a batch of records cannot be decoded; run the same version in both clusters: %v", err)
+		return b, mail.Failf(mail.Invalid, "a batch of records cannot be decoded; run the same version in both clusters: %v", err)
 	}
 	return b, nil
-}
-
-func errorf(kind mail.Kind, format string, args ...any) error {
-	return mail.Fail(kind, fmt.Sprintf(format, args...))
 }

@@ -132,7 +132,7 @@ func (j Job) remove(ctx context.Context, r *Restored, items []spool.Item, by str
 				break
 			}
 			if attempt == maxBusyAttempts {
-				return mail.Fail(mail.Unavailable, fmt.Sprintf("queue %s is being delivered; try again", batch[0].Queue))
+				return mail.Failf(mail.Unavailable, "queue %s is being delivered; try again", batch[0].Queue)
 			}
 			if err := host.Sleep(ctx, busyDelay); err != nil {
 				return err

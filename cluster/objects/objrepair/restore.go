@@ -186,7 +186,7 @@ func (r *restoration) flush(ctx context.Context, backup string) error {
 		return nil
 	}
 	if err := r.CheckSpace(); err != nil {
-		return mail.Fail(mail.LowSpace, fmt.Sprintf("%v; run the command again when the restored mail has been uploaded", err))
+		return mail.Failf(mail.LowSpace, "%v; run the command again when the restored mail has been uploaded", err)
 	}
 	n, err := command.Propose(ctx, r.Cluster, r.recall)
 	if err != nil {

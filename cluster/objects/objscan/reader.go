@@ -73,7 +73,7 @@ func unavailable(ctx context.Context, cause error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return mail.Fail(mail.Unavailable, fmt.Sprintf("cannot read mail from the object store: %v", cause))
+	return mail.Failf(mail.Unavailable, "cannot read mail from the object store: %v", cause)
 }
 
 func (r Reader) store(ctx context.Context) (objstore.Store, error) {

@@ -80,7 +80,7 @@ func (s *Service) execute(ctx context.Context, r request) error {
 	case opCompact:
 		return s.compact(ctx)
 	}
-	return mail.Fail(mail.Invalid, fmt.Sprintf("the leader does not support the operation %q; upgrade it", r.Op))
+	return mail.Failf(mail.Invalid, "the leader does not support the operation %q; upgrade it", r.Op)
 }
 
 func (s *Service) enable(ctx context.Context, record body.ObjectStore) error {
@@ -191,7 +191,7 @@ func (s *Service) withProbe(ctx context.Context, store objstore.Store, fn func()
 		return err
 	}
 	if !listed {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%s does not list an object that was just written; use a store with strong consistency", store))
+		return mail.Failf(mail.Invalid, "%s does not list an object that was just written; use a store with strong consistency", store)
 	}
 	var problems []string
 	for _, m := range s.queryMembers(ctx, &p) {

@@ -77,7 +77,7 @@ func readOwnMarker(ctx context.Context, store objstore.Store, record body.Object
 	}
 	switch {
 	case errors.Is(err, errNoMarker):
-		return m, &mail.Error{Kind: mail.Conflict, Err: fmt.Errorf("%w (%s) in %s; %s", err, markerName, store, advice)}
+		return m, mail.Failf(mail.Conflict, "%w (%s) in %s; %s", err, markerName, store, advice)
 	case err == nil && m.Claim != record.ID && store.String() != record.Location:
 		return m, conflict("%s belongs to cluster %s; %s", store, ownerOf(m), advice)
 	case err == nil && m.Claim != record.ID:
@@ -120,5 +120,5 @@ func writeMarker(ctx context.Context, store objstore.Store, m marker) error {
 }
 
 func conflict(format string, args ...any) error {
-	return &mail.Error{Kind: mail.Conflict, Err: fmt.Errorf(format, args...)}
+	return mail.Failf(mail.Conflict, format, args...)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -171,7 +170,7 @@ func (o *owner) awaitOriginal(ctx context.Context, store objstore.Store, m marke
 	if err != nil || wait == 0 {
 		return err
 	}
-	return mail.Fail(mail.Limit, fmt.Sprintf("writing to %s resumes within %s, to make sure that no copy of this cluster is using it", store, leaseTime))
+	return mail.Failf(mail.Limit, "writing to %s resumes within %s, to make sure that no copy of this cluster is using it", store, leaseTime)
 }
 
 // replaceToken publishes the token that follows the verified marker m.

@@ -3,7 +3,6 @@ package offload
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"sync"
 	"time"
@@ -80,7 +79,7 @@ func (s *Service) serve(ctx context.Context, r request) (resp response, err erro
 			s.access.close() // the next attempt reads the credentials again
 		}
 		if errors.Is(err, errNotConfigured) {
-			err = mail.Fail(mail.Invalid, fmt.Sprintf("node %s: %v", s.deps.Node, err))
+			err = mail.Failf(mail.Invalid, "node %s: %v", s.deps.Node, err)
 		}
 	}
 	return resp, operatorError(err)
@@ -100,7 +99,7 @@ func (s *Service) call(ctx context.Context, node string, r request, timeout time
 	case mail.KindOf(err) == mail.NotFound:
 		return resp, conflict("node %s runs a version without object storage; upgrade it", node)
 	case err != nil:
-		return resp, mail.Fail(mail.Unavailable, fmt.Sprintf("cannot reach node %s: %v", node, rpc.Cause(err)))
+		return resp, mail.Failf(mail.Unavailable, "cannot reach node %s: %v", node, rpc.Cause(err))
 	case resp.Error != "":
 		return resp, mail.Fail(mail.ParseKind(resp.Kind), resp.Error)
 	}

@@ -3,7 +3,6 @@ package sources
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/learned"
@@ -29,7 +28,7 @@ func (c Configure) Apply(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if d == nil || d.Login != c.Key.Login {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Key.Domain))
+		return mail.Failf(mail.NotFound, "there is no domain %s", c.Key.Domain)
 	}
 	old, err := Reader{tx}.Source(c.Key)
 	if err != nil {
@@ -84,7 +83,7 @@ func (c Remove) Apply(tx kv.Tx, now mail.Time) error {
 func (r Reader) Require(k Key) (*Source, error) {
 	s, err := r.Source(k)
 	if s == nil && err == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("the recipient list of %s is not synced from LDAP; to set that up: bsmtpd recipients ldap set %[1]s", k.Domain))
+		err = mail.Failf(mail.NotFound, "the recipient list of %s is not synced from LDAP; to set that up: bsmtpd recipients ldap set %[1]s", k.Domain)
 	}
 	return s, err
 }
@@ -113,7 +112,7 @@ func MergeChange(tx kv.Tx, login mail.Login, c learned.ChangeRecipients) (learne
 	removed := union(c.Remove, nil)
 	c.Remove = without(removed, synced)
 	if onlySynced := without(without(removed, c.Remove), manual); len(onlySynced) > 0 {
-		return c, mail.Fail(mail.Conflict, fmt.Sprintf("%s comes from the LDAP directory; remove it there, or exclude it with the search filter", learned.AddressOf(onlySynced[0], c.Domain)))
+		return c, mail.Failf(mail.Conflict, "%s comes from the LDAP directory; remove it there, or exclude it with the search filter", learned.AddressOf(onlySynced[0], c.Domain))
 	}
 	return c, putLocals(tx, k.at(manualPrefix), without(union(manual, c.Add), removed))
 }

@@ -2,7 +2,6 @@ package sources
 
 import (
 	"errors"
-	"fmt"
 
 	"bsmtpd/filter/learned"
 	"bsmtpd/internal/kv"
@@ -29,7 +28,7 @@ func (c Begin) Apply(tx kv.Tx, now mail.Time) (mail.Time, error) {
 		return 0, err
 	}
 	if s.Status.Started != c.Previous {
-		return 0, mail.Fail(mail.Conflict, fmt.Sprintf("another sync of %s has just begun", c.Key.Domain))
+		return 0, mail.Failf(mail.Conflict, "another sync of %s has just begun", c.Key.Domain)
 	}
 	s.Status.Started, s.Status.Finished = max(now, c.Previous+1), 0
 	return s.Status.Started, table.Put(tx, c.Key.at(sourcePrefix), *s)
@@ -64,7 +63,7 @@ func (c Finish) Apply(tx kv.Tx, now mail.Time) (Status, error) {
 	}
 	status := &s.Status
 	if c.Started == 0 || status.Started != c.Started || status.Finished != 0 {
-		return Status{}, mail.Fail(mail.Conflict, fmt.Sprintf("the sync of %s was superseded by new settings or another sync", c.Key.Domain))
+		return Status{}, mail.Failf(mail.Conflict, "the sync of %s was superseded by new settings or another sync", c.Key.Domain)
 	}
 	status.Finished, status.Problem, status.Detail, status.Missing = max(now, c.Started), c.Problem, c.Detail, 0
 	if c.Problem == "" && !c.Unchanged {

@@ -95,7 +95,7 @@ func resolveAccount(ctx context.Context, cl *client.Client, query string) (mail.
 	}
 	switch len(logins) {
 	case 0:
-		return "", mail.Fail(mail.NotFound, fmt.Sprintf("no account matches the login, address or domain %s%s", query, removedDomainHint(ctx, cl, query)))
+		return "", mail.Failf(mail.NotFound, "no account matches the login, address or domain %s%s", query, removedDomainHint(ctx, cl, query))
 	case 1:
 		return mail.Login(logins[0]), nil
 	}

@@ -2,7 +2,6 @@ package queuecmd
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -80,7 +79,7 @@ func getAuditRecord(ctx context.Context, cl *client.Client, number uint64) (wire
 			return r, nil
 		}
 	}
-	return wire.AuditRecord{}, mail.Fail(mail.NotFound, fmt.Sprintf("audit record %d does not exist or has expired; see: bsmtpd audit list", number))
+	return wire.AuditRecord{}, mail.Failf(mail.NotFound, "audit record %d does not exist or has expired; see: bsmtpd audit list", number)
 }
 
 // operationRange returns the first and last audit records of the batched operation that includes rec.

@@ -53,7 +53,7 @@ func loginSend(a *cli.App) *cobra.Command {
 				return err
 			}
 			if r.Unknown {
-				return mail.Fail(mail.NotFound, fmt.Sprintf("account %s does not exist", r.Login))
+				return mail.Failf(mail.NotFound, "account %s does not exist", r.Login)
 			}
 			return a.PrintResult(r, "%s", formatLoginResult(&r))
 		},

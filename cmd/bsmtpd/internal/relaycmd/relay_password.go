@@ -2,7 +2,6 @@ package relaycmd
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"strings"
 
@@ -30,7 +29,7 @@ func addSendingAccount(ctx context.Context, a *cli.App, login mail.Login, name, 
 			return err
 		}
 		if strings.EqualFold(p.Name, string(login)+"/"+name) {
-			return mail.Fail(mail.Exists, fmt.Sprintf("sending account %s already exists; to reset its password: bsmtpd relay server password %s %s", p.Name, login, name))
+			return mail.Failf(mail.Exists, "sending account %s already exists; to reset its password: bsmtpd relay server password %s %s", p.Name, login, name)
 		}
 	}
 	switch err := cl.PutRelayServer(ctx, login, name, note); {

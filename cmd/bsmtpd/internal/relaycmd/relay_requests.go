@@ -2,7 +2,6 @@ package relaycmd
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"strings"
 
@@ -103,7 +102,7 @@ gets a new one by adding the address again.`,
 					return a.PrintResult(q, "%s", describeRequest(&q))
 				}
 			}
-			return mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no request for %s; see: bsmtpd relay server list %[1]s", login, ip))
+			return mail.Failf(mail.NotFound, "account %s has no request for %s; see: bsmtpd relay server list %[1]s", login, ip)
 		}),
 	}
 }
