@@ -345,6 +345,9 @@ func (c *Client) streamLines(ctx context.Context, method, path string, query url
 		scanner := bufio.NewScanner(resp.Body)
 		scanner.Buffer(make([]byte, 0, 64<<10), maxLineBytes)
 		for scanner.Scan() {
+			if scanner.Err() != nil && !json.Valid(scanner.Bytes()) { // the response ended within this line
+				break
+			}
 			var end wire.StreamFailure
 			if bytes.HasPrefix(scanner.Bytes(), []byte(`{"problem":`)) && json.Unmarshal(scanner.Bytes(), &end) == nil && end.Problem != nil {
 				yield(nil, problemError(end.Problem))

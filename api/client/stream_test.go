@@ -65,6 +65,7 @@ func TestStreamFailureFollowsCompleteValues(t *testing.T) {
 		{"error line", respond(http.StatusOK, aliceLine+`{"problem":{"kind":"broken","detail":"corrupt record"}}`+"\n"+bobLine), mail.Broken, "corrupt record"},
 		{"malformed line", respond(http.StatusOK, aliceLine+`{"login":7}`+"\n"+bobLine), mail.Other, "version"},
 		{"connection lost between lines", abortAfter(aliceLine), mail.Unavailable, "unexpected EOF"},
+		{"connection lost within a line", abortAfter(aliceLine + `{"log`), mail.Unavailable, "interrupted"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c, _ := serve(t, tc.handler)
