@@ -90,6 +90,13 @@ func (fx *fixture) ProposeCommand(ctx context.Context, req command.Request) (any
 		return nil, fx.ViewAccount(ctx, cmd)
 	case users.ViewMessage:
 		return nil, fx.ViewMessage(ctx, cmd)
+	case folders.StartExport:
+		if err := cmd.Check(); err != nil {
+			return nil, err
+		}
+		return nil, fx.apply(func(txn *spool.Txn) error {
+			return directory.AuditRecord{By: cmd.By, Action: "queue export", Object: cmd.Selection}.Apply(txn.Tx, txn.Now)
+		})
 	case users.CountTOTPAttempt:
 		return nil, fx.CountTOTPAttempt(ctx, cmd)
 	case users.PutTOTP:

@@ -11,7 +11,7 @@ import (
 
 // jsonLinesTypes lists the element types of JSON Lines responses. Operation summaries refer to them by schema name.
 var jsonLinesTypes = []any{wire.Port25Status{}, wire.Account{}, wire.AuditRecord{}, wire.DKIM{}, wire.DNSDomain{}, wire.Domain{}, wire.FilterTestResult{}, wire.Forward{}, wire.HistoryRow{}, wire.KnownRecipient{},
-	wire.BackupEvent{}, wire.ImportedMessage{}, wire.IndexedMessage{},
+	wire.BackupEvent{}, wire.ExportLine{}, wire.ImportedMessage{}, wire.IndexedMessage{},
 	wire.ListEntry{}, wire.Mirror{}, wire.Move{}, wire.PartnerCustomer{}, wire.Passkey{}, wire.PasswordInfo{}, wire.User{}, wire.Presence{}, wire.Progress{}, wire.Quarantined{},
 	wire.QueueRow{}, wire.QueueSummary{}, wire.RelayRequest{}, wire.RelayServer{}, wire.RemovedDomain{}, wire.SessionInfo{}, wire.TraceLine{}, wire.Usage{}, wire.Webhook{}}
 

@@ -191,7 +191,8 @@ func (l *obstacleList) addMail(dir directory.Reader) (scanErr error) {
 	queued, queueErr := l.count(spool.AccountQueue(l.login))
 	if queued > 0 {
 		l.add("queue", fmt.Sprintf("bsmtpd queue bounce --queue %s", spool.AccountQueue(l.login)),
-			"It has %s queued for its server. Wait for delivery, or take this step, which BOUNCES that mail to the senders, even if it is on hold.",
+			"It has %s queued for its server. Wait for delivery, or take this step, which BOUNCES that mail to the senders, even if it is on hold. "+
+				"To keep a copy, use queue export first.",
 			endpoint.Plural(queued, "message"))
 	}
 	quarantines := []spool.QueueName{spool.QuarantineQueue(l.login)}

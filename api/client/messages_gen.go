@@ -110,6 +110,11 @@ func (c *Client) Select(ctx context.Context, a wire.Action) (wire.Selection, err
 	return c.post[wire.Selection](ctx, "/messages/selections", nil, a)
 }
 
+// ExportMessages calls POST /messages/exports to export messages with their envelopes, by ID or filter.
+func (c *Client) ExportMessages(ctx context.Context, e wire.Export) iter.Seq2[wire.ExportLine, error] {
+	return c.rows[wire.ExportLine](ctx, http.MethodPost, "/messages/exports", nil, e)
+}
+
 // Mailbox calls GET /accounts/{login}/mail to get an account's folders and storage usage.
 func (c *Client) Mailbox(ctx context.Context, login mail.Login) (wire.Mailbox, error) {
 	return c.get[wire.Mailbox](ctx, "/accounts/"+esc(login)+"/mail", nil)

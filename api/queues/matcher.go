@@ -196,12 +196,12 @@ func (m *Matcher) matches(msg *spool.Message) bool {
 	if m.domain == "" && m.recipient.text == "" {
 		return true
 	}
-	for _, r := range msg.To {
-		if (m.domain == "" || r.Address.Domain() == m.domain) && m.recipient.match(r.Address) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(msg.To, func(r spool.Recipient) bool { return m.matchesRecipient(r.Address) })
+}
+
+func (m *Matcher) matchesRecipient(to mail.Address) bool {
+	inDomain := m.domain == "" || to.Domain() == m.domain
+	return inDomain && m.recipient.match(to)
 }
 
 // matchesState reports whether a message in the given state matches. It does not apply to the trash.

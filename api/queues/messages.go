@@ -44,6 +44,9 @@ func (h *MessageHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/messages/{id}", tag, "get-message", "Get the details of a message", endpoint.ScopeRead)), h.getMessage)
 	bodyOp := endpoint.Operation("GET", "/messages/{id}/body", tag, "get-body", "Get the content or headers of a message", endpoint.ScopeAdmin)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, bodyOp), h.getBody)
+	exportOp := endpoint.Operation("POST", "/messages/exports", tag, "export-messages",
+		"Export messages with their envelopes, by ID or filter, as JSON lines of ExportLine", endpoint.ScopeAdmin)
+	endpoint.Register(a, exportOp, h.exportMessages)
 }
 
 // CursorSep separates the queue name from the message ID in a pagination cursor.

@@ -128,6 +128,9 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		without = append(without, "spool.Hold.Rule")                                                          // package spool tests its key
 		without = append(without, "events.Attempt.Cause")                                                     // package events tests its key
 
+		// These keep the released line.
+		without = append(without, "folders.StartExport.Selection", "folders.StartExport.Queues", "folders.StartExport.Reason")
+
 		// Package directory tests these keys.
 		without = append(without, billingFields...)
 		without = append(without, "nexthop.Route.FormerHosts")

@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"strings"
+
 	"cmp"
 
 	"bsmtpd/account/directory"
@@ -87,6 +89,9 @@ func startImport(tx *txn, c folders.StartImport) (int, error) {
 func startExport(tx *txn, c folders.StartExport) error {
 	if err := c.Check(); err != nil {
 		return err
+	}
+	if c.Selection != "" {
+		return tx.audit(c.By, "queue export", c.Selection+" to "+c.Path, strings.Join(c.Queues, "\n"), c.Reason)
 	}
 	return tx.audit(c.By, "mailbox export", "account/"+string(c.Login), auditJSON(map[string]any{"destination": c.Path}), "")
 }

@@ -99,6 +99,7 @@ import (
 //	    a forged sender's DSN is withheld when it is due (spool.WithholdVersion);
 //	    a queue stores how far its last session has read (spool.PositionVersion);
 //	    a route remembers that it went silent at a number of connections (spool.SilenceVersion);
+//	    the audit log records exports of queued mail (folders.SelectionExportVersion);
 //	    the mail of a spam run is held (relay.SpamRunVersion)
 const ProtocolVersion = 26
 

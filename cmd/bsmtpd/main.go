@@ -10,7 +10,7 @@
 //	internal/servercmd   backup, check-config, cluster, key, serve, spool
 //	internal/accountcmd  account, dns, domain, forward, migrate, recipients, usage, user
 //	internal/queuecmd    delivery, login, mailbox, mirror, queue, rule
-//	internal/mailboxcmd  mailbox import and mailbox export
+//	internal/mailboxcmd  mailbox import, and the exports of mailboxes and queues
 //	internal/mailfile    reads and writes Maildir and mbox files
 //	internal/filtercmd   allow, block, filter, quarantine
 //	internal/relaycmd    dkim, port25, relay, spf

@@ -30,6 +30,8 @@ type Message struct {
 	spool  spool.Reader
 	signer *policy.Signer
 
+	isDetached bool // it comes from WithEnvelope, and has no spool
+
 	listed        *listing.Summary // see summary
 	summaryLoaded bool
 }
@@ -77,10 +79,10 @@ func errGone() error { return mail.Fail(mail.NotFound, "the message no longer ex
 // The envelope headers. The recipient appears in three, because multidrop clients differ in which they use.
 const (
 	returnPathPrefix  = "Return-Path: <"
-	deliveredToPrefix = ">\r\nDelivered-To: "
+	deliveredToPrefix = "\r\nDelivered-To: "
 	originalToPrefix  = "\r\nX-Original-To: "
 	envelopeToPrefix  = "\r\nX-Envelope-To: "
-	envelopeBytes     = len(returnPathPrefix + deliveredToPrefix + originalToPrefix + envelopeToPrefix + "\r\n")
+	envelopeBytes     = len(returnPathPrefix + ">" + deliveredToPrefix + originalToPrefix + envelopeToPrefix + "\r\n")
 )
 
 func sizeFor(m *spool.Message, to mail.Address, signer *policy.Signer) int64 {
@@ -122,14 +124,25 @@ func (m *Message) summaryHeader(small []byte) (string, error) {
 	return m.signer.Header(m.Arrived, policy.IdentityOf(parsed.Header.Get)), parsed.Err()
 }
 
-// envelopeHeaders returns the headers to prepend, or "" for a message that the customer uploaded.
-func (m *Message) envelopeHeaders() string {
-	if folders.IsPlaceholder(m.To) {
-		return ""
+// envelopeHeaders returns the headers to prepend for some recipients of a message, or "" for a message that the
+// customer uploaded.
+func envelopeHeaders(m *spool.Message, recipients ...spool.Recipient) string {
+	headers := []byte(returnPathPrefix + string(m.From) + ">")
+	for _, r := range recipients {
+		if folders.IsPlaceholder(r.Address) {
+			return ""
+		}
+		to := string(r.Address)
+		headers = append(headers, deliveredToPrefix+to+originalToPrefix+cmp.Or(string(m.OriginalTo), to)+envelopeToPrefix+to...)
 	}
-	to := string(m.To)
-	original := string(cmp.Or(m.record.OriginalTo, m.To))
-	return returnPathPrefix + string(m.From) + deliveredToPrefix + to + originalToPrefix + original + envelopeToPrefix + to + "\r\n"
+	return string(headers) + "\r\n"
+}
+
+// WithEnvelope converts a stored message to the form that Message.Open returns, with the envelope headers of all its
+// recipients. The message can be in any queue or in the trash.
+func WithEnvelope(m *spool.Message, stored io.Reader) io.Reader {
+	msg := &Message{Copy: folders.Copy{ID: m.ID}, record: *m, isDetached: true}
+	return msg.prepend(envelopeHeaders(m, m.To...), stored, m.Size, "")
 }
 
 // Open returns a reader for the message, with CRLF line endings and no NUL bytes. The reader holds no resources and
@@ -155,13 +168,20 @@ func (m *Message) Open() (io.Reader, error) {
 
 // serve converts size bytes of the stored message to the form that Open returns. summary is from summaryHeader.
 func (m *Message) serve(stored io.Reader, size int64, summary string) io.Reader {
-	envelope := m.envelopeHeaders()
+	return m.prepend(envelopeHeaders(&m.record, spool.Recipient{Address: m.To}), stored, size, summary)
+}
+
+// prepend is serve with the given envelope headers.
+func (m *Message) prepend(envelope string, stored io.Reader, size int64, summary string) io.Reader {
 	r := &messageReader{msg: m, src: bufio.NewReaderSize(stored, 1<<10), remaining: size, inHeader: envelope != ""}
 	return io.MultiReader(strings.NewReader(envelope+summary), r)
 }
 
 // notFoundOr returns mail.NotFound if the message has been removed, and err otherwise.
 func (m *Message) notFoundOr(err error) error {
+	if m.isDetached {
+		return err
+	}
 	if _, ok, merr := m.spool.Message(m.record.Queue, m.ID); merr == nil && !ok {
 		return errGone()
 	}

@@ -83,7 +83,7 @@ func (o *convertOptions) run(ctx context.Context, a *cli.App, domain string) (er
 			return err
 		}
 	}
-	summary := fmt.Sprintf("%s: %s converted, %d kept, %s removed", name, count(counts[migrate.Convert], "account"), counts[migrate.Keep], count(counts[migrate.Remove], "forward"))
+	summary := fmt.Sprintf("%s: %s converted, %d kept, %s removed", name, output.Plural(counts[migrate.Convert], "account"), counts[migrate.Keep], output.Plural(counts[migrate.Remove], "forward"))
 	if o.dryRun {
 		summary += "; dry run, nothing was changed"
 	}

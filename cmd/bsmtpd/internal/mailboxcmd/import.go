@@ -1,5 +1,6 @@
-// Package mailboxcmd implements "bsmtpd mailbox import" and "bsmtpd mailbox export". The commands read and write
-// the files themselves, through package mailfile, so the server needs no access to them.
+// Package mailboxcmd implements "bsmtpd mailbox import", "bsmtpd mailbox export" and the files of "bsmtpd queue export".
+// The commands read and write the files themselves, through package mailfile, so the server
+// needs no access to them.
 package mailboxcmd
 
 import (
@@ -92,7 +93,7 @@ func (o *importOptions) run(ctx context.Context, a *cli.App, account string) err
 	im.result = importResult{Account: string(login), DryRun: o.dryRun}
 	err = im.run(ctx)
 	if err != nil && im.started {
-		return fmt.Errorf("the import stopped after %s: %w\nrepeat the command to resume it", count(im.result.Imported, "message"), err)
+		return fmt.Errorf("the import stopped after %s: %w\nrepeat the command to resume it", output.Plural(im.result.Imported, "message"), err)
 	}
 	if err != nil {
 		return err
@@ -121,7 +122,7 @@ func (im *importer) report() error {
 	if r.DryRun {
 		verb = "would import"
 	}
-	text := fmt.Sprintf("%s %s (%s) from %s into the mailbox of %s", verb, count(r.Imported, "message"), output.Size(r.Bytes), count(r.Folders, "folder"), r.Account)
+	text := fmt.Sprintf("%s %s (%s) from %s into the mailbox of %s", verb, output.Plural(r.Imported, "message"), output.Size(r.Bytes), output.Plural(r.Folders, "folder"), r.Account)
 	for _, line := range []struct {
 		n    int
 		text string
@@ -132,7 +133,7 @@ func (im *importer) report() error {
 		{r.NewUIDs, "with a new UID; IMAP clients download them again"},
 	} {
 		if line.n > 0 {
-			text += "\n" + count(line.n, "message") + " " + line.text
+			text += "\n" + output.Plural(line.n, "message") + " " + line.text
 		}
 	}
 	if err := im.app.PrintResult(r, "%s", text); err != nil || len(r.Errors) == 0 {
@@ -141,12 +142,5 @@ func (im *importer) report() error {
 	for _, problem := range r.Errors {
 		im.app.Note("error: %s", output.Sanitize(problem))
 	}
-	return fmt.Errorf("some mail cannot be imported; fix the %s above and repeat the command", count(len(r.Errors), "error"))
-}
-
-func count(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
+	return fmt.Errorf("some mail cannot be imported; fix the %s above and repeat the command", output.Plural(len(r.Errors), "error"))
 }

@@ -54,7 +54,7 @@ func (im *importer) run(ctx context.Context) error {
 			return nil
 		case pass > maxPasses:
 			if p.uploads > 0 {
-				im.result.Errors = append(im.result.Errors, fmt.Sprintf("%s keeps changing; %s not imported yet", p.listing.Path, count(p.uploads, "message")))
+				im.result.Errors = append(im.result.Errors, fmt.Sprintf("%s keeps changing; %s not imported yet", p.listing.Path, output.Plural(p.uploads, "message")))
 			}
 			return nil
 		}
@@ -138,7 +138,7 @@ func (im *importer) execute(ctx context.Context, p *plan) error {
 			return fmt.Errorf("folder %q: %w", f.Name, err)
 		}
 		if meter.Stop(); f.uploads > 0 {
-			im.app.Note("%s: %s imported (%d of %d)", output.Sanitize(f.Name), count(im.result.Imported-before, "message"), done, p.uploads)
+			im.app.Note("%s: %s imported (%d of %d)", output.Sanitize(f.Name), output.Plural(im.result.Imported-before, "message"), done, p.uploads)
 		}
 	}
 	return nil
@@ -232,7 +232,7 @@ func (p *plan) checkLimits(login mail.Login, index *wire.MailboxIndex) error {
 		suggestedMiB := (total+total/2)>>20 + 20 // leaves room for new mail
 		return fmt.Errorf("the quota of account %s is too small: it uses %s of %s, and importing %s needs %s more\n"+
 			"raise it, and repeat the command: bsmtpd account set %s --quota %dMiB",
-			login, output.Size(index.UsedBytes), output.Size(index.QuotaBytes), count(p.uploads, "message"), output.Size(p.bytes), login, suggestedMiB)
+			login, output.Size(index.UsedBytes), output.Size(index.QuotaBytes), output.Plural(p.uploads, "message"), output.Size(p.bytes), login, suggestedMiB)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/spool/folders"
 )
 
@@ -22,7 +23,7 @@ func (im *importer) warnAboutLostIDs(ctx context.Context, p *plan, existing []wi
 				"also if the joined message in folder %q was deleted; otherwise that stays", f.messages[i].Location, f.Name))
 		}
 		if n := f.countMessages(func(m *plannedMessage) bool { return m.lostUIDL }); n > 0 && !p.source.SharesUIDLs && !p.isOwnExport {
-			im.warn(fmt.Sprintf("the UIDL of %s cannot be kept, because it is taken or an earlier import has stored another; POP3 clients will download that mail again", count(n, "message")))
+			im.warn(fmt.Sprintf("the UIDL of %s cannot be kept, because it is taken or an earlier import has stored another; POP3 clients will download that mail again", output.Plural(n, "message")))
 		}
 		if f.uploads == 0 || f.UIDValidity == 0 {
 			continue
@@ -35,7 +36,7 @@ func (im *importer) warnAboutLostIDs(ctx context.Context, p *plan, existing []wi
 		if p.newUIDs += n; first == noKeptUID {
 			im.warnLostValidity(f)
 		} else if n > 0 {
-			im.warn(fmt.Sprintf("the UID of %s cannot be kept, because folder %q already has higher UIDs; IMAP clients will download that mail again", count(n, "message"), f.Name))
+			im.warn(fmt.Sprintf("the UID of %s cannot be kept, because folder %q already has higher UIDs; IMAP clients will download that mail again", output.Plural(n, "message"), f.Name))
 		}
 	}
 	return nil
@@ -82,7 +83,7 @@ func (im *importer) firstKeptUID(ctx context.Context, p *plan, f *plannedFolder,
 		return noKeptUID, nil
 	case target.Messages > 0 && !im.started:
 		im.warn(fmt.Sprintf("folder %q already has %s; that mail gets new UIDs, so IMAP clients that already use this server will download it again",
-			f.Name, count(int(target.Messages), "message")))
+			f.Name, output.Plural(int(target.Messages), "message")))
 	}
 	return 1, nil
 }

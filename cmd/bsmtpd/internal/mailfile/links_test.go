@@ -38,7 +38,7 @@ func TestUsersLinkIsFollowedOnlyToTheirOwnFiles(t *testing.T) {
 			check(name, s, err)
 		}
 		for _, name := range []string{"export", "export/new/deep"} {
-			w, err := Create(dir+"/bob/"+name, true, nil)
+			w, err := Create(dir+"/bob/"+name, true)
 			check(name, w, err)
 		}
 	}

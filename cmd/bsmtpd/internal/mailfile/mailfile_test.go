@@ -179,13 +179,15 @@ func TestExportStaysInItsDirectoryAndIsReadBack(t *testing.T) {
 	const data = "A: 1\r\n\r\nFrom x\r\n>From y\r\nCR\r\r\n\r\n"
 	for _, mbox := range []bool{false, true} {
 		parent := t.TempDir()
-		w, err := Create(parent+"/a/export", mbox, names)
+		w, err := Create(parent+"/a/export", mbox)
 		must(t, err)
+		m := &Message{UID: 3, UIDL: "uidl", Date: time.Unix(1e9, 0), Flags: folders.FlagSet{Flags: 31, Keywords: []string{"work"}}}
+		var all []*Folder
 		for _, name := range names {
-			m := &Message{UID: 3, UIDL: "uidl", Date: time.Unix(1e9, 0), Flags: folders.FlagSet{Flags: 31, Keywords: []string{"work"}}}
-			must(t, w.WriteFolder(&Folder{Name: name, UIDValidity: 7, UIDNext: 9, Subscribed: name != "A", Messages: []*Message{m}}, func(*Message) ([]byte, error) { return []byte(data), nil }))
+			all = append(all, &Folder{Name: name, UIDValidity: 7, UIDNext: 9, Subscribed: name != "A", Messages: []*Message{m}})
 		}
-		must(t, w.Finish(), w.Close())
+		messages := func(write WriteFunc) error { return write(m, []byte(data)) }
+		must(t, w.Write(all, func(int) Messages { return messages }), w.Close())
 		if files, _ := filepath.Glob(parent + "/*/*"); len(files) != 1 {
 			t.Errorf("mbox %t: created %q", mbox, files)
 		}
@@ -197,7 +199,7 @@ func TestExportStaysInItsDirectoryAndIsReadBack(t *testing.T) {
 			want = append(want, fmt.Sprintf("%s 7/9 %t", name, name != "A"), fmt.Sprintf(`3 %s [\Seen \Answered \Flagged \Deleted \Draft work] %q`, uidl, data))
 		}
 		wantListing(t, l, want...)
-		if _, err := Create(parent+"/a/export", mbox, nil); err == nil {
+		if _, err := Create(parent+"/a/export", mbox); err == nil {
 			t.Error("a second export to the same directory was accepted")
 		}
 	}

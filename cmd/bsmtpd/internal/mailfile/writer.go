@@ -23,7 +23,8 @@ const maxFileNameBytes = 245
 
 // Writer creates a Maildir or a directory of mbox files that Dovecot can serve. Only its owner can read the files.
 type Writer struct {
-	Warnings []string // each describes something that the format cannot store
+	Warnings  []string       // each describes something that the format cannot store
+	OnMessage func(size int) // is called after each message has been written
 
 	root          *os.Root
 	mbox          bool
@@ -31,11 +32,14 @@ type Writer struct {
 	subscriptions []string
 }
 
-// ReadFunc returns the data of a message that is being exported, or nil if the message no longer exists.
-type ReadFunc func(*Message) ([]byte, error)
+// Messages passes the messages of a folder to write, in order of UID, until that fails.
+type Messages func(write WriteFunc) error
 
-// Create returns a Writer for dir, which must be empty or not exist. names lists all folders that will be written.
-func Create(dir string, mbox bool, names []string) (*Writer, error) {
+// WriteFunc writes a message. It does not retain data.
+type WriteFunc func(m *Message, data []byte) error
+
+// Create returns a Writer for dir, which must be empty or not exist.
+func Create(dir string, mbox bool) (*Writer, error) {
 	root, err := createDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("cannot create %s: %w", dir, withoutPath(err))
@@ -44,19 +48,27 @@ func Create(dir string, mbox bool, names []string) (*Writer, error) {
 		root.Close()
 		return nil, errors.Join(err, fmt.Errorf("%s is not empty; export to a new directory", dir))
 	}
-	w := &Writer{root: root, mbox: mbox, parents: map[string]bool{}}
-	for _, name := range names {
-		for i := range name {
-			if name[i] == '/' {
-				w.parents[name[:i]] = true
+	return &Writer{root: root, mbox: mbox, parents: map[string]bool{}, OnMessage: func(int) {}}, nil
+}
+
+// Write writes all folders and their messages, and syncs them to disk. Folder.Messages is needed only for keywords.
+func (w *Writer) Write(all []*Folder, messages func(folder int) Messages) error {
+	for _, f := range all {
+		for i := range f.Name {
+			if f.Name[i] == '/' {
+				w.parents[f.Name[:i]] = true
 			}
 		}
 	}
-	return w, nil
+	for i, f := range all {
+		if err := w.writeFolder(f, messages(i)); err != nil {
+			return fmt.Errorf("folder %q: %w", f.Name, err)
+		}
+	}
+	return w.finish()
 }
 
-// WriteFolder writes a folder and its messages, and syncs them to disk.
-func (w *Writer) WriteFolder(f *Folder, read ReadFunc) error {
+func (w *Writer) writeFolder(f *Folder, messages Messages) error {
 	levels := encodeLevels(f.Name, !w.mbox)
 	if !w.mbox {
 		levels = []string{strings.Join(levels, ".")}
@@ -81,13 +93,13 @@ func (w *Writer) WriteFolder(f *Folder, read ReadFunc) error {
 		w.subscriptions = append(w.subscriptions, strings.Join(levels, "\t")+"\n")
 	}
 	if w.mbox {
-		return w.writeMbox(name, f, read)
+		return w.writeMbox(name, f, messages)
 	}
-	return w.writeMaildir("."+name, f, read)
+	return w.writeMaildir("."+name, f, messages)
 }
 
-// Finish writes the subscriptions and syncs the directory.
-func (w *Writer) Finish() error {
+// finish writes the subscriptions and syncs the directory.
+func (w *Writer) finish() error {
 	name := subscriptionsFile
 	if w.mbox {
 		name = "." + name
@@ -117,7 +129,7 @@ func (w *Writer) create(name string, write func(*bufio.Writer) error) error {
 		return err
 	}
 	buffered := bufio.NewWriter(file)
-	return errors.Join(write(buffered), buffered.Flush(), file.Sync(), file.Close())
+	return cmp.Or(write(buffered), buffered.Flush(), file.Sync(), file.Close())
 }
 
 func (w *Writer) writeFile(name string, data []byte) error {
@@ -127,47 +139,44 @@ func (w *Writer) writeFile(name string, data []byte) error {
 	})
 }
 
-func (w *Writer) writeMaildir(dir string, f *Folder, read ReadFunc) error {
+func (w *Writer) writeMaildir(dir string, f *Folder, messages Messages) error {
 	for _, sub := range []string{"cur", "new", "tmp"} {
 		if err := w.root.MkdirAll(path.Join(dir, sub), 0o700); err != nil {
 			return err
 		}
 	}
 	var keywords []string
-	uidList := fmt.Appendf(nil, "3 V%d N%d\n", f.UIDValidity, f.UIDNext)
-	for _, m := range f.Messages {
-		data, err := read(m)
-		if err != nil {
-			return err
-		}
-		if data == nil {
-			continue
-		}
-		data = mbox.ToLF(data)
-		name := fmt.Sprintf("%d.V%dU%d.bsmtpd,S=%d", max(0, m.Date.Unix()), f.UIDValidity, m.UID, len(data))
-		tmp := path.Join(dir, "tmp", name)
-		if err := w.writeFile(tmp, data); err != nil {
-			return err
-		}
-		if err := w.root.Chtimes(tmp, m.Date, m.Date); err != nil {
-			return err
-		}
-		if err := w.root.Rename(tmp, path.Join(dir, "cur", name+":2,"+w.flagLetters(f, m, &keywords))); err != nil {
-			return err
-		}
-		if uidList = fmt.Appendf(uidList, "%d ", m.UID); m.UIDL != "" {
-			uidList = fmt.Appendf(uidList, "P%s ", m.UIDL)
-		}
-		uidList = fmt.Appendf(uidList, ":%s\n", name)
+	err := w.create(path.Join(dir, uidListFile), func(uidList *bufio.Writer) error {
+		fmt.Fprintf(uidList, "3 V%d N%d\n", f.UIDValidity, f.UIDNext) // Flush reports an error
+		return messages(func(m *Message, data []byte) error {
+			text := mbox.ToLF(data)
+			name := fmt.Sprintf("%d.V%dU%d.bsmtpd,S=%d", max(0, m.Date.Unix()), f.UIDValidity, m.UID, len(text))
+			tmp := path.Join(dir, "tmp", name)
+			if err := w.writeFile(tmp, text); err != nil {
+				return err
+			}
+			if err := w.root.Chtimes(tmp, m.Date, m.Date); err != nil {
+				return err
+			}
+			if err := w.root.Rename(tmp, path.Join(dir, "cur", name+":2,"+w.flagLetters(f, m, &keywords))); err != nil {
+				return err
+			}
+			if fmt.Fprintf(uidList, "%d ", m.UID); m.UIDL != "" {
+				fmt.Fprintf(uidList, "P%s ", m.UIDL)
+			}
+			fmt.Fprintf(uidList, ":%s\n", name)
+			w.OnMessage(len(data))
+			return nil
+		})
+	})
+	if err != nil {
+		return err
 	}
 	var keywordList []byte
 	for i, k := range keywords {
 		keywordList = fmt.Appendf(keywordList, "%d %s\n", i, k)
 	}
-	if err := w.writeFile(path.Join(dir, keywordsFile), keywordList); err != nil {
-		return err
-	}
-	return w.writeFile(path.Join(dir, uidListFile), uidList)
+	return w.writeFile(path.Join(dir, keywordsFile), keywordList)
 }
 
 // flagLetters returns the flags of a Maildir file name. It assigns letters to new keywords.
@@ -198,7 +207,7 @@ func selectLetters(letters string, flags folders.Flags) (out string) {
 	return out
 }
 
-func (w *Writer) writeMbox(name string, f *Folder, read ReadFunc) error {
+func (w *Writer) writeMbox(name string, f *Folder, messages Messages) error {
 	if err := w.root.MkdirAll(path.Dir(name), 0o700); err != nil {
 		return err
 	}
@@ -209,25 +218,21 @@ func (w *Writer) writeMbox(name string, f *Folder, read ReadFunc) error {
 			keywords = keywords.With(folders.FlagsAdd, m.Flags)
 		}
 		base := "X-IMAPbase: " + strings.Join(append([]string{counters}, keywords.Keywords...), " ") + "\n"
-		for _, m := range f.Messages {
-			data, err := read(m)
-			if err != nil {
-				return err
+		err := messages(func(m *Message, data []byte) error {
+			state := *m
+			if state.UIDL == fmt.Sprintf("%08x%08x", m.UID, f.UIDValidity) { // DefaultUIDLFormat needs no header
+				state.UIDL = ""
 			}
-			if data != nil {
-				state := *m
-				if state.UIDL == fmt.Sprintf("%08x%08x", m.UID, f.UIDValidity) { // DefaultUIDLFormat needs no header
-					state.UIDL = ""
-				}
-				out.Write(encodeMboxMessage(&state, base, data)) // Flush reports an error
-				base = ""
-			}
-		}
+			_, err := out.Write(encodeMboxMessage(&state, base, data))
+			base = ""
+			w.OnMessage(len(data))
+			return err
+		})
 		if base != "" {
 			fmt.Fprintf(out, "%sFrom: MAILER-DAEMON\nSubject: %s\nX-IMAP: %s\nStatus: RO\n\nThis is not a message. It stores the UID counters of an empty folder.\n\n",
 				fromLine(nullSender, time.Now()), internalSubject, counters)
 		}
-		return nil
+		return err
 	})
 }
 
@@ -256,7 +261,7 @@ func fromLine(sender string, date time.Time) string {
 // encodeMboxMessage returns a message in the mboxrd format. Its state precedes the original header, which may be
 // malformed.
 func encodeMboxMessage(m *Message, base string, data []byte) []byte {
-	out := new(bytes.Buffer)
+	out := bytes.NewBuffer(make([]byte, 0, len(data)+maxLineBytes)) // growing it would copy a large message
 	fmt.Fprintf(out, "%s%sX-UID: %d\n", fromLine(envelopeSender(data), m.Date), base, m.UID)
 	for _, field := range [][2]string{
 		{"X-UIDL", m.UIDL},

@@ -28,7 +28,7 @@ func QueueCommand(a *cli.App) *cobra.Command {
   out/DOMAIN     outbound mail for a remote domain
 
 For quarantined mail, use --state quarantine or "bsmtpd quarantine".`,
-		queueSummary(a), queueList(a), queueSearch(a), queueShow(a),
+		queueSummary(a), queueList(a), queueSearch(a), queueShow(a), queueExport(a),
 		queueAction(a, HoldAction), queueAction(a, releaseAction), queueAction(a, RetryAction),
 		queueAction(a, RequeueAction), queueAction(a, BounceAction), queueAction(a, RemoveAction), queueAction(a, PurgeAction),
 		queueAction(a, rescanAction))

@@ -145,7 +145,7 @@ func checkListedNames(c *cobra.Command, args []string) error {
 // runOffline runs a client command until it needs a file or the server, and returns its usage error, if any. Most
 // commands parse durations, sizes and addresses only when they run. The lack of a terminal for a prompt is no error.
 func runOffline(c *cobra.Command) error {
-	usesRealFiles := slices.Contains([]string{"mailbox import", "mailbox export"}, subcommandPath(c))
+	usesRealFiles := slices.Contains([]string{"mailbox import", "mailbox export", "queue export"}, subcommandPath(c))
 	if c.Flag("server") == nil || usesRealFiles {
 		return nil
 	}
